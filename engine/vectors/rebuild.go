@@ -151,7 +151,7 @@ func (x *Index) beginRebuild(g *hnsw.Graph) error {
 		return nil
 	}
 	next, err := x.newGraph(sample)
-	if err == nil && !x.shared.Budget.HasRoom(int64(g.Len())*int64(next.Codec().RowSize()+nodeBytes)) {
+	if err == nil && !x.shared.Budget.HasRoom(int64(g.Len())*int64(next.SlotBytes())) {
 		err = errNoRoom
 	}
 	if err != nil {
@@ -174,9 +174,6 @@ const (
 	rebuildConfig = "config"
 	rebuildDrift  = "drift"
 )
-
-// nodeBytes is the approximate size of a node without its code.
-const nodeBytes = 160
 
 // copySome copies up to moveBatch nodes of the graph into the next one. It skips those that the
 // next graph already has, because they were inserted into both.

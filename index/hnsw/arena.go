@@ -28,23 +28,25 @@ const (
 // one. No writer runs during the copy, and running searches finish on the old arena.
 //
 // Once other goroutines can reach a slot, its links, its state and its bit in dead are accessed
-// atomically. Its code is written only before that.
+// atomically. Its code and its sketch are written only before that.
 type arena struct {
 	memory []byte
 	slots  uint32 // capacity
 
-	rowSize int // bytes of one code
-	m       int // links of a node on an upper layer; layer 0 has twice as many
+	rowSize    int // bytes of one code
+	sketchSize int // bytes of one sketch; 0 if the graph has none
+	m          int // links of a node on an upper layer; layer 0 has twice as many
 
-	codes  []byte   // [slots][rowSize]
-	base   []uint32 // [slots][2m] links of layer 0
-	states []uint32 // [slots]
-	towers []uint32 // [slots] 1 + index of the row in upper with the node's links on layer 1; 0: no such row
-	dead   []uint64 // [slots/64] one bit for each dead node
-	twins  []uint64 // [slots/64] one bit for each twin
-	behind []uint32 // [slots] 1 + the slot of the next twin in the node's list; 0 ends the list
-	losses []uint32 // [slots] quantization errors of the codes as float32 bits, see quant.Bounded
-	upper  []uint32 // [][m] links of layers 1 and up; the rows of one node are adjacent
+	codes    []byte   // [slots][rowSize]
+	sketches []byte   // [slots][sketchSize] see sketch.go
+	base     []uint32 // [slots][2m] links of layer 0
+	states   []uint32 // [slots]
+	towers   []uint32 // [slots] 1 + index of the row in upper with the node's links on layer 1; 0: no such row
+	dead     []uint64 // [slots/64] one bit for each dead node
+	twins    []uint64 // [slots/64] one bit for each twin
+	behind   []uint32 // [slots] 1 + the slot of the next twin in the node's list; 0 ends the list
+	losses   []uint32 // [slots] quantization errors of the codes as float32 bits, see quant.Bounded
+	upper    []uint32 // [][m] links of layers 1 and up; the rows of one node are adjacent
 }
 
 // slotWords is the number of 32-bit words that a slot takes besides its code and links.
@@ -56,7 +58,7 @@ const arenaAlign = 4096
 
 // newArena reserves an arena with room for the given number of slots. towers is the number of rows
 // for links on upper layers.
-func newArena(slots uint32, rowSize, m int, towers uint64) (*arena, error) {
+func newArena(slots uint32, rowSize, sketchSize, m int, towers uint64) (*arena, error) {
 	n := uint64(slots)
 	sizes := [...]uint64{
 		n * uint64(rowSize),
@@ -68,6 +70,7 @@ func newArena(slots uint32, rowSize, m int, towers uint64) (*arena, error) {
 		n * 4,
 		n * 4,
 		towers * uint64(m) * 4,
+		n * uint64(sketchSize),
 	}
 	var total uint64
 	for i, size := range sizes {
@@ -81,7 +84,7 @@ func newArena(slots uint32, rowSize, m int, towers uint64) (*arena, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &arena{memory: memory, slots: slots, rowSize: rowSize, m: m}
+	a := &arena{memory: memory, slots: slots, rowSize: rowSize, sketchSize: sketchSize, m: m}
 	cut := func(i int) []byte {
 		b := memory[:sizes[i]:sizes[i]]
 		memory = memory[sizes[i]:]
@@ -96,6 +99,7 @@ func newArena(slots uint32, rowSize, m int, towers uint64) (*arena, error) {
 	a.behind = view[uint32](cut(6))
 	a.losses = view[uint32](cut(7))
 	a.upper = view[uint32](cut(8))
+	a.sketches = cut(9)
 	return a, nil
 }
 
@@ -106,9 +110,12 @@ const hugeBytes = 16 << 20
 // hugeSlots returns how many slots must be in use before an arena asks for huge pages.
 func (a *arena) hugeSlots() uint32 { return uint32(hugeBytes / (a.rowSize + 2*a.m*4)) }
 
-// adviseHuge asks for huge pages for the codes and links. Slots below high are in use.
+// adviseHuge asks for huge pages for the codes, sketches and links. Slots below high are in use.
 func (a *arena) adviseHuge(high uint32) {
 	adviseHuge(a.codes, int(high)*a.rowSize)
+	if a.sketchSize > 0 {
+		adviseHuge(a.sketches, int(high)*a.sketchSize)
+	}
 	links := a.memory[len(a.codes):][:4*len(a.base)]
 	adviseHuge(links, int(high)*2*a.m*4)
 }
@@ -123,6 +130,7 @@ func view[T uint32 | uint64](b []byte) []T {
 func (a *arena) copyFrom(old *arena, high uint32, towers uint64) {
 	n := int(high)
 	copy(a.codes, old.codes[:n*a.rowSize])
+	copy(a.sketches, old.sketches[:n*a.sketchSize])
 	copy(a.base, old.base[:n*2*a.m])
 	copy(a.states, old.states[:n])
 	copy(a.towers, old.towers[:n])
@@ -137,6 +145,12 @@ func (a *arena) copyFrom(old *arena, high uint32, towers uint64) {
 func (a *arena) code(slot uint32) []byte {
 	i := int(slot) * a.rowSize
 	return a.codes[i : i+a.rowSize : i+a.rowSize]
+}
+
+// sketch returns a slot's sketch, which is empty if the graph has none.
+func (a *arena) sketch(slot uint32) []byte {
+	i := int(slot) * a.sketchSize
+	return a.sketches[i : i+a.sketchSize : i+a.sketchSize]
 }
 
 // links returns the row of a node's links on a layer. The node must reach that layer.

@@ -20,8 +20,8 @@ import (
 //	header   u32 M, u32 efConstruction, u32 maximum number of layers, u32 slots, u64 entry point,
 //	         f64 growth exponent, u64 number of its samples, the codec's binary form
 //	nodes    u32 first slot, u32 count, u8 state of each slot, then for each slot that is not free:
-//	         its code, f32 quantization error of the code, 2M u32 links on layer 0, and
-//	         M u32 links on each higher layer that it reaches
+//	         its code, its sketch if the codec has a Sketcher, f32 quantization error of the code,
+//	         2M u32 links on layer 0, and M u32 links on each higher layer that it reaches
 //	trailer  u64 live nodes, u64 deleted nodes, u32 slot of each landmark
 //
 // Frames of nodes follow the header, in the order of their slots, until all slots are covered. The
@@ -143,7 +143,7 @@ func (g *Graph) saveNodes(out *frameWriter, first, high uint32, counts *[savedSt
 			continue
 		}
 		slot := first + uint32(i)
-		out.buf = append(out.buf, a.code(slot)...)
+		out.buf = append(append(out.buf, a.code(slot)...), a.sketch(slot)...)
 		out.u32(a.losses[slot])
 		for l := range g.level(slot) + 1 {
 			for _, link := range a.links(slot, l) {
@@ -157,7 +157,7 @@ func (g *Graph) saveNodes(out *frameWriter, first, high uint32, counts *[savedSt
 
 // nodeBytes returns the size of a node in a checkpoint, without its state byte.
 func (g *Graph) nodeBytes(slot uint32) int {
-	return g.codec.RowSize() + lossBytes + (2+g.level(slot))*g.cfg.M*4
+	return g.codec.RowSize() + g.sketchSize() + lossBytes + (2+g.level(slot))*g.cfg.M*4
 }
 
 // frameWriter writes frames until the first error, and keeps that error.
@@ -377,6 +377,7 @@ func (g *Graph) loadNodes(frame []byte, first, high uint32, earlier bool) (uint3
 			return 0, err
 		}
 		links := rows[copy(a.code(slot), rows):size]
+		links = links[copy(a.sketch(slot), links):]
 		a.losses[slot] = math.Float32bits(float32(math.Inf(1))) // no bound is known
 		if !earlier {
 			a.losses[slot] = binary.LittleEndian.Uint32(links)

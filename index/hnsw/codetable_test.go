@@ -95,7 +95,7 @@ func TestFoundByOwnVector(t *testing.T) {
 // pass all of them, and a search must find live ones as long as there are any.
 func TestCodeTableWithManyCopies(t *testing.T) {
 	const n = 1000
-	a, err := newArena(2*n, 64, 2, 1)
+	a, err := newArena(2*n, 64, 0, 2, 1)
 	if err != nil {
 		t.Fatal(err)
 	}

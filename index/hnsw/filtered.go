@@ -106,7 +106,11 @@ func (s *searcher) startPlain(q []float32) bool {
 	}
 	switch s.work.Plan {
 	case PlanWalk:
-		s.start(s.goal.scale(s.share), s.descend(0), 0)
+		g := s.goal.scale(s.share)
+		if !s.see.filtered {
+			g = s.compareSketches(g)
+		}
+		s.start(g, s.descend(0), 0)
 	case PlanFiltered:
 		s.start(goal{k: probeSteps, depth: probeNodes, ef: probeSteps}, s.descend(0), 0)
 	default:
@@ -160,6 +164,7 @@ func (s *searcher) visibleShare(keys []uint64) float64 {
 
 // finish ends the search that startPlain began, and appends the results to dst.
 func (s *searcher) finish(dst []index.Neighbor) []index.Neighbor {
+	s.endSketches(s.goal.scale(s.share))
 	if s.work.Plan == PlanWalk && s.inCrowd() {
 		s.work.Plan = PlanScan
 	}
@@ -199,13 +204,8 @@ func (s *searcher) inCrowd() bool {
 	if middle-length(&s.query, keyDistance(keys[len(keys)/4])) > crowdSpread*spacing || middle < crowdApart*spacing {
 		return false
 	}
-	s.slots = s.slots[:0]
-	for _, k := range keys {
-		s.slots = append(s.slots, keySlot(k))
-	}
-	s.batch = s.slots
-	codec.QueryFromRow(&s.pivot, s.arena.code(s.slots[len(keys)/2]))
-	s.scoreBy(&s.pivot)
+	codec.QueryFromRow(&s.pivot, s.arena.code(keySlot(keys[len(keys)/2])))
+	s.scoreKeys(&s.pivot, keys)
 	near := 0
 	for _, d := range s.scores {
 		if length(&s.pivot, d) < crowdWidth*spacing {

@@ -120,8 +120,9 @@ func (c Config) withDefaults() (Config, error) {
 //
 // The garbage collector does not free a Graph's memory, so the caller must call Close.
 type Graph struct {
-	codec quant.Codec
-	cfg   Config
+	codec    quant.Codec
+	sketcher *quant.Sketcher // nil if the graph has no sketches
+	cfg      Config
 
 	// levels[l] is a threshold: a node reaches layer l+1 if the hash of its slot is below
 	// levels[l]. Thresholds decrease with l.
@@ -166,6 +167,9 @@ func New(codec quant.Codec, cfg Config) (*Graph, error) {
 		return nil, err
 	}
 	g := &Graph{codec: codec, cfg: cfg, epochs: newEpochs(), arenaSlots: arenaSlots}
+	if scalar, ok := codec.(*quant.Scalar); ok {
+		g.sketcher = scalar.Sketcher()
+	}
 	threshold := float64(1 << 64)
 	for range cfg.MaxLayers - 1 {
 		threshold /= float64(cfg.M)
@@ -241,7 +245,13 @@ func (g *Graph) MemoryBytes() int64 {
 	bytes := int64(towers) * int64(g.cfg.M) * 4
 	high := int64(g.high.Load())
 	bytes += 8 * int64(len(g.codes.all()))
-	return bytes + high*int64(g.codec.RowSize()+2*g.cfg.M*4+slotWords*4) + 2*(high+7)/8
+	return bytes + high*int64(g.SlotBytes()) + 2*(high+7)/8
+}
+
+// SlotBytes returns the memory that each slot takes: its code, its sketch, its links on layer 0 and
+// its state.
+func (g *Graph) SlotBytes() int {
+	return g.codec.RowSize() + g.sketchSize() + 2*g.cfg.M*4 + slotWords*4
 }
 
 // Delete hides the slot's node from every search that begins after Delete returns. It reports
@@ -324,9 +334,9 @@ func (g *Graph) grow(slot uint32) error {
 
 // newArena reserves an arena with at least the given number of slots, and with more if possible.
 func (g *Graph) newArena(least uint64) (*arena, error) {
-	slots := g.arenaSlots(least, uint64(g.cfg.MaxSlots), g.codec.RowSize()+2*g.cfg.M*4+slotWords*4)
+	slots := g.arenaSlots(least, uint64(g.cfg.MaxSlots), g.SlotBytes())
 	for {
-		a, err := newArena(uint32(slots), g.codec.RowSize(), g.cfg.M, g.towersFor(slots))
+		a, err := newArena(uint32(slots), g.codec.RowSize(), g.sketchSize(), g.cfg.M, g.towersFor(slots))
 		if err == nil || slots == least {
 			return a, err
 		}

@@ -44,6 +44,7 @@ func (g *Graph) Insert(slot uint32, v []float32) error {
 	s := acquire()
 	defer s.release()
 	s.begin(g)
+	s.writeSketch(slot)
 	s.insert(slot, level, true)
 	s.survey(slot)
 	if old := atomic.OrUint32(&a.states[slot], linked); old&dead == 0 {
@@ -159,11 +160,15 @@ func (s *searcher) plan(slot uint32, level int) bool {
 	walked := goal{k: min(s.arena.m, ef), depth: ef, ef: (ef + insertReach - 1) / insertReach}
 	walked.ef = max(walked.ef, walked.k)
 	highest := min(level, s.top())
+	if highest == 0 {
+		walked = s.compareSketches(walked)
+	}
 	nearest := s.descend(highest)
 	s.sampleDistant(slot, &see)
 	for l := highest; l >= 0; l-- {
 		s.start(walked, nearest, l)
 		s.walk(l)
+		s.endSketches(walked)
 		nearest = s.pool.keys[0] &^ expandedBit
 		if l == 0 {
 			s.graph.growth.learn(s.graph.codec, &s.query, s.pool.keys[:min(walked.ef, len(s.pool.keys))])
@@ -206,7 +211,7 @@ func (s *searcher) sampleDistant(slot uint32, see *visibility) {
 		}
 	}
 	s.batch = s.slots
-	s.score()
+	s.scoreBy(&s.query)
 	s.distant = s.distant[:0]
 	for i, d := range s.scores {
 		s.distant = append(s.distant, key(d, s.batch[i]))
@@ -253,13 +258,8 @@ func (s *searcher) choose(node uint32, keys []uint64, width int) []uint64 {
 		if n == len(keys) || n == width {
 			break
 		}
-		s.slots = s.slots[:0]
-		for _, k := range keys[n:] {
-			s.slots = append(s.slots, keySlot(k))
-		}
-		s.batch = s.slots
 		s.graph.codec.QueryFromRow(&s.pivot, s.arena.code(pivot))
-		s.scoreBy(&s.pivot)
+		s.scoreKeys(&s.pivot, keys[n:])
 		kept := n
 		for i, k := range keys[n:] {
 			if s.scores[i] >= keyDistance(k) {

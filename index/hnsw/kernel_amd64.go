@@ -97,11 +97,14 @@ func (s *searcher) walkBase() bool {
 	}
 	s.scores = s.scores[:width+hopSlack]
 	codes, add := s.query.Operands()
+	run := hopKernel(simd.Chosen, scalar.Distance())
+	if s.sketching {
+		codes, run = s.query.SketchOperand(), sketchHopAVX512
+	}
 	h := &s.hop
 	*h = hop{links: &a.base[0], linkBytes: 4 * width, width: width, words: &v.words[0], limit: uint64(s.limit),
-		codes: &a.codes[0], rowSize: a.rowSize, lines: s.fetch.lines, query: &codes[0], add: int64(add),
+		codes: &s.fetch.codes[0], rowSize: s.fetch.size, lines: s.fetch.lines, query: &codes[0], add: int64(add),
 		keys: &p.memory[poolFront], capacity: p.capacity, scores: &s.scores[0]}
-	run := hopKernel(simd.Chosen, scalar.Distance())
 	for {
 		k, ok := p.peek()
 		if !ok || k > s.reach.limit {

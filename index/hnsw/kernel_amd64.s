@@ -1604,3 +1604,374 @@ done:
 
 none:
 	RET
+
+// func sketchHopAVX512(h *byte)
+// Requires: AVX, AVX2, AVX512BW, AVX512DQ, AVX512F, BMI, BMI2, CMOV, MMX+, POPCNT
+TEXT ·sketchHopAVX512(SB), NOSPLIT, $0-8
+	MOVQ  h+0(FP), AX
+	MOVQ  104(AX), AX
+	MOVQ  h+0(FP), CX
+	MOVQ  128(CX), CX
+	MOVQ  h+0(FP), DX
+	MOVQ  8(DX), DX
+	IMULQ DX, CX
+	MOVQ  h+0(FP), DX
+	MOVQ  (DX), DX
+	ADDQ  DX, CX
+	MOVQ  h+0(FP), DX
+	MOVQ  16(DX), DX
+	MOVQ  h+0(FP), BX
+	MOVQ  24(BX), BX
+	MOVQ  h+0(FP), SI
+	MOVQ  32(SI), SI
+	XORL  DI, DI
+
+visit:
+	MOVL (CX), R8
+	ADDQ $0x04, CX
+	CMPL R8, SI
+	JAE  visitBeyond
+	MOVL R8, R9
+	SHRL $0x06, R9
+	MOVQ (BX)(R9*8), R10
+	MOVL R8, (AX)(DI*4)
+	BTSQ R8, R10
+	MOVQ R10, (BX)(R9*8)
+	CMC
+	ADCQ $0x00, DI
+
+visitNext:
+	DECQ DX
+	JNZ  visit
+	JMP  visitDone
+
+visitBeyond:
+	CMPL R8, $-1
+	JNE  visitNext
+
+visitDone:
+	MOVQ  h+0(FP), CX
+	MOVQ  DI, 144(CX)
+	MOVQ  $+2147483647, DX
+	MOVQ  DX, 152(CX)
+	TESTQ DI, DI
+	JZ    none
+	MOVQ  h+0(FP), CX
+	MOVQ  40(CX), CX
+	MOVQ  h+0(FP), DX
+	MOVQ  48(DX), DX
+	MOVQ  h+0(FP), BX
+	MOVQ  56(BX), BX
+	XORL  SI, SI
+	JMP   prefetchMore
+
+prefetch:
+	MOVL  (AX)(SI*4), R8
+	IMULQ DX, R8
+	ADDQ  CX, R8
+	MOVQ  BX, R9
+
+prefetchLine:
+	PREFETCHT0 (R8)
+	ADDQ       $0x40, R8
+	DECQ       R9
+	JNZ        prefetchLine
+	INCQ       SI
+
+prefetchMore:
+	CMPQ  SI, DI
+	JLT   prefetch
+	MOVQ  h+0(FP), AX
+	MOVQ  136(AX), AX
+	CMPL  AX, $-1
+	JEQ   fetched
+	MOVQ  h+0(FP), CX
+	MOVQ  96(CX), CX
+	MOVQ  h+0(FP), DX
+	MOVQ  8(DX), DX
+	IMULQ DX, AX
+	MOVQ  h+0(FP), DX
+	MOVQ  (DX), DX
+	ADDQ  DX, AX
+	MOVQ  h+0(FP), DX
+	MOVQ  16(DX), DX
+	MOVQ  h+0(FP), BX
+	MOVQ  24(BX), BX
+	MOVQ  h+0(FP), SI
+	MOVQ  32(SI), SI
+	XORL  DI, DI
+
+peek:
+	MOVL (AX), R8
+	ADDQ $0x04, AX
+	CMPL R8, SI
+	JAE  peekBeyond
+	MOVL R8, R9
+	SHRL $0x06, R9
+	MOVQ (BX)(R9*8), R9
+	MOVL R8, (CX)(DI*4)
+	BTQ  R8, R9
+	CMC
+	ADCQ $0x00, DI
+
+peekNext:
+	DECQ DX
+	JNZ  peek
+	JMP  peekDone
+
+peekBeyond:
+	CMPL R8, $-1
+	JNE  peekNext
+
+peekDone:
+	MOVQ h+0(FP), AX
+	MOVQ 40(AX), AX
+	MOVQ h+0(FP), DX
+	MOVQ 48(DX), DX
+	MOVQ h+0(FP), BX
+	MOVQ 56(BX), BX
+	XORL SI, SI
+	JMP  fetchMore
+
+fetch:
+	MOVL  (CX)(SI*4), R8
+	IMULQ DX, R8
+	ADDQ  AX, R8
+	MOVQ  BX, R9
+
+fetchLine:
+	PREFETCHT0 (R8)
+	ADDQ       $0x40, R8
+	DECQ       R9
+	JNZ        fetchLine
+	INCQ       SI
+
+fetchMore:
+	CMPQ SI, DI
+	JLT  fetch
+
+fetched:
+	MOVQ         h+0(FP), AX
+	MOVQ         144(AX), AX
+	MOVQ         h+0(FP), CX
+	MOVQ         104(CX), CX
+	MOVQ         h+0(FP), DX
+	MOVQ         96(DX), DX
+	MOVQ         h+0(FP), BX
+	MOVQ         40(BX), BX
+	MOVQ         h+0(FP), SI
+	MOVQ         48(SI), SI
+	MOVQ         h+0(FP), DI
+	MOVQ         64(DI), DI
+	MOVQ         h+0(FP), R8
+	MOVQ         72(R8), R8
+	MOVL         -4(CX)(AX*4), R9
+	MOVL         R9, (CX)(AX*4)
+	MOVL         R9, 4(CX)(AX*4)
+	MOVL         R9, 8(CX)(AX*4)
+	VMOVD        R8, X0
+	VPBROADCASTD X0, X0
+
+four:
+	MOVL   (CX), R8
+	IMULQ  SI, R8
+	ADDQ   BX, R8
+	MOVL   4(CX), R9
+	IMULQ  SI, R9
+	ADDQ   BX, R9
+	MOVL   8(CX), R10
+	IMULQ  SI, R10
+	ADDQ   BX, R10
+	MOVL   12(CX), R11
+	IMULQ  SI, R11
+	ADDQ   BX, R11
+	VPXORD Z1, Z1, Z1
+	VPXORD Z2, Z2, Z2
+	VPXORD Z3, Z3, Z3
+	VPXORD Z4, Z4, Z4
+	XORL   R12, R12
+
+block:
+	MOVL          $0x0f0f0f0f, R13
+	VMOVD         R13, X0
+	VPBROADCASTD  X0, Z0
+	MOVL          $0x00010001, R13
+	VMOVD         R13, X5
+	VPBROADCASTD  X5, Z5
+	VMOVDQU8      (R8)(R12*1), Z6
+	VPSRLW        $0x04, Z6, Z7
+	VPANDD        Z0, Z6, Z6
+	VPANDD        Z0, Z7, Z7
+	VPMADDUBSW    (DI)(R12*2), Z6, Z6
+	VPMADDUBSW    64(DI)(R12*2), Z7, Z7
+	VPADDW        Z7, Z6, Z6
+	VPMADDWD      Z5, Z6, Z6
+	VPADDD        Z6, Z1, Z1
+	VMOVDQU8      (R9)(R12*1), Z6
+	VPSRLW        $0x04, Z6, Z7
+	VPANDD        Z0, Z6, Z6
+	VPANDD        Z0, Z7, Z7
+	VPMADDUBSW    (DI)(R12*2), Z6, Z6
+	VPMADDUBSW    64(DI)(R12*2), Z7, Z7
+	VPADDW        Z7, Z6, Z6
+	VPMADDWD      Z5, Z6, Z6
+	VPADDD        Z6, Z2, Z2
+	VMOVDQU8      (R10)(R12*1), Z6
+	VPSRLW        $0x04, Z6, Z7
+	VPANDD        Z0, Z6, Z6
+	VPANDD        Z0, Z7, Z7
+	VPMADDUBSW    (DI)(R12*2), Z6, Z6
+	VPMADDUBSW    64(DI)(R12*2), Z7, Z7
+	VPADDW        Z7, Z6, Z6
+	VPMADDWD      Z5, Z6, Z6
+	VPADDD        Z6, Z3, Z3
+	VMOVDQU8      (R11)(R12*1), Z6
+	VPSRLW        $0x04, Z6, Z7
+	VPANDD        Z0, Z6, Z6
+	VPANDD        Z0, Z7, Z7
+	VPMADDUBSW    (DI)(R12*2), Z6, Z6
+	VPMADDUBSW    64(DI)(R12*2), Z7, Z7
+	VPADDW        Z7, Z6, Z6
+	VPMADDWD      Z5, Z6, Z6
+	VPADDD        Z6, Z4, Z4
+	ADDQ          $0x40, R12
+	CMPQ          R12, SI
+	JL            block
+	VEXTRACTI64X4 $0x01, Z1, Y0
+	VPADDD        Y1, Y0, Y0
+	VEXTRACTI64X4 $0x01, Z2, Y5
+	VPADDD        Y2, Y5, Y5
+	VEXTRACTI64X4 $0x01, Z3, Y6
+	VPADDD        Y3, Y6, Y6
+	VEXTRACTI64X4 $0x01, Z4, Y7
+	VPADDD        Y4, Y7, Y7
+	VPHADDD       Y5, Y0, Y0
+	VPHADDD       Y7, Y6, Y6
+	VPHADDD       Y6, Y0, Y0
+	VEXTRACTI128  $0x01, Y0, X5
+	VPADDD        X0, X5, X5
+	VMOVQ         -8(R8)(R12*1), X0
+	VPINSRQ       $0x01, -8(R9)(R12*1), X0, X0
+	VMOVQ         -8(R10)(R12*1), X6
+	VPINSRQ       $0x01, -8(R11)(R12*1), X6, X6
+	VSHUFPS       $0x88, X6, X0, X7
+	VSHUFPS       $0xdd, X6, X0, X0
+	VCVTDQ2PS     X5, X5
+	VBROADCASTSS  (DI)(R12*2), X6
+	VSUBPS        X6, X5, X5
+	VBROADCASTSS  4(DI)(R12*2), X6
+	VMULPS        X6, X5, X5
+	VMULPS        X0, X5, X5
+	VBROADCASTSS  8(DI)(R12*2), X0
+	VMULPS        X0, X7, X7
+	VBROADCASTSS  12(DI)(R12*2), X0
+	VADDPS        X0, X7, X7
+	VADDPS        X7, X5, X5
+	VCVTTPS2DQ    X5, X5
+	VMOVDQU       X5, (DX)
+	ADDQ          $0x10, CX
+	ADDQ          $0x10, DX
+	SUBQ          $0x04, AX
+	JG            four
+	MOVQ          h+0(FP), AX
+	MOVQ          112(AX), AX
+	MOVQ          h+0(FP), CX
+	MOVQ          80(CX), CX
+	MOVQ          h+0(FP), DX
+	MOVQ          88(DX), DX
+	MOVQ          h+0(FP), BX
+	MOVQ          120(BX), BX
+	MOVQ          h+0(FP), SI
+	MOVQ          104(SI), SI
+	MOVQ          h+0(FP), DI
+	MOVQ          96(DI), DI
+	MOVQ          h+0(FP), R8
+	MOVQ          144(R8), R8
+	MOVQ          h+0(FP), R9
+	MOVQ          (R9), R9
+	MOVQ          h+0(FP), R10
+	MOVQ          8(R10), R10
+	MOVQ          $+2147483647, R11
+
+keys:
+	TESTQ        R8, R8
+	JLE          done
+	MOVL         $+16, R12
+	CMPQ         R8, $0x10
+	CMOVLLT      R8, R12
+	MOVL         $-1, R13
+	BZHIL        R12, R13, R13
+	KMOVW        R13, K1
+	VMOVDQU32.Z  (DI), K1, Z0
+	MOVQ         BX, R12
+	SHRQ         $0x20, R12
+	BTCL         $0x1f, R12
+	VPBROADCASTD R12, Z1
+	VPCMPD       $0x02, Z1, Z0, K1, K1
+	KMOVW        K1, R12
+	TESTL        R12, R12
+	JZ           next
+
+candidate:
+	TZCNTL       R12, R13
+	MOVL         (DI)(R13*4), R14
+	MOVL         (SI)(R13*4), R13
+	BTCL         $0x1f, R14
+	SHLQ         $0x20, R14
+	LEAQ         (R14)(R13*2), R14
+	CMPQ         R14, BX
+	JAE          rejected
+	IMULQ        R10, R13
+	PREFETCHT0   (R9)(R13*1)
+	PREFETCHT0   64(R9)(R13*1)
+	VPBROADCASTQ R14, Z0
+	LEAQ         (CX)(AX*8), R13
+
+shift:
+	VMOVDQU64 -64(R13), Z1
+	VPCMPUQ   $0x06, Z0, Z1, K1
+	VMOVDQU64 Z1, K1, -56(R13)
+	KMOVB     K1, R15
+	CMPL      R15, $0xff
+	JNE       place
+	SUBQ      $0x40, R13
+	JMP       shift
+
+place:
+	POPCNTL R15, R15
+	NEGQ    R15
+	LEAQ    (R13)(R15*8), R13
+	MOVQ    R14, (R13)
+	SUBQ    CX, R13
+	SHRQ    $0x03, R13
+	CMPQ    R13, R11
+	CMOVQLT R13, R11
+	CMPQ    AX, DX
+	JGE     full
+	INCQ    AX
+	CMPQ    AX, DX
+	JLT     rejected
+
+full:
+	MOVQ    -8(CX)(AX*8), R13
+	CMPQ    R13, BX
+	CMOVQCS R13, BX
+
+rejected:
+	BLSRL R12, R12
+	JNZ   candidate
+
+next:
+	ADDQ $0x40, DI
+	ADDQ $0x40, SI
+	SUBQ $0x10, R8
+	JMP  keys
+
+done:
+	VZEROUPPER
+	MOVQ h+0(FP), CX
+	MOVQ AX, 112(CX)
+	MOVQ R11, 152(CX)
+
+none:
+	RET

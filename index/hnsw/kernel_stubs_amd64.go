@@ -53,3 +53,9 @@ func euclidHopVNNI(h *byte)
 //
 //go:noescape
 func euclidHopAVX512(h *byte)
+
+// sketchHopAVX512 runs one step of a walk: it visits a node's links, compares the new ones with the
+// query by package quant's sketch, and inserts the near ones into the keys. See type hop.
+//
+//go:noescape
+func sketchHopAVX512(h *byte)

@@ -53,7 +53,7 @@ type Params struct {
 // Work holds the statistics of a search.
 type Work struct {
 	Plan Plan // the plan that led to the answer
-	Rows int  // codes compared, including those by abandoned plans
+	Rows int  // codes and sketches compared, including those by abandoned plans
 }
 
 // Plan is a way to search.
@@ -205,6 +205,9 @@ type searcher struct {
 	fetch fetcher
 	own   []byte // the query's own code, see codeTable; nil: unknown
 
+	sketching   bool  // the walk compares sketches instead of codes
+	ownEstimate int32 // while sketching: the estimate for a node with the query's own code
+
 	query   quant.Query // the vector searched for
 	pool    pool
 	reach   reach
@@ -263,7 +266,7 @@ func (s *searcher) begin(g *Graph) bool {
 		return false
 	}
 	s.limit = min(g.high.Load(), s.arena.slots)
-	s.fetch = fetcher{codes: s.arena.codes, size: s.arena.rowSize, lines: min(s.arena.rowSize/cacheLine, fetchLines)}
+	s.compareCodes()
 	return s.entry != noEntry
 }
 
@@ -301,15 +304,37 @@ func (s *searcher) descend(layer int) uint64 {
 }
 
 // score computes the distances between the query and the batch.
-func (s *searcher) score() { s.scoreBy(&s.query) }
+func (s *searcher) score() {
+	if s.sketching {
+		s.graph.sketcher.Estimates(s.batchScores(), &s.query, s.arena.sketches, s.batch)
+	} else {
+		s.scoreBy(&s.query)
+	}
+}
 
+// scoreBy computes the distances between q and the codes of the batch.
 func (s *searcher) scoreBy(q *quant.Query) {
+	s.graph.codec.Distances(s.batchScores(), q, s.arena.codes, s.batch)
+}
+
+// scoreKeys makes the nodes of the keys the batch, and calls scoreBy.
+func (s *searcher) scoreKeys(q *quant.Query, keys []uint64) {
+	s.slots = s.slots[:0]
+	for _, k := range keys {
+		s.slots = append(s.slots, keySlot(k))
+	}
+	s.batch = s.slots
+	s.scoreBy(q)
+}
+
+// batchScores makes room for the scores of the batch, and counts them as work.
+func (s *searcher) batchScores() []int32 {
 	if n := len(s.batch); n > cap(s.scores) {
 		s.scores = make([]int32, n, 2*n)
 	}
 	s.scores = s.scores[:len(s.batch)]
 	s.work.Rows += len(s.batch)
-	s.graph.codec.Distances(s.scores, q, s.arena.codes, s.batch)
+	return s.scores
 }
 
 // start begins a walk on a layer at the nearest node known so far.

@@ -71,7 +71,8 @@ const (
 	binaryVersion  = 3
 	productVersion = 5
 
-	scalarVersionEarlier = 4 // has no tolerance
+	scalarVersionEarlier  = 4 // has no tolerance
+	scalarVersionSketches = 7 // has a Sketcher
 )
 
 // Decode reads a codec from the binary form that AppendBinary has written. b must contain nothing
@@ -83,7 +84,7 @@ func Decode(b []byte) (Codec, error) {
 	switch b[0] {
 	case scalarVersionEarlier:
 		return decodeEarlierScalar(b)
-	case scalarVersion:
+	case scalarVersion, scalarVersionSketches:
 		return DecodeScalar(b)
 	case float32Version:
 		return DecodeFloat32(b)

@@ -17,3 +17,11 @@ func (s *Scalar) codesAt(l simd.Level, row []byte, v []float32, inverse float32)
 	}
 	codesAVX512(&row[0], &v[0], len(v), unsafe.SliceData(s.center), inverse, float32(s.limit))
 }
+
+// squaresAt does the same as squaresPortable, with the kernel of level l.
+func squaresAt(l simd.Level, codes []byte, bias byte) int32 {
+	if l == simd.Go {
+		return squaresPortable(codes, bias)
+	}
+	return squaresAVX2(&codes[0], len(codes), bias)
+}

@@ -8,3 +8,6 @@ import "github.com/vectord/vectord/index/simd"
 func (s *Scalar) codesAt(_ simd.Level, row []byte, v []float32, inverse float32) {
 	s.codesPortable(row, v, inverse)
 }
+
+// squaresAt is documented in codes_amd64.go.
+func squaresAt(_ simd.Level, codes []byte, bias byte) int32 { return squaresPortable(codes, bias) }

@@ -14,6 +14,8 @@ import (
 //
 //	Scalar:  version u8 = 6, distance u8, dim u32, scale f32, quantile f32, tolerance f32,
 //	         for Euclid and Manhattan: center f32[dim]
+//	         With a Sketcher, the version is 7, and these follow: size of a sketch u32,
+//	         step of the axes f32, rows of the axes and of their center u8[2*size+1][size of a row]
 //	Float32: version u8 = 2, distance u8, dim u32
 //	Binary:  version u8 = 3, distance u8, dim u32, center f32[dim]
 //	Product: version u8 = 5, distance u8, dim u32, compression u8,
@@ -80,15 +82,24 @@ func decodeCenter(b []byte, dim int) ([]float32, error) {
 
 // AppendBinary appends the binary form of the Scalar to dst.
 func (s *Scalar) AppendBinary(dst []byte) []byte {
+	version := len(dst)
 	dst = appendShape(dst, scalarVersion, s.distance, s.dim)
-	dst = appendFloats(dst, []float32{s.scale, s.quantile, s.tolerance})
-	return appendFloats(dst, s.center)
+	dst = appendFloats(appendFloats(dst, []float32{s.scale, s.quantile, s.tolerance}), s.center)
+	if s.sketcher != nil {
+		dst[version] = scalarVersionSketches
+		dst = s.sketcher.appendBinary(dst)
+	}
+	return dst
 }
 
 // DecodeScalar reads a Scalar from the form that AppendBinary has written. b must contain nothing
 // else. If the form is not valid, the error says why.
 func DecodeScalar(b []byte) (*Scalar, error) {
-	d, dim, err := decodeShape(b, scalarVersion, scalarHeader)
+	version := byte(scalarVersion)
+	if len(b) > 0 && b[0] == scalarVersionSketches {
+		version = scalarVersionSketches
+	}
+	d, dim, err := decodeShape(b, version, scalarHeader)
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +119,11 @@ func DecodeScalar(b []byte) (*Scalar, error) {
 	if centered(d) {
 		centerDim = dim
 	}
-	center, err := decodeCenter(b[scalarHeader:], centerDim)
+	end := len(b)
+	if version == scalarVersionSketches {
+		end = min(end, scalarHeader+float32Bytes*centerDim)
+	}
+	center, err := decodeCenter(b[scalarHeader:end], centerDim)
 	if err != nil {
 		return nil, err
 	}
@@ -117,6 +132,11 @@ func DecodeScalar(b []byte) (*Scalar, error) {
 	}
 	s := newScalar(d, dim, scale, center)
 	s.quantile, s.tolerance = quantile, tolerance
+	if version == scalarVersionSketches {
+		if s.sketcher, err = decodeSketcher(s, b[end:]); err != nil {
+			return nil, err
+		}
+	}
 	return s, nil
 }
 

@@ -1141,6 +1141,439 @@ done:
 	VZEROUPPER
 	RET
 
+// func sketchAVX512(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *uint32)
+// Requires: AVX, AVX2, AVX512BW, AVX512F, MMX+
+TEXT ·sketchAVX512(SB), NOSPLIT, $0-48
+	MOVQ dst+0(FP), AX
+	MOVQ n+8(FP), CX
+	MOVQ query+16(FP), DX
+	MOVQ rows+24(FP), BX
+	MOVQ rowSize+32(FP), SI
+	MOVQ slots+40(FP), DI
+	CMPQ CX, $0x04
+	JL   rest
+
+four:
+	MOVL       (DI), R8
+	IMULQ      SI, R8
+	ADDQ       BX, R8
+	MOVL       4(DI), R9
+	IMULQ      SI, R9
+	ADDQ       BX, R9
+	MOVL       8(DI), R10
+	IMULQ      SI, R10
+	ADDQ       BX, R10
+	MOVL       12(DI), R11
+	IMULQ      SI, R11
+	ADDQ       BX, R11
+	CMPQ       CX, $0x08
+	JL         prefetched
+	MOVL       16(DI), R12
+	IMULQ      SI, R12
+	PREFETCHT0 (BX)(R12*1)
+	PREFETCHT0 64(BX)(R12*1)
+	MOVL       20(DI), R12
+	IMULQ      SI, R12
+	PREFETCHT0 (BX)(R12*1)
+	PREFETCHT0 64(BX)(R12*1)
+	MOVL       24(DI), R12
+	IMULQ      SI, R12
+	PREFETCHT0 (BX)(R12*1)
+	PREFETCHT0 64(BX)(R12*1)
+	MOVL       28(DI), R12
+	IMULQ      SI, R12
+	PREFETCHT0 (BX)(R12*1)
+	PREFETCHT0 64(BX)(R12*1)
+
+prefetched:
+	VPXORD Z0, Z0, Z0
+	VPXORD Z1, Z1, Z1
+	VPXORD Z2, Z2, Z2
+	VPXORD Z3, Z3, Z3
+	XORL   R12, R12
+
+block4:
+	MOVL          $0x0f0f0f0f, R13
+	VMOVD         R13, X4
+	VPBROADCASTD  X4, Z4
+	MOVL          $0x00010001, R13
+	VMOVD         R13, X6
+	VPBROADCASTD  X6, Z6
+	VMOVDQU8      (R8)(R12*1), Z7
+	VPSRLW        $0x04, Z7, Z8
+	VPANDD        Z4, Z7, Z7
+	VPANDD        Z4, Z8, Z8
+	VPMADDUBSW    (DX)(R12*2), Z7, Z7
+	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
+	VPADDW        Z8, Z7, Z7
+	VPMADDWD      Z6, Z7, Z7
+	VPADDD        Z7, Z0, Z0
+	VMOVDQU8      (R9)(R12*1), Z7
+	VPSRLW        $0x04, Z7, Z8
+	VPANDD        Z4, Z7, Z7
+	VPANDD        Z4, Z8, Z8
+	VPMADDUBSW    (DX)(R12*2), Z7, Z7
+	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
+	VPADDW        Z8, Z7, Z7
+	VPMADDWD      Z6, Z7, Z7
+	VPADDD        Z7, Z1, Z1
+	VMOVDQU8      (R10)(R12*1), Z7
+	VPSRLW        $0x04, Z7, Z8
+	VPANDD        Z4, Z7, Z7
+	VPANDD        Z4, Z8, Z8
+	VPMADDUBSW    (DX)(R12*2), Z7, Z7
+	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
+	VPADDW        Z8, Z7, Z7
+	VPMADDWD      Z6, Z7, Z7
+	VPADDD        Z7, Z2, Z2
+	VMOVDQU8      (R11)(R12*1), Z7
+	VPSRLW        $0x04, Z7, Z8
+	VPANDD        Z4, Z7, Z7
+	VPANDD        Z4, Z8, Z8
+	VPMADDUBSW    (DX)(R12*2), Z7, Z7
+	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
+	VPADDW        Z8, Z7, Z7
+	VPMADDWD      Z6, Z7, Z7
+	VPADDD        Z7, Z3, Z3
+	ADDQ          $0x40, R12
+	CMPQ          R12, SI
+	JL            block4
+	VEXTRACTI64X4 $0x01, Z0, Y4
+	VPADDD        Y0, Y4, Y4
+	VEXTRACTI64X4 $0x01, Z1, Y6
+	VPADDD        Y1, Y6, Y6
+	VEXTRACTI64X4 $0x01, Z2, Y7
+	VPADDD        Y2, Y7, Y7
+	VEXTRACTI64X4 $0x01, Z3, Y8
+	VPADDD        Y3, Y8, Y8
+	VPHADDD       Y6, Y4, Y4
+	VPHADDD       Y8, Y7, Y7
+	VPHADDD       Y7, Y4, Y4
+	VEXTRACTI128  $0x01, Y4, X6
+	VPADDD        X4, X6, X6
+	VMOVQ         -8(R8)(R12*1), X4
+	VPINSRQ       $0x01, -8(R9)(R12*1), X4, X4
+	VMOVQ         -8(R10)(R12*1), X7
+	VPINSRQ       $0x01, -8(R11)(R12*1), X7, X7
+	VSHUFPS       $0x88, X7, X4, X8
+	VSHUFPS       $0xdd, X7, X4, X4
+	VCVTDQ2PS     X6, X6
+	VBROADCASTSS  (DX)(R12*2), X7
+	VSUBPS        X7, X6, X6
+	VBROADCASTSS  4(DX)(R12*2), X7
+	VMULPS        X7, X6, X6
+	VMULPS        X4, X6, X6
+	VBROADCASTSS  8(DX)(R12*2), X4
+	VMULPS        X4, X8, X8
+	VBROADCASTSS  12(DX)(R12*2), X4
+	VADDPS        X4, X8, X8
+	VADDPS        X8, X6, X6
+	VCVTTPS2DQ    X6, X6
+	VMOVDQU       X6, (AX)
+	ADDQ          $0x10, AX
+	ADDQ          $0x10, DI
+	SUBQ          $0x04, CX
+	CMPQ          CX, $0x04
+	JGE           four
+
+rest:
+	TESTQ CX, CX
+	JZ    done
+
+one:
+	MOVL   (DI), R8
+	IMULQ  SI, R8
+	ADDQ   BX, R8
+	VPXORD Z5, Z5, Z5
+	XORL   R9, R9
+
+block1:
+	MOVL          $0x0f0f0f0f, R10
+	VMOVD         R10, X0
+	VPBROADCASTD  X0, Z0
+	MOVL          $0x00010001, R10
+	VMOVD         R10, X1
+	VPBROADCASTD  X1, Z1
+	VMOVDQU8      (R8)(R9*1), Z2
+	VPSRLW        $0x04, Z2, Z3
+	VPANDD        Z0, Z2, Z2
+	VPANDD        Z0, Z3, Z3
+	VPMADDUBSW    (DX)(R9*2), Z2, Z2
+	VPMADDUBSW    64(DX)(R9*2), Z3, Z3
+	VPADDW        Z3, Z2, Z2
+	VPMADDWD      Z1, Z2, Z2
+	VPADDD        Z2, Z5, Z5
+	ADDQ          $0x40, R9
+	CMPQ          R9, SI
+	JL            block1
+	VEXTRACTI64X4 $0x01, Z5, Y0
+	VPADDD        Y5, Y0, Y0
+	VPHADDD       Y0, Y0, Y0
+	VPHADDD       Y0, Y0, Y0
+	VEXTRACTI128  $0x01, Y0, X1
+	VPADDD        X0, X1, X1
+	VMOVQ         -8(R8)(R9*1), X0
+	VPINSRQ       $0x01, -8(R8)(R9*1), X0, X0
+	VMOVQ         -8(R8)(R9*1), X2
+	VPINSRQ       $0x01, -8(R8)(R9*1), X2, X2
+	VSHUFPS       $0x88, X2, X0, X3
+	VSHUFPS       $0xdd, X2, X0, X0
+	VCVTDQ2PS     X1, X1
+	VBROADCASTSS  (DX)(R9*2), X2
+	VSUBPS        X2, X1, X1
+	VBROADCASTSS  4(DX)(R9*2), X2
+	VMULPS        X2, X1, X1
+	VMULPS        X0, X1, X1
+	VBROADCASTSS  8(DX)(R9*2), X0
+	VMULPS        X0, X3, X3
+	VBROADCASTSS  12(DX)(R9*2), X0
+	VADDPS        X0, X3, X3
+	VADDPS        X3, X1, X1
+	VCVTTPS2DQ    X1, X1
+	VMOVD         X1, (AX)
+	ADDQ          $0x04, AX
+	ADDQ          $0x04, DI
+	DECQ          CX
+	JNZ           one
+
+done:
+	VZEROUPPER
+	RET
+
+// func sketchAVX2(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *uint32)
+// Requires: AVX, AVX2, MMX+
+TEXT ·sketchAVX2(SB), NOSPLIT, $0-48
+	MOVQ dst+0(FP), AX
+	MOVQ n+8(FP), CX
+	MOVQ query+16(FP), DX
+	MOVQ rows+24(FP), BX
+	MOVQ rowSize+32(FP), SI
+	MOVQ slots+40(FP), DI
+	CMPQ CX, $0x04
+	JL   rest
+
+four:
+	MOVL       (DI), R8
+	IMULQ      SI, R8
+	ADDQ       BX, R8
+	MOVL       4(DI), R9
+	IMULQ      SI, R9
+	ADDQ       BX, R9
+	MOVL       8(DI), R10
+	IMULQ      SI, R10
+	ADDQ       BX, R10
+	MOVL       12(DI), R11
+	IMULQ      SI, R11
+	ADDQ       BX, R11
+	CMPQ       CX, $0x08
+	JL         prefetched
+	MOVL       16(DI), R12
+	IMULQ      SI, R12
+	PREFETCHT0 (BX)(R12*1)
+	PREFETCHT0 64(BX)(R12*1)
+	MOVL       20(DI), R12
+	IMULQ      SI, R12
+	PREFETCHT0 (BX)(R12*1)
+	PREFETCHT0 64(BX)(R12*1)
+	MOVL       24(DI), R12
+	IMULQ      SI, R12
+	PREFETCHT0 (BX)(R12*1)
+	PREFETCHT0 64(BX)(R12*1)
+	MOVL       28(DI), R12
+	IMULQ      SI, R12
+	PREFETCHT0 (BX)(R12*1)
+	PREFETCHT0 64(BX)(R12*1)
+
+prefetched:
+	VPXOR Y0, Y0, Y0
+	VPXOR Y1, Y1, Y1
+	VPXOR Y2, Y2, Y2
+	VPXOR Y3, Y3, Y3
+	XORL  R12, R12
+
+block4:
+	MOVL         $0x0f0f0f0f, R13
+	VMOVD        R13, X4
+	VPBROADCASTD X4, Y4
+	MOVL         $0x00010001, R13
+	VMOVD        R13, X5
+	VPBROADCASTD X5, Y5
+	VMOVDQU      (R8)(R12*1), Y6
+	VPSRLW       $0x04, Y6, Y7
+	VPAND        Y4, Y6, Y6
+	VPAND        Y4, Y7, Y7
+	VPMADDUBSW   (DX)(R12*2), Y6, Y6
+	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
+	VPADDW       Y7, Y6, Y6
+	VPMADDWD     Y5, Y6, Y6
+	VPADDD       Y6, Y0, Y0
+	VMOVDQU      (R9)(R12*1), Y6
+	VPSRLW       $0x04, Y6, Y7
+	VPAND        Y4, Y6, Y6
+	VPAND        Y4, Y7, Y7
+	VPMADDUBSW   (DX)(R12*2), Y6, Y6
+	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
+	VPADDW       Y7, Y6, Y6
+	VPMADDWD     Y5, Y6, Y6
+	VPADDD       Y6, Y1, Y1
+	VMOVDQU      (R10)(R12*1), Y6
+	VPSRLW       $0x04, Y6, Y7
+	VPAND        Y4, Y6, Y6
+	VPAND        Y4, Y7, Y7
+	VPMADDUBSW   (DX)(R12*2), Y6, Y6
+	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
+	VPADDW       Y7, Y6, Y6
+	VPMADDWD     Y5, Y6, Y6
+	VPADDD       Y6, Y2, Y2
+	VMOVDQU      (R11)(R12*1), Y6
+	VPSRLW       $0x04, Y6, Y7
+	VPAND        Y4, Y6, Y6
+	VPAND        Y4, Y7, Y7
+	VPMADDUBSW   (DX)(R12*2), Y6, Y6
+	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
+	VPADDW       Y7, Y6, Y6
+	VPMADDWD     Y5, Y6, Y6
+	VPADDD       Y6, Y3, Y3
+	VMOVDQU      32(R8)(R12*1), Y6
+	VPSRLW       $0x04, Y6, Y7
+	VPAND        Y4, Y6, Y6
+	VPAND        Y4, Y7, Y7
+	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
+	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
+	VPADDW       Y7, Y6, Y6
+	VPMADDWD     Y5, Y6, Y6
+	VPADDD       Y6, Y0, Y0
+	VMOVDQU      32(R9)(R12*1), Y6
+	VPSRLW       $0x04, Y6, Y7
+	VPAND        Y4, Y6, Y6
+	VPAND        Y4, Y7, Y7
+	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
+	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
+	VPADDW       Y7, Y6, Y6
+	VPMADDWD     Y5, Y6, Y6
+	VPADDD       Y6, Y1, Y1
+	VMOVDQU      32(R10)(R12*1), Y6
+	VPSRLW       $0x04, Y6, Y7
+	VPAND        Y4, Y6, Y6
+	VPAND        Y4, Y7, Y7
+	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
+	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
+	VPADDW       Y7, Y6, Y6
+	VPMADDWD     Y5, Y6, Y6
+	VPADDD       Y6, Y2, Y2
+	VMOVDQU      32(R11)(R12*1), Y6
+	VPSRLW       $0x04, Y6, Y7
+	VPAND        Y4, Y6, Y6
+	VPAND        Y4, Y7, Y7
+	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
+	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
+	VPADDW       Y7, Y6, Y6
+	VPMADDWD     Y5, Y6, Y6
+	VPADDD       Y6, Y3, Y3
+	ADDQ         $0x40, R12
+	CMPQ         R12, SI
+	JL           block4
+	VPHADDD      Y1, Y0, Y0
+	VPHADDD      Y3, Y2, Y2
+	VPHADDD      Y2, Y0, Y0
+	VEXTRACTI128 $0x01, Y0, X1
+	VPADDD       X0, X1, X1
+	VMOVQ        -8(R8)(R12*1), X0
+	VPINSRQ      $0x01, -8(R9)(R12*1), X0, X0
+	VMOVQ        -8(R10)(R12*1), X2
+	VPINSRQ      $0x01, -8(R11)(R12*1), X2, X2
+	VSHUFPS      $0x88, X2, X0, X3
+	VSHUFPS      $0xdd, X2, X0, X0
+	VCVTDQ2PS    X1, X1
+	VBROADCASTSS (DX)(R12*2), X2
+	VSUBPS       X2, X1, X1
+	VBROADCASTSS 4(DX)(R12*2), X2
+	VMULPS       X2, X1, X1
+	VMULPS       X0, X1, X1
+	VBROADCASTSS 8(DX)(R12*2), X0
+	VMULPS       X0, X3, X3
+	VBROADCASTSS 12(DX)(R12*2), X0
+	VADDPS       X0, X3, X3
+	VADDPS       X3, X1, X1
+	VCVTTPS2DQ   X1, X1
+	VMOVDQU      X1, (AX)
+	ADDQ         $0x10, AX
+	ADDQ         $0x10, DI
+	SUBQ         $0x04, CX
+	CMPQ         CX, $0x04
+	JGE          four
+
+rest:
+	TESTQ CX, CX
+	JZ    done
+
+one:
+	MOVL  (DI), R8
+	IMULQ SI, R8
+	ADDQ  BX, R8
+	VPXOR Y0, Y0, Y0
+	XORL  R9, R9
+
+block1:
+	MOVL         $0x0f0f0f0f, R10
+	VMOVD        R10, X1
+	VPBROADCASTD X1, Y1
+	MOVL         $0x00010001, R10
+	VMOVD        R10, X2
+	VPBROADCASTD X2, Y2
+	VMOVDQU      (R8)(R9*1), Y3
+	VPSRLW       $0x04, Y3, Y4
+	VPAND        Y1, Y3, Y3
+	VPAND        Y1, Y4, Y4
+	VPMADDUBSW   (DX)(R9*2), Y3, Y3
+	VPMADDUBSW   64(DX)(R9*2), Y4, Y4
+	VPADDW       Y4, Y3, Y3
+	VPMADDWD     Y2, Y3, Y3
+	VPADDD       Y3, Y0, Y0
+	VMOVDQU      32(R8)(R9*1), Y3
+	VPSRLW       $0x04, Y3, Y4
+	VPAND        Y1, Y3, Y3
+	VPAND        Y1, Y4, Y4
+	VPMADDUBSW   32(DX)(R9*2), Y3, Y3
+	VPMADDUBSW   96(DX)(R9*2), Y4, Y4
+	VPADDW       Y4, Y3, Y3
+	VPMADDWD     Y2, Y3, Y3
+	VPADDD       Y3, Y0, Y0
+	ADDQ         $0x40, R9
+	CMPQ         R9, SI
+	JL           block1
+	VPHADDD      Y0, Y0, Y0
+	VPHADDD      Y0, Y0, Y0
+	VEXTRACTI128 $0x01, Y0, X1
+	VPADDD       X0, X1, X1
+	VMOVQ        -8(R8)(R9*1), X0
+	VPINSRQ      $0x01, -8(R8)(R9*1), X0, X0
+	VMOVQ        -8(R8)(R9*1), X2
+	VPINSRQ      $0x01, -8(R8)(R9*1), X2, X2
+	VSHUFPS      $0x88, X2, X0, X3
+	VSHUFPS      $0xdd, X2, X0, X0
+	VCVTDQ2PS    X1, X1
+	VBROADCASTSS (DX)(R9*2), X2
+	VSUBPS       X2, X1, X1
+	VBROADCASTSS 4(DX)(R9*2), X2
+	VMULPS       X2, X1, X1
+	VMULPS       X0, X1, X1
+	VBROADCASTSS 8(DX)(R9*2), X0
+	VMULPS       X0, X3, X3
+	VBROADCASTSS 12(DX)(R9*2), X0
+	VADDPS       X0, X3, X3
+	VADDPS       X3, X1, X1
+	VCVTTPS2DQ   X1, X1
+	VMOVD        X1, (AX)
+	ADDQ         $0x04, AX
+	ADDQ         $0x04, DI
+	DECQ         CX
+	JNZ          one
+
+done:
+	VZEROUPPER
+	RET
+
 // func codesAVX512(row *byte, v *float32, n int, center *float32, inverse float32, limit float32)
 // Requires: AVX, AVX512F, BMI2, CMOV, SSE
 TEXT ·codesAVX512(SB), NOSPLIT, $0-40
@@ -1185,4 +1618,32 @@ centered:
 	SUBQ       $0x10, DX
 	JG         lanes
 	VZEROUPPER
+	RET
+
+// func squaresAVX2(codes *byte, n int, bias byte) int32
+// Requires: AVX, AVX2
+TEXT ·squaresAVX2(SB), NOSPLIT, $0-28
+	MOVQ         codes+0(FP), AX
+	MOVQ         n+8(FP), CX
+	MOVBLZX      bias+16(FP), DX
+	VMOVD        DX, X0
+	VPBROADCASTB X0, X0
+	VPXOR        Y1, Y1, Y1
+
+sixteen:
+	VMOVDQU      (AX), X2
+	VPSUBB       X0, X2, X2
+	VPMOVSXBW    X2, Y2
+	VPMADDWD     Y2, Y2, Y2
+	VPADDD       Y2, Y1, Y1
+	ADDQ         $0x10, AX
+	SUBQ         $0x10, CX
+	JG           sixteen
+	VPHADDD      Y1, Y1, Y1
+	VPHADDD      Y1, Y1, Y1
+	VEXTRACTI128 $0x01, Y1, X0
+	VPADDD       X1, X0, X0
+	VMOVD        X0, AX
+	VZEROUPPER
+	MOVL         AX, ret+24(FP)
 	RET

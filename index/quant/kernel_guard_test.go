@@ -45,6 +45,8 @@ func TestKernelsStayInside(t *testing.T) {
 				dst := unsafe.Slice((*int32)(unsafe.Pointer(&guarded(4 * count)[0])), count)
 				for _, l := range levels(t) {
 					s.compareAt(l, dst, q, rows, slots)
+					(&Sketcher{size: size}).estimatesAt(l, dst, guarded(2*size+sketchTerms*float32Bytes), rows, slots)
+					squaresAt(l, rows, 0)
 				}
 			}
 		}

@@ -42,7 +42,23 @@ func manhattanAVX512(dst *int32, n int, query *byte, rows *byte, rowSize int, sl
 //go:noescape
 func manhattanAVX2(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *uint32)
 
+// sketchAVX512 sets dst[i] = the estimate of Sketcher.Estimates for the n rows at slots.
+//
+//go:noescape
+func sketchAVX512(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *uint32)
+
+// sketchAVX2 sets dst[i] = the estimate of Sketcher.Estimates for the n rows at slots.
+//
+//go:noescape
+func sketchAVX2(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *uint32)
+
 // codesAVX512 writes the biased codes of the n components of v, at least one. center may be nil.
 //
 //go:noescape
 func codesAVX512(row *byte, v *float32, n int, center *float32, inverse float32, limit float32)
+
+// squaresAVX2 subtracts bias from n codes and returns the sum of their squares. n must be a positive
+// multiple of 16.
+//
+//go:noescape
+func squaresAVX2(codes *byte, n int, bias byte) int32

@@ -9,6 +9,7 @@
 package quant
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -57,6 +58,7 @@ type Scalar struct {
 
 	tolerance float32   // the largest excess of a vector that Fits accepts
 	center    []float32 // subtracted from every vector before encoding; nil if that would change distances
+	sketcher  *Sketcher // nil if sketches do not suit the data
 }
 
 // Query is a vector prepared for a codec's Distances. The zero value is ready for EncodeQuery. A
@@ -73,6 +75,10 @@ type Query struct {
 	clipped bool
 	// For a Scalar: the squared length of the codes. EncodeQuery sets it for Dot and Euclid.
 	norm int32
+	// For a Scalar: the sum of the codes, and their scale divided by that of the rows.
+	sum    int32
+	factor float32
+	sketch sketchQuery
 
 	vector []float32   // for a Float32: the vector; for a Binary: temporary; for a Product: padded
 	binary binaryQuery // for a Binary
@@ -156,13 +162,8 @@ func (s *Scalar) Doubt(q *Query, d int32) int32 {
 }
 
 // atEdge returns how many biased codes have the largest or smallest value.
-func (s *Scalar) atEdge(codes []byte) (n int) {
-	for _, u := range codes[:s.dim] {
-		if c := int(u) - codeBias; c >= s.limit || c <= -s.limit {
-			n++
-		}
-	}
-	return n
+func (s *Scalar) atEdge(codes []byte) int {
+	return bytes.Count(codes, []byte{byte(codeBias + s.limit)}) + bytes.Count(codes, []byte{byte(codeBias - s.limit)})
 }
 
 // Dim returns the length of the vectors.
@@ -206,15 +207,19 @@ func (s *Scalar) EncodeRow(row []byte, v []float32) {
 	row = row[:s.rowSize]
 	s.encode(row, v, s.inverse)
 	if s.distance == vectord.Euclid {
-		binary.LittleEndian.PutUint32(row[s.rowSize-normBytes:], uint32(squaredLength(row[:s.dim])))
+		binary.LittleEndian.PutUint32(row[s.rowSize-normBytes:], uint32(squaredLength(row, codeBias)))
 	}
 }
 
-// squaredLength returns the sum of the squares of the codes, which are stored with their bias.
-func squaredLength(codes []byte) int32 {
+// squaredLength returns the sum of the squares of the codes of a whole row. bias is codeBias, or 0
+// if the codes are signed.
+func squaredLength(codes []byte, bias byte) int32 { return squaresAt(simd.Chosen, codes, bias) }
+
+// squaresPortable does the same as squaredLength. It is the reference for the kernel in assembly.
+func squaresPortable(codes []byte, bias byte) int32 {
 	var sum int32
 	for _, u := range codes {
-		c := int32(u) - codeBias
+		c := int32(int8(u - bias))
 		sum += c * c
 	}
 	return sum
@@ -295,7 +300,7 @@ func (s *Scalar) EncodeQuery(q *Query, v []float32) {
 	s.encode(q.codes, v, inverse)
 	q.clipped = centered(s.distance) && s.atEdge(q.codes) > 1+int(edgeShare*float64(s.dim))
 	if s.distance == vectord.Euclid || s.distance == vectord.Dot {
-		q.norm = squaredLength(q.codes)
+		q.norm = squaredLength(q.codes, codeBias)
 	}
 	s.finish(q, scale)
 }
@@ -315,14 +320,17 @@ func (s *Scalar) QueryFromRow(q *Query, row []byte) {
 }
 
 // reserve makes room for size bytes of codes, with the alignment of rows.
-func (q *Query) reserve(size int) {
-	if cap(q.codes) >= size {
-		q.codes = q.codes[:size]
-		return
+func (q *Query) reserve(size int) { q.codes = aligned(q.codes, size) }
+
+// aligned returns size bytes with the alignment of rows. It reuses b, an earlier result or nil, if
+// that is large enough.
+func aligned(b []byte, size int) []byte {
+	if cap(b) >= size {
+		return b[:size]
 	}
-	b := make([]byte, size+rowAlign-1)
-	skip := -uintptr(unsafe.Pointer(&b[0])) % rowAlign
-	q.codes = b[skip : int(skip)+size : int(skip)+size]
+	b = make([]byte, size+rowAlign-1)
+	skip := int(-uintptr(unsafe.Pointer(&b[0])) % rowAlign)
+	return b[skip : skip+size : skip+size]
 }
 
 // finish computes what the kernels need from the codes in q.codes. These have the form of a row
@@ -338,10 +346,10 @@ func (s *Scalar) finish(q *Query, scale float32) {
 		q.add, q.unit = 0, float64(scale)
 		return
 	}
-	sum := unbias(q.codes)
-	q.add = codeBias * sum
+	q.sum, q.factor = unbias(q.codes), scale/s.scale
+	q.add = codeBias * q.sum
 	if s.distance == vectord.Euclid {
-		q.add = q.norm + 2*codeBias*sum
+		q.add = q.norm + 2*codeBias*q.sum
 	}
 	q.unit = float64(scale) * float64(s.scale)
 }

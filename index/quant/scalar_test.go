@@ -546,6 +546,9 @@ func FuzzDecodeScalar(f *testing.F) {
 		}
 		f.Add(s.AppendBinary(nil))
 	}
+	long := newScalar(vectord.Cosine, 130, 1, nil)
+	long.sketcher = long.sketcherOf(rowAlign, make([]float32, long.dim), slices.Repeat([]float32{0.1}, long.dim))
+	f.Add(long.AppendBinary(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := DecodeScalar(b)
 		if err != nil {
@@ -566,6 +569,11 @@ func FuzzDecodeScalar(f *testing.F) {
 		s.Scan(dst[:], &q, row)
 		if centered(s.Distance()) && dst[0] != 0 {
 			t.Fatalf("distance of a vector to its own row is %d", dst[0])
+		}
+		if k := s.Sketcher(); k != nil {
+			k.Prepare(&q)
+			s.QueryFromRow(&q, row)
+			k.Encode(make([]byte, k.Size()), &q)
 		}
 	})
 }

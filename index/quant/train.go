@@ -49,7 +49,8 @@ func validQuantile(q float32) bool { return q >= QuantileMin && q <= 1 }
 // quantiles). Train chooses the range whose codes find the largest number of exact nearest
 // neighbors. A small sample tells nothing about rare values, so its range is covered completely.
 // For Euclid and Manhattan, Train first subtracts the mean of the sample, which leaves all
-// distances unchanged and makes the range smaller.
+// distances unchanged and makes the range smaller. The Scalar has a Sketcher if sketches find the
+// neighbors in the sample.
 func Train(d vectord.Distance, dim int, sample [][]float32) (*Scalar, error) {
 	return TrainWithin(d, dim, sample, 1)
 }
@@ -105,6 +106,7 @@ func TrainWithin(d vectord.Distance, dim int, sample [][]float32, quantile float
 	}
 	s.quantile = quantile
 	s.tolerance = max(s.tolerance, s.usualExcess(sample))
+	s.sketcher = trainSketcher(s, sample)
 	return s, nil
 }
 

@@ -140,7 +140,7 @@ var rules = []rule{
 		tests: []string{"bench/glosses", "client", "internal/backend", "internal/model", "internal/openapi", "internal/requests",
 			"internal/token"}},
 	{pkg: "internal/openapi"},
-	{pkg: "internal/plan", imports: []string{".", "engine/budget"}, tests: []string{"bench/dataset", "internal/node"}},
+	{pkg: "internal/plan", imports: []string{".", "engine/budget", "index/quant"}, tests: []string{"bench/dataset", "internal/node"}},
 	{pkg: "internal/synced", imports: []string{"internal/fsync"}},
 	{pkg: "internal/replica", imports: []string{".", "engine", "engine/budget", "internal/crosslog", "replication", "replication/group", "replication/pbft/ledger",
 		"replication/transport", "scheduler", "storage"}},

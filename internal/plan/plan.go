@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/budget"
+	"github.com/vectord/vectord/index/quant"
 )
 
 // Workload describes a collection and its use.
@@ -128,10 +129,14 @@ const (
 	payloadShare = 0.6
 )
 
-// codeBytes returns the size of a vector in the graph.
+// codeBytes returns the size of a vector in the graph. Whether int8 codes also get a sketch depends
+// on the data, so half of the largest sketch counts.
 func (w *Workload) codeBytes() int {
-	size := w.Dim // int8
+	size := w.Dim
 	switch w.Codec {
+	case vectord.CodecInt8:
+		size = (size + rowAlign - 1) / rowAlign * rowAlign
+		return size + quant.SketchSizeMax(size)/2
 	case vectord.CodecFloat32:
 		size = 4 * w.Dim
 	case vectord.CodecBinary:

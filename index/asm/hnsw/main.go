@@ -22,6 +22,7 @@ func main() {
 		hop(d, rows.NewVNNI(d))
 		hop(d, rows.NewAVX512(d))
 	}
+	hop(rows.Sketch, rows.NewAVX512(rows.Sketch))
 	Generate()
 }
 

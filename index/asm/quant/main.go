@@ -13,15 +13,44 @@ import (
 )
 
 func main() {
-	for _, d := range []rows.Distance{rows.Dot, rows.Euclid, rows.Manhattan} {
-		if d != rows.Manhattan {
+	for _, d := range []rows.Distance{rows.Dot, rows.Euclid, rows.Manhattan, rows.Sketch} {
+		if d.Adds() {
 			kernel(d, rows.NewVNNI(d))
 		}
 		kernel(d, rows.NewAVX512(d))
 		kernel(d, rows.NewAVX2(d))
 	}
 	codes()
+	squares()
 	Generate()
+}
+
+// squares writes the kernel that computes the squared length of codes.
+func squares() {
+	TEXT("squaresAVX2", NOSPLIT, "func(codes *byte, n int, bias byte) int32")
+	Pragma("noescape")
+	Doc("squaresAVX2 subtracts bias from n codes and returns the sum of their squares. n must be a positive",
+		"multiple of 16.")
+	codes, n, bias := Load(Param("codes"), GP64()), Load(Param("n"), GP64()), XMM()
+	VMOVD(Load(Param("bias"), GP32()), bias)
+	VPBROADCASTB(bias, bias)
+	sum := YMM()
+	VPXOR(sum, sum, sum)
+	Label("sixteen")
+	signed, words := XMM(), YMM()
+	VMOVDQU(Mem{Base: codes}, signed)
+	VPSUBB(bias, signed, signed)
+	VPMOVSXBW(signed, words)
+	VPMADDWD(words, words, words)
+	VPADDD(words, sum, sum)
+	ADDQ(Imm(16), codes)
+	SUBQ(Imm(16), n)
+	JG(LabelRef("sixteen"))
+	total := GP32()
+	VMOVD(rows.ReduceYMM([]VecVirtual{sum}), total)
+	VZEROUPPER()
+	Store(total, ReturnIndex(0))
+	RET()
 }
 
 // codes writes the kernel that converts vectors to codes. It follows Scalar.code step by step.
@@ -82,7 +111,7 @@ func codes() {
 // remaining rows.
 func kernel(d rows.Distance, l rows.Level) {
 	signature := "func(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *uint32, add int32)"
-	if d == rows.Manhattan {
+	if !d.Adds() {
 		signature = "func(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *uint32)"
 	}
 	TEXT(d.Name+l.Name(), NOSPLIT, signature)
@@ -90,7 +119,7 @@ func kernel(d rows.Distance, l rows.Level) {
 	Doc(fmt.Sprintf("%s%s sets %s for the n rows at slots.", d.Name, l.Name(), d.Doc))
 	f := rows.LoadFrame()
 	var add VecVirtual
-	if d != rows.Manhattan {
+	if d.Adds() {
 		add = XMM()
 		VMOVD(Load(Param("add"), GP32()), add)
 		VPBROADCASTD(add, add)

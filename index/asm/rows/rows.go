@@ -26,7 +26,11 @@ var (
 	Dot       = Distance{"dot", "dst[i] = add - sum(u*c)"}
 	Euclid    = Distance{"euclid", "dst[i] = add + norm - 2*sum(u*c)"}
 	Manhattan = Distance{"manhattan", "dst[i] = sum(|u-c|)"}
+	Sketch    = Distance{"sketch", "dst[i] = the estimate of Sketcher.Estimates"}
 )
+
+// Adds reports whether the kernels of the distance have the parameter add.
+func (d Distance) Adds() bool { return d == Dot || d == Euclid }
 
 // A Level generates code that computes the sums of rows with one instruction set.
 type Level interface {
@@ -42,7 +46,7 @@ type Level interface {
 
 // Compare writes the code that compares rows with a query. It returns a register whose lowest lanes
 // contain the distances. addresses has the addresses of 1 or 4 rows. add contains the query's
-// addend in all lanes; Manhattan has none. label marks the loop and must be unique in the function.
+// addend in all lanes, if there is one. label marks the loop and must be unique in the function.
 func Compare(d Distance, l Level, addresses []Register, size, query Register, add VecVirtual, label string) VecVirtual {
 	offset := GP64()
 	blocks := make([]Mem, len(addresses))
@@ -50,10 +54,14 @@ func Compare(d Distance, l Level, addresses []Register, size, query Register, ad
 		blocks[i] = Mem{Base: row, Index: offset, Scale: 1}
 	}
 	n := len(addresses)
+	operand := Mem{Base: query, Index: offset, Scale: 1}
+	if d == Sketch {
+		operand.Scale = 2 // the query has a byte for each half of a byte
+	}
 	l.clear(n)
 	XORL(offset.As32(), offset.As32())
 	Label(label)
-	l.step(blocks, Mem{Base: query, Index: offset, Scale: 1})
+	l.step(blocks, operand)
 	ADDQ(Imm(Block), offset)
 	CMPQ(offset, size)
 	JL(LabelRef(label))
@@ -75,8 +83,68 @@ func Compare(d Distance, l Level, addresses []Register, size, query Register, ad
 		VPADDD(norms, add, norms)
 		VPADDD(sums, sums, sums)
 		VPSUBD(sums, norms, sums)
+	case Sketch:
+		estimate(sums, blocks, operand)
 	}
 	return sums
+}
+
+// estimate turns the sums of sketches into estimates. ends has the addresses of the ends of 1 or 4
+// sketches. A sketch ends with two float32, its length and its scale. The query has four terms.
+func estimate(sums VecVirtual, ends []Mem, terms Mem) {
+	const tail = -8
+	pair := func(first int) VecVirtual {
+		both := XMM()
+		VMOVQ(ends[first%len(ends)].Offset(tail), both)
+		VPINSRQ(Imm(1), ends[(first+1)%len(ends)].Offset(tail), both, both)
+		return both
+	}
+	term := func(i int) VecVirtual {
+		all := XMM()
+		VBROADCASTSS(terms.Offset(4*i), all)
+		return all
+	}
+	const evenLanes, oddLanes = 0b10_00_10_00, 0b11_01_11_01
+	front, back, lengths, scales := pair(0), pair(2), XMM(), XMM()
+	VSHUFPS(Imm(evenLanes), back, front, lengths)
+	VSHUFPS(Imm(oddLanes), back, front, scales)
+	VCVTDQ2PS(sums, sums)
+	VSUBPS(term(0), sums, sums)
+	VMULPS(term(1), sums, sums)
+	VMULPS(scales, sums, sums)
+	VMULPS(term(2), lengths, lengths)
+	VADDPS(term(3), lengths, lengths)
+	VADDPS(lengths, sums, sums)
+	VCVTTPS2DQ(sums, sums)
+}
+
+// multiplyHalves multiplies the low halves of a block's bytes by the first block of the query, and
+// the high halves by the second. It adds the products to acc. A register has the given number of
+// bytes. The products are too small for VPMADDUBSW to saturate.
+func multiplyHalves(acc []VecVirtual, rows []Mem, query Mem, bytes int, register func() VecVirtual,
+	load func(from, to Op), and func(a, b, to Op)) {
+	constant := func(bits uint32) VecVirtual {
+		word, lane, all := GP32(), XMM(), register()
+		MOVL(U32(bits), word)
+		VMOVD(word, lane)
+		VPBROADCASTD(lane, all)
+		return all
+	}
+	halves, ones := constant(0x0f0f0f0f), constant(0x00010001)
+	for at := 0; at < Block; at += bytes {
+		for i, row := range rows {
+			low, high := register(), register()
+			load(row.Offset(at), low)
+			VPSRLW(Imm(4), low, high)
+			and(halves, low, low)
+			and(halves, high, high)
+			VPMADDUBSW(query.Offset(at), low, low)
+			VPMADDUBSW(query.Offset(at+Block), high, high)
+			VPADDW(high, low, low)
+			VPMADDWD(ones, low, low)
+			VPADDD(low, acc[i], acc[i])
+		}
+	}
 }
 
 // avx512 is the Level for AVX-512 F, BW and VL.
@@ -98,6 +166,11 @@ func (l *avx512) clear(n int) {
 }
 
 func (l *avx512) step(rows []Mem, query Mem) {
+	if l.distance == Sketch {
+		multiplyHalves(l.acc[:], rows, query, 64, ZMM, func(from, to Op) { VMOVDQU8(from, to) },
+			func(a, b, to Op) { VPANDD(a, b, to) })
+		return
+	}
 	if l.distance == Manhattan {
 		c := ZMM()
 		VMOVDQU8(query, c)
@@ -124,8 +197,7 @@ func (l *avx512) reduce(n int) VecVirtual {
 // vnni is the Level for AVX-512 F, BW, VL and VNNI.
 type vnni struct{ avx512 }
 
-// NewVNNI returns the Level for AVX-512 F, BW, VL and VNNI. It does not support Manhattan, for
-// which VNNI has no instructions.
+// NewVNNI returns the Level for AVX-512 F, BW, VL and VNNI. It only supports Dot and Euclid.
 func NewVNNI(d Distance) Level { return &vnni{avx512{distance: d}} }
 
 func (*vnni) Name() string { return "VNNI" }
@@ -187,6 +259,10 @@ func (l *avx2) clear(n int) {
 }
 
 func (l *avx2) step(rows []Mem, query Mem) {
+	if l.distance == Sketch {
+		multiplyHalves(l.acc[:], rows, query, 32, YMM, VMOVDQU, VPAND)
+		return
+	}
 	if l.distance == Manhattan {
 		for at := 0; at < Block; at += 32 {
 			c := YMM()

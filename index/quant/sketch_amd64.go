@@ -1,0 +1,21 @@
+package quant
+
+import "github.com/vectord/vectord/index/simd"
+
+// sketchesAreFast reports whether the level has a kernel for sketches.
+func sketchesAreFast(l simd.Level) bool { return l != simd.Go }
+
+// estimatesAt does the same as estimatesPortable, with the kernel of level l. There must be at
+// least one slot.
+func (k *Sketcher) estimatesAt(l simd.Level, dst []int32, operand, sketches []byte, slots []uint32) {
+	if l == simd.Go {
+		k.estimatesPortable(dst, operand, sketches, slots)
+		return
+	}
+	reportAccesses(dst, operand, sketches, k.size, slots)
+	if l.Wide() {
+		sketchAVX512(&dst[0], len(dst), &operand[0], &sketches[0], k.size, &slots[0])
+	} else {
+		sketchAVX2(&dst[0], len(dst), &operand[0], &sketches[0], k.size, &slots[0])
+	}
+}

@@ -1,0 +1,13 @@
+//go:build !amd64
+
+package quant
+
+import "github.com/vectord/vectord/index/simd"
+
+// These functions are documented in sketch_amd64.go.
+
+func sketchesAreFast(simd.Level) bool { return false }
+
+func (k *Sketcher) estimatesAt(_ simd.Level, dst []int32, operand, sketches []byte, slots []uint32) {
+	k.estimatesPortable(dst, operand, sketches, slots)
+}
