@@ -581,6 +581,25 @@ func TestMeasurementIsOvertaken(t *testing.T) {
 	}
 }
 
+// TestMeasurementAfterSlowLoad checks the same for a load with which indexing keeps up. If such loads
+// come again and again, a measurement must end all the same.
+func TestMeasurementAfterSlowLoad(t *testing.T) {
+	t.Parallel()
+	b := newRecallBench(t)
+	b.upsert(0, 1500, b.hard)
+	for round, wantDropped := range []bool{true, false} {
+		b.db.recall.Step(b.now)
+		b.upsert(1500+100*round, 100, b.hard)
+		if b.db.recall.Step(b.now); !b.db.recall.Progress().Running {
+			t.Fatalf("load %d: no measurement during the load", round)
+		}
+		b.now = b.now.Add(time.Second)
+		if b.db.recall.Step(b.now); b.db.recall.Progress().Running == wantDropped {
+			t.Fatalf("load %d: the measurement was dropped after it: %v, want %v", round, !wantDropped, wantDropped)
+		}
+	}
+}
+
 // TestRecallIsMeasuredWhileItMatters checks under which conditions a measurement is due.
 func TestRecallIsMeasuredWhileItMatters(t *testing.T) {
 	t.Parallel()

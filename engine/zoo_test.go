@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"slices"
 	"testing"
 
 	"github.com/vectord/vectord"
@@ -42,7 +43,7 @@ func (b *recallBench) measureZoo(truth *zoo.Truth) zoo.Result {
 
 // TestZoo checks the recall on kinds of data where a plain HNSW index with int8 codes fails. It
 // measures right after indexing and again after the recall was tuned. TestLongZoo covers all kinds,
-// and "vectord bench zoo" also uses more points.
+// and "go run ./bench/lab zoo" also uses more points.
 func TestZoo(t *testing.T) {
 	testZoo(t, 2500, map[string]vectord.Distance{"tight-clusters": vectord.Euclid, "row-numbers": vectord.Manhattan, "one-long": vectord.Dot,
 		"placeholders": vectord.Euclid, "one-hot": vectord.Cosine, "customers-since": vectord.Euclid})
@@ -80,6 +81,24 @@ func testZoo(t *testing.T, n int, cells map[string]vectord.Distance) {
 					state.Ef, state.Remedies)
 			}
 		})
+	}
+}
+
+// TestRecallAfterStoredQueries checks that the recall of new queries reaches the target although
+// clients have only searched for stored vectors so far, which is much easier.
+func TestRecallAfterStoredQueries(t *testing.T) {
+	t.Parallel()
+	const n = 8000
+	kinds := zoo.Kinds()
+	kind := &kinds[slices.IndexFunc(kinds, func(k zoo.Kind) bool { return k.Name == "second-language" })]
+	b, truth := zooBench(t, kind, vectord.Cosine, n)
+	base, _ := kind.Vectors(1, n, 0)
+	for i := range 300 {
+		b.search(vectord.Query{Nearest: vectord.Near(base.At(i)), Limit: zoo.Nearest})
+	}
+	b.measure(recallRestMin)
+	if r := b.measureZoo(truth); r.New < zoo.RecallMin {
+		t.Errorf("new queries have a recall of %.3f with ef %d", r.New, b.ef())
 	}
 }
 

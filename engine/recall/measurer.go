@@ -64,6 +64,13 @@ type Point struct {
 // idleInterval is the time between two looks for something to measure.
 const idleInterval = time.Second
 
+// Between two rests, a measurement does steps for sliceTime, but at most sliceSteps of them. One
+// search is a step and often takes 50 µs, but the shortest rest takes a millisecond.
+const (
+	sliceTime  = time.Millisecond
+	sliceSteps = 64
+)
+
 // Run measures until Stop ends.
 func (m *Measurer) Run() {
 	timer := time.NewTimer(idleInterval)
@@ -87,6 +94,9 @@ func (m *Measurer) Run() {
 		if !m.Step(start) {
 			pause = idleInterval
 			continue
+		}
+		for steps := 1; steps < sliceSteps && m.pass != nil && time.Since(start) < sliceTime; steps++ {
+			m.Step(start)
 		}
 		worked := time.Since(start)
 		m.Seconds.Add(worked.Seconds())
@@ -134,7 +144,7 @@ func (m *Measurer) Step(now time.Time) bool {
 	done, err := p.step()
 	switch {
 	// The collection was dropped, the node is closing, or a new pass is more useful.
-	case p.Index.Stopped(), p.overtaken():
+	case p.Index.Stopped(), p.overtaken(now):
 		m.pass = nil
 	case done || err != nil:
 		m.pass = nil
@@ -146,7 +156,7 @@ func (m *Measurer) Step(now time.Time) bool {
 // end evaluates a measurement, which may have failed.
 func (m *Measurer) end(p *pass, now time.Time, err error) {
 	last := &p.Gauge.Last
-	last.Ended, last.took, last.Failed = now, now.Sub(p.began), err != nil
+	last.Ended, last.took, last.Failed, last.dropped = now, now.Sub(p.began), err != nil, false
 	if err != nil {
 		m.Log.Warn("could not measure the recall of searches, they keep their settings", "collection", p.Collection,
 			"of", p.Index.VectorSet(), "error", err)

@@ -1,6 +1,7 @@
 package recall
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -45,14 +46,17 @@ type pass struct {
 	measurer *Measurer
 	config   vectord.HNSWConfig
 	began    time.Time
-	state    State
-	through  uint64 // log index at the beginning
+	state    State     // at the beginning
+	seen     State     // after the last step
+	seenAt   time.Time // when it has last changed
+	through  uint64    // log index at the beginning
 	remedies vectors.Remedies
 	retarget bool // the target has changed since the last pass
 	outdated bool // the points have changed since the last pass
 
 	queries []passQuery // starts with the queries of clients
 	asked   int         // number of queries of clients
+	novel   int         // how many of these differ from all stored vectors; known after the scan
 	// ranked is the number of queries whose nearest points are determined. The remaining queries
 	// only check whether a search finds the point to which their vector belongs.
 	ranked   int
@@ -83,6 +87,7 @@ type passQuery struct {
 	// The field id names the point to which the vector belongs. This point does not count as one of
 	// the nearest points. The field is nil for a query of a client.
 	id      *vectord.PointID
+	stored  bool // the query of a client has turned out to be the vector of a point
 	top     index.Top
 	nearest []truePoint
 }
@@ -108,8 +113,11 @@ func (t *tally) recall() float64 { return min(t.asked.mean(), t.own.mean()) }
 
 // reaches reports whether the recall of all queries can be assumed to reach the target, and whether
 // nearly every point can be found.
-func (t *tally) reaches(target float64) bool {
-	return t.findsSelves(target) && t.asked.reaches(target) && t.own.reaches(target)
+func (t *tally) reaches(target float64) bool { return t.hasRecall(target) && t.findsSelves(target) }
+
+// hasRecall reports whether the recall of all queries can be assumed to reach the target.
+func (t *tally) hasRecall(target float64) bool {
+	return t.asked.reaches(target) && t.own.reaches(target)
 }
 
 // findsSelves reports whether hardly any points are lost: at most one in a thousand at the usual
@@ -162,10 +170,10 @@ func (m *Measurer) newPass(of Subject, now time.Time) (*pass, error) {
 		tallies: map[int]*tally{}, many: map[trial]*tally{}}
 	p.retarget = last.retargeted(&p.config)
 	p.outdated = last.outdated(&p.state)
-	for _, v := range of.Gauge.queries.take(min(recallQueriesMin, sampleSize(of.Spec.Dim))) {
+	for _, v := range of.Gauge.queries.take(queriesNeeded(of.Spec.Dim)) {
 		p.queries = append(p.queries, passQuery{vector: v})
 	}
-	p.asked = len(p.queries)
+	p.asked, p.novel = len(p.queries), len(p.queries)
 	if err := p.ownQueries(last.Count); err != nil {
 		return p, err
 	}
@@ -215,13 +223,16 @@ func (p *pass) ownQueries(seed uint64) error {
 	return err
 }
 
-// urgent reports whether searches may miss too much until the pass ends. That is so if the points
+// urgent reports whether the pass may take more time than usual. A pass is never urgent while points
+// are still changing, because other work is more important then.
+func (p *pass) urgent() bool { return p.pressing() && p.quiet() }
+
+// pressing reports whether searches may miss too much until the pass ends. That is so if the points
 // were never measured at rest, or if since the last measurement they have changed a lot, a remedy
-// was added (see pass.remedy), or another graph has replaced theirs. A pass is never urgent while
-// points are still changing, because other work is more important then.
-func (p *pass) urgent() bool {
+// was added (see pass.remedy), or another graph has replaced theirs.
+func (p *pass) pressing() bool {
 	last := &p.Gauge.Last
-	return (!last.settled || last.remedies != p.remedies || last.State.rebuilds != p.state.rebuilds || p.outdated) && p.quiet()
+	return !last.settled || last.remedies != p.remedies || last.State.rebuilds != p.state.rebuilds || p.outdated
 }
 
 // movingShare decides whether the points were at rest during a measurement: at most 1/movingShare
@@ -239,11 +250,27 @@ func (p *pass) quiet() bool {
 		(now.Indexed-p.state.Indexed)*movingShare <= now.Indexed
 }
 
-// overtaken reports whether the pass began during a bulk load that has ended since. It should then
-// be dropped, because the next pass would be due at once.
-func (p *pass) overtaken() bool {
+// restTime is how long the points must stay the same until a load counts as ended.
+const restTime = time.Second
+
+// overtaken reports whether the pass should be dropped, because the next one would be due at once and
+// more useful. That is so if another graph has replaced the measured one, or if the pass began during
+// a load that has ended since. Such a pass is not urgent, so it would take ten times as long.
+func (p *pass) overtaken(at time.Time) bool {
 	now := stateOf(p.Index)
-	return !p.state.settled() && now.settled()
+	if now != p.seen {
+		p.seen, p.seenAt = now, at
+	}
+	if now.rebuilds != p.state.rebuilds || !p.state.settled() && now.settled() {
+		return true
+	}
+	// If loads come in bursts, every pass could be dropped. So the second one is completed.
+	last := &p.Gauge.Last
+	if last.dropped || !now.settled() || at.Sub(p.seenAt) < restTime {
+		return false
+	}
+	last.dropped = p.pressing() && !p.quiet()
+	return last.dropped
 }
 
 // step does one step of the pass and reports whether the pass is complete.
@@ -266,7 +293,7 @@ func (p *pass) step() (done bool, err error) {
 	if err := p.search(&p.queries[p.at]); err != nil {
 		return false, err
 	}
-	if p.at += step; p.at < end {
+	if p.at += step; p.at < end && !p.ruledOut() {
 		return false, nil
 	}
 	if ranked := (p.ranked + step - 1) / step; p.current.n() < (ranked+1)/2 {
@@ -281,6 +308,17 @@ func (p *pass) step() (done bool, err error) {
 	p.ef = 0
 	return false, nil
 }
+
+// ruledOut reports whether the recall of the ef that is being measured is already known to be too low.
+// The remaining queries would only count lost points. That number still matters for the ef in force
+// and for scans.
+func (p *pass) ruledOut() bool {
+	return p.at >= p.ranked && !p.current.hasRecall(p.config.RecallTarget) &&
+		p.ef != EfOfScan && p.ef != p.efInForce()
+}
+
+// efInForce returns the ef that an earlier measurement or the collection has set, or 0.
+func (p *pass) efInForce() int { return cmp.Or(p.config.EfSearch, p.Index.Ef()) }
 
 // scan compares the queries with the next vectors.
 func (p *pass) scan() error {
@@ -301,6 +339,10 @@ func (p *pass) scan() error {
 		}
 		for i := range p.queries[:p.ranked] {
 			q := &p.queries[i]
+			if q.id == nil && !q.stored && slices.Equal(q.vector, v) {
+				q.stored = true
+				p.novel--
+			}
 			if q.id == nil || *q.id != point.ID {
 				q.top.Offer(index.Neighbor{Slot: slot, Distance: p.distance(q.vector, v)})
 			}
@@ -341,9 +383,10 @@ func (p *pass) search(q *passQuery) error {
 				return err
 			}
 		}
-		if p.asked == 0 {
-			// The vector stands for a new query, so search as if its point did not exist. Otherwise the
-			// walk passes its node, which has links to its neighbors, and finds much more.
+		if p.novel < queriesNeeded(p.Spec.Dim) {
+			// Clients have sent too few new vectors, so this one stands for them. Search as if its point did
+			// not exist. Otherwise the walk passes its node, which has links to its neighbors, and finds
+			// much more.
 			avoid = &q.slot
 		}
 		wanted++ // the point itself
@@ -425,8 +468,7 @@ func (p *pass) misses(n truePoint, hits []vectord.Hit) float64 {
 
 // efToMeasure returns the ef that must be measured next, or 0 if no further measurement is needed.
 func (p *pass) efToMeasure() int {
-	inForce := p.Index.EfFor(&p.config, recallK)
-	if p.tallies[inForce] == nil {
+	if inForce := p.efInForce(); inForce != 0 && p.tallies[inForce] == nil {
 		return inForce
 	}
 	if p.config.EfSearch > 0 {
@@ -493,7 +535,8 @@ func (p *pass) reachable() bool {
 func (p *pass) smallest(enough func(*tally) bool) (ef, missing int) {
 	low, high := 0, len(efLadder)
 	for low < high {
-		mid := (low + high) / 2
+		// Double ef until it is enough, and only then bisect, because a low ef is quick to measure.
+		mid := min((low+high)/2, (low+efPerDouble-1)/efPerDouble*efPerDouble)
 		t := p.tallies[efLadder[mid]]
 		switch {
 		case t == nil:

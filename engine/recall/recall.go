@@ -113,9 +113,10 @@ type measurement struct {
 
 // Last describes the last measurement, to decide when the next one is due.
 type Last struct {
-	Ended  time.Time // zero before the first measurement
-	Failed bool
-	took   time.Duration
+	Ended   time.Time // zero before the first measurement
+	Failed  bool
+	took    time.Duration
+	dropped bool // since then, a measurement was dropped at the end of a load
 	// The following fields describe the last successful measurement.
 	Count    uint64 // measurements so far
 	State    State
@@ -209,7 +210,7 @@ func (g *Gauge) Due(x *vectors.Index, spec *vectors.Spec, now time.Time) bool {
 	case last.outdated(&state):
 		return true
 	}
-	return rested && g.queries.fresh.Load() >= uint64(min(recallQueriesMin, sampleSize(spec.Dim)))
+	return rested && g.queries.fresh.Load() >= uint64(queriesNeeded(spec.Dim))
 }
 
 // retargeted reports whether the recall target or the fixed ef of the collection has changed since
@@ -224,6 +225,9 @@ func (l *Last) outdated(now *State) bool {
 	return now.Changes-l.State.Changes >= max(now.Points/renewedShare, 1) ||
 		now.Indexed >= l.State.Indexed+l.State.Indexed/renewedShare
 }
+
+// queriesNeeded returns how many queries of clients are enough for a measurement.
+func queriesNeeded(dim int) int { return min(recallQueriesMin, sampleSize(dim)) }
 
 // sampleSize returns the number of queries in a measurement.
 func sampleSize(dim int) int { return max(1, min(recallSample, sampleBytesMax/(4*dim))) }
