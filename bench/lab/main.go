@@ -98,8 +98,9 @@ type zooCmd struct {
 // Help is shown by lab zoo --help.
 func (zooCmd) Help() string {
 	return `Creates a collection with default settings for each kind of data. The first two results are
-from right after indexing, the next two from after the node has measured its own recall. The worst
-row comes first. The command fails if a result is below its target.`
+from right after indexing, the next two from after the node has measured its own recall. The recall
+is that of queries which are not stored. The worst row comes first. The command fails if a result is
+below its target.`
 }
 
 // Run runs the experiment.

@@ -43,8 +43,8 @@ const (
 	// zooComponentsMax limits the size of a data set, so that vectors with 4,096 dimensions do not
 	// take hours.
 	zooComponentsMax = 1 << 26
-	zooQueries       = 200 // number of queries with new vectors, and of queries with vectors from the collection
-	zooThreshold     = 100 // size in KiB from which a graph is built; a full scan would always find everything
+	zooQueries       = 1000 // number of queries with new vectors, and of queries with vectors from the collection
+	zooThreshold     = 100  // size in KiB from which a graph is built; a full scan would always find everything
 	zooSettle        = 5 * time.Minute
 	zooPoll          = 100 * time.Millisecond
 )
@@ -106,7 +106,7 @@ func (z *Zoo) Run(ctx context.Context, progress func(step string)) (report ZooRe
 			}
 		}
 	}
-	slices.SortStableFunc(report.Cells, func(a, b ZooCell) int { return cmp.Compare(a.Settled.Recall, b.Settled.Recall) })
+	slices.SortStableFunc(report.Cells, func(a, b ZooCell) int { return cmp.Compare(a.Settled.New, b.Settled.New) })
 	return report, context.Cause(ctx)
 }
 
@@ -251,8 +251,8 @@ func (r *ZooReport) WriteTable(w io.Writer) error {
 	var rows [][]string
 	for _, c := range r.Cells {
 		rows = append(rows,
-			[]string{c.Kind, c.Metric, fmt.Sprint(c.Points), fmt.Sprint(c.Dim), fmt.Sprintf("%.3f", c.Indexed.Recall),
-				fmt.Sprintf("%.3f", c.Indexed.Self), fmt.Sprintf("%.3f", c.Settled.Recall), fmt.Sprintf("%.3f", c.Settled.Self), fmt.Sprintf("%.3f", c.Reported),
+			[]string{c.Kind, c.Metric, fmt.Sprint(c.Points), fmt.Sprint(c.Dim), fmt.Sprintf("%.3f", c.Indexed.New),
+				fmt.Sprintf("%.3f", c.Indexed.Self), fmt.Sprintf("%.3f", c.Settled.New), fmt.Sprintf("%.3f", c.Settled.Self), fmt.Sprintf("%.3f", c.Reported),
 				fmt.Sprint(c.Ef), cmp.Or(c.Error, strings.Join(c.Remedies, ", "))})
 	}
 	if err := bench.Table(w, []string{"data", "metric", "points", "dim", "recall", "self",

@@ -55,6 +55,7 @@ func Kinds() []Kind {
 		{"texts", words.Dimension, realWords(3, 12)},
 		{"topics-in-order", 96, topicsInOrder(20)},
 		{"drift", 96, drift},
+		{"second-language", 384, secondLanguage},
 		{"long", 4096, clusters(20, 1)},
 
 		// Tables, in which each column has its own unit.
@@ -150,6 +151,22 @@ func lowRank(rank int) func(*rand.Rand, int) vectorFunc {
 				}
 			}
 			fill(r, v, 0.01)
+		}
+	}
+}
+
+// secondLanguage generates vectors like those of a multilingual model. The last tenth of the texts
+// is about the same topics as the others, but in another language. This moves all of their vectors
+// in the same direction, in which the earlier ones hardly vary.
+func secondLanguage(r *rand.Rand, dim int) vectorFunc {
+	vector, language := lowRank(24)(r, dim), points(r, 1, dim)[0]
+	return func(i, n int, v []float32) {
+		vector(i, n, v)
+		fill(r, v, 0.5)
+		if i >= n-n/10 {
+			for j := range v {
+				v[j] += 3 * language[j]
+			}
 		}
 	}
 }

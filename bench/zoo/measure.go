@@ -82,9 +82,11 @@ type Result struct {
 }
 
 // OK says whether the result is good enough.
-func (r Result) OK() bool { return r.Recall >= RecallMin && r.Self >= SelfMin }
+func (r Result) OK() bool { return min(r.Recall, r.New) >= RecallMin && r.Self >= SelfMin }
 
-func (r Result) String() string { return fmt.Sprintf("recall %.3f, self %.3f", r.Recall, r.Self) }
+func (r Result) String() string {
+	return fmt.Sprintf("recall %.3f, of new queries %.3f, self %.3f", r.Recall, r.New, r.Self)
+}
 
 // Measure sends all queries and returns the result.
 func (t *Truth) Measure(ctx context.Context, s Searcher, collection string,
