@@ -43,7 +43,7 @@ func newMetrics(p *Process, registry prometheus.Registerer) *metrics {
 		recallMeasurements: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_recall_measurements_total",
 			Help: "Measurements of a shard's recall."}),
 		recallSeconds: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_recall_work_seconds_total",
-			Help: "Time spent measuring recall, without pauses; at most a tenth of one core."}),
+			Help: "Time spent measuring recall, without pauses; usually at most a tenth of one core."}),
 	}
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_writes_refused_total",
 		Help: "Writes refused because too little disk or memory was left."}, []string{"reason"})
