@@ -155,7 +155,7 @@ func (s *searcher) startAtCopies() {
 		return
 	}
 	s.batch = s.slots
-	s.score()
+	s.scoreBy(&s.query) // not by sketches, whose estimates could be so high that the walk drops them
 	for i, d := range s.scores {
 		s.pool.insert(key(d, s.batch[i]))
 	}

@@ -340,11 +340,12 @@ func (s *searcher) batchScores() []int32 {
 // start begins a walk on a layer at the nearest node known so far.
 func (s *searcher) start(g goal, nearest uint64, layer int) {
 	s.startEmpty(g)
-	s.visited.add(keySlot(nearest))
-	s.pool.insert(nearest)
 	if layer == 0 {
-		s.startAtLandmark()
 		s.startAtCopies()
+		s.startAtLandmark()
+	}
+	if s.visited.add(keySlot(nearest)) || len(s.pool.keys) == 0 {
+		s.pool.insert(nearest)
 	}
 }
 

@@ -15,10 +15,11 @@ import (
 // repeated with codes. See docs/decisions/walks-by-sketches.md.
 
 // The check looks at the k nearest nodes, but at least at checkedMin. It needs a pool with
-// checkedDepth times as many.
+// checkedDepth times as many. At most 1/lateShare of them may have had poor estimates.
 const (
 	checkedMin   = 10
 	checkedDepth = 3
+	lateShare    = 10
 )
 
 // sketchSize returns the size of a sketch in bytes, or 0 if the graph has none.
@@ -44,14 +45,16 @@ func (s *searcher) compareCodes() {
 	s.fetch = fetcher{codes: a.codes, size: a.rowSize, lines: min(a.rowSize/cacheLine, fetchLines)}
 }
 
-// compareSketches makes the searcher compare and prefetch sketches, if the graph has them. It
-// returns the goal for the walk, after which the caller must call endSketches.
+// compareSketches makes the searcher compare and prefetch sketches, if the graph has them and they
+// may suit the query. It returns the goal for the walk, after which the caller must call endSketches.
 func (s *searcher) compareSketches(g goal) goal {
 	a := s.arena
 	if a.sketchSize == 0 {
 		return g
 	}
-	s.sketching, s.ownEstimate = true, s.graph.sketcher.Prepare(&s.query)
+	if s.ownEstimate, s.sketching = s.graph.sketcher.Prepare(&s.query); !s.sketching {
+		return g
+	}
 	s.fetch = fetcher{codes: a.sketches, size: a.sketchSize, lines: a.sketchSize / cacheLine}
 	g.depth = max(g.depth, checkedDepth*max(g.k, checkedMin))
 	return g
@@ -76,6 +79,7 @@ func (s *searcher) endSketches(g goal) {
 func (s *searcher) checkEstimates(k int) bool {
 	keys := s.pool.keys
 	k, half := min(max(k, checkedMin), len(keys)), len(keys)/2
+	// The estimates of dropped nodes may be too high by this margin without any harm.
 	margin := float64(keyDistance(keys[len(keys)-1])) - float64(keyDistance(keys[k-1]))
 	middle := keyDistance(keys[half])
 
@@ -91,7 +95,7 @@ func (s *searcher) checkEstimates(k int) bool {
 		}
 	}
 	switch {
-	case late > k/checkedMin:
+	case late > k/lateShare:
 		return false // the estimates hardly predict the order
 	case s.ownEstimate >= middle:
 		return false // even a node with the query's own vector might have been dropped

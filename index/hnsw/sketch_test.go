@@ -75,11 +75,17 @@ func TestSketches(t *testing.T) {
 		}
 		return vectors
 	}
-	outside := func(deviation float64) []float32 { return topic(4, 1, nil, deviation, rank, sketchDim)[0] }
+	outside := func(seed uint64, deviation float64) []float32 {
+		return topic(seed, 1, nil, deviation, rank, sketchDim)[0]
+	}
 	f := func(name string, later [][]float32, trustedMin, trustedMax float64) {
 		t.Helper()
 		for _, d := range []vectord.Distance{vectord.Euclid, vectord.Cosine} { // Cosine changes the vectors
-			w, queries := sketchWorld(t, d, usual(1, sketchSample, nil), later)
+			sample := usual(1, sketchSample, nil)
+			for i := 0; i < len(sample); i += 13 { // real data have some noisy vectors
+				copy(sample[i][rank:], outside(uint64(100+i), 0.22)[rank:])
+			}
+			w, queries := sketchWorld(t, d, sample, later)
 			all := filterOf(w.graph.Len(), func(uint32) bool { return true }) // with a filter, walks compare codes
 			if recall, byCodes := w.recall(queries, 10, 40, nil), w.recall(queries, 10, 40, all); recall < byCodes-0.02 {
 				t.Errorf("%s, %v: recall %.3f, but %.3f by codes", name, d, recall, byCodes)
@@ -92,9 +98,14 @@ func TestSketches(t *testing.T) {
 			}
 		}
 	}
-	f("the same topic", usual(2, 200, nil), 0.95, 1)
-	f("the same topic in another language", usual(2, 400, outside(0.4)), 0, 0.05)
-	f("a topic outside the axes", topic(3, 1000, outside(1), 0.5, rank, rank+12), 0, 0.05)
+	f("the same topic", usual(2, 200, nil), 0.8, 1)
+	f("another language", usual(2, 400, outside(4, 0.2)), 0, 0.5)
+	tenants := usual(2, 2000, nil)
+	for i, v := range tenants {
+		copy(v[rank:], outside(uint64(i%50), 0.4)[rank:])
+	}
+	f("many tenants", tenants, 0, 0.05)
+	f("a topic outside the axes", topic(3, 1000, outside(4, 1), 0.5, rank, rank+12), 0, 0.05)
 	f("variants of one vector", topic(3, 1000, usual(2, 1, nil)[0], 0.2, rank, rank+12), 0, 0.05)
 	f("nearly equal vectors", topic(3, 1000, usual(2, 1, nil)[0], 0.03, 0, 16), 0, 1)
 }
@@ -143,7 +154,7 @@ func TestSketchesUnderChanges(t *testing.T) {
 		}
 	}
 	w.graph = loaded
-	if share := w.trusted(queries); share < 0.95 {
+	if share := w.trusted(queries); share < 0.8 {
 		t.Errorf("sketches were enough for %.2f of the queries", share)
 	}
 }

@@ -15,7 +15,8 @@ import (
 //	Scalar:  version u8 = 6, distance u8, dim u32, scale f32, quantile f32, tolerance f32,
 //	         for Euclid and Manhattan: center f32[dim]
 //	         With a Sketcher, the version is 7, and these follow: size of a sketch u32,
-//	         step of the axes f32, rows of the axes and of their center u8[2*size+1][size of a row]
+//	         step of the axes f32, largest squared residual f32,
+//	         rows of the axes and of their center u8[2*size+1][size of a row]
 //	Float32: version u8 = 2, distance u8, dim u32
 //	Binary:  version u8 = 3, distance u8, dim u32, center f32[dim]
 //	Product: version u8 = 5, distance u8, dim u32, compression u8,

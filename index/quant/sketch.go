@@ -35,7 +35,9 @@ type Sketcher struct {
 	// data.
 	axes []byte
 	step float32 // one code step in the rows of the axes, which have the length 1
-	dot  *Scalar // multiplies a query by the rows of axes
+	// residualMax is the largest squared residual of a query for which sketches may be used.
+	residualMax float32
+	dot         *Scalar // multiplies a query by the rows of axes
 
 	center       []float32 // coordinates of the center
 	centerSquare float32   // squared length of the center
@@ -138,9 +140,14 @@ func (k *Sketcher) Encode(sketch []byte, q *Query) {
 func sketchAxes(size int) int { return 2 * (size - sketchTail) }
 
 // Prepare makes a query ready for Estimates. q must come from the Scalar's EncodeQuery or
-// QueryFromRow. Prepare returns the estimate for a row that is equal to the query. The more of the
-// query lies outside the axes, the larger is this estimate.
-func (k *Sketcher) Prepare(q *Query) (own int32) {
+// QueryFromRow.
+//
+// own is the estimate for a row that is equal to the query. It is above the true distance, because
+// a sketch does not show that the two residuals are the same.
+//
+// usual is false if the query has a longer residual than most vectors of the training. The query may
+// then belong to a group, such as a language, that differs from others only outside the axes.
+func (k *Sketcher) Prepare(q *Query) (own int32, usual bool) {
 	coordinates, square := k.project(q)
 	covered := vek32.Dot(coordinates, coordinates)
 	q.sketch.residual = max(square-covered, 0)
@@ -160,7 +167,7 @@ func (k *Sketcher) Prepare(q *Query) (own int32) {
 	}
 	q.sketch.weight = weight
 	appendFloats(codes, []float32{levelBias * float32(sum), -2 * weight * step, weight, weight * (covered + residual - lengths)})
-	return truncate(weight * 2 * (residual - lengths))
+	return truncate(weight * 2 * (residual - lengths)), q.sketch.residual <= k.residualMax
 }
 
 // Estimates does the same as the Scalar's Distances, but with sketches instead of rows. The results
@@ -178,8 +185,9 @@ func (k *Sketcher) Estimates(dst []int32, q *Query, sketches []byte, slots []uin
 // Novelty returns by how much the estimates of a prepared query may be too high for rows about a
 // topic that training has not seen. It has the unit of distances and is not negative.
 //
-// The slots are those with the lowest estimates. If the query has a much longer residual than their
-// rows, other rows may share it. Such rows are nearer than their estimates say.
+// The slots must be those with the lowest estimates. If their rows have much shorter residuals than
+// the query, the query may have a residual in common with rows of another group. The rows of that
+// group are nearer than their estimates say.
 func (k *Sketcher) Novelty(q *Query, sketches []byte, slots []uint32) float64 {
 	const (
 		usualFactor = 2   // by which the squared residuals of neighbors differ anyway
@@ -187,9 +195,14 @@ func (k *Sketcher) Novelty(q *Query, sketches []byte, slots []uint32) float64 {
 	)
 	var sum float32
 	for _, slot := range slots {
-		sum += floatAt(sketches[(int(slot)+1)*k.size-sketchTail:], 0)
+		sum += k.residualOf(sketches, slot)
 	}
 	return float64(errorFactor * q.sketch.weight * max(q.sketch.residual-usualFactor*sum/float32(len(slots)), 0))
+}
+
+// residualOf returns the squared length of the residual of a slot's row.
+func (k *Sketcher) residualOf(sketches []byte, slot uint32) float32 {
+	return floatAt(sketches[(int(slot)+1)*k.size-sketchTail:], 0)
 }
 
 // floatAt returns the i-th float32 in b.
@@ -228,26 +241,30 @@ func truncate(x float32) int32 {
 // appendBinary appends the binary form of the Sketcher to dst.
 func (k *Sketcher) appendBinary(dst []byte) []byte {
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(k.size))
-	return append(appendFloats(dst, []float32{k.step}), k.axes...)
+	return append(appendFloats(dst, []float32{k.step, k.residualMax}), k.axes...)
 }
 
 // decodeSketcher reads the Sketcher for the rows of s. b must contain nothing else.
 func decodeSketcher(s *Scalar, b []byte) (*Sketcher, error) {
-	const header = 4 + float32Bytes
+	const header = 4 + 2*float32Bytes
 	if len(b) < header {
 		return nil, fmt.Errorf("decode quantizer: %d bytes are too few for the axes of sketches", len(b))
 	}
 	size := int(binary.LittleEndian.Uint32(b))
-	step := math.Float32frombits(binary.LittleEndian.Uint32(b[4:]))
+	step, residualMax := floatAt(b, 1), floatAt(b, 2)
 	switch {
 	case size <= 0 || size%rowAlign != 0 || size > s.sketchSizeMax():
 		return nil, fmt.Errorf("decode quantizer: sketches of %d bytes for %d dimensions and %v", size, s.dim, s.distance)
 	case !(step > 0 && step <= 1):
 		return nil, fmt.Errorf("decode quantizer: the axes of sketches have a step of %v", step)
+	case !(residualMax >= 0):
+		return nil, fmt.Errorf("decode quantizer: sketches allow residuals of %v", residualMax)
 	case len(b)-header != (2*size+1)*s.rowSize:
 		return nil, fmt.Errorf("decode quantizer: axes of %d bytes, not %d", len(b)-header, (2*size+1)*s.rowSize)
 	}
 	axes := aligned(nil, len(b)-header)
 	copy(axes, b[header:])
-	return newSketcher(s, size, step, axes), nil
+	k := newSketcher(s, size, step, axes)
+	k.residualMax = residualMax
+	return k, nil
 }

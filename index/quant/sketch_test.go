@@ -95,7 +95,7 @@ func TestEstimates(t *testing.T) {
 				}
 			}
 			s.QueryFromRow(&q, rows[own*s.rowSize:])
-			ownEstimate := k.Prepare(&q)
+			ownEstimate, _ := k.Prepare(&q)
 			k.Estimates(estimates[:], &q, sketches, ascending[:n])
 			if off := math.Abs(float64(estimates[own] - ownEstimate)); off > spread/100 {
 				t.Fatalf("%v: row %d has the estimate %d, but Prepare expects %d", d, own, estimates[own], ownEstimate)

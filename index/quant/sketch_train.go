@@ -25,6 +25,9 @@ const (
 	// searches need it.
 	sketchDepth = 15
 	sketchShare = 0.98
+
+	// usualShare is the share of the sample whose residuals count as usual, see Sketcher.Prepare.
+	usualShare = 0.95
 )
 
 // SketchSizeMax returns the size of the largest sketch for rows of the given size, or 0 if they
@@ -67,7 +70,7 @@ func trainSketcher(s *Scalar, sample [][]float32) *Sketcher {
 		rotation := normalRows(n, n, random)
 		orthonormalize(rotation, n, random)
 		k := s.sketcherOf(size, center, vek32.MatMul(rotation, axes[:n*s.dim], n))
-		if s.agreesWith(k, halves[1]) {
+		if s.try(k, halves[1]) {
 			return k
 		}
 	}
@@ -155,16 +158,19 @@ func (s *Scalar) sketcherOf(size int, center, axes []float32) *Sketcher {
 	return newSketcher(s, size, step, rows)
 }
 
-// agreesWith reports whether the sketches of the rows find nearly the same neighbors as the rows.
-func (s *Scalar) agreesWith(k *Sketcher, rows []byte) bool {
+// try reports whether the sketches of the rows find nearly the same neighbors as the rows. It also
+// sets k.residualMax, because the result only holds for residuals like those of these rows.
+func (s *Scalar) try(k *Sketcher, rows []byte) bool {
 	n := len(rows) / s.rowSize
-	sketches, slots := make([]byte, n*k.size), make([]uint32, n)
+	sketches, slots, residuals := make([]byte, n*k.size), make([]uint32, n), make([]float32, n)
 	var q Query
 	for i := range slots {
 		slots[i] = uint32(i)
 		s.QueryFromRow(&q, rows[i*s.rowSize:])
 		k.Encode(sketches[i*k.size:], &q)
+		residuals[i] = k.residualOf(sketches, uint32(i))
 	}
+	k.residualMax = vek32.Quantile(residuals, usualShare)
 	distances, estimates := make([]int32, n), make([]int32, n)
 	var top index.Top
 	nearest := func(by []int32, count, own int) []index.Neighbor {
