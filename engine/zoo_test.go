@@ -94,6 +94,7 @@ func TestRecallAfterStoredQueries(t *testing.T) {
 	b, truth := zooBench(t, kind, vectord.Cosine, n)
 	base, _ := kind.Vectors(1, n, 0)
 	for i := range 300 {
+		base.At(i)[0] *= 1.00001 // as if the text was embedded again
 		b.search(vectord.Query{Nearest: vectord.Near(base.At(i)), Limit: zoo.Nearest})
 	}
 	b.measure(recallRestMin)

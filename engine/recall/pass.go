@@ -22,6 +22,12 @@ const (
 	recallRowsMin   = 16
 	recallSlotsMax  = 1 << 16
 
+	// A query counts as a stored vector if their squared distance is at most resemblance times its
+	// squared length. If 1/storedShare of the clients' queries are stored vectors, they say too little
+	// about new ones.
+	resemblance = 1e-3
+	storedShare = 10
+
 	// sampleTries bounds how many random slots are tried for each vector of a sample.
 	sampleTries = 20
 
@@ -56,7 +62,7 @@ type pass struct {
 
 	queries []passQuery // starts with the queries of clients
 	asked   int         // number of queries of clients
-	novel   int         // how many of these differ from all stored vectors; known after the scan
+	stored  int         // how many of these are stored vectors; known after the scan
 	// ranked is the number of queries whose nearest points are determined. The remaining queries
 	// only check whether a search finds the point to which their vector belongs.
 	ranked   int
@@ -87,9 +93,24 @@ type passQuery struct {
 	// The field id names the point to which the vector belongs. This point does not count as one of
 	// the nearest points. The field is nil for a query of a client.
 	id      *vectord.PointID
-	stored  bool // the query of a client has turned out to be the vector of a point
 	top     index.Top
 	nearest []truePoint
+
+	// For the query of a client:
+	square float32 // squared length of the vector
+	stored bool    // it resembles the vector of a point
+}
+
+// resembles reports whether v is the query's vector, or nearly. If a text is embedded twice, the last
+// digits often differ.
+func (q *passQuery) resembles(v []float32) bool {
+	left := resemblance * q.square
+	for i, x := range q.vector {
+		if left -= (x - v[i]) * (x - v[i]); left < 0 {
+			return false
+		}
+	}
+	return true
 }
 
 type truePoint struct {
@@ -171,9 +192,9 @@ func (m *Measurer) newPass(of Subject, now time.Time) (*pass, error) {
 	p.retarget = last.retargeted(&p.config)
 	p.outdated = last.outdated(&p.state)
 	for _, v := range of.Gauge.queries.take(queriesNeeded(of.Spec.Dim)) {
-		p.queries = append(p.queries, passQuery{vector: v})
+		p.queries = append(p.queries, passQuery{vector: v, square: -index.DistanceFunc(vectord.Dot)(v, v)})
 	}
-	p.asked, p.novel = len(p.queries), len(p.queries)
+	p.asked = len(p.queries)
 	if err := p.ownQueries(last.Count); err != nil {
 		return p, err
 	}
@@ -264,7 +285,7 @@ func (p *pass) overtaken(at time.Time) bool {
 	if now.rebuilds != p.state.rebuilds || !p.state.settled() && now.settled() {
 		return true
 	}
-	// If loads come in bursts, every pass could be dropped. So the second one is completed.
+	// If loads come in bursts, every pass could be dropped. So note it, and never drop two in a row.
 	last := &p.Gauge.Last
 	if last.dropped || !now.settled() || at.Sub(p.seenAt) < restTime {
 		return false
@@ -310,8 +331,8 @@ func (p *pass) step() (done bool, err error) {
 }
 
 // ruledOut reports whether the recall of the ef that is being measured is already known to be too low.
-// The remaining queries would only count lost points. That number still matters for the ef in force
-// and for scans.
+// The remaining queries would only count lost points, so they can be skipped. The ef in force and scans
+// are never ruled out, because their lost points decide what happens next.
 func (p *pass) ruledOut() bool {
 	return p.at >= p.ranked && !p.current.hasRecall(p.config.RecallTarget) &&
 		p.ef != EfOfScan && p.ef != p.efInForce()
@@ -339,9 +360,9 @@ func (p *pass) scan() error {
 		}
 		for i := range p.queries[:p.ranked] {
 			q := &p.queries[i]
-			if q.id == nil && !q.stored && slices.Equal(q.vector, v) {
+			if q.id == nil && !q.stored && q.resembles(v) {
 				q.stored = true
-				p.novel--
+				p.stored++
 			}
 			if q.id == nil || *q.id != point.ID {
 				q.top.Offer(index.Neighbor{Slot: slot, Distance: p.distance(q.vector, v)})
@@ -383,10 +404,10 @@ func (p *pass) search(q *passQuery) error {
 				return err
 			}
 		}
-		if p.novel < queriesNeeded(p.Spec.Dim) {
-			// Clients have sent too few new vectors, so this one stands for them. Search as if its point did
-			// not exist. Otherwise the walk passes its node, which has links to its neighbors, and finds
-			// much more.
+		if p.stored*storedShare >= p.asked {
+			// The queries of clients are missing or too easy, so this vector stands for a new query. Search
+			// as if its point did not exist. Otherwise the walk passes its node, which has links to its
+			// neighbors, and finds much more.
 			avoid = &q.slot
 		}
 		wanted++ // the point itself
