@@ -278,6 +278,13 @@ const (
 
 // Settle waits until the server reports that all vectors are indexed.
 func Settle(ctx context.Context, c *client.Client, collection string) error {
+	return await(ctx, c, collection, indexed)
+}
+
+func indexed(info *vectord.CollectionInfo) bool { return info.Status != vectord.StatusYellow }
+
+// await waits until the collection is ready, for at most indexWithin.
+func await(ctx context.Context, c *client.Client, collection string, ready func(*vectord.CollectionInfo) bool) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, indexWithin,
 		fmt.Errorf("collection %q is not indexed after %v", collection, indexWithin))
 	defer cancel()
@@ -288,7 +295,7 @@ func Settle(ctx context.Context, c *client.Client, collection string) error {
 			return context.Cause(ctx)
 		case err != nil:
 			return err
-		case info.Status != vectord.StatusYellow:
+		case ready(&info):
 			return nil
 		}
 		if !sleepUntil(ctx, time.Now().Add(indexPoll)) {

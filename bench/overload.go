@@ -199,7 +199,8 @@ func peakOf(loads []OverloadRow) int {
 	return slices.IndexFunc(loads, func(r OverloadRow) bool { return r.Goodput >= overloadNear*highest })
 }
 
-// fill creates the collection if it is missing, and waits until everything is indexed.
+// fill creates the collection if it is missing. It waits until everything is indexed and the server
+// has measured its recall. Before that, searches are slower, so overload would seem harmless.
 func (o *Overload) fill(ctx context.Context, progress func(step string)) error {
 	info, err := o.Client.Collection(ctx, o.Collection)
 	switch {
@@ -221,7 +222,9 @@ func (o *Overload) fill(ctx context.Context, progress func(step string)) error {
 		}
 	}
 	progress("waiting for the index")
-	return Settle(ctx, o.Client, o.Collection)
+	return await(ctx, o.Client, o.Collection, func(info *vectord.CollectionInfo) bool {
+		return indexed(info) && (info.IndexedVectors == 0 || info.Recall[""].Ratio != nil)
+	})
 }
 
 // overloadRun sends requests that were encoded in advance. So it takes little processor time from a

@@ -40,7 +40,6 @@ type Truth struct {
 // true are not in the collection.
 func NewTruth(d vectord.Distance, base, asked *dataset.Vectors, own int, deleted func(i int) bool) *Truth {
 	t := &Truth{distance: d}
-	flat := index.NewFlat(d, base.Dim)
 	normalized := func(v []float32) []float32 {
 		v = append([]float32(nil), v...)
 		if d == vectord.Cosine {
@@ -49,10 +48,10 @@ func NewTruth(d vectord.Distance, base, asked *dataset.Vectors, own int, deleted
 		return v
 	}
 	var places []int
+	var vectors [][]float32
 	for i := range base.Len() {
 		if deleted == nil || !deleted(i) {
-			flat.Add(uint32(i), normalized(base.At(i)))
-			places = append(places, i)
+			places, vectors = append(places, i), append(vectors, normalized(base.At(i)))
 		}
 	}
 	own = min(own, len(places))
@@ -65,11 +64,28 @@ func NewTruth(d vectord.Distance, base, asked *dataset.Vectors, own int, deleted
 	for i := range asked.Len() {
 		t.queries = append(t.queries, asked.At(i))
 	}
-	for _, q := range t.queries {
-		t.nearest = append(t.nearest, flat.Search(nil, normalized(q), Nearest, nil, nil))
+	distance := index.DistanceFunc(d)
+	for some := range slices.Chunk(t.queries, truthQueries) {
+		queries, tops := make([][]float32, len(some)), make([]index.Top, len(some))
+		for i, q := range some {
+			queries[i] = normalized(q)
+			tops[i].Reset(Nearest)
+		}
+		for j, v := range vectors {
+			for i, q := range queries {
+				tops[i].Offer(index.Neighbor{Slot: uint32(places[j]), Distance: distance(q, v)})
+			}
+		}
+		for i := range tops {
+			t.nearest = append(t.nearest, tops[i].AppendSorted(nil))
+		}
 	}
 	return t
 }
+
+// truthQueries is how many queries NewTruth compares with each vector while that is in the
+// processor's cache.
+const truthQueries = 16
 
 // Result says how well a collection answers queries.
 type Result struct {
