@@ -122,7 +122,7 @@ func (g *Group) meet(id, address string) bool {
 	if g.forgotten.Load() {
 		return false
 	}
-	if _, ok := g.met.Load(id); ok {
+	if g.hasMet(id) {
 		return true
 	}
 	forgotten, ok := g.greet(id, address)
@@ -137,6 +137,12 @@ func (g *Group) meet(id, address string) bool {
 	}
 	g.met.Store(id, true)
 	return true
+}
+
+// hasMet reports whether a member has confirmed that this node has forgotten none of its starts.
+func (g *Group) hasMet(id string) bool {
+	_, ok := g.met.Load(id)
+	return ok
 }
 
 // handleMeet answers a greeting. The answer is the number of a start that this node remembers and

@@ -62,7 +62,11 @@ func (g *Group) Members() ([]Member, error) {
 // part again.
 func (g *Group) Votes() bool {
 	servers, err := g.servers()
-	return err == nil && !g.forgotten.Load() && slices.ContainsFunc(servers, func(s raft.Server) bool {
+	return err == nil && g.votesAmong(servers)
+}
+
+func (g *Group) votesAmong(servers []raft.Server) bool {
+	return !g.forgotten.Load() && slices.ContainsFunc(servers, func(s raft.Server) bool {
 		return s.ID == raft.ServerID(g.o.ID) && s.Suffrage == raft.Voter
 	})
 }
