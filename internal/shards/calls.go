@@ -98,10 +98,10 @@ type (
 
 // Numbers of calls that the Set answers itself, without the DB of a shard.
 const (
-	membersNumber  = 0
-	positionNumber = 253 // how far the shard's DB has applied the log
-	copiesNumber   = 254 // how far the shard is copied to those that will replace it
-	requestNumber  = 255 // an HTTP request about a team's tasks
+	membersNumber = 0
+	// 253 was a call of earlier versions.
+	copiesNumber  = 254 // how far the shard is copied to those that will replace it
+	requestNumber = 255 // an HTTP request about a team's tasks
 )
 
 var (

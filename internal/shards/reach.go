@@ -57,8 +57,7 @@ func ask[Q, A any](ctx context.Context, r reach, m method[Q, A], question Q) (an
 		return answer, err
 	}
 	if !may && m.effect == nothing {
-		may, err = r.useCopy(ctx, c, here)
-		if may && (!retriable(err, m.effect) || vectord.CodeOf(err) == vectord.CodeShardUnavailable) {
+		if complete, err := r.set.useCopy(ctx, r.placement, here); complete {
 			return answer, err
 		}
 	}

@@ -81,21 +81,22 @@ const ShardLabel = "shard"
 // Set manages this node's replicas of teams and of shards, and calls the replicas on other nodes.
 // Its methods may be called from any goroutine.
 type Set struct {
-	o       Options
-	catalog *engine.DB        // set by the method Start, like the next field
-	cluster *group.Group      // the group that all nodes are members of
-	copies  transport.Streams // for copies of shards
-	events  transport.Streams // for events of teams
-	started atomic.Bool
+	o         Options
+	catalog   *engine.DB        // set by the method Start, like the next field
+	cluster   *group.Group      // the group that all nodes are members of
+	copies    transport.Streams // for copies of shards
+	events    transport.Streams // for events of teams
+	questions transport.Streams // for questions to witnesses
+	started   atomic.Bool
 
 	looking  sync.Mutex                        // makes sure that the next field never gets an older catalog
 	placed   atomic.Pointer[map[uint32]placed] // by number of the shard, as of the latest catalog
 	led      sync.Map                          // shard (uint32) -> node that led it last (uint64)
 	looks    sync.Map                          // shard (uint32) -> last lookup of its leader (*leaderLookup)
-	progress sync.Map                          // shard (uint32) -> how far its log is (*progress)
 	headless sync.Map                          // shard (uint32) -> since when no leader was found (time.Time)
 
-	answers atomic.Int64 // bytes reserved for answers to other nodes
+	witnesses sync.Map     // ID of a node (string) -> *witness
+	answers   atomic.Int64 // bytes reserved for answers to other nodes
 
 	mu      sync.RWMutex // guards keepers
 	keepers map[uint32]*keeper
@@ -159,6 +160,10 @@ func (s *Set) Start(catalog *engine.DB, cluster *group.Group) (err error) {
 		return err
 	}
 	s.work.Go(s.serveEvents)
+	if s.questions, err = s.o.Transport.Streams(questionsGroup); err != nil {
+		return err
+	}
+	s.work.Go(s.serveQuestions)
 	entries, err := os.ReadDir(s.o.Dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("list the shards of placed collections: %w", err)
@@ -217,7 +222,7 @@ func (s *Set) Opened() error {
 func (s *Set) Close() error {
 	s.cancel()
 	var errs []error
-	for _, streams := range []transport.Streams{s.copies, s.events} {
+	for _, streams := range []transport.Streams{s.copies, s.events, s.questions} {
 		if streams.StreamLayer != nil {
 			errs = append(errs, streams.Close())
 		}
@@ -373,8 +378,6 @@ func (s *Set) handleShard(ctx context.Context, _ string, body []byte) (answer []
 	switch c.method {
 	case membersNumber:
 		return s.ownMembers(c.shard)
-	case positionNumber:
-		return s.ownPosition(ctx, c)
 	case copiesNumber:
 		return s.ownCopies(c.shard)
 	case requestNumber:
