@@ -180,8 +180,9 @@ func Open(store *storage.Store, o Options) (*DB, error) {
 	db.resources = &shard.Resources{Store: store, Metrics: db.metrics.searches, Indexing: &vectors.Resources{Store: store, HotSet: db.hot, Budget: db.budget, FreshBytesMax: db.budget.FreshBytesMax(),
 		Workers: make(vectors.Workers, o.IndexWorkers), Log: o.Logger, Metrics: db.process.indexes, Stop: db.stop}}
 	db.reader = &query.Reader{Store: store, Catalog: db.catalog, Gate: o.Gate, Models: db.models, Metrics: db.metrics.searches,
-		Limiters: &db.limiters, Now: func() int64 { return db.now() }, PlacedShard: db.placedShard, AwaitField: db.awaitField,
-		Flags: o.Flags, Background: func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
+		Limiters: &db.limiters, Now: func() int64 { return db.now() }, AwaitField: db.awaitField,
+		Cluster: func() query.Cluster { return db.shards },
+		Flags:   o.Flags, Background: func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
 	db.memories = memory.New(db.reader, db.metrics.memories)
 	db.placed = placed.DB{Reader: db.reader, Memories: db.memories, Steady: db.steady, CheckExistence: db.checkExistence}
 	db.recall = &recall.Measurer{Next: db.vectorsToMeasure, Searching: &db.reader.Searching, Stop: db.stop, Log: o.Logger,

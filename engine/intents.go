@@ -126,7 +126,7 @@ func (db *DB) Deliver(ctx context.Context, to uint32, d crosslog.Delivery) (cros
 			return crosslog.Delivered{Last: d.Intents[len(d.Intents)-1].ID, Lost: len(d.Intents)}, nil
 		}
 	}
-	shard, err := db.placedShard(p)
+	shard, err := db.reader.PlacedShard(p)
 	if err != nil {
 		return crosslog.Delivered{}, err
 	}

@@ -69,6 +69,14 @@ func (c *cluster) PlaceTeam(name string, copies int) ([]uint64, error) {
 	return nodes[0], err
 }
 
+func (c *cluster) ReadAll(ctx context.Context, shards []vectord.ShardPlacement,
+	read func(context.Context, int, query.Remote) error) (errs []error) {
+	for i, p := range shards {
+		errs = append(errs, read(ctx, i, c.Shard(p)))
+	}
+	return errs
+}
+
 func (c *cluster) Shard(p vectord.ShardPlacement) query.Remote {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -31,21 +31,10 @@ type Shards interface {
 	Place(collection string, shards, copies int) ([][]uint64, error)
 	// PlaceTeam chooses different nodes for the copies of a new team.
 	PlaceTeam(team string, copies int) ([]uint64, error)
-	// Shard returns the DB of a shard, which may be on another node.
-	Shard(p vectord.ShardPlacement) query.Remote
+	query.Cluster
 }
 
 var _ Shard = (*DB)(nil)
-
-// placedShard returns the DB of a shard. It fails on a standalone server. Such a server has placed
-// collections if its data come from the backup of a cluster.
-func (db *DB) placedShard(p vectord.ShardPlacement) (query.Remote, error) {
-	if db.shards == nil {
-		return nil, vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
-			"the collection's shards are on the nodes of a cluster, and this server is not in one")
-	}
-	return db.shards.Shard(p), nil
-}
 
 // definition describes a placed collection to the DBs of its shards.
 type definition struct {
@@ -191,7 +180,7 @@ func (db *DB) settleOnce(ctx context.Context, name string) error {
 		return err
 	}
 	errs, _ := query.Ask(db.reader.Of(col), func(i int, _ query.Shard) (error, error) {
-		shard, err := db.placedShard(col.Placement[i])
+		shard, err := db.reader.PlacedShard(col.Placement[i])
 		if err == nil {
 			err = shard.Follow(ctx, d)
 		}

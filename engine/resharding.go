@@ -108,7 +108,7 @@ func (db *DB) reshardingProgress(c *catalog.Collection) (*vectord.ReshardingProg
 	points := make([]int, progress.Shards)
 	var asked sync.WaitGroup
 	for i, p := range c.Resharding.Shards {
-		shard, err := db.placedShard(p)
+		shard, err := db.reader.PlacedShard(p)
 		if err != nil {
 			return nil, err
 		}

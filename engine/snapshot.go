@@ -263,7 +263,7 @@ func (db *DB) writePlaced(ctx context.Context, a *snapshot.Writer, m catalog.Met
 
 func (db *DB) writePlacedShard(ctx context.Context, a *snapshot.Writer, m catalog.Meta, i int,
 	p vectord.ShardPlacement) error {
-	shard, err := db.placedShard(p)
+	shard, err := db.reader.PlacedShard(p)
 	if err != nil {
 		return err
 	}

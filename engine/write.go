@@ -175,9 +175,9 @@ func (p *preparation) add(col *catalog.Collection, ops []vectord.Operation) (err
 		p.writes.Own, err = appendWrites(p.writes.Own, col, ops)
 		return err
 	}
-	// On a standalone server, placedShard returns an error. Such a server could never deliver the
+	// On a standalone server, PlacedShard returns an error. Such a server could never deliver the
 	// writes.
-	if _, err := p.db.placedShard(col.Placement[0]); err != nil {
+	if _, err := p.db.reader.PlacedShard(col.Placement[0]); err != nil {
 		return err
 	}
 	return p.others.addPlaced(col, ops)

@@ -311,10 +311,15 @@ func (s *Search) page(hits []vectord.Hit) []vectord.Hit {
 
 // AllShards searches all shards and merges their hits.
 func (s *Search) AllShards(ctx context.Context) ([]vectord.Hit, error) {
-	if shard := s.only(); shard != nil {
-		return shard.Search(ctx, &s.Search)
+	if s.Collection.Placement != nil {
+		found, err := s.searchPlaced(ctx)
+		return s.merge(found), err
 	}
-	found, err := Ask(s.Shards, func(_ int, shard Shard) ([]vectord.Hit, error) { return shard.Search(ctx, &s.Search) })
+	shards := s.Collection.Shards
+	if len(shards) == 1 {
+		return shards[0].Search(ctx, &s.Search)
+	}
+	found, err := Ask(s.Shards, func(i int, _ Shard) ([]vectord.Hit, error) { return shards[i].Search(ctx, &s.Search) })
 	return s.merge(found), err
 }
 

@@ -10,7 +10,6 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/catalog"
 	"github.com/vectord/vectord/engine/shard"
 	"github.com/vectord/vectord/engine/strict"
@@ -28,8 +27,8 @@ type Reader struct {
 	Metrics  *shard.Metrics
 	Limiters *strict.RateLimits
 	Now      func() int64 // milliseconds since the Unix epoch
-	// PlacedShard returns the DB of a shard of a placed collection.
-	PlacedShard func(vectord.ShardPlacement) (Remote, error)
+	// Cluster returns nil on a standalone server.
+	Cluster func() Cluster
 	// AwaitField reports whether a payload index is still being built. If the parameter wait is
 	// true, it first waits until the index is ready or ctx ends.
 	AwaitField func(ctx context.Context, collection uint32, name string, wait bool) (pending bool, err error)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/catalog"
@@ -16,6 +17,32 @@ import (
 	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/storage"
 )
+
+// Cluster reaches the shards of placed collections.
+type Cluster interface {
+	// Shard returns the DB of a shard, which may be on another node.
+	Shard(p vectord.ShardPlacement) Remote
+	// ReadAll calls read with the DB of each shard, and returns an error for each. It costs less
+	// than separate reads. Calls for different shards may run at the same time. If a copy of a shard
+	// turns out to be outdated, ReadAll calls read again, and only the last call counts.
+	ReadAll(ctx context.Context, shards []vectord.ShardPlacement,
+		read func(ctx context.Context, place int, db Remote) error) []error
+}
+
+// PlacedShard returns the DB of a shard of a placed collection. It fails on a standalone server.
+// Such a server has placed collections if its data come from the backup of a cluster.
+func (db *Reader) PlacedShard(p vectord.ShardPlacement) (Remote, error) {
+	cluster := db.Cluster()
+	if cluster == nil {
+		return nil, errStandalone()
+	}
+	return cluster.Shard(p), nil
+}
+
+func errStandalone() error {
+	return vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
+		"the collection's shards are on the nodes of a cluster, and this server is not in one")
+}
 
 // remoteShard is a shard of a placed collection. It sends requests to the shard's DB, in the form
 // in which clients send them. The requests were already checked against the collection in the
@@ -39,6 +66,11 @@ func (s remoteShard) ask(ctx context.Context, fn func(Remote) error) error {
 	if err == nil {
 		err = fn(shard)
 	}
+	return s.outcome(ctx, err)
+}
+
+// outcome returns the error for the request, given the result of a call to the shard.
+func (s remoteShard) outcome(ctx context.Context, err error) error {
 	switch vectord.KindOf(err) {
 	case vectord.KindClosed, vectord.KindTimeout:
 	default:
@@ -162,18 +194,32 @@ func (s remoteShard) Sample(ctx context.Context, r *shard.Request, n int) (shard
 	return sample, err
 }
 
-func (s remoteShard) Search(ctx context.Context, q *shard.Search) (hits []vectord.Hit, err error) {
-	asked, explanation := forShard(q), vectord.Explanation{}
-	if q.Explain != nil {
-		asked.Explain = &explanation
+// searchPlaced returns the best hits of each shard of a placed collection.
+func (s *Search) searchPlaced(ctx context.Context) ([][]vectord.Hit, error) {
+	col, asked := s.Collection, forShard(&s.Search)
+	found, explanations := make([][]vectord.Hit, col.Width()), make([]vectord.Explanation, col.Width())
+	var errs []error
+	if cluster := s.db.Cluster(); cluster == nil {
+		errs = slices.Repeat([]error{errStandalone()}, col.Width())
+	} else {
+		errs = cluster.ReadAll(ctx, col.Placement, func(ctx context.Context, place int, db Remote) (err error) {
+			q := asked
+			if s.Explain != nil {
+				explanations[place] = vectord.Explanation{}
+				q.Explain = &explanations[place]
+			}
+			found[place], err = db.Search(ctx, col.Name, q)
+			return err
+		})
 	}
-	err = s.ask(ctx, func(shard Remote) error {
-		if hits, err = shard.Search(ctx, s.collection.Name, asked); err == nil {
-			q.Explain.Add(explanation)
+	for place, err := range errs {
+		if err == nil {
+			s.Explain.Add(explanations[place])
+		} else if err := (remoteShard{s.db, col, place}).outcome(ctx, err); err != nil {
+			return nil, err
 		}
-		return err
-	})
-	return hits, err
+	}
+	return found, nil
 }
 
 func (s remoteShard) SearchTogether(ctx context.Context, searches []*shard.Search) ([][]vectord.Hit, error) {

@@ -45,9 +45,7 @@ type Shard interface {
 	// Frequencies counts the sparse vectors of a name, and how many of them have each component.
 	Frequencies(ctx context.Context, spec *vectors.Spec, components []uint32) (shard.Frequencies, error)
 
-	// Search returns the best hits.
-	Search(ctx context.Context, q *shard.Search) ([]vectord.Hit, error)
-	// SearchTogether does the same as Search for several queries. A nil query gets no hits.
+	// SearchTogether returns the best hits for each of several queries. A nil query gets no hits.
 	SearchTogether(ctx context.Context, queries []*shard.Search) ([][]vectord.Hit, error)
 	// Memories returns the best memories. For a local shard, it calls the function rank. For a
 	// remote shard, it sends the query q. If the error is ErrNotAll, the caller must rank the most

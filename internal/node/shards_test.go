@@ -1,12 +1,14 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -417,6 +419,89 @@ func TestReadsOfCopies(t *testing.T) {
 				return searchesBy(t, n) > before
 			})
 		}
+	})
+}
+
+// TestSearchesOfCopies searches a whole collection on all nodes directly after each write, when
+// some followers have not even received the write. Their witnesses must tell them.
+func TestSearchesOfCopies(t *testing.T) {
+	seeded(t, 4, func(t *testing.T, rng *rand.Rand) {
+		copies := 3 + rng.IntN(3)
+		nodes := newTestCluster(t, copies)
+		createPlaced(t, nodes[0], 3, copies)
+		for _, n := range nodes {
+			eventually.True(t, "the node knows the collection", func() bool { return n.get().Engine().CollectionExists("c") })
+		}
+		networkOf(t).setLatency(20 * time.Millisecond)
+		for written := 1; written <= 40; written++ {
+			for _, n := range nodes {
+				eventually.True(t, "the node searches its own copies", func() bool {
+					before := searchesBy(t, n)
+					findsAll(t, n, written-1)
+					return searchesBy(t, n) == before+3
+				})
+			}
+			point := vectord.Point{ID: vectord.NumberID(uint64(written)), Vectors: vectord.Unnamed([]float32{1, 1})}
+			_, err := nodes[rng.IntN(copies)].get().Engine().Write(t.Context(), "c",
+				[]vectord.Operation{{Kind: vectord.OpUpsert, Points: []vectord.Point{point}}}, vectord.WriteOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			var searches sync.WaitGroup
+			for _, n := range nodes {
+				searches.Go(func() { findsAll(t, n, written) })
+			}
+			searches.Wait()
+		}
+	})
+}
+
+// findsAll checks that a search on a node finds n points in collection c, and counts each once.
+func findsAll(t *testing.T, at *clusterNode, n int) {
+	t.Helper()
+	var explained vectord.Explanation
+	hits, err := at.get().Engine().Search(t.Context(), "c",
+		vectord.Query{Nearest: vectord.Near([]float32{1, 0}), Limit: 100, Explain: &explained})
+	if err != nil || len(hits) != n || explained.Matching != n {
+		t.Errorf("node %d finds %d of %d points, and explains %+v: %v", at.get().cluster.id, len(hits), n, explained, err)
+	}
+}
+
+// TestSlowReadsRunTogether checks that a node reads its copies one after the other only while that
+// takes little time.
+func TestSlowReadsRunTogether(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := newTestCluster(t, 3)
+		placement := createPlaced(t, nodes[0], 6, 3)
+		for _, p := range placement {
+			fill(t, nodes[0], p, 1)
+		}
+		eventually.True(t, "the node searches its own copies", func() bool {
+			before := searchesBy(t, nodes[0])
+			findsAll(t, nodes[0], 6)
+			return searchesBy(t, nodes[0]) == before+6
+		})
+		f := func(each time.Duration, wantAtOnce int) {
+			t.Helper()
+			var mu sync.Mutex
+			starts, atOnce := map[time.Time]int{}, 0
+			errs := nodes[0].get().cluster.shards.ReadAll(t.Context(), placement, func(context.Context, int, engine.Shard) error {
+				mu.Lock()
+				starts[time.Now()]++
+				atOnce = max(atOnce, starts[time.Now()])
+				mu.Unlock()
+				time.Sleep(each) // in virtual time
+				return nil
+			})
+			if err := errors.Join(errs...); err != nil || atOnce != wantAtOnce {
+				t.Errorf("%d reads of %s began together, want %d: %v", atOnce, each, wantAtOnce, err)
+			}
+		}
+		f(time.Microsecond, 1)
+		f(10*time.Millisecond, 5) // the first shard shows that the read is slow
+		f(10*time.Millisecond, 6)
+		f(time.Microsecond, 6)
+		f(time.Microsecond, 1)
 	})
 }
 

@@ -71,6 +71,8 @@ type keeper struct {
 
 	failure atomic.Pointer[error] // why the replica has failed last
 
+	readTook atomic.Int64 // how long the last read of ReadAll took on this node, as a time.Duration
+
 	transferred time.Time // when this node last tried to hand over leadership
 
 	copying atomic.Bool                        // copyOut is running
