@@ -6,6 +6,7 @@ import (
 
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/quant"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // noteLoss stores the quantization error of a slot's code for vector v. No reader may be able to
@@ -44,7 +45,9 @@ func (g *Graph) Within(ctx context.Context, dst []uint32, q []float32, distance 
 	reach := codec.Reach(&s.query, q, distance)
 	most += len(dst)
 	furthest, losses := reach.Most(math.Float32frombits(g.lossMax.Load())), s.arena.losses
+	var pace yield.Pace
 	collect := func() {
+		pace.Next()
 		if len(dst) > most || ctx.Err() != nil {
 			s.slots = s.slots[:0]
 			return

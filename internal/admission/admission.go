@@ -25,6 +25,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // Class is a kind of work.
@@ -169,6 +170,9 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 		return err
 	}
 	g.mu.Lock()
+	if c == Light && g.lines[Heavy].running+g.lines[Upload].running >= g.cores {
+		yield.Hurry()
+	}
 	l := &g.lines[c]
 	if l.length() == 0 && l.running < places[c]*g.cores {
 		l.admit(by)

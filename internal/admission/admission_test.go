@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // enter waits for a place. The test must call the function leave to free it.
@@ -32,6 +33,29 @@ func held(t *testing.T, g *Gate, c Class, running, waiting int) {
 	if l := &g.lines[c]; l.running != running || l.length() != waiting {
 		t.Errorf("%s: %d running and %d waiting, want %d and %d", c, l.running, l.length(), running, waiting)
 	}
+}
+
+// TestHurry checks that long computations hurry only if a light read finds all cores busy with
+// them.
+func TestHurry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for yield.InHurry() { // because of another test, whose clock was further
+			time.Sleep(24 * time.Hour)
+		}
+		g := New(2, nil)
+		f := func(c Class, want bool) {
+			t.Helper()
+			_, leave := enter(t, g, c)
+			t.Cleanup(leave)
+			if yield.InHurry() != want {
+				t.Errorf("after a request of class %s: hurry is %v", c, !want)
+			}
+		}
+		f(Heavy, false)
+		f(Light, false)
+		f(Upload, false)
+		f(Light, true)
+	})
 }
 
 func TestOrder(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 const (
@@ -42,7 +43,11 @@ func (l *longList[T]) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 // readLong reads the elements of a longList.
 func readLong[T any](d *jsontext.Decoder, l *[]T, read func(*jsontext.Decoder, *T) error) error {
 	start, size := d.InputOffset(), int64(reflect.TypeFor[T]().Size())
+	var pace yield.Pace
 	return readElements(d, l, func(n int) bool {
+		if yield.InHurry() { // at other times, waiting for turns would slow uploads for nothing
+			pace.Next()
+		}
 		return n >= maxListLength && int64(n)*size > longListFactor*(d.InputOffset()-start)
 	}, read)
 }

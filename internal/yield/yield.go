@@ -17,6 +17,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -44,8 +45,35 @@ func yield(urgent bool) {
 	}
 }
 
-// slice is roughly how long a goroutine works between two calls of ToRequests.
-const slice = 500 * time.Microsecond
+const (
+	// slice is roughly how long a goroutine works between two calls of ToRequests.
+	slice = 500 * time.Microsecond
+
+	// For hurryTime after a call of Hurry, a goroutine works only for hurrySlice. If it has waited
+	// long for its turn, it works for 1/hurryShare of that time, up to a usual slice. Otherwise a
+	// flood of requests would leave it almost nothing.
+	hurryTime  = time.Second
+	hurrySlice = 100 * time.Microsecond
+	hurryShare = 10
+)
+
+// hurryUntil is when the last hurry ends, in nanoseconds since the Unix epoch.
+var hurryUntil atomic.Int64
+
+// Hurry makes long computations yield more often for a second. That slows them by about a tenth, so
+// call it only if a short request has found all processors busy with them.
+func Hurry() { hurryUntil.Store(time.Now().Add(hurryTime).UnixNano()) }
+
+// InHurry reports whether Hurry was called within the last second.
+func InHurry() bool { return time.Now().UnixNano() < hurryUntil.Load() }
+
+// sliceAfter returns how long a goroutine may work after it has waited for the given time.
+func sliceAfter(waited time.Duration) time.Duration {
+	if !InHurry() {
+		return slice
+	}
+	return min(max(waited/hurryShare, hurrySlice), slice)
+}
 
 // Pace makes a long computation share its processor. The zero value is ready to use. It is for one
 // goroutine.
@@ -62,7 +90,7 @@ type Pace struct {
 func (p *Pace) Next() {
 	now := time.Now()
 	if p.until.IsZero() {
-		p.until = now.Add(slice)
+		p.until = now.Add(sliceAfter(0))
 	}
 	if now.Before(p.until) {
 		return
@@ -72,8 +100,10 @@ func (p *Pace) Next() {
 
 // Yield calls ToRequests at once.
 func (p *Pace) Yield() {
+	began := time.Now()
 	yield(p.Urgent)
-	p.until = time.Now().Add(slice)
+	now := time.Now()
+	p.until = now.Add(sliceAfter(now.Sub(began)))
 }
 
 // poller makes a goroutine wait for a byte as if it were network traffic. The scheduler then checks

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -125,4 +126,22 @@ func BenchmarkToRequests(b *testing.B) {
 	for b.Loop() {
 		ToRequests()
 	}
+}
+
+// TestHurry checks how long a computation may work after it has waited for its turn.
+func TestHurry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := func(waited, want time.Duration) {
+			t.Helper()
+			if got := sliceAfter(waited); got != want {
+				t.Errorf("a slice of %v after waiting for %v, want %v", got, waited, want)
+			}
+		}
+		Hurry()
+		f(0, hurrySlice)
+		f(3*time.Millisecond, 300*time.Microsecond)
+		f(time.Second, slice)
+		time.Sleep(hurryTime)
+		f(0, slice)
+	})
 }
