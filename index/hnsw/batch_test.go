@@ -20,7 +20,7 @@ func TestSearchBatch(t *testing.T) {
 	}
 	seed := rand.Uint64()
 	rng := rand.New(rand.NewPCG(seed, 0))
-	for _, size := range []int{0, 1, batchLanes - 1, batchLanes, batchLanes + 1, 60} {
+	for _, size := range []int{0, batchLanes - 1, batchLanes, batchLanes + 1, 60} {
 		queries, params := make([][]float32, size), make([]Params, size)
 		got := make([][]index.Neighbor, size)
 		for i := range queries {

@@ -78,19 +78,21 @@ type hop struct {
 	next   uint64 // node whose links are prefetched, or none
 	count  int    // number of slots met
 	lowest int    // position of the first key inserted, or a number beyond all positions
+
+	run func(h *byte) // the kernel
 }
 
 // hopSlack is how many extra slots and scores the kernel may write after the valid ones.
 const hopSlack = 3
 
-// walkBase does the same as walk on layer 0, but one kernel runs each turn of the loop. If there is
-// no such kernel for the codec, it does nothing and reports false.
-func (s *searcher) walkBase() bool {
+// beginHops prepares a walk on layer 0 for the method nextHop. It reports false if there is no
+// kernel for the codec that runs a whole step.
+func (s *searcher) beginHops() bool {
 	scalar, ok := s.graph.codec.(*quant.Scalar)
 	if !ok || !simd.Chosen.Wide() || scalar.Distance() == vectord.Manhattan {
 		return false
 	}
-	a, p, v := s.arena, &s.pool, &s.visited
+	a, p := s.arena, &s.pool
 	width := 2 * a.m
 	if need := width + hopSlack; need > cap(s.scores) {
 		s.scores = make([]int32, need)
@@ -101,32 +103,35 @@ func (s *searcher) walkBase() bool {
 	if s.sketching {
 		codes, run = s.query.SketchOperand(), sketchHopAVX512
 	}
-	h := &s.hop
-	*h = hop{links: &a.base[0], linkBytes: 4 * width, width: width, words: &v.words[0], limit: uint64(s.limit),
+	s.hop = hop{links: &a.base[0], linkBytes: 4 * width, width: width, words: &s.visited.words[0], limit: uint64(s.limit),
 		codes: &s.fetch.codes[0], rowSize: s.fetch.size, lines: s.fetch.lines, query: &codes[0], add: int64(add),
-		keys: &p.memory[poolFront], capacity: p.capacity, scores: &s.scores[0]}
-	for {
-		k, ok := p.peek()
-		if !ok || k > s.reach.limit {
-			break
-		}
-		p.expand()
-		h.node, h.next = uint64(keySlot(k)), none
-		if next, ok := p.peek(); ok && next <= s.reach.limit {
-			h.next = uint64(keySlot(next))
-		}
-		n := len(v.met)
-		if cap(v.met)-n < width+hopSlack {
-			v.met = slices.Grow(v.met, width+hopSlack)
-		}
-		h.slots = unsafe.SliceData(v.met[n:cap(v.met)])
-		h.size, h.bound = len(p.keys), p.bound
-		run((*byte)(unsafe.Pointer(h)))
-		v.met = v.met[:n+h.count]
-		s.work.Rows += h.count
-		p.grown(h.size, h.lowest)
-		s.reach.follow(p, h.lowest)
+		keys: &p.memory[poolFront], capacity: p.capacity, scores: &s.scores[0], run: run}
+	return true
+}
+
+// nextHop does the same as one turn of the loop in walk. It reports false if the walk has ended.
+func (s *searcher) nextHop() bool {
+	h, p, v := &s.hop, &s.pool, &s.visited
+	k, ok := p.peek()
+	if !ok || k > s.reach.limit {
+		return false
 	}
+	p.expand()
+	h.node, h.next = uint64(keySlot(k)), none
+	if next, ok := p.peek(); ok && next <= s.reach.limit {
+		h.next = uint64(keySlot(next))
+	}
+	n := len(v.met)
+	if cap(v.met)-n < h.width+hopSlack {
+		v.met = slices.Grow(v.met, h.width+hopSlack)
+	}
+	h.slots = unsafe.SliceData(v.met[n:cap(v.met)])
+	h.size, h.bound = len(p.keys), p.bound
+	h.run((*byte)(unsafe.Pointer(h)))
+	v.met = v.met[:n+h.count]
+	s.work.Rows += h.count
+	p.grown(h.size, h.lowest)
+	s.reach.follow(p, h.lowest)
 	return true
 }
 

@@ -11,7 +11,9 @@ func visitLinks(row []uint32, words []uint64, limit uint32, met []uint32, _ fetc
 // hop is only used by the amd64 kernels.
 type hop struct{}
 
-func (s *searcher) walkBase() bool { return false }
+func (s *searcher) beginHops() bool { return false }
+
+func (s *searcher) nextHop() bool { return false }
 
 func visitVisible(row []uint32, words, allow []uint64, limit uint32, met []uint32, _ fetcher) int {
 	return visitVisiblePortable(row, words, allow, limit, met)

@@ -124,9 +124,9 @@ func (s *searcher) prepare(g *Graph, q []float32, p Params) bool {
 }
 
 // SearchBatch runs Search for every query with its Params, and appends each query's results to its
-// element of dst. dst and params must be as long as queries. It uses one goroutine, but is faster
-// than one search after the other: it alternates between several walks, so that one waits for
-// memory while another compares.
+// element of dst. dst and params must be as long as queries. It uses one goroutine, and alternates
+// between two walks, so that one waits for memory while the other compares. That gains up to a
+// tenth on some processors, and nothing on others.
 func (g *Graph) SearchBatch(dst [][]index.Neighbor, queries [][]float32, params []Params) {
 	var lanes [batchLanes]lane
 	next := 0 // the next query to begin
@@ -146,15 +146,15 @@ func (g *Graph) SearchBatch(dst [][]index.Neighbor, queries [][]float32, params 
 	}
 }
 
-// batchLanes is the number of walks between which SearchBatch alternates. With fewer, the processor
-// waits for memory. With more, the prefetched codes of one walk evict those of another before they
-// are used.
-const batchLanes = 4
+// batchLanes is the number of walks between which SearchBatch alternates. With more, the prefetched
+// codes of one walk evict those of another before they are used.
+const batchLanes = 2
 
 // lane holds one walk at a time.
 type lane struct {
 	searcher *searcher // nil if the lane is free
 	query    int       // index of the query
+	hops     bool      // one kernel runs each step of the walk
 }
 
 // begin starts a search in a free lane. If the search needs no walk, begin completes it and returns
@@ -168,9 +168,11 @@ func (l *lane) begin(g *Graph, dst []index.Neighbor, q []float32, p Params, quer
 	}
 	s := acquire()
 	if s.prepare(g, q, p) {
-		if s.startPlain(q) && s.expand(0) {
-			l.searcher, l.query = s, query
-			return dst
+		if s.startPlain(q) {
+			if l.hops = s.beginHops(); l.hops || s.expand(0) {
+				l.searcher, l.query = s, query
+				return dst
+			}
 		}
 		dst = s.finish(dst)
 	}
@@ -182,8 +184,14 @@ func (l *lane) begin(g *Graph, dst []index.Neighbor, q []float32, p Params, quer
 // the search is over, it appends the results, frees the lane and returns false.
 func (l *lane) step(dst [][]index.Neighbor) bool {
 	s := l.searcher
-	s.admit(0)
-	if s.expand(0) {
+	var more bool
+	if l.hops {
+		more = s.nextHop()
+	} else {
+		s.admit(0)
+		more = s.expand(0)
+	}
+	if more {
 		return true
 	}
 	dst[l.query] = s.finish(dst[l.query])
@@ -372,7 +380,9 @@ func (s *searcher) beginVisits() {
 // pool. Loading codes from memory takes longer than comparing them. So between the first and the
 // second kernel, the loop also prefetches the codes that the next turn will probably need.
 func (s *searcher) walk(layer int) {
-	if layer == 0 && s.walkBase() {
+	if layer == 0 && s.beginHops() {
+		for s.nextHop() {
+		}
 		return
 	}
 	for s.expand(layer) {
