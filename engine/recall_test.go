@@ -581,8 +581,8 @@ func TestMeasurementIsOvertaken(t *testing.T) {
 	}
 }
 
-// TestMeasurementAfterSlowLoad checks the same for a load with which indexing keeps up. If such loads
-// come again and again, a measurement must end all the same.
+// TestMeasurementAfterSlowLoad checks the same for a load with which indexing keeps up. If such
+// loads come again and again, a measurement must end all the same.
 func TestMeasurementAfterSlowLoad(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)

@@ -101,8 +101,8 @@ type passQuery struct {
 	stored bool    // it resembles the vector of a point
 }
 
-// resembles reports whether v is the query's vector, or nearly. If a text is embedded twice, the last
-// digits often differ.
+// resembles reports whether v is the query's vector, or nearly. If a text is embedded twice, the
+// last digits often differ.
 func (q *passQuery) resembles(v []float32) bool {
 	left := resemblance * q.square
 	for i, x := range q.vector {
@@ -228,7 +228,9 @@ func (p *pass) ownQueries(seed uint64) error {
 		slots = append(slots, slot)
 	}
 	slices.Sort(slots)
+	var pace yield.Pace
 	err := p.Index.Stored(slots, func(slot uint32, v []float32) error {
+		pace.Next()
 		if now, ok := p.Shard.Point(slot); ok && now == points[slot] {
 			p.queries = append(p.queries, passQuery{vector: slices.Clone(v), slot: slot, id: &now.ID})
 		}
@@ -244,8 +246,8 @@ func (p *pass) ownQueries(seed uint64) error {
 	return err
 }
 
-// urgent reports whether the pass may take more time than usual. A pass is never urgent while points
-// are still changing, because other work is more important then.
+// urgent reports whether the pass may take more time than usual. A pass is never urgent while
+// points are still changing, because other work is more important then.
 func (p *pass) urgent() bool { return p.pressing() && p.quiet() }
 
 // pressing reports whether searches may miss too much until the pass ends. That is so if the points
@@ -274,9 +276,10 @@ func (p *pass) quiet() bool {
 // restTime is how long the points must stay the same until a load counts as ended.
 const restTime = time.Second
 
-// overtaken reports whether the pass should be dropped, because the next one would be due at once and
-// more useful. That is so if another graph has replaced the measured one, or if the pass began during
-// a load that has ended since. Such a pass is not urgent, so it would take ten times as long.
+// overtaken reports whether the pass should be dropped, because the next one would be due at once
+// and more useful. That is so if another graph has replaced the measured one, or if the pass began
+// during a load that has ended since. Such a pass is not urgent, so it would take ten times as
+// long.
 func (p *pass) overtaken(at time.Time) bool {
 	now := stateOf(p.Index)
 	if now != p.seen {
@@ -330,9 +333,9 @@ func (p *pass) step() (done bool, err error) {
 	return false, nil
 }
 
-// ruledOut reports whether the recall of the ef that is being measured is already known to be too low.
-// The remaining queries would only count lost points, so they can be skipped. The ef in force and scans
-// are never ruled out, because their lost points decide what happens next.
+// ruledOut reports whether the recall of the ef that is being measured is already known to be too
+// low. The remaining queries would only count lost points, so they can be skipped. The ef in force
+// and scans are never ruled out, because their lost points decide what happens next.
 func (p *pass) ruledOut() bool {
 	return p.at >= p.ranked && !p.current.hasRecall(p.config.RecallTarget) &&
 		p.ef != EfOfScan && p.ef != p.efInForce()

@@ -5,9 +5,9 @@ import (
 )
 
 // A walk spends most of its time waiting for codes to arrive from memory. So if the codec has a
-// quant.Sketcher, each node also has a sketch, which is a fraction of the size of its code. Searches
-// without a filter and most inserts walk by sketches. In the end, they compare the codes of the
-// nodes in the pool.
+// quant.Sketcher, each node also has a sketch, which is a fraction of the size of its code.
+// Searches without a filter and most inserts walk by sketches. In the end, they compare the codes
+// of the nodes in the pool.
 //
 // Sketches suit the data on which they were trained, but not every query. For example, they cannot
 // tell nearly equal vectors apart, or vectors about a topic that was added later. So each walk
@@ -46,7 +46,8 @@ func (s *searcher) compareCodes() {
 }
 
 // compareSketches makes the searcher compare and prefetch sketches, if the graph has them and they
-// may suit the query. It returns the goal for the walk, after which the caller must call endSketches.
+// may suit the query. It returns the goal for the walk, after which the caller must call
+// endSketches.
 func (s *searcher) compareSketches(g goal) goal {
 	a := s.arena
 	if a.sketchSize == 0 {
@@ -74,8 +75,8 @@ func (s *searcher) endSketches(g goal) {
 }
 
 // checkEstimates replaces the estimates in the pool by the distances of the codes. It reports false
-// if some of the k nearest nodes may be among those that the walk has dropped, which all have higher
-// estimates than the pool.
+// if the walk may have dropped some of the k nearest nodes. All dropped nodes have higher estimates
+// than the nodes in the pool.
 func (s *searcher) checkEstimates(k int) bool {
 	keys := s.pool.keys
 	k, half := min(max(k, checkedMin), len(keys)), len(keys)/2

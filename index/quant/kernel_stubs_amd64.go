@@ -57,8 +57,8 @@ func sketchAVX2(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *
 //go:noescape
 func codesAVX512(row *byte, v *float32, n int, center *float32, inverse float32, limit float32)
 
-// squaresAVX2 subtracts bias from n codes and returns the sum of their squares. n must be a positive
-// multiple of 16.
+// squaresAVX2 subtracts bias from n codes and returns the sum of their squares. n must be a
+// positive multiple of 16.
 //
 //go:noescape
 func squaresAVX2(codes *byte, n int, bias byte) int32

@@ -75,7 +75,7 @@ type Query struct {
 	clipped bool
 	// For a Scalar: the squared length of the codes. EncodeQuery sets it for Dot and Euclid.
 	norm int32
-	// For a Scalar: the sum of the codes, and their scale divided by that of the rows.
+	// For a Scalar: the sum of the codes, and their scale divided by the rows' scale.
 	sum    int32
 	factor float32
 	sketch sketchQuery

@@ -15,10 +15,10 @@ import (
 // graph mostly waits for memory, so it is faster with sketches than with rows. A Sketcher is
 // immutable and safe for concurrent use.
 //
-// A sketch holds the coordinates of a row along the axes on which the data vary most, with four bits
-// for each (as in LeanVec: Tepper et al., 2023). Each sketch has a scale of its own, which is chosen
-// so that the estimate is exact for the row itself. So the nearer a query is to a row, the smaller
-// is the rounding error (as in RaBitQ: Gao and Long, 2024).
+// A sketch holds the coordinates of a row along the axes on which the data vary most, with four
+// bits for each (as in LeanVec: Tepper et al., 2023). Each sketch has a scale of its own, which is
+// chosen so that the estimate is exact for the row itself. So the nearer a query is to a row, the
+// smaller is the rounding error (as in RaBitQ: Gao and Long, 2024).
 //
 // Estimates have no error bound. A sketch cannot tell rows apart that only differ in other
 // directions than the axes. The caller must check the estimates against the rows.
@@ -53,9 +53,9 @@ const (
 	levelBias = 7.5
 	levelStep = 0.335
 
-	// The residual of a row is the part of it that the axes do not cover. Unrelated residuals would add
-	// their squared lengths to a distance, and equal ones nothing. Those of neighbors are in between,
-	// so estimates add this share.
+	// The residual of a row is the part of it that the axes do not cover. Unrelated residuals would
+	// add their squared lengths to a distance, and equal ones nothing. Those of neighbors are in
+	// between, so estimates add this share.
 	residualShare = 0.5
 )
 
@@ -145,8 +145,8 @@ func sketchAxes(size int) int { return 2 * (size - sketchTail) }
 // own is the estimate for a row that is equal to the query. It is above the true distance, because
 // a sketch does not show that the two residuals are the same.
 //
-// usual is false if the query has a longer residual than most vectors of the training. The query may
-// then belong to a group, such as a language, that differs from others only outside the axes.
+// usual is false if the query has a longer residual than most vectors of the training. The query
+// may then belong to a group, such as a language, that differs from others only outside the axes.
 func (k *Sketcher) Prepare(q *Query) (own int32, usual bool) {
 	coordinates, square := k.project(q)
 	covered := vek32.Dot(coordinates, coordinates)
@@ -160,7 +160,8 @@ func (k *Sketcher) Prepare(q *Query) (own int32, usual bool) {
 	(&Scalar{dim: n, limit: codeLimit}).encode(codes, coordinates, inverse)
 	sum := unbias(codes)
 
-	// So far, distances are squared Euclidean ones. Cosine has -x.q = (|x-q|² - |x|² - |q|²) / 2 instead.
+	// So far, distances are squared Euclidean ones. Cosine has -x.q = (|x-q|² - |x|² - |q|²) / 2
+	// instead.
 	weight, lengths := float32(1), float32(0)
 	if k.distance == vectord.Cosine {
 		weight, lengths = 1/(2*q.factor), q.sketch.square

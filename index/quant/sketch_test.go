@@ -70,7 +70,8 @@ func TestSketchSize(t *testing.T) {
 	f(vectord.Euclid, slices.Repeat([][]float32{make([]float32, 200)}, n), 64) // no direction matters
 }
 
-// TestEstimates checks that estimates have the unit of the Scalar's distances, and are close to them.
+// TestEstimates checks that estimates have the unit of the Scalar's distances, and are close to
+// them.
 func TestEstimates(t *testing.T) {
 	for _, d := range []vectord.Distance{vectord.Cosine, vectord.Euclid} {
 		s, sample := sketched(t, d)

@@ -29,8 +29,8 @@ func main() {
 func squares() {
 	TEXT("squaresAVX2", NOSPLIT, "func(codes *byte, n int, bias byte) int32")
 	Pragma("noescape")
-	Doc("squaresAVX2 subtracts bias from n codes and returns the sum of their squares. n must be a positive",
-		"multiple of 16.")
+	Doc("squaresAVX2 subtracts bias from n codes and returns the sum of their squares. n must be a",
+		"positive multiple of 16.")
 	codes, n, bias := Load(Param("codes"), GP64()), Load(Param("n"), GP64()), XMM()
 	VMOVD(Load(Param("bias"), GP32()), bias)
 	VPBROADCASTB(bias, bias)
