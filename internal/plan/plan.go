@@ -130,13 +130,14 @@ const (
 )
 
 // codeBytes returns the size of a vector in the graph. Whether int8 codes also get a sketch depends
-// on the data, so half of the largest sketch counts.
+// on the data, so only a quarter of the largest sketch counts. Then a plan is within 15 % either
+// way.
 func (w *Workload) codeBytes() int {
 	size := w.Dim
 	switch w.Codec {
 	case vectord.CodecInt8:
 		size = (size + rowAlign - 1) / rowAlign * rowAlign
-		return size + quant.SketchSizeMax(size)/2
+		return size + quant.SketchSizeMax(size)/4
 	case vectord.CodecFloat32:
 		size = 4 * w.Dim
 	case vectord.CodecBinary:

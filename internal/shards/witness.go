@@ -201,7 +201,7 @@ func (w *witness) receive() {
 		q.answer = answer
 	} else {
 		// A late answer must not count for a later question. Closing may take seconds.
-		go conn.Close()
+		go func() { _ = conn.Close() }()
 		w.conn, w.failed = nil, time.Now()
 	}
 	close(q.done)
@@ -220,8 +220,7 @@ func (s *Set) serveQuestions() {
 			return
 		}
 		s.work.Go(func() {
-			defer conn.Close()
-			err := answerQuestions(conn, s.logEnd)
+			err := errors.Join(answerQuestions(conn, s.logEnd), conn.Close())
 			s.o.Logger.Debug("a connection for questions has ended", "err", err)
 		})
 	}
