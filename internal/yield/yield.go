@@ -53,14 +53,14 @@ const (
 	// long for its turn, it works for 1/hurryShare of that time, up to a usual slice. Otherwise a
 	// flood of requests would leave it almost nothing.
 	hurryTime  = time.Second
-	hurrySlice = 100 * time.Microsecond
+	hurrySlice = 250 * time.Microsecond
 	hurryShare = 10
 )
 
 // hurryUntil is when the last hurry ends, in nanoseconds since the Unix epoch.
 var hurryUntil atomic.Int64
 
-// Hurry makes long computations yield more often for a second. That slows them by about a tenth, so
+// Hurry makes long computations yield more often for a second. That slows them a little, so
 // call it only if a short request has found all processors busy with them.
 func Hurry() { hurryUntil.Store(time.Now().Add(hurryTime).UnixNano()) }
 
