@@ -64,8 +64,9 @@ type Point struct {
 // idleInterval is the time between two looks for something to measure.
 const idleInterval = time.Second
 
-// Between two rests, a measurement does steps for sliceTime, but at most sliceSteps of them. One
-// search is a step and often takes 50 µs, but the shortest rest takes a millisecond.
+// Between two rests, a measurement does steps for sliceTime. One search is a step and often takes
+// 50 µs, but the shortest rest takes a millisecond. sliceSteps ends a slice if the clock stands
+// still.
 const (
 	sliceTime  = time.Millisecond
 	sliceSteps = 64
