@@ -34,7 +34,7 @@ func checkAllocations(t *testing.T, c Codec) {
 	t.Helper()
 	var q Query
 	v := make([]float32, c.Dim())
-	rows := alignedRows(20 * c.RowSize())
+	rows := aligned(nil, 20*c.RowSize())
 	dst := make([]int32, 20)
 	slots := []uint32{3, 1, 19}
 	c.EncodeQuery(&q, v)

@@ -122,7 +122,7 @@ func TestBinaryEstimates(t *testing.T) {
 			}
 		}
 		b := trainBinary(t, d, vectors)
-		rows := alignedRows(count * b.RowSize())
+		rows := aligned(nil, count*b.RowSize())
 		for i, v := range vectors {
 			b.EncodeRow(rows[i*b.RowSize():], v)
 		}
@@ -184,7 +184,7 @@ func TestBinaryIsTheSameEverywhere(t *testing.T) {
 				}
 			}
 			b := trainBinary(t, d, sample)
-			rows := alignedRows(len(sample) * b.RowSize())
+			rows := aligned(nil, len(sample)*b.RowSize())
 			for i, v := range sample {
 				b.EncodeRow(rows[i*b.RowSize():], v)
 			}
@@ -326,7 +326,7 @@ func BenchmarkBinaryDistances(b *testing.B) {
 		for _, dim := range []int{384, 768, 1024, 1536} {
 			b.Run(fmt.Sprintf("%s/%d", l, dim), func(b *testing.B) {
 				c := newBinary(vectord.Cosine, make([]float32, dim))
-				rows := alignedRows(64 * c.RowSize())
+				rows := aligned(nil, 64*c.RowSize())
 				slots := make([]uint32, 16)
 				for i := range slots {
 					slots[i] = uint32(i * 37 % 64)

@@ -21,13 +21,6 @@ func newFloat32(tb testing.TB, d vectord.Distance, dim int) *Float32 {
 	return f
 }
 
-// alignedRows returns zeroed memory for rows, aligned like an arena.
-func alignedRows(size int) []byte {
-	var q Query
-	q.reserve(size)
-	return q.codes
-}
-
 func TestOrderOf(t *testing.T) {
 	ascending := []float32{float32(math.Inf(-1)), -math.MaxFloat32, -2, -1, -math.SmallestNonzeroFloat32, 0,
 		math.SmallestNonzeroFloat32, 1, 1.5, math.MaxFloat32, float32(math.Inf(1)), float32(math.NaN())}
@@ -56,7 +49,7 @@ func TestFloat32MeasuresExactly(t *testing.T) {
 		for _, dim := range []int{1, 3, 16, 17, 100, 768} {
 			f := newFloat32(t, d, dim)
 			const count = 9
-			rows := alignedRows(count * f.RowSize())
+			rows := aligned(nil, count*f.RowSize())
 			vectors := make([][]float32, count)
 			for i := range vectors {
 				vectors[i] = gaussian(r, dim)
@@ -96,7 +89,7 @@ func checkSymmetric(t *testing.T, c Codec, rows []byte) {
 	t.Helper()
 	size := c.RowSize()
 	count := len(rows) / size
-	copied := alignedRows(size)
+	copied := aligned(nil, size)
 	copy(copied, rows)
 	table := make([][]int32, count)
 	var q Query
@@ -174,7 +167,7 @@ func FuzzDecode(f *testing.F) {
 		for i := range v {
 			v[i] = float32(i) - 3
 		}
-		rows := alignedRows(2 * c.RowSize())
+		rows := aligned(nil, 2*c.RowSize())
 		c.EncodeRow(rows, v)
 		v[0] = math.MaxFloat32
 		c.EncodeRow(rows[c.RowSize():], v)
@@ -192,7 +185,7 @@ func BenchmarkFloat32Distances(b *testing.B) {
 	for _, dim := range []int{100, 768} {
 		b.Run(fmt.Sprint(dim), func(b *testing.B) {
 			f := newFloat32(b, vectord.Dot, dim)
-			rows := alignedRows(64 * f.RowSize())
+			rows := aligned(nil, 64*f.RowSize())
 			slots := make([]uint32, 16)
 			for i := range slots {
 				slots[i] = uint32(i * 37 % 64)

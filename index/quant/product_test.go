@@ -27,7 +27,7 @@ func trainProduct(tb testing.TB, d vectord.Distance, sample [][]float32, compres
 
 // rowsOf returns the encoded rows of vectors.
 func rowsOf(c Codec, vectors [][]float32) []byte {
-	rows := alignedRows(len(vectors) * c.RowSize())
+	rows := aligned(nil, len(vectors)*c.RowSize())
 	for i, v := range vectors {
 		c.EncodeRow(rows[i*c.RowSize():], v)
 	}
@@ -304,7 +304,7 @@ func TestProductManyRows(t *testing.T) {
 		if count <= p.callRows() {
 			t.Fatalf("dimension %d: %d rows fit into one call", dim, count)
 		}
-		rows := alignedRows(count * p.RowSize())
+		rows := aligned(nil, count*p.RowSize())
 		slots := make([]uint32, count)
 		for i := range slots {
 			slots[i] = uint32(count - 1 - i)
@@ -444,7 +444,7 @@ func BenchmarkProduct(b *testing.B) {
 				p.setCentroids(piece, gaussian(r, productCentroids*p.width))
 			}
 			v := gaussian(r, dim)
-			rows := alignedRows(64 * p.RowSize())
+			rows := aligned(nil, 64*p.RowSize())
 			slots := make([]uint32, 16)
 			for i := range slots {
 				slots[i] = uint32(i * 37 % 64)

@@ -54,8 +54,8 @@ const (
 	levelStep = 0.335
 
 	// The residual of a row is the part of it that the axes do not cover. Unrelated residuals would
-	// add their squared lengths to a distance, and equal ones nothing. Those of neighbors are in
-	// between, so estimates add this share.
+	// add their squared lengths to a distance, and equal ones nothing. Neighbors are in between,
+	// so estimates add this share.
 	residualShare = 0.5
 )
 
@@ -119,7 +119,7 @@ func (k *Sketcher) Encode(sketch []byte, q *Query) {
 	clear(sketch)
 	var scale float32
 	if covered > 0 {
-		inverse := 1 / (levelStep * float32(math.Sqrt(float64(covered)/float64(min(sketchAxes(k.size), k.dot.dim)))))
+		inverse := 1 / (levelStep * float32(math.Sqrt(float64(covered)/float64(sketchAxes(k.size)))))
 		var product float32 // of the coordinates and their levels
 		for i, x := range coordinates {
 			level := byte(min(max(x*inverse+levelBias+0.5, 0), 2*levelBias))
@@ -136,7 +136,8 @@ func (k *Sketcher) Encode(sketch []byte, q *Query) {
 	appendFloats(sketch[:k.size-sketchTail], []float32{residual, length, scale})
 }
 
-// sketchAxes returns how many coordinates a sketch of the given size holds.
+// sketchAxes returns how many coordinates a sketch of the given size holds. A sketch is at most a
+// third of a row, so these are always fewer than the components of a vector.
 func sketchAxes(size int) int { return 2 * (size - sketchTail) }
 
 // Prepare makes a query ready for Estimates. q must come from the Scalar's EncodeQuery or

@@ -62,11 +62,11 @@ func trainSketcher(s *Scalar, sample [][]float32) *Sketcher {
 	}
 	random := rand.New(rand.NewPCG(1, 2))
 	center, covariance := s.covariance(halves[0])
-	axes := principalAxes(covariance, s.dim, min(sketchAxes(most), s.dim), random)
+	axes := principalAxes(covariance, s.dim, sketchAxes(most), random)
 	for size := rowAlign; size <= most; size += rowAlign {
-		// In the directions of the first axes, the data vary much more than in those of the last. A
+		// The data vary much more along the first axes than along the last ones. A
 		// random rotation gives all coordinates the same size, so that they can share a scale.
-		n := min(sketchAxes(size), s.dim)
+		n := sketchAxes(size)
 		rotation := normalRows(n, n, random)
 		orthonormalize(rotation, n, random)
 		k := s.sketcherOf(size, center, vek32.MatMul(rotation, axes[:n*s.dim], n))
@@ -77,8 +77,7 @@ func trainSketcher(s *Scalar, sample [][]float32) *Sketcher {
 	return nil
 }
 
-// covariance returns the rounded mean of the codes of the rows, and a multiple of their covariance
-// matrix.
+// covariance returns the rounded mean of the codes of the rows, and their covariance matrix.
 func (s *Scalar) covariance(rows []byte) (center, covariance []float32) {
 	n := len(rows) / s.rowSize
 	columns := make([]float32, s.dim*n)
@@ -159,7 +158,7 @@ func (s *Scalar) sketcherOf(size int, center, axes []float32) *Sketcher {
 }
 
 // try reports whether the sketches of the rows find nearly the same neighbors as the rows. It also
-// sets k.residualMax, because the result only holds for residuals like those of these rows.
+// sets k.residualMax, because the result only holds for residuals of a similar length.
 func (s *Scalar) try(k *Sketcher, rows []byte) bool {
 	n := len(rows) / s.rowSize
 	sketches, slots, residuals := make([]byte, n*k.size), make([]uint32, n), make([]float32, n)
