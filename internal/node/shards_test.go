@@ -476,32 +476,32 @@ func TestSlowReadsRunTogether(t *testing.T) {
 		for _, p := range placement {
 			fill(t, nodes[0], p, 1)
 		}
-		eventually.True(t, "the node searches its own copies", func() bool {
-			before := searchesBy(t, nodes[0])
-			findsAll(t, nodes[0], 6)
-			return searchesBy(t, nodes[0]) == before+6
-		})
-		f := func(each time.Duration, wantAtOnce int) {
-			t.Helper()
+		// together returns the most reads that begin at the same moment, if each takes the given time.
+		together := func(each time.Duration) (most int) {
 			var mu sync.Mutex
-			starts, atOnce := map[time.Time]int{}, 0
+			starts := map[time.Time]int{}
 			errs := nodes[0].get().cluster.shards.ReadAll(t.Context(), placement, func(context.Context, int, engine.Shard) error {
 				mu.Lock()
 				starts[time.Now()]++
-				atOnce = max(atOnce, starts[time.Now()])
+				most = max(most, starts[time.Now()])
 				mu.Unlock()
 				time.Sleep(each) // in virtual time
 				return nil
 			})
-			if err := errors.Join(errs...); err != nil || atOnce != wantAtOnce {
-				t.Errorf("%d reads of %s began together, want %d: %v", atOnce, each, wantAtOnce, err)
+			if err := errors.Join(errs...); err != nil {
+				t.Fatal(err)
 			}
+			return most
 		}
-		f(time.Microsecond, 1)
-		f(10*time.Millisecond, 5) // the first shard shows that the read is slow
-		f(10*time.Millisecond, 6)
-		f(time.Microsecond, 6)
-		f(time.Microsecond, 1)
+		// While a copy is behind, its leader is asked in a goroutine of its own, and the numbers differ.
+		eventually.True(t, "slow reads run together, and fast ones in turn", func() bool {
+			const fast, slow = time.Microsecond, 10 * time.Millisecond
+			return together(fast) == 1 &&
+				together(slow) == 5 && // the first shard shows that the read is slow
+				together(slow) == 6 &&
+				together(fast) == 6 &&
+				together(fast) == 1
+		})
 	})
 }
 
