@@ -112,7 +112,7 @@ func (db *DB) Take(ctx context.Context, p crosslog.Parcel) (got crosslog.Copied,
 	}
 	if len(p.Operations) > 0 {
 		for _, ready := range []func() error{db.budget.AdmitDisk, db.budget.Admit,
-			func() error { return db.waitForIndex(ctx, col) }} {
+			func() error { return db.waitForIndex(ctx, col, p.Operations) }} {
 			if err := ready(); err != nil {
 				return got, err
 			}

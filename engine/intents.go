@@ -249,7 +249,7 @@ func (db *DB) fit(ctx context.Context, i *crosslog.Intent) error {
 		return vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
 			"the shard has not reached revision %d of its collection yet", revision)
 	}
-	return db.waitForIndex(ctx, col)
+	return db.waitForIndex(ctx, col, nil)
 }
 
 // deliver applies a delivery if it follows the last intent that was applied from the same log. It

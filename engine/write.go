@@ -20,13 +20,8 @@ import (
 	"github.com/vectord/vectord/internal/requests"
 )
 
-const (
-	// selectedPerCommand bounds the points that one command of a filtered operation changes.
-	selectedPerCommand = 4096
-	// backlogWaitMax is the maximum time for which a writer is held back while indexing is behind.
-	backlogWaitMax = 10 * time.Second
-	backlogPoll    = 20 * time.Millisecond
-)
+// selectedPerCommand bounds the points that one command of a filtered operation changes.
+const selectedPerCommand = 4096
 
 // Write applies operations to a collection in order. It returns when all of them are durable and
 // visible to every later read. Each operation is atomic within a shard. If an operation is refused,
@@ -80,7 +75,7 @@ func (db *DB) write(ctx context.Context, name string, ops []vectord.Operation, k
 		if err := db.budget.Admit(); err != nil {
 			return nil, err
 		}
-		if err := db.waitForIndex(ctx, col); err != nil {
+		if err := db.waitForIndex(ctx, col, ops); err != nil {
 			return nil, err
 		}
 	}
@@ -94,7 +89,7 @@ func (db *DB) prepareUpsert(ctx context.Context, col *catalog.Collection, ops []
 		func() error { return db.checkOperation(col, &ops[0]) },
 		func() error { return db.checkStrictWrite(ctx, col, ops) },
 		db.budget.Admit,
-		func() error { return db.waitForIndex(ctx, col) },
+		func() error { return db.waitForIndex(ctx, col, ops) },
 		func() error { return db.embedPoints(ctx, col, ops) },
 	} {
 		if err := step(); err != nil {
@@ -256,30 +251,17 @@ func (db *DB) writeTo(c *catalog.Collection, key string, hash uint64) anyWrite {
 
 // waitForIndex holds writers back while too many vectors wait for the graph, because every search
 // scans them.
-func (db *DB) waitForIndex(ctx context.Context, col *catalog.Collection) error {
-	behind := func() bool {
-		for _, s := range col.Shards {
-			for _, x := range s.Indexes() {
-				if x.Behind() {
-					return true
-				}
+func (db *DB) waitForIndex(ctx context.Context, col *catalog.Collection, ops []vectord.Operation) error {
+	points := 0
+	for i := range ops {
+		points += len(ops[i].Points)
+	}
+	began := time.Now()
+	for _, s := range col.Shards {
+		for _, x := range s.Indexes() {
+			if err := x.AwaitRoom(ctx, began, 1+points/len(col.Shards)); err != nil {
+				return err
 			}
-		}
-		return false
-	}
-	if !behind() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, backlogWaitMax)
-	defer cancel()
-	tick := time.NewTicker(backlogPoll)
-	defer tick.Stop()
-	for behind() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: time.Second,
-				Text: "indexing is behind: too many vectors of the collection wait for the graph, and every search scans them"}
 		}
 	}
 	return nil

@@ -1,9 +1,12 @@
 package vectors
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/vectord/vectord"
 )
 
 const (
@@ -19,10 +22,65 @@ const (
 
 	// scanWindow is the least time over which the rate of searches is measured.
 	scanWindow = time.Second
+
+	// writerWaitMax is how long a writer may be held back.
+	writerWaitMax = 10 * time.Second
+
+	// Writers that were held back continue in turn. When they have brought releaseVectors, the next
+	// one waits for releasePause. That is faster than a graph grows.
+	releaseVectors = 256
+	releasePause   = 5 * time.Millisecond
 )
 
-// Behind reports whether too many vectors wait for the graph. If so, writers should wait.
-func (x *Index) Behind() bool {
+// AwaitRoom holds a writer of about n vectors back while too many vectors wait for the graph. It
+// returns an error of KindOverloaded if ctx ends meanwhile, or if the writer has waited for 10
+// seconds since the given time. Any goroutine may call it.
+func (x *Index) AwaitRoom(ctx context.Context, since time.Time, n int) error {
+	return x.writers.wait(ctx, since.Add(writerWaitMax), n, x.behind)
+}
+
+// writerLine contains the writers that are held back. If all continued at once, they would exceed
+// the limit by everything that they bring, and searches would wait while all of it is applied.
+type writerLine struct {
+	length   atomic.Int64
+	turn     chan struct{} // has a value while a writer is the first; guards the field below
+	released int           // vectors of the writers that have left since the last pause
+}
+
+// wait returns nil when the earlier writers have left the line and the index is not behind.
+func (l *writerLine) wait(ctx context.Context, deadline time.Time, n int, behind func() bool) error {
+	if l.length.Load() == 0 && !behind() {
+		return nil
+	}
+	l.length.Add(1)
+	defer l.length.Add(-1)
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	select {
+	case l.turn <- struct{}{}:
+		defer func() { <-l.turn }()
+	case <-ctx.Done():
+		return errBehind()
+	}
+	for l.released >= releaseVectors || behind() {
+		select {
+		case <-time.After(releasePause):
+			l.released = 0
+		case <-ctx.Done():
+			return errBehind()
+		}
+	}
+	l.released += n
+	return nil
+}
+
+func errBehind() error {
+	return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: time.Second,
+		Text: "indexing is behind: too many vectors of the collection wait for the graph, and every search scans them"}
+}
+
+// behind reports whether too many vectors wait for the graph.
+func (x *Index) behind() bool {
 	if x.buildThreshold() < 0 {
 		return false
 	}
@@ -56,5 +114,5 @@ func (r *scanRate) perSecond(now time.Time) float64 {
 		r.rate = float64(r.count.Swap(0)) / elapsed.Seconds()
 		r.since = now
 	}
-	return r.rate
+	return max(r.rate, float64(r.count.Load())/scanWindow.Seconds()) // a sudden rise counts at once
 }

@@ -1,7 +1,11 @@
 package vectors
 
 import (
+	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/vectord/vectord"
@@ -27,4 +31,54 @@ func TestWaitingFor(t *testing.T) {
 			t.Errorf("%d searches per second: %d vectors may wait, want %d", step.searches, got, step.want)
 		}
 	}
+	b.scans.count.Store(100_000)
+	if got := b.waitingFor(now.Add(scanWindow / 10)); got != waitingMin {
+		t.Errorf("after a sudden flood of searches, %d vectors may wait, want %d", got, waitingMin)
+	}
+}
+
+// TestWritersGoInTurn holds many writers back. When there is room again, they must continue in the
+// order of their arrival, and only as long as there is room.
+func TestWritersGoInTurn(t *testing.T) {
+	f := func(writers, each, room int) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) {
+			l := writerLine{turn: make(chan struct{}, 1)}
+			var waiting, most, refused atomic.Int64
+			most.Store(-1)
+			var mu sync.Mutex
+			var order []int
+			var all sync.WaitGroup
+			for i := range writers {
+				all.Go(func() {
+					err := l.wait(t.Context(), time.Now().Add(writerWaitMax), each, func() bool { return waiting.Load() > most.Load() })
+					if vectord.KindOf(err) == vectord.KindOverloaded {
+						refused.Add(1)
+						return
+					}
+					time.Sleep(time.Millisecond) // the write takes virtual time
+					waiting.Add(int64(each))
+					mu.Lock()
+					defer mu.Unlock()
+					order = append(order, i)
+				})
+				synctest.Wait()
+			}
+			most.Store(int64(room))
+			time.Sleep(time.Second)
+			mu.Lock()
+			passed := len(order)
+			mu.Unlock()
+			all.Wait()
+			if got := passed * each; got <= room || got > room+releaseVectors+each {
+				t.Errorf("writers of %d vectors have brought %d within a second, with room for %d", each, got, room)
+			}
+			if slices.Max(order) != passed-1 || int(refused.Load()) != writers-passed {
+				t.Errorf("of %d writers, %d were refused, and these have passed: %v", writers, refused.Load(), order)
+			}
+		})
+	}
+	f(300, 100, 2000)
+	f(20, 5000, 2000)
+	f(3000, 1, 2000) // small writes need no pause each
 }

@@ -64,6 +64,7 @@ type Index struct {
 
 	tuning   tuning
 	scans    scanRate
+	writers  writerLine
 	removals atomic.Uint64 // see Removals
 
 	fresh *index.Flat
@@ -153,7 +154,8 @@ func New(r *Resources, shard Shard, spec *Spec) *Index {
 	x := &Index{shared: r, shard: shard, id: r.newest.Add(1),
 		set: storage.VectorSet{Shard: shard.ID, Number: spec.Number}, vectors: r.Store, files: r.Store,
 		distance: spec.Distance, dim: spec.Dim, compare: spec.Compare(),
-		fresh: index.NewFlat(spec.Distance, spec.Dim), stop: r.Stop}
+		fresh: index.NewFlat(spec.Distance, spec.Dim), stop: r.Stop,
+		writers: writerLine{turn: make(chan struct{}, 1)}}
 	if spec.keepsLength() {
 		x.vectors = normalizedVectors{r.Store, spec}
 	}
