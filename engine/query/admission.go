@@ -14,6 +14,9 @@ const (
 	// Other reads change to this class when they have taken too many steps.
 	heavyRows = 2048
 
+	// A shorter read has the class admission.Medium if its estimate is at least mediumRows.
+	mediumRows = 384
+
 	// searchRows is the estimate for a search through an index.
 	searchRows = 128
 
@@ -63,8 +66,11 @@ func class(searches ...*Search) admission.Class {
 }
 
 func classOf(rows int) admission.Class {
-	if rows >= heavyRows {
+	switch {
+	case rows >= heavyRows:
 		return admission.Heavy
+	case rows >= mediumRows:
+		return admission.Medium
 	}
 	return admission.Light
 }

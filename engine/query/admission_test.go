@@ -11,7 +11,7 @@ import (
 	"github.com/vectord/vectord/internal/admission"
 )
 
-// TestClass checks which searches count as light and which as heavy for admission.
+// TestClass checks which searches count as light, medium and heavy for admission.
 func TestClass(t *testing.T) {
 	const dim = 128
 	f := func(points, limit int, exact bool, want admission.Class) {
@@ -28,7 +28,9 @@ func TestClass(t *testing.T) {
 		}
 	}
 	f(10_000_000, 10, false, admission.Light)
+	f(10_000_000, 100, false, admission.Light)
+	f(10_000_000, 1000, false, admission.Medium)
 	f(10_000_000, 10_000, false, admission.Heavy)
-	f(50_000, 10, true, admission.Light)
+	f(50_000, 10, true, admission.Medium)
 	f(10_000_000, 10, true, admission.Heavy)
 }

@@ -1,10 +1,11 @@
 // Package admission limits how many requests compute at the same time on one node. Without a limit,
 // a flood of requests would slow all of them down until none met its deadline.
 //
-// A request enters a Gate before it computes. There are three classes of requests: light reads,
-// heavy reads and uploads. Most reads are light: they use one core for about a millisecond. Reads
-// that scan many rows are heavy. Either the caller declares a read as heavy, or the read becomes
-// heavy after it has processed many rows.
+// A request enters a Gate before it computes. There are four classes of requests: light, medium and
+// heavy reads, and uploads. Most reads are light: they use one core for less than a millisecond.
+// Medium reads take long enough to yield their processor (see package yield). They keep their places
+// meanwhile, so light reads must not need the same ones. Reads that scan many rows are heavy. Either
+// the caller declares a read as heavy, or the read becomes heavy after it has processed many rows.
 //
 // Each class has a limited number of places, and a request needs a place to compute. When all
 // places of a class are taken, its requests wait in line. A request that would probably miss its
@@ -33,20 +34,21 @@ type Class uint8
 
 // The classes.
 const (
-	Light  Class = iota // a read of about a millisecond
+	Light  Class = iota // a read of less than a millisecond
+	Medium              // a read of a few milliseconds at most
 	Heavy               // a read that scans
 	Upload              // a large body to decode
 	classes
 )
 
-func (c Class) String() string { return [...]string{"light", "heavy", "upload"}[c] }
+func (c Class) String() string { return [...]string{"light", "medium", "heavy", "upload"}[c] }
 
-// places is the number of requests of a class that may run at the same time, per core. Light reads
-// have more places than cores, because they may wait for the disk. The variable waiting has the
-// maximum length of each class's line, per core.
+// places is the number of requests of a class that may run at the same time, per core. Light and
+// medium reads have more places than cores, because they may wait for the disk. The variable
+// waiting has the maximum length of each class's line, per core.
 var (
-	places  = [classes]int{Light: 4, Heavy: 1, Upload: 1}
-	waiting = [classes]int{Light: 64, Heavy: 256, Upload: 256}
+	places  = [classes]int{Light: 4, Medium: 4, Heavy: 1, Upload: 1}
+	waiting = [classes]int{Light: 64, Medium: 256, Heavy: 256, Upload: 256}
 )
 
 const (
@@ -60,7 +62,7 @@ const (
 	// stepRows is how many rows a read processes between calls of Step.
 	stepRows = 256
 
-	// A light read becomes heavy after more than lightSteps steps. If a request makes several
+	// A read becomes heavy after more than lightSteps steps. If a request makes several
 	// calls, each call after the first counts as callSteps steps.
 	lightSteps = 8
 	callSteps  = 2
@@ -70,6 +72,11 @@ const (
 	// reads is limited to the number of places, because all reads would take longer if more of them
 	// were in progress.
 	heavySlice = time.Second
+
+	// If others wait too, a request gets its place only if it has deadlineMargin times the typical
+	// duration left. In a long line, the first request is always near its deadline. Without a margin,
+	// half of them would be late, and their work would be wasted.
+	deadlineMargin = 3
 
 	// retryAfter is the minimum time that a refused client is told to wait. It is a full second
 	// because HTTP's Retry-After header has whole seconds.
@@ -116,7 +123,7 @@ func New(cores int, r prometheus.Registerer) *Gate {
 		labels := prometheus.Labels{"class": c.String()}
 		l := &g.lines[c]
 		l.admitted = prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_admitted_total",
-			Help: "Requests that got a place to compute, by class: light or heavy reads, or uploads.", ConstLabels: labels})
+			Help: "Requests that got a place to compute, by class: light, medium or heavy reads, or uploads.", ConstLabels: labels})
 		l.refused = prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_refused_total",
 			Help: "Requests refused because too many waited, or because they would not have met their deadline.", ConstLabels: labels})
 		if r == nil {
@@ -170,7 +177,7 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 		return err
 	}
 	g.mu.Lock()
-	if c == Light && g.lines[Heavy].running+g.lines[Upload].running >= g.cores {
+	if c == Light && g.lines[Medium].running+g.lines[Heavy].running+g.lines[Upload].running >= g.cores {
 		yield.Hurry()
 	}
 	l := &g.lines[c]
@@ -284,7 +291,11 @@ func (g *Gate) call(c Class) {
 		if w.by == again {
 			l.paused--
 		}
-		if w.by == asNew && !w.deadline.IsZero() && time.Until(w.deadline) < l.typical() {
+		needed := l.typical()
+		if l.length() > 0 {
+			needed *= deadlineMargin
+		}
+		if w.by == asNew && !w.deadline.IsZero() && time.Until(w.deadline) < needed {
 			w.called <- l.refusal("the request has waited too long to meet its deadline")
 			continue
 		}

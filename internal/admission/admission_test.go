@@ -179,6 +179,65 @@ func TestDeadline(t *testing.T) {
 	})
 }
 
+// TestDeadlineMargin checks that a read near its deadline makes way for a read with more time.
+func TestDeadlineMargin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := New(1, nil)
+		f := func(behind, wantRefused bool) {
+			t.Helper()
+			_, leave := enter(t, g, Heavy)
+			got := make(chan error)
+			within := func(d time.Duration) {
+				ctx, cancel := context.WithTimeout(t.Context(), d)
+				defer cancel()
+				_, leave, err := g.Enter(ctx, Heavy)
+				got <- err
+				if err == nil {
+					time.Sleep(time.Second)
+					leave()
+				}
+			}
+			go within(3 * time.Second)
+			synctest.Wait()
+			if behind {
+				go within(time.Minute)
+			}
+			time.Sleep(time.Second)
+			leave()
+			refused := <-got != nil
+			if behind {
+				refused = <-got != nil || refused
+			}
+			if refused != wantRefused {
+				t.Errorf("with twice the typical time left, and a read behind %v: refused is %v", behind, refused)
+			}
+			time.Sleep(time.Minute)
+		}
+		f(false, false)
+		f(true, true)
+	})
+}
+
+// TestMedium checks that medium reads take no places from light ones, and may become heavy.
+func TestMedium(t *testing.T) {
+	g := New(1, nil)
+	var ctx context.Context
+	for range places[Medium] {
+		var leave func()
+		ctx, leave = enter(t, g, Medium)
+		defer leave()
+	}
+	held(t, g, Light, 0, 0)
+	for range lightSteps + 1 {
+		if err := Step(ctx); err != nil {
+			t.Fatal(err)
+		}
+	}
+	held(t, g, Light, 0, 0)
+	held(t, g, Medium, places[Medium]-1, 0)
+	held(t, g, Heavy, 1, 0)
+}
+
 // TestGone cancels waiting reads.
 func TestGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

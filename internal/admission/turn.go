@@ -153,7 +153,7 @@ func (t *turn) step(ctx context.Context) (heavy bool, err error) {
 			t.acquire(ctx, again)
 		}
 	case t.steps > lightSteps:
-		t.gate.release(Light, held, false)
+		t.gate.release(t.class, held, false)
 		t.class = Heavy
 		t.acquire(ctx, t.entrance())
 	}
