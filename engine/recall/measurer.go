@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/vectors"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // Measurer measures one subject after the other, in one goroutine.
@@ -92,11 +93,14 @@ func (m *Measurer) Run() {
 			}
 		}
 		start := time.Now()
+		var pace yield.Pace
+		pace.Next()
 		if !m.Step(start) {
 			pause = idleInterval
 			continue
 		}
 		for steps := 1; steps < sliceSteps && m.pass != nil && time.Since(start) < sliceTime; steps++ {
+			pace.Next()
 			m.Step(start)
 		}
 		worked := time.Since(start)
