@@ -73,6 +73,7 @@ type Overload struct {
 	Dim        int
 	Duration   time.Duration // of each load
 	Deadline   time.Duration // of each request
+	Rounds     int           // how often the overloads are compared with the peak and the idle server
 	// Impatient clients send the next request immediately after a refusal. Other clients wait for
 	// as long as the refusal says.
 	Impatient bool
@@ -95,17 +96,29 @@ var overloadMix = []int{
 	overloadPage, overloadSearch, overloadSearch, overloadWrite, overloadSearch,
 }
 
+// overloadTimes says how many times the clients of the peak an overload has.
+var overloadTimes = [...]int{4, 100}
+
 // OverloadReport is the result of Overload.
 type OverloadReport struct {
-	URL        string         `json:"url"`
-	Collection string         `json:"collection"`
-	Points     int            `json:"points"`
-	Dim        int            `json:"dim"`
-	Deadline   float64        `json:"deadline_seconds"`
-	Impatient  bool           `json:"impatient"`
-	Idle       []OverloadKind `json:"idle"` // each kind alone, one request after the other
-	Loads      []OverloadRow  `json:"loads"`
-	Peak       int            `json:"peak"` // index of the load with the highest goodput
+	URL        string          `json:"url"`
+	Collection string          `json:"collection"`
+	Points     int             `json:"points"`
+	Dim        int             `json:"dim"`
+	Deadline   float64         `json:"deadline_seconds"`
+	Impatient  bool            `json:"impatient"`
+	Idle       []OverloadKind  `json:"idle"`  // each kind alone, one request after the other
+	Loads      []OverloadRow   `json:"loads"` // more and more clients, to find the peak
+	Peak       int             `json:"peak"`  // index of the load with the highest goodput
+	Rounds     []OverloadRound `json:"rounds"`
+}
+
+// OverloadRound contains loads that were measured one after the other. Only these can be compared,
+// because uploads change the store, and the speed of a machine changes too.
+type OverloadRound struct {
+	Idle      OverloadKind                    `json:"idle"` // searches alone
+	Peak      OverloadRow                     `json:"peak"`
+	Overloads [len(overloadTimes)]OverloadRow `json:"overloads"`
 }
 
 // OverloadRow is the result for one number of clients.
@@ -141,6 +154,8 @@ func (o *Overload) validate() error {
 		return fmt.Errorf("duration: %v invalid, must be positive", o.Duration)
 	case o.Deadline < time.Second:
 		return fmt.Errorf("deadline: %v invalid, must be a second or more", o.Deadline)
+	case o.Rounds < 1:
+		return fmt.Errorf("rounds: %d invalid, must be positive", o.Rounds)
 	}
 	return nil
 }
@@ -173,24 +188,42 @@ func (o *Overload) Run(ctx context.Context, progress func(step string)) (Overloa
 		k.Cost = 1000 * load.cost[kind]
 		report.Idle = append(report.Idle, k)
 	}
-	measure := func(clients int) error {
+	for clients := 1; clients <= overloadClientsMax; clients *= 2 {
 		progress(fmt.Sprintf("%d clients for %v", clients, o.Duration))
 		row, err := load.measure(ctx, clients, overloadMix)
-		report.Loads = append(report.Loads, row)
-		return err
-	}
-	for clients := 1; clients <= overloadClientsMax; clients *= 2 {
-		if err := measure(clients); err != nil {
+		if err != nil {
 			return report, err
 		}
+		report.Loads = append(report.Loads, row)
 	}
 	report.Peak = peakOf(report.Loads)
-	for _, times := range []int{4, 100} {
-		if err := measure(times * report.Loads[report.Peak].Clients); err != nil {
+	for i := range o.Rounds {
+		progress(fmt.Sprintf("overload, round %d of %d", i+1, o.Rounds))
+		round, err := load.round(ctx, report.Loads[report.Peak].Clients)
+		if err != nil {
 			return report, err
 		}
+		report.Rounds = append(report.Rounds, round)
 	}
 	return report, nil
+}
+
+// round measures the idle server, the peak with the given number of clients, and the overloads.
+func (r *overloadRun) round(ctx context.Context, peak int) (round OverloadRound, err error) {
+	idle, err := r.measure(ctx, 1, []int{overloadSearch})
+	if err != nil {
+		return round, err
+	}
+	round.Idle = idle.Kinds[overloadSearch]
+	if round.Peak, err = r.measure(ctx, peak, overloadMix); err != nil {
+		return round, err
+	}
+	for i, times := range overloadTimes {
+		if round.Overloads[i], err = r.measure(ctx, times*peak, overloadMix); err != nil {
+			return round, err
+		}
+	}
+	return round, nil
 }
 
 // peakOf returns the first load whose goodput is near the highest one.
@@ -309,8 +342,10 @@ func (o *Overload) prepare() (*overloadRun, error) {
 	return r, nil
 }
 
-// overloadTally contains the counts of one client.
+// overloadTally contains the counts for one kind of request. All clients share it, because hundreds
+// of histograms would take so much memory that the clients slow each other down.
 type overloadTally struct {
+	mu                    sync.Mutex              // guards the fields below
 	histogram             *hdrhistogram.Histogram // latencies of the good requests
 	arrivals              *hdrhistogram.Histogram // the same until the answers arrived
 	refused, late, failed int64
@@ -368,7 +403,6 @@ func (r *overloadRun) cpu(ctx context.Context) (float64, error) {
 // run sends requests from the given number of clients at the same time. Each client cycles through
 // the list kinds, which contains the kind of each request.
 func (r *overloadRun) run(ctx context.Context, clients int, kinds []int) (OverloadRow, error) {
-	var mu sync.Mutex // guards all
 	var all [overloadKinds]overloadTally
 	for kind := range all {
 		all[kind].histogram, all[kind].arrivals = newHistogram(), newHistogram()
@@ -381,21 +415,9 @@ func (r *overloadRun) run(ctx context.Context, clients int, kinds []int) (Overlo
 			c := overloadClient{run: r, end: end}
 			defer c.close()
 			sleepUntil(ctx, begin.Add(r.Duration*time.Duration(i)/time.Duration(overloadStart*clients)))
-			var own [overloadKinds]overloadTally
 			for n := i; n == i || time.Now().Before(end) && ctx.Err() == nil; n++ { // at least once
 				kind := kinds[n%len(kinds)]
-				c.send(ctx, &own[kind], r.requests[kind][rand.IntN(overloadBodies)])
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			for kind := range own {
-				if own[kind].histogram != nil {
-					all[kind].histogram.Merge(own[kind].histogram)
-					all[kind].arrivals.Merge(own[kind].arrivals)
-				}
-				all[kind].refused += own[kind].refused
-				all[kind].late += own[kind].late
-				all[kind].failed += own[kind].failed
+				c.send(ctx, &all[kind], r.requests[kind][rand.IntN(overloadBodies)])
 			}
 		})
 	}
@@ -450,7 +472,9 @@ func (c *overloadClient) send(ctx context.Context, t *overloadTally, request []b
 	start := time.Now()
 	status, wait, arrived, err := c.exchange(start.Add(c.run.Deadline), request)
 	took := time.Since(start)
+	refused := false
 	var network net.Error
+	t.mu.Lock()
 	switch {
 	case took >= c.run.Deadline, errors.As(err, &network) && network.Timeout(), status == http.StatusRequestTimeout:
 		t.late++
@@ -458,24 +482,23 @@ func (c *overloadClient) send(ctx context.Context, t *overloadTally, request []b
 		t.failed++
 		c.run.fail(err)
 	case status == http.StatusOK:
-		if t.histogram == nil {
-			t.histogram, t.arrivals = newHistogram(), newHistogram()
-		}
 		record(t.histogram, took)
 		record(t.arrivals, arrived.Sub(start))
 	case status == http.StatusTooManyRequests, status == http.StatusServiceUnavailable:
 		t.refused++
-		if !c.run.Impatient {
-			// Add a random time, so that the clients do not all come back at the same moment.
-			again := time.Now().Add(wait + rand.N(wait+1))
-			if again.After(c.end) {
-				again = c.end
-			}
-			sleepUntil(ctx, again)
-		}
+		refused = true
 	default:
 		t.failed++
 		c.run.fail(fmt.Errorf("the server answered %d", status))
+	}
+	t.mu.Unlock()
+	if refused && !c.run.Impatient {
+		// Add a random time, so that the clients do not all come back at the same moment.
+		again := time.Now().Add(wait + rand.N(wait+1))
+		if again.After(c.end) {
+			again = c.end
+		}
+		sleepUntil(ctx, again)
 	}
 }
 
@@ -535,7 +558,6 @@ func (c *overloadClient) exchange(deadline time.Time, request []byte) (status in
 
 // WriteTable prints the report as a table.
 func (r *OverloadReport) WriteTable(w io.Writer) error {
-	peak := r.Loads[r.Peak]
 	clients := "wait after refusals"
 	if r.Impatient {
 		clients = "retry immediately after refusals"
@@ -552,8 +574,7 @@ func (r *OverloadReport) WriteTable(w io.Writer) error {
 	for i := range r.Idle {
 		add("idle", "", fmt.Sprintf("%.2f ms", r.Idle[i].Cost), &r.Idle[i])
 	}
-	for i := range r.Loads {
-		load := &r.Loads[i]
+	addLoad := func(load *OverloadRow) {
 		for j := range load.Kinds {
 			if j == 0 {
 				add(strconv.Itoa(load.Clients), fmt.Sprintf("%.2f", load.CPU), fmt.Sprintf("%.2f", load.Goodput), &load.Kinds[j])
@@ -562,19 +583,39 @@ func (r *OverloadReport) WriteTable(w io.Writer) error {
 			}
 		}
 	}
+	for i := range r.Loads {
+		addLoad(&r.Loads[i])
+	}
+	for i := range r.Rounds {
+		round := &r.Rounds[i]
+		add("idle", "", "", &round.Idle)
+		addLoad(&round.Peak)
+		for j := range round.Overloads {
+			addLoad(&round.Overloads[j])
+		}
+	}
 	if err := Table(w, []string{"clients", "cores", "goodput", "requests", "good/s",
 		"p50 ms", "p99 ms", "arrival p99", "refused", "late", "failed"}, rows); err != nil {
 		return err
 	}
-	for _, load := range r.Loads[len(r.Loads)-2:] {
-		search, idle := &load.Kinds[overloadSearch], &r.Idle[overloadSearch]
+	// After uploads, a server measures its recall and is not idle. That must not flatter the ratios.
+	idle, idleArrival := r.Idle[overloadSearch].P99, r.Idle[overloadSearch].Arrival.P99
+	for i := range r.Rounds {
+		idle, idleArrival = min(idle, r.Rounds[i].Idle.P99), min(idleArrival, r.Rounds[i].Idle.Arrival.P99)
+	}
+	fmt.Fprintf(w, "\nMedians of %d rounds, compared with the lowest p99 of the idle server:\n", len(r.Rounds))
+	for i, times := range overloadTimes {
+		goodput := median(r.Rounds, func(r *OverloadRound) float64 { return r.Overloads[i].Goodput / r.Peak.Goodput })
+		p99 := median(r.Rounds, func(r *OverloadRound) float64 { return r.Overloads[i].Kinds[overloadSearch].P99 / idle })
+		arrival := median(r.Rounds, func(r *OverloadRound) float64 {
+			return r.Overloads[i].Kinds[overloadSearch].Arrival.P99 / idleArrival
+		})
 		_, err := fmt.Fprintf(w,
-			"\n%d × the clients of the peak: %.0f %% of its goodput, p99 of searches × %.1f of the idle server's, arrival × %.1f",
-			load.Clients/peak.Clients, 100*load.Goodput/peak.Goodput, search.P99/idle.P99, search.Arrival.P99/idle.Arrival.P99)
+			"%d × the clients of the peak: %.0f %% of its goodput, p99 of searches × %.1f, arrival × %.1f\n",
+			times, 100*goodput, p99, arrival)
 		if err != nil {
 			return err
 		}
 	}
-	_, err := fmt.Fprintln(w)
-	return err
+	return nil
 }

@@ -31,7 +31,7 @@ func (s *fixedServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func overloadOf(t *testing.T, url string) Overload {
 	return Overload{Client: newClient(t, url), URL: url, Collection: "c", Points: OverloadPointsMin, Dim: 2,
-		Duration: 30 * time.Millisecond, Deadline: time.Minute}
+		Duration: 30 * time.Millisecond, Deadline: time.Minute, Rounds: 2}
 }
 
 func TestOverload(t *testing.T) {
@@ -45,13 +45,18 @@ func TestOverload(t *testing.T) {
 	}
 	// All answers cost the same, so one client achieves as much as many, except for requests that
 	// are still running at the end.
-	n := len(report.Loads)
-	if len(report.Idle) != 4 || n != 8 || report.Loads[n-2].Clients != 4*report.Loads[report.Peak].Clients ||
-		report.Loads[n-1].Clients != 100*report.Loads[report.Peak].Clients {
-		t.Errorf("%d kinds, %d loads: %+v", len(report.Idle), n, report.Loads)
+	if len(report.Idle) != 4 || len(report.Loads) != 6 || len(report.Rounds) != 2 {
+		t.Fatalf("report %+v", report)
+	}
+	loads, peak := report.Loads, report.Loads[report.Peak].Clients
+	for _, r := range report.Rounds {
+		if r.Idle.Good == 0 || r.Peak.Clients != peak || r.Overloads[0].Clients != 4*peak || r.Overloads[1].Clients != 100*peak {
+			t.Errorf("the peak has %d clients, and a round is %+v", peak, r)
+		}
+		loads = append(loads, r.Peak, r.Overloads[0], r.Overloads[1])
 	}
 	refused, good := int64(0), int64(0)
-	for _, load := range report.Loads {
+	for _, load := range loads {
 		for i, k := range load.Kinds {
 			if k.Failed != 0 || k.Late != 0 || k.Refused > 0 && i != overloadWrite {
 				t.Errorf("%d clients: %+v", load.Clients, k)
@@ -84,5 +89,6 @@ func TestOverloadRefuses(t *testing.T) {
 	f("has 20000 points, expected 20001", func(o *Overload) { o.Points++ })
 	f("dim: 0", func(o *Overload) { o.Dim = 0 })
 	f("duration: 0", func(o *Overload) { o.Duration = 0 })
+	f("rounds: 0", func(o *Overload) { o.Rounds = 0 })
 	f("deadline: 1ms", func(o *Overload) { o.Deadline = time.Millisecond })
 }

@@ -16,7 +16,8 @@ type benchOverloadCmd struct {
 	Collection string        `help:"Collection for this benchmark, created if missing; it is not deleted afterwards." default:"bench-overload"`
 	Points     int           `help:"Points of the collection." default:"50000"`
 	Dim        int           `help:"Dimension of their vectors." default:"128"`
-	Duration   time.Duration `help:"Length of each load." default:"10s"`
+	Duration   time.Duration `help:"Length of each load." default:"5s"`
+	Rounds     int           `help:"Number of measurements under overload; the medians count." default:"5"`
 	Deadline   time.Duration `help:"Time after which clients cancel a request." default:"5s"`
 	Impatient  bool          `help:"Clients retry a refused request at once instead of waiting as told."`
 	JSON       bool          `help:"Print one line of JSON instead of a table." name:"json"`
@@ -29,9 +30,9 @@ func (benchOverloadCmd) Help() string {
     vectord bench overload --url http://127.0.0.1:6333
 
 Seven of ten requests are cheap searches; the others are an exact search, a page of 2,000 points with
-vectors and an upload of 100 points. The benchmark first sends each kind alone, then all of them from
-1 to 32 clients, and finally from 4 and 100 times as many clients as had the highest goodput. Only
-answers within the deadline count.
+vectors and an upload of 100 points. The benchmark first sends each kind alone, and then all of them
+from 1 to 32 clients, to find the peak of the goodput. Each of the following rounds measures the idle
+server, the peak, and 4 and 100 times its clients. Only answers within the deadline count.
 
 Goodput is the processor time that the same answers would cost an idle server, per second of processor
 time that the server got. It does not depend on which requests the server prefers, and hardly on other
@@ -51,7 +52,7 @@ func (c *benchOverloadCmd) Run(s *cli.Session) error {
 		return err
 	}
 	b := bench.Overload{URL: c.URL, APIKey: key, Collection: c.Collection, Points: c.Points, Dim: c.Dim,
-		Duration: c.Duration, Deadline: c.Deadline, Impatient: c.Impatient}
+		Duration: c.Duration, Rounds: c.Rounds, Deadline: c.Deadline, Impatient: c.Impatient}
 	if b.Client, err = c.Client(overloadAttempts); err != nil {
 		return err
 	}
