@@ -73,9 +73,9 @@ const (
 	// were in progress.
 	heavySlice = time.Second
 
-	// If others wait too, a request gets its place only if it has deadlineMargin times the typical
-	// duration left. In a long line, the first request is always near its deadline. Without a margin,
-	// half of them would be late, and their work would be wasted.
+	// A request needs deadlineMargin times the typical duration until its deadline, provided that the
+	// last one in the line has so much. In a long line, the first request is always near its deadline.
+	// Without a margin, half of them would be late, and their work would be wasted.
 	deadlineMargin = 3
 
 	// retryAfter is the minimum time that a refused client is told to wait. It is a full second
@@ -279,6 +279,18 @@ func (g *Gate) release(c Class, held time.Duration, counts bool) {
 	g.call(c)
 }
 
+// has reports whether the request has the given time left until its deadline.
+func (w *waiter) has(d time.Duration) bool { return w.deadline.IsZero() || time.Until(w.deadline) >= d }
+
+// needed returns how much time a request must have left to get a place.
+func (l *line) needed() time.Duration {
+	safe := deadlineMargin * l.typical()
+	if last := l.waiting.Back(); last != nil && last.Value.(*waiter).has(safe) {
+		return safe
+	}
+	return l.typical()
+}
+
 // call gives free places to waiting requests. The caller holds g.mu.
 func (g *Gate) call(c Class) {
 	l := &g.lines[c]
@@ -291,11 +303,7 @@ func (g *Gate) call(c Class) {
 		if w.by == again {
 			l.paused--
 		}
-		needed := l.typical()
-		if l.length() > 0 {
-			needed *= deadlineMargin
-		}
-		if w.by == asNew && !w.deadline.IsZero() && time.Until(w.deadline) < needed {
+		if w.by == asNew && !w.has(l.needed()) {
 			w.called <- l.refusal("the request has waited too long to meet its deadline")
 			continue
 		}

@@ -183,7 +183,7 @@ func TestDeadline(t *testing.T) {
 func TestDeadlineMargin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(1, nil)
-		f := func(behind, wantRefused bool) {
+		f := func(behind time.Duration, wantRefused bool) {
 			t.Helper()
 			_, leave := enter(t, g, Heavy)
 			got := make(chan error)
@@ -199,22 +199,23 @@ func TestDeadlineMargin(t *testing.T) {
 			}
 			go within(3 * time.Second)
 			synctest.Wait()
-			if behind {
-				go within(time.Minute)
+			if behind > 0 {
+				go within(behind)
 			}
 			time.Sleep(time.Second)
 			leave()
 			refused := <-got != nil
-			if behind {
+			if behind > 0 {
 				refused = <-got != nil || refused
 			}
 			if refused != wantRefused {
-				t.Errorf("with twice the typical time left, and a read behind %v: refused is %v", behind, refused)
+				t.Errorf("with twice the typical time left, and a read with %v behind it: refused is %v", behind, refused)
 			}
 			time.Sleep(time.Minute)
 		}
-		f(false, false)
-		f(true, true)
+		f(0, false)
+		f(3500*time.Millisecond, false)
+		f(time.Minute, true)
 	})
 }
 
