@@ -135,7 +135,7 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 			return nil, nil
 		}
 	}
-	n := vectors.Query{Vector: s.Vector.Values, Filter: found.AsFilter(), Ties: shard.slots.compare, Exact: s.Query.Params.Exact, Unaided: s.probe && s.avoid == nil, Avoid: s.avoid}
+	n := vectors.Query{Vector: s.Vector.Values, Filter: found.AsFilter(), Ties: shard.slots.compare, Exact: s.Query.Params.Exact, Probe: s.probe, Avoid: s.avoid}
 	n.Scan = s.scan || v.Dense != nil && v.Dense.Scans(s.Query.Params.HNSWEf, &s.Spec.HNSW)
 	// The option n.Indexed leaves out vectors that still wait for the graph. Without a graph, it
 	// would leave out all vectors, so it is ignored.

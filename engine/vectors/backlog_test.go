@@ -82,3 +82,16 @@ func TestWritersGoInTurn(t *testing.T) {
 	f(20, 5000, 2000)
 	f(3000, 1, 2000) // small writes need no pause each
 }
+
+// TestProbesHoldNobodyBack checks that only the searches of clients lower the limit.
+func TestProbesHoldNobodyBack(t *testing.T) {
+	b := newBench(t, 2, vectord.Euclid)
+	for _, probe := range []bool{true, false, true} {
+		if _, err := b.Candidates(t.Context(), nil, Query{Vector: []float32{1, 0}, Wanted: 1, K: 1, Probe: probe}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n := b.scans.count.Load(); n != 1 {
+		t.Errorf("%d searches were counted, want 1", n)
+	}
+}

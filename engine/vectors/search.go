@@ -27,7 +27,7 @@ type Query struct {
 	Proves  bool    // an exact search that begins with a short walk, see Within
 	Indexed bool    // only vectors in the graph
 	Scan    bool    // compare all codes in the graph instead of walking it
-	Unaided bool    // see hnsw.Params
+	Probe   bool    // the search measures recall; see hnsw.Params.Unaided
 	Avoid   *uint32 // see hnsw.Params
 
 	// Compare, if not nil, replaces the index's distance function when full vectors are compared.
@@ -42,7 +42,7 @@ const proofEf = 32
 
 // walk returns the parameters for searching a graph.
 func (q *Query) walk() hnsw.Params {
-	p := hnsw.Params{K: q.Wanted, Depth: q.K, Plausible: !q.Asked, Ef: q.Ef, Scan: q.Scan, Unaided: q.Unaided,
+	p := hnsw.Params{K: q.Wanted, Depth: q.K, Plausible: !q.Asked, Ef: q.Ef, Scan: q.Scan, Unaided: q.Probe && q.Avoid == nil,
 		Avoid: q.Avoid, Filter: q.Filter, Work: q.Work}
 	if q.Proves { // Within finds what a short walk misses
 		p.Depth, p.Ef = p.K, min(p.Ef, proofEf)
@@ -94,7 +94,9 @@ func (x *Index) Outside(ctx context.Context, dst []index.Neighbor,
 	if q.Indexed {
 		return dst, PlanFresh, nil
 	}
-	x.scans.count.Add(1)
+	if !q.Probe { // measuring limits its own time, so writers need not wait for it
+		x.scans.count.Add(1)
+	}
 	// List x.cold before and after the scan of x.fresh, because a vector may move from one to the
 	// other meanwhile: keepApart moves vectors to x.fresh, and a point whose vector changes may leave
 	// x.fresh for x.cold.
