@@ -244,7 +244,7 @@ type CollectionStatus string
 // The states of a collection.
 const (
 	StatusGreen  CollectionStatus = "green"  // the graph has all points that it should have
-	StatusYellow CollectionStatus = "yellow" // points wait for the graph or for new codes; searches find them nevertheless
+	StatusYellow CollectionStatus = "yellow" // points wait for the graph or for new codes, or the recall of a new graph is not known yet
 	StatusGrey   CollectionStatus = "grey"   // as yellow, but the memory limit stops the work
 	StatusRed    CollectionStatus = "red"    // background work failed (see CollectionInfo.Problem) and is retried
 )

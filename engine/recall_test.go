@@ -267,6 +267,30 @@ func TestRecallIsHeld(t *testing.T) {
 	easy.held(0.95, easy.easy)
 }
 
+// TestYellowUntilMeasured checks that a collection is not green while its recall is unknown.
+func TestYellowUntilMeasured(t *testing.T) {
+	t.Parallel()
+	b := newRecallBench(t)
+	f := func(when string, want vectord.CollectionStatus) {
+		t.Helper()
+		if info, err := b.db.CollectionInfo("c"); err != nil || info.Status != want {
+			t.Errorf("%s: status %s, want %s: %v", when, info.Status, want, err)
+		}
+	}
+	b.upsert(0, 1200, b.easy)
+	f("while a small graph is scanned", vectord.StatusGreen)
+	b.measure(0)
+	b.upsert(1200, 600, b.easy)
+	f("after a little growth", vectord.StatusGreen)
+	b.upsert(1800, 600, b.easy)
+	f("after the graph has doubled", vectord.StatusYellow)
+	b.measure(0)
+	f("after the next measurement", vectord.StatusGreen)
+	b.restart()
+	b.settle()
+	f("after a start", vectord.StatusGreen)
+}
+
 // TestRecallAfterRecovery checks that the recall of a restored collection is measured before
 // anything is written to it.
 func TestRecallAfterRecovery(t *testing.T) {

@@ -162,6 +162,14 @@ func (m *Measurer) Step(now time.Time) bool {
 func (m *Measurer) end(p *pass, now time.Time, err error) {
 	last := &p.Gauge.Last
 	last.Ended, last.took, last.Failed, last.dropped = now, now.Sub(p.began), err != nil, false
+	covered := max(p.Gauge.covered.Load(), 1)
+	switch {
+	case err != nil: // clients must not wait for a measurement that may never succeed
+		covered = max(int64(p.Index.Indexed()), 1)
+	case p.state.settled():
+		covered = int64(p.state.Indexed)
+	}
+	defer p.Gauge.covered.Store(covered) // when searches use the result
 	if err != nil {
 		m.Log.Warn("could not measure the recall of searches, they keep their settings", "collection", p.Collection,
 			"of", p.Index.VectorSet(), "error", err)

@@ -101,7 +101,10 @@ type Gauge struct {
 	Last Last // only the measuring goroutine uses it
 
 	measured atomic.Pointer[measurement] // the last one; nil if there is none
-	queries  querySample
+	// covered is the number of vectors that the graph had when it was last measured with few vectors
+	// waiting. It is 0 until a measurement has ended, and at least 1 afterwards.
+	covered atomic.Int64
+	queries querySample
 }
 
 // measurement is the recall that was measured at an ef.
@@ -160,6 +163,18 @@ func (g *Gauge) RecallState(x *vectors.Index, config *vectord.HNSWConfig) vector
 		r.Ratio, r.Queries = &m.ratio, m.queries
 	}
 	return r
+}
+
+// Awaited reports whether searches walk a graph whose recall is not known yet: it was never measured,
+// or only when the graph had at most half of its vectors. Any goroutine may call it.
+func (g *Gauge) Awaited(x *vectors.Index, config *vectord.HNSWConfig) bool {
+	if config.EfSearch > 0 || x.Indexed() < recallVectorsMin || x.Scans(0, config) {
+		return false
+	}
+	if covered := g.covered.Load(); covered > 0 {
+		return int64(x.Indexed()) >= 2*covered
+	}
+	return x.Ef() == 0 // otherwise it was measured before the last start
 }
 
 // Merge merges the states of the shards of a collection.

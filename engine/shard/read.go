@@ -182,8 +182,12 @@ func (s *Shard) Info(_ context.Context, r *Request) (vectord.CollectionInfo, err
 		info.Fields[d.Name] = vectord.FieldInfo{Points: s.Fields.Points(d.Number, expired)}
 	}
 	for _, spec := range r.Schema.Specs {
-		if spec.Kind == vectord.DenseVector {
-			info.Recall[spec.Name] = s.RecallState(spec)
+		if spec.Kind != vectord.DenseVector {
+			continue
+		}
+		info.Recall[spec.Name] = s.RecallState(spec)
+		if v := s.VectorsOf(spec.Number); v != nil && v.Recall.Awaited(v.Dense, &spec.HNSW) {
+			info.Status = vectord.StatusYellow
 		}
 	}
 	for _, v := range *s.vectors.Load() {
