@@ -67,7 +67,7 @@ func openMiniLM() (*Encoder, error) {
 	if err := json.Unmarshal([]byte(miniLMConfig), &c); err != nil {
 		return nil, err
 	}
-	tokens, err := wordPieces(miniLMVocabulary)
+	tokens, err := wordPieces(miniLMVocabulary, spelling{})
 	if err != nil {
 		return nil, err
 	}
@@ -91,8 +91,8 @@ func newEncoder(name string, c bert.Config, model *bert.Model, tokens tokenizer,
 
 // wordPieces returns the tokenizer of a vocabulary that has a token in each line, in the order of
 // the model's rows.
-func wordPieces(vocabulary string) (tokenizer, error) {
-	w, row := &wordPiece{}, 0
+func wordPieces(vocabulary string, s spelling) (tokenizer, error) {
+	w, row := &wordPiece{spelling: s}, 0
 	for line := range strings.Lines(vocabulary) {
 		w.add(strings.TrimRight(line, "\r\n"), uint32(row))
 		row++

@@ -159,20 +159,42 @@ func TestOpen(t *testing.T) {
 	if got := e.Embedder.(*Encoder).tokensMax; got != 511 {
 		t.Errorf("a model of type xlm-roberta reads %d tokens, want 511: the first position is that of padding", got)
 	}
-	write("tokenizer_config.json", `{"do_lower_case": false}`)
-	refused("upper from lower case")
-	write("tokenizer_config.json", `{"strip_accents": false}`)
-	refused("with accents")
-	write("tokenizer_config.json", `{"do_lower_case": true, "strip_accents": null}`)
-	if _, err := Open(dir); err != nil {
-		t.Error(err)
+}
+
+// TestSpellings checks the settings for case and accents against the Python package tokenizers
+// 0.21.1 with the same vocabulary.
+func TestSpellings(t *testing.T) {
+	names := strings.Fields("[UNK] [CLS] [SEP] Über über Uber uber u ##\u0308 ##ber i ##\u0307 İ I")
+	f := func(settings, want string) {
+		t.Helper()
+		dir := t.TempDir()
+		for name, text := range map[string]string{"vocab.txt": strings.Join(names, "\n"), "tokenizer_config.json": settings} {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		tokens, err := openTokenizer(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, row := range tokens.appendRows(nil, "Über u\u0308ber İ", math.MaxInt) {
+			got = append(got, names[row])
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: %+q, want %+q", settings, got, want)
+		}
 	}
+	f(`{"strip_accents": null}`, "uber uber i")
+	f(`{"strip_accents": false}`, "über u ##\u0308 ##ber i ##\u0307")
+	f(`{"do_lower_case": false}`, "Über u ##\u0308 ##ber İ")
+	f(`{"do_lower_case": false, "strip_accents": true}`, "Uber uber I")
 }
 
 // TestEncoderTokens checks tokens against the Python package tokenizers 0.22.2 with the same
 // vocabulary.
 func TestEncoderTokens(t *testing.T) {
-	tokens, err := wordPieces(miniLMVocabulary)
+	tokens, err := wordPieces(miniLMVocabulary, spelling{})
 	if err != nil {
 		t.Fatal(err)
 	}

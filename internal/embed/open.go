@@ -125,19 +125,13 @@ func openTokenizer(dir string) (tokenizer, error) {
 	vocabulary, err := readText(filepath.Join(dir, "vocab.txt"))
 	if err == nil {
 		settings := struct {
-			Lower bool `json:"do_lower_case"`
-			Strip bool `json:"strip_accents"` // null means true
-		}{true, true}
+			Lower bool  `json:"do_lower_case"`
+			Strip *bool `json:"strip_accents"` // null means the same as Lower
+		}{Lower: true}
 		if err := optional(readJSON(dir, "tokenizer_config.json", &settings)); err != nil {
 			return tokenizer{}, err
 		}
-		if !settings.Lower {
-			return tokenizer{}, errors.New("tokenizer_config.json: word pieces that tell upper from lower case are not supported")
-		}
-		if !settings.Strip {
-			return tokenizer{}, errors.New("tokenizer_config.json: word pieces with accents are not supported")
-		}
-		return wordPieces(vocabulary)
+		return wordPieces(vocabulary, spelling{cased: !settings.Lower, accents: !*cmp.Or(settings.Strip, &settings.Lower)})
 	}
 	file, missing := os.ReadFile(filepath.Join(dir, "tokenizer.json"))
 	if missing != nil {

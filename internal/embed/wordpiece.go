@@ -14,14 +14,22 @@ const wordBytesMax = 400
 // wordRunesMax is the maximum length of a word, the same as BERT's. Longer words count as unknown.
 const wordRunesMax = 100
 
-// wordPiece splits texts like uncased BERT models (Devlin et al., NAACL 2019; Wu et al., 2016). It
-// removes accents and ignores case. Punctuation marks and CJK ideographs are separate words. It
-// covers each word from left to right with the longest pieces in the vocabulary.
+// wordPiece splits texts like BERT models (Devlin et al., NAACL 2019; Wu et al., 2016). Punctuation
+// marks and CJK ideographs are separate words. It covers each word from left to right with the
+// longest pieces in the vocabulary.
 type wordPiece struct {
+	spelling
 	first   map[string]uint32 // pieces at the beginning of a word, and their rows
 	next    map[string]uint32 // pieces that continue a word, without "##", and their rows
 	longest int               // length in bytes of the longest piece in first and next
 	unknown *uint32           // the row for words that the vocabulary cannot cover; nil: such words are left out
+}
+
+// spelling says which differences between words a vocabulary has. The zero value is that of uncased
+// models.
+type spelling struct {
+	cased   bool
+	accents bool
 }
 
 // add adds a token of the vocabulary. Tokens that continue a word begin with "##".
@@ -43,7 +51,7 @@ func (w *wordPiece) add(token string, row uint32) {
 // length of dst exceeds the parameter most. The result unknown is the number of words that the
 // vocabulary cannot cover.
 func (w *wordPiece) appendRows(dst []uint32, text string, most int) (rows []uint32, unknown int) {
-	if !isASCII(text) {
+	if !w.accents && !isASCII(text) {
 		text = norm.NFD.String(text)
 	}
 	var buf [wordBytesMax]byte
@@ -61,6 +69,12 @@ func (w *wordPiece) appendRows(dst []uint32, text string, most int) (rows []uint
 		}
 		word, runes = word[:0], 0
 	}
+	extend := func(r rune) {
+		// A word with more characters is unknown in any case, so its end can be dropped.
+		if runes++; runes <= wordRunesMax {
+			word = utf8.AppendRune(word, r)
+		}
+	}
 	for i := 0; i < len(text) && len(dst) <= most; {
 		r, size := rune(text[i]), 1
 		if r >= utf8.RuneSelf {
@@ -69,6 +83,10 @@ func (w *wordPiece) appendRows(dst []uint32, text string, most int) (rows []uint
 		i += size
 		switch kindOf(r) {
 		case dropped:
+		case accent:
+			if w.accents {
+				extend(r)
+			}
 		case space:
 			end()
 		case alone:
@@ -76,9 +94,14 @@ func (w *wordPiece) appendRows(dst []uint32, text string, most int) (rows []uint
 			word, runes = utf8.AppendRune(word, r), 1
 			end()
 		case letter:
-			// A word with more characters is unknown in any case, so its end can be dropped.
-			if runes++; runes <= wordRunesMax {
-				word = utf8.AppendRune(word, unicode.ToLower(r))
+			switch {
+			case w.cased:
+				extend(r)
+			case r == 'İ': // the only letter whose lower case has two characters
+				extend('i')
+				extend('\u0307')
+			default:
+				extend(unicode.ToLower(r))
 			}
 		}
 	}
@@ -114,7 +137,8 @@ const (
 	letter  = iota
 	space   // ends a word
 	alone   // a separate word
-	dropped // ignored, such as controls and accents
+	dropped // ignored, such as controls
+	accent  // a combining mark
 )
 
 // asciiKinds caches the results of kindOf for ASCII characters, because most texts have no others.
@@ -132,15 +156,16 @@ var asciiKinds = func() (kinds [utf8.RuneSelf]uint8) {
 	return kinds
 }()
 
-// kindOf returns how to treat r, which must come from a text in normalization form D. Characters
-// that Go's version of Unicode has not assigned count as letters, as they do for BERT. unicode.C
-// includes them, so kindOf checks its other parts.
+// kindOf returns how to treat r. Characters that Go's version of Unicode has not assigned count as
+// letters, as they do for BERT. unicode.C includes them, so kindOf checks its other parts.
 func kindOf(r rune) uint8 {
 	switch {
 	case r < utf8.RuneSelf:
 		return asciiKinds[r]
-	case r == utf8.RuneError, unicode.In(r, unicode.Cc, unicode.Cf, unicode.Co, unicode.Mn):
+	case r == utf8.RuneError, unicode.In(r, unicode.Cc, unicode.Cf, unicode.Co):
 		return dropped
+	case unicode.Is(unicode.Mn, r):
+		return accent
 	case unicode.IsSpace(r):
 		return space
 	case unicode.IsPunct(r), isIdeograph(r):
