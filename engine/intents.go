@@ -218,10 +218,8 @@ func (db *DB) Receive(ctx context.Context, d crosslog.Delivery) (crosslog.Delive
 	if err := db.budget.Admit(); err != nil {
 		return crosslog.Delivered{}, err
 	}
-	for i := range d.Intents {
-		if err := db.fit(ctx, &d.Intents[i]); err != nil {
-			return crosslog.Delivered{}, err
-		}
+	if err := db.fit(ctx, d.Intents); err != nil {
+		return crosslog.Delivered{}, err
 	}
 	r, err := db.log.Propose(ctx, catalog.MetaGroup, commands.AppendDelivery(nil, &d))
 	if err == nil {
@@ -233,13 +231,16 @@ func (db *DB) Receive(ctx context.Context, d crosslog.Delivery) (crosslog.Delive
 	return r.Value.(crosslog.Delivered), nil
 }
 
-// fit returns an error if the DB of a shard has an older revision of its collection than the intent
-// needs. The DB may then lack vector names that the intent uses.
-func (db *DB) fit(ctx context.Context, i *crosslog.Intent) error {
-	r := binary.Reader{Rest: i.Writes}
-	revision := r.Uvarint()
-	if r.Err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "malformed intent of %d bytes", len(i.Writes))
+// fit returns an error if the DB of a shard has an older revision of its collection than an intent
+// needs. The DB may then lack vector names that the intent uses. If indexing is behind, all intents
+// wait together, because each wait begins at the end of the line.
+func (db *DB) fit(ctx context.Context, intents []crosslog.Intent) error {
+	revision := uint64(0)
+	for _, i := range intents {
+		r := binary.Reader{Rest: i.Writes}
+		if revision = max(revision, r.Uvarint()); r.Err != nil {
+			return vectord.Errorf(vectord.KindInvalid, "malformed intent of %d bytes", len(i.Writes))
+		}
 	}
 	if revision == 0 {
 		return nil
