@@ -27,8 +27,10 @@ const (
 	writerWaitMax = 10 * time.Second
 
 	// Writers that were held back continue in turn. When they have brought releaseVectors, the next
-	// one waits for releasePause. That is faster than a graph grows.
+	// one waits for releasePause. With much room, they may bring 1/releaseShare of it instead, so that
+	// the pauses do not limit a fast machine.
 	releaseVectors = 256
+	releaseShare   = 64
 	releasePause   = 5 * time.Millisecond
 )
 
@@ -36,7 +38,7 @@ const (
 // returns an error of KindOverloaded if ctx ends meanwhile, or if the writer has waited for 10
 // seconds since the given time. Any goroutine may call it.
 func (x *Index) AwaitRoom(ctx context.Context, since time.Time, n int) error {
-	return x.writers.wait(ctx, since.Add(writerWaitMax), n, x.behind)
+	return x.writers.wait(ctx, since.Add(writerWaitMax), n, x.room)
 }
 
 // writerLine contains the writers that are held back. If all continued at once, they would exceed
@@ -47,9 +49,9 @@ type writerLine struct {
 	released int           // vectors of the writers that have left since the last pause
 }
 
-// wait returns nil when the earlier writers have left the line and the index is not behind.
-func (l *writerLine) wait(ctx context.Context, deadline time.Time, n int, behind func() bool) error {
-	if l.length.Load() == 0 && !behind() {
+// wait returns nil when the earlier writers have left the line and room is not negative.
+func (l *writerLine) wait(ctx context.Context, deadline time.Time, n int, room func() int) error {
+	if l.length.Load() == 0 && room() >= 0 {
 		return nil
 	}
 	l.length.Add(1)
@@ -62,7 +64,7 @@ func (l *writerLine) wait(ctx context.Context, deadline time.Time, n int, behind
 	case <-ctx.Done():
 		return errBehind()
 	}
-	for l.released >= releaseVectors || behind() {
+	for free := room(); free < 0 || l.released >= max(releaseVectors, free/releaseShare); free = room() {
 		select {
 		case <-time.After(releasePause):
 			l.released = 0
@@ -79,17 +81,17 @@ func errBehind() error {
 		Text: "indexing is behind: too many vectors of the collection wait for the graph, and every search scans them"}
 }
 
-// behind reports whether too many vectors wait for the graph.
-func (x *Index) behind() bool {
+// room returns how many more vectors may wait for the graph. It is negative if too many wait.
+func (x *Index) room() int {
 	if x.buildThreshold() < 0 {
-		return false
+		return waitingMax
 	}
 	most := waitingMax
 	// If the graph must not grow, holding back writers would not help the searches.
 	if x.graph.Load() != nil && x.mayIndex() {
 		most = x.waitingFor(time.Now())
 	}
-	return x.Waiting() > most
+	return most - x.Waiting()
 }
 
 // waitingFor returns how many vectors may wait at the present rate of searches.

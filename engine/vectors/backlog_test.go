@@ -51,7 +51,7 @@ func TestWritersGoInTurn(t *testing.T) {
 			var all sync.WaitGroup
 			for i := range writers {
 				all.Go(func() {
-					err := l.wait(t.Context(), time.Now().Add(writerWaitMax), each, func() bool { return waiting.Load() > most.Load() })
+					err := l.wait(t.Context(), time.Now().Add(writerWaitMax), each, func() int { return int(most.Load() - waiting.Load()) })
 					if vectord.KindOf(err) == vectord.KindOverloaded {
 						refused.Add(1)
 						return
@@ -80,7 +80,8 @@ func TestWritersGoInTurn(t *testing.T) {
 	}
 	f(300, 100, 2000)
 	f(20, 5000, 2000)
-	f(3000, 1, 2000) // small writes need no pause each
+	f(3000, 1, 2000)      // small writes need no pause each
+	f(1000, 200, 190_000) // with much room, the pauses are rare
 }
 
 // TestProbesHoldNobodyBack checks that only the searches of clients lower the limit.
