@@ -14,7 +14,7 @@ const (
 	// Other reads change to this class when they have taken too many steps.
 	heavyRows = 2048
 
-	// A shorter read has the class admission.Medium if its estimate is at least mediumRows.
+	// A shorter read has the class admission.Medium if it has at least mediumRows besides its walks.
 	mediumRows = 384
 
 	// searchRows is the estimate for a search through an index.
@@ -58,11 +58,15 @@ func (s *Search) awaitIndexes(ctx context.Context) error {
 
 // class returns the admission class of several searches together.
 func class(searches ...*Search) admission.Class {
-	rows := 0
+	walks, rows := 0, 0
 	for _, s := range searches {
-		rows += s.rows()
+		w, r := s.work()
+		walks, rows = walks+w, rows+r
 	}
-	return classOf(rows)
+	if classOf(walks*searchRows+rows) == admission.Heavy {
+		return admission.Heavy
+	}
+	return classOf(rows) // a walk never yields, so a few of them are light
 }
 
 func classOf(rows int) admission.Class {
@@ -75,16 +79,17 @@ func classOf(rows int) admission.Class {
 	return admission.Light
 }
 
-// rows estimates the work of a search.
-func (s *Search) rows() int {
-	rows := searchRows + rowsOf(s.Collection, s.Wanted, &s.Selection)
+// work estimates the work of a search: its walks through indexes, and the rows besides.
+func (s *Search) work() (walks, rows int) {
+	walks, rows = 1, rowsOf(s.Collection, s.Wanted, &s.Selection)
 	if s.compares() && s.Query.Params.Exact {
 		rows += s.Collection.Points() * s.Spec.Dim / rowCodes
 	}
 	for _, p := range s.prefetch {
-		rows += p.rows()
+		w, r := p.work()
+		walks, rows = walks+w, rows+r
 	}
-	return rows
+	return walks, rows
 }
 
 // rowsOf estimates the work of reading up to the given number of points.

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/vectord/vectord"
@@ -14,6 +15,7 @@ import (
 // TestClass checks which searches count as light, medium and heavy for admission.
 func TestClass(t *testing.T) {
 	const dim = 128
+	batch := 1
 	f := func(points, limit int, exact bool, want admission.Class) {
 		t.Helper()
 		spec := &vectors.Spec{Dim: dim}
@@ -23,7 +25,7 @@ func TestClass(t *testing.T) {
 		s := &Search{Shards: Shards{Collection: col}, Search: shard.Search{Spec: spec, Wanted: limit,
 			Query: &vectord.Query{Nearest: vectord.Near(make([]float32, dim)),
 				Params: vectord.SearchParams{Exact: exact}}}}
-		if got := class(s); got != want {
+		if got := class(slices.Repeat([]*Search{s}, batch)...); got != want {
 			t.Errorf("%d points, limit %d, exact %v: %s, want %s", points, limit, exact, got, want)
 		}
 	}
@@ -33,4 +35,8 @@ func TestClass(t *testing.T) {
 	f(10_000_000, 10_000, false, admission.Heavy)
 	f(50_000, 10, true, admission.Medium)
 	f(10_000_000, 10, true, admission.Heavy)
+	batch = 3
+	f(10_000_000, 10, false, admission.Light)
+	batch = 20
+	f(10_000_000, 10, false, admission.Heavy)
 }

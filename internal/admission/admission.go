@@ -111,6 +111,7 @@ type line struct {
 // waiter is a request that waits in a line.
 type waiter struct {
 	by       entrance
+	arrived  time.Time
 	deadline time.Time  // zero: no deadline
 	called   chan error // receives nil when the request gets a place, or an error when it is refused
 }
@@ -192,7 +193,7 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 		}
 		return nil
 	}
-	w := &waiter{called: make(chan error, 1), by: by}
+	w := &waiter{called: make(chan error, 1), by: by, arrived: time.Now()}
 	w.deadline, _ = ctx.Deadline()
 	if by == asNew {
 		if err := g.refuse(c, w.deadline); err != nil {
@@ -283,10 +284,11 @@ func (g *Gate) release(c Class, held time.Duration, counts bool) {
 func (w *waiter) has(d time.Duration) bool { return w.deadline.IsZero() || time.Until(w.deadline) >= d }
 
 // needed returns how much time a request must have left to get a place.
-func (l *line) needed() time.Duration {
+func (l *line) needed(w *waiter) time.Duration {
 	safe := deadlineMargin * l.typical()
 	if last := l.waiting.Back(); last != nil && last.Value.(*waiter).has(safe) {
-		return safe
+		// A request with a short deadline still gets its turn in the first half of its time.
+		return max(l.typical(), min(safe, time.Since(w.arrived)))
 	}
 	return l.typical()
 }
@@ -303,7 +305,7 @@ func (g *Gate) call(c Class) {
 		if w.by == again {
 			l.paused--
 		}
-		if w.by == asNew && !w.has(l.needed()) {
+		if w.by == asNew && !w.has(l.needed(w)) {
 			w.called <- l.refusal("the request has waited too long to meet its deadline")
 			continue
 		}

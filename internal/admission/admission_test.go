@@ -179,44 +179,42 @@ func TestDeadline(t *testing.T) {
 	})
 }
 
-// TestDeadlineMargin checks that a read near its deadline makes way for a read with more time.
+// TestDeadlineMargin checks when a read near its deadline makes way for a read with more time.
 func TestDeadlineMargin(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g := New(1, nil)
-		f := func(behind time.Duration, wantRefused bool) {
-			t.Helper()
-			_, leave := enter(t, g, Heavy)
-			got := make(chan error)
-			within := func(d time.Duration) {
-				ctx, cancel := context.WithTimeout(t.Context(), d)
+	// Reads take a second. One of them has waited, and has two seconds left.
+	f := func(waited, behind time.Duration, wantRefused bool) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) {
+			g := New(1, nil)
+			read := func(patience, takes time.Duration) error {
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
 				defer cancel()
 				_, leave, err := g.Enter(ctx, Heavy)
-				got <- err
 				if err == nil {
-					time.Sleep(time.Second)
+					time.Sleep(takes)
 					leave()
 				}
+				return err
 			}
-			go within(3 * time.Second)
+			for range 100 {
+				_ = read(time.Hour, time.Second)
+			}
+			var reads sync.WaitGroup
+			var got error
+			reads.Go(func() { _ = read(time.Hour, waited) })
 			synctest.Wait()
-			if behind > 0 {
-				go within(behind)
+			reads.Go(func() { got = read(waited+2*time.Second, time.Second) })
+			synctest.Wait()
+			reads.Go(func() { _ = read(waited+behind, time.Second) })
+			reads.Wait()
+			if (vectord.KindOf(got) == vectord.KindOverloaded) != wantRefused {
+				t.Errorf("after %v in line, before a read with %v left: %v", waited, behind, got)
 			}
-			time.Sleep(time.Second)
-			leave()
-			refused := <-got != nil
-			if behind > 0 {
-				refused = <-got != nil || refused
-			}
-			if refused != wantRefused {
-				t.Errorf("with twice the typical time left, and a read with %v behind it: refused is %v", behind, refused)
-			}
-			time.Sleep(time.Minute)
-		}
-		f(0, false)
-		f(3500*time.Millisecond, false)
-		f(time.Minute, true)
-	})
+		})
+	}
+	f(3*time.Second, time.Minute, true)
+	f(3*time.Second, 2500*time.Millisecond, false)
+	f(time.Second, time.Minute, false)
 }
 
 // TestMedium checks that medium reads take no places from light ones, and may become heavy.
