@@ -496,12 +496,12 @@ func (db *DB) holdRecall() {
 }
 
 // vectorsToMeasure returns the shard and the vector name whose recall should be measured next. If
-// several are due, it returns the one whose last measurement is the oldest.
+// several are due, it returns the first in the order of recall.Subject.Before.
 func (db *DB) vectorsToMeasure(now time.Time) (found recall.Subject, ok bool) {
 	for _, col := range db.catalog.InUse() {
 		for _, s := range col.Shards {
 			due, is := s.MostUrgent(col.Name, &col.Schema, now)
-			if is && (!ok || due.Gauge.Last.Ended.Before(found.Gauge.Last.Ended)) {
+			if is && (!ok || due.Before(&found)) {
 				found, ok = due, true
 				found.Shards = len(col.Shards)
 			}

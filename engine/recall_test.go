@@ -289,6 +289,63 @@ func TestYellowUntilMeasured(t *testing.T) {
 	b.restart()
 	b.settle()
 	f("after a start", vectord.StatusGreen)
+	if b.db.recall.Step(b.now) {
+		b.upsert(2400, 2400, b.easy)
+	}
+	f("after the graph has doubled since the start", vectord.StatusYellow)
+}
+
+// TestGreenWithoutIndexing checks that the status does not wait for vectors that stay outside the
+// graph.
+func TestGreenWithoutIndexing(t *testing.T) {
+	t.Parallel()
+	b := newRecallBench(t)
+	b.upsert(0, 1200, b.easy)
+	b.vectors().Dense.SetEf(vectors.EfMin, vectors.GrowthMin)
+	b.measure(0)
+	b.upsert(1200, 1200, b.easy)
+	b.update(vectord.CollectionUpdate{Optimizer: []byte(`{"indexing_threshold": 0}`)})
+	b.upsert(2400, 1200, b.easy)
+	b.measure(0)
+	if info, err := b.db.CollectionInfo("c"); err != nil || info.Status != vectord.StatusGreen {
+		t.Errorf("status %s: %v", info.Status, err)
+	}
+}
+
+// TestRoutineMakesWay checks that a yellow collection need not wait for the routine measurement of
+// another one.
+func TestRoutineMakesWay(t *testing.T) {
+	t.Parallel()
+	b := newRecallBench(t)
+	b.upsert(0, 1200, b.easy)
+	if err := b.db.CreateCollection(t.Context(), "d", recallConfig(vectord.Euclid, 1)); err != nil {
+		t.Fatal(err)
+	}
+	grow := func(first int) {
+		op := vectord.Operation{Kind: vectord.OpUpsert}
+		for i := range 1200 {
+			op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(first + i)), Vectors: vectord.Unnamed(b.easy())})
+		}
+		if _, err := b.db.Write(t.Context(), "d", []vectord.Operation{op}, vectord.WriteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		d, _ := b.db.catalog.Resolve("d")
+		d.Shards[0].VectorsOf(0).Dense.Settle()
+	}
+	grow(0)
+	b.measure(0)
+	b.ask(recallQueriesMin, 0, b.easy)
+	now := b.now.Add(time.Hour)
+	b.db.recall.Step(now)
+	if began := b.db.recall.Progress(); !began.Running || began.Urgent {
+		t.Fatalf("no routine measurement has begun: %+v", began)
+	}
+	grow(1200)
+	b.db.recall.Step(now)
+	b.db.recall.Step(now)
+	if next := b.db.recall.Progress(); !next.Urgent {
+		t.Errorf("the measurement of the doubled graph has not begun: %+v", next)
+	}
 }
 
 // TestRecallAfterRecovery checks that the recall of a restored collection is measured before

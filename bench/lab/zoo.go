@@ -62,7 +62,7 @@ type ZooCell struct {
 	Points int    `json:"points"`
 	Dim    int    `json:"dim"`
 
-	Indexed  zoo.Result `json:"indexed"`  // as soon as all vectors were indexed
+	Indexed  zoo.Result `json:"indexed"`  // as soon as the collection was green
 	Settled  zoo.Result `json:"settled"`  // after the node had measured its recall
 	Reported float64    `json:"reported"` // recall that the node has measured itself
 	Ef       int        `json:"ef"`

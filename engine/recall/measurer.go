@@ -16,8 +16,8 @@ import (
 
 // Measurer measures one subject after the other, in one goroutine.
 type Measurer struct {
-	// Next chooses among the subjects that are due (see Gauge.Due). It returns the one whose last
-	// measurement is the oldest.
+	// Next chooses among the subjects that are due (see Gauge.Due). It returns the first one in
+	// the order of Subject.Before.
 	Next func(now time.Time) (s Subject, ok bool)
 	// Searching is the number of running searches. Measurements pause for them.
 	Searching    *atomic.Int64
@@ -26,7 +26,8 @@ type Measurer struct {
 	Measurements prometheus.Counter // successful ones
 	Seconds      prometheus.Counter // spent measuring
 
-	pass *pass // the running measurement, or nil
+	pass   *pass     // the running measurement, or nil
+	looked time.Time // when the method makesWay last called Next
 }
 
 // Subject is the target of a measurement: the dense vectors of one name in one shard.
@@ -38,6 +39,17 @@ type Subject struct {
 	Shard      Shard
 	Shards     int // number of shards that the collection's points are divided among
 }
+
+// Before reports whether s should be measured before another subject. Subjects whose recall is
+// awaited come first, and then those whose last measurement is the oldest.
+func (s *Subject) Before(other *Subject) bool {
+	if s.awaited() != other.awaited() {
+		return s.awaited()
+	}
+	return s.Gauge.Last.Ended.Before(other.Gauge.Last.Ended)
+}
+
+func (s *Subject) awaited() bool { return s.Gauge.Awaited(s.Index, &s.Spec.HNSW) }
 
 // Shard has the points of a Subject. They may change during a measurement.
 type Shard interface {
@@ -99,11 +111,13 @@ func (m *Measurer) Run() {
 			pause = idleInterval
 			continue
 		}
-		for steps := 1; steps < sliceSteps && m.pass != nil && time.Since(start) < sliceTime; steps++ {
-			pace.Next()
-			m.Step(start)
-		}
 		worked := time.Since(start)
+		for steps := 1; steps < sliceSteps && m.pass != nil && worked < sliceTime; steps++ {
+			pace.Next()
+			began := time.Now()
+			m.Step(start)
+			worked += time.Since(began)
+		}
 		m.Seconds.Add(worked.Seconds())
 		pause, patience = (recallShare-1)*worked, recallYieldMax
 		if m.Progress().Urgent {
@@ -149,13 +163,24 @@ func (m *Measurer) Step(now time.Time) bool {
 	done, err := p.step()
 	switch {
 	// The collection was dropped, the node is closing, or a new pass is more useful.
-	case p.Index.Stopped(), p.overtaken(now):
+	case p.Index.Stopped(), p.overtaken(now), !done && m.makesWay(now):
 		m.pass = nil
 	case done || err != nil:
 		m.pass = nil
 		m.end(p, now, err)
 	}
 	return true
+}
+
+// makesWay reports whether the running measurement is a routine, and clients wait for another one.
+// A routine may take minutes.
+func (m *Measurer) makesWay(now time.Time) bool {
+	if now.Sub(m.looked) < idleInterval || m.pass.pressing() || m.pass.awaited() {
+		return false
+	}
+	m.looked = now
+	next, ok := m.Next(now)
+	return ok && next.awaited()
 }
 
 // end evaluates a measurement, which may have failed.

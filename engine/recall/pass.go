@@ -189,6 +189,9 @@ func (m *Measurer) newPass(of Subject, now time.Time) (*pass, error) {
 	p := &pass{Subject: of, measurer: m, config: of.Spec.HNSW, began: now, state: stateOf(of.Index),
 		through: of.Shard.Through(), distance: of.Spec.Compare(), remedies: of.Index.Remedies(),
 		tallies: map[int]*tally{}, many: map[trial]*tally{}}
+	if of.Index.Ef() > 0 { // perhaps from before the last start
+		of.Gauge.covered.CompareAndSwap(0, int64(p.state.Indexed))
+	}
 	p.retarget = last.retargeted(&p.config)
 	p.outdated = last.outdated(&p.state)
 	for _, v := range of.Gauge.queries.take(queriesNeeded(of.Spec.Dim)) {

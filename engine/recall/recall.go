@@ -102,7 +102,7 @@ type Gauge struct {
 
 	measured atomic.Pointer[measurement] // the last one; nil if there is none
 	// covered is the number of vectors that the graph had when it was last measured with few vectors
-	// waiting. It is 0 until a measurement has ended, and at least 1 afterwards.
+	// waiting. It is 0 after a start, and at least 1 when a measurement has ended.
 	covered atomic.Int64
 	queries querySample
 }
@@ -166,13 +166,15 @@ func (g *Gauge) RecallState(x *vectors.Index, config *vectord.HNSWConfig) vector
 }
 
 // Awaited reports whether searches walk a graph whose recall is not known yet: it was never measured,
-// or only when the graph had at most half of its vectors. Any goroutine may call it.
+// or only when the graph had at most half of its vectors. It is false while many vectors wait for
+// the graph, which may be for good if indexing is off. Any goroutine may call it.
 func (g *Gauge) Awaited(x *vectors.Index, config *vectord.HNSWConfig) bool {
-	if config.EfSearch > 0 || x.Indexed() < recallVectorsMin || x.Scans(0, config) {
+	state := stateOf(x)
+	if config.EfSearch > 0 || state.Indexed < recallVectorsMin || !state.settled() || x.Scans(0, config) {
 		return false
 	}
 	if covered := g.covered.Load(); covered > 0 {
-		return int64(x.Indexed()) >= 2*covered
+		return int64(state.Indexed) >= 2*covered
 	}
 	return x.Ef() == 0 // otherwise it was measured before the last start
 }

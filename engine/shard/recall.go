@@ -12,16 +12,16 @@ import (
 )
 
 // MostUrgent returns the vector name of the shard whose recall should be measured next. If several
-// are due, it returns the one whose last measurement is the oldest.
+// are due, it returns the first in the order of recall.Subject.Before.
 func (s *Shard) MostUrgent(collection string, c *schema.Schema, now time.Time) (found recall.Subject, ok bool) {
 	for _, v := range *s.vectors.Load() {
 		spec := c.SpecOf(v.number)
 		if spec == nil || v.Dense == nil || v.Dense.Stopped() || !v.Recall.Due(v.Dense, spec, now) {
 			continue
 		}
-		if !ok || v.Recall.Last.Ended.Before(found.Gauge.Last.Ended) {
-			found, ok = recall.Subject{Collection: collection, Spec: spec, Index: v.Dense, Gauge: &v.Recall,
-				Shard: &measuredShard{s, c}}, true
+		due := recall.Subject{Collection: collection, Spec: spec, Index: v.Dense, Gauge: &v.Recall, Shard: &measuredShard{s, c}}
+		if !ok || due.Before(&found) {
+			found, ok = due, true
 		}
 	}
 	return found, ok
