@@ -165,9 +165,9 @@ func (g *Gauge) RecallState(x *vectors.Index, config *vectord.HNSWConfig) vector
 	return r
 }
 
-// Awaited reports whether searches walk a graph whose recall is not known yet: it was never measured,
-// or only when the graph had at most half of its vectors. It is false while many vectors wait for
-// the graph, which may be for good if indexing is off. Any goroutine may call it.
+// Awaited reports whether searches walk a graph whose recall is not known yet: it was never
+// measured, or only when the graph had at most half of its vectors. It is false while many vectors
+// wait for the graph, which may be for good if indexing is off. Any goroutine may call it.
 func (g *Gauge) Awaited(x *vectors.Index, config *vectord.HNSWConfig) bool {
 	state := stateOf(x)
 	if config.EfSearch > 0 || state.Indexed < recallVectorsMin || !state.settled() || x.Scans(0, config) {

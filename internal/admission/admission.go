@@ -3,9 +3,10 @@
 //
 // A request enters a Gate before it computes. There are four classes of requests: light, medium and
 // heavy reads, and uploads. Most reads are light: they use one core for less than a millisecond.
-// Medium reads take long enough to yield their processor (see package yield). They keep their places
-// meanwhile, so light reads must not need the same ones. Reads that scan many rows are heavy. Either
-// the caller declares a read as heavy, or the read becomes heavy after it has processed many rows.
+// Medium reads take long enough to yield their processor (see package yield). They keep their
+// places meanwhile, so light reads must not need the same ones. Reads that scan many rows are
+// heavy. Either the caller declares a read as heavy, or the read becomes heavy after it has
+// processed many rows.
 //
 // Each class has a limited number of places, and a request needs a place to compute. When all
 // places of a class are taken, its requests wait in line. A request that would probably miss its
