@@ -98,9 +98,7 @@ func TestRecallAfterStoredQueries(t *testing.T) {
 		b.search(vectord.Query{Nearest: vectord.Near(base.At(i)), Limit: zoo.Nearest})
 	}
 	b.measure(recallRestMin)
-	// The graph differs from run to run, and 100 queries have a standard error of 0.012. A fooled
-	// measurement left a recall of 0.80.
-	if r := b.measureZoo(truth); r.New < zoo.RecallMin-0.04 {
+	if r := b.measureZoo(truth); r.New < zoo.RecallMin {
 		t.Errorf("new queries have a recall of %.3f with ef %d", r.New, b.ef())
 	}
 }
