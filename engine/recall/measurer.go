@@ -40,8 +40,8 @@ type Subject struct {
 	Shards     int // number of shards that the collection's points are divided among
 }
 
-// Before reports whether s should be measured before another subject. Subjects whose recall is
-// awaited come first, and then those whose last measurement is the oldest.
+// Before reports whether s should be measured before another subject. An awaited subject comes
+// first (see Gauge.Awaited). Otherwise, the subject with the older measurement comes first.
 func (s *Subject) Before(other *Subject) bool {
 	if s.awaited() != other.awaited() {
 		return s.awaited()

@@ -25,8 +25,8 @@ type wordPiece struct {
 	unknown *uint32           // the row for words that the vocabulary cannot cover; nil: such words are left out
 }
 
-// spelling says which differences between words a vocabulary has. The zero value is that of uncased
-// models.
+// spelling says which differences between words a vocabulary has. Uncased models have the zero
+// value.
 type spelling struct {
 	cased   bool
 	accents bool
