@@ -39,7 +39,7 @@ func (w *watchedFS) watch(f vfs.File, name string, err error) (vfs.File, error) 
 	if err != nil {
 		return nil, err
 	}
-	return &watchedFile{f, name, w.report}, nil
+	return &watchedFile{f, name, w.report, w.FS == vfs.Default}, nil
 }
 
 // settle must be called before a file is created or removed. It syncs the directory if the file is
@@ -88,6 +88,7 @@ type watchedFile struct {
 	vfs.File
 	name   string
 	report func(error)
+	direct bool // File is a file of the operating system, without a wrapper
 }
 
 func (f *watchedFile) check(err error) error {
@@ -97,8 +98,14 @@ func (f *watchedFile) check(err error) error {
 	return err
 }
 
-func (f *watchedFile) Sync() error     { return f.check(f.File.Sync()) }
-func (f *watchedFile) SyncData() error { return f.check(f.File.SyncData()) }
+func (f *watchedFile) Sync() error { return f.check(f.File.Sync()) }
+
+func (f *watchedFile) SyncData() error {
+	if f.direct {
+		return f.check(syncData(f.File))
+	}
+	return f.check(f.File.SyncData())
+}
 
 func (f *watchedFile) SyncTo(length int64) (fullSync bool, err error) {
 	fullSync, err = f.File.SyncTo(length)

@@ -3,9 +3,14 @@ package fsync
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -96,3 +101,41 @@ type silent struct{}
 func (silent) Infof(string, ...any)              {}
 func (silent) Errorf(string, ...any)             {}
 func (silent) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
+
+// TestSyncData syncs real files while the garbage collector needs the processors, and checks that
+// errors are reported.
+func TestSyncData(t *testing.T) {
+	var reported atomic.Int64
+	fsys := Watch(vfs.Default, func(error) { reported.Add(1) })
+	dir := t.TempDir()
+	var syncing sync.WaitGroup
+	for i := range 4 {
+		syncing.Go(func() {
+			f, err := fsys.Create(filepath.Join(dir, fmt.Sprint(i)), vfs.WriteCategoryUnspecified)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			for range 5 {
+				_, written := f.Write([]byte("entry"))
+				err = errors.Join(err, written, f.SyncData())
+				runtime.GC()
+			}
+			if err := errors.Join(err, f.Close()); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	syncing.Wait()
+	if runtime.GOOS != "linux" {
+		return
+	}
+	null, err := fsys.OpenReadWrite(os.DevNull, vfs.WriteCategoryUnspecified) // Linux cannot sync it
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer null.Close()
+	if err := null.SyncData(); !errors.Is(err, syscall.EINVAL) || reported.Load() != 1 {
+		t.Errorf("got %v and %d reports, want EINVAL and one", err, reported.Load())
+	}
+}
