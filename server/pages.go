@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/yield"
 	"github.com/vectord/vectord/server/coding"
 )
 
@@ -105,11 +106,12 @@ func (p *page) WriteTo(w io.Writer) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+	paced := yield.Writer(to)
 	for more := true; ; {
 		if err := p.http.SetWriteDeadline(time.Now().Add(p.server.options.RequestTimeout)); err != nil {
 			return 0, err
 		}
-		if _, err := to.Write(p.buffer); err != nil {
+		if _, err := paced.Write(p.buffer); err != nil {
 			return 0, err
 		}
 		if !more {

@@ -2,6 +2,7 @@ package shard
 
 import (
 	"slices"
+	"time"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/fields"
@@ -9,6 +10,7 @@ import (
 	"github.com/vectord/vectord/engine/schema"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/sparse"
+	"github.com/vectord/vectord/internal/yield"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -17,6 +19,7 @@ type Writer struct {
 	schema  *schema.Schema
 	batch   *storage.Batch
 	changes *shardChanges
+	pace    *yield.Pace
 	index   uint64 // of the entry being applied
 	time    int64  // of the entry being applied
 	before  int    // number of slots that earlier entries of the batch touched
@@ -305,7 +308,9 @@ func (w *Writer) place(id vectord.PointID, numbers []uint16, vectors vectord.Vec
 	return row
 }
 
+// note must be called before a point changes.
 func (w *Writer) note(id vectord.PointID) {
+	w.pace.Next()
 	if w.Changed != nil {
 		w.Changed(id)
 	}
@@ -602,16 +607,20 @@ type Changes struct {
 	batch   *storage.Batch
 	all     []*shardChanges
 	byShard map[uint32]*shardChanges
+	pace    yield.Pace
 }
+
+// commitTimePerStep is roughly how long a commit takes for each slotStep.
+const commitTimePerStep = 3 * time.Microsecond
 
 // NewChanges returns changes that will be committed with the batch.
 func NewChanges(batch *storage.Batch) *Changes {
-	return &Changes{batch: batch, byShard: map[uint32]*shardChanges{}}
+	return &Changes{batch: batch, byShard: map[uint32]*shardChanges{}, pace: yield.Pace{Priority: yield.Essential}}
 }
 
 // Writer returns a Writer that changes points of a shard for an entry of the log.
 func (c *Changes) Writer(s *Shard, of *schema.Schema, e vectord.Entry) *Writer {
-	w := &Writer{schema: of, batch: c.batch, changes: c.of(s), index: e.Index, time: e.Time}
+	w := &Writer{schema: of, batch: c.batch, changes: c.of(s), pace: &c.pace, index: e.Index, time: e.Time}
 	if w.changes.through != e.Index { // an entry may have several writers for a shard
 		w.changes.through, w.changes.before = e.Index, len(w.changes.touched)
 	}
@@ -632,6 +641,11 @@ func (c *Changes) of(s *Shard) *shardChanges {
 // Begin prepares all shards for the commit. Until Finish is called, it locks out reads that need
 // memory and storage in the same state.
 func (c *Changes) Begin() {
+	steps := 0
+	for _, of := range c.all {
+		steps += len(of.steps)
+	}
+	c.pace.Before(time.Duration(steps) * commitTimePerStep)
 	for _, of := range c.all {
 		of.begin()
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/RoaringBitmap/roaring/v2"
 
 	"github.com/vectord/vectord/index/hnsw"
+	"github.com/vectord/vectord/internal/yield"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -85,7 +86,7 @@ func (x *Index) checkpoint() error {
 		if _, err := w.Write(header); err != nil {
 			return err
 		}
-		if err := g.Save(w); err != nil {
+		if err := g.Save(yield.Writer(w)); err != nil {
 			return err
 		}
 		// The graph may hold changes that are visible but not durable yet. They must become durable

@@ -512,7 +512,7 @@ func (x *Index) insertAll(moves []move, insert func(m move) error, arrived func(
 	var next atomic.Int64
 	burst := 1 + x.Waiting()/yieldBacklog
 	x.shared.Workers.run(x.stop, func() {
-		pace := yield.Pace{Urgent: true} // every search scans the vectors that wait
+		pace := yield.Pace{Priority: yield.Urgent} // every search scans the vectors that wait
 		inserted := make([]uint32, 0, arriveBatch)
 		defer func() { arrived(inserted) }()
 		for done := 1; failed.Load() == nil && x.stop.Err() == nil; done++ {

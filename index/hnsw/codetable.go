@@ -10,6 +10,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // codeTable finds the nodes that have a given code. A walk on layer 0 also starts from the nodes
@@ -42,6 +43,9 @@ const (
 	codeCellsMin   = 1 << 10
 	codeCellsShare = 2
 )
+
+// codeCellsChunk is how many cells rebuild copies before it considers yielding.
+const codeCellsChunk = 2048
 
 // codeCopiesMax is how many nodes with the same code searches can find in the table. Nodes whose
 // codes only have the same hash count too.
@@ -101,7 +105,11 @@ func (t *codeTable) drop(victims index.Bitset) {
 func (t *codeTable) rebuild(size int, deleted func(slot uint32) bool) {
 	cells := make([]uint64, size)
 	t.used = 0
-	for _, cell := range t.all() {
+	pace := yield.Pace{Priority: yield.Urgent}
+	for i, cell := range t.all() {
+		if i%codeCellsChunk == 0 {
+			pace.Next()
+		}
 		if cell != 0 && !deleted(uint32(cell)-1) && place(cells, cell, deleted) {
 			t.used++
 		}

@@ -109,7 +109,7 @@ type flood struct {
 func (f *flood) spread(a *arena, slot, limit uint32) {
 	f.slots = f.slots.Grow(int(limit)).Set(slot)
 	f.stack = append(f.stack[:0], slot)
-	pace := yield.Pace{Urgent: true}
+	pace := yield.Pace{Priority: yield.Urgent}
 	for n := 1; len(f.stack) > 0; n++ {
 		if n%floodChunk == 0 {
 			pace.Next()
@@ -135,7 +135,7 @@ func (f *flood) spread(a *arena, slot, limit uint32) {
 func (g *Graph) eachChunk(ctx context.Context, words int, f func(*searcher, uint32)) error {
 	s := acquire()
 	defer s.release()
-	pace := yield.Pace{Urgent: true}
+	pace := yield.Pace{Priority: yield.Urgent}
 	for first := 0; first < 64*words; first += unlinkChunk {
 		if err := ctx.Err(); err != nil {
 			return err

@@ -96,7 +96,7 @@ var rules = []rule{
 	{pkg: "server/telemetry", imports: []string{".", "internal/backend", "internal/rest"}},
 	{pkg: "server", imports: []string{".", "internal/access", "internal/admission", "internal/backend", "internal/conns", "internal/demo",
 		"internal/history", "internal/nearest", "internal/overview", "internal/requests", "internal/slow",
-		"internal/rest", "internal/wire"},
+		"internal/rest", "internal/wire", "internal/yield"},
 		tests: []string{"flags", "internal/model", "internal/openapi", "internal/token"}},
 	{pkg: "client", imports: []string{".", "internal/floats", "internal/rest", "internal/wire"},
 		tests: []string{"flags", "server", "internal/model", "internal/openapi"}},

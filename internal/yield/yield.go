@@ -13,6 +13,7 @@ package yield
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"runtime"
 	"slices"
@@ -25,9 +26,9 @@ import (
 // ToRequests lets other goroutines run, including those whose network traffic has only just
 // arrived. Computations that call it at the same time continue in turn. A call takes some
 // microseconds even if no other goroutine is waiting, so do not call it too often; see Pace.
-func ToRequests() { yield(false) }
+func ToRequests() { yield(Usual) }
 
-func yield(urgent bool) {
+func yield(priority Priority) {
 	var p *poller
 	select {
 	case p = <-idle:
@@ -37,13 +38,33 @@ func yield(urgent bool) {
 			return
 		}
 	}
-	p.wait(urgent)
+	p.wait(priority)
 	select {
 	case idle <- p:
 	default:
 		p.close()
 	}
+	if InHurry() {
+		runtime.Gosched() // requests that arrived together with the byte go first
+	}
 }
+
+// Priority says how soon a computation continues after it has yielded.
+type Priority uint8
+
+// The priorities.
+const (
+	// Usual computations continue in turn.
+	Usual Priority = iota
+	// Urgent is for work that makes other requests slower until it is done. It gets every second
+	// turn, however many computations wait.
+	Urgent
+	// Essential is for work that all writes wait for. It yields only in a hurry, gets the next turn,
+	// and then works for at least as long as it has waited. So it keeps half of a processor even
+	// in a flood of requests.
+	Essential
+	priorities
+)
 
 const (
 	// slice is roughly how long a goroutine works between two calls of ToRequests.
@@ -55,6 +76,9 @@ const (
 	hurryTime  = time.Second
 	hurrySlice = 250 * time.Microsecond
 	hurryShare = 10
+
+	// hurryFirstSlice is long enough for a small request to end without yielding.
+	hurryFirstSlice = 100 * time.Microsecond
 )
 
 // hurryUntil is when the last hurry ends, in nanoseconds since the Unix epoch.
@@ -67,10 +91,22 @@ func Hurry() { hurryUntil.Store(time.Now().Add(hurryTime).UnixNano()) }
 // InHurry reports whether Hurry was called within the last second.
 func InHurry() bool { return time.Now().UnixNano() < hurryUntil.Load() }
 
+// firstSlice returns how long a goroutine may work before it first yields. In a hurry that is
+// short, because the goroutine has often done other work just before.
+func firstSlice() time.Duration {
+	if InHurry() {
+		return hurryFirstSlice
+	}
+	return slice
+}
+
 // sliceAfter returns how long a goroutine may work after it has waited for the given time.
-func sliceAfter(waited time.Duration) time.Duration {
-	if !InHurry() {
+func (p Priority) sliceAfter(waited time.Duration) time.Duration {
+	switch {
+	case !InHurry():
 		return slice
+	case p == Essential:
+		return max(waited, hurrySlice)
 	}
 	return min(max(waited/hurryShare, hurrySlice), slice)
 }
@@ -78,21 +114,23 @@ func sliceAfter(waited time.Duration) time.Duration {
 // Pace makes a long computation share its processor. The zero value is ready to use. It is for one
 // goroutine.
 type Pace struct {
-	// Urgent is for work that makes other requests slower until it is done. It gets every second
-	// turn, however many computations wait.
-	Urgent bool
+	Priority Priority
 
 	until time.Time
 }
 
 // Next must be called between parts of the work that take some microseconds or more. It calls
 // ToRequests when the goroutine has worked for long enough.
-func (p *Pace) Next() {
+func (p *Pace) Next() { p.Before(0) }
+
+// Before is Next for a part that cannot be interrupted, and will take about the given time. It
+// yields if that part does not fit into the rest of the slice.
+func (p *Pace) Before(part time.Duration) {
 	now := time.Now()
 	if p.until.IsZero() {
-		p.until = now.Add(sliceAfter(0))
+		p.until = now.Add(firstSlice())
 	}
-	if now.Before(p.until) {
+	if now.Add(part).Before(p.until) || p.Priority == Essential && !InHurry() {
 		return
 	}
 	p.Yield()
@@ -101,9 +139,32 @@ func (p *Pace) Next() {
 // Yield calls ToRequests at once.
 func (p *Pace) Yield() {
 	began := time.Now()
-	yield(p.Urgent)
+	yield(p.Priority)
 	now := time.Now()
-	p.until = now.Add(sliceAfter(now.Sub(began)))
+	p.until = now.Add(p.Priority.sliceAfter(now.Sub(began)))
+}
+
+// writeBytesMax is how much a Writer writes without considering to yield.
+const writeBytesMax = 128 << 10
+
+// Writer returns a writer for large amounts of data, which take milliseconds to copy or compress.
+// It passes them to w in parts, and calls Pace.Next before each part.
+func Writer(w io.Writer) io.Writer { return &writer{to: w} }
+
+type writer struct {
+	to   io.Writer
+	pace Pace
+}
+
+func (w *writer) Write(b []byte) (written int, err error) {
+	for part := range slices.Chunk(b, writeBytesMax) {
+		w.pace.Next()
+		n, err := w.to.Write(part)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
 }
 
 // poller makes a goroutine wait for a byte as if it were network traffic. The scheduler then checks
@@ -137,12 +198,12 @@ func (p *poller) close() {
 
 // wait waits for its turn, and for a byte from the pipe. It joins the line only after the runtime
 // has started to watch the pipe, so the runtime cannot miss the byte.
-func (p *poller) wait(urgent bool) {
+func (p *poller) wait(priority Priority) {
 	joined := false
 	err := p.from.Read(func(fd uintptr) (done bool) {
 		if !joined {
 			joined = true
-			waiting.join(p, urgent)
+			waiting.join(p, priority)
 			return false
 		}
 		var b [1]byte
@@ -167,35 +228,34 @@ var waiting line
 
 // line calls pollers one after the other.
 type line struct {
-	mu      sync.Mutex // guards the fields below
-	calling bool       // a poller was called and has not received its byte yet
-	usual   []*poller  // not called yet; the first one is next
-	urgent  []*poller  // the same for urgent work
+	mu      sync.Mutex            // guards the fields below
+	calling bool                  // a poller was called and has not received its byte yet
+	pollers [priorities][]*poller // not called yet, in the order of their arrival
 	turns   int
 }
 
-func (l *line) join(p *poller, urgent bool) {
+func (l *line) join(p *poller, priority Priority) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch {
-	case !l.calling:
-		l.calling = true
-		p.call()
-	case urgent:
-		l.urgent = append(l.urgent, p)
-	default:
-		l.usual = append(l.usual, p)
+	if l.calling {
+		l.pollers[priority] = append(l.pollers[priority], p)
+		return
 	}
+	l.calling = true
+	p.call()
 }
 
 // next is called when a poller has received its byte.
 func (l *line) next() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.turns++
-	from := &l.usual
-	if len(l.urgent) > 0 && (l.turns%2 == 0 || len(l.usual) == 0) {
-		from = &l.urgent
+	from := &l.pollers[Essential]
+	if len(*from) == 0 {
+		l.turns++
+		from = &l.pollers[Usual]
+		if urgent := &l.pollers[Urgent]; len(*urgent) > 0 && (l.turns%2 == 0 || len(*from) == 0) {
+			from = urgent
+		}
 	}
 	if l.calling = len(*from) > 0; l.calling {
 		(*from)[0].call()

@@ -1,6 +1,7 @@
 package yield
 
 import (
+	"bytes"
 	"io"
 	"os"
 	"runtime"
@@ -67,14 +68,14 @@ func TestLine(t *testing.T) {
 	var l line
 	var names []string
 	pollers := map[string]*poller{}
-	join := func(name string, urgent bool) {
+	join := func(name string, priority Priority) {
 		p := newPoller()
 		if p == nil {
 			t.Fatal("no pipe")
 		}
 		t.Cleanup(p.close)
 		pollers[name], names = p, append(names, name)
-		l.join(p, urgent)
+		l.join(p, priority)
 	}
 	// called returns the names of the pollers that have received a byte since the last time.
 	called := func() (got string) {
@@ -90,20 +91,21 @@ func TestLine(t *testing.T) {
 		return got
 	}
 	for _, name := range []string{"a", "b", "c", "d"} {
-		join(name, false)
+		join(name, Usual)
 	}
-	join("U", true)
-	join("V", true)
-	join("W", true)
+	join("U", Urgent)
+	join("V", Urgent)
+	join("W", Urgent)
+	join("E", Essential)
 	order := []string{called()}
 	for range len(names) {
 		l.next()
 		order = append(order, called())
 	}
-	if want := []string{"a", "b", "U", "c", "V", "d", "W", ""}; !slices.Equal(order, want) {
+	if want := []string{"a", "E", "b", "U", "c", "V", "d", "W", ""}; !slices.Equal(order, want) {
 		t.Errorf("order %q, want %q", order, want)
 	}
-	join("e", false)
+	join("e", Usual)
 	if got := called(); got != "e" {
 		t.Errorf("called %q, want e at once", got)
 	}
@@ -131,17 +133,70 @@ func BenchmarkToRequests(b *testing.B) {
 // TestHurry checks how long a computation may work after it has waited for its turn.
 func TestHurry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := func(waited, want time.Duration) {
+		f := func(p Priority, waited, want time.Duration) {
 			t.Helper()
-			if got := sliceAfter(waited); got != want {
+			if got := p.sliceAfter(waited); got != want {
 				t.Errorf("a slice of %v after waiting for %v, want %v", got, waited, want)
 			}
 		}
 		Hurry()
-		f(0, hurrySlice)
-		f(3*time.Millisecond, 300*time.Microsecond)
-		f(time.Second, slice)
+		f(Usual, 0, hurrySlice)
+		f(Usual, 3*time.Millisecond, 300*time.Microsecond)
+		f(Urgent, time.Second, slice)
+		f(Essential, 0, hurrySlice)
+		f(Essential, time.Second, time.Second)
 		time.Sleep(hurryTime)
-		f(0, slice)
+		f(Usual, 0, slice)
 	})
+}
+
+// TestEssential checks that essential work yields only in a hurry, and then before a long part.
+func TestEssential(t *testing.T) {
+	defer hurryUntil.Store(0)
+	f := func(hurry time.Duration, part time.Duration, want bool) {
+		t.Helper()
+		hurryUntil.Store(time.Now().Add(hurry).UnixNano())
+		until := time.Now().Add(time.Hour)
+		p := Pace{Priority: Essential, until: until}
+		p.Before(part)
+		if yielded := !p.until.Equal(until); yielded != want {
+			t.Errorf("hurry for %v, a part of %v: yielded is %v", hurry, part, yielded)
+		}
+	}
+	f(time.Hour, time.Minute, false)
+	f(time.Hour, 2*time.Hour, true)
+	f(-time.Hour, 2*time.Hour, false)
+}
+
+// limitedWriter records the sizes of writes, and fails when it has no room left.
+type limitedWriter struct {
+	room  int
+	sizes []int
+	got   []byte
+}
+
+func (w *limitedWriter) Write(b []byte) (int, error) {
+	n := min(len(b), w.room-len(w.got))
+	w.sizes, w.got = append(w.sizes, len(b)), append(w.got, b[:n]...)
+	if n < len(b) {
+		return n, io.ErrShortWrite
+	}
+	return n, nil
+}
+
+func TestWriter(t *testing.T) {
+	f := func(size, room int, sizes ...int) {
+		t.Helper()
+		data := bytes.Repeat([]byte("abcdefg"), size)[:size]
+		to := &limitedWriter{room: room}
+		n, err := Writer(to).Write(data)
+		if want := min(size, room); n != want || (err != nil) != (size > room) || !bytes.Equal(to.got, data[:want]) ||
+			!slices.Equal(to.sizes, sizes) {
+			t.Errorf("%d bytes with room for %d: wrote %d in parts of %v, error %v", size, room, n, to.sizes, err)
+		}
+	}
+	const part = writeBytesMax
+	f(10, 10, 10)
+	f(2*part+1, 3*part, part, part, 1)
+	f(3*part, part+5, part, part)
 }
