@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/span"
 )
 
 // Defaults of StandaloneOptions.
@@ -129,6 +130,9 @@ type outcome struct {
 	steps  steps // for traces
 }
 
+// steps says when a command left the queue, was applied, and was on disk.
+type steps struct{ taken, applied, durable time.Time }
+
 func (p *proposal) size() int { return len(p.command) + proposalBytes }
 
 // queue is a list of proposals in order.
@@ -220,7 +224,9 @@ func (l *Standalone) wait(ctx context.Context, p *proposal) (vectord.Result, err
 	}
 	select {
 	case o := <-p.outcome:
-		o.steps.record(ctx, queued)
+		span.Record(ctx, "wait for the log", queued, o.steps.taken)
+		span.Record(ctx, "apply to the shard", o.steps.taken, o.steps.applied)
+		span.Record(ctx, "sync to disk", o.steps.applied, o.steps.durable)
 		return o.result, o.err
 	case <-ctx.Done():
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/index/sparse"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/internal/span"
 )
 
 // candidatesMax bounds the candidates of a query that asks for oversampling.
@@ -61,6 +62,8 @@ var errChanged = errors.New("points moved during the search")
 // Search searches the shard. The first attempt takes no lock. If points move during it, the second
 // attempt locks out the shard's writers, so that index, slots and rows agree.
 func (s *Shard) Search(ctx context.Context, q *Search) ([]vectord.Hit, error) {
+	ctx, end := span.Start(ctx, "search the shard", s.ID)
+	defer end()
 	hits, err := q.attempt(ctx, s, false)
 	if !errors.Is(err, errChanged) {
 		return hits, err
@@ -591,6 +594,8 @@ func OfQuery(i int, err error) error { return fmt.Errorf("searches[%d]: %w", i, 
 // SearchTogether answers several searches. Their walks through the graph are interleaved: while one
 // waits for memory, another continues. It returns no hits for searches that are nil.
 func (s *Shard) SearchTogether(ctx context.Context, searches []*Search) ([][]vectord.Hit, error) {
+	ctx, end := span.Start(ctx, "search the shard", s.ID)
+	defer end()
 	found := make([][]vectord.Hit, 0, len(searches))
 	for some := range slices.Chunk(searches, batchSearches) {
 		attempts := make([]*attempt, len(some))

@@ -27,6 +27,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/span"
 	"github.com/vectord/vectord/internal/yield"
 )
 
@@ -212,6 +213,7 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 	}
 	g.mu.Unlock()
 
+	defer func() { span.Record(ctx, "wait for a processor", w.arrived, time.Now()) }()
 	select {
 	case err := <-w.called:
 		return err

@@ -197,7 +197,7 @@ func openCluster(c *Config, db engine.Options, tasks scheduler.Options,
 	}
 	k.shards = shards.New(shards.Options{Node: id, Dir: filepath.Join(c.DataDir, shardsDir),
 		CopyDir: filepath.Join(c.DataDir, backupDir), Transport: k.transport, Logs: k.store, Engine: db, Tasks: tasks,
-		Metrics: metrics, Answer: k.forwarded, ServeConn: k.serveConn,
+		Metrics: metrics, Tracer: c.Tracer, Answer: k.forwarded, ServeConn: k.serveConn,
 		Recover: k.c.recover, ReplaceAfter: k.c.ReplaceAfter, LeaderWait: k.c.LeaderWait, Logger: c.Logger, Fatal: c.Fatal})
 	return k, nil
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/engine/payload"
@@ -41,6 +42,7 @@ type Config struct {
 	SetHeapLimit func(bytes int64)
 	Logger       *slog.Logger         // nil: slog.Default()
 	Metrics      *prometheus.Registry // nil: none
+	Tracer       trace.Tracer         // continues the traces of calls from other nodes; nil: none
 	// SnapshotDir is the folder for snapshots of collections. Empty means the folder snapshots in
 	// DataDir. If FS is set and SnapshotDir is empty, there are no snapshots, because they are
 	// files of the operating system.

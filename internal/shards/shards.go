@@ -35,6 +35,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine"
@@ -60,6 +61,7 @@ type Options struct {
 	Engine    engine.Options        // for the DBs of all replicas
 	Tasks     scheduler.Options     // for the schedulers of teams; the Set adds the options that differ between teams
 	Metrics   prometheus.Registerer // nil: none
+	Tracer    trace.Tracer          // continues the traces of calls from other nodes; nil: none
 	// The function Answer answers requests about a team's tasks that other nodes have forwarded.
 	// Request and answer have the format of HTTP/1.1. The function ServeConn serves the requests on
 	// a connection from another node.
@@ -370,11 +372,23 @@ func errElsewhere() error {
 }
 
 // handleShard answers a call from another node. It uses this node's replica of the shard.
-func (s *Set) handleShard(ctx context.Context, _ string, body []byte) (answer []byte, err error) {
+func (s *Set) handleShard(ctx context.Context, _ string, body []byte) ([]byte, error) {
 	c, rest, err := splitCall(body)
-	if err != nil {
+	switch {
+	case err != nil:
 		return nil, err
+	case c.method == tracedNumber:
+		return s.answerTraced(ctx, rest)
 	}
+	return s.answer(ctx, c, rest)
+}
+
+func errUnknownCall(method byte) error {
+	return vectord.Errorf(vectord.KindUnsupported, "call %d of a shard", method)
+}
+
+// answer answers a call with the given header and arguments.
+func (s *Set) answer(ctx context.Context, c call, rest []byte) (answer []byte, err error) {
 	switch c.method {
 	case membersNumber:
 		return s.ownMembers(c.shard)
@@ -385,7 +399,7 @@ func (s *Set) handleShard(ctx context.Context, _ string, body []byte) (answer []
 	}
 	do := handlers[c.method]
 	if do == nil {
-		return nil, vectord.Errorf(vectord.KindUnsupported, "call %d of a shard", c.method)
+		return nil, errUnknownCall(c.method)
 	}
 	ctx, done := s.limitAnswer(ctx)
 	defer done()
@@ -478,11 +492,17 @@ func (s *Set) callNode(ctx context.Context, node uint64, body []byte) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
+	c, _, err := splitCall(body)
+	if err != nil {
+		return nil, err
+	}
 	method := methodShard
-	if c, _, err := splitCall(body); err == nil && c.method == requestNumber {
+	if c.method == requestNumber {
 		method = methodTeam
 	}
-	return s.o.Transport.Call(ctx, address, method, body)
+	return callTraced(ctx, c, body, func(ctx context.Context, body []byte) ([]byte, error) {
+		return s.o.Transport.Call(ctx, address, method, body)
+	})
 }
 
 // address returns the address at which a node is reached.

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/span"
 )
 
 // Options configure Start.
@@ -56,5 +57,5 @@ func Start(o Options) (tracer trace.Tracer, stop func(context.Context) error, er
 		sdk.WithSampler(sdk.ParentBased(sdk.TraceIDRatioBased(o.Share))),
 		sdk.WithResource(resource.NewSchemaless(attribute.String("service.name", "vectord"),
 			attribute.String("service.version", vectord.Version))))
-	return provider.Tracer("github.com/vectord/vectord"), provider.Shutdown, nil
+	return provider.Tracer(span.Scope), provider.Shutdown, nil
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -57,6 +58,7 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 }
 
 func (m *machine) apply(logs []*raft.Log) error {
+	began := time.Now()
 	var entries []vectord.Entry
 	var mine []applied
 	waiting := map[int]int{} // index in entries -> index in mine
@@ -105,7 +107,7 @@ func (m *machine) apply(logs []*raft.Log) error {
 		}
 	}
 	m.advance(index, logs[len(logs)-1].Index, tracked...)
-	m.g.proposals.resolve(mine, m.term)
+	m.g.proposals.resolve(mine, m.term, began)
 	return nil
 }
 

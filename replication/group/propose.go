@@ -6,10 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"go.opentelemetry.io/otel/trace"
-
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/internal/span"
 )
 
 const (
@@ -58,9 +57,10 @@ func (p *proposal) tell(o outcome) {
 // outcome is the result of an operation. If the field again is set, the operation has had no effect
 // and never will, so it can be proposed again.
 type outcome struct {
-	result vectord.Result
-	again  bool
-	err    error
+	result             vectord.Result
+	again              bool
+	err                error
+	committed, applied time.Time // when this node began and ended to apply the operation; for traces
 }
 
 func (p *proposals) init() { p.open = map[uint64]*proposal{} }
@@ -93,13 +93,14 @@ func (p *proposals) remove(number uint64) {
 
 // resolve delivers the results of the operations that were applied. Then it records the term that
 // the log has reached. Open proposals of earlier terms are lost, so their callers propose them
-// again.
-func (p *proposals) resolve(applied []applied, term uint64) {
+// again. The last parameter is the time at which this node began to apply the operations.
+func (p *proposals) resolve(applied []applied, term uint64, committed time.Time) {
+	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, a := range applied {
 		if made := p.open[a.number]; made != nil {
-			made.tell(outcome{result: a.result})
+			made.tell(outcome{result: a.result, committed: committed, applied: now})
 			delete(p.open, a.number)
 		}
 	}
@@ -136,12 +137,6 @@ func (g *Group) Propose(ctx context.Context, group uint32, command []byte) (vect
 		return vectord.Result{}, vectord.Errorf(vectord.KindTooLarge, "command of %d bytes, at most %d are accepted",
 			len(command), g.o.QueueBytes-proposalBytes)
 	}
-	if parent := trace.SpanFromContext(ctx); parent.IsRecording() {
-		var span trace.Span
-		ctx, span = parent.TracerProvider().Tracer("github.com/vectord/vectord/replication/group").
-			Start(ctx, "replicate and apply")
-		defer span.End()
-	}
 	return g.propose(ctx, operation{origin: g.origin, group: group, command: command})
 }
 
@@ -156,7 +151,8 @@ func (g *Group) propose(ctx context.Context, op operation) (vectord.Result, erro
 	if err := ctx.Err(); err != nil {
 		return vectord.Result{}, vectord.Errorf(vectord.KindTimeout, "not accepted, and without effect: %v", err)
 	}
-	patience := time.Now().Add(g.o.LeaderWait)
+	began := time.Now()
+	patience := began.Add(g.o.LeaderWait)
 	for {
 		if err := g.failure(); err != nil {
 			return vectord.Result{}, err
@@ -168,6 +164,8 @@ func (g *Group) propose(ctx context.Context, op operation) (vectord.Result, erro
 		p.decide()
 		switch {
 		case err == nil && !o.again:
+			span.Record(ctx, "replicate to the disks of a majority", began, o.committed)
+			span.Record(ctx, "apply to the shard", o.committed, o.applied)
 			return o.result, o.err
 		case err == nil: // the term ended before the operation was in the log
 		case vectord.CodeOf(err) != vectord.CodeNotLeader || time.Now().After(patience):
