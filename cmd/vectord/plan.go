@@ -67,10 +67,11 @@ func writePlan(out io.Writer, n plan.Needs) error {
 // count is a number of points, such as 10M.
 type count int64
 
-// UnmarshalText parses a decimal number that may end with K, M or G.
+// UnmarshalText parses a decimal number that may end with K, M, or G or B for billions, in either
+// case.
 func (c *count) UnmarshalText(text []byte) error {
-	digits, factor := string(text), 1.0
-	for suffix, value := range map[string]float64{"K": 1e3, "M": 1e6, "G": 1e9} {
+	digits, factor := strings.ToUpper(string(text)), 1.0
+	for suffix, value := range map[string]float64{"K": 1e3, "M": 1e6, "G": 1e9, "B": 1e9} {
 		if before, ok := strings.CutSuffix(digits, suffix); ok {
 			digits, factor = before, value
 			break

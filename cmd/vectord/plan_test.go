@@ -19,6 +19,8 @@ func TestPlan(t *testing.T) {
 	f("--points 40M --dim 1024 --replicas 2 --server-memory 32GiB --json", `"servers":6,"points":13333334,`)
 	// Two servers remain if one is down.
 	f("--points 1K --dim 4 --replicas 3 --searches 10000 --json", `"cores":5`)
+	f("--points 1B --dim 4 --json", `"points":1000000000,`)
+	f("--points 2.5m --dim 4 --json", `"points":2500000,`)
 	f("--points 10X --dim 4", `"10X" is not a number of points`)
 	f("--points 1K --dim 0", "dim: 0 invalid, must be from 1 to 65536")
 	f("--points 1G --dim 4 --server-memory 1MiB", "1000 servers with 1 MiB each are too small")
