@@ -41,7 +41,7 @@ type Subject struct {
 }
 
 // Before reports whether s should be measured before another subject. An awaited subject comes
-// first (see Gauge.Awaited). Otherwise, the subject with the older measurement comes first.
+// first. Otherwise, the subject with the older measurement comes first.
 func (s *Subject) Before(other *Subject) bool {
 	if s.awaited() != other.awaited() {
 		return s.awaited()
@@ -49,7 +49,12 @@ func (s *Subject) Before(other *Subject) bool {
 	return s.Gauge.Last.Ended.Before(other.Gauge.Last.Ended)
 }
 
-func (s *Subject) awaited() bool { return s.Gauge.Awaited(s.Index, &s.Spec.HNSW) }
+// awaited reports whether the recall is unknown because the graph is new or has grown. Replaced
+// vectors do not count, because a busy collection could then keep all others from being measured.
+func (s *Subject) awaited() bool {
+	grown, _ := s.Gauge.changed(s.Index, &s.Spec.HNSW)
+	return grown
+}
 
 // Shard has the points of a Subject. They may change during a measurement.
 type Shard interface {
@@ -187,12 +192,12 @@ func (m *Measurer) makesWay(now time.Time) bool {
 func (m *Measurer) end(p *pass, now time.Time, err error) {
 	last := &p.Gauge.Last
 	last.Ended, last.took, last.Failed, last.dropped = now, now.Sub(p.began), err != nil, false
-	covered := max(p.Gauge.covered.Load(), 1)
+	covered := cmp.Or(p.Gauge.covered.Load(), new(State))
 	switch {
 	case err != nil: // clients must not wait for a measurement that may never succeed
-		covered = max(int64(p.Index.Indexed()), 1)
+		covered = new(stateOf(p.Index))
 	case p.state.settled():
-		covered = int64(p.state.Indexed)
+		covered = new(p.state)
 	}
 	defer p.Gauge.covered.Store(covered) // when searches use the result
 	if err != nil {

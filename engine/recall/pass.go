@@ -190,7 +190,7 @@ func (m *Measurer) newPass(of Subject, now time.Time) (*pass, error) {
 		through: of.Shard.Through(), distance: of.Spec.Compare(), remedies: of.Index.Remedies(),
 		tallies: map[int]*tally{}, many: map[trial]*tally{}}
 	if of.Index.Ef() > 0 { // perhaps from before the last start
-		of.Gauge.covered.CompareAndSwap(0, int64(p.state.Indexed))
+		of.Gauge.covered.CompareAndSwap(nil, new(p.state))
 	}
 	p.retarget = last.retargeted(&p.config)
 	p.outdated = last.outdated(&p.state)

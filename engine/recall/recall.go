@@ -101,9 +101,9 @@ type Gauge struct {
 	Last Last // only the measuring goroutine uses it
 
 	measured atomic.Pointer[measurement] // the last one; nil if there is none
-	// covered is the number of vectors that the graph had when it was last measured with few vectors
-	// waiting. It is 0 after a start, and at least 1 when a measurement has ended.
-	covered atomic.Int64
+	// covered is the state of the index when it was last measured with few vectors waiting. It is
+	// nil after a start, and an empty state if all measurements since then found many waiting.
+	covered atomic.Pointer[State]
 	queries querySample
 }
 
@@ -146,6 +146,9 @@ func stateOf(x *vectors.Index) State {
 	return s
 }
 
+// added returns how many vectors were added so far, including those that were removed again.
+func (s *State) added() int64 { return (s.Changes + s.Points) / 2 }
+
 // settled reports whether only few vectors wait for the graph.
 func (s *State) settled() bool { return s.Waiting*settledWaitShare <= s.Indexed }
 
@@ -165,18 +168,28 @@ func (g *Gauge) RecallState(x *vectors.Index, config *vectord.HNSWConfig) vector
 	return r
 }
 
-// Awaited reports whether searches walk a graph whose recall is not known yet: it was never
-// measured, or only when the graph had at most half of its vectors. It is false while many vectors
-// wait for the graph, which may be for good if indexing is off. Any goroutine may call it.
-func (g *Gauge) Awaited(x *vectors.Index, config *vectord.HNSWConfig) bool {
+// Unknown reports whether searches walk a graph whose recall is not known: it was never measured,
+// or it was built again since then, or as many vectors were added as half of it has now. Unknown is
+// false while many vectors wait for the graph, which may be for good if indexing is off. Any
+// goroutine may call it.
+func (g *Gauge) Unknown(x *vectors.Index, config *vectord.HNSWConfig) bool {
+	grown, renewed := g.changed(x, config)
+	return grown || renewed
+}
+
+// changed returns the reasons for Unknown. grown means that the graph was never measured, or only
+// when it had at most half of its size.
+func (g *Gauge) changed(x *vectors.Index, config *vectord.HNSWConfig) (grown, renewed bool) {
 	state := stateOf(x)
 	if config.EfSearch > 0 || state.Indexed < recallVectorsMin || !state.settled() || x.Scans(0, config) {
-		return false
+		return false, false
 	}
-	if covered := g.covered.Load(); covered > 0 {
-		return int64(state.Indexed) >= 2*covered
+	covered := g.covered.Load()
+	if covered == nil {
+		return x.Ef() == 0, false // otherwise it was measured before the last start
 	}
-	return x.Ef() == 0 // otherwise it was measured before the last start
+	return state.Indexed >= 2*covered.Indexed,
+		2*(state.added()-covered.added()) >= state.Points || state.rebuilds != covered.rebuilds && x.Configured()
 }
 
 // Merge merges the states of the shards of a collection.

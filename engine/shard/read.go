@@ -186,7 +186,7 @@ func (s *Shard) Info(_ context.Context, r *Request) (vectord.CollectionInfo, err
 			continue
 		}
 		info.Recall[spec.Name] = s.RecallState(spec)
-		if v := s.VectorsOf(spec.Number); v != nil && v.Recall.Awaited(v.Dense, &spec.HNSW) {
+		if v := s.VectorsOf(spec.Number); v != nil && v.Recall.Unknown(v.Dense, &spec.HNSW) {
 			info.Status = vectord.StatusYellow
 		}
 	}
