@@ -94,20 +94,21 @@ type FlagStep struct {
 	DurationSeconds int     `json:"duration_seconds,omitempty"`
 }
 
-// FlagGuard gives ReturnTo to all subjects if a metric gets too high with the other variants. The
-// metric is the mean of the outcomes that programs report during a window. The first window begins
-// with a step of the rollout. Each further window begins when the previous window ends. The last
-// window ends with the step.
+// FlagGuard gives ReturnTo to all subjects if a metric gets too high with one of the other variants.
+// The metric is the mean of the outcomes that programs report during a window. The first window
+// begins with a step of the rollout. Each further window begins when the previous window ends. The
+// last window ends with the step. If a window has too few outcomes, they count for the next one.
 //
 // With a Baseline, there are no windows. The guard compares the outcomes of the whole step with
-// those of the baseline, and acts as soon as chance cannot explain the difference. The step lasts
-// at least until both sides have MinOutcomes.
+// those of the baseline, and acts as soon as chance cannot explain the difference. In a step of 100
+// percent, it uses the baseline's outcomes of the step before.
 type FlagGuard struct {
 	Metric        string  `json:"metric"`
 	Max           float64 `json:"max"` // with a Baseline: how much the mean may exceed the mean of the baseline
 	WindowSeconds int     `json:"window_seconds,omitempty"`
 	// MinOutcomes is the number of outcomes that the guard needs before it decides. 0 means 1, or
-	// with a Baseline 100 for each side.
+	// with a Baseline 100 for each side. A step lasts until the guard has them, unless there is
+	// neither MinOutcomes nor a Baseline.
 	MinOutcomes int    `json:"min_outcomes,omitempty"`
 	Baseline    string `json:"baseline,omitempty"` // a variant
 	ReturnTo    string `json:"return_to"`

@@ -185,6 +185,10 @@ func (f definition) checkGuards() error {
 			if err := f.checkVariant(field+"baseline", guard.Baseline); err != nil {
 				return err
 			}
+			if !f.gives(guard.Baseline, 0) {
+				return vectord.Errorf(vectord.KindUnprocessable,
+					"%sbaseline: no subject gets %.80q at first, so the guard would have nothing to compare with", field, guard.Baseline)
+			}
 		}
 		if err := cmp.Or(vectord.CheckRange(field+"window_seconds", guard.WindowSeconds, shortest, longest),
 			vectord.CheckRange(field+"min_outcomes", guard.MinOutcomes, 0, vectord.MaxFlagMinOutcomes)); err != nil {
@@ -195,6 +199,27 @@ func (f definition) checkGuards() error {
 		}
 	}
 	return nil
+}
+
+// shares returns the shares of the subjects in a step of the rollout, or else the split.
+func (f definition) shares(step int) []vectord.FlagShare {
+	if f.Rollout == nil {
+		return f.Split
+	}
+	return []vectord.FlagShare{{Variant: f.Rollout.Variant, Percent: f.Rollout.Steps[step].Percent}}
+}
+
+// gives reports whether a subject with a key can get a variant in a step.
+func (f definition) gives(variant string, step int) bool {
+	rest := 100.0
+	for _, share := range f.shares(step) {
+		if share.Variant == variant && share.Percent > 0 {
+			return true
+		}
+		rest -= share.Percent
+	}
+	return rest > 0 && variant == f.DefaultVariant ||
+		slices.ContainsFunc(f.Rules, func(r vectord.FlagRule) bool { return r.Variant == variant })
 }
 
 func (f definition) checkBytes() error {

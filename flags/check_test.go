@@ -61,6 +61,10 @@ func TestFlagCheck(t *testing.T) {
 	guard(`"min_outcomes": 5`, "")
 	guard(`"metric": ""`, "guards[0].metric: is empty")
 	guard(`"window_seconds": 1`, "guards[0].window_seconds: value 1 invalid")
+	guard(`"baseline": "off", "window_seconds": 0`, "")
+	guard(`"baseline": "on", "window_seconds": 0`, `guards[0].baseline: no subject gets "on"`)
+	f(`"rollout": {"variant": "on", "steps": [{"percent": 100}]}, "guards": [{"metric": "errors", "baseline": "off", "return_to": "off"}]`,
+		`guards[0].baseline: no subject gets "off"`)
 	guard(`"return_to": "away"`, `guards[0].return_to: there is no variant "away"`)
 
 	f(`"variants": {"off": "`+strings.Repeat("x", vectord.MaxFlagBytes)+`"}`, "at most 65536 are accepted")

@@ -97,12 +97,8 @@ func Compile(info vectord.FlagInfo) (*Flag, error) {
 		}
 		c.rules = append(c.rules, rule{filter, answer(r.Variant, vectord.FlagTargeted)})
 	}
-	split := f.Split
-	if f.Rollout != nil {
-		split = []vectord.FlagShare{{Variant: f.Rollout.Variant, Percent: f.Rollout.Steps[info.Step].Percent}}
-	}
 	end := 0.0
-	for _, s := range split {
+	for _, s := range (definition{f}).shares(info.Step) {
 		end += s.Percent
 		c.shares = append(c.shares, share{end, answer(s.Variant, vectord.FlagSplit)})
 	}

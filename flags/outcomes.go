@@ -1,9 +1,13 @@
 package flags
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/vectord/vectord"
 )
@@ -11,16 +15,29 @@ import (
 // A tally counts the outcomes of a flag for its guards. It is stored next to the flag, so that the
 // next leader can continue with it.
 type tally struct {
-	Since   vectord.Timestamp `json:"since"`   // FlagInfo.StepSince; a tally of an earlier step is ignored
-	Windows []window          `json:"windows"` // for each guard, its latest window that has outcomes
+	Since  vectord.Timestamp `json:"since"`  // FlagInfo.StepSince
+	Guards []watch           `json:"guards"` // in the order of the flag's guards
 }
 
-// window has the outcomes that a guard compares. A guard with a baseline has one window for the
-// whole step.
+// watch has the outcomes of one guard.
+type watch struct {
+	// Metric and BaselineName identify the outcomes in Baseline, which may outlast the guard's place
+	// in the list; see tally.keepBaselines.
+	Metric       string `json:"metric"`
+	BaselineName string `json:"baseline_name,omitempty"`
+	Baseline     total  `json:"baseline,omitzero"`
+	// Variants keeps the variants apart, so that a good one cannot hide a bad one. The server's own
+	// metrics belong to the variant "".
+	Variants map[string]window `json:"variants,omitempty"`
+}
+
+// window has the latest outcomes of a variant. A guard with a baseline has one window for the whole
+// step. Other guards keep the outcomes of a window for the next one if they are too few.
 type window struct {
 	Number int64 `json:"number"` // of the window within the step, from 0
 	total
-	Baseline total `json:"baseline,omitzero"`
+	Passed bool    `json:"passed,omitempty"` // an earlier window of the step had enough outcomes
+	Blocks []total `json:"blocks,omitempty"` // one for each of blockSizes; only while the baseline is frozen
 }
 
 // total is a sum of outcomes.
@@ -36,12 +53,14 @@ func (t total) plus(other total) total {
 
 func (t total) mean() float64 { return t.Sum / float64(t.Count) }
 
+func (t total) variance() float64 { return max(t.Squares/float64(t.Count)-t.mean()*t.mean(), 0) }
+
 // tallyPrefix begins the keys of tallies; see documentPrefix.
 const tallyPrefix = "\x00flag-outcomes/"
 
-// keepTallySeconds is how long a tally is kept after the last outcome. It must be longer than every
-// window.
-const keepTallySeconds = 2 * vectord.MaxFlagWindowSeconds
+// keepTallySeconds is how long a tally is kept after the last outcome. It is much longer than every
+// window, because the outcomes of a frozen baseline cannot be collected again.
+const keepTallySeconds = keepDeletedSeconds
 
 // guarded reports whether a flag has active guards. Guards are inactive if the flag is disabled, or
 // if a guard has already switched it back to a variant.
@@ -61,8 +80,21 @@ func (k *Keeper) readTally(info *vectord.FlagInfo) (t tally, version uint64, err
 	if err != nil {
 		return t, 0, fmt.Errorf("outcomes of flag %q: %w", info.Name, err)
 	}
-	if t.Since != info.StepSince || len(t.Windows) != len(info.Flag.Guards) {
-		t = tally{info.StepSince, make([]window, len(info.Flag.Guards))}
+	if t.Since != info.StepSince || len(t.Guards) != len(info.Flag.Guards) {
+		earlier := t.Guards
+		t = tally{Since: info.StepSince}
+		for _, guard := range info.Flag.Guards {
+			t.Guards = append(t.Guards, watch{Metric: guard.Metric, BaselineName: guard.Baseline})
+		}
+		if frozen(info) {
+			t.keepBaselines(earlier)
+		}
+	}
+	for i := range t.Guards {
+		maps.DeleteFunc(t.Guards[i].Variants, func(variant string, _ window) bool {
+			_, exists := info.Flag.Variants[variant]
+			return !exists && variant != ""
+		})
 	}
 	return t, version, nil
 }
@@ -75,46 +107,111 @@ func windowAt(info *vectord.FlagInfo, guard *vectord.FlagGuard, now vectord.Time
 	return int64(now-info.StepSince) / (1000 * int64(guard.WindowSeconds))
 }
 
+// needed returns how many outcomes a guard needs before it decides.
+func needed(guard *vectord.FlagGuard) int {
+	if guard.Baseline != "" {
+		return cmp.Or(guard.MinOutcomes, minCompared)
+	}
+	return max(guard.MinOutcomes, 1)
+}
+
 // verdict returns a guard whose metric was too high, and the reason in words. It returns nil if
 // there is no such guard. For guards without a baseline, only windows that have ended count. If
 // stepEnded is true, the last windows of the step have ended too.
 func (t *tally) verdict(info *vectord.FlagInfo, now vectord.Timestamp, stepEnded bool) (*vectord.FlagGuard, string) {
 	for i := range info.Flag.Guards {
-		guard, w := &info.Flag.Guards[i], &t.Windows[i]
-		if guard.Baseline != "" {
-			if w.compared(guard) && worse(w.total, w.Baseline, guard.Max) {
-				return guard, w.describe(guard) + ", which is more than chance"
+		guard, g := &info.Flag.Guards[i], &t.Guards[i]
+		for _, variant := range slices.Sorted(maps.Keys(g.Variants)) {
+			w := g.Variants[variant]
+			if guard.Baseline != "" {
+				if outcomes, found := w.worseThan(g.Baseline, guard); found {
+					return guard, g.describe(variant, outcomes) + ", which is more than chance"
+				}
+				continue
 			}
-			continue
-		}
-		if w.Count < max(guard.MinOutcomes, 1) || !stepEnded && w.Number >= windowAt(info, guard, now) {
-			continue
-		}
-		if mean := w.mean(); mean > guard.Max {
-			return guard, fmt.Sprintf("%s was %.4g in a window of %d s with %d outcomes, and %g is the limit",
-				guard.Metric, mean, guard.WindowSeconds, w.Count, guard.Max)
+			ended := stepEnded || w.Number < windowAt(info, guard, now)
+			if ended && w.Count >= needed(guard) && w.mean() > guard.Max {
+				return guard, fmt.Sprintf("%s at the end of a window of %d s, and %g is the limit",
+					g.describe(variant, w.total), guard.WindowSeconds, guard.Max)
+			}
 		}
 	}
 	return nil, ""
 }
 
+// describe puts outcomes of a variant into words, with those of the baseline if there is one.
+func (g *watch) describe(variant string, outcomes total) string {
+	text := fmt.Sprintf("%s was %.4g for %d outcomes", g.Metric, outcomes.mean(), outcomes.Count)
+	if variant != "" {
+		text += fmt.Sprintf(" of %q", variant)
+	}
+	if g.BaselineName != "" {
+		text += fmt.Sprintf(", and %.4g for %d of %q", g.Baseline.mean(), g.Baseline.Count, g.BaselineName)
+	}
+	return text
+}
+
+// proven reports whether all guards have enough outcomes of the rollout's variant for the next
+// step. The second result describes the outcomes of the guards with a baseline, each after a
+// semicolon. The flag must have a rollout.
+func (t *tally) proven(info *vectord.FlagInfo) (ok bool, numbers string) {
+	if !(definition{&info.Flag}).gives(info.Flag.Rollout.Variant, info.Step) {
+		return true, "" // the step has 0 percent
+	}
+	for i := range info.Flag.Guards {
+		guard, g, variant := &info.Flag.Guards[i], &t.Guards[i], info.Flag.Rollout.Variant
+		if strings.HasPrefix(guard.Metric, ownMetricPrefix) {
+			variant = ""
+		}
+		switch w := g.Variants[variant]; {
+		case !judges(guard, variant):
+		case guard.Baseline != "":
+			if min(w.Count, g.Baseline.Count) < needed(guard) {
+				return false, ""
+			}
+			numbers += "; " + g.describe(variant, w.total)
+		case w.Count < guard.MinOutcomes:
+			// The next step would forget these outcomes, so they must not be bad.
+			if !w.Passed || w.Count > 0 && w.mean() > guard.Max {
+				return false, ""
+			}
+		}
+	}
+	return true, numbers
+}
+
+// judges reports whether the outcomes of a variant can make a guard act.
+func judges(guard *vectord.FlagGuard, variant string) bool {
+	return variant == "" || variant != guard.ReturnTo && variant != guard.Baseline
+}
+
 // outcomeKind groups outcomes. Outcomes with the same variant and metric are added up.
 type outcomeKind struct{ variant, metric string }
 
-// add adds outcomes to the windows of the guards that compare them.
+// add adds outcomes to the windows of the guards that compare them. It drops complete windows and
+// blocks, so the caller must have asked for the verdict.
 func (t *tally) add(info *vectord.FlagInfo, now vectord.Timestamp, totals map[outcomeKind]total) {
 	for i := range info.Flag.Guards {
-		guard, w := &info.Flag.Guards[i], &t.Windows[i]
-		if current := windowAt(info, guard, now); w.Number != current {
-			*w = window{Number: current}
-		}
+		guard, g := &info.Flag.Guards[i], &t.Guards[i]
+		current := windowAt(info, guard, now)
 		for kind, sum := range totals {
 			switch {
 			case kind.metric != guard.Metric:
-			case kind.variant == guard.Baseline && kind.variant != "":
-				w.Baseline = w.Baseline.plus(sum)
-			case kind.variant != guard.ReturnTo:
-				w.total = w.plus(sum)
+			case judges(guard, kind.variant):
+				w := g.Variants[kind.variant]
+				if w.Number != current && w.Count >= needed(guard) {
+					w = window{Passed: true}
+				}
+				w.Number, w.total = current, w.plus(sum)
+				if guard.Baseline != "" && frozen(info) {
+					w.addToBlocks(sum, guard)
+				}
+				if g.Variants == nil {
+					g.Variants = map[string]window{}
+				}
+				g.Variants[kind.variant] = w
+			case kind.variant == guard.Baseline:
+				g.Baseline = g.Baseline.plus(sum)
 			}
 		}
 	}

@@ -79,12 +79,12 @@ func (k *Keeper) check(ctx context.Context, info *vectord.FlagInfo) error {
 		if err != nil {
 			return err
 		}
+		if ended {
+			ended, numbers = tally.proven(info)
+		}
 		if guard, reason := tally.verdict(info, now, ended); guard != nil {
 			return k.returnTo(ctx, info, guard.ReturnTo, reason)
 		}
-		var proven bool
-		proven, numbers = tally.proven(info)
-		ended = ended && proven
 	}
 	if !ended {
 		return nil

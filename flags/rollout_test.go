@@ -59,7 +59,7 @@ const guarded = `{"variants": {"off": 1, "on": 2}, "default_variant": "off",
 
 func TestRolloutAdvances(t *testing.T) {
 	running(t, func(t *testing.T, k *flags.Keeper, _ *prometheus.Registry) {
-		put(t, k, "f", guarded)
+		put(t, k, "f", strings.Replace(guarded, `"min_outcomes": 10, `, ``, 1))
 		f := func(after time.Duration, want string) {
 			t.Helper()
 			time.Sleep(after)
@@ -84,6 +84,7 @@ func TestRolloutAdvances(t *testing.T) {
 // and the rollout waits while the flag is disabled.
 func TestEditedRollout(t *testing.T) {
 	running(t, func(t *testing.T, k *flags.Keeper, _ *prometheus.Registry) {
+		guarded := strings.Replace(guarded, `"min_outcomes": 10, `, ``, 1)
 		put(t, k, "f", guarded)
 		time.Sleep(92 * time.Second)
 		f := func(from, to string, after time.Duration, want string) {
@@ -126,7 +127,7 @@ func TestGuards(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		history, err := k.History("f")
 		if err != nil || history[0].Action != vectord.FlagReturned ||
-			history[0].Reason != "errors was 0.15 in a window of 60 s with 20 outcomes, and 0.1 is the limit" {
+			history[0].Reason != `errors was 0.15 for 20 outcomes of "on" at the end of a window of 60 s, and 0.1 is the limit` {
 			t.Errorf("history: %+v, %v", history[0], err)
 		}
 		time.Sleep(time.Hour) // the rollout has ended
@@ -144,11 +145,45 @@ func TestGuards(t *testing.T) {
 		report(t, k, "off", 1, 50)
 		time.Sleep(windowEnds)
 	})
-	f("errors in two windows do not add up", "step 0 ", func(t *testing.T, k *flags.Keeper) {
-		report(t, k, "on", 1, 9)
+	f("too few outcomes for the next step", "step 0 ", func(t *testing.T, k *flags.Keeper) {
+		report(t, k, "on", 0, 9)
+		time.Sleep(10 * time.Minute)
+	})
+	f("too few outcomes count for the next window", "step 0 off", func(t *testing.T, k *flags.Keeper) {
+		for range 3 {
+			report(t, k, "on", 1, 4)
+			time.Sleep(windowEnds)
+		}
+	})
+	f("a good window does not hide a bad one", "step 0 off", func(t *testing.T, k *flags.Keeper) {
+		report(t, k, "on", 0, 1000)
 		time.Sleep(windowEnds)
 		report(t, k, "on", 1, 9)
-		time.Sleep(10 * time.Second)
+		time.Sleep(windowEnds) // the step waits for one more outcome
+		report(t, k, "on", 1, 1)
+		time.Sleep(2 * time.Second)
+	})
+	f("a few good outcomes after a good window", "step 1 ", func(t *testing.T, k *flags.Keeper) {
+		report(t, k, "on", 0, 10)
+		time.Sleep(windowEnds)
+		report(t, k, "on", 0, 1)
+		time.Sleep(30 * time.Second)
+	})
+	f("a good variant does not hide a bad one", "step 0 off", func(t *testing.T, k *flags.Keeper) {
+		put(t, k, "f", strings.Replace(guarded, `"on": 2`, `"on": 2, "other": 3`, 1))
+		report(t, k, "on", 0, 900)
+		report(t, k, "other", 1, 10)
+		time.Sleep(windowEnds)
+	})
+	f("errors of a variant that was removed", "step 0 ", func(t *testing.T, k *flags.Keeper) {
+		put(t, k, "f", strings.Replace(guarded, `"on": 2`, `"on": 2, "other": 3`, 1))
+		report(t, k, "other", 1, 10)
+		put(t, k, "f", guarded)
+		time.Sleep(windowEnds)
+	})
+	f("a step for nobody needs no outcomes", "step 1 ", func(t *testing.T, k *flags.Keeper) {
+		put(t, k, "f", strings.Replace(guarded, `"percent": 10,`, `"percent": 0,`, 1))
+		time.Sleep(92 * time.Second)
 	})
 	f("errors in the last part of a step", "step 0 off", func(t *testing.T, k *flags.Keeper) {
 		time.Sleep(windowEnds)
@@ -156,9 +191,11 @@ func TestGuards(t *testing.T) {
 		time.Sleep(30 * time.Second) // the step ends before the window
 	})
 	f("errors of the step before do not count", "step 1 ", func(t *testing.T, k *flags.Keeper) {
+		report(t, k, "on", 0, 9)
+		report(t, k, "on", 1, 1)
 		time.Sleep(92 * time.Second)
 		report(t, k, "on", 1, 5)
-		time.Sleep(10 * time.Second)
+		time.Sleep(windowEnds)
 	})
 	f("a new flag begins again", "step 0 ", func(t *testing.T, k *flags.Keeper) {
 		report(t, k, "on", 1, 50)
@@ -335,6 +372,46 @@ func TestBaseline(t *testing.T) {
 			}
 		})
 	}
-	f(3, "step 1 ", `100 percent get "new"; task_failures was 0.03 for 100 outcomes, and 0.02 for 100 of "old"`)
-	f(50, "step 0 old", `task_failures was 0.5 for 100 outcomes, and 0.02 for 100 of "old", which is more than chance`)
+	f(3, "step 1 ", `100 percent get "new"; task_failures was 0.03 for 100 outcomes of "new", and 0.02 for 100 of "old"`)
+	f(50, "step 0 old", `task_failures was 0.5 for 100 outcomes of "new", and 0.02 for 100 of "old", which is more than chance`)
+}
+
+// TestBaselineAtTheLastStep checks that a guard still acts when the baseline has no subjects any
+// more.
+func TestBaselineAtTheLastStep(t *testing.T) {
+	const flag = `{"variants": {"off": 1, "on": 2}, "default_variant": "off",
+		"rollout": {"variant": "on", "steps": [{"percent": 10, "duration_seconds": 1}, {"percent": 100}]},
+		"guards": [{"metric": "errors", "max": 0, "baseline": "off", "return_to": "off"}]}`
+	f := func(name string, before func(t *testing.T, k *flags.Keeper)) {
+		t.Run(name, func(t *testing.T) {
+			running(t, func(t *testing.T, k *flags.Keeper, _ *prometheus.Registry) {
+				expect := func(want string) {
+					t.Helper()
+					time.Sleep(3 * time.Second)
+					synctest.Wait()
+					if got := state(t, k); got != want {
+						t.Fatalf("got %q, want %q", got, want)
+					}
+				}
+				put(t, k, "f", flag)
+				report(t, k, "off", 0, 100)
+				report(t, k, "on", 0, 100)
+				expect("step 1 ")
+				before(t, k)
+				expect("step 1 ")
+				report(t, k, "on", 1, 100)
+				expect("step 1 off")
+			})
+		})
+	}
+	f("at once", func(*testing.T, *flags.Keeper) {})
+	f("after a long good run", func(t *testing.T, k *flags.Keeper) {
+		for range 50 {
+			report(t, k, "on", 0, 1000)
+		}
+	})
+	f("after another guard was added", func(t *testing.T, k *flags.Keeper) {
+		report(t, k, "on", 0, 100)
+		put(t, k, "f", strings.Replace(flag, `"guards": [`, `"guards": [{"metric": "x", "max": 1, "window_seconds": 60, "return_to": "off"}, `, 1))
+	})
 }
