@@ -15,6 +15,7 @@ const (
 	MaxFlagRules            = 100
 	MaxFlagSteps            = 20
 	MaxFlagStepSeconds      = 30 * 24 * 60 * 60
+	MaxFlagRound            = 1_000_000_000
 	MaxFlagGuards           = 10
 	MinFlagWindowSeconds    = 5
 	MaxFlagWindowSeconds    = 24 * 60 * 60
@@ -68,6 +69,10 @@ type Flag struct {
 	Split          []FlagShare                `json:"split,omitempty"`
 	Rollout        *FlagRollout               `json:"rollout,omitempty"`
 	Guards         []FlagGuard                `json:"guards,omitempty"`
+	// Round ends a rollback and starts the rollout again if it is higher than that of the stored flag.
+	// No other change does, so the same flag may be put again and again. The stored flag keeps the
+	// highest Round.
+	Round int `json:"round,omitempty"`
 }
 
 // FlagRule gives a variant to the subjects whose attributes match a filter.

@@ -59,7 +59,8 @@ func (f definition) checkSizes() error {
 			return vectord.Errorf(vectord.KindUnprocessable, "%s: %d of them, at most %d are accepted", list.field, list.length, list.max)
 		}
 	}
-	return vectord.CheckText("description", f.Description, vectord.MaxFlagDescriptionBytes)
+	return cmp.Or(vectord.CheckRange("round", f.Round, 0, vectord.MaxFlagRound),
+		vectord.CheckText("description", f.Description, vectord.MaxFlagDescriptionBytes))
 }
 
 func (f definition) checkVariants() error {

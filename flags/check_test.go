@@ -54,6 +54,8 @@ func TestFlagCheck(t *testing.T) {
 	rollout(`{"percent": 10, "duration_seconds": 60}`, "must be from 0 to 0")
 	rollout(`{"percent": 10, "duration_seconds": 60}, {"percent": 10}`, "larger than in the step before")
 
+	f(`"round": -1`, "round: value -1 invalid")
+
 	guard := func(fields, want string) {
 		t.Helper()
 		f(`"guards": [{"metric": "errors", "max": 0.1, "window_seconds": 60, "return_to": "off", `+fields+`}]`, want)

@@ -45,10 +45,6 @@ func NewOwnKeeper(set *Set, store Store) *Keeper {
 
 // Put creates or replaces a flag. The author of the change is the parameter by. If ifRevision is
 // not nil, the flag must have this revision; 0 means that the flag must not exist.
-//
-// If the new flag has the same rollout as the old one, the rollout keeps its step, unless a guard
-// has ended the rollout. The time of the step starts again if the guards differ, or if the old flag
-// was disabled.
 func (k *Keeper) Put(ctx context.Context, name string, flag vectord.Flag, by string,
 	ifRevision *uint64) (vectord.FlagInfo, error) {
 	if err := vectord.CheckFlagName("flag", name); err != nil {
@@ -70,11 +66,8 @@ func (k *Keeper) Put(ctx context.Context, name string, flag vectord.Flag, by str
 			return nil, change, vectord.Errorf(vectord.KindLimited, "there are %d flags already", vectord.MaxFlags)
 		}
 		info := &vectord.FlagInfo{Name: name, Flag: flag, StepSince: k.store.Now()}
-		if old != nil && old.Returned == "" && reflect.DeepEqual(old.Flag.Rollout, flag.Rollout) {
-			info.Step = old.Step
-			if !old.Flag.Disabled && slices.Equal(old.Flag.Guards, flag.Guards) {
-				info.StepSince = old.StepSince
-			}
+		if old != nil && flag.Round <= old.Flag.Round {
+			return info, change, continueRound(info, old)
 		}
 		return info, change, nil
 	})
@@ -82,6 +75,24 @@ func (k *Keeper) Put(ctx context.Context, name string, flag vectord.Flag, by str
 		return vectord.FlagInfo{}, err
 	}
 	return *info, nil
+}
+
+// continueRound gives a new flag the state of the old one. A rollback stays. If both flags have the
+// same rollout, it keeps its step. The time of the step starts again if the guards differ, or if
+// the old flag was disabled.
+func continueRound(info, old *vectord.FlagInfo) error {
+	info.Flag.Round, info.Returned = old.Flag.Round, old.Returned
+	if _, ok := info.Flag.Variants[old.Returned]; !ok && old.Returned != "" {
+		return vectord.Refuse(vectord.KindUnprocessable, vectord.CodeFlagVariant,
+			"variants: a guard has given %.80q to all subjects, so it must stay unless round is above %d", old.Returned, old.Flag.Round)
+	}
+	if reflect.DeepEqual(old.Flag.Rollout, info.Flag.Rollout) {
+		info.Step = old.Step
+		if !old.Flag.Disabled && slices.Equal(old.Flag.Guards, info.Flag.Guards) {
+			info.StepSince = old.StepSince
+		}
+	}
+	return nil
 }
 
 // Delete deletes a flag, and reports whether there was one. Its history is kept for 90 days.

@@ -197,15 +197,40 @@ func TestGuards(t *testing.T) {
 		report(t, k, "on", 1, 5)
 		time.Sleep(windowEnds)
 	})
-	f("a new flag begins again", "step 0 ", func(t *testing.T, k *flags.Keeper) {
+	f("a new round begins again", "step 0 ", func(t *testing.T, k *flags.Keeper) {
 		report(t, k, "on", 1, 50)
 		time.Sleep(windowEnds)
 		if got := state(t, k); got != "step 0 off" {
 			t.Errorf("got %q", got)
 		}
-		put(t, k, "f", guarded)
+		put(t, k, "f", strings.Replace(guarded, `{`, `{"round": 1, `, 1))
 		time.Sleep(windowEnds)
 	})
+}
+
+// TestRollbackStays puts a flag again after a rollback. Only a higher round may end the rollback.
+func TestRollbackStays(t *testing.T) {
+	k, store := flagstest.New()
+	f := func(from, to, want string) {
+		t.Helper()
+		put(t, k, "f", strings.Replace(guarded, from, to, 1))
+		if got := state(t, k); got != want {
+			t.Errorf("%s: got %q, want %q", to, got, want)
+		}
+	}
+	f(`{`, `{"round": 2, `, "step 0 ")
+	report(t, k, "on", 1, 10)
+	store.SetTime(62_000)
+	report(t, k, "on", 1, 1)
+	f(`{`, `{"description": "broken", `, "step 0 off")
+	f(`{`, `{"disabled": true, `, "step 0 off")
+	f(`"percent": 10,`, `"percent": 5,`, "step 0 off")
+	f(`{`, `{"round": 2, `, "step 0 off")
+	_, err := k.Put(t.Context(), "f", flagOf(t, `{"variants": {"on": 2}, "default_variant": "on"}`), "ann", nil)
+	if vectord.CodeOf(err) != vectord.CodeFlagVariant {
+		t.Errorf("without the variant that all subjects have: %v", err)
+	}
+	f(`{`, `{"round": 3, `, "step 0 ")
 }
 
 // TestReportJudgesLastWindow checks that a new window does not hide the errors in the last one
