@@ -6,6 +6,8 @@
 package flags
 
 import (
+	"strconv"
+
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord"
@@ -33,8 +35,24 @@ func NewSubject(attributes []byte) (*Subject, error) {
 	if err != nil {
 		return nil, err
 	}
-	key, _ := document.Root.Get(keyAttribute).Text()
-	return &Subject{string(key), document}, nil
+	key, err := keyOf(document.Root.Get(keyAttribute))
+	if err != nil {
+		document.Close()
+		return nil, err
+	}
+	return &Subject{key, document}, nil
+}
+
+// keyOf returns the key in the attribute targetingKey, or "" if there is none. An integer is the
+// same key as its digits in a string.
+func keyOf(v payload.Value) (string, error) {
+	if text, ok := v.Text(); ok || v.IsNull() || v == (payload.Value{}) {
+		return string(text), nil
+	}
+	if n, ok := v.Int(); ok {
+		return strconv.FormatInt(n, 10), nil
+	}
+	return "", vectord.Errorf(vectord.KindUnprocessable, "context.%s: must be a string, or an integer that fits 64 bits with a sign", keyAttribute)
 }
 
 // Close releases the subject's memory, so that other subjects can reuse it.

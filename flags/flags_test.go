@@ -69,6 +69,22 @@ func TestEvaluate(t *testing.T) {
 	f(`, "split": [{"variant": "on", "percent": 0}]`, `{"targetingKey": "ann"}`, off)
 }
 
+func TestKeysOfOtherTypes(t *testing.T) {
+	f := func(key, want string) {
+		t.Helper()
+		if got := subject(t, `{"targetingKey": `+key+`}`).key; got != want {
+			t.Errorf("%s: got %q, want %q", key, got, want)
+		}
+	}
+	f(`123`, "123")
+	f(`null`, "")
+	for _, key := range []string{`1.5`, `true`, `["a"]`, `18446744073709551615`} {
+		if _, err := NewSubject([]byte(`{"targetingKey": ` + key + `}`)); vectord.KindOf(err) != vectord.KindUnprocessable {
+			t.Errorf("%s: %v", key, err)
+		}
+	}
+}
+
 func TestReturnedFlagIgnoresRules(t *testing.T) {
 	info := compile(t, "f", `{`+variants+`, "rules": [{"filter": {"must": [{"key": "a", "match": {"value": 1}}]}, "variant": "on"}]}`).Info
 	info.Returned = "off"
