@@ -194,7 +194,7 @@ func TestEvaluateDoesNotAllocate(t *testing.T) {
 }
 
 func TestEnabled(t *testing.T) {
-	set := NewSet(slog.New(slog.DiscardHandler))
+	set := NewSet(slog.New(slog.DiscardHandler), nil)
 	const name = vectord.FlagHotSet
 	if on, variant := set.Enabled(name, "c", 1); !on || variant != "" || set.Has(name) {
 		t.Errorf("without a flag: %t, %q", on, variant)

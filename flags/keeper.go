@@ -57,7 +57,11 @@ func (k *Keeper) Put(ctx context.Context, name string, flag vectord.Flag, by str
 	if err := cmp.Or(definition{&flag}.check(), definition{&flag}.checkOwn(name)); err != nil {
 		return vectord.FlagInfo{}, err
 	}
-	if _, err := Compile(vectord.FlagInfo{Name: name, Flag: flag}); err != nil {
+	compiled, err := Compile(vectord.FlagInfo{Name: name, Flag: flag})
+	if err != nil {
+		return vectord.FlagInfo{}, err
+	}
+	if err := k.checkSeries(compiled); err != nil {
 		return vectord.FlagInfo{}, err
 	}
 	info, err := k.change(ctx, name, ifRevision, func(old *vectord.FlagInfo) (*vectord.FlagInfo, vectord.FlagChange, error) {

@@ -30,8 +30,12 @@ type series struct {
 }
 
 var (
-	seriesSyntax = regexp.MustCompile(`^([a-z_]+)(?:\{((?:[a-z_]+="[^"]*",?)*)\})?$`)
-	labelSyntax  = regexp.MustCompile(`([a-z_]+)="([^"]*)"`)
+	seriesSyntax = regexp.MustCompile(`^(\w+)(?:\{((?:\w+="[^"]*",?)*)\})?$`)
+	labelSyntax  = regexp.MustCompile(`(\w+)="([^"]*)"`)
+
+	// A prometheus.Desc shows its name and its labels only as a text.
+	descSyntax      = regexp.MustCompile(`^Desc{fqName: "(\w+)", .*, constLabels: {(.*)}, variableLabels: {(.*)}}$`)
+	descLabelSyntax = regexp.MustCompile(`(\w+)(?:="[^"]*")?`)
 )
 
 // parseSeries reads a selector such as vectord_http_requests_total{code="500"}. It returns nil if
@@ -50,6 +54,49 @@ func parseSeries(text string) (*series, error) {
 		s.labels[label[1]] = label[2]
 	}
 	return s, nil
+}
+
+// checkSeries returns an error if a guard names a metric or a label that this server does not have.
+// Such a guard would never act.
+func (s *Set) checkSeries(f *Flag) error {
+	for i, selected := range f.series {
+		if selected == nil {
+			continue
+		}
+		labels := labelsOf(s.metrics, selected.name)
+		if labels == nil {
+			return vectord.Errorf(vectord.KindUnprocessable, "guards[%d].metric: this server has no metric %.80q", i, selected.name)
+		}
+		for label := range selected.labels {
+			if !labels[label] {
+				return vectord.Errorf(vectord.KindUnprocessable, "guards[%d].metric: %s has no label %.80q", i, selected.name, label)
+			}
+		}
+	}
+	return nil
+}
+
+// labelsOf returns the names of a metric's labels, or nil if there is no such metric. Unlike
+// Registry.Gather, it also finds counters that have not counted anything yet.
+func labelsOf(metrics *prometheus.Registry, name string) (labels map[string]bool) {
+	descs := make(chan *prometheus.Desc)
+	go func() {
+		defer close(descs)
+		metrics.Describe(descs)
+	}()
+	for desc := range descs {
+		parts := descSyntax.FindStringSubmatch(desc.String())
+		if parts == nil || parts[1] != name {
+			continue
+		}
+		if labels == nil {
+			labels = map[string]bool{}
+		}
+		for _, label := range descLabelSyntax.FindAllStringSubmatch(parts[2]+","+parts[3], -1) {
+			labels[label[1]] = true
+		}
+	}
+	return labels
 }
 
 func (s *series) matches(m *dto.Metric) bool {
@@ -128,9 +175,6 @@ type measured struct {
 
 // read returns new measurements for the guards whose next measurement is due.
 func (m *meter) read(flags []*Flag, now vectord.Timestamp) (due []measured, err error) {
-	if m.metrics == nil {
-		return nil, nil
-	}
 	var families []*dto.MetricFamily
 	last := map[guardKey]*reading{}
 	for _, flag := range flags {
@@ -185,9 +229,16 @@ func (k *Keeper) Measured(ctx context.Context, body []byte) error {
 	if err := json.Unmarshal(body, &due); err != nil {
 		return vectord.Errorf(vectord.KindInvalid, "malformed metrics: %v", err)
 	}
+	byFlag := map[string]map[outcomeKind]total{} // so that both sides of a comparison are stored together
 	for _, d := range due {
-		totals := map[outcomeKind]total{{d.Variant, d.Metric}: d.Total}
-		if err := k.reports.add(ctx, d.Flag, totals, k.record); err != nil && vectord.CodeOf(err) != vectord.CodeFlagNotFound {
+		if byFlag[d.Flag] == nil {
+			byFlag[d.Flag] = map[outcomeKind]total{}
+		}
+		kind := outcomeKind{d.Variant, d.Metric}
+		byFlag[d.Flag][kind] = byFlag[d.Flag][kind].plus(d.Total)
+	}
+	for flag, totals := range byFlag {
+		if err := k.reports.add(ctx, flag, totals, k.record); err != nil && vectord.CodeOf(err) != vectord.CodeFlagNotFound {
 			return err
 		}
 	}

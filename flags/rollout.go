@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/vectord/vectord"
 )
 
@@ -21,8 +19,7 @@ const (
 
 // RunOptions configure Keeper.Run.
 type RunOptions struct {
-	Leading func() bool         // reports whether this node leads
-	Metrics prometheus.Gatherer // of this node, for guards; nil: none
+	Leading func() bool // reports whether this node leads
 	// ToLeader passes a message to Keeper.Measured on the leader. It may be nil if there is only
 	// this node.
 	ToLeader func(ctx context.Context, message []byte) error
@@ -35,7 +32,7 @@ type RunOptions struct {
 func (k *Keeper) Run(ctx context.Context, o RunOptions) {
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
-	m, said := &meter{metrics: o.Metrics}, ""
+	m, said := &meter{metrics: k.metrics}, ""
 	for {
 		select {
 		case <-ticker.C:
@@ -90,30 +87,36 @@ func (k *Keeper) check(ctx context.Context, info *vectord.FlagInfo) error {
 		return nil
 	}
 	next := info.Step + 1
-	return k.changeSame(ctx, info, func(info *vectord.FlagInfo) vectord.FlagChange {
+	_, err := k.changeSame(ctx, info, func(info *vectord.FlagInfo) vectord.FlagChange {
 		info.Step, info.StepSince = next, now
 		return vectord.FlagChange{Action: vectord.FlagAdvanced,
 			Reason: fmt.Sprintf("%g percent get %q%s", info.Flag.Rollout.Steps[next].Percent, info.Flag.Rollout.Variant, numbers)}
 	})
+	return err
 }
 
 func (k *Keeper) returnTo(ctx context.Context, info *vectord.FlagInfo, variant, reason string) error {
-	return k.changeSame(ctx, info, func(info *vectord.FlagInfo) vectord.FlagChange {
+	changed, err := k.changeSame(ctx, info, func(info *vectord.FlagInfo) vectord.FlagChange {
 		info.Returned = variant
 		return vectord.FlagChange{Action: vectord.FlagReturned, Reason: reason}
 	})
+	if changed {
+		k.log.Warn("a guard has rolled back a flag", "flag", info.Name, "returned_to", variant, "reason", reason)
+	}
+	return err
 }
 
 // changeSame applies a change by the server to a flag. If the flag was changed since info was read,
 // changeSame does nothing, and the next check decides again.
-func (k *Keeper) changeSame(ctx context.Context, info *vectord.FlagInfo, edit func(*vectord.FlagInfo) vectord.FlagChange) error {
-	_, err := k.change(ctx, info.Name, &info.Revision, func(old *vectord.FlagInfo) (*vectord.FlagInfo, vectord.FlagChange, error) {
+func (k *Keeper) changeSame(ctx context.Context, info *vectord.FlagInfo,
+	edit func(*vectord.FlagInfo) vectord.FlagChange) (changed bool, err error) {
+	_, err = k.change(ctx, info.Name, &info.Revision, func(old *vectord.FlagInfo) (*vectord.FlagInfo, vectord.FlagChange, error) {
 		change := edit(old)
 		change.By = byServer
 		return old, change, nil
 	})
 	if vectord.CodeOf(err) == vectord.CodeVersionConflict {
-		return nil
+		return false, nil
 	}
-	return err
+	return err == nil, err
 }

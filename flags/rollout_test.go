@@ -3,6 +3,7 @@ package flags_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -19,12 +20,12 @@ import (
 // running runs f in virtual time, which the store follows, with a keeper that leads.
 func running(t *testing.T, f func(t *testing.T, k *flags.Keeper, registry *prometheus.Registry)) {
 	synctest.Test(t, func(t *testing.T) {
-		k, store := flagstest.New()
 		start, registry := time.Now(), prometheus.NewRegistry()
+		k, store := flagstest.Of(flags.NewSet(slog.New(slog.DiscardHandler), registry))
 		store.SetClock(func() vectord.Timestamp { return vectord.Timestamp(time.Since(start).Milliseconds()) })
 		ctx, cancel := context.WithCancel(t.Context())
 		var keeping sync.WaitGroup
-		keeping.Go(func() { k.Run(ctx, flags.RunOptions{Leading: func() bool { return true }, Metrics: registry}) })
+		keeping.Go(func() { k.Run(ctx, flags.RunOptions{Leading: func() bool { return true }}) })
 		f(t, k, registry)
 		cancel()
 		keeping.Wait()
@@ -345,11 +346,53 @@ func TestGuardsOfOwnMetrics(t *testing.T) {
 		r.MustRegister(h)
 		return func() { h.Observe(2.5) }
 	})
-	f(`vectord_waiting`, "step 0 off", func(r *prometheus.Registry) func() {
-		g := prometheus.NewGauge(prometheus.GaugeOpts{Name: "vectord_waiting"})
+	f(`vectord_l0_waiting`, "step 0 off", func(r *prometheus.Registry) func() {
+		g := prometheus.NewGauge(prometheus.GaugeOpts{Name: "vectord_l0_waiting"})
 		r.MustRegister(g)
 		return func() { g.Set(3) }
 	})
+}
+
+func TestGuardsOfUnknownMetrics(t *testing.T) {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(prometheus.NewCounterVec(
+		prometheus.CounterOpts{Name: "vectord_requests_total", ConstLabels: prometheus.Labels{"team": "a"}}, []string{"code", "route"}))
+	k, _ := flagstest.Of(flags.NewSet(slog.New(slog.DiscardHandler), registry))
+	f := func(metric, want string) {
+		t.Helper()
+		flag := flagOf(t, guarded)
+		flag.Guards[0].Metric = metric
+		_, err := k.Put(t.Context(), "f", flag, "ann", nil)
+		if got := fmt.Sprint(err); !strings.Contains(got, want) || err != nil && vectord.KindOf(err) != vectord.KindUnprocessable {
+			t.Errorf("%s: got %s, want %s", metric, got, want)
+		}
+	}
+	f(`vectord_requests_total{route="/",team=""}`, "<nil>")
+	f(`vectord_request_total`, `no metric "vectord_request_total"`)
+	f(`vectord_requests_total{a="500"}`, `no label "a"`)
+}
+
+func TestOperatorsSeeRollbacks(t *testing.T) {
+	var log strings.Builder
+	registry := prometheus.NewRegistry()
+	k, store := flagstest.Of(flags.NewSet(slog.New(slog.NewTextHandler(&log, nil)), registry))
+	f := func(want int) {
+		t.Helper()
+		if families, err := registry.Gather(); len(families) != want || err != nil {
+			t.Errorf("got %v, %v, want %d metrics", families, err, want)
+		}
+	}
+	put(t, k, "f", guarded)
+	report(t, k, "on", 1, 10)
+	f(0)
+	store.SetTime(62_000)
+	report(t, k, "on", 1, 1)
+	f(1)
+	if !strings.Contains(log.String(), `flag=f returned_to=off reason="errors was 1 `) {
+		t.Errorf("the log is %q", &log)
+	}
+	put(t, k, "f", strings.Replace(guarded, `{`, `{"round": 1, `, 1))
+	f(0)
 }
 
 // TestGuardOfAnotherMetric replaces the metric of a guard. The old counter must not be compared

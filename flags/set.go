@@ -1,10 +1,12 @@
 package flags
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/tidwall/btree"
 
 	"github.com/vectord/vectord"
@@ -12,8 +14,9 @@ import (
 
 // Set holds the flags of a node. Any goroutine may call its methods.
 type Set struct {
-	log *slog.Logger
-	own ownOutcomes
+	log     *slog.Logger
+	metrics *prometheus.Registry // of this node
+	own     ownOutcomes
 
 	mu      sync.RWMutex // guards the fields below
 	flags   btree.Map[string, *Flag]
@@ -21,8 +24,13 @@ type Set struct {
 	next    chan struct{} // closed at the next change
 }
 
-// NewSet returns an empty set.
-func NewSet(log *slog.Logger) *Set { return &Set{log: log, next: make(chan struct{})} }
+// NewSet returns an empty set. Guards can watch the metrics in the registry, and the set adds its
+// own. nil: there are no other metrics.
+func NewSet(log *slog.Logger, metrics *prometheus.Registry) *Set {
+	s := &Set{log: log, metrics: cmp.Or(metrics, prometheus.NewRegistry()), next: make(chan struct{})}
+	s.metrics.MustRegister(collector{s})
+	return s
+}
 
 // Follow applies a change from the log to the set. The value is nil if the key was removed. Follow
 // keeps no reference to the value. Keys that do not belong to flags are ignored. A flag that cannot

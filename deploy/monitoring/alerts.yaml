@@ -177,3 +177,11 @@ groups:
         annotations:
           summary: 'The webhook of queue {{ $labels.queue }} has not accepted a message for {{ $value | humanizeDuration }}'
           runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordwebhookfails
+
+      # Did a change go wrong?
+      - alert: VectordFlagRolledBack
+        expr: max without (instance, pod) (vectord_flag_rolled_back) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'A guard has rolled back the feature flag {{ $labels.flag }}'
+          runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordflagrolledback

@@ -333,6 +333,20 @@ tests:
             exp_annotations:
               summary: '15 leases ended within 15 minutes because agents did not extend them'
               runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordleasesexpire
+  - name: VectordFlagRolledBack (ranking has got its next round)
+    interval: 1m
+    input_series:
+      - {series: 'vectord_flag_rolled_back{instance="n1", flag="writer"}', values: '1x20'}
+      - {series: 'vectord_flag_rolled_back{instance="n2", flag="writer"}', values: '1x20'}
+      - {series: 'vectord_flag_rolled_back{instance="n1", flag="ranking"}', values: '1x10 stale'}
+    alert_rule_test:
+      - alertname: VectordFlagRolledBack
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {flag: writer, severity: warning}
+            exp_annotations:
+              summary: 'A guard has rolled back the feature flag writer'
+              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordflagrolledback
   - name: VectordWebhookFails (the receiver of mails is slow; n2 does not lead, so it sends nothing)
     interval: 1m
     input_series:

@@ -119,7 +119,7 @@ func (n *Node) open(c *Config) (err error) {
 		return err
 	}
 	n.process = engine.NewProcess(c.MemoryLimit, metrics)
-	set := flags.NewSet(c.Logger)
+	set := flags.NewSet(c.Logger, c.Metrics)
 	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
 	tasks := scheduler.Options{Embed: forRouting(models), Test: payload.TestOf, Logger: c.Logger, Flag: tagFlags(set),
 		Attempted: set.Attempted}
@@ -148,7 +148,7 @@ func (n *Node) open(c *Config) (err error) {
 			return err
 		}
 	}
-	n.startChecks(c.Metrics)
+	n.startChecks()
 	if n.replica.Tasks == nil {
 		return nil
 	}
@@ -216,14 +216,11 @@ func tagFlags(set *flags.Set) func(name string) scheduler.TagFlag {
 }
 
 // startChecks starts the goroutines that advance rollouts, submit scheduled tasks and send the
-// messages of webhooks. They work only while this node leads. metrics may be nil.
-func (n *Node) startChecks(metrics *prometheus.Registry) {
+// messages of webhooks. They work only while this node leads.
+func (n *Node) startChecks() {
 	o := flags.RunOptions{Leading: func() bool { return true }}
 	if n.cluster != nil {
 		o.Leading, o.ToLeader = n.cluster.group.Leading, n.cluster.toFlags
-	}
-	if metrics != nil {
-		o.Metrics = metrics
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

@@ -221,6 +221,8 @@ func TestAlerts(t *testing.T) {
 		{"/queues/q/webhook", object{"url": receiver, "secrets": []string{"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"}}},
 		{"/agents/a", object{"queues": []string{"q"}, "capacity": 10}},
 		{"/collections/crash", object{"vectors": object{"size": 1, "distance": "Dot"}}},
+		{"/flags/f", object{"variants": object{"old": 1, "new": 2}, "default_variant": "new",
+			"guards": []object{{"metric": "vectord_build_info", "max": 0, "window_seconds": 5, "return_to": "old"}}}},
 	} {
 		if err := a.call(t.Context(), "PUT", create.path, create.body, nil); err != nil {
 			t.Fatal(err)
@@ -257,6 +259,7 @@ func TestAlerts(t *testing.T) {
 	m.waitForAlert("VectordNodesRefused")
 	m.waitForAlert("VectordTasksWait")
 	m.waitForAlert("VectordWebhookFails")
+	m.waitForAlert("VectordFlagRolledBack")
 	m.waitForAlert("VectordInternalErrors")
 	m.waitForAlert("VectordSlowWrites")
 	m.waitForAlert("VectordLogNotTrimmed")
