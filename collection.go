@@ -263,6 +263,9 @@ type CollectionInfo struct {
 	Config         CollectionConfig
 	Recall         map[string]RecallState // by name of the dense vectors
 	Fields         map[string]FieldInfo   // payload indexes by field; may be nil
+	// IndexBytes is the memory of the indexes by name of the vectors, for MetricSearchMemory. A name
+	// is missing while its graph is being replaced. Clients do not get this field.
+	IndexBytes map[string]int64
 }
 
 // RecallTolerance is how far the measured recall may be below its target without a warning. A

@@ -137,10 +137,15 @@ type SearchTuning struct {
 
 // The metrics that the server reports for searches that name a flag.
 const (
-	MetricSearchSeconds = "search_seconds" // how long the search took
-	// MetricSearchMisses is the share of the nearest points that the search did not find. The server
-	// measures it for one of 100 searches, with the settings that the search itself has.
+	MetricSearchSeconds  = "search_seconds"  // how long a successful search took
+	MetricSearchFailures = "search_failures" // 1 if the search has failed, otherwise 0
+	// MetricSearchMisses is the share of the nearest points that the search did not find. For some of
+	// the searches, the server finds these points by an exact search of the vectors that the request
+	// names, whichever vectors the variant has chosen.
 	MetricSearchMisses = "search_misses"
+	// MetricSearchMemory is the memory of the index that the search has used, in bytes for each point
+	// of the collection. The server measures it for some of the searches.
+	MetricSearchMemory = "search_bytes_per_point"
 )
 
 // FlagInfo is a flag as the server keeps it.

@@ -3,6 +3,7 @@ package flags
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/vectord/vectord"
 )
@@ -30,9 +31,16 @@ func (s *Set) Tuning(flag string, subject uint64) (t vectord.SearchTuning, varia
 	return t, answer.Variant
 }
 
+// Watches reports whether an active guard of a flag has the given metric.
+func (s *Set) Watches(flag, metric string) bool {
+	f := s.Get(flag)
+	return f != nil && guarded(&f.Info) &&
+		slices.ContainsFunc(f.Info.Flag.Guards, func(g vectord.FlagGuard) bool { return g.Metric == metric })
+}
+
 // Searched counts an outcome of a search for the guards of a flag. It does not block.
 func (s *Set) Searched(flag, variant, metric string, value float64) {
-	if f := s.Get(flag); f != nil && guarded(&f.Info) {
+	if s.Watches(flag, metric) {
 		s.own.count(flag, outcomeKind{variant, metric}, value)
 	}
 }

@@ -28,6 +28,7 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []vector
 			searches[i], err = db.NewSearch(ctx, col, &queries[i])
 		}
 		if err != nil {
+			trials[i].failed(err)
 			return nil, shard.OfQuery(i, err)
 		}
 	}
@@ -53,12 +54,16 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []vector
 		return s.SearchTogether(ctx, direct)
 	})
 	if err != nil {
+		for i := range trials {
+			trials[i].failed(err)
+		}
 		return nil, err
 	}
 	answers := make([][]vectord.Hit, len(searches))
 	for i, s := range searches {
 		if !s.direct() {
 			if answers[i], err = s.answer(ctx); err != nil {
+				trials[i].failed(err)
 				return nil, shard.OfQuery(i, err)
 			}
 			continue

@@ -17,9 +17,14 @@ func (db *Reader) SearchGroups(ctx context.Context, name string, of vectord.Grou
 	if err != nil {
 		return nil, err
 	}
-	// This only applies settings. The time is not recorded, because groups take longer than other
-	// searches.
-	db.try(col, &of.Query)
+	// Only failures are recorded, because groups take longer than other searches, and have other hits.
+	t := db.try(col, &of.Query)
+	groups, err := db.searchGroups(ctx, col, of)
+	t.ended(err)
+	return groups, err
+}
+
+func (db *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of vectord.Groups) ([]vectord.Group, error) {
 	g, err := ranking.NewGroups(&of)
 	if err != nil {
 		return nil, err

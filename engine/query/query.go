@@ -52,11 +52,13 @@ func (db *Reader) Search(ctx context.Context, name string, q vectord.Query) ([]v
 	}
 	t := db.try(col, &q)
 	s, err := db.NewSearch(ctx, col, &q)
-	if err != nil {
-		return nil, err
-	}
-	hits, err := s.run(ctx)
+	var hits []vectord.Hit
 	if err == nil {
+		hits, err = s.run(ctx)
+	}
+	if err != nil {
+		t.failed(err)
+	} else {
 		t.done(s, hits, 1)
 	}
 	return hits, err

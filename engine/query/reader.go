@@ -9,6 +9,7 @@ package query
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/vectord/vectord/engine/catalog"
 	"github.com/vectord/vectord/engine/shard"
@@ -39,5 +40,7 @@ type Reader struct {
 	Background func(task func(ctx context.Context))
 
 	Searching atomic.Int64 // number of running searches
-	comparing atomic.Bool  // true while a search is being compared with an exact search; see trial
+
+	inspecting atomic.Bool               // true while a search is being inspected; see trial.inspect
+	rested     atomic.Pointer[time.Time] // when the next inspection is due; nil: now
 }

@@ -275,7 +275,11 @@ func (s Shards) AddInfo(ctx context.Context, info *vectord.CollectionInfo) error
 			info.Fields[name] = field
 		}
 	}
+	info.IndexBytes = map[string]int64{}
 	for _, spec := range s.Collection.Specs {
+		if bytes, ok := indexBytes(infos, spec.Name); ok {
+			info.IndexBytes[spec.Name] = bytes
+		}
 		if spec.Kind != vectord.DenseVector {
 			continue
 		}
@@ -289,6 +293,18 @@ func (s Shards) AddInfo(ctx context.Context, info *vectord.CollectionInfo) error
 		info.Recall[spec.Name] = recall.Merge(states)
 	}
 	return nil
+}
+
+// indexBytes returns the memory of the indexes of a vector name, if all shards know theirs.
+func indexBytes(infos []vectord.CollectionInfo, name string) (sum int64, ok bool) {
+	for i := range infos {
+		bytes, ok := infos[i].IndexBytes[name]
+		if !ok {
+			return 0, false
+		}
+		sum += bytes
+	}
+	return sum, true
 }
 
 // worse reports whether status a is more important to report than b: problems first, then waiting

@@ -3,9 +3,11 @@ package query
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/zeebo/xxh3"
@@ -29,36 +31,42 @@ type Flags interface {
 	// Enabled reports whether an optimization is on, and the variant of the flag that says so; "": no
 	// flag says it.
 	Enabled(flag, collection string, subject uint64) (on bool, variant string)
+	// Watches reports whether an active guard of a flag has the given metric.
+	Watches(flag, metric string) bool
 	// Searched records the value of a metric for a search with a variant.
 	Searched(flag, variant, metric string, value float64)
 }
 
-// A search with a flag is compared with an exact search with the probability 1/comparedEvery.
-const comparedEvery = 100
+// Some metrics cost more than the search itself, so they are measured in the background, for one
+// search at a time. A search is inspected in this way with the probability 1/inspectedEvery. It is
+// also inspected if the previous inspection ended inspectionRest times its own duration ago. So
+// guards get their outcomes from few searches too, for a twentieth of a core.
+const (
+	inspectedEvery = 100
+	inspectionRest = 20
+)
 
 // trial measures a search for the flags that have a say in it.
 type trial struct {
-	db      *Reader
-	begin   time.Time
-	chosen  []choice       // for the settings of the search
-	example *vectord.Query // the exact search to compare with; nil: none
+	db     *Reader
+	col    *catalog.Collection
+	begin  time.Time
+	chosen []choice       // for the settings of the search
+	asked  *vectord.Query // the query with its own settings; nil if it names no flag
 }
 
-type choice struct{ flag, variant string }
+type choice struct {
+	flag, variant string
+	using         string // the vectors that the search compares; not set for the server's own flags
+}
 
 // The method try changes the settings of a query and its prefetches to the ones that their flags
 // choose.
 func (db *Reader) try(col *catalog.Collection, q *vectord.Query) trial {
-	t := trial{db: db, begin: time.Now()}
-	if db.Flags == nil || !hasFlag(q) {
-		return t
-	}
-	if q.Params.Flag != "" && rand.IntN(comparedEvery) == 0 {
-		t.example = exactly(q)
-	}
-	t.choose(col, q)
-	if len(t.chosen) == 0 {
-		t.example = nil
+	t := trial{db: db, col: col, begin: time.Now()}
+	if db.Flags != nil && hasFlag(q) {
+		t.asked = new(*q)
+		t.choose(q)
 	}
 	return t
 }
@@ -81,7 +89,7 @@ func (db *Reader) without(col *catalog.Collection, q *vectord.Query) (w shard.Wi
 		on, variant := db.Flags.Enabled(own.flag, col.Name, subjectOf(q))
 		*own.off = !on
 		if variant != "" && own.matters {
-			chosen = append(chosen, choice{own.flag, variant})
+			chosen = append(chosen, choice{flag: own.flag, variant: variant})
 		}
 	}
 	return w, chosen
@@ -96,21 +104,21 @@ func hasFlag(q *vectord.Query) bool {
 	return q.Params.Flag != ""
 }
 
-func (t *trial) choose(col *catalog.Collection, q *vectord.Query) {
+func (t *trial) choose(q *vectord.Query) {
 	flag := q.Params.Flag
 	q.Params.Flag = ""
 	if flag != "" {
 		tuning, variant := t.db.Flags.Tuning(flag, subjectOf(q))
-		if variant != "" {
-			t.chosen = append(t.chosen, choice{flag, variant})
-		}
 		if tuning.HNSWEf >= 1 && tuning.HNSWEf <= vectord.MaxEf {
 			q.Params.HNSWEf = tuning.HNSWEf
 		}
 		if tuning.Using != nil {
-			if _, err := col.Spec(*tuning.Using); err == nil {
+			if _, err := t.col.Spec(*tuning.Using); err == nil {
 				q.Using = *tuning.Using
 			}
+		}
+		if variant != "" {
+			t.chosen = append(t.chosen, choice{flag, variant, q.Using})
 		}
 	}
 	if len(q.Prefetch) == 0 {
@@ -118,7 +126,7 @@ func (t *trial) choose(col *catalog.Collection, q *vectord.Query) {
 	}
 	q.Prefetch = slices.Clone(q.Prefetch) // do not modify the caller's query
 	for i := range q.Prefetch {
-		t.choose(col, &q.Prefetch[i])
+		t.choose(&q.Prefetch[i])
 	}
 }
 
@@ -148,44 +156,122 @@ func subjectOf(q *vectord.Query) uint64 {
 // prevent a comparison between its results and those of the copy. The copy shares no memory with q,
 // because the caller may reuse that memory.
 func exactly(q *vectord.Query) *vectord.Query {
-	if q.Nearest == nil || q.Nearest.Vector.Kind != vectord.DenseVector || q.MMR != nil || q.Filter != nil || q.Offset > 0 ||
-		q.ScoreThreshold != nil || q.Lookup != nil || len(q.Prefetch) > 0 || q.Shard != nil {
+	if q.Nearest == nil || q.MMR != nil || q.Filter != nil || q.Offset > 0 || q.ScoreThreshold != nil || q.Lookup != nil ||
+		len(q.Prefetch) > 0 || q.Shard != nil {
 		return nil
 	}
-	example := *q.Nearest
-	example.Vector.Values = slices.Clone(example.Vector.Values)
-	return &vectord.Query{Nearest: &example, Using: q.Using, Limit: q.Limit, Params: vectord.SearchParams{Exact: true}}
+	example := vectord.Example{Vector: q.Nearest.Vector.Clone()}
+	if q.Nearest.ID != nil {
+		example.ID = new(*q.Nearest.ID)
+	}
+	if text := example.Vector.Text; text != nil {
+		example.Vector.Text = &vectord.Document{Text: strings.Clone(text.Text), Model: strings.Clone(text.Model),
+			Options: slices.Clone(text.Options)}
+	}
+	return &vectord.Query{Nearest: &example, Using: strings.Clone(q.Using), Limit: q.Limit, Params: vectord.SearchParams{Exact: true}}
 }
 
-// done records the metrics of a finished search. The last parameter is the number of searches in
-// the same batch.
+// done records the metrics of a search that has succeeded. The last parameter is the number of
+// searches in the same batch.
 func (t *trial) done(s *Search, hits []vectord.Hit, searches int) {
 	seconds := time.Since(t.begin).Seconds() / float64(searches)
-	for _, chosen := range [][]choice{t.chosen, s.own} {
-		for _, c := range chosen {
-			t.db.Flags.Searched(c.flag, c.variant, vectord.MetricSearchSeconds, seconds)
-		}
+	t.record(t.chosen, vectord.MetricSearchSeconds, seconds)
+	t.record(s.own, vectord.MetricSearchSeconds, seconds)
+	t.ended(nil)
+	t.inspect(hits)
+}
+
+// failed records the metrics of a search that has failed, and so has missed all points.
+func (t *trial) failed(err error) {
+	if t.ended(err) {
+		t.inspect(nil)
 	}
-	if t.example == nil || !t.db.comparing.CompareAndSwap(false, true) {
+}
+
+// ended records whether a search has failed. It ignores errors for which the settings cannot be the
+// reason, and then returns false.
+func (t *trial) ended(err error) (recorded bool) {
+	switch {
+	case err == nil:
+		t.record(t.chosen, vectord.MetricSearchFailures, 0)
+	case errors.Is(err, context.Canceled), vectord.KindOf(err) == vectord.KindOverloaded,
+		vectord.CodeOf(err) == vectord.CodeShardReplaced:
+		return false
+	default:
+		t.record(t.chosen, vectord.MetricSearchFailures, 1)
+	}
+	return true
+}
+
+func (t *trial) record(chosen []choice, metric string, value float64) {
+	for _, c := range chosen {
+		t.db.Flags.Searched(c.flag, c.variant, metric, value)
+	}
+}
+
+// inspect measures the expensive metrics of a search, if guards need them and it is the search's
+// turn.
+func (t *trial) inspect(hits []vectord.Hit) {
+	if len(t.chosen) == 0 {
 		return
 	}
-	found := make(map[vectord.PointID]bool, len(hits))
-	for i := range hits {
-		found[hits[i].ID] = true
+	db, col := t.db, t.col
+	if rested := db.rested.Load(); rested != nil && time.Now().Before(*rested) && rand.IntN(inspectedEvery) != 0 {
+		return
 	}
-	t.db.Background(func(ctx context.Context) {
-		defer t.db.comparing.Store(false)
-		exact, err := t.db.searchIn(ctx, s.Collection, t.example)
-		if err != nil || len(exact) == 0 {
-			return // the collection was changed or deleted, or the server is busy or stops
+	var exact *vectord.Query
+	if db.Flags.Watches(t.chosen[0].flag, vectord.MetricSearchMisses) {
+		exact = exactly(t.asked) // without prefetches, there is only one choice
+	}
+	watched := func(c choice) bool { return db.Flags.Watches(c.flag, vectord.MetricSearchMemory) }
+	memory := slices.ContainsFunc(t.chosen, watched)
+	if exact == nil && !memory || !db.inspecting.CompareAndSwap(false, true) {
+		return
+	}
+	chosen := make([]choice, len(t.chosen)) // the caller may reuse the memory of the query
+	for i, c := range t.chosen {
+		chosen[i] = choice{strings.Clone(c.flag), c.variant, strings.Clone(c.using)}
+	}
+	found := IdsIn([][]vectord.Hit{hits})
+	db.Background(func(ctx context.Context) {
+		defer db.inspecting.Store(false)
+		begin := time.Now()
+		if exact != nil {
+			db.measureMisses(ctx, col, chosen[0], exact, found)
 		}
-		missed := 0
-		for i := range exact {
-			if !found[exact[i].ID] {
-				missed++
-			}
+		if memory {
+			db.measureMemory(ctx, col, chosen)
 		}
-		t.db.Flags.Searched(t.chosen[0].flag, t.chosen[0].variant, vectord.MetricSearchMisses,
-			float64(missed)/float64(len(exact)))
+		db.rested.Store(new(time.Now().Add(inspectionRest * time.Since(begin))))
 	})
+}
+
+// measureMisses records the share of an exact search's hits that are not among the sorted ids.
+func (db *Reader) measureMisses(ctx context.Context, col *catalog.Collection, c choice, exact *vectord.Query,
+	found []vectord.PointID) {
+	nearest, err := db.searchIn(ctx, col, exact)
+	if err != nil || len(nearest) == 0 {
+		return // the query is wrong with its own settings too, there is nothing to find, or the server is busy
+	}
+	missed := 0
+	for i := range nearest {
+		if _, ok := slices.BinarySearchFunc(found, nearest[i].ID, vectord.PointID.Compare); !ok {
+			missed++
+		}
+	}
+	db.Flags.Searched(c.flag, c.variant, vectord.MetricSearchMisses, float64(missed)/float64(len(nearest)))
+}
+
+// measureMemory records the memory of the indexes that a search has used. It divides by the number
+// of points, so that a collection that grows does not look worse.
+func (db *Reader) measureMemory(ctx context.Context, col *catalog.Collection, chosen []choice) {
+	var info vectord.CollectionInfo
+	if err := db.Of(col).AddInfo(ctx, &info); err != nil || info.Points == 0 {
+		return
+	}
+	for _, c := range chosen {
+		if bytes, ok := info.IndexBytes[c.using]; ok {
+			db.Flags.Searched(c.flag, c.variant, vectord.MetricSearchMemory, float64(bytes)/float64(info.Points))
+		}
+	}
 }

@@ -177,11 +177,14 @@ func (s *Shard) Info(_ context.Context, r *Request) (vectord.CollectionInfo, err
 	points, expired := s.live(r.Now)
 	info := vectord.CollectionInfo{Status: vectord.StatusGreen, Points: points,
 		PayloadBytes: max(s.payload.Load(), 0), Fields: map[string]vectord.FieldInfo{},
-		Recall: map[string]vectord.RecallState{}}
+		Recall: map[string]vectord.RecallState{}, IndexBytes: map[string]int64{}}
 	for _, d := range r.Schema.Fields {
 		info.Fields[d.Name] = vectord.FieldInfo{Points: s.Fields.Points(d.Number, expired)}
 	}
 	for _, spec := range r.Schema.Specs {
+		if bytes, ok := s.indexBytes(spec.Number); ok {
+			info.IndexBytes[spec.Name] = bytes
+		}
 		if spec.Kind != vectord.DenseVector {
 			continue
 		}

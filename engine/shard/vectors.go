@@ -62,6 +62,20 @@ func (s *Shard) VectorsOf(number uint16) *Vectors {
 	return nil
 }
 
+// indexBytes returns the memory of the index of the vectors with the given number. ok is false if
+// their name was dropped, or while they have two graphs.
+func (s *Shard) indexBytes(number uint16) (bytes int64, ok bool) {
+	switch v := s.VectorsOf(number); {
+	case v == nil:
+		return 0, false
+	case v.sparse != nil:
+		return v.sparse.MemoryBytes(), true
+	default:
+		fresh, graphs := v.Dense.MemoryBytes()
+		return fresh + graphs, !v.Dense.Status().Rebuilding
+	}
+}
+
 // Indexes returns the indexes of dense vectors and multivectors.
 func (s *Shard) Indexes() []*vectors.Index {
 	var all []*vectors.Index

@@ -2,7 +2,10 @@ package node
 
 import (
 	"encoding/json"
+	"fmt"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/vectord/vectord"
@@ -252,5 +255,81 @@ func TestTuneSearches(t *testing.T) {
 		if got := ask(7); got != vectord.NumberID(7) {
 			t.Errorf("after the return, the nearest to 7 is %v", got)
 		}
+	})
+}
+
+// TestGuardsOfSearches gives half of a few hundred searches a variant that is bad in some way. Each
+// guard must notice that, in ordinary and in placed collections.
+func TestGuardsOfSearches(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		n := leaderOf(t, newTestCluster(t, 1)).get()
+		const size = 256 // of a built-in model
+		op := vectord.Operation{Kind: vectord.OpUpsert}
+		text := func(i int) vectord.Vector {
+			return vectord.Vector{Kind: vectord.TextVector, Text: &vectord.Document{Text: fmt.Sprint("invoice ", i)}}
+		}
+		for i := range 20 {
+			op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(i)), Vectors: vectord.Vectors{
+				{Vector: text(i)}, {Name: "same", Vector: text(i)}, {Name: "large", Vector: vectord.Dense(slices.Repeat([]float32{1}, 32*size))}}})
+		}
+		for _, name := range []string{"ordinary", "placed"} {
+			config := vectord.DefaultCollectionConfig(size, vectord.Euclid)
+			for name, size := range map[string]int{"same": size, "empty": size, "large": 32 * size} {
+				config.Params.Vectors[name] = vectord.VectorParams{Size: size, Distance: vectord.Euclid}
+			}
+			config.Params.Placed, config.Params.ShardNumber = name == "placed", 2
+			if err := n.Engine().CreateCollection(t.Context(), name, config); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := n.Engine().Write(t.Context(), name, []vectord.Operation{op}, vectord.WriteOptions{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		// The searches may fail, so their errors are ignored.
+		dense := func(collection string, q vectord.Query, i int) {
+			q.Nearest = vectord.Near(slices.Repeat([]float32{float32(i)}, size))
+			_, _ = n.Engine().Search(t.Context(), collection, q)
+		}
+		byText := func(collection string, q vectord.Query, i int) {
+			q.Nearest = &vectord.Example{Vector: text(i)}
+			_, _ = n.Engine().Search(t.Context(), collection, q)
+		}
+		byID := func(collection string, q vectord.Query, i int) {
+			q.Nearest = vectord.NearPoint(op.Points[i%len(op.Points)].ID)
+			_, _ = n.Engine().Search(t.Context(), collection, q)
+		}
+		batch := func(collection string, q vectord.Query, i int) {
+			q.Nearest = vectord.Near(slices.Repeat([]float32{float32(i)}, size))
+			_, _ = n.Engine().SearchBatch(t.Context(), collection, []vectord.Query{q})
+		}
+		groups := func(collection string, q vectord.Query, i int) {
+			q.Nearest = vectord.Near(slices.Repeat([]float32{float32(i)}, size))
+			_, _ = n.Engine().SearchGroups(t.Context(), collection, vectord.Groups{Query: q, By: "a", Size: 1})
+		}
+		f := func(collection string, search func(string, vectord.Query, int), using, metric, want string) {
+			t.Helper()
+			name := fmt.Sprint("flag-", len(n.Flags().All()))
+			putFlag(t, n, name, `{"variants": {"old": {}, "new": {"using": "`+using+`"}}, "default_variant": "old",
+				"split": [{"variant": "new", "percent": 50}],
+				"guards": [{"metric": "`+metric+`", "max": 0, "min_outcomes": 20, "baseline": "old", "return_to": "old"}]}`)
+			for i := range 100 {
+				search(collection, vectord.Query{Limit: 3, Params: vectord.SearchParams{Flag: name}}, i)
+				synctest.Wait()
+			}
+			time.Sleep(2 * time.Second)
+			if info, err := n.Flags().Info(name); err != nil || info.Returned != want {
+				t.Errorf("%s, %s with %s: returned to %q, %v", collection, metric, using, info.Returned, err)
+			}
+		}
+		for _, collection := range []string{"ordinary", "placed"} {
+			f(collection, byText, "empty", vectord.MetricSearchMisses, "old")
+			f(collection, dense, "large", vectord.MetricSearchMisses, "old")
+			f(collection, byID, "large", vectord.MetricSearchMemory, "old")
+		}
+		f("ordinary", dense, "large", vectord.MetricSearchFailures, "old")
+		f("ordinary", batch, "large", vectord.MetricSearchFailures, "old")
+		f("ordinary", groups, "large", vectord.MetricSearchFailures, "old")
+		f("ordinary", byText, "same", vectord.MetricSearchMisses, "")
+		f("ordinary", byText, "same", vectord.MetricSearchMemory, "")
 	})
 }
