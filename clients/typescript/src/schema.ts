@@ -80,13 +80,15 @@ export type Flag = {
         max: number;
         /** Required without a baseline, and not allowed with one. */
         windowSeconds?: number;
-        /** Fewer outcomes decide nothing. */
+        /** With fewer outcomes, the guard and the rollout wait for more. */
         minOutcomes?: number;
         /** A variant. Its outcomes are compared with those of the others. */
         baseline?: string;
         /** The variant that all subjects get if the mean is higher. */
         returnTo: string;
     }[];
+    /** A higher number than before ends a rollback and starts the rollout again. */
+    round?: number;
 };
 export type FlagInfo = {
     name: string;

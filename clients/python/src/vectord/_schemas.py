@@ -196,7 +196,7 @@ class FlagGuard:
 
     min_outcomes: int | None = None
     """
-    Fewer outcomes decide nothing.
+    With fewer outcomes, the guard and the rollout wait for more.
     """
 
     baseline: str | None = None
@@ -340,6 +340,10 @@ class Flag:
     split: list[FlagShare] | None = None
     rollout: FlagRollout | None = None
     guards: list[FlagGuard] | None = None
+    round: int | None = None
+    """
+    A higher number than before ends a rollback and starts the rollout again.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)

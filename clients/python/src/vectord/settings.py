@@ -21,7 +21,7 @@ class FlagGuard(TypedDict):
 
     min_outcomes: NotRequired[int]
     """
-    Fewer outcomes decide nothing.
+    With fewer outcomes, the guard and the rollout wait for more.
     """
 
     baseline: NotRequired[str]
@@ -167,3 +167,7 @@ class FlagSettings(TypedDict):
     split: NotRequired[list[FlagShare]]
     rollout: NotRequired[FlagRollout]
     guards: NotRequired[list[FlagGuard]]
+    round: NotRequired[int]
+    """
+    A higher number than before ends a rollback and starts the rollout again.
+    """
