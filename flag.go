@@ -69,9 +69,9 @@ type Flag struct {
 	Split          []FlagShare                `json:"split,omitempty"`
 	Rollout        *FlagRollout               `json:"rollout,omitempty"`
 	Guards         []FlagGuard                `json:"guards,omitempty"`
-	// Round ends a rollback and starts the rollout again if it is higher than that of the stored flag.
-	// No other change does, so the same flag may be put again and again. The stored flag keeps the
-	// highest Round.
+	// Round ends a rollback and starts the rollout again if it is higher than before. No other change
+	// ends a rollback, so the same flag may be put again and again. The stored flag keeps the highest
+	// Round.
 	Round int `json:"round,omitempty"`
 }
 
@@ -99,14 +99,14 @@ type FlagStep struct {
 	DurationSeconds int     `json:"duration_seconds,omitempty"`
 }
 
-// FlagGuard gives ReturnTo to all subjects if a metric gets too high with one of the other variants.
-// The metric is the mean of the outcomes that programs report during a window. The first window
-// begins with a step of the rollout. Each further window begins when the previous window ends. The
-// last window ends with the step. If a window has too few outcomes, they count for the next one.
+// FlagGuard gives ReturnTo to all subjects if a metric gets too high with any other variant. The
+// metric is the mean of the outcomes that programs report during a window. The first window begins
+// with a step of the rollout. Each further window begins when the previous window ends. The last
+// window ends with the step. If a window has too few outcomes, they count for the next one.
 //
-// With a Baseline, there are no windows. The guard compares the outcomes of the whole step with
-// those of the baseline, and acts as soon as chance cannot explain the difference. In a step of 100
-// percent, it uses the baseline's outcomes of the step before.
+// With a Baseline, there are no windows. The guard compares each variant with the baseline over the
+// whole step, and acts as soon as chance cannot explain the difference. In a step of 100 percent,
+// it uses the baseline's outcomes of the step before.
 type FlagGuard struct {
 	Metric        string  `json:"metric"`
 	Max           float64 `json:"max"` // with a Baseline: how much the mean may exceed the mean of the baseline

@@ -62,7 +62,7 @@ func (t *tally) keepBaselines(earlier []watch) {
 	}
 }
 
-// complete reports whether a block has enough outcomes to be tested.
+// complete reports whether a block is large enough for its test.
 func (w *window) complete(block int, guard *vectord.FlagGuard) bool {
 	return w.Blocks[block].Count >= max(blockSizes[block], needed(guard))
 }

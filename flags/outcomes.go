@@ -139,7 +139,7 @@ func (t *tally) verdict(info *vectord.FlagInfo, now vectord.Timestamp, stepEnded
 	return nil, ""
 }
 
-// describe puts outcomes of a variant into words, with those of the baseline if there is one.
+// describe puts outcomes of a variant into words, and adds the baseline if there is one.
 func (g *watch) describe(variant string, outcomes total) string {
 	text := fmt.Sprintf("%s was %.4g for %d outcomes", g.Metric, outcomes.mean(), outcomes.Count)
 	if variant != "" {

@@ -21,7 +21,7 @@ import (
 func running(t *testing.T, f func(t *testing.T, k *flags.Keeper, registry *prometheus.Registry)) {
 	synctest.Test(t, func(t *testing.T) {
 		start, registry := time.Now(), prometheus.NewRegistry()
-		k, store := flagstest.Of(flags.NewSet(slog.New(slog.DiscardHandler), registry))
+		k, store := flagstest.NewWith(flags.NewSet(slog.New(slog.DiscardHandler), registry))
 		store.SetClock(func() vectord.Timestamp { return vectord.Timestamp(time.Since(start).Milliseconds()) })
 		ctx, cancel := context.WithCancel(t.Context())
 		var keeping sync.WaitGroup
@@ -357,7 +357,7 @@ func TestGuardsOfUnknownMetrics(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(prometheus.NewCounterVec(
 		prometheus.CounterOpts{Name: "vectord_requests_total", ConstLabels: prometheus.Labels{"team": "a"}}, []string{"code", "route"}))
-	k, _ := flagstest.Of(flags.NewSet(slog.New(slog.DiscardHandler), registry))
+	k, _ := flagstest.NewWith(flags.NewSet(slog.New(slog.DiscardHandler), registry))
 	f := func(metric, want string) {
 		t.Helper()
 		flag := flagOf(t, guarded)
@@ -375,7 +375,7 @@ func TestGuardsOfUnknownMetrics(t *testing.T) {
 func TestOperatorsSeeRollbacks(t *testing.T) {
 	var log strings.Builder
 	registry := prometheus.NewRegistry()
-	k, store := flagstest.Of(flags.NewSet(slog.New(slog.NewTextHandler(&log, nil)), registry))
+	k, store := flagstest.NewWith(flags.NewSet(slog.New(slog.NewTextHandler(&log, nil)), registry))
 	f := func(want int) {
 		t.Helper()
 		if families, err := registry.Gather(); len(families) != want || err != nil {

@@ -22,10 +22,10 @@ type Store struct {
 }
 
 // New returns a keeper without flags, and its store. The store's time is a second after the epoch.
-func New() (*flags.Keeper, *Store) { return Of(flags.NewSet(slog.New(slog.DiscardHandler), nil)) }
+func New() (*flags.Keeper, *Store) { return NewWith(flags.NewSet(slog.New(slog.DiscardHandler), nil)) }
 
-// Of is like New for a given set.
-func Of(set *flags.Set) (*flags.Keeper, *Store) {
+// NewWith is like New for a given set.
+func NewWith(set *flags.Set) (*flags.Keeper, *Store) {
 	store := &Store{set: set, states: map[string]vectord.State{}}
 	store.SetTime(1000)
 	return flags.NewKeeper(set, store), store

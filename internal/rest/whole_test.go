@@ -121,7 +121,7 @@ func TestEveryField(t *testing.T) {
 	var readInfo vectord.CollectionInfo
 	err = Unmarshal(body, &readInfo)
 	same(readInfo, info, err, "CollectionInfo.ShardPoints", "CollectionInfo.Placement", "CollectionInfo.Resharding", "CollectionInfo.VectorBytes",
-		"CollectionInfo.PayloadBytes", "CollectionInfo.IndexBytes", "CollectionInfo.Config.Params.Placed")
+		"CollectionInfo.PayloadBytes", "CollectionInfo.Config.Params.Placed", "CollectionInfo.IndexBytes")
 
 	hit := vectord.Hit{Record: vectord.Record{ID: vectord.NumberID(1), Payload: []byte(`{"a":1}`),
 		Vectors: vectord.Unnamed([]float32{1}), Order: &vectord.OrderValue{Int: 5}}, Score: 0.5}
