@@ -229,19 +229,19 @@ func randomEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
 	for len(l.entries) < n {
 		switch rng.IntN(50) {
 		case 0:
-			l.addCatalog(commands.KindDeleteCollection, deleteCollection{of()})
+			l.addCatalog(commands.KindDeleteCollection, deleteCollection{Name: of()})
 		case 1:
 			l.addCatalog(commands.KindCreateCollection, createCollection{Name: fmt.Sprint("c", rng.IntN(4)),
 				Config: vectord.DefaultCollectionConfig(3, vectord.Dot)})
 		case 2:
-			l.addCatalog(commands.KindUpdateAliases, updateAliases{[]vectord.AliasAction{
+			l.addCatalog(commands.KindUpdateAliases, updateAliases{Actions: []vectord.AliasAction{
 				{Create: &vectord.Alias{Name: fmt.Sprint("a", rng.IntN(3)), Collection: of()}}}})
 		case 3:
 			types := []vectord.FieldType{vectord.FieldInteger, vectord.FieldKeyword, vectord.FieldFloat}
 			l.addCatalog(commands.KindCreateField,
-				createField{of(), field(), vectord.FieldSchema{Type: types[rng.IntN(len(types))]}})
+				createField{Collection: of(), Name: field(), Schema: vectord.FieldSchema{Type: types[rng.IntN(len(types))]}})
 		case 4:
-			l.addCatalog(commands.KindDeleteField, deleteField{of(), field()})
+			l.addCatalog(commands.KindDeleteField, deleteField{Collection: of(), Name: field()})
 		case 5:
 			collection := 1 + rng.Uint32N(3)
 			shard := collection * (collection + 1) / 2 // the last shard of the collection
@@ -262,9 +262,9 @@ func randomEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
 			actions := []ReshardingAction{SealShards, SealShards, OpenShards, ReplaceShards, ReplaceShards, AbortCopies}
 			l.addCatalog(commands.KindStepReshard, stepResharding{"placed", 0, rng.Uint32N(4), actions[rng.IntN(len(actions))]})
 		case 16:
-			l.addCatalog(commands.KindCreateVectorName, createVectorName{of(), "s", vectord.NewVectors{Sparse: &vectord.SparseParams{}}})
+			l.addCatalog(commands.KindCreateVectorName, createVectorName{Collection: of(), Name: "s", Vectors: vectord.NewVectors{Sparse: &vectord.SparseParams{}}})
 		case 17:
-			l.addCatalog(commands.KindDeleteVectorName, deleteVectorName{of(), "s"})
+			l.addCatalog(commands.KindDeleteVectorName, deleteVectorName{Collection: of(), Name: "s"})
 		default:
 			// Each pair is a collection created above and one of its shards.
 			shards := [][2]uint32{{1, 1}, {2, 2}, {2, 3}, {3, 4}, {3, 5}, {3, 6}}

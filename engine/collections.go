@@ -194,21 +194,9 @@ func (db *DB) info(ctx context.Context, name string) (vectord.CollectionInfo, er
 	return info, err
 }
 
-type createCollection struct {
-	Name   string                   `json:"name"`
-	Config vectord.CollectionConfig `json:"config"`
-	Nodes  [][]uint64               `json:"nodes,omitempty"` // the nodes of each shard, if the collection is placed
-}
-
-type updateCollection struct {
-	Name   string                   `json:"name"`
-	Update vectord.CollectionUpdate `json:"update"`
-}
-
-type deleteCollection struct {
-	Name string `json:"name"`
-}
-
-type updateAliases struct {
-	Actions []vectord.AliasAction `json:"actions"`
-}
+type (
+	createCollection = commands.CreateCollection
+	updateCollection = commands.UpdateCollection
+	deleteCollection = commands.DeleteCollection
+	updateAliases    = commands.UpdateAliases
+)

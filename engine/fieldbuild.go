@@ -14,16 +14,10 @@ import (
 	"github.com/vectord/vectord/internal/requests"
 )
 
-type createField struct {
-	Collection string              `json:"collection"`
-	Name       string              `json:"name"`
-	Schema     vectord.FieldSchema `json:"schema"`
-}
-
-type deleteField struct {
-	Collection string `json:"collection"`
-	Name       string `json:"name"`
-}
+type (
+	createField = commands.CreateField
+	deleteField = commands.DeleteField
+)
 
 // fillField is the command that adds existing points to an index. It starts at slot From and adds
 // as many points as fit in one command.

@@ -30,16 +30,10 @@ func numberNames(config *vectord.CollectionConfig) map[string]uint16 {
 	return numbers
 }
 
-type createVectorName struct {
-	Collection string             `json:"collection"`
-	Name       string             `json:"name"`
-	Vectors    vectord.NewVectors `json:"vectors"`
-}
-
-type deleteVectorName struct {
-	Collection string `json:"collection"`
-	Name       string `json:"name"`
-}
+type (
+	createVectorName = commands.CreateVectorName
+	deleteVectorName = commands.DeleteVectorName
+)
 
 // CreateVectorName adds a vector name, for which no point has a vector yet. If the name already
 // exists with the same settings, nothing changes.

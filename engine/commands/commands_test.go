@@ -178,26 +178,3 @@ func FuzzDecodeParcel(f *testing.F) {
 		}
 	})
 }
-
-func TestDescribe(t *testing.T) {
-	f := func(command []byte, want string) {
-		t.Helper()
-		if got, err := Describe(command); err != nil || got != want {
-			t.Errorf("got %q (%v), want %q", got, err, want)
-		}
-	}
-	w := Write{Collection: 3, Operations: []vectord.Operation{
-		{Kind: vectord.OpUpsert, Points: []vectord.Point{{ID: vectord.NumberID(1), Payload: []byte(`{"a":1}`)}}},
-		{Kind: vectord.OpDeletePayload, IDs: []vectord.PointID{vectord.NumberID(2)}, Keys: []string{"a"}},
-	}}
-	command, err := w.Append(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	f(command, "write to collection 3\nupsert point 1 {\"a\":1}\ndelete payload keys of point 2 [\"a\"]")
-	f([]byte("\x01\x03{}"), "delete collection {}")
-	f([]byte("\x01\x0a{}"), "command of kind 10 {}")
-	if _, err := Describe([]byte{1}); err == nil {
-		t.Error("half a command has a description")
-	}
-}

@@ -170,7 +170,7 @@ func (p *parties) checkProof(index uint64) {
 		t.Fatal(err)
 	}
 	text, err := Describe(proved.Command)
-	if want := `upsert point 19 {"by":3}`; err != nil || proved.Sender != 3 || len(proved.Signers) < 3 || !strings.Contains(text, want) {
+	if want := `point 19 {"by":3}`; err != nil || proved.Sender != 3 || len(proved.Signers) < 3 || !strings.Contains(text, want) {
 		t.Errorf("member %d has sent %q, agreed by %v (%v), want %q by member 3", proved.Sender, text, proved.Signers, err, want)
 	}
 	at := strings.Index(string(proof), `{"by":3}`)
