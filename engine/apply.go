@@ -431,8 +431,11 @@ func (a *Applier) write(e vectord.Entry, w *commands.Write) (value any, refusal,
 		return nil, nil, err
 	}
 	if w.Receipt != ([16]byte{}) {
-		a.putReceipt(col, e.Group, w.Receipt, storage.Receipt{Time: e.Time,
-			Fingerprint: w.Fingerprint, Result: commands.EncodeOutcome(refusal, w.Answer)})
+		outcome := commands.EncodeOutcome(refusal, w.Answer)
+		if a.db.untrusted {
+			outcome = commands.WithIndex(e.Index, outcome)
+		}
+		a.putReceipt(col, e.Group, w.Receipt, storage.Receipt{Time: e.Time, Fingerprint: w.Fingerprint, Result: outcome})
 	}
 	return pw.Deleted, refusal, nil
 }

@@ -254,7 +254,7 @@ func (p *proposal) Store(ctx context.Context, w *memory.Write) ([]vectord.Memory
 		return nil, err
 	}
 	var ops []vectord.Operation
-	done, err := p.repeatedStore(w)
+	done, err := p.repeatedStore(ctx, w)
 	if err == nil && !done {
 		ops, err = w.Decide(ctx)
 	}
@@ -274,7 +274,7 @@ func (p *proposal) Store(ctx context.Context, w *memory.Write) ([]vectord.Memory
 
 // repeatedStore reports whether the request was already completed under its idempotency key. If so,
 // it sets w.Results to the results of the first attempt.
-func (p *proposal) repeatedStore(w *memory.Write) (done bool, err error) {
+func (p *proposal) repeatedStore(ctx context.Context, w *memory.Write) (done bool, err error) {
 	if p.key == "" {
 		return false, nil
 	}
@@ -282,7 +282,7 @@ func (p *proposal) repeatedStore(w *memory.Write) (done bool, err error) {
 	// Always record the key in the first shard, because a repeated request cannot know to which
 	// shards the first attempt wrote.
 	p.noting = p.collection.Shards[:1]
-	if done, err = p.repeated(); err != nil || !done {
+	if done, err = p.repeated(ctx); err != nil || !done {
 		return done, err
 	}
 	if err = json.Unmarshal(p.repeatedAnswer, &w.Results); err != nil {

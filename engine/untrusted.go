@@ -21,6 +21,15 @@ import (
 // changed, old and new members of existing logs would disagree.
 const UntrustedVersion = 5
 
+// CollectionsByID returns the names of the collections, by the ids that writes in the log have.
+func (db *DB) CollectionsByID() map[uint32]string {
+	names := map[uint32]string{}
+	for _, col := range db.catalog.All() {
+		names[col.ID] = col.Name
+	}
+	return names
+}
+
 // check returns an error if the command of the entry must be refused.
 func (a *Applier) check() error {
 	kind, body, err := commands.Split(a.entry.Command)

@@ -467,7 +467,8 @@ type proposal struct {
 	// answer, if not nil, is recorded with the key. If the request is a repetition, repeatedAnswer
 	// is the answer that the first attempt recorded.
 	answer, repeatedAnswer []byte
-	deleted                int // number of deleted points so far
+	repeatedIndex          uint64 // of the last entry of the first attempt; only ledgers record it
+	deleted                int    // number of deleted points so far
 }
 
 // Run implements anyWrite.
@@ -477,8 +478,12 @@ func (p *proposal) Run(ctx context.Context, ops []vectord.Operation) ([]vectord.
 		p.noting = p.targets(ops)
 		// The filters are resolved below. A repeated request must not resolve them again, because
 		// other points may match now than at the first attempt.
-		if done, err := p.repeated(); done || err != nil {
-			return make([]vectord.UpdateResult, len(ops)), err
+		if done, err := p.repeated(ctx); done || err != nil {
+			results := make([]vectord.UpdateResult, len(ops))
+			if len(ops) > 0 {
+				results[len(ops)-1].OperationID = p.repeatedIndex
+			}
+			return results, err
 		}
 	}
 	if err := p.db.embedPoints(ctx, p.collection, ops); err != nil {
@@ -490,7 +495,8 @@ func (p *proposal) Run(ctx context.Context, ops []vectord.Operation) ([]vectord.
 
 // repeated reports whether all shards in p.noting have already recorded the idempotency key. It
 // returns an error if the key was used for another request.
-func (p *proposal) repeated() (done bool, err error) {
+func (p *proposal) repeated(ctx context.Context) (done bool, err error) {
+	var entries []uint64
 	for _, s := range p.noting {
 		receipt, ok, err := p.db.store.Receipt(s.Group, p.receipt)
 		if err != nil || !ok {
@@ -499,7 +505,11 @@ func (p *proposal) repeated() (done bool, err error) {
 		if p.repeatedAnswer, err = commands.Outcome(receipt.Fingerprint, receipt.Result, p.fingerprint); err != nil {
 			return true, err
 		}
+		if index, _ := commands.CutIndex(receipt.Result); index != 0 {
+			entries, p.repeatedIndex = append(entries, index), max(p.repeatedIndex, index)
+		}
 	}
+	requests.NoteEntries(ctx, entries...)
 	return true, nil
 }
 
@@ -585,6 +595,9 @@ func (p *proposal) propose(ctx context.Context, ops []vectord.Operation, last bo
 	outcomes := make(chan outcome, len(p.collection.Shards))
 	sent := 0
 	parts := p.collection.Divided(ops)
+	if p.db.untrusted && len(slices.Concat(parts...)) == 0 {
+		parts[0] = ops // in a ledger, even operations without points get an entry, and so a proof
+	}
 	for i, s := range p.collection.Shards {
 		w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: parts[i]}
 		if last {

@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/rest"
 )
 
 // LedgerMember is what one member of a ledger knows about another, or about itself.
@@ -30,6 +31,17 @@ type Ledger interface {
 	Members() ([]LedgerMember, error)
 	// Proof returns a proof that the members have agreed on an entry.
 	Proof(index uint64) ([]byte, error)
+	// Collections returns the names of the collections, by the numbers that proofs have instead.
+	Collections() map[uint32]string
+}
+
+// appendEntries appends the part of an envelope that lists the entries of a request, if it has any.
+func appendEntries(dst []byte, entries []uint64) []byte {
+	if len(entries) == 0 {
+		return dst
+	}
+	return rest.AppendArray(append(dst, `,"ledger_entries":`...), len(entries),
+		func(dst []byte, i int) []byte { return strconv.AppendUint(dst, entries[i], 10) })
 }
 
 // ofLedger returns a handler that calls h, or fails if the server is not a member of a ledger.
@@ -44,8 +56,11 @@ func ofLedger(h handler) handler {
 
 func (s *Server) listLedgerMembers(r *request) error { return r.reply(s.options.Ledger.Members()) }
 
-// getLedgerProof returns the proof of a write. The index in the path is the operation_id of the
-// write.
+func (s *Server) listLedgerCollections(r *request) error {
+	return r.reply(s.options.Ledger.Collections(), nil)
+}
+
+// getLedgerProof returns the proof of an entry.
 func (s *Server) getLedgerProof(r *request) error {
 	text, err := r.segment("index")
 	if err != nil {

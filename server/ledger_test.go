@@ -21,10 +21,13 @@ func (fakeLedger) Proof(index uint64) ([]byte, error) {
 	return []byte{4}, nil
 }
 
+func (fakeLedger) Collections() map[uint32]string { return map[uint32]string{3: "c"} }
+
 func TestLedger(t *testing.T) {
 	h := start(t, model.New(), Options{Ledger: fakeLedger{}})
 	h.ok("GET", "/ledger/members", "", `[{"address":"a:1","key":"AQ==","self":true,"alive":true,"primary":true},`+
 		`{"address":"b:1","key":"Ag==","self":false,"alive":false,"primary":false,"evidence":"Aw=="}]`)
+	h.ok("GET", "/ledger/collections", "", `{"3":"c"}`)
 	h.ok("GET", "/ledger/proofs/7", "", `{"index":7,"proof":"BA=="}`)
 	h.refused(404, "GET", "/ledger/proofs/8", "", "Not found: the ledger has no entry 8")
 	h.refused(400, "GET", "/ledger/proofs/x", "", `Wrong input: index: expected an operation_id, got "x"`)

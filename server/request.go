@@ -41,11 +41,12 @@ type request struct {
 	idempotencyKey string
 	timeoutSeconds int // requested by the client; 0: none
 	consistency    consistency
-	maxLag         time.Duration // of a bounded read
-	missingAllowed bool          // the answer may lack shards that do not respond
-	missing        func() []int  // returns the shards that did not respond
-	tasks          Scheduler     // scheduler of the cluster, or of the team in the path, within the caller's permissions; set on task routes
-	tasksDone      func()        // releases the scheduler in tasks; nil if not needed
+	maxLag         time.Duration   // of a bounded read
+	missingAllowed bool            // the answer may lack shards that do not respond
+	missing        func() []int    // returns the shards that did not respond
+	entries        func() []uint64 // returns the entries that the request has written to a ledger; nil: there is no ledger
+	tasks          Scheduler       // scheduler of the cluster, or of the team in the path, within the caller's permissions; set on task routes
+	tasksDone      func()          // releases the scheduler in tasks; nil if not needed
 
 	out  []byte // the answer; handlers append the value of "result"
 	bare bool   // the answer is sent without the envelope
@@ -241,6 +242,9 @@ func (s *Server) admitAndRun(rt *route, r *request, start time.Time) (err error)
 	}
 	if r.missingAllowed {
 		ctx, r.missing = requests.AllowMissingShards(ctx)
+	}
+	if s.options.Ledger != nil {
+		ctx, r.entries = requests.CollectEntries(ctx)
 	}
 	r.ctx = requests.WithAnswerBudget(ctx, r.reserveAnswer)
 	r.out = append(r.out, `{"result":`...)
@@ -516,6 +520,9 @@ func (r *request) closeEnvelope(dst []byte) []byte {
 		missing := r.missing()
 		dst = rest.AppendArray(append(dst, `,"missing_shards":`...), len(missing),
 			func(dst []byte, i int) []byte { return strconv.AppendInt(dst, int64(missing[i]), 10) })
+	}
+	if r.entries != nil {
+		dst = appendEntries(dst, r.entries())
 	}
 	dst = append(dst, `,"status":"ok","time":`...)
 	return append(strconv.AppendFloat(dst, time.Since(r.start).Seconds(), 'f', 9, 64), '}')

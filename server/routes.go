@@ -81,6 +81,7 @@ var routes = append([]route{
 	{"DELETE", "/cluster/peer/{peer}", permissionManage, scopeServer, (*Server).removePeer},
 	{"POST", "/cluster/leader", permissionManage, scopeServer, (*Server).transferLeadership},
 	{"GET", "/ledger/members", permissionRead, scopeServer, ofLedger((*Server).listLedgerMembers)},
+	{"GET", "/ledger/collections", permissionRead, scopeServer, ofLedger((*Server).listLedgerCollections)},
 	{"GET", "/ledger/proofs/{index}", permissionRead, scopeServer, ofLedger((*Server).getLedgerProof)},
 	{"GET", "/collections/{name}/cluster", permissionRead, scopeCollection, (*Server).getCollectionCluster},
 	{"POST", "/collections/{name}/cluster", permissionManage, scopeCollection, (*Server).updateCollectionCluster},

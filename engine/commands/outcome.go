@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"encoding/binary"
 	"time"
 
 	"github.com/vectord/vectord"
@@ -16,7 +17,25 @@ func Outcome(recorded uint64, result []byte, fingerprint uint64) (answer []byte,
 	if recorded != fingerprint {
 		return nil, vectord.Errorf(vectord.KindUnprocessable, "this idempotency key was used for another request before")
 	}
-	return decodeOutcome(result)
+	_, outcome := CutIndex(result)
+	return decodeOutcome(outcome)
+}
+
+// indexed is the first byte of a result that begins with the index of its entry.
+const indexed = 0xfe
+
+// WithIndex puts the index of an entry before its encoded outcome. A ledger records both, so that a
+// client that repeats a write can get the proof of the first attempt.
+func WithIndex(index uint64, outcome []byte) []byte {
+	return append(binary.LittleEndian.AppendUint64([]byte{indexed}, index), outcome...)
+}
+
+// CutIndex undoes WithIndex. The index is 0 if the result has none.
+func CutIndex(result []byte) (index uint64, outcome []byte) {
+	if len(result) < 1+8 || result[0] != indexed {
+		return 0, result
+	}
+	return binary.LittleEndian.Uint64(result[1:]), result[1+8:]
 }
 
 // answered is the first byte of an encoded outcome that holds an answer. If the outcome is a

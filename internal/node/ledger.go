@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/engine/commands"
 	"github.com/vectord/vectord/replication/pbft/ledger"
 	"github.com/vectord/vectord/server"
@@ -96,10 +97,16 @@ func (n *Node) Ledger() server.Ledger {
 	if n.replica.Ledger == nil {
 		return nil
 	}
-	return servedLedger{n.replica.Ledger}
+	return servedLedger{n.replica.Ledger, n.replica.DB}
 }
 
-type servedLedger struct{ *ledger.Log }
+type servedLedger struct {
+	*ledger.Log
+	db *engine.DB
+}
+
+// Collections implements server.Ledger.
+func (l servedLedger) Collections() map[uint32]string { return l.db.CollectionsByID() }
 
 // Members implements server.Ledger.
 func (l servedLedger) Members() (members []server.LedgerMember, err error) {

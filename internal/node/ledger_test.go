@@ -1,12 +1,17 @@
 package node
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +19,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/replication/pbft/ledger"
+	"github.com/vectord/vectord/server"
 )
 
 // parties are four nodes that do not trust each other.
@@ -178,6 +184,97 @@ func (p *parties) checkProof(index uint64) {
 	if _, err := ledger.Verify(p.group, proof, index); vectord.KindOf(err) != vectord.KindInvalid {
 		t.Errorf("a forged proof: %v", err)
 	}
+}
+
+// TestProofsOfRequests checks that the answer to each kind of write names entries whose proofs show
+// the whole write.
+func TestProofsOfRequests(t *testing.T) {
+	t.Parallel()
+	p := newParties(t)
+	for i := range p.nodes {
+		p.start(i)
+		defer p.stop(i)
+	}
+	n := p.nodes[1]
+	o := server.Options{Logger: quiet, RequestTimeout: eventually.Patience, Ledger: n.Ledger()}
+	r := &exampleRunner{t: t, url: "http://" + listen(t, server.New(n.Engine(), o))}
+	type answer struct {
+		Result  json.RawMessage
+		Entries []uint64 `json:"ledger_entries"`
+	}
+	f := func(request, key, body string, want ...string) (a answer) {
+		t.Helper()
+		e := pageExample{header: http.Header{"Connection": {"close"}}, body: body}
+		e.method, e.path, _ = strings.Cut(request, " ")
+		if key != "" {
+			e.header.Set("Idempotency-Key", key)
+		}
+		status, text, _ := r.send(&e)
+		if err := json.Unmarshal(text, &a); err != nil || status != http.StatusOK {
+			t.Fatalf("%s: %d %s", request, status, text)
+		}
+		proved := ""
+		for _, index := range a.Entries {
+			proved += p.describe(1, index) + "\n"
+		}
+		for _, w := range want {
+			if !strings.Contains(proved, w) {
+				t.Errorf("%s: the proofs of %v lack %q:\n%.2000s", request, a.Entries, w, proved)
+			}
+		}
+		var update struct {
+			ID *uint64 `json:"operation_id"`
+		}
+		if json.Unmarshal(a.Result, &update) == nil && update.ID != nil && !slices.Contains(a.Entries, *update.ID) {
+			t.Errorf("%s: operation_id %d is none of %v", request, *update.ID, a.Entries)
+		}
+		return a
+	}
+	f("PUT /collections/c", "", `{"vectors": {"size": 1, "distance": "Dot"}, "shard_number": 3}`, `create collection {"name":"c"`)
+	if a := f("GET /ledger/collections", "", ""); string(a.Result) != `{"1":"c"}` || a.Entries != nil {
+		t.Errorf("the collections are %s, with the entries %v", a.Result, a.Entries)
+	}
+	const four = `{"batch": {"ids": [1, 2, 3, 4], "vectors": [[1], [2], [3], [4]]}}`
+	first := f("PUT /collections/c/points", "k", four, "of collection 1", "point 1 ", "point 2 ", "point 3 ", "point 4 ")
+	if again := f("PUT /collections/c/points", "k", four); !reflect.DeepEqual(again, first) {
+		t.Errorf("the repeated request got %s and %v, the first one %s and %v", again.Result, again.Entries, first.Result, first.Entries)
+	}
+	const nothing = `{"filter": {"must": [{"key": "a", "match": {"value": 1}}]}}`
+	f("POST /collections/c/points/delete", "", nothing, "delete\n  only points that match", "no points")
+	f("POST /collections/c/points/delete", "l", nothing, "delete\n  only points that match", "no points")
+	f("POST /collections/c/points/batch", "", `{"operations": [{"delete": {"points": [1]}}, {"clear_payload": {"filter": {"must": [{"has_id": [2]}]}}}]}`,
+		"delete\n  points [1]", "clear payload", "points [2]")
+	const memories = `{"memories": [{"id": 7, "text": "likes tea", "vector": [1]}]}`
+	f("PUT /collections/c/memories", "", memories, "likes tea")
+	f("POST /collections/c/memories/delete", "", `{"ids": [7]}`, "delete", "points [7]")
+
+	f("PUT /collections/d", "", `{"vectors": {"size": 1, "distance": "Dot"}}`)
+	first = f("PUT /collections/d/memories", "m", memories, "likes tea")
+	if again := f("PUT /collections/d/memories", "m", memories, "likes tea"); !bytes.Equal(again.Result, first.Result) {
+		t.Errorf("the repeated request got %s, the first one %s", again.Result, first.Result)
+	}
+	ids := strings.ReplaceAll(fmt.Sprint(rand.Perm(vectord.MaxBatchPoints+1)), " ", ",")
+	if a := f("POST /collections/d/points/delete", "", `{"points": `+ids+`}`); len(a.Entries) != 2 {
+		t.Errorf("an operation in two parts has the entries %v", a.Entries)
+	}
+}
+
+// describe checks a member's proof of an entry, and returns the description of the command.
+func (p *parties) describe(member int, index uint64) string {
+	p.t.Helper()
+	proof, err := p.nodes[member].Ledger().Proof(index)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	proved, err := ledger.Verify(p.group, proof, index)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	text, err := Describe(proved.Command)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return text
 }
 
 // TestLedgerDirectories checks that a data directory of another kind is refused and not changed.

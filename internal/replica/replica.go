@@ -23,6 +23,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/replication"
 	"github.com/vectord/vectord/replication/group"
 	"github.com/vectord/vectord/replication/pbft/ledger"
@@ -74,8 +75,8 @@ type Replica struct {
 	DB    *engine.DB
 	Tasks *scheduler.Scheduler // nil: the replica keeps no tasks
 	Log   replication.Log
-	// Group is the same as Log if the replica is a member of a group, otherwise nil. Ledger is the
-	// same as Log if the replica is a member of a ledger, otherwise nil.
+	// Group is the same as Log if the replica is a member of a group, otherwise nil. Ledger is
+	// behind Log if the replica is a member of a ledger, otherwise nil.
 	Group  *group.Group
 	Ledger *ledger.Log
 
@@ -204,8 +205,21 @@ func (r *Replica) openLedger(o *Options) error {
 	if err != nil {
 		return fmt.Errorf("open the ledger: %w", err)
 	}
-	r.Ledger, r.Log = opened, opened
+	r.Ledger, r.Log = opened, notingLog{opened}
 	return nil
+}
+
+// notingLog tells each request which entries it has written, so that the client can get their
+// proofs.
+type notingLog struct{ replication.Log }
+
+// Propose implements replication.Log.
+func (l notingLog) Propose(ctx context.Context, group uint32, command []byte) (vectord.Result, error) {
+	result, err := l.Log.Propose(ctx, group, command)
+	if err == nil {
+		requests.NoteEntries(ctx, result.Index)
+	}
+	return result, err
 }
 
 func (r *Replica) openGroup(o *Options, clock func() time.Time, metrics prometheus.Registerer) error {

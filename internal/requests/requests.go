@@ -93,3 +93,32 @@ func NoteMissingShard(ctx context.Context, shard int) (allowed bool) {
 	}
 	return true
 }
+
+type entriesKey struct{}
+
+// entries collects the indexes of log entries.
+type entries struct {
+	mu      sync.Mutex // guards indexes
+	indexes []uint64
+}
+
+// CollectEntries returns a context for a request to a member of a ledger. When the request has
+// ended, the function noted returns the indexes of the entries that it has written, in ascending
+// order.
+func CollectEntries(ctx context.Context) (_ context.Context, noted func() []uint64) {
+	e := &entries{}
+	return context.WithValue(ctx, entriesKey{}, e), func() []uint64 {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		return slices.Sorted(slices.Values(e.indexes))
+	}
+}
+
+// NoteEntries records entries that belong to the request, if ctx comes from CollectEntries.
+func NoteEntries(ctx context.Context, indexes ...uint64) {
+	if e, ok := ctx.Value(entriesKey{}).(*entries); ok {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.indexes = append(e.indexes, indexes...)
+	}
+}

@@ -158,7 +158,8 @@ func (o *operation) responses(rt *Route) map[string]any {
 		success = content(jsonContentType, map[string]any{
 			"type": "object", "required": []any{"result", "status", "time"}, "properties": map[string]any{
 				"result": result, "missing_shards": map[string]any{"type": "array", "items": map[string]any{"type": "integer"}, "description": "The shards that did not answer; only with allow_missing_shards."},
-				"status": map[string]any{"const": "ok"}, "time": map[string]any{"type": "number", "description": "Seconds."}},
+				"ledger_entries": map[string]any{"type": "array", "items": map[string]any{"type": "integer"}, "description": "The entries that the request has written; only from members of a ledger."},
+				"status":         map[string]any{"const": "ok"}, "time": map[string]any{"type": "number", "description": "Seconds."}},
 		})
 	}
 	refused, failed := content(jsonContentType, component("schemas", "Error")),

@@ -79,7 +79,8 @@ var operations = map[string]operation{
 	"DELETE /cluster/peer/{peer}":      {tag: tagCluster, summary: "Remove a node, if a majority of the remaining nodes is alive", result: "True"},
 	"POST /cluster/leader":             {tag: tagCluster, own: true, summary: "Make another node the leader", body: "NewLeader", result: "True"},
 	"GET /ledger/members":              {tag: tagCluster, own: true, summary: "The members of a ledger, with evidence against those that have lied", result: "[]LedgerMember"},
-	"GET /ledger/proofs/{index}":       {tag: tagCluster, own: true, summary: "Proof that the members of a ledger have agreed on a write", result: "LedgerProof"},
+	"GET /ledger/collections":          {tag: tagCluster, own: true, summary: "The names of the collections, by their numbers in proofs", result: "LedgerCollections"},
+	"GET /ledger/proofs/{index}":       {tag: tagCluster, own: true, summary: "Proof that the members of a ledger have agreed on an entry", result: "LedgerProof"},
 	"GET /collections/{name}/cluster":  {tag: tagCluster, summary: "The nodes that keep each shard", result: "CollectionCluster"},
 	"POST /collections/{name}/cluster": {tag: tagCluster, summary: "Move, add or drop a replica of a shard of a placed collection, or change the number of shards", params: settingParams, body: "ShardMove", result: "True"},
 

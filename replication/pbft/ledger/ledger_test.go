@@ -323,6 +323,12 @@ func TestRefusals(t *testing.T) {
 	refuse(err, vectord.KindTooLarge)
 	_, err = p.logs[0].Proof(1 << 40)
 	refuse(err, vectord.KindNotFound)
+	written, err := p.logs[0].Propose(context.Background(), 0, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = p.logs[0].Proof(written.Index + 1) // the batch exists
+	refuse(err, vectord.KindNotFound)
 	_, err = Open(&machine{}, 0, Options{Group: p.group, Self: 1, Key: p.keys[0]})
 	refuse(err, vectord.KindInvalid)
 	if err := errors.Join(p.logs[0].Close(), p.logs[0].Close()); err != nil { // the second call does nothing

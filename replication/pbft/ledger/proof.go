@@ -3,6 +3,7 @@ package ledger
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/vectord/vectord"
@@ -13,14 +14,18 @@ import (
 // of the members, so whoever has the list of members can check it with Verify, without a
 // connection.
 func (l *Log) Proof(index uint64) ([]byte, error) {
+	missing := vectord.Errorf(vectord.KindNotFound, "the ledger has no entry %d", index)
 	value, done, err := l.db.Get(key(batchRows, index>>placeBits))
 	if errors.Is(err, pebble.ErrNotFound) {
-		return nil, vectord.Errorf(vectord.KindNotFound, "the ledger has no entry %d", index)
+		return nil, missing
 	}
 	if err != nil {
 		return nil, err
 	}
 	r, err := readRow(value)
+	if err == nil && !slices.ContainsFunc(r.operations(), func(op operation) bool { return op.index == index && op.executed && !op.barrier }) {
+		err = missing
+	}
 	if err != nil {
 		return nil, errors.Join(err, done.Close())
 	}
