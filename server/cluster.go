@@ -31,7 +31,7 @@ func (s *Server) getCollectionCluster(r *request) error {
 		return err
 	}
 	if info.Placement != nil && s.options.Cluster == nil { // the data come from the backup of a cluster
-		return errNoCluster()
+		return s.errNoCluster()
 	}
 	self := uint64(alonePeerID)
 	var peers []vectord.Peer
@@ -79,6 +79,8 @@ func (s *Server) updateCollectionCluster(r *request) error {
 	switch {
 	case err != nil:
 		return err
+	case s.options.Ledger != nil:
+		return s.errNoCluster()
 	case s.options.Cluster == nil:
 		return vectord.Errorf(vectord.KindUnsupported,
 			"this server runs in standalone mode, there is no other node to move shards to")
@@ -104,21 +106,24 @@ func (s *Server) updateCollectionCluster(r *request) error {
 	return r.done(s.options.Cluster.MoveShard(r.ctx, name, p))
 }
 
-func errNoCluster() error {
+func (s *Server) errNoCluster() error {
+	if s.options.Ledger != nil {
+		return vectord.Errorf(vectord.KindUnsupported, "this server is a member of a ledger, not of a cluster: see GET /ledger/members")
+	}
 	return vectord.Errorf(vectord.KindUnsupported, "this server runs in standalone mode, there is no cluster")
 }
 
 // listPeers returns the state that each node reports.
 func (s *Server) listPeers(r *request) error {
 	if s.options.Cluster == nil {
-		return errNoCluster()
+		return s.errNoCluster()
 	}
 	return r.reply(s.options.Cluster.Peers(r.ctx))
 }
 
 func (s *Server) removePeer(r *request) error {
 	if s.options.Cluster == nil {
-		return errNoCluster()
+		return s.errNoCluster()
 	}
 	text, err := r.segment("peer")
 	if err != nil {
@@ -135,7 +140,7 @@ func (s *Server) removePeer(r *request) error {
 // none.
 func (s *Server) transferLeadership(r *request) error {
 	if s.options.Cluster == nil {
-		return errNoCluster()
+		return s.errNoCluster()
 	}
 	leader, err := call(r, optional(rest.ReadOwn[rest.NewLeader]))
 	if err != nil {

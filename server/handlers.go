@@ -58,6 +58,9 @@ func (s *Server) getReady(r *request) error {
 		return nil
 	}
 	r.out = append(append(r.out, "all shards are ready"...), s.warming()...)
+	if l := s.options.Ledger; l != nil && l.Writable() != nil { // it stays ready, because it can answer reads
+		r.out = append(r.out, "; writes wait, because too few members of the ledger answer"...)
+	}
 	return nil
 }
 

@@ -28,7 +28,9 @@ type LedgerProof struct {
 // Ledger is the shared log of servers that do not trust each other. These servers are its members.
 type Ledger interface {
 	// Members returns what this member knows about all members, including itself.
-	Members() ([]LedgerMember, error)
+	Members() []LedgerMember
+	// Writable returns an error if this member hears from too few others to agree on a write.
+	Writable() error
 	// Proof returns a proof that the members have agreed on an entry.
 	Proof(index uint64) ([]byte, error)
 	// Collections returns the names of the collections, by the numbers that proofs have instead.
@@ -54,7 +56,7 @@ func ofLedger(h handler) handler {
 	}
 }
 
-func (s *Server) listLedgerMembers(r *request) error { return r.reply(s.options.Ledger.Members()) }
+func (s *Server) listLedgerMembers(r *request) error { return r.reply(s.options.Ledger.Members(), nil) }
 
 func (s *Server) listLedgerCollections(r *request) error {
 	return r.reply(s.options.Ledger.Collections(), nil)

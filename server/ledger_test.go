@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/vectord/vectord"
@@ -9,10 +10,12 @@ import (
 
 type fakeLedger struct{}
 
-func (fakeLedger) Members() ([]LedgerMember, error) {
+func (fakeLedger) Members() []LedgerMember {
 	return []LedgerMember{{Address: "a:1", Key: []byte{1}, Self: true, Alive: true, Primary: true},
-		{Address: "b:1", Key: []byte{2}, Evidence: []byte{3}}}, nil
+		{Address: "b:1", Key: []byte{2}, Evidence: []byte{3}}}
 }
+
+func (fakeLedger) Writable() error { return errors.New("too few members") }
 
 func (fakeLedger) Proof(index uint64) ([]byte, error) {
 	if index != 7 {
@@ -31,4 +34,9 @@ func TestLedger(t *testing.T) {
 	h.ok("GET", "/ledger/proofs/7", "", `{"index":7,"proof":"BA=="}`)
 	h.refused(404, "GET", "/ledger/proofs/8", "", "Not found: the ledger has no entry 8")
 	h.refused(400, "GET", "/ledger/proofs/x", "", `Wrong input: index: expected an operation_id, got "x"`)
+	h.refused(400, "GET", "/cluster/peers", "", "Bad request: this server is a member of a ledger, not of a cluster: see GET /ledger/members")
+	const want = "all shards are ready; writes wait, because too few members of the ledger answer"
+	if status, answer, _ := h.send("GET", "/readyz", nil); status != 200 || answer != want {
+		t.Errorf("/readyz: %d %s", status, answer)
+	}
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/cmd/vectord/cli"
 	"github.com/vectord/vectord/internal/overview"
-	"github.com/vectord/vectord/server"
 )
 
 const (
@@ -109,12 +108,12 @@ func (c *clusterDoctorCmd) Run(s *cli.Session) error {
 // look is the state that one node reported at one time.
 type look struct {
 	url     string
-	err     error                 // the node did not answer, or not completely
-	ready   string                // why the node is not ready; empty: it is ready
-	alone   bool                  // standalone server
-	self    uint64                // its id
-	members members               // as this node sees them; empty: it has not joined a cluster yet
-	ledger  []server.LedgerMember // as this member sees them; empty: it is not a member of a ledger
+	err     error         // the node did not answer, or not completely
+	ready   string        // why the node is not ready; empty: it is ready
+	alone   bool          // standalone server
+	self    uint64        // its id
+	members members       // as this node sees them; empty: it has not joined a cluster yet
+	ledger  ledgerMembers // as this member sees them; empty: it is not a member of a ledger
 	metrics map[string]float64
 	clock   time.Duration      // how far its clock is ahead of ours
 	notices []overview.Warning // what the leader warns about; without one, the node
@@ -446,25 +445,19 @@ func diagnoseClocks(looks []look, add func(remedy, wrong string, args ...any)) {
 
 // diagnoseLedger reports which members of a ledger are absent or have lied, as one of them sees it.
 func diagnoseLedger(l *look, add func(remedy, wrong string, args ...any)) {
-	alive := 0
 	for i, m := range l.ledger {
 		if m.Evidence != nil {
-			add("Ask its operator. A member that was restored from a copy does this, too: it needs a new key, and so a new ledger.",
+			add("Check the evidence with vectord verify, and ask the member's operator. A member that was restored from a copy does this, too: it needs a new key, and so a new ledger.",
 				"Member %d (%s) has signed two statements that contradict each other. %s/ledger/members has them as evidence.",
 				i, m.Address, l.url)
 		}
-		if m.Alive {
-			alive++
-			continue
+		if !m.Alive {
+			add("Ask its operator to start it. If it runs, it does not reach the others, or has another list of members.",
+				"Member %d (%s) does not talk to the member at %s.", i, m.Address, l.url)
 		}
-		add("Ask its operator to start it. If it runs, it does not reach the others, or has another list of members.",
-			"Member %d (%s) does not talk to the member at %s.", i, m.Address, l.url)
 	}
-	all := len(l.ledger)
-	if quorum := all - (all-1)/3; alive < quorum {
-		add("Start the members that are absent.",
-			"The member at %s hears from %d of %d members, itself included, but %d are needed. Nothing can be written there.",
-			l.url, alive, all, quorum)
+	if err := l.ledger.err(); err != nil {
+		add("Start the members that are absent.", "The member at %s cannot write: %v.", l.url, err)
 	}
 }
 

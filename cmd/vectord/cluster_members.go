@@ -129,12 +129,20 @@ type clusterStatusCmd struct {
 // Help is shown by cluster status --help.
 func (clusterStatusCmd) Help() string {
 	return `APPLIED is the log position that a node has applied, and BEHIND BY its distance to the node that has applied most. The exit
-code is 1 if the cluster accepts no writes, because there is no leader or no majority of voters answers.`
+code is 1 if the cluster accepts no writes, because there is no leader or no majority of voters answers.
+
+A member of a ledger lists the members as it sees them. EVIDENCE says whether a member has contradicted itself.`
 }
 
 // Run prints the table of nodes.
 func (c *clusterStatusCmd) Run(s *cli.Session, server *client.Client) error {
 	m, err := membersOf(s.Ctx, server)
+	if client.StatusOf(err) == http.StatusBadRequest { // there is no cluster, but perhaps a ledger
+		var ledger ledgerMembers
+		if server.Call(s.Ctx, http.MethodGet, "/ledger/members", nil, &ledger) == nil {
+			return ledger.status(s.Stdout)
+		}
+	}
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,8 @@ type stubNode struct {
 	mu      sync.Mutex
 	self    uint64 // 0: a standalone server
 	members members
-	ready   string // reason why it is not ready; empty: it is ready
+	ledger  ledgerMembers // nil: it is not a member of a ledger
+	ready   string        // reason why it is not ready; empty: it is ready
 	logs    float64
 	ahead   time.Duration // how far its clock is ahead
 	key     string
@@ -67,6 +68,13 @@ func (n *stubNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	case "GET /teams":
 		answer(json.RawMessage(`{"teams":[{"name":"a","replication_factor":2,"peers":[{"peer_id":1,"voter":true,"leader":true},{"peer_id":2,"voter":false,"leader":false}]}]}`))
+		return
+	case "GET /ledger/members":
+		if n.ledger == nil {
+			refuse(http.StatusBadRequest, "Bad request: this server is not a member of a ledger")
+			return
+		}
+		answer(n.ledger)
 		return
 	case "GET /cluster/peers":
 		if n.self == 0 {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	"github.com/vectord/vectord/cmd/vectord/cli"
@@ -78,7 +79,7 @@ func (c *certMemberCmd) Run(s *cli.Session) error {
 }
 
 type verifyCmd struct {
-	Proof   string `arg:"" help:"File with the answer of GET /ledger/proofs/{index}; - for stdin."`
+	File    string `arg:"" help:"File with the answer of GET /ledger/proofs/{index} or GET /ledger/members; - for stdin."`
 	Members string `help:"File with the members of the ledger." required:"" placeholder:"FILE"`
 }
 
@@ -89,19 +90,22 @@ func (verifyCmd) Help() string {
     curl localhost:6333/ledger/proofs/16777217 > proof.json
     vectord verify --members members proof.json
 
-The index is the operation_id in the answer to a write, and the version of a point. The command prints what was written, and
-which member has signed it. The exit code is 1 if the members have not agreed on it.`
+The answer to a write lists its indexes in ledger_entries. The version of a point is such an index too. The command prints
+the entry, and which member has signed it. The exit code is 1 if the members have not agreed on it.
+
+Given the answer of GET /ledger/members, the command checks the evidence against members that have contradicted themselves.
+The exit code is 1 if there is no evidence, or if any of it is invalid.`
 }
 
-// Run checks the proof.
+// Run checks the proof or the evidence.
 func (c *verifyCmd) Run(s *cli.Session) error {
 	group, err := ledger.ReadMembers(c.Members)
 	if err != nil {
 		return err
 	}
 	in := s.Stdin
-	if c.Proof != "-" {
-		f, err := os.Open(c.Proof)
+	if c.File != "-" {
+		f, err := os.Open(c.File)
 		if err != nil {
 			return err
 		}
@@ -110,22 +114,89 @@ func (c *verifyCmd) Run(s *cli.Session) error {
 	}
 	text, err := io.ReadAll(in)
 	if err != nil {
-		return fmt.Errorf("read the proof: %w", err)
+		return fmt.Errorf("read %s: %w", c.File, err)
 	}
-	var answer struct{ Result server.LedgerProof }
-	if err := json.Unmarshal(text, &answer); err != nil || answer.Result.Proof == nil {
-		return fmt.Errorf("%s is not an answer of GET /ledger/proofs/{index}: %.200s", c.Proof, text)
+	var proof struct{ Result server.LedgerProof }
+	if json.Unmarshal(text, &proof) == nil && proof.Result.Proof != nil {
+		return verifyProof(s.Stdout, group, proof.Result)
 	}
-	proved, err := ledger.Verify(group, answer.Result.Proof, answer.Result.Index)
+	var members struct{ Result ledgerMembers }
+	if json.Unmarshal(text, &members) == nil && len(members.Result) > 0 {
+		return verifyEvidence(s.Stdout, group, members.Result)
+	}
+	return fmt.Errorf("%s is not an answer of GET /ledger/proofs/{index} or GET /ledger/members: %.200q", c.File, text)
+}
+
+// proofCaveat ends the output for a proof, because no signature covers the effect of a command.
+const proofCaveat = `The members have agreed on this command. The proof does not show whether it had an effect: they skip
+repeated requests, and refuse commands that do not fit their data.`
+
+func verifyProof(w io.Writer, group ledger.Group, p server.LedgerProof) error {
+	proved, err := ledger.Verify(group, p.Proof, p.Index)
 	if err != nil {
 		return err
 	}
 	description, err := node.Describe(proved.Command)
 	if err != nil {
-		description = "nothing, because the command is malformed: " + err.Error()
+		description = fmt.Sprintf("nothing, because all members refuse it: %q", err)
 	}
-	_, err = fmt.Fprintf(s.Stdout, "The proof is valid.\n\nindex    %d\ntime     %s\nsent by  member %d (%s)\nagreed   members %s\ncommand  %s\n",
+	_, err = fmt.Fprintf(w, "The proof is valid.\n\nindex    %d\ntime     %s\nsent by  member %d (%s)\nagreed   members %s\ncommand  %s\n\n%s\n",
 		proved.Index, time.UnixMilli(proved.Time).UTC().Format(time.RFC3339Nano), proved.Sender, group.Members[proved.Sender].Address,
-		strings.Trim(fmt.Sprint(proved.Signers), "[]"), strings.ReplaceAll(description, "\n", "\n         "))
+		strings.Trim(fmt.Sprint(proved.Signers), "[]"), strings.ReplaceAll(description, "\n", "\n         "), proofCaveat)
 	return err
+}
+
+// verifyEvidence checks all evidence in a list of members. It takes the accused member from the
+// signatures, because nobody has signed the list.
+func verifyEvidence(w io.Writer, group ledger.Group, members ledgerMembers) error {
+	var found strings.Builder
+	for i, m := range members {
+		if m.Evidence == nil {
+			continue
+		}
+		c, err := ledger.VerifyEvidence(group, m.Evidence)
+		if err != nil {
+			return fmt.Errorf("member %d: %w", i, err)
+		}
+		fmt.Fprintf(&found, "\nMember %d (%s) has signed two different digests for batch %d in view %d:\n  %x\n  %x\n",
+			c.Member, group.Members[c.Member].Address, c.Batch, c.View, c.Digests[0], c.Digests[1])
+	}
+	if found.Len() == 0 {
+		return errors.New("the list of members has no evidence")
+	}
+	_, err := fmt.Fprintf(w, "The evidence is valid.\n%s", &found)
+	return err
+}
+
+// ledgerMembers are the members of a ledger as one of them sees them.
+type ledgerMembers []server.LedgerMember
+
+// err returns an error if too few members answer to agree on a write.
+func (m ledgerMembers) err() error {
+	alive := 0
+	for _, member := range m {
+		if member.Alive {
+			alive++
+		}
+	}
+	if quorum := len(m) - (len(m)-1)/3; alive < quorum {
+		return fmt.Errorf("it hears from %d of %d members, itself included, but %d are needed", alive, len(m), quorum)
+	}
+	return nil
+}
+
+// status prints the members as a table, and returns an error if nothing can be written.
+func (m ledgerMembers) status(w io.Writer) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "MEMBER\tADDRESS\tPRIMARY\tALIVE\tEVIDENCE")
+	for i, member := range m {
+		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%s\n", i, member.Address, yesNo(member.Primary), yesNo(member.Alive), yesNo(member.Evidence != nil))
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	if err := m.err(); err != nil {
+		return fmt.Errorf("this member cannot write: %w", err)
+	}
+	return nil
 }

@@ -62,7 +62,7 @@ type commands struct {
 	Restore    restoreCmd       `cmd:"" help:"Restore a backup or a node's snapshot into an empty data directory."`
 	Plan       planCmd          `cmd:"" help:"Compute the memory, disk and servers that points need."`
 	Check      checkCmd         `cmd:"" help:"Verify a data directory that no server has open."`
-	Verify     verifyCmd        `cmd:"" help:"Check a proof from a ledger, without a connection."`
+	Verify     verifyCmd        `cmd:"" help:"Check a proof or evidence from a ledger, without a connection."`
 	Completion completionCmd    `cmd:"" help:"Print a script with which a shell completes commands."`
 	Version    versionCmd       `cmd:"" help:"Print the version."`
 

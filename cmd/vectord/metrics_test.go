@@ -18,8 +18,8 @@ import (
 	tcpserver "github.com/vectord/vectord/server/tcp"
 )
 
-// TestMetricsPage compares the tables of docs/metrics.md with the metrics that a standalone server
-// and a node of a cluster register, labels included. Both have certificates.
+// TestMetricsPage compares the tables of docs/metrics.md with the metrics that a standalone server,
+// a node of a cluster and a member of a ledger register, labels included. All have certificates.
 func TestMetricsPage(t *testing.T) {
 	registered := map[string]map[string]bool{} // labels by name
 	certFile, keyFile := writeCertificate(t, t.TempDir(), "server")
@@ -27,10 +27,10 @@ func TestMetricsPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := func(cluster *node.Cluster) {
+	f := func(cluster *node.Cluster, member *node.Ledger) {
 		t.Helper()
 		logger, metrics := slog.New(slog.DiscardHandler), prometheus.NewRegistry()
-		n, err := node.Open(node.Config{DataDir: t.TempDir(), Cluster: cluster, AllowExec: []string{"/bin/false"},
+		n, err := node.Open(node.Config{DataDir: t.TempDir(), Cluster: cluster, Ledger: member, AllowExec: []string{"/bin/false"},
 			Logger: logger, Metrics: metrics})
 		if err != nil {
 			t.Fatal(err)
@@ -42,8 +42,11 @@ func TestMetricsPage(t *testing.T) {
 		tcpserver.New(n.Tasks(), n.Engine(), tcpserver.Options{Logger: logger, Metrics: metrics})
 		addDescribed(t, registered, metrics)
 	}
-	f(nil)
-	f(&node.Cluster{Listen: "127.0.0.1:0", Security: transport.Security{Secret: "a secret of this test"}})
+	f(nil, nil)
+	f(&node.Cluster{Listen: "127.0.0.1:0", Security: transport.Security{Secret: "a secret of this test"}}, nil)
+	_, group, keys := newMembers(t)
+	group.Members[0].Address = "127.0.0.1:0"
+	f(nil, &node.Ledger{Group: group, Key: keys[0]})
 
 	page, err := os.ReadFile("../../docs/metrics.md")
 	if err != nil {

@@ -79,6 +79,28 @@ groups:
           summary: '{{ $labels.instance }} refused {{ $value | printf "%.0f" }} connections of other nodes within 10 minutes ({{ $labels.reason }})'
           runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordnodesrefused
 
+      # Do the members of a ledger agree? Each party only scrapes its own member.
+      - alert: VectordLedgerStalled
+        expr: sum without (member) (vectord_ledger_member_alive) < vectord_ledger_quorum or vectord_ledger_waiting_seconds > 30
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot write, because the members of its ledger do not agree'
+          runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgerstalled
+      - alert: VectordLedgerMemberAbsent
+        expr: vectord_ledger_member_alive == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} does not hear from member {{ $labels.member }} of its ledger'
+          runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgermemberabsent
+      - alert: VectordLedgerEvidence
+        expr: vectord_ledger_member_evidence == 1
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has evidence that member {{ $labels.member }} of its ledger has contradicted itself'
+          runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgerevidence
+
       # Certificates of nodes, then those for clients.
       - alert: VectordCertificateExpires
         expr: vectord_transport_certificate_expiry_timestamp_seconds - time() < 14 * 86400

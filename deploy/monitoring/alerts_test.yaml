@@ -151,6 +151,59 @@ tests:
             exp_annotations:
               summary: 'n1 refused 10 connections of other nodes within 10 minutes (tls)'
               runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordnodesrefused
+  - name: VectordLedgerStalled (n1 lacks a quorum, n2 just has one, and the writes of n3 wait)
+    interval: 1m
+    input_series:
+      - {series: 'vectord_ledger_member_alive{instance="n1", member="0"}', values: '1x5'}
+      - {series: 'vectord_ledger_member_alive{instance="n1", member="1"}', values: '1x5'}
+      - {series: 'vectord_ledger_member_alive{instance="n1", member="2"}', values: '0x5'}
+      - {series: 'vectord_ledger_member_alive{instance="n1", member="3"}', values: '0x5'}
+      - {series: 'vectord_ledger_member_alive{instance="n2", member="0"}', values: '1x5'}
+      - {series: 'vectord_ledger_member_alive{instance="n2", member="1"}', values: '1x5'}
+      - {series: 'vectord_ledger_member_alive{instance="n2", member="2"}', values: '1x5'}
+      - {series: 'vectord_ledger_member_alive{instance="n2", member="3"}', values: '0x5'}
+      - {series: 'vectord_ledger_quorum{instance="n1"}', values: '3x5'}
+      - {series: 'vectord_ledger_quorum{instance="n2"}', values: '3x5'}
+      - {series: 'vectord_ledger_waiting_seconds{instance="n2"}', values: '2x5'}
+      - {series: 'vectord_ledger_waiting_seconds{instance="n3"}', values: '0+60x5'}
+    alert_rule_test:
+      - alertname: VectordLedgerStalled
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: critical}
+            exp_annotations:
+              summary: 'n1 cannot write, because the members of its ledger do not agree'
+              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgerstalled
+          - exp_labels: {instance: n3, severity: critical}
+            exp_annotations:
+              summary: 'n3 cannot write, because the members of its ledger do not agree'
+              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgerstalled
+  - name: VectordLedgerMemberAbsent (member 2 only restarts)
+    interval: 1m
+    input_series:
+      - {series: 'vectord_ledger_member_alive{instance="n1", member="1"}', values: '0x9'}
+      - {series: 'vectord_ledger_member_alive{instance="n1", member="2"}', values: '1x4 0x4'}
+    alert_rule_test:
+      - alertname: VectordLedgerMemberAbsent
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {instance: n1, member: 1, severity: warning}
+            exp_annotations:
+              summary: 'n1 does not hear from member 1 of its ledger'
+              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgermemberabsent
+  - name: VectordLedgerEvidence (member 2 is honest)
+    interval: 1m
+    input_series:
+      - {series: 'vectord_ledger_member_evidence{instance="n1", member="1"}', values: '0 1x2'}
+      - {series: 'vectord_ledger_member_evidence{instance="n1", member="2"}', values: '0x3'}
+    alert_rule_test:
+      - alertname: VectordLedgerEvidence
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: n1, member: 1, severity: warning}
+            exp_annotations:
+              summary: 'n1 has evidence that member 1 of its ledger has contradicted itself'
+              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgerevidence
   - name: VectordCertificateExpires (the certificates of n2 are valid for 30 days)
     interval: 1m
     input_series:

@@ -160,7 +160,7 @@ var rules = []rule{
 	{pkg: "internal/yield"},
 	{pkg: "cmd/vectord", imports: []string{".", "bench", "client", "cmd/vectord/cli", "cmd/vectord/operate", "index/simd", "internal/access", "internal/config", "internal/embed", "internal/facts", "internal/node", "internal/overview", "internal/plan", "internal/rest", "internal/token",
 		"internal/tracing", "replication/logstore", "replication/pbft/ledger", "replication/transport", "scheduler", "server", "web"},
-		tests: []string{"internal/model", "internal/wire"}},
+		tests: []string{"internal/model", "internal/wire", "replication/pbft"}},
 	{pkg: "cmd/vectord/cli", imports: []string{"client"}},
 	{pkg: "cmd/vectord/operate", imports: []string{".", "client", "cmd/vectord/cli", "internal/rest"}},
 	{pkg: "deploy/monitoring"},

@@ -109,13 +109,12 @@ type servedLedger struct {
 func (l servedLedger) Collections() map[uint32]string { return l.db.CollectionsByID() }
 
 // Members implements server.Ledger.
-func (l servedLedger) Members() (members []server.LedgerMember, err error) {
-	states, err := l.Log.Members()
-	for _, s := range states {
+func (l servedLedger) Members() (members []server.LedgerMember) {
+	for _, s := range l.Log.Members() {
 		members = append(members, server.LedgerMember{Address: s.Address, Key: s.Key, Self: s.Self, Alive: s.Alive,
 			Primary: s.Primary, Evidence: s.Evidence})
 	}
-	return members, err
+	return members
 }
 
 // Describe explains in plain text what a command in a ledger does.

@@ -152,8 +152,8 @@ func TestLedger(t *testing.T) {
 	}
 	p.same(60, 1, 2, 3)
 	eventually.True(t, "the others miss member 0", func() bool {
-		members, err := p.nodes[1].Ledger().Members()
-		return err == nil && !members[0].Alive && members[2].Alive && !members[0].Primary
+		members := p.nodes[1].Ledger().Members()
+		return !members[0].Alive && members[2].Alive && !members[0].Primary
 	})
 	p.start(0)
 	p.same(60, 0, 1, 2, 3)

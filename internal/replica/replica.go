@@ -50,7 +50,7 @@ type Options struct {
 	// Group makes the replica a member of a replication group; nil: no other node has the log.
 	Group *Group
 	// Ledger makes the replica a member of a ledger, whose members may lie; nil: the replica is in
-	// no ledger. The function Open sets the fields Logger and Fatal of the ledger's options. With
+	// no ledger. The function Open sets Logger, Fatal and Registerer in the ledger's options. With
 	// Ledger, Group and Tasks must be nil.
 	Ledger *ledger.Options
 	// LogMetrics receives the metrics of the log until the replica is closed; nil: none.
@@ -125,7 +125,7 @@ func (r *Replica) open(o *Options) (err error) {
 	metrics := prometheus.NewRegistry()
 	switch {
 	case o.Ledger != nil:
-		err = r.openLedger(o)
+		err = r.openLedger(o, metrics)
 	case o.Group != nil:
 		err = r.openGroup(o, clock, metrics)
 	default:
@@ -185,7 +185,7 @@ func (o *Options) batching() func() bool {
 	}
 }
 
-func (r *Replica) openLedger(o *Options) error {
+func (r *Replica) openLedger(o *Options, metrics prometheus.Registerer) error {
 	if err := r.DB.BeginUntrusted(); err != nil {
 		return err
 	}
@@ -194,7 +194,7 @@ func (r *Replica) openLedger(o *Options) error {
 		return err
 	}
 	l := *o.Ledger
-	l.Logger, l.Fatal = o.Logger, o.Fatal
+	l.Logger, l.Fatal, l.Registerer = o.Logger, o.Fatal, metrics
 	if flags := o.Engine.Flags; flags != nil {
 		l.FastPath = func(seq uint64) bool {
 			on, _ := flags.Enabled(vectord.FlagFastConsensus, "", seq)

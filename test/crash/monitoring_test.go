@@ -457,6 +457,55 @@ func TestLongClusterAlerts(t *testing.T) {
 	m.waitForAlert("VectordDown")
 }
 
+// TestLongLedgerAlerts runs the primary of a ledger twice, and then kills two members.
+func TestLongLedgerAlerts(t *testing.T) {
+	t.Parallel()
+	binary, err := buildServer()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	key := func(member int) string { return filepath.Join(dir, fmt.Sprint(member, ".key")) }
+	list := ""
+	for i := range 4 {
+		line, err := exec.Command(binary, "cert", "member", freeAddress(t), "--key", key(i)).Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		list += string(line)
+	}
+	serve := func(member int, list string) *process {
+		file := filepath.Join(t.TempDir(), "members")
+		if err := os.WriteFile(file, []byte(list), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p := startProcess(t, io.Discard, []string{binary}, "serve", "--data-dir", t.TempDir(), "--http", freeAddress(t),
+			"--consensus", "byzantine", "--members", file, "--member-key", key(member))
+		p.waitReady(t)
+		return p
+	}
+	members := []*process{serve(0, list), serve(1, list), serve(2, list), serve(3, list)}
+	twin := serve(0, freeAddress(t)+list[strings.Index(list, " "):]) // the others do not know its address
+	m := watch(t, strings.TrimPrefix(members[1].url, "http://"))
+	m.waitFor(`sum(vectord_ledger_member_alive) == 4`)
+
+	var writing sync.WaitGroup
+	for i, p := range []*process{members[0], twin} {
+		writing.Go(func() {
+			a := newAPI(p.url)
+			defer a.client.CloseIdleConnections()
+			_ = a.call(t.Context(), "PUT", fmt.Sprintf("/collections/c%d?timeout=1", i), object{"vectors": object{}}, nil) // the twin gets no answer
+		})
+	}
+	writing.Wait()
+	m.waitForAlert("VectordLedgerEvidence")
+	twin.kill()
+	members[0].kill()
+	m.waitForAlert("VectordLedgerMemberAbsent")
+	members[2].kill()
+	m.waitForAlert("VectordLedgerStalled")
+}
+
 // lagBehind writes to the cluster and stops a follower again and again for a moment, until
 // Prometheus sees that it is behind. The node at the end does not belong to the cluster.
 func (c *cluster) lagBehind(m *monitor, stray *member) {

@@ -3,6 +3,7 @@ package ledger
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/binary"
@@ -174,6 +175,7 @@ func (l *Log) answer(operations []operation, results []vectord.Result) {
 		}
 		l.open.proposals[0].outcome <- outcome{result: result}
 		if l.open.proposals = l.open.proposals[1:]; len(l.open.proposals) == 0 {
+			l.commitSeconds.Observe(time.Since(l.open.sent).Seconds())
 			l.open = nil
 			l.idle.Broadcast()
 			l.inputs.put(l.submit)

@@ -12,6 +12,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -22,8 +23,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/synced"
@@ -66,6 +67,7 @@ type Options struct {
 	RequestTimeout time.Duration         // after which members replace the primary; 0: pbft.DefaultRequestTimeout
 	FastPath       func(seq uint64) bool // see pbft.Config; each member decides for itself
 	Logger         *slog.Logger          // nil: slog.Default()
+	Registerer     prometheus.Registerer // receives the metrics; nil: none
 	// Fatal is called with the first error that the member cannot recover from. nil logs the error
 	// and exits with status 1.
 	Fatal func(error)
@@ -112,6 +114,9 @@ type Log struct {
 	done    sync.WaitGroup
 	view    atomic.Uint64 // of the replica
 
+	evidence      []atomic.Pointer[pbft.Evidence] // on the disk, by member; nil: none
+	commitSeconds prometheus.Histogram
+
 	mu      sync.Mutex // guards the fields below
 	waiting []*proposal
 	bytes   int       // of waiting
@@ -145,6 +150,7 @@ type outcome struct {
 type open struct {
 	request   *pbft.Request
 	proposals []*proposal
+	sent      time.Time
 	repeatAt  time.Time // when the other members get it too, so that a primary cannot ignore it
 }
 
@@ -168,6 +174,7 @@ func Open(a replication.Applier, lastIndex uint64, o Options) (*Log, error) {
 	l := &Log{o: o, cfg: o.config(), keys: pbft.NewCache(o.keys(o.Key)), applier: a, stop: make(chan struct{}), lastIndex: lastIndex}
 	l.cfg.RequestTimeout, l.cfg.FastPath = o.RequestTimeout, o.FastPath
 	l.history.Executed = make([]uint64, len(o.Members))
+	l.evidence, l.commitSeconds = make([]atomic.Pointer[pbft.Evidence], len(o.Members)), newCommitSeconds()
 	l.idle.L = &l.mu
 	l.close = sync.OnceValue(l.finish)
 	for _, q := range []interface{ init() }{&l.inputs, &l.writes, &l.applies, &l.syncs} {
@@ -175,6 +182,9 @@ func Open(a replication.Applier, lastIndex uint64, o Options) (*Log, error) {
 	}
 	if err := l.start(); err != nil {
 		return nil, errors.Join(err, l.closeFiles())
+	}
+	if o.Registerer != nil {
+		l.register(o.Registerer)
 	}
 	return l, nil
 }
@@ -185,6 +195,9 @@ func (l *Log) start() (err error) {
 	}
 	records, err := l.readRecords()
 	if err != nil {
+		return err
+	}
+	if err := l.readEvidence(); err != nil {
 		return err
 	}
 	if err := l.readBatches(); err != nil {
@@ -243,9 +256,7 @@ func (l *Log) carryOut(out pbft.Output) {
 	for _, e := range out.Evidence {
 		l.o.Logger.Error("a member of the ledger has signed two statements that contradict each other",
 			"member", e.First.Signer, "view", e.First.View, "number", e.First.Seq)
-		l.applies.put(func() error {
-			return l.db.Set(key(evidenceRows, uint64(e.First.Signer)), pbft.Append(nil, e), pebble.Sync)
-		})
+		l.applies.put(func() error { return l.storeEvidence(e) })
 	}
 }
 
@@ -274,7 +285,7 @@ func (l *Log) wait(ctx context.Context, p *proposal) (vectord.Result, error) {
 		return o.result, o.err
 	case <-ctx.Done():
 		return vectord.Result{}, vectord.Errorf(vectord.KindTimeout,
-			"the outcome is unknown, the write may still take effect: %v", ctx.Err())
+			"the outcome is unknown, the write may still take effect: %v", cmp.Or(l.Writable(), ctx.Err()))
 	}
 }
 
@@ -323,7 +334,7 @@ func (l *Log) submit() {
 	l.number = max(l.number+1, l.replica.Executed(l.o.Self)+1, uint64(time.Now().UnixNano()))
 	q := &pbft.Request{Client: uint16(l.o.Self), Number: l.number, Command: encodeOperations(proposals)}
 	pbft.SignRequest(l.cfg, l.keys, q)
-	l.open = &open{request: q, proposals: proposals, repeatAt: time.Now().Add(l.repeatAfter())}
+	l.open = &open{request: q, proposals: proposals, sent: time.Now(), repeatAt: time.Now().Add(l.repeatAfter())}
 	l.replica.Submit(q)
 }
 

@@ -10,11 +10,13 @@ import (
 	"net"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/eventually"
@@ -291,8 +293,7 @@ func TestTwins(t *testing.T) {
 	p.propose(1, 10, "despite twins")
 	for id := 1; id < 4; id++ {
 		eventually.True(t, fmt.Sprintf("member %d has evidence", id), func() bool {
-			evidence, err := p.logs[id].Evidence()
-			return err == nil && len(evidence) == 1 && evidence[0].First.Signer == 0
+			return p.logs[id].Members()[0].Evidence != nil
 		})
 	}
 	cancel()
@@ -304,6 +305,64 @@ func TestTwins(t *testing.T) {
 	})
 	if view := eventually.Receive(t, "the view", views); view == 0 {
 		t.Error("the liar still leads")
+	}
+
+	metrics := prometheus.NewRegistry()
+	p.change = func(o *Options) { o.Registerer = metrics }
+	p.kill(1)
+	p.open(1)
+	evidence := p.logs[1].Members()[0].Evidence
+	if c, err := VerifyEvidence(p.group, evidence); err != nil || c.Member != 0 || c.Digests[0] == c.Digests[1] {
+		t.Errorf("after a restart, the evidence shows %+v (%v)", c, err)
+	}
+	if got := gauges(t, metrics, "vectord_ledger_member_evidence"); !slices.Equal(got, []float64{1, 0, 0, 0}) {
+		t.Errorf("vectord_ledger_member_evidence is %v", got)
+	}
+}
+
+// gauges returns the values of a metric, ordered by their labels.
+func gauges(t *testing.T, metrics prometheus.Gatherer, name string) (values []float64) {
+	t.Helper()
+	families, err := metrics.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range families {
+		for _, m := range f.GetMetric() {
+			if f.GetName() == name {
+				values = append(values, m.GetGauge().GetValue())
+			}
+		}
+	}
+	return values
+}
+
+// TestNoQuorum checks that a member without the others says why it cannot write.
+func TestNoQuorum(t *testing.T) {
+	p := start(t, nil)
+	eventually.True(t, "a quorum", func() bool { return p.logs[0].Writable() == nil })
+	for id := range 4 {
+		p.kill(id)
+	}
+	metrics := prometheus.NewRegistry()
+	p.change = func(o *Options) { o.Registerer = metrics }
+	p.open(1)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	outcome := make(chan error, 1)
+	go func() {
+		_, err := p.logs[1].Propose(ctx, 0, nil)
+		outcome <- err
+	}()
+	eventually.True(t, "a write that waits", func() bool { return gauges(t, metrics, "vectord_ledger_waiting_seconds")[0] > 0 })
+	cancel()
+	const want = "1 of 4 members of the ledger answer, but writes need 3"
+	if err := eventually.Receive(t, "the outcome", outcome); vectord.KindOf(err) != vectord.KindTimeout || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+	alive, quorum := gauges(t, metrics, "vectord_ledger_member_alive"), gauges(t, metrics, "vectord_ledger_quorum")
+	if !slices.Equal(alive, []float64{0, 1, 0, 0}) || quorum[0] != 3 {
+		t.Errorf("alive: %v, quorum: %v", alive, quorum)
 	}
 }
 

@@ -47,19 +47,8 @@ func Verify(g Group, proof []byte, index uint64) (Proved, error) {
 	refuse := func(format string, args ...any) (Proved, error) {
 		return Proved{}, vectord.Errorf(vectord.KindInvalid, "no proof of entry %d: "+format, append([]any{index}, args...)...)
 	}
-	m, err := pbft.Decode(proof)
+	committed, err := checked[*pbft.Committed](g, proof)
 	if err != nil {
-		return refuse("%v", err)
-	}
-	committed, ok := m.(*pbft.Committed)
-	if !ok {
-		return refuse("another kind of message")
-	}
-	checker, err := pbft.NewChecker(g.config(), g.keys(nil))
-	if err != nil {
-		return Proved{}, fmt.Errorf("check the members: %w", err)
-	}
-	if err := checker.Check(m); err != nil {
 		return refuse("%v", err)
 	}
 	r := row{committed: committed}
@@ -76,15 +65,39 @@ func Verify(g Group, proof []byte, index uint64) (Proved, error) {
 	return refuse("it is in another batch")
 }
 
-// Evidence returns two signed statements of each member that has contradicted itself. An honest
-// member that has lost its disk may also contradict itself.
-func (l *Log) Evidence() (all []*pbft.Evidence, err error) {
-	err = l.scan(evidenceRows, 0, func(_ uint64, value []byte) error {
-		m, err := pbft.Decode(value)
-		if e, ok := m.(*pbft.Evidence); ok {
-			all = append(all, e)
-		}
-		return err
-	})
-	return all, err
+// Contradiction says that a member has signed two different batches for one place in the ledger. An
+// honest member that has lost its disk may do this too.
+type Contradiction struct {
+	Member  int
+	View    uint64
+	Batch   uint64 // the sequence number
+	Digests [2]pbft.Digest
+}
+
+// VerifyEvidence returns what State.Evidence shows, or an error if it does not show that a member
+// has contradicted itself.
+func VerifyEvidence(g Group, evidence []byte) (Contradiction, error) {
+	e, err := checked[*pbft.Evidence](g, evidence)
+	if err != nil {
+		return Contradiction{}, vectord.Errorf(vectord.KindInvalid, "no valid evidence: %v", err)
+	}
+	return Contradiction{Member: int(e.First.Signer), View: e.First.View, Batch: e.First.Seq,
+		Digests: [2]pbft.Digest{e.First.Digest, e.Second.Digest}}, nil
+}
+
+// checked decodes a message and checks its signatures.
+func checked[M pbft.Message](g Group, data []byte) (none M, _ error) {
+	decoded, err := pbft.Decode(data)
+	if err != nil {
+		return none, err
+	}
+	m, ok := decoded.(M)
+	if !ok {
+		return none, errors.New("another kind of message")
+	}
+	checker, err := pbft.NewChecker(g.config(), g.keys(nil))
+	if err != nil {
+		return none, fmt.Errorf("check the members: %w", err)
+	}
+	return m, checker.Check(m)
 }

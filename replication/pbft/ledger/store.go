@@ -103,6 +103,27 @@ func (l *Log) readRecords() (records []pbft.Message, err error) {
 	return records, err
 }
 
+// readEvidence reads the evidence that was stored before a restart.
+func (l *Log) readEvidence() error {
+	return l.scan(evidenceRows, 0, func(member uint64, value []byte) error {
+		e, err := checked[*pbft.Evidence](l.o.Group, slices.Clone(value))
+		if err != nil {
+			return fmt.Errorf("evidence against member %d: %w", member, err)
+		}
+		l.evidence[e.First.Signer].Store(e)
+		return nil
+	})
+}
+
+// storeEvidence replaces the evidence against a member.
+func (l *Log) storeEvidence(e *pbft.Evidence) error {
+	if err := l.db.Set(key(evidenceRows, uint64(e.First.Signer)), pbft.Append(nil, e), pebble.Sync); err != nil {
+		return err
+	}
+	l.evidence[e.First.Signer].Store(e)
+	return nil
+}
+
 // scan calls f for the rows of a kind, in order, from the given number on.
 func (l *Log) scan(kind byte, from uint64, f func(n uint64, value []byte) error) error {
 	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: key(kind, from), UpperBound: key(kind+1, 0)})

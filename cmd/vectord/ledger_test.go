@@ -1,0 +1,111 @@
+package main
+
+import (
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/replication/pbft"
+	"github.com/vectord/vectord/replication/pbft/ledger"
+	"github.com/vectord/vectord/server"
+)
+
+// newMembers creates the keys of four members that do not run, and the file that lists them.
+func newMembers(t *testing.T) (file string, group ledger.Group, keys []ed25519.PrivateKey) {
+	t.Helper()
+	var lines []byte
+	for i := range 4 {
+		public, private, err := ed25519.GenerateKey(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		lines, keys = fmt.Appendln(lines, ledger.Member{Address: fmt.Sprint("127.0.0.1:", i+1), Key: public}), append(keys, private)
+	}
+	file = filepath.Join(t.TempDir(), "members")
+	if err := os.WriteFile(file, lines, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	group, err := ledger.ReadMembers(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return file, group, keys
+}
+
+// propose starts the first primary of a ledger without any records, and returns the statement by
+// which it proposes a command.
+func propose(t *testing.T, group ledger.Group, key ed25519.PrivateKey, command string) *pbft.Statement {
+	t.Helper()
+	r, err := pbft.New(0, pbft.Config{ID: group.ID, Replicas: 4, Clients: 4}, pbft.Ed25519{Private: key}, nil, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Submit(&pbft.Request{Number: 1, Command: []byte(command)})
+	return r.Take().Records[0].(*pbft.Proposal).Statement
+}
+
+func TestVerifyEvidence(t *testing.T) {
+	file, group, keys := newMembers(t)
+	f := func(result any, wantCode int, want string) {
+		t.Helper()
+		answer := filepath.Join(t.TempDir(), "answer.json")
+		text, err := json.Marshal(map[string]any{"result": result})
+		if err == nil {
+			err = os.WriteFile(answer, text, 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		code, stdout, stderr := invoke(t, nil, "verify", "--members", file, answer)
+		if code != wantCode || !strings.Contains(stdout+stderr, want) || code != exitOK && stdout != "" {
+			t.Errorf("exit code %d, want %d and %q:\n%s%s", code, wantCode, want, stdout, stderr)
+		}
+	}
+	evidence := func(first, second *pbft.Statement) []byte {
+		return pbft.Append(nil, &pbft.Evidence{First: first, Second: second})
+	}
+	a, b := propose(t, group, keys[0], "a"), propose(t, group, keys[0], "b")
+	const valid = "The evidence is valid.\n\nMember 0 (127.0.0.1:1) has signed two different digests for batch 1 in view 0"
+	f(ledgerMembers{{Evidence: evidence(a, b)}, {}}, exitOK, valid)
+	f(ledgerMembers{{}, {Address: "blamed:1", Evidence: evidence(a, b)}}, exitOK, valid)
+	f(ledgerMembers{{Evidence: evidence(a, a)}}, exitError, "the statements agree")
+	f(ledgerMembers{{Evidence: evidence(a, b)}, {Evidence: evidence(a, propose(t, group, keys[1], "b"))}}, exitError, "wrong signature")
+	f(ledgerMembers{{Evidence: pbft.Append(nil, a)}}, exitError, "another kind of message")
+	f(ledgerMembers{{}}, exitError, "has no evidence")
+	f(server.LedgerProof{Index: 1, Proof: evidence(a, b)}, exitError, "no proof of entry 1")
+	f(true, exitError, "is not an answer of")
+}
+
+// TestLedgerStatus checks what cluster status and cluster doctor say about a ledger.
+func TestLedgerStatus(t *testing.T) {
+	f := func(m ledgerMembers, wantCode int, wantStatus string, wantFindings ...string) {
+		t.Helper()
+		stub := httptest.NewServer(&stubNode{ledger: m})
+		defer stub.Close()
+		code, stdout, stderr := invoke(t, nil, "cluster", "status", "--url", stub.URL)
+		if got := strings.Join(strings.Fields(stdout+stderr), " "); code != wantCode || !strings.Contains(got, wantStatus) {
+			t.Errorf("exit code %d, want %d and %q: %s", code, wantCode, wantStatus, got)
+		}
+		looks := (&doctor{http: stub.Client()}).lookAtAll(t.Context(), []string{stub.URL})
+		found := diagnose(looks, looks)
+		if !slices.EqualFunc(found, wantFindings, func(f finding, want string) bool { return strings.Contains(f.wrong, want) }) {
+			t.Errorf("the doctor finds %q, want %q", found, wantFindings)
+		}
+	}
+	m := ledgerMembers{{Address: "a:1", Alive: true, Primary: true}, {Address: "b:1", Alive: true}, {Address: "c:1", Alive: true},
+		{Address: "d:1", Alive: true}}
+	f(m, exitOK, "MEMBER ADDRESS PRIMARY ALIVE EVIDENCE 0 a:1 yes yes no 1 b:1 no yes no")
+	m[1].Evidence = []byte{1}
+	f(m, exitOK, "1 b:1 no yes yes", "Member 1 (b:1) has signed two statements that contradict each other")
+	m[1].Evidence, m[2].Alive = nil, false
+	f(m, exitOK, "2 c:1 no no no", "Member 2 (c:1) does not talk")
+	m[3].Alive = false
+	const noQuorum = "cannot write: it hears from 2 of 4 members, itself included, but 3 are needed"
+	f(m, exitError, noQuorum, "Member 2 (c:1) does not talk", "Member 3 (d:1) does not talk", noQuorum)
+}
