@@ -44,8 +44,9 @@ const (
 )
 
 // UpdateResult is the result of an operation. The operation is durable, and every later read sees
-// it. OperationID is the operation's index in the log, or 0 if there was nothing to change. Pending
-// says that work goes on in the background: a payload index is still being built.
+// it. OperationID is the operation's index in the log, or the last of several. It may be 0 if
+// there was nothing to change. Pending says that work goes on in the background: a payload index is
+// still being built.
 type UpdateResult struct {
 	OperationID uint64
 	Pending     bool

@@ -4,6 +4,8 @@ import (
 	"crypto/ed25519"
 	"encoding/json"
 	"fmt"
+	"log/slog"
+	"net"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -11,21 +13,27 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/replication/pbft"
 	"github.com/vectord/vectord/replication/pbft/ledger"
 	"github.com/vectord/vectord/server"
 )
 
-// newMembers creates the keys of four members that do not run, and the file that lists them.
+// newMembers creates the keys of four members, and the file that lists them.
 func newMembers(t *testing.T) (file string, group ledger.Group, keys []ed25519.PrivateKey) {
 	t.Helper()
 	var lines []byte
-	for i := range 4 {
+	for range 4 {
 		public, private, err := ed25519.GenerateKey(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		lines, keys = fmt.Appendln(lines, ledger.Member{Address: fmt.Sprint("127.0.0.1:", i+1), Key: public}), append(keys, private)
+		free, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer free.Close() // only after all members have an address, so that the addresses differ
+		lines, keys = fmt.Appendln(lines, ledger.Member{Address: free.Addr().String(), Key: public}), append(keys, private)
 	}
 	file = filepath.Join(t.TempDir(), "members")
 	if err := os.WriteFile(file, lines, 0o600); err != nil {
@@ -50,19 +58,66 @@ func propose(t *testing.T, group ledger.Group, key ed25519.PrivateKey, command s
 	return r.Take().Records[0].(*pbft.Proposal).Statement
 }
 
+// verify runs the command verify on an answer with this result.
+func verify(t *testing.T, members string, result any) (code int, stdout, stderr string) {
+	t.Helper()
+	answer := filepath.Join(t.TempDir(), "answer.json")
+	text, err := json.Marshal(map[string]any{"result": result})
+	if err == nil {
+		err = os.WriteFile(answer, text, 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return invoke(t, nil, "verify", "--members", members, answer)
+}
+
+// applyNothing accepts all entries.
+type applyNothing struct{}
+
+func (applyNothing) Apply(entries []vectord.Entry) (results []vectord.Result, durable func() error, err error) {
+	for _, e := range entries {
+		results = append(results, vectord.Result{Index: e.Index})
+	}
+	return results, func() error { return nil }, nil
+}
+
+func TestVerifyProof(t *testing.T) {
+	file, group, keys := newMembers(t)
+	var last *ledger.Log
+	for i, key := range keys {
+		l, err := ledger.Open(applyNothing{}, 0,
+			ledger.Options{Group: group, Dir: t.TempDir(), Self: i, Key: key, Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		last = l
+	}
+	f := func(command, want string) {
+		t.Helper()
+		written, err := last.Propose(t.Context(), 0, []byte(command))
+		if err != nil {
+			t.Fatal(err)
+		}
+		proof, err := last.Proof(written.Index)
+		if err != nil {
+			t.Fatal(err)
+		}
+		code, stdout, stderr := verify(t, file, server.LedgerProof{Index: written.Index, Proof: proof})
+		if code != exitOK || !strings.Contains(stdout, "sent by  member 3 (") || !strings.HasSuffix(stdout, "command  "+want+"\n\n"+proofCaveat+"\n") {
+			t.Errorf("exit code %d, want %q:\n%s%s", code, want, stdout, stderr)
+		}
+	}
+	f("\x01\x03{\r\"name\": \"c\"}", `delete collection {"name":"c"}`)
+	f("\x01\x0a\x1b[2J", `nothing, because all members refuse it: "a ledger has no commands of kind 10"`)
+}
+
 func TestVerifyEvidence(t *testing.T) {
 	file, group, keys := newMembers(t)
 	f := func(result any, wantCode int, want string) {
 		t.Helper()
-		answer := filepath.Join(t.TempDir(), "answer.json")
-		text, err := json.Marshal(map[string]any{"result": result})
-		if err == nil {
-			err = os.WriteFile(answer, text, 0o600)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		code, stdout, stderr := invoke(t, nil, "verify", "--members", file, answer)
+		code, stdout, stderr := verify(t, file, result)
 		if code != wantCode || !strings.Contains(stdout+stderr, want) || code != exitOK && stdout != "" {
 			t.Errorf("exit code %d, want %d and %q:\n%s%s", code, wantCode, want, stdout, stderr)
 		}
@@ -71,7 +126,7 @@ func TestVerifyEvidence(t *testing.T) {
 		return pbft.Append(nil, &pbft.Evidence{First: first, Second: second})
 	}
 	a, b := propose(t, group, keys[0], "a"), propose(t, group, keys[0], "b")
-	const valid = "The evidence is valid.\n\nMember 0 (127.0.0.1:1) has signed two different digests for batch 1 in view 0"
+	valid := "The evidence is valid.\n\nMember 0 (" + group.Members[0].Address + ") has signed two different digests for batch 1 in view 0"
 	f(ledgerMembers{{Evidence: evidence(a, b)}, {}}, exitOK, valid)
 	f(ledgerMembers{{}, {Address: "blamed:1", Evidence: evidence(a, b)}}, exitOK, valid)
 	f(ledgerMembers{{Evidence: evidence(a, a)}}, exitError, "the statements agree")

@@ -45,7 +45,6 @@ func TestMetricsPage(t *testing.T) {
 	f(nil, nil)
 	f(&node.Cluster{Listen: "127.0.0.1:0", Security: transport.Security{Secret: "a secret of this test"}}, nil)
 	_, group, keys := newMembers(t)
-	group.Members[0].Address = "127.0.0.1:0"
 	f(nil, &node.Ledger{Group: group, Key: keys[0]})
 
 	page, err := os.ReadFile("../../docs/metrics.md")
