@@ -16,7 +16,10 @@ func BenchmarkConsensus(b *testing.B) {
 	const duration = 2 * time.Second
 	f := func(name string, delay time.Duration, fast, silent bool, clients int) {
 		b.Run(fmt.Sprintf("delay=%v,clients=%d,%s", delay, clients, name), func(b *testing.B) {
-			p := start(b, func(o *Options) { o.delay, o.FastPath = delay, func(uint64) bool { return fast } })
+			p := start(b, func(o *Options) {
+				o.delay, o.FastPath = delay, func(uint64) bool { return fast }
+				o.RequestTimeout = time.Minute // with another primary, each write would take one more delay
+			})
 			if silent {
 				p.kill(3)
 			}

@@ -75,6 +75,7 @@ func start(tb testing.TB, change func(o *Options)) *parties {
 
 func startOn(tb testing.TB, disks []vfs.FS, change func(o *Options)) *parties {
 	p := &parties{tb: tb, dir: tb.TempDir(), disks: disks, change: change, group: Group{ID: 7}}
+	var free []net.Listener // closed only after all members have an address, so that the addresses differ
 	for range 4 {
 		public, private, err := ed25519.GenerateKey(nil)
 		if err != nil {
@@ -84,9 +85,10 @@ func startOn(tb testing.TB, disks []vfs.FS, change func(o *Options)) *parties {
 		if err != nil {
 			tb.Fatal(err)
 		}
-		defer listener.Close()
 		p.group.Members = append(p.group.Members, Member{Address: listener.Addr().String(), Key: public})
-		p.keys = append(p.keys, private)
+		p.keys, free = append(p.keys, private), append(free, listener)
+	}
+	for _, listener := range free {
 		listener.Close()
 	}
 	p.logs, p.machines = make([]*Log, 4), make([]*machine, 4)
