@@ -243,6 +243,11 @@ func (r *Replica) progress(s *slot) {
 	}
 	commits, _ := count(s.commits, d)
 	if s.ready > 0 && s.commits[r.id] == nil && (commits > 0 || s.committed == nil && (s.doubt || r.now >= s.waitEnd)) {
+		if s.committed == nil && s.ready < r.now && r.now < s.waitEnd {
+			// The wait was in vain, although it ends early. If it did not count, this replica would
+			// wait for the Commit of another one at every batch, which takes a fourth message delay.
+			r.fast.fail(s.seq)
+		}
 		r.sendCommit(s)
 		commits++
 	}

@@ -68,16 +68,19 @@ func TestFastPathSwitch(t *testing.T) {
 }
 
 // TestSilentReplica checks that one silent replica costs at most a fifth of the slow path's
-// throughput: the others soon stop waiting for its votes.
+// throughput: the others soon stop waiting for its votes, also if one of them has stopped earlier.
 func TestSilentReplica(t *testing.T) {
 	const requests = 500
 	w := quiet(Config{}, requests)
 	w.switchFastPath(w.nodes, false)
 	slow := timeOf(t, w)
-	w = quiet(Config{}, requests)
-	w.nodes[3].liar, w.honest = &liar{silent: true}, 3
-	if took := timeOf(t, w); took > slow*5/4 {
-		t.Errorf("%d requests take %v with a silent replica, and %v on the slow path", requests, took, slow)
+	for stopped := range 3 {
+		w = quiet(Config{}, requests)
+		w.switchFastPath(w.nodes[:stopped], false)
+		w.nodes[3].liar, w.honest = &liar{silent: true}, 3
+		if took := timeOf(t, w); took > slow*5/4 {
+			t.Errorf("%d requests take %v with a silent replica and %d that do not wait, and %v on the slow path", requests, took, stopped, slow)
+		}
 	}
 }
 
