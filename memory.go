@@ -35,7 +35,8 @@ type Memory struct {
 	// the old one. It also gets the old kind, importance, metadata, expiry and pin, unless it sets
 	// its own.
 	Supersedes *PointID        `json:"supersedes,omitempty"`
-	Pinned     bool            `json:"pinned,omitempty"` // never ages or expires; forgotten only by id or with IncludePinned
+	LinkedTo   *PointID        `json:"linked_to,omitempty"` // a similar memory, see DedupLink
+	Pinned     bool            `json:"pinned,omitempty"`    // never ages or expires; forgotten only by id or with IncludePinned
 	Metadata   json.RawMessage `json:"metadata,omitempty"`
 }
 
@@ -78,10 +79,14 @@ func MemoryKinds() []MemoryKind {
 
 // Limits and defaults of memories.
 const (
-	MaxMemories          = 1_000                        // memories in one write or one answer
-	MaxMemoryCandidates  = 10_000                       // memories that a search scores if recency or importance have a weight
-	MaxMemoryScopeBytes  = 255                          // of each field of a scope, of a source_task_id and of an author
-	MaxMemoryMillis      = 200 * 365 * 24 * 3600 * 1000 // of times to live and half-lives
+	MaxMemories         = 1_000                        // memories in one write or one answer
+	MaxMemoryCandidates = 10_000                       // memories that a search scores if recency or importance have a weight
+	MaxMemoryScopeBytes = 255                          // of each field of a scope, of a source_task_id and of an author
+	MaxMemoryMillis     = 200 * 365 * 24 * 3600 * 1000 // of times to live and half-lives
+	// MemoryClockMillis is how far a client's clock may be ahead. Searches treat a memory as valid
+	// if its ValidFrom is at most that far in the future, and never if it is more than twice as far.
+	MemoryClockMillis = 30_000
+
 	DefaultImportance    = 0.5
 	DefaultDedupSimilar  = 0.95
 	DefaultMemoryHalfAge = 7 * 24 * 3600 * 1000
@@ -131,6 +136,12 @@ func (m *Memory) Check() error {
 // the Unix epoch.
 func (m *Memory) Current(now int64) bool {
 	return (m.Expires == 0 || m.Expires > now) && (m.ValidTo == 0 || m.ValidTo > Datetime(now*1000))
+}
+
+// Covers reports whether m is valid at all times at which the other memory is valid, from now on.
+func (m *Memory) Covers(other *Memory, now int64) bool {
+	return m.ValidFrom <= max(other.ValidFrom, Datetime(now*1000)) &&
+		(m.ValidTo == 0 || other.ValidTo != 0 && other.ValidTo <= m.ValidTo)
 }
 
 func (m *Memory) checkMetadata() error {
@@ -188,10 +199,11 @@ func ParseMemory(payload []byte) (m Memory, err error) {
 // MemoryDedup says what to do with a new memory if the same scope already has one like it.
 //
 // No action ever loses a text. DedupSkip and DedupRefresh only apply to memories with equal texts,
-// because similar texts may say the opposite. DedupSupersede marks the most similar memory as
-// superseded, but does not delete it.
+// because similar texts may say the opposite. The existing memory must also cover the new one's
+// period of validity. DedupSupersede marks the most similar memory as superseded, but does not
+// delete it.
 type MemoryDedup struct {
-	Threshold float64 // least similarity for DedupSupersede; 0: DefaultDedupSimilar
+	Threshold float64 // least similarity for DedupSupersede and DedupLink; 0: DefaultDedupSimilar
 	Action    DedupAction
 }
 
@@ -200,15 +212,22 @@ type DedupAction string
 
 // The actions. "" is DedupSkip.
 const (
-	// DedupSkip does not write a memory whose text exists, see SameText.
+	// DedupSkip does not write a memory whose text exists, see SameText. The existing one gets
+	// the later expiry of the two, and is pinned if one of them is.
 	DedupSkip DedupAction = "skip"
-	// DedupRefresh does not write a memory whose text exists, see SameText. The existing one counts as
-	// used. It gets the later expiry and the greater importance of the two.
+	// DedupRefresh is like DedupSkip. In addition, the existing memory counts as used, and gets the
+	// greater importance of the two.
 	DedupRefresh DedupAction = "refresh"
 	// DedupSupersede writes the new memory. The most similar existing one is no longer valid, and
-	// refers to the new one as its successor.
+	// refers to the new one as its successor. The new one keeps its pin, unless it has an expiry.
 	DedupSupersede DedupAction = "supersede"
+	// DedupLink writes the new memory, and sets its LinkedTo to the most similar existing one. Both
+	// stay valid.
+	DedupLink DedupAction = "link"
 )
+
+// BySimilarity reports whether the action compares vectors. The other actions compare texts.
+func (a DedupAction) BySimilarity() bool { return a == DedupSupersede || a == DedupLink }
 
 // Check returns an error unless the settings are valid.
 func (d *MemoryDedup) Check() error {
@@ -221,14 +240,15 @@ func (d *MemoryDedup) Check() error {
 	switch d.Action {
 	case "", DedupSkip, DedupRefresh:
 		if d.Threshold != 0 {
-			return Errorf(KindUnprocessable, "dedup.threshold: only for the action supersede, the others compare texts")
+			return Errorf(KindUnprocessable,
+				"dedup.threshold: only for the actions supersede and link, the others compare texts")
 		}
 		return nil
-	case DedupSupersede:
+	case DedupSupersede, DedupLink:
 		return nil
 	}
 	return Errorf(KindUnprocessable,
-		"dedup.action: expected skip, refresh or supersede, got %s", Excerpt(d.Action))
+		"dedup.action: expected skip, refresh, supersede or link, got %s", Excerpt(d.Action))
 }
 
 // SameText reports whether two texts of memories are equal, except for spaces around them.
@@ -243,6 +263,7 @@ type MemoryResult struct {
 	// memory was not written.
 	Superseded *PointID `json:"superseded,omitempty"`
 	Similarity *float32 `json:"similarity,omitempty"`
+	LinkedTo   *PointID `json:"linked_to,omitempty"` // with MemoryLinked: the similar memory
 }
 
 // MemoryOutcome says what was done with a new memory.
@@ -254,6 +275,7 @@ const (
 	MemorySkipped    MemoryOutcome = "skipped"
 	MemoryRefreshed  MemoryOutcome = "refreshed"
 	MemorySuperseded MemoryOutcome = "superseded" // the new memory was written and supersedes another one
+	MemoryLinked     MemoryOutcome = "linked"     // the new memory was written and refers to a similar one
 )
 
 // MemoryQuery searches for the memories with the highest score:
@@ -284,7 +306,7 @@ type MemoryQuery struct {
 
 	Limit             int   // from 1 to MaxMemories
 	Touch             bool  // count a use of each hit
-	IncludeSuperseded *bool // return superseded and outdated memories too; nil: only if AsOf is set
+	IncludeSuperseded *bool // also memories that are not valid now; nil: only if AsOf is set
 	Select            Selection
 }
 

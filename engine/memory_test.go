@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 
@@ -110,6 +111,7 @@ var (
 	skip      = &vectord.MemoryDedup{Action: vectord.DedupSkip}
 	refreshes = &vectord.MemoryDedup{Action: vectord.DedupRefresh}
 	supersede = &vectord.MemoryDedup{Action: vectord.DedupSupersede}
+	link      = &vectord.MemoryDedup{Action: vectord.DedupLink}
 )
 
 // TestMemoryScores compares scores and their parts with values computed by hand.
@@ -616,9 +618,10 @@ type memoryHistory struct {
 var (
 	memoryVectors = rapid.SampledFrom([][]float32{{1, 0}, {2, 0}, {1, 0.02}, {0, 1}, {0, 0.98},
 		{1, 1}, {-1, 0}, {0.5, 0.7}})
-	memoryIDs   = rapid.Uint64Range(1, 12)
+	memoryIDs   = rapid.Uint64Range(1, 20)
 	memoryUsers = rapid.SampledFrom([]string{"", "u", "v"})
-	moments     = rapid.SampledFrom([]vectord.Datetime{0, 0, -5_000_000, 900_000_000, 1_000_000_000, 1_000_500_000})
+	moments     = rapid.SampledFrom([]vectord.Datetime{0, 0, -5_000_000, 900_000_000, 1_000_000_000,
+		1_000_500_000, 2_000_000_000})
 )
 
 func (h *memoryHistory) draw(t *rapid.T) vectord.Memory {
@@ -644,15 +647,24 @@ func (h *memoryHistory) store(t *rapid.T) {
 	var memories []vectord.Memory
 	used := map[vectord.PointID]bool{}
 	for range rapid.IntRange(1, 4).Draw(t, "memories") {
-		if m := h.draw(t); !used[*m.ID] {
+		m := h.draw(t)
+		if rapid.IntRange(0, 9).Draw(t, "fits") > 0 { // otherwise most writes would be refused for their ids
+			records, err := h.model.MemoryHistory(h.b.t.Context(), "c", *m.ID)
+			h.b.must(err)
+			if len(records) > 0 {
+				stored := h.b.memory(*m.ID)
+				m.Text, m.Scope = stored.Text, stored.Scope
+			}
+		}
+		if !used[*m.ID] {
 			used[*m.ID] = true
 			memories = append(memories, m)
 		}
 	}
-	d := rapid.SampledFrom([]*vectord.MemoryDedup{nil, skip, refreshes, supersede}).Draw(t, "dedup")
+	d := rapid.SampledFrom([]*vectord.MemoryDedup{nil, skip, refreshes, supersede, link}).Draw(t, "dedup")
 	got, err := h.b.db.StoreMemories(h.b.t.Context(), "c", memories, d, vectord.WriteOptions{})
 	want, wantErr := h.model.StoreMemories(h.b.t.Context(), "c", memories, d, vectord.WriteOptions{})
-	if err != nil || wantErr != nil {
+	if (err == nil) != (wantErr == nil) {
 		t.Fatalf("engine: %v, model: %v", err, wantErr)
 	}
 	for i := range got {
@@ -802,6 +814,179 @@ func TestCorrectMemory(t *testing.T) {
 		}
 		b.finds(vectord.MemoryQuery{IncludeSuperseded: new(true)}, 9)
 	}
+}
+
+// said returns a memory with a text. If old is not 0, it supersedes that memory.
+func said(id uint64, text string, old uint64) vectord.Memory {
+	m := aMemory(id, "u", 1, 0)
+	m.Text = text
+	if old != 0 {
+		m.Supersedes = new(vectord.NumberID(old))
+	}
+	return m
+}
+
+// hasHistory fails the test unless the history of a memory consists of these ids.
+func (b *memoryBench) hasHistory(id uint64, want string) {
+	b.t.Helper()
+	records, err := b.db.MemoryHistory(b.t.Context(), "c", vectord.NumberID(id))
+	b.must(err)
+	if got := fmt.Sprint(idsOf(records)); got != want {
+		b.t.Errorf("the history of %d is %s, want %s", id, got, want)
+	}
+}
+
+func (b *memoryBench) forget(id uint64, history bool) {
+	b.t.Helper()
+	_, err := b.db.ForgetMemories(b.t.Context(), "c",
+		vectord.MemorySelector{IDs: []vectord.PointID{vectord.NumberID(id)}, History: history})
+	b.must(err)
+}
+
+// TestDuplicateLastsAsLong stores a text twice, in one write and in two. The text must be found for
+// as long as either memory asks for.
+func TestDuplicateLastsAsLong(t *testing.T) {
+	b := newMemoryBench(t, vectord.Cosine, 1)
+	users := 0
+	f := func(d *vectord.MemoryDedup, first, second vectord.Memory) {
+		t.Helper()
+		for _, together := range []bool{false, true} {
+			users++
+			both := []vectord.Memory{first, second}
+			for i := range both {
+				m := &both[i]
+				m.Text, m.Vector, m.Scope.UserID = "x", new(vectord.Dense([]float32{1, 0})), fmt.Sprint(users)
+				if m.ValidTo != 0 {
+					m.ValidTo += vectord.Datetime(b.log.now * 1000)
+				}
+			}
+			if together {
+				b.store(d, both...)
+			} else {
+				b.store(d, both[0])
+				b.store(d, both[1])
+			}
+			b.log.now += 2000
+			hits := b.find(vectord.MemoryQuery{Scope: both[0].Scope})
+			if len(hits) != 1 || b.memory(hits[0].ID).Pinned != (first.Pinned || second.Pinned) {
+				t.Errorf("%s of %+v: found %+v", d.Action, both, hits)
+			}
+		}
+	}
+	for _, d := range []*vectord.MemoryDedup{skip, refreshes, supersede} {
+		f(d, vectord.Memory{TTL: 1000}, vectord.Memory{})
+		f(d, vectord.Memory{TTL: 1000}, vectord.Memory{TTL: 3000})
+		f(d, vectord.Memory{TTL: 1000}, vectord.Memory{Pinned: true})
+		f(d, vectord.Memory{}, vectord.Memory{Pinned: true})
+		f(d, vectord.Memory{Pinned: true}, vectord.Memory{})
+		f(d, vectord.Memory{ValidTo: 1_000_000}, vectord.Memory{})
+	}
+	f(skip, vectord.Memory{}, vectord.Memory{TTL: 1000})
+	f(skip, vectord.Memory{ValidFrom: 9_000_000_000}, vectord.Memory{})
+}
+
+// TestMemoryIDIsTaken checks that a memory never replaces anything else that has its id, and that
+// writing the same memory again does not change its history.
+func TestMemoryIDIsTaken(t *testing.T) {
+	for _, shards := range []int{1, 4} {
+		b := newMemoryBench(t, vectord.Cosine, shards)
+		first := said(1, "a1", 0)
+		first.Pinned = true
+		b.store(nil, first)
+		b.store(nil, said(2, "a2", 1))
+		point := vectord.Point{ID: vectord.NumberID(9), Vectors: vectord.Vectors{{Vector: *first.Vector}}}
+		_, err := b.db.Write(t.Context(), "c", []vectord.Operation{upsertOf(point)}, vectord.WriteOptions{})
+		b.must(err)
+		foreign := said(2, "a2", 0)
+		foreign.Scope.UserID = "v"
+		for _, d := range []*vectord.MemoryDedup{nil, skip, supersede} {
+			for _, m := range []vectord.Memory{said(1, "a3", 2), said(1, "a1", 2), said(2, "a3", 0), foreign, said(9, "a3", 0)} {
+				_, err := b.db.StoreMemories(t.Context(), "c", []vectord.Memory{said(3, "new", 0), m}, d, vectord.WriteOptions{})
+				if vectord.KindOf(err) != vectord.KindConflict {
+					t.Errorf("%+v: %v, want a conflict", m, err)
+				}
+			}
+			b.store(d, said(1, "a1", 0))
+			b.store(d, said(2, "a2", 0))
+			b.store(d, said(2, "a2", 1))
+			b.hasHistory(1, "[2 1]")
+			b.hasHistory(2, "[2 1]")
+			b.finds(vectord.MemoryQuery{}, 2)
+			if !b.memory(vectord.NumberID(1)).Pinned {
+				t.Error("the pin is lost")
+			}
+		}
+		b.forget(1, false)
+		b.store(nil, said(1, "unrelated", 0))
+		b.hasHistory(2, "[2]")
+		b.forget(2, true)
+		b.finds(vectord.MemoryQuery{}, 1)
+	}
+}
+
+// TestOneTextGetsAnID stores different texts of different users under one id, at the same time.
+func TestOneTextGetsAnID(t *testing.T) {
+	b := newMemoryBench(t, vectord.Cosine, 1)
+	_, _, release, err := b.db.prepareMemories(t.Context(), "c", []vectord.Memory{aMemory(1, "u", 1, 0)}, nil)
+	b.must(err)
+	defer release()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if _, err := b.db.StoreMemories(ctx, "c", []vectord.Memory{aMemory(1, "v", 0, 1)}, nil, vectord.WriteOptions{}); err == nil {
+		t.Error("the second write did not wait for the first one")
+	}
+}
+
+// TestCorrectionIsGone deletes a correction, or lets it expire. The old text does not come back by
+// itself, but it can be corrected again, or stored again.
+func TestCorrectionIsGone(t *testing.T) {
+	b := newMemoryBench(t, vectord.Cosine, 1)
+	b.store(nil, said(1, "a", 0))
+	b.store(nil, said(2, "wrong", 1))
+	b.forget(2, false)
+	b.finds(vectord.MemoryQuery{})
+	brief := said(3, "brief", 1)
+	brief.TTL = 1000
+	b.store(nil, brief)
+	b.log.now += 1000
+	b.store(nil, said(4, "right", 1))
+	b.finds(vectord.MemoryQuery{}, 4)
+	b.hasHistory(1, "[4 1]")
+	b.forget(4, false)
+	b.store(skip, said(1, "a", 0))
+	b.finds(vectord.MemoryQuery{}, 1)
+}
+
+// TestPlannedCorrection checks that a correction takes effect at its valid_from, or a little
+// earlier for clients whose clock is ahead.
+func TestPlannedCorrection(t *testing.T) {
+	b := newMemoryBench(t, vectord.Cosine, 1)
+	const change = 5_000_000
+	planned, ahead := said(2, "works at B", 1), said(9, "just now", 0)
+	planned.ValidFrom, ahead.ValidFrom = change*1000, vectord.Datetime(b.log.now+vectord.MemoryClockMillis)*1000
+	b.store(nil, said(1, "works at A", 0), ahead)
+	b.store(nil, planned)
+	b.finds(vectord.MemoryQuery{}, 1, 9)
+	b.store(nil, said(3, "works at C", 2))
+	b.log.now = change - 2*vectord.MemoryClockMillis - 1
+	b.finds(vectord.MemoryQuery{}, 1, 9)
+	b.finds(vectord.MemoryQuery{IncludeSuperseded: new(true)}, 1, 2, 3, 9)
+	b.log.now = change
+	b.finds(vectord.MemoryQuery{}, 3, 9)
+}
+
+// TestLinkMemories checks that similar memories are linked, and that all of them stay valid.
+func TestLinkMemories(t *testing.T) {
+	b := newMemoryBench(t, vectord.Cosine, 1)
+	b.store(nil, said(1, "allergic", 0))
+	r := b.store(link, said(2, "not allergic", 0), aMemory(3, "u", 0, 1))
+	if r[0].Outcome != vectord.MemoryLinked || *r[0].LinkedTo != vectord.NumberID(1) || r[1].Outcome != vectord.MemoryCreated {
+		t.Errorf("%+v", r)
+	}
+	if m := b.memory(vectord.NumberID(2)); m.LinkedTo == nil || *m.LinkedTo != vectord.NumberID(1) {
+		t.Errorf("stored %+v", m)
+	}
+	b.finds(vectord.MemoryQuery{}, 1, 2, 3)
 }
 
 // TestPinMemory checks that a pinned memory does not expire, age or disappear with others.

@@ -13,7 +13,7 @@ type Metrics struct {
 func NewMetrics(registry prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		stored: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_memories_stored_total",
-			Help: "Memories stored without a task, by outcome: created, skipped, refreshed or superseded (replaced another)."},
+			Help: "Memories stored without a task, by outcome: created, skipped, refreshed, linked or superseded."},
 			[]string{"outcome"}),
 		searches: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_memory_searches_total",
 			Help: "Searches of memories, by what was scored: similar (similarity alone), all, or candidates (too many matched)."},

@@ -237,6 +237,7 @@ func memoryOf(object []byte) (m vectord.Memory) {
 	root := parsed.Root
 	m.Created, _ = root.Get("created_at").Time()
 	m.LastUsed, _ = root.Get("last_used_at").Time()
+	m.ValidFrom, _ = root.Get("valid_from").Time()
 	m.ValidTo, _ = root.Get("valid_to").Time()
 	if importance, ok := root.Get("importance").Number(); ok {
 		m.Importance = new(importance.Float64())
@@ -254,18 +255,21 @@ func memoryOf(object []byte) (m vectord.Memory) {
 	return m
 }
 
-// textOf reads the text of a stored memory.
-func textOf(object []byte) string {
+// statementOf reads the text of a stored memory and its period of validity.
+func statementOf(object []byte) (m vectord.Memory) {
 	parsed, err := payload.Parse(object)
 	if err != nil {
-		return ""
+		return m
 	}
 	defer parsed.Close()
 	text, _ := parsed.Root.Get("text").Text()
-	return string(text)
+	m.Text = string(text)
+	m.ValidFrom, _ = parsed.Root.Get("valid_from").Time()
+	m.ValidTo, _ = parsed.Root.Get("valid_to").Time()
+	return m
 }
 
-// The next four functions return filters that select only memories, no other points.
+// The next functions return filters that select only memories, no other points.
 
 // AnyMemory selects all memories.
 func AnyMemory() *vectord.Filter {
@@ -277,33 +281,57 @@ func AnyMemory() *vectord.Filter {
 		OnField("kind", vectord.FieldCondition{Match: &vectord.Match{Any: &kinds}})}}
 }
 
-// filterOf selects the memories that a query may return. Without a time in AsOf, memories that are
-// no longer valid count as superseded. Memories that will be valid later are returned, because the
-// clock of the client that wrote them may be ahead.
+// filterOf selects the memories that a query may return.
 func (m *Memories) filterOf(ctx context.Context, name string, q *vectord.MemoryQuery) (*vectord.Filter, error) {
 	f := SelectedMemories(q.Scope, q.Kind, q.AllUsers)
 	superseded := q.AsOf != 0
 	if q.IncludeSuperseded != nil {
 		superseded = *q.IncludeSuperseded
 	}
-	if !superseded {
-		f.Must = append(f.Must, vectord.Condition{IsEmpty: "superseded_by"})
-	}
 	if q.AsOf != 0 {
-		f.Must = append(f.Must, orEmpty("valid_from", vectord.DatetimeRange{LTE: &q.AsOf}), validAfter(q.AsOf))
+		if !superseded {
+			f.Must = append(f.Must, notSuperseded)
+		}
+		f.Must = append(f.Must, validSince(q.AsOf), validAfter(q.AsOf))
 	} else if !superseded {
-		// Shards remember the matches of a filter, but a filter with the present time is always new.
-		// So it has the time only if there are memories whose validity ends.
-		ending := &vectord.Filter{Must: f.Must, MustNot: []vectord.Condition{{IsEmpty: "valid_to"}}}
-		n, err := m.reader.Count(ctx, name, ending)
+		valid, err := m.validNow(ctx, name, f.Must)
 		if err != nil {
 			return nil, err
 		}
-		if n > 0 {
-			f.Must = append(f.Must, validAfter(vectord.Datetime(m.reader.Now()*1000)))
-		}
+		f.Must = append(f.Must, valid...)
 	}
 	return schema.Both(f, q.Filter), nil
+}
+
+var notSuperseded = vectord.Condition{IsEmpty: "superseded_by"}
+
+// validNow returns the conditions that select the valid memories among the given ones. A memory
+// begins a little early, because the clock of the client that wrote it may be ahead. The memory
+// that it supersedes ends just as early, so a search finds exactly one of them.
+//
+// Shards remember the matches of a filter, but a filter with the present time is always new. So the
+// conditions contain a time only if some of the memories need it, and the time for beginnings
+// advances in steps.
+func (m *Memories) validNow(ctx context.Context, name string, among []vectord.Condition) ([]vectord.Condition, error) {
+	now := m.reader.Now()
+	soon := vectord.Datetime((now/vectord.MemoryClockMillis + 2) * vectord.MemoryClockMillis * 1000)
+	later := vectord.FieldCondition{Datetime: &vectord.DatetimeRange{GT: &soon}}
+	ending := vectord.Condition{Filter: &vectord.Filter{Must: []vectord.Condition{notSuperseded},
+		MustNot: []vectord.Condition{{IsEmpty: "valid_to"}}}}
+	supersededLater := vectord.Condition{Filter: &vectord.Filter{Must: []vectord.Condition{OnField("valid_to", later)},
+		MustNot: []vectord.Condition{notSuperseded}}}
+	exists := func(oneOf ...vectord.Condition) (bool, error) {
+		return m.reader.HasMatch(ctx, name, &vectord.Filter{Must: among, Should: oneOf})
+	}
+	if timed, err := exists(ending, OnField("valid_from", later), supersededLater); err != nil || !timed {
+		return []vectord.Condition{notSuperseded}, err
+	}
+	current := []vectord.Condition{notSuperseded, validAfter(vectord.Datetime(now * 1000))}
+	if planned, err := exists(OnField("valid_from", later), supersededLater); err != nil || !planned {
+		return current, err
+	}
+	return []vectord.Condition{validSince(soon), {Filter: &vectord.Filter{
+		Should: []vectord.Condition{{Filter: &vectord.Filter{Must: current}}, supersededLater}}}}, nil
 }
 
 // SelectedMemories selects the memories of a kind and of a scope. If the scope names no user, it
@@ -325,7 +353,7 @@ func SelectedMemories(scope vectord.MemoryScope, kind vectord.MemoryKind, allUse
 	return f
 }
 
-// currentMemories selects the memories of exactly this scope that are valid now.
+// currentMemories selects the memories of exactly this scope that are valid now or later.
 func currentMemories(scope vectord.MemoryScope, now int64) *vectord.Filter {
 	f := SelectedMemories(scope, "", true)
 	for _, key := range scope.Keys() {
@@ -333,7 +361,7 @@ func currentMemories(scope vectord.MemoryScope, now int64) *vectord.Filter {
 			f.Must = append(f.Must, vectord.Condition{IsEmpty: key.Path})
 		}
 	}
-	f.Must = append(f.Must, vectord.Condition{IsEmpty: "superseded_by"}, validAfter(vectord.Datetime(now*1000)))
+	f.Must = append(f.Must, notSuperseded, validAfter(vectord.Datetime(now*1000)))
 	return f
 }
 
@@ -350,6 +378,11 @@ func stringScalar(s string) vectord.Scalar {
 // Equals returns a condition that a payload field has this value.
 func Equals(key, value string) vectord.Condition {
 	return OnField(key, vectord.FieldCondition{Match: &vectord.Match{Value: new(stringScalar(value))}})
+}
+
+// validSince holds for memories whose period of validity has begun at a time, or has no beginning.
+func validSince(t vectord.Datetime) vectord.Condition {
+	return orEmpty("valid_from", vectord.DatetimeRange{LTE: &t})
 }
 
 // validAfter holds for memories whose period of validity ends after a time, or never.

@@ -40,12 +40,12 @@ func New(r *query.Reader, metrics *Metrics) *Memories {
 	return &Memories{reader: r, metrics: metrics, Locks: newMemoryLocks()}
 }
 
-// memoryStripes is the number of locks that the scopes of all collections share.
+// memoryStripes is the number of locks that the scopes and ids of all collections share.
 const memoryStripes = 256
 
-// Locks serialize decisions about the memories of a scope. A lock is held until the outcome of the
-// resulting command is known. To avoid deadlocks, the method Lock takes several locks in ascending
-// order.
+// Locks serialize decisions about the memories of a scope, and about the memory with an id. A lock
+// is held until the outcome of the resulting command is known. To avoid deadlocks, the method Lock
+// takes several locks in ascending order.
 type Locks [memoryStripes]chan struct{}
 
 func newMemoryLocks() *Locks {
@@ -56,13 +56,16 @@ func newMemoryLocks() *Locks {
 	return &l
 }
 
-// Lock locks some scopes of a collection. It returns a function that unlocks these scopes. That
+// Lock locks some scopes and ids of a collection. It returns a function that unlocks them. That
 // function may be called more than once.
 func (l *Locks) Lock(ctx context.Context, collection uint32,
-	scopes []vectord.MemoryScope) (release func(), err error) {
+	scopes []vectord.MemoryScope, ids ...vectord.PointID) (release func(), err error) {
 	stripes := make([]int, len(scopes))
 	for i, scope := range scopes {
 		stripes[i] = stripeOf(collection, scope)
+	}
+	for _, id := range ids {
+		stripes = append(stripes, int(xxh3.HashStringSeed(id.String(), uint64(collection))%memoryStripes))
 	}
 	slices.Sort(stripes)
 	stripes = slices.Compact(stripes)
@@ -118,11 +121,14 @@ type memoryItem struct {
 	memory vectord.Memory
 	point  vectord.Point // its payload is set later; its vector has the form that the collection stores
 
+	chosen   bool            // the client has chosen the id
+	repeated bool            // an earlier attempt of the request may have written the id
+	before   *vectord.Memory // the stored memory with this id, which has the same text; nil: none
+
 	// Only with dedup:
 	near       *query.Search // compares other vectors with the vector of this memory
 	duplicates []duplicate   // similar stored memories
 	written    bool          // the memory will be written
-	superseded bool          // a later memory of the same write supersedes this one
 }
 
 // duplicate is a stored memory that is similar to a new memory, or has the same text.
@@ -142,6 +148,7 @@ type storedMemory struct {
 	expires, expired int64 // the expiry time after the write, and the expiry time before the write
 	successor        *vectord.PointID
 	refreshed        bool
+	pinned           bool // by this write
 }
 
 // NewWrite checks memories and returns the operation that would write all of them. The points of
@@ -172,6 +179,8 @@ func (m *Memories) NewWrite(col *catalog.Collection, all []vectord.Memory, dedup
 	for i := range all {
 		item := &w.items[i].memory
 		*item = all[i]
+		w.items[i].chosen = item.ID != nil
+		w.items[i].repeated = key != "" && col.Placement == nil // placed memories have no history to keep
 		if upsert.Points[i], err = m.pointOf(col, item, i, key); err != nil {
 			return nil, upsert, fmt.Errorf("%w (memories[%d])", err, i)
 		}
@@ -230,7 +239,7 @@ func (m *Memories) pointOf(col *catalog.Collection, of *vectord.Memory, i int, k
 	if of.ID == nil {
 		id := newMemoryID(m.reader.Now())
 		if key != "" {
-			id = repeatableMemoryID(col.ID, key, i)
+			id = repeatableMemoryID(col.ID, key, i, of)
 		}
 		of.ID = &id
 	}
@@ -306,10 +315,11 @@ func newMemoryID(now int64) vectord.PointID {
 }
 
 // repeatableMemoryID returns an id for a memory that the client sent without an id, in a request
-// with an idempotency key. The id depends only on the collection, the key and the position i. So if
-// only a part of a request was applied, repeating the request writes the same memories.
-func repeatableMemoryID(collection uint32, key string, i int) vectord.PointID {
-	h := xxh3.HashString128Seed(strconv.Itoa(i)+" "+key, uint64(collection))
+// with an idempotency key. The id depends only on the request. So if only a part of a request was
+// applied, repeating the request writes the same memories. It also depends on the text and the
+// scope, because a key may be used for other memories once it has expired.
+func repeatableMemoryID(collection uint32, key string, i int, m *vectord.Memory) vectord.PointID {
+	h := xxh3.Hash128Seed(fmt.Appendf(nil, "%d %q %q %s", i, key, m.Scope, m.Text), uint64(collection))
 	return uuidOfVersion(h.Bytes(), 8)
 }
 
@@ -319,21 +329,26 @@ func uuidOfVersion(b [16]byte, version byte) vectord.PointID {
 	return vectord.UUIDID(b)
 }
 
-// Lock locks the scopes of the new memories whose outcome depends on stored memories. With dedup,
-// these are all new memories. Without dedup, these are the new memories that supersede a stored
-// memory.
+// Lock locks the ids that the client has chosen, and the scopes of the new memories whose outcome
+// depends on stored memories. With dedup, these are all new memories. Without dedup, these are the
+// memories that supersede a stored memory, or may exist under their chosen id.
 func (w *Write) Lock(ctx context.Context) (release func(), err error) {
 	w.begin()
 	if err := w.inherit(); err != nil {
 		return nil, err
 	}
 	var scopes []vectord.MemoryScope
+	var ids []vectord.PointID
 	for i := range w.items {
-		if m := &w.items[i].memory; w.dedup != nil || m.Supersedes != nil {
-			scopes = append(scopes, m.Scope)
+		item := &w.items[i]
+		if w.dedup != nil || item.memory.Supersedes != nil || item.chosen {
+			scopes = append(scopes, item.memory.Scope)
+		}
+		if item.chosen {
+			ids = append(ids, item.point.ID)
 		}
 	}
-	return w.of.Locks.Lock(ctx, w.Collection.ID, scopes)
+	return w.of.Locks.Lock(ctx, w.Collection.ID, scopes, ids...)
 }
 
 // begin clears the cache w.stored, so that stored memories are read again.
@@ -353,6 +368,9 @@ func (w *Write) Decide(ctx context.Context) ([]vectord.Operation, error) {
 			m.Expires = w.now + m.TTL
 		}
 	}
+	if err := w.readBefore(ctx); err != nil {
+		return nil, err
+	}
 	if w.dedup != nil {
 		if err := w.compare(ctx); err != nil {
 			return nil, err
@@ -368,13 +386,80 @@ func (w *Write) Decide(ctx context.Context) ([]vectord.Operation, error) {
 	return w.operations()
 }
 
+// readBefore finds the points that have the ids of new memories. Writing a memory replaces such a
+// point, so readBefore refuses the write unless the point is the same memory.
+func (w *Write) readBefore(ctx context.Context) error {
+	var ids []vectord.PointID
+	items := map[vectord.PointID]*memoryItem{}
+	for i := range w.items {
+		if item := &w.items[i]; item.chosen || item.repeated {
+			ids, items[item.point.ID] = append(ids, item.point.ID), item
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	of := w.of.reader.Of(w.Collection)
+	return of.Each(ctx, of.Request(nil), ids, vectord.Selection{Payload: true}, func(p shard.Point) error {
+		item := items[p.ID]
+		m := &item.memory
+		before, err := vectord.ParseMemory(p.Payload)
+		if err != nil || before.Kind == "" || !vectord.SameText(before.Text, m.Text) || before.Scope != m.Scope ||
+			m.Supersedes != nil && !refersTo(before.Supersedes, *m.Supersedes) {
+			return vectord.Errorf(vectord.KindConflict, "id: %s belongs to another memory or point; "+
+				"leave id out, and to correct a memory give its id as supersedes", p.ID)
+		}
+		item.before = &before
+		return nil
+	})
+}
+
+func refersTo(link *vectord.PointID, id vectord.PointID) bool { return link != nil && *link == id }
+
 // decideOne determines the outcome of memory i. The outcomes of all earlier memories must already
 // be known.
-func (w *Write) decideOne(i int) (vectord.MemoryResult, error) {
+func (w *Write) decideOne(i int) (r vectord.MemoryResult, err error) {
 	item := &w.items[i]
 	if item.memory.Supersedes != nil {
-		return w.correct(item)
+		r, err = w.correct(item)
+	} else {
+		r, err = w.deduplicate(i)
 	}
+	if err == nil && item.before != nil {
+		err = w.keepHistory(item)
+	}
+	return r, err
+}
+
+// keepHistory completes a memory that is written again under its id. It keeps its place in the
+// history, and its pin unless it now has an expiry. If its successor is gone, it is valid again.
+func (w *Write) keepHistory(item *memoryItem) error {
+	m, before := &item.memory, item.before
+	m.Pinned = m.Pinned || before.Pinned && m.Expires == 0
+	m.LinkedTo = cmp.Or(m.LinkedTo, before.LinkedTo)
+	if before.Supersedes != nil {
+		m.Supersedes, m.ValidFrom = before.Supersedes, before.ValidFrom
+	}
+	superseded, err := w.superseded(item.point.ID, before)
+	if superseded {
+		m.SupersededBy, m.ValidTo = before.SupersededBy, before.ValidTo
+	}
+	return err
+}
+
+// superseded reports whether the stored memory m, which has the given id, has a successor that
+// still exists.
+func (w *Write) superseded(id vectord.PointID, m *vectord.Memory) (bool, error) {
+	if m.SupersededBy == nil || w.Collection.Placement != nil {
+		return false, nil
+	}
+	successor, err := w.storedMemory(*m.SupersededBy)
+	return successor != nil && refersTo(successor.Supersedes, id), err
+}
+
+// deduplicate determines the outcome of memory i, for which the client has not set Supersedes.
+func (w *Write) deduplicate(i int) (vectord.MemoryResult, error) {
+	item := &w.items[i]
 	earlier, d, found, err := w.nearest(i)
 	if err != nil {
 		return vectord.MemoryResult{}, err
@@ -383,26 +468,31 @@ func (w *Write) decideOne(i int) (vectord.MemoryResult, error) {
 		item.written = true
 		return vectord.MemoryResult{ID: item.point.ID, Outcome: vectord.MemoryCreated}, nil
 	}
-	similarity := new(float32(d.similarity))
-	r := vectord.MemoryResult{ID: d.id, Outcome: vectord.MemorySkipped, Similarity: similarity}
+	r := vectord.MemoryResult{ID: item.point.ID, Similarity: new(float32(d.similarity))}
 	switch w.dedup.Action {
-	case vectord.DedupRefresh:
-		r.Outcome = vectord.MemoryRefreshed
+	case vectord.DedupLink:
+		r.Outcome, r.LinkedTo = vectord.MemoryLinked, &d.id
+		item.written, item.memory.LinkedTo = true, &d.id
+	case vectord.DedupSupersede:
+		r.Outcome, r.Superseded = vectord.MemorySuperseded, &d.id
 		if earlier != nil {
-			earlier.memory.Expires = refresh(&earlier.memory, earlier.memory.Expires, &item.memory, w.now)
+			w.stored[d.id] = &storedMemory{Memory: earlier.memory}
+		}
+		old := w.stored[d.id]
+		item.memory.Pinned = item.memory.Pinned || old.Pinned && item.memory.Expires == 0
+		item.replace(d.id, old, w.now)
+	default:
+		r.ID, r.Outcome = d.id, vectord.MemorySkipped
+		if w.dedup.Action == vectord.DedupRefresh {
+			r.Outcome = vectord.MemoryRefreshed
+		}
+		if earlier != nil {
+			earlier.memory.Expires = w.absorb(&earlier.memory, earlier.memory.Expires, &item.memory)
 		} else {
 			s := w.stored[d.id]
-			s.expires, s.refreshed = refresh(&s.Memory, s.expires, &item.memory, w.now), true
-		}
-	case vectord.DedupSupersede:
-		r = vectord.MemoryResult{ID: item.point.ID, Outcome: vectord.MemorySuperseded, Superseded: &d.id,
-			Similarity: similarity}
-		item.replace(d.id, w.now)
-		if earlier != nil {
-			earlier.superseded = true
-			w.stored[d.id] = &storedMemory{Memory: earlier.memory, successor: &item.point.ID}
-		} else {
-			w.stored[d.id].successor = &item.point.ID
+			s.refreshed = r.Outcome == vectord.MemoryRefreshed
+			s.pinned = s.pinned || item.memory.Pinned && !s.Pinned
+			s.expires = w.absorb(&s.Memory, s.expires, &item.memory)
 		}
 	}
 	return r, nil
@@ -418,36 +508,46 @@ func (w *Write) correct(item *memoryItem) (r vectord.MemoryResult, err error) {
 	if old == nil || old.Kind == "" {
 		return r, vectord.Errorf(vectord.KindUnprocessable, "supersedes: there is no memory %s, perhaps it has expired", id)
 	}
+	superseded, err := w.superseded(id, &old.Memory)
+	if err != nil {
+		return r, err
+	}
+	by := old.successor
+	if by == nil && superseded {
+		by = old.SupersededBy
+	}
 	// If an earlier attempt of this write was interrupted, the old memory may already have this
 	// successor.
-	if by := cmp.Or(old.successor, old.SupersededBy); by != nil && *by != item.point.ID {
+	if by != nil && *by != item.point.ID {
 		return r, vectord.Errorf(vectord.KindConflict, "supersedes: memory %s was already replaced by %s, correct that one", id, by)
 	}
 	if old.Scope != item.memory.Scope {
 		return r, vectord.Errorf(vectord.KindUnprocessable,
 			"scope: memory %s belongs to another one; leave scope out to keep it", id)
 	}
-	item.replace(id, w.now)
-	old.successor = &item.point.ID
+	item.replace(id, old, w.now)
 	return vectord.MemoryResult{ID: item.point.ID, Outcome: vectord.MemorySuperseded, Superseded: &id}, nil
 }
 
-// replace records that the item will be written, and that it supersedes the memory with the given
-// id.
-func (item *memoryItem) replace(id vectord.PointID, now int64) {
-	item.written = true
+// replace records that the item will be written, and that it supersedes the old memory, which has
+// the given id. By default, the item is valid from now, but not earlier than the old memory.
+func (item *memoryItem) replace(id vectord.PointID, old *storedMemory, now int64) {
+	item.written, old.successor = true, &item.point.ID
 	item.memory.Supersedes = &id
-	item.memory.ValidFrom = cmp.Or(item.memory.ValidFrom, vectord.Datetime(now*1000))
+	item.memory.ValidFrom = cmp.Or(item.memory.ValidFrom, max(vectord.Datetime(now*1000), old.ValidFrom))
 }
 
-// refresh counts a use of the memory m, because a client has written a similar memory (the
-// parameter other). m gets the higher importance and the later expiry of these two memories. It
-// becomes pinned if one of them is pinned. refresh returns the new expiry.
-func refresh(m *vectord.Memory, expires int64, other *vectord.Memory, now int64) int64 {
-	m.Uses++
-	m.LastUsed = vectord.Datetime(now * 1000)
-	if m.Importance == nil || *other.Importance > *m.Importance {
-		m.Importance = other.Importance
+// absorb changes the memory m, which stands in for another one with the same text. m must last as
+// long as the other one would have, so it gets the later expiry, and is pinned if one of them is.
+// With DedupRefresh, it also counts as used and gets the higher importance. absorb returns the new
+// expiry.
+func (w *Write) absorb(m *vectord.Memory, expires int64, other *vectord.Memory) int64 {
+	if w.dedup.Action == vectord.DedupRefresh {
+		m.Uses++
+		m.LastUsed = vectord.Datetime(w.now * 1000)
+		if m.Importance == nil || *other.Importance > *m.Importance {
+			m.Importance = other.Importance
+		}
 	}
 	m.Pinned = m.Pinned || other.Pinned
 	if expires == 0 || other.Expires == 0 {
@@ -473,7 +573,7 @@ func (w *Write) nearest(i int) (earlier *memoryItem, d duplicate, found bool, er
 		if err != nil {
 			return nil, d, false, err
 		}
-		if s != nil && s.successor == nil {
+		if s != nil && w.available(item, candidate.id) {
 			d, found = candidate, true
 			break
 		}
@@ -481,17 +581,29 @@ func (w *Write) nearest(i int) (earlier *memoryItem, d duplicate, found bool, er
 	for j := range i {
 		other := &w.items[j]
 		m := &other.memory
-		if !other.written || other.superseded || m.Scope != item.memory.Scope || m.Using != item.memory.Using ||
-			!m.Current(w.now) {
+		if !other.written || m.SupersededBy != nil || !w.available(item, other.point.ID) ||
+			m.Scope != item.memory.Scope || m.Using != item.memory.Using || !m.Current(w.now) {
 			continue
 		}
 		similarity, ok := item.near.SimilarityTo(&other.point.Vectors[0].Vector)
 		candidate := duplicate{other.point.ID, similarity}
-		if ok && w.alike(item, similarity, m.Text) && (!found || candidate.compare(d) < 0) {
+		if ok && w.alike(item, similarity, m) && (!found || candidate.compare(d) < 0) {
 			earlier, d, found = other, candidate, true
 		}
 	}
 	return earlier, d, found, nil
+}
+
+// available reports whether dedup may pair the item with the memory that has the given id. An item
+// that exists already only completes what an interrupted attempt has begun. Otherwise, it could
+// supersede its own successor.
+func (w *Write) available(item *memoryItem, id vectord.PointID) bool {
+	if s := w.stored[id]; s != nil && s.successor != nil {
+		return false
+	}
+	return item.before == nil ||
+		w.dedup.Action == vectord.DedupSupersede && refersTo(item.before.Supersedes, id) ||
+		w.dedup.Action == vectord.DedupLink && refersTo(item.before.LinkedTo, id)
 }
 
 // storedMemory returns a stored memory with the changes of this write so far, or nil if it was
@@ -506,19 +618,19 @@ func (w *Write) storedMemory(id vectord.PointID) (*storedMemory, error) {
 	}
 	s := &storedMemory{expires: row.Expires, expired: row.Expires, Memory: memoryOf(row.Payload)}
 	if of, err := vectord.ParseMemory(row.Payload); err == nil {
-		s.Kind, s.SupersededBy, s.Metadata = of.Kind, of.SupersededBy, of.Metadata
+		s.Kind, s.Metadata, s.Supersedes, s.SupersededBy = of.Kind, of.Metadata, of.Supersedes, of.SupersededBy
 	}
 	w.stored[id] = s
 	return s, nil
 }
 
 // alike reports whether dedup treats a memory of the write and another memory of the same scope as
-// duplicates. The parameter text is the text of the other memory.
-func (w *Write) alike(item *memoryItem, similarity float64, text string) bool {
-	if w.dedup.Action == vectord.DedupSupersede {
+// duplicates.
+func (w *Write) alike(item *memoryItem, similarity float64, other *vectord.Memory) bool {
+	if w.dedup.Action.BySimilarity() {
 		return similarity >= w.dedup.Threshold-similarGranted
 	}
-	return vectord.SameText(item.memory.Text, text)
+	return vectord.SameText(item.memory.Text, other.Text) && other.Covers(&item.memory, w.now)
 }
 
 // compare finds the stored duplicates of each new memory.
@@ -549,12 +661,12 @@ func (w *Write) compare(ctx context.Context) error {
 			if ours[id] {
 				return true
 			}
-			text := ""
-			if w.dedup.Action != vectord.DedupSupersede {
-				text = textOf(row.Payload)
+			var stored vectord.Memory
+			if !w.dedup.Action.BySimilarity() {
+				stored = statementOf(row.Payload)
 			}
 			for _, item := range items {
-				if similarity, ok := item.near.SimilarityTo(v); ok && w.alike(item, similarity, text) {
+				if similarity, ok := item.near.SimilarityTo(v); ok && w.alike(item, similarity, &stored) {
 					item.add(duplicate{id, similarity}, len(items))
 				}
 			}
@@ -611,7 +723,7 @@ func (w *Write) operations() ([]vectord.Operation, error) {
 	}
 	ids := make([]vectord.PointID, 0, len(w.stored))
 	for id, s := range w.stored {
-		if s.refreshed || s.successor != nil {
+		if s.refreshed || s.pinned || s.expires != s.expired || s.successor != nil {
 			ids = append(ids, id)
 		}
 	}
@@ -634,9 +746,9 @@ func (w *Write) marks(id vectord.PointID, s *storedMemory) (ops []vectord.Operat
 		Pinned       bool              `json:"pinned,omitempty"`
 		SupersededBy *vectord.PointID  `json:"superseded_by,omitempty"`
 		ValidTo      *vectord.Datetime `json:"valid_to,omitempty"`
-	}{SupersededBy: s.successor}
+	}{Pinned: s.pinned, SupersededBy: s.successor}
 	if s.refreshed {
-		set.memoryUse, set.Importance, set.Pinned = &memoryUse{s.Uses, s.LastUsed}, s.Importance, s.Pinned
+		set.memoryUse, set.Importance = &memoryUse{s.Uses, s.LastUsed}, s.Importance
 	}
 	if s.successor != nil {
 		until := w.validFrom(*s.successor)

@@ -104,6 +104,9 @@ func (m *Model) StoreMemories(_ context.Context, name string, memories []vectord
 			return nil, vectord.Errorf(vectord.KindInvalid, "id %s is given twice", news[i].id)
 		}
 		ours[news[i].id] = true
+		if _, taken := c.points[news[i].id]; taken && !news[i].repeats(c.memory(&news[i].id)) {
+			return nil, vectord.Errorf(vectord.KindConflict, "id: %s belongs to another memory or point", news[i].id)
+		}
 	}
 	m.operations++
 	var results []vectord.MemoryResult
@@ -144,16 +147,43 @@ func (c *collection) corrected(m vectord.Memory) vectord.Memory {
 	return m
 }
 
-// corrects returns the memory that m supersedes. It returns nil if there is none, or if another
-// memory has already superseded it.
-func (c *collection) corrects(m *vectord.Memory) *remembered {
+// memory returns the memory with an id, or nil if there is none.
+func (c *collection) memory(id *vectord.PointID) *remembered {
 	for _, r := range c.memories() {
-		if m.Supersedes != nil && r.id == *m.Supersedes &&
-			(r.SupersededBy == nil || m.ID != nil && *r.SupersededBy == *m.ID) {
+		if refersTo(id, r.id) {
 			return &r
 		}
 	}
 	return nil
+}
+
+func refersTo(link *vectord.PointID, id vectord.PointID) bool { return link != nil && *link == id }
+
+// successor returns the memory that has replaced r, if it still exists.
+func (c *collection) successor(r *remembered) *remembered {
+	if next := c.memory(r.SupersededBy); next != nil && refersTo(next.Supersedes, r.id) {
+		return next
+	}
+	return nil
+}
+
+// repeats reports whether r is the same memory as a stored one, which may be nil.
+func (r *remembered) repeats(stored *remembered) bool {
+	return stored != nil && vectord.SameText(stored.Text, r.Text) && stored.Scope == r.Scope &&
+		(r.Supersedes == nil || refersTo(stored.Supersedes, *r.Supersedes))
+}
+
+// corrects returns the memory that m supersedes. It returns nil if there is none, or if another
+// memory has already superseded it.
+func (c *collection) corrects(m *vectord.Memory) *remembered {
+	old := c.memory(m.Supersedes)
+	if old == nil {
+		return nil
+	}
+	if next := c.successor(old); next != nil && !refersTo(m.ID, next.id) {
+		return nil
+	}
+	return old
 }
 
 func (c *collection) newMemory(given *vectord.Memory, now int64, number uint64) (r remembered, err error) {
@@ -186,67 +216,87 @@ func (c *collection) newMemory(given *vectord.Memory, now int64, number uint64) 
 // store writes one memory. Deduplication ignores an existing memory if the parameter passed, a
 // function, returns true for its id.
 func (m *Model) store(c *collection, r remembered, dedup *vectord.MemoryDedup, passed func(vectord.PointID) bool) (vectord.MemoryResult, error) {
+	result := vectord.MemoryResult{ID: r.id, Outcome: vectord.MemoryCreated}
+	now, before := vectord.Datetime(m.now()*1000), c.memory(&r.id)
 	var other *remembered
-	best := math.Inf(-1)
-	now := vectord.Datetime(m.now() * 1000)
+	action := vectord.DedupSupersede
 	if r.Supersedes != nil {
 		other = c.corrects(&r.Memory)
 		if other == nil || other.Scope != r.Scope {
-			return vectord.MemoryResult{}, vectord.Errorf(vectord.KindConflict, "supersedes: %s", r.Supersedes)
+			return result, vectord.Errorf(vectord.KindConflict, "supersedes: %s", r.Supersedes)
 		}
-		dedup = &vectord.MemoryDedup{Action: vectord.DedupSupersede}
 	} else if dedup != nil {
-		given := r.point.vectors[r.Using]
-		for _, old := range c.memories() {
-			v, ok := old.point.vectors[r.Using]
-			if !ok || old.Scope != r.Scope || old.SupersededBy != nil || old.ValidTo != 0 && old.ValidTo <= now || passed(old.id) {
-				continue
-			}
-			similarity, ok := c.like(r.Using, &given, &v)
-			same := vectord.SameText(old.Text, r.Text)
-			if dedup.Action == vectord.DedupSupersede {
-				same = similarity >= cmp.Or(dedup.Threshold, vectord.DefaultDedupSimilar)-1e-6
-			}
-			if ok && same && similarity > best {
-				best, other = similarity, &old
-			}
+		action = dedup.Action
+		other, result.Similarity = c.duplicate(&r, dedup, m.now(), func(id vectord.PointID) bool {
+			return passed(id) || before != nil && !(action == vectord.DedupSupersede && refersTo(before.Supersedes, id) ||
+				action == vectord.DedupLink && refersTo(before.LinkedTo, id))
+		})
+	}
+	switch {
+	case other == nil:
+	case action == vectord.DedupLink:
+		result.Outcome, result.LinkedTo, r.LinkedTo = vectord.MemoryLinked, &other.id, &other.id
+	case action == vectord.DedupSupersede:
+		result.Outcome, result.Superseded = vectord.MemorySuperseded, &other.id
+		r.Pinned = r.Pinned || other.Pinned && r.Expires == 0
+		r.ValidFrom = cmp.Or(r.ValidFrom, max(now, other.ValidFrom))
+		r.Supersedes, other.SupersededBy, other.Expires = &other.id, &r.id, other.point.expires
+	default:
+		result.ID, result.Outcome = other.id, vectord.MemorySkipped
+		if action == vectord.DedupRefresh {
+			result.Outcome = vectord.MemoryRefreshed
+			other.Uses++
+			other.LastUsed, other.Importance = now, new(max(*other.Importance, *r.Importance))
+		}
+		other.Pinned = other.Pinned || r.Pinned
+		if other.point.expires != 0 && r.Expires != 0 {
+			other.Expires = max(other.point.expires, r.Expires)
+		}
+		return result, c.keep(*other, m.operations)
+	}
+	if before != nil {
+		r.Pinned, r.LinkedTo = r.Pinned || before.Pinned && r.Expires == 0, cmp.Or(r.LinkedTo, before.LinkedTo)
+		if before.Supersedes != nil {
+			r.Supersedes, r.ValidFrom = before.Supersedes, before.ValidFrom
+		}
+		if c.successor(before) != nil {
+			r.SupersededBy, r.ValidTo = before.SupersededBy, before.ValidTo
 		}
 	}
-	if other == nil {
-		return vectord.MemoryResult{ID: r.id, Outcome: vectord.MemoryCreated}, c.keep(r, m.operations)
-	}
-	other.Expires = other.point.expires
-	shownBest := new(float32(best))
-	if r.Supersedes != nil { // nothing was compared
-		shownBest = nil
-	}
-	switch dedup.Action {
-	case vectord.DedupSupersede:
-		r.ValidFrom = cmp.Or(r.ValidFrom, now)
-		r.Supersedes, other.SupersededBy = &other.id, &r.id
+	if result.Superseded != nil {
 		if other.ValidTo == 0 || other.ValidTo > r.ValidFrom {
 			other.ValidTo = r.ValidFrom
 		}
 		if err := c.keep(*other, m.operations); err != nil {
-			return vectord.MemoryResult{}, err
+			return result, err
 		}
-		return vectord.MemoryResult{ID: r.id, Outcome: vectord.MemorySuperseded, Superseded: &other.id, Similarity: shownBest},
-			c.keep(r, m.operations)
-	case vectord.DedupRefresh:
-		other.Uses++
-		other.LastUsed = now
-		importance := max(*other.Importance, *r.Importance)
-		other.Importance = &importance
-		other.Pinned = other.Pinned || r.Pinned
-		if other.Expires == 0 || r.Expires == 0 {
-			other.Expires = 0
-		} else {
-			other.Expires = max(other.Expires, r.Expires)
-		}
-		return vectord.MemoryResult{ID: other.id, Outcome: vectord.MemoryRefreshed, Similarity: shownBest},
-			c.keep(*other, m.operations)
 	}
-	return vectord.MemoryResult{ID: other.id, Outcome: vectord.MemorySkipped, Similarity: shownBest}, nil
+	return result, c.keep(r, m.operations)
+}
+
+// duplicate returns the stored memory that dedup pairs with r, and their similarity. It ignores a
+// memory if the function passed returns true for its id.
+func (c *collection) duplicate(r *remembered, dedup *vectord.MemoryDedup, now int64, passed func(vectord.PointID) bool) (*remembered, *float32) {
+	var other *remembered
+	best, given := math.Inf(-1), r.point.vectors[r.Using]
+	for _, old := range c.memories() {
+		v, ok := old.point.vectors[r.Using]
+		if !ok || old.Scope != r.Scope || old.SupersededBy != nil || !old.Current(now) || passed(old.id) {
+			continue
+		}
+		similarity, ok := c.like(r.Using, &given, &v)
+		same := vectord.SameText(old.Text, r.Text) && old.Covers(&r.Memory, now)
+		if dedup.Action.BySimilarity() {
+			same = similarity >= cmp.Or(dedup.Threshold, vectord.DefaultDedupSimilar)-1e-6
+		}
+		if ok && same && similarity > best {
+			best, other = similarity, &old
+		}
+	}
+	if other == nil {
+		return nil, nil
+	}
+	return other, new(float32(best))
 }
 
 // SearchMemories scores every matching memory.
@@ -360,9 +410,12 @@ func (c *collection) asked(r *remembered, q *vectord.MemoryQuery, now int64) boo
 	if q.IncludeSuperseded != nil {
 		hidden = !*q.IncludeSuperseded
 	}
-	outdated := r.SupersededBy != nil || q.AsOf == 0 && r.ValidTo != 0 && r.ValidTo <= vectord.Datetime(now*1000)
-	return !(hidden && outdated) &&
-		(q.AsOf == 0 || (r.ValidFrom == 0 || r.ValidFrom <= q.AsOf) && (r.ValidTo == 0 || r.ValidTo > q.AsOf))
+	if q.AsOf != 0 {
+		return !(hidden && r.SupersededBy != nil) &&
+			(r.ValidFrom == 0 || r.ValidFrom <= q.AsOf) && (r.ValidTo == 0 || r.ValidTo > q.AsOf)
+	}
+	soon := vectord.Datetime((now - now%vectord.MemoryClockMillis + 2*vectord.MemoryClockMillis) * 1000)
+	return !hidden || r.ValidFrom <= soon && r.Current(now) && (r.SupersededBy == nil || r.ValidTo > soon)
 }
 
 // in reports whether a scope selects a memory, see vectord.MemoryScope.
@@ -459,37 +512,29 @@ func (m *Model) MemoryHistory(_ context.Context, name string, id vectord.PointID
 // history returns the memory with the given id. In the list, its successors come before it, and its
 // predecessors after it.
 func (c *collection) history(id vectord.PointID) (all []remembered) {
-	of := map[vectord.PointID]remembered{}
-	for _, r := range c.memories() {
-		of[r.id] = r
-	}
-	seen := map[vectord.PointID]bool{}
-	for r, ok := of[id]; ok && !seen[r.id]; r, ok = of[*r.SupersededBy] {
-		seen[r.id] = true
-		all = append([]remembered{r}, all...)
-		if r.SupersededBy == nil {
-			break
-		}
-	}
-	if len(all) == 0 {
+	first := c.memory(&id)
+	if first == nil {
 		return nil
 	}
-	return append(all, c.replacedBy(of[id])...)
+	seen := map[vectord.PointID]bool{}
+	for r := first; r != nil && !seen[r.id]; r = c.successor(r) {
+		seen[r.id] = true
+		all = append([]remembered{*r}, all...)
+	}
+	return append(all, c.replacedBy(*first)...)
 }
 
 // replacedBy returns the memories that r has replaced, directly or indirectly, the newest first.
 func (c *collection) replacedBy(r remembered) (all []remembered) {
-	seen := map[vectord.PointID]bool{}
-	for r.Supersedes != nil && !seen[*r.Supersedes] {
-		i := slices.IndexFunc(c.memories(), func(old remembered) bool { return old.id == *r.Supersedes })
-		if i < 0 {
-			break
+	seen := map[vectord.PointID]bool{r.id: true}
+	for {
+		old := c.memory(r.Supersedes)
+		if old == nil || seen[old.id] || !refersTo(old.SupersededBy, r.id) {
+			return all
 		}
-		r = c.memories()[i]
-		seen[r.id] = true
+		r, seen[old.id] = *old, true
 		all = append(all, r)
 	}
-	return all
 }
 
 // ForgetMemories deletes the selected memories.
