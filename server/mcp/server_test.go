@@ -217,6 +217,16 @@ func TestAdvice(t *testing.T) {
 	f("store_memory", `{"collection":"none","text":"x"}`, "create_collection")
 	f("search_memories", `{"collection":"none","scope":{}}`, "selects nobody")
 	f("get_state", `{"key":"none"}`, "put_state")
+	f("store_memory", `{"collection":"none","text":"x"}`, "doesn't exist. Call")
+	const held = `{"task_id":"00000000-0000-7000-8000-000000000099","lease_id":"7",`
+	f("complete_task", held+`"memories":[{"text":"x"}]}`, "memories: expected object ({collection, memories: [{text,")
+	f("complete_task", held+`"memories":{"memories":[{"text":"x"}]}}`, "memories.collection: is missing, expected string")
+	f("complete_task", held+`"memories":{"collection":"c","memories":["x"]}}`,
+		"memories.memories[0]: expected object with text (required), author,")
+	f("complete_task", held+`"tasks":{"q":[{"prio":1}]}}`, "tasks.q[0].prio: is unknown, tasks.q[0] has")
+	f("search_memories", `{"collection":"c","scope":{"user_id":null}}`, "scope.user_id: expected string, got null")
+	f("search_memories", `{"collection":"c","limit":1.5}`, "limit: expected integer (default 10), got 1.5")
+	f("create_collection", `{"collection":"c","size":2,"distance":"Taxi"}`, "distance: expected one of")
 }
 
 // TestEveryWay calls tools with both protocol revisions, over pipes and over HTTP.

@@ -2,6 +2,7 @@ package mcpserver
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -123,7 +124,7 @@ func decodeArguments(text json.RawMessage, schema *jsonschema.Resolved, in any) 
 		return vectord.Errorf(vectord.KindInvalid, "arguments: %v", err)
 	}
 	if err := schema.Validate(value); err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "arguments: %v", err)
+		return vectord.Errorf(vectord.KindInvalid, "%s", cmp.Or(mismatch("", value, schema.Schema()), err.Error()))
 	}
 	if err := json.Unmarshal(text, in); err != nil {
 		if vectord.KindOf(err) == vectord.KindInternal {
@@ -222,7 +223,7 @@ func (s *Server) failureOf(what string, err error) failure {
 		f.Message = "the server's log has the details"
 	}
 	if advice := adviceOn[f.Code]; advice != "" {
-		f.Message += ". " + advice
+		f.Message = strings.TrimRight(f.Message, ".!") + ". " + advice
 	}
 	var own *vectord.Error
 	if errors.As(err, &own) {
