@@ -259,3 +259,29 @@ func TestPartsOpenNothingElse(t *testing.T) {
 	f(memories, "", Read, ScopeMemories, ScopeChecked)
 	f(memories, "", Write, ScopeChecked)
 }
+
+// TestProvenance checks that a token for the memories of a scope cannot forge their origin, neither
+// in a write nor in a completion.
+func TestProvenance(t *testing.T) {
+	m := model.New()
+	create(t, m, "notes")
+	caller, err := New(everyKey, m).Authenticate(signed(t, token.Claims{Subject: "ada",
+		Memories: []token.Memories{{Collection: "notes", Scope: vectord.MemoryScope{UserID: "ada"}, Access: token.Write}}}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, forged := range []vectord.Memory{{Text: "x", Author: "admin"}, {Text: "x", SourceTask: "t"}} {
+		memories := []vectord.Memory{forged}
+		_, stored := caller.Memories(m, "notes").StoreMemories(t.Context(), "notes", memories, nil, vectord.WriteOptions{})
+		_, completed := caller.NewMemories(t.Context(), m, "notes", memories)
+		for _, err := range []error{stored, completed} {
+			if denial, ok := err.(*Denial); !ok || denial.Kind != Forbidden {
+				t.Errorf("%+v: %v, want a denial", forged, err)
+			}
+		}
+	}
+	own, err := caller.NewMemories(t.Context(), m, "notes", []vectord.Memory{{Text: "x"}, {Text: "y", Author: "ada"}})
+	if err != nil || own[0].Author != "ada" || own[1].Author != "ada" {
+		t.Errorf("%+v, %v", own, err)
+	}
+}

@@ -19,7 +19,7 @@ func (c *Caller) Memories(all backend.Engine, collection string) backend.Memorie
 	if c.May(Read, collection) { // a token never lists both a collection and its memories
 		return all
 	}
-	return &ownMemories{all: all, collection: collection, own: c.memoriesOf(collection)}
+	return &ownMemories{all: all, collection: collection, own: c.memoriesOf(collection), author: c.Author()}
 }
 
 // part is the permission of a token for the memories of a collection. nil permits nothing.
@@ -98,6 +98,7 @@ type ownMemories struct {
 	all        backend.Engine
 	collection string
 	own        *part
+	author     string // the subject of the token; may be empty
 }
 
 var _ backend.Memories = (*ownMemories)(nil)
@@ -125,8 +126,9 @@ func (o *ownMemories) StoreMemories(ctx context.Context, name string, memories [
 	return o.all.StoreMemories(ctx, name, memories, dedup, w)
 }
 
-// toStore returns the memories with their full scopes. It refuses memories with ids, because a
-// memory replaces any point with the same id, even in another scope.
+// toStore returns the memories with their full scopes and their author. It refuses memories with
+// ids, because the answer would tell which ids other scopes have. It also refuses another author
+// and a source task, because readers rely on these fields. A completion sets its own task later.
 func (o *ownMemories) toStore(ctx context.Context, name string, memories []vectord.Memory) ([]vectord.Memory, error) {
 	if err := o.check(name, Write); err != nil {
 		return nil, err
@@ -137,6 +139,13 @@ func (o *ownMemories) toStore(ctx context.Context, name string, memories []vecto
 		if m.ID != nil {
 			return nil, forbidden("choose the ids of memories, leave id out")
 		}
+		if m.Author != "" && m.Author != o.author {
+			return nil, forbidden("name another author than its subject, leave author out")
+		}
+		if m.SourceTask != "" {
+			return nil, forbidden("name the source of memories, leave source_task_id out: completing a task sets it")
+		}
+		m.Author = o.author
 		if m.Supersedes != nil {
 			old, err := o.find(ctx, []vectord.PointID{*m.Supersedes})
 			if err != nil {
