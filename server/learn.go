@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/backend"
@@ -26,14 +27,15 @@ func (s *Server) learnMemories(r *request, c rest.Conversation) error {
 	if err != nil {
 		return err
 	}
-	known, err := r.knownMemories(&c, owner)
+	messages, learned := withText(c.Messages), []rest.LearnedMemory{}
+	if len(messages) == 0 {
+		return r.json(map[string][]rest.LearnedMemory{"memories": learned})
+	}
+	known, err := r.knownMemories(messages, owner)
 	if err != nil {
 		return err
 	}
-	messages, texts := make([]backend.Message, len(c.Messages)), make([]string, len(known))
-	for i := range messages {
-		messages[i] = backend.Message(c.Messages[i])
-	}
+	texts := make([]string, len(known))
 	for i := range texts {
 		texts[i] = known[i].Text
 	}
@@ -41,7 +43,6 @@ func (s *Server) learnMemories(r *request, c rest.Conversation) error {
 	if err != nil {
 		return err
 	}
-	learned := []rest.LearnedMemory{}
 	if facts = facts[:min(len(facts), vectord.MaxMemories)]; len(facts) > 0 {
 		results, err := r.memories().StoreMemories(r.ctx, r.collection, newMemories(facts, known, owner, r.caller.Author()),
 			&vectord.MemoryDedup{}, vectord.WriteOptions{})
@@ -53,6 +54,16 @@ func (s *Server) learnMemories(r *request, c rest.Conversation) error {
 		}
 	}
 	return r.json(map[string][]rest.LearnedMemory{"memories": learned})
+}
+
+// withText returns the messages that contain a text. The others call tools or show images.
+func withText(all []rest.Message) (messages []backend.Message) {
+	for _, m := range all {
+		if text := strings.TrimSpace(string(m.Content)); text != "" {
+			messages = append(messages, backend.Message{Role: m.Role, Name: m.Name, Content: text})
+		}
+	}
+	return messages
 }
 
 // newMemories converts facts to memories. A known memory can have only one successor, so only the
@@ -71,19 +82,21 @@ func newMemories(facts []backend.Fact, known []vectord.Memory, owner vectord.Mem
 }
 
 // knownMemories returns the memories that are similar to the last messages of the conversation. It
-// returns only memories of exactly this owner.
-func (r *request) knownMemories(c *rest.Conversation, owner vectord.MemoryScope) ([]vectord.Memory, error) {
-	var others vectord.Filter // excludes memories that also belong to somebody else
-	for _, key := range owner.Keys() {
+// returns only memories of exactly this owner that a fact can supersede.
+func (r *request) knownMemories(messages []backend.Message, owner vectord.MemoryScope) ([]vectord.Memory, error) {
+	// A memory is still found if its successor begins in the future.
+	others := vectord.Filter{Must: []vectord.Condition{{IsEmpty: "superseded_by"}}}
+	for _, key := range owner.Keys() { // exclude memories that also belong to somebody else
 		if key.Value == "" {
 			others.Must = append(others.Must, vectord.Condition{IsEmpty: key.Path})
 		}
 	}
 	var known []vectord.Memory
-	for _, m := range c.Messages[max(0, len(c.Messages)-messagesCompared):] {
-		hits, err := r.memories().SearchMemories(r.ctx, r.collection, vectord.MemoryQuery{Text: m.Content, Scope: owner,
+	for _, m := range messages[max(0, len(messages)-messagesCompared):] {
+		text := strings.ToValidUTF8(m.Content[:min(len(m.Content), vectord.MaxDocumentBytes)], "")
+		hits, err := r.memories().SearchMemories(r.ctx, r.collection, vectord.MemoryQuery{Text: text, Scope: owner,
 			Filter: &others, Limit: memoriesForMessage, Select: vectord.Selection{Payload: true}})
-		if err != nil {
+		if err != nil && vectord.KindOf(err) != vectord.KindUnprocessable { // the model may find no word in a text
 			return nil, err
 		}
 		for _, hit := range hits {

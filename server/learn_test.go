@@ -23,18 +23,25 @@ func (e sameVectors) StoreMemories(ctx context.Context, name string, memories []
 }
 
 func (e sameVectors) SearchMemories(ctx context.Context, name string, q vectord.MemoryQuery) ([]vectord.MemoryHit, error) {
+	if err := q.Check(); err != nil {
+		return nil, err
+	}
+	if q.Text == "\u200b" {
+		return nil, vectord.Errorf(vectord.KindUnprocessable, "has nothing to embed")
+	}
 	q.Text, q.Vector = "", new(vectord.Dense([]float32{1, 0}))
 	return e.Model.SearchMemories(ctx, name, q)
 }
 
 // finder returns the same facts for every conversation, and notes what it was told.
 type finder struct {
-	facts []backend.Fact
-	known []string
+	facts    []backend.Fact
+	known    []string
+	messages []backend.Message
 }
 
-func (f *finder) Facts(_ context.Context, _ []backend.Message, known []string) ([]backend.Fact, error) {
-	f.known = known
+func (f *finder) Facts(_ context.Context, messages []backend.Message, known []string) ([]backend.Fact, error) {
+	f.known, f.messages = known, messages
 	return f.facts, nil
 }
 
@@ -65,4 +72,24 @@ func TestLearnMemories(t *testing.T) {
 	h.refused(400, "POST", memoriesOfC, `{}`, "Format error in JSON body: missing field `messages`")
 	withMemories(t, Options{}).refused(400, "POST", memoriesOfC, `{`+conversation+`}`,
 		"Bad request: this server has no language model: start it with --llm-url and --llm-model, or store single texts with PUT")
+}
+
+// TestLearnFromTranscript sends a conversation as OpenAI's chat API records it.
+func TestLearnFromTranscript(t *testing.T) {
+	facts := &finder{}
+	h := start(t, sameVectors{model.New()}, Options{Facts: facts})
+	h.ok("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Cosine"}}`, "true")
+	h.ok("POST", memoriesOfC, `{"messages":[{"role":"user","content":" "}]}`, `{"memories":[]}`)
+	h.ok("POST", memoriesOfC, `{"messages":[
+		{"role":"user","name":"ada","content":[{"type":"text","text":"My cat."},
+			{"type":"image_url","image_url":{"url":"x"}},{"type":"text","text":"Tom."}]},
+		{"role":"assistant","content":null,"refusal":null,"tool_calls":[{"id":"1","type":"function","function":{"name":"f"}}]},
+		{"role":"tool","tool_call_id":"1","content":"\u200b"},
+		{"role":"assistant"},{"role":"user","content":" "}]}`, `{"memories":[]}`)
+	want := []backend.Message{{Role: "user", Name: "ada", Content: "My cat.\nTom."}, {Role: "tool", Content: "\u200b"}}
+	if !slices.Equal(facts.messages, want) {
+		t.Errorf("the language model got %q", facts.messages)
+	}
+	h.refused(422, "POST", memoriesOfC, `{"messages":[{"content":"x"}]}`,
+		"Validation error in JSON body: [messages[0]: needs a role]")
 }

@@ -176,7 +176,8 @@ type FactFinder interface {
 
 // Message is a part of a conversation.
 type Message struct {
-	Role    string `json:"role"` // such as user or assistant
+	Role    string `json:"role"`           // such as user or assistant
+	Name    string `json:"name,omitempty"` // of the speaker
 	Content string `json:"content"`
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/floats"
@@ -113,10 +114,43 @@ type Conversation struct {
 	Scope    scope.Selector `json:"scope,omitzero"`
 }
 
-// Message is a part of a conversation.
+// Message is a part of a conversation, in the form of OpenAI's chat API. Only the speaker and the
+// text matter here.
 type Message struct {
-	Role    string `json:"role"`
-	Content string `json:"content"`
+	Role    string  `json:"role"`
+	Name    string  `json:"name,omitempty"`
+	Content Content `json:"content"`
+}
+
+// UnmarshalJSON implements json.Unmarshaler. It ignores other members, such as tool_calls.
+func (m *Message) UnmarshalJSON(b []byte) error {
+	type plain Message
+	return decodeInner(b, (*plain)(m))
+}
+
+// Content is the text of a message. Its JSON is a string, null, or a list of parts. Parts without a
+// text, such as images, are ignored.
+type Content string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (c *Content) UnmarshalJSON(b []byte) error {
+	if b[0] != '[' {
+		return decodeInner(b, (*string)(c))
+	}
+	var parts []struct {
+		Text string `json:"text"`
+	}
+	if err := decodeInner(b, &parts); err != nil {
+		return err
+	}
+	var texts []string
+	for _, p := range parts {
+		if p.Text != "" {
+			texts = append(texts, p.Text)
+		}
+	}
+	*c = Content(strings.Join(texts, "\n"))
+	return nil
 }
 
 // maxConversationBytes bounds the texts of a conversation.
@@ -129,10 +163,10 @@ func (c *Conversation) Check() error {
 	}
 	bytes := 0
 	for i, m := range c.Messages {
-		if m.Role == "" || m.Content == "" {
-			return vectord.Errorf(vectord.KindUnprocessable, "messages[%d]: needs role and content", i)
+		if m.Role == "" {
+			return vectord.Errorf(vectord.KindUnprocessable, "messages[%d]: needs a role", i)
 		}
-		bytes += len(m.Content)
+		bytes += len(m.Role) + len(m.Name) + len(m.Content)
 	}
 	if bytes > maxConversationBytes {
 		return vectord.Errorf(vectord.KindTooLarge, "messages: %d bytes, at most %d are accepted", bytes, maxConversationBytes)
