@@ -261,8 +261,9 @@ type CollectionInfo struct {
 	VectorBytes    int64 // approximate size of all vectors
 	PayloadBytes   int64 // approximate size of all payloads
 	Config         CollectionConfig
-	Recall         map[string]RecallState // by name of the dense vectors
-	Fields         map[string]FieldInfo   // payload indexes by field; may be nil
+	Models         map[string]CollectionModel // by name of the dense vectors that have one; may be nil
+	Recall         map[string]RecallState     // by name of the dense vectors
+	Fields         map[string]FieldInfo       // payload indexes by field; may be nil
 	// IndexBytes is the memory of the indexes by name of the vectors, for MetricSearchMemory. A name
 	// is missing while its graph is being replaced. Clients do not get this field.
 	IndexBytes map[string]int64

@@ -264,6 +264,9 @@ type MemoryResult struct {
 	Superseded *PointID `json:"superseded,omitempty"`
 	Similarity *float32 `json:"similarity,omitempty"`
 	LinkedTo   *PointID `json:"linked_to,omitempty"` // with MemoryLinked: the similar memory
+	// Truncated says that the text is longer than the model reads. The whole text is stored, but
+	// searches only consider its beginning.
+	Truncated bool `json:"truncated,omitempty"`
 }
 
 // MemoryOutcome says what was done with a new memory.

@@ -50,6 +50,7 @@ const (
 type UpdateResult struct {
 	OperationID uint64
 	Pending     bool
+	Truncated   int // number of texts that were longer than their model reads
 }
 
 // WriteOptions are options of a write.

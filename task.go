@@ -446,6 +446,7 @@ type Submitted struct {
 	Deduplicated bool       `json:"deduplicated"`             // a task with this idempotency key existed already
 	Position     int        `json:"position"`                 // waiting tasks in the queue, including this one; 0 with Deduplicated
 	Durable      bool       `json:"durable"`
+	Truncated    bool       `json:"truncated,omitempty"` // the model reads only the beginning of the task's text
 	Err          error      `json:"-"`
 }
 

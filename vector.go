@@ -113,9 +113,10 @@ type VectorParams struct {
 	HNSW         json.RawMessage `json:"hnsw_config,omitempty"`         // settings that differ from the collection's
 	Quantization json.RawMessage `json:"quantization_config,omitempty"` // see ParseQuantization
 	// Model embeds the texts that name no other model. The server chooses it when the vector name
-	// is created, and does not show it to clients. "": at that time, no model of the server made
-	// vectors of this size.
-	Model string `json:"model,omitempty"`
+	// is created, and shows it only in CollectionInfo.Models. "": at that time, no model of the
+	// server made vectors of this size.
+	Model     string `json:"model,omitempty"`
+	TokensMax int    `json:"max_tokens,omitempty"` // of Model at that time, see TextModel
 }
 
 // MultiParams describe how multivectors are compared.

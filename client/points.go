@@ -88,9 +88,10 @@ func (c *Client) delete(ctx context.Context, collection string, ids []vectord.Po
 func (c *Client) update(ctx context.Context, r request) (vectord.UpdateResult, error) {
 	var result struct {
 		OperationID uint64 `json:"operation_id"`
+		Truncated   int    `json:"truncated_texts"`
 	}
 	err := c.call(ctx, r, &result)
-	return vectord.UpdateResult{OperationID: result.OperationID}, err
+	return vectord.UpdateResult{OperationID: result.OperationID, Truncated: result.Truncated}, err
 }
 
 // read sends a body to a route that only reads points, and decodes the result. The parameter err is

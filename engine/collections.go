@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"maps"
 	"slices"
 
 	"github.com/vectord/vectord"
@@ -17,7 +16,7 @@ func (db *DB) CreateCollection(ctx context.Context, name string, config vectord.
 	if err := checkCollection(name, &config); err != nil {
 		return err
 	}
-	c := createCollection{Name: name, Config: withModels(config, db.models.Default)}
+	c := createCollection{Name: name, Config: db.models.ChooseAll(config, db.Version() >= tokensVersion)}
 	if config.Params.Placed && db.shards != nil {
 		// Nodes with an older program would treat the new collection as one that all nodes keep.
 		err := db.requireVersion(uint32(commands.KindPlaceShard.Version()))
@@ -44,17 +43,6 @@ func checkCollection(name string, config *vectord.CollectionConfig) error {
 		return err
 	}
 	return payload.Check("metadata", config.Metadata)
-}
-
-// withModels returns the configuration with a model for each name of dense vectors. The given
-// function chooses the model by the size of the vectors.
-func withModels(c vectord.CollectionConfig, model func(size int) string) vectord.CollectionConfig {
-	c.Params.Vectors = maps.Clone(c.Params.Vectors)
-	for name, v := range c.Params.Vectors {
-		v.Model = model(v.Size)
-		c.Params.Vectors[name] = v
-	}
-	return c
 }
 
 // UpdateCollection changes settings of a collection while searches and writes continue.
@@ -178,7 +166,8 @@ func (db *DB) info(ctx context.Context, name string) (vectord.CollectionInfo, er
 	if err != nil {
 		return vectord.CollectionInfo{}, err
 	}
-	info := vectord.CollectionInfo{Status: vectord.StatusGreen, Config: withModels(c.Config, func(int) string { return "" })}
+	info := vectord.CollectionInfo{Status: vectord.StatusGreen, Config: c.Config}
+	db.models.Describe(&info)
 	if len(c.Fields) > 0 {
 		info.Fields = make(map[string]vectord.FieldInfo, len(c.Fields))
 	}

@@ -48,7 +48,7 @@ func (db *DB) CreateVectorName(ctx context.Context, name, vectorName string,
 	}
 	if v.Dense != nil {
 		dense := *v.Dense
-		dense.Model = db.models.Default(dense.Size)
+		db.models.Choose(&dense, db.Version() >= tokensVersion)
 		v.Dense = &dense
 	}
 	return db.proposeField(ctx, col, commands.KindCreateVectorName,

@@ -40,6 +40,9 @@ const cleanupVersion = 7
 // From reshardVersion on, a step of a resharding is refused if another resharding has begun.
 const reshardVersion = 7
 
+// From tokensVersion on, a collection stores how many tokens its models read.
+const tokensVersion = 7
+
 // TaskRulesVersion is the first version with the newest rules of the scheduler. When it is active,
 // all nodes support these rules.
 const TaskRulesVersion = 7

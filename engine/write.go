@@ -79,7 +79,15 @@ func (db *DB) write(ctx context.Context, name string, ops []vectord.Operation, k
 			return nil, err
 		}
 	}
-	return db.writeTo(col, key, hash).Run(ctx, ops)
+	truncated := make([]int, len(ops)) // counted first, because Run replaces the texts by vectors
+	for i := range ops {
+		truncated[i] = db.models.Truncated(ops[i].Points, col.Spec)
+	}
+	results, err := db.writeTo(col, key, hash).Run(ctx, ops)
+	for i := range results {
+		results[i].Truncated = truncated[i]
+	}
+	return results, err
 }
 
 // prepareUpsert prepares an operation that adds points for a completed task or for a write of

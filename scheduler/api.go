@@ -81,7 +81,22 @@ func (s *Scheduler) Submit(ctx context.Context, queue string, tasks []vectord.Ne
 		}
 		out[i], taken = taken[0], taken[1:]
 	}
-	return out, nil
+	return s.noteTruncated(queue, tasks, out), nil
+}
+
+// noteTruncated sets Truncated in the answers for accepted tasks, and returns the answers.
+func (s *Scheduler) noteTruncated(queue string, tasks []vectord.NewTask, out []vectord.Submitted) []vectord.Submitted {
+	size := 0
+	for i := range out {
+		if tasks[i].Text == "" || out[i].Err != nil || s.o.Truncates == nil {
+			continue
+		}
+		if size == 0 {
+			size = s.sizeIn(queue)
+		}
+		out[i].Truncated = s.o.Truncates(tasks[i].Text, size)
+	}
+	return out
 }
 
 // submitRelated submits tasks that refer to each other: all of them or none.
@@ -101,7 +116,7 @@ func (s *Scheduler) submitRelated(ctx context.Context, queue string, tasks []vec
 		}
 		out[c.Places[i]] = answers[i]
 	}
-	return out, nil
+	return s.noteTruncated(queue, tasks, out), nil
 }
 
 // prepareAll is like prepare, for tasks that are accepted together or not at all. In the returned

@@ -72,6 +72,8 @@ type WritePoints = func(writes []byte) (refusal, err error)
 
 // Options configure Open.
 type Options struct {
+	// Truncates reports whether Embed reads only the beginning of a task's text. nil: it never does.
+	Truncates func(text string, size int) bool
 	// Embed computes the vectors of texts. Each vector has size components. If size is 0, the model
 	// chooses the number. The parameter queries is true for the texts of tasks, and false for the
 	// texts that describe agents. nil: there is no model.

@@ -121,9 +121,10 @@ type memoryItem struct {
 	memory vectord.Memory
 	point  vectord.Point // its payload is set later; its vector has the form that the collection stores
 
-	chosen   bool            // the client has chosen the id
-	repeated bool            // an earlier attempt of the request may have written the id
-	before   *vectord.Memory // the stored memory with this id, which has the same text; nil: none
+	truncated bool            // see vectord.MemoryResult
+	chosen    bool            // the client has chosen the id
+	repeated  bool            // an earlier attempt of the request may have written the id
+	before    *vectord.Memory // the stored memory with this id, which has the same text; nil: none
 
 	// Only with dedup:
 	near       *query.Search // compares other vectors with the vector of this memory
@@ -184,6 +185,7 @@ func (m *Memories) NewWrite(col *catalog.Collection, all []vectord.Memory, dedup
 		if upsert.Points[i], err = m.pointOf(col, item, i, key); err != nil {
 			return nil, upsert, fmt.Errorf("%w (memories[%d])", err, i)
 		}
+		w.items[i].truncated = m.reader.Models.Truncated(upsert.Points[i:i+1], col.Spec) > 0
 		// Each memory has its own outcome, so two memories of a write must not have the same id.
 		if first, twice := places[*item.ID]; twice {
 			return nil, upsert, vectord.Errorf(vectord.KindInvalid,
@@ -381,6 +383,7 @@ func (w *Write) Decide(ctx context.Context) ([]vectord.Operation, error) {
 		if err != nil {
 			return nil, err
 		}
+		r.Truncated = w.items[i].truncated
 		w.Results = append(w.Results, r)
 	}
 	return w.operations()

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -25,6 +26,10 @@ type Embedder interface {
 	Embed(ctx context.Context, texts []string) ([][]float32, error)
 	// EmbedQueries returns the vectors of texts that are compared with stored ones.
 	EmbedQueries(ctx context.Context, texts []string) ([][]float32, error)
+	// TokensMax returns how many tokens of a text the model reads; 0: all of them, or unknown.
+	TokensMax() int
+	// Truncates reports whether Embed, or EmbedQueries, reads only the beginning of a text.
+	Truncates(text string, query bool) bool
 }
 
 // bm25Model is the name of the model that makes sparse vectors of texts. The case of the name does
@@ -85,12 +90,71 @@ func (m Models) Default(size int) string {
 	return ""
 }
 
+// Choose sets the model of new vectors: the default one for their size. If withLimit is true, it
+// also sets the model's limit.
+func (m Models) Choose(v *vectord.VectorParams, withLimit bool) {
+	v.Model, v.TokensMax = m.Default(v.Size), 0
+	if at := m.index(v.Model); at >= 0 && withLimit {
+		v.TokensMax = m[at].TokensMax()
+	}
+}
+
+// ChooseAll returns the configuration after Choose was called for each name of dense vectors.
+func (m Models) ChooseAll(c vectord.CollectionConfig, withLimits bool) vectord.CollectionConfig {
+	c.Params.Vectors = maps.Clone(c.Params.Vectors)
+	for name, v := range c.Params.Vectors {
+		m.Choose(&v, withLimits)
+		c.Params.Vectors[name] = v
+	}
+	return c
+}
+
+// Describe moves the models from info.Config, which has the form of Qdrant's API, to info.Models.
+func (m Models) Describe(info *vectord.CollectionInfo) {
+	for name, v := range info.Config.Params.Vectors {
+		if v.Model == "" {
+			continue
+		}
+		if at := m.index(v.Model); at >= 0 { // an older collection has stored no limit
+			v.TokensMax = cmp.Or(v.TokensMax, m[at].TokensMax())
+		}
+		if info.Models == nil {
+			info.Models = map[string]vectord.CollectionModel{}
+		}
+		info.Models[name] = vectord.CollectionModel{Name: v.Model, TokensMax: v.TokensMax}
+	}
+	info.Config = Models(nil).ChooseAll(info.Config, false)
+}
+
+func (m Models) index(name string) int {
+	return slices.IndexFunc(m, func(e Embedder) bool { return strings.EqualFold(e.Name(), name) })
+}
+
+// Truncated returns the number of texts in checked points that are longer than their model reads.
+// The function specOf returns the spec of a vector name.
+func (m Models) Truncated(points []vectord.Point, specOf func(name string) (*vectors.Spec, error)) (n int) {
+	for i := range points {
+		for _, v := range points[i].Vectors {
+			if v.Kind != vectord.TextVector {
+				continue
+			}
+			// If there is an error, embedding the text reports it.
+			if spec, err := specOf(v.Name); err == nil && spec.Kind != vectord.SparseVector {
+				if e, err := m.For(v.Text, spec); err == nil && e.Truncates(v.Text.Text, false) {
+					n++
+				}
+			}
+		}
+	}
+	return n
+}
+
 // For chooses the model for a text: the model that the Document names, or else the model of the
 // spec, or else the default model for the spec's dimension. It returns an error if the model's
-// vectors have another dimension.
+// vectors have another dimension, or if the model of the spec now has another limit.
 func (m Models) For(d *vectord.Document, spec *vectors.Spec) (Embedder, error) {
 	name := cmp.Or(d.Model, spec.Model, m.Default(spec.Dim))
-	at := slices.IndexFunc(m, func(e Embedder) bool { return strings.EqualFold(e.Name(), name) })
+	at := m.index(name)
 	switch {
 	case name == "":
 		return nil, vectord.Errorf(vectord.KindInvalid,
@@ -106,6 +170,10 @@ func (m Models) For(d *vectord.Document, spec *vectors.Spec) (Embedder, error) {
 	case m[at].Dim() != spec.Dim:
 		return nil, vectord.Errorf(vectord.KindInvalid,
 			"Vector dimension error: expected dim: %d, got %d, which model %q makes", spec.Dim, m[at].Dim(), name)
+	case d.Model == "" && spec.TokensMax != 0 && m[at].TokensMax() != spec.TokensMax:
+		return nil, vectord.Errorf(vectord.KindUnsupported,
+			"text: this collection needs model %q with a limit of %d tokens, and the server's has %d: "+
+				"restore its max_seq_length, or name the model to use it anyway", name, spec.TokensMax, m[at].TokensMax())
 	case len(d.Options) > 0:
 		return nil, vectord.Errorf(vectord.KindUnsupported, "options: model %q has none", name)
 	}
@@ -116,7 +184,8 @@ func (m Models) For(d *vectord.Document, spec *vectors.Spec) (Embedder, error) {
 func (m Models) All() []vectord.TextModel {
 	all := make([]vectord.TextModel, 0, len(m)+1)
 	for _, e := range m {
-		all = append(all, vectord.TextModel{Name: e.Name(), Size: e.Dim(), Default: m.Default(e.Dim()) == e.Name()})
+		all = append(all, vectord.TextModel{Name: e.Name(), Size: e.Dim(), TokensMax: e.TokensMax(),
+			Default: m.Default(e.Dim()) == e.Name()})
 	}
 	return append(all, vectord.TextModel{Name: "Qdrant/bm25", Default: true})
 }

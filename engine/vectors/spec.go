@@ -12,15 +12,16 @@ import (
 
 // Spec contains the settings of a collection for one vector name. It is immutable.
 type Spec struct {
-	Name     string
-	Number   uint16 // stands for the name in storage; no other name of the collection ever gets it
-	Kind     vectord.VectorKind
-	Dim      int              // of dense vectors, or of the rows of multivectors
-	Distance vectord.Distance // sparse vectors are compared by Dot
-	OnDisk   bool             // keep the vectors out of the hot set
-	IDF      bool             // weight sparse queries by inverse document frequency
-	HNSW     vectord.HNSWConfig
-	Model    string // embeds the texts that name no other model; "": see texts.Models
+	Name      string
+	Number    uint16 // stands for the name in storage; no other name of the collection ever gets it
+	Kind      vectord.VectorKind
+	Dim       int              // of dense vectors, or of the rows of multivectors
+	Distance  vectord.Distance // sparse vectors are compared by Dot
+	OnDisk    bool             // keep the vectors out of the hot set
+	IDF       bool             // weight sparse queries by inverse document frequency
+	HNSW      vectord.HNSWConfig
+	Model     string // embeds the texts that name no other model; "": see texts.Models
+	TokensMax int    // of Model when the vector name was created; 0: none, or unknown
 
 	datatype     string
 	quantization vectord.Quantization
@@ -36,7 +37,7 @@ func Specs(config *vectord.CollectionConfig, numbers map[string]uint16) ([]*Spec
 			s.Kind, s.Distance, s.IDF = vectord.SparseVector, vectord.Dot, sparse.Modifier == vectord.ModifierIDF
 		} else if v, ok := config.Params.Vectors[name]; ok {
 			s.Dim, s.Distance, s.datatype, s.OnDisk = v.Size, v.Distance, v.Datatype, v.OnDisk != nil && *v.OnDisk
-			s.Model = v.Model
+			s.Model, s.TokensMax = v.Model, v.TokensMax
 			if v.Multi != nil {
 				s.Kind = vectord.MultiVector
 			}

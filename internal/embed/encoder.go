@@ -49,9 +49,9 @@ var (
 	miniLMConfig string
 )
 
-// miniLMTokens is the maximum number of tokens with which sentence-transformers runs this model.
+// MiniLMTokens is the maximum number of tokens with which sentence-transformers runs this model.
 // The model's other files name two different limits.
-const miniLMTokens = 256
+const MiniLMTokens = 256
 
 // MiniLM returns the built-in sentence encoder. The first call loads it, which takes about 50 ms.
 var MiniLM = sync.OnceValue(func() *Encoder {
@@ -75,7 +75,7 @@ func openMiniLM() (*Encoder, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newEncoder(MiniLMModel, c, model, tokens, miniLMTokens)
+	return newEncoder(MiniLMModel, c, model, tokens, MiniLMTokens)
 }
 
 func newEncoder(name string, c bert.Config, model *bert.Model, tokens tokenizer, tokensMax int) (*Encoder, error) {
@@ -162,16 +162,31 @@ func (e *Encoder) Embed(ctx context.Context, texts []string) ([][]float32, error
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		most := e.tokensMax - len(e.tokens.last)
-		rows := e.tokens.appendRows(slices.Clone(e.tokens.first), text, most)
+		rows, cut := e.read(text)
 		if len(rows) == len(e.tokens.first) {
 			return nil, nothingToEmbed(i)
 		}
-		if len(rows) > most {
+		if cut {
 			cutTexts.Add(1)
-			rows = rows[:most]
 		}
 		tokens[i] = append(rows, e.tokens.last...)
 	}
 	return e.model.Embed(ctx, tokens)
+}
+
+// read returns the tokens of a text that the model reads, without those that it adds after the text.
+// cut is true if the text has more tokens.
+func (e *Encoder) read(text string) (rows []uint32, cut bool) {
+	most := e.tokensMax - len(e.tokens.last)
+	rows = e.tokens.appendRows(slices.Clone(e.tokens.first), text, most)
+	return rows[:min(len(rows), most)], len(rows) > most
+}
+
+// TokensMax implements Limit.
+func (e *Encoder) TokensMax() int { return e.tokensMax }
+
+// Truncates implements Limit.
+func (e *Encoder) Truncates(text string) bool {
+	_, cut := e.read(text)
+	return cut
 }

@@ -90,7 +90,7 @@ func openDir(dir string) (p Prefixed, err error) {
 	}
 	// sentence-transformers looks for the prompts under these names too.
 	prompts := settings.Prompts
-	return Prefixed{Embedder: e, Query: prompts["query"],
+	return Prefixed{Embedder: e, Limit: e, Query: prompts["query"],
 		Passage: cmp.Or(prompts["document"], prompts["passage"], prompts["corpus"])}, nil
 }
 

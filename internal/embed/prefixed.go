@@ -13,6 +13,30 @@ import (
 type Prefixed struct {
 	Embedder
 	Query, Passage string // "": none
+	Limit          Limit  // nil: the model reads whole texts, or its limit is unknown
+}
+
+// Limit describes a model that reads only the first tokens of a text.
+type Limit interface {
+	TokensMax() int
+	Truncates(text string) bool // whether the text has more tokens
+}
+
+// TokensMax returns how many tokens of a text the model reads, or 0 if there is no Limit.
+func (p Prefixed) TokensMax() int {
+	if p.Limit == nil {
+		return 0
+	}
+	return p.Limit.TokensMax()
+}
+
+// Truncates reports whether the model reads only the beginning of a passage or a query.
+func (p Prefixed) Truncates(text string, query bool) bool {
+	prefix := p.Passage
+	if query {
+		prefix = p.Query
+	}
+	return p.Limit != nil && p.Limit.Truncates(prefix+text)
 }
 
 // Embed returns the vectors of passages, the texts that queries search for.

@@ -31,9 +31,16 @@ func (b builtIn) Embed(ctx context.Context, texts []string) ([][]float32, error)
 	return b.load().Embed(ctx, texts)
 }
 
-var builtInModels = []embed.Embedder{
-	builtIn{embed.StaticModel, embed.StaticDim, func() embed.Embedder { return embed.StaticMiniLM() }},
-	builtIn{embed.MiniLMModel, embed.MiniLMDim, func() embed.Embedder { return embed.MiniLM() }},
+// miniLMLimit is the limit of the built-in encoder. Only Truncates loads the encoder.
+type miniLMLimit struct{}
+
+func (miniLMLimit) TokensMax() int             { return embed.MiniLMTokens }
+func (miniLMLimit) Truncates(text string) bool { return embed.MiniLM().Truncates(text) }
+
+var builtInModels = []embed.Prefixed{
+	{Embedder: builtIn{embed.StaticModel, embed.StaticDim, func() embed.Embedder { return embed.StaticMiniLM() }}},
+	{Embedder: builtIn{embed.MiniLMModel, embed.MiniLMDim, func() embed.Embedder { return embed.MiniLM() }},
+		Limit: miniLMLimit{}},
 }
 
 // embedders returns the models of a node, each with a cache. These are the built-in models, and the
@@ -42,7 +49,7 @@ func embedders(own embed.Prefixed, metrics prometheus.Registerer) ([]texts.Embed
 	var behind []embed.Prefixed
 	for _, e := range builtInModels {
 		if own.Embedder == nil || !strings.EqualFold(e.Name(), own.Name()) {
-			behind = append(behind, embed.Prefixed{Embedder: e})
+			behind = append(behind, e)
 		}
 	}
 	if own.Embedder != nil {
@@ -64,23 +71,38 @@ func embedders(own embed.Prefixed, metrics prometheus.Registerer) ([]texts.Embed
 	return models, nil
 }
 
-// forRouting returns the function that embeds the texts of tasks and agents. That function uses the
-// last model whose dimension matches the vectors of the queue. The last models in the list are
-// embed.MiniLM and, after it, the operator's model.
-func forRouting(models []texts.Embedder) func(context.Context, []string, int, bool) ([][]float32, error) {
-	return func(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error) {
-		for _, m := range slices.Backward(models) {
-			switch {
-			case size != 0 && m.Dim() != size:
-			case queries:
-				return m.EmbedQueries(ctx, texts)
-			default:
-				return m.Embed(ctx, texts)
-			}
+// routingModels embed the texts of tasks and agents. A queue uses the last model whose dimension
+// matches its vectors. The last models in the list are embed.MiniLM and, after it, the operator's
+// model.
+type routingModels []texts.Embedder
+
+// of returns the model for vectors of a size, or nil if there is none. Size 0 matches any model.
+func (r routingModels) of(size int) texts.Embedder {
+	for _, m := range slices.Backward(r) {
+		if size == 0 || m.Dim() == size {
+			return m
 		}
+	}
+	return nil
+}
+
+// embed is for scheduler.Options.Embed.
+func (r routingModels) embed(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error) {
+	switch m := r.of(size); {
+	case m == nil:
 		return nil, vectord.Errorf(vectord.KindInvalid,
 			"text: the vectors of the queue have %d components, and no model makes such vectors", size)
+	case queries:
+		return m.EmbedQueries(ctx, texts)
+	default:
+		return m.Embed(ctx, texts)
 	}
+}
+
+// truncates is for scheduler.Options.Truncates.
+func (r routingModels) truncates(text string, size int) bool {
+	m := r.of(size)
+	return m != nil && m.Truncates(text, true)
 }
 
 // embeddingCollector exports the statistics of the models' caches.

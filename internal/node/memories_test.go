@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"github.com/vectord/vectord"
@@ -68,5 +69,70 @@ func TestMemoriesByText(t *testing.T) {
 	info, err := n.Engine().CollectionInfo("c")
 	if err != nil || len(info.Fields) != 5 {
 		t.Errorf("payload indexes: %v (%v)", info.Fields, err)
+	}
+}
+
+// limitOf is the limit of a model whose tokens are bytes.
+type limitOf int
+
+func (l limitOf) TokensMax() int             { return int(l) }
+func (l limitOf) Truncates(text string) bool { return len(text) > int(l) }
+
+// TestLongTextsAreReported writes texts that just fit the limit of their model, and longer ones.
+// Then it starts the server with another limit.
+func TestLongTextsAreReported(t *testing.T) {
+	disk := storagetest.NewCrashFS(nil)
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	open := func(limit limitOf) *Node {
+		n, err := Open(Config{DataDir: "data", FS: disk, Logger: quiet, Fatal: func(err error) { panic(err) },
+			Embedder: embed.Prefixed{Embedder: embed.StaticMiniLM(), Limit: limit}})
+		must(err)
+		return n
+	}
+	store := func(n *Node) ([]vectord.MemoryResult, error) {
+		return n.Engine().StoreMemories(background, "c", []vectord.Memory{{Text: "tea"}, {Text: "coffee"}}, nil,
+			vectord.WriteOptions{})
+	}
+	n := open(3)
+	must(n.Engine().CreateCollection(background, "c", vectord.DefaultCollectionConfig(embed.StaticDim, vectord.Cosine)))
+	if r, err := store(n); err != nil || r[0].Truncated || !r[1].Truncated {
+		t.Errorf("memories: %+v, %v", r, err)
+	}
+	upsert := vectord.Operation{Kind: vectord.OpUpsert}
+	for i, text := range []string{"tea", "coffee"} {
+		upsert.Points = append(upsert.Points, vectord.Point{ID: vectord.NumberID(uint64(i)),
+			Vectors: vectord.Vectors{{Vector: document(text, "")}}})
+	}
+	r, err := n.Engine().Write(background, "c", []vectord.Operation{upsert}, vectord.WriteOptions{})
+	if err != nil || r[0].Truncated != 1 {
+		t.Errorf("points: %+v, %v", r, err)
+	}
+	for _, ref := range []string{"", "a"} {
+		tasks, err := n.Tasks().Submit(background, "q", []vectord.NewTask{{Text: "tea", Ref: ref}, {Text: "coffee"}})
+		if err != nil || tasks[0].Truncated || !tasks[1].Truncated {
+			t.Errorf("tasks: %+v, %v", tasks, err)
+		}
+	}
+	must(n.Close())
+
+	n = open(9)
+	defer n.Close()
+	info, err := n.Engine().CollectionInfo("c")
+	if want := (vectord.CollectionModel{Name: embed.StaticModel, TokensMax: 3}); err != nil || info.Models[""] != want {
+		t.Errorf("the collection has the models %+v (%v), want %+v", info.Models, err, want)
+	}
+	if _, err := store(n); vectord.KindOf(err) != vectord.KindUnsupported {
+		t.Errorf("with another limit: %v", err)
+	}
+
+	// The built-in encoder adds a token before and after the words.
+	builtIn, words := builtInModels[1], strings.Repeat("tea ", embed.MiniLMTokens-2)
+	if builtIn.TokensMax() != 256 || builtIn.Truncates(words, false) || !builtIn.Truncates(words+"tea", false) {
+		t.Errorf("the limit of the built-in encoder is not 256 tokens")
 	}
 }

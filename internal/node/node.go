@@ -121,8 +121,9 @@ func (n *Node) open(c *Config) (err error) {
 	n.process = engine.NewProcess(c.MemoryLimit, metrics)
 	set := flags.NewSet(c.Logger, c.Metrics)
 	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
-	tasks := scheduler.Options{Embed: forRouting(models), Test: payload.TestOf, Logger: c.Logger, Flag: tagFlags(set),
-		Attempted: set.Attempted}
+	routing := routingModels(models)
+	tasks := scheduler.Options{Embed: routing.embed, Test: payload.TestOf, Logger: c.Logger, Flag: tagFlags(set),
+		Attempted: set.Attempted, Truncates: routing.truncates}
 	member, err := openLedger(c)
 	if err != nil {
 		return err

@@ -443,15 +443,16 @@ func ReadFieldIndex(body []byte) (index FieldIndex, err error) {
 
 // infoJSON is the answer to GET /collections/{name}.
 type infoJSON struct {
-	Status          vectord.CollectionStatus     `json:"status"`
-	OptimizerStatus any                          `json:"optimizer_status"`
-	Points          int                          `json:"points_count"`
-	Indexed         int                          `json:"indexed_vectors_count"`
-	Segments        int                          `json:"segments_count"` // vectord has no segments and reports its shards
-	Config          vectord.CollectionConfig     `json:"config"`
-	Fields          map[string]vectord.FieldInfo `json:"payload_schema"`
-	Warnings        []warningJSON                `json:"warnings,omitempty"`
-	Recall          recallJSON                   `json:"recall,omitempty"` // not in Qdrant's API
+	Status          vectord.CollectionStatus           `json:"status"`
+	OptimizerStatus any                                `json:"optimizer_status"`
+	Points          int                                `json:"points_count"`
+	Indexed         int                                `json:"indexed_vectors_count"`
+	Segments        int                                `json:"segments_count"` // vectord has no segments and reports its shards
+	Config          vectord.CollectionConfig           `json:"config"`
+	Fields          map[string]vectord.FieldInfo       `json:"payload_schema"`
+	Warnings        []warningJSON                      `json:"warnings,omitempty"`
+	Recall          recallJSON                         `json:"recall,omitempty"` // not in Qdrant's API
+	Models          map[string]vectord.CollectionModel `json:"models,omitempty"` // not in Qdrant's API
 }
 
 type warningJSON struct {
@@ -460,7 +461,8 @@ type warningJSON struct {
 
 func infoOf(info vectord.CollectionInfo) infoJSON {
 	out := infoJSON{Status: info.Status, OptimizerStatus: OptimizerStatus(info.Problem), Points: info.Points, Indexed: info.IndexedVectors,
-		Segments: info.Config.Params.ShardNumber, Config: info.Config, Fields: info.Fields, Recall: info.Recall}
+		Segments: info.Config.Params.ShardNumber, Config: info.Config, Fields: info.Fields, Recall: info.Recall,
+		Models: info.Models}
 	out.Config.Quantization = QuantizationInEffect(info.Config.Quantization)
 	for _, text := range warnings.Of(&info) {
 		out.Warnings = append(out.Warnings, warningJSON{text})
@@ -470,7 +472,7 @@ func infoOf(info vectord.CollectionInfo) infoJSON {
 
 func (i *infoJSON) info() (vectord.CollectionInfo, error) {
 	out := vectord.CollectionInfo{Status: i.Status, Points: i.Points, IndexedVectors: i.Indexed, Config: i.Config,
-		Fields: i.Fields, Recall: i.Recall}
+		Fields: i.Fields, Recall: i.Recall, Models: i.Models}
 	if status, ok := i.OptimizerStatus.(map[string]any); ok {
 		out.Problem, _ = status["error"].(string)
 	}

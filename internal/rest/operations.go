@@ -401,6 +401,9 @@ func (d *deletePayloadJSON) fill(op *vectord.Operation, field string) error {
 // write to be applied.
 func AppendUpdateResult(dst []byte, u vectord.UpdateResult, waited bool) []byte {
 	dst = strconv.AppendUint(append(dst, `{"operation_id":`...), u.OperationID, 10)
+	if u.Truncated > 0 { // not in Qdrant's API
+		dst = strconv.AppendInt(append(dst, `,"truncated_texts":`...), int64(u.Truncated), 10)
+	}
 	if waited && !u.Pending {
 		return append(dst, `,"status":"completed"}`...)
 	}

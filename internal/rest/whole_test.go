@@ -111,7 +111,8 @@ func TestEveryField(t *testing.T) {
 		t.Fatal(err)
 	}
 	read, err := ReadCollection(body)
-	same(read, config, err, "CollectionConfig.Params.Vectors.v.Model") // the server chooses it
+	same(read, config, err, "CollectionConfig.Params.Vectors.v.Model", // the server chooses these
+		"CollectionConfig.Params.Vectors.v.TokensMax")
 
 	info := vectord.CollectionInfo{Config: config}
 	fill(reflect.ValueOf(&info).Elem())

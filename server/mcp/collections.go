@@ -49,9 +49,10 @@ type collectionOut struct {
 }
 
 type vectorOut struct {
-	Name     string           `json:"name,omitempty"` // absent for the default vector
-	Size     int              `json:"size"`
-	Distance vectord.Distance `json:"distance"`
+	Name     string                  `json:"name,omitempty"` // absent for the default vector
+	Size     int                     `json:"size"`
+	Distance vectord.Distance        `json:"distance"`
+	Model    vectord.CollectionModel `json:"model,omitzero"`
 }
 
 func (s *Server) listCollections(ctx context.Context, in listCollectionsIn) (out listCollectionsOut, err error) {
@@ -89,7 +90,7 @@ func (s *Server) describeCollection(name string) (collectionOut, error) {
 	out := collectionOut{Name: name, Points: info.Points, Status: string(info.Status), Vectors: []vectorOut{}}
 	for _, vector := range slices.Sorted(maps.Keys(info.Config.Params.Vectors)) {
 		p := info.Config.Params.Vectors[vector]
-		out.Vectors = append(out.Vectors, vectorOut{vector, p.Size, p.Distance})
+		out.Vectors = append(out.Vectors, vectorOut{vector, p.Size, p.Distance, info.Models[vector]})
 	}
 	return out, nil
 }
@@ -140,7 +141,8 @@ type pointIn struct {
 }
 
 type upsertPointsOut struct {
-	IDs []vectord.PointID `json:"ids"` // ids of the points, in the same order
+	IDs       []vectord.PointID `json:"ids"`                       // ids of the points, in the same order
+	Truncated int               `json:"truncated_texts,omitempty"` // texts that were longer than the model reads
 }
 
 func (s *Server) upsertPoints(ctx context.Context, in upsertPointsIn) (out upsertPointsOut, err error) {
@@ -156,11 +158,16 @@ func (s *Server) upsertPoints(ctx context.Context, in upsertPointsIn) (out upser
 		}
 		out.IDs[i] = points[i].ID
 	}
-	if len(points) > 0 {
-		_, err = s.engine.Write(ctx, in.Collection, []vectord.Operation{{Kind: vectord.OpUpsert, Points: points}},
-			vectord.WriteOptions{})
+	if len(points) == 0 {
+		return out, nil
 	}
-	return out, err
+	results, err := s.engine.Write(ctx, in.Collection, []vectord.Operation{{Kind: vectord.OpUpsert, Points: points}},
+		vectord.WriteOptions{})
+	if err != nil {
+		return out, err
+	}
+	out.Truncated = results[0].Truncated
+	return out, nil
 }
 
 // point returns the point to write.

@@ -56,7 +56,7 @@ func (in *memoryIn) memory() (m vectord.Memory, err error) {
 type storeMemoryIn struct {
 	collectionArgument
 	memoryIn
-	Dedup          vectord.DedupAction `json:"dedup,omitempty" jsonschema:"if the text exists: skip (default), refresh the old one, or off: keep both. supersede replaces the most similar memory"`
+	Dedup          vectord.DedupAction `json:"dedup,omitempty" jsonschema:"if the text exists: skip (default), refresh the old one, or off: keep both. supersede replaces the most similar memory, link refers to it"`
 	DedupThreshold float64             `json:"dedup_threshold,omitempty"`
 	IdempotencyKey string              `json:"idempotency_key,omitempty"`
 }

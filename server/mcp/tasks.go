@@ -106,7 +106,8 @@ type submitTaskOut struct {
 	Deduplicated bool               `json:"deduplicated,omitempty"` // the task was already submitted with this idempotency_key
 	Position     int                `json:"position,omitempty"`     // position in the queue, counted from 1
 	Durable      bool               `json:"durable"`
-	Task         *taskOut           `json:"task,omitempty"` // with wait: the current state of the task
+	Truncated    bool               `json:"truncated,omitempty"` // the model reads only the beginning of the text
+	Task         *taskOut           `json:"task,omitempty"`      // with wait: the current state of the task
 
 	awaited *taskHandle // replaces the whole answer if set
 }
@@ -133,7 +134,7 @@ func (s *Server) submitTask(ctx context.Context, in submitTaskIn) (out submitTas
 		return out, a.Err
 	}
 	out = submitTaskOut{TaskID: a.TaskID, Status: a.Status, Admission: a.Admission, RetryAfterMS: a.RetryAfterMS,
-		Deduplicated: a.Deduplicated, Position: a.Position, Durable: a.Durable}
+		Deduplicated: a.Deduplicated, Position: a.Position, Durable: a.Durable, Truncated: a.Truncated}
 	if in.Wait {
 		out.awaited = &taskHandle{a.TaskID, in.WaitMS}
 	}
