@@ -100,6 +100,19 @@ def test_direct_memories(memory: VectordMemoryService) -> None:
     assert [(one.author, one.custom_metadata) for one in answer.memories] == [("doctor", {"source": "form"})]
 
 
+def test_changed_entry(memory: VectordMemoryService) -> None:
+    def add(text: str) -> list[str]:
+        entry = MemoryEntry(id="home", content=types.Content(parts=[types.Part(text=text)]))
+        asyncio.run(memory.add_memory(app_name="home", user_id="ada", memories=[entry]))
+        return found(memory, "Where does she live?")
+
+    for text in ("She lives in Paris", "She lives in Oslo", "She lives in Oslo", "She lives in Paris"):
+        assert add(text) == [text]
+    answer = asyncio.run(memory.search_memory(app_name="home", user_id="ada", query="She lives in Paris"))
+    asyncio.run(memory.delete_memory(app_name="home", user_id="ada", memory_id=answer.memories[0].id))
+    assert add("She lives in Paris") == []
+
+
 class Script(BaseLlm):
     """A model that says what it was told about earlier conversations."""
 

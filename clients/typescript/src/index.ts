@@ -25,6 +25,7 @@ export type {
     MemoryKind,
     MemoryOptions,
     MemorySelection,
+    Message,
     NewMemory,
     Owner,
     PointId,

@@ -14,10 +14,10 @@ export type PointId = string | number | bigint;
 export type MemoryKind = 'semantic' | 'episodic' | 'procedural';
 
 /**
- * What happens if a similar memory exists: `skip` and `refresh` store no text twice, and
- * `supersede` replaces the most similar memory.
+ * What happens if a similar memory exists: `skip` and `refresh` store no text twice,
+ * `supersede` replaces the most similar memory, and `link` refers to it.
  */
-export type Dedup = 'skip' | 'refresh' | 'supersede';
+export type Dedup = 'skip' | 'refresh' | 'supersede' | 'link';
 
 /** Whom memories belong to: any of these four. */
 export interface Owner {
@@ -29,7 +29,7 @@ export interface Owner {
 
 /** What you can say about a new memory besides its text. */
 export interface MemoryOptions extends Owner {
-    /** Chosen by the server if absent. A memory with this id is replaced. */
+    /** Chosen by the server if absent. The server refuses an id that belongs to another text. */
     id?: PointId;
     /** A fact (`semantic`, the default), an event, or how to do something. */
     kind?: MemoryKind;
@@ -99,6 +99,7 @@ export interface Memory extends Owner {
     expiresAt?: Date;
     supersedes?: PointId;
     supersededBy?: PointId;
+    linkedTo?: PointId;
     pinned?: boolean;
     sourceTaskId?: string;
     author?: string;
@@ -109,12 +110,23 @@ export interface Memory extends Owner {
 export interface StoredMemory {
     /** The id under which the memory exists now. */
     id: PointId;
-    status: 'created' | 'skipped' | 'refreshed' | 'superseded';
+    status: 'created' | 'skipped' | 'refreshed' | 'superseded' | 'linked';
     /** The memory that it replaced. */
     superseded?: PointId;
+    /** The similar memory to which it refers. */
+    linkedTo?: PointId;
     similarity?: number;
+    /** The text is longer than the model reads, so searches only consider its beginning. */
+    truncated?: boolean;
     /** The text, if a language model found it in a conversation. */
     text?: string;
+}
+
+/** A message of OpenAI's chat API. The server ignores everything but the speaker and the text. */
+export interface Message {
+    role: string;
+    name?: string;
+    content?: string | readonly object[] | null;
 }
 
 interface Page {
@@ -186,7 +198,7 @@ export class Memories {
     }
 
     /** Lets the server's language model find facts in a conversation, and stores them. */
-    learn(messages: readonly {role: string; content: string}[], owner: Owner = {}): Promise<StoredMemory[]> {
+    learn(messages: readonly Message[], owner: Owner = {}): Promise<StoredMemory[]> {
         return this.write('POST', {messages, ...memoryBody(owner)});
     }
 

@@ -14,7 +14,7 @@ from .models import Memory
 SCOPE = ("user_id", "agent_id", "session_id", "run_id")
 TIMES = ("created_at", "expires_at", "valid_from", "valid_to", "as_of")
 
-Dedup = Literal["skip", "refresh", "supersede"]
+Dedup = Literal["skip", "refresh", "supersede", "link"]
 
 
 class Owner(TypedDict, total=False):
@@ -30,7 +30,7 @@ class MemoryOptions(Owner, total=False):
     """What you can say about a new memory besides its text."""
 
     id: int | str
-    """Chosen by the server if absent. A memory with this id is replaced."""
+    """Chosen by the server if absent. The server refuses an id that belongs to another text."""
     kind: Literal["semantic", "episodic", "procedural"]
     """A fact (the default), an event, or how to do something."""
     importance: float

@@ -8,6 +8,7 @@ from __future__ import annotations
 import datetime
 import uuid
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from google.adk.events import Event
 from google.adk.memory import BaseMemoryService
@@ -118,8 +119,26 @@ class VectordMemoryService(BaseMemoryService):
                 memory["author"] = entry.author
             if entry.timestamp:
                 memory["created_at"] = datetime.datetime.fromisoformat(entry.timestamp)
-            new.append(memory)
+            if not (entry.id and await self._update(memory)):
+                new.append(memory)
         await self._add(app_name, user_id, new)
+
+    async def _update(self, memory: NewMemory) -> bool:
+        """Corrects the stored memory with the same id if its text differs.
+
+        Returns false if the caller should store the memory as usual.
+        """
+        await self._create()
+        client = self._clients.here()
+        memories = client.memories(self._collection)
+        memory_id, text = str(memory.get("id")), memory.get("text", "")
+        history = await memories.history(memory_id)
+        if not history or (len(history) == 1 and history[0].text == text):
+            return False
+        if history[0].text != text and not await client.states.get_many([self._deleted(memory_id)]):
+            options: dict[str, Any] = {name: value for name, value in memory.items() if name not in ("id", "text")}
+            await memories.correct(history[0].id, text, **options)
+        return True
 
     async def _known(self, app_name: str, user_id: str, ids: Sequence[str]) -> set[str]:
         """Returns the ids that exist.
@@ -184,8 +203,10 @@ class VectordMemoryService(BaseMemoryService):
             return
         await self._create()
         client = self._clients.here()
-        if await client.memories(self._collection).forget(memory_id, user_id=user_id, agent_id=app_name):
-            await client.states.set(self._deleted(memory_id), "")
+        memories = client.memories(self._collection)
+        history = await memories.history(memory_id)
+        if history and await memories.forget(memory_id, user_id=user_id, agent_id=app_name):
+            await client.states.set(self._deleted(str(history[-1].id)), "")  # the id under which it was added
 
 
 def _id(app_name: str, user_id: str, event_id: str) -> str:

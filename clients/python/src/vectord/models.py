@@ -72,10 +72,14 @@ class StoredMemory(msgspec.Struct, kw_only=True, frozen=True):
 
     id: int | str
     """The id under which the memory exists now."""
-    status: Literal["created", "skipped", "refreshed", "superseded"]
+    status: Literal["created", "skipped", "refreshed", "superseded", "linked"]
     superseded: int | str | None = None
     """The memory that it replaced."""
+    linked_to: int | str | None = None
+    """The similar memory to which it refers."""
     similarity: float | None = None
+    truncated: bool = False
+    """The text is longer than the model reads, so searches only consider its beginning."""
     text: str | None = None
     """The text, if a language model found it in a conversation."""
 
@@ -101,6 +105,7 @@ class Memory(msgspec.Struct, kw_only=True, frozen=True):
     expires_at: datetime.datetime | None = None
     supersedes: int | str | None = None
     superseded_by: int | str | None = None
+    linked_to: int | str | None = None
     pinned: bool = False
     source_task_id: str | None = None
     author: str | None = None

@@ -69,7 +69,8 @@ class AsyncMemories:
         """Stores a memory.
 
         `dedup` compares it with the memories of exactly the same owner: "skip" and "refresh" store
-        no second memory with the same text, and "supersede" replaces the most similar one.
+        no second memory with the same text, "supersede" replaces the most similar one, and "link"
+        refers to it.
         """
         return (await self.add_many([NewMemory(text=text, **options)], dedup=dedup))[0]
 
@@ -84,10 +85,10 @@ class AsyncMemories:
             stored += (await self._write("PUT", body)).memories
         return stored
 
-    async def learn(self, messages: Sequence[Mapping[str, str]], **owner: Unpack[Owner]) -> Stored:
+    async def learn(self, messages: Sequence[Mapping[str, Any]], **owner: Unpack[Owner]) -> Stored:
         """Lets the server's language model find facts in a conversation, and stores them.
 
-        A message is `{"role": "user", "content": "I moved to Berlin."}`.
+        Messages are those of OpenAI's chat API: `{"role": "user", "content": "I moved."}`.
         """
         return (await self._write("POST", {"messages": messages, **memory_body(owner)})).memories
 
