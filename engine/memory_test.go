@@ -967,6 +967,12 @@ func TestPlannedCorrection(t *testing.T) {
 	b.store(nil, said(1, "works at A", 0), ahead)
 	b.store(nil, planned)
 	b.finds(vectord.MemoryQuery{}, 1, 9)
+	earlier := said(3, "works at C", 2)
+	earlier.ValidFrom = vectord.Datetime(b.log.now * 1000)
+	_, err := b.db.StoreMemories(t.Context(), "c", []vectord.Memory{earlier}, nil, vectord.WriteOptions{})
+	if vectord.KindOf(err) != vectord.KindConflict {
+		t.Errorf("a correction that is valid together with 1: %v", err)
+	}
 	b.store(nil, said(3, "works at C", 2))
 	b.log.now = change - 2*vectord.MemoryClockMillis - 1
 	b.finds(vectord.MemoryQuery{}, 1, 9)

@@ -60,7 +60,7 @@ func TestMemories(t *testing.T) {
 	h.refused(422, "PUT", memoriesOfC, `{"text":"x","vector":[1,2],"dedup":{"threshold":0}}`,
 		"Validation error in JSON body: [dedup.threshold: value 0 invalid, must be larger than 0]")
 	h.refused(422, "PUT", memoriesOfC, `{"text":"x","vector":[1,2],"dedup":{"action":"merge"}}`,
-		"Validation error in JSON body: [dedup.action: expected skip, refresh or supersede, got merge]")
+		"Validation error in JSON body: [dedup.action: expected skip, refresh, supersede or link, got merge]")
 	h.refused(400, "PUT", memoriesOfC, `{"text":"x","vector":[1,2],"valid_from":"yesterday"}`,
 		`Format error in JSON body: valid_from: expected milliseconds since 1970 or a time like 2026-01-31T12:00:00Z, got "yesterday"`)
 	h.refused(422, "PUT", memoriesOfC, `{"text":"x","vector":[1,2],"valid_from":1700000000000000}`,

@@ -314,7 +314,7 @@ var notSuperseded = vectord.Condition{IsEmpty: "superseded_by"}
 // advances in steps.
 func (m *Memories) validNow(ctx context.Context, name string, among []vectord.Condition) ([]vectord.Condition, error) {
 	now := m.reader.Now()
-	soon := vectord.Datetime((now/vectord.MemoryClockMillis + 2) * vectord.MemoryClockMillis * 1000)
+	soon := presentUntil(now)
 	later := vectord.FieldCondition{Datetime: &vectord.DatetimeRange{GT: &soon}}
 	ending := vectord.Condition{Filter: &vectord.Filter{Must: []vectord.Condition{notSuperseded},
 		MustNot: []vectord.Condition{{IsEmpty: "valid_to"}}}}
@@ -332,6 +332,11 @@ func (m *Memories) validNow(ctx context.Context, name string, among []vectord.Co
 	}
 	return []vectord.Condition{validSince(soon), {Filter: &vectord.Filter{
 		Should: []vectord.Condition{{Filter: &vectord.Filter{Must: current}}, supersededLater}}}}, nil
+}
+
+// presentUntil returns the latest beginning of a memory that counts as valid now.
+func presentUntil(now int64) vectord.Datetime {
+	return vectord.Datetime((now/vectord.MemoryClockMillis + 2) * vectord.MemoryClockMillis * 1000)
 }
 
 // SelectedMemories selects the memories of a kind and of a scope. If the scope names no user, it

@@ -483,7 +483,7 @@ func (w *Write) deduplicate(i int) (vectord.MemoryResult, error) {
 		}
 		old := w.stored[d.id]
 		item.memory.Pinned = item.memory.Pinned || old.Pinned && item.memory.Expires == 0
-		item.replace(d.id, old, w.now)
+		err = item.replace(d.id, old, w.now)
 	default:
 		r.ID, r.Outcome = d.id, vectord.MemorySkipped
 		if w.dedup.Action == vectord.DedupRefresh {
@@ -498,7 +498,7 @@ func (w *Write) deduplicate(i int) (vectord.MemoryResult, error) {
 			s.expires = w.absorb(&s.Memory, s.expires, &item.memory)
 		}
 	}
-	return r, nil
+	return r, err
 }
 
 // correct determines the outcome of a new memory for which the client has set the field Supersedes.
@@ -528,16 +528,24 @@ func (w *Write) correct(item *memoryItem) (r vectord.MemoryResult, err error) {
 		return r, vectord.Errorf(vectord.KindUnprocessable,
 			"scope: memory %s belongs to another one; leave scope out to keep it", id)
 	}
-	item.replace(id, old, w.now)
-	return vectord.MemoryResult{ID: item.point.ID, Outcome: vectord.MemorySuperseded, Superseded: &id}, nil
+	r = vectord.MemoryResult{ID: item.point.ID, Outcome: vectord.MemorySuperseded, Superseded: &id}
+	return r, item.replace(id, old, w.now)
 }
 
 // replace records that the item will be written, and that it supersedes the old memory, which has
 // the given id. By default, the item is valid from now, but not earlier than the old memory.
-func (item *memoryItem) replace(id vectord.PointID, old *storedMemory, now int64) {
+func (item *memoryItem) replace(id vectord.PointID, old *storedMemory, now int64) error {
 	item.written, old.successor = true, &item.point.ID
 	item.memory.Supersedes = &id
 	item.memory.ValidFrom = cmp.Or(item.memory.ValidFrom, max(vectord.Datetime(now*1000), old.ValidFrom))
+	// The predecessor of a planned memory is valid until that memory begins, so it would contradict
+	// an item that begins earlier.
+	if old.Supersedes != nil && old.ValidFrom > max(item.memory.ValidFrom, presentUntil(now)) {
+		return vectord.Errorf(vectord.KindConflict,
+			"valid_from: memory %s only begins at %s; to begin earlier, delete it and correct %s",
+			id, old.ValidFrom, old.Supersedes)
+	}
+	return nil
 }
 
 // absorb changes the memory m, which stands in for another one with the same text. m must last as

@@ -174,8 +174,8 @@ func (e *Encoder) Embed(ctx context.Context, texts []string) ([][]float32, error
 	return e.model.Embed(ctx, tokens)
 }
 
-// read returns the tokens of a text that the model reads, without those that it adds after the text.
-// cut is true if the text has more tokens.
+// read returns the tokens that the model reads of a text, except for the closing tokens. cut is
+// true if the text has more tokens.
 func (e *Encoder) read(text string) (rows []uint32, cut bool) {
 	most := e.tokensMax - len(e.tokens.last)
 	rows = e.tokens.appendRows(slices.Clone(e.tokens.first), text, most)

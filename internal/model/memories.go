@@ -110,10 +110,11 @@ func (m *Model) StoreMemories(_ context.Context, name string, memories []vectord
 	}
 	m.operations++
 	var results []vectord.MemoryResult
-	written := map[vectord.PointID]bool{}
+	written, unchanged := map[vectord.PointID]bool{}, maps.Clone(c.points)
 	for _, r := range news {
 		result, err := m.store(c, r, dedup, func(id vectord.PointID) bool { return ours[id] && !written[id] })
 		if err != nil {
+			c.points = unchanged
 			return nil, err
 		}
 		written[result.ID] = true
@@ -240,6 +241,9 @@ func (m *Model) store(c *collection, r remembered, dedup *vectord.MemoryDedup, p
 		result.Outcome, result.Superseded = vectord.MemorySuperseded, &other.id
 		r.Pinned = r.Pinned || other.Pinned && r.Expires == 0
 		r.ValidFrom = cmp.Or(r.ValidFrom, max(now, other.ValidFrom))
+		if other.Supersedes != nil && other.ValidFrom > max(r.ValidFrom, presentUntil(m.now())) {
+			return result, vectord.Errorf(vectord.KindConflict, "valid_from: before that of %s", other.id)
+		}
 		r.Supersedes, other.SupersededBy, other.Expires = &other.id, &r.id, other.point.expires
 	default:
 		result.ID, result.Outcome = other.id, vectord.MemorySkipped
@@ -414,8 +418,13 @@ func (c *collection) asked(r *remembered, q *vectord.MemoryQuery, now int64) boo
 		return !(hidden && r.SupersededBy != nil) &&
 			(r.ValidFrom == 0 || r.ValidFrom <= q.AsOf) && (r.ValidTo == 0 || r.ValidTo > q.AsOf)
 	}
-	soon := vectord.Datetime((now - now%vectord.MemoryClockMillis + 2*vectord.MemoryClockMillis) * 1000)
+	soon := presentUntil(now)
 	return !hidden || r.ValidFrom <= soon && r.Current(now) && (r.SupersededBy == nil || r.ValidTo > soon)
+}
+
+// presentUntil returns the latest beginning of a memory that counts as valid now.
+func presentUntil(now int64) vectord.Datetime {
+	return vectord.Datetime((now - now%vectord.MemoryClockMillis + 2*vectord.MemoryClockMillis) * 1000)
 }
 
 // in reports whether a scope selects a memory, see vectord.MemoryScope.

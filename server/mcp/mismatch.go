@@ -14,8 +14,8 @@ import (
 	"github.com/vectord/vectord"
 )
 
-// mismatch tells a model where a decoded JSON value differs from its schema, and what is expected
-// there. The validator's own errors describe the schema and Go's values instead. The parameter path
+// mismatch tells a model where a decoded JSON value differs from its schema, and names the expected
+// form. The validator's own errors describe the schema and Go's values instead. The parameter path
 // names the value, and is empty for the arguments themselves. mismatch returns "" if it finds no
 // difference.
 func mismatch(path string, value any, s *jsonschema.Schema) string {
