@@ -667,7 +667,7 @@ func (h *memoryHistory) store(t *rapid.T) {
 	if (err == nil) != (wantErr == nil) {
 		t.Fatalf("engine: %v, model: %v", err, wantErr)
 	}
-	for i := range got {
+	for i := range want { // none after an error
 		g, w := &got[i], &want[i]
 		if g.ID != w.ID || g.Outcome != w.Outcome || (g.Superseded == nil) != (w.Superseded == nil) ||
 			g.Superseded != nil && *g.Superseded != *w.Superseded {
