@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 
@@ -52,7 +53,7 @@ func (db *DB) CreateTeam(ctx context.Context, name string, copies int) error {
 			"teams are placed on the nodes of a cluster, and this server is not in one")
 	}
 	nodes, err := db.shards.PlaceTeam(name, copies)
-	if err != nil {
+	if err = cmp.Or(err, db.AdmitDisk()); err != nil {
 		return err
 	}
 	err = db.proposeCatalog(ctx, commands.KindPutTeam, putTeam{Name: name, Nodes: nodes})

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -143,7 +144,10 @@ func knowVersion(version uint32) error {
 	return nil
 }
 
-// checkedLog only accepts commands of active versions.
+// AdmitDisk returns an error of KindNoSpace if the disk is too full for new data.
+func (db *DB) AdmitDisk() error { return db.budget.AdmitDisk() }
+
+// checkedLog only accepts commands of active versions, and no new shards or vectors on a full disk.
 type checkedLog struct {
 	Log
 	db *DB
@@ -151,11 +155,16 @@ type checkedLog struct {
 
 // Propose implements Log.
 func (l checkedLog) Propose(ctx context.Context, group uint32, command []byte) (vectord.Result, error) {
-	// The command that raises the version must pass, even if its own version is not active yet.
-	if kind := commands.Kind(command[1]); kind != commands.KindSetVersion {
-		if err := l.db.requireVersion(uint32(kind.Version())); err != nil {
-			return vectord.Result{}, err
-		}
+	kind := commands.Kind(command[1])
+	err := l.db.requireVersion(uint32(kind.Version()))
+	switch kind {
+	case commands.KindSetVersion: // it must pass, even if its own version is not active yet
+		err = nil
+	case commands.KindCreateCollection, commands.KindCreateVectorName, commands.KindReshard:
+		err = cmp.Or(err, l.db.AdmitDisk())
+	}
+	if err != nil {
+		return vectord.Result{}, err
 	}
 	return l.Log.Propose(ctx, group, command)
 }

@@ -4,6 +4,7 @@ package budget
 
 import (
 	"cmp"
+	"math"
 	"sort"
 	"sync/atomic"
 
@@ -25,8 +26,7 @@ type Budget struct {
 	paused atomic.Bool // graph building pauses
 	full   atomic.Bool // writes that add data are refused
 
-	diskFree atomic.Uint64 // as of the last Refresh
-	diskFull atomic.Bool   // writes that need disk space are refused
+	diskFree atomic.Uint64 // as last measured; 0 before the first time
 }
 
 // Options are the resources that a Budget watches.
@@ -102,9 +102,7 @@ func (b *Budget) FreshBytesMax() int64 { return max(cmp.Or(b.o.Limit, defaultLim
 // Refresh measures disk and memory, resizes the hot set, and decides whether to pause graph
 // building or refuse writes.
 func (b *Budget) Refresh() {
-	free, ok := b.o.Disk()
-	b.diskFree.Store(free)
-	b.diskFull.Store(ok && free < vectord.DiskReserve)
+	b.measureDisk()
 	if b.o.Limit <= 0 {
 		b.o.Hot.SetCapacity(hotBytesMax)
 		return
@@ -118,6 +116,18 @@ func (b *Budget) Refresh() {
 	b.o.Hot.SetCapacity(min(max(left-reserve, 0)/2/int64(dbs), hotBytesMax))
 	b.paused.Store(left < reserve)
 	b.full.Store(left < reserve/2)
+}
+
+// diskNear is the free space below which each write measures the disk. Between two calls of
+// Refresh, clients can write much more than the reserve.
+const diskNear = 4 << 30
+
+func (b *Budget) measureDisk() {
+	free, ok := b.o.Disk()
+	if !ok {
+		free = math.MaxUint64
+	}
+	b.diskFree.Store(free)
 }
 
 // IndexingPaused implements vectors.Budget.
@@ -135,12 +145,16 @@ func (b *Budget) HasRoom(bytes int64) bool {
 
 // NoDisk returns an error if writes that need disk space are refused.
 func (b *Budget) NoDisk() error {
-	if !b.diskFull.Load() {
+	if b.diskFree.Load() < diskNear {
+		b.measureDisk()
+	}
+	free := b.diskFree.Load()
+	if free >= vectord.DiskReserve {
 		return nil
 	}
 	return vectord.Errorf(vectord.KindNoSpace,
 		"the disk has %d MiB left, and %d MiB are kept free: make room there, or delete points or collections; reads and deletes go on",
-		b.diskFree.Load()>>20, vectord.DiskReserve>>20)
+		free>>20, vectord.DiskReserve>>20)
 }
 
 // NoMemory returns an error if writes that add data are refused for lack of memory.

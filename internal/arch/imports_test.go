@@ -144,7 +144,7 @@ var rules = []rule{
 	{pkg: "internal/plan", imports: []string{".", "engine/budget", "index/quant"}, tests: []string{"bench/dataset", "internal/node"}},
 	{pkg: "internal/synced", imports: []string{"internal/fsync"}},
 	{pkg: "internal/replica", imports: []string{".", "engine", "engine/budget", "internal/crosslog", "internal/requests", "replication", "replication/group",
-		"replication/pbft/ledger", "replication/transport", "scheduler", "storage"}},
+		"replication/pbft/ledger", "replication/transport", "scheduler", "scheduler/format", "storage"}},
 	{pkg: "internal/requests"},
 	{pkg: "internal/scope", imports: []string{"."}},
 	{pkg: "internal/settings", imports: []string{"."}},

@@ -10,7 +10,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/crosslog"
-	"github.com/vectord/vectord/replication"
+	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -70,11 +70,16 @@ func announced(durable func() error, tell func()) func() error {
 var tasksHead = []byte{1, 15}
 
 // tasksLog proposes the scheduler's commands to the log that the scheduler and the DB share.
-type tasksLog struct{ replication.Log }
+type tasksLog struct{ r *Replica }
 
 // Propose implements scheduler.Log.
 func (l tasksLog) Propose(ctx context.Context, command []byte) (vectord.Result, error) {
-	return l.Log.Propose(ctx, engine.OtherGroup, slices.Concat(tasksHead, command))
+	if format.Grows(command) {
+		if err := l.r.DB.AdmitDisk(); err != nil {
+			return vectord.Result{}, err
+		}
+	}
+	return l.r.Log.Propose(ctx, engine.OtherGroup, slices.Concat(tasksHead, command))
 }
 
 // ownPoints writes the points of completed tasks to the collections of the same replica.

@@ -136,7 +136,7 @@ func (r *Replica) open(o *Options) (err error) {
 	}
 	r.DB.Start(r.Log)
 	if r.Tasks != nil {
-		r.Tasks.Start(tasksLog{r.Log})
+		r.Tasks.Start(tasksLog{r})
 	}
 	close(r.started) // even if the next call fails: Close waits for calls of the method lead, which wait for this channel
 	return r.export(metrics, o.LogMetrics)

@@ -653,10 +653,13 @@ func AppendState(dst []byte, st *vectord.State, size, chunks int) []byte {
 	return binary.AppendBytes(dst, st.ContentType)
 }
 
+// reservedPrefix begins the keys of the states that the server keeps for itself.
+const reservedPrefix = "\x00"
+
 // DescribeState names a state in a message. The key of a reserved state, such as "\x00flag/x", says
 // what it is.
 func DescribeState(key string) string {
-	if reserved, ok := strings.CutPrefix(key, "\x00"); ok {
+	if reserved, ok := strings.CutPrefix(key, reservedPrefix); ok {
 		kind, name, _ := strings.Cut(reserved, "/")
 		return fmt.Sprintf("%s %q", kind, name)
 	}
