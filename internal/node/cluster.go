@@ -745,9 +745,19 @@ func (m *Membership) Fresh(ctx context.Context, within time.Duration) error {
 	return m.k.group.Fresh(ctx, within)
 }
 
-// Applied returns once this node has applied the entry at index.
+// sessionPatience is how long Applied waits for an entry before it asks whether the log has it.
+const sessionPatience = 100 * time.Millisecond
+
+// Applied returns once this node has applied the entry at index, or everything that the log has.
+// The log may end before a client's index if all nodes were started from older copies of their data
+// directories.
 func (m *Membership) Applied(ctx context.Context, index uint64) error {
-	return m.k.group.Applied(ctx, index)
+	brief, cancel := context.WithTimeout(ctx, sessionPatience)
+	defer cancel()
+	if m.k.group.Applied(brief, index) == nil {
+		return nil
+	}
+	return m.k.group.Synced(ctx)
 }
 
 // Forward sends a request to the leader and returns the leader's answer. If there is no leader, the
