@@ -39,7 +39,7 @@ func (s *Set) heal() {
 		}
 		for _, p := range *s.placed.Load() {
 			if err := s.replace(p, up, away); err != nil {
-				s.o.Logger.Warn("a shard lacks a copy, and none is made elsewhere", "shard", p.Shard, "err", err)
+				s.logger(p.Shard).Warn("a shard lacks a copy, and none is made elsewhere", "err", err)
 			}
 		}
 		if slices.Equal(up, before) { // otherwise more nodes may be about to join
@@ -104,8 +104,7 @@ func (s *Set) replace(p placed, up []uint64, away map[uint64]time.Time) error {
 		}
 		nodes := slices.Clone(p.Nodes)
 		nodes[i] = other
-		s.o.Logger.Info("a node is away: another one takes over its shard",
-			"shard", p.Shard, "away", node, "instead", other)
+		s.logger(p.Shard).Info("a node is away: another one takes over its shard", "away", node, "instead", other)
 		return s.assign(s.stop, p, nodes)
 	}
 	return nil

@@ -138,7 +138,7 @@ var errGone = errors.New("the shard is kept by other nodes")
 
 // run keeps the replica open for as long as this node must keep the shard.
 func (k *keeper) run() {
-	logger := k.set.o.Logger.With("shard", k.shard)
+	logger := k.set.logger(k.shard)
 	for k.set.stop.Err() == nil {
 		r, err := k.open()
 		if err == nil {
@@ -345,7 +345,7 @@ func (k *keeper) look(r *replica.Replica) error {
 	p, ok := k.set.placement(k.shard)
 	if ok && r.Group.Leading() {
 		if err := k.lead(ctx, r, p); err != nil && vectord.CodeOf(err) != vectord.CodeNotLeader {
-			k.set.o.Logger.Warn("the group of a shard does not match the catalog yet", "shard", k.shard, "err", err)
+			k.set.logger(k.shard).Warn("the group of a shard does not match the catalog yet", "err", err)
 		}
 	}
 	if ok && slices.Contains(p.Nodes, k.set.o.Node) {

@@ -55,7 +55,7 @@ func (k *keeper) copyOut(ctx context.Context, r *replica.Replica) {
 		})
 		if err != nil && leading.Err() == nil && err.Error() != said {
 			said = err.Error()
-			k.set.o.Logger.Warn("a shard is not copied completely yet to those that will replace it", "shard", k.shard, "err", err)
+			k.set.logger(k.shard).Warn("a shard is not copied completely yet to those that will replace it", "err", err)
 		}
 		cancel()
 		select {
@@ -161,7 +161,7 @@ func (s *Set) followAll(ctx context.Context, shards []vectord.ShardPlacement, de
 	for _, p := range shards {
 		sent.Go(func() {
 			if err := (reach{s, p}).Follow(ctx, definition); err != nil {
-				s.o.Logger.Debug("a shard does not follow its collection yet", "shard", p.Shard, "err", err)
+				s.logger(p.Shard).Debug("a shard does not follow its collection yet", "err", err)
 			}
 		})
 	}

@@ -112,6 +112,7 @@ type Set struct {
 type placed struct {
 	vectord.ShardPlacement
 	collection string
+	number     int    // within the collection, as the API counts
 	definition []byte // of the collection
 	shards     int    // number of shards of the collection
 	team       string // empty: it is a shard of a collection
@@ -262,13 +263,13 @@ func (s *Set) look() <-chan struct{} {
 	}
 	now := map[uint32]placed{}
 	for _, c := range collections {
-		for _, p := range c.Shards {
-			now[p.Shard] = placed{ShardPlacement: p, collection: c.Name, definition: c.Definition, shards: len(c.Shards),
+		for i, p := range c.Shards {
+			now[p.Shard] = placed{ShardPlacement: p, number: i, collection: c.Name, definition: c.Definition, shards: len(c.Shards),
 				resharding: c.Resharding}
 		}
 		if c.Resharding != nil {
-			for _, p := range c.Resharding.Shards {
-				now[p.Shard] = placed{ShardPlacement: p, collection: c.Name, definition: c.NewDefinition,
+			for i, p := range c.Resharding.Shards {
+				now[p.Shard] = placed{ShardPlacement: p, number: i, collection: c.Name, definition: c.NewDefinition,
 					shards: len(c.Resharding.Shards), hidden: true}
 			}
 		}
@@ -307,6 +308,20 @@ func (s *Set) forget(shard uint32) {
 func (s *Set) placement(shard uint32) (placed, bool) {
 	p, ok := (*s.placed.Load())[shard]
 	return p, ok
+}
+
+// logger returns a logger that names a shard as the API does. The key replica has the number that
+// the shard's folder and its metrics have.
+func (s *Set) logger(shard uint32) *slog.Logger {
+	logger := s.o.Logger.With("replica", shard)
+	switch p, ok := s.placement(shard); {
+	case !ok:
+		return logger
+	case p.team != "":
+		return logger.With("team", p.team)
+	default:
+		return logger.With("collection", p.collection, "shard", p.number)
+	}
 }
 
 func (s *Set) keeper(shard uint32) *keeper {
