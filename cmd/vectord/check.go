@@ -49,6 +49,9 @@ func (c *checkCmd) Run(s *cli.Session) error {
 }
 
 func (c *checkCmd) salvage(s *cli.Session, bar *progress, logger *slog.Logger) error {
+	if err := keepPrivate(c.Salvage); err != nil {
+		return err
+	}
 	salvaged, err := node.Salvage(s.Ctx, c.DataDir, c.Salvage, logger,
 		func(points uint64) { bar.show(fmt.Sprintf("%d points copied", points)) })
 	bar.clear()

@@ -55,6 +55,9 @@ func (c *mcpCmd) serve(s *cli.Session, logger *slog.Logger) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := keepPrivate(c.DataDir); err != nil {
+		return err
+	}
 	n, err := node.Open(node.Config{DataDir: c.DataDir, MemoryLimit: int64(c.MemoryLimit), Embedder: embedder,
 		Logger: logger})
 	if err != nil {

@@ -30,7 +30,7 @@ func (planCmd) Help() string {
     vectord plan --points 10M --dim 768 --replicas 3
     vectord plan --points 100M --dim 1024 --payload 1KB --replicas 2 --server-memory 64GiB
 
-The sizes of memory and disk are accurate to 15 %, without payload indexes. The number of cores is a cautious estimate.`
+The sizes of the index and of the data are accurate to 15 %, without payload indexes. The sizes of the machine add reserves. The number of cores is a cautious estimate.`
 }
 
 // Run prints what the points need.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -33,8 +34,11 @@ func TestDataAreReadableByTheirOwnerOnly(t *testing.T) {
 		}
 		open()
 		if points {
-			if err := os.Chmod(filepath.Join(dir, "pebble"), 0o755); err != nil {
-				t.Fatal(err)
+			for _, name := range []string{"pebble", "index", "snapshots", "backups"} {
+				folder := filepath.Join(dir, name)
+				if err := errors.Join(os.MkdirAll(folder, 0o755), os.Chmod(folder, 0o755)); err != nil {
+					t.Fatal(err)
+				}
 			}
 			open()
 		}
