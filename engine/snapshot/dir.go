@@ -264,6 +264,39 @@ func (d Dir) List(collection string) (list []vectord.Snapshot, err error) {
 	return list, nil
 }
 
+// Damaged reads all snapshots that have a checksum, and returns the paths of those that do not fit
+// it.
+func (d Dir) Damaged(ctx context.Context) (paths []string, err error) {
+	root, err := d.root(false)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, root.Close()) }()
+	err = fs.WalkDir(root.FS(), ".", func(path string, entry fs.DirEntry, err error) error {
+		want := noted(root, path)
+		if err != nil || want == "" || !entry.Type().IsRegular() {
+			return err
+		}
+		f, err := root.Open(path)
+		if err != nil {
+			return err
+		}
+		defer f.Close() // only read
+		sum := sha256.New()
+		if _, err := io.Copy(sum, &contextReader{ctx, f}); err != nil {
+			return err
+		}
+		if !strings.EqualFold(hex.EncodeToString(sum.Sum(nil)), want) {
+			paths = append(paths, filepath.Join(string(d), path))
+		}
+		return nil
+	})
+	return paths, err
+}
+
 // noted returns the checksum that is stored beside a snapshot, or "" if there is none.
 func noted(root *os.Root, path string) string {
 	f, err := root.Open(path + checksumSuffix)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/engine/snapshot"
 	"github.com/vectord/vectord/replication/logstore"
 	"github.com/vectord/vectord/scheduler/salvage"
 	"github.com/vectord/vectord/storage"
@@ -58,13 +59,28 @@ func Check(ctx context.Context, dir string, logger *slog.Logger, progress func(k
 		}
 		all.Add(report)
 	}
-	switch err := logstore.Check(filepath.Join(dir, raftDir, logDir)); {
-	case errors.Is(err, logstore.ErrDamaged):
-		all.Add(Report{ProblemCount: 1, Problems: []string{fmt.Sprintf("replicated log: %v", err)}})
-	case err != nil:
-		return Report{}, err
+	problems, err := checkBesideStores(ctx, dir)
+	all.Add(Report{ProblemCount: uint64(len(problems)), Problems: problems})
+	return all, err
+}
+
+// checkBesideStores describes the damage in the replicated log and in the snapshots of collections.
+func checkBesideStores(ctx context.Context, dir string) (problems []string, err error) {
+	logs := filepath.Join(dir, raftDir, logDir)
+	if _, err := os.Stat(logs); errors.Is(err, os.ErrNotExist) && isNode(dir) {
+		problems = append(problems, fmt.Sprintf("replicated log: %s is missing", logs))
 	}
-	return all, nil
+	switch err := logstore.Check(logs); {
+	case errors.Is(err, logstore.ErrDamaged):
+		problems = append(problems, fmt.Sprintf("replicated log: %v", err))
+	case err != nil:
+		return nil, err
+	}
+	damaged, err := snapshot.Dir(filepath.Join(dir, snapshotDir)).Damaged(ctx)
+	for _, path := range damaged {
+		problems = append(problems, fmt.Sprintf("snapshot %s does not fit its checksum: delete it", path))
+	}
+	return problems, err
 }
 
 func openDamaged(dir, scratch string, logger *slog.Logger) (*storage.Store, error) {

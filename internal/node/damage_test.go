@@ -1,12 +1,17 @@
 package node
 
 import (
+	"context"
+	"encoding/json"
 	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/vectord/vectord"
 	waiting "github.com/vectord/vectord/internal/eventually"
@@ -99,6 +104,110 @@ func TestWritesLeaveRoomOnDisk(t *testing.T) {
 	}
 	disk.SetAvailable(1 << 30)
 	waiting.True(t, "writes go on", func() bool { return write(payload) == nil })
+}
+
+// TestTasksLeaveRoomOnDisk: when the disk is nearly full, new tasks, states and collections are
+// refused, but agents can empty their queues.
+func TestTasksLeaveRoomOnDisk(t *testing.T) {
+	disk := storagetest.NewCrashFS(nil)
+	disk.SetAvailable(1 << 30)
+	node := open(t, disk)
+	defer node.Close()
+	ctx, s := t.Context(), node.Tasks()
+	f := func(what string, refused bool, err error) {
+		t.Helper()
+		if refused != (vectord.KindOf(err) == vectord.KindNoSpace) || !refused && err != nil {
+			t.Fatalf("%s: %v", what, err)
+		}
+	}
+	submit := func() error {
+		out, err := s.Submit(ctx, "q", []vectord.NewTask{{}})
+		if err != nil {
+			return err
+		}
+		return out[0].Err
+	}
+	state := func(c vectord.StateChange) error {
+		_, err := s.WriteStates(ctx, []vectord.StateChange{c})
+		return err
+	}
+	f("a task", false, submit())
+	f("a state", false, state(vectord.StateChange{Key: "a", Value: []byte("1")}))
+	f("an agent", false, s.RegisterAgent(ctx, "ann", vectord.AgentConfig{Queues: []string{"q"}}))
+	waiting.True(t, "the disk is measured", func() bool {
+		disk.SetAvailable(10 << 20)
+		return node.Engine().AdmitDisk() != nil
+	})
+
+	f("another task", true, submit())
+	f("another state", true, state(vectord.StateChange{Key: "b", Value: []byte("1")}))
+	_, err := s.PutState(ctx, "b", []byte("1"), vectord.StateWrite{})
+	f("a single state", true, err)
+	f("a collection", true, node.Engine().CreateCollection(ctx, "c", vectord.DefaultCollectionConfig(2, vectord.Dot)))
+
+	f("deleting a state", false, state(vectord.StateChange{Key: "a", Delete: true}))
+	_, err = node.Flags().Put(ctx, "f", vectord.Flag{DefaultVariant: "on",
+		Variants: map[string]json.RawMessage{"on": []byte("true")}}, "", nil)
+	f("a flag", false, err)
+	leased, err := s.Lease(ctx, vectord.LeaseRequest{AgentID: "ann"})
+	if f("a lease", false, err); len(leased) != 1 {
+		t.Fatalf("leased %v", leased)
+	}
+	complete := func(result string) error {
+		out, err := s.Call(ctx, []vectord.TaskCall{{Kind: vectord.CallComplete, ID: leased[0].ID,
+			LeaseID: leased[0].LeaseID, Result: []byte(strconv.Quote(result))}})
+		if err != nil {
+			return err
+		}
+		return out[0].Err
+	}
+	f("a large result", true, complete(strings.Repeat("a", 100<<10)))
+	f("a small result", false, complete("a"))
+
+	disk.SetAvailable(1 << 30)
+	f("a task, as soon as there is room", false, submit())
+}
+
+// TestCheckBesideStores: Check notices a damaged snapshot of a collection, and a missing replicated
+// log.
+func TestCheckBesideStores(t *testing.T) {
+	c := Config{DataDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler),
+		Cluster: &Cluster{Listen: "127.0.0.1:0", Security: transport.Security{Secret: testSecret}}}
+	n, err := Open(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	created := n.Engine().CreateCollection(t.Context(), "c", vectord.DefaultCollectionConfig(2, vectord.Dot))
+	s, err := n.Engine().CreateSnapshot(t.Context(), "c")
+	if err := errors.Join(created, err, n.Close()); err != nil {
+		t.Fatal(err)
+	}
+	f := func(damage error, want int) {
+		t.Helper()
+		report, err := Check(t.Context(), c.DataDir, c.Logger, nil)
+		if err := errors.Join(damage, err); err != nil || len(report.Problems) != want {
+			t.Errorf("got the problems %q and %v, want %d", report.Problems, err, want)
+		}
+	}
+	f(nil, 0)
+	f(os.Truncate(filepath.Join(c.DataDir, snapshotDir, "c", s.Name), s.Size-1), 1)
+	f(os.RemoveAll(filepath.Join(c.DataDir, raftDir, logDir)), 2)
+}
+
+// TestSessionBeyondLog: after a start from an older copy of the directory, clients have sessions
+// that the log may never reach.
+func TestSessionBeyondLog(t *testing.T) {
+	n, err := Open(Config{DataDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler),
+		Cluster: &Cluster{Listen: "127.0.0.1:0", Security: transport.Security{Secret: testSecret}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := n.Membership().Applied(ctx, 1<<50); err != nil {
+		t.Error(err)
+	}
 }
 
 // flip flips a bit in the middle of the newest log file in a folder.

@@ -97,7 +97,7 @@ func Open(c Config) (*Node, error) {
 		c.Logger.Warn("the requested distance kernel is not available", "error", err, "kernel", simd.Chosen)
 	}
 	if c.SnapshotDir == "" && c.FS == nil {
-		c.SnapshotDir = filepath.Join(c.DataDir, "snapshots")
+		c.SnapshotDir = filepath.Join(c.DataDir, snapshotDir)
 	}
 	n := &Node{}
 	if err := n.open(&c); err != nil {

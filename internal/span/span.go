@@ -1,5 +1,5 @@
-// Package span adds the steps of a request to its trace. If the request is not traced, the functions
-// do nothing and allocate nothing.
+// Package span adds the steps of a request to its trace. If the request is not traced, the
+// functions do nothing and allocate nothing.
 package span
 
 import (
