@@ -113,7 +113,7 @@ func (x *tx) redrive(c format.Redrive) (value any, refusal, err error) {
 }
 
 func (x *tx) redriveOne(t *task) {
-	if last, ok := t.lastAttempt(); ok {
+	if last, ok := t.LastAttempt(); ok {
 		x.keepAttempt(t, last)
 	}
 	t.Series, t.Status, t.CancelBy = 0, 0, 0

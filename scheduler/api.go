@@ -254,7 +254,7 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []vectord.N
 			return nil, nil, err
 		}
 	}
-	ids := newTaskIDs(now, len(c.Tasks))
+	ids := format.NewTaskIDs(now, len(c.Tasks))
 	for i := range c.Tasks {
 		t := &c.Tasks[i]
 		t.ID = ids[i]

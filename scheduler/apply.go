@@ -176,7 +176,7 @@ func (x *tx) expire(t *task) error {
 	case due(t.CancelBy):
 		return x.end(t, vectord.TaskCancelled, nil)
 	case due(t.LeaseExpires):
-		x.s.metrics.leasesExpired.Inc()
+		x.s.metrics.LeaseExpired()
 		return x.fail(t, vectord.TaskError{Code: vectord.ErrorLeaseExpired,
 			Message: fmt.Sprintf("agent %s did not extend its lease", t.Agent)}, false, 0)
 	default:
@@ -296,7 +296,7 @@ func (x *tx) end(t *task, status vectord.TaskStatus, failure *vectord.TaskError)
 	delete(s.tasks, t.id)
 	s.states.Release(t.new.StateRefs, q.durable())
 	x.event(t, status.String())
-	s.metrics.ended(t)
+	s.metrics.Ended(status, t.Failure)
 
 	children := s.dependents[t.id]
 	delete(s.dependents, t.id)
@@ -376,7 +376,7 @@ func (x *tx) fail(t *task, failure vectord.TaskError, final bool, pause int64) e
 	t.Failure = &failure
 	t.failedBy = append(t.failedBy, t.Agent)
 	if pause < 0 {
-		pause = backoff(t.queue.config.Backoff, t.id, t.Attempt, t.Series)
+		pause = format.Backoff(t.queue.config.Backoff, t.id, t.Attempt, t.Series)
 	}
 	x.event(t, "attempt_failed")
 	if pause == 0 {
@@ -388,21 +388,6 @@ func (x *tx) fail(t *task, failure vectord.TaskError, final bool, pause int64) e
 	x.save(t)
 	x.event(t, "scheduled")
 	return nil
-}
-
-// backoff returns the pause after an attempt, in milliseconds. Its jitter is derived from the
-// task's id, so that every replica computes the same pause.
-func backoff(b vectord.Backoff, id vectord.TaskID, attempt, series int) int64 {
-	pause := float64(b.InitialMS)
-	for i := 1; i < series && pause < float64(b.MaxMS); i++ {
-		pause *= b.Factor
-	}
-	pause = min(pause, float64(b.MaxMS))
-	seed := xxh3.HashSeed(id[:], uint64(attempt))
-	// The hash's 53 high bits, scaled to -1 to 1. The explicit conversion prevents a fused
-	// multiply-subtract instruction, which would round differently.
-	pause *= 1 + float64(b.Jitter*(float64(seed>>11)/(1<<52)-1))
-	return int64(pause)
 }
 
 // submit adds tasks to a queue. A refused task does not affect the others.
@@ -552,7 +537,7 @@ func (x *tx) submitOne(q *queue, c *format.Submission, followUp bool) (vectord.S
 			x.s.spill(t)
 		}
 	}
-	x.s.metrics.accepted()
+	x.s.metrics.Accepted()
 	x.event(t, "submitted")
 	if failed != nil {
 		x.set(t, vectord.TaskBlocked)

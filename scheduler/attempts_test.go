@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/scheduler/format"
 )
 
 // attemptsOf describes the attempts at a task: number, agent, start and end in seconds, and
@@ -72,7 +73,7 @@ func TestAttempts(t *testing.T) {
 			h.must(err)
 			failure := vectord.TaskCall{Kind: vectord.CallFail, Error: vectord.TaskError{Code: "no", Message: strings.Repeat("é", 500)}}
 			attempt(failure, "3 a 5 running", "3 a 5-6 failed no")
-			if message := h.task(id).Attempts[2].Error.Message; len(message) > attemptErrorBytes+len("…") {
+			if message := h.task(id).Attempts[2].Error.Message; len(message) > format.AttemptErrorBytes+len("…") {
 				t.Errorf("a message of %d bytes is kept", len(message))
 			}
 			attempt(failure, "4 a 7 running", "4 a 7-8 failed no")

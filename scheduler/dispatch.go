@@ -148,7 +148,7 @@ func (s *Scheduler) reserve(p *poll, t *task, d *vectord.Decision, now int64) {
 	p.agent.turn, p.agent.idleAt = s.turns, now
 	p.chosen, t.chosenBy = append(p.chosen, choice{t, d, q.durable(), q.config.LeaseSeconds}), p
 	p.bytes += t.size
-	s.metrics.assigned(now - t.Since)
+	s.metrics.Assigned(now - t.Since)
 }
 
 // unreserve ends the reservation of a task after its grant was applied or has failed.

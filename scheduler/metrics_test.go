@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/scheduler/metrics"
 )
 
 // TestQueueMetrics checks the metrics on which alerts about queues depend.
@@ -13,7 +14,7 @@ func TestQueueMetrics(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector{h.s}, h.s.metrics.leasesExpired)
+	h.s.metrics = metrics.New(registry, h.s.gauges)
 	want := func(name string, value float64) {
 		t.Helper()
 		families, err := registry.Gather()

@@ -93,7 +93,7 @@ func (s *Scheduler) task(id vectord.TaskID) (vectord.Task, error) {
 		return vectord.Task{}, noTask(id)
 	}
 	p := t.public()
-	p.Attempts = t.attempts()
+	p.Attempts = t.Attempts()
 	if t.spilled {
 		if err := s.loadPayload(&p); err != nil {
 			return vectord.Task{}, err
@@ -306,7 +306,7 @@ func (s *Scheduler) objectOf(t *task) ([]byte, error) {
 		vectord.Task
 		AgentID string `json:"agent_id,omitempty"`
 	}{Task: t.public()}
-	object.AgentID, object.Vector, object.Attempts = object.Agent, nil, t.attempts()
+	object.AgentID, object.Vector, object.Attempts = object.Agent, nil, t.Attempts()
 	if t.spilled {
 		if err := s.loadPayload(&object.Task); err != nil {
 			return nil, err
@@ -328,7 +328,7 @@ func (s *Scheduler) ScrollTasks(c vectord.TaskScroll) (tasks []vectord.Task, nex
 			spilled = append(spilled, len(tasks))
 		}
 		p := t.public()
-		p.Attempts = t.attempts()
+		p.Attempts = t.Attempts()
 		tasks = append(tasks, p)
 		return len(tasks) < limit
 	})

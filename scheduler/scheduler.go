@@ -38,6 +38,7 @@ import (
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/limits"
 	"github.com/vectord/vectord/scheduler/median"
+	"github.com/vectord/vectord/scheduler/metrics"
 	"github.com/vectord/vectord/scheduler/outbox"
 	"github.com/vectord/vectord/scheduler/ready"
 	"github.com/vectord/vectord/scheduler/states"
@@ -109,7 +110,7 @@ type Scheduler struct {
 	store   *storage.Store
 	log     Log // set by Start
 	o       Options
-	metrics *metrics
+	metrics *metrics.Metrics
 	now     func() int64
 
 	*states.Client
@@ -228,7 +229,7 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		dispatchWake: make(chan struct{}, 1)}
 	s.stop, s.cancel = context.WithCancel(context.Background())
 	s.volatile.init(s.now())
-	s.metrics = newMetrics(s, o.Metrics)
+	s.metrics = metrics.New(o.Metrics, s.gauges)
 	if err := s.load(); err != nil {
 		s.cancel()
 		return nil, fmt.Errorf("load tasks: %w", err)
@@ -281,7 +282,7 @@ func (s *Scheduler) load() error {
 		err = s.loadTasks()
 	}
 	if err == nil {
-		s.outbox, err = outbox.Open(s.store, outbox.Options{Stop: s.stop, Logger: s.o.Logger, Ended: s.metrics.delivered,
+		s.outbox, err = outbox.Open(s.store, outbox.Options{Stop: s.stop, Logger: s.o.Logger, Ended: s.metrics.Delivered,
 			Deliver: func(ctx context.Context, to uint32, d crosslog.Delivery) (crosslog.Delivered, error) {
 				return s.o.Points.Deliver(ctx, to, d)
 			},

@@ -2,10 +2,7 @@ package scheduler
 
 import (
 	"cmp"
-	"crypto/rand"
-	"encoding/binary"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/vectord/vectord"
@@ -88,7 +85,7 @@ func (t *task) due() int64 {
 // public returns the task as clients see it. It shares memory with t, but no later change of t
 // affects it.
 func (t *task) public() vectord.Task {
-	p := publicTask(t.id, t.queue.name, t.new, &t.Header)
+	p := t.Public(t.id, t.queue.name, t.new)
 	p.Durable = t.queue.durable()
 	p.WaitingReason = t.waiting
 	if t.Queued() && t.queue.ready.Held(&t.Item) {
@@ -100,66 +97,6 @@ func (t *task) public() vectord.Task {
 	return p
 }
 
-func publicTask(id vectord.TaskID, queue string, n vectord.NewTask, h *format.Header) vectord.Task {
-	p := vectord.Task{
-		ID:              id,
-		Queue:           queue,
-		Status:          h.Status,
-		NewTask:         n,
-		CreatedAt:       vectord.Timestamp(h.Created),
-		UpdatedAt:       vectord.Timestamp(h.Updated),
-		Attempt:         h.Attempt,
-		Agent:           h.Agent,
-		Progress:        h.Progress,
-		CancelRequested: h.CancelBy != 0,
-		InputRequest:    h.InputRequest,
-		InputResponse:   h.InputAnswer,
-		Result:          h.Result,
-		Error:           h.Failure,
-		Durable:         true}
-	if h.Status == vectord.TaskRunning {
-		p.LeaseID, p.LeaseExpiresAt = h.Lease, vectord.Timestamp(h.LeaseExpires)
-	}
-	if h.Status == vectord.TaskScheduled {
-		p.RunAt = vectord.Timestamp(h.RunAt)
-	}
-	return p
-}
-
-// attempts returns the attempts at the task, the oldest first.
-func (t *task) attempts() []vectord.Attempt {
-	if last, ok := t.lastAttempt(); ok {
-		return append(slices.Clip(t.Earlier), last)
-	}
-	return t.Earlier
-}
-
-// lastAttempt returns the latest attempt if t.Earlier does not contain it. This is the attempt that
-// is running, or the one with which the task has ended.
-func (t *task) lastAttempt() (vectord.Attempt, bool) {
-	a := vectord.Attempt{Number: t.Attempt, AgentID: t.Agent, StartedAt: vectord.Timestamp(t.Started), Outcome: vectord.AttemptRunning}
-	n := len(t.Earlier)
-	if t.Attempt == 0 || n > 0 && t.Earlier[n-1].Number == t.Attempt || !t.Status.Terminal() && t.Status != vectord.TaskRunning {
-		return a, false
-	}
-	if t.Status.Terminal() {
-		a.EndedAt = vectord.Timestamp(t.Updated)
-	}
-	switch t.Status {
-	case vectord.TaskCompleted:
-		a.Outcome = vectord.AttemptCompleted
-	case vectord.TaskFailed:
-		a.Outcome, a.Error = vectord.AttemptFailed, t.Failure
-	case vectord.TaskCancelled:
-		a.Outcome = vectord.AttemptCancelled
-	}
-	return a, true
-}
-
-// attemptErrorBytes bounds the message of the error that is kept for an earlier attempt. The last
-// error of a task is kept as a whole.
-const attemptErrorBytes = 200
-
 // attemptEnded adds the current attempt to the earlier ones. It is only called if the task does not
 // end with the attempt. The caller saves the task.
 func (x *tx) attemptEnded(t *task, outcome vectord.AttemptOutcome, failure *vectord.TaskError) {
@@ -168,34 +105,13 @@ func (x *tx) attemptEnded(t *task, outcome vectord.AttemptOutcome, failure *vect
 }
 
 func (x *tx) keepAttempt(t *task, a vectord.Attempt) {
-	if x.s.rules < attemptRules {
-		return
+	if x.s.rules >= attemptRules {
+		t.KeepAttempt(a)
 	}
-	if a.Error != nil && len(a.Error.Message) > attemptErrorBytes {
-		a.Error = &vectord.TaskError{Code: a.Error.Code, Message: strings.ToValidUTF8(a.Error.Message[:attemptErrorBytes], "") + "…"}
-	}
-	earlier := t.Earlier[max(0, len(t.Earlier)+2-vectord.MaxAttemptsShown):] // leaves room for this attempt and the next one
-	t.Earlier = append(slices.Clip(earlier), a)                              // a new slice, because callers may have the old one
 }
 
 func sortTasks(tasks []*task) {
 	slices.SortFunc(tasks, func(a, b *task) int { return cmp.Compare(a.Seq, b.Seq) })
-}
-
-// newTaskIDs returns n ascending ids of version 7 (RFC 9562) for one moment.
-func newTaskIDs(millis int64, n int) []vectord.TaskID {
-	ids := make([]vectord.TaskID, n)
-	random := make([]byte, 10*n)
-	rand.Read(random)                                  // never fails
-	counter := binary.BigEndian.Uint16(random) & 0x3ff // in the lower quarter of its 12 bits, to leave room for n more
-	for i := range ids {
-		id := ids[i][:]
-		c := counter + uint16(i)
-		binary.BigEndian.PutUint64(id, uint64(millis+int64(c>>12))<<16|0x7000|uint64(c&0xfff))
-		copy(id[8:], random[10*i:])
-		id[8] = id[8]&0x3f | 0x80
-	}
-	return ids
 }
 
 // millis converts milliseconds to a Duration.

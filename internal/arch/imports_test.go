@@ -46,6 +46,7 @@ var rules = []rule{
 	{pkg: "scheduler/format", imports: []string{".", "internal/binary", "internal/crosslog"}},
 	{pkg: "scheduler/limits", imports: []string{"."}},
 	{pkg: "scheduler/median"},
+	{pkg: "scheduler/metrics", imports: []string{"."}},
 	{pkg: "scheduler/events", imports: []string{"."}},
 	{pkg: "scheduler/listing", imports: []string{".", "scheduler/format", "storage"}},
 	{pkg: "scheduler/ready", imports: []string{".", "internal/binary"}},
