@@ -15,8 +15,9 @@ type QueueConfig struct {
 	IdempotencyWindowSeconds int        `json:"idempotency_window_seconds"`
 	AgingSeconds             int        `json:"aging_seconds"` // waiting time that raises the priority by 1; 0: none
 	CancelGraceSeconds       int        `json:"cancel_grace_seconds"`
-	RateLimit                RateLimit  `json:"rate_limit"`    // rate at which tasks are leased
-	MaxInFlight              int        `json:"max_in_flight"` // maximum number of leases at a time; 0 pauses the queue
+	RateLimit                RateLimit  `json:"rate_limit"`       // rate at which tasks are leased
+	MaxInFlight              int        `json:"max_in_flight"`    // maximum number of leases at a time; 0 pauses the queue
+	Paused                   bool       `json:"paused,omitempty"` // no task is leased, and the limits stay as they are
 	Fairness                 Fairness   `json:"fairness"`
 	Routing                  Routing    `json:"routing"`
 	Durability               Durability `json:"durability"`
@@ -24,7 +25,16 @@ type QueueConfig struct {
 	// variant, if that is a text. The subject is the task's id, and the attribute "type" is the
 	// task's type. A tag that no active agent has is ignored. "": none.
 	TagFlag string `json:"tag_flag,omitempty"`
+	// IndexFields are paths such as payload.user or metadata.run. Filters that match one value of
+	// such a field do not examine other tasks.
+	IndexFields []string `json:"index_fields,omitempty"`
 }
+
+// Halted reports whether the queue leases no tasks at all.
+func (c *QueueConfig) Halted() bool { return c.Paused || c.MaxInFlight == 0 }
+
+// MaxIndexFields is how many fields of its tasks a queue can index.
+const MaxIndexFields = 8
 
 // DefaultQueueConfig returns the configuration of a queue that was not configured.
 func DefaultQueueConfig() QueueConfig {
@@ -74,6 +84,14 @@ func (c *QueueConfig) Check() error {
 	if c.TagFlag != "" {
 		if err := CheckFlagName("tag_flag", c.TagFlag); err != nil {
 			return err
+		}
+	}
+	if err := checkLabels("index_fields", c.IndexFields, MaxIndexFields); err != nil {
+		return err
+	}
+	for i, field := range c.IndexFields {
+		if !strings.HasPrefix(field, "payload.") && !strings.HasPrefix(field, "metadata.") {
+			return Errorf(KindUnprocessable, "index_fields[%d]: %q must begin with payload. or metadata.", i, field)
 		}
 	}
 	return checkChoice("durability", c.Durability, Replicated, InMemory)

@@ -274,7 +274,7 @@ func (a *Applier) follow(d definition) (refusal, err error) {
 	changed := *cat.Collections[d.Name]
 	changed.Shape, changed.NextNumber, changed.Revision = shape, d.NextNumber, d.Revision
 	if changed.Resharding != nil && d.Resharding == nil {
-		a.batch.DropRows(reshard.Table) // nobody copies the recorded changes any more
+		a.batch.DropRows(reshard.Table, nil) // nobody copies the recorded changes any more
 	}
 	changed.Resharding = d.Resharding
 	if err := a.putCollection(&changed); err != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/scheduler/affinity"
 	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/listing"
 )
 
 // cancel cancels a waiting task. If the task is running, cancel asks its agent to stop.
@@ -67,7 +68,7 @@ type redriven struct {
 
 // redrive queues failed tasks again, with as many attempts as new tasks have. It skips tasks that
 // have not failed, and stops when the queue is full. A task waits again for all dependencies that
-// have not ended.
+// have not ended. It stays failed if one of them has failed and is not redriven too (see doomed).
 func (x *tx) redrive(c format.Redrive) (value any, refusal, err error) {
 	q := x.s.queues[c.Queue]
 	if q == nil {
@@ -91,7 +92,9 @@ func (x *tx) redrive(c format.Redrive) (value any, refusal, err error) {
 		if full = x.s.depth(q, false) >= q.config.MaxDepth+q.config.MaxOverflow; full {
 			break
 		}
-		if !again[t.id] {
+		if doomed, err := x.doomed(t); err != nil {
+			return nil, nil, err
+		} else if !doomed && !again[t.id] {
 			again[t.id] = true
 			x.redriveOne(t)
 		}
@@ -112,6 +115,23 @@ func (x *tx) redrive(c format.Redrive) (value any, refusal, err error) {
 	return redriven{len(again), full}, nil, nil
 }
 
+// doomed reports whether a task must not run because a task on which it depends has failed or was
+// cancelled. Dependencies that are no longer kept do not count.
+func (x *tx) doomed(t *task) (bool, error) {
+	if x.s.rules < parentRules || t.new.RunOnDependencyFailure {
+		return false, nil
+	}
+	for _, id := range t.new.DependsOn {
+		if x.s.tasks[id] != nil {
+			continue
+		}
+		if h, err := x.terminal(t.queue, id); err != nil || h != nil && h.Status != vectord.TaskCompleted {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
 func (x *tx) redriveOne(t *task) {
 	if last, ok := t.LastAttempt(); ok {
 		x.keepAttempt(t, last)
@@ -124,12 +144,12 @@ func (x *tx) redriveOne(t *task) {
 	if x.batch != nil {
 		t.queue.counts[vectord.TaskFailed]--
 		x.batch.PutRow(format.TableBody, t.id[:], format.AppendBody(nil, &t.new))
-		x.batch.DeleteRow(format.TableEnded, format.EndedKey(t.queue.id, vectord.TaskFailed, t.id))
+		x.unlist(t.queue, t.id, vectord.TaskFailed, &t.new)
 	} else {
 		x.s.volatile.forget(t.id)
 	}
 	x.s.tasks[t.id] = t
-	x.s.states.Refer(t.new.StateRefs, t.queue.durable())
+	x.s.refer(t)
 	x.event(t, "redriven")
 	if x.s.rules == 0 {
 		x.queue(t)
@@ -178,7 +198,13 @@ func (x *tx) putQueue(c format.PutQueue) (value any, refusal, err error) {
 		}
 		q.size = size
 	}
+	fields := q.config.IndexFields
 	x.s.setConfig(q, c.Config)
+	if !slices.Equal(fields, c.Config.IndexFields) {
+		if err := x.reindex(q); err != nil {
+			return nil, nil, err
+		}
+	}
 	q.follow(x.s.rules)
 	x.s.relateFallbacks()
 	x.s.rethink(q)
@@ -212,6 +238,12 @@ func (x *tx) deleteQueue(c format.DeleteQueue) (value any, refusal, err error) {
 	}
 	delete(x.s.queues, q.name)
 	delete(x.s.queueByID, q.id)
+	if q.durable() && q.endedTasks() > 0 {
+		x.s.keeper(q.id).counts = q.counts
+		if x.s.rules >= termRules {
+			listing.ForgetTerms(x.batch, q.id)
+		}
+	}
 	delete(x.s.fresh, q)
 	x.s.registry.Store(nil)
 	x.s.relateFallbacks()
@@ -400,8 +432,8 @@ func (x *tx) lookUp(q *queue, key [16]byte) (e format.SubmittedEarlier, ok bool,
 	return e, ok, nil
 }
 
-// purge deletes terminal tasks, idempotency keys and shared states that a sweep found expired. It
-// skips everything that is in use again.
+// purge deletes terminal tasks, idempotency keys, shared states and agents that a sweep found
+// expired. It skips everything that is in use again.
 func (x *tx) purge(c format.Purge) (value any, refusal, err error) {
 	for _, id := range c.Tasks {
 		if err := x.purgeTask(id); err != nil {
@@ -420,6 +452,12 @@ func (x *tx) purge(c format.Purge) (value any, refusal, err error) {
 	for _, key := range c.States {
 		x.s.states.Expire(x.batch, key, x.now)
 	}
+	for _, id := range c.Agents {
+		if a := x.s.agents[id]; a != nil && a.heldDurable == 0 {
+			x.s.dropAgent(a)
+			x.batch.DeleteRow(format.TableAgent, []byte(id))
+		}
+	}
 	return nil, nil, nil
 }
 
@@ -432,25 +470,33 @@ func (x *tx) purgeTask(id vectord.TaskID) error {
 	if err != nil || !h.Status.Terminal() {
 		return err
 	}
-	if x.s.queueByID[number] != nil && x.s.rules > 0 && x.s.expires(number, &h) > x.now {
+	if q := x.s.queueByID[number]; q != nil && x.s.rules > 0 && h.Updated > q.expiredBy(x.now) {
 		return nil // the task was redriven after the sweep, and has ended again
 	}
-	x.deleteTask(id, number, &h)
-	return nil
+	if x.s.rules >= parentRules && x.s.needed[id].durable > 0 {
+		return nil
+	}
+	return x.deleteTask(id, number, &h)
 }
 
 // deleteTask deletes a terminal task. The parameter number identifies the task's queue, which may
 // not exist any more.
-func (x *tx) deleteTask(id vectord.TaskID, number uint32, h *format.Header) {
-	if q := x.s.queueByID[number]; q != nil {
-		q.counts[h.Status]--
+func (x *tx) deleteTask(id vectord.TaskID, number uint32, h *format.Header) error {
+	n, err := listing.Body(x.batch.Reader, id)
+	if err != nil {
+		return fmt.Errorf("task %s: %w", id, err)
+	}
+	q := x.s.keeper(number)
+	x.unlist(q, id, h.Status, &n)
+	if q.counts[h.Status]--; q.endedTasks() == 0 {
+		delete(x.s.deleted, number)
 	}
 	x.batch.DeleteRow(format.TableHeader, id[:])
 	x.batch.DeleteRow(format.TableBody, id[:])
-	x.batch.DeleteRow(format.TableEnded, format.EndedKey(number, h.Status, id))
 	for attempt := 1; attempt <= h.Attempt; attempt++ {
 		x.batch.DeleteRow(format.TableDecision, format.DecisionKey(id, attempt))
 	}
+	return nil
 }
 
 // keyExpired reports whether the time for which an idempotency key is kept has passed.

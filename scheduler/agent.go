@@ -25,6 +25,7 @@ type agent struct {
 	reserved int     // tasks chosen for it that are not granted yet
 	polls    []*poll // polls that wait, the longest-waiting first
 	idleAt   int64   // when it was last given a task
+	busyAt   int64   // when the sweep last saw it with a task
 	turn     uint64  // Scheduler.turns when it was last given a task
 	// firstQueue is the index of the queue that the previous poll started with. Each poll starts
 	// with the next queue. firstQueue cannot be derived from turn, which counts tasks: an agent

@@ -10,12 +10,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/zeebo/xxh3"
-
 	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/scheduler/affinity"
 	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/listing"
 )
 
 // PutQueue implements the server's Scheduler.
@@ -25,6 +23,16 @@ func (s *Scheduler) PutQueue(ctx context.Context, name string, config vectord.Qu
 	}
 	if err := config.Check(); err != nil {
 		return err
+	}
+	if config.Paused {
+		if err := s.follows(ctx, pauseRules); err != nil {
+			return err
+		}
+	}
+	if len(config.IndexFields) > 0 {
+		if err := cmp.Or(listing.CheckFields(config.IndexFields), s.follows(ctx, termRules)); err != nil {
+			return err
+		}
 	}
 	_, err := s.propose(ctx, format.EncodeJSON(format.CommandPutQueue, format.PutQueue{Name: name, Config: config}))
 	return err
@@ -228,15 +236,8 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []vectord.N
 		}
 		t := format.Submission{}
 		if n.IdempotencyKey != "" {
-			// The refs belong to the fingerprint, because the tasks that they name get new ids with
-			// each submission. The trace does not, because each attempt to submit has its own.
-			untraced := n
-			untraced.TraceParent = ""
-			body := format.AppendBody(nil, &untraced)
-			for _, ref := range n.DependsOnRefs {
-				body = binary.AppendBytes(body, ref)
-			}
-			t.Key, t.Fingerprint = format.HashKey(n.IdempotencyKey), xxh3.Hash(body)
+			t.Key = format.HashKey(n.IdempotencyKey)
+			t.Fingerprint = s.fingerprint(queue, t.Key, &n)
 		}
 		if n.DelayMS > 0 {
 			n.RunAt, n.DelayMS = vectord.Timestamp(now+n.DelayMS), 0
@@ -269,6 +270,25 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []vectord.N
 		return nil, nil, err
 	}
 	return c, refused, nil
+}
+
+// fingerprint returns the fingerprint of a task with an idempotency key. If the task was first
+// submitted before valueRules, the result is the fingerprint of that time.
+func (s *Scheduler) fingerprint(queue string, key [16]byte, n *vectord.NewTask) uint64 {
+	s.mu.Lock()
+	q, rules := s.queues[queue], s.rules
+	s.mu.Unlock()
+	old := format.FingerprintOfBytes(*n)
+	if rules < valueRules {
+		return old
+	}
+	if q != nil {
+		row, _, _ := s.store.Row(format.TableKey, format.SubmissionKey(q.id, key)) // Apply reports errors
+		if e, err := format.DecodeSubmitted(row); err == nil && e.Fingerprint == old {
+			return old
+		}
+	}
+	return format.Fingerprint(*n)
 }
 
 // prepareQueue sets c.InMemory. It adds the default configuration if the queue does not exist yet.
@@ -563,7 +583,10 @@ func (s *Scheduler) Redrive(ctx context.Context, queue string, ids []vectord.Tas
 	if ids == nil {
 		return s.redriveSelected(ctx, &vectord.TaskScroll{Queue: queue, Status: []vectord.TaskStatus{vectord.TaskFailed}})
 	}
-	return s.redriveAll(ctx, queue, ids)
+	return s.redriveAll(ctx, queue, slices.DeleteFunc(slices.Clone(ids), func(id vectord.TaskID) bool {
+		_, err := s.Task(id)
+		return vectord.CodeOf(err) == vectord.CodeTaskNotFound // it may have expired
+	}))
 }
 
 // redriveSelected redrives the selected tasks of one queue.

@@ -131,6 +131,8 @@ func (x *tx) apply(kind format.Kind, body []byte) (value any, refusal, err error
 			x.s.outbox.Remove(x.batch, c)
 			return nil, nil, nil
 		})
+	case format.CommandIndex:
+		value, refusal, err = decoded(body, x.indexSome)
 	case format.CommandSetRules:
 		value, refusal, err = decoded(body, x.setRules)
 	default:
@@ -282,9 +284,7 @@ func (x *tx) end(t *task, status vectord.TaskStatus, failure *vectord.TaskError)
 	t.RunAt = 0
 	if q.durable() {
 		x.batch.PutRow(format.TableHeader, t.id[:], format.AppendHeader(nil, q.id, t.Seq, &t.Header))
-		if s.rules > 0 {
-			x.batch.PutRow(format.TableEnded, format.EndedKey(q.id, status, t.id), nil)
-		}
+		x.list(t)
 		s.timers.remove(t)
 		s.ended = append(s.ended, t)
 		s.ending[t.id] = t
@@ -294,7 +294,7 @@ func (x *tx) end(t *task, status vectord.TaskStatus, failure *vectord.TaskError)
 		s.volatile.ended = append(s.volatile.ended, t)
 	}
 	delete(s.tasks, t.id)
-	s.states.Release(t.new.StateRefs, q.durable())
+	s.release(t)
 	x.event(t, status.String())
 	s.metrics.Ended(status, t.Failure)
 
@@ -488,7 +488,7 @@ func (x *tx) saveQueue(q *queue) error {
 	if !q.durable() {
 		size = q.config.Routing.VectorSize // q.size may come from tasks that only this node has
 	}
-	row, err := json.Marshal(format.QueueRow{ID: q.id, Name: q.name, Size: size, Config: q.config})
+	row, err := json.Marshal(format.QueueRow{ID: q.id, Name: q.name, Size: size, Config: q.config, Unindexed: q.unindexed})
 	if err == nil && x.batch != nil {
 		x.batch.PutRow(format.TableQueue, format.QueueKey(q.id), row)
 	}
@@ -529,7 +529,7 @@ func (x *tx) submitOne(q *queue, c *format.Submission, followUp bool) (vectord.S
 	t := &task{id: c.ID, queue: q, Item: ready.Item[*task]{Seq: x.number()}, new: c.New, size: len(c.Body)}
 	t.Created = x.now
 	x.s.tasks[t.id] = t
-	x.s.states.Refer(t.new.StateRefs, q.durable())
+	x.s.refer(t)
 	x.remember(q, c)
 	if x.batch != nil {
 		x.batch.PutRow(format.TableBody, t.id[:], c.Body)
@@ -970,7 +970,7 @@ func (x *tx) lateCall(c *format.Call) (vectord.CallOutcome, error) {
 	case h == nil:
 		return vectord.CallOutcome{Err: noTask(c.ID)}, nil
 	case c.Kind == vectord.CallComplete && h.Status == vectord.TaskCompleted && h.Lease == c.LeaseID:
-		if h.Fingerprint == fingerprintOf(c) {
+		if h.Fingerprint == fingerprintOf(c) || format.SameValue(h.Result, c.Result) {
 			return vectord.CallOutcome{Status: h.Status, Repeated: true}, nil
 		}
 		return vectord.CallOutcome{Err: vectord.Refuse(vectord.KindConflict, vectord.CodeTaskTerminal,
@@ -1025,6 +1025,7 @@ func (s *Scheduler) Committed() (durable func()) {
 	s.mu.Lock()
 	ended := append(s.ended, s.volatile.takeEnded()...)
 	s.ended = nil
+	clear(s.unlisted)
 	pending := s.pending()
 	_, due := s.timers.next()
 	sooner := due != 0 && (s.driven == 0 || due < s.driven)

@@ -130,8 +130,7 @@ func (x *tx) deleteEnded(id vectord.TaskID, statuses []vectord.TaskStatus) (dele
 	if err != nil || !slices.Contains(statuses, h.Status) {
 		return false, err
 	}
-	x.deleteTask(id, number, &h)
-	return true, nil
+	return true, x.deleteTask(id, number, &h)
 }
 
 // update changes the priority or the start of a task that waits. A queued task then waits as if it

@@ -1,11 +1,14 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/listing"
 )
 
 const (
@@ -17,6 +20,11 @@ const (
 	// of them.
 	sweepEvery = 10 * time.Second
 	sweepBatch = 1_000
+	// sweepKeysEvery is how often sweep reads all idempotency keys. Expired keys have no effect, and
+	// only take space.
+	sweepKeysEvery = 10 * time.Minute
+	// agentKept is how long an agent may be offline and without tasks before it is removed.
+	agentKept = 24 * time.Hour
 )
 
 // drive triggers due events, such as expired leases. For durable tasks, it proposes a tick command.
@@ -82,79 +90,72 @@ func (s *Scheduler) pause(l *leadership, wait time.Duration) {
 	}
 }
 
-// sweep deletes terminal tasks, idempotency keys and shared states that have expired.
+// sweep deletes terminal tasks, idempotency keys, shared states and agents that have expired. It
+// also completes the indexes of queues.
 func (s *Scheduler) sweep(l *leadership) {
 	tick := time.NewTicker(sweepEvery)
 	defer tick.Stop()
-	next := int64(0) // no task or key expires before this time
-	for {
+	for keysDue := int64(0); ; {
 		select {
 		case <-tick.C:
-			now := s.now()
-			if err := s.sweepStates(l.stop, now); err != nil {
-				s.o.Logger.Warn("cannot delete expired states yet", "error", err)
-			}
-			if now < next {
-				continue
-			}
-			var err error
-			if next, err = s.sweepTasks(l.stop, now); err != nil {
-				s.o.Logger.Warn("cannot delete expired tasks yet", "error", err)
-			}
 		case <-l.stop.Done():
 			return
+		}
+		now := s.now()
+		err := errors.Join(s.sweepStates(l.stop, now), s.sweepTasks(l.stop), s.sweepAgents(l.stop, now), s.completeIndexes(l.stop))
+		if err == nil && now >= keysDue {
+			if err = s.sweepKeys(l.stop, now); err == nil {
+				keysDue = now + sweepKeysEvery.Milliseconds()
+			}
+		}
+		if err != nil && l.stop.Err() == nil {
+			s.o.Logger.Warn("cannot delete expired tasks, states or agents yet", "error", err)
 		}
 	}
 }
 
 func (s *Scheduler) sweepStates(ctx context.Context, now int64) error {
-	keys := s.states.Expired(now, sweepBatch)
-	if len(keys) == 0 {
+	return s.purge(ctx, &format.Purge{States: s.states.Expired(now, sweepBatch)}, 1)
+}
+
+// purge proposes p and empties it, if it has at least the given number of items.
+func (s *Scheduler) purge(ctx context.Context, p *format.Purge, atLeast int) error {
+	if len(p.Tasks)+len(p.Keys)+len(p.States)+len(p.Agents) < atLeast {
 		return nil
 	}
-	_, err := s.propose(ctx, format.EncodeJSON(format.CommandPurge, format.Purge{States: keys}))
+	_, err := s.propose(ctx, format.EncodeJSON(format.CommandPurge, p))
+	*p = format.Purge{}
 	return err
 }
 
-// sweepTasks deletes expired terminal tasks and idempotency keys. The result next is the earliest
-// time at which other tasks or keys may expire, or 0 after an error.
-func (s *Scheduler) sweepTasks(ctx context.Context, now int64) (next int64, err error) {
-	next = now + int64(time.Hour/time.Millisecond)
+func (s *Scheduler) sweepTasks(ctx context.Context) error {
+	s.mu.Lock()
+	f, _ := s.search(&vectord.TaskScroll{}) // cannot fail without a queue
+	lists := f.lists()
+	for id, t := range s.volatile.done {
+		if s.expired(t, f.now) {
+			s.volatile.forget(id)
+		}
+	}
+	s.mu.Unlock()
 	var p format.Purge
-	flush := func(atLeast int) error {
-		if len(p.Tasks)+len(p.Keys) < atLeast {
-			return nil
-		}
-		_, err := s.propose(ctx, format.EncodeJSON(format.CommandPurge, p))
-		p = format.Purge{}
-		return err
-	}
-	err = s.store.ScanRows(format.TableHeader, nil, func(key, row []byte) (bool, error) {
-		if len(row) < 2 || !vectord.TaskStatus(row[1]).Terminal() {
-			return true, flush(sweepBatch)
-		}
-		id, err := format.ParseTaskKey(key)
+	for _, l := range lists {
+		err := l.Scan(s.store.Reader, listing.SubmittedBy(l.expiredBy), func(e listing.Entry) (bool, error) {
+			if s.gone(&l, e) {
+				p.Tasks = append(p.Tasks, e.ID)
+			}
+			return true, cmp.Or(ctx.Err(), s.purge(ctx, &p, sweepBatch))
+		})
 		if err != nil {
-			return false, err
+			return err
 		}
-		number, _, h, err := format.DecodeHeader(row)
-		if err != nil {
-			return false, err
-		}
-		s.mu.Lock()
-		expires := s.expires(number, &h)
-		s.mu.Unlock()
-		if expires <= now {
-			p.Tasks = append(p.Tasks, id)
-		} else {
-			next = min(next, expires)
-		}
-		return true, flush(sweepBatch)
-	})
-	if err != nil {
-		return 0, err
 	}
-	err = s.store.ScanRows(format.TableKey, nil, func(key, row []byte) (bool, error) {
+	return s.purge(ctx, &p, 1)
+}
+
+func (s *Scheduler) sweepKeys(ctx context.Context, now int64) error {
+	var p format.Purge
+	err := s.store.ScanRows(format.TableKey, nil, func(key, row []byte) (bool, error) {
 		e, err := format.DecodeSubmitted(row)
 		if err != nil {
 			return false, err
@@ -165,34 +166,48 @@ func (s *Scheduler) sweepTasks(ctx context.Context, now int64) (next int64, err 
 		if expired {
 			p.Keys = append(p.Keys, append([]byte(nil), key...))
 		}
-		return true, flush(sweepBatch)
+		return true, s.purge(ctx, &p, sweepBatch)
 	})
-	if err != nil {
-		return 0, err
-	}
-	if err := flush(1); err != nil {
-		return 0, err
-	}
-	return min(next, now+s.shortestTTL()), nil
+	return cmp.Or(err, s.purge(ctx, &p, 1))
 }
 
-// expires returns the time at which a terminal task may be deleted. Its queue may no longer exist.
-func (s *Scheduler) expires(queue uint32, h *format.Header) int64 {
-	ttl := vectord.DefaultQueueConfig().ResultTTLSeconds
-	if q := s.queueByID[queue]; q != nil {
-		ttl = q.config.ResultTTLSeconds
-	}
-	return h.Updated + int64(ttl)*1000
-}
-
-// shortestTTL returns the shortest time for which a queue keeps terminal tasks or idempotency keys,
-// in milliseconds.
-func (s *Scheduler) shortestTTL() int64 {
+// sweepAgents removes agents that have been offline and without tasks for agentKept. An agent that
+// works on a long task may send only the heartbeats of this task, and so count as offline.
+func (s *Scheduler) sweepAgents(ctx context.Context, now int64) error {
+	var p format.Purge
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	shortest := vectord.DefaultQueueConfig().ResultTTLSeconds
-	for _, q := range s.queues {
-		shortest = min(shortest, q.config.ResultTTLSeconds, q.config.IdempotencyWindowSeconds)
+	for _, a := range s.agents {
+		if len(a.held) > 0 {
+			a.busyAt = now
+		}
+		since := now - agentKept.Milliseconds()
+		if s.rules >= absenceRules && a.busyAt < since && a.status(since) == vectord.AgentOffline && len(p.Agents) < sweepBatch {
+			p.Agents = append(p.Agents, a.id)
+		}
 	}
-	return int64(shortest) * 1000
+	s.mu.Unlock()
+	return s.purge(ctx, &p, 1)
+}
+
+// completeIndexes indexes the tasks that had ended before their queue got its index_fields, or
+// before termRules.
+func (s *Scheduler) completeIndexes(ctx context.Context) error {
+	var names []string
+	s.mu.Lock()
+	for _, q := range s.queues {
+		if q.unindexed != nil && s.rules >= termRules {
+			names = append(names, q.name)
+		}
+	}
+	s.mu.Unlock()
+	for len(names) > 0 {
+		more, err := s.propose(ctx, format.EncodeJSON(format.CommandIndex, format.Index{Queue: names[0]}))
+		if err != nil {
+			return err
+		}
+		if more != true {
+			names = names[1:]
+		}
+	}
+	return nil
 }

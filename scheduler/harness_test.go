@@ -198,7 +198,7 @@ func (h *harness) wantStatus(id vectord.TaskID, want vectord.TaskStatus) {
 	}
 }
 
-var allTables = []byte{format.TableBody, format.TableHeader, format.TableEnded, format.TableKey, format.TableQueue, format.TableAgent, format.TableDecision, format.TableState, format.TableValue,
+var allTables = []byte{format.TableBody, format.TableHeader, format.TableEnded, format.TableTerm, format.TableKey, format.TableQueue, format.TableAgent, format.TableDecision, format.TableState, format.TableValue,
 	format.TableCounter, format.TableIntent}
 
 // rows returns all rows of the store, by table and key.

@@ -96,3 +96,35 @@ func TestRepeatedWithAnotherTrace(t *testing.T) {
 		t.Errorf("repeated: %+v", out)
 	}
 }
+
+// TestRepeatedValues repeats submissions and a completion with other bytes for the same values. One
+// of the tasks was first submitted under rules that compared bytes.
+func TestRepeatedValues(t *testing.T) {
+	h := newOldHarness(t)
+	defer h.close()
+	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: valueRules - 1}))
+	first, same, other := []byte(`{"a":1,"b":"é"}`), []byte(`{"b": "\u00e9", "a": 1.0}`), []byte(`{"a":2,"b":"é"}`)
+	submit := func(key string, payload []byte) vectord.Submitted {
+		return h.submit("q", vectord.NewTask{IdempotencyKey: key, Payload: payload, Metadata: payload})
+	}
+	submit("old", first)
+	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: newestRules}))
+	submit("new", first)
+	for _, out := range []vectord.Submitted{submit("old", first), submit("new", same)} {
+		if !out.Deduplicated {
+			t.Errorf("repeated: %+v", out)
+		}
+	}
+	if out := submit("new", other); vectord.CodeOf(out.Err) != vectord.CodeKeyReused {
+		t.Errorf("another task: %+v", out)
+	}
+	h.agent("a", 1, "q")
+	l := h.lease("a", 1)[0]
+	complete := func(result []byte) vectord.CallOutcome {
+		return h.call(vectord.TaskCall{Kind: vectord.CallComplete, ID: l.ID, LeaseID: l.LeaseID, Result: result})
+	}
+	h.must(complete(first).Err)
+	if again, changed := complete(same), complete(other); !again.Repeated || changed.Err == nil {
+		t.Errorf("the same result: %+v; another one: %+v", again, changed)
+	}
+}

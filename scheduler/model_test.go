@@ -415,7 +415,8 @@ func (m *schedulerModel) redriveSome(t *rapid.T) {
 		return
 	}
 	want := 0
-	if c.status == vectord.TaskFailed && m.waiting(false) < modelDepth {
+	doomed := !c.stubborn && slices.ContainsFunc(c.parents, func(p *modelTask) bool { return p.status > vectord.TaskCompleted })
+	if c.status == vectord.TaskFailed && m.waiting(false) < modelDepth && !doomed {
 		want = 1
 		c.series, c.deadline, c.cancelBy = 0, 0, 0
 		m.begin(c)

@@ -62,23 +62,6 @@ func marshalled(v any) string {
 	return string(b)
 }
 
-// TestPurgedParents leases a task after one of those on which it depends was deleted.
-func TestPurgedParents(t *testing.T) {
-	h := newHarness(t)
-	defer h.close()
-	h.queue("q", func(c *vectord.QueueConfig) { c.ResultTTLSeconds = 60 })
-	h.agent("a", 1, "q")
-	parent := h.accepted("q", vectord.NewTask{})
-	h.accepted("q", vectord.NewTask{DependsOn: []vectord.TaskID{parent}})
-	h.complete(h.lease("a", 1)[0])
-	h.pass(60_000)
-	_, err := h.s.sweepTasks(background, h.now)
-	h.must(err)
-	if leased := h.lease("a", 1); len(leased) != 1 || len(leased[0].Parents) != 0 {
-		t.Errorf("leased %+v", leased)
-	}
-}
-
 // TestRelatedFollowUps completes a task with two follow-up tasks. The first of them in the list
 // depends on the second.
 func TestRelatedFollowUps(t *testing.T) {

@@ -5,8 +5,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"reflect"
+	"iter"
 	"slices"
 
 	"github.com/vectord/vectord"
@@ -76,12 +77,18 @@ func (s *Scheduler) Task(id vectord.TaskID) (vectord.Task, error) {
 	return s.task(id)
 }
 
-// find returns a task from memory or from its rows, or nil if there is none.
-func (s *Scheduler) find(id vectord.TaskID) (*task, error) {
-	if t := cmp.Or(s.present(id), s.volatile.done[id]); t != nil {
+// find returns a task from memory or from its rows, or nil if there is none or it has expired.
+func (s *Scheduler) find(id vectord.TaskID) (t *task, err error) {
+	if t := s.present(id); t != nil {
 		return t, nil
 	}
-	return s.storedTask(s.store.Reader, id)
+	if t = s.volatile.done[id]; t == nil {
+		t, err = s.storedTask(s.store.Reader, id)
+	}
+	if t == nil || s.expired(t, s.now()) {
+		return nil, err
+	}
+	return t, nil
 }
 
 func (s *Scheduler) task(id vectord.TaskID) (vectord.Task, error) {
@@ -125,7 +132,7 @@ func (s *Scheduler) scroll(c *vectord.TaskScroll, looks int, fn func(*task) (mor
 			return nil, err
 		}
 	}
-	sources, err := s.sourcesOf(c, looks)
+	candidates, err := s.candidates(c, looks)
 	if err != nil {
 		return nil, err
 	}
@@ -150,16 +157,16 @@ func (s *Scheduler) scroll(c *vectord.TaskScroll, looks int, fn func(*task) (mor
 		}
 		return fn(t), nil
 	}
-	for f := range listing.Merge(sources) {
-		more, err := true, f.Err
-		if err == nil && !f.Skip {
-			more, err = look(f.ID)
+	for id, err := range candidates {
+		more := false
+		if err == nil {
+			more, err = look(id)
 		}
 		if err != nil {
 			return nil, err
 		}
 		if looks--; !more || looks <= 0 {
-			return &f.ID, nil
+			return &id, nil
 		}
 	}
 	return nil, nil
@@ -178,40 +185,21 @@ func selectsStatus(c *vectord.TaskScroll, status vectord.TaskStatus) bool {
 	return c.Status == nil || slices.Contains(c.Status, status)
 }
 
-// sourcesOf returns sources that together yield all selected tasks. Tasks that have not ended are
-// all in memory. Durable tasks that have ended are in the index by queue and status.
-func (s *Scheduler) sourcesOf(c *vectord.TaskScroll, looks int) ([]listing.Source, error) {
-	before := c.After
-	if before == (vectord.TaskID{}) {
-		before = vectord.TaskID(bytes.Repeat([]byte{0xff}, len(before)))
-	}
+// candidates yields at least the selected tasks, the newest first. Tasks that have not ended are
+// all in memory. Durable tasks that have ended are in the indexes.
+func (s *Scheduler) candidates(c *vectord.TaskScroll, looks int) (iter.Seq2[vectord.TaskID, error], error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q := s.queues[c.Queue]
-	if c.Queue != "" && q == nil {
-		return nil, noQueue(c.Queue)
+	f, err := s.search(c)
+	if err != nil {
+		return nil, err
 	}
-	sources := []listing.Source{listing.InMemory(s.inMemoryBefore(c, before, looks))}
-	var ended []vectord.TaskStatus
-	for status := vectord.TaskCompleted; status <= vectord.TaskCancelled; status++ {
-		if selectsStatus(c, status) {
-			ended = append(ended, status)
-		}
+	var lists []listing.List
+	for _, l := range f.lists() {
+		lists = append(lists, l.List)
 	}
-	if q == nil || s.rules == 0 { // there is no such index
-		if len(ended) > 0 {
-			sources = append(sources, listing.Stored(s.store, format.TableHeader, nil, before, func(row []byte) bool {
-				_, status, err := format.PeekHeader(row)
-				return err == nil && slices.Contains(ended, status)
-			}))
-		}
-		return sources, nil
-	}
-	for _, status := range ended {
-		prefix := format.EndedKey(q.id, status, vectord.TaskID{})
-		sources = append(sources, listing.Stored(s.store, format.TableEnded, prefix[:len(prefix)-len(before)], before, func([]byte) bool { return true }))
-	}
-	return sources, nil
+	before := cmp.Or(c.After, listing.Newest)
+	return listing.Merge(s.store.Reader, s.inMemoryBefore(f, before, looks), lists, before), nil
 }
 
 // EndedSince returns the ended durable tasks of a queue, the earliest first. It leaves out tasks
@@ -241,22 +229,8 @@ func (s *Scheduler) EndedSince(ctx context.Context, queue string, since vectord.
 		}
 	}
 	for status := vectord.TaskCompleted; status <= vectord.TaskCancelled; status++ {
-		first := format.EndedKey(q.id, status, vectord.TaskID{})
-		prefix := first[:len(first)-len(vectord.TaskID{})]
-		err := s.store.ScanRows(format.TableEnded, prefix, func(key, _ []byte) (bool, error) {
-			rest, ok := bytes.CutPrefix(key, prefix)
-			if !ok {
-				return false, nil
-			}
-			id, err := format.ParseTaskKey(rest)
-			if err != nil {
-				return false, err
-			}
-			h, err := s.storedHeader(s.store.Reader, id)
-			if err != nil || h == nil || h.Status != status {
-				return err == nil, err // it was deleted or queued again meanwhile
-			}
-			if t := (vectord.EndedTask{ID: id, At: vectord.Timestamp(h.Updated)}); t.At >= since && !skip(t) {
+		err := listing.List{Queue: q.id, Status: status}.Scan(s.store.Reader, listing.Newest, func(e listing.Entry) (bool, error) {
+			if t := (vectord.EndedTask{ID: e.ID, At: vectord.Timestamp(e.Ended)}); t.At >= since && !skip(t) {
 				if found = append(found, t); len(found) > 2*limit {
 					keepEarliest()
 				}
@@ -274,11 +248,11 @@ func (s *Scheduler) EndedSince(ctx context.Context, queue string, since vectord.
 // inMemoryBefore returns the selected tasks in memory whose ids are lower than the parameter
 // before, the newest first. If there are many, it leaves out the oldest of them, so that the result
 // has fewer than 2*limit tasks.
-func (s *Scheduler) inMemoryBefore(c *vectord.TaskScroll, before vectord.TaskID, limit int) (ids []vectord.TaskID) {
+func (s *Scheduler) inMemoryBefore(c *search, before vectord.TaskID, limit int) (ids []vectord.TaskID) {
 	newest := func(a, b vectord.TaskID) int { return bytes.Compare(b[:], a[:]) }
 	add := func(tasks map[vectord.TaskID]*task) {
 		for id, t := range tasks {
-			if bytes.Compare(id[:], before[:]) >= 0 || !selects(c, t) {
+			if bytes.Compare(id[:], before[:]) >= 0 || !c.admits(t) {
 				continue
 			}
 			if ids = append(ids, id); len(ids)/2 >= limit {
@@ -345,8 +319,15 @@ func (s *Scheduler) CountTasks(c vectord.TaskScroll) (n int, err error) {
 	if err := c.Check(); err != nil {
 		return 0, err
 	}
-	if c.Queue != "" && reflect.DeepEqual(c, vectord.TaskScroll{Queue: c.Queue, Status: c.Status, Limit: c.Limit}) {
-		return s.countQueue(&c)
+	if byQueue, err := s.count(&c); !errors.Is(err, errInexact) {
+		for _, counts := range byQueue {
+			for status, tasks := range counts {
+				if selectsStatus(&c, vectord.TaskStatus(status)) {
+					n += tasks
+				}
+			}
+		}
+		return n, err
 	}
 	next, err := s.scroll(&c, countLooks, func(*task) bool {
 		n++
@@ -354,25 +335,10 @@ func (s *Scheduler) CountTasks(c vectord.TaskScroll) (n int, err error) {
 	})
 	if err == nil && next != nil {
 		err = vectord.Errorf(vectord.KindLimited,
-			"too many tasks to count: at most %d are looked at, and a tenth of that with a filter", countLooks)
+			"too many tasks to count: at most %d are looked at, and a tenth of that with a filter; "+
+				"name a queue, and add the field to its index_fields", countLooks)
 	}
 	return n, err
-}
-
-// countQueue counts the tasks of a queue by their statuses.
-func (s *Scheduler) countQueue(c *vectord.TaskScroll) (n int, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.queues[c.Queue]
-	if q == nil {
-		return 0, noQueue(c.Queue)
-	}
-	for status, tasks := range q.counts {
-		if selectsStatus(c, vectord.TaskStatus(status)) {
-			n += tasks
-		}
-	}
-	return n, nil
 }
 
 // Decisions implements the server's Scheduler.
@@ -410,20 +376,21 @@ func (s *Scheduler) Decisions(id vectord.TaskID) ([]vectord.Decision, error) {
 
 // Queue implements the server's Scheduler.
 func (s *Scheduler) Queue(name string) (vectord.QueueInfo, error) {
+	byQueue, err := s.count(&vectord.TaskScroll{Queue: name})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q := s.queues[name]
-	if q == nil {
-		return vectord.QueueInfo{}, noQueue(name)
+	if q := s.queues[name]; q != nil && err == nil {
+		return s.queueInfo(q, byQueue[q]), nil
 	}
-	return s.queueInfo(q), nil
+	return vectord.QueueInfo{}, cmp.Or(err, noQueue(name))
 }
 
-func (s *Scheduler) queueInfo(q *queue) vectord.QueueInfo {
+// queueInfo describes a queue. If the parameter kept is nil, the counts include expired tasks.
+func (s *Scheduler) queueInfo(q *queue, kept *counts) vectord.QueueInfo {
 	info := vectord.QueueInfo{Name: q.name, Config: q.config, Counts: map[vectord.TaskStatus]int{}}
 	info.Config.Routing.VectorSize = q.size
 	for status := vectord.TaskScheduled; status <= vectord.TaskCancelled; status++ {
-		info.Counts[status] = q.counts[status]
+		info.Counts[status] = cmp.Or(kept, &q.counts)[status]
 	}
 	now := s.now()
 	for _, a := range s.registered().byQueue[q.name].List {
@@ -446,11 +413,15 @@ func (q *queue) oldestMillis(now int64) (waited int64) {
 
 // Queues implements the server's Scheduler.
 func (s *Scheduler) Queues() []vectord.QueueInfo {
+	byQueue, err := s.count(&vectord.TaskScroll{})
+	if err != nil {
+		s.o.Logger.Warn("cannot leave expired tasks out of the counts of queues", "error", err)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	list := make([]vectord.QueueInfo, 0, len(s.queues))
 	for _, q := range s.queues {
-		list = append(list, s.queueInfo(q))
+		list = append(list, s.queueInfo(q, byQueue[q]))
 	}
 	slices.SortFunc(list, func(a, b vectord.QueueInfo) int { return cmp.Compare(a.Name, b.Name) })
 	return list

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/listing"
 )
 
 // All replicas must do the same with the same command, even while a cluster is being upgraded. So a
@@ -32,7 +33,12 @@ import (
 // depended on the completed one. A task that fails for good after it was cancelled becomes
 // cancelled. Before, it became failed. When a new leader is elected, the timeouts of running
 // attempts begin again, like the leases.
-const newestRules = 3
+//
+// Rules 4: Ended tasks are also indexed by their type and by the index_fields of their queue, and
+// there is CommandIndex. A purge keeps the tasks on which unfinished tasks depend, and can remove
+// agents. A redrive skips a task that would have failed because of a dependency. A queue can be
+// paused without losing its max_in_flight. Fingerprints of submissions depend on values, not bytes.
+const newestRules = 4
 
 // indexRules are the first rules that index ended tasks.
 const indexRules = 1
@@ -51,6 +57,21 @@ const cancelRules = 3
 
 // timeoutRules are the first rules by which an election restarts timeouts.
 const timeoutRules = 3
+
+// termRules are the first rules that index tasks by type and by fields.
+const termRules = 4
+
+// parentRules are the first rules by which a purge and a redrive respect dependencies.
+const parentRules = 4
+
+// absenceRules are the first rules by which a purge can remove agents.
+const absenceRules = 4
+
+// pauseRules are the first rules that know QueueConfig.Paused.
+const pauseRules = 4
+
+// valueRules are the first rules by which all leaders compute fingerprints from values.
+const valueRules = 4
 
 // follows returns an error unless all replicas follow the given rules.
 func (s *Scheduler) follows(ctx context.Context, rules uint64) error {
@@ -88,12 +109,27 @@ func (x *tx) setRules(c format.SetRules) (value any, refusal, err error) {
 	if c.Version <= s.rules {
 		return nil, nil, nil
 	}
-	first := s.rules == 0
+	before := s.rules
 	s.rules = c.Version
 	x.saveCounter(counterRules, s.rules)
-	if !first {
-		return nil, nil, nil
+	if before == 0 {
+		err = x.firstRules()
 	}
+	if before < termRules && s.rules >= termRules {
+		for _, id := range slices.Sorted(maps.Keys(s.queueByID)) {
+			q := s.queueByID[id]
+			if q.durable() && q.endedTasks() > 0 && err == nil {
+				q.unindexed = format.QueueKey(q.id)
+				err = x.saveQueue(q)
+			}
+		}
+	}
+	return nil, nil, err
+}
+
+// firstRules converts queues and tasks from rules 0.
+func (x *tx) firstRules() error {
+	s := x.s
 	s.states.CountMemory(false)
 	for _, id := range slices.Sorted(maps.Keys(s.queueByID)) {
 		q := s.queueByID[id]
@@ -102,17 +138,17 @@ func (x *tx) setRules(c format.SetRules) (value any, refusal, err error) {
 		}
 		q.follow(s.rules)
 		if err := x.saveQueue(q); err != nil {
-			return nil, nil, err
+			return err
 		}
 	}
-	return nil, nil, x.batch.ScanRows(format.TableHeader, nil, func(key, row []byte) (bool, error) {
+	return x.batch.ScanRows(format.TableHeader, nil, func(key, row []byte) (bool, error) {
 		id, err := format.ParseTaskKey(key)
 		if err != nil {
 			return false, err
 		}
 		queue, status, err := format.PeekHeader(row)
 		if err == nil && status.Terminal() {
-			x.batch.PutRow(format.TableEnded, format.EndedKey(queue, status, id), nil)
+			listing.List{Queue: queue, Status: status}.Put(x.batch, listing.Entry{ID: id}, nil)
 		}
 		return true, err
 	})

@@ -1,8 +1,6 @@
 package scheduler
 
 import (
-	"context"
-	"errors"
 	"testing"
 
 	"github.com/vectord/vectord"
@@ -73,28 +71,6 @@ func TestPurgeOfRedriven(t *testing.T) {
 	}
 	if n, err := h.s.CountTasks(vectord.TaskScroll{Queue: "q"}); n != 0 || err != nil {
 		t.Errorf("%d tasks are counted, %v", n, err)
-	}
-}
-
-// refusing is a log that accepts no commands.
-type refusing struct{}
-
-func (refusing) Propose(context.Context, []byte) (vectord.Result, error) {
-	return vectord.Result{}, errors.New("no majority")
-}
-
-// TestSweepAgain sweeps while the log refuses the purge. The next sweep must not wait.
-func TestSweepAgain(t *testing.T) {
-	h := newHarness(t)
-	defer h.close()
-	h.queue("q", func(c *vectord.QueueConfig) { c.ResultTTLSeconds = 60 })
-	h.agent("a", 1, "q")
-	h.accepted("q", vectord.NewTask{})
-	h.complete(h.lease("a", 1)[0])
-	h.pass(60_000)
-	h.s.log = refusing{}
-	if next, err := h.s.sweepTasks(background, h.now); next > h.now || err == nil {
-		t.Errorf("the next sweep is in %d ms, %v", next-h.now, err)
 	}
 }
 

@@ -120,9 +120,12 @@ type Scheduler struct {
 	mu         sync.Mutex // guards the fields down to turns
 	queues     map[string]*queue
 	queueByID  map[uint32]*queue
+	deleted    map[uint32]*queue // nameless stand-ins for deleted queues whose ended tasks are still kept
 	nextQueue  uint32
-	tasks      map[vectord.TaskID]*task   // without the terminal ones
-	dependents map[vectord.TaskID][]*task // blocked tasks by the task that they wait for, in the order of submission
+	tasks      map[vectord.TaskID]*task    // without the terminal ones
+	dependents map[vectord.TaskID][]*task  // blocked tasks by the task that they wait for, in the order of submission
+	needed     map[vectord.TaskID]children // tasks on which unfinished tasks depend; they do not expire
+	unlisted   map[vectord.TaskID]bool     // tasks that have left the lists of ended tasks since the last Committed
 	agents     map[string]*agent
 	nextAgent  uint64
 	timers     timers // of durable tasks
@@ -153,13 +156,14 @@ type Scheduler struct {
 
 // queue is a queue of tasks. The scheduler's mu guards it.
 type queue struct {
-	id     uint32
-	name   string
-	config vectord.QueueConfig
-	size   int // components of its tasks' vectors; 0: not known yet
+	id        uint32
+	name      string
+	config    vectord.QueueConfig
+	size      int    // components of its tasks' vectors; 0: not known yet
+	unindexed []byte // see format.QueueRow
 
 	waiting int                                               // tasks that are neither running nor terminal
-	counts  [vectord.TaskCancelled + 1]int                    // tasks by status
+	counts  counts                                            // includes expired tasks until they are purged
 	queued  [vectord.MaxPriority + 1]btree.Map[uint64, *task] // queued tasks by priority and seq
 
 	// The dispatcher's fields.
@@ -175,6 +179,13 @@ type queue struct {
 	reserved  int           // tasks that are chosen for polls and not granted yet
 }
 
+// counts are numbers of tasks by status.
+type counts = [vectord.TaskCancelled + 1]int
+
+func (q *queue) endedTasks() int {
+	return q.counts[vectord.TaskCompleted] + q.counts[vectord.TaskFailed] + q.counts[vectord.TaskCancelled]
+}
+
 func (q *queue) durable() bool { return q.config.Durability != vectord.InMemory }
 
 // follow sets the queue's limits from its configuration.
@@ -182,6 +193,9 @@ func (q *queue) follow(rules uint64) {
 	inFlight := q.config.MaxInFlight
 	if inFlight == 0 && rules == 0 { // there was no limit
 		inFlight = vectord.MaxQueueTasks
+	}
+	if q.config.Paused {
+		inFlight = 0
 	}
 	q.limits.Set(inFlight, q.config.RateLimit, q.config.Fairness)
 }
@@ -216,6 +230,9 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		now:          o.Now,
 		queues:       map[string]*queue{},
 		queueByID:    map[uint32]*queue{},
+		deleted:      map[uint32]*queue{},
+		needed:       map[vectord.TaskID]children{},
+		unlisted:     map[vectord.TaskID]bool{},
 		nextQueue:    1,
 		tasks:        map[vectord.TaskID]*task{},
 		dependents:   map[vectord.TaskID][]*task{},
@@ -271,7 +288,7 @@ func (s *Scheduler) load() error {
 			if err := json.Unmarshal(row, &q); err != nil {
 				return false, fmt.Errorf("queue %x: %w", key, err)
 			}
-			s.addQueue(&queue{id: q.ID, name: q.Name, config: q.Config, size: q.Size})
+			s.addQueue(&queue{id: q.ID, name: q.Name, config: q.Config, size: q.Size, unindexed: q.Unindexed})
 			return true, nil
 		})
 	}
@@ -343,9 +360,7 @@ func (s *Scheduler) loadTasks() error {
 			return false, err
 		}
 		if number, status, err := format.PeekHeader(row); err == nil && status.Terminal() {
-			if q := s.queueByID[number]; q != nil {
-				q.counts[status]++
-			}
+			s.keeper(number).counts[status]++
 			return true, nil
 		}
 		number, seq, h, err := format.DecodeHeader(append([]byte(nil), row...))
@@ -384,7 +399,7 @@ func (s *Scheduler) loadTasks() error {
 func (s *Scheduler) adopt(t *task) {
 	q := t.queue
 	q.counts[t.Status]++
-	s.states.Refer(t.new.StateRefs, q.durable())
+	s.refer(t)
 	if t.Status != vectord.TaskRunning {
 		q.waiting++
 		s.spill(t)

@@ -288,8 +288,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		s.passTime(d.Milliseconds())
 		return err
 	case "sweep": // delete what was kept long enough
-		_, err := s.s.sweepTasks(background, s.now)
-		return err
+		return s.s.sweepTasks(background)
 	case "restart": // DURATION: stop the server for some time
 		d, err := time.ParseDuration(words[0])
 		s.must(err)

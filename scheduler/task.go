@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/listing"
 	"github.com/vectord/vectord/scheduler/ready"
 )
 
@@ -24,6 +25,7 @@ type task struct {
 	ready.Item[*task] // its place in queue.ready
 
 	// Derived from the fields above.
+	terms            []listing.Term // of the fields that its queue indexes
 	openDependencies int
 	timer            int64 // its key in the timers; 0: it is not there
 

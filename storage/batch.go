@@ -271,9 +271,9 @@ func (b *Batch) DeleteRow(table byte, key []byte) {
 	}
 }
 
-// DropRows removes all rows of a table.
-func (b *Batch) DropRows(table byte) {
-	prefix := tableKey(table, nil)
+// DropRows removes the rows of a table whose keys begin with the given bytes; nil: all rows.
+func (b *Batch) DropRows(table byte, begin []byte) {
+	prefix := tableKey(table, begin)
 	b.deleteRange(prefix, prefixEnd(prefix))
 }
 

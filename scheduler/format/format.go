@@ -43,6 +43,7 @@ const (
 	CommandSubmitAll   Kind = 20 // first kind of rules 2
 	CommandChangeTasks Kind = 21
 	CommandWriteStates Kind = 22
+	CommandIndex       Kind = 23 // first kind of rules 4
 )
 
 // completeWithIntents replaces CallComplete in a command if the completion has intents. Older nodes
@@ -371,11 +372,16 @@ type (
 	TaskCommand struct {
 		ID vectord.TaskID `json:"id"`
 	}
-	// Purge removes expired tasks, idempotency keys and states.
+	// Index adds further ended tasks of a queue to the index by terms.
+	Index struct {
+		Queue string `json:"queue"`
+	}
+	// Purge removes expired tasks, idempotency keys, states and agents.
 	Purge struct {
 		Tasks  []vectord.TaskID `json:"tasks,omitempty"`
 		Keys   [][]byte         `json:"keys,omitempty"`   // idempotency keys that have expired
 		States []string         `json:"states,omitempty"` // keys of states that have expired
+		Agents []string         `json:"agents,omitempty"` // from rules 4 on
 	}
 	// Delivered removes the delivered intents for the log with the number To. Through is the number
 	// of the last of these intents.
@@ -413,7 +419,8 @@ func DecodeJSON[T any](b []byte) (v T, err error) {
 const (
 	TableBody     = 'b' // task → the task as it was submitted
 	TableHeader   = 'h' // task → the part of it that changes
-	TableEnded    = 'e' // queue, status, task → nothing; an index of the terminal tasks
+	TableEnded    = 'e' // queue, status, task → when it ended; an index of the terminal tasks
+	TableTerm     = 't' // queue, term, status, task → when it ended; an index by type and by fields
 	TableKey      = 'k' // queue, hash of an idempotency key → the task submitted under the key
 	TableQueue    = 'q' // number → queue
 	TableAgent    = 'a' // id → agent
@@ -602,6 +609,9 @@ type QueueRow struct {
 	Name   string              `json:"name"`
 	Size   int                 `json:"vector_size"`
 	Config vectord.QueueConfig `json:"config"`
+	// Unindexed is the key in TableEnded from which on the tasks may be missing in TableTerm; nil: none
+	// is missing.
+	Unindexed []byte `json:"unindexed,omitempty"`
 }
 
 // AgentRow is the row of an agent, as JSON.

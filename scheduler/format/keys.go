@@ -28,11 +28,6 @@ func DecisionKey(id vectord.TaskID, attempt int) []byte {
 	return binary.BigEndian.AppendUint32(append([]byte(nil), id[:]...), uint32(attempt))
 }
 
-// EndedKey returns the key of an ended task in the index by queue and status.
-func EndedKey(queue uint32, status vectord.TaskStatus, id vectord.TaskID) []byte {
-	return append(append(QueueKey(queue), byte(status)), id[:]...)
-}
-
 // QueueOf returns the id of the queue at the start of a key.
 func QueueOf(key []byte) uint32 { return binary.BigEndian.Uint32(key) }
 

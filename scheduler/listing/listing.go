@@ -1,8 +1,13 @@
-// Package listing merges lists of tasks that are in memory and in the rows of a store.
+// Package listing keeps the indexes of ended tasks, and reads tasks from them, the newest first.
+//
+// Each ended durable task is in the list for its queue and status, and in one more list for each of
+// its terms (see Term). The rows of a list are sorted by the ids of the tasks, which begin with the
+// time of submission. Each row contains the time at which the task ended.
 package listing
 
 import (
 	"bytes"
+	"encoding/binary"
 	"iter"
 	"slices"
 
@@ -11,79 +16,215 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-// Found is a task that a Source has found. If Skip is set, the task is not wanted. It still counts
-// as an examined task, because finding it took time.
-type Found struct {
-	ID   vectord.TaskID
-	Skip bool
-	Err  error
+// List names the ended tasks of a queue that have one status and one term.
+type List struct {
+	Queue  uint32
+	Status vectord.TaskStatus
+	Term   Term // zero: all tasks
+	// Headers says that there is no index yet, so the headers of all tasks must be read. Term is zero.
+	Headers bool
 }
 
-// Source yields tasks, the newest first. After an error, it yields nothing more.
-type Source = iter.Seq[Found]
+// Entry is a task in a List.
+type Entry struct {
+	ID    vectord.TaskID
+	Ended int64 // milliseconds since the Unix epoch
+}
 
-// InMemory yields the given tasks. They must be sorted, the newest first.
-func InMemory(ids []vectord.TaskID) Source {
-	return func(yield func(Found) bool) {
-		for _, id := range ids {
-			if !yield(Found{ID: id}) {
+// Put adds a task to the list, and to the lists of the same queue and status for its terms. If
+// e.Ended is 0, readers take the time from the task's header.
+func (l List) Put(b *storage.Batch, e Entry, terms []Term) {
+	var row []byte
+	if e.Ended != 0 {
+		row = binary.AppendUvarint(make([]byte, 0, binary.MaxVarintLen64), uint64(e.Ended))
+	}
+	b.PutRow(l.table(), l.key(e.ID[:]), row)
+	for _, l.Term = range terms {
+		b.PutRow(l.table(), l.key(e.ID[:]), row)
+	}
+}
+
+// Delete is the reverse of Put.
+func (l List) Delete(b *storage.Batch, id vectord.TaskID, terms []Term) {
+	b.DeleteRow(l.table(), l.key(id[:]))
+	for _, l.Term = range terms {
+		b.DeleteRow(l.table(), l.key(id[:]))
+	}
+}
+
+func (l List) table() byte {
+	switch {
+	case l.Headers:
+		return format.TableHeader
+	case l.Term != Term{}:
+		return format.TableTerm
+	}
+	return format.TableEnded
+}
+
+// key returns the key for an id. For no id, it returns what all keys of the list begin with.
+func (l List) key(id []byte) []byte {
+	if l.Headers {
+		return id
+	}
+	key := binary.BigEndian.AppendUint32(make([]byte, 0, 5+len(l.Term)+len(id)), l.Queue)
+	if l.Term != (Term{}) {
+		key = append(key, l.Term[:]...)
+	}
+	return append(append(key, byte(l.Status)), id...)
+}
+
+// Newest is greater than the ids of all tasks.
+var Newest = vectord.TaskID(bytes.Repeat([]byte{0xff}, len(vectord.TaskID{})))
+
+// SubmittedBy returns an id that is greater than those of all tasks that were submitted up to a
+// time, and so also of all tasks that have ended by then.
+func SubmittedBy(millis int64) (id vectord.TaskID) {
+	binary.BigEndian.PutUint64(id[:], uint64(max(millis+1, 0))<<16)
+	return id
+}
+
+// Scan calls fn for the tasks whose ids are lower than the parameter before, the newest first,
+// until fn returns false.
+func (l List) Scan(r storage.Reader, before vectord.TaskID, fn func(Entry) (more bool, err error)) error {
+	prefix := l.key(nil)
+	return r.ScanRowsBack(l.table(), prefix, l.key(before[:]), func(key, row []byte) (bool, error) {
+		id, err := format.ParseTaskKey(key[len(prefix):])
+		if err != nil {
+			return false, err
+		}
+		if !l.Headers && len(row) > 0 {
+			ended, _ := binary.Uvarint(row)
+			return fn(Entry{id, int64(ended)})
+		}
+		if !l.Headers {
+			if row, _, err = r.Row(format.TableHeader, key[len(prefix):]); err != nil || len(row) == 0 {
+				return true, err // it was deleted meanwhile
+			}
+		}
+		queue, _, h, err := format.DecodeHeader(row)
+		if err != nil || queue != l.Queue || h.Status != l.Status {
+			return true, err
+		}
+		return fn(Entry{id, h.Updated})
+	})
+}
+
+// Merge reads a list in pieces, which grow from pieceMin to pieceMax tasks. So it can merge the
+// lists of thousands of queues without keeping an iterator for each.
+const (
+	pieceMin = 16
+	pieceMax = 1_024
+)
+
+// cursor is a position in a list.
+type cursor struct {
+	list   List
+	ids    []vectord.TaskID // read, but not yielded yet
+	before vectord.TaskID   // the lowest id that was read
+	piece  int              // how many tasks to read next; 0: there are no more
+}
+
+func (c *cursor) fill(r storage.Reader) error {
+	if len(c.ids) > 0 || c.piece == 0 {
+		return nil
+	}
+	err := c.list.Scan(r, c.before, func(e Entry) (bool, error) {
+		c.ids, c.before = append(c.ids, e.ID), e.ID
+		return len(c.ids) < c.piece, nil
+	})
+	if len(c.ids) < c.piece {
+		c.piece = 0
+	}
+	c.piece = min(2*c.piece, pieceMax)
+	return err
+}
+
+// Merge yields the tasks in ids, and those in the lists whose ids are lower than the parameter
+// before. It yields each task once, the newest first. The ids must be sorted in this order.
+func Merge(r storage.Reader, ids []vectord.TaskID, lists []List, before vectord.TaskID) iter.Seq2[vectord.TaskID, error] {
+	return func(yield func(vectord.TaskID, error) bool) {
+		var cursors []*cursor // sorted by their first ids, the newest last
+		insert := func(c *cursor) error {
+			err := c.fill(r)
+			if len(c.ids) > 0 {
+				at, _ := slices.BinarySearchFunc(cursors, c, func(a, b *cursor) int { return bytes.Compare(a.ids[0][:], b.ids[0][:]) })
+				cursors = slices.Insert(cursors, at, c)
+			}
+			return err
+		}
+		err := insert(&cursor{ids: ids})
+		for i := 0; i < len(lists) && err == nil; i++ {
+			err = insert(&cursor{list: lists[i], before: before, piece: pieceMin})
+		}
+		for last := (vectord.TaskID{}); len(cursors) > 0 && err == nil; {
+			c := cursors[len(cursors)-1]
+			if c.ids[0] != last && !yield(c.ids[0], nil) {
 				return
 			}
+			last, c.ids, cursors = c.ids[0], c.ids[1:], cursors[:len(cursors)-1]
+			err = insert(c)
+		}
+		if err != nil {
+			yield(vectord.TaskID{}, err)
 		}
 	}
 }
 
-// Stored yields the tasks whose keys in the table consist of the prefix and an id. It leaves out
-// ids that are not lower than the parameter before. It sets Skip if the function wanted returns
-// false for the row.
-func Stored(store *storage.Store, table byte, prefix []byte, before vectord.TaskID, wanted func(row []byte) bool) Source {
-	return func(yield func(Found) bool) {
-		stopped := false
-		err := store.ScanRowsBack(table, prefix, append(slices.Clip(prefix), before[:]...), func(key, row []byte) (bool, error) {
-			id, err := format.ParseTaskKey(key[len(prefix):])
-			if err != nil {
-				return false, err
-			}
-			stopped = !yield(Found{ID: id, Skip: !wanted(row)})
-			return !stopped, nil
-		})
-		if err != nil && !stopped {
-			yield(Found{Err: err})
-		}
-	}
+// indexBatch is how many tasks one call of IndexSome reads. The log waits meanwhile.
+const indexBatch = 250
+
+// ForgetTerms removes the lists of a queue that have terms. It returns the key at which IndexSome
+// begins to build them again.
+func ForgetTerms(b *storage.Batch, queue uint32) (from []byte) {
+	b.DropRows(format.TableTerm, format.QueueKey(queue))
+	return format.QueueKey(queue)
 }
 
-// Merge merges sources, and yields each task once.
-func Merge(sources []Source) Source {
-	return func(yield func(Found) bool) {
-		type head struct {
-			Found
-			next func() (Found, bool)
+// IndexSome adds ended tasks of a queue to the lists for their terms. It begins at a key of
+// format.TableEnded, and returns the key at which to continue, or nil if it is done.
+func IndexSome(b *storage.Batch, from []byte, fields []string) (next []byte, err error) {
+	var ids []vectord.TaskID
+	queue := format.QueueOf(from)
+	err = b.ScanRows(format.TableEnded, from, func(key, _ []byte) (bool, error) {
+		if format.QueueOf(key) != queue {
+			return false, nil
 		}
-		var heads []head
-		for _, of := range sources {
-			next, stop := iter.Pull(of)
-			defer stop()
-			if f, ok := next(); ok {
-				heads = append(heads, head{f, next})
-			}
+		if len(ids) == indexBatch {
+			next = bytes.Clone(key)
+			return false, nil
 		}
-		for last := (vectord.TaskID{}); len(heads) > 0; {
-			i := 0
-			for j := range heads {
-				if heads[j].Err != nil || heads[i].Err == nil && bytes.Compare(heads[j].ID[:], heads[i].ID[:]) > 0 {
-					i = j
-				}
-			}
-			h := &heads[i]
-			if (h.Err != nil || h.ID != last) && !yield(h.Found) {
-				return
-			}
-			last = h.ID
-			var ok bool
-			if h.Found, ok = h.next(); !ok {
-				heads = slices.Delete(heads, i, i+1)
-			}
-		}
+		id, err := format.ParseTaskKey(key[len(List{}.key(nil)):])
+		ids = append(ids, id)
+		return true, err
+	})
+	for i := 0; i < len(ids) && err == nil; i++ {
+		err = index(b, ids[i], fields)
 	}
+	return next, err
+}
+
+func index(b *storage.Batch, id vectord.TaskID, fields []string) error {
+	row, ok, err := b.Row(format.TableHeader, id[:])
+	if err != nil || !ok {
+		return err
+	}
+	queue, _, h, err := format.DecodeHeader(row)
+	if err != nil {
+		return err
+	}
+	n, err := Body(b.Reader, id)
+	if err == nil {
+		List{Queue: queue, Status: h.Status}.Put(b, Entry{id, h.Updated}, WithType(FieldTerms(fields, &n), n.Type))
+	}
+	return err
+}
+
+// Body returns a task as it was submitted, or the zero value if the task has no such row.
+func Body(r storage.Reader, id vectord.TaskID) (n vectord.NewTask, err error) {
+	row, ok, err := r.Row(format.TableBody, id[:])
+	if err != nil || !ok {
+		return n, err
+	}
+	return format.DecodeBody(row)
 }

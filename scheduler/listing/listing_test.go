@@ -1,40 +1,51 @@
 package listing
 
 import (
-	"errors"
+	"encoding/binary"
+	"log/slog"
 	"slices"
 	"testing"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/storage"
+	"github.com/vectord/vectord/storage/storagetest"
 )
 
-// TestMerge merges lists that have some tasks in common, and one that ends with an error.
+// TestMerge merges lists that have some tasks in common, and are longer than one piece.
 func TestMerge(t *testing.T) {
-	of := func(ids ...byte) Source {
-		tasks := make([]vectord.TaskID, len(ids))
-		for i, id := range ids {
-			tasks[i][0] = id
-		}
-		return InMemory(tasks)
+	store, err := storage.Open(storage.Options{Dir: "data", FS: storagetest.NewCrashFS(nil), Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
 	}
-	f := func(want []byte, sources ...Source) (err error) {
-		t.Helper()
-		var got []byte
-		for found := range Merge(sources) {
-			if found.Err != nil {
-				return found.Err
+	defer store.Close()
+	id := func(n int) (id vectord.TaskID) {
+		binary.BigEndian.PutUint16(id[:], uint16(n))
+		return id
+	}
+	lists := []List{{Queue: 2}, {Queue: 3}, {Queue: 1_000}}
+	b := store.NewBatch()
+	var want []vectord.TaskID
+	for n := 300; n > 0; n-- {
+		for _, l := range lists {
+			if n%int(l.Queue) == 0 {
+				l.Put(b, Entry{id(n), 1}, nil)
 			}
-			got = append(got, found.ID[0])
 		}
-		if !slices.Equal(got, want) {
-			t.Errorf("got %v, want %v", got, want)
+		if n < 250 && (n%2 == 0 || n%3 == 0 || n == 7) {
+			want = append(want, id(n))
 		}
-		return nil
 	}
-	_ = f(nil)
-	_ = f([]byte{9, 7, 5, 4, 1}, of(9, 5, 1), of(), of(7, 5, 4), of(5, 1))
-	broken := errors.New("broken")
-	if err := f(nil, of(9, 5), func(yield func(Found) bool) { yield(Found{Err: broken}) }); !errors.Is(err, broken) {
-		t.Errorf("the error is lost: %v", err)
+	if err := b.CommitUnsynced(); err != nil {
+		t.Fatal(err)
+	}
+	var got []vectord.TaskID
+	for found, err := range Merge(store.Reader, []vectord.TaskID{id(12), id(7)}, lists, id(250)) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, found)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -9,17 +9,19 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/listing"
 	"github.com/vectord/vectord/storage"
 )
 
 // DropIncomplete repairs a salvaged store so that scheduler.Open accepts it. It removes tasks that
 // have lost their queue or their body, tasks that would wait for such tasks forever, and states
 // that have lost a part of their value. It returns a description of everything that it has removed.
-// It also completes the index of ended tasks.
+// It also rebuilds the index of ended tasks, and makes the scheduler rebuild that by terms.
 func DropIncomplete(store *storage.Store) (lost []string, err error) {
 	r := &repair{store: store, batch: store.NewBatch(), queues: map[uint32]bool{}, open: map[vectord.TaskID]bool{},
 		blocked: map[vectord.TaskID][]vectord.TaskID{}, dropped: map[vectord.TaskID]bool{}}
 	defer func() { err = errors.Join(err, r.batch.Close()) }()
+	r.batch.DropRows(format.TableEnded, nil)
 	for _, scan := range []struct {
 		table byte
 		visit func(key, row []byte) error
@@ -59,7 +61,10 @@ func (r *repair) queue(key, row []byte) error {
 		return fmt.Errorf("queue %x: %w", key, err)
 	}
 	r.queues[q.ID] = true
-	return nil
+	q.Unindexed = listing.ForgetTerms(r.batch, q.ID)
+	row, err := json.Marshal(q)
+	r.batch.PutRow(format.TableQueue, key, row)
+	return err
 }
 
 func (r *repair) task(key, row []byte) error {
@@ -79,7 +84,7 @@ func (r *repair) task(key, row []byte) error {
 		r.drop(id, "a part of it is lost")
 		return nil
 	case status.Terminal():
-		r.batch.PutRow(format.TableEnded, format.EndedKey(queue, status, id), nil)
+		listing.List{Queue: queue, Status: status}.Put(r.batch, listing.Entry{ID: id}, nil)
 		return nil
 	}
 	r.open[id] = true

@@ -1,0 +1,283 @@
+package scheduler
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/listing"
+	"github.com/vectord/vectord/storage"
+)
+
+// This file is about ended tasks: how they are indexed, when they expire, and how they are counted.
+// Readers hide a task as soon as it has expired. The sweep deletes it some seconds later.
+
+// children counts the unfinished tasks that depend on a task. Only the durable ones are the same on
+// every replica.
+type children struct{ durable, all int32 }
+
+// refer is called for a task that begins to wait and still has its payload. It keeps the states and
+// the tasks that the task needs from expiring.
+func (s *Scheduler) refer(t *task) {
+	t.terms = listing.FieldTerms(t.queue.config.IndexFields, &t.new)
+	s.states.Refer(t.new.StateRefs, t.queue.durable())
+	s.need(t, 1)
+}
+
+// release is the reverse of refer, for a task that has ended.
+func (s *Scheduler) release(t *task) {
+	s.states.Release(t.new.StateRefs, t.queue.durable())
+	s.need(t, -1)
+}
+
+func (s *Scheduler) need(t *task, change int32) {
+	for _, parent := range t.new.DependsOn {
+		n := s.needed[parent]
+		if n.all += change; t.queue.durable() {
+			n.durable += change
+		}
+		if s.needed[parent] = n; n.all == 0 {
+			delete(s.needed, parent)
+		}
+	}
+}
+
+// expiredBy returns the time up to which a task must have ended to have expired now.
+func (q *queue) expiredBy(now int64) int64 { return now - int64(q.config.ResultTTLSeconds)*1000 }
+
+// expired reports whether a task is no longer kept, although it may not be deleted yet.
+func (s *Scheduler) expired(t *task, now int64) bool {
+	return t.Status.Terminal() && t.Updated <= t.queue.expiredBy(now) && s.needed[t.id].all == 0
+}
+
+// keeper returns the queue with a number, or its stand-in if the queue was deleted. The caller is
+// about to count a task in it, or knows that it has tasks.
+func (s *Scheduler) keeper(number uint32) *queue {
+	q := cmp.Or(s.queueByID[number], s.deleted[number])
+	if q == nil {
+		q = &queue{id: number, config: vectord.DefaultQueueConfig(), unindexed: format.QueueKey(number)}
+		s.deleted[number] = q
+	}
+	return q
+}
+
+// list adds a durable task that has ended to the indexes.
+func (x *tx) list(t *task) {
+	l := listing.List{Queue: t.queue.id, Status: t.Status}
+	if x.s.rules >= termRules {
+		l.Put(x.batch, listing.Entry{ID: t.id, Ended: t.Updated}, listing.WithType(t.terms, t.new.Type))
+	} else if x.s.rules >= indexRules {
+		l.Put(x.batch, listing.Entry{ID: t.id}, nil)
+	}
+}
+
+// unlist is the reverse of list.
+func (x *tx) unlist(q *queue, id vectord.TaskID, status vectord.TaskStatus, n *vectord.NewTask) {
+	terms := listing.WithType(listing.FieldTerms(q.config.IndexFields, n), n.Type)
+	listing.List{Queue: q.id, Status: status}.Delete(x.batch, id, terms)
+	x.s.unlisted[id] = true
+}
+
+// reindex is called when the index_fields of a queue have changed. If the queue has many ended
+// tasks, the sweep proposes further commands for them. The caller saves the queue.
+func (x *tx) reindex(q *queue) (err error) {
+	for _, tasks := range [...]map[vectord.TaskID]*task{x.s.tasks, x.s.ending, x.s.volatile.done} {
+		for _, t := range tasks {
+			if t.queue != q {
+				continue
+			}
+			n := t.new
+			if t.spilled {
+				if n, err = listing.Body(x.batch.Reader, t.id); err != nil {
+					return err
+				}
+			}
+			t.terms = listing.FieldTerms(q.config.IndexFields, &n)
+		}
+	}
+	if q.durable() {
+		q.unindexed, err = listing.IndexSome(x.batch, listing.ForgetTerms(x.batch, q.id), q.config.IndexFields)
+	}
+	return err
+}
+
+func (x *tx) indexSome(c format.Index) (value any, refusal, err error) {
+	q := x.s.queues[c.Queue]
+	if q == nil || q.unindexed == nil {
+		return false, nil, nil
+	}
+	if q.unindexed, err = listing.IndexSome(x.batch, q.unindexed, q.config.IndexFields); err != nil {
+		return nil, nil, err
+	}
+	return q.unindexed != nil, nil, x.saveQueue(q)
+}
+
+// search is a selection of tasks, with the plans for finding them.
+type search struct {
+	*vectord.TaskScroll
+	s      *Scheduler
+	now    int64
+	queues []*queue // the selected ones, including stand-ins
+	plans  map[*queue]listing.Plan
+}
+
+// search begins a search. The scheduler's mu must be held for it, and for the methods of the
+// result.
+func (s *Scheduler) search(c *vectord.TaskScroll) (*search, error) {
+	f := &search{TaskScroll: c, s: s, now: s.now(), plans: map[*queue]listing.Plan{}}
+	if c.Queue != "" {
+		if f.queues = []*queue{s.queues[c.Queue]}; f.queues[0] == nil {
+			return nil, noQueue(c.Queue)
+		}
+		return f, nil
+	}
+	for _, queues := range [...]map[uint32]*queue{s.queueByID, s.deleted} {
+		for _, q := range queues {
+			f.queues = append(f.queues, q)
+		}
+	}
+	return f, nil
+}
+
+func (f *search) plan(q *queue) listing.Plan {
+	p, ok := f.plans[q]
+	if !ok {
+		p = listing.NewPlan(f.TaskScroll, q.config.IndexFields, f.s.rules >= termRules && q.unindexed == nil)
+		f.plans[q] = p
+	}
+	return p
+}
+
+// admits reports whether a task in memory may be selected. It does not test the filter.
+func (f *search) admits(t *task) bool {
+	return selects(f.TaskScroll, t) && (f.Filter.Empty() || f.plan(t.queue).Admits(t.terms))
+}
+
+// stored is a list of ended tasks that a search reads.
+type stored struct {
+	listing.List
+	queue     *queue
+	plan      listing.Plan
+	expiredBy int64
+}
+
+// lists returns lists that together contain all selected tasks that are durable and have ended.
+func (f *search) lists() (lists []stored) {
+	for _, q := range f.queues {
+		for status := vectord.TaskCompleted; status <= vectord.TaskCancelled; status++ {
+			if !q.durable() || q.counts[status] == 0 || !selectsStatus(f.TaskScroll, status) {
+				continue
+			}
+			for _, l := range f.plan(q).Lists(listing.List{Queue: q.id, Status: status, Headers: f.s.rules < indexRules}) {
+				lists = append(lists, stored{l, q, f.plan(q), q.expiredBy(f.now)})
+			}
+		}
+	}
+	return lists
+}
+
+// gone reports whether a task of a list has expired. It takes the scheduler's mu.
+func (s *Scheduler) gone(l *stored, e listing.Entry) bool {
+	if e.Ended > l.expiredBy {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.needed[e.ID].all == 0
+}
+
+// tally is a count in progress.
+type tally struct {
+	byQueue map[*queue]*counts
+	lists   []stored
+	rows    *storage.Snapshot
+	skip    map[vectord.TaskID]bool // tasks for which memory is ahead of the rows
+}
+
+// errInexact says that counters and indexes cannot answer a count, so tasks must be examined.
+var errInexact = errors.New("the count needs more than the indexes")
+
+// count counts the selected tasks from counters and indexes, or returns errInexact.
+func (s *Scheduler) count(c *vectord.TaskScroll) (_ map[*queue]*counts, err error) {
+	n, err := s.countInMemory(c)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, n.rows.Close()) }()
+	for _, l := range n.lists {
+		// The counters include all tasks of a list without a term, so only subtract the expired ones.
+		all, before, total := l.Term == listing.Term{}, listing.Newest, &n.byQueue[l.queue][l.Status]
+		if all {
+			before = listing.SubmittedBy(l.expiredBy)
+		}
+		err := l.Scan(n.rows.Reader, before, func(e listing.Entry) (bool, error) {
+			switch {
+			case l.Term != l.plan.Term:
+				return false, errInexact
+			case n.skip[e.ID]:
+			case all && s.gone(&l, e):
+				*total--
+			case !all && !s.gone(&l, e):
+				*total++
+			}
+			return true, nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return n.byQueue, nil
+}
+
+func (s *Scheduler) countInMemory(c *vectord.TaskScroll) (*tally, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f, err := s.search(c)
+	if err != nil {
+		return nil, err
+	}
+	n := &tally{byQueue: map[*queue]*counts{}, lists: f.lists(), skip: map[vectord.TaskID]bool{}}
+	byTerm := c.Type != "" || !c.Filter.Empty()
+	for _, q := range f.queues {
+		if !f.plan(q).Exact && q.counts != (counts{}) {
+			return nil, errInexact
+		}
+		if n.byQueue[q] = new(counts); !byTerm {
+			*n.byQueue[q] = q.counts
+		}
+		if !q.durable() {
+			clear(n.byQueue[q][vectord.TaskCompleted:])
+		}
+	}
+	var inMemory []map[vectord.TaskID]*task
+	if c.Queue == "" || !f.queues[0].durable() {
+		inMemory = append(inMemory, s.volatile.done)
+	}
+	if byTerm {
+		inMemory = append(inMemory, s.tasks, s.ending)
+	}
+	for _, tasks := range inMemory {
+		for _, t := range tasks {
+			if !f.admits(t) || s.expired(t, f.now) || t.Status.Terminal() && s.tasks[t.id] != nil { // redriven
+				continue
+			}
+			if p := f.plan(t.queue); !p.Exact || slices.Contains(t.terms, p.Many) {
+				return nil, errInexact
+			}
+			if n.byQueue[t.queue] == nil { // the queue was deleted
+				n.byQueue[t.queue] = new(counts)
+			}
+			n.byQueue[t.queue][t.Status]++
+		}
+	}
+	for id := range s.ending {
+		n.skip[id] = true
+	}
+	for id := range s.unlisted {
+		n.skip[id] = true
+	}
+	n.rows = s.store.NewSnapshot()
+	return n, nil
+}

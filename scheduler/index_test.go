@@ -1,0 +1,124 @@
+package scheduler
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/engine/payload"
+	"github.com/vectord/vectord/scheduler/format"
+)
+
+func matching(t *testing.T, key, value string) *vectord.Filter {
+	f, err := vectord.ParseFilter(fmt.Appendf(nil, `{"must":[{"key":%q,"match":{"value":%s}}]}`, key, value))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+// TestIndexes finds few old tasks behind many others. Some of the tasks had ended before there was
+// an index. Neither a listing nor a count may examine the others.
+func TestIndexes(t *testing.T) {
+	h := newOldHarness(t)
+	defer h.close()
+	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: termRules - 1}))
+	config := vectord.DefaultQueueConfig()
+	config.MaxDepth, config.MaxAttempts = 10, 1 // the payloads of further tasks are not in memory
+	h.must(h.s.PutQueue(background, "q", config))
+	var want []vectord.TaskID
+	submit := func(others int, deadline int64) {
+		tasks := slices.Repeat([]vectord.NewTask{{Type: "usual", Payload: []byte(`{"user":"bob"}`), Deadline: vectord.Timestamp(deadline)}}, others+1)
+		tasks[others].Type, tasks[others].Payload = "rare", []byte(`{"user":["ann",7]}`)
+		out, err := h.s.Submit(background, "q", tasks)
+		h.must(err)
+		want = slices.Insert(want, 0, out[others].TaskID)
+		h.pass(1)
+	}
+	submit(600, h.now+1)
+	submit(50, 0)
+	config.IndexFields = []string{"payload.user"}
+	if err := h.s.PutQueue(background, "q", config); vectord.CodeOf(err) != vectord.CodeUpgrade {
+		t.Errorf("an index before all replicas know it: %v", err)
+	}
+	check := func(c vectord.TaskScroll, indexed bool) {
+		t.Helper()
+		h.s.o.Test = payload.TestOf
+		looks := countLooks
+		if indexed {
+			looks = len(want)*(filterLooks+1) + 1
+		}
+		var got []vectord.TaskID
+		next, err := h.s.scroll(&c, looks, func(t *task) bool {
+			got = append(got, t.id)
+			return true
+		})
+		if err != nil || next != nil || !slices.Equal(got, want) {
+			t.Errorf("%+v: listed %v, more behind %v, %v; want %v", c, got, next, err, want)
+		}
+		if _, err := h.s.count(&c); indexed && err != nil {
+			t.Errorf("%+v: %v", c, err)
+		}
+		if n, err := h.s.CountTasks(c); n != len(want) || err != nil {
+			t.Errorf("%+v: counted %d, want %d: %v", c, n, len(want), err)
+		}
+	}
+	byType, byUser := vectord.TaskScroll{Type: "rare"}, vectord.TaskScroll{Filter: matching(t, "payload.user", `"ann"`)}
+	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: newestRules}))
+	check(byType, false)
+	h.must(h.s.completeIndexes(background))
+	check(byType, true)
+	h.must(h.s.PutQueue(background, "q", config))
+	check(byUser, false)
+	submit(50, h.now+1)
+	h.must(h.s.completeIndexes(background))
+	check(byUser, true)
+	_, err := h.s.Redrive(background, "q", want[:1])
+	h.must(err)
+	_, err = h.s.Cancel(background, want[1])
+	h.must(err)
+	h.reopen()
+	check(byType, true)
+	check(byUser, true)
+	check(vectord.TaskScroll{Queue: "q", Filter: matching(t, "payload.user", `7`)}, true)
+	other := h.replay()
+	defer other.close()
+	sameRows(t, h.rows(), other.rows())
+}
+
+// TestIndexedValues compares a queue with an index with one without it.
+func TestIndexedValues(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.s.o.Test = payload.TestOf
+	fields := []string{"payload.a", "payload.b[].a", "metadata.a"}
+	h.queue("indexed", func(c *vectord.QueueConfig) { c.IndexFields = fields })
+	h.queue("memory", func(c *vectord.QueueConfig) { c.IndexFields, c.Durability = fields, vectord.InMemory })
+	many := strings.ReplaceAll(fmt.Sprint(slices.Collect(func(yield func(int) bool) {
+		for i := 0; i < 50 && yield(i); i++ {
+		}
+	})), " ", ",")
+	for _, value := range []string{`1`, `1.0`, `"1"`, `[1,1,"é"]`, `[[1]]`, `"\u00e9"`, `true`, `"true"`, `null`, `{"a":1}`, many} {
+		object := fmt.Appendf(nil, `{"a":%s,"b":[{"a":%[1]s}]}`, value)
+		for _, queue := range []string{"indexed", "memory", "plain"} {
+			h.accepted(queue, vectord.NewTask{Payload: object})
+			_, err := h.s.Cancel(background, h.accepted(queue, vectord.NewTask{Payload: object, Metadata: object}))
+			h.must(err)
+		}
+		for _, field := range fields {
+			for _, wanted := range []string{`1`, `"1"`, `"é"`, `true`, `49`, `50`} {
+				var got [3]int
+				for i, queue := range []string{"indexed", "memory", "plain"} {
+					var err error
+					got[i], err = h.s.CountTasks(vectord.TaskScroll{Queue: queue, Filter: matching(t, field, wanted)})
+					h.must(err)
+				}
+				if got[0] != got[2] || got[1] != got[2] {
+					t.Errorf("after %s: %s is %s for %v tasks", value, field, wanted, got)
+				}
+			}
+		}
+	}
+}
