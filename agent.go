@@ -14,7 +14,7 @@ type AgentConfig struct {
 	Vectors         [][]float32       `json:"vectors,omitempty"`
 	Texts           []string          `json:"texts,omitempty"` // the server's model turns them into further vectors
 	Capabilities    []string          `json:"capabilities,omitempty"`
-	Capacity        int               `json:"capacity"`          // tasks that it can hold at a time; 0: 1
+	Capacity        int               `json:"capacity,omitzero"` // tasks that it can hold at a time; 0: 1
 	LeaseTTLSeconds int               `json:"lease_ttl_seconds"` // the agent is offline after so many seconds without a heartbeat; 0: 30
 	Transport       string            `json:"transport"`         // pull (default), exec, mcp_stdio or mcp_http; no effect
 	Labels          map[string]string `json:"labels,omitempty"`

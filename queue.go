@@ -200,13 +200,13 @@ type Backoff struct {
 // RateLimit allows Burst leases at once, and PerSecond on average. If PerSecond is 0, there is no
 // limit.
 type RateLimit struct {
-	PerSecond float64 `json:"per_second"`
+	PerSecond float64 `json:"per_second,omitzero"`
 	Burst     int     `json:"burst"`
 }
 
 // Fairness limits the leases of each fairness key.
 type Fairness struct {
-	MaxInFlightPerKey int       `json:"max_in_flight_per_key"` // 0: no limit
+	MaxInFlightPerKey int       `json:"max_in_flight_per_key,omitzero"` // 0: no limit
 	RateLimitPerKey   RateLimit `json:"rate_limit_per_key"`
 }
 

@@ -17,10 +17,12 @@ type Schedule struct {
 	// local time in TimeZone, an IANA time zone; empty: UTC.
 	Cron     string `json:"cron,omitempty"`
 	TimeZone string `json:"time_zone,omitempty"`
-	// EverySeconds is an interval. Runs are counted from Start; 0: the time at which the schedule
-	// is created.
-	EverySeconds int       `json:"every_seconds,omitempty"`
-	Start        Timestamp `json:"start,omitempty"`
+	// EverySeconds is an interval. With a TimeZone it must be whole days, and the runs keep their
+	// local time when clocks change.
+	EverySeconds int `json:"every_seconds,omitempty"`
+	// Start is the time before which there is no run, and from which an interval is counted; 0: the
+	// time at which the schedule is created.
+	Start Timestamp `json:"start,omitempty"`
 	// Missed says what happens to runs that were due while no server could submit them; empty:
 	// MissedLast.
 	Missed MissedRuns `json:"missed,omitempty"`
@@ -47,6 +49,9 @@ type ScheduleInfo struct {
 	NextRun  Timestamp    `json:"next_run,omitempty"` // 0: it is paused, or never due again
 	LastRun  *ScheduleRun `json:"last_run,omitempty"` // nil: there was none
 	Error    string       `json:"error,omitempty"`    // why the task of NextRun could not be submitted yet
+	// TimeZoneData is the version of the time zone data from which this node has computed NextRun;
+	// empty: the schedule has no time zone.
+	TimeZoneData string `json:"time_zone_data,omitempty"`
 }
 
 // ScheduleRun is a run of a schedule.
@@ -55,6 +60,9 @@ type ScheduleRun struct {
 	TaskID  *TaskID   `json:"task_id,omitempty"` // nil: it was skipped
 	Skipped string    `json:"skipped,omitempty"` // the reason
 }
+
+// WholeDays reports whether the interval is a number of days.
+func (s *Schedule) WholeDays() bool { return s.EverySeconds%(24*60*60) == 0 }
 
 // Check returns an error unless the schedule is valid. The error names the field and the value. It
 // does not parse Cron and TimeZone.
@@ -70,6 +78,9 @@ func (s *Schedule) Check() error {
 			return err
 		}
 	}
+	if s.TimeZone != "" && !s.WholeDays() {
+		return Errorf(KindUnprocessable, "time_zone: has no effect on every_seconds %d, only on whole days and on cron", s.EverySeconds)
+	}
 	if err := CheckText("cron", s.Cron, MaxCronBytes); err != nil {
 		return err
 	}
@@ -80,6 +91,9 @@ func (s *Schedule) Check() error {
 		return err
 	}
 	t := &s.Task
+	if t.OtherQueue != "" {
+		return Errorf(KindUnprocessable, "task.queue: set the queue of the schedule instead")
+	}
 	for _, field := range []struct {
 		name  string
 		given bool

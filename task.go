@@ -1,6 +1,7 @@
 package vectord
 
 import (
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -231,8 +232,11 @@ type NewTask struct {
 	// IdempotencyKey makes retries safe: a submission with the same key returns the first task.
 	IdempotencyKey string   `json:"idempotency_key,omitempty"`
 	DependsOn      []TaskID `json:"depends_on,omitempty"`
-	// Ref names the task within its request, so that other tasks for the same queue can depend on
-	// the task before it has an id. The server does not keep the Ref.
+	// OtherQueue sends a task of a submission to another queue than the submission names, so that a
+	// graph of tasks can span queues. It is empty for follow-up tasks, which are listed by queue.
+	OtherQueue string `json:"-"`
+	// Ref names the task within its request, so that other tasks of the request can depend on the
+	// task before it has an id. The server does not keep the Ref.
 	Ref           string   `json:"-"`
 	DependsOnRefs []string `json:"-"` // like DependsOn, for tasks of the same request
 	// RunOnDependencyFailure lets the task run even if one of DependsOn fails or is cancelled.
@@ -274,6 +278,11 @@ func (t *NewTask) Check() error {
 				return Errorf(KindUnprocessable, "depends_on[%d]: %s is no task id, or a duplicate", i, id)
 			}
 			seen[id] = true
+		}
+	}
+	if t.OtherQueue != "" {
+		if err := CheckName("queue", t.OtherQueue); err != nil {
+			return err
 		}
 	}
 	if t.Ref != "" {
@@ -357,21 +366,24 @@ func (t *NewTask) checkTimes() error {
 	return nil
 }
 
-// Related reports whether any task of a submission has a Ref or DependsOnRefs. The tasks of such a
-// submission are accepted together or not at all.
+// Related reports whether any task of a submission has a Ref, DependsOnRefs or an OtherQueue. The
+// tasks of such a submission are accepted together or not at all.
 func Related(tasks []NewTask) bool {
-	return slices.ContainsFunc(tasks, func(t NewTask) bool { return t.Ref != "" || len(t.DependsOnRefs) > 0 })
+	return slices.ContainsFunc(tasks, func(t NewTask) bool { return t.Ref+t.OtherQueue != "" || len(t.DependsOnRefs) > 0 })
 }
+
+// TaskPlace names a task of a submission in errors.
+func TaskPlace(i int) string { return fmt.Sprintf("tasks[%d]", i) }
 
 // ParentsFirst returns the indexes of the tasks of a submission. They are sorted so that each task
 // comes after the tasks to which its DependsOnRefs refer. It returns an error if there is no such
-// order. The error names the index of the task, the field and the value.
-func ParentsFirst(tasks []NewTask) ([]int, error) {
+// order. The error names the task by the function place, the field and the value.
+func ParentsFirst(tasks []NewTask, place func(int) string) ([]int, error) {
 	places := map[string]int{}
 	for i := range tasks {
 		ref := tasks[i].Ref
 		if _, ok := places[ref]; ok {
-			return nil, Errorf(KindUnprocessable, "[%d].ref: %q is the name of another task already", i, ref)
+			return nil, Errorf(KindUnprocessable, "%s.ref: %q is the name of another task already", place(i), ref)
 		}
 		if ref != "" {
 			places[ref] = i
@@ -388,9 +400,9 @@ func ParentsFirst(tasks []NewTask) ([]int, error) {
 			switch {
 			case !ok:
 				return Errorf(KindUnprocessable,
-					"[%d].depends_on: %.80q is neither the id of a task nor the ref of one in this request", i, ref)
+					"%s.depends_on: %.80q is neither the id of a task nor the ref of one in this request", place(i), ref)
 			case visits[parent] == entered:
-				return Errorf(KindUnprocessable, "[%d].depends_on: %q depends on this task, so neither could start", i, ref)
+				return Errorf(KindUnprocessable, "%s.depends_on: %q depends on this task, so neither could start", place(i), ref)
 			case visits[parent] == left:
 				continue
 			}
@@ -596,24 +608,42 @@ func (e *Effects) Check() error {
 			return Errorf(KindUnprocessable, "points: more than %d of them", MaxBatchPoints)
 		}
 	}
-	tasks := 0
+	count := 0
 	for _, queue := range slices.Sorted(maps.Keys(e.Tasks)) {
 		if err := CheckName("tasks", queue); err != nil {
 			return err
 		}
-		if tasks += len(e.Tasks[queue]); tasks > MaxTaskBatch {
+		if count += len(e.Tasks[queue]); count > MaxTaskBatch {
 			return Errorf(KindUnprocessable, "tasks: more than %d of them", MaxTaskBatch)
 		}
 		for i := range e.Tasks[queue] {
-			if err := e.Tasks[queue][i].Check(); err != nil {
+			t := &e.Tasks[queue][i]
+			if t.OtherQueue != "" {
+				return Errorf(KindUnprocessable, "tasks.%.80s[%d].queue: list the task under its queue instead", queue, i)
+			}
+			if err := t.Check(); err != nil {
 				return Errorf(KindOf(err), "tasks.%.80s[%d].%v", queue, i, err)
 			}
 		}
-		if _, err := ParentsFirst(e.Tasks[queue]); err != nil {
-			return Errorf(KindOf(err), "tasks.%.80s%v", queue, err)
+	}
+	if count == 0 {
+		return nil
+	}
+	_, err := ParentsFirst(e.FollowUps())
+	return err
+}
+
+// FollowUps returns the tasks in one list, sorted by queue, with their queues in OtherQueue. The
+// function place names a task of this list in errors.
+func (e *Effects) FollowUps() (tasks []NewTask, place func(int) string) {
+	var within []int
+	for _, queue := range slices.Sorted(maps.Keys(e.Tasks)) {
+		for i, t := range e.Tasks[queue] {
+			t.OtherQueue = queue
+			tasks, within = append(tasks, t), append(within, i)
 		}
 	}
-	return nil
+	return tasks, func(i int) string { return fmt.Sprintf("tasks.%.80s[%d]", tasks[i].OtherQueue, within[i]) }
 }
 
 // TaskCallKind is the kind of a TaskCall.
@@ -645,6 +675,19 @@ type MemoryEffects struct {
 	Dedup      *MemoryDedup
 }
 
+// From returns a copy of effects with memories. Memories that lack a source or an author get the
+// given ones.
+func (e *Effects) From(id TaskID, agent string) *Effects {
+	own, memories := *e, *e.Memories
+	memories.Memories = slices.Clone(memories.Memories)
+	for i := range memories.Memories {
+		m := &memories.Memories[i]
+		m.SourceTask, m.Author = cmp.Or(m.SourceTask, id.String()), cmp.Or(m.Author, agent)
+	}
+	own.Memories = &memories
+	return &own
+}
+
 // Empty reports whether there are no effects.
 func (e *Effects) Empty() bool { return len(e.Points)+len(e.Tasks) == 0 && e.Memories == nil }
 
@@ -671,10 +714,15 @@ type TaskScroll struct {
 	Agent  string       `json:"agent_id,omitempty"` // that holds the task or held it last; empty: any
 	Status []TaskStatus `json:"status,omitzero"`    // nil: any; empty: none
 	Type   string       `json:"type,omitempty"`     // empty: any
-	Tags   []string     `json:"tags,omitempty"`     // that the task must have
+	Tags   []string     `json:"tags,omitzero"`      // that the task must have
 	Filter *Filter      `json:"filter,omitempty"`   // tested on the task as JSON, so payload.user is a field of its payload; nil: any
 	After  TaskID       `json:"after,omitzero"`     // only tasks with lower ids, which are older; zero: all
 	Limit  int          `json:"limit,omitempty"`    // 1 to MaxTaskBatch; 0: DefaultTaskLimit
+}
+
+// SelectsStatus reports whether tasks with a status may be selected.
+func (s *TaskScroll) SelectsStatus(status TaskStatus) bool {
+	return s.Status == nil || slices.Contains(s.Status, status)
 }
 
 // DefaultTaskLimit is the size of a page of tasks for which no limit is given.

@@ -162,7 +162,7 @@ func TestParentsFirst(t *testing.T) {
 			}
 			list = append(list, n)
 		}
-		order, err := ParentsFirst(list)
+		order, err := ParentsFirst(list, TaskPlace)
 		if wantErr != "" {
 			if KindOf(err) != KindUnprocessable || !strings.Contains(err.Error(), wantErr) {
 				t.Errorf("%s: %v, want %s", tasks, err, wantErr)

@@ -56,6 +56,9 @@ func (c *TaskChange) Check() error {
 	if s := &c.Select; s.Queue+s.Agent+s.Type == "" && s.Status == nil && len(s.Tags) == 0 && s.Filter.Empty() {
 		return Errorf(KindUnprocessable, "select: is empty, name at least a queue or a status")
 	}
+	if c.Select.Tags != nil && len(c.Select.Tags) == 0 {
+		return Errorf(KindUnprocessable, "select.tags: is empty, which selects all; leave this out")
+	}
 	if c.Action == RedriveTasks && c.Select.Queue == "" {
 		return Errorf(KindUnprocessable, "select.queue: is needed to redrive tasks")
 	}

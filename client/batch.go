@@ -267,8 +267,8 @@ func (c *TCP) SubmitFunc(ctx context.Context, queue string, task *vectord.NewTas
 }
 
 func (c *TCP) submit(ctx context.Context, queue string, task *vectord.NewTask, to sink[vectord.Submitted], index int) error {
-	if task.Ref != "" || len(task.DependsOnRefs) > 0 { // the client may send related tasks in different batches
-		return vectord.Errorf(vectord.KindUnsupported, "tasks that refer to each other must be submitted over HTTP")
+	if task.Ref+task.OtherQueue != "" || len(task.DependsOnRefs) > 0 { // the client may send related tasks in different batches
+		return vectord.Errorf(vectord.KindUnsupported, "tasks that refer to each other or name another queue must be submitted over HTTP")
 	}
 	if err := c.take(ctx); err != nil {
 		return err

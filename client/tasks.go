@@ -56,6 +56,11 @@ func (c *Client) PutQueue(ctx context.Context, name string, config vectord.Queue
 	return c.change(ctx, http.MethodPut, queuePath(name, ""), config, nil)
 }
 
+// PauseQueue stops the leases of a queue, or allows them again. Its limits stay as they are.
+func (c *Client) PauseQueue(ctx context.Context, name string, paused bool) error {
+	return c.change(ctx, http.MethodPatch, queuePath(name, ""), map[string]bool{"paused": paused}, nil)
+}
+
 // Queue returns the current state of a queue.
 func (c *Client) Queue(ctx context.Context, name string) (queue vectord.QueueInfo, err error) {
 	err = c.get(ctx, queuePath(name, ""), &queue)
@@ -76,7 +81,7 @@ func (c *Client) DeleteQueue(ctx context.Context, name string, force bool) error
 
 // Submit submits up to vectord.MaxTaskBatch tasks and returns the result of each. It returns an
 // error if the whole request failed, for example because the queue was full. If one of the tasks
-// has a Ref, the server accepts either all tasks or none.
+// has a Ref or an OtherQueue, the server accepts either all tasks or none.
 //
 // If the connection breaks, it is unknown which tasks were accepted. Submit then sends all tasks
 // again under the same idempotency keys. Submit gives a new key to each task that has none.

@@ -42,7 +42,7 @@ const cleanupVersion = 7
 const reshardVersion = 7
 
 // From tokensVersion on, a collection stores how many tokens its models read.
-const tokensVersion = 7
+const tokensVersion = 8
 
 // TaskRulesVersion is the first version with the newest rules of the scheduler. When it is active,
 // all nodes support these rules.

@@ -2,12 +2,12 @@ package scheduler
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"sync/atomic"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/scheduler/affinity"
+	"github.com/vectord/vectord/scheduler/load"
 	"github.com/vectord/vectord/scheduler/ready"
 )
 
@@ -38,11 +38,9 @@ type agent struct {
 	draining atomic.Bool
 	waiting  atomic.Int64 // len(polls)
 
-	inFlight  atomic.Int64 // len(held)
-	latency   atomic.Uint64
-	lastSeen  atomic.Int64
-	completed atomic.Uint64
-	failed    atomic.Uint64
+	inFlight atomic.Int64 // len(held)
+	lastSeen atomic.Int64
+	meter    load.Meter
 }
 
 // traits are the settings of an agent that decide whether it suits a task.
@@ -51,11 +49,7 @@ type traits struct {
 	leaseTTL     int64 // milliseconds
 }
 
-const (
-	defaultLeaseTTL = 30 // seconds
-	// latencyWeight is the weight of the latest run time in the moving average.
-	latencyWeight = 0.2
-)
+const defaultLeaseTTL = 30 // seconds
 
 func (s *Scheduler) newAgent(id string) *agent {
 	s.nextAgent++
@@ -152,27 +146,6 @@ func (a *agent) letGo(t *task) {
 // free returns how many more tasks the agent can take.
 func (a *agent) free() int { return a.config.Capacity - len(a.held) - a.reserved }
 
-// count records the end of an attempt that took millis milliseconds.
-func (a *agent) count(status vectord.TaskStatus, millis int64) {
-	switch status {
-	case vectord.TaskCompleted:
-		a.completed.Add(1)
-	case vectord.TaskFailed:
-		a.failed.Add(1)
-		return // a quick failure says nothing about the agent's speed
-	default:
-		return
-	}
-	a.observe(float64(millis))
-}
-
-func (a *agent) observe(millis float64) {
-	if mean := math.Float64frombits(a.latency.Load()); mean > 0 {
-		millis = (1-latencyWeight)*mean + latencyWeight*millis
-	}
-	a.latency.Store(math.Float64bits(max(millis, 0.001))) // 0 means that nothing was observed
-}
-
 func (a *agent) status(now int64) vectord.AgentStatus {
 	switch {
 	case now-a.lastSeen.Load() > a.traits.Load().leaseTTL && a.waiting.Load() == 0:
@@ -186,13 +159,7 @@ func (a *agent) status(now int64) vectord.AgentStatus {
 // load returns how busy the agent is. reference is the run time, in milliseconds, with which the
 // agent's average run time is compared (see queue.reference).
 func (a *agent) load(reference float64) vectord.AgentLoad {
-	l := vectord.AgentLoad{LatencyMS: math.Float64frombits(a.latency.Load())}
-	l.TaskRatio = float64(int(a.inFlight.Load())+a.reserved) / float64(a.config.Capacity)
-	if reference > 0 {
-		l.LatencyRatio = min(l.LatencyMS/reference, 1)
-	}
-	l.Score = 0.7*l.TaskRatio + 0.3*l.LatencyRatio
-	return l
+	return a.meter.Load(int(a.inFlight.Load())+a.reserved, a.config.Capacity, reference)
 }
 
 // unsuited returns why the agent cannot get a task now, or "" if it can. It ignores the similarity

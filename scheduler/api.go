@@ -78,7 +78,7 @@ func (s *Scheduler) Submit(ctx context.Context, queue string, tasks []vectord.Ne
 	out := make([]vectord.Submitted, len(tasks))
 	var taken []vectord.Submitted
 	if len(c.Tasks) > 0 {
-		if taken, err = s.submit(ctx, format.CommandSubmit, c); err != nil {
+		if taken, err = s.submit(ctx, format.CommandSubmit, format.Graph{*c}); err != nil {
 			return nil, err
 		}
 	}
@@ -94,75 +94,67 @@ func (s *Scheduler) Submit(ctx context.Context, queue string, tasks []vectord.Ne
 
 // noteTruncated sets Truncated in the answers for accepted tasks, and returns the answers.
 func (s *Scheduler) noteTruncated(queue string, tasks []vectord.NewTask, out []vectord.Submitted) []vectord.Submitted {
-	size := 0
 	for i := range out {
-		if tasks[i].Text == "" || out[i].Err != nil || s.o.Truncates == nil {
-			continue
+		if t := &tasks[i]; t.Text != "" && out[i].Err == nil && s.o.Truncates != nil {
+			out[i].Truncated = s.o.Truncates(t.Text, s.sizeIn(cmp.Or(t.Queue, queue)))
 		}
-		if size == 0 {
-			size = s.sizeIn(queue)
-		}
-		out[i].Truncated = s.o.Truncates(tasks[i].Text, size)
 	}
 	return out
 }
 
 // submitRelated submits tasks that refer to each other: all of them or none.
 func (s *Scheduler) submitRelated(ctx context.Context, queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
-	c, err := s.prepareAll(ctx, queue, tasks, "tasks")
+	g, err := s.prepareGraph(ctx, queue, tasks, vectord.TaskPlace)
 	if err != nil {
 		return nil, err
 	}
-	answers, err := s.submit(ctx, format.CommandSubmitAll, c)
-	if err != nil {
+	kind, rules := format.CommandSubmitAll, uint64(batchRules)
+	if len(g) > 1 {
+		kind, rules = format.CommandSubmitGraph, graphRules
+	}
+	if err := s.follows(ctx, rules); err != nil {
 		return nil, err
 	}
-	out := make([]vectord.Submitted, len(tasks))
-	for i := range answers {
-		if err := answers[i].Err; err != nil {
-			return nil, fmt.Errorf("%w (tasks[%d])", err, c.Places[i])
-		}
-		out[c.Places[i]] = answers[i]
+	out, err := s.submit(ctx, kind, g)
+	format.AsRequested(g, out)
+	if i := slices.IndexFunc(out, func(o vectord.Submitted) bool { return o.Err != nil }); i >= 0 {
+		return nil, fmt.Errorf("%w (%s)", out[i].Err, vectord.TaskPlace(i))
 	}
-	return s.noteTruncated(queue, tasks, out), nil
+	return s.noteTruncated(queue, tasks, out), err
 }
 
-// prepareAll is like prepare, for tasks that are accepted together or not at all. In the returned
-// command, each task comes after the tasks to which it refers. The parameter field is the name of
-// the list of tasks in errors.
-func (s *Scheduler) prepareAll(ctx context.Context, queue string, tasks []vectord.NewTask, field string) (*format.Submit, error) {
-	order, err := vectord.ParentsFirst(tasks)
-	if err != nil {
-		return nil, vectord.Errorf(vectord.KindOf(err), "%s%v", field, err)
-	}
-	if vectord.Related(tasks) {
-		if err := s.follows(ctx, batchRules); err != nil {
-			return nil, err
-		}
-	}
-	sorted := make([]vectord.NewTask, len(tasks))
-	for i, place := range order {
-		sorted[i] = tasks[place]
-	}
-	c, refused, err := s.prepare(ctx, queue, sorted)
+// prepareGraph is like prepare, for tasks that are accepted together or not at all. The function
+// place names a task in errors.
+func (s *Scheduler) prepareGraph(ctx context.Context, queue string, tasks []vectord.NewTask, place func(int) string) (format.Graph, error) {
+	order, err := vectord.ParentsFirst(tasks, place)
 	if err != nil {
 		return nil, err
 	}
-	if i := slices.IndexFunc(refused, func(err error) bool { return err != nil }); i >= 0 {
-		return nil, fmt.Errorf("%w (%s[%d])", refused[i], field, order[i])
+	queues, places, sorted := make([]string, len(tasks)), map[string][]int{}, map[string][]vectord.NewTask{}
+	for _, i := range order {
+		name := cmp.Or(tasks[i].OtherQueue, queue)
+		queues[i], places[name], sorted[name] = name, append(places[name], i), append(sorted[name], tasks[i])
 	}
-	ids := map[string]vectord.TaskID{}
-	for i := range c.Tasks {
-		n := &c.Tasks[i].New
-		n.DependsOn = slices.Clone(n.DependsOn)
-		for _, ref := range n.DependsOnRefs {
-			n.DependsOn = append(n.DependsOn, ids[ref])
+	byQueue := map[string]*format.Submit{}
+	for _, name := range slices.Sorted(maps.Keys(sorted)) {
+		var refused []error
+		if byQueue[name], refused, err = s.prepare(ctx, name, sorted[name]); err != nil {
+			return nil, err
 		}
-		ids[n.Ref] = c.Tasks[i].ID
-		n.Ref, n.DependsOnRefs = "", nil
+		if i := slices.IndexFunc(refused, func(err error) bool { return err != nil }); i >= 0 {
+			return nil, fmt.Errorf("%w (%s)", refused[i], place(places[name][i]))
+		}
 	}
-	c.Places = order
-	return c, nil
+	g, across := format.Link(order, queues, byQueue)
+	switch {
+	case slices.ContainsFunc(g, func(c format.Submit) bool { return c.InMemory != g[0].InMemory }):
+		return nil, vectord.Errorf(vectord.KindInvalid, "tasks: their queues differ in durability")
+	case across:
+		err = s.follows(ctx, graphRules)
+	case slices.ContainsFunc(tasks, func(t vectord.NewTask) bool { return len(t.DependsOnRefs) > 0 }):
+		err = s.follows(ctx, batchRules)
+	}
+	return g, err
 }
 
 // refuseAll is called before any work is done for the tasks. It returns a refusal for each task if
@@ -195,23 +187,24 @@ func queueFull(queue string, waiting int) error {
 }
 
 // submit applies a command that submits tasks.
-func (s *Scheduler) submit(ctx context.Context, kind format.Kind, c *format.Submit) ([]vectord.Submitted, error) {
-	if c.InMemory {
-		var value any
-		var refusal, err error
+func (s *Scheduler) submit(ctx context.Context, kind format.Kind, g format.Graph) (_ []vectord.Submitted, err error) {
+	var value any
+	switch {
+	case g[0].InMemory:
 		s.inMemory(func(x *tx) {
-			if kind == format.CommandSubmitAll {
-				value, refusal, err = x.submitAll(c)
+			var refusal error
+			if kind == format.CommandSubmit {
+				value, refusal, err = x.submit(&g[0])
 			} else {
-				value, refusal, err = x.submit(c)
+				value, refusal, err = x.submitAll(g)
 			}
+			err = cmp.Or(err, refusal)
 		})
-		if err = cmp.Or(err, refusal); err != nil {
-			return nil, err
-		}
-		return value.([]vectord.Submitted), nil
+	case kind == format.CommandSubmitGraph:
+		value, err = s.propose(ctx, g.Append([]byte{byte(kind)}))
+	default:
+		value, err = s.propose(ctx, g[0].Append([]byte{byte(kind)}))
 	}
-	value, err := s.propose(ctx, c.Append([]byte{byte(kind)}))
 	if err != nil {
 		return nil, err
 	}
@@ -393,7 +386,7 @@ func (s *Scheduler) Call(ctx context.Context, calls []vectord.TaskCall) ([]vecto
 		}
 		for i, at := range volatilePlaces {
 			out[at] = answers[i]
-			asRequested(out[at].Tasks, volatile[i].Submits)
+			format.AsRequested(volatile[i].Submits, out[at].Tasks)
 		}
 	}
 	if len(durable) > 0 {
@@ -403,26 +396,11 @@ func (s *Scheduler) Call(ctx context.Context, calls []vectord.TaskCall) ([]vecto
 		}
 		for i, at := range places {
 			out[at] = value.([]vectord.CallOutcome)[i]
-			asRequested(out[at].Tasks, durable[i].Submits)
+			format.AsRequested(durable[i].Submits, out[at].Tasks)
 		}
 	}
 	s.outbox.Await(ctx, calls, out)
 	return out, nil
-}
-
-// asRequested puts the ids of a completion's tasks into the order of the request. The ids are
-// missing if the completion is a repeated one.
-func asRequested(ids []vectord.TaskID, submits []format.Submit) {
-	for i := range submits {
-		if len(ids) < len(submits[i].Places) {
-			return
-		}
-		sorted := slices.Clone(ids[:len(submits[i].Places)])
-		for j, place := range submits[i].Places {
-			ids[place] = sorted[j]
-		}
-		ids = ids[len(sorted):]
-	}
 }
 
 // callAlone applies a call with memories. Their scopes stay locked until the outcome is known, even
@@ -444,7 +422,7 @@ func (s *Scheduler) callAlone(ctx context.Context, c *format.Call) (vectord.Call
 			return vectord.CallOutcome{}, o.err
 		}
 		answer := o.value.([]vectord.CallOutcome)[0]
-		asRequested(answer.Tasks, c.Submits)
+		format.AsRequested(c.Submits, answer.Tasks)
 		if answer.Err == nil && !answer.Repeated {
 			answer.Memories = c.Writes.Memories
 		}
@@ -490,15 +468,9 @@ func (s *Scheduler) prepareEffects(ctx context.Context, c *vectord.TaskCall) (p 
 				"points cannot come with the completion of a task that is in memory only")
 		}
 	}
-	for _, queue := range slices.Sorted(maps.Keys(c.Effects.Tasks)) {
-		if err := vectord.CheckName("queue", queue); err != nil {
-			return p, err
-		}
-		submit, err := s.prepareAll(ctx, queue, c.Effects.Tasks[queue], "tasks."+queue)
-		if err != nil {
-			return p, err
-		}
-		p.Submits = append(p.Submits, *submit)
+	tasks, place := c.Effects.FollowUps()
+	if p.Submits, err = s.prepareGraph(ctx, "", tasks, place); err != nil {
+		return p, err
 	}
 	if len(c.Effects.Points) > 0 || c.Effects.Memories != nil { // last, because it may lock memory scopes
 		p.Writes, err = s.o.Points.PrepareWrites(ctx, s.sourced(&c.Effects, c.ID))
@@ -516,14 +488,7 @@ func (s *Scheduler) sourced(e *vectord.Effects, id vectord.TaskID) *vectord.Effe
 	if t, err := s.Task(id); err == nil { // otherwise the completion is refused later
 		agent = t.Agent
 	}
-	own, memories := *e, *e.Memories
-	memories.Memories = slices.Clone(memories.Memories)
-	for i := range memories.Memories {
-		m := &memories.Memories[i]
-		m.SourceTask, m.Author = cmp.Or(m.SourceTask, id.String()), cmp.Or(m.Author, agent)
-	}
-	own.Memories = &memories
-	return &own
+	return e.From(id, agent)
 }
 
 // change applies a command about one task and returns the task. A task that is only in memory is
@@ -639,7 +604,7 @@ func (s *Scheduler) redrive(ctx context.Context, queue string, ids []vectord.Tas
 }
 
 // RegisterAgent implements the server's Scheduler.
-func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config vectord.AgentConfig) error {
+func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config vectord.AgentConfig) (err error) {
 	if err := vectord.CheckName("agent_id", id); err != nil {
 		return err
 	}
@@ -649,32 +614,11 @@ func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config vectord
 	config.Capacity = cmp.Or(config.Capacity, 1)
 	config.LeaseTTLSeconds = cmp.Or(config.LeaseTTLSeconds, defaultLeaseTTL)
 	config.Transport = cmp.Or(config.Transport, "pull")
-	vectors := slices.Clone(config.Vectors)
-	if len(config.Texts) > 0 {
-		if s.o.Embed == nil {
-			return vectord.Errorf(vectord.KindInvalid, "texts: there is no model that makes vectors of them")
-		}
-		size := cmp.Or(affinity.SizeOf(config.Vectors), s.sizeIn(config.Queues...))
-		texts := affinity.Phrases(config.Texts, vectord.MaxAgentVectors-len(config.Vectors))
-		embedded, err := s.o.Embed(ctx, slices.Concat(texts...), size, false)
-		if err != nil {
-			return err
-		}
-		vague, err := s.o.Embed(ctx, affinity.VagueRequests, size, true)
-		if err != nil {
-			return err
-		}
-		vectors = append(vectors, affinity.Blend(texts, embedded, vague)...)
+	size := cmp.Or(affinity.SizeOf(config.Vectors), s.sizeIn(config.Queues...))
+	if config.Vectors, err = affinity.VectorsOf(ctx, &config, size, s.o.Embed); err != nil {
+		return err
 	}
-	for i := range vectors {
-		v, ok := affinity.Normalize(vectors[i])
-		if !ok {
-			return vectord.Errorf(vectord.KindUnprocessable, "vectors[%d]: has no direction", i)
-		}
-		vectors[i] = v
-	}
-	config.Vectors = vectors
-	_, err := s.propose(ctx, format.EncodeJSON(format.CommandPutAgent, format.PutAgent{ID: id, Config: config, Queue: vectord.DefaultQueueConfig()}))
+	_, err = s.propose(ctx, format.EncodeJSON(format.CommandPutAgent, format.PutAgent{ID: id, Config: config, Queue: vectord.DefaultQueueConfig()}))
 	return err
 }
 
@@ -736,7 +680,7 @@ func (s *Scheduler) HeartbeatAgent(id string, h vectord.AgentHeartbeat) (vectord
 	back := a.status(now) == vectord.AgentOffline
 	a.seen(now)
 	if h.LatencyMS > 0 {
-		a.observe(h.LatencyMS)
+		a.meter.Observe(h.LatencyMS)
 	}
 	if back {
 		for q := range s.queuesOf(a) {

@@ -74,7 +74,12 @@ func (x *tx) apply(kind format.Kind, body []byte) (value any, refusal, err error
 	case format.CommandSubmitAll:
 		c := format.ReadSubmit(r)
 		if err = r.End(); err == nil {
-			value, refusal, err = x.submitAll(&c)
+			value, refusal, err = x.submitAll(format.Graph{c})
+		}
+	case format.CommandSubmitGraph:
+		g := format.ReadGraph(r)
+		if err = r.End(); err == nil {
+			value, refusal, err = x.submitAll(g)
 		}
 	case format.CommandGrant:
 		g := format.ReadGrant(r)
@@ -273,7 +278,7 @@ func (x *tx) end(t *task, status vectord.TaskStatus, failure *vectord.TaskError)
 	}
 	if t.Status == vectord.TaskRunning {
 		if a := s.agents[t.Agent]; a != nil {
-			a.count(status, x.now-t.Started)
+			a.meter.Count(status, x.now-t.Started)
 			s.attempted(t, a, status, x.now-t.Started)
 		}
 		if status == vectord.TaskCompleted {
@@ -369,7 +374,7 @@ func (x *tx) fail(t *task, failure vectord.TaskError, final bool, pause int64) e
 		return x.end(t, vectord.TaskCancelled, &failure)
 	}
 	if a := x.s.agents[t.Agent]; a != nil {
-		a.count(vectord.TaskFailed, x.now-t.Started)
+		a.meter.Count(vectord.TaskFailed, x.now-t.Started)
 		x.s.attempted(t, a, vectord.TaskFailed, x.now-t.Started)
 	}
 	x.attemptEnded(t, vectord.AttemptFailed, &failure)
@@ -405,23 +410,36 @@ func (x *tx) submit(c *format.Submit) (value any, refusal, err error) {
 	return out, nil, nil
 }
 
-// submitAll adds all of the tasks to a queue, or none if one of them is refused. In that case, only
-// the refused task has an answer. Tasks can depend on earlier tasks of the same command.
-func (x *tx) submitAll(c *format.Submit) (value any, refusal, err error) {
-	config, refusal, err := x.configFor(c)
-	if refusal != nil || err != nil {
-		return nil, refusal, err
+// submitAll adds all of the tasks to their queues, or none if one of them is refused. In that case,
+// only the refused task has an answer. Tasks can depend on earlier tasks of the same command.
+func (x *tx) submitAll(g format.Graph) (value any, refusal, err error) {
+	var out []vectord.Submitted
+	earlier, refused := newChecked(), false
+	for i := range g {
+		config, refusal, err := x.configFor(&g[i])
+		if refusal != nil || err != nil {
+			return nil, refusal, err
+		}
+		answers := make([]vectord.Submitted, len(g[i].Tasks))
+		if !refused {
+			at, refusal, err := x.checkTasks(&g[i], config, false, earlier)
+			if err != nil {
+				return nil, nil, err
+			}
+			if refused = refusal != nil; refused {
+				answers[at].Err = refusal
+			}
+		}
+		out = append(out, answers...)
 	}
-	at, refusal, err := x.checkTasks(c, config, false)
-	if err != nil {
-		return nil, nil, err
+	for i, at := 0, 0; i < len(g) && !refused; i++ {
+		answers, refusal, err := x.submitChecked(&g[i])
+		if refusal != nil || err != nil {
+			return nil, refusal, err
+		}
+		at += copy(out[at:], answers)
 	}
-	if refusal != nil {
-		out := make([]vectord.Submitted, len(c.Tasks))
-		out[at].Err = refusal
-		return out, nil, nil
-	}
-	return x.submitChecked(c)
+	return out, nil, nil
 }
 
 // submitChecked adds tasks that checkTasks has accepted. If a task is refused nevertheless, which
@@ -852,6 +870,7 @@ func (x *tx) checkFollowUps(t *task, c *format.Call) (refusal, err error) {
 }
 
 func (x *tx) checkSubmits(c *format.Call) (refusal, err error) {
+	earlier := newChecked()
 	for i := range c.Submits {
 		config, refusal, err := x.configFor(&c.Submits[i])
 		switch {
@@ -863,25 +882,40 @@ func (x *tx) checkSubmits(c *format.Call) (refusal, err error) {
 		case refusal != nil:
 			return refusal, nil
 		}
-		if _, refusal, err := x.checkTasks(&c.Submits[i], config, true); refusal != nil || err != nil {
+		if _, refusal, err := x.checkTasks(&c.Submits[i], config, true, earlier); refusal != nil || err != nil {
 			return refusal, err
 		}
 	}
 	return nil, nil
 }
 
+// checked is what checkTasks knows about the earlier tasks of a command.
+type checked struct {
+	ids    map[vectord.TaskID]vectord.TaskID // the ids that they will have
+	queues map[string]*checkedQueue
+}
+
+type checkedQueue struct {
+	size int // of their vectors
+	keys map[[16]byte]*format.Submission
+	room map[bool]int // how many of them will be delayed, and how many not
+}
+
+func newChecked() checked {
+	return checked{map[vectord.TaskID]vectord.TaskID{}, map[string]*checkedQueue{}}
+}
+
 // checkTasks checks tasks that will be submitted together, before any of them takes effect. The
 // result at is the index of the refused task. A task of the command may repeat an earlier
 // submission. Later tasks that depend on it then depend on the task of that submission instead.
-func (x *tx) checkTasks(c *format.Submit, config vectord.QueueConfig, followUps bool) (at int, refusal, err error) {
+func (x *tx) checkTasks(c *format.Submit, config vectord.QueueConfig, followUps bool, before checked) (at int, refusal, err error) {
 	q := x.s.queues[c.Queue]
 	if q == nil {
 		q = &queue{name: c.Queue, config: config}
 	}
-	sizes := 0
-	keys := map[[16]byte]*format.Submission{}
-	ids := map[vectord.TaskID]vectord.TaskID{} // the tasks so far, and the ids that they will have
-	room := map[bool]int{}                     // how many of them will be delayed, and how many not
+	own := cmp.Or(before.queues[c.Queue], &checkedQueue{keys: map[[16]byte]*format.Submission{}, room: map[bool]int{}})
+	before.queues[c.Queue] = own
+	keys, ids, room := own.keys, before.ids, own.room
 	for at := range c.Tasks {
 		t := &c.Tasks[at]
 		first := keys[t.Key]
@@ -906,11 +940,11 @@ func (x *tx) checkTasks(c *format.Submit, config vectord.QueueConfig, followUps 
 			ids[t.ID] = ids[first.ID]
 		}
 		if n := len(t.New.Vector); n > 0 {
-			if sizes != 0 && n != sizes {
+			if own.size != 0 && n != own.size {
 				return at, vectord.Refuse(vectord.KindInvalid, vectord.CodeDimensionMismatch,
-					"tasks: vectors of %d and of %d components for queue %q", sizes, n, q.name), nil
+					"tasks: vectors of %d and of %d components for queue %q", own.size, n, q.name), nil
 			}
-			sizes = n
+			own.size = n
 		}
 		pending := at
 		if !followUps {
@@ -925,7 +959,7 @@ func (x *tx) checkTasks(c *format.Submit, config vectord.QueueConfig, followUps 
 		if refusal != nil {
 			return at, refusal, nil
 		}
-		if _, _, refusal, err := x.dependencies(q, outside(t, ids)); refusal != nil || err != nil {
+		if _, _, refusal, err := x.dependencies(q, t.Outside(ids)); refusal != nil || err != nil {
 			return at, refusal, err
 		}
 		if refusal := x.s.states.Check(t.New.StateRefs, x.now); refusal != nil {
@@ -933,27 +967,6 @@ func (x *tx) checkTasks(c *format.Submit, config vectord.QueueConfig, followUps 
 		}
 	}
 	return 0, nil, nil
-}
-
-// outside returns a task without its dependencies on tasks that the same command will submit. The
-// map ids contains the earlier tasks of the command. Its keys are their ids in the command, and its
-// values are the ids that they will have. The two differ if a task repeats an earlier submission.
-// In that case, outside also replaces the id in t.New.DependsOn.
-func outside(t *format.Submission, ids map[vectord.TaskID]vectord.TaskID) *vectord.NewTask {
-	n, changed := t.New, false
-	n.DependsOn = nil
-	for i, parent := range t.New.DependsOn {
-		if id, ok := ids[parent]; ok && id != parent {
-			t.New.DependsOn[i], changed = id, true
-		}
-		if id := t.New.DependsOn[i]; ids[id] != id {
-			n.DependsOn = append(n.DependsOn, id)
-		}
-	}
-	if changed {
-		t.Body = format.AppendBody(nil, &t.New)
-	}
-	return &n
 }
 
 // fingerprintOf returns a hash that tells a repeated completion from a different one.

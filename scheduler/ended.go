@@ -152,7 +152,7 @@ func (f *search) plan(q *queue) listing.Plan {
 
 // admits reports whether a task in memory may be selected. It does not test the filter.
 func (f *search) admits(t *task) bool {
-	return selects(f.TaskScroll, t) && (f.Filter.Empty() || f.plan(t.queue).Admits(t.terms))
+	return t.selectedBy(f.TaskScroll) && (f.Filter.Empty() || f.plan(t.queue).Admits(t.terms))
 }
 
 // stored is a list of ended tasks that a search reads.
@@ -167,7 +167,7 @@ type stored struct {
 func (f *search) lists() (lists []stored) {
 	for _, q := range f.queues {
 		for status := vectord.TaskCompleted; status <= vectord.TaskCancelled; status++ {
-			if !q.durable() || q.counts[status] == 0 || !selectsStatus(f.TaskScroll, status) {
+			if !q.durable() || q.counts[status] == 0 || !f.SelectsStatus(status) {
 				continue
 			}
 			for _, l := range f.plan(q).Lists(listing.List{Queue: q.id, Status: status, Headers: f.s.rules < indexRules}) {

@@ -114,3 +114,68 @@ func BenchmarkParents(b *testing.B) {
 		})
 	}
 }
+
+// TestGraphAcrossQueues submits a chain that goes from one queue to another and back, as a request
+// and with a completion.
+func TestGraphAcrossQueues(t *testing.T) {
+	for _, durability := range durabilities {
+		h := newHarness(t)
+		for _, queue := range []string{"p", "q"} {
+			h.queue(queue, func(c *vectord.QueueConfig) { c.Durability, c.MaxDepth, c.MaxOverflow = durability, 2, 0 })
+		}
+		h.agent("a", 9, "p", "q")
+		last := vectord.NewTask{Type: "last", DependsOnRefs: []string{"middle"}}
+		middle := vectord.NewTask{Type: "middle", Ref: "middle", DependsOnRefs: []string{"first"}}
+		first := vectord.NewTask{Type: "first", Ref: "first"}
+		graph := []vectord.NewTask{last, middle, first, last}
+		graph[1].OtherQueue = "p"
+		_, err := h.s.Submit(background, "q", graph)
+		if n, _ := h.s.CountTasks(vectord.TaskScroll{}); n != 0 || vectord.CodeOf(err) != vectord.CodeQueueFull || !strings.HasSuffix(err.Error(), "(tasks[3])") {
+			t.Fatalf("%s: %d tasks of a graph that does not fit: %v", durability, n, err)
+		}
+		graph = graph[:3]
+		for i := range graph {
+			graph[i].IdempotencyKey = fmt.Sprint(i)
+		}
+		_, err = h.s.Submit(background, "q", graph[1:])
+		h.must(err)
+		out, err := h.s.Submit(background, "q", graph) // repeats two of the tasks
+		h.must(err)
+		ids := []vectord.TaskID{out[2].TaskID, out[1].TaskID, out[0].TaskID}
+		for i := range 6 {
+			leased := h.lease("a", 9)
+			if len(leased) != 1 || leased[0].ID != ids[i] || len(leased[0].Parents) != min(i%3, 1) || (leased[0].Queue == "p") != (i%3 == 1) {
+				t.Fatalf("%s: step %d: leased %+v", durability, i, leased)
+			}
+			c := vectord.TaskCall{Kind: vectord.CallComplete, ID: ids[i], LeaseID: leased[0].LeaseID}
+			if i == 2 {
+				c.Effects.Tasks = map[string][]vectord.NewTask{"p": {middle}, "q": {last, first}}
+			}
+			done := h.call(c)
+			h.must(done.Err)
+			if i == 2 {
+				ids = append(ids, done.Tasks[2], done.Tasks[0], done.Tasks[1])
+			}
+		}
+		other := h.replay()
+		sameRows(t, h.rows(), other.rows())
+		other.close()
+		h.close()
+	}
+}
+
+// TestPaused pauses a queue, which keeps its limit.
+func TestPaused(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.agent("a", 9, "q")
+	_, err := h.s.Submit(background, "q", make([]vectord.NewTask, 5))
+	h.must(err)
+	for i, want := range []int{0, 3} {
+		h.queue("q", func(c *vectord.QueueConfig) { c.MaxInFlight, c.Paused = 3, i == 0 })
+		h.reopen()
+		if leased := h.lease("a", 9); len(leased) != want {
+			t.Errorf("%d tasks are leased, want %d", len(leased), want)
+		}
+	}
+}

@@ -142,7 +142,7 @@ func (s *Scheduler) scroll(c *vectord.TaskScroll, looks int, fn func(*task) (mor
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		t, err := s.find(id)
-		if t == nil || err != nil || !selects(c, t) {
+		if t == nil || err != nil || !t.selectedBy(c) {
 			return true, err
 		}
 		if !c.Filter.Empty() {
@@ -170,19 +170,6 @@ func (s *Scheduler) scroll(c *vectord.TaskScroll, looks int, fn func(*task) (mor
 		}
 	}
 	return nil, nil
-}
-
-// selects reports whether c selects a task. It ignores the filter of c.
-func selects(c *vectord.TaskScroll, t *task) bool {
-	return (c.Queue == "" || t.queue.name == c.Queue) &&
-		(c.Agent == "" || t.Agent == c.Agent) &&
-		(c.Type == "" || t.new.Type == c.Type) &&
-		selectsStatus(c, t.Status) &&
-		!slices.ContainsFunc(c.Tags, func(tag string) bool { return !slices.Contains(t.new.Tags, tag) })
-}
-
-func selectsStatus(c *vectord.TaskScroll, status vectord.TaskStatus) bool {
-	return c.Status == nil || slices.Contains(c.Status, status)
 }
 
 // candidates yields at least the selected tasks, the newest first. Tasks that have not ended are
@@ -220,29 +207,7 @@ func (s *Scheduler) EndedSince(ctx context.Context, queue string, since vectord.
 	if q == nil {
 		return nil, false, noQueue(queue)
 	}
-	keepEarliest := func() {
-		slices.SortFunc(found, func(a, b vectord.EndedTask) int {
-			return cmp.Or(cmp.Compare(a.At, b.At), bytes.Compare(a.ID[:], b.ID[:]))
-		})
-		if len(found) > limit {
-			found, more = found[:limit], true
-		}
-	}
-	for status := vectord.TaskCompleted; status <= vectord.TaskCancelled; status++ {
-		err := listing.List{Queue: q.id, Status: status}.Scan(s.store.Reader, listing.Newest, func(e listing.Entry) (bool, error) {
-			if t := (vectord.EndedTask{ID: e.ID, At: vectord.Timestamp(e.Ended)}); t.At >= since && !skip(t) {
-				if found = append(found, t); len(found) > 2*limit {
-					keepEarliest()
-				}
-			}
-			return true, ctx.Err()
-		})
-		if err != nil {
-			return nil, false, err
-		}
-	}
-	keepEarliest()
-	return found, more, nil
+	return listing.EndedSince(ctx, s.store.Reader, q.id, since, limit, skip)
 }
 
 // inMemoryBefore returns the selected tasks in memory whose ids are lower than the parameter
@@ -322,7 +287,7 @@ func (s *Scheduler) CountTasks(c vectord.TaskScroll) (n int, err error) {
 	if byQueue, err := s.count(&c); !errors.Is(err, errInexact) {
 		for _, counts := range byQueue {
 			for status, tasks := range counts {
-				if selectsStatus(&c, vectord.TaskStatus(status)) {
+				if c.SelectsStatus(vectord.TaskStatus(status)) {
 					n += tasks
 				}
 			}
@@ -449,8 +414,8 @@ func (s *Scheduler) publicAgent(a *agent) vectord.Agent {
 		Status:      a.status(s.now()),
 		InFlight:    int(a.inFlight.Load()),
 		Load:        a.load(reference),
-		Completed:   a.completed.Load(),
-		Failed:      a.failed.Load(),
+		Completed:   a.meter.Completed.Load(),
+		Failed:      a.meter.Failed.Load(),
 		LastSeen:    vectord.Timestamp(a.lastSeen.Load())}
 }
 

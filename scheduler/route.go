@@ -9,6 +9,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/scheduler/affinity"
+	"github.com/vectord/vectord/scheduler/load"
 	"github.com/vectord/vectord/scheduler/ready"
 )
 
@@ -235,25 +236,12 @@ func (t *task) nextLook(now int64) (at int64) {
 // better reports whether a task should go to agent a rather than to agent b. Both agents must be
 // eligible.
 func (q *queue) better(a, b similar) bool {
-	r := &q.config.Routing
-	loadA, loadB := a.Agent.load(q.reference()).Score, b.Agent.load(q.reference()).Score
+	of := func(s similar) load.Candidate {
+		return load.Candidate{Similarity: s.Similarity, Score: s.Agent.load(q.reference()).Score, Turn: s.Agent.turn}
+	}
 	idle := cmp.Or(cmp.Compare(a.Agent.idleAt, b.Agent.idleAt), cmp.Compare(a.Agent.turn, b.Agent.turn),
 		cmp.Compare(a.Agent.number, b.Agent.number))
-	var order int
-	switch r.Policy {
-	case vectord.RoundRobin:
-		order = cmp.Compare(a.Agent.turn, b.Agent.turn)
-	case vectord.Nearest:
-		order = cmp.Or(cmp.Compare(b.Similarity, a.Similarity), cmp.Compare(loadA, loadB))
-	case vectord.Weighted:
-		score := func(s similar, load float64) float64 { return r.Weight*s.Similarity + (1-r.Weight)*(1-load) }
-		order = cmp.Compare(score(b, loadB), score(a, loadA))
-	case vectord.LeastLoaded:
-		order = cmp.Compare(loadA, loadB)
-	default:
-		order = cmp.Or(cmp.Compare(loadA, loadB), cmp.Compare(b.Similarity, a.Similarity))
-	}
-	return cmp.Or(order, idle) < 0
+	return cmp.Or(load.Compare(&q.config.Routing, of(a), of(b)), idle) < 0
 }
 
 // explain returns why a task goes to the chosen agent, or why no agent gets it now if chosen is

@@ -38,6 +38,7 @@ import (
 // there is CommandIndex. A purge keeps the tasks on which unfinished tasks depend, and can remove
 // agents. A redrive skips a task that would have failed because of a dependency. A queue can be
 // paused without losing its max_in_flight. Fingerprints of submissions depend on values, not bytes.
+// A graph of tasks can span queues, and there is CommandSubmitGraph.
 const newestRules = 4
 
 // indexRules are the first rules that index ended tasks.
@@ -72,6 +73,9 @@ const pauseRules = 4
 
 // valueRules are the first rules by which all leaders compute fingerprints from values.
 const valueRules = 4
+
+// graphRules are the first rules by which a task can refer to one for another queue.
+const graphRules = 4
 
 // follows returns an error unless all replicas follow the given rules.
 func (s *Scheduler) follows(ctx context.Context, rules uint64) error {

@@ -53,7 +53,7 @@ func TestPurgeOfRedriven(t *testing.T) {
 	id := h.accepted("q", vectord.NewTask{})
 	h.lease("a", 1)
 	h.must(h.s.EndLeases(background, "a", "died"))
-	h.pass(60_000)
+	h.pass(59_000)
 	late := format.EncodeJSON(format.CommandPurge, format.Purge{Tasks: []vectord.TaskID{id}})
 	if n, err := h.s.Redrive(background, "q", []vectord.TaskID{}); n != 0 || err != nil {
 		t.Fatalf("redriven without ids: %d, %v", n, err)

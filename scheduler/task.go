@@ -63,6 +63,15 @@ func (t *task) constrained() bool {
 // prefers reports whether some agents should get the task rather than others.
 func (t *task) prefers() bool { return t.Preferred != "" || len(t.failedBy) > 0 }
 
+// selectedBy reports whether c selects the task. It ignores the filter of c.
+func (t *task) selectedBy(c *vectord.TaskScroll) bool {
+	return (c.Queue == "" || t.queue.name == c.Queue) &&
+		(c.Agent == "" || t.Agent == c.Agent) &&
+		(c.Type == "" || t.new.Type == c.Type) &&
+		c.SelectsStatus(t.Status) &&
+		!slices.ContainsFunc(c.Tags, func(tag string) bool { return !slices.Contains(t.new.Tags, tag) })
+}
+
 // due returns when a timer of the task fires next, 0 for never.
 func (t *task) due() int64 {
 	due := int64(t.new.Deadline)

@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/vectord/vectord"
@@ -43,6 +44,8 @@ type Keeper struct {
 	store Store
 	tasks Tasks
 	log   *slog.Logger
+
+	zoneData atomic.Pointer[string] // see recurrence.ZoneData
 
 	mu  sync.Mutex // guards all
 	all map[string]*schedule
@@ -75,7 +78,11 @@ const keyPrefix = "\x00schedule/"
 
 // NewKeeper returns a Keeper without schedules. The store must pass its documents to Follow before
 // Start is called.
-func NewKeeper(log *slog.Logger) *Keeper { return &Keeper{log: log, all: map[string]*schedule{}} }
+func NewKeeper(log *slog.Logger) *Keeper {
+	k := &Keeper{log: log, all: map[string]*schedule{}}
+	k.zoneData.Store(new(recurrence.ZoneData()))
+	return k
+}
 
 // Start gives the Keeper the scheduler. It must be called before all other methods except Follow.
 func (k *Keeper) Start(store Store, tasks Tasks) { k.store, k.tasks = store, tasks }
@@ -105,24 +112,32 @@ func (k *Keeper) Follow(key string, version uint64, value []byte) {
 
 func load(name string, version uint64, value []byte) (*schedule, error) {
 	s := &schedule{name: name, version: version}
-	err := json.Unmarshal(value, &s.document)
-	if err == nil {
-		s.times, err = timesOf(&s.Schedule)
-	}
-	if err != nil {
+	if err := json.Unmarshal(value, &s.document); err != nil {
 		return nil, err
 	}
-	if !s.Schedule.Paused {
-		s.next = s.times.Next(s.After.Time())
+	if err := s.plan(); err != nil {
+		return nil, err
 	}
 	return s, nil
+}
+
+// plan sets s.times and s.next.
+func (s *schedule) plan() (err error) {
+	if s.times, err = timesOf(&s.Schedule); err == nil && !s.Schedule.Paused {
+		s.next = s.times.Next(max(s.After, s.Schedule.Start-1).Time())
+	}
+	return err
 }
 
 func timesOf(s *vectord.Schedule) (times, error) {
 	if s.Cron != "" {
 		return recurrence.ParseCron(s.Cron, s.TimeZone)
 	}
-	return recurrence.Every{Start: s.Start.Time(), Interval: time.Duration(s.EverySeconds) * time.Second}, nil
+	every := recurrence.Every{Start: s.Start.Time(), Interval: time.Duration(s.EverySeconds) * time.Second}
+	if s.TimeZone != "" && s.WholeDays() {
+		return recurrence.EveryDays(every, s.TimeZone)
+	}
+	return every, nil
 }
 
 func (k *Keeper) get(name string) *schedule {
@@ -138,8 +153,11 @@ func (k *Keeper) sorted() []*schedule {
 	return slices.SortedFunc(maps.Values(k.all), func(a, b *schedule) int { return strings.Compare(a.name, b.name) })
 }
 
-func (s *schedule) info() vectord.ScheduleInfo {
+func (k *Keeper) info(s *schedule) vectord.ScheduleInfo {
 	info := vectord.ScheduleInfo{Name: s.name, Version: s.version, Schedule: s.Schedule, LastRun: s.Last, Error: s.Error}
+	if s.Schedule.TimeZone != "" {
+		info.TimeZoneData = *k.zoneData.Load()
+	}
 	if !s.next.IsZero() {
 		info.NextRun = vectord.Timestamp(s.next.UnixMilli())
 	}
@@ -195,7 +213,7 @@ func (k *Keeper) put(ctx context.Context, name string, s vectord.Schedule, ifVer
 	if err != nil {
 		return vectord.ScheduleInfo{}, err
 	}
-	return written.info(), nil
+	return k.info(written), nil
 }
 
 // sameTimes reports whether two schedules have the same runs.
@@ -223,7 +241,7 @@ func (k *Keeper) Delete(ctx context.Context, name string, ifVersion *uint64) (ex
 // Info returns a schedule, or an error with CodeScheduleNotFound.
 func (k *Keeper) Info(name string) (vectord.ScheduleInfo, error) {
 	if s := k.get(name); s != nil {
-		return s.info(), nil
+		return k.info(s), nil
 	}
 	return vectord.ScheduleInfo{}, vectord.Refuse(vectord.KindNotFound, vectord.CodeScheduleNotFound, "there is no schedule %q", name)
 }
@@ -232,7 +250,7 @@ func (k *Keeper) Info(name string) (vectord.ScheduleInfo, error) {
 func (k *Keeper) Infos() []vectord.ScheduleInfo {
 	infos := []vectord.ScheduleInfo{}
 	for _, s := range k.sorted() {
-		infos = append(infos, s.info())
+		infos = append(infos, k.info(s))
 	}
 	return infos
 }
@@ -240,6 +258,9 @@ func (k *Keeper) Infos() []vectord.ScheduleInfo {
 const (
 	// checkInterval is how often the leader looks for runs that are due.
 	checkInterval = time.Second
+
+	// zonesInterval is how often each node looks whether the time zone data was updated.
+	zonesInterval = time.Minute
 
 	// checksMax is how many schedules submit their tasks at the same time. They share the writes of
 	// the log.
@@ -254,11 +275,16 @@ const (
 func (k *Keeper) Run(ctx context.Context, leading func() bool) {
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
+	zonesChecked := time.Now()
 	for {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
 			return
+		}
+		if time.Since(zonesChecked) >= zonesInterval {
+			zonesChecked = time.Now()
+			k.followZones(recurrence.ZoneData())
 		}
 		var checks sync.WaitGroup
 		places := make(chan struct{}, checksMax)
@@ -276,6 +302,24 @@ func (k *Keeper) Run(ctx context.Context, leading func() bool) {
 			})
 		}
 		checks.Wait()
+	}
+}
+
+// followZones computes the next runs again if the time zone data has changed.
+func (k *Keeper) followZones(data string) {
+	if *k.zoneData.Swap(&data) == data {
+		return
+	}
+	for _, old := range k.sorted() {
+		s := &schedule{document: old.document, name: old.name, version: old.version}
+		if s.plan() != nil {
+			continue // its zone is gone from the data, so it keeps the old rules
+		}
+		k.mu.Lock()
+		if k.all[s.name] == old {
+			k.all[s.name] = s
+		}
+		k.mu.Unlock()
 	}
 }
 

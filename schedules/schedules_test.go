@@ -335,6 +335,8 @@ func TestRefusedSchedules(t *testing.T) {
 	f("exactly one", func(s *vectord.Schedule) { s.EverySeconds = 5 })
 	f("exactly one", func(s *vectord.Schedule) { s.Cron = "" })
 	f("every_seconds", func(s *vectord.Schedule) { s.Cron, s.EverySeconds = "", -1 })
+	f("time_zone: has no effect", func(s *vectord.Schedule) { s.Cron, s.EverySeconds, s.TimeZone = "", 60, "Asia/Tokyo" })
+	f("time_zone", func(s *vectord.Schedule) { s.Cron, s.EverySeconds, s.TimeZone = "", 86_400, "Mars" })
 	f("has 6 fields, expected 5", func(s *vectord.Schedule) { s.Cron = "0 0 12 * * *" })
 	f("time_zone", func(s *vectord.Schedule) { s.TimeZone = "Mars" })
 	f("missed", func(s *vectord.Schedule) { s.Missed = "some" })
@@ -356,4 +358,37 @@ func TestManyMissedRuns(t *testing.T) {
 	if !slices.Equal([]time.Time{s.next}, []time.Time{start.Add(time.Second)}) {
 		t.Errorf("next is %s", s.next)
 	}
+}
+
+// TestStartAndZone computes the first runs of schedules that begin in the future. Berlin's clocks
+// skip from 02:00 to 03:00 on 29 March 2026.
+func TestStartAndZone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes := newMemory(1)
+		k := nodes[0]
+		start := vectord.Timestamp(time.Date(2026, 3, 28, 1, 30, 0, 0, time.UTC).UnixMilli())
+		f := func(s vectord.Schedule, want ...string) {
+			t.Helper()
+			s.Queue, s.Start = "q", start
+			info, err := k.Put(t.Context(), "s", s, nil)
+			if err != nil || (info.TimeZoneData == "") != (s.TimeZone == "") {
+				t.Fatalf("%+v, %v", info, err)
+			}
+			at := info.NextRun.Time()
+			for _, want := range want {
+				if got := at.UTC().Format("06-01-02 15:04"); got != want {
+					t.Errorf("%+v: a run at %s, want %s", s, got, want)
+				}
+				at = k.get("s").times.Next(at)
+			}
+		}
+		f(vectord.Schedule{Cron: "30 1 * * *"}, "26-03-28 01:30", "26-03-29 01:30")
+		f(vectord.Schedule{EverySeconds: 86_400, TimeZone: "Europe/Berlin"}, "26-03-28 01:30", "26-03-29 01:00", "26-03-30 00:30")
+
+		k.get("s").next = start.Time().Add(time.Hour) // as if by outdated rules
+		k.followZones("newer")
+		if info, err := k.Info("s"); err != nil || info.NextRun != start || info.TimeZoneData != "newer" {
+			t.Errorf("with new time zone data: %+v, %v", info, err)
+		}
+	})
 }

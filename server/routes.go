@@ -220,12 +220,12 @@ var taskRoutes = []route{
 
 	{"GET", "/agents", permissionRead, scopeQueues, scheduled((*Server).listAgents)},
 	{"GET", "/agents/{agent}", permissionRead, scopeQueues, scheduled(ofAgent((*Server).getAgent))},
-	{"PUT", "/agents/{agent}", permissionMaintain, scopeQueues, scheduled(ofAgent(alsoTakes(rest.ReadOwn[vectord.AgentConfig], (*Server).putAgent)))},
+	{"PUT", "/agents/{agent}", permissionMaintain, scopeQueues, scheduled(ofAgent(alsoTakes(rest.ReadAgent, (*Server).putAgent)))},
 	{"DELETE", "/agents/{agent}", permissionMaintain, scopeQueues, scheduled(ofAgent(removeAgent))},
 	{"POST", "/agents/{agent}/heartbeat", permissionWrite, scopeQueues, scheduled(ofAgent(alsoTakes(optional(rest.ReadOwn[vectord.AgentHeartbeat]), (*Server).heartbeatAgent)))},
 	{"POST", "/agents/{agent}/drain", permissionMaintain, scopeQueues, scheduled(ofAgent(drainAgent))},
 	{"POST", "/agents/{agent}/resume", permissionMaintain, scopeQueues, scheduled(ofAgent(resumeAgent))},
-	{"POST", "/route", permissionRead, scopeTeam, scheduled(takes(rest.ReadOwn[vectord.RouteRequest], (*Server).routeTask))},
+	{"POST", "/route", permissionRead, scopeTeam, scheduled(takes(rest.ReadRoute, (*Server).routeTask))},
 
 	{"GET", "/states", permissionRead, scopeTeam, scheduled((*Server).listStates)},
 	{"POST", "/states/read", permissionRead, scopeTeam, scheduled(takes(rest.ReadOwn[rest.StateKeys], (*Server).readStates))},

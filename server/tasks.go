@@ -99,9 +99,14 @@ func (s *Server) getQueue(r *request, name string) error {
 }
 
 // putQueue creates or reconfigures a queue. Settings that the body does not contain get their
-// defaults.
+// defaults. But a paused queue stays paused, because many programs declare their queues at each
+// start.
 func (s *Server) putQueue(r *request, name string) error {
-	return s.configureQueue(r, name, vectord.DefaultQueueConfig())
+	base := vectord.DefaultQueueConfig()
+	if info, err := r.tasks.Queue(name); err == nil { // otherwise the queue is new, or PutQueue fails too
+		base.Paused = info.Config.Paused
+	}
+	return s.configureQueue(r, name, base)
 }
 
 // patchQueue changes the settings that the body contains. If two patches run at the same time, one

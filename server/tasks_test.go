@@ -64,20 +64,20 @@ func TestRoutesOfQueues(t *testing.T) {
 	h.refusedAs(404, vectord.CodeQueueNotFound, "GET", "/queues/q", "")
 	h.refusedAs(404, vectord.CodeQueueNotFound, "PATCH", "/queues/q", "{}")
 	h.ok("PUT", "/queues/q", "", "true")
-	if f.queues["q"] != vectord.DefaultQueueConfig() {
+	if !reflect.DeepEqual(f.queues["q"], vectord.DefaultQueueConfig()) {
 		t.Errorf("the defaults are %+v", f.queues["q"])
 	}
 	h.ok("PATCH", "/queues/q", `{"max_depth":7,"backoff":{"factor":3,"jitter":null},"routing":null}`, "true")
 	h.refusedAs(400, vectord.CodeUnknownField, "PATCH", "/queues/q", `{"max_depth":8,"backoff":{"factors":3}}`)
 	want := vectord.DefaultQueueConfig()
 	want.MaxDepth, want.Backoff.Factor = 7, 3
-	if f.queues["q"] != want {
+	if !reflect.DeepEqual(f.queues["q"], want) {
 		t.Errorf("after PATCH %+v", f.queues["q"])
 	}
 	h.ok("PUT", "/queues/q", `{"max_in_flight":1,"routing":{"policy":"weighted"}}`, "true")
 	want = vectord.DefaultQueueConfig()
 	want.MaxInFlight, want.Routing.Policy = 1, vectord.Weighted
-	if f.queues["q"] != want {
+	if !reflect.DeepEqual(f.queues["q"], want) {
 		t.Errorf("after PUT %+v", f.queues["q"])
 	}
 	h.refused(422, "PUT", "/queues/q", `{"lease_seconds":0}`,

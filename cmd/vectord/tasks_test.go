@@ -80,8 +80,10 @@ func TestOperators(t *testing.T) {
 
 	f(exitOK, "^paused\n$", "queues", "pause", "desk")
 	f(exitOK, "desk .* paused\n$", "queues", "list")
-	f(exitOK, "", "queues", "resume", "desk", "--max-in-flight", "3")
-	f(exitOK, "--max-in-flight 3", "queues", "pause", "desk")
+	must(c.Call(ctx, "PUT", "/queues/desk", []byte(`{"max_in_flight": 3}`), nil))
+	f(exitOK, "desk .* paused\n$", "queues", "list")
+	f(exitOK, "^resumed\n$", "queues", "resume", "desk")
+	f(exitOK, `"max_in_flight":3,"fairness"`, "queues", "show", "desk", "--json")
 	f(exitOK, "^drained\n$", "agents", "drain", "ann", "--wait")
 	f(exitOK, "ann +draining", "agents", "list")
 

@@ -94,6 +94,9 @@ func (o *ownQueues) checkNew(queue string, tasks []vectord.NewTask) error {
 		return err
 	}
 	for i := range tasks {
+		if err := o.check(token.QueueSubmit, cmp.Or(tasks[i].OtherQueue, queue)); err != nil {
+			return err
+		}
 		for _, id := range tasks[i].DependsOn {
 			if _, err := o.task(token.QueueRead, id); err != nil {
 				return fmt.Errorf("depends_on: %w", err)

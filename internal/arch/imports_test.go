@@ -45,6 +45,7 @@ var rules = []rule{
 	{pkg: "webhooks", imports: []string{"."}},
 	{pkg: "scheduler/format", imports: []string{".", "internal/binary", "internal/crosslog"}},
 	{pkg: "scheduler/limits", imports: []string{"."}},
+	{pkg: "scheduler/load", imports: []string{"."}},
 	{pkg: "scheduler/median"},
 	{pkg: "scheduler/metrics", imports: []string{"."}},
 	{pkg: "scheduler/events", imports: []string{"."}},

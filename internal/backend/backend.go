@@ -159,7 +159,7 @@ type Scheduler interface {
 // often.
 type TaskCaller interface {
 	// Submit creates the queue if it does not exist. It embeds the tasks' texts. If one of the tasks
-	// has a Ref, Submit accepts all of them or returns an error.
+	// has a Ref or an OtherQueue, Submit accepts all of them or returns an error.
 	Submit(ctx context.Context, queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error)
 	// Lease waits until a task is available, but at most as long as the request says. If ctx ends
 	// before that, it returns no tasks and no error.

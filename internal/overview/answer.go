@@ -114,7 +114,7 @@ type Queue struct {
 
 // queueOf summarizes a queue.
 func queueOf(q *vectord.QueueInfo) Queue {
-	return Queue{Name: q.Name, Counts: q.Counts, Agents: q.Agents, OldestMS: q.OldestMS, Paused: q.Config.MaxInFlight == 0}
+	return Queue{Name: q.Name, Counts: q.Counts, Agents: q.Agents, OldestMS: q.OldestMS, Paused: q.Config.Halted()}
 }
 
 // Usage says how much of its machine a node uses.

@@ -212,7 +212,7 @@ func (w *warnings) addQueue(q *vectord.QueueInfo) {
 	}
 	switch n := counts[vectord.TaskQueued]; {
 	case n == 0:
-	case q.Config.MaxInFlight == 0:
+	case q.Config.Halted():
 		w.add(LevelWarning, path, "Queue %q is paused, and has %s in line.", q.Name, tasks(n))
 	case q.Agents == 0:
 		w.add(LevelWarning, "/agents", "No agent works for queue %q, which has %s in line.", q.Name, tasks(n))

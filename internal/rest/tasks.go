@@ -18,6 +18,8 @@ type newTaskJSON struct {
 	vectord.NewTask
 	Priority            *priorityJSON `json:"priority,omitempty"`
 	Metadata            payloadJSON   `json:"metadata,omitempty"`
+	Queue               narrowingName `json:"queue,omitempty"`
+	AgentID             narrowingName `json:"agent_id,omitempty"`
 	Ref                 string        `json:"ref,omitempty"`
 	DependsOn           []string      `json:"depends_on,omitempty"` // ids, and refs of tasks in the same body
 	OnDependencyFailure failureJSON   `json:"on_dependency_failure,omitempty"`
@@ -25,7 +27,7 @@ type newTaskJSON struct {
 
 func (t *newTaskJSON) task() (vectord.NewTask, error) {
 	out := t.NewTask
-	out.Ref = t.Ref
+	out.Ref, out.OtherQueue, out.AgentID = t.Ref, string(t.Queue), string(t.AgentID)
 	for _, parent := range t.DependsOn {
 		if id, err := vectord.ParseTaskID(parent); err == nil {
 			out.DependsOn = append(out.DependsOn, id)
@@ -40,7 +42,7 @@ func (t *newTaskJSON) task() (vectord.NewTask, error) {
 
 func newTaskOf(t vectord.NewTask) newTaskJSON {
 	out := newTaskJSON{NewTask: t, Priority: (*priorityJSON)(t.Priority), Metadata: payloadJSON(t.Metadata)}
-	out.Ref = t.Ref
+	out.Ref, out.Queue, out.AgentID = t.Ref, narrowingName(t.OtherQueue), narrowingName(t.AgentID)
 	for _, id := range t.DependsOn {
 		out.DependsOn = append(out.DependsOn, id.String())
 	}
@@ -141,10 +143,8 @@ func checkTasks(tasks []vectord.NewTask) error {
 			return vectord.Errorf(vectord.KindOf(err), "tasks[%d].%v", i, err)
 		}
 	}
-	if _, err := vectord.ParentsFirst(tasks); err != nil {
-		return vectord.Errorf(vectord.KindOf(err), "tasks%v", err)
-	}
-	return nil
+	_, err := vectord.ParentsFirst(tasks, vectord.TaskPlace)
+	return err
 }
 
 // Refusal says in an answer why something was refused.
@@ -293,17 +293,67 @@ func (s *selectingName) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	return nil
 }
 
+// narrowingName is an optional name that narrows what a request does. It must not be empty, for the
+// same reason as a selectingName.
+type narrowingName string
+
+func (n *narrowingName) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	null := d.PeekKind() == 'n'
+	if err := jsonv2.UnmarshalDecode(d, (*string)(n)); err != nil || null || *n != "" {
+		return err
+	}
+	return vectord.Errorf(vectord.KindUnprocessable, "is empty; give a name, or leave this out")
+}
+
+// ReadRoute reads the body of POST /route.
+func ReadRoute(body []byte) (vectord.RouteRequest, error) {
+	var b struct {
+		vectord.RouteRequest
+		AgentID narrowingName `json:"agent_id"`
+	}
+	err := decodeOwn(body, &b)
+	b.RouteRequest.AgentID = string(b.AgentID)
+	return b.RouteRequest, cmp.Or(err, b.Check())
+}
+
+// ReadAgent reads the body of PUT /agents/{agent}.
+func ReadAgent(body []byte) (vectord.AgentConfig, error) {
+	var b struct {
+		vectord.AgentConfig
+		Capacity *int `json:"capacity"`
+	}
+	err := decodeOwn(body, &b)
+	if err == nil {
+		b.AgentConfig.Capacity, err = notZero("capacity", b.Capacity)
+	}
+	return b.AgentConfig, cmp.Or(err, b.Check())
+}
+
+// notZero returns an optional limit, or 0 if it is absent. It refuses a limit of 0, which must not
+// allow more than a limit of 1.
+func notZero[T int | float64](field string, limit *T) (T, error) {
+	if limit == nil {
+		return 0, nil
+	}
+	if *limit == 0 {
+		return 0, OutOfRange(field, 0, "greater than 0, or left out")
+	}
+	return *limit, nil
+}
+
 // ReadLease reads the body of POST /tasks/lease.
 func ReadLease(body []byte) (vectord.LeaseRequest, error) {
 	var b struct {
 		vectord.LeaseRequest
-		Queue selectingName `json:"queue"`
+		Queue    selectingName `json:"queue"`
+		MaxTasks *int          `json:"max_tasks"`
 	}
-	if err := decodeOwn(body, &b); err != nil {
-		return b.LeaseRequest, err
+	err := decodeOwn(body, &b)
+	if err == nil {
+		b.LeaseRequest.MaxTasks, err = notZero("max_tasks", b.MaxTasks)
 	}
 	b.LeaseRequest.Queue = string(b.Queue)
-	return b.LeaseRequest, b.LeaseRequest.Check()
+	return b.LeaseRequest, cmp.Or(err, b.Check())
 }
 
 // name returns the name, or "" if the field is absent.
@@ -390,12 +440,35 @@ var keepOnNull = jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(func(d *jsonte
 	return errors.ErrUnsupported
 }))
 
-// ReadQueueConfig overwrites the fields of c that the body contains.
+// ReadQueueConfig overwrites the fields of c that the body contains. A body that resumes a queue
+// also lifts a max_in_flight of 0, unless it sets that too.
 func ReadQueueConfig(c vectord.QueueConfig, body []byte) (vectord.QueueConfig, error) {
+	c.IndexFields = slices.Clone(c.IndexFields) // the decoder reuses the memory
 	if err := decode(body, &c, jsonv2.RejectUnknownMembers(true), keepOnNull); err != nil {
 		return c, err
 	}
-	return c, c.Check()
+	type rate struct {
+		PerSecond *float64 `json:"per_second"`
+	}
+	var given struct {
+		Paused      *bool `json:"paused"`
+		MaxInFlight *int  `json:"max_in_flight"`
+		Rate        rate  `json:"rate_limit"`
+		Fairness    struct {
+			MaxInFlight *int `json:"max_in_flight_per_key"`
+			Rate        rate `json:"rate_limit_per_key"`
+		} `json:"fairness"`
+	}
+	if err := decode(body, &given); err != nil {
+		return c, err
+	}
+	if given.Paused != nil && !c.Paused && given.MaxInFlight == nil && c.MaxInFlight == 0 {
+		c.MaxInFlight = vectord.MaxQueueTasks
+	}
+	_, rateErr := notZero("rate_limit.per_second", given.Rate.PerSecond)
+	_, keyErr := notZero("fairness.max_in_flight_per_key", given.Fairness.MaxInFlight)
+	_, keyRateErr := notZero("fairness.rate_limit_per_key.per_second", given.Fairness.Rate.PerSecond)
+	return c, cmp.Or(rateErr, keyErr, keyRateErr, c.Check())
 }
 
 // These types are lists in answers.

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/vectord/vectord"
@@ -122,7 +123,7 @@ func FuzzDecodeQueueConfig(f *testing.F) {
 }
 
 func FuzzDecodeAgent(f *testing.F) {
-	fuzzChecked(f, ReadOwn[vectord.AgentConfig], `{"queues":["q"],"vectors":[[1,0]],"texts":["a"],"capabilities":["gpu"],"capacity":2,"transport":"exec","labels":{"zone":"x"}}`)
+	fuzzChecked(f, ReadAgent, `{"queues":["q"],"vectors":[[1,0]],"texts":["a"],"capabilities":["gpu"],"capacity":2,"transport":"exec","labels":{"zone":"x"}}`)
 }
 
 func FuzzDecodeAgentHeartbeat(f *testing.F) {
@@ -131,5 +132,40 @@ func FuzzDecodeAgentHeartbeat(f *testing.F) {
 }
 
 func FuzzDecodeRoute(f *testing.F) {
-	fuzzChecked(f, ReadOwn[vectord.RouteRequest], `{"queue":"q","vector":[1,0],"tags":["x"],"agent_id":"a","limit":5}`)
+	fuzzChecked(f, ReadRoute, `{"queue":"q","vector":[1,0],"tags":["x"],"agent_id":"a","limit":5}`)
+}
+
+// TestEmptyRestrictions sends values that look like the strictest restriction. None of them may be
+// taken for no restriction.
+func TestEmptyRestrictions(t *testing.T) {
+	f := func(field string) func(any, error) {
+		return func(_ any, err error) {
+			t.Helper()
+			if vectord.KindOf(err) != vectord.KindUnprocessable || !strings.Contains(err.Error(), field) {
+				t.Errorf("%s: got error %v", field, err)
+			}
+		}
+	}
+	c := vectord.DefaultQueueConfig()
+	f("rate_limit.per_second")(ReadQueueConfig(c, []byte(`{"rate_limit":{"per_second":0}}`)))
+	f("max_in_flight_per_key")(ReadQueueConfig(c, []byte(`{"fairness":{"max_in_flight_per_key":0}}`)))
+	f("rate_limit_per_key.per_second")(ReadQueueConfig(c, []byte(`{"fairness":{"rate_limit_per_key":{"per_second":0}}}`)))
+	f("agent_id")(ReadSubmission([]byte(`{"agent_id":""}`)))
+	f("agent_id")(ReadSubmission([]byte(`{"tasks":[{"agent_id":""}]}`)))
+	f("queue")(ReadSubmission([]byte(`{"tasks":[{"queue":""}]}`)))
+	f("agent_id")(ReadRoute([]byte(`{"queue":"q","agent_id":""}`)))
+	f("capacity")(ReadAgent([]byte(`{"queues":["q"],"capacity":0}`)))
+	f("max_tasks")(ReadLease([]byte(`{"agent_id":"a","max_tasks":0}`)))
+	f("select.tags")(ReadTaskChange([]byte(`{"select":{"queue":"q","tags":[]},"action":"cancel"}`)))
+}
+
+// TestResumeWithoutLeases resumes a queue that was stopped by its max_in_flight.
+func TestResumeWithoutLeases(t *testing.T) {
+	c := vectord.DefaultQueueConfig()
+	c.MaxInFlight = 0
+	for body, halted := range map[string]bool{`{"paused":false}`: false, `{"paused":false,"max_in_flight":0}`: true, `{}`: true} {
+		if got, err := ReadQueueConfig(c, []byte(body)); err != nil || got.Halted() != halted {
+			t.Errorf("%s: %+v, %v", body, got, err)
+		}
+	}
 }

@@ -345,7 +345,7 @@ func CallOf(c *vectord.TaskCall) (out Call, err error) {
 		for name, tasks := range c.Effects.Tasks {
 			out.Tasks = msgp.AppendArrayHeader(msgp.AppendString(out.Tasks, name), uint32(len(tasks)))
 			for i := range tasks {
-				if tasks[i].Ref != "" || len(tasks[i].DependsOnRefs) > 0 {
+				if tasks[i].Ref+tasks[i].OtherQueue != "" || len(tasks[i].DependsOnRefs) > 0 {
 					return out, vectord.Errorf(vectord.KindUnsupported, "tasks.%s[%d]: tasks with a ref must be submitted over HTTP", name, i)
 				}
 				t := NewTaskOf(&tasks[i])

@@ -44,6 +44,7 @@ const (
 	CommandChangeTasks Kind = 21
 	CommandWriteStates Kind = 22
 	CommandIndex       Kind = 23 // first kind of rules 4
+	CommandSubmitGraph Kind = 24
 )
 
 // completeWithIntents replaces CallComplete in a command if the completion has intents. Older nodes
@@ -67,7 +68,7 @@ type Submit struct {
 	Tasks  []Submission
 
 	// These fields are not part of the encoded command.
-	Places   []int // index of each task in the client's request; nil: the same order
+	Places   []int // index of each task in the client's request; only set in a Graph
 	InMemory bool  // whether the queue keeps its tasks in memory only, as far as the proposer knows
 }
 
@@ -162,7 +163,7 @@ func ReadGrant(r *binary.Reader) (g Grant) {
 type Call struct {
 	vectord.TaskCall
 	Writes  crosslog.EffectWrites // without Memories and Release, which stay with the proposer
-	Submits []Submit              // follow-up tasks
+	Submits Graph                 // follow-up tasks
 }
 
 // AppendCalls appends a command with the calls.
@@ -180,10 +181,7 @@ func AppendCalls(dst []byte, calls []Call) []byte {
 		switch c.Kind {
 		case vectord.CallComplete:
 			dst = binary.AppendBytes(binary.AppendBytes(dst, c.Result), c.Writes.Own)
-			dst = binary.AppendUvarint(dst, len(c.Submits))
-			for j := range c.Submits {
-				dst = c.Submits[j].Append(dst)
-			}
+			dst = c.Submits.Append(dst)
 			if len(c.Writes.Intents) > 0 {
 				dst = appendIntents(dst, c.Writes.Intents)
 			}
@@ -212,10 +210,7 @@ func ReadCalls(r *binary.Reader) []Call {
 		switch c.Kind {
 		case vectord.CallComplete, completeWithIntents:
 			c.Result, c.Writes.Own = r.Bytes(), r.Bytes()
-			c.Submits = make([]Submit, r.Count(3))
-			for j := range c.Submits {
-				c.Submits[j] = ReadSubmit(r)
-			}
+			c.Submits = ReadGraph(r)
 			if c.Kind == completeWithIntents {
 				c.Kind, c.Writes.Intents = vectord.CallComplete, readIntents(r)
 			}
@@ -609,8 +604,8 @@ type QueueRow struct {
 	Name   string              `json:"name"`
 	Size   int                 `json:"vector_size"`
 	Config vectord.QueueConfig `json:"config"`
-	// Unindexed is the key in TableEnded from which on the tasks may be missing in TableTerm; nil: none
-	// is missing.
+	// Unindexed is the key in TableEnded from which on the tasks may be missing in TableTerm; nil:
+	// none is missing.
 	Unindexed []byte `json:"unindexed,omitempty"`
 }
 

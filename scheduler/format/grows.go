@@ -16,7 +16,7 @@ const smallCommandBytes = 64 << 10
 func Grows(command []byte) bool {
 	r := &binary.Reader{Rest: command[1:]}
 	switch Kind(command[0]) {
-	case CommandSubmit, CommandSubmitAll:
+	case CommandSubmit, CommandSubmitAll, CommandSubmitGraph:
 		return true
 	case CommandPutState:
 		return !strings.HasPrefix(r.String(), reservedPrefix)

@@ -7,6 +7,8 @@ package listing
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"encoding/binary"
 	"iter"
 	"slices"
@@ -227,4 +229,34 @@ func Body(r storage.Reader, id vectord.TaskID) (n vectord.NewTask, err error) {
 		return n, err
 	}
 	return format.DecodeBody(row)
+}
+
+// EndedSince returns the earliest tasks of a queue that ended from a time on, and for which the
+// function skip returns false. The result more reports whether there are more than limit.
+func EndedSince(ctx context.Context, r storage.Reader, queue uint32, since vectord.Timestamp, limit int,
+	skip func(vectord.EndedTask) bool) (found []vectord.EndedTask, more bool, err error) {
+
+	keepEarliest := func() {
+		slices.SortFunc(found, func(a, b vectord.EndedTask) int {
+			return cmp.Or(cmp.Compare(a.At, b.At), bytes.Compare(a.ID[:], b.ID[:]))
+		})
+		if len(found) > limit {
+			found, more = found[:limit], true
+		}
+	}
+	for status := vectord.TaskCompleted; status <= vectord.TaskCancelled; status++ {
+		err := List{Queue: queue, Status: status}.Scan(r, Newest, func(e Entry) (bool, error) {
+			if t := (vectord.EndedTask{ID: e.ID, At: vectord.Timestamp(e.Ended)}); t.At >= since && !skip(t) {
+				if found = append(found, t); len(found) > 2*limit {
+					keepEarliest()
+				}
+			}
+			return true, ctx.Err()
+		})
+		if err != nil {
+			return nil, false, err
+		}
+	}
+	keepEarliest()
+	return found, more, nil
 }

@@ -21,9 +21,9 @@ import (
 	"github.com/vectord/vectord"
 )
 
-// Cron is a cron expression with a time zone. Any number of goroutines may use it.
+// Cron has runs that follow the clock of a time zone. Any goroutine may use it.
 type Cron struct {
-	spec      *cron.SpecSchedule
+	spec      interface{ Next(time.Time) time.Time } // works with clock readings as if they were UTC
 	zone      *time.Location
 	everyHour bool
 }
@@ -60,12 +60,9 @@ func ParseCron(expression, zone string) (*Cron, error) {
 	if !ok {
 		return nil, vectord.Errorf(vectord.KindUnprocessable, "cron: %.80q is no list of times", expression)
 	}
-	if zone == "Local" { // a cluster has no local time
-		return nil, vectord.Errorf(vectord.KindUnprocessable, "time_zone: %q is not an IANA time zone", zone)
-	}
-	location, err := time.LoadLocation(zone)
+	location, err := loadZone(zone)
 	if err != nil {
-		return nil, vectord.Errorf(vectord.KindUnprocessable, "time_zone: %.80q is not an IANA time zone, such as Europe/Berlin", zone)
+		return nil, err
 	}
 	spec.Location = time.UTC // spec.Next gets clock readings as if they were UTC
 	const allHours = 1<<24 - 1
@@ -73,6 +70,30 @@ func ParseCron(expression, zone string) (*Cron, error) {
 	if c.Next(time.Unix(0, 0)).IsZero() {
 		return nil, vectord.Errorf(vectord.KindUnprocessable, "cron: %.80q is never due", expression)
 	}
+	return c, nil
+}
+
+func loadZone(zone string) (*time.Location, error) {
+	if zone == "Local" { // a cluster has no local time
+		return nil, vectord.Errorf(vectord.KindUnprocessable, "time_zone: %q is not an IANA time zone", zone)
+	}
+	location, err := time.LoadLocation(zone)
+	if err != nil {
+		return nil, vectord.Errorf(vectord.KindUnprocessable, "time_zone: %.80q is not an IANA time zone, such as Europe/Berlin", zone)
+	}
+	return location, nil
+}
+
+// EveryDays is like Every for an interval of whole days, but keeps the time of day that the clock
+// of a time zone shows at the start.
+func EveryDays(e Every, zone string) (*Cron, error) {
+	location, err := loadZone(zone)
+	if err != nil {
+		return nil, err
+	}
+	c := &Cron{zone: location}
+	p := c.periodOf(e.Start)
+	c.spec = Every{p.clock(e.Start), e.Interval}
 	return c, nil
 }
 
@@ -132,7 +153,7 @@ func (c *Cron) nextOnce(after time.Time) time.Time {
 	if !p.start.IsZero() {
 		before := c.periodOf(p.start.Add(-time.Second))
 		if shown := before.clock(p.start); reading.Before(shown) {
-			reading = shown.Add(-time.Second) // skip the readings that the clock repeats
+			reading = shown.Add(-time.Nanosecond) // skip the readings that the clock repeats
 		}
 	}
 	next := c.spec.Next(reading)

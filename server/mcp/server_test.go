@@ -550,6 +550,16 @@ func TestStates(t *testing.T) {
 	if code := h.call("put_state", `{"key":"plan/a","value":2,"if_version":0}`, nil); code != "version_conflict" {
 		t.Errorf("overwritten: %q", code)
 	}
+	for tool, arguments := range map[string]string{
+		"put_state":      `{"key":"plan/a","value":2,"if_version":null}`,
+		"delete_state":   `{"key":"plan/a","if_version":null}`,
+		"submit_task":    `{"queue":"q","agent_id":""}`,
+		"register_agent": `{"agent_id":"a","queues":["q"],"capacity":0}`,
+	} {
+		if code := h.call(tool, arguments, nil); code != "bad_request" {
+			t.Errorf("%s with an empty restriction: %q", tool, code)
+		}
+	}
 	h.ok("put_state", fmt.Sprintf(`{"key":"plan/a","value":{"step":2},"if_version":%d}`, state.Version), nil)
 	if h.ok("get_state", `{"key":"plan/a"}`, &state); string(state.Value) != `{"step":2}` {
 		t.Errorf("state: %s", state.Value)

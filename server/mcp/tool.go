@@ -126,6 +126,11 @@ func decodeArguments(text json.RawMessage, schema *jsonschema.Resolved, in any) 
 	if err := schema.Validate(value); err != nil {
 		return vectord.Errorf(vectord.KindInvalid, "%s", cmp.Or(mismatch("", value, schema.Schema()), err.Error()))
 	}
+	for _, name := range [...]string{"agent_id", "capacity", "max_tasks"} {
+		if arguments, _ := value.(map[string]any); arguments[name] == "" || arguments[name] == 0.0 {
+			return vectord.Errorf(vectord.KindUnprocessable, "%s: is empty or 0, which would not restrict anything", name)
+		}
+	}
 	if err := json.Unmarshal(text, in); err != nil {
 		if vectord.KindOf(err) == vectord.KindInternal {
 			err = vectord.Errorf(vectord.KindInvalid, "arguments: %v", err)
@@ -137,7 +142,8 @@ func decodeArguments(text json.RawMessage, schema *jsonschema.Resolved, in any) 
 
 // withoutNulls removes arguments that are null. Some models send all arguments of a tool, and null
 // for unneeded ones. Null stays where any JSON is a value. It also stays as the scope of memories,
-// where it is an error (see scope.Selector).
+// where it is an error (see scope.Selector), and as if_version, which must not silently lose
+// its effect.
 func withoutNulls(text json.RawMessage, schema *jsonschema.Schema) json.RawMessage {
 	var arguments map[string]json.RawMessage
 	if json.Unmarshal(text, &arguments) != nil {
@@ -146,7 +152,7 @@ func withoutNulls(text json.RawMessage, schema *jsonschema.Schema) json.RawMessa
 	given := len(arguments)
 	maps.DeleteFunc(arguments, func(name string, value json.RawMessage) bool {
 		p := schema.Properties[name]
-		return string(value) == "null" && name != "scope" && p != nil && (p.Type != "" || p.Types != nil)
+		return string(value) == "null" && name != "scope" && name != "if_version" && p != nil && (p.Type != "" || p.Types != nil)
 	})
 	if len(arguments) == given {
 		return text

@@ -66,7 +66,7 @@ both('acting on queues and agents', async (t, device) => {
     await go(page, 'queues/desk');
     await page.getByRole('button', {name: 'Pause'}).click();
     await page.getByText('The queue is paused.').waitFor();
-    assert.equal((await call(server, 'GET', '/queues/desk')).config.max_in_flight, 0);
+    assert.equal((await call(server, 'GET', '/queues/desk')).config.paused, true);
     await page.getByRole('button', {name: 'Continue'}).click();
     await page.getByText('The queue is paused.').waitFor({state: 'hidden'});
 

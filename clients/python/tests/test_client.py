@@ -109,7 +109,7 @@ def test_queues_and_agents(client: vectord.Client, queue: str) -> None:
     config = client.queues.get(queue).config
     assert (config.lease_seconds, config.max_attempts) == (7, 2)
     client.queues.pause(queue)
-    assert client.queues.get(queue).config.max_in_flight == 0
+    assert client.queues.get(queue).config.paused
     client.queues.resume(queue)
     assert queue in [one.name for one in client.queues.list()]
     worker = vectord.Worker(queue, name=queue, tags=["go"])

@@ -1,8 +1,6 @@
 import type {Agent, Queue, QueueSettings} from './schema.js';
 import {pathOf, type Transport} from './transport.js';
 
-const noLimit = 10_000_000; // tasks at the same time, the server's default
-
 /** The queues of the server. `client.queues` is one. */
 export class Queues {
     /** @internal */
@@ -35,12 +33,12 @@ export class Queues {
 
     /** Hands out no more tasks of a queue. Running tasks go on. */
     async pause(name: string): Promise<void> {
-        await this.change(name, {maxInFlight: 0});
+        await this.change(name, {paused: true});
     }
 
-    /** Hands out the tasks of a paused queue again, at most `maxInFlight` at the same time. */
-    async resume(name: string, {maxInFlight = noLimit} = {}): Promise<void> {
-        await this.change(name, {maxInFlight});
+    /** Hands out the tasks of a paused queue again. */
+    async resume(name: string): Promise<void> {
+        await this.change(name, {paused: false});
     }
 }
 

@@ -67,7 +67,7 @@ export interface RunningTask {
     /**
      * Submits a task together with the result of this one: both are stored, or neither.
      *
-     * `dependsOn` of a later one can name the `ref` of an earlier one in the same queue.
+     * `dependsOn` of a later one can name the `ref` of an earlier one.
      */
     submit(queue: string, payload?: unknown, options?: TaskOptions & {ref?: string}): void;
     /**

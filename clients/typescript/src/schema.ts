@@ -126,6 +126,8 @@ export type WireTask = {
     timeoutSeconds?: number;
     maxAttempts?: number;
     idempotencyKey?: string;
+    /** Another queue than that of the path. Then all tasks of the request are accepted or none. Not in completions and schedules. */
+    queue?: string;
     /** Name of the task within its request, for depends_on of the others. If a task has one, all tasks of the request are accepted or none. */
     ref?: string;
     /** Ids of tasks, and refs of tasks in the same request. */
@@ -180,16 +182,18 @@ export type QueueSettings = {
     /** Waiting time that raises the priority by one step. 0: never. */
     agingSeconds?: number;
     cancelGraceSeconds?: number;
-    /** burst is the number of leases that are possible at once, and per_second the average rate. If per_second is 0, there is no limit. */
+    /** burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit. */
     rateLimit?: {
         perSecond?: number;
         burst?: number;
     };
-    /** 0 pauses the queue. */
+    /** Leases at the same time. 0 allows none. */
     maxInFlight?: number;
+    /** No task is leased. A PUT without this field keeps it. */
+    paused?: boolean;
     fairness?: {
         maxInFlightPerKey?: number;
-        /** burst is the number of leases that are possible at once, and per_second the average rate. If per_second is 0, there is no limit. */
+        /** burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit. */
         rateLimitPerKey?: {
             perSecond?: number;
             burst?: number;
@@ -209,6 +213,8 @@ export type QueueSettings = {
         fallback?: string;
     };
     durability?: "replicated" | "memory";
+    /** Paths such as payload.user by which tasks are found and counted quickly. */
+    indexFields?: string[];
     /** Feature flag whose value is one more tag for each task. */
     tagFlag?: string;
 };
@@ -217,11 +223,11 @@ export type Schedule = {
     task: WireTask;
     /** Minute, hour, day of month, month and day of week. */
     cron?: string;
-    /** The IANA time zone whose clock cron follows. Default: UTC. */
+    /** The IANA time zone whose clock cron or an interval of whole days follows. Default: UTC. */
     timeZone?: string;
     everySeconds?: number;
     /**
-     * From when the interval counts. Default: now.
+     * No run is earlier, and an interval counts from here. Default: now.
      */
     start?: Date;
     /**
@@ -237,6 +243,8 @@ export type ScheduleInfo = {
     name: string;
     version: number;
     schedule: Schedule;
+    /** Version of the time zone data. Absent without a time_zone. */
+    timeZoneData?: string;
     /**
      * Absent if the schedule is paused, or never due again.
      */

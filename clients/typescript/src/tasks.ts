@@ -58,6 +58,8 @@ export interface NewTask extends TaskOptions {
     payload?: unknown;
     /** A name by which the others can refer to this task in `dependsOn`. */
     ref?: string;
+    /** Another queue than that of the others. */
+    queue?: string;
 }
 
 /** Which tasks to list, count or change. A task must match all fields. */
@@ -138,7 +140,7 @@ export class Tasks {
      */
     async submitMany(queue: string, tasks: Iterable<NewTask>, {idempotencyKey = newKey()} = {}): Promise<string[]> {
         const bodies = Array.from(tasks, (task, i) => ({idempotencyKey: `${idempotencyKey}/${i}`, ...taskBody(task)}));
-        const size = bodies.some(({ref}) => ref !== undefined) ? bodies.length : batchMax;
+        const size = bodies.some(({ref, queue}) => (ref ?? queue) !== undefined) ? bodies.length : batchMax;
         const ids: string[] = [];
         for (let start = 0; start < bodies.length; start += size) {
             ids.push(...(await this.submitBatch(queue, bodies.slice(start, start + size))));

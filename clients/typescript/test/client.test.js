@@ -84,11 +84,11 @@ test('tasks of one request depend on each other', async (t) => {
 
 test('queues and agents have settings', async () => {
     const {queues, agents} = client;
-    await queues.set('slow', {leaseSeconds: 7, backoff: {initialMs: 10}, fairness: {maxInFlightPerKey: 2}});
+    await queues.set('slow', {leaseSeconds: 7, maxInFlight: 5, backoff: {initialMs: 10}, fairness: {maxInFlightPerKey: 2}});
     await queues.pause('slow');
     let {config} = await queues.get('slow');
-    assert.deepEqual([config.leaseSeconds, config.backoff.initialMs, config.fairness.maxInFlightPerKey, config.maxInFlight], [7, 10, 2, 0]);
-    await queues.resume('slow', {maxInFlight: 5});
+    assert.deepEqual([config.leaseSeconds, config.backoff.initialMs, config.fairness.maxInFlightPerKey, config.paused], [7, 10, 2, true]);
+    await queues.resume('slow');
     ({config} = await queues.get('slow'));
     assert.equal(config.maxInFlight, 5);
     assert.ok((await queues.list()).some(({name}) => name === 'slow'));

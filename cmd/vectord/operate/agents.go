@@ -2,7 +2,6 @@ package operate
 
 import (
 	"fmt"
-	"net/url"
 	"strings"
 	"time"
 
@@ -41,7 +40,7 @@ func (c *queuesListCmd) Run(s *cli.Session, server *client.Client) error {
 		if q.OldestMS > 0 {
 			oldest = inOneUnit(time.Duration(q.OldestMS) * time.Millisecond)
 		}
-		if q.Config.MaxInFlight == 0 {
+		if q.Config.Halted() {
 			state = "paused"
 		}
 		if err := list.add(q, q.Name, waiting, q.Counts[vectord.TaskRunning], q.Counts[vectord.TaskFailed], oldest, q.Agents, state); err != nil {
@@ -74,47 +73,27 @@ type queuesPauseCmd struct {
 	cli.Server `embed:""`
 }
 
-// Run sets the queue's limit of leases to 0.
+// Run pauses the queue.
 func (c *queuesPauseCmd) Run(s *cli.Session, server *client.Client) error {
-	before, err := limitLeases(s, server, c.Queue, 0)
-	if err != nil {
+	if err := server.PauseQueue(s.Ctx, c.Queue, true); err != nil {
 		return err
 	}
-	hint := ""
-	if before != vectord.DefaultQueueConfig().MaxInFlight && before != 0 {
-		hint = fmt.Sprintf("; to restore its limit, resume it with --max-in-flight %d", before)
-	}
-	_, err = fmt.Fprintf(s.Stdout, "paused%s\n", hint)
+	_, err := fmt.Fprintln(s.Stdout, "paused")
 	return err
 }
 
 type queuesResumeCmd struct {
-	Queue       string `arg:"" help:"Name of the queue."`
-	MaxInFlight int    `help:"Maximum number of tasks that agents may hold at the same time; 0 means no limit." placeholder:"N"`
-	cli.Server  `embed:""`
+	Queue      string `arg:"" help:"Name of the queue."`
+	cli.Server `embed:""`
 }
 
-// Run removes the limit of 0.
+// Run resumes the queue.
 func (c *queuesResumeCmd) Run(s *cli.Session, server *client.Client) error {
-	limit := c.MaxInFlight
-	if limit == 0 {
-		limit = vectord.DefaultQueueConfig().MaxInFlight
-	}
-	if _, err := limitLeases(s, server, c.Queue, limit); err != nil {
+	if err := server.PauseQueue(s.Ctx, c.Queue, false); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(s.Stdout, "resumed")
 	return err
-}
-
-// limitLeases sets how many tasks of a queue agents may hold at the same time, and returns the
-// limit before.
-func limitLeases(s *cli.Session, server *client.Client, queue string, limit int) (before int, err error) {
-	info, err := server.Queue(s.Ctx, queue)
-	if err != nil {
-		return 0, err
-	}
-	return info.Config.MaxInFlight, server.Call(s.Ctx, "PATCH", "/queues/"+url.PathEscape(queue), fmt.Appendf(nil, `{"max_in_flight": %d}`, limit), nil)
 }
 
 // Agents has the commands for agents.

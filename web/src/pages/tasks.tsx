@@ -17,11 +17,10 @@ export const ended = (task: Task | undefined) => !!task && ['completed', 'failed
 
 const pageSize = 100;
 const pageSizeMax = 1000;
-const tasksUnlimited = 10_000_000; // max_in_flight of a queue that is not paused
 
 type Queue = {
     name: string;
-    config: {max_in_flight: number; lease_seconds: number; max_attempts: number; max_depth: number; result_ttl_seconds: number; routing: {min_similarity: number; fallback: string}};
+    config: {paused?: boolean; max_in_flight: number; lease_seconds: number; max_attempts: number; max_depth: number; result_ttl_seconds: number; routing: {min_similarity: number; fallback: string}};
     counts: Partial<Record<Status, number>>;
     agents: number;
     oldest_ms: number;
@@ -189,7 +188,7 @@ function Chosen({tasks, done, refresh}: {tasks: Task[]; done: () => void; refres
 function QueueState({queue: {counts, agents, oldest_ms: oldest, config}}: {queue: Queue}) {
     return (
         <p class="lead">
-            {config.max_in_flight === 0 && <><strong>The queue is paused.</strong> </>}
+            {isPaused(config) && <><strong>The queue is paused.</strong> </>}
             {counted(counts.queued ?? 0, 'task')} {counts.queued === 1 ? 'waits' : 'wait'} for an agent, {count(counts.running ?? 0)} running.{' '}
             {oldest > 0 && <>The oldest has waited {duration(oldest)}. </>}
             {agents === 0 ? <strong>No agent serves this queue.</strong> : <a href={taskLink('agents')}>{counted(agents, 'agent')}</a>}
@@ -197,9 +196,13 @@ function QueueState({queue: {counts, agents, oldest_ms: oldest, config}}: {queue
     );
 }
 
+function isPaused(config: Queue['config']) {
+    return config.paused === true || config.max_in_flight === 0;
+}
+
 function QueueActions({queue: {name, config, counts}, done}: {queue: Queue; done: () => void}) {
     const path = ofTeam(`/queues/${encodeURIComponent(name)}`);
-    const paused = config.max_in_flight === 0;
+    const paused = isPaused(config);
     const [settings, setSettings] = useState(config);
     const [typed, setTyped] = useState('');
     const number = (label: string, hint: string, key: 'lease_seconds' | 'max_attempts' | 'max_depth' | 'result_ttl_seconds') => (
@@ -221,7 +224,7 @@ function QueueActions({queue: {name, config, counts}, done}: {queue: Queue; done
             )}
             {mayTasks('maintain') && (
                 <>
-                    <Act request={{method: 'PATCH', path, body: {max_in_flight: paused ? tasksUnlimited : 0}}} said={paused ? `${name} continues.` : `${name} is paused. Running tasks go on.`} done={done}>
+                    <Act request={{method: 'PATCH', path, body: {paused: !paused}}} said={paused ? `${name} continues.` : `${name} is paused. Running tasks go on.`} done={done}>
                         {paused ? 'Continue' : 'Pause'}
                     </Act>
                     <Ask

@@ -60,6 +60,8 @@ class NewTask(TaskOptions, total=False):
     """The input of the worker's function."""
     ref: str
     """A name by which the others can refer to this task in `depends_on`."""
+    queue: str
+    """Another queue than that of the others."""
 
 
 class TaskSelection(TypedDict, total=False):

@@ -54,13 +54,13 @@ class Schedule:
 
     time_zone: str | None = None
     """
-    The IANA time zone whose clock cron follows. Default: UTC.
+    The IANA time zone whose clock cron or an interval of whole days follows. Default: UTC.
     """
 
     every_seconds: int | None = None
     start: datetime | int | None = None
     """
-    From when the interval counts. Default: now.
+    No run is earlier, and an interval counts from here. Default: now.
     """
 
     missed: Literal["last", "all", "none"] | None = None
@@ -87,7 +87,7 @@ class Backoff:
 @dataclass(frozen=True, kw_only=True)
 class RateLimit:
     """
-    burst is the number of leases that are possible at once, and per_second the average rate. If per_second is 0, there is no limit.
+    burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit.
     """
 
     per_second: float | None = None
@@ -97,7 +97,7 @@ class RateLimit:
 @dataclass(frozen=True, kw_only=True)
 class RateLimitPerKey:
     """
-    burst is the number of leases that are possible at once, and per_second the average rate. If per_second is 0, there is no limit.
+    burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit.
     """
 
     per_second: float | None = None
@@ -109,7 +109,7 @@ class Fairness:
     max_in_flight_per_key: int | None = None
     rate_limit_per_key: RateLimitPerKey | None = None
     """
-    burst is the number of leases that are possible at once, and per_second the average rate. If per_second is 0, there is no limit.
+    burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit.
     """
 
 
@@ -159,17 +159,27 @@ class QueueConfig:
     cancel_grace_seconds: int | None = None
     rate_limit: RateLimit | None = None
     """
-    burst is the number of leases that are possible at once, and per_second the average rate. If per_second is 0, there is no limit.
+    burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit.
     """
 
     max_in_flight: int | None = None
     """
-    0 pauses the queue.
+    Leases at the same time. 0 allows none.
+    """
+
+    paused: bool | None = None
+    """
+    No task is leased. A PUT without this field keeps it.
     """
 
     fairness: Fairness | None = None
     routing: Routing | None = None
     durability: Literal["replicated", "memory"] | None = None
+    index_fields: list[str] | None = None
+    """
+    Paths such as payload.user by which tasks are found and counted quickly.
+    """
+
     tag_flag: str | None = None
     """
     Feature flag whose value is one more tag for each task.
@@ -292,6 +302,11 @@ class ScheduleInfo:
     name: str
     version: int
     schedule: Schedule
+    time_zone_data: str | None = None
+    """
+    Version of the time zone data. Absent without a time_zone.
+    """
+
     next_run: datetime | None = None
     """
     Absent if the schedule is paused, or never due again.

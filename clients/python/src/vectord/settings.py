@@ -67,7 +67,7 @@ class Backoff(TypedDict):
 
 class RateLimit(TypedDict):
     """
-    burst is the number of leases that are possible at once, and per_second the average rate. If per_second is 0, there is no limit.
+    burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit.
     """
 
     per_second: NotRequired[float]
@@ -76,7 +76,7 @@ class RateLimit(TypedDict):
 
 class RateLimitPerKey(TypedDict):
     """
-    burst is the number of leases that are possible at once, and per_second the average rate. If per_second is 0, there is no limit.
+    burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit.
     """
 
     per_second: NotRequired[float]
@@ -87,7 +87,7 @@ class Fairness(TypedDict):
     max_in_flight_per_key: NotRequired[int]
     rate_limit_per_key: NotRequired[RateLimitPerKey]
     """
-    burst is the number of leases that are possible at once, and per_second the average rate. If per_second is 0, there is no limit.
+    burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit.
     """
 
 
@@ -135,17 +135,27 @@ class QueueSettings(TypedDict):
     cancel_grace_seconds: NotRequired[int]
     rate_limit: NotRequired[RateLimit]
     """
-    burst is the number of leases that are possible at once, and per_second the average rate. If per_second is 0, there is no limit.
+    burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit.
     """
 
     max_in_flight: NotRequired[int]
     """
-    0 pauses the queue.
+    Leases at the same time. 0 allows none.
+    """
+
+    paused: NotRequired[bool]
+    """
+    No task is leased. A PUT without this field keeps it.
     """
 
     fairness: NotRequired[Fairness]
     routing: NotRequired[Routing]
     durability: NotRequired[Literal["replicated", "memory"]]
+    index_fields: NotRequired[list[str]]
+    """
+    Paths such as payload.user by which tasks are found and counted quickly.
+    """
+
     tag_flag: NotRequired[str]
     """
     Feature flag whose value is one more tag for each task.

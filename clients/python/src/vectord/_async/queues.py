@@ -11,8 +11,6 @@ from .. import _requests, models
 from ..settings import QueueSettings
 from .transport import AsyncTransport
 
-NO_LIMIT = 10_000_000  # leases at the same time, the server's default
-
 
 class _Queues(msgspec.Struct):
     queues: list[models.Queue]
@@ -51,11 +49,11 @@ class AsyncQueues:
 
     async def pause(self, name: str) -> None:
         """Hands out no more tasks of a queue. Running tasks go on."""
-        await self.change(name, max_in_flight=0)
+        await self.change(name, paused=True)
 
-    async def resume(self, name: str, *, max_in_flight: int = NO_LIMIT) -> None:
-        """Hands out the tasks of a paused queue again, at most `max_in_flight` at the same time."""
-        await self.change(name, max_in_flight=max_in_flight)
+    async def resume(self, name: str) -> None:
+        """Hands out the tasks of a paused queue again."""
+        await self.change(name, paused=False)
 
 
 class AsyncAgents:

@@ -93,7 +93,7 @@ class AsyncTasks:
         """
         prefix = idempotency_key or _requests.new_key()
         bodies = [{"idempotency_key": f"{prefix}/{i}", **task_body(task)} for i, task in enumerate(tasks)]
-        related = any("ref" in body for body in bodies)
+        related = any("ref" in body or "queue" in body for body in bodies)
         size = max(1, len(bodies)) if related else BATCH_MAX
         ids: list[str] = []
         for start in range(0, len(bodies), size):

@@ -11,8 +11,6 @@ from .. import _requests, models
 from ..settings import QueueSettings
 from .transport import Transport
 
-NO_LIMIT = 10_000_000  # leases at the same time, the server's default
-
 
 class _Queues(msgspec.Struct):
     queues: list[models.Queue]
@@ -51,11 +49,11 @@ class Queues:
 
     def pause(self, name: str) -> None:
         """Hands out no more tasks of a queue. Running tasks go on."""
-        self.change(name, max_in_flight=0)
+        self.change(name, paused=True)
 
-    def resume(self, name: str, *, max_in_flight: int = NO_LIMIT) -> None:
-        """Hands out the tasks of a paused queue again, at most `max_in_flight` at the same time."""
-        self.change(name, max_in_flight=max_in_flight)
+    def resume(self, name: str) -> None:
+        """Hands out the tasks of a paused queue again."""
+        self.change(name, paused=False)
 
 
 class Agents:

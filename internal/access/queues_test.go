@@ -1,0 +1,18 @@
+package access
+
+import (
+	"testing"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/token"
+)
+
+// TestSubmitToOtherQueue sends a task through a permitted queue to one that the token lacks.
+func TestSubmitToOtherQueue(t *testing.T) {
+	o := &ownQueues{queues: []token.Queue{{Name: "a", Access: token.QueueAll}, {Name: "b", Access: token.QueueAll}}}
+	for queue, permitted := range map[string]bool{"": true, "b": true, "c": false} {
+		if err := o.checkNew("a", []vectord.NewTask{{OtherQueue: queue}}); (err == nil) != permitted {
+			t.Errorf("queue %q: %v", queue, err)
+		}
+	}
+}
