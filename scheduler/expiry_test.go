@@ -90,7 +90,7 @@ func TestParentsDoNotExpire(t *testing.T) {
 	}
 }
 
-// TestSweepLeavesNoRows lets tasks with terms and keys expire, also those of a deleted queue.
+// TestSweepLeavesNoRows lets tasks with terms and keys expire, also in a deleted queue.
 func TestSweepLeavesNoRows(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()

@@ -7,7 +7,7 @@ import (
 	"github.com/vectord/vectord/internal/token"
 )
 
-// TestSubmitToOtherQueue sends a task through a permitted queue to one that the token lacks.
+// TestSubmitToOtherQueue names a forbidden queue in a task for a permitted queue.
 func TestSubmitToOtherQueue(t *testing.T) {
 	o := &ownQueues{queues: []token.Queue{{Name: "a", Access: token.QueueAll}, {Name: "b", Access: token.QueueAll}}}
 	for queue, permitted := range map[string]bool{"": true, "b": true, "c": false} {

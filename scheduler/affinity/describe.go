@@ -7,8 +7,8 @@ import (
 	"github.com/vectord/vectord"
 )
 
-// VectorsOf returns the vectors of an agent and those of its texts, all with length 1. The function
-// embed makes vectors with size components; nil: there is no model.
+// VectorsOf returns all vectors of an agent, including its embedded texts, with length 1.
+// The function embed makes vectors with size components; nil: there is no model.
 func VectorsOf(ctx context.Context, config *vectord.AgentConfig, size int,
 	embed func(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error)) ([][]float32, error) {
 

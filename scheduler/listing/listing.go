@@ -79,8 +79,8 @@ func (l List) key(id []byte) []byte {
 // Newest is greater than the ids of all tasks.
 var Newest = vectord.TaskID(bytes.Repeat([]byte{0xff}, len(vectord.TaskID{})))
 
-// SubmittedBy returns an id that is greater than those of all tasks that were submitted up to a
-// time, and so also of all tasks that have ended by then.
+// SubmittedBy returns an id that is greater than the id of any task submitted up to a time.
+// That includes all tasks that have ended by then.
 func SubmittedBy(millis int64) (id vectord.TaskID) {
 	binary.BigEndian.PutUint64(id[:], uint64(max(millis+1, 0))<<16)
 	return id

@@ -31,7 +31,7 @@ func termOf(field, kind, value string) Term {
 	return xxh3.HashString128(field + "\x00" + kind + value).Bytes()
 }
 
-// WithType returns the terms and that of a task's type, if the task has a type.
+// WithType adds the term for a task's type to a copy of the terms, if the task has a type.
 func WithType(terms []Term, kind string) []Term {
 	if kind == "" {
 		return terms

@@ -9,7 +9,7 @@ import (
 )
 
 // ZoneData says which time zone data time.LoadLocation uses now, such as "2026b". Like that
-// function, it prefers the data that ZONEINFO names, then that of the system.
+// function, it prefers the data that ZONEINFO names, then the system's files.
 func ZoneData() string {
 	return zoneData(os.Getenv("ZONEINFO"), "/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/usr/lib/locale/TZ", "/etc/zoneinfo")
 }
