@@ -89,7 +89,7 @@ func TestTaskIsAsSubmitted(t *testing.T) {
 	value := reflect.ValueOf(want)
 	for i := range value.NumField() {
 		name := value.Type().Field(i).Name
-		if overHTTP := name == "Ref" || name == "DependsOnRefs"; value.Field(i).IsZero() != overHTTP {
+		if overHTTP := name == "Ref" || name == "DependsOnRefs" || name == "OtherQueue"; value.Field(i).IsZero() != overHTTP {
 			t.Errorf("%s is lost, or should be", name)
 		}
 	}
