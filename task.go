@@ -11,6 +11,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/vectord/vectord/internal/toposort"
 )
 
 // Limits of tasks, queues, agents and routing decisions.
@@ -366,12 +368,6 @@ func (t *NewTask) checkTimes() error {
 	return nil
 }
 
-// Related reports whether any task of a submission has a Ref, DependsOnRefs or an OtherQueue. The
-// tasks of such a submission are accepted together or not at all.
-func Related(tasks []NewTask) bool {
-	return slices.ContainsFunc(tasks, func(t NewTask) bool { return t.Ref+t.OtherQueue != "" || len(t.DependsOnRefs) > 0 })
-}
-
 // TaskPlace names a task of a submission in errors.
 func TaskPlace(i int) string { return fmt.Sprintf("tasks[%d]", i) }
 
@@ -389,37 +385,21 @@ func ParentsFirst(tasks []NewTask, place func(int) string) ([]int, error) {
 			places[ref] = i
 		}
 	}
-	const entered, left = 1, 2
-	visits := make([]byte, len(tasks))
-	order := make([]int, 0, len(tasks))
-	var visit func(i int) error
-	visit = func(i int) error {
-		visits[i] = entered
+	parents := make([][]int, len(tasks))
+	for i := range tasks {
 		for _, ref := range tasks[i].DependsOnRefs {
 			parent, ok := places[ref]
-			switch {
-			case !ok:
-				return Errorf(KindUnprocessable,
+			if !ok {
+				return nil, Errorf(KindUnprocessable,
 					"%s.depends_on: %.80q is neither the id of a task nor the ref of one in this request", place(i), ref)
-			case visits[parent] == entered:
-				return Errorf(KindUnprocessable, "%s.depends_on: %q depends on this task, so neither could start", place(i), ref)
-			case visits[parent] == left:
-				continue
 			}
-			if err := visit(parent); err != nil {
-				return err
-			}
+			parents[i] = append(parents[i], parent)
 		}
-		visits[i] = left
-		order = append(order, i)
-		return nil
 	}
-	for i := range tasks {
-		if visits[i] == 0 {
-			if err := visit(i); err != nil {
-				return nil, err
-			}
-		}
+	order, cycle := toposort.Sort(parents)
+	if cycle != nil {
+		return nil, Errorf(KindUnprocessable, "%s.depends_on: %q depends on this task, so neither could start",
+			place(cycle.Child), tasks[cycle.Parent].Ref)
 	}
 	return order, nil
 }

@@ -65,7 +65,7 @@ func (s *Scheduler) Submit(ctx context.Context, queue string, tasks []vectord.Ne
 	if _, err := s.lead(); err != nil {
 		return nil, err
 	}
-	if vectord.Related(tasks) {
+	if format.Related(tasks) {
 		return s.submitRelated(ctx, queue, tasks)
 	}
 	if out := s.refuseAll(queue, tasks); out != nil {
@@ -96,7 +96,7 @@ func (s *Scheduler) Submit(ctx context.Context, queue string, tasks []vectord.Ne
 func (s *Scheduler) noteTruncated(queue string, tasks []vectord.NewTask, out []vectord.Submitted) []vectord.Submitted {
 	for i := range out {
 		if t := &tasks[i]; t.Text != "" && out[i].Err == nil && s.o.Truncates != nil {
-			out[i].Truncated = s.o.Truncates(t.Text, s.sizeIn(cmp.Or(t.Queue, queue)))
+			out[i].Truncated = s.o.Truncates(t.Text, s.sizeIn(cmp.Or(t.OtherQueue, queue)))
 		}
 	}
 	return out

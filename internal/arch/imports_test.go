@@ -27,7 +27,7 @@ type rule struct {
 // rules has a line for every package of the module. A new package without a line fails the test, so
 // that its author decides what it may import.
 var rules = []rule{
-	{pkg: ".", imports: []string{"internal/datetime"}},
+	{pkg: ".", imports: []string{"internal/datetime", "internal/toposort"}},
 	{pkg: "index", imports: []string{".", "internal/yield"}},
 	{pkg: "replication/transport", imports: []string{"."}},
 	{pkg: "storage", imports: []string{".", "internal/escapes", "internal/fsync", "internal/synced"}},
@@ -158,6 +158,7 @@ var rules = []rule{
 	{pkg: "internal/wire", imports: []string{"."}},
 	{pkg: "internal/text", imports: []string{"."}},
 	{pkg: "internal/span"},
+	{pkg: "internal/toposort"},
 	{pkg: "internal/tracing", imports: []string{".", "internal/span"}},
 	{pkg: "internal/yield"},
 	{pkg: "cmd/vectord", imports: []string{".", "bench", "client", "cmd/vectord/cli", "cmd/vectord/operate", "index/simd", "internal/access", "internal/config", "internal/embed", "internal/facts", "internal/node", "internal/overview", "internal/plan", "internal/rest", "internal/token",

@@ -11,6 +11,14 @@ import (
 // these may be in an earlier Submit, and several Submits may be for the same queue.
 type Graph []Submit
 
+// Related reports whether any task of a submission has a Ref, DependsOnRefs or an OtherQueue. The
+// tasks of such a submission are accepted together or not at all.
+func Related(tasks []vectord.NewTask) bool {
+	return slices.ContainsFunc(tasks, func(t vectord.NewTask) bool {
+		return t.Ref != "" || t.OtherQueue != "" || len(t.DependsOnRefs) > 0
+	})
+}
+
 // Append appends the encoded graph.
 func (g Graph) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, len(g))
