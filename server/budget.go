@@ -13,6 +13,9 @@ const keptBufferBytes = 1 << 20
 
 // reserve takes n bytes from the server's budget for bodies until the request is answered.
 func (r *request) reserve(n int) error {
+	if err := r.reserveShare(n); err != nil {
+		return err
+	}
 	most := r.server.options.MaxBodiesBytes
 	if r.route.needs == permissionWrite {
 		most = shareOfWrites(most)
@@ -28,6 +31,25 @@ func (r *request) reserve(n int) error {
 		return vectord.Errorf(vectord.KindOverloaded, "the request bodies in memory exceed %d bytes", most)
 	}
 	r.reserved += n
+	return nil
+}
+
+// reserveShare counts n bytes of the body in the shares of the caller. The largest state exceeds a
+// share of the memory for writes. Such a body fills the share instead of being refused.
+func (r *request) reserveShare(n int) error {
+	holder, written := r.caller.Holder(), r.server.shares.written
+	if err := r.server.options.BodyShares.Take(holder, n); err != nil {
+		return err
+	}
+	r.bodyShare += n
+	if r.route.needs != permissionWrite {
+		return nil
+	}
+	n = min(n, written.Each()-r.writeShare)
+	if err := written.Take(holder, n); err != nil {
+		return err
+	}
+	r.writeShare += n
 	return nil
 }
 
@@ -104,6 +126,9 @@ func (r *request) release() {
 	r.server.bodies.Add(int64(-r.reserved) - r.answer.Swap(0))
 	r.server.written.Add(int64(-r.writing))
 	r.reserved, r.writing = 0, 0
+	r.server.options.BodyShares.Return(r.caller.Holder(), r.bodyShare)
+	r.server.shares.written.Return(r.caller.Holder(), r.writeShare)
+	r.bodyShare, r.writeShare = 0, 0
 	if b := r.buffer; b != nil && cap(b) <= keptBufferBytes {
 		r.server.buffers.Put(&b)
 	}

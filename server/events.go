@@ -13,7 +13,10 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/server/connection"
 )
 
 // This file streams task events as server-sent events.
@@ -71,23 +74,45 @@ func (s *Server) streamEvents(r *request, queue string, task vectord.TaskID) err
 		return err
 	}
 	defer done()
-	if s.streams.Add(1) > maxEventStreams {
-		s.streams.Add(-1)
-		return errManyStreams()
+	if err := s.addStream(r.caller.Holder()); err != nil {
+		return err
 	}
 	stream := s.newEventStream(r, queue, task, after)
 	if err := stream.refused(wait); err != nil {
 		stream.stop()
 		return err
 	}
-	r.streamed = true
+	done()
 	r.http.Response.Header.SetContentType(eventContentType)
-	r.http.Response.SetBodyStream(stream, -1)
+	r.sendEvents(stream, stream.cancel)
 	return nil
 }
 
-func errManyStreams() error {
-	return vectord.Errorf(vectord.KindOverloaded, "more than %d streams of events are being sent", maxEventStreams)
+// addStream counts a stream of events until removeStream is called.
+func (s *Server) addStream(h share.Holder) error {
+	if err := s.shares.streams.Take(h, 1); err != nil {
+		return err
+	}
+	if s.streams.Add(1) > maxEventStreams {
+		s.removeStream(h)
+		return vectord.Errorf(vectord.KindOverloaded, "more than %d streams of events are being sent", maxEventStreams)
+	}
+	return nil
+}
+
+func (s *Server) removeStream(h share.Holder) {
+	s.shares.streams.Return(h, 1)
+	s.streams.Add(-1)
+}
+
+// sendEvents makes events the body of the answer. If the client closes the connection, it calls the
+// function gone, which must end the events. The request must not be waiting for anything else.
+func (r *request) sendEvents(events io.ReadCloser, gone func()) {
+	if client, direct := conns.Find[*connection.Conn](r.http.Conn()); direct {
+		events = client.WatchDuring(events, watchAfter, r.server.options.RequestTimeout, gone)
+	}
+	r.streamed = true
+	r.http.Response.SetBodyStream(events, -1)
 }
 
 // eventStream is the body of an answer that streams events. fasthttp reads and closes it. Each
@@ -95,6 +120,7 @@ func errManyStreams() error {
 type eventStream struct {
 	server *Server
 	http   *fasthttp.RequestCtx
+	holder share.Holder
 	tasks  Scheduler
 	done   func()         // releases the scheduler in tasks; nil if not needed
 	task   vectord.TaskID // the stream ends with this task; the zero value means all tasks
@@ -112,7 +138,7 @@ type eventStream struct {
 }
 
 func (s *Server) newEventStream(r *request, queue string, task vectord.TaskID, after uint64) *eventStream {
-	e := &eventStream{server: s, http: r.http, tasks: r.tasks, done: r.tasksDone, task: task,
+	e := &eventStream{server: s, http: r.http, holder: r.caller.Holder(), tasks: r.tasks, done: r.tasksDone, task: task,
 		events: make(chan vectord.TaskEvent, eventsAhead), ended: make(chan error, 1), timer: time.NewTimer(keepAlive)}
 	r.tasksDone = nil // the stream now owns it
 	e.ctx, e.cancel = context.WithCancel(s.serving)
@@ -228,7 +254,7 @@ func (e *eventStream) stop() {
 	e.stopped.Do(func() {
 		e.cancel()
 		e.timer.Stop()
-		e.server.streams.Add(-1)
+		e.server.removeStream(e.holder)
 		if e.done != nil {
 			e.sending.Wait()
 			e.done()

@@ -1,10 +1,12 @@
 package server
 
 import (
+	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"sync"
 	"time"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/share"
 )
 
 // This file notifies open browser pages of changes to feature flags.
@@ -61,18 +64,26 @@ func (s *Server) flagEvents(r *request) error {
 		return &refusal{status: fasthttp.StatusForbidden, reason: reasonForbidden,
 			text: "Forbidden: key: is not the one in eventStreams of an evaluation"}
 	}
-	if conns.Of(r.http.Conn()).Spare() {
+	client, holder := conns.Of(r.http.Conn()), share.Owner
+	if s.hasKey { // all pages have the same key, so only their addresses tell them apart
+		holder = share.Holder(maphash.Comparable(s.waiters.seed, client.From()) | 1)
+	}
+	if client.Spare() {
 		return errManyPages()
 	}
+	if err := s.shares.pages.Take(holder, 1); err != nil {
+		return err
+	}
+	e := &flagEventStream{server: s, http: r.http, holder: holder}
+	e.ctx, e.cancel = context.WithCancel(s.serving)
 	if s.pages.Add(1) > maxPages {
-		s.pages.Add(-1)
+		_ = e.Close() // it cannot fail
 		return errManyPages()
 	}
-	e := &flagEventStream{server: s, http: r.http}
+	client.Trust(holder)
 	e.refetch() // the page may have missed changes while it was not connected, and does not check that itself
-	r.streamed = true
 	r.http.Response.Header.SetContentType(eventContentType)
-	r.http.Response.SetBodyStream(e, -1)
+	r.sendEvents(e, e.cancel)
 	return nil
 }
 
@@ -85,6 +96,9 @@ func errManyPages() error {
 type flagEventStream struct {
 	server  *Server
 	http    *fasthttp.RequestCtx
+	holder  share.Holder
+	ctx     context.Context // ends when the page leaves or the server shuts down
+	cancel  context.CancelFunc
 	next    <-chan struct{} // closed at the next change
 	pending []byte          // bytes for the next Read
 	closed  sync.Once
@@ -109,7 +123,7 @@ func (e *flagEventStream) Read(b []byte) (int, error) {
 			e.refetch()
 		case <-timer.C:
 			e.pending = append(e.pending, ": nothing new\n\n"...)
-		case <-e.server.serving.Done():
+		case <-e.ctx.Done():
 			return 0, io.EOF
 		}
 	}
@@ -123,6 +137,10 @@ func (e *flagEventStream) Read(b []byte) (int, error) {
 
 // Close implements io.Closer.
 func (e *flagEventStream) Close() error {
-	e.closed.Do(func() { e.server.pages.Add(-1) })
+	e.closed.Do(func() {
+		e.cancel()
+		e.server.shares.pages.Return(e.holder, 1)
+		e.server.pages.Add(-1)
+	})
 	return nil
 }

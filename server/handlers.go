@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/internal/wire"
+	"github.com/vectord/vectord/server/coding"
 	"github.com/vectord/vectord/server/connection"
 )
 
@@ -31,9 +32,17 @@ func (s *Server) getRoot(r *request) error {
 	return nil
 }
 
+// getDescription needs no key, so its large answer must take nothing from the budget for answers.
 func (s *Server) getDescription(r *request) error {
-	r.text(jsonContentType)
-	r.out = append(r.out, s.description()...)
+	response, encoding := &r.http.Response, coding.Accepted(&r.http.Request.Header)
+	r.streamed = true
+	r.setSession()
+	response.Header.SetContentType(jsonContentType)
+	response.Header.Set(fasthttp.HeaderVary, fasthttp.HeaderAcceptEncoding)
+	if encoding != "" {
+		response.Header.SetContentEncoding(encoding)
+	}
+	response.SetBodyRaw(s.description().In(encoding))
 	return nil
 }
 

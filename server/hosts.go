@@ -57,12 +57,12 @@ func withoutPort(host string) string {
 
 // checkHost refuses a request if an attacker could own the host name that it was sent to. It
 // accepts requests without a Host, because browsers always send one.
-func (r *request) checkHost() error {
-	host := string(r.http.Request.Header.Host())
-	if r.server.hasKey || host == "" {
+func (s *Server) checkHost(h *fasthttp.RequestHeader) error {
+	host := string(h.Host())
+	if s.hasKey || host == "" {
 		return nil
 	}
-	if name := withoutPort(host); isPrivateHost(name) || slices.Contains(r.server.options.Hosts, strings.TrimSuffix(name, ".")) {
+	if name := withoutPort(host); isPrivateHost(name) || slices.Contains(s.options.Hosts, strings.TrimSuffix(name, ".")) {
 		return nil
 	}
 	return &refusal{status: fasthttp.StatusForbidden, reason: reasonForbidden,

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -16,7 +17,7 @@ import (
 )
 
 func TestHostsOfAServerWithoutAKey(t *testing.T) {
-	h := withPoints(t, Options{Hosts: []string{"db.example.org"}})
+	h := withPoints(t, Options{Hosts: []string{"db.example.org"}, Dashboard: fstest.MapFS{"index.html": {}}})
 	keyed := start(t, model.New(), Options{APIKey: "secret"})
 	ask := func(h *harness, method, path, host string, header ...string) (int, string) {
 		t.Helper()
@@ -29,7 +30,8 @@ func TestHostsOfAServerWithoutAKey(t *testing.T) {
 	}
 	for _, host := range []string{"attacker.example", "attacker.example:6333", "ATTACKER.com", "attacker.com.", "127.0.0.1.attacker.com", "localhost.attacker.com",
 		"xn--e1afmkfd.xn--p1ai", "example.org", "www.db.example.org", "x.notlocal"} {
-		for _, path := range []string{"/", "/collections", "/collections/c/points/1", "/backup", "/readyz", "/nothing"} {
+		for _, path := range []string{"/", "/collections", "/collections/c/points/1", "/backup", "/readyz", "/nothing",
+			"/dashboard/"} {
 			if status, answer := ask(h, "GET", path, host); status != 403 || !strings.Contains(answer, "--hosts") {
 				t.Errorf("GET %s at %s: %d %s", path, host, status, answer)
 			}

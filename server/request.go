@@ -54,9 +54,13 @@ type request struct {
 	unwatch func() // stops the check that endWithClient has started; nil if there is none
 
 	waiting  bool   // the request counts as waiting, not as being served
+	shared   bool   // it counts in the caller's share of the requests being served
 	counted  bool   // it also counts in the server's waiters
 	waitsAs  uint64 // the client's key in waiters.of; valid if counted is set
 	streamed bool   // the handler has passed the answer to fasthttp itself
+
+	bodyShare  int // bytes of the body in the caller's share of all bodies
+	writeShare int // bytes of the body in the caller's share of the bodies of writes
 
 	bodyRead bool
 	buffer   []byte       // holds the body
@@ -71,11 +75,13 @@ type request struct {
 func (s *Server) handle(ctx *fasthttp.RequestCtx) {
 	if client := conns.Of(ctx.Conn()); client != nil {
 		client.Busy()
+		defer client.Idle() // a stranger does not keep its place by reading the answer slowly
 		if client.Spare() {
 			ctx.SetConnectionClose()
 		}
 	}
-	if s.dashboard.Serve(ctx) {
+	// The router refuses a foreign host, also for a path that is no route.
+	if s.checkHost(&ctx.Request.Header) == nil && s.dashboard.Serve(ctx) {
 		return
 	}
 	cleanPath(&ctx.Request)
@@ -210,11 +216,14 @@ func (s *Server) admitAndRun(rt *route, r *request, start time.Time) (err error)
 		if conns.Of(r.http.Conn()).Spare() && !rt.alwaysServed() {
 			return vectord.Errorf(vectord.KindOverloaded, "more than %d connections at the same time", s.options.MaxConnections)
 		}
-		if err := r.enter(); err != nil && !rt.alwaysServed() {
+		if err := r.enter(); err != nil {
 			return err
 		}
 	}
 	if err := r.admit(rt); err != nil {
+		return err
+	}
+	if err := r.takeShare(); err != nil {
 		return err
 	}
 	switch string(r.http.Request.Header.Peek(refusedHeader)) {
@@ -280,7 +289,7 @@ func credential(h *fasthttp.RequestHeader) string {
 
 // admit authenticates and authorizes the request. It reads only the header and the path.
 func (r *request) admit(rt *route) (err error) {
-	if err := r.checkHost(); err != nil {
+	if err := r.server.checkHost(&r.http.Request.Header); err != nil {
 		return err
 	}
 	if err := r.checkOrigin(); err != nil {
@@ -302,7 +311,7 @@ func (r *request) admit(rt *route) (err error) {
 		return err
 	}
 	r.collection = name
-	conns.Of(r.http.Conn()).Trust()
+	conns.Of(r.http.Conn()).Trust(r.caller.Holder())
 	return nil
 }
 
@@ -409,8 +418,11 @@ func (r *request) bodyUpTo(limit int) ([]byte, error) {
 	if n := h.ContentLength(); n > size && !compressed {
 		size = n + 1 // one byte more, so that fill reaches the end of the body without a larger buffer
 	}
-	if err := r.reserve(size); err != nil {
-		return nil, err
+	// A small evaluation is served whatever memory is left. The number of connections limits these.
+	if size > firstBufferBytes || !r.route.alwaysServed() {
+		if err := r.reserve(size); err != nil {
+			return nil, err
+		}
 	}
 	var err error
 	if compressed {

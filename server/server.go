@@ -41,6 +41,8 @@ import (
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/history"
 	"github.com/vectord/vectord/internal/overview"
+	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/server/coding"
 	"github.com/vectord/vectord/server/connection"
 	"github.com/vectord/vectord/server/dashboard"
 )
@@ -105,6 +107,9 @@ type Options struct {
 	// InMemory counts the bytes that MaxBodiesBytes limits. Servers of other protocols may use the
 	// same counter. nil means that this server has its own counter.
 	InMemory *atomic.Int64
+	// BodyShares counts how much of MaxBodiesBytes the bodies of each key use. Servers that have the
+	// same InMemory should have the same BodyShares. nil means that this server has its own.
+	BodyShares *share.Limit
 	// MaxSnapshotBytes limits an uploaded snapshot; 0 means vectord.MaxSnapshotBytes.
 	MaxSnapshotBytes   int64
 	MaxConnections     int // 0 means DefaultMaxConnections
@@ -147,6 +152,7 @@ func (o *Options) setDefaults() {
 	o.MaxBodyBytes = cmp.Or(o.MaxBodyBytes, DefaultMaxBodyBytes)
 	o.MaxBodiesBytes = cmp.Or(o.MaxBodiesBytes, DefaultMaxBodiesBytes)
 	o.InMemory = cmp.Or(o.InMemory, new(atomic.Int64))
+	o.BodyShares = cmp.Or(o.BodyShares, share.Of(o.MaxBodiesBytes, "bytes of requests in memory"))
 	o.MaxSnapshotBytes = cmp.Or(o.MaxSnapshotBytes, vectord.MaxSnapshotBytes)
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxConcurrentCalls = cmp.Or(o.MaxConcurrentCalls, DefaultMaxConcurrentCalls)
@@ -166,10 +172,10 @@ type Server struct {
 	metrics    *metrics
 	log        *slog.Logger
 
-	routeMetrics []*routeMetrics // in the order of routes
-	description  func() []byte   // the OpenAPI description, built when it is first requested
-	id           string          // identifies this process in telemetry
-	hasKey       bool            // requests must bring a key
+	routeMetrics []*routeMetrics         // in the order of routes
+	description  func() *coding.Constant // the OpenAPI description, built when it is first requested
+	id           string                  // identifies this process in telemetry
+	hasKey       bool                    // requests must bring a key
 	started      time.Time
 
 	calls     atomic.Int64  // requests being served, except those of open routes
@@ -181,6 +187,7 @@ type Server struct {
 	streams   atomic.Int64 // event streams being sent
 	pages     atomic.Int64 // browser pages that wait for changes of flags
 	downloads atomic.Int64 // snapshots being sent
+	shares    shares
 	history   *history.History
 	measuring sync.Once // starts the history, when the server begins to serve
 	// readers waits for the goroutines that read from the engine outside of requests: the history, and
@@ -195,13 +202,28 @@ type Server struct {
 	buffers sync.Pool // *[]byte, for bodies
 }
 
+// shares counts how much each key uses of the counters of Server that have the same names.
+type shares struct{ calls, writes, written, streams, pages, downloads *share.Limit }
+
+func newShares(o *Options) shares {
+	return shares{
+		calls:     share.Of(o.MaxConcurrentCalls, "requests at the same time"),
+		writes:    share.Of(shareOfWrites(o.MaxConcurrentCalls), "writes at the same time"),
+		written:   share.Of(shareOfWrites(o.MaxBodiesBytes), "bytes of writes in memory"),
+		streams:   share.Of(maxEventStreams, "streams of events"),
+		pages:     share.Of(maxPages, "pages"),
+		downloads: share.Of(maxDownloads, "downloads of snapshots"),
+	}
+}
+
 // New returns a server of e. It panics if another Server uses the same o.Metrics, or if o.JWTRBAC
 // is set without o.APIKey.
 func New(e Engine, o Options) *Server {
 	o.setDefaults()
 	s := &Server{engine: e, options: o, bodies: o.InMemory, authorizer: access.New(o.keys(), e), log: o.Logger,
 		dashboard:   dashboard.New(o.Dashboard),
-		description: sync.OnceValue(describeAPI), id: rand.Text(), started: time.Now()}
+		description: sync.OnceValue(func() *coding.Constant { return coding.NewConstant(describeAPI()) }),
+		shares:      newShares(&o), id: rand.Text(), started: time.Now()}
 	s.hasKey = o.keys() != access.Keys{}
 	s.serving, s.drain = context.WithCancel(context.Background())
 	s.waiters = newWaiters(o.MaxConnections)
@@ -263,7 +285,6 @@ func answered(c net.Conn, state fasthttp.ConnState) {
 	if state != fasthttp.StateIdle && state != fasthttp.StateClosed {
 		return
 	}
-	conns.Of(c).Idle()
 	if client, ok := conns.Find[*connection.Conn](c); ok {
 		client.Answered()
 	}

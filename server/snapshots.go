@@ -9,7 +9,6 @@ import (
 	"mime"
 	"mime/multipart"
 	"net/url"
-	"sync/atomic"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -108,19 +107,27 @@ func (s *Server) getSnapshot(r *request, name string) error {
 // answer.
 func (r *request) stream(open func(*fasthttp.ResponseHeader) (io.ReadCloser, int64, error)) error {
 	s, response := r.server, &r.http.Response
-	if s.downloads.Add(1) > maxDownloads {
+	holder := r.caller.Holder()
+	if err := s.shares.downloads.Take(holder, 1); err != nil {
+		return err
+	}
+	ended := func() {
+		s.shares.downloads.Return(holder, 1)
 		s.downloads.Add(-1)
+	}
+	if s.downloads.Add(1) > maxDownloads {
+		ended()
 		return vectord.Errorf(vectord.KindOverloaded, "more than %d snapshots are being sent", maxDownloads)
 	}
 	file, size, err := open(&response.Header)
 	if err != nil {
-		s.downloads.Add(-1)
+		ended()
 		return err
 	}
 	r.streamed = true
 	response.Header.SetContentType("application/octet-stream")
 	response.SetBodyStream(&download{ReadCloser: file, http: r.http, timeout: s.options.RequestTimeout,
-		open: &s.downloads}, int(size))
+		ended: ended}, int(size))
 	return nil
 }
 
@@ -151,7 +158,7 @@ type download struct {
 	io.ReadCloser
 	http    *fasthttp.RequestCtx
 	timeout time.Duration
-	open    *atomic.Int64
+	ended   func() // stops counting the download
 }
 
 // Read implements io.Reader.
@@ -164,7 +171,7 @@ func (d *download) Read(p []byte) (int, error) {
 
 // Close implements io.Closer.
 func (d *download) Close() error {
-	d.open.Add(-1)
+	d.ended()
 	return d.ReadCloser.Close()
 }
 

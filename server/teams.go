@@ -15,6 +15,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/share"
 )
 
 // Teams manages teams. A team is a set of agents with their own queues, tasks and states. Some
@@ -173,27 +174,27 @@ func (s *Server) passEvents(r *request, t vectord.Team) error {
 		return err
 	}
 	defer done()
-	if s.streams.Add(1) > maxEventStreams {
-		s.streams.Add(-1)
-		return errManyStreams()
+	holder := r.caller.Holder()
+	if err := s.addStream(holder); err != nil {
+		return err
 	}
 	conn, err := s.options.Teams.Connect(wait, t)
 	if err != nil {
-		s.streams.Add(-1)
+		s.removeStream(holder)
 		return err
 	}
 	// When the server shuts down, closing the connection ends the stream.
-	e := &passedEvents{server: s, http: r.http, conn: conn,
+	e := &passedEvents{server: s, http: r.http, holder: holder, conn: conn,
 		stop: context.AfterFunc(s.serving, func() { _ = conn.Close() })}
 	if err := e.begin(raw); err != nil {
 		_ = e.Close() // the error of begin is more useful
 		return vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "the node that leads team %q has not answered: %v",
 			t.Name, err)
 	}
-	r.streamed = true
+	done()
 	r.http.Response.SetStatusCode(e.answer.StatusCode)
 	r.http.Response.Header.SetContentType(e.answer.Header.Get(fasthttp.HeaderContentType))
-	r.http.Response.SetBodyStream(e, -1)
+	r.sendEvents(e, func() { _ = conn.Close() })
 	return nil
 }
 
@@ -201,6 +202,7 @@ func (s *Server) passEvents(r *request, t vectord.Team) error {
 type passedEvents struct {
 	server *Server
 	http   *fasthttp.RequestCtx
+	holder share.Holder
 	conn   net.Conn
 	stop   func() bool // after this call, a shutdown of the server no longer closes conn
 	answer *http.Response
@@ -233,6 +235,6 @@ func (e *passedEvents) Read(p []byte) (int, error) {
 // Close implements io.Closer.
 func (e *passedEvents) Close() error {
 	e.stop()
-	e.server.streams.Add(-1)
+	e.server.removeStream(e.holder)
 	return e.conn.Close()
 }

@@ -92,6 +92,7 @@ func (r *request) startWaiting(parent context.Context) (ctx context.Context, don
 		}
 		r.waiting, r.counted = true, direct
 		r.count(-1)
+		r.returnShare()
 	}
 	ctx, cancel := context.WithCancel(parent)
 	if by, ok := r.http.UserValue(forwarder{}).(context.Context); ok {
@@ -145,7 +146,10 @@ func (r *request) await(f func(context.Context) error) error {
 	}
 	r.leave()
 	r.waiting = false
-	return r.enter()
+	if err := r.enter(); err != nil {
+		return err
+	}
+	return r.takeShare()
 }
 
 // enter counts the request as being served. The caller must call leave, even after an error.
@@ -161,9 +165,44 @@ func (r *request) enter() error {
 	return nil
 }
 
+// takeShare counts a request that is being served in the share of its caller, until it waits or
+// leaves.
+func (r *request) takeShare() error {
+	if r.route.alwaysServed() {
+		return nil
+	}
+	shares, holder := r.server.shares, r.caller.Holder()
+	if err := shares.calls.Take(holder, 1); err != nil {
+		return err
+	}
+	if r.route.needs == permissionWrite {
+		if err := shares.writes.Take(holder, 1); err != nil {
+			shares.calls.Return(holder, 1)
+			return err
+		}
+	}
+	r.shared = true
+	return nil
+}
+
+func (r *request) returnShare() {
+	if !r.shared {
+		return
+	}
+	r.shared = false
+	r.server.shares.calls.Return(r.caller.Holder(), 1)
+	if r.route.needs == permissionWrite {
+		r.server.shares.writes.Return(r.caller.Holder(), 1)
+	}
+}
+
 // count adds n to the number of requests being served and returns the new number. If this request
-// writes, it also returns the number of write requests among them.
+// writes, it also returns the number of write requests among them. A request that is always
+// served does not count, because it could then take all places.
 func (r *request) count(n int64) (calls, writes int64) {
+	if r.route.alwaysServed() {
+		return 0, 0
+	}
 	if r.route.needs == permissionWrite {
 		writes = r.server.writes.Add(n)
 	}
@@ -179,6 +218,7 @@ func shareOfWrites[T int | int64](all T) T { return max(1, all/4*3) }
 func (r *request) leave() {
 	if !r.waiting {
 		r.count(-1)
+		r.returnShare()
 		return
 	}
 	r.server.waiting.Add(-1)

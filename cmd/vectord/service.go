@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/server"
 	grpcserver "github.com/vectord/vectord/server/grpc"
 	tcpserver "github.com/vectord/vectord/server/tcp"
@@ -39,17 +40,18 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 		return services{}, nil, err
 	}
 	bodies, inMemory := bodiesBytes(o.memoryLimit), new(atomic.Int64)
+	shares := share.Of(bodies, "bytes of requests in memory")
 	keys := access.Keys{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, JWTRBAC: o.jwtRBAC}
 	overHTTP := server.Options{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, Gate: n.Gate(),
 		Pools: n, Backup: n.Backup, Facts: o.facts, Usage: n.Usage, Measures: n.Measures,
 		Dashboard: o.dashboard,
 		JWTRBAC:   o.jwtRBAC, CORSOrigins: o.corsOrigins, Hosts: o.hosts, Tracer: o.tracer,
 		MCP: node.MCP(newMCP(n, o.logger)), Commit: commit(), MaxBodiesBytes: bodies, InMemory: inMemory, Logger: o.logger,
-		Flags: n.Flags(), Metrics: metrics}
+		BodyShares: shares, Flags: n.Flags(), Metrics: metrics}
 	overGRPC := grpcserver.Options{Keys: keys, Commit: commit(), MaxMessagesBytes: bodies, InMemory: inMemory,
 		Logger: o.logger, Metrics: metrics}
 	overTCP := tcpserver.Options{Keys: keys, Flags: n.Flags(), HTTPPort: o.httpPort, MaxFramesBytes: bodies,
-		InMemory: inMemory, Logger: o.logger, Metrics: metrics}
+		InMemory: inMemory, FrameShares: shares, Logger: o.logger, Metrics: metrics}
 	if l := n.Ledger(); l != nil {
 		overHTTP.Ledger = l
 	} else {

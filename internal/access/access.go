@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/token"
 )
 
@@ -76,6 +77,7 @@ const (
 type Caller struct {
 	credential string // kind of credential, for texts and the log; never the credential itself
 	subject    string // from a token that names one
+	holder     share.Holder
 	everywhere Permission
 	only       []token.Collection // permissions for single collections
 	memories   []token.Memories   // permissions for parts of collections
@@ -105,6 +107,14 @@ func (c *Caller) In(team string) {
 
 // Credential returns the kind of credential that the caller has sent, for the log.
 func (c *Caller) Credential() string { return c.credential }
+
+// Holder identifies the caller's key or token in the limits that clients share.
+func (c *Caller) Holder() share.Holder {
+	if c.everywhere >= Manage {
+		return share.Owner
+	}
+	return c.holder
+}
 
 // Subject returns the subject of the caller's token, if it names one.
 func (c *Caller) Subject() string { return c.subject }

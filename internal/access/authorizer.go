@@ -4,10 +4,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
+	"encoding/binary"
 	"fmt"
 	"strings"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/token"
 )
 
@@ -95,16 +97,17 @@ func (a *Authorizer) Authenticate(credential string) (Caller, error) {
 			found = &a.keys[i]
 		}
 	}
+	holder := share.Holder(binary.BigEndian.Uint64(digest[:]) | 1) // never share.Owner
 	switch {
 	case found != nil:
-		return Caller{credential: found.name, everywhere: found.grants}, nil
+		return Caller{credential: found.name, holder: holder, everywhere: found.grants}, nil
 	case a.tokenKey != "" && strings.Count(credential, ".") == 2: // tokens have two dots
-		return a.readToken(credential)
+		return a.readToken(credential, holder)
 	}
 	return Caller{}, &Denial{NoKey, "Invalid API key or token"}
 }
 
-func (a *Authorizer) readToken(text string) (Caller, error) {
+func (a *Authorizer) readToken(text string, holder share.Holder) (Caller, error) {
 	claims, err := token.Parse(a.tokenKey, text)
 	if err != nil {
 		return Caller{}, &Denial{BadToken, err.Error()}
@@ -118,7 +121,7 @@ func (a *Authorizer) readToken(text string) (Caller, error) {
 				"the token is not valid any more: no point has the values that it depends on"}
 		}
 	}
-	c := Caller{credential: credentialToken, subject: claims.Subject, everywhere: permissionOf[claims.Access],
+	c := Caller{credential: credentialToken, subject: claims.Subject, holder: holder, everywhere: permissionOf[claims.Access],
 		only: claims.Collections, memories: claims.Memories, allTeams: claims.Teams, allQueues: claims.Queues}
 	if len(c.only) == 0 && len(c.memories)+len(c.allTeams)+len(c.allQueues) > 0 {
 		c.everywhere = 0 // the token permits only the parts that it lists, and no operation with ScopeListed

@@ -6,6 +6,9 @@
 // Listener may close the idle connections of strangers, and limits their number for each address.
 // When the server is full and another client connects, the Listener finds the address from which
 // strangers have the most idle connections, and closes one of these connections.
+//
+// One credential protects only its share of the connections; see package share. Its further
+// connections count as those of a stranger.
 package conns
 
 import (
@@ -14,6 +17,8 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
+
+	"github.com/vectord/vectord/internal/share"
 )
 
 // Limits bound the connections of a Listener.
@@ -28,8 +33,9 @@ type Listener struct {
 	net.Listener
 	limits  Limits
 	dropped func()
+	shares  *share.Limit // of the trusted connections
 
-	mu        sync.Mutex // guards the fields below, and the fields place and closed of each Conn
+	mu        sync.Mutex // guards the fields below, and the fields place, holder and closed of each Conn
 	open      int
 	strangers map[netip.Addr]*list.List // by address: idle *Conn, the longest idle first; no list is empty
 }
@@ -43,6 +49,7 @@ type Conn struct {
 	from     netip.Addr // the client's address; for IPv6 its /64 network, because a client can use all addresses in it
 
 	place  *list.Element // element of a list in Listener.strangers; nil: the connection is trusted, busy or closed
+	holder share.Holder  // whose share the connection uses, if it is trusted
 	closed bool          // it does not count in Listener.open any more
 }
 
@@ -55,7 +62,8 @@ func Limit(ln net.Listener, limits Limits, dropped func()) *Listener {
 	if dropped == nil {
 		dropped = func() {}
 	}
-	return &Listener{Listener: ln, limits: limits, dropped: dropped, strangers: map[netip.Addr]*list.List{}}
+	return &Listener{Listener: ln, limits: limits, dropped: dropped, shares: share.Of(limits.Max, "connections"),
+		strangers: map[netip.Addr]*list.List{}}
 }
 
 // Accept implements net.Listener.
@@ -136,6 +144,9 @@ func (l *Listener) remove(ofAddress *list.List) *Conn {
 // release stops counting c as open. It does not close c.
 func (l *Listener) release(c *Conn) {
 	l.removeStranger(c)
+	if c.trusted.Load() {
+		l.shares.Return(c.holder, 1)
+	}
 	c.closed = true
 	l.open--
 }
@@ -201,12 +212,25 @@ func (c *Conn) From() netip.Addr {
 func (c *Conn) Spare() bool { return c != nil && c.spare }
 
 // Trust records that the client has shown a valid credential. From now on, the Listener does not
-// close this connection to make room for others.
-func (c *Conn) Trust() {
-	if c != nil && !c.trusted.Load() {
-		c.Busy()
-		c.trusted.Store(true)
+// close this connection to make room for others. But if h has used up its share of the connections,
+// this one counts as idle, even while a request is being served.
+func (c *Conn) Trust(h share.Holder) {
+	if c == nil || c.trusted.Load() {
+		return
 	}
+	l := c.listener
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.closed || c.trusted.Load() {
+		return
+	}
+	l.removeStranger(c)
+	if l.shares.Take(h, 1) != nil {
+		l.addStranger(c)
+		return
+	}
+	c.holder = h
+	c.trusted.Store(true)
 }
 
 // Busy records that the connection is not idle, because a request is being served.
@@ -219,15 +243,15 @@ func (c *Conn) Busy() {
 	c.listener.removeStranger(c)
 }
 
-// Idle records that the connection is idle, because the server has answered the latest request on
-// it.
+// Idle records that the connection is idle, because the server has the answer to the latest request
+// on it. The client may not have read this answer yet.
 func (c *Conn) Idle() {
 	if c == nil || c.trusted.Load() {
 		return
 	}
 	c.listener.mu.Lock()
 	defer c.listener.mu.Unlock()
-	if c.place == nil && !c.closed {
+	if c.place == nil && !c.closed && !c.trusted.Load() {
 		c.listener.addStranger(c)
 	}
 }

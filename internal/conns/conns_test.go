@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+
+	"github.com/vectord/vectord/internal/share"
 )
 
 // client is a connection with an address that does nothing.
@@ -85,7 +87,7 @@ func (c *crowd) open(when string, want ...int) {
 func TestStrangersMakeRoom(t *testing.T) {
 	c := newCrowd(t, Limits{Max: 6, Strangers: 3})
 	c.come("10.0.0.1", "10.0.0.1", "10.0.0.1")
-	c.conns[0].Trust()
+	c.conns[0].Trust(share.Owner)
 	c.come("10.0.0.1")
 	c.open("a share of strangers", 0, 1, 2, 3)
 	c.come("10.0.0.1")
@@ -115,8 +117,8 @@ func TestNetworksCountAsOne(t *testing.T) {
 func TestSparePlaces(t *testing.T) {
 	c := newCrowd(t, Limits{Max: 2, Spare: 1, Strangers: 9})
 	c.come("10.0.0.1", "10.0.0.1")
-	c.conns[0].Trust()
-	c.conns[1].Trust()
+	c.conns[0].Trust(share.Owner)
+	c.conns[1].Trust(share.Owner)
 	c.come("10.0.0.1")
 	c.open("a place is spare", 0, 1, 2)
 	if c.conns[1].Spare() || !c.conns[2].Spare() {
@@ -135,7 +137,7 @@ func TestSparePlaces(t *testing.T) {
 	}
 	c.dropped++ // the client closed its connection itself
 	c.come("10.0.0.2")
-	c.conns[5].Trust()
+	c.conns[5].Trust(share.Owner)
 	c.open("a client went", 1, 5)
 }
 
@@ -144,4 +146,26 @@ func (l *Listener) connections() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.open
+}
+
+// TestConnectionsBeyondAShareMakeRoom checks that one key protects only its share of the
+// connections, and gets a place back when one of them closes.
+func TestConnectionsBeyondAShareMakeRoom(t *testing.T) {
+	c := newCrowd(t, Limits{Max: 4, Strangers: 9})
+	for i := range 4 {
+		c.come("10.0.0.1")
+		c.conns[i].Busy()
+		c.conns[i].Trust(1)
+	}
+	c.come("10.0.0.2")
+	c.conns[4].Trust(share.Owner)
+	c.open("the owner came", 0, 1, 2, 4)
+	if err := c.conns[0].Close(); err != nil {
+		t.Fatal(err)
+	}
+	c.come("10.0.0.1")
+	c.conns[5].Trust(1)
+	c.come("10.0.0.2")
+	c.dropped++ // the client closed its connection itself
+	c.open("the key is within its share", 1, 2, 4, 5)
 }

@@ -110,6 +110,26 @@ func Compress(coding string, answer []byte) []byte {
 	return answer
 }
 
+// Constant is an answer that never changes. All requests share its bytes, so clients that read it
+// slowly cost no memory. Its methods may be called concurrently.
+type Constant struct {
+	mu sync.Mutex        // guards in
+	in map[string][]byte // by coding
+}
+
+// NewConstant returns a Constant that keeps the given answer.
+func NewConstant(answer []byte) *Constant { return &Constant{in: map[string][]byte{"": answer}} }
+
+// In returns the answer in a coding that Accepted has returned. The caller must not change it.
+func (c *Constant) In(coding string) []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.in[coding] == nil {
+		c.in[coding] = Compress(coding, c.in[""])
+	}
+	return c.in[coding]
+}
+
 // plain does not compress.
 type plain struct{ io.Writer }
 

@@ -103,6 +103,23 @@ func (c *Conn) Watch(after, left time.Duration, gone func()) (stop func()) {
 	})
 }
 
+// WatchDuring does the same as Watch while a streamed answer is sent. It returns the body to send
+// instead. Closing this body ends the check.
+func (c *Conn) WatchDuring(body io.ReadCloser, after, left time.Duration, gone func()) io.ReadCloser {
+	return watched{body, c.Watch(after, left, gone)}
+}
+
+type watched struct {
+	io.ReadCloser
+	stop func()
+}
+
+// Close implements io.Closer.
+func (w watched) Close() error {
+	w.stop()
+	return w.ReadCloser.Close()
+}
+
 // Linger makes the next Close of c wait for a client that is still sending. c is a *Conn, or a TLS
 // connection on top of one.
 func Linger(c net.Conn) {

@@ -42,13 +42,14 @@ var types = map[string]string{
 type Handler struct {
 	files fs.FS
 
-	mu     sync.Mutex        // guards zipped
-	zipped map[string][]byte // the files below assets that were requested, compressed
+	mu     sync.Mutex        // guards plain and zipped
+	plain  map[string][]byte // the files below assets that were requested; all answers share them
+	zipped map[string][]byte // the same files, compressed
 }
 
 // New returns a handler for the files of a console. If files is nil, there is no console.
 func New(files fs.FS) *Handler {
-	return &Handler{files: files, zipped: map[string][]byte{}}
+	return &Handler{files: files, plain: map[string][]byte{}, zipped: map[string][]byte{}}
 }
 
 // Serve answers a request for the console. If the request is not for the console, it returns false.
@@ -83,7 +84,7 @@ func (h *Handler) serve(ctx *fasthttp.RequestCtx, name string) {
 	if name = name[1:]; name == "" {
 		name = page
 	}
-	content, err := fs.ReadFile(h.files, name)
+	content, err := h.read(name)
 	if name == page && errors.Is(err, fs.ErrNotExist) {
 		name = missingPage
 		content, err = fs.ReadFile(h.files, name)
@@ -103,6 +104,23 @@ func (h *Handler) serve(ctx *fasthttp.RequestCtx, name string) {
 		}
 	}
 	response.SetBodyRaw(content)
+}
+
+// read returns the content of a file. The caller must not change it.
+func (h *Handler) read(name string) ([]byte, error) {
+	if !strings.HasPrefix(name, assets) {
+		return fs.ReadFile(h.files, name)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.plain[name] == nil {
+		content, err := fs.ReadFile(h.files, name)
+		if err != nil {
+			return nil, err
+		}
+		h.plain[name] = content
+	}
+	return h.plain[name], nil
 }
 
 // compress returns the compressed content of a file below assets.

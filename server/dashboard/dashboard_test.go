@@ -66,3 +66,15 @@ func TestServe(t *testing.T) {
 		t.Error("a server without a console answers for it")
 	}
 }
+
+// TestAnswersShareAssets checks that an answer has no copy of its file, which a slow client would
+// keep in memory.
+func TestAnswersShareAssets(t *testing.T) {
+	h := New(fstest.MapFS{"assets/app-1.js": {Data: []byte("console.log(1)")}})
+	var first, second fasthttp.RequestCtx
+	h.serve(&first, "/assets/app-1.js")
+	h.serve(&second, "/assets/app-1.js")
+	if &first.Response.Body()[0] != &second.Response.Body()[0] {
+		t.Error("each answer has its own bytes")
+	}
+}

@@ -105,7 +105,7 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 		}
 		if m.rule.needs == access.Write {
 			defer s.writes.Add(-1)
-			if most := max(1, s.options.MaxConcurrentCalls/4*3); s.writes.Add(1) > int64(most) {
+			if most := s.options.maxWrites(); s.writes.Add(1) > int64(most) {
 				return vectord.Errorf(vectord.KindOverloaded, "more than %d calls at the same time that write", most)
 			}
 		}
@@ -116,7 +116,18 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 		if c.caller, err = s.authorizer.Authenticate(credential(ctx)); err != nil {
 			return err
 		}
-		client.Trust()
+		holder := c.caller.Holder()
+		client.Trust(holder)
+		if err := s.callShares.Take(holder, 1); err != nil {
+			return err
+		}
+		defer s.callShares.Return(holder, 1)
+		if m.rule.needs == access.Write {
+			if err := s.writeShares.Take(holder, 1); err != nil {
+				return err
+			}
+			defer s.writeShares.Return(holder, 1)
+		}
 		if m.rule.scope != access.ScopeCollection {
 			if _, err := s.authorizer.Authorize(&c.caller, m.rule.needs, m.rule.scope, ""); err != nil {
 				return err
@@ -153,7 +164,11 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 	limited := &limitedContext{Context: context.WithValue(ctx, callKey{}, c)}
 	defer limited.release()
 	answer, err := m.handle(limited, func(message any) error {
-		if err := s.receive(stream, message); err != nil {
+		if m.rule.needs == access.Open { // its message has no fields, so no stranger gets a place to send one
+			return nil
+		}
+		err := s.receiving.run(ctx, c.caller.Holder(), func() error { return stream.RecvMsg(message) })
+		if err != nil {
 			return err
 		}
 		if !reserve(proto.Size(message.(proto.Message))) {
@@ -183,19 +198,6 @@ func (l *limitedContext) release() {
 	if l.cancel != nil {
 		l.cancel()
 	}
-}
-
-// receive reads the message of a call.
-func (s *Server) receive(stream grpc.ServerStream, message any) error {
-	ctx := stream.Context()
-	select {
-	case s.receiving <- struct{}{}:
-	case <-ctx.Done():
-		return vectord.Errorf(vectord.KindOverloaded,
-			"no memory to receive more than %d messages at the same time", cap(s.receiving))
-	}
-	defer func() { <-s.receiving }()
-	return stream.RecvMsg(message)
 }
 
 // admit runs after the message was received. It checks the caller's permission and sets the

@@ -539,19 +539,11 @@ func TestReceiving(t *testing.T) {
 	patient := door(t, faulty{Model: model.New()}, o)
 	o.RequestTimeout = 200 * time.Millisecond
 	conn := door(t, faulty{Model: model.New()}, o)
-	begin := func(ctx context.Context, conn *grpc.ClientConn) grpc.ClientStream {
-		t.Helper()
-		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, "/qdrant.Points/Count")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return stream
-	}
-	if err := begin(t.Context(), patient).RecvMsg(new(qdrant.CountResponse)); status.Code(err) != codes.Unauthenticated {
+	if err := begin(t.Context(), t, patient, "/qdrant.Points/Count").RecvMsg(new(qdrant.CountResponse)); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("without a key and a message: %v", err)
 	}
 	ctx := withKey(t.Context(), "secret")
-	slow := begin(ctx, conn)
+	slow := begin(ctx, t, conn, "/qdrant.Points/Count")
 	if err := slow.RecvMsg(new(qdrant.CountResponse)); status.Code(err) != codes.DeadlineExceeded {
 		t.Errorf("a message that never comes: %v", err)
 	}

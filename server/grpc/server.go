@@ -39,6 +39,7 @@ import (
 	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/share"
 )
 
 // Engine executes the calls.
@@ -115,6 +116,9 @@ func (o *Options) setDefaults() {
 	o.Metrics = cmp.Or(o.Metrics, prometheus.NewRegistry())
 }
 
+// maxWrites returns how many write calls are served at the same time.
+func (o *Options) maxWrites() int { return max(1, o.MaxConcurrentCalls/4*3) }
+
 // Server serves an Engine over gRPC. Its methods may be called concurrently.
 type Server struct {
 	engine     Engine
@@ -129,7 +133,9 @@ type Server struct {
 	// writes wait while the cluster has no majority, and reads must still be served.
 	writes    atomic.Int64
 	messages  *atomic.Int64 // bytes reserved for messages and answers in memory
-	receiving chan struct{} // has an element for each call that is receiving its message
+	receiving *receivers
+
+	callShares, writeShares *share.Limit // how much of calls and of writes each key uses
 }
 
 // New returns a server of e. It panics if another Server uses the same o.Metrics, or if tokens are
@@ -137,13 +143,15 @@ type Server struct {
 func New(e Engine, o Options) *Server {
 	o.setDefaults()
 	s := &Server{
-		engine:     e,
-		options:    o,
-		messages:   o.InMemory,
-		authorizer: access.New(o.Keys, e),
-		metrics:    newMetrics(o.Metrics),
-		log:        o.Logger,
-		receiving:  make(chan struct{}, max(1, o.MaxMessagesBytes/o.MaxMessageBytes)),
+		engine:      e,
+		options:     o,
+		messages:    o.InMemory,
+		authorizer:  access.New(o.Keys, e),
+		metrics:     newMetrics(o.Metrics),
+		log:         o.Logger,
+		receiving:   newReceivers(o.MaxMessagesBytes / o.MaxMessageBytes),
+		callShares:  share.Of(o.MaxConcurrentCalls, "calls at the same time"),
+		writeShares: share.Of(o.maxWrites(), "writes at the same time"),
 	}
 	s.grpc = grpc.NewServer(
 		grpc.MaxRecvMsgSize(o.MaxMessageBytes),

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/qdrant/go-client/qdrant"
 	"google.golang.org/grpc"
@@ -16,8 +17,10 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/internal/model"
 	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/internal/share"
 )
 
 // TestIdleConnectionsLockNobodyOut opens more idle connections than the server accepts. New clients
@@ -81,4 +84,66 @@ func TestBrowsersHaveNoCalls(t *testing.T) {
 	if b, _ := io.ReadAll(resp.Body); resp.StatusCode == 200 {
 		t.Errorf("a call over HTTP/1.1: %d %q", resp.StatusCode, b)
 	}
+}
+
+// begin starts a call, and sends no message yet.
+func begin(ctx context.Context, t *testing.T, conn *grpc.ClientConn, method string) grpc.ClientStream {
+	t.Helper()
+	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, method)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return stream
+}
+
+// TestHealthChecksWaitForNothing checks that a call without a key needs no place for receiving.
+func TestHealthChecksWaitForNothing(t *testing.T) {
+	conn := door(t, model.New(), Options{Keys: access.Keys{APIKey: "secret"}})
+	if err := begin(t.Context(), t, conn, "/qdrant.Qdrant/HealthCheck").RecvMsg(new(qdrant.HealthCheckReply)); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestOneKeyHasAShare checks that the calls of one key leave places to the others, both for being
+// served and for receiving.
+func TestOneKeyHasAShare(t *testing.T) {
+	conn := door(t, model.New(), Options{Keys: access.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"},
+		MaxConcurrentCalls: 8, MaxMessagesBytes: 2 * DefaultMaxMessageBytes})
+	ended := make(chan error, 7)
+	for range cap(ended) {
+		stream := begin(withKey(t.Context(), "look"), t, conn, "/qdrant.Points/Count")
+		go func() { ended <- stream.RecvMsg(new(qdrant.CountResponse)) }()
+	}
+	err := eventually.Receive(t, "a call to be refused", ended)
+	if !strings.Contains(status.Convert(err).Message(), "more than 6 calls at the same time with this key") {
+		t.Errorf("a call beyond the share: %v", err)
+	}
+	if err := count(withKey(t.Context(), "secret"), conn, "c"); status.Code(err) != codes.NotFound || len(ended) > 0 {
+		t.Errorf("another key, after %d calls have ended: %v", len(ended), err)
+	}
+}
+
+// TestReceivers checks who gets the places for receiving while the clients send nothing.
+func TestReceivers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReceivers(8)
+		ctx, cancel := context.WithCancel(t.Context())
+		f := func(h share.Holder, want int) {
+			t.Helper()
+			before := len(r.all)
+			for range 8 {
+				go r.run(ctx, h, func() error { <-ctx.Done(); return nil })
+			}
+			if synctest.Wait(); len(r.all)-before != want {
+				t.Errorf("holder %d has %d places, want %d", h, len(r.all)-before, want)
+			}
+		}
+		f(1, 4)
+		f(2, 3)
+		f(share.Owner, 1)
+		cancel()
+		if synctest.Wait(); len(r.all)+len(r.holders)+len(r.of) != 0 {
+			t.Errorf("places are left: %+v", r)
+		}
+	})
 }

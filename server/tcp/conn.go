@@ -19,6 +19,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -26,9 +27,10 @@ import (
 type frame struct {
 	wire.Header
 	arrived  time.Time
-	body     []byte // decompressed
-	reserved int    // bytes reserved in the server's budget
-	credit   bool   // it holds one of the connection's credits
+	body     []byte       // decompressed
+	holder   share.Holder // whose share has the reserved bytes
+	reserved int          // bytes reserved in the server's budget
+	credit   bool         // it holds one of the connection's credits
 }
 
 // conn is a client's connection.
@@ -37,9 +39,11 @@ type conn struct {
 	net    net.Conn
 	in     *bufio.Reader
 
-	credential string    // from the client's first frame
-	tasks      Scheduler // scheduler of the team that the first frame names, or of the cluster if it names none
-	compress   uint8     // compression flag for answers, or 0
+	greeted    bool         // the first frame was accepted; until then, helloTimeout is the only deadline
+	credential string       // from the client's first frame
+	holder     share.Holder // of the credential; share.Owner for the first frame, which is small
+	tasks      Scheduler    // scheduler of the team that the first frame names, or of the cluster if it names none
+	compress   uint8        // compression flag for answers, or 0
 
 	ctx    context.Context // ends when the server stops reading from the connection
 	cancel context.CancelFunc
@@ -205,6 +209,7 @@ func (c *conn) read() error {
 	if err := c.hello(); err != nil {
 		return err
 	}
+	c.greeted = true
 	for {
 		f, err := c.next(wire.MaxFrameBytes)
 		if err != nil {
@@ -248,11 +253,13 @@ func (c *conn) hello() error {
 }
 
 // admit authenticates the client and selects the scheduler that it wants to use.
-func (c *conn) admit(hello *wire.Hello) (err error) {
-	if _, err = c.server.authorizer.Authenticate(hello.APIKey); err != nil {
+func (c *conn) admit(hello *wire.Hello) error {
+	caller, err := c.server.authorizer.Authenticate(hello.APIKey)
+	if err != nil {
 		return err
 	}
-	conns.Of(c.net).Trust()
+	c.holder = caller.Holder()
+	conns.Of(c.net).Trust(c.holder)
 	if err := c.checkOn(); err != nil {
 		return err
 	}
@@ -283,10 +290,9 @@ func (c *conn) next(maxBytes int) (*frame, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &frame{Header: header, arrived: time.Now()}
+	f := &frame{Header: header, holder: c.holder, arrived: time.Now()}
 	if f.BodyBytes > maxBytes {
-		err := vectord.Errorf(vectord.KindTooLarge, "frame: %d bytes, at most %d are accepted before hello",
-			f.BodyBytes, maxBytes)
+		err := errBeforeHello(f.BodyBytes, maxBytes)
 		c.refuse(f, err)
 		return nil, err
 	}
@@ -297,8 +303,10 @@ func (c *conn) next(maxBytes int) (*frame, error) {
 	case <-c.ctx.Done():
 		return nil, c.ctx.Err()
 	}
-	c.setReadDeadline(c.server.options.RequestTimeout)
-	if err := c.server.reserve(f.BodyBytes); err != nil {
+	if c.greeted {
+		c.setReadDeadline(c.server.options.RequestTimeout)
+	}
+	if err := c.server.reserve(f.holder, f.BodyBytes); err != nil {
 		c.refuse(f, err)
 		c.done(f)
 		_, err = c.in.Discard(header.BodyBytes)
@@ -312,7 +320,7 @@ func (c *conn) next(maxBytes int) (*frame, error) {
 	}
 	f.body = body
 	if f.Flags&(wire.FlagS2|wire.FlagZstd) != 0 {
-		if err := c.decompress(f); err != nil {
+		if err := c.decompress(f, maxBytes); err != nil {
 			c.refuse(f, err)
 			c.done(f)
 			return nil, nil
@@ -321,11 +329,18 @@ func (c *conn) next(maxBytes int) (*frame, error) {
 	return f, nil
 }
 
+// errBeforeHello refuses a first frame for its size. Package wire refuses later ones.
+func errBeforeHello(bytes, maxBytes int) error {
+	return vectord.Errorf(vectord.KindTooLarge, "frame: %d bytes, at most %d are accepted before hello", bytes, maxBytes)
+}
+
 // waitHeader reads the header of a frame. It waits for IdleTimeout, and longer while polls or other
 // requests are running.
 func (c *conn) waitHeader() (h wire.Header, err error) {
 	for {
-		c.setReadDeadline(c.server.options.IdleTimeout)
+		if c.greeted {
+			c.setReadDeadline(c.server.options.IdleTimeout)
+		}
 		b, err := c.in.Peek(wire.HeaderBytes)
 		if err == nil {
 			if h, err = wire.ParseHeader((*[wire.HeaderBytes]byte)(b)); err != nil {
@@ -342,12 +357,15 @@ func (c *conn) waitHeader() (h wire.Header, err error) {
 	}
 }
 
-func (c *conn) decompress(f *frame) error {
+func (c *conn) decompress(f *frame, maxBytes int) error {
 	n, err := wire.BodyBytes(f.Flags, f.body)
 	if err != nil {
 		return err
 	}
-	if err := c.server.reserve(n); err != nil {
+	if n > maxBytes {
+		return errBeforeHello(n, maxBytes)
+	}
+	if err := c.server.reserve(f.holder, n); err != nil {
 		return err
 	}
 	f.reserved += n
@@ -451,7 +469,7 @@ func (c *conn) finish(f *frame, result wire.Marshaler, err error) {
 // done releases the resources that a frame holds.
 func (c *conn) done(f *frame) {
 	c.server.metrics.answered(f)
-	c.server.release(f.reserved)
+	c.server.release(f.holder, f.reserved)
 	c.server.giveBack(f.body)
 	f.body, f.reserved = nil, 0
 	c.payBack(f)

@@ -30,6 +30,7 @@ import (
 	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -108,6 +109,9 @@ type Options struct {
 	// InMemory counts the bytes that MaxFramesBytes limits. Servers of other protocols may use the
 	// same counter. nil means that this server has its own counter.
 	InMemory *atomic.Int64
+	// FrameShares counts how much of MaxFramesBytes the frames of each key use. Servers that have
+	// the same InMemory should have the same shares. nil means that this server has its own.
+	FrameShares *share.Limit
 
 	Version string // of this build; empty means vectord.Version
 
@@ -122,6 +126,7 @@ func (o *Options) setDefaults() {
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxFramesBytes = cmp.Or(o.MaxFramesBytes, DefaultMaxFramesBytes)
 	o.InMemory = cmp.Or(o.InMemory, new(atomic.Int64))
+	o.FrameShares = cmp.Or(o.FrameShares, share.Of(o.MaxFramesBytes, "bytes of requests in memory"))
 	o.Version = cmp.Or(o.Version, vectord.Version)
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.Metrics = cmp.Or(o.Metrics, prometheus.NewRegistry())
@@ -293,17 +298,24 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return fmt.Errorf("shut down TCP: %w", ctx.Err())
 }
 
-// reserve takes n bytes from the budget for frames. The method release returns them.
-func (s *Server) reserve(n int) error {
+// reserve takes n bytes from the budget for frames, within the share of h. The method release
+// returns them.
+func (s *Server) reserve(h share.Holder, n int) error {
+	if err := s.options.FrameShares.Take(h, n); err != nil {
+		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: overloadedFor, Text: err.Error()}
+	}
 	if s.frames.Add(int64(n)) > int64(s.options.MaxFramesBytes) {
-		s.release(n)
+		s.release(h, n)
 		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: overloadedFor,
 			Text: fmt.Sprintf("the frames in memory exceed %d bytes", s.options.MaxFramesBytes)}
 	}
 	return nil
 }
 
-func (s *Server) release(n int) { s.frames.Add(int64(-n)) }
+func (s *Server) release(h share.Holder, n int) {
+	s.options.FrameShares.Return(h, n)
+	s.frames.Add(int64(-n))
+}
 
 // buffer returns an empty buffer of at least the given size.
 func (s *Server) buffer(size int) []byte {

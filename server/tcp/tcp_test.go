@@ -444,10 +444,7 @@ func (p *pipes) Addr() net.Addr { return &net.TCPAddr{} }
 // connect returns a connection after the handshake and hello.
 func (p *pipes) connect(t testing.TB) raw {
 	t.Helper()
-	ours, theirs := net.Pipe()
-	p.conns <- theirs
-	r := raw{t, ours}
-	r.shake(wire.Version)
+	r := p.stranger(t)
 	r.send(wire.FrameHello, 0, 1, &wire.Hello{})
 	if h, _, ok := r.next(); !ok || h.Type != wire.FrameResult || h.ID != 1 {
 		t.Fatalf("hello is answered by %+v", h)

@@ -1,0 +1,69 @@
+// Package share keeps one client from using all of a limit that it shares with others.
+//
+// One Holder may use three quarters of a limit, and all of them together seven eighths. The rest is
+// for the Owner. A Limit only counts these shares. Its user still enforces the limit as a whole.
+package share
+
+import (
+	"sync"
+
+	"github.com/vectord/vectord"
+)
+
+// Holder identifies a client, usually by its key or token.
+type Holder uint64
+
+// Owner stands for all clients that may manage the server, which is everybody if the server has no
+// key. They may use the whole of each limit.
+const Owner Holder = 0
+
+// Limit counts how much of a limit each Holder uses. Its methods may be called concurrently.
+type Limit struct {
+	each, together int
+	unit           string
+
+	mu  sync.Mutex // guards the fields below
+	all int
+	of  map[Holder]int // no value is 0
+}
+
+// Of returns the shares of a limit. The unit says in errors what is counted, in the plural.
+func Of(limit int, unit string) *Limit {
+	return &Limit{each: max(1, limit/4*3), together: max(1, limit/8*7, limit/4*3), unit: unit, of: map[Holder]int{}}
+}
+
+// Each returns how much one Holder may use.
+func (l *Limit) Each() int { return l.each }
+
+// Take counts n units for h until Return is called. If they exceed a share, it counts nothing and
+// returns an error of KindOverloaded.
+func (l *Limit) Take(h Holder, n int) error {
+	if h == Owner || n == 0 {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.of[h]+n > l.each {
+		return vectord.Errorf(vectord.KindOverloaded, "more than %d %s with this key", l.each, l.unit)
+	}
+	if l.all+n > l.together {
+		return vectord.Errorf(vectord.KindOverloaded, "more than %d %s with keys that may not manage the server",
+			l.together, l.unit)
+	}
+	l.of[h] += n
+	l.all += n
+	return nil
+}
+
+// Return stops counting n units that h has taken.
+func (l *Limit) Return(h Holder, n int) {
+	if h == Owner || n == 0 {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.all -= n
+	if l.of[h] -= n; l.of[h] == 0 {
+		delete(l.of, h)
+	}
+}

@@ -1,0 +1,31 @@
+package share
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord"
+)
+
+func TestShares(t *testing.T) {
+	l := Of(16, "things")
+	f := func(h Holder, n int, want string) {
+		t.Helper()
+		if err := l.Take(h, n); (err == nil) != (want == "") ||
+			err != nil && (vectord.KindOf(err) != vectord.KindOverloaded || !strings.Contains(err.Error(), want)) {
+			t.Errorf("holder %d takes %d: %v, want %q", h, n, err, want)
+		}
+	}
+	f(1, 12, "")
+	f(1, 1, "more than 12 things with this key")
+	f(2, 3, "more than 14 things with keys that may not manage")
+	f(2, 2, "")
+	f(Owner, 16, "")
+	l.Return(1, 12)
+	f(2, 10, "")
+	l.Return(2, 12)
+	l.Return(Owner, 16)
+	if l.all != 0 || len(l.of) != 0 {
+		t.Errorf("%d are left: %v", l.all, l.of)
+	}
+}

@@ -1,0 +1,236 @@
+package server
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/flags/flagstest"
+	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/internal/token"
+)
+
+// beginBody sends a request with only the beginning of a body of the given size.
+func (h *harness) beginBody(path, key string, size int) net.Conn {
+	h.t.Helper()
+	c := h.idle()
+	if _, err := fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: x\r\napi-key: %s\r\nContent-Length: %d\r\n\r\n%9000s", path, key, size, ""); err != nil {
+		h.t.Fatal(err)
+	}
+	return c
+}
+
+// get sends a request on a new connection, and reads only the header of the answer.
+func (h *harness) get(path, key string) (status int, c net.Conn) {
+	h.t.Helper()
+	c = h.idle()
+	if _, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: x\r\napi-key: %s\r\n\r\n", path, key); err != nil {
+		h.t.Fatal(err)
+	}
+	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return resp.StatusCode, c
+}
+
+func (h *harness) holder(key string) share.Holder {
+	h.t.Helper()
+	caller, err := h.srv.authorizer.Authenticate(key)
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return caller.Holder()
+}
+
+// TestSharesOfRequests fills a share of one key with requests whose bodies are incomplete. Only
+// this key is then refused, until these requests end.
+func TestSharesOfRequests(t *testing.T) {
+	f := func(o Options, key, path string, requests, size int, want string) {
+		t.Helper()
+		o.APIKey, o.ReadOnlyAPIKey, o.JWTRBAC = "secret", "look", true
+		h := start(t, model.New(), o)
+		var clients []net.Conn
+		for range requests {
+			clients = append(clients, h.beginBody(path, key, size))
+		}
+		eventually.True(t, "the bodies to be awaited", func() bool { return h.srv.bodies.Load() == int64(requests*(size+1)) })
+		h.key = key
+		h.refused(429, "POST", path, `{"filter":{}}`, "Too many requests: more than "+want+" with this key")
+		h.key = "secret"
+		h.refused(404, "POST", path, `{"filter":{}}`, "Not found: Collection `c` doesn't exist!")
+		for _, c := range clients {
+			c.Close()
+		}
+		eventually.True(t, "the shares to be returned", func() bool {
+			holder, s := h.holder(key), h.srv.shares
+			for _, l := range []*share.Limit{s.calls, s.writes, s.written, h.srv.options.BodyShares} {
+				if l.Take(holder, l.Each()) != nil {
+					return false
+				}
+				l.Return(holder, l.Each())
+			}
+			return true
+		})
+	}
+	const deletePath = "/collections/c/points/delete"
+	writer := opening(t, "c", token.WritePoints)
+	f(Options{MaxConcurrentCalls: 4}, "look", countPath, 3, 20_000, "3 requests at the same time")
+	f(Options{MaxConcurrentCalls: 8}, writer, deletePath, 3, 20_000, "3 writes at the same time")
+	f(Options{MaxBodiesBytes: 400_000}, "look", countPath, 2, 145_000, "300000 bytes of requests in memory")
+	f(Options{MaxBodiesBytes: 400_000}, writer, deletePath, 2, 110_000, "225000 bytes of writes in memory")
+	f(Options{MaxBodiesBytes: 400_000}, writer, deletePath, 1, 250_000, "225000 bytes of writes in memory")
+}
+
+// TestEvaluationsTakeNoPlaces checks that evaluations, which are never refused for their number,
+// leave the places and the memory to other requests.
+func TestEvaluationsTakeNoPlaces(t *testing.T) {
+	h := startWithFlags(t, Options{APIKey: "secret", ReadOnlyAPIKey: "look", MaxConcurrentCalls: 1, MaxBodiesBytes: 50_000})
+	for range 3 {
+		h.beginBody(evaluationPath, "look", 10_000)
+	}
+	h.beginBody(evaluationPath, "look", 20_000)
+	eventually.True(t, "only the large body to be counted", func() bool { return h.srv.bodies.Load() == 20_001 })
+	h.refused(404, "POST", countPath, "{}", "Not found: Collection `c` doesn't exist!")
+}
+
+// TestSharesOfConnections opens more connections with one key than the server accepts.
+func TestSharesOfConnections(t *testing.T) {
+	h := start(t, model.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "look", MaxConnections: 8})
+	for range 12 {
+		h.get("/collections", "look")
+	}
+	if status, _ := h.get("/collections", "secret"); status != 200 {
+		t.Errorf("another key: %d", status)
+	}
+}
+
+// TestSharesOfStreams checks that a key or address gets only its share of each kind of stream.
+func TestSharesOfStreams(t *testing.T) {
+	f := newFakeScheduler()
+	f.events = func(ctx context.Context, _ string, _ vectord.TaskID, _ uint64, send func(vectord.TaskEvent) error) error {
+		_ = send(vectord.TaskEvent{}) // fails only if ctx has ended
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	h := startWithFlags(t, Options{APIKey: "secret", ReadOnlyAPIKey: "look", Scheduler: f})
+	want := func(want int, path, key string) {
+		t.Helper()
+		if status, _ := h.get(path, key); status != want {
+			t.Errorf("GET %s with %q: %d, want %d", path, key, status, want)
+		}
+	}
+	s, reader := h.srv.shares, h.holder("look")
+	if s.streams.Take(reader, s.streams.Each()-1) != nil || s.downloads.Take(reader, s.downloads.Each()) != nil ||
+		s.pages.Take(reader, s.pages.Each()) != nil || s.pages.Take(reader+2, maxPages/8-1) != nil {
+		t.Fatal("the shares are not free")
+	}
+	want(200, "/events", "look")
+	want(429, "/events", "look")
+	want(200, "/events", "secret")
+	want(429, "/collections/c/snapshots/s.snapshot", "look")
+	want(404, "/collections/c/snapshots/s.snapshot", "secret")
+	want(200, h.srv.flagEventsTarget(), "")
+	want(429, h.srv.flagEventsTarget(), "")
+}
+
+// pipeListener accepts connections that have no buffers, and work in a synctest bubble.
+type pipeListener struct {
+	net.Listener
+	conns  chan net.Conn
+	closed context.Context
+	close  context.CancelFunc
+}
+
+func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
+func (l *pipeListener) Close() error   { l.close(); return nil }
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+// overPipes runs a test in a synctest bubble. Its function get sends a request on a new connection,
+// and returns when the server can do no more.
+func overPipes(t *testing.T, o func() Options, test func(t *testing.T, s *Server, get func(path string) net.Conn)) {
+	_ = new(fasthttp.ResponseHeader).Header() // starts the clock of fasthttp, which never stops, outside the bubble
+	synctest.Test(t, func(t *testing.T) {
+		s, ln := New(model.New(), o()), &pipeListener{conns: make(chan net.Conn)}
+		ln.closed, ln.close = context.WithCancel(t.Context())
+		go s.Serve(ln)
+		var clients []net.Conn
+		test(t, s, func(path string) net.Conn {
+			client, server := net.Pipe()
+			clients = append(clients, client)
+			ln.conns <- server
+			if _, err := fmt.Fprintf(client, "GET %s HTTP/1.1\r\nHost: x\r\n\r\n", path); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			return client
+		})
+		for _, c := range clients {
+			c.Close()
+		}
+		if err := s.Shutdown(t.Context()); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Minute) // fasthttp's workers end after a pause
+	})
+}
+
+// TestStreamsEndWithTheirClients checks that a stream frees its place before the next keep-alive.
+func TestStreamsEndWithTheirClients(t *testing.T) {
+	overPipes(t, func() Options {
+		f := newFakeScheduler()
+		f.events = func(ctx context.Context, _ string, _ vectord.TaskID, _ uint64, _ func(vectord.TaskEvent) error) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		flags, _ := flagstest.New()
+		return Options{Scheduler: f, Flags: flags}
+	}, func(t *testing.T, s *Server, get func(string) net.Conn) {
+		for _, path := range []string{"/events", flagEventsPath} {
+			c := get(path)
+			go io.Copy(io.Discard, c)
+			time.Sleep(time.Second)
+			open := s.streams.Load() + s.pages.Load()
+			c.Close()
+			if synctest.Wait(); open != 1 || s.streams.Load()+s.pages.Load() != 0 {
+				t.Errorf("%s: %d were open, %d are left", path, open, s.streams.Load()+s.pages.Load())
+			}
+		}
+	})
+}
+
+// TestUnreadAnswersOfStrangers checks that clients without a key keep neither memory nor their
+// connections while their answers are unread.
+func TestUnreadAnswersOfStrangers(t *testing.T) {
+	overPipes(t, func() Options { return Options{APIKey: "secret", MaxConnections: 8} },
+		func(t *testing.T, s *Server, get func(string) net.Conn) {
+			first := get("/openapi.json")
+			if n := s.bodies.Load(); n != 0 {
+				t.Errorf("%d bytes are reserved", n)
+			}
+			get("/openapi.json")
+			get("/openapi.json")
+			if _, err := first.Read(make([]byte, 1)); err != io.EOF {
+				t.Errorf("the oldest connection beyond the limit of its address: %v", err)
+			}
+		})
+}
