@@ -66,7 +66,7 @@ func (s *Server) flagEvents(r *request) error {
 	}
 	client, holder := conns.Of(r.http.Conn()), share.Owner
 	if s.hasKey { // all pages have the same key, so only their addresses tell them apart
-		holder = share.Holder(maphash.Comparable(s.waiters.seed, client.From()) | 1)
+		holder = share.Holder(maphash.Comparable(s.seed, client.From()) | 1)
 	}
 	if client.Spare() {
 		return errManyPages()

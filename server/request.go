@@ -56,7 +56,7 @@ type request struct {
 	waiting  bool   // the request counts as waiting, not as being served
 	shared   bool   // it counts in the caller's share of the requests being served
 	counted  bool   // it also counts in the server's waiters
-	waitsAs  uint64 // the client's key in waiters.of; valid if counted is set
+	waitsAs  uint64 // the client's key in the waiters; valid if counted is set
 	streamed bool   // the handler has passed the answer to fasthttp itself
 
 	bodyShare  int // bytes of the body in the caller's share of all bodies

@@ -22,6 +22,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -152,7 +153,7 @@ func (o *Options) setDefaults() {
 	o.MaxBodyBytes = cmp.Or(o.MaxBodyBytes, DefaultMaxBodyBytes)
 	o.MaxBodiesBytes = cmp.Or(o.MaxBodiesBytes, DefaultMaxBodiesBytes)
 	o.InMemory = cmp.Or(o.InMemory, new(atomic.Int64))
-	o.BodyShares = cmp.Or(o.BodyShares, share.Of(o.MaxBodiesBytes, "bytes of requests in memory"))
+	o.BodyShares = cmp.Or(o.BodyShares, share.New(o.MaxBodiesBytes, "bytes of requests in memory"))
 	o.MaxSnapshotBytes = cmp.Or(o.MaxSnapshotBytes, vectord.MaxSnapshotBytes)
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxConcurrentCalls = cmp.Or(o.MaxConcurrentCalls, DefaultMaxConcurrentCalls)
@@ -175,6 +176,7 @@ type Server struct {
 	routeMetrics []*routeMetrics         // in the order of routes
 	description  func() *coding.Constant // the OpenAPI description, built when it is first requested
 	id           string                  // identifies this process in telemetry
+	seed         maphash.Seed            // for the hashes that identify clients
 	hasKey       bool                    // requests must bring a key
 	started      time.Time
 
@@ -183,7 +185,7 @@ type Server struct {
 	bodies    *atomic.Int64 // bytes reserved for bodies and answers in memory
 	written   atomic.Int64  // the part of bodies that belongs to write requests
 	waiting   atomic.Int64  // requests that wait, including those that other nodes forwarded
-	waiters   *waiters
+	waiters   *share.Waiters
 	streams   atomic.Int64 // event streams being sent
 	pages     atomic.Int64 // browser pages that wait for changes of flags
 	downloads atomic.Int64 // snapshots being sent
@@ -207,12 +209,12 @@ type shares struct{ calls, writes, written, streams, pages, downloads *share.Lim
 
 func newShares(o *Options) shares {
 	return shares{
-		calls:     share.Of(o.MaxConcurrentCalls, "requests at the same time"),
-		writes:    share.Of(shareOfWrites(o.MaxConcurrentCalls), "writes at the same time"),
-		written:   share.Of(shareOfWrites(o.MaxBodiesBytes), "bytes of writes in memory"),
-		streams:   share.Of(maxEventStreams, "streams of events"),
-		pages:     share.Of(maxPages, "pages"),
-		downloads: share.Of(maxDownloads, "downloads of snapshots"),
+		calls:     share.New(o.MaxConcurrentCalls, "requests at the same time"),
+		writes:    share.New(shareOfWrites(o.MaxConcurrentCalls), "writes at the same time"),
+		written:   share.New(shareOfWrites(o.MaxBodiesBytes), "bytes of writes in memory"),
+		streams:   share.New(maxEventStreams, "streams of events"),
+		pages:     share.New(maxPages, "pages"),
+		downloads: share.New(maxDownloads, "downloads of snapshots"),
 	}
 }
 
@@ -226,7 +228,7 @@ func New(e Engine, o Options) *Server {
 		shares:      newShares(&o), id: rand.Text(), started: time.Now()}
 	s.hasKey = o.keys() != access.Keys{}
 	s.serving, s.drain = context.WithCancel(context.Background())
-	s.waiters = newWaiters(o.MaxConnections)
+	s.waiters, s.seed = share.NewWaiters(o.MaxConnections), maphash.MakeSeed()
 	s.metrics = newMetrics(&s.options, &s.waiting, s.bodies)
 	s.router = s.newRouter()
 	measures := []history.Group{s.requestMeasures()}

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"hash/maphash"
-	"sync"
 	"time"
 
 	"github.com/vectord/vectord"
@@ -24,52 +23,13 @@ const (
 	watchAfter = 100 * time.Millisecond
 )
 
-// waiters counts the waiting requests that came over a connection to this server. Each occupies its
-// connection. So at most three quarters of the connections may wait, and at most half with the same
-// key.
-type waiters struct {
-	connections int // the maximum number of connections
-
-	mu   sync.Mutex // guards the fields below
-	all  int
-	of   map[uint64]int // by client; see request.client
-	seed maphash.Seed
-}
-
-func newWaiters(connections int) *waiters {
-	return &waiters{connections: connections, of: map[uint64]int{}, seed: maphash.MakeSeed()}
-}
-
-func (w *waiters) add(client uint64) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if most := max(1, w.connections/2); w.of[client] >= most {
-		return vectord.Errorf(vectord.KindOverloaded, "more than %d requests with this key wait", most)
-	}
-	if most := max(1, w.connections*3/4); w.all >= most {
-		return vectord.Errorf(vectord.KindOverloaded, "more than %d requests wait", most)
-	}
-	w.of[client]++
-	w.all++
-	return nil
-}
-
-func (w *waiters) remove(client uint64) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.all--
-	if w.of[client]--; w.of[client] == 0 {
-		delete(w.of, client)
-	}
-}
-
 // client identifies the client of the request by its key or token, or by its address if the server
 // has no key.
 func (r *request) client() uint64 {
 	if r.server.hasKey {
-		return maphash.String(r.server.waiters.seed, credential(&r.http.Request.Header))
+		return maphash.String(r.server.seed, credential(&r.http.Request.Header))
 	}
-	return maphash.Comparable(r.server.waiters.seed, conns.Of(r.http.Conn()).From())
+	return maphash.Comparable(r.server.seed, conns.Of(r.http.Conn()).From())
 }
 
 // startWaiting counts the request as waiting instead of being served, so that the server can serve
@@ -85,7 +45,7 @@ func (r *request) startWaiting(parent context.Context) (ctx context.Context, don
 		}
 		if direct { // a forwarded request was already counted by the node that forwarded it
 			r.waitsAs = r.client()
-			if err := r.server.waiters.add(r.waitsAs); err != nil {
+			if err := r.server.waiters.Add(r.waitsAs); err != nil {
 				r.server.waiting.Add(-1)
 				return nil, nil, err
 			}
@@ -221,8 +181,8 @@ func (r *request) leave() {
 		r.returnShare()
 		return
 	}
-	r.server.waiting.Add(-1)
 	if r.counted {
-		r.server.waiters.remove(r.waitsAs)
+		r.server.waiters.Remove(r.waitsAs)
 	}
+	r.server.waiting.Add(-1)
 }

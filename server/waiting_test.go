@@ -7,11 +7,9 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 
-	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/internal/model"
@@ -72,11 +70,10 @@ func TestReadsOfTheFutureLockNobodyOut(t *testing.T) {
 		client.Close()
 	}
 	eventually.True(t, "the reads to end with their connections", func() bool {
-		h.srv.waiters.mu.Lock()
-		defer h.srv.waiters.mu.Unlock()
-		return c.gone.Load() == 21 && h.srv.waiting.Load() == 0 && h.srv.calls.Load() == 0 && h.srv.waiters.all == 0 &&
-			len(h.srv.waiters.of) == 0
+		return c.gone.Load() == 21 && h.srv.waiting.Load() == 0 && h.srv.calls.Load() == 0
 	})
+	h.readTheFuture("look")
+	eventually.True(t, "the first key to have a place again", func() bool { return c.waits.Load() == 22 })
 }
 
 // TestSessionsOfAnotherLog checks that a read does not wait for a position in another log. Such a
@@ -110,26 +107,4 @@ func TestToolsThatWaitLockNobodyOut(t *testing.T) {
 		eventually.Receive(t, "a tool to wait", entered)
 	}
 	h.ok("GET", "/collections", "", `{"collections":[]}`)
-}
-
-// TestClientsWaitByThemselves checks that a single client cannot use all places for waiting
-// requests.
-func TestClientsWaitByThemselves(t *testing.T) {
-	w := newWaiters(8)
-	f := func(client uint64, want string) {
-		t.Helper()
-		if err := w.add(client); (err == nil) != (want == "") ||
-			err != nil && (vectord.KindOf(err) != vectord.KindOverloaded || !strings.Contains(err.Error(), want)) {
-			t.Errorf("client %d: %v, want %q", client, err, want)
-		}
-	}
-	for range 4 {
-		f(1, "")
-	}
-	f(1, "more than 4 requests with this key")
-	f(2, "")
-	f(3, "")
-	f(3, "more than 6 requests wait")
-	w.remove(1)
-	f(3, "")
 }

@@ -40,7 +40,7 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 		return services{}, nil, err
 	}
 	bodies, inMemory := bodiesBytes(o.memoryLimit), new(atomic.Int64)
-	shares := share.Of(bodies, "bytes of requests in memory")
+	shares := share.New(bodies, "bytes of requests in memory")
 	keys := access.Keys{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, JWTRBAC: o.jwtRBAC}
 	overHTTP := server.Options{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, Gate: n.Gate(),
 		Pools: n, Backup: n.Backup, Facts: o.facts, Usage: n.Usage, Measures: n.Measures,

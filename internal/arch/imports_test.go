@@ -98,6 +98,7 @@ var rules = []rule{
 	{pkg: "server/coding"},
 	{pkg: "server/connection", imports: []string{"internal/conns"}},
 	{pkg: "server/dashboard"},
+	{pkg: "server/hosts"},
 	{pkg: "server/telemetry", imports: []string{".", "internal/backend", "internal/rest"}},
 	{pkg: "server", imports: []string{".", "internal/access", "internal/admission", "internal/backend", "internal/conns", "internal/demo",
 		"internal/history", "internal/nearest", "internal/overview", "internal/requests", "internal/slow",

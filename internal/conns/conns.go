@@ -8,7 +8,7 @@
 // strangers have the most idle connections, and closes one of these connections.
 //
 // One credential protects only its share of the connections; see package share. Its further
-// connections count as those of a stranger.
+// connections are treated like a stranger's.
 package conns
 
 import (
@@ -62,7 +62,7 @@ func Limit(ln net.Listener, limits Limits, dropped func()) *Listener {
 	if dropped == nil {
 		dropped = func() {}
 	}
-	return &Listener{Listener: ln, limits: limits, dropped: dropped, shares: share.Of(limits.Max, "connections"),
+	return &Listener{Listener: ln, limits: limits, dropped: dropped, shares: share.New(limits.Max, "connections"),
 		strangers: map[netip.Addr]*list.List{}}
 }
 

@@ -27,8 +27,8 @@ type Limit struct {
 	of  map[Holder]int // no value is 0
 }
 
-// Of returns the shares of a limit. The unit says in errors what is counted, in the plural.
-func Of(limit int, unit string) *Limit {
+// New returns the shares of a limit. The unit names the counted things in errors, in the plural.
+func New(limit int, unit string) *Limit {
 	return &Limit{each: max(1, limit/4*3), together: max(1, limit/8*7, limit/4*3), unit: unit, of: map[Holder]int{}}
 }
 

@@ -8,7 +8,7 @@ import (
 )
 
 func TestShares(t *testing.T) {
-	l := Of(16, "things")
+	l := New(16, "things")
 	f := func(h Holder, n int, want string) {
 		t.Helper()
 		if err := l.Take(h, n); (err == nil) != (want == "") ||
@@ -27,5 +27,33 @@ func TestShares(t *testing.T) {
 	l.Return(Owner, 16)
 	if l.all != 0 || len(l.of) != 0 {
 		t.Errorf("%d are left: %v", l.all, l.of)
+	}
+}
+
+// TestClientsWaitByThemselves checks that a single client cannot use all places for waiting
+// requests.
+func TestClientsWaitByThemselves(t *testing.T) {
+	w := NewWaiters(8)
+	f := func(client uint64, want string) {
+		t.Helper()
+		if err := w.Add(client); (err == nil) != (want == "") ||
+			err != nil && (vectord.KindOf(err) != vectord.KindOverloaded || !strings.Contains(err.Error(), want)) {
+			t.Errorf("client %d: %v, want %q", client, err, want)
+		}
+	}
+	for range 4 {
+		f(1, "")
+	}
+	f(1, "more than 4 requests with this key")
+	f(2, "")
+	f(3, "")
+	f(3, "more than 6 requests wait")
+	w.Remove(1)
+	f(3, "")
+	for _, client := range []uint64{1, 1, 1, 2, 3, 3} {
+		w.Remove(client)
+	}
+	if w.all != 0 || len(w.of) != 0 {
+		t.Errorf("%d are left: %v", w.all, w.of)
 	}
 }

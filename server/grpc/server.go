@@ -150,8 +150,8 @@ func New(e Engine, o Options) *Server {
 		metrics:     newMetrics(o.Metrics),
 		log:         o.Logger,
 		receiving:   newReceivers(o.MaxMessagesBytes / o.MaxMessageBytes),
-		callShares:  share.Of(o.MaxConcurrentCalls, "calls at the same time"),
-		writeShares: share.Of(o.maxWrites(), "writes at the same time"),
+		callShares:  share.New(o.MaxConcurrentCalls, "calls at the same time"),
+		writeShares: share.New(o.maxWrites(), "writes at the same time"),
 	}
 	s.grpc = grpc.NewServer(
 		grpc.MaxRecvMsgSize(o.MaxMessageBytes),

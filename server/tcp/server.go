@@ -126,7 +126,7 @@ func (o *Options) setDefaults() {
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxFramesBytes = cmp.Or(o.MaxFramesBytes, DefaultMaxFramesBytes)
 	o.InMemory = cmp.Or(o.InMemory, new(atomic.Int64))
-	o.FrameShares = cmp.Or(o.FrameShares, share.Of(o.MaxFramesBytes, "bytes of requests in memory"))
+	o.FrameShares = cmp.Or(o.FrameShares, share.New(o.MaxFramesBytes, "bytes of requests in memory"))
 	o.Version = cmp.Or(o.Version, vectord.Version)
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.Metrics = cmp.Or(o.Metrics, prometheus.NewRegistry())
