@@ -13,6 +13,7 @@ package conns
 
 import (
 	"container/list"
+	"context"
 	"net"
 	"net/netip"
 	"sync"
@@ -46,6 +47,8 @@ type Conn struct {
 	listener *Listener
 	spare    bool
 	trusted  atomic.Bool
+	open     context.Context // ends when the connection is closed
+	end      context.CancelFunc
 	from     netip.Addr // the client's address; for IPv6 its /64 network, because a client can use all addresses in it
 
 	place  *list.Element // element of a list in Listener.strangers; nil: the connection is trusted, busy or closed
@@ -74,6 +77,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		c := &Conn{Conn: accepted, listener: l, from: addressOf(accepted)}
+		c.open, c.end = context.WithCancel(context.Background())
 		admitted, dropped := l.add(c)
 		if dropped != nil {
 			l.dropped()
@@ -263,5 +267,9 @@ func (c *Conn) Close() error {
 		c.listener.release(c)
 	}
 	c.listener.mu.Unlock()
+	c.end()
 	return c.Conn.Close()
 }
+
+// Open returns a context that ends when the connection is closed.
+func (c *Conn) Open() context.Context { return c.open }

@@ -180,7 +180,7 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 		return err
 	}
 	setTime(answer.(proto.Message), time.Since(start))
-	return stream.SendMsg(answer)
+	return s.send(stream, answer.(proto.Message))
 }
 
 // limitedContext is the context of a method. When the message has been received, its timeout may

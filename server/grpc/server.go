@@ -161,6 +161,7 @@ func New(e Engine, o Options) *Server {
 		grpc.Creds(handshake{insecure.NewCredentials()}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: pingsApart, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: idlePing, Timeout: pingAnswer}),
+		grpc.ForceServerCodecV2(newCodec()),
 		grpc.InTapHandle(s.limitTime),
 		grpc.UnknownServiceHandler(s.handlerOf(&method{label: "other", rule: noSuchMethod, handle: unimplemented})),
 	)
