@@ -698,6 +698,9 @@ type TaskScroll struct {
 	Filter *Filter      `json:"filter,omitempty"`   // tested on the task as JSON, so payload.user is a field of its payload; nil: any
 	After  TaskID       `json:"after,omitzero"`     // only tasks with lower ids, which are older; zero: all
 	Limit  int          `json:"limit,omitempty"`    // 1 to MaxTaskBatch; 0: DefaultTaskLimit
+
+	// MaxBytes ends the page early, after the task with which it reaches this size; 0: no limit.
+	MaxBytes int `json:"-"`
 }
 
 // SelectsStatus reports whether tasks with a status may be selected.

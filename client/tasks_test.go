@@ -81,10 +81,11 @@ func (m *mouthpiece) TaskResults(_ context.Context, ids []vectord.TaskID, one bo
 	m.asked = said{ids, one}
 	return m.tasks, m.err
 }
-func (m *mouthpiece) ScrollTasks(s vectord.TaskScroll) ([]vectord.Task, *vectord.TaskID, error) {
+func (m *mouthpiece) ScrollTasks(_ context.Context, s vectord.TaskScroll) ([]vectord.Task, *vectord.TaskID, error) {
 	if reflect.DeepEqual(s, vectord.HeldBy(s.Agent)) { // part of a registration
 		return nil, nil, nil
 	}
+	s.MaxBytes = 0 // the server sets it
 	m.asked = said{s}
 	return m.tasks, &m.tasks[0].ID, m.err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/answers"
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/ready"
 )
@@ -59,6 +60,8 @@ type choice struct {
 	decision     *vectord.Decision // nil if every agent of the queue could get the task
 	durable      bool
 	leaseSeconds int // unless the request says otherwise
+	size         int
+	dependsOn    []vectord.TaskID
 }
 
 func (p *poll) room() int {
@@ -146,7 +149,7 @@ func (s *Scheduler) reserve(p *poll, t *task, d *vectord.Decision, now int64) {
 	p.agent.reserved++
 	s.turns++
 	p.agent.turn, p.agent.idleAt = s.turns, now
-	p.chosen, t.chosenBy = append(p.chosen, choice{t, d, q.durable(), q.config.LeaseSeconds}), p
+	p.chosen, t.chosenBy = append(p.chosen, choice{t, d, q.durable(), q.config.LeaseSeconds, t.size, t.new.DependsOn}), p
 	p.bytes += t.size
 	s.metrics.Assigned(now - t.Since)
 }
@@ -670,7 +673,31 @@ func (s *Scheduler) Lease(ctx context.Context, r vectord.LeaseRequest) ([]vector
 	if err != nil || len(p.chosen) == 0 {
 		return nil, err
 	}
-	return s.grantAll(ctx, p, r.LeaseSeconds)
+	answer := answers.Lease{Room: leaseBytesMax, Parent: s.parent}
+	for i, c := range p.chosen {
+		if err := answer.Add(ctx, c.task.id, c.size, c.dependsOn); err != nil {
+			if s.putBack(p, i); i == 0 {
+				return nil, err
+			}
+			break
+		}
+	}
+	leased, err := s.grantAll(ctx, p, r.LeaseSeconds)
+	for i := range leased {
+		leased[i].Parents = answer.Parents(leased[i].ID)
+	}
+	return leased, err
+}
+
+// putBack returns the chosen tasks of a poll to their queues, except for the first n.
+func (s *Scheduler) putBack(p *poll, n int) {
+	s.inMemory(func(*tx) {
+		for _, c := range p.chosen[n:] {
+			s.unreserve(p, c.task)
+		}
+		p.chosen = p.chosen[:n]
+		s.freed(p.agent)
+	})
 }
 
 // poll chooses tasks for a request. If there are none, it waits for up to r.WaitMS.
@@ -758,37 +785,7 @@ func (s *Scheduler) grantAll(ctx context.Context, p *poll, leaseSeconds int) (ou
 			err = s.loadPayload(&out[i])
 		}
 	}
-	if err == nil {
-		err = s.addParents(out)
-	}
 	return out, err
-}
-
-// addParents adds the outcomes of the tasks on which the leased tasks depend, if these outcomes are
-// still kept. It leaves out the results that would exceed vectord.MaxParentBytes for a task, or
-// leaseBytesMax for all.
-func (s *Scheduler) addParents(leased []vectord.Task) error {
-	room := leaseBytesMax
-	for i := range leased {
-		own := min(room, vectord.MaxParentBytes)
-		room -= own
-		for _, id := range leased[i].DependsOn {
-			p, err := s.parent(id)
-			if err != nil {
-				return err
-			}
-			if p.Status == 0 {
-				continue
-			}
-			if len(p.Result) > own {
-				p.Result, p.ResultOmitted = nil, true
-			}
-			own -= len(p.Result)
-			leased[i].Parents = append(leased[i].Parents, p)
-		}
-		room += own
-	}
-	return nil
 }
 
 // parent returns the outcome of a task, which is empty if the task is no longer kept.

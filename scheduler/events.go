@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/answers"
 )
 
 // event records a change of a task.
@@ -50,24 +51,14 @@ type waiter struct {
 
 // TaskResult implements the server's Scheduler.
 func (s *Scheduler) TaskResult(ctx context.Context, id vectord.TaskID) (vectord.Task, error) {
-	tasks, err := s.TaskResults(ctx, []vectord.TaskID{id}, false)
-	if err != nil {
-		return vectord.Task{}, err
-	}
-	return tasks[0], nil
+	s.awaitEnd(ctx, []vectord.TaskID{id}, false)
+	return s.Task(id)
 }
 
 // TaskResults implements the server's Scheduler.
 func (s *Scheduler) TaskResults(ctx context.Context, ids []vectord.TaskID, one bool) ([]vectord.Task, error) {
 	s.awaitEnd(ctx, ids, one)
-	tasks := make([]vectord.Task, len(ids))
-	for i, id := range ids {
-		var err error
-		if tasks[i], err = s.Task(id); err != nil {
-			return nil, err
-		}
-	}
-	return tasks, nil
+	return answers.Results(ctx, ids, s.Task)
 }
 
 // awaitEnd waits until all of the tasks have ended. If the parameter one is set, it waits until one

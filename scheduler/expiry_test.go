@@ -17,7 +17,7 @@ func (h *harness) wantKept(status vectord.TaskStatus, want int) {
 		c.Status = []vectord.TaskStatus{status}
 		n, err := h.s.CountTasks(c)
 		h.must(err)
-		tasks, _, err := h.s.ScrollTasks(c)
+		tasks, _, err := h.s.ScrollTasks(background, c)
 		h.must(err)
 		if n != want || len(tasks) != want {
 			h.t.Errorf("%+v: %d tasks are counted and %d listed, want %d", c, n, len(tasks), want)

@@ -251,18 +251,18 @@ func TestListingGoesOn(t *testing.T) {
 			h.must(err)
 		}
 		scroll := vectord.TaskScroll{Queue: "q", Limit: 1, Filter: &vectord.Filter{Must: []vectord.Condition{{}}}}
-		tasks, next, err := h.s.ScrollTasks(scroll)
+		tasks, next, err := h.s.ScrollTasks(background, scroll)
 		h.must(err)
 		if len(tasks) != 0 || next == nil {
 			t.Fatalf("%s: the first page has %d tasks and goes on behind %v, want none of them, and more behind it",
 				durability, len(tasks), next)
 		}
 		scroll.After = *next
-		if tasks, _, err = h.s.ScrollTasks(scroll); err != nil || len(tasks) != 1 || tasks[0].ID != want {
+		if tasks, _, err = h.s.ScrollTasks(background, scroll); err != nil || len(tasks) != 1 || tasks[0].ID != want {
 			t.Errorf("%s: the second page has %+v (%v), want task %s", durability, tasks, err, want)
 		}
 		scroll.After = want
-		if tasks, next, err = h.s.ScrollTasks(scroll); err != nil || len(tasks) != 0 || next != nil {
+		if tasks, next, err = h.s.ScrollTasks(background, scroll); err != nil || len(tasks) != 0 || next != nil {
 			t.Errorf("%s: behind the last there are %+v and more behind %v (%v)", durability, tasks, next, err)
 		}
 		h.close()

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/answers"
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/listing"
 	"github.com/vectord/vectord/scheduler/ready"
@@ -255,22 +256,22 @@ func (s *Scheduler) objectOf(t *task) ([]byte, error) {
 }
 
 // ScrollTasks implements the server's Scheduler.
-func (s *Scheduler) ScrollTasks(c vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
+func (s *Scheduler) ScrollTasks(ctx context.Context, c vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
 	if err := c.Check(); err != nil {
 		return nil, nil, err
 	}
-	limit := cmp.Or(c.Limit, vectord.DefaultTaskLimit)
-	tasks = []vectord.Task{}
+	page := answers.Page{Tasks: []vectord.Task{}}
 	var spilled []int
 	next, err = s.scroll(&c, pageLooks, func(t *task) bool {
+		unloaded := 0
 		if t.spilled {
-			spilled = append(spilled, len(tasks))
+			spilled, unloaded = append(spilled, len(page.Tasks)), t.size
 		}
 		p := t.public()
 		p.Attempts = t.Attempts()
-		tasks = append(tasks, p)
-		return len(tasks) < limit
+		return page.Add(ctx, &c, p, unloaded)
 	})
+	tasks, err = page.Tasks, cmp.Or(err, page.Err)
 	for _, i := range spilled {
 		if err == nil {
 			err = s.loadPayload(&tasks[i])

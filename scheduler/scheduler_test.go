@@ -147,7 +147,7 @@ func TestLife(t *testing.T) {
 	if err != nil || info.Counts[vectord.TaskRunning] != 1 || info.Counts[vectord.TaskQueued] != 0 {
 		t.Errorf("queue: %+v, %v", info, err)
 	}
-	list, _, err := s.ScrollTasks(vectord.TaskScroll{Queue: "q"})
+	list, _, err := s.ScrollTasks(background, vectord.TaskScroll{Queue: "q"})
 	if err != nil || len(list) != 3 {
 		t.Errorf("scrolled: %+v, %v", list, err)
 	}

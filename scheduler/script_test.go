@@ -168,7 +168,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		var config vectord.AgentConfig
 		s.read(settings, &config)
 		err := s.s.RegisterAgent(background, words[0], config)
-		held, _, _ := s.s.ScrollTasks(vectord.HeldBy(words[0]))
+		held, _, _ := s.s.ScrollTasks(background, vectord.HeldBy(words[0]))
 		for i := range held {
 			s.say("%s holds %s", words[0], held[i].ID)
 		}
@@ -313,7 +313,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 			c.Status = append(c.Status, 0)
 			s.must(c.Status[len(c.Status)-1].UnmarshalText([]byte(word)))
 		}
-		tasks, _, err := s.s.ScrollTasks(c)
+		tasks, _, err := s.s.ScrollTasks(background, c)
 		for i := range tasks {
 			s.say("%s", tasks[i].ID)
 		}

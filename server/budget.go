@@ -1,6 +1,8 @@
 package server
 
 import (
+	"strings"
+
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/server/connection"
@@ -69,7 +71,7 @@ const answerFactor = 5
 
 // errAnswerTooLarge refuses an answer that does not fit into memory.
 func (s *Server) errAnswerTooLarge() error {
-	return vectord.Errorf(vectord.KindOverloaded, "this answer and others in memory would exceed %d bytes: request fewer points, or omit vectors and payloads",
+	return vectord.Errorf(vectord.KindOverloaded, "this answer and others in memory would exceed %d bytes: try again, or request less, such as no vectors and payloads",
 		s.options.MaxBodiesBytes)
 }
 
@@ -80,6 +82,11 @@ func (r *request) reserveAnswer(bytes int) error {
 	if r.splits && r.answer.Load()+int64(bytes) > answerFactor*wholeBytes {
 		return errSplit
 	}
+	return r.takeForAnswer(bytes)
+}
+
+// takeForAnswer takes bytes from the server's budget until the request is answered.
+func (r *request) takeForAnswer(bytes int) error {
 	if !r.server.take(bytes) {
 		return r.server.errAnswerTooLarge()
 	}
@@ -87,12 +94,27 @@ func (r *request) reserveAnswer(bytes int) error {
 	return nil
 }
 
+// cover makes sure that the request has reserved at least so many bytes for its answer. Small
+// answers need no reservation; see hold.
+func (r *request) cover(bytes int) error {
+	if missing := bytes - int(r.answer.Load()); bytes > keptAnswerBytes && missing > 0 {
+		return r.takeForAnswer(missing)
+	}
+	return nil
+}
+
+// refusable reports whether the answer may still be refused after the handler has run. That is
+// wrong if the request may have changed something. For example, MCP calls lease tasks.
+func (rt *route) refusable() bool {
+	return rt.needs == permissionRead && !strings.HasSuffix(rt.path, mcpPath) && !rt.alwaysServed()
+}
+
 // reserveForwarded reserves memory for the answer of another node. For a short time the answer is
-// in memory twice. If too little memory is left, reserveForwarded refuses only the answers to
-// reads, because any other request may already have changed something.
+// in memory twice. If too little memory is left, reserveForwarded refuses the answer if the
+// route allows that.
 func (r *request) reserveForwarded(bytes int) error {
 	bytes *= 2
-	if r.route.needs != permissionRead {
+	if !r.route.refusable() {
 		r.server.bodies.Add(int64(bytes))
 	} else if !r.server.take(bytes) {
 		return r.server.errAnswerTooLarge()

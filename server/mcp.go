@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/requests"
 )
 
 // MCPHandler answers requests to the endpoint of MCP's streamable HTTP transport. It is like
@@ -22,6 +23,10 @@ type MCPHandler func(w http.ResponseWriter, r *http.Request, caller access.Calle
 // mcpPath is the path of MCP. It also exists below teamPath for each team. Each tool checks the
 // permission that it needs, so the route admits every caller who has any permission.
 const mcpPath = "/mcp"
+
+// mcpAnswerFactor is like answerFactor. An answer of a tool contains its JSON twice, once as a
+// text.
+const mcpAnswerFactor = 2 * answerFactor
 
 // routeMCP forwards the request to a leader, because MCP tools may access tasks. That is the leader
 // of the team in the path, or of the cluster if the path names no team.
@@ -54,6 +59,7 @@ func (s *Server) serveMCP(r *request) error {
 	}
 	defer cancel()
 	defer context.AfterFunc(s.serving, cancel)() // ends all waits when the server shuts down
+	ctx = requests.WithAnswerBudget(ctx, func(bytes int) error { return r.takeForAnswer(mcpAnswerFactor * bytes) })
 	s.options.MCP(w, in.WithContext(ctx), r.caller, r.tasks)
 	if w.status == 0 {
 		if s.serving.Err() != nil {

@@ -79,7 +79,7 @@ func (r *request) answerInPieces(next func(ctx context.Context, dst []byte) (pie
 		return dst, more, err
 	}
 	// pageReserve already covers the whole page, so the answer budget has no limit here.
-	free := requests.WithAnswerBudget(context.WithoutCancel(r.ctx), func(int) error { return nil })
+	free := requests.WithoutAnswerBudget(context.WithoutCancel(r.ctx))
 	p.ctx, p.cancel = context.WithTimeout(free, pageWithin)
 	r.out, r.streamed = nil, true
 	response := &r.http.Response

@@ -120,7 +120,7 @@ func TestAnswersTakeFromTheBudget(t *testing.T) {
 		t.Fatal(err)
 	}
 	status, answer, _ := h.send("POST", "/collections/c/points/scroll", strings.NewReader(`{"limit":100}`))
-	if status != 429 || !strings.Contains(result(t, answer), "request fewer points") {
+	if status != 429 || !strings.Contains(result(t, answer), "request less") {
 		t.Errorf("a page without memory for it: %d %.300s", status, answer)
 	}
 	h.ok("POST", "/collections/c/points/scroll", `{"limit":1,"with_payload":false}`,

@@ -267,7 +267,14 @@ func (s *Server) admitAndRun(rt *route, r *request, start time.Time) (err error)
 			return err
 		}
 	}
-	return rt.handle(s, r)
+	if err := rt.handle(s, r); err != nil || !rt.refusable() {
+		return err
+	}
+	// Many handlers learn the size of their answer only by encoding it.
+	if err = r.cover(len(r.out)); err != nil {
+		r.out = nil // otherwise the error would keep the large buffer with the connection
+	}
+	return err
 }
 
 // credential returns the key or token of a request, or "" if there is none. A client sends it in
@@ -564,8 +571,8 @@ func (s *Server) writeAnswer(r *request) {
 	if len(body) >= compressFrom {
 		response.Header.Set(fasthttp.HeaderVary, fasthttp.HeaderAcceptEncoding)
 		encoding := coding.Accepted(&r.http.Request.Header)
-		body = coding.Compress(encoding, body)
-		if encoding != "" {
+		if encoding != "" && r.cover(2*len(body)) == nil { // the compressed copy needs memory too
+			body = coding.Compress(encoding, body)
 			response.Header.SetContentEncoding(encoding)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/requests"
 )
 
 // fakeScheduler keeps queues, agents and states in maps. Tests define what it does with tasks.
@@ -161,7 +162,7 @@ func (f *fakeScheduler) TaskResults(ctx context.Context, ids []vectord.TaskID, o
 	return tasks, nil
 }
 
-func (f *fakeScheduler) ScrollTasks(s vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
+func (f *fakeScheduler) ScrollTasks(_ context.Context, s vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.note("scroll %+v", s)
@@ -287,7 +288,7 @@ func (f *fakeScheduler) State(ctx context.Context, key string, since uint64) (ve
 			return state, vectord.Refuse(vectord.KindNotFound, vectord.CodeStateNotFound,
 				"state %q does not exist", key)
 		case state.Version > since:
-			return state, nil
+			return state, requests.ReserveAnswer(ctx, len(state.Value))
 		}
 		select {
 		case <-changed:

@@ -9,6 +9,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -132,8 +133,12 @@ func (s *Server) getState(r *request, key string) error {
 		return err
 	}
 	defer done()
-	state, err := r.tasks.State(ctx, key, uint64(since))
+	state, err := r.tasks.State(requests.WithAnswerBudget(ctx, r.takeForAnswer), key, uint64(since))
 	if err != nil {
+		return err
+	}
+	// Cover the value now. A later refusal would write its error into r.out, which may be the value.
+	if err := r.cover(len(state.Value)); err != nil {
 		return err
 	}
 	contentType := state.ContentType
@@ -149,7 +154,11 @@ func (s *Server) getState(r *request, key string) error {
 		r.http.SetStatusCode(fasthttp.StatusNotModified)
 		return nil
 	}
-	r.out = append(r.out, state.Value...)
+	if len(state.Value) > keptAnswerBytes {
+		r.out = state.Value // writeAnswer neither changes nor reuses such a large buffer
+	} else {
+		r.out = append(r.out, state.Value...)
+	}
 	return nil
 }
 
@@ -162,6 +171,7 @@ func (s *Server) deleteState(r *request, key string) error {
 }
 
 // readStates answers with several states and their values. It leaves out states that do not exist.
+// The answer ends early if there is no memory for the next state.
 func (s *Server) readStates(r *request, body rest.StateKeys) error {
 	answer := rest.StateValues{States: []rest.StateValue{}}
 	size := 0
@@ -170,10 +180,11 @@ func (s *Server) readStates(r *request, body rest.StateKeys) error {
 		if vectord.CodeOf(err) == vectord.CodeStateNotFound {
 			continue
 		}
-		if err != nil {
-			return err
+		if vectord.KindOf(err) == vectord.KindOverloaded && len(answer.States) > 0 {
+			answer.NextAfter = &(*body.Keys)[i-1]
+			break
 		}
-		if err := r.reserveAnswer(len(state.Value)); err != nil {
+		if err != nil {
 			return err
 		}
 		answer.States = append(answer.States, rest.StateValue{State: state, Value: state.Value})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -20,8 +21,8 @@ import (
 const (
 	defaultCandidateLimit = 10
 
-	// taskPageBytes is the size of payloads and results at which a page of tasks ends.
-	taskPageBytes = 32 << 20
+	// taskPageBytes is the size at which a page of tasks ends.
+	taskPageBytes = 4 << 20
 )
 
 // scheduled returns the handler of a task route. The handler forwards the request to the leader of
@@ -387,8 +388,7 @@ func (s *Server) getTaskResult(r *request, id vectord.TaskID) error {
 	return r.reply(rest.TaskResultOf(&task), err)
 }
 
-// getTaskResults waits for several tasks. The answer ends at taskPageBytes, but has at least one
-// task.
+// getTaskResults waits for several tasks. The answer may lack the last ones.
 func (s *Server) getTaskResults(r *request, a rest.AwaitTasks) error {
 	ctx, done, err := r.waitFor(time.Duration(a.WaitMS) * time.Millisecond)
 	if err != nil {
@@ -399,13 +399,9 @@ func (s *Server) getTaskResults(r *request, a rest.AwaitTasks) error {
 	if err != nil {
 		return err
 	}
-	bytes := 0
-	results := make([]rest.TaskResult, 0, len(tasks))
+	results := make([]rest.TaskResult, len(tasks))
 	for i := range tasks {
-		if bytes += len(tasks[i].Result); bytes > taskPageBytes && i > 0 {
-			break
-		}
-		results = append(results, rest.TaskResultOf(&tasks[i]))
+		results[i] = rest.TaskResultOf(&tasks[i])
 	}
 	return r.json(rest.TaskResults{Tasks: results})
 }
@@ -421,16 +417,10 @@ func (s *Server) scrollTasks(r *request, scroll vectord.TaskScroll) error {
 	if err != nil {
 		return err
 	}
-	tasks, next, err := r.tasks.ScrollTasks(scroll)
+	scroll.MaxBytes = taskPageBytes
+	tasks, next, err := r.tasks.ScrollTasks(r.ctx, scroll)
 	if err != nil {
 		return err
-	}
-	bytes := 0
-	for i := range tasks {
-		if bytes += len(tasks[i].Payload) + len(tasks[i].Result); bytes > taskPageBytes && i > 0 {
-			tasks, next = tasks[:i], &tasks[i-1].ID
-			break
-		}
 	}
 	return r.json(rest.TaskPage{NextAfter: next, Tasks: rest.Tasks{Tasks: shown(tasks, withVector)}})
 }
@@ -472,7 +462,8 @@ func (s *Server) putAgent(r *request, id string, config vectord.AgentConfig) err
 	if err := r.tasks.RegisterAgent(r.ctx, id, config); err != nil {
 		return err
 	}
-	held, _, err := r.tasks.ScrollTasks(vectord.HeldBy(id)) // a restarted agent may still hold tasks
+	// A restarted agent may still hold tasks. It must learn of all of them, however large they are.
+	held, _, err := r.tasks.ScrollTasks(requests.WithoutAnswerBudget(r.ctx), vectord.HeldBy(id))
 	return r.reply(rest.Tasks{Tasks: shown(held, false)}, err)
 }
 

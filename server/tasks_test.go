@@ -363,7 +363,7 @@ func TestRoutesOfTasks(t *testing.T) {
 		`{"next_after":"`+taskA+`","tasks":[`+answer("", "")+`]}`)
 	h.ok("POST", "/tasks/scroll", ``, `{"next_after":null,"tasks":[`+answer("", "")+`]}`)
 	if want := fmt.Sprintf("scroll %+v", vectord.TaskScroll{Queue: "q", Agent: "a", Status: []vectord.TaskStatus{vectord.TaskRunning, vectord.TaskQueued}, Type: "t",
-		Tags: []string{"x"}, After: taskID(t, taskB), Limit: 7}); f.said[0] != want {
+		Tags: []string{"x"}, After: taskID(t, taskB), Limit: 7, MaxBytes: taskPageBytes}); f.said[0] != want {
 		t.Errorf("%s, want %s", f.said[0], want)
 	}
 	h.refused(400, "POST", "/tasks/scroll", `{"status":["waiting"]}`,
@@ -600,39 +600,6 @@ func TestWaitingTakesNoPlace(t *testing.T) {
 	wg.Wait()
 	if n, m, c := h.srv.waiting.Load(), h.srv.streams.Load(), h.srv.calls.Load(); n != 0 || m != 0 || c != 0 {
 		t.Errorf("%d requests wait, %d streams are sent, %d are served", n, m, c)
-	}
-}
-
-// TestPageBytes checks that a page with large tasks ends early, and that the next page continues
-// there.
-func TestPageBytes(t *testing.T) {
-	h, f := startTasks(t, Options{})
-	payload := json.RawMessage(`"` + strings.Repeat("x", vectord.MaxTaskBytes-2) + `"`)
-	const fit = taskPageBytes / vectord.MaxTaskBytes
-	for i := range fit + 2 {
-		f.addTask(vectord.Task{ID: vectord.TaskID{15: byte(i + 1)}, Status: vectord.TaskQueued,
-			NewTask: vectord.NewTask{Payload: payload}})
-	}
-	page := func(after string, want int) (next *string) {
-		t.Helper()
-		_, answer, _ := h.send("POST", "/tasks/scroll", strings.NewReader(`{"after":`+after+`}`))
-		var got struct {
-			Result struct {
-				Tasks []json.RawMessage
-				Next  *string `json:"next_after"`
-			}
-		}
-		if err := json.Unmarshal([]byte(answer), &got); err != nil || len(got.Result.Tasks) != want {
-			t.Fatalf("%d tasks, want %d (%v)", len(got.Result.Tasks), want, err)
-		}
-		return got.Result.Next
-	}
-	next := page("null", fit)
-	if next == nil {
-		t.Fatal("the page that was cut short is the last one")
-	}
-	if next = page(`"`+*next+`"`, 2); next != nil {
-		t.Errorf("after the last page there is %s", *next)
 	}
 }
 

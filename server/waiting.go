@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/server/connection"
 )
 
@@ -79,9 +80,9 @@ func (r *request) endWithClient() {
 }
 
 // waitFor returns a context that ends after d or when the server shuts down. If d is not 0, it also
-// calls startWaiting.
+// calls startWaiting. The context has the request's budget for the answer.
 func (r *request) waitFor(d time.Duration) (ctx context.Context, done context.CancelFunc, err error) {
-	limited, cancel := context.WithTimeout(r.server.serving, d)
+	limited, cancel := context.WithTimeout(requests.WithAnswerBudget(r.server.serving, r.reserveAnswer), d)
 	if d == 0 {
 		return limited, cancel, nil
 	}

@@ -3,6 +3,7 @@ package query
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/schema"
@@ -10,10 +11,15 @@ import (
 	"github.com/vectord/vectord/engine/vectors"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/requests"
 )
 
 // matrixFloatsMax bounds the vector components that a matrix holds in memory.
 const matrixFloatsMax = 64 << 20
+
+// pairBytes is what a pair of points counts in the budget for answers. It is less than a record,
+// because a pair is short when it is encoded.
+const pairBytes = vectord.RecordBytes / 2
 
 // Matrix compares the points of a random sample with each other. The rows are ordered by id. A
 // sample of fewer than two points gives no rows.
@@ -55,6 +61,10 @@ func (db *Reader) Matrix(ctx context.Context, name string, m vectord.Matrix) ([]
 	if err := s.weigh(ctx, queries...); err != nil {
 		return nil, err
 	}
+	neighbors := min(m.Limit, len(sample)-1)
+	if err := requests.ReserveAnswer(ctx, len(sample)*neighbors*pairBytes); err != nil {
+		return nil, err
+	}
 	distance := distanceOf(spec)
 	rows := make([]vectord.MatrixRow, len(sample))
 	var nearest index.Top
@@ -76,6 +86,7 @@ func (db *Reader) Matrix(ctx context.Context, name string, m vectord.Matrix) ([]
 		}
 		found = nearest.AppendSorted(found[:0])
 		rows[i].ID = sample[i].id
+		rows[i].Neighbors = slices.Grow(rows[i].Neighbors, len(found))
 		for _, n := range found {
 			rows[i].Neighbors = append(rows[i].Neighbors,
 				vectord.Hit{Record: vectord.Record{ID: sample[n.Slot].id}, Score: shard.ScoreOf(spec.Distance, n.Distance)})
@@ -124,7 +135,7 @@ func (s *Search) sampleVectors(ctx context.Context, f *vectord.Filter, n int) ([
 				"sample: the vectors of %d points have more than %d components together", n, matrixFloatsMax)
 		}
 		sample = append(sample, sampledVector{p.ID, v})
-		return nil
+		return requests.ReserveAnswer(ctx, len(v.Values)) // a quarter of its size, because it is not encoded
 	})
 	return sample, err
 }

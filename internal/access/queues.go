@@ -9,7 +9,9 @@ import (
 	"sync"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/answers"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/token"
 )
 
@@ -238,15 +240,22 @@ func (o *ownQueues) each(s vectord.TaskScroll, f func(vectord.TaskScroll) error)
 // ScrollTasks merges one page of each queue, with the newest tasks first. If a queue has more tasks
 // than fit in its page, the merged page ends at the last task of that queue's page. Otherwise older
 // tasks of this queue would be missing between the tasks of other queues.
-func (o *ownQueues) ScrollTasks(s vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
+func (o *ownQueues) ScrollTasks(ctx context.Context, s vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
 	if err := s.Check(); err != nil {
 		return nil, nil, err
 	}
-	s.Limit = cmp.Or(s.Limit, vectord.DefaultTaskLimit)
 	newest := func(a, b vectord.TaskID) int { return bytes.Compare(b[:], a[:]) }
 	tasks = []vectord.Task{}
+	// The page of each queue reuses the memory of the tasks that earlier merges have dropped.
+	used, reserved := 0, 0
+	reusing := requests.WithAnswerBudget(ctx, func(bytes int) error {
+		used += bytes
+		more := max(0, used-reserved)
+		reserved += more
+		return requests.ReserveAnswer(ctx, more)
+	})
 	err = o.each(s, func(s vectord.TaskScroll) error {
-		more, end, err := o.all.ScrollTasks(s)
+		more, end, err := o.all.ScrollTasks(reusing, s)
 		if err != nil {
 			return err
 		}
@@ -255,11 +264,16 @@ func (o *ownQueues) ScrollTasks(s vectord.TaskScroll) (tasks []vectord.Task, nex
 		if end != nil && (next == nil || newest(*end, *next) < 0) {
 			next = end
 		}
-		if len(tasks) > s.Limit && (next == nil || newest(tasks[s.Limit-1].ID, *next) < 0) {
-			next = new(tasks[s.Limit-1].ID)
-		}
 		if next != nil {
 			tasks = slices.DeleteFunc(tasks, func(t vectord.Task) bool { return newest(t.ID, *next) > 0 })
+		}
+		used = 0
+		for i := range tasks {
+			if answers.Full(&s, i, used) {
+				tasks, next = slices.Delete(tasks, i, len(tasks)), new(tasks[i-1].ID)
+				break
+			}
+			used += answers.Bytes(&tasks[i])
 		}
 		return nil
 	})

@@ -110,11 +110,12 @@ type Scheduler interface {
 	// TaskResult waits until the task is terminal or ctx ends, and returns its current state.
 	TaskResult(ctx context.Context, id vectord.TaskID) (vectord.Task, error)
 	// TaskResults does the same as TaskResult for several tasks. If the parameter one is true, it
-	// waits only until one of the tasks is terminal. All tasks must exist.
+	// waits only until one of the tasks is terminal. All tasks must exist. The tasks lack the
+	// fields of their submissions, and the last ones are missing if the results are large.
 	TaskResults(ctx context.Context, ids []vectord.TaskID, one bool) ([]vectord.Task, error)
 	// ScrollTasks returns a page of tasks, the newest first. The result next is the task after
 	// which the next page begins, or nil on the last page.
-	ScrollTasks(s vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error)
+	ScrollTasks(ctx context.Context, s vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error)
 	CountTasks(s vectord.TaskScroll) (int, error)
 	// Decisions returns the routing decisions about a task, oldest first.
 	Decisions(id vectord.TaskID) ([]vectord.Decision, error)

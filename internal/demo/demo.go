@@ -287,7 +287,7 @@ func (d Demo) Remove(ctx context.Context) (existed bool, err error) {
 // removeTasks ends and deletes all tasks of the queue. If only the queue were deleted, its tasks
 // would still be listed for a day.
 func (d Demo) removeTasks(ctx context.Context) error {
-	held, _, err := d.Tasks.ScrollTasks(vectord.TaskScroll{Queue: Queue, Status: []vectord.TaskStatus{vectord.TaskRunning},
+	held, _, err := d.Tasks.ScrollTasks(ctx, vectord.TaskScroll{Queue: Queue, Status: []vectord.TaskStatus{vectord.TaskRunning},
 		Limit: vectord.MaxTaskBatch})
 	if err != nil {
 		return err

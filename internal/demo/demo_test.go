@@ -105,7 +105,7 @@ func TestDemo(t *testing.T) {
 	if existed, err := d.Remove(ctx); !existed || err != nil {
 		t.Errorf("removed %v, %v", existed, err)
 	}
-	left, _, err := d.Tasks.ScrollTasks(vectord.TaskScroll{})
+	left, _, err := d.Tasks.ScrollTasks(t.Context(), vectord.TaskScroll{})
 	must(err)
 	if n := len(d.Engine.Collections()) + len(d.Tasks.Queues()) + len(d.Tasks.Agents()) + len(left); n != 0 {
 		t.Errorf("left: %v, %v, %v, %v", d.Engine.Collections(), d.Tasks.Queues(), d.Tasks.Agents(), left)

@@ -221,7 +221,7 @@ func askFormat(t *testing.T, n *Node) map[string]string {
 		add("exact search", nil, "%d: %v", i, exactIDs(t, db, v, true))
 		add("search", nil, "%d: %v", i, exactIDs(t, db, v, false))
 	}
-	listed, _, err := tasks.ScrollTasks(vectord.TaskScroll{Queue: "q"})
+	listed, _, err := tasks.ScrollTasks(t.Context(), vectord.TaskScroll{Queue: "q"})
 	for _, task := range slices.Backward(listed) { // earlier versions list the oldest first
 		add("tasks", err, "%s %s %s %v", task.ID, task.Status, task.Payload, task.Tags)
 	}
@@ -234,7 +234,7 @@ func askFormat(t *testing.T, n *Node) map[string]string {
 	if len(db.Teams()) > 0 {
 		tasks, done := ledTasks(t, "team", n)
 		defer done()
-		listed, _, err := tasks.ScrollTasks(vectord.TaskScroll{Queue: "q"})
+		listed, _, err := tasks.ScrollTasks(t.Context(), vectord.TaskScroll{Queue: "q"})
 		for _, task := range listed {
 			add("tasks of a team", err, "%s %s %s", task.ID, task.Status, task.Payload)
 		}

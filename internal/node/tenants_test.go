@@ -114,7 +114,7 @@ func (w *tenantWorld) dump(u *tenant) string {
 		fmt.Fprintf(&b, "%s\n", text)
 	}
 	for _, queue := range []string{u.name + "-1", u.name + "-2"} {
-		tasks, _, err := w.n.Tasks().ScrollTasks(vectord.TaskScroll{Queue: queue, Limit: vectord.MaxTaskBatch})
+		tasks, _, err := w.n.Tasks().ScrollTasks(background, vectord.TaskScroll{Queue: queue, Limit: vectord.MaxTaskBatch})
 		for i := range tasks {
 			tasks[i].WaitingReason = "" // depends on the time
 		}
@@ -213,7 +213,7 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 		}
 	case 9:
 		what = "scroll"
-		got, _, err = u.tasks.ScrollTasks(scroll)
+		got, _, err = u.tasks.ScrollTasks(background, scroll)
 	case 10:
 		what = "count"
 		got, err = u.tasks.CountTasks(vectord.TaskScroll{})

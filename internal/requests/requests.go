@@ -46,6 +46,11 @@ func WithAnswerBudget(ctx context.Context, reserve func(bytes int) error) contex
 	return context.WithValue(ctx, answerBudgetKey{}, reserve)
 }
 
+// WithoutAnswerBudget revokes WithAnswerBudget for a part of a request that must not be refused.
+func WithoutAnswerBudget(ctx context.Context) context.Context {
+	return context.WithValue(ctx, answerBudgetKey{}, nil)
+}
+
 // ReserveAnswer calls the context's reserve function for a part of the answer that was read.
 func ReserveAnswer(ctx context.Context, bytes int) error {
 	if reserve, ok := ctx.Value(answerBudgetKey{}).(func(int) error); ok {

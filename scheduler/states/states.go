@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/storage"
 )
@@ -336,12 +337,15 @@ func (x *States) Get(ctx context.Context, key string, since uint64) (vectord.Sta
 				x.mu.Unlock()
 				return vectord.State{}, vectord.Refuse(vectord.KindNotFound, vectord.CodeStateNotFound, "there is no state %q", key)
 			}
-			p, chunks := x.public(st), st.chunks
+			p, size, chunks := x.public(st), st.size, st.chunks
 			x.mu.Unlock()
-			if p.Value != nil || st.size == 0 {
+			if err := requests.ReserveAnswer(ctx, size); err != nil {
+				return vectord.State{}, err
+			}
+			if p.Value != nil || size == 0 {
 				return p, nil
 			}
-			return x.value(p, chunks)
+			return x.value(p, size, chunks)
 		}
 		if x.more == nil {
 			x.more = make(chan struct{})
@@ -357,7 +361,7 @@ func (x *States) Get(ctx context.Context, key string, since uint64) (vectord.Sta
 }
 
 // value reads a value from its rows and keeps it in memory.
-func (x *States) value(p vectord.State, chunks int) (vectord.State, error) {
+func (x *States) value(p vectord.State, size, chunks int) (vectord.State, error) {
 	view := x.store.NewSnapshot()
 	defer view.Close()
 	row, ok, err := view.Row(format.TableState, []byte(p.Key))
@@ -366,7 +370,7 @@ func (x *States) value(p vectord.State, chunks int) (vectord.State, error) {
 	if err == nil && (!ok || r.Uvarint() != p.Version) {
 		return x.Get(context.Background(), p.Key, 0) // it was changed in the meantime
 	}
-	var value []byte
+	value := make([]byte, 0, size)
 	for i := 0; i < chunks && err == nil; i++ {
 		var chunk []byte
 		if chunk, ok, err = view.Row(format.TableValue, format.ChunkKey(p.Key, i)); err == nil && !ok {

@@ -13,8 +13,8 @@ import (
 )
 
 // compressedBytesMax is the largest answer that is compressed for clients that compress their
-// messages. Package grpc does not tell when it has sent a compressed copy, so this copy cannot count
-// in the budget.
+// messages. Package grpc does not tell when it has sent a compressed copy, so this copy cannot
+// count in the budget.
 const compressedBytesMax = 64 << 10
 
 // send sends an answer. SendMsg only queues it, so the answer counts in the budget until the

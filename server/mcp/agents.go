@@ -5,6 +5,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/requests"
 )
 
 func (s *Server) addAgentTools() {
@@ -46,7 +47,7 @@ func (s *Server) registerAgent(ctx context.Context, in registerAgentIn) (out reg
 		return out, err
 	}
 	out.Agent.Vectors = nil // of no use to models
-	held, _, err := tasks.ScrollTasks(vectord.HeldBy(in.AgentID))
+	held, _, err := tasks.ScrollTasks(requests.WithoutAnswerBudget(ctx), vectord.HeldBy(in.AgentID))
 	out.Tasks = outsOf(held)
 	return out, err
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/answers"
+	"github.com/vectord/vectord/internal/requests"
 )
 
 // This file implements the MCP tasks extension in its revision of 2026-07-28, which the SDK leaves
@@ -182,6 +184,9 @@ func (s *Server) tasksGet(ctx context.Context, _ *sdk.ServerSession, p *taskPara
 	t, err := s.task(ctx, "tasks/get", p.TaskID)
 	if err != nil {
 		return nil, err
+	}
+	if err := requests.ReserveAnswer(ctx, answers.Bytes(&t)); err != nil {
+		return nil, s.protocolError("tasks/get", err)
 	}
 	state := s.stateOf(ctx, t)
 	if t.Status == vectord.TaskInputRequired {

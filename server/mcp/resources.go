@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/requests"
 )
 
 const (
@@ -77,6 +78,9 @@ func (s *Server) resource(read func(ctx context.Context, name string) (any, erro
 		text, err := json.Marshal(value)
 		if err != nil {
 			return nil, err
+		}
+		if err := requests.ReserveAnswer(ctx, len(text)); err != nil {
+			return nil, s.protocolError(uri, err)
 		}
 		return &sdk.ReadResourceResult{Contents: []*sdk.ResourceContents{{URI: uri, MIMEType: jsonType,
 			Text: string(text)}}}, nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/requests"
 )
 
 // memoryScheduler implements the methods of backend.Scheduler that package mcpserver calls. It
@@ -303,11 +304,11 @@ func (s *memoryScheduler) PutState(_ context.Context, key string, value []byte, 
 }
 
 // State returns a state. It does not wait for a newer version.
-func (s *memoryScheduler) State(_ context.Context, key string, _ uint64) (vectord.State, error) {
+func (s *memoryScheduler) State(ctx context.Context, key string, _ uint64) (vectord.State, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if state, ok := s.states[key]; ok {
-		return state, nil
+		return state, requests.ReserveAnswer(ctx, len(state.Value))
 	}
 	return vectord.State{}, vectord.Refuse(vectord.KindNotFound, vectord.CodeStateNotFound, "there is no state %q", key)
 }
@@ -351,7 +352,7 @@ func (s *memoryScheduler) States(l vectord.StateList) (states []vectord.State, e
 }
 
 // ScrollTasks returns all tasks that match the queue, the agent and the statuses in c, on one page.
-func (s *memoryScheduler) ScrollTasks(c vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
+func (s *memoryScheduler) ScrollTasks(_ context.Context, c vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range slices.Backward(s.order) {

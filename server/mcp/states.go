@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/requests"
 )
 
 func (s *Server) addStateTools() {
@@ -36,14 +37,23 @@ func (s *Server) getState(ctx context.Context, in getStateIn) (out getStateOut, 
 	if err := vectord.CheckStateKey("key", in.Key); err != nil {
 		return out, err
 	}
-	if out.State, err = s.tasksOf(ctx).State(ctx, in.Key, 0); err != nil {
+	unfit := func() error {
+		return vectord.Errorf(vectord.KindUnsupported,
+			"the state is no text of up to %d bytes: read it over HTTP, with GET /states/%s", maxStateInAnswer, in.Key)
+	}
+	limited := requests.WithAnswerBudget(ctx, func(bytes int) error { // runs before the value is loaded
+		if bytes > maxStateInAnswer {
+			return unfit()
+		}
+		return requests.ReserveAnswer(ctx, bytes)
+	})
+	if out.State, err = s.tasksOf(ctx).State(limited, in.Key, 0); err != nil {
 		return out, err
 	}
 	value := out.State.Value
 	switch {
-	case len(value) > maxStateInAnswer || !utf8.Valid(value):
-		return out, vectord.Errorf(vectord.KindUnsupported,
-			"the state is no text of up to %d bytes: read it over HTTP, with GET /states/%s", maxStateInAnswer, in.Key)
+	case !utf8.Valid(value):
+		return out, unfit()
 	case out.ContentType == jsonType && json.Valid(value):
 		out.Value = value
 	default:

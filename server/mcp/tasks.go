@@ -360,6 +360,9 @@ func (s *Server) getTask(ctx context.Context, in getTaskIn) (out getTaskOut, err
 	return getTaskOut{outOf(t)}, err
 }
 
+// taskPageBytes is the size at which a page of tasks ends.
+const taskPageBytes = 1 << 20
+
 type listTasksOut struct {
 	Tasks     []*taskOut      `json:"tasks"`
 	NextAfter *vectord.TaskID `json:"next_after,omitempty"`
@@ -369,7 +372,8 @@ func (s *Server) listTasks(ctx context.Context, in vectord.TaskScroll) (out list
 	if err := in.Check(); err != nil {
 		return out, err
 	}
-	tasks, next, err := s.tasksOf(ctx).ScrollTasks(in)
+	in.MaxBytes = taskPageBytes
+	tasks, next, err := s.tasksOf(ctx).ScrollTasks(ctx, in)
 	return listTasksOut{outsOf(tasks), next}, err
 }
 

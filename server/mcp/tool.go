@@ -11,12 +11,14 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/google/jsonschema-go/jsonschema"
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/requests"
 )
 
 // toolSpec declares a tool.
@@ -82,11 +84,29 @@ func addTool[In, Out any](s *Server, spec toolSpec, run func(ctx context.Context
 			err = s.authorize(ctx, &spec, &in)
 		}
 		var out Out
+		ctx, cover := covering(ctx)
 		if err == nil {
 			out, err = run(ctx, in)
 		}
-		return s.toolResult(spec.name, out, err), nil
+		res := s.toolResult(spec.name, out, err)
+		if text, ok := res.StructuredContent.(json.RawMessage); ok && err == nil && spec.effect == reads {
+			if err := cover(len(text)); err != nil {
+				res = s.toolResult(spec.name, nil, err)
+			}
+		}
+		return res, nil
 	})
+}
+
+// covering returns a context for a read, and a function to call with the size of the encoded
+// answer. This function reserves the memory that the read has not reserved itself.
+func covering(ctx context.Context) (_ context.Context, cover func(bytes int) error) {
+	var reserved atomic.Int64
+	counting := requests.WithAnswerBudget(ctx, func(bytes int) error {
+		reserved.Add(int64(bytes))
+		return requests.ReserveAnswer(ctx, bytes)
+	})
+	return counting, func(bytes int) error { return requests.ReserveAnswer(ctx, max(0, bytes-int(reserved.Load()))) }
 }
 
 // usage lists the arguments of a tool, first those that must be given.

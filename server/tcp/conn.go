@@ -19,6 +19,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/wire"
 )
@@ -30,6 +31,7 @@ type frame struct {
 	body     []byte       // decompressed
 	holder   share.Holder // whose share has the reserved bytes
 	reserved int          // bytes reserved in the server's budget
+	answer   atomic.Int64 // bytes reserved there for the answer
 	credit   bool         // it holds one of the connection's credits
 }
 
@@ -65,6 +67,7 @@ type conn struct {
 	mu      sync.Mutex // guards the fields below
 	changed sync.Cond  // signals changes of the fields below
 	unsent  []byte
+	counted int  // bytes of unsent that count in the server's budget
 	closing bool // nothing more will be appended to unsent
 	broken  bool // the connection cannot be used any more
 }
@@ -120,6 +123,7 @@ func (c *conn) serve() {
 	c.changed.Broadcast()
 	c.mu.Unlock()
 	<-written
+	c.server.release(share.Owner, c.counted)
 	if c.draining.Load() {
 		c.linger()
 	}
@@ -434,7 +438,22 @@ func guarded[T any](ctx context.Context, c *conn, f *frame,
 	ctx, cancel := context.WithDeadline(ctx, f.arrived.Add(c.server.options.RequestTimeout))
 	defer cancel()
 	defer c.catch(f.Type, &err)
-	return handle(ctx)
+	return handle(c.withBudget(ctx, f))
+}
+
+// answerFactor is how much memory an answer takes, as a multiple of the size of its records. It
+// covers the records, their encoding, and the buffers that the encoding has outgrown.
+const answerFactor = 3
+
+// withBudget returns a context that reserves memory for the answer to a frame, until done.
+func (c *conn) withBudget(ctx context.Context, f *frame) context.Context {
+	return requests.WithAnswerBudget(ctx, func(bytes int) error {
+		err := c.server.reserve(share.Owner, answerFactor*bytes)
+		if err == nil {
+			f.answer.Add(answerFactor * int64(bytes))
+		}
+		return err
+	})
 }
 
 // catch converts a panic into an error. It must be deferred.
@@ -470,6 +489,7 @@ func (c *conn) finish(f *frame, result wire.Marshaler, err error) {
 func (c *conn) done(f *frame) {
 	c.server.metrics.answered(f)
 	c.server.release(f.holder, f.reserved)
+	c.server.release(share.Owner, int(f.answer.Swap(0))) // answers count in no share
 	c.server.giveBack(f.body)
 	f.body, f.reserved = nil, 0
 	c.payBack(f)
@@ -488,7 +508,8 @@ func (c *conn) refuse(f *frame, err error) {
 	c.answer(f, wire.FrameError, e)
 }
 
-// answer appends an answer to the send buffer. If the buffer is full, it waits.
+// answer appends an answer to the send buffer. If the buffer is full, it waits. The answer counts
+// in the server's budget until it is sent.
 func (c *conn) answer(f *frame, t wire.FrameType, message wire.Marshaler) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -503,6 +524,8 @@ func (c *conn) answer(f *frame, t wire.FrameType, message wire.Marshaler) {
 		// An error frame is never too large.
 		c.unsent, _ = wire.AppendFrame(c.unsent, wire.FrameError, wire.FlagLast, f.ID, c.server.statusOf(f.Type, err))
 	}
+	c.server.frames.Add(int64(len(c.unsent) - c.counted))
+	c.counted = len(c.unsent)
 	c.changed.Broadcast()
 }
 
@@ -518,17 +541,20 @@ func (c *conn) write() {
 			c.mu.Unlock()
 			return
 		}
-		if cap(sending) > keptBufferBytes {
-			sending = nil
-		}
-		sending, c.unsent = c.unsent, sending[:0]
+		counted := c.counted
+		sending, c.unsent, c.counted = c.unsent, sending[:0], 0
 		c.changed.Broadcast()
 		c.mu.Unlock()
 		// If this fails, so does the write.
 		_ = c.net.SetWriteDeadline(time.Now().Add(c.server.options.RequestTimeout))
-		if _, err := c.net.Write(sending); err != nil {
+		_, err := c.net.Write(sending)
+		c.server.release(share.Owner, counted)
+		if err != nil {
 			c.kill()
 			return
+		}
+		if cap(sending) > keptBufferBytes {
+			sending = nil
 		}
 	}
 }

@@ -54,7 +54,7 @@ func (c *conn) lease(f *frame) (tasks []vectord.Task, err error) {
 	if err := c.bind(r.AgentID); err != nil {
 		return nil, err
 	}
-	return c.tasks.Lease(c.ctx, r)
+	return c.tasks.Lease(c.withBudget(c.ctx, f), r)
 }
 
 func (c *conn) readLease(f *frame) (r vectord.LeaseRequest, err error) {

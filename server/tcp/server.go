@@ -307,7 +307,7 @@ func (s *Server) reserve(h share.Holder, n int) error {
 	if s.frames.Add(int64(n)) > int64(s.options.MaxFramesBytes) {
 		s.release(h, n)
 		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: overloadedFor,
-			Text: fmt.Sprintf("the frames in memory exceed %d bytes", s.options.MaxFramesBytes)}
+			Text: fmt.Sprintf("the frames and answers in memory exceed %d bytes", s.options.MaxFramesBytes)}
 	}
 	return nil
 }

@@ -1,0 +1,77 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/storage/storagetest"
+)
+
+// counting returns a context that adds the memory of its answer to reserved.
+func counting(reserved *int) context.Context {
+	return requests.WithAnswerBudget(background, func(bytes int) error { *reserved += bytes; return nil })
+}
+
+// TestPagesOfManyQueues checks that the memory of a page does not grow with the number of queues in
+// a token. Otherwise such a page could never fit.
+func TestPagesOfManyQueues(t *testing.T) {
+	const queues, size = 10, 10_000
+	n := open(t, storagetest.NewCrashFS(nil))
+	defer n.Close()
+	var claims token.Claims
+	task := vectord.NewTask{Payload: []byte(`"` + strings.Repeat("x", size) + `"`)}
+	for i := range queues {
+		claims.Queues = append(claims.Queues, token.Queue{Name: fmt.Sprint("q", i), Access: token.QueueAll})
+		if _, err := n.Tasks().Submit(background, fmt.Sprint("q", i), []vectord.NewTask{task}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	caller, err := access.New(access.Keys{APIKey: signingKey, JWTRBAC: true}, n.Engine()).Authenticate(signed(t, claims))
+	if err != nil {
+		t.Fatal(err)
+	}
+	caller.In("")
+	listed := 0
+	for c := (vectord.TaskScroll{MaxBytes: 2 * size}); ; {
+		reserved := 0
+		tasks, next, err := caller.Tasks(n.Tasks()).ScrollTasks(counting(&reserved), c)
+		if err != nil || len(tasks) > 2 || reserved < len(tasks)*size || reserved > 4*size {
+			t.Fatalf("%d tasks reserved %d bytes, %v", len(tasks), reserved, err)
+		}
+		if listed += len(tasks); next == nil {
+			break
+		}
+		c.After = *next
+	}
+	if listed != queues {
+		t.Errorf("%d tasks on all pages", listed)
+	}
+}
+
+func TestMatrixReservesItsPairs(t *testing.T) {
+	const points = 50
+	n := open(t, storagetest.NewCrashFS(nil))
+	defer n.Close()
+	op := vectord.Operation{Kind: vectord.OpUpsert}
+	for i := range points {
+		op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(i)),
+			Vectors: vectord.Vectors{{Vector: vectord.Vector{Values: []float32{1, float32(i)}}}}})
+	}
+	if err := n.Engine().CreateCollection(background, "c", vectord.DefaultCollectionConfig(2, vectord.Dot)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.Engine().Write(background, "c", []vectord.Operation{op}, vectord.WriteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	reserved := 0
+	_, err := n.Engine().Matrix(counting(&reserved), "c", vectord.Matrix{Sample: points, Limit: points})
+	if err != nil || reserved < points*(points-1)*vectord.RecordBytes/2 {
+		t.Errorf("%d bytes reserved, %v", reserved, err)
+	}
+}

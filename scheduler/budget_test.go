@@ -1,0 +1,104 @@
+package scheduler_test
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/answers"
+	"github.com/vectord/vectord/internal/requests"
+)
+
+// within returns a context whose answer may have so many bytes.
+func within(bytes int) context.Context {
+	return requests.WithAnswerBudget(background, func(n int) error {
+		if n > bytes {
+			return vectord.Errorf(vectord.KindOverloaded, "no memory")
+		}
+		bytes -= n
+		return nil
+	})
+}
+
+func wantOverloaded(t *testing.T, err error) {
+	t.Helper()
+	if vectord.KindOf(err) != vectord.KindOverloaded {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
+func textOf(bytes int) json.RawMessage { return []byte(`"` + strings.Repeat("x", bytes-2) + `"`) }
+
+func TestReadsReserveMemory(t *testing.T) {
+	const size = 100_000
+	s := start(t)
+	for range 5 {
+		submit(t, s, "q", vectord.NewTask{Payload: textOf(size)})
+	}
+	_, _, err := s.ScrollTasks(within(4*size), vectord.TaskScroll{})
+	wantOverloaded(t, err)
+	var pages []int
+	for c := (vectord.TaskScroll{MaxBytes: 2 * size}); ; {
+		tasks, next, err := s.ScrollTasks(within(3*size), c)
+		must(t, err)
+		if pages = append(pages, len(tasks)); next == nil {
+			break
+		}
+		c.After = *next
+	}
+	if !slices.Equal(pages, []int{2, 2, 1}) {
+		t.Errorf("pages of %v tasks", pages)
+	}
+
+	_, err = s.PutState(background, "k", make([]byte, size), vectord.StateWrite{})
+	must(t, err)
+	_, err = s.State(within(size-1), "k", 0)
+	wantOverloaded(t, err)
+	_, err = s.State(within(size), "k", 0)
+	must(t, err)
+}
+
+func TestResultsReserveMemory(t *testing.T) {
+	s := start(t)
+	register(t, s, "a", vectord.AgentConfig{})
+	id := submit(t, s, "q", vectord.NewTask{Payload: textOf(vectord.MaxTaskBytes)}).TaskID
+	complete(t, s, lease(t, s, "a", 1, 0)[0], string(textOf(vectord.MaxTaskBytes)))
+	ids := slices.Repeat([]vectord.TaskID{id}, vectord.MaxTaskBatch)
+	tasks, err := s.TaskResults(within(answers.ResultsBytes+vectord.MaxTaskBytes), ids, false)
+	if err != nil || len(tasks) != answers.ResultsBytes/vectord.MaxTaskBytes {
+		t.Errorf("%d results, %v", len(tasks), err)
+	}
+	_, err = s.TaskResults(within(vectord.MaxTaskBytes), ids, false)
+	wantOverloaded(t, err)
+}
+
+// TestLeaseWithinMemory checks that tasks for which the answer has no room stay in their queue, and
+// lose no attempt.
+func TestLeaseWithinMemory(t *testing.T) {
+	const size = 100_000
+	s := start(t)
+	register(t, s, "a", vectord.AgentConfig{Capacity: 4})
+	parent := submit(t, s, "q", vectord.NewTask{}).TaskID
+	complete(t, s, lease(t, s, "a", 1, 0)[0], string(textOf(size/2)))
+	for range 4 {
+		submit(t, s, "q", vectord.NewTask{Payload: textOf(size / 2), DependsOn: []vectord.TaskID{parent}})
+	}
+	request := vectord.LeaseRequest{AgentID: "a", MaxTasks: 4}
+	_, err := s.Lease(within(size), request)
+	wantOverloaded(t, err)
+	leased, err := s.Lease(within(2*size), request)
+	if err != nil || len(leased) != 1 {
+		t.Fatalf("%d tasks, %v", len(leased), err)
+	}
+	if leased = append(leased, lease(t, s, "a", 4, 0)...); len(leased) != 4 {
+		t.Fatalf("%d tasks in all", len(leased))
+	}
+	for _, task := range leased {
+		if task.Attempt != 1 || len(task.Parents) != 1 || len(task.Parents[0].Result) != size/2 {
+			t.Errorf("attempt %d, %d parents", task.Attempt, len(task.Parents))
+		}
+	}
+}

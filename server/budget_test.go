@@ -1,0 +1,48 @@
+package server
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/eventually"
+)
+
+// TestAnswersAboutTasksAndStatesAreBounded fills the budget step by step, as slow readers do.
+func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
+	const size, budget = 300_000, 7 * 300_000
+	h, f := startTasks(t, Options{MaxBodiesBytes: budget})
+	value := strings.Repeat("x", size)
+	f.addTask(vectord.Task{ID: taskID(t, taskA), Queue: "q", Status: vectord.TaskQueued,
+		NewTask: vectord.NewTask{Payload: []byte(`"` + value + `"`)}})
+	for _, key := range []string{"a", "b"} {
+		if _, err := f.PutState(t.Context(), key, []byte(value), vectord.StateWrite{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	check := func(free int, method, path, body string, want int, part string) {
+		t.Helper()
+		h.srv.bodies.Add(int64(budget - free))
+		status, answer, _ := h.send(method, path, strings.NewReader(body))
+		if status != want || !strings.Contains(answer, part) {
+			t.Errorf("%s with %d bytes free: %d %.200s", path, free, status, answer)
+		}
+		h.srv.bodies.Add(int64(free - budget))
+		eventually.True(t, "the memory to be given back", func() bool { return h.srv.bodies.Load() == 0 })
+	}
+	check(budget, "POST", "/states/read", `{"keys":["a","none","b"]}`, 200, `"next_after":"none"`)
+	check(size, "POST", "/states/read", `{"keys":["a"]}`, 429, "")
+	check(size-1, "GET", "/states/a", "", 429, "")
+	check(size, "GET", "/states/a", "", 200, value)
+	check(size, "GET", "/tasks/"+taskA, "", 429, "")
+	check(2*size, "GET", "/tasks/"+taskA, "", 200, value)
+}
+
+// TestChangesAreNotRefusedAfterwards checks the routes whose answers may carry leases.
+func TestChangesAreNotRefusedAfterwards(t *testing.T) {
+	for _, rt := range routes {
+		if (strings.HasSuffix(rt.path, "/lease") || strings.HasSuffix(rt.path, "/mcp")) && rt.refusable() {
+			t.Errorf("%s %s", rt.method, rt.path)
+		}
+	}
+}
