@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"os"
 	"regexp"
@@ -17,7 +18,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/wire"
 )
 
 const (
@@ -25,6 +28,8 @@ const (
 	memoryPoints   = 10_000
 	memoryDim      = 256
 	memoryBatch    = 1_000
+	memoryTasks    = 30
+	memoryState    = 30 << 20
 	memoryFor      = 20 * time.Second // minimum duration
 )
 
@@ -38,20 +43,33 @@ func TestLongMemoryLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	overGRPC, overTCP := freeAddress(t), freeAddress(t)
 	server := startProcess(t, io.Discard, []string{binary}, "serve", "--data-dir", t.TempDir(), "--http",
-		freeAddress(t), "--memory-limit", fmt.Sprint(memoryLimitMiB, "MiB"))
+		freeAddress(t), "--grpc", overGRPC, "--tcp", overTCP, "--memory-limit", fmt.Sprint(memoryLimitMiB, "MiB"))
 	server.waitReady(t)
 	a := newAPI(server.url)
 	defer a.client.CloseIdleConnections()
 	if err := a.call(t.Context(), "PUT", "/collections/c", object{"vectors": object{"size": memoryDim, "distance": "Cosine"}}, nil); err != nil {
 		t.Fatal(err)
 	}
+	const c = "/collections/c"
 	batches := make([][]byte, memoryPoints/memoryBatch)
 	for i := range batches {
 		batches[i] = memoryUpload(i*memoryBatch, memoryBatch, 500)
-		if status, err := exchange(t.Context(), a, "PUT", "/points?wait=true", batches[i], 0); err != nil || status != 200 {
+		if status, err := exchange(t.Context(), a, "PUT", c+"/points?wait=true", batches[i], 0); err != nil || status != 200 {
 			t.Fatalf("upload %d: status %d, %v", i, status, err)
 		}
+	}
+	var task struct {
+		ID string `json:"task_id"`
+	}
+	for range memoryTasks {
+		if err := a.call(t.Context(), "POST", "/queues/q/tasks", object{"payload": strings.Repeat("x", 900_000)}, &task); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if status, err := exchange(t.Context(), a, "PUT", "/states/big", make([]byte, memoryState), 0); err != nil || status != 200 {
+		t.Fatalf("write a state: status %d, %v", status, err)
 	}
 	loaded := peakMiB(t, server)
 	// Large payloads but few vectors, so that indexing takes little time.
@@ -59,6 +77,9 @@ func TestLongMemoryLimit(t *testing.T) {
 
 	ids := strings.Repeat("1,", 10_000) + "1"
 	vector := vectorText()
+	tool := func(name, arguments string) []byte {
+		return fmt.Appendf(nil, `{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":%q,"arguments":%s}}`, name, arguments)
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var mu sync.Mutex
@@ -77,25 +98,32 @@ func TestLongMemoryLimit(t *testing.T) {
 		body               []byte
 		pause              time.Duration // after each 64 KiB of the answer
 	}{
-		{2, "page", "POST", "/points/scroll", fmt.Appendf(nil, `{"limit":10000,"with_vector":true}`), 0},
-		{2, "page read slowly", "POST", "/points/scroll",
+		{2, "page", "POST", c + "/points/scroll", fmt.Appendf(nil, `{"limit":10000,"with_vector":true}`), 0},
+		{2, "page read slowly", "POST", c + "/points/scroll",
 			fmt.Appendf(nil, `{"limit":10000,"with_vector":true}`), 50 * time.Millisecond},
-		{12, "query", "POST", "/points/query",
+		{12, "query", "POST", c + "/points/query",
 			fmt.Appendf(nil, `{"query":%s,"limit":10000,"with_vector":true,"with_payload":true}`, vector), 0},
-		{2, "query read slowly", "POST", "/points/query",
+		{2, "query read slowly", "POST", c + "/points/query",
 			fmt.Appendf(nil, `{"query":%s,"limit":1000,"with_vector":true}`, vector), 50 * time.Millisecond},
-		{2, "exact query", "POST", "/points/query",
+		{2, "exact query", "POST", c + "/points/query",
 			fmt.Appendf(nil, `{"query":%s,"limit":10000,"params":{"exact":true}}`, vector), 0},
-		{2, "batch", "POST", "/points/query/batch",
+		{2, "batch", "POST", c + "/points/query/batch",
 			fmt.Appendf(nil, `{"searches":[%s]}`, strings.Repeat(`{"query":`+vector+`,"limit":500,"with_vector":true},`, 9)+`{"limit":1}`), 0},
-		{2, "groups", "POST", "/points/query/groups",
+		{2, "groups", "POST", c + "/points/query/groups",
 			fmt.Appendf(nil, `{"query":%s,"limit":100,"group_size":20,"group_by":"n","with_vector":true}`, vector), 0},
-		{2, "points by ids", "POST", "/points",
+		{2, "points by ids", "POST", c + "/points",
 			fmt.Appendf(nil, `{"ids":[%s],"with_vector":true}`, ids[:len(ids)-2]), 0},
-		{12, "filter by ids", "POST", "/points/scroll",
+		{12, "filter by ids", "POST", c + "/points/scroll",
 			fmt.Appendf(nil, `{"filter":{"must":[{"has_id":[%s1]}]},"limit":1}`, strings.Repeat("1,", 500_000)), 0},
-		{2, "matrix", "POST", "/points/search/matrix/pairs", fmt.Appendf(nil, `{"sample":1000,"limit":100}`), 0},
-		{2, "upload", "PUT", "/points?wait=true", few, time.Second},
+		{2, "matrix", "POST", c + "/points/search/matrix/pairs", fmt.Appendf(nil, `{"sample":1000,"limit":100}`), 0},
+		{2, "upload", "PUT", c + "/points?wait=true", few, time.Second},
+		{2, "large matrix", "POST", c + "/points/search/matrix/pairs", fmt.Appendf(nil, `{"sample":1000,"limit":1000}`), 0},
+		{8, "tasks", "POST", "/tasks/scroll", fmt.Appendf(nil, `{"limit":1000}`), 0},
+		{2, "task read slowly", "GET", "/tasks/" + task.ID, nil, 50 * time.Millisecond},
+		{8, "state", "GET", "/states/big", nil, 0},
+		{4, "states", "POST", "/states/read", fmt.Appendf(nil, `{"keys":["big"]}`), 0},
+		{8, "tasks over MCP", "POST", "/mcp", tool("list_tasks", `{"limit":100}`), 0},
+		{4, "state over MCP", "POST", "/mcp", tool("get_state", `{"key":"big"}`), 0},
 	} {
 		for range kind.clients {
 			working.Go(func() {
@@ -108,12 +136,20 @@ func TestLongMemoryLimit(t *testing.T) {
 					mu.Lock()
 					outcomes[kind.name+": "+outcome]++
 					mu.Unlock()
-					if status == http.StatusTooManyRequests {
+					if !strings.HasPrefix(kind.path, c) {
+						time.Sleep(2 * time.Second) // otherwise these would leave no time for the pages
+					} else if status == http.StatusTooManyRequests {
 						time.Sleep(100 * time.Millisecond) // otherwise almost all requests would be refused
 					}
 				}
 			})
 		}
+	}
+	firstHalf, stop := context.WithTimeout(ctx, memoryFor/2)
+	defer stop()
+	for range 2 {
+		working.Go(func() { neverRead(firstHalf, overGRPC, unreadScroll()) })
+		working.Go(func() { neverRead(firstHalf, overTCP, unreadSearch()) })
 	}
 	eventually.True(t, "pages and uploads to be answered",
 		func() bool { return !server.running() || answered() && time.Since(begin) > memoryFor })
@@ -127,6 +163,45 @@ func TestLongMemoryLimit(t *testing.T) {
 	if limit := memoryLimitMiB * 115 / 100; peak > limit {
 		t.Errorf("the server took %d MiB, more than %d", peak, limit)
 	}
+}
+
+// neverRead sends a request over one new connection after another. It reads no answer, and closes
+// the connections when ctx ends.
+func neverRead(ctx context.Context, address string, request []byte) {
+	for ctx.Err() == nil {
+		if c, err := net.Dial("tcp", address); err == nil {
+			_, _ = c.Write(request) // the server may refuse the connection
+			defer c.Close()
+		}
+		time.Sleep(300 * time.Millisecond)
+	}
+}
+
+// unreadScroll returns the bytes with which a gRPC client asks for a page of several megabytes.
+func unreadScroll() []byte {
+	frame := func(dst []byte, kind, flags, stream byte, body string) []byte { // of HTTP/2
+		return append(append(dst, 0, 0, byte(len(body)), kind, flags, 0, 0, 0, stream), body...)
+	}
+	const data, headers, settings, endStream, endHeaders = 0, 1, 4, 1, 4
+	var fields []byte
+	for _, f := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", "/qdrant.Points/Scroll"},
+		{":authority", "localhost"}, {"content-type", "application/grpc"}} {
+		fields = fmt.Appendf(fields, "\x00%c%s%c%s", len(f[0]), f[0], len(f[1]), f[1])
+	}
+	const message = "\x0a\x01c" + "\x20\x88\x27" + "\x3a\x02\x08\x01" // collection c, limit 5000, with vectors
+	request := frame([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), settings, 0, 0, "")
+	request = frame(request, headers, endHeaders, 1, string(fields))
+	return frame(request, data, endStream, 1, fmt.Sprintf("\x00\x00\x00\x00%c%s", len(message), message))
+}
+
+// unreadSearch returns the bytes with which a TCP client asks for several megabytes of hits.
+func unreadSearch() []byte {
+	request := append([]byte(wire.Magic), 0, wire.Version, 0, 0)
+	request, _ = wire.AppendFrame(request, wire.FrameHello, 0, 1, &wire.Hello{}) // small frames cannot fail
+	request, _ = wire.AppendFrame(request, wire.FrameSearch, 0, 2, &wire.Search{Collection: "c",
+		Vector: wire.Vectors{{Vector: vectord.Vector{Values: slices.Repeat([]float32{1}, memoryDim)}}},
+		Limit:  10_000, WithPayload: true})
+	return request
 }
 
 // memoryUpload returns a request body with n points and their texts.
@@ -155,13 +230,14 @@ func vectorText() string {
 	return string(append(b, ']'))
 }
 
-// exchange sends a request about the collection and reads the answer, with a pause after each part.
+// exchange sends a request and reads the answer, with a pause after each part.
 func exchange(ctx context.Context, a *api, method, path string, body []byte, pause time.Duration) (status int, err error) {
-	request, err := http.NewRequestWithContext(ctx, method, a.url+"/collections/c"+path, bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, method, a.url+path, bytes.NewReader(body))
 	if err != nil {
 		return 0, err
 	}
 	request.Header.Set("Content-Type", "application/json")
+	request.Header.Set("Accept", "application/json, text/event-stream") // MCP requires both
 	answer, err := a.client.Do(request)
 	if err != nil {
 		return 0, err

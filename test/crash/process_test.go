@@ -98,9 +98,11 @@ func startAt(t *testing.T, dataDir, address string) *process {
 // log.
 func startProcess(t *testing.T, log io.Writer, server []string, args ...string) *process {
 	t.Helper()
-	command := slices.Concat(server, args, []string{"--grpc", "", "--log-format", "json"})
-	if !slices.Contains(args, "--tcp") {
-		command = append(command, "--tcp", "")
+	command := slices.Concat(server, args, []string{"--log-format", "json"})
+	for _, listener := range []string{"--grpc", "--tcp"} {
+		if !slices.Contains(args, listener) {
+			command = append(command, listener, "")
+		}
 	}
 	p := &process{
 		cmd:     exec.Command(command[0], command[1:]...),
