@@ -354,7 +354,7 @@ type overloadTally struct {
 // measure calls the method run, and also measures the processor time that the server uses for the
 // requests and for the work that follows from them.
 func (r *overloadRun) measure(ctx context.Context, clients int, kinds []int) (OverloadRow, error) {
-	before, err := r.cpu(ctx)
+	before, _, err := r.cpu(ctx)
 	if err != nil {
 		return OverloadRow{}, err
 	}
@@ -362,13 +362,20 @@ func (r *overloadRun) measure(ctx context.Context, clients int, kinds []int) (Ov
 	if err != nil {
 		return row, err
 	}
-	if err := Settle(ctx, r.Client, r.Collection); err != nil {
-		return row, err
+	_, measuring, err := r.cpu(ctx)
+	if err == nil {
+		err = Settle(ctx, r.Client, r.Collection)
 	}
-	after, err := r.cpu(ctx)
 	if err != nil {
 		return row, err
 	}
+	after, measured, err := r.cpu(ctx)
+	if err != nil {
+		return row, err
+	}
+	// Once the uploads of several loads have replaced half of the points, Settle also waits for a
+	// measurement of the recall. That is not the cost of the last load.
+	after -= measured - measuring
 	row.CPU = (after - before) / r.seconds
 	for kind := range row.Kinds {
 		row.Goodput += float64(row.Kinds[kind].Good) * r.cost[kind] / (after - before)
@@ -376,28 +383,33 @@ func (r *overloadRun) measure(ctx context.Context, clients int, kinds []int) (Ov
 	return row, nil
 }
 
-// cpu returns the processor time that the server has used, in seconds.
-func (r *overloadRun) cpu(ctx context.Context) (float64, error) {
+// cpu returns the processor time that the server has used, and how long it has worked on
+// measurements of its recall, in seconds.
+func (r *overloadRun) cpu(ctx context.Context) (all, recall float64, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimRight(r.URL, "/")+"/metrics", nil)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	if r.APIKey != "" {
 		request.Header.Set("Api-Key", r.APIKey)
 	}
 	answer, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	defer answer.Body.Close()
 	lines := bufio.NewScanner(io.LimitReader(answer.Body, answerBytesMax))
+	values := map[string]string{}
 	for lines.Scan() {
-		if value, ok := strings.CutPrefix(lines.Text(), "process_cpu_seconds_total "); ok {
-			return strconv.ParseFloat(value, 64)
-		}
+		name, value, _ := strings.Cut(lines.Text(), " ")
+		values[name] = value
 	}
-	return 0, cmp.Or(lines.Err(),
-		fmt.Errorf("the metrics of %s have no process_cpu_seconds_total: status %d", r.URL, answer.StatusCode))
+	if all, err = strconv.ParseFloat(values["process_cpu_seconds_total"], 64); err != nil {
+		return 0, 0, cmp.Or(lines.Err(),
+			fmt.Errorf("the metrics of %s have no process_cpu_seconds_total: status %d", r.URL, answer.StatusCode))
+	}
+	recall, err = strconv.ParseFloat(cmp.Or(values["vectord_recall_work_seconds_total"], "0"), 64)
+	return all, recall, err
 }
 
 // run sends requests from the given number of clients at the same time. Each client cycles through

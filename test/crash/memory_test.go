@@ -92,6 +92,10 @@ func TestLongMemoryLimit(t *testing.T) {
 	}
 	var working sync.WaitGroup
 	begin := time.Now()
+	// All kinds together leave so little of the budget that a page may never begin. So those that are
+	// not about points end after half of the time.
+	firstHalf, stop := context.WithTimeout(ctx, memoryFor/2)
+	defer stop()
 	for _, kind := range []struct {
 		clients            int
 		name, method, path string
@@ -125,6 +129,10 @@ func TestLongMemoryLimit(t *testing.T) {
 		{8, "tasks over MCP", "POST", "/mcp", tool("list_tasks", `{"limit":100}`), 0},
 		{4, "state over MCP", "POST", "/mcp", tool("get_state", `{"key":"big"}`), 0},
 	} {
+		ctx := ctx
+		if !strings.HasPrefix(kind.path, c) || kind.name == "large matrix" {
+			ctx = firstHalf
+		}
 		for range kind.clients {
 			working.Go(func() {
 				for ctx.Err() == nil {
@@ -136,17 +144,13 @@ func TestLongMemoryLimit(t *testing.T) {
 					mu.Lock()
 					outcomes[kind.name+": "+outcome]++
 					mu.Unlock()
-					if !strings.HasPrefix(kind.path, c) {
-						time.Sleep(2 * time.Second) // otherwise these would leave no time for the pages
-					} else if status == http.StatusTooManyRequests {
+					if status == http.StatusTooManyRequests {
 						time.Sleep(100 * time.Millisecond) // otherwise almost all requests would be refused
 					}
 				}
 			})
 		}
 	}
-	firstHalf, stop := context.WithTimeout(ctx, memoryFor/2)
-	defer stop()
 	for range 2 {
 		working.Go(func() { neverRead(firstHalf, overGRPC, unreadScroll()) })
 		working.Go(func() { neverRead(firstHalf, overTCP, unreadSearch()) })
