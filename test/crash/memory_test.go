@@ -92,9 +92,9 @@ func TestLongMemoryLimit(t *testing.T) {
 	}
 	var working sync.WaitGroup
 	begin := time.Now()
-	// All kinds together leave so little of the budget that a page may never begin. So those that are
-	// not about points end after half of the time.
-	firstHalf, stop := context.WithTimeout(ctx, memoryFor/2)
+	// All kinds together leave so little memory and processor time that a page takes minutes. So some
+	// of them end after memoryFor, and the test goes on until a page has been answered.
+	allKinds, stop := context.WithTimeout(ctx, memoryFor)
 	defer stop()
 	for _, kind := range []struct {
 		clients            int
@@ -130,8 +130,8 @@ func TestLongMemoryLimit(t *testing.T) {
 		{4, "state over MCP", "POST", "/mcp", tool("get_state", `{"key":"big"}`), 0},
 	} {
 		ctx := ctx
-		if !strings.HasPrefix(kind.path, c) || kind.name == "large matrix" {
-			ctx = firstHalf
+		if !strings.HasPrefix(kind.path, c) || kind.name == "large matrix" || kind.name == "filter by ids" {
+			ctx = allKinds
 		}
 		for range kind.clients {
 			working.Go(func() {
@@ -152,8 +152,8 @@ func TestLongMemoryLimit(t *testing.T) {
 		}
 	}
 	for range 2 {
-		working.Go(func() { neverRead(firstHalf, overGRPC, unreadScroll()) })
-		working.Go(func() { neverRead(firstHalf, overTCP, unreadSearch()) })
+		working.Go(func() { neverRead(allKinds, overGRPC, unreadScroll()) })
+		working.Go(func() { neverRead(allKinds, overTCP, unreadSearch()) })
 	}
 	eventually.True(t, "pages and uploads to be answered",
 		func() bool { return !server.running() || answered() && time.Since(begin) > memoryFor })
