@@ -146,7 +146,7 @@ func stateOf(x *vectors.Index) State {
 	return s
 }
 
-// added returns how many vectors were added so far, including those that were removed again.
+// added returns how many vectors were added so far, even if they were removed again.
 func (s *State) added() int64 { return (s.Changes + s.Points) / 2 }
 
 // settled reports whether only few vectors wait for the graph.

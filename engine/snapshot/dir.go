@@ -264,8 +264,8 @@ func (d Dir) List(collection string) (list []vectord.Snapshot, err error) {
 	return list, nil
 }
 
-// Damaged reads all snapshots that have a checksum, and returns the paths of those that do not fit
-// it.
+// Damaged reads all snapshots that have a checksum, and returns the path of each snapshot that does
+// not fit its checksum.
 func (d Dir) Damaged(ctx context.Context) (paths []string, err error) {
 	root, err := d.root(false)
 	if errors.Is(err, fs.ErrNotExist) {

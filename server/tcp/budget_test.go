@@ -57,10 +57,10 @@ func TestUnreadAnswersCount(t *testing.T) {
 		return c, <-engine.reserved
 	}
 	first, err := search()
-	defer first.Close()
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer first.Close()
 	eventually.True(t, "the answer to wait for its client", func() bool { return counted.Load()/hitBytes == 1 })
 	second, err := search()
 	if vectord.KindOf(err) != vectord.KindOverloaded {
