@@ -21,6 +21,7 @@ type tx struct {
 	batch   *storage.Batch // nil for tasks that are only in memory
 	index   uint64         // index of the command in the log
 	ordinal uint64         // how many numbers the command has given out, see number
+	terms   int            // of the tasks that the command has ended, see list
 	now     int64
 	write   WritePoints
 	// ending is the task whose completion is being checked. Its idempotency key counts as if the task
@@ -289,7 +290,9 @@ func (x *tx) end(t *task, status vectord.TaskStatus, failure *vectord.TaskError)
 	t.RunAt = 0
 	if q.durable() {
 		x.batch.PutRow(format.TableHeader, t.id[:], format.AppendHeader(nil, q.id, t.Seq, &t.Header))
-		x.list(t)
+		if err := x.list(t); err != nil {
+			return err
+		}
 		s.timers.remove(t)
 		s.ended = append(s.ended, t)
 		s.ending[t.id] = t

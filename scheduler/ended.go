@@ -63,14 +63,23 @@ func (s *Scheduler) keeper(number uint32) *queue {
 	return q
 }
 
-// list adds a durable task that has ended to the indexes.
-func (x *tx) list(t *task) {
-	l := listing.List{Queue: t.queue.id, Status: t.Status}
+// list adds a durable task that has ended to the indexes. If one command ends very many tasks,
+// their terms might not fit into a batch, so the sweep indexes the queue again.
+func (x *tx) list(t *task) (err error) {
+	q, l := t.queue, listing.List{Queue: t.queue.id, Status: t.Status}
 	if x.s.rules >= termRules {
-		l.Put(x.batch, listing.Entry{ID: t.id, Ended: t.Updated}, listing.WithType(t.terms, t.new.Type))
+		terms := listing.WithType(t.terms, t.new.Type)
+		if x.terms += len(terms); x.terms > listing.CommandTermsMax && len(terms) > 0 {
+			if terms = nil; !slices.Equal(q.unindexed, format.QueueKey(q.id)) {
+				q.unindexed = format.QueueKey(q.id)
+				err = x.saveQueue(q)
+			}
+		}
+		l.Put(x.batch, listing.Entry{ID: t.id, Ended: t.Updated}, terms)
 	} else if x.s.rules >= indexRules {
 		l.Put(x.batch, listing.Entry{ID: t.id}, nil)
 	}
+	return err
 }
 
 // unlist is the reverse of list.

@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/payload"
 	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/listing"
 )
 
 func matching(t *testing.T, key, value string) *vectord.Filter {
@@ -121,4 +122,35 @@ func TestIndexedValues(t *testing.T) {
 			}
 		}
 	}
+}
+
+// TestManyTermsAtOnce ends more tasks in one command than may write their terms.
+func TestManyTermsAtOnce(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("q", func(c *vectord.QueueConfig) { c.IndexFields = []string{"payload.a"} })
+	const values, count = 25, listing.CommandTermsMax/25 + 10
+	list := []byte(`{"a":[0`)
+	for i := 1; i < values; i++ {
+		list = fmt.Appendf(list, ",%d", i)
+	}
+	task := vectord.NewTask{Payload: append(list, "]}"...), Deadline: vectord.Timestamp(h.now + 1)}
+	_, err := h.s.Submit(background, "q", slices.Repeat([]vectord.NewTask{task}, count))
+	h.must(err)
+	h.pass(1)
+	h.reopen()
+	h.s.o.Test = payload.TestOf
+	f := func(indexed bool) {
+		t.Helper()
+		c := vectord.TaskScroll{Queue: "q", Status: []vectord.TaskStatus{vectord.TaskFailed}, Filter: matching(t, "payload.a", `7`)}
+		if _, err := h.s.count(&c); (err == nil) != indexed {
+			t.Errorf("a count by the index: %v", err)
+		}
+		if n, err := h.s.CountTasks(c); n != count || err != nil {
+			t.Errorf("counted %d, want %d: %v", n, count, err)
+		}
+	}
+	f(false)
+	h.must(h.s.completeIndexes(background))
+	f(true)
 }

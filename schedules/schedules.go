@@ -121,12 +121,27 @@ func load(name string, version uint64, value []byte) (*schedule, error) {
 	return s, nil
 }
 
+// zoneShiftMax is more than any change of clocks between summer and winter.
+const zoneShiftMax = 3 * time.Hour
+
 // plan sets s.times and s.next.
 func (s *schedule) plan() (err error) {
-	if s.times, err = timesOf(&s.Schedule); err == nil && !s.Schedule.Paused {
-		s.next = s.times.Next(max(s.After, s.Schedule.Start-1).Time())
+	of := s.Schedule
+	// Earlier versions stored the time zone of an interval without checking or using it.
+	if s.times, err = timesOf(&of); err != nil && of.Cron == "" {
+		of.TimeZone = ""
+		s.times, err = timesOf(&of)
 	}
-	return err
+	if err != nil || of.Paused {
+		return err
+	}
+	s.next = s.times.Next(max(s.After, of.Start-1).Time())
+	// If the zone moves a run that has just taken place to a later hour, it must not happen again.
+	if of.Cron == "" && of.TimeZone != "" && of.WholeDays() && s.Last != nil && s.Last.At == s.After &&
+		s.next.Sub(s.After.Time()) < zoneShiftMax {
+		s.next = s.times.Next(s.next)
+	}
+	return nil
 }
 
 func timesOf(s *vectord.Schedule) (times, error) {

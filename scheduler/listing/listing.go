@@ -183,6 +183,10 @@ func ForgetTerms(b *storage.Batch, queue uint32) (from []byte) {
 	return format.QueueKey(queue)
 }
 
+// CommandTermsMax is how many terms one command may write for the tasks that it ends. They take
+// about a megabyte. All replicas must have the same value.
+const CommandTermsMax = 20_000
+
 // IndexSome adds ended tasks of a queue to the lists for their terms. It begins at a key of
 // format.TableEnded, and returns the key at which to continue, or nil if it is done.
 func IndexSome(b *storage.Batch, from []byte, fields []string) (next []byte, err error) {
