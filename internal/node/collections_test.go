@@ -19,8 +19,8 @@ func TestManyEmptyCollections(t *testing.T) {
 	const (
 		count       = 1000
 		bytesEach   = 2 << 10
-		objectsEach = 80      // allocations at a start, mostly for reading the catalog
-		ownBytes    = 3 << 20 // heap of the node itself
+		objectsEach = 80         // allocations at a start, mostly for reading the catalog
+		ownBytes    = 3200 << 10 // heap of the node itself, including the caches of its storage
 	)
 	disk := storagetest.NewCrashFS(nil)
 	node := open(t, disk)
