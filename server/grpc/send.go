@@ -39,7 +39,14 @@ func (s *Server) send(stream grpc.ServerStream, answer proto.Message) error {
 	release := sync.OnceFunc(func() { s.messages.Add(int64(-size)) })
 	late := time.AfterFunc(s.options.RequestTimeout, func() { _ = conn.Close() }) // fails only if it is closed
 	stop := context.AfterFunc(conn.Open(), func() { late.Stop(); release() })
-	return stream.SendMsg(mem.NewBuffer(&encoded, onFree(func() { late.Stop(); stop(); release() })))
+	gone := func() { late.Stop(); stop(); release() }
+	err = stream.SendMsg(mem.NewBuffer(&encoded, onFree(gone)))
+	// If the client has cancelled the call before the answer was queued, the transport drops the
+	// answer without freeing it.
+	if err != nil || stream.Context().Err() != nil {
+		gone()
+	}
+	return err
 }
 
 // onFree is the pool of a single buffer. It is called when the buffer has no more users.
