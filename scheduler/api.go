@@ -217,6 +217,12 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []vectord.N
 	c := &format.Submit{Queue: queue, Tasks: make([]format.Submission, 0, len(tasks))}
 	refused := make([]error, len(tasks))
 	now := s.now()
+	fingerprint := format.Fingerprint
+	s.mu.Lock()
+	if s.rules < valueRules {
+		fingerprint = format.FingerprintOfBytes
+	}
+	s.mu.Unlock()
 	var texts []string
 	for i := range tasks {
 		n := tasks[i]
@@ -230,7 +236,7 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []vectord.N
 		t := format.Submission{}
 		if n.IdempotencyKey != "" {
 			t.Key = format.HashKey(n.IdempotencyKey)
-			t.Fingerprint = s.fingerprint(queue, t.Key, &n)
+			t.Fingerprint = fingerprint(n)
 		}
 		if n.DelayMS > 0 {
 			n.RunAt, n.DelayMS = vectord.Timestamp(now+n.DelayMS), 0
@@ -263,25 +269,6 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []vectord.N
 		return nil, nil, err
 	}
 	return c, refused, nil
-}
-
-// fingerprint returns the fingerprint of a task with an idempotency key. If the task was first
-// submitted before valueRules, the result is the fingerprint of that time.
-func (s *Scheduler) fingerprint(queue string, key [16]byte, n *vectord.NewTask) uint64 {
-	s.mu.Lock()
-	q, rules := s.queues[queue], s.rules
-	s.mu.Unlock()
-	old := format.FingerprintOfBytes(*n)
-	if rules < valueRules {
-		return old
-	}
-	if q != nil {
-		row, _, _ := s.store.Row(format.TableKey, format.SubmissionKey(q.id, key)) // Apply reports errors
-		if e, err := format.DecodeSubmitted(row); err == nil && e.Fingerprint == old {
-			return old
-		}
-	}
-	return format.Fingerprint(*n)
 }
 
 // prepareQueue sets c.InMemory. It adds the default configuration if the queue does not exist yet.

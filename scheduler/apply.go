@@ -587,7 +587,7 @@ func (x *tx) submitted(q *queue, c *format.Submission) (*vectord.Submitted, erro
 	if err != nil || !ok {
 		return nil, err
 	}
-	if earlier.Fingerprint != c.Fingerprint {
+	if !x.s.sameTask(earlier.Fingerprint, c.Fingerprint) {
 		return &vectord.Submitted{Err: vectord.Refuse(vectord.KindUnprocessable, vectord.CodeKeyReused,
 			"idempotency key %.80q was used for another task before", c.New.IdempotencyKey)}, nil
 	}
@@ -601,6 +601,11 @@ func (x *tx) submitted(q *queue, c *format.Submission) (*vectord.Submitted, erro
 		out.Status = h.Status
 	}
 	return &out, err
+}
+
+// sameTask compares the fingerprints of two submissions.
+func (s *Scheduler) sameTask(a, b uint64) bool {
+	return a == b || s.rules >= valueRules && format.SameTask(a, b)
 }
 
 // depth returns how many waiting tasks count against the queue's limit for a new task. Delayed
@@ -922,7 +927,7 @@ func (x *tx) checkTasks(c *format.Submit, config vectord.QueueConfig, followUps 
 	for at := range c.Tasks {
 		t := &c.Tasks[at]
 		first := keys[t.Key]
-		if first != nil && first.Fingerprint != t.Fingerprint {
+		if first != nil && !x.s.sameTask(first.Fingerprint, t.Fingerprint) {
 			return at, vectord.Refuse(vectord.KindUnprocessable, vectord.CodeKeyReused,
 				"tasks: idempotency key %.80q is used for two tasks", t.New.IdempotencyKey), nil
 		}

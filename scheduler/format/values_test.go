@@ -1,6 +1,10 @@
 package format
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/vectord/vectord"
+)
 
 func TestSameValue(t *testing.T) {
 	f := func(a, b string, want bool) {
@@ -22,4 +26,22 @@ func TestSameValue(t *testing.T) {
 	f(`[1,2]`, `[2,1]`, false)
 	f(`"\ud800"`, `"\ud801"`, false)
 	f(`1 x`, `1 y`, false)
+	f(`{"a":1,"b":2}`, `{"a":2,"b":1}`, false)
+	f(`{"a":1,"a":2}`, `{"a":2,"a":1}`, false)
+	f(`{"a":"b"}`, `{"b":"a"}`, false)
+	f(`{"a":null}`, `{}`, false)
+	f(`[[1],2]`, `[[1,2]]`, false)
+	f(`[]`, `{}`, false)
+	f(`[null]`, `[]`, false)
+	f(`true`, `"true"`, false)
+	f(`[1`, `[1]`, false)
+	f(`[1}`, `[1]`, false)
+}
+
+// TestStoredFingerprint fails if a change, also of a library, makes stored fingerprints useless.
+func TestStoredFingerprint(t *testing.T) {
+	n := vectord.NewTask{IdempotencyKey: "k", Payload: []byte(`{"a":[1.50,true,null],"b":"\u00e9"}`)}
+	if got, want := Fingerprint(n), uint64(0x6d006f08f809a6ef); got != want {
+		t.Errorf("the fingerprint is %#x, want %#x", got, want)
+	}
 }
