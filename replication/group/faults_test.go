@@ -1003,10 +1003,13 @@ func TestFault38DivergedFollower(t *testing.T) {
 				c.same()
 				n := c.diverge(test.entries, test.goOn)
 				n.start()
+				// Without this write, a state that is not behind is equal before the snapshot arrives.
+				// The snapshot would then contain the writes that are meant for the log.
+				leader := c.leader()
+				leader.must(kvCommand{Op: "append", Key: "k", New: "."})
 				if got := c.same(); got.Added["never"] > 0 {
 					t.Error("what was never committed was applied")
 				}
-				leader := c.leader()
 				for range 20 {
 					leader.must(kvCommand{Op: "append", Key: "k", New: "."})
 				}
@@ -1014,9 +1017,11 @@ func TestFault38DivergedFollower(t *testing.T) {
 				n.crash()
 				n.start()
 				c.same()
-				if first, _ := n.logs.FirstIndex(); n.logs.entries[first] == nil || len(n.logs.entries) > 100 {
-					t.Errorf("the log has %d entries from %d on", len(n.logs.entries), first)
-				}
+				n.logs.set(func(m *memLogs) {
+					if m.entries[m.first] == nil || len(m.entries) > 100 {
+						t.Errorf("the log has %d entries from %d on", len(m.entries), m.first)
+					}
+				})
 			})
 		})
 	}
