@@ -44,6 +44,8 @@ const (
 	warmUpMin = 3 * time.Minute
 	// samplesPerWindow must be large enough for a window to have a sample soon after a collection.
 	samplesPerWindow = 12
+	// catchUpMax is how far a job may fall behind its rate without leaving out steps.
+	catchUpMax = 5 * time.Second
 	// stuckAfter is how long a job may take for one step.
 	stuckAfter = 10 * time.Minute
 )
@@ -99,8 +101,8 @@ func (r *run) random(name string, number int) *rand.Rand {
 	return rand.New(rand.NewPCG(sum, uint64(number)))
 }
 
-// every repeats a step at the given rate until the load ends. Steps do not overlap: if the server
-// is slower than the rate, there are fewer of them.
+// every repeats a step at the given rate until the load ends. Steps do not overlap. After a slow
+// step, the next ones catch up. If the server stays slower than the rate, there are fewer of them.
 func (r *run) every(ctx context.Context, name string, perSecond float64, step func(context.Context) error) {
 	i := slices.IndexFunc(r.jobs, func(j *job) bool { return j.name == name })
 	if i < 0 {
@@ -118,8 +120,8 @@ func (r *run) every(ctx context.Context, name string, perSecond float64, step fu
 			}
 			j.steps.Add(1)
 			j.last.Store(time.Now().Unix())
-			if due = due.Add(pause); due.Before(time.Now()) {
-				due = time.Now()
+			if due = due.Add(pause); time.Since(due) > catchUpMax {
+				due = time.Now().Add(-catchUpMax)
 			}
 		}
 		j.last.Store(time.Now().Add(24 * 365 * time.Hour).Unix()) // it cannot get stuck any more
