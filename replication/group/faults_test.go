@@ -1003,13 +1003,10 @@ func TestFault38DivergedFollower(t *testing.T) {
 				c.same()
 				n := c.diverge(test.entries, test.goOn)
 				n.start()
-				// Without this write, a state that is not behind is equal before the snapshot arrives.
-				// The snapshot would then contain the writes that are meant for the log.
-				leader := c.leader()
-				leader.must(kvCommand{Op: "append", Key: "k", New: "."})
 				if got := c.same(); got.Added["never"] > 0 {
 					t.Error("what was never committed was applied")
 				}
+				leader := c.leader()
 				for range 20 {
 					leader.must(kvCommand{Op: "append", Key: "k", New: "."})
 				}
@@ -1017,6 +1014,14 @@ func TestFault38DivergedFollower(t *testing.T) {
 				n.crash()
 				n.start()
 				c.same()
+				// The leader renews a snapshot that it has sent twice. If the follower is an entry behind
+				// at that time, it gets the new snapshot, and its log is empty until the next write.
+				c.eventually("an entry in the log", func() bool {
+					leader.must(kvCommand{Op: "append", Key: "k", New: "."})
+					c.same()
+					last, _ := n.logs.LastIndex()
+					return last > 0
+				})
 				n.logs.set(func(m *memLogs) {
 					if m.entries[m.first] == nil || len(m.entries) > 100 {
 						t.Errorf("the log has %d entries from %d on", len(m.entries), m.first)
