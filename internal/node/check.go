@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/engine/snapshot"
+	"github.com/vectord/vectord/internal/shards"
 	"github.com/vectord/vectord/replication/logstore"
 	"github.com/vectord/vectord/scheduler/salvage"
 	"github.com/vectord/vectord/storage"
@@ -59,22 +60,26 @@ func Check(ctx context.Context, dir string, logger *slog.Logger, progress func(k
 		}
 		all.Add(report)
 	}
-	problems, err := checkBesideStores(ctx, dir)
+	problems, err := checkBesideStores(ctx, dir, logger)
 	all.Add(Report{ProblemCount: uint64(len(problems)), Problems: problems})
 	return all, err
 }
 
-// checkBesideStores describes the damage in the replicated log and in the snapshots of collections.
-func checkBesideStores(ctx context.Context, dir string) (problems []string, err error) {
+// checkBesideStores describes the damage in the replicated log and in the snapshots of collections,
+// and the shards of which only the log is left.
+func checkBesideStores(ctx context.Context, dir string, logger *slog.Logger) (problems []string, err error) {
 	logs := filepath.Join(dir, raftDir, logDir)
 	if _, err := os.Stat(logs); errors.Is(err, os.ErrNotExist) && isNode(dir) {
 		problems = append(problems, fmt.Sprintf("replicated log: %s is missing", logs))
 	}
-	switch err := logstore.Check(logs); {
-	case errors.Is(err, logstore.ErrDamaged):
+	groups, err := logstore.Check(logs, logger)
+	if errors.Is(err, logstore.ErrDamaged) {
 		problems = append(problems, fmt.Sprintf("replicated log: %v", err))
-	case err != nil:
+	} else if err != nil {
 		return nil, err
+	}
+	for _, folder := range shards.Missing(filepath.Join(dir, shardsDir), groups) {
+		problems = append(problems, fmt.Sprintf("a shard has a log, but %s is missing", folder))
 	}
 	damaged, err := snapshot.Dir(filepath.Join(dir, snapshotDir)).Damaged(ctx)
 	for _, path := range damaged {

@@ -271,3 +271,26 @@ func TestSalvage(t *testing.T) {
 		return err == nil && info.Fields["tenth"].Points == points-1
 	})
 }
+
+// TestCheckMissesNoShard: Check notices that the folder of a shard is gone, unless the node was
+// about to remove it.
+func TestCheckMissesNoShard(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		n := newTestCluster(t, 1)[0]
+		for _, p := range createPlaced(t, n, 2, 1) {
+			fill(t, n, p, 1)
+		}
+		n.shut()
+		folders, _ := filepath.Glob(filepath.Join(n.dir, shardsDir, "*"))
+		f := func(damage error, want int) {
+			t.Helper()
+			report, err := Check(t.Context(), n.dir, slog.New(slog.DiscardHandler), nil)
+			if err := errors.Join(damage, err); err != nil || len(report.Problems) != want {
+				t.Errorf("got the problems %q and %v, want %d", report.Problems, err, want)
+			}
+		}
+		f(nil, 0)
+		f(os.Rename(folders[0], folders[0]+".removed"), 0)
+		f(os.RemoveAll(folders[1]), 1)
+	})
+}

@@ -60,6 +60,20 @@ func Groups(dir string) ([]uint32, error) {
 	return groups, err
 }
 
+// Missing returns the folders of data that should be in the folder dir and are not. The groups are
+// those for which this node has a log.
+func Missing(dir string, groups []uint32) (folders []string) {
+	for _, group := range groups {
+		replica := filepath.Join(dir, strconv.FormatUint(uint64(group-groupOf(0)), 10))
+		_, missing := os.Stat(filepath.Join(replica, dataDir))
+		_, removed := os.Stat(replica + removedSuffix)
+		if group > groupOf(0) && errors.Is(missing, os.ErrNotExist) && removed != nil {
+			folders = append(folders, filepath.Join(replica, dataDir))
+		}
+	}
+	return folders
+}
+
 // keeper keeps this node's replica of a shard open.
 type keeper struct {
 	set   *Set

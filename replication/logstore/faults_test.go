@@ -351,6 +351,30 @@ func TestDamagedFiles(t *testing.T) {
 	})
 }
 
+// TestCheck flips bits in the rows of a table, which no start reads.
+func TestCheck(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, Pebble, dir, Options{})
+	must(t, group(t, s, 7).StoreLogs(entries(1, 50)), group(t, s, 1).StoreLogs(entries(1, 50)),
+		group(t, s, 3).SetUint64([]byte("no entry"), 1), s.engine.(pebbleEngine).db.Flush())
+	closeStore(t, s)
+	if groups, err := Check(dir, discard); err != nil || !slices.Equal(groups, []uint32{1, 7}) {
+		t.Errorf("an intact store has the groups %v: %v", groups, err)
+	}
+	files, err := filepath.Glob(filepath.Join(dir, string(Pebble), "*.sst"))
+	must(t, err)
+	good, err := os.ReadFile(files[0])
+	must(t, err)
+	for at := 0; at < len(good)/2; at += len(good) / 20 {
+		bad := slices.Clone(good)
+		bad[at] ^= 1
+		must(t, os.WriteFile(files[0], bad, 0o600))
+		if _, err := Check(dir, discard); !errors.Is(err, ErrDamaged) {
+			t.Errorf("a flipped bit in byte %d: %v", at, err)
+		}
+	}
+}
+
 // rightOrError reads all entries and reports whether there was no error. It fails the test if an
 // entry is wrong.
 func rightOrError(t *testing.T, kind Kind, dir string, last uint64) (right bool) {

@@ -16,6 +16,9 @@ import (
 // one fsync.
 type pebbleEngine struct{ db *synced.DB }
 
+// pebbleName is the message of what Pebble logs.
+const pebbleName = "pebble of Raft logs"
+
 func (s *Store) openPebble(path string, o Options) (engine, error) {
 	if o.MemTableBytes <= 0 {
 		o.MemTableBytes = DefaultMemTableBytes
@@ -31,7 +34,7 @@ func (s *Store) openPebble(path string, o Options) (engine, error) {
 		L0StopWritesThreshold:       l0Stop,
 		LBaseMaxBytes:               baseBytes,
 
-		Logger: synced.Logger{Log: s.logger, Name: "pebble of Raft logs", Fatal: s.fail},
+		Logger: synced.Logger{Log: s.logger, Name: pebbleName, Fatal: s.fail},
 		EventListener: &pebble.EventListener{
 			// A failed flush or compaction is tried again, and loses nothing.
 			BackgroundError: func(err error) {
