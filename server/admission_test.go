@@ -16,6 +16,7 @@ import (
 	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/internal/model"
 	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/internal/share"
 )
 
 // busyModel is a model whose searches pass a gate that admits one at a time. They run until the
@@ -93,7 +94,7 @@ func TestSearchesOfClientsThatLeft(t *testing.T) {
 	if want := []int{1, 3, 4}; !slices.Equal(ran, want) {
 		t.Errorf("searches %v ran, want %v", ran, want)
 	}
-	eventually.True(t, "all to be over", func() bool { return h.srv.calls.Load() == 0 && h.srv.bodies.Load() == 0 })
+	eventually.True(t, "all to be over", func() bool { return h.srv.calls.Load() == 0 && h.srv.memory.Used() == 0 })
 	if h.srv.writes.Load() != 0 {
 		t.Errorf("%d writes are counted", h.srv.writes.Load())
 	}
@@ -120,7 +121,7 @@ func TestRefusedSearch(t *testing.T) {
 func TestWritesLockNobodyOut(t *testing.T) {
 	b := newBusyModel()
 	b.writes = make(chan struct{})
-	h := start(t, b, Options{MaxConcurrentCalls: 4, MaxBodiesBytes: 4 * firstBufferBytes})
+	h := start(t, b, Options{MaxConcurrentCalls: 4, Memory: share.NewMemory(4 * firstBufferBytes)})
 	defer close(b.found)
 	const write = `{"points":[1]}`
 	for range 3 {
@@ -210,7 +211,7 @@ func TestLargeAnswersInPieces(t *testing.T) {
 	}
 	took := regexp.MustCompile(`"time":[0-9.]+}$`)
 	whole, split := start(t, m, Options{}), start(t, &reservingModel{m},
-		Options{MaxBodiesBytes: answerFactor*wholeBytes + pageReserve})
+		Options{Memory: share.NewMemory(answerFactor*wholeBytes + pageReserve)})
 	for _, request := range [][2]string{
 		{"query", `{"query":[1,2],"limit":100,"with_payload":true,"with_vector":true}`},
 		{"query", `{"query":{"order_by":"n"},"limit":150,"with_payload":true}`},
@@ -240,5 +241,5 @@ func TestLargeAnswersInPieces(t *testing.T) {
 			t.Errorf("%s: in pieces: %v", request, pieces)
 		}
 	}
-	eventually.True(t, "the memory to be given back", func() bool { return split.srv.bodies.Load() == 0 })
+	eventually.True(t, "the memory to be given back", func() bool { return split.srv.memory.Used() == 0 })
 }

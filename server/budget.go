@@ -1,6 +1,7 @@
 package server
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/vectord/vectord"
@@ -15,53 +16,35 @@ const keptBufferBytes = 1 << 20
 
 // reserve takes n bytes from the server's budget for bodies until the request is answered.
 func (r *request) reserve(n int) error {
-	if err := r.reserveShare(n); err != nil {
-		return err
-	}
-	most := r.server.options.MaxBodiesBytes
-	if r.route.needs == permissionWrite {
-		most = shareOfWrites(most)
-		if r.server.written.Add(int64(n)) > int64(most) {
-			r.server.written.Add(int64(-n))
-			return vectord.Errorf(vectord.KindOverloaded, "the bodies of writes in memory exceed %d bytes", most)
-		}
-		r.writing += n
-	}
+	take := r.server.memory.Take
 	if r.route.alwaysServed() {
-		r.server.bodies.Add(int64(n))
-	} else if !r.server.take(n) {
-		return vectord.Errorf(vectord.KindOverloaded, "the request bodies in memory exceed %d bytes", most)
+		take = r.server.memory.TakeFromShare
+	}
+	if err := take(r.caller.Holder(), n); err != nil {
+		return err
 	}
 	r.reserved += n
+	if r.route.needs == permissionWrite {
+		return r.reserveWrite(n)
+	}
 	return nil
 }
 
-// reserveShare counts n bytes of the body in the shares of the caller. The largest state exceeds a
-// share of the memory for writes. Such a body fills the share instead of being refused.
-func (r *request) reserveShare(n int) error {
-	holder, written := r.caller.Holder(), r.server.shares.written
-	if err := r.server.options.BodyShares.Take(holder, n); err != nil {
+// reserveWrite counts n bytes of the body in the memory for writes. The largest state exceeds a
+// share of this memory. Such a body fills the share instead of being refused.
+func (r *request) reserveWrite(n int) error {
+	written := r.server.shares.written
+	own := min(n, written.Each()-r.writeShare)
+	if err := written.Take(r.caller.Holder(), own); err != nil {
 		return err
 	}
-	r.bodyShare += n
-	if r.route.needs != permissionWrite {
-		return nil
+	r.writeShare += own
+	if most := shareOfWrites(r.server.memory.Bytes()); r.server.written.Add(int64(n)) > int64(most) {
+		r.server.written.Add(int64(-n))
+		return vectord.Errorf(vectord.KindOverloaded, "the bodies of writes in memory exceed %d bytes", most)
 	}
-	n = min(n, written.Each()-r.writeShare)
-	if err := written.Take(holder, n); err != nil {
-		return err
-	}
-	r.writeShare += n
+	r.writing += n
 	return nil
-}
-
-// take takes n bytes from the budget for bodies and answers, or returns false if too few are left.
-func (s *Server) take(n int) bool {
-	if s.bodies.Add(int64(n)) <= int64(s.options.MaxBodiesBytes) {
-		return true
-	}
-	s.bodies.Add(int64(-n))
-	return false
 }
 
 // answerFactor is how much memory an answer takes at most, as a multiple of the size of its
@@ -69,10 +52,12 @@ func (s *Server) take(n int) bool {
 // as much memory when they are written as text. And the buffer is copied while it grows.
 const answerFactor = 5
 
-// errAnswerTooLarge refuses an answer that does not fit into memory.
-func (s *Server) errAnswerTooLarge() error {
-	return vectord.Errorf(vectord.KindOverloaded, "this answer and others in memory would exceed %d bytes: try again, or request less, such as no vectors and payloads",
-		s.options.MaxBodiesBytes)
+// takeAnswerMemory takes bytes for an answer from the server's budget. The caller returns them.
+func (r *request) takeAnswerMemory(bytes int) error {
+	if err := r.server.memory.Take(r.caller.Holder(), bytes); err != nil {
+		return fmt.Errorf("%w: try again, or request less, such as no vectors and payloads", err)
+	}
+	return nil
 }
 
 // reserveAnswer reserves memory for encoding a record of the given size. The engine calls it,
@@ -87,8 +72,8 @@ func (r *request) reserveAnswer(bytes int) error {
 
 // takeForAnswer takes bytes from the server's budget until the request is answered.
 func (r *request) takeForAnswer(bytes int) error {
-	if !r.server.take(bytes) {
-		return r.server.errAnswerTooLarge()
+	if err := r.takeAnswerMemory(bytes); err != nil {
+		return err
 	}
 	r.answer.Add(int64(bytes))
 	return nil
@@ -114,11 +99,10 @@ func (rt *route) refusable() bool {
 // route allows that.
 func (r *request) reserveForwarded(bytes int) error {
 	bytes *= 2
-	if !r.route.refusable() {
-		r.server.bodies.Add(int64(bytes))
-	} else if !r.server.take(bytes) {
-		return r.server.errAnswerTooLarge()
+	if r.route.refusable() {
+		return r.takeForAnswer(bytes)
 	}
+	r.server.memory.Overdraw(r.caller.Holder(), bytes)
 	r.answer.Add(int64(bytes))
 	return nil
 }
@@ -130,7 +114,7 @@ func (r *request) hold(bytes int) {
 		return
 	}
 	if c, ok := conns.Find[*connection.Conn](r.http.Conn()); ok {
-		c.Hold(bytes, r.server.bodies)
+		c.Hold(r.server.memory, r.caller.Holder(), bytes)
 	}
 }
 
@@ -145,12 +129,10 @@ func (r *request) newBuffer(size int) []byte {
 
 // release returns the memory reserved for the body and for encoding the answer.
 func (r *request) release() {
-	r.server.bodies.Add(int64(-r.reserved) - r.answer.Swap(0))
+	r.server.memory.Return(r.caller.Holder(), r.reserved+int(r.answer.Swap(0)))
 	r.server.written.Add(int64(-r.writing))
-	r.reserved, r.writing = 0, 0
-	r.server.options.BodyShares.Return(r.caller.Holder(), r.bodyShare)
 	r.server.shares.written.Return(r.caller.Holder(), r.writeShare)
-	r.bodyShare, r.writeShare = 0, 0
+	r.reserved, r.writing, r.writeShare = 0, 0, 0
 	if b := r.buffer; b != nil && cap(b) <= keptBufferBytes {
 		r.server.buffers.Put(&b)
 	}

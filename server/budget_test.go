@@ -6,12 +6,13 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/share"
 )
 
 // TestAnswersAboutTasksAndStatesAreBounded fills the budget step by step, as slow readers do.
 func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
 	const size, budget = 300_000, 7 * 300_000
-	h, f := startTasks(t, Options{MaxBodiesBytes: budget})
+	h, f := startTasks(t, Options{Memory: share.NewMemory(budget)})
 	value := strings.Repeat("x", size)
 	f.addTask(vectord.Task{ID: taskID(t, taskA), Queue: "q", Status: vectord.TaskQueued,
 		NewTask: vectord.NewTask{Payload: []byte(`"` + value + `"`)}})
@@ -22,13 +23,13 @@ func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
 	}
 	check := func(free int, method, path, body string, want int, part string) {
 		t.Helper()
-		h.srv.bodies.Add(int64(budget - free))
+		h.srv.memory.Overdraw(share.Owner, budget-free)
 		status, answer, _ := h.send(method, path, strings.NewReader(body))
 		if status != want || !strings.Contains(answer, part) {
 			t.Errorf("%s with %d bytes free: %d %.200s", path, free, status, answer)
 		}
-		h.srv.bodies.Add(int64(free - budget))
-		eventually.True(t, "the memory to be given back", func() bool { return h.srv.bodies.Load() == 0 })
+		h.srv.memory.Return(share.Owner, budget-free)
+		eventually.True(t, "the memory to be given back", func() bool { return h.srv.memory.Used() == 0 })
 	}
 	check(budget, "POST", "/states/read", `{"keys":["a","none","b"]}`, 200, `"next_after":"none"`)
 	check(size, "POST", "/states/read", `{"keys":["a"]}`, 429, "")

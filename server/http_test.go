@@ -32,6 +32,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/share"
 )
 
 // stub is a model with a replaceable count.
@@ -263,20 +264,20 @@ func TestBodies(t *testing.T) {
 	f(strings.NewReader("{}{}{}{}{}{}"), "deflate", 400, "the body is not valid deflate")
 	f(strings.NewReader("{}{}{}{}{}{}"), "gzip", 400, "the body is not valid gzip")
 	f(strings.NewReader("{}"), "br", 400, "Bad request: Content-Encoding br is not offered by this server, only gzip, zstd and deflate")
-	if n := h.srv.bodies.Load(); n != 0 {
+	if n := h.srv.memory.Used(); n != 0 {
 		t.Errorf("%d bytes stay reserved", n)
 	}
 	h.ok("POST", countPath, "{}", `{"count":3}`)
 }
 
 func TestBodiesInMemoryAreBounded(t *testing.T) {
-	h := withPoints(t, Options{MaxBodiesBytes: 100_000})
+	h := withPoints(t, Options{Memory: share.NewMemory(100_000)})
 	body := append([]byte("{}"), bytes.Repeat([]byte(" "), 99_000)...)
 	h.ok("POST", countPath, string(body), `{"count":3}`)
-	h.srv.bodies.Add(50_000) // used by another request
+	h.srv.memory.Overdraw(share.Owner, 50_000) // used by another request
 	h.refused(429, "POST", countPath, string(body),
-		"Too many requests: the request bodies in memory exceed 100000 bytes")
-	h.srv.bodies.Add(-50_000)
+		"Too many requests: requests and answers in memory would exceed 100000 bytes")
+	h.srv.memory.Return(share.Owner, 50_000)
 	h.ok("POST", countPath, string(body), `{"count":3}`)
 }
 

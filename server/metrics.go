@@ -37,7 +37,7 @@ type metrics struct {
 	dropped  prometheus.Counter
 }
 
-func newMetrics(o *Options, waiting, memory *atomic.Int64) *metrics {
+func newMetrics(o *Options, waiting *atomic.Int64) *metrics {
 	m := &metrics{
 		registry: o.Metrics,
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -69,7 +69,7 @@ func newMetrics(o *Options, waiting, memory *atomic.Int64) *metrics {
 	reserved := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "vectord_http_memory_bytes",
 		Help: "Memory reserved for the bodies of requests and for large answers.",
-	}, func() float64 { return float64(memory.Load()) })
+	}, func() float64 { return float64(o.Memory.Used()) })
 	info := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name:        "vectord_build_info",
 		Help:        "Always 1; the labels say what is running.",

@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/yield"
 	"github.com/vectord/vectord/server/coding"
 )
@@ -42,6 +43,7 @@ const (
 // fasthttp writes and closes it.
 type page struct {
 	server   *Server
+	holder   share.Holder // whose share has the pageReserve
 	http     *fasthttp.RequestCtx
 	ctx      context.Context
 	cancel   context.CancelFunc
@@ -62,10 +64,11 @@ func (r *request) answerInPieces(next func(ctx context.Context, dst []byte) (pie
 	if r.out, more, err = next(r.ctx, r.out); err != nil || !more {
 		return err
 	}
-	if !r.server.take(pageReserve) {
-		return r.server.errAnswerTooLarge()
+	if err := r.takeAnswerMemory(pageReserve); err != nil {
+		return err
 	}
-	p := &page{server: r.server, http: r.http, buffer: r.out, encoding: coding.Accepted(&r.http.Request.Header)}
+	p := &page{server: r.server, holder: r.caller.Holder(), http: r.http, buffer: r.out,
+		encoding: coding.Accepted(&r.http.Request.Header)}
 	p.next = func(ctx context.Context, dst []byte) ([]byte, bool, error) {
 		leave, err := admission.Resume(ctx) // wait for admission again, because encoding takes longer than reading
 		if err != nil {
@@ -145,7 +148,7 @@ func (p *page) Close() error {
 	if p.buffer != nil {
 		p.buffer = nil
 		p.cancel()
-		p.server.bodies.Add(-pageReserve)
+		p.server.memory.Return(p.holder, pageReserve)
 	}
 	return nil
 }

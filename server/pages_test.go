@@ -18,6 +18,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/share"
 )
 
 // shortPages is a model that returns short pages where that is allowed. Pages that begin at
@@ -101,13 +102,13 @@ func TestPagesInPieces(t *testing.T) {
 			}
 		}
 	}
-	eventually.True(t, "the memory to be given back", func() bool { return h.srv.bodies.Load() == 0 })
+	eventually.True(t, "the memory to be given back", func() bool { return h.srv.memory.Used() == 0 })
 }
 
 // TestAnswersTakeFromTheBudget checks that large answers are refused while other answers use the
 // memory, and that a client that reads slowly keeps its share.
 func TestAnswersTakeFromTheBudget(t *testing.T) {
-	h := start(t, shortPages{Model: largePoints(t, 100<<10)}, Options{MaxBodiesBytes: pageReserve + pageReserve/4})
+	h := start(t, shortPages{Model: largePoints(t, 100<<10)}, Options{Memory: share.NewMemory(pageReserve + pageReserve/4)})
 	slow := h.idle()
 	if err := slow.(*net.TCPConn).SetReadBuffer(4 << 10); err != nil {
 		t.Fatal(err)
@@ -126,7 +127,7 @@ func TestAnswersTakeFromTheBudget(t *testing.T) {
 	h.ok("POST", "/collections/c/points/scroll", `{"limit":1,"with_payload":false}`,
 		`{"points":[{"id":0}],"next_page_offset":1}`)
 	slow.Close()
-	eventually.True(t, "the memory to be given back", func() bool { return h.srv.bodies.Load() == 0 })
+	eventually.True(t, "the memory to be given back", func() bool { return h.srv.memory.Used() == 0 })
 }
 
 // TestPageThatBreaksOff: if an error occurs in the middle of a page, the client must be able to see

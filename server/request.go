@@ -59,7 +59,6 @@ type request struct {
 	waitsAs  uint64 // the client's key in the waiters; valid if counted is set
 	streamed bool   // the handler has passed the answer to fasthttp itself
 
-	bodyShare  int // bytes of the body in the caller's share of all bodies
 	writeShare int // bytes of the body in the caller's share of the bodies of writes
 
 	bodyRead bool

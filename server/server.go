@@ -61,7 +61,6 @@ type (
 const (
 	DefaultRequestTimeout     = 30 * time.Second
 	DefaultMaxBodyBytes       = 32 << 20
-	DefaultMaxBodiesBytes     = 512 << 20
 	DefaultHeaderTimeout      = 5 * time.Second
 	DefaultIdleTimeout        = 90 * time.Second
 	DefaultMaxConnections     = 4096
@@ -102,15 +101,9 @@ type Options struct {
 	IdleTimeout time.Duration
 	// MaxBodyBytes limits one body, before and after decompression; 0 means DefaultMaxBodyBytes.
 	MaxBodyBytes int
-	// MaxBodiesBytes limits all bodies and answers in memory together; 0 means
-	// DefaultMaxBodiesBytes.
-	MaxBodiesBytes int
-	// InMemory counts the bytes that MaxBodiesBytes limits. Servers of other protocols may use the
-	// same counter. nil means that this server has its own counter.
-	InMemory *atomic.Int64
-	// BodyShares counts how much of MaxBodiesBytes the bodies of each key use. Servers that have the
-	// same InMemory should have the same BodyShares. nil means that this server has its own.
-	BodyShares *share.Limit
+	// Memory limits all bodies and answers in memory together. Servers of other protocols may use
+	// the same one. nil means that this server has its own, of share.DefaultMemoryBytes.
+	Memory *share.Memory
 	// MaxSnapshotBytes limits an uploaded snapshot; 0 means vectord.MaxSnapshotBytes.
 	MaxSnapshotBytes   int64
 	MaxConnections     int // 0 means DefaultMaxConnections
@@ -151,9 +144,7 @@ func (o *Options) setDefaults() {
 	o.HeaderTimeout = cmp.Or(o.HeaderTimeout, DefaultHeaderTimeout)
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, DefaultIdleTimeout)
 	o.MaxBodyBytes = cmp.Or(o.MaxBodyBytes, DefaultMaxBodyBytes)
-	o.MaxBodiesBytes = cmp.Or(o.MaxBodiesBytes, DefaultMaxBodiesBytes)
-	o.InMemory = cmp.Or(o.InMemory, new(atomic.Int64))
-	o.BodyShares = cmp.Or(o.BodyShares, share.New(o.MaxBodiesBytes, "bytes of requests in memory"))
+	o.Memory = cmp.Or(o.Memory, share.NewMemory(share.DefaultMemoryBytes))
 	o.MaxSnapshotBytes = cmp.Or(o.MaxSnapshotBytes, vectord.MaxSnapshotBytes)
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxConcurrentCalls = cmp.Or(o.MaxConcurrentCalls, DefaultMaxConcurrentCalls)
@@ -180,11 +171,11 @@ type Server struct {
 	hasKey       bool                    // requests must bring a key
 	started      time.Time
 
-	calls     atomic.Int64  // requests being served, except those of open routes
-	writes    atomic.Int64  // the write requests among those in calls
-	bodies    *atomic.Int64 // bytes reserved for bodies and answers in memory
-	written   atomic.Int64  // the part of bodies that belongs to write requests
-	waiting   atomic.Int64  // requests that wait, including those that other nodes forwarded
+	calls     atomic.Int64 // requests being served, except those of open routes
+	writes    atomic.Int64 // the write requests among those in calls
+	memory    *share.Memory
+	written   atomic.Int64 // the part of bodies that belongs to write requests
+	waiting   atomic.Int64 // requests that wait, including those that other nodes forwarded
 	waiters   *share.Waiters
 	streams   atomic.Int64 // event streams being sent
 	pages     atomic.Int64 // browser pages that wait for changes of flags
@@ -211,7 +202,7 @@ func newShares(o *Options) shares {
 	return shares{
 		calls:     share.New(o.MaxConcurrentCalls, "requests at the same time"),
 		writes:    share.New(shareOfWrites(o.MaxConcurrentCalls), "writes at the same time"),
-		written:   share.New(shareOfWrites(o.MaxBodiesBytes), "bytes of writes in memory"),
+		written:   share.New(shareOfWrites(o.Memory.Bytes()), "bytes of writes in memory"),
 		streams:   share.New(maxEventStreams, "streams of events"),
 		pages:     share.New(maxPages, "pages"),
 		downloads: share.New(maxDownloads, "downloads of snapshots"),
@@ -222,14 +213,14 @@ func newShares(o *Options) shares {
 // is set without o.APIKey.
 func New(e Engine, o Options) *Server {
 	o.setDefaults()
-	s := &Server{engine: e, options: o, bodies: o.InMemory, authorizer: access.New(o.keys(), e), log: o.Logger,
+	s := &Server{engine: e, options: o, memory: o.Memory, authorizer: access.New(o.keys(), e), log: o.Logger,
 		dashboard:   dashboard.New(o.Dashboard),
 		description: sync.OnceValue(func() *coding.Constant { return coding.NewConstant(describeAPI()) }),
 		shares:      newShares(&o), id: rand.Text(), started: time.Now()}
 	s.hasKey = o.keys() != access.Keys{}
 	s.serving, s.drain = context.WithCancel(context.Background())
 	s.waiters, s.seed = share.NewWaiters(o.MaxConnections), maphash.MakeSeed()
-	s.metrics = newMetrics(&s.options, &s.waiting, s.bodies)
+	s.metrics = newMetrics(&s.options, &s.waiting)
 	s.router = s.newRouter()
 	measures := []history.Group{s.requestMeasures()}
 	if o.Measures != nil {

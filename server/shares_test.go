@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,7 +66,7 @@ func TestSharesOfRequests(t *testing.T) {
 		for range requests {
 			clients = append(clients, h.beginBody(path, key, size))
 		}
-		eventually.True(t, "the bodies to be awaited", func() bool { return h.srv.bodies.Load() == int64(requests*(size+1)) })
+		eventually.True(t, "the bodies to be awaited", func() bool { return h.srv.memory.Used() == requests*(size+1) })
 		h.key = key
 		h.refused(429, "POST", path, `{"filter":{}}`, "Too many requests: more than "+want+" with this key")
 		h.key = "secret"
@@ -75,33 +76,33 @@ func TestSharesOfRequests(t *testing.T) {
 		}
 		eventually.True(t, "the shares to be returned", func() bool {
 			holder, s := h.holder(key), h.srv.shares
-			for _, l := range []*share.Limit{s.calls, s.writes, s.written, h.srv.options.BodyShares} {
+			for _, l := range []*share.Limit{s.calls, s.writes, s.written} {
 				if l.Take(holder, l.Each()) != nil {
 					return false
 				}
 				l.Return(holder, l.Each())
 			}
-			return true
+			return h.srv.memory.Used() == 0
 		})
 	}
 	const deletePath = "/collections/c/points/delete"
 	writer := opening(t, "c", token.WritePoints)
 	f(Options{MaxConcurrentCalls: 4}, "look", countPath, 3, 20_000, "3 requests at the same time")
 	f(Options{MaxConcurrentCalls: 8}, writer, deletePath, 3, 20_000, "3 writes at the same time")
-	f(Options{MaxBodiesBytes: 400_000}, "look", countPath, 2, 145_000, "300000 bytes of requests in memory")
-	f(Options{MaxBodiesBytes: 400_000}, writer, deletePath, 2, 110_000, "225000 bytes of writes in memory")
-	f(Options{MaxBodiesBytes: 400_000}, writer, deletePath, 1, 250_000, "225000 bytes of writes in memory")
+	f(Options{Memory: share.NewMemory(400_000)}, "look", countPath, 2, 145_000, "300000 bytes of requests and answers in memory")
+	f(Options{Memory: share.NewMemory(400_000)}, writer, deletePath, 2, 110_000, "225000 bytes of writes in memory")
+	f(Options{Memory: share.NewMemory(400_000)}, writer, deletePath, 1, 250_000, "225000 bytes of writes in memory")
 }
 
 // TestEvaluationsTakeNoPlaces checks that evaluations, which are never refused for their number,
 // leave the places and the memory to other requests.
 func TestEvaluationsTakeNoPlaces(t *testing.T) {
-	h := startWithFlags(t, Options{APIKey: "secret", ReadOnlyAPIKey: "look", MaxConcurrentCalls: 1, MaxBodiesBytes: 50_000})
+	h := startWithFlags(t, Options{APIKey: "secret", ReadOnlyAPIKey: "look", MaxConcurrentCalls: 1, Memory: share.NewMemory(50_000)})
 	for range 3 {
 		h.beginBody(evaluationPath, "look", 10_000)
 	}
 	h.beginBody(evaluationPath, "look", 20_000)
-	eventually.True(t, "only the large body to be counted", func() bool { return h.srv.bodies.Load() == 20_001 })
+	eventually.True(t, "only the large body to be counted", func() bool { return h.srv.memory.Used() == 20_001 })
 	h.refused(404, "POST", countPath, "{}", "Not found: Collection `c` doesn't exist!")
 }
 
@@ -224,7 +225,7 @@ func TestUnreadAnswersOfStrangers(t *testing.T) {
 	overPipes(t, func() Options { return Options{APIKey: "secret", MaxConnections: 8} },
 		func(t *testing.T, s *Server, get func(string) net.Conn) {
 			first := get("/openapi.json")
-			if n := s.bodies.Load(); n != 0 {
+			if n := s.memory.Used(); n != 0 {
 				t.Errorf("%d bytes are reserved", n)
 			}
 			get("/openapi.json")
@@ -233,4 +234,36 @@ func TestUnreadAnswersOfStrangers(t *testing.T) {
 				t.Errorf("the oldest connection beyond the limit of its address: %v", err)
 			}
 		})
+}
+
+// TestSlowReadersFillOnlyTheirShare requests large pages with one key and reads none of them.
+func TestSlowReadersFillOnlyTheirShare(t *testing.T) {
+	const path, page = "/collections/c/points/scroll", `{"limit":100}`
+	h := start(t, shortPages{Model: largePoints(t, 100<<10)},
+		Options{APIKey: "secret", ReadOnlyAPIKey: "look", Memory: share.NewMemory(5 * pageReserve)})
+	var readers []net.Conn
+	for status := 200; status == 200; {
+		c := h.idle()
+		readers = append(readers, c)
+		if err := c.(*net.TCPConn).SetReadBuffer(4 << 10); err != nil {
+			t.Fatal(err)
+		}
+		fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: x\r\napi-key: look\r\nContent-Length: %d\r\n\r\n%s", path, len(page), page)
+		if _, err := fmt.Fscanf(c, "HTTP/1.1 %d", &status); err != nil || status != 200 && status != 429 {
+			t.Fatal(status, err)
+		}
+	}
+	if len(readers) != 4 {
+		t.Errorf("reader %d was refused, want the fourth", len(readers))
+	}
+	h.key = "secret"
+	if status, answer, _ := h.send("POST", path, strings.NewReader(page)); status != 200 {
+		t.Errorf("another key: %d %.300s", status, answer)
+	}
+	for _, c := range readers {
+		c.Close()
+	}
+	eventually.True(t, "the share to be returned", func() bool {
+		return h.srv.memory.Take(h.holder("look"), h.srv.memory.Bytes()/4*3) == nil
+	})
 }

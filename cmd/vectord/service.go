@@ -4,7 +4,6 @@ import (
 	"io"
 	"regexp"
 	"runtime/debug"
-	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -39,19 +38,17 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 	if err != nil {
 		return services{}, nil, err
 	}
-	bodies, inMemory := bodiesBytes(o.memoryLimit), new(atomic.Int64)
-	shares := share.New(bodies, "bytes of requests in memory")
+	memory := share.NewMemory(bodiesBytes(o.memoryLimit))
 	keys := access.Keys{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, JWTRBAC: o.jwtRBAC}
 	overHTTP := server.Options{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, Gate: n.Gate(),
 		Pools: n, Backup: n.Backup, Facts: o.facts, Usage: n.Usage, Measures: n.Measures,
 		Dashboard: o.dashboard,
 		JWTRBAC:   o.jwtRBAC, CORSOrigins: o.corsOrigins, Hosts: o.hosts, Tracer: o.tracer,
-		MCP: node.MCP(newMCP(n, o.logger)), Commit: commit(), MaxBodiesBytes: bodies, InMemory: inMemory, Logger: o.logger,
-		BodyShares: shares, Flags: n.Flags(), Metrics: metrics}
-	overGRPC := grpcserver.Options{Keys: keys, Commit: commit(), MaxMessagesBytes: bodies, InMemory: inMemory,
+		MCP: node.MCP(newMCP(n, o.logger)), Commit: commit(), Memory: memory, Logger: o.logger,
+		Flags: n.Flags(), Metrics: metrics}
+	overGRPC := grpcserver.Options{Keys: keys, Commit: commit(), Memory: memory, Logger: o.logger, Metrics: metrics}
+	overTCP := tcpserver.Options{Keys: keys, Flags: n.Flags(), HTTPPort: o.httpPort, Memory: memory,
 		Logger: o.logger, Metrics: metrics}
-	overTCP := tcpserver.Options{Keys: keys, Flags: n.Flags(), HTTPPort: o.httpPort, MaxFramesBytes: bodies,
-		InMemory: inMemory, FrameShares: shares, Logger: o.logger, Metrics: metrics}
 	if l := n.Ledger(); l != nil {
 		overHTTP.Ledger = l
 	} else {
@@ -78,5 +75,5 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 // maximum size, to fit into these three quarters.
 func bodiesBytes(memoryLimit int64) int {
 	const least = (vectord.MaxStateBytes + 2<<20) / 3 * 4
-	return int(min(max(memoryLimit/8, least), server.DefaultMaxBodiesBytes))
+	return int(min(max(memoryLimit/8, least), share.DefaultMemoryBytes))
 }

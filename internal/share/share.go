@@ -56,14 +56,16 @@ func (l *Limit) Take(h Holder, n int) error {
 }
 
 // Return stops counting n units that h has taken.
-func (l *Limit) Return(h Holder, n int) {
+func (l *Limit) Return(h Holder, n int) { l.add(h, -n) }
+
+func (l *Limit) add(h Holder, n int) {
 	if h == Owner || n == 0 {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.all -= n
-	if l.of[h] -= n; l.of[h] == 0 {
+	l.all += n
+	if l.of[h] += n; l.of[h] == 0 {
 		delete(l.of, h)
 	}
 }

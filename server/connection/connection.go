@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/share"
 )
 
 // If the server closes a connection while the client is still sending, the client loses the answer:
@@ -42,8 +43,9 @@ type Conn struct {
 	linger atomic.Bool // set immediately before Close
 	ahead  []byte      // bytes that the method Watch has read; the next Read returns them
 
-	held   int64         // bytes of the answer being written; see Hold
-	budget *atomic.Int64 // the budget to which the held bytes are returned
+	held   int           // bytes of the answer being written; see Hold
+	memory *share.Memory // to which the held bytes are returned
+	holder share.Holder
 }
 
 // NetConn returns the underlying connection.
@@ -128,16 +130,16 @@ func Linger(c net.Conn) {
 	}
 }
 
-// Hold takes the given number of bytes from a budget until Answered is called.
-func (c *Conn) Hold(bytes int, budget *atomic.Int64) {
-	budget.Add(int64(bytes))
-	c.held, c.budget = int64(bytes), budget
+// Hold counts bytes in a budget, and in the share of h, until Answered is called.
+func (c *Conn) Hold(m *share.Memory, h share.Holder, bytes int) {
+	m.Overdraw(h, bytes)
+	c.held, c.memory, c.holder = bytes, m, h
 }
 
 // Answered returns the bytes that Hold has taken, after the answer was written.
 func (c *Conn) Answered() {
 	if c.held > 0 {
-		c.budget.Add(-c.held)
+		c.memory.Return(c.holder, c.held)
 		c.held = 0
 	}
 }

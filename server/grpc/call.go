@@ -144,22 +144,19 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 			len(c.idempotencyKey), maxIdempotencyKeyBytes)
 	}
 	var reserved atomic.Int64
-	defer func() { s.messages.Add(-reserved.Load()) }()
-	most := s.options.MaxMessagesBytes
-	reserve := func(bytes int) bool {
-		if s.messages.Add(int64(bytes)) > int64(most) {
-			s.messages.Add(int64(-bytes))
-			return false
+	defer func() { s.options.Memory.Return(c.caller.Holder(), int(reserved.Load())) }()
+	reserve := func(bytes int) error {
+		err := s.options.Memory.Take(c.caller.Holder(), bytes)
+		if err == nil {
+			reserved.Add(int64(bytes))
 		}
-		reserved.Add(int64(bytes))
-		return true
+		return err
 	}
 	ctx = requests.WithAnswerBudget(ctx, func(bytes int) error {
-		if reserve(answerFactor * bytes) {
-			return nil
+		if err := reserve(answerFactor * bytes); err != nil {
+			return fmt.Errorf("%w: request fewer points, or omit vectors and payloads", err)
 		}
-		return vectord.Errorf(vectord.KindOverloaded,
-			"this answer and others in memory would exceed %d bytes: request fewer points, or omit vectors and payloads", most)
+		return nil
 	})
 	limited := &limitedContext{Context: context.WithValue(ctx, callKey{}, c)}
 	defer limited.release()
@@ -171,8 +168,8 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 		if err != nil {
 			return err
 		}
-		if !reserve(proto.Size(message.(proto.Message))) {
-			return vectord.Errorf(vectord.KindOverloaded, "the message and others in memory would exceed %d bytes", most)
+		if err := reserve(proto.Size(message.(proto.Message))); err != nil {
+			return err
 		}
 		return c.admit(m, message.(proto.Message), limited, start)
 	})
@@ -180,7 +177,7 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 		return err
 	}
 	setTime(answer.(proto.Message), time.Since(start))
-	return s.send(stream, answer.(proto.Message))
+	return s.send(stream, c.caller.Holder(), answer.(proto.Message))
 }
 
 // limitedContext is the context of a method. When the message has been received, its timeout may

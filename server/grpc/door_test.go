@@ -31,6 +31,7 @@ import (
 	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/token"
 )
 
@@ -535,7 +536,7 @@ func TestLimits(t *testing.T) {
 // does not wait for messages of clients without a key, and that a call's time limit starts with its
 // header.
 func TestReceiving(t *testing.T) {
-	o := Options{Keys: access.Keys{APIKey: "secret"}, MaxMessageBytes: 1 << 20, MaxMessagesBytes: 1 << 20}
+	o := Options{Keys: access.Keys{APIKey: "secret"}, MaxMessageBytes: 1 << 20, Memory: share.NewMemory(1 << 20)}
 	patient := door(t, faulty{Model: model.New()}, o)
 	o.RequestTimeout = 200 * time.Millisecond
 	conn := door(t, faulty{Model: model.New()}, o)

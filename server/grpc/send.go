@@ -10,6 +10,8 @@ import (
 	grpcproto "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/vectord/vectord/internal/share"
 )
 
 // compressedBytesMax is the largest answer that is compressed for clients that compress their
@@ -20,7 +22,7 @@ const compressedBytesMax = 64 << 10
 // send sends an answer. SendMsg only queues it, so the answer counts in the budget until the
 // transport frees it or the connection closes. If the client does not read the answer within
 // RequestTimeout, send closes the connection: nothing else removes a queued answer.
-func (s *Server) send(stream grpc.ServerStream, answer proto.Message) error {
+func (s *Server) send(stream grpc.ServerStream, h share.Holder, answer proto.Message) error {
 	size := proto.Size(answer)
 	if mem.IsBelowBufferPoolingThreshold(size) { // the transport does not report the end of these
 		return stream.SendMsg(answer)
@@ -34,9 +36,9 @@ func (s *Server) send(stream grpc.ServerStream, answer proto.Message) error {
 			return err
 		}
 	}
-	s.messages.Add(int64(size))
+	s.options.Memory.Overdraw(h, size)
 	conn := clientOf(stream.Context())
-	release := sync.OnceFunc(func() { s.messages.Add(int64(-size)) })
+	release := sync.OnceFunc(func() { s.options.Memory.Return(h, size) })
 	late := time.AfterFunc(s.options.RequestTimeout, func() { _ = conn.Close() }) // fails only if it is closed
 	stop := context.AfterFunc(conn.Open(), func() { late.Stop(); release() })
 	gone := func() { late.Stop(); stop(); release() }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/share"
 )
 
 const largeBytes = 1 << 20
@@ -52,13 +52,13 @@ func TestUnreadAnswersCount(t *testing.T) {
 		t.Helper()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		counted := new(atomic.Int64)
-		conn, stream := ask(ctx, Options{InMemory: counted, RequestTimeout: time.Hour}, options...)
-		eventually.True(t, "the answer to count", func() bool { return counted.Load() > largeBytes })
+		counted := share.NewMemory(share.DefaultMemoryBytes)
+		conn, stream := ask(ctx, Options{Memory: counted, RequestTimeout: time.Hour}, options...)
+		eventually.True(t, "the answer to count", func() bool { return counted.Used() > largeBytes })
 		if err := end(conn, stream, cancel); err != nil {
 			t.Error(err)
 		}
-		eventually.True(t, "the memory to be given back", func() bool { return counted.Load() == 0 })
+		eventually.True(t, "the memory to be given back", func() bool { return counted.Used() == 0 })
 	}
 	read := func(_ *grpc.ClientConn, s grpc.ClientStream, _ context.CancelFunc) error {
 		return s.RecvMsg(&qdrant.ScrollResponse{})
@@ -68,8 +68,8 @@ func TestUnreadAnswersCount(t *testing.T) {
 	f(func(c *grpc.ClientConn, _ grpc.ClientStream, _ context.CancelFunc) error { return c.Close() })
 	f(func(_ *grpc.ClientConn, _ grpc.ClientStream, cancel context.CancelFunc) error { cancel(); return nil })
 
-	counted := new(atomic.Int64)
-	_, stream := ask(t.Context(), Options{InMemory: counted, RequestTimeout: 100 * time.Millisecond})
+	counted := share.NewMemory(share.DefaultMemoryBytes)
+	_, stream := ask(t.Context(), Options{Memory: counted, RequestTimeout: 100 * time.Millisecond})
 	_, _ = stream.Header() // the answer has begun; the server gives up on a client that never reads it
-	eventually.True(t, "the memory to be given back", func() bool { return counted.Load() == 0 })
+	eventually.True(t, "the memory to be given back", func() bool { return counted.Used() == 0 })
 }

@@ -49,7 +49,6 @@ type Engine = backend.Engine
 const (
 	DefaultRequestTimeout     = 30 * time.Second
 	DefaultMaxMessageBytes    = 32 << 20
-	DefaultMaxMessagesBytes   = 512 << 20
 	DefaultMaxConnections     = 4096
 	DefaultMaxConcurrentCalls = 1024
 
@@ -87,13 +86,10 @@ type Options struct {
 	// MaxMessageBytes limits one message, before and after decompression; 0 means
 	// DefaultMaxMessageBytes.
 	MaxMessageBytes int
-	// MaxMessagesBytes limits the total size of the messages that are being received. The same
-	// limit holds for the total size of all messages and answers in memory. 0 means
-	// DefaultMaxMessagesBytes.
-	MaxMessagesBytes int
-	// InMemory counts the bytes that MaxMessagesBytes limits. Servers of other protocols may use
-	// the same counter. nil means that this server has its own counter.
-	InMemory           *atomic.Int64
+	// Memory limits all messages and answers in memory together. Servers of other protocols may use
+	// the same one. Its size also limits the messages that are being received. nil means that this
+	// server has its own, of share.DefaultMemoryBytes.
+	Memory             *share.Memory
 	MaxConnections     int // 0 means DefaultMaxConnections
 	MaxConcurrentCalls int // served at the same time; 0 means DefaultMaxConcurrentCalls
 
@@ -107,8 +103,7 @@ type Options struct {
 func (o *Options) setDefaults() {
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, DefaultRequestTimeout)
 	o.MaxMessageBytes = cmp.Or(o.MaxMessageBytes, DefaultMaxMessageBytes)
-	o.MaxMessagesBytes = cmp.Or(o.MaxMessagesBytes, DefaultMaxMessagesBytes)
-	o.InMemory = cmp.Or(o.InMemory, new(atomic.Int64))
+	o.Memory = cmp.Or(o.Memory, share.NewMemory(share.DefaultMemoryBytes))
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxConcurrentCalls = cmp.Or(o.MaxConcurrentCalls, DefaultMaxConcurrentCalls)
 	o.Version = cmp.Or(o.Version, vectord.Version)
@@ -132,7 +127,6 @@ type Server struct {
 	// writes is the number of write calls being served. It has a lower limit than calls, because
 	// writes wait while the cluster has no majority, and reads must still be served.
 	writes    atomic.Int64
-	messages  *atomic.Int64 // bytes reserved for messages and answers in memory
 	receiving *receivers
 
 	callShares, writeShares *share.Limit // how much of calls and of writes each key uses
@@ -145,11 +139,10 @@ func New(e Engine, o Options) *Server {
 	s := &Server{
 		engine:      e,
 		options:     o,
-		messages:    o.InMemory,
 		authorizer:  access.New(o.Keys, e),
 		metrics:     newMetrics(o.Metrics),
 		log:         o.Logger,
-		receiving:   newReceivers(o.MaxMessagesBytes / o.MaxMessageBytes),
+		receiving:   newReceivers(o.Memory.Bytes() / o.MaxMessageBytes),
 		callShares:  share.New(o.MaxConcurrentCalls, "calls at the same time"),
 		writeShares: share.New(o.maxWrites(), "writes at the same time"),
 	}

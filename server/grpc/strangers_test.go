@@ -52,7 +52,7 @@ func TestIdleConnectionsLockNobodyOut(t *testing.T) {
 // TestAnswersAreBounded checks that an answer is refused if it needs more memory than all answers
 // together may use.
 func TestAnswersAreBounded(t *testing.T) {
-	conn := door(t, reserving{model.New()}, Options{MaxMessagesBytes: 1000})
+	conn := door(t, reserving{model.New()}, Options{Memory: share.NewMemory(1000)})
 	points := qdrant.NewPointsClient(conn)
 	for limit, want := range map[uint32]codes.Code{100: codes.OK, 1000: codes.ResourceExhausted} {
 		for range 3 {
@@ -108,7 +108,7 @@ func TestHealthChecksWaitForNothing(t *testing.T) {
 // served and for receiving.
 func TestOneKeyHasAShare(t *testing.T) {
 	conn := door(t, model.New(), Options{Keys: access.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"},
-		MaxConcurrentCalls: 8, MaxMessagesBytes: 2 * DefaultMaxMessageBytes})
+		MaxConcurrentCalls: 8, Memory: share.NewMemory(2 * DefaultMaxMessageBytes)})
 	ended := make(chan error, 7)
 	for range cap(ended) {
 		stream := begin(withKey(t.Context(), "look"), t, conn, "/qdrant.Points/Count")
@@ -146,4 +146,16 @@ func TestReceivers(t *testing.T) {
 			t.Errorf("places are left: %+v", r)
 		}
 	})
+}
+
+// TestAnswersCountInTheShare requests a page that fits the budget, but not the share of one key.
+func TestAnswersCountInTheShare(t *testing.T) {
+	points := qdrant.NewPointsClient(door(t, reserving{model.New()},
+		Options{Keys: access.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"}, Memory: share.NewMemory(1000)}))
+	for key, want := range map[string]codes.Code{"secret": codes.OK, "look": codes.ResourceExhausted} {
+		_, err := points.Scroll(withKey(t.Context(), key), &qdrant.ScrollPoints{CollectionName: "c", Limit: new(uint32(300))})
+		if status.Code(err) != want {
+			t.Errorf("with the key %s: %v", key, err)
+		}
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/server"
 )
 
@@ -12,7 +13,7 @@ import (
 // the memory for answers.
 func TestAnswersAreBounded(t *testing.T) {
 	s, m, tasks := newServer(t)
-	h := remote(t, serve(t, m, s, server.Options{MaxBodiesBytes: 100_000}), "", sessionless, nil)
+	h := remote(t, serve(t, m, s, server.Options{Memory: share.NewMemory(100_000)}), "", sessionless, nil)
 	value := []byte(`"` + strings.Repeat("x", 20_000) + `"`)
 	submitted, err := tasks.Submit(t.Context(), "q", []vectord.NewTask{{Payload: value}})
 	if err != nil {

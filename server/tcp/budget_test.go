@@ -4,13 +4,14 @@ import (
 	"context"
 	"net"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/internal/model"
 	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/wire"
 	tcpserver "github.com/vectord/vectord/server/tcp"
 )
@@ -32,19 +33,20 @@ func (l large) Search(ctx context.Context, _ string, _ vectord.Query) ([]vectord
 }
 
 // TestUnreadAnswersCount checks that an answer that its client does not read leaves less memory for
-// other answers.
+// other answers with the same key.
 func TestUnreadAnswersCount(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	counted, engine := new(atomic.Int64), large{model.New(), make(chan error, 1)}
-	server := tcpserver.New(newFake(), engine, tcpserver.Options{InMemory: counted, MaxFramesBytes: 4 * hitBytes})
+	counted, engine := share.NewMemory(5*hitBytes), large{model.New(), make(chan error, 1)}
+	server := tcpserver.New(newFake(), engine, tcpserver.Options{Memory: counted,
+		Keys: access.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"}})
 	go server.Serve(ln)
 	defer server.Shutdown(t.Context())
-	search := func() (net.Conn, error) {
+	search := func(key string) (net.Conn, error) {
 		request := append([]byte(wire.Magic), 0, wire.Version, 0, 0)
-		request, _ = wire.AppendFrame(request, wire.FrameHello, 0, 1, &wire.Hello{})
+		request, _ = wire.AppendFrame(request, wire.FrameHello, 0, 1, &wire.Hello{APIKey: key})
 		request, _ = wire.AppendFrame(request, wire.FrameSearch, 0, 2, &wire.Search{Collection: "c", Limit: 1,
 			Vector: wire.Vectors{{Vector: vectord.Vector{Values: []float32{1}}}}})
 		c, err := net.Dial("tcp", ln.Addr().String())
@@ -56,17 +58,22 @@ func TestUnreadAnswersCount(t *testing.T) {
 		}
 		return c, <-engine.reserved
 	}
-	first, err := search()
+	first, err := search("look")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer first.Close()
-	eventually.True(t, "the answer to wait for its client", func() bool { return counted.Load()/hitBytes == 1 })
-	second, err := search()
+	eventually.True(t, "the answer to wait for its client", func() bool { return counted.Used()/hitBytes == 1 })
+	second, err := search("look")
 	if vectord.KindOf(err) != vectord.KindOverloaded {
 		t.Errorf("the second search: %v", err)
 	}
+	third, err := search("secret")
+	if err != nil {
+		t.Errorf("a search with another key: %v", err)
+	}
 	first.Close()
 	second.Close()
-	eventually.True(t, "the memory to be given back", func() bool { return counted.Load() == 0 })
+	third.Close()
+	eventually.True(t, "the memory to be given back", func() bool { return counted.Used() == 0 })
 }

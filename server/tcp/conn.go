@@ -123,7 +123,7 @@ func (c *conn) serve() {
 	c.changed.Broadcast()
 	c.mu.Unlock()
 	<-written
-	c.server.release(share.Owner, c.counted)
+	c.server.options.Memory.Return(c.holder, c.counted)
 	if c.draining.Load() {
 		c.linger()
 	}
@@ -448,7 +448,7 @@ const answerFactor = 3
 // withBudget returns a context that reserves memory for the answer to a frame, until done.
 func (c *conn) withBudget(ctx context.Context, f *frame) context.Context {
 	return requests.WithAnswerBudget(ctx, func(bytes int) error {
-		err := c.server.reserve(share.Owner, answerFactor*bytes)
+		err := c.server.reserve(f.holder, answerFactor*bytes)
 		if err == nil {
 			f.answer.Add(answerFactor * int64(bytes))
 		}
@@ -488,8 +488,7 @@ func (c *conn) finish(f *frame, result wire.Marshaler, err error) {
 // done releases the resources that a frame holds.
 func (c *conn) done(f *frame) {
 	c.server.metrics.answered(f)
-	c.server.release(f.holder, f.reserved)
-	c.server.release(share.Owner, int(f.answer.Swap(0))) // answers count in no share
+	c.server.options.Memory.Return(f.holder, f.reserved+int(f.answer.Swap(0)))
 	c.server.giveBack(f.body)
 	f.body, f.reserved = nil, 0
 	c.payBack(f)
@@ -524,7 +523,7 @@ func (c *conn) answer(f *frame, t wire.FrameType, message wire.Marshaler) {
 		// An error frame is never too large.
 		c.unsent, _ = wire.AppendFrame(c.unsent, wire.FrameError, wire.FlagLast, f.ID, c.server.statusOf(f.Type, err))
 	}
-	c.server.frames.Add(int64(len(c.unsent) - c.counted))
+	c.server.options.Memory.Overdraw(c.holder, len(c.unsent)-c.counted)
 	c.counted = len(c.unsent)
 	c.changed.Broadcast()
 }
@@ -548,7 +547,7 @@ func (c *conn) write() {
 		// If this fails, so does the write.
 		_ = c.net.SetWriteDeadline(time.Now().Add(c.server.options.RequestTimeout))
 		_, err := c.net.Write(sending)
-		c.server.release(share.Owner, counted)
+		c.server.options.Memory.Return(c.holder, counted)
 		if err != nil {
 			c.kill()
 			return

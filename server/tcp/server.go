@@ -21,7 +21,6 @@ import (
 	"log/slog"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -51,7 +50,6 @@ const (
 	DefaultIdleTimeout    = 2 * time.Minute
 	DefaultReconnectGrace = 2 * time.Second
 	DefaultMaxConnections = 1024
-	DefaultMaxFramesBytes = 512 << 20
 
 	credits          = 64       // unanswered frames per connection; the server reads no more until it has answered some
 	maxPolls         = 64       // polls for tasks per connection; they take no credits
@@ -105,13 +103,9 @@ type Options struct {
 	// DefaultReconnectGrace.
 	ReconnectGrace time.Duration
 	MaxConnections int // 0 means DefaultMaxConnections
-	MaxFramesBytes int // limits all frames in memory together; 0 means DefaultMaxFramesBytes
-	// InMemory counts the bytes that MaxFramesBytes limits. Servers of other protocols may use the
-	// same counter. nil means that this server has its own counter.
-	InMemory *atomic.Int64
-	// FrameShares counts how much of MaxFramesBytes the frames of each key use. Servers that have
-	// the same InMemory should have the same shares. nil means that this server has its own.
-	FrameShares *share.Limit
+	// Memory limits all frames and answers in memory together. Servers of other protocols may use
+	// the same one. nil means that this server has its own, of share.DefaultMemoryBytes.
+	Memory *share.Memory
 
 	Version string // of this build; empty means vectord.Version
 
@@ -124,9 +118,7 @@ func (o *Options) setDefaults() {
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, DefaultIdleTimeout)
 	o.ReconnectGrace = cmp.Or(o.ReconnectGrace, DefaultReconnectGrace)
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
-	o.MaxFramesBytes = cmp.Or(o.MaxFramesBytes, DefaultMaxFramesBytes)
-	o.InMemory = cmp.Or(o.InMemory, new(atomic.Int64))
-	o.FrameShares = cmp.Or(o.FrameShares, share.New(o.MaxFramesBytes, "bytes of requests in memory"))
+	o.Memory = cmp.Or(o.Memory, share.NewMemory(share.DefaultMemoryBytes))
 	o.Version = cmp.Or(o.Version, vectord.Version)
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.Metrics = cmp.Or(o.Metrics, prometheus.NewRegistry())
@@ -142,8 +134,7 @@ type Server struct {
 	log        *slog.Logger
 	agents     *agents
 
-	frames  *atomic.Int64 // bytes of frames in memory
-	buffers sync.Pool     // *[]byte
+	buffers sync.Pool // *[]byte
 
 	mu       sync.Mutex // guards the fields below
 	listener map[net.Listener]bool
@@ -156,7 +147,7 @@ type Server struct {
 // tokens are enabled without a key to verify them.
 func New(s Scheduler, e Engine, o Options) *Server {
 	o.setDefaults()
-	return &Server{scheduler: s, engine: e, options: o, frames: o.InMemory, authorizer: access.New(o.Keys, e),
+	return &Server{scheduler: s, engine: e, options: o, authorizer: access.New(o.Keys, e),
 		metrics: newMetrics(o.Metrics), log: o.Logger, agents: newAgents(o.ReconnectGrace, o.Logger),
 		listener: map[net.Listener]bool{}, conns: map[*conn]bool{}}
 }
@@ -298,23 +289,12 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return fmt.Errorf("shut down TCP: %w", ctx.Err())
 }
 
-// reserve takes n bytes from the budget for frames, within the share of h. The method release
-// returns them.
+// reserve takes n bytes from the budget for frames and answers, within the share of h.
 func (s *Server) reserve(h share.Holder, n int) error {
-	if err := s.options.FrameShares.Take(h, n); err != nil {
+	if err := s.options.Memory.Take(h, n); err != nil {
 		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: overloadedFor, Text: err.Error()}
 	}
-	if s.frames.Add(int64(n)) > int64(s.options.MaxFramesBytes) {
-		s.release(h, n)
-		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: overloadedFor,
-			Text: fmt.Sprintf("the frames and answers in memory exceed %d bytes", s.options.MaxFramesBytes)}
-	}
 	return nil
-}
-
-func (s *Server) release(h share.Holder, n int) {
-	s.options.FrameShares.Return(h, n)
-	s.frames.Add(int64(-n))
 }
 
 // buffer returns an empty buffer of at least the given size.

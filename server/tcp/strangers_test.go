@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/wire"
 	tcpserver "github.com/vectord/vectord/server/tcp"
 )
@@ -73,7 +74,7 @@ func (p *pipes) stranger(t testing.TB) raw {
 // TestFramesOfOneKeyHaveAShare checks that only a key that may manage the server can use all the
 // memory for frames.
 func TestFramesOfOneKeyHaveAShare(t *testing.T) {
-	o := tcpserver.Options{Keys: access.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"}, MaxFramesBytes: 10_000}
+	o := tcpserver.Options{Keys: access.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"}, Memory: share.NewMemory(10_000)}
 	within(t, o, func(t *testing.T, p *pipes, _ *fake, _ *tcpserver.Server) {
 		f := func(key string, bytes int, want wire.FrameType) {
 			t.Helper()

@@ -23,6 +23,7 @@ import (
 	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/token"
 	"github.com/vectord/vectord/internal/wire"
 	tcpserver "github.com/vectord/vectord/server/tcp"
@@ -838,8 +839,8 @@ func TestIdle(t *testing.T) {
 // TestFramesAreBounded checks that a frame is refused if there is no memory for it, and that the
 // connection stays open. Other connections may use up the memory as well.
 func TestFramesAreBounded(t *testing.T) {
-	var inMemory atomic.Int64
-	within(t, tcpserver.Options{MaxFramesBytes: 10_000, InMemory: &inMemory},
+	memory := share.NewMemory(10_000)
+	within(t, tcpserver.Options{Memory: memory},
 		func(t *testing.T, p *pipes, _ *fake, _ *tcpserver.Server) {
 			r := p.connect(t)
 			large := &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{Payload: wire.Raw(`"` + strings.Repeat("x", 20_000) + `"`)}}}
@@ -848,10 +849,10 @@ func TestFramesAreBounded(t *testing.T) {
 			r.send(wire.FrameSubmitBatch, wire.FlagS2, 3, large) // small until it is decompressed
 			r.refusal(3, 429)
 			small := &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{Payload: wire.Raw(`"x"`)}}}
-			inMemory.Add(10_000)
+			memory.Overdraw(share.Owner, 10_000)
 			r.send(wire.FrameSubmitBatch, 0, 4, small)
 			r.refusal(4, 429)
-			inMemory.Add(-10_000)
+			memory.Return(share.Owner, 10_000)
 			r.send(wire.FrameSubmitBatch, 0, 5, small)
 			if h, _, ok := r.next(); !ok || h.ID != 5 || h.Type == wire.FrameError {
 				t.Errorf("%+v", h)

@@ -1,0 +1,64 @@
+package share
+
+import (
+	"sync/atomic"
+
+	"github.com/vectord/vectord"
+)
+
+// DefaultMemoryBytes is the size of the Memory of a server that was not given one.
+const DefaultMemoryBytes = 512 << 20
+
+// Memory is the budget of bytes for the requests and answers of all protocols. Unlike a Limit, it
+// enforces the whole as well as the shares. Its methods may be called concurrently.
+type Memory struct {
+	bytes  int
+	used   atomic.Int64
+	shares *Limit
+}
+
+// NewMemory returns a budget of so many bytes.
+func NewMemory(bytes int) *Memory {
+	return &Memory{bytes: bytes, shares: New(bytes, "bytes of requests and answers in memory")}
+}
+
+// Bytes returns the size of the budget.
+func (m *Memory) Bytes() int { return m.bytes }
+
+// Used returns how many bytes are counted. After Overdraw, they can be more than Bytes.
+func (m *Memory) Used() int { return int(m.used.Load()) }
+
+// Take counts n bytes for h until Return is called. If they exceed the budget or a share, it counts
+// nothing and returns an error of KindOverloaded.
+func (m *Memory) Take(h Holder, n int) error {
+	if err := m.shares.Take(h, n); err != nil {
+		return err
+	}
+	if m.used.Add(int64(n)) > int64(m.bytes) {
+		m.Return(h, n)
+		return vectord.Errorf(vectord.KindOverloaded, "requests and answers in memory would exceed %d bytes", m.bytes)
+	}
+	return nil
+}
+
+// TakeFromShare is like Take, but only a full share refuses the bytes. It is for requests that
+// other clients must not be able to hold up.
+func (m *Memory) TakeFromShare(h Holder, n int) error {
+	err := m.shares.Take(h, n)
+	if err == nil {
+		m.used.Add(int64(n))
+	}
+	return err
+}
+
+// Overdraw is like Take, but refuses nothing. It is for an answer that already exists.
+func (m *Memory) Overdraw(h Holder, n int) {
+	m.shares.add(h, n)
+	m.used.Add(int64(n))
+}
+
+// Return stops counting n bytes of h.
+func (m *Memory) Return(h Holder, n int) {
+	m.shares.Return(h, n)
+	m.used.Add(int64(-n))
+}
