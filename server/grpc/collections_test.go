@@ -2,6 +2,7 @@ package grpcserver_test
 
 import (
 	"encoding/json"
+	"math"
 	"slices"
 	"testing"
 
@@ -195,6 +196,13 @@ func TestCollections(t *testing.T) {
 		func(m *qdrant.CreateCollection) { m.HnswConfig = &qdrant.HnswConfigDiff{M: p(uint64(1) << 63)} })
 	refuse(codes.InvalidArgument, "deleted_threshold", func(m *qdrant.CreateCollection) {
 		m.OptimizersConfig = &qdrant.OptimizersConfigDiff{DeletedThreshold: p(2.)}
+	})
+	refuse(codes.InvalidArgument, "NaN", func(m *qdrant.CreateCollection) {
+		m.QuantizationConfig = qdrant.NewQuantizationScalar(&qdrant.ScalarQuantization{
+			Type: qdrant.QuantizationType_Int8, Quantile: p(float32(math.NaN()))})
+	})
+	refuse(codes.InvalidArgument, "+Inf", func(m *qdrant.CreateCollection) {
+		m.StrictModeConfig = &qdrant.StrictModeConfig{SearchMaxOversampling: p(float32(math.Inf(1)))}
 	})
 	refuse(codes.InvalidArgument, "max_optimization_threads", func(m *qdrant.CreateCollection) {
 		m.OptimizersConfig = &qdrant.OptimizersConfigDiff{MaxOptimizationThreads: qdrant.NewMaxOptimizationThreads(5000)}

@@ -2,6 +2,7 @@ package grpcserver
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"github.com/qdrant/go-client/qdrant"
@@ -25,6 +26,9 @@ func settings[M any](message *M, apart values) (json.RawMessage, error) {
 		return nil, nil
 	}
 	raw, err := json.Marshal(message)
+	if bad, ok := errors.AsType[*json.UnsupportedValueError](err); ok {
+		return nil, vectord.Errorf(vectord.KindInvalid, "a setting is %s, expected a finite number", bad.Str)
+	}
 	if err != nil || len(apart) == 0 {
 		return raw, err
 	}
