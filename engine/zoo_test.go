@@ -140,3 +140,52 @@ func TestApart(t *testing.T) {
 		t.Errorf("%d vectors are apart after they were deleted", n)
 	}
 }
+
+// near returns a function that makes vectors so near to each other that int8 codes for the vectors
+// of the method hard cannot tell them apart.
+func (b *recallBench) near(spread float32) func() []float32 {
+	return func() []float32 {
+		v := b.hard()
+		for i := range v {
+			v[i] = 0.5 + spread*v[i]
+		}
+		return v
+	}
+}
+
+// newCodedBench returns a recallBench with int8 codes that were trained on vectors of b.hard.
+func newCodedBench(t *testing.T) *recallBench {
+	b := newRecallBench(t)
+	b.upsert(0, 500, b.hard)
+	if codec := b.vectors().Dense.Codec(); codec != vectord.CodecInt8 {
+		t.Fatalf("the graph has codes of %s", codec)
+	}
+	return b
+}
+
+// TestNearlyEqualPointsAreFound checks that a walk finds each of many points with the same code by
+// its own vector. Such a group may be too small to make the next measurement due.
+func TestNearlyEqualPointsAreFound(t *testing.T) {
+	t.Parallel()
+	b := newCodedBench(t)
+	b.upsert(500, 1500, b.hard)
+	b.upsert(2000, 200, b.near(1e-4))
+	for id := uint64(2000); id < 2200; id += 5 {
+		q := vectord.Query{Nearest: vectord.Near(b.points[vectord.NumberID(id)]), Limit: 1,
+			Params: vectord.SearchParams{HNSWEf: 4}} // so small that a walk is always cheaper than a scan
+		if hits := b.search(q); len(hits) != 1 || hits[0].ID != vectord.NumberID(id) {
+			t.Fatalf("the nearest of %d is %v", id, hits)
+		}
+	}
+}
+
+// TestBlurredCodesBeforeMeasurement checks that a small graph, which is green before its first
+// measurement, finds the nearest points although its codes were trained on quite different ones.
+func TestBlurredCodesBeforeMeasurement(t *testing.T) {
+	t.Parallel()
+	b := newCodedBench(t)
+	b.upsert(500, 2000, b.near(1e-3))
+	if got := b.ask(20, 0, b.near(1e-3)); got < 0.95 {
+		t.Errorf("recall %.3f, want 0.95", got)
+	}
+}

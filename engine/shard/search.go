@@ -197,7 +197,7 @@ func (a *attempt) finish(ctx context.Context) ([]vectord.Hit, error) {
 	if err := a.rescore(ctx); err != nil {
 		return nil, err
 	}
-	found := len(a.candidates) >= a.enough()
+	found := len(a.candidates) >= a.enough() && !a.blurred()
 	if found && a.nearest.Proves {
 		var err error
 		if found, err = a.prove(ctx); err != nil {
@@ -228,6 +228,12 @@ func (a *attempt) finish(ctx context.Context) ([]vectord.Hit, error) {
 		a.tell()
 	}
 	return hits, err
+}
+
+// blurred reports whether the codes of a small graph were too coarse for the query before the first
+// measurement of recall. Afterwards, the graph has finer codes if it needs them.
+func (a *attempt) blurred() bool {
+	return a.work.Blurred && a.nearest.Scan && !a.nearest.Indexed && !a.search.probe && a.vectors.Dense.Ef() == 0
 }
 
 // crowded reports whether more points were added during a search for all points than it expected.

@@ -181,10 +181,11 @@ func (s *searcher) finish(dst []index.Neighbor) []index.Neighbor {
 		}
 		s.scanVisible(depth, &s.see)
 	}
+	dst = s.appendResults(dst, s.goal.depth)
 	if s.report != nil {
 		*s.report = s.work
 	}
-	return s.appendResults(dst, s.goal.depth)
+	return dst
 }
 
 // inCrowd reports whether half of the nearest nodes that a walk has found have nearly the same

@@ -54,6 +54,9 @@ type Params struct {
 type Work struct {
 	Plan Plan // the plan that led to the answer
 	Rows int  // codes and sketches compared, including those by abandoned plans
+	// Blurred means that codes cannot distinguish more nodes from the K-th best than a search with
+	// Plausible may return. So it may have left out the nearest.
+	Blurred bool
 }
 
 // Plan is a way to search.
@@ -439,6 +442,7 @@ func (s *searcher) appendResults(dst []index.Neighbor, n int) []index.Neighbor {
 				n++
 			}
 			keys = s.pool.keys[:n]
+			s.work.Blurred = n == plausibleMax*s.goal.depth && same > last
 		}
 	}
 	for _, k := range keys {

@@ -1,6 +1,7 @@
 package hnsw
 
 import (
+	"bytes"
 	"math/bits"
 	"slices"
 	"sync/atomic"
@@ -73,16 +74,19 @@ func (s *searcher) unfold() {
 	s.keys = s.keys[:0]
 	visible := 0
 	for _, k := range s.pool.keys {
-		if visible >= s.goal.depth {
-			break // the remaining keys are further away
+		slot, most := keySlot(k), s.goal.depth
+		if s.mayHideQuery(k) {
+			most *= plausibleMax
 		}
-		slot := keySlot(k)
+		if visible >= most {
+			continue // enough nodes are at least as near
+		}
 		s.keys = append(s.keys, k&^expandedBit)
 		if !s.see.hides(slot) {
 			visible++
 		}
 		found := 0
-		for next := atomic.LoadUint32(&a.behind[slot]); next != 0 && found < s.goal.depth; next = atomic.LoadUint32(&a.behind[next-1]) {
+		for next := atomic.LoadUint32(&a.behind[slot]); next != 0 && found < most; next = atomic.LoadUint32(&a.behind[next-1]) {
 			if slot := next - 1; slot < s.limit && !s.see.hides(slot) {
 				s.keys = append(s.keys, key(keyDistance(k), slot))
 				found++
@@ -93,6 +97,13 @@ func (s *searcher) unfold() {
 	slices.Sort(s.keys)
 	s.keys = slices.Compact(s.keys) // while Unlink moves a list, two nodes may share it
 	s.pool.keys = s.keys
+}
+
+// mayHideQuery reports whether a node has the query's own code, and its twins may have different
+// vectors. Any of them may be the query itself, and only their full vectors show which one.
+func (s *searcher) mayHideQuery(k uint64) bool {
+	return s.certain > 0 && s.own != nil && bytes.Equal(s.arena.code(keySlot(k)), s.own) &&
+		s.graph.codec.Doubt(&s.query, keyDistance(k)) > 0
 }
 
 // showOriginals removes the twins from the shown nodes and adds their originals instead, because no
