@@ -114,7 +114,8 @@ func SubmittedOf(s *vectord.Submitted) Submitted {
 		return Submitted{Code: e.Code, Error: e.Text, HTTPStatus: e.Status, RetryAfterMS: e.RetryAfterMS}
 	}
 	return Submitted{Code: CodeOK, TaskID: TaskID(s.TaskID), Status: s.Status.String(), Admission: s.Admission.String(),
-		RetryAfterMS: s.RetryAfterMS, Deduplicated: s.Deduplicated, Position: s.Position, Durable: s.Durable}
+		RetryAfterMS: s.RetryAfterMS, Deduplicated: s.Deduplicated, Position: s.Position, Durable: s.Durable,
+		Truncated: s.Truncated}
 }
 
 // Refusal returns why the task was refused, or nil if it was accepted.
@@ -131,7 +132,7 @@ func refusal(code, text string, status int, retryAfterMS int64) *Error {
 // Refusal.
 func (s *Submitted) Submitted() (out vectord.Submitted, err error) {
 	out = vectord.Submitted{TaskID: vectord.TaskID(s.TaskID), RetryAfterMS: s.RetryAfterMS, Deduplicated: s.Deduplicated,
-		Position: s.Position, Durable: s.Durable}
+		Position: s.Position, Durable: s.Durable, Truncated: s.Truncated}
 	if s.Refusal() != nil {
 		return vectord.Submitted{}, nil
 	}

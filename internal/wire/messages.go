@@ -76,6 +76,7 @@ type Submitted struct {
 	Deduplicated bool   `msg:"deduplicated,omitempty"`
 	Position     int    `msg:"position,omitempty"`
 	Durable      bool   `msg:"durable,omitempty"`
+	Truncated    bool   `msg:"truncated,omitempty"`
 	Error        string `msg:"error,omitempty"`
 	HTTPStatus   int    `msg:"http_status,omitempty"`
 }

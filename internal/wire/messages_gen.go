@@ -3131,8 +3131,8 @@ func (z *Submit) Msgsize() (s int) {
 func (z *Submitted) MarshalMsg(b []byte) (o []byte, err error) {
 	o = msgp.Require(b, z.Msgsize())
 	// check for omitted fields
-	zb0001Len := uint32(10)
-	var zb0001Mask uint16 /* 10 bits */
+	zb0001Len := uint32(11)
+	var zb0001Mask uint16 /* 11 bits */
 	_ = zb0001Mask
 	if z.TaskID.IsZero() {
 		zb0001Len--
@@ -3162,13 +3162,17 @@ func (z *Submitted) MarshalMsg(b []byte) (o []byte, err error) {
 		zb0001Len--
 		zb0001Mask |= 0x80
 	}
-	if z.Error == "" {
+	if z.Truncated == false {
 		zb0001Len--
 		zb0001Mask |= 0x100
 	}
-	if z.HTTPStatus == 0 {
+	if z.Error == "" {
 		zb0001Len--
 		zb0001Mask |= 0x200
+	}
+	if z.HTTPStatus == 0 {
+		zb0001Len--
+		zb0001Mask |= 0x400
 	}
 	// variable map header, size zb0001Len
 	o = append(o, 0x80|uint8(zb0001Len))
@@ -3218,11 +3222,16 @@ func (z *Submitted) MarshalMsg(b []byte) (o []byte, err error) {
 			o = msgp.AppendBool(o, z.Durable)
 		}
 		if (zb0001Mask & 0x100) == 0 { // if not omitted
+			// string "truncated"
+			o = append(o, 0xa9, 0x74, 0x72, 0x75, 0x6e, 0x63, 0x61, 0x74, 0x65, 0x64)
+			o = msgp.AppendBool(o, z.Truncated)
+		}
+		if (zb0001Mask & 0x200) == 0 { // if not omitted
 			// string "error"
 			o = append(o, 0xa5, 0x65, 0x72, 0x72, 0x6f, 0x72)
 			o = msgp.AppendString(o, z.Error)
 		}
-		if (zb0001Mask & 0x200) == 0 { // if not omitted
+		if (zb0001Mask & 0x400) == 0 { // if not omitted
 			// string "http_status"
 			o = append(o, 0xab, 0x68, 0x74, 0x74, 0x70, 0x5f, 0x73, 0x74, 0x61, 0x74, 0x75, 0x73)
 			o = msgp.AppendInt(o, z.HTTPStatus)
@@ -3301,6 +3310,12 @@ func (z *Submitted) UnmarshalMsg(bts []byte) (o []byte, err error) {
 				err = msgp.WrapError(err, "Durable")
 				return
 			}
+		case "truncated":
+			z.Truncated, bts, err = msgp.ReadBoolBytes(bts)
+			if err != nil {
+				err = msgp.WrapError(err, "Truncated")
+				return
+			}
 		case "error":
 			z.Error, bts, err = msgp.ReadStringBytes(bts)
 			if err != nil {
@@ -3327,7 +3342,7 @@ func (z *Submitted) UnmarshalMsg(bts []byte) (o []byte, err error) {
 
 // Msgsize returns an upper bound estimate of the number of bytes occupied by the serialized message
 func (z *Submitted) Msgsize() (s int) {
-	s = 1 + 5 + msgp.StringPrefixSize + len(z.Code) + 8 + z.TaskID.Msgsize() + 7 + msgp.StringPrefixSize + len(z.Status) + 10 + msgp.StringPrefixSize + len(z.Admission) + 15 + msgp.Int64Size + 13 + msgp.BoolSize + 9 + msgp.IntSize + 8 + msgp.BoolSize + 6 + msgp.StringPrefixSize + len(z.Error) + 12 + msgp.IntSize
+	s = 1 + 5 + msgp.StringPrefixSize + len(z.Code) + 8 + z.TaskID.Msgsize() + 7 + msgp.StringPrefixSize + len(z.Status) + 10 + msgp.StringPrefixSize + len(z.Admission) + 15 + msgp.Int64Size + 13 + msgp.BoolSize + 9 + msgp.IntSize + 8 + msgp.BoolSize + 10 + msgp.BoolSize + 6 + msgp.StringPrefixSize + len(z.Error) + 12 + msgp.IntSize
 	return
 }
 

@@ -38,7 +38,7 @@ var (
 // messages returns each kind of message twice: with every field set, and empty.
 func messages() []decoder {
 	full := []decoder{&Hello{APIKey: "k", Client: "c", Team: "t"}, &Welcome{"s", 1, 2, 3}, anError, &Submit{"q", []NewTask{aTask, {}}},
-		&SubmittedBatch{[]Submitted{{CodeOK, taskID, "queued", "ok", 1, true, 2, true, "", 0},
+		&SubmittedBatch{[]Submitted{{CodeOK, taskID, "queued", "ok", 1, true, 2, true, true, "", 0},
 			{Code: "queue_full", Error: "full", HTTPStatus: 429}}},
 		&Lease{"q", "a", 1, 2, 3},
 		&LeasedBatch{[]Leased{{taskID, "q", 0xabc, 5, 1, Raw(`1`), "text", "t", []string{"x"}, &seven, "f", 6, 7, 8, 9,
@@ -76,6 +76,16 @@ func TestRoundTrip(t *testing.T) {
 				t.Errorf("%T cut off at %d of %d bytes is read", m, i, len(b))
 			}
 		}
+	}
+}
+
+// TestSubmittedKeepsFields checks that the answer for an accepted task keeps all its fields.
+func TestSubmittedKeepsFields(t *testing.T) {
+	want := vectord.Submitted{TaskID: vectord.TaskID{1}, Status: vectord.TaskQueued, Admission: vectord.AdmissionBackpressure,
+		RetryAfterMS: 1, Deduplicated: true, Position: 2, Durable: true, Truncated: true}
+	m := SubmittedOf(&want)
+	if got, err := m.Submitted(); got != want || err != nil {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
 }
 
