@@ -1047,6 +1047,7 @@ func (s *Scheduler) Committed() (durable func()) {
 	ended := append(s.ended, s.volatile.takeEnded()...)
 	s.ended = nil
 	clear(s.unlisted)
+	s.commits++
 	pending := s.pending()
 	_, due := s.timers.next()
 	sooner := due != 0 && (s.driven == 0 || due < s.driven)

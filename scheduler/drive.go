@@ -189,13 +189,13 @@ func (s *Scheduler) sweepAgents(ctx context.Context, now int64) error {
 	return s.purge(ctx, &p, 1)
 }
 
-// completeIndexes indexes the tasks that had ended before their queue got its index_fields, or
-// before termRules.
+// completeIndexes indexes the tasks that a queue had before it got its index_fields, or before
+// termRules.
 func (s *Scheduler) completeIndexes(ctx context.Context) error {
 	var names []string
 	s.mu.Lock()
 	for _, q := range s.queues {
-		if q.unindexed != nil && s.rules >= termRules {
+		if q.indexing() && s.rules >= termRules {
 			names = append(names, q.name)
 		}
 	}

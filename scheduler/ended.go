@@ -21,7 +21,7 @@ type children struct{ durable, all int32 }
 // refer is called for a task that begins to wait and still has its payload. It keeps the states and
 // the tasks that the task needs from expiring.
 func (s *Scheduler) refer(t *task) {
-	t.terms = listing.FieldTerms(t.queue.config.IndexFields, &t.new)
+	t.terms, t.stale = listing.FieldTerms(t.queue.config.IndexFields, &t.new), false
 	s.states.Refer(t.new.StateRefs, t.queue.durable())
 	s.need(t, 1)
 }
@@ -67,6 +67,9 @@ func (s *Scheduler) keeper(number uint32) *queue {
 // their terms might not fit into a batch, so the sweep indexes the queue again.
 func (x *tx) list(t *task) (err error) {
 	q, l := t.queue, listing.List{Queue: t.queue.id, Status: t.Status}
+	if err := x.renewTerms(t); err != nil {
+		return err
+	}
 	if x.s.rules >= termRules {
 		terms := listing.WithType(t.terms, t.new.Type)
 		if x.terms += len(terms); x.terms > listing.CommandTermsMax && len(terms) > 0 {
@@ -89,38 +92,54 @@ func (x *tx) unlist(q *queue, id vectord.TaskID, status vectord.TaskStatus, n *v
 	x.s.unlisted[id] = true
 }
 
-// reindex is called when the index_fields of a queue have changed. If the queue has many ended
-// tasks, the sweep proposes further commands for them. The caller saves the queue.
-func (x *tx) reindex(q *queue) (err error) {
+// reindex is called when the index_fields of a queue have changed. If the queue has many tasks, the
+// sweep proposes further commands for them.
+func (x *tx) reindex(q *queue) error {
+	q.stale = nil
 	for _, tasks := range [...]map[vectord.TaskID]*task{x.s.tasks, x.s.ending, x.s.volatile.done} {
 		for _, t := range tasks {
-			if t.queue != q {
-				continue
+			if t.queue == q {
+				t.stale, q.stale = true, append(q.stale, t)
 			}
-			n := t.new
-			if t.spilled {
-				if n, err = listing.Body(x.batch.Reader, t.id); err != nil {
-					return err
-				}
-			}
-			t.terms = listing.FieldTerms(q.config.IndexFields, &n)
 		}
 	}
 	if q.durable() {
-		q.unindexed, err = listing.IndexSome(x.batch, listing.ForgetTerms(x.batch, q.id), q.config.IndexFields)
+		q.unindexed = listing.ForgetTerms(x.batch, q.id)
 	}
+	_, _, err := x.indexSome(format.Index{Queue: q.name})
 	return err
 }
 
+// indexSome continues to index a queue, and returns whether there is more to do. Replicas may
+// differ in their stale tasks. They write the same rows nevertheless, because list renews the terms.
 func (x *tx) indexSome(c format.Index) (value any, refusal, err error) {
 	q := x.s.queues[c.Queue]
-	if q == nil || q.unindexed == nil {
+	if q == nil || !q.indexing() {
 		return false, nil, nil
 	}
-	if q.unindexed, err = listing.IndexSome(x.batch, q.unindexed, q.config.IndexFields); err != nil {
-		return nil, nil, err
+	for i := 0; i < listing.IndexBatch && len(q.stale) > 0 && err == nil; i++ {
+		err = x.renewTerms(q.stale[0])
+		q.stale[0], q.stale = nil, q.stale[1:]
 	}
-	return q.unindexed != nil, nil, x.saveQueue(q)
+	if q.unindexed != nil && err == nil {
+		q.unindexed, err = listing.IndexSome(x.batch, q.unindexed, q.config.IndexFields)
+		q.indexedAt, err = x.s.commits+1, cmp.Or(err, x.saveQueue(q))
+	}
+	return q.indexing(), nil, err
+}
+
+func (q *queue) indexing() bool { return q.unindexed != nil || len(q.stale) > 0 }
+
+// renewTerms computes the terms of a task again if they are stale.
+func (x *tx) renewTerms(t *task) (err error) {
+	if t.stale {
+		n := t.new
+		if t.spilled {
+			n, err = listing.Body(x.batch.Reader, t.id)
+		}
+		t.terms, t.stale = listing.FieldTerms(t.queue.config.IndexFields, &n), false
+	}
+	return err
 }
 
 // search is a selection of tasks, with the plans for finding them.
@@ -153,7 +172,7 @@ func (s *Scheduler) search(c *vectord.TaskScroll) (*search, error) {
 func (f *search) plan(q *queue) listing.Plan {
 	p, ok := f.plans[q]
 	if !ok {
-		p = listing.NewPlan(f.TaskScroll, q.config.IndexFields, f.s.rules >= termRules && q.unindexed == nil)
+		p = listing.NewPlan(f.TaskScroll, q.config.IndexFields, f.s.rules >= termRules && !q.indexing() && q.indexedAt <= f.s.commits)
 		f.plans[q] = p
 	}
 	return p

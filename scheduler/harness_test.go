@@ -3,6 +3,7 @@ package scheduler
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"maps"
 	"slices"
@@ -104,6 +105,18 @@ func (h *harness) apply(e vectord.Entry) (vectord.Result, error) {
 	}
 	h.s.Committed()()
 	return vectord.Result{Index: e.Index, Value: value, Err: refusal}, nil
+}
+
+// beforeCommit applies a command, calls fn, and only then commits the command.
+func (h *harness) beforeCommit(command []byte, fn func()) {
+	h.t.Helper()
+	b := h.store.NewBatch()
+	h.index++
+	_, refusal, err := h.s.Apply(b, vectord.Entry{Index: h.index, Time: h.now}, command, nil)
+	h.must(errors.Join(refusal, err))
+	fn()
+	h.must(b.CommitUnsynced())
+	h.s.Committed()()
 }
 
 // pass advances the clock and triggers the events that are then due.

@@ -154,3 +154,97 @@ func TestManyTermsAtOnce(t *testing.T) {
 	h.must(h.s.completeIndexes(background))
 	f(true)
 }
+
+// wantUsers lists and counts the tasks of the queue q that have a value in payload.user.
+func wantUsers(t *testing.T, h *harness, user string, want int) {
+	t.Helper()
+	h.s.o.Test = payload.TestOf
+	c := vectord.TaskScroll{Queue: "q", Filter: matching(t, "payload.user", user), Limit: 1000}
+	if tasks, _, err := h.s.ScrollTasks(background, c); len(tasks) != want || err != nil {
+		t.Errorf("listed %d tasks of %s, want %d: %v", len(tasks), user, want, err)
+	}
+	if n, err := h.s.CountTasks(c); n != want || err != nil {
+		t.Errorf("counted %d tasks of %s, want %d: %v", n, user, want, err)
+	}
+}
+
+// submitUsers submits tasks to the queue q. They fail after some milliseconds, unless that is 0.
+func submitUsers(h *harness, user string, count int, millis int64) {
+	task := vectord.NewTask{Payload: fmt.Appendf(nil, `{"user":%s}`, user)}
+	if millis != 0 {
+		task.Deadline = vectord.Timestamp(h.now + millis)
+	}
+	_, err := h.s.Submit(background, "q", slices.Repeat([]vectord.NewTask{task}, count))
+	h.must(err)
+}
+
+func indexUser(c *vectord.QueueConfig) { c.IndexFields = []string{"payload.user"} }
+
+// TestIndexBeforeCommit reads tasks after a command that builds their index was applied, and before
+// it was committed.
+func TestIndexBeforeCommit(t *testing.T) {
+	for _, count := range []int{1, listing.IndexBatch + 1} {
+		h := newHarness(t)
+		submitUsers(h, `1`, count, 1)
+		h.pass(1)
+		config := vectord.DefaultQueueConfig()
+		indexUser(&config)
+		for _, command := range [][]byte{format.EncodeJSON(format.CommandPutQueue, format.PutQueue{Name: "q", Config: config}),
+			format.EncodeJSON(format.CommandIndex, format.Index{Queue: "q"})} {
+			h.beforeCommit(command, func() { wantUsers(t, h, `1`, count) })
+		}
+		h.close()
+	}
+}
+
+// TestIndexDroppedWhileListing removes an index that a listing has begun to read.
+func TestIndexDroppedWhileListing(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("q", indexUser)
+	const count = 40 // more than the first piece that is read
+	submitUsers(h, `1`, count, 1)
+	h.pass(1)
+	ids, rows, err := h.s.candidates(&vectord.TaskScroll{Filter: matching(t, "payload.user", `1`)}, pageLooks)
+	h.must(err)
+	defer func() { h.must(rows.Close()) }()
+	n := 0
+	for _, err := range ids {
+		h.must(err)
+		if n++; n == 1 {
+			h.queue("q", nil)
+		}
+	}
+	if n != count {
+		t.Errorf("listed %d tasks, want %d", n, count)
+	}
+}
+
+// TestIndexWaitingTasks adds a field to a queue with many waiting tasks. One command may read only
+// some of them. Others end before they are read.
+func TestIndexWaitingTasks(t *testing.T) {
+	for _, durability := range []vectord.Durability{vectord.Replicated, vectord.InMemory} {
+		h := newHarness(t)
+		small := func(c *vectord.QueueConfig) { c.MaxDepth, c.Durability = 10, durability }
+		h.queue("q", small)
+		const count = listing.IndexBatch + 10
+		submitUsers(h, `1`, count, 1)
+		submitUsers(h, `2`, count, 0)
+		h.queue("q", func(c *vectord.QueueConfig) { small(c); indexUser(c) })
+		if read := h.s.ordered(func(t *task) bool { return t.terms != nil }); len(read) > listing.IndexBatch {
+			t.Errorf("one command has read %d tasks", len(read))
+		}
+		h.pass(1)
+		wantUsers(t, h, `2`, count)
+		h.must(h.s.completeIndexes(background))
+		if _, err := h.s.count(&vectord.TaskScroll{Filter: matching(t, "payload.user", `1`)}); err != nil {
+			t.Errorf("a count by the index: %v", err)
+		}
+		wantUsers(t, h, `1`, count)
+		wantUsers(t, h, `2`, count)
+		other := h.replay()
+		sameRows(t, h.rows(), other.rows())
+		other.close()
+		h.close()
+	}
+}

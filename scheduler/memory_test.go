@@ -192,12 +192,7 @@ func TestMemoryOfEnding(t *testing.T) {
 	parent := h.accepted("q", vectord.NewTask{})
 	held := h.lease("a", 1)[0]
 	complete := format.Call{TaskCall: vectord.TaskCall{Kind: vectord.CallComplete, ID: parent, LeaseID: held.LeaseID}}
-	b := h.store.NewBatch()
-	h.index++
-	_, _, err := h.s.Apply(b, vectord.Entry{Index: h.index, Time: h.now}, format.AppendCalls(nil, []format.Call{complete}), nil)
-	h.must(err)
-	child := h.accepted("m", vectord.NewTask{DependsOn: []vectord.TaskID{parent}})
-	h.wantStatus(child, vectord.TaskQueued)
-	h.must(b.CommitUnsynced())
-	h.s.Committed()()
+	h.beforeCommit(format.AppendCalls(nil, []format.Call{complete}), func() {
+		h.wantStatus(h.accepted("m", vectord.NewTask{DependsOn: []vectord.TaskID{parent}}), vectord.TaskQueued)
+	})
 }

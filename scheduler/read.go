@@ -133,10 +133,11 @@ func (s *Scheduler) scroll(c *vectord.TaskScroll, looks int, fn func(*task) (mor
 			return nil, err
 		}
 	}
-	candidates, err := s.candidates(c, looks)
+	candidates, rows, err := s.candidates(c, looks)
 	if err != nil {
 		return nil, err
 	}
+	defer func() { err = errors.Join(err, rows.Close()) }()
 	// look passes one task to fn if it is selected, and reports whether to continue. The
 	// scheduler's mu is held for one task at a time, so that the scan does not block others.
 	look := func(id vectord.TaskID) (more bool, err error) {
@@ -174,20 +175,21 @@ func (s *Scheduler) scroll(c *vectord.TaskScroll, looks int, fn func(*task) (mor
 }
 
 // candidates yields at least the selected tasks, the newest first. Tasks that have not ended are
-// all in memory. Durable tasks that have ended are in the indexes.
-func (s *Scheduler) candidates(c *vectord.TaskScroll, looks int) (iter.Seq2[vectord.TaskID, error], error) {
+// all in memory. Durable tasks that have ended are in the indexes. These are read from a snapshot,
+// because a command may drop them at any time. The caller closes the snapshot.
+func (s *Scheduler) candidates(c *vectord.TaskScroll, looks int) (iter.Seq2[vectord.TaskID, error], *storage.Snapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f, err := s.search(c)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	var lists []listing.List
 	for _, l := range f.lists() {
 		lists = append(lists, l.List)
 	}
-	before := cmp.Or(c.After, listing.Newest)
-	return listing.Merge(s.store.Reader, s.inMemoryBefore(f, before, looks), lists, before), nil
+	before, rows := cmp.Or(c.After, listing.Newest), s.store.NewSnapshot()
+	return listing.Merge(rows.Reader, s.inMemoryBefore(f, before, looks), lists, before), rows, nil
 }
 
 // EndedSince returns the ended durable tasks of a queue, the earliest first. It leaves out tasks

@@ -126,6 +126,7 @@ type Scheduler struct {
 	dependents map[vectord.TaskID][]*task  // blocked tasks by the task that they wait for, in the order of submission
 	needed     map[vectord.TaskID]children // tasks on which unfinished tasks depend; they do not expire
 	unlisted   map[vectord.TaskID]bool     // tasks that have left the lists of ended tasks since the last Committed
+	commits    uint64                      // calls of Committed
 	agents     map[string]*agent
 	nextAgent  uint64
 	timers     timers // of durable tasks
@@ -159,8 +160,10 @@ type queue struct {
 	id        uint32
 	name      string
 	config    vectord.QueueConfig
-	size      int    // components of its tasks' vectors; 0: not known yet
-	unindexed []byte // see format.QueueRow
+	size      int     // components of its tasks' vectors; 0: not known yet
+	unindexed []byte  // see format.QueueRow
+	indexedAt uint64  // readers see all rows that indexSome has written once Scheduler.commits reaches it
+	stale     []*task // includes all tasks in memory whose terms are stale
 
 	waiting int                                               // tasks that are neither running nor terminal
 	counts  counts                                            // includes expired tasks until they are purged

@@ -20,7 +20,8 @@ type task struct {
 	new   vectord.NewTask
 	// spilled says that the payload and the metadata are only in the body's row.
 	spilled bool
-	size    int // bytes of the body
+	stale   bool // the terms are those of earlier index_fields
+	size    int  // bytes of the body
 	format.Header
 	ready.Item[*task] // its place in queue.ready
 

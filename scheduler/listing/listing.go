@@ -173,8 +173,8 @@ func Merge(r storage.Reader, ids []vectord.TaskID, lists []List, before vectord.
 	}
 }
 
-// indexBatch is how many tasks one call of IndexSome reads. The log waits meanwhile.
-const indexBatch = 250
+// IndexBatch is how many tasks one call of IndexSome reads. The log waits meanwhile.
+const IndexBatch = 250
 
 // ForgetTerms removes the lists of a queue that have terms. It returns the key at which IndexSome
 // begins to build them again.
@@ -196,7 +196,7 @@ func IndexSome(b *storage.Batch, from []byte, fields []string) (next []byte, err
 		if format.QueueOf(key) != queue {
 			return false, nil
 		}
-		if len(ids) == indexBatch {
+		if len(ids) == IndexBatch {
 			next = bytes.Clone(key)
 			return false, nil
 		}
