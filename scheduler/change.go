@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/listing"
 )
 
 // This file changes many tasks at once.
@@ -28,7 +29,11 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c vectord.TaskChange) (chan
 		changed, err := s.redriveSelected(ctx, &c.Select)
 		return changed, nil, err
 	}
-	if err := s.follows(ctx, batchRules); err != nil {
+	command, rules := format.ChangeOf(&c), uint64(batchRules)
+	if command.Edits != (format.Edits{}) {
+		rules = editRules
+	}
+	if err := s.follows(ctx, rules); err != nil {
 		return 0, nil, err
 	}
 	var ids []vectord.TaskID
@@ -39,21 +44,20 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c vectord.TaskChange) (chan
 	if err != nil {
 		return 0, nil, err
 	}
-	for some := range slices.Chunk(ids, changeBatch) {
-		n, err := s.changeSome(ctx, &c, some)
+	for command.IDs = range slices.Chunk(ids, changeBatch) {
+		n, err := s.changeSome(ctx, command)
 		if changed += n; err != nil {
 			return changed, nil, err
 		}
 		if ctx.Err() != nil {
-			return changed, &some[len(some)-1], nil
+			return changed, &command.IDs[len(command.IDs)-1], nil
 		}
 	}
 	return changed, next, nil
 }
 
-// changeSome changes the given tasks that still have one of the selected statuses.
-func (s *Scheduler) changeSome(ctx context.Context, c *vectord.TaskChange, ids []vectord.TaskID) (changed int, err error) {
-	command := format.ChangeTasks{Action: c.Action, IDs: ids, Status: c.Select.Status, Priority: c.Priority, RunAt: int64(c.RunAt)}
+// changeSome changes the tasks of a command that still have one of the selected statuses.
+func (s *Scheduler) changeSome(ctx context.Context, command format.ChangeTasks) (changed int, err error) {
 	// Change the tasks that are kept in memory alone first, because they may depend on durable
 	// tasks.
 	s.inMemory(func(x *tx) {
@@ -133,32 +137,24 @@ func (x *tx) deleteEnded(id vectord.TaskID, statuses []vectord.TaskStatus) (dele
 	return true, x.deleteTask(id, number, &h)
 }
 
-// update changes the priority or the start of a task that waits. A queued task then waits as if it
-// had just been queued, but keeps its position among the tasks of the same priority.
-func (x *tx) update(t *task, c *format.ChangeTasks) error {
-	edit := func(n *vectord.NewTask) {
-		if c.Priority != nil {
-			n.Priority = c.Priority
-		}
-		if c.RunAt != 0 {
-			n.RunAt = vectord.Timestamp(c.RunAt)
-		}
-	}
-	if x.batch != nil {
-		row, ok, err := x.batch.Row(format.TableBody, t.id[:]) // t may lack the payload, see spill
-		if err != nil || !ok {
-			return fmt.Errorf("task %s: body (found: %t): %w", t.id, ok, err)
-		}
-		n, err := format.DecodeBody(row)
-		if err != nil {
+// update replaces fields of a task that waits. A queued task then waits as if it had just been
+// queued, but keeps its position among the tasks of the same priority.
+func (x *tx) update(t *task, c *format.ChangeTasks) (err error) {
+	n := t.new
+	if t.spilled {
+		if n, err = listing.Body(x.batch.Reader, t.id); err != nil {
 			return fmt.Errorf("task %s: %w", t.id, err)
 		}
-		edit(&n)
-		x.batch.PutRow(format.TableBody, t.id[:], format.AppendBody(nil, &n))
+	}
+	c.Update(&n, false)
+	body := format.AppendBody(nil, &n)
+	if t.size = len(body); x.batch != nil {
+		x.batch.PutRow(format.TableBody, t.id[:], body)
 	}
 	status := t.Status
 	x.set(t, vectord.TaskBlocked) // a queued task leaves the lists of its old priority
-	edit(&t.new)
+	c.Update(&t.new, t.spilled)
+	t.setTerms(&n)
 	defer x.event(t, "updated") // with its new status
 	switch {
 	case status == vectord.TaskQueued && c.RunAt == 0:

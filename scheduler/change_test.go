@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"testing"
@@ -29,6 +30,55 @@ func TestChangePayload(t *testing.T) {
 	other := h.replay()
 	defer other.close()
 	sameRows(t, h.rows(), other.rows())
+}
+
+// TestEdit replaces fields of tasks. The payload of the second task is not in memory.
+func TestEdit(t *testing.T) {
+	for _, durability := range []vectord.Durability{vectord.Replicated, vectord.InMemory} {
+		h := newHarness(t)
+		h.queue("q", func(c *vectord.QueueConfig) { c.MaxDepth, c.Durability = 1, durability; indexUser(c) })
+		old := vectord.NewTask{Payload: []byte(`{"user":1}`), Metadata: []byte(`{"a":1}`), Type: "t"}
+		ids := []vectord.TaskID{h.accepted("q", old), h.accepted("q", old)}
+		want := old
+		f := func(c vectord.TaskChange) {
+			t.Helper()
+			c.Select.Queue, c.Action = "q", vectord.UpdateTasks
+			_, _, err := h.s.ChangeTasks(background, c)
+			h.must(err)
+			for _, id := range ids {
+				if got := h.task(id).NewTask; !bytes.Equal(format.AppendBody(nil, &got), format.AppendBody(nil, &want)) {
+					t.Errorf("got %+v, want %+v", got, want)
+				}
+			}
+		}
+		want.Payload, want.MaxAttempts = []byte(`{"user": "<2>"}`), 7
+		f(vectord.TaskChange{Payload: want.Payload, MaxAttempts: 7})
+		wantUsers(t, h, `1`, 0)
+		wantUsers(t, h, `"<2>"`, 2)
+		if durability == vectord.Replicated {
+			h.reopen()
+		}
+		want.Metadata, want.TimeoutSeconds, want.Deadline = []byte(`{}`), 3, vectord.Timestamp(h.now+5)
+		f(vectord.TaskChange{Metadata: want.Metadata, TimeoutSeconds: 3, Deadline: want.Deadline})
+		h.pass(5)
+		h.wantStatus(ids[1], vectord.TaskFailed)
+		wantUsers(t, h, `"<2>"`, 2)
+		other := h.replay()
+		sameRows(t, h.rows(), other.rows())
+		other.close()
+		h.close()
+	}
+}
+
+// TestEditNeedsRules edits tasks before all replicas know how.
+func TestEditNeedsRules(t *testing.T) {
+	h := newOldHarness(t)
+	defer h.close()
+	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: editRules - 1}))
+	c := vectord.TaskChange{Select: vectord.TaskScroll{Type: "t"}, Action: vectord.UpdateTasks, MaxAttempts: 1}
+	if _, _, err := h.s.ChangeTasks(background, c); vectord.CodeOf(err) != vectord.CodeUpgrade {
+		t.Errorf("got error %v", err)
+	}
 }
 
 // TestChangeInSteps ends a request before all tasks are changed. The next request must change the

@@ -21,7 +21,7 @@ type children struct{ durable, all int32 }
 // refer is called for a task that begins to wait and still has its payload. It keeps the states and
 // the tasks that the task needs from expiring.
 func (s *Scheduler) refer(t *task) {
-	t.terms, t.stale = listing.FieldTerms(t.queue.config.IndexFields, &t.new), false
+	t.setTerms(&t.new)
 	s.states.Refer(t.new.StateRefs, t.queue.durable())
 	s.need(t, 1)
 }
@@ -137,9 +137,14 @@ func (x *tx) renewTerms(t *task) (err error) {
 		if t.spilled {
 			n, err = listing.Body(x.batch.Reader, t.id)
 		}
-		t.terms, t.stale = listing.FieldTerms(t.queue.config.IndexFields, &n), false
+		t.setTerms(&n)
 	}
 	return err
+}
+
+// setTerms computes the terms of a task from its whole body.
+func (t *task) setTerms(n *vectord.NewTask) {
+	t.terms, t.stale = listing.FieldTerms(t.queue.config.IndexFields, n), false
 }
 
 // search is a selection of tasks, with the plans for finding them.

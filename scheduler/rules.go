@@ -38,7 +38,8 @@ import (
 // there is CommandIndex. A purge keeps the tasks on which unfinished tasks depend, and can remove
 // agents. A redrive skips a task that would have failed because of a dependency. A queue can be
 // paused without losing its max_in_flight. Fingerprints of submissions depend on values, not bytes.
-// A graph of tasks can span queues, and there is CommandSubmitGraph.
+// A graph of tasks can span queues, and there is CommandSubmitGraph. An update of tasks
+// can have format.Edits.
 const newestRules = 4
 
 // indexRules are the first rules that index ended tasks.
@@ -76,6 +77,9 @@ const valueRules = 4
 
 // graphRules are the first rules by which a task can refer to one for another queue.
 const graphRules = 4
+
+// editRules are the first rules that know format.Edits.
+const editRules = 4
 
 // follows returns an error unless all replicas follow the given rules.
 func (s *Scheduler) follows(ctx context.Context, rules uint64) error {
@@ -145,15 +149,5 @@ func (x *tx) firstRules() error {
 			return err
 		}
 	}
-	return x.batch.ScanRows(format.TableHeader, nil, func(key, row []byte) (bool, error) {
-		id, err := format.ParseTaskKey(key)
-		if err != nil {
-			return false, err
-		}
-		queue, status, err := format.PeekHeader(row)
-		if err == nil && status.Terminal() {
-			listing.List{Queue: queue, Status: status}.Put(x.batch, listing.Entry{ID: id}, nil)
-		}
-		return true, err
-	})
+	return listing.IndexHeaders(x.batch)
 }

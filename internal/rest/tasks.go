@@ -392,12 +392,13 @@ func ReadTaskChange(body []byte) (vectord.TaskChange, error) {
 		vectord.TaskChange
 		Select   taskSelectionJSON `json:"select"`
 		Priority *priorityJSON     `json:"priority"`
+		Metadata payloadJSON       `json:"metadata"`
 	}
 	if err := decodeSelecting(body, &b, 2); err != nil {
 		return b.TaskChange, err
 	}
 	c := b.TaskChange
-	c.Select, c.Priority = b.Select.selection(), (*int)(b.Priority)
+	c.Select, c.Priority, c.Metadata = b.Select.selection(), (*int)(b.Priority), json.RawMessage(b.Metadata)
 	return c, cmp.Or(checkSelecting("select.filter", b.Select.Filter), c.Check())
 }
 

@@ -169,3 +169,18 @@ func TestResumeWithoutLeases(t *testing.T) {
 		}
 	}
 }
+
+func TestTaskEdits(t *testing.T) {
+	f := func(fields, payload, metadata string, valid bool) {
+		t.Helper()
+		c, err := ReadTaskChange([]byte(`{"select":{"queue":"q"},"action":"update",` + fields + `}`))
+		if (err == nil) != valid || valid && (string(c.Payload) != payload || string(c.Metadata) != metadata) {
+			t.Errorf("%s: payload %s, metadata %s, %v", fields, c.Payload, c.Metadata, err)
+		}
+	}
+	f(`"payload":{"queue":null},"metadata":{"type":null}`, `{"queue":null}`, `{"type":null}`, true)
+	f(`"payload":{},"metadata":{}`, `{}`, `{}`, true)
+	f(`"payload":null,"metadata":null,"max_attempts":2`, ``, ``, true)
+	f(`"payload":null`, ``, ``, false)
+	f(`"metadata":1`, ``, ``, false)
+}

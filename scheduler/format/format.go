@@ -357,6 +357,7 @@ type (
 		Status   []vectord.TaskStatus `json:"status"`
 		Priority *int                 `json:"priority,omitempty"`
 		RunAt    int64                `json:"run_at,omitempty"`
+		Edits
 	}
 	// GiveInput answers the question of a task.
 	GiveInput struct {

@@ -173,6 +173,21 @@ func Merge(r storage.Reader, ids []vectord.TaskID, lists []List, before vectord.
 	}
 }
 
+// IndexHeaders adds all ended tasks to the lists without a term, which rules 0 did not have.
+func IndexHeaders(b *storage.Batch) error {
+	return b.ScanRows(format.TableHeader, nil, func(key, row []byte) (bool, error) {
+		id, err := format.ParseTaskKey(key)
+		if err != nil {
+			return false, err
+		}
+		queue, status, err := format.PeekHeader(row)
+		if err == nil && status.Terminal() {
+			List{Queue: queue, Status: status}.Put(b, Entry{ID: id}, nil)
+		}
+		return true, err
+	})
+}
+
 // IndexBatch is how many tasks one call of IndexSome reads. The log waits meanwhile.
 const IndexBatch = 250
 

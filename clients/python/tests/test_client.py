@@ -34,6 +34,8 @@ def test_tasks(client: vectord.Client, queue: str) -> None:
     assert client.tasks.count(queue=queue) == 4
     assert [task.task_id for task in client.tasks.list(queue=queue, type="print")] == [ids[1]]
     assert client.tasks.change("update", queue=queue, status="scheduled", priority=9) == 1
+    assert client.tasks.change("update", queue=queue, status="scheduled", timeout=5, payload={"a": 1}) == 1
+    assert client.tasks.get(first).payload == {"a": 1}
     assert client.tasks.get(first).priority == 9
     with pytest.raises(TimeoutError):
         client.tasks.result(first, timeout=0.01)

@@ -236,17 +236,17 @@ export class Tasks {
     }
 
     /**
-     * Changes all matching tasks, and returns their number. `update` sets the priority or the time
-     * of tasks that wait.
+     * Changes all matching tasks, and returns their number. `update` replaces the given fields of
+     * tasks that wait.
      */
     async change(
         action: 'cancel' | 'redrive' | 'update' | 'delete',
         selection: TaskSelection,
-        update: Pick<TaskOptions, 'priority' | 'runAt'> = {},
+        update: Pick<NewTask, 'priority' | 'runAt' | 'deadline' | 'timeout' | 'maxAttempts' | 'payload' | 'metadata'> = {},
     ): Promise<number> {
         let changed = 0;
         for (let after: string | undefined, more = true; more; more = after !== undefined) {
-            const body = {select: {...checked(selection), after}, action, ...update};
+            const body = {select: {...checked(selection), after}, action, ...taskBody(update)};
             const options = {body, repeatable: false};
             const page = await this.transport.call<{changed: number; nextAfter: string | null}>('POST', '/tasks/change', options);
             changed += page.changed;

@@ -193,18 +193,21 @@ class AsyncTasks:
         *,
         priority: int | Literal["low", "normal", "high"] | None = None,
         run_at: datetime.datetime | None = None,
+        deadline: datetime.datetime | None = None,
+        timeout: _json.Seconds | None = None,
+        max_attempts: int | None = None,
+        payload: Any = None,
+        metadata: Mapping[str, Any] | None = None,
         **selection: Unpack[TaskSelection],
     ) -> int:
         """Changes all matching tasks, and returns their number.
 
-        "update" sets the priority or the time of tasks that wait.
+        "update" replaces the given fields of tasks that wait.
         """
         select = selection_body(selection)
-        body: dict[str, Any] = {"select": select, "action": action}
-        if priority is not None:
-            body["priority"] = priority
-        if run_at is not None:
-            body["run_at"] = _json.time_text(run_at)
+        times = {"run_at": run_at, "deadline": deadline, "timeout": timeout}
+        fields = {"priority": priority, "max_attempts": max_attempts, "payload": payload, "metadata": metadata}
+        body = {"select": select, "action": action, **task_body({**times, **fields})}
         changed = 0
         while True:
             answer = await self._transport.call("POST", "/tasks/change", _Changed, body, repeatable=False)
