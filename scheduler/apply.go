@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/zeebo/xxh3"
-
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/scheduler/format"
@@ -248,7 +246,9 @@ func (x *tx) set(t *task, status vectord.TaskStatus) {
 			q.waiting--
 		}
 	}
+	t.count(-1)
 	t.Status, t.Updated = status, x.now
+	t.count(1)
 	q.counts[status]++
 	if status != vectord.TaskRunning && !status.Terminal() {
 		q.waiting++
@@ -827,7 +827,7 @@ func (x *tx) complete(t *task, c *format.Call) (vectord.CallOutcome, error) {
 	}
 	x.s.outbox.Add(x.batch, t.id, c.Writes.Intents, x.now, x.number)
 	t.Result = bytes.Clone(c.Result)
-	t.Fingerprint = fingerprintOf(c)
+	t.Fingerprint = format.FingerprintOfResult(c.Result)
 	t.Failure = nil
 	// Count references to the states of the follow-up tasks until these tasks are submitted.
 	// Otherwise the states may expire when the completed task ends, if it holds the last
@@ -977,11 +977,6 @@ func (x *tx) checkTasks(c *format.Submit, config vectord.QueueConfig, followUps 
 	return 0, nil, nil
 }
 
-// fingerprintOf returns a hash that tells a repeated completion from a different one.
-func fingerprintOf(c *format.Call) uint64 {
-	return xxh3.Hash(c.Result) | 1 // 0 means that the task was not completed
-}
-
 // lateCall answers a call for a task that is terminal or does not exist.
 func (x *tx) lateCall(c *format.Call) (vectord.CallOutcome, error) {
 	h, err := x.terminal(nil, c.ID)
@@ -991,7 +986,7 @@ func (x *tx) lateCall(c *format.Call) (vectord.CallOutcome, error) {
 	case h == nil:
 		return vectord.CallOutcome{Err: noTask(c.ID)}, nil
 	case c.Kind == vectord.CallComplete && h.Status == vectord.TaskCompleted && h.Lease == c.LeaseID:
-		if h.Fingerprint == fingerprintOf(c) || format.SameValue(h.Result, c.Result) {
+		if h.Fingerprint == format.FingerprintOfResult(c.Result) || format.SameValue(h.Result, c.Result) {
 			return vectord.CallOutcome{Status: h.Status, Repeated: true}, nil
 		}
 		return vectord.CallOutcome{Err: vectord.Refuse(vectord.KindConflict, vectord.CodeTaskTerminal,

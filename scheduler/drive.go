@@ -140,7 +140,7 @@ func (s *Scheduler) sweepTasks(ctx context.Context) error {
 	s.mu.Unlock()
 	var p format.Purge
 	for _, l := range lists {
-		err := l.Scan(s.store.Reader, listing.SubmittedBy(l.expiredBy), func(e listing.Entry) (bool, error) {
+		err := l.Scan(s.store.Reader, listing.SubmittedBy(l.ExpiredBy), func(e listing.Entry) (bool, error) {
 			if s.gone(&l, e) {
 				p.Tasks = append(p.Tasks, e.ID)
 			}

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/vectord/vectord"
@@ -21,7 +22,8 @@ type children struct{ durable, all int32 }
 // refer is called for a task that begins to wait and still has its payload. It keeps the states and
 // the tasks that the task needs from expiring.
 func (s *Scheduler) refer(t *task) {
-	t.setTerms(&t.new)
+	t.terms, t.stale = listing.FieldTerms(t.queue.config.IndexFields, &t.new), false
+	t.count(1) // only a loaded task already has a status
 	s.states.Refer(t.new.StateRefs, t.queue.durable())
 	s.need(t, 1)
 }
@@ -87,8 +89,9 @@ func (x *tx) list(t *task) (err error) {
 
 // unlist is the reverse of list.
 func (x *tx) unlist(q *queue, id vectord.TaskID, status vectord.TaskStatus, n *vectord.NewTask) {
-	terms := listing.WithType(listing.FieldTerms(q.config.IndexFields, n), n.Type)
-	listing.List{Queue: q.id, Status: status}.Delete(x.batch, id, terms)
+	terms := listing.FieldTerms(q.config.IndexFields, n)
+	listing.List{Queue: q.id, Status: status}.Delete(x.batch, id, listing.WithType(terms, n.Type))
+	q.byTerm.Add(-1, status, n.Type, terms)
 	x.s.unlisted[id] = true
 }
 
@@ -96,6 +99,7 @@ func (x *tx) unlist(q *queue, id vectord.TaskID, status vectord.TaskStatus, n *v
 // sweep proposes further commands for them.
 func (x *tx) reindex(q *queue) error {
 	q.stale = nil
+	q.byTerm.ForgetEnded()
 	for _, tasks := range [...]map[vectord.TaskID]*task{x.s.tasks, x.s.ending, x.s.volatile.done} {
 		for _, t := range tasks {
 			if t.queue == q {
@@ -144,8 +148,13 @@ func (x *tx) renewTerms(t *task) (err error) {
 
 // setTerms computes the terms of a task from its whole body.
 func (t *task) setTerms(n *vectord.NewTask) {
+	t.count(-1)
 	t.terms, t.stale = listing.FieldTerms(t.queue.config.IndexFields, n), false
+	t.count(1)
 }
+
+// count adds n to the counters for a task's status and terms.
+func (t *task) count(n int) { t.queue.byTerm.Add(n, t.Status, t.new.Type, t.terms) }
 
 // search is a selection of tasks, with the plans for finding them.
 type search struct {
@@ -190,10 +199,9 @@ func (f *search) admits(t *task) bool {
 
 // stored is a list of ended tasks that a search reads.
 type stored struct {
-	listing.List
-	queue     *queue
-	plan      listing.Plan
-	expiredBy int64
+	listing.Part
+	queue *queue
+	learn func(rows int) // see listing.Counts.Follow
 }
 
 // lists returns lists that together contain all selected tasks that are durable and have ended.
@@ -204,7 +212,8 @@ func (f *search) lists() (lists []stored) {
 				continue
 			}
 			for _, l := range f.plan(q).Lists(listing.List{Queue: q.id, Status: status, Headers: f.s.rules < indexRules}) {
-				lists = append(lists, stored{l, q, f.plan(q), q.expiredBy(f.now)})
+				part := listing.Part{List: l, Plan: f.plan(q), ExpiredBy: q.expiredBy(f.now), Counted: l.Term == listing.Term{}}
+				lists = append(lists, stored{Part: part, queue: q})
 			}
 		}
 	}
@@ -213,7 +222,7 @@ func (f *search) lists() (lists []stored) {
 
 // gone reports whether a task of a list has expired. It takes the scheduler's mu.
 func (s *Scheduler) gone(l *stored, e listing.Entry) bool {
-	if e.Ended > l.expiredBy {
+	if e.Ended > l.ExpiredBy {
 		return false
 	}
 	s.mu.Lock()
@@ -229,10 +238,7 @@ type tally struct {
 	skip    map[vectord.TaskID]bool // tasks for which memory is ahead of the rows
 }
 
-// errInexact says that counters and indexes cannot answer a count, so tasks must be examined.
-var errInexact = errors.New("the count needs more than the indexes")
-
-// count counts the selected tasks from counters and indexes, or returns errInexact.
+// count counts the selected tasks from counters and indexes, or returns listing.ErrInexact.
 func (s *Scheduler) count(c *vectord.TaskScroll) (_ map[*queue]*counts, err error) {
 	n, err := s.countInMemory(c)
 	if err != nil {
@@ -240,25 +246,14 @@ func (s *Scheduler) count(c *vectord.TaskScroll) (_ map[*queue]*counts, err erro
 	}
 	defer func() { err = errors.Join(err, n.rows.Close()) }()
 	for _, l := range n.lists {
-		// The counters include all tasks of a list without a term, so only subtract the expired ones.
-		all, before, total := l.Term == listing.Term{}, listing.Newest, &n.byQueue[l.queue][l.Status]
-		if all {
-			before = listing.SubmittedBy(l.expiredBy)
-		}
-		err := l.Scan(n.rows.Reader, before, func(e listing.Entry) (bool, error) {
-			switch {
-			case l.Term != l.plan.Term:
-				return false, errInexact
-			case n.skip[e.ID]:
-			case all && s.gone(&l, e):
-				*total--
-			case !all && !s.gone(&l, e):
-				*total++
-			}
-			return true, nil
-		})
+		change, rows, err := l.Count(n.rows.Reader, n.skip, func(e listing.Entry) bool { return s.gone(&l, e) })
 		if err != nil {
 			return nil, err
+		}
+		if n.byQueue[l.queue][l.Status] += change; l.learn != nil {
+			s.mu.Lock()
+			l.learn(rows)
+			s.mu.Unlock()
 		}
 	}
 	return n.byQueue, nil
@@ -271,14 +266,15 @@ func (s *Scheduler) countInMemory(c *vectord.TaskScroll) (*tally, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &tally{byQueue: map[*queue]*counts{}, lists: f.lists(), skip: map[vectord.TaskID]bool{}}
+	n := &tally{byQueue: map[*queue]*counts{}, lists: f.lists(), skip: maps.Clone(s.unlisted)}
 	byTerm := c.Type != "" || !c.Filter.Empty()
 	for _, q := range f.queues {
-		if !f.plan(q).Exact && q.counts != (counts{}) {
-			return nil, errInexact
+		known, exact := q.counts, true
+		if byTerm {
+			known, exact = q.byTerm.Unfinished(f.plan(q), c.SelectsStatus)
 		}
-		if n.byQueue[q] = new(counts); !byTerm {
-			*n.byQueue[q] = q.counts
+		if n.byQueue[q] = &known; !exact || !f.plan(q).Exact && q.counts != (counts{}) {
+			return nil, listing.ErrInexact
 		}
 		if !q.durable() {
 			clear(n.byQueue[q][vectord.TaskCompleted:])
@@ -289,15 +285,15 @@ func (s *Scheduler) countInMemory(c *vectord.TaskScroll) (*tally, error) {
 		inMemory = append(inMemory, s.volatile.done)
 	}
 	if byTerm {
-		inMemory = append(inMemory, s.tasks, s.ending)
+		inMemory = append(inMemory, s.ending)
 	}
 	for _, tasks := range inMemory {
 		for _, t := range tasks {
-			if !f.admits(t) || s.expired(t, f.now) || t.Status.Terminal() && s.tasks[t.id] != nil { // redriven
+			if !f.admits(t) || s.expired(t, f.now) || s.tasks[t.id] != nil { // redriven
 				continue
 			}
 			if p := f.plan(t.queue); !p.Exact || slices.Contains(t.terms, p.Many) {
-				return nil, errInexact
+				return nil, listing.ErrInexact
 			}
 			if n.byQueue[t.queue] == nil { // the queue was deleted
 				n.byQueue[t.queue] = new(counts)
@@ -305,10 +301,17 @@ func (s *Scheduler) countInMemory(c *vectord.TaskScroll) (*tally, error) {
 			n.byQueue[t.queue][t.Status]++
 		}
 	}
-	for id := range s.ending {
-		n.skip[id] = true
+	for i := range n.lists {
+		if l := &n.lists[i]; byTerm && l.Term == l.Plan.Term {
+			var tasks int
+			if tasks, l.Counted = l.queue.byTerm.Ended(l.List); l.Counted {
+				n.byQueue[l.queue][l.Status] = tasks
+			} else if len(s.ended)+len(s.unlisted) == 0 { // the snapshot has all changes of the lists
+				l.learn = l.queue.byTerm.Follow(l.List)
+			}
+		}
 	}
-	for id := range s.unlisted {
+	for id := range s.ending {
 		n.skip[id] = true
 	}
 	n.rows = s.store.NewSnapshot()

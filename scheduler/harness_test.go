@@ -53,9 +53,15 @@ func newOldHarness(t tester) *harness {
 
 func (h *harness) open() {
 	h.t.Helper()
+	h.openIn("data")
+}
+
+// openIn opens a directory of h.disk, or of the real disk if that is nil.
+func (h *harness) openIn(dir string) {
+	h.t.Helper()
 	var err error
 	quiet := slog.New(slog.DiscardHandler)
-	h.store, err = storage.Open(storage.Options{Dir: "data", FS: h.disk, Logger: quiet,
+	h.store, err = storage.Open(storage.Options{Dir: dir, FS: h.disk, Logger: quiet,
 		Fatal: func(err error) { panic(err) }})
 	if err != nil {
 		h.t.Fatalf("open the store: %v", err)

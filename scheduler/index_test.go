@@ -12,7 +12,7 @@ import (
 	"github.com/vectord/vectord/scheduler/listing"
 )
 
-func matching(t *testing.T, key, value string) *vectord.Filter {
+func matching(t testing.TB, key, value string) *vectord.Filter {
 	f, err := vectord.ParseFilter(fmt.Appendf(nil, `{"must":[{"key":%q,"match":{"value":%s}}]}`, key, value))
 	if err != nil {
 		t.Fatal(err)

@@ -1,12 +1,10 @@
 package scheduler
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"iter"
 	"slices"
 
@@ -40,24 +38,13 @@ func (s *Scheduler) loadPayload(t *vectord.Task) error {
 // storedTask returns a task from its rows, or nil if there is none. The Scheduler does not keep the
 // returned task in memory.
 func (s *Scheduler) storedTask(r storage.Reader, id vectord.TaskID) (*task, error) {
-	row, ok, err := r.Row(format.TableHeader, id[:])
+	rows, ok, err := listing.Read(r, id)
 	if err != nil || !ok {
 		return nil, err
 	}
-	number, seq, h, err := format.DecodeHeader(row)
-	if err != nil {
-		return nil, fmt.Errorf("task %s: %w", id, err)
-	}
-	body, ok, err := r.Row(format.TableBody, id[:])
-	if err != nil || !ok {
-		return nil, err
-	}
-	t := &task{id: id, Item: ready.Item[*task]{Seq: seq}, Header: h, size: len(body), queue: s.queueByID[number]}
-	if t.queue == nil {
+	t := &task{id: id, Item: ready.Item[*task]{Seq: rows.Seq}, Header: rows.Header, new: rows.New, size: rows.Size}
+	if t.queue = s.queueByID[rows.Queue]; t.queue == nil {
 		t.queue = &queue{config: vectord.DefaultQueueConfig()} // the queue was deleted
-	}
-	if t.new, err = format.DecodeBody(body); err != nil {
-		return nil, fmt.Errorf("task %s: %w", id, err)
 	}
 	return t, nil
 }
@@ -217,15 +204,10 @@ func (s *Scheduler) EndedSince(ctx context.Context, queue string, since vectord.
 // before, the newest first. If there are many, it leaves out the oldest of them, so that the result
 // has fewer than 2*limit tasks.
 func (s *Scheduler) inMemoryBefore(c *search, before vectord.TaskID, limit int) (ids []vectord.TaskID) {
-	newest := func(a, b vectord.TaskID) int { return bytes.Compare(b[:], a[:]) }
 	add := func(tasks map[vectord.TaskID]*task) {
 		for id, t := range tasks {
-			if bytes.Compare(id[:], before[:]) >= 0 || !c.admits(t) {
-				continue
-			}
-			if ids = append(ids, id); len(ids)/2 >= limit {
-				slices.SortFunc(ids, newest)
-				ids = ids[:limit]
+			if listing.NewestFirst(before, id) < 0 && c.admits(t) {
+				ids = listing.KeepNewest(ids, id, limit)
 			}
 		}
 	}
@@ -238,7 +220,7 @@ func (s *Scheduler) inMemoryBefore(c *search, before vectord.TaskID, limit int) 
 		add(s.ending)
 		add(s.volatile.done)
 	}
-	slices.SortFunc(ids, newest)
+	slices.SortFunc(ids, listing.NewestFirst)
 	return ids
 }
 
@@ -287,7 +269,7 @@ func (s *Scheduler) CountTasks(c vectord.TaskScroll) (n int, err error) {
 	if err := c.Check(); err != nil {
 		return 0, err
 	}
-	if byQueue, err := s.count(&c); !errors.Is(err, errInexact) {
+	if byQueue, err := s.count(&c); !errors.Is(err, listing.ErrInexact) {
 		for _, counts := range byQueue {
 			for status, tasks := range counts {
 				if c.SelectsStatus(vectord.TaskStatus(status)) {

@@ -37,6 +37,7 @@ import (
 	"github.com/vectord/vectord/scheduler/events"
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/limits"
+	"github.com/vectord/vectord/scheduler/listing"
 	"github.com/vectord/vectord/scheduler/median"
 	"github.com/vectord/vectord/scheduler/metrics"
 	"github.com/vectord/vectord/scheduler/outbox"
@@ -165,8 +166,9 @@ type queue struct {
 	indexedAt uint64  // readers see all rows that indexSome has written once Scheduler.commits reaches it
 	stale     []*task // includes all tasks in memory whose terms are stale
 
-	waiting int                                               // tasks that are neither running nor terminal
-	counts  counts                                            // includes expired tasks until they are purged
+	waiting int    // tasks that are neither running nor terminal
+	counts  counts // includes expired tasks until they are purged
+	byTerm  listing.Counts
 	queued  [vectord.MaxPriority + 1]btree.Map[uint64, *task] // queued tasks by priority and seq
 
 	// The dispatcher's fields.

@@ -42,6 +42,11 @@ func FingerprintOfBytes(n vectord.NewTask) uint64 {
 	return xxh3.Hash(body)
 }
 
+// FingerprintOfResult returns a hash that tells a repeated completion from a different one.
+func FingerprintOfResult(result []byte) uint64 {
+	return xxh3.Hash(result) | 1 // 0 means that the task was not completed
+}
+
 // SameValue reports whether two JSON texts have the same value. An empty text means null.
 func SameValue(a, b []byte) bool { return hashOfValue(a) == hashOfValue(b) }
 

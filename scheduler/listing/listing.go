@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"fmt"
 	"iter"
 	"slices"
 
@@ -78,6 +79,18 @@ func (l List) key(id []byte) []byte {
 
 // Newest is greater than the ids of all tasks.
 var Newest = vectord.TaskID(bytes.Repeat([]byte{0xff}, len(vectord.TaskID{})))
+
+// NewestFirst compares ids for sorting.
+func NewestFirst(a, b vectord.TaskID) int { return bytes.Compare(b[:], a[:]) }
+
+// KeepNewest appends an id. If there are then twice as many as limit, it drops the older half.
+func KeepNewest(ids []vectord.TaskID, id vectord.TaskID, limit int) []vectord.TaskID {
+	if ids = append(ids, id); len(ids)/2 >= limit {
+		slices.SortFunc(ids, NewestFirst)
+		ids = ids[:limit]
+	}
+	return ids
+}
 
 // SubmittedBy returns an id that is greater than the id of any task submitted up to a time.
 // That includes all tasks that have ended by then.
@@ -239,6 +252,34 @@ func index(b *storage.Batch, id vectord.TaskID, fields []string) error {
 		List{Queue: queue, Status: h.Status}.Put(b, Entry{id, h.Updated}, WithType(FieldTerms(fields, &n), n.Type))
 	}
 	return err
+}
+
+// Rows are the decoded header and body of a task.
+type Rows struct {
+	Queue  uint32
+	Seq    uint64
+	Header format.Header
+	New    vectord.NewTask
+	Size   int // bytes of the body
+}
+
+// Read returns the rows of a task, and whether it has them.
+func Read(r storage.Reader, id vectord.TaskID) (t Rows, ok bool, err error) {
+	row, ok, err := r.Row(format.TableHeader, id[:])
+	if err != nil || !ok {
+		return t, false, err
+	}
+	if t.Queue, t.Seq, t.Header, err = format.DecodeHeader(row); err != nil {
+		return t, false, fmt.Errorf("task %s: %w", id, err)
+	}
+	if row, ok, err = r.Row(format.TableBody, id[:]); err != nil || !ok {
+		return t, false, err
+	}
+	if t.New, err = format.DecodeBody(row); err != nil {
+		return t, false, fmt.Errorf("task %s: %w", id, err)
+	}
+	t.Size = len(row)
+	return t, true, nil
 }
 
 // Body returns a task as it was submitted, or the zero value if the task has no such row.

@@ -49,3 +49,19 @@ func TestMerge(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+// TestCountersAreBounded follows more lists than may have a counter. The long list keeps its
+// counter, which includes the changes since its snapshot.
+func TestCountersAreBounded(t *testing.T) {
+	var c Counts
+	list := func(i int) List { return List{Status: vectord.TaskFailed, Term: Term{1, byte(i), byte(i >> 8)}} }
+	learn := c.Follow(list(0))
+	c.Add(1, vectord.TaskFailed, "", []Term{list(0).Term})
+	learn(sumWorthKeeping)
+	for i := range 2 * sumsMax {
+		c.Follow(list(i + 1))(1)
+	}
+	if n, known := c.Ended(list(0)); n != sumWorthKeeping+1 || !known || len(c.ended) > sumsMax {
+		t.Errorf("%d tasks (known: %t), %d counters", n, known, len(c.ended))
+	}
+}

@@ -59,7 +59,10 @@ func FieldTerms(fields []string, n *vectord.NewTask) (terms []Term) {
 		return nil // such a task passes no filter either
 	}
 	defer d.Close()
-	for _, field := range fields {
+	for i, field := range fields {
+		if slices.Contains(fields[:i], field) {
+			continue // Counts would count the task twice
+		}
 		path, _ := payload.ParsePath(field) // CheckFields has accepted it
 		var own []Term
 		path.Each(d.Root, func(v payload.Value, _ bool) {
