@@ -247,10 +247,12 @@ func TestTasks(t *testing.T) {
 	f("scroll", tasks, err, []vectord.Task{want}, scroll)
 	f("next", next, nil, &id)
 	m.n = 5
-	n, err := c.ChangeTasks(ctx, vectord.TaskChange{AllQueues: true, Select: vectord.TaskScroll{Type: "t"}, Action: vectord.UpdateTasks, Priority: new(3), RunAt: 5})
+	n, err := c.ChangeTasks(ctx, vectord.TaskChange{AllQueues: true, Select: vectord.TaskScroll{Type: "t"}, Action: vectord.UpdateTasks, Priority: new(3), RunAt: 5,
+		Deadline: 6, TimeoutSeconds: 7, MaxAttempts: 8, Payload: []byte(`{}`), Metadata: []byte(`{}`)})
 	f("change", n, err, 6, vectord.TaskChange{Select: vectord.TaskScroll{Type: "t", After: vectord.TaskID{7},
 		Status: []vectord.TaskStatus{vectord.TaskScheduled, vectord.TaskBlocked, vectord.TaskQueued}},
-		Action: vectord.UpdateTasks, Priority: new(3), RunAt: 5})
+		Action: vectord.UpdateTasks, Priority: new(3), RunAt: 5,
+		Deadline: 6, TimeoutSeconds: 7, MaxAttempts: 8, Payload: []byte(`{}`), Metadata: []byte(`{}`)})
 	n, err = c.CountTasks(ctx, scroll)
 	f("count", n, err, 5, scroll)
 	ofNone := vectord.TaskScroll{Status: []vectord.TaskStatus{}, Limit: 1}

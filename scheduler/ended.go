@@ -115,7 +115,7 @@ func (x *tx) reindex(q *queue) error {
 }
 
 // indexSome continues to index a queue, and returns whether there is more to do. Replicas may
-// differ in their stale tasks. They write the same rows nevertheless, because list renews the terms.
+// differ in their stale tasks. They still write the same rows, because list renews the terms.
 func (x *tx) indexSome(c format.Index) (value any, refusal, err error) {
 	q := x.s.queues[c.Queue]
 	if q == nil || !q.indexing() {
