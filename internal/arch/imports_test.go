@@ -141,7 +141,7 @@ var rules = []rule{
 	{pkg: "internal/eventually"},
 	{pkg: "internal/floats", imports: []string{"."}},
 	{pkg: "internal/escapes"},
-	{pkg: "internal/fsync"},
+	{pkg: "internal/fsync", imports: []string{"internal/yield"}},
 	{pkg: "internal/model", imports: []string{".", "internal/settings", "internal/slow", "internal/text"}},
 	{pkg: "internal/node", imports: []string{".", "engine", "flags", "index", "internal/access", "internal/admission", "internal/embed",
 		"internal/history", "internal/overview", "internal/replica", "internal/shards", "replication/gossip", "replication/group", "replication/logstore",

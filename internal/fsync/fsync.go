@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // dirMode is the mode of the directories that MakeDir creates.
@@ -100,8 +102,10 @@ func (f *watchedFile) check(err error) error {
 
 func (f *watchedFile) Sync() error { return f.check(f.File.Sync()) }
 
+// SyncData gives up its processor only if searches wait for one. Otherwise work in the background
+// would take it, and the writers would wait for that work after each sync.
 func (f *watchedFile) SyncData() error {
-	if f.direct {
+	if f.direct && yield.InHurry() {
 		return f.check(syncData(f.File))
 	}
 	return f.check(f.File.SyncData())

@@ -15,6 +15,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // TestMarkersSettle checks that a marker file is only moved after all earlier changes in its
@@ -117,6 +119,7 @@ func TestSyncData(t *testing.T) {
 				return
 			}
 			for range 5 {
+				yield.Hurry()
 				_, written := f.Write([]byte("entry"))
 				err = errors.Join(err, written, f.SyncData())
 				runtime.GC()
@@ -135,6 +138,7 @@ func TestSyncData(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer null.Close()
+	yield.Hurry()
 	if err := null.SyncData(); !errors.Is(err, syscall.EINVAL) || reported.Load() != 1 {
 		t.Errorf("got %v and %d reports, want EINVAL and one", err, reported.Load())
 	}
