@@ -2,6 +2,7 @@ package format
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"math"
 	"strconv"
@@ -72,7 +73,7 @@ func hashOfValue(text []byte) uint64 {
 	defer h.text.Reset(nil)
 	h.decoder.Reset(&h.text)
 	if hash, err := h.next(); err == nil {
-		if _, err := h.decoder.ReadToken(); err == io.EOF {
+		if _, err := h.decoder.ReadToken(); errors.Is(err, io.EOF) {
 			return hash
 		}
 	}
