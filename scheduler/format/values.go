@@ -18,7 +18,7 @@ import (
 
 // Fingerprint returns a hash that tells a repeated submission of a task from another task. Its
 // upper half is the same for all ways to write the JSON of the payload and the metadata. Its lower
-// half is that of FingerprintOfBytes, so that a task from before rules 4 is still recognized.
+// half comes from FingerprintOfBytes, so that a task from before rules 4 is still recognized.
 // Compare fingerprints with SameTask.
 func Fingerprint(n vectord.NewTask) uint64 {
 	ofBytes := FingerprintOfBytes(n)
@@ -61,8 +61,8 @@ type valueHasher struct {
 var valueHashers = sync.Pool{New: func() any { return new(valueHasher) }}
 
 // hashOfValue returns the same hash for all JSON texts with the same value, and 0 for null. A text
-// without a clear value is hashed as it is: one that is not JSON, or has a name twice in an object,
-// or has half of a surrogate pair. Fingerprints are stored, so the hash must never change.
+// without a clear value is hashed as it is. Examples are invalid JSON, an object with a name twice,
+// and half of a surrogate pair. Fingerprints are stored, so the hash must never change.
 func hashOfValue(text []byte) uint64 {
 	if len(text) == 0 {
 		return 0
