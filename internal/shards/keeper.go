@@ -64,10 +64,13 @@ func Groups(dir string) ([]uint32, error) {
 // those for which this node has a log.
 func Missing(dir string, groups []uint32) (folders []string) {
 	for _, group := range groups {
+		if group <= groupOf(0) {
+			continue // the cluster's own group
+		}
 		replica := filepath.Join(dir, strconv.FormatUint(uint64(group-groupOf(0)), 10))
 		_, missing := os.Stat(filepath.Join(replica, dataDir))
 		_, removed := os.Stat(replica + removedSuffix)
-		if group > groupOf(0) && errors.Is(missing, os.ErrNotExist) && removed != nil {
+		if errors.Is(missing, os.ErrNotExist) && removed != nil {
 			folders = append(folders, filepath.Join(replica, dataDir))
 		}
 	}
