@@ -281,6 +281,14 @@ func Settle(ctx context.Context, c *client.Client, collection string) error {
 	return await(ctx, c, collection, indexed)
 }
 
+// AwaitRecall is like Settle, but also waits until the server has measured the recall of the graph,
+// if there is one. Before that, each search of a small graph compares all of its codes.
+func AwaitRecall(ctx context.Context, c *client.Client, collection string) error {
+	return await(ctx, c, collection, func(info *vectord.CollectionInfo) bool {
+		return indexed(info) && (info.IndexedVectors == 0 || info.Recall[""].Ratio != nil)
+	})
+}
+
 func indexed(info *vectord.CollectionInfo) bool { return info.Status != vectord.StatusYellow }
 
 // await waits until the collection is ready, for at most indexWithin.

@@ -255,9 +255,7 @@ func (o *Overload) fill(ctx context.Context, progress func(step string)) error {
 		}
 	}
 	progress("waiting for the index")
-	return await(ctx, o.Client, o.Collection, func(info *vectord.CollectionInfo) bool {
-		return indexed(info) && (info.IndexedVectors == 0 || info.Recall[""].Ratio != nil)
-	})
+	return AwaitRecall(ctx, o.Client, o.Collection)
 }
 
 // overloadRun sends requests that were encoded in advance. So it takes little processor time from a

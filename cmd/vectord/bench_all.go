@@ -387,7 +387,7 @@ func (r *allRun) search(ctx context.Context, show shower) (result suite.Result, 
 		if wrote, err = g.Run(ctx); err != nil {
 			return err
 		}
-		if err := bench.Settle(ctx, server, name); err != nil {
+		if err := bench.AwaitRecall(ctx, server, name); err != nil {
 			return err
 		}
 		b := bench.Serve{URL: url, Collection: name, Queries: queries, K: 10, Concurrency: []int{1, 8}, Duration: r.Duration}
