@@ -94,7 +94,7 @@ func TestSearchesOfClientsThatLeft(t *testing.T) {
 	if want := []int{1, 3, 4}; !slices.Equal(ran, want) {
 		t.Errorf("searches %v ran, want %v", ran, want)
 	}
-	eventually.True(t, "all to be over", func() bool { return h.srv.calls.Load() == 0 && h.srv.memory.Used() == 0 })
+	eventually.True(t, "all to be over", func() bool { return h.srv.calls.Load() == 0 && h.srv.options.Memory.Used() == 0 })
 	if h.srv.writes.Load() != 0 {
 		t.Errorf("%d writes are counted", h.srv.writes.Load())
 	}
@@ -241,5 +241,5 @@ func TestLargeAnswersInPieces(t *testing.T) {
 			t.Errorf("%s: in pieces: %v", request, pieces)
 		}
 	}
-	eventually.True(t, "the memory to be given back", func() bool { return split.srv.memory.Used() == 0 })
+	eventually.True(t, "the memory to be given back", func() bool { return split.srv.options.Memory.Used() == 0 })
 }

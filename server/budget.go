@@ -16,9 +16,9 @@ const keptBufferBytes = 1 << 20
 
 // reserve takes n bytes from the server's budget for bodies until the request is answered.
 func (r *request) reserve(n int) error {
-	take := r.server.memory.Take
+	take := r.server.options.Memory.Take
 	if r.route.alwaysServed() {
-		take = r.server.memory.TakeFromShare
+		take = r.server.options.Memory.TakeFromShare
 	}
 	if err := take(r.caller.Holder(), n); err != nil {
 		return err
@@ -39,7 +39,7 @@ func (r *request) reserveWrite(n int) error {
 		return err
 	}
 	r.writeShare += own
-	if most := shareOfWrites(r.server.memory.Bytes()); r.server.written.Add(int64(n)) > int64(most) {
+	if most := shareOfWrites(r.server.options.Memory.Bytes()); r.server.written.Add(int64(n)) > int64(most) {
 		r.server.written.Add(int64(-n))
 		return vectord.Errorf(vectord.KindOverloaded, "the bodies of writes in memory exceed %d bytes", most)
 	}
@@ -54,7 +54,7 @@ const answerFactor = 5
 
 // takeAnswerMemory takes bytes for an answer from the server's budget. The caller returns them.
 func (r *request) takeAnswerMemory(bytes int) error {
-	if err := r.server.memory.Take(r.caller.Holder(), bytes); err != nil {
+	if err := r.server.options.Memory.Take(r.caller.Holder(), bytes); err != nil {
 		return fmt.Errorf("%w: try again, or request less, such as no vectors and payloads", err)
 	}
 	return nil
@@ -102,7 +102,7 @@ func (r *request) reserveForwarded(bytes int) error {
 	if r.route.refusable() {
 		return r.takeForAnswer(bytes)
 	}
-	r.server.memory.Overdraw(r.caller.Holder(), bytes)
+	r.server.options.Memory.Overdraw(r.caller.Holder(), bytes)
 	r.answer.Add(int64(bytes))
 	return nil
 }
@@ -114,7 +114,7 @@ func (r *request) hold(bytes int) {
 		return
 	}
 	if c, ok := conns.Find[*connection.Conn](r.http.Conn()); ok {
-		c.Hold(r.server.memory, r.caller.Holder(), bytes)
+		c.Hold(r.server.options.Memory, r.caller.Holder(), bytes)
 	}
 }
 
@@ -129,7 +129,7 @@ func (r *request) newBuffer(size int) []byte {
 
 // release returns the memory reserved for the body and for encoding the answer.
 func (r *request) release() {
-	r.server.memory.Return(r.caller.Holder(), r.reserved+int(r.answer.Swap(0)))
+	r.server.options.Memory.Return(r.caller.Holder(), r.reserved+int(r.answer.Swap(0)))
 	r.server.written.Add(int64(-r.writing))
 	r.server.shares.written.Return(r.caller.Holder(), r.writeShare)
 	r.reserved, r.writing, r.writeShare = 0, 0, 0

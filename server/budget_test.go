@@ -23,13 +23,13 @@ func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
 	}
 	check := func(free int, method, path, body string, want int, part string) {
 		t.Helper()
-		h.srv.memory.Overdraw(share.Owner, budget-free)
+		h.srv.options.Memory.Overdraw(share.Owner, budget-free)
 		status, answer, _ := h.send(method, path, strings.NewReader(body))
 		if status != want || !strings.Contains(answer, part) {
 			t.Errorf("%s with %d bytes free: %d %.200s", path, free, status, answer)
 		}
-		h.srv.memory.Return(share.Owner, budget-free)
-		eventually.True(t, "the memory to be given back", func() bool { return h.srv.memory.Used() == 0 })
+		h.srv.options.Memory.Return(share.Owner, budget-free)
+		eventually.True(t, "the memory to be given back", func() bool { return h.srv.options.Memory.Used() == 0 })
 	}
 	check(budget, "POST", "/states/read", `{"keys":["a","none","b"]}`, 200, `"next_after":"none"`)
 	check(size, "POST", "/states/read", `{"keys":["a"]}`, 429, "")

@@ -122,13 +122,13 @@ func TestEvaluationsHaveNoLimits(t *testing.T) {
 	h := startWithFlags(t, Options{MaxConcurrentCalls: 1})
 	h.ok("PUT", "/flags/f", onOff, "")
 	h.srv.calls.Add(5)
-	h.srv.memory.Overdraw(share.Owner, 1<<40)
+	h.srv.options.Memory.Overdraw(share.Owner, 1<<40)
 	h.evaluate("/ofrep/v1/evaluate/flags/f", `{}`, 200, `{"key":"f","reason":"STATIC","variant":"off","value":null}`)
 	if status, answer, header := h.send("GET", "/flags", nil); status != 429 || header.Get("Retry-After") != "1" ||
 		!strings.HasPrefix(answer, "{") {
 		t.Errorf("other requests have limits: %d %s, Retry-After %q", status, answer, header.Get("Retry-After"))
 	}
-	h.srv.memory.Return(share.Owner, 1<<40)
+	h.srv.options.Memory.Return(share.Owner, 1<<40)
 	h.srv.calls.Add(-5)
 }
 

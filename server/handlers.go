@@ -313,7 +313,7 @@ func (r *request) perhapsSplit(selected *vectord.Selection, find func() error) (
 	if !errors.Is(err, errSplit) {
 		return false, err
 	}
-	r.server.memory.Return(r.caller.Holder(), int(r.answer.Swap(0)))
+	r.server.options.Memory.Return(r.caller.Holder(), int(r.answer.Swap(0)))
 	*selected = vectord.Selection{}
 	return true, find()
 }

@@ -264,7 +264,7 @@ func TestBodies(t *testing.T) {
 	f(strings.NewReader("{}{}{}{}{}{}"), "deflate", 400, "the body is not valid deflate")
 	f(strings.NewReader("{}{}{}{}{}{}"), "gzip", 400, "the body is not valid gzip")
 	f(strings.NewReader("{}"), "br", 400, "Bad request: Content-Encoding br is not offered by this server, only gzip, zstd and deflate")
-	if n := h.srv.memory.Used(); n != 0 {
+	if n := h.srv.options.Memory.Used(); n != 0 {
 		t.Errorf("%d bytes stay reserved", n)
 	}
 	h.ok("POST", countPath, "{}", `{"count":3}`)
@@ -274,10 +274,10 @@ func TestBodiesInMemoryAreBounded(t *testing.T) {
 	h := withPoints(t, Options{Memory: share.NewMemory(100_000)})
 	body := append([]byte("{}"), bytes.Repeat([]byte(" "), 99_000)...)
 	h.ok("POST", countPath, string(body), `{"count":3}`)
-	h.srv.memory.Overdraw(share.Owner, 50_000) // used by another request
+	h.srv.options.Memory.Overdraw(share.Owner, 50_000) // used by another request
 	h.refused(429, "POST", countPath, string(body),
 		"Too many requests: requests and answers in memory would exceed 100000 bytes")
-	h.srv.memory.Return(share.Owner, 50_000)
+	h.srv.options.Memory.Return(share.Owner, 50_000)
 	h.ok("POST", countPath, string(body), `{"count":3}`)
 }
 

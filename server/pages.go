@@ -148,7 +148,7 @@ func (p *page) Close() error {
 	if p.buffer != nil {
 		p.buffer = nil
 		p.cancel()
-		p.server.memory.Return(p.holder, pageReserve)
+		p.server.options.Memory.Return(p.holder, pageReserve)
 	}
 	return nil
 }

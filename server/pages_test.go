@@ -102,7 +102,7 @@ func TestPagesInPieces(t *testing.T) {
 			}
 		}
 	}
-	eventually.True(t, "the memory to be given back", func() bool { return h.srv.memory.Used() == 0 })
+	eventually.True(t, "the memory to be given back", func() bool { return h.srv.options.Memory.Used() == 0 })
 }
 
 // TestAnswersTakeFromTheBudget checks that large answers are refused while other answers use the
@@ -127,7 +127,7 @@ func TestAnswersTakeFromTheBudget(t *testing.T) {
 	h.ok("POST", "/collections/c/points/scroll", `{"limit":1,"with_payload":false}`,
 		`{"points":[{"id":0}],"next_page_offset":1}`)
 	slow.Close()
-	eventually.True(t, "the memory to be given back", func() bool { return h.srv.memory.Used() == 0 })
+	eventually.True(t, "the memory to be given back", func() bool { return h.srv.options.Memory.Used() == 0 })
 }
 
 // TestPageThatBreaksOff: if an error occurs in the middle of a page, the client must be able to see

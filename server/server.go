@@ -173,7 +173,6 @@ type Server struct {
 
 	calls     atomic.Int64 // requests being served, except those of open routes
 	writes    atomic.Int64 // the write requests among those in calls
-	memory    *share.Memory
 	written   atomic.Int64 // the part of bodies that belongs to write requests
 	waiting   atomic.Int64 // requests that wait, including those that other nodes forwarded
 	waiters   *share.Waiters
@@ -213,7 +212,7 @@ func newShares(o *Options) shares {
 // is set without o.APIKey.
 func New(e Engine, o Options) *Server {
 	o.setDefaults()
-	s := &Server{engine: e, options: o, memory: o.Memory, authorizer: access.New(o.keys(), e), log: o.Logger,
+	s := &Server{engine: e, options: o, authorizer: access.New(o.keys(), e), log: o.Logger,
 		dashboard:   dashboard.New(o.Dashboard),
 		description: sync.OnceValue(func() *coding.Constant { return coding.NewConstant(describeAPI()) }),
 		shares:      newShares(&o), id: rand.Text(), started: time.Now()}

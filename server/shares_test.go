@@ -66,7 +66,7 @@ func TestSharesOfRequests(t *testing.T) {
 		for range requests {
 			clients = append(clients, h.beginBody(path, key, size))
 		}
-		eventually.True(t, "the bodies to be awaited", func() bool { return h.srv.memory.Used() == requests*(size+1) })
+		eventually.True(t, "the bodies to be awaited", func() bool { return h.srv.options.Memory.Used() == requests*(size+1) })
 		h.key = key
 		h.refused(429, "POST", path, `{"filter":{}}`, "Too many requests: more than "+want+" with this key")
 		h.key = "secret"
@@ -82,7 +82,7 @@ func TestSharesOfRequests(t *testing.T) {
 				}
 				l.Return(holder, l.Each())
 			}
-			return h.srv.memory.Used() == 0
+			return h.srv.options.Memory.Used() == 0
 		})
 	}
 	const deletePath = "/collections/c/points/delete"
@@ -102,7 +102,7 @@ func TestEvaluationsTakeNoPlaces(t *testing.T) {
 		h.beginBody(evaluationPath, "look", 10_000)
 	}
 	h.beginBody(evaluationPath, "look", 20_000)
-	eventually.True(t, "only the large body to be counted", func() bool { return h.srv.memory.Used() == 20_001 })
+	eventually.True(t, "only the large body to be counted", func() bool { return h.srv.options.Memory.Used() == 20_001 })
 	h.refused(404, "POST", countPath, "{}", "Not found: Collection `c` doesn't exist!")
 }
 
@@ -225,7 +225,7 @@ func TestUnreadAnswersOfStrangers(t *testing.T) {
 	overPipes(t, func() Options { return Options{APIKey: "secret", MaxConnections: 8} },
 		func(t *testing.T, s *Server, get func(string) net.Conn) {
 			first := get("/openapi.json")
-			if n := s.memory.Used(); n != 0 {
+			if n := s.options.Memory.Used(); n != 0 {
 				t.Errorf("%d bytes are reserved", n)
 			}
 			get("/openapi.json")
@@ -264,6 +264,6 @@ func TestSlowReadersFillOnlyTheirShare(t *testing.T) {
 		c.Close()
 	}
 	eventually.True(t, "the share to be returned", func() bool {
-		return h.srv.memory.Take(h.holder("look"), h.srv.memory.Bytes()/4*3) == nil
+		return h.srv.options.Memory.Take(h.holder("look"), h.srv.options.Memory.Bytes()/4*3) == nil
 	})
 }
