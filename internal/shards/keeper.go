@@ -67,7 +67,7 @@ func Missing(dir string, groups []uint32) (folders []string) {
 		if group <= groupOf(0) {
 			continue // the cluster's own group
 		}
-		replica := filepath.Join(dir, strconv.FormatUint(uint64(group-groupOf(0)), 10))
+		replica := folderOf(dir, group-groupOf(0))
 		_, missing := os.Stat(filepath.Join(replica, dataDir))
 		_, removed := os.Stat(replica + removedSuffix)
 		if errors.Is(missing, os.ErrNotExist) && removed != nil {
@@ -146,8 +146,11 @@ func (k *keeper) wake() {
 func (k *keeper) dir() string { return k.set.dir(k.shard) }
 
 // dir returns the folder of a shard's replica.
-func (s *Set) dir(shard uint32) string {
-	return filepath.Join(s.o.Dir, strconv.FormatUint(uint64(shard), 10))
+func (s *Set) dir(shard uint32) string { return folderOf(s.o.Dir, shard) }
+
+// folderOf returns the folder of a shard's replica within the folder of all shards.
+func folderOf(dir string, shard uint32) string {
+	return filepath.Join(dir, strconv.FormatUint(uint64(shard), 10))
 }
 
 // errGone means that this node must not keep the shard any more.
