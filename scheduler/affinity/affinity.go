@@ -2,15 +2,12 @@
 package affinity
 
 import (
-	"cmp"
 	"math"
 	"math/bits"
 	"slices"
-	"sync"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/index"
-	"github.com/vectord/vectord/index/quant"
 )
 
 const (
@@ -73,8 +70,8 @@ func (c *Comparison[A]) Incomparable() bool {
 // near to each of many waiting tasks.
 type Around[A Agent] struct {
 	agents []A
-	bits   []uint64 // by index in agents
-	From   float64  // least similarity for which the set is complete
+	bits   index.Bitset // by index in agents
+	From   float64      // least similarity for which the set is complete
 }
 
 // All yields the agents of the set.
@@ -114,87 +111,74 @@ func Similarity(vector []float32, vectors [][]float32) float64 {
 // contains every agent whose similarity is lower than that of the nearest active agent by at most
 // the parameter margin. These agents are either in c.Similars or in c.Around.
 func (of *Agents[A]) Nearest(vector []float32, tags []string, pin string, margin float64, now int64) (c Comparison[A]) {
-	keep := SimilarsKept
-	// This list stays on the stack. The result gets a copy, which has the right size.
-	similars := make([]Similar[A], 0, SimilarsKept)
+	nearest := ranking{keep: SimilarsKept}
 	consider := func(i int) {
 		suits, active := of.List[i].Suits(tags, pin, now)
 		if !suits {
 			return
 		}
-		s := Similar[A]{of.List[i], Similarity(vector, of.vectors[i].exact)}
+		similarity := Similarity(vector, of.vectors[i].exact)
 		if active {
-			c.Best = max(c.Best, s.Similarity)
+			c.Best = max(c.Best, similarity)
 		}
-		c.More = c.More || len(similars) == keep
-		similars = keepFirst(similars, keep, s, func(a, b Similar[A]) int { return cmp.Compare(b.Similarity, a.Similarity) })
+		c.More = c.More || nearest.full()
+		nearest.add(i, similarity)
 	}
 	if of.codes == nil || of.codes.codec.Dim() != len(vector) {
 		for i := range of.List {
 			consider(i)
 		}
-		c.Similars = append(c.Similars, similars...)
-		return c
-	}
-	keep, c.More = similarsOfMany, true
-	buffer := bounds.Get().(*[]float32)
-	defer bounds.Put(buffer)
-	// The lower bounds show a cosine that enough agents reach: at least one active agent, and as many
-	// agents as the variable keep says. An agent whose upper bound is below this cosine cannot be
-	// among the nearest, so its vectors need not be compared.
-	near := make([]float32, 0, similarsOfMany)
-	nearActive, enough := float32(-1), float32(-1)
-	*buffer = of.codes.estimate((*buffer)[:0], vector, func(i int, atLeast float32) float32 {
-		suits, active := of.List[i].Suits(tags, pin, now)
-		if suits {
-			near = keepFirst(near, keep, atLeast, func(a, b float32) int { return cmp.Compare(b, a) })
-		}
-		if active {
-			nearActive = max(nearActive, atLeast)
-		}
-		if len(near) == keep {
-			enough = min(nearActive, near[keep-1])
-		}
-		return enough
-	})
-	for i, atMost := range *buffer {
-		if atMost < enough {
-			continue
-		}
-		consider(i)
-		if len(similars) == keep { // exact similarities exclude more agents than bounds do
-			enough = max(enough, float32(2*min(c.Best, similars[keep-1].Similarity)-1))
-		}
-	}
-	if from := c.Best - margin; len(similars) == keep && similars[keep-1].Similarity >= from {
-		c.Around = &Around[A]{agents: of.List, bits: make([]uint64, (len(of.List)+63)/64), From: from}
-		for i, atMost := range *buffer {
-			if (1+float64(atMost))/2 >= from {
-				c.Around.bits[i/64] |= 1 << (i % 64)
+	} else {
+		nearest.keep, c.More = similarsOfMany, true
+		b := of.codes.bounds(vector)
+		defer b.release()
+		// An agent only matters if it may become one of the nearest, or the nearest active one.
+		b.visit(func(i int) (enough float32) {
+			if consider(i); !nearest.full() {
+				return -1
 			}
+			return cosineOf(min(c.Best, nearest.least()))
+		})
+		if from := c.Best - margin; nearest.full() && nearest.least() >= from {
+			c.Around = &Around[A]{agents: of.List, bits: b.reaching(cosineOf(from)), From: from}
 		}
 	}
-	c.Similars = append(c.Similars, similars...)
+	c.Similars = slices.Grow(c.Similars, nearest.count)
+	for _, r := range nearest.all() {
+		c.Similars = append(c.Similars, Similar[A]{of.List[r.index], r.value})
+	}
 	return c
 }
 
-// keepFirst inserts x into a sorted list, behind equal elements, and then cuts the list to the
-// length keep if it is longer.
-func keepFirst[T any](list []T, keep int, x T, compare func(a, b T) int) []T {
-	if len(list) == keep {
-		if compare(x, list[keep-1]) >= 0 {
-			return list
-		}
-		list = list[:keep-1]
-	}
-	at, _ := slices.BinarySearchFunc(list, x, func(y, x T) int {
-		if compare(x, y) < 0 {
-			return 1
-		}
-		return -1 // also if they are equal
-	})
-	return slices.Insert(list, at, x)
+func cosineOf(similarity float64) float32 { return float32(2*similarity - 1) }
+
+// ranking keeps the indexes with the highest values, the highest first. Of equal values, the lower
+// index comes first.
+type ranking struct {
+	keep, count int
+	list        [SimilarsKept + 1]ranked
 }
+
+type ranked struct {
+	index int
+	value float64
+}
+
+func (r *ranking) add(index int, value float64) {
+	at := r.count
+	for ; at > 0; at-- {
+		before := r.list[at-1]
+		if before.value > value || before.value == value && before.index < index {
+			break
+		}
+		r.list[at] = before
+	}
+	r.list[at], r.count = ranked{index, value}, min(r.count+1, r.keep)
+}
+
+func (r *ranking) all() []ranked  { return r.list[:r.count] }
+func (r *ranking) full() bool     { return r.count == r.keep }
+func (r *ranking) least() float64 { return r.list[r.count-1].value }
 
 // SizeOf returns the number of components of an agent's vectors, or 0 if the agent has no vectors.
 // All vectors of an agent have the same size.
@@ -220,146 +204,4 @@ func Normalize(v []float32) ([]float32, bool) {
 		out[i] = float32(float64(x) * scale)
 	}
 	return out, true
-}
-
-// code is a vector of length 1, quantized to one byte a component.
-type code struct {
-	row   []byte
-	reach float32 // the largest absolute component; the code represents it as codeLimit
-	off   float32 // distance between the vector and the vector that the code represents
-}
-
-const codeLimit = 127
-
-// codecOf returns the codec for vectors of the given size. Their largest absolute component must be
-// 1.
-func codecOf(size int) *quant.Scalar {
-	codec, err := quant.ScalarWithin(vectord.Dot, size, 1)
-	if err != nil {
-		panic(err) // cannot happen: vectors of this size were accepted
-	}
-	return codec
-}
-
-// Vectors are the vectors of an agent, scaled to length 1, with their codes.
-type Vectors struct {
-	exact [][]float32
-	codes []code
-}
-
-// Encode returns the vectors with their codes.
-func Encode(vectors [][]float32) Vectors {
-	codes := make([]code, len(vectors))
-	for i, v := range vectors {
-		c := &codes[i]
-		c.reach, c.off = measure(v)
-		scaled := make([]float32, len(v))
-		for j, x := range v {
-			scaled[j] = x / c.reach
-		}
-		codec := codecOf(len(v))
-		c.row = make([]byte, codec.RowSize())
-		codec.EncodeRow(c.row, scaled)
-	}
-	return Vectors{vectors, codes}
-}
-
-// measure returns the largest absolute component of a vector, and the distance between the vector
-// and the vector that its code represents.
-func measure(v []float32) (reach, off float32) {
-	for _, x := range v {
-		reach = max(reach, x, -x)
-	}
-	squares, steps := 0.0, codeLimit/float64(reach)
-	for _, x := range v {
-		rest := float64(x)*steps - math.Round(float64(x)*steps)
-		squares += rest * rest
-	}
-	return reach, float32(math.Sqrt(squares) / steps)
-}
-
-// codes are the quantized vectors of a queue's agents. They give bounds for the similarity of each
-// agent to a task in a tenth of the time that comparing the vectors takes. Only the few agents that
-// may be among the nearest are then compared by their vectors.
-type codes struct {
-	codec *quant.Scalar
-	rows  []byte // one row for each vector; a row of zeros for an agent without vectors of this size
-	of    []codeOf
-}
-
-// codeOf describes the row in codes.rows with the same index.
-type codeOf struct {
-	agent      int32   // index in Agents.List, ascending
-	reach, off float32 // 0 for an agent without vectors
-}
-
-// newCodes returns the codes of agents for a queue whose vectors have the given size.
-func newCodes(agents []Vectors, size int) *codes {
-	c := &codes{codec: codecOf(size)}
-	none := make([]byte, c.codec.RowSize())
-	rows := 0
-	for i := range agents {
-		rows += max(len(agents[i].exact), 1)
-	}
-	c.rows, c.of = make([]byte, 0, rows*c.codec.RowSize()), make([]codeOf, 0, rows)
-	add := func(agent int, row code) {
-		c.rows, c.of = append(c.rows, row.row...), append(c.of, codeOf{int32(agent), row.reach, row.off})
-	}
-	for i := range agents {
-		if SizeOf(agents[i].exact) != size {
-			add(i, code{row: none})
-			continue
-		}
-		for _, code := range agents[i].codes {
-			add(i, code)
-		}
-	}
-	return c
-}
-
-// bounds holds buffers for the results of codes.estimate.
-var bounds = sync.Pool{New: func() any { return new([]float32) }}
-
-// codesAtATime is how many rows one scan compares.
-const codesAtATime = 256
-
-// estimate appends an upper bound for each agent's cosine with a vector of length 1. On the way, it
-// calls the function higher with each agent whose lower bound is above a certain level. The level
-// is -1 at first, and then what higher has returned last.
-//
-// Let a be the task's vector and b the agent's. Let a' and b' be the vectors that their codes
-// represent. Then |a.b - a'.b'| = |(a-a').b + a'.(b-b')|, which is at most |a-a'| +
-// (1+|a-a'|)*|b-b'|.
-func (c *codes) estimate(dst, vector []float32, higher func(agent int, atLeast float32) (level float32)) []float32 {
-	const rounding = 1e-4 // covers the rounding of float32 sums and of the codes' distances
-	var q quant.Query
-	c.codec.EncodeQuery(&q, vector)
-	_, off := measure(vector)
-	unit := -c.codec.Float(&q, 1)
-	var distances [codesAtATime]int32
-	size := c.codec.RowSize()
-	agent, atLeast, level := int32(-1), float32(-1), float32(-1)
-	for from := 0; from < len(c.of); from += codesAtATime {
-		part := c.of[from:min(from+codesAtATime, len(c.of))]
-		c.codec.Scan(distances[:len(part)], &q, c.rows[from*size:][:len(part)*size])
-		for i, row := range part {
-			cosine, most := row.reach*unit*float32(distances[i]), off+(1+off)*row.off+rounding
-			if row.reach == 0 { // an agent without vectors is not near to any task
-				cosine, most = -1, 0
-			}
-			if row.agent == agent { // another vector of the same agent
-				dst[agent], atLeast = max(dst[agent], cosine+most), max(atLeast, cosine-most)
-				continue
-			}
-			if atLeast > level {
-				level = higher(int(agent), atLeast)
-			}
-			agent, atLeast = row.agent, cosine-most
-			dst = append(dst, cosine+most)
-		}
-	}
-	if atLeast > level {
-		higher(int(agent), atLeast)
-	}
-	return dst
 }
