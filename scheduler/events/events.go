@@ -3,6 +3,7 @@ package events
 
 import (
 	"context"
+	"sort"
 	"sync"
 
 	"github.com/vectord/vectord"
@@ -14,14 +15,18 @@ const (
 	kept = 65_536
 	// atOnce is how many events are copied before the lock is released.
 	atOnce = 256
+	// The ring grows by pages of pageSize events. Copying one growing slice would make a task wait for
+	// milliseconds.
+	pageSize = 64
 )
 
 // Log is a ring of the latest events. Its methods may be called concurrently. The zero value is
 // empty.
 type Log struct {
 	mu      sync.Mutex // guards the fields below
-	ring    []vectord.TaskEvent
-	at      int           // index of the oldest event, once the ring is full
+	ring    [kept / pageSize]*[pageSize]vectord.TaskEvent
+	count   int           // events in the ring
+	at      int           // place of the oldest event
 	last    uint64        // id of the latest event
 	dropped uint64        // id of the latest event that is not in the ring
 	more    chan struct{} // closed by Announce; nil: nobody waits
@@ -36,13 +41,19 @@ func (l *Log) Add(e vectord.TaskEvent) {
 		l.dropped = e.ID - 1
 	}
 	l.last = e.ID
-	if len(l.ring) < kept {
-		l.ring = append(l.ring, e)
-	} else {
-		l.dropped = l.ring[l.at].ID
-		l.ring[l.at] = e
-		l.at = (l.at + 1) % kept
+	if l.count == kept {
+		l.dropped, l.at, l.count = l.event(0).ID, (l.at+1)%kept, kept-1
+	} else if l.count%pageSize == 0 {
+		l.ring[l.count/pageSize] = new([pageSize]vectord.TaskEvent)
 	}
+	*l.event(l.count) = e
+	l.count++
+}
+
+// event returns the event at an index that counts from the oldest one.
+func (l *Log) event(i int) *vectord.TaskEvent {
+	place := (l.at + i) % kept
+	return &l.ring[place/pageSize][place%pageSize]
 }
 
 // Announce wakes the callers of Follow that wait for new events.
@@ -59,13 +70,10 @@ func (l *Log) Announce() {
 // returns at most limit events. An empty queue stands for all queues, and a zero task for all
 // tasks. The result through is the id of the last event that was examined.
 func (l *Log) since(after uint64, queue string, task vectord.TaskID, limit int) (found []vectord.TaskEvent, through uint64) {
-	i := len(l.ring) // counted from the oldest event
-	for i > 0 && l.ring[(l.at+i-1)%len(l.ring)].ID > after {
-		i--
-	}
+	i := sort.Search(l.count, func(i int) bool { return l.event(i).ID > after })
 	through = after
-	for ; i < len(l.ring) && len(found) < limit; i++ {
-		event := &l.ring[(l.at+i)%len(l.ring)]
+	for ; i < l.count && len(found) < limit; i++ {
+		event := l.event(i)
 		through = event.ID
 		if (queue == "" || event.Queue == queue) && (task == vectord.TaskID{} || event.TaskID == task) {
 			found = append(found, *event)
