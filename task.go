@@ -550,7 +550,9 @@ func (c *TaskCall) Check() error {
 		if len(c.Result) > MaxTaskBytes {
 			return Errorf(KindTooLarge, "result: %d bytes, at most %d are accepted", len(c.Result), MaxTaskBytes)
 		}
-		return c.Effects.Check()
+		if !c.Effects.Empty() {
+			return c.Effects.Check()
+		}
 	case CallFail:
 		if err := CheckLabel("error.code", c.Error.Code); err != nil {
 			return err

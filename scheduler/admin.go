@@ -146,7 +146,7 @@ func (x *tx) redriveOne(t *task) {
 		x.batch.PutRow(format.TableBody, t.id[:], format.AppendBody(nil, &t.new))
 		x.unlist(t.queue, t.id, vectord.TaskFailed, &t.new)
 	} else {
-		x.s.volatile.forget(t.id)
+		x.s.volatile.forget(t)
 	}
 	x.s.tasks[t.id] = t
 	x.s.refer(t)

@@ -76,14 +76,12 @@ func (s *Scheduler) configure(a *agent, c vectord.AgentConfig) {
 func (s *Scheduler) rethink(q *queue) {
 	now := s.now()
 	for p := range q.queued {
-		q.queued[p].Scan(func(_ uint64, t *task) bool {
-			if !t.routed && !t.prefers() {
-				return true
+		for t := range q.queued[p].Values() {
+			if t.routed || t.prefers() {
+				t.routed = false // even if it is reserved: it may become ready again
+				t.settle(now)
 			}
-			t.routed = false // even if it is reserved: it may become ready again
-			t.settle(now)
-			return true
-		})
+		}
 	}
 	s.offerAll(q)
 }
@@ -128,7 +126,7 @@ func (a *agent) at(q *queue) ready.Agent {
 func (a *agent) seen(now int64) { a.lastSeen.Store(now) }
 
 func (a *agent) hold(t *task) {
-	if a.held[t.id] == nil && t.queue.durable() {
+	if t.queue.durable() && a.held[t.id] == nil {
 		a.heldDurable++
 	}
 	a.held[t.id] = t
@@ -136,7 +134,7 @@ func (a *agent) hold(t *task) {
 }
 
 func (a *agent) letGo(t *task) {
-	if a.held[t.id] != nil && t.queue.durable() {
+	if t.queue.durable() && a.held[t.id] != nil {
 		a.heldDurable--
 	}
 	delete(a.held, t.id)

@@ -347,7 +347,7 @@ func (s *Scheduler) Call(ctx context.Context, calls []vectord.TaskCall) ([]vecto
 		// Apply the call right away: preparing the next call may wait for the scopes that this call
 		// has locked.
 		if c.Writes.Release != nil {
-			if out[i], err = s.callAlone(ctx, &c); err != nil {
+			if out[i], err = s.callAlone(ctx, c); err != nil {
 				return nil, err
 			}
 			continue
@@ -392,7 +392,7 @@ func (s *Scheduler) Call(ctx context.Context, calls []vectord.TaskCall) ([]vecto
 
 // callAlone applies a call with memories. Their scopes stay locked until the outcome is known, even
 // if the client stops waiting.
-func (s *Scheduler) callAlone(ctx context.Context, c *format.Call) (vectord.CallOutcome, error) {
+func (s *Scheduler) callAlone(ctx context.Context, c format.Call) (vectord.CallOutcome, error) {
 	type outcome struct {
 		value any
 		err   error
@@ -400,7 +400,7 @@ func (s *Scheduler) callAlone(ctx context.Context, c *format.Call) (vectord.Call
 	known := make(chan outcome, 1)
 	s.calls.Go(func() {
 		defer c.Writes.Release()
-		value, err := s.propose(context.WithoutCancel(ctx), format.AppendCalls(nil, []format.Call{*c}))
+		value, err := s.propose(context.WithoutCancel(ctx), format.AppendCalls(nil, []format.Call{c}))
 		known <- outcome{value, err}
 	})
 	select {

@@ -9,7 +9,6 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/scheduler/format"
-	"github.com/vectord/vectord/scheduler/ready"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -83,7 +82,7 @@ func (x *tx) apply(kind format.Kind, body []byte) (value any, refusal, err error
 	case format.CommandGrant:
 		g := format.ReadGrant(r)
 		if err = r.End(); err == nil {
-			value = x.grant(&g)
+			value = x.grant(make([]vectord.Task, 0, len(g.Leases)), &g)
 		}
 	case format.CommandCalls:
 		calls := format.ReadCalls(r)
@@ -237,7 +236,7 @@ func (x *tx) set(t *task, status vectord.TaskStatus) {
 		t.LeaseExpires, t.CancelBy, t.RunAt = 0, 0, 0
 	}
 	if before == vectord.TaskQueued {
-		q.queued[t.priority()].Delete(t.Seq)
+		q.queued[t.priority()].Delete(t.Key())
 		x.s.dequeue(t)
 	}
 	if before != 0 {
@@ -254,7 +253,7 @@ func (x *tx) set(t *task, status vectord.TaskStatus) {
 		q.waiting++
 	}
 	if status == vectord.TaskQueued {
-		q.queued[t.priority()].Set(t.Seq, t)
+		q.queued[t.priority()].Set(t.Key(), t)
 		x.s.enqueue(t, x.now)
 	}
 }
@@ -547,8 +546,9 @@ func (x *tx) submitOne(q *queue, c *format.Submission, followUp bool) (vectord.S
 	if err := x.sizeQueue(q, len(c.New.Vector)); err != nil {
 		return vectord.Submitted{}, err
 	}
-	t := &task{id: c.ID, queue: q, Item: ready.Item[*task]{Seq: x.number()}, new: c.New, size: len(c.Body)}
-	t.Created = x.now
+	t := &task{id: c.ID, queue: q, size: len(c.Body)}
+	t.Seq, t.Created = x.number(), x.now
+	t.new = c.New
 	x.s.tasks[t.id] = t
 	x.s.refer(t)
 	x.remember(q, c)
@@ -639,7 +639,7 @@ func (x *tx) admit(q *queue, c *format.Submission, pending int, followUp bool) (
 	if q.config.DropPolicy == vectord.EvictLowest && pending == 0 && (!delayed || x.s.rules == 0) {
 		newcomer := task{new: c.New}
 		for p := range newcomer.priority() {
-			if _, youngest, ok := q.queued[p].Max(); ok {
+			if youngest := q.queued[p].Last(); youngest != nil {
 				return youngest, nil
 			}
 		}
@@ -693,19 +693,20 @@ func (s *Scheduler) storedHeader(r storage.Reader, id vectord.TaskID) (*format.H
 	return &h, err
 }
 
-// grant leases tasks to an agent and returns them. It leaves out tasks that have changed since they
-// were chosen, and tasks for which the agent has no room any more.
-func (x *tx) grant(g *format.Grant) []vectord.Task {
+// grant leases tasks to an agent and appends them to leased, which must have room for them. It
+// leaves out tasks that have changed since they were chosen, and tasks for which the agent has no
+// room any more.
+func (x *tx) grant(leased []vectord.Task, g *format.Grant) []vectord.Task {
 	a := x.s.agents[g.Agent]
 	if a == nil {
 		return nil
 	}
-	leased := make([]vectord.Task, 0, len(g.Leases))
 	for _, l := range g.Leases {
 		t := x.s.tasks[l.ID]
 		if t != nil && t.Status == vectord.TaskQueued && x.heldBy(a) < a.config.Capacity {
 			x.lease(t, a, l)
-			leased = append(leased, t.public())
+			leased = leased[:len(leased)+1]
+			t.public(&leased[len(leased)-1])
 		}
 	}
 	return leased
@@ -734,7 +735,7 @@ func (x *tx) lease(t *task, a *agent, l format.Granted) {
 	x.save(t)
 	switch {
 	case !t.queue.durable():
-		x.s.volatile.decide(t, l.Decision)
+		x.s.volatile.decide(t, l.Explained)
 	case len(l.Decision) > 0:
 		x.batch.PutRow(format.TableDecision, format.DecisionKey(t.id, t.Attempt), l.Decision)
 	}

@@ -123,7 +123,7 @@ func (x *tx) deleteEnded(id vectord.TaskID, statuses []vectord.TaskStatus) (dele
 		if t == nil || !slices.Contains(statuses, t.Status) {
 			return false, nil
 		}
-		x.s.volatile.forget(id)
+		x.s.volatile.forget(t)
 		return true, nil
 	}
 	row, ok, err := x.batch.Row(format.TableHeader, id[:])

@@ -149,6 +149,9 @@ func (s *Scheduler) reserve(p *poll, t *task, d *vectord.Decision, now int64) {
 	p.agent.reserved++
 	s.turns++
 	p.agent.turn, p.agent.idleAt = s.turns, now
+	if p.chosen == nil {
+		p.chosen = make([]choice, 0, min(p.want, q.ready.Len()+1))
+	}
 	p.chosen, t.chosenBy = append(p.chosen, choice{t, d, q.durable(), q.config.LeaseSeconds, t.size, t.new.DependsOn}), p
 	p.bytes += t.size
 	s.metrics.Assigned(now - t.Since)
@@ -468,7 +471,7 @@ func (q *queue) toRoute(limit int) (tasks []*task) {
 		return tasks
 	}
 	for p := len(q.queued) - 1; p >= 0 && len(tasks) < limit; p-- {
-		q.queued[p].Scan(func(_ uint64, t *task) bool { return add(t) })
+		q.queued[p].Values()(add)
 	}
 	return tasks
 }
@@ -746,19 +749,18 @@ func (s *Scheduler) poll(ctx context.Context, r *vectord.LeaseRequest) (*poll, e
 func (s *Scheduler) grantAll(ctx context.Context, p *poll, leaseSeconds int) (out []vectord.Task, err error) {
 	durable, volatile := format.Grant{Agent: p.agent.id}, format.Grant{Agent: p.agent.id}
 	for _, c := range p.chosen {
-		l := format.Granted{ID: c.task.id, LeaseSeconds: cmp.Or(leaseSeconds, c.leaseSeconds)}
-		if c.decision != nil {
+		l, g := format.Granted{ID: c.task.id, LeaseSeconds: cmp.Or(leaseSeconds, c.leaseSeconds)}, &durable
+		if !c.durable {
+			l.Explained, g = c.decision, &volatile
+		} else if c.decision != nil {
 			l.Decision, _ = json.Marshal(c.decision) // cannot fail: it is our own type
 		}
-		if c.durable {
-			durable.Leases = append(durable.Leases, l)
-		} else {
-			volatile.Leases = append(volatile.Leases, l)
-		}
+		g.Leases = append(slices.Grow(g.Leases, len(p.chosen)-len(g.Leases)), l)
 	}
 	if len(volatile.Leases) > 0 {
+		out = make([]vectord.Task, 0, len(volatile.Leases)) // before the lock is taken
 		s.inMemory(func(x *tx) {
-			out = x.grant(&volatile)
+			out = x.grant(out, &volatile)
 			s.granted(p, false)
 		})
 	}

@@ -30,7 +30,7 @@ type dispatchModel struct {
 // tasksOf returns the ready tasks of a queue.
 func tasksOf(q *queue) (tasks []*task) {
 	for p := range q.queued {
-		for _, t := range q.queued[p].Values() {
+		for t := range q.queued[p].Values() {
 			if t.Queued() {
 				tasks = append(tasks, t)
 			}

@@ -132,9 +132,9 @@ func (s *Scheduler) sweepTasks(ctx context.Context) error {
 	s.mu.Lock()
 	f, _ := s.search(&vectord.TaskScroll{}) // cannot fail without a queue
 	lists := f.lists()
-	for id, t := range s.volatile.done {
+	for _, t := range s.volatile.done {
 		if s.expired(t, f.now) {
-			s.volatile.forget(id)
+			s.volatile.forget(t)
 		}
 	}
 	s.mu.Unlock()

@@ -122,13 +122,12 @@ func (s *Scheduler) offered(q *queue, flag TagFlag, now int64) (tags []string) {
 // retag uses the flag of a queue to choose the tags of all ready tasks again.
 func (s *Scheduler) retag(q *queue, now int64) {
 	for p := range q.queued {
-		q.queued[p].Scan(func(_ uint64, t *task) bool {
+		for t := range q.queued[p].Values() {
 			if t.Queued() && q.flagged.set(t, q.flagged.choose(t)) {
 				t.routed = false
 				t.settle(now)
 			}
-			return true
-		})
+		}
 	}
 	s.offerAll(q)
 }

@@ -517,8 +517,8 @@ func (h *harness) state() string {
 		q := s.queues[name]
 		fmt.Fprintf(&b, "queue %s %d %+v size %d waiting %d counts %v\n", name, q.id, q.config, q.size, q.waiting, q.counts)
 		for p := range q.queued {
-			fmt.Fprintln(&b, "  queued", p, names(q.queued[p].Values()))
-			for _, t := range q.queued[p].Values() {
+			fmt.Fprintln(&b, "  queued", p, names(slices.Collect(q.queued[p].Values())))
+			for t := range q.queued[p].Values() {
 				if t.Queued() {
 					fmt.Fprintln(&b, "  ready", p, t.new.FairnessKey, t.id, t.Since)
 				}

@@ -87,8 +87,7 @@ func (s *Scheduler) task(id vectord.TaskID) (vectord.Task, error) {
 	if t == nil {
 		return vectord.Task{}, noTask(id)
 	}
-	p := t.public()
-	p.Attempts = t.Attempts()
+	p := t.withAttempts()
 	if t.spilled {
 		if err := s.loadPayload(&p); err != nil {
 			return vectord.Task{}, err
@@ -229,8 +228,8 @@ func (s *Scheduler) objectOf(t *task) ([]byte, error) {
 	object := struct {
 		vectord.Task
 		AgentID string `json:"agent_id,omitempty"`
-	}{Task: t.public()}
-	object.AgentID, object.Vector, object.Attempts = object.Agent, nil, t.Attempts()
+	}{Task: t.withAttempts()}
+	object.AgentID, object.Vector = object.Agent, nil
 	if t.spilled {
 		if err := s.loadPayload(&object.Task); err != nil {
 			return nil, err
@@ -251,9 +250,7 @@ func (s *Scheduler) ScrollTasks(ctx context.Context, c vectord.TaskScroll) (task
 		if t.spilled {
 			spilled, unloaded = append(spilled, len(page.Tasks)), t.size
 		}
-		p := t.public()
-		p.Attempts = t.Attempts()
-		return page.Add(ctx, &c, p, unloaded)
+		return page.Add(ctx, &c, t.withAttempts(), unloaded)
 	})
 	tasks, err = page.Tasks, cmp.Or(err, page.Err)
 	for _, i := range spilled {
@@ -298,24 +295,17 @@ func (s *Scheduler) Decisions(id vectord.TaskID) ([]vectord.Decision, error) {
 		return nil, err
 	}
 	decisions := []vectord.Decision{}
-	add := func(b []byte) error {
-		var d vectord.Decision
-		err := json.Unmarshal(b, &d)
-		decisions = append(decisions, d)
-		return err
-	}
 	s.mu.Lock()
-	inMemory := slices.Clone(s.volatile.decisions[id])
-	s.mu.Unlock()
-	for _, b := range inMemory {
-		if err := add(b); err != nil {
-			return nil, err
-		}
+	for _, d := range s.volatile.decisions[id] {
+		decisions = append(decisions, *d)
 	}
+	s.mu.Unlock()
 	for attempt := 1; attempt <= t.Attempt; attempt++ {
 		row, ok, err := s.store.Row(format.TableDecision, format.DecisionKey(id, attempt))
 		if err == nil && ok {
-			err = add(row)
+			var d vectord.Decision
+			err = json.Unmarshal(row, &d)
+			decisions = append(decisions, d)
 		}
 		if err != nil {
 			return nil, err

@@ -273,10 +273,14 @@ func (s *Scheduler) explain(t *task, chosen *agent, began time.Time, limit int) 
 	}
 	reference := q.reference()
 	d.Candidates = make([]vectord.Candidate, 0, min(len(considered), limit))
-	for _, c := range considered {
+	for i, c := range considered {
+		tooFar := len(t.new.Vector) > 0 && t.new.AgentID == "" && c.Similarity < threshold && d.Fallback == ""
+		if tooFar && c.Agent != chosen && i >= limit && c.Similarity < considered[limit-1].Similarity {
+			continue // the limit would cut it off
+		}
 		candidate := vectord.Candidate{AgentID: c.Agent.id, Similarity: c.Similarity, Load: c.Agent.load(reference)}
 		candidate.Reason = c.Agent.unsuited(t.tags(), t.new.AgentID, now)
-		if candidate.Reason == "" && len(t.new.Vector) > 0 && t.new.AgentID == "" && c.Similarity < threshold && d.Fallback == "" {
+		if candidate.Reason == "" && tooFar {
 			candidate.Reason = "similarity " + formatSimilarity(c.Similarity) + " < " + formatSimilarity(threshold)
 		}
 		if candidate.Reason == "" && s.prefersOther(t, c.Agent, now) {
@@ -306,7 +310,9 @@ func (s *Scheduler) explain(t *task, chosen *agent, began time.Time, limit int) 
 		return cmp.Or(cmp.Compare(first(a), first(b)), cmp.Compare(b.Similarity, a.Similarity),
 			cmp.Compare(a.Load.Score, b.Load.Score))
 	})
-	d.Candidates = d.Candidates[:min(len(d.Candidates), limit)]
+	if len(d.Candidates) > limit {
+		d.Candidates = slices.Clone(d.Candidates[:limit]) // a task may keep the decision for long
+	}
 	d.TookUS = time.Since(began).Microseconds()
 	return d
 }

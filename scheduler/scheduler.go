@@ -29,7 +29,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/tidwall/btree"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/binary"
@@ -42,6 +41,7 @@ import (
 	"github.com/vectord/vectord/scheduler/metrics"
 	"github.com/vectord/vectord/scheduler/outbox"
 	"github.com/vectord/vectord/scheduler/ready"
+	"github.com/vectord/vectord/scheduler/sorted"
 	"github.com/vectord/vectord/scheduler/states"
 	"github.com/vectord/vectord/storage"
 )
@@ -169,7 +169,7 @@ type queue struct {
 	waiting int    // tasks that are neither running nor terminal
 	counts  counts // includes expired tasks until they are purged
 	byTerm  listing.Counts
-	queued  [vectord.MaxPriority + 1]btree.Map[uint64, *task] // queued tasks by priority and seq
+	queued  [vectord.MaxPriority + 1]sorted.List[*task] // queued tasks by priority and seq
 
 	// The dispatcher's fields.
 	ready   *ready.Queue[*task]
@@ -245,7 +245,6 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		waiters:      map[vectord.TaskID][]*waiter{},
 		ending:       map[vectord.TaskID]*task{},
 		fresh:        map[*queue]struct{}{},
-		timers:       newTimers(),
 		wake:         make(chan struct{}, 1),
 		freedAgents:  map[*agent]struct{}{},
 		dispatchWake: make(chan struct{}, 1)}
@@ -411,7 +410,7 @@ func (s *Scheduler) adopt(t *task) {
 	}
 	switch t.Status {
 	case vectord.TaskQueued:
-		q.queued[t.priority()].Set(t.Seq, t)
+		q.queued[t.priority()].Set(t.Key(), t)
 		s.enqueue(t, t.Updated)
 	case vectord.TaskBlocked:
 		for _, parent := range t.new.DependsOn {

@@ -94,18 +94,24 @@ func (t *task) due() int64 {
 	return due
 }
 
-// public returns the task as clients see it. It shares memory with t, but no later change of t
-// affects it.
-func (t *task) public() vectord.Task {
-	p := t.Public(t.id, t.queue.name, t.new)
-	p.Durable = t.queue.durable()
-	p.WaitingReason = t.waiting
+// public fills the empty p with the task as clients see it. p shares memory with t, but no later
+// change of t affects it.
+func (t *task) public(p *vectord.Task) {
+	p.ID, p.Queue, p.Durable, p.WaitingReason = t.id, t.queue.name, t.queue.durable(), t.waiting
+	p.NewTask = t.new
+	t.Public(p)
 	if t.Queued() && t.queue.ready.Held(&t.Item) {
 		p.WaitingReason = "limit of the fairness key"
 	}
 	if t.Status != vectord.TaskQueued {
 		p.WaitingReason = ""
 	}
+}
+
+// withAttempts returns the task as clients that read it see it.
+func (t *task) withAttempts() (p vectord.Task) {
+	t.public(&p)
+	p.Attempts = t.Attempts()
 	return p
 }
 

@@ -23,7 +23,7 @@ type volatile struct {
 	done      map[vectord.TaskID]*task // terminal tasks
 	order     []endedTask              // when the tasks in done ended, as a ring buffer
 	at        int
-	decisions map[vectord.TaskID][][]byte
+	decisions map[vectord.TaskID][]*vectord.Decision
 	keys      map[volatileKey]format.SubmittedEarlier
 	last      uint64  // last number given out
 	time      int64   // time of the last change
@@ -44,8 +44,7 @@ type volatileKey struct {
 
 // init makes sure that new numbers are greater than those that earlier processes have given.
 func (v *volatile) init(now int64) {
-	v.done, v.decisions, v.keys = map[vectord.TaskID]*task{}, map[vectord.TaskID][][]byte{}, map[volatileKey]format.SubmittedEarlier{}
-	v.timers = newTimers()
+	v.done, v.decisions, v.keys = map[vectord.TaskID]*task{}, map[vectord.TaskID][]*vectord.Decision{}, map[volatileKey]format.SubmittedEarlier{}
 	v.order = make([]endedTask, 0, 64)
 	v.last = volatileNumbers | uint64(now)<<20
 }
@@ -61,8 +60,8 @@ func (v *volatile) keep(s *Scheduler, t *task) {
 	if len(v.order) < volatileDoneMax {
 		v.order = append(v.order, endedTask{t.id, t.Updated})
 	} else {
-		if oldest := v.order[v.at]; v.done[oldest.id] != nil && v.done[oldest.id].Updated == oldest.at {
-			v.forget(oldest.id)
+		if oldest := v.done[v.order[v.at].id]; oldest != nil && oldest.Updated == v.order[v.at].at {
+			v.forget(oldest)
 		}
 		v.order[v.at] = endedTask{t.id, t.Updated}
 		v.at = (v.at + 1) % volatileDoneMax
@@ -76,15 +75,14 @@ func (v *volatile) keep(s *Scheduler, t *task) {
 	}
 }
 
-func (v *volatile) forget(id vectord.TaskID) {
-	t := v.done[id]
+func (v *volatile) forget(t *task) {
 	t.queue.counts[t.Status]--
-	delete(v.done, id)
-	delete(v.decisions, id)
+	delete(v.done, t.id)
+	delete(v.decisions, t.id)
 }
 
-func (v *volatile) decide(t *task, decision []byte) {
-	if len(decision) > 0 {
+func (v *volatile) decide(t *task, decision *vectord.Decision) {
+	if decision != nil {
 		v.decisions[t.id] = append(v.decisions[t.id], decision)
 	}
 }

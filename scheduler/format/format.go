@@ -135,6 +135,8 @@ type Granted struct {
 	ID           vectord.TaskID
 	LeaseSeconds int
 	Decision     []byte // JSON; empty if every agent of the queue could get the task
+	// Explained replaces Decision for a task that is only in memory. It is not part of a command.
+	Explained *vectord.Decision
 }
 
 // Append appends the command.
@@ -154,7 +156,7 @@ func ReadGrant(r *binary.Reader) (g Grant) {
 	g.Agent = r.String()
 	g.Leases = make([]Granted, r.Count(18))
 	for i := range g.Leases {
-		g.Leases[i] = Granted{r.Bytes16(), r.Int(), r.Bytes()}
+		g.Leases[i] = Granted{ID: r.Bytes16(), LeaseSeconds: r.Int(), Decision: r.Bytes()}
 	}
 	return g
 }

@@ -13,31 +13,17 @@ import (
 
 // This file computes values that are stored in the rows of a task, or that follow from these rows.
 
-// Public returns the durable task with this header and the body n, as clients see it.
-func (h *Header) Public(id vectord.TaskID, queue string, n vectord.NewTask) vectord.Task {
-	p := vectord.Task{
-		ID:              id,
-		Queue:           queue,
-		Status:          h.Status,
-		NewTask:         n,
-		CreatedAt:       vectord.Timestamp(h.Created),
-		UpdatedAt:       vectord.Timestamp(h.Updated),
-		Attempt:         h.Attempt,
-		Agent:           h.Agent,
-		Progress:        h.Progress,
-		CancelRequested: h.CancelBy != 0,
-		InputRequest:    h.InputRequest,
-		InputResponse:   h.InputAnswer,
-		Result:          h.Result,
-		Error:           h.Failure,
-		Durable:         true}
+// Public sets the fields of p that come from the header. p must have its body already.
+func (h *Header) Public(p *vectord.Task) {
+	p.Status, p.CreatedAt, p.UpdatedAt = h.Status, vectord.Timestamp(h.Created), vectord.Timestamp(h.Updated)
+	p.Attempt, p.Agent, p.Progress, p.CancelRequested = h.Attempt, h.Agent, h.Progress, h.CancelBy != 0
+	p.InputRequest, p.InputResponse, p.Result, p.Error = h.InputRequest, h.InputAnswer, h.Result, h.Failure
 	if h.Status == vectord.TaskRunning {
 		p.LeaseID, p.LeaseExpiresAt = h.Lease, vectord.Timestamp(h.LeaseExpires)
 	}
 	if h.Status == vectord.TaskScheduled {
 		p.RunAt = vectord.Timestamp(h.RunAt)
 	}
-	return p
 }
 
 // Attempts returns the attempts at the task, the oldest first.

@@ -25,7 +25,8 @@ func (l *Latest) Add(x int64) {
 	}
 	if l.since++; l.since >= len(l.last)/8+1 {
 		l.since = 0
-		sorted := slices.Sorted(slices.Values(l.last))
+		sorted := append(make([]int64, 0, kept), l.last...) // stays on the stack
+		slices.Sort(sorted)
 		l.Value = float64(sorted[len(sorted)/2])
 	}
 }

@@ -11,6 +11,7 @@ import (
 type Metrics struct {
 	submitted  prometheus.Counter
 	terminal   *prometheus.CounterVec
+	completed  prometheus.Counter // of terminal; finding it by its labels takes longer than counting
 	assignment prometheus.Histogram
 	intents    *prometheus.CounterVec
 	// leasesExpired counts attempts whose agent did not extend its lease.
@@ -64,6 +65,7 @@ func New(r prometheus.Registerer, read func() Gauges) *Metrics {
 		leasesExpired: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_leases_expired_total",
 			Help: "Leases that ended because the agent did not extend them."}),
 	}
+	m.completed = m.terminal.WithLabelValues(vectord.TaskCompleted.String(), "")
 	if r != nil {
 		r.MustRegister(m.submitted, m.terminal, m.assignment, m.intents, m.leasesExpired, collector(read))
 	}
@@ -98,6 +100,8 @@ func (m *Metrics) Ended(status vectord.TaskStatus, failure *vectord.TaskError) {
 	switch status {
 	case vectord.TaskCompleted:
 		m.activity.Completed++
+		m.completed.Inc()
+		return
 	case vectord.TaskFailed:
 		m.activity.Failed++
 	}

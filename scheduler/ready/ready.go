@@ -4,9 +4,8 @@ package ready
 import (
 	"iter"
 
-	"github.com/tidwall/btree"
-
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/scheduler/sorted"
 )
 
 // Queue holds the queued tasks of a queue that are not reserved for an agent yet. An open task may
@@ -32,8 +31,8 @@ type Queue[T any] struct {
 	levels  [vectord.MaxPriority + 1]level[T]
 	count   int
 	shelves shelves[T]
-	looks   *btree.BTreeG[*Item[T]] // tasks that more agents may get as time passes, by lookAt
-	held    map[*lane[T]]struct{}   // see Hold
+	looks   sorted.List[*Item[T]] // tasks that more agents may get as time passes, by lookAt
+	held    map[*lane[T]]struct{} // see Hold
 }
 
 // Item is the place of a task in a Queue. A task embeds it.
@@ -82,7 +81,7 @@ type lane[T any] struct {
 }
 
 // row holds tasks by Seq.
-type row[T any] = btree.Map[uint64, *Item[T]]
+type row[T any] = sorted.List[*Item[T]]
 
 // idleLanesMax is how many lanes a level has before it forgets empty ones. Until then a key keeps
 // its pass, so that a pause does not give it an advantage.
@@ -99,9 +98,6 @@ func New[T any]() *Queue[T] {
 		l.ages.before = func(a, b *lane[T]) bool { return a.front.Since < b.front.Since }
 		l.ages.which = 1
 	}
-	q.looks = btree.NewBTreeGOptions(func(a, b *Item[T]) bool {
-		return a.lookAt < b.lookAt || a.lookAt == b.lookAt && a.Seq < b.Seq
-	}, btree.Options{NoLocks: true})
 	return q
 }
 
@@ -110,6 +106,9 @@ func (q *Queue[T]) Len() int { return q.count }
 
 // Queued reports whether the task is in a Queue.
 func (it *Item[T]) Queued() bool { return it.lane != nil }
+
+// Key sorts tasks in the order of submission.
+func (it *Item[T]) Key() sorted.Key { return sorted.Key{Seq: it.Seq} }
 
 // Push adds a task. The parameter it is the Item that the task embeds. A task that was removed
 // earlier gets its old position again. Agents are offered a constrained task only after a call of
@@ -132,7 +131,7 @@ func (q *Queue[T]) Push(task T, it *Item[T], c Class) {
 	}
 	it.task, it.lane, it.constrained, it.weight = task, ln, c.Constrained, c.Weight
 	q.count++
-	ln.rowOf(it).Load(it.Seq, it)
+	ln.rowOf(it).Set(it.Key(), it)
 	if !it.constrained && (ln.front == nil || it.Seq < ln.front.Seq) {
 		ln.front = it
 		ln.moved()
@@ -165,21 +164,14 @@ func (q *Queue[T]) Settle(it *Item[T], on []Shelf, tags []string, lookAt int64) 
 }
 
 func (q *Queue[T]) lookAt(it *Item[T], at int64) {
-	if it.lookAt == at {
-		return
-	}
-	if it.lookAt != 0 {
-		q.looks.Delete(it)
-	}
-	if it.lookAt = at; at != 0 {
-		q.looks.Set(it)
-	}
+	q.looks.Move(it, it.Seq, it.lookAt, at)
+	it.lookAt = at
 }
 
 // NextLook returns the task with the earliest lookAt of Settle, and that time. The time is 0 if
 // there is no such task.
 func (q *Queue[T]) NextLook() (task T, at int64) {
-	if it, ok := q.looks.Min(); ok {
+	if it, _ := q.looks.First(); it != nil {
 		return it.task, it.lookAt
 	}
 	return task, 0
@@ -218,11 +210,11 @@ func (q *Queue[T]) Remove(it *Item[T]) {
 	}
 	q.shelves.takeOff(it)
 	q.lookAt(it, 0)
-	ln.rowOf(it).Delete(it.Seq)
+	ln.rowOf(it).Delete(it.Key())
 	it.lane = nil
 	q.count--
 	if ln.front == it {
-		_, ln.front, _ = ln.open.Min()
+		ln.front, _ = ln.open.First()
 		ln.moved()
 	}
 	if !ln.empty() {
@@ -253,16 +245,7 @@ func (q *Queue[T]) Oldest() (since int64, ok bool) {
 
 // This function looks in a row for tasks with a Seq above the given one. It returns the first of
 // them, or nil if there is none.
-func after[T any](r *row[T], seq uint64) (it *Item[T]) {
-	if first, it, ok := r.Min(); !ok || first > seq {
-		return it
-	}
-	r.Ascend(seq+1, func(_ uint64, next *Item[T]) bool {
-		it = next
-		return false
-	})
-	return it
-}
+func after[T any](r *row[T], seq uint64) *Item[T] { return r.From(sorted.Key{Seq: seq + 1}) }
 
 // Rows are some of the tasks of a Queue, for Walk. They are valid until the Queue changes.
 type Rows[T any] iter.Seq2[*lane[T], *row[T]]

@@ -187,7 +187,7 @@ func (m *model) check(t *rapid.T) {
 		l := &q.levels[p]
 		n := 0
 		for key, ln := range l.lanes {
-			if _, first, _ := ln.open.Min(); ln.front != first || ln.opened {
+			if first, _ := ln.open.First(); ln.front != first || ln.opened {
 				t.Fatalf("lane %q of priority %d: the first open task is said to be %p, and is %p; opened: %t", key, p,
 					ln.front, first, ln.opened)
 			}

@@ -72,7 +72,7 @@ func (sh *shelf[T]) put(it *Item[T]) {
 		tasks = &row[T]{}
 		sh.rows[it.lane] = tasks
 	}
-	tasks.Load(it.Seq, it)
+	tasks.Set(it.Key(), it)
 }
 
 // place moves a task to the given shelves.
@@ -97,7 +97,7 @@ func (x *shelves[T]) takeOff(it *Item[T]) {
 	for _, k := range it.shelves {
 		sh := x[k.Audience][k.Name]
 		tasks := sh.rows[it.lane]
-		if tasks.Delete(it.Seq); tasks.Len() > 0 {
+		if tasks.Delete(it.Key()); tasks.Len() > 0 {
 			continue
 		}
 		if delete(sh.rows, it.lane); len(sh.rows) == 0 {
