@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/scheduler/affinity"
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/listing"
+	"github.com/vectord/vectord/scheduler/refuse"
 )
 
 // cancel cancels a waiting task. If the task is running, cancel asks its agent to stop.
@@ -20,7 +21,7 @@ func (x *tx) cancel(c format.TaskCommand) (value any, refusal, err error) {
 		case err != nil:
 			return nil, nil, err
 		case h == nil:
-			return nil, noTask(c.ID), nil
+			return nil, refuse.NoTask(c.ID), nil
 		case h.Status == vectord.TaskCancelled:
 			return nil, nil, nil
 		}
@@ -57,7 +58,7 @@ func (x *tx) absent(id vectord.TaskID) error {
 	if h, err := x.terminal(nil, id); err == nil && h != nil {
 		return vectord.Refuse(vectord.KindConflict, vectord.CodeTaskTerminal, "task %s is %s", id, h.Status)
 	}
-	return noTask(id)
+	return refuse.NoTask(id)
 }
 
 // redriven is the result of a redrive.
@@ -72,7 +73,7 @@ type redriven struct {
 func (x *tx) redrive(c format.Redrive) (value any, refusal, err error) {
 	q := x.s.queues[c.Queue]
 	if q == nil {
-		return nil, noQueue(c.Queue), nil
+		return nil, refuse.NoQueue(c.Queue), nil
 	}
 	var tasks []*task
 	for _, id := range c.IDs {
@@ -216,13 +217,13 @@ func (x *tx) putQueue(c format.PutQueue) (value any, refusal, err error) {
 func (x *tx) deleteQueue(c format.DeleteQueue) (value any, refusal, err error) {
 	q := x.s.queues[c.Name]
 	if q == nil {
-		return nil, noQueue(c.Name), nil
+		return nil, refuse.NoQueue(c.Name), nil
 	}
 	live := q.waiting + q.counts[vectord.TaskRunning]
 	// Check only durable tasks here, because other replicas do not have the tasks that are kept in
 	// memory alone. DeleteQueue has already checked those.
 	if live > 0 && !c.Force && q.durable() {
-		return nil, notEmpty(c.Name, live), nil
+		return nil, refuse.NotEmpty(c.Name, live), nil
 	}
 	ends := x
 	if !q.durable() { // its tasks have no rows, and use volatile.timers
@@ -252,11 +253,6 @@ func (x *tx) deleteQueue(c format.DeleteQueue) (value any, refusal, err error) {
 		x.batch.DeleteRow(format.TableQueue, format.QueueKey(q.id))
 	}
 	return nil, nil, nil
-}
-
-func notEmpty(queue string, live int) error {
-	return vectord.Refuse(vectord.KindConflict, vectord.CodeQueueNotEmpty,
-		"queue %q has %d tasks that are not terminal", queue, live)
 }
 
 func (x *tx) putAgent(c format.PutAgent) (value any, refusal, err error) {
@@ -353,7 +349,7 @@ func (s *Scheduler) loadAgent(key, row []byte) (bool, error) {
 func (x *tx) removeAgent(c format.AgentCommand) (value any, refusal, err error) {
 	a := x.s.agents[c.ID]
 	if a == nil {
-		return nil, noAgent(c.ID), nil
+		return nil, refuse.NoAgent(c.ID), nil
 	}
 	if err := x.endLeasesOf(a, "the agent was removed"); err != nil {
 		return nil, nil, err
@@ -366,7 +362,7 @@ func (x *tx) removeAgent(c format.AgentCommand) (value any, refusal, err error) 
 func (x *tx) drainAgent(c format.AgentCommand) (value any, refusal, err error) {
 	a := x.s.agents[c.ID]
 	if a == nil {
-		return nil, noAgent(c.ID), nil
+		return nil, refuse.NoAgent(c.ID), nil
 	}
 	a.draining.Store(c.Drain)
 	x.s.registry.Store(nil)
@@ -378,7 +374,7 @@ func (x *tx) drainAgent(c format.AgentCommand) (value any, refusal, err error) {
 func (x *tx) endLeases(c format.AgentCommand) (value any, refusal, err error) {
 	a := x.s.agents[c.ID]
 	if a == nil {
-		return nil, noAgent(c.ID), nil
+		return nil, refuse.NoAgent(c.ID), nil
 	}
 	return nil, nil, x.endLeasesOf(a, c.Reason)
 }

@@ -16,8 +16,8 @@ type agent struct {
 	id      string
 	number  uint64 // agents are sorted by it
 	config  vectord.AgentConfig
-	vectors affinity.Vectors         // of config
-	held    map[vectord.TaskID]*task // tasks that it has leased
+	vectors affinity.Vectors // of config
+	held    map[uint64]*task // tasks that it has leased, by Seq
 	// heldDurable is how many of the held tasks are durable. It is the same on every replica.
 	heldDurable int
 
@@ -53,7 +53,7 @@ const defaultLeaseTTL = 30 // seconds
 
 func (s *Scheduler) newAgent(id string) *agent {
 	s.nextAgent++
-	a := &agent{id: id, number: s.nextAgent, held: map[vectord.TaskID]*task{}}
+	a := &agent{id: id, number: s.nextAgent, held: map[uint64]*task{}}
 	s.agents[id] = a
 	return a
 }
@@ -126,18 +126,18 @@ func (a *agent) at(q *queue) ready.Agent {
 func (a *agent) seen(now int64) { a.lastSeen.Store(now) }
 
 func (a *agent) hold(t *task) {
-	if t.queue.durable() && a.held[t.id] == nil {
+	if t.queue.durable() && a.held[t.Seq] == nil {
 		a.heldDurable++
 	}
-	a.held[t.id] = t
+	a.held[t.Seq] = t
 	a.inFlight.Store(int64(len(a.held)))
 }
 
 func (a *agent) letGo(t *task) {
-	if t.queue.durable() && a.held[t.id] != nil {
+	if t.queue.durable() && a.held[t.Seq] != nil {
 		a.heldDurable--
 	}
-	delete(a.held, t.id)
+	delete(a.held, t.Seq)
 	a.inFlight.Store(int64(len(a.held)))
 }
 

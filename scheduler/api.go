@@ -14,6 +14,12 @@ import (
 	"github.com/vectord/vectord/scheduler/affinity"
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/listing"
+	"github.com/vectord/vectord/scheduler/refuse"
+)
+
+var (
+	submissions   format.Pool[format.Submission]
+	preparedCalls format.Pool[format.Call]
 )
 
 // PutQueue implements the server's Scheduler.
@@ -47,7 +53,7 @@ func (s *Scheduler) DeleteQueue(ctx context.Context, name string, force bool) er
 	}
 	s.mu.Unlock()
 	if live > 0 && !force {
-		return notEmpty(name, live)
+		return refuse.NotEmpty(name, live)
 	}
 	_, err := s.propose(ctx, format.EncodeJSON(format.CommandDeleteQueue, format.DeleteQueue{Name: name, Force: force}))
 	return err
@@ -75,21 +81,19 @@ func (s *Scheduler) Submit(ctx context.Context, queue string, tasks []vectord.Ne
 	if err != nil {
 		return nil, err
 	}
-	out := make([]vectord.Submitted, len(tasks))
+	defer submissions.Put(c.Tasks)
 	var taken []vectord.Submitted
 	if len(c.Tasks) > 0 {
 		if taken, err = s.submit(ctx, format.CommandSubmit, format.Graph{*c}); err != nil {
 			return nil, err
 		}
 	}
-	for i := range out {
-		if refused[i] != nil {
-			out[i].Err = refused[i]
-			continue
+	for i, err := range refused {
+		if err != nil {
+			taken = slices.Insert(taken, i, vectord.Submitted{Err: err})
 		}
-		out[i], taken = taken[0], taken[1:]
 	}
-	return s.noteTruncated(queue, tasks, out), nil
+	return s.noteTruncated(queue, tasks, taken), nil
 }
 
 // noteTruncated sets Truncated in the answers for accepted tasks, and returns the answers.
@@ -173,7 +177,7 @@ func (s *Scheduler) refuseAll(queue string, tasks []vectord.NewTask) []vectord.S
 	}) {
 		return nil
 	}
-	err := queueFull(queue, most)
+	err := refuse.QueueFull(queue, most)
 	out := make([]vectord.Submitted, len(tasks))
 	for i := range out {
 		out[i].Err = err
@@ -181,17 +185,14 @@ func (s *Scheduler) refuseAll(queue string, tasks []vectord.NewTask) []vectord.S
 	return out
 }
 
-func queueFull(queue string, waiting int) error {
-	return &vectord.Error{Kind: vectord.KindOverloaded, Code: vectord.CodeQueueFull, RetryAfter: millis(retryAfterMillis),
-		Text: fmt.Sprintf("queue %q is full: %d tasks wait in it", queue, waiting)}
-}
-
 // submit applies a command that submits tasks.
 func (s *Scheduler) submit(ctx context.Context, kind format.Kind, g format.Graph) (_ []vectord.Submitted, err error) {
 	var value any
 	switch {
 	case g[0].InMemory:
+		blank := blankTasks(len(g[0].Tasks))
 		s.inMemory(func(x *tx) {
+			x.blank = blank
 			var refusal error
 			if kind == format.CommandSubmit {
 				value, refusal, err = x.submit(&g[0])
@@ -214,7 +215,7 @@ func (s *Scheduler) submit(ctx context.Context, kind format.Kind, g format.Graph
 // prepare checks tasks, embeds their texts and gives them ids. The returned list has an error at
 // the index of each invalid task. The returned command leaves out these tasks.
 func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []vectord.NewTask) (*format.Submit, []error, error) {
-	c := &format.Submit{Queue: queue, Tasks: make([]format.Submission, 0, len(tasks))}
+	c := &format.Submit{Queue: queue, Tasks: submissions.Get(len(tasks))}
 	refused := make([]error, len(tasks))
 	now := s.now()
 	fingerprint := format.Fingerprint
@@ -306,6 +307,7 @@ func (s *Scheduler) prepareQueue(ctx context.Context, c *format.Submit, refused 
 		}
 		at++
 	}
+	clear(c.Tasks[len(kept):])
 	c.Tasks = kept
 	return nil
 }
@@ -354,12 +356,12 @@ func (s *Scheduler) Call(ctx context.Context, calls []vectord.TaskCall) ([]vecto
 		}
 		if calls[i].LeaseID >= volatileNumbers {
 			if volatile == nil {
-				volatile, volatilePlaces = make([]format.Call, 0, len(calls)-i), make([]int, 0, len(calls)-i)
+				volatile, volatilePlaces = preparedCalls.Get(len(calls)-i), make([]int, 0, len(calls)-i)
 			}
 			volatile, volatilePlaces = append(volatile, c), append(volatilePlaces, i)
 		} else {
 			if durable == nil {
-				durable, places = make([]format.Call, 0, len(calls)-i), make([]int, 0, len(calls)-i)
+				durable, places = preparedCalls.Get(len(calls)-i), make([]int, 0, len(calls)-i)
 			}
 			durable, places = append(durable, c), append(places, i)
 		}
@@ -386,6 +388,8 @@ func (s *Scheduler) Call(ctx context.Context, calls []vectord.TaskCall) ([]vecto
 			format.AsRequested(durable[i].Submits, out[at].Tasks)
 		}
 	}
+	preparedCalls.Put(volatile)
+	preparedCalls.Put(durable)
 	s.outbox.Await(ctx, calls, out)
 	return out, nil
 }
@@ -578,7 +582,7 @@ func (s *Scheduler) redrive(ctx context.Context, queue string, ids []vectord.Tas
 	durable := q != nil && q.durable()
 	s.mu.Unlock()
 	if q == nil {
-		return r, noQueue(queue)
+		return r, refuse.NoQueue(queue)
 	}
 	var value any
 	if durable {
@@ -661,7 +665,7 @@ func (s *Scheduler) HeartbeatAgent(id string, h vectord.AgentHeartbeat) (vectord
 	defer s.mu.Unlock()
 	a := s.agents[id]
 	if a == nil {
-		return vectord.AgentNews{}, noAgent(id)
+		return vectord.AgentNews{}, refuse.NoAgent(id)
 	}
 	now := s.now()
 	back := a.status(now) == vectord.AgentOffline
@@ -718,7 +722,7 @@ func (s *Scheduler) Route(ctx context.Context, r vectord.RouteRequest) (vectord.
 	defer s.mu.Unlock()
 	q := s.queues[r.Queue]
 	if q == nil {
-		return vectord.Decision{}, noQueue(r.Queue)
+		return vectord.Decision{}, refuse.NoQueue(r.Queue)
 	}
 	now := s.now()
 	t := &task{queue: q, new: n}

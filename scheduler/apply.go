@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/refuse"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -21,6 +22,7 @@ type tx struct {
 	terms   int            // of the tasks that the command has ended, see list
 	now     int64
 	write   WritePoints
+	blank   []*task // allocated before the lock was taken, see newTask
 	// ending is the task whose completion is being checked. Its idempotency key counts as if the task
 	// had ended already, because its follow-up tasks are submitted after its end.
 	ending vectord.TaskID
@@ -485,7 +487,7 @@ func (x *tx) configFor(c *format.Submit) (config vectord.QueueConfig, refusal, e
 	if q := x.s.queues[c.Queue]; q != nil {
 		config = q.config
 	} else if len(c.Config) == 0 {
-		return config, noQueue(c.Queue), nil
+		return config, refuse.NoQueue(c.Queue), nil
 	} else if err := json.Unmarshal(c.Config, &config); err != nil {
 		return config, nil, err
 	}
@@ -546,7 +548,8 @@ func (x *tx) submitOne(q *queue, c *format.Submission, followUp bool) (vectord.S
 	if err := x.sizeQueue(q, len(c.New.Vector)); err != nil {
 		return vectord.Submitted{}, err
 	}
-	t := &task{id: c.ID, queue: q, size: len(c.Body)}
+	t := x.newTask()
+	t.id, t.queue, t.size = c.ID, q, len(c.Body)
 	t.Seq, t.Created = x.number(), x.now
 	t.new = c.New
 	x.s.tasks[t.id] = t
@@ -569,13 +572,10 @@ func (x *tx) submitOne(q *queue, c *format.Submission, followUp bool) (vectord.S
 	out := vectord.Submitted{TaskID: t.id, Status: t.Status, Admission: vectord.AdmissionOK, Position: q.waiting,
 		Durable: q.durable()}
 	if x.s.depth(q, t.Status == vectord.TaskScheduled) > q.config.MaxDepth {
-		out.Admission, out.RetryAfterMS = vectord.AdmissionBackpressure, retryAfterMillis
+		out.Admission, out.RetryAfterMS = vectord.AdmissionBackpressure, refuse.RetryAfterMillis
 	}
 	return out, err
 }
-
-// retryAfterMillis is how long a client is told to wait when the queue is full.
-const retryAfterMillis = 250
 
 // submitted returns the answer for a task whose idempotency key was used before. It returns nil for
 // a new key.
@@ -644,7 +644,7 @@ func (x *tx) admit(q *queue, c *format.Submission, pending int, followUp bool) (
 			}
 		}
 	}
-	return nil, queueFull(q.name, waiting)
+	return nil, refuse.QueueFull(q.name, waiting)
 }
 
 // dependencies returns the tasks that a new task must wait for. If one of them has already failed
@@ -761,7 +761,7 @@ func (x *tx) call(c *format.Call) (vectord.CallOutcome, error) {
 		return x.lateCall(c)
 	}
 	if t.Status != vectord.TaskRunning || t.Lease != c.LeaseID {
-		return vectord.CallOutcome{Err: leaseLost(c.ID)}, nil
+		return vectord.CallOutcome{Err: refuse.LeaseLost(c.ID)}, nil
 	}
 	switch c.Kind {
 	case vectord.CallComplete:
@@ -963,7 +963,7 @@ func (x *tx) checkTasks(c *format.Submit, config vectord.QueueConfig, followUps 
 		}
 		victim, refusal := x.admit(q, t, pending, followUps)
 		if victim != nil && !followUps {
-			refusal = queueFull(q.name, q.waiting)
+			refusal = refuse.QueueFull(q.name, q.waiting)
 		}
 		if refusal != nil {
 			return at, refusal, nil
@@ -985,7 +985,7 @@ func (x *tx) lateCall(c *format.Call) (vectord.CallOutcome, error) {
 	case err != nil:
 		return vectord.CallOutcome{}, err
 	case h == nil:
-		return vectord.CallOutcome{Err: noTask(c.ID)}, nil
+		return vectord.CallOutcome{Err: refuse.NoTask(c.ID)}, nil
 	case c.Kind == vectord.CallComplete && h.Status == vectord.TaskCompleted && h.Lease == c.LeaseID:
 		if h.Fingerprint == format.FingerprintOfResult(c.Result) || format.SameValue(h.Result, c.Result) {
 			return vectord.CallOutcome{Status: h.Status, Repeated: true}, nil
@@ -993,27 +993,10 @@ func (x *tx) lateCall(c *format.Call) (vectord.CallOutcome, error) {
 		return vectord.CallOutcome{Err: vectord.Refuse(vectord.KindConflict, vectord.CodeTaskTerminal,
 			"task %s was completed under this lease with another result", c.ID)}, nil
 	case h.Lease != c.LeaseID:
-		return vectord.CallOutcome{Err: leaseLost(c.ID)}, nil
+		return vectord.CallOutcome{Err: refuse.LeaseLost(c.ID)}, nil
 	}
 	return vectord.CallOutcome{Err: vectord.Refuse(vectord.KindConflict, vectord.CodeTaskTerminal,
 		"task %s is %s", c.ID, h.Status)}, nil
-}
-
-func leaseLost(id vectord.TaskID) error {
-	return vectord.Refuse(vectord.KindConflict, vectord.CodeLeaseLost,
-		"task %s is not, or no longer, held under this lease", id)
-}
-
-func noTask(id vectord.TaskID) error {
-	return vectord.Refuse(vectord.KindNotFound, vectord.CodeTaskNotFound, "there is no task %s", id)
-}
-
-func noQueue(name string) error {
-	return vectord.Refuse(vectord.KindNotFound, vectord.CodeQueueNotFound, "there is no queue %.200q", name)
-}
-
-func noAgent(id string) error {
-	return vectord.Refuse(vectord.KindNotFound, vectord.CodeAgentNotFound, "there is no agent %.200q", id)
 }
 
 // announce wakes the callers that wait for the end of these tasks or for events. The scheduler's mu

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/internal/answers"
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/ready"
+	"github.com/vectord/vectord/scheduler/refuse"
 )
 
 const (
@@ -713,13 +714,13 @@ func (s *Scheduler) poll(ctx context.Context, r *vectord.LeaseRequest) (*poll, e
 	defer s.mu.Unlock()
 	a := s.agents[r.AgentID]
 	if a == nil {
-		return nil, noAgent(r.AgentID)
+		return nil, refuse.NoAgent(r.AgentID)
 	}
 	a.seen(s.now())
 	p := &poll{agent: a, want: max(r.MaxTasks, 1), filled: make(chan struct{}, 1)}
 	if r.Queue != "" {
 		if p.only = s.queues[r.Queue]; p.only == nil {
-			return nil, noQueue(r.Queue)
+			return nil, refuse.NoQueue(r.Queue)
 		}
 		if !slices.Contains(a.config.Queues, r.Queue) {
 			return nil, vectord.Errorf(vectord.KindInvalid, "queue: agent %q does not serve queue %q", a.id, r.Queue)

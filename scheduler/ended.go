@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/listing"
+	"github.com/vectord/vectord/scheduler/refuse"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -171,7 +172,7 @@ func (s *Scheduler) search(c *vectord.TaskScroll) (*search, error) {
 	f := &search{TaskScroll: c, s: s, now: s.now(), plans: map[*queue]listing.Plan{}}
 	if c.Queue != "" {
 		if f.queues = []*queue{s.queues[c.Queue]}; f.queues[0] == nil {
-			return nil, noQueue(c.Queue)
+			return nil, refuse.NoQueue(c.Queue)
 		}
 		return f, nil
 	}

@@ -2,6 +2,9 @@ package scheduler
 
 import (
 	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/vectord/vectord"
@@ -195,4 +198,91 @@ func TestMemoryOfEnding(t *testing.T) {
 	h.beforeCommit(format.AppendCalls(nil, []format.Call{complete}), func() {
 		h.wantStatus(h.accepted("m", vectord.NewTask{DependsOn: []vectord.TaskID{parent}}), vectord.TaskQueued)
 	})
+}
+
+// TestEndedInMemory checks which ended tasks stay readable, and that the counts follow. A task that
+// was redriven and has ended again counts as new.
+func TestEndedInMemory(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("m", inMemory)
+	h.agent("a", 1, "m")
+	fail := func() {
+		held := h.lease("a", 1)[0]
+		h.must(h.call(vectord.TaskCall{Kind: vectord.CallFail, ID: held.ID, LeaseID: held.LeaseID, Final: true,
+			Error: vectord.TaskError{Code: "broken"}}).Err)
+	}
+	complete := func(n int) (last vectord.TaskID) {
+		for range n {
+			last = h.accepted("m", vectord.NewTask{})
+			h.complete(h.lease("a", 1)[0])
+		}
+		return last
+	}
+	f := func(want counts, kept, dropped vectord.TaskID) {
+		t.Helper()
+		if got := h.s.queues["m"].counts; got != want {
+			t.Errorf("counts %v, want %v", got, want)
+		}
+		h.task(kept)
+		if _, err := h.s.Task(dropped); vectord.CodeOf(err) != vectord.CodeTaskNotFound {
+			t.Errorf("a dropped task: %v", err)
+		}
+	}
+	twice := h.accepted("m", vectord.NewTask{})
+	fail()
+	second := complete(1)
+	_, err := h.s.Redrive(background, "m", nil)
+	h.must(err)
+	f(counts{vectord.TaskQueued: 1, vectord.TaskCompleted: 1}, second, vectord.TaskID{1})
+	fail()
+	complete(volatileDoneMax - 1)
+	f(counts{vectord.TaskFailed: 1, vectord.TaskCompleted: volatileDoneMax - 1}, twice, second)
+	last := complete(1)
+	f(counts{vectord.TaskCompleted: volatileDoneMax}, last, twice)
+}
+
+// TestDecisionInMemory checks that a task in memory has the same decision as a durable one. It also
+// checks that a limit only shortens the list of candidates, in which many are equally near.
+func TestDecisionInMemory(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("m", inMemory)
+	h.queue("q", nil)
+	for i := range 40 {
+		h.must(h.s.RegisterAgent(background, fmt.Sprint("a", i), vectord.AgentConfig{Queues: []string{"m", "q"},
+			Capacity: 4, Vectors: [][]float32{{1, float32(i / 7)}}}))
+	}
+	for _, busy := range []string{"a7", "a8", "a9"} { // they come behind the others that are as near
+		h.accepted("q", vectord.NewTask{AgentID: busy})
+		h.lease(busy, 1)
+	}
+	route := func(limit int) []vectord.Candidate {
+		d, err := h.s.Route(background, vectord.RouteRequest{Queue: "q", Vector: []float32{1, 0}, Limit: limit})
+		h.must(err)
+		return d.Candidates
+	}
+	all := route(40)
+	for limit := 1; limit < 40; limit++ {
+		if got := route(limit); !slices.Equal(got, all[:limit]) {
+			t.Fatalf("the first %d candidates are %v, want %v", limit, got, all[:limit])
+		}
+	}
+	var decisions [][]vectord.Decision
+	for _, queue := range []string{"m", "q"} {
+		id := h.accepted(queue, vectord.NewTask{Vector: []float32{1, 0}})
+		held := h.lease("a0", 1)[0]
+		h.must(h.call(vectord.TaskCall{Kind: vectord.CallRelease, ID: id, LeaseID: held.LeaseID}).Err)
+		_, err := h.s.Cancel(background, id)
+		h.must(err)
+		d, err := h.s.Decisions(id)
+		if err != nil || len(d) != 1 {
+			t.Fatalf("decisions in queue %s: %v, %v", queue, d, err)
+		}
+		d[0].TookUS = 0
+		decisions = append(decisions, d)
+	}
+	if !reflect.DeepEqual(decisions[0], decisions[1]) {
+		t.Errorf("in memory %+v, durable %+v", decisions[0], decisions[1])
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"iter"
+	"maps"
 	"slices"
 
 	"github.com/vectord/vectord"
@@ -13,6 +14,7 @@ import (
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/listing"
 	"github.com/vectord/vectord/scheduler/ready"
+	"github.com/vectord/vectord/scheduler/refuse"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -85,7 +87,7 @@ func (s *Scheduler) task(id vectord.TaskID) (vectord.Task, error) {
 		return vectord.Task{}, err
 	}
 	if t == nil {
-		return vectord.Task{}, noTask(id)
+		return vectord.Task{}, refuse.NoTask(id)
 	}
 	p := t.withAttempts()
 	if t.spilled {
@@ -194,7 +196,7 @@ func (s *Scheduler) EndedSince(ctx context.Context, queue string, since vectord.
 	q := s.queues[queue]
 	s.mu.Unlock()
 	if q == nil {
-		return nil, false, noQueue(queue)
+		return nil, false, refuse.NoQueue(queue)
 	}
 	return listing.EndedSince(ctx, s.store.Reader, q.id, since, limit, skip)
 }
@@ -203,21 +205,21 @@ func (s *Scheduler) EndedSince(ctx context.Context, queue string, since vectord.
 // before, the newest first. If there are many, it leaves out the oldest of them, so that the result
 // has fewer than 2*limit tasks.
 func (s *Scheduler) inMemoryBefore(c *search, before vectord.TaskID, limit int) (ids []vectord.TaskID) {
-	add := func(tasks map[vectord.TaskID]*task) {
-		for id, t := range tasks {
-			if listing.NewestFirst(before, id) < 0 && c.admits(t) {
-				ids = listing.KeepNewest(ids, id, limit)
+	add := func(tasks iter.Seq[*task]) {
+		for t := range tasks {
+			if listing.NewestFirst(before, t.id) < 0 && c.admits(t) {
+				ids = listing.KeepNewest(ids, t.id, limit)
 			}
 		}
 	}
 	if a := s.agents[c.Agent]; a != nil && slices.Equal(c.Status, []vectord.TaskStatus{vectord.TaskRunning}) {
-		add(a.held)
+		add(maps.Values(a.held))
 	} else {
 		if c.Status == nil || slices.ContainsFunc(c.Status, func(s vectord.TaskStatus) bool { return !s.Terminal() }) {
-			add(s.tasks)
+			add(maps.Values(s.tasks))
 		}
-		add(s.ending)
-		add(s.volatile.done)
+		add(maps.Values(s.ending))
+		add(maps.Values(s.volatile.done))
 	}
 	slices.SortFunc(ids, listing.NewestFirst)
 	return ids
@@ -322,7 +324,7 @@ func (s *Scheduler) Queue(name string) (vectord.QueueInfo, error) {
 	if q := s.queues[name]; q != nil && err == nil {
 		return s.queueInfo(q, byQueue[q]), nil
 	}
-	return vectord.QueueInfo{}, cmp.Or(err, noQueue(name))
+	return vectord.QueueInfo{}, cmp.Or(err, refuse.NoQueue(name))
 }
 
 // queueInfo describes a queue. If the parameter kept is nil, the counts include expired tasks.
@@ -373,7 +375,7 @@ func (s *Scheduler) Agent(id string) (vectord.Agent, error) {
 	defer s.mu.Unlock()
 	a := s.agents[id]
 	if a == nil {
-		return vectord.Agent{}, noAgent(id)
+		return vectord.Agent{}, refuse.NoAgent(id)
 	}
 	return s.publicAgent(a), nil
 }

@@ -13,10 +13,10 @@
 // Tasks of a queue whose durability is "memory" are handled by the same code, but without the log
 // and without rows.
 //
-// Scheduler.mu guards everything except shared states, intents and events, whose packages have
-// their own locks. Code that needs both locks takes mu first. mu is held while commands are applied
-// and while tasks are matched with agents, but never while waiting for the log, for a disk sync or
-// for a model.
+// Scheduler.mu guards everything except shared states and intents, whose packages have their own
+// locks. Code that needs both locks takes mu first. mu is held while commands are applied and while
+// tasks are matched with agents, but never while waiting for the log, for a disk sync or for a
+// model.
 package scheduler
 
 import (
@@ -74,7 +74,8 @@ type WritePoints = func(writes []byte) (refusal, err error)
 
 // Options configure Open.
 type Options struct {
-	// Truncates reports whether Embed reads only the beginning of a task's text. nil: it never does.
+	// Truncates reports whether Embed reads only the beginning of a task's text. nil: it never
+	// does.
 	Truncates func(text string, size int) bool
 	// Embed computes the vectors of texts. Each vector has size components. If size is 0, the model
 	// chooses the number. The parameter queries is true for the texts of tasks, and false for the
@@ -132,7 +133,7 @@ type Scheduler struct {
 	nextAgent  uint64
 	timers     timers // of durable tasks
 	volatile   volatile
-	events     events.Log
+	events     *events.Log
 	waiters    map[vectord.TaskID][]*waiter // callers that wait for the end of a task
 	ended      []*task                      // durable tasks that have ended since the last Committed
 	ending     map[vectord.TaskID]*task     // terminal tasks whose committed rows may still show an earlier status
@@ -250,6 +251,7 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		dispatchWake: make(chan struct{}, 1)}
 	s.stop, s.cancel = context.WithCancel(context.Background())
 	s.volatile.init(s.now())
+	s.events = events.New(&s.mu)
 	s.metrics = metrics.New(o.Metrics, s.gauges)
 	if err := s.load(); err != nil {
 		s.cancel()

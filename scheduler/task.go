@@ -18,10 +18,7 @@ type task struct {
 	id    vectord.TaskID
 	queue *queue
 	new   vectord.NewTask
-	// spilled says that the payload and the metadata are only in the body's row.
-	spilled bool
-	stale   bool // the terms are those of earlier index_fields
-	size    int  // bytes of the body
+	size  int // bytes of the body
 	format.Header
 	ready.Item[*task] // its place in queue.ready
 
@@ -29,16 +26,37 @@ type task struct {
 	terms            []listing.Term // of the fields that its queue indexes
 	openDependencies int
 	timer            int64 // its key in the timers; 0: it is not there
+	keptAt           int32 // its index in volatile.order, if it is in volatile.done
+	stale            bool  // the terms are those of earlier index_fields
+	spilled          bool  // the payload and the metadata are only in the body's row
 
 	// The dispatcher's fields.
+	routed bool // whether comparison is set
+	fresh  bool // whether it is in queue.fresh
 	comparison
-	routed   bool  // whether comparison is set
-	fresh    bool  // whether it is in queue.fresh
 	chosenBy *poll // last poll that chose it; only this poll may make it ready again
 	steps    int   // how often its similarity margin was widened
 	widenAt  int64
 	waiting  string   // why it waits, as shown to clients
 	failedBy []string // agents whose attempts have failed since the last start or redrive
+}
+
+// blankTasks allocates tasks. That waits for memory and may have to help the garbage collector, so
+// it is better done without the lock.
+func blankTasks(n int) []*task {
+	tasks := make([]*task, n)
+	for i := range tasks {
+		tasks[i] = new(task)
+	}
+	return tasks
+}
+
+func (x *tx) newTask() (t *task) {
+	if len(x.blank) == 0 {
+		return new(task)
+	}
+	t, x.blank = x.blank[0], x.blank[1:]
+	return t
 }
 
 // limit returns the maximum number of attempts.

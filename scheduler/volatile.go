@@ -21,8 +21,8 @@ const volatileNumbers = 1 << 63
 type volatile struct {
 	timers    timers
 	done      map[vectord.TaskID]*task // terminal tasks
-	order     []endedTask              // when the tasks in done ended, as a ring buffer
-	at        int
+	order     []endedTask              // the tasks in done in the order of their end, as a ring buffer
+	at        int                      // index in order for the next task
 	decisions map[vectord.TaskID][]*vectord.Decision
 	keys      map[volatileKey]format.SubmittedEarlier
 	last      uint64  // last number given out
@@ -31,10 +31,12 @@ type volatile struct {
 	driven    int64   // when the driver will check the timers next; 0: not soon
 }
 
-// endedTask says when a task ended. A redriven task may end again later.
+// endedTask has what is needed to drop a terminal task. The task itself has long left the
+// processor's caches by then. The zero value stands for a task that was dropped already.
 type endedTask struct {
-	id vectord.TaskID
-	at int64
+	id     vectord.TaskID
+	queue  *queue
+	status vectord.TaskStatus
 }
 
 type volatileKey struct {
@@ -45,7 +47,6 @@ type volatileKey struct {
 // init makes sure that new numbers are greater than those that earlier processes have given.
 func (v *volatile) init(now int64) {
 	v.done, v.decisions, v.keys = map[vectord.TaskID]*task{}, map[vectord.TaskID][]*vectord.Decision{}, map[volatileKey]format.SubmittedEarlier{}
-	v.order = make([]endedTask, 0, 64)
 	v.last = volatileNumbers | uint64(now)<<20
 }
 
@@ -56,16 +57,12 @@ func (v *volatile) number() uint64 {
 
 // keep adds a terminal task, and drops the oldest one if there are too many.
 func (v *volatile) keep(s *Scheduler, t *task) {
-	v.done[t.id] = t
-	if len(v.order) < volatileDoneMax {
-		v.order = append(v.order, endedTask{t.id, t.Updated})
-	} else {
-		if oldest := v.done[v.order[v.at].id]; oldest != nil && oldest.Updated == v.order[v.at].at {
-			v.forget(oldest)
-		}
-		v.order[v.at] = endedTask{t.id, t.Updated}
-		v.at = (v.at + 1) % volatileDoneMax
+	if v.at == len(v.order) {
+		v.order = append(v.order, endedTask{})
 	}
+	v.drop(v.at)
+	v.done[t.id], v.order[v.at], t.keptAt = t, endedTask{t.id, t.queue, t.Status}, int32(v.at)
+	v.at = (v.at + 1) % volatileDoneMax
 	if len(v.keys) > volatileKeysMax {
 		for k, e := range v.keys {
 			if s.tasks[e.ID] == nil && v.done[e.ID] == nil {
@@ -75,10 +72,16 @@ func (v *volatile) keep(s *Scheduler, t *task) {
 	}
 }
 
-func (v *volatile) forget(t *task) {
-	t.queue.counts[t.Status]--
-	delete(v.done, t.id)
-	delete(v.decisions, t.id)
+// forget drops a terminal task. t may be a copy of it.
+func (v *volatile) forget(t *task) { v.drop(int(t.keptAt)) }
+
+func (v *volatile) drop(at int) {
+	if e := v.order[at]; e.queue != nil {
+		e.queue.counts[e.status]--
+		delete(v.done, e.id)
+		delete(v.decisions, e.id)
+		v.order[at] = endedTask{}
+	}
 }
 
 func (v *volatile) decide(t *task, decision *vectord.Decision) {

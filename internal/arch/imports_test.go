@@ -47,6 +47,7 @@ var rules = []rule{
 	{pkg: "scheduler/limits", imports: []string{"."}},
 	{pkg: "scheduler/load", imports: []string{"."}},
 	{pkg: "scheduler/median"},
+	{pkg: "scheduler/refuse", imports: []string{"."}},
 	{pkg: "scheduler/sorted"},
 	{pkg: "scheduler/metrics", imports: []string{"."}},
 	{pkg: "scheduler/events", imports: []string{"."}},

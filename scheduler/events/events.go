@@ -10,20 +10,19 @@ import (
 )
 
 const (
-	// kept is how many of the latest events can be read. They are only in memory, so a restart loses
-	// them.
+	// kept is how many of the latest events can be read. They are only in memory, so a restart
+	// loses them.
 	kept = 65_536
-	// atOnce is how many events are copied before the lock is released.
-	atOnce = 256
-	// The ring grows by pages of pageSize events. Copying one growing slice would make a task wait for
-	// milliseconds.
+	// atOnce is how many events are examined before the lock is released.
+	atOnce = 1024
+	// The ring grows by pages of pageSize events. Copying one growing slice would make a task wait
+	// for milliseconds.
 	pageSize = 64
 )
 
-// Log is a ring of the latest events. Its methods may be called concurrently. The zero value is
-// empty.
+// Log is a ring of the latest events.
 type Log struct {
-	mu      sync.Mutex // guards the fields below
+	mu      sync.Locker // guards the fields below
 	ring    [kept / pageSize]*[pageSize]vectord.TaskEvent
 	count   int           // events in the ring
 	at      int           // place of the oldest event
@@ -32,10 +31,12 @@ type Log struct {
 	more    chan struct{} // closed by Announce; nil: nobody waits
 }
 
-// Add adds an event. Its id becomes the last id plus 1, but at least e.ID.
+// New returns an empty Log that its owner's lock guards. A lock of its own would be taken four
+// times for each task.
+func New(mu sync.Locker) *Log { return &Log{mu: mu} }
+
+// Add adds an event. Its id becomes the last id plus 1, but at least e.ID. The lock must be held.
 func (l *Log) Add(e vectord.TaskEvent) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	e.ID = max(l.last+1, e.ID)
 	if l.last == 0 {
 		l.dropped = e.ID - 1
@@ -56,10 +57,8 @@ func (l *Log) event(i int) *vectord.TaskEvent {
 	return &l.ring[place/pageSize][place%pageSize]
 }
 
-// Announce wakes the callers of Follow that wait for new events.
+// Announce wakes the callers of Follow that wait for new events. The lock must be held.
 func (l *Log) Announce() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	if l.more != nil {
 		close(l.more)
 		l.more = nil
@@ -67,12 +66,12 @@ func (l *Log) Announce() {
 }
 
 // since returns the events of one queue or task whose ids are greater than the parameter after. It
-// returns at most limit events. An empty queue stands for all queues, and a zero task for all
+// examines at most atOnce events. An empty queue stands for all queues, and a zero task for all
 // tasks. The result through is the id of the last event that was examined.
-func (l *Log) since(after uint64, queue string, task vectord.TaskID, limit int) (found []vectord.TaskEvent, through uint64) {
+func (l *Log) since(after uint64, queue string, task vectord.TaskID) (found []vectord.TaskEvent, through uint64) {
 	i := sort.Search(l.count, func(i int) bool { return l.event(i).ID > after })
 	through = after
-	for ; i < l.count && len(found) < limit; i++ {
+	for end := min(i+atOnce, l.count); i < end; i++ {
 		event := l.event(i)
 		through = event.ID
 		if (queue == "" || event.Queue == queue) && (task == vectord.TaskID{} || event.TaskID == task) {
@@ -85,6 +84,7 @@ func (l *Log) since(after uint64, queue string, task vectord.TaskID, limit int) 
 // Follow calls fn for the events of one queue or task whose ids are greater than the parameter
 // after. It returns when ctx ends or fn returns an error. An empty queue stands for all queues, and
 // a zero task for all tasks. If the parameter after is 0, Follow begins with the next event.
+// It takes the lock, but does not hold it while it calls fn.
 func (l *Log) Follow(ctx context.Context, queue string, task vectord.TaskID, after uint64,
 	fn func(vectord.TaskEvent) error) error {
 
@@ -105,7 +105,7 @@ func (l *Log) Follow(ctx context.Context, queue string, task vectord.TaskID, aft
 			return vectord.Refuse(vectord.KindConflict, vectord.CodeEventsCompacted,
 				"events after %d are no longer kept, only those after %d", after, oldest)
 		}
-		found, through := l.since(after, queue, task, atOnce)
+		found, through := l.since(after, queue, task)
 		var more chan struct{}
 		if through == l.last {
 			if l.more == nil {

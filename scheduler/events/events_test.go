@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -13,7 +14,16 @@ import (
 // TestFollow follows one queue from several events on, and waits for new ones.
 func TestFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var l Log
+		var mu sync.Mutex
+		l := New(&mu)
+		add := func(id uint64, queues ...string) {
+			mu.Lock()
+			defer mu.Unlock()
+			for _, queue := range queues {
+				l.Add(vectord.TaskEvent{ID: id, Queue: queue})
+			}
+			l.Announce()
+		}
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		var all, later []uint64
@@ -25,20 +35,16 @@ func TestFollow(t *testing.T) {
 		}
 		go follow(&all, 0)
 		synctest.Wait()
-		for _, queue := range []string{"q", "other", "q"} {
-			l.Add(vectord.TaskEvent{ID: 10, Queue: queue})
-		}
-		l.Announce()
+		add(10, "q", "other", "q")
 		go follow(&later, 10)
 		synctest.Wait()
-		l.Add(vectord.TaskEvent{ID: 20, Queue: "q"})
-		l.Announce()
+		add(20, append(make([]string, 2*atOnce), "q")...)
 		synctest.Wait()
 		cancel()
 		if err := errors.Join(<-ended, <-ended); err != nil {
 			t.Error(err)
 		}
-		if !slices.Equal(all, []uint64{10, 12, 20}) || !slices.Equal(later, []uint64{12, 20}) {
+		if !slices.Equal(all, []uint64{10, 12, 20 + 2*atOnce}) || !slices.Equal(later, all[1:]) {
 			t.Errorf("all: %v, later: %v", all, later)
 		}
 	})
@@ -46,7 +52,7 @@ func TestFollow(t *testing.T) {
 
 // TestDropped checks that nobody misses events silently.
 func TestDropped(t *testing.T) {
-	var l Log
+	l := New(new(sync.Mutex))
 	for range kept + 5 {
 		l.Add(vectord.TaskEvent{})
 	}
