@@ -31,7 +31,7 @@ const (
 	// An indexing goroutine yields to searches and writes after each 1 + waiting/yieldBacklog
 	// vectors, where waiting is the number of vectors that wait for the graph. So a busy server
 	// indexes slowly at first. It indexes faster when more vectors wait, because every search has
-	// to scan them.
+	// to scan them. But while searches wait for a processor, it yields as often as other work.
 	yieldBacklog = 256
 
 	// One pass over all links unlinks any number of deleted nodes. To keep the cost per delete
@@ -529,9 +529,12 @@ func (x *Index) insertAll(moves []move, insert func(m move) error, arrived func(
 				arrived(inserted)
 				inserted = inserted[:0]
 			}
-			if done%burst == 0 {
-				// Without this, the goroutine would keep its processor for 10 ms, until the runtime preempts
-				// it. A write needs several goroutines in turn and would wait that long for each.
+			// Without this, the goroutine would keep its processor for 10 ms, until the runtime
+			// preempts it. A write needs several goroutines in turn and would wait that long for
+			// each.
+			if yield.InHurry() {
+				pace.Next()
+			} else if done%burst == 0 {
 				pace.Yield()
 			}
 		}

@@ -59,9 +59,9 @@ const (
 	// Urgent is for work that makes other requests slower until it is done. It gets every second
 	// turn, however many computations wait.
 	Urgent
-	// Essential is for work that all writes wait for. It yields only in a hurry, gets the next turn,
-	// and then works for at least as long as it has waited. So it keeps half of a processor even
-	// in a flood of requests.
+	// Essential is for work that all writes wait for. It yields only in a hurry, and gets the next
+	// turn. Once it has waited for essentialPatience in all, it works for at least as long as it
+	// has waited. So it keeps half of a processor even in a flood of requests.
 	Essential
 	priorities
 )
@@ -79,6 +79,10 @@ const (
 
 	// hurryFirstSlice is long enough for a small request to end without yielding.
 	hurryFirstSlice = 100 * time.Microsecond
+
+	// Essential work keeps to short slices until it has waited for essentialPatience. Otherwise a
+	// slice of the same length would follow any pause, and requests would wait for both.
+	essentialPatience = 20 * time.Millisecond
 )
 
 // hurryUntil is when the last hurry ends, in nanoseconds since the Unix epoch.
@@ -101,11 +105,12 @@ func firstSlice() time.Duration {
 }
 
 // sliceAfter returns how long a goroutine may work after it has waited for the given time.
-func (p Priority) sliceAfter(waited time.Duration) time.Duration {
+func (p *Pace) sliceAfter(waited time.Duration) time.Duration {
+	p.waited += waited
 	switch {
 	case !InHurry():
 		return slice
-	case p == Essential:
+	case p.Priority == Essential && p.waited > essentialPatience:
 		return max(waited, hurrySlice)
 	}
 	return min(max(waited/hurryShare, hurrySlice), slice)
@@ -116,7 +121,8 @@ func (p Priority) sliceAfter(waited time.Duration) time.Duration {
 type Pace struct {
 	Priority Priority
 
-	until time.Time
+	until  time.Time
+	waited time.Duration // sum of all waits for a turn
 }
 
 // Next must be called between parts of the work that take some microseconds or more. It calls
@@ -141,7 +147,7 @@ func (p *Pace) Yield() {
 	began := time.Now()
 	yield(p.Priority)
 	now := time.Now()
-	p.until = now.Add(p.Priority.sliceAfter(now.Sub(began)))
+	p.until = now.Add(p.sliceAfter(now.Sub(began)))
 }
 
 // writeBytesMax is how much a Writer writes without considering to yield.

@@ -133,8 +133,11 @@ func BenchmarkToRequests(b *testing.B) {
 // TestHurry checks how long a computation may work after it has waited for its turn.
 func TestHurry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := func(p Priority, waited, want time.Duration) {
+		var paces [priorities]Pace
+		f := func(priority Priority, waited, want time.Duration) {
 			t.Helper()
+			p := &paces[priority]
+			p.Priority = priority
 			if got := p.sliceAfter(waited); got != want {
 				t.Errorf("a slice of %v after waiting for %v, want %v", got, waited, want)
 			}
@@ -144,6 +147,8 @@ func TestHurry(t *testing.T) {
 		f(Usual, 3*time.Millisecond, 300*time.Microsecond)
 		f(Urgent, time.Second, slice)
 		f(Essential, 0, hurrySlice)
+		f(Essential, essentialPatience, slice)
+		f(Essential, time.Millisecond, time.Millisecond)
 		f(Essential, time.Second, time.Second)
 		time.Sleep(hurryTime)
 		f(Usual, 0, slice)
