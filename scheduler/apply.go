@@ -23,8 +23,8 @@ type tx struct {
 	now     int64
 	write   WritePoints
 	blank   []*task // allocated before the lock was taken, see newTask
-	// ending is the task whose completion is being checked. Its idempotency key counts as if the task
-	// had ended already, because its follow-up tasks are submitted after its end.
+	// ending is the task whose completion is being checked. Its idempotency key counts as if the
+	// task had ended already, because its follow-up tasks are submitted after its end.
 	ending vectord.TaskID
 }
 
@@ -693,9 +693,9 @@ func (s *Scheduler) storedHeader(r storage.Reader, id vectord.TaskID) (*format.H
 	return &h, err
 }
 
-// grant leases tasks to an agent and appends them to leased, which must have room for them. It
-// leaves out tasks that have changed since they were chosen, and tasks for which the agent has no
-// room any more.
+// grant leases tasks to an agent and appends them to leased, whose capacity must have zeroed room
+// for them. It leaves out tasks that have changed since they were chosen, and tasks for which the
+// agent has no room any more.
 func (x *tx) grant(leased []vectord.Task, g *format.Grant) []vectord.Task {
 	a := x.s.agents[g.Agent]
 	if a == nil {

@@ -300,6 +300,7 @@ func (s *Scheduler) Decisions(id vectord.TaskID) ([]vectord.Decision, error) {
 	s.mu.Lock()
 	for _, d := range s.volatile.decisions[id] {
 		decisions = append(decisions, *d)
+		decisions[len(decisions)-1].Candidates = slices.Clone(d.Candidates)
 	}
 	s.mu.Unlock()
 	for attempt := 1; attempt <= t.Attempt; attempt++ {

@@ -41,8 +41,8 @@ type task struct {
 	failedBy []string // agents whose attempts have failed since the last start or redrive
 }
 
-// blankTasks allocates tasks. That waits for memory and may have to help the garbage collector, so
-// it is better done without the lock.
+// blankTasks allocates tasks. Call it without the lock, because an allocation waits for memory and
+// may have to help the garbage collector.
 func blankTasks(n int) []*task {
 	tasks := make([]*task, n)
 	for i := range tasks {
@@ -126,7 +126,7 @@ func (t *task) public(p *vectord.Task) {
 	}
 }
 
-// withAttempts returns the task as clients that read it see it.
+// withAttempts returns the public task with its attempts.
 func (t *task) withAttempts() (p vectord.Task) {
 	t.public(&p)
 	p.Attempts = t.Attempts()

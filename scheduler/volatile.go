@@ -21,7 +21,7 @@ const volatileNumbers = 1 << 63
 type volatile struct {
 	timers    timers
 	done      map[vectord.TaskID]*task // terminal tasks
-	order     []endedTask              // the tasks in done in the order of their end, as a ring buffer
+	order     []endedTask              // the tasks in done in the order of their end, as a ring buffer with gaps
 	at        int                      // index in order for the next task
 	decisions map[vectord.TaskID][]*vectord.Decision
 	keys      map[volatileKey]format.SubmittedEarlier
@@ -31,8 +31,8 @@ type volatile struct {
 	driven    int64   // when the driver will check the timers next; 0: not soon
 }
 
-// endedTask has what is needed to drop a terminal task. The task itself has long left the
-// processor's caches by then. The zero value stands for a task that was dropped already.
+// endedTask lets drop remove a terminal task without reading the task, which has long left the
+// processor's caches. The zero value is a gap.
 type endedTask struct {
 	id     vectord.TaskID
 	queue  *queue

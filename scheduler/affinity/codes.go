@@ -151,7 +151,7 @@ func (b *bounds) release() {
 
 // visit calls fn once for each agent whose cosine may reach the value that fn has returned last. It
 // begins with the agents that are probably the nearest, so that this value rises early. Each call
-// waits for memory several times, which costs as much as comparing a hundred codes.
+// of fn waits for memory several times, which costs as much as comparing a hundred codes.
 func (b *bounds) visit(fn func(agent int) (enough float32)) {
 	enough, seen := float32(-1), b.noAgents()
 	once := func(row int) {
@@ -195,4 +195,6 @@ func (b *bounds) block(i int) []float32 {
 }
 
 // noAgents returns an empty set with room for all agents.
-func (c *codes) noAgents() index.Bitset { return index.Bitset{}.Grow(len(c.agents)) }
+func (c *codes) noAgents() index.Bitset {
+	return index.Bitset{}.Grow(int(c.agents[len(c.agents)-1]) + 1)
+}

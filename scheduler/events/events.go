@@ -14,7 +14,7 @@ const (
 	// loses them.
 	kept = 65_536
 	// atOnce is how many events are examined before the lock is released.
-	atOnce = 1024
+	atOnce = 256
 	// The ring grows by pages of pageSize events. Copying one growing slice would make a task wait
 	// for milliseconds.
 	pageSize = 64
@@ -28,6 +28,7 @@ type Log struct {
 	at      int           // place of the oldest event
 	last    uint64        // id of the latest event
 	dropped uint64        // id of the latest event that is not in the ring
+	told    uint64        // id of the latest event at the last Announce
 	more    chan struct{} // closed by Announce; nil: nobody waits
 }
 
@@ -59,16 +60,17 @@ func (l *Log) event(i int) *vectord.TaskEvent {
 
 // Announce wakes the callers of Follow that wait for new events. The lock must be held.
 func (l *Log) Announce() {
-	if l.more != nil {
+	if l.more != nil && l.told != l.last {
 		close(l.more)
 		l.more = nil
 	}
+	l.told = l.last
 }
 
-// since returns the events of one queue or task whose ids are greater than the parameter after. It
+// since appends the events of one queue or task whose ids are greater than the parameter after. It
 // examines at most atOnce events. An empty queue stands for all queues, and a zero task for all
 // tasks. The result through is the id of the last event that was examined.
-func (l *Log) since(after uint64, queue string, task vectord.TaskID) (found []vectord.TaskEvent, through uint64) {
+func (l *Log) since(found []vectord.TaskEvent, after uint64, queue string, task vectord.TaskID) (_ []vectord.TaskEvent, through uint64) {
 	i := sort.Search(l.count, func(i int) bool { return l.event(i).ID > after })
 	through = after
 	for end := min(i+atOnce, l.count); i < end; i++ {
@@ -94,7 +96,8 @@ func (l *Log) Follow(ctx context.Context, queue string, task vectord.TaskID, aft
 	}
 	first := after == 0 // there was no event yet, so fn gets all that follow
 	l.mu.Unlock()
-	for {
+	var found []vectord.TaskEvent
+	for through := after; ; after = through {
 		l.mu.Lock()
 		if first && l.last > 0 {
 			first, after = false, l.dropped
@@ -105,7 +108,7 @@ func (l *Log) Follow(ctx context.Context, queue string, task vectord.TaskID, aft
 			return vectord.Refuse(vectord.KindConflict, vectord.CodeEventsCompacted,
 				"events after %d are no longer kept, only those after %d", after, oldest)
 		}
-		found, through := l.since(after, queue, task)
+		found, through = l.since(found[:0], after, queue, task)
 		var more chan struct{}
 		if through == l.last {
 			if l.more == nil {
@@ -114,7 +117,6 @@ func (l *Log) Follow(ctx context.Context, queue string, task vectord.TaskID, aft
 			more = l.more
 		}
 		l.mu.Unlock()
-		after = through
 		for _, event := range found {
 			if err := fn(event); err != nil {
 				return err

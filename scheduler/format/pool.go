@@ -2,7 +2,7 @@ package format
 
 import "sync"
 
-// Pool reuses the lists of commands that are being prepared. A batch of tasks fills some ten
+// Pool reuses the lists of commands that are being prepared. A batch of tasks fills tens of
 // kilobytes with them, and new memory is never in the processor's caches. Any goroutine may call
 // its methods. The zero value is ready to use.
 type Pool[T any] struct{ lists sync.Pool }
@@ -15,7 +15,8 @@ func (p *Pool[T]) Get(n int) []T {
 	return make([]T, 0, n)
 }
 
-// Put takes a list back that nobody uses any more. The list may be nil.
+// Put takes a list back that nobody uses any more. The list may be nil. Its spare capacity must be
+// zeroed.
 func (p *Pool[T]) Put(list []T) {
 	if cap(list) > 0 {
 		clear(list)

@@ -11,7 +11,7 @@ import (
 type Metrics struct {
 	submitted  prometheus.Counter
 	terminal   *prometheus.CounterVec
-	completed  prometheus.Counter // of terminal; finding it by its labels takes longer than counting
+	completed  prometheus.Counter // the most frequent counter in terminal; looking it up each time is slow
 	assignment prometheus.Histogram
 	intents    *prometheus.CounterVec
 	// leasesExpired counts attempts whose agent did not extend its lease.

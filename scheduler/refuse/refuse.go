@@ -32,7 +32,7 @@ func NoAgent(id string) error {
 	return vectord.Refuse(vectord.KindNotFound, vectord.CodeAgentNotFound, "there is no agent %.200q", id)
 }
 
-// NotEmpty is for the deletion of a queue with so many tasks that are not terminal.
+// NotEmpty is for the deletion of a queue that still has live tasks.
 func NotEmpty(queue string, live int) error {
 	return vectord.Refuse(vectord.KindConflict, vectord.CodeQueueNotEmpty,
 		"queue %q has %d tasks that are not terminal", queue, live)

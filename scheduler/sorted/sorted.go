@@ -15,11 +15,11 @@ type Key struct {
 func (k Key) before(other Key) bool { return k.At < other.At || k.At == other.At && k.Seq < other.Seq }
 
 // List is a sorted map for keys that mostly come and leave in ascending order, as the tasks of a
-// queue do. Adding a last key and deleting the first key take constant time and move no entries. A
+// queue do. Adding a last key and deleting the first key take constant amortized time. A
 // B-tree would move the entries of two nodes for each such deletion.
 //
 // The entries are in chunks. Other changes take two binary searches and move a part of one chunk.
-// Once in about chunkMax/4 changes, they also move a part of the list of chunks.
+// Rarely, they split or join chunks, and so move a part of the list of chunks.
 //
 // The zero value is empty. A List is not safe for concurrent use.
 type List[V any] struct {
@@ -75,12 +75,10 @@ func (l *List[V]) Set(k Key, value V) {
 		if l.chunks[i] = c; len(c) > chunkMax {
 			l.chunks = slices.Replace(l.chunks, i, i+1, slices.Clone(c[:chunkMax/2]), slices.Clone(c[chunkMax/2:]))
 		}
-	case i == 0:
-		l.chunks = append(l.chunks, []entry[V]{e})
-	case len(l.chunks[i-1]) < chunkMax:
+	case i > 0 && len(l.chunks[i-1]) < chunkMax:
 		l.chunks[i-1] = append(l.chunks[i-1], e)
 	default:
-		l.chunks = append(l.chunks, append(make([]entry[V], 0, chunkMax), e))
+		l.chunks = append(l.chunks, []entry[V]{e})
 	}
 	l.count++
 }
@@ -109,7 +107,7 @@ func (l *List[V]) merge(i int) {
 
 // without is slices.Delete for one element, but it moves the shorter side.
 func without[T any](s []T, i int) []T {
-	if i > len(s)/2 {
+	if i >= len(s)/2 {
 		return slices.Delete(s, i, i+1)
 	}
 	copy(s[1:], s[:i])
