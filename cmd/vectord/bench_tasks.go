@@ -219,7 +219,7 @@ comes" is the duration of an agent's call that gets one of the waiting tasks.
 Balance is Jain's index of the agents' utilisations. Utilisation is the average share of an agent's capacity that is busy. Every
 agent may get every task.
 
-Good figures: a p99 of assignments below 1 ms with 60 agents and 2 ms with 10,000, and an index of 0.95 or more.`
+Good figures: a p99 of assignments below 1 ms with up to 10,000 agents, and an index of 0.95 or more.`
 }
 
 // Run runs the benchmark.
