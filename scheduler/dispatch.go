@@ -472,7 +472,11 @@ func (q *queue) toRoute(limit int) (tasks []*task) {
 		return tasks
 	}
 	for p := len(q.queued) - 1; p >= 0 && len(tasks) < limit; p-- {
-		q.queued[p].Values()(add)
+		for t := range q.queued[p].Values() {
+			if !add(t) {
+				break
+			}
+		}
 	}
 	return tasks
 }

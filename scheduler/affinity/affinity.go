@@ -152,8 +152,8 @@ func (of *Agents[A]) Nearest(vector []float32, tags []string, pin string, margin
 
 func cosineOf(similarity float64) float32 { return float32(2*similarity - 1) }
 
-// ranking keeps the indexes with the highest values, the highest first. Of equal values, the lower
-// index comes first.
+// ranking keeps the indexes with the highest values, the highest first. If values are equal, the
+// lower index comes first.
 type ranking struct {
 	keep, count int
 	list        [SimilarsKept + 1]ranked

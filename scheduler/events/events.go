@@ -97,7 +97,7 @@ func (l *Log) Follow(ctx context.Context, queue string, task vectord.TaskID, aft
 	first := after == 0 // there was no event yet, so fn gets all that follow
 	l.mu.Unlock()
 	var found []vectord.TaskEvent
-	for through := after; ; after = through {
+	for {
 		l.mu.Lock()
 		if first && l.last > 0 {
 			first, after = false, l.dropped
@@ -108,9 +108,9 @@ func (l *Log) Follow(ctx context.Context, queue string, task vectord.TaskID, aft
 			return vectord.Refuse(vectord.KindConflict, vectord.CodeEventsCompacted,
 				"events after %d are no longer kept, only those after %d", after, oldest)
 		}
-		found, through = l.since(found[:0], after, queue, task)
+		found, after = l.since(found[:0], after, queue, task)
 		var more chan struct{}
-		if through == l.last {
+		if after == l.last {
 			if l.more == nil {
 				l.more = make(chan struct{})
 			}
