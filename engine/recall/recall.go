@@ -82,7 +82,7 @@ const (
 // manyHits are the numbers of hits with which the growth of ef is measured. recallMany alone is not
 // enough: a search for so many hits may compare all codes instead of walking the graph. Its recall
 // then does not show how much ef must grow for fewer hits.
-var manyHits = [...]int{3 * recallK, recallMany}
+var manyHits = [...]int{2 * recallK, 3 * recallK, recallMany}
 
 // efLadder contains the values that ef can take, in ascending order.
 var efLadder = func() (ladder []int) {

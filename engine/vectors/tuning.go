@@ -55,7 +55,7 @@ type Growth uint16
 // The range of a Growth, and the steps in which a measurement raises it.
 const (
 	GrowthMin  Growth = 70
-	GrowthMax  Growth = 250
+	GrowthMax  Growth = 340
 	GrowthStep Growth = 15
 )
 
