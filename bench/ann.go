@@ -40,14 +40,10 @@ type ANN struct {
 	Codec         string // one of Codecs
 	Ef            []int
 	Threads       int // threads for building and searching, from 1 to ThreadsMax
-	Batch         int // queries per call, at most BatchMax; 0: search for one query at a time
 }
 
-// ThreadsMax limits the threads of a benchmark, and BatchMax the queries per call.
-const (
-	ThreadsMax = 1024
-	BatchMax   = 1 << 16
-)
+// ThreadsMax limits the threads of a benchmark.
+const ThreadsMax = 1024
 
 // ANNReport is the result of ANN.
 type ANNReport struct {
@@ -55,7 +51,6 @@ type ANNReport struct {
 	Dim          int      `json:"dim"`
 	Metric       string   `json:"metric"`
 	Codec        string   `json:"codec"`
-	Batch        int      `json:"batch,omitempty"` // queries per call; 0: one
 	BuildSeconds float64  `json:"build_seconds"`   // processor time per thread, including the training of the codec
 	Memory       int64    `json:"bytes_in_memory"` // memory of the graph and the codes, without the full vectors
 	Rows         []ANNRow `json:"rows"`
@@ -63,8 +58,7 @@ type ANNReport struct {
 
 // ANNRow is the result for one ef. QPS is the number of queries per second of all threads together.
 // The seconds are processor time per thread, not elapsed time, so other programs on the machine
-// have little influence on it. Each latency belongs to a single query, or to a whole batch, on one
-// thread.
+// have little influence on it. Each latency belongs to one call on one thread.
 type ANNRow struct {
 	Ef     int     `json:"ef"`
 	Recall float64 `json:"recall"`
@@ -87,9 +81,6 @@ func (a *ANN) validate() error {
 	}
 	if err := checkCodec(a.Codec); err != nil {
 		return err
-	}
-	if a.Batch < 0 || a.Batch > BatchMax {
-		return fmt.Errorf("batch: %d invalid, must be from 0 to %d", a.Batch, BatchMax)
 	}
 	for _, ef := range a.Ef {
 		if ef < a.K || ef > vectord.MaxEf {
@@ -150,7 +141,7 @@ func (a *ANN) open(ctx context.Context, progress func(step string)) (*hnsw.Graph
 		return nil, ANNReport{}, err
 	}
 	return graph, ANNReport{N: a.Base.Len(), Dim: a.Base.Dim, Metric: a.Metric.String(), Codec: codecName(graph.Codec()),
-		Batch: a.Batch, BuildSeconds: a.seconds(begin), Memory: graph.MemoryBytes()}, nil
+		BuildSeconds: a.seconds(begin), Memory: graph.MemoryBytes()}, nil
 }
 
 // seconds returns the processor time per thread since begin.
@@ -218,27 +209,22 @@ func (s *annSearch) count(ctx context.Context, ef int) (measurement, error) {
 	m := measurement{ANNRow: ANNRow{Ef: ef}}
 	right, wanted, rows := 0, 0, 0
 	searcher := newANNSearcher(s, ef)
-	for first := 0; first < s.Queries.Len(); first += searcher.size {
+	for q := range s.Queries.Len() {
 		if ctx.Err() != nil {
 			return m, ctx.Err()
 		}
-		for i, found := range searcher.search(first) {
-			q := first + i
-			if q == s.Queries.Len() {
-				break // the last batch starts again with the first queries
+		found := searcher.search(q)
+		for _, n := range found {
+			if n.Distance <= s.cases.bounds[q] {
+				right++
 			}
-			for _, n := range found {
-				if n.Distance <= s.cases.bounds[q] {
-					right++
-				}
-			}
-			wanted += s.cases.wanted[q]
-			if len(found) < s.cases.wanted[q] {
-				m.short++
-			}
-			m.plans[searcher.work[i].Plan]++
-			rows += searcher.work[i].Rows
 		}
+		wanted += s.cases.wanted[q]
+		if len(found) < s.cases.wanted[q] {
+			m.short++
+		}
+		m.plans[searcher.work.Plan]++
+		rows += searcher.work.Rows
 	}
 	m.Recall, m.rows = float64(right)/float64(wanted), float64(rows)/float64(s.Queries.Len())
 	return m, nil
@@ -266,12 +252,12 @@ func (s *annSearch) clock(ctx context.Context, ef int, seconds float64) (qps flo
 		threads.Go(func() {
 			searcher := newANNSearcher(s, ef)
 			for ctx.Err() == nil {
-				first := int(next.Add(int64(searcher.size))) - searcher.size
-				if first >= s.Queries.Len() && time.Since(begin).Seconds() > seconds {
+				q := int(next.Add(1)) - 1
+				if q >= s.Queries.Len() && time.Since(begin).Seconds() > seconds {
 					return
 				}
 				start := time.Now()
-				searcher.search(first)
+				searcher.search(q % s.Queries.Len())
 				took[thread] = append(took[thread], time.Since(start))
 			}
 		})
@@ -282,61 +268,43 @@ func (s *annSearch) clock(ctx context.Context, ef int, seconds float64) (qps flo
 		return 0, Latency{}, ctx.Err()
 	}
 	all := slices.Concat(took...)
-	return float64(len(all)*max(s.Batch, 1)) / busy, LatencyOf(all), nil
+	return float64(len(all)) / busy, LatencyOf(all), nil
 }
 
 // annSearcher searches on one thread. It keeps its buffers between calls.
 type annSearcher struct {
 	*annSearch
-	size    int // queries per call
-	queries [][]float32
-	params  []hnsw.Params
-	work    []hnsw.Work // work of the last search for each query
-	found   [][]index.Neighbor
-	slots   []uint32  // slots of the candidates of one query
-	exact   []float32 // distances of these candidates
-	top     index.Top
+	params hnsw.Params
+	work   hnsw.Work // work of the last search
+	found  []index.Neighbor
+	slots  []uint32  // slots of the candidates
+	exact  []float32 // distances of the candidates
+	top    index.Top
 }
 
 func newANNSearcher(s *annSearch, ef int) *annSearcher {
-	size := max(s.Batch, 1)
-	a := &annSearcher{annSearch: s, size: size, queries: make([][]float32, size), work: make([]hnsw.Work, size),
-		found: make([][]index.Neighbor, size), params: make([]hnsw.Params, size)}
-	for i := range a.params {
-		a.params[i] = hnsw.Params{K: s.K, Depth: s.graph.Codec().Depth(s.K), Plausible: true, Ef: ef, Work: &a.work[i]}
-	}
+	a := &annSearcher{annSearch: s}
+	a.params = hnsw.Params{K: s.K, Depth: s.graph.Codec().Depth(s.K), Plausible: true, Ef: ef, Work: &a.work}
 	return a
 }
 
-// search handles one call like a server does: it searches the graph for the best candidates by
-// their codes, and sorts them by the distances of the full vectors. The call contains the queries
-// from the index first on. After the last query it continues with query 0. The result is valid
-// until the next call.
-func (s *annSearcher) search(first int) [][]index.Neighbor {
-	for i := range s.queries {
-		q := (first + i) % s.Queries.Len()
-		s.queries[i], s.params[i].Filter = s.Queries.At(q), s.cases.filters[q]
-		s.found[i] = s.found[i][:0]
+// search answers query q like a server does: it searches the graph for the best candidates by their
+// codes, and sorts them by the distances of the full vectors. The result is valid until the next
+// call.
+func (s *annSearcher) search(q int) []index.Neighbor {
+	s.params.Filter = s.cases.filters[q]
+	s.found = s.graph.Search(s.found[:0], s.Queries.At(q), s.params)
+	s.slots = s.slots[:0]
+	for _, n := range s.found {
+		s.slots = append(s.slots, n.Slot)
 	}
-	if s.Batch == 0 {
-		s.found[0] = s.graph.Search(s.found[0], s.queries[0], s.params[0])
-	} else {
-		s.graph.SearchBatch(s.found, s.queries, s.params)
+	s.exact = slices.Grow(s.exact[:0], len(s.slots))[:len(s.slots)]
+	index.Distances(s.Metric, s.exact, s.Queries.At(q), s.Base.Data, s.slots)
+	s.top.Reset(s.K)
+	for i, slot := range s.slots {
+		s.top.Offer(index.Neighbor{Slot: slot, Distance: s.exact[i]})
 	}
-	for i, found := range s.found {
-		s.slots = s.slots[:0]
-		for _, n := range found {
-			s.slots = append(s.slots, n.Slot)
-		}
-		s.exact = slices.Grow(s.exact[:0], len(found))[:len(found)]
-		index.Distances(s.Metric, s.exact, s.queries[i], s.Base.Data, s.slots)
-		s.top.Reset(s.K)
-		for j, slot := range s.slots {
-			s.top.Offer(index.Neighbor{Slot: slot, Distance: s.exact[j]})
-		}
-		s.found[i] = s.top.AppendSorted(found[:0])
-	}
-	return s.found
+	return s.top.AppendSorted(s.found[:0])
 }
 
 // WriteTable prints the report as a table.

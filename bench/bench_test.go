@@ -70,10 +70,10 @@ func TestTruth(t *testing.T) {
 }
 
 func TestANN(t *testing.T) {
-	f := func(metric vectord.Distance, n, batch int) {
+	f := func(metric vectord.Distance, n int) {
 		t.Helper()
 		a := ANN{Base: randomVectors(3, n, 16), Queries: randomVectors(4, 20, 16), Metric: metric, K: 10, M: 8, EfConstruct: 60,
-			Codec: vectord.CodecInt8, Ef: []int{10, n}, Threads: 2, Batch: batch}
+			Codec: vectord.CodecInt8, Ef: []int{10, n}, Threads: 2}
 		steps := 0
 		report, err := a.Run(t.Context(), func(string) { steps++ })
 		if err != nil {
@@ -96,9 +96,8 @@ func TestANN(t *testing.T) {
 			t.Errorf("table %q, %v", text.String(), err)
 		}
 	}
-	f(vectord.Cosine, 300, 0)
-	f(vectord.Euclid, 300, 0)
-	f(vectord.Cosine, 300, 8) // more threads than queries
+	f(vectord.Cosine, 300)
+	f(vectord.Euclid, 300)
 }
 
 // TestANNOfProductCodes checks the recall of a graph with product codes on real word vectors, with

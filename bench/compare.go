@@ -35,6 +35,7 @@ var compareRecalls = [...]float64{0.95, 0.99}
 // of the programs in bench/peers.
 type EngineReport struct {
 	Engine string `json:"engine"` // empty: vectord
+	Batch  int    `json:"batch"`  // queries per call; 0: one
 	ANNReport
 }
 
@@ -205,14 +206,17 @@ func (s speeds) faster(other speeds) speeds {
 	return s
 }
 
-// speeds returns the speeds of an engine and codec, with single queries or with batches. They are 0
-// if this was not measured.
+// speeds returns the speeds of an engine and codec, with single queries or with batches. A batch
+// may also be sent as single queries, if that is faster. The speeds are 0 if the engine was not
+// measured.
 func (c *Comparison) speeds(variant string, batch bool) (s speeds) {
 	for _, r := range c.Engines {
-		if r.variant() == variant && r.Batch > 0 == batch {
+		if r.variant() == variant && (batch || r.Batch == 0) {
+			var measured speeds
 			for i, recall := range compareRecalls {
-				s[i] = r.atRecall(recall)
+				measured[i] = r.atRecall(recall)
 			}
+			s = s.faster(measured)
 		}
 	}
 	return s

@@ -12,7 +12,7 @@ import (
 // line returns a report in the format of the benchmark drivers.
 func line(t *testing.T, engine, codec string, buildSeconds float64, rows ...ANNRow) string {
 	t.Helper()
-	b, err := json.Marshal(EngineReport{engine, ANNReport{N: 1000, Dim: 10, Metric: "Cosine", Codec: codec,
+	b, err := json.Marshal(EngineReport{Engine: engine, ANNReport: ANNReport{N: 1000, Dim: 10, Metric: "Cosine", Codec: codec,
 		BuildSeconds: buildSeconds, Memory: 4 << 20, Rows: rows}})
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +99,6 @@ func TestAtRecall(t *testing.T) {
 func ExampleWriteSpeeds() {
 	c, _ := Compare("words", strings.NewReader(`
 {"n":1000,"dim":4,"metric":"Dot","codec":"int8","build_seconds":0.5,"bytes_in_memory":1048576,"rows":[{"ef":10,"recall":0.94,"qps":9000},{"ef":20,"recall":0.96,"qps":4000}]}
-{"n":1000,"dim":4,"metric":"Dot","codec":"int8","batch":64,"build_seconds":0.5,"bytes_in_memory":1048576,"rows":[{"ef":10,"recall":0.95,"qps":9000}]}
 {"engine":"hnswlib","n":1000,"dim":4,"metric":"Dot","codec":"float32","build_seconds":1,"bytes_in_memory":2097152,"rows":[{"ef":10,"recall":0.96,"qps":2000},{"ef":20,"recall":1,"qps":500}]}
 {"engine":"scann","n":1000,"dim":4,"metric":"Dot","codec":"float32","build_seconds":1,"bytes_in_memory":2097152,"rows":[{"ef":10,"recall":0.95,"qps":1000},{"ef":20,"recall":0.99,"qps":800}]}
 {"engine":"scann","n":1000,"dim":4,"metric":"Dot","codec":"float32","batch":9,"build_seconds":1,"bytes_in_memory":2097152,"rows":[{"ef":10,"recall":0.95,"qps":18000}]}
@@ -110,22 +109,21 @@ func ExampleWriteSpeeds() {
 	// Output:
 	// words: 1000 × 4 Dot · medians
 	//
-	//               engine  runs  build s  vectors/s  MiB  queries/s at 0.95  ef  queries/s at 0.99  ef  best recall
-	//               ------  ----  -------  ---------  ---  -----------------  --  -----------------  --  -----------
-	//         vectord int8     1      0.5       2000    1               6000  14                  –   –       0.9600
-	//   vectord int8 batch     1      0.5       2000    1               9000  10                  –   –       0.9500
-	//              hnswlib     1      1.0       1000    2             ≥ 2000  10                707  17       1.0000
-	//                scann     1      1.0       1000    2               1000  10                800  20       0.9900
-	//          scann batch     1      1.0       1000    2              18000  10                  –   –       0.9500
+	//         engine  runs  build s  vectors/s  MiB  queries/s at 0.95  ef  queries/s at 0.99  ef  best recall
+	//         ------  ----  -------  ---------  ---  -----------------  --  -----------------  --  -----------
+	//   vectord int8     1      0.5       2000    1               6000  14                  –   –       0.9600
+	//        hnswlib     1      1.0       1000    2             ≥ 2000  10                707  17       1.0000
+	//          scann     1      1.0       1000    2               1000  10                800  20       0.9900
+	//    scann batch     1      1.0       1000    2              18000  10                  –   –       0.9500
 	//
 	// queries/s at recall 0.95 (0.99)
 	//
-	//                      engine         words      batch
-	//                      ------         -----      -----
-	//                vectord int8      6000 (–)   9000 (–)
-	//                     hnswlib  ≥ 2000 (707)      – (–)
-	//                       scann    1000 (800)  18000 (–)
-	//   vectord to the best other     3.00× (–)  0.50× (–)
+	//                      engine         words         batch
+	//                      ------         -----         -----
+	//                vectord int8      6000 (–)      6000 (–)
+	//                     hnswlib  ≥ 2000 (707)  ≥ 2000 (707)
+	//                       scann    1000 (800)   18000 (800)
+	//   vectord to the best other     3.00× (–)     0.33× (–)
 }
 
 func FuzzCompare(f *testing.F) {

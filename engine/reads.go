@@ -83,9 +83,8 @@ func (db *DB) Search(ctx context.Context, name string, q vectord.Query) ([]vecto
 	return hits, err
 }
 
-// SearchBatch answers several queries, each like Search. It is faster than separate searches,
-// because the walks through the graph are interleaved: while one waits for memory, another
-// continues. If a query fails, its error is returned for the whole batch and names the query.
+// SearchBatch answers several queries, each like Search. If a query fails, its error is returned
+// for the whole batch and names the query.
 func (db *DB) SearchBatch(ctx context.Context, name string, queries []vectord.Query) ([][]vectord.Hit, error) {
 	began := time.Now()
 	answers, err := steadily(ctx, db, func() ([][]vectord.Hit, error) {

@@ -74,7 +74,6 @@ type benchANNCmd struct {
 	indexFlags `embed:""`
 	Truth      string `help:"True neighbors of the queries as rows of the base (.ivecs); by default they are computed." placeholder:"FILE"`
 	Ef         []int  `help:"Candidates while searching; one measurement for each value." default:"10,20,40,80,160,320"`
-	Batch      int    `help:"Queries that one call searches alternately; 0 searches one at a time." default:"0"`
 	Plot       string `help:"Also draw recall against queries per second (.svg or .png)." placeholder:"FILE"`
 }
 
@@ -111,7 +110,7 @@ func (c *benchANNCmd) Run(s *cli.Session) error {
 	if err != nil {
 		return err
 	}
-	a.Ef, a.Batch = c.Ef, c.Batch
+	a.Ef = c.Ef
 	if a.Truth, err = loadTruth(c.Truth); err != nil {
 		return err
 	}

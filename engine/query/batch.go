@@ -8,10 +8,8 @@ import (
 	"github.com/vectord/vectord/engine/shard"
 )
 
-// SearchBatch answers several queries, each like Search. It is faster than separate searches,
-// because the walks through the graph are interleaved: while one walk waits for memory, another
-// continues. If a query fails, SearchBatch returns no hits for any query, and an error that names
-// the failed query.
+// SearchBatch answers several queries, each like Search. It asks each shard only once. If a query
+// fails, SearchBatch returns no hits for any query, and an error that names the failed query.
 func (db *Reader) SearchBatch(ctx context.Context, name string, queries []vectord.Query) ([][]vectord.Hit, error) {
 	col, err := db.Readable(ctx, name, len(queries))
 	if err != nil {

@@ -106,7 +106,7 @@ func (a *attempt) scored(ctx context.Context, n *vectors.Query) ([]index.Neighbo
 		}
 		walk.Vector = around[i].Values
 		var err error
-		if dst, err = x.Candidates(ctx, dst, walk); err != nil {
+		if dst, _, err = x.Candidates(ctx, dst, walk); err != nil {
 			return dst, planExamples, err
 		}
 	}

@@ -59,11 +59,16 @@ type Without struct {
 // The search may have missed a point or confused it with another.
 var errChanged = errors.New("points moved during the search")
 
-// Search searches the shard. The first attempt takes no lock. If points move during it, the second
-// attempt locks out the shard's writers, so that index, slots and rows agree.
+// Search searches the shard.
 func (s *Shard) Search(ctx context.Context, q *Search) ([]vectord.Hit, error) {
 	ctx, end := span.Start(ctx, "search the shard", s.ID)
 	defer end()
+	return s.search(ctx, q)
+}
+
+// search makes one attempt without a lock. If points move during it, the second attempt locks out
+// the shard's writers, so that index, slots and rows agree.
+func (s *Shard) search(ctx context.Context, q *Search) ([]vectord.Hit, error) {
 	hits, err := q.attempt(ctx, s, false)
 	if !errors.Is(err, errChanged) {
 		return hits, err
@@ -82,9 +87,6 @@ func (s *Search) attempt(ctx context.Context, shard *Shard, settled bool) ([]vec
 		return nil, err
 	}
 	defer a.release()
-	if a.plan == planFresh {
-		a.found = a.vectors.Dense.SearchGraph(a.found, &a.nearest)
-	}
 	return a.finish(ctx)
 }
 
@@ -99,7 +101,7 @@ type attempt struct {
 	matches  *fields.Matches
 	expired  []uint32 // expired slots, which the search may find and must leave out
 	nearest  vectors.Query
-	plan     searchPlan // planFresh if the graph still has to be searched
+	plan     searchPlan // planFresh if the search of the graph has a plan of its own
 	work     hnsw.Work  // what the search of the graph did
 	*rescoring
 }
@@ -112,8 +114,7 @@ const largeShare = 2
 // while it runs.
 const addedShare, addedMin = 8, 100
 
-// begin starts an attempt and does everything that comes before the search of the graph. It returns
-// nil if nothing matches.
+// begin starts an attempt and finds its candidates. It returns nil if nothing matches.
 func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attempt, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -176,12 +177,12 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 			n.Ef = s.ef(v.Dense, n.Wanted)
 		}
 		n.K, n.Asked = s.depth(v.Dense, n.Ef, n.Wanted)
+		n.Work = &a.work
 		var plan vectors.Plan
-		a.found, plan, err = v.Dense.Outside(ctx, a.found[:0], n)
+		a.found, plan, err = v.Dense.Candidates(ctx, a.found[:0], n)
 		a.plan = searchPlan(plan)
 	}
 	a.nearest = n
-	a.nearest.Work = &a.work
 	if err != nil {
 		a.release()
 		return nil, err
@@ -590,64 +591,22 @@ func (p searchPlan) String() string {
 	return [...]string{"exact", "list", "fresh", "sparse", "examples"}[p]
 }
 
-// batchSearches is how many searches of a batch run at once in a shard. Each needs memory, and
-// their walks cannot be cancelled before all of them have ended.
-const batchSearches = 64
-
 // OfQuery says in an error which query of a batch has failed.
 func OfQuery(i int, err error) error { return fmt.Errorf("searches[%d]: %w", i, err) }
 
-// SearchTogether answers several searches. Their walks through the graph are interleaved: while one
-// waits for memory, another continues. It returns no hits for searches that are nil.
+// SearchTogether answers several searches. It returns no hits for searches that are nil.
 func (s *Shard) SearchTogether(ctx context.Context, searches []*Search) ([][]vectord.Hit, error) {
 	ctx, end := span.Start(ctx, "search the shard", s.ID)
 	defer end()
-	found := make([][]vectord.Hit, 0, len(searches))
-	for some := range slices.Chunk(searches, batchSearches) {
-		attempts := make([]*attempt, len(some))
-		for i, search := range some {
-			if search != nil {
-				var err error
-				if attempts[i], err = search.begin(ctx, s, false); err != nil {
-					return nil, OfQuery(len(found)+i, err)
-				}
-			}
+	found := make([][]vectord.Hit, len(searches))
+	for i, q := range searches {
+		if q == nil {
+			continue
 		}
-		for _, x := range s.Indexes() {
-			searchGraphTogether(x, attempts)
-		}
-		for i, a := range attempts {
-			var hits []vectord.Hit
-			if a != nil {
-				var err error
-				hits, err = a.finish(ctx)
-				a.release()
-				if errors.Is(err, errChanged) {
-					hits, err = s.Search(ctx, some[i])
-				}
-				if err != nil {
-					return nil, OfQuery(len(found), err)
-				}
-			}
-			found = append(found, hits)
+		var err error
+		if found[i], err = s.search(ctx, q); err != nil {
+			return nil, OfQuery(i, err)
 		}
 	}
 	return found, nil
-}
-
-// searchGraphTogether searches the graph of one index for all attempts that need it, and adds the
-// results to them. Attempts may be nil.
-func searchGraphTogether(x *vectors.Index, attempts []*attempt) {
-	var searching []*attempt
-	var found [][]index.Neighbor
-	var queries []*vectors.Query
-	for _, a := range attempts {
-		if a != nil && a.plan == planFresh && a.vectors.Dense == x {
-			searching, found, queries = append(searching, a), append(found, a.found), append(queries, &a.nearest)
-		}
-	}
-	x.SearchGraphTogether(found, queries)
-	for i, a := range searching {
-		a.found = found[i]
-	}
 }

@@ -88,7 +88,7 @@ func TestWritersGoInTurn(t *testing.T) {
 func TestProbesHoldNobodyBack(t *testing.T) {
 	b := newBench(t, 2, vectord.Euclid)
 	for _, probe := range []bool{true, false, true} {
-		if _, err := b.Candidates(t.Context(), nil, Query{Vector: []float32{1, 0}, Wanted: 1, K: 1, Probe: probe}); err != nil {
+		if _, _, err := b.Candidates(t.Context(), nil, Query{Vector: []float32{1, 0}, Wanted: 1, K: 1, Probe: probe}); err != nil {
 			t.Fatal(err)
 		}
 	}

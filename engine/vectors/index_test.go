@@ -192,7 +192,7 @@ func TestIndexKeepsEveryVector(t *testing.T) {
 			flat.Add(slot, v)
 		}
 		q := Query{Vector: random(0), Wanted: slots, K: slots, Asked: true, Ef: 16}
-		found, err := b.Candidates(t.Context(), nil, q)
+		found, _, err := b.Candidates(t.Context(), nil, q)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -209,7 +209,7 @@ func TestIndexKeepsEveryVector(t *testing.T) {
 				seed, step, what, len(there), len(b.vectors), freed)
 		}
 		q.Wanted, q.K, q.Exact = 10, 10, true
-		if found, err = b.Candidates(t.Context(), nil, q); err != nil {
+		if found, _, err = b.Candidates(t.Context(), nil, q); err != nil {
 			t.Fatal(err)
 		}
 		if want := flat.Search(nil, q.Vector, q.K, nil, nil); !slices.Equal(found, want) {

@@ -34,7 +34,7 @@ func near(rng *rand.Rand, dim int, middle float32) func(uint32) []float32 {
 func (b *bench) lost(slots []uint32) (n int) {
 	b.t.Helper()
 	for _, slot := range slots {
-		found, err := b.Candidates(b.t.Context(), nil, Query{Vector: b.vectors[slot], Wanted: 1, K: 30, Ef: 64})
+		found, _, err := b.Candidates(b.t.Context(), nil, Query{Vector: b.vectors[slot], Wanted: 1, K: 30, Ef: 64})
 		if err != nil {
 			b.t.Fatal(err)
 		}

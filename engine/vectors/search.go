@@ -50,14 +50,14 @@ func (q *Query) walk() hnsw.Params {
 	return p
 }
 
-// Plan tells how Outside found its candidates.
+// Plan tells how Candidates found its slots.
 type Plan uint8
 
 // The plans.
 const (
 	PlanExact Plan = iota // compared every vector at full precision
 	PlanList              // took all slots that match, as there are only a few
-	PlanFresh             // compared only the vectors outside the graph, so far
+	PlanFresh             // compared the vectors outside the graph, and searched the graph
 	Plans                 // the number of plans
 )
 
@@ -68,18 +68,18 @@ var Unmeasured = float32(math.NaN())
 // include the K nearest slots. They are in no particular order. If a slot occurs twice, its entry
 // from the graph comes last. Distances from the graph's codes are only estimates. A distance is
 // Unmeasured if the vector was not compared. The graph itself chooses between walking and scanning.
-func (x *Index) Candidates(ctx context.Context, dst []index.Neighbor, q Query) ([]index.Neighbor, error) {
-	dst, plan, err := x.Outside(ctx, dst, q)
-	if err != nil || plan != PlanFresh {
-		return dst, err
+func (x *Index) Candidates(ctx context.Context, dst []index.Neighbor, q Query) ([]index.Neighbor, Plan, error) {
+	dst, plan, err := x.outside(ctx, dst, q)
+	if before := len(dst); err == nil && plan == PlanFresh {
+		x.onGraph(func(g *hnsw.Graph) { dst = g.Search(dst[:before], q.Vector, q.walk()) })
 	}
-	return x.SearchGraph(dst, &q), nil
+	return dst, plan, err
 }
 
-// Outside appends the candidates that are not in the graph. If it returns PlanFresh, the caller
+// outside appends the candidates that are not in the graph. If it returns PlanFresh, the caller
 // must search the graph afterwards. In the other order, a search could miss a vector that moves
 // into the graph at the same time.
-func (x *Index) Outside(ctx context.Context, dst []index.Neighbor,
+func (x *Index) outside(ctx context.Context, dst []index.Neighbor,
 	q Query) (candidates []index.Neighbor, plan Plan, err error) {
 	if q.Exact {
 		dst, err = x.Scan(ctx, dst, q, nil)
@@ -126,27 +126,6 @@ func (x *Index) withCold(slots *roaring.Bitmap) *roaring.Bitmap {
 	}
 	slots.Or(&x.cold)
 	return slots
-}
-
-// SearchGraph appends the best candidates of the graph, if there is one.
-func (x *Index) SearchGraph(dst []index.Neighbor, q *Query) []index.Neighbor {
-	before := len(dst)
-	x.onGraph(func(g *hnsw.Graph) { dst = g.Search(dst[:before], q.Vector, q.walk()) })
-	return dst
-}
-
-// SearchGraphTogether runs SearchGraph for several queries. It appends the candidates of each query
-// to its element of dst. This is faster than separate searches (see hnsw.Graph.SearchBatch).
-func (x *Index) SearchGraphTogether(dst [][]index.Neighbor, queries []*Query) {
-	before := slices.Clone(dst)
-	vectors, params := make([][]float32, len(queries)), make([]hnsw.Params, len(queries))
-	for i, q := range queries {
-		vectors[i], params[i] = q.Vector, q.walk()
-	}
-	x.onGraph(func(g *hnsw.Graph) {
-		copy(dst, before)
-		g.SearchBatch(dst, vectors, params)
-	})
 }
 
 // onGraph calls the given function with the graph, if there is one. If another graph replaces this
