@@ -31,14 +31,6 @@ func visitVisible(row []uint32, words, allow []uint64, limit uint32, met []uint3
 	return visitVisibleAMD64(&row[0], len(row), &words[0], &allow[0], uint64(limit), &met[0], &f.codes[0], f.size, f.lines)
 }
 
-// fetchLinks prefetches the codes of the links that visitLinks would return. It overwrites met,
-// which must be as long as row.
-func fetchLinks(row []uint32, words []uint64, limit uint32, met []uint32, f fetcher) {
-	if simd.Chosen != simd.Go && f.lines != 0 && len(words) != 0 {
-		fetchAMD64(&row[0], len(row), &words[0], uint64(limit), &met[0], &f.codes[0], f.size, f.lines)
-	}
-}
-
 // admit inserts the slots that are near enough into the pool. It also prefetches the links of these
 // slots. The parameter links holds all links of layer 0; if it is nil, admit prefetches nothing. It
 // returns the lowest position at which it inserted a key, or a number beyond all positions if it
@@ -71,68 +63,52 @@ type hop struct {
 	scores    *int32
 
 	// These fields change with each hop.
-	slots  *uint32 // receives the slots met; has room for hopSlack more than a node's links
-	size   int     // number of keys; the kernel updates it
-	bound  uint64
-	node   uint64 // node whose links are visited
-	next   uint64 // node whose links are prefetched, or none
-	count  int    // number of slots met
-	lowest int    // position of the first key inserted, or a number beyond all positions
-
-	run func(h *byte) // the kernel
+	met     *uint32 // receives the slots met; has room for a node's links
+	waiting int     // number of slots just before met that are not compared yet
+	size    int     // number of keys; the kernel updates it
+	next    int     // all keys before this position are expanded; the kernel may raise it
+	bound   uint64  // see pool
+	reach   uint64  // no key beyond it is expanded
+	count   int     // number of slots met, or -1 if no key was expanded
+	lowest  int     // position of the first key inserted, or a number beyond all positions
 }
 
-// hopSlack is how many extra slots and scores the kernel may write after the valid ones.
+// hopSlack is how many extra scores the kernel may write after the valid ones.
 const hopSlack = 3
 
-// beginHops prepares a walk on layer 0 for the method nextHop. It reports false if there is no
+// walkByHops does the same as walk on layer 0. It does nothing and reports false if there is no
 // kernel for the codec that runs a whole step.
-func (s *searcher) beginHops() bool {
+func (s *searcher) walkByHops() bool {
 	scalar, ok := s.graph.codec.(*quant.Scalar)
 	if !ok || !simd.Chosen.Wide() || scalar.Distance() == vectord.Manhattan {
 		return false
 	}
-	a, p := s.arena, &s.pool
-	width := 2 * a.m
-	if need := width + hopSlack; need > cap(s.scores) {
-		s.scores = make([]int32, need)
-	}
-	s.scores = s.scores[:width+hopSlack]
+	h, p, v := &s.hop, &s.pool, &s.visited
+	width := s.arena.width(0)
+	s.scores = slices.Grow(s.scores[:0], width+hopSlack)
 	codes, add := s.query.Operands()
 	run := hopKernel(simd.Chosen, scalar.Distance())
 	if s.sketching {
 		codes, run = s.query.SketchOperand(), sketchHopAVX512
 	}
-	s.hop = hop{links: &a.base[0], linkBytes: 4 * width, width: width, words: &s.visited.words[0], limit: uint64(s.limit),
+	*h = hop{links: &s.arena.base[0], linkBytes: 4 * width, width: width, words: &v.words[0], limit: uint64(s.limit),
 		codes: &s.fetch.codes[0], rowSize: s.fetch.size, lines: s.fetch.lines, query: &codes[0], add: int64(add),
-		keys: &p.memory[poolFront], capacity: p.capacity, scores: &s.scores[0], run: run}
-	return true
-}
-
-// nextHop does the same as one turn of the loop in walk. It reports false if the walk has ended.
-func (s *searcher) nextHop() bool {
-	h, p, v := &s.hop, &s.pool, &s.visited
-	k, ok := p.peek()
-	if !ok || k > s.reach.limit {
-		return false
+		keys: &p.memory[poolFront], capacity: p.capacity, scores: unsafe.SliceData(s.scores)}
+	for {
+		n := len(v.met)
+		v.met = slices.Grow(v.met, width)
+		h.met, h.size, h.next, h.bound, h.reach = &v.met[:n+1][n], len(p.keys), p.next, p.bound, s.reach.limit
+		run((*byte)(unsafe.Pointer(h)))
+		if h.count < 0 && h.waiting == 0 {
+			return true
+		}
+		h.waiting = max(h.count, 0)
+		v.met = v.met[:n+h.waiting]
+		s.work.Rows += h.waiting
+		p.next = h.next
+		p.grown(h.size, h.lowest)
+		s.reach.follow(p, h.lowest)
 	}
-	p.expand()
-	h.node, h.next = uint64(keySlot(k)), none
-	if next, ok := p.peek(); ok && next <= s.reach.limit {
-		h.next = uint64(keySlot(next))
-	}
-	n := len(v.met)
-	if cap(v.met)-n < h.width+hopSlack {
-		v.met = slices.Grow(v.met, h.width+hopSlack)
-	}
-	h.slots = unsafe.SliceData(v.met[n:cap(v.met)])
-	h.size, h.bound = len(p.keys), p.bound
-	h.run((*byte)(unsafe.Pointer(h)))
-	v.met = v.met[:n+h.count]
-	s.work.Rows += h.count
-	p.grown(h.size, h.lowest)
-	s.reach.follow(p, h.lowest)
-	return true
 }
 
 // hopKernel returns the hop kernel for a level with AVX-512 and any distance except Manhattan.

@@ -16,26 +16,25 @@ visit:
 	MOVL (CX), R8
 	ADDQ $0x04, CX
 	CMPL R8, SI
-	JAE  visitBeyond
+	JAE  beyond
 	MOVL R8, R9
 	SHRL $0x06, R9
 	MOVQ (BX)(R9*8), R10
 	MOVL R8, (AX)(DI*4)
 	BTSQ R8, R10
 	MOVQ R10, (BX)(R9*8)
-	CMC
-	ADCQ $0x00, DI
+	SBBQ $-1, DI
 
 visitNext:
 	DECQ DX
 	JNZ  visit
-	JMP  visitDone
+	JMP  visited
 
-visitBeyond:
+beyond:
 	CMPL R8, $-1
 	JNE  visitNext
 
-visitDone:
+visited:
 	MOVQ rows+40(FP), CX
 	MOVQ rowSize+48(FP), DX
 	MOVQ lines+56(FP), BX
@@ -122,63 +121,6 @@ prefetchMore:
 	CMPQ BX, R8
 	JLT  prefetch
 	MOVQ R8, ret+72(FP)
-	RET
-
-// func fetchAMD64(links *uint32, width int, words *uint64, limit uint64, met *uint32, rows *byte, rowSize int, lines int)
-// Requires: MMX+
-TEXT ·fetchAMD64(SB), NOSPLIT, $0-64
-	MOVQ met+32(FP), AX
-	MOVQ links+0(FP), CX
-	MOVQ width+8(FP), DX
-	MOVQ words+16(FP), BX
-	MOVQ limit+24(FP), SI
-	XORL DI, DI
-
-peek:
-	MOVL (CX), R8
-	ADDQ $0x04, CX
-	CMPL R8, SI
-	JAE  peekBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R9
-	MOVL R8, (AX)(DI*4)
-	BTQ  R8, R9
-	CMC
-	ADCQ $0x00, DI
-
-peekNext:
-	DECQ DX
-	JNZ  peek
-	JMP  peekDone
-
-peekBeyond:
-	CMPL R8, $-1
-	JNE  peekNext
-
-peekDone:
-	MOVQ rows+40(FP), CX
-	MOVQ rowSize+48(FP), DX
-	MOVQ lines+56(FP), BX
-	XORL SI, SI
-	JMP  fetchMore
-
-fetch:
-	MOVL  (AX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  CX, R8
-	MOVQ  BX, R9
-
-fetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        fetchLine
-	INCQ       SI
-
-fetchMore:
-	CMPQ SI, DI
-	JLT  fetch
 	RET
 
 // func admitAVX512(keys *uint64, n int, capacity int, bound uint64, slots *uint32, distances *int32, count int, links *uint32, linkBytes int) (size int, lowest int)
@@ -278,252 +220,208 @@ done:
 // func dotHopVNNI(h *byte)
 // Requires: AVX, AVX2, AVX512BW, AVX512DQ, AVX512F, AVX512_VNNI, BMI, BMI2, CMOV, MMX+, POPCNT
 TEXT ·dotHopVNNI(SB), NOSPLIT, $0-8
-	MOVQ  h+0(FP), AX
-	MOVQ  104(AX), AX
-	MOVQ  h+0(FP), CX
-	MOVQ  128(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  8(DX), DX
-	IMULQ DX, CX
-	MOVQ  h+0(FP), DX
-	MOVQ  (DX), DX
-	ADDQ  DX, CX
-	MOVQ  h+0(FP), DX
-	MOVQ  16(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  24(BX), BX
-	MOVQ  h+0(FP), SI
-	MOVQ  32(SI), SI
-	XORL  DI, DI
-
-visit:
-	MOVL (CX), R8
-	ADDQ $0x04, CX
-	CMPL R8, SI
-	JAE  visitBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R10
-	MOVL R8, (AX)(DI*4)
-	BTSQ R8, R10
-	MOVQ R10, (BX)(R9*8)
-	CMC
-	ADCQ $0x00, DI
-
-visitNext:
-	DECQ DX
-	JNZ  visit
-	JMP  visitDone
-
-visitBeyond:
-	CMPL R8, $-1
-	JNE  visitNext
-
-visitDone:
-	MOVQ  h+0(FP), CX
-	MOVQ  DI, 144(CX)
-	MOVQ  $+2147483647, DX
-	MOVQ  DX, 152(CX)
-	TESTQ DI, DI
-	JZ    none
-	MOVQ  h+0(FP), CX
-	MOVQ  40(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  48(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  56(BX), BX
-	XORL  SI, SI
-	JMP   prefetchMore
-
-prefetch:
-	MOVL  (AX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  CX, R8
-	MOVQ  BX, R9
-
-prefetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        prefetchLine
-	INCQ       SI
-
-prefetchMore:
-	CMPQ  SI, DI
-	JLT   prefetch
-	MOVQ  h+0(FP), AX
-	MOVQ  136(AX), AX
-	CMPL  AX, $-1
-	JEQ   fetched
-	MOVQ  h+0(FP), CX
-	MOVQ  96(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  8(DX), DX
-	IMULQ DX, AX
-	MOVQ  h+0(FP), DX
-	MOVQ  (DX), DX
-	ADDQ  DX, AX
-	MOVQ  h+0(FP), DX
-	MOVQ  16(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  24(BX), BX
-	MOVQ  h+0(FP), SI
-	MOVQ  32(SI), SI
-	XORL  DI, DI
+	MOVQ         h+0(FP), AX
+	MOVQ         $-1, 152(AX)
+	MOVQ         80(AX), CX
+	MOVQ         128(AX), DX
+	MOVQ         $0x00000001, BX
+	VPBROADCASTQ BX, Z0
 
 peek:
-	MOVL (AX), R8
-	ADDQ $0x04, AX
-	CMPL R8, SI
-	JAE  peekBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R9
-	MOVL R8, (CX)(DI*4)
-	BTQ  R8, R9
-	CMC
-	ADCQ $0x00, DI
+	VPTESTNMQ (CX)(DX*8), Z0, K1
+	KMOVB     K1, SI
+	ORL       $0x00000100, SI
+	TZCNTL    SI, SI
+	ADDQ      SI, DX
+	CMPQ      DX, 120(AX)
+	JGE       expanded
+	CMPL      SI, $0x08
+	JEQ       peek
+	MOVQ      DX, 128(AX)
+	MOVQ      (CX)(DX*8), SI
+	CMPQ      SI, 144(AX)
+	JHI       expanded
+	ORQ       SI, BX
+	MOVQ      BX, (CX)(DX*8)
+	SHRL      $0x01, SI
+	IMULQ     8(AX), SI
+	ADDQ      (AX), SI
+	MOVQ      16(AX), CX
+	MOVQ      24(AX), DX
+	MOVQ      32(AX), BX
+	MOVQ      104(AX), DI
+	XORL      R8, R8
 
-peekNext:
-	DECQ DX
-	JNZ  peek
-	JMP  peekDone
+visit:
+	MOVL (SI), R9
+	ADDQ $0x04, SI
+	CMPL R9, BX
+	JAE  beyond
+	MOVL R9, R10
+	SHRL $0x06, R10
+	MOVQ (DX)(R10*8), R11
+	MOVL R9, (DI)(R8*4)
+	BTSQ R9, R11
+	MOVQ R11, (DX)(R10*8)
+	SBBQ $-1, R8
 
-peekBeyond:
-	CMPL R8, $-1
-	JNE  peekNext
+visitNext:
+	DECQ CX
+	JNZ  visit
+	JMP  visited
 
-peekDone:
-	MOVQ h+0(FP), AX
-	MOVQ 40(AX), AX
-	MOVQ h+0(FP), DX
-	MOVQ 48(DX), DX
-	MOVQ h+0(FP), BX
-	MOVQ 56(BX), BX
-	XORL SI, SI
-	JMP  fetchMore
+beyond:
+	CMPL R9, $-1
+	JNE  visitNext
 
-fetch:
-	MOVL  (CX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  AX, R8
-	MOVQ  BX, R9
+visited:
+	MOVQ R8, 152(AX)
 
-fetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        fetchLine
-	INCQ       SI
-
-fetchMore:
-	CMPQ SI, DI
-	JLT  fetch
-
-fetched:
-	MOVQ         h+0(FP), AX
-	MOVQ         144(AX), AX
-	MOVQ         h+0(FP), CX
-	MOVQ         104(CX), CX
-	MOVQ         h+0(FP), DX
-	MOVQ         96(DX), DX
-	MOVQ         h+0(FP), BX
-	MOVQ         40(BX), BX
-	MOVQ         h+0(FP), SI
-	MOVQ         48(SI), SI
-	MOVQ         h+0(FP), DI
-	MOVQ         64(DI), DI
-	MOVQ         h+0(FP), R8
-	MOVQ         72(R8), R8
-	MOVL         -4(CX)(AX*4), R9
-	MOVL         R9, (CX)(AX*4)
-	MOVL         R9, 4(CX)(AX*4)
-	MOVL         R9, 8(CX)(AX*4)
-	VMOVD        R8, X0
-	VPBROADCASTD X0, X0
+expanded:
+	VPBROADCASTD 72(AX), X0
+	MOVQ         48(AX), CX
+	MOVQ         64(AX), DX
+	XORL         BX, BX
 
 four:
-	MOVL   (CX), R8
-	IMULQ  SI, R8
-	ADDQ   BX, R8
-	MOVL   4(CX), R9
-	IMULQ  SI, R9
-	ADDQ   BX, R9
-	MOVL   8(CX), R10
-	IMULQ  SI, R10
-	ADDQ   BX, R10
-	MOVL   12(CX), R11
-	IMULQ  SI, R11
-	ADDQ   BX, R11
-	VPXORD Z1, Z1, Z1
-	VPXORD Z2, Z2, Z2
-	VPXORD Z3, Z3, Z3
-	VPXORD Z4, Z4, Z4
-	XORL   R12, R12
+	CMPQ    BX, 152(AX)
+	JGE     prefetched
+	MOVQ    104(AX), SI
+	MOVQ    152(AX), DI
+	DECQ    DI
+	LEAQ    (BX), R8
+	MOVL    (SI)(R8*4), R8
+	IMULQ   CX, R8
+	ADDQ    40(AX), R8
+	LEAQ    1(BX), R9
+	CMPQ    R9, DI
+	CMOVQGT DI, R9
+	MOVL    (SI)(R9*4), R9
+	IMULQ   CX, R9
+	ADDQ    40(AX), R9
+	LEAQ    2(BX), R10
+	CMPQ    R10, DI
+	CMOVQGT DI, R10
+	MOVL    (SI)(R10*4), R10
+	IMULQ   CX, R10
+	ADDQ    40(AX), R10
+	LEAQ    3(BX), R11
+	CMPQ    R11, DI
+	CMOVQGT DI, R11
+	MOVL    (SI)(R11*4), R11
+	IMULQ   CX, R11
+	ADDQ    40(AX), R11
+	MOVQ    56(AX), DI
+	XORL    SI, SI
+
+prefetch:
+	PREFETCHT0 (R8)(SI*1)
+	PREFETCHT0 (R9)(SI*1)
+	PREFETCHT0 (R10)(SI*1)
+	PREFETCHT0 (R11)(SI*1)
+	ADDQ       $0x40, SI
+	DECQ       DI
+	JNZ        prefetch
+	CMPQ       BX, 112(AX)
+	JGE        compared
+
+prefetched:
+	CMPQ    BX, 112(AX)
+	JGE     scored
+	MOVQ    112(AX), SI
+	SHLQ    $0x02, SI
+	NEGQ    SI
+	ADDQ    104(AX), SI
+	MOVQ    112(AX), DI
+	DECQ    DI
+	LEAQ    (BX), R8
+	MOVL    (SI)(R8*4), R8
+	IMULQ   CX, R8
+	ADDQ    40(AX), R8
+	LEAQ    1(BX), R9
+	CMPQ    R9, DI
+	CMOVQGT DI, R9
+	MOVL    (SI)(R9*4), R9
+	IMULQ   CX, R9
+	ADDQ    40(AX), R9
+	LEAQ    2(BX), R10
+	CMPQ    R10, DI
+	CMOVQGT DI, R10
+	MOVL    (SI)(R10*4), R10
+	IMULQ   CX, R10
+	ADDQ    40(AX), R10
+	LEAQ    3(BX), R11
+	CMPQ    R11, DI
+	CMOVQGT DI, R11
+	MOVL    (SI)(R11*4), R11
+	IMULQ   CX, R11
+	ADDQ    40(AX), R11
+	VPXORD  Z1, Z1, Z1
+	VPXORD  Z2, Z2, Z2
+	VPXORD  Z3, Z3, Z3
+	VPXORD  Z4, Z4, Z4
+	XORL    SI, SI
 
 block:
-	VMOVDQU8      (DI)(R12*1), Z5
-	VMOVDQU8      (R8)(R12*1), Z6
+	VMOVDQU8      (DX)(SI*1), Z5
+	VMOVDQU8      (R8)(SI*1), Z6
 	VPDPBUSD      Z5, Z6, Z1
-	VMOVDQU8      (R9)(R12*1), Z6
+	VMOVDQU8      (R9)(SI*1), Z6
 	VPDPBUSD      Z5, Z6, Z2
-	VMOVDQU8      (R10)(R12*1), Z6
+	VMOVDQU8      (R10)(SI*1), Z6
 	VPDPBUSD      Z5, Z6, Z3
-	VMOVDQU8      (R11)(R12*1), Z6
+	VMOVDQU8      (R11)(SI*1), Z6
 	VPDPBUSD      Z5, Z6, Z4
-	ADDQ          $0x40, R12
-	CMPQ          R12, SI
+	ADDQ          $0x40, SI
+	CMPQ          SI, CX
 	JL            block
-	VEXTRACTI64X4 $0x01, Z1, Y5
-	VPADDD        Y1, Y5, Y5
-	VEXTRACTI64X4 $0x01, Z2, Y6
-	VPADDD        Y2, Y6, Y6
-	VEXTRACTI64X4 $0x01, Z3, Y7
-	VPADDD        Y3, Y7, Y7
-	VEXTRACTI64X4 $0x01, Z4, Y8
-	VPADDD        Y4, Y8, Y8
-	VPHADDD       Y6, Y5, Y5
-	VPHADDD       Y8, Y7, Y7
-	VPHADDD       Y7, Y5, Y5
+	VPUNPCKLDQ    Z2, Z1, Z5
+	VPUNPCKHDQ    Z2, Z1, Z6
+	VPADDD        Z6, Z5, Z5
+	VPUNPCKLDQ    Z4, Z3, Z6
+	VPUNPCKHDQ    Z4, Z3, Z7
+	VPADDD        Z7, Z6, Z6
+	VPUNPCKLQDQ   Z6, Z5, Z7
+	VPUNPCKHQDQ   Z6, Z5, Z5
+	VPADDD        Z5, Z7, Z7
+	VEXTRACTI64X4 $0x01, Z7, Y5
+	VPADDD        Y7, Y5, Y5
 	VEXTRACTI128  $0x01, Y5, X6
 	VPADDD        X5, X6, X6
 	VPSUBD        X6, X0, X6
-	VMOVDQU       X6, (DX)
-	ADDQ          $0x10, CX
-	ADDQ          $0x10, DX
-	SUBQ          $0x04, AX
-	JG            four
-	MOVQ          h+0(FP), AX
-	MOVQ          112(AX), AX
-	MOVQ          h+0(FP), CX
-	MOVQ          80(CX), CX
-	MOVQ          h+0(FP), DX
-	MOVQ          88(DX), DX
-	MOVQ          h+0(FP), BX
-	MOVQ          120(BX), BX
-	MOVQ          h+0(FP), SI
-	MOVQ          104(SI), SI
-	MOVQ          h+0(FP), DI
-	MOVQ          96(DI), DI
-	MOVQ          h+0(FP), R8
-	MOVQ          144(R8), R8
-	MOVQ          h+0(FP), R9
-	MOVQ          (R9), R9
-	MOVQ          h+0(FP), R10
-	MOVQ          8(R10), R10
-	MOVQ          $+2147483647, R11
+	MOVQ          96(AX), SI
+	VMOVDQU       X6, (SI)(BX*4)
+
+compared:
+	ADDQ $0x04, BX
+	JMP  four
+
+scored:
+	MOVQ 120(AX), CX
+	MOVQ 80(AX), DX
+	MOVQ 88(AX), BX
+	MOVQ 136(AX), SI
+	MOVQ 112(AX), DI
+	SHLQ $0x02, DI
+	NEGQ DI
+	ADDQ 104(AX), DI
+	MOVQ 96(AX), R8
+	MOVQ 112(AX), R9
+	MOVQ (AX), R10
+	MOVQ 8(AX), AX
+	MOVQ $+2147483647, R11
 
 keys:
-	TESTQ        R8, R8
+	TESTQ        R9, R9
 	JLE          done
 	MOVL         $+16, R12
-	CMPQ         R8, $0x10
-	CMOVLLT      R8, R12
+	CMPQ         R9, $0x10
+	CMOVLLT      R9, R12
 	MOVL         $-1, R13
 	BZHIL        R12, R13, R13
 	KMOVW        R13, K1
-	VMOVDQU32.Z  (DI), K1, Z0
-	MOVQ         BX, R12
+	VMOVDQU32.Z  (R8), K1, Z0
+	MOVQ         SI, R12
 	SHRQ         $0x20, R12
 	BTCL         $0x1f, R12
 	VPBROADCASTD R12, Z1
@@ -534,18 +432,18 @@ keys:
 
 candidate:
 	TZCNTL       R12, R13
-	MOVL         (DI)(R13*4), R14
-	MOVL         (SI)(R13*4), R13
+	MOVL         (R8)(R13*4), R14
+	MOVL         (DI)(R13*4), R13
 	BTCL         $0x1f, R14
 	SHLQ         $0x20, R14
 	LEAQ         (R14)(R13*2), R14
-	CMPQ         R14, BX
+	CMPQ         R14, SI
 	JAE          rejected
-	IMULQ        R10, R13
-	PREFETCHT0   (R9)(R13*1)
-	PREFETCHT0   64(R9)(R13*1)
+	IMULQ        AX, R13
+	PREFETCHT0   (R10)(R13*1)
+	PREFETCHT0   64(R10)(R13*1)
 	VPBROADCASTQ R14, Z0
-	LEAQ         (CX)(AX*8), R13
+	LEAQ         (DX)(CX*8), R13
 
 shift:
 	VMOVDQU64 -64(R13), Z1
@@ -562,306 +460,260 @@ place:
 	NEGQ    R15
 	LEAQ    (R13)(R15*8), R13
 	MOVQ    R14, (R13)
-	SUBQ    CX, R13
+	SUBQ    DX, R13
 	SHRQ    $0x03, R13
 	CMPQ    R13, R11
 	CMOVQLT R13, R11
-	CMPQ    AX, DX
+	CMPQ    CX, BX
 	JGE     full
-	INCQ    AX
-	CMPQ    AX, DX
+	INCQ    CX
+	CMPQ    CX, BX
 	JLT     rejected
 
 full:
-	MOVQ    -8(CX)(AX*8), R13
-	CMPQ    R13, BX
-	CMOVQCS R13, BX
+	MOVQ    -8(DX)(CX*8), R13
+	CMPQ    R13, SI
+	CMOVQCS R13, SI
 
 rejected:
 	BLSRL R12, R12
 	JNZ   candidate
 
 next:
+	ADDQ $0x40, R8
 	ADDQ $0x40, DI
-	ADDQ $0x40, SI
-	SUBQ $0x10, R8
+	SUBQ $0x10, R9
 	JMP  keys
 
 done:
 	VZEROUPPER
-	MOVQ h+0(FP), CX
-	MOVQ AX, 112(CX)
-	MOVQ R11, 152(CX)
-
-none:
+	MOVQ h+0(FP), AX
+	MOVQ CX, 120(AX)
+	MOVQ R11, 160(AX)
 	RET
 
 // func dotHopAVX512(h *byte)
 // Requires: AVX, AVX2, AVX512BW, AVX512DQ, AVX512F, BMI, BMI2, CMOV, MMX+, POPCNT
 TEXT ·dotHopAVX512(SB), NOSPLIT, $0-8
-	MOVQ  h+0(FP), AX
-	MOVQ  104(AX), AX
-	MOVQ  h+0(FP), CX
-	MOVQ  128(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  8(DX), DX
-	IMULQ DX, CX
-	MOVQ  h+0(FP), DX
-	MOVQ  (DX), DX
-	ADDQ  DX, CX
-	MOVQ  h+0(FP), DX
-	MOVQ  16(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  24(BX), BX
-	MOVQ  h+0(FP), SI
-	MOVQ  32(SI), SI
-	XORL  DI, DI
-
-visit:
-	MOVL (CX), R8
-	ADDQ $0x04, CX
-	CMPL R8, SI
-	JAE  visitBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R10
-	MOVL R8, (AX)(DI*4)
-	BTSQ R8, R10
-	MOVQ R10, (BX)(R9*8)
-	CMC
-	ADCQ $0x00, DI
-
-visitNext:
-	DECQ DX
-	JNZ  visit
-	JMP  visitDone
-
-visitBeyond:
-	CMPL R8, $-1
-	JNE  visitNext
-
-visitDone:
-	MOVQ  h+0(FP), CX
-	MOVQ  DI, 144(CX)
-	MOVQ  $+2147483647, DX
-	MOVQ  DX, 152(CX)
-	TESTQ DI, DI
-	JZ    none
-	MOVQ  h+0(FP), CX
-	MOVQ  40(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  48(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  56(BX), BX
-	XORL  SI, SI
-	JMP   prefetchMore
-
-prefetch:
-	MOVL  (AX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  CX, R8
-	MOVQ  BX, R9
-
-prefetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        prefetchLine
-	INCQ       SI
-
-prefetchMore:
-	CMPQ  SI, DI
-	JLT   prefetch
-	MOVQ  h+0(FP), AX
-	MOVQ  136(AX), AX
-	CMPL  AX, $-1
-	JEQ   fetched
-	MOVQ  h+0(FP), CX
-	MOVQ  96(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  8(DX), DX
-	IMULQ DX, AX
-	MOVQ  h+0(FP), DX
-	MOVQ  (DX), DX
-	ADDQ  DX, AX
-	MOVQ  h+0(FP), DX
-	MOVQ  16(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  24(BX), BX
-	MOVQ  h+0(FP), SI
-	MOVQ  32(SI), SI
-	XORL  DI, DI
+	MOVQ         h+0(FP), AX
+	MOVQ         $-1, 152(AX)
+	MOVQ         80(AX), CX
+	MOVQ         128(AX), DX
+	MOVQ         $0x00000001, BX
+	VPBROADCASTQ BX, Z0
 
 peek:
-	MOVL (AX), R8
-	ADDQ $0x04, AX
-	CMPL R8, SI
-	JAE  peekBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R9
-	MOVL R8, (CX)(DI*4)
-	BTQ  R8, R9
-	CMC
-	ADCQ $0x00, DI
+	VPTESTNMQ (CX)(DX*8), Z0, K1
+	KMOVB     K1, SI
+	ORL       $0x00000100, SI
+	TZCNTL    SI, SI
+	ADDQ      SI, DX
+	CMPQ      DX, 120(AX)
+	JGE       expanded
+	CMPL      SI, $0x08
+	JEQ       peek
+	MOVQ      DX, 128(AX)
+	MOVQ      (CX)(DX*8), SI
+	CMPQ      SI, 144(AX)
+	JHI       expanded
+	ORQ       SI, BX
+	MOVQ      BX, (CX)(DX*8)
+	SHRL      $0x01, SI
+	IMULQ     8(AX), SI
+	ADDQ      (AX), SI
+	MOVQ      16(AX), CX
+	MOVQ      24(AX), DX
+	MOVQ      32(AX), BX
+	MOVQ      104(AX), DI
+	XORL      R8, R8
 
-peekNext:
-	DECQ DX
-	JNZ  peek
-	JMP  peekDone
+visit:
+	MOVL (SI), R9
+	ADDQ $0x04, SI
+	CMPL R9, BX
+	JAE  beyond
+	MOVL R9, R10
+	SHRL $0x06, R10
+	MOVQ (DX)(R10*8), R11
+	MOVL R9, (DI)(R8*4)
+	BTSQ R9, R11
+	MOVQ R11, (DX)(R10*8)
+	SBBQ $-1, R8
 
-peekBeyond:
-	CMPL R8, $-1
-	JNE  peekNext
+visitNext:
+	DECQ CX
+	JNZ  visit
+	JMP  visited
 
-peekDone:
-	MOVQ h+0(FP), AX
-	MOVQ 40(AX), AX
-	MOVQ h+0(FP), DX
-	MOVQ 48(DX), DX
-	MOVQ h+0(FP), BX
-	MOVQ 56(BX), BX
-	XORL SI, SI
-	JMP  fetchMore
+beyond:
+	CMPL R9, $-1
+	JNE  visitNext
 
-fetch:
-	MOVL  (CX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  AX, R8
-	MOVQ  BX, R9
+visited:
+	MOVQ R8, 152(AX)
 
-fetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        fetchLine
-	INCQ       SI
-
-fetchMore:
-	CMPQ SI, DI
-	JLT  fetch
-
-fetched:
-	MOVQ         h+0(FP), AX
-	MOVQ         144(AX), AX
-	MOVQ         h+0(FP), CX
-	MOVQ         104(CX), CX
-	MOVQ         h+0(FP), DX
-	MOVQ         96(DX), DX
-	MOVQ         h+0(FP), BX
-	MOVQ         40(BX), BX
-	MOVQ         h+0(FP), SI
-	MOVQ         48(SI), SI
-	MOVQ         h+0(FP), DI
-	MOVQ         64(DI), DI
-	MOVQ         h+0(FP), R8
-	MOVQ         72(R8), R8
-	MOVL         -4(CX)(AX*4), R9
-	MOVL         R9, (CX)(AX*4)
-	MOVL         R9, 4(CX)(AX*4)
-	MOVL         R9, 8(CX)(AX*4)
-	VMOVD        R8, X0
-	VPBROADCASTD X0, X0
+expanded:
+	VPBROADCASTD 72(AX), X0
+	MOVQ         48(AX), CX
+	MOVQ         64(AX), DX
+	XORL         BX, BX
 
 four:
-	MOVL   (CX), R8
-	IMULQ  SI, R8
-	ADDQ   BX, R8
-	MOVL   4(CX), R9
-	IMULQ  SI, R9
-	ADDQ   BX, R9
-	MOVL   8(CX), R10
-	IMULQ  SI, R10
-	ADDQ   BX, R10
-	MOVL   12(CX), R11
-	IMULQ  SI, R11
-	ADDQ   BX, R11
-	VPXORD Z1, Z1, Z1
-	VPXORD Z2, Z2, Z2
-	VPXORD Z3, Z3, Z3
-	VPXORD Z4, Z4, Z4
-	XORL   R12, R12
+	CMPQ    BX, 152(AX)
+	JGE     prefetched
+	MOVQ    104(AX), SI
+	MOVQ    152(AX), DI
+	DECQ    DI
+	LEAQ    (BX), R8
+	MOVL    (SI)(R8*4), R8
+	IMULQ   CX, R8
+	ADDQ    40(AX), R8
+	LEAQ    1(BX), R9
+	CMPQ    R9, DI
+	CMOVQGT DI, R9
+	MOVL    (SI)(R9*4), R9
+	IMULQ   CX, R9
+	ADDQ    40(AX), R9
+	LEAQ    2(BX), R10
+	CMPQ    R10, DI
+	CMOVQGT DI, R10
+	MOVL    (SI)(R10*4), R10
+	IMULQ   CX, R10
+	ADDQ    40(AX), R10
+	LEAQ    3(BX), R11
+	CMPQ    R11, DI
+	CMOVQGT DI, R11
+	MOVL    (SI)(R11*4), R11
+	IMULQ   CX, R11
+	ADDQ    40(AX), R11
+	MOVQ    56(AX), DI
+	XORL    SI, SI
+
+prefetch:
+	PREFETCHT0 (R8)(SI*1)
+	PREFETCHT0 (R9)(SI*1)
+	PREFETCHT0 (R10)(SI*1)
+	PREFETCHT0 (R11)(SI*1)
+	ADDQ       $0x40, SI
+	DECQ       DI
+	JNZ        prefetch
+	CMPQ       BX, 112(AX)
+	JGE        compared
+
+prefetched:
+	CMPQ    BX, 112(AX)
+	JGE     scored
+	MOVQ    112(AX), SI
+	SHLQ    $0x02, SI
+	NEGQ    SI
+	ADDQ    104(AX), SI
+	MOVQ    112(AX), DI
+	DECQ    DI
+	LEAQ    (BX), R8
+	MOVL    (SI)(R8*4), R8
+	IMULQ   CX, R8
+	ADDQ    40(AX), R8
+	LEAQ    1(BX), R9
+	CMPQ    R9, DI
+	CMOVQGT DI, R9
+	MOVL    (SI)(R9*4), R9
+	IMULQ   CX, R9
+	ADDQ    40(AX), R9
+	LEAQ    2(BX), R10
+	CMPQ    R10, DI
+	CMOVQGT DI, R10
+	MOVL    (SI)(R10*4), R10
+	IMULQ   CX, R10
+	ADDQ    40(AX), R10
+	LEAQ    3(BX), R11
+	CMPQ    R11, DI
+	CMOVQGT DI, R11
+	MOVL    (SI)(R11*4), R11
+	IMULQ   CX, R11
+	ADDQ    40(AX), R11
+	VPXORD  Z1, Z1, Z1
+	VPXORD  Z2, Z2, Z2
+	VPXORD  Z3, Z3, Z3
+	VPXORD  Z4, Z4, Z4
+	XORL    SI, SI
 
 block:
-	VPMOVSXBW     (DI)(R12*1), Z5
-	VPMOVZXBW     (R8)(R12*1), Z6
+	VPMOVSXBW     (DX)(SI*1), Z5
+	VPMOVZXBW     (R8)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     (R9)(R12*1), Z6
+	VPMOVZXBW     (R9)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     (R10)(R12*1), Z6
+	VPMOVZXBW     (R10)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     (R11)(R12*1), Z6
+	VPMOVZXBW     (R11)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z4, Z4
-	VPMOVSXBW     32(DI)(R12*1), Z5
-	VPMOVZXBW     32(R8)(R12*1), Z6
+	VPMOVSXBW     32(DX)(SI*1), Z5
+	VPMOVZXBW     32(R8)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     32(R9)(R12*1), Z6
+	VPMOVZXBW     32(R9)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     32(R10)(R12*1), Z6
+	VPMOVZXBW     32(R10)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     32(R11)(R12*1), Z6
+	VPMOVZXBW     32(R11)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z4, Z4
-	ADDQ          $0x40, R12
-	CMPQ          R12, SI
+	ADDQ          $0x40, SI
+	CMPQ          SI, CX
 	JL            block
-	VEXTRACTI64X4 $0x01, Z1, Y5
-	VPADDD        Y1, Y5, Y5
-	VEXTRACTI64X4 $0x01, Z2, Y6
-	VPADDD        Y2, Y6, Y6
-	VEXTRACTI64X4 $0x01, Z3, Y7
-	VPADDD        Y3, Y7, Y7
-	VEXTRACTI64X4 $0x01, Z4, Y8
-	VPADDD        Y4, Y8, Y8
-	VPHADDD       Y6, Y5, Y5
-	VPHADDD       Y8, Y7, Y7
-	VPHADDD       Y7, Y5, Y5
+	VPUNPCKLDQ    Z2, Z1, Z5
+	VPUNPCKHDQ    Z2, Z1, Z6
+	VPADDD        Z6, Z5, Z5
+	VPUNPCKLDQ    Z4, Z3, Z6
+	VPUNPCKHDQ    Z4, Z3, Z7
+	VPADDD        Z7, Z6, Z6
+	VPUNPCKLQDQ   Z6, Z5, Z7
+	VPUNPCKHQDQ   Z6, Z5, Z5
+	VPADDD        Z5, Z7, Z7
+	VEXTRACTI64X4 $0x01, Z7, Y5
+	VPADDD        Y7, Y5, Y5
 	VEXTRACTI128  $0x01, Y5, X6
 	VPADDD        X5, X6, X6
 	VPSUBD        X6, X0, X6
-	VMOVDQU       X6, (DX)
-	ADDQ          $0x10, CX
-	ADDQ          $0x10, DX
-	SUBQ          $0x04, AX
-	JG            four
-	MOVQ          h+0(FP), AX
-	MOVQ          112(AX), AX
-	MOVQ          h+0(FP), CX
-	MOVQ          80(CX), CX
-	MOVQ          h+0(FP), DX
-	MOVQ          88(DX), DX
-	MOVQ          h+0(FP), BX
-	MOVQ          120(BX), BX
-	MOVQ          h+0(FP), SI
-	MOVQ          104(SI), SI
-	MOVQ          h+0(FP), DI
-	MOVQ          96(DI), DI
-	MOVQ          h+0(FP), R8
-	MOVQ          144(R8), R8
-	MOVQ          h+0(FP), R9
-	MOVQ          (R9), R9
-	MOVQ          h+0(FP), R10
-	MOVQ          8(R10), R10
-	MOVQ          $+2147483647, R11
+	MOVQ          96(AX), SI
+	VMOVDQU       X6, (SI)(BX*4)
+
+compared:
+	ADDQ $0x04, BX
+	JMP  four
+
+scored:
+	MOVQ 120(AX), CX
+	MOVQ 80(AX), DX
+	MOVQ 88(AX), BX
+	MOVQ 136(AX), SI
+	MOVQ 112(AX), DI
+	SHLQ $0x02, DI
+	NEGQ DI
+	ADDQ 104(AX), DI
+	MOVQ 96(AX), R8
+	MOVQ 112(AX), R9
+	MOVQ (AX), R10
+	MOVQ 8(AX), AX
+	MOVQ $+2147483647, R11
 
 keys:
-	TESTQ        R8, R8
+	TESTQ        R9, R9
 	JLE          done
 	MOVL         $+16, R12
-	CMPQ         R8, $0x10
-	CMOVLLT      R8, R12
+	CMPQ         R9, $0x10
+	CMOVLLT      R9, R12
 	MOVL         $-1, R13
 	BZHIL        R12, R13, R13
 	KMOVW        R13, K1
-	VMOVDQU32.Z  (DI), K1, Z0
-	MOVQ         BX, R12
+	VMOVDQU32.Z  (R8), K1, Z0
+	MOVQ         SI, R12
 	SHRQ         $0x20, R12
 	BTCL         $0x1f, R12
 	VPBROADCASTD R12, Z1
@@ -872,18 +724,18 @@ keys:
 
 candidate:
 	TZCNTL       R12, R13
-	MOVL         (DI)(R13*4), R14
-	MOVL         (SI)(R13*4), R13
+	MOVL         (R8)(R13*4), R14
+	MOVL         (DI)(R13*4), R13
 	BTCL         $0x1f, R14
 	SHLQ         $0x20, R14
 	LEAQ         (R14)(R13*2), R14
-	CMPQ         R14, BX
+	CMPQ         R14, SI
 	JAE          rejected
-	IMULQ        R10, R13
-	PREFETCHT0   (R9)(R13*1)
-	PREFETCHT0   64(R9)(R13*1)
+	IMULQ        AX, R13
+	PREFETCHT0   (R10)(R13*1)
+	PREFETCHT0   64(R10)(R13*1)
 	VPBROADCASTQ R14, Z0
-	LEAQ         (CX)(AX*8), R13
+	LEAQ         (DX)(CX*8), R13
 
 shift:
 	VMOVDQU64 -64(R13), Z1
@@ -900,295 +752,249 @@ place:
 	NEGQ    R15
 	LEAQ    (R13)(R15*8), R13
 	MOVQ    R14, (R13)
-	SUBQ    CX, R13
+	SUBQ    DX, R13
 	SHRQ    $0x03, R13
 	CMPQ    R13, R11
 	CMOVQLT R13, R11
-	CMPQ    AX, DX
+	CMPQ    CX, BX
 	JGE     full
-	INCQ    AX
-	CMPQ    AX, DX
+	INCQ    CX
+	CMPQ    CX, BX
 	JLT     rejected
 
 full:
-	MOVQ    -8(CX)(AX*8), R13
-	CMPQ    R13, BX
-	CMOVQCS R13, BX
+	MOVQ    -8(DX)(CX*8), R13
+	CMPQ    R13, SI
+	CMOVQCS R13, SI
 
 rejected:
 	BLSRL R12, R12
 	JNZ   candidate
 
 next:
+	ADDQ $0x40, R8
 	ADDQ $0x40, DI
-	ADDQ $0x40, SI
-	SUBQ $0x10, R8
+	SUBQ $0x10, R9
 	JMP  keys
 
 done:
 	VZEROUPPER
-	MOVQ h+0(FP), CX
-	MOVQ AX, 112(CX)
-	MOVQ R11, 152(CX)
-
-none:
+	MOVQ h+0(FP), AX
+	MOVQ CX, 120(AX)
+	MOVQ R11, 160(AX)
 	RET
 
 // func euclidHopVNNI(h *byte)
 // Requires: AVX, AVX2, AVX512BW, AVX512DQ, AVX512F, AVX512_VNNI, BMI, BMI2, CMOV, MMX+, POPCNT
 TEXT ·euclidHopVNNI(SB), NOSPLIT, $0-8
-	MOVQ  h+0(FP), AX
-	MOVQ  104(AX), AX
-	MOVQ  h+0(FP), CX
-	MOVQ  128(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  8(DX), DX
-	IMULQ DX, CX
-	MOVQ  h+0(FP), DX
-	MOVQ  (DX), DX
-	ADDQ  DX, CX
-	MOVQ  h+0(FP), DX
-	MOVQ  16(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  24(BX), BX
-	MOVQ  h+0(FP), SI
-	MOVQ  32(SI), SI
-	XORL  DI, DI
-
-visit:
-	MOVL (CX), R8
-	ADDQ $0x04, CX
-	CMPL R8, SI
-	JAE  visitBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R10
-	MOVL R8, (AX)(DI*4)
-	BTSQ R8, R10
-	MOVQ R10, (BX)(R9*8)
-	CMC
-	ADCQ $0x00, DI
-
-visitNext:
-	DECQ DX
-	JNZ  visit
-	JMP  visitDone
-
-visitBeyond:
-	CMPL R8, $-1
-	JNE  visitNext
-
-visitDone:
-	MOVQ  h+0(FP), CX
-	MOVQ  DI, 144(CX)
-	MOVQ  $+2147483647, DX
-	MOVQ  DX, 152(CX)
-	TESTQ DI, DI
-	JZ    none
-	MOVQ  h+0(FP), CX
-	MOVQ  40(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  48(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  56(BX), BX
-	XORL  SI, SI
-	JMP   prefetchMore
-
-prefetch:
-	MOVL  (AX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  CX, R8
-	MOVQ  BX, R9
-
-prefetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        prefetchLine
-	INCQ       SI
-
-prefetchMore:
-	CMPQ  SI, DI
-	JLT   prefetch
-	MOVQ  h+0(FP), AX
-	MOVQ  136(AX), AX
-	CMPL  AX, $-1
-	JEQ   fetched
-	MOVQ  h+0(FP), CX
-	MOVQ  96(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  8(DX), DX
-	IMULQ DX, AX
-	MOVQ  h+0(FP), DX
-	MOVQ  (DX), DX
-	ADDQ  DX, AX
-	MOVQ  h+0(FP), DX
-	MOVQ  16(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  24(BX), BX
-	MOVQ  h+0(FP), SI
-	MOVQ  32(SI), SI
-	XORL  DI, DI
+	MOVQ         h+0(FP), AX
+	MOVQ         $-1, 152(AX)
+	MOVQ         80(AX), CX
+	MOVQ         128(AX), DX
+	MOVQ         $0x00000001, BX
+	VPBROADCASTQ BX, Z0
 
 peek:
-	MOVL (AX), R8
-	ADDQ $0x04, AX
-	CMPL R8, SI
-	JAE  peekBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R9
-	MOVL R8, (CX)(DI*4)
-	BTQ  R8, R9
-	CMC
-	ADCQ $0x00, DI
+	VPTESTNMQ (CX)(DX*8), Z0, K1
+	KMOVB     K1, SI
+	ORL       $0x00000100, SI
+	TZCNTL    SI, SI
+	ADDQ      SI, DX
+	CMPQ      DX, 120(AX)
+	JGE       expanded
+	CMPL      SI, $0x08
+	JEQ       peek
+	MOVQ      DX, 128(AX)
+	MOVQ      (CX)(DX*8), SI
+	CMPQ      SI, 144(AX)
+	JHI       expanded
+	ORQ       SI, BX
+	MOVQ      BX, (CX)(DX*8)
+	SHRL      $0x01, SI
+	IMULQ     8(AX), SI
+	ADDQ      (AX), SI
+	MOVQ      16(AX), CX
+	MOVQ      24(AX), DX
+	MOVQ      32(AX), BX
+	MOVQ      104(AX), DI
+	XORL      R8, R8
 
-peekNext:
-	DECQ DX
-	JNZ  peek
-	JMP  peekDone
+visit:
+	MOVL (SI), R9
+	ADDQ $0x04, SI
+	CMPL R9, BX
+	JAE  beyond
+	MOVL R9, R10
+	SHRL $0x06, R10
+	MOVQ (DX)(R10*8), R11
+	MOVL R9, (DI)(R8*4)
+	BTSQ R9, R11
+	MOVQ R11, (DX)(R10*8)
+	SBBQ $-1, R8
 
-peekBeyond:
-	CMPL R8, $-1
-	JNE  peekNext
+visitNext:
+	DECQ CX
+	JNZ  visit
+	JMP  visited
 
-peekDone:
-	MOVQ h+0(FP), AX
-	MOVQ 40(AX), AX
-	MOVQ h+0(FP), DX
-	MOVQ 48(DX), DX
-	MOVQ h+0(FP), BX
-	MOVQ 56(BX), BX
-	XORL SI, SI
-	JMP  fetchMore
+beyond:
+	CMPL R9, $-1
+	JNE  visitNext
 
-fetch:
-	MOVL  (CX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  AX, R8
-	MOVQ  BX, R9
+visited:
+	MOVQ R8, 152(AX)
 
-fetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        fetchLine
-	INCQ       SI
-
-fetchMore:
-	CMPQ SI, DI
-	JLT  fetch
-
-fetched:
-	MOVQ         h+0(FP), AX
-	MOVQ         144(AX), AX
-	MOVQ         h+0(FP), CX
-	MOVQ         104(CX), CX
-	MOVQ         h+0(FP), DX
-	MOVQ         96(DX), DX
-	MOVQ         h+0(FP), BX
-	MOVQ         40(BX), BX
-	MOVQ         h+0(FP), SI
-	MOVQ         48(SI), SI
-	MOVQ         h+0(FP), DI
-	MOVQ         64(DI), DI
-	MOVQ         h+0(FP), R8
-	MOVQ         72(R8), R8
-	MOVL         -4(CX)(AX*4), R9
-	MOVL         R9, (CX)(AX*4)
-	MOVL         R9, 4(CX)(AX*4)
-	MOVL         R9, 8(CX)(AX*4)
-	VMOVD        R8, X0
-	VPBROADCASTD X0, X0
+expanded:
+	VPBROADCASTD 72(AX), X0
+	MOVQ         48(AX), CX
+	MOVQ         64(AX), DX
+	XORL         BX, BX
 
 four:
-	MOVL   (CX), R8
-	IMULQ  SI, R8
-	ADDQ   BX, R8
-	MOVL   4(CX), R9
-	IMULQ  SI, R9
-	ADDQ   BX, R9
-	MOVL   8(CX), R10
-	IMULQ  SI, R10
-	ADDQ   BX, R10
-	MOVL   12(CX), R11
-	IMULQ  SI, R11
-	ADDQ   BX, R11
-	VPXORD Z1, Z1, Z1
-	VPXORD Z2, Z2, Z2
-	VPXORD Z3, Z3, Z3
-	VPXORD Z4, Z4, Z4
-	XORL   R12, R12
+	CMPQ    BX, 152(AX)
+	JGE     prefetched
+	MOVQ    104(AX), SI
+	MOVQ    152(AX), DI
+	DECQ    DI
+	LEAQ    (BX), R8
+	MOVL    (SI)(R8*4), R8
+	IMULQ   CX, R8
+	ADDQ    40(AX), R8
+	LEAQ    1(BX), R9
+	CMPQ    R9, DI
+	CMOVQGT DI, R9
+	MOVL    (SI)(R9*4), R9
+	IMULQ   CX, R9
+	ADDQ    40(AX), R9
+	LEAQ    2(BX), R10
+	CMPQ    R10, DI
+	CMOVQGT DI, R10
+	MOVL    (SI)(R10*4), R10
+	IMULQ   CX, R10
+	ADDQ    40(AX), R10
+	LEAQ    3(BX), R11
+	CMPQ    R11, DI
+	CMOVQGT DI, R11
+	MOVL    (SI)(R11*4), R11
+	IMULQ   CX, R11
+	ADDQ    40(AX), R11
+	MOVQ    56(AX), DI
+	XORL    SI, SI
+
+prefetch:
+	PREFETCHT0 (R8)(SI*1)
+	PREFETCHT0 (R9)(SI*1)
+	PREFETCHT0 (R10)(SI*1)
+	PREFETCHT0 (R11)(SI*1)
+	ADDQ       $0x40, SI
+	DECQ       DI
+	JNZ        prefetch
+	CMPQ       BX, 112(AX)
+	JGE        compared
+
+prefetched:
+	CMPQ    BX, 112(AX)
+	JGE     scored
+	MOVQ    112(AX), SI
+	SHLQ    $0x02, SI
+	NEGQ    SI
+	ADDQ    104(AX), SI
+	MOVQ    112(AX), DI
+	DECQ    DI
+	LEAQ    (BX), R8
+	MOVL    (SI)(R8*4), R8
+	IMULQ   CX, R8
+	ADDQ    40(AX), R8
+	LEAQ    1(BX), R9
+	CMPQ    R9, DI
+	CMOVQGT DI, R9
+	MOVL    (SI)(R9*4), R9
+	IMULQ   CX, R9
+	ADDQ    40(AX), R9
+	LEAQ    2(BX), R10
+	CMPQ    R10, DI
+	CMOVQGT DI, R10
+	MOVL    (SI)(R10*4), R10
+	IMULQ   CX, R10
+	ADDQ    40(AX), R10
+	LEAQ    3(BX), R11
+	CMPQ    R11, DI
+	CMOVQGT DI, R11
+	MOVL    (SI)(R11*4), R11
+	IMULQ   CX, R11
+	ADDQ    40(AX), R11
+	VPXORD  Z1, Z1, Z1
+	VPXORD  Z2, Z2, Z2
+	VPXORD  Z3, Z3, Z3
+	VPXORD  Z4, Z4, Z4
+	XORL    SI, SI
 
 block:
-	VMOVDQU8      (DI)(R12*1), Z5
-	VMOVDQU8      (R8)(R12*1), Z6
+	VMOVDQU8      (DX)(SI*1), Z5
+	VMOVDQU8      (R8)(SI*1), Z6
 	VPDPBUSD      Z5, Z6, Z1
-	VMOVDQU8      (R9)(R12*1), Z6
+	VMOVDQU8      (R9)(SI*1), Z6
 	VPDPBUSD      Z5, Z6, Z2
-	VMOVDQU8      (R10)(R12*1), Z6
+	VMOVDQU8      (R10)(SI*1), Z6
 	VPDPBUSD      Z5, Z6, Z3
-	VMOVDQU8      (R11)(R12*1), Z6
+	VMOVDQU8      (R11)(SI*1), Z6
 	VPDPBUSD      Z5, Z6, Z4
-	ADDQ          $0x40, R12
-	CMPQ          R12, SI
+	ADDQ          $0x40, SI
+	CMPQ          SI, CX
 	JL            block
-	VEXTRACTI64X4 $0x01, Z1, Y5
-	VPADDD        Y1, Y5, Y5
-	VEXTRACTI64X4 $0x01, Z2, Y6
-	VPADDD        Y2, Y6, Y6
-	VEXTRACTI64X4 $0x01, Z3, Y7
-	VPADDD        Y3, Y7, Y7
-	VEXTRACTI64X4 $0x01, Z4, Y8
-	VPADDD        Y4, Y8, Y8
-	VPHADDD       Y6, Y5, Y5
-	VPHADDD       Y8, Y7, Y7
-	VPHADDD       Y7, Y5, Y5
+	VPUNPCKLDQ    Z2, Z1, Z5
+	VPUNPCKHDQ    Z2, Z1, Z6
+	VPADDD        Z6, Z5, Z5
+	VPUNPCKLDQ    Z4, Z3, Z6
+	VPUNPCKHDQ    Z4, Z3, Z7
+	VPADDD        Z7, Z6, Z6
+	VPUNPCKLQDQ   Z6, Z5, Z7
+	VPUNPCKHQDQ   Z6, Z5, Z5
+	VPADDD        Z5, Z7, Z7
+	VEXTRACTI64X4 $0x01, Z7, Y5
+	VPADDD        Y7, Y5, Y5
 	VEXTRACTI128  $0x01, Y5, X6
 	VPADDD        X5, X6, X6
-	VMOVD         -4(R8)(R12*1), X5
-	VPINSRD       $0x01, -4(R9)(R12*1), X5, X5
-	VPINSRD       $0x02, -4(R10)(R12*1), X5, X5
-	VPINSRD       $0x03, -4(R11)(R12*1), X5, X5
+	VMOVD         -4(R8)(SI*1), X5
+	VPINSRD       $0x01, -4(R9)(SI*1), X5, X5
+	VPINSRD       $0x02, -4(R10)(SI*1), X5, X5
+	VPINSRD       $0x03, -4(R11)(SI*1), X5, X5
 	VPADDD        X5, X0, X5
 	VPADDD        X6, X6, X6
 	VPSUBD        X6, X5, X6
-	VMOVDQU       X6, (DX)
-	ADDQ          $0x10, CX
-	ADDQ          $0x10, DX
-	SUBQ          $0x04, AX
-	JG            four
-	MOVQ          h+0(FP), AX
-	MOVQ          112(AX), AX
-	MOVQ          h+0(FP), CX
-	MOVQ          80(CX), CX
-	MOVQ          h+0(FP), DX
-	MOVQ          88(DX), DX
-	MOVQ          h+0(FP), BX
-	MOVQ          120(BX), BX
-	MOVQ          h+0(FP), SI
-	MOVQ          104(SI), SI
-	MOVQ          h+0(FP), DI
-	MOVQ          96(DI), DI
-	MOVQ          h+0(FP), R8
-	MOVQ          144(R8), R8
-	MOVQ          h+0(FP), R9
-	MOVQ          (R9), R9
-	MOVQ          h+0(FP), R10
-	MOVQ          8(R10), R10
-	MOVQ          $+2147483647, R11
+	MOVQ          96(AX), SI
+	VMOVDQU       X6, (SI)(BX*4)
+
+compared:
+	ADDQ $0x04, BX
+	JMP  four
+
+scored:
+	MOVQ 120(AX), CX
+	MOVQ 80(AX), DX
+	MOVQ 88(AX), BX
+	MOVQ 136(AX), SI
+	MOVQ 112(AX), DI
+	SHLQ $0x02, DI
+	NEGQ DI
+	ADDQ 104(AX), DI
+	MOVQ 96(AX), R8
+	MOVQ 112(AX), R9
+	MOVQ (AX), R10
+	MOVQ 8(AX), AX
+	MOVQ $+2147483647, R11
 
 keys:
-	TESTQ        R8, R8
+	TESTQ        R9, R9
 	JLE          done
 	MOVL         $+16, R12
-	CMPQ         R8, $0x10
-	CMOVLLT      R8, R12
+	CMPQ         R9, $0x10
+	CMOVLLT      R9, R12
 	MOVL         $-1, R13
 	BZHIL        R12, R13, R13
 	KMOVW        R13, K1
-	VMOVDQU32.Z  (DI), K1, Z0
-	MOVQ         BX, R12
+	VMOVDQU32.Z  (R8), K1, Z0
+	MOVQ         SI, R12
 	SHRQ         $0x20, R12
 	BTCL         $0x1f, R12
 	VPBROADCASTD R12, Z1
@@ -1199,18 +1005,18 @@ keys:
 
 candidate:
 	TZCNTL       R12, R13
-	MOVL         (DI)(R13*4), R14
-	MOVL         (SI)(R13*4), R13
+	MOVL         (R8)(R13*4), R14
+	MOVL         (DI)(R13*4), R13
 	BTCL         $0x1f, R14
 	SHLQ         $0x20, R14
 	LEAQ         (R14)(R13*2), R14
-	CMPQ         R14, BX
+	CMPQ         R14, SI
 	JAE          rejected
-	IMULQ        R10, R13
-	PREFETCHT0   (R9)(R13*1)
-	PREFETCHT0   64(R9)(R13*1)
+	IMULQ        AX, R13
+	PREFETCHT0   (R10)(R13*1)
+	PREFETCHT0   64(R10)(R13*1)
 	VPBROADCASTQ R14, Z0
-	LEAQ         (CX)(AX*8), R13
+	LEAQ         (DX)(CX*8), R13
 
 shift:
 	VMOVDQU64 -64(R13), Z1
@@ -1227,312 +1033,266 @@ place:
 	NEGQ    R15
 	LEAQ    (R13)(R15*8), R13
 	MOVQ    R14, (R13)
-	SUBQ    CX, R13
+	SUBQ    DX, R13
 	SHRQ    $0x03, R13
 	CMPQ    R13, R11
 	CMOVQLT R13, R11
-	CMPQ    AX, DX
+	CMPQ    CX, BX
 	JGE     full
-	INCQ    AX
-	CMPQ    AX, DX
+	INCQ    CX
+	CMPQ    CX, BX
 	JLT     rejected
 
 full:
-	MOVQ    -8(CX)(AX*8), R13
-	CMPQ    R13, BX
-	CMOVQCS R13, BX
+	MOVQ    -8(DX)(CX*8), R13
+	CMPQ    R13, SI
+	CMOVQCS R13, SI
 
 rejected:
 	BLSRL R12, R12
 	JNZ   candidate
 
 next:
+	ADDQ $0x40, R8
 	ADDQ $0x40, DI
-	ADDQ $0x40, SI
-	SUBQ $0x10, R8
+	SUBQ $0x10, R9
 	JMP  keys
 
 done:
 	VZEROUPPER
-	MOVQ h+0(FP), CX
-	MOVQ AX, 112(CX)
-	MOVQ R11, 152(CX)
-
-none:
+	MOVQ h+0(FP), AX
+	MOVQ CX, 120(AX)
+	MOVQ R11, 160(AX)
 	RET
 
 // func euclidHopAVX512(h *byte)
 // Requires: AVX, AVX2, AVX512BW, AVX512DQ, AVX512F, BMI, BMI2, CMOV, MMX+, POPCNT
 TEXT ·euclidHopAVX512(SB), NOSPLIT, $0-8
-	MOVQ  h+0(FP), AX
-	MOVQ  104(AX), AX
-	MOVQ  h+0(FP), CX
-	MOVQ  128(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  8(DX), DX
-	IMULQ DX, CX
-	MOVQ  h+0(FP), DX
-	MOVQ  (DX), DX
-	ADDQ  DX, CX
-	MOVQ  h+0(FP), DX
-	MOVQ  16(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  24(BX), BX
-	MOVQ  h+0(FP), SI
-	MOVQ  32(SI), SI
-	XORL  DI, DI
-
-visit:
-	MOVL (CX), R8
-	ADDQ $0x04, CX
-	CMPL R8, SI
-	JAE  visitBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R10
-	MOVL R8, (AX)(DI*4)
-	BTSQ R8, R10
-	MOVQ R10, (BX)(R9*8)
-	CMC
-	ADCQ $0x00, DI
-
-visitNext:
-	DECQ DX
-	JNZ  visit
-	JMP  visitDone
-
-visitBeyond:
-	CMPL R8, $-1
-	JNE  visitNext
-
-visitDone:
-	MOVQ  h+0(FP), CX
-	MOVQ  DI, 144(CX)
-	MOVQ  $+2147483647, DX
-	MOVQ  DX, 152(CX)
-	TESTQ DI, DI
-	JZ    none
-	MOVQ  h+0(FP), CX
-	MOVQ  40(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  48(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  56(BX), BX
-	XORL  SI, SI
-	JMP   prefetchMore
-
-prefetch:
-	MOVL  (AX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  CX, R8
-	MOVQ  BX, R9
-
-prefetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        prefetchLine
-	INCQ       SI
-
-prefetchMore:
-	CMPQ  SI, DI
-	JLT   prefetch
-	MOVQ  h+0(FP), AX
-	MOVQ  136(AX), AX
-	CMPL  AX, $-1
-	JEQ   fetched
-	MOVQ  h+0(FP), CX
-	MOVQ  96(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  8(DX), DX
-	IMULQ DX, AX
-	MOVQ  h+0(FP), DX
-	MOVQ  (DX), DX
-	ADDQ  DX, AX
-	MOVQ  h+0(FP), DX
-	MOVQ  16(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  24(BX), BX
-	MOVQ  h+0(FP), SI
-	MOVQ  32(SI), SI
-	XORL  DI, DI
+	MOVQ         h+0(FP), AX
+	MOVQ         $-1, 152(AX)
+	MOVQ         80(AX), CX
+	MOVQ         128(AX), DX
+	MOVQ         $0x00000001, BX
+	VPBROADCASTQ BX, Z0
 
 peek:
-	MOVL (AX), R8
-	ADDQ $0x04, AX
-	CMPL R8, SI
-	JAE  peekBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R9
-	MOVL R8, (CX)(DI*4)
-	BTQ  R8, R9
-	CMC
-	ADCQ $0x00, DI
+	VPTESTNMQ (CX)(DX*8), Z0, K1
+	KMOVB     K1, SI
+	ORL       $0x00000100, SI
+	TZCNTL    SI, SI
+	ADDQ      SI, DX
+	CMPQ      DX, 120(AX)
+	JGE       expanded
+	CMPL      SI, $0x08
+	JEQ       peek
+	MOVQ      DX, 128(AX)
+	MOVQ      (CX)(DX*8), SI
+	CMPQ      SI, 144(AX)
+	JHI       expanded
+	ORQ       SI, BX
+	MOVQ      BX, (CX)(DX*8)
+	SHRL      $0x01, SI
+	IMULQ     8(AX), SI
+	ADDQ      (AX), SI
+	MOVQ      16(AX), CX
+	MOVQ      24(AX), DX
+	MOVQ      32(AX), BX
+	MOVQ      104(AX), DI
+	XORL      R8, R8
 
-peekNext:
-	DECQ DX
-	JNZ  peek
-	JMP  peekDone
+visit:
+	MOVL (SI), R9
+	ADDQ $0x04, SI
+	CMPL R9, BX
+	JAE  beyond
+	MOVL R9, R10
+	SHRL $0x06, R10
+	MOVQ (DX)(R10*8), R11
+	MOVL R9, (DI)(R8*4)
+	BTSQ R9, R11
+	MOVQ R11, (DX)(R10*8)
+	SBBQ $-1, R8
 
-peekBeyond:
-	CMPL R8, $-1
-	JNE  peekNext
+visitNext:
+	DECQ CX
+	JNZ  visit
+	JMP  visited
 
-peekDone:
-	MOVQ h+0(FP), AX
-	MOVQ 40(AX), AX
-	MOVQ h+0(FP), DX
-	MOVQ 48(DX), DX
-	MOVQ h+0(FP), BX
-	MOVQ 56(BX), BX
-	XORL SI, SI
-	JMP  fetchMore
+beyond:
+	CMPL R9, $-1
+	JNE  visitNext
 
-fetch:
-	MOVL  (CX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  AX, R8
-	MOVQ  BX, R9
+visited:
+	MOVQ R8, 152(AX)
 
-fetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        fetchLine
-	INCQ       SI
-
-fetchMore:
-	CMPQ SI, DI
-	JLT  fetch
-
-fetched:
-	MOVQ         h+0(FP), AX
-	MOVQ         144(AX), AX
-	MOVQ         h+0(FP), CX
-	MOVQ         104(CX), CX
-	MOVQ         h+0(FP), DX
-	MOVQ         96(DX), DX
-	MOVQ         h+0(FP), BX
-	MOVQ         40(BX), BX
-	MOVQ         h+0(FP), SI
-	MOVQ         48(SI), SI
-	MOVQ         h+0(FP), DI
-	MOVQ         64(DI), DI
-	MOVQ         h+0(FP), R8
-	MOVQ         72(R8), R8
-	MOVL         -4(CX)(AX*4), R9
-	MOVL         R9, (CX)(AX*4)
-	MOVL         R9, 4(CX)(AX*4)
-	MOVL         R9, 8(CX)(AX*4)
-	VMOVD        R8, X0
-	VPBROADCASTD X0, X0
+expanded:
+	VPBROADCASTD 72(AX), X0
+	MOVQ         48(AX), CX
+	MOVQ         64(AX), DX
+	XORL         BX, BX
 
 four:
-	MOVL   (CX), R8
-	IMULQ  SI, R8
-	ADDQ   BX, R8
-	MOVL   4(CX), R9
-	IMULQ  SI, R9
-	ADDQ   BX, R9
-	MOVL   8(CX), R10
-	IMULQ  SI, R10
-	ADDQ   BX, R10
-	MOVL   12(CX), R11
-	IMULQ  SI, R11
-	ADDQ   BX, R11
-	VPXORD Z1, Z1, Z1
-	VPXORD Z2, Z2, Z2
-	VPXORD Z3, Z3, Z3
-	VPXORD Z4, Z4, Z4
-	XORL   R12, R12
+	CMPQ    BX, 152(AX)
+	JGE     prefetched
+	MOVQ    104(AX), SI
+	MOVQ    152(AX), DI
+	DECQ    DI
+	LEAQ    (BX), R8
+	MOVL    (SI)(R8*4), R8
+	IMULQ   CX, R8
+	ADDQ    40(AX), R8
+	LEAQ    1(BX), R9
+	CMPQ    R9, DI
+	CMOVQGT DI, R9
+	MOVL    (SI)(R9*4), R9
+	IMULQ   CX, R9
+	ADDQ    40(AX), R9
+	LEAQ    2(BX), R10
+	CMPQ    R10, DI
+	CMOVQGT DI, R10
+	MOVL    (SI)(R10*4), R10
+	IMULQ   CX, R10
+	ADDQ    40(AX), R10
+	LEAQ    3(BX), R11
+	CMPQ    R11, DI
+	CMOVQGT DI, R11
+	MOVL    (SI)(R11*4), R11
+	IMULQ   CX, R11
+	ADDQ    40(AX), R11
+	MOVQ    56(AX), DI
+	XORL    SI, SI
+
+prefetch:
+	PREFETCHT0 (R8)(SI*1)
+	PREFETCHT0 (R9)(SI*1)
+	PREFETCHT0 (R10)(SI*1)
+	PREFETCHT0 (R11)(SI*1)
+	ADDQ       $0x40, SI
+	DECQ       DI
+	JNZ        prefetch
+	CMPQ       BX, 112(AX)
+	JGE        compared
+
+prefetched:
+	CMPQ    BX, 112(AX)
+	JGE     scored
+	MOVQ    112(AX), SI
+	SHLQ    $0x02, SI
+	NEGQ    SI
+	ADDQ    104(AX), SI
+	MOVQ    112(AX), DI
+	DECQ    DI
+	LEAQ    (BX), R8
+	MOVL    (SI)(R8*4), R8
+	IMULQ   CX, R8
+	ADDQ    40(AX), R8
+	LEAQ    1(BX), R9
+	CMPQ    R9, DI
+	CMOVQGT DI, R9
+	MOVL    (SI)(R9*4), R9
+	IMULQ   CX, R9
+	ADDQ    40(AX), R9
+	LEAQ    2(BX), R10
+	CMPQ    R10, DI
+	CMOVQGT DI, R10
+	MOVL    (SI)(R10*4), R10
+	IMULQ   CX, R10
+	ADDQ    40(AX), R10
+	LEAQ    3(BX), R11
+	CMPQ    R11, DI
+	CMOVQGT DI, R11
+	MOVL    (SI)(R11*4), R11
+	IMULQ   CX, R11
+	ADDQ    40(AX), R11
+	VPXORD  Z1, Z1, Z1
+	VPXORD  Z2, Z2, Z2
+	VPXORD  Z3, Z3, Z3
+	VPXORD  Z4, Z4, Z4
+	XORL    SI, SI
 
 block:
-	VPMOVSXBW     (DI)(R12*1), Z5
-	VPMOVZXBW     (R8)(R12*1), Z6
+	VPMOVSXBW     (DX)(SI*1), Z5
+	VPMOVZXBW     (R8)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     (R9)(R12*1), Z6
+	VPMOVZXBW     (R9)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     (R10)(R12*1), Z6
+	VPMOVZXBW     (R10)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     (R11)(R12*1), Z6
+	VPMOVZXBW     (R11)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z4, Z4
-	VPMOVSXBW     32(DI)(R12*1), Z5
-	VPMOVZXBW     32(R8)(R12*1), Z6
+	VPMOVSXBW     32(DX)(SI*1), Z5
+	VPMOVZXBW     32(R8)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     32(R9)(R12*1), Z6
+	VPMOVZXBW     32(R9)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     32(R10)(R12*1), Z6
+	VPMOVZXBW     32(R10)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     32(R11)(R12*1), Z6
+	VPMOVZXBW     32(R11)(SI*1), Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z4, Z4
-	ADDQ          $0x40, R12
-	CMPQ          R12, SI
+	ADDQ          $0x40, SI
+	CMPQ          SI, CX
 	JL            block
-	VEXTRACTI64X4 $0x01, Z1, Y5
-	VPADDD        Y1, Y5, Y5
-	VEXTRACTI64X4 $0x01, Z2, Y6
-	VPADDD        Y2, Y6, Y6
-	VEXTRACTI64X4 $0x01, Z3, Y7
-	VPADDD        Y3, Y7, Y7
-	VEXTRACTI64X4 $0x01, Z4, Y8
-	VPADDD        Y4, Y8, Y8
-	VPHADDD       Y6, Y5, Y5
-	VPHADDD       Y8, Y7, Y7
-	VPHADDD       Y7, Y5, Y5
+	VPUNPCKLDQ    Z2, Z1, Z5
+	VPUNPCKHDQ    Z2, Z1, Z6
+	VPADDD        Z6, Z5, Z5
+	VPUNPCKLDQ    Z4, Z3, Z6
+	VPUNPCKHDQ    Z4, Z3, Z7
+	VPADDD        Z7, Z6, Z6
+	VPUNPCKLQDQ   Z6, Z5, Z7
+	VPUNPCKHQDQ   Z6, Z5, Z5
+	VPADDD        Z5, Z7, Z7
+	VEXTRACTI64X4 $0x01, Z7, Y5
+	VPADDD        Y7, Y5, Y5
 	VEXTRACTI128  $0x01, Y5, X6
 	VPADDD        X5, X6, X6
-	VMOVD         -4(R8)(R12*1), X5
-	VPINSRD       $0x01, -4(R9)(R12*1), X5, X5
-	VPINSRD       $0x02, -4(R10)(R12*1), X5, X5
-	VPINSRD       $0x03, -4(R11)(R12*1), X5, X5
+	VMOVD         -4(R8)(SI*1), X5
+	VPINSRD       $0x01, -4(R9)(SI*1), X5, X5
+	VPINSRD       $0x02, -4(R10)(SI*1), X5, X5
+	VPINSRD       $0x03, -4(R11)(SI*1), X5, X5
 	VPADDD        X5, X0, X5
 	VPADDD        X6, X6, X6
 	VPSUBD        X6, X5, X6
-	VMOVDQU       X6, (DX)
-	ADDQ          $0x10, CX
-	ADDQ          $0x10, DX
-	SUBQ          $0x04, AX
-	JG            four
-	MOVQ          h+0(FP), AX
-	MOVQ          112(AX), AX
-	MOVQ          h+0(FP), CX
-	MOVQ          80(CX), CX
-	MOVQ          h+0(FP), DX
-	MOVQ          88(DX), DX
-	MOVQ          h+0(FP), BX
-	MOVQ          120(BX), BX
-	MOVQ          h+0(FP), SI
-	MOVQ          104(SI), SI
-	MOVQ          h+0(FP), DI
-	MOVQ          96(DI), DI
-	MOVQ          h+0(FP), R8
-	MOVQ          144(R8), R8
-	MOVQ          h+0(FP), R9
-	MOVQ          (R9), R9
-	MOVQ          h+0(FP), R10
-	MOVQ          8(R10), R10
-	MOVQ          $+2147483647, R11
+	MOVQ          96(AX), SI
+	VMOVDQU       X6, (SI)(BX*4)
+
+compared:
+	ADDQ $0x04, BX
+	JMP  four
+
+scored:
+	MOVQ 120(AX), CX
+	MOVQ 80(AX), DX
+	MOVQ 88(AX), BX
+	MOVQ 136(AX), SI
+	MOVQ 112(AX), DI
+	SHLQ $0x02, DI
+	NEGQ DI
+	ADDQ 104(AX), DI
+	MOVQ 96(AX), R8
+	MOVQ 112(AX), R9
+	MOVQ (AX), R10
+	MOVQ 8(AX), AX
+	MOVQ $+2147483647, R11
 
 keys:
-	TESTQ        R8, R8
+	TESTQ        R9, R9
 	JLE          done
 	MOVL         $+16, R12
-	CMPQ         R8, $0x10
-	CMOVLLT      R8, R12
+	CMPQ         R9, $0x10
+	CMOVLLT      R9, R12
 	MOVL         $-1, R13
 	BZHIL        R12, R13, R13
 	KMOVW        R13, K1
-	VMOVDQU32.Z  (DI), K1, Z0
-	MOVQ         BX, R12
+	VMOVDQU32.Z  (R8), K1, Z0
+	MOVQ         SI, R12
 	SHRQ         $0x20, R12
 	BTCL         $0x1f, R12
 	VPBROADCASTD R12, Z1
@@ -1543,18 +1303,18 @@ keys:
 
 candidate:
 	TZCNTL       R12, R13
-	MOVL         (DI)(R13*4), R14
-	MOVL         (SI)(R13*4), R13
+	MOVL         (R8)(R13*4), R14
+	MOVL         (DI)(R13*4), R13
 	BTCL         $0x1f, R14
 	SHLQ         $0x20, R14
 	LEAQ         (R14)(R13*2), R14
-	CMPQ         R14, BX
+	CMPQ         R14, SI
 	JAE          rejected
-	IMULQ        R10, R13
-	PREFETCHT0   (R9)(R13*1)
-	PREFETCHT0   64(R9)(R13*1)
+	IMULQ        AX, R13
+	PREFETCHT0   (R10)(R13*1)
+	PREFETCHT0   64(R10)(R13*1)
 	VPBROADCASTQ R14, Z0
-	LEAQ         (CX)(AX*8), R13
+	LEAQ         (DX)(CX*8), R13
 
 shift:
 	VMOVDQU64 -64(R13), Z1
@@ -1571,339 +1331,293 @@ place:
 	NEGQ    R15
 	LEAQ    (R13)(R15*8), R13
 	MOVQ    R14, (R13)
-	SUBQ    CX, R13
+	SUBQ    DX, R13
 	SHRQ    $0x03, R13
 	CMPQ    R13, R11
 	CMOVQLT R13, R11
-	CMPQ    AX, DX
+	CMPQ    CX, BX
 	JGE     full
-	INCQ    AX
-	CMPQ    AX, DX
+	INCQ    CX
+	CMPQ    CX, BX
 	JLT     rejected
 
 full:
-	MOVQ    -8(CX)(AX*8), R13
-	CMPQ    R13, BX
-	CMOVQCS R13, BX
+	MOVQ    -8(DX)(CX*8), R13
+	CMPQ    R13, SI
+	CMOVQCS R13, SI
 
 rejected:
 	BLSRL R12, R12
 	JNZ   candidate
 
 next:
+	ADDQ $0x40, R8
 	ADDQ $0x40, DI
-	ADDQ $0x40, SI
-	SUBQ $0x10, R8
+	SUBQ $0x10, R9
 	JMP  keys
 
 done:
 	VZEROUPPER
-	MOVQ h+0(FP), CX
-	MOVQ AX, 112(CX)
-	MOVQ R11, 152(CX)
-
-none:
+	MOVQ h+0(FP), AX
+	MOVQ CX, 120(AX)
+	MOVQ R11, 160(AX)
 	RET
 
 // func sketchHopAVX512(h *byte)
 // Requires: AVX, AVX2, AVX512BW, AVX512DQ, AVX512F, BMI, BMI2, CMOV, MMX+, POPCNT
 TEXT ·sketchHopAVX512(SB), NOSPLIT, $0-8
-	MOVQ  h+0(FP), AX
-	MOVQ  104(AX), AX
-	MOVQ  h+0(FP), CX
-	MOVQ  128(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  8(DX), DX
-	IMULQ DX, CX
-	MOVQ  h+0(FP), DX
-	MOVQ  (DX), DX
-	ADDQ  DX, CX
-	MOVQ  h+0(FP), DX
-	MOVQ  16(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  24(BX), BX
-	MOVQ  h+0(FP), SI
-	MOVQ  32(SI), SI
-	XORL  DI, DI
-
-visit:
-	MOVL (CX), R8
-	ADDQ $0x04, CX
-	CMPL R8, SI
-	JAE  visitBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R10
-	MOVL R8, (AX)(DI*4)
-	BTSQ R8, R10
-	MOVQ R10, (BX)(R9*8)
-	CMC
-	ADCQ $0x00, DI
-
-visitNext:
-	DECQ DX
-	JNZ  visit
-	JMP  visitDone
-
-visitBeyond:
-	CMPL R8, $-1
-	JNE  visitNext
-
-visitDone:
-	MOVQ  h+0(FP), CX
-	MOVQ  DI, 144(CX)
-	MOVQ  $+2147483647, DX
-	MOVQ  DX, 152(CX)
-	TESTQ DI, DI
-	JZ    none
-	MOVQ  h+0(FP), CX
-	MOVQ  40(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  48(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  56(BX), BX
-	XORL  SI, SI
-	JMP   prefetchMore
-
-prefetch:
-	MOVL  (AX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  CX, R8
-	MOVQ  BX, R9
-
-prefetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        prefetchLine
-	INCQ       SI
-
-prefetchMore:
-	CMPQ  SI, DI
-	JLT   prefetch
-	MOVQ  h+0(FP), AX
-	MOVQ  136(AX), AX
-	CMPL  AX, $-1
-	JEQ   fetched
-	MOVQ  h+0(FP), CX
-	MOVQ  96(CX), CX
-	MOVQ  h+0(FP), DX
-	MOVQ  8(DX), DX
-	IMULQ DX, AX
-	MOVQ  h+0(FP), DX
-	MOVQ  (DX), DX
-	ADDQ  DX, AX
-	MOVQ  h+0(FP), DX
-	MOVQ  16(DX), DX
-	MOVQ  h+0(FP), BX
-	MOVQ  24(BX), BX
-	MOVQ  h+0(FP), SI
-	MOVQ  32(SI), SI
-	XORL  DI, DI
+	MOVQ         h+0(FP), AX
+	MOVQ         $-1, 152(AX)
+	MOVQ         80(AX), CX
+	MOVQ         128(AX), DX
+	MOVQ         $0x00000001, BX
+	VPBROADCASTQ BX, Z0
 
 peek:
-	MOVL (AX), R8
-	ADDQ $0x04, AX
-	CMPL R8, SI
-	JAE  peekBeyond
-	MOVL R8, R9
-	SHRL $0x06, R9
-	MOVQ (BX)(R9*8), R9
-	MOVL R8, (CX)(DI*4)
-	BTQ  R8, R9
-	CMC
-	ADCQ $0x00, DI
+	VPTESTNMQ (CX)(DX*8), Z0, K1
+	KMOVB     K1, SI
+	ORL       $0x00000100, SI
+	TZCNTL    SI, SI
+	ADDQ      SI, DX
+	CMPQ      DX, 120(AX)
+	JGE       expanded
+	CMPL      SI, $0x08
+	JEQ       peek
+	MOVQ      DX, 128(AX)
+	MOVQ      (CX)(DX*8), SI
+	CMPQ      SI, 144(AX)
+	JHI       expanded
+	ORQ       SI, BX
+	MOVQ      BX, (CX)(DX*8)
+	SHRL      $0x01, SI
+	IMULQ     8(AX), SI
+	ADDQ      (AX), SI
+	MOVQ      16(AX), CX
+	MOVQ      24(AX), DX
+	MOVQ      32(AX), BX
+	MOVQ      104(AX), DI
+	XORL      R8, R8
 
-peekNext:
-	DECQ DX
-	JNZ  peek
-	JMP  peekDone
+visit:
+	MOVL (SI), R9
+	ADDQ $0x04, SI
+	CMPL R9, BX
+	JAE  beyond
+	MOVL R9, R10
+	SHRL $0x06, R10
+	MOVQ (DX)(R10*8), R11
+	MOVL R9, (DI)(R8*4)
+	BTSQ R9, R11
+	MOVQ R11, (DX)(R10*8)
+	SBBQ $-1, R8
 
-peekBeyond:
-	CMPL R8, $-1
-	JNE  peekNext
+visitNext:
+	DECQ CX
+	JNZ  visit
+	JMP  visited
 
-peekDone:
-	MOVQ h+0(FP), AX
-	MOVQ 40(AX), AX
-	MOVQ h+0(FP), DX
-	MOVQ 48(DX), DX
-	MOVQ h+0(FP), BX
-	MOVQ 56(BX), BX
-	XORL SI, SI
-	JMP  fetchMore
+beyond:
+	CMPL R9, $-1
+	JNE  visitNext
 
-fetch:
-	MOVL  (CX)(SI*4), R8
-	IMULQ DX, R8
-	ADDQ  AX, R8
-	MOVQ  BX, R9
+visited:
+	MOVQ R8, 152(AX)
 
-fetchLine:
-	PREFETCHT0 (R8)
-	ADDQ       $0x40, R8
-	DECQ       R9
-	JNZ        fetchLine
-	INCQ       SI
-
-fetchMore:
-	CMPQ SI, DI
-	JLT  fetch
-
-fetched:
-	MOVQ         h+0(FP), AX
-	MOVQ         144(AX), AX
-	MOVQ         h+0(FP), CX
-	MOVQ         104(CX), CX
-	MOVQ         h+0(FP), DX
-	MOVQ         96(DX), DX
-	MOVQ         h+0(FP), BX
-	MOVQ         40(BX), BX
-	MOVQ         h+0(FP), SI
-	MOVQ         48(SI), SI
-	MOVQ         h+0(FP), DI
-	MOVQ         64(DI), DI
-	MOVQ         h+0(FP), R8
-	MOVQ         72(R8), R8
-	MOVL         -4(CX)(AX*4), R9
-	MOVL         R9, (CX)(AX*4)
-	MOVL         R9, 4(CX)(AX*4)
-	MOVL         R9, 8(CX)(AX*4)
-	VMOVD        R8, X0
-	VPBROADCASTD X0, X0
+expanded:
+	VPBROADCASTD 72(AX), X0
+	MOVL         $0x0f0f0f0f, CX
+	VMOVD        CX, X0
+	VPBROADCASTD X0, Z0
+	MOVL         $0x00010001, CX
+	VMOVD        CX, X5
+	VPBROADCASTD X5, Z5
+	MOVQ         48(AX), CX
+	MOVQ         64(AX), DX
+	XORL         BX, BX
 
 four:
-	MOVL   (CX), R8
-	IMULQ  SI, R8
-	ADDQ   BX, R8
-	MOVL   4(CX), R9
-	IMULQ  SI, R9
-	ADDQ   BX, R9
-	MOVL   8(CX), R10
-	IMULQ  SI, R10
-	ADDQ   BX, R10
-	MOVL   12(CX), R11
-	IMULQ  SI, R11
-	ADDQ   BX, R11
-	VPXORD Z1, Z1, Z1
-	VPXORD Z2, Z2, Z2
-	VPXORD Z3, Z3, Z3
-	VPXORD Z4, Z4, Z4
-	XORL   R12, R12
+	CMPQ    BX, 152(AX)
+	JGE     prefetched
+	MOVQ    104(AX), SI
+	MOVQ    152(AX), DI
+	DECQ    DI
+	LEAQ    (BX), R8
+	MOVL    (SI)(R8*4), R8
+	IMULQ   CX, R8
+	ADDQ    40(AX), R8
+	LEAQ    1(BX), R9
+	CMPQ    R9, DI
+	CMOVQGT DI, R9
+	MOVL    (SI)(R9*4), R9
+	IMULQ   CX, R9
+	ADDQ    40(AX), R9
+	LEAQ    2(BX), R10
+	CMPQ    R10, DI
+	CMOVQGT DI, R10
+	MOVL    (SI)(R10*4), R10
+	IMULQ   CX, R10
+	ADDQ    40(AX), R10
+	LEAQ    3(BX), R11
+	CMPQ    R11, DI
+	CMOVQGT DI, R11
+	MOVL    (SI)(R11*4), R11
+	IMULQ   CX, R11
+	ADDQ    40(AX), R11
+	MOVQ    56(AX), DI
+	XORL    SI, SI
+
+prefetch:
+	PREFETCHT0 (R8)(SI*1)
+	PREFETCHT0 (R9)(SI*1)
+	PREFETCHT0 (R10)(SI*1)
+	PREFETCHT0 (R11)(SI*1)
+	ADDQ       $0x40, SI
+	DECQ       DI
+	JNZ        prefetch
+	CMPQ       BX, 112(AX)
+	JGE        compared
+
+prefetched:
+	CMPQ    BX, 112(AX)
+	JGE     scored
+	MOVQ    112(AX), SI
+	SHLQ    $0x02, SI
+	NEGQ    SI
+	ADDQ    104(AX), SI
+	MOVQ    112(AX), DI
+	DECQ    DI
+	LEAQ    (BX), R8
+	MOVL    (SI)(R8*4), R8
+	IMULQ   CX, R8
+	ADDQ    40(AX), R8
+	LEAQ    1(BX), R9
+	CMPQ    R9, DI
+	CMOVQGT DI, R9
+	MOVL    (SI)(R9*4), R9
+	IMULQ   CX, R9
+	ADDQ    40(AX), R9
+	LEAQ    2(BX), R10
+	CMPQ    R10, DI
+	CMOVQGT DI, R10
+	MOVL    (SI)(R10*4), R10
+	IMULQ   CX, R10
+	ADDQ    40(AX), R10
+	LEAQ    3(BX), R11
+	CMPQ    R11, DI
+	CMOVQGT DI, R11
+	MOVL    (SI)(R11*4), R11
+	IMULQ   CX, R11
+	ADDQ    40(AX), R11
+	VPXORD  Z1, Z1, Z1
+	VPXORD  Z2, Z2, Z2
+	VPXORD  Z3, Z3, Z3
+	VPXORD  Z4, Z4, Z4
+	XORL    SI, SI
 
 block:
-	MOVL          $0x0f0f0f0f, R13
-	VMOVD         R13, X0
-	VPBROADCASTD  X0, Z0
-	MOVL          $0x00010001, R13
-	VMOVD         R13, X5
-	VPBROADCASTD  X5, Z5
-	VMOVDQU8      (R8)(R12*1), Z6
+	VMOVDQU8      (R8)(SI*1), Z6
 	VPSRLW        $0x04, Z6, Z7
 	VPANDD        Z0, Z6, Z6
 	VPANDD        Z0, Z7, Z7
-	VPMADDUBSW    (DI)(R12*2), Z6, Z6
-	VPMADDUBSW    64(DI)(R12*2), Z7, Z7
+	VPMADDUBSW    (DX)(SI*2), Z6, Z6
+	VPMADDUBSW    64(DX)(SI*2), Z7, Z7
 	VPADDW        Z7, Z6, Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z1, Z1
-	VMOVDQU8      (R9)(R12*1), Z6
+	VMOVDQU8      (R9)(SI*1), Z6
 	VPSRLW        $0x04, Z6, Z7
 	VPANDD        Z0, Z6, Z6
 	VPANDD        Z0, Z7, Z7
-	VPMADDUBSW    (DI)(R12*2), Z6, Z6
-	VPMADDUBSW    64(DI)(R12*2), Z7, Z7
+	VPMADDUBSW    (DX)(SI*2), Z6, Z6
+	VPMADDUBSW    64(DX)(SI*2), Z7, Z7
 	VPADDW        Z7, Z6, Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z2, Z2
-	VMOVDQU8      (R10)(R12*1), Z6
+	VMOVDQU8      (R10)(SI*1), Z6
 	VPSRLW        $0x04, Z6, Z7
 	VPANDD        Z0, Z6, Z6
 	VPANDD        Z0, Z7, Z7
-	VPMADDUBSW    (DI)(R12*2), Z6, Z6
-	VPMADDUBSW    64(DI)(R12*2), Z7, Z7
+	VPMADDUBSW    (DX)(SI*2), Z6, Z6
+	VPMADDUBSW    64(DX)(SI*2), Z7, Z7
 	VPADDW        Z7, Z6, Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z3, Z3
-	VMOVDQU8      (R11)(R12*1), Z6
+	VMOVDQU8      (R11)(SI*1), Z6
 	VPSRLW        $0x04, Z6, Z7
 	VPANDD        Z0, Z6, Z6
 	VPANDD        Z0, Z7, Z7
-	VPMADDUBSW    (DI)(R12*2), Z6, Z6
-	VPMADDUBSW    64(DI)(R12*2), Z7, Z7
+	VPMADDUBSW    (DX)(SI*2), Z6, Z6
+	VPMADDUBSW    64(DX)(SI*2), Z7, Z7
 	VPADDW        Z7, Z6, Z6
 	VPMADDWD      Z5, Z6, Z6
 	VPADDD        Z6, Z4, Z4
-	ADDQ          $0x40, R12
-	CMPQ          R12, SI
+	ADDQ          $0x40, SI
+	CMPQ          SI, CX
 	JL            block
-	VEXTRACTI64X4 $0x01, Z1, Y0
-	VPADDD        Y1, Y0, Y0
-	VEXTRACTI64X4 $0x01, Z2, Y5
-	VPADDD        Y2, Y5, Y5
-	VEXTRACTI64X4 $0x01, Z3, Y6
-	VPADDD        Y3, Y6, Y6
-	VEXTRACTI64X4 $0x01, Z4, Y7
-	VPADDD        Y4, Y7, Y7
-	VPHADDD       Y5, Y0, Y0
-	VPHADDD       Y7, Y6, Y6
-	VPHADDD       Y6, Y0, Y0
-	VEXTRACTI128  $0x01, Y0, X5
-	VPADDD        X0, X5, X5
-	VMOVQ         -8(R8)(R12*1), X0
-	VPINSRQ       $0x01, -8(R9)(R12*1), X0, X0
-	VMOVQ         -8(R10)(R12*1), X6
-	VPINSRQ       $0x01, -8(R11)(R12*1), X6, X6
-	VSHUFPS       $0x88, X6, X0, X7
-	VSHUFPS       $0xdd, X6, X0, X0
-	VCVTDQ2PS     X5, X5
-	VBROADCASTSS  (DI)(R12*2), X6
-	VSUBPS        X6, X5, X5
-	VBROADCASTSS  4(DI)(R12*2), X6
-	VMULPS        X6, X5, X5
-	VMULPS        X0, X5, X5
-	VBROADCASTSS  8(DI)(R12*2), X0
-	VMULPS        X0, X7, X7
-	VBROADCASTSS  12(DI)(R12*2), X0
-	VADDPS        X0, X7, X7
-	VADDPS        X7, X5, X5
-	VCVTTPS2DQ    X5, X5
-	VMOVDQU       X5, (DX)
-	ADDQ          $0x10, CX
-	ADDQ          $0x10, DX
-	SUBQ          $0x04, AX
-	JG            four
-	MOVQ          h+0(FP), AX
-	MOVQ          112(AX), AX
-	MOVQ          h+0(FP), CX
-	MOVQ          80(CX), CX
-	MOVQ          h+0(FP), DX
-	MOVQ          88(DX), DX
-	MOVQ          h+0(FP), BX
-	MOVQ          120(BX), BX
-	MOVQ          h+0(FP), SI
-	MOVQ          104(SI), SI
-	MOVQ          h+0(FP), DI
-	MOVQ          96(DI), DI
-	MOVQ          h+0(FP), R8
-	MOVQ          144(R8), R8
-	MOVQ          h+0(FP), R9
-	MOVQ          (R9), R9
-	MOVQ          h+0(FP), R10
-	MOVQ          8(R10), R10
-	MOVQ          $+2147483647, R11
+	VPUNPCKLDQ    Z2, Z1, Z6
+	VPUNPCKHDQ    Z2, Z1, Z7
+	VPADDD        Z7, Z6, Z6
+	VPUNPCKLDQ    Z4, Z3, Z7
+	VPUNPCKHDQ    Z4, Z3, Z8
+	VPADDD        Z8, Z7, Z7
+	VPUNPCKLQDQ   Z7, Z6, Z8
+	VPUNPCKHQDQ   Z7, Z6, Z6
+	VPADDD        Z6, Z8, Z8
+	VEXTRACTI64X4 $0x01, Z8, Y6
+	VPADDD        Y8, Y6, Y6
+	VEXTRACTI128  $0x01, Y6, X7
+	VPADDD        X6, X7, X7
+	VMOVQ         -8(R8)(SI*1), X6
+	VPINSRQ       $0x01, -8(R9)(SI*1), X6, X6
+	VMOVQ         -8(R10)(SI*1), X8
+	VPINSRQ       $0x01, -8(R11)(SI*1), X8, X8
+	VSHUFPS       $0x88, X8, X6, X9
+	VSHUFPS       $0xdd, X8, X6, X6
+	VCVTDQ2PS     X7, X7
+	VBROADCASTSS  (DX)(SI*2), X8
+	VSUBPS        X8, X7, X7
+	VBROADCASTSS  4(DX)(SI*2), X8
+	VMULPS        X8, X7, X7
+	VMULPS        X6, X7, X7
+	VBROADCASTSS  8(DX)(SI*2), X6
+	VMULPS        X6, X9, X9
+	VBROADCASTSS  12(DX)(SI*2), X6
+	VADDPS        X6, X9, X9
+	VADDPS        X9, X7, X7
+	VCVTTPS2DQ    X7, X7
+	MOVQ          96(AX), SI
+	VMOVDQU       X7, (SI)(BX*4)
+
+compared:
+	ADDQ $0x04, BX
+	JMP  four
+
+scored:
+	MOVQ 120(AX), CX
+	MOVQ 80(AX), DX
+	MOVQ 88(AX), BX
+	MOVQ 136(AX), SI
+	MOVQ 112(AX), DI
+	SHLQ $0x02, DI
+	NEGQ DI
+	ADDQ 104(AX), DI
+	MOVQ 96(AX), R8
+	MOVQ 112(AX), R9
+	MOVQ (AX), R10
+	MOVQ 8(AX), AX
+	MOVQ $+2147483647, R11
 
 keys:
-	TESTQ        R8, R8
+	TESTQ        R9, R9
 	JLE          done
 	MOVL         $+16, R12
-	CMPQ         R8, $0x10
-	CMOVLLT      R8, R12
+	CMPQ         R9, $0x10
+	CMOVLLT      R9, R12
 	MOVL         $-1, R13
 	BZHIL        R12, R13, R13
 	KMOVW        R13, K1
-	VMOVDQU32.Z  (DI), K1, Z0
-	MOVQ         BX, R12
+	VMOVDQU32.Z  (R8), K1, Z0
+	MOVQ         SI, R12
 	SHRQ         $0x20, R12
 	BTCL         $0x1f, R12
 	VPBROADCASTD R12, Z1
@@ -1914,18 +1628,18 @@ keys:
 
 candidate:
 	TZCNTL       R12, R13
-	MOVL         (DI)(R13*4), R14
-	MOVL         (SI)(R13*4), R13
+	MOVL         (R8)(R13*4), R14
+	MOVL         (DI)(R13*4), R13
 	BTCL         $0x1f, R14
 	SHLQ         $0x20, R14
 	LEAQ         (R14)(R13*2), R14
-	CMPQ         R14, BX
+	CMPQ         R14, SI
 	JAE          rejected
-	IMULQ        R10, R13
-	PREFETCHT0   (R9)(R13*1)
-	PREFETCHT0   64(R9)(R13*1)
+	IMULQ        AX, R13
+	PREFETCHT0   (R10)(R13*1)
+	PREFETCHT0   64(R10)(R13*1)
 	VPBROADCASTQ R14, Z0
-	LEAQ         (CX)(AX*8), R13
+	LEAQ         (DX)(CX*8), R13
 
 shift:
 	VMOVDQU64 -64(R13), Z1
@@ -1942,36 +1656,34 @@ place:
 	NEGQ    R15
 	LEAQ    (R13)(R15*8), R13
 	MOVQ    R14, (R13)
-	SUBQ    CX, R13
+	SUBQ    DX, R13
 	SHRQ    $0x03, R13
 	CMPQ    R13, R11
 	CMOVQLT R13, R11
-	CMPQ    AX, DX
+	CMPQ    CX, BX
 	JGE     full
-	INCQ    AX
-	CMPQ    AX, DX
+	INCQ    CX
+	CMPQ    CX, BX
 	JLT     rejected
 
 full:
-	MOVQ    -8(CX)(AX*8), R13
-	CMPQ    R13, BX
-	CMOVQCS R13, BX
+	MOVQ    -8(DX)(CX*8), R13
+	CMPQ    R13, SI
+	CMOVQCS R13, SI
 
 rejected:
 	BLSRL R12, R12
 	JNZ   candidate
 
 next:
+	ADDQ $0x40, R8
 	ADDQ $0x40, DI
-	ADDQ $0x40, SI
-	SUBQ $0x10, R8
+	SUBQ $0x10, R9
 	JMP  keys
 
 done:
 	VZEROUPPER
-	MOVQ h+0(FP), CX
-	MOVQ AX, 112(CX)
-	MOVQ R11, 152(CX)
-
-none:
+	MOVQ h+0(FP), AX
+	MOVQ CX, 120(AX)
+	MOVQ R11, 160(AX)
 	RET

@@ -11,15 +11,11 @@ func visitLinks(row []uint32, words []uint64, limit uint32, met []uint32, _ fetc
 // hop is only used by the amd64 kernels.
 type hop struct{}
 
-func (s *searcher) beginHops() bool { return false }
-
-func (s *searcher) nextHop() bool { return false }
+func (s *searcher) walkByHops() bool { return false }
 
 func visitVisible(row []uint32, words, allow []uint64, limit uint32, met []uint32, _ fetcher) int {
 	return visitVisiblePortable(row, words, allow, limit, met)
 }
-
-func fetchLinks([]uint32, []uint64, uint32, []uint32, fetcher) {}
 
 func (p *pool) admit(slots []uint32, distances []int32, _ []uint32, _ int) int {
 	return p.admitPortable(slots, distances)

@@ -14,12 +14,6 @@ func visitAMD64(links *uint32, width int, words *uint64, limit uint64, met *uint
 //go:noescape
 func visitVisibleAMD64(links *uint32, width int, words *uint64, allow *uint64, limit uint64, met *uint32, rows *byte, rowSize int, lines int) int
 
-// fetchAMD64 prefetches the codes that visitAMD64 would prefetch, but marks nothing as visited. It
-// overwrites met, which must have room for width links.
-//
-//go:noescape
-func fetchAMD64(links *uint32, width int, words *uint64, limit uint64, met *uint32, rows *byte, rowSize int, lines int)
-
 // admitAVX512 makes a key for each slot, and inserts the keys below bound into the sorted array
 // keys. There are count slots, and n keys in the array. If the array has capacity keys, its last key
 // is dropped. It prefetches the links of each inserted slot. It returns the new number of keys, and
@@ -30,32 +24,37 @@ func fetchAMD64(links *uint32, width int, words *uint64, limit uint64, met *uint
 //go:noescape
 func admitAVX512(keys *uint64, n int, capacity int, bound uint64, slots *uint32, distances *int32, count int, links *uint32, linkBytes int) (size int, lowest int)
 
-// dotHopVNNI runs one step of a walk: it visits a node's links, compares the new ones with the
-// query by package quant's dot, and inserts the near ones into the keys. See type hop.
+// dotHopVNNI runs one step of a walk. It visits the links of the nearest unexpanded key. Then it
+// compares the waiting slots with the query by package quant's dot, and inserts the near ones
+// into the keys. See type hop.
 //
 //go:noescape
 func dotHopVNNI(h *byte)
 
-// dotHopAVX512 runs one step of a walk: it visits a node's links, compares the new ones with the
-// query by package quant's dot, and inserts the near ones into the keys. See type hop.
+// dotHopAVX512 runs one step of a walk. It visits the links of the nearest unexpanded key. Then it
+// compares the waiting slots with the query by package quant's dot, and inserts the near ones
+// into the keys. See type hop.
 //
 //go:noescape
 func dotHopAVX512(h *byte)
 
-// euclidHopVNNI runs one step of a walk: it visits a node's links, compares the new ones with the
-// query by package quant's euclid, and inserts the near ones into the keys. See type hop.
+// euclidHopVNNI runs one step of a walk. It visits the links of the nearest unexpanded key. Then it
+// compares the waiting slots with the query by package quant's euclid, and inserts the near ones
+// into the keys. See type hop.
 //
 //go:noescape
 func euclidHopVNNI(h *byte)
 
-// euclidHopAVX512 runs one step of a walk: it visits a node's links, compares the new ones with the
-// query by package quant's euclid, and inserts the near ones into the keys. See type hop.
+// euclidHopAVX512 runs one step of a walk. It visits the links of the nearest unexpanded key. Then it
+// compares the waiting slots with the query by package quant's euclid, and inserts the near ones
+// into the keys. See type hop.
 //
 //go:noescape
 func euclidHopAVX512(h *byte)
 
-// sketchHopAVX512 runs one step of a walk: it visits a node's links, compares the new ones with the
-// query by package quant's sketch, and inserts the near ones into the keys. See type hop.
+// sketchHopAVX512 runs one step of a walk. It visits the links of the nearest unexpanded key. Then it
+// compares the waiting slots with the query by package quant's sketch, and inserts the near ones
+// into the keys. See type hop.
 //
 //go:noescape
 func sketchHopAVX512(h *byte)

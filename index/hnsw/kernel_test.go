@@ -34,9 +34,6 @@ func TestLevelsAgree(t *testing.T) {
 					got = append(got, w.graph.Search(nil, q, Params{K: 10, Depth: 30, Ef: 40, Filter: filter}))
 				}
 			}
-			batch, params := make([][]index.Neighbor, queries), slices.Repeat([]Params{{K: 3, Ef: 20}}, queries)
-			w.graph.SearchBatch(batch, vectors[n:], params)
-			got = append(got, batch...)
 			if want == nil {
 				want = got
 			}

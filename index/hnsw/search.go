@@ -126,83 +126,6 @@ func (s *searcher) prepare(g *Graph, q []float32, p Params) bool {
 	return true
 }
 
-// SearchBatch runs Search for every query with its Params, and appends each query's results to its
-// element of dst. dst and params must be as long as queries. It uses one goroutine, and alternates
-// between two walks, so that one waits for memory while the other compares. That gains up to a
-// tenth on some processors, and nothing on others.
-func (g *Graph) SearchBatch(dst [][]index.Neighbor, queries [][]float32, params []Params) {
-	var lanes [batchLanes]lane
-	next := 0 // the next query to begin
-	for busy := true; busy; {
-		busy = false
-		for i := range lanes {
-			l := &lanes[i]
-			if l.searcher != nil && l.step(dst) {
-				busy = true
-			}
-			for l.searcher == nil && next < len(queries) {
-				dst[next] = l.begin(g, dst[next], queries[next], params[next], next)
-				next++
-				busy = true
-			}
-		}
-	}
-}
-
-// batchLanes is the number of walks between which SearchBatch alternates. With more, the prefetched
-// codes of one walk evict those of another before they are used.
-const batchLanes = 2
-
-// lane holds one walk at a time.
-type lane struct {
-	searcher *searcher // nil if the lane is free
-	query    int       // index of the query
-	hops     bool      // one kernel runs each step of the walk
-}
-
-// begin starts a search in a free lane. If the search needs no walk, begin completes it and returns
-// dst with the results.
-func (l *lane) begin(g *Graph, dst []index.Neighbor, q []float32, p Params, query int) []index.Neighbor {
-	if p.Work != nil {
-		*p.Work = Work{}
-	}
-	if p.K <= 0 || g.arena.Load() == nil {
-		return dst
-	}
-	s := acquire()
-	if s.prepare(g, q, p) {
-		if s.startPlain(q) {
-			if l.hops = s.beginHops(); l.hops || s.expand(0) {
-				l.searcher, l.query = s, query
-				return dst
-			}
-		}
-		dst = s.finish(dst)
-	}
-	s.release()
-	return dst
-}
-
-// step compares the codes that the previous turn has prefetched, and prefetches the next ones. When
-// the search is over, it appends the results, frees the lane and returns false.
-func (l *lane) step(dst [][]index.Neighbor) bool {
-	s := l.searcher
-	var more bool
-	if l.hops {
-		more = s.nextHop()
-	} else {
-		s.admit(0)
-		more = s.expand(0)
-	}
-	if more {
-		return true
-	}
-	dst[l.query] = s.finish(dst[l.query])
-	s.release()
-	l.searcher = nil
-	return false
-}
-
 // searcher is the state of one search or insert. Searchers are pooled and reused.
 type searcher struct {
 	hint uint32 // spreads the searchers over the cells of epochs
@@ -378,20 +301,20 @@ func (s *searcher) beginVisits() {
 
 // walk expands the nodes of the pool, nearest first, until the next one is out of reach.
 //
-// Each turn of the loop runs three kernels. The first reads the links and prefetches the codes of
-// the unvisited ones. The second compares these codes. The third inserts the near ones into the
-// pool. Loading codes from memory takes longer than comparing them. So between the first and the
-// second kernel, the loop also prefetches the codes that the next turn will probably need.
+// Loading codes from memory takes as long as comparing them. So each turn of the loop prefetches
+// the codes of one node's links, and meanwhile compares those of the node before. The walk must
+// thus choose a node before it has seen the links of the previous one. That costs a few percent
+// more comparisons, which also find some neighbors.
 func (s *searcher) walk(layer int) {
-	if layer == 0 && s.beginHops() {
-		for s.nextHop() {
-		}
+	if layer == 0 && s.walkByHops() {
 		return
 	}
-	for s.expand(layer) {
-		if next, ok := s.pool.peek(); ok && next <= s.reach.limit && layer == 0 {
-			s.visited.fetchLinks(s.arena.links(keySlot(next), 0), s.limit, s.fetch)
+	for waiting := []uint32(nil); ; {
+		s.batch = nil
+		if !s.expand(layer) && len(waiting) == 0 {
+			return
 		}
+		s.batch, waiting = waiting, s.batch
 		s.admit(layer)
 	}
 }

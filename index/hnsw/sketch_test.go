@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index"
 )
 
 // The vectors of these tests have sketchDim components. newWorld trains the codec on the first
@@ -146,11 +145,9 @@ func TestSketchesUnderChanges(t *testing.T) {
 	defer loaded.Close()
 	loaded.costs.fixed = g.costs.fixed
 	queries := w.vectors[n : n+100]
-	together := make([][]index.Neighbor, len(queries))
-	loaded.SearchBatch(together, queries, slices.Repeat([]Params{p}, len(queries)))
 	for i, q := range queries {
-		if want := g.Search(nil, q, p); !slices.Equal(together[i], want) {
-			t.Fatalf("query %d: the loaded graph finds\n%v, want\n%v", i, together[i], want)
+		if got, want := loaded.Search(nil, q, p), g.Search(nil, q, p); !slices.Equal(got, want) {
+			t.Fatalf("query %d: the loaded graph finds\n%v, want\n%v", i, got, want)
 		}
 	}
 	w.graph = loaded

@@ -52,15 +52,6 @@ func (v *visited) addLinks(row []uint32, limit uint32, f fetcher) []uint32 {
 	return v.met[n:]
 }
 
-// fetchLinks prefetches the codes that addLinks would prefetch, but adds nothing to the set. It
-// skips links that the walk has already met: they need no prefetch, and memory serves only a
-// limited number of requests at a time.
-func (v *visited) fetchLinks(row []uint32, limit uint32, f fetcher) {
-	n := len(v.met)
-	v.met = slices.Grow(v.met, len(row))
-	fetchLinks(row, v.words, limit, v.met[n:n+len(row)], f)
-}
-
 // addVisible adds the links of a row that are below limit and whose bits in shown are set. It
 // appends to dst the links that were not in the set before.
 func (v *visited) addVisible(dst, row []uint32, shown []uint64, limit uint32, f fetcher) []uint32 {

@@ -69,17 +69,17 @@ block4:
 	ADDQ          $0x40, R12
 	CMPQ          R12, SI
 	JL            block4
-	VEXTRACTI64X4 $0x01, Z1, Y5
-	VPADDD        Y1, Y5, Y5
-	VEXTRACTI64X4 $0x01, Z2, Y6
-	VPADDD        Y2, Y6, Y6
-	VEXTRACTI64X4 $0x01, Z3, Y8
-	VPADDD        Y3, Y8, Y8
-	VEXTRACTI64X4 $0x01, Z4, Y9
-	VPADDD        Y4, Y9, Y9
-	VPHADDD       Y6, Y5, Y5
-	VPHADDD       Y9, Y8, Y8
-	VPHADDD       Y8, Y5, Y5
+	VPUNPCKLDQ    Z2, Z1, Z5
+	VPUNPCKHDQ    Z2, Z1, Z6
+	VPADDD        Z6, Z5, Z5
+	VPUNPCKLDQ    Z4, Z3, Z6
+	VPUNPCKHDQ    Z4, Z3, Z8
+	VPADDD        Z8, Z6, Z6
+	VPUNPCKLQDQ   Z6, Z5, Z8
+	VPUNPCKHQDQ   Z6, Z5, Z5
+	VPADDD        Z5, Z8, Z8
+	VEXTRACTI64X4 $0x01, Z8, Y5
+	VPADDD        Y8, Y5, Y5
 	VEXTRACTI128  $0x01, Y5, X6
 	VPADDD        X5, X6, X6
 	VPSUBD        X6, X0, X6
@@ -209,17 +209,17 @@ block4:
 	ADDQ          $0x40, R12
 	CMPQ          R12, SI
 	JL            block4
-	VEXTRACTI64X4 $0x01, Z1, Y5
-	VPADDD        Y1, Y5, Y5
-	VEXTRACTI64X4 $0x01, Z2, Y6
-	VPADDD        Y2, Y6, Y6
-	VEXTRACTI64X4 $0x01, Z3, Y8
-	VPADDD        Y3, Y8, Y8
-	VEXTRACTI64X4 $0x01, Z4, Y9
-	VPADDD        Y4, Y9, Y9
-	VPHADDD       Y6, Y5, Y5
-	VPHADDD       Y9, Y8, Y8
-	VPHADDD       Y8, Y5, Y5
+	VPUNPCKLDQ    Z2, Z1, Z5
+	VPUNPCKHDQ    Z2, Z1, Z6
+	VPADDD        Z6, Z5, Z5
+	VPUNPCKLDQ    Z4, Z3, Z6
+	VPUNPCKHDQ    Z4, Z3, Z8
+	VPADDD        Z8, Z6, Z6
+	VPUNPCKLQDQ   Z6, Z5, Z8
+	VPUNPCKHQDQ   Z6, Z5, Z5
+	VPADDD        Z5, Z8, Z8
+	VEXTRACTI64X4 $0x01, Z8, Y5
+	VPADDD        Y8, Y5, Y5
 	VEXTRACTI128  $0x01, Y5, X6
 	VPADDD        X5, X6, X6
 	VPSUBD        X6, X0, X6
@@ -506,17 +506,17 @@ block4:
 	ADDQ          $0x40, R12
 	CMPQ          R12, SI
 	JL            block4
-	VEXTRACTI64X4 $0x01, Z1, Y5
-	VPADDD        Y1, Y5, Y5
-	VEXTRACTI64X4 $0x01, Z2, Y6
-	VPADDD        Y2, Y6, Y6
-	VEXTRACTI64X4 $0x01, Z3, Y8
-	VPADDD        Y3, Y8, Y8
-	VEXTRACTI64X4 $0x01, Z4, Y9
-	VPADDD        Y4, Y9, Y9
-	VPHADDD       Y6, Y5, Y5
-	VPHADDD       Y9, Y8, Y8
-	VPHADDD       Y8, Y5, Y5
+	VPUNPCKLDQ    Z2, Z1, Z5
+	VPUNPCKHDQ    Z2, Z1, Z6
+	VPADDD        Z6, Z5, Z5
+	VPUNPCKLDQ    Z4, Z3, Z6
+	VPUNPCKHDQ    Z4, Z3, Z8
+	VPADDD        Z8, Z6, Z6
+	VPUNPCKLQDQ   Z6, Z5, Z8
+	VPUNPCKHQDQ   Z6, Z5, Z5
+	VPADDD        Z5, Z8, Z8
+	VEXTRACTI64X4 $0x01, Z8, Y5
+	VPADDD        Y8, Y5, Y5
 	VEXTRACTI128  $0x01, Y5, X6
 	VPADDD        X5, X6, X6
 	VMOVD         -4(R8)(R12*1), X5
@@ -655,17 +655,17 @@ block4:
 	ADDQ          $0x40, R12
 	CMPQ          R12, SI
 	JL            block4
-	VEXTRACTI64X4 $0x01, Z1, Y5
-	VPADDD        Y1, Y5, Y5
-	VEXTRACTI64X4 $0x01, Z2, Y6
-	VPADDD        Y2, Y6, Y6
-	VEXTRACTI64X4 $0x01, Z3, Y8
-	VPADDD        Y3, Y8, Y8
-	VEXTRACTI64X4 $0x01, Z4, Y9
-	VPADDD        Y4, Y9, Y9
-	VPHADDD       Y6, Y5, Y5
-	VPHADDD       Y9, Y8, Y8
-	VPHADDD       Y8, Y5, Y5
+	VPUNPCKLDQ    Z2, Z1, Z5
+	VPUNPCKHDQ    Z2, Z1, Z6
+	VPADDD        Z6, Z5, Z5
+	VPUNPCKLDQ    Z4, Z3, Z6
+	VPUNPCKHDQ    Z4, Z3, Z8
+	VPADDD        Z8, Z6, Z6
+	VPUNPCKLQDQ   Z6, Z5, Z8
+	VPUNPCKHQDQ   Z6, Z5, Z5
+	VPADDD        Z5, Z8, Z8
+	VEXTRACTI64X4 $0x01, Z8, Y5
+	VPADDD        Y8, Y5, Y5
 	VEXTRACTI128  $0x01, Y5, X6
 	VPADDD        X5, X6, X6
 	VMOVD         -4(R8)(R12*1), X5
@@ -967,17 +967,17 @@ block4:
 	ADDQ          $0x40, R12
 	CMPQ          R12, SI
 	JL            block4
-	VEXTRACTI64X4 $0x01, Z0, Y4
-	VPADDD        Y0, Y4, Y4
-	VEXTRACTI64X4 $0x01, Z1, Y5
-	VPADDD        Y1, Y5, Y5
-	VEXTRACTI64X4 $0x01, Z2, Y7
-	VPADDD        Y2, Y7, Y7
-	VEXTRACTI64X4 $0x01, Z3, Y8
-	VPADDD        Y3, Y8, Y8
-	VPHADDD       Y5, Y4, Y4
-	VPHADDD       Y8, Y7, Y7
-	VPHADDD       Y7, Y4, Y4
+	VPUNPCKLDQ    Z1, Z0, Z4
+	VPUNPCKHDQ    Z1, Z0, Z5
+	VPADDD        Z5, Z4, Z4
+	VPUNPCKLDQ    Z3, Z2, Z5
+	VPUNPCKHDQ    Z3, Z2, Z7
+	VPADDD        Z7, Z5, Z5
+	VPUNPCKLQDQ   Z5, Z4, Z7
+	VPUNPCKHQDQ   Z5, Z4, Z4
+	VPADDD        Z4, Z7, Z7
+	VEXTRACTI64X4 $0x01, Z7, Y4
+	VPADDD        Y7, Y4, Y4
 	VEXTRACTI128  $0x01, Y4, X5
 	VPADDD        X4, X5, X5
 	VMOVDQU       X5, (AX)
@@ -1144,14 +1144,20 @@ done:
 // func sketchAVX512(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *uint32)
 // Requires: AVX, AVX2, AVX512BW, AVX512F, MMX+
 TEXT ·sketchAVX512(SB), NOSPLIT, $0-48
-	MOVQ dst+0(FP), AX
-	MOVQ n+8(FP), CX
-	MOVQ query+16(FP), DX
-	MOVQ rows+24(FP), BX
-	MOVQ rowSize+32(FP), SI
-	MOVQ slots+40(FP), DI
-	CMPQ CX, $0x04
-	JL   rest
+	MOVQ         dst+0(FP), AX
+	MOVQ         n+8(FP), CX
+	MOVQ         query+16(FP), DX
+	MOVQ         rows+24(FP), BX
+	MOVQ         rowSize+32(FP), SI
+	MOVQ         slots+40(FP), DI
+	MOVL         $0x0f0f0f0f, R8
+	VMOVD        R8, X0
+	VPBROADCASTD X0, Z0
+	MOVL         $0x00010001, R8
+	VMOVD        R8, X6
+	VPBROADCASTD X6, Z6
+	CMPQ         CX, $0x04
+	JL           rest
 
 four:
 	MOVL       (DI), R8
@@ -1186,90 +1192,84 @@ four:
 	PREFETCHT0 64(BX)(R12*1)
 
 prefetched:
-	VPXORD Z0, Z0, Z0
 	VPXORD Z1, Z1, Z1
 	VPXORD Z2, Z2, Z2
 	VPXORD Z3, Z3, Z3
+	VPXORD Z4, Z4, Z4
 	XORL   R12, R12
 
 block4:
-	MOVL          $0x0f0f0f0f, R13
-	VMOVD         R13, X4
-	VPBROADCASTD  X4, Z4
-	MOVL          $0x00010001, R13
-	VMOVD         R13, X6
-	VPBROADCASTD  X6, Z6
 	VMOVDQU8      (R8)(R12*1), Z7
 	VPSRLW        $0x04, Z7, Z8
-	VPANDD        Z4, Z7, Z7
-	VPANDD        Z4, Z8, Z8
-	VPMADDUBSW    (DX)(R12*2), Z7, Z7
-	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
-	VPADDW        Z8, Z7, Z7
-	VPMADDWD      Z6, Z7, Z7
-	VPADDD        Z7, Z0, Z0
-	VMOVDQU8      (R9)(R12*1), Z7
-	VPSRLW        $0x04, Z7, Z8
-	VPANDD        Z4, Z7, Z7
-	VPANDD        Z4, Z8, Z8
+	VPANDD        Z0, Z7, Z7
+	VPANDD        Z0, Z8, Z8
 	VPMADDUBSW    (DX)(R12*2), Z7, Z7
 	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
 	VPADDW        Z8, Z7, Z7
 	VPMADDWD      Z6, Z7, Z7
 	VPADDD        Z7, Z1, Z1
-	VMOVDQU8      (R10)(R12*1), Z7
+	VMOVDQU8      (R9)(R12*1), Z7
 	VPSRLW        $0x04, Z7, Z8
-	VPANDD        Z4, Z7, Z7
-	VPANDD        Z4, Z8, Z8
+	VPANDD        Z0, Z7, Z7
+	VPANDD        Z0, Z8, Z8
 	VPMADDUBSW    (DX)(R12*2), Z7, Z7
 	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
 	VPADDW        Z8, Z7, Z7
 	VPMADDWD      Z6, Z7, Z7
 	VPADDD        Z7, Z2, Z2
-	VMOVDQU8      (R11)(R12*1), Z7
+	VMOVDQU8      (R10)(R12*1), Z7
 	VPSRLW        $0x04, Z7, Z8
-	VPANDD        Z4, Z7, Z7
-	VPANDD        Z4, Z8, Z8
+	VPANDD        Z0, Z7, Z7
+	VPANDD        Z0, Z8, Z8
 	VPMADDUBSW    (DX)(R12*2), Z7, Z7
 	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
 	VPADDW        Z8, Z7, Z7
 	VPMADDWD      Z6, Z7, Z7
 	VPADDD        Z7, Z3, Z3
+	VMOVDQU8      (R11)(R12*1), Z7
+	VPSRLW        $0x04, Z7, Z8
+	VPANDD        Z0, Z7, Z7
+	VPANDD        Z0, Z8, Z8
+	VPMADDUBSW    (DX)(R12*2), Z7, Z7
+	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
+	VPADDW        Z8, Z7, Z7
+	VPMADDWD      Z6, Z7, Z7
+	VPADDD        Z7, Z4, Z4
 	ADDQ          $0x40, R12
 	CMPQ          R12, SI
 	JL            block4
-	VEXTRACTI64X4 $0x01, Z0, Y4
-	VPADDD        Y0, Y4, Y4
-	VEXTRACTI64X4 $0x01, Z1, Y6
-	VPADDD        Y1, Y6, Y6
-	VEXTRACTI64X4 $0x01, Z2, Y7
-	VPADDD        Y2, Y7, Y7
-	VEXTRACTI64X4 $0x01, Z3, Y8
-	VPADDD        Y3, Y8, Y8
-	VPHADDD       Y6, Y4, Y4
-	VPHADDD       Y8, Y7, Y7
-	VPHADDD       Y7, Y4, Y4
-	VEXTRACTI128  $0x01, Y4, X6
-	VPADDD        X4, X6, X6
-	VMOVQ         -8(R8)(R12*1), X4
-	VPINSRQ       $0x01, -8(R9)(R12*1), X4, X4
-	VMOVQ         -8(R10)(R12*1), X7
-	VPINSRQ       $0x01, -8(R11)(R12*1), X7, X7
-	VSHUFPS       $0x88, X7, X4, X8
-	VSHUFPS       $0xdd, X7, X4, X4
-	VCVTDQ2PS     X6, X6
-	VBROADCASTSS  (DX)(R12*2), X7
-	VSUBPS        X7, X6, X6
-	VBROADCASTSS  4(DX)(R12*2), X7
-	VMULPS        X7, X6, X6
-	VMULPS        X4, X6, X6
-	VBROADCASTSS  8(DX)(R12*2), X4
-	VMULPS        X4, X8, X8
-	VBROADCASTSS  12(DX)(R12*2), X4
-	VADDPS        X4, X8, X8
-	VADDPS        X8, X6, X6
-	VCVTTPS2DQ    X6, X6
-	VMOVDQU       X6, (AX)
+	VPUNPCKLDQ    Z2, Z1, Z7
+	VPUNPCKHDQ    Z2, Z1, Z8
+	VPADDD        Z8, Z7, Z7
+	VPUNPCKLDQ    Z4, Z3, Z8
+	VPUNPCKHDQ    Z4, Z3, Z9
+	VPADDD        Z9, Z8, Z8
+	VPUNPCKLQDQ   Z8, Z7, Z9
+	VPUNPCKHQDQ   Z8, Z7, Z7
+	VPADDD        Z7, Z9, Z9
+	VEXTRACTI64X4 $0x01, Z9, Y7
+	VPADDD        Y9, Y7, Y7
+	VEXTRACTI128  $0x01, Y7, X8
+	VPADDD        X7, X8, X8
+	VMOVQ         -8(R8)(R12*1), X7
+	VPINSRQ       $0x01, -8(R9)(R12*1), X7, X7
+	VMOVQ         -8(R10)(R12*1), X9
+	VPINSRQ       $0x01, -8(R11)(R12*1), X9, X9
+	VSHUFPS       $0x88, X9, X7, X10
+	VSHUFPS       $0xdd, X9, X7, X7
+	VCVTDQ2PS     X8, X8
+	VBROADCASTSS  (DX)(R12*2), X9
+	VSUBPS        X9, X8, X8
+	VBROADCASTSS  4(DX)(R12*2), X9
+	VMULPS        X9, X8, X8
+	VMULPS        X7, X8, X8
+	VBROADCASTSS  8(DX)(R12*2), X7
+	VMULPS        X7, X10, X10
+	VBROADCASTSS  12(DX)(R12*2), X7
+	VADDPS        X7, X10, X10
+	VADDPS        X10, X8, X8
+	VCVTTPS2DQ    X8, X8
+	VMOVDQU       X8, (AX)
 	ADDQ          $0x10, AX
 	ADDQ          $0x10, DI
 	SUBQ          $0x04, CX
@@ -1288,49 +1288,43 @@ one:
 	XORL   R9, R9
 
 block1:
-	MOVL          $0x0f0f0f0f, R10
-	VMOVD         R10, X0
-	VPBROADCASTD  X0, Z0
-	MOVL          $0x00010001, R10
-	VMOVD         R10, X1
-	VPBROADCASTD  X1, Z1
-	VMOVDQU8      (R8)(R9*1), Z2
-	VPSRLW        $0x04, Z2, Z3
+	VMOVDQU8      (R8)(R9*1), Z1
+	VPSRLW        $0x04, Z1, Z2
+	VPANDD        Z0, Z1, Z1
 	VPANDD        Z0, Z2, Z2
-	VPANDD        Z0, Z3, Z3
-	VPMADDUBSW    (DX)(R9*2), Z2, Z2
-	VPMADDUBSW    64(DX)(R9*2), Z3, Z3
-	VPADDW        Z3, Z2, Z2
-	VPMADDWD      Z1, Z2, Z2
-	VPADDD        Z2, Z5, Z5
+	VPMADDUBSW    (DX)(R9*2), Z1, Z1
+	VPMADDUBSW    64(DX)(R9*2), Z2, Z2
+	VPADDW        Z2, Z1, Z1
+	VPMADDWD      Z6, Z1, Z1
+	VPADDD        Z1, Z5, Z5
 	ADDQ          $0x40, R9
 	CMPQ          R9, SI
 	JL            block1
-	VEXTRACTI64X4 $0x01, Z5, Y0
-	VPADDD        Y5, Y0, Y0
-	VPHADDD       Y0, Y0, Y0
-	VPHADDD       Y0, Y0, Y0
-	VEXTRACTI128  $0x01, Y0, X1
-	VPADDD        X0, X1, X1
-	VMOVQ         -8(R8)(R9*1), X0
-	VPINSRQ       $0x01, -8(R8)(R9*1), X0, X0
-	VMOVQ         -8(R8)(R9*1), X2
-	VPINSRQ       $0x01, -8(R8)(R9*1), X2, X2
-	VSHUFPS       $0x88, X2, X0, X3
-	VSHUFPS       $0xdd, X2, X0, X0
-	VCVTDQ2PS     X1, X1
-	VBROADCASTSS  (DX)(R9*2), X2
-	VSUBPS        X2, X1, X1
-	VBROADCASTSS  4(DX)(R9*2), X2
-	VMULPS        X2, X1, X1
-	VMULPS        X0, X1, X1
-	VBROADCASTSS  8(DX)(R9*2), X0
-	VMULPS        X0, X3, X3
-	VBROADCASTSS  12(DX)(R9*2), X0
-	VADDPS        X0, X3, X3
-	VADDPS        X3, X1, X1
-	VCVTTPS2DQ    X1, X1
-	VMOVD         X1, (AX)
+	VEXTRACTI64X4 $0x01, Z5, Y1
+	VPADDD        Y5, Y1, Y1
+	VPHADDD       Y1, Y1, Y1
+	VPHADDD       Y1, Y1, Y1
+	VEXTRACTI128  $0x01, Y1, X2
+	VPADDD        X1, X2, X2
+	VMOVQ         -8(R8)(R9*1), X1
+	VPINSRQ       $0x01, -8(R8)(R9*1), X1, X1
+	VMOVQ         -8(R8)(R9*1), X3
+	VPINSRQ       $0x01, -8(R8)(R9*1), X3, X3
+	VSHUFPS       $0x88, X3, X1, X4
+	VSHUFPS       $0xdd, X3, X1, X1
+	VCVTDQ2PS     X2, X2
+	VBROADCASTSS  (DX)(R9*2), X3
+	VSUBPS        X3, X2, X2
+	VBROADCASTSS  4(DX)(R9*2), X3
+	VMULPS        X3, X2, X2
+	VMULPS        X1, X2, X2
+	VBROADCASTSS  8(DX)(R9*2), X1
+	VMULPS        X1, X4, X4
+	VBROADCASTSS  12(DX)(R9*2), X1
+	VADDPS        X1, X4, X4
+	VADDPS        X4, X2, X2
+	VCVTTPS2DQ    X2, X2
+	VMOVD         X2, (AX)
 	ADDQ          $0x04, AX
 	ADDQ          $0x04, DI
 	DECQ          CX
@@ -1343,14 +1337,20 @@ done:
 // func sketchAVX2(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *uint32)
 // Requires: AVX, AVX2, MMX+
 TEXT ·sketchAVX2(SB), NOSPLIT, $0-48
-	MOVQ dst+0(FP), AX
-	MOVQ n+8(FP), CX
-	MOVQ query+16(FP), DX
-	MOVQ rows+24(FP), BX
-	MOVQ rowSize+32(FP), SI
-	MOVQ slots+40(FP), DI
-	CMPQ CX, $0x04
-	JL   rest
+	MOVQ         dst+0(FP), AX
+	MOVQ         n+8(FP), CX
+	MOVQ         query+16(FP), DX
+	MOVQ         rows+24(FP), BX
+	MOVQ         rowSize+32(FP), SI
+	MOVQ         slots+40(FP), DI
+	MOVL         $0x0f0f0f0f, R8
+	VMOVD        R8, X0
+	VPBROADCASTD X0, Y0
+	MOVL         $0x00010001, R8
+	VMOVD        R8, X1
+	VPBROADCASTD X1, Y1
+	CMPQ         CX, $0x04
+	JL           rest
 
 four:
 	MOVL       (DI), R8
@@ -1385,118 +1385,112 @@ four:
 	PREFETCHT0 64(BX)(R12*1)
 
 prefetched:
-	VPXOR Y0, Y0, Y0
-	VPXOR Y1, Y1, Y1
 	VPXOR Y2, Y2, Y2
 	VPXOR Y3, Y3, Y3
+	VPXOR Y4, Y4, Y4
+	VPXOR Y5, Y5, Y5
 	XORL  R12, R12
 
 block4:
-	MOVL         $0x0f0f0f0f, R13
-	VMOVD        R13, X4
-	VPBROADCASTD X4, Y4
-	MOVL         $0x00010001, R13
-	VMOVD        R13, X5
-	VPBROADCASTD X5, Y5
 	VMOVDQU      (R8)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y4, Y6, Y6
-	VPAND        Y4, Y7, Y7
+	VPAND        Y0, Y6, Y6
+	VPAND        Y0, Y7, Y7
 	VPMADDUBSW   (DX)(R12*2), Y6, Y6
 	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y0, Y0
+	VPMADDWD     Y1, Y6, Y6
+	VPADDD       Y6, Y2, Y2
 	VMOVDQU      (R9)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y4, Y6, Y6
-	VPAND        Y4, Y7, Y7
+	VPAND        Y0, Y6, Y6
+	VPAND        Y0, Y7, Y7
 	VPMADDUBSW   (DX)(R12*2), Y6, Y6
 	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y1, Y1
+	VPMADDWD     Y1, Y6, Y6
+	VPADDD       Y6, Y3, Y3
 	VMOVDQU      (R10)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y4, Y6, Y6
-	VPAND        Y4, Y7, Y7
+	VPAND        Y0, Y6, Y6
+	VPAND        Y0, Y7, Y7
 	VPMADDUBSW   (DX)(R12*2), Y6, Y6
 	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y2, Y2
+	VPMADDWD     Y1, Y6, Y6
+	VPADDD       Y6, Y4, Y4
 	VMOVDQU      (R11)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y4, Y6, Y6
-	VPAND        Y4, Y7, Y7
+	VPAND        Y0, Y6, Y6
+	VPAND        Y0, Y7, Y7
 	VPMADDUBSW   (DX)(R12*2), Y6, Y6
 	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y3, Y3
+	VPMADDWD     Y1, Y6, Y6
+	VPADDD       Y6, Y5, Y5
 	VMOVDQU      32(R8)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y4, Y6, Y6
-	VPAND        Y4, Y7, Y7
+	VPAND        Y0, Y6, Y6
+	VPAND        Y0, Y7, Y7
 	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
 	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y0, Y0
+	VPMADDWD     Y1, Y6, Y6
+	VPADDD       Y6, Y2, Y2
 	VMOVDQU      32(R9)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y4, Y6, Y6
-	VPAND        Y4, Y7, Y7
+	VPAND        Y0, Y6, Y6
+	VPAND        Y0, Y7, Y7
 	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
 	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y1, Y1
+	VPMADDWD     Y1, Y6, Y6
+	VPADDD       Y6, Y3, Y3
 	VMOVDQU      32(R10)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y4, Y6, Y6
-	VPAND        Y4, Y7, Y7
+	VPAND        Y0, Y6, Y6
+	VPAND        Y0, Y7, Y7
 	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
 	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y2, Y2
+	VPMADDWD     Y1, Y6, Y6
+	VPADDD       Y6, Y4, Y4
 	VMOVDQU      32(R11)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y4, Y6, Y6
-	VPAND        Y4, Y7, Y7
+	VPAND        Y0, Y6, Y6
+	VPAND        Y0, Y7, Y7
 	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
 	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y3, Y3
+	VPMADDWD     Y1, Y6, Y6
+	VPADDD       Y6, Y5, Y5
 	ADDQ         $0x40, R12
 	CMPQ         R12, SI
 	JL           block4
-	VPHADDD      Y1, Y0, Y0
 	VPHADDD      Y3, Y2, Y2
-	VPHADDD      Y2, Y0, Y0
-	VEXTRACTI128 $0x01, Y0, X1
-	VPADDD       X0, X1, X1
-	VMOVQ        -8(R8)(R12*1), X0
-	VPINSRQ      $0x01, -8(R9)(R12*1), X0, X0
-	VMOVQ        -8(R10)(R12*1), X2
-	VPINSRQ      $0x01, -8(R11)(R12*1), X2, X2
-	VSHUFPS      $0x88, X2, X0, X3
-	VSHUFPS      $0xdd, X2, X0, X0
-	VCVTDQ2PS    X1, X1
-	VBROADCASTSS (DX)(R12*2), X2
-	VSUBPS       X2, X1, X1
-	VBROADCASTSS 4(DX)(R12*2), X2
-	VMULPS       X2, X1, X1
-	VMULPS       X0, X1, X1
-	VBROADCASTSS 8(DX)(R12*2), X0
-	VMULPS       X0, X3, X3
-	VBROADCASTSS 12(DX)(R12*2), X0
-	VADDPS       X0, X3, X3
-	VADDPS       X3, X1, X1
-	VCVTTPS2DQ   X1, X1
-	VMOVDQU      X1, (AX)
+	VPHADDD      Y5, Y4, Y4
+	VPHADDD      Y4, Y2, Y2
+	VEXTRACTI128 $0x01, Y2, X3
+	VPADDD       X2, X3, X3
+	VMOVQ        -8(R8)(R12*1), X2
+	VPINSRQ      $0x01, -8(R9)(R12*1), X2, X2
+	VMOVQ        -8(R10)(R12*1), X4
+	VPINSRQ      $0x01, -8(R11)(R12*1), X4, X4
+	VSHUFPS      $0x88, X4, X2, X5
+	VSHUFPS      $0xdd, X4, X2, X2
+	VCVTDQ2PS    X3, X3
+	VBROADCASTSS (DX)(R12*2), X4
+	VSUBPS       X4, X3, X3
+	VBROADCASTSS 4(DX)(R12*2), X4
+	VMULPS       X4, X3, X3
+	VMULPS       X2, X3, X3
+	VBROADCASTSS 8(DX)(R12*2), X2
+	VMULPS       X2, X5, X5
+	VBROADCASTSS 12(DX)(R12*2), X2
+	VADDPS       X2, X5, X5
+	VADDPS       X5, X3, X3
+	VCVTTPS2DQ   X3, X3
+	VMOVDQU      X3, (AX)
 	ADDQ         $0x10, AX
 	ADDQ         $0x10, DI
 	SUBQ         $0x04, CX
@@ -1511,60 +1505,54 @@ one:
 	MOVL  (DI), R8
 	IMULQ SI, R8
 	ADDQ  BX, R8
-	VPXOR Y0, Y0, Y0
+	VPXOR Y2, Y2, Y2
 	XORL  R9, R9
 
 block1:
-	MOVL         $0x0f0f0f0f, R10
-	VMOVD        R10, X1
-	VPBROADCASTD X1, Y1
-	MOVL         $0x00010001, R10
-	VMOVD        R10, X2
-	VPBROADCASTD X2, Y2
 	VMOVDQU      (R8)(R9*1), Y3
 	VPSRLW       $0x04, Y3, Y4
-	VPAND        Y1, Y3, Y3
-	VPAND        Y1, Y4, Y4
+	VPAND        Y0, Y3, Y3
+	VPAND        Y0, Y4, Y4
 	VPMADDUBSW   (DX)(R9*2), Y3, Y3
 	VPMADDUBSW   64(DX)(R9*2), Y4, Y4
 	VPADDW       Y4, Y3, Y3
-	VPMADDWD     Y2, Y3, Y3
-	VPADDD       Y3, Y0, Y0
+	VPMADDWD     Y1, Y3, Y3
+	VPADDD       Y3, Y2, Y2
 	VMOVDQU      32(R8)(R9*1), Y3
 	VPSRLW       $0x04, Y3, Y4
-	VPAND        Y1, Y3, Y3
-	VPAND        Y1, Y4, Y4
+	VPAND        Y0, Y3, Y3
+	VPAND        Y0, Y4, Y4
 	VPMADDUBSW   32(DX)(R9*2), Y3, Y3
 	VPMADDUBSW   96(DX)(R9*2), Y4, Y4
 	VPADDW       Y4, Y3, Y3
-	VPMADDWD     Y2, Y3, Y3
-	VPADDD       Y3, Y0, Y0
+	VPMADDWD     Y1, Y3, Y3
+	VPADDD       Y3, Y2, Y2
 	ADDQ         $0x40, R9
 	CMPQ         R9, SI
 	JL           block1
-	VPHADDD      Y0, Y0, Y0
-	VPHADDD      Y0, Y0, Y0
-	VEXTRACTI128 $0x01, Y0, X1
-	VPADDD       X0, X1, X1
-	VMOVQ        -8(R8)(R9*1), X0
-	VPINSRQ      $0x01, -8(R8)(R9*1), X0, X0
+	VPHADDD      Y2, Y2, Y2
+	VPHADDD      Y2, Y2, Y2
+	VEXTRACTI128 $0x01, Y2, X3
+	VPADDD       X2, X3, X3
 	VMOVQ        -8(R8)(R9*1), X2
 	VPINSRQ      $0x01, -8(R8)(R9*1), X2, X2
-	VSHUFPS      $0x88, X2, X0, X3
-	VSHUFPS      $0xdd, X2, X0, X0
-	VCVTDQ2PS    X1, X1
-	VBROADCASTSS (DX)(R9*2), X2
-	VSUBPS       X2, X1, X1
-	VBROADCASTSS 4(DX)(R9*2), X2
-	VMULPS       X2, X1, X1
-	VMULPS       X0, X1, X1
-	VBROADCASTSS 8(DX)(R9*2), X0
-	VMULPS       X0, X3, X3
-	VBROADCASTSS 12(DX)(R9*2), X0
-	VADDPS       X0, X3, X3
-	VADDPS       X3, X1, X1
-	VCVTTPS2DQ   X1, X1
-	VMOVD        X1, (AX)
+	VMOVQ        -8(R8)(R9*1), X4
+	VPINSRQ      $0x01, -8(R8)(R9*1), X4, X4
+	VSHUFPS      $0x88, X4, X2, X5
+	VSHUFPS      $0xdd, X4, X2, X2
+	VCVTDQ2PS    X3, X3
+	VBROADCASTSS (DX)(R9*2), X4
+	VSUBPS       X4, X3, X3
+	VBROADCASTSS 4(DX)(R9*2), X4
+	VMULPS       X4, X3, X3
+	VMULPS       X2, X3, X3
+	VBROADCASTSS 8(DX)(R9*2), X2
+	VMULPS       X2, X5, X5
+	VBROADCASTSS 12(DX)(R9*2), X2
+	VADDPS       X2, X5, X5
+	VADDPS       X5, X3, X3
+	VCVTTPS2DQ   X3, X3
+	VMOVD        X3, (AX)
 	ADDQ         $0x04, AX
 	ADDQ         $0x04, DI
 	DECQ         CX

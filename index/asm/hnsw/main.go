@@ -16,7 +16,6 @@ const line = 64
 func main() {
 	visit()
 	visitVisible()
-	fetch()
 	admit()
 	for _, d := range []rows.Distance{rows.Dot, rows.Euclid} {
 		hop(d, rows.NewVNNI(d))
@@ -40,45 +39,39 @@ func visit() {
 	Doc("visitAMD64 marks the links below limit as visited, writes the new ones to met and returns their",
 		"number. It prefetches the first lines of their codes. met must have room for width links.")
 	met := param("met")
-	n := unvisited("visit", param("links"), param("width"), param("words"), param("limit"), met, true)
-	prefetchRows("prefetch", met, n, param("rows"), param("rowSize"), param("lines"))
+	n := unvisited(param("links"), param("width"), param("words"), param("limit"), met)
+	prefetchRows(met, n, param("rows"), param("rowSize"), param("lines"))
 	Store(n, ReturnIndex(0))
 	RET()
 }
 
-// unvisited writes code that copies the unvisited links below limit to met, and returns the
-// register with their number. If mark is set, the code also marks these links as visited. It
-// overwrites links and width. Whether a link was visited is unpredictable, so the code adds 0 or 1
-// to the number instead of branching. label must be unique in the function.
-func unvisited(label string, links, width, words, limit, met GPVirtual, mark bool) GPVirtual {
+// unvisited writes code that marks the links below limit as visited, and copies the new ones to
+// met. It returns the register with their number, and overwrites links and width. Whether a link
+// was visited is unpredictable, so the code adds 0 or 1 to the number instead of branching.
+func unvisited(links, width, words, limit, met GPVirtual) GPVirtual {
 	n := GP64()
 	XORL(n.As32(), n.As32())
-	Label(label)
+	Label("visit")
 	slot, word, bits := GP64(), GP64(), GP64()
 	MOVL(Mem{Base: links}, slot.As32())
 	ADDQ(Imm(4), links)
 	CMPL(slot.As32(), limit.As32())
-	JAE(LabelRef(label + "Beyond"))
+	JAE(LabelRef("beyond"))
 	MOVL(slot.As32(), word.As32())
 	SHRL(Imm(6), word.As32())
 	MOVQ(Mem{Base: words, Index: word, Scale: 8}, bits)
 	MOVL(slot.As32(), Mem{Base: met, Index: n, Scale: 4})
-	if mark {
-		BTSQ(slot, bits)
-		MOVQ(bits, Mem{Base: words, Index: word, Scale: 8})
-	} else {
-		BTQ(slot, bits)
-	}
-	CMC()
-	ADCQ(Imm(0), n)
-	Label(label + "Next")
+	BTSQ(slot, bits)
+	MOVQ(bits, Mem{Base: words, Index: word, Scale: 8})
+	SBBQ(I32(-1), n) // adds 1 unless the bit was set
+	Label("visitNext")
 	DECQ(width)
-	JNZ(LabelRef(label))
-	JMP(LabelRef(label + "Done"))
-	Label(label + "Beyond")
+	JNZ(LabelRef("visit"))
+	JMP(LabelRef("visited"))
+	Label("beyond")
 	CMPL(slot.As32(), I32(-1)) // the end of the row
-	JNE(LabelRef(label + "Next"))
-	Label(label + "Done")
+	JNE(LabelRef("visitNext"))
+	Label("visited")
 	return n
 }
 
@@ -120,43 +113,30 @@ func visitVisible() {
 	JNE(LabelRef("visitNext"))
 
 	Label("visited")
-	prefetchRows("prefetch", met, n, param("rows"), param("rowSize"), param("lines"))
+	prefetchRows(met, n, param("rows"), param("rowSize"), param("lines"))
 	Store(n, ReturnIndex(0))
 	RET()
 }
 
-// prefetchRows prefetches the first cache lines of the codes of n slots. label must be unique in
-// the function.
-func prefetchRows(label string, met, n, codes, size, lines GPVirtual) {
+// prefetchRows prefetches the first cache lines of the codes of n slots.
+func prefetchRows(met, n, codes, size, lines GPVirtual) {
 	i, row, left := GP64(), GP64(), GP64()
 	XORL(i.As32(), i.As32())
-	JMP(LabelRef(label + "More"))
-	Label(label)
+	JMP(LabelRef("prefetchMore"))
+	Label("prefetch")
 	MOVL(Mem{Base: met, Index: i, Scale: 4}, row.As32())
 	IMULQ(size, row)
 	ADDQ(codes, row)
 	MOVQ(lines, left)
-	Label(label + "Line")
+	Label("prefetchLine")
 	PREFETCHT0(Mem{Base: row})
 	ADDQ(Imm(line), row)
 	DECQ(left)
-	JNZ(LabelRef(label + "Line"))
+	JNZ(LabelRef("prefetchLine"))
 	INCQ(i)
-	Label(label + "More")
+	Label("prefetchMore")
 	CMPQ(i, n)
-	JLT(LabelRef(label))
-}
-
-// fetch writes the kernel that prefetches the codes that the next node will need.
-func fetch() {
-	TEXT("fetchAMD64", NOSPLIT, "func(links *uint32, width int, words *uint64, limit uint64, met *uint32, rows *byte, rowSize int, lines int)")
-	Pragma("noescape")
-	Doc("fetchAMD64 prefetches the codes that visitAMD64 would prefetch, but marks nothing as visited. It",
-		"overwrites met, which must have room for width links.")
-	met := param("met")
-	n := unvisited("peek", param("links"), param("width"), param("words"), param("limit"), met, false)
-	prefetchRows("fetch", met, n, param("rows"), param("rowSize"), param("lines"))
-	RET()
+	JLT(LabelRef("prefetch"))
 }
 
 // admit writes the kernel that inserts keys into a pool.
@@ -291,92 +271,140 @@ const (
 	hopKeys
 	hopCapacity
 	hopScores
-	hopSlots
+	hopMet
+	hopWaiting
 	hopSize
-	hopBound
-	hopNode
 	hopNext
+	hopBound
+	hopReach
 	hopCount
 	hopLowest
 )
+
+// hopFields is the register with the address of the hop.
+type hopFields struct{ GPVirtual }
+
+func (h hopFields) at(offset int) Mem { return Mem{Base: h.GPVirtual, Disp: offset} }
+
+func (h hopFields) load(offset int) GPVirtual {
+	r := GP64()
+	MOVQ(h.at(offset), r)
+	return r
+}
+
+// waiting returns the address of the slots that wait to be compared.
+func (h hopFields) waiting() GPVirtual {
+	slots := h.load(hopWaiting)
+	SHLQ(Imm(2), slots)
+	NEGQ(slots)
+	ADDQ(h.at(hopMet), slots)
+	return slots
+}
 
 // hop writes the kernel that runs one whole step of a walk.
 func hop(d rows.Distance, l rows.Level) {
 	name := d.Name + "Hop" + l.Name()
 	TEXT(name, NOSPLIT, "func(h *byte)")
 	Pragma("noescape")
-	Doc(name+" runs one step of a walk: it visits a node's links, compares the new ones with the",
-		"query by package quant's "+d.Name+", and inserts the near ones into the keys. See type hop.")
-	field := func(offset int) GPVirtual {
-		h := param("h")
-		r := GP64()
-		MOVQ(Mem{Base: h, Disp: offset}, r)
-		return r
-	}
-	rowOf := func(node GPVirtual) GPVirtual {
-		IMULQ(field(hopLinkBytes), node)
-		ADDQ(field(hopLinks), node)
-		return node
-	}
-
-	slots := field(hopSlots)
-	n := unvisited("visit", rowOf(field(hopNode)), field(hopWidth), field(hopWords), field(hopLimit), slots, true)
-	h := param("h")
-	MOVQ(n, Mem{Base: h, Disp: hopCount})
-	lowest := GP64()
-	MOVQ(I32(1<<31-1), lowest)
-	MOVQ(lowest, Mem{Base: h, Disp: hopLowest})
-	TESTQ(n, n)
-	JZ(LabelRef("none"))
-	prefetchRows("prefetch", slots, n, field(hopCodes), field(hopRowSize), field(hopLines))
-
-	next := field(hopNext)
-	CMPL(next.As32(), I32(-1))
-	JEQ(LabelRef("fetched"))
-	ahead := field(hopScores) // used as temporary memory until there are scores
-	n = unvisited("peek", rowOf(next), field(hopWidth), field(hopWords), field(hopLimit), ahead, false)
-	prefetchRows("fetch", ahead, n, field(hopCodes), field(hopRowSize), field(hopLines))
-	Label("fetched")
-
-	scoreSlots(d, l, field(hopCount), field(hopSlots), field(hopScores), field(hopCodes), field(hopRowSize),
-		field(hopQuery), field(hopAdd))
-
-	size := field(hopSize)
-	low := insertKeys(field(hopKeys), size, field(hopCapacity), field(hopBound), field(hopSlots), field(hopScores), field(hopCount),
-		field(hopLinks), field(hopLinkBytes))
+	Doc(name+" runs one step of a walk. It visits the links of the nearest unexpanded key. Then it",
+		"compares the waiting slots with the query by package quant's "+d.Name+", and inserts the near ones",
+		"into the keys. See type hop.")
+	h := hopFields{param("h")}
+	expand(h)
+	compareWaiting(h, d, l)
+	size := h.load(hopSize)
+	lowest := insertKeys(h.load(hopKeys), size, h.load(hopCapacity), h.load(hopBound), h.waiting(), h.load(hopScores),
+		h.load(hopWaiting), h.load(hopLinks), h.load(hopLinkBytes))
 	VZEROUPPER()
-	h = param("h")
-	MOVQ(size, Mem{Base: h, Disp: hopSize})
-	MOVQ(low, Mem{Base: h, Disp: hopLowest})
-	Label("none")
+	h = hopFields{param("h")} // insertKeys needs all registers
+	MOVQ(size, h.at(hopSize))
+	MOVQ(lowest, h.at(hopLowest))
 	RET()
 }
 
-// scoreSlots compares the codes of n slots with the query, four at a time. There must be at least
-// one slot. It repeats the last slot to fill the last group of four, so slots and scores need room
-// for three more elements. It overwrites n, slots and scores.
-func scoreSlots(d rows.Distance, l rows.Level, n, slots, scores, codes, size, query, add GPVirtual) {
-	last := GP64()
-	MOVL(Mem{Base: slots, Index: n, Scale: 4, Disp: -4}, last.As32())
-	for i := range 3 {
-		MOVL(last.As32(), Mem{Base: slots, Index: n, Scale: 4, Disp: 4 * i})
-	}
+// expand writes code that finds the nearest unexpanded key, eight keys at a time. If that key is
+// within reach, the code marks it as expanded and visits its links.
+func expand(h hopFields) {
+	MOVQ(I32(-1), h.at(hopCount))
+	keys, next := h.load(hopKeys), h.load(hopNext)
+	one, expanded := GP64(), ZMM()
+	MOVQ(U32(1), one)
+	VPBROADCASTQ(one, expanded)
+	Label("peek")
+	open, mask := K(), GP64()
+	VPTESTNMQ(Mem{Base: keys, Index: next, Scale: 8}, expanded, open)
+	KMOVB(open, mask.As32())
+	ORL(U32(1<<8), mask.As32())
+	TZCNTL(mask.As32(), mask.As32())
+	ADDQ(mask, next)
+	CMPQ(next, h.at(hopSize))
+	JGE(LabelRef("expanded"))
+	CMPL(mask.As32(), Imm(8))
+	JEQ(LabelRef("peek"))
+
+	MOVQ(next, h.at(hopNext))
+	links := GP64()
+	MOVQ(Mem{Base: keys, Index: next, Scale: 8}, links)
+	CMPQ(links, h.at(hopReach))
+	JHI(LabelRef("expanded"))
+	ORQ(links, one)
+	MOVQ(one, Mem{Base: keys, Index: next, Scale: 8})
+	SHRL(Imm(1), links.As32())
+	IMULQ(h.at(hopLinkBytes), links)
+	ADDQ(h.at(hopLinks), links)
+	MOVQ(unvisited(links, h.load(hopWidth), h.load(hopWords), h.load(hopLimit), h.load(hopMet)), h.at(hopCount))
+	Label("expanded")
+}
+
+// compareWaiting writes code that compares the codes of the waiting slots with the query, four at a
+// time. Before each group it prefetches the codes of four slots that were just met. Prefetching all
+// at once would stall the processor, which waits for only a dozen cache lines at a time.
+func compareWaiting(h hopFields, d rows.Distance, l rows.Level) {
 	adds := XMM()
-	VMOVD(add.As32(), adds)
-	VPBROADCASTD(adds, adds)
-	Label("four")
-	addresses := make([]Register, 4)
-	for i := range addresses {
-		row := GP64()
-		MOVL(Mem{Base: slots, Disp: 4 * i}, row.As32())
-		IMULQ(size, row)
-		ADDQ(codes, row)
-		addresses[i] = row
+	VPBROADCASTD(h.at(hopAdd), adds)
+	l.Begin()
+	size, query, i := h.load(hopRowSize), h.load(hopQuery), GP64()
+	// four returns the addresses of the codes of four slots, from index i on. It repeats the last of
+	// the n slots if fewer remain.
+	four := func(slots, n GPVirtual) (addresses []Register) {
+		DECQ(n)
+		for k := range 4 {
+			row := GP64()
+			LEAQ(Mem{Base: i, Disp: k}, row)
+			if k > 0 {
+				CMPQ(row, n)
+				CMOVQGT(n, row)
+			}
+			MOVL(Mem{Base: slots, Index: row, Scale: 4}, row.As32())
+			IMULQ(size, row)
+			ADDQ(h.at(hopCodes), row)
+			addresses = append(addresses, row)
+		}
+		return addresses
 	}
-	sums := rows.Compare(d, l, addresses, size, query, adds, "block")
-	VMOVDQU(sums, Mem{Base: scores})
-	ADDQ(Imm(16), slots)
-	ADDQ(Imm(16), scores)
-	SUBQ(Imm(4), n)
-	JG(LabelRef("four"))
+	XORL(i.As32(), i.As32())
+	Label("four")
+	CMPQ(i, h.at(hopCount))
+	JGE(LabelRef("prefetched"))
+	ahead := four(h.load(hopMet), h.load(hopCount))
+	offset, lines := GP64(), h.load(hopLines)
+	XORL(offset.As32(), offset.As32())
+	Label("prefetch")
+	for _, row := range ahead {
+		PREFETCHT0(Mem{Base: row, Index: offset, Scale: 1})
+	}
+	ADDQ(Imm(line), offset)
+	DECQ(lines)
+	JNZ(LabelRef("prefetch"))
+	CMPQ(i, h.at(hopWaiting))
+	JGE(LabelRef("compared"))
+	Label("prefetched")
+	CMPQ(i, h.at(hopWaiting))
+	JGE(LabelRef("scored"))
+	sums := rows.Compare(d, l, four(h.waiting(), h.load(hopWaiting)), size, query, adds, "block")
+	VMOVDQU(sums, Mem{Base: h.load(hopScores), Index: i, Scale: 4})
+	Label("compared")
+	ADDQ(Imm(4), i)
+	JMP(LabelRef("four"))
+	Label("scored")
 }

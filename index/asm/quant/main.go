@@ -124,7 +124,7 @@ func kernel(d rows.Distance, l rows.Level) {
 		VMOVD(Load(Param("add"), GP32()), add)
 		VPBROADCASTD(add, add)
 	}
-
+	l.Begin()
 	f.Each(func(addresses []Register) VecVirtual {
 		return rows.Compare(d, l, addresses, f.Size, f.Query, add, fmt.Sprintf("block%d", len(addresses)))
 	})

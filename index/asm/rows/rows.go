@@ -36,6 +36,8 @@ func (d Distance) Adds() bool { return d == Dot || d == Euclid }
 type Level interface {
 	// Name returns the suffix of the names of this level's kernels.
 	Name() string
+	// Begin loads the constants that Compare needs. A kernel calls it once, before its loops.
+	Begin()
 	// clear zeroes the accumulators of n rows.
 	clear(n int)
 	// step adds the terms of one block of each row and of the query to the accumulators.
@@ -118,11 +120,10 @@ func estimate(sums VecVirtual, ends []Mem, terms Mem) {
 	VCVTTPS2DQ(sums, sums)
 }
 
-// multiplyHalves multiplies the low halves of a block's bytes by the first block of the query, and
-// the high halves by the second. It adds the products to acc. A register has the given number of
-// bytes. The products are too small for VPMADDUBSW to saturate.
-func multiplyHalves(acc []VecVirtual, rows []Mem, query Mem, bytes int, register func() VecVirtual,
-	load func(from, to Op), and func(a, b, to Op)) {
+// halvesMasks are the constants of multiplyHalves.
+type halvesMasks struct{ low, ones VecVirtual }
+
+func newHalvesMasks(register func() VecVirtual) halvesMasks {
 	constant := func(bits uint32) VecVirtual {
 		word, lane, all := GP32(), XMM(), register()
 		MOVL(U32(bits), word)
@@ -130,18 +131,25 @@ func multiplyHalves(acc []VecVirtual, rows []Mem, query Mem, bytes int, register
 		VPBROADCASTD(lane, all)
 		return all
 	}
-	halves, ones := constant(0x0f0f0f0f), constant(0x00010001)
+	return halvesMasks{constant(0x0f0f0f0f), constant(0x00010001)}
+}
+
+// multiplyHalves multiplies the low halves of a block's bytes by the first block of the query, and
+// the high halves by the second. It adds the products to acc. A register has the given number of
+// bytes. The products are too small for VPMADDUBSW to saturate.
+func (m halvesMasks) multiplyHalves(acc []VecVirtual, rows []Mem, query Mem, bytes int, register func() VecVirtual,
+	load func(from, to Op), and func(a, b, to Op)) {
 	for at := 0; at < Block; at += bytes {
 		for i, row := range rows {
 			low, high := register(), register()
 			load(row.Offset(at), low)
 			VPSRLW(Imm(4), low, high)
-			and(halves, low, low)
-			and(halves, high, high)
+			and(m.low, low, low)
+			and(m.low, high, high)
 			VPMADDUBSW(query.Offset(at), low, low)
 			VPMADDUBSW(query.Offset(at+Block), high, high)
 			VPADDW(high, low, low)
-			VPMADDWD(ones, low, low)
+			VPMADDWD(m.ones, low, low)
 			VPADDD(low, acc[i], acc[i])
 		}
 	}
@@ -151,12 +159,19 @@ func multiplyHalves(acc []VecVirtual, rows []Mem, query Mem, bytes int, register
 type avx512 struct {
 	distance Distance
 	acc      [4]VecVirtual
+	masks    halvesMasks
 }
 
 // NewAVX512 returns the Level for AVX-512 F, BW and VL.
 func NewAVX512(d Distance) Level { return &avx512{distance: d} }
 
 func (*avx512) Name() string { return "AVX512" }
+
+func (l *avx512) Begin() {
+	if l.distance == Sketch {
+		l.masks = newHalvesMasks(ZMM)
+	}
+}
 
 func (l *avx512) clear(n int) {
 	for i := range n {
@@ -167,7 +182,7 @@ func (l *avx512) clear(n int) {
 
 func (l *avx512) step(rows []Mem, query Mem) {
 	if l.distance == Sketch {
-		multiplyHalves(l.acc[:], rows, query, 64, ZMM, func(from, to Op) { VMOVDQU8(from, to) },
+		l.masks.multiplyHalves(l.acc[:], rows, query, 64, ZMM, func(from, to Op) { VMOVDQU8(from, to) },
 			func(a, b, to Op) { VPANDD(a, b, to) })
 		return
 	}
@@ -185,13 +200,26 @@ func (l *avx512) step(rows []Mem, query Mem) {
 }
 
 func (l *avx512) reduce(n int) VecVirtual {
-	half := make([]VecVirtual, n)
-	for i := range n {
-		half[i] = YMM()
-		VEXTRACTI64X4(Imm(1), l.acc[i], half[i])
-		VPADDD(l.acc[i].AsY(), half[i], half[i])
+	all := l.acc[0]
+	if n == 4 {
+		// Afterwards, each group of four lanes has a part of the sum of every row.
+		add := func(low, high func(...Op), a, b VecVirtual) VecVirtual {
+			sum, other := ZMM(), ZMM()
+			low(b, a, sum)
+			high(b, a, other)
+			VPADDD(other, sum, sum)
+			return sum
+		}
+		all = add(VPUNPCKLQDQ, VPUNPCKHQDQ, add(VPUNPCKLDQ, VPUNPCKHDQ, l.acc[0], l.acc[1]),
+			add(VPUNPCKLDQ, VPUNPCKHDQ, l.acc[2], l.acc[3]))
 	}
-	return ReduceYMM(half)
+	half := YMM()
+	VEXTRACTI64X4(Imm(1), all, half)
+	VPADDD(all.AsY(), half, half)
+	if n == 1 {
+		return ReduceYMM([]VecVirtual{half})
+	}
+	return addHalves(half)
 }
 
 // vnni is the Level for AVX-512 F, BW, VL and VNNI.
@@ -244,12 +272,19 @@ func multiplyWords(acc []VecVirtual, rows []Mem, query Mem, words int, register 
 type avx2 struct {
 	distance Distance
 	acc      [4]VecVirtual
+	masks    halvesMasks
 }
 
 // NewAVX2 returns the Level for AVX2.
 func NewAVX2(d Distance) Level { return &avx2{distance: d} }
 
 func (*avx2) Name() string { return "AVX2" }
+
+func (l *avx2) Begin() {
+	if l.distance == Sketch {
+		l.masks = newHalvesMasks(YMM)
+	}
+}
 
 func (l *avx2) clear(n int) {
 	for i := range n {
@@ -260,7 +295,7 @@ func (l *avx2) clear(n int) {
 
 func (l *avx2) step(rows []Mem, query Mem) {
 	if l.distance == Sketch {
-		multiplyHalves(l.acc[:], rows, query, 32, YMM, VMOVDQU, VPAND)
+		l.masks.multiplyHalves(l.acc[:], rows, query, 32, YMM, VMOVDQU, VPAND)
 		return
 	}
 	if l.distance == Manhattan {
@@ -291,8 +326,13 @@ func ReduceYMM(acc []VecVirtual) VecVirtual {
 		VPHADDD(acc[0], acc[0], acc[0])
 		VPHADDD(acc[0], acc[0], acc[0])
 	}
+	return addHalves(acc[0])
+}
+
+// addHalves adds the upper four lanes of a YMM register to the lower four.
+func addHalves(y VecVirtual) VecVirtual {
 	high := XMM()
-	VEXTRACTI128(Imm(1), acc[0], high)
-	VPADDD(acc[0].AsX(), high, high)
+	VEXTRACTI128(Imm(1), y, high)
+	VPADDD(y.AsX(), high, high)
 	return high
 }
