@@ -86,7 +86,7 @@ func (s *searcher) walkByHops() bool {
 	h, p, v := &s.hop, &s.pool, &s.visited
 	width := s.arena.width(0)
 	s.scores = slices.Grow(s.scores[:0], width+hopSlack)
-	codes, add := s.query.Operands()
+	codes, add := scalar.Operands(&s.query)
 	run := hopKernel(simd.Chosen, scalar.Distance())
 	if s.sketching {
 		codes, run = s.query.SketchOperand(), sketchHopAVX512

@@ -554,6 +554,15 @@ visited:
 
 expanded:
 	VPBROADCASTD 72(AX), X0
+	MOVL         $0x00010001, CX
+	VMOVD        CX, X6
+	VPBROADCASTD X6, Z6
+	MOVL         $0x80808080, CX
+	VMOVD        CX, X7
+	VPBROADCASTD X7, Z7
+	MOVL         $0x7f7f7f7f, CX
+	VMOVD        CX, X8
+	VPBROADCASTD X8, Z8
 	MOVQ         48(AX), CX
 	MOVQ         64(AX), DX
 	XORL         BX, BX
@@ -638,51 +647,45 @@ prefetched:
 	XORL    SI, SI
 
 block:
-	VPMOVSXBW     (DX)(SI*1), Z5
-	VPMOVZXBW     (R8)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     (R9)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     (R10)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     (R11)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z4, Z4
-	VPMOVSXBW     32(DX)(SI*1), Z5
-	VPMOVZXBW     32(R8)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     32(R9)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     32(R10)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     32(R11)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z4, Z4
+	VMOVDQU8      (DX)(SI*1), Z9
+	VPMOVB2M      Z9, K1
+	VPBLENDMB     Z8, Z7, K1, Z5
+	VPABSB        Z9, Z9
+	VPXORD        (R8)(SI*1), Z5, Z10
+	VPMADDUBSW    Z10, Z9, Z10
+	VPMADDWD      Z6, Z10, Z10
+	VPADDD        Z10, Z1, Z1
+	VPXORD        (R9)(SI*1), Z5, Z10
+	VPMADDUBSW    Z10, Z9, Z10
+	VPMADDWD      Z6, Z10, Z10
+	VPADDD        Z10, Z2, Z2
+	VPXORD        (R10)(SI*1), Z5, Z10
+	VPMADDUBSW    Z10, Z9, Z10
+	VPMADDWD      Z6, Z10, Z10
+	VPADDD        Z10, Z3, Z3
+	VPXORD        (R11)(SI*1), Z5, Z10
+	VPMADDUBSW    Z10, Z9, Z10
+	VPMADDWD      Z6, Z10, Z10
+	VPADDD        Z10, Z4, Z4
 	ADDQ          $0x40, SI
 	CMPQ          SI, CX
 	JL            block
-	VPUNPCKLDQ    Z2, Z1, Z5
-	VPUNPCKHDQ    Z2, Z1, Z6
-	VPADDD        Z6, Z5, Z5
-	VPUNPCKLDQ    Z4, Z3, Z6
-	VPUNPCKHDQ    Z4, Z3, Z7
-	VPADDD        Z7, Z6, Z6
-	VPUNPCKLQDQ   Z6, Z5, Z7
-	VPUNPCKHQDQ   Z6, Z5, Z5
-	VPADDD        Z5, Z7, Z7
-	VEXTRACTI64X4 $0x01, Z7, Y5
-	VPADDD        Y7, Y5, Y5
-	VEXTRACTI128  $0x01, Y5, X6
-	VPADDD        X5, X6, X6
-	VPSUBD        X6, X0, X6
+	VPUNPCKLDQ    Z2, Z1, Z9
+	VPUNPCKHDQ    Z2, Z1, Z10
+	VPADDD        Z10, Z9, Z9
+	VPUNPCKLDQ    Z4, Z3, Z10
+	VPUNPCKHDQ    Z4, Z3, Z11
+	VPADDD        Z11, Z10, Z10
+	VPUNPCKLQDQ   Z10, Z9, Z11
+	VPUNPCKHQDQ   Z10, Z9, Z9
+	VPADDD        Z9, Z11, Z11
+	VEXTRACTI64X4 $0x01, Z11, Y9
+	VPADDD        Y11, Y9, Y9
+	VEXTRACTI128  $0x01, Y9, X10
+	VPADDD        X9, X10, X10
+	VPSUBD        X10, X0, X10
 	MOVQ          96(AX), SI
-	VMOVDQU       X6, (SI)(BX*4)
+	VMOVDQU       X10, (SI)(BX*4)
 
 compared:
 	ADDQ $0x04, BX
@@ -1127,6 +1130,15 @@ visited:
 
 expanded:
 	VPBROADCASTD 72(AX), X0
+	MOVL         $0x00010001, CX
+	VMOVD        CX, X6
+	VPBROADCASTD X6, Z6
+	MOVL         $0x80808080, CX
+	VMOVD        CX, X7
+	VPBROADCASTD X7, Z7
+	MOVL         $0x7f7f7f7f, CX
+	VMOVD        CX, X8
+	VPBROADCASTD X8, Z8
 	MOVQ         48(AX), CX
 	MOVQ         64(AX), DX
 	XORL         BX, BX
@@ -1211,57 +1223,51 @@ prefetched:
 	XORL    SI, SI
 
 block:
-	VPMOVSXBW     (DX)(SI*1), Z5
-	VPMOVZXBW     (R8)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     (R9)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     (R10)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     (R11)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z4, Z4
-	VPMOVSXBW     32(DX)(SI*1), Z5
-	VPMOVZXBW     32(R8)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     32(R9)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     32(R10)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     32(R11)(SI*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z4, Z4
+	VMOVDQU8      (DX)(SI*1), Z9
+	VPMOVB2M      Z9, K1
+	VPBLENDMB     Z8, Z7, K1, Z5
+	VPABSB        Z9, Z9
+	VPXORD        (R8)(SI*1), Z5, Z10
+	VPMADDUBSW    Z10, Z9, Z10
+	VPMADDWD      Z6, Z10, Z10
+	VPADDD        Z10, Z1, Z1
+	VPXORD        (R9)(SI*1), Z5, Z10
+	VPMADDUBSW    Z10, Z9, Z10
+	VPMADDWD      Z6, Z10, Z10
+	VPADDD        Z10, Z2, Z2
+	VPXORD        (R10)(SI*1), Z5, Z10
+	VPMADDUBSW    Z10, Z9, Z10
+	VPMADDWD      Z6, Z10, Z10
+	VPADDD        Z10, Z3, Z3
+	VPXORD        (R11)(SI*1), Z5, Z10
+	VPMADDUBSW    Z10, Z9, Z10
+	VPMADDWD      Z6, Z10, Z10
+	VPADDD        Z10, Z4, Z4
 	ADDQ          $0x40, SI
 	CMPQ          SI, CX
 	JL            block
-	VPUNPCKLDQ    Z2, Z1, Z5
-	VPUNPCKHDQ    Z2, Z1, Z6
-	VPADDD        Z6, Z5, Z5
-	VPUNPCKLDQ    Z4, Z3, Z6
-	VPUNPCKHDQ    Z4, Z3, Z7
-	VPADDD        Z7, Z6, Z6
-	VPUNPCKLQDQ   Z6, Z5, Z7
-	VPUNPCKHQDQ   Z6, Z5, Z5
-	VPADDD        Z5, Z7, Z7
-	VEXTRACTI64X4 $0x01, Z7, Y5
-	VPADDD        Y7, Y5, Y5
-	VEXTRACTI128  $0x01, Y5, X6
-	VPADDD        X5, X6, X6
-	VMOVD         -4(R8)(SI*1), X5
-	VPINSRD       $0x01, -4(R9)(SI*1), X5, X5
-	VPINSRD       $0x02, -4(R10)(SI*1), X5, X5
-	VPINSRD       $0x03, -4(R11)(SI*1), X5, X5
-	VPADDD        X5, X0, X5
-	VPADDD        X6, X6, X6
-	VPSUBD        X6, X5, X6
+	VPUNPCKLDQ    Z2, Z1, Z9
+	VPUNPCKHDQ    Z2, Z1, Z10
+	VPADDD        Z10, Z9, Z9
+	VPUNPCKLDQ    Z4, Z3, Z10
+	VPUNPCKHDQ    Z4, Z3, Z11
+	VPADDD        Z11, Z10, Z10
+	VPUNPCKLQDQ   Z10, Z9, Z11
+	VPUNPCKHQDQ   Z10, Z9, Z9
+	VPADDD        Z9, Z11, Z11
+	VEXTRACTI64X4 $0x01, Z11, Y9
+	VPADDD        Y11, Y9, Y9
+	VEXTRACTI128  $0x01, Y9, X10
+	VPADDD        X9, X10, X10
+	VMOVD         -4(R8)(SI*1), X9
+	VPINSRD       $0x01, -4(R9)(SI*1), X9, X9
+	VPINSRD       $0x02, -4(R10)(SI*1), X9, X9
+	VPINSRD       $0x03, -4(R11)(SI*1), X9, X9
+	VPADDD        X9, X0, X9
+	VPADDD        X10, X10, X10
+	VPSUBD        X10, X9, X10
 	MOVQ          96(AX), SI
-	VMOVDQU       X6, (SI)(BX*4)
+	VMOVDQU       X10, (SI)(BX*4)
 
 compared:
 	ADDQ $0x04, BX
@@ -1425,10 +1431,10 @@ visited:
 
 expanded:
 	VPBROADCASTD 72(AX), X0
-	MOVL         $0x0f0f0f0f, CX
+	MOVL         $0x00010001, CX
 	VMOVD        CX, X0
 	VPBROADCASTD X0, Z0
-	MOVL         $0x00010001, CX
+	MOVL         $0x0f0f0f0f, CX
 	VMOVD        CX, X5
 	VPBROADCASTD X5, Z5
 	MOVQ         48(AX), CX
@@ -1517,39 +1523,39 @@ prefetched:
 block:
 	VMOVDQU8      (R8)(SI*1), Z6
 	VPSRLW        $0x04, Z6, Z7
-	VPANDD        Z0, Z6, Z6
-	VPANDD        Z0, Z7, Z7
+	VPANDD        Z5, Z6, Z6
+	VPANDD        Z5, Z7, Z7
 	VPMADDUBSW    (DX)(SI*2), Z6, Z6
 	VPMADDUBSW    64(DX)(SI*2), Z7, Z7
 	VPADDW        Z7, Z6, Z6
-	VPMADDWD      Z5, Z6, Z6
+	VPMADDWD      Z0, Z6, Z6
 	VPADDD        Z6, Z1, Z1
 	VMOVDQU8      (R9)(SI*1), Z6
 	VPSRLW        $0x04, Z6, Z7
-	VPANDD        Z0, Z6, Z6
-	VPANDD        Z0, Z7, Z7
+	VPANDD        Z5, Z6, Z6
+	VPANDD        Z5, Z7, Z7
 	VPMADDUBSW    (DX)(SI*2), Z6, Z6
 	VPMADDUBSW    64(DX)(SI*2), Z7, Z7
 	VPADDW        Z7, Z6, Z6
-	VPMADDWD      Z5, Z6, Z6
+	VPMADDWD      Z0, Z6, Z6
 	VPADDD        Z6, Z2, Z2
 	VMOVDQU8      (R10)(SI*1), Z6
 	VPSRLW        $0x04, Z6, Z7
-	VPANDD        Z0, Z6, Z6
-	VPANDD        Z0, Z7, Z7
+	VPANDD        Z5, Z6, Z6
+	VPANDD        Z5, Z7, Z7
 	VPMADDUBSW    (DX)(SI*2), Z6, Z6
 	VPMADDUBSW    64(DX)(SI*2), Z7, Z7
 	VPADDW        Z7, Z6, Z6
-	VPMADDWD      Z5, Z6, Z6
+	VPMADDWD      Z0, Z6, Z6
 	VPADDD        Z6, Z3, Z3
 	VMOVDQU8      (R11)(SI*1), Z6
 	VPSRLW        $0x04, Z6, Z7
-	VPANDD        Z0, Z6, Z6
-	VPANDD        Z0, Z7, Z7
+	VPANDD        Z5, Z6, Z6
+	VPANDD        Z5, Z7, Z7
 	VPMADDUBSW    (DX)(SI*2), Z6, Z6
 	VPMADDUBSW    64(DX)(SI*2), Z7, Z7
 	VPADDW        Z7, Z6, Z6
-	VPMADDWD      Z5, Z6, Z6
+	VPMADDWD      Z0, Z6, Z6
 	VPADDD        Z6, Z4, Z4
 	ADDQ          $0x40, SI
 	CMPQ          SI, CX

@@ -25,3 +25,12 @@ func squaresAt(l simd.Level, codes []byte, bias byte) int32 {
 	}
 	return squaresAVX2(&codes[0], len(codes), bias)
 }
+
+// unbiasAt does the same as unbiasPortable, with the kernel of level l.
+func unbiasAt(l simd.Level, codes []byte) (sum, absolute int32) {
+	if l == simd.Go {
+		return unbiasPortable(codes)
+	}
+	biased, absolute := unbiasAVX2(&codes[0], len(codes))
+	return biased - codeBias*int32(len(codes)), absolute
+}

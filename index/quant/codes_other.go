@@ -11,3 +11,6 @@ func (s *Scalar) codesAt(_ simd.Level, row []byte, v []float32, inverse float32)
 
 // squaresAt is documented in codes_amd64.go.
 func squaresAt(_ simd.Level, codes []byte, bias byte) int32 { return squaresPortable(codes, bias) }
+
+// unbiasAt is documented in codes_amd64.go.
+func unbiasAt(_ simd.Level, codes []byte) (sum, absolute int32) { return unbiasPortable(codes) }

@@ -14,15 +14,16 @@ func (s *Scalar) compareAt(l simd.Level, dst []int32, q *Query, rows []byte, slo
 	}
 	reportAccesses(dst, q.codes, rows, s.rowSize, slots)
 	d, n, c, r, size, p := &dst[0], len(dst), &q.codes[0], &rows[0], s.rowSize, &slots[0]
+	add := s.addAt(l, q)
 	switch s.distance {
 	case vectord.Euclid:
 		switch l {
 		case simd.VNNI:
-			euclidVNNI(d, n, c, r, size, p, q.add)
+			euclidVNNI(d, n, c, r, size, p, add)
 		case simd.AVX512:
-			euclidAVX512(d, n, c, r, size, p, q.add)
+			euclidAVX512(d, n, c, r, size, p, add)
 		default:
-			euclidAVX2(d, n, c, r, size, p, q.add)
+			euclidAVX2(d, n, c, r, size, p, add)
 		}
 	case vectord.Manhattan:
 		if l.Wide() {
@@ -33,11 +34,11 @@ func (s *Scalar) compareAt(l simd.Level, dst []int32, q *Query, rows []byte, slo
 	default:
 		switch l {
 		case simd.VNNI:
-			dotVNNI(d, n, c, r, size, p, q.add)
+			dotVNNI(d, n, c, r, size, p, add)
 		case simd.AVX512:
-			dotAVX512(d, n, c, r, size, p, q.add)
+			dotAVX512(d, n, c, r, size, p, add)
 		default:
-			dotAVX2(d, n, c, r, size, p, q.add)
+			dotAVX2(d, n, c, r, size, p, add)
 		}
 	}
 }

@@ -137,6 +137,15 @@ TEXT ·dotAVX512(SB), NOSPLIT, $0-52
 	MOVL         add+48(FP), R8
 	VMOVD        R8, X0
 	VPBROADCASTD X0, X0
+	MOVL         $0x00010001, R8
+	VMOVD        R8, X1
+	VPBROADCASTD X1, Z1
+	MOVL         $0x80808080, R8
+	VMOVD        R8, X9
+	VPBROADCASTD X9, Z9
+	MOVL         $0x7f7f7f7f, R8
+	VMOVD        R8, X10
+	VPBROADCASTD X10, Z10
 	CMPQ         CX, $0x04
 	JL           rest
 
@@ -173,57 +182,51 @@ four:
 	PREFETCHT0 64(BX)(R12*1)
 
 prefetched:
-	VPXORD Z1, Z1, Z1
 	VPXORD Z2, Z2, Z2
 	VPXORD Z3, Z3, Z3
 	VPXORD Z4, Z4, Z4
+	VPXORD Z5, Z5, Z5
 	XORL   R12, R12
 
 block4:
-	VPMOVSXBW     (DX)(R12*1), Z5
-	VPMOVZXBW     (R8)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     (R9)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     (R10)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     (R11)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z4, Z4
-	VPMOVSXBW     32(DX)(R12*1), Z5
-	VPMOVZXBW     32(R8)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     32(R9)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     32(R10)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     32(R11)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z4, Z4
+	VMOVDQU8      (DX)(R12*1), Z11
+	VPMOVB2M      Z11, K1
+	VPBLENDMB     Z10, Z9, K1, Z6
+	VPABSB        Z11, Z11
+	VPXORD        (R8)(R12*1), Z6, Z12
+	VPMADDUBSW    Z12, Z11, Z12
+	VPMADDWD      Z1, Z12, Z12
+	VPADDD        Z12, Z2, Z2
+	VPXORD        (R9)(R12*1), Z6, Z12
+	VPMADDUBSW    Z12, Z11, Z12
+	VPMADDWD      Z1, Z12, Z12
+	VPADDD        Z12, Z3, Z3
+	VPXORD        (R10)(R12*1), Z6, Z12
+	VPMADDUBSW    Z12, Z11, Z12
+	VPMADDWD      Z1, Z12, Z12
+	VPADDD        Z12, Z4, Z4
+	VPXORD        (R11)(R12*1), Z6, Z12
+	VPMADDUBSW    Z12, Z11, Z12
+	VPMADDWD      Z1, Z12, Z12
+	VPADDD        Z12, Z5, Z5
 	ADDQ          $0x40, R12
 	CMPQ          R12, SI
 	JL            block4
-	VPUNPCKLDQ    Z2, Z1, Z5
-	VPUNPCKHDQ    Z2, Z1, Z6
-	VPADDD        Z6, Z5, Z5
-	VPUNPCKLDQ    Z4, Z3, Z6
-	VPUNPCKHDQ    Z4, Z3, Z8
-	VPADDD        Z8, Z6, Z6
-	VPUNPCKLQDQ   Z6, Z5, Z8
-	VPUNPCKHQDQ   Z6, Z5, Z5
-	VPADDD        Z5, Z8, Z8
-	VEXTRACTI64X4 $0x01, Z8, Y5
-	VPADDD        Y8, Y5, Y5
-	VEXTRACTI128  $0x01, Y5, X6
-	VPADDD        X5, X6, X6
-	VPSUBD        X6, X0, X6
-	VMOVDQU       X6, (AX)
+	VPUNPCKLDQ    Z3, Z2, Z11
+	VPUNPCKHDQ    Z3, Z2, Z12
+	VPADDD        Z12, Z11, Z11
+	VPUNPCKLDQ    Z5, Z4, Z12
+	VPUNPCKHDQ    Z5, Z4, Z13
+	VPADDD        Z13, Z12, Z12
+	VPUNPCKLQDQ   Z12, Z11, Z13
+	VPUNPCKHQDQ   Z12, Z11, Z11
+	VPADDD        Z11, Z13, Z13
+	VEXTRACTI64X4 $0x01, Z13, Y11
+	VPADDD        Y13, Y11, Y11
+	VEXTRACTI128  $0x01, Y11, X12
+	VPADDD        X11, X12, X12
+	VPSUBD        X12, X0, X12
+	VMOVDQU       X12, (AX)
 	ADDQ          $0x10, AX
 	ADDQ          $0x10, DI
 	SUBQ          $0x04, CX
@@ -242,25 +245,25 @@ one:
 	XORL   R9, R9
 
 block1:
-	VPMOVSXBW     (DX)(R9*1), Z1
-	VPMOVZXBW     (R8)(R9*1), Z2
-	VPMADDWD      Z1, Z2, Z2
-	VPADDD        Z2, Z7, Z7
-	VPMOVSXBW     32(DX)(R9*1), Z1
-	VPMOVZXBW     32(R8)(R9*1), Z2
-	VPMADDWD      Z1, Z2, Z2
-	VPADDD        Z2, Z7, Z7
+	VMOVDQU8      (DX)(R9*1), Z2
+	VPMOVB2M      Z2, K1
+	VPBLENDMB     Z10, Z9, K1, Z8
+	VPABSB        Z2, Z2
+	VPXORD        (R8)(R9*1), Z8, Z3
+	VPMADDUBSW    Z3, Z2, Z3
+	VPMADDWD      Z1, Z3, Z3
+	VPADDD        Z3, Z7, Z7
 	ADDQ          $0x40, R9
 	CMPQ          R9, SI
 	JL            block1
-	VEXTRACTI64X4 $0x01, Z7, Y1
-	VPADDD        Y7, Y1, Y1
-	VPHADDD       Y1, Y1, Y1
-	VPHADDD       Y1, Y1, Y1
-	VEXTRACTI128  $0x01, Y1, X2
-	VPADDD        X1, X2, X2
-	VPSUBD        X2, X0, X2
-	VMOVD         X2, (AX)
+	VEXTRACTI64X4 $0x01, Z7, Y2
+	VPADDD        Y7, Y2, Y2
+	VPHADDD       Y2, Y2, Y2
+	VPHADDD       Y2, Y2, Y2
+	VEXTRACTI128  $0x01, Y2, X3
+	VPADDD        X2, X3, X3
+	VPSUBD        X3, X0, X3
+	VMOVD         X3, (AX)
 	ADDQ          $0x04, AX
 	ADDQ          $0x04, DI
 	DECQ          CX
@@ -282,6 +285,12 @@ TEXT ·dotAVX2(SB), NOSPLIT, $0-52
 	MOVL         add+48(FP), R8
 	VMOVD        R8, X0
 	VPBROADCASTD X0, X0
+	MOVL         $0x00010001, R8
+	VMOVD        R8, X1
+	VPBROADCASTD X1, Y1
+	MOVL         $0x80808080, R8
+	VMOVD        R8, X2
+	VPBROADCASTD X2, Y2
 	CMPQ         CX, $0x04
 	JL           rest
 
@@ -318,75 +327,65 @@ four:
 	PREFETCHT0 64(BX)(R12*1)
 
 prefetched:
-	VPXOR Y1, Y1, Y1
-	VPXOR Y2, Y2, Y2
 	VPXOR Y3, Y3, Y3
 	VPXOR Y4, Y4, Y4
+	VPXOR Y5, Y5, Y5
+	VPXOR Y6, Y6, Y6
 	XORL  R12, R12
 
 block4:
-	VPMOVSXBW    (DX)(R12*1), Y5
-	VPMOVZXBW    (R8)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y1, Y1
-	VPMOVZXBW    (R9)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y2, Y2
-	VPMOVZXBW    (R10)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y3, Y3
-	VPMOVZXBW    (R11)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y4, Y4
-	VPMOVSXBW    16(DX)(R12*1), Y5
-	VPMOVZXBW    16(R8)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y1, Y1
-	VPMOVZXBW    16(R9)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y2, Y2
-	VPMOVZXBW    16(R10)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y3, Y3
-	VPMOVZXBW    16(R11)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y4, Y4
-	VPMOVSXBW    32(DX)(R12*1), Y5
-	VPMOVZXBW    32(R8)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y1, Y1
-	VPMOVZXBW    32(R9)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y2, Y2
-	VPMOVZXBW    32(R10)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y3, Y3
-	VPMOVZXBW    32(R11)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y4, Y4
-	VPMOVSXBW    48(DX)(R12*1), Y5
-	VPMOVZXBW    48(R8)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y1, Y1
-	VPMOVZXBW    48(R9)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y2, Y2
-	VPMOVZXBW    48(R10)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y3, Y3
-	VPMOVZXBW    48(R11)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y4, Y4
+	VMOVDQU      (DX)(R12*1), Y7
+	VPXOR        Y8, Y8, Y8
+	VPCMPGTB     Y7, Y8, Y8
+	VPXOR        Y2, Y8, Y8
+	VPABSB       Y7, Y7
+	VPXOR        (R8)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y3, Y3
+	VPXOR        (R9)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y4, Y4
+	VPXOR        (R10)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y5, Y5
+	VPXOR        (R11)(R12*1), Y8, Y8
+	VPMADDUBSW   Y8, Y7, Y8
+	VPMADDWD     Y1, Y8, Y8
+	VPADDD       Y8, Y6, Y6
+	VMOVDQU      32(DX)(R12*1), Y7
+	VPXOR        Y8, Y8, Y8
+	VPCMPGTB     Y7, Y8, Y8
+	VPXOR        Y2, Y8, Y8
+	VPABSB       Y7, Y7
+	VPXOR        32(R8)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y3, Y3
+	VPXOR        32(R9)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y4, Y4
+	VPXOR        32(R10)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y5, Y5
+	VPXOR        32(R11)(R12*1), Y8, Y8
+	VPMADDUBSW   Y8, Y7, Y8
+	VPMADDWD     Y1, Y8, Y8
+	VPADDD       Y8, Y6, Y6
 	ADDQ         $0x40, R12
 	CMPQ         R12, SI
 	JL           block4
-	VPHADDD      Y2, Y1, Y1
 	VPHADDD      Y4, Y3, Y3
-	VPHADDD      Y3, Y1, Y1
-	VEXTRACTI128 $0x01, Y1, X2
-	VPADDD       X1, X2, X2
-	VPSUBD       X2, X0, X2
-	VMOVDQU      X2, (AX)
+	VPHADDD      Y6, Y5, Y5
+	VPHADDD      Y5, Y3, Y3
+	VEXTRACTI128 $0x01, Y3, X4
+	VPADDD       X3, X4, X4
+	VPSUBD       X4, X0, X4
+	VMOVDQU      X4, (AX)
 	ADDQ         $0x10, AX
 	ADDQ         $0x10, DI
 	SUBQ         $0x04, CX
@@ -401,35 +400,37 @@ one:
 	MOVL  (DI), R8
 	IMULQ SI, R8
 	ADDQ  BX, R8
-	VPXOR Y1, Y1, Y1
+	VPXOR Y3, Y3, Y3
 	XORL  R9, R9
 
 block1:
-	VPMOVSXBW    (DX)(R9*1), Y2
-	VPMOVZXBW    (R8)(R9*1), Y3
-	VPMADDWD     Y2, Y3, Y3
-	VPADDD       Y3, Y1, Y1
-	VPMOVSXBW    16(DX)(R9*1), Y2
-	VPMOVZXBW    16(R8)(R9*1), Y3
-	VPMADDWD     Y2, Y3, Y3
-	VPADDD       Y3, Y1, Y1
-	VPMOVSXBW    32(DX)(R9*1), Y2
-	VPMOVZXBW    32(R8)(R9*1), Y3
-	VPMADDWD     Y2, Y3, Y3
-	VPADDD       Y3, Y1, Y1
-	VPMOVSXBW    48(DX)(R9*1), Y2
-	VPMOVZXBW    48(R8)(R9*1), Y3
-	VPMADDWD     Y2, Y3, Y3
-	VPADDD       Y3, Y1, Y1
+	VMOVDQU      (DX)(R9*1), Y4
+	VPXOR        Y5, Y5, Y5
+	VPCMPGTB     Y4, Y5, Y5
+	VPXOR        Y2, Y5, Y5
+	VPABSB       Y4, Y4
+	VPXOR        (R8)(R9*1), Y5, Y5
+	VPMADDUBSW   Y5, Y4, Y5
+	VPMADDWD     Y1, Y5, Y5
+	VPADDD       Y5, Y3, Y3
+	VMOVDQU      32(DX)(R9*1), Y4
+	VPXOR        Y5, Y5, Y5
+	VPCMPGTB     Y4, Y5, Y5
+	VPXOR        Y2, Y5, Y5
+	VPABSB       Y4, Y4
+	VPXOR        32(R8)(R9*1), Y5, Y5
+	VPMADDUBSW   Y5, Y4, Y5
+	VPMADDWD     Y1, Y5, Y5
+	VPADDD       Y5, Y3, Y3
 	ADDQ         $0x40, R9
 	CMPQ         R9, SI
 	JL           block1
-	VPHADDD      Y1, Y1, Y1
-	VPHADDD      Y1, Y1, Y1
-	VEXTRACTI128 $0x01, Y1, X2
-	VPADDD       X1, X2, X2
-	VPSUBD       X2, X0, X2
-	VMOVD        X2, (AX)
+	VPHADDD      Y3, Y3, Y3
+	VPHADDD      Y3, Y3, Y3
+	VEXTRACTI128 $0x01, Y3, X4
+	VPADDD       X3, X4, X4
+	VPSUBD       X4, X0, X4
+	VMOVD        X4, (AX)
 	ADDQ         $0x04, AX
 	ADDQ         $0x04, DI
 	DECQ         CX
@@ -583,6 +584,15 @@ TEXT ·euclidAVX512(SB), NOSPLIT, $0-52
 	MOVL         add+48(FP), R8
 	VMOVD        R8, X0
 	VPBROADCASTD X0, X0
+	MOVL         $0x00010001, R8
+	VMOVD        R8, X1
+	VPBROADCASTD X1, Z1
+	MOVL         $0x80808080, R8
+	VMOVD        R8, X9
+	VPBROADCASTD X9, Z9
+	MOVL         $0x7f7f7f7f, R8
+	VMOVD        R8, X10
+	VPBROADCASTD X10, Z10
 	CMPQ         CX, $0x04
 	JL           rest
 
@@ -619,63 +629,57 @@ four:
 	PREFETCHT0 64(BX)(R12*1)
 
 prefetched:
-	VPXORD Z1, Z1, Z1
 	VPXORD Z2, Z2, Z2
 	VPXORD Z3, Z3, Z3
 	VPXORD Z4, Z4, Z4
+	VPXORD Z5, Z5, Z5
 	XORL   R12, R12
 
 block4:
-	VPMOVSXBW     (DX)(R12*1), Z5
-	VPMOVZXBW     (R8)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     (R9)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     (R10)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     (R11)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z4, Z4
-	VPMOVSXBW     32(DX)(R12*1), Z5
-	VPMOVZXBW     32(R8)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z1, Z1
-	VPMOVZXBW     32(R9)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z2, Z2
-	VPMOVZXBW     32(R10)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z3, Z3
-	VPMOVZXBW     32(R11)(R12*1), Z6
-	VPMADDWD      Z5, Z6, Z6
-	VPADDD        Z6, Z4, Z4
+	VMOVDQU8      (DX)(R12*1), Z11
+	VPMOVB2M      Z11, K1
+	VPBLENDMB     Z10, Z9, K1, Z6
+	VPABSB        Z11, Z11
+	VPXORD        (R8)(R12*1), Z6, Z12
+	VPMADDUBSW    Z12, Z11, Z12
+	VPMADDWD      Z1, Z12, Z12
+	VPADDD        Z12, Z2, Z2
+	VPXORD        (R9)(R12*1), Z6, Z12
+	VPMADDUBSW    Z12, Z11, Z12
+	VPMADDWD      Z1, Z12, Z12
+	VPADDD        Z12, Z3, Z3
+	VPXORD        (R10)(R12*1), Z6, Z12
+	VPMADDUBSW    Z12, Z11, Z12
+	VPMADDWD      Z1, Z12, Z12
+	VPADDD        Z12, Z4, Z4
+	VPXORD        (R11)(R12*1), Z6, Z12
+	VPMADDUBSW    Z12, Z11, Z12
+	VPMADDWD      Z1, Z12, Z12
+	VPADDD        Z12, Z5, Z5
 	ADDQ          $0x40, R12
 	CMPQ          R12, SI
 	JL            block4
-	VPUNPCKLDQ    Z2, Z1, Z5
-	VPUNPCKHDQ    Z2, Z1, Z6
-	VPADDD        Z6, Z5, Z5
-	VPUNPCKLDQ    Z4, Z3, Z6
-	VPUNPCKHDQ    Z4, Z3, Z8
-	VPADDD        Z8, Z6, Z6
-	VPUNPCKLQDQ   Z6, Z5, Z8
-	VPUNPCKHQDQ   Z6, Z5, Z5
-	VPADDD        Z5, Z8, Z8
-	VEXTRACTI64X4 $0x01, Z8, Y5
-	VPADDD        Y8, Y5, Y5
-	VEXTRACTI128  $0x01, Y5, X6
-	VPADDD        X5, X6, X6
-	VMOVD         -4(R8)(R12*1), X5
-	VPINSRD       $0x01, -4(R9)(R12*1), X5, X5
-	VPINSRD       $0x02, -4(R10)(R12*1), X5, X5
-	VPINSRD       $0x03, -4(R11)(R12*1), X5, X5
-	VPADDD        X5, X0, X5
-	VPADDD        X6, X6, X6
-	VPSUBD        X6, X5, X6
-	VMOVDQU       X6, (AX)
+	VPUNPCKLDQ    Z3, Z2, Z11
+	VPUNPCKHDQ    Z3, Z2, Z12
+	VPADDD        Z12, Z11, Z11
+	VPUNPCKLDQ    Z5, Z4, Z12
+	VPUNPCKHDQ    Z5, Z4, Z13
+	VPADDD        Z13, Z12, Z12
+	VPUNPCKLQDQ   Z12, Z11, Z13
+	VPUNPCKHQDQ   Z12, Z11, Z11
+	VPADDD        Z11, Z13, Z13
+	VEXTRACTI64X4 $0x01, Z13, Y11
+	VPADDD        Y13, Y11, Y11
+	VEXTRACTI128  $0x01, Y11, X12
+	VPADDD        X11, X12, X12
+	VMOVD         -4(R8)(R12*1), X11
+	VPINSRD       $0x01, -4(R9)(R12*1), X11, X11
+	VPINSRD       $0x02, -4(R10)(R12*1), X11, X11
+	VPINSRD       $0x03, -4(R11)(R12*1), X11, X11
+	VPADDD        X11, X0, X11
+	VPADDD        X12, X12, X12
+	VPSUBD        X12, X11, X12
+	VMOVDQU       X12, (AX)
 	ADDQ          $0x10, AX
 	ADDQ          $0x10, DI
 	SUBQ          $0x04, CX
@@ -694,28 +698,28 @@ one:
 	XORL   R9, R9
 
 block1:
-	VPMOVSXBW     (DX)(R9*1), Z1
-	VPMOVZXBW     (R8)(R9*1), Z2
-	VPMADDWD      Z1, Z2, Z2
-	VPADDD        Z2, Z7, Z7
-	VPMOVSXBW     32(DX)(R9*1), Z1
-	VPMOVZXBW     32(R8)(R9*1), Z2
-	VPMADDWD      Z1, Z2, Z2
-	VPADDD        Z2, Z7, Z7
+	VMOVDQU8      (DX)(R9*1), Z2
+	VPMOVB2M      Z2, K1
+	VPBLENDMB     Z10, Z9, K1, Z8
+	VPABSB        Z2, Z2
+	VPXORD        (R8)(R9*1), Z8, Z3
+	VPMADDUBSW    Z3, Z2, Z3
+	VPMADDWD      Z1, Z3, Z3
+	VPADDD        Z3, Z7, Z7
 	ADDQ          $0x40, R9
 	CMPQ          R9, SI
 	JL            block1
-	VEXTRACTI64X4 $0x01, Z7, Y1
-	VPADDD        Y7, Y1, Y1
-	VPHADDD       Y1, Y1, Y1
-	VPHADDD       Y1, Y1, Y1
-	VEXTRACTI128  $0x01, Y1, X2
-	VPADDD        X1, X2, X2
-	VMOVD         -4(R8)(R9*1), X1
-	VPADDD        X1, X0, X1
-	VPADDD        X2, X2, X2
-	VPSUBD        X2, X1, X2
-	VMOVD         X2, (AX)
+	VEXTRACTI64X4 $0x01, Z7, Y2
+	VPADDD        Y7, Y2, Y2
+	VPHADDD       Y2, Y2, Y2
+	VPHADDD       Y2, Y2, Y2
+	VEXTRACTI128  $0x01, Y2, X3
+	VPADDD        X2, X3, X3
+	VMOVD         -4(R8)(R9*1), X2
+	VPADDD        X2, X0, X2
+	VPADDD        X3, X3, X3
+	VPSUBD        X3, X2, X3
+	VMOVD         X3, (AX)
 	ADDQ          $0x04, AX
 	ADDQ          $0x04, DI
 	DECQ          CX
@@ -737,6 +741,12 @@ TEXT ·euclidAVX2(SB), NOSPLIT, $0-52
 	MOVL         add+48(FP), R8
 	VMOVD        R8, X0
 	VPBROADCASTD X0, X0
+	MOVL         $0x00010001, R8
+	VMOVD        R8, X1
+	VPBROADCASTD X1, Y1
+	MOVL         $0x80808080, R8
+	VMOVD        R8, X2
+	VPBROADCASTD X2, Y2
 	CMPQ         CX, $0x04
 	JL           rest
 
@@ -773,81 +783,71 @@ four:
 	PREFETCHT0 64(BX)(R12*1)
 
 prefetched:
-	VPXOR Y1, Y1, Y1
-	VPXOR Y2, Y2, Y2
 	VPXOR Y3, Y3, Y3
 	VPXOR Y4, Y4, Y4
+	VPXOR Y5, Y5, Y5
+	VPXOR Y6, Y6, Y6
 	XORL  R12, R12
 
 block4:
-	VPMOVSXBW    (DX)(R12*1), Y5
-	VPMOVZXBW    (R8)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y1, Y1
-	VPMOVZXBW    (R9)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y2, Y2
-	VPMOVZXBW    (R10)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y3, Y3
-	VPMOVZXBW    (R11)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y4, Y4
-	VPMOVSXBW    16(DX)(R12*1), Y5
-	VPMOVZXBW    16(R8)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y1, Y1
-	VPMOVZXBW    16(R9)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y2, Y2
-	VPMOVZXBW    16(R10)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y3, Y3
-	VPMOVZXBW    16(R11)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y4, Y4
-	VPMOVSXBW    32(DX)(R12*1), Y5
-	VPMOVZXBW    32(R8)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y1, Y1
-	VPMOVZXBW    32(R9)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y2, Y2
-	VPMOVZXBW    32(R10)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y3, Y3
-	VPMOVZXBW    32(R11)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y4, Y4
-	VPMOVSXBW    48(DX)(R12*1), Y5
-	VPMOVZXBW    48(R8)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y1, Y1
-	VPMOVZXBW    48(R9)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y2, Y2
-	VPMOVZXBW    48(R10)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y3, Y3
-	VPMOVZXBW    48(R11)(R12*1), Y6
-	VPMADDWD     Y5, Y6, Y6
-	VPADDD       Y6, Y4, Y4
+	VMOVDQU      (DX)(R12*1), Y7
+	VPXOR        Y8, Y8, Y8
+	VPCMPGTB     Y7, Y8, Y8
+	VPXOR        Y2, Y8, Y8
+	VPABSB       Y7, Y7
+	VPXOR        (R8)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y3, Y3
+	VPXOR        (R9)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y4, Y4
+	VPXOR        (R10)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y5, Y5
+	VPXOR        (R11)(R12*1), Y8, Y8
+	VPMADDUBSW   Y8, Y7, Y8
+	VPMADDWD     Y1, Y8, Y8
+	VPADDD       Y8, Y6, Y6
+	VMOVDQU      32(DX)(R12*1), Y7
+	VPXOR        Y8, Y8, Y8
+	VPCMPGTB     Y7, Y8, Y8
+	VPXOR        Y2, Y8, Y8
+	VPABSB       Y7, Y7
+	VPXOR        32(R8)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y3, Y3
+	VPXOR        32(R9)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y4, Y4
+	VPXOR        32(R10)(R12*1), Y8, Y9
+	VPMADDUBSW   Y9, Y7, Y9
+	VPMADDWD     Y1, Y9, Y9
+	VPADDD       Y9, Y5, Y5
+	VPXOR        32(R11)(R12*1), Y8, Y8
+	VPMADDUBSW   Y8, Y7, Y8
+	VPMADDWD     Y1, Y8, Y8
+	VPADDD       Y8, Y6, Y6
 	ADDQ         $0x40, R12
 	CMPQ         R12, SI
 	JL           block4
-	VPHADDD      Y2, Y1, Y1
 	VPHADDD      Y4, Y3, Y3
-	VPHADDD      Y3, Y1, Y1
-	VEXTRACTI128 $0x01, Y1, X2
-	VPADDD       X1, X2, X2
-	VMOVD        -4(R8)(R12*1), X1
-	VPINSRD      $0x01, -4(R9)(R12*1), X1, X1
-	VPINSRD      $0x02, -4(R10)(R12*1), X1, X1
-	VPINSRD      $0x03, -4(R11)(R12*1), X1, X1
-	VPADDD       X1, X0, X1
-	VPADDD       X2, X2, X2
-	VPSUBD       X2, X1, X2
-	VMOVDQU      X2, (AX)
+	VPHADDD      Y6, Y5, Y5
+	VPHADDD      Y5, Y3, Y3
+	VEXTRACTI128 $0x01, Y3, X4
+	VPADDD       X3, X4, X4
+	VMOVD        -4(R8)(R12*1), X3
+	VPINSRD      $0x01, -4(R9)(R12*1), X3, X3
+	VPINSRD      $0x02, -4(R10)(R12*1), X3, X3
+	VPINSRD      $0x03, -4(R11)(R12*1), X3, X3
+	VPADDD       X3, X0, X3
+	VPADDD       X4, X4, X4
+	VPSUBD       X4, X3, X4
+	VMOVDQU      X4, (AX)
 	ADDQ         $0x10, AX
 	ADDQ         $0x10, DI
 	SUBQ         $0x04, CX
@@ -862,38 +862,40 @@ one:
 	MOVL  (DI), R8
 	IMULQ SI, R8
 	ADDQ  BX, R8
-	VPXOR Y1, Y1, Y1
+	VPXOR Y3, Y3, Y3
 	XORL  R9, R9
 
 block1:
-	VPMOVSXBW    (DX)(R9*1), Y2
-	VPMOVZXBW    (R8)(R9*1), Y3
-	VPMADDWD     Y2, Y3, Y3
-	VPADDD       Y3, Y1, Y1
-	VPMOVSXBW    16(DX)(R9*1), Y2
-	VPMOVZXBW    16(R8)(R9*1), Y3
-	VPMADDWD     Y2, Y3, Y3
-	VPADDD       Y3, Y1, Y1
-	VPMOVSXBW    32(DX)(R9*1), Y2
-	VPMOVZXBW    32(R8)(R9*1), Y3
-	VPMADDWD     Y2, Y3, Y3
-	VPADDD       Y3, Y1, Y1
-	VPMOVSXBW    48(DX)(R9*1), Y2
-	VPMOVZXBW    48(R8)(R9*1), Y3
-	VPMADDWD     Y2, Y3, Y3
-	VPADDD       Y3, Y1, Y1
+	VMOVDQU      (DX)(R9*1), Y4
+	VPXOR        Y5, Y5, Y5
+	VPCMPGTB     Y4, Y5, Y5
+	VPXOR        Y2, Y5, Y5
+	VPABSB       Y4, Y4
+	VPXOR        (R8)(R9*1), Y5, Y5
+	VPMADDUBSW   Y5, Y4, Y5
+	VPMADDWD     Y1, Y5, Y5
+	VPADDD       Y5, Y3, Y3
+	VMOVDQU      32(DX)(R9*1), Y4
+	VPXOR        Y5, Y5, Y5
+	VPCMPGTB     Y4, Y5, Y5
+	VPXOR        Y2, Y5, Y5
+	VPABSB       Y4, Y4
+	VPXOR        32(R8)(R9*1), Y5, Y5
+	VPMADDUBSW   Y5, Y4, Y5
+	VPMADDWD     Y1, Y5, Y5
+	VPADDD       Y5, Y3, Y3
 	ADDQ         $0x40, R9
 	CMPQ         R9, SI
 	JL           block1
-	VPHADDD      Y1, Y1, Y1
-	VPHADDD      Y1, Y1, Y1
-	VEXTRACTI128 $0x01, Y1, X2
-	VPADDD       X1, X2, X2
-	VMOVD        -4(R8)(R9*1), X1
-	VPADDD       X1, X0, X1
-	VPADDD       X2, X2, X2
-	VPSUBD       X2, X1, X2
-	VMOVD        X2, (AX)
+	VPHADDD      Y3, Y3, Y3
+	VPHADDD      Y3, Y3, Y3
+	VEXTRACTI128 $0x01, Y3, X4
+	VPADDD       X3, X4, X4
+	VMOVD        -4(R8)(R9*1), X3
+	VPADDD       X3, X0, X3
+	VPADDD       X4, X4, X4
+	VPSUBD       X4, X3, X4
+	VMOVD        X4, (AX)
 	ADDQ         $0x04, AX
 	ADDQ         $0x04, DI
 	DECQ         CX
@@ -1150,10 +1152,10 @@ TEXT ·sketchAVX512(SB), NOSPLIT, $0-48
 	MOVQ         rows+24(FP), BX
 	MOVQ         rowSize+32(FP), SI
 	MOVQ         slots+40(FP), DI
-	MOVL         $0x0f0f0f0f, R8
+	MOVL         $0x00010001, R8
 	VMOVD        R8, X0
 	VPBROADCASTD X0, Z0
-	MOVL         $0x00010001, R8
+	MOVL         $0x0f0f0f0f, R8
 	VMOVD        R8, X6
 	VPBROADCASTD X6, Z6
 	CMPQ         CX, $0x04
@@ -1201,39 +1203,39 @@ prefetched:
 block4:
 	VMOVDQU8      (R8)(R12*1), Z7
 	VPSRLW        $0x04, Z7, Z8
-	VPANDD        Z0, Z7, Z7
-	VPANDD        Z0, Z8, Z8
+	VPANDD        Z6, Z7, Z7
+	VPANDD        Z6, Z8, Z8
 	VPMADDUBSW    (DX)(R12*2), Z7, Z7
 	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
 	VPADDW        Z8, Z7, Z7
-	VPMADDWD      Z6, Z7, Z7
+	VPMADDWD      Z0, Z7, Z7
 	VPADDD        Z7, Z1, Z1
 	VMOVDQU8      (R9)(R12*1), Z7
 	VPSRLW        $0x04, Z7, Z8
-	VPANDD        Z0, Z7, Z7
-	VPANDD        Z0, Z8, Z8
+	VPANDD        Z6, Z7, Z7
+	VPANDD        Z6, Z8, Z8
 	VPMADDUBSW    (DX)(R12*2), Z7, Z7
 	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
 	VPADDW        Z8, Z7, Z7
-	VPMADDWD      Z6, Z7, Z7
+	VPMADDWD      Z0, Z7, Z7
 	VPADDD        Z7, Z2, Z2
 	VMOVDQU8      (R10)(R12*1), Z7
 	VPSRLW        $0x04, Z7, Z8
-	VPANDD        Z0, Z7, Z7
-	VPANDD        Z0, Z8, Z8
+	VPANDD        Z6, Z7, Z7
+	VPANDD        Z6, Z8, Z8
 	VPMADDUBSW    (DX)(R12*2), Z7, Z7
 	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
 	VPADDW        Z8, Z7, Z7
-	VPMADDWD      Z6, Z7, Z7
+	VPMADDWD      Z0, Z7, Z7
 	VPADDD        Z7, Z3, Z3
 	VMOVDQU8      (R11)(R12*1), Z7
 	VPSRLW        $0x04, Z7, Z8
-	VPANDD        Z0, Z7, Z7
-	VPANDD        Z0, Z8, Z8
+	VPANDD        Z6, Z7, Z7
+	VPANDD        Z6, Z8, Z8
 	VPMADDUBSW    (DX)(R12*2), Z7, Z7
 	VPMADDUBSW    64(DX)(R12*2), Z8, Z8
 	VPADDW        Z8, Z7, Z7
-	VPMADDWD      Z6, Z7, Z7
+	VPMADDWD      Z0, Z7, Z7
 	VPADDD        Z7, Z4, Z4
 	ADDQ          $0x40, R12
 	CMPQ          R12, SI
@@ -1290,12 +1292,12 @@ one:
 block1:
 	VMOVDQU8      (R8)(R9*1), Z1
 	VPSRLW        $0x04, Z1, Z2
-	VPANDD        Z0, Z1, Z1
-	VPANDD        Z0, Z2, Z2
+	VPANDD        Z6, Z1, Z1
+	VPANDD        Z6, Z2, Z2
 	VPMADDUBSW    (DX)(R9*2), Z1, Z1
 	VPMADDUBSW    64(DX)(R9*2), Z2, Z2
 	VPADDW        Z2, Z1, Z1
-	VPMADDWD      Z6, Z1, Z1
+	VPMADDWD      Z0, Z1, Z1
 	VPADDD        Z1, Z5, Z5
 	ADDQ          $0x40, R9
 	CMPQ          R9, SI
@@ -1343,10 +1345,10 @@ TEXT ·sketchAVX2(SB), NOSPLIT, $0-48
 	MOVQ         rows+24(FP), BX
 	MOVQ         rowSize+32(FP), SI
 	MOVQ         slots+40(FP), DI
-	MOVL         $0x0f0f0f0f, R8
+	MOVL         $0x00010001, R8
 	VMOVD        R8, X0
 	VPBROADCASTD X0, Y0
-	MOVL         $0x00010001, R8
+	MOVL         $0x0f0f0f0f, R8
 	VMOVD        R8, X1
 	VPBROADCASTD X1, Y1
 	CMPQ         CX, $0x04
@@ -1394,75 +1396,75 @@ prefetched:
 block4:
 	VMOVDQU      (R8)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y0, Y6, Y6
-	VPAND        Y0, Y7, Y7
+	VPAND        Y1, Y6, Y6
+	VPAND        Y1, Y7, Y7
 	VPMADDUBSW   (DX)(R12*2), Y6, Y6
 	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y1, Y6, Y6
+	VPMADDWD     Y0, Y6, Y6
 	VPADDD       Y6, Y2, Y2
 	VMOVDQU      (R9)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y0, Y6, Y6
-	VPAND        Y0, Y7, Y7
+	VPAND        Y1, Y6, Y6
+	VPAND        Y1, Y7, Y7
 	VPMADDUBSW   (DX)(R12*2), Y6, Y6
 	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y1, Y6, Y6
+	VPMADDWD     Y0, Y6, Y6
 	VPADDD       Y6, Y3, Y3
 	VMOVDQU      (R10)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y0, Y6, Y6
-	VPAND        Y0, Y7, Y7
+	VPAND        Y1, Y6, Y6
+	VPAND        Y1, Y7, Y7
 	VPMADDUBSW   (DX)(R12*2), Y6, Y6
 	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y1, Y6, Y6
+	VPMADDWD     Y0, Y6, Y6
 	VPADDD       Y6, Y4, Y4
 	VMOVDQU      (R11)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y0, Y6, Y6
-	VPAND        Y0, Y7, Y7
+	VPAND        Y1, Y6, Y6
+	VPAND        Y1, Y7, Y7
 	VPMADDUBSW   (DX)(R12*2), Y6, Y6
 	VPMADDUBSW   64(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y1, Y6, Y6
+	VPMADDWD     Y0, Y6, Y6
 	VPADDD       Y6, Y5, Y5
 	VMOVDQU      32(R8)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y0, Y6, Y6
-	VPAND        Y0, Y7, Y7
+	VPAND        Y1, Y6, Y6
+	VPAND        Y1, Y7, Y7
 	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
 	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y1, Y6, Y6
+	VPMADDWD     Y0, Y6, Y6
 	VPADDD       Y6, Y2, Y2
 	VMOVDQU      32(R9)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y0, Y6, Y6
-	VPAND        Y0, Y7, Y7
+	VPAND        Y1, Y6, Y6
+	VPAND        Y1, Y7, Y7
 	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
 	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y1, Y6, Y6
+	VPMADDWD     Y0, Y6, Y6
 	VPADDD       Y6, Y3, Y3
 	VMOVDQU      32(R10)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y0, Y6, Y6
-	VPAND        Y0, Y7, Y7
+	VPAND        Y1, Y6, Y6
+	VPAND        Y1, Y7, Y7
 	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
 	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y1, Y6, Y6
+	VPMADDWD     Y0, Y6, Y6
 	VPADDD       Y6, Y4, Y4
 	VMOVDQU      32(R11)(R12*1), Y6
 	VPSRLW       $0x04, Y6, Y7
-	VPAND        Y0, Y6, Y6
-	VPAND        Y0, Y7, Y7
+	VPAND        Y1, Y6, Y6
+	VPAND        Y1, Y7, Y7
 	VPMADDUBSW   32(DX)(R12*2), Y6, Y6
 	VPMADDUBSW   96(DX)(R12*2), Y7, Y7
 	VPADDW       Y7, Y6, Y6
-	VPMADDWD     Y1, Y6, Y6
+	VPMADDWD     Y0, Y6, Y6
 	VPADDD       Y6, Y5, Y5
 	ADDQ         $0x40, R12
 	CMPQ         R12, SI
@@ -1511,21 +1513,21 @@ one:
 block1:
 	VMOVDQU      (R8)(R9*1), Y3
 	VPSRLW       $0x04, Y3, Y4
-	VPAND        Y0, Y3, Y3
-	VPAND        Y0, Y4, Y4
+	VPAND        Y1, Y3, Y3
+	VPAND        Y1, Y4, Y4
 	VPMADDUBSW   (DX)(R9*2), Y3, Y3
 	VPMADDUBSW   64(DX)(R9*2), Y4, Y4
 	VPADDW       Y4, Y3, Y3
-	VPMADDWD     Y1, Y3, Y3
+	VPMADDWD     Y0, Y3, Y3
 	VPADDD       Y3, Y2, Y2
 	VMOVDQU      32(R8)(R9*1), Y3
 	VPSRLW       $0x04, Y3, Y4
-	VPAND        Y0, Y3, Y3
-	VPAND        Y0, Y4, Y4
+	VPAND        Y1, Y3, Y3
+	VPAND        Y1, Y4, Y4
 	VPMADDUBSW   32(DX)(R9*2), Y3, Y3
 	VPMADDUBSW   96(DX)(R9*2), Y4, Y4
 	VPADDW       Y4, Y3, Y3
-	VPMADDWD     Y1, Y3, Y3
+	VPMADDWD     Y0, Y3, Y3
 	VPADDD       Y3, Y2, Y2
 	ADDQ         $0x40, R9
 	CMPQ         R9, SI
@@ -1634,4 +1636,42 @@ sixteen:
 	VMOVD        X0, AX
 	VZEROUPPER
 	MOVL         AX, ret+24(FP)
+	RET
+
+// func unbiasAVX2(codes *byte, n int) (biased int32, absolute int32)
+// Requires: AVX, AVX2
+TEXT ·unbiasAVX2(SB), NOSPLIT, $0-24
+	MOVQ         codes+0(FP), AX
+	MOVQ         n+8(FP), CX
+	MOVL         $0x80808080, DX
+	VMOVD        DX, X0
+	VPBROADCASTD X0, Y0
+	VPXOR        Y2, Y2, Y2
+	VPXOR        Y3, Y3, Y3
+	VPXOR        Y1, Y1, Y1
+
+codes:
+	VMOVDQU      (AX), Y4
+	VPSADBW      Y1, Y4, Y5
+	VPADDD       Y5, Y2, Y2
+	VPSADBW      Y0, Y4, Y5
+	VPADDD       Y5, Y3, Y3
+	VPXOR        Y0, Y4, Y4
+	VMOVDQU      Y4, (AX)
+	ADDQ         $0x20, AX
+	SUBQ         $0x20, CX
+	JG           codes
+	VPHADDD      Y2, Y2, Y2
+	VPHADDD      Y2, Y2, Y2
+	VEXTRACTI128 $0x01, Y2, X0
+	VPADDD       X2, X0, X0
+	VMOVD        X0, AX
+	MOVL         AX, biased+16(FP)
+	VPHADDD      Y3, Y3, Y3
+	VPHADDD      Y3, Y3, Y3
+	VEXTRACTI128 $0x01, Y3, X0
+	VPADDD       X3, X0, X0
+	VMOVD        X0, AX
+	MOVL         AX, absolute+20(FP)
+	VZEROUPPER
 	RET

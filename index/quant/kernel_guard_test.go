@@ -47,6 +47,7 @@ func TestKernelsStayInside(t *testing.T) {
 					s.compareAt(l, dst, q, rows, slots)
 					(&Sketcher{size: size}).estimatesAt(l, dst, guarded(2*size+sketchTerms*float32Bytes), rows, slots)
 					squaresAt(l, rows, 0)
+					unbiasAt(l, rows)
 				}
 			}
 		}

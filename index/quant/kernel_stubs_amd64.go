@@ -62,3 +62,9 @@ func codesAVX512(row *byte, v *float32, n int, center *float32, inverse float32,
 //
 //go:noescape
 func squaresAVX2(codes *byte, n int, bias byte) int32
+
+// unbiasAVX2 subtracts 128 from n codes. It returns their sum before, and the sum of their absolute
+// values afterwards. n must be a positive multiple of 32.
+//
+//go:noescape
+func unbiasAVX2(codes *byte, n int) (biased int32, absolute int32)

@@ -32,12 +32,24 @@ func scalarOfSize(d vectord.Distance, size int) *Scalar {
 // the end.
 func checkLevels(t *testing.T, levels []simd.Level, s *Scalar, q *Query, rows []byte, slots []uint32) {
 	t.Helper()
+	q.sum, q.absolute = 0, 0
+	for _, b := range q.codes {
+		c := int32(int8(b))
+		q.sum, q.absolute = q.sum+c, q.absolute+max(c, -c)
+	}
 	want := make([]int32, len(slots))
 	for i, slot := range slots {
 		row := rows[int(slot)*s.rowSize:][:s.rowSize]
 		want[i] = int32(exactDistance(s.distance, q, row)) // modulo 2^32
 	}
 	for _, l := range levels {
+		signed := slices.Clone(q.codes)
+		for i := range signed {
+			signed[i] += codeBias
+		}
+		if sum, absolute := unbiasAt(l, signed); sum != q.sum || absolute != q.absolute || !slices.Equal(signed, q.codes) {
+			t.Fatalf("%s kernel converts codes to %d, with sums %d and %d, want %d", l, signed, sum, absolute, q.codes)
+		}
 		const canary = 0x5eed
 		got := slices.Repeat([]int32{canary}, len(slots)+1)
 		s.compareAt(l, got[:len(slots)], q, rows, slots)

@@ -75,10 +75,11 @@ type Query struct {
 	clipped bool
 	// For a Scalar: the squared length of the codes. EncodeQuery sets it for Dot and Euclid.
 	norm int32
-	// For a Scalar: the sum of the codes, and their scale divided by the rows' scale.
-	sum    int32
-	factor float32
-	sketch sketchQuery
+	// For a Scalar: the sum of the codes and of their absolute values, and their scale divided by the
+	// rows' scale.
+	sum, absolute int32
+	factor        float32
+	sketch        sketchQuery
 
 	vector []float32   // for a Float32: the vector; for a Binary: temporary; for a Product: padded
 	binary binaryQuery // for a Binary
@@ -225,28 +226,18 @@ func squaresPortable(codes []byte, bias byte) int32 {
 	return sum
 }
 
-// unbias converts biased codes to signed bytes in place, and returns their sum. It adds eight codes
-// at a time, in four lanes of 16 bits; a lane can hold the sums of 64 words. The number of codes
-// must be a multiple of 8.
-func unbias(codes []byte) int32 {
-	const (
-		evenBytes = 0x00ff00ff00ff00ff
-		biases    = codeBias * 0x0101010101010101
-		laneWords = 64
-	)
-	sum := -codeBias * int32(len(codes))
-	for len(codes) > 0 {
-		var lanes uint64
-		part := codes[:min(len(codes), 8*laneWords)]
-		codes = codes[len(part):]
-		for ; len(part) >= 8; part = part[8:] {
-			w := binary.LittleEndian.Uint64(part)
-			lanes += w&evenBytes + w>>8&evenBytes
-			binary.LittleEndian.PutUint64(part, w^biases)
-		}
-		sum += int32(lanes&0xffff + lanes>>16&0xffff + lanes>>32&0xffff + lanes>>48)
+// unbias converts the biased codes of a whole row to signed bytes in place. It returns their sum,
+// and the sum of their absolute values.
+func unbias(codes []byte) (sum, absolute int32) { return unbiasAt(simd.Chosen, codes) }
+
+// unbiasPortable does the same as unbias. It is the reference for the kernel in assembly.
+func unbiasPortable(codes []byte) (sum, absolute int32) {
+	for i := range codes {
+		codes[i] -= codeBias
+		c := int32(int8(codes[i]))
+		sum, absolute = sum+c, absolute+max(c, -c)
 	}
-	return sum
+	return sum, absolute
 }
 
 // encode writes the biased codes of v to row, and fills the rest of the row with the code of 0.
@@ -346,7 +337,8 @@ func (s *Scalar) finish(q *Query, scale float32) {
 		q.add, q.unit = 0, float64(scale)
 		return
 	}
-	q.sum, q.factor = unbias(q.codes), scale/s.scale
+	q.sum, q.absolute = unbias(q.codes)
+	q.factor = scale / s.scale
 	q.add = codeBias * q.sum
 	if s.distance == vectord.Euclid {
 		q.add = q.norm + 2*codeBias*q.sum
@@ -422,7 +414,24 @@ func (s *Scalar) Float(q *Query, d int32) float32 { return float32(float64(d) * 
 
 // Operands returns the operands of the kernels for Cosine, Dot and Euclid: the query's codes, which
 // have the size of a row and must not be changed, and the constant that is added to every distance.
-func (q *Query) Operands() (codes []byte, add int32) { return q.codes, q.add }
+func (s *Scalar) Operands(q *Query) (codes []byte, add int32) {
+	return q.codes, s.addAt(simd.Chosen, q)
+}
+
+// addAt returns the constant that the kernels of level l add to every distance.
+//
+// With AVX2 and AVX512, they add up |c|*(u-128) where c >= 0, and |c|*(127-u) elsewhere. That is
+// less than sum(u*c) by 128*sum(c) plus the absolute values of the negative c: the flip offset.
+func (s *Scalar) addAt(l simd.Level, q *Query) int32 {
+	if l != simd.AVX2 && l != simd.AVX512 {
+		return q.add
+	}
+	offset := codeBias*q.sum + (q.absolute-q.sum)/2
+	if s.distance == vectord.Euclid {
+		offset *= 2
+	}
+	return q.add - offset
+}
 
 // Quantum is the inverse of Float.
 func (s *Scalar) Quantum(q *Query, f float32) int32 {

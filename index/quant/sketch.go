@@ -99,7 +99,7 @@ func (k *Sketcher) project(q *Query) (coordinates []float32, square float32) {
 	if len(of.coordinates) != n {
 		of.products, of.coordinates = make([]int32, n+1), make([]float32, n)
 	}
-	codes := Query{codes: q.codes, add: codeBias * q.sum}
+	codes := Query{codes: q.codes, add: codeBias * q.sum, sum: q.sum, absolute: q.absolute}
 	for first := 0; first <= n; first += len(ascending) {
 		k.dot.Distances(of.products[first:], &codes, k.axes[first*k.dot.rowSize:], ascending[:min(len(ascending), n+1-first)])
 	}
@@ -159,7 +159,7 @@ func (k *Sketcher) Prepare(q *Query) (own int32, usual bool) {
 	codes := q.sketch.operand[:n]
 	step, inverse := stepOf(maxAbs(coordinates), codeLimit)
 	(&Scalar{dim: n, limit: codeLimit}).encode(codes, coordinates, inverse)
-	sum := unbias(codes)
+	sum, _ := unbias(codes)
 
 	// So far, distances are squared Euclidean ones. Cosine has -x.q = (|x-q|² - |x|² - |q|²) / 2
 	// instead.

@@ -22,6 +22,7 @@ func main() {
 	}
 	codes()
 	squares()
+	unbias()
 	Generate()
 }
 
@@ -50,6 +51,42 @@ func squares() {
 	VMOVD(rows.ReduceYMM([]VecVirtual{sum}), total)
 	VZEROUPPER()
 	Store(total, ReturnIndex(0))
+	RET()
+}
+
+// unbias writes the kernel that converts biased codes to signed ones.
+func unbias() {
+	TEXT("unbiasAVX2", NOSPLIT, "func(codes *byte, n int) (biased int32, absolute int32)")
+	Pragma("noescape")
+	Doc("unbiasAVX2 subtracts 128 from n codes. It returns their sum before, and the sum of their absolute",
+		"values afterwards. n must be a positive multiple of 32.")
+	codes, n, bits := Load(Param("codes"), GP64()), Load(Param("n"), GP64()), GP32()
+	bias, zero, sums := YMM(), YMM(), []VecVirtual{YMM(), YMM()}
+	MOVL(U32(0x80808080), bits)
+	VMOVD(bits, bias.AsX())
+	VPBROADCASTD(bias.AsX(), bias)
+	for _, y := range append(sums, zero) {
+		VPXOR(y, y, y)
+	}
+	Label("codes")
+	u := YMM()
+	VMOVDQU(Mem{Base: codes}, u)
+	for i, from := range []VecVirtual{zero, bias} {
+		differences := YMM()
+		VPSADBW(from, u, differences)
+		VPADDD(differences, sums[i], sums[i])
+	}
+	VPXOR(bias, u, u)
+	VMOVDQU(u, Mem{Base: codes})
+	ADDQ(Imm(32), codes)
+	SUBQ(Imm(32), n)
+	JG(LabelRef("codes"))
+	for i, sum := range sums {
+		total := GP32()
+		VMOVD(rows.ReduceYMM([]VecVirtual{sum}), total)
+		Store(total, ReturnIndex(i))
+	}
+	VZEROUPPER()
 	RET()
 }
 

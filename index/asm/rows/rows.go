@@ -21,7 +21,7 @@ type Distance struct {
 	Doc  string
 }
 
-// The distances of package quant.
+// The distances of package quant. Without VNNI, sum(u*c) lacks a constant, see multiplyBytes.
 var (
 	Dot       = Distance{"dot", "dst[i] = add - sum(u*c)"}
 	Euclid    = Distance{"euclid", "dst[i] = add + norm - 2*sum(u*c)"}
@@ -120,36 +120,74 @@ func estimate(sums VecVirtual, ends []Mem, terms Mem) {
 	VCVTTPS2DQ(sums, sums)
 }
 
-// halvesMasks are the constants of multiplyHalves.
-type halvesMasks struct{ low, ones VecVirtual }
+// width generates the steps that AVX2 and AVX-512 have in common, with the registers of either.
+type width struct {
+	bytes    int // of a register
+	register func() VecVirtual
+	load     func(from, to Op)
+	and, xor func(a, b, to Op)
+	// flips returns a register that has 0x7f where the bytes of c are negative, and else 0x80.
+	flips func(c VecVirtual) VecVirtual
 
-func newHalvesMasks(register func() VecVirtual) halvesMasks {
-	constant := func(bits uint32) VecVirtual {
-		word, lane, all := GP32(), XMM(), register()
-		MOVL(U32(bits), word)
-		VMOVD(word, lane)
-		VPBROADCASTD(lane, all)
-		return all
+	ones, lowHalves, topBits VecVirtual // set by begin
+}
+
+// repeated returns a register that has the given bits in every lane.
+func (w *width) repeated(bits uint32) VecVirtual {
+	word, lane, all := GP32(), XMM(), w.register()
+	MOVL(U32(bits), word)
+	VMOVD(word, lane)
+	VPBROADCASTD(lane, all)
+	return all
+}
+
+// begin loads the constants for a distance.
+func (w *width) begin(d Distance) {
+	switch d {
+	case Sketch:
+		w.ones, w.lowHalves = w.repeated(0x00010001), w.repeated(0x0f0f0f0f)
+	case Dot, Euclid:
+		w.ones, w.topBits = w.repeated(0x00010001), w.repeated(0x80808080)
 	}
-	return halvesMasks{constant(0x0f0f0f0f), constant(0x00010001)}
+}
+
+// multiplyBytes multiplies the codes of each row by the codes of the query, and adds the products
+// to acc. The sum lacks a constant of the query, which package quant calls its flip offset.
+//
+// VPMADDUBSW would saturate with the bytes u of a row and the signed bytes c of the query. It does
+// not with |c| and a signed byte. So the code flips the bits of u that make it u-128 where c >= 0,
+// and 127-u where c < 0. This takes four instructions for each row, and widening takes six.
+func (w *width) multiplyBytes(acc []VecVirtual, rows []Mem, query Mem) {
+	for at := 0; at < Block; at += w.bytes {
+		c := w.register()
+		w.load(query.Offset(at), c)
+		flips := w.flips(c)
+		VPABSB(c, c)
+		for i, row := range rows {
+			x := w.register()
+			w.xor(row.Offset(at), flips, x)
+			VPMADDUBSW(x, c, x)
+			VPMADDWD(w.ones, x, x)
+			VPADDD(x, acc[i], acc[i])
+		}
+	}
 }
 
 // multiplyHalves multiplies the low halves of a block's bytes by the first block of the query, and
-// the high halves by the second. It adds the products to acc. A register has the given number of
-// bytes. The products are too small for VPMADDUBSW to saturate.
-func (m halvesMasks) multiplyHalves(acc []VecVirtual, rows []Mem, query Mem, bytes int, register func() VecVirtual,
-	load func(from, to Op), and func(a, b, to Op)) {
-	for at := 0; at < Block; at += bytes {
+// the high halves by the second. It adds the products to acc. The products are too small for
+// VPMADDUBSW to saturate.
+func (w *width) multiplyHalves(acc []VecVirtual, rows []Mem, query Mem) {
+	for at := 0; at < Block; at += w.bytes {
 		for i, row := range rows {
-			low, high := register(), register()
-			load(row.Offset(at), low)
+			low, high := w.register(), w.register()
+			w.load(row.Offset(at), low)
 			VPSRLW(Imm(4), low, high)
-			and(m.low, low, low)
-			and(m.low, high, high)
+			w.and(w.lowHalves, low, low)
+			w.and(w.lowHalves, high, high)
 			VPMADDUBSW(query.Offset(at), low, low)
 			VPMADDUBSW(query.Offset(at+Block), high, high)
 			VPADDW(high, low, low)
-			VPMADDWD(m.ones, low, low)
+			VPMADDWD(w.ones, low, low)
 			VPADDD(low, acc[i], acc[i])
 		}
 	}
@@ -159,17 +197,29 @@ func (m halvesMasks) multiplyHalves(acc []VecVirtual, rows []Mem, query Mem, byt
 type avx512 struct {
 	distance Distance
 	acc      [4]VecVirtual
-	masks    halvesMasks
+	lowBits  VecVirtual // set by Begin
+	width
 }
 
 // NewAVX512 returns the Level for AVX-512 F, BW and VL.
-func NewAVX512(d Distance) Level { return &avx512{distance: d} }
+func NewAVX512(d Distance) Level {
+	l := &avx512{distance: d}
+	l.width = width{bytes: 64, register: ZMM, load: func(from, to Op) { VMOVDQU8(from, to) },
+		and: func(a, b, to Op) { VPANDD(a, b, to) }, xor: func(a, b, to Op) { VPXORD(a, b, to) },
+		flips: func(c VecVirtual) VecVirtual {
+			negative, flips := K(), ZMM()
+			VPMOVB2M(c, negative)
+			VPBLENDMB(l.lowBits, l.topBits, negative, flips)
+			return flips
+		}}
+	return l
+}
 
 func (*avx512) Name() string { return "AVX512" }
 
 func (l *avx512) Begin() {
-	if l.distance == Sketch {
-		l.masks = newHalvesMasks(ZMM)
+	if l.begin(l.distance); l.distance.Adds() {
+		l.lowBits = l.repeated(0x7f7f7f7f)
 	}
 }
 
@@ -182,8 +232,7 @@ func (l *avx512) clear(n int) {
 
 func (l *avx512) step(rows []Mem, query Mem) {
 	if l.distance == Sketch {
-		l.masks.multiplyHalves(l.acc[:], rows, query, 64, ZMM, func(from, to Op) { VMOVDQU8(from, to) },
-			func(a, b, to Op) { VPANDD(a, b, to) })
+		l.multiplyHalves(l.acc[:], rows, query)
 		return
 	}
 	if l.distance == Manhattan {
@@ -196,7 +245,7 @@ func (l *avx512) step(rows []Mem, query Mem) {
 		}
 		return
 	}
-	multiplyWords(l.acc[:], rows, query, 32, ZMM)
+	l.multiplyBytes(l.acc[:], rows, query)
 }
 
 func (l *avx512) reduce(n int) VecVirtual {
@@ -230,6 +279,8 @@ func NewVNNI(d Distance) Level { return &vnni{avx512{distance: d}} }
 
 func (*vnni) Name() string { return "VNNI" }
 
+func (*vnni) Begin() {}
+
 func (l *vnni) step(rows []Mem, query Mem) {
 	c := ZMM()
 	VMOVDQU8(query, c)
@@ -252,39 +303,30 @@ func vpdpbusd(signed, unsigned, acc VecVirtual) {
 	})
 }
 
-// multiplyWords multiplies the codes of each row by the codes of the query, and adds the products
-// to acc. It processes as many codes at a time as a register has words. It converts bytes to words
-// before it multiplies. VPMADDUBSW multiplies bytes, but it saturates.
-func multiplyWords(acc []VecVirtual, rows []Mem, query Mem, words int, register func() VecVirtual) {
-	for at := 0; at < Block; at += words {
-		c := register()
-		VPMOVSXBW(query.Offset(at), c)
-		for i, row := range rows {
-			u := register()
-			VPMOVZXBW(row.Offset(at), u)
-			VPMADDWD(c, u, u)
-			VPADDD(u, acc[i], acc[i])
-		}
-	}
-}
-
 // avx2 is the Level for AVX2.
 type avx2 struct {
 	distance Distance
 	acc      [4]VecVirtual
-	masks    halvesMasks
+	width
 }
 
 // NewAVX2 returns the Level for AVX2.
-func NewAVX2(d Distance) Level { return &avx2{distance: d} }
+func NewAVX2(d Distance) Level {
+	l := &avx2{distance: d}
+	l.width = width{bytes: 32, register: YMM, load: VMOVDQU, and: VPAND, xor: VPXOR,
+		flips: func(c VecVirtual) VecVirtual {
+			flips := YMM()
+			VPXOR(flips, flips, flips)
+			VPCMPGTB(c, flips, flips)
+			VPXOR(l.topBits, flips, flips)
+			return flips
+		}}
+	return l
+}
 
 func (*avx2) Name() string { return "AVX2" }
 
-func (l *avx2) Begin() {
-	if l.distance == Sketch {
-		l.masks = newHalvesMasks(YMM)
-	}
-}
+func (l *avx2) Begin() { l.begin(l.distance) }
 
 func (l *avx2) clear(n int) {
 	for i := range n {
@@ -295,7 +337,7 @@ func (l *avx2) clear(n int) {
 
 func (l *avx2) step(rows []Mem, query Mem) {
 	if l.distance == Sketch {
-		l.masks.multiplyHalves(l.acc[:], rows, query, 32, YMM, VMOVDQU, VPAND)
+		l.multiplyHalves(l.acc[:], rows, query)
 		return
 	}
 	if l.distance == Manhattan {
@@ -310,7 +352,7 @@ func (l *avx2) step(rows []Mem, query Mem) {
 		}
 		return
 	}
-	multiplyWords(l.acc[:], rows, query, 16, YMM)
+	l.multiplyBytes(l.acc[:], rows, query)
 }
 
 func (l *avx2) reduce(n int) VecVirtual { return ReduceYMM(l.acc[:n]) }
