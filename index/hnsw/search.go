@@ -276,7 +276,9 @@ func (s *searcher) start(g goal, nearest uint64, layer int) {
 	s.startEmpty(g)
 	if layer == 0 {
 		s.startAtCopies()
-		s.startAtLandmark()
+		if !s.arrived(nearest) {
+			s.startAtLandmark()
+		}
 	}
 	if s.visited.add(keySlot(nearest)) || len(s.pool.keys) == 0 {
 		s.pool.insert(nearest)
