@@ -146,12 +146,7 @@ func (s *searcher) startAtLandmark() {
 		}
 	}
 	s.batch = s.slots
-	s.score()
-	nearest := uint64(math.MaxUint64)
-	for i, d := range s.scores {
-		nearest = min(nearest, key(d, s.batch[i]))
-	}
-	if len(s.batch) > 0 && s.visited.add(keySlot(nearest)) {
+	if nearest := s.scoreNearest(); len(s.batch) > 0 && s.visited.add(keySlot(nearest)) {
 		s.pool.insert(nearest)
 	}
 }

@@ -217,21 +217,15 @@ func (s *searcher) end() {
 func (s *searcher) descend(layer int) uint64 {
 	s.slots = append(s.slots[:0], uint32(s.entry))
 	s.batch = s.slots
-	s.score()
-	best := key(s.scores[0], s.batch[0])
+	best := s.scoreNearest()
 	// The walk compares each node only once: a node that it has met on a higher layer is no nearer
 	// than best.
 	s.beginVisits()
 	for l := int(s.entry >> 32); l > layer; l-- {
-		for moved := true; moved; {
-			moved = false
-			s.batch = s.visited.addLinks(s.arena.links(keySlot(best), l), s.limit, s.fetch)
-			s.score()
-			for i, d := range s.scores {
-				if k := key(d, s.batch[i]); k < best {
-					best, moved = k, true
-				}
-			}
+		for from := uint64(math.MaxUint64); best < from; {
+			from = best
+			s.batch = s.visited.addLinks(s.arena.links(keySlot(from), l), s.limit, s.fetch)
+			best = min(best, s.scoreNearest())
 		}
 	}
 	return best
@@ -244,6 +238,17 @@ func (s *searcher) score() {
 	} else {
 		s.scoreBy(&s.query)
 	}
+}
+
+// scoreNearest calls score, and returns the least key of the batch, or math.MaxUint64 if the batch
+// is empty.
+func (s *searcher) scoreNearest() uint64 {
+	s.score()
+	nearest := uint64(math.MaxUint64)
+	for i, slot := range s.batch[:len(s.scores)] {
+		nearest = min(nearest, key(s.scores[i], slot))
+	}
+	return nearest
 }
 
 // scoreBy computes the distances between q and the codes of the batch.

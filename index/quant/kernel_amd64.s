@@ -1675,3 +1675,129 @@ codes:
 	MOVL         AX, absolute+20(FP)
 	VZEROUPPER
 	RET
+
+// func projectAVX2(dst *int32, panel *byte, codes *byte, steps int, add int32)
+// Requires: AVX, AVX2
+TEXT ·projectAVX2(SB), NOSPLIT, $0-36
+	MOVQ         panel+8(FP), AX
+	MOVQ         codes+16(FP), CX
+	MOVQ         steps+24(FP), DX
+	MOVL         $0x00010001, BX
+	VMOVD        BX, X0
+	VPBROADCASTD X0, Y0
+	MOVL         add+32(FP), BX
+	VMOVD        BX, X1
+	VPBROADCASTD X1, Y1
+	VMOVD        BX, X2
+	VPBROADCASTD X2, Y2
+	VMOVD        BX, X3
+	VPBROADCASTD X3, Y3
+	VMOVD        BX, X4
+	VPBROADCASTD X4, Y4
+	VMOVD        BX, X5
+	VPBROADCASTD X5, Y5
+	VMOVD        BX, X6
+	VPBROADCASTD X6, Y6
+	VMOVD        BX, X7
+	VPBROADCASTD X7, Y7
+	VMOVD        BX, X8
+	VPBROADCASTD X8, Y8
+
+step:
+	VPBROADCASTD (CX), Y9
+	VMOVDQU      (AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y1, Y1
+	VMOVDQU      32(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y2, Y2
+	VMOVDQU      64(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y3, Y3
+	VMOVDQU      96(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y4, Y4
+	VMOVDQU      128(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y5, Y5
+	VMOVDQU      160(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y6, Y6
+	VMOVDQU      192(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y7, Y7
+	VMOVDQU      224(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y8, Y8
+	ADDQ         $0x00000100, AX
+	ADDQ         $0x04, CX
+	DECQ         DX
+	JNZ          step
+	MOVQ         dst+0(FP), AX
+	VMOVDQU      Y1, (AX)
+	VMOVDQU      Y2, 32(AX)
+	VMOVDQU      Y3, 64(AX)
+	VMOVDQU      Y4, 96(AX)
+	VMOVDQU      Y5, 128(AX)
+	VMOVDQU      Y6, 160(AX)
+	VMOVDQU      Y7, 192(AX)
+	VMOVDQU      Y8, 224(AX)
+	VZEROUPPER
+	RET
+
+// func projectAVX512(dst *int32, panel *byte, codes *byte, steps int, add int32)
+// Requires: AVX, AVX512BW, AVX512F
+TEXT ·projectAVX512(SB), NOSPLIT, $0-36
+	MOVQ         panel+8(FP), AX
+	MOVQ         codes+16(FP), CX
+	MOVQ         steps+24(FP), DX
+	MOVL         $0x00010001, BX
+	VMOVD        BX, X0
+	VPBROADCASTD X0, Z0
+	MOVL         add+32(FP), BX
+	VMOVD        BX, X1
+	VPBROADCASTD X1, Z1
+	VMOVD        BX, X2
+	VPBROADCASTD X2, Z2
+	VMOVD        BX, X3
+	VPBROADCASTD X3, Z3
+	VMOVD        BX, X4
+	VPBROADCASTD X4, Z4
+
+step:
+	VPBROADCASTD (CX), Z5
+	VMOVDQU32    (AX), Z6
+	VPMADDUBSW   Z5, Z6, Z6
+	VPMADDWD     Z0, Z6, Z6
+	VPADDD       Z6, Z1, Z1
+	VMOVDQU32    64(AX), Z6
+	VPMADDUBSW   Z5, Z6, Z6
+	VPMADDWD     Z0, Z6, Z6
+	VPADDD       Z6, Z2, Z2
+	VMOVDQU32    128(AX), Z6
+	VPMADDUBSW   Z5, Z6, Z6
+	VPMADDWD     Z0, Z6, Z6
+	VPADDD       Z6, Z3, Z3
+	VMOVDQU32    192(AX), Z6
+	VPMADDUBSW   Z5, Z6, Z6
+	VPMADDWD     Z0, Z6, Z6
+	VPADDD       Z6, Z4, Z4
+	ADDQ         $0x00000100, AX
+	ADDQ         $0x04, CX
+	DECQ         DX
+	JNZ          step
+	MOVQ         dst+0(FP), AX
+	VMOVDQU32    Z1, (AX)
+	VMOVDQU32    Z2, 64(AX)
+	VMOVDQU32    Z3, 128(AX)
+	VMOVDQU32    Z4, 192(AX)
+	VZEROUPPER
+	RET

@@ -68,3 +68,15 @@ func squaresAVX2(codes *byte, n int, bias byte) int32
 //
 //go:noescape
 func unbiasAVX2(codes *byte, n int) (biased int32, absolute int32)
+
+// projectAVX2 sets dst[i] = add + sum(u*c) for the 64 axes u of a panel. There are 4*steps
+// codes c, at least four.
+//
+//go:noescape
+func projectAVX2(dst *int32, panel *byte, codes *byte, steps int, add int32)
+
+// projectAVX512 sets dst[i] = add + sum(u*c) for the 64 axes u of a panel. There are 4*steps
+// codes c, at least four.
+//
+//go:noescape
+func projectAVX512(dst *int32, panel *byte, codes *byte, steps int, add int32)

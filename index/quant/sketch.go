@@ -37,7 +37,9 @@ type Sketcher struct {
 	step float32 // one code step in the rows of the axes, which have the length 1
 	// residualMax is the largest squared residual of a query for which sketches may be used.
 	residualMax float32
-	dot         *Scalar // multiplies a query by the rows of axes
+
+	panels panels  // multiply a query by the axes
+	dot    *Scalar // multiplies it by the center
 
 	center       []float32 // coordinates of the center
 	centerSquare float32   // squared length of the center
@@ -62,6 +64,7 @@ const (
 // newSketcher returns the Sketcher for the rows of s that has the given axes.
 func newSketcher(s *Scalar, size int, step float32, axes []byte) *Sketcher {
 	k := &Sketcher{distance: s.distance, size: size, axes: axes, step: step, dot: newScalar(vectord.Dot, s.rowSize, 1, nil)}
+	k.panels = newPanels(s, axes[:2*size*s.rowSize])
 	var q Query
 	k.dot.QueryFromRow(&q, axes[2*size*s.rowSize:])
 	k.center = make([]float32, 2*size)
@@ -99,13 +102,11 @@ func (k *Sketcher) project(q *Query) (coordinates []float32, square float32) {
 	if len(of.coordinates) != n {
 		of.products, of.coordinates = make([]int32, n+1), make([]float32, n)
 	}
+	k.panels.multiply(simd.Chosen, of.products, q)
 	codes := Query{codes: q.codes, add: codeBias * q.sum, sum: q.sum, absolute: q.absolute}
-	for first := 0; first <= n; first += len(ascending) {
-		k.dot.Distances(of.products[first:], &codes, k.axes[first*k.dot.rowSize:], ascending[:min(len(ascending), n+1-first)])
-	}
-	// A distance by Dot is the negative product.
+	k.dot.Distances(of.products[n:], &codes, k.axes[n*k.dot.rowSize:], ascending[:1]) // the negative product
 	vek32.FromInt32_Into(of.coordinates, of.products[:n])
-	vek32.MulNumber_Inplace(of.coordinates, -factor*k.step)
+	vek32.MulNumber_Inplace(of.coordinates, factor*panelUnit*k.step)
 	vek32.Sub_Inplace(of.coordinates, k.center)
 	of.square = factor * factor * float32(squaredLength(q.codes, 0))
 	return of.coordinates, of.square + 2*factor*float32(of.products[n]) + k.centerSquare

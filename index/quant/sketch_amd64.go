@@ -19,3 +19,15 @@ func (k *Sketcher) estimatesAt(l simd.Level, dst []int32, operand, sketches []by
 		sketchAVX2(&dst[0], len(dst), &operand[0], &sketches[0], k.size, &slots[0])
 	}
 }
+
+// projectAt does the same as projectPortable, with the kernel of level l.
+func projectAt(l simd.Level, dst *[panelAxes]int32, panel, codes []byte, add int32) {
+	switch {
+	case l == simd.Go:
+		projectPortable(dst, panel, codes, add)
+	case l.Wide():
+		projectAVX512(&dst[0], &panel[0], &codes[0], len(codes)/stepCodes, add)
+	default:
+		projectAVX2(&dst[0], &panel[0], &codes[0], len(codes)/stepCodes, add)
+	}
+}

@@ -165,3 +165,33 @@ func TestSketcherForm(t *testing.T) {
 		}
 	}
 }
+
+// TestPanels compares the kernels of all levels with the products of the halved axes, also for the
+// codes at which VPMADDUBSW comes nearest to saturating.
+func TestPanels(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 0))
+	for _, dim := range []int{1, 4, 131, 384, 2048} {
+		s := newScalar(vectord.Cosine, dim, 1, nil)
+		for _, values := range [][]byte{{255}, {0, 255}, {0, 1, 2, 3, 127, 128, 129, 254}} {
+			rows := make([]byte, (2*panelAxes+1)*s.rowSize)
+			for i := range rows {
+				if rows[i] = codeBias; i%s.rowSize < dim {
+					rows[i] = values[r.IntN(len(values))]
+				}
+			}
+			var q Query
+			s.QueryFromRow(&q, rows)
+			axes, want := rows[s.rowSize:], make([]int32, 2*panelAxes)
+			for i, u := range axes {
+				half := math.RoundToEven(float64(int(u)-codeBias) / 2)
+				want[i/s.rowSize] += int32(half) * int32(int8(q.codes[i%s.rowSize]))
+			}
+			for _, l := range levels(t) {
+				got := make([]int32, len(want))
+				if newPanels(s, axes).multiply(l, got, &q); !slices.Equal(got, want) {
+					t.Fatalf("%s, %d components of %d:\ngot  %d\nwant %d", l, dim, values, got, want)
+				}
+			}
+		}
+	}
+}

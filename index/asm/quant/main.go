@@ -23,6 +23,8 @@ func main() {
 	codes()
 	squares()
 	unbias()
+	project("AVX2", 32, YMM, VMOVDQU)
+	project("AVX512", 64, ZMM, func(from, to Op) { VMOVDQU32(from, to) })
 	Generate()
 }
 
@@ -51,6 +53,50 @@ func squares() {
 	VMOVD(rows.ReduceYMM([]VecVirtual{sum}), total)
 	VZEROUPPER()
 	Store(total, ReturnIndex(0))
+	RET()
+}
+
+// project writes the kernel that multiplies a query by a panel of axes, for registers of the given
+// number of bytes. Each lane belongs to one axis, so the kernel never adds lanes to each other.
+func project(level string, bytes int, register func() VecVirtual, move func(from, to Op)) {
+	const stepBytes = 256 // four components of each of 64 axes
+	TEXT("project"+level, NOSPLIT, "func(dst *int32, panel *byte, codes *byte, steps int, add int32)")
+	Pragma("noescape")
+	Doc("project"+level+" sets dst[i] = add + sum(u*c) for the 64 axes u of a panel. There are 4*steps",
+		"codes c, at least four.")
+	panel, codes, steps := Load(Param("panel"), GP64()), Load(Param("codes"), GP64()), Load(Param("steps"), GP64())
+	repeated := func(word Register) VecVirtual {
+		all := register()
+		VMOVD(word, all.AsX())
+		VPBROADCASTD(all.AsX(), all)
+		return all
+	}
+	word, sums := GP32(), make([]VecVirtual, stepBytes/bytes)
+	MOVL(U32(0x00010001), word)
+	ones := repeated(word)
+	Load(Param("add"), word)
+	for i := range sums {
+		sums[i] = repeated(word)
+	}
+	Label("step")
+	c := register()
+	VPBROADCASTD(Mem{Base: codes}, c)
+	for i, sum := range sums {
+		x := register()
+		move(Mem{Base: panel, Disp: i * bytes}, x)
+		VPMADDUBSW(c, x, x)
+		VPMADDWD(ones, x, x)
+		VPADDD(x, sum, sum)
+	}
+	ADDQ(U32(stepBytes), panel)
+	ADDQ(Imm(4), codes)
+	DECQ(steps)
+	JNZ(LabelRef("step"))
+	dst := Load(Param("dst"), GP64())
+	for i, sum := range sums {
+		move(sum, Mem{Base: dst, Disp: i * bytes})
+	}
+	VZEROUPPER()
 	RET()
 }
 
