@@ -2,10 +2,8 @@ package bench
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -51,9 +49,6 @@ const (
 	// 1/overloadStart of its duration. If all clients sent their first request at the same time,
 	// the highest latencies would only describe that moment.
 	overloadStart = 5
-
-	// overloadBuffer is the size of a client's read buffer.
-	overloadBuffer = 4 << 10
 )
 
 // Overload measures how a server behaves when it gets more requests than it can handle. The clients
@@ -262,8 +257,7 @@ func (o *Overload) fill(ctx context.Context, progress func(step string)) error {
 // server on the same machine.
 type overloadRun struct {
 	*Overload
-	address  string
-	tls      *tls.Config // nil: no TLS
+	server   *url.URL
 	requests [overloadKinds][][]byte
 	cost     [overloadKinds]float64 // processor time per request in seconds
 	seconds  float64                // duration of the last run
@@ -277,31 +271,12 @@ func (o *Overload) prepare() (*overloadRun, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &overloadRun{Overload: o, address: u.Host}
-	port := "80"
-	if u.Scheme == "https" {
-		r.tls, port = &tls.Config{ServerName: u.Hostname()}, "443"
-	}
-	if u.Port() == "" {
-		r.address = net.JoinHostPort(u.Hostname(), port)
-	}
+	r := &overloadRun{Overload: o, server: u}
 	timeout := "timeout=" + strconv.Itoa(int(o.Deadline.Seconds()))
 	add := func(kind int, method, path string, body []byte) error {
-		to := strings.TrimRight(o.URL, "/") + "/collections/" + url.PathEscape(o.Collection) + "/points" + path
-		request, err := http.NewRequest(method, to, bytes.NewReader(body))
-		if err != nil {
-			return err
-		}
-		request.Header.Set("Content-Type", "application/json")
-		if o.APIKey != "" {
-			request.Header.Set("Api-Key", o.APIKey)
-		}
-		var b bytes.Buffer
-		if err := request.Write(&b); err != nil {
-			return err
-		}
-		r.requests[kind] = append(r.requests[kind], b.Bytes())
-		return nil
+		request, err := encodePointRequest(method, o.URL, o.Collection, path, o.APIKey, body)
+		r.requests[kind] = append(r.requests[kind], request)
+		return err
 	}
 	points := dataset.NewClustered(1, o.Points, o.Dim)
 	for i := range overloadBodies {
@@ -422,7 +397,7 @@ func (r *overloadRun) run(ctx context.Context, clients int, kinds []int) (Overlo
 	end := begin.Add(r.Duration)
 	for i := range clients {
 		working.Go(func() {
-			c := overloadClient{run: r, end: end}
+			c := overloadClient{caller: caller{server: r.server}, run: r, end: end}
 			defer c.close()
 			sleepUntil(ctx, begin.Add(r.Duration*time.Duration(i)/time.Duration(overloadStart*clients)))
 			for n := i; n == i || time.Now().Before(end) && ctx.Err() == nil; n++ { // at least once
@@ -463,24 +438,15 @@ func (r *overloadRun) fail(err error) {
 
 // overloadClient is a client with its connection.
 type overloadClient struct {
-	run      *overloadRun
-	end      time.Time // end of the load
-	conn     net.Conn  // nil: not connected
-	arrivals *arrivals // conn without TLS
-	in       *bufio.Reader
-}
-
-func (c *overloadClient) close() {
-	if c.conn != nil {
-		_ = c.conn.Close() // the connection is no longer needed
-		c.conn = nil
-	}
+	caller
+	run *overloadRun
+	end time.Time // end of the load
 }
 
 // send sends a request and counts its result. After a refusal, a patient client waits.
 func (c *overloadClient) send(ctx context.Context, t *overloadTally, request []byte) {
 	start := time.Now()
-	status, wait, arrived, err := c.exchange(start.Add(c.run.Deadline), request)
+	status, wait, arrived, err := c.exchange(ctx, start.Add(c.run.Deadline), request)
 	took := time.Since(start)
 	refused := false
 	var network net.Error
@@ -512,55 +478,13 @@ func (c *overloadClient) send(ctx context.Context, t *overloadTally, request []b
 	}
 }
 
-// connect opens the connection.
-func (c *overloadClient) connect(deadline time.Time) error {
-	dialer := &net.Dialer{Deadline: deadline}
-	conn, err := dialer.Dial("tcp", c.run.address)
-	if err != nil {
-		return err
-	}
-	c.conn = conn
-	if c.arrivals, err = newArrivals(conn); err != nil {
-		return err
-	}
-	c.conn = c.arrivals
-	if c.run.tls != nil {
-		c.conn = tls.Client(c.conn, c.run.tls)
-	}
-	c.in = bufio.NewReaderSize(c.conn, overloadBuffer)
-	return nil
-}
-
-// exchange sends a request and reads the answer. It also returns when the answer has arrived. If it
-// returns an error, it has closed the connection.
-func (c *overloadClient) exchange(deadline time.Time, request []byte) (status int, wait time.Duration,
-	arrived time.Time, err error) {
-	defer func() {
-		if err != nil {
-			c.close()
-		}
-	}()
-	if c.conn == nil {
-		if err := c.connect(deadline); err != nil {
-			return 0, 0, arrived, err
-		}
-	}
-	if err := c.conn.SetDeadline(deadline); err != nil {
-		return 0, 0, arrived, err
-	}
-	if _, err := c.conn.Write(request); err != nil {
-		return 0, 0, arrived, err
-	}
-	answer, err := http.ReadResponse(c.in, nil)
+// exchange sends a request. It returns the status of the answer, how long a refusal asks to wait,
+// and when the answer has arrived.
+func (c *overloadClient) exchange(ctx context.Context, deadline time.Time, request []byte) (status int,
+	wait time.Duration, arrived time.Time, err error) {
+	answer, arrived, err := c.call(ctx, deadline, request, io.Discard)
 	if err != nil {
 		return 0, 0, arrived, err
-	}
-	if _, err := io.Copy(io.Discard, answer.Body); err != nil {
-		return 0, 0, arrived, err
-	}
-	arrived = c.arrivals.last()
-	if answer.Close {
-		c.close()
 	}
 	seconds, err := strconv.Atoi(cmp.Or(answer.Header.Get("Retry-After"), "0"))
 	return answer.StatusCode, time.Duration(seconds) * time.Second, arrived, err

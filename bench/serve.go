@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -199,35 +197,30 @@ func countIDs(hits []vectord.Hit, ids []int32) (n int) {
 
 // requests contains encoded requests, so that nothing has to be encoded during the measurement.
 type requests struct {
-	method string
-	url    string
-	header http.Header // with canonical names
-	bodies [][]byte
-	check  func(answer []byte) error // checks an answer with status 200; nil: all are valid
+	server  *url.URL
+	encoded [][]byte
+	check   func(answer []byte) error // checks an answer with status 200; nil: all are valid
 }
 
 func (s *Serve) prepare() (*requests, error) {
-	r := pointRequests(http.MethodPost, s.URL, s.Collection, "/query", s.APIKey)
+	server, err := url.Parse(s.URL)
+	if err != nil {
+		return nil, err
+	}
+	r := &requests{server: server}
 	for i := range s.Queries.Len() {
 		body, err := client.AppendQuery(nil,
 			vectord.Query{Nearest: vectord.Near(s.Queries.At(i)), Limit: s.K, Params: vectord.SearchParams{HNSWEf: s.Ef}})
 		if err != nil {
 			return nil, err
 		}
-		r.bodies = append(r.bodies, body)
+		request, err := encodePointRequest(http.MethodPost, s.URL, s.Collection, "/query", s.APIKey, body)
+		if err != nil {
+			return nil, err
+		}
+		r.encoded = append(r.encoded, request)
 	}
 	return r, nil
-}
-
-// pointRequests returns requests without bodies. path is relative to the points of the collection.
-func pointRequests(method, base, collection, path, apiKey string) *requests {
-	r := &requests{method: method, header: http.Header{},
-		url: strings.TrimRight(base, "/") + "/collections/" + url.PathEscape(collection) + "/points" + path}
-	r.header.Set("Content-Type", "application/json")
-	if apiKey != "" {
-		r.header.Set("Api-Key", apiKey)
-	}
-	return r
 }
 
 // measure sends requests over the given number of connections for the given duration. The parameter
@@ -262,11 +255,6 @@ type outcome struct {
 
 // run sends the requests. It returns an error if ctx ends, but not if requests fail.
 func (l loop) run(ctx context.Context, r *requests) (outcome, error) {
-	transport := &http.Transport{MaxIdleConnsPerHost: l.connections, MaxConnsPerHost: l.connections,
-		DisableCompression: true}
-	defer transport.CloseIdleConnections()
-	web := &http.Client{Transport: transport, Timeout: requestTimeout}
-
 	var next, failed atomic.Int64
 	var firstError atomic.Pointer[error]
 	histograms := make([]*hdrhistogram.Histogram, l.connections)
@@ -277,6 +265,8 @@ func (l loop) run(ctx context.Context, r *requests) (outcome, error) {
 		h := newHistogram()
 		histograms[i] = h
 		callers.Go(func() {
+			c := caller{server: r.server}
+			defer c.close()
 			var answer bytes.Buffer
 			for ctx.Err() == nil {
 				n := next.Add(1) - 1
@@ -292,7 +282,7 @@ func (l loop) run(ctx context.Context, r *requests) (outcome, error) {
 				if !sleepUntil(ctx, start) {
 					return
 				}
-				if err := r.send(ctx, web, r.bodies[n%int64(len(r.bodies))], &answer); err != nil {
+				if err := r.send(ctx, &c, r.encoded[n%int64(len(r.encoded))], &answer); err != nil {
 					if ctx.Err() == nil {
 						failed.Add(1)
 						firstError.CompareAndSwap(nil, &err)
@@ -349,20 +339,11 @@ func sleepUntil(ctx context.Context, t time.Time) bool {
 	}
 }
 
-// send sends one request. It reads the whole answer, so that the connection can be reused.
-func (r *requests) send(ctx context.Context, web *http.Client, body []byte, answer *bytes.Buffer) error {
-	req, err := http.NewRequestWithContext(ctx, r.method, r.url, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	maps.Copy(req.Header, r.header)
-	resp, err := web.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
+// send sends one request, and replaces the contents of answer by the body of its answer.
+func (r *requests) send(ctx context.Context, c *caller, request []byte, answer *bytes.Buffer) error {
 	answer.Reset()
-	if _, err := io.Copy(answer, io.LimitReader(resp.Body, answerBytesMax)); err != nil {
+	resp, _, err := c.call(ctx, time.Now().Add(requestTimeout), request, answer)
+	if err != nil {
 		return err
 	}
 	if resp.StatusCode != http.StatusOK {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"regexp"
 	"strconv"
 	"strings"
@@ -113,9 +114,11 @@ func (w *Weaviate) Run(ctx context.Context, progress func(step string)) (ServeRe
 	}
 
 	report := ServeReport{URL: w.URL, Collection: w.Class, K: w.K, Ef: w.Ef}
-	requests := w.prepare()
+	requests, err := w.prepare()
+	if err != nil {
+		return report, err
+	}
 	progress("measuring the recall")
-	var err error
 	if report.Recall, err = w.recall(ctx, requests, truth); err != nil {
 		return report, err
 	}
@@ -298,14 +301,23 @@ func (w *Weaviate) header() http.Header {
 	return h
 }
 
-func (w *Weaviate) prepare() *requests {
-	r := &requests{method: http.MethodPost, url: w.endpoint("/v1/graphql"), header: w.header(), check: checkGraphQL}
+func (w *Weaviate) prepare() (*requests, error) {
+	server, err := url.Parse(w.URL)
+	if err != nil {
+		return nil, err
+	}
+	r := &requests{server: server, check: checkGraphQL}
 	for i := range w.Queries.Len() {
 		body := fmt.Appendf(nil, `{"query":"{Get{%s(limit:%d,nearVector:{vector:`, w.Class, w.K)
 		body = client.AppendVector(body, w.Queries.At(i))
-		r.bodies = append(r.bodies, append(body, `}){_additional{id}}}}"}`...))
+		body = append(body, `}){_additional{id}}}}"}`...)
+		request, err := encodeRequest(http.MethodPost, w.endpoint("/v1/graphql"), w.header(), body)
+		if err != nil {
+			return nil, err
+		}
+		r.encoded = append(r.encoded, request)
 	}
-	return r
+	return r, nil
 }
 
 // checkGraphQL returns an error if the answer contains errors. GraphQL sends them with the status
@@ -331,9 +343,11 @@ func unmarshalGraphQL(answer []byte, into any) error {
 func (w *Weaviate) recall(ctx context.Context, r *requests, truth [][]int32) (float64, error) {
 	distance := index.DistanceFunc(w.Metric)
 	right := 0
+	c := caller{server: r.server}
+	defer c.close()
 	var answer bytes.Buffer
 	for i := range w.Queries.Len() {
-		if err := r.send(ctx, http.DefaultClient, r.bodies[i], &answer); err != nil {
+		if err := r.send(ctx, &c, r.encoded[i], &answer); err != nil {
 			return 0, err
 		}
 		var found struct {
