@@ -3,7 +3,6 @@ package vectord
 import (
 	"cmp"
 	"encoding/json"
-	"math"
 	"slices"
 	"unicode/utf8"
 )
@@ -219,7 +218,7 @@ func (v *Vector) Check(name string, kind VectorKind, size int) error {
 		return Errorf(KindInvalid, "Wrong vector kind: %s expected for vector name %q, got a %s", kind, name, v.Kind)
 	}
 	for i, x := range v.Values {
-		if math.IsNaN(float64(x)) || math.IsInf(float64(x), 0) {
+		if x-x != 0 { // NaN or infinite
 			return Errorf(KindInvalid, "vector: component %d is %v, expected a finite number", i, x)
 		}
 	}

@@ -32,10 +32,8 @@ func Parse(b []byte) ([]float32, error) {
 		return out, checkTail(b, i+1)
 	}
 	for {
-		x, end, ok := parseFraction(b, i)
-		if !ok {
-			x, end, ok = parseNumber(b, i)
-		}
+		out, i = appendFractions(out, b, i)
+		x, end, ok := parseNumber(b, i)
 		if end == i {
 			return nil, vectord.Errorf(vectord.KindInvalid, "expected a number at index %d, got %s",
 				len(out), vectord.Excerpt(element(b[i:])))
@@ -97,58 +95,68 @@ var inversePowers = func() (inverse [maxExactPower + 1]float64) {
 	return inverse
 }()
 
-// parseFraction does the same as parseNumber, but only for the usual form of a component: one
-// digit, a point, and up to maxExactDigits-1 digits. It returns false for every other form, and for
-// numbers near the end of b.
+// appendFractions reads numbers from b[i] on while they have the usual form of a component: one
+// digit, a point, up to 24 digits, and a comma. It returns the index of the first other element.
+// It also stops at a number that it cannot round with certainty, and near the end of b.
 //
-// It always reads two groups of eight digits, even if there are fewer. This avoids a branch on the
-// number of digits, which the processor would often mispredict.
-func parseFraction(b []byte, i int) (x float32, end int, ok bool) {
-	const room = 2 + 3*8
-	negative := i < len(b) && b[i] == '-'
-	if negative {
-		i++
+// The sign and the number of digits vary at random. So it has no branch for them: it always reads
+// 16 digits after the point, and replaces missing ones by zeros.
+func appendFractions(out []float32, b []byte, i int) ([]float32, int) {
+	const (
+		room = 32 // bytes that one turn may read
+
+		// Further digits add less than 1e-16. For a number of at least 1e-5, that is less than
+		// cutMargin units in the last place of a float64, with the errors of rounding.
+		cutMin    = 1e11
+		cutMargin = 1 << 17
+	)
+	for len(b)-i >= room {
+		text := (*[room]byte)(b[i:])
+		var sign uint32
+		if text[0] == '-' {
+			sign = 1
+		}
+		whole := binary.LittleEndian.Uint16(text[sign&1:]) ^ ('0' | '.'<<8)
+		first, second := digitsAt(text[sign&1+2:]), digitsAt(text[sign&1+10:])
+		firstEnd := nonDigits(first)
+		secondEnd := nonDigits(second) | (firstEnd|-firstEnd)>>63<<7 // no digits if the first eight are incomplete
+		digits := bits.TrailingZeros64(firstEnd)>>3 + bits.TrailingZeros64(secondEnd)>>3
+		mantissa := uint64(whole)*1e16 + valueBefore(first, firstEnd)*1e8 + valueBefore(second, secondEnd)
+		if digits == 16 {
+			if mantissa < cutMin {
+				break
+			}
+			digits += bits.TrailingZeros64(nonDigits(digitsAt(text[sign&1+18:]))) >> 3
+		}
+		f, end := float64(int64(mantissa))*1e-16, int(sign)+2+digits
+		if whole > 9 || digits == 0 || text[end] != ',' || nearHalfway(f, cutMargin) {
+			break
+		}
+		out = append(out, math.Float32frombits(math.Float32bits(float32(f))|sign<<31))
+		if i += end + 1; text[end+1] <= ' ' {
+			i = skipSpace(b, i)
+		}
 	}
-	if i+room > len(b) || b[i]-'0' > 9 || b[i+1] != '.' {
-		return 0, i, false
-	}
-	text := b[i+2 : i+room]
-	high, n := leadingDigits(binary.LittleEndian.Uint64(text))
-	low, more := leadingDigits(binary.LittleEndian.Uint64(text[8:]))
-	if n < 8 {
-		low, more = 0, 0
-	}
-	mantissa := (uint64(b[i]-'0')*wholePowers[n]+high)*wholePowers[more] + low
-	n += more
-	if n == 16 {
-		last, more := leadingDigits(binary.LittleEndian.Uint64(text[16:]))
-		mantissa = mantissa*wholePowers[more] + last
-		n += more
-	}
-	if n == 0 || n > maxExactDigits-1 || text[n]|0x20 == 'e' {
-		return 0, i, false
-	}
-	x, ok = roundQuickly(mantissa, -n)
-	if negative {
-		x = -x
-	}
-	return x, i + 2 + n, ok
+	return out, i
 }
 
-// leadingDigits reads the digits at the beginning of text, which holds eight characters, the first
-// one in the lowest byte. It returns the value of the digits and their number. It combines the
-// digits into pairs, and then the pairs into x.
-func leadingDigits(text uint64) (x uint64, n int) {
+// digitsAt returns eight characters, the first one in the lowest byte. Digits become their values.
+func digitsAt(text []byte) uint64 { return binary.LittleEndian.Uint64(text) ^ 0x3030303030303030 }
+
+// nonDigits takes a result of digitsAt. The lowest bit that it sets is the top bit of the first
+// byte that is no digit.
+func nonDigits(digits uint64) uint64 {
+	return (digits + 0x7676767676767676 | digits) & 0x8080808080808080
+}
+
+// valueBefore returns the number of eight digits that has zeros from the first non-digit on. It
+// combines the digits into pairs, and then the pairs into the result.
+func valueBefore(digits, nonDigits uint64) uint64 {
 	const pairs = 0x000000ff000000ff
-	text ^= 0x3030303030303030
-	// Index of the first byte that is no digit.
-	n = bits.TrailingZeros64((text+0x7676767676767676|text)&0x8080808080808080) / 8
-	text <<= 64 - 8*n
-	text = text*10 + text>>8
-	return (text&pairs*(100+1000000<<32) + text>>16&pairs*(1+10000<<32)) >> 32, n
+	digits &= (nonDigits&-nonDigits)>>7 - 1
+	digits = digits*10 + digits>>8
+	return (digits&pairs*(100+1000000<<32) + digits>>16&pairs*(1+10000<<32)) >> 32
 }
-
-var wholePowers = [9]uint64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8}
 
 // parseNumber reads the JSON number that begins at b[i]. It returns the index after the number, or
 // i if there is none. ok is false if the number overflows a float32.
@@ -219,17 +227,9 @@ func parseNumber(b []byte, i int) (x float32, end int, ok bool) {
 // sure.
 //
 // The float64 computed here is the result of up to three roundings, so it is within three units in
-// the last place of the exact value. A float64 has 29 more mantissa bits than a float32. In a value
-// halfway between two float32s these bits are 1000…0. If the 29 bits differ from this pattern by
-// more than three units, the exact and the computed value round to the same float32. For subnormal
-// float32s, the pattern is a different one. But these numbers are far below the smallest value
-// here, 10^-maxExactPower.
+// the last place of the exact value.
 func roundQuickly(mantissa uint64, exponent int) (float32, bool) {
-	const (
-		extraBits = 29
-		halfway   = 1 << (extraBits - 1)
-		margin    = 4
-	)
+	const margin = 4
 	if mantissa == 0 {
 		return 0, true
 	}
@@ -239,9 +239,22 @@ func roundQuickly(mantissa uint64, exponent int) (float32, bool) {
 	} else {
 		f *= powersOfTen[exponent]
 	}
-	low := math.Float64bits(f) & (1<<extraBits - 1)
-	if low-(halfway-margin) <= 2*margin || f > math.MaxFloat32 {
+	if nearHalfway(f, margin) || f > math.MaxFloat32 {
 		return 0, false
 	}
 	return float32(f), true
+}
+
+// nearHalfway reports whether f is within margin units in its last place of a value halfway between
+// two float32s. If not, all values that near to f round to the same float32.
+//
+// A float64 has 29 more mantissa bits than a float32. In a value halfway between two float32s these
+// bits are 1000…0. For subnormal float32s, the pattern is a different one. But these numbers are
+// far below the smallest value here, 10^-maxExactPower.
+func nearHalfway(f float64, margin uint64) bool {
+	const (
+		extraBits = 29
+		halfway   = 1 << (extraBits - 1)
+	)
+	return math.Float64bits(f)&(1<<extraBits-1)-(halfway-margin) <= 2*margin
 }

@@ -57,6 +57,9 @@ func checkFloats(t *testing.T, b []byte) {
 	}
 }
 
+// farFromTheEnd ends an array. It is long enough for appendFractions to read the numbers before it.
+var farFromTheEnd = strings.Repeat(",0", 20) + "]"
+
 func TestParse(t *testing.T) {
 	for _, s := range []string{
 		``, ` `, `[`, `[]`, ` [ ] `, `[]]`, `[1`, `[1,`, `[1,]`, `[,1]`, `[1 2]`, `[1]x`, `null`,
@@ -69,6 +72,8 @@ func TestParse(t *testing.T) {
 		`[1e-99999999999999999999]`, `[0e99999999999999999999]`,
 		`[1.401298464324817e-45, 7.006492321624085e-46, 7.1e-46]`,
 		`[1.1754943508222875e-38, 1.1754942e-38, 1.17549431578e-38]`,
+		`[0.0,-0.0,9.9]`, `[0.5e1]`, `[0.5E1]`, `[00.5]`, `[--0.5]`, `[-.5]`, `[:.5]`, `[0.5:]`, `[0.5/]`, `[0,5]`, `[0.5,,0.5]`,
+		"[0.5\xb5]", "[0.5,\n\t0.25 ,\r-0.125]", "[0.5,\x000.5]", `[0.000000000000001,0.00000000000000019]`,
 		// Exactly halfway between two float32 values, and close to it.
 		`[16777217, 16777219, 16777217.0000000001, 16777216.9999999999]`,
 		`[1.00000005960464477539062500, 1.00000005960464477539062501, 1.0000000596046447, 1.00000005960464478]`,
@@ -76,6 +81,7 @@ func TestParse(t *testing.T) {
 		`[123456789012345678901234567890e-20, 0.00000000000000000000000000000123456]`,
 	} {
 		checkFloats(t, []byte(s))
+		checkFloats(t, []byte(strings.TrimSuffix(s, "]")+farFromTheEnd))
 	}
 }
 
@@ -89,7 +95,7 @@ func parseRandomFloats(t *testing.T, numbers int) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	for range numbers {
 		var s string
-		switch r.IntN(6) {
+		switch r.IntN(7) {
 		case 0: // any float64, as JavaScript and Python print it
 			s = strconv.FormatFloat(math.Float64frombits(r.Uint64()), 'g', -1, 64)
 		case 1: // a component of a unit vector
@@ -101,13 +107,27 @@ func parseRandomFloats(t *testing.T, numbers int) {
 			y := math.Nextafter32(x, 2)
 			s = strconv.FormatFloat((float64(x)+float64(y))/2, 'f', -1, 64)
 		case 4: // so close to halfway that 19 digits cannot show the difference
-			x := r.Float32()
+			x := r.Float32() * float32(math.Pow10(1-r.IntN(9)))
 			middle := (float64(x) + float64(math.Nextafter32(x, 2))) / 2
 			s = strconv.FormatFloat(middle, 'f', 15+r.IntN(10), 64)
 		case 5:
 			s = fmt.Sprintf("%d.%de%d", r.Uint64()>>r.IntN(64), r.Uint64()>>r.IntN(64), r.IntN(80)-40)
+		case 6: // any number of digits
+			s = strconv.FormatFloat(r.NormFloat64()*math.Pow10(-r.IntN(18)), 'f', r.IntN(28), 64)
 		}
 		checkFloats(t, []byte("["+s+"]"))
+		checkFloats(t, []byte("["+s+farFromTheEnd))
+	}
+}
+
+// TestUsualFractionsAreFast checks that the usual components do not need the slower parser. That
+// would give the same results.
+func TestUsualFractionsAreFast(t *testing.T) {
+	for digits := 1; digits <= 24; digits++ {
+		x := "0." + strings.Repeat("3", digits)
+		if got, _ := appendFractions(nil, []byte(x+", -"+x+","+x+farFromTheEnd), 0); len(got) != 3 {
+			t.Errorf("%d digits: read %v", digits, got)
+		}
 	}
 }
 
@@ -135,6 +155,7 @@ func TestParseAllocatesTheResultOnly(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(`[1, -2.5e-3, 0.049399558454751970, 16777217]`))
 	f.Add([]byte(`[1e39]`))
+	f.Add([]byte(`[0.049399558454751970, -0.25` + farFromTheEnd))
 	f.Add([]byte(` [ ] `))
 	f.Fuzz(func(t *testing.T, b []byte) { checkFloats(t, b) })
 }
