@@ -33,6 +33,7 @@ type request struct {
 	http   *fasthttp.RequestCtx
 	start  time.Time
 	ctx    context.Context // ends with the request's deadline
+	cancel func()          // ends ctx
 
 	caller         access.Caller // the zero value if the route is open
 	collection     string        // {name} in the path; can be an alias only if the caller has the same permission for all collections
@@ -106,9 +107,9 @@ func cleanPath(r *fasthttp.Request) {
 	}
 	uri := r.URI()
 	path := uri.PathOriginal()
-	target := append([]byte{}, path...)
-	if len(target) > 1 {
-		target = append([]byte("/"), bytes.Trim(target, "/")...)
+	target := path
+	if inner := bytes.Trim(path, "/"); len(path) > 1 && (path[0] != '/' || len(inner) != len(path)-1) {
+		target = append([]byte("/"), inner...)
 	}
 	if flag, ok := bytes.CutPrefix(target, []byte(evaluationPath+"/")); ok {
 		target = append([]byte(evaluationPath+"/"), bytes.ReplaceAll(flag, []byte("/"), []byte("%2F"))...)
@@ -239,6 +240,7 @@ func (s *Server) admitAndRun(rt *route, r *request, start time.Time) (err error)
 		return err
 	}
 	ctx, cancel := context.WithDeadline(r.ctx, start.Add(timeout))
+	r.cancel = cancel
 	defer cancel()
 	defer func() {
 		if r.unwatch != nil {

@@ -71,12 +71,9 @@ func (r *request) startWaiting(parent context.Context) (ctx context.Context, don
 // call, no goroutine may read the body, and the request must not wait.
 func (r *request) endWithClient() {
 	client, direct := conns.Find[*connection.Conn](r.http.Conn())
-	if !direct || r.unwatch != nil {
-		return
+	if direct && r.unwatch == nil {
+		r.unwatch = client.Watch(watchAfter, r.server.options.RequestTimeout, r.cancel)
 	}
-	ctx, cancel := context.WithCancel(r.ctx)
-	stop := client.Watch(watchAfter, r.server.options.RequestTimeout, cancel)
-	r.ctx, r.unwatch = ctx, func() { stop(); cancel() }
 }
 
 // waitFor returns a context that ends after d or when the server shuts down. If d is not 0, it also
