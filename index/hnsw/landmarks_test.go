@@ -31,7 +31,7 @@ func TestTopicsFarApart(t *testing.T) {
 		t.Helper()
 		lost := 0
 		for slot := range uint32(old) {
-			got := w.graph.Search(nil, vectors[slot], Params{K: 10, Ef: 50})
+			got := w.graph.Search(nil, vectors[slot], Params{K: 10, Ef: 50, Unaided: true})
 			if w.graph.Live(slot) && !slices.ContainsFunc(got, func(n index.Neighbor) bool { return n.Slot == slot }) {
 				lost++
 			}
@@ -50,4 +50,41 @@ func TestTopicsFarApart(t *testing.T) {
 	}
 	w.unlink(t)
 	finds("without the first landmarks")
+}
+
+// TestLandmarksOnlyIfNeeded checks that a search near the data does not pay for the landmarks, and
+// that one far from them does, also after a restart.
+func TestLandmarksOnlyIfNeeded(t *testing.T) {
+	oneGoroutine(t)
+	const n = 4000
+	random := rand.New(rand.NewPCG(1, 9))
+	vectors := make([][]float32, n)
+	for i := range vectors {
+		vectors[i] = []float32{random.Float32(), random.Float32(), random.Float32()}
+	}
+	w := newWorld(t, vectord.Euclid, vectors, n, Config{EfConstruction: 40})
+	// compared returns how many of the queries have compared the landmarks before their walk.
+	compared := func(queries [][]float32) (count int) {
+		for _, q := range queries {
+			s := acquire()
+			s.prepare(w.graph, q, Params{K: 10, Ef: 10})
+			nearest := s.descend(0)
+			before := s.work.Rows
+			if s.start(s.goal, nearest, 0); s.work.Rows-before >= len(w.graph.landmarks.all()) {
+				count++
+			}
+			s.release()
+		}
+		return count
+	}
+	before := compared(vectors[:100])
+	if before > 50 {
+		t.Errorf("%d of 100 searches for stored vectors compared the landmarks", before)
+	}
+	if compared([][]float32{{2, 2, 2}}) != 1 {
+		t.Error("a search far from all vectors did not compare the landmarks")
+	}
+	if w.reload(t); compared(vectors[:100]) != before {
+		t.Errorf("%d searches compared the landmarks after a restart, %d before", compared(vectors[:100]), before)
+	}
 }
