@@ -22,9 +22,10 @@ const callerBuffer = 4 << 10
 // would mostly measure itself. Only one goroutine may use a caller at a time.
 type caller struct {
 	server *url.URL
+	timed  bool // note when answers arrive
 
 	conn     net.Conn    // nil: not connected
-	arrivals *arrivals   // conn without TLS
+	arrivals *arrivals   // conn without TLS, if timed is set
 	unwatch  func() bool // keeps the end of the context from closing conn
 	in       *bufio.Reader
 }
@@ -36,6 +37,10 @@ func encodeRequest(method, to string, header http.Header, body []byte) ([]byte, 
 		return nil, err
 	}
 	request.Header = header
+	if user := request.URL.User; user != nil && header.Get("Authorization") == "" {
+		password, _ := user.Password()
+		request.SetBasicAuth(user.Username(), password)
+	}
 	var b bytes.Buffer
 	err = request.Write(&b)
 	return b.Bytes(), err
@@ -52,11 +57,11 @@ func encodePointRequest(method, base, collection, path, apiKey string, body []by
 	return encodeRequest(method, to, header, body)
 }
 
-// call sends a request and copies the body of the answer to w, up to answerBytesMax. It also
-// returns when the answer has arrived. If it returns an error, it has closed the connection, and
-// the next call opens a new one. All calls must have the same ctx.
+// call sends a request and copies the body of the answer to w, up to answerBytesMax. If it
+// returns an error, it has closed the connection, and the next call opens a new one. All calls must
+// have the same ctx.
 func (c *caller) call(ctx context.Context, deadline time.Time, request []byte, w io.Writer) (answer *http.Response,
-	arrived time.Time, err error) {
+	err error) {
 	defer func() {
 		if err != nil || answer.Close {
 			c.close()
@@ -64,22 +69,22 @@ func (c *caller) call(ctx context.Context, deadline time.Time, request []byte, w
 	}()
 	if c.conn == nil {
 		if err := c.connect(ctx, deadline); err != nil {
-			return nil, arrived, err
+			return nil, err
 		}
 	}
 	if err := c.conn.SetDeadline(deadline); err != nil {
-		return nil, arrived, err
+		return nil, err
 	}
 	if _, err := c.conn.Write(request); err != nil {
-		return nil, arrived, err
+		return nil, err
 	}
 	if answer, err = http.ReadResponse(c.in, nil); err != nil {
-		return nil, arrived, err
+		return nil, err
 	}
 	if _, err := io.Copy(w, http.MaxBytesReader(nil, answer.Body, answerBytesMax)); err != nil {
-		return nil, arrived, err
+		return nil, err
 	}
-	return answer, c.arrivals.last(), nil
+	return answer, nil
 }
 
 // connect opens the connection.
@@ -90,10 +95,12 @@ func (c *caller) connect(ctx context.Context, deadline time.Time) error {
 		return err
 	}
 	c.conn, c.unwatch = conn, context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends a call that waits
-	if c.arrivals, err = newArrivals(conn); err != nil {
-		return err
+	if c.timed {
+		if c.arrivals, err = newArrivals(conn); err != nil {
+			return err
+		}
+		c.conn = c.arrivals
 	}
-	c.conn = c.arrivals
 	if c.server.Scheme == "https" {
 		c.conn = tls.Client(c.conn, &tls.Config{ServerName: c.server.Hostname()})
 	}

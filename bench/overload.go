@@ -397,7 +397,7 @@ func (r *overloadRun) run(ctx context.Context, clients int, kinds []int) (Overlo
 	end := begin.Add(r.Duration)
 	for i := range clients {
 		working.Go(func() {
-			c := overloadClient{caller: caller{server: r.server}, run: r, end: end}
+			c := overloadClient{caller: caller{server: r.server, timed: true}, run: r, end: end}
 			defer c.close()
 			sleepUntil(ctx, begin.Add(r.Duration*time.Duration(i)/time.Duration(overloadStart*clients)))
 			for n := i; n == i || time.Now().Before(end) && ctx.Err() == nil; n++ { // at least once
@@ -482,12 +482,12 @@ func (c *overloadClient) send(ctx context.Context, t *overloadTally, request []b
 // and when the answer has arrived.
 func (c *overloadClient) exchange(ctx context.Context, deadline time.Time, request []byte) (status int,
 	wait time.Duration, arrived time.Time, err error) {
-	answer, arrived, err := c.call(ctx, deadline, request, io.Discard)
+	answer, err := c.call(ctx, deadline, request, io.Discard)
 	if err != nil {
 		return 0, 0, arrived, err
 	}
 	seconds, err := strconv.Atoi(cmp.Or(answer.Header.Get("Retry-After"), "0"))
-	return answer.StatusCode, time.Duration(seconds) * time.Second, arrived, err
+	return answer.StatusCode, time.Duration(seconds) * time.Second, c.arrivals.last(), err
 }
 
 // WriteTable prints the report as a table.

@@ -342,7 +342,7 @@ func sleepUntil(ctx context.Context, t time.Time) bool {
 // send sends one request, and replaces the contents of answer by the body of its answer.
 func (r *requests) send(ctx context.Context, c *caller, request []byte, answer *bytes.Buffer) error {
 	answer.Reset()
-	resp, _, err := c.call(ctx, time.Now().Add(requestTimeout), request, answer)
+	resp, err := c.call(ctx, time.Now().Add(requestTimeout), request, answer)
 	if err != nil {
 		return err
 	}
