@@ -30,7 +30,7 @@ type landmarks struct {
 	apart float64    // minimum length between any two landmarks
 }
 
-// landmarkList holds the landmarks and the lower quartile of their gaps.
+// landmarkList holds the landmarks and the least of their gaps.
 type landmarkList struct {
 	all []landmark
 	gap float64
@@ -48,6 +48,9 @@ type landmark struct {
 // comparing all of them takes some microseconds.
 const landmarksMax = 256
 
+// landmarksDropped is the share of the landmarks that is dropped if there are too many: 1 of 4.
+const landmarksDropped = 4
+
 func (l *landmarks) all() []landmark {
 	if chosen := l.chosen.Load(); chosen != nil {
 		return chosen.all
@@ -56,19 +59,12 @@ func (l *landmarks) all() []landmark {
 }
 
 // set replaces the landmarks. The caller holds mu.
-func (l *landmarks) set(all []landmark) { l.chosen.Store(&landmarkList{all, quartileGap(all)}) }
-
-// quartileGap returns the lower quartile of the landmarks' gaps, or 0 if there are no landmarks.
-func quartileGap(all []landmark) float64 {
-	if len(all) == 0 {
-		return 0
+func (l *landmarks) set(all []landmark) {
+	list := &landmarkList{all, math.Inf(1)}
+	for _, c := range all {
+		list.gap = min(list.gap, c.gap)
 	}
-	gaps := make([]float64, len(all))
-	for i, c := range all {
-		gaps[i] = c.gap
-	}
-	slices.Sort(gaps)
-	return gaps[len(gaps)/4]
+	l.chosen.Store(list)
 }
 
 // survey makes a node a landmark if it is far from all existing ones.
@@ -91,7 +87,12 @@ func (s *searcher) survey(slot uint32) {
 // thin drops the landmarks that are nearest to earlier ones, and raises the length that counts as
 // far to that of the nearest remaining one. The caller holds the landmarks' mu.
 func (s *searcher) thin(chosen []landmark) []landmark {
-	least := quartileGap(chosen)
+	gaps := make([]float64, len(chosen))
+	for i, c := range chosen {
+		gaps[i] = c.gap
+	}
+	slices.Sort(gaps)
+	least := gaps[len(gaps)/landmarksDropped]
 	s.graph.landmarks.apart = least
 	kept := chosen[:0]
 	for _, c := range chosen {
@@ -121,9 +122,11 @@ func (s *searcher) newLandmark(slot uint32, chosen []landmark) landmark {
 	return landmark{slot, self, least}
 }
 
-// arrivedShare is a share of the gap between landmarks. A node that is nearer to the query than
-// this lies in the query's region, as far as landmarks can tell regions apart.
-const arrivedShare = 0.7
+// arrivedShare is a share of the least gap between landmarks. A node that is nearer to the query
+// than this lies in the query's region, as far as landmarks can tell regions apart. It must be well
+// below a half: a topic in the middle of the data is half as far from the other topics as these are
+// from each other. A typical gap would not do, because most landmarks may be outliers.
+const arrivedShare = 0.4
 
 // arrived reports whether a key's node is so near to the query that landmarks would not help. With
 // Dot, a distance does not tell.

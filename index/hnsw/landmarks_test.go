@@ -88,3 +88,35 @@ func TestLandmarksOnlyIfNeeded(t *testing.T) {
 		t.Errorf("%d searches compared the landmarks after a restart, %d before", compared(vectors[:100]), before)
 	}
 }
+
+// TestTopicsAmongOutliers inserts so many outliers that most landmarks are outliers, then small
+// topics, and then large ones. Only the landmarks lead to some of the small topics.
+func TestTopicsAmongOutliers(t *testing.T) {
+	oneGoroutine(t)
+	const dim, small, large = 96, 36, 6
+	random := rand.New(rand.NewPCG(3, 9))
+	around := func(center []float32, deviation float64, n int) (vectors [][]float32) {
+		for range n {
+			v := slices.Clone(center)
+			for j := range v {
+				v[j] += float32(deviation * random.NormFloat64())
+			}
+			vectors = append(vectors, v)
+		}
+		return vectors
+	}
+	origin := make([]float32, dim)
+	vectors, queries := around(origin, 3, 170), [][]float32(nil)
+	for topic, center := range around(origin, 1, small+large) {
+		n := 25
+		if topic >= small {
+			n = 600
+		}
+		vectors, queries = append(vectors, around(center, 0.25, n)...), append(queries, around(center, 0.25, 10)...)
+	}
+	vectors = append(vectors, around(origin, 0.25, 1500)...)
+	w := newWorld(t, vectord.Euclid, vectors, len(vectors), Config{})
+	if recall := w.recall(queries, 10, 50, nil); recall < 0.98 {
+		t.Errorf("recall %.3f", recall)
+	}
+}

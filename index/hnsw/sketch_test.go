@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/index/simd"
 )
 
 // The vectors of these tests have sketchDim components. newWorld trains the codec on the first
@@ -153,5 +155,27 @@ func TestSketchesUnderChanges(t *testing.T) {
 	w.graph = loaded
 	if share := w.trusted(queries); share < 0.8 {
 		t.Errorf("sketches were enough for %.2f of the queries", share)
+	}
+}
+
+// TestSketchesOnAllLevels checks that walks by sketches do the same work with all kernels.
+func TestSketchesOnAllLevels(t *testing.T) {
+	oneGoroutine(t)
+	defer func(chosen simd.Level) { simd.Chosen = chosen }(simd.Chosen)
+	const n = 1000
+	w := newWorld(t, vectord.Euclid, topic(1, sketchSample, nil, 1, 0, 16), n, Config{EfConstruction: 40})
+	for i, q := range w.vectors[n : n+30] {
+		var want []index.Neighbor
+		var wantWork Work
+		for _, simd.Chosen = range simd.Available() {
+			var work Work
+			got := w.graph.Search(nil, q, Params{K: 10, Ef: 20, Work: &work})
+			if want == nil {
+				want, wantWork = got, work
+			}
+			if !slices.Equal(got, want) || work != wantWork || work.Plan != PlanWalk {
+				t.Fatalf("query %d: %s found %v with %+v, want %v with %+v", i, simd.Chosen, got, work, want, wantWork)
+			}
+		}
 	}
 }
