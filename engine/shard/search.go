@@ -101,7 +101,7 @@ type attempt struct {
 	matches  *fields.Matches
 	expired  []uint32 // expired slots, which the search may find and must leave out
 	nearest  vectors.Query
-	plan     searchPlan // planFresh if the search of the graph has a plan of its own
+	plan     searchPlan // with planFresh, work.Plan tells how the graph was searched
 	work     hnsw.Work  // what the search of the graph did
 	*rescoring
 }

@@ -57,7 +57,7 @@ type Plan uint8
 const (
 	PlanExact Plan = iota // compared every vector at full precision
 	PlanList              // took all slots that match, as there are only a few
-	PlanFresh             // compared the vectors outside the graph, and searched the graph
+	PlanFresh             // compared the vectors outside the graph, and searched the graph if there is one
 	Plans                 // the number of plans
 )
 
