@@ -550,9 +550,7 @@ func (c *TaskCall) Check() error {
 		if len(c.Result) > MaxTaskBytes {
 			return Errorf(KindTooLarge, "result: %d bytes, at most %d are accepted", len(c.Result), MaxTaskBytes)
 		}
-		if !c.Effects.Empty() {
-			return c.Effects.Check()
-		}
+		return c.Effects.Check()
 	case CallFail:
 		if err := CheckLabel("error.code", c.Error.Code); err != nil {
 			return err
@@ -581,6 +579,9 @@ func (c *TaskCall) Check() error {
 // Check returns an error unless a completion may have these effects. The error names the field and
 // the value. It does not check whether the points fit their collections.
 func (e *Effects) Check() error {
+	if e.Empty() {
+		return nil // sorting the names would allocate
+	}
 	points := 0
 	for _, name := range slices.Sorted(maps.Keys(e.Points)) {
 		if err := CheckCollectionName(name); err != nil {
