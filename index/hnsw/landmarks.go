@@ -124,8 +124,8 @@ func (s *searcher) newLandmark(slot uint32, chosen []landmark) landmark {
 
 // arrivedShare is a share of the least gap between landmarks. A node that is nearer to the query
 // than this lies in the query's region, as far as landmarks can tell regions apart. It must be well
-// below a half: a topic in the middle of the data is half as far from the other topics as these are
-// from each other. A typical gap would not do, because most landmarks may be outliers.
+// below a half, because the lengths from the middle of the data to the topics are half of those
+// between the topics. A typical gap would not do, because most landmarks may be outliers.
 const arrivedShare = 0.4
 
 // arrived reports whether a key's node is so near to the query that landmarks would not help. With

@@ -7,8 +7,8 @@ import (
 	"github.com/vectord/vectord/index/simd"
 )
 
-// panels hold the axes of a Sketcher in the form in which a query is multiplied by them fastest.
-// That takes a sixth of a search if the axes are ordinary rows.
+// panels hold the axes of a Sketcher, arranged for multiplying a query by all of them. With
+// ordinary rows, that multiplication would take up to a sixth of a search.
 //
 // A panel has panelAxes axes. It consists of steps, and a step has the next stepCodes components of
 // each axis. A component is half of the axis's code, plus panelBias. So it is at most 128, and the

@@ -13,6 +13,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 	"unsafe"
 
 	"github.com/viterin/vek/vek32"
@@ -230,14 +231,28 @@ func squaresPortable(codes []byte, bias byte) int32 {
 // and the sum of their absolute values.
 func unbias(codes []byte) (sum, absolute int32) { return unbiasAt(simd.Chosen, codes) }
 
-// unbiasPortable does the same as unbias. It is the reference for the kernel in assembly.
+// unbiasPortable does the same as unbias. It is the reference for the kernel in assembly. It adds
+// eight codes at a time, in four lanes of 16 bits; a lane can hold the sums of 64 words.
 func unbiasPortable(codes []byte) (sum, absolute int32) {
-	for i := range codes {
-		codes[i] -= codeBias
-		c := int32(int8(codes[i]))
-		sum, absolute = sum+c, absolute+max(c, -c)
+	const (
+		lowBits   = 0x0101010101010101
+		evenBytes = 0x00ff00ff00ff00ff
+		laneWords = 64
+	)
+	pairs := func(w uint64) uint64 { return w&evenBytes + w>>8&evenBytes }
+	total := func(lanes uint64) int32 { return int32(lanes&0xffff + lanes>>16&0xffff + lanes>>32&0xffff + lanes>>48) }
+	for part := range slices.Chunk(codes, 8*laneWords) {
+		var sums, absolutes uint64
+		for ; len(part) >= 8; part = part[8:] {
+			biased := binary.LittleEndian.Uint64(part)
+			signed := biased ^ codeBias*lowBits
+			negative := signed >> 7 & lowBits
+			sums, absolutes = sums+pairs(biased), absolutes+pairs((signed^negative*0xff)+negative)
+			binary.LittleEndian.PutUint64(part, signed)
+		}
+		sum, absolute = sum+total(sums), absolute+total(absolutes)
 	}
-	return sum, absolute
+	return sum - codeBias*int32(len(codes)), absolute
 }
 
 // encode writes the biased codes of v to row, and fills the rest of the row with the code of 0.
