@@ -6,12 +6,11 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/index"
 )
 
-// landmarks are a few nodes such that every other node is near one of them. If the upper layers
-// have not led near the query, a walk on layer 0 also starts from the nearest landmark.
+// landmarks are a few nodes such that every other node is near one of them. A walk on layer 0
+// starts from the landmark nearest to the query, in addition to its usual start.
 //
 // Suppose that thousands of points of one topic are inserted after a few hundred of another topic
 // that is far away. Each node prefers links to near nodes, so few links between the topics remain.
@@ -24,24 +23,17 @@ import (
 // al. do in "Incremental Clustering and Dynamic Information Retrieval" (1997), left a single
 // landmark if many clusters were about equally far apart, as is usual with many dimensions.
 type landmarks struct {
-	chosen atomic.Pointer[landmarkList] // replaced as a whole, never modified
+	chosen atomic.Pointer[[]landmark] // replaced as a whole, never modified
 
 	mu    sync.Mutex // held while replacing chosen; guards the field apart
 	apart float64    // minimum length between any two landmarks
 }
 
-// landmarkList holds the landmarks and the least of their gaps.
-type landmarkList struct {
-	all []landmark
-	gap float64
-}
-
 // landmark is a node and the distance that the codec computes between the node and itself. For Dot
-// and Cosine, this is not 0 but the negative square of the vector's length. See newLandmark.
+// and Cosine, this is not 0 but the negative square of the vector's length. See lengthTo.
 type landmark struct {
 	slot uint32
 	self float64
-	gap  float64 // length to the nearest earlier landmark
 }
 
 // landmarksMax limits the number of landmarks. Their codes stay in the processor's cache, so that
@@ -53,18 +45,9 @@ const landmarksDropped = 4
 
 func (l *landmarks) all() []landmark {
 	if chosen := l.chosen.Load(); chosen != nil {
-		return chosen.all
+		return *chosen
 	}
 	return nil
-}
-
-// set replaces the landmarks. The caller holds mu.
-func (l *landmarks) set(all []landmark) {
-	list := &landmarkList{all, math.Inf(1)}
-	for _, c := range all {
-		list.gap = min(list.gap, c.gap)
-	}
-	l.chosen.Store(list)
 }
 
 // survey makes a node a landmark if it is far from all existing ones.
@@ -73,40 +56,39 @@ func (s *searcher) survey(slot uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	chosen := l.all()
-	added := s.newLandmark(slot, chosen)
-	if added.gap <= l.apart || s.arena.isTwin(slot) {
+	self, length := s.lengthTo(slot, chosen)
+	if length <= l.apart || s.arena.isTwin(slot) {
 		return
 	}
-	chosen = append(slices.Clone(chosen), added)
+	chosen = append(slices.Clone(chosen), landmark{slot, self})
 	if len(chosen) > landmarksMax {
 		chosen = s.thin(chosen)
 	}
-	l.set(chosen)
+	l.chosen.Store(&chosen)
 }
 
 // thin drops the landmarks that are nearest to earlier ones, and raises the length that counts as
 // far to that of the nearest remaining one. The caller holds the landmarks' mu.
 func (s *searcher) thin(chosen []landmark) []landmark {
-	gaps := make([]float64, len(chosen))
+	lengths := make([]float64, len(chosen))
 	for i, c := range chosen {
-		gaps[i] = c.gap
+		_, lengths[i] = s.lengthTo(c.slot, chosen[:i])
 	}
-	slices.Sort(gaps)
-	least := gaps[len(gaps)/landmarksDropped]
+	least := slices.Sorted(slices.Values(lengths))[len(chosen)/landmarksDropped]
 	s.graph.landmarks.apart = least
 	kept := chosen[:0]
-	for _, c := range chosen {
-		if c.gap >= least && len(kept) < landmarksMax { // all may be equally far apart
-			kept = append(kept, s.newLandmark(c.slot, kept))
+	for i, c := range chosen {
+		if lengths[i] >= least && len(kept) < landmarksMax { // all may be equally far apart
+			kept = append(kept, c)
 		}
 	}
 	return kept
 }
 
-// newLandmark returns a node as a landmark that follows the given ones. Its gap is a measure of the
-// length to the nearest of them: for Cosine and Dot the squared length, for Euclid twice that, and
-// for Manhattan twice the distance. The gap is infinite if there are no landmarks.
-func (s *searcher) newLandmark(slot uint32, chosen []landmark) landmark {
+// lengthTo returns a node's distance from itself, and a measure of the length to the nearest of the
+// given landmarks. For Cosine and Dot the measure is the squared length, for Euclid twice that, and
+// for Manhattan twice the distance. The measure is infinite if there are no landmarks.
+func (s *searcher) lengthTo(slot uint32, chosen []landmark) (self, least float64) {
 	codec := s.graph.codec
 	codec.QueryFromRow(&s.pivot, s.arena.code(slot))
 	s.slots = append(s.slots[:0], slot)
@@ -115,28 +97,11 @@ func (s *searcher) newLandmark(slot uint32, chosen []landmark) landmark {
 	}
 	s.batch = s.slots
 	s.scoreBy(&s.pivot)
-	self, least := float64(codec.Float(&s.pivot, s.scores[0])), math.Inf(1)
+	self, least = float64(codec.Float(&s.pivot, s.scores[0])), math.Inf(1)
 	for i, c := range chosen {
 		least = min(least, 2*float64(codec.Float(&s.pivot, s.scores[i+1]))-self-c.self)
 	}
-	return landmark{slot, self, least}
-}
-
-// arrivedShare is a share of the least gap between landmarks. A node that is nearer to the query
-// than this lies in the query's region, as far as landmarks can tell regions apart. It must be well
-// below a half, because the lengths from the middle of the data to the topics are half of those
-// between the topics. A typical gap would not do, because most landmarks may be outliers.
-const arrivedShare = 0.4
-
-// arrived reports whether a key's node is so near to the query that landmarks would not help. With
-// Dot, a distance does not tell.
-func (s *searcher) arrived(k uint64) bool {
-	codec, chosen := s.graph.codec, s.graph.landmarks.chosen.Load()
-	if chosen == nil || codec.Distance() == vectord.Dot {
-		return false
-	}
-	length := float64(codec.Float(&s.query, keyDistance(k))) - lengthOrigin(codec.Distance())
-	return 2*length < arrivedShare*chosen.gap
+	return self, least
 }
 
 // startAtLandmark adds the landmark nearest to the query to the starting points of a walk on layer
@@ -173,9 +138,9 @@ func (s *searcher) replaceLandmarks(victims index.Bitset) {
 			c.slot = s.links[i]
 		}
 		// Several landmarks may have the same neighbor.
-		if c = s.newLandmark(c.slot, chosen); c.gap > 0 {
-			chosen = append(chosen, c)
+		if self, length := s.lengthTo(c.slot, chosen); length > 0 {
+			chosen = append(chosen, landmark{c.slot, self})
 		}
 	}
-	l.set(chosen)
+	l.chosen.Store(&chosen)
 }

@@ -52,43 +52,6 @@ func TestTopicsFarApart(t *testing.T) {
 	finds("without the first landmarks")
 }
 
-// TestLandmarksOnlyIfNeeded checks that a search near the data does not pay for the landmarks, and
-// that one far from them does, also after a restart.
-func TestLandmarksOnlyIfNeeded(t *testing.T) {
-	oneGoroutine(t)
-	const n = 4000
-	random := rand.New(rand.NewPCG(1, 9))
-	vectors := make([][]float32, n)
-	for i := range vectors {
-		vectors[i] = []float32{random.Float32(), random.Float32(), random.Float32()}
-	}
-	w := newWorld(t, vectord.Euclid, vectors, n, Config{EfConstruction: 40})
-	// compared returns how many of the queries have compared the landmarks before their walk.
-	compared := func(queries [][]float32) (count int) {
-		for _, q := range queries {
-			s := acquire()
-			s.prepare(w.graph, q, Params{K: 10, Ef: 10})
-			nearest := s.descend(0)
-			before := s.work.Rows
-			if s.start(s.goal, nearest, 0); s.work.Rows-before >= len(w.graph.landmarks.all()) {
-				count++
-			}
-			s.release()
-		}
-		return count
-	}
-	before := compared(vectors[:100])
-	if before > 50 {
-		t.Errorf("%d of 100 searches for stored vectors compared the landmarks", before)
-	}
-	if compared([][]float32{{2, 2, 2}}) != 1 {
-		t.Error("a search far from all vectors did not compare the landmarks")
-	}
-	if w.reload(t); compared(vectors[:100]) != before {
-		t.Errorf("%d searches compared the landmarks after a restart, %d before", compared(vectors[:100]), before)
-	}
-}
-
 // TestTopicsAmongOutliers inserts so many outliers that most landmarks are outliers, then small
 // topics, and then large ones. Only the landmarks lead to some of the small topics.
 func TestTopicsAmongOutliers(t *testing.T) {

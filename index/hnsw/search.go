@@ -281,9 +281,7 @@ func (s *searcher) start(g goal, nearest uint64, layer int) {
 	s.startEmpty(g)
 	if layer == 0 {
 		s.startAtCopies()
-		if !s.arrived(nearest) {
-			s.startAtLandmark()
-		}
+		s.startAtLandmark()
 	}
 	if s.visited.add(keySlot(nearest)) || len(s.pool.keys) == 0 {
 		s.pool.insert(nearest)
@@ -309,9 +307,9 @@ func (s *searcher) beginVisits() {
 // walk expands the nodes of the pool, nearest first, until the next one is out of reach.
 //
 // Loading codes from memory takes as long as comparing them. So each turn of the loop prefetches
-// the codes of one node's links, and meanwhile compares those of the node before. The walk must
-// thus choose a node before it has seen the links of the previous one. That costs a few percent
-// more comparisons, which also find some neighbors.
+// the neighbors of one node, and meanwhile compares the neighbors of the node before. The walk must
+// thus choose a node before it has seen the previous node's neighbors. That costs a few percent
+// more comparisons, and raises the recall a little.
 func (s *searcher) walk(layer int) {
 	if layer == 0 && s.walkByHops() {
 		return
