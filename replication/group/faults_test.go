@@ -424,6 +424,29 @@ func TestFault18NobodyReads(t *testing.T) {
 	})
 }
 
+// brokenPipeline cannot send anything.
+type brokenPipeline struct{ raft.AppendPipeline }
+
+func (brokenPipeline) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	return nil, io.ErrClosedPipe
+}
+
+// TestFault18BrokenPipeline checks that Raft gets a refusal for a message that could not be sent,
+// also when it has stopped reading answers.
+func TestFault18BrokenPipeline(t *testing.T) {
+	p := &pipeline{AppendPipeline: brokenPipeline{}, answered: make(chan raft.AppendFuture, 1)}
+	request := &raft.AppendEntriesRequest{Term: 3}
+	for range 2 {
+		if _, err := p.AppendEntries(request, &raft.AppendEntriesResponse{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f := <-p.Consumer()
+	if f.Request() != request || f.Response().Success || !errors.Is(f.Error(), io.ErrClosedPipe) {
+		t.Errorf("the answer to %+v is %+v: %v", f.Request(), f.Response(), f.Error())
+	}
+}
+
 func TestFault19Duplicates(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, Options{})

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -77,6 +78,33 @@ func (p *pipeline) read() {
 		}
 	}
 }
+
+// AppendEntries implements raft.AppendPipeline. If it cannot send the message, Raft gets a refusal
+// instead of an error, and ends the pipeline as well. To log an error, hashicorp/raft would read
+// the follower's address without a lock, while Add may be changing it (its issue 681).
+func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	f, err := p.AppendPipeline.AppendEntries(args, resp)
+	if err != nil {
+		f = unsent{args, time.Now(), err}
+		select {
+		case p.answered <- f:
+		default: // if Raft still reads answers, it gets the refusal of the next message
+		}
+	}
+	return f, nil
+}
+
+// unsent is the raft.AppendFuture of a message that could not be sent.
+type unsent struct {
+	request *raft.AppendEntriesRequest
+	start   time.Time
+	err     error
+}
+
+func (u unsent) Error() error                          { return u.err }
+func (u unsent) Start() time.Time                      { return u.start }
+func (u unsent) Request() *raft.AppendEntriesRequest   { return u.request }
+func (u unsent) Response() *raft.AppendEntriesResponse { return &raft.AppendEntriesResponse{} }
 
 // Consumer implements raft.AppendPipeline.
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answered }
