@@ -49,7 +49,7 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []vector
 		}
 	}
 	found, err := Ask(db.Of(col), func(_ int, s Shard) ([][]vectord.Hit, error) {
-		return s.SearchTogether(ctx, direct)
+		return s.SearchBatch(ctx, direct)
 	})
 	if err != nil {
 		for i := range trials {

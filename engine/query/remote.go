@@ -222,7 +222,7 @@ func (s *Search) searchPlaced(ctx context.Context) ([][]vectord.Hit, error) {
 	return found, nil
 }
 
-func (s remoteShard) SearchTogether(ctx context.Context, searches []*shard.Search) ([][]vectord.Hit, error) {
+func (s remoteShard) SearchBatch(ctx context.Context, searches []*shard.Search) ([][]vectord.Hit, error) {
 	var queries []vectord.Query
 	var places []int // position of each query in searches
 	explanations := make([]vectord.Explanation, len(searches))

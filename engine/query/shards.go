@@ -45,8 +45,8 @@ type Shard interface {
 	// Frequencies counts the sparse vectors of a name, and how many of them have each component.
 	Frequencies(ctx context.Context, spec *vectors.Spec, components []uint32) (shard.Frequencies, error)
 
-	// SearchTogether returns the best hits for each of several queries. A nil query gets no hits.
-	SearchTogether(ctx context.Context, queries []*shard.Search) ([][]vectord.Hit, error)
+	// SearchBatch returns the best hits for each of several queries. A nil query gets no hits.
+	SearchBatch(ctx context.Context, queries []*shard.Search) ([][]vectord.Hit, error)
 	// Memories returns the best memories. For a local shard, it calls the function rank. For a
 	// remote shard, it sends the query q. If the error is ErrNotAll, the caller must rank the most
 	// similar memories of all shards.

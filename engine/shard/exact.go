@@ -22,7 +22,7 @@ import (
 // finds. It returns false if the search must read every vector.
 func (a *attempt) prove(ctx context.Context) (bool, error) {
 	x, n := a.vectors.Dense, &a.nearest
-	if a.plan != planFresh || a.work.Plan == hnsw.PlanNone {
+	if a.plan != planIndex || a.work.Plan == hnsw.PlanNone {
 		return true, nil // the graph was not searched or is empty, so all vectors were compared
 	}
 	if len(a.candidates) < n.Wanted {

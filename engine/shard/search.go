@@ -101,7 +101,7 @@ type attempt struct {
 	matches  *fields.Matches
 	expired  []uint32 // expired slots, which the search may find and must leave out
 	nearest  vectors.Query
-	plan     searchPlan // with planFresh, work.Plan tells how the graph was searched
+	plan     searchPlan // with planIndex, work.Plan tells how the graph was searched
 	work     hnsw.Work  // what the search of the graph did
 	*rescoring
 }
@@ -246,7 +246,7 @@ func (a *attempt) crowded() bool { return a.capped && len(a.candidates) >= a.nea
 func (a *attempt) enough() int {
 	n := &a.nearest
 	switch {
-	case n.Indexed, a.plan != planFresh && a.plan != planExamples:
+	case n.Indexed, a.plan != planIndex && a.plan != planExamples:
 		return 0
 	case a.matches != nil:
 		return min(n.Wanted, a.matches.Count)
@@ -270,7 +270,7 @@ func (a *attempt) ran() searchPlan {
 	if a.nearest.Proves {
 		return planExact
 	}
-	if a.plan == planFresh && a.work.Plan != hnsw.PlanNone {
+	if a.plan == planIndex && a.work.Plan != hnsw.PlanNone {
 		return planGraph + searchPlan(a.work.Plan)
 	}
 	return a.plan
@@ -280,7 +280,7 @@ func (a *attempt) ran() searchPlan {
 // requested.
 func (a *attempt) tell() {
 	exact := a.nearest.Proves || a.plan != planExamples &&
-		(a.plan != planFresh || a.work.Plan == hnsw.PlanNone && !a.nearest.Indexed)
+		(a.plan != planIndex || a.work.Plan == hnsw.PlanNone && !a.nearest.Indexed)
 	if m := a.shard.Metrics; !a.search.probe {
 		m.Candidates.Add(float64(len(a.candidates)))
 		if exact {
@@ -577,7 +577,7 @@ type searchPlan uint8
 const (
 	planExact    = searchPlan(vectors.PlanExact)
 	planList     = searchPlan(vectors.PlanList)
-	planFresh    = searchPlan(vectors.PlanFresh)
+	planIndex    = searchPlan(vectors.PlanIndex)
 	planSparse   = searchPlan(vectors.Plans) // searched the inverted index
 	planExamples = planSparse + 1            // scored the points around the examples
 	planGraph    = planSparse + 2            // this and higher numbers are the plans of hnsw, in their order
@@ -594,8 +594,8 @@ func (p searchPlan) String() string {
 // OfQuery says in an error which query of a batch has failed.
 func OfQuery(i int, err error) error { return fmt.Errorf("searches[%d]: %w", i, err) }
 
-// SearchTogether answers several searches. It returns no hits for searches that are nil.
-func (s *Shard) SearchTogether(ctx context.Context, searches []*Search) ([][]vectord.Hit, error) {
+// SearchBatch answers several searches. It returns no hits for searches that are nil.
+func (s *Shard) SearchBatch(ctx context.Context, searches []*Search) ([][]vectord.Hit, error) {
 	ctx, end := span.Start(ctx, "search the shard", s.ID)
 	defer end()
 	found := make([][]vectord.Hit, len(searches))

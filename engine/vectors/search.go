@@ -57,7 +57,7 @@ type Plan uint8
 const (
 	PlanExact Plan = iota // compared every vector at full precision
 	PlanList              // took all slots that match, as there are only a few
-	PlanFresh             // compared the vectors outside the graph, and searched the graph if there is one
+	PlanIndex             // compared the vectors outside the graph, and searched the graph if there is one
 	Plans                 // the number of plans
 )
 
@@ -69,20 +69,8 @@ var Unmeasured = float32(math.NaN())
 // from the graph comes last. Distances from the graph's codes are only estimates. A distance is
 // Unmeasured if the vector was not compared. The graph itself chooses between walking and scanning.
 func (x *Index) Candidates(ctx context.Context, dst []index.Neighbor, q Query) ([]index.Neighbor, Plan, error) {
-	dst, plan, err := x.outside(ctx, dst, q)
-	if before := len(dst); err == nil && plan == PlanFresh {
-		x.onGraph(func(g *hnsw.Graph) { dst = g.Search(dst[:before], q.Vector, q.walk()) })
-	}
-	return dst, plan, err
-}
-
-// outside appends the candidates that are not in the graph. If it returns PlanFresh, the caller
-// must search the graph afterwards. In the other order, a search could miss a vector that moves
-// into the graph at the same time.
-func (x *Index) outside(ctx context.Context, dst []index.Neighbor,
-	q Query) (candidates []index.Neighbor, plan Plan, err error) {
 	if q.Exact {
-		dst, err = x.Scan(ctx, dst, q, nil)
+		dst, err := x.Scan(ctx, dst, q, nil)
 		return dst, PlanExact, err
 	}
 	if q.Filter != nil && q.Filter.Count <= q.K && !q.Indexed {
@@ -91,9 +79,21 @@ func (x *Index) outside(ctx context.Context, dst []index.Neighbor,
 		}
 		return dst, PlanList, nil
 	}
-	if q.Indexed {
-		return dst, PlanFresh, nil
+	// The graph comes last. In the other order, a search could miss a vector that moves into the
+	// graph at the same time.
+	if !q.Indexed {
+		var err error
+		if dst, err = x.outside(ctx, dst, q); err != nil {
+			return nil, PlanIndex, err
+		}
 	}
+	before := len(dst)
+	x.onGraph(func(g *hnsw.Graph) { dst = g.Search(dst[:before], q.Vector, q.walk()) })
+	return dst, PlanIndex, nil
+}
+
+// outside appends the candidates that are not in the graph.
+func (x *Index) outside(ctx context.Context, dst []index.Neighbor, q Query) ([]index.Neighbor, error) {
 	if !q.Probe { // measuring limits its own time, so writers need not wait for it
 		x.scans.count.Add(1)
 	}
@@ -104,14 +104,14 @@ func (x *Index) outside(ctx context.Context, dst []index.Neighbor,
 	if len(q.Vector) == x.dim { // not a multivector, which x.fresh never has
 		dst = x.fresh.Search(dst, q.Vector, q.K, q.Filter.Allow(), q.Ties)
 	}
-	if waiting = x.withCold(waiting); waiting != nil {
-		cold := waiting.ToArray()
-		if q.Filter != nil {
-			cold = slices.DeleteFunc(cold, func(slot uint32) bool { return !q.Filter.Slots.Contains(slot) })
-		}
-		dst, err = x.Scan(ctx, dst, q, cold)
+	if waiting = x.withCold(waiting); waiting == nil {
+		return dst, nil
 	}
-	return dst, PlanFresh, err
+	cold := waiting.ToArray()
+	if q.Filter != nil {
+		cold = slices.DeleteFunc(cold, func(slot uint32) bool { return !q.Filter.Slots.Contains(slot) })
+	}
+	return x.Scan(ctx, dst, q, cold)
 }
 
 // withCold adds the slots in x.cold to the given ones. nil stands for no slots.
