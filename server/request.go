@@ -107,9 +107,9 @@ func cleanPath(r *fasthttp.Request) {
 	}
 	uri := r.URI()
 	path := uri.PathOriginal()
-	target := path
-	if inner := bytes.Trim(path, "/"); len(path) > 1 && (path[0] != '/' || len(inner) != len(path)-1) {
-		target = append([]byte("/"), inner...)
+	target := append([]byte{}, path...)
+	if len(target) > 1 {
+		target = append([]byte("/"), bytes.Trim(target, "/")...)
 	}
 	if flag, ok := bytes.CutPrefix(target, []byte(evaluationPath+"/")); ok {
 		target = append([]byte(evaluationPath+"/"), bytes.ReplaceAll(flag, []byte("/"), []byte("%2F"))...)
