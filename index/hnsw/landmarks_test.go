@@ -60,11 +60,7 @@ func TestTopicsAmongOutliers(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 9))
 	around := func(center []float32, deviation float64, n int) (vectors [][]float32) {
 		for range n {
-			v := slices.Clone(center)
-			for j := range v {
-				v[j] += float32(deviation * random.NormFloat64())
-			}
-			vectors = append(vectors, v)
+			vectors = append(vectors, near(random, center, deviation))
 		}
 		return vectors
 	}

@@ -9,6 +9,15 @@ import (
 	"github.com/vectord/vectord/index"
 )
 
+// near returns center plus normally distributed noise.
+func near(random *rand.Rand, center []float32, deviation float64) []float32 {
+	v := slices.Clone(center)
+	for i := range v {
+		v[i] += float32(deviation * random.NormFloat64())
+	}
+	return v
+}
+
 // TestReplaced replaces all points of many clusters again and again, most of them by the same
 // vectors and the others by slightly different ones. Searches must find as much as in a new graph
 // of the same vectors.
@@ -27,20 +36,13 @@ func TestReplaced(t *testing.T) {
 		t.Run(d.String(), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 0))
-			near := func(center []float32, deviation float64) []float32 {
-				v := slices.Clone(center)
-				for i := range v {
-					v[i] += float32(deviation * random.NormFloat64())
-				}
-				return v
-			}
 			centers := make([][]float32, clusters)
 			for i := range centers {
-				centers[i] = near(make([]float32, dim), 1)
+				centers[i] = near(random, make([]float32, dim), 1)
 			}
 			vectors := make([][]float32, n, n+2*batch)
 			for i := range vectors {
-				vectors[i] = near(centers[random.IntN(clusters)], 1)
+				vectors[i] = near(random, centers[random.IntN(clusters)], 1)
 				if i%10 == 9 {
 					copy(vectors[i], vectors[random.IntN(i)])
 				}
@@ -57,7 +59,7 @@ func TestReplaced(t *testing.T) {
 					for i, slot := range old {
 						w.vectors[free[i]] = w.vectors[slot]
 						if i%4 == 0 {
-							w.vectors[free[i]] = near(w.vectors[slot], 0.01)
+							w.vectors[free[i]] = near(random, w.vectors[slot], 0.01)
 						}
 						w.delete(t, slot)
 						w.insert(t, free[i])
@@ -78,7 +80,7 @@ func TestReplaced(t *testing.T) {
 			w.graph.growth.bits.Store(anew.graph.growth.bits.Load())
 			var queries [][]float32
 			for _, center := range centers {
-				queries = append(queries, near(center, 1), near(center, 1))
+				queries = append(queries, near(random, center, 1), near(random, center, 1))
 			}
 			recall, want := w.recall(queries, k, ef, nil), anew.recall(queries, k, ef, nil)
 			lost := w.lost(k, ef)

@@ -65,18 +65,12 @@ func project(level string, bytes int, register func() VecVirtual, move func(from
 	Doc("project"+level+" sets dst[i] = add + sum(u*c) for the 64 axes u of a panel. There are 4*steps",
 		"codes c, at least four.")
 	panel, codes, steps := Load(Param("panel"), GP64()), Load(Param("codes"), GP64()), Load(Param("steps"), GP64())
-	repeated := func(word Register) VecVirtual {
-		all := register()
-		VMOVD(word, all.AsX())
-		VPBROADCASTD(all.AsX(), all)
-		return all
-	}
-	word, sums := GP32(), make([]VecVirtual, stepBytes/bytes)
-	MOVL(U32(0x00010001), word)
-	ones := repeated(word)
-	Load(Param("add"), word)
+	ones, add := rows.Repeated(register, 0x00010001), XMM()
+	VMOVD(Load(Param("add"), GP32()), add)
+	sums := make([]VecVirtual, stepBytes/bytes)
 	for i := range sums {
-		sums[i] = repeated(word)
+		sums[i] = register()
+		VPBROADCASTD(add, sums[i])
 	}
 	Label("step")
 	c := register()
@@ -106,11 +100,8 @@ func unbias() {
 	Pragma("noescape")
 	Doc("unbiasAVX2 subtracts 128 from n codes. It returns their sum before, and the sum of their absolute",
 		"values afterwards. n must be a positive multiple of 32.")
-	codes, n, bits := Load(Param("codes"), GP64()), Load(Param("n"), GP64()), GP32()
-	bias, zero, sums := YMM(), YMM(), []VecVirtual{YMM(), YMM()}
-	MOVL(U32(0x80808080), bits)
-	VMOVD(bits, bias.AsX())
-	VPBROADCASTD(bias.AsX(), bias)
+	codes, n := Load(Param("codes"), GP64()), Load(Param("n"), GP64())
+	bias, zero, sums := rows.Repeated(YMM, 0x80808080), YMM(), []VecVirtual{YMM(), YMM()}
 	for _, y := range append(sums, zero) {
 		VPXOR(y, y, y)
 	}

@@ -132,9 +132,9 @@ type width struct {
 	ones, lowHalves, topBits VecVirtual // set by begin
 }
 
-// repeated returns a register that has the given bits in every lane.
-func (w *width) repeated(bits uint32) VecVirtual {
-	word, lane, all := GP32(), XMM(), w.register()
+// Repeated returns a new register that has the given bits in every lane.
+func Repeated(register func() VecVirtual, bits uint32) VecVirtual {
+	word, lane, all := GP32(), XMM(), register()
 	MOVL(U32(bits), word)
 	VMOVD(word, lane)
 	VPBROADCASTD(lane, all)
@@ -145,9 +145,9 @@ func (w *width) repeated(bits uint32) VecVirtual {
 func (w *width) begin(d Distance) {
 	switch d {
 	case Sketch:
-		w.ones, w.lowHalves = w.repeated(0x00010001), w.repeated(0x0f0f0f0f)
+		w.ones, w.lowHalves = Repeated(w.register, 0x00010001), Repeated(w.register, 0x0f0f0f0f)
 	case Dot, Euclid:
-		w.ones, w.topBits = w.repeated(0x00010001), w.repeated(0x80808080)
+		w.ones, w.topBits = Repeated(w.register, 0x00010001), Repeated(w.register, 0x80808080)
 	}
 }
 
@@ -219,7 +219,7 @@ func (*avx512) Name() string { return "AVX512" }
 
 func (l *avx512) Begin() {
 	if l.begin(l.distance); l.distance.Adds() {
-		l.lowBits = l.repeated(0x7f7f7f7f)
+		l.lowBits = Repeated(l.register, 0x7f7f7f7f)
 	}
 }
 
