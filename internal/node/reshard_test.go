@@ -109,7 +109,11 @@ func testReshard(t *testing.T, rng *rand.Rand) {
 
 // TestReshardAfterAbort aborts a change when the copies are complete, and begins another one at
 // once. What the shards reported about the first copies must not count for the second ones.
-func TestReshardAfterAbort(t *testing.T) {
+func TestReshardAfterAbort(t *testing.T) { reshardAfterAbort(t, 10) }
+
+func TestLongReshardAfterAbort(t *testing.T) { reshardAfterAbort(t, 30) }
+
+func reshardAfterAbort(t *testing.T, rounds int) {
 	virtual(t, func(t *testing.T) {
 		nodes := newTestCluster(t, 3)
 		createPlaced(t, nodes[0], 2, 3)
@@ -135,7 +139,7 @@ func TestReshardAfterAbort(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for i := range 30 {
+		for i := range rounds {
 			begin(1)
 			if running(func(c *reshard.Change) bool { return c.Sealed }) {
 				time.Sleep(time.Duration(i%10) * time.Millisecond)

@@ -167,9 +167,10 @@ const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestSta
 	"TestSchedules$|TestMistakes$|TestSilentReplica$|TestAlerts$|TestRules$|TestAgainstServers$|" +
 	"TestCluster$|TestKill$|TestTerminate$|TestSecondProcess$|TestTasksSurviveChaos$|TestLeasesAreLinearizable$)"
 
-// goTest returns a command that runs Go tests. It does not vet them, because `make check` does.
+// goTest returns a command that runs Go tests. It does not vet them, because `make check` does. On
+// a slow machine with all lanes busy, the package "slowest" needs half an hour.
 func goTest(args ...string) []string {
-	return append([]string{"go", "test", "-json", "-vet=off", "-timeout=30m"}, args...)
+	return append([]string{"go", "test", "-json", "-vet=off", "-timeout=1h"}, args...)
 }
 
 // clients returns the part that tests one kind of client.

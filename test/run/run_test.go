@@ -75,7 +75,7 @@ func TestPanic(t *testing.T) { var m map[int]int; m[0]++ }
 func TestTypo(t *testing.T) { t.Eror("no") }
 `,
 		"go 0 0 0", "go/vectord 0 1 0",
-		"failed "+module+"; repeat it: GOFLAGS= GOWORK=off go test -json -vet=off -timeout=30m ./...",
+		"failed "+module+"; repeat it: GOFLAGS= GOWORK=off go test -json -vet=off -timeout=1h ./...",
 		"0 passed, 1 failed, 0 skipped")
 }
 
