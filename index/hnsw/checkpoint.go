@@ -302,13 +302,18 @@ func (f *frameReader) body(g *Graph, high uint32, entry uint64) error {
 	s := acquire()
 	defer s.release()
 	if f.earlier {
-		return g.write(s, func() {
+		err = g.write(s, func() {
 			for _, slot := range g.AppendLive(nil) {
 				s.survey(slot)
 			}
 		})
+	} else {
+		err = g.loadLandmarks(s, trailer[trailerBytesMin:])
 	}
-	return g.loadLandmarks(s, trailer[trailerBytesMin:])
+	if err != nil {
+		return err
+	}
+	return g.write(s, s.sampleSpacing)
 }
 
 // loadLandmarks restores the landmarks from the trailer.

@@ -236,7 +236,8 @@ func TestWalkInHole(t *testing.T) {
 		}
 		s.startPlain(q)
 		s.work.Plan = PlanFiltered
-		got := s.finish(nil)
+		s.finish()
+		got := s.appendResults(nil, k)
 		if s.work.Plan != PlanFiltered {
 			t.Errorf("walk ended with %d nodes", len(got))
 		}

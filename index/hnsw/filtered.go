@@ -5,9 +5,6 @@ import (
 	"math/bits"
 	"sync/atomic"
 	"unsafe"
-
-	"github.com/vectord/vectord/index"
-	"github.com/vectord/vectord/index/quant"
 )
 
 // Limits of searches among visible nodes: those that match the filter and are not deleted. Most of
@@ -162,14 +159,16 @@ func (s *searcher) visibleShare(keys []uint64) float64 {
 	return float64(visible) / float64(max(len(keys), 1))
 }
 
-// finish ends the search that startPlain began, and appends the results to dst.
-func (s *searcher) finish(dst []index.Neighbor) []index.Neighbor {
+// finish ends the search that startPlain began. Afterwards, the pool has only visible nodes.
+func (s *searcher) finish() {
 	s.endSketches(s.goal.scale(s.share))
 	if s.work.Plan == PlanWalk && s.inCrowd() {
 		s.work.Plan = PlanScan
 	}
-	if s.work.Plan == PlanWalk && !s.settlePlain() {
-		s.work.Plan = PlanFiltered
+	if s.work.Plan == PlanWalk {
+		if s.reviewWalk(); !s.settlePlain() {
+			s.work.Plan = PlanFiltered
+		}
 	}
 	if s.work.Plan == PlanFiltered && !s.searchVisible() {
 		s.work.Plan = PlanScan
@@ -180,12 +179,8 @@ func (s *searcher) finish(dst []index.Neighbor) []index.Neighbor {
 			depth *= plausibleMax
 		}
 		s.scanVisible(depth, &s.see)
+		s.full, s.far = false, false
 	}
-	dst = s.appendResults(dst, s.goal.depth)
-	if s.report != nil {
-		*s.report = s.work
-	}
-	return dst
 }
 
 // inCrowd reports whether half of the nearest nodes that a walk has found have nearly the same
@@ -195,21 +190,18 @@ func (s *searcher) finish(dst []index.Neighbor) []index.Neighbor {
 func (s *searcher) inCrowd() bool {
 	codec, spacing := s.graph.codec, s.graph.growth.spacing()
 	keys := s.pool.keys[:min(len(s.pool.keys), s.goal.ef)]
-	if len(keys) < crowdMin || spacing == 0 {
+	if len(keys) < crowdMin || spacing == 0 || math.IsNaN(s.origin) {
 		return false
 	}
-	length := func(q *quant.Query, d int32) float32 {
-		return codec.Float(q, d) - float32(lengthOrigin(codec.Distance()))
-	}
-	middle := length(&s.query, keyDistance(keys[len(keys)/2]))
-	if middle-length(&s.query, keyDistance(keys[len(keys)/4])) > crowdSpread*spacing || middle < crowdApart*spacing {
+	middle := s.length(keys[len(keys)/2])
+	if middle-s.length(keys[len(keys)/4]) > crowdSpread*spacing || middle < crowdApart*spacing {
 		return false
 	}
 	codec.QueryFromRow(&s.pivot, s.arena.code(keySlot(keys[len(keys)/2])))
 	s.scoreKeys(&s.pivot, keys)
-	near := 0
+	near, origin := 0, s.graph.origin()
 	for _, d := range s.scores {
-		if length(&s.pivot, d) < crowdWidth*spacing {
+		if float64(codec.Float(&s.pivot, d))-origin < crowdWidth*spacing {
 			near++
 		}
 	}
@@ -252,6 +244,7 @@ func (s *searcher) searchVisible() bool {
 	}
 	s.seed(shown, limit)
 	s.walkVisible(shown, limit)
+	s.reviewWalk()
 	if s.graph.twins.Load() == 0 {
 		return len(s.pool.keys) >= min(s.goal.depth, s.matches)
 	}

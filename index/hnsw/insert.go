@@ -171,7 +171,7 @@ func (s *searcher) plan(slot uint32, level int) bool {
 		s.endSketches(walked)
 		nearest = s.pool.keys[0] &^ expandedBit
 		if l == 0 {
-			s.graph.growth.learn(s.graph.codec, &s.query, s.pool.keys[:min(walked.ef, len(s.pool.keys))])
+			s.learnGrowth(s.pool.keys[:min(walked.ef, len(s.pool.keys))])
 		}
 		s.dropHidden(&see)
 		if l == 0 && len(s.pool.keys) < min(s.arena.m, s.graph.Len()) {

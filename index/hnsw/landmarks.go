@@ -24,6 +24,9 @@ import (
 // landmark if many clusters were about equally far apart, as is usual with many dimensions.
 type landmarks struct {
 	chosen atomic.Pointer[[]landmark] // replaced as a whole, never modified
+	// self is for Dot: the landmarks' distance from themselves if they are equally long, and else 0.
+	// It has the bits of a float64.
+	self atomic.Uint64
 
 	mu    sync.Mutex // held while replacing chosen; guards the field apart
 	apart float64    // minimum length between any two landmarks
@@ -50,6 +53,26 @@ func (l *landmarks) all() []landmark {
 	return nil
 }
 
+// Vectors count as equally long if their squared lengths differ by at most selfSpread. Rounding to
+// codes changes these by about a hundredth. But clipping shortens some codes more, so the shortest
+// 1/clippedShare of them do not count.
+const selfSpread, clippedShare = 0.05, 10
+
+// set replaces the landmarks. The caller holds l.mu.
+func (l *landmarks) set(chosen []landmark) {
+	selves := make([]float64, len(chosen))
+	for i, c := range chosen {
+		selves[i] = c.self
+	}
+	slices.Sort(selves) // by Dot, the longest comes first
+	self := 0.0
+	if n := len(selves); n > 0 && selves[0] >= (1+selfSpread)*selves[n-1-n/clippedShare] {
+		self = selves[n/2]
+	}
+	l.self.Store(math.Float64bits(self))
+	l.chosen.Store(&chosen)
+}
+
 // survey makes a node a landmark if it is far from all existing ones.
 func (s *searcher) survey(slot uint32) {
 	l := &s.graph.landmarks
@@ -64,7 +87,7 @@ func (s *searcher) survey(slot uint32) {
 	if len(chosen) > landmarksMax {
 		chosen = s.thin(chosen)
 	}
-	l.chosen.Store(&chosen)
+	l.set(chosen)
 }
 
 // thin drops the landmarks that are nearest to earlier ones, and raises the length that counts as
@@ -142,5 +165,5 @@ func (s *searcher) replaceLandmarks(victims index.Bitset) {
 			chosen = append(chosen, landmark{c.slot, self})
 		}
 	}
-	l.chosen.Store(&chosen)
+	l.set(chosen)
 }

@@ -24,23 +24,25 @@ import (
 // which the graph learns from its inserts (see growth). So the mean number of expanded nodes is
 // still about ef.
 type reach struct {
-	goal     goal
-	capacity int     // maximum number of keys in the pool
-	limit    uint64  // the walk does not expand keys beyond it
-	factor   float64 // multiplies the length to the k-th best; infinite if lengths are unknown
-	dense    bool    // include nodes that codes cannot distinguish from the k-th best
-	codec    quant.Codec
-	query    *quant.Query
+	goal       goal
+	capacity   int     // maximum number of keys in the pool
+	limit      uint64  // the walk does not expand keys beyond it
+	factor     float64 // multiplies the length to the k-th best; infinite if lengths are unknown
+	origin     float64 // see searcher
+	doubtShare float64 // include nodes that codes cannot distinguish from the k-th best, unless it is 0
+	codec      quant.Codec
+	query      *quant.Query
 }
 
 // A walk keeps at most reachMax*ef nodes, so it also expands at most that many.
 const reachMax = 4
 
 // aim prepares the reach of a walk with the given goal.
-func (r *reach) aim(g *Graph, q *quant.Query, to goal) {
+func (s *searcher) aim(to goal) {
+	r := &s.reach
 	*r = reach{goal: to, capacity: max(to.ef, to.depth), limit: math.MaxUint64, factor: math.Inf(1),
-		codec: g.codec, query: q}
-	if exponent, ok := g.growth.exponent(); ok {
+		origin: s.origin, doubtShare: s.doubtShare, codec: s.graph.codec, query: &s.query}
+	if exponent, ok := s.exponent(); ok {
 		r.capacity = max(reachMax*to.ef, to.depth)
 		r.factor = math.Pow(float64(to.ef)/float64(to.k), exponent)
 	}
@@ -55,13 +57,12 @@ func (r *reach) follow(p *pool, lowest int) {
 		return
 	}
 	if lowest < r.goal.k {
-		d := r.codec.Float(r.query, keyDistance(p.keys[r.goal.k-1]))
-		origin := lengthOrigin(r.codec.Distance())
-		far := float32((float64(d)-origin)*r.factor + origin)
+		d := float64(r.codec.Float(r.query, keyDistance(p.keys[r.goal.k-1])))
+		far := float32(d + math.Abs(d-r.origin)*(r.factor-1)) // by Dot, a few long vectors may lie beyond the origin
 		// Rounding must not exclude nodes that are exactly as far away as the k-th best.
 		least := keyDistance(p.keys[r.goal.k-1])
-		if r.dense {
-			least = indistinct(r.codec, r.query, least)
+		if r.doubtShare > 0 {
+			least = indistinct(r.codec, r.query, least, r.doubtShare)
 		}
 		r.limit = key(max(r.codec.Quantum(r.query, far), least), keySlots-1) | expandedBit
 	}
@@ -76,28 +77,41 @@ func (r *reach) follow(p *pool, lowest int) {
 	p.bound = min(p.bound, bound)
 }
 
-// indistinctShare is a share of the codec's Doubt. If the distances to two codes differ by less
-// than this share, they do not show which of the two vectors is nearer. Doubt covers six standard
-// deviations of the error, and this share covers two.
-const indistinctShare = 1. / 3
+// Doubt covers six standard deviations of the error of a distance between codes. If two distances
+// differ by less than doubtShare of it, they do not show which vector is nearer. Where very many
+// nodes are that near to each other, the best distances belong to the largest errors. So more nodes
+// are in doubt there.
+const doubtShare, wideDoubtShare = 1. / 3, 2. / 3
 
-// indistinct returns the largest distance that codes cannot distinguish from d.
-func indistinct(codec quant.Codec, q *quant.Query, d int32) int32 {
+// indistinct returns the largest distance that differs from d by at most a share of the codec's
+// Doubt.
+func indistinct(codec quant.Codec, q *quant.Query, d int32, share float64) int32 {
 	doubt := codec.Doubt(q, d)
 	if doubt == math.MaxInt32 { // unknown
 		return d
 	}
-	return int32(min(int64(d)+int64(indistinctShare*float64(doubt)), math.MaxInt32))
+	return int32(min(int64(d)+int64(share*float64(doubt)), math.MaxInt32))
 }
 
-// lengthOrigin returns the distance (see index.DistanceFunc) between a vector and itself. Distances
-// minus this value are lengths, or squares of lengths. This does not apply to Dot, whose distances
-// have no such origin.
-func lengthOrigin(d vectord.Distance) float64 {
-	if d == vectord.Cosine {
+// origin returns the distance (see index.DistanceFunc) between a node and itself. Distances minus
+// this value are lengths, or squares of lengths. By Dot, that holds only if all vectors are about
+// equally long, as most embeddings are. Otherwise the result is NaN.
+func (g *Graph) origin() float64 {
+	switch g.codec.Distance() {
+	case vectord.Cosine:
 		return -1
+	case vectord.Dot:
+		if self := math.Float64frombits(g.landmarks.self.Load()); self < 0 {
+			return self
+		}
+		return math.NaN()
 	}
 	return 0
+}
+
+// length returns the length between the query and the node of a key, or NaN if there is no origin.
+func (s *searcher) length(k uint64) float64 {
+	return float64(s.graph.codec.Float(&s.query, keyDistance(k))) - s.origin
 }
 
 // growth learns how fast distances grow with rank. Lengths from a node to its neighbors are roughly
@@ -111,7 +125,7 @@ type growth struct {
 }
 
 // spacing returns the typical length between a node and its neighbors, or 0 if it is unknown.
-func (g *growth) spacing() float32 { return float32(math.Float64frombits(g.near.Load())) }
+func (g *growth) spacing() float64 { return math.Float64frombits(g.near.Load()) }
 
 const (
 	// growthFirst is the first rank that learn uses. Distances at lower ranks depend too much on
@@ -131,9 +145,10 @@ const (
 	growthNodesMax = 10_000
 )
 
-// exponent returns the mean exponent, or false if it is unknown.
-func (g *growth) exponent() (float64, bool) {
-	return math.Float64frombits(g.bits.Load()), g.count.Load() >= growthNodesMin
+// exponent returns the graph's mean exponent, or false if it is unknown or there are no lengths.
+func (s *searcher) exponent() (float64, bool) {
+	g := &s.graph.growth
+	return math.Float64frombits(g.bits.Load()), g.count.Load() >= growthNodesMin && !math.IsNaN(s.origin)
 }
 
 // restore sets the values that a checkpoint has saved. It returns an error if they are impossible.
@@ -146,16 +161,14 @@ func (g *growth) restore(exponent float64, count uint64) error {
 	return nil
 }
 
-// learn adds a sample from one node. keys are its neighbors, nearest first.
-func (g *growth) learn(codec quant.Codec, q *quant.Query, keys []uint64) {
-	if codec.Distance() == vectord.Dot || len(keys) < growthRatioMin*growthFirst {
+// learnGrowth adds a sample from one node, which is the query. keys are its neighbors, nearest
+// first.
+func (s *searcher) learnGrowth(keys []uint64) {
+	if len(keys) < growthRatioMin*growthFirst {
 		return
 	}
-	length := func(rank int) float64 {
-		return float64(codec.Float(q, keyDistance(keys[rank-1]))) - lengthOrigin(codec.Distance())
-	}
-	near, far := length(growthFirst), length(len(keys))
-	if near < 0 {
+	g, near, far := &s.graph.growth, s.length(keys[growthFirst-1]), s.length(keys[len(keys)-1])
+	if !(near >= 0) {
 		return
 	}
 	updateMean(&g.near, near, g.told.Add(1))
@@ -164,6 +177,31 @@ func (g *growth) learn(codec quant.Codec, q *quant.Query, keys []uint64) {
 	}
 	sample := min(math.Log(far/near)/math.Log(float64(len(keys))/growthFirst), growthMax)
 	updateMean(&g.bits, sample, g.count.Add(1))
+}
+
+// spacingSamples is the number of slots from which sampleSpacing estimates the spacing.
+const spacingSamples = 64
+
+// sampleSpacing estimates the spacing of a graph that was loaded. Checkpoints do not contain it.
+func (s *searcher) sampleSpacing() {
+	if math.IsNaN(s.origin) {
+		return
+	}
+	const k = growthFirst + 1 // the node itself comes first
+	for i := range uint64(spacingSamples) {
+		slot := uint32(splitmix64(i) % uint64(s.limit))
+		if !s.arena.isLive(slot) || s.arena.isTwin(slot) {
+			continue
+		}
+		s.graph.codec.QueryFromRow(&s.query, s.arena.code(slot))
+		s.startEmpty(goal{k: k, depth: k, ef: k})
+		s.visited.add(slot)
+		s.pool.insert(key(math.MinInt32, slot))
+		if s.walk(0); len(s.pool.keys) >= k {
+			g := &s.graph.growth
+			updateMean(&g.near, max(s.length(s.pool.keys[k-1]), 0), g.told.Add(1))
+		}
+	}
 }
 
 // updateMean adds the n-th sample to a mean, which is stored as bits of a float64.

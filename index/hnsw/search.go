@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/viterin/vek/vek32"
+
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/quant"
@@ -32,6 +34,11 @@ type Params struct {
 	// nodes are at similar distances (see reach).
 	Ef int
 
+	// WidenFar repeats the walk with a larger Ef if the query turns out to be far from all visible
+	// nodes. Set it if Ef was chosen for typical queries, not for this one. WidenDense does the same
+	// if codes hardly tell the nearest nodes apart. It needs Plausible.
+	WidenFar, WidenDense bool
+
 	// Scan makes the search compare all matching codes instead of walking the graph.
 	Scan bool
 
@@ -54,8 +61,10 @@ type Params struct {
 type Work struct {
 	Plan Plan // the plan that led to the answer
 	Rows int  // codes and sketches compared, including those by abandoned plans
+	// Widened means that the search was repeated with a larger Ef.
+	Widened bool
 	// Blurred means that codes cannot distinguish more nodes from the K-th best than a search with
-	// Plausible may return. So it may have left out the nearest.
+	// Plausible could keep. So it may have left out the nearest.
 	Blurred bool
 }
 
@@ -92,10 +101,28 @@ func (g *Graph) Search(dst []index.Neighbor, q []float32, p Params) []index.Neig
 	if !s.prepare(g, q, p) {
 		return dst
 	}
+	s.search(q)
+	dense := p.WidenDense && s.dense()
+	if dense {
+		s.doubtShare = wideDoubtShare
+	}
+	if (dense || p.WidenFar && s.far) && s.work.Plan != PlanScan {
+		s.goal.ef, s.work.Widened = max(wideEfMin, wideFactor*s.goal.ef), true
+		s.search(q)
+	}
+	dst = s.appendResults(dst, s.goal.depth)
+	if p.Work != nil {
+		*p.Work = s.work
+	}
+	return dst
+}
+
+// search fills the pool with the visible nodes that are nearest to q.
+func (s *searcher) search(q []float32) {
 	if s.startPlain(q) {
 		s.walk(0)
 	}
-	return s.finish(dst)
+	s.finish()
 }
 
 // prepare sets the searcher up to search for q. It reports whether there is anything to search.
@@ -104,7 +131,10 @@ func (s *searcher) prepare(g *Graph, q []float32, p Params) bool {
 	if !s.begin(g) {
 		return false
 	}
-	s.see, s.work, s.report = visibility{}, Work{}, p.Work
+	if g.codec.Distance() == vectord.Dot { // the query may be longer or shorter than the nodes
+		s.origin = -math.Sqrt(-s.origin) * float64(vek32.Norm(q))
+	}
+	s.see, s.work = visibility{}, Work{}
 	s.matches = g.Len()
 	deleted := g.Deleted()
 	if deleted != 0 {
@@ -119,9 +149,9 @@ func (s *searcher) prepare(g *Graph, q []float32, p Params) bool {
 	s.goal = goal{k: min(p.K, int(s.limit))}
 	s.goal.depth = max(s.goal.k, min(p.Depth, int(s.limit)))
 	s.goal.ef = max(p.Ef, s.goal.k)
-	s.scan, s.unaided, s.avoid, s.certain = p.Scan, p.Unaided, p.Avoid, 0
+	s.scan, s.unaided, s.avoid = p.Scan, p.Unaided, p.Avoid
 	if p.Plausible {
-		s.certain = s.goal.k
+		s.certain, s.doubtShare = s.goal.k, doubtShare
 	}
 	return true
 }
@@ -131,13 +161,14 @@ type searcher struct {
 	hint uint32 // spreads the searchers over the cells of epochs
 
 	// Set by begin and cleared by end.
-	graph *Graph
-	cell  *cell
-	arena *arena
-	entry uint64 // noEntry if the graph is empty
-	limit uint32 // the searcher ignores this slot and higher ones; arena and visited have room for all lower ones
-	fetch fetcher
-	own   []byte // the query's own code, see codeTable; nil: unknown
+	graph  *Graph
+	cell   *cell
+	arena  *arena
+	entry  uint64 // noEntry if the graph is empty
+	limit  uint32 // the searcher ignores this slot and higher ones; arena and visited have room for all lower ones
+	fetch  fetcher
+	origin float64 // the distance from the query that means a length of 0, see Graph.origin
+	own    []byte  // the query's own code, see codeTable; nil: unknown
 
 	sketching   bool  // the walk compares sketches instead of codes
 	ownEstimate int32 // while sketching: the estimate for a node with the query's own code
@@ -154,16 +185,18 @@ type searcher struct {
 	hop     hop
 
 	// Set by prepare, for searches only.
-	goal    goal
-	scan    bool // the caller asked for a scan
-	unaided bool // see Params
-	avoid   *uint32
-	certain int // return at least this many nodes, and more only if they are plausible; 0: return depth nodes
-	work    Work
-	report  *Work // receives work; may be nil
-	see     visibility
-	matches int     // number of visible nodes
-	share   float64 // share of visible nodes among all
+	goal       goal
+	scan       bool // the caller asked for a scan
+	unaided    bool // see Params
+	avoid      *uint32
+	certain    int     // return at least this many nodes, and more only if they are plausible; 0: return depth nodes
+	doubtShare float64 // see indistinct; 0 if certain is 0
+	work       Work
+	see        visibility
+	matches    int     // number of visible nodes
+	share      float64 // share of visible nodes among all
+
+	full, far bool // about the last walk, see reviewWalk
 
 	linker // for writers
 }
@@ -200,6 +233,7 @@ func (s *searcher) begin(g *Graph) bool {
 		return false
 	}
 	s.limit = min(g.high.Load(), s.arena.slots)
+	s.origin = g.origin()
 	s.compareCodes()
 	return s.entry != noEntry
 }
@@ -208,8 +242,8 @@ func (s *searcher) end() {
 	if s.cell != nil {
 		s.cell.exit()
 	}
-	s.graph, s.cell, s.arena, s.see, s.fetch, s.own, s.avoid, s.report = nil, nil, nil, visibility{}, fetcher{}, nil, nil, nil
-	s.certain = 0
+	s.graph, s.cell, s.arena, s.see, s.fetch, s.own, s.avoid = nil, nil, nil, visibility{}, fetcher{}, nil, nil
+	s.certain, s.doubtShare = 0, 0
 }
 
 // descend walks greedily from the entry point down to the given layer. It returns the key of the
@@ -290,8 +324,7 @@ func (s *searcher) start(g goal, nearest uint64, layer int) {
 
 // startEmpty begins a walk without starting points. The caller adds them to the pool.
 func (s *searcher) startEmpty(g goal) {
-	s.reach.aim(s.graph, &s.query, g)
-	s.reach.dense = s.certain > 0
+	s.aim(g)
 	s.pool.reset(s.reach.capacity)
 	s.beginVisits()
 }
@@ -365,12 +398,12 @@ func (s *searcher) appendResults(dst []index.Neighbor, n int) []index.Neighbor {
 			}
 		}
 		if len(keys) == n {
-			same := indistinct(s.graph.codec, &s.query, last)
+			same := indistinct(s.graph.codec, &s.query, last, s.doubtShare)
 			for n < min(len(s.pool.keys), plausibleMax*s.goal.depth) && keyDistance(s.pool.keys[n]) <= same {
 				n++
 			}
 			keys = s.pool.keys[:n]
-			s.work.Blurred = n == plausibleMax*s.goal.depth && same > last
+			s.work.Blurred = same > last && (n == plausibleMax*s.goal.depth || s.full && n == len(s.pool.keys))
 		}
 	}
 	for _, k := range keys {

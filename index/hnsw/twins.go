@@ -2,6 +2,7 @@ package hnsw
 
 import (
 	"bytes"
+	"math"
 	"math/bits"
 	"slices"
 	"sync/atomic"
@@ -69,34 +70,57 @@ func (a *arena) clearTwin(slot uint32) {
 }
 
 // unfold adds the twins of the nodes in the pool, if these twins may be among the nodes to return.
+// Usually goal.depth nodes are enough. But if codes cannot rank the nodes, it keeps plausibleMax
+// times as many, as appendResults does.
 func (s *searcher) unfold() {
 	a := s.arena
 	s.keys = s.keys[:0]
-	visible := 0
+	visible, same := 0, int32(math.MaxInt32) // codes cannot distinguish distances up to same from the k-th best
 	for _, k := range s.pool.keys {
-		slot, most := keySlot(k), s.goal.depth
-		if s.mayHideQuery(k) {
-			most *= plausibleMax
+		slot, own := keySlot(k), s.mayHideQuery(k)
+		nodes, twins := s.goal.depth, s.goal.depth
+		if own || s.certain > 0 && keyDistance(k) <= same {
+			if nodes *= plausibleMax; own || a.twinsDiffer(slot) {
+				twins = nodes
+			}
 		}
-		if visible >= most {
+		if visible >= nodes {
 			continue // enough nodes are at least as near
 		}
 		s.keys = append(s.keys, k&^expandedBit)
 		if !s.see.hides(slot) {
 			visible++
 		}
-		found := 0
-		for next := atomic.LoadUint32(&a.behind[slot]); next != 0 && found < most; next = atomic.LoadUint32(&a.behind[next-1]) {
+		for next := atomic.LoadUint32(&a.behind[slot]); next != 0 && visible < twins; next = atomic.LoadUint32(&a.behind[next-1]) {
 			if slot := next - 1; slot < s.limit && !s.see.hides(slot) {
 				s.keys = append(s.keys, key(keyDistance(k), slot))
-				found++
+				visible++
 			}
 		}
-		visible += found
+		if visible >= s.certain && same == math.MaxInt32 {
+			same = indistinct(s.graph.codec, &s.query, keyDistance(k), wideDoubtShare)
+		}
 	}
 	slices.Sort(s.keys)
 	s.keys = slices.Compact(s.keys) // while Unlink moves a list, two nodes may share it
 	s.pool.keys = s.keys
+}
+
+// twinsDiffer reports whether one of a node's newest twins has another vector than the node. Equal
+// vectors have the same quantization error, and different ones hardly ever do.
+func (a *arena) twinsDiffer(slot uint32) bool {
+	const compared = 8
+	next := atomic.LoadUint32(&a.behind[slot])
+	for range compared {
+		if next == 0 {
+			break
+		}
+		if a.losses[next-1] != a.losses[slot] {
+			return true
+		}
+		next = atomic.LoadUint32(&a.behind[next-1])
+	}
+	return false
 }
 
 // mayHideQuery reports whether a node has the query's own code, and its twins may have different

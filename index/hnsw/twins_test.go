@@ -2,6 +2,7 @@ package hnsw
 
 import (
 	"context"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -178,6 +179,10 @@ func TestCrowd(t *testing.T) {
 		}
 	}
 	w := newWorld(t, vectord.Euclid, vectors, n, Config{})
+	spacing := w.graph.growth.spacing()
+	if w.reload(t); math.Abs(w.graph.growth.spacing()/spacing-1) > 0.25 {
+		t.Errorf("the spacing is %v after loading, and was %v", w.graph.growth.spacing(), spacing)
+	}
 	lost := 0
 	for slot := range uint32(n) {
 		if slot%every == 0 {

@@ -1,0 +1,68 @@
+package hnsw
+
+import "math"
+
+// An ef that is enough for nearly all queries can be far too small for a few. Their walks fill the
+// pool with nodes at nearly the same distance, end for lack of room, and may miss all of the nearest
+// nodes. That happens in two cases:
+//
+//   - The query is far from all nodes, for example about a topic that was deleted or that a filter
+//     excludes. Then the nodes of several topics are about equally far away.
+//   - The nodes are so dense that their codes hardly differ.
+//
+// Search notices both cases after the walk, and repeats it with wideFactor times the ef, but at least
+// with wideEfMin.
+const wideEfMin, wideFactor = 256, 2
+
+// A query is far if two things hold. Its nearest nodes are at least farSpacings times the usual
+// length away. And its lengths grow flatRatio times more slowly with rank than usual, so it has
+// flatRatio times the usual local intrinsic dimension (Amsaleg et al., "Estimating Local Intrinsic
+// Dimensionality", 2015). At most 3 of 1,000 real queries about sentences, words and images are far.
+const farSpacings, flatRatio = 2, 3
+
+// reviewWalk looks at the pool of a walk that has just ended. It notes whether the pool is full, and
+// whether the query is far.
+func (s *searcher) reviewWalk() {
+	keys := s.pool.keys
+	s.full, s.far = len(keys) >= s.pool.capacity, false
+	exponent, known := s.exponent()
+	if !s.full || !known {
+		return
+	}
+	inner, outer := s.length(keys[len(keys)/reachMax]), s.length(keys[len(keys)-1])
+	// Among equal distances, any node is as good as another.
+	s.far = inner > farSpacings*s.graph.growth.spacing() && outer > inner &&
+		outer < inner*math.Pow(reachMax, exponent/flatRatio)
+}
+
+// dense reports whether codes hardly tell the nodes apart that a search has found: twice as many as
+// it usually returns, or all that it had room for. If even the length to the k-th best is within
+// the error of the codes, the usual number is enough. Equal distances do not count, because they
+// mostly belong to copies.
+func (s *searcher) dense() bool {
+	keys, codec, k := s.pool.keys, s.graph.codec, s.certain
+	if k == 0 || len(keys) <= k {
+		return false
+	}
+	kth := keyDistance(keys[k-1])
+	n, share := 2*s.goal.depth, doubtShare
+	if s.length(keys[k-1]) <= float64(codec.Float(&s.query, codec.Doubt(&s.query, kth))) {
+		n, share = s.goal.depth, wideDoubtShare
+	}
+	if s.full {
+		n = min(n, len(keys))
+	}
+	if n > len(keys) {
+		return false
+	}
+	same := indistinct(codec, &s.query, kth, share)
+	if keyDistance(keys[n-1]) > same {
+		return false
+	}
+	for _, other := range keys[k:] {
+		if d := keyDistance(other); d > kth {
+			return d <= same
+		}
+	}
+	return false
+}
