@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"testing"
 
@@ -188,4 +189,33 @@ func TestBlurredCodesBeforeMeasurement(t *testing.T) {
 	if got := b.ask(20, 0, b.near(1e-3)); got < 0.95 {
 		t.Errorf("recall %.3f, want 0.95", got)
 	}
+}
+
+// TestLateDenseGroup adds many nearly equal points after a measurement of recall. Until the next
+// one, searches among them must not rely on the codes. Searches among true copies may.
+func TestLateDenseGroup(t *testing.T) {
+	f := func(spread float32, wantExact bool) {
+		t.Run(fmt.Sprint(spread), func(t *testing.T) {
+			t.Parallel()
+			b := newCodedBench(t)
+			b.upsert(500, 1500, b.hard)
+			b.measure(recallRestMin)
+			b.upsert(2000, 1500, b.near(spread))
+			for _, ef := range []int{0, 16} {
+				if got := b.ask(20, ef, b.near(spread)); got < 0.95 {
+					t.Errorf("recall %.3f with ef %d, want 0.95", got, ef)
+				}
+			}
+			var explained vectord.Explanation
+			b.search(vectord.Query{Nearest: vectord.Near(b.near(spread)()), Limit: recallK, Explain: &explained})
+			if explained.Exact != wantExact {
+				t.Errorf("the search was %+v", explained)
+			}
+		})
+	}
+	f(0.01, true)
+	f(0.003, true)
+	f(0.001, true)
+	f(1e-5, true)
+	f(0, false)
 }

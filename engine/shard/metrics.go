@@ -6,6 +6,7 @@ import "github.com/prometheus/client_golang/prometheus"
 type Metrics struct {
 	plans      [searchPlans]prometheus.Counter // searches by plan
 	retries    prometheus.Counter
+	widened    prometheus.Counter
 	Candidates prometheus.Counter
 	exact      prometheus.Counter
 }
@@ -13,6 +14,8 @@ type Metrics struct {
 // NewMetrics creates the metrics. registry may be nil; then they are not registered.
 func NewMetrics(registry prometheus.Registerer) *Metrics {
 	m := &Metrics{
+		widened: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_search_widened_total",
+			Help: "Searches repeated with more candidates, because the query was far from all points or among very dense ones."}),
 		retries: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_search_retries_total",
 			Help: "Searches that were repeated because a candidate changed while they ran."}),
 		Candidates: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_search_candidates_total",
@@ -27,7 +30,7 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		m.plans[p] = searches.WithLabelValues(searchPlan(p).String())
 	}
 	if registry != nil {
-		registry.MustRegister(searches, m.retries, m.Candidates, m.exact)
+		registry.MustRegister(searches, m.retries, m.widened, m.Candidates, m.exact)
 	}
 	return m
 }

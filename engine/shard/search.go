@@ -176,6 +176,7 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 		if n.Ef = s.Query.Params.HNSWEf; n.Ef == 0 {
 			n.Ef = s.ef(v.Dense, n.Wanted)
 		}
+		n.Tuned = s.Spec.HNSW.EfSearch == 0 && (s.probe || s.Query.Params.HNSWEf == 0)
 		n.K, n.Asked = s.depth(v.Dense, n.Ef, n.Wanted)
 		n.Work = &a.work
 		var plan vectors.Plan
@@ -198,7 +199,10 @@ func (a *attempt) finish(ctx context.Context) ([]vectord.Hit, error) {
 	if err := a.rescore(ctx); err != nil {
 		return nil, err
 	}
-	found := len(a.candidates) >= a.enough() && !a.blurred()
+	found := len(a.candidates) >= a.enough()
+	if a.blurred() {
+		a.nearest.Proves, found = true, found && !a.search.Without.Proofs && a.vectors.Dense.Provable(a.nearest.Wanted)
+	}
 	if found && a.nearest.Proves {
 		var err error
 		if found, err = a.prove(ctx); err != nil {
@@ -231,10 +235,14 @@ func (a *attempt) finish(ctx context.Context) ([]vectord.Hit, error) {
 	return hits, err
 }
 
-// blurred reports whether the codes of a small graph were too coarse for the query before the first
-// measurement of recall. Afterwards, the graph has finer codes if it needs them.
+// blurred reports whether the search must become an exact one, because codes cannot rank the
+// vectors around the query. That is slow, but ends when a measurement of recall notices the problem
+// and gives the graph finer codes. So probes stay blurred. If half of the candidates are as near as
+// the last hit, they are copies of one vector, and their order does not matter.
 func (a *attempt) blurred() bool {
-	return a.work.Blurred && a.nearest.Scan && !a.nearest.Indexed && !a.search.probe && a.vectors.Dense.Ef() == 0
+	n, c := &a.nearest, a.candidates
+	return a.work.Blurred && !n.Indexed && !a.search.probe &&
+		len(c) > n.Wanted && c[n.Wanted-1].distance < c[(n.Wanted+len(c))/2].distance
 }
 
 // crowded reports whether more points were added during a search for all points than it expected.
@@ -283,6 +291,9 @@ func (a *attempt) tell() {
 		(a.plan != planIndex || a.work.Plan == hnsw.PlanNone && !a.nearest.Indexed)
 	if m := a.shard.Metrics; !a.search.probe {
 		m.Candidates.Add(float64(len(a.candidates)))
+		if a.work.Widened {
+			m.widened.Inc()
+		}
 		if exact {
 			m.exact.Inc()
 		}

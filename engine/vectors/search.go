@@ -20,6 +20,7 @@ type Query struct {
 	K      int           // number of candidates to choose them from
 	Asked  bool          // the client has set the number of candidates
 	Ef     int           // see hnsw.Params
+	Tuned  bool          // Ef was chosen by measuring recall
 	Filter *index.Filter // nil: every slot
 	Ties   index.Ties    // orders equal distances outside the graph
 
@@ -42,8 +43,9 @@ const proofEf = 32
 
 // walk returns the parameters for searching a graph.
 func (q *Query) walk() hnsw.Params {
-	p := hnsw.Params{K: q.Wanted, Depth: q.K, Plausible: !q.Asked, Ef: q.Ef, Scan: q.Scan, Unaided: q.Probe && q.Avoid == nil,
-		Avoid: q.Avoid, Filter: q.Filter, Work: q.Work}
+	p := hnsw.Params{K: q.Wanted, Depth: q.K, Plausible: !q.Asked, Ef: q.Ef, Scan: q.Scan, Filter: q.Filter, Work: q.Work,
+		Unaided: q.Probe && q.Avoid == nil, Avoid: q.Avoid, WidenFar: q.Tuned && !q.Proves,
+		WidenDense: !q.Probe} // a measurement must notice that the graph needs finer codes
 	if q.Proves { // Within finds what a short walk misses
 		p.Depth, p.Ef = p.K, min(p.Ef, proofEf)
 	}
