@@ -79,9 +79,10 @@ func (p *pipeline) read() {
 	}
 }
 
-// AppendEntries implements raft.AppendPipeline. If it cannot send the message, Raft gets a refusal
-// instead of an error, and ends the pipeline as well. To log an error, hashicorp/raft would read
-// the follower's address without a lock, while Add may be changing it (its issue 681).
+// AppendEntries implements raft.AppendPipeline. If it cannot send the message, it gives Raft a
+// refusal instead of an error. Either makes Raft close the pipeline and try again without one. But
+// to log an error, hashicorp/raft would read the follower's address without a lock, while Add may
+// be changing it (its issue 681).
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	f, err := p.AppendPipeline.AppendEntries(args, resp)
 	if err != nil {
