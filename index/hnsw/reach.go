@@ -179,8 +179,9 @@ func (s *searcher) learnGrowth(keys []uint64) {
 	updateMean(&g.bits, sample, g.count.Add(1))
 }
 
-// spacingSamples is the number of slots from which sampleSpacing estimates the spacing.
-const spacingSamples = 64
+// sampleSpacing estimates the spacing from spacingSamples nodes. Many slots may be free, so it tries
+// up to spacingTries of them.
+const spacingSamples, spacingTries = 64, 1 << 14
 
 // sampleSpacing estimates the spacing of a graph that was loaded. Checkpoints do not contain it.
 func (s *searcher) sampleSpacing() {
@@ -188,17 +189,18 @@ func (s *searcher) sampleSpacing() {
 		return
 	}
 	const k = growthFirst + 1 // the node itself comes first
-	for i := range uint64(spacingSamples) {
+	g := &s.graph.growth
+	for i, walks := uint64(0), 0; i < spacingTries && walks < spacingSamples; i++ {
 		slot := uint32(splitmix64(i) % uint64(s.limit))
 		if !s.arena.isLive(slot) || s.arena.isTwin(slot) {
 			continue
 		}
+		walks++
 		s.graph.codec.QueryFromRow(&s.query, s.arena.code(slot))
 		s.startEmpty(goal{k: k, depth: k, ef: k})
 		s.visited.add(slot)
 		s.pool.insert(key(math.MinInt32, slot))
 		if s.walk(0); len(s.pool.keys) >= k {
-			g := &s.graph.growth
 			updateMean(&g.near, max(s.length(s.pool.keys[k-1]), 0), g.told.Add(1))
 		}
 	}

@@ -35,9 +35,12 @@ type Params struct {
 	Ef int
 
 	// WidenFar repeats the walk with a larger Ef if the query turns out to be far from all visible
-	// nodes. Set it if Ef was chosen for typical queries, not for this one. WidenDense does the same
-	// if codes hardly tell the nearest nodes apart. It needs Plausible.
-	WidenFar, WidenDense bool
+	// nodes. Set it if Ef was chosen for typical queries, not for this one.
+	WidenFar bool
+
+	// WidenDense repeats the walk with a larger Ef if codes hardly tell the nearest nodes apart. It
+	// has no effect without Plausible.
+	WidenDense bool
 
 	// Scan makes the search compare all matching codes instead of walking the graph.
 	Scan bool
@@ -63,8 +66,8 @@ type Work struct {
 	Rows int  // codes and sketches compared, including those by abandoned plans
 	// Widened means that the search was repeated with a larger Ef.
 	Widened bool
-	// Blurred means that codes cannot distinguish more nodes from the K-th best than a search with
-	// Plausible could keep. So it may have left out the nearest.
+	// Blurred means that too many nodes seem as near as the K-th best, within the error of the codes.
+	// The search could not return them all, so it may have left out the nearest.
 	Blurred bool
 }
 
@@ -403,7 +406,8 @@ func (s *searcher) appendResults(dst []index.Neighbor, n int) []index.Neighbor {
 				n++
 			}
 			keys = s.pool.keys[:n]
-			s.work.Blurred = same > last && (n == plausibleMax*s.goal.depth || s.full && n == len(s.pool.keys))
+			noRoom := n == plausibleMax*s.goal.depth || s.full && n == len(s.pool.keys)
+			s.work.Blurred = noRoom && same > last && keyDistance(keys[n-1]) <= same
 		}
 	}
 	for _, k := range keys {

@@ -78,20 +78,21 @@ func (s *searcher) unfold() {
 	visible, same := 0, int32(math.MaxInt32) // codes cannot distinguish distances up to same from the k-th best
 	for _, k := range s.pool.keys {
 		slot, own := keySlot(k), s.mayHideQuery(k)
-		nodes, twins := s.goal.depth, s.goal.depth
+		nodesUntil, twinsUntil := s.goal.depth, s.goal.depth // limits of visible
 		if own || s.certain > 0 && keyDistance(k) <= same {
-			if nodes *= plausibleMax; own || a.twinsDiffer(slot) {
-				twins = nodes
+			nodesUntil *= plausibleMax
+			if own || a.twinsDiffer(slot) {
+				twinsUntil = nodesUntil
 			}
 		}
-		if visible >= nodes {
+		if visible >= nodesUntil {
 			continue // enough nodes are at least as near
 		}
 		s.keys = append(s.keys, k&^expandedBit)
 		if !s.see.hides(slot) {
 			visible++
 		}
-		for next := atomic.LoadUint32(&a.behind[slot]); next != 0 && visible < twins; next = atomic.LoadUint32(&a.behind[next-1]) {
+		for next := atomic.LoadUint32(&a.behind[slot]); next != 0 && visible < twinsUntil; next = atomic.LoadUint32(&a.behind[next-1]) {
 			if slot := next - 1; slot < s.limit && !s.see.hides(slot) {
 				s.keys = append(s.keys, key(keyDistance(k), slot))
 				visible++

@@ -14,11 +14,13 @@ import "math"
 // with wideEfMin.
 const wideEfMin, wideFactor = 256, 2
 
-// A query is far if two things hold. Its nearest nodes are at least farSpacings times the usual
-// length away. And its lengths grow flatRatio times more slowly with rank than usual, so it has
-// flatRatio times the usual local intrinsic dimension (Amsaleg et al., "Estimating Local Intrinsic
-// Dimensionality", 2015). At most 3 of 1,000 real queries about sentences, words and images are far.
-const farSpacings, flatRatio = 2, 3
+// To decide whether a query is far, the search compares two lengths in a full pool: the inner one at
+// 1/outerRank of the pool, and the outer one at its end. The inner length must be at least
+// farSpacings times the usual length between neighbors. And lengths must grow flatRatio times more
+// slowly than usual from there to the outer one. The query then has flatRatio times the usual local
+// intrinsic dimension (Amsaleg et al., "Estimating Local Intrinsic Dimensionality", 2015). At most 3
+// of 1,000 real queries about sentences, words and images are far.
+const outerRank, farSpacings, flatRatio = 4, 2, 3
 
 // reviewWalk looks at the pool of a walk that has just ended. It notes whether the pool is full, and
 // whether the query is far.
@@ -29,16 +31,16 @@ func (s *searcher) reviewWalk() {
 	if !s.full || !known {
 		return
 	}
-	inner, outer := s.length(keys[len(keys)/reachMax]), s.length(keys[len(keys)-1])
+	inner, outer := s.length(keys[len(keys)/outerRank]), s.length(keys[len(keys)-1])
 	// Among equal distances, any node is as good as another.
 	s.far = inner > farSpacings*s.graph.growth.spacing() && outer > inner &&
-		outer < inner*math.Pow(reachMax, exponent/flatRatio)
+		outer < inner*math.Pow(outerRank, exponent/flatRatio)
 }
 
-// dense reports whether codes hardly tell the nodes apart that a search has found: twice as many as
-// it usually returns, or all that it had room for. If even the length to the k-th best is within
-// the error of the codes, the usual number is enough. Equal distances do not count, because they
-// mostly belong to copies.
+// dense reports whether many nodes in the pool seem as near as the k-th best, within the error of
+// the codes. Many means twice goal.depth, or the whole of a full pool. If the codes cannot even tell
+// the k-th best from the query, goal.depth nodes are enough. Nodes at exactly the same distance do
+// not count, because they are mostly copies.
 func (s *searcher) dense() bool {
 	keys, codec, k := s.pool.keys, s.graph.codec, s.certain
 	if k == 0 || len(keys) <= k {

@@ -91,3 +91,26 @@ func TestFarQueries(t *testing.T) {
 	f(vectord.Euclid)
 	f(vectord.Manhattan)
 }
+
+// TestOrdinaryQueriesAreNotWidened checks that ordinary queries never take the slow ways, also if
+// the pool is always full, as by Dot, or if twins cut it short.
+func TestOrdinaryQueriesAreNotWidened(t *testing.T) {
+	oneGoroutine(t)
+	const n, dim = 2000, 32
+	for _, d := range []vectord.Distance{vectord.Cosine, vectord.Dot, vectord.Euclid, vectord.Manhattan} {
+		vectors := clustered(9, n+50, dim)
+		for i := range 2 * nodesPerCode {
+			copy(vectors[i], vectors[0])
+		}
+		w := newWorld(t, d, vectors, n, Config{})
+		for _, ef := range []int{16, 64} {
+			for _, q := range vectors[n:] {
+				var work Work
+				w.graph.Search(nil, q, Params{K: 10, Depth: 30, Plausible: true, Ef: ef, WidenFar: true, WidenDense: true, Work: &work})
+				if work.Widened || work.Blurred {
+					t.Fatalf("%s with ef %d: %+v", d, ef, work)
+				}
+			}
+		}
+	}
+}
