@@ -219,3 +219,29 @@ func TestLateDenseGroup(t *testing.T) {
 	f(1e-5, true)
 	f(0, false)
 }
+
+// TestBlurredSearchesGetFinerCodes checks that searches do not stay slow if the collection has a
+// fixed ef, for which measurements choose no remedy.
+func TestBlurredSearchesGetFinerCodes(t *testing.T) {
+	t.Parallel()
+	b := emptyRecallBench(t, vectord.Euclid)
+	config := recallConfig(vectord.Euclid, 1)
+	config.HNSW.EfSearch = 64
+	if err := b.db.CreateCollection(t.Context(), "c", config); err != nil {
+		t.Fatal(err)
+	}
+	b.upsert(0, 2000, b.hard)
+	b.upsert(2000, 1000, b.near(1e-3))
+	f := func(searches int, codec string) {
+		t.Helper()
+		for range searches {
+			b.search(vectord.Query{Nearest: vectord.Near(b.near(1e-3)()), Limit: recallK})
+		}
+		b.measure(recallRestMin)
+		if b.settle(); b.vectors().Dense.Codec() != codec {
+			t.Fatalf("the codes are %s after %d searches, want %s", b.vectors().Dense.Codec(), searches, codec)
+		}
+	}
+	f(10, vectord.CodecInt8)
+	f(400, vectord.CodecFloat32)
+}

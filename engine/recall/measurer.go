@@ -208,6 +208,9 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 	last.Count++
 	last.State, last.config, last.remedies, last.settled = p.state, p.config, p.remedies, p.quiet()
 	m.Measurements.Inc()
+	if p.Gauge.blurred.Swap(0) >= blurredMax {
+		p.apply(vectors.FinerCodes, "many searches had to be exact because the codes are too coarse")
+	}
 	x := p.Index
 	before := x.Ef()
 	ef := p.choose(before)

@@ -513,25 +513,30 @@ func (p *pass) efToMeasure() int {
 // remedy applies a remedy because no ef reaches the target. If searches miss the target even when
 // they compare all codes, the codes are the cause.
 func (p *pass) remedy() {
-	x, scan := p.Index, p.tallies[EfOfScan]
+	next, scan := vectors.ScanCodes, p.tallies[EfOfScan]
+	switch {
+	case scan.recall() < p.config.RecallTarget || !scan.findsSelves(p.config.RecallTarget):
+		next = vectors.FinerCodes
+	case p.remedies&vectors.MoreLinks == 0:
+		next = vectors.MoreLinks
+	}
+	p.apply(next, "searches miss too much with any number of candidates",
+		"recall", p.tallies[efLadder[len(efLadder)-1]].recall(), "target", p.config.RecallTarget)
+}
+
+// apply applies a remedy if that is possible now, and logs the reason with the given attributes.
+func (p *pass) apply(remedy vectors.Remedies, reason string, attributes ...any) {
+	x := p.Index
 	codec := x.Codec()
 	if codec == "" || x.Status().Rebuilding || p.remedies != x.Remedies() {
 		return // the graph is being replaced
 	}
-	next := vectors.ScanCodes
-	switch {
-	case scan.recall() < p.config.RecallTarget || !scan.findsSelves(p.config.RecallTarget):
-		if next = vectors.FinerCodes; codec != vectord.CodecInt8 {
-			// The collection asks for coarser codes, or the codes are exact and too many vectors are equal.
-			return
-		}
-	case p.remedies&vectors.MoreLinks == 0:
-		next = vectors.MoreLinks
+	if remedy == vectors.FinerCodes && codec != vectord.CodecInt8 {
+		return // the collection asks for coarser codes, or the codes are exact and too many vectors are equal
 	}
-	p.measurer.Log.Warn("searches miss too much with any number of candidates, applying a remedy",
-		"collection", p.Collection, "of", x.VectorSet(), "recall", p.tallies[efLadder[len(efLadder)-1]].recall(),
-		"target", p.config.RecallTarget, "remedy", next.Names()[0])
-	x.AddRemedy(next)
+	p.measurer.Log.With("collection", p.Collection, "of", x.VectorSet(), "remedy", remedy.Names()[0]).
+		Warn(reason+", applying a remedy", attributes...)
+	x.AddRemedy(remedy)
 	x.Kick()
 }
 

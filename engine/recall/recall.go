@@ -48,6 +48,8 @@ const (
 	// recallVectorsMin is the smallest graph whose recall is measured. Searches of smaller graphs
 	// compare nearly all vectors.
 	recallVectorsMin = 1000
+	// A graph gets finer codes if blurredMax searches since the last measurement had to become exact.
+	blurredMax = 300
 
 	// An ef reaches a target if the mean recall of the sample is at least recallMargin above the
 	// target, and is still not below the target after subtracting recallDeviations standard
@@ -105,6 +107,7 @@ type Gauge struct {
 	// nil after a start, and an empty state if all measurements since then found many waiting.
 	covered atomic.Pointer[State]
 	queries querySample
+	blurred atomic.Int64 // calls of NoteBlurred since the last measurement
 }
 
 // measurement is the recall that was measured at an ef.
@@ -155,6 +158,9 @@ func (s *State) settled() bool { return s.Waiting*settledWaitShare <= s.Indexed 
 // Offer adds the query of a client to the sample, or ignores it. total counts the bytes of all
 // samples.
 func (g *Gauge) Offer(query []float32, total *atomic.Int64) { g.queries.offer(query, total) }
+
+// NoteBlurred counts a search that became exact because the codes could not rank the nearest points.
+func (g *Gauge) NoteBlurred() { g.blurred.Add(1) }
 
 // Close drops the sample for good.
 func (g *Gauge) Close(total *atomic.Int64) { g.queries.close(total) }
@@ -237,7 +243,7 @@ func (g *Gauge) Due(x *vectors.Index, spec *vectors.Spec, now time.Time) bool {
 		return true
 	case !last.settled && state.settled():
 		return true
-	case last.outdated(&state):
+	case last.outdated(&state), g.blurred.Load() >= blurredMax:
 		return true
 	}
 	return rested && g.queries.fresh.Load() >= uint64(queriesNeeded(spec.Dim))

@@ -193,15 +193,17 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 
 // finish turns the candidates of an attempt into hits.
 func (a *attempt) finish(ctx context.Context) ([]vectord.Hit, error) {
-	if !a.search.probe {
-		a.count()
-	}
 	if err := a.rescore(ctx); err != nil {
 		return nil, err
 	}
 	found := len(a.candidates) >= a.enough()
 	if a.blurred() {
-		a.nearest.Proves, found = true, found && !a.search.Without.Proofs && a.vectors.Dense.Provable(a.nearest.Wanted)
+		a.vectors.Recall.NoteBlurred()
+		a.nearest.Proves = true
+		found = found && !a.search.Without.Proofs && a.vectors.Dense.Provable(a.nearest.Wanted)
+	}
+	if !a.search.probe {
+		a.count()
 	}
 	if found && a.nearest.Proves {
 		var err error
@@ -236,12 +238,12 @@ func (a *attempt) finish(ctx context.Context) ([]vectord.Hit, error) {
 }
 
 // blurred reports whether the search must become an exact one, because codes cannot rank the
-// vectors around the query. That is slow, but ends when a measurement of recall notices the problem
-// and gives the graph finer codes. So probes stay blurred. If half of the candidates are as near as
-// the last hit, they are copies of one vector, and their order does not matter.
+// vectors around the query. That is slow, so the graph gets finer codes if it happens often. Probes
+// never become exact, because they measure the codes. If half of the candidates are as near as the
+// last hit, they are copies of one vector, and their order does not matter.
 func (a *attempt) blurred() bool {
 	n, c := &a.nearest, a.candidates
-	return a.work.Blurred && !n.Indexed && !a.search.probe &&
+	return a.work.Blurred && !n.Proves && !n.Indexed && !a.search.probe &&
 		len(c) > n.Wanted && c[n.Wanted-1].distance < c[(n.Wanted+len(c))/2].distance
 }
 

@@ -45,7 +45,7 @@ const proofEf = 32
 func (q *Query) walk() hnsw.Params {
 	p := hnsw.Params{K: q.Wanted, Depth: q.K, Plausible: !q.Asked, Ef: q.Ef, Scan: q.Scan, Filter: q.Filter, Work: q.Work,
 		Unaided: q.Probe && q.Avoid == nil, Avoid: q.Avoid, WidenFar: q.Tuned && !q.Proves,
-		WidenDense: !q.Probe} // a measurement must notice that the graph needs finer codes
+		WidenDense: !q.Probe && !q.Proves} // a measurement must notice that the graph needs finer codes
 	if q.Proves { // Within finds what a short walk misses
 		p.Depth, p.Ef = p.K, min(p.Ef, proofEf)
 	}
