@@ -159,7 +159,7 @@ func (s *State) settled() bool { return s.Waiting*settledWaitShare <= s.Indexed 
 // samples.
 func (g *Gauge) Offer(query []float32, total *atomic.Int64) { g.queries.offer(query, total) }
 
-// NoteBlurred counts a search that became exact because the codes could not rank the nearest points.
+// NoteBlurred counts a search that became exact because codes could not rank its candidates.
 func (g *Gauge) NoteBlurred() { g.blurred.Add(1) }
 
 // Close drops the sample for good.

@@ -3,27 +3,27 @@ package hnsw
 import "math"
 
 // An ef that is enough for nearly all queries can be far too small for a few. Their walks fill the
-// pool with nodes at nearly the same distance, end for lack of room, and may miss all of the nearest
+// pool with nodes at nearly the same distance, end for lack of room, and may miss the nearest
 // nodes. That happens in two cases:
 //
 //   - The query is far from all nodes, for example about a topic that was deleted or that a filter
 //     excludes. Then the nodes of several topics are about equally far away.
 //   - The nodes are so dense that their codes hardly differ.
 //
-// Search notices both cases after the walk, and repeats it with wideFactor times the ef, but at least
-// with wideEfMin.
+// Search notices both cases after the walk, and repeats it with wideFactor times the ef, but at
+// least with wideEfMin.
 const wideEfMin, wideFactor = 256, 2
 
-// To decide whether a query is far, the search compares two lengths in a full pool: the inner one at
-// 1/outerRank of the pool, and the outer one at its end. The inner length must be at least
+// To decide whether a query is far, the search compares two lengths in a full pool: the inner one
+// at 1/outerRank of the pool, and the outer one at its end. The inner length must be at least
 // farSpacings times the usual length between neighbors. And lengths must grow flatRatio times more
 // slowly than usual from there to the outer one. The query then has flatRatio times the usual local
-// intrinsic dimension (Amsaleg et al., "Estimating Local Intrinsic Dimensionality", 2015). At most 3
-// of 1,000 real queries about sentences, words and images are far.
+// intrinsic dimension (Amsaleg et al., "Estimating Local Intrinsic Dimensionality", 2015). At most
+// 3 of 1,000 real queries about sentences, words and images are far.
 const outerRank, farSpacings, flatRatio = 4, 2, 3
 
-// reviewWalk looks at the pool of a walk that has just ended. It notes whether the pool is full, and
-// whether the query is far.
+// reviewWalk looks at the pool of a walk that has just ended. It notes whether the pool is full,
+// and whether the query is far.
 func (s *searcher) reviewWalk() {
 	keys := s.pool.keys
 	s.full, s.far = len(keys) >= s.pool.capacity, false
@@ -38,9 +38,9 @@ func (s *searcher) reviewWalk() {
 }
 
 // dense reports whether many nodes in the pool seem as near as the k-th best, within the error of
-// the codes. Many means twice goal.depth, or the whole of a full pool. If the codes cannot even tell
-// the k-th best from the query, goal.depth nodes are enough. Nodes at exactly the same distance do
-// not count, because they are mostly copies.
+// the codes. Many means twice goal.depth, or the whole of a full pool. If the codes cannot even
+// tell the k-th best from the query, goal.depth nodes are enough. Nodes at exactly the same
+// distance do not count, because they are mostly copies.
 func (s *searcher) dense() bool {
 	keys, codec, k := s.pool.keys, s.graph.codec, s.certain
 	if k == 0 || len(keys) <= k {
