@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/index"
 )
 
@@ -24,9 +25,7 @@ import (
 // landmark if many clusters were about equally far apart, as is usual with many dimensions.
 type landmarks struct {
 	chosen atomic.Pointer[[]landmark] // replaced as a whole, never modified
-	// self is for Dot: the landmarks' distance from themselves if they are equally long, and else 0.
-	// It has the bits of a float64.
-	self atomic.Uint64
+	self   atomic.Uint64              // for Dot: the result of commonSelf, as bits of a float64
 
 	mu    sync.Mutex // held while replacing chosen; guards the field apart
 	apart float64    // minimum length between any two landmarks
@@ -58,19 +57,26 @@ func (l *landmarks) all() []landmark {
 // 1/clippedShare of them do not count.
 const selfSpread, clippedShare = 0.05, 10
 
-// set replaces the landmarks. The caller holds l.mu.
-func (l *landmarks) set(chosen []landmark) {
+// setLandmarks replaces the landmarks. The caller holds their mu.
+func (s *searcher) setLandmarks(chosen []landmark) {
+	l := &s.graph.landmarks
+	if s.graph.codec.Distance() == vectord.Dot {
+		l.self.Store(math.Float64bits(commonSelf(chosen)))
+	}
+	l.chosen.Store(&chosen)
+}
+
+// commonSelf returns the landmarks' distance from themselves by Dot, or 0 if their lengths differ.
+func commonSelf(chosen []landmark) float64 {
 	selves := make([]float64, len(chosen))
 	for i, c := range chosen {
 		selves[i] = c.self
 	}
-	slices.Sort(selves) // by Dot, the longest comes first
-	self := 0.0
+	slices.Sort(selves) // the longest comes first
 	if n := len(selves); n > 0 && selves[0] >= (1+selfSpread)*selves[n-1-n/clippedShare] {
-		self = selves[n/2]
+		return selves[n/2]
 	}
-	l.self.Store(math.Float64bits(self))
-	l.chosen.Store(&chosen)
+	return 0
 }
 
 // survey makes a node a landmark if it is far from all existing ones.
@@ -87,7 +93,7 @@ func (s *searcher) survey(slot uint32) {
 	if len(chosen) > landmarksMax {
 		chosen = s.thin(chosen)
 	}
-	l.set(chosen)
+	s.setLandmarks(chosen)
 }
 
 // thin drops the landmarks that are nearest to earlier ones, and raises the length that counts as
@@ -165,5 +171,5 @@ func (s *searcher) replaceLandmarks(victims index.Bitset) {
 			chosen = append(chosen, landmark{c.slot, self})
 		}
 	}
-	l.set(chosen)
+	s.setLandmarks(chosen)
 }

@@ -179,8 +179,8 @@ func (s *searcher) learnGrowth(keys []uint64) {
 	updateMean(&g.bits, sample, g.count.Add(1))
 }
 
-// sampleSpacing estimates the spacing from spacingSamples nodes. Many slots may be free, so it
-// tries up to spacingTries of them.
+// spacingSamples nodes are enough to estimate the spacing. Many slots may be free, so finding these
+// nodes may take up to spacingTries tries.
 const spacingSamples, spacingTries = 64, 1 << 14
 
 // sampleSpacing estimates the spacing of a graph that was loaded. Checkpoints do not contain it.
