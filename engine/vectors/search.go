@@ -44,11 +44,13 @@ const proofEf = 32
 // walk returns the parameters for searching a graph.
 func (q *Query) walk() hnsw.Params {
 	p := hnsw.Params{K: q.Wanted, Depth: q.K, Plausible: !q.Asked, Ef: q.Ef, Scan: q.Scan, Filter: q.Filter, Work: q.Work,
-		Unaided: q.Probe && q.Avoid == nil, Avoid: q.Avoid, WidenFar: q.Tuned && !q.Proves,
-		WidenDense: !q.Probe && !q.Proves} // a measurement must notice that the graph needs finer codes
+		Unaided: q.Probe && q.Avoid == nil, Avoid: q.Avoid}
 	if q.Proves { // Within finds what a short walk misses
 		p.Depth, p.Ef = p.K, min(p.Ef, proofEf)
+		return p
 	}
+	p.WidenFar = q.Tuned
+	p.WidenDense = !q.Probe // a measurement must notice that the graph needs finer codes
 	return p
 }
 
