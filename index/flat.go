@@ -2,6 +2,7 @@ package index
 
 import (
 	"fmt"
+	"math"
 	"math/bits"
 	"slices"
 	"sync"
@@ -278,9 +279,13 @@ const flatStepRows = 256
 func (f *Flat) scan(top *Top, q []float32, rows []flatRow, vectors []float32) {
 	var distances [flatStepRows]float32
 	Scan(f.distance, distances[:], q, vectors)
-	for i, row := range rows {
-		v := vectors[i*len(q):][:len(q)]
-		top.Offer(Neighbor{Slot: row.slot, Distance: finite(f.distance, distances[i], q, v)})
+	worst := top.Worst().Distance
+	for i, d := range distances[:len(rows)] {
+		if d > worst && d <= math.MaxFloat32 { // an infinite distance may be an overflow
+			continue
+		}
+		top.Offer(Neighbor{Slot: rows[i].slot, Distance: finite(f.distance, d, q, vectors[i*len(q):][:len(q)])})
+		worst = top.Worst().Distance
 	}
 }
 
