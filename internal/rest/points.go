@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"slices"
 	"time"
 
 	"github.com/vectord/vectord"
@@ -78,10 +79,18 @@ func AppendRecords(dst []byte, records []vectord.Record, s *Selection, first boo
 		if i > 0 || !first {
 			dst = append(dst, ',')
 		}
+		before := len(dst)
 		dst = AppendRecord(dst, &records[i], s)
+		if i == 0 { // growing step by step would leave four times as much garbage
+			dst = slices.Grow(dst, min(len(dst)-before, growBytesMax/len(records))*(len(records)-1))
+		}
 	}
 	return dst
 }
+
+// growBytesMax limits the room that AppendRecords makes in advance, because the first record may be
+// much larger than the others.
+const growBytesMax = 1 << 20
 
 // AppendArray appends an array of n elements, which appendElement writes.
 func AppendArray(dst []byte, n int, appendElement func(dst []byte, i int) []byte) []byte {
