@@ -2,7 +2,6 @@ package shard
 
 import (
 	"slices"
-	"time"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/fields"
@@ -610,9 +609,6 @@ type Changes struct {
 	pace    yield.Pace
 }
 
-// commitTimePerStep is roughly how long a commit takes for each slotStep.
-const commitTimePerStep = 3 * time.Microsecond
-
 // NewChanges returns changes that will be committed with the batch.
 func NewChanges(batch *storage.Batch) *Changes {
 	return &Changes{batch: batch, byShard: map[uint32]*shardChanges{}, pace: yield.Pace{Priority: yield.Essential}}
@@ -641,11 +637,7 @@ func (c *Changes) of(s *Shard) *shardChanges {
 // Begin prepares all shards for the commit. Until Finish is called, it locks out reads that need
 // memory and storage in the same state.
 func (c *Changes) Begin() {
-	steps := 0
-	for _, of := range c.all {
-		steps += len(of.steps)
-	}
-	c.pace.Before(time.Duration(steps) * commitTimePerStep)
+	c.pace.Next() // the commit cannot yield
 	for _, of := range c.all {
 		of.begin()
 	}

@@ -10,11 +10,11 @@ import (
 	"github.com/vectord/vectord/internal/yield"
 )
 
-// Unlink processes unlinkChunk slots at a time, which takes at most some hundred microseconds.
+// Unlink processes unlinkChunk slots at a time, which usually takes less than 100 µs.
 // After each chunk it checks its context and yields to other goroutines, and the arena can grow. A
 // flood yields after every floodChunk nodes.
 const (
-	unlinkChunk = 32
+	unlinkChunk = 8
 	floodChunk  = 512
 )
 

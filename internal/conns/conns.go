@@ -14,12 +14,15 @@ package conns
 import (
 	"container/list"
 	"context"
+	"io"
 	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // Limits bound the connections of a Listener.
@@ -65,6 +68,7 @@ func Limit(ln net.Listener, limits Limits, dropped func()) *Listener {
 	if dropped == nil {
 		dropped = func() {}
 	}
+	watch(ln)
 	return &Listener{Listener: ln, limits: limits, dropped: dropped, shares: share.New(limits.Max, "connections"),
 		strangers: map[netip.Addr]*list.List{}}
 }
@@ -84,10 +88,18 @@ func (l *Listener) Accept() (net.Conn, error) {
 			_ = dropped.Close() // it was idle
 		}
 		if admitted {
+			watch(accepted)
 			return c, nil
 		}
 		l.dropped()
 		_ = accepted.Close() // nothing was sent yet
+	}
+}
+
+// watch makes long computations yield to the traffic of a listener or a connection.
+func watch(c io.Closer) {
+	if socket, ok := c.(syscall.Conn); ok {
+		yield.Watch(socket)
 	}
 }
 

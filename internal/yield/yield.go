@@ -9,6 +9,11 @@
 // that were network traffic. Only one of these bytes is on its way at a time. Each time a processor
 // has nothing else to do, one computation continues, and the others stay out of the scheduler's
 // queue. Otherwise a new request would have to wait for all of them.
+//
+// A computation yields after each slice of half a millisecond. Shorter slices would waste time,
+// because mostly no request is waiting. So when requests compete with computations (see Hurry), the
+// computations ask the kernel every few dozen microseconds whether traffic has arrived, and end
+// their slices early only in that case (see Watch).
 package yield
 
 import (
@@ -29,6 +34,19 @@ import (
 func ToRequests() { yield(Usual) }
 
 func yield(priority Priority) {
+	lastYield.Store(time.Now().UnixNano())
+	awaitTurn(priority)
+	for InHurry() {
+		runtime.Gosched() // requests that arrived together with the byte go first
+		if sinceLastYield() > hurryPatience || !trafficWaits() {
+			return
+		}
+		awaitTurn(priority)
+	}
+}
+
+// awaitTurn waits until the scheduler has checked the network and it is the caller's turn.
+func awaitTurn(priority Priority) {
 	var p *poller
 	select {
 	case p = <-idle:
@@ -44,9 +62,6 @@ func yield(priority Priority) {
 	default:
 		p.close()
 	}
-	if InHurry() {
-		runtime.Gosched() // requests that arrived together with the byte go first
-	}
 }
 
 // Priority says how soon a computation continues after it has yielded.
@@ -60,8 +75,8 @@ const (
 	// turn, however many computations wait.
 	Urgent
 	// Essential is for work that all writes wait for. It yields only in a hurry, and gets the next
-	// turn. Once it has waited for essentialPatience in all, it works for at least as long as it
-	// has waited. So it keeps half of a processor even in a flood of requests.
+	// turn. Once it has ceded essentialPatience to requests, it works for as long as they did just
+	// before. So it keeps a third of a processor or more, even in a flood of requests.
 	Essential
 	priorities
 )
@@ -70,84 +85,110 @@ const (
 	// slice is roughly how long a goroutine works between two calls of ToRequests.
 	slice = 500 * time.Microsecond
 
-	// For hurryTime after a call of Hurry, a goroutine works only for hurrySlice. If it has waited
-	// long for its turn, it works for 1/hurryShare of that time, up to a usual slice. Otherwise a
-	// flood of requests would leave it almost nothing.
-	hurryTime  = time.Second
-	hurrySlice = 250 * time.Microsecond
-	hurryShare = 10
+	// hurryTime is how long a hurry lasts after a call of Hurry.
+	hurryTime = time.Second
 
-	// hurryFirstSlice is long enough for a small request to end without yielding.
-	hurryFirstSlice = 100 * time.Microsecond
+	// In a hurry, one of the processors looks for traffic after each lookInterval. A look takes
+	// about a microsecond.
+	lookInterval = 40 * time.Microsecond
 
-	// Essential work keeps to short slices until it has waited for essentialPatience. Otherwise a
-	// slice of the same length would follow any pause, and requests would wait for both.
+	// firstLook is when a computation first looks for traffic. Small requests end before that.
+	firstLook = 100 * time.Microsecond
+
+	// A computation continues only when no traffic waits, or when requests have had the processor
+	// for hurryPatience. It then ignores traffic for 1/hurryShare of the requests' time, up to a
+	// slice. Otherwise a flood would leave it almost nothing.
+	hurryPatience = 3 * time.Millisecond
+	hurryShare    = 10
+
+	// Essential work yields to all traffic until it has ceded essentialPatience. Otherwise a slice of
+	// the same length would follow any pause, and requests would wait for both.
 	essentialPatience = 20 * time.Millisecond
 )
+
+// lookEvery is the time between two looks of one computation. With more processors, each of them
+// looks less often. Otherwise steady traffic would leave them no time to work.
+var lookEvery = min(lookInterval*time.Duration(runtime.GOMAXPROCS(0)), slice/2)
+
+// lastYield is when any computation last yielded, in nanoseconds since the Unix epoch.
+var lastYield atomic.Int64
+
+// sinceLastYield is for a computation whose turn has come. It returns roughly how long requests
+// have had the processors for themselves.
+func sinceLastYield() time.Duration { return time.Since(time.Unix(0, lastYield.Load())).Abs() }
+
+// unpolled is true if a computation has seen traffic, and the Go scheduler has not checked the
+// network since. The kernel reports traffic only once, but all computations have to yield to it.
+var unpolled atomic.Bool
+
+// trafficWaits reports whether network traffic waits for a processor.
+func trafficWaits() bool {
+	if !unpolled.Load() && newTraffic() {
+		unpolled.Store(true)
+	}
+	return unpolled.Load()
+}
 
 // hurryUntil is when the last hurry ends, in nanoseconds since the Unix epoch.
 var hurryUntil atomic.Int64
 
-// Hurry makes long computations yield more often for a second. That slows them a little, so
-// call it only if a short request has found all processors busy with them.
+// Hurry makes long computations yield to new traffic at once, for a second. That slows them a
+// little, so call it only if a short request has found all processors busy with them.
 func Hurry() { hurryUntil.Store(time.Now().Add(hurryTime).UnixNano()) }
 
 // InHurry reports whether Hurry was called within the last second.
 func InHurry() bool { return time.Now().UnixNano() < hurryUntil.Load() }
-
-// firstSlice returns how long a goroutine may work before it first yields. In a hurry that is
-// short, because the goroutine has often done other work just before.
-func firstSlice() time.Duration {
-	if InHurry() {
-		return hurryFirstSlice
-	}
-	return slice
-}
-
-// sliceAfter returns how long a goroutine may work after it has waited for the given time.
-func (p *Pace) sliceAfter(waited time.Duration) time.Duration {
-	p.waited += waited
-	switch {
-	case !InHurry():
-		return slice
-	case p.Priority == Essential && p.waited > essentialPatience:
-		return max(waited, hurrySlice)
-	}
-	return min(max(waited/hurryShare, hurrySlice), slice)
-}
 
 // Pace makes a long computation share its processor. The zero value is ready to use. It is for one
 // goroutine.
 type Pace struct {
 	Priority Priority
 
-	until  time.Time
-	waited time.Duration // sum of all waits for a turn
+	look  time.Time     // when to look for traffic next
+	until time.Time     // end of the slice
+	ceded time.Duration // sum of the times that it has left to requests
 }
 
 // Next must be called between parts of the work that take some microseconds or more. It calls
 // ToRequests when the goroutine has worked for long enough.
-func (p *Pace) Next() { p.Before(0) }
+func (p *Pace) Next() {
+	if p.due(time.Now()) {
+		p.Yield()
+	}
+}
 
-// Before is Next for a part that cannot be interrupted, and will take about the given time. It
-// yields if that part does not fit into the rest of the slice.
-func (p *Pace) Before(part time.Duration) {
-	now := time.Now()
+// due reports whether the computation must yield.
+func (p *Pace) due(now time.Time) bool {
 	if p.until.IsZero() {
-		p.until = now.Add(firstSlice())
+		p.look, p.until = now.Add(firstLook), now.Add(slice)
 	}
-	if now.Add(part).Before(p.until) || p.Priority == Essential && !InHurry() {
-		return
+	if now.Before(p.look) {
+		return false
 	}
-	p.Yield()
+	over := !now.Before(p.until)
+	if p.look = now.Add(lookEvery); !over && p.look.After(p.until) {
+		p.look = p.until
+	}
+	if InHurry() {
+		return over || trafficWaits()
+	}
+	return over && p.Priority != Essential
 }
 
 // Yield calls ToRequests at once.
 func (p *Pace) Yield() {
-	began := time.Now()
 	yield(p.Priority)
 	now := time.Now()
-	p.until = now.Add(p.sliceAfter(now.Sub(began)))
+	p.look, p.until = now.Add(p.undisturbedAfter(sinceLastYield())), now.Add(slice)
+}
+
+// undisturbedAfter returns how long a computation may ignore traffic after it has left the
+// processor to requests for the given time.
+func (p *Pace) undisturbedAfter(ceded time.Duration) time.Duration {
+	if p.ceded += ceded; p.Priority == Essential && p.ceded > essentialPatience {
+		return max(ceded, lookEvery)
+	}
+	return min(max(ceded/hurryShare, lookEvery), slice)
 }
 
 // writeBytesMax is how much a Writer writes without considering to yield.
@@ -219,6 +260,7 @@ func (p *poller) wait(priority Priority) {
 	if err != nil {
 		panic(fmt.Sprintf("yield: %v", err)) // only possible if the pipe was closed, which it was not
 	}
+	unpolled.Store(false)
 	waiting.next()
 }
 

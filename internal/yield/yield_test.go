@@ -3,6 +3,7 @@ package yield
 import (
 	"bytes"
 	"io"
+	"math"
 	"os"
 	"runtime"
 	"slices"
@@ -10,7 +11,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -55,7 +55,7 @@ func TestPace(t *testing.T) {
 	var p Pace
 	p.Next()
 	for n := 1; !ran.Load(); n++ {
-		p.until = p.until.Add(-slice)
+		p.look, p.until = p.look.Add(-slice), p.until.Add(-slice)
 		p.Next()
 		if n == 1000 {
 			t.Fatal("the other goroutine has not run")
@@ -130,47 +130,51 @@ func BenchmarkToRequests(b *testing.B) {
 	}
 }
 
-// TestHurry checks how long a computation may work after it has waited for its turn.
-func TestHurry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var paces [priorities]Pace
-		f := func(priority Priority, waited, want time.Duration) {
-			t.Helper()
-			p := &paces[priority]
-			p.Priority = priority
-			if got := p.sliceAfter(waited); got != want {
-				t.Errorf("a slice of %v after waiting for %v, want %v", got, waited, want)
-			}
-		}
-		Hurry()
-		f(Usual, 0, hurrySlice)
-		f(Usual, 3*time.Millisecond, 300*time.Microsecond)
-		f(Urgent, time.Second, slice)
-		f(Essential, 0, hurrySlice)
-		f(Essential, essentialPatience, slice)
-		f(Essential, time.Millisecond, time.Millisecond)
-		f(Essential, time.Second, time.Second)
-		time.Sleep(hurryTime)
-		f(Usual, 0, slice)
-	})
-}
-
-// TestEssential checks that essential work yields only in a hurry, and then before a long part.
-func TestEssential(t *testing.T) {
-	defer hurryUntil.Store(0)
-	f := func(hurry time.Duration, part time.Duration, want bool) {
+// TestUndisturbed checks how long a computation may ignore traffic after it has yielded.
+func TestUndisturbed(t *testing.T) {
+	var paces [priorities]Pace
+	f := func(priority Priority, ceded, want time.Duration) {
 		t.Helper()
-		hurryUntil.Store(time.Now().Add(hurry).UnixNano())
-		until := time.Now().Add(time.Hour)
-		p := Pace{Priority: Essential, until: until}
-		p.Before(part)
-		if yielded := !p.until.Equal(until); yielded != want {
-			t.Errorf("hurry for %v, a part of %v: yielded is %v", hurry, part, yielded)
+		p := &paces[priority]
+		p.Priority = priority
+		if got := p.undisturbedAfter(ceded); got != want {
+			t.Errorf("%v after ceding %v, want %v", got, ceded, want)
 		}
 	}
-	f(time.Hour, time.Minute, false)
-	f(time.Hour, 2*time.Hour, true)
-	f(-time.Hour, 2*time.Hour, false)
+	f(Usual, 0, lookEvery)
+	f(Usual, 3*time.Millisecond, 300*time.Microsecond)
+	f(Urgent, time.Second, slice)
+	f(Essential, 0, lookEvery)
+	f(Essential, essentialPatience, slice)
+	f(Essential, time.Millisecond, time.Millisecond)
+	f(Essential, time.Second, time.Second)
+}
+
+// TestDue checks when a computation first yields, if it calls Next after every microsecond.
+func TestDue(t *testing.T) {
+	defer hurryUntil.Store(0)
+	defer unpolled.Store(false)
+	const never = time.Second
+	f := func(priority Priority, hurry, traffic bool, want time.Duration) {
+		t.Helper()
+		if hurryUntil.Store(0); hurry {
+			hurryUntil.Store(math.MaxInt64)
+		}
+		unpolled.Store(traffic)
+		p, begin, worked := Pace{Priority: priority}, time.Now(), time.Duration(0)
+		for worked < never && !p.due(begin.Add(worked)) {
+			worked += time.Microsecond
+		}
+		if worked != want {
+			t.Errorf("priority %d, hurry %v, traffic %v: yields after %v, want %v", priority, hurry, traffic, worked, want)
+		}
+	}
+	f(Usual, false, true, slice)
+	f(Usual, true, false, slice)
+	f(Usual, true, true, firstLook)
+	f(Essential, false, true, never)
+	f(Essential, true, false, slice)
+	f(Essential, true, true, firstLook)
 }
 
 // limitedWriter records the sizes of writes, and fails when it has no room left.
