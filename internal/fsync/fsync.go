@@ -19,7 +19,10 @@ const dirMode = 0o700
 // manifest is current.
 const markerPrefix = "marker."
 
-// Watch returns a file system that does the same as fsys, with two additions.
+// tableSuffix ends the names of Pebble's tables.
+const tableSuffix = ".sst"
+
+// Watch returns a file system that does the same as fsys, with three additions.
 //
 // It calls the function report for every failed fsync of a file or directory, before the caller of
 // the fsync gets the error. So report also gets the errors that Pebble would hide by retrying.
@@ -30,6 +33,9 @@ const markerPrefix = "marker."
 // without its manifest, or neither marker may exist. Then the database cannot be opened or seems to
 // be new. So Watch syncs the directory before a marker is created, and again before one is removed.
 // That costs two fsyncs at each start and whenever Pebble starts a new manifest.
+//
+// Finally, while searches wait for a processor (see yield.Hurry), it lets them run during long work
+// with files.
 func Watch(fsys vfs.FS, report func(error)) vfs.FS { return &watchedFS{fsys, report} }
 
 type watchedFS struct {
@@ -41,7 +47,8 @@ func (w *watchedFS) watch(f vfs.File, name string, err error) (vfs.File, error) 
 	if err != nil {
 		return nil, err
 	}
-	return &watchedFile{f, name, w.report, w.FS == vfs.Default}, nil
+	return &watchedFile{File: f, name: name, report: w.report, direct: w.FS == vfs.Default,
+		pace: yield.Pace{Priority: yield.Essential}}, nil
 }
 
 // settle must be called before a file is created or removed. It syncs the directory if the file is
@@ -65,7 +72,22 @@ func (w *watchedFS) Remove(name string) error {
 	if err := w.settle(name); err != nil {
 		return err
 	}
+	defer w.freeLater(name)()
 	return w.FS.Remove(name)
+}
+
+func (w *watchedFS) Rename(oldName, newName string) error {
+	defer w.freeLater(newName)()
+	return w.FS.Rename(oldName, newName)
+}
+
+// freeLater must be called before a file is removed or replaced, and the function free afterwards.
+// If searches wait for a processor, they can then use it while the file's blocks are freed.
+func (w *watchedFS) freeLater(name string) (free func()) {
+	if w.FS == vfs.Default && yield.InHurry() {
+		return hold(name)
+	}
+	return func() {}
 }
 
 func (w *watchedFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
@@ -91,6 +113,16 @@ type watchedFile struct {
 	name   string
 	report func(error)
 	direct bool // File is a file of the operating system, without a wrapper
+	pace   yield.Pace
+}
+
+// Write makes Pebble's flushes and compactions yield while searches wait for a processor. They
+// would otherwise keep theirs for dozens of milliseconds.
+func (f *watchedFile) Write(b []byte) (int, error) {
+	if strings.HasSuffix(f.name, tableSuffix) {
+		f.pace.Next()
+	}
+	return f.File.Write(b)
 }
 
 func (f *watchedFile) check(err error) error {

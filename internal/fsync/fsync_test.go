@@ -143,3 +143,52 @@ func TestSyncData(t *testing.T) {
 		t.Errorf("got %v and %d reports, want EINVAL and one", err, reported.Load())
 	}
 }
+
+// TestRemoveInHurry checks that files are removed and replaced as usual, and that none stays open.
+func TestRemoveInHurry(t *testing.T) {
+	fsys, dir := Watch(vfs.Default, func(err error) { t.Error(err) }), t.TempDir()
+	a, b := filepath.Join(dir, "a"), filepath.Join(dir, "b")
+	if err := errors.Join(os.WriteFile(a, []byte("a"), 0o600), os.WriteFile(b, []byte("b"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	yield.Hurry()
+	renamed := fsys.Rename(a, b)
+	if got, err := os.ReadFile(b); string(got) != "a" || renamed != nil {
+		t.Errorf("after the rename: %q, %v, %v", got, renamed, err)
+	}
+	yield.Hurry()
+	if err := fsys.Remove(b); err != nil {
+		t.Error(err)
+	}
+	if err := fsys.Remove(b); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("removed twice: %v", err)
+	}
+	descriptors, _ := filepath.Glob("/proc/self/fd/*") // none on other systems than Linux
+	for _, fd := range descriptors {
+		if name, _ := os.Readlink(fd); strings.HasPrefix(name, dir) {
+			t.Errorf("%s is still open", name)
+		}
+	}
+}
+
+// TestTablesYield checks that only writes of tables are paced. A log must not yield, because
+// commits wait for it.
+func TestTablesYield(t *testing.T) {
+	f := func(name string, want bool) {
+		t.Helper()
+		file, err := Watch(vfs.NewMem(), func(err error) { t.Error(err) }).Create(name, vfs.WriteCategoryUnspecified)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+		before := file.(*watchedFile).pace
+		if _, err := file.Write([]byte("block")); err != nil {
+			t.Fatal(err)
+		}
+		if paced := file.(*watchedFile).pace != before; paced != want {
+			t.Errorf("%s: paced is %v", name, paced)
+		}
+	}
+	f("000005.sst", true)
+	f("000004.log", false)
+}
