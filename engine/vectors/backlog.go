@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 const (
@@ -20,6 +21,12 @@ const (
 	scannedMax = 512 << 20
 	waitingMin = 2 * unlinkBlockedMax
 
+	// While searches wait for processors (see yield.Hurry), they also wait for each other's scans. So
+	// only 1/hurryShare as many vectors may wait, but at least unlinkBlockedMax. The limit falls by
+	// at most hurryDropMax, because all writers wait until that many vectors are indexed.
+	hurryShare   = 8
+	hurryDropMax = 16_384
+
 	// scanWindow is the least time over which the rate of searches is measured.
 	scanWindow = time.Second
 
@@ -32,6 +39,10 @@ const (
 	releaseVectors = 256
 	releaseShare   = 64
 	releasePause   = 5 * time.Millisecond
+
+	// In a hurry, the pause comes sooner. Otherwise several clients would get their answers together,
+	// and their next searches would wait for each other.
+	hurryReleaseVectors = 64
 )
 
 // AwaitRoom holds a writer of about n vectors back while too many vectors wait for the graph. It
@@ -64,7 +75,7 @@ func (l *writerLine) wait(ctx context.Context, deadline time.Time, n int, room f
 	case <-ctx.Done():
 		return errBehind()
 	}
-	for free := room(); free < 0 || l.released >= max(releaseVectors, free/releaseShare); free = room() {
+	for free := room(); free < 0 || l.released >= releaseMax(free); free = room() {
 		select {
 		case <-time.After(releasePause):
 			l.released = 0
@@ -74,6 +85,15 @@ func (l *writerLine) wait(ctx context.Context, deadline time.Time, n int, room f
 	}
 	l.released += n
 	return nil
+}
+
+// releaseMax returns how many vectors may leave the line without a pause, if there is room for free
+// vectors.
+func releaseMax(free int) int {
+	if yield.InHurry() {
+		return max(hurryReleaseVectors, free/releaseShare)
+	}
+	return max(releaseVectors, free/releaseShare)
 }
 
 func errBehind() error {
@@ -97,7 +117,11 @@ func (x *Index) room() int {
 // waitingFor returns how many vectors may wait at the present rate of searches.
 func (x *Index) waitingFor(now time.Time) int {
 	scanned := x.scans.perSecond(now) * float64(4*x.dim) // bytes per waiting vector and second
-	return int(min(max(scannedMax/max(scanned, 1), waitingMin), waitingMax))
+	most := int(min(max(scannedMax/max(scanned, 1), waitingMin), waitingMax))
+	if yield.InHurry() {
+		return max(most/hurryShare, most-hurryDropMax, unlinkBlockedMax)
+	}
+	return most
 }
 
 // scanRate measures how many searches per second scan the waiting vectors.

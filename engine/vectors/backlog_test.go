@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // TestWaitingFor checks that fewer vectors may wait for the graph when more searches scan them, and
@@ -37,12 +38,41 @@ func TestWaitingFor(t *testing.T) {
 	}
 }
 
+// endHurry lets a hurry pass that another test has begun. The caller runs in synctest's bubble.
+func endHurry() {
+	for yield.InHurry() {
+		time.Sleep(24 * time.Hour)
+	}
+}
+
+// TestBacklogInHurry checks the lower limits while searches wait for processors.
+func TestBacklogInHurry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		yield.Hurry()
+		f := func(usual, want int) {
+			t.Helper()
+			x := &Index{dim: 128}
+			x.scans.since, x.scans.rate = time.Now(), scannedMax/float64(usual*4*x.dim)
+			if got := x.waitingFor(time.Now()); got != want {
+				t.Errorf("%d instead of %d vectors may wait, want %d", got, usual, want)
+			}
+		}
+		f(waitingMin, unlinkBlockedMax)
+		f(1<<14, 1<<11)
+		f(1<<19, 1<<19-hurryDropMax)
+		if got := releaseMax(0); got != hurryReleaseVectors {
+			t.Errorf("a pause after %d vectors, want %d", got, hurryReleaseVectors)
+		}
+	})
+}
+
 // TestWritersGoInTurn holds many writers back. When there is room again, they must continue in the
 // order of their arrival, and only as long as there is room.
 func TestWritersGoInTurn(t *testing.T) {
 	f := func(writers, each, room int) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) {
+			endHurry()
 			l := writerLine{turn: make(chan struct{}, 1)}
 			var waiting, most, refused atomic.Int64
 			most.Store(-1)
