@@ -12,6 +12,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/vectord/vectord/internal/arrival"
 )
 
 // callerBuffer is the size of a caller's read buffer in bytes.
@@ -24,9 +26,9 @@ type caller struct {
 	server *url.URL
 	timed  bool // note when answers arrive
 
-	conn     net.Conn    // nil: not connected
-	arrivals *arrivals   // conn without TLS, if timed is set
-	unwatch  func() bool // keeps the end of the context from closing conn
+	conn     net.Conn      // nil: not connected
+	arrivals *arrival.Conn // conn without TLS, if timed is set
+	unwatch  func() bool   // keeps the end of the context from closing conn
 	in       *bufio.Reader
 }
 
@@ -96,9 +98,7 @@ func (c *caller) connect(ctx context.Context, deadline time.Time) error {
 	}
 	c.conn, c.unwatch = conn, context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends a call that waits
 	if c.timed {
-		if c.arrivals, err = newArrivals(conn); err != nil {
-			return err
-		}
+		c.arrivals = arrival.New(conn)
 		c.conn = c.arrivals
 	}
 	if c.server.Scheme == "https" {

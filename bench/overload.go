@@ -69,6 +69,9 @@ type Overload struct {
 	Duration   time.Duration // of each load
 	Deadline   time.Duration // of each request
 	Rounds     int           // how often the overloads are compared with the peak and the idle server
+	// PeakClients is the number of clients that the overloads multiply. 0: the benchmark looks for
+	// the peak. The result of that depends on noise, because goodput hardly changes near the peak.
+	PeakClients int
 	// Impatient clients send the next request immediately after a refusal. Other clients wait for
 	// as long as the refusal says.
 	Impatient bool
@@ -149,6 +152,8 @@ func (o *Overload) validate() error {
 		return fmt.Errorf("duration: %v invalid, must be positive", o.Duration)
 	case o.Deadline < time.Second:
 		return fmt.Errorf("deadline: %v invalid, must be a second or more", o.Deadline)
+	case o.PeakClients < 0 || o.PeakClients > overloadClientsMax:
+		return fmt.Errorf("peak clients: %d invalid, must be from 0 to %d", o.PeakClients, overloadClientsMax)
 	case o.Rounds < 1:
 		return fmt.Errorf("rounds: %d invalid, must be positive", o.Rounds)
 	}
@@ -183,7 +188,7 @@ func (o *Overload) Run(ctx context.Context, progress func(step string)) (Overloa
 		k.Cost = 1000 * load.cost[kind]
 		report.Idle = append(report.Idle, k)
 	}
-	for clients := 1; clients <= overloadClientsMax; clients *= 2 {
+	for clients := max(1, o.PeakClients); clients <= cmp.Or(o.PeakClients, overloadClientsMax); clients *= 2 {
 		progress(fmt.Sprintf("%d clients for %v", clients, o.Duration))
 		row, err := load.measure(ctx, clients, overloadMix)
 		if err != nil {
@@ -487,7 +492,7 @@ func (c *overloadClient) exchange(ctx context.Context, deadline time.Time, reque
 		return 0, 0, arrived, err
 	}
 	seconds, err := strconv.Atoi(cmp.Or(answer.Header.Get("Retry-After"), "0"))
-	return answer.StatusCode, time.Duration(seconds) * time.Second, c.arrivals.last(), err
+	return answer.StatusCode, time.Duration(seconds) * time.Second, c.arrivals.Last(), err
 }
 
 // WriteTable prints the report as a table.

@@ -90,5 +90,20 @@ func TestOverloadRefuses(t *testing.T) {
 	f("dim: 0", func(o *Overload) { o.Dim = 0 })
 	f("duration: 0", func(o *Overload) { o.Duration = 0 })
 	f("rounds: 0", func(o *Overload) { o.Rounds = 0 })
+	f("peak clients: 33", func(o *Overload) { o.PeakClients = 33 })
 	f("deadline: 1ms", func(o *Overload) { o.Deadline = time.Millisecond })
+}
+
+func TestOverloadWithGivenPeak(t *testing.T) {
+	server := httptest.NewServer(new(fixedServer))
+	defer server.Close()
+	o := overloadOf(t, server.URL)
+	o.PeakClients, o.Rounds = 3, 1
+	report, err := o.Run(t.Context(), func(string) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(report.Loads) != 1 || report.Rounds[0].Peak.Clients != 3 || report.Rounds[0].Overloads[1].Clients != 300 {
+		t.Errorf("report %+v", report)
+	}
 }

@@ -1,15 +1,18 @@
 package server
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/admission"
@@ -114,6 +117,72 @@ func TestRefusedSearch(t *testing.T) {
 	if status != 429 || header.Get("Retry-After") != "1" || result(t, answer) != want {
 		t.Errorf("%d, again after %q s: %s", status, header.Get("Retry-After"), answer)
 	}
+}
+
+// floodedModel is a model whose searches and writes make many light reads.
+type floodedModel struct {
+	*model.Model
+	gate *admission.Gate
+}
+
+func (m floodedModel) work(ctx context.Context) error {
+	for begin := time.Now(); time.Since(begin) < 50*time.Millisecond; {
+		_, leave, err := m.gate.Enter(ctx, admission.Light)
+		if err != nil {
+			return err
+		}
+		for entered := time.Now(); time.Since(entered) < 100*time.Microsecond; {
+		}
+		leave()
+	}
+	return nil
+}
+
+func (m floodedModel) Search(ctx context.Context, _ string, _ vectord.Query) ([]vectord.Hit, error) {
+	return nil, m.work(ctx)
+}
+
+func (m floodedModel) Write(ctx context.Context, _ string, _ []vectord.Operation, _ vectord.WriteOptions) ([]vectord.UpdateResult, error) {
+	return make([]vectord.UpdateResult, 1), m.work(ctx)
+}
+
+// TestFlood sends three requests at once over one connection, so that the later ones wait unread.
+// In a flood, the server must refuse the search, but not the write.
+func TestFlood(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux tells when a request has arrived")
+	}
+	m := floodedModel{model.New(), admission.New(1, nil)}
+	h := start(t, m, Options{Gate: m.gate})
+	for range 100 {
+		go func() {
+			if _, leave, err := m.gate.Enter(t.Context(), admission.Heavy); err == nil {
+				<-t.Context().Done()
+				leave()
+			}
+		}()
+	}
+	const format = "POST /collections/c/points/%s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s"
+	search, write := fmt.Sprintf(format, "query", 2, "{}"), fmt.Sprintf(format, "delete", 14, `{"points":[1]}`)
+	c := h.idle()
+	answers := bufio.NewReader(c)
+	status := func() int {
+		answer, err := http.ReadResponse(answers, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		answer.Body.Close()
+		return answer.StatusCode
+	}
+	eventually.True(t, "a search to be refused", func() bool {
+		if _, err := io.WriteString(c, write+write+search); err != nil {
+			t.Fatal(err)
+		}
+		if first, second := status(), status(); first != 200 || second != 200 {
+			t.Fatalf("writes got %d and %d", first, second)
+		}
+		return status() == 429
+	})
 }
 
 // TestWritesLockNobodyOut blocks all writes, as if a cluster had no majority. Other requests must

@@ -24,6 +24,7 @@ import (
 	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/internal/wire"
 	"github.com/vectord/vectord/server/coding"
+	"github.com/vectord/vectord/server/connection"
 )
 
 // request is one request that the server processes. It belongs to the goroutine that serves it.
@@ -238,6 +239,9 @@ func (s *Server) admitAndRun(rt *route, r *request, start time.Time) (err error)
 	timeout, err := r.parseQuery()
 	if err != nil {
 		return err
+	}
+	if rt.needs == permissionRead {
+		r.ctx = admission.WithDelay(r.ctx, connection.Delay(r.http.Conn(), start))
 	}
 	ctx, cancel := context.WithDeadline(r.ctx, start.Add(timeout))
 	r.cancel = cancel

@@ -12,15 +12,16 @@ import (
 const overloadAttempts = 10
 
 type benchOverloadCmd struct {
-	cli.Server `embed:""`
-	Collection string        `help:"Collection for this benchmark, created if missing; it is not deleted afterwards." default:"bench-overload"`
-	Points     int           `help:"Points of the collection." default:"50000"`
-	Dim        int           `help:"Dimension of their vectors." default:"128"`
-	Duration   time.Duration `help:"Length of each load." default:"5s"`
-	Rounds     int           `help:"Number of measurements under overload; the medians count." default:"5"`
-	Deadline   time.Duration `help:"Time after which clients cancel a request." default:"5s"`
-	Impatient  bool          `help:"Clients retry a refused request at once instead of waiting as told."`
-	JSON       bool          `help:"Print one line of JSON instead of a table." name:"json"`
+	cli.Server  `embed:""`
+	Collection  string        `help:"Collection for this benchmark, created if missing; it is not deleted afterwards." default:"bench-overload"`
+	Points      int           `help:"Points of the collection." default:"50000"`
+	Dim         int           `help:"Dimension of their vectors." default:"128"`
+	Duration    time.Duration `help:"Length of each load." default:"5s"`
+	Rounds      int           `help:"Number of measurements under overload; the medians count." default:"5"`
+	PeakClients int           `help:"Clients of the peak, which the overloads multiply; 0: find the peak."`
+	Deadline    time.Duration `help:"Time after which clients cancel a request." default:"5s"`
+	Impatient   bool          `help:"Clients retry a refused request at once instead of waiting as told."`
+	JSON        bool          `help:"Print one line of JSON instead of a table." name:"json"`
 }
 
 // Help is shown by bench overload --help.
@@ -52,7 +53,7 @@ func (c *benchOverloadCmd) Run(s *cli.Session) error {
 		return err
 	}
 	b := bench.Overload{URL: c.URL, APIKey: key, Collection: c.Collection, Points: c.Points, Dim: c.Dim,
-		Duration: c.Duration, Rounds: c.Rounds, Deadline: c.Deadline, Impatient: c.Impatient}
+		Duration: c.Duration, Rounds: c.Rounds, Deadline: c.Deadline, PeakClients: c.PeakClients, Impatient: c.Impatient}
 	if b.Client, err = c.Client(overloadAttempts); err != nil {
 		return err
 	}

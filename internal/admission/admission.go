@@ -10,7 +10,8 @@
 //
 // Each class has a limited number of places, and a request needs a place to compute. When all
 // places of a class are taken, its requests wait in line. A request that would probably miss its
-// deadline is refused at once.
+// deadline is refused at once. In a flood, light reads are also refused if they have waited for
+// long before the server could read them (see WithDelay).
 //
 // A request holds a place only while it computes or waits for the disk. It does not hold one while
 // it waits for the log or for another node.
@@ -92,6 +93,7 @@ type Gate struct {
 	mu          sync.Mutex // guards the fields below
 	lines       [classes]line
 	lastRefused time.Time // when a light read was last refused because its line was full
+	lightLoad   load
 }
 
 // line holds the requests of one class.
@@ -147,6 +149,16 @@ func New(cores int, r prometheus.Registerer) *Gate {
 	return g
 }
 
+// places returns how many requests of a class may run now. The caller holds g.mu.
+func (g *Gate) places(c Class) int {
+	if c == Medium && g.lines[Heavy].length() > 0 {
+		// The cores are busy, so more places would not hide waits for the disk. They would only take
+		// turns away from heavy reads, and let several medium reads end together.
+		c = Heavy
+	}
+	return places[c] * g.cores
+}
+
 func (l *line) length() int { return l.begun.Len() + l.waiting.Len() }
 
 // typical returns how long a request in this line typically holds a place.
@@ -184,7 +196,7 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 		yield.Hurry()
 	}
 	l := &g.lines[c]
-	if l.length() == 0 && l.running < places[c]*g.cores {
+	if l.length() == 0 && l.running < g.places(c) {
 		l.admit(by)
 		others := l.running - 1
 		g.mu.Unlock()
@@ -249,7 +261,7 @@ func (g *Gate) refuse(c Class, deadline time.Time) error {
 		}
 		return l.refusal("%d other requests of this kind are waiting, which is the limit", l.length())
 	}
-	ahead := time.Duration(l.waiting.Len()+1) * l.typical() / time.Duration(places[c]*g.cores)
+	ahead := time.Duration(l.waiting.Len()+1) * l.typical() / time.Duration(g.places(c))
 	if !deadline.IsZero() && time.Until(deadline) < ahead+l.typical() {
 		// If the estimate is too high, all requests are refused, and no admitted request can
 		// correct the estimate. So each refusal lowers the estimate a little.
@@ -280,6 +292,9 @@ func (g *Gate) release(c Class, held time.Duration, counts bool) {
 		l.worked, l.requests = time.Duration(fade*float64(l.worked)), fade*l.requests+1
 	}
 	l.worked += held
+	if c == Light {
+		g.lightLoad.add(time.Now(), held)
+	}
 	g.call(c)
 }
 
@@ -299,7 +314,7 @@ func (l *line) needed(w *waiter) time.Duration {
 // call gives free places to waiting requests. The caller holds g.mu.
 func (g *Gate) call(c Class) {
 	l := &g.lines[c]
-	for l.running < places[c]*g.cores && l.length() > 0 {
+	for l.running < g.places(c) && l.length() > 0 {
 		in := &l.begun
 		if in.Len() == 0 {
 			in = &l.waiting

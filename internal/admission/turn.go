@@ -44,6 +44,11 @@ func (g *Gate) Enter(ctx context.Context, c Class) (working context.Context, lea
 	if g == nil {
 		return ctx, func() {}, nil
 	}
+	if delay := takeDelay(ctx); delay > 0 && c == Light {
+		if err := g.shed(delay); err != nil {
+			return nil, nil, err
+		}
+	}
 	t, _ := ctx.Value(turnKey{}).(*turn)
 	if t == nil {
 		t = new(turn)
@@ -86,7 +91,10 @@ func (t *turn) entrance() entrance {
 // acquire waits for a place of t.class, and sets t.err if there is none. The caller holds t.mu.
 func (t *turn) acquire(ctx context.Context, by entrance) {
 	t.err = t.gate.acquire(ctx, t.class, by)
-	t.since = time.Now()
+	t.since = time.Now() // the request holds its place while it yields
+	if t.err == nil && t.class != Light && yield.InHurry() {
+		yield.ToRequests() // a long request often begins with a step that cannot yield, such as a walk
+	}
 }
 
 func (t *turn) leave() {

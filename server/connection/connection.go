@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/vectord/vectord/internal/arrival"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/share"
 )
@@ -32,7 +33,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Conn{Conn: c}, nil
+	return &Conn{Conn: arrival.New(c)}, nil
 }
 
 // Conn is the connection of a client. TLS, if any, runs on top of it. Only one goroutine reads from
@@ -59,6 +60,16 @@ func (c *Conn) Read(p []byte) (int, error) {
 	n := copy(p, c.ahead)
 	c.ahead = c.ahead[n:]
 	return n, nil
+}
+
+// Delay returns how long the current request on c had been on this machine at the given time, or 0
+// if that is unknown. c is a *Conn, or a TLS connection on top of one.
+func Delay(c net.Conn, now time.Time) time.Duration {
+	timed, ok := conns.Find[*arrival.Conn](c)
+	if !ok {
+		return 0
+	}
+	return max(0, now.Sub(timed.Last()))
 }
 
 // aheadBytes limits how much the method Watch reads. If a client sends more while its request

@@ -1,0 +1,121 @@
+package admission
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/vectord/vectord"
+)
+
+// crowd makes n heavy reads wait until the test ends.
+func crowd(t *testing.T, g *Gate, n int) {
+	for range places[Heavy]*g.cores + n {
+		go func() {
+			if _, leave, err := g.Enter(t.Context(), Heavy); err == nil {
+				<-t.Context().Done()
+				leave()
+			}
+		}()
+	}
+	synctest.Wait()
+}
+
+// search is how long the light reads of these tests take.
+const search = 400 * time.Microsecond
+
+// read makes a light read that takes the given time, and reports whether it was admitted.
+func read(t *testing.T, g *Gate, ctx context.Context, takes time.Duration) bool {
+	t.Helper()
+	_, leave, err := g.Enter(ctx, Light)
+	if err != nil {
+		if vectord.KindOf(err) != vectord.KindOverloaded {
+			t.Error(err)
+		}
+		return false
+	}
+	time.Sleep(takes)
+	leave()
+	return true
+}
+
+// TestShed sends light reads at a steady rate, and then one that has waited.
+func TestShed(t *testing.T) {
+	f := func(name string, cores, long int, takes, pause, delay time.Duration, want bool) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) {
+			g := New(cores, nil)
+			crowd(t, g, long)
+			for range 1000 {
+				time.Sleep(pause)
+				for range cores - 1 {
+					go read(t, g, t.Context(), takes)
+				}
+				read(t, g, t.Context(), takes)
+			}
+			if got := read(t, g, WithDelay(t.Context(), delay), takes); got != want {
+				t.Errorf("%s: admitted is %v", name, got)
+			}
+			time.Sleep(takes)
+		})
+	}
+	f("flood", 1, floodWaiting, search, search, time.Millisecond, false)
+	f("flood on many cores", 32, floodWaitingMax, search, search, time.Millisecond, false)
+	f("short delay", 1, floodWaiting, search, search, 3*search/2, true)
+	f("short delay of tiny reads", 1, floodWaiting, search/10, 0, floodDelayMin, true)
+	f("few long requests", 1, floodWaiting-1, search, 0, time.Second, true)
+	f("few light reads", 1, floodWaiting, search, 10*search, time.Second, true)
+	f("light reads that wait for the disk", 1, floodWaiting, 50*time.Millisecond, 0, time.Second, true)
+}
+
+// TestShedLasts checks that refusals count as demand, so that a flood lasts until the reads stop.
+// It also checks that only the first call of a request is refused, and only if it is light.
+func TestShedLasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := New(1, nil)
+		crowd(t, g, floodWaiting)
+		late := func() context.Context { return WithDelay(t.Context(), time.Second) }
+		begun := late()
+		read(t, g, begun, search)
+		for range 100 {
+			read(t, g, t.Context(), search)
+		}
+		for i := range 1000 {
+			if read(t, g, late(), search) {
+				t.Fatalf("read %d was admitted", i)
+			}
+			time.Sleep(search)
+		}
+		if !read(t, g, begun, search) {
+			t.Error("the second call of a request was refused")
+		}
+		if _, leave, err := g.Enter(late(), Medium); err != nil {
+			t.Errorf("a medium read: %v", err)
+		} else {
+			leave()
+		}
+		time.Sleep(4 * loadWindow)
+		if !read(t, g, late(), search) {
+			t.Error("refused after the flood")
+		}
+	})
+}
+
+// TestMediumBesideHeavy checks that medium reads have fewer places while heavy reads wait.
+func TestMediumBesideHeavy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := New(1, nil)
+		crowd(t, g, 1)
+		for range 3 {
+			go func() {
+				if _, leave, err := g.Enter(t.Context(), Medium); err == nil {
+					<-t.Context().Done()
+					leave()
+				}
+			}()
+		}
+		time.Sleep(time.Second)
+		held(t, g, Medium, 1, 2)
+	})
+}
