@@ -93,7 +93,7 @@ type Gate struct {
 	mu          sync.Mutex // guards the fields below
 	lines       [classes]line
 	lastRefused time.Time // when a light read was last refused because its line was full
-	lightLoad   load
+	lightLoad   load      // of light reads, including those refused in a flood
 }
 
 // line holds the requests of one class.

@@ -38,7 +38,7 @@ type delayKey struct{}
 
 // WithDelay returns a context for a request that has waited on this machine for the given time
 // before the server read it. In a flood, the gate may refuse the request for that, but only when it
-// first enters. The request must not have changed anything by then.
+// first enters. The request must change nothing before that.
 func WithDelay(ctx context.Context, delay time.Duration) context.Context {
 	if delay <= floodDelayMin {
 		return ctx

@@ -40,7 +40,7 @@ func read(t *testing.T, g *Gate, ctx context.Context, takes time.Duration) bool 
 	return true
 }
 
-// TestShed sends light reads at a steady rate, and then one that has waited.
+// TestShed sends light reads at a steady rate, and then a delayed read.
 func TestShed(t *testing.T) {
 	f := func(name string, cores, long int, takes, pause, delay time.Duration, want bool) {
 		t.Helper()

@@ -75,7 +75,7 @@ func pair(t *testing.T) (near *Conn, far *net.TCPConn) {
 	return New(conn), far
 }
 
-// TestErrors checks that Read fails like that of a TCP connection, because servers tell timeouts
+// TestErrors checks that Read returns the errors of a TCP connection, because servers tell timeouts
 // from other errors.
 func TestErrors(t *testing.T) {
 	f := func(cause func(near *Conn, far *net.TCPConn) error, want error) {
