@@ -2,6 +2,7 @@ package arrival
 
 import (
 	"encoding/binary"
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -71,11 +72,11 @@ func (s *stamps) read(b []byte) (int, error) {
 
 // recvmsg returns false if no data has arrived yet.
 func (s *stamps) recvmsg(fd uintptr) (done bool) {
-	for s.err = unix.EINTR; s.err == unix.EINTR; {
+	for s.err = unix.EINTR; errors.Is(s.err, unix.EINTR); {
 		s.n, s.length, _, _, s.err = syscall.Recvmsg(int(fd), s.data, s.control[:], 0)
 	}
 	orderAfterWrite(int(fd))
-	return s.err != unix.EAGAIN
+	return !errors.Is(s.err, unix.EAGAIN)
 }
 
 // last returns the timestamp of the last read. It is the only kind of control message that the
