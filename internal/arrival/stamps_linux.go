@@ -20,7 +20,7 @@ const stampBytes = 16
 // stamps reads data together with the kernel's timestamps (SO_TIMESTAMPNS in socket(7)).
 type stamps struct {
 	raw     syscall.RawConn
-	receive func(fd uintptr) (done bool) // the method of this name; stored so that reads allocate nothing
+	receive func(fd uintptr) (done bool) // the method recvmsg; stored so that reads allocate nothing
 
 	// Arguments and results of the last call of receive.
 	data    []byte
