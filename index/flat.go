@@ -279,15 +279,16 @@ const flatStepRows = 256
 func (f *Flat) scan(top *Top, q []float32, rows []flatRow, vectors []float32) {
 	var distances [flatStepRows]float32
 	Scan(f.distance, distances[:], q, vectors)
-	worst := top.Worst().Distance
-	for i, d := range distances[:len(rows)] {
-		if d > worst && d <= math.MaxFloat32 { // an infinite distance may be an overflow
-			continue
-		}
-		top.Offer(Neighbor{Slot: rows[i].slot, Distance: finite(f.distance, d, q, vectors[i*len(q):][:len(q)])})
-		worst = top.Worst().Distance
-	}
+	f.offer(top, q, rows, vectors, everyRow[:len(rows)], distances[:])
 }
+
+// everyRow contains the indexes of all rows of a step.
+var everyRow = func() (all [flatStepRows]uint32) {
+	for i := range all {
+		all[i] = uint32(i)
+	}
+	return all
+}()
 
 // scanAllowed does the same as scan, but only for slots for which allow returns true.
 func (f *Flat) scanAllowed(top *Top, q []float32, rows []flatRow, vectors []float32, allow func(slot uint32) bool) {
@@ -301,9 +302,19 @@ func (f *Flat) scanAllowed(top *Top, q []float32, rows []flatRow, vectors []floa
 		}
 	}
 	Distances(f.distance, distances[:], q, vectors, allowed[:n])
-	for i, at := range allowed[:n] {
-		v := vectors[int(at)*len(q):][:len(q)]
-		top.Offer(Neighbor{Slot: rows[at].slot, Distance: finite(f.distance, distances[i], q, v)})
+	f.offer(top, q, rows, vectors, allowed[:n], distances[:])
+}
+
+// offer offers the rows with the given indexes to top. distances has an element for each index.
+func (f *Flat) offer(top *Top, q []float32, rows []flatRow, vectors []float32, indexes []uint32, distances []float32) {
+	worst := top.Worst().Distance
+	for i, d := range distances[:len(indexes)] {
+		if d > worst && d <= math.MaxFloat32 { // an infinite distance may be an overflow
+			continue
+		}
+		at := int(indexes[i])
+		top.Offer(Neighbor{Slot: rows[at].slot, Distance: finite(f.distance, d, q, vectors[at*len(q):][:len(q)])})
+		worst = top.Worst().Distance
 	}
 }
 
