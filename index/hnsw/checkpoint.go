@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/vectord/vectord/index/quant"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // A checkpoint is the magic number followed by frames. Each frame has a length, a checksum, and a
@@ -110,6 +111,9 @@ func (g *Graph) Save(w io.Writer) error {
 	return nil
 }
 
+// saveChunk is how many slots saveNodes copies without considering to yield.
+const saveChunk = 128
+
 // saveNodes writes one frame of nodes, starting at slot first. It returns the slot after the last
 // one written.
 func (g *Graph) saveNodes(out *frameWriter, first, high uint32, counts *[savedStates]uint64) uint32 {
@@ -138,7 +142,11 @@ func (g *Graph) saveNodes(out *frameWriter, first, high uint32, counts *[savedSt
 	out.u32(first)
 	out.u32(uint32(len(states)))
 	out.buf = append(out.buf, states...)
+	var pace yield.Pace
 	for i, saved := range states {
+		if i%saveChunk == 0 {
+			pace.Next()
+		}
 		if saved == savedFree {
 			continue
 		}

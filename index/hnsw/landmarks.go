@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // landmarks are a few nodes such that every other node is near one of them. A walk on layer 0
@@ -157,7 +158,9 @@ func (s *searcher) replaceLandmarks(victims index.Bitset) {
 		return
 	}
 	var chosen []landmark
+	pace := yield.Pace{Priority: yield.Urgent}
 	for _, c := range l.all() {
+		pace.Next()
 		if victims.Contains(c.slot) {
 			s.links = appendLinks(s.links[:0], s.arena.links(c.slot, 0))
 			i := slices.IndexFunc(s.links, func(n uint32) bool { return !victims.Contains(n) })

@@ -2,6 +2,7 @@ package hnsw
 
 import (
 	"context"
+	"iter"
 	"math/bits"
 	"slices"
 	"sync/atomic"
@@ -12,10 +13,11 @@ import (
 
 // Unlink processes unlinkChunk slots at a time, which usually takes less than 100 µs.
 // After each chunk it checks its context and yields to other goroutines, and the arena can grow. A
-// flood yields after every floodChunk nodes.
+// flood yields after every floodChunk nodes, and pacedSlots after every pacedChunk slots.
 const (
 	unlinkChunk = 8
-	floodChunk  = 512
+	floodChunk  = 128
+	pacedChunk  = 2048
 )
 
 // Unlink removes the deleted nodes from the graph, and returns the number of slots that it has
@@ -84,7 +86,7 @@ func (g *Graph) survey() index.Bitset {
 	high := min(g.high.Load(), a.slots)
 	found := false
 	victims := index.Bitset{}.Grow(int(high))
-	for slot := range high {
+	for slot := range pacedSlots(high) {
 		// Check isDead, not the flag dead in states: Delete sets that flag a moment before isDead
 		// becomes true. Inserts use isDead too, so no later insert links to a victim.
 		if atomic.LoadUint32(&a.states[slot])&linked != 0 && a.isDead(slot) {
@@ -96,6 +98,21 @@ func (g *Graph) survey() index.Bitset {
 		return nil
 	}
 	return victims
+}
+
+// pacedSlots returns the slots below limit, and yields to requests in between.
+func pacedSlots(limit uint32) iter.Seq[uint32] {
+	return func(use func(uint32) bool) {
+		pace := yield.Pace{Priority: yield.Urgent}
+		for slot := range limit {
+			if slot%pacedChunk == 0 {
+				pace.Next()
+			}
+			if !use(slot) {
+				return
+			}
+		}
+	}
 }
 
 // flood finds the nodes that can be reached by links on layer 0.
@@ -331,7 +348,7 @@ func (g *Graph) moveEntry(victims index.Bitset) {
 		return
 	}
 	best, bestRank := uint64(noEntry), -1
-	for slot := range min(g.high.Load(), a.slots) {
+	for slot := range pacedSlots(min(g.high.Load(), a.slots)) {
 		state := atomic.LoadUint32(&a.states[slot])
 		if state&(linked|twin) != linked || victims.Contains(slot) {
 			continue
