@@ -163,7 +163,7 @@ func linkFolder(fsys vfs.FS, from, to string) error {
 		switch {
 		case derived && checkFileName(name) != nil:
 			continue // a file that is still being written
-		case derived || strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob"):
+		case derived || strings.HasSuffix(name, fsync.TableSuffix) || strings.HasSuffix(name, ".blob"):
 			err = fsys.Link(source, target)
 		default:
 			err = copyFile(fsys, source, target)

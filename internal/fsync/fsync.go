@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -19,8 +20,8 @@ const dirMode = 0o700
 // manifest is current.
 const markerPrefix = "marker."
 
-// tableSuffix ends the names of Pebble's tables.
-const tableSuffix = ".sst"
+// TableSuffix ends the names of Pebble's tables.
+const TableSuffix = ".sst"
 
 // Watch returns a file system that does the same as fsys, with three additions.
 //
@@ -90,6 +91,27 @@ func (w *watchedFS) freeLater(name string) (free func()) {
 	return func() {}
 }
 
+func (w *watchedFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := w.FS.Open(name, opts...)
+	if err != nil || !slices.Contains(opts, vfs.SequentialReadsOption) {
+		return f, err
+	}
+	return &scannedFile{File: f, pace: yield.Pace{Priority: yield.Essential}}, nil
+}
+
+// scannedFile is a file that one goroutine reads from front to back, usually for a compaction.
+type scannedFile struct {
+	vfs.File
+	pace yield.Pace
+}
+
+// ReadAt yields while searches wait for a processor. Yielding in Write is not enough: another
+// goroutine writes the output of a compaction, and there is little output if most rows are deleted.
+func (f *scannedFile) ReadAt(b []byte, offset int64) (int, error) {
+	f.pace.Next()
+	return f.File.ReadAt(b, offset)
+}
+
 func (w *watchedFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := w.FS.OpenReadWrite(name, category, opts...)
 	return w.watch(f, name, err)
@@ -119,7 +141,7 @@ type watchedFile struct {
 // Write makes Pebble's flushes and compactions yield while searches wait for a processor. They
 // would otherwise keep theirs for dozens of milliseconds.
 func (f *watchedFile) Write(b []byte) (int, error) {
-	if strings.HasSuffix(f.name, tableSuffix) {
+	if strings.HasSuffix(f.name, TableSuffix) {
 		f.pace.Next()
 	}
 	return f.File.Write(b)

@@ -192,3 +192,31 @@ func TestTablesYield(t *testing.T) {
 	f("000005.sst", true)
 	f("000004.log", false)
 }
+
+// TestScansYield checks that only a file with a single reader is paced.
+func TestScansYield(t *testing.T) {
+	fsys := Watch(vfs.Default, func(err error) { t.Error(err) })
+	name := fsys.PathJoin(t.TempDir(), "000005.sst")
+	if err := os.WriteFile(name, []byte("block"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f := func(want bool, options ...vfs.OpenOption) {
+		t.Helper()
+		file, err := fsys.Open(name, options...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+		b := make([]byte, 4)
+		if _, err := file.ReadAt(b, 1); err != nil || string(b) != "lock" {
+			t.Fatalf("read %q, %v", b, err)
+		}
+		scanned, ok := file.(*scannedFile)
+		if paced := ok && scanned.pace != (yield.Pace{Priority: yield.Essential}); paced != want {
+			t.Errorf("with options %v: paced is %v", options, paced)
+		}
+	}
+	f(true, vfs.SequentialReadsOption)
+	f(false, vfs.RandomReadsOption)
+	f(false)
+}

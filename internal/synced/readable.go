@@ -11,6 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/vectord/vectord/internal/fsync"
 )
 
 // OpenDamaged opens a database read-only, with everything that can be read from its logs, and
@@ -80,7 +82,7 @@ func (f *readable) Open(name string, options ...vfs.OpenOption) (vfs.File, error
 	if log, ok := f.logs[name]; ok {
 		return vfs.NewMemFile(slices.Clone(log)), nil
 	}
-	if f.scratch != "" && strings.HasSuffix(name, tableSuffix) {
+	if f.scratch != "" && strings.HasSuffix(name, fsync.TableSuffix) {
 		r, err := f.table(name)
 		if err != nil {
 			return nil, err

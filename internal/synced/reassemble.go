@@ -76,7 +76,7 @@ func (a *assembler) read(names []string) error {
 	for _, name := range names {
 		var err error
 		path := a.fs.PathJoin(a.dir, name)
-		if number, ok := strings.CutSuffix(name, tableSuffix); ok {
+		if number, ok := strings.CutSuffix(name, fsync.TableSuffix); ok {
 			file, parseErr := strconv.ParseUint(number, 10, 64)
 			if parseErr != nil {
 				continue

@@ -14,14 +14,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/sstable/colblk"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/vectord/vectord/internal/fsync"
 )
 
 // A damaged table is repaired before Pebble sees it: readable.Open returns a copy that contains
 // only the readable blocks. Pebble then merges the copy with the other tables as usual. So the
 // newest readable version of each row wins, and deletions count. Iterators of Pebble could not do
 // that, because they stop at the first bad block of any table.
-
-const tableSuffix = ".sst"
 
 // Damages checks all tables of a database that OpenDamaged has opened with a scratch folder. It
 // returns the ranges of rows that are damaged. Iterators skip the damaged rows.
@@ -38,7 +38,7 @@ func (db *DB) Damages(ctx context.Context) ([]*Damage, error) {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		r, err := db.view.table(db.view.PathJoin(db.dir, t.BackingSSTNum.String()+tableSuffix))
+		r, err := db.view.table(db.view.PathJoin(db.dir, t.BackingSSTNum.String()+fsync.TableSuffix))
 		if err != nil {
 			return nil, err
 		}

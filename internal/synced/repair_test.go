@@ -11,6 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/vectord/vectord/internal/fsync"
 )
 
 // TestDamagedTables damages tables at random places, among them a small one that spans all keys.
@@ -38,7 +40,7 @@ func TestDamagedTables(t *testing.T) {
 		}
 		var tables []*victim
 		for _, table := range slices.Concat(levels...) {
-			path := fsys.PathJoin(testDir, table.BackingSSTNum.String()+tableSuffix)
+			path := fsys.PathJoin(testDir, table.BackingSSTNum.String()+fsync.TableSuffix)
 			tables = append(tables, newVictim(t, path, read(t, fsys, path), o))
 		}
 		hit := map[string]bool{} // keys that have a version in a damaged block
@@ -202,7 +204,7 @@ func TestMissingTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, tableSuffix) })
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, fsync.TableSuffix) })
 	if err := fsys.Remove(fsys.PathJoin(testDir, slices.Max(names))); err != nil { // the small one
 		t.Fatal(err)
 	}

@@ -337,7 +337,7 @@ func stateSum(fsys vfs.FS, dir string) (string, error) {
 	sum := crc32.New(castagnoli)
 	for _, f := range files {
 		fmt.Fprintln(sum, f.name, f.size)
-		if strings.HasPrefix(f.name, "index/") || slices.Contains([]string{".sst", ".blob"}, path.Ext(f.name)) {
+		if strings.HasPrefix(f.name, "index/") || slices.Contains([]string{fsync.TableSuffix, ".blob"}, path.Ext(f.name)) {
 			continue
 		}
 		opened, err := fsys.Open(fsys.PathJoin(dir, f.name))
