@@ -1,7 +1,6 @@
 package yield
 
 import (
-	"math"
 	"os"
 	"syscall"
 	"testing"
@@ -49,8 +48,8 @@ func TestTrafficWaits(t *testing.T) {
 
 // TestEndlessTraffic checks that a computation continues although there is always new traffic.
 func TestEndlessTraffic(t *testing.T) {
-	defer hurryUntil.Store(0)
-	hurryUntil.Store(math.MaxInt64)
+	longHurries(t)
+	Hurry()
 	// Unlike the sockets of Watch, this pipe is level-triggered.
 	r, w, err := os.Pipe()
 	if err != nil {

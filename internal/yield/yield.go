@@ -85,9 +85,6 @@ const (
 	// slice is roughly how long a goroutine works between two calls of ToRequests.
 	slice = 500 * time.Microsecond
 
-	// hurryTime is how long a hurry lasts after a call of Hurry.
-	hurryTime = time.Second
-
 	// In a hurry, one of the processors looks for traffic after each lookInterval. A look takes
 	// about a microsecond.
 	lookInterval = 40 * time.Microsecond
@@ -129,6 +126,9 @@ func trafficWaits() bool {
 	return unpolled.Load()
 }
 
+// hurryTime is how long a hurry lasts after a call of Hurry. Only tests change it.
+var hurryTime = time.Second
+
 // hurryUntil is when the last hurry ends, in nanoseconds since the Unix epoch.
 var hurryUntil atomic.Int64
 
@@ -137,7 +137,11 @@ var hurryUntil atomic.Int64
 func Hurry() { hurryUntil.Store(time.Now().Add(hurryTime).UnixNano()) }
 
 // InHurry reports whether Hurry was called within the last second.
-func InHurry() bool { return time.Now().UnixNano() < hurryUntil.Load() }
+func InHurry() bool {
+	until := hurryUntil.Load()
+	left := time.Duration(until - time.Now().UnixNano())
+	return left > 0 && left <= hurryTime // more is left if the clock was set back
+}
 
 // Pace makes a long computation share its processor. The zero value is ready to use. It is for one
 // goroutine.
@@ -192,7 +196,7 @@ func (p *Pace) undisturbedAfter(ceded time.Duration) time.Duration {
 }
 
 // writeBytesMax is how much a Writer writes without considering to yield.
-const writeBytesMax = 128 << 10
+const writeBytesMax = 64 << 10
 
 // Writer returns a writer for large amounts of data, which take milliseconds to copy or compress.
 // It passes them to w in parts, and calls Pace.Next before each part.

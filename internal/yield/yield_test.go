@@ -3,7 +3,6 @@ package yield
 import (
 	"bytes"
 	"io"
-	"math"
 	"os"
 	"runtime"
 	"slices"
@@ -150,15 +149,32 @@ func TestUndisturbed(t *testing.T) {
 	f(Essential, time.Second, time.Second)
 }
 
+// longHurries makes a hurry last until the end of the test, however slow the machine is.
+func longHurries(t *testing.T) {
+	usual := hurryTime
+	hurryTime = 24 * time.Hour
+	t.Cleanup(func() { hurryTime = usual; hurryUntil.Store(0) })
+}
+
+func TestClockSetBackEndsHurry(t *testing.T) {
+	longHurries(t)
+	if Hurry(); !InHurry() {
+		t.Error("no hurry")
+	}
+	if hurryUntil.Add(int64(hurryTime)); InHurry() {
+		t.Error("the hurry lasts twice as long")
+	}
+}
+
 // TestDue checks when a computation first yields, if it calls Next after every microsecond.
 func TestDue(t *testing.T) {
-	defer hurryUntil.Store(0)
+	longHurries(t)
 	defer unpolled.Store(false)
 	const never = time.Second
 	f := func(priority Priority, hurry, traffic bool, want time.Duration) {
 		t.Helper()
 		if hurryUntil.Store(0); hurry {
-			hurryUntil.Store(math.MaxInt64)
+			Hurry()
 		}
 		unpolled.Store(traffic)
 		p, begin, worked := Pace{Priority: priority}, time.Now(), time.Duration(0)
