@@ -16,23 +16,9 @@ import (
 // kernel notes no arrival times until a moment after the first connection has asked for them, so
 // the test may need several connections.
 func TestLast(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
 	eventually.True(t, "an arrival time before the second Read", func() bool {
 		begin := time.Now()
-		conn, err := net.Dial("tcp", ln.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		server, err := ln.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
-		c := New(conn)
+		c, server := pair(t)
 		if _, err := server.Write([]byte("ab")); err != nil {
 			t.Fatal(err)
 		}
