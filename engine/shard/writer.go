@@ -131,6 +131,7 @@ func (w *Writer) points(op *vectord.Operation) (refusal, err error) {
 			}
 		}
 	}
+	w.changes.steps = slices.Grow(w.changes.steps, 2*len(op.Points)) // a new slot, and perhaps an old one
 	for i := range op.Points {
 		p := &op.Points[i]
 		row, ok, exists, err := w.point(p.ID)
