@@ -21,11 +21,18 @@ const (
 	scannedMax = 512 << 20
 	waitingMin = 2 * unlinkBlockedMax
 
-	// While searches wait for processors (see yield.Hurry), they also wait for each other's scans. So
-	// only 1/hurryShare as many vectors may wait, but at least unlinkBlockedMax. The limit falls by
-	// at most hurryDropMax, because all writers wait until that many vectors are indexed.
-	hurryShare   = 8
+	// While searches wait for processors (see yield.Hurry), they also wait for each other's scans.
+	// So only 1/hurryShare as many vectors may wait. The limit falls by at most hurryDropMax,
+	// because all writers wait until that many vectors are indexed.
+	hurryShare   = 32
 	hurryDropMax = 16_384
+
+	// Nothing is indexed during an Unlink or a checkpoint, and these take longer for a larger
+	// graph. So even in a hurry, one vector for every hurryNodes nodes may wait, from
+	// hurryWaitingMin to unlinkBlockedMax vectors. Vectors that wait for their slots come on top of
+	// that.
+	hurryNodes      = 400
+	hurryWaitingMin = 128
 
 	// scanWindow is the least time over which the rate of searches is measured.
 	scanWindow = time.Second
@@ -34,14 +41,14 @@ const (
 	writerWaitMax = 10 * time.Second
 
 	// Writers that were held back continue in turn. When they have brought releaseVectors, the next
-	// one waits for releasePause. With much room, they may bring 1/releaseShare of it instead, so that
-	// the pauses do not limit a fast machine.
+	// one waits for releasePause. With much room, they may bring 1/releaseShare of it instead, so
+	// that the pauses do not limit a fast machine.
 	releaseVectors = 256
 	releaseShare   = 64
 	releasePause   = 5 * time.Millisecond
 
-	// In a hurry, the pause comes sooner. Otherwise several clients would get their answers together,
-	// and their next searches would wait for each other.
+	// In a hurry, the pause comes sooner. Otherwise several clients would get their answers
+	// together, and their next searches would wait for each other.
 	hurryReleaseVectors = 64
 )
 
@@ -108,18 +115,20 @@ func (x *Index) room() int {
 	}
 	most := waitingMax
 	// If the graph must not grow, holding back writers would not help the searches.
-	if x.graph.Load() != nil && x.mayIndex() {
-		most = x.waitingFor(time.Now())
+	if g := x.graph.Load(); g != nil && x.mayIndex() {
+		most = x.waitingFor(time.Now(), g.Len())
 	}
 	return most - x.Waiting()
 }
 
-// waitingFor returns how many vectors may wait at the present rate of searches.
-func (x *Index) waitingFor(now time.Time) int {
+// waitingFor returns how many vectors may wait for a graph with the given number of nodes, at the
+// present rate of searches.
+func (x *Index) waitingFor(now time.Time, nodes int) int {
 	scanned := x.scans.perSecond(now) * float64(4*x.dim) // bytes per waiting vector and second
 	most := int(min(max(scannedMax/max(scanned, 1), waitingMin), waitingMax))
 	if yield.InHurry() {
-		return max(most/hurryShare, most-hurryDropMax, unlinkBlockedMax)
+		least := min(max(nodes/hurryNodes, hurryWaitingMin), unlinkBlockedMax) + int(x.blocked.Load())
+		return max(most/hurryShare, most-hurryDropMax, least)
 	}
 	return most
 }

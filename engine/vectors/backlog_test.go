@@ -1,6 +1,7 @@
 package vectors
 
 import (
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -25,15 +26,15 @@ func TestWaitingFor(t *testing.T) {
 		{100_000, waitingMin},
 		{0, waitingMax},
 	} {
-		b.waitingFor(now)
+		b.waitingFor(now, 0)
 		b.scans.count.Store(int64(step.searches))
 		now = now.Add(scanWindow)
-		if got := b.waitingFor(now); got != step.want {
+		if got := b.waitingFor(now, 0); got != step.want {
 			t.Errorf("%d searches per second: %d vectors may wait, want %d", step.searches, got, step.want)
 		}
 	}
 	b.scans.count.Store(100_000)
-	if got := b.waitingFor(now.Add(scanWindow / 10)); got != waitingMin {
+	if got := b.waitingFor(now.Add(scanWindow/10), 0); got != waitingMin {
 		t.Errorf("after a sudden flood of searches, %d vectors may wait, want %d", got, waitingMin)
 	}
 }
@@ -49,19 +50,46 @@ func endHurry() {
 func TestBacklogInHurry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		yield.Hurry()
-		f := func(usual, want int) {
+		f := func(usual, nodes, blocked, want int) {
 			t.Helper()
 			x := &Index{dim: 128}
+			x.blocked.Store(int64(blocked))
 			x.scans.since, x.scans.rate = time.Now(), scannedMax/float64(usual*4*x.dim)
-			if got := x.waitingFor(time.Now()); got != want {
+			if got := x.waitingFor(time.Now(), nodes); got != want {
 				t.Errorf("%d instead of %d vectors may wait, want %d", got, usual, want)
 			}
 		}
-		f(waitingMin, unlinkBlockedMax)
-		f(1<<14, 1<<11)
-		f(1<<19, 1<<19-hurryDropMax)
+		f(waitingMin, 1000, 0, hurryWaitingMin)
+		f(waitingMin, 1000, 700, hurryWaitingMin+700)
+		f(waitingMin, 500*hurryNodes, 0, 500)
+		f(waitingMin, 1e8, 0, unlinkBlockedMax)
+		f(1<<14, 1000, 0, 1<<9)
+		f(1<<19, 1000, 700, 1<<19-hurryDropMax)
 		if got := releaseMax(0); got != hurryReleaseVectors {
 			t.Errorf("a pause after %d vectors, want %d", got, hurryReleaseVectors)
+		}
+	})
+}
+
+// TestBlockedVectorsHoldNobodyBack fills slots that deleted nodes still occupy. These are too few
+// for an Unlink right after the last one, so holding writers back would only leave the index idle.
+func TestBlockedVectorsHoldNobodyBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t, 2, vectord.Euclid)
+		vector := near(rand.New(rand.NewPCG(1, 2)), 2, 0)
+		b.put(upTo(0, 1000), vector)
+		b.Settle()
+		replaced := upTo(0, unlinkMin-1)
+		b.free(replaced)
+		b.put(replaced, vector)
+		b.unlinkedAt = time.Now()
+		b.Kick()
+		b.wait.Wait()
+		yield.Hurry()
+		b.scans.count.Store(1e9)
+		b.scans.since = time.Now()
+		if waiting, room := b.Waiting(), b.room(); waiting != len(replaced) || room != hurryWaitingMin {
+			t.Errorf("%d vectors wait and %d more may, want %d and %d", waiting, room, len(replaced), hurryWaitingMin)
 		}
 	})
 }

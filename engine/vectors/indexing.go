@@ -190,10 +190,14 @@ func (x *Index) work() error {
 			}
 			continue
 		}
+		if yield.InHurry() {
+			yield.ToRequests() // a commit has often just ended, and requests have already waited for it
+		}
 		moved, blocked, err := x.moveSome()
 		if err != nil {
 			return err
 		}
+		x.blocked.Store(int64(blocked))
 		if err := x.rebuildSome(); err != nil {
 			return err
 		}
