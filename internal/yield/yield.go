@@ -138,7 +138,7 @@ func Hurry() { hurryUntil.Store(time.Now().Add(hurryTime).UnixNano()) }
 
 // InHurry reports whether Hurry was called within the last second.
 func InHurry() bool {
-	until := hurryUntil.Load()
+	until := hurryUntil.Load() // first, or a concurrent Hurry could look like a clock that was set back
 	left := time.Duration(until - time.Now().UnixNano())
 	return left > 0 && left <= hurryTime // more is left if the clock was set back
 }
