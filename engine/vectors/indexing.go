@@ -190,9 +190,7 @@ func (x *Index) work() error {
 			}
 			continue
 		}
-		if yield.InHurry() {
-			yield.ToRequests() // a commit has often just ended, and requests have already waited for it
-		}
+		yield.IfInHurry() // a commit has often just ended, and requests have already waited for it
 		moved, blocked, err := x.moveSome()
 		if err != nil {
 			return err

@@ -144,9 +144,7 @@ func (g *Graph) saveNodes(out *frameWriter, first, high uint32, counts *[savedSt
 	out.buf = append(out.buf, states...)
 	var pace yield.Pace
 	for i, saved := range states {
-		if i%saveChunk == 0 {
-			pace.Next()
-		}
+		pace.NextEvery(saveChunk)
 		if saved == savedFree {
 			continue
 		}

@@ -106,10 +106,8 @@ func (t *codeTable) rebuild(size int, deleted func(slot uint32) bool) {
 	cells := make([]uint64, size)
 	t.used = 0
 	pace := yield.Pace{Priority: yield.Urgent}
-	for i, cell := range t.all() {
-		if i%codeCellsChunk == 0 {
-			pace.Next()
-		}
+	for _, cell := range t.all() {
+		pace.NextEvery(codeCellsChunk)
 		if cell != 0 && !deleted(uint32(cell)-1) && place(cells, cell, deleted) {
 			t.used++
 		}

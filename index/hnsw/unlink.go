@@ -105,9 +105,7 @@ func pacedSlots(limit uint32) iter.Seq[uint32] {
 	return func(use func(uint32) bool) {
 		pace := yield.Pace{Priority: yield.Urgent}
 		for slot := range limit {
-			if slot%pacedChunk == 0 {
-				pace.Next()
-			}
+			pace.NextEvery(pacedChunk)
 			if !use(slot) {
 				return
 			}
@@ -127,10 +125,8 @@ func (f *flood) spread(a *arena, slot, limit uint32) {
 	f.slots = f.slots.Grow(int(limit)).Set(slot)
 	f.stack = append(f.stack[:0], slot)
 	pace := yield.Pace{Priority: yield.Urgent}
-	for n := 1; len(f.stack) > 0; n++ {
-		if n%floodChunk == 0 {
-			pace.Next()
-		}
+	for len(f.stack) > 0 {
+		pace.NextEvery(floodChunk)
 		last := len(f.stack) - 1
 		row := a.links(f.stack[last], 0)
 		f.stack = f.stack[:last]

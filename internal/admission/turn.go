@@ -92,8 +92,8 @@ func (t *turn) entrance() entrance {
 func (t *turn) acquire(ctx context.Context, by entrance) {
 	t.err = t.gate.acquire(ctx, t.class, by)
 	t.since = time.Now() // the request holds its place while it yields
-	if t.err == nil && t.class != Light && yield.InHurry() {
-		yield.ToRequests() // a long request often begins with a step that cannot yield, such as a walk
+	if t.err == nil && t.class != Light {
+		yield.IfInHurry() // a long request often begins with a walk through the graph
 	}
 }
 

@@ -33,6 +33,13 @@ import (
 // microseconds even if no other goroutine is waiting, so do not call it too often; see Pace.
 func ToRequests() { yield(Usual) }
 
+// IfInHurry calls ToRequests if there is a hurry. It is for the start of a step that cannot yield.
+func IfInHurry() {
+	if InHurry() {
+		ToRequests()
+	}
+}
+
 func yield(priority Priority) {
 	lastYield.Store(time.Now().UnixNano())
 	awaitTurn(priority)
@@ -151,6 +158,7 @@ type Pace struct {
 	look  time.Time     // when to look for traffic next
 	until time.Time     // end of the slice
 	ceded time.Duration // sum of the times that it has left to requests
+	steps int           // calls of NextEvery since it last called Next
 }
 
 // Next must be called between parts of the work that take some microseconds or more. It calls
@@ -158,6 +166,15 @@ type Pace struct {
 func (p *Pace) Next() {
 	if p.due(time.Now()) {
 		p.Yield()
+	}
+}
+
+// NextEvery is for parts of the work that are too short for Next, which reads the clock. Every n-th
+// call of it calls Next.
+func (p *Pace) NextEvery(n int) {
+	if p.steps++; p.steps >= n {
+		p.steps = 0
+		p.Next()
 	}
 }
 

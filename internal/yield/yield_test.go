@@ -62,6 +62,30 @@ func TestPace(t *testing.T) {
 	}
 }
 
+// TestNextEvery checks which call first reads the clock, and that the count then starts again.
+func TestNextEvery(t *testing.T) {
+	var p Pace
+	for call := 1; call <= 9; call++ {
+		p.until = time.Time{}
+		if p.NextEvery(3); p.until.IsZero() == (call%3 == 0) {
+			t.Errorf("call %d: read the clock: %v", call, !p.until.IsZero())
+		}
+	}
+}
+
+// TestIfInHurry checks that only a hurry makes the goroutine yield.
+func TestIfInHurry(t *testing.T) {
+	longHurries(t)
+	lastYield.Store(0)
+	if IfInHurry(); lastYield.Load() != 0 {
+		t.Error("yielded without a hurry")
+	}
+	Hurry()
+	if IfInHurry(); lastYield.Load() == 0 {
+		t.Error("did not yield in a hurry")
+	}
+}
+
 // TestLine checks the order in which goroutines continue.
 func TestLine(t *testing.T) {
 	var l line
