@@ -73,3 +73,9 @@ func BenchmarkNewTraffic(b *testing.B) {
 		newTraffic()
 	}
 }
+
+func BenchmarkOfferCore(b *testing.B) {
+	for b.Loop() {
+		offerCore()
+	}
+}

@@ -8,3 +8,5 @@ import "syscall"
 func Watch(syscall.Conn) {}
 
 func newTraffic() bool { return false }
+
+func offerCore() {}

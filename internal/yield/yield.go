@@ -13,7 +13,8 @@
 // A computation yields after each slice of half a millisecond. Shorter slices would waste time,
 // because mostly no request is waiting. So when requests compete with computations (see Hurry), the
 // computations ask the kernel every few dozen microseconds whether traffic has arrived, and end
-// their slices early only in that case (see Watch).
+// their slices early only in that case (see Watch). They then also let the kernel switch to other
+// programs on time, because these may be the clients.
 package yield
 
 import (
@@ -191,6 +192,7 @@ func (p *Pace) due(now time.Time) bool {
 		p.look = p.until
 	}
 	if InHurry() {
+		offerCore()
 		return over || trafficWaits()
 	}
 	return over && p.Priority != Essential
