@@ -56,7 +56,13 @@ const (
 // returns an error of KindOverloaded if ctx ends meanwhile, or if the writer has waited for 10
 // seconds since the given time. Any goroutine may call it.
 func (x *Index) AwaitRoom(ctx context.Context, since time.Time, n int) error {
-	return x.writers.wait(ctx, since.Add(writerWaitMax), n, x.room)
+	return x.writers.wait(ctx, since.Add(writerWaitMax), n, func() int {
+		room := x.room()
+		if room < 0 && x.failed.Load() == nil {
+			x.Kick() // the work may have missed the last Kick, and no commit follows while writers wait
+		}
+		return room
+	})
 }
 
 // writerLine contains the writers that are held back. If all continued at once, they would exceed

@@ -1,6 +1,7 @@
 package vectors
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -91,6 +92,28 @@ func TestBlockedVectorsHoldNobodyBack(t *testing.T) {
 		if waiting, room := b.Waiting(), b.room(); waiting != len(replaced) || room != hurryWaitingMin {
 			t.Errorf("%d vectors wait and %d more may, want %d and %d", waiting, room, len(replaced), hurryWaitingMin)
 		}
+	})
+}
+
+// TestHeldBackWriterStartsIndexing has a backlog without background work, as after a missed Kick.
+func TestHeldBackWriterStartsIndexing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t, 2, vectord.Euclid)
+		vector := near(rand.New(rand.NewPCG(1, 2)), 2, 0)
+		b.put(upTo(0, 1000), vector)
+		b.Settle()
+		b.put(upTo(1000, 1001+waitingMin), vector)
+		b.scans.count.Store(1e12)
+		b.scans.since = time.Now()
+		if room := b.room(); room >= 0 {
+			t.Fatalf("there is room for %d vectors, want none", room)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), scanWindow/2) // later, the limit rises again
+		defer cancel()
+		if err := b.AwaitRoom(ctx, time.Now(), 1); err != nil {
+			t.Error(err)
+		}
+		b.wait.Wait()
 	})
 }
 
