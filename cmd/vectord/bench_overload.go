@@ -43,7 +43,7 @@ programs. But latencies do, so measure on a quiet machine.
 clients on few processors, "p99" is much higher, because an answer waits until its client may run.
 
 Good figures: 80 % of the highest goodput or more under both loads, and a p99 of searches of no more
-than 5 times the idle server's.`
+than 5 times the idle server's. For that, the clients need processors that the server does not use.`
 }
 
 // Run runs the benchmark.
