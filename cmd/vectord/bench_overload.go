@@ -42,8 +42,8 @@ programs. But latencies do, so measure on a quiet machine.
 "arrival p99" is the p99 latency until the answers have reached this machine (on Linux). With many
 clients on few processors, "p99" is much higher, because an answer waits until its client may run.
 
-Good figures: 80 % of the highest goodput or more under both loads, and a p99 of searches of no more
-than 5 times the idle server's. For that, the clients need processors that the server does not use.`
+Good figures: 80 % of the peak's goodput or more under both loads, and a p99 of searches of no more
+than 5 times the idle server's lowest. For that, the clients must not compete with the server for cores.`
 }
 
 // Run runs the benchmark.
