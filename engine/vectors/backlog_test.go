@@ -72,14 +72,20 @@ func TestBacklogInHurry(t *testing.T) {
 	})
 }
 
+// withGraph returns an index whose graph has the slots below 1,000, and a source of more vectors.
+func withGraph(t *testing.T) (b *bench, vector func(uint32) []float32) {
+	b = newBench(t, 2, vectord.Euclid)
+	vector = near(rand.New(rand.NewPCG(1, 2)), 2, 0)
+	b.put(upTo(0, 1000), vector)
+	b.Settle()
+	return b, vector
+}
+
 // TestBlockedVectorsHoldNobodyBack fills slots that deleted nodes still occupy. These are too few
 // for an Unlink right after the last one, so holding writers back would only leave the index idle.
 func TestBlockedVectorsHoldNobodyBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 2, vectord.Euclid)
-		vector := near(rand.New(rand.NewPCG(1, 2)), 2, 0)
-		b.put(upTo(0, 1000), vector)
-		b.Settle()
+		b, vector := withGraph(t)
 		replaced := upTo(0, unlinkMin-1)
 		b.free(replaced)
 		b.put(replaced, vector)
@@ -98,10 +104,7 @@ func TestBlockedVectorsHoldNobodyBack(t *testing.T) {
 // TestHeldBackWriterStartsIndexing has a backlog without background work, as after a missed Kick.
 func TestHeldBackWriterStartsIndexing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, 2, vectord.Euclid)
-		vector := near(rand.New(rand.NewPCG(1, 2)), 2, 0)
-		b.put(upTo(0, 1000), vector)
-		b.Settle()
+		b, vector := withGraph(t)
 		b.put(upTo(1000, 1001+waitingMin), vector)
 		b.scans.count.Store(1e12)
 		b.scans.since = time.Now()
