@@ -37,15 +37,3 @@ func newTraffic() bool {
 		uintptr(len(events)), 0, 0, 0)
 	return errno == 0 && n > 0
 }
-
-// offerCore lets the kernel run another thread if the calling one has used up its time on the core.
-// The kernel usually notices that only at its next tick, up to 4 ms later at 250 Hz. A client on
-// the same machine would wait that long before it reads its answer. Since Linux 6.6, the kernel
-// also notices it when a thread asks for its processor time.
-//
-// sched_yield would give the core away even if the server has had less than its share, which makes
-// it much slower beside busy programs.
-func offerCore() {
-	var used unix.Timespec
-	_, _, _ = unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_THREAD_CPUTIME_ID, uintptr(unsafe.Pointer(&used)), 0)
-}

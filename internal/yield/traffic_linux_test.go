@@ -73,9 +73,3 @@ func BenchmarkNewTraffic(b *testing.B) {
 		newTraffic()
 	}
 }
-
-func BenchmarkOfferCore(b *testing.B) {
-	for b.Loop() {
-		offerCore()
-	}
-}

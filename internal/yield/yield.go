@@ -14,7 +14,7 @@
 // because mostly no request is waiting. So when requests compete with computations (see Hurry), the
 // computations ask the kernel every few dozen microseconds whether traffic has arrived, and end
 // their slices early only in that case (see Watch). They then also let the kernel switch to other
-// programs on time, because these may be the clients.
+// programs sooner, because these may be the clients.
 package yield
 
 import (
@@ -46,6 +46,7 @@ func yield(priority Priority) {
 	awaitTurn(priority)
 	for InHurry() {
 		runtime.Gosched() // requests that arrived together with the byte go first
+		shortenKernelSlice()
 		if sinceLastYield() > hurryPatience || !trafficWaits() {
 			return
 		}

@@ -10,3 +10,5 @@ func Watch(syscall.Conn) {}
 func newTraffic() bool { return false }
 
 func offerCore() {}
+
+func shortenKernelSlice() {}
