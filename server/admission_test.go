@@ -103,6 +103,20 @@ func TestSearchesOfClientsThatLeft(t *testing.T) {
 	}
 }
 
+// TestForwardedSearchOfClientThatLeft checks that the leader ends a search when the node that has
+// forwarded it stops waiting for the answer.
+func TestForwardedSearchOfClientThatLeft(t *testing.T) {
+	b := newBusyModel()
+	h := start(t, b, Options{Gate: b.gate, RequestTimeout: time.Hour})
+	ctx, leave := context.WithCancel(t.Context())
+	defer leave()
+	defer close(b.found)
+	go h.srv.ServeForwarded(ctx, []byte("POST /collections/c/points/query HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}"))
+	eventually.True(t, "the search to run", func() bool { return len(b.searches) == 1 })
+	leave()
+	eventually.True(t, "the search to end", func() bool { return h.srv.calls.Load() == 0 })
+}
+
 // TestRefusedSearch checks the answer to a client when the queue of searches is full.
 func TestRefusedSearch(t *testing.T) {
 	b := newBusyModel()

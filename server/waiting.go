@@ -35,11 +35,10 @@ func (r *request) client() uint64 {
 
 // startWaiting counts the request as waiting instead of being served, so that the server can serve
 // another request meanwhile. The returned context ends with parent, and when the client closes the
-// connection, even if that is a connection to another node. Until the function done is called, no
-// goroutine may read the body.
+// connection. Until the function done is called, no goroutine may read the body.
 func (r *request) startWaiting(parent context.Context) (ctx context.Context, done context.CancelFunc, err error) {
-	client, direct := conns.Find[*connection.Conn](r.http.Conn())
 	if !r.waiting {
+		_, direct := conns.Find[*connection.Conn](r.http.Conn())
 		if r.server.waiting.Add(1) > maxWaiting {
 			r.server.waiting.Add(-1)
 			return nil, nil, vectord.Errorf(vectord.KindOverloaded, "more than %d requests wait", maxWaiting)
@@ -56,24 +55,29 @@ func (r *request) startWaiting(parent context.Context) (ctx context.Context, don
 		r.returnShare()
 	}
 	ctx, cancel := context.WithCancel(parent)
-	if by, ok := r.http.UserValue(forwarder{}).(context.Context); ok {
-		stop := context.AfterFunc(by, cancel)
-		return ctx, func() { stop(); cancel() }, nil
-	}
-	if !direct {
-		return ctx, cancel, nil
-	}
-	stop := client.Watch(watchAfter, r.server.options.RequestTimeout, cancel)
+	stop := r.watchClient(cancel)
 	return ctx, func() { stop(); cancel() }, nil
 }
 
 // endWithClient makes the request's context end when the client closes the connection. After this
 // call, no goroutine may read the body, and the request must not wait.
 func (r *request) endWithClient() {
-	client, direct := conns.Find[*connection.Conn](r.http.Conn())
-	if direct && r.unwatch == nil {
-		r.unwatch = client.Watch(watchAfter, r.server.options.RequestTimeout, r.cancel)
+	if r.unwatch == nil {
+		r.unwatch = r.watchClient(r.cancel)
 	}
+}
+
+// watchClient calls cancel when the client closes the connection, even if that is a connection to
+// another node. No goroutine may read the body until the function stop is called.
+func (r *request) watchClient(cancel context.CancelFunc) (stop func()) {
+	if by, ok := r.http.UserValue(forwarder{}).(context.Context); ok {
+		stop := context.AfterFunc(by, cancel)
+		return func() { stop() }
+	}
+	if client, direct := conns.Find[*connection.Conn](r.http.Conn()); direct {
+		return client.Watch(watchAfter, r.server.options.RequestTimeout, cancel)
+	}
+	return func() {}
 }
 
 // waitFor returns a context that ends after d or when the server shuts down. If d is not 0, it also
