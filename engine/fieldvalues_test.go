@@ -91,11 +91,12 @@ func TestValuesOfFields(t *testing.T) {
 				}
 			}
 		}
-		counts, err := s.Fields.Counts(c.Fields.ByName("w"), found.AsFilter(), read)
+		grant := func(int) error { return nil }
+		counts, err := s.Fields.Counts(c.Fields.ByName("w"), found.AsFilter(), vectord.MaxLimit, grant, read)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !slices.IsSortedFunc(counts, func(a, b vectord.FacetHit) int { return cmp.Compare(a.Value.String, b.Value.String) }) || len(counts) != len(want) {
+		if !slices.IsSortedFunc(counts, fields.MostFirst) || len(counts) != len(want) {
 			t.Errorf("seed %d, %s: values %v, want %v in order", seed, text, counts, want)
 		}
 		for _, v := range counts {
@@ -104,8 +105,14 @@ func TestValuesOfFields(t *testing.T) {
 					v.Count, want[v.Value.String])
 			}
 		}
-		if bools, err := s.Fields.Counts(c.Fields.ByName("f"), found.AsFilter(), read); err != nil || len(bools) != 2 ||
-			bools[0].Value.Bool || !bools[1].Value.Bool {
+		for most := 1; most < len(counts); most++ {
+			first, err := s.Fields.Counts(c.Fields.ByName("w"), found.AsFilter(), most, grant, read)
+			if err != nil || !slices.Equal(first, counts[:most]) {
+				t.Errorf("seed %d, %s: the first values are %v, want %v; %v", seed, text, first, counts[:most], err)
+			}
+		}
+		if bools, err := s.Fields.Counts(c.Fields.ByName("f"), found.AsFilter(), 3, grant, read); err != nil ||
+			len(bools) != 2 || bools[0].Value.Bool == bools[1].Value.Bool {
 			t.Errorf("bools %v %v", bools, err)
 		}
 

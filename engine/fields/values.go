@@ -18,7 +18,8 @@ import (
 
 // Counts returns the values of a field, and for each value the number of points that have this
 // value. If the parameter found is not nil, Counts includes only the points in that set. The values
-// are in ascending order (see CompareValues).
+// are in the order of MostFirst, and the parameter most limits their number. Counts calls reserve
+// whenever it needs more memory, and ends if that returns an error.
 //
 // The result contains all values that a match condition can name, which are strings, integers and
 // bools. The counts are exact if the caller prevents writes during the call. If the index is not
@@ -26,25 +27,59 @@ import (
 //
 // The function read returns the payload of the point in a slot, or nil if there is no payload.
 // Counts calls this function only for slots with strings that are too long for a term.
-func (f *Indexes) Counts(s *Spec, found *index.Filter, read func(slot uint32) ([]byte, error)) ([]vectord.FacetHit, error) {
-	counts, long, err := f.countTerms(s, found)
+func (f *Indexes) Counts(s *Spec, found *index.Filter, most int, reserve func(bytes int) error,
+	read func(slot uint32) ([]byte, error)) ([]vectord.FacetHit, error) {
+	counts := frequent{most: most, reserve: reserve}
+	long, err := f.countTerms(s, found, &counts)
+	if err == nil {
+		err = s.countLong(long, found, read, &counts)
+	}
 	if err != nil {
 		return nil, err
 	}
-	if len(long) > 0 {
-		more, err := s.countLong(long, found, read)
-		if err != nil {
-			return nil, err
-		}
-		counts = append(counts, more...)
-	}
-	slices.SortFunc(counts, func(a, b vectord.FacetHit) int { return CompareValues(a.Value, b.Value) })
-	return counts, nil
+	counts.trim()
+	return counts.hits, nil
 }
 
-// countTerms counts the values that have a term of their own. The second result contains the slots
-// with a string that is too long for a term.
-func (f *Indexes) countTerms(s *Spec, found *index.Filter) (counts []vectord.FacetHit, long []uint32, err error) {
+// MostFirst orders values by their counts, the highest first, and then as CompareValues does.
+func MostFirst(a, b vectord.FacetHit) int {
+	if a.Count != b.Count {
+		return cmp.Compare(b.Count, a.Count)
+	}
+	return CompareValues(a.Value, b.Value)
+}
+
+// hitBytes is roughly the memory of a counted value without its string, in a slice or a map.
+const hitBytes = 96
+
+// frequent collects the most frequent values. It needs memory for at most twice as many.
+type frequent struct {
+	most     int
+	reserve  func(bytes int) error
+	hits     []vectord.FacetHit // the last one is the one that was added last
+	reserved int                // number of hits for which memory is reserved
+}
+
+func (f *frequent) add(hit vectord.FacetHit) error {
+	if len(f.hits)/2 >= f.most {
+		f.trim()
+	}
+	if f.hits = append(f.hits, hit); len(f.hits) <= f.reserved {
+		return nil
+	}
+	f.reserved++
+	return f.reserve(hitBytes + len(hit.Value.String))
+}
+
+// trim sorts the hits and keeps the most frequent ones.
+func (f *frequent) trim() {
+	slices.SortFunc(f.hits, MostFirst)
+	f.hits = f.hits[:min(len(f.hits), f.most)]
+}
+
+// countTerms adds the values that have a term of their own to counts. It returns the slots with a
+// string that is too long for a term.
+func (f *Indexes) countTerms(s *Spec, found *index.Filter, counts *frequent) (long []uint32, err error) {
 	var among *roaring.Bitmap
 	if found != nil {
 		among = roaring.FromDense(found.Slots, true)
@@ -53,7 +88,7 @@ func (f *Indexes) countTerms(s *Spec, found *index.Filter) (counts []vectord.Fac
 	defer f.RUnlock()
 	x := f.byNumber(s.Number)
 	if x == nil || !x.ready {
-		return nil, nil, noIndex(s.Name, "that lists its values and is ready")
+		return nil, noIndex(s.Name, "that lists its values and is ready")
 	}
 	var before field.Slots // slots of the previously counted term
 	for _, r := range []field.Range{field.Bools, field.Numbers, field.Strings, field.UUIDs} {
@@ -71,17 +106,20 @@ func (f *Indexes) countTerms(s *Spec, found *index.Filter) (counts []vectord.Fac
 			} else if value.Kind != 0 {
 				// 1.0 and 1 are neighboring terms, but an index of integers treats them as one
 				// value. If a point has both terms, count the point once.
-				if last := len(counts) - 1; last >= 0 && counts[last].Value == value {
-					counts[last].Count += n - sharedSlots(slots, before, among)
+				if last := len(counts.hits) - 1; last >= 0 && counts.hits[last].Value == value {
+					counts.hits[last].Count += n - sharedSlots(slots, before, among)
 				} else {
-					counts = append(counts, vectord.FacetHit{Value: value, Count: n})
+					err = counts.add(vectord.FacetHit{Value: value, Count: n})
 				}
 				before = slots
 			}
-			return true
+			return err == nil
 		})
+		if err != nil {
+			return nil, err
+		}
 	}
-	return counts, long, nil
+	return long, nil
 }
 
 // sharedSlots counts the slots that both a and b contain. If there is a third set, it counts only
@@ -95,10 +133,11 @@ func sharedSlots(a, b field.Slots, among *roaring.Bitmap) (n int) {
 	return n
 }
 
-// countLong counts strings that are longer than field.StringBytesMax. The index has only the
-// beginning of such a string, so countLong reads the strings from the payloads of the slots.
+// countLong adds the strings that are longer than field.StringBytesMax to counts. The index has
+// only the beginning of such a string, so countLong reads the strings from the payloads of the
+// slots.
 func (s *Spec) countLong(slots []uint32, found *index.Filter,
-	read func(slot uint32) ([]byte, error)) ([]vectord.FacetHit, error) {
+	read func(slot uint32) ([]byte, error), counts *frequent) error {
 	slices.Sort(slots)
 	byString := map[string]int{}
 	for _, slot := range slices.Compact(slots) {
@@ -107,30 +146,37 @@ func (s *Spec) countLong(slots []uint32, found *index.Filter,
 		}
 		object, err := read(slot)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if len(object) == 0 {
 			continue
 		}
 		parsed, err := payload.Parse(object)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		seen := map[string]bool{}
+		seen, added := map[string]bool{}, 0
 		s.path.Each(parsed.Root, func(e payload.Value, _ bool) {
 			if b, ok := e.Text(); ok && len(b) > field.StringBytesMax && !seen[string(b)] {
 				text := string(b)
 				seen[text] = true
-				byString[text]++
+				if byString[text]++; byString[text] == 1 {
+					added += hitBytes + len(text)
+				}
 			}
 		})
 		parsed.Close()
+		if err := counts.reserve(added); err != nil {
+			return err
+		}
 	}
-	counts := make([]vectord.FacetHit, 0, len(byString))
 	for text, n := range byString {
-		counts = append(counts, vectord.FacetHit{Value: vectord.Scalar{Kind: vectord.ScalarString, String: text}, Count: n})
+		hit := vectord.FacetHit{Value: vectord.Scalar{Kind: vectord.ScalarString, String: text}, Count: n}
+		if err := counts.add(hit); err != nil {
+			return err
+		}
 	}
-	return counts, nil
+	return nil
 }
 
 // scalarOf returns the value that a term stands for. The Kind of s is 0 if a match condition cannot

@@ -47,7 +47,11 @@ func (db *Reader) Facet(ctx context.Context, name string, f vectord.Facet) ([]ve
 	defer leave()
 	of := db.Of(col)
 	r := of.Request(filter)
-	found, err := Ask(of, func(_ int, s Shard) ([]vectord.FacetHit, error) { return s.Facet(ctx, r, def) })
+	most := f.Limit
+	if col.Width() > 1 { // a value may be rare in each shard, and frequent in all
+		most = vectord.MaxLimit
+	}
+	found, err := Ask(of, func(_ int, s Shard) ([]vectord.FacetHit, error) { return s.Facet(ctx, r, def, most) })
 	if err != nil {
 		return nil, err
 	}
@@ -55,15 +59,10 @@ func (db *Reader) Facet(ctx context.Context, name string, f vectord.Facet) ([]ve
 	if len(found) > 1 {
 		counts = summed(slices.Concat(found...))
 	}
-	slices.SortFunc(counts, mostFirst)
+	slices.SortFunc(counts, fields.MostFirst)
 	hits := make([]vectord.FacetHit, min(len(counts), f.Limit))
 	copy(hits, counts)
 	return hits, nil
-}
-
-// mostFirst orders values by their counts, the highest first, and then by the values.
-func mostFirst(a, b vectord.FacetHit) int {
-	return cmp.Or(cmp.Compare(b.Count, a.Count), fields.CompareValues(a.Value, b.Value))
 }
 
 // summed adds up the counts of equal values.

@@ -135,7 +135,7 @@ func (s *Search) sampleVectors(ctx context.Context, f *vectord.Filter, n int) ([
 				"sample: the vectors of %d points have more than %d components together", n, matrixFloatsMax)
 		}
 		sample = append(sample, sampledVector{p.ID, v})
-		return requests.ReserveAnswer(ctx, len(v.Values)) // a quarter of its size, because it is not encoded
+		return requests.ReserveWork(ctx, 4*len(v.Values))
 	})
 	return sample, err
 }

@@ -11,11 +11,13 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/catalog"
+	"github.com/vectord/vectord/engine/fields"
 	"github.com/vectord/vectord/engine/layout"
 	"github.com/vectord/vectord/engine/payload"
 	"github.com/vectord/vectord/engine/shard"
 	"github.com/vectord/vectord/engine/vectors"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/requests"
 )
 
 // Map places points in a plane. The same points always get the same map.
@@ -121,11 +123,17 @@ const (
 	mapDimension = 512
 	// mapBatch is how many points are read at once.
 	mapBatch = 1_000
+	// mapPointBytes is roughly the memory that a map needs for a point, without its vector.
+	mapPointBytes = 400
 )
 
 // mapped reads the points of a map. It skips points that do not exist any more, or have no vector.
 func (s Shards) mapped(ctx context.Context, r *shard.Request, ids []vectord.PointID, spec *vectors.Spec,
 	by payload.Path) (*mappedPoints, error) {
+	dim := min(spec.Dim, mapDimension)
+	if err := requests.ReserveWork(ctx, len(ids)*(4*dim+mapPointBytes)); err != nil {
+		return nil, err
+	}
 	ctx, leave, err := s.db.enter(ctx, s.Collection, admission.Heavy)
 	if err != nil {
 		return nil, err
@@ -135,15 +143,16 @@ func (s Shards) mapped(ctx context.Context, r *shard.Request, ids []vectord.Poin
 	if by != nil {
 		needed.Payload, needed.Include = true, []string{by.String()}
 	}
-	dim := min(spec.Dim, mapDimension)
+	all := &mappedPoints{dim: dim, vectors: make([]float32, 0, len(ids)*dim)}
 	batches := slices.Collect(slices.Chunk(ids, mapBatch))
 	parts, errs := make([]mappedPoints, len(batches)), make([]error, len(batches))
 	var taken atomic.Int64
 	read := func() {
 		for at := int(taken.Add(1)) - 1; at < len(batches); at = int(taken.Add(1)) - 1 {
 			part := &parts[at]
-			part.dim = dim
-			errs[at] = s.Each(ctx, r, batches[at], needed, func(p shard.Point) error { return part.add(&p, spec, by) })
+			start := at * mapBatch * dim // each part fills its own range of all.vectors
+			part.dim, part.vectors = dim, all.vectors[start:start:start+len(batches[at])*dim]
+			errs[at] = s.Each(ctx, r, batches[at], needed, func(p shard.Point) error { return part.add(ctx, &p, spec, by) })
 			if errs[at] != nil {
 				return
 			}
@@ -154,17 +163,15 @@ func (s Shards) mapped(ctx context.Context, r *shard.Request, ids []vectord.Poin
 		readers.Go(read)
 	}
 	readers.Wait()
-	all := &mappedPoints{dim: dim, vectors: make([]float32, 0, len(ids)*dim)}
 	for i := range parts {
 		all.ids = append(all.ids, parts[i].ids...)
-		all.vectors = append(all.vectors, parts[i].vectors...)
+		all.vectors = append(all.vectors, parts[i].vectors...) // closes the gaps of skipped points
 		all.values = append(all.values, parts[i].values...)
-		parts[i] = mappedPoints{}
 	}
 	return all, errors.Join(errs...)
 }
 
-func (m *mappedPoints) add(p *shard.Point, spec *vectors.Spec, by payload.Path) error {
+func (m *mappedPoints) add(ctx context.Context, p *shard.Point, spec *vectors.Spec, by payload.Path) error {
 	v, ok, err := p.Vector(spec)
 	if err != nil || !ok {
 		return err
@@ -180,7 +187,7 @@ func (m *mappedPoints) add(p *shard.Point, spec *vectors.Spec, by payload.Path) 
 	}
 	value, err := scalarAt(p.Payload, by)
 	m.values = append(m.values, value)
-	return err
+	return cmp.Or(err, requests.ReserveWork(ctx, len(value.String)))
 }
 
 // appendShort appends a vector with dim components. If the given vector has more, each component of
@@ -236,7 +243,7 @@ func grouped(values []vectord.Scalar) (groups []int, hits []vectord.FacetHit) {
 	for v, n := range counts {
 		hits = append(hits, vectord.FacetHit{Value: v, Count: n})
 	}
-	slices.SortFunc(hits, mostFirst)
+	slices.SortFunc(hits, fields.MostFirst)
 	hits = hits[:min(len(hits), vectord.MaxMapGroups)]
 	places := map[vectord.Scalar]int{}
 	for i := range hits {

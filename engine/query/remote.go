@@ -141,10 +141,11 @@ func (s remoteShard) Count(ctx context.Context, r *shard.Request) (n int, err er
 	return n, err
 }
 
-func (s remoteShard) Facet(ctx context.Context, r *shard.Request, d *fields.Spec) (counts []vectord.FacetHit, err error) {
+func (s remoteShard) Facet(ctx context.Context, r *shard.Request, d *fields.Spec,
+	most int) (counts []vectord.FacetHit, err error) {
 	err = s.ask(ctx, func(shard Remote) error {
 		hits, err := shard.Facet(ctx, s.collection.Name,
-			vectord.Facet{Key: d.Name, Filter: r.Filter.Source(), Limit: vectord.MaxLimit})
+			vectord.Facet{Key: d.Name, Filter: r.Filter.Source(), Limit: most})
 		counts = hits
 		return err
 	})

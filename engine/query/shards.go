@@ -35,7 +35,7 @@ type Shard interface {
 	ScrollOrdered(ctx context.Context, r *shard.Request, o *schema.Order, limit int) ([]vectord.Record, error)
 	Count(ctx context.Context, r *shard.Request) (int, error)
 	// Facet counts the matching points by the values of a field.
-	Facet(ctx context.Context, r *shard.Request, d *fields.Spec) ([]vectord.FacetHit, error)
+	Facet(ctx context.Context, r *shard.Request, d *fields.Spec, most int) ([]vectord.FacetHit, error)
 	// Slice returns the ids of the matching points in a slice of the shard, in any order.
 	Slice(ctx context.Context, r *shard.Request, part vectord.Slice) ([]vectord.PointID, error)
 	// Sample returns up to n random matching points.

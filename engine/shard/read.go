@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine/schema"
 	"github.com/vectord/vectord/engine/vectors"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/yield"
 	"github.com/vectord/vectord/storage"
 )
@@ -111,10 +112,12 @@ func (s *Shard) Count(ctx context.Context, r *Request) (int, error) {
 	return found.Count, nil
 }
 
-// Facet counts the matching points by the values of a field.
-func (s *Shard) Facet(ctx context.Context, r *Request, d *fields.Spec) (counts []vectord.FacetHit, err error) {
+// Facet counts the matching points by the values of a field. The values are in the order of
+// fields.MostFirst, and the parameter most limits their number.
+func (s *Shard) Facet(ctx context.Context, r *Request, d *fields.Spec, most int) (counts []vectord.FacetHit, err error) {
 	err = s.settled(ctx, r.Filter, r.Now, func(found *fields.Matches) error {
-		counts, err = s.Fields.Counts(d, found.AsFilter(),
+		counts, err = s.Fields.Counts(d, found.AsFilter(), most,
+			func(bytes int) error { return requests.ReserveWork(ctx, bytes) },
 			func(slot uint32) ([]byte, error) { return s.payloadIn(slot) })
 		return err
 	})

@@ -2,8 +2,10 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/vectord/vectord"
@@ -74,4 +76,64 @@ func TestMatrixReservesItsPairs(t *testing.T) {
 	if err != nil || reserved < points*(points-1)*vectord.RecordBytes/2 {
 		t.Errorf("%d bytes reserved, %v", reserved, err)
 	}
+}
+
+// TestMapsAndFacetsReserveTheirWork checks requests that need far more memory than their answers.
+func TestMapsAndFacetsReserveTheirWork(t *testing.T) {
+	const points, dim, long = 200, 256, 10_000
+	n := open(t, storagetest.NewCrashFS(nil))
+	defer n.Close()
+	db := n.Engine()
+	op := vectord.Operation{Kind: vectord.OpUpsert}
+	for i := range points {
+		op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(i)),
+			Vectors: vectord.Vectors{{Vector: vectord.Vector{Values: make([]float32, dim)}}},
+			Payload: fmt.Appendf(nil, `{"short":"%d","long":"%0*d"}`, i, long, i)})
+	}
+	for name, shards := range map[string]int{"one": 1, "two": 2} {
+		config := vectord.DefaultCollectionConfig(dim, vectord.Euclid)
+		config.Params.ShardNumber = shards
+		keyword := vectord.FieldSchema{Type: vectord.FieldKeyword}
+		created := db.CreateCollection(background, name, config)
+		_, written := db.Write(background, name, []vectord.Operation{op}, vectord.WriteOptions{})
+		_, first := db.CreateFieldIndex(background, name, "short", keyword, true)
+		_, second := db.CreateFieldIndex(background, name, "long", keyword, true)
+		if err := errors.Join(created, written, first, second); err != nil {
+			t.Fatal(err)
+		}
+	}
+	full := errors.New("full")
+	// f runs a request with a budget in bytes of work.
+	f := func(bytes int64, want error, request func(context.Context) error) {
+		t.Helper()
+		var reserved atomic.Int64
+		err := request(requests.WithAnswerBudget(background, func(more int) error {
+			if reserved.Add(4*int64(more)) > bytes {
+				return full
+			}
+			return nil
+		}))
+		if !errors.Is(err, want) {
+			t.Errorf("error %v after %d bytes, want %v", err, reserved.Load(), want)
+		}
+	}
+	facet := func(name, key string) func(context.Context) error {
+		return func(ctx context.Context) error {
+			_, err := db.Facet(ctx, name, vectord.Facet{Key: key, Limit: 2})
+			return err
+		}
+	}
+	mapBy := func(key string) func(context.Context) error {
+		return func(ctx context.Context) error {
+			_, err := db.Map(ctx, "one", vectord.MapRequest{GroupBy: key, Limit: points})
+			return err
+		}
+	}
+	f(points*10, nil, facet("one", "short")) // it keeps only the most frequent values
+	f(points*10, full, facet("two", "short"))
+	f(points*200, nil, facet("two", "short"))
+	f(points*long, full, facet("one", "long"))
+	f(points*dim*4, full, mapBy("short"))
+	f(points*long, nil, mapBy("short"))
+	f(points*long, full, mapBy("long"))
 }

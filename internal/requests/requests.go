@@ -59,6 +59,10 @@ func ReserveAnswer(ctx context.Context, bytes int) error {
 	return nil
 }
 
+// ReserveWork is like ReserveAnswer for memory that a request only computes with. That counts less,
+// because it is never encoded.
+func ReserveWork(ctx context.Context, bytes int) error { return ReserveAnswer(ctx, bytes/4) }
+
 type missingKey struct{}
 
 // missingShards collects the shards that did not answer.

@@ -29,6 +29,7 @@ const (
 	memoryDim      = 256
 	memoryBatch    = 1_000
 	memoryTasks    = 30
+	memoryTexts    = 200 // number of agents' memories
 	memoryState    = 30 << 20
 	memoryFor      = 20 * time.Second // minimum duration
 )
@@ -70,6 +71,18 @@ func TestLongMemoryLimit(t *testing.T) {
 	}
 	if status, err := exchange(t.Context(), a, "PUT", "/states/big", make([]byte, memoryState), 0); err != nil || status != 200 {
 		t.Fatalf("write a state: status %d, %v", status, err)
+	}
+	var snapshot struct{ Name string }
+	memories := make([]object, memoryTexts)
+	for i := range memories {
+		memories[i] = object{"text": strings.Repeat(strconv.Itoa(i), 10_000), "vector": []int{1, i}, "scope": object{"user_id": "a"}}
+	}
+	if err := errors.Join(
+		a.call(t.Context(), "PUT", c+"/index?wait=true", object{"field_name": "text", "field_schema": "keyword"}, nil),
+		a.call(t.Context(), "POST", c+"/snapshots", nil, &snapshot),
+		a.call(t.Context(), "PUT", "/collections/m", object{"vectors": object{"size": 2, "distance": "Cosine"}}, nil),
+		a.call(t.Context(), "PUT", "/collections/m/memories", object{"memories": memories}, nil)); err != nil {
+		t.Fatal(err)
 	}
 	loaded := peakMiB(t, server)
 	// Large payloads but few vectors, so that indexing takes little time.
@@ -122,6 +135,15 @@ func TestLongMemoryLimit(t *testing.T) {
 		{2, "matrix", "POST", c + "/points/search/matrix/pairs", fmt.Appendf(nil, `{"sample":1000,"limit":100}`), 0},
 		{2, "upload", "PUT", c + "/points?wait=true", few, time.Second},
 		{2, "large matrix", "POST", c + "/points/search/matrix/pairs", fmt.Appendf(nil, `{"sample":1000,"limit":1000}`), 0},
+		{4, "map", "POST", c + "/map", []byte(`{"color_by":"text"}`), 0},
+		{4, "facet", "POST", c + "/facet", []byte(`{"key":"text","limit":10000}`), 0},
+		{2, "new snapshot", "POST", "/snapshots", nil, time.Second},
+		{2, "snapshot read slowly", "GET", c + "/snapshots/" + snapshot.Name, nil, 50 * time.Millisecond},
+		{2, "backup read slowly", "GET", "/backup", nil, 50 * time.Millisecond},
+		{4, "memories", "POST", "/collections/m/memories/list", []byte(`{"all_users":true,"limit":1000}`), 0},
+		{4, "search of memories", "POST", "/collections/m/memories/search",
+			[]byte(`{"vector":[1,0],"all_users":true,"limit":1000}`), 0},
+		{2, "events", "GET", "/events", nil, time.Second},
 		{8, "tasks", "POST", "/tasks/scroll", fmt.Appendf(nil, `{"limit":1000}`), 0},
 		{2, "task read slowly", "GET", "/tasks/" + task.ID, nil, 50 * time.Millisecond},
 		{8, "state", "GET", "/states/big", nil, 0},
@@ -130,7 +152,7 @@ func TestLongMemoryLimit(t *testing.T) {
 		{4, "state over MCP", "POST", "/mcp", tool("get_state", `{"key":"big"}`), 0},
 	} {
 		ctx := ctx
-		if !strings.HasPrefix(kind.path, c) || kind.name == "large matrix" || kind.name == "filter by ids" {
+		if !strings.HasPrefix(kind.path, c+"/points") || kind.name == "large matrix" || kind.name == "filter by ids" {
 			ctx = allKinds
 		}
 		for range kind.clients {
@@ -217,7 +239,7 @@ func memoryUpload(first, n, textBytes int) []byte {
 			b.WriteByte(',')
 		}
 		fmt.Fprintf(&b, `{"id":%d,"vector":%s,"payload":{"n":%d,"text":"%s"}}`, id, vectorText(), id%1000,
-			strings.Repeat("x", textBytes))
+			strconv.Itoa(id)+strings.Repeat("x", textBytes))
 	}
 	b.WriteString(`]}`)
 	return b.Bytes()
