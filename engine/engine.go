@@ -315,7 +315,7 @@ func (db *DB) loadCollection(value []byte, stored *stored) error {
 			continue
 		}
 		if err := s.Load(&c.Schema); err != nil {
-			return fmt.Errorf("load shard %d of collection %q: %w", s.ID, c.Name, err)
+			return fmt.Errorf("load a shard of collection %q: %w", c.Name, err)
 		}
 		db.catalog.Use(c.ID)
 	}

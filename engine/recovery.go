@@ -249,7 +249,7 @@ func (r *recovery) load(ctx context.Context) error {
 				return err
 			}
 			if err := s.Load(&c.Schema); err != nil {
-				return fmt.Errorf("load recovered shard %d: %w", s.ID, err)
+				return fmt.Errorf("load a shard of collection %q: %w", m.Name, err)
 			}
 		}
 	}
@@ -331,7 +331,7 @@ func (a *Applier) replaceCollections(c replaceCollections) (value any, refusal, 
 			if s == nil { // this replica has not loaded the shard yet
 				s = shard.New(a.db.resources, sm.ID, sm.Group, &col.Schema, 0)
 				if err := s.Load(&col.Schema); err != nil {
-					return nil, nil, fmt.Errorf("load shard %d of collection %q: %w", s.ID, m.Name, err)
+					return nil, nil, fmt.Errorf("load a shard of collection %q: %w", m.Name, err)
 				}
 			}
 			col.Shards = append(col.Shards, s)
