@@ -21,6 +21,8 @@ type fakeCluster struct {
 	refusal error    // returned by changes of the members
 	behind  bool     // the node has not caught up
 	logID   uint32
+
+	differed time.Duration // how long ago replicas differed; 0: never
 }
 
 func (c *fakeCluster) Self() uint64 { return 1 }
@@ -68,6 +70,8 @@ func (c *fakeCluster) CaughtUp() error {
 	}
 	return nil
 }
+
+func (c *fakeCluster) Differed() (time.Duration, bool) { return c.differed, c.differed > 0 }
 
 // Forward returns the answer of a leader.
 func (c *fakeCluster) Forward(_ context.Context, request []byte) ([]byte, error) {
@@ -278,4 +282,20 @@ func TestNotCaughtUp(t *testing.T) {
 	c.behind = false
 	f("GET", "/collections", "", 200)
 	f("GET", "/readyz", "", 200)
+}
+
+// TestReadinessTellsOfDifferences checks what a probe gets after replicas had different data.
+func TestReadinessTellsOfDifferences(t *testing.T) {
+	f := func(differed time.Duration, behind bool, wantStatus int, want string) {
+		t.Helper()
+		c := newFakeCluster()
+		c.differed, c.behind = differed, behind
+		status, answer, _ := start(t, model.New(), Options{Cluster: c}).send("GET", "/readyz", nil)
+		if status != wantStatus || answer != want {
+			t.Errorf("%d %q, want %d %q", status, answer, wantStatus, want)
+		}
+	}
+	f(0, false, 200, "all shards are ready")
+	f(time.Minute, false, 200, "all shards are ready; this node's data differed from another node's 1m0s ago")
+	f(time.Second, true, 503, "not ready: behind; this node's data differed from another node's 1s ago")
 }

@@ -42,6 +42,8 @@ type Cluster interface {
 	// CaughtUp returns an error while this node is too far behind to answer requests: a new node
 	// lacks most data, and a restarted one may briefly lack the latest.
 	CaughtUp() error
+	// Differed reports whether a replica on this node has recently differed from another, and when.
+	Differed() (ago time.Duration, recently bool)
 	// Forward sends a request to the leader and returns its answer, both in HTTP/1.1 form. It
 	// returns nil if this node has become the leader.
 	Forward(ctx context.Context, request []byte) ([]byte, error)
@@ -194,7 +196,7 @@ type forwarder struct{}
 
 // ServeForwarded answers a request that another node forwarded. The request and the answer are both
 // in HTTP/1.1 form. The request carries the client's credential, which is checked again here. If
-// the request waits for an event, it stops waiting when the context ctx ends.
+// the request reads points or waits for an event, it ends with the context ctx.
 func (s *Server) ServeForwarded(ctx context.Context, request []byte) ([]byte, error) {
 	var own fasthttp.RequestCtx
 	own.Init(&fasthttp.Request{}, &net.TCPAddr{}, slogPrinter{s.log})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/valyala/fasthttp"
 
@@ -63,14 +64,25 @@ func (s *Server) getReady(r *request) error {
 	}
 	if err != nil {
 		r.http.SetStatusCode(fasthttp.StatusServiceUnavailable)
-		r.out = append(r.out, "not ready: "+err.Error()...)
+		r.out = append(r.out, "not ready: "+err.Error()+s.difference()...)
 		return nil
 	}
-	r.out = append(append(r.out, "all shards are ready"...), s.warming()...)
+	r.out = append(r.out, "all shards are ready"+s.warming()+s.difference()...)
 	if l := s.options.Ledger; l != nil && l.Writable() != nil { // it stays ready, because it can answer reads
 		r.out = append(r.out, "; writes wait, because too few members of the ledger answer"...)
 	}
 	return nil
+}
+
+// difference tells a readiness probe that replicas have differed. That alone does not make a node
+// unready, because the nodes with the right data notice the difference too.
+func (s *Server) difference() string {
+	if c := s.options.Cluster; c != nil {
+		if ago, recently := c.Differed(); recently {
+			return fmt.Sprintf("; this node's data differed from another node's %v ago", ago.Round(time.Second))
+		}
+	}
+	return ""
 }
 
 func (s *Server) getMetrics(r *request) (err error) {

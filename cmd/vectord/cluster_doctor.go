@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
@@ -16,8 +15,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/cmd/vectord/cli"
+	"github.com/vectord/vectord/internal/node"
 	"github.com/vectord/vectord/internal/overview"
 )
 
@@ -34,9 +37,6 @@ const (
 	// clockTolerance is how far clocks may differ. The Date header has a resolution of one second,
 	// and servers update it once a second, so the measured difference can be wrong by up to 1.5 s.
 	clockTolerance = 3 * time.Second
-
-	// differenceRecent is for how long after replicas had different data the command says so.
-	differenceRecent = time.Hour
 
 	// logBytesHigh is a log size that a node exceeds only if it takes no snapshots. A node takes a
 	// snapshot after every 256 MiB of log. It keeps the last 1,024 entries before the snapshot,
@@ -177,7 +177,9 @@ func (d *doctor) lookAt(ctx context.Context, url string) look {
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("GET /metrics: status %d", status)
 	}
-	l.err, l.metrics = err, parseMetrics(body)
+	if l.err = err; err == nil {
+		l.metrics, l.err = gauges(body)
+	}
 	return l
 }
 
@@ -222,20 +224,21 @@ func (d *doctor) result(ctx context.Context, url string, v any) error {
 	return nil
 }
 
-// parseMetrics parses Prometheus' text format. It ignores metrics with labels.
-func parseMetrics(text []byte) map[string]float64 {
-	found := map[string]float64{}
-	lines := bufio.NewScanner(bytes.NewReader(text))
-	for lines.Scan() {
-		name, value, ok := strings.Cut(lines.Text(), " ")
-		if !ok || strings.ContainsAny(name, "#{") {
-			continue
-		}
-		if f, err := strconv.ParseFloat(value, 64); err == nil {
-			found[name] = f
+// gauges parses Prometheus' text format and returns the highest value of each gauge. The gauges of
+// Raft have a value for each group.
+func gauges(text []byte) (map[string]float64, error) {
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(bytes.NewReader(text))
+	if err != nil {
+		return nil, fmt.Errorf("GET /metrics: %w", err)
+	}
+	highest := map[string]float64{}
+	for name, family := range families {
+		for _, m := range family.GetMetric() {
+			highest[name] = max(highest[name], m.GetGauge().GetValue())
 		}
 	}
-	return found
+	return highest, nil
 }
 
 // finding is a problem and what to do about it, both as sentences.
@@ -286,7 +289,7 @@ func diagnose(first, second []look) []finding {
 				"Members that have been absent for a long time still count as voters: %v.", overdue)
 		}
 		differed := time.Unix(int64(l.metrics["vectord_raft_differed_timestamp_seconds"]), 0)
-		if ago := time.Since(differed); ago < differenceRecent {
+		if ago := time.Since(differed); ago < node.DifferenceRecent {
 			add("The node that differs from the majority automatically gets new data. The logs show the cause.",
 				"The data of node %d differed from another node's %v ago.", l.self, ago.Round(time.Second))
 		}

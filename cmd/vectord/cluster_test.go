@@ -54,7 +54,11 @@ func (n *stubNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		return
 	case "GET /metrics":
-		fmt.Fprintf(w, "# HELP vectord_raft_log_bytes Bytes.\nvectord_raft_log_bytes %g\nother{a=\"b c\"} 7\n", n.logs)
+		fmt.Fprintf(w, `# TYPE vectord_raft_log_bytes gauge
+vectord_raft_log_bytes{shard=""} 1
+vectord_raft_log_bytes{shard="3"} %g
+vectord_raft_log_bytes{shard="4"} 2
+`, n.logs)
 		return
 	case "GET /cluster":
 		if n.self == 0 {

@@ -730,6 +730,16 @@ func (m *Membership) CaughtUp() error {
 	return vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "%s", text)
 }
 
+// DifferenceRecent is for how long operators are told that replicas had different data.
+const DifferenceRecent = time.Hour
+
+// Differed reports whether one of this node's replicas has recently had other data than a replica
+// on another node, and how long ago that was.
+func (m *Membership) Differed() (ago time.Duration, recently bool) {
+	ago = min(time.Since(m.k.group.Differed()), time.Since(m.k.shards.Differed()))
+	return ago, ago < DifferenceRecent
+}
+
 // Index returns the index of the last entry that this node has applied.
 func (m *Membership) Index() uint64 { return m.k.group.Index() }
 

@@ -209,7 +209,7 @@ func (s *Set) Opened() error {
 		for shard, k := range s.keepers {
 			if err := k.failure.Load(); err != nil {
 				s.mu.RUnlock()
-				return fmt.Errorf("shard %d: %w", shard, *err)
+				return fmt.Errorf("replica %d: %w", shard, *err)
 			}
 			opened = opened && k.opened.Load() != nil
 		}
@@ -338,6 +338,19 @@ func (s *Set) group(shard uint32) *group.Group {
 		}
 	}
 	return nil
+}
+
+// Differed returns the latest group.Group.Differed of this node's open replicas, or the zero time
+// if there are none.
+func (s *Set) Differed() (latest time.Time) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, k := range s.keepers {
+		if r := k.opened.Load(); r != nil && r.Group.Differed().After(latest) {
+			latest = r.Group.Differed()
+		}
+	}
+	return latest
 }
 
 // Shard implements engine.Shards.

@@ -135,6 +135,10 @@ func (g *Group) noteDifference() {
 	}
 }
 
+// Differed returns when this node last found that another voter had different data. If that has
+// never happened, it returns the Unix epoch. Any goroutine may call it.
+func (g *Group) Differed() time.Time { return time.Unix(int64(g.differed.Load()), 0) }
+
 // keyDiffered is the key of Group.differed.
 var keyDiffered = []byte("vectord-differed")
 

@@ -23,7 +23,6 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/storage"
 )
 
 // monitoringDir has the files that the documentation tells operators to use.
@@ -445,7 +444,8 @@ func TestLongClusterAlerts(t *testing.T) {
 	}
 	m.waitForAlert("VectordUnstableLeader")
 	c.lagBehind(m, stray)
-	c.forgeTrail(stray)
+	leader := c.leader(func(node *member) bool { return node != stray })
+	c.members[(leader.number+1)%clusterNodes].forgeTrail(".")
 	m.waitForAlert("VectordReplicasDiffer")
 
 	stray.kill()
@@ -533,30 +533,6 @@ func (c *cluster) lagBehind(m *monitor, stray *member) {
 		return err == nil && n > 0
 	})
 	m.waitForAlert("VectordNodeBehind")
-}
-
-// forgeTrail changes what a follower remembers of the log entries that it has applied, as if these
-// had been others. The node at the end does not belong to the cluster.
-func (c *cluster) forgeTrail(stray *member) {
-	c.t.Helper()
-	leader := c.leader(func(node *member) bool { return node != stray })
-	node := c.members[(leader.number+1)%clusterNodes]
-	node.terminate()
-	store, err := storage.Open(storage.Options{Dir: node.dir})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	index, trail, err := store.Trail()
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	trail.Hash++
-	b := store.NewBatch()
-	b.SetTrail(index, trail)
-	if err := errors.Join(b.CommitUnsynced(), store.Close()); err != nil {
-		c.t.Fatal(err)
-	}
-	node.start(false)
 }
 
 // quiet matches queries of dashboards that have no result as long as nothing special happens.
