@@ -505,13 +505,17 @@ func (r *OverloadReport) WriteTable(w io.Writer) error {
 		r.Collection, r.Points, r.Dim, r.Deadline, clients)
 	var rows [][]string
 	add := func(clients, cpu, goodput string, k *OverloadKind) {
+		cost := ""
+		if k.Cost > 0 {
+			cost = fmt.Sprintf("%.2f", k.Cost)
+		}
 		rows = append(rows,
-			[]string{clients, cpu, goodput, k.Name, fmt.Sprintf("%.1f", k.Rate), fmt.Sprintf("%.1f", k.P50/1000),
+			[]string{clients, cpu, goodput, cost, k.Name, fmt.Sprintf("%.1f", k.Rate), fmt.Sprintf("%.1f", k.P50/1000),
 				fmt.Sprintf("%.1f", k.P99/1000), fmt.Sprintf("%.1f", k.Arrival.P99/1000), strconv.FormatInt(k.Refused, 10), strconv.FormatInt(k.Late, 10),
 				strconv.FormatInt(k.Failed, 10)})
 	}
 	for i := range r.Idle {
-		add("idle", "", fmt.Sprintf("%.2f ms", r.Idle[i].Cost), &r.Idle[i])
+		add("idle", "", "", &r.Idle[i])
 	}
 	addLoad := func(load *OverloadRow) {
 		for j := range load.Kinds {
@@ -533,7 +537,7 @@ func (r *OverloadReport) WriteTable(w io.Writer) error {
 			addLoad(&round.Overloads[j])
 		}
 	}
-	if err := Table(w, []string{"clients", "cores", "goodput", "requests", "good/s",
+	if err := Table(w, []string{"clients", "busy cores", "goodput", "cpu ms", "requests", "good/s",
 		"p50 ms", "p99 ms", "arrival p99", "refused", "late", "failed"}, rows); err != nil {
 		return err
 	}

@@ -39,11 +39,15 @@ Goodput is the processor time that the same answers would cost an idle server, p
 time that the server got. It does not depend on which requests the server prefers, and hardly on other
 programs. But latencies do, so measure on a quiet machine.
 
+"busy cores" is the number of cores that the server has used on average. "cpu ms" is its processor
+time for one request when it is idle.
+
 "arrival p99" is the p99 latency until the answers have reached this machine (on Linux). With many
 clients on few processors, "p99" is much higher, because an answer waits until its client may run.
 
 Good figures: 80 % of the peak's goodput or more under both loads, and a p99 of searches of no more
-than 5 times the idle server's lowest. For that, the clients must not compete with the server for cores.`
+than 5 times the idle server's lowest. If the clients share the server's cores, that needs Linux 6.12
+or later without a seccomp filter.`
 }
 
 // Run runs the benchmark.
