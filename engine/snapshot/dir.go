@@ -175,9 +175,13 @@ func (d Dir) Create(collection string, at time.Time,
 		return s, fmt.Errorf("write snapshot: %w", err)
 	}
 	path := stdpath.Join(folder, s.Name)
-	line := fmt.Sprintf("%s  %s\n", s.Checksum, s.Name)
-	if err := root.WriteFile(path+checksumSuffix, []byte(line), fileMode); err != nil {
-		return s, errors.Join(fmt.Errorf("write snapshot: %w", NoSpace(err)), root.Remove(temp))
+	// Sync the checksum too. Otherwise a power cut could leave an empty file, which counts as damage.
+	_, _, err = d.writeTemp(root, path+checksumSuffix, func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, "%s  %s\n", s.Checksum, s.Name)
+		return err
+	})
+	if err != nil {
+		return s, errors.Join(fmt.Errorf("write snapshot: %w", err), root.Remove(temp))
 	}
 	if err := root.Rename(temp, path); err != nil {
 		return s, errors.Join(fmt.Errorf("write snapshot: %w", err), root.Remove(temp), root.Remove(path+checksumSuffix))
@@ -264,9 +268,9 @@ func (d Dir) List(collection string) (list []vectord.Snapshot, err error) {
 	return list, nil
 }
 
-// Damaged reads all snapshots that have a checksum, and returns the path of each snapshot that does
-// not fit its checksum.
-func (d Dir) Damaged(ctx context.Context) (paths []string, err error) {
+// Damaged reads all snapshots that have a file with a checksum. It describes each snapshot that is
+// missing or does not fit its checksum, and each such file that is damaged itself.
+func (d Dir) Damaged(ctx context.Context) (problems []string, err error) {
 	root, err := d.root(false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -275,26 +279,48 @@ func (d Dir) Damaged(ctx context.Context) (paths []string, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, root.Close()) }()
-	err = fs.WalkDir(root.FS(), ".", func(path string, entry fs.DirEntry, err error) error {
-		want := noted(root, path)
-		if err != nil || want == "" || !entry.Type().IsRegular() {
+	err = fs.WalkDir(root.FS(), ".", func(path string, _ fs.DirEntry, err error) error {
+		path, ok := strings.CutSuffix(path, checksumSuffix)
+		if err != nil || !ok || vectord.CheckSnapshotName(stdpath.Base(path)) != nil {
 			return err
 		}
-		f, err := root.Open(path)
-		if err != nil {
-			return err
+		problem, err := damageOf(ctx, root, path)
+		if problem != "" {
+			problems = append(problems, fmt.Sprintf("snapshot %s %s", filepath.Join(string(d), path), problem))
 		}
-		defer f.Close() // only read
-		sum := sha256.New()
-		if _, err := io.Copy(sum, &contextReader{ctx, f}); err != nil {
-			return err
-		}
-		if !strings.EqualFold(hex.EncodeToString(sum.Sum(nil)), want) {
-			paths = append(paths, filepath.Join(string(d), path))
-		}
-		return nil
+		return err
 	})
-	return paths, err
+	return problems, err
+}
+
+// damageOf says what is wrong with a snapshot that has a file with a checksum, or returns "".
+func damageOf(ctx context.Context, root *os.Root, path string) (string, error) {
+	info, err := root.Lstat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		// Create writes the checksum while the snapshot still has its temporary name.
+		unfinished, err := fs.Glob(root.FS(), stdpath.Join(stdpath.Dir(path), temporary+"*"))
+		if err != nil || len(unfinished) > 0 {
+			return "", err
+		}
+		return "is missing: if you have deleted it, delete its " + checksumSuffix + " file too", nil
+	}
+	if err != nil || !info.Mode().IsRegular() {
+		return "", err
+	}
+	want := noted(root, path)
+	if want == "" {
+		return "cannot be verified, because its " + checksumSuffix + " file is damaged", nil
+	}
+	f, err := root.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close() // only read
+	sum := sha256.New()
+	if _, err := io.Copy(sum, &contextReader{ctx, f}); err != nil || hex.EncodeToString(sum.Sum(nil)) == want {
+		return "", err
+	}
+	return "does not fit its checksum: delete it and its " + checksumSuffix + " file", nil
 }
 
 // noted returns the checksum that is stored beside a snapshot, or "" if there is none.
@@ -310,7 +336,7 @@ func noted(root *os.Root, path string) string {
 		vectord.CheckSnapshotChecksum(checksum) != nil {
 		return ""
 	}
-	return checksum
+	return strings.ToLower(checksum)
 }
 
 func noSnapshot(name string) error {
@@ -396,15 +422,16 @@ func (d Dir) Remove(collection, name string) (err error) {
 	defer func() { err = errors.Join(err, root.Close()) }()
 	folder := ownerFolder(collection)
 	path := stdpath.Join(folder, name)
+	// The checksum goes first, because a checksum without its snapshot counts as damage.
+	if err := root.Remove(path + checksumSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("delete checksum of snapshot %q: %w", name, err)
+	}
 	err = root.Remove(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return noSnapshot(name)
 	}
 	if err != nil {
 		return fmt.Errorf("delete snapshot %q: %w", name, err)
-	}
-	if err := root.Remove(path + checksumSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("delete checksum of snapshot %q: %w", name, err)
 	}
 	return syncFolder(root, folder)
 }

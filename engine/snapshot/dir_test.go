@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 // FuzzSnapshotLocation opens files at locations inside, next to and around the snapshot directory.
@@ -47,4 +48,34 @@ func FuzzSnapshotLocation(f *testing.F) {
 			t.Errorf("%s was opened: %.80q, %v", u, text, err)
 		}
 	})
+}
+
+// TestDamaged changes the files of a snapshot, and checks which changes count as damage.
+func TestDamaged(t *testing.T) {
+	f := func(want string, change func(path string) error) {
+		t.Helper()
+		d := Dir(t.TempDir())
+		s, err := d.Create("c", time.Now(), func(w io.Writer) error {
+			_, err := io.WriteString(w, "content")
+			return err
+		})
+		if err == nil {
+			err = change(filepath.Join(string(d), "c", s.Name))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		problems, err := d.Damaged(t.Context())
+		if got := strings.Join(problems, "\n"); err != nil || (got == "") != (want == "") || !strings.Contains(got, want) {
+			t.Errorf("got %q and %v, want %q", got, err, want)
+		}
+	}
+	f("", func(string) error { return nil })
+	f("does not fit", func(path string) error { return os.Truncate(path, 1) })
+	f("is missing", os.Remove)
+	f("file is damaged", func(path string) error { return os.Truncate(path+checksumSuffix, 70) })
+	// An operator has copied the snapshot here, or Remove was interrupted.
+	f("", func(path string) error { return os.Remove(path + checksumSuffix) })
+	// Create was interrupted.
+	f("", func(path string) error { return os.Rename(path, filepath.Join(filepath.Dir(path), temporary+"1")) })
 }
