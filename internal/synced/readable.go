@@ -37,7 +37,7 @@ func OpenDamaged(dir, scratch string, o *pebble.Options) (db *DB, damages []*Dam
 		db, err = reassemble(dir, scratch, view, &damages)
 		return db, damages, errors.Join(err, lock.Close())
 	}
-	db = &DB{lock: lock, view: view, dir: dir}
+	db = &DB{fs: view, dir: dir, lock: lock, view: view}
 	if err == nil {
 		for _, d := range damages {
 			if !d.Missing && d.Table == "" && err == nil {

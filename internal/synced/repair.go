@@ -71,7 +71,7 @@ func (f *readable) table(path string) (repaired, error) {
 		return r, nil
 	}
 	r := repaired{path: path}
-	if cause := f.checkTable(path); cause != nil {
+	if cause := checkTable(f.FS, path, f.options); cause != nil {
 		r.path = f.PathJoin(f.scratch, f.PathBase(path))
 		c := tableCopy{path: path, cause: cause, options: f.options}
 		if err := c.copy(f.FS, r.path); err != nil {
@@ -87,12 +87,12 @@ func (f *readable) table(path string) (repaired, error) {
 }
 
 // checkTable returns an error if a block of a table cannot be read.
-func (f *readable) checkTable(path string) error {
-	file, err := f.FS.Open(path, vfs.SequentialReadsOption)
+func checkTable(fsys vfs.FS, path string, o *pebble.Options) error {
+	file, err := fsys.Open(path, vfs.SequentialReadsOption)
 	if err != nil {
 		return err
 	}
-	r, err := openTable(file, f.options)
+	r, err := openTable(file, o)
 	if err != nil {
 		return err
 	}

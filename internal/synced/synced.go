@@ -13,6 +13,7 @@ import (
 	"io"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/vectord/vectord/internal/fsync"
 )
@@ -20,11 +21,12 @@ import (
 // DB is a database that records how far its logs are synced.
 type DB struct {
 	*pebble.DB
+	fs     vfs.FS
+	dir    string
 	lock   *pebble.Lock
 	marker *marker // nil if the database is read-only
 
 	view *readable // set by OpenDamaged if it reads the database in place
-	dir  string    // that of view
 }
 
 // Open opens the database in a folder. It creates the folder unless o.ReadOnly is set. If a log has
@@ -35,7 +37,7 @@ func Open(dir string, o *pebble.Options) (db *DB, err error) {
 			return nil, err
 		}
 	}
-	db = &DB{}
+	db = &DB{fs: o.FS, dir: dir}
 	if db.lock, err = pebble.LockDirectory(dir, o.FS); err != nil {
 		return nil, err
 	}

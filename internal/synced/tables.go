@@ -1,9 +1,13 @@
 package synced
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -34,6 +38,50 @@ func WatchTables(l *pebble.EventListener, damaged func(error)) {
 			time.Sleep(damagePause)
 		}
 	}
+}
+
+// CheckTables verifies every block of every table in use, also the blocks that a scan skips. It
+// does nothing unless the database is read-only, because otherwise tables come and go.
+func (db *DB) CheckTables(ctx context.Context) error {
+	if db.marker != nil {
+		return nil
+	}
+	levels, err := db.SSTables()
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, t := range slices.Concat(levels...) {
+		names = append(names, t.BackingSSTNum.String()+fsync.TableSuffix)
+	}
+	return checkTables(ctx, db.fs, db.dir, names)
+}
+
+// CheckTablesIn verifies every block of every table in the folder of a checkpoint. It does not suit
+// the folder of a database, where a killed process may have left half a table.
+func CheckTablesIn(ctx context.Context, fsys vfs.FS, dir string) error {
+	names, err := fsys.List(dir)
+	if err != nil {
+		return err
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, fsync.TableSuffix) })
+	return checkTables(ctx, fsys, dir, names)
+}
+
+// checkTables returns an error that names the first damaged table.
+func checkTables(ctx context.Context, fsys vfs.FS, dir string, names []string) error {
+	o := &pebble.Options{FS: fsys}
+	o.EnsureDefaults()
+	for _, name := range names {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		path := fsys.PathJoin(dir, name)
+		if err := checkTable(fsys, path, o); err != nil {
+			return &Damage{Path: path, Table: fmt.Sprintf("table %s is damaged: %v", path, err)}
+		}
+	}
+	return nil
 }
 
 // condemnedFile is a file in the folder of a database with a damaged table. It contains a

@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -27,7 +28,9 @@ func Check(dir string, logger *slog.Logger) (groups []uint32, err error) {
 		// A read that finds damage also returns an error, so Pebble need not end the process.
 		Logger: synced.Logger{Log: logger, Name: pebbleName, Fatal: func(error) {}}})
 	if err == nil {
-		groups, err = readAll(db)
+		if groups, err = readAll(db); err == nil {
+			err = db.CheckTables(context.Background())
+		}
 		err = errors.Join(err, db.Close())
 	}
 	if damage := (*synced.Damage)(nil); errors.As(err, &damage) || pebble.IsCorruptionError(err) {

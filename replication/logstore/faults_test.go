@@ -375,6 +375,24 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+// TestCheckReadsDeletedEntries: a scan skips blocks whose entries are deleted. But a compaction
+// reads them, and damage there would end the node.
+func TestCheckReadsDeletedEntries(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, Pebble, dir, Options{})
+	g := group(t, s, 1)
+	must(t, g.StoreLogs(entries(1, 2000)), s.engine.(pebbleEngine).db.Flush(), g.DeleteRange(1, 1990))
+	closeStore(t, s)
+	files, err := filepath.Glob(filepath.Join(dir, string(Pebble), "*.sst"))
+	must(t, err)
+	b := readFile(t, vfs.Default, files[0])
+	b[len(b)/2] ^= 1
+	must(t, os.WriteFile(files[0], b, 0o600))
+	if _, err := Check(dir, discard); !errors.Is(err, ErrDamaged) {
+		t.Errorf("Check returns %v", err)
+	}
+}
+
 // rightOrError reads all entries and reports whether there was no error. It fails the test if an
 // entry is wrong.
 func rightOrError(t *testing.T, kind Kind, dir string, last uint64) (right bool) {
