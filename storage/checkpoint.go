@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/vectord/vectord/internal/fsync"
+	"github.com/vectord/vectord/internal/synced"
 )
 
 // Checkpoint writes a complete, durable copy of the current state to the folder dir, which it
@@ -38,6 +40,12 @@ func (s *Store) Checkpoint(dir string) error {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
 	return nil
+}
+
+// VerifyCheckpoint verifies the checksums of all tables in a folder that Checkpoint has written.
+// Unlike Open, it creates no lock files there.
+func VerifyCheckpoint(ctx context.Context, dir string) error {
+	return synced.CheckTablesIn(ctx, vfs.Default, vfs.Default.PathJoin(dir, pebbleDir))
 }
 
 // StateNames returns the names of everything that Checkpoint writes into a folder.

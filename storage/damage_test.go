@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/storage"
@@ -205,4 +206,82 @@ func readFile(t *testing.T, fs storage.FS, path string) []byte {
 		t.Fatal(err)
 	}
 	return b
+}
+
+// TestVerifyStopsAtDamagedBlock: all points refer to one damaged block. Verify must not read it for
+// each of them, because that is slow.
+func TestVerifyStopsAtDamagedBlock(t *testing.T) {
+	o := storage.Options{FS: storagetest.NewCrashFS(nil), Dir: "data", Logger: quiet}
+	path := writeTable(t, o, func(b *storage.Batch) {
+		for n := range uint32(2000) {
+			id := vectord.NumberID(uint64(n))
+			b.PutPoint(1, id, storage.PointRow{Slot: n, Vectors: []uint16{0}})
+			b.PutSlot(1, n, storage.SlotRow{Version: 1, Vectors: []uint16{0}, ID: id})
+			b.PutVector(storage.VectorSet{Shard: 1}, n, []float32{float32(n), 1})
+		}
+	})
+	b := readFile(t, o.FS, path)
+	b[len(b)/2] ^= 1
+	writeFile(t, o.FS, path, string(b))
+	o.ReadOnly, o.Damaged = true, true
+	s := open(t, o)
+	defer closeStore(t, s)
+	if r, err := s.Verify(t.Context(), nil); err != nil || r.ProblemCount != 1 {
+		t.Errorf("%d problems, %v", r.ProblemCount, err)
+	}
+}
+
+// TestVerifyFindsWhatLookupsFind flips bits all over a table. A scan does not read all blocks that
+// a lookup needs: it skips the Bloom filter.
+func TestVerifyFindsWhatLookupsFind(t *testing.T) {
+	synctest.Test(t, verifyFindsWhatLookupsFind) // a read pauses when it finds damage
+}
+
+func verifyFindsWhatLookupsFind(t *testing.T) {
+	// Lookups use no filters in the lowest level. So fill that level first.
+	o := storage.Options{FS: storagetest.NewCrashFS(nil), Dir: "data", Logger: quiet, MemTableBytes: 1 << 20}
+	writeTable(t, o, func(b *storage.Batch) {
+		value, random := make([]byte, 100<<10), rand.NewChaCha8([32]byte{})
+		for i := range 20 {
+			_, _ = random.Read(value) // never fails
+			b.PutMeta(fmt.Sprint(i), value)
+		}
+	})
+	s := open(t, o)
+	if err := s.Compact(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	closeStore(t, s)
+	path := writeTable(t, o, func(b *storage.Batch) { b.SetApplied(0, storage.Applied{Index: 1}) })
+	whole := readFile(t, o.FS, path)
+	o.ReadOnly, o.Damaged = true, true
+	for at := 0; at < len(whole); at += 16 {
+		b := slices.Clone(whole)
+		b[at] ^= 1
+		writeFile(t, o.FS, path, string(b))
+		s, err := storage.Open(o)
+		if err != nil {
+			continue
+		}
+		if r, err := s.Verify(t.Context(), nil); err == nil && r.ProblemCount == 0 {
+			if a, err := s.Applied(0); err != nil || a.Index != 1 {
+				t.Errorf("byte %d: Verify finds nothing, but a lookup returns %v, %v", at, a, err)
+			}
+		}
+		closeStore(t, s)
+	}
+}
+
+// writeTable adds a table with the rows that fill writes to a store, and returns its path.
+func writeTable(t *testing.T, o storage.Options, fill func(*storage.Batch)) string {
+	t.Helper()
+	s := open(t, o)
+	b := s.NewBatch()
+	fill(b)
+	if err := b.CommitUnsynced(); err != nil {
+		t.Fatal(err)
+	}
+	closeStore(t, s)
+	closeStore(t, open(t, o)) // writes the log to a table
+	return slices.Max(tables(t, o.FS, o.Dir))
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,7 +54,8 @@ func (r *Report) Add(other Report) {
 // all. progress, if not nil, is called now and then with the number of keys read so far.
 //
 // Derived files have their own checksums, which the code that owns them verifies. Reading the
-// tables also verifies Pebble's own checksum of every block.
+// rows also verifies Pebble's own checksums of their blocks. If the store is read-only, Verify also
+// reads the other blocks of the tables, such as Bloom filters.
 func (s *Store) Verify(ctx context.Context, progress func(keys uint64)) (Report, error) {
 	snapshot := s.NewSnapshot()
 	v := verifier{r: snapshot.Reader}
@@ -61,6 +63,12 @@ func (s *Store) Verify(ctx context.Context, progress func(keys uint64)) (Report,
 		v.problem("%v", d)
 	}
 	err := v.run(ctx, &pebble.IterOptions{}, progress)
+	if err == nil && v.report.ProblemCount == 0 {
+		if err = s.db.CheckTables(ctx); IsDamage(err) {
+			v.problem("%v", err)
+			err = nil
+		}
+	}
 	return v.report, errors.Join(err, snapshot.Close())
 }
 
@@ -82,6 +90,7 @@ func (v *verifier) run(ctx context.Context, rows *pebble.IterOptions, progress f
 	if err != nil {
 		return fmt.Errorf("verify: %w", err)
 	}
+	var unreadable error
 	for valid := it.First(); valid; valid = it.Next() {
 		if v.report.Keys%verifyStep == 0 {
 			if ctx.Err() != nil {
@@ -92,29 +101,37 @@ func (v *verifier) run(ctx context.Context, rows *pebble.IterOptions, progress f
 			}
 		}
 		v.report.Keys++
-		v.check(it)
+		if unreadable = v.check(it); unreadable != nil {
+			break
+		}
 	}
 	// An unreadable block ends the iteration. The report says that the rest was not read.
-	if err := it.Close(); err != nil {
+	if err := cmp.Or(it.Close(), unreadable); err != nil {
 		v.problem("reading stopped after %d keys: %v", v.report.Keys, err)
 	}
 	return nil
 }
 
-// check checks the iterator's current entry.
-func (v *verifier) check(it *pebble.Iterator) {
+// check checks the iterator's current entry. It returns an error if the entry refers to a damaged
+// block of a table. Thousands of entries may do so, and each read of such a block takes many
+// milliseconds, because Pebble tries to find the flipped bit.
+func (v *verifier) check(it *pebble.Iterator) error {
 	k, ok := parseKey(it.Key())
 	if !ok {
 		v.problem("%s", keyText(it.Key()))
-		return
+		return nil
 	}
 	value, err := it.ValueAndErr()
 	if err == nil {
 		err = v.checkEntry(k, value)
 	}
+	if pebble.IsCorruptionError(err) {
+		return err
+	}
 	if err != nil {
 		v.problem("%s: %v", k, err)
 	}
+	return nil
 }
 
 // checkEntry counts one entry, and checks its value and references.
