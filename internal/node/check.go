@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/engine/snapshot"
 	"github.com/vectord/vectord/internal/shards"
+	"github.com/vectord/vectord/replication/group"
 	"github.com/vectord/vectord/replication/logstore"
 	"github.com/vectord/vectord/scheduler/salvage"
 	"github.com/vectord/vectord/storage"
@@ -65,8 +66,8 @@ func Check(ctx context.Context, dir string, logger *slog.Logger, progress func(k
 	return all, err
 }
 
-// checkBesideStores describes the damage in the replicated log and in the snapshots of collections,
-// and the shards of which only the log is left.
+// checkBesideStores describes the damage in the replicated log, in its snapshots and in those of
+// collections, and the shards of which only the log is left.
 func checkBesideStores(ctx context.Context, dir string, logger *slog.Logger) (problems []string, err error) {
 	logs := filepath.Join(dir, raftDir, logDir)
 	if _, err := os.Stat(logs); errors.Is(err, os.ErrNotExist) && isNode(dir) {
@@ -81,11 +82,31 @@ func checkBesideStores(ctx context.Context, dir string, logger *slog.Logger) (pr
 	for _, folder := range shards.Missing(filepath.Join(dir, shardsDir), groups) {
 		problems = append(problems, fmt.Sprintf("a shard has a log, but %s is missing", folder))
 	}
-	damaged, err := snapshot.Dir(filepath.Join(dir, snapshotDir)).Damaged(ctx)
-	for _, path := range damaged {
-		problems = append(problems, fmt.Sprintf("snapshot %s does not fit its checksum: delete it", path))
+	damaged, err := checkRaftSnapshots(ctx, dir)
+	if err != nil {
+		return nil, err
 	}
-	return problems, err
+	problems = append(problems, damaged...)
+	damaged, err = snapshot.Dir(filepath.Join(dir, snapshotDir)).Damaged(ctx)
+	return append(problems, damaged...), err
+}
+
+// checkRaftSnapshots describes the damage in the Raft snapshots of the node and of its shards.
+func checkRaftSnapshots(ctx context.Context, dir string) (problems []string, err error) {
+	roots, err := filepath.Glob(filepath.Join(dir, shardsDir, "*", snapshotDir))
+	if err != nil {
+		return nil, err
+	}
+	for _, root := range append(roots, filepath.Join(dir, raftDir, snapshotDir)) {
+		damages, err := group.CheckSnapshots(root, func(state string) error { return storage.VerifyCheckpoint(ctx, state) })
+		if err = errors.Join(err, context.Cause(ctx)); err != nil {
+			return nil, err
+		}
+		for _, damage := range damages {
+			problems = append(problems, fmt.Sprintf("Raft snapshots in %s: %v", root, damage))
+		}
+	}
+	return problems, nil
 }
 
 func openDamaged(dir, scratch string, logger *slog.Logger) (*storage.Store, error) {

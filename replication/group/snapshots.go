@@ -325,6 +325,34 @@ func (s *snapshotStore) check(id string) error {
 	return nil
 }
 
+// CheckSnapshots returns the damage of each snapshot in the folder root, which is an
+// Options.SnapshotDir. It changes nothing. The function verify gets the folder of each checkpoint,
+// and must check the tables, which stateSum leaves out.
+func CheckSnapshots(root string, verify func(state string) error) (damages []error, err error) {
+	s := &snapshotStore{fs: vfs.Default, root: root}
+	ids, err := s.fs.List(root)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	slices.Sort(ids)
+	for _, id := range ids {
+		if strings.HasSuffix(id, unfinished) {
+			continue
+		}
+		_, damage := s.meta(id)
+		if damage == nil {
+			damage = s.check(id)
+		}
+		if damage == nil {
+			damage = verify(s.path(id, stateDir))
+		}
+		if damage != nil {
+			damages = append(damages, damage)
+		}
+	}
+	return damages, err
+}
+
 // stateSum returns a checksum of a checkpoint. Pebble's tables and the files of indexes have
 // complete checksums of their own, so stateSum covers only their names and sizes. For all other
 // files, it also covers the content, because Pebble takes a damaged end of such a file for an
