@@ -56,6 +56,9 @@ func TestEarlierFormats(t *testing.T) {
 			if err := json.Unmarshal(b, &want); err != nil {
 				t.Fatal(err)
 			}
+			if found := findings(t, dir); found != nil {
+				t.Errorf("Check reports %v", found)
+			}
 			metrics := prometheus.NewRegistry()
 			n := openFormat(t, dir, strings.HasPrefix(filepath.Base(archive), formatMember), metrics)
 			got := askFormat(t, n)
