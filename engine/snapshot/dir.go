@@ -175,7 +175,7 @@ func (d Dir) Create(collection string, at time.Time,
 		return s, fmt.Errorf("write snapshot: %w", err)
 	}
 	path := stdpath.Join(folder, s.Name)
-	// Sync the checksum too. Otherwise a power cut could leave an empty file, which counts as damage.
+	// Sync the checksum too. A power cut could leave an empty file, which counts as damage.
 	_, _, err = d.writeTemp(root, path+checksumSuffix, func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, "%s  %s\n", s.Checksum, s.Name)
 		return err
@@ -293,7 +293,7 @@ func (d Dir) Damaged(ctx context.Context) (problems []string, err error) {
 	return problems, err
 }
 
-// damageOf says what is wrong with a snapshot that has a file with a checksum, or returns "".
+// damageOf describes the damage of a snapshot that has a file with a checksum, or returns "".
 func damageOf(ctx context.Context, root *os.Root, path string) (string, error) {
 	info, err := root.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -66,8 +66,8 @@ func Check(ctx context.Context, dir string, logger *slog.Logger, progress func(k
 	return all, err
 }
 
-// checkBesideStores describes the damage in the replicated log, in its snapshots and in those of
-// collections, and the shards of which only the log is left.
+// checkBesideStores describes the damage in the replicated log, in Raft snapshots and in snapshots
+// of collections, and the shards of which only the log is left.
 func checkBesideStores(ctx context.Context, dir string, logger *slog.Logger) (problems []string, err error) {
 	logs := filepath.Join(dir, raftDir, logDir)
 	if _, err := os.Stat(logs); errors.Is(err, os.ErrNotExist) && isNode(dir) {
@@ -97,8 +97,9 @@ func checkRaftSnapshots(ctx context.Context, dir string) (problems []string, err
 	if err != nil {
 		return nil, err
 	}
+	verify := func(state string) error { return storage.VerifyCheckpoint(ctx, state) }
 	for _, root := range append(roots, filepath.Join(dir, raftDir, snapshotDir)) {
-		damages, err := group.CheckSnapshots(root, func(state string) error { return storage.VerifyCheckpoint(ctx, state) })
+		damages, err := group.CheckSnapshots(root, verify)
 		if err = errors.Join(err, context.Cause(ctx)); err != nil {
 			return nil, err
 		}

@@ -28,8 +28,8 @@ import (
 // nothing, a node must start from the directory and answer as before. Check must report nothing on
 // the undamaged directories, and must never change a directory.
 //
-// A seed repeats the choices of a round. But the files contain random numbers, so their bytes differ
-// from run to run.
+// A seed repeats the choices of a round. But the files contain random numbers, so their bytes
+// differ from run to run.
 func TestCheckFindsDamage(t *testing.T) { testCheck(t, 60) }
 
 // TestLongCheckFindsDamage has more rounds. CHECK_ROUNDS sets their number.
@@ -270,7 +270,8 @@ func findings(t *testing.T, dir string) error {
 	report, err := Check(t.Context(), dir, quiet, nil)
 	after := readFiles(t, dir)
 	maps.DeleteFunc(after, func(name string, _ []byte) bool { // Check must lock the stores
-		return before[name] == nil && filepath.Base(name) == "LOCK" && !strings.HasPrefix(kindOfFile(name), "Raft snapshot")
+		kind := kindOfFile(name)
+		return before[name] == nil && strings.HasSuffix(kind, "LOCK") && kind != "Raft snapshot: LOCK"
 	})
 	if !maps.EqualFunc(before, after, bytes.Equal) {
 		t.Error("Check has changed the directory")
@@ -281,8 +282,8 @@ func findings(t *testing.T, dir string) error {
 	return err
 }
 
-// damageFile damages a random file, and returns its name and the place. Each kind of file is equally
-// likely. Other hard links of the file share the damage, as they do on a disk.
+// damageFile damages a random file, and returns its name and the place. Each kind of file is
+// equally likely. Other hard links of the file share the damage, as they do on a disk.
 func damageFile(t *testing.T, rng *rand.Rand, dir, how string) (name, where string) {
 	files := readFiles(t, dir)
 	byKind := map[string][]string{}
