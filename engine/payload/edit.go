@@ -57,12 +57,12 @@ func Valid(object []byte) []byte { return escapes.Correct(object) }
 //
 // The strings of the result may contain escape sequences of Go. Valid corrects them.
 func Merge(object, given []byte, at Path) ([]byte, error) {
-	d, err := Parse(object)
+	d, err := parseAll(object)
 	if err != nil {
 		return nil, err
 	}
 	defer d.Close()
-	from, err := Parse(given)
+	from, err := parseAll(given)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func Merge(object, given []byte, at Path) ([]byte, error) {
 // array elements, because a client that repeats the request would then remove another element. The
 // result may contain such escape sequences, too.
 func Remove(object []byte, paths []Path) ([]byte, error) {
-	d, err := Parse(object)
+	d, err := parseAll(object)
 	if err != nil {
 		return nil, err
 	}

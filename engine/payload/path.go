@@ -130,10 +130,7 @@ func (p Path) Each(v Value, fn func(e Value, inArray bool)) {
 			fn(found, false)
 			return false
 		}
-		for _, e := range found.json.GetArray() {
-			fn(Value{e}, true)
-		}
-		return false
+		return found.anyOfArray(func(e Value) bool { fn(e, true); return false })
 	})
 }
 
@@ -144,12 +141,7 @@ func (p Path) anyElement(v Value, holds func(Value) bool) bool {
 		if !found.IsArray() {
 			return holds(found)
 		}
-		for _, e := range found.json.GetArray() {
-			if holds(Value{e}) {
-				return true
-			}
-		}
-		return false
+		return found.anyOfArray(holds)
 	})
 }
 
@@ -158,28 +150,10 @@ func (p Path) anyElement(v Value, holds func(Value) bool) bool {
 // loops over an iterator allocated memory for every point of a scan.
 func (p Path) any(v Value, holds func(Value) bool) bool {
 	for i, s := range p {
-		switch s.kind {
-		case keySegment:
-			object := v.json.GetObject()
-			if object == nil {
-				return false
-			}
-			v = Value{object.Get(s.key)}
-		case indexSegment:
-			array := v.json.GetArray()
-			if s.index >= len(array) {
-				return false
-			}
-			v = Value{array[s.index]}
-		case eachSegment:
-			for _, e := range v.json.GetArray() {
-				if p[i+1:].any(Value{e}, holds) {
-					return true
-				}
-			}
-			return false
+		if s.kind == eachSegment {
+			return v.anyOfArray(func(e Value) bool { return p[i+1:].any(e, holds) })
 		}
-		if v.json == nil {
+		if v = v.child(s); v == (Value{}) {
 			return false
 		}
 	}

@@ -23,6 +23,12 @@ func countOf(v Value) vectord.Count {
 	switch {
 	case v.IsNull():
 		return 0
+	case v.IsArray() && v.wide != nil:
+		n := 0
+		for range v.children {
+			n++
+		}
+		return vectord.Count(n)
 	case v.IsArray():
 		return vectord.Count(len(v.json.GetArray()))
 	}
