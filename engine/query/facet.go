@@ -3,6 +3,7 @@ package query
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/vectord/vectord"
@@ -52,6 +53,9 @@ func (db *Reader) Facet(ctx context.Context, name string, f vectord.Facet) ([]ve
 		most = vectord.MaxLimit
 	}
 	found, err := Ask(of, func(_ int, s Shard) ([]vectord.FacetHit, error) { return s.Facet(ctx, r, def, most) })
+	if vectord.KindOf(err) == vectord.KindOverloaded && most > f.Limit {
+		err = fmt.Errorf("count each value of `%s` in several shards (a filter leaves fewer values): %w", f.Key, err)
+	}
 	if err != nil {
 		return nil, err
 	}

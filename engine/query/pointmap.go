@@ -115,6 +115,8 @@ type mappedPoints struct {
 	vectors []float32 // of all points, one after the other
 	dim     int
 	values  []vectord.Scalar // by which the points are grouped; Kind is 0 if a point has none
+
+	texts map[string]string // the distinct texts in values, so that equal ones share their memory
 }
 
 const (
@@ -151,7 +153,8 @@ func (s Shards) mapped(ctx context.Context, r *shard.Request, ids []vectord.Poin
 		for at := int(taken.Add(1)) - 1; at < len(batches); at = int(taken.Add(1)) - 1 {
 			part := &parts[at]
 			start := at * mapBatch * dim // each part fills its own range of all.vectors
-			part.dim, part.vectors = dim, all.vectors[start:start:start+len(batches[at])*dim]
+			*part = mappedPoints{dim: dim, vectors: all.vectors[start : start : start+len(batches[at])*dim],
+				texts: map[string]string{}}
 			errs[at] = s.Each(ctx, r, batches[at], needed, func(p shard.Point) error { return part.add(ctx, &p, spec, by) })
 			if errs[at] != nil {
 				return
@@ -186,8 +189,14 @@ func (m *mappedPoints) add(ctx context.Context, p *shard.Point, spec *vectors.Sp
 		return nil
 	}
 	value, err := scalarAt(p.Payload, by)
+	if shared, ok := m.texts[value.String]; ok {
+		value.String = shared
+	} else if err == nil {
+		m.texts[value.String] = value.String
+		err = requests.ReserveWork(ctx, len(value.String))
+	}
 	m.values = append(m.values, value)
-	return cmp.Or(err, requests.ReserveWork(ctx, len(value.String)))
+	return err
 }
 
 // appendShort appends a vector with dim components. If the given vector has more, each component of

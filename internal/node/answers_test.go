@@ -88,7 +88,7 @@ func TestMapsAndFacetsReserveTheirWork(t *testing.T) {
 	for i := range points {
 		op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(i)),
 			Vectors: vectord.Vectors{{Vector: vectord.Vector{Values: make([]float32, dim)}}},
-			Payload: fmt.Appendf(nil, `{"short":"%d","long":"%0*d"}`, i, long, i)})
+			Payload: fmt.Appendf(nil, `{"short":"%d","long":"%0*d","same":"%0*d"}`, i, long, i, long, 0)})
 	}
 	for name, shards := range map[string]int{"one": 1, "two": 2} {
 		config := vectord.DefaultCollectionConfig(dim, vectord.Euclid)
@@ -134,6 +134,6 @@ func TestMapsAndFacetsReserveTheirWork(t *testing.T) {
 	f(points*200, nil, facet("two", "short"))
 	f(points*long, full, facet("one", "long"))
 	f(points*dim*4, full, mapBy("short"))
-	f(points*long, nil, mapBy("short"))
+	f(points*long, nil, mapBy("same"))
 	f(points*long, full, mapBy("long"))
 }
