@@ -94,7 +94,7 @@ func copyDir(to, from string) error {
 }
 
 // An amnesia is one run of TestAmnesia. Clients write to a cluster while nodes lose part of their
-// data, leadership moves, and nodes join and leave.
+// data, leadership moves, and nodes join and leave. Every run damages at least one node.
 type amnesia struct {
 	t     *testing.T
 	rng   *rand.Rand
@@ -102,6 +102,7 @@ type amnesia struct {
 	base  string // parent folder of the nodes' directories
 	made  int    // number of nodes created so far
 	did   []string
+	hurt  bool // a node has been damaged
 
 	mu           sync.Mutex     // guards the fields below
 	nodes        []*clusterNode // only changed by run
@@ -303,7 +304,7 @@ func (a *amnesia) run() {
 	rng := rand.New(rand.NewPCG(a.rng.Uint64(), 3))
 	clients.Go(func() { a.transfer(ctx, rng) })
 	a.pause(time.Second)
-	for range 1 + a.rng.IntN(3) {
+	for rounds := 1 + a.rng.IntN(3); rounds > 0 || !a.hurt; rounds-- {
 		a.round()
 		a.whole()
 		size := []int{1, 2, 3, 3}[a.rng.IntN(4)] // with fewer than three nodes, there is no minority to damage
@@ -374,13 +375,13 @@ func (a *amnesia) setNodes(nodes []*clusterNode) {
 // round damages a minority of the nodes, if there is one, and restarts some of the others at the
 // same time.
 func (a *amnesia) round() {
-	a.tally.add("rounds", 1)
 	nodes := slices.Clone(a.nodes)
 	a.rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	damaged := 0
 	if minority := (len(nodes) - 1) / 2; minority > 0 {
 		damaged = 1 + a.rng.IntN(minority)
 	}
+	a.tally.add(fmt.Sprint("rounds with damaged nodes: ", damaged), 1)
 	var down []*clusterNode
 	for i, c := range nodes {
 		if i < damaged {
@@ -406,6 +407,7 @@ func (a *amnesia) round() {
 func (a *amnesia) damage(c *clusterNode) {
 	kind := slices.Sorted(maps.Keys(faults))[a.rng.IntN(len(faults))]
 	a.tally.add("faults: "+kind, 1)
+	a.hurt = true
 	if kind != "old copy" {
 		ended := a.end(c)
 		a.note(c, ended, kind, faults[kind](a, c))
@@ -545,6 +547,9 @@ func testAmnesia(t *testing.T, runs int) {
 		a := &amnesia{t: t, rng: rng, tally: y, acknowledged: map[uint64]bool{}}
 		defer func() {
 			y.add("runs", 1)
+			if a.hurt {
+				y.add("runs with damage", 1)
+			}
 			if t.Failed() {
 				y.add("runs failed", 1)
 				t.Log(strings.Join(a.did, "\n"))
