@@ -89,7 +89,10 @@ func forgetAll(store *logstore.Store, dataDir string) error {
 			err = group.Forget(logs)
 		}
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return shards.ForgetUnknown(store)
 }
 
 // finishNewLogs renames the new store to its final name if the old store is gone. Otherwise the new

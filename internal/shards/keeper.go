@@ -205,7 +205,7 @@ func (k *keeper) open() (*replica.Replica, error) {
 		CommitInterval: commitInterval,
 		Others:         len(p.Nodes) > 1,
 	}
-	first, err := k.firstMembers(member)
+	first, forgotten, err := k.firstMembers(member)
 	if err != nil {
 		return nil, err
 	}
@@ -219,8 +219,12 @@ func (k *keeper) open() (*replica.Replica, error) {
 		Group: &replica.Group{Number: groupOf(k.shard), Transport: k.set.o.Transport, Options: member,
 			Begin: func(r *replica.Replica, o group.Options) error {
 				switch {
+				case len(first) > 0 && forgotten:
+					return group.BootstrapForgotten(r, o, first)
 				case len(first) > 0:
 					return group.BootstrapWith(r, o, first)
+				case forgotten:
+					return group.Forget(o.Logs)
 				case k.set.o.Recover:
 					return group.Recover(r, o)
 				}
@@ -238,40 +242,52 @@ func (k *keeper) open() (*replica.Replica, error) {
 }
 
 // firstMembers returns the members with which the replica starts its group. It returns no members
-// if the replica is already in the group, or must join an existing group.
-func (k *keeper) firstMembers(o group.Options) ([]group.Member, error) {
+// if the replica is already in the group, or must join an existing group. The result forgotten is
+// true if the node has no data of the replica, but may have had some before.
+func (k *keeper) firstMembers(o group.Options) (members []group.Member, forgotten bool, err error) {
 	_, missing := os.Stat(k.dir())
 	known, err := group.Known(o)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	if known && errors.Is(missing, os.ErrNotExist) {
-		return nil, errors.Join(os.RemoveAll(k.dir()), // group.Known has created it
-			fmt.Errorf(
-				"folder %q is missing, so this node has lost data that it acknowledged: place the shard on other nodes",
-				k.dir()))
+		return nil, false, k.startOver(o)
 	}
 	if known {
-		return nil, nil
+		return nil, false, nil
 	}
 	p, ok, err := k.present()
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, false, err
 	case !ok || !slices.Contains(p.Nodes, k.set.o.Node):
-		return nil, errGone
-	case p.Version > 1:
-		return nil, nil
+		return nil, false, errGone
 	}
-	members := make([]group.Member, len(p.Nodes))
+	if forgotten, err = k.set.mayHaveKept(p); err != nil || p.Version > 1 {
+		return nil, forgotten, err
+	}
+	members = make([]group.Member, len(p.Nodes))
 	for i, node := range p.Nodes {
 		address, err := k.set.address(node)
 		if err != nil {
-			return nil, err
+			return nil, false, err
 		}
 		members[i] = group.Member{ID: id(node), Address: address}
 	}
-	return members, nil
+	return members, forgotten, nil
+}
+
+// startOver makes a replica whose folder is lost get everything from the other copies. It returns
+// an error if there are none, so that an empty replica never stands in for the lost one.
+func (k *keeper) startOver(o group.Options) error {
+	if !o.Others || k.set.o.Recover {
+		return errors.Join(os.RemoveAll(k.dir()), // group.Known has created it
+			fmt.Errorf("folder %q is missing, and this node cannot get its data from another node", k.dir()))
+	}
+	k.set.logger(k.shard).Error(
+		"the folder of a replica is lost: this node gets everything from the others, and has no vote until then",
+		"folder", k.dir())
+	return group.StartOver(o.Logs)
 }
 
 // present returns where the shard is placed at present, or false if it was deleted. It first waits

@@ -15,8 +15,13 @@
 // A node starts a shard's group, together with the other nodes, only if the shard's placement has
 // never changed and the node has no data of the group. To remove a replica, a node renames the
 // replica's folder, deletes the replica's log and then deletes the folder. So if the store of Raft
-// logs still contains the group but there is no folder, the data were lost. The replica then stays
-// closed until the shard is placed on other nodes.
+// logs still contains the group but there is no folder, the data were lost. The replica then gets
+// everything from the other copies, and has no vote until then. Without other copies, it stays
+// closed.
+//
+// A node may also lose both folder and log, for example if it starts with a copy of its directory
+// from before the shard existed. So after any loss of its logs, a node starts without a vote in all
+// groups that existed before the loss; see mayHaveKept.
 package shards
 
 import (
@@ -330,12 +335,19 @@ func (s *Set) keeper(shard uint32) *keeper {
 	return s.keepers[shard]
 }
 
+// Replica returns this node's replica of a shard or a team, or nil if the replica is not open. The
+// set may close the replica at any time, so requests use the method hold instead.
+func (s *Set) Replica(shard uint32) *replica.Replica {
+	if k := s.keeper(shard); k != nil {
+		return k.opened.Load()
+	}
+	return nil
+}
+
 // group returns the group of this node's replica of a shard, or nil if the replica is not open.
 func (s *Set) group(shard uint32) *group.Group {
-	if k := s.keeper(shard); k != nil {
-		if r := k.opened.Load(); r != nil {
-			return r.Group
-		}
+	if r := s.Replica(shard); r != nil {
+		return r.Group
 	}
 	return nil
 }

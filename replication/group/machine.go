@@ -387,6 +387,19 @@ func BootstrapWith(state State, o Options, members []Member) error {
 	return begin(state, o.withDefaults(), members)
 }
 
+// BootstrapForgotten does the same as BootstrapWith, for a member that may have been in the group
+// before and lost all its data. The member has no vote until it has caught up. If the group is new
+// after all, it can still elect its first leader when all members answer.
+func BootstrapForgotten(state State, o Options, members []Member) error {
+	if known, err := Known(o); err != nil || known {
+		return err
+	}
+	if err := Forget(o.Logs); err != nil { // first, so that a crash cannot leave the member with a vote
+		return err
+	}
+	return begin(state, o.withDefaults(), members)
+}
+
 // begin writes the first snapshot of a group.
 func begin(state State, o Options, members []Member) error {
 	s, err := openSnapshots(o.FS, o.SnapshotDir)
