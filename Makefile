@@ -125,8 +125,8 @@ chaos: chaos-amnesia chaos-check ## Kill servers and CHAOSAGENTS agents at rando
 	CLUSTER_ROUNDS=$(CLUSTERROUNDS) CLUSTER_FILL=$(CLUSTERFILL) CLUSTER_SHARDS=$(CLUSTERSHARDS) CHAOS_TASKS=$(CHAOSTASKS) CHAOS_KILLS=$(CLUSTERROUNDS) $(GO) test -count=1 -v -timeout 8h -run TestLongCluster ./test/crash
 
 .PHONY: chaos-amnesia
-chaos-amnesia: ## Damage the files of clusters AMNESIARUNS times while they are written to, and count what was lost
-	AMNESIA_RUNS=$(AMNESIARUNS) $(GO) test -count=1 -v -timeout 4h -run TestLongAmnesia ./internal/node | grep -v '^ *time=\|^ *--- PASS\|^=== '
+chaos-amnesia: ## Damage the files of AMNESIARUNS clusters while they are written to, and count what was lost
+	@GO=$(GO) tools/amnesia $(AMNESIARUNS)
 
 .PHONY: chaos-check
 chaos-check: ## Damage a file of a data directory CHECKROUNDS times, and count what vectord check misses

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/replica"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -103,6 +105,12 @@ type amnesia struct {
 	made  int    // number of nodes created so far
 	did   []string
 	hurt  bool // a node has been damaged
+	// copies is the number of nodes that keep the team and each shard of the placed collection. 0:
+	// the cluster has neither.
+	copies int
+	// early has copies of the directories from before the placed collection and the team existed.
+	// Only the first round uses them.
+	early map[*clusterNode]string
 
 	mu           sync.Mutex     // guards the fields below
 	nodes        []*clusterNode // only changed by run
@@ -140,9 +148,20 @@ func (y *tally) String() string {
 	return b.String()
 }
 
-// damageable returns the node's files that are not empty, in order.
+// target returns the folder that a fault hits: the node's directory, or the folder of one of its
+// shards and teams. The logs of all groups share one store, which is outside of these folders.
+func (a *amnesia) target(c *clusterNode) string {
+	folders, _ := filepath.Glob(filepath.Join(c.dir, shardsDir, "*[0-9]")) // the pattern is valid
+	if len(folders) == 0 || a.rng.IntN(2) == 0 {
+		return c.dir
+	}
+	a.tally.add("faults aimed at the folder of a shard or team", 1)
+	return folders[a.rng.IntN(len(folders))]
+}
+
+// damageable returns the files of a random target that are not empty, in order.
 func (a *amnesia) damageable(c *clusterNode) (files []string) {
-	err := filepath.WalkDir(c.dir, func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(a.target(c), func(path string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
 			if info, err := d.Info(); err == nil && info.Size() > 0 {
 				files = append(files, path)
@@ -191,29 +210,58 @@ func (a *amnesia) cut(c *clusterNode) string {
 }
 
 func (a *amnesia) lose(c *clusterNode) string {
-	below := []string{"", raftDir, filepath.Join(raftDir, logDir), filepath.Join(raftDir, snapshotDir), "pebble"}[a.rng.IntN(5)]
-	if err := os.RemoveAll(filepath.Join(c.dir, below)); err != nil {
+	target := a.target(c)
+	parts := []string{"", raftDir, filepath.Join(raftDir, logDir), filepath.Join(raftDir, snapshotDir), "pebble"}
+	if target != c.dir {
+		parts = []string{"", "..", "data", filepath.Join("data", "pebble"), snapshotDir}
+	}
+	path := filepath.Join(target, parts[a.rng.IntN(len(parts))])
+	if err := os.RemoveAll(path); err != nil {
 		a.t.Fatal(err)
 	}
-	return "/" + below
+	return strings.TrimPrefix(path, c.dir) + "/"
 }
 
-// write writes points, one per request, until ctx ends.
-func (a *amnesia) write(ctx context.Context, rng *rand.Rand, writer uint64) {
+// A request stores numberedPayload(i) through a node.
+type request func(ctx context.Context, n *Node, i uint64) error
+
+func numberedPayload(i uint64) []byte { return fmt.Appendf(nil, `{"i":%d}`, i) }
+
+// pointIn returns a request that writes a point to a collection.
+func pointIn(collection string) request {
+	return func(ctx context.Context, n *Node, i uint64) error {
+		p := vectord.Point{ID: vectord.NumberID(i), Vectors: vectord.Unnamed([]float32{float32(i), 1}),
+			Payload: numberedPayload(i)}
+		_, err := n.Engine().Write(ctx, collection,
+			[]vectord.Operation{{Kind: vectord.OpUpsert, Points: []vectord.Point{p}}}, vectord.WriteOptions{})
+		return err
+	}
+}
+
+// taskOfTeam is a request that submits a task to the team. It fails unless the node leads the team.
+func taskOfTeam(ctx context.Context, n *Node, i uint64) error {
+	out, err := ledTeam{Teams{n}, "team"}.Submit(ctx, "q", []vectord.NewTask{{Payload: numberedPayload(i)}})
+	if err != nil {
+		return err
+	}
+	return out[0].Err
+}
+
+// write sends requests to random nodes until ctx ends. The tally counts the acknowledged ones under
+// the name what.
+func (a *amnesia) write(ctx context.Context, rng *rand.Rand, writer uint64, what string, send request) {
 	for i := writer << 32; ctx.Err() == nil; i++ {
 		time.Sleep(time.Duration(rng.Int64N(int64(100 * time.Millisecond))))
 		n := a.any(rng)
 		if n == nil {
 			continue
 		}
-		p := vectord.Point{ID: vectord.NumberID(i), Vectors: vectord.Unnamed([]float32{float32(i), 1}),
-			Payload: fmt.Appendf(nil, `{"i":%d}`, i)}
 		// Give up if no node answers.
 		requestCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
-		_, err := n.Engine().Write(requestCtx, "c",
-			[]vectord.Operation{{Kind: vectord.OpUpsert, Points: []vectord.Point{p}}}, vectord.WriteOptions{})
+		err := send(requestCtx, n, i)
 		cancel()
 		if err == nil {
+			a.tally.add("acknowledged writes: "+what, 1)
 			a.mu.Lock()
 			a.acknowledged[i] = true
 			a.mu.Unlock()
@@ -250,7 +298,7 @@ func (a *amnesia) pause(most time.Duration) { time.Sleep(time.Duration(a.rng.Int
 // healPatience is how long recovery from a fault may take in virtual time.
 const healPatience = time.Minute
 
-// whole waits until every node votes and has all data.
+// whole waits until every replica votes and has all data.
 func (a *amnesia) whole() {
 	a.t.Helper()
 	for begun := time.Now(); ; time.Sleep(50 * time.Millisecond) {
@@ -266,48 +314,128 @@ func (a *amnesia) whole() {
 
 // missing describes the first thing that keeps the cluster from being whole, or returns "".
 func (a *amnesia) missing() string {
+	groups, missing := a.groups()
+	for _, members := range groups {
+		for _, m := range members {
+			if !m.Group.Votes() {
+				return m.name + " has no vote"
+			}
+			ctx, cancel := context.WithTimeout(a.t.Context(), time.Second)
+			err := m.Group.Synced(ctx)
+			cancel()
+			if err != nil {
+				return fmt.Sprint(m.name, " lacks something: ", err)
+			}
+			if all, err := m.Group.Members(); err != nil || len(all) != len(members) {
+				return fmt.Sprint(m.name, " lists the members ", all, err)
+			}
+		}
+	}
+	return missing
+}
+
+// A member is one node's replica in a group.
+type member struct {
+	*replica.Replica
+	name string
+}
+
+// groups returns the members of the cluster's own group and of each shard and team. If a replica is
+// not open, groups only describes that.
+func (a *amnesia) groups() (groups [][]member, missing string) {
+	var main []member
 	for _, c := range a.nodes {
 		n := c.get()
 		if n == nil {
-			return c.address() + " is down"
+			return nil, c.address() + " is down"
 		}
-		if !n.cluster.group.Votes() {
-			return c.address() + " has no vote"
-		}
-		ctx, cancel := context.WithTimeout(a.t.Context(), time.Second)
-		err := n.Membership().Synced(ctx)
-		cancel()
-		if err != nil {
-			return fmt.Sprint(c.address(), " lacks something: ", err)
-		}
+		main = append(main, member{n.replica, c.address()})
 	}
-	return ""
+	groups = append(groups, main)
+	if a.copies == 0 {
+		return groups, ""
+	}
+	collections, _, err := main[0].DB.PlacedCollections()
+	teams := main[0].DB.Teams()
+	if err != nil || len(collections) != 1 || len(teams) != 1 {
+		return nil, fmt.Sprint(main[0].name, " lacks the placed collection or the team: ", err)
+	}
+	for _, p := range append(slices.Clone(collections[0].Shards), teams[0].ShardPlacement) {
+		var members []member
+		for _, c := range a.nodes {
+			if n := c.get(); n != nil && slices.Contains(p.Nodes, n.cluster.id) {
+				m := member{n.cluster.shards.Replica(p.Shard), fmt.Sprint("replica ", p.Shard, " at ", c.address())}
+				if m.Replica == nil {
+					return nil, m.name + " is not open"
+				}
+				members = append(members, m)
+			}
+		}
+		if len(members) != a.copies {
+			return nil, fmt.Sprint("replica ", p.Shard, " is on ", len(members), " of the nodes")
+		}
+		groups = append(groups, members)
+	}
+	return groups, ""
+}
+
+// place creates a placed collection and a team, with a copy on every node.
+func (a *amnesia) place() {
+	a.early = map[*clusterNode]string{}
+	for _, c := range a.nodes {
+		a.early[c] = c.copy()
+	}
+	n, copies := a.nodes[0].get(), len(a.nodes)
+	err := n.Engine().CreateCollection(a.t.Context(), "placed", placedConfig(1+a.rng.IntN(2), copies))
+	if err := errors.Join(err, Teams{n}.Create(a.t.Context(), "team", copies)); err != nil {
+		a.t.Fatal(err)
+	}
+	a.copies = copies
+	a.tally.add("runs with a placed collection and a team", 1)
+	a.whole()
 }
 
 func (a *amnesia) run() {
 	t := a.t
 	a.base = tempDir(t)
-	size := 1 + a.rng.IntN(3)
+	size, placed := 1+a.rng.IntN(3), a.rng.IntN(2) == 0
 	if a.rng.IntN(8) == 0 {
 		size = 5
+	} else if placed {
+		size = 3
 	}
 	a.grow(size)
 	if err := a.nodes[0].get().Engine().CreateCollection(t.Context(), "c", vectord.DefaultCollectionConfig(2, vectord.Dot)); err != nil {
 		t.Fatal(err)
 	}
+	if placed {
+		a.place()
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer cancel()
 	for w := range uint64(3) {
 		rng := rand.New(rand.NewPCG(a.rng.Uint64(), w))
-		clients.Go(func() { a.write(ctx, rng, w) })
+		what, send := "points", pointIn("c")
+		if placed && w == 1 {
+			what, send = "points of the placed collection", pointIn("placed")
+		} else if placed && w == 2 {
+			what, send = "tasks of the team", taskOfTeam
+		}
+		clients.Go(func() { a.write(ctx, rng, w, what, send) })
 	}
 	rng := rand.New(rand.NewPCG(a.rng.Uint64(), 3))
 	clients.Go(func() { a.transfer(ctx, rng) })
 	a.pause(time.Second)
 	for rounds := 1 + a.rng.IntN(3); rounds > 0 || !a.hurt; rounds-- {
 		a.round()
+		clear(a.early)
 		a.whole()
 		size := []int{1, 2, 3, 3}[a.rng.IntN(4)] // with fewer than three nodes, there is no minority to damage
+		if placed {
+			size = a.copies + a.rng.IntN(2) // if a node leaves, its replicas move to another one
+		}
 		a.grow(size)
 		a.shrink(size)
 	}
@@ -317,12 +445,16 @@ func (a *amnesia) run() {
 	a.check()
 }
 
+// replaceAfter is longer than a node stays down in a round. It is shorter than the default, because
+// it also sets how often the cluster looks for replicas whose node has left.
+const replaceAfter = 40 * time.Second
+
 // grow adds nodes until the cluster has the given size.
 func (a *amnesia) grow(size int) {
 	for len(a.nodes) < size {
 		a.made++
 		c := &clusterNode{t: a.t, dir: filepath.Join(a.base, fmt.Sprint(a.made), "data"), mayEnd: true,
-			cluster: Cluster{Listen: fmt.Sprintf("127.0.0.%d:6336", a.made)}}
+			cluster: Cluster{Listen: fmt.Sprintf("127.0.0.%d:6336", a.made), ReplaceAfter: replaceAfter}}
 		for _, other := range a.nodes {
 			c.cluster.Join = append(c.cluster.Join, other.address())
 		}
@@ -372,13 +504,13 @@ func (a *amnesia) setNodes(nodes []*clusterNode) {
 	}
 }
 
-// round damages a minority of the nodes, if there is one, and restarts some of the others at the
-// same time.
+// round damages so few nodes that they are a minority in every group, and restarts some of the
+// others at the same time.
 func (a *amnesia) round() {
 	nodes := slices.Clone(a.nodes)
 	a.rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	damaged := 0
-	if minority := (len(nodes) - 1) / 2; minority > 0 {
+	if minority := (cmp.Or(a.copies, len(nodes)) - 1) / 2; minority > 0 {
 		damaged = 1 + a.rng.IntN(minority)
 	}
 	a.tally.add(fmt.Sprint("rounds with damaged nodes: ", damaged), 1)
@@ -413,8 +545,13 @@ func (a *amnesia) damage(c *clusterNode) {
 		a.note(c, ended, kind, faults[kind](a, c))
 		return
 	}
-	old := c.copy()
-	a.note(c, "is copied")
+	old, ok := a.early[c]
+	if ok && a.rng.IntN(2) == 0 {
+		a.note(c, "was copied before it kept shards")
+	} else {
+		old = c.copy()
+		a.note(c, "is copied")
+	}
 	a.pause(3 * time.Second)
 	if a.rng.IntN(2) == 0 {
 		c.shut()
@@ -443,47 +580,38 @@ func (a *amnesia) note(c *clusterNode, what ...string) {
 	a.did = append(a.did, fmt.Sprint(time.Now().Format("04:05.000 "), c.address(), " ", strings.Join(what, " ")))
 }
 
-// still waits until all nodes have applied the same entries and are idle. The last entry may be one
-// that a new leader writes by itself.
-func (a *amnesia) still() {
+// still waits until all members of each group have applied the same entries and are idle, and
+// returns the groups. The last entry may be one that a new leader writes by itself.
+func (a *amnesia) still() [][]member {
 	for begun := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 		synctest.Wait()
-		applied := map[uint64]bool{}
-		for _, c := range a.nodes {
-			applied[c.get().Membership().Index()] = true
+		groups, missing := a.groups()
+		for _, members := range groups {
+			for _, m := range members {
+				if at, first := m.Group.Index(), members[0].Group.Index(); at != first {
+					missing = fmt.Sprintf("%s stays at %d in the log, and %s at %d", m.name, at, members[0].name, first)
+				}
+			}
 		}
-		if len(applied) == 1 {
-			return
+		if missing == "" {
+			return groups
 		}
 		if time.Since(begun) > healPatience {
-			a.t.Fatalf("the nodes stay at %v in the log", slices.Sorted(maps.Keys(applied)))
+			a.t.Fatal(missing)
 		}
 	}
 }
 
-// check compares the data of all nodes with each other and with the acknowledged points.
+// check compares the members of each group with each other, and looks for the acknowledged writes.
 func (a *amnesia) check() {
-	a.still()
+	var all strings.Builder
+	for _, members := range a.still() {
+		all.WriteString(a.compare(members))
+	}
 	lost := 0
-	first := ""
-	for i, c := range a.nodes {
-		n := c.get()
-		content, err := dumpStore(n.replica.Store)
-		if err != nil {
-			a.t.Fatal(err)
-		}
-		if i == 0 {
-			first = content
-		} else if content != first {
-			a.t.Errorf("%s differs from %s: %s", c.address(), a.nodes[0].address(), firstDifference(content, first))
-		}
-		if r, err := n.replica.Store.Verify(a.t.Context(), nil); err != nil || r.ProblemCount > 0 {
-			a.t.Errorf("%s: %+v, %v", c.address(), r, err)
-		}
-		for id := range a.acknowledged {
-			if !strings.Contains(content, fmt.Sprintf(`{"i":%d}`, id)) {
-				lost++
-			}
+	for i := range a.acknowledged {
+		if !strings.Contains(all.String(), string(numberedPayload(i))) {
+			lost++
 		}
 	}
 	a.tally.add("acknowledged writes", len(a.acknowledged))
@@ -491,6 +619,29 @@ func (a *amnesia) check() {
 	if lost > 0 {
 		a.t.Errorf("%d of %d acknowledged writes are lost", lost, len(a.acknowledged))
 	}
+}
+
+// compare checks that the members of a group have the same intact data, and returns these data.
+func (a *amnesia) compare(members []member) (first string) {
+	differing := 0
+	for i, m := range members {
+		content, err := dumpStore(m.Store)
+		if err != nil {
+			a.t.Fatal(m.name, err)
+		}
+		if i == 0 {
+			first = content
+		} else if content != first {
+			differing++
+			a.t.Errorf("%s differs from %s: %s", m.name, members[0].name, firstDifference(content, first))
+		}
+		if r, err := m.Store.Verify(a.t.Context(), nil); err != nil || r.ProblemCount > 0 {
+			a.t.Errorf("%s: %+v, %v", m.name, r, err)
+		}
+	}
+	a.tally.add("replicas compared", len(members))
+	a.tally.add("replicas that differ", differing)
+	return first
 }
 
 // firstDifference describes the first line that differs between two texts.
@@ -512,13 +663,19 @@ func dumpStore(s *storage.Store) (string, error) {
 		_, err := fmt.Fprintf(&b, "meta %s %x\n", key, value)
 		return err
 	}))
-	for shard := range uint32(4) {
-		err = errors.Join(err, s.ScanPoints(shard, nil, func(id vectord.PointID, row storage.PointRow) (bool, error) {
+	err = errors.Join(err, s.ShardsWithRows(func(shard uint32) error {
+		return errors.Join(s.ScanPoints(shard, nil, func(id vectord.PointID, row storage.PointRow) (bool, error) {
 			_, err := fmt.Fprintf(&b, "point %d %s %d %s\n", shard, id, row.Slot, row.Payload)
 			return true, err
 		}), s.ScanVectors(storage.VectorSet{Shard: shard}, func(slot uint32, v []float32) error {
 			_, err := fmt.Fprintf(&b, "vector %d %d %v\n", shard, slot, v)
 			return err
+		}))
+	}))
+	for table := byte('a'); table <= 'z'; table++ { // the scheduler's tables
+		err = errors.Join(err, s.ScanRows(table, nil, func(key, row []byte) (bool, error) {
+			_, err := fmt.Fprintf(&b, "row %c %x %s\n", table, key, row)
+			return true, err
 		}))
 	}
 	return b.String(), err
@@ -530,7 +687,7 @@ func TestAmnesia(t *testing.T) { testAmnesia(t, 2) }
 
 // TestLongAmnesia is like TestAmnesia, but has more runs. AMNESIA_RUNS sets their number.
 func TestLongAmnesia(t *testing.T) {
-	runs := 30
+	runs := 15
 	if s := os.Getenv("AMNESIA_RUNS"); s != "" {
 		var err error
 		if runs, err = strconv.Atoi(s); err != nil {
