@@ -103,7 +103,11 @@ func newClusterNode(t testing.TB, join ...string) *clusterNode {
 
 // describeNode returns a node that is not running yet.
 func describeNode(t testing.TB, join ...string) *clusterNode {
-	return &clusterNode{t: t, dir: tempDir(t), cluster: Cluster{Listen: "127.0.0.1:0", Join: join,
+	dir := filepath.Join(tempDir(t), "data") // the method copy puts its folders beside this one
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return &clusterNode{t: t, dir: dir, cluster: Cluster{Listen: "127.0.0.1:0", Join: join,
 		Security: transport.Security{Secret: testSecret}}}
 }
 

@@ -15,45 +15,235 @@ import (
 
 	"github.com/vectord/vectord"
 	waiting "github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/replica"
 	"github.com/vectord/vectord/replication/logstore"
 	"github.com/vectord/vectord/replication/transport"
+	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 
-// TestFlippedByteInRaftLog: a node with a damaged Raft log has lost acknowledged entries. It must
-// get its data from the other nodes and may vote again only when it has them. Nothing may be lost.
+// TestFlippedByteInRaftLog: two of three nodes acknowledge points. A byte flips in the Raft log of
+// one, and then the other is lost. The damaged node must not help to elect the third node, which
+// lacks the points. When the lost node is back, all nodes must have everything.
 func TestFlippedByteInRaftLog(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		first := newClusterNode(t)
-		nodes := []*clusterNode{first, newClusterNode(t, first.address()), newClusterNode(t, first.address())}
-		for _, n := range nodes {
-			waiting.True(t, "three voters", func() bool {
-				peers, err := n.get().Membership().Peers(t.Context())
-				return err == nil && len(peers) == 3 &&
-					!slices.ContainsFunc(peers, func(p vectord.Peer) bool { return !p.Voter })
-			})
-		}
-		const points = 100
-		db := first.get().Engine()
+		nodes := newTestCluster(t, 3)
+		lost, damaged, behind := nodes[0], nodes[1], nodes[2]
+		db := lost.get().Engine()
 		if err := db.CreateCollection(t.Context(), "c", vectord.DefaultCollectionConfig(2, vectord.Dot)); err != nil {
 			t.Fatal(err)
 		}
+		behind.kill()
+		const points = 100
 		for i := range uint64(points) {
 			upsert(t, db, i, [][]float32{{1, float32(i)}})
 		}
-		damaged := nodes[1]
-		damaged.shut()
+		damaged.kill()
 		flip(t, filepath.Join(damaged.dir, raftDir, logDir, "pebble"))
+		lost.kill()
+		damaged.mayEnd = true // it gives up if it finds no leader, and is started again
 		damaged.start()
-		waiting.True(t, "the damaged node has everything and a vote", func() bool {
-			m := damaged.get().Membership()
-			return m.CaughtUp() == nil && m.Synced(t.Context()) == nil
-		})
-		count, err := damaged.get().Engine().Count(t.Context(), "c", nil)
-		if count != points || err != nil {
-			t.Errorf("%d of %d points, %v", count, points, err)
-		}
+		behind.start()
+		neverLeads(t, behind.get().Membership().Leading)
+		lost.start()
+		everywhere(t, nodes, points)
+
+		// The damaged node counts for a majority again.
+		lost.kill()
+		upsert(t, damaged.get().Engine(), points, [][]float32{{1, points}})
+		everywhere(t, nodes[1:], points+1)
 	})
+}
+
+// neverLeads checks that the function leads stays false for as long as several elections take in
+// virtual time.
+func neverLeads(t *testing.T, leads func() bool) {
+	t.Helper()
+	end := time.Now().Add(15 * time.Second)
+	waiting.True(t, "the time for elections has passed", func() bool {
+		if leads() {
+			t.Fatal("a node that lacks acknowledged points leads")
+		}
+		return time.Now().After(end)
+	})
+}
+
+// everywhere waits until each node has caught up and votes, and checks that it has the given number
+// of points in the collection c.
+func everywhere(t *testing.T, nodes []*clusterNode, points int) {
+	t.Helper()
+	for _, c := range nodes {
+		waiting.True(t, c.address()+" has everything and a vote", func() bool {
+			n := c.get()
+			return n != nil && n.Membership().CaughtUp() == nil && n.Membership().Synced(t.Context()) == nil
+		})
+		if count, err := c.get().Engine().Count(t.Context(), "c", nil); count != points || err != nil {
+			t.Errorf("%s has %d of %d points, %v", c.address(), count, points, err)
+		}
+	}
+}
+
+// TestOtherTermInLog: a node's state ends with an entry whose index the log has, too, but in
+// another term. So the state contains a write that the log lacks. The node must drop this state
+// when it starts. No other node runs then, so comparing trails cannot help.
+func TestOtherTermInLog(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := newTestCluster(t, 3)
+		n := nodes[1]
+		db := n.get().Engine()
+		if err := db.CreateCollection(t.Context(), "c", vectord.DefaultCollectionConfig(2, vectord.Dot)); err != nil {
+			t.Fatal(err)
+		}
+		upsert(t, db, 0, [][]float32{{1, 0}, {1, 1}})
+		for _, c := range nodes {
+			c.shut()
+		}
+		store, err := storage.Open(storage.Options{Dir: n.dir, Logger: quiet})
+		if err != nil {
+			t.Fatal(err)
+		}
+		index, trail, err := store.Trail()
+		trail.Term++
+		b := store.NewBatch()
+		b.SetTrail(index, trail)
+		b.PutRow('z', []byte("stray"), []byte("a write of the other term"))
+		if err := errors.Join(err, b.CommitUnsynced(), b.Close(), store.Sync(), store.Close()); err != nil {
+			t.Fatal(err)
+		}
+		n.start()
+		if content, err := dumpStore(n.get().replica.Store); err != nil || strings.Contains(content, "the other term") {
+			t.Errorf("the node has kept the state that its log contradicts: %v", err)
+		}
+		nodes[0].start()
+		nodes[2].start()
+		everywhere(t, nodes, 2)
+	})
+}
+
+// TestLostFolderOfShard: two of three nodes acknowledge points of a shard, and one of them loses
+// the shard's folder. It must get the points again, and must not help to elect the third node.
+func TestLostFolderOfShard(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := newTestCluster(t, 3)
+		intact, damaged, behind := nodes[0], nodes[1], nodes[2]
+		p := createPlaced(t, intact, 1, 3)[0]
+		fill(t, intact, p, 1)
+		everyCopy(t, nodes, p, 1)
+		behind.shut()
+		fill(t, intact, p, 10)
+		damaged.shut()
+		intact.shut()
+		if err := os.RemoveAll(filepath.Join(damaged.dir, shardsDir)); err != nil {
+			t.Fatal(err)
+		}
+		damaged.start()
+		behind.start()
+		neverLeads(t, leadsShard(p, damaged, behind))
+		intact.start()
+		everyCopy(t, nodes, p, 10)
+	})
+}
+
+// TestLostFolderOfOnlyCopy: a shard whose only copy is lost must not come back empty.
+func TestLostFolderOfOnlyCopy(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		n := newTestCluster(t, 1)[0]
+		p := createPlaced(t, n, 1, 1)[0]
+		fill(t, n, p, 1)
+		n.shut()
+		if err := os.RemoveAll(filepath.Join(n.dir, shardsDir)); err != nil {
+			t.Fatal(err)
+		}
+		n.start()
+		if err := n.get().cluster.shards.Opened(); err == nil || !strings.Contains(err.Error(), "is missing") {
+			t.Errorf("opening the shard: %v", err)
+		}
+		neverLeads(t, leadsShard(p, n))
+	})
+}
+
+// TestCopyFromBeforeShard: a node starts with a copy of its directory from before a shard existed,
+// so nothing tells it that it has acknowledged points of that shard. Another node of the shard has
+// never opened its replica, and cannot tell it either. The two must not start the group anew.
+func TestCopyFromBeforeShard(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := newTestCluster(t, 5)
+		copies := map[*clusterNode]string{}
+		for _, c := range nodes {
+			copies[c] = c.copy()
+		}
+		var keepers []*clusterNode
+		ids, err := nodes[0].get().cluster.shards.Place("c", 1, 3) // where the shard will be
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, id := range ids[0] {
+			keepers = append(keepers, numbered(t, nodes, id))
+		}
+		intact, damaged, late := keepers[0], keepers[1], keepers[2]
+		obstacle := filepath.Join(late.dir, shardsDir) // a file in place of the folder
+		if err := os.WriteFile(obstacle, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p := createPlaced(t, intact, 1, 3)[0]
+		fill(t, intact, p, 10)
+		for _, c := range keepers {
+			c.shut()
+		}
+		if err := os.Remove(obstacle); err != nil {
+			t.Fatal(err)
+		}
+		damaged.dir = copies[damaged]
+		late.start()
+		damaged.start()
+		neverLeads(t, leadsShard(p, damaged, late))
+		intact.start()
+		everyCopy(t, keepers, p, 10)
+	})
+}
+
+// TestNewShardAfterCopies: nodes that have started with copies of their directories cannot tell a
+// new shard from a forgotten shard. Its group must start nevertheless.
+func TestNewShardAfterCopies(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := newTestCluster(t, 2)
+		for _, c := range nodes {
+			c.shut()
+		}
+		for _, c := range nodes {
+			c.dir = c.copy()
+			c.start()
+		}
+		p := createPlaced(t, nodes[0], 1, 2)[0]
+		fill(t, nodes[0], p, 10)
+		everyCopy(t, nodes, p, 10)
+	})
+}
+
+// leadsShard returns a function that reports whether one of the nodes leads a shard's group.
+func leadsShard(p vectord.ShardPlacement, nodes ...*clusterNode) func() bool {
+	return func() bool {
+		return slices.ContainsFunc(nodes, func(c *clusterNode) bool {
+			r := c.get().cluster.shards.Replica(p.Shard)
+			return r != nil && r.Group.Leading()
+		})
+	}
+}
+
+// everyCopy waits until each node's own replica of a shard has caught up and votes, and checks that
+// it has the given number of points.
+func everyCopy(t *testing.T, nodes []*clusterNode, p vectord.ShardPlacement, points int) {
+	t.Helper()
+	for _, c := range nodes {
+		var r *replica.Replica
+		waiting.True(t, "the copy at "+c.address()+" has everything and a vote", func() bool {
+			r = c.get().cluster.shards.Replica(p.Shard)
+			return r != nil && r.Group.Votes() && r.Group.Synced(t.Context()) == nil
+		})
+		if count, err := r.DB.Count(t.Context(), "c", nil); count != points || err != nil {
+			t.Errorf("the copy at %s has %d of %d points, %v", c.address(), count, points, err)
+		}
+	}
 }
 
 // TestDamagedLogOfLoneNode: if no other node has the entries of a damaged Raft log, the node must
