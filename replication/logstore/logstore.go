@@ -28,7 +28,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -70,9 +69,16 @@ type Store struct {
 	fatal  func(error)
 	failed atomic.Pointer[error] // the error that fatal was called with
 
-	mu     sync.Mutex // guards groups; held before Group.mu
+	mu     lock // guards groups; held before Group.mu
 	groups map[uint32]*Group
 }
+
+// A lock is a mutex that lets the virtual time of tests pass while a goroutine waits for it. Its
+// holder sleeps if it reads a damaged table; see synced.WatchTables.
+type lock chan struct{}
+
+func (l lock) Lock()   { l <- struct{}{} }
+func (l lock) Unlock() { <-l }
 
 // engine stores the rows of all groups.
 type engine interface {
@@ -104,7 +110,7 @@ type row struct {
 // directory has a store of the other kind, the error is of vectord.KindConflict: a new, empty store
 // would forget for whom the node has voted.
 func Open(kind Kind, dir string, o Options) (*Store, error) {
-	s := &Store{logger: o.Logger, fatal: o.Fatal, groups: make(map[uint32]*Group)}
+	s := &Store{logger: o.Logger, fatal: o.Fatal, mu: make(lock, 1), groups: make(map[uint32]*Group)}
 	if s.logger == nil {
 		s.logger = slog.Default()
 	}
