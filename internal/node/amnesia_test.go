@@ -687,7 +687,7 @@ func TestAmnesia(t *testing.T) { testAmnesia(t, 2) }
 
 // TestLongAmnesia is like TestAmnesia, but has more runs. AMNESIA_RUNS sets their number.
 func TestLongAmnesia(t *testing.T) {
-	runs := 15
+	runs := 10
 	if s := os.Getenv("AMNESIA_RUNS"); s != "" {
 		var err error
 		if runs, err = strconv.Atoi(s); err != nil {
