@@ -33,7 +33,8 @@ func (db *Reader) Retrieve(ctx context.Context, name string, ids []vectord.Point
 	of := db.Of(col)
 	r := of.Request(nil)
 	r.Selection = sel
-	records := make([]vectord.Record, 0, len(ids))
+	const roomMax = 1024 // most ids of a long list may not exist
+	records := make([]vectord.Record, 0, min(len(ids), roomMax))
 	err = of.Each(ctx, r, ids, s, func(p shard.Point) error {
 		record, err := p.Selected(ctx, r)
 		records = append(records, record)
