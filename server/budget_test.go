@@ -47,3 +47,22 @@ func TestChangesAreNotRefusedAfterwards(t *testing.T) {
 		}
 	}
 }
+
+func TestDecodedBodiesAreBounded(t *testing.T) {
+	const budget = 1 << 20
+	h := withPoints(t, Options{Memory: share.NewMemory(budget)})
+	f := func(ids, want int, part string) {
+		t.Helper()
+		body := `{"filter":{"must":[{"has_id":[` + strings.Repeat("1,", ids) + `1]}]}}`
+		if status, answer, _ := h.send("POST", countPath, strings.NewReader(body)); status != want || !strings.Contains(answer, part) {
+			t.Errorf("%d ids: %d %s", ids, status, answer)
+		}
+	}
+	f(20_000, 413, "when decoded, at most 2097152 are accepted")
+	f(10_000, 200, "count")
+	h.srv.options.Memory.Overdraw(share.Owner, budget/2)
+	f(10_000, 429, "would exceed")
+	f(1000, 200, "count")
+	h.srv.options.Memory.Return(share.Owner, budget/2)
+	eventually.True(t, "the memory to be given back", func() bool { return h.srv.options.Memory.Used() == 0 })
+}

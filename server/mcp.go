@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/decoded"
 	"github.com/vectord/vectord/internal/requests"
 )
 
@@ -41,7 +42,7 @@ func (s *Server) serveMCP(r *request) error {
 	if s.options.MCP == nil {
 		return s.notFound(r)
 	}
-	body, err := r.body()
+	body, err := r.bodyToDecode(decoded.Untyped)
 	if err != nil {
 		return err
 	}

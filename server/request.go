@@ -342,7 +342,7 @@ func (r *request) memories() backend.Memories {
 
 // call reads the body and decodes it.
 func call[T any](r *request, decode func([]byte) (T, error)) (decoded T, err error) {
-	body, err := r.body()
+	body, err := r.bodyToDecode(wire.DecodedBytes)
 	if err != nil {
 		return decoded, err
 	}
@@ -396,6 +396,14 @@ const largeBodyBytes = 64 << 10
 // body reads the request's body and decompresses it. The bytes are valid until the request is
 // answered.
 func (r *request) body() ([]byte, error) { return r.bodyUpTo(r.server.options.MaxBodyBytes) }
+
+// bodyToDecode is like body, but also reserves memory for the decoded form.
+func (r *request) bodyToDecode(estimate func(body []byte) int) (body []byte, err error) {
+	if body, err = r.body(); err != nil {
+		return nil, err
+	}
+	return body, r.server.options.Memory.TakeDecoded(len(body), estimate(body), r.reserve)
+}
 
 // bodyUpTo does the same as body, but with a limit that the route chooses. It may be called twice:
 // to forward the request to the leader, and again to handle the request here if this node has

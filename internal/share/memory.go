@@ -41,6 +41,26 @@ func (m *Memory) Take(h Holder, n int) error {
 	return nil
 }
 
+// TakeDecoded reserves memory for the decoded form of a body that is already counted. It calls take
+// with the number of bytes, unless there are none. If the decoded form is too large even for an
+// idle server, it returns an error of KindTooLarge.
+//
+// The budget is a small part of the memory limit because every body grows when it is decoded. So
+// only the bytes beyond the usual growth count. A body may need more than its share, such as an
+// upload of many tiny points. It then takes more than half of the budget, so that no second one
+// fits, but leaves room for ordinary requests.
+func (m *Memory) TakeDecoded(bodyBytes, decodedBytes int, take func(n int) error) error {
+	const usualGrowth = 2
+	if most := 2 * m.bytes; decodedBytes > most {
+		return vectord.Errorf(vectord.KindTooLarge, "the request has %d bytes, but would take about %d bytes of memory "+
+			"when decoded, at most %d are accepted: split it into smaller requests", bodyBytes, decodedBytes, most)
+	}
+	if n := min(decodedBytes-usualGrowth*bodyBytes, m.bytes/8*5-bodyBytes); n > 0 {
+		return take(n)
+	}
+	return nil
+}
+
 // TakeFromShare is like Take, but only a full share refuses the bytes. It is for requests that
 // other clients must not be able to hold up.
 func (m *Memory) TakeFromShare(h Holder, n int) error {

@@ -164,11 +164,8 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 		if m.rule.needs == access.Open { // its message has no fields, so no stranger gets a place to send one
 			return nil
 		}
-		err := s.receiving.run(ctx, c.caller.Holder(), func() error { return stream.RecvMsg(message) })
-		if err != nil {
-			return err
-		}
-		if err := reserve(proto.Size(message.(proto.Message))); err != nil {
+		receive := func() error { return s.receive(stream, message.(proto.Message), reserve) }
+		if err := s.receiving.run(ctx, c.caller.Holder(), receive); err != nil {
 			return err
 		}
 		return c.admit(m, message.(proto.Message), limited, start)

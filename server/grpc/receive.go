@@ -4,9 +4,51 @@ import (
 	"context"
 	"sync"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/share"
 )
+
+// receive receives the message of a call. It reserves the memory before it decodes the message.
+func (s *Server) receive(stream grpc.ServerStream, message proto.Message, reserve func(bytes int) error) error {
+	var encoded mem.Buffer
+	err := stream.RecvMsg(&encoded)
+	if encoded != nil {
+		defer encoded.Free()
+	}
+	if err != nil {
+		return err
+	}
+	b := encoded.ReadOnlyData()
+	if err := reserve(len(b)); err != nil {
+		return err
+	}
+	estimate := decodedBytes(b, message.ProtoReflect().Descriptor())
+	if err := s.options.Memory.TakeDecoded(len(b), estimate, reserve); err != nil {
+		return err
+	}
+	if err := proto.Unmarshal(b, message); err != nil { // grpc itself would answer with this code
+		return status.Errorf(codes.Internal, "the message is malformed: %v", err)
+	}
+	return nil
+}
+
+// Unmarshal implements encoding.CodecV2. If v points to a buffer, it gets the encoded message.
+func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
+	if encoded, ok := v.(*mem.Buffer); ok {
+		if *encoded != nil { // grpc looks for a second message, and then refuses the call
+			(*encoded).Free()
+		}
+		*encoded = data.MaterializeToBuffer(mem.DefaultBufferPool())
+		return nil
+	}
+	return c.CodecV2.Unmarshal(data, v)
+}
 
 // receivers limits the calls that receive their messages at the same time. grpc tells the size of a
 // message only after it has arrived, so each call needs a place for the largest message, and keeps

@@ -60,7 +60,7 @@ func (onFree) Get(length int) *[]byte { return new(make([]byte, length)) }
 // Put implements mem.BufferPool.
 func (f onFree) Put(*[]byte) { f() }
 
-// codec is the usual codec, but it also accepts an answer that is already encoded.
+// codec is the usual codec, but it also passes messages on in their encoded form.
 type codec struct{ encoding.CodecV2 }
 
 func newCodec() codec { return codec{encoding.GetCodecV2(grpcproto.Name)} }

@@ -3,6 +3,8 @@ package tcpserver_test
 import (
 	"context"
 	"net"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -76,4 +78,24 @@ func TestUnreadAnswersCount(t *testing.T) {
 	second.Close()
 	third.Close()
 	eventually.True(t, "the memory to be given back", func() bool { return counted.Used() == 0 })
+}
+
+func TestDecodedFramesAreBounded(t *testing.T) {
+	counted := share.NewMemory(200_000)
+	within(t, tcpserver.Options{Memory: counted}, func(t *testing.T, p *pipes, _ *fake, _ *tcpserver.Server) {
+		r := p.stranger(t)
+		defer r.Close()
+		r.send(wire.FrameHello, 0, 1, &wire.Hello{})
+		r.next()
+		one := vectord.Vector{Values: []float32{1}}
+		r.send(wire.FrameSearch, 0, 2, &wire.Search{Collection: "c", Limit: 1, Vector: wire.Vectors{{Vector: one}},
+			Filter: wire.Raw(`{"must":[{"has_id":[` + strings.Repeat("1,", 5000) + `1]}]}`)})
+		r.refusal(2, 413)
+		var named wire.Vectors
+		for i := range 100 {
+			named = append(named, vectord.NamedVector{Name: strconv.Itoa(i), Vector: one})
+		}
+		r.send(wire.FrameUpsert, 0, 3, &wire.Upsert{Collection: "c", Points: slices.Repeat([]wire.Point{{Vector: named}}, 50)})
+		r.refusal(3, 413)
+	})
 }

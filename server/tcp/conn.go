@@ -445,6 +445,17 @@ func guarded[T any](ctx context.Context, c *conn, f *frame,
 // covers the records, their encoding, and the buffers that the encoding has outgrown.
 const answerFactor = 3
 
+// reserveDecoded reserves memory for the decoded form of a frame, until done.
+func (c *conn) reserveDecoded(f *frame, bytes int) error {
+	return c.server.options.Memory.TakeDecoded(len(f.body), bytes, func(n int) error {
+		err := c.server.reserve(f.holder, n)
+		if err == nil {
+			f.reserved += n
+		}
+		return err
+	})
+}
+
 // withBudget returns a context that reserves memory for the answer to a frame, until done.
 func (c *conn) withBudget(ctx context.Context, f *frame) context.Context {
 	return requests.WithAnswerBudget(ctx, func(bytes int) error {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/decoded"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -117,6 +118,9 @@ func (c *conn) release(tasks []vectord.Task) {
 }
 
 func (c *conn) upsert(ctx context.Context, f *frame) (wire.Marshaler, error) {
+	if err := c.reserveDecoded(f, wire.DecodedBytes(f.body)); err != nil {
+		return nil, err
+	}
 	var m wire.Upsert
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return nil, wire.Malformed(f.Type, err)
@@ -148,6 +152,9 @@ func (c *conn) search(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	}
 	name, err := c.authorizeCollection(access.Read, m.Collection)
 	if err != nil {
+		return nil, err
+	}
+	if err := c.reserveDecoded(f, decoded.JSON(m.Filter)); err != nil {
 		return nil, err
 	}
 	q, err := m.Query()

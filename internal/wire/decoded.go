@@ -1,0 +1,40 @@
+package wire
+
+import (
+	"github.com/tinylib/msgp/msgp"
+
+	"github.com/vectord/vectord/internal/decoded"
+)
+
+// DecodedBytes estimates the memory that a body takes when it is decoded. The body is JSON or an
+// Upsert.
+func DecodedBytes(body []byte) int {
+	if msgp.NextType(body) == msgp.MapType { // no JSON begins with such a byte
+		return upsertBytes(body)
+	}
+	return decoded.JSON(body)
+}
+
+// upsertBytes counts each entry of a map as a named vector, and each element of an array as a
+// component.
+func upsertBytes(b []byte) int {
+	const entryBytes, elementBytes = 192, 4
+	if len(b) <= decoded.SmallBytes {
+		return 0
+	}
+	total := len(b)
+	for err := error(nil); len(b) > 0 && err == nil; {
+		var n uint32
+		switch msgp.NextType(b) {
+		case msgp.MapType:
+			n, b, err = msgp.ReadMapHeaderBytes(b)
+			total += entryBytes * min(int(n), len(b))
+		case msgp.ArrayType:
+			n, b, err = msgp.ReadArrayHeaderBytes(b)
+			total += elementBytes * min(int(n), len(b))
+		default:
+			b, err = msgp.Skip(b)
+		}
+	}
+	return total
+}

@@ -1,0 +1,101 @@
+package grpcserver
+
+import (
+	"bytes"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/vectord/vectord/internal/decoded"
+)
+
+// The sizes of the compiled parts of a request.
+const (
+	elementBytes = 160 // an element of a set
+	segmentBytes = 80  // a segment of a payload path
+	wordBytes    = 40  // each byte of a text that a filter splits into words
+)
+
+// decodedBytes estimates the memory of a decoded message, together with the request to which the
+// server converts it. It returns 0 for a small message. See package decoded.
+func decodedBytes(b []byte, message protoreflect.MessageDescriptor) int {
+	if len(b) <= decoded.SmallBytes {
+		return 0
+	}
+	return len(b) + len(b)/4 + messageBytes(b, message, 0)
+}
+
+func messageBytes(b []byte, message protoreflect.MessageDescriptor, depth int) int {
+	total, fields := structBytes(message), message.Fields()
+	for len(b) > 0 && depth <= protowire.DefaultRecursionLimit {
+		number, kind, n := protowire.ConsumeTag(b)
+		if n < 0 {
+			break
+		}
+		size := protowire.ConsumeFieldValue(number, kind, b[n:])
+		if size < 0 {
+			break
+		}
+		value := b[n : n+size]
+		b = b[n+size:]
+		if kind == protowire.BytesType {
+			value, _ = protowire.ConsumeBytes(value)
+		}
+		switch field := fields.ByNumber(number); {
+		case field == nil:
+		case field.Kind() == protoreflect.MessageKind:
+			total += messageBytes(value, field.Message(), depth+1)
+		case field.Kind() == protoreflect.StringKind:
+			total += textBytes(value, field, message)
+		case field.IsList() && field.Kind() != protoreflect.FloatKind:
+			each := elementBytes
+			if field.Kind() == protoreflect.Uint32Kind { // the indices of a sparse vector
+				each = 8
+			}
+			for _, c := range value {
+				if c < 0x80 { // the last byte of a number
+					total += each
+				}
+			}
+		}
+	}
+	return total
+}
+
+// structBytes returns the bytes of a message without those of its fields.
+func structBytes(message protoreflect.MessageDescriptor) int {
+	switch message.Name() {
+	case "Value":
+		return 80
+	case "PointId":
+		return 128
+	case "Struct": // even the smallest map has room for eight entries
+		return 320
+	case "Condition", "FieldCondition", "Match", "Expression", "VectorInput":
+		return 384
+	}
+	switch {
+	case message.IsMapEntry():
+		return 64
+	case message.Fields().Len() >= 8: // such as a query
+		return 2560
+	}
+	return 192
+}
+
+// textBytes returns the bytes of what the server makes from a string.
+func textBytes(s []byte, field protoreflect.FieldDescriptor, message protoreflect.MessageDescriptor) int {
+	switch message.Name() {
+	case "Value", "Document":
+		return len(s)
+	case "Match":
+		if field.Name() != "keyword" {
+			return wordBytes * len(s)
+		}
+	}
+	total := segmentBytes * (bytes.Count(s, []byte{'.'}) + bytes.Count(s, []byte{'['}))
+	if field.IsList() {
+		total += elementBytes
+	}
+	return total
+}
