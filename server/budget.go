@@ -15,12 +15,13 @@ import (
 const keptBufferBytes = 1 << 20
 
 // reserve takes n bytes from the server's budget for bodies until the request is answered.
-func (r *request) reserve(n int) error {
-	take := r.server.options.Memory.Take
-	if r.route.alwaysServed() {
-		take = r.server.options.Memory.TakeFromShare
+func (r *request) reserve(n int) (err error) {
+	if m := r.server.options.Memory; r.route.alwaysServed() {
+		err = m.TakeFromShare(r.caller.Holder(), n)
+	} else {
+		err = m.Grow(r.caller.Holder(), r.reserved, n)
 	}
-	if err := take(r.caller.Holder(), n); err != nil {
+	if err != nil {
 		return err
 	}
 	r.reserved += n
@@ -54,7 +55,7 @@ const answerFactor = 5
 
 // takeAnswerMemory takes bytes for an answer from the server's budget. The caller returns them.
 func (r *request) takeAnswerMemory(bytes int) error {
-	if err := r.server.options.Memory.Take(r.caller.Holder(), bytes); err != nil {
+	if err := r.server.options.Memory.Grow(r.caller.Holder(), r.reserved+int(r.answer.Load()), bytes); err != nil {
 		return fmt.Errorf("%w: try again, or request less, such as no vectors and payloads", err)
 	}
 	return nil

@@ -66,3 +66,9 @@ func TestDecodedBodiesAreBounded(t *testing.T) {
 	h.srv.options.Memory.Return(share.Owner, budget/2)
 	eventually.True(t, "the memory to be given back", func() bool { return h.srv.options.Memory.Used() == 0 })
 }
+
+func TestSmallRequestsAreServedWhenMemoryIsFull(t *testing.T) {
+	h := withPoints(t, Options{})
+	h.srv.options.Memory.Overdraw(share.Owner, share.DefaultMemoryBytes)
+	h.ok("POST", countPath, "{}", `{"count":3}`)
+}

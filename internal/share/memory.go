@@ -25,16 +25,28 @@ func NewMemory(bytes int) *Memory {
 // Bytes returns the size of the budget.
 func (m *Memory) Bytes() int { return m.bytes }
 
-// Used returns how many bytes are counted. After Overdraw, they can be more than Bytes.
+// Used returns how many bytes are counted. After Grow or Overdraw, they can be more than Bytes.
 func (m *Memory) Used() int { return int(m.used.Load()) }
 
 // Take counts n bytes for h until Return is called. If they exceed the budget or a share, it counts
 // nothing and returns an error of KindOverloaded.
-func (m *Memory) Take(h Holder, n int) error {
-	if err := m.shares.Take(h, n); err != nil {
+func (m *Memory) Take(h Holder, n int) error { return m.take(h, n, 0) }
+
+// Grow is like Take, for a request that already holds so many bytes. Large requests that grow in
+// small steps can fill the budget to the last byte. So a request that stays small may exceed the
+// budget and the shares by a sixteenth of the budget.
+func (m *Memory) Grow(h Holder, held, n int) error {
+	if small := m.bytes / 256; held+n <= small {
+		return m.take(h, n, m.bytes/16)
+	}
+	return m.Take(h, n)
+}
+
+func (m *Memory) take(h Holder, n, headroom int) error {
+	if err := m.shares.take(h, n, headroom); err != nil {
 		return err
 	}
-	if m.used.Add(int64(n)) > int64(m.bytes) {
+	if m.used.Add(int64(n)) > int64(m.bytes+headroom) {
 		m.Return(h, n)
 		return vectord.Errorf(vectord.KindOverloaded, "requests and answers in memory would exceed %d bytes", m.bytes)
 	}

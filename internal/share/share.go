@@ -37,16 +37,19 @@ func (l *Limit) Each() int { return l.each }
 
 // Take counts n units for h until Return is called. If they exceed a share, it counts nothing and
 // returns an error of KindOverloaded.
-func (l *Limit) Take(h Holder, n int) error {
+func (l *Limit) Take(h Holder, n int) error { return l.take(h, n, 0) }
+
+// take is like Take, but the shares are larger by headroom.
+func (l *Limit) take(h Holder, n, headroom int) error {
 	if h == Owner || n == 0 {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.of[h]+n > l.each {
+	if l.of[h]+n > l.each+headroom {
 		return vectord.Errorf(vectord.KindOverloaded, "more than %d %s with this key", l.each, l.unit)
 	}
-	if l.all+n > l.together {
+	if l.all+n > l.together+headroom {
 		return vectord.Errorf(vectord.KindOverloaded, "more than %d %s with keys that may not manage the server",
 			l.together, l.unit)
 	}

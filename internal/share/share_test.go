@@ -57,3 +57,22 @@ func TestClientsWaitByThemselves(t *testing.T) {
 		t.Errorf("%d are left: %v", w.all, w.of)
 	}
 }
+
+func TestSmallRequestsHaveHeadroom(t *testing.T) {
+	for _, h := range []Holder{Owner, 1} {
+		m, held := NewMemory(256_000), 0
+		for m.Grow(h, held, 10) == nil { // one large request
+			held += 10
+		}
+		if held > m.Bytes() {
+			t.Errorf("holder %d: a large request got %d bytes", h, held)
+		}
+		small := 0
+		for m.Grow(h, 0, 1000) == nil {
+			small++
+		}
+		if small != 16 {
+			t.Errorf("holder %d: %d small requests fit, want 16", h, small)
+		}
+	}
+}

@@ -146,7 +146,7 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 	var reserved atomic.Int64
 	defer func() { s.options.Memory.Return(c.caller.Holder(), int(reserved.Load())) }()
 	reserve := func(bytes int) error {
-		err := s.options.Memory.Take(c.caller.Holder(), bytes)
+		err := s.options.Memory.Grow(c.caller.Holder(), int(reserved.Load()), bytes)
 		if err == nil {
 			reserved.Add(int64(bytes))
 		}

@@ -310,7 +310,7 @@ func (c *conn) next(maxBytes int) (*frame, error) {
 	if c.greeted {
 		c.setReadDeadline(c.server.options.RequestTimeout)
 	}
-	if err := c.server.reserve(f.holder, f.BodyBytes); err != nil {
+	if err := c.server.reserve(f, f.BodyBytes); err != nil {
 		c.refuse(f, err)
 		c.done(f)
 		_, err = c.in.Discard(header.BodyBytes)
@@ -369,7 +369,7 @@ func (c *conn) decompress(f *frame, maxBytes int) error {
 	if n > maxBytes {
 		return errBeforeHello(n, maxBytes)
 	}
-	if err := c.server.reserve(f.holder, n); err != nil {
+	if err := c.server.reserve(f, n); err != nil {
 		return err
 	}
 	f.reserved += n
@@ -448,7 +448,7 @@ const answerFactor = 3
 // reserveDecoded reserves memory for the decoded form of a frame, until done.
 func (c *conn) reserveDecoded(f *frame, bytes int) error {
 	return c.server.options.Memory.TakeDecoded(len(f.body), bytes, func(n int) error {
-		err := c.server.reserve(f.holder, n)
+		err := c.server.reserve(f, n)
 		if err == nil {
 			f.reserved += n
 		}
@@ -459,7 +459,7 @@ func (c *conn) reserveDecoded(f *frame, bytes int) error {
 // withBudget returns a context that reserves memory for the answer to a frame, until done.
 func (c *conn) withBudget(ctx context.Context, f *frame) context.Context {
 	return requests.WithAnswerBudget(ctx, func(bytes int) error {
-		err := c.server.reserve(f.holder, answerFactor*bytes)
+		err := c.server.reserve(f, answerFactor*bytes)
 		if err == nil {
 			f.answer.Add(answerFactor * int64(bytes))
 		}

@@ -289,9 +289,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return fmt.Errorf("shut down TCP: %w", ctx.Err())
 }
 
-// reserve takes n bytes from the budget for frames and answers, within the share of h.
-func (s *Server) reserve(h share.Holder, n int) error {
-	if err := s.options.Memory.Take(h, n); err != nil {
+// reserve takes n bytes from the budget for frames and answers, within the share of f's holder.
+func (s *Server) reserve(f *frame, n int) error {
+	if err := s.options.Memory.Grow(f.holder, f.reserved+int(f.answer.Load()), n); err != nil {
 		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: overloadedFor, Text: err.Error()}
 	}
 	return nil
