@@ -67,7 +67,7 @@ func structBytes(message protoreflect.MessageDescriptor) int {
 	switch message.Name() {
 	case "Value":
 		return 80
-	case "PointId":
+	case "PointId", "Vector":
 		return 128
 	case "Struct": // even the smallest map has room for eight entries
 		return 320

@@ -28,7 +28,7 @@ func TestDecodedBytesCoverTheHeap(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return int(m.HeapAlloc)
 	}
-	f := func(name string, m proto.Message) {
+	f := func(name string, m proto.Message) (growth float64) {
 		t.Helper()
 		b, err := proto.Marshal(m)
 		if err != nil {
@@ -54,9 +54,11 @@ func TestDecodedBytesCoverTheHeap(t *testing.T) {
 		}
 		used := heap() - before
 		runtime.KeepAlive(kept)
-		if estimate := decodedBytes(b, m.ProtoReflect().Descriptor()); estimate < used || estimate > 12*used {
+		estimate := decodedBytes(b, m.ProtoReflect().Descriptor())
+		if estimate < used || estimate > 12*used {
 			t.Errorf("%s: estimated %d bytes, used %d", name, estimate, used)
 		}
+		return float64(estimate) / float64(len(b))
 	}
 	search := func(name string, q *qdrant.QueryPoints) {
 		t.Helper()
@@ -66,9 +68,9 @@ func TestDecodedBytesCoverTheHeap(t *testing.T) {
 		t.Helper()
 		search(name, &qdrant.QueryPoints{Filter: &qdrant.Filter{Must: copies(n, c)}})
 	}
-	upsert := func(name string, n, dimension int, payload map[string]any) {
+	upsert := func(name string, n, dimension int, payload map[string]any) float64 {
 		t.Helper()
-		f(name, &qdrant.UpsertPoints{Points: copies(n, &qdrant.PointStruct{Id: qdrant.NewIDNum(1),
+		return f(name, &qdrant.UpsertPoints{Points: copies(n, &qdrant.PointStruct{Id: qdrant.NewIDNum(1),
 			Vectors: qdrant.NewVectorsDense(make([]float32, dimension)), Payload: qdrant.NewValueMap(payload)})})
 	}
 	one := qdrant.NewIDNum(1)
@@ -88,7 +90,10 @@ func TestDecodedBytesCoverTheHeap(t *testing.T) {
 	for i := range 10 {
 		wide[fmt.Sprint("key", i)] = "some value"
 	}
-	upsert("ordinary points", 5000, 128, wide)
+	// The smallest budget of a server accepts 176 MiB, and a message has at most 32 MiB.
+	if growth := upsert("ordinary points", 5000, 128, wide); growth > 176.0/32 {
+		t.Errorf("ordinary points are estimated at %.1f times their size", growth)
+	}
 }
 
 func TestDecodedMessagesAreBounded(t *testing.T) {
