@@ -1,10 +1,12 @@
 package server
 
 import (
+	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/eventually"
 	"github.com/vectord/vectord/internal/share"
 )
@@ -71,4 +73,15 @@ func TestSmallRequestsAreServedWhenMemoryIsFull(t *testing.T) {
 	h := withPoints(t, Options{})
 	h.srv.options.Memory.Overdraw(share.Owner, share.DefaultMemoryBytes)
 	h.ok("POST", countPath, "{}", `{"count":3}`)
+}
+
+func TestDecodedMCPMessagesAreBounded(t *testing.T) {
+	h := withPoints(t, Options{Memory: share.NewMemory(1 << 20),
+		MCP: func(w http.ResponseWriter, _ *http.Request, _ access.Caller, _ Scheduler) { w.WriteHeader(200) }})
+	for objects, want := range map[int]int{1000: 200, 10_000: 413} {
+		body := "[" + strings.Repeat("{},", objects) + "{}]"
+		if status, answer, _ := h.send("POST", mcpPath, strings.NewReader(body)); status != want {
+			t.Errorf("%d objects: %d %s", objects, status, answer)
+		}
+	}
 }
