@@ -849,10 +849,11 @@ func TestFramesAreBounded(t *testing.T) {
 			r.send(wire.FrameSubmitBatch, wire.FlagS2, 3, large) // small until it is decompressed
 			r.refusal(3, 429)
 			small := &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{Payload: wire.Raw(`"x"`)}}}
-			memory.Overdraw(share.Owner, 10_000)
+			const full = 10_000 + 10_000/16 // with the headroom for small frames
+			memory.Overdraw(share.Owner, full)
 			r.send(wire.FrameSubmitBatch, 0, 4, small)
 			r.refusal(4, 429)
-			memory.Return(share.Owner, 10_000)
+			memory.Return(share.Owner, full)
 			r.send(wire.FrameSubmitBatch, 0, 5, small)
 			if h, _, ok := r.next(); !ok || h.ID != 5 || h.Type == wire.FrameError {
 				t.Errorf("%+v", h)
