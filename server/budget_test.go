@@ -77,9 +77,9 @@ func TestSmallRequestsAreServedWhenMemoryIsFull(t *testing.T) {
 
 func TestDecodedMCPMessagesAreBounded(t *testing.T) {
 	h := withPoints(t, Options{Memory: share.NewMemory(1 << 20),
-		MCP: func(w http.ResponseWriter, _ *http.Request, _ access.Caller, _ Scheduler) { w.WriteHeader(200) }})
-	for objects, want := range map[int]int{1000: 200, 10_000: 413} {
-		body := "[" + strings.Repeat("{},", objects) + "{}]"
+		MCP: func(w http.ResponseWriter, _ *http.Request, _ access.Caller, _ Scheduler) { w.WriteHeader(202) }})
+	for objects, want := range map[int]int{1000: 202, 10_000: 413} {
+		body := `{"jsonrpc":"2.0","method":"a","params":{"a":[` + strings.Repeat("{},", objects) + "{}]}}"
 		if status, answer, _ := h.send("POST", mcpPath, strings.NewReader(body)); status != want {
 			t.Errorf("%d objects: %d %s", objects, status, answer)
 		}

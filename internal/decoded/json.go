@@ -15,8 +15,8 @@ import (
 // the same time limits the memory of such bodies.
 const SmallBytes = 1 << 10
 
-// JSON returns the bytes that a body of the HTTP API takes. It returns 0 for a small body, and for
-// one that is no JSON object or array.
+// JSON returns the bytes that a body of the HTTP API takes. It returns 0 if the body is small, or
+// if it is no JSON object or array.
 func JSON(body []byte) int { return scan(body, other) }
 
 // Untyped is like JSON, for a body that is copied several times and decoded into maps and

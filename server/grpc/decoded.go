@@ -62,7 +62,7 @@ func messageBytes(b []byte, message protoreflect.MessageDescriptor, depth int) i
 	return total
 }
 
-// structBytes returns the bytes of a message without those of its fields.
+// structBytes returns the bytes of a message, not counting the contents of its fields.
 func structBytes(message protoreflect.MessageDescriptor) int {
 	switch message.Name() {
 	case "Value":
