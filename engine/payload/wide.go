@@ -13,7 +13,7 @@ import (
 // parsedValuesMax is roughly the number of values from which a value is wide. Only tests change it.
 var parsedValuesMax = 16_384
 
-// isWide reports whether a text without surrounding white space is that of a wide value. It also
+// isWide reports whether a text is a wide value. No white space may surround the text. isWide also
 // counts commas and brackets in strings, which is faster than skipping them.
 func isWide(text []byte) bool {
 	if len(text) < 2*parsedValuesMax {
