@@ -264,6 +264,6 @@ func TestSlowReadersFillOnlyTheirShare(t *testing.T) {
 		c.Close()
 	}
 	eventually.True(t, "the share to be returned", func() bool {
-		return h.srv.options.Memory.Take(h.holder("look"), h.srv.options.Memory.Bytes()/4*3) == nil
+		return h.srv.options.Memory.Grow(h.holder("look"), 0, h.srv.options.Memory.Bytes()/4*3) == nil
 	})
 }

@@ -28,21 +28,16 @@ func (m *Memory) Bytes() int { return m.bytes }
 // Used returns how many bytes are counted. After Grow or Overdraw, they can be more than Bytes.
 func (m *Memory) Used() int { return int(m.used.Load()) }
 
-// Take counts n bytes for h until Return is called. If they exceed the budget or a share, it counts
-// nothing and returns an error of KindOverloaded.
-func (m *Memory) Take(h Holder, n int) error { return m.take(h, n, 0) }
-
-// Grow is like Take, for a request that already holds so many bytes. Large requests that grow in
-// small steps can fill the budget to the last byte. So a request that stays small may exceed the
-// budget and the shares by a sixteenth of the budget.
+// Grow counts n more bytes for a request of h that already holds so many, until Return is called.
+// If they exceed the budget or a share, it counts nothing and returns an error of KindOverloaded.
+//
+// Large requests that grow in small steps can fill the budget to the last byte. So a request that
+// stays small may exceed the budget and the shares by a sixteenth of the budget.
 func (m *Memory) Grow(h Holder, held, n int) error {
+	headroom := 0
 	if small := m.bytes / 256; held+n <= small {
-		return m.take(h, n, m.bytes/16)
+		headroom = m.bytes / 16
 	}
-	return m.Take(h, n)
-}
-
-func (m *Memory) take(h Holder, n, headroom int) error {
 	if err := m.shares.take(h, n, headroom); err != nil {
 		return err
 	}
@@ -73,7 +68,7 @@ func (m *Memory) TakeDecoded(bodyBytes, decodedBytes int, take func(n int) error
 	return nil
 }
 
-// TakeFromShare is like Take, but only a full share refuses the bytes. It is for requests that
+// TakeFromShare is like Grow, but only a full share refuses the bytes. It is for requests that
 // other clients must not be able to hold up.
 func (m *Memory) TakeFromShare(h Holder, n int) error {
 	err := m.shares.Take(h, n)
@@ -83,7 +78,7 @@ func (m *Memory) TakeFromShare(h Holder, n int) error {
 	return err
 }
 
-// Overdraw is like Take, but refuses nothing. It is for an answer that already exists.
+// Overdraw is like Grow, but refuses nothing. It is for an answer that already exists.
 func (m *Memory) Overdraw(h Holder, n int) {
 	m.shares.add(h, n)
 	m.used.Add(int64(n))
