@@ -62,8 +62,8 @@ func (db *Reader) Facet(ctx context.Context, name string, f vectord.Facet) ([]ve
 	counts := found[0]
 	if len(found) > 1 {
 		counts = summed(slices.Concat(found...))
+		slices.SortFunc(counts, fields.MostFirst)
 	}
-	slices.SortFunc(counts, fields.MostFirst)
 	hits := make([]vectord.FacetHit, min(len(counts), f.Limit))
 	copy(hits, counts)
 	return hits, nil

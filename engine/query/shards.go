@@ -34,7 +34,8 @@ type Shard interface {
 	// several times.
 	ScrollOrdered(ctx context.Context, r *shard.Request, o *schema.Order, limit int) ([]vectord.Record, error)
 	Count(ctx context.Context, r *shard.Request) (int, error)
-	// Facet counts the matching points by the values of a field.
+	// Facet counts the matching points by the values of a field. The values are in the order of
+	// fields.MostFirst, and the parameter most limits their number.
 	Facet(ctx context.Context, r *shard.Request, d *fields.Spec, most int) ([]vectord.FacetHit, error)
 	// Slice returns the ids of the matching points in a slice of the shard, in any order.
 	Slice(ctx context.Context, r *shard.Request, part vectord.Slice) ([]vectord.PointID, error)
