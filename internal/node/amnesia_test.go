@@ -581,7 +581,7 @@ func (a *amnesia) note(c *clusterNode, what ...string) {
 }
 
 // still waits until all members of each group have applied the same entries and are idle, and
-// returns the groups. The last entry may be one that a new leader writes by itself.
+// returns the groups. A new leader may have written the last entry by itself.
 func (a *amnesia) still() [][]member {
 	for begun := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 		synctest.Wait()

@@ -81,11 +81,7 @@ func (s *specimen) build(t *testing.T) {
 		_, err := n.Tasks().Submit(t.Context(), "q", []vectord.NewTask{{Payload: fmt.Append(nil, first)}})
 		succeed(t, err)
 		for i := first; s.member && i < first+10; i++ {
-			p := vectord.Point{ID: vectord.NumberID(i), Vectors: vectord.Unnamed([]float32{float32(i), 1}),
-				Payload: fmt.Appendf(nil, `{"n":%d}`, i)}
-			_, err := n.Engine().Write(t.Context(), "placed",
-				[]vectord.Operation{{Kind: vectord.OpUpsert, Points: []vectord.Point{p}}}, vectord.WriteOptions{})
-			succeed(t, err)
+			succeed(t, pointIn("placed")(t.Context(), n, i))
 		}
 	}
 	s.run(t, dir, func(n *Node) {
