@@ -105,8 +105,12 @@ npm: ## Build the npm packages of the TypeScript client and of the server, for L
 test: ## Run every kind of test: Go packages, npm, Python and MCP clients, a browser, killed processes
 	$(GO) run ./test/run
 
+.PHONY: test-race
+test-race: ## Run the quick tests of the concurrent packages with the race detector
+	$(GO) run ./test/run -race
+
 .PHONY: test-full
-test-full: ## Run what make test leaves out: the race detector, long tests, arm64, whole conformance suites, fuzzing
+test-full: ## Run what make test leaves out: the race detector on all packages, long tests, arm64, whole conformance suites, fuzzing
 	$(MAKE) data-multilingual || echo "The multilingual model could not be downloaded. Its tests will be skipped."
 	$(GO) run ./test/run -full
 

@@ -1,7 +1,8 @@
 // Command run runs the tests of vectord in parallel and prints a table of the results.
 //
 //	go run ./test/run                # everything once, in a few minutes
-//	go run ./test/run -full          # everything else: race detector, long tests, arm64, fuzzing
+//	go run ./test/run -race          # the race detector on the concurrent packages
+//	go run ./test/run -full          # everything else: all races, long tests, arm64, fuzzing
 //	go run ./test/run clients-python # one part
 //
 // For each failed test it prints the command that repeats it. The complete output of each part is
@@ -30,15 +31,26 @@ const logDir = ".cache/test"
 
 func main() {
 	full := flag.Bool("full", false, "run what the quick tests leave out")
+	race := flag.Bool("race", false, "run the quick tests of the concurrent packages with the race detector")
 	flag.Usage = func() {
 		fmt.Fprintf(flag.CommandLine.Output(),
-			"usage: go run ./test/run [-full] [PART...]\n\nparts: %s\nparts with -full: %s\n",
+			"usage: go run ./test/run [-full | -race] [PART...]\n\nparts: %s\nparts with -full: %s\n",
 			strings.Join(names(quickLanes), ", "), strings.Join(names(fullLanes), ", "))
 	}
 	flag.Parse()
+	lanes := quickLanes
+	switch {
+	case *full && *race:
+		flag.Usage()
+		os.Exit(2)
+	case *full:
+		lanes = fullLanes
+	case *race:
+		lanes = raceLanes
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, os.Stdout, *full, flag.Args()); err != nil {
+	if err := run(ctx, os.Stdout, lanes, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
@@ -47,11 +59,7 @@ func main() {
 var errFailed = errors.New("some tests failed")
 
 // run runs the chosen parts, or all of them. If a test fails, it returns errFailed.
-func run(ctx context.Context, out io.Writer, full bool, chosen []string) error {
-	lanes := quickLanes
-	if full {
-		lanes = fullLanes
-	}
+func run(ctx context.Context, out io.Writer, lanes [][]part, chosen []string) error {
 	for _, name := range chosen {
 		if known := names(lanes); !slices.Contains(known, name) {
 			return fmt.Errorf("there is no part %q, expected one of %s", name, strings.Join(known, ", "))
@@ -135,10 +143,18 @@ var quickLanes = [][]part{
 	},
 }
 
+// raceLanes has the packages whose goroutines share the data of a server. The tests of whole nodes
+// take too long with the race detector, so only fullLanes has them.
+var raceLanes = [][]part{{
+	races("./replication", "./replication/group", "./replication/logstore", "./replication/transport",
+		"./engine", "./engine/vectors", "./storage", "./scheduler", "./scheduler/outbox", "./schedules",
+		"./webhooks", "./internal/access", "./internal/admission", "./internal/shards", "./internal/share",
+		"./server", "./server/tcp"),
+}}
+
 var fullLanes = [][]part{
 	{
-		{name: "race", command: goTest("-race", "-skip", longTests+"|"+sequentialTests, slowest, "./..."),
-			env: []string{"CGO_ENABLED=1"}, needs: "gcc", read: readGo},
+		races(slowest, "./..."),
 	},
 	{
 		{name: "arm64",
@@ -172,6 +188,12 @@ const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestSta
 // a slow machine with all lanes busy, the package "slowest" needs half an hour.
 func goTest(args ...string) []string {
 	return append([]string{"go", "test", "-json", "-vet=off", "-timeout=1h"}, args...)
+}
+
+// races returns the part that runs the quick tests of packages with the race detector.
+func races(packages ...string) part {
+	command := append(goTest("-race", "-skip", longTests+"|"+sequentialTests), packages...)
+	return part{name: "race", command: command, env: []string{"CGO_ENABLED=1"}, needs: "gcc", read: readGo}
 }
 
 // clients returns the part that tests one kind of client.
