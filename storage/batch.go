@@ -6,12 +6,14 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/batchrepr"
 
 	"github.com/vectord/vectord"
 )
 
-// BatchBytesMax is the maximum size of a batch.
-const BatchBytesMax = 1 << 30
+// BatchBytesMax is the maximum size of a batch. Pebble's own limit is 4 GiB. Callers stay far below
+// it: they watch Batch.Size, and commit or roll back in time.
+const BatchBytesMax = 3 << 30
 
 // Batch collects changes that become visible and durable together or not at all. Its reads see its
 // own writes. Setters copy their arguments and return no error. If a setter fails, Commit returns
@@ -22,12 +24,62 @@ type Batch struct {
 	store *Store
 	batch *pebble.Batch // nil once committed or closed
 	err   error         // the first error of a setter
+	size  Size
+}
+
+// Size says how much a batch has read and written. It counts keys and values, so it does not depend
+// on how Pebble stores them, and is the same on all replicas.
+type Size struct {
+	Read    int // bytes
+	Written int // bytes
+	Rows    int // that were read, written or deleted
+}
+
+// RowBytes is about the memory that a row in a batch takes besides its key and its value.
+const RowBytes = 64
+
+// Bytes returns one number for the memory and the work that the size stands for.
+func (s Size) Bytes() int { return s.Read + s.Written + s.Rows*RowBytes }
+
+// Since returns how much the size has grown since an earlier size of the same batch.
+func (s Size) Since(earlier Size) Size {
+	return Size{Read: s.Read - earlier.Read, Written: s.Written - earlier.Written, Rows: s.Rows - earlier.Rows}
+}
+
+// Size returns how much the batch has read and written. Writes that were rolled back still count.
+func (b *Batch) Size() Size { return b.size }
+
+// Savepoint is a state of a batch to which Rollback can return.
+type Savepoint struct {
+	length int
+	count  uint32
+	err    error
+}
+
+// Savepoint returns the present state of the batch. It costs nothing.
+func (b *Batch) Savepoint() Savepoint { return Savepoint{b.batch.Len(), b.batch.Count(), b.err} }
+
+// Rollback discards the writes since a savepoint, and their errors. It copies all earlier writes,
+// because Pebble cannot remove any. No scan of the batch may be running.
+func (b *Batch) Rollback(to Savepoint) {
+	b.err = to.err
+	if b.batch.Count() <= to.count {
+		return
+	}
+	old, repr := b.batch, b.batch.Repr()[:to.length]
+	batchrepr.SetCount(repr, to.count)
+	var kept pebble.Batch
+	b.batch = b.store.db.NewIndexedBatch()
+	b.r = b.batch
+	b.fail(errors.Join(kept.SetRepr(repr), b.batch.Apply(&kept, nil), old.Close()))
 }
 
 // NewBatch returns an empty batch. The caller commits or closes it.
 func (s *Store) NewBatch() *Batch {
 	batch := s.db.NewIndexedBatch()
-	return &Batch{Reader: Reader{r: batch}, store: s, batch: batch}
+	b := &Batch{store: s, batch: batch}
+	b.Reader = Reader{r: batch, counted: &b.size}
+	return b
 }
 
 // Close discards the batch. After a commit it does nothing.
@@ -303,9 +355,11 @@ func (b *Batch) deleteRange(start, end []byte) {
 	}
 }
 
-// room reports whether the given number of bytes still fits into the batch. If not, it records an
-// error.
+// room counts a row with the given number of bytes, and reports whether it still fits into the
+// batch. If not, it records an error.
 func (b *Batch) room(bytes int) bool {
+	b.size.Written += bytes
+	b.size.Rows++
 	switch {
 	case b.err != nil:
 		return false

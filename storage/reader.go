@@ -18,7 +18,16 @@ import (
 // may read, but must not change a Batch that they scan.
 type Reader struct {
 	r        pebble.Reader
-	asStored bool // see AsStored
+	asStored bool  // see AsStored
+	counted  *Size // of the batch; nil for other readers
+}
+
+// count notes that a row was read.
+func (r Reader) count(key, value []byte) {
+	if r.counted != nil {
+		r.counted.Read += len(key) + len(value)
+		r.counted.Rows++
+	}
 }
 
 // AsStored returns a reader that returns payloads exactly as they are stored. Some payloads from
@@ -340,6 +349,7 @@ func unsealed(fn func(key, row []byte) (more bool, err error)) func(k parsedKey,
 // during decode.
 func (r Reader) get(key []byte, decode func(value []byte) error) (bool, error) {
 	value, closer, err := r.r.Get(key)
+	r.count(key, value)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return false, nil
 	}
@@ -374,6 +384,7 @@ func (r Reader) walk(start, end []byte, first, next func(*pebble.Iterator) bool,
 		if err != nil {
 			return fmt.Errorf("read %s: %w", k, err)
 		}
+		r.count(it.Key(), value)
 		if more, err := fn(k, value); err != nil || !more {
 			return err
 		}

@@ -794,3 +794,35 @@ func TestMetrics(t *testing.T) {
 		t.Errorf("%d of %d bytes are free on the disk", m.DiskFreeBytes, m.DiskCapacityBytes)
 	}
 }
+
+func TestRollback(t *testing.T) {
+	s := open(t, storage.Options{FS: vfs.NewMem()})
+	defer closeStore(t, s)
+	commit(t, s, func(b *storage.Batch) {
+		empty := b.Savepoint()
+		b.PutMeta("first", nil)
+		b.Rollback(empty)
+		b.PutMeta("kept", []byte("1"))
+		b.PutRow('x', []byte("kept"), nil)
+		point, size := b.Savepoint(), b.Size()
+		b.PutMeta("kept", []byte("2"))
+		b.DropRows('x', nil)
+		b.PutMeta("", nil) // an error
+		b.Rollback(point)
+		if _, ok, err := b.Row('x', []byte("kept")); !ok || err != nil {
+			t.Errorf("the batch has lost a row from before the savepoint: %v", err)
+		}
+		if got := b.Size().Since(size); got.Rows != 3 || got.Read == 0 || got.Written == 0 {
+			t.Errorf("two writes and a read have the size %+v", got)
+		}
+		b.PutMeta("last", []byte("3"))
+	})
+	got := ""
+	err := s.ScanMeta(func(key string, value []byte) error {
+		got += fmt.Sprintf("%s=%s ", key, value)
+		return nil
+	})
+	if want := "kept=1 last=3 "; got != want || err != nil {
+		t.Errorf("got %q, %v, expected %q", got, err, want)
+	}
+}
