@@ -37,9 +37,9 @@ type Log interface {
 
 // Applier is the state machine behind a log.
 type Applier interface {
-	// Apply applies entries in order, in one atomic commit, and returns one result for each. The
-	// effects of the entries are visible on return. The returned function waits until the effects
-	// survive a power cut.
+	// Apply applies entries in order and returns one result for each. Each entry is atomic, but
+	// after a crash the state may have only the first ones. The effects of the entries are visible
+	// on return. The returned function waits until the effects survive a power cut.
 	//
 	// One goroutine calls Apply. Another one calls the returned functions, in the same order,
 	// possibly while later calls of Apply run.

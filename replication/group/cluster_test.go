@@ -632,6 +632,8 @@ type kvState struct {
 	disk  *kvImage
 	fault error // returned by the next Apply
 	full  error // returned by the next Checkpoint
+	// halves makes the state write to disk only between two operations of the same Raft entry.
+	halves bool
 }
 
 func newKVState(fs vfs.FS, rng *rand.Rand, disk *kvImage) *kvState {
@@ -658,6 +660,9 @@ func (s *kvState) Apply(entries []vectord.Entry) ([]vectord.Result, func() error
 		if err := json.Unmarshal(e.Command, &c); err != nil {
 			return nil, nil, err
 		}
+		if s.halves && e.Index>>operationBits == uint64(s.live.Index)>>operationBits {
+			s.disk = s.live.clone()
+		}
 		s.live.Index, s.live.Time = int64(e.Index), e.Time
 		results[i] = vectord.Result{Index: e.Index}
 		if c.Op == "refuse" {
@@ -666,7 +671,7 @@ func (s *kvState) Apply(entries []vectord.Entry) ([]vectord.Result, func() error
 		}
 		results[i].Value = s.live.apply(c)
 	}
-	if s.rng.IntN(8) == 0 {
+	if s.rng.IntN(8) == 0 && !s.halves {
 		s.disk = s.live.clone()
 	}
 	return results, func() error { return nil }, nil

@@ -46,8 +46,8 @@ func newMachine(g *Group, state State, index uint64, time int64, last uint64) *m
 // Apply implements raft.FSM.
 func (m *machine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch implements raft.BatchingFSM. It applies all entries in one commit. The returned values
-// are empty, because proposals.resolve delivers the results.
+// ApplyBatch implements raft.BatchingFSM. It passes all entries to the state at once. The returned
+// values are empty, because proposals.resolve delivers the results.
 func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 	if m.g.failure() == nil && !m.asked && !m.g.diverged.Load() {
 		if err := m.apply(logs); err != nil {
@@ -66,7 +66,7 @@ func (m *machine) apply(logs []*raft.Log) error {
 	index := m.index
 	for _, l := range logs {
 		m.term = max(m.term, l.Term)
-		if l.Type != raft.LogCommand || l.Index <= m.index>>operationBits {
+		if l.Type != raft.LogCommand || l.Index < m.index>>operationBits {
 			continue
 		}
 		e, err := decodeEntry(l.Data)
@@ -76,13 +76,18 @@ func (m *machine) apply(logs []*raft.Log) error {
 		if e.term != l.Term {
 			continue // proposed in an earlier term: it has no effect, and its origins propose its operations again
 		}
-		var trail vectord.Trail
-		if slices.ContainsFunc(e.ops, func(op operation) bool { return len(op.command) > 0 }) {
+		// A state may commit in the middle of an entry, and lose the rest in a crash. Its trail then
+		// already includes the entry.
+		trail, begun := m.trail, l.Index == m.index>>operationBits
+		if !begun && slices.ContainsFunc(e.ops, func(op operation) bool { return len(op.command) > 0 }) {
 			trail = m.track(l)
 			tracked = append(tracked, position{l.Index, trail})
 		}
 		for i, op := range e.ops {
 			at := l.Index<<operationBits | uint64(i)
+			if at <= m.index {
+				continue
+			}
 			if op.origin == m.g.origin {
 				mine = append(mine, applied{number: op.number, result: vectord.Result{Index: at}})
 				if len(op.command) > 0 {

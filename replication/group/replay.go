@@ -60,7 +60,8 @@ func (g *Group) replay(newest snapshotMeta) error {
 	}
 	m := g.machine
 	var batch []*raft.Log
-	for at := max(m.index>>operationBits, newest.Index) + 1; at <= last; at++ {
+	// The state may have only a part of its last entry.
+	for at := max(m.index>>operationBits, newest.Index+1); at <= last; at++ {
 		l := &raft.Log{}
 		if err := g.o.Logs.GetLog(at, l); err != nil {
 			return fmt.Errorf("entry %d of the log: %w", at, err)
