@@ -257,6 +257,7 @@ type CollectionInfo struct {
 	ShardPoints    []int            // points of each shard, in the order of the shards' numbers
 	Placement      []ShardPlacement // only for a placed collection: the nodes of these shards
 	Resharding     *ReshardingProgress
+	PendingWrites  []PendingWrite
 	IndexedVectors int   // vectors of all names in graphs and inverted indexes
 	VectorBytes    int64 // approximate size of all vectors
 	PayloadBytes   int64 // approximate size of all payloads

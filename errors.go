@@ -85,6 +85,10 @@ const CodeShardUnavailable Code = "shard_unavailable"
 // clients never get this code.
 const CodeShardReplaced Code = "shard_replaced"
 
+// CodeWritePending means that a write by filter was accepted, but has not ended in time for the
+// answer. It continues in the background.
+const CodeWritePending Code = "write_pending"
+
 // CodeUpgrade means that all nodes of the cluster must be upgraded before this can be done.
 const CodeUpgrade Code = "upgrade_first"
 

@@ -16,6 +16,16 @@ const (
 	OpSetExpiry        OperationKind = 9 // make the selected points expire at Expires
 )
 
+// String returns the name that operations of the kind have in a batch of the HTTP API.
+func (k OperationKind) String() string {
+	names := [...]string{"unknown", "upsert", "delete", "set_payload", "overwrite_payload", "delete_payload",
+		"clear_payload", "update_vectors", "delete_vectors", "set_expiry"}
+	if int(k) < len(names) {
+		return names[k]
+	}
+	return names[0]
+}
+
 // Operation is one change of a collection's points. OpUpsert and OpUpdateVectors carry Points. The
 // other kinds select points by either IDs or Filter.
 type Operation struct {
@@ -46,7 +56,7 @@ const (
 // UpdateResult is the result of an operation. The operation is durable, and every later read sees
 // it. OperationID is the operation's index in the log, or the last of several. It may be 0 if
 // there was nothing to change. Pending says that work goes on in the background: a payload index is
-// still being built.
+// still being built, or a write with WriteOptions.NoWait has not changed all its points yet.
 type UpdateResult struct {
 	OperationID uint64
 	Pending     bool
@@ -58,6 +68,19 @@ type WriteOptions struct {
 	// IdempotencyKey, if not empty, makes retries safe for 24 hours: a write with the same key returns
 	// the first result and has no further effect. The same key with other operations is refused.
 	IdempotencyKey string
+	// NoWait makes a write by filter return as soon as it is accepted. Nodes set it when they write
+	// to the shards of a placed collection.
+	NoWait bool
+}
+
+// PendingWrite is a write by filter that was accepted and has not changed all its points yet.
+type PendingWrite struct {
+	OperationID uint64    `json:"operation_id"`
+	Operation   string    `json:"operation"`       // its name in a batch, such as "delete"
+	Shard       *int      `json:"shard,omitempty"` // only in a placed collection, where each shard has its own
+	AcceptedAt  Timestamp `json:"accepted_at"`
+	Done        int       `json:"points_done"`
+	Left        *int      `json:"points_left"` // nil until the filter has been evaluated
 }
 
 // AliasAction is one step of an atomic change of aliases. Exactly one field is set. Its JSON form

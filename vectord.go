@@ -28,6 +28,16 @@ const (
 	DiskReserve = 64 << 20
 )
 
+// Limits on the work of writes.
+const (
+	// MaxCommandBytes is about how many bytes one command may read and write when it is applied.
+	// Larger operations are applied in parts.
+	MaxCommandBytes = 16 << 20
+	// MaxPendingWrites is how many writes by filter may continue in the background at the same time,
+	// for one collection or for one shard of a placed collection.
+	MaxPendingWrites = 16
+)
+
 // MaxLimit is the maximum for limits and offsets. It is so large because programs ask for all
 // points by giving a very large limit. The memory for answers sets the real bound.
 const MaxLimit = 1<<31 - 1
