@@ -88,6 +88,10 @@ func (a *Applier) Done(refusal error) error {
 	return nil
 }
 
+// Full reports whether the entries so far have read and written so much that the caller must commit
+// them before it applies another one. Where a commit ends has no influence on the state.
+func (a *Applier) Full() bool { return a.batch.Size().Bytes() >= a.db.process.CommandBytes }
+
 // setApplied notes that a group has applied the entry.
 func (a *Applier) setApplied(group uint32) {
 	at := storage.Applied{Index: a.entry.Index, Time: a.entry.Time}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/budget"
 	"github.com/vectord/vectord/engine/shard"
 	"github.com/vectord/vectord/engine/vectors"
@@ -16,6 +17,10 @@ import (
 // Process is what the DBs of one process share: the memory limit and the metrics. A member of a
 // cluster has several DBs, because each placed shard and each team has its own.
 type Process struct {
+	// CommandBytes is vectord.MaxCommandBytes. Only tests change it, before they open a DB. It must
+	// be the same for all replicas.
+	CommandBytes int
+
 	memoryLimit int64 // bytes; 0: none
 	metrics     *metrics
 	indexes     *vectors.Metrics
@@ -31,7 +36,7 @@ type Process struct {
 // NewProcess returns a process without DBs. memoryLimit is in bytes; 0 means no limit. The metrics
 // are registered with registry, unless it is nil.
 func NewProcess(memoryLimit int64, registry prometheus.Registerer) *Process {
-	p := &Process{memoryLimit: memoryLimit, past: vectors.NewHotSet(0)}
+	p := &Process{CommandBytes: vectord.MaxCommandBytes, memoryLimit: memoryLimit, past: vectors.NewHotSet(0)}
 	p.metrics = newMetrics(p, registry)
 	p.indexes = vectors.NewMetrics(registry, p.eachHotSet, p.eachIndex)
 	return p

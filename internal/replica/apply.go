@@ -14,32 +14,49 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-// Apply applies entries of the log in order, in one atomic commit. It passes commands for tasks to
-// the scheduler, and all other commands to the DB. It implements replication.Applier.
+// Apply applies entries of the log in order. It passes commands for tasks to the scheduler, and all
+// other commands to the DB. It implements replication.Applier.
+//
+// Entries share a commit until they have read and written too much (see engine.Applier.Full). The
+// log cannot know that, because a small command may change large rows.
 func (r *Replica) Apply(entries []vectord.Entry) (results []vectord.Result, durable func() error, err error) {
+	results = make([]vectord.Result, 0, len(entries))
+	var announcements []func()
+	for {
+		if results, durable, err = r.commit(entries[len(results):], results); err != nil {
+			return nil, nil, err
+		}
+		if r.Tasks != nil {
+			announcements = append(announcements, r.Tasks.Committed())
+		}
+		if len(results) == len(entries) {
+			return results, announced(durable, announcements), nil
+		}
+		if err := durable(); err != nil { // it frees the memory of the commit
+			return nil, nil, err
+		}
+	}
+}
+
+// commit applies as many entries as fit in one commit, and appends their results.
+func (r *Replica) commit(entries []vectord.Entry, results []vectord.Result) (_ []vectord.Result, durable func() error, err error) {
 	a := r.DB.Begin()
-	results = make([]vectord.Result, len(entries))
-	for i, e := range entries {
-		results[i].Index = e.Index
-		if !a.Next(e) {
-			continue
+	for _, e := range entries {
+		result := vectord.Result{Index: e.Index}
+		if a.Next(e) {
+			if result.Value, result.Err, err = r.apply(a, e); err == nil {
+				err = a.Done(result.Err)
+			}
+			if err != nil {
+				return nil, nil, errors.Join(fmt.Errorf("apply entry %d of group %d: %w", e.Index, e.Group, err), a.Close())
+			}
 		}
-		value, refusal, err := r.apply(a, e)
-		if err == nil {
-			err = a.Done(refusal)
+		if results = append(results, result); a.Full() {
+			break
 		}
-		if err != nil {
-			return nil, nil, errors.Join(fmt.Errorf("apply entry %d of group %d: %w", e.Index, e.Group, err), a.Close())
-		}
-		results[i].Value, results[i].Err = value, refusal
 	}
-	if durable, err = a.Commit(); err != nil {
-		return nil, nil, err
-	}
-	if r.Tasks != nil {
-		durable = announced(durable, r.Tasks.Committed())
-	}
-	return results, durable, nil
+	durable, err = a.Commit()
+	return results, durable, err
 }
 
 func (r *Replica) apply(a *engine.Applier, e vectord.Entry) (value any, refusal, err error) {
@@ -53,15 +70,17 @@ func (r *Replica) apply(a *engine.Applier, e vectord.Entry) (value any, refusal,
 	return r.Tasks.Apply(a.Batch(), e, command, a.Write)
 }
 
-// announced returns a function that waits until a commit is durable and then calls the function
-// tell.
-func announced(durable func() error, tell func()) func() error {
+// announced returns a function that waits until a commit is durable and then makes the
+// announcements.
+func announced(durable func() error, announcements []func()) func() error {
 	return func() error {
-		err := durable()
-		if err == nil {
-			tell()
+		if err := durable(); err != nil {
+			return err
 		}
-		return err
+		for _, announce := range announcements {
+			announce()
+		}
+		return nil
 	}
 }
 

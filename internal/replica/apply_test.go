@@ -1,0 +1,51 @@
+package replica
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/storage"
+	"github.com/vectord/vectord/storage/storagetest"
+)
+
+// TestLargeEntriesShareNoCommit applies small entries that each change a large point, and then an
+// entry that cannot be applied. Only the entries in the same commit as this one may be lost.
+func TestLargeEntriesShareNoCommit(t *testing.T) {
+	w := &workplace{&Replica{}, t}
+	logger, process := slog.New(slog.DiscardHandler), engine.NewProcess(0, nil)
+	process.CommandBytes = 10_000
+	var err error
+	w.Store, err = storage.Open(storage.Options{Dir: "data", FS: storagetest.NewCrashFS(nil), Logger: logger})
+	w.must(err)
+	w.DB, err = engine.Open(w.Store, engine.Options{Process: process, Logger: logger})
+	w.must(err)
+	defer w.Close()
+
+	create, err := commands.Encode(commands.KindCreateCollection,
+		commands.CreateCollection{Name: "c", Config: vectord.DefaultCollectionConfig(2, vectord.Dot)})
+	w.must(err)
+	entries := []vectord.Entry{{Index: 1, Command: create}}
+	write := func(op vectord.Operation) {
+		command, err := (&commands.Write{Collection: 1, Shard: 1, Operations: []vectord.Operation{op}}).Append(nil)
+		w.must(err)
+		entries = append(entries, vectord.Entry{Group: 1, Index: uint64(len(entries) + 1), Command: command})
+	}
+	id := vectord.NumberID(1)
+	write(vectord.Operation{Kind: vectord.OpUpsert,
+		Points: []vectord.Point{{ID: id, Payload: fmt.Appendf(nil, `{"page":%q}`, strings.Repeat("x", 6000))}}})
+	for range 5 {
+		write(vectord.Operation{Kind: vectord.OpSetPayload, IDs: []vectord.PointID{id}, Payload: []byte(`{"a":1}`)})
+	}
+	want := uint64(len(entries))
+	if _, _, err := w.Apply(append(entries, vectord.Entry{Index: want + 1})); err == nil {
+		t.Fatal("an empty command was applied")
+	}
+	if got, _, err := w.LastApplied(); got != want || err != nil {
+		t.Errorf("the entries up to %d were committed, expected %d: %v", got, want, err)
+	}
+}
