@@ -246,6 +246,8 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		return decoded(body, refusing(a.putTeam))
 	case commands.KindDeleteTeam:
 		return decoded(body, a.deleteTeam)
+	case commands.KindMarkLeaving:
+		return decoded(body, refusing(a.markLeaving))
 	case commands.KindReshard:
 		return decoded(body, refusing(a.reshard))
 	case commands.KindStepReshard:
@@ -292,6 +294,9 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 	if _, ok := cat.Aliases[c.Name]; ok {
 		return nil, vectord.Errorf(vectord.KindInvalid,
 			"Can't create collection with name %s. Alias with the same name already exists", c.Name), nil
+	}
+	if refusal := a.refuseLeaving(nil, c.Nodes...); refusal != nil {
+		return nil, refusal, nil
 	}
 	numbers := numberNames(&c.Config)
 	shape, err := a.db.shapes.Of(c.Config, numbers)

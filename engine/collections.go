@@ -167,13 +167,16 @@ func (db *DB) info(ctx context.Context, name string) (vectord.CollectionInfo, er
 		return vectord.CollectionInfo{}, err
 	}
 	info := vectord.CollectionInfo{Status: vectord.StatusGreen, Config: c.Config}
+	if db.shards != nil {
+		info.Status, info.Problem = db.shards.Condition(c.Placement)
+	}
 	db.models.Describe(&info)
 	if len(c.Fields) > 0 {
 		info.Fields = make(map[string]vectord.FieldInfo, len(c.Fields))
 	}
 	for _, d := range c.Fields {
 		info.Fields[d.Name] = vectord.FieldInfo{FieldSchema: d.Schema}
-		if !d.Ready {
+		if !d.Ready && info.Status == vectord.StatusGreen {
 			info.Status = vectord.StatusYellow
 		}
 	}

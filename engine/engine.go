@@ -223,6 +223,8 @@ func (db *DB) load() error {
 			aliases[strings.TrimPrefix(key, catalog.MetaAliasPrefix)] = m.Collection
 		case strings.HasPrefix(key, catalog.MetaTeamPrefix):
 			err = db.loadTeam(strings.TrimPrefix(key, catalog.MetaTeamPrefix), value)
+		case strings.HasPrefix(key, catalog.MetaLeavingPrefix):
+			err = db.loadLeaving(value)
 		case strings.HasPrefix(key, catalog.MetaSourcePrefix):
 			var log uint64
 			var s source

@@ -64,6 +64,10 @@ func (c *cluster) Place(_ string, shards, copies int) ([][]uint64, error) {
 	return nodes, nil
 }
 
+func (c *cluster) Condition([]vectord.ShardPlacement) (vectord.CollectionStatus, string) {
+	return vectord.StatusGreen, ""
+}
+
 func (c *cluster) PlaceTeam(name string, copies int) ([]uint64, error) {
 	nodes, err := c.Place(name, 1, copies)
 	return nodes[0], err

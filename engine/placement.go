@@ -31,6 +31,9 @@ type Shards interface {
 	Place(collection string, shards, copies int) ([][]uint64, error)
 	// PlaceTeam chooses different nodes for the copies of a new team.
 	PlaceTeam(team string, copies int) ([]uint64, error)
+	// Condition returns the status that follows from the copies of a collection's shards, and the
+	// problem if it is red. The parameter is nil for a collection that every node keeps.
+	Condition(shards []vectord.ShardPlacement) (status vectord.CollectionStatus, problem string)
 	query.Cluster
 }
 
@@ -231,6 +234,9 @@ func (a *Applier) placeShard(c placeShard) (refusal, err error) {
 		return vectord.Errorf(vectord.KindNotFound, "collection `%s` does not have the shard any more", c.Collection), nil
 	case of[i].Version != c.Version:
 		return vectord.Errorf(vectord.KindConflict, "the nodes of shard %d have changed meanwhile", i), nil
+	}
+	if refusal := a.refuseLeaving(of[i].Nodes, c.Nodes); refusal != nil {
+		return refusal, nil
 	}
 	of[i] = of[i].Replaced(c.Nodes)
 	if err := a.putCollection(&changed); err != nil {

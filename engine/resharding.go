@@ -139,6 +139,9 @@ func (a *Applier) reshard(c reshardCollection) (refusal, err error) {
 			"the number of shards of `%s` is changing to %d already: wait, or abort this change", col.Name,
 			len(col.Resharding.Shards)), nil
 	}
+	if refusal := a.refuseLeaving(nil, c.Nodes...); refusal != nil {
+		return refusal, nil
+	}
 	changed := *col
 	changed.Resharding = &reshard.Change{Step: 1}
 	for _, nodes := range c.Nodes {

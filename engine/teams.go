@@ -111,6 +111,9 @@ func (db *DB) loadTeam(name string, value []byte) error {
 func (a *Applier) putTeam(c putTeam) (refusal, err error) {
 	cat := a.db.catalog
 	p, ok := cat.Team(c.Name)
+	if refusal := a.refuseLeaving(p.Nodes, c.Nodes); refusal != nil {
+		return refusal, nil
+	}
 	switch {
 	case ok && c.Version == 0:
 		return vectord.Errorf(vectord.KindExists, "team %q already exists", c.Name), nil

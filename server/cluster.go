@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -33,43 +34,25 @@ func (s *Server) getCollectionCluster(r *request) error {
 	if info.Placement != nil && s.options.Cluster == nil { // the data come from the backup of a cluster
 		return s.errNoCluster()
 	}
-	self := uint64(alonePeerID)
-	var peers []vectord.Peer
+	self, h := uint64(alonePeerID), &health.Cluster{}
 	if c := s.options.Cluster; c != nil {
 		self = c.Self()
-		if peers, err = c.Peers(r.ctx); err != nil {
+		if h, err = c.Health(r.ctx); err != nil {
 			return err
 		}
 	}
 	answer := rest.NewCollectionCluster(self, len(info.ShardPoints))
 	for i, points := range info.ShardPoints {
 		if info.Placement == nil {
-			answer.AddShared(i, points, peers)
-			continue
+			answer.AddShared(i, points, h.Nodes)
+		} else if g := h.Group(info.Placement[i].Shard); g != nil { // nil: it was just dropped or replaced
+			answer.AddPlaced(i, points, g)
 		}
-		p := info.Placement[i]
-		replicas, err := s.options.Cluster.Replicas(r.ctx, p)
-		if replicas, err = orPlanned(replicas, err, p.Nodes); err != nil {
-			return err
-		}
-		answer.AddPlaced(i, points, len(p.Nodes), replicas, peers)
 	}
 	if p := info.Resharding; p != nil {
 		answer.Resharding = &rest.Resharding{Shards: p.Shards, Points: p.Points}
 	}
 	return r.json(answer)
-}
-
-// orPlanned returns replicas and err unchanged, with one exception: if err says that no replica of
-// the shard or team answers, it returns a replica for each of the planned nodes, and no error.
-func orPlanned(replicas []vectord.Replica, err error, nodes []uint64) ([]vectord.Replica, error) {
-	if vectord.CodeOf(err) != vectord.CodeShardUnavailable {
-		return replicas, err
-	}
-	for _, node := range nodes {
-		replicas = append(replicas, vectord.Replica{Node: node})
-	}
-	return replicas, nil
 }
 
 // updateCollectionCluster moves, adds or drops a replica of a shard, or changes the number of
@@ -121,19 +104,40 @@ func (s *Server) listPeers(r *request) error {
 	return r.reply(s.options.Cluster.Peers(r.ctx))
 }
 
-func (s *Server) removePeer(r *request) error {
+// getClusterHealth returns the current copies of every Raft group, and which nodes may stop.
+func (s *Server) getClusterHealth(r *request) error {
 	if s.options.Cluster == nil {
 		return s.errNoCluster()
 	}
+	return r.reply(s.options.Cluster.Health(r.ctx))
+}
+
+// peerID returns the node that the path names, or an error if there is no cluster.
+func (r *request) peerID() (uint64, error) {
+	if r.server.options.Cluster == nil {
+		return 0, r.server.errNoCluster()
+	}
 	text, err := r.segment("peer")
 	if err != nil {
-		return err
+		return 0, err
 	}
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "peer_id: expected a number, got %q", vectord.Excerpt(text))
+		return 0, vectord.Errorf(vectord.KindInvalid, "peer_id: expected a number, got %q", vectord.Excerpt(text))
 	}
-	return r.done(s.options.Cluster.RemovePeer(r.ctx, id))
+	return id, nil
+}
+
+func (s *Server) removePeer(r *request, id uint64) error {
+	acceptLoss, err := r.boolParameter("force")
+	if err != nil {
+		return err
+	}
+	return r.done(s.options.Cluster.RemovePeer(r.ctx, id, acceptLoss))
+}
+
+func (s *Server) abortRemoval(r *request, id uint64) error {
+	return r.done(s.options.Cluster.AbortRemoval(r.ctx, id))
 }
 
 // transferLeadership makes the node in the body the leader, or any suitable node if the body names

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/model"
 )
 
@@ -20,6 +22,8 @@ type fakeCluster struct {
 	calls   []string // calls to the cluster, in order
 	refusal error    // returned by changes of the members
 	behind  bool     // the node has not caught up
+	lacking bool     // the node waits for a copy
+	cutOff  bool     // the node reaches no leader
 	logID   uint32
 
 	differed time.Duration // how long ago replicas differed; 0: never
@@ -29,8 +33,13 @@ func (c *fakeCluster) Self() uint64 { return 1 }
 
 func (c *fakeCluster) Peers(context.Context) ([]vectord.Peer, error) { return c.peers, nil }
 
-func (c *fakeCluster) RemovePeer(_ context.Context, id uint64) error {
-	c.calls = append(c.calls, "remove "+strconv.FormatUint(id, 10))
+func (c *fakeCluster) RemovePeer(_ context.Context, id uint64, acceptLoss bool) error {
+	c.calls = append(c.calls, fmt.Sprint("remove ", id, " ", acceptLoss))
+	return c.refusal
+}
+
+func (c *fakeCluster) AbortRemoval(_ context.Context, id uint64) error {
+	c.calls = append(c.calls, fmt.Sprint("keep ", id))
 	return c.refusal
 }
 
@@ -39,12 +48,36 @@ func (c *fakeCluster) TransferLeadership(_ context.Context, id uint64) error {
 	return c.refusal
 }
 
-// Replicas knows shard 7 only. Node 1 leads it, and node 2 is catching up.
-func (c *fakeCluster) Replicas(_ context.Context, p vectord.ShardPlacement) ([]vectord.Replica, error) {
-	if p.Shard != 7 {
-		return nil, vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable, "nobody answers")
+func (c *fakeCluster) Health(context.Context) (*health.Cluster, error) { return c.LastHealth(), nil }
+
+// LastHealth knows the groups 7 and 8 if there are three nodes. Node 1 leads the first, which moves
+// to node 2. The second has no leader.
+func (c *fakeCluster) LastHealth() *health.Cluster {
+	s := health.Survey{Reports: map[uint64]health.Report{}, Placements: []health.Placement{
+		{ShardPlacement: vectord.ShardPlacement{Shard: 7, Nodes: []uint64{2}}},
+		{ShardPlacement: vectord.ShardPlacement{Shard: 8, Nodes: []uint64{2, 3}}, Index: 1}}}
+	for _, p := range c.peers {
+		s.Members = append(s.Members, health.Member{Node: p.ID, Voter: p.Voter, Address: p.Address})
 	}
-	return []vectord.Replica{{Node: 1, Voter: true, Leader: true}, {Node: 2}}, nil
+	for _, p := range c.peers {
+		if p.Alive {
+			s.Reports[p.ID] = health.Report{0: {Votes: p.Voter, Leading: p.Leader, Members: s.Members},
+				7: {Votes: p.ID == 1, Leading: p.ID == 1, Members: []health.Member{{Node: 1, Voter: true}, {Node: 2}}}}
+		}
+	}
+	if len(c.peers) < 3 {
+		s.Placements = nil
+	}
+	return s.Health()
+}
+
+func (c *fakeCluster) Connected() bool { return !c.cutOff }
+
+func (c *fakeCluster) Ready() error {
+	if c.lacking {
+		return errors.New("it lacks a copy")
+	}
+	return c.CaughtUp()
 }
 
 func (c *fakeCluster) MoveShard(_ context.Context, collection string, p vectord.ShardPlacement) error {
@@ -125,7 +158,17 @@ func TestClusterOfSeveral(t *testing.T) {
 	h.refused(400, "POST", "/collections/c/cluster", `{"move_shard": {}}`,
 		"Bad request: every node of this cluster has every shard of the collection, there is nothing to move: shards are placed if the collection is created with a replication_factor")
 
+	_, answer, _ = h.send("GET", "/cluster/health", nil)
+	if want := `{"id":1,"address":"a:1","state":"current","copies":1,"leaving":false,"may_stop":false`; !strings.Contains(answer, want) {
+		t.Errorf("GET /cluster/health lacks %s: %s", want, answer)
+	}
+	_, answer, _ = h.send("GET", "/overview", nil)
+	if want := "has no majority, and accepts no writes: node 2 lacks its copy, node 3 does not answer."; !strings.Contains(answer, want) {
+		t.Errorf("GET /overview lacks %s: %s", want, answer)
+	}
 	h.ok("DELETE", "/cluster/peer/3", "", `true`)
+	h.ok("DELETE", "/cluster/peer/3?force=true", "", `true`)
+	h.ok("DELETE", "/cluster/peer/3/removal", "", `true`)
 	h.ok("POST", "/cluster/leader", `{"peer_id": 2}`, `true`)
 	h.ok("POST", "/cluster/leader", `{}`, `true`)
 	h.refused(400, "DELETE", "/cluster/peer/x", "", `Wrong input: peer_id: expected a number, got "x"`)
@@ -135,7 +178,7 @@ func TestClusterOfSeveral(t *testing.T) {
 	c.refusal = vectord.Errorf(vectord.KindConflict, "only 1 of the 2 remaining voters answer, which is no majority")
 	h.refused(409, "DELETE", "/cluster/peer/2", "",
 		"Wrong input: only 1 of the 2 remaining voters answer, which is no majority")
-	if got, want := strings.Join(c.calls, ", "), "remove 3, lead 2, lead 0, remove 2"; got != want {
+	if got, want := strings.Join(c.calls, ", "), "remove 3 false, remove 3 true, keep 3, lead 2, lead 0, remove 2 false"; got != want {
 		t.Errorf("asked %q, want %q", got, want)
 	}
 }
@@ -256,6 +299,22 @@ func TestConsistency(t *testing.T) {
 	if status, answer, _ := h.send("GET", "/collections/c/exists?consistency=leader", nil, forwardedHeader, "1"); status != 503 || !strings.Contains(answer, string(vectord.CodeNotLeader)) {
 		t.Errorf("%d %s", status, answer)
 	}
+}
+
+// TestProbes checks which probe fails on a node that lacks a copy, and on one that is cut off.
+func TestProbes(t *testing.T) {
+	f := func(c *fakeCluster, ready, serving int) {
+		t.Helper()
+		h := start(t, model.New(), Options{Cluster: c})
+		for path, want := range map[string]int{"/livez": 200, "/readyz": ready, "/servingz": serving} {
+			if status, answer, _ := h.send("GET", path, nil); status != want {
+				t.Errorf("%s: %d %s, want %d", path, status, answer, want)
+			}
+		}
+	}
+	f(&fakeCluster{}, 200, 200)
+	f(&fakeCluster{lacking: true}, 503, 503)
+	f(&fakeCluster{cutOff: true}, 200, 503)
 }
 
 // TestNotCaughtUp checks that a node that has just joined refuses all requests except those about

@@ -12,6 +12,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/wire"
 )
@@ -23,13 +24,18 @@ type Cluster interface {
 	Self() uint64
 	// Peers returns all nodes, with the state of those that answer within a second.
 	Peers(ctx context.Context) ([]vectord.Peer, error)
-	// RemovePeer removes a node from the cluster. It refuses if no majority of live nodes would
-	// remain.
-	RemovePeer(ctx context.Context, id uint64) error
+	// Health asks all nodes about their copies, and returns the health of the cluster.
+	Health(ctx context.Context) (*health.Cluster, error)
+	// LastHealth returns the health as of a few seconds ago, or nil right after the start.
+	LastHealth() *health.Cluster
+	// RemovePeer moves a node's copies away, and then removes the node from the cluster. It refuses
+	// if no majority of live nodes would remain. Unless acceptLoss is true, it also refuses if some
+	// copies cannot move. The removal continues after ctx has ended.
+	RemovePeer(ctx context.Context, id uint64, acceptLoss bool) error
+	// AbortRemoval lets a node stay whose copies are moving away.
+	AbortRemoval(ctx context.Context, id uint64) error
 	// TransferLeadership makes a node the leader, or any suitable node if id is 0.
 	TransferLeadership(ctx context.Context, id uint64) error
-	// Replicas returns the replicas of a shard of a placed collection.
-	Replicas(ctx context.Context, p vectord.ShardPlacement) ([]vectord.Replica, error)
 	// MoveShard moves a shard to the nodes that p names. It fails if the placement's version has
 	// changed since p was read.
 	MoveShard(ctx context.Context, collection string, p vectord.ShardPlacement) error
@@ -42,6 +48,11 @@ type Cluster interface {
 	// CaughtUp returns an error while this node is too far behind to answer requests: a new node
 	// lacks most data, and a restarted one may briefly lack the latest.
 	CaughtUp() error
+	// Ready is like CaughtUp, but also returns an error until this node has its copies of shards and
+	// teams.
+	Ready() error
+	// Connected reports whether this node has been in touch with a leader within the last seconds.
+	Connected() bool
 	// Differed reports whether a replica on this node has recently differed from another, and when.
 	Differed() (ago time.Duration, recently bool)
 	// Forward sends a request to the leader and returns its answer, both in HTTP/1.1 form. It

@@ -53,11 +53,20 @@ func (s *Server) getHealth(r *request) error {
 	return nil
 }
 
-func (s *Server) getReady(r *request) error {
+// getReady says whether this node has finished its start. It needs no majority, so nodes can start
+// one after the other.
+func (s *Server) getReady(r *request) error { return s.probe(r, false) }
+
+// getServing says whether a load balancer should send requests to this node.
+func (s *Server) getServing(r *request) error { return s.probe(r, true) }
+
+func (s *Server) probe(r *request, needsLeader bool) error {
 	r.text(textContentType)
 	err := s.engine.Ready()
 	if c := s.options.Cluster; err == nil && c != nil {
-		err = c.CaughtUp()
+		if err = c.Ready(); err == nil && needsLeader && !c.Connected() {
+			err = errors.New("this node reaches no leader: it is cut off, or the cluster has no majority")
+		}
 	}
 	if s.draining.Load() {
 		err = vectord.Errorf(vectord.KindClosed, "shutting down")

@@ -132,7 +132,7 @@ func (unreachable) Forward(ctx context.Context, _ []byte) ([]byte, error) {
 }
 
 func TestOverviewOfCluster(t *testing.T) {
-	peers := []vectord.Peer{{ID: 1, Alive: true}, {ID: 2, Address: "b:6336"}}
+	peers := []vectord.Peer{{ID: 1, Alive: true, Voter: true}, {ID: 2, Address: "b:6336", Voter: true}}
 	cluster := &fakeCluster{peers: peers}
 	h := start(t, model.New(), Options{Cluster: cluster})
 	response, err := http.Get("http://" + h.addr + "/overview") // the fake answers with something else, so do not check the form
@@ -152,11 +152,11 @@ func TestOverviewOfCluster(t *testing.T) {
 	for _, w := range got.Warnings {
 		texts = append(texts, w.Text)
 	}
-	if all := strings.Join(texts, "\n"); len(texts) != 3 || !strings.Contains(all, "no leader") || !strings.Contains(all, "Node 2 at b:6336 does not answer.") ||
+	if all := strings.Join(texts, "\n"); len(texts) != 3 || !strings.Contains(all, "no majority") || !strings.Contains(all, "Node 2 at b:6336 does not answer.") ||
 		!strings.Contains(all, "has not caught up") {
 		t.Errorf("warnings %q", texts)
 	}
-	leading := start(t, model.New(), Options{Cluster: &fakeCluster{peers: []vectord.Peer{{ID: 1, Alive: true, Leader: true}}, leads: true}})
+	leading := start(t, model.New(), Options{Cluster: &fakeCluster{peers: []vectord.Peer{{ID: 1, Alive: true, Voter: true, Leader: true}}, leads: true}})
 	if got := leading.overview(); got.Cluster.Leader != 1 || len(got.Warnings) != 0 {
 		t.Errorf("%+v, warnings %v", got.Cluster, got.Warnings)
 	}

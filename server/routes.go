@@ -62,6 +62,7 @@ var routes = append([]route{
 	{"GET", "/healthz", permissionOpen, scopeServer, (*Server).getHealth},
 	{"GET", "/livez", permissionOpen, scopeServer, (*Server).getHealth},
 	{"GET", "/readyz", permissionOpen, scopeServer, (*Server).getReady},
+	{"GET", "/servingz", permissionOpen, scopeServer, (*Server).getServing},
 	{"GET", "/metrics", permissionRead, scopeServer, (*Server).getMetrics},
 	{"GET", "/openapi.json", permissionOpen, scopeServer, (*Server).getDescription},
 	{"GET", "/access", permissionOpen, scopeServer, (*Server).getAccess},
@@ -78,7 +79,9 @@ var routes = append([]route{
 	{"GET", "/backup", permissionManage, scopeServer, (*Server).getBackup},
 	{"GET", "/cluster", permissionRead, scopeServer, (*Server).getCluster},
 	{"GET", "/cluster/peers", permissionRead, scopeServer, (*Server).listPeers},
-	{"DELETE", "/cluster/peer/{peer}", permissionManage, scopeServer, (*Server).removePeer},
+	{"GET", "/cluster/health", permissionRead, scopeServer, (*Server).getClusterHealth},
+	{"DELETE", "/cluster/peer/{peer}", permissionManage, scopeServer, ofPeer((*Server).removePeer)},
+	{"DELETE", "/cluster/peer/{peer}/removal", permissionManage, scopeServer, ofPeer((*Server).abortRemoval)},
 	{"POST", "/cluster/leader", permissionManage, scopeServer, (*Server).transferLeadership},
 	{"GET", "/ledger/members", permissionRead, scopeServer, ofLedger((*Server).listLedgerMembers)},
 	{"GET", "/ledger/collections", permissionRead, scopeServer, ofLedger((*Server).listLedgerCollections)},
@@ -247,6 +250,7 @@ var (
 	ofFlag     = with((*request).flagName)
 	ofSchedule = with((*request).scheduleName)
 	ofTeamName = with((*request).teamName)
+	ofPeer     = with((*request).peerID)
 	ofSnapshot = with(func(r *request) (string, error) {
 		return r.pathName("snapshot", "snapshot_name", vectord.CheckSnapshotName)
 	})

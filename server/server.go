@@ -126,7 +126,7 @@ type Options struct {
 	Usage    func() overview.Usage  // of the machine by this node; nil: unknown
 	Measures func() []history.Group // of this node, for its history
 	Cluster  Cluster                // nil means a standalone server
-	Teams    Teams                  // teams with their own tasks; nil: no routes for them
+	Teams    Teams                  // teams with their own tasks, which need Cluster; nil: no routes for them
 	Ledger   Ledger                 // nil: the server is not a member of a ledger
 
 	Dashboard fs.FS // files of the console, see package web; nil: none

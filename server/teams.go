@@ -3,12 +3,10 @@ package server
 import (
 	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -32,9 +30,6 @@ type Teams interface {
 	Move(ctx context.Context, t vectord.Team) error
 	All() []vectord.Team // sorted by name
 	Get(ctx context.Context, name string) (vectord.Team, error)
-	// Replicas returns the replicas of a team. It fails with CodeShardUnavailable while the team
-	// has no leader.
-	Replicas(ctx context.Context, t vectord.Team) ([]vectord.Replica, error)
 	// Tasks returns the team's scheduler, or nil if another node leads the team. The caller may use
 	// the scheduler until it calls done.
 	Tasks(ctx context.Context, t vectord.Team) (tasks Scheduler, done func(), err error)
@@ -73,26 +68,22 @@ func (r *request) ofTeam() bool { return r.http.UserValue("team") != nil }
 
 func (r *request) teamName() (string, error) { return r.named("team", vectord.CheckName) }
 
-// teamAnswer describes a team. The replicas come from the team's leader or, without a leader, from
-// the planned placement.
-func (s *Server) teamAnswer(ctx context.Context, t vectord.Team) (rest.Team, error) {
-	replicas, err := s.options.Teams.Replicas(ctx, t)
-	replicas, err = orPlanned(replicas, err, t.Nodes)
-	return rest.TeamOf(&t, replicas), err
+// describeTeams describes teams with their copies.
+func (s *Server) describeTeams(ctx context.Context, teams ...vectord.Team) ([]rest.Team, error) {
+	h, err := s.options.Cluster.Health(ctx)
+	if err != nil {
+		return nil, err
+	}
+	answers := make([]rest.Team, len(teams))
+	for i, t := range teams {
+		answers[i] = rest.TeamOf(&t, h.Group(t.Shard))
+	}
+	return answers, nil
 }
 
 func (s *Server) listTeams(r *request) error {
-	teams := s.options.Teams.All()
-	answers, errs := make([]rest.Team, len(teams)), make([]error, len(teams))
-	var asked sync.WaitGroup
-	for i, t := range teams {
-		asked.Go(func() { answers[i], errs[i] = s.teamAnswer(r.ctx, t) })
-	}
-	asked.Wait()
-	if err := errors.Join(errs...); err != nil {
-		return err
-	}
-	return r.json(rest.Teams{Teams: answers})
+	answers, err := s.describeTeams(r.ctx, s.options.Teams.All()...)
+	return r.reply(rest.Teams{Teams: answers}, err)
 }
 
 func (s *Server) getTeam(r *request, name string) error {
@@ -100,7 +91,11 @@ func (s *Server) getTeam(r *request, name string) error {
 	if err != nil {
 		return err
 	}
-	return r.reply(s.teamAnswer(r.ctx, t))
+	answers, err := s.describeTeams(r.ctx, t)
+	if err != nil {
+		return err
+	}
+	return r.json(answers[0])
 }
 
 func (s *Server) putTeam(r *request, name string, team rest.NewTeam) error {

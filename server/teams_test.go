@@ -25,6 +25,7 @@ type fakeTeams struct {
 
 func (f *fakeTeams) Create(_ context.Context, name string, copies int) error {
 	t := vectord.Team{Name: name}
+	t.Shard = uint32(7 + len(f.teams)) // see fakeCluster.LastHealth
 	for node := range copies {
 		t.Nodes = append(t.Nodes, uint64(node+1))
 	}
@@ -58,13 +59,6 @@ func (f *fakeTeams) Get(_ context.Context, name string) (vectord.Team, error) {
 	return t, nil
 }
 
-func (f *fakeTeams) Replicas(_ context.Context, t vectord.Team) ([]vectord.Replica, error) {
-	if len(t.Nodes) == 1 {
-		return nil, vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable, "nobody answers")
-	}
-	return []vectord.Replica{{Node: 1, Voter: true}, {Node: 2, Voter: true, Leader: true}}, nil
-}
-
 func (f *fakeTeams) Tasks(context.Context, vectord.Team) (Scheduler, func(), error) {
 	if f.tasks == nil {
 		return nil, nil, nil
@@ -92,16 +86,16 @@ func TestTeams(t *testing.T) {
 	}
 	lead := &fakeTeams{teams: map[string]vectord.Team{}, tasks: tasks}
 	leader := start(t, model.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "reader", Teams: lead,
-		Scheduler: newFakeScheduler()})
+		Cluster: newFakeCluster(), Scheduler: newFakeScheduler()})
 	leader.key = "secret"
 	leader.ok("PUT", "/teams/a", `{"replication_factor": 2}`, `true`)
 	leader.ok("PUT", "/teams/b", `{"replication_factor": 1}`, `true`)
 	leader.refused(422, "PUT", "/teams/c", `{"replication_factor": 0}`,
 		"Validation error in JSON body: [replication_factor: value 0 invalid, must be 1 or larger]")
-	const a = `{"name":"a","replication_factor":2,"peers":[{"peer_id":1,"voter":true,"leader":false},{"peer_id":2,"voter":true,"leader":true}]}`
+	const a = `{"name":"a","replication_factor":2,"peers":[{"peer_id":2,"voter":false,"leader":false},{"peer_id":1,"voter":true,"leader":true}]}`
 	leader.ok("GET", "/teams/a", "", a)
 	leader.ok("GET", "/teams", "", `{"teams":[`+a+
-		`,{"name":"b","replication_factor":1,"peers":[{"peer_id":1,"voter":false,"leader":false}]}]}`)
+		`,{"name":"b","replication_factor":1,"peers":[{"peer_id":2,"voter":false,"leader":false},{"peer_id":3,"voter":false,"leader":false}]}]}`)
 
 	away := start(t, model.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "reader",
 		Teams: &fakeTeams{teams: lead.teams, leader: leader.srv}, Cluster: newFakeCluster()})

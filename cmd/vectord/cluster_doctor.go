@@ -20,16 +20,17 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/cmd/vectord/cli"
+	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/node"
 	"github.com/vectord/vectord/internal/overview"
 )
 
 const (
-	// doctorPause is the time between the two checks of the nodes. A node that is behind the others
-	// by less than this time is no problem.
+	// doctorPause is the time between the two checks of the nodes. A warning about a collection counts
+	// only if both checks find it.
 	doctorPause = time.Second
-	// doctorPatience limits how long a node may take to answer one request. It must exceed 1 s,
-	// because a server itself waits that long for the other nodes when it lists them.
+	// doctorPatience limits how long a node may take to answer one request. It must exceed 3 s,
+	// because a server itself waits that long for the reports of the other nodes.
 	doctorPatience = 5 * time.Second
 	// doctorAnswerBytes limits the size of an answer.
 	doctorAnswerBytes = 16 << 20
@@ -56,7 +57,8 @@ func (clusterDoctorCmd) Help() string {
     vectord cluster doctor http://10.0.0.1:6333 http://10.0.0.2:6333 http://10.0.0.3:6333
 
 It checks each node twice, one second apart: its view of the other nodes, whether it is ready, its metrics and its clock. The
-exit code is 1 if it finds a problem. For the members of a ledger, it also shows evidence against those that have lied.`
+exit code is 1 if it finds a problem, such as a shard or team that lacks a current copy. It also says which nodes may stop. For
+the members of a ledger, it shows evidence against those that have lied.`
 }
 
 // Run checks the nodes and prints the problems.
@@ -85,6 +87,9 @@ func (c *clusterDoctorCmd) Run(s *cli.Session) error {
 	for i, f := range found {
 		fmt.Fprintf(s.Stdout, "%d. %s\n   %s\n", i+1, f.wrong, f.remedy)
 	}
+	for _, line := range mayStop(healthView(second)) {
+		fmt.Fprintln(s.Stdout, line)
+	}
 	unseen := notLookedAt(second)
 	if unseen != "" {
 		fmt.Fprintf(s.Stdout, "%s\n", unseen)
@@ -99,21 +104,22 @@ func (c *clusterDoctorCmd) Run(s *cli.Session) error {
 		_, err = fmt.Fprintf(s.Stdout, "No problems found: all %d members of the ledger are alive.\n", len(members))
 		return err
 	}
-	m := view(second)
-	all, _ := m.voters()
-	_, err = fmt.Fprintf(s.Stdout, "No problems found: all %d voters are alive, and node %d leads.\n", all, m.leader().ID)
+	own := healthView(second).Own()
+	_, err = fmt.Fprintf(s.Stdout, "No problems found: all %d voters are alive, all copies are current, and node %d leads.\n",
+		own.Voters(), own.Leader)
 	return err
 }
 
 // look is the state that one node reported at one time.
 type look struct {
 	url     string
-	err     error         // the node did not answer, or not completely
-	ready   string        // why the node is not ready; empty: it is ready
-	alone   bool          // standalone server
-	self    uint64        // its id
-	members members       // as this node sees them; empty: it has not joined a cluster yet
-	ledger  ledgerMembers // as this member sees them; empty: it is not a member of a ledger
+	err     error           // the node did not answer, or not completely
+	ready   string          // why the node is not ready; empty: it is ready
+	alone   bool            // standalone server
+	self    uint64          // its id
+	members members         // as this node sees them; empty: it has not joined a cluster yet
+	ledger  ledgerMembers   // as this member sees them; empty: it is not a member of a ledger
+	health  *health.Cluster // as this node sees it; nil: its version does not report that
 	metrics map[string]float64
 	clock   time.Duration      // how far its clock is ahead of ours
 	notices []overview.Warning // what the leader warns about; without one, the node
@@ -167,6 +173,11 @@ func (d *doctor) lookAt(ctx context.Context, url string) look {
 	if l.err = d.result(ctx, l.url+"/cluster/peers", &l.members); l.err != nil {
 		return l
 	}
+	if l.err = d.result(ctx, l.url+"/cluster/health", &l.health); errors.Is(l.err, errNoRoute) {
+		l.err = nil // the upgraded nodes also report the copies of this one
+	} else if l.err != nil {
+		return l
+	}
 	var own struct {
 		Warnings []overview.Warning `json:"warnings"`
 	}
@@ -203,6 +214,8 @@ func (d *doctor) get(ctx context.Context, url string) (status int, body []byte, 
 	return response.StatusCode, body, response.Header, nil
 }
 
+var errNoRoute = errors.New("status 404")
+
 // result requests url and decodes the result in the answer into v.
 func (d *doctor) result(ctx context.Context, url string, v any) error {
 	status, body, _, err := d.get(ctx, url)
@@ -211,6 +224,9 @@ func (d *doctor) result(ctx context.Context, url string, v any) error {
 	}
 	if status == http.StatusUnauthorized || status == http.StatusForbidden {
 		return fmt.Errorf("GET %s: the key is refused", url)
+	}
+	if status == http.StatusNotFound {
+		return fmt.Errorf("GET %s: %w", url, errNoRoute)
 	}
 	answer := struct {
 		Result any `json:"result"`
@@ -245,15 +261,20 @@ func gauges(text []byte) (map[string]float64, error) {
 type finding struct{ wrong, remedy string }
 
 // diagnose returns the problems, worst first. Its parameters are two looks at the same nodes, in
-// the same order, doctorPause apart. It reports only the problems in the later look. It uses the
-// log positions in the earlier look to find nodes that are slow to apply log entries.
+// the same order, doctorPause apart. It reports only the problems in the later look.
 func diagnose(first, second []look) []finding {
 	var found []finding
 	add := func(remedy, wrong string, args ...any) {
 		found = append(found, finding{fmt.Sprintf(wrong, args...), remedy})
 	}
 	m := view(second)
-	diagnoseMajority(m, add)
+	h := healthView(second)
+	if h != nil {
+		diagnoseMajority(h.Own(), add)
+		diagnoseGroups(h, add)
+	} else if len(m) > 0 {
+		add("Use cluster doctor of the version that the nodes run.", "No node reports its copies: their version is too old.")
+	}
 	for _, l := range second {
 		switch {
 		case l.err != nil:
@@ -279,13 +300,17 @@ func diagnose(first, second []look) []finding {
 		}
 	}
 	diagnoseLeaders(second, m, add)
-	diagnoseCollections(first, second, add)
-	diagnoseMembers(view(first), m, add)
+	if h != nil {
+		diagnoseNodes(h, add)
+	}
+	if h != nil && h.Healthy { // otherwise the collections repeat the problems of their groups
+		diagnoseCollections(first, second, add)
+	}
 	diagnoseVersions(m, add)
 	diagnoseClocks(second, add)
 	for _, l := range second {
 		if overdue := l.metrics["vectord_cluster_overdue_members"]; overdue > 0 {
-			add("Let a new node join: members that are absent for so long are removed as soon as three other voters are left.",
+			add("Let a new node join: members that are absent for so long are removed as soon as three other voters are left and their copies have moved.",
 				"Members that have been absent for a long time still count as voters: %v.", overdue)
 		}
 		differed := time.Unix(int64(l.metrics["vectord_raft_differed_timestamp_seconds"]), 0)
@@ -325,34 +350,6 @@ func view(looks []look) (best members) {
 	return best
 }
 
-func diagnoseMajority(m members, add func(remedy, wrong string, args ...any)) {
-	all, alive := m.voters()
-	switch {
-	case len(m) == 0: // no node reported the members, so diagnose reports a problem for each node
-		return
-	case alive < majority(all):
-		add("Start the nodes that are down. If they are lost for good, see docs/OPERATIONS.md, \"When the majority is lost\".",
-			"There is no majority: %d of %d voters answer, but %d are needed. Nothing can be written.", alive, all, majority(all))
-	case m.leader() == nil:
-		add("An election takes up to three seconds, so check again. If there is still no leader, the nodes do not reach each other's cluster ports.",
-			"There is no leader, though %d of %d voters answer. Nothing can be written.", alive, all)
-	case all == 1:
-		add("Start two more nodes with --cluster-join.",
-			"There is only one voter: if it fails, the cluster stops, and its data exists nowhere else.")
-	case alive == majority(all):
-		remedy := "Start the nodes that are down, or remove those that are lost and let new ones join."
-		if all == alive {
-			remedy = "Start another node with --cluster-join."
-		}
-		add(remedy, "No other voter may fail: all of the %d voters that answer are needed for a majority of %d. If one more fails, nothing can be written.", alive, all)
-	}
-	if all%2 == 0 {
-		add("Add a node, or remove one.",
-			"The number of voters is even: %d tolerate the failure of %d, as %d would, and need one more for each write.", all,
-			all-majority(all), all-1)
-	}
-}
-
 // diagnoseLeaders reports if the nodes disagree about the leader.
 func diagnoseLeaders(looks []look, m members, add func(remedy, wrong string, args ...any)) {
 	takes := map[uint64][]string{}
@@ -372,7 +369,7 @@ func diagnoseLeaders(looks []look, m members, add func(remedy, wrong string, arg
 		"The nodes disagree about who leads: node %s.", strings.Join(parts, ", node "))
 }
 
-// diagnoseCollections reports collections that lacked shards at both looks.
+// diagnoseCollections reports collections that had a serious problem at both looks.
 func diagnoseCollections(first, second []look, add func(remedy, wrong string, args ...any)) {
 	said := map[string]bool{}
 	for i, l := range second {
@@ -382,28 +379,8 @@ func diagnoseCollections(first, second []look, add func(remedy, wrong string, ar
 			})
 			if lasting && n.Level == overview.LevelError && strings.HasPrefix(n.Path, "/collections/") && !said[n.Path] {
 				said[n.Path] = true
-				add("Start the nodes that are down. If they are lost for good, restore the collection from a backup.", "%s", n.Text)
+				add("The logs of the nodes that keep the collection show the cause.", "%s", n.Text)
 			}
-		}
-	}
-}
-
-// diagnoseMembers reports problems of single nodes. The parameter "before" is the state one
-// doctorPause earlier.
-func diagnoseMembers(before, m members, add func(remedy, wrong string, args ...any)) {
-	for _, p := range m {
-		switch {
-		case !p.Alive:
-			add("Start it. If it is lost, remove it (vectord cluster remove) and let a new node join.",
-				"Node %d (%s) does not answer the others.", p.ID, p.Address)
-			continue
-		case !p.Voter:
-			add("Wait until it has caught up. If it takes long, see its log.",
-				"Node %d (%s) is no voter yet: it is catching up.", p.ID, p.Address)
-		}
-		if p.Applied < before.newest() {
-			add("Wait if it was away or has just joined. If it stays behind, its disk or processor is slower than the others', or it has too little memory.",
-				"Node %d (%s) is %d log entries behind, and has not applied entries that existed %v ago.", p.ID, p.Address, m.newest()-p.Applied, doctorPause)
 		}
 	}
 }

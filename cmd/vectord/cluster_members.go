@@ -14,6 +14,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/cmd/vectord/cli"
+	"github.com/vectord/vectord/internal/health"
 )
 
 type clusterCmd struct {
@@ -23,7 +24,7 @@ type clusterCmd struct {
 	Reshard   clusterReshardCmd   `cmd:"" help:"Change the number of shards of a collection."`
 	Teams     clusterTeamsCmd     `cmd:"" help:"List the nodes that keep each team."`
 	MoveTeam  clusterMoveTeamCmd  `cmd:"" help:"Move, add or drop a replica of a team."`
-	Remove    clusterRemoveCmd    `cmd:"" help:"Remove a node from the cluster."`
+	Remove    clusterRemoveCmd    `cmd:"" help:"Move the copies of a node away, and remove it from the cluster."`
 	Transfer  clusterTransferCmd  `cmd:"" help:"Make another node the leader."`
 	Recover   clusterRecoverCmd   `cmd:"" help:"Continue with one node after losing the majority for good."`
 	Doctor    clusterDoctorCmd    `cmd:"" help:"Check all nodes, and list problems and what to do about them."`
@@ -77,9 +78,6 @@ func (m members) voters() (all, alive int) {
 	return all, alive
 }
 
-// majority returns how many voters must be alive to commit anything.
-func majority(voters int) int { return voters/2 + 1 }
-
 // newest returns the highest log position that any node has applied, usually the leader's.
 func (m members) newest() (position uint64) {
 	for _, p := range m {
@@ -90,9 +88,9 @@ func (m members) newest() (position uint64) {
 
 // If the cluster accepts no writes, err returns the reason. Otherwise it returns nil.
 func (m members) err() error {
-	if all, alive := m.voters(); alive < majority(all) {
+	if all, alive := m.voters(); alive < health.Majority(all) {
 		return fmt.Errorf("%d of %d voters answer, which is no majority: nothing can be written until %d answer",
-			alive, all, majority(all))
+			alive, all, health.Majority(all))
 	}
 	if m.leader() == nil {
 		return errors.New("the cluster has no leader")
@@ -150,26 +148,6 @@ func (c *clusterStatusCmd) Run(s *cli.Session, server *client.Client) error {
 		return err
 	}
 	return m.err()
-}
-
-type clusterRemoveCmd struct {
-	ID       uint64 `arg:"" help:"Id of the node, as shown by cluster status."`
-	cli.Once `embed:""`
-}
-
-// Help is shown by cluster remove --help.
-func (clusterRemoveCmd) Help() string {
-	return `Fails if the remaining nodes would have no live majority. The removed node keeps running and answers with data that becomes
-outdated, so stop it. If it is started again with --cluster-join, it becomes a member again.`
-}
-
-// Run removes the node from the cluster.
-func (c *clusterRemoveCmd) Run(s *cli.Session, server *client.Client) error {
-	if err := server.Call(s.Ctx, http.MethodDelete, "/cluster/peer/"+strconv.FormatUint(c.ID, 10), nil, nil); err != nil {
-		return err
-	}
-	_, err := fmt.Fprintf(s.Stdout, "node %d is no longer a member: stop it\n", c.ID)
-	return err
 }
 
 const (

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/overview"
 )
 
@@ -27,7 +28,8 @@ type stubNode struct {
 	ahead   time.Duration // how far its clock is ahead
 	key     string
 	asked   []string
-	refuse  string // if set, the error for all changes
+	shard   []uint64 // the nodes of a placed shard; nil: there is none
+	refuse  string   // if set, the error for all changes
 }
 
 func (n *stubNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -80,6 +82,9 @@ vectord_raft_log_bytes{shard="4"} 2
 		}
 		answer(n.ledger)
 		return
+	case "GET /cluster/health":
+		answer(healthOfMembers(n.members, n.shard))
+		return
 	case "GET /cluster/peers":
 		if n.self == 0 {
 			refuse(http.StatusBadRequest, "Bad request: this server runs in standalone mode, there is no cluster")
@@ -89,7 +94,7 @@ vectord_raft_log_bytes{shard="4"} 2
 		return
 	}
 	body, _ := io.ReadAll(r.Body)
-	n.asked = append(n.asked, strings.TrimSpace(r.Method+" "+r.URL.Path+" "+string(body)))
+	n.asked = append(n.asked, strings.TrimSpace(r.Method+" "+r.URL.RequestURI()+" "+string(body)))
 	if n.refuse != "" {
 		refuse(http.StatusConflict, n.refuse)
 		return
@@ -110,6 +115,53 @@ func threeMembers() members {
 			Voter: true, Leader: id == 0, Alive: true, Applied: 100, Term: 2})
 	}
 	return m
+}
+
+// healthOfMembers returns the health of a cluster whose leader has applied 100 entries when the
+// survey begins. The given nodes keep a shard, which has no leader.
+func healthOfMembers(m members, shard []uint64) *health.Cluster {
+	s := health.Survey{Reports: map[uint64]health.Report{}, Targets: map[uint32]uint64{0: 100}}
+	if shard != nil {
+		s.Placements = []health.Placement{{Collection: "c", ShardPlacement: vectord.ShardPlacement{Shard: 1, Nodes: shard}}}
+	}
+	for _, p := range m {
+		s.Members = append(s.Members, health.Member{Node: p.ID, Voter: p.Voter, Address: p.Address})
+	}
+	for _, p := range m {
+		if p.Alive {
+			s.Reports[p.ID] = health.Report{1: {Votes: true},
+				0: {Votes: p.Voter, Leading: p.Leader, Applied: p.Applied, Members: s.Members}}
+		}
+	}
+	return s.Health()
+}
+
+// TestClusterRemove checks that the command shows the progress, and repeats its request until the
+// node is gone.
+func TestClusterRemove(t *testing.T) {
+	var asked []string
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			h := healthOfMembers(threeMembers(), []uint64{1, 2, 3})
+			h.Nodes[2].Leaving = true
+			json.NewEncoder(w).Encode(map[string]any{"result": h})
+			return
+		}
+		asked = append(asked, r.URL.RequestURI())
+		w.WriteHeader([]int{http.StatusRequestTimeout, http.StatusNotFound}[min(len(asked), 2)-1])
+		fmt.Fprint(w, `{"status":{"error":"so"}}`)
+	}))
+	code, stdout, stderr := invoke(t, nil, "cluster", "remove", "3", "--accept-loss", "--url", server.URL)
+	server.Close()
+	for _, want := range []string{`accepted: shard 0 of collection "c" would have fewer than its 3 copies`,
+		"node 3 has 1 copies left", "node 3 is no longer a member"} {
+		if code != exitOK || !strings.Contains(stdout, want) {
+			t.Errorf("exit code %d, lacks %q: %s%s", code, want, stdout, stderr)
+		}
+	}
+	if got, want := strings.Join(asked, " "), "/cluster/peer/3?force=true /cluster/peer/3"; got != want {
+		t.Errorf("asked %q, want %q", got, want)
+	}
 }
 
 // TestClusterShards checks the list of a collection's shards, and the request that moves a shard.
@@ -231,6 +283,7 @@ func TestClusterChanges(t *testing.T) {
 		}
 	}
 	f(exitOK, "DELETE /cluster/peer/3", "node 3 is no longer a member", "remove", "3")
+	f(exitOK, "DELETE /cluster/peer/3/removal", "node 3 stays a member", "remove", "3", "--abort")
 	f(exitUsage, "", "<id>", "remove")
 	f(exitUsage, "", "three", "remove", "three")
 	f(exitOK, "", "node 1 leads already", "transfer", "1")
@@ -258,6 +311,11 @@ func TestDiagnose(t *testing.T) {
 		t.Helper()
 		first, second := well(), well()
 		change(first, second)
+		for i, l := range second {
+			if l.health == nil && l.members != nil {
+				second[i].health = healthOfMembers(l.members, nil)
+			}
+		}
 		found := diagnose(first, second)
 		for i, w := range want {
 			if i < len(found) && !strings.Contains(found[i].wrong, w) {
@@ -282,21 +340,21 @@ func TestDiagnose(t *testing.T) {
 	// An election was in progress at the first look, and is over at the second.
 	f(func(first, _ looks) { each(first, func(m members) { m[0].Leader = false }) })
 	f(func(_, second looks) { each(second, func(m members) { m[0].Leader = false }) },
-		"There is no leader, though 3 of 3 voters answer")
+		"The cluster has no leader at present")
 	f(func(_, second looks) {
 		each(second, func(m members) { m[1].Alive, m[2].Alive, m[0].Leader = false, false, false })
 	},
-		"There is no majority: 1 of 3 voters answer, but 2 are needed", "Node 2 (10.0.0.2:6336) does not answer",
+		"The cluster has no majority", "Node 2 (10.0.0.2:6336) does not answer",
 		"Node 3 (10.0.0.3:6336) does not answer")
 	f(func(_, second looks) { each(second, func(m members) { m[2].Alive = false }) },
-		"No other voter may fail: all of the 2 voters that answer are needed for a majority of 3",
+		"No other voter may fail: 2 of 3 voters are current",
 		"Node 3 (10.0.0.3:6336) does not answer")
 	f(func(_, second looks) {
 		for i := range second {
 			second[i].members = second[i].members[:2]
 		}
 		second[2] = second[1]
-	}, "No other voter may fail: all of the 2 voters that answer", "The number of voters is even: 2 tolerate the failure of 0, as 1 would")
+	}, "No other voter may fail: 2 of 2 voters", "The number of voters is even: 2 tolerate the failure of 0, as 1 would")
 	f(func(_, second looks) { each(second, func(m members) { m[1].Voter, m[2].Voter = false, false }) },
 		"There is only one voter", "Node 2 (10.0.0.2:6336) is no voter yet", "Node 3 (10.0.0.3:6336) is no voter yet")
 	f(func(first, second looks) {
@@ -308,12 +366,20 @@ func TestDiagnose(t *testing.T) {
 		}
 	}, "The number of voters is even: 4 tolerate the failure of 1, as 3 would")
 
-	// A node may lack entries that were added after the first look, but no older ones.
+	// A node may lack entries that were added during the survey, but no older ones.
 	f(func(_, second looks) { each(second, func(m members) { m[0].Applied, m[1].Applied = 5000, 100 }) })
 	f(func(_, second looks) {
 		each(second, func(m members) { m[0].Applied, m[1].Applied, m[2].Applied = 5000, 99, 4999 })
 	},
-		"Node 2 (10.0.0.2:6336) is 4901 log entries behind, and has not applied entries that existed 1s ago")
+		"No other voter may fail", "Node 2 (10.0.0.2:6336) is behind")
+
+	// All members are well, but a shard is not.
+	f(func(_, second looks) { second[0].health = healthOfMembers(threeMembers(), []uint64{1, 9}) },
+		`Shard 0 of collection "c" has lost its majority for good, and accepts no writes: node 9 is no longer a member`)
+	f(func(_, second looks) {
+		second[0].health = healthOfMembers(threeMembers(), nil)
+		second[0].health.Nodes[1].Leaving = true
+	}, "Node 2 (10.0.0.2:6336) is leaving")
 
 	f(func(_, second looks) { each(second, func(m members) { m[1].Version = "1.1.0" }) },
 		"The nodes run different versions: 1.0.0 on 1, 3; 1.1.0 on 2")
@@ -375,7 +441,7 @@ func TestDiagnose(t *testing.T) {
 	f(func(_, second looks) {
 		each(second, func(m members) { m[0].Leader = false })
 		second[0].members[1].Alive, second[0].members[2].Alive = false, false
-	}, "There is no leader, though 3 of 3 voters answer")
+	}, "The cluster has no leader at present")
 }
 
 // TestDoctor checks real answers over HTTP.
@@ -401,7 +467,8 @@ func TestDoctor(t *testing.T) {
 			}
 		}
 	}
-	f(exitOK, urls, "No problems found: all 3 voters are alive, and node 1 leads.")
+	f(exitOK, urls, "One of these nodes may stop: 1, 2, 3.",
+		"No problems found: all 3 voters are alive, all copies are current, and node 1 leads.")
 	f(exitOK, []string{"--url", urls[0]}, "did not answer: node 2 (10.0.0.2:6336), 3 (10.0.0.3:6336).", "No problems found")
 	nodes[1].logs, nodes[1].ahead, nodes[2].ready = 3<<30, time.Minute, "building"
 	f(exitError, urls, "1. Node 3 at "+urls[2]+" is not ready: building.", "2. The clock of node 2 is about 1m0s ahead of node",

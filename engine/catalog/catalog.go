@@ -30,8 +30,9 @@ type Catalog struct {
 	unready map[uint32]*Collection // collections with payload indexes that are still being built
 	placed  map[uint32]*Collection // placed collections, whose shards have their own DBs
 	teams   map[string]vectord.ShardPlacement
-	shifted bool     // a placed collection or a team changed since the last call of ShiftedSince
-	sorted  []string // the names of all collections; nil: not sorted yet
+	leaving map[uint64][]uint32 // see Leaving; replaced as a whole
+	shifted bool                // a placed collection or a team changed since the last call of ShiftedSince
+	sorted  []string            // the names of all collections; nil: not sorted yet
 }
 
 // Counters hold the next free ids. No id is used twice, so keys of a dropped shard never
@@ -49,6 +50,7 @@ const (
 	MetaCollectionPrefix = "collection/" // + id in decimal
 	MetaAliasPrefix      = "alias/"      // + name
 	MetaTeamPrefix       = "team/"       // + name
+	MetaLeavingPrefix    = "leaving/"    // + ID of a node
 	MetaSourcePrefix     = "source/"     // + number of a log that has sent intents
 	MetaCopiedPrefix     = "copied/"     // + number of a shard that this shard replaces
 )
@@ -335,6 +337,26 @@ func (c *Catalog) SetTeam(name string, p vectord.ShardPlacement) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.teams[name], c.shifted = p, true
+}
+
+// Leaving returns the nodes that leave the cluster, each with the numbers of the shards and teams
+// whose loss the operator has accepted. The caller must not change the result.
+func (c *Catalog) Leaving() map[uint64][]uint32 {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.leaving
+}
+
+// SetLeaving stores whether a node leaves the cluster.
+func (c *Catalog) SetLeaving(node uint64, leaving bool, losses []uint32) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	next := map[uint64][]uint32{}
+	maps.Copy(next, c.leaving)
+	if next[node] = losses; !leaving {
+		delete(next, node)
+	}
+	c.leaving = next
 }
 
 // CheckReplacement returns an error if a new collection or alias has a name that it cannot have, or

@@ -58,12 +58,15 @@ const (
 	KindStepReshard   Kind = 24
 	KindParcel        Kind = 25
 	KindForward       Kind = 26 // like KindDeliver, for intents that were meant for a replaced shard
+	KindMarkLeaving   Kind = 27 // first kind of version 9
 )
 
 // Version returns the version of commands that introduced the kind. Nodes that support this version
 // can apply commands of this kind.
 func (k Kind) Version() byte {
 	switch {
+	case k >= KindMarkLeaving:
+		return 9
 	case k >= KindReshard:
 		return 6
 	case k >= KindPutTeam:

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"strconv"
 	"time"
 
@@ -20,7 +19,8 @@ const (
 // removeAbsent is the goroutine in which the leader removes members that have been absent for
 // Cluster.RemoveAfter. Otherwise the cluster would count them forever whenever it needs a majority.
 // The leader removes one member at a time, and removes a voter only if at least votersLeftMin
-// voters are left. A new leader measures the absences from zero.
+// voters are left. A member stays until other nodes have taken over all its copies of shards and
+// teams, because it may come back with the only data. A new leader measures the absences from zero.
 func (k *cluster) removeAbsent() {
 	tick := time.NewTicker(min(absentLook, k.c.RemoveAfter))
 	defer tick.Stop()
@@ -65,10 +65,11 @@ func (k *cluster) removeOne(members []group.Member, since map[string]time.Time) 
 		if m.Voter && voters-1 < votersLeftMin {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(k.stop, callPatience)
-		err := k.group.Remove(ctx, m.ID) // this call fails unless a majority of the other voters answers
-		cancel()
-		if err != nil {
+		id, _ := strconv.ParseUint(m.ID, 10, 64) // every node's id is a number
+		if h := k.shards.LastHealth(); h == nil || keeps(h, id, nil) != nil {
+			continue
+		}
+		if err := k.removeUnused(id, false); err != nil {
 			k.logger.Warn("a member that has been absent for long could not be removed",
 				"member", m.ID, "address", m.Address, "err", err)
 			continue

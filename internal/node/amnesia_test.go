@@ -473,8 +473,8 @@ func (a *amnesia) shrink(size int) {
 		c := a.nodes[i]
 		rest := slices.Delete(slices.Clone(a.nodes), i, i+1)
 		for begun := time.Now(); ; time.Sleep(50 * time.Millisecond) { // may fail while leadership moves
-			err := rest[0].get().Membership().RemovePeer(a.t.Context(), c.get().Membership().Self())
-			if err == nil {
+			err := rest[0].get().Membership().RemovePeer(a.t.Context(), c.get().Membership().Self(), false)
+			if err == nil || vectord.KindOf(err) == vectord.KindNotFound { // an earlier attempt may have begun it
 				break
 			}
 			if time.Since(begun) > healPatience {

@@ -20,6 +20,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/flags"
+	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/replica"
 	"github.com/vectord/vectord/internal/shards"
 	"github.com/vectord/vectord/replication/gossip"
@@ -44,8 +45,9 @@ type Cluster struct {
 	// commands that the older program does not support. Until then, members can go back to the
 	// older program. 0: DefaultUpgradeWait.
 	UpgradeWait time.Duration
-	// RemoveAfter is how long a member may be absent before it is removed. A voter is not removed
-	// if too few voters would be left. 0: DefaultRemoveAfter; negative: members are never removed.
+	// RemoveAfter is how long a member may be absent before it is removed. It stays if too few
+	// voters would be left, or while it has copies. 0: DefaultRemoveAfter; negative: members are
+	// never removed.
 	RemoveAfter time.Duration
 
 	// ReplaceAfter is how long a node may be away before its teams and its shards of placed
@@ -251,6 +253,10 @@ func (k *cluster) begin(r *replica.Replica, o group.Options) error {
 			"data directory %q has data, which joining a cluster would replace: "+
 				"join with an empty directory, or start a cluster with this one and let the others join it",
 			k.identity.dataDir)
+	default:
+		if err := shards.MarkNew(k.logs); err != nil {
+			return err
+		}
 	}
 	if k.c.recover {
 		if err := r.DB.BeginLog(); err != nil { // clients may know entries that only the lost nodes had
@@ -307,7 +313,7 @@ func (k *cluster) start(r *replica.Replica, f *flags.Keeper, metrics prometheus.
 	k.transport.SetLocator(k.seen)
 	if metrics != nil {
 		metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "vectord_cluster_overdue_members",
-			Help: "Members that should be removed, but too few voters would be left. Only the leader knows."},
+			Help: "Absent members that cannot be removed: too few voters would be left, or their copies cannot move. Only the leader knows."},
 			func() float64 { return float64(k.overdue.Load()) }))
 	}
 	if err := k.shards.Start(k.db, k.group); err != nil {
@@ -316,6 +322,7 @@ func (k *cluster) start(r *replica.Replica, f *flags.Keeper, metrics prometheus.
 	k.joining.Go(k.join)
 	k.joining.Go(k.settle)
 	k.joining.Go(k.raiseVersion)
+	k.joining.Go(k.removeLeaving)
 	if k.c.RemoveAfter > 0 {
 		k.joining.Go(k.removeAbsent)
 	}
@@ -537,6 +544,12 @@ func (k *cluster) add(ctx context.Context, r joinRequest) error {
 			}
 		}
 	}
+	id, _ := strconv.ParseUint(r.ID, 10, 64)
+	if _, left := k.db.Leaving()[id]; left && !known { // otherwise it would be removed again
+		if err := k.db.UnmarkLeaving(ctx, id); err != nil {
+			return err
+		}
+	}
 	return k.group.Add(r.ID, r.Address)
 }
 
@@ -675,11 +688,27 @@ func (m *Membership) Self() uint64 { return m.k.id }
 // Peers returns all nodes, with the status of those that answer within a second.
 func (m *Membership) Peers(ctx context.Context) ([]vectord.Peer, error) { return m.k.peers(ctx) }
 
-// RemovePeer ends a node's membership. It returns an error unless a majority of the remaining
-// voters answers.
-func (m *Membership) RemovePeer(ctx context.Context, id uint64) error {
-	return m.k.remove(ctx, memberRequest{ID: strconv.FormatUint(id, 10)})
+// Health asks all nodes about their copies, and returns the health of the cluster. It takes up to
+// three seconds, and needs no leader.
+func (m *Membership) Health(ctx context.Context) (*health.Cluster, error) {
+	return m.k.shards.Health(ctx)
 }
+
+// LastHealth returns the health of the cluster as of a few seconds ago, without waiting. It returns
+// nil right after the node's start.
+func (m *Membership) LastHealth() *health.Cluster { return m.k.shards.LastHealth() }
+
+// Ready returns nil once this node has caught up, and has got its copies of shards and teams. It
+// does not wait for groups that lack a majority.
+func (m *Membership) Ready() error {
+	if err := m.CaughtUp(); err != nil {
+		return err
+	}
+	return m.k.shards.Complete()
+}
+
+// Connected reports whether this node has been in touch with a leader within the last seconds.
+func (m *Membership) Connected() bool { return m.k.shards.Connected() }
 
 // TransferLeadership makes a node the leader. If id is 0, it chooses any node that can lead.
 func (m *Membership) TransferLeadership(ctx context.Context, id uint64) error {
@@ -688,12 +717,6 @@ func (m *Membership) TransferLeadership(ctx context.Context, id uint64) error {
 		r.ID = strconv.FormatUint(id, 10)
 	}
 	return m.k.transferTo(ctx, r)
-}
-
-// Replicas returns the copies of a shard of a placed collection, as reported by the leader of the
-// shard's group.
-func (m *Membership) Replicas(ctx context.Context, p vectord.ShardPlacement) ([]vectord.Replica, error) {
-	return m.k.shards.Replicas(ctx, p)
 }
 
 // MoveShard moves a shard of a placed collection to the nodes in p.

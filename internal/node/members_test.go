@@ -84,7 +84,7 @@ func TestIsolatedMemberReturns(t *testing.T) {
 		isolated.now.station.cut()
 		id := isolated.get().Membership().Self()
 		eventually.True(t, "it is removed", func() bool {
-			return leaderOf(t, nodes[:3]).get().Membership().RemovePeer(t.Context(), id) == nil
+			return leaderOf(t, nodes[:3]).get().Membership().RemovePeer(t.Context(), id, false) == nil
 		})
 		create(t, nodes[0].get().Engine(), "c", 2)
 		time.Sleep(time.Minute) // in virtual time; until then, the leader tries to tell the node that it was removed
@@ -102,7 +102,7 @@ func TestRemovedMemberStaysAway(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := newTestCluster(t, 3)
 		removed := nodes[2]
-		if err := nodes[0].get().Membership().RemovePeer(t.Context(), removed.get().Membership().Self()); err != nil {
+		if err := nodes[0].get().Membership().RemovePeer(t.Context(), removed.get().Membership().Self(), false); err != nil {
 			t.Fatal(err)
 		}
 		eventually.True(t, "it says that it was removed", func() bool {

@@ -80,14 +80,14 @@ func has(t *testing.T, at *clusterNode, p vectord.ShardPlacement, n int) {
 // nodesOf returns the ids of the nodes that vote in a shard's group, in ascending order.
 func nodesOf(t *testing.T, at *clusterNode, p vectord.ShardPlacement) []uint64 {
 	t.Helper()
-	replicas, err := at.get().Membership().Replicas(t.Context(), p)
-	if err != nil {
-		return nil // there is no leader at the moment
+	g := healthAt(t, at).Group(p.Shard)
+	if g == nil || g.Leader == 0 {
+		return nil
 	}
 	var nodes []uint64
-	for _, r := range replicas {
-		if r.Voter {
-			nodes = append(nodes, r.Node)
+	for _, c := range g.Copies {
+		if c.Voter {
+			nodes = append(nodes, c.Node)
 		}
 	}
 	slices.Sort(nodes)

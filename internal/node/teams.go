@@ -62,11 +62,6 @@ func (t Teams) Get(ctx context.Context, name string) (vectord.Team, error) {
 	return t.n.replica.DB.Team(name)
 }
 
-// Replicas returns the copies of a team, as reported by its leader.
-func (t Teams) Replicas(ctx context.Context, team vectord.Team) ([]vectord.Replica, error) {
-	return t.n.cluster.shards.Replicas(ctx, team.ShardPlacement)
-}
-
 // Tasks returns the scheduler of a team, or nil if this node does not lead the team. The caller may
 // use the scheduler until it calls the function done.
 func (t Teams) Tasks(ctx context.Context, team vectord.Team) (tasks server.Scheduler, done func(), err error) {

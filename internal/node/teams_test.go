@@ -84,10 +84,8 @@ func running(nodes []*clusterNode) (open []*Node) {
 func (c *teamCluster) leader(t testing.TB, ask *clusterNode, team vectord.Team) (leader *clusterNode) {
 	t.Helper()
 	eventually.True(t, "the team has a leader", func() bool {
-		replicas, err := ask.get().Membership().Replicas(t.Context(), team.ShardPlacement)
-		i := slices.IndexFunc(replicas, func(r vectord.Replica) bool { return r.Leader })
-		if err == nil && i >= 0 {
-			leader = numbered(t, c.nodes, replicas[i].Node)
+		if g := healthAt(t, ask).Group(team.Shard); g != nil && g.Leader != 0 {
+			leader = numbered(t, c.nodes, g.Leader)
 		}
 		return leader != nil
 	})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/health"
 )
 
 // Limits of an overview. Pages in browsers ask for it again and again, so it must stay cheap.
@@ -42,8 +43,8 @@ type Source struct {
 
 // Nodes are the nodes of a cluster.
 type Nodes interface {
-	// Peers returns all nodes, with the state of those that answer soon.
-	Peers(ctx context.Context) ([]vectord.Peer, error)
+	// LastHealth returns the health of the cluster, or nil if it is not known yet.
+	LastHealth() *health.Cluster
 	// CaughtUp returns an error while the node that answers lacks data.
 	CaughtUp() error
 }
@@ -52,14 +53,12 @@ type Nodes interface {
 func Of(ctx context.Context, s Source) Overview {
 	o := Overview{Node: s.Node}
 	var w warnings
-	var peers sync.WaitGroup
 	if s.Nodes != nil {
-		peers.Go(func() { o.Cluster = clusterOf(ctx, s.Nodes, &w) })
+		o.Cluster = clusterOf(s.Nodes, &w)
 	}
 	names := slices.DeleteFunc(s.Engine.Collections(), func(name string) bool { return !s.MayRead(name) })
 	o.CollectionsTotal = len(names)
 	o.Collections = s.collections(ctx, names[:min(len(names), collectionsMax)])
-	peers.Wait()
 	for i := range o.Collections {
 		w.addCollection(&o.Collections[i])
 	}
@@ -140,29 +139,44 @@ func problemOf(err error) string {
 }
 
 // clusterOf summarizes the nodes of the cluster. It returns nil if this node does not know them.
-func clusterOf(ctx context.Context, nodes Nodes, w *warnings) *Cluster {
-	const path = "/cluster/peers"
+func clusterOf(nodes Nodes, w *warnings) *Cluster {
+	const path = "/cluster/health"
 	if err := nodes.CaughtUp(); err != nil {
 		w.add(LevelError, path, "The node that answers has not caught up with the cluster, so these numbers may be old.")
 	}
-	peers, err := nodes.Peers(ctx)
-	if err != nil {
+	h := nodes.LastHealth()
+	if h == nil {
 		w.add(LevelError, path, "This node does not know the state of the cluster.")
 		return nil
 	}
-	state := &Cluster{Nodes: len(peers)}
-	for _, p := range peers {
-		if p.Leader {
-			state.Leader = p.ID
-		}
-		if p.Alive {
+	state := &Cluster{Nodes: len(h.Nodes), Leader: h.Own().Leader}
+	for _, n := range h.Nodes {
+		if n.State.Answers() {
 			state.Alive++
 		} else {
-			w.add(LevelError, path, "Node %d at %s does not answer.", p.ID, p.Address)
+			w.add(LevelError, path, "Node %d at %s does not answer.", n.ID, n.Address)
+		}
+		if n.Leaving {
+			w.add(LevelWarning, path, "Node %d at %s is leaving, and still has %d copies.", n.ID, n.Address, n.Copies)
 		}
 	}
-	if state.Leader == 0 {
-		w.add(LevelError, path, "The cluster has no leader at present, so it accepts no writes and hands out no tasks.")
+	// One absent node affects many groups in the same way, so each status gets only one warning.
+	of := map[health.Status][]*health.Group{}
+	for i, g := range h.Groups {
+		of[g.Status] = append(of[g.Status], &h.Groups[i])
+	}
+	for _, status := range []health.Status{health.Lost, health.Unavailable, health.Electing, health.Degraded} {
+		level := LevelError
+		if status == health.Degraded {
+			level = LevelWarning
+		}
+		switch groups := of[status]; len(groups) {
+		case 0:
+		case 1:
+			w.add(level, path, "%s", groups[0].Sentence())
+		default:
+			w.add(level, path, "%s In all, %d groups are %s.", groups[0].Sentence(), len(groups), status)
+		}
 	}
 	return state
 }
@@ -192,7 +206,7 @@ func (w *warnings) addCollection(c *Collection) {
 	case c.Status == StatusUnknown:
 		w.add(LevelError, path+"/cluster", "Collection %q does not answer completely: %s.", c.Name, c.Problem)
 	case c.Status == vectord.StatusRed:
-		w.add(LevelError, path, "The index of collection %q has a problem: %s.", c.Name, c.Problem)
+		w.add(LevelError, path, "Collection %q has a problem: %s.", c.Name, c.Problem)
 	case c.Status == vectord.StatusGrey:
 		w.add(LevelWarning, path, "Too little memory is left to index collection %q, so its searches are slow.", c.Name)
 	case c.Recall != nil && c.RecallTarget != nil && *c.Recall < *c.RecallTarget-vectord.RecallTolerance:

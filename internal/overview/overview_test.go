@@ -113,7 +113,7 @@ func TestWarnings(t *testing.T) {
 	f(collection(Collection{Status: vectord.StatusGreen, Recall: ratio(0.9), RecallTarget: ratio(0.95)}), LevelWarning,
 		"/collections/a%20b", `Searches of collection "a b" find 90 % of the nearest points, and the target is 95 %.`)
 	f(collection(Collection{Status: vectord.StatusRed, Problem: "disk error"}), LevelError,
-		"/collections/a%20b", `The index of collection "a b" has a problem: disk error.`)
+		"/collections/a%20b", `Collection "a b" has a problem: disk error.`)
 	f(collection(Collection{Status: vectord.StatusGrey}), LevelWarning,
 		"/collections/a%20b", `Too little memory is left to index collection "a b", so its searches are slow.`)
 	f(collection(Collection{Status: StatusUnknown, Problem: "shard 1 is gone"}), LevelError,

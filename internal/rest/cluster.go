@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/health"
 )
 
 // Cluster is the answer to GET /cluster, in the form of Qdrant's API.
@@ -99,43 +100,39 @@ func NewCollectionCluster(self uint64, shards int) *CollectionCluster {
 }
 
 // AddShared adds a shard that every node keeps.
-func (a *CollectionCluster) AddShared(shard, points int, peers []vectord.Peer) {
+func (a *CollectionCluster) AddShared(shard, points int, nodes []health.Node) {
 	a.Local = append(a.Local, localShard{shard, points, "Active"})
-	for _, p := range peers {
-		if p.ID != a.Peer {
-			a.Remote = append(a.Remote, remoteShard{shard, p.ID, replicaState(p.Alive, p.Voter)})
+	for _, n := range nodes {
+		if n.ID != a.Peer {
+			a.Remote = append(a.Remote, remoteShard{shard, n.ID, replicaState(n.State)})
 		}
 	}
 }
 
-// AddPlaced adds a shard that only some nodes keep. The parameter replicas has the current replicas
-// of the shard, and the parameter wanted is the number of replicas that it should have.
-func (a *CollectionCluster) AddPlaced(shard, points, wanted int, replicas []vectord.Replica, peers []vectord.Peer) {
-	leader := slices.IndexFunc(replicas, func(r vectord.Replica) bool { return r.Leader })
-	for _, r := range replicas {
-		alive := slices.ContainsFunc(peers, func(p vectord.Peer) bool { return p.ID == r.Node && p.Alive })
-		state := replicaState(alive, r.Voter)
-		if r.Node == a.Peer {
-			a.Local = append(a.Local, localShard{shard, points, state})
+// AddPlaced adds a shard that only some nodes keep.
+func (a *CollectionCluster) AddPlaced(shard, points int, g *health.Group) {
+	moves := slices.ContainsFunc(g.Copies, func(c health.Copy) bool { return !c.Planned })
+	for _, c := range g.Copies {
+		if c.Node == a.Peer {
+			a.Local = append(a.Local, localShard{shard, points, replicaState(c.State)})
 		} else {
-			a.Remote = append(a.Remote, remoteShard{shard, r.Node, state})
+			a.Remote = append(a.Remote, remoteShard{shard, c.Node, replicaState(c.State)})
 		}
-		if !r.Voter && leader >= 0 {
-			a.Transfers = append(a.Transfers, shardTransfer{shard, replicas[leader].Node, r.Node, len(replicas) <= wanted})
+		if !c.Voter && g.Leader != 0 {
+			a.Transfers = append(a.Transfers, shardTransfer{shard, g.Leader, c.Node, !moves})
 		}
 	}
 }
 
-// replicaState returns Qdrant's name for the state of a replica. voter is false while the replica
-// catches up.
-func replicaState(alive, voter bool) string {
+// replicaState returns Qdrant's name for the state of a copy.
+func replicaState(s health.State) string {
 	switch {
-	case !alive:
-		return "Dead"
-	case !voter:
+	case s == health.Current:
+		return "Active"
+	case s.Answers():
 		return "Recovery"
 	}
-	return "Active"
+	return "Dead"
 }
 
 // Move adds a replica if only To is set, and removes one if only From is set. If both are set, it
@@ -269,11 +266,14 @@ type TeamNode struct {
 	Leader bool   `json:"leader"`
 }
 
-// TeamOf describes a team with these replicas.
-func TeamOf(t *vectord.Team, replicas []vectord.Replica) Team {
+// TeamOf describes a team. Its group is nil if the team was just deleted.
+func TeamOf(t *vectord.Team, g *health.Group) Team {
 	out := Team{Name: t.Name, Copies: len(t.Nodes)}
-	for _, r := range replicas {
-		out.Nodes = append(out.Nodes, TeamNode(r))
+	if g != nil {
+		for _, c := range g.Copies {
+			out.Nodes = append(out.Nodes, TeamNode{Node: c.Node, Voter: c.State == health.Current || c.State == health.Behind,
+				Leader: c.Node == g.Leader})
+		}
 	}
 	return out
 }

@@ -2,153 +2,173 @@ package shards
 
 import (
 	"cmp"
-	"context"
 	"errors"
+	"maps"
 	"slices"
-	"strconv"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/health"
 )
 
-// looksBefore is how many times the cluster's leader checks for absent nodes in a period of
-// Options.ReplaceAfter.
-const looksBefore = 20
+const (
+	// movesMax is how many copies the cluster makes at the same time by itself. Each of them takes a
+	// share of the disks and the network.
+	movesMax = 16
+	// steadyShare is the part of Options.ReplaceAfter for which no node must have come or gone before
+	// restored data spread. More nodes may be about to join.
+	steadyShare = 20
+)
 
-// heal moves shards away from nodes that have not answered for too long or are not members of the
-// cluster any more. The leader of the cluster does this, one shard at a time. A shard that has lost
-// its majority stays where it is, because its group cannot add members any more.
+// healer moves copies away from nodes that leave, that have been away for too long, or that are not
+// members of the cluster any more. The leader of the cluster runs it.
+type healer struct {
+	*Set
+	away     map[uint64]time.Time // node -> since when it has not been current
+	eligible []uint64             // at the last survey
+	steady   time.Time            // since when the same nodes have been eligible
+	warned   map[uint32]bool      // shards of which the log has said that they lack a copy
+}
+
+// heal acts on the result of each survey while this node leads the cluster.
 func (s *Set) heal() {
-	tick := time.NewTicker(s.o.ReplaceAfter / looksBefore)
-	defer tick.Stop()
-	away := map[uint64]time.Time{} // node -> since when it has not answered
-	var before []uint64            // nodes that answered at the last check
-	for {
-		select {
-		case <-tick.C:
-		case <-s.stop.Done():
-			return
-		}
-		if !s.cluster.Leading() {
-			clear(away)
+	var l *healer
+	var seen *health.Cluster
+	for ; s.stop.Err() == nil; s.pause(surveyPause) {
+		h := s.LastHealth()
+		switch {
+		case !s.cluster.Leading():
+			l = nil
 			continue
-		}
-		up, _, err := s.answering(s.stop)
-		if err != nil {
+		case h == nil || h == seen || h.Own().Leader != s.o.Node:
 			continue
+		case l == nil:
+			l = &healer{Set: s, away: map[uint64]time.Time{}, warned: map[uint32]bool{}}
 		}
-		for _, p := range *s.placed.Load() {
-			if err := s.replace(p, up, away); err != nil {
-				s.logger(p.Shard).Warn("a shard lacks a copy, and none is made elsewhere", "err", err)
-			}
-		}
-		if slices.Equal(up, before) { // otherwise more nodes may be about to join
-			if err := s.spread(up); err != nil {
+		seen = h
+		l.observe(h)
+		l.replaceAll(h)
+		if time.Since(l.steady) >= s.o.ReplaceAfter/steadyShare {
+			if err := s.spread(h); err != nil {
 				s.o.Logger.Warn("restored data are not yet on as many nodes as they should be", "err", err)
 			}
 		}
-		before = up
+	}
+}
+
+// observe notes which nodes are away, and since when.
+func (l *healer) observe(h *health.Cluster) {
+	maps.DeleteFunc(l.away, func(node uint64, _ time.Time) bool {
+		n := h.Node(node)
+		return n == nil || n.State == health.Current
+	})
+	for _, n := range h.Nodes {
+		if n.State != health.Current && l.away[n.ID].IsZero() {
+			l.away[n.ID] = time.Now()
+		}
+	}
+	if now := h.Eligible(); !slices.Equal(now, l.eligible) {
+		l.eligible, l.steady = now, time.Now()
 	}
 }
 
 // spread makes the missing copies of teams and shards after a backup was restored. At first, a
 // single node keeps each team or shard. As soon as enough nodes answer, this method places the team
 // or shard on as many nodes as it should have copies.
-func (s *Set) spread(up []uint64) error {
-	alone := func(p vectord.ShardPlacement) bool {
-		if p.Wanted == 0 || len(up) < max(p.Wanted, 2) {
-			return false
+func (s *Set) spread(h *health.Cluster) (err error) {
+	up := h.Eligible()
+	for _, p := range *s.placed.Load() {
+		// Until the group has started, other nodes could not join it.
+		if g := h.Group(p.Shard); p.Wanted == 0 || len(up) < max(p.Wanted, 2) || g == nil || g.Leader == 0 {
+			continue
 		}
-		_, begun := reach{s, p}.leader(s.stop) // until the group has started, other nodes could not join it
-		return begun
-	}
-	collections, _, err := s.catalog.PlacedCollections()
-	if err != nil {
-		return err
-	}
-	for _, c := range collections {
-		for i, p := range c.Shards {
-			if alone(p) {
-				err = errors.Join(err, s.catalog.PlaceShard(s.stop, c.Name, p.Shard, p.Version,
-					place(c.Name, len(c.Shards), p.Wanted, up, nil)[i]))
-			}
-		}
-	}
-	for _, t := range s.catalog.Teams() {
-		if alone(t.ShardPlacement) {
-			err = errors.Join(err, s.catalog.PlaceTeam(s.stop, t.Name, t.Version, s.placeTeam(t.Name, t.Wanted, up)))
+		if p.team != "" {
+			err = errors.Join(err, s.assign(s.stop, p, s.placeTeam(p.team, p.Wanted, up)))
+		} else {
+			err = errors.Join(err, s.assign(s.stop, p, place(p.collection, p.shards, p.Wanted, up, nil)[p.number]))
 		}
 	}
 	return err
 }
 
-// replace moves a shard from a node that has been away for too long to a node that answers.
-func (s *Set) replace(p placed, up []uint64, away map[uint64]time.Time) error {
-	for i, node := range p.Nodes {
-		if slices.Contains(up, node) {
-			delete(away, node)
+// replaceAll begins the next moves. A group without a leader stays where it is, because it cannot
+// add members.
+func (l *healer) replaceAll(h *health.Cluster) {
+	placements, _, err := l.placements()
+	if err != nil {
+		return // the method look logs it
+	}
+	leaving := l.catalog.Leaving()
+	load, moves := map[uint64]int{}, 0
+	for _, p := range placements {
+		for _, node := range p.Nodes {
+			load[node]++
+		}
+		if g := h.Group(p.Shard); g != nil && g.Leader != 0 && slices.ContainsFunc(g.Copies, func(c health.Copy) bool {
+			return c.Planned && !c.Voter && (c.State == health.Joining || c.State == health.Opening)
+		}) {
+			moves++
+		}
+	}
+	for _, g := range h.Placed() {
+		p, ok := placements[g.Number]
+		if !ok || g.Leader == 0 || moves >= movesMax {
 			continue
 		}
-		since, ok := away[node]
-		if !ok {
-			since = time.Now()
-			away[node] = since
+		nodes := l.replace(h, p, leaving, load)
+		if len(nodes) == 0 || slices.Equal(nodes, p.Nodes) {
+			continue
 		}
-		if _, err := s.address(node); err == nil && time.Since(since) < s.o.ReplaceAfter {
-			continue // a member that may come back
+		moves++
+		l.logger(p.Shard).Info("a node leaves or is away, and gives up its copy", "before", p.Nodes, "now", nodes)
+		if err := l.assign(l.stop, p, nodes); err != nil && l.stop.Err() == nil {
+			l.logger(p.Shard).Warn("a copy could not be moved yet", "err", err)
 		}
-		other, ok := spare(p, up)
-		if !ok {
-			return vectord.Errorf(vectord.KindConflict,
-				"node %d is away, and all others that answer keep the shard", node)
-		}
-		nodes := slices.Clone(p.Nodes)
-		nodes[i] = other
-		s.logger(p.Shard).Info("a node is away: another one takes over its shard", "away", node, "instead", other)
-		return s.assign(s.stop, p, nodes)
 	}
-	return nil
 }
 
-// spare returns a node that answers and does not keep the shard yet. If there are several, it
-// returns the one with the highest rank for the shard.
-func spare(p placed, up []uint64) (uint64, bool) {
-	others := slices.DeleteFunc(slices.Clone(up), func(node uint64) bool { return slices.Contains(p.Nodes, node) })
-	if len(others) == 0 {
-		return 0, false
+// replace returns the nodes that should keep a shard. The parameter load counts the copies of each
+// node, and the method adds those that it plans.
+func (l *healer) replace(h *health.Cluster, p placed, leaving map[uint64][]uint32, load map[uint64]int) []uint64 {
+	nodes := slices.Clone(p.Nodes)
+	lacking := false
+	for i, node := range nodes {
+		_, leaves := leaving[node]
+		since, away := l.away[node]
+		if !leaves && l.isMember(node) && (!away || time.Since(since) < l.o.ReplaceAfter) {
+			continue
+		}
+		others := slices.DeleteFunc(slices.Clone(l.eligible), func(other uint64) bool { return slices.Contains(nodes, other) })
+		if len(others) == 0 {
+			lacking = true
+			continue
+		}
+		nodes[i] = slices.MinFunc(others, func(a, b uint64) int {
+			return cmp.Or(cmp.Compare(load[a], load[b]),
+				cmp.Compare(rank(p.collection, int(p.Shard), b), rank(p.collection, int(p.Shard), a)))
+		})
+		load[nodes[i]]++
 	}
-	return slices.MaxFunc(others, func(a, b uint64) int {
-		return cmp.Compare(rank(p.collection, int(p.Shard), a), rank(p.collection, int(p.Shard), b))
-	}), true
+	if lacking && !l.warned[p.Shard] {
+		l.logger(p.Shard).Warn("a node leaves or is away, and no other node can take its copy")
+	}
+	if l.warned[p.Shard] = true; !lacking {
+		delete(l.warned, p.Shard)
+	}
+	// If the operator has accepted one copy less, the group must drop a running node before that node
+	// leaves, or it could lose its majority. The place of a node that does not answer stays open for
+	// the next node that joins.
+	dropped := func(node uint64) bool {
+		n := h.Node(node)
+		return n != nil && n.State.Answers() && slices.Contains(leaving[node], p.Shard)
+	}
+	if slices.ContainsFunc(nodes, dropped) {
+		return slices.DeleteFunc(nodes, func(node uint64) bool { return dropped(node) || !l.isMember(node) })
+	}
+	return nodes
 }
 
-// answering returns the voters of the cluster that answer and keep up with the log, and the total
-// number of voters.
-func (s *Set) answering(ctx context.Context) (nodes []uint64, voters int, err error) {
-	members, err := s.cluster.Members()
-	if err != nil {
-		return nil, 0, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, placePatience)
-	defer cancel()
-	up := make(chan uint64, len(members))
-	for _, m := range members {
-		if m.Voter {
-			voters++
-		}
-		go func() {
-			node, err := strconv.ParseUint(m.ID, 10, 64)
-			if err != nil || !m.Voter || node != s.o.Node && !s.cluster.KeepsUp(ctx, m.ID, m.Address) {
-				node = 0 // not a node's number
-			}
-			up <- node
-		}()
-	}
-	for range members {
-		if node := <-up; node != 0 {
-			nodes = append(nodes, node)
-		}
-	}
-	slices.Sort(nodes)
-	return nodes, voters, nil
+// isMember reports whether a node is a member of the cluster.
+func (s *Set) isMember(node uint64) bool {
+	_, err := s.address(node)
+	return err == nil
 }

@@ -435,9 +435,16 @@ func (k *keeper) lead(ctx context.Context, r *replica.Replica, p placed) error {
 		return nil
 	}
 	for _, m := range members {
-		if !slices.ContainsFunc(p.Nodes, func(node uint64) bool { return id(node) == m.ID }) {
-			return r.Group.Remove(ctx, m.ID)
+		if slices.ContainsFunc(p.Nodes, func(node uint64) bool { return id(node) == m.ID }) {
+			continue
 		}
+		// The group may need this member for its majority until it has dropped one that does not answer.
+		if err = r.Group.Remove(ctx, m.ID); vectord.KindOf(err) != vectord.KindConflict {
+			return err
+		}
+	}
+	if err != nil {
+		return err
 	}
 	if p.Nodes[0] != k.set.o.Node && time.Since(k.transferred) > transferPause {
 		k.transferred = time.Now()

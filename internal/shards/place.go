@@ -13,10 +13,6 @@ import (
 	"github.com/vectord/vectord"
 )
 
-// placePatience is how long a node may take to answer before it counts as away. Making a connection
-// may take that long.
-const placePatience = 3 * time.Second
-
 // Place implements engine.Shards.
 func (s *Set) Place(collection string, shards, copies int) ([][]uint64, error) {
 	nodes, err := s.enough(copies, "each shard")
@@ -26,15 +22,22 @@ func (s *Set) Place(collection string, shards, copies int) ([][]uint64, error) {
 	return place(collection, shards, copies, nodes, nil), nil
 }
 
-// enough returns the voters of the cluster that answer. If fewer voters answer than copies are
-// wanted, the method waits for more voters, because some nodes may just have started. The parameter
-// `of` says what is copied, for the texts of errors.
+// enough returns the nodes that may get new copies. If there are fewer of them than copies are
+// wanted, the method waits for more, because some nodes may just have started. The parameter `of`
+// says what is copied, for the texts of errors.
 func (s *Set) enough(copies int, of string) ([]uint64, error) {
-	for patience := time.Now().Add(s.o.LeaderWait); ; s.pause(askPause) {
-		nodes, voters, err := s.answering(s.stop)
-		switch {
-		case err != nil:
+	for patience := time.Now().Add(s.o.LeaderWait); ; s.pause(surveyPauseStarting) {
+		h, err := s.Health(s.stop)
+		if err != nil {
 			return nil, err
+		}
+		nodes, voters := h.Eligible(), 0
+		for _, c := range h.Own().Copies {
+			if c.Voter && !h.Node(c.Node).Leaving {
+				voters++
+			}
+		}
+		switch {
 		case copies <= len(nodes):
 			return nodes, nil
 		case copies > voters:

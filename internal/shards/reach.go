@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -178,28 +177,6 @@ func (r reach) leader(ctx context.Context) (uint64, bool) {
 	}()
 	node, ok := <-leads
 	return node, ok
-}
-
-// Replicas returns the copies of a shard, as reported by the leader of its group.
-func (s *Set) Replicas(ctx context.Context, p vectord.ShardPlacement) ([]vectord.Replica, error) {
-	leader, ok := reach{s, p}.leader(ctx)
-	if !ok {
-		return nil, vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
-			"no node leads the shard and answers")
-	}
-	members, err := s.members(ctx, leader, p.Shard)
-	if err != nil {
-		return nil, err
-	}
-	replicas := make([]vectord.Replica, len(members))
-	for i, m := range members {
-		node, err := strconv.ParseUint(m.ID, 10, 64)
-		if err != nil {
-			return nil, err
-		}
-		replicas[i] = vectord.Replica{Node: node, Voter: m.Voter, Leader: node == leader}
-	}
-	return replicas, nil
 }
 
 // nodes returns the nodes that may keep the shard. The last known leader comes first, and nodes

@@ -95,6 +95,8 @@ type Set struct {
 	events    transport.Streams // for events of teams
 	questions transport.Streams // for questions to witnesses
 	started   atomic.Bool
+	since     time.Time // when the set started
+	monitor   monitor
 
 	looking  sync.Mutex                        // makes sure that the next field never gets an older catalog
 	placed   atomic.Pointer[map[uint32]placed] // by number of the shard, as of the latest catalog
@@ -137,9 +139,10 @@ func (p *placed) owner() string {
 
 // Methods of the transport's calls.
 const (
-	methodGroup byte = iota + 64 // from a replica's group to the same group on another node
-	methodShard                  // to the DB of a shard
-	methodTeam                   // requests about tasks; see Transport.HandleWaiting, because they may wait for long
+	methodGroup  byte = iota + 64 // from a replica's group to the same group on another node
+	methodShard                   // to the DB of a shard
+	methodTeam                    // requests about tasks; see Transport.HandleWaiting, because they may wait for long
+	methodReport                  // asks for a health.Report
 )
 
 // New returns a Set. It registers handlers for the calls of other nodes, so call it before the
@@ -156,13 +159,14 @@ func New(o Options) *Set {
 	s.stop, s.cancel = context.WithCancel(context.Background())
 	o.Transport.Handle(methodGroup, s.handleGroup)
 	o.Transport.Handle(methodShard, s.handleShard)
+	o.Transport.Handle(methodReport, s.handleReport)
 	o.Transport.HandleWaiting(methodTeam, s.handleShard)
 	return s
 }
 
 // Start begins to follow the catalog, which is in the DB that the given group replicates.
 func (s *Set) Start(catalog *engine.DB, cluster *group.Group) (err error) {
-	s.catalog, s.cluster = catalog, cluster
+	s.catalog, s.cluster, s.since = catalog, cluster, time.Now()
 	s.started.Store(true)
 	if s.events, err = s.o.Transport.Streams(eventsGroup); err != nil {
 		return err
@@ -200,6 +204,10 @@ func (s *Set) Start(catalog *engine.DB, cluster *group.Group) (err error) {
 	}
 	s.work.Go(s.serveCopies)
 	s.work.Go(s.follow)
+	if s.o.Metrics != nil {
+		s.o.Metrics.MustRegister(healthMetrics{s})
+	}
+	s.work.Go(s.watch)
 	s.work.Go(s.heal)
 	s.work.Go(s.reshard)
 	return nil
@@ -261,12 +269,27 @@ func (s *Set) follow() {
 func (s *Set) look() <-chan struct{} {
 	s.looking.Lock()
 	defer s.looking.Unlock()
-	collections, changed, err := s.catalog.PlacedCollections()
+	now, changed, err := s.placements()
 	if err != nil {
 		s.o.Logger.Error("the placement of shards cannot be read", "err", err)
 		return changed
 	}
-	now := map[uint32]placed{}
+	s.placed.Store(&now)
+	for shard, p := range now {
+		if slices.Contains(p.Nodes, s.o.Node) {
+			s.keep(shard)
+		}
+	}
+	return changed
+}
+
+// placements reads all shards and teams from the catalog, by their numbers.
+func (s *Set) placements() (now map[uint32]placed, changed <-chan struct{}, err error) {
+	collections, changed, err := s.catalog.PlacedCollections()
+	if err != nil {
+		return nil, changed, err
+	}
+	now = map[uint32]placed{}
 	for _, c := range collections {
 		for i, p := range c.Shards {
 			now[p.Shard] = placed{ShardPlacement: p, number: i, collection: c.Name, definition: c.Definition, shards: len(c.Shards),
@@ -282,13 +305,7 @@ func (s *Set) look() <-chan struct{} {
 	for _, t := range s.catalog.Teams() {
 		now[t.Shard] = placed{ShardPlacement: t.ShardPlacement, team: t.Name}
 	}
-	s.placed.Store(&now)
-	for shard, p := range now {
-		if slices.Contains(p.Nodes, s.o.Node) {
-			s.keep(shard)
-		}
-	}
-	return changed
+	return now, changed, nil
 }
 
 // keep starts this node's replica of a shard, unless it runs already.
@@ -548,7 +565,7 @@ func (s *Set) callNode(ctx context.Context, node uint64, body []byte) ([]byte, e
 // address returns the address at which a node is reached.
 func (s *Set) address(node uint64) (string, error) {
 	if !s.started.Load() {
-		return "", vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "this node is starting")
+		return "", errStarting()
 	}
 	members, err := s.cluster.Members()
 	if err != nil {
@@ -560,6 +577,10 @@ func (s *Set) address(node uint64) (string, error) {
 		}
 	}
 	return "", vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "node %d is not a member of the cluster", node)
+}
+
+func errStarting() error {
+	return vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "this node is starting")
 }
 
 // id returns a node's ID in groups.

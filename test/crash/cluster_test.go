@@ -318,10 +318,11 @@ func (m *member) insist(method, path string, body, result any, done ...int) {
 	})
 }
 
-// remove removes a member from the cluster, by a request to another node.
+// remove removes a lost member from the cluster, by a request to another node. Its copies are made
+// again when the next node has joined.
 func (c *cluster) remove(id uint64, by *member) {
 	c.t.Helper()
-	by.insist(http.MethodDelete, "/cluster/peer/"+strconv.FormatUint(id, 10), nil, nil, http.StatusNotFound)
+	by.insist(http.MethodDelete, "/cluster/peer/"+strconv.FormatUint(id, 10)+"?force=true", nil, nil, http.StatusNotFound)
 }
 
 // urls returns the URLs of all nodes, starting with the given one.

@@ -1,0 +1,67 @@
+package engine
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strconv"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/engine/catalog"
+	"github.com/vectord/vectord/engine/commands"
+)
+
+// The catalog marks the nodes that are leaving the cluster. So the next leader continues to move
+// their copies away, and Apply refuses new copies on them, even if another node has chosen the
+// places before it saw the mark. A mark outlasts the removal, and ends if the node joins again.
+
+// markLeaving is the command that sets or clears the mark of a node.
+type markLeaving struct {
+	Node    uint64   `json:"node"`
+	Leaving bool     `json:"leaving"`
+	Losses  []uint32 `json:"losses,omitempty"` // numbers of shards and teams
+}
+
+// MarkLeaving marks a node as leaving. The parameter losses has the numbers of the shards and teams
+// that may lose their copy on the node without a replacement.
+func (db *DB) MarkLeaving(ctx context.Context, node uint64, losses []uint32) error {
+	return db.proposeCatalog(ctx, commands.KindMarkLeaving, markLeaving{Node: node, Leaving: true, Losses: losses})
+}
+
+// UnmarkLeaving clears the mark of a node.
+func (db *DB) UnmarkLeaving(ctx context.Context, node uint64) error {
+	return db.proposeCatalog(ctx, commands.KindMarkLeaving, markLeaving{Node: node})
+}
+
+// Leaving returns the marked nodes, each with its accepted losses. The caller must not change the
+// result.
+func (db *DB) Leaving() map[uint64][]uint32 { return db.catalog.Leaving() }
+
+func (db *DB) loadLeaving(value []byte) error {
+	var c markLeaving
+	err := json.Unmarshal(value, &c)
+	db.catalog.SetLeaving(c.Node, true, c.Losses)
+	return err
+}
+
+func (a *Applier) markLeaving(c markLeaving) (refusal, err error) {
+	key := catalog.MetaLeavingPrefix + strconv.FormatUint(c.Node, 10)
+	if !c.Leaving {
+		a.batch.DeleteMeta(key)
+	} else if err := a.putMeta(key, c); err != nil {
+		return nil, err
+	}
+	a.db.catalog.SetLeaving(c.Node, c.Leaving, c.Losses)
+	return nil, nil
+}
+
+// refuseLeaving returns a refusal if a leaving node would get a copy that it did not have before.
+func (a *Applier) refuseLeaving(before []uint64, placements ...[]uint64) error {
+	leaving := a.db.Leaving()
+	for _, node := range slices.Concat(placements...) {
+		if _, ok := leaving[node]; ok && !slices.Contains(before, node) {
+			return vectord.Errorf(vectord.KindConflict, "node %d is leaving the cluster, and gets no new copies", node)
+		}
+	}
+	return nil
+}
