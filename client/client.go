@@ -170,6 +170,7 @@ type request struct {
 	key     string // Idempotency-Key of a write, empty for a read
 	once    bool   // must not be sent again if it may have taken effect
 	header  http.Header
+	stream  io.Reader // a body that can be sent only once; nil: see body
 }
 
 // write returns a request that changes something. The request gets a new idempotency key unless o
@@ -329,7 +330,7 @@ func (c *Client) whileAlive(ctx context.Context, with *node, exchange func(conte
 // open sends r to one server. If the request succeeds, the caller must read and close the answer's
 // body.
 func (c *Client) open(ctx context.Context, to *node, r request) (*http.Response, error) {
-	var body io.Reader
+	body := r.stream
 	if r.body != nil {
 		body = bytes.NewReader(r.body)
 	}

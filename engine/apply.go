@@ -254,6 +254,8 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		return decoded(body, refusing(a.stepResharding))
 	case commands.KindReplaceCollections:
 		return decoded(body, a.replaceCollections)
+	case commands.KindStepStaged:
+		return decoded(body, refusing(a.stepStaged))
 	case commands.KindSetVersion:
 		return decoded(body, func(c setVersion) (any, error, error) { return nil, nil, a.setVersion(c) })
 	}

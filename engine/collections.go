@@ -16,7 +16,15 @@ func (db *DB) CreateCollection(ctx context.Context, name string, config vectord.
 	if err := checkCollection(name, &config); err != nil {
 		return err
 	}
-	c := createCollection{Name: name, Config: db.models.ChooseAll(config, db.Version() >= tokensVersion)}
+	if err := db.proposeCollection(ctx, name, db.models.ChooseAll(config, db.Version() >= tokensVersion)); err != nil {
+		return err
+	}
+	return db.settle(ctx, name)
+}
+
+// proposeCollection creates a collection. If the collection is placed, it chooses the nodes first.
+func (db *DB) proposeCollection(ctx context.Context, name string, config vectord.CollectionConfig) error {
+	c := createCollection{Name: name, Config: config}
 	if config.Params.Placed && db.shards != nil {
 		// Nodes with an older program would treat the new collection as one that all nodes keep.
 		err := db.requireVersion(uint32(commands.KindPlaceShard.Version()))
@@ -27,10 +35,7 @@ func (db *DB) CreateCollection(ctx context.Context, name string, config vectord.
 			return err
 		}
 	}
-	if err := db.proposeCatalog(ctx, commands.KindCreateCollection, c); err != nil {
-		return err
-	}
-	return db.settle(ctx, name)
+	return db.proposeCatalog(ctx, commands.KindCreateCollection, c)
 }
 
 // checkCollection returns an error if a collection cannot be created with this name and

@@ -74,9 +74,8 @@ type Options struct {
 	Embedders []texts.Embedder
 	Logger    *slog.Logger // nil: slog.Default()
 	// Replicated is true if other nodes apply the same log. The Raft log is then the durable copy,
-	// so commits skip the fsync. Only the leader (see Lead) proposes background work. The DB
-	// refuses to recover collections from a snapshot, because the recovered rows would bypass the
-	// log.
+	// so commits skip the fsync. Only the leader (see Lead) proposes background work. Snapshots
+	// are recovered through the log, see staging.go.
 	Replicated bool
 	// Untrusted says that other members of the log may be malicious. Apply then checks every
 	// command, and each DB removes expired points itself. See untrusted.go.
@@ -94,6 +93,8 @@ type Options struct {
 	// FetchSnapshot downloads a snapshot from the http: or https: URL that a request names. nil:
 	// such requests are refused.
 	FetchSnapshot func(ctx context.Context, location, apiKey string) (io.ReadCloser, error)
+	// Backups lets the DB recover a collection from a backup. nil: only from snapshots.
+	Backups Backups
 }
 
 // maintenanceInterval is the time between two runs of the periodic work (see DB.maintain).
@@ -170,7 +171,7 @@ func Open(store *storage.Store, o Options) (*DB, error) {
 		applied: map[uint32]storage.Applied{}, sources: map[uint64]source{}, copied: map[uint32]crosslog.Copied{},
 		now:       func() int64 { return time.Now().UnixMilli() },
 		fieldTick: make(chan struct{}),
-		snapshots: snapshots{dir: snapshot.Dir(o.SnapshotDir), fetch: o.FetchSnapshot,
+		snapshots: snapshots{dir: snapshot.Dir(o.SnapshotDir), fetch: o.FetchSnapshot, backups: o.Backups,
 			places: make(chan struct{}, snapshotOperationsMax), imported: map[uint32]*shard.Shard{}}}
 	db.version.Store(firstVersion)
 	db.stop, db.cancel = context.WithCancel(context.Background())
@@ -425,7 +426,7 @@ func (db *DB) Close() error {
 }
 
 // maintain runs the periodic work until the DB closes: it measures memory, starts index work that
-// is due, retries builds of payload indexes, and drops collections that a snapshot has replaced.
+// is due, retries builds of payload indexes, and drops the collections that recoveries leave.
 func (db *DB) maintain() {
 	defer db.background.Done()
 	tick := time.NewTicker(maintenanceInterval)
@@ -439,6 +440,7 @@ func (db *DB) maintain() {
 			case db.fieldTick <- struct{}{}:
 			default: // a build is running
 			}
+			db.dropAbandoned()
 			if err := db.releaseRetired(time.Now()); err != nil {
 				db.logger.Error("drop collections that a snapshot replaced", "error", err)
 			}

@@ -64,12 +64,12 @@ type placeShard struct {
 // definition returns the definition of a placed collection for the DBs of its shards. The parameter
 // r is nil for shards that stay, and for new ones.
 func (db *DB) definition(c *catalog.Collection, r *reshard.Change) ([]byte, error) {
-	d := definition{Name: c.Name, Version: db.Version(), Revision: c.Revision, Config: c.Config, Numbers: c.Numbers,
+	d := definition{Name: catalog.FinalName(c.Name), Version: db.Version(), Revision: c.Revision, Config: c.Config, Numbers: c.Numbers,
 		NextNumber: c.NextNumber}
 	d.Config.Params.ShardNumber = 1
 	d.Config.StrictMode = nil // the limits are checked before requests go to the shards
 	for _, f := range c.Fields {
-		d.Fields = append(d.Fields, createField{Collection: c.Name, Name: f.Name, Schema: f.Schema})
+		d.Fields = append(d.Fields, createField{Collection: d.Name, Name: f.Name, Schema: f.Schema})
 	}
 	d.Resharding = r
 	return json.Marshal(d)

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,11 +21,12 @@ import (
 
 // recovery is the state of recovering one snapshot.
 type recovery struct {
-	db    *DB
-	name  string // of the collection to replace; empty: restore the whole node
-	file  io.ReadSeeker
-	head  snapshot.Head
-	bytes uint64 // size of the wanted rows
+	db       *DB
+	name     string // of the collection to replace; empty: restore the whole node
+	original string // name of the wanted collection in the snapshot
+	file     io.ReadSeeker
+	head     snapshot.Head
+	bytes    uint64 // size of the wanted rows
 
 	wanted []catalog.Meta
 	shards []*shard.Shard // loaded shards of the wanted collections
@@ -38,43 +40,61 @@ type recovery struct {
 func (db *DB) recoverFile(ctx context.Context, name string, file io.ReadSeeker, size int64,
 	checksum string) (err error) {
 	begin := time.Now()
-	if c, err := db.catalog.Resolve(name); err == nil {
-		if err := c.Undivided("snapshot"); err != nil {
-			return err
-		}
-		name = c.Name
-	}
-	if db.replicated {
-		return vectord.Errorf(vectord.KindUnsupported,
-			"a cluster cannot recover a snapshot: recover it on a standalone server and extend that to a cluster, see docs/CLUSTER.md")
-	}
-	if err := db.budget.Admit(); err != nil {
+	name = db.catalog.ResolveAlias(name)
+	if err := db.mayRecover(name); err != nil {
 		return err
 	}
 	r := &recovery{db: db, name: name, file: file}
 	if err := r.check(ctx, checksum); err != nil {
 		return err
 	}
-	if free, ok := db.store.DiskAvailable(); ok && free < r.bytes+snapshot.DiskReserve {
-		return vectord.Errorf(vectord.KindNoSpace,
+	write := r.directly
+	if db.replicated {
+		write = r.throughLog
+	}
+	points, err := write(ctx)
+	if err != nil {
+		return snapshot.NoSpace(err)
+	}
+	db.logger.Info("snapshot recovered", "collection", name, "collections", len(r.wanted), "bytes", size,
+		"points", points, "took", time.Since(begin).String())
+	return nil
+}
+
+// mayRecover returns an error if the DB cannot recover a collection now. The empty name stands for
+// all collections.
+func (db *DB) mayRecover(name string) error {
+	switch c, err := db.catalog.Resolve(name); {
+	case db.untrusted:
+		return vectord.Errorf(vectord.KindUnsupported, "a ledger cannot recover a snapshot")
+	case db.replicated && name == "":
+		return vectord.Errorf(vectord.KindUnsupported, "a cluster recovers one collection at a time")
+	case db.replicated:
+		return cmp.Or(db.requireVersion(uint32(commands.KindStepStaged.Version())), db.budget.Admit())
+	case err == nil:
+		return cmp.Or(c.Undivided("snapshot"), db.budget.Admit())
+	}
+	return db.budget.Admit()
+}
+
+// directly recovers the wanted collections on a node whose log no other node applies, and returns
+// their number of points.
+func (r *recovery) directly(ctx context.Context) (points int64, err error) {
+	if free, ok := r.db.store.DiskAvailable(); ok && free < r.bytes+snapshot.DiskReserve {
+		return 0, vectord.Errorf(vectord.KindNoSpace,
 			"the snapshot takes up to %d bytes, and %d are left on the disk, of which %d are kept free",
 			r.bytes, free, snapshot.DiskReserve)
 	}
 	if err := r.reserve(ctx); err != nil {
-		return err
+		return 0, err
 	}
-	if err := r.add(ctx); err != nil {
-		return errors.Join(snapshot.NoSpace(err), r.discard())
+	if err = r.add(ctx, r.db.store); err == nil {
+		err = r.load(ctx)
 	}
-	if err := r.load(ctx); err != nil {
-		return errors.Join(err, r.discard())
+	if err != nil {
+		return 0, errors.Join(err, r.discard())
 	}
-	if err := r.replace(); err != nil {
-		return err
-	}
-	db.logger.Info("snapshot recovered", "collections", len(r.wanted), "bytes", size,
-		"points", r.points(), "took", time.Since(begin).String())
-	return nil
+	return r.points(), r.replace()
 }
 
 func (r *recovery) points() (n int64) {
@@ -116,7 +136,7 @@ func (r *recovery) check(ctx context.Context, checksum string) error {
 			continue
 		}
 		if r.name != "" {
-			m.Name = r.name
+			r.original, m.Name = m.Name, r.name
 		}
 		if err := r.renewFields(&m); err != nil {
 			return err
@@ -124,6 +144,9 @@ func (r *recovery) check(ctx context.Context, checksum string) error {
 		r.wanted = append(r.wanted, m)
 		r.bytes += sizes[i]
 		r.count += len(m.Shards)
+	}
+	if r.name != "" && len(r.wanted) > 1 {
+		return snapshot.Damaged("it has collection `%s` twice", r.name)
 	}
 	if r.name != "" && len(r.wanted) == 0 {
 		return vectord.Errorf(vectord.KindNotFound, "the snapshot, of a node, has no collection `%s`", r.name)
@@ -135,7 +158,7 @@ func (r *recovery) check(ctx context.Context, checksum string) error {
 func checkRecovered(m catalog.Meta) error {
 	if err := errors.Join(vectord.CheckCollectionName(m.Name), m.Config.Validate(),
 		payload.Check("metadata", m.Config.Metadata)); err != nil {
-		return snapshot.Damaged("collection `%.300s`: %v", m.Name, err)
+		return damagedCollection(m.Name, err)
 	}
 	if m.Placement != nil || m.Resharding != nil {
 		return snapshot.Damaged("collection `%s` has its shards elsewhere", m.Name)
@@ -147,6 +170,10 @@ func checkRecovered(m catalog.Meta) error {
 	return nil
 }
 
+func damagedCollection(name string, cause error) error {
+	return snapshot.Damaged("collection `%.300s`: %v", name, cause)
+}
+
 // renewFields marks the payload indexes whose terms have changed since the snapshot was made. They
 // are built again after the recovery, because the old terms would hide points from filters.
 func (r *recovery) renewFields(m *catalog.Meta) error {
@@ -156,7 +183,7 @@ func (r *recovery) renewFields(m *catalog.Meta) error {
 	for i := range m.Fields {
 		d, err := fields.NewSpec(m.Fields[i])
 		if err != nil {
-			return snapshot.Damaged("collection `%s`: %v", m.Name, err)
+			return damagedCollection(m.Name, err)
 		}
 		if d.TermsChanged() {
 			m.Fields[i].Ready = false
@@ -200,11 +227,11 @@ func (r *recovery) reserve(ctx context.Context) error {
 // are at most the index of the entry that reserved the shards, so all later writes get higher
 // versions. Payload indexes that are not ready will be built from the beginning, so their postings
 // are left out.
-func (r *recovery) add(ctx context.Context) (err error) {
+func (r *recovery) add(ctx context.Context, store *storage.Store) (err error) {
 	if _, err := r.file.Seek(0, io.SeekStart); err != nil {
 		return fmt.Errorf("read snapshot: %w", err)
 	}
-	in := r.db.store.NewImport(r.versionMax)
+	in := store.NewImport(r.versionMax)
 	defer func() { err = errors.Join(err, in.Close()) }()
 	first, next, wanted := 0, 0, false // the latest collection has the new shards from first to next-1
 	ready := map[uint16]bool{}         // by number of the collection's payload index
@@ -241,11 +268,12 @@ func (r *recovery) load(ctx context.Context) error {
 		m := &r.wanted[i]
 		c, err := r.db.newCollection(*m)
 		if err != nil {
-			return snapshot.Damaged("collection `%s`: %v", m.Name, err)
+			return damagedCollection(m.Name, err)
 		}
 		r.shards = append(r.shards, c.Shards...)
 		for _, s := range c.Shards {
-			if err := s.Verify(ctx, &c.Schema, func(id vectord.PointID) bool { return c.ShardOf(id) == s }); err != nil {
+			belongs := func(id vectord.PointID) bool { return c.ShardOf(id) == s }
+			if err := shard.Verify(ctx, r.db.store, s.ID, &c.Schema, belongs); err != nil {
 				return err
 			}
 			if err := s.Load(&c.Schema); err != nil {
@@ -336,13 +364,7 @@ func (a *Applier) replaceCollections(c replaceCollections) (value any, refusal, 
 			}
 			col.Shards = append(col.Shards, s)
 		}
-		if old := cat.Collections[m.Name]; old != nil {
-			a.batch.DeleteMeta(catalog.CollectionKey(old.ID))
-			if a.db.Version() >= cleanupVersion {
-				a.dropGroups(old)
-			}
-			a.retired = append(a.retired, old)
-		}
+		a.retire(m.Name)
 		if err := a.putMeta(catalog.CollectionKey(m.ID), m); err != nil {
 			return nil, nil, err
 		}
@@ -364,6 +386,20 @@ func (a *Applier) replaceCollections(c replaceCollections) (value any, refusal, 
 		err = fmt.Errorf("aliases that were checked are refused: %w", refusal)
 	}
 	return nil, nil, err
+}
+
+// retire removes the collection that a recovered one replaces from storage, if there is one. Its
+// rows stay for retiredFor.
+func (a *Applier) retire(name string) {
+	old := a.db.catalog.Collections[name]
+	if old == nil {
+		return
+	}
+	a.batch.DeleteMeta(catalog.CollectionKey(old.ID))
+	if a.db.Version() >= cleanupVersion {
+		a.dropGroups(old)
+	}
+	a.retired = append(a.retired, old)
 }
 
 type reserveShards struct {

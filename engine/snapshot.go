@@ -42,11 +42,15 @@ const (
 //
 // If the node crashes before that command, the old collection remains, and the next start removes
 // the rows that belong to no collection. The replaced shards still serve requests that have already
-// found them, and are dropped later.
+// found them, and are dropped later. A cluster recovers in another way, see staging.go.
 type snapshots struct {
-	dir    snapshot.Dir
-	fetch  func(ctx context.Context, location, apiKey string) (io.ReadCloser, error)
-	places chan struct{} // one element per running operation
+	dir     snapshot.Dir
+	fetch   func(ctx context.Context, location, apiKey string) (io.ReadCloser, error)
+	backups Backups       // nil: backups cannot be recovered
+	places  chan struct{} // one element per running operation
+	// unrenewed says since when the leader has seen no renewal of a staged collection: name ->
+	// time.Time. It is not part of the replicated state.
+	unrenewed sync.Map
 
 	mu       sync.Mutex // guards the fields below
 	closed   bool
@@ -167,23 +171,58 @@ func (db *DB) writeArchive(ctx context.Context, w io.Writer, only string) (err e
 	if err := db.store.Sync(); err != nil {
 		return err
 	}
-	last, err := state.LastApplied()
+	return archiver{state.Reader, db.visitPlaced}.write(ctx, w, only)
+}
+
+// visitPlaced passes the collection and the rows of a placed shard to v.
+func (db *DB) visitPlaced(ctx context.Context, p vectord.ShardPlacement, v snapshot.Visitor) error {
+	shard, err := db.reader.PlacedShard(p)
 	if err != nil {
 		return err
 	}
-	head := snapshot.Head{Node: only == "", Index: last.Index, Time: last.Time}
+	rows, err := shard.Archive(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = snapshot.Read(ctx, rows, v)
+	// KindInvalid means that the client has sent a damaged snapshot. But here the client creates a
+	// snapshot, so return another kind.
+	if vectord.KindOf(err) == vectord.KindInvalid {
+		err = vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable, "its rows ended early: %v", err)
+	}
+	return errors.Join(err, rows.Close())
+}
+
+// archiver writes snapshots of the data of a running DB, or of a backup.
+type archiver struct {
+	state storage.Reader
+	// visitPlaced passes the collection and the rows of a placed shard to the visitor.
+	visitPlaced func(context.Context, vectord.ShardPlacement, snapshot.Visitor) error
+}
+
+// write writes a snapshot of one collection to w, or of all if the name is empty.
+func (r archiver) write(ctx context.Context, w io.Writer, only string) error {
+	last, err := r.state.LastApplied()
+	if err != nil {
+		return err
+	}
+	head := snapshot.Head{Node: only == "", Index: last.Index, Time: last.Time, Placed: []string{}}
 	var metas [][]byte
-	err = state.ScanMeta(func(key string, value []byte) error {
+	err = r.state.ScanMeta(func(key string, value []byte) error {
 		switch {
 		case strings.HasPrefix(key, catalog.MetaCollectionPrefix):
 			var m struct {
-				Name string `json:"name"`
+				Name      string          `json:"name"`
+				Placement json.RawMessage `json:"placement"`
 			}
 			if err := json.Unmarshal(value, &m); err != nil {
 				return fmt.Errorf("catalog entry %q: %w", key, err)
 			}
-			if only == "" || m.Name == only {
+			if only == "" && !catalog.IsStaged(m.Name) || m.Name == only {
 				metas = append(metas, bytes.Clone(value))
+				if m.Placement != nil {
+					head.Placed = append(head.Placed, m.Name)
+				}
 			}
 		case strings.HasPrefix(key, catalog.MetaAliasPrefix) && only == "":
 			var m catalog.AliasMeta
@@ -209,26 +248,26 @@ func (db *DB) writeArchive(ctx context.Context, w io.Writer, only string) (err e
 		return err
 	}
 	for _, meta := range metas {
-		if err := db.writeCollection(ctx, a, state.Reader, meta); err != nil {
+		if err := r.writeCollection(ctx, a, meta); err != nil {
 			return err
 		}
 	}
 	return a.End()
 }
 
-func (db *DB) writeCollection(ctx context.Context, a *snapshot.Writer, state storage.Reader, meta []byte) error {
+func (r archiver) writeCollection(ctx context.Context, a *snapshot.Writer, meta []byte) error {
 	var m catalog.Meta
 	if err := json.Unmarshal(meta, &m); err != nil {
 		return fmt.Errorf("catalog entry of a collection: %w", err)
 	}
 	if m.Placement != nil {
-		return db.writePlaced(ctx, a, m)
+		return r.writePlaced(ctx, a, m)
 	}
 	if err := a.Collection(meta); err != nil {
 		return err
 	}
 	for i, s := range m.Shards {
-		err := state.ExportShard(ctx, s.ID, func(key, value []byte) error { return a.Row(uint32(i), key, value) })
+		err := r.state.ExportShard(ctx, s.ID, func(key, value []byte) error { return a.Row(uint32(i), key, value) })
 		if err != nil {
 			return err
 		}
@@ -239,7 +278,7 @@ func (db *DB) writeCollection(ctx context.Context, a *snapshot.Writer, state sto
 // writePlaced writes a placed collection in the form of an ordinary collection, whose shards are
 // all on one node. Each shard is copied as of a different moment. The payload indexes are built
 // again after a recovery, because each shard's DB numbers them differently.
-func (db *DB) writePlaced(ctx context.Context, a *snapshot.Writer, m catalog.Meta) error {
+func (r archiver) writePlaced(ctx context.Context, a *snapshot.Writer, m catalog.Meta) error {
 	placement := m.Placement
 	m.Placement, m.Resharding, m.Earlier = nil, nil, nil
 	m.Revision, m.Shards = 0, make([]catalog.ShardMeta, len(placement))
@@ -254,24 +293,16 @@ func (db *DB) writePlaced(ctx context.Context, a *snapshot.Writer, m catalog.Met
 		return err
 	}
 	for i, p := range placement {
-		if err := db.writePlacedShard(ctx, a, m, i, p); err != nil {
+		if err := r.visitPlaced(ctx, p, placedRows(a, m, i)); err != nil {
 			return fmt.Errorf("shard %d of collection `%s`: %w", i, m.Name, err)
 		}
 	}
 	return nil
 }
 
-func (db *DB) writePlacedShard(ctx context.Context, a *snapshot.Writer, m catalog.Meta, i int,
-	p vectord.ShardPlacement) error {
-	shard, err := db.reader.PlacedShard(p)
-	if err != nil {
-		return err
-	}
-	rows, err := shard.Archive(ctx)
-	if err != nil {
-		return err
-	}
-	_, err = snapshot.Read(ctx, rows, visitor(func(of catalog.Meta) error {
+// placedRows returns a visitor that writes the rows of a placed shard as shard i of a collection.
+func placedRows(a *snapshot.Writer, m catalog.Meta, i int) snapshot.Visitor {
+	return visitor(func(of catalog.Meta) error {
 		if !maps.Equal(of.Numbers, m.Numbers) {
 			return vectord.Errorf(vectord.KindConflict, "the names of its vectors have changed since the snapshot was begun")
 		}
@@ -281,13 +312,7 @@ func (db *DB) writePlacedShard(ctx context.Context, a *snapshot.Writer, m catalo
 			return nil
 		}
 		return a.Row(uint32(i), key, value)
-	}))
-	// KindInvalid means that the client has sent a damaged snapshot. But here the client creates a
-	// snapshot, so return another kind.
-	if vectord.KindOf(err) == vectord.KindInvalid {
-		err = vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable, "its rows ended early: %v", err)
-	}
-	return errors.Join(err, rows.Close())
+	})
 }
 
 // visitor returns a snapshot.Visitor that decodes the catalog entries of collections.
@@ -329,11 +354,11 @@ func (db *DB) DeleteSnapshot(name, snapshot string) error {
 	return db.snapshots.dir.Remove(db.snapshotOwner(name), snapshot)
 }
 
-// RecoverSnapshot replaces the collection called name by one from a snapshot, or creates it. If the
-// snapshot contains all collections of a node, RecoverSnapshot takes the one with the same name. If
-// it contains a single collection, that collection may have any name. Searches find the old points
-// until all new ones are ready. If the snapshot is damaged or does not match the checksum, nothing
-// changes.
+// RecoverSnapshot replaces the collection called name by one from a snapshot or a backup, or
+// creates it. If the file contains all collections of a node, RecoverSnapshot takes the one with
+// the same name. If it contains a single collection, that collection may have any name. Searches
+// find the old points until all new ones are ready. If the file is damaged or does not match the
+// checksum, nothing changes.
 func (db *DB) RecoverSnapshot(ctx context.Context, name string, source vectord.SnapshotSource) error {
 	if err := errors.Join(vectord.CheckCollectionName(name), vectord.CheckSnapshotChecksum(source.Checksum)); err != nil {
 		return err
@@ -353,7 +378,7 @@ func (db *DB) RecoverSnapshot(ctx context.Context, name string, source vectord.S
 		if err != nil {
 			return err
 		}
-		return errors.Join(db.recoverFile(ctx, name, file, size, source.Checksum), file.Close())
+		return errors.Join(db.recoverAny(ctx, name, file, size, source.Checksum), file.Close())
 	case "http", "https":
 		if db.snapshots.fetch == nil {
 			return vectord.Errorf(vectord.KindUnsupported,
@@ -402,7 +427,7 @@ func (db *DB) ReceiveSnapshot(ctx context.Context, name string, content io.Reade
 		if err != nil {
 			return err
 		}
-		return errors.Join(db.recoverFile(ctx, name, file, size, checksum), file.Close())
+		return errors.Join(db.recoverAny(ctx, name, file, size, checksum), file.Close())
 	}, nil
 }
 

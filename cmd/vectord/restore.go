@@ -6,15 +6,21 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"slices"
 
+	"github.com/alecthomas/kong"
+
+	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/cmd/vectord/cli"
 	"github.com/vectord/vectord/internal/node"
 )
 
 type restoreCmd struct {
-	Snapshot string       `arg:"" help:"Backup or snapshot of a node: a file, or s3://BUCKET/KEY for a backup."`
-	DataDir  string       `help:"Directory to restore into, created if missing; it must not contain collections." default:"./data" setting:""`
-	Storage  storageFlags `embed:"" prefix:"s3-"`
+	Snapshot   string `arg:"" help:"Backup or snapshot: a file, or s3://BUCKET/KEY."`
+	DataDir    string `help:"Directory to restore into, created if missing; it must not contain collections." default:"./data" setting:""`
+	Collection string `help:"Restore only this collection, into the running server or cluster at --url." placeholder:"NAME"`
+	cli.Server `embed:""`
+	Storage    storageFlags `embed:"" prefix:"s3-"`
 }
 
 // Help is shown by restore --help.
@@ -24,12 +30,60 @@ empty, and no server may have it open. The backup is checked completely before a
 its first server. It keeps all shards of placed collections until other servers join.
 
 Also restores a node's snapshot from POST /snapshots, with all collections and aliases, into a data directory without
-collections. This is atomic: a damaged snapshot changes nothing. To recover a single collection, use a running server: PUT
-/collections/{name}/snapshots/recover. It also accepts a node's snapshot.`
+collections. This is atomic: a damaged snapshot changes nothing.
+
+With --collection, replaces or creates one collection in a running server or cluster, from a backup or any snapshot. Clients
+see the old points until all new ones are there, and a failure changes nothing.
+
+    vectord restore monday.vdsnap --data-dir /var/lib/vectord
+    vectord restore monday.vdsnap --collection notes --url http://127.0.0.1:6333`
 }
 
-// Run restores a backup or the snapshot of a node.
-func (c *restoreCmd) Run(s *cli.Session) (err error) {
+// Run restores a backup or a snapshot.
+func (c *restoreCmd) Run(s *cli.Session, line *kong.Context) error {
+	given := func(flag string) bool { // on the command line, not as a setting for all commands
+		return slices.ContainsFunc(line.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == flag && !p.Resolved })
+	}
+	switch {
+	case !given("collection") && given("url"):
+		return errors.New("--url requires --collection: a running server restores one collection at a time")
+	case !given("collection"):
+		return c.restoreAll(s)
+	case given("data-dir"):
+		return errors.New("--collection restores into the running server at --url, and excludes --data-dir")
+	}
+	if err := c.restoreCollection(s); err != nil {
+		return fmt.Errorf("restore collection %q from %s: %w", c.Collection, c.Snapshot, err)
+	}
+	_, err := fmt.Fprintf(s.Stdout, "restored collection %s from %s\n", c.Collection, c.Snapshot)
+	return err
+}
+
+// restoreCollection sends the file to a running server.
+func (c *restoreCmd) restoreCollection(s *cli.Session) error {
+	if err := vectord.CheckCollectionName(c.Collection); err != nil {
+		return err
+	}
+	server, err := c.Client(1)
+	if err != nil {
+		return err
+	}
+	var file io.ReadCloser
+	bucket, key, remote, err := parseS3(c.Snapshot)
+	if err == nil && remote {
+		file, err = c.Storage.get(s.Ctx, bucket, key)
+	} else if err == nil {
+		file, err = os.Open(c.Snapshot)
+	}
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	return server.RecoverCollection(s.Ctx, c.Collection, file)
+}
+
+// restoreAll restores a backup or the snapshot of a node into the data directory.
+func (c *restoreCmd) restoreAll(s *cli.Session) (err error) {
 	if err := keepPrivate(c.DataDir); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/node"
 )
 
@@ -52,4 +53,35 @@ func TestRestore(t *testing.T) {
 	if code, _, stderr := invoke(t, nil, "restore", filepath.Join(from, "FORMAT"), "--data-dir", t.TempDir()); code != exitError || !strings.Contains(stderr, "damaged") {
 		t.Errorf("exit code %d: %s", code, stderr)
 	}
+}
+
+// TestRestoreCollection restores a deleted collection from a backup into a running server.
+func TestRestoreCollection(t *testing.T) {
+	t.Parallel()
+	url := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc=", "--tcp=").url()
+	server, err := client.New(url, client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	call := func(method string, body []byte) {
+		t.Helper()
+		if err := server.Call(t.Context(), method, "/collections/c", body, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f := func(wantCode int, want string, args ...string) {
+		t.Helper()
+		if code, stdout, stderr := invoke(t, nil, append(args, "--url", url)...); code != wantCode || !strings.Contains(stdout+stderr, want) {
+			t.Errorf("%q: exit code %d: %s%s", args, code, stdout, stderr)
+		}
+	}
+	file := filepath.Join(t.TempDir(), "backup")
+	call("PUT", []byte(`{"vectors": {"size": 2, "distance": "Dot"}}`))
+	f(exitOK, "wrote", "backup", file)
+	call("DELETE", nil)
+	f(exitError, "--url requires --collection", "restore", file)
+	f(exitError, "excludes --data-dir", "restore", file, "--collection", "c", "--data-dir", t.TempDir())
+	f(exitError, "the backup has no collection `d`", "restore", file, "--collection", "d")
+	f(exitOK, "restored collection c", "restore", file, "--collection", "c")
+	call("GET", nil)
 }

@@ -29,6 +29,7 @@ type Catalog struct {
 	used    map[uint32]*Collection
 	unready map[uint32]*Collection // collections with payload indexes that are still being built
 	placed  map[uint32]*Collection // placed collections, whose shards have their own DBs
+	staged  map[uint32]string      // names of the staged collections, see StagedName
 	teams   map[string]vectord.ShardPlacement
 	leaving map[uint64][]uint32 // see Leaving; replaced as a whole
 	shifted bool                // a placed collection or a team changed since the last call of ShiftedSince
@@ -70,7 +71,7 @@ func AliasKey(name string) string { return MetaAliasPrefix + name }
 func New() *Catalog {
 	return &Catalog{Collections: map[string]*Collection{}, byID: map[uint32]*Collection{}, Aliases: map[string]string{},
 		used: map[uint32]*Collection{}, unready: map[uint32]*Collection{}, placed: map[uint32]*Collection{},
-		teams: map[string]vectord.ShardPlacement{}, Next: Counters{Collection: 1, Shard: 1}}
+		staged: map[uint32]string{}, teams: map[string]vectord.ShardPlacement{}, Next: Counters{Collection: 1, Shard: 1}}
 }
 
 // Resolve returns the collection with this name or alias. It returns ErrReplaced in the DB of a
@@ -134,6 +135,9 @@ func (c *Catalog) set(col *Collection) {
 	if c.used[col.ID] != nil {
 		c.used[col.ID] = col
 	}
+	if IsStaged(col.Name) {
+		c.staged[col.ID] = col.Name
+	}
 	if col.Placement != nil {
 		c.placed[col.ID], c.shifted = col, true
 	}
@@ -159,6 +163,7 @@ func (c *Catalog) forget(id uint32) {
 	delete(c.byID, id)
 	delete(c.used, id)
 	delete(c.unready, id)
+	delete(c.staged, id)
 	if c.placed[id] != nil {
 		delete(c.placed, id)
 		c.shifted = true
@@ -197,22 +202,44 @@ func (c *Catalog) Building() []*Collection {
 	return slices.Collect(maps.Values(c.unready))
 }
 
-// Names returns the names of all collections in ascending order. The caller must not change the
-// slice.
+// StagedName returns a name for a collection that a recovery fills, and that gets its final name
+// afterwards. Clients cannot use the result, because their names contain no slash.
+func StagedName(final, unique string) string { return final + stagedMark + unique }
+
+const stagedMark = "/recovering-"
+
+// IsStaged reports whether a name comes from StagedName.
+func IsStaged(name string) bool { return strings.Contains(name, stagedMark) }
+
+// FinalName returns the name that a staged collection will get, and any other name unchanged.
+func FinalName(name string) string {
+	final, _, _ := strings.Cut(name, stagedMark)
+	return final
+}
+
+// Staged returns the names of the staged collections, in random order.
+func (c *Catalog) Staged() []string {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return slices.Collect(maps.Values(c.staged))
+}
+
+// Names returns the names of all collections in ascending order, without staged ones. The caller
+// must not change the slice.
 func (c *Catalog) Names() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.sorted == nil {
-		c.sorted = slices.Sorted(maps.Keys(c.Collections))
+		c.sorted = slices.DeleteFunc(slices.Sorted(maps.Keys(c.Collections)), IsStaged)
 	}
 	return c.sorted
 }
 
-// Count returns the number of collections.
+// Count returns the number of collections, without staged ones.
 func (c *Catalog) Count() int {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return len(c.Collections)
+	return len(c.Collections) - len(c.staged)
 }
 
 // All returns all collections, sorted by name.

@@ -59,6 +59,7 @@ const (
 	KindParcel        Kind = 25
 	KindForward       Kind = 26 // like KindDeliver, for intents that were meant for a replaced shard
 	KindMarkLeaving   Kind = 27 // first kind of version 9
+	KindStepStaged    Kind = 28
 )
 
 // Version returns the version of commands that introduced the kind. Nodes that support this version

@@ -15,8 +15,9 @@ import (
 
 // Verify returns an error for rows that no sequence of writes could have produced. The
 // checksums of an archive only show that it is unchanged, not that vectord wrote it.
-func (s *Shard) Verify(ctx context.Context, c *schema.Schema, has func(vectord.PointID) bool) error {
-	report, err := s.Store.VerifyShard(ctx, s.ID)
+func Verify(ctx context.Context, store *storage.Store, shard uint32, c *schema.Schema,
+	has func(vectord.PointID) bool) error {
+	report, err := store.VerifyShard(ctx, shard)
 	if err != nil {
 		return err
 	}
@@ -24,7 +25,7 @@ func (s *Shard) Verify(ctx context.Context, c *schema.Schema, has func(vectord.P
 		return snapshot.Damaged("%d of its rows do not belong together: %s", report.ProblemCount, report.Problems[0])
 	}
 	var wrong error
-	err = s.Store.ScanPoints(s.ID, nil, func(id vectord.PointID, row storage.PointRow) (bool, error) {
+	err = store.ScanPoints(shard, nil, func(id vectord.PointID, row storage.PointRow) (bool, error) {
 		if wrong = payload.CheckStored("payload of point "+id.String(), row.Payload); wrong == nil && !has(id) {
 			wrong = fmt.Errorf("point %s is in another shard than its own", id)
 		}
@@ -32,7 +33,7 @@ func (s *Shard) Verify(ctx context.Context, c *schema.Schema, has func(vectord.P
 	})
 	for _, spec := range c.Specs {
 		if err == nil && wrong == nil {
-			wrong, err = s.checkStored(ctx, spec)
+			wrong, err = checkStored(ctx, store, shard, spec)
 		}
 	}
 	if wrong != nil {
@@ -43,20 +44,20 @@ func (s *Shard) Verify(ctx context.Context, c *schema.Schema, has func(vectord.P
 
 // checkStored checks the stored vectors of a name. The first result is the first problem with a
 // vector, the second an error of storage.
-func (s *Shard) checkStored(ctx context.Context, spec *vectors.Spec) (wrong, err error) {
+func checkStored(ctx context.Context, store *storage.Store, shard uint32, spec *vectors.Spec) (wrong, err error) {
 	check := func(v vectord.Vector) error {
 		if wrong = v.Check(spec.Name, spec.Kind, spec.Dim); wrong != nil {
 			return errEnough
 		}
 		return context.Cause(ctx)
 	}
-	set := storage.VectorSet{Shard: s.ID, Number: spec.Number}
+	set := storage.VectorSet{Shard: shard, Number: spec.Number}
 	if spec.Kind == vectord.SparseVector {
-		err = s.Store.ScanSparse(set, func(_ uint32, indices []uint32, values []float32) error {
+		err = store.ScanSparse(set, func(_ uint32, indices []uint32, values []float32) error {
 			return check(vectord.Vector{Kind: spec.Kind, Indices: indices, Values: values})
 		})
 	} else {
-		err = s.Store.ScanVectors(set, func(_ uint32, values []float32) error {
+		err = store.ScanVectors(set, func(_ uint32, values []float32) error {
 			v := vectord.Vector{Kind: spec.Kind, Values: values}
 			if spec.Kind == vectord.MultiVector {
 				v.Rows = len(values) / spec.Dim

@@ -69,6 +69,8 @@ type Head struct {
 	Collections int             `json:"collections"`
 	Aliases     []vectord.Alias `json:"aliases,omitempty"`
 	Version     uint32          `json:"version,omitempty"` // active version of the commands; 0 in archives of older programs
+	// Placed names the collections that were placed. It is nil in archives of older programs.
+	Placed []string `json:"placed"`
 }
 
 // totals is the content of the last frame.
@@ -208,24 +210,34 @@ type reader struct {
 	raw    []byte
 }
 
-// ReadChecked does the same as Read. If checksum is not empty, it must also match the SHA-256
-// checksum of everything that r contains.
-func ReadChecked(ctx context.Context, r io.Reader, checksum string, v Visitor) (Head, error) {
+// Checked calls the function read with the content of r, and stops it when ctx ends. If checksum is
+// not empty, it must match the SHA-256 checksum of everything that r contains.
+func Checked(ctx context.Context, r io.Reader, checksum string, read func(io.Reader) error) error {
+	r = &contextReader{ctx, r}
 	if checksum == "" {
-		return Read(ctx, r, v)
+		return read(r)
 	}
 	sum := sha256.New()
 	from := io.TeeReader(r, sum)
-	head, err := Read(ctx, from, v)
+	err := read(from)
 	// Read the rest of a damaged file too: if the checksum shows that it is the wrong file, that error
 	// is more helpful.
-	if _, err := io.Copy(io.Discard, &contextReader{ctx, from}); err != nil {
-		return head, fmt.Errorf("read snapshot: %w", err)
+	if _, err := io.Copy(io.Discard, from); err != nil {
+		return fmt.Errorf("read snapshot: %w", err)
 	}
 	if found := hex.EncodeToString(sum.Sum(nil)); !strings.EqualFold(found, checksum) {
-		return head, vectord.Errorf(vectord.KindInvalid, "the snapshot's checksum is %s, expected %s",
+		return vectord.Errorf(vectord.KindInvalid, "the snapshot's checksum is %s, expected %s",
 			found, strings.ToLower(checksum))
 	}
+	return err
+}
+
+// ReadChecked does the same as Read, and compares a checksum like Checked.
+func ReadChecked(ctx context.Context, r io.Reader, checksum string, v Visitor) (head Head, err error) {
+	err = Checked(ctx, r, checksum, func(r io.Reader) (err error) {
+		head, err = Read(ctx, r, v)
+		return err
+	})
 	return head, err
 }
 

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -35,6 +36,7 @@ const (
 	diskCheckBytes = 32 << 20     // check the free space each time this much was written
 	temporary      = "~"          // prefix of unfinished files, which a start removes
 	receivedName   = "~received-" // prefix of snapshots that were received to be recovered
+	scratchName    = "~scratch-"  // prefix of folders for the temporary data of recoveries
 	// checksumSuffix ends the name of the file with a snapshot's checksum, in the format of sha256sum.
 	checksumSuffix  = ".sha256"
 	checksumLineMax = 1024 // maximum size of that file
@@ -474,6 +476,24 @@ func (r Received) Remove() error {
 	return errors.Join(root.Remove(r.name), root.Close())
 }
 
+// Scratch creates a folder for about so many bytes of temporary data. The caller removes it with
+// the returned function. After a crash, Clean does that.
+func (d Dir) Scratch(bytes uint64) (path string, remove func() error, err error) {
+	root, err := d.root(true)
+	if err != nil {
+		return "", nil, err
+	}
+	defer root.Close() // it has no data of its own
+	if free, ok := storage.DiskAvailable(string(d)); ok && free < bytes+DiskReserve {
+		return "", nil, vectord.Errorf(vectord.KindNoSpace,
+			"the recovery needs up to %d bytes on the disk of the snapshots, and %d are left, of which %d are kept free",
+			bytes, free, DiskReserve)
+	}
+	name := scratchName + randomName()
+	path = filepath.Join(string(d), name)
+	return path, func() error { return os.RemoveAll(path) }, NoSpace(root.Mkdir(name, dirMode))
+}
+
 // contextReader stops reading when its context ends.
 type contextReader struct {
 	ctx context.Context
@@ -504,6 +524,9 @@ func (d Dir) Clean() error {
 			return err
 		}
 		if e.IsDir() {
+			if strings.HasPrefix(path, scratchName) {
+				return cmp.Or(root.RemoveAll(path), fs.SkipDir)
+			}
 			if strings.Contains(path, "/") {
 				return fs.SkipDir // snapshots are at most one folder deep
 			}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/shards"
 	"github.com/vectord/vectord/replication/group"
 	"github.com/vectord/vectord/storage"
 )
@@ -69,6 +70,27 @@ func IsBackup(path string) (bool, error) {
 		return false, err
 	}
 	defer f.Close()
+	return backups{}.Is(f)
+}
+
+// backups implements engine.Backups.
+type backups struct{}
+
+// Unpack implements engine.Backups.
+func (backups) Unpack(backup io.Reader, dir string) error {
+	if _, err := group.ReadState(bufio.NewReaderSize(backup, 1<<20), nil, dir); err != nil {
+		return err
+	}
+	return checkState(dir)
+}
+
+// ShardDir implements engine.Backups.
+func (backups) ShardDir(dir string, shard uint32) string {
+	return shards.DataDir(filepath.Join(dir, shardsDir), shard)
+}
+
+// Is implements engine.Backups.
+func (backups) Is(f io.Reader) (bool, error) {
 	head := make([]byte, len(group.StateMagic))
 	if _, err := io.ReadFull(f, head); err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return false, err
@@ -96,10 +118,7 @@ func Restore(dir string, backup io.Reader) error {
 		return fmt.Errorf("restore: %w", err)
 	}
 	state := filepath.Join(temp, "state")
-	if _, err = group.ReadState(bufio.NewReaderSize(backup, 1<<20), nil, state); err == nil {
-		err = checkState(state)
-	}
-	if err == nil {
+	if err = (backups{}).Unpack(backup, state); err == nil {
 		err = storage.Adopt(nil, dir, state)
 	}
 	if err = errors.Join(err, os.RemoveAll(parent)); err != nil {

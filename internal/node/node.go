@@ -160,7 +160,7 @@ func (n *Node) open(c *Config) (err error) {
 // replicas share. If member is not nil, the replica is a member of a ledger and has no tasks.
 func (n *Node) openReplica(c *Config, db engine.Options, tasks scheduler.Options, set *flags.Set,
 	member *ledger.Options, metrics prometheus.Registerer) (err error) {
-	db.SetHeapLimit, db.SnapshotDir = c.SetHeapLimit, c.SnapshotDir
+	db.SetHeapLimit, db.SnapshotDir, db.Backups = c.SetHeapLimit, c.SnapshotDir, backups{}
 	if len(c.SnapshotURLs) > 0 {
 		f, err := newFetcher(c.SnapshotURLs)
 		if err != nil {

@@ -201,6 +201,9 @@ func (s *Set) copyName(shard uint32) string {
 	return path.Join(filepath.Base(s.o.Dir), strconv.FormatUint(uint64(shard), 10), dataDir) + "/"
 }
 
+// DataDir returns the data directory of a shard's DB within the folder of all shards.
+func DataDir(dir string, shard uint32) string { return filepath.Join(folderOf(dir, shard), dataDir) }
+
 // Archive implements engine.Shard.
 func (r reach) Archive(ctx context.Context) (io.ReadCloser, error) {
 	p, err := r.copy(ctx, copyRows)

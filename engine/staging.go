@@ -1,0 +1,337 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/engine/catalog"
+	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/engine/reshard"
+	"github.com/vectord/vectord/engine/shard"
+	"github.com/vectord/vectord/internal/crosslog"
+	"github.com/vectord/vectord/storage"
+)
+
+// A cluster cannot import the rows of a snapshot, because they would bypass the log. The node that
+// has the snapshot recovers it in these steps:
+//
+//  1. It imports the rows into a scratch store and verifies them. So a damaged snapshot never
+//     reaches the log.
+//  2. It creates a staged collection, which clients can neither see nor name, and writes the points
+//     to it in commands of bounded size.
+//  3. One command gives the staged collection its final name, and drops the collection that had it.
+//
+// After a failure the node deletes the staged collection. But the node may also crash or lose its
+// network. So it renews the staged collection regularly, and the leader deletes those that nobody
+// renews.
+
+const (
+	// renewInterval is the time between two renewals of a staged collection. The leader deletes the
+	// collection if it sees none for abandonedAfter.
+	renewInterval  = 10 * time.Second
+	abandonedAfter = time.Minute
+	// stalledAfter is how long a recovery repeats a write that is refused for overload or for lack
+	// of a leader. stalledPause is the time between the attempts.
+	stalledAfter = 5 * time.Minute
+	stalledPause = 100 * time.Millisecond
+)
+
+// stepStaged is the command that renews or publishes a staged collection.
+type stepStaged struct {
+	Name    string `json:"name"`
+	Publish bool   `json:"publish,omitempty"`
+}
+
+// throughLog recovers the wanted collection in a cluster, and returns its number of points.
+func (r *recovery) throughLog(ctx context.Context) (points int64, err error) {
+	dir, remove, err := r.db.snapshots.dir.Scratch(r.bytes)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, remove()) }()
+	store, err := r.db.openScratch(filepath.Join(dir, "rows"), false)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	sources, err := r.unpack(ctx, store)
+	if err != nil {
+		return 0, err
+	}
+	s := &staging{db: r.db, name: catalog.StagedName(r.name, rand.Text())}
+	if err := s.run(ctx, r.config(), &r.wanted[0], sources); err != nil {
+		if err := s.discard(err); err != nil {
+			return 0, err
+		}
+	}
+	return s.points, nil
+}
+
+// unpack imports the rows of the wanted collection into an empty store, and verifies them.
+func (r *recovery) unpack(ctx context.Context, store *storage.Store) ([]reshard.Source, error) {
+	if err := r.add(ctx, store); err != nil {
+		return nil, err
+	}
+	col, err := r.db.collectionOf(r.wanted[0])
+	if err != nil {
+		return nil, damagedCollection(r.name, err)
+	}
+	sources := make([]reshard.Source, r.count)
+	for i := range sources {
+		sources[i] = reshard.Source{Reader: store.Reader, Schema: &col.Schema, Shard: uint32(i)}
+		belongs := func(id vectord.PointID) bool { return id.Hash()%uint64(r.count) == uint64(i) }
+		if err := shard.Verify(ctx, store, uint32(i), &col.Schema, belongs); err != nil {
+			return nil, err
+		}
+	}
+	return sources, nil
+}
+
+// config returns the configuration with which a cluster recovers the wanted collection. An existing
+// collection keeps its distribution, because the snapshot may be older than a resharding, or come
+// from another cluster.
+func (r *recovery) config() vectord.CollectionConfig {
+	config := r.wanted[0].Config
+	p := &config.Params
+	switch old, err := r.db.catalog.Resolve(r.name); {
+	case err != nil && r.head.Placed == nil:
+		p.Placed = p.ReplicationFactor > 1
+	case err != nil:
+		p.Placed = slices.Contains(r.head.Placed, r.original)
+	case old.Placement != nil:
+		of := &old.Config.Params
+		p.Placed, p.ShardNumber = true, of.ShardNumber
+		p.ReplicationFactor, p.WriteConsistencyFactor = of.ReplicationFactor, of.WriteConsistencyFactor
+	}
+	return config
+}
+
+// staging fills one staged collection.
+type staging struct {
+	db         *DB
+	name       string              // of the staged collection
+	collection *catalog.Collection // nil until it is created
+	parcels    []crosslog.ParcelID // the last one that each placed shard has got
+	points     int64               // written so far
+	publishing bool                // the command that publishes the collection may be in the log
+}
+
+// run creates the collection, writes the points of the sources to it, and publishes it.
+func (s *staging) run(ctx context.Context, config vectord.CollectionConfig, m *catalog.Meta,
+	sources []reshard.Source) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	defer cancel(nil)
+	if err := s.create(ctx, config, m); err != nil {
+		return err
+	}
+	renewing.Go(func() { cancel(s.renew(ctx)) })
+	if err := s.persist(ctx, func() error { return s.db.settle(ctx, s.name) }); err != nil {
+		return err
+	}
+	for i := range sources {
+		if err := s.copy(ctx, &sources[i]); err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+	}
+	s.publishing = true
+	return s.db.proposeCatalog(ctx, commands.KindStepStaged, stepStaged{Name: s.name, Publish: true})
+}
+
+// create creates the collection with its payload indexes.
+func (s *staging) create(ctx context.Context, config vectord.CollectionConfig, m *catalog.Meta) (err error) {
+	if err := s.db.proposeCollection(ctx, s.name, config); err != nil {
+		return err
+	}
+	for _, f := range m.Fields {
+		c := createField{Collection: s.name, Name: f.Name, Schema: f.Schema}
+		if err := s.db.proposeCatalog(ctx, commands.KindCreateField, c); err != nil {
+			return err
+		}
+	}
+	if s.collection, err = s.db.catalog.Resolve(s.name); err == nil {
+		s.parcels = make([]crosslog.ParcelID, len(s.collection.Placement))
+	}
+	return err
+}
+
+// renew renews the collection until ctx ends, or the leader must have given it up.
+func (s *staging) renew(ctx context.Context) error {
+	for renewed := time.Now(); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(renewInterval):
+		}
+		attempt, cancel := context.WithTimeout(ctx, renewInterval)
+		err := s.db.proposeCatalog(attempt, commands.KindStepStaged, stepStaged{Name: s.name})
+		cancel()
+		if err == nil {
+			renewed = time.Now()
+		} else if time.Since(renewed) > abandonedAfter {
+			return vectord.Errorf(vectord.KindTimeout, "the recovery has lost contact with the cluster: %v", err)
+		}
+	}
+}
+
+// copy writes all points of a source to the collection.
+func (s *staging) copy(ctx context.Context, source *reshard.Source) error {
+	for at, more := []byte(nil), true; more; {
+		content, next, err := source.Rows(at)
+		if err == nil && len(content.Points) > 0 {
+			err = s.write(ctx, content.Operations())
+		}
+		if err != nil {
+			return err
+		}
+		s.points += int64(len(content.Points))
+		at, more = next, content.Full()
+	}
+	return nil
+}
+
+// write stores points as they are. It skips the limits for clients, and does not normalize vectors
+// again, which could change their last bits.
+func (s *staging) write(ctx context.Context, ops []vectord.Operation) error {
+	db, col := s.db, s.collection
+	if col.Placement == nil {
+		return s.persist(ctx, func() error {
+			if err := db.budget.Admit(); err != nil {
+				return err
+			}
+			if err := db.waitForIndex(ctx, col, ops); err != nil {
+				return err
+			}
+			_, err := (&proposal{db: db, collection: col}).inOrder(ctx, ops)
+			return err
+		})
+	}
+	errs := make([]error, len(col.Placement))
+	var sent sync.WaitGroup
+	for place, part := range col.Divided(ops) {
+		if len(part) > 0 {
+			sent.Go(func() { errs[place] = s.send(ctx, place, part) })
+		}
+	}
+	sent.Wait()
+	return cmp.Or(errs...)
+}
+
+// send writes to a placed shard. It uses a parcel, which has its effect once however often it
+// arrives. So a late copy cannot overwrite what clients write after the recovery.
+func (s *staging) send(ctx context.Context, place int, ops []vectord.Operation) error {
+	to, err := s.db.reader.PlacedShard(s.collection.Placement[place])
+	if err != nil {
+		return err
+	}
+	p := crosslog.Parcel{After: s.parcels[place], Copied: crosslog.Copied{Last: reshard.NewID()}, Operations: ops}
+	s.parcels[place] = p.Copied.Last
+	return s.persist(ctx, func() error {
+		got, err := to.Take(ctx, p)
+		if err == nil && got.Last != p.Copied.Last {
+			err = vectord.Errorf(vectord.KindConflict, "shard %d has lost points during the recovery", place)
+		}
+		return err
+	})
+}
+
+// persist calls fn until it succeeds, fails for a lasting reason, or has failed for stalledAfter.
+func (s *staging) persist(ctx context.Context, fn func() error) error {
+	for begun := time.Now(); ; {
+		err := fn()
+		kind := vectord.KindOf(err)
+		passing := kind == vectord.KindOverloaded || kind == vectord.KindTimeout || kind == vectord.KindClosed
+		if err == nil || !passing || time.Since(begun) > stalledAfter {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(stalledPause):
+		}
+	}
+}
+
+// discard deletes the staged collection after a failure, and returns the error for the client. That
+// is nil if the collection was published in spite of the failure.
+func (s *staging) discard(cause error) error {
+	ctx, cancel := context.WithTimeout(s.db.stop, renewInterval)
+	defer cancel()
+	_, err := s.db.DeleteCollection(ctx, s.name) // if this fails, the leader does it later
+	switch {
+	case s.publishing && err != nil:
+		return cause // it says that the outcome is unknown
+	case s.publishing && s.db.catalog.Get(s.collection.ID) != nil:
+		return nil
+	}
+	return vectord.Refuse(vectord.KindOf(cause), vectord.CodeOf(cause),
+		"the recovery has failed, and has changed nothing: %v", cause)
+}
+
+// stepStaged applies a stepStaged command.
+func (a *Applier) stepStaged(c stepStaged) (refusal, err error) {
+	cat := a.db.catalog
+	staged := cat.Collections[c.Name]
+	if staged == nil || !catalog.IsStaged(c.Name) {
+		return vectord.Errorf(vectord.KindConflict, "the cluster has given up the recovery"), nil
+	}
+	a.db.snapshots.unrenewed.Delete(c.Name)
+	if !c.Publish {
+		return nil, nil
+	}
+	col := *staged
+	col.Name = catalog.FinalName(c.Name)
+	if refusal := cat.CheckReplacement([]catalog.Meta{{Name: col.Name}}, nil); refusal != nil {
+		return refusal, nil
+	}
+	a.retire(col.Name)
+	if err := a.putCollection(&col); err != nil {
+		return nil, err
+	}
+	for _, alias := range cat.Remove(staged) {
+		a.batch.DeleteMeta(catalog.AliasKey(alias))
+	}
+	cat.Replace(&col)
+	return nil, nil
+}
+
+// dropAbandoned deletes the staged collections that nobody renews, if this node leads.
+func (db *DB) dropAbandoned() {
+	unrenewed := &db.snapshots.unrenewed
+	staged := db.catalog.Staged()
+	if len(staged) == 0 || !db.leading.Load() {
+		unrenewed.Clear()
+		return
+	}
+	for _, name := range staged {
+		if since, _ := unrenewed.LoadOrStore(name, time.Now()); time.Since(since.(time.Time)) < abandonedAfter {
+			continue
+		}
+		unrenewed.Delete(name) // if the deletion fails, it is tried again after abandonedAfter
+		db.background.Go(func() {
+			_, err := db.DeleteCollection(db.stop, name)
+			db.logger.Warn("deleting the points of a recovery that was cut short",
+				"collection", catalog.FinalName(name), "error", err)
+		})
+	}
+}
+
+// openScratch opens a store that the node can do without: its failures do not end the process.
+func (db *DB) openScratch(dir string, readOnly bool) (*storage.Store, error) {
+	const bytes = 8 << 20 // of its cache, and of a memtable
+	store, err := storage.Open(storage.Options{Dir: dir, ReadOnly: readOnly, CacheBytes: bytes, MemTableBytes: bytes,
+		Logger: db.logger, Fatal: func(error) {}}) // the store's methods return the error too
+	if err != nil {
+		return nil, fmt.Errorf("temporary data of the recovery: %w", err)
+	}
+	return store, nil
+}
