@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -25,6 +27,12 @@ type fakeCluster struct {
 	lacking bool     // the node waits for a copy
 	cutOff  bool     // the node reaches no leader
 	logID   uint32
+
+	unconfirmed error // returned by checks with the leader
+	detour      bool  // another node hears the leader
+
+	mu     sync.Mutex // guards checks
+	checks []string   // with the leader, in order
 
 	differed time.Duration // how long ago replicas differed; 0: never
 }
@@ -115,10 +123,23 @@ func (c *fakeCluster) Forward(_ context.Context, request []byte) ([]byte, error)
 		strconv.Itoa(len(body)) + "\r\n\r\n" + body), nil
 }
 
-func (c *fakeCluster) Fresh(ctx context.Context, _ time.Duration) error { return c.Synced(ctx) }
-func (c *fakeCluster) Synced(context.Context) error {
-	c.calls = append(c.calls, "sync")
-	return nil
+func (c *fakeCluster) Fresh(context.Context, time.Duration) error { return c.check("fresh") }
+func (c *fakeCluster) Current(context.Context) error              { return c.check("sync") }
+func (c *fakeCluster) Refresh(context.Context)                    { _ = c.check("try") }
+
+func (c *fakeCluster) check(name string) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.checks = append(c.checks, name)
+	return c.unconfirmed
+}
+
+// Relay answers like Forward if the node has a detour.
+func (c *fakeCluster) Relay(ctx context.Context, request []byte) ([]byte, error) {
+	if !c.detour {
+		return nil, nil
+	}
+	return c.Forward(ctx, request)
 }
 
 func (c *fakeCluster) Applied(_ context.Context, index uint64) error {
@@ -252,13 +273,13 @@ func TestConsistency(t *testing.T) {
 	h := start(t, model.New(), Options{Cluster: c})
 	f := func(leads bool, query, session, want string) {
 		t.Helper()
-		c.leads, c.calls = leads, nil
+		c.leads, c.calls, c.checks = leads, nil, nil
 		var header []string
 		if session != "" {
 			header = []string{sessionHeader, session}
 		}
 		status, answer, got := h.send("GET", "/collections/c/exists"+query, nil, header...)
-		if calls := strings.Join(c.calls, ", "); status != 200 || calls != want {
+		if calls := strings.Join(slices.Concat(c.calls, c.checks), ", "); status != 200 || calls != want {
 			t.Errorf("leading %t, %q, session %q: %d, asked %q, want %q: %s", leads, query, session,
 				status, calls, want, answer)
 		}
@@ -270,12 +291,15 @@ func TestConsistency(t *testing.T) {
 			t.Errorf("%q: the answer has session %q, want %s", query, got.Get(sessionHeader), applied)
 		}
 	}
-	f(false, "", "", "")
+	f(false, "", "", "sync")
+	f(true, "", "", "sync")
+	f(false, "?consistency=1", "", "sync")
+	f(false, "", "50", "sync")
+	f(false, "?consistency=stale", "50", "")
 	f(false, "?consistency=session", "", "")
-	f(false, "?consistency=1", "", "")
-	f(false, "", "50", "applied 50")
+	f(false, "?consistency=session", "50", "applied 50")
+	f(false, "?consistency=bounded", "", "fresh")
 	f(false, "?consistency=linearizable", "", "sync")
-	f(false, "?consistency=linearizable", "50", "applied 50, sync")
 	f(false, "?consistency=majority", "", "sync")
 	f(false, "?consistency=quorum", "", "sync")
 	f(false, "?consistency=all", "", "sync")
@@ -283,14 +307,7 @@ func TestConsistency(t *testing.T) {
 	f(true, "?consistency=leader", "", "")
 	f(false, "?consistency=leader", "", "forward GET /collections/c/exists?consistency=leader")
 
-	// Writes also wait for the session, because they may depend on what the client has read.
-	c.leads, c.calls = false, nil
-	if status, answer, _ := h.send("PUT", "/collections/c", strings.NewReader(`{"vectors": {"size": 2, "distance": "Dot"}}`), sessionHeader, "50"); status != 200 {
-		t.Errorf("%d %s", status, answer)
-	}
-	if got := strings.Join(c.calls, ", "); got != "applied 50" {
-		t.Errorf("a write asked %q", got)
-	}
+	c.leads = false
 	if status, answer, _ := h.send("GET", "/collections/c/exists", nil, sessionHeader, "x"); status != 400 ||
 		!strings.Contains(answer, sessionHeader) {
 		t.Errorf("%d %s", status, answer)
@@ -315,6 +332,36 @@ func TestProbes(t *testing.T) {
 	f(&fakeCluster{}, 200, 200)
 	f(&fakeCluster{lacking: true}, 503, 503)
 	f(&fakeCluster{cutOff: true}, 200, 503)
+}
+
+// TestWithoutLeader checks which routes a node answers if no leader confirms its data.
+func TestWithoutLeader(t *testing.T) {
+	c := newFakeCluster()
+	h := start(t, model.New(), Options{Cluster: c})
+	h.ok("PUT", "/collections/c", `{"vectors": {"size": 2, "distance": "Dot"}}`, `true`)
+	c.unconfirmed = vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "no leader")
+	f := func(method, path string, wantStatus int, want string) {
+		t.Helper()
+		c.calls, c.checks = nil, nil
+		status, answer, _ := h.send(method, path, strings.NewReader("{}"))
+		if got := strings.Join(slices.Concat(c.checks, c.calls), ", "); status != wantStatus || got != want {
+			t.Errorf("%s %s: %d after %q, want %d after %q: %s", method, path, status, got, wantStatus, want, answer)
+		}
+	}
+	f("POST", "/collections/c/points/count", 503, "sync")
+	f("POST", "/collections/c/points/count?consistency=stale", 200, "")
+	f("POST", "/collections/c/points/delete?consistency=stale", 503, "sync")
+	f("GET", "/aliases", 503, "sync")
+	f("GET", "/flags", 503, "sync")
+	for _, path := range []string{"/livez", "/metrics", "/telemetry", "/cluster", "/cluster/peers", "/searches/slow"} {
+		f("GET", path, 200, "")
+	}
+	for _, path := range []string{"/overview", "/collections/c/cluster", "/collections/c/snapshots"} {
+		f("GET", path, 200, "try")
+	}
+	c.detour = true
+	f("GET", "/collections/c/exists", 200, "sync, forward GET /collections/c/exists")
+	f("PUT", "/collections/c/snapshots/recover", 503, "sync")
 }
 
 // TestNotCaughtUp checks that a node that has just joined refuses all requests except those about

@@ -6,15 +6,12 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"strings"
 	"time"
 
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/health"
-	"github.com/vectord/vectord/internal/requests"
-	"github.com/vectord/vectord/internal/wire"
 )
 
 // Cluster is the server's view of the cluster that its node belongs to. Its methods may be called
@@ -58,8 +55,14 @@ type Cluster interface {
 	// Forward sends a request to the leader and returns its answer, both in HTTP/1.1 form. It
 	// returns nil if this node has become the leader.
 	Forward(ctx context.Context, request []byte) ([]byte, error)
-	// Synced returns when this node has applied every write that was acknowledged before the call.
-	Synced(ctx context.Context) error
+	// Relay is like Forward, but sends the request to a node that hears the leader if this node does
+	// not. It returns nil if there is no such node.
+	Relay(ctx context.Context, request []byte) ([]byte, error)
+	// Current returns when this node has applied every write that was acknowledged before the call.
+	// It fails with CodeNotLeader if no leader confirms that.
+	Current(ctx context.Context) error
+	// Refresh does the same as Current if that is possible at once, and nothing otherwise.
+	Refresh(ctx context.Context)
 	// Fresh returns when this node has applied every write that was acknowledged more than `within`
 	// ago.
 	Fresh(ctx context.Context, within time.Duration) error
@@ -72,63 +75,9 @@ type Cluster interface {
 	LogID() uint32
 }
 
-// forwardedHeader marks a request that another node forwarded. It is not forwarded again.
+// forwardedHeader marks a request that another node forwarded, and has the address of the client.
+// Such a request is not forwarded again.
 const forwardedHeader = "Vectord-Forwarded"
-
-const sessionHeader = wire.SessionHeader
-
-// consistency says how up to date a read must be. Clients of Qdrant may also send "majority",
-// "quorum" or "all", which tell Qdrant to read from several nodes. Here they mean the same as
-// linearizable, which is at least as strict.
-type consistency string
-
-const (
-	readSession      consistency = "session"      // at least as new as the client's last answer; the default
-	readBounded      consistency = "bounded"      // at most max_lag_ms old
-	readLeader       consistency = "leader"       // answered by the leader
-	readLinearizable consistency = "linearizable" // sees every write acknowledged before the read
-)
-
-// defaultMaxLag is the maximum age of a bounded read without max_lag_ms.
-const defaultMaxLag = time.Second
-
-// answersBehind reports whether a node that has not caught up still answers the route. These routes
-// describe the node itself, or evaluate feature flags.
-func (rt *route) answersBehind() bool {
-	return rt.needs == permissionOpen || rt.alwaysServed() || rt.path == "/metrics" || rt.path == "/telemetry" || rt.path == "/overview" ||
-		strings.HasPrefix(rt.path, "/cluster")
-}
-
-// keepUp waits until this node is up to date enough for the request. It returns true if the leader
-// has answered the request instead.
-func (r *request) keepUp(c Cluster, reads bool) (answered bool, err error) {
-	if v := r.http.Request.Header.Peek(sessionHeader); len(v) > 0 {
-		session, err := wire.ParseSession(string(v))
-		if err != nil {
-			return false, badHeader(sessionHeader, v, "the value of this header in an earlier answer")
-		}
-		if session.Log == c.LogID() && session.Index > c.Index() { // indexes of different logs cannot be compared
-			if err := r.await(func(ctx context.Context) error { return c.Applied(ctx, session.Index) }); err != nil {
-				return false, err
-			}
-		}
-	}
-	if !reads {
-		return false, nil
-	}
-	switch r.consistency {
-	case readLinearizable, "majority", "quorum", "all":
-		r.ctx = requests.WithLinearizable(r.ctx)
-		return false, r.await(c.Synced)
-	case readBounded:
-		return false, r.await(func(ctx context.Context) error { return c.Fresh(ctx, r.maxLag) })
-	case readLeader:
-		if !c.Leading() && !r.ofTeam() { // requests for a team go to the team's leader anyway
-			return r.server.forward(r, c.Forward)
-		}
-	}
-	return false, nil
-}
 
 // byLeader returns a handler that forwards the request to the leader, because only the leader has
 // the state that the request needs.
@@ -160,7 +109,7 @@ func (r *request) forwarded() ([]byte, error) {
 	sent.Header.Del(fasthttp.HeaderContentEncoding) // bodyUpTo has decompressed it
 	sent.Header.Del(fasthttp.HeaderTransferEncoding)
 	sent.Header.Del(fasthttp.HeaderExpect)
-	sent.Header.Set(forwardedHeader, "1")
+	sent.Header.Set(forwardedHeader, r.address())
 	sent.SetBodyRaw(body)
 	var b bytes.Buffer
 	if _, err := sent.WriteTo(&b); err != nil {

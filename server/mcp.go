@@ -42,6 +42,11 @@ func (s *Server) serveMCP(r *request) error {
 	if s.options.MCP == nil {
 		return s.notFound(r)
 	}
+	if c := s.options.Cluster; c != nil && r.consistency != readStale {
+		if err := r.await(c.Current); err != nil {
+			return err
+		}
+	}
 	body, err := r.bodyToDecode(decoded.Untyped)
 	if err != nil {
 		return err
@@ -52,7 +57,7 @@ func (s *Server) serveMCP(r *request) error {
 	}
 	h.Del(fasthttp.HeaderContentEncoding) // already decoded
 	in := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: mcpPath}, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: h,
-		Host: string(r.http.Host()), Body: io.NopCloser(bytes.NewReader(body)), ContentLength: int64(len(body)), RemoteAddr: r.http.RemoteAddr().String()}
+		Host: string(r.http.Host()), Body: io.NopCloser(bytes.NewReader(body)), ContentLength: int64(len(body)), RemoteAddr: r.address()}
 	w := &mcpAnswer{header: http.Header{}, body: r.out[:0]}
 	ctx, cancel, err := r.startWaiting(r.ctx) // many tools wait
 	if err != nil {

@@ -98,12 +98,12 @@ func (r *request) parseQuery() (_ time.Duration, err error) {
 	}
 	if v := args.Peek("consistency"); v != nil {
 		switch r.consistency = consistency(v); r.consistency {
-		case "majority", "quorum", "all", readLinearizable, readBounded, readLeader, readSession:
+		case "majority", "quorum", "all", readLinearizable, readBounded, readLeader, readSession, readStale:
 		default:
 			n, err := strconv.ParseUint(string(v), 10, 32)
 			if err != nil {
 				return 0, badParameter("consistency", v,
-					"an integer, majority, quorum, all, linearizable, bounded, leader or session")
+					"an integer, majority, quorum, all, linearizable, bounded, leader, session or stale")
 			}
 			if n < 1 {
 				return 0, rest.InQuery(rest.OutOfRange("consistency", n, "1 or larger"))

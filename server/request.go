@@ -37,6 +37,7 @@ type request struct {
 	cancel func()          // ends ctx
 
 	caller         access.Caller // the zero value if the route is open
+	permitted      bool          // the caller has the permission that the route needs
 	collection     string        // {name} in the path; can be an alias only if the caller has the same permission for all collections
 	team           string        // {team} in the path
 	wait           bool
@@ -192,6 +193,7 @@ func (s *Server) serveRoute(rt *route, m *routeMetrics, ctx *fasthttp.RequestCtx
 	} else {
 		s.writeAnswer(r)
 	}
+	r.audit()
 	r.release()
 	status, took := ctx.Response.StatusCode(), time.Since(start)
 	m.answered(status, took)
@@ -268,8 +270,13 @@ func (s *Server) admitAndRun(rt *route, r *request, start time.Time) (err error)
 				return err
 			}
 		}
-		if answered, err := r.keepUp(c, rt.needs == permissionRead); answered || err != nil {
+		if answered, err := r.keepUp(c); answered || err != nil {
 			return err
+		}
+		if !r.permitted {
+			if err := r.permit(); err != nil {
+				return err
+			}
 		}
 	}
 	if err := rt.handle(s, r); err != nil || !rt.refusable() {
@@ -318,11 +325,21 @@ func (r *request) admit(rt *route) (err error) {
 		return err
 	}
 	r.caller.In(r.team)
-	name, err := a.Authorize(&r.caller, rt.needs, rt.scope, r.collection)
+	// The permission for a single collection depends on the aliases, so in a cluster it is checked
+	// when this node has the latest ones.
+	if r.server.options.Cluster != nil && r.collection != "" && !r.caller.MayEverywhere(rt.needs) {
+		return nil
+	}
+	return r.permit()
+}
+
+// permit checks that the caller has the permission that the route needs.
+func (r *request) permit() error {
+	name, err := r.server.authorizer.Authorize(&r.caller, r.route.needs, r.route.scope, r.collection)
 	if err != nil {
 		return err
 	}
-	r.collection = name
+	r.collection, r.permitted = name, true
 	conns.Of(r.http.Conn()).Trust(r.caller.Holder())
 	return nil
 }

@@ -36,7 +36,7 @@ func (c *futureCluster) Applied(ctx context.Context, _ uint64) error {
 func (h *harness) readTheFuture(key string) net.Conn {
 	h.t.Helper()
 	c := h.idle()
-	if _, err := fmt.Fprintf(c, "GET /collections HTTP/1.1\r\nHost: x\r\napi-key: %s\r\n%s: 7-1000000\r\n\r\n", key, sessionHeader); err != nil {
+	if _, err := fmt.Fprintf(c, "GET /collections?consistency=session HTTP/1.1\r\nHost: x\r\napi-key: %s\r\n%s: 7-1000000\r\n\r\n", key, sessionHeader); err != nil {
 		h.t.Fatal(err)
 	}
 	return c
@@ -55,11 +55,11 @@ func TestReadsOfTheFutureLockNobodyOut(t *testing.T) {
 		eventually.True(t, "the read to wait", func() bool { return c.waits.Load() == i+1 })
 	}
 	for _, key := range []string{"secret", "look"} {
-		if status, answer, _ := h.send("GET", "/collections", nil, "api-key", key); status != 200 {
+		if status, answer, _ := h.send("GET", "/collections?consistency=stale", nil, "api-key", key); status != 200 {
 			t.Errorf("with %s: %d %s", key, status, answer)
 		}
 	}
-	status, answer, _ := h.send("GET", "/collections", nil, "api-key", "look", sessionHeader, "7-1000000")
+	status, answer, _ := h.send("GET", "/collections?consistency=session", nil, "api-key", "look", sessionHeader, "7-1000000")
 	if want := "Too many requests: more than 20 requests with this key wait"; status != 429 ||
 		result(t, answer) != want {
 		t.Errorf("one more that waits: %d %s", status, answer)
@@ -83,7 +83,7 @@ func TestSessionsOfAnotherLog(t *testing.T) {
 	c.logID = 7
 	h := start(t, model.New(), Options{Cluster: c})
 	for _, session := range []string{"1000000", "8-1000000", "7-41"} {
-		status, answer, header := h.send("GET", "/collections", nil, sessionHeader, session)
+		status, answer, header := h.send("GET", "/collections?consistency=session", nil, sessionHeader, session)
 		if status != 200 || header.Get(sessionHeader) != "7-41" {
 			t.Errorf("session %s: %d %s, then %s", session, status, answer, header.Get(sessionHeader))
 		}

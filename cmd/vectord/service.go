@@ -59,6 +59,7 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 		teams, _ := n.Teams()
 		overHTTP.Cluster, overHTTP.Teams = membership, teams
 		overGRPC.CaughtUp = membership.CaughtUp
+		overGRPC.Current, overTCP.Current = membership.Current, membership.Current
 		overTCP.CaughtUp, overTCP.Team = membership.CaughtUp, teams.OverTCP
 	}
 	answering := server.New(n.Engine(), overHTTP)

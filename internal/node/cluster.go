@@ -102,6 +102,7 @@ const (
 	methodHTTP
 	methodGossip
 	methodFlags
+	methodRelay
 )
 
 // cluster holds the parts of a node that only members of a cluster have.
@@ -305,6 +306,9 @@ func (k *cluster) start(r *replica.Replica, f *flags.Keeper, metrics prometheus.
 		return nil, f.Measured(ctx, body)
 	})
 	k.transport.HandleWaiting(methodHTTP, k.handleHTTP)
+	k.transport.HandleWaiting(methodRelay, func(ctx context.Context, _ string, body []byte) ([]byte, error) {
+		return k.forwarded(ctx, body)
+	})
 	k.transport.SetLog(k.db.LogID())
 	k.transport.Start()
 	if err := k.openGossip(metrics); err != nil {
@@ -773,6 +777,33 @@ func (m *Membership) LogID() uint32 { return m.k.db.LogID() }
 // read after it is linearizable.
 func (m *Membership) Synced(ctx context.Context) error { return m.k.group.Synced(ctx) }
 
+// Current does the same as Synced for the request of a client. It fails with CodeNotLeader if the
+// client should ask another node.
+func (m *Membership) Current(ctx context.Context) error { return m.k.group.Current(ctx) }
+
+// refreshTimeout is how long Refresh may take.
+const refreshTimeout = 500 * time.Millisecond
+
+// Refresh does the same as Current if that is possible at once. It is for requests that must also
+// be answered without a leader.
+func (m *Membership) Refresh(ctx context.Context) {
+	if leader, _ := m.k.group.Leader(); leader != "" {
+		ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+		defer cancel()
+		_ = m.Current(ctx) // the caller goes on with the data of this node
+	}
+}
+
+// Relay sends a request to a node that hears the leader, if this node does not. Otherwise the
+// answer is nil.
+func (m *Membership) Relay(ctx context.Context, request []byte) ([]byte, error) {
+	id, address, ok := m.k.group.Detour()
+	if !ok {
+		return nil, nil
+	}
+	return m.k.transport.Call(ctx, transport.At(id, address), methodRelay, request)
+}
+
 // Fresh waits until this node lags behind the leader by at most the duration within.
 func (m *Membership) Fresh(ctx context.Context, within time.Duration) error {
 	return m.k.group.Fresh(ctx, within)
@@ -790,7 +821,7 @@ func (m *Membership) Applied(ctx context.Context, index uint64) error {
 	if m.k.group.Applied(brief, index) == nil {
 		return nil
 	}
-	return m.k.group.Synced(ctx)
+	return m.Current(ctx)
 }
 
 // Forward sends a request to the leader and returns the leader's answer. If there is no leader, the

@@ -89,6 +89,7 @@ type memoryNetwork struct {
 	latest    time.Duration // longest time that a message may take
 	lastPort  int
 	listeners map[string]*memoryListener // by address
+	severed   sync.Map                   // [2]*station -> whether their broken link drops messages silently (bool)
 }
 
 // latencyMax is the longest time that a message may take, unless setLatency changes it.
@@ -119,6 +120,13 @@ func (n *memoryNetwork) setLatency(most time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.latest = max(most, 1)
+}
+
+// sever breaks the link between two processes for good. It then refuses connections, or drops all
+// messages silently.
+func (n *memoryNetwork) sever(a, b *station, silently bool) {
+	n.severed.Store([2]*station{a, b}, silently)
+	n.severed.Store([2]*station{b, a}, silently)
 }
 
 // cut closes all connections of the process, and prevents new ones until mend.
@@ -190,7 +198,15 @@ func (s *station) dial(ctx context.Context, address string) (net.Conn, error) {
 	if l == nil {
 		return nil, errRefused
 	}
+	link := [2]*station{s, l.station}
+	if silently, severed := s.net.severed.Load(link); severed {
+		if silently.(bool) {
+			<-ctx.Done()
+		}
+		return nil, errRefused
+	}
 	there, back := newStream(s.net), newStream(s.net)
+	there.link, back.link = link, link
 	client := &memoryConn{in: back, out: there, local: &net.TCPAddr{IP: l.address.IP}, remote: l.address}
 	server := &memoryConn{in: there, out: back, local: l.address, remote: client.local}
 	if !s.add(client) || !l.station.add(server) {
@@ -260,6 +276,7 @@ func (c *memoryConn) Close() error {
 // A stream is one direction of a connection. Writes never block, so no goroutine holds a lock while
 // virtual time passes.
 type stream struct {
+	link     [2]*station
 	net      *memoryNetwork
 	mu       sync.Mutex // guards the fields below
 	parts    []part
@@ -288,6 +305,11 @@ func (s *stream) close()             { s.change(func() { s.closed = true }) }
 func (s *stream) expire(t time.Time) { s.change(func() { s.deadline = t }) }
 
 func (s *stream) write(b []byte) (n int, err error) {
+	if silently, severed := s.net.severed.Load(s.link); severed && silently.(bool) {
+		return len(b), nil
+	} else if severed {
+		s.close()
+	}
 	at := time.Now().Add(s.net.latency())
 	s.change(func() {
 		if s.closed {

@@ -106,6 +106,12 @@ type ownPoints struct{ r *Replica }
 
 // PrepareWrites implements scheduler.Points.
 func (p ownPoints) PrepareWrites(ctx context.Context, e *vectord.Effects) (crosslog.EffectWrites, error) {
+	// The node that has created a collection may apply that command sooner than the leader.
+	if g := p.r.Group; g != nil {
+		if err := g.Settled(ctx); err != nil {
+			return crosslog.EffectWrites{}, err
+		}
+	}
 	return p.r.DB.PrepareWrites(ctx, e, false)
 }
 

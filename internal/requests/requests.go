@@ -36,6 +36,14 @@ func WithLinearizable(ctx context.Context) context.Context {
 // Linearizable reports whether ctx comes from WithLinearizable.
 func Linearizable(ctx context.Context) bool { return ctx.Value(linearizableKey{}) != nil }
 
+type staleKey struct{}
+
+// WithStale returns a context for a read that accepts outdated data, so that it needs no leader.
+func WithStale(ctx context.Context) context.Context { return context.WithValue(ctx, staleKey{}, true) }
+
+// Stale reports whether ctx comes from WithStale.
+func Stale(ctx context.Context) bool { return ctx.Value(staleKey{}) != nil }
+
 type answerBudgetKey struct{}
 
 // WithAnswerBudget returns a context for a request whose answer is limited in size. The function

@@ -227,6 +227,7 @@ const (
 	leading   freshness = iota // from a node that believes it leads, although another node may lead by now
 	confirmed                  // from the leader, after a majority has confirmed that it leads
 	stale                      // from any node that keeps the shard, even if that node is behind
+	detour                     // from any node that keeps the shard, after that node has made sure that it is current
 )
 
 // call is the header of a call, which precedes the arguments.

@@ -53,6 +53,9 @@ const (
 	copiesAtOnce = 64
 	// copyPatience is how long a node may take to make a copy, and then to send each piece of it.
 	copyPatience = 30 * time.Second
+	// stalePatience is how long a copy waits for a leader of its shard. Without one, it has what one
+	// of the nodes has.
+	stalePatience = 3 * time.Second
 	// copyErrorMax is the maximum length of an error's text.
 	copyErrorMax = 1 << 10
 )

@@ -6,6 +6,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/replication/group"
 )
 
@@ -25,7 +26,7 @@ import (
 // that was acknowledged before the call. If not, fn may have run too, but its result is outdated.
 func (s *Set) useCopy(ctx context.Context, p vectord.ShardPlacement,
 	fn func(engine.Shard) error) (complete bool, err error) {
-	c := s.check([]vectord.ShardPlacement{p})[0]
+	c := s.check(ctx, []vectord.ShardPlacement{p})[0]
 	if c == nil {
 		return false, nil
 	}
@@ -57,9 +58,13 @@ type check struct {
 }
 
 // check starts to check the copies of shards, and asks as few nodes as it can. The check of a
-// shard is nil if this node leads the shard, or if the leader must answer anyway.
-func (s *Set) check(shards []vectord.ShardPlacement) []*check {
+// shard is nil if this node leads the shard, if the leader must answer anyway, or if the read
+// accepts any copy.
+func (s *Set) check(ctx context.Context, shards []vectord.ShardPlacement) []*check {
 	checks := make([]*check, len(shards))
+	if requests.Stale(ctx) {
+		return checks
+	}
 	var asked []*witness
 	for i, p := range shards {
 		g := s.group(p.Shard)
@@ -129,8 +134,5 @@ func (s *Set) confirmed(ctx context.Context, c *check) bool {
 			return false
 		}
 	}
-	// Otherwise, the next change of the leader would look like the continuation of an earlier one,
-	// and reads would accept outdated answers at once.
-	s.headless.Delete(c.shard)
 	return true
 }

@@ -17,9 +17,6 @@ import (
 )
 
 const (
-	// stalePatience is how long a shard may have no leader before reads accept an answer from any
-	// of the shard's nodes. Such an answer may be outdated.
-	stalePatience = 3 * time.Second
 	// askPause is the time between attempts to find a node that can answer.
 	askPause = 20 * time.Millisecond
 	// infoPatience is the timeout of CollectionInfo, which gets no context from its caller.
@@ -43,8 +40,12 @@ var _ engine.Shard = reach{}
 // call to another node.
 func ask[Q, A any](ctx context.Context, r reach, m method[Q, A], question Q) (answer A, err error) {
 	c := call{shard: r.placement.Shard, method: m.number}
-	if m.effect == nothing && requests.Linearizable(ctx) {
+	switch {
+	case m.effect != nothing:
+	case requests.Linearizable(ctx):
 		c.freshness = confirmed
+	case requests.Stale(ctx):
+		c.freshness = stale
 	}
 	here := func(s engine.Shard) (err error) {
 		answer, err = m.do(admission.OneRequest(ctx), s, question)
@@ -52,7 +53,6 @@ func ask[Q, A any](ctx context.Context, r reach, m method[Q, A], question Q) (an
 	}
 	may, err := r.set.use(ctx, c.shard, c.freshness, here)
 	if may && (!retriable(err, m.effect) || r.set.stop.Err() != nil) {
-		r.set.headless.Delete(c.shard)
 		return answer, err
 	}
 	if !may && m.effect == nothing {
@@ -83,34 +83,18 @@ func retriable(err error, e effect) bool {
 }
 
 // send sends a call to a node that can answer it. If there is no such node, the method waits for
-// one. A call that may have had an effect is sent again only if it may run twice. If the shard has
-// had no leader for stalePatience, any of its nodes may answer a read, unless the read must be
-// linearizable.
+// one. A call that may have had an effect is sent again only if it may run twice.
 func (r reach) send(ctx context.Context, c call, body []byte, e effect) ([]byte, error) {
-	patience := time.Now().Add(r.set.o.LeaderWait)
-	for {
+	attempts := c.attempts(e)
+	for patience := time.Now().Add(r.set.o.LeaderWait); ; {
 		var last error
-		for _, node := range r.nodes() {
-			reply, err := group.WhileLeading(ctx, func() bool {
-				leader, ok := r.lately()
-				return ok && leader != node
-			}, func(ctx context.Context) ([]byte, error) { return r.set.callNode(ctx, node, body) })
-			if err == nil {
-				if c.freshness != stale {
-					r.set.led.Store(c.shard, node)
-					r.set.headless.Delete(c.shard)
-				}
-				return reply, nil
+		for _, c.freshness = range attempts {
+			body[callHeadBytes-1] = byte(c.freshness)
+			reply, again, err := r.askEach(ctx, c, body, e)
+			if !again {
+				return reply, err
 			}
 			last = err
-			elsewhere := vectord.CodeOf(err) == vectord.CodeNotLeader || errors.Is(err, transport.ErrUnreachable) ||
-				retriable(err, e)
-			if !elsewhere && (e == changes || !errors.Is(err, transport.ErrUnknown)) {
-				return nil, err
-			}
-			if ctx.Err() != nil {
-				break
-			}
 		}
 		if err := r.replaced(); err != nil && c.method != requestNumber {
 			return nil, err
@@ -119,16 +103,51 @@ func (r reach) send(ctx context.Context, c call, body []byte, e effect) ([]byte,
 			return nil, vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
 				"no node leads the shard and answers: %v", last)
 		}
-		since, _ := r.set.headless.LoadOrStore(c.shard, time.Now())
-		if e == nothing && c.freshness == leading && time.Since(since.(time.Time)) > stalePatience {
-			c.freshness, body[callHeadBytes-1] = stale, byte(stale)
-			continue
-		}
 		select {
 		case <-ctx.Done():
 		case <-time.After(askPause):
 		}
 	}
+}
+
+// attempts returns the freshness of each attempt to get an answer. If the leader does not answer a
+// read, another copy may. The description of a collection helps to find out what is wrong, so it
+// may even be outdated.
+func (c call) attempts(e effect) []freshness {
+	switch {
+	case e != nothing || c.freshness == stale:
+		return []freshness{c.freshness}
+	case c.method == collectionInfo.number:
+		return []freshness{c.freshness, detour, stale}
+	}
+	return []freshness{c.freshness, detour}
+}
+
+// askEach sends a call to one node after the other, until one answers or refuses it for good. The
+// result again says that none did.
+func (r reach) askEach(ctx context.Context, c call, body []byte, e effect) (reply []byte, again bool, err error) {
+	for _, node := range r.nodes() {
+		if e == nothing {
+			reply, err = r.set.readFrom(ctx, node, body)
+		} else {
+			reply, err = group.WhileLeading(ctx, func() bool {
+				leader, ok := r.lately()
+				return ok && leader != node
+			}, func(ctx context.Context) ([]byte, error) { return r.set.callNode(ctx, node, body) })
+		}
+		if err == nil && (c.freshness == leading || c.freshness == confirmed) {
+			r.set.led.Store(c.shard, node)
+		}
+		elsewhere := vectord.CodeOf(err) == vectord.CodeNotLeader || errors.Is(err, transport.ErrUnreachable) ||
+			retriable(err, e)
+		if err == nil || !elsewhere && (e == changes || !errors.Is(err, transport.ErrUnknown)) {
+			return reply, false, err
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return nil, true, err
 }
 
 // leaderLookup is the result of the last search for a shard's leader.

@@ -20,7 +20,7 @@ const serialTime = 500 * time.Microsecond
 // then waits for the answers, which have usually arrived meanwhile.
 func (s *Set) ReadAll(ctx context.Context, shards []vectord.ShardPlacement,
 	read func(ctx context.Context, place int, db engine.Shard) error) []error {
-	checks := s.check(shards)
+	checks := s.check(ctx, shards)
 	reads := make([]shardRead, len(shards))
 	var others sync.WaitGroup
 	var serial []*shardRead
@@ -76,7 +76,7 @@ func (r *shardRead) local(ctx context.Context) bool {
 	if r.keeper == nil {
 		return false
 	}
-	if r.check != nil {
+	if r.check != nil || requests.Stale(ctx) {
 		return true
 	}
 	opened := r.keeper.opened.Load()

@@ -98,11 +98,11 @@ type Set struct {
 	since     time.Time // when the set started
 	monitor   monitor
 
-	looking  sync.Mutex                        // makes sure that the next field never gets an older catalog
-	placed   atomic.Pointer[map[uint32]placed] // by number of the shard, as of the latest catalog
-	led      sync.Map                          // shard (uint32) -> node that led it last (uint64)
-	looks    sync.Map                          // shard (uint32) -> last lookup of its leader (*leaderLookup)
-	headless sync.Map                          // shard (uint32) -> since when no leader was found (time.Time)
+	looking sync.Mutex                        // makes sure that the next field never gets an older catalog
+	placed  atomic.Pointer[map[uint32]placed] // by number of the shard, as of the latest catalog
+	led     sync.Map                          // shard (uint32) -> node that led it last (uint64)
+	looks   sync.Map                          // shard (uint32) -> last lookup of its leader (*leaderLookup)
+	links   sync.Map                          // node (uint64) -> *link
 
 	witnesses sync.Map     // ID of a node (string) -> *witness
 	answers   atomic.Int64 // bytes reserved for answers to other nodes
@@ -395,7 +395,8 @@ func (s *Set) hold(ctx context.Context, shard uint32, fresh freshness) (r *repli
 	k.users.enter()
 	r = k.opened.Load()
 	// A node that is still joining may lack most of the data.
-	if r == nil || fresh != stale && !r.Group.Leading() || fresh == stale && !r.Group.Votes() {
+	anyCopy := fresh == stale || fresh == detour
+	if r == nil || !anyCopy && !r.Group.Leading() || anyCopy && !r.Group.Votes() {
 		k.users.leave()
 		return nil, nil, nil
 	}
@@ -404,6 +405,8 @@ func (s *Set) hold(ctx context.Context, shard uint32, fresh freshness) (r *repli
 		err = r.Group.Settled(ctx)
 	case confirmed:
 		err = r.Group.Synced(ctx)
+	case detour:
+		err = s.makeCurrent(ctx, shard, r.Group)
 	}
 	if err != nil {
 		k.users.leave()

@@ -42,12 +42,9 @@ type points struct {
 
 // PrepareWrites implements scheduler.Points.
 func (p points) PrepareWrites(ctx context.Context, e *vectord.Effects) (crosslog.EffectWrites, error) {
-	w, err := p.set.catalog.PrepareWrites(ctx, e, true)
-	if vectord.KindOf(err) != vectord.KindNotFound {
-		return w, err
-	}
-	if err := p.set.cluster.Synced(ctx); err != nil { // another node may have created the collection a moment ago
-		return w, err
+	// Another node may have changed a collection or an alias a moment ago.
+	if err := p.set.cluster.Current(ctx); err != nil {
+		return crosslog.EffectWrites{}, err
 	}
 	return p.set.catalog.PrepareWrites(ctx, e, true)
 }

@@ -102,19 +102,6 @@ func TestChoose(t *testing.T) {
 	})
 }
 
-// TestConfirmedEndsHeadless checks that a shard whose copy has answered no longer counts as one
-// without a leader.
-func TestConfirmedEndsHeadless(t *testing.T) {
-	var s Set
-	s.headless.Store(uint32(1), time.Now())
-	if !s.confirmed(t.Context(), &check{shard: 1}) {
-		t.Fatal("a check that needs no witness is not confirmed")
-	}
-	if _, ok := s.headless.Load(uint32(1)); ok {
-		t.Error("the shard still counts as one without a leader")
-	}
-}
-
 // FuzzQuestions checks that damaged questions cause no panic.
 func FuzzQuestions(f *testing.F) {
 	f.Add([]byte{7: 1, 11: 2, 15: 3, 19: 4})

@@ -292,14 +292,15 @@ func Open(state State, o Options) (*Group, error) {
 	if err := g.openRaft(cached, incoming); err != nil {
 		return nil, fmt.Errorf("open replicated log: %w", err)
 	}
-	g.work.Add(7)
+	g.work.Add(6)
 	go g.receive(incoming)
 	go g.followLeadership()
 	go g.sendEntries()
 	go g.watch()
-	go g.confirmReads()
 	go g.greetAll()
 	go g.noteApplied()
+	g.work.Go(func() { g.runRounds(&g.reads.confirmations, g.confirm) })
+	g.work.Go(func() { g.runRounds(&g.reads.questions, g.askAround) })
 	return g, nil
 }
 

@@ -3,6 +3,8 @@ package group
 import (
 	"context"
 	"fmt"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -12,24 +14,74 @@ import (
 	"github.com/vectord/vectord/internal/binary"
 )
 
-// reads holds the reads that wait for a round of confirmation; see confirm.
+// reads holds the state of the checks that make reads current.
 type reads struct {
-	waiting chan chan readIndex
-	// synced is the time at which the latest successful call of Synced began, in nanoseconds after
-	// the time in the field opened.
+	confirmations rounds // the leader makes sure that it still leads, see confirm
+	questions     rounds // another node gets the read index from the leader, see askAround
+	// synced is the time at which the latest successful call of Synced or Current began, in
+	// nanoseconds after the time in the field opened.
 	synced atomic.Int64
 	opened time.Time
+	detour atomic.Pointer[raft.Server] // relayed the answer of the latest question; nil: nobody did
 }
 
-type readIndex struct {
-	index uint64 // of Raft
+func (r *reads) init() {
+	r.confirmations.begin, r.questions.begin = make(chan struct{}, 1), make(chan struct{}, 1)
+	r.opened = time.Now()
+}
+
+// rounds lets concurrent reads share one check. A read never uses the round that is under way,
+// because its result may lack a write that was acknowledged before the read arrived.
+type rounds struct {
+	begin chan struct{} // has a value while the next round waits to begin
+
+	mu   sync.Mutex // guards next
+	next *round     // nil: no read waits
+}
+
+// round is one check. Its result is a Raft index that covers everything that was acknowledged
+// before the round began.
+type round struct {
+	done  chan struct{} // closed when the fields below are set
+	index uint64
 	err   error
 }
 
-// readsWaiting bounds the reads that wait for the next round.
-const readsWaiting = 4096
+// join returns the result of the next round.
+func (g *Group) join(ctx context.Context, r *rounds) (uint64, error) {
+	r.mu.Lock()
+	if r.next == nil {
+		r.next = &round{done: make(chan struct{})}
+		r.begin <- struct{}{}
+	}
+	next := r.next
+	r.mu.Unlock()
+	select {
+	case <-next.done:
+		return next.index, next.err
+	case <-ctx.Done():
+		return 0, vectord.Errorf(vectord.KindTimeout, "the read was not confirmed: %v", ctx.Err())
+	case <-g.closing:
+		return 0, vectord.Errorf(vectord.KindClosed, "the server is shutting down")
+	}
+}
 
-func (r *reads) init() { r.waiting, r.opened = make(chan chan readIndex, readsWaiting), time.Now() }
+// runRounds runs one round after the other, until the group closes.
+func (g *Group) runRounds(r *rounds, check func() (uint64, error)) {
+	for {
+		select {
+		case <-g.closing:
+			return
+		case <-r.begin:
+		}
+		r.mu.Lock()
+		next := r.next
+		r.next = nil
+		r.mu.Unlock()
+		next.index, next.err = check()
+		close(next.done)
+	}
+}
 
 // note stores that this replica has everything that was acknowledged up to a certain time. asOf is
 // how long after r.opened that time is.
@@ -73,14 +125,77 @@ func (g *Group) Synced(ctx context.Context) error {
 	}
 }
 
-// Fresh does the same as Synced, but this replica may lack writes that were acknowledged in a short
-// period before the call. The last parameter is the length of that period. Fresh calls Synced only
-// if no successful call of Synced has begun within the period.
+// Current does the same as Synced for the request of a client, who may do better at another node.
+// It fails with CodeNotLeader soon if this node has had no leader for Options.LeaderWait, or if it
+// lacks entries and only other nodes hear the leader.
+func (g *Group) Current(ctx context.Context) error {
+	asOf := time.Since(g.reads.opened)
+	patience := g.o.LeaderWait
+	if !g.knowsLeader() {
+		patience = max(patience-min(time.Since(g.raft.LastContact()), asOf), g.o.Heartbeat)
+	}
+	asking, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for {
+		index, err := g.readIndex(asking)
+		if err == nil && g.catchUp(ctx, index) {
+			g.reads.note(asOf)
+			return nil
+		}
+		_, _, cutOff := g.Detour()
+		switch {
+		case err == nil && cutOff:
+			return vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader,
+				"this node does not hear the leader, and lacks its latest writes")
+		case g.pause(asking, retryPause) == nil:
+		case ctx.Err() != nil && g.knowsLeader():
+			return vectord.Errorf(vectord.KindTimeout, "this node has not caught up with the leader in time")
+		default:
+			return vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader,
+				"no leader with a majority confirms that this node has the latest writes")
+		}
+	}
+}
+
+// catchUp waits until this replica has applied the entry with a Raft index, and reports whether it
+// has. It gives up if there is no leader that could send the entry.
+func (g *Group) catchUp(ctx context.Context, index uint64) bool {
+	applied := func(_, last uint64) bool { return last >= index }
+	if _, last, _ := g.machine.positions(); last >= index {
+		return true
+	}
+	for {
+		look, cancel := context.WithTimeout(ctx, g.o.Heartbeat/10)
+		err := g.machine.wait(look, applied)
+		cancel()
+		if err == nil || ctx.Err() != nil || g.closed.Load() || !g.knowsLeader() {
+			return err == nil
+		}
+	}
+}
+
+func (g *Group) knowsLeader() bool {
+	_, id := g.raft.LeaderWithID()
+	return id != ""
+}
+
+// Detour returns a voter that has just reached the leader, if this node knows no leader itself.
+func (g *Group) Detour() (id, address string, ok bool) {
+	via := g.reads.detour.Load()
+	if via == nil || g.knowsLeader() {
+		return "", "", false
+	}
+	return string(via.ID), string(via.Address), true
+}
+
+// Fresh does the same as Current, but this replica may lack writes that were acknowledged in a
+// short period before the call. The last parameter is the length of that period. Fresh asks the
+// leader only if no successful check has begun within the period.
 func (g *Group) Fresh(ctx context.Context, within time.Duration) error {
 	if synced := g.reads.synced.Load(); synced > 0 && time.Since(g.reads.opened)-time.Duration(synced) <= within {
 		return nil
 	}
-	return g.Synced(ctx)
+	return g.Current(ctx)
 }
 
 // Applied returns once this replica has applied the entry at index. This makes reads consistent
@@ -103,63 +218,122 @@ func (g *Group) Index() uint64 {
 	return index
 }
 
+// readIndex returns a Raft index that covers everything acknowledged before the call.
 func (g *Group) readIndex(ctx context.Context) (uint64, error) {
+	if _, id := g.raft.LeaderWithID(); string(id) == g.o.ID {
+		return g.join(ctx, &g.reads.confirmations)
+	}
+	return g.join(ctx, &g.reads.questions)
+}
+
+// The body of MethodReadIndex is empty in calls of older programs. Otherwise it is one of
+//
+//	askDirect · the caller's term uvarint, or 0 if the caller has forgotten something · its ID
+//	askRelay
+const (
+	askDirect byte = iota
+	askRelay       // the receiver asks the leader for the caller
+)
+
+// askAround gets the read index from the leader. If the leader does not answer at once, only the
+// link to it may be broken, or another node may lead by now. So it then also asks through the other
+// voters, and takes the first answer.
+func (g *Group) askAround() (uint64, error) {
+	// A working leader answers within two rounds of confirm, which each take at most one Heartbeat.
+	ctx, cancel := context.WithTimeout(context.Background(), 3*g.o.Heartbeat)
+	defer cancel()
+	type answer struct {
+		index uint64
+		via   *raft.Server
+	}
+	answers := make(chan answer)
+	insist := func(via *raft.Server, pause time.Duration, ask func(context.Context) (uint64, error)) {
+		index, err := ask(ctx)
+		for ; err != nil; index, err = ask(ctx) {
+			if g.pause(ctx, pause) != nil {
+				return
+			}
+		}
+		select {
+		case answers <- answer{index, via}:
+		case <-ctx.Done():
+		}
+	}
+	g.work.Go(func() { insist(nil, retryPause, g.askLeader) })
+	detour := time.NewTimer(g.o.Heartbeat / 5)
+	defer detour.Stop()
+	if !g.knowsLeader() {
+		detour.Reset(0)
+	}
+	for {
+		select {
+		case a := <-answers:
+			g.reads.detour.Store(a.via)
+			return a.index, nil
+		case <-detour.C:
+			servers, _ := g.servers() // after an error there is nobody to ask
+			for _, s := range servers {
+				if s.Suffrage == raft.Voter && string(s.ID) != g.o.ID {
+					ask := func(ctx context.Context) (uint64, error) { return g.askIndex(ctx, s.ID, s.Address, []byte{askRelay}) }
+					g.work.Go(func() { insist(&s, resendPause, ask) })
+				}
+			}
+		case <-ctx.Done():
+			g.reads.detour.Store(nil)
+			return 0, errNotLeader()
+		case <-g.closing:
+			return 0, errNotLeader()
+		}
+	}
+}
+
+// askLeader gets the read index from the leader that this node knows.
+func (g *Group) askLeader(ctx context.Context) (uint64, error) {
 	address, id := g.raft.LeaderWithID()
 	switch {
 	case id == "":
 		return 0, errNotLeader()
 	case string(id) == g.o.ID:
-		return g.joinRound(ctx)
+		return g.join(ctx, &g.reads.confirmations)
 	}
-	// Do not wait for a leader that hangs, because another node may already lead. A working leader
-	// answers within two rounds of confirmReads, and each round takes at most one Heartbeat.
-	ctx, cancel := context.WithTimeout(ctx, 3*g.o.Heartbeat)
-	defer cancel()
-	b, err := g.o.Peers.Call(ctx, string(id), string(address), MethodReadIndex, nil)
+	term := g.raft.CurrentTerm()
+	if g.forgotten.Load() {
+		term = 0
+	}
+	return g.askIndex(ctx, id, address, append(appendNumber([]byte{askDirect}, term), g.o.ID...))
+}
+
+func (g *Group) askIndex(ctx context.Context, id raft.ServerID, address raft.ServerAddress, body []byte) (uint64, error) {
+	b, err := g.o.Peers.Call(ctx, string(id), string(address), MethodReadIndex, body)
 	if err != nil {
 		return 0, err
 	}
 	return decodeNumber(b)
 }
 
-// joinRound adds a read to the next round of confirmReads, and returns the result of that round.
-func (g *Group) joinRound(ctx context.Context) (uint64, error) {
-	answer := make(chan readIndex, 1)
-	select {
-	case g.reads.waiting <- answer:
-	default:
-		return 0, &vectord.Error{Kind: vectord.KindOverloaded, Text: "too many reads wait to be confirmed",
-			RetryAfter: retryAfter}
+// answerReadIndex answers MethodReadIndex.
+func (g *Group) answerReadIndex(ctx context.Context, body []byte) (uint64, error) {
+	r := binary.Reader{Rest: body}
+	if r.Byte() == askRelay {
+		return g.askLeader(ctx)
 	}
-	select {
-	case r := <-answer:
-		return r.index, r.err
-	case <-ctx.Done():
-		return 0, vectord.Errorf(vectord.KindTimeout, "the read was not confirmed: %v", ctx.Err())
-	case <-g.closing:
-		return 0, vectord.Errorf(vectord.KindClosed, "the server is shutting down")
+	if term := r.Uvarint(); r.Err == nil && g.leadsWith(raft.ServerID(r.Rest), term) {
+		return g.raft.CommitIndex(), nil
 	}
+	return g.join(ctx, &g.reads.confirmations)
 }
 
-// confirmReads is the goroutine that confirms reads. Each round covers all waiting reads.
-func (g *Group) confirmReads() {
-	defer g.work.Done()
-	var round []chan readIndex
-	for {
-		select {
-		case <-g.closing:
-			return
-		case first := <-g.reads.waiting:
-			round = append(round[:0], first)
-		}
-		for len(round) < readsWaiting && len(g.reads.waiting) > 0 {
-			round = append(round, <-g.reads.waiting)
-		}
-		index, err := g.confirm()
-		for _, answer := range round {
-			answer <- readIndex{index, err}
-		}
+// leadsWith reports whether this node leads in a term, and is a majority together with a voter that
+// says that it is in the same term. That voter has looked at its term after the read arrived, so in
+// a group of three the leader need not ask anybody.
+func (g *Group) leadsWith(voter raft.ServerID, term uint64) bool {
+	if term == 0 || g.leader.leading() != term || g.raft.CurrentTerm() != term || g.forgotten.Load() {
+		return false
 	}
+	servers, err := g.servers()
+	voters := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+	return err == nil && len(voters) <= 3 && g.votesAmong(servers) &&
+		slices.ContainsFunc(voters, func(s raft.Server) bool { return s.ID == voter })
 }
 
 // confirm returns a Raft index that covers everything acknowledged before the call.
@@ -255,7 +429,7 @@ func (g *Group) HandleCall(ctx context.Context, method byte, body []byte) ([]byt
 		}
 		return b, nil
 	case MethodReadIndex:
-		index, err := g.joinRound(ctx)
+		index, err := g.answerReadIndex(ctx, body)
 		return appendNumber(nil, index), err
 	case MethodApplied:
 		if !g.isMember() {

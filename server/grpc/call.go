@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -40,6 +41,7 @@ type call struct {
 	// has the same permission for all collections.
 	collection     string
 	idempotencyKey string
+	admitted       proto.Message // the message, once the caller's permission for it is checked
 }
 
 type callKey struct{}
@@ -72,6 +74,9 @@ func (s *Server) handlerOf(m *method) grpc.StreamHandler {
 			if wait, again := retryAfter(err); again {
 				stream.SetTrailer(metadata.Pairs("retry-after", wait))
 			}
+		}
+		if c.admitted != nil && m.rule.needs.Audited() {
+			c.audit(stream.Context(), m, answer.Code())
 		}
 		took := time.Since(start)
 		s.metrics.answered(m.label, answer.Code(), took)
@@ -194,9 +199,15 @@ func (l *limitedContext) release() {
 	}
 }
 
-// admit runs after the message was received. It checks the caller's permission and sets the
-// deadline that the message requests.
+// admit runs after the message was received. It sets the deadline that the message requests, waits
+// until this node is up to date, and checks the caller's permission, which may depend on aliases.
 func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, start time.Time) error {
+	if err := ctx.limitBy(message, start); err != nil {
+		return err
+	}
+	if err := c.keepUp(m, message, ctx); err != nil {
+		return err
+	}
 	if named, ok := message.(interface{ GetCollectionName() string }); ok && m.rule.scope == access.ScopeCollection {
 		name, err := c.authorize(named.GetCollectionName(), m.rule.needs)
 		if err != nil {
@@ -206,11 +217,58 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 	} else if m.rule.scope == access.ScopeCollection {
 		return fmt.Errorf("%s is for a collection, and its message names none", m.label)
 	}
+	c.admitted = message
 	if keyed, ok := message.(shardKeyed); ok {
-		if err := noShardKey(keyed); err != nil {
-			return err
-		}
+		return noShardKey(keyed)
 	}
+	return nil
+}
+
+// keepUp waits until this node has the latest writes of its cluster, unless a read accepts old data.
+func (c *call) keepUp(m *method, message proto.Message, ctx *limitedContext) error {
+	level := first(ctx, "consistency")
+	if level != "" && level != "stale" {
+		return vectord.Errorf(vectord.KindInvalid, "consistency: expected stale, got %q", vectord.Excerpt(level))
+	}
+	if c.server.options.Current == nil {
+		return nil
+	}
+	read, ok := message.(interface {
+		GetReadConsistency() *qdrant.ReadConsistency
+	})
+	if ok {
+		_, ok = read.GetReadConsistency().GetValue().(*qdrant.ReadConsistency_Type)
+	}
+	switch {
+	case ok: // majority, quorum or all
+		ctx.Context = requests.WithLinearizable(ctx.Context)
+	case level != "" && m.rule.needs == access.Read:
+		ctx.Context = requests.WithStale(ctx.Context)
+		return nil
+	}
+	return c.server.options.Current(ctx)
+}
+
+// audit logs who has called a method that deletes or reconfigures something.
+func (c *call) audit(ctx context.Context, m *method, outcome codes.Code) {
+	a := access.Action{Protocol: "grpc", Operation: m.label, Collection: c.collection, Outcome: outcome.String(),
+		ForwardedFor: first(ctx, "x-forwarded-for")}
+	switch message := c.admitted.(type) {
+	case *qdrant.ChangeAliases:
+		a.Details = message.String()
+	case interface{ GetFieldName() string }:
+		a.Details = message.GetFieldName()
+	case interface{ GetSnapshotName() string }:
+		a.Details = message.GetSnapshotName()
+	}
+	if p, ok := peer.FromContext(ctx); ok {
+		a.Address = p.Addr.String()
+	}
+	c.caller.Audit(c.server.log, a)
+}
+
+// limitBy sets the deadline that a message requests.
+func (l *limitedContext) limitBy(message proto.Message, start time.Time) error {
 	// Find the field by name, because the messages with a timeout share no interface. Some of their
 	// getters return 0 if the field is absent.
 	r := message.ProtoReflect()
@@ -219,8 +277,8 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 		if seconds < 1 {
 			return outOfRange("timeout", seconds, "1 or larger")
 		}
-		ctx.limit(start.Add(time.Duration(min(seconds, uint64(longTimeout/time.Second))) * time.Second))
-		ctx.Context = requests.WithTimeout(ctx.Context, int(min(seconds, math.MaxInt32)))
+		l.limit(start.Add(time.Duration(min(seconds, uint64(longTimeout/time.Second))) * time.Second))
+		l.Context = requests.WithTimeout(l.Context, int(min(seconds, math.MaxInt32)))
 	}
 	return nil
 }

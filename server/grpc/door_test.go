@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -626,5 +627,37 @@ func TestHealth(t *testing.T) {
 	}
 	if err := New(model.New(), Options{}).ServeTLS(nil, &tls.Config{}); err == nil {
 		t.Error("TLS is served without a certificate")
+	}
+}
+
+// TestCurrent checks that calls wait for the latest writes of the cluster, unless a read accepts
+// old data.
+func TestCurrent(t *testing.T) {
+	behind := vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "behind")
+	points := qdrant.NewPointsClient(door(t, model.New(), Options{Current: func(context.Context) error { return behind }}))
+	f := func(consistency string, wantRead, wantWrite codes.Code) {
+		t.Helper()
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "consistency", consistency)
+		_, read := points.Count(ctx, &qdrant.CountPoints{CollectionName: "c"})
+		_, write := points.Upsert(ctx, &qdrant.UpsertPoints{CollectionName: "c"})
+		if status.Code(read) != wantRead || status.Code(write) != wantWrite {
+			t.Errorf("%q: read: %v, write: %v", consistency, read, write)
+		}
+	}
+	f("", codes.Unavailable, codes.Unavailable)
+	f("stale", codes.NotFound, codes.Unavailable)
+	f("old", codes.InvalidArgument, codes.InvalidArgument)
+}
+
+// TestAudit checks that the log names who has deleted a collection, and not who has read one.
+func TestAudit(t *testing.T) {
+	var log bytes.Buffer
+	collections := qdrant.NewCollectionsClient(door(t, model.New(), Options{Keys: everyKey, Logger: slog.New(slog.NewTextHandler(&log, nil))}))
+	ctx := metadata.AppendToOutgoingContext(t.Context(), "api-key", everyKey.APIKey)
+	collections.Get(ctx, &qdrant.GetCollectionInfoRequest{CollectionName: "c"})
+	collections.Delete(ctx, &qdrant.DeleteCollection{CollectionName: "c"})
+	const want = `^\S+ level=INFO msg=audit protocol=grpc outcome=OK credential=api-key address=\S+ operation=qdrant.Collections/Delete collection=c\n$`
+	if !regexp.MustCompile(want).Match(log.Bytes()) {
+		t.Errorf("log:\n%s", &log)
 	}
 }

@@ -79,6 +79,9 @@ type Options struct {
 	// CaughtUp returns an error while this node is too far behind its cluster to answer calls. If
 	// CaughtUp is nil, the server always answers calls.
 	CaughtUp func() error
+	// Current returns when this node has every write that its cluster has acknowledged. nil: the
+	// server is in no cluster.
+	Current func(context.Context) error
 
 	// RequestTimeout limits a call, from its first byte to the answer; 0 means
 	// DefaultRequestTimeout.

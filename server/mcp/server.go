@@ -96,13 +96,14 @@ func New(e Engine, o Options) *Server {
 // nil, the request uses the tasks and agents of that team, otherwise those of Options.Scheduler.
 // The caller must limit the size of the body.
 func (s *Server) HandleHTTP(w http.ResponseWriter, r *http.Request, caller access.Caller, team Scheduler) {
-	v := &visit{caller: caller, team: team, request: r.Context()}
+	v := &visit{caller: caller, team: team, request: r.Context(), address: r.RemoteAddr}
 	s.http.ServeHTTP(w, r.WithContext(v.in(r.Context())))
 }
 
 // visit holds the caller and the context of a request.
 type visit struct {
 	caller        access.Caller
+	address       string          // of the client; empty: it uses standard input
 	team          Scheduler       // nil: the request is not for a team
 	request       context.Context // ends when the client no longer waits for the answer
 	declaresTasks bool            // the client supports the tasks extension

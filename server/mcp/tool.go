@@ -87,6 +87,7 @@ func addTool[In, Out any](s *Server, spec toolSpec, run func(ctx context.Context
 		ctx, cover := covering(ctx)
 		if err == nil {
 			out, err = run(ctx, in)
+			s.audit(ctx, &spec, &in, err)
 		}
 		res := s.toolResult(spec.name, out, err)
 		if text, ok := res.StructuredContent.(json.RawMessage); ok && err == nil && spec.effect == reads {
@@ -96,6 +97,22 @@ func addTool[In, Out any](s *Server, spec toolSpec, run func(ctx context.Context
 		}
 		return res, nil
 	})
+}
+
+// audit logs who has called a tool that deletes or reconfigures something.
+func (s *Server) audit(ctx context.Context, spec *toolSpec, in any, err error) {
+	if !spec.needs.Audited() {
+		return
+	}
+	v := visitOf(ctx)
+	a := access.Action{Protocol: "mcp", Operation: spec.name, Address: v.address, Outcome: "ok"}
+	if err != nil {
+		a.Outcome = codeOf(err)
+	}
+	if named, ok := in.(interface{ collection() *string }); ok {
+		a.Collection = *named.collection()
+	}
+	v.caller.Audit(s.log, a)
 }
 
 // covering returns a context for a read, and a function to call with the size of the encoded

@@ -125,7 +125,7 @@ func (c *conn) upsert(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return nil, wire.Malformed(f.Type, err)
 	}
-	name, err := c.authorizeCollection(access.Write, m.Collection)
+	name, err := c.admitCollection(ctx, access.Write, m.Collection)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +150,7 @@ func (c *conn) search(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return nil, wire.Malformed(f.Type, err)
 	}
-	name, err := c.authorizeCollection(access.Read, m.Collection)
+	name, err := c.admitCollection(ctx, access.Read, m.Collection)
 	if err != nil {
 		return nil, err
 	}
@@ -168,9 +168,16 @@ func (c *conn) search(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	return wire.HitsOf(hits), nil
 }
 
-func (c *conn) authorizeCollection(needed access.Permission, collection string) (name string, err error) {
+// admitCollection waits until this node has the latest writes of its cluster, and then checks the
+// client's permission for a collection. It returns the name to use.
+func (c *conn) admitCollection(ctx context.Context, needed access.Permission, collection string) (name string, err error) {
 	if err := vectord.CheckCollectionName(collection); err != nil {
 		return "", err
+	}
+	if current := c.server.options.Current; current != nil {
+		if err := current(ctx); err != nil {
+			return "", err
+		}
 	}
 	return c.authorize(needed, access.ScopeCollection, collection)
 }

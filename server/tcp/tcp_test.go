@@ -927,3 +927,17 @@ func TestTokensOfParts(t *testing.T) {
 	_, err = c.Search(t.Context(), "c", vectord.Query{Nearest: vectord.Near([]float32{1}), Limit: 1})
 	f("search", err)
 }
+
+// TestCurrent checks that searches and upserts wait for the latest writes of the cluster.
+func TestCurrent(t *testing.T) {
+	behind := vectord.Errorf(vectord.KindTimeout, "behind")
+	address, _ := start(t, newFake(), tcpserver.Options{Current: func(context.Context) error { return behind }})
+	c := dial(t, address, client.TCPOptions{})
+	_, search := c.Search(t.Context(), "c", vectord.Query{Nearest: vectord.Near([]float32{1}), Limit: 1})
+	_, upsert := c.Upsert(t.Context(), "c", []vectord.Point{{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1})}})
+	for _, err := range []error{search, upsert} {
+		if err == nil || !strings.Contains(err.Error(), "behind") {
+			t.Errorf("got %v, want the error of the check", err)
+		}
+	}
+}
