@@ -1,8 +1,8 @@
 # A cluster of vectord. docs/OPERATIONS.md says how to look after it.
 
 # Number of nodes, which should be odd: 3 nodes tolerate the loss of one, and 5 nodes the loss of
-# two. Every node keeps all data. Before you lower the number, remove the nodes with the highest
-# numbers from the cluster (vectord cluster remove). Their volumes stay.
+# two. Before you lower the number, remove the nodes with the highest numbers from the cluster
+# (vectord cluster remove), and wait until the command has succeeded. Their volumes stay.
 replicas: 3
 
 # The image of deploy/Dockerfile, in the registry to which you have pushed it. An empty tag is the
@@ -62,7 +62,12 @@ antiAffinityTopologyKey: kubernetes.io/hostname
 podDisruptionBudget:
   maxUnavailable: 1
 
-# A node ends within 10 seconds after the signal. A leader first hands over the leadership.
+# How long a pod keeps serving before its node gets the signal to stop. Load balancers need this
+# time to take the pod out.
+stopDelaySeconds: 10
+
+# How long a node may take after the signal; it needs up to 10 seconds. A leader first hands over
+# the leadership.
 terminationGracePeriodSeconds: 30
 
 # Further arguments of vectord serve, such as ["--log-format", "json"], and environment of the container.

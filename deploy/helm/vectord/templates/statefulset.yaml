@@ -23,7 +23,7 @@ spec:
       automountServiceAccountToken: false
       # Kubernetes would add variables such as VECTORD_PORT, and vectord refuses settings that it does not know.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ add .Values.stopDelaySeconds .Values.terminationGracePeriodSeconds }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
@@ -109,8 +109,10 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 5
             failureThreshold: 1200
+          # Fails until the node has its copies, which holds up a rolling update, and while the node
+          # reaches no leader. The nodes find each other without it: see the service for peers.
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /servingz, port: http}
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 2
@@ -119,6 +121,11 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # Keeps serving until the load balancers have learned that the pod stops.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sleep, {{ .Values.stopDelaySeconds | quote }}]
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
