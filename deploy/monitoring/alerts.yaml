@@ -32,11 +32,11 @@ groups:
 
       # Do the nodes of a cluster agree?
       - alert: VectordNoLeader
-        expr: sum without (instance, pod) (vectord_raft_leader) == 0
+        expr: max without (instance, pod) (vectord_group_current_copies) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: '{{ if $labels.shard }}Shard {{ $labels.shard }}{{ else }}The cluster{{ end }} has no leader, so writes fail'
+          summary: 'Writes fail, because {{ $labels.group }} has no leader'
           runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordnoleader
       - alert: VectordTwoLeaders
         expr: sum without (instance, pod) (vectord_raft_leader) > 1
@@ -57,13 +57,15 @@ groups:
         annotations:
           summary: 'The nodes had different data{{ if $labels.shard }} in shard {{ $labels.shard }}{{ end }} within the last 10 minutes'
           runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordreplicasdiffer
-      - alert: VectordNodeBehind
-        expr: max without (instance, pod) (vectord_raft_committed) - ignoring (instance, pod) group_right () vectord_raft_applied > 10000
+      - alert: VectordCopiesMissing
+        # The worst view counts, so a broken link between two nodes fires too. A node that sees no
+        # leader reports 0.
+        expr: min without (instance, pod) ((vectord_group_current_copies > 0) < vectord_group_wanted_copies)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} is {{ $value }} log entries behind'
-          runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordnodebehind
+          summary: 'Only {{ $value }} copies of {{ $labels.group }} are current'
+          runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordcopiesmissing
       - alert: VectordLogNotTrimmed
         expr: vectord_raft_log_bytes > 2^32
         for: 5m

@@ -51,20 +51,20 @@ tests:
             exp_annotations:
               summary: 'n2 answered 1 requests with 500 within 10 minutes'
               runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordinternalerrors
-  - name: VectordNoLeader (shard 7 has a leader)
+  - name: VectordNoLeader (the cluster has a leader, and n1 is cut off)
     interval: 1m
     input_series:
-      - {series: 'vectord_raft_leader{instance="n1", shard=""}', values: '0x5'}
-      - {series: 'vectord_raft_leader{instance="n2", shard=""}', values: '0x5'}
-      - {series: 'vectord_raft_leader{instance="n1", shard="7"}', values: '0x5'}
-      - {series: 'vectord_raft_leader{instance="n2", shard="7"}', values: '1x5'}
+      - {series: 'vectord_group_current_copies{instance="n1", group="the cluster"}', values: '0x5'}
+      - {series: 'vectord_group_current_copies{instance="n2", group="the cluster"}', values: '2x5'}
+      - {series: 'vectord_group_current_copies{instance="n1", group="team red"}', values: '0x5'}
+      - {series: 'vectord_group_current_copies{instance="n2", group="team red"}', values: '0x5'}
     alert_rule_test:
       - alertname: VectordNoLeader
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical}
+          - exp_labels: {group: team red, severity: critical}
             exp_annotations:
-              summary: 'The cluster has no leader, so writes fail'
+              summary: 'Writes fail, because team red has no leader'
               runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordnoleader
   - name: VectordTwoLeaders (shard 7 changes its leader, and one scrape is older than the other)
     interval: 1m
@@ -109,22 +109,23 @@ tests:
             exp_annotations:
               summary: 'The nodes had different data in shard 3 within the last 10 minutes'
               runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordreplicasdiffer
-  - name: VectordNodeBehind (n3 is a little behind)
+  - name: VectordCopiesMissing (the cluster lacks a copy only during a restart, and team blue has no leader)
     interval: 1m
     input_series:
-      - {series: 'vectord_raft_committed{instance="n1"}', values: '50000x20'}
-      - {series: 'vectord_raft_committed{instance="n2"}', values: '39000x20'}
-      - {series: 'vectord_raft_applied{instance="n1"}', values: '50000x20'}
-      - {series: 'vectord_raft_applied{instance="n2"}', values: '39000x20'}
-      - {series: 'vectord_raft_applied{instance="n3"}', values: '49000x20'}
+      - {series: 'vectord_group_current_copies{instance="n1", group="the cluster"}', values: '3x7 2x3'}
+      - {series: 'vectord_group_wanted_copies{instance="n1", group="the cluster"}', values: '3x12'}
+      - {series: 'vectord_group_current_copies{instance="n1", group="team red"}', values: '2x12'}
+      - {series: 'vectord_group_wanted_copies{instance="n1", group="team red"}', values: '3x12'}
+      - {series: 'vectord_group_current_copies{instance="n1", group="team blue"}', values: '0x12'}
+      - {series: 'vectord_group_wanted_copies{instance="n1", group="team blue"}', values: '3x12'}
     alert_rule_test:
-      - alertname: VectordNodeBehind
+      - alertname: VectordCopiesMissing
         eval_time: 10m
         exp_alerts:
-          - exp_labels: {instance: n2, severity: warning}
+          - exp_labels: {group: team red, severity: warning}
             exp_annotations:
-              summary: 'n2 is 11000 log entries behind'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordnodebehind
+              summary: 'Only 2 copies of team red are current'
+              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordcopiesmissing
   - name: VectordLogNotTrimmed (a node takes a snapshot after 256 MiB)
     interval: 1m
     input_series:

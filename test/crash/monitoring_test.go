@@ -20,7 +20,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/vectord/vectord/internal/eventually"
 )
@@ -31,7 +30,6 @@ const monitoringDir = "../../deploy/monitoring"
 // lowered has the limits of alerts that a test would need hours or gigabytes to reach, and the
 // limits that the tests use instead. All other alerts are used as they are.
 var lowered = strings.NewReplacer(
-	"group_right () vectord_raft_applied > 10000", "group_right () vectord_raft_applied > 10",
 	"vectord_raft_log_bytes > 2^32", "vectord_raft_log_bytes > 2^10",
 	"rate(vectord_log_commit_seconds_bucket[5m])) > 0.5", "rate(vectord_log_commit_seconds_bucket[5m])) > 1e-6",
 	"rate(vectord_admission_refused_total[5m]) > 1", "rate(vectord_admission_refused_total[5m]) > 0",
@@ -443,7 +441,6 @@ func TestLongClusterAlerts(t *testing.T) {
 		c.leader(func(node *member) bool { return node != stray && node != old })
 	}
 	m.waitForAlert("VectordUnstableLeader")
-	c.lagBehind(m, stray)
 	leader := c.leader(func(node *member) bool { return node != stray })
 	c.members[(leader.number+1)%clusterNodes].forgeTrail(".")
 	m.waitForAlert("VectordReplicasDiffer")
@@ -451,6 +448,7 @@ func TestLongClusterAlerts(t *testing.T) {
 	stray.kill()
 	m.waitForAlert("VectordNodeDown")
 	c.members[0].kill()
+	m.waitForAlert("VectordCopiesMissing")
 	c.members[1].kill()
 	m.waitForAlert("VectordNoLeader")
 	c.members[2].kill()
@@ -504,35 +502,6 @@ func TestLongLedgerAlerts(t *testing.T) {
 	m.waitForAlert("VectordLedgerMemberAbsent")
 	members[2].kill()
 	m.waitForAlert("VectordLedgerStalled")
-}
-
-// lagBehind writes to the cluster and stops a follower again and again for a moment, until
-// Prometheus sees that it is behind. The node at the end does not belong to the cluster.
-func (c *cluster) lagBehind(m *monitor, stray *member) {
-	c.t.Helper()
-	leader := c.leader(func(node *member) bool { return node != stray })
-	slow := c.members[(leader.number+1)%clusterNodes]
-	ctx, cancel := context.WithCancel(c.t.Context())
-	var writing sync.WaitGroup
-	defer writing.Wait()
-	defer cancel()
-	for i := range clients {
-		writing.Go(func() {
-			for ctx.Err() == nil {
-				_ = leader.api.call(ctx, "PUT", fmt.Sprint("/states/", i), "x", nil) // some writes may fail
-			}
-		})
-	}
-	const behind = `ALERTS{alertname="VectordNodeBehind"}`
-	eventually.True(c.t, behind, func() bool {
-		// Prometheus waits for an answer for a second. So the node is stopped for less than that.
-		slow.signal(syscall.SIGSTOP)
-		time.Sleep(800 * time.Millisecond)
-		slow.signal(syscall.SIGCONT)
-		n, err := m.series(behind)
-		return err == nil && n > 0
-	})
-	m.waitForAlert("VectordNodeBehind")
 }
 
 // quiet matches queries of dashboards that have no result as long as nothing special happens.
