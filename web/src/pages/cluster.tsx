@@ -12,9 +12,13 @@ type Copy = {shard_id: number; peer_id: number; state: string};
 type Shards = {peer_id: number; shard_count: number; local_shards: Omit<Copy, 'peer_id'>[]; remote_shards: Copy[]; shard_transfers: {shard_id: number; from: number; to: number}[]};
 type Team = {name: string; replication_factor: number; peers: {peer_id: number; voter: boolean; leader: boolean}[]};
 
-/** What some nodes keep together: the whole cluster, a shard or a team. */
-type Group = {name: string; nodes: {id: number; works: boolean}[]};
+/** The answer of GET /cluster/health. A group is the whole cluster, a shard or a team. */
+type Health = {
+    nodes: {id: number; state: string; copies: number; leaving: boolean; may_stop: boolean; needed_by?: string[]}[];
+    groups: {name: string; status: string; problem?: string}[];
+};
 
+const problemsMax = 20; // groups whose problems the page shows
 const placedMax = 20; // collections whose shards the page shows
 
 /** Which nodes there are, what they keep, and whether one of them may stop. */
@@ -45,61 +49,73 @@ vectord serve --cluster-listen ADDRESS:6336 --cluster-secret-file secret`}</pre>
 function Nodes({placed}: {placed: string[]}) {
     const peers = useCall<Peer[]>({method: 'GET', path: '/cluster/peers'}, 3000);
     const teams = useCall<{teams: Team[]}>({method: 'GET', path: '/teams'}, 5000);
-    const [shards, setShards] = useState<Record<string, Group[]>>({});
+    const health = useCall<Health>({method: 'GET', path: '/cluster/health'}, 3000);
     return (
         <Answer call={peers}>
-            {(nodes) => {
-                const alive = new Set(nodes.filter(({alive: answers}) => answers).map(({id}) => id));
-                const groups: Group[] = [
-                    {name: 'the cluster', nodes: nodes.filter(({voter}) => voter).map(({id}) => ({id, works: alive.has(id)}))},
-                    ...Object.values(shards).flat(),
-                    ...(teams.value?.teams ?? []).map(({name, peers: keepers}) => ({name: `the team ${name}`, nodes: keepers.filter(({voter}) => voter).map(({peer_id: id}) => ({id, works: alive.has(id)}))})),
-                ];
-                return (
-                    <>
-                        <section>
-                            <h2>Nodes</h2>
-                            <table>
-                                <thead><tr><th scope="col">Node</th><th scope="col">State</th><th scope="col">May it stop?</th><th scope="col" class="wide">Version</th><th scope="col" class="wide number">Log</th><th scope="col" class="wide number">Memory</th><th scope="col"><span class="hidden">Actions</span></th></tr></thead>
-                                <tbody>
-                                    {nodes.map(({id, address, alive: answers, leader, voter, version, applied, memory_bytes: memory}) => {
-                                        const hurt = groups.filter((group) => !survives(group, id));
-                                        return (
-                                            <tr key={id}>
-                                                <th scope="row">{address}<small>{id}</small></th>
-                                                <td><span class={`badge ${answers ? 'green' : 'red'}`}>{answers ? 'answers' : 'no answer'}</span>{leader && <span class="badge running">leader</span>}{!voter && <span class="badge yellow">catching up</span>}</td>
-                                                <td>{hurt.length === 0 ? <span class="well">Yes</span> : <><strong>No</strong>, because {hurt.slice(0, 3).map(({name}) => name).join(', ')}{hurt.length > 3 && ` and ${counted(hurt.length - 3, 'other')}`} would have no majority</>}</td>
-                                                <td class="wide">{version || '–'}</td>
-                                                <td class="wide number">{count(applied)}</td>
-                                                <td class="wide number">{memory ? bytes(memory) : '–'}</td>
-                                                <td>{may('manage') && answers && voter && !leader && <Act request={{method: 'POST', path: '/cluster/leader', body: {peer_id: id}}} said={`${address} leads now.`} done={peers.again}>Make it the leader</Act>}</td>
-                                            </tr>
-                                        );
-                                    })}
-                                </tbody>
-                            </table>
-                        </section>
-                        {placed.slice(0, placedMax).map((name) => (
-                            <Placed key={name} name={name} nodes={nodes} found={(found) => setShards((old) => (JSON.stringify(old[name]) === JSON.stringify(found) ? old : {...old, [name]: found}))} />
-                        ))}
-                        {placed.length > placedMax && <p class="quiet">{counted(placed.length - placedMax, 'further collection')} with placed shards: see <code>vectord cluster shards</code>.</p>}
-                        <Answer call={teams}>{({teams: list}) => list.length > 0 && <Teams teams={list} nodes={nodes} done={teams.again} />}</Answer>
-                    </>
-                );
-            }}
+            {(nodes) => (
+                <>
+                    <section>
+                        <h2>Nodes</h2>
+                        <table>
+                            <thead><tr><th scope="col">Node</th><th scope="col">State</th><th scope="col">May it stop?</th><th scope="col" class="wide">Version</th><th scope="col" class="wide number">Log</th><th scope="col" class="wide number">Memory</th><th scope="col"><span class="hidden">Actions</span></th></tr></thead>
+                            <tbody>
+                                {nodes.map(({id, address, alive: answers, leader, voter, version, applied, memory_bytes: memory}) => {
+                                    const own = health.value?.nodes.find((node) => node.id === id);
+                                    return (
+                                        <tr key={id}>
+                                            <th scope="row">{address}<small>{id}</small></th>
+                                            <td>
+                                                <span class={`badge ${answers ? 'green' : 'red'}`}>{answers ? 'answers' : 'no answer'}</span>
+                                                {leader && <span class="badge running">leader</span>}
+                                                {(own?.state === 'joining' || own?.state === 'behind') && <span class="badge yellow">catching up</span>}
+                                                {own?.leaving && <span class="badge yellow">leaving, {own.copies} left to move</span>}
+                                            </td>
+                                            <td>{own ? <MayStop neededBy={own.needed_by ?? []} /> : '–'}</td>
+                                            <td class="wide">{version || '–'}</td>
+                                            <td class="wide number">{count(applied)}</td>
+                                            <td class="wide number">{memory ? bytes(memory) : '–'}</td>
+                                            <td>{may('manage') && answers && voter && !leader && <Act request={{method: 'POST', path: '/cluster/leader', body: {peer_id: id}}} said={`${address} leads now.`} done={peers.again}>Make it the leader</Act>}</td>
+                                        </tr>
+                                    );
+                                })}
+                            </tbody>
+                        </table>
+                    </section>
+                    <Answer call={health}>{({groups}) => <Copies groups={groups} />}</Answer>
+                    {placed.slice(0, placedMax).map((name) => <Placed key={name} name={name} nodes={nodes} />)}
+                    {placed.length > placedMax && <p class="quiet">{counted(placed.length - placedMax, 'further collection')} with placed shards: see <code>vectord cluster shards</code>.</p>}
+                    <Answer call={teams}>{({teams: list}) => list.length > 0 && <Teams teams={list} nodes={nodes} done={teams.again} />}</Answer>
+                </>
+            )}
         </Answer>
     );
 }
 
-/** True if a majority still works without a node. Groups that lack a majority anyway do not count. */
-function survives({nodes}: Group, without: number) {
-    const majority = Math.floor(nodes.length / 2) + 1;
-    const working = nodes.filter(({works}) => works);
-    return working.length < majority || working.filter(({id}) => id !== without).length >= majority || !nodes.some(({id}) => id === without);
+function MayStop({neededBy}: {neededBy: string[]}) {
+    return neededBy.length === 0 ? <span class="well">Yes</span> : (
+        <><strong>No</strong>, because {neededBy.slice(0, 3).join(', ')}{neededBy.length > 3 && ` and ${counted(neededBy.length - 3, 'other')}`} would have no majority</>
+    );
+}
+
+/** The groups that lack current copies, or that are moving. */
+function Copies({groups}: {groups: Health['groups']}) {
+    const level = (status: string) => (status === 'moving' || status === 'degraded' ? 'warning' : 'error');
+    const hurt = groups.filter(({problem}) => problem).sort((a, b) => level(a.status).localeCompare(level(b.status)));
+    return (
+        <section>
+            <h2>Copies</h2>
+            {hurt.length === 0 ? <p class="well">All copies are current.</p> : (
+                <ul class="warnings">
+                    {hurt.slice(0, problemsMax).map(({name, status, problem}) => <li key={name} class={level(status)}>{name.charAt(0).toUpperCase()}{name.slice(1)} {problem}.</li>)}
+                </ul>
+            )}
+            {hurt.length > problemsMax && <p class="quiet">{counted(hurt.length - problemsMax, 'further problem')}: see <code>vectord cluster doctor</code>.</p>}
+        </section>
+    );
 }
 
 /** The shards of a collection as a grid of nodes. */
-function Placed({name, nodes, found}: {name: string; nodes: Peer[]; found: (groups: Group[]) => void}) {
+function Placed({name, nodes}: {name: string; nodes: Peer[]}) {
     const path = `/collections/${encodeURIComponent(name)}/cluster`;
     const shards = useCall<Shards>({method: 'GET', path}, 5000);
     return (
@@ -109,10 +125,6 @@ function Placed({name, nodes, found}: {name: string; nodes: Peer[]; found: (grou
                 {({peer_id: self, shard_count: total, local_shards: local, remote_shards: remote, shard_transfers: moving}) => {
                     const copies = [...local.map((copy) => ({...copy, peer_id: self})), ...remote];
                     const of = (shard: number) => copies.filter((copy) => copy.shard_id === shard);
-                    queueMicrotask(() => found(Array.from({length: total}, (_, shard) => ({
-                        name: `shard ${shard} of ${name}`,
-                        nodes: of(shard).filter(({state}) => state !== 'Recovery').map(({peer_id: id, state}) => ({id, works: state === 'Active'})),
-                    }))));
                     return (
                         <>
                             <table class="shards">
@@ -123,7 +135,7 @@ function Placed({name, nodes, found}: {name: string; nodes: Peer[]; found: (grou
                                             <th scope="row">{shard}</th>
                                             {nodes.map(({id}) => {
                                                 const copy = of(shard).find(({peer_id: keeper}) => keeper === id);
-                                                return <td key={id}>{copy ? <span class={`badge ${{Active: 'green', Recovery: 'yellow'}[copy.state] ?? 'red'}`}>{{Active: 'ready', Recovery: 'copying'}[copy.state] ?? 'no answer'}</span> : <span class="quiet">–</span>}</td>;
+                                                return <td key={id}>{copy ? <span class={`badge ${{Active: 'green', Recovery: 'yellow'}[copy.state] ?? 'red'}`}>{{Active: 'ready', Recovery: 'not current'}[copy.state] ?? 'no answer'}</span> : <span class="quiet">–</span>}</td>;
                                             })}
                                             <td>
                                                 {may('manage', name) && (
