@@ -318,7 +318,7 @@ func TestConsistency(t *testing.T) {
 	}
 }
 
-// TestProbes checks which probe fails on a node that lacks a copy, and on one that is cut off.
+// TestProbes checks which probe fails if a node lacks a copy, or is cut off.
 func TestProbes(t *testing.T) {
 	f := func(c *fakeCluster, ready, serving int) {
 		t.Helper()

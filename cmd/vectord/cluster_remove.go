@@ -95,7 +95,7 @@ func (c *clusterRemoveCmd) remove(s *cli.Session, server *client.Client, path st
 			return failed
 		}
 		if failed != nil {
-			// A loss that arises while the copies move is not among those that the operator has seen.
+			// The operator has not accepted a loss that arises while the copies move.
 			path, repeated = "/cluster/peer/"+strconv.FormatUint(c.ID, 10), true
 			go send()
 		}

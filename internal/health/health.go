@@ -152,7 +152,7 @@ func (g *Group) count(is func(Copy) bool) (n int) {
 // Majority returns how many of a group's voters must have a write.
 func Majority(voters int) int { return voters/2 + 1 }
 
-// Sentence says what is wrong with a group that is not healthy.
+// Sentence describes the problem of a group that is not healthy.
 func (g *Group) Sentence() string {
 	return strings.ToUpper(g.Name[:1]) + g.Name[1:] + " " + g.Problem + "."
 }

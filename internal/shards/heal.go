@@ -127,7 +127,7 @@ func (l *healer) replaceAll(h *health.Cluster) {
 }
 
 // replace returns the nodes that should keep a shard. The parameter load counts the copies of each
-// node, and the method adds those that it plans.
+// node, and the method adds the planned copies.
 func (l *healer) replace(h *health.Cluster, p placed, leaving map[uint64][]uint32, load map[uint64]int) []uint64 {
 	nodes := slices.Clone(p.Nodes)
 	lacking := false

@@ -438,7 +438,7 @@ func (k *keeper) lead(ctx context.Context, r *replica.Replica, p placed) error {
 		if slices.ContainsFunc(p.Nodes, func(node uint64) bool { return id(node) == m.ID }) {
 			continue
 		}
-		// The group may need this member for its majority until it has dropped one that does not answer.
+		// The group may need this member for its majority until it has dropped an absent member.
 		if err = r.Group.Remove(ctx, m.ID); vectord.KindOf(err) != vectord.KindConflict {
 			return err
 		}

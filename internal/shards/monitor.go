@@ -101,7 +101,7 @@ func (s *Set) checkComplete(h *health.Cluster) bool {
 
 // Complete returns nil once this node has had its copies since it started; see
 // health.Cluster.Awaited. It also returns nil while the cluster has no leader and no copy is
-// loading, because the node may then be the one that the others wait for.
+// loading, because the other nodes may then be waiting for this one.
 func (s *Set) Complete() error {
 	leader, _ := s.cluster.Leader()
 	m := &s.monitor

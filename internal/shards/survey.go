@@ -110,7 +110,7 @@ func (s *Set) handleReport(context.Context, string, []byte) ([]byte, error) {
 	return encode(nil, s.report())
 }
 
-// report describes this node's replicas. It leaves out those that could not be opened.
+// report describes this node's replicas. It skips a replica that could not be opened.
 func (s *Set) report() health.Report {
 	report := health.Report{0: describe(s.cluster, true)}
 	s.mu.RLock()
