@@ -6,13 +6,18 @@ import "slices"
 // log's format.
 type ShardPlacement struct {
 	Shard   uint32   `json:"shard"`   // unique in the cluster; never changes
-	Version uint32   `json:"version"` // 1 at first; each change of Nodes adds 1
+	Version uint32   `json:"version"` // 1 at first; each change of Nodes or Group adds 1
 	Nodes   []uint64 `json:"nodes"`   // ids of the nodes; the first one leads if it can
 	// Former lists other nodes that have a copy. They keep it until the new Nodes have caught up.
 	Former []uint64 `json:"former,omitempty"`
 	// Wanted is 0, except for a shard that was restored from a backup and is still on a single node.
 	// It is then the number of nodes that should keep the shard.
 	Wanted int `json:"wanted,omitempty"`
+	// Group is 0, except for a shard that was recovered after it had lost its majority. It is then
+	// the number of its new replication group, from the same sequence as the numbers of shards.
+	// Survivor is a random number that only the copy with which that group began knows.
+	Group    uint32 `json:"group,omitempty"`
+	Survivor uint64 `json:"survivor,omitempty"`
 }
 
 // Replaced returns the placement with new nodes. The old ones become Former.
@@ -30,7 +35,7 @@ func (p ShardPlacement) Restored(node uint64) ShardPlacement {
 	if wanted == 0 {
 		wanted = len(p.Nodes)
 	}
-	return ShardPlacement{Shard: p.Shard, Version: 1, Nodes: []uint64{node}, Wanted: wanted}
+	return ShardPlacement{Shard: p.Shard, Version: 1, Nodes: []uint64{node}, Wanted: wanted, Group: p.Group}
 }
 
 // Team is a set of agents with their own queues, tasks and shared states. Some nodes of the cluster

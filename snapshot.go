@@ -18,8 +18,8 @@ type Snapshot struct {
 type Backup struct {
 	io.ReadCloser
 	Size int64 // bytes
-	// LeftOut names everything that is incomplete because a shard had no node that answered: placed
-	// collections by their names, and teams as teams/NAME.
+	// LeftOut names everything that may be incomplete because it had no majority: placed collections
+	// by their names, teams as teams/NAME, and the data that all nodes keep as /.
 	LeftOut []string
 }
 

@@ -15,8 +15,8 @@ import (
 type Backup struct {
 	io.ReadCloser
 	Size int64 // in bytes
-	// LeftOut contains the names of collections that lack shards, and teams/NAME for each missing
-	// team.
+	// LeftOut names everything that may be incomplete because it had no majority: placed collections
+	// by their names, teams as teams/NAME, and the data that all nodes keep as /.
 	LeftOut []string
 }
 

@@ -240,6 +240,8 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		return decoded(body, a.deleteVectorName)
 	case commands.KindPlaceShard:
 		return decoded(body, refusing(a.placeShard))
+	case commands.KindRecoverGroup:
+		return decoded(body, refusing(a.recoverGroup))
 	case commands.KindFollow:
 		return decoded(body, refusing(a.follow))
 	case commands.KindPutTeam:

@@ -215,14 +215,21 @@ func (db *DB) Follow(ctx context.Context, body []byte) error {
 
 // placeShard applies a placeShard command.
 func (a *Applier) placeShard(c placeShard) (refusal, err error) {
-	col := a.db.catalog.Collections[c.Collection]
+	return a.changePlacement(c.Collection, c.Shard, c.Version,
+		func(p vectord.ShardPlacement) vectord.ShardPlacement { return p.Replaced(c.Nodes) })
+}
+
+// changePlacement changes the placement of a shard, if the placement still has the given version.
+func (a *Applier) changePlacement(collection string, shard, version uint32,
+	change func(vectord.ShardPlacement) vectord.ShardPlacement) (refusal, err error) {
+	col := a.db.catalog.Collections[collection]
 	if col == nil {
-		return catalog.NoCollection(c.Collection), nil
+		return catalog.NoCollection(collection), nil
 	}
 	changed := *col
 	changed.Placement = slices.Clone(col.Placement)
 	of := changed.Placement
-	isIt := func(p vectord.ShardPlacement) bool { return p.Shard == c.Shard }
+	isIt := func(p vectord.ShardPlacement) bool { return p.Shard == shard }
 	if r := col.Resharding; r != nil && slices.ContainsFunc(r.Shards, isIt) {
 		next := *r
 		next.Shards = slices.Clone(r.Shards)
@@ -231,14 +238,15 @@ func (a *Applier) placeShard(c placeShard) (refusal, err error) {
 	i := slices.IndexFunc(of, isIt)
 	switch {
 	case i < 0:
-		return vectord.Errorf(vectord.KindNotFound, "collection `%s` does not have the shard any more", c.Collection), nil
-	case of[i].Version != c.Version:
+		return vectord.Errorf(vectord.KindNotFound, "collection `%s` does not have the shard any more", collection), nil
+	case of[i].Version != version:
 		return vectord.Errorf(vectord.KindConflict, "the nodes of shard %d have changed meanwhile", i), nil
 	}
-	if refusal := a.refuseLeaving(of[i].Nodes, c.Nodes); refusal != nil {
+	next := change(of[i])
+	if refusal := a.refuseLeaving(of[i].Nodes, next.Nodes); refusal != nil {
 		return refusal, nil
 	}
-	of[i] = of[i].Replaced(c.Nodes)
+	of[i] = next
 	if err := a.putCollection(&changed); err != nil {
 		return nil, err
 	}

@@ -36,6 +36,10 @@ func noTeam(name string) error {
 	return vectord.Refuse(vectord.KindNotFound, vectord.CodeTeamNotFound, "there is no team %q", name)
 }
 
+func teamMoved(name string) error {
+	return vectord.Errorf(vectord.KindConflict, "the nodes of team %q have changed meanwhile", name)
+}
+
 // CreateTeam creates a team that is kept by the given number of nodes. If the team already exists
 // with the same number of copies, nothing changes.
 func (db *DB) CreateTeam(ctx context.Context, name string, copies int) error {
@@ -118,7 +122,7 @@ func (a *Applier) putTeam(c putTeam) (refusal, err error) {
 	case ok && c.Version == 0:
 		return vectord.Errorf(vectord.KindExists, "team %q already exists", c.Name), nil
 	case ok && c.Version != p.Version:
-		return vectord.Errorf(vectord.KindConflict, "the nodes of team %q have changed meanwhile", c.Name), nil
+		return teamMoved(c.Name), nil
 	case ok:
 		p = p.Replaced(c.Nodes)
 	case c.Version != 0:

@@ -55,8 +55,8 @@ func (s *Server) getCollectionCluster(r *request) error {
 	return r.json(answer)
 }
 
-// updateCollectionCluster moves, adds or drops a replica of a shard, or changes the number of
-// shards.
+// updateCollectionCluster moves, adds or drops a replica of a shard, recovers a shard, or changes
+// the number of shards.
 func (s *Server) updateCollectionCluster(r *request) error {
 	placement, err := s.engine.Placement(r.collection)
 	switch {
@@ -79,6 +79,12 @@ func (s *Server) updateCollectionCluster(r *request) error {
 	switch {
 	case change.Reshard != nil:
 		return r.done(s.options.Cluster.Reshard(r.ctx, name, *change.Reshard.Shards))
+	case change.Recover != nil:
+		p, err := rest.ShardOf(placement, *change.Recover.Shard)
+		if err != nil {
+			return err
+		}
+		return r.done(s.options.Cluster.RecoverShard(r.ctx, p, change.Recover.AcceptLoss))
 	case change.Abort != nil:
 		return r.done(s.options.Cluster.AbortResharding(r.ctx, name))
 	}

@@ -93,6 +93,11 @@ func (c *fakeCluster) MoveShard(_ context.Context, collection string, p vectord.
 	return c.refusal
 }
 
+func (c *fakeCluster) RecoverShard(_ context.Context, p vectord.ShardPlacement, acceptLoss bool) error {
+	c.calls = append(c.calls, fmt.Sprintf("recover %d, %t", p.Shard, acceptLoss))
+	return c.refusal
+}
+
 func (c *fakeCluster) Reshard(_ context.Context, collection string, shards int) error {
 	c.calls = append(c.calls, fmt.Sprintf("%s to %d shards", collection, shards))
 	return c.refusal

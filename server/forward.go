@@ -36,6 +36,9 @@ type Cluster interface {
 	// MoveShard moves a shard to the nodes that p names. It fails if the placement's version has
 	// changed since p was read.
 	MoveShard(ctx context.Context, collection string, p vectord.ShardPlacement) error
+	// RecoverShard makes a shard or a team that has lost its majority continue with its best copy.
+	// Unless acceptLoss is set, it fails if that copy may lack acknowledged writes.
+	RecoverShard(ctx context.Context, p vectord.ShardPlacement, acceptLoss bool) error
 	// Reshard begins to change the number of shards of a placed collection.
 	Reshard(ctx context.Context, collection string, shards int) error
 	// AbortResharding ends such a change. The number of shards then stays as it is.

@@ -186,6 +186,7 @@ var routes = append([]route{
 	{"PUT", "/teams/{team}", permissionManage, scopeServer, ofTeams(ofTeamName(alsoTakes(optional(rest.ReadOwn[rest.NewTeam]), (*Server).putTeam)))},
 	{"DELETE", "/teams/{team}", permissionManage, scopeServer, ofTeams(ofTeamName((*Server).deleteTeam))},
 	{"POST", "/teams/{team}/move", permissionManage, scopeServer, ofTeams(ofTeamName(alsoTakes(optional(rest.ReadOwn[rest.Move]), (*Server).moveTeam)))},
+	{"POST", "/teams/{team}/recover", permissionManage, scopeServer, ofTeams(ofTeamName(alsoTakes(optional(rest.ReadOwn[rest.Recovery]), (*Server).recoverTeam)))},
 }, taskRoutes...)
 
 // taskRoutes are the routes for tasks. They exist twice: for the cluster's tasks, and below

@@ -118,6 +118,15 @@ func (s *Server) moveTeam(r *request, name string, move rest.Move) error {
 	return r.done(s.options.Teams.Move(r.ctx, t))
 }
 
+// recoverTeam makes a team that has lost its majority continue with its best copy.
+func (s *Server) recoverTeam(r *request, name string, recovery rest.Recovery) error {
+	t, err := s.options.Teams.Get(r.ctx, name)
+	if err != nil {
+		return err
+	}
+	return r.done(s.options.Cluster.RecoverShard(r.ctx, t.ShardPlacement, recovery.AcceptLoss))
+}
+
 func (s *Server) deleteTeam(r *request, name string) error {
 	return r.reply(s.options.Teams.Delete(r.ctx, name))
 }

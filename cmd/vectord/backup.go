@@ -17,7 +17,7 @@ type backupCmd struct {
 	cli.Once
 	To      string       `arg:"" help:"File to write, folder for a file named after the current time, or s3://BUCKET/KEY."`
 	Storage storageFlags `embed:"" prefix:"s3-"`
-	Missing bool         `help:"If no node with a shard of a placed collection answers, back up everything else." name:"allow-missing-shards"`
+	Missing bool         `help:"If the cluster, a shard or a team has no majority, back up what is left." name:"allow-missing-shards"`
 }
 
 // Help is shown by backup --help.
@@ -86,7 +86,7 @@ func (c *backupCmd) report(s *cli.Session, b *client.Backup, where string) error
 	if _, err := fmt.Fprintf(s.Stdout, "wrote %d bytes to %s\n", b.Size, where); err != nil || len(b.LeftOut) == 0 {
 		return err
 	}
-	_, err := fmt.Fprintf(s.Stdout, "the backup lacks shards that no node has, of the collections %s\n",
+	_, err := fmt.Fprintf(s.Stdout, "the backup may lack data of %s (/ stands for the data that all nodes keep)\n",
 		strings.Join(b.LeftOut, ", "))
 	return err
 }

@@ -68,12 +68,14 @@ var groupRemedies = []struct {
 	status health.Status
 	remedy string
 }{
-	{health.Lost, "If a removed node still has its data, start it again. Otherwise see docs/OPERATIONS.md, \"When the majority is lost\"."},
-	{health.Unavailable, "Start the nodes that are down. If they are lost for good, see docs/OPERATIONS.md, \"When the majority is lost\"."},
+	{health.Lost, "If a removed node still has its data, start it again. Otherwise " + recoverRemedy},
+	{health.Unavailable, "Start the nodes that are down. If they are lost for good, " + recoverRemedy},
 	{health.Electing, electionRemedy},
 	{health.Degraded, "Start the nodes that are down, and wait until the copies are current. If there are fewer nodes than copies, let another one join."},
 	{health.Moving, "Wait until the copies have moved."},
 }
+
+const recoverRemedy = "use vectord cluster recover-shard or recover-team."
 
 // diagnoseGroups reports the shards and teams that are not healthy, with one finding for each
 // status.

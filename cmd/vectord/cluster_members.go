@@ -28,6 +28,9 @@ type clusterCmd struct {
 	Transfer  clusterTransferCmd  `cmd:"" help:"Make another node the leader."`
 	Recover   clusterRecoverCmd   `cmd:"" help:"Continue with one node after losing the majority for good."`
 	Doctor    clusterDoctorCmd    `cmd:"" help:"Check all nodes, and list problems and what to do about them."`
+
+	RecoverShard clusterRecoverShardCmd `cmd:"" help:"Continue with the best copy of a shard that has lost its majority."`
+	RecoverTeam  clusterRecoverTeamCmd  `cmd:"" help:"Continue with the best copy of a team that has lost its majority."`
 }
 
 // members are the nodes of a cluster as one of them sees them.

@@ -4,7 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
+	"net/url"
 
+	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/cmd/vectord/cli"
 	"github.com/vectord/vectord/internal/node"
 )
@@ -42,4 +45,48 @@ func (c *clusterRecoverCmd) Run(s *cli.Session) error {
 	}
 	_, err = fmt.Fprintln(s.Stdout, "the node is the only member of its cluster: start it, and let new nodes join")
 	return err
+}
+
+// recoverFlags are the flags of the commands that recover a shard or a team.
+type recoverFlags struct {
+	AcceptLoss bool `help:"Continue even if the best copy may lack the last writes. Stop the nodes of the other copies first."`
+	cli.Once   `embed:""`
+}
+
+// Help is shown by cluster recover-shard --help and cluster recover-team --help.
+func (recoverFlags) Help() string {
+	return `The cluster continues with the copy that has the longest log, and then makes the missing copies again. A node that comes back
+later drops its old copy. If no acknowledged write can be lost, as after the loss of one of two copies, the cluster does this by
+itself. Otherwise the command names the nodes that may have had later writes, and needs --accept-loss.`
+}
+
+// send asks the server for the recovery.
+func (recoverFlags) send(s *cli.Session, server *client.Client, path string, body []byte) error {
+	if err := server.Call(s.Ctx, http.MethodPost, path, body, nil); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(s.Stdout, "recovered: cluster doctor reports the missing copies until they are made again")
+	return err
+}
+
+type clusterRecoverShardCmd struct {
+	Collection   string `arg:"" help:"Name of the collection."`
+	Shard        uint32 `arg:"" help:"Number of the shard, as shown by cluster shards."`
+	recoverFlags `embed:""`
+}
+
+// Run recovers the shard.
+func (c *clusterRecoverShardCmd) Run(s *cli.Session, server *client.Client) error {
+	return c.send(s, server, shardsPath(c.Collection),
+		fmt.Appendf(nil, `{"recover_shard":{"shard_id":%d,"accept_loss":%t}}`, c.Shard, c.AcceptLoss))
+}
+
+type clusterRecoverTeamCmd struct {
+	Team         string `arg:"" help:"Name of the team."`
+	recoverFlags `embed:""`
+}
+
+// Run recovers the team.
+func (c *clusterRecoverTeamCmd) Run(s *cli.Session, server *client.Client) error {
+	return c.send(s, server, "/teams/"+url.PathEscape(c.Team)+"/recover", fmt.Appendf(nil, `{"accept_loss":%t}`, c.AcceptLoss))
 }

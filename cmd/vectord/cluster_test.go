@@ -201,6 +201,23 @@ func TestClusterShards(t *testing.T) {
 	reshard("", "6", "--abort")
 }
 
+// TestClusterRecoverRequests checks the requests that recover a shard and a team.
+func TestClusterRecoverRequests(t *testing.T) {
+	n := &stubNode{self: 1, members: threeMembers()}
+	server := httptest.NewServer(n)
+	defer server.Close()
+	f := func(want string, args ...string) {
+		t.Helper()
+		n.asked = nil
+		_, _, stderr := invoke(t, nil, append(append([]string{"cluster"}, args...), "--url", server.URL)...)
+		if got := strings.Join(n.asked, ", "); got != want {
+			t.Errorf("%q: asked %q, want %q: %s", args, got, want, stderr)
+		}
+	}
+	f(`POST /collections/c/cluster {"recover_shard":{"shard_id":1,"accept_loss":false}}`, "recover-shard", "c", "1")
+	f(`POST /teams/a/recover {"accept_loss":true}`, "recover-team", "a", "--accept-loss")
+}
+
 // TestClusterTeams checks the list of teams, and the request that moves a team.
 func TestClusterTeams(t *testing.T) {
 	n := &stubNode{self: 1, members: threeMembers()}

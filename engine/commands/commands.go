@@ -60,6 +60,7 @@ const (
 	KindForward       Kind = 26 // like KindDeliver, for intents that were meant for a replaced shard
 	KindMarkLeaving   Kind = 27 // first kind of version 9
 	KindStepStaged    Kind = 28
+	KindRecoverGroup  Kind = 29
 )
 
 // Version returns the version of commands that introduced the kind. Nodes that support this version

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/shards"
 	"github.com/vectord/vectord/replication/group"
 	"github.com/vectord/vectord/storage"
@@ -28,23 +29,24 @@ const (
 	// backupDir is the folder in the data directory that holds the files of backups in progress.
 	backupDir = "backups"
 	// syncPatience is how long a backup waits for a majority to confirm which entries are
-	// committed. Without a majority, the backup contains what this node has.
+	// committed, if the request allows an incomplete backup.
 	syncPatience = 3 * time.Second
+	// wholeCluster is the name in vectord.Backup.LeftOut of the data that all nodes keep.
+	wholeCluster = "/"
 )
 
 // Backup returns a backup with everything that was acknowledged before the call. Reads and writes
 // continue meanwhile. Files that the database removes keep their disk space until the backup is
-// closed. If no node can send a copy of a shard, the result is an error, unless ctx allows missing
-// shards.
+// closed. If the cluster or a shard has no majority, so that the backup may lack such writes, the
+// result is an error, unless ctx allows missing shards.
 func (n *Node) Backup(ctx context.Context) (b vectord.Backup, err error) {
 	if n.dir == "" {
 		return b, vectord.Errorf(vectord.KindUnsupported, "the data is not in files of the operating system")
 	}
+	current := true
 	if n.cluster != nil {
-		synced, cancel := context.WithTimeout(ctx, syncPatience)
-		defer cancel()
-		if err := n.cluster.group.Synced(synced); err != nil {
-			n.cluster.logger.Warn("no majority answers: the backup contains what this node has", "err", err)
+		if current, err = n.cluster.beforeBackup(ctx); err != nil {
+			return b, err
 		}
 	}
 	base := func() (group.Part, error) { return n.replica.Copy(filepath.Join(n.dir, backupDir), "") }
@@ -59,8 +61,27 @@ func (n *Node) Backup(ctx context.Context) (b vectord.Backup, err error) {
 	if err != nil {
 		return b, fmt.Errorf("back up: %w", err)
 	}
+	if !current {
+		b.LeftOut = slices.Insert(b.LeftOut, 0, wholeCluster)
+	}
 	b.ReadCloser, b.Size = group.JoinState(parts)
 	return b, nil
+}
+
+// beforeBackup waits until this node has everything that the cluster has acknowledged. Without a
+// majority, it returns false if the request allows an incomplete backup, and an error otherwise.
+func (k *cluster) beforeBackup(ctx context.Context) (current bool, err error) {
+	if requests.AllowsMissingShards(ctx) {
+		ctx, cancel := context.WithTimeout(ctx, syncPatience)
+		defer cancel()
+		return k.group.Synced(ctx) == nil, nil
+	}
+	if err := k.group.Synced(ctx); err != nil {
+		return false, vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
+			"no majority of the nodes answers, so a backup may lack the last writes: "+
+				"to back up what is left, allow missing shards (--allow-missing-shards): %v", err)
+	}
+	return true, nil
 }
 
 // IsBackup reports whether a file is a backup, and not a snapshot of collections.

@@ -168,11 +168,11 @@ func backUpWhatIsLeft(t *testing.T, nodes []*clusterNode, placement []vectord.Sh
 	}
 
 	nodes[1].shut()
-	if _, _, err := backUp(t.Context(), t, nodes[2]); vectord.CodeOf(err) != vectord.CodeShardUnavailable {
+	if _, _, err := backUp(briefly(t), t, nodes[2]); vectord.CodeOf(err) != vectord.CodeShardUnavailable {
 		t.Errorf("a backup without a shard: %v", err)
 	}
 	ctx, _ := requests.AllowMissingShards(t.Context())
-	if backup, leftOut, err = backUp(ctx, t, nodes[2]); err != nil || !slices.Equal(leftOut, []string{"c"}) {
+	if backup, leftOut, err = backUp(ctx, t, nodes[2]); err != nil || !slices.Equal(leftOut, []string{wholeCluster, "c"}) {
 		t.Fatalf("left out %q: %v", leftOut, err)
 	}
 	if got := counts(restored(t, backup), byLast); !slices.Equal(got, wantOfLast) {

@@ -728,6 +728,11 @@ func (m *Membership) MoveShard(ctx context.Context, collection string, p vectord
 	return m.k.shards.MoveShard(ctx, collection, p)
 }
 
+// RecoverShard makes a shard or a team that has lost its majority continue with its best copy.
+func (m *Membership) RecoverShard(ctx context.Context, p vectord.ShardPlacement, acceptLoss bool) error {
+	return m.k.shards.Recover(ctx, p.Shard, acceptLoss)
+}
+
 // Reshard begins to change the number of shards of a placed collection.
 func (m *Membership) Reshard(ctx context.Context, collection string, shards int) error {
 	return m.k.db.Reshard(ctx, collection, shards)

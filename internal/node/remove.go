@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/vectord/vectord"
@@ -30,6 +31,7 @@ const (
 // case. If ctx ends while copies move, the error has KindTimeout, and the cluster continues.
 func (m *Membership) RemovePeer(ctx context.Context, id uint64, acceptLoss bool) error {
 	k := m.k
+	k.recoverWithout(ctx, id)
 	h, obstacles, err := k.obstacles(ctx, id)
 	if err != nil {
 		return err
@@ -64,6 +66,22 @@ func (m *Membership) RemovePeer(ctx context.Context, id uint64, acceptLoss bool)
 		return k.remove(ctx, memberRequest{ID: strconv.FormatUint(id, 10)})
 	}
 	return k.awaitRemoval(ctx, id)
+}
+
+// recoverWithout recovers the groups that have no majority because a node does not answer, as far
+// as that loses nothing. Their copies on this node can then be replaced like any others.
+func (k *cluster) recoverWithout(ctx context.Context, id uint64) {
+	h, err := k.shards.Health(ctx)
+	if err != nil || h.Node(id) == nil || h.Node(id).State.Answers() || mayLeave(h, id) != nil {
+		return
+	}
+	var all sync.WaitGroup
+	for _, g := range h.Placed() {
+		if g.Stuck() && g.Copy(id) != nil {
+			all.Go(func() { _ = k.shards.Recover(ctx, g.Number, false) }) // otherwise it stays an obstacle
+		}
+	}
+	all.Wait()
 }
 
 // obstacles returns the groups whose copy on a node cannot move. It returns an error if the cluster

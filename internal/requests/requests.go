@@ -96,6 +96,9 @@ func RequireShards(ctx context.Context) context.Context {
 	return context.WithValue(ctx, missingKey{}, nil)
 }
 
+// AllowsMissingShards reports whether the request may succeed without some of its data.
+func AllowsMissingShards(ctx context.Context) bool { return ctx.Value(missingKey{}) != nil }
+
 // NoteMissingShard records a shard that did not answer. It reports whether the request may go on
 // without the shard.
 func NoteMissingShard(ctx context.Context, shard int) (allowed bool) {

@@ -157,12 +157,24 @@ type ShardMove struct {
 	Peer  *uint64 `json:"peer_id"` // used by drop_replica
 }
 
-// ShardsChange is the body of POST /collections/{name}/cluster. If Reshard and Abort are nil, it is
-// a Move.
+// ShardsChange is the body of POST /collections/{name}/cluster. If its pointers are nil, it is a
+// Move.
 type ShardsChange struct {
 	Move    ShardMove
+	Recover *ShardRecovery
 	Reshard *Reshard
 	Abort   *struct{} // ends a change of the number of shards
+}
+
+// Recovery makes a shard or a team that has lost its majority continue with its best copy.
+type Recovery struct {
+	AcceptLoss bool `json:"accept_loss"`
+}
+
+// ShardRecovery is a Recovery of one shard.
+type ShardRecovery struct {
+	Recovery
+	Shard *uint32 `json:"shard_id"`
 }
 
 // Reshard changes the number of shards.
@@ -173,11 +185,12 @@ type Reshard struct {
 // ReadShardsChange reads the body of POST /collections/{name}/cluster.
 func ReadShardsChange(body []byte) (c ShardsChange, err error) {
 	var b struct {
-		Move      *ShardMove `json:"move_shard"`
-		Replicate *ShardMove `json:"replicate_shard"`
-		Drop      *ShardMove `json:"drop_replica"`
-		Reshard   *Reshard   `json:"reshard"`
-		Abort     *struct{}  `json:"abort_resharding"`
+		Move      *ShardMove     `json:"move_shard"`
+		Replicate *ShardMove     `json:"replicate_shard"`
+		Drop      *ShardMove     `json:"drop_replica"`
+		Recover   *ShardRecovery `json:"recover_shard"`
+		Reshard   *Reshard       `json:"reshard"`
+		Abort     *struct{}      `json:"abort_resharding"`
 	}
 	if err := decode(body, &b); err != nil {
 		return c, err
@@ -203,6 +216,11 @@ func ReadShardsChange(body []byte) (c ShardsChange, err error) {
 	case b.Drop != nil:
 		c.Move = ShardMove{Shard: b.Drop.Shard, Move: Move{From: b.Drop.Peer}}
 		return c, needed("drop_replica", c.Move, c.Move.From)
+	case b.Recover != nil:
+		if c.Recover = b.Recover; c.Recover.Shard == nil {
+			return c, missing("recover_shard.shard_id")
+		}
+		return c, nil
 	case b.Reshard != nil:
 		if c.Reshard = b.Reshard; c.Reshard.Shards == nil {
 			return c, missing("reshard.shard_number")
@@ -213,18 +231,27 @@ func ReadShardsChange(body []byte) (c ShardsChange, err error) {
 		return c, nil
 	}
 	return c, vectord.Errorf(vectord.KindUnsupported,
-		"expected one of move_shard, replicate_shard, drop_replica, reshard and abort_resharding: this server offers no other operation")
+		"expected one of move_shard, replicate_shard, drop_replica, recover_shard, reshard and abort_resharding: this server offers no other operation")
 }
 
 // Of returns the placement of the shard after the move. The parameter placement has the current
 // placement of each shard of the collection.
 func (m ShardMove) Of(placement []vectord.ShardPlacement) (vectord.ShardPlacement, error) {
-	if int64(*m.Shard) >= int64(len(placement)) {
+	p, err := ShardOf(placement, *m.Shard)
+	if err != nil {
+		return p, err
+	}
+	return m.After(p, fmt.Sprintf("shard %d", *m.Shard))
+}
+
+// ShardOf returns the placement of the shard that a request names in its field shard_id.
+func ShardOf(placement []vectord.ShardPlacement, shard uint32) (vectord.ShardPlacement, error) {
+	if int64(shard) >= int64(len(placement)) {
 		return vectord.ShardPlacement{},
 			vectord.Errorf(vectord.KindNotFound, "shard_id: the collection has %d shards and no shard %d",
-				len(placement), *m.Shard)
+				len(placement), shard)
 	}
-	return m.After(placement[*m.Shard], fmt.Sprintf("shard %d", *m.Shard))
+	return placement[shard], nil
 }
 
 // After returns the placement that results from applying the move to p. In errors, the parameter

@@ -98,8 +98,10 @@ type (
 
 // Numbers of calls that the Set answers itself, without the DB of a shard.
 const (
-	membersNumber = 0
-	tracedNumber  = 252 // another call, with the trace that it belongs to
+	membersNumber   = 0
+	copyStateNumber = 240 // the state of a node's copy
+	recoverNumber   = 241 // makes a node's copy the survivor
+	tracedNumber    = 252 // another call, with the trace that it belongs to
 	// 253 was a call of earlier versions.
 	copiesNumber  = 254 // how far the shard is copied to those that will replace it
 	requestNumber = 255 // an HTTP request about a team's tasks

@@ -53,9 +53,8 @@ const (
 	copiesAtOnce = 64
 	// copyPatience is how long a node may take to make a copy, and then to send each piece of it.
 	copyPatience = 30 * time.Second
-	// stalePatience is how long a copy waits for a leader of its shard. Without one, it has what one
-	// of the nodes has.
-	stalePatience = 3 * time.Second
+	// confirmPatience is how long a node waits for the leader of a shard before it refuses a copy.
+	confirmPatience = 3 * time.Second
 	// copyErrorMax is the maximum length of an error's text.
 	copyErrorMax = 1 << 10
 )
@@ -64,10 +63,9 @@ const (
 // function base copies, and the DBs of all teams and of all shards of placed collections. The
 // copies are sorted by the names that their files have in a backup.
 //
-// The copy of a shard has everything that was acknowledged before the call. If the shard has no
-// leader, the copy has only what one of the shard's nodes has. If no node can send a copy of a
-// shard, the result is an error. But if the request allows missing shards, the shard is left out,
-// and the result lacking contains the shard's owner.
+// The copy of a shard has everything that was acknowledged before the call. If no node can
+// send such a copy, the result is an error. But if the request allows missing shards, the method
+// takes any copy of the shard or leaves the shard out, and the result lacking contains its owner.
 //
 // The completion of a task may write to a collection that is in another DB than the task. The
 // task's DB then stores the write as an intent until the write is delivered. So DBs with tasks are
@@ -148,9 +146,12 @@ func (s *Set) copyAll(ctx context.Context,
 			replaced = cause
 		case requests.NoteMissingShard(ctx, int(shard)):
 			lacking = append(lacking, p.owner())
+			if c, err := (reach{s, p.ShardPlacement}).copyOnce(ctx, copyFiles, stale); err == nil {
+				copies[shard] = c
+			}
 		default:
 			err = vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
-				"no node can send a copy of a shard of `%s`, and missing shards are not allowed: %v", p.owner(), cause)
+				"no node can send a complete copy of a shard of `%s`, and missing shards are not allowed: %v", p.owner(), cause)
 		}
 	}
 	err = cmp.Or(replaced, err)
@@ -213,14 +214,33 @@ func (r reach) Archive(ctx context.Context) (io.ReadCloser, error) {
 	return p.ReadCloser, err
 }
 
-// copy gets a copy of the shard from one of its nodes. It tries this node first, because a local
-// copy costs no network traffic.
+// copy gets a copy of the shard that has every acknowledged write. If there is none, the method
+// waits for one as requests wait for a leader.
 func (r reach) copy(ctx context.Context, method byte) (p group.Part, err error) {
+	wait := r.set.o.LeaderWait
+	if requests.AllowsMissingShards(ctx) {
+		wait = min(wait, recoverAfter)
+	}
+	for patience := time.Now().Add(wait); ; r.set.pause(reshardPause) {
+		p, err = r.copyOnce(ctx, method, confirmed, detour)
+		if err == nil || ctx.Err() != nil || vectord.CodeOf(err) == vectord.CodeShardReplaced {
+			return p, err
+		}
+		if r.set.stop.Err() != nil || time.Now().After(patience) {
+			return p, vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
+				"the shard has no leader, and no copy that certainly has all writes: %v", err)
+		}
+	}
+}
+
+// copyOnce asks each of the shard's nodes for a copy, with one freshness after the other. It tries
+// this node first, because a local copy costs no network traffic.
+func (r reach) copyOnce(ctx context.Context, method byte, accepted ...freshness) (p group.Part, err error) {
 	nodes := r.nodes()
 	if i := slices.Index(nodes, r.set.o.Node); i > 0 {
 		nodes[0], nodes[i] = nodes[i], nodes[0]
 	}
-	for _, f := range []freshness{confirmed, stale} {
+	for _, f := range accepted {
 		c := call{shard: r.placement.Shard, method: method, freshness: f}
 		for _, node := range nodes {
 			if node == r.set.o.Node {
@@ -251,12 +271,17 @@ func (s *Set) copyHere(ctx context.Context, c call) (p group.Part, err error) {
 	}
 	k.users.enter()
 	defer k.users.leave()
-	r := k.opened.Load()
-	if r == nil || !r.Group.Votes() { // a node that is still joining may lack most of the data
+	r := k.replica()
+	if r == nil || !k.mayAnswer(r, stale) || c.freshness != stale && s.mayBeOutdated(c.shard) {
 		return p, errElsewhere()
 	}
+	if c.freshness == detour {
+		if err := k.makeCurrent(ctx, r.Group); err != nil {
+			return p, err
+		}
+	}
 	if c.freshness == confirmed {
-		ctx, cancel := context.WithTimeout(ctx, stalePatience)
+		ctx, cancel := context.WithTimeout(ctx, confirmPatience)
 		defer cancel()
 		if err := r.Group.Synced(ctx); err != nil {
 			return p, err
@@ -289,6 +314,7 @@ func (s *Set) copyFrom(ctx context.Context, node uint64, c call) (p group.Part, 
 	defer stop()
 	var head [copyHeadBytes]byte
 	from := pieces{conn}
+	c.shard = s.outgoing(c.shard)
 	_, err = conn.Write(c.append(nil))
 	if err == nil {
 		_, err = io.ReadFull(from, head[:])
@@ -351,6 +377,7 @@ func (s *Set) sendCopy(conn net.Conn) error {
 	if err != nil {
 		return err
 	}
+	c.shard = s.incoming(c.shard)
 	p, err := s.copyHere(s.stop, c)
 	if err != nil {
 		outcome, text := copyRefused, err.Error()
@@ -372,8 +399,16 @@ func copyHead(outcome byte, files int, size int64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32([]byte{outcome}, uint32(files)), uint64(size))
 }
 
-// Has reports whether this node has the folder of a shard.
+// Has reports whether this node has data of a shard. Call it before the Set starts.
 func (s *Set) Has(shard uint32) bool {
-	_, err := os.Stat(s.dir(shard))
-	return err == nil
+	if _, err := os.Stat(s.dir(shard)); err != nil || !s.o.Recover {
+		return err == nil
+	}
+	// A node that has just begun to join the shard's group has an empty replica.
+	logs, err := s.o.Logs.Group(groupOf(shard))
+	if err != nil {
+		return true // opening the replica reports the error, here and below
+	}
+	state, err := group.LogStateOf(group.Options{Logs: logs, SnapshotDir: filepath.Join(s.dir(shard), snapshotDir)})
+	return err != nil || state.LastIndex > 0 || state.Forgotten
 }

@@ -68,7 +68,7 @@ func (s *Set) check(ctx context.Context, shards []vectord.ShardPlacement) []*che
 	var asked []*witness
 	for i, p := range shards {
 		g := s.group(p.Shard)
-		if g == nil || g.Leading() {
+		if g == nil || g.Leading() || s.mayBeOutdated(p.Shard) {
 			continue
 		}
 		claim, ok := g.Claim()

@@ -1,6 +1,7 @@
 package shards
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,6 +87,21 @@ type keeper struct {
 	users  users                           // calls that use the replica
 	opened atomic.Pointer[replica.Replica] // nil: not open
 
+	// The method open sets the fields of this block, before it sets the fields opened or outdated.
+	logs     group.LogStore
+	group    atomic.Uint32 // the ShardPlacement.Group to which the replica belongs
+	survivor atomic.Uint64 // the ShardPlacement.Survivor that this copy has proposed; 0: none
+	// needed is the latest version of the placement up to which no other node can have become the
+	// group's only voter without this copy's knowledge.
+	needed atomic.Uint32
+
+	outdated atomic.Pointer[copyState] // the closed copy of a group that was replaced; nil: there is none
+
+	// Only the goroutine of the method run uses the fields of this block.
+	led    time.Time       // when the replica last knew a leader
+	warned bool            // since then, the log has said that a recovery has failed
+	apply  *group.LogState // the log to apply when the replica is opened again; nil: none
+
 	failure atomic.Pointer[error] // why the replica has failed last
 
 	readTook atomic.Int64 // how long the last read of ReadAll took on this node, as a time.Duration
@@ -143,6 +159,18 @@ func (k *keeper) wake() {
 	}
 }
 
+// replica returns the replica, or nil if it is not open or its group was replaced by a recovery.
+func (k *keeper) replica() *replica.Replica {
+	r := k.opened.Load()
+	if p, _ := k.set.placement(k.shard); p.Group > k.group.Load() {
+		return nil
+	}
+	return r
+}
+
+// number returns the number under which the members of the replica's group reach each other.
+func (k *keeper) number() uint32 { return cmp.Or(k.group.Load(), k.shard) }
+
 func (k *keeper) dir() string { return k.set.dir(k.shard) }
 
 // dir returns the folder of a shard's replica.
@@ -156,6 +184,9 @@ func folderOf(dir string, shard uint32) string {
 // errGone means that this node must not keep the shard any more.
 var errGone = errors.New("the shard is kept by other nodes")
 
+// errReopen means that the replica must be closed and opened again.
+var errReopen = errors.New("the replica must be opened again")
+
 // run keeps the replica open for as long as this node must keep the shard.
 func (k *keeper) run() {
 	logger := k.set.logger(k.shard)
@@ -168,7 +199,11 @@ func (k *keeper) run() {
 				logger.Error("a replica of a shard was not closed properly", "err", closed)
 			}
 		}
+		if errors.Is(err, errOutdated) {
+			err = k.outlive()
+		}
 		switch {
+		case errors.Is(err, errReopen):
 		case errors.Is(err, errGone):
 			k.leave(logger)
 			return
@@ -199,13 +234,21 @@ func (k *keeper) open() (*replica.Replica, error) {
 	member := group.Options{
 		ID:             id(k.set.o.Node),
 		Logs:           logs,
-		Peers:          peers{replica.Peers{Transport: k.set.o.Transport}, k.shard},
 		SnapshotDir:    filepath.Join(k.dir(), snapshotDir),
 		LeaderWait:     k.set.o.LeaderWait,
 		CommitInterval: commitInterval,
 		Others:         len(p.Nodes) > 1,
 	}
+	k.logs = logs
+	alone, err := k.joinGroup(member, p)
+	if err != nil {
+		return nil, err
+	}
+	member.Peers = peers{replica.Peers{Transport: k.set.o.Transport}, k.number()}
 	first, forgotten, err := k.firstMembers(member)
+	if err == nil && k.apply != nil {
+		err, k.apply = k.apply.ApplyAll(logs), nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -216,7 +259,7 @@ func (k *keeper) open() (*replica.Replica, error) {
 		Fatal:        k.set.o.Fatal,
 		Engine:       k.set.o.Engine,
 		LogMetrics:   replica.WithLabel(k.set.o.Metrics, ShardLabel, strconv.FormatUint(uint64(k.shard), 10)),
-		Group: &replica.Group{Number: groupOf(k.shard), Transport: k.set.o.Transport, Options: member,
+		Group: &replica.Group{Number: groupOf(k.number()), Transport: k.set.o.Transport, Options: member,
 			Begin: func(r *replica.Replica, o group.Options) error {
 				switch {
 				case len(first) > 0 && forgotten:
@@ -225,8 +268,8 @@ func (k *keeper) open() (*replica.Replica, error) {
 					return group.BootstrapWith(r, o, first)
 				case forgotten:
 					return group.Forget(o.Logs)
-				case k.set.o.Recover:
-					return group.Recover(r, o)
+				case alone:
+					return k.beginAlone(r, o)
 				}
 				return nil
 			}},
@@ -269,8 +312,8 @@ func (k *keeper) firstMembers(o group.Options) (members []group.Member, forgotte
 	members = make([]group.Member, len(p.Nodes))
 	for i, node := range p.Nodes {
 		address, err := k.set.address(node)
-		if err != nil {
-			return nil, false, err
+		if err != nil { // the node has left the cluster, and the others must begin without it
+			address = id(node) + ".invalid:0"
 		}
 		members[i] = group.Member{ID: id(node), Address: address}
 	}
@@ -342,8 +385,8 @@ func (s *Set) finishRemoval(shard uint32) error {
 }
 
 // attend regularly compares the replica with the catalog until the replica must be closed. It
-// returns errGone if this node must not keep the shard any more, and nil if the replica must be
-// opened again or the set closes.
+// returns errGone if this node must not keep the shard any more, and nil or errReopen if the replica
+// must be opened again or the set closes.
 func (k *keeper) attend(r *replica.Replica) error {
 	tick := time.NewTicker(attendInterval)
 	defer tick.Stop()
@@ -374,11 +417,19 @@ func (k *keeper) attend(r *replica.Replica) error {
 
 // look compares the replica with the catalog. If this node leads the shard's group, the method also
 // changes the group to match the catalog. It returns errGone if this node must not keep the shard
-// any more, and nil otherwise.
+// any more, and errReopen if the replica must be opened again.
 func (k *keeper) look(r *replica.Replica) error {
 	ctx, cancel := context.WithTimeout(k.set.stop, attendPatience)
 	defer cancel()
 	p, ok := k.set.placement(k.shard)
+	if p.Group > k.group.Load() || k.survives(p) {
+		return errReopen
+	}
+	if ok {
+		if err := cmp.Or(k.noteNeeded(ctx, r, p), k.rescue(ctx, r, p)); err != nil {
+			return err
+		}
+	}
 	if ok && r.Group.Leading() {
 		if err := k.lead(ctx, r, p); err != nil && vectord.CodeOf(err) != vectord.CodeNotLeader {
 			k.set.logger(k.shard).Warn("the group of a shard does not match the catalog yet", "err", err)

@@ -3,7 +3,6 @@ package shards
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -95,27 +94,14 @@ func (s *Set) readFrom(ctx context.Context, node uint64, body []byte) ([]byte, e
 
 // makeCurrent returns nil once this node's copy of a shard has everything that was acknowledged
 // before the call. Any other result tells the caller to ask elsewhere.
-func (s *Set) makeCurrent(ctx context.Context, shard uint32, g *group.Group) error {
+func (k *keeper) makeCurrent(ctx context.Context, g *group.Group) error {
 	ctx, cancel := context.WithTimeout(ctx, detourTimeout)
 	defer cancel()
-	if s.halfOfPair(ctx, shard, g) {
+	if k.halfOfPair(ctx, g) {
 		return nil
 	}
 	if err := g.Current(ctx); err != nil {
 		return vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "its copy may be outdated: %v", err)
 	}
 	return nil
-}
-
-// halfOfPair reports whether a shard has two copies, and the one on this node is current. The
-// catalog changes before the members of a group do, so it shows that the other copy has not gone
-// on without this one.
-func (s *Set) halfOfPair(ctx context.Context, shard uint32, g *group.Group) bool {
-	if p, _ := s.placement(shard); len(p.Nodes) != 2 || s.cluster.Current(ctx) != nil {
-		return false
-	}
-	s.look()
-	p, _ := s.placement(shard)
-	own := slices.Index(p.Nodes, s.o.Node)
-	return len(p.Nodes) == 2 && own >= 0 && g.HalfOfPair(id(p.Nodes[1-own]))
 }

@@ -104,6 +104,11 @@ type Set struct {
 	looks   sync.Map                          // shard (uint32) -> last lookup of its leader (*leaderLookup)
 	links   sync.Map                          // node (uint64) -> *link
 
+	recovered sync.Map // number of a recovered shard's group (uint32) -> shard (uint32)
+	// informed is set once the catalog has been up to date. Until then, this node cannot know whether
+	// its replicas were replaced by a recovery while it was down.
+	informed atomic.Bool
+
 	witnesses sync.Map     // ID of a node (string) -> *witness
 	answers   atomic.Int64 // bytes reserved for answers to other nodes
 
@@ -208,6 +213,7 @@ func (s *Set) Start(catalog *engine.DB, cluster *group.Group) (err error) {
 		s.o.Metrics.MustRegister(healthMetrics{s})
 	}
 	s.work.Go(s.watch)
+	s.work.Go(s.catchUp)
 	s.work.Go(s.heal)
 	s.work.Go(s.reshard)
 	return nil
@@ -224,7 +230,7 @@ func (s *Set) Opened() error {
 				s.mu.RUnlock()
 				return fmt.Errorf("replica %d: %w", shard, *err)
 			}
-			opened = opened && k.opened.Load() != nil
+			opened = opened && (k.opened.Load() != nil || k.outdated.Load() != nil)
 		}
 		s.mu.RUnlock()
 		if opened {
@@ -273,6 +279,11 @@ func (s *Set) look() <-chan struct{} {
 	if err != nil {
 		s.o.Logger.Error("the placement of shards cannot be read", "err", err)
 		return changed
+	}
+	for shard, p := range now {
+		if p.Group != 0 {
+			s.recovered.Store(p.Group, shard)
+		}
 	}
 	s.placed.Store(&now)
 	for shard, p := range now {
@@ -356,7 +367,7 @@ func (s *Set) keeper(shard uint32) *keeper {
 // set may close the replica at any time, so requests use the method hold instead.
 func (s *Set) Replica(shard uint32) *replica.Replica {
 	if k := s.keeper(shard); k != nil {
-		return k.opened.Load()
+		return k.replica()
 	}
 	return nil
 }
@@ -393,10 +404,8 @@ func (s *Set) hold(ctx context.Context, shard uint32, fresh freshness) (r *repli
 		return nil, nil, nil
 	}
 	k.users.enter()
-	r = k.opened.Load()
-	// A node that is still joining may lack most of the data.
-	anyCopy := fresh == stale || fresh == detour
-	if r == nil || !anyCopy && !r.Group.Leading() || anyCopy && !r.Group.Votes() {
+	r = k.replica()
+	if r == nil || !k.mayAnswer(r, fresh) {
 		k.users.leave()
 		return nil, nil, nil
 	}
@@ -406,13 +415,24 @@ func (s *Set) hold(ctx context.Context, shard uint32, fresh freshness) (r *repli
 	case confirmed:
 		err = r.Group.Synced(ctx)
 	case detour:
-		err = s.makeCurrent(ctx, shard, r.Group)
+		err = k.makeCurrent(ctx, r.Group)
 	}
 	if err != nil {
 		k.users.leave()
 		return nil, nil, err
 	}
 	return r, k.users.leave, nil
+}
+
+// mayAnswer reports whether the replica may answer a call with the given freshness.
+func (k *keeper) mayAnswer(r *replica.Replica, fresh freshness) bool {
+	switch {
+	case fresh != stale && k.set.mayBeOutdated(k.shard):
+		return false
+	case fresh == stale || fresh == detour:
+		return r.Group.Votes() // a node that is still joining may lack most of the data
+	}
+	return r.Group.Leading()
 }
 
 // use calls fn with the DB of a shard if this node may answer, and reports whether it may.
@@ -449,7 +469,16 @@ func errUnknownCall(method byte) error {
 
 // answer answers a call with the given header and arguments.
 func (s *Set) answer(ctx context.Context, c call, rest []byte) (answer []byte, err error) {
+	c.shard = s.incoming(c.shard)
 	switch c.method {
+	case copyStateNumber:
+		own, err := s.ownCopy(c.shard)
+		if err != nil {
+			return nil, err
+		}
+		return encode(nil, own)
+	case recoverNumber:
+		return nil, s.recoverHere(ctx, c.shard, rest)
 	case membersNumber:
 		return s.ownMembers(c.shard)
 	case copiesNumber:
@@ -537,8 +566,10 @@ func (s *Set) handleGroup(ctx context.Context, _ string, body []byte) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
-	if g := s.group(c.shard); g != nil {
-		return g.HandleCall(ctx, c.method, rest)
+	if k := s.keeper(s.incoming(c.shard)); k != nil {
+		if r := k.replica(); r != nil && k.number() == c.shard {
+			return r.Group.HandleCall(ctx, c.method, rest)
+		}
 	}
 	return nil, errElsewhere()
 }
@@ -552,9 +583,12 @@ func (s *Set) callNode(ctx context.Context, node uint64, body []byte) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
-	c, _, err := splitCall(body)
+	c, rest, err := splitCall(body)
 	if err != nil {
 		return nil, err
+	}
+	if number := s.outgoing(c.shard); number != c.shard {
+		body = append(call{number, c.method, c.freshness}.append(make([]byte, 0, len(body))), rest...)
 	}
 	method := methodShard
 	if c.method == requestNumber {
@@ -592,7 +626,7 @@ func id(node uint64) string { return strconv.FormatUint(node, 10) }
 // peers calls the groups of a shard's other replicas.
 type peers struct {
 	replica.Peers
-	shard uint32
+	shard uint32 // see keeper.number
 }
 
 // Call implements group.Peers.

@@ -117,9 +117,9 @@ func (s *Set) report() health.Report {
 	keepers := slices.Collect(maps.Values(s.keepers))
 	s.mu.RUnlock()
 	for _, k := range keepers {
-		if r := k.opened.Load(); r != nil {
+		if r := k.replica(); r != nil {
 			report[k.shard] = describe(r.Group, false)
-		} else if k.failure.Load() == nil {
+		} else if k.failure.Load() == nil && k.outdated.Load() == nil {
 			report[k.shard] = health.Replica{Opening: true}
 		}
 	}

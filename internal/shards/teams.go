@@ -88,7 +88,7 @@ func errLeaderless(t vectord.Team) error {
 
 // answerRequest answers a request that another node has forwarded, if this node leads the team.
 func (s *Set) answerRequest(ctx context.Context, shard uint32, request []byte) ([]byte, error) {
-	if g := s.group(shard); g == nil || !g.Leading() {
+	if g := s.group(shard); g == nil || !g.Leading() || s.mayBeOutdated(shard) {
 		return nil, errElsewhere()
 	}
 	return s.o.Answer(ctx, request)

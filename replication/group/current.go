@@ -51,27 +51,6 @@ func (g *Group) Claim() (Claim, bool) {
 	return c, true
 }
 
-// HalfOfPair reports whether the group has just two voters, this node and the given one, and this
-// replica has applied everything that they have acknowledged. It needs no answer of the other node:
-// each committed entry is in both logs. The caller must know that the members have not changed.
-func (g *Group) HalfOfPair(other string) bool {
-	voters, end := g.votersAndEnd()
-	if len(voters) != 2 || !slices.ContainsFunc(voters, func(s raft.Server) bool { return string(s.ID) == other }) {
-		return false
-	}
-	committed := g.raft.CommitIndex()
-	_, applied, _ := g.machine.positions()
-	if applied >= end {
-		return true
-	}
-	// The log has more entries. Only the node that appended them knows whether they are committed.
-	g.leader.mu.Lock()
-	led := g.leader.led
-	g.leader.mu.Unlock()
-	var last raft.Log
-	return applied >= committed && g.o.Logs.GetLog(end, &last) == nil && last.Term == led
-}
-
 // LogEnd returns Raft's index of the last entry in this node's log, for the Claim of the member
 // with the given ID. It returns 0 if this node may not be a witness for that member.
 func (g *Group) LogEnd(member string) uint64 {

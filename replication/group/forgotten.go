@@ -283,13 +283,8 @@ func (g *Group) ownRoll() (r roll, err error) {
 	if err != nil {
 		return r, err
 	}
-	r.term, r.lastTerm, r.lastIndex = g.raft.CurrentTerm(), newest.Term, newest.Index
-	last, err := g.o.Logs.LastIndex()
-	if err == nil && last > r.lastIndex {
-		var l raft.Log
-		err = g.o.Logs.GetLog(last, &l)
-		r.lastTerm, r.lastIndex = l.Term, last
-	}
+	r.term = g.raft.CurrentTerm()
+	r.lastTerm, r.lastIndex, err = lastEntry(g.o.Logs, newest)
 	if err == nil {
 		r.votedTerm, err = g.o.Logs.GetUint64([]byte("LastVoteTerm")) // names of hashicorp/raft
 	}

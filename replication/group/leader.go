@@ -17,7 +17,6 @@ type leader struct {
 	mu       sync.Mutex
 	changed  sync.Cond // wakes the method take
 	term     uint64    // in which this node leads; 0: it does not
-	led      uint64    // the latest term in which this process has led
 	queue    []operation
 	bytes    int // of the queue
 	inFlight int
@@ -127,7 +126,6 @@ func (w *window) add(n uint64) {
 func (l *leader) start(term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.led = term
 	l.term, l.windows = term, map[uint64]*window{}
 }
 

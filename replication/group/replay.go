@@ -29,13 +29,15 @@ const replayBatch = 64
 // noteApplied is the goroutine that notes the last applied entry.
 func (g *Group) noteApplied() {
 	defer g.work.Done()
-	for noted := uint64(0); g.pause(context.Background(), watchInterval) == nil; {
+	// After replay, the machine's position is behind the noted entry until there is a leader.
+	noted, _ := notedApplied(g.o.Logs) // replay has reported an error already
+	for g.pause(context.Background(), watchInterval) == nil {
 		_, last, _ := g.machine.positions()
 		var l raft.Log
-		if last == noted || g.o.Logs.GetLog(last, &l) != nil { // a snapshot may have replaced the entry
+		if last <= noted || g.o.Logs.GetLog(last, &l) != nil { // a snapshot may have replaced the entry
 			continue
 		}
-		if err := g.o.Logs.Set(keyApplied, binary.AppendFixed64(binary.AppendFixed64(nil, last), l.Term)); err != nil {
+		if err := setApplied(g.o.Logs, last, l.Term); err != nil {
 			g.fail(fmt.Errorf("write to it: %w", err))
 			return
 		}
@@ -43,19 +45,30 @@ func (g *Group) noteApplied() {
 	}
 }
 
-// replay applies the entries of the log that the state had before the process ended. The caller has
-// not started Raft yet.
-func (g *Group) replay(newest snapshotMeta) error {
-	noted, err := g.o.Logs.Get(keyApplied)
+func setApplied(logs LogStore, index, term uint64) error {
+	return logs.Set(keyApplied, binary.AppendFixed64(binary.AppendFixed64(nil, index), term))
+}
+
+// notedApplied returns the index of the noted entry, or 0 if the log does not have that entry.
+func notedApplied(logs LogStore) (uint64, error) {
+	noted, err := logs.Get(keyApplied)
 	if err != nil {
-		return nil // there is none yet, or Raft will report the error
+		return 0, nil // there is none yet, or Raft will report the error
 	}
 	r := binary.Reader{Rest: noted}
 	last, term := r.Fixed64(), r.Fixed64()
 	var l raft.Log
-	if err := g.o.Logs.GetLog(last, &l); errors.Is(err, raft.ErrLogNotFound) || err == nil && l.Term != term {
-		return nil // the newest snapshot contains the entry, or a leader has replaced the log
-	} else if err != nil {
+	if err = logs.GetLog(last, &l); errors.Is(err, raft.ErrLogNotFound) || err == nil && l.Term != term {
+		return 0, nil // the newest snapshot contains the entry, or a leader has replaced the log
+	}
+	return last, err
+}
+
+// replay applies the entries of the log that the state had before the process ended. The caller has
+// not started Raft yet.
+func (g *Group) replay(newest snapshotMeta) error {
+	last, err := notedApplied(g.o.Logs)
+	if err != nil || last == 0 {
 		return err
 	}
 	m := g.machine

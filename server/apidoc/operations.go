@@ -85,7 +85,7 @@ var operations = map[string]operation{
 	"GET /ledger/collections":             {tag: tagCluster, own: true, summary: "The names of the collections, by their numbers in proofs", result: "LedgerCollections"},
 	"GET /ledger/proofs/{index}":          {tag: tagCluster, own: true, summary: "Proof that the members of a ledger have agreed on an entry", result: "LedgerProof"},
 	"GET /collections/{name}/cluster":     {tag: tagCluster, summary: "The nodes that keep each shard", result: "CollectionCluster"},
-	"POST /collections/{name}/cluster":    {tag: tagCluster, summary: "Move, add or drop a replica of a shard of a placed collection, or change the number of shards", params: settingParams, body: "ShardMove", result: "True"},
+	"POST /collections/{name}/cluster":    {tag: tagCluster, summary: "Move, add or drop a replica of a shard of a placed collection, recover a shard, or change the number of shards", params: settingParams, body: "ShardMove", result: "True"},
 
 	"GET /collections":               {tag: tagCollections, summary: "Names of collections", result: "Collections"},
 	"GET /collections/{name}":        {tag: tagCollections, summary: "Settings and state", result: "CollectionInfo"},
@@ -217,11 +217,12 @@ var operations = map[string]operation{
 	"PUT /schedules/{schedule}":    {tag: tagSchedules, summary: "Create or replace a schedule, which submits a task again and again", params: "timeout if_match if_none_match", body: "Schedule", result: "ScheduleInfo"},
 	"DELETE /schedules/{schedule}": {tag: tagSchedules, summary: "Delete a schedule; false if it did not exist. Its tasks remain", params: "timeout if_match", result: "Bool"},
 
-	"GET /teams":              {tag: tagTeams, summary: "All teams, sorted by name, with their nodes", result: "Teams"},
-	"GET /teams/{team}":       {tag: tagTeams, summary: "One team", result: "Team"},
-	"PUT /teams/{team}":       {tag: tagTeams, summary: "Create a team with its own queues, tasks, agents and states", params: settingParams, body: "CreateTeam", result: "True"},
-	"DELETE /teams/{team}":    {tag: tagTeams, summary: "Delete a team and all its data; false if it did not exist", params: settingParams, result: "Bool"},
-	"POST /teams/{team}/move": {tag: tagTeams, summary: "Move, add or remove a replica of a team", params: settingParams, body: "MoveTeam", result: "True"},
+	"GET /teams":                 {tag: tagTeams, summary: "All teams, sorted by name, with their nodes", result: "Teams"},
+	"GET /teams/{team}":          {tag: tagTeams, summary: "One team", result: "Team"},
+	"PUT /teams/{team}":          {tag: tagTeams, summary: "Create a team with its own queues, tasks, agents and states", params: settingParams, body: "CreateTeam", result: "True"},
+	"DELETE /teams/{team}":       {tag: tagTeams, summary: "Delete a team and all its data; false if it did not exist", params: settingParams, result: "Bool"},
+	"POST /teams/{team}/move":    {tag: tagTeams, summary: "Move, add or remove a replica of a team", params: settingParams, body: "MoveTeam", result: "True"},
+	"POST /teams/{team}/recover": {tag: tagTeams, summary: "Continue with the best copy of a team that has lost its majority", params: settingParams, body: "RecoverTeam", result: "True"},
 
 	"GET /snapshots":               {tag: tagSnapshots, summary: "Snapshots of the node", result: "[]Snapshot"},
 	"POST /snapshots":              {tag: tagSnapshots, summary: "Create a snapshot of the node", params: "wait", result: "Snapshot"},
