@@ -32,6 +32,10 @@ const (
 // the state that earlier entries left. Apply uses no clock, no randomness and no configuration, so
 // all replicas that apply the same log hold the same bytes.
 type Applier struct {
+	// KeepExpired says that the entry must not remove expired points and receipts, because its time
+	// may be wrong.
+	KeepExpired bool
+
 	db      *DB
 	batch   *storage.Batch
 	entry   vectord.Entry // as of the last Next
@@ -73,7 +77,7 @@ func (a *Applier) Done(refusal error) error {
 	} else {
 		db.metrics.applied.WithLabelValues("refused").Inc()
 	}
-	if e.Time/receiptSweepMillis != db.applied[e.Group].Time/receiptSweepMillis {
+	if !a.KeepExpired && e.Time/receiptSweepMillis != db.applied[e.Group].Time/receiptSweepMillis {
 		if _, err := a.batch.ExpireReceipts(e.Group, e.Time-commands.ReceiptLifetime.Milliseconds(), receiptsPerSweep); err != nil {
 			return err
 		}

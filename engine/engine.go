@@ -80,6 +80,11 @@ type Options struct {
 	// Untrusted says that other members of the log may be malicious. Apply then checks every
 	// command, and each DB removes expired points itself. See untrusted.go.
 	Untrusted bool
+	// Now returns the time by which reads leave out expired points. nil: time.Now.
+	Now func() time.Time
+	// ExpiredBy returns the time up to which expired points may be removed, in milliseconds since
+	// the Unix epoch. nil: the time of Now.
+	ExpiredBy func() int64
 	// Shards gives access to the shards of placed collections. nil: there are no placed
 	// collections.
 	Shards Shards
@@ -119,8 +124,9 @@ type DB struct {
 	version    atomic.Uint32 // the active version of commands, see version.go
 	logID      uint32        // see BeginLog; written before the log starts
 
-	models texts.Models
-	now    func() int64 // milliseconds since the Unix epoch; tests replace it
+	models    texts.Models
+	now       func() int64 // milliseconds since the Unix epoch; tests replace it
+	expiredBy func() int64 // see Options.ExpiredBy
 
 	snapshots snapshots
 	limiters  strict.RateLimits
@@ -163,16 +169,22 @@ func Open(store *storage.Store, o Options) (*DB, error) {
 	if o.IndexWorkers <= 0 {
 		o.IndexWorkers = runtime.GOMAXPROCS(0)
 	}
+	if o.Now == nil {
+		o.Now = time.Now
+	}
 	if o.Process == nil {
 		o.Process = NewProcess(0, nil)
 	}
 	db := &DB{store: store, process: o.Process, metrics: o.Process.metrics, logger: o.Logger, replicated: o.Replicated, untrusted: o.Untrusted, shards: o.Shards, shardNumber: o.ShardNumber,
 		catalog: catalog.New(), shapes: schema.NewShapes(), models: o.Embedders, hot: vectors.NewHotSet(0),
 		applied: map[uint32]storage.Applied{}, sources: map[uint64]source{}, copied: map[uint32]crosslog.Copied{},
-		now:       func() int64 { return time.Now().UnixMilli() },
+		now:       func() int64 { return o.Now().UnixMilli() },
 		fieldTick: make(chan struct{}),
 		snapshots: snapshots{dir: snapshot.Dir(o.SnapshotDir), fetch: o.FetchSnapshot, backups: o.Backups,
 			places: make(chan struct{}, snapshotOperationsMax), imported: map[uint32]*shard.Shard{}}}
+	if db.expiredBy = o.ExpiredBy; db.expiredBy == nil {
+		db.expiredBy = func() int64 { return db.now() }
+	}
 	db.version.Store(firstVersion)
 	db.stop, db.cancel = context.WithCancel(context.Background())
 	db.budget = budget.New(budget.Options{Limit: db.process.memoryLimit, Memory: db.process.memoryBytes, Hot: db.hot,
@@ -214,6 +226,7 @@ func (db *DB) load() error {
 			err = json.Unmarshal(value, &db.catalog.Next)
 		case key == catalog.MetaVersion:
 			err = db.loadVersion(value)
+		case key == catalog.MetaTime: // for the owner of the DB
 		case key == catalog.MetaLog:
 			err = json.Unmarshal(value, &db.logID)
 		case strings.HasPrefix(key, catalog.MetaCollectionPrefix):

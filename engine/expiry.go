@@ -12,7 +12,7 @@ import (
 )
 
 // A point may have an expiry time. After this time, reads leave the point out. Each node decides
-// this by its own clock. Soon afterwards, the leader proposes a command that removes the point.
+// this by Options.Now. Soon afterwards, the leader proposes a command that removes the point.
 // Apply removes the point only if its expiry time is not later than the time of the log entry.
 
 const (
@@ -50,7 +50,7 @@ func (db *DB) sweep() {
 // sweepShard removes the expired points of a shard.
 func (db *DB) sweepShard(ctx context.Context, col *catalog.Collection, s *shard.Shard) error {
 	for ctx.Err() == nil {
-		w := commands.Expire{Collection: col.ID, Shard: s.ID, IDs: s.ExpiredIDs(db.now(), sweptPerCommand)}
+		w := commands.Expire{Collection: col.ID, Shard: s.ID, IDs: s.ExpiredIDs(db.expiredBy(), sweptPerCommand)}
 		if len(w.IDs) == 0 {
 			return nil
 		}
@@ -71,6 +71,9 @@ func (db *DB) sweepShard(ctx context.Context, col *catalog.Collection, s *shard.
 
 // expirePoints applies an expire command.
 func (a *Applier) expirePoints(e vectord.Entry, x *commands.Expire) (refusal, err error) {
+	if a.KeepExpired {
+		return nil, nil
+	}
 	col := a.db.catalog.Get(x.Collection)
 	if col == nil || col.Sealed() {
 		return nil, nil // the points were dropped with the collection, or have other shards now

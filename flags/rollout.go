@@ -70,6 +70,13 @@ func (k *Keeper) checkAll(ctx context.Context, m *meter, o *RunOptions) error {
 func (k *Keeper) check(ctx context.Context, info *vectord.FlagInfo) error {
 	now, numbers := k.store.Now(), ""
 	stepEnds := info.StepEnds()
+	if stepEnds != 0 && info.StepSince > now { // the time of the log was repaired
+		_, err := k.changeSame(ctx, info, func(info *vectord.FlagInfo) vectord.FlagChange {
+			info.StepSince = now
+			return vectord.FlagChange{Action: vectord.FlagAdvanced, Reason: "the step begins again, because the time has gone back"}
+		})
+		return err
+	}
 	ended := stepEnds != 0 && stepEnds <= now
 	if guarded(info) {
 		tally, _, err := k.readTally(info)

@@ -431,6 +431,9 @@ func (x *tx) lookUp(q *queue, key [16]byte) (e format.SubmittedEarlier, ok bool,
 // purge deletes terminal tasks, idempotency keys, shared states and agents that a sweep found
 // expired. It skips everything that is in use again.
 func (x *tx) purge(c format.Purge) (value any, refusal, err error) {
+	if x.s.timers.jump.Holds(x.now) {
+		return nil, nil, nil
+	}
 	for _, id := range c.Tasks {
 		if err := x.purgeTask(id); err != nil {
 			return nil, nil, err

@@ -174,9 +174,12 @@ func (x *tx) advance(h *timers) error {
 func (x *tx) expire(t *task) error {
 	due := func(at int64) bool { return at != 0 && at <= x.now }
 	switch {
-	case due(int64(t.new.Deadline)):
+	case due(t.deadline(x.s.timers.jump)):
 		return x.end(t, vectord.TaskFailed,
 			&vectord.TaskError{Code: vectord.ErrorDeadline, Message: "not completed by " + t.new.Deadline.String()})
+	case t.Status == vectord.TaskQueued: // a jump of the time has postponed its deadline
+		x.park(t)
+		return nil
 	case t.Status == vectord.TaskScheduled:
 		x.queue(t)
 		return nil

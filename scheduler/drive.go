@@ -95,17 +95,19 @@ func (s *Scheduler) pause(l *leadership, wait time.Duration) {
 func (s *Scheduler) sweep(l *leadership) {
 	tick := time.NewTicker(sweepEvery)
 	defer tick.Stop()
-	for keysDue := int64(0); ; {
+	for keysSwept := (time.Time{}); ; {
 		select {
 		case <-tick.C:
 		case <-l.stop.Done():
 			return
 		}
-		now := s.now()
-		err := errors.Join(s.sweepStates(l.stop, now), s.sweepTasks(l.stop), s.sweepAgents(l.stop, now), s.completeIndexes(l.stop))
-		if err == nil && now >= keysDue {
-			if err = s.sweepKeys(l.stop, now); err == nil {
-				keysDue = now + sweepKeysEvery.Milliseconds()
+		now, err := s.now(), s.completeIndexes(l.stop)
+		if !s.holds() {
+			err = errors.Join(err, s.sweepStates(l.stop, now), s.sweepTasks(l.stop), s.sweepAgents(l.stop, now))
+			if err == nil && time.Since(keysSwept) >= sweepKeysEvery {
+				if err = s.sweepKeys(l.stop, now); err == nil {
+					keysSwept = time.Now()
+				}
 			}
 		}
 		if err != nil && l.stop.Err() == nil {

@@ -32,6 +32,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/crosslog"
 	"github.com/vectord/vectord/scheduler/events"
 	"github.com/vectord/vectord/scheduler/format"
@@ -85,9 +86,11 @@ type Options struct {
 	// Test compiles a filter into a function that reports whether a JSON object matches it; nil:
 	// tasks cannot be filtered.
 	Test func(f *vectord.Filter) (func(object []byte) (bool, error), error)
-	// Now returns the time for log entries in milliseconds since the Unix epoch. It must never go
-	// back or jump. nil: time.Now is read once and advanced by the monotonic clock.
+	// Now returns the time for log entries in milliseconds since the Unix epoch. It may only jump
+	// or go back together with a call of Scheduler.Jump or Rewind. nil: time.Now is read once and
+	// advanced by the monotonic clock.
 	Now    func() int64
+	Jump   clock.Jump   // the last jump of the log's time
 	Logger *slog.Logger // nil: slog.Default()
 	// Replicated says that other nodes apply the same log. This node then leads only after a call
 	// of Lead.
@@ -251,6 +254,7 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		dispatchWake: make(chan struct{}, 1)}
 	s.stop, s.cancel = context.WithCancel(context.Background())
 	s.volatile.init(s.now())
+	s.timers.jump, s.volatile.timers.jump = o.Jump, o.Jump
 	s.events = events.New(&s.mu)
 	s.metrics = metrics.New(o.Metrics, s.gauges)
 	if err := s.load(); err != nil {
@@ -275,7 +279,7 @@ func (s *Scheduler) Close() error {
 	return nil
 }
 
-// Now returns the time of the log, which never goes back.
+// Now returns the time of the log, which only goes back if it was wrong.
 func (s *Scheduler) Now() vectord.Timestamp { return vectord.Timestamp(s.now()) }
 
 // Interrupt ends waiting calls, so that a server can shut down.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/listing"
 	"github.com/vectord/vectord/scheduler/ready"
@@ -92,14 +93,16 @@ func (t *task) selectedBy(c *vectord.TaskScroll) bool {
 }
 
 // due returns when a timer of the task fires next, 0 for never.
-func (t *task) due() int64 {
-	due := int64(t.new.Deadline)
+func (t *task) due(j clock.Jump) int64 {
+	due := t.deadline(j)
 	sooner := func(at int64) {
 		if at != 0 && (due == 0 || at < due) {
 			due = at
 		}
 	}
 	switch t.Status {
+	case vectord.TaskQueued:
+		sooner(int64(t.new.Deadline))
 	case vectord.TaskScheduled:
 		sooner(t.RunAt)
 	case vectord.TaskRunning:

@@ -1,13 +1,19 @@
 package scheduler
 
-import "github.com/vectord/vectord/scheduler/sorted"
+import (
+	"github.com/vectord/vectord/internal/clock"
+	"github.com/vectord/vectord/scheduler/sorted"
+)
 
 // timers sorts the tasks with a timer by the time of the timer. Tasks with the same time are in the
 // order of submission.
-type timers struct{ tasks sorted.List[*task] }
+type timers struct {
+	tasks sorted.List[*task]
+	jump  clock.Jump // the last one of the log's time; it postpones deadlines
+}
 
 // set adds, moves or removes a task, depending on its due time.
-func (h *timers) set(t *task) { h.move(t, t.due()) }
+func (h *timers) set(t *task) { h.move(t, t.due(h.jump)) }
 
 func (h *timers) remove(t *task) { h.move(t, 0) }
 

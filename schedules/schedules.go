@@ -38,11 +38,19 @@ type Tasks interface {
 	Task(id vectord.TaskID) (vectord.Task, error)
 }
 
+// Clock tells the time. package clock implements it.
+type Clock interface {
+	NodeNow() time.Time // decides which runs are due
+	Now() int64         // of the log, in milliseconds since the Unix epoch
+	Doubtful() bool     // the time has just jumped, perhaps by mistake
+}
+
 // Keeper keeps schedules and submits their tasks. Any goroutine may call its methods. The methods
 // that change schedules work only on the leader.
 type Keeper struct {
 	store Store
 	tasks Tasks
+	clock Clock
 	log   *slog.Logger
 
 	zoneData atomic.Pointer[string] // see recurrence.ZoneData
@@ -67,6 +75,8 @@ type document struct {
 	Last     *vectord.ScheduleRun `json:"last,omitempty"`
 	Task     *vectord.TaskID      `json:"task,omitempty"`  // the last task that was submitted
 	Error    string               `json:"error,omitempty"` // why the next task could not be submitted yet
+	// OwnStart says that the server has chosen Schedule.Start.
+	OwnStart bool `json:"own_start,omitempty"`
 }
 
 type times interface {
@@ -85,7 +95,9 @@ func NewKeeper(log *slog.Logger) *Keeper {
 }
 
 // Start gives the Keeper the scheduler. It must be called before all other methods except Follow.
-func (k *Keeper) Start(store Store, tasks Tasks) { k.store, k.tasks = store, tasks }
+func (k *Keeper) Start(store Store, tasks Tasks, clock Clock) {
+	k.store, k.tasks, k.clock = store, tasks, clock
+}
 
 // Follow applies a change from the log; see states.Follower. It ignores keys that do not belong to
 // schedules.
@@ -196,23 +208,24 @@ func (k *Keeper) Put(ctx context.Context, name string, s vectord.Schedule, ifVer
 }
 
 func (k *Keeper) put(ctx context.Context, name string, s vectord.Schedule, ifVersion *uint64) (vectord.ScheduleInfo, error) {
-	now, old := vectord.Timestamp(time.Now().UnixMilli()), k.get(name)
+	now, old := vectord.Timestamp(k.clock.NodeNow().UnixMilli()), k.get(name)
 	k.mu.Lock()
 	count := len(k.all)
 	k.mu.Unlock()
 	if old == nil && count >= vectord.MaxSchedules {
 		return vectord.ScheduleInfo{}, vectord.Errorf(vectord.KindLimited, "there are %d schedules already", vectord.MaxSchedules)
 	}
-	if s.Cron == "" && s.Start == 0 {
+	ownStart := s.Cron == "" && s.Start == 0
+	if ownStart {
 		s.Start = now
 		if old != nil && old.Schedule.EverySeconds == s.EverySeconds {
-			s.Start = old.Schedule.Start // the same interval goes on
+			s.Start, ownStart = old.Schedule.Start, old.OwnStart // the same interval goes on
 		}
 	}
 	if _, err := timesOf(&s); err != nil {
 		return vectord.ScheduleInfo{}, err
 	}
-	d := document{Schedule: s, After: now}
+	d := document{Schedule: s, After: now, OwnStart: ownStart}
 	if old != nil {
 		d.Last, d.Task = old.Last, old.Task
 		if sameTimes(&s, &old.Schedule) { // a run may be due: many programs declare their schedules at each start
@@ -274,6 +287,9 @@ const (
 	// checkInterval is how often the leader looks for runs that are due.
 	checkInterval = time.Second
 
+	// aheadMax is how far the last run of a schedule may be in the future, because clocks differ.
+	aheadMax = 10 * time.Second
+
 	// zonesInterval is how often each node looks whether the time zone data was updated.
 	zonesInterval = time.Minute
 
@@ -307,7 +323,7 @@ func (k *Keeper) Run(ctx context.Context, leading func() bool) {
 			if ctx.Err() != nil || !leading() {
 				break
 			}
-			if !s.isDue(time.Now()) {
+			if now := k.clock.NodeNow(); !s.isDue(now) && !k.fromFuture(s, now) {
 				continue
 			}
 			places <- struct{}{}
@@ -340,10 +356,27 @@ func (k *Keeper) followZones(data string) {
 
 func (s *schedule) isDue(now time.Time) bool { return !s.next.IsZero() && !s.next.After(now) }
 
+// fromFuture reports whether a schedule has last run by a clock that was ahead. The node's time
+// alone does not show that, because it may be the one that is wrong.
+func (k *Keeper) fromFuture(s *schedule, now time.Time) bool {
+	return int64(s.After) > max(now.UnixMilli(), k.clock.Now())+aheadMax.Milliseconds()
+}
+
 // check submits the tasks for the due runs of a schedule. If that fails, check stores the reason,
 // and the next check tries again.
 func (k *Keeper) check(ctx context.Context, s *schedule) {
-	now := time.Now()
+	now := k.clock.NodeNow()
+	switch {
+	case k.fromFuture(s, now):
+		d := s.document
+		if d.After = vectord.Timestamp(now.UnixMilli()); d.OwnStart {
+			d.Schedule.Start = min(d.Schedule.Start, d.After)
+		}
+		_, _, _ = k.write(ctx, s.name, d, &s.version) // the next check tries again
+		return
+	case s.Schedule.Missed == vectord.MissedAll && now.Sub(s.next) > missedAfter && k.clock.Doubtful():
+		return // a wrong clock would start all runs of the skipped time
+	}
 	for n := 0; n < runsPerCheck && s.isDue(now); n++ {
 		d, err := k.run(ctx, s, now)
 		if err != nil {
@@ -381,7 +414,8 @@ func (k *Keeper) run(ctx context.Context, s *schedule, now time.Time) (document,
 	if run.Skipped, err = k.reasonToSkip(s, at, now); err == nil && run.Skipped == "" {
 		run.TaskID, run.Skipped, err = k.submit(ctx, s, run.At)
 	}
-	return document{Schedule: s.Schedule, After: run.At, Last: &run, Task: cmp.Or(run.TaskID, s.Task)}, err
+	return document{Schedule: s.Schedule, After: run.At, Last: &run, Task: cmp.Or(run.TaskID, s.Task),
+		OwnStart: s.OwnStart}, err
 }
 
 // missedAfter is how late a run may be before it counts as missed. A new leader needs some seconds,

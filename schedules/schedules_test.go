@@ -49,11 +49,15 @@ func newMemory(nodes int) (*memory, []*Keeper) {
 	m := &memory{documents: map[string]vectord.State{}, keys: map[string]vectord.TaskID{}}
 	for range nodes {
 		k := NewKeeper(slog.New(slog.DiscardHandler))
-		k.Start(m, m)
+		k.Start(m, m, m)
 		m.followers = append(m.followers, k)
 	}
 	return m, m.followers
 }
+
+func (m *memory) NodeNow() time.Time { return time.Now() }
+func (m *memory) Now() int64         { return time.Now().UnixMilli() }
+func (m *memory) Doubtful() bool     { return false }
 
 func (m *memory) match(key string, want *uint64) error {
 	if want != nil && *want != m.documents[key].Version {

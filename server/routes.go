@@ -77,6 +77,8 @@ var routes = append([]route{
 	{"DELETE", "/issues", permissionManage, scopeServer, (*Server).clearIssues},
 
 	{"GET", "/backup", permissionManage, scopeServer, (*Server).getBackup},
+	{"POST", "/clock/repair", permissionManage, scopeServer, ofClock(Clock.RepairTime)},
+	{"POST", "/clock/confirm", permissionManage, scopeServer, ofClock(Clock.ConfirmTime)},
 	{"GET", "/cluster", permissionRead, scopeServer, (*Server).getCluster},
 	{"GET", "/cluster/peers", permissionRead, scopeServer, (*Server).listPeers},
 	{"GET", "/cluster/health", permissionRead, scopeServer, (*Server).getClusterHealth},

@@ -125,6 +125,7 @@ type Options struct {
 	Backup   func(context.Context) (vectord.Backup, error)
 	Usage    func() overview.Usage  // of the machine by this node; nil: unknown
 	Measures func() []history.Group // of this node, for its history
+	Clock    Clock                  // nil: the routes for the time are refused
 	Cluster  Cluster                // nil means a standalone server
 	Teams    Teams                  // teams with their own tasks, which need Cluster; nil: no routes for them
 	Ledger   Ledger                 // nil: the server is not a member of a ledger

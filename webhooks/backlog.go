@@ -88,6 +88,20 @@ func (b *backlog) completeTo(at vectord.Timestamp) {
 	maps.DeleteFunc(b.settled, func(t vectord.EndedTask, _ struct{}) bool { return t.At < at })
 }
 
+// inFuture reports whether a time is from before a repair of the log's time. Tasks also end while
+// the store is read, so a small lead means nothing.
+func inFuture(at, now vectord.Timestamp) bool { return at.Time().Sub(now.Time()) > time.Hour }
+
+// rewind lowers b.complete if the log's time has gone back. Otherwise the next leader would miss
+// the tasks that end from now on.
+func (b *backlog) rewind(now vectord.Timestamp) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.complete > now {
+		b.complete, b.changed = now, true
+	}
+}
+
 // add adds a task that has just ended. Tasks must be added in the order in which they ended.
 func (b *backlog) add(t vectord.EndedTask) {
 	b.mu.Lock()

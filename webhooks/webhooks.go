@@ -37,7 +37,7 @@ type Store interface {
 	// fails with CodeVersionConflict. Only the leader can write.
 	PutReserved(ctx context.Context, key string, value []byte, w vectord.StateWrite) (vectord.State, error)
 	DeleteReserved(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error)
-	// Now returns the time of the log, which never goes back.
+	// Now returns the time of the log, which only goes back if it was wrong.
 	Now() vectord.Timestamp
 }
 
@@ -54,6 +54,8 @@ type Tasks interface {
 
 // Options configure a Keeper.
 type Options struct {
+	// Doubtful reports whether the time has just jumped. No message is given up then. nil: never.
+	Doubtful func() bool
 	// Allowed reports whether the operator allows messages to a URL. nil means that no URL is
 	// allowed.
 	Allowed func(*url.URL) bool

@@ -133,9 +133,12 @@ func (w *worker) run(ctx context.Context) {
 // step does all work that is due. It returns how long to pause before the next step; wakeUp ends
 // the pause early.
 func (w *worker) step(ctx context.Context, sends *sync.WaitGroup) (pause time.Duration) {
+	begun := w.k.store.Now()
+	w.backlog.rewind(begun)
 	added, err := w.backlog.read(func(since vectord.Timestamp, limit int, skip func(vectord.EndedTask) bool) (
 		[]vectord.EndedTask, bool, error) {
-		found, more, err := w.k.tasks.EndedSince(ctx, w.queue, since, limit, skip)
+		found, more, err := w.k.tasks.EndedSince(ctx, w.queue, since, limit,
+			func(t vectord.EndedTask) bool { return skip(t) || inFuture(t.At, begun) })
 		if vectord.CodeOf(err) == vectord.CodeQueueNotFound {
 			return nil, false, nil
 		}
@@ -208,6 +211,9 @@ func (w *worker) next(now time.Time) (*message, time.Time) {
 
 // giveUp drops messages that are too old.
 func (w *worker) giveUp() {
+	if doubtful := w.k.o.Doubtful; doubtful != nil && doubtful() {
+		return
+	}
 	n := w.backlog.expire(w.k.store.Now() - vectord.Timestamp(ageMax/time.Millisecond))
 	if n == 0 {
 		return

@@ -20,6 +20,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/cmd/vectord/cli"
+	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/node"
 	"github.com/vectord/vectord/internal/overview"
@@ -409,6 +410,7 @@ func diagnoseClocks(looks []look, add func(remedy, wrong string, args ...any)) {
 		if l.err != nil || l.alone {
 			continue
 		}
+		diagnoseLogTime(l, add)
 		if least == nil || l.clock < least.clock {
 			least = l
 		}
@@ -419,8 +421,19 @@ func diagnoseClocks(looks []look, add func(remedy, wrong string, args ...any)) {
 	if least == nil || most.clock-least.clock <= clockTolerance {
 		return
 	}
-	add("Synchronize all machines with the same time servers, and restart nodes whose clocks you correct: leases, expiry and tokens depend on the clock.",
+	add("Synchronize all machines with the same time servers. Until then, all nodes use the time of the majority.",
 		"The clock of node %d is about %v ahead of node %d's.", most.self, (most.clock - least.clock).Round(time.Second), least.self)
+}
+
+func diagnoseLogTime(l *look, add func(remedy, wrong string, args ...any)) {
+	duration := func(metric string) time.Duration { return time.Duration(l.metrics[metric]) * time.Second }
+	if ahead := duration("vectord_log_time_ahead_seconds"); ahead > clock.Tolerance {
+		add("Make sure that the clocks of the machines are right, then run vectord clock repair.",
+			"The time of a log on node %d is %v in the future.", l.self, ahead)
+	} else if hold := duration("vectord_log_time_hold_seconds"); hold > time.Minute {
+		add("If the clocks of the machines are wrong, correct them now. If they are right, run vectord clock confirm.",
+			"The time of a log on node %d has jumped, and what has expired by this will be deleted in %v.", l.self, hold)
+	}
 }
 
 // diagnoseLedger reports which members of a ledger are absent or have lied, as one of them sees it.

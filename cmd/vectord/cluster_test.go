@@ -405,6 +405,10 @@ func TestDiagnose(t *testing.T) {
 	f(func(_, second looks) { second[0].clock, second[1].clock = time.Second, -time.Second })
 	f(func(_, second looks) { second[0].clock, second[1].clock = 9*time.Second, -time.Second },
 		"The clock of node 1 is about 10s ahead of node 2")
+	f(func(_, second looks) { second[0].metrics = map[string]float64{"vectord_log_time_ahead_seconds": 7200} },
+		"The time of a log on node 1 is 2h0m0s in the future")
+	f(func(_, second looks) { second[0].metrics = map[string]float64{"vectord_log_time_hold_seconds": 1800} },
+		"The time of a log on node 1 has jumped")
 	f(func(_, second looks) { second[1].metrics["vectord_raft_log_bytes"] = 1.5 * (1 << 30) },
 		"The replicated log of node 2 takes 1.50 GiB")
 	f(func(_, second looks) { second[0].metrics["vectord_cluster_overdue_members"] = 2 },

@@ -57,6 +57,7 @@ type commands struct {
 	Memories   operate.Memories `cmd:"" help:"List, find and delete what agents remember."`
 	Token      tokenCmd         `cmd:"" help:"Create a token with fewer permissions than the API key."`
 	Cluster    clusterCmd       `cmd:"" help:"Manage the servers of a cluster."`
+	Clock      clockCmd         `cmd:"" help:"Repair or confirm the time of a server or cluster."`
 	Cert       certCmd          `cmd:"" help:"Create certificates for the servers of a cluster."`
 	Backup     backupCmd        `cmd:"" help:"Back up the whole state of a running server to a file or an S3 bucket."`
 	Restore    restoreCmd       `cmd:"" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`

@@ -41,7 +41,7 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 	memory := share.NewMemory(bodiesBytes(o.memoryLimit))
 	keys := access.Keys{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, JWTRBAC: o.jwtRBAC}
 	overHTTP := server.Options{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, Gate: n.Gate(),
-		Pools: n, Backup: n.Backup, Facts: o.facts, Usage: n.Usage, Measures: n.Measures,
+		Clock: n, Pools: n, Backup: n.Backup, Facts: o.facts, Usage: n.Usage, Measures: n.Measures,
 		Dashboard: o.dashboard,
 		JWTRBAC:   o.jwtRBAC, CORSOrigins: o.corsOrigins, Hosts: o.hosts, Tracer: o.tracer,
 		MCP: node.MCP(newMCP(n, o.logger)), Commit: commit(), Memory: memory, Logger: o.logger,

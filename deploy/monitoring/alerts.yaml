@@ -148,6 +148,19 @@ groups:
           runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectorddiskerrors
 
       # Is it fast, and are searches good?
+      - alert: VectordClockWrong
+        expr: abs(vectord_clock_offset_seconds) > 10 or max without (shard) (vectord_log_time_ahead_seconds) > 10
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The clock or a log of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}'
+          runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordclockwrong
+      - alert: VectordTimeJumped
+        expr: max without (shard) (vectord_log_time_hold_seconds) > 60
+        labels: {severity: warning}
+        annotations:
+          summary: 'The time of {{ $labels.instance }} has jumped, and expired data will be deleted in {{ $value | humanizeDuration }}'
+          runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordtimejumped
       - alert: VectordSlowWrites
         expr: histogram_quantile(0.99, rate(vectord_log_commit_seconds_bucket[5m])) > 0.5
         for: 10m

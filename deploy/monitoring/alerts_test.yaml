@@ -286,6 +286,34 @@ tests:
             exp_annotations:
               summary: 'n1 failed 15 times within 15 minutes to write tables to its disk'
               runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectorddiskerrors
+  - name: VectordClockWrong and VectordTimeJumped (n3 is right)
+    interval: 1m
+    input_series:
+      - {series: 'vectord_clock_offset_seconds{instance="n1"}', values: '-120x5'}
+      - {series: 'vectord_clock_offset_seconds{instance="n2"}', values: '0x5'}
+      - {series: 'vectord_clock_offset_seconds{instance="n3"}', values: '1x5'}
+      - {series: 'vectord_log_time_ahead_seconds{instance="n2", shard="7"}', values: '600x5'}
+      - {series: 'vectord_log_time_hold_seconds{instance="n2", shard="3"}', values: '1800x5'}
+      - {series: 'vectord_log_time_hold_seconds{instance="n3", shard="3"}', values: '0x5'}
+    alert_rule_test:
+      - alertname: VectordClockWrong
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: warning}
+            exp_annotations:
+              summary: 'The clock or a log of n1 is off by 2m 0s'
+              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordclockwrong
+          - exp_labels: {instance: n2, severity: warning}
+            exp_annotations:
+              summary: 'The clock or a log of n2 is off by 10m 0s'
+              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordclockwrong
+      - alertname: VectordTimeJumped
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {instance: n2, severity: warning}
+            exp_annotations:
+              summary: 'The time of n2 has jumped, and expired data will be deleted in 30m 0s'
+              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordtimejumped
   - name: VectordSlowWrites (all writes of n2 take at most 0.4 s)
     interval: 1m
     input_series:

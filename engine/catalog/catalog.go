@@ -48,6 +48,7 @@ const (
 	MetaCounters         = "counters"
 	MetaVersion          = "version"     // the active version of commands
 	MetaLog              = "log"         // identifies the log that the data comes from, see DB.BeginLog
+	MetaTime             = "time"        // jumps and repairs of the log's time, see Applier.SetTime
 	MetaCollectionPrefix = "collection/" // + id in decimal
 	MetaAliasPrefix      = "alias/"      // + name
 	MetaTeamPrefix       = "team/"       // + name

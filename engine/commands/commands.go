@@ -61,6 +61,7 @@ const (
 	KindMarkLeaving   Kind = 27 // first kind of version 9
 	KindStepStaged    Kind = 28
 	KindRecoverGroup  Kind = 29
+	KindSetTime       Kind = 30
 )
 
 // Version returns the version of commands that introduced the kind. Nodes that support this version

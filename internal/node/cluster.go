@@ -20,6 +20,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/flags"
+	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/replica"
 	"github.com/vectord/vectord/internal/shards"
@@ -103,6 +104,8 @@ const (
 	methodGossip
 	methodFlags
 	methodRelay
+	methodClock
+	methodSetTime
 )
 
 // cluster holds the parts of a node that only members of a cluster have.
@@ -111,6 +114,7 @@ type cluster struct {
 	logger    *slog.Logger
 	id        uint64
 	identity  *identity
+	clock     *clock.Node
 	process   *engine.Process
 	transport *transport.Transport
 	store     *logstore.Store
@@ -156,7 +160,7 @@ func openCluster(c *Config, db engine.Options, tasks scheduler.Options,
 	}
 	id := identity.ID
 	k := &cluster{c: *c.Cluster, logger: c.Logger, process: db.Process, id: id, identity: identity,
-		adding: make(chan struct{}, 1)}
+		clock: clock.Member(c.machineClock), adding: make(chan struct{}, 1)}
 	k.stop, k.cancel = context.WithCancel(context.Background())
 	if k.c.Name == "" {
 		k.c.Name = defaultClusterName
@@ -200,7 +204,7 @@ func openCluster(c *Config, db engine.Options, tasks scheduler.Options,
 	}
 	k.shards = shards.New(shards.Options{Node: id, Dir: filepath.Join(c.DataDir, shardsDir),
 		CopyDir: filepath.Join(c.DataDir, backupDir), Transport: k.transport, Logs: k.store, Engine: db, Tasks: tasks,
-		Metrics: metrics, Tracer: c.Tracer, Answer: k.forwarded, ServeConn: k.serveConn,
+		Clock: k.clock, Metrics: metrics, Tracer: c.Tracer, Answer: k.forwarded, ServeConn: k.serveConn,
 		Recover: k.c.recover, ReplaceAfter: k.c.ReplaceAfter, LeaderWait: k.c.LeaderWait, Logger: c.Logger, Fatal: c.Fatal})
 	return k, nil
 }
@@ -309,6 +313,7 @@ func (k *cluster) start(r *replica.Replica, f *flags.Keeper, metrics prometheus.
 	k.transport.HandleWaiting(methodRelay, func(ctx context.Context, _ string, body []byte) ([]byte, error) {
 		return k.forwarded(ctx, body)
 	})
+	k.serveClock(r, metrics)
 	k.transport.SetLog(k.db.LogID())
 	k.transport.Start()
 	if err := k.openGossip(metrics); err != nil {
@@ -323,6 +328,7 @@ func (k *cluster) start(r *replica.Replica, f *flags.Keeper, metrics prometheus.
 	if err := k.shards.Start(k.db, k.group); err != nil {
 		return err
 	}
+	k.joining.Go(k.followClocks)
 	k.joining.Go(k.join)
 	k.joining.Go(k.settle)
 	k.joining.Go(k.raiseVersion)
@@ -371,6 +377,9 @@ func (k *cluster) settle() {
 		}
 		if err != nil && k.group.Votes() { // a node without a vote does not answer yet
 			k.logger.Warn("there is no leader: answering with the data of this node", "err", err)
+		}
+		if err == nil {
+			k.clock.Await(k.stop)
 		}
 		k.settled.Store(true)
 		return

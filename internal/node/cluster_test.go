@@ -34,6 +34,7 @@ type clusterNode struct {
 	cluster Cluster
 	hooks   []string // Config.WebhookURLs
 	mayEnd  bool     // allows the node to fail at start or end with an error
+	machine machineClock
 	output  output
 	tail    sync.WaitGroup // counts killed processes that have not ended yet
 
@@ -160,7 +161,7 @@ func (p *process) open() (err error) {
 	}
 	logger := slog.New(slog.NewTextHandler(&c.output, &slog.HandlerOptions{Level: level})).With("at", p.cluster.Listen)
 	p.metrics = prometheus.NewRegistry()
-	config := Config{DataDir: p.dir, Cluster: &p.cluster, Metrics: p.metrics, Logger: logger, WebhookURLs: c.hooks, Fatal: func(err error) {
+	config := Config{DataDir: p.dir, Cluster: &p.cluster, Metrics: p.metrics, Logger: logger, WebhookURLs: c.hooks, machineClock: c.machine.now, Fatal: func(err error) {
 		if !c.mayEnd {
 			c.t.Errorf("fatal: %v", err)
 			return

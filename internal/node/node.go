@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
@@ -20,6 +21,7 @@ import (
 	"github.com/vectord/vectord/flags"
 	"github.com/vectord/vectord/index/simd"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/embed"
 	"github.com/vectord/vectord/internal/replica"
 	"github.com/vectord/vectord/internal/shards"
@@ -69,6 +71,8 @@ type Config struct {
 	// Fatal is called with the first error after which the node cannot continue safely. nil: the
 	// node logs the error and exits with status 1.
 	Fatal func(error)
+
+	machineClock func() time.Time // for tests; nil: time.Now
 }
 
 // Node is a running node.
@@ -169,7 +173,7 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks scheduler.Options
 		db.FetchSnapshot = f.fetch
 	}
 	o := replica.Options{Dir: c.DataDir, FS: c.FS, Logger: c.Logger, Fatal: c.Fatal, Engine: db, Ledger: member,
-		LogMetrics: metrics}
+		Clock: clock.Alone(c.machineClock), LogMetrics: metrics}
 	if member != nil {
 		n.flags = flags.NewOwnKeeper(set, openFlagFile(filepath.Join(c.DataDir, ledgerDir, flagsFile), set, c.Logger))
 		n.replica, err = replica.Open(o)
@@ -185,6 +189,7 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks scheduler.Options
 		}
 		hooks.Allowed = urls.allow
 	}
+	hooks.Doubtful = func() bool { return n.replica.Clock.Doubtful() }
 	n.webhooks = webhooks.NewKeeper(hooks)
 	tasks.Ended = n.webhooks.Ended
 	tasks.Follow = func(key string, version uint64, value []byte) {
@@ -194,14 +199,14 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks scheduler.Options
 	}
 	o.Tasks = &tasks
 	if n.cluster != nil {
-		o.Engine.Shards, o.Group = n.cluster.shards, n.cluster.membership()
+		o.Engine.Shards, o.Group, o.Clock = n.cluster.shards, n.cluster.membership(), n.cluster.clock
 		o.LogMetrics = replica.WithLabel(metrics, shards.ShardLabel, "")
 	}
 	if n.replica, err = replica.Open(o); err != nil {
 		return err
 	}
 	n.flags = flags.NewKeeper(set, n.replica.Tasks)
-	n.schedules.Start(n.replica.Tasks, n.replica.Tasks)
+	n.schedules.Start(n.replica.Tasks, n.replica.Tasks, n.replica.Clock)
 	n.webhooks.Start(n.replica.Tasks, n.replica.Tasks)
 	return nil
 }

@@ -43,7 +43,7 @@ func (r *Replica) commit(entries []vectord.Entry, results []vectord.Result) (_ [
 	a := r.DB.Begin()
 	for _, e := range entries {
 		result := vectord.Result{Index: e.Index}
-		if a.Next(e) {
+		if e.Time = r.timeOf(e); a.Next(e) {
 			if result.Value, result.Err, err = r.apply(a, e); err == nil {
 				err = a.Done(result.Err)
 			}
@@ -60,9 +60,19 @@ func (r *Replica) commit(entries []vectord.Entry, results []vectord.Result) (_ [
 }
 
 func (r *Replica) apply(a *engine.Applier, e vectord.Entry) (value any, refusal, err error) {
+	if r.untrusted { // the DB refuses commands for tasks and for the time
+		return a.Apply()
+	}
+	if err := r.arrive(a, e); err != nil {
+		return nil, nil, err
+	}
+	if body, ok := bytes.CutPrefix(e.Command, timeHead); ok {
+		value, err = r.setTime(a, e, body)
+		return value, nil, err
+	}
 	command, ok := bytes.CutPrefix(e.Command, tasksHead)
 	switch {
-	case !ok, r.untrusted: // the DB refuses commands for tasks
+	case !ok:
 		return a.Apply()
 	case r.Tasks == nil:
 		return nil, nil, errors.New("got a command for tasks, but this replica keeps none")
@@ -121,9 +131,11 @@ func (p ownPoints) Deliver(ctx context.Context, to uint32, d crosslog.Delivery) 
 	return p.r.DB.Deliver(ctx, to, d)
 }
 
-// LastApplied implements group.State.
+// LastApplied implements group.State. The time is the entry's stamp, see clock.State.Offset.
 func (r *Replica) LastApplied() (index uint64, timeMillis int64, err error) {
-	return r.DB.LastApplied()
+	index, timeMillis, err = r.DB.LastApplied()
+	_, state := r.Clock.State()
+	return index, timeMillis - state.Offset, err
 }
 
 // Checkpoint implements group.State. Only the goroutine that calls Apply may call it.

@@ -17,12 +17,13 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"time"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/replication"
 	"github.com/vectord/vectord/replication/group"
@@ -41,10 +42,15 @@ type Options struct {
 	StorageShare int64
 	Logger       *slog.Logger
 	Fatal        func(error) // as in group.Options
-	// Engine configures the DB. The function Open sets its fields Logger, Replicated and Untrusted.
+	Clock        *clock.Node // nil: the machine's clock
+	// Version returns the version of commands that all nodes know, for a DB that does not learn it
+	// from its own log; nil: the DB does.
+	Version func() uint32
+	// Engine configures the DB. The function Open sets its fields Logger, Replicated, Untrusted, Now
+	// and ExpiredBy.
 	Engine engine.Options
-	// Tasks configures the scheduler; nil: the replica keeps no tasks. The function Open sets Now
-	// and Replicated. If Tasks.Points is nil, completed tasks write to the collections of this
+	// Tasks configures the scheduler; nil: the replica keeps no tasks. The function Open sets Now,
+	// Jump and Replicated. If Tasks.Points is nil, completed tasks write to the collections of this
 	// replica.
 	Tasks *scheduler.Options
 	// Group makes the replica a member of a replication group; nil: no other node has the log.
@@ -62,7 +68,8 @@ type Group struct {
 	Number    uint32 // of the group; identifies the group's connections in the transport
 	Transport *transport.Transport
 	// The fields ID, Logs, Peers and SnapshotDir of Options are required. The function Open sets
-	// Address, Transport, Batching, QueueBytes, Now, Lead, Reopen, Registerer, Logger and Fatal.
+	// Address, Transport, Batching, QueueBytes, Now, Elected, Lead, Reopen, Registerer, Logger and
+	// Fatal.
 	Options group.Options
 	// The function Open calls Begin after it has opened the store and the DB, and before it opens
 	// the group. Begin may start a new group, for example with group.Bootstrap.
@@ -75,6 +82,7 @@ type Replica struct {
 	DB    *engine.DB
 	Tasks *scheduler.Scheduler // nil: the replica keeps no tasks
 	Log   replication.Log
+	Clock *clock.Log // of Log, unless that is a ledger
 	// Group is the same as Log if the replica is a member of a group, otherwise nil. Ledger is
 	// behind Log if the replica is a member of a ledger, otherwise nil.
 	Group  *group.Group
@@ -85,11 +93,20 @@ type Replica struct {
 	endMetrics []func()
 	started    chan struct{} // closed after the calls of DB.Start and Tasks.Start
 	reopen     chan struct{} // see Reopen
+
+	logger  *slog.Logger
+	node    *clock.Node
+	version func() uint32   // see Options.Version
+	leading atomic.Bool     // keepTime has work
+	stop    context.Context // ends keepTime
+	cancel  context.CancelFunc
+	timing  sync.WaitGroup // counts keepTime
 }
 
 // Open opens a replica, or creates it.
 func Open(o Options) (*Replica, error) {
-	r := &Replica{started: make(chan struct{}), untrusted: o.Ledger != nil}
+	r := &Replica{started: make(chan struct{}), untrusted: o.Ledger != nil, logger: o.Logger, version: o.Version}
+	r.stop, r.cancel = context.WithCancel(context.Background())
 	if err := r.open(&o); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
@@ -107,18 +124,19 @@ func (r *Replica) open(o *Options) (err error) {
 	if r.Store, err = openStore(o); err != nil {
 		return err
 	}
-	last, err := r.Store.LastApplied()
-	if err != nil {
+	if err := r.openClock(o); err != nil {
 		return err
 	}
-	clock := replication.Clock(last.Time) // the log and the tasks must agree on the time
 	if o.Tasks != nil {
-		if err := r.openTasks(o, clock); err != nil {
+		if err := r.openTasks(o); err != nil {
 			return err
 		}
 	}
 	o.Engine.Logger, o.Engine.Untrusted = o.Logger, o.Ledger != nil
 	o.Engine.Replicated = o.Group != nil || o.Ledger != nil
+	if o.Ledger == nil {
+		o.Engine.Now, o.Engine.ExpiredBy = r.node.Now, r.Clock.ExpiredBy
+	}
 	if r.DB, err = engine.Open(r.Store, o.Engine); err != nil {
 		return fmt.Errorf("open data directory %q: %w", o.Dir, err)
 	}
@@ -127,14 +145,21 @@ func (r *Replica) open(o *Options) (err error) {
 	case o.Ledger != nil:
 		err = r.openLedger(o, metrics)
 	case o.Group != nil:
-		err = r.openGroup(o, clock, metrics)
+		err = r.openGroup(o, metrics)
 	default:
-		err = r.openLog(o, clock, metrics)
+		err = r.openLog(o, metrics)
 	}
 	if err != nil {
 		return err
 	}
 	r.DB.Start(r.Log)
+	if o.Ledger == nil {
+		r.measureTime(metrics)
+		r.timing.Go(r.keepTime)
+		if o.Group == nil {
+			r.beginTime()
+		}
+	}
 	if r.Tasks != nil {
 		r.Tasks.Start(tasksLog{r})
 	}
@@ -142,10 +167,11 @@ func (r *Replica) open(o *Options) (err error) {
 	return r.export(metrics, o.LogMetrics)
 }
 
-func (r *Replica) openTasks(o *Options, clock func() time.Time) (err error) {
+func (r *Replica) openTasks(o *Options) (err error) {
 	tasks, metrics := *o.Tasks, prometheus.NewRegistry()
 	tasks.Metrics, tasks.Replicated = metrics, o.Group != nil
-	tasks.Now = func() int64 { return clock().UnixMilli() }
+	_, state := r.Clock.State()
+	tasks.Now, tasks.Jump = r.Clock.Now, state.Jump
 	if tasks.Upgraded == nil {
 		tasks.Upgraded = func() bool { return r.DB.Version() >= engine.TaskRulesVersion }
 	}
@@ -159,7 +185,7 @@ func (r *Replica) openTasks(o *Options, clock func() time.Time) (err error) {
 }
 
 // openLog opens a log that no other node has.
-func (r *Replica) openLog(o *Options, clock func() time.Time, metrics prometheus.Registerer) error {
+func (r *Replica) openLog(o *Options, metrics prometheus.Registerer) error {
 	if err := r.DB.RaiseVersionAlone(); err != nil {
 		return err
 	}
@@ -167,8 +193,9 @@ func (r *Replica) openLog(o *Options, clock func() time.Time, metrics prometheus
 	if err != nil {
 		return err
 	}
+	r.takeTime()
 	r.Log = replication.NewStandalone(r, index, millis,
-		replication.StandaloneOptions{Batching: o.batching(), QueueBytes: r.queueBytes(), Now: clock, Fatal: o.Fatal, Registerer: metrics})
+		replication.StandaloneOptions{Batching: o.batching(), QueueBytes: r.queueBytes(), Now: r.Clock.Stamp, Fatal: o.Fatal, Registerer: metrics})
 	return nil
 }
 
@@ -222,10 +249,10 @@ func (l notingLog) Propose(ctx context.Context, group uint32, command []byte) (v
 	return result, err
 }
 
-func (r *Replica) openGroup(o *Options, clock func() time.Time, metrics prometheus.Registerer) error {
+func (r *Replica) openGroup(o *Options, metrics prometheus.Registerer) error {
 	g := o.Group.Options
 	g.Address, g.QueueBytes, g.Batching = o.Group.Transport.Addr().String(), r.queueBytes(), o.batching()
-	g.Now, g.Lead, g.Registerer = clock, r.lead, metrics
+	g.Now, g.Elected, g.Lead, g.Registerer = r.Clock.Stamp, r.takeTime, r.lead, metrics
 	if err := o.Group.Begin(r, g); err != nil {
 		return err
 	}
@@ -255,6 +282,12 @@ func (r *Replica) queueBytes() int {
 // make decisions for all replicas.
 func (r *Replica) lead(leading bool) {
 	<-r.started // this node may become the leader before Open has returned
+	if leading {
+		r.beginTime()
+	} else {
+		r.leading.Store(false)
+		r.Clock.Lead(false)
+	}
 	r.DB.Lead(leading)
 	if r.Tasks != nil {
 		r.Tasks.Lead(leading)
@@ -313,6 +346,8 @@ func (r *Replica) Copy(parent, prefix string) (p group.Part, err error) {
 
 // Stop ends requests that wait for tasks, and closes the log. Reads can continue until Close.
 func (r *Replica) Stop() error {
+	r.cancel()
+	r.timing.Wait()
 	if r.Tasks != nil {
 		r.Tasks.Interrupt()
 	}

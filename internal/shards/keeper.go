@@ -257,6 +257,7 @@ func (k *keeper) open() (*replica.Replica, error) {
 		StorageShare: storageShare,
 		Logger:       k.set.o.Logger,
 		Fatal:        k.set.o.Fatal,
+		Clock:        k.set.o.Clock,
 		Engine:       k.set.o.Engine,
 		LogMetrics:   replica.WithLabel(k.set.o.Metrics, ShardLabel, strconv.FormatUint(uint64(k.shard), 10)),
 		Group: &replica.Group{Number: groupOf(k.number()), Transport: k.set.o.Transport, Options: member,
@@ -279,7 +280,7 @@ func (k *keeper) open() (*replica.Replica, error) {
 		return max(p.shards, 1)
 	}
 	if p.team != "" {
-		o.Tasks = k.set.tasks(k.shard, p.team)
+		o.Tasks, o.Version = k.set.tasks(k.shard, p.team), k.set.catalog.Version
 	}
 	return replica.Open(o)
 }

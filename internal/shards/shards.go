@@ -29,6 +29,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -45,6 +46,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/engine/reshard"
+	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/replica"
 	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/replication/group"
@@ -63,6 +65,7 @@ type Options struct {
 	CopyDir   string // folder for copies in progress, on the file system of Dir; the node empties it when it starts
 	Transport *transport.Transport
 	Logs      *logstore.Store
+	Clock     *clock.Node
 	Engine    engine.Options        // for the DBs of all replicas
 	Tasks     scheduler.Options     // for the schedulers of teams; the Set adds the options that differ between teams
 	Metrics   prometheus.Registerer // nil: none
@@ -391,6 +394,20 @@ func (s *Set) Differed() (latest time.Time) {
 		}
 	}
 	return latest
+}
+
+// EachOpen calls fn for each open replica of this node, which stays open during the call.
+func (s *Set) EachOpen(fn func(*replica.Replica)) {
+	s.mu.RLock()
+	keepers := slices.Collect(maps.Values(s.keepers))
+	s.mu.RUnlock()
+	for _, k := range keepers {
+		k.users.enter()
+		if r := k.opened.Load(); r != nil {
+			fn(r)
+		}
+		k.users.leave()
+	}
 }
 
 // Shard implements engine.Shards.

@@ -140,6 +140,9 @@ type Options struct {
 	Now        func() time.Time      // nil: a replication.Clock that continues after the state's last entry
 	Logger     *slog.Logger          // nil: slog.Default()
 	Registerer prometheus.Registerer // of the metrics; nil: none
+	// Elected is called when this node has won an election and applied all earlier entries, before
+	// it stamps an entry by Now. nil: no call
+	Elected func()
 	// Lead is called with true when this node starts leading, and with false when it stops. One
 	// goroutine makes the calls and waits for each of them. nil: no call
 	Lead func(leading bool)

@@ -294,6 +294,9 @@ func (g *Group) begin() bool {
 		err := g.answer(g.raft.Apply(data, 0))
 		switch {
 		case err == nil && g.raft.CurrentTerm() == term:
+			if g.o.Elected != nil {
+				g.o.Elected()
+			}
 			g.leader.start(term)
 			return true
 		case !errors.Is(err, raft.ErrLeadershipTransferInProgress):

@@ -307,6 +307,24 @@ func (x *States) Expire(b *storage.Batch, key string, now int64) {
 	}
 }
 
+// Mend lets the lifetime of states begin again that were written at a time after now, because the
+// log's time has gone back. It changes at most limit states, and reports whether more may be left.
+func (x *States) Mend(b *storage.Batch, now int64, limit int) (more bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.byKey.Scan(func(key string, st *state) bool {
+		if early := st.UpdatedAt - vectord.Timestamp(now); early > 0 {
+			if st.UpdatedAt -= early; st.ExpiresAt != 0 {
+				st.ExpiresAt -= early
+			}
+			b.PutRow(format.TableState, []byte(key), format.AppendState(nil, &st.State, st.size, st.chunks))
+			limit--
+		}
+		return limit > 0
+	})
+	return limit == 0
+}
+
 // Expired returns the keys of expired states, at most limit.
 func (x *States) Expired(now int64, limit int) (keys []string) {
 	x.mu.Lock()

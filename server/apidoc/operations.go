@@ -86,6 +86,8 @@ var operations = map[string]operation{
 	"GET /ledger/proofs/{index}":          {tag: tagCluster, own: true, summary: "Proof that the members of a ledger have agreed on an entry", result: "LedgerProof"},
 	"GET /collections/{name}/cluster":     {tag: tagCluster, summary: "The nodes that keep each shard", result: "CollectionCluster"},
 	"POST /collections/{name}/cluster":    {tag: tagCluster, summary: "Move, add or drop a replica of a shard of a placed collection, recover a shard, or change the number of shards", params: settingParams, body: "ShardMove", result: "True"},
+	"POST /clock/repair":                  {tag: tagCluster, own: true, summary: "Take the logs whose time is in the future back to the present", result: "ChangedLogs"},
+	"POST /clock/confirm":                 {tag: tagCluster, own: true, summary: "Confirm a jump of the time, so that expired data is deleted now", result: "ChangedLogs"},
 
 	"GET /collections":               {tag: tagCollections, summary: "Names of collections", result: "Collections"},
 	"GET /collections/{name}":        {tag: tagCollections, summary: "Settings and state", result: "CollectionInfo"},

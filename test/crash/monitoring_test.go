@@ -30,6 +30,8 @@ const monitoringDir = "../../deploy/monitoring"
 // lowered has the limits of alerts that a test would need hours or gigabytes to reach, and the
 // limits that the tests use instead. All other alerts are used as they are.
 var lowered = strings.NewReplacer(
+	"abs(vectord_clock_offset_seconds) > 10", "abs(vectord_clock_offset_seconds) >= 0",
+	"(vectord_log_time_hold_seconds) > 60", "(vectord_log_time_hold_seconds) >= 0",
 	"vectord_raft_log_bytes > 2^32", "vectord_raft_log_bytes > 2^10",
 	"rate(vectord_log_commit_seconds_bucket[5m])) > 0.5", "rate(vectord_log_commit_seconds_bucket[5m])) > 1e-6",
 	"rate(vectord_admission_refused_total[5m]) > 1", "rate(vectord_admission_refused_total[5m]) > 0",
@@ -259,6 +261,8 @@ func TestAlerts(t *testing.T) {
 	m.waitForAlert("VectordFlagRolledBack")
 	m.waitForAlert("VectordInternalErrors")
 	m.waitForAlert("VectordSlowWrites")
+	m.waitForAlert("VectordClockWrong")
+	m.waitForAlert("VectordTimeJumped")
 	m.waitForAlert("VectordLogNotTrimmed")
 	m.waitForAlert("VectordTasksFail")
 	m.waitForAlert("VectordLeasesExpire")

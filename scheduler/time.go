@@ -1,0 +1,185 @@
+package scheduler
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/clock"
+	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/scheduler/listing"
+	"github.com/vectord/vectord/storage"
+)
+
+// This file is about a log whose time jumps or goes back (see package clock). Only the log may call
+// its exported methods, in place of Apply.
+//
+// During the hold after a jump, purges do nothing. A task does not fail by a deadline that only the
+// jump has reached, but no agent gets the task either: it is parked as a scheduled task. All else
+// goes on, and can be taken back when the time goes back.
+
+const (
+	// One call of Mend changes at most mendItemsMax tasks or states, and stops after the task with
+	// which it has reached mendBytesMax.
+	mendItemsMax = 10_000
+	mendBytesMax = 4 << 20
+	// farRewind is how far a log must go back before Mend takes a run_at for a delay.
+	farRewind = 24 * time.Hour
+)
+
+// Jump lets the time go forward to that of the entry. Leases begin again, as after an election.
+func (s *Scheduler) Jump(b *storage.Batch, e vectord.Entry, j clock.Jump) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.resume(b, e, max(s.lastTime, e.Time), j)
+}
+
+// Rewind lets the time go back from an earlier one to that of the entry. Leases begin again. The
+// caller then calls Mend for the tasks that wait, and for the states.
+func (s *Scheduler) Rewind(b *storage.Batch, e vectord.Entry, from int64, j clock.Jump) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.resume(b, e, from, j)
+	s.flagsDue = 0
+	x := &tx{s: s, now: e.Time}
+	for _, t := range s.ordered(func(t *task) bool { return !t.queue.durable() && t.fromFuture(x.now) }) {
+		_ = x.mend(t, from-e.Time) // only durable tasks are read from the store
+	}
+}
+
+// resume goes on at the time of the entry, as if no time had passed since the time from.
+func (s *Scheduler) resume(b *storage.Batch, e vectord.Entry, from int64, j clock.Jump) {
+	s.lastTime, s.volatile.time = e.Time, e.Time
+	x := &tx{s: s, batch: b, index: e.Index, now: e.Time}
+	for _, t := range s.ordered(func(t *task) bool { return t.Status == vectord.TaskRunning }) {
+		t.LeaseExpires = x.now + max(t.LeaseExpires-from, int64(t.LeaseSeconds)*1000)
+		if t.CancelBy != 0 {
+			t.CancelBy = x.now + max(t.CancelBy-from, 0)
+		}
+		if t.new.TimeoutSeconds > 0 {
+			t.RunAt = x.now
+		}
+		t.Started, t.Updated = min(t.Started, x.now), min(t.Updated, x.now)
+		x.save(t)
+	}
+	for _, a := range s.agents {
+		a.seen(x.now)
+		a.busyAt, a.idleAt = min(a.busyAt, x.now), min(a.idleAt, x.now)
+	}
+	s.setJump(j)
+}
+
+// Confirm ends the hold after a jump.
+func (s *Scheduler) Confirm() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.setJump(clock.Jump{})
+}
+
+func (s *Scheduler) setJump(j clock.Jump) {
+	s.timers.jump, s.volatile.timers.jump = j, j
+	for _, t := range s.tasks {
+		switch {
+		case t.new.Deadline == 0:
+		case t.queue.durable():
+			s.timers.set(t)
+		default:
+			s.volatile.timers.set(t)
+		}
+	}
+	s.wakeDriver()
+}
+
+// holds reports whether the hold after a jump lasts.
+func (s *Scheduler) holds() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.timers.jump.Holds(s.now())
+}
+
+// deadline returns when the task fails for being late, 0 for never.
+func (t *task) deadline(j clock.Jump) int64 {
+	at := int64(t.new.Deadline)
+	if at > j.From && (at <= j.To || t.Created <= j.From) {
+		return max(at, j.Until)
+	}
+	return at
+}
+
+// park keeps a queued task from agents until the hold ends.
+func (x *tx) park(t *task) {
+	x.set(t, vectord.TaskScheduled)
+	t.RunAt = x.s.timers.jump.Until
+	x.save(t)
+	x.event(t, "scheduled")
+}
+
+// Mend changes some of the tasks and states that were last changed at a time after the entry's,
+// because the log has since gone back by the given milliseconds. It reports whether more are left.
+func (s *Scheduler) Mend(b *storage.Batch, e vectord.Entry, rewound int64) (more bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastTime = max(s.lastTime, e.Time)
+	x := &tx{s: s, batch: b, index: e.Index, now: s.lastTime}
+	tasks := s.ordered(func(t *task) bool { return t.queue.durable() && t.fromFuture(x.now) })
+	bytes := 0
+	for i, t := range tasks {
+		if i == mendItemsMax || bytes >= mendBytesMax {
+			break
+		}
+		if err := x.mend(t, rewound); err != nil {
+			return false, fmt.Errorf("task %s: %w", t.id, err)
+		}
+		bytes += t.size + len(t.Progress) + len(t.InputRequest) + len(t.InputAnswer)
+	}
+	s.wakeDriver()
+	return len(tasks) > 0 || s.states.Mend(b, x.now, mendItemsMax), nil
+}
+
+func (t *task) fromFuture(now int64) bool { return max(t.Created, t.Updated) > now }
+
+// mend lets the wait of a task begin again now.
+func (x *tx) mend(t *task, rewound int64) error {
+	parked := t.new.Deadline != 0 && int64(t.new.Deadline) <= t.Updated
+	backoff := t.RunAt != int64(t.new.RunAt) && !parked
+	pause := t.RunAt - t.Updated
+	// A task stores its delay as a run_at. If this is hardly later than a wrong time of submission,
+	// it comes from this time and not from a client's calendar.
+	if delay := int64(t.new.RunAt) - t.Created; t.Created > x.now && delay > 0 && delay < rewound &&
+		rewound > farRewind.Milliseconds() {
+		if int64(t.new.RunAt) <= t.Updated {
+			delay = 0 // it is over
+		}
+		if err := x.setRunAt(t, x.now+delay); err != nil {
+			return err
+		}
+	}
+	t.Created, t.Updated, t.Started = min(t.Created, x.now), min(t.Updated, x.now), min(t.Started, x.now)
+	switch {
+	case t.Status == vectord.TaskScheduled && backoff:
+		t.RunAt = x.now + pause
+		x.save(t)
+	case t.Status == vectord.TaskScheduled, t.Status == vectord.TaskQueued:
+		x.unblock(t)
+	default:
+		x.save(t)
+	}
+	return nil
+}
+
+// setRunAt replaces the run_at with which a task was submitted.
+func (x *tx) setRunAt(t *task, at int64) (err error) {
+	t.new.RunAt = vectord.Timestamp(at)
+	if !t.queue.durable() {
+		return nil
+	}
+	n, err := listing.Body(x.batch.Reader, t.id)
+	if err != nil {
+		return err
+	}
+	n.RunAt = t.new.RunAt
+	body := format.AppendBody(nil, &n)
+	t.size = len(body)
+	x.batch.PutRow(format.TableBody, t.id[:], body)
+	return nil
+}
