@@ -9,6 +9,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/answers"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/scheduler/format"
 	"github.com/vectord/vectord/scheduler/ready"
 	"github.com/vectord/vectord/scheduler/refuse"
@@ -45,6 +46,7 @@ const leaseBytesMax = 16 << 20
 
 // poll is a call of Lease. The scheduler's mu guards it.
 type poll struct {
+	waited  bool // there was no task at first
 	agent   *agent
 	only    *queue // nil: all queues that the agent serves
 	want    int
@@ -681,6 +683,12 @@ func (s *Scheduler) Lease(ctx context.Context, r vectord.LeaseRequest) ([]vector
 	if err != nil || len(p.chosen) == 0 {
 		return nil, err
 	}
+	if p.waited {
+		if err := requests.Recheck(ctx); err != nil {
+			s.putBack(p, 0)
+			return nil, err
+		}
+	}
 	answer := answers.Lease{Room: leaseBytesMax, Parent: s.parent}
 	for i, c := range p.chosen {
 		if err := answer.Add(ctx, c.task.id, c.size, c.dependsOn); err != nil {
@@ -735,6 +743,7 @@ func (s *Scheduler) poll(ctx context.Context, r *vectord.LeaseRequest) (*poll, e
 		return p, nil
 	}
 	s.wait(p, true)
+	p.waited = true
 	s.mu.Unlock()
 	timer := time.NewTimer(millis(r.WaitMS))
 	select {

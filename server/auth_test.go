@@ -105,7 +105,7 @@ func TestPermissions(t *testing.T) {
 		{"token of a team", signed(t, "secret", token.Claims{Teams: []token.Team{{Name: "t", Access: token.Write}}}), closed, none},
 		{"expired token", signed(t, "secret", token.Claims{Access: token.Manage,
 			Expires: time.Now().Add(-time.Hour)}), bad, none},
-		{"token by the alternative key", signed(t, "other secret", token.Claims{Access: token.Manage}), bad, none},
+		{"token by the alternative key", signed(t, "other secret", token.Claims{Access: token.Manage}), permissionManage, none},
 		{"token by the read-only key", signed(t, "look", token.Claims{Access: token.Read}), bad, none},
 		{"revoked token", signed(t, "secret", token.Claims{Access: token.Manage, Exists: exists}), bad, none},
 		{"token-like", "a.b.c", bad, none},

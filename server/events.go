@@ -8,6 +8,7 @@ import (
 	"io"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -127,6 +128,8 @@ type eventStream struct {
 
 	ctx     context.Context
 	cancel  context.CancelFunc
+	unwatch func()                // ends the watch of the token
+	denied  atomic.Pointer[error] // why the token has ended
 	stopped sync.Once
 	sending sync.WaitGroup // the goroutine that fills events
 	events  chan vectord.TaskEvent
@@ -142,6 +145,10 @@ func (s *Server) newEventStream(r *request, queue string, task vectord.TaskID, a
 		events: make(chan vectord.TaskEvent, eventsAhead), ended: make(chan error, 1), timer: time.NewTimer(keepAlive)}
 	r.tasksDone = nil // the stream now owns it
 	e.ctx, e.cancel = context.WithCancel(s.serving)
+	e.unwatch = r.caller.Watch(func(err error) {
+		e.denied.Store(&err)
+		e.cancel()
+	})
 	e.sending.Go(func() {
 		e.ended <- e.tasks.Events(e.ctx, queue, task, after, func(event vectord.TaskEvent) error {
 			select {
@@ -208,7 +215,7 @@ func (e *eventStream) await() {
 		}
 		e.end(err)
 	case <-e.ctx.Done():
-		e.over = true
+		e.end(nil)
 	case <-e.timer.C:
 		e.pending = append(e.pending, ": nothing new\n\n"...)
 		e.over = e.hasEnded()
@@ -238,10 +245,12 @@ func (e *eventStream) append(event vectord.TaskEvent) {
 }
 
 // end ends the stream after the bytes in e.pending. It reports err to the client unless the stream
-// was stopped.
+// was stopped, and it reports the end of the client's token.
 func (e *eventStream) end(err error) {
 	e.over = true
-	if err == nil || e.ctx.Err() != nil || errors.Is(err, context.Canceled) {
+	if denied := e.denied.Load(); denied != nil {
+		err = *denied
+	} else if err == nil || e.ctx.Err() != nil || errors.Is(err, context.Canceled) {
 		return
 	}
 	data, err := json.Marshal(e.server.errorAnswer(err))
@@ -252,6 +261,7 @@ func (e *eventStream) end(err error) {
 
 func (e *eventStream) stop() {
 	e.stopped.Do(func() {
+		e.unwatch()
 		e.cancel()
 		e.timer.Stop()
 		e.server.removeStream(e.holder)

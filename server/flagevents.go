@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
@@ -14,6 +15,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/share"
 )
@@ -23,7 +25,7 @@ import (
 // A browser cannot send a key with a request for events. So the URL of the events contains a
 // separate key. A page gets this URL when it evaluates its flags. The separate key is derived from
 // the server's key and permits nothing else. All nodes accept it, because they have the same server
-// keys.
+// keys. A page with a token gets a ticket instead, which ends together with the token.
 
 const (
 	flagEventsPath = "/ofrep/v1/events"
@@ -32,37 +34,46 @@ const (
 	maxPages = 1_024
 )
 
-// flagEventsTarget returns the address of the events, without the host.
-func (s *Server) flagEventsTarget() string {
-	if keys := s.flagEventsKeys(); len(keys) > 0 {
-		return flagEventsPath + "?key=" + keys[0]
+// flagEventsTarget returns the address of the events for the caller of a request, without the host.
+func (r *request) flagEventsTarget() (string, error) {
+	if !r.server.hasKey {
+		return flagEventsPath, nil
 	}
-	return flagEventsPath
+	key, err := r.caller.Ticket()
+	if key == "" {
+		key = flagEventsKey(credential(&r.http.Request.Header))
+	}
+	return flagEventsPath + "?key=" + key, err
 }
 
-// flagEventsKeys returns the keys with which pages may read the events. If the server has no key,
-// everybody may read them.
-func (s *Server) flagEventsKeys() (keys []string) {
+// flagEventsKey derives the key for the events from one of the server's keys.
+func flagEventsKey(key string) string {
+	h := hmac.New(sha256.New, []byte(key))
+	h.Write([]byte(flagEventsPath))
+	return base64.RawURLEncoding.EncodeToString(h.Sum(nil))
+}
+
+// admitPage checks the key in the address of the events. The result can only be watched.
+func (s *Server) admitPage(got []byte) (access.Caller, error) {
+	known := !s.hasKey
 	for _, key := range []string{s.options.APIKey, s.options.AltAPIKey, s.options.ReadOnlyAPIKey} {
-		if key != "" {
-			h := hmac.New(sha256.New, []byte(key))
-			h.Write([]byte(flagEventsPath))
-			keys = append(keys, base64.RawURLEncoding.EncodeToString(h.Sum(nil)))
-		}
+		known = known || key != "" && hmac.Equal([]byte(flagEventsKey(key)), got)
 	}
-	return keys
+	switch {
+	case known:
+		return access.Caller{}, nil
+	case bytes.ContainsRune(got, '.'):
+		return s.authorizer.Redeem(string(got))
+	}
+	return access.Caller{}, &refusal{status: fasthttp.StatusForbidden, reason: reasonForbidden,
+		text: "Forbidden: key: is not the one in eventStreams of an evaluation"}
 }
 
 // flagEvents tells a page when flags have changed, as server-sent events.
 func (s *Server) flagEvents(r *request) error {
-	keys, got := s.flagEventsKeys(), r.http.QueryArgs().Peek("key")
-	known := len(keys) == 0
-	for _, key := range keys {
-		known = known || hmac.Equal([]byte(key), got)
-	}
-	if !known {
-		return &refusal{status: fasthttp.StatusForbidden, reason: reasonForbidden,
-			text: "Forbidden: key: is not the one in eventStreams of an evaluation"}
+	page, err := s.admitPage(r.http.QueryArgs().Peek("key"))
+	if err != nil {
+		return err
 	}
 	client, holder := conns.Of(r.http.Conn()), share.Owner
 	if s.hasKey { // all pages have the same key, so only their addresses tell them apart
@@ -76,6 +87,7 @@ func (s *Server) flagEvents(r *request) error {
 	}
 	e := &flagEventStream{server: s, http: r.http, holder: holder}
 	e.ctx, e.cancel = context.WithCancel(s.serving)
+	e.unwatch = page.Watch(func(error) { e.cancel() })
 	if s.pages.Add(1) > maxPages {
 		_ = e.Close() // it cannot fail
 		return errManyPages()
@@ -97,7 +109,8 @@ type flagEventStream struct {
 	server  *Server
 	http    *fasthttp.RequestCtx
 	holder  share.Holder
-	ctx     context.Context // ends when the page leaves or the server shuts down
+	ctx     context.Context // ends when the page leaves, its token ends or the server shuts down
+	unwatch func()
 	cancel  context.CancelFunc
 	next    <-chan struct{} // closed at the next change
 	pending []byte          // bytes for the next Read
@@ -138,6 +151,7 @@ func (e *flagEventStream) Read(b []byte) (int, error) {
 // Close implements io.Closer.
 func (e *flagEventStream) Close() error {
 	e.closed.Do(func() {
+		e.unwatch()
 		e.cancel()
 		e.server.shares.pages.Return(e.holder, 1)
 		e.server.pages.Add(-1)

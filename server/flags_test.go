@@ -205,7 +205,7 @@ func TestFlagEventsRefuse(t *testing.T) {
 	h := startWithFlags(t, Options{APIKey: "secret"})
 	h.refused(403, "GET", "/ofrep/v1/events?key=secret", "", "Forbidden: key: is not the one in eventStreams of an evaluation")
 	h.srv.pages.Add(maxPages)
-	h.key, h.srv.options.APIKey = "", ""
+	h.key, h.srv.hasKey = "", false
 	h.refused(429, "GET", "/ofrep/v1/events", "", "Too many requests: more than 1024 pages wait for changes of flags")
 	h.srv.pages.Add(-maxPages)
 }

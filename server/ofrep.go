@@ -144,16 +144,19 @@ func (s *Server) evaluateFlags(r *request) error {
 	r.text(jsonContentType)
 	r.out = append(r.out, `{"flags":`...)
 	r.out = rest.AppendArray(r.out, len(answers), func(dst []byte, i int) []byte { return appendFlagAnswer(dst, &answers[i]) })
+	target, err := r.flagEventsTarget()
+	if err != nil {
+		return err
+	}
+	r.out = append(r.out, `,"eventStreams":[{"type":"sse","endpoint":{"requestUri":`...)
+	r.out = rest.AppendString(r.out, target) // part of the tag, because a new token needs a new address
+	r.out = append(r.out, `}}]}`...)
 	tag := fmt.Sprintf(`"%x"`, xxh3.Hash128(r.out).Bytes())
 	r.http.Response.Header.Set(fasthttp.HeaderETag, tag)
 	if current && bytes.Contains(has, []byte(tag)) { // the header may contain several tags, and weak ones
 		r.http.SetStatusCode(fasthttp.StatusNotModified)
 		r.out = r.out[:0]
-		return nil
 	}
-	r.out = append(r.out, `,"eventStreams":[{"type":"sse","endpoint":{"requestUri":`...)
-	r.out = rest.AppendString(r.out, s.flagEventsTarget())
-	r.out = append(r.out, `}}]}`...)
 	return nil
 }
 

@@ -83,7 +83,9 @@ func (r *request) answerInPieces(next func(ctx context.Context, dst []byte) (pie
 	}
 	// pageReserve already covers the whole page, so the answer budget has no limit here.
 	free := requests.WithoutAnswerBudget(context.WithoutCancel(r.ctx))
-	p.ctx, p.cancel = context.WithTimeout(free, pageWithin)
+	limited, cancel := context.WithTimeout(free, pageWithin)
+	unwatch := r.caller.Watch(func(error) { cancel() })
+	p.ctx, p.cancel = limited, func() { unwatch(); cancel() }
 	r.out, r.streamed = nil, true
 	response := &r.http.Response
 	response.Header.SetContentType(jsonContentType)
@@ -119,6 +121,9 @@ func (p *page) WriteTo(w io.Writer) (int64, error) {
 		}
 		if !more {
 			return 0, to.Close()
+		}
+		if err := p.ctx.Err(); err != nil {
+			return 0, err
 		}
 		ctx, cancel := context.WithTimeout(p.ctx, p.server.options.RequestTimeout)
 		p.buffer, more, err = p.next(ctx, p.buffer[:0])

@@ -54,6 +54,7 @@ type request struct {
 	out  []byte // the answer; handlers append the value of "result"
 	bare bool   // the answer is sent without the envelope
 
+	denied  error  // why the token has ended during a wait; may be read when the wait is done
 	unwatch func() // stops the check that endWithClient has started; nil if there is none
 
 	waiting  bool   // the request counts as waiting, not as being served
@@ -251,6 +252,9 @@ func (s *Server) admitAndRun(rt *route, r *request, start time.Time) (err error)
 	defer func() {
 		if r.unwatch != nil {
 			r.unwatch()
+		}
+		if r.denied != nil && !r.streamed { // a stream reports the end itself
+			r.out, err = nil, r.denied // r.out may be the value of a state
 		}
 	}()
 	if r.timeoutSeconds > 0 {

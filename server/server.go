@@ -76,10 +76,11 @@ const (
 
 // Options configure a Server. The zero value serves everyone, without a key.
 type Options struct {
-	APIKey         string // opens every route; if all keys are empty, requests need none
-	AltAPIKey      string // also opens every route, so that clients can change keys one by one
-	ReadOnlyAPIKey string // opens the routes that only read
-	JWTRBAC        bool   // accept tokens (see package token); they are signed with APIKey, which is then required
+	APIKey         string           // opens every route; if all keys are empty, requests need none
+	AltAPIKey      string           // also opens every route, so that clients can change keys one by one
+	ReadOnlyAPIKey string           // opens the routes that only read
+	JWTRBAC        bool             // accept tokens (see package token); they are signed with APIKey, which is then required, or AltAPIKey
+	Now            func() time.Time // by which tokens expire; nil: time.Now
 
 	// CORSOrigins are the origins, such as "https://app.example.com", whose pages may send requests
 	// from a browser. "*" allows every origin. Requests from other origins are refused.
@@ -137,7 +138,8 @@ type Options struct {
 }
 
 func (o *Options) keys() access.Keys {
-	return access.Keys{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC}
+	return access.Keys{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC,
+		Now: o.Now}
 }
 
 func (o *Options) setDefaults() {
@@ -217,7 +219,7 @@ func New(e Engine, o Options) *Server {
 		dashboard:   dashboard.New(o.Dashboard),
 		description: sync.OnceValue(func() *coding.Constant { return coding.NewConstant(describeAPI()) }),
 		shares:      newShares(&o), id: rand.Text(), started: time.Now()}
-	s.hasKey = o.keys() != access.Keys{}
+	s.hasKey = o.APIKey != "" || o.AltAPIKey != "" || o.ReadOnlyAPIKey != ""
 	s.serving, s.drain = context.WithCancel(context.Background())
 	s.waiters, s.seed = share.NewWaiters(o.MaxConnections), maphash.MakeSeed()
 	s.metrics = newMetrics(&s.options, &s.waiting)

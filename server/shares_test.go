@@ -142,8 +142,8 @@ func TestSharesOfStreams(t *testing.T) {
 	want(200, "/events", "secret")
 	want(429, "/collections/c/snapshots/s.snapshot", "look")
 	want(404, "/collections/c/snapshots/s.snapshot", "secret")
-	want(200, h.srv.flagEventsTarget(), "")
-	want(429, h.srv.flagEventsTarget(), "")
+	want(200, flagEventsPath+"?key="+flagEventsKey(h.srv.options.APIKey), "")
+	want(429, flagEventsPath+"?key="+flagEventsKey(h.srv.options.APIKey), "")
 }
 
 // pipeListener accepts connections that have no buffers, and work in a synctest bubble.

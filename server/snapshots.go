@@ -9,6 +9,7 @@ import (
 	"mime"
 	"mime/multipart"
 	"net/url"
+	"sync/atomic"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -126,8 +127,9 @@ func (r *request) stream(open func(*fasthttp.ResponseHeader) (io.ReadCloser, int
 	}
 	r.streamed = true
 	response.Header.SetContentType("application/octet-stream")
-	response.SetBodyStream(&download{ReadCloser: file, http: r.http, timeout: s.options.RequestTimeout,
-		ended: ended}, int(size))
+	d := &download{ReadCloser: file, http: r.http, timeout: s.options.RequestTimeout, ended: ended}
+	d.unwatch = r.caller.Watch(func(err error) { d.denied.Store(&err) })
+	response.SetBodyStream(d, int(size))
 	return nil
 }
 
@@ -158,11 +160,16 @@ type download struct {
 	io.ReadCloser
 	http    *fasthttp.RequestCtx
 	timeout time.Duration
-	ended   func() // stops counting the download
+	ended   func()                // stops counting the download
+	unwatch func()                // ends the watch of the token
+	denied  atomic.Pointer[error] // why the token has ended
 }
 
 // Read implements io.Reader.
 func (d *download) Read(p []byte) (int, error) {
+	if denied := d.denied.Load(); denied != nil {
+		return 0, *denied
+	}
 	if err := d.http.SetWriteDeadline(time.Now().Add(d.timeout)); err != nil {
 		return 0, err
 	}
@@ -171,6 +178,7 @@ func (d *download) Read(p []byte) (int, error) {
 
 // Close implements io.Closer.
 func (d *download) Close() error {
+	d.unwatch()
 	d.ended()
 	return d.ReadCloser.Close()
 }

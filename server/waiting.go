@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"hash/maphash"
 	"time"
@@ -34,8 +35,9 @@ func (r *request) client() uint64 {
 }
 
 // startWaiting counts the request as waiting instead of being served, so that the server can serve
-// another request meanwhile. The returned context ends with parent, and when the client closes the
-// connection. Until the function done is called, no goroutine may read the body.
+// another request meanwhile. The returned context ends with parent, when the client closes the
+// connection, and when its token ends. Until the function done is called, no goroutine may read the
+// body.
 func (r *request) startWaiting(parent context.Context) (ctx context.Context, done context.CancelFunc, err error) {
 	if !r.waiting {
 		_, direct := conns.Find[*connection.Conn](r.http.Conn())
@@ -56,7 +58,14 @@ func (r *request) startWaiting(parent context.Context) (ctx context.Context, don
 	}
 	ctx, cancel := context.WithCancel(parent)
 	stop := r.watchClient(cancel)
-	return ctx, func() { stop(); cancel() }, nil
+	if !r.caller.CanEnd() {
+		return ctx, func() { stop(); cancel() }, nil
+	}
+	unwatch := r.caller.Watch(func(err error) {
+		r.denied = err
+		cancel()
+	})
+	return requests.WithRecheck(ctx, r.caller.Recheck), func() { unwatch(); stop(); cancel() }, nil
 }
 
 // endWithClient makes the request's context end when the client closes the connection. After this
@@ -103,7 +112,7 @@ func (r *request) await(f func(context.Context) error) error {
 	}
 	err = f(ctx)
 	done()
-	if err != nil {
+	if err = cmp.Or(r.denied, err); err != nil {
 		return err
 	}
 	r.leave()

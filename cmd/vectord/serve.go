@@ -57,7 +57,7 @@ type serveCmd struct {
 	TCP                string         `help:"Address to listen on for vectord's own protocol; empty for none." default:"127.0.0.1:6335" name:"tcp" setting:""`
 	APIKey             string         `help:"Key that every request must carry." name:"api-key" setting:"" placeholder:"KEY"`
 	APIKeyFile         string         `help:"File with that key in its first line." name:"api-key-file" setting:"" placeholder:"FILE"`
-	AltAPIKey          string         `help:"Second key with the same permissions, so that clients can change keys one by one." name:"alt-api-key" setting:"" placeholder:"KEY"`
+	AltAPIKey          string         `help:"Second key that permits and signs the same, so that clients can change keys and tokens one by one." name:"alt-api-key" setting:"" placeholder:"KEY"`
 	AltAPIKeyFile      string         `help:"File with that key in its first line." name:"alt-api-key-file" setting:"" placeholder:"FILE"`
 	ReadOnlyAPIKey     string         `help:"Key that permits reading only." name:"read-only-api-key" setting:"" placeholder:"KEY"`
 	ReadOnlyAPIKeyFile string         `help:"File with that key in its first line." name:"read-only-api-key-file" setting:"" placeholder:"FILE"`

@@ -39,9 +39,9 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 		return services{}, nil, err
 	}
 	memory := share.NewMemory(bodiesBytes(o.memoryLimit))
-	keys := access.Keys{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, JWTRBAC: o.jwtRBAC}
+	keys := access.Keys{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, JWTRBAC: o.jwtRBAC, Now: n.Now}
 	overHTTP := server.Options{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, Gate: n.Gate(),
-		Clock: n, Pools: n, Backup: n.Backup, Facts: o.facts, Usage: n.Usage, Measures: n.Measures,
+		Clock: n, Now: n.Now, Pools: n, Backup: n.Backup, Facts: o.facts, Usage: n.Usage, Measures: n.Measures,
 		Dashboard: o.dashboard,
 		JWTRBAC:   o.jwtRBAC, CORSOrigins: o.corsOrigins, Hosts: o.hosts, Tracer: o.tracer,
 		MCP: node.MCP(newMCP(n, o.logger)), Commit: commit(), Memory: memory, Logger: o.logger,

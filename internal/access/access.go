@@ -78,6 +78,7 @@ type Caller struct {
 	credential string // kind of credential, for texts and the log; never the credential itself
 	subject    string // from a token that names one
 	holder     share.Holder
+	valid      *validity // nil unless the credential is a token
 	everywhere Permission
 	only       []token.Collection // permissions for single collections
 	memories   []token.Memories   // permissions for parts of collections

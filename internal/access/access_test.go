@@ -183,7 +183,7 @@ func TestValueExistsIsBounded(t *testing.T) {
 	e := &asked{Model: model.New(), hasMatch: func(context.Context) (bool, error) { return true, nil }}
 	checks := newExistsChecks(e)
 	for i := range existsKept + 100 {
-		if ok, err := checks.check(&token.Exists{Collection: "c", Matches: []token.Match{{Key: fmt.Sprint("k", i), Value: []byte("1")}}}); !ok || err != nil {
+		if ok, _, err := checks.check(&token.Exists{Collection: "c", Matches: []token.Match{{Key: fmt.Sprint("k", i), Value: []byte("1")}}}, false); !ok || err != nil {
 			t.Fatal(ok, err)
 		}
 	}
@@ -194,7 +194,7 @@ func TestValueExistsIsBounded(t *testing.T) {
 	if err := e.UpdateAliases(t.Context(), []vectord.AliasAction{{Create: &vectord.Alias{Name: "y", Collection: "users"}}}); err != nil {
 		t.Fatal(err)
 	}
-	if ok, err := checks.check(&token.Exists{Collection: "y", Matches: []token.Match{{Key: "k", Value: []byte("1")}}}); ok || err != nil {
+	if ok, _, err := checks.check(&token.Exists{Collection: "y", Matches: []token.Match{{Key: "k", Value: []byte("1")}}}, false); ok || err != nil {
 		t.Errorf("an alias counts as its collection: %v, %v", ok, err)
 	}
 }

@@ -5,8 +5,10 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/share"
@@ -24,10 +26,11 @@ const (
 
 // Authorizer checks credentials and permissions. Its methods may be called from any goroutine.
 type Authorizer struct {
-	keys     []key
-	tokenKey string // tokens are signed with it; empty: tokens are not accepted
-	exists   *existsChecks
-	engine   Engine
+	keys    []key
+	signers []string // the keys with which tokens may be signed; empty: tokens are not accepted
+	now     func() time.Time
+	exists  *existsChecks
+	engine  Engine
 }
 
 // key is one of the server's keys. It holds a digest, so that a comparison takes the same time for
@@ -51,14 +54,19 @@ type Keys struct {
 	APIKey         string // permits everything
 	AltAPIKey      string // permits everything, too, so that keys can be replaced one after the other
 	ReadOnlyAPIKey string // permits reading
-	JWTRBAC        bool   // accept tokens (see package token); they are signed with APIKey, which must not be empty
+	JWTRBAC        bool   // accept tokens (see package token); they are signed with APIKey, which must not be empty, or AltAPIKey
+
+	Now func() time.Time // by which tokens expire; nil: time.Now
 }
 
 // New returns an Authorizer for keys. The Authorizer uses e to resolve aliases, and to look up
 // points that tokens depend on. New panics if JWTRBAC is set without an APIKey, because everybody
 // could then sign tokens.
 func New(keys Keys, e Engine) *Authorizer {
-	a := &Authorizer{engine: e}
+	a := &Authorizer{engine: e, now: keys.Now}
+	if a.now == nil {
+		a.now = time.Now
+	}
 	for _, k := range []struct {
 		name, text string
 		grants     Permission
@@ -75,7 +83,10 @@ func New(keys Keys, e Engine) *Authorizer {
 		if keys.APIKey == "" {
 			panic("access: JWTRBAC without an APIKey")
 		}
-		a.tokenKey, a.exists = keys.APIKey, newExistsChecks(e)
+		a.signers, a.exists = []string{keys.APIKey}, newExistsChecks(e)
+		if keys.AltAPIKey != "" {
+			a.signers = append(a.signers, keys.AltAPIKey)
+		}
 	}
 	return a
 }
@@ -101,32 +112,40 @@ func (a *Authorizer) Authenticate(credential string) (Caller, error) {
 	switch {
 	case found != nil:
 		return Caller{credential: found.name, holder: holder, everywhere: found.grants}, nil
-	case a.tokenKey != "" && strings.Count(credential, ".") == 2: // tokens have two dots
+	case len(a.signers) > 0 && strings.Count(credential, ".") == 2: // tokens have two dots
 		return a.readToken(credential, holder)
 	}
 	return Caller{}, &Denial{NoKey, "Invalid API key or token"}
 }
 
 func (a *Authorizer) readToken(text string, holder share.Holder) (Caller, error) {
-	claims, err := token.Parse(a.tokenKey, text)
+	claims, valid, err := a.parse(text, func(signer string) string { return signer })
 	if err != nil {
-		return Caller{}, &Denial{BadToken, err.Error()}
-	}
-	if claims.Exists != nil {
-		switch exists, err := a.exists.check(claims.Exists); {
-		case err != nil:
-			return Caller{}, err
-		case !exists:
-			return Caller{}, &Denial{BadToken,
-				"the token is not valid any more: no point has the values that it depends on"}
-		}
+		return Caller{}, err
 	}
 	c := Caller{credential: credentialToken, subject: claims.Subject, holder: holder, everywhere: permissionOf[claims.Access],
-		only: claims.Collections, memories: claims.Memories, allTeams: claims.Teams, allQueues: claims.Queues}
+		only: claims.Collections, memories: claims.Memories, allTeams: claims.Teams, allQueues: claims.Queues, valid: valid}
 	if len(c.only) == 0 && len(c.memories)+len(c.allTeams)+len(c.allQueues) > 0 {
 		c.everywhere = 0 // the token permits only the parts that it lists, and no operation with ScopeListed
 	}
 	return c, nil
+}
+
+// parse checks a token or a ticket. The function keyOf returns the key of its signature.
+func (a *Authorizer) parse(text string, keyOf func(signer string) string) (*token.Claims, *validity, error) {
+	for _, signer := range a.signers {
+		claims, err := token.ParseAt(keyOf(signer), text, a.now())
+		if errors.Is(err, token.ErrSignature) {
+			continue
+		}
+		if err != nil {
+			return nil, nil, &Denial{BadToken, err.Error()}
+		}
+		valid := &validity{authorizer: a, signer: signer, expires: claims.Expires, exists: claims.Exists}
+		_, err = valid.check(false)
+		return claims, valid, err
+	}
+	return nil, nil, &Denial{BadToken, token.ErrSignature.Error()}
 }
 
 // Authorize returns an error if the caller does not have the permission that an operation needs.

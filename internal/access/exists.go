@@ -22,6 +22,10 @@ const (
 	// existsWithin is the timeout of the search for such a point.
 	existsWithin = time.Second
 
+	// existsRest limits the work for fresh answers: an answer counts as fresh for so many times as
+	// long as its search has taken.
+	existsRest = 4
+
 	// existsKept is the maximum number of answers that the server remembers. Only somebody who can
 	// sign tokens can cause new answers.
 	existsKept = 1024
@@ -40,6 +44,7 @@ type existsChecks struct {
 type existsAnswer struct {
 	turn   chan struct{} // guards the fields below; has capacity 1, and is full while a caller uses them
 	at     time.Time     // zero until there is an answer
+	took   time.Duration
 	exists bool
 	err    error
 }
@@ -54,20 +59,22 @@ func newExistsChecks(e Engine) *existsChecks {
 
 // check reports whether the point that e requires exists. It asks the engine only if there is no
 // answer yet, or if existsFor has passed since the last answer. It reuses errors in the same way,
-// so that requests that wait for a slow check do not all repeat it.
-func (c *existsChecks) check(e *token.Exists) (bool, error) {
+// so that requests that wait for a slow check do not all repeat it. If fresh is set, it reuses an
+// answer only for a moment. It also returns the age of the answer.
+func (c *existsChecks) check(e *token.Exists, fresh bool) (exists bool, age time.Duration, err error) {
 	question, err := json.Marshal(e)
 	if err != nil {
-		return false, fmt.Errorf("value_exists of the token: %w", err)
+		return false, 0, fmt.Errorf("value_exists of the token: %w", err)
 	}
 	a := c.answer(string(question))
 	a.turn <- struct{}{}
 	defer func() { <-a.turn }()
-	if a.at.IsZero() || time.Since(a.at) >= existsFor {
+	if age := time.Since(a.at); age >= existsFor || fresh && age >= existsRest*a.took {
+		began := time.Now()
 		a.exists, a.err = c.ask(e)
-		a.at = time.Now()
+		a.at, a.took = time.Now(), time.Since(began)
 	}
-	return a.exists, a.err
+	return a.exists, time.Since(a.at), a.err
 }
 
 func (c *existsChecks) answer(question string) *existsAnswer {

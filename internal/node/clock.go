@@ -110,6 +110,15 @@ func (k *cluster) serveClock(main *replica.Replica, metrics prometheus.Registere
 	}
 }
 
+// Now returns the time by which tokens expire: that of the majority if it is known, otherwise that
+// of the machine.
+func (n *Node) Now() time.Time {
+	if n.cluster != nil && n.cluster.clock.Agreed() {
+		return n.cluster.clock.Now()
+	}
+	return time.Now()
+}
+
 // timeActions are what operators can do to the time of a log, by the body of methodSetTime.
 var timeActions = map[string]func(*replica.Replica, context.Context) (changed bool, err error){
 	"repair":  (*replica.Replica).RepairTime,

@@ -44,6 +44,23 @@ func WithStale(ctx context.Context) context.Context { return context.WithValue(c
 // Stale reports whether ctx comes from WithStale.
 func Stale(ctx context.Context) bool { return ctx.Value(staleKey{}) != nil }
 
+type recheckKey struct{}
+
+// WithRecheck returns a context for a request whose credential can end while the request waits.
+// The function recheck returns an error if it has ended.
+func WithRecheck(ctx context.Context, recheck func() error) context.Context {
+	return context.WithValue(ctx, recheckKey{}, recheck)
+}
+
+// Recheck returns an error if the request's credential has ended. Code that has waited calls it
+// before it gives the client something that nobody else can then get.
+func Recheck(ctx context.Context) error {
+	if recheck, ok := ctx.Value(recheckKey{}).(func() error); ok {
+		return recheck()
+	}
+	return nil
+}
+
 type answerBudgetKey struct{}
 
 // WithAnswerBudget returns a context for a request whose answer is limited in size. The function

@@ -193,26 +193,32 @@ func (u *unread) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// signed checks signatures. The times are checked later, by the variable times.
+// signed checks signatures. The function decode checks the times.
 var signed = jwt.NewParser(jwt.WithValidMethods([]string{jwt.SigningMethodHS256.Alg()}),
 	jwt.WithoutClaimsValidation(), jwt.WithStrictDecoding())
 
-var times = jwt.NewValidator(jwt.WithLeeway(Leeway))
+// Errors of Parse.
+var (
+	ErrSignature = vectord.Errorf(vectord.KindInvalid, "the token is not one that was signed by HS256 with the API key")
+	ErrExpired   = vectord.Errorf(vectord.KindInvalid, "the token has expired")
+)
 
 // Parse checks a token, starting with its signature, and returns its claims. key is the server's
 // API key and must not be empty. Errors may be shown to a client. Parse checks exp and nbf, and
 // ignores the other claims that RFC 7519 registers. It refuses unknown claims, because a misspelt
 // claim may be a restriction, which would then have no effect.
-func Parse(key, text string) (*Claims, error) {
+func Parse(key, text string) (*Claims, error) { return ParseAt(key, text, time.Now()) }
+
+// ParseAt does the same as Parse at a given time.
+func ParseAt(key, text string, now time.Time) (*Claims, error) {
 	if len(text) > MaxBytes {
 		return nil, vectord.Errorf(vectord.KindInvalid, "the token is longer than %d bytes", MaxBytes)
 	}
 	var u unread
 	if _, err := signed.ParseWithClaims(text, &u, func(*jwt.Token) (any, error) { return []byte(key), nil }); err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid,
-			"the token is not one that was signed by HS256 with the API key")
+		return nil, ErrSignature
 	}
-	return decode(u.text)
+	return decode(u.text, now)
 }
 
 // decodeAccess decodes the claim "access", which is a string or a list.
@@ -244,7 +250,7 @@ func (c *Claims) decodeAccess(b json.RawMessage) (err error) {
 }
 
 // decode decodes and checks claims whose signature was valid.
-func decode(text []byte) (*Claims, error) {
+func decode(text []byte, now time.Time) (*Claims, error) {
 	var wire struct {
 		Exp     *float64        `json:"exp"`
 		Nbf     *float64        `json:"nbf"`
@@ -273,9 +279,10 @@ func decode(text []byte) (*Claims, error) {
 	if err != nil {
 		return nil, err
 	}
+	times := jwt.NewValidator(jwt.WithLeeway(Leeway), jwt.WithTimeFunc(func() time.Time { return now }))
 	switch err := times.Validate(jwt.RegisteredClaims{ExpiresAt: exp, NotBefore: nbf}); {
 	case errors.Is(err, jwt.ErrTokenExpired):
-		return nil, vectord.Errorf(vectord.KindInvalid, "the token has expired")
+		return nil, ErrExpired
 	case err != nil:
 		return nil, vectord.Errorf(vectord.KindInvalid, "the token is not valid yet")
 	}

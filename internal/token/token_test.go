@@ -240,7 +240,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(`{"access":[{"collection":"a","access":"r","payload":null}],"nbf":1}`)
 	f.Add(`{"access":[{"queue":"a","access":"work"},{"team":"b","access":"r"},{"collection":"c","memories":{"run_id":"d"},"access":"r"}]}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		c, err := decode([]byte(text))
+		c, err := decode([]byte(text), time.Now())
 		if err != nil || len(text) > MaxBytes/2 {
 			return
 		}

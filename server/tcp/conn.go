@@ -41,11 +41,12 @@ type conn struct {
 	net    net.Conn
 	in     *bufio.Reader
 
-	greeted    bool         // the first frame was accepted; until then, helloTimeout is the only deadline
-	credential string       // from the client's first frame
-	holder     share.Holder // of the credential; share.Owner for the first frame, which is small
-	tasks      Scheduler    // scheduler of the team that the first frame names, or of the cluster if it names none
-	compress   uint8        // compression flag for answers, or 0
+	greeted    bool          // the first frame was accepted; until then, helloTimeout is the only deadline
+	credential string        // from the client's first frame
+	caller     access.Caller // of the credential
+	holder     share.Holder  // of the credential; share.Owner for the first frame, which is small
+	tasks      Scheduler     // scheduler of the team that the first frame names, or of the cluster if it names none
+	compress   uint8         // compression flag for answers, or 0
 
 	ctx    context.Context // ends when the server stops reading from the connection
 	cancel context.CancelFunc
@@ -214,6 +215,7 @@ func (c *conn) read() error {
 		return err
 	}
 	c.greeted = true
+	defer c.caller.Watch(c.drain)()
 	for {
 		f, err := c.next(wire.MaxFrameBytes)
 		if err != nil {
@@ -272,7 +274,7 @@ func (c *conn) admit(hello *wire.Hello) error {
 			return err
 		}
 	}
-	c.credential, c.tasks = hello.APIKey, c.server.scheduler
+	c.credential, c.caller, c.tasks = hello.APIKey, caller, c.server.scheduler
 	if hello.Team == "" {
 		return nil
 	}

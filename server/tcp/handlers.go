@@ -7,6 +7,7 @@ import (
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/access"
 	"github.com/vectord/vectord/internal/decoded"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -55,7 +56,7 @@ func (c *conn) lease(f *frame) (tasks []vectord.Task, err error) {
 	if err := c.bind(r.AgentID); err != nil {
 		return nil, err
 	}
-	return c.tasks.Lease(c.withBudget(c.ctx, f), r)
+	return c.tasks.Lease(requests.WithRecheck(c.withBudget(c.ctx, f), c.caller.Recheck), r)
 }
 
 func (c *conn) readLease(f *frame) (r vectord.LeaseRequest, err error) {
