@@ -14,6 +14,7 @@ import (
 	"github.com/vectord/vectord/internal/shards"
 	"github.com/vectord/vectord/replication/group"
 	"github.com/vectord/vectord/replication/logstore"
+	"github.com/vectord/vectord/replication/pbft/ledger"
 	"github.com/vectord/vectord/scheduler/salvage"
 	"github.com/vectord/vectord/storage"
 )
@@ -46,6 +47,7 @@ func Check(ctx context.Context, dir string, logger *slog.Logger, progress func(k
 		return Report{}, err
 	}
 	var all Report
+	var lastIndex uint64 // of the main store
 	for _, folder := range folders {
 		store, err := openDamaged(filepath.Join(dir, folder), "", logger)
 		if err != nil {
@@ -56,14 +58,31 @@ func Check(ctx context.Context, dir string, logger *slog.Logger, progress func(k
 				progress(all.Keys + keys)
 			}
 		})
+		if last, err := store.LastApplied(); err == nil && folder == "." { // Verify has reported an error
+			lastIndex = last.Index
+		}
 		if err = errors.Join(err, store.Close()); err != nil {
 			return Report{}, err
 		}
 		all.Add(report)
 	}
 	problems, err := checkBesideStores(ctx, dir, logger)
+	if damage := checkLedger(ctx, dir, lastIndex, logger); damage != nil {
+		problems = append(problems, fmt.Sprintf("ledger: %v", damage))
+		err = errors.Join(err, context.Cause(ctx))
+	}
 	all.Add(Report{ProblemCount: uint64(len(problems)), Problems: problems})
 	return all, err
+}
+
+// checkLedger returns the damage in the ledger, if the directory belongs to a member of one. It
+// skips the flags, which a start replaces by their defaults.
+func checkLedger(ctx context.Context, dir string, lastIndex uint64, logger *slog.Logger) error {
+	identity, err := readMembers(dir)
+	if identity == nil {
+		return err
+	}
+	return ledger.Check(ctx, filepath.Join(dir, ledgerDir, logDir), identity, lastIndex, logger)
 }
 
 // checkBesideStores describes the damage in the replicated log, in Raft snapshots and in snapshots

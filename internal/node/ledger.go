@@ -53,9 +53,9 @@ func openLedger(c *Config) (*ledger.Options, error) {
 		return vectord.Errorf(vectord.KindConflict, "data directory %q %s", c.DataDir, fmt.Sprintf(format, args...))
 	}
 	file := filepath.Join(c.DataDir, ledgerDir, membersFile)
-	identity, err := os.ReadFile(file)
-	known := err == nil
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	identity, err := readMembers(c.DataDir)
+	known := identity != nil
+	if err != nil {
 		return nil, fmt.Errorf("open the ledger: %w", err)
 	}
 	if c.Ledger == nil {
@@ -90,6 +90,18 @@ func openLedger(c *Config) (*ledger.Options, error) {
 	}
 	return &ledger.Options{Group: c.Ledger.Group, Dir: filepath.Join(c.DataDir, ledgerDir, logDir), Self: self,
 		Key: c.Ledger.Key, RequestTimeout: c.Ledger.RequestTimeout}, nil
+}
+
+// readMembers returns the members' keys, or nil if the data directory belongs to no ledger.
+func readMembers(dataDir string) ([]byte, error) {
+	identity, err := os.ReadFile(filepath.Join(dataDir, ledgerDir, membersFile))
+	if err == nil {
+		return identity, nil
+	}
+	if _, noLog := os.Stat(filepath.Join(dataDir, ledgerDir, logDir)); errors.Is(err, os.ErrNotExist) && noLog != nil {
+		return nil, nil
+	}
+	return nil, err
 }
 
 // Ledger returns the node's ledger, or nil if the node is not a member of one.

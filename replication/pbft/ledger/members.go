@@ -56,9 +56,13 @@ func ReadMembers(file string) (Group, error) {
 		return Group{}, vectord.Errorf(vectord.KindInvalid,
 			"%s has %d members, expected 4, 7, 10 or more in steps of 3: to tolerate one liar it takes 4, and 3 more for each further one", file, n)
 	}
-	digest := sha256.Sum256(g.Identity())
-	g.ID = binary.LittleEndian.Uint32(digest[:])
+	g.ID = g.idOfKeys()
 	return g, nil
+}
+
+func (g *Group) idOfKeys() uint32 {
+	digest := sha256.Sum256(g.Identity())
+	return binary.LittleEndian.Uint32(digest[:])
 }
 
 func parseMember(line string) (m Member, err error) {

@@ -4,7 +4,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
+	"log/slog"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -30,12 +34,52 @@ const (
 
 func key(kind byte, n uint64) []byte { return binary.BigEndian.AppendUint64([]byte{kind}, n) }
 
+const pebbleName = "pebble of the ledger"
+
+// openDB opens the database. A read of a damaged table returns an error. The member goes on, because
+// most tables have old batches, which only proofs and lagging members need.
 func (l *Log) openDB() (*synced.DB, error) {
+	if _, err := l.exists(); err != nil {
+		return nil, err
+	}
+	failed, damaged := logRarely(l.o.Logger), logRarely(l.o.Logger)
+	listener := &pebble.EventListener{
+		BackgroundError: func(err error) { failed("background work of the ledger failed and will be tried again", err) },
+	}
+	synced.WatchTables(listener, func(err error) { damaged("a table of the ledger is damaged: run vectord check", err) })
 	return synced.Open(l.o.Dir, &pebble.Options{
 		FS:                 fsync.Watch(l.o.disk, l.fail),
 		FormatMajorVersion: pebble.FormatValueSeparation,
-		Logger:             synced.Logger{Log: l.o.Logger, Name: "pebble of the ledger", Fatal: l.fail},
+		Logger:             synced.Logger{Log: l.o.Logger, Name: pebbleName, Fatal: l.fail},
+		EventListener:      listener,
 	})
+}
+
+// logRarely returns a function that logs at most one error per minute, because Pebble retries its
+// work without end.
+func logRarely(logger *slog.Logger) func(text string, err error) {
+	var last atomic.Pointer[time.Time]
+	return func(text string, err error) {
+		if at := last.Load(); at == nil || time.Since(*at) > time.Minute {
+			last.Store(new(time.Now()))
+			logger.Error(text, "err", err.Error())
+		}
+	}
+}
+
+// exists reports whether there is a database. It returns an error if there is none although the
+// Applier has entries from it: a member that has forgotten what it signed could contradict itself.
+func (l *Log) exists() (bool, error) {
+	found, err := pebble.Peek(l.o.Dir, l.o.disk)
+	switch {
+	case err == nil && found.Exists:
+		return true, nil
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return false, err
+	case l.lastIndex>>placeBits > 0:
+		return false, fmt.Errorf("the log in %s is missing, but the data have its batches up to %d", l.o.Dir, l.lastIndex>>placeBits)
+	}
+	return false, nil
 }
 
 // write is a group of the replica's records.
@@ -131,7 +175,11 @@ func (l *Log) scan(kind byte, from uint64, f func(n uint64, value []byte) error)
 		return err
 	}
 	for it.First(); it.Valid(); it.Next() {
-		if err := f(binary.BigEndian.Uint64(it.Key()[1:]), it.Value()); err != nil {
+		value, err := it.ValueAndErr()
+		if err == nil {
+			err = f(binary.BigEndian.Uint64(it.Key()[1:]), value)
+		}
+		if err != nil {
 			return errors.Join(err, it.Close())
 		}
 	}
