@@ -27,14 +27,14 @@ const (
 	farRewind = 24 * time.Hour
 )
 
-// Jump lets the time go forward to that of the entry. Leases begin again, as after an election.
+// Jump lets the time go forward to the entry's. Leases begin again, as after an election.
 func (s *Scheduler) Jump(b *storage.Batch, e vectord.Entry, j clock.Jump) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.resume(b, e, max(s.lastTime, e.Time), j)
 }
 
-// Rewind lets the time go back from an earlier one to that of the entry. Leases begin again. The
+// Rewind lets the time go back from the time from to the entry's. Leases begin again. The
 // caller then calls Mend for the tasks that wait, and for the states.
 func (s *Scheduler) Rewind(b *storage.Batch, e vectord.Entry, from int64, j clock.Jump) {
 	s.mu.Lock()

@@ -357,7 +357,7 @@ func (k *Keeper) followZones(data string) {
 func (s *schedule) isDue(now time.Time) bool { return !s.next.IsZero() && !s.next.After(now) }
 
 // fromFuture reports whether a schedule has last run by a clock that was ahead. The node's time
-// alone does not show that, because it may be the one that is wrong.
+// alone does not show that, because the node may be wrong now.
 func (k *Keeper) fromFuture(s *schedule, now time.Time) bool {
 	return int64(s.After) > max(now.UnixMilli(), k.clock.Now())+aheadMax.Milliseconds()
 }

@@ -11,7 +11,7 @@ import (
 type Clock interface {
 	// RepairTime takes the logs whose time is in the future back to the present.
 	RepairTime(ctx context.Context) (logs int, err error)
-	// ConfirmTime lets the logs whose time has jumped delete what has expired.
+	// ConfirmTime lets the logs whose time has jumped delete expired data.
 	ConfirmTime(ctx context.Context) (logs int, err error)
 }
 

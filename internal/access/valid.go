@@ -111,7 +111,7 @@ func (c *Caller) Ticket() (string, error) {
 }
 
 // Redeem checks a result of Ticket. The caller that it returns has no permissions, but can be
-// watched. The errors are those of Authenticate.
+// watched. It returns the same errors as Authenticate.
 func (a *Authorizer) Redeem(ticket string) (Caller, error) {
 	_, valid, err := a.parse(ticket, ticketKey)
 	return Caller{valid: valid}, err

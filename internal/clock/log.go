@@ -11,7 +11,7 @@ const (
 	// tells these two apart.
 	Heartbeat = 15 * time.Minute
 	GapMax    = time.Hour
-	// HoldMax is how long a log keeps what has expired after a jump. After a shorter jump, the hold
+	// HoldMax is how long a log keeps expired data after a jump. After a shorter jump, the hold
 	// lasts as long as the time that was skipped.
 	HoldMax = time.Hour
 	// undoWithin is how long after a jump the log goes back by itself if the clock does.
@@ -34,7 +34,7 @@ func (j Jump) Then(from, to int64) Jump {
 	return Jump{From: from, To: to, Until: to + min(to-from, HoldMax.Milliseconds())}
 }
 
-// Back returns what is left of the jump after the log has gone back to a time.
+// Back returns the part of the jump that remains after the log has gone back to a time.
 func (j Jump) Back(to int64) Jump {
 	if j == (Jump{}) || to-j.From <= GapMax.Milliseconds() || to > j.To {
 		return Jump{}
@@ -107,7 +107,7 @@ func (l *Log) Stamp() time.Time {
 }
 
 // Lead sets whether this node stamps the entries. A new leader begins with its node's time, or with
-// that of the last entry if this is later. From then on, only entries make its time jump.
+// the last entry's if this is later. From then on, only entries make its time jump.
 func (l *Log) Lead(leading bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

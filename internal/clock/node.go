@@ -1,7 +1,7 @@
 // Package clock keeps a wrong clock of a machine from changing data.
 //
 // There are three kinds of time. The machine's clock may show anything. A Node has the time that a
-// node believes: that of its machine on a single server, and that of most machines in a cluster. A
+// node believes: its machine's on a single server, and the majority's in a cluster. A
 // Log has the time of one log, which follows the Node only by entries of this log, so that all
 // replicas see the same jumps. docs/decisions/log-clock.md has the reasons.
 //
@@ -132,7 +132,7 @@ func (n *Node) Sample() Sample {
 // Agree sets the node's time from the samples of those voters that have answered. It does nothing
 // unless they are a majority. Only one goroutine may call it.
 //
-// The time is never later than the clocks of a majority, nor earlier than those of a majority. If
+// The time is never ahead of a majority of the clocks, and never behind a majority. If
 // all of an odd number of voters answer, that is their median. Otherwise it may leave a range, for
 // example between two nodes that disagree. Within this range the node keeps its time, so one wrong
 // clock moves nothing.

@@ -25,7 +25,7 @@ const (
 	firstClockLook = 100 * time.Millisecond
 )
 
-// followClocks is the goroutine that keeps this node's time at that of the majority.
+// followClocks is the goroutine that makes this node's time follow the majority.
 func (k *cluster) followClocks() {
 	for warned := false; ; {
 		k.askClocks()
@@ -94,7 +94,7 @@ func (k *cluster) askClock(m group.Member) (s clock.Sample, err error) {
 	return s, err
 }
 
-// serveClock lets other nodes ask for this node's time, and change that of its replicas.
+// serveClock lets other nodes ask for this node's time, and change the time of its logs.
 func (k *cluster) serveClock(main *replica.Replica, metrics prometheus.Registerer) {
 	k.transport.Handle(methodClock, func(context.Context, string, []byte) ([]byte, error) {
 		return json.Marshal(k.clock.Sample())
@@ -110,8 +110,8 @@ func (k *cluster) serveClock(main *replica.Replica, metrics prometheus.Registere
 	}
 }
 
-// Now returns the time by which tokens expire: that of the majority if it is known, otherwise that
-// of the machine.
+// Now returns the time by which tokens expire: the majority's if it is known, otherwise the
+// machine's.
 func (n *Node) Now() time.Time {
 	if n.cluster != nil && n.cluster.clock.Agreed() {
 		return n.cluster.clock.Now()
@@ -129,12 +129,12 @@ var timeActions = map[string]func(*replica.Replica, context.Context) (changed bo
 // of these logs.
 func (n *Node) RepairTime(ctx context.Context) (logs int, err error) { return n.setTime(ctx, "repair") }
 
-// ConfirmTime ends the hold in every log whose time has jumped. It returns the number of these logs.
+// ConfirmTime ends the hold in every log whose time has jumped. It returns how many there were.
 func (n *Node) ConfirmTime(ctx context.Context) (logs int, err error) {
 	return n.setTime(ctx, "confirm")
 }
 
-// setTime has each node apply an action to its replicas. Only the first replica of a log changes it.
+// setTime has each node apply an action to its replicas. Only a log's first replica changes it.
 func (n *Node) setTime(ctx context.Context, action string) (logs int, err error) {
 	k := n.cluster
 	switch {

@@ -352,8 +352,8 @@ func TestOneWrongClock(t *testing.T) {
 	})
 }
 
-// TestLongRepairTimeOfCluster sets all clocks wrong, confirms that, and then repairs all logs through
-// one node.
+// TestLongRepairTimeOfCluster sets all clocks wrong, confirms that, and then repairs all logs
+// through one node.
 func TestLongRepairTimeOfCluster(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		const logs = 6

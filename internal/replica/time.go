@@ -83,7 +83,7 @@ func (r *Replica) arrive(a *engine.Applier, e vectord.Entry) error {
 	return nil
 }
 
-// jump begins a hold, because the time has jumped to that of the entry.
+// jump begins a hold, because the time has jumped to the entry's.
 func (r *Replica) jump(a *engine.Applier, e vectord.Entry, from int64) error {
 	_, state := r.Clock.State()
 	state.Jump = state.Jump.Then(from, e.Time)
@@ -159,7 +159,7 @@ func (r *Replica) rewind(a *engine.Applier, e vectord.Entry, from int64) error {
 	return err
 }
 
-// takeTime makes this node's clock the one that stamps the entries.
+// takeTime lets this node's clock stamp the entries.
 func (r *Replica) takeTime() {
 	r.node.Await(r.stop)
 	r.Clock.Lead(true)
@@ -274,7 +274,7 @@ func (r *Replica) measureTime(metrics prometheus.Registerer) {
 			Help: "How far the time of the log is in the future."},
 			func() float64 { return r.ahead().Seconds() }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "vectord_log_time_hold_seconds",
-			Help: "How much longer the log keeps what has expired, because its time has jumped."},
+			Help: "How much longer the log keeps expired data, because its time has jumped."},
 			func() float64 { return r.Clock.Hold().Seconds() }))
 }
 

@@ -36,8 +36,8 @@ func key(kind byte, n uint64) []byte { return binary.BigEndian.AppendUint64([]by
 
 const pebbleName = "pebble of the ledger"
 
-// openDB opens the database. A read of a damaged table returns an error. The member goes on, because
-// most tables have old batches, which only proofs and lagging members need.
+// openDB opens the database. A read of a damaged table returns an error. The member goes on,
+// because most tables have old batches, which only proofs and lagging members need.
 func (l *Log) openDB() (*synced.DB, error) {
 	if _, err := l.exists(); err != nil {
 		return nil, err
