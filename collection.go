@@ -238,7 +238,8 @@ func (c *CollectionConfig) QuantizationOf(name string) (Quantization, error) {
 	return ParseQuantization(c.Quantization)
 }
 
-// CollectionStatus describes the state of a collection's background work.
+// CollectionStatus describes the state of a collection's background work. In a cluster, it is also
+// yellow if too few copies are current, and red if a shard has no majority.
 type CollectionStatus string
 
 // The states of a collection.

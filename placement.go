@@ -45,13 +45,6 @@ type Team struct {
 	ShardPlacement
 }
 
-// Replica is one copy of a shard.
-type Replica struct {
-	Node   uint64
-	Voter  bool // false: it is catching up
-	Leader bool
-}
-
 // ReshardingProgress says how far a Resharding is.
 type ReshardingProgress struct {
 	Shards int // number of new shards
