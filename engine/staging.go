@@ -30,8 +30,8 @@ import (
 //  3. One command gives the staged collection its final name, and drops the collection that had it.
 //
 // After a failure the node deletes the staged collection. But the node may also crash or lose its
-// network. So it renews the staged collection regularly, and the leader deletes those that nobody
-// renews.
+// network. So it renews the staged collection regularly, and the leader deletes it when the
+// renewals end.
 
 const (
 	// renewInterval is the time between two renewals of a staged collection. The leader deletes the

@@ -18,7 +18,7 @@ func (r *request) audit() {
 	a := access.Action{Protocol: "http", Operation: r.route.method + " " + string(r.http.RequestURI()),
 		Collection: r.collection, Address: r.address(), Outcome: r.http.Response.StatusCode(),
 		ForwardedFor: string(r.http.Request.Header.Peek(fasthttp.HeaderXForwardedFor))}
-	// Other bodies may contain secrets. In these, the path does not say what is changed.
+	// Only these bodies name the object of the change. Others may contain secrets.
 	switch r.route.path[strings.LastIndexByte(r.route.path, '/')+1:] {
 	case "aliases", "cluster", "leader", "move", "index":
 		if r.bodyRead {
@@ -28,8 +28,8 @@ func (r *request) audit() {
 	r.caller.Audit(r.server.log, a)
 }
 
-// wasForwarded reports whether the request comes from another node. Unlike forwardedHeader, a client
-// cannot fake that.
+// wasForwarded reports whether the request comes from another node. Unlike forwardedHeader, a
+// client cannot fake that.
 func (r *request) wasForwarded() bool {
 	_, ok := r.http.UserValue(forwarder{}).(context.Context)
 	return ok

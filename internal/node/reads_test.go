@@ -157,8 +157,8 @@ func TestShardWithoutLeader(t *testing.T) {
 }
 
 // BenchmarkReadConsistency compares default reads with stale ones over HTTP, in a cluster of three
-// nodes. The read is the cheapest one, of a single point, so the difference is the cost of the check
-// with the leader. The processor time includes the clients and all nodes.
+// nodes. The read is the cheapest one, of a single point, so the difference is the cost of the
+// check with the leader. The processor time includes the clients and all nodes.
 func BenchmarkReadConsistency(b *testing.B) {
 	c := newTeamCluster(b, 3)
 	leader := slices.Index(c.nodes, leaderOf(b, c.nodes))

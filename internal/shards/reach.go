@@ -111,7 +111,7 @@ func (r reach) send(ctx context.Context, c call, body []byte, e effect) ([]byte,
 }
 
 // attempts returns the freshness of each attempt to get an answer. If the leader does not answer a
-// read, another copy may. The description of a collection helps to find out what is wrong, so it
+// read, another copy may. The description of a collection helps to diagnose failures, so it
 // may even be outdated.
 func (c call) attempts(e effect) []freshness {
 	switch {

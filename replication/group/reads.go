@@ -236,8 +236,8 @@ const (
 )
 
 // askAround gets the read index from the leader. If the leader does not answer at once, only the
-// link to it may be broken, or another node may lead by now. So it then also asks through the other
-// voters, and takes the first answer.
+// link to it may be broken, or another node may have taken over. So it then also asks through the
+// other voters, and takes the first answer.
 func (g *Group) askAround() (uint64, error) {
 	// A working leader answers within two rounds of confirm, which each take at most one Heartbeat.
 	ctx, cancel := context.WithTimeout(context.Background(), 3*g.o.Heartbeat)

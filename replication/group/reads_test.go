@@ -13,8 +13,8 @@ import (
 	"github.com/vectord/vectord"
 )
 
-// TestRoundsAreShared checks that waiting reads share a round, but never one that began before
-// they arrived.
+// TestRoundsAreShared checks that waiting reads share a round, which begins after they
+// have arrived.
 func TestRoundsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &Group{closing: make(chan struct{})}

@@ -224,7 +224,8 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 	return nil
 }
 
-// keepUp waits until this node has the latest writes of its cluster, unless a read accepts old data.
+// keepUp waits until this node has the latest writes of its cluster, unless a read accepts old
+// data.
 func (c *call) keepUp(m *method, message proto.Message, ctx *limitedContext) error {
 	level := first(ctx, "consistency")
 	if level != "" && level != "stale" {
