@@ -119,7 +119,7 @@ type staging struct {
 	db         *DB
 	name       string              // of the staged collection
 	collection *catalog.Collection // nil until it is created
-	parcels    []crosslog.ParcelID // the last one that each placed shard has got
+	parcels    []crosslog.Copied   // the last one that each placed shard has got; Step counts them
 	points     int64               // written so far
 	publishing bool                // the command that publishes the collection may be in the log
 }
@@ -159,7 +159,7 @@ func (s *staging) create(ctx context.Context, config vectord.CollectionConfig, m
 		}
 	}
 	if s.collection, err = s.db.catalog.Resolve(s.name); err == nil {
-		s.parcels = make([]crosslog.ParcelID, len(s.collection.Placement))
+		s.parcels = make([]crosslog.Copied, len(s.collection.Placement))
 	}
 	return err
 }
@@ -233,14 +233,21 @@ func (s *staging) send(ctx context.Context, place int, ops []vectord.Operation) 
 	if err != nil {
 		return err
 	}
-	p := crosslog.Parcel{After: s.parcels[place], Copied: crosslog.Copied{Last: reshard.NewID()}, Operations: ops}
-	s.parcels[place] = p.Copied.Last
+	before := s.parcels[place]
+	p := crosslog.Parcel{After: before.Last, Copied: crosslog.Copied{Last: reshard.NewID(), Step: before.Step + 1},
+		Operations: ops}
+	s.parcels[place] = p.Copied
 	return s.persist(ctx, func() error {
-		got, err := to.Take(ctx, p)
-		if err == nil && got.Last != p.Copied.Last {
-			err = vectord.Errorf(vectord.KindConflict, "shard %d has lost points during the recovery", place)
+		for {
+			got, err := to.Take(ctx, p)
+			switch {
+			case err != nil || got.Last == p.Copied.Last:
+				return err
+			case got.Step != p.Copied.Step:
+				return vectord.Errorf(vectord.KindConflict, "shard %d has lost points during the recovery", place)
+			}
+			p.After = got.Last // an earlier attempt has stored a part of the parcel
 		}
-		return err
 	})
 }
 
