@@ -25,6 +25,9 @@ type Batch struct {
 	batch *pebble.Batch // nil once committed or closed
 	err   error         // the first error of a setter
 	size  Size
+
+	changes map[string]*regionChange // by prefix; see garbage.go
+	last    *regionChange            // the latest one in use
 }
 
 // Size says how much a batch has read and written. It counts keys and values, so it does not depend
@@ -154,6 +157,7 @@ func (b *Batch) take() (*pebble.Batch, error) {
 	}
 	batch := b.batch
 	b.batch = nil
+	b.store.garbage.add(b.changes, batch.Len())
 	return batch, nil
 }
 
@@ -188,10 +192,7 @@ func (b *Batch) PutSparse(set VectorSet, slot uint32, indices []uint32, values [
 func (b *Batch) DeleteVector(set VectorSet, slot uint32) { b.delete(vectorKey(set, slot)) }
 
 // DropVectors removes all vectors of a set. The rows of points and slots still list these vectors.
-func (b *Batch) DropVectors(set VectorSet) {
-	prefix := set.prefix()
-	b.deleteRange(prefix, prefixEnd(prefix))
-}
+func (b *Batch) DropVectors(set VectorSet) { b.drop(set.prefix()) }
 
 // AppendChange records in the shard's change feed that the log entry with the given index changed
 // these slots. A second call for the same index replaces the first record.
@@ -225,16 +226,10 @@ func (b *Batch) DeletePosting(shard uint32, field uint16, term string, slot uint
 }
 
 // DropPostings removes all postings of a field.
-func (b *Batch) DropPostings(shard uint32, field uint16) {
-	prefix := postingPrefix(shard, field)
-	b.deleteRange(prefix, prefixEnd(prefix))
-}
+func (b *Batch) DropPostings(shard uint32, field uint16) { b.drop(postingPrefix(shard, field)) }
 
 // DropShard removes all points, slots, vectors, postings and changes of a shard.
-func (b *Batch) DropShard(shard uint32) {
-	prefix := kindPrefix(kindShard, shard)
-	b.deleteRange(prefix, prefixEnd(prefix))
-}
+func (b *Batch) DropShard(shard uint32) { b.drop(kindPrefix(kindShard, shard)) }
 
 // DropGroup removes the applied index of a group, and its receipts.
 func (b *Batch) DropGroup(group uint32) {
@@ -319,15 +314,14 @@ func (b *Batch) PutRow(table byte, key, value []byte) {
 // DeleteRow removes a row of a table.
 func (b *Batch) DeleteRow(table byte, key []byte) {
 	if b.rowKey(key) {
-		b.delete(tableKey(table, key))
+		row := tableKey(table, key)
+		b.countValue(row)
+		b.delete(row)
 	}
 }
 
 // DropRows removes the rows of a table whose keys begin with the given bytes; nil: all rows.
-func (b *Batch) DropRows(table byte, begin []byte) {
-	prefix := tableKey(table, begin)
-	b.deleteRange(prefix, prefixEnd(prefix))
-}
+func (b *Batch) DropRows(table byte, begin []byte) { b.drop(tableKey(table, begin)) }
 
 func (b *Batch) rowKey(key []byte) bool {
 	if len(key) == 0 || len(key) > tableKeyMax {
@@ -339,12 +333,14 @@ func (b *Batch) rowKey(key []byte) bool {
 
 func (b *Batch) set(key, value []byte) {
 	if b.room(len(key) + len(value)) {
+		b.count(key, 0, len(key)+len(value))
 		b.fail(b.batch.Set(key, value, nil))
 	}
 }
 
 func (b *Batch) delete(key []byte) {
 	if b.room(len(key)) {
+		b.count(key, len(key)+rowOverhead, 0)
 		b.fail(b.batch.Delete(key, nil))
 	}
 }

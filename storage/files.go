@@ -158,7 +158,7 @@ func (s *Store) createFile(path string, write func(io.Writer) error) error {
 	if err != nil {
 		return err
 	}
-	file = vfs.NewSyncingFile(file, vfs.SyncingFileOptions{BytesPerSync: fileSyncBytes})
+	file = vfs.NewSyncingFile(s.db.Sparing(file), vfs.SyncingFileOptions{BytesPerSync: fileSyncBytes})
 	buffer := bufio.NewWriterSize(file, fileBuffer)
 	err = write(buffer)
 	if err == nil {

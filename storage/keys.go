@@ -36,8 +36,10 @@ const (
 // TermBytesMax is the maximum length of a posting's term. The minimum is 1.
 const TermBytesMax = 1024
 
-func kindPrefix(kind byte, number uint32) []byte {
-	return binary.BigEndian.AppendUint32([]byte{kind}, number)
+func kindPrefix(kind byte, number uint32) []byte { return appendKindPrefix(nil, kind, number) }
+
+func appendKindPrefix(dst []byte, kind byte, number uint32) []byte {
+	return binary.BigEndian.AppendUint32(append(dst, kind), number)
 }
 
 func shardPrefix(shard uint32, sub byte) []byte {

@@ -118,6 +118,7 @@ func (s *Store) events() *pebble.EventListener {
 			s.logger.Warn("writes wait for the disk", "reason", info.Reason)
 		},
 		WriteStallEnd: s.stalls.end,
+		CompactionEnd: s.garbage.compacted,
 	}
 	synced.WatchTables(l, s.tableDamaged)
 	return l

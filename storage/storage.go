@@ -27,7 +27,6 @@ import (
 	"log/slog"
 	"os"
 	"runtime"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -91,6 +90,9 @@ const (
 	l0Sublevels = 20      // number of sublevels at which writes stall
 	// dropDelay is the maximum time until a flush frees the space of a dropped shard.
 	dropDelay = 10 * time.Second
+	// Tables grow from level to level, but a full disk must still have room to compact one of them.
+	tableBytesMin = 2 << 20
+	tableBytesMax = vectord.DiskReserve / 2
 )
 
 // Store is an open data directory. Any goroutine may call its methods, but none may be called after
@@ -112,6 +114,7 @@ type Store struct {
 	failed           atomic.Pointer[error] // the error that was passed to fatal
 	tempFiles        atomic.Uint64         // number of temporary files created so far, for unique names
 	stalls           stallClock
+	garbage          garbage
 	backgroundErrors atomic.Uint64
 	backgroundError  atomic.Int64 // time of the latest background error, in seconds since the Unix epoch
 }
@@ -176,15 +179,13 @@ func (s *Store) open(o Options) (err error) {
 	po.ErrorIfNotExists = exists
 	po.EnsureDefaults() // Pebble would set the defaults only in its own copy
 	s.options = po
-	if !s.readOnly {
-		if err := s.checkRoom(); err != nil {
-			return err
-		}
-	}
 	if s.readOnly && o.Damaged {
 		s.db, s.damages, err = synced.OpenDamaged(s.path(pebbleDir), o.Scratch, po)
 	} else {
 		s.db, err = synced.Open(s.path(pebbleDir), po)
+	}
+	if full := (*synced.NoRoom)(nil); errors.As(err, &full) {
+		return vectord.Errorf(vectord.KindNoSpace, "data directory %q: %v", s.dir, full)
 	}
 	if IsDamage(err) {
 		return fmt.Errorf("open database in data directory %q: %w: %w. Restore a backup, or copy what can be read with `vectord check --data-dir %s --salvage DIR`", s.dir, ErrDamaged, err, s.dir)
@@ -196,6 +197,7 @@ func (s *Store) open(o Options) (err error) {
 	if s.readOnly {
 		return nil
 	}
+	s.garbage.open(s.DiskAvailable())
 	if !exists {
 		err = s.writeFormat()
 	}
@@ -213,38 +215,6 @@ func IsDamage(err error) bool {
 	damage := (*synced.Damage)(nil)
 	return errors.Is(err, ErrDamaged) || errors.As(err, &damage) || pebble.IsCorruptionError(err) ||
 		errors.Is(err, pebble.ErrDBDoesNotExist) || errors.Is(err, fs.ErrNotExist)
-}
-
-// startReserve is how much free disk space a start needs, in addition to the size of its logs.
-const startReserve = 4 << 20
-
-// checkRoom returns an error if the disk is too full to start. Pebble first writes the contents of
-// its logs to tables. On a full disk it would retry that forever.
-func (s *Store) checkRoom() error {
-	free, ok := s.DiskAvailable()
-	if !ok {
-		return nil
-	}
-	names, err := s.fs.List(s.path(pebbleDir))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("list logs of data directory %q: %w", s.dir, err)
-	}
-	need := uint64(startReserve)
-	for _, name := range names {
-		if strings.HasSuffix(name, ".log") {
-			info, err := s.fs.Stat(s.path(pebbleDir, name))
-			if err != nil {
-				return fmt.Errorf("size of log %q of data directory %q: %w", name, s.dir, err)
-			}
-			need += uint64(info.Size())
-		}
-	}
-	if free >= need {
-		return nil
-	}
-	return vectord.Errorf(vectord.KindNoSpace,
-		"the disk of data directory %q has %d MiB left, and a start needs %d MiB: make room there first",
-		s.dir, free>>20, (need+1<<20-1)>>20)
 }
 
 func (s *Store) pebbleOptions(o Options) *pebble.Options {
@@ -273,6 +243,7 @@ func (s *Store) pebbleOptions(o Options) *pebble.Options {
 	}
 	// Value separation stays off. docs/FORMAT.md has the measurements.
 	for i := range po.Levels {
+		po.TargetFileSizes[i] = min(int64(tableBytesMin)<<i, tableBytesMax)
 		po.Levels[i].BlockSize = blockBytes
 		po.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBits)
 	}

@@ -55,7 +55,11 @@ func (d *Damage) ofManifest() bool {
 // Check looks for damage in a database folder. It checks the manifest, and the logs that the next
 // start will replay. The database must not be open. A folder without a database has no damage.
 func Check(fsys vfs.FS, dir string) ([]*Damage, error) {
-	c := checker{fs: fsys, dir: dir}
+	return (&checker{fs: fsys, dir: dir}).check()
+}
+
+func (c *checker) check() ([]*Damage, error) {
+	fsys, dir := c.fs, c.dir
 	_, marks, err := readMarks(fsys, dir)
 	if err != nil {
 		return nil, err
@@ -88,11 +92,11 @@ func Check(fsys vfs.FS, dir string) ([]*Damage, error) {
 		return nil, fmt.Errorf("%q is no name of a manifest", database.ManifestFilename)
 	}
 	tables := len(c.damages)
-	oldest, err := c.manifest(manifest)
+	c.oldest, err = c.manifest(manifest)
 	if err != nil || len(c.damages) > tables {
 		return c.damages, err
 	}
-	return c.damages, c.logs(names, oldest)
+	return c.damages, c.logs(names, c.oldest)
 }
 
 type checker struct {
@@ -100,6 +104,9 @@ type checker struct {
 	dir     string
 	marks   []mark
 	damages []*Damage
+
+	oldest      uint64 // number of the oldest log that the next start will replay
+	replayBytes uint64 // size of the records in that log and the newer ones
 }
 
 func (c *checker) synced(log uint64) int64 {
@@ -148,6 +155,7 @@ func (c *checker) log(log uint64, hasNext bool) (err error) {
 		}
 	}
 	d := &Damage{Path: path, Position: r.position(), Synced: c.synced(log)}
+	c.replayBytes += uint64(d.Position)
 	if hasNext && !r.closed && !r.ended {
 		d.Synced = max(d.Synced, d.Position+headerNumbered)
 	}

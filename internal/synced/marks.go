@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/wal"
@@ -119,6 +120,11 @@ type marker struct {
 	vfs.FS
 	dir string
 
+	unmeasured atomic.Int64 // bytes written to sparing files since the disk was last measured
+
+	recycling sync.Mutex // guards the next field, and is held while a log is recycled
+	stopped   int        // callers of stopRecycling that have not resumed it
+
 	mu       sync.Mutex // guards the fields below
 	file     vfs.File
 	sequence uint64
@@ -207,7 +213,24 @@ func (m *marker) watch(f vfs.File, path string, err error) (vfs.File, error) {
 // Create implements vfs.FS.
 func (m *marker) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := m.FS.Create(name, category)
+	switch {
+	case err == nil && category == "pebble-memtable-flush":
+		return &sparingFile{f, m, flushFloor}, nil
+	case err == nil && category == "pebble-compaction":
+		return &sparingFile{f, m, compactionFloor}, nil
+	}
 	return m.watch(f, name, err)
+}
+
+// stopRecycling makes new logs begin empty, until the function resume is called.
+func (m *marker) stopRecycling() (resume func()) {
+	add := func(n int) {
+		m.recycling.Lock()
+		defer m.recycling.Unlock()
+		m.stopped += n
+	}
+	add(1)
+	return func() { add(-1) }
 }
 
 // ReuseForWrite implements vfs.FS.
@@ -215,7 +238,18 @@ func (m *marker) ReuseForWrite(oldName, newName string, category vfs.DiskWriteCa
 	if log, ok := m.of(oldName); ok {
 		m.drop(log)
 	}
+	m.recycling.Lock()
+	defer m.recycling.Unlock()
+	if m.stopped > 0 {
+		if err := m.FS.Remove(oldName); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		return m.Create(newName, category)
+	}
 	f, err := m.FS.ReuseForWrite(oldName, newName, category)
+	if errors.Is(err, fs.ErrNotExist) { // DropLogs has removed the old log
+		return m.Create(newName, category)
+	}
 	return m.watch(f, newName, err)
 }
 

@@ -6,11 +6,16 @@
 // a lost file, Pebble silently drops acknowledged writes. The same applies to its manifest. So this
 // package records how far each log is synced, in a separate file, and checks the logs before the
 // next start. docs/decisions/log-damage.md explains the reasons and the cost.
+//
+// The package also frees the space of deleted rows (space.go), and erases them from all files
+// (purge.go).
 package synced
 
 import (
 	"errors"
 	"io"
+	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -27,17 +32,21 @@ type DB struct {
 	marker *marker // nil if the database is read-only
 
 	view *readable // set by OpenDamaged if it reads the database in place
+
+	turn     chan struct{}            // has an element while the method alone runs
+	stepEnds atomic.Pointer[[][]byte] // see planSteps; nil: there are no steps
+	copying  sync.RWMutex             // read-locked while Checkpoint copies logs, locked while logs are removed
 }
 
 // Open opens the database in a folder. It creates the folder unless o.ReadOnly is set. If a log has
-// lost data, the error is a *Damage.
+// lost data, the error is a *Damage. If the disk is too full, it is a *NoRoom.
 func Open(dir string, o *pebble.Options) (db *DB, err error) {
 	if !o.ReadOnly {
 		if err := fsync.MakeDir(o.FS, dir); err != nil {
 			return nil, err
 		}
 	}
-	db = &DB{fs: o.FS, dir: dir}
+	db = &DB{fs: o.FS, dir: dir, turn: make(chan struct{}, 1)}
 	if db.lock, err = pebble.LockDirectory(dir, o.FS); err != nil {
 		return nil, err
 	}
@@ -48,7 +57,8 @@ func Open(dir string, o *pebble.Options) (db *DB, err error) {
 }
 
 func (db *DB) open(dir string, o *pebble.Options) error {
-	damages, err := Check(o.FS, dir)
+	found := &checker{fs: o.FS, dir: dir}
+	damages, err := found.check()
 	if err != nil {
 		return err
 	}
@@ -64,7 +74,12 @@ func (db *DB) open(dir string, o *pebble.Options) error {
 		if db.marker, err = openMarker(o.FS, dir); err != nil {
 			return err
 		}
+		if err := db.makeRoom(found); err != nil {
+			return err
+		}
 		watched.FS = db.marker
+		watched.MaxManifestFileSize = manifestBytes
+		watched.Experimental.SpanPolicyFunc = db.tableEnd
 		watched.EventListener = watchLogs(o)
 	}
 	db.DB, err = pebble.Open(dir, &watched)

@@ -1,4 +1,4 @@
-// Package storagetest provides a file system that can lose power, for tests.
+// Package storagetest provides file systems that lose power or fill up, for tests.
 package storagetest
 
 import (
