@@ -1,11 +1,13 @@
 package logstore
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -27,9 +29,14 @@ const (
 type boltEngine struct {
 	fs  vfs.FS // the operating system's, wrapped by fsync.Watch
 	dir string
+	// tables has the open tables (*boltTable), by group (uint32).
+	tables *sync.Map
+	fail   func(error) // Store.fail
 }
 
-func (s *Store) openBolt(path string, o Options) (engine, error) { return boltEngine{o.FS, path}, nil }
+func (s *Store) openBolt(path string, o Options) (engine, error) {
+	return boltEngine{fs: o.FS, dir: path, tables: &sync.Map{}, fail: s.fail}, nil
+}
 
 func (e boltEngine) path(group uint32) string {
 	return filepath.Join(e.dir, strconv.FormatUint(uint64(group), 10)+boltSuffix)
@@ -47,7 +54,9 @@ func (e boltEngine) open(group uint32) (table, error) {
 	if err != nil {
 		return nil, err
 	}
-	return boltTable{db}, nil
+	t := &boltTable{db: db}
+	e.tables.Store(group, t)
+	return t, nil
 }
 
 // create creates an empty file in steps, so that a power cut leaves either all of it or nothing.
@@ -81,7 +90,68 @@ func openBoltFile(path string) (*raftboltdb.BoltStore, error) {
 	})
 }
 
+// reclaim replaces the file of a group by a copy of its rows. A file of bbolt never shrinks, and
+// its free pages keep their contents. The group waits meanwhile, but its log was just trimmed.
+func (e boltEngine) reclaim(_ context.Context, group uint32) error {
+	found, ok := e.tables.Load(group)
+	if !ok {
+		return nil
+	}
+	t, path := found.(*boltTable), e.path(group)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed {
+		return nil
+	}
+	err := t.db.Close()
+	if err == nil {
+		err = e.rewrite(path)
+	}
+	db, openErr := openBoltFile(path)
+	if openErr != nil {
+		e.fail(openErr)
+		return openErr
+	}
+	t.db = db
+	return err
+}
+
+// boltCopyBytes is how many bytes rewrite copies in one transaction.
+const boltCopyBytes = 16 << 20
+
+// rewrite replaces a closed file by a copy without free pages.
+func (e boltEngine) rewrite(path string) error {
+	temp := path + boltNew
+	if err := os.Remove(temp); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	defer os.Remove(temp)
+	from, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: boltLockWait, ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	to, err := bbolt.Open(temp, 0o600, &bbolt.Options{Timeout: boltLockWait})
+	if err == nil {
+		err = errors.Join(bbolt.Compact(to, from, boltCopyBytes), to.Close())
+	}
+	if err = errors.Join(err, from.Close()); err == nil {
+		err = os.Rename(temp, path)
+	}
+	if err != nil {
+		return err
+	}
+	return fsync.Dir(e.fs, e.dir)
+}
+
+func (e boltEngine) purge(ctx context.Context) (err error) {
+	for group := range e.tables.Range {
+		err = errors.Join(err, e.reclaim(ctx, group.(uint32)))
+	}
+	return err
+}
+
 func (e boltEngine) drop(group uint32) error {
+	e.tables.Delete(group)
 	if err := os.Remove(e.path(group)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
@@ -90,9 +160,15 @@ func (e boltEngine) drop(group uint32) error {
 
 func (boltEngine) close() error { return nil }
 
-type boltTable struct{ db *raftboltdb.BoltStore }
+type boltTable struct {
+	mu     sync.RWMutex // guards the fields below; read-locked while db is in use
+	db     *raftboltdb.BoltStore
+	closed bool
+}
 
-func (t boltTable) bounds() (first, last uint64, err error) {
+func (t *boltTable) bounds() (first, last uint64, err error) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
 	if first, err = t.db.FirstIndex(); err != nil {
 		return 0, 0, err
 	}
@@ -100,7 +176,9 @@ func (t boltTable) bounds() (first, last uint64, err error) {
 	return first, last, err
 }
 
-func (t boltTable) entry(index uint64) ([]byte, error) {
+func (t *boltTable) entry(index uint64) ([]byte, error) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
 	var log raft.Log
 	err := t.db.GetLog(index, &log)
 	if errors.Is(err, raft.ErrLogNotFound) {
@@ -112,7 +190,9 @@ func (t boltTable) entry(index uint64) ([]byte, error) {
 	return log.Data, nil
 }
 
-func (t boltTable) putEntries(rows []row) error {
+func (t *boltTable) putEntries(rows []row) error {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
 	logs := make([]*raft.Log, len(rows))
 	for i, r := range rows {
 		logs[i] = &raft.Log{Index: r.index, Data: r.value}
@@ -120,9 +200,15 @@ func (t boltTable) putEntries(rows []row) error {
 	return t.db.StoreLogs(logs)
 }
 
-func (t boltTable) deleteEntries(first, last uint64) error { return t.db.DeleteRange(first, last) }
+func (t *boltTable) deleteEntries(first, last uint64) error {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.db.DeleteRange(first, last)
+}
 
-func (t boltTable) value(key []byte) ([]byte, error) {
+func (t *boltTable) value(key []byte) ([]byte, error) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
 	value, err := t.db.Get(key)
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil, nil
@@ -130,6 +216,15 @@ func (t boltTable) value(key []byte) ([]byte, error) {
 	return value, err
 }
 
-func (t boltTable) putValue(key, value []byte) error { return t.db.Set(key, value) }
+func (t *boltTable) putValue(key, value []byte) error {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.db.Set(key, value)
+}
 
-func (t boltTable) close() error { return t.db.Close() }
+func (t *boltTable) close() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.closed = true
+	return t.db.Close()
+}

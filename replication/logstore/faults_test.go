@@ -562,7 +562,7 @@ func TestFailedBolt(t *testing.T) {
 	fatal := make(chan error, 10)
 	s := open(t, Bolt, t.TempDir(), Options{Fatal: func(err error) { fatal <- err }})
 	g := group(t, s, 1)
-	must(t, g.StoreLogs(entries(1, 3)), group(t, s, 2).StoreLogs(entries(1, 3)), g.table.(boltTable).db.Close())
+	must(t, g.StoreLogs(entries(1, 3)), group(t, s, 2).StoreLogs(entries(1, 3)), g.table.(*boltTable).db.Close())
 	first := g.StoreLogs(entries(4, 5))
 	if first == nil || len(fatal) != 1 {
 		t.Fatalf("got %v, and Fatal was called %d times", first, len(fatal))

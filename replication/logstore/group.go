@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -183,6 +184,9 @@ func (g *Group) ResetLog() error {
 		return g.store.settle(g.table.deleteEntries(0, lastIndex))
 	})
 }
+
+// Reclaim frees the disk space of removed entries.
+func (g *Group) Reclaim(ctx context.Context) error { return g.store.Reclaim(ctx, g.id) }
 
 // Set stores a value and returns when it is durable.
 func (g *Group) Set(key, value []byte) error {

@@ -23,6 +23,7 @@
 package logstore
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -86,6 +87,10 @@ type engine interface {
 	open(group uint32) (table, error)
 	// drop removes the rows of a group. Its table must be closed.
 	drop(group uint32) error
+	// reclaim frees the disk space of the removed rows of a group, which may have been dropped.
+	reclaim(ctx context.Context, group uint32) error
+	// purge erases the removed rows of all groups from all files.
+	purge(ctx context.Context) error
 	close() error
 }
 
@@ -189,6 +194,23 @@ func (s *Store) DeleteGroup(id uint32) error {
 		delete(s.groups, id)
 	}
 	return s.settle(s.engine.drop(id))
+}
+
+// Reclaim frees the disk space of the entries that were removed from a group's log, or of a group
+// that was deleted.
+func (s *Store) Reclaim(ctx context.Context, id uint32) error {
+	if err := s.failure(); err != nil {
+		return err
+	}
+	return s.engine.reclaim(ctx, id)
+}
+
+// Purge makes sure that no file contains an entry that was removed before the call.
+func (s *Store) Purge(ctx context.Context) error {
+	if err := s.failure(); err != nil {
+		return err
+	}
+	return s.engine.purge(ctx)
 }
 
 // Close closes the store and releases its directory.

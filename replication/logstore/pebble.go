@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -87,6 +88,13 @@ func (e pebbleEngine) open(group uint32) (table, error) { return pebbleTable{e.d
 func (e pebbleEngine) drop(group uint32) error {
 	return e.db.DeleteRange(appendKey(nil, group, 0), appendKey(nil, group, math.MaxUint8), pebble.Sync)
 }
+
+func (e pebbleEngine) reclaim(ctx context.Context, group uint32) error {
+	rows := pebble.KeyRange{Start: appendKey(nil, group, 0), End: appendKey(nil, group, math.MaxUint8)}
+	return e.db.Reclaim(ctx, []pebble.KeyRange{rows}, nil)
+}
+
+func (e pebbleEngine) purge(ctx context.Context) error { return e.db.Purge(ctx, nil) }
 
 func (e pebbleEngine) close() error { return e.db.Close() }
 
