@@ -377,7 +377,7 @@ func (a *Applier) deleteCollection(c deleteCollection) (existed any, refusal, er
 	}
 	a.batch.DeleteMeta(catalog.CollectionKey(col.ID))
 	for _, s := range col.Shards {
-		a.batch.DropShard(s.ID)
+		s.Drop(a.batch)
 	}
 	a.dropGroups(col)
 	a.dropped = append(a.dropped, col)

@@ -362,20 +362,15 @@ func (db *DB) newCollection(m catalog.Meta) (*catalog.Collection, error) {
 // removeOrphans removes derived files of dropped shards. It also removes rows of shards that belong
 // to no collection. An interrupted snapshot recovery leaves such rows.
 func (db *DB) removeOrphans(stored *stored) error {
-	sets, shards := map[storage.VectorSet]bool{}, map[uint32]bool{}
+	for _, name := range db.orphanFiles(stored.files) {
+		if err := db.store.RemoveFile(name); err != nil {
+			return err
+		}
+	}
+	shards := map[uint32]bool{}
 	for _, c := range db.catalog.All() {
 		for _, s := range c.Shards {
 			shards[s.ID] = true
-			for _, spec := range c.Specs {
-				sets[storage.VectorSet{Shard: s.ID, Number: spec.Number}] = true
-			}
-		}
-	}
-	for _, name := range stored.files {
-		if set, ok := vectors.SetOfFile(name); ok && !sets[set] {
-			if err := db.store.RemoveFile(name); err != nil {
-				return err
-			}
 		}
 	}
 	for shard := range stored.rows {

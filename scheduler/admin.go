@@ -212,8 +212,7 @@ func (x *tx) putQueue(c format.PutQueue) (value any, refusal, err error) {
 	return nil, nil, x.saveQueue(q)
 }
 
-// deleteQueue deletes a queue. Its tasks fail, and are kept for the same time as other terminal
-// tasks.
+// deleteQueue deletes a queue. Its tasks fail, and are kept for deletedKeptSeconds.
 func (x *tx) deleteQueue(c format.DeleteQueue) (value any, refusal, err error) {
 	q := x.s.queues[c.Name]
 	if q == nil {

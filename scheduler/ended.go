@@ -55,12 +55,17 @@ func (s *Scheduler) expired(t *task, now int64) bool {
 	return t.Status.Terminal() && t.Updated <= t.queue.expiredBy(now) && s.needed[t.id].all == 0
 }
 
+// deletedKeptSeconds is how long the tasks of a deleted queue are kept after their end. Clients
+// that wait for a task need some time to learn why it has failed.
+const deletedKeptSeconds = 60
+
 // keeper returns the queue with a number, or its stand-in if the queue was deleted. The caller is
 // about to count a task in it, or knows that it has tasks.
 func (s *Scheduler) keeper(number uint32) *queue {
 	q := cmp.Or(s.queueByID[number], s.deleted[number])
 	if q == nil {
 		q = &queue{id: number, config: vectord.DefaultQueueConfig(), unindexed: format.QueueKey(number)}
+		q.config.ResultTTLSeconds = deletedKeptSeconds
 		s.deleted[number] = q
 	}
 	return q

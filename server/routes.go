@@ -79,6 +79,8 @@ var routes = append([]route{
 	{"GET", "/backup", permissionManage, scopeServer, (*Server).getBackup},
 	{"POST", "/clock/repair", permissionManage, scopeServer, ofClock(Clock.RepairTime)},
 	{"POST", "/clock/confirm", permissionManage, scopeServer, ofClock(Clock.ConfirmTime)},
+	{"GET", "/purge", permissionRead, scopeServer, byLeader(ofPurger((*Server).getPurge))},
+	{"POST", "/purge", permissionManage, scopeServer, byLeader(ofPurger((*Server).purge))},
 	{"GET", "/cluster", permissionRead, scopeServer, (*Server).getCluster},
 	{"GET", "/cluster/peers", permissionRead, scopeServer, (*Server).listPeers},
 	{"GET", "/cluster/health", permissionRead, scopeServer, (*Server).getClusterHealth},

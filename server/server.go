@@ -122,6 +122,8 @@ type Options struct {
 	Schedules Schedules       // nil: no routes for them
 	Webhooks  Webhooks        // of queues; nil: no routes for them
 	Facts     FactFinder      // learns from conversations; nil: such requests are refused
+	// Purger erases deleted data; nil: the server refuses purges.
+	Purger Purger
 	// Backup returns the current state of the whole server; nil means no such route.
 	Backup   func(context.Context) (vectord.Backup, error)
 	Usage    func() overview.Usage  // of the machine by this node; nil: unknown

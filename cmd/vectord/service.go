@@ -53,6 +53,7 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 		overHTTP.Ledger = l
 	} else {
 		overHTTP.Scheduler, overHTTP.Schedules, overHTTP.Webhooks = n.Tasks(), n.Schedules(), n.Webhooks()
+		overHTTP.Purger = n.Purger()
 	}
 	membership := n.Membership()
 	if membership != nil {

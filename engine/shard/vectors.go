@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/engine/vectors"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/sparse"
+	"github.com/vectord/vectord/storage"
 )
 
 // Vectors are the vectors of one name in one shard, with their index.
@@ -117,6 +118,18 @@ func (s *vectorSize) remove() {
 	if n := s.count.Load(); n > 0 {
 		s.bytes.Add(-s.bytes.Load() / n)
 		s.count.Add(-1)
+	}
+}
+
+func (s *vectorSize) mean() int64 { return s.bytes.Load() / max(s.count.Load(), 1) }
+
+// Drop deletes all rows of the shard. Only Apply calls it.
+func (s *Shard) Drop(b *storage.Batch) {
+	b.DropShard(s.ID)
+	// The store finds the size of its tables by itself, but the rows may also be in logs.
+	b.Discard(s.ID, s.payload.Load())
+	for _, v := range *s.vectors.Load() {
+		b.Discard(s.ID, v.size.bytes.Load())
 	}
 }
 

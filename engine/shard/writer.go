@@ -236,7 +236,12 @@ func (w *Writer) step(s slotStep) {
 
 // reindex updates the payload indexes after a change of a point. It gets the old row and the new
 // row. A new point has no old row, and a deleted point has no new row. An error is stored in w.err.
-func (w *Writer) reindex(from, to *storage.PointRow) { w.reindexIn(w.schema.Fields, from, to) }
+func (w *Writer) reindex(from, to *storage.PointRow) {
+	if from != nil {
+		w.batch.Discard(w.changes.shard.ID, int64(len(from.Payload)))
+	}
+	w.reindexIn(w.schema.Fields, from, to)
+}
 
 // reindexIn does the work of reindex for some of the collection's payload indexes.
 func (w *Writer) reindexIn(specs fields.Specs, from, to *storage.PointRow) {
@@ -322,6 +327,9 @@ func (w *Writer) free(row storage.PointRow) {
 	w.batch.DeleteSlot(s.ID, row.Slot)
 	for _, number := range row.Vectors {
 		w.batch.DeleteVector(storage.VectorSet{Shard: s.ID, Number: number}, row.Slot)
+		if v := s.VectorsOf(number); v != nil {
+			w.batch.Discard(s.ID, v.size.mean())
+		}
 	}
 	s.allocator.release(row.Slot)
 	w.step(slotStep{kind: slotFreed, slot: row.Slot, numbers: row.Vectors})

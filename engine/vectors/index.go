@@ -98,6 +98,8 @@ type Index struct {
 	// trimmed is the log index up to which the change feed was trimmed while there was no graph.
 	trimmed atomic.Uint64
 
+	purgesWanted, purgesDone atomic.Uint64 // calls of Purge, and those that the background goroutine has served
+
 	unlinkedAt time.Time    // time of the last unlinking; only the background goroutine uses it
 	blocked    atomic.Int64 // vectors that were waiting for the slots of deleted nodes at the last look
 

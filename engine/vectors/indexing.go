@@ -131,7 +131,7 @@ func (x *Index) hasWork() bool {
 		return x.buildDue() || x.trimDue()
 	}
 	return x.unwanted() || x.mayIndex() && (x.Waiting() > 0 || x.rebuildDue(g)) || x.next.Load() != nil ||
-		x.unlinkDue(g) || x.checkpointDue()
+		x.unlinkDue(g) || x.checkpointDue() || x.purgeDue()
 }
 
 // busy reports whether vectors wait for the graph, or the graph waits to be replaced or dropped.
@@ -190,6 +190,11 @@ func (x *Index) work() error {
 			}
 			continue
 		}
+		if x.purgeDue() {
+			if err := x.purge(); err != nil {
+				return err
+			}
+		}
 		yield.IfInHurry() // a commit has often just ended, and requests have already waited for it
 		moved, blocked, err := x.moveSome()
 		if err != nil {
@@ -204,15 +209,10 @@ func (x *Index) work() error {
 		stuck := moved == 0 && blocked > 0
 		patient := stuck && blocked < min(unlinkBatch(g), unlinkBlockedMax) && time.Since(x.unlinkedAt) < unlinkInterval
 		if stuck && !patient || x.unlinkDue(g) {
-			if _, err := g.Unlink(x.stop); err != nil {
+			if err := x.unlink(); err != nil {
 				return err
 			}
-			if next := x.next.Load(); next != nil {
-				if _, err := next.Unlink(x.stop); err != nil {
-					return err
-				}
-			}
-			x.unlinkedAt, patient = time.Now(), false
+			patient = false
 		}
 		if x.checkpointDue() {
 			if err := x.checkpoint(); err != nil {

@@ -118,7 +118,7 @@ func documented(t *testing.T) (n *Node, dataDir string, o server.Options) {
 		}
 	})
 	return n, dataDir, server.Options{Logger: quiet, RequestTimeout: eventually.Patience, Scheduler: n.Tasks(),
-		Flags: n.Flags(), Schedules: n.Schedules(), Webhooks: n.Webhooks(), Clock: n, Pools: n, Backup: n.Backup, Usage: n.Usage, Measures: n.Measures,
+		Flags: n.Flags(), Schedules: n.Schedules(), Webhooks: n.Webhooks(), Clock: n, Pools: n, Backup: n.Backup, Purger: n.Purger(), Usage: n.Usage, Measures: n.Measures,
 		MCP: MCP(mcpserver.New(n.Engine(), mcpserver.Options{Scheduler: n.Tasks()}))}
 }
 

@@ -106,6 +106,7 @@ const (
 	methodRelay
 	methodClock
 	methodSetTime
+	methodPurge
 )
 
 // cluster holds the parts of a node that only members of a cluster have.

@@ -83,8 +83,9 @@ type Node struct {
 	process   *engine.Process
 	gate      *admission.Gate
 	flags     *flags.Keeper
-	schedules *schedules.Keeper // nil for a member of a ledger, like the next field
+	schedules *schedules.Keeper // nil for a member of a ledger, like the next two fields
 	webhooks  *webhooks.Keeper
+	purger    *Purger
 	// endChecks stops the goroutines that advance rollouts, submit scheduled tasks and send the
 	// messages of webhooks; nil: they have not started.
 	endChecks func()
@@ -149,6 +150,9 @@ func (n *Node) open(c *Config) (err error) {
 		}
 	}
 	if n.cluster != nil {
+		if err := n.purger.connect(n.cluster); err != nil {
+			return err
+		}
 		if err := n.cluster.start(n.replica, n.flags, metrics); err != nil {
 			return err
 		}
@@ -191,11 +195,13 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks scheduler.Options
 	}
 	hooks.Doubtful = func() bool { return n.replica.Clock.Doubtful() }
 	n.webhooks = webhooks.NewKeeper(hooks)
+	n.purger = newPurger(n, c.Logger)
 	tasks.Ended = n.webhooks.Ended
 	tasks.Follow = func(key string, version uint64, value []byte) {
 		set.Follow(key, version, value)
 		n.schedules.Follow(key, version, value)
 		n.webhooks.Follow(key, version, value)
+		n.purger.follow(key)
 	}
 	o.Tasks = &tasks
 	if n.cluster != nil {
@@ -222,7 +228,7 @@ func tagFlags(set *flags.Set) func(name string) scheduler.TagFlag {
 }
 
 // startChecks starts the goroutines that advance rollouts, submit scheduled tasks and send the
-// messages of webhooks. They work only while this node leads.
+// messages of webhooks. They work only while this node leads. It also starts the purger.
 func (n *Node) startChecks() {
 	o := flags.RunOptions{Leading: func() bool { return true }}
 	if n.cluster != nil {
@@ -234,6 +240,8 @@ func (n *Node) startChecks() {
 	if n.replica.Tasks != nil {
 		running.Go(func() { n.schedules.Run(ctx, o.Leading) })
 		running.Go(func() { n.webhooks.Run(ctx, o.Leading) })
+		running.Go(func() { n.purger.watch(ctx, o.Leading) })
+		running.Go(func() { n.purger.work(ctx) })
 	}
 	n.endChecks = func() {
 		cancel()

@@ -98,9 +98,10 @@ type Replica struct {
 	node    *clock.Node
 	version func() uint32   // see Options.Version
 	leading atomic.Bool     // keepTime has work
-	stop    context.Context // ends keepTime
+	stop    context.Context // ends keepTime, reclaim and Purge
 	cancel  context.CancelFunc
-	timing  sync.WaitGroup // counts keepTime
+	work    sync.WaitGroup // counts keepTime and reclaim
+	purged  atomic.Int64   // see Purged
 }
 
 // Open opens a replica, or creates it.
@@ -155,7 +156,7 @@ func (r *Replica) open(o *Options) (err error) {
 	r.DB.Start(r.Log)
 	if o.Ledger == nil {
 		r.measureTime(metrics)
-		r.timing.Go(r.keepTime)
+		r.work.Go(r.keepTime)
 		if o.Group == nil {
 			r.beginTime()
 		}
@@ -163,6 +164,7 @@ func (r *Replica) open(o *Options) (err error) {
 	if r.Tasks != nil {
 		r.Tasks.Start(tasksLog{r})
 	}
+	r.work.Go(r.reclaim)
 	close(r.started) // even if the next call fails: Close waits for calls of the method lead, which wait for this channel
 	return r.export(metrics, o.LogMetrics)
 }
@@ -347,7 +349,7 @@ func (r *Replica) Copy(parent, prefix string) (p group.Part, err error) {
 // Stop ends requests that wait for tasks, and closes the log. Reads can continue until Close.
 func (r *Replica) Stop() error {
 	r.cancel()
-	r.timing.Wait()
+	r.work.Wait()
 	if r.Tasks != nil {
 		r.Tasks.Interrupt()
 	}

@@ -382,7 +382,15 @@ func (s *Set) finishRemoval(shard uint32) error {
 	if err := s.o.Logs.DeleteGroup(groupOf(shard)); err != nil {
 		return err
 	}
-	return os.RemoveAll(s.dir(shard) + removedSuffix)
+	if err := os.RemoveAll(s.dir(shard) + removedSuffix); err != nil {
+		return err
+	}
+	s.work.Go(func() { // on a full disk this may wait for long
+		if err := s.o.Logs.Reclaim(s.stop, groupOf(shard)); err != nil && s.stop.Err() == nil {
+			s.o.Logger.Warn("the disk space of a removed replica's log is not free yet", "replica", shard, "err", err)
+		}
+	})
+	return nil
 }
 
 // attend regularly compares the replica with the catalog until the replica must be closed. It

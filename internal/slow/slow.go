@@ -95,6 +95,14 @@ func (l *Log) turn(now int64) {
 	l.ends.Store(ends + passed*int64(period))
 }
 
+// Clear forgets all searches.
+func (l *Log) Clear() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.current, l.past = nil, [periods]slowest{}
+	l.least.Store(0)
+}
+
 // Slowest returns the remembered searches, the slowest first.
 func (l *Log) Slowest(now time.Time) []Search {
 	l.mu.Lock()

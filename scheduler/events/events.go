@@ -58,6 +58,36 @@ func (l *Log) event(i int) *vectord.TaskEvent {
 	return &l.ring[place/pageSize][place%pageSize]
 }
 
+// Erase erases the events of the tasks for which the function gone returns true. Only their ids
+// remain, and Follow skips them. Erase takes the lock, and holds it while it calls gone.
+func (l *Log) Erase(gone func(vectord.TaskID) (bool, error)) (err error) {
+	l.mu.Lock()
+	last := l.last
+	l.mu.Unlock()
+	for after := uint64(0); after < last && err == nil; {
+		after, err = l.eraseSome(after, gone)
+	}
+	return err
+}
+
+// eraseSome does the work of Erase for at most atOnce events whose ids are greater than the
+// parameter after. It returns the id of the last of them.
+func (l *Log) eraseSome(after uint64, gone func(vectord.TaskID) (bool, error)) (uint64, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := sort.Search(l.count, func(i int) bool { return l.event(i).ID > after })
+	for end := min(i+atOnce, l.count); i < end; i++ {
+		event := l.event(i)
+		after = event.ID
+		if erase, err := gone(event.TaskID); err != nil {
+			return after, err
+		} else if erase {
+			*event = vectord.TaskEvent{ID: event.ID}
+		}
+	}
+	return after, nil
+}
+
 // Announce wakes the callers of Follow that wait for new events. The lock must be held.
 func (l *Log) Announce() {
 	if l.more != nil && l.told != l.last {
@@ -76,7 +106,7 @@ func (l *Log) since(found []vectord.TaskEvent, after uint64, queue string, task 
 	for end := min(i+atOnce, l.count); i < end; i++ {
 		event := l.event(i)
 		through = event.ID
-		if (queue == "" || event.Queue == queue) && (task == vectord.TaskID{} || event.TaskID == task) {
+		if event.Type != "" && (queue == "" || event.Queue == queue) && (task == vectord.TaskID{} || event.TaskID == task) {
 			found = append(found, *event)
 		}
 	}

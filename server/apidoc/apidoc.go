@@ -181,6 +181,9 @@ func (o *operation) responses(rt *Route) map[string]any {
 		out["202"] = map[string]any{"description": "Accepted and running in the background, with wait=false.",
 			"content": content(jsonContentType, component("schemas", "Accepted"))}
 	}
+	if o.result == "Purge" && o.params != "" {
+		out["202"] = map[string]any{"description": "Accepted and running in the background, with wait=false.", "content": success}
+	}
 	if o.body == "Evaluation" { // errors have the form of OpenFeature, unless the request was not admitted
 		refused[jsonContentType] = map[string]any{"schema": map[string]any{"anyOf": []any{
 			component("schemas", "EvaluationFailure"), component("schemas", "Error")}}}

@@ -72,6 +72,9 @@ var operations = map[string]operation{
 	"GET /issues":        {tag: tagService, summary: "Always an empty list; problems are in the log", result: "Issues"},
 	"DELETE /issues":     {tag: tagService, summary: "Clear the issues; has no effect", result: "True"},
 
+	"GET /purge":  {tag: tagService, own: true, summary: "State of the latest purge", result: "Purge"},
+	"POST /purge": {tag: tagService, own: true, summary: "Erase deleted data from the files and events of all nodes", params: "wait timeout", result: "Purge"},
+
 	"POST /mcp": {tag: tagService, summary: "Model Context Protocol over streamable HTTP, without sessions", body: "Payload", result: "Payload", bare: jsonContentType},
 
 	"GET /backup":                         {tag: tagSnapshots, own: true, summary: "Backup of the current state: points, tasks, queues, agents and states", bare: fileContentType},

@@ -1,0 +1,110 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/engine/catalog"
+	"github.com/vectord/vectord/engine/shard"
+	"github.com/vectord/vectord/engine/vectors"
+	"github.com/vectord/vectord/storage"
+)
+
+// purgePause is the time between two checks whether the deletes before a purge have finished.
+const purgePause = 50 * time.Millisecond
+
+// Purge waits for the deletes that continue in the background, and removes the deleted vectors from
+// the checkpoints of graphs. It also forgets the slow searches. Afterwards, only the store's
+// database may contain points that were deleted or had expired before the call.
+func (db *DB) Purge(ctx context.Context) error {
+	for _, c := range db.catalog.InUse() {
+		if err := db.awaitAccepted(ctx, c); err != nil {
+			return err
+		}
+	}
+	for now := db.now(); db.hasExpired(now) || db.hasRetired(); {
+		if err := pause(ctx, purgePause); err != nil {
+			return err
+		}
+	}
+	var indexes []*vectors.Index
+	db.eachIndex(func(x *vectors.Index) { indexes = append(indexes, x) })
+	for _, x := range indexes {
+		if err := x.Purge(ctx); err != nil {
+			return err
+		}
+	}
+	db.slow.Clear()
+	for { // the files of dropped vectors are removed in the background
+		files, err := db.store.ListFiles()
+		if err != nil || len(db.orphanFiles(files)) == 0 {
+			return err
+		}
+		if err := pause(ctx, purgePause); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitAccepted waits until this DB has applied the writes by filter that are pending in a
+// collection.
+func (db *DB) awaitAccepted(ctx context.Context, c *catalog.Collection) error {
+	for last := uint64(0); c.Placement == nil; {
+		info, err := db.CollectionInfo(c.Name)
+		if vectord.KindOf(err) == vectord.KindNotFound {
+			return nil
+		}
+		pending := info.PendingWrites // the oldest first
+		if err != nil || len(pending) == 0 || last != 0 && pending[0].OperationID > last {
+			return err
+		}
+		last = cmp.Or(last, pending[len(pending)-1].OperationID)
+		if err := pause(ctx, purgePause); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasExpired reports whether the leader has yet to remove points that had expired at the given
+// time.
+func (db *DB) hasExpired(now int64) bool {
+	return slices.ContainsFunc(db.catalog.InUse(), func(c *catalog.Collection) bool {
+		return !c.Sealed() && slices.ContainsFunc(c.Shards, func(s *shard.Shard) bool { return len(s.ExpiredIDs(now, 1)) > 0 })
+	})
+}
+
+// hasRetired reports whether the store still has collections that a snapshot has replaced.
+func (db *DB) hasRetired() (found bool) {
+	db.eachRetired(func(*shard.Shard) { found = true })
+	return found
+}
+
+// orphanFiles returns the derived files that belong to dropped vectors.
+func (db *DB) orphanFiles(files []string) []string {
+	sets := map[storage.VectorSet]bool{}
+	for _, c := range db.catalog.All() {
+		for _, s := range c.Shards {
+			for _, spec := range c.Specs {
+				sets[storage.VectorSet{Shard: s.ID, Number: spec.Number}] = true
+			}
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(files), func(name string) bool {
+		set, ok := vectors.SetOfFile(name)
+		return !ok || sets[set]
+	})
+}
+
+// pause waits for the duration d, or returns an error when ctx ends.
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

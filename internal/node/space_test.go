@@ -1,0 +1,157 @@
+package node
+
+import (
+	"encoding/base64"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/storage/storagetest"
+)
+
+const (
+	bulkyPoints = 100
+	bulkyBytes  = 64 << 10 // of each payload and of each vector
+	bulkyTotal  = 2 * bulkyPoints * bulkyBytes
+)
+
+// bulkyText returns a JSON object of about bulkyBytes that does not compress.
+func bulkyText(rng *rand.Rand) []byte {
+	b := make([]byte, bulkyBytes*3/4)
+	for i := range b {
+		b[i] = byte(rng.Uint32())
+	}
+	return fmt.Appendf(nil, `{"text":"%s"}`, base64.StdEncoding.EncodeToString(b))
+}
+
+// createBulky creates a collection without a graph. With copies, it is placed.
+func createBulky(t *testing.T, db *engine.DB, name string, copies int) {
+	config := vectord.DefaultCollectionConfig(bulkyBytes/4, vectord.Dot)
+	config.Optimizer.IndexingThreshold = 0
+	if copies > 0 {
+		config.Params.ReplicationFactor, config.Params.Placed = copies, true
+	}
+	succeed(t, db.CreateCollection(t.Context(), name, config))
+}
+
+func writeBulky(t *testing.T, db *engine.DB, name string, from, to uint64) error {
+	rng := rand.New(rand.NewPCG(from, 0))
+	op := vectord.Operation{Kind: vectord.OpUpsert}
+	for _, id := range idRange(from, to) {
+		v := make([]float32, bulkyBytes/4)
+		for i := range v {
+			v[i] = rng.Float32()
+		}
+		op.Points = append(op.Points, vectord.Point{ID: id, Vectors: vectord.Unnamed(v), Payload: bulkyText(rng)})
+	}
+	_, err := db.Write(t.Context(), name, []vectord.Operation{op}, vectord.WriteOptions{})
+	return err
+}
+
+// TestDeletesHelpOnFullDisk fills a disk, deletes nine tenths of the points, and starts again.
+func TestDeletesHelpOnFullDisk(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		config := Config{DataDir: "/data", FS: storagetest.SmallDisk(vectord.DiskReserve + 6<<20), Logger: quiet}
+		n, err := Open(config)
+		succeed(t, err)
+		createBulky(t, n.Engine(), "c", 0)
+		points := uint64(0)
+		for refused := 0; refused < 3; time.Sleep(time.Second) {
+			if err := writeBulky(t, n.Engine(), "c", points, points+10); vectord.KindOf(err) == vectord.KindNoSpace {
+				refused++
+			} else {
+				succeed(t, err)
+				points, refused = points+10, 0
+			}
+		}
+		mustWrite(t, n.Engine(), "c", vectord.Operation{Kind: vectord.OpDelete, IDs: idRange(0, points*9/10)})
+		time.Sleep(5 * time.Second)
+		succeed(t, writeBulky(t, n.Engine(), "c", 0, 1))
+		succeed(t, n.Close())
+		n, err = Open(config)
+		succeed(t, err)
+		succeed(t, n.Close())
+	})
+}
+
+// TestLongDeletesFreeSpace checks each kind of delete on a disk with much room.
+func TestLongDeletesFreeSpace(t *testing.T) {
+	f := func(name string, leftBytes int64, remove func(t *testing.T, n *Node)) {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				disk := storagetest.SmallDisk(1 << 40)
+				n, err := Open(Config{DataDir: "/data", FS: disk, Logger: quiet})
+				succeed(t, err)
+				defer func() { succeed(t, n.Close()) }()
+				remove(t, n)
+				if size := storagetest.Size(disk, "/"); size < bulkyTotal/2 {
+					t.Fatalf("only %d bytes were written", size)
+				}
+				eventually.True(t, "the space is free", func() bool { return storagetest.Size(disk, "/") < leftBytes+1<<20 })
+			})
+		})
+	}
+	ofPoints := func(name string, leftBytes int64, op vectord.Operation) {
+		f(name, leftBytes, func(t *testing.T, n *Node) {
+			createBulky(t, n.Engine(), "c", 0)
+			succeed(t, writeBulky(t, n.Engine(), "c", 0, bulkyPoints))
+			if op.Kind == 0 {
+				_, err := n.Engine().DeleteCollection(t.Context(), "c")
+				succeed(t, err)
+				return
+			}
+			mustWrite(t, n.Engine(), "c", op)
+		})
+	}
+	most := idRange(0, bulkyPoints*9/10)
+	ofPoints("ids", bulkyTotal/10, vectord.Operation{Kind: vectord.OpDelete, IDs: most})
+	ofPoints("filter", 0, vectord.Operation{Kind: vectord.OpDelete, Filter: &vectord.Filter{}})
+	ofPoints("expiry", bulkyTotal/10, vectord.Operation{Kind: vectord.OpSetExpiry, IDs: most, Expires: 1})
+	ofPoints("payloads", bulkyTotal*55/100, vectord.Operation{Kind: vectord.OpClearPayload, IDs: most})
+	ofPoints("vectors", bulkyTotal*55/100, vectord.Operation{Kind: vectord.OpDeleteVectors, IDs: most, Keys: []string{""}})
+	ofPoints("collection", 0, vectord.Operation{})
+	f("queue", 0, func(t *testing.T, n *Node) {
+		rng := rand.New(rand.NewPCG(1, 2))
+		for range bulkyPoints {
+			_, err := n.Tasks().Submit(t.Context(), "q", []vectord.NewTask{{Payload: bulkyText(rng)}})
+			succeed(t, err)
+		}
+		succeed(t, n.Tasks().DeleteQueue(t.Context(), "q", true))
+	})
+	f("state", 0, func(t *testing.T, n *Node) {
+		_, err := n.Tasks().PutState(t.Context(), "s", make([]byte, bulkyTotal/2), vectord.StateWrite{TTLSeconds: 1})
+		succeed(t, err)
+	})
+}
+
+// TestLongDeletesFreeSpaceInCluster: Raft's logs and snapshots must let go of deleted points, too.
+func TestLongDeletesFreeSpaceInCluster(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := newTestCluster(t, 3)
+		db := nodes[0].get().Engine()
+		for name, copies := range map[string]int{"c": 0, "placed": 2, "dropped": 2} {
+			createBulky(t, db, name, copies)
+			succeed(t, writeBulky(t, db, name, 0, bulkyPoints/2))
+		}
+		for _, c := range nodes {
+			succeed(t, c.get().Membership().Synced(t.Context()))
+			succeed(t, c.get().cluster.group.Snapshot())
+		}
+		for _, name := range []string{"c", "placed"} {
+			mustWrite(t, db, name, vectord.Operation{Kind: vectord.OpDelete, IDs: idRange(1, bulkyPoints)})
+		}
+		_, err := db.DeleteCollection(t.Context(), "dropped")
+		succeed(t, err)
+		for _, c := range nodes {
+			before := c.get()
+			eventually.True(t, "the space is free", func() bool { return storagetest.Size(nil, c.dir) < 2<<20 })
+			if c.get() != before {
+				t.Error("a node that kept up has needed a snapshot")
+			}
+		}
+	})
+}
