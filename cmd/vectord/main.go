@@ -61,6 +61,7 @@ type commands struct {
 	Cert       certCmd          `cmd:"" help:"Create certificates for the servers of a cluster."`
 	Backup     backupCmd        `cmd:"" help:"Back up the whole state of a running server to a file or an S3 bucket."`
 	Restore    restoreCmd       `cmd:"" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`
+	Purge      purgeCmd         `cmd:"" help:"Erase deleted data from the files of all nodes."`
 	Plan       planCmd          `cmd:"" help:"Compute the memory, disk and servers that points need."`
 	Check      checkCmd         `cmd:"" help:"Verify a data directory that no server has open."`
 	Verify     verifyCmd        `cmd:"" help:"Check a proof or evidence from a ledger, without a connection."`

@@ -9,6 +9,7 @@ import sys
 import threading
 from pathlib import Path
 
+import httpx
 import pytest
 from conftest import eventually
 
@@ -296,3 +297,18 @@ def test_server_ends_with_its_process() -> None:
 def test_server_does_not_start(tmp_path: Path) -> None:
     with pytest.raises(RuntimeError, match="not-an-option"):
         vectord.local(tmp_path, options=["--not-an-option"])
+
+
+def test_purge(client: vectord.Client) -> None:
+    client.purge()
+    state = client.purge_status()
+    assert (state.status, state.purged_through, state.pending) == ("completed", state.requested_at, [])
+
+
+def test_purge_with_a_node_away() -> None:
+    running = {"status": "running", "requested_at": "2030-01-01T00:00:00.000Z", "pending": []}
+    answers = iter([running, {**running, "status": "blocked", "pending": [{"node": 7, "error": "it is away"}]}])
+    http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200, json={"result": next(answers)})))
+    with pytest.raises(vectord.Conflict, match="node 7: it is away") as raised:
+        vectord.Client(http=http).purge()
+    assert raised.value.code == "purge_blocked"

@@ -1,6 +1,7 @@
 import {type EventOptions, follow, type TaskEvent} from './events.js';
 import {Flags} from './flags.js';
 import {Memories} from './memories.js';
+import {type Purge, purge, purgeStatus} from './purge.js';
 import {Agents, Queues} from './queues.js';
 import {Schedules} from './schedules.js';
 import {States} from './states.js';
@@ -51,5 +52,21 @@ export class Client {
      */
     events(options: EventOptions = {}): AsyncGenerator<TaskEvent, void, undefined> {
         return follow(this.transport, options);
+    }
+
+    /**
+     * Erases everything that was deleted before from the files and events of all nodes, and waits
+     * until that is done. Older backups and snapshots keep the data.
+     *
+     * If a node is away, it rejects with `Conflict` and the code `purge_blocked`. That node purges
+     * when it is back. The purge also continues if you abort the call.
+     */
+    purge({signal}: {signal?: AbortSignal} = {}): Promise<void> {
+        return purge(this.transport, signal);
+    }
+
+    /** Returns the state of the latest purge. */
+    purgeStatus(): Promise<Purge> {
+        return purgeStatus(this.transport);
     }
 }

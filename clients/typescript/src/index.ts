@@ -32,6 +32,7 @@ export type {
     SearchOptions,
     StoredMemory,
 } from './memories.js';
+export type {Purge} from './purge.js';
 export type {Agents, Queues} from './queues.js';
 export {Fail, Retry, type RunningTask} from './running.js';
 export type {ScheduleOptions, Schedules} from './schedules.js';

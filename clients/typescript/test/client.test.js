@@ -244,3 +244,21 @@ test('a client waits for a server that restarts', async (t) => {
     assert.equal(await tasks.count({queue: 'patient'}), 2);
     assert.throws(() => new Client('localhost:6333'), /is no URL/);
 });
+
+test('a purge ends only when all nodes have completed it', async () => {
+    const at = '2030-01-01T00:00:00.000Z';
+    const answers = [{status: 'running', requested_at: at, pending: []}, {status: 'blocked', requested_at: at, pending: [{node: 7, error: 'it is away'}]}];
+    const blocked = new Client(server.url, {fetch: async () => Response.json({result: answers.shift()})});
+    await assert.rejects(blocked.purge(), {name: 'Conflict', code: 'purge_blocked', message: /node 7: it is away/});
+
+    const own = await startServer();
+    try {
+        const purging = new Client(own.url);
+        assert.equal((await purging.purgeStatus()).status, 'none');
+        await purging.purge();
+        const {status, requestedAt, purgedThrough} = await purging.purgeStatus();
+        assert.deepEqual([status, purgedThrough.getTime()], ['completed', requestedAt.getTime()]);
+    } finally {
+        await own.stop();
+    }
+});

@@ -32,6 +32,8 @@ __all__ = [
     "FlagInfo",
     "Memory",
     "Parent",
+    "Purge",
+    "PurgingNode",
     "Queue",
     "Schedule",
     "ScheduleInfo",
@@ -65,6 +67,25 @@ class StateValue(msgspec.Struct, kw_only=True, frozen=True):
     key: str
     value: Any
     version: int
+
+
+class PurgingNode(msgspec.Struct, kw_only=True, frozen=True):
+    """A node that has not completed a purge."""
+
+    node: int
+    error: str | None = None
+    """Why the node makes no progress."""
+
+
+class Purge(msgspec.Struct, kw_only=True, frozen=True):
+    """The state of the latest purge."""
+
+    status: Literal["none", "running", "blocked", "completed"]
+    """A purge is blocked if all pending nodes are away or fail. They keep trying."""
+    requested_at: datetime.datetime | None = None
+    purged_through: datetime.datetime | None = None
+    """The `requested_at` of the latest purge that all nodes have completed."""
+    pending: list[PurgingNode]
 
 
 class StoredMemory(msgspec.Struct, kw_only=True, frozen=True):

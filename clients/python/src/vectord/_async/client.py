@@ -8,7 +8,7 @@ from typing import Self
 
 import httpx
 
-from .. import _requests, models
+from .. import _requests, errors, models
 from . import events
 from .flags import AsyncFlags
 from .memories import AsyncMemories
@@ -17,6 +17,8 @@ from .schedules import AsyncSchedules
 from .states import AsyncStates
 from .tasks import AsyncTasks
 from .transport import AsyncTransport
+
+_PURGE_PAUSE_SECONDS = 0.25
 
 
 class AsyncClient:
@@ -62,6 +64,29 @@ class AsyncClient:
         it raises EventsLost.
         """
         return events.follow(self._transport, queue, task_id, after)
+
+    async def purge(self) -> None:
+        """Erases everything that was deleted before from the files and events of all nodes.
+
+        It waits until that is done. If a node is away, it raises Conflict with the code
+        "purge_blocked", and that node purges when it is back. Older backups and snapshots keep the
+        data.
+        """
+        state = await self._transport.call("POST", "/purge", models.Purge, query={"wait": "false"})
+        requested = state.requested_at
+        while not (state.purged_through and requested and state.purged_through >= requested):
+            if state.status == "blocked":
+                reasons = "; ".join(f"node {node.node}: {node.error}" for node in state.pending)
+                raise errors.Conflict(
+                    f"the purge is not complete, and continues by itself when these nodes can: {reasons}",
+                    code="purge_blocked",
+                )
+            await self._transport.pause(_PURGE_PAUSE_SECONDS)
+            state = await self.purge_status()
+
+    async def purge_status(self) -> models.Purge:
+        """Returns the state of the latest purge."""
+        return await self._transport.call("GET", "/purge", models.Purge)
 
     async def aclose(self) -> None:
         """Closes the connections."""

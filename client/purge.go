@@ -1,0 +1,37 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/vectord/vectord"
+)
+
+// purgePause is the time between two questions whether a purge is complete.
+const purgePause = 250 * time.Millisecond
+
+// Purge erases everything that was deleted before the call from the files and events of all nodes,
+// and waits until that is done. If a node is away or fails, the error has vectord.CodePurgeBlocked.
+// The purge continues after an error, and when ctx ends.
+func (c *Client) Purge(ctx context.Context) error {
+	var p vectord.Purge
+	err := c.call(ctx, request{method: http.MethodPost, path: "/purge?wait=false"}, &p) // a second purge does no harm
+	for requested := p.RequestedAt; err == nil; {
+		if done, blocked := p.Done(requested); blocked != nil {
+			return &Error{Status: http.StatusConflict, Text: blocked.Error(), Code: vectord.CodePurgeBlocked}
+		} else if done {
+			return nil
+		}
+		if err = wait(ctx, purgePause); err == nil {
+			p, err = c.PurgeStatus(ctx)
+		}
+	}
+	return err
+}
+
+// PurgeStatus returns the state of the latest purge.
+func (c *Client) PurgeStatus(ctx context.Context) (p vectord.Purge, err error) {
+	err = c.get(ctx, "/purge", &p)
+	return p, err
+}
