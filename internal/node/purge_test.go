@@ -284,21 +284,20 @@ func purgeCluster(t *testing.T, logs logstore.Kind) {
 		personalPoints(t, db, "dropped", 3)
 		teams, _ := nodes[0].get().Teams()
 		succeed(t, teams.Create(t.Context(), "team", 3))
-		withTeam := func(use func(*testing.T, *scheduler.Scheduler)) {
+		withTeam := func(use func(*scheduler.Scheduler) error) {
 			eventually.True(t, "the team has a leader", func() bool {
 				return slices.ContainsFunc(running(nodes), func(n *Node) bool {
 					tasks, done, _ := n.cluster.shards.Tasks(t.Context(), teams.All()[0])
 					if tasks != nil {
 						defer done()
-						use(t, tasks)
 					}
-					return tasks != nil
+					return tasks != nil && use(tasks) == nil
 				})
 			})
 		}
-		withTeam(func(t *testing.T, s *scheduler.Scheduler) {
+		withTeam(func(s *scheduler.Scheduler) error {
 			_, err := s.PutState(t.Context(), erasedText, []byte(erasedText), vectord.StateWrite{})
-			succeed(t, err)
+			return err
 		})
 		time.Sleep(time.Second) // until all nodes have applied everything
 		for _, c := range nodes {
@@ -315,9 +314,9 @@ func purgeCluster(t *testing.T, logs logstore.Kind) {
 		deletePersonalPoints(t, db, "placed")
 		_, err := db.DeleteCollection(t.Context(), "dropped")
 		succeed(t, err)
-		withTeam(func(t *testing.T, s *scheduler.Scheduler) {
+		withTeam(func(s *scheduler.Scheduler) error {
 			_, err := s.DeleteState(t.Context(), erasedText, nil)
-			succeed(t, err)
+			return err
 		})
 		_, err = leader().Purger().StartPurge(t.Context())
 		succeed(t, err)
