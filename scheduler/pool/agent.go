@@ -529,7 +529,8 @@ func (a *agent) run(r *run, leased time.Time) {
 	}
 	a.pool.supervisor.metrics.assign.WithLabelValues(a.pool.name).Observe(time.Since(leased).Seconds())
 
-	extend := min(max(time.Until(t.LeaseExpiresAt.Time())/3, extendMin), extendMax)
+	// Both times come from the log, so the clock of this machine may be wrong.
+	extend := min(max(t.LeaseExpiresAt.Time().Sub(t.UpdatedAt.Time())/3, extendMin), extendMax)
 	ticker := time.NewTicker(min(extend, progressEvery))
 	defer ticker.Stop()
 	extended, mine, cancelled := leased, true, false

@@ -171,6 +171,7 @@ func (m *memory) Lease(ctx context.Context, r vectord.LeaseRequest) (leased []ve
 			m.queue = m.queue[1:]
 			m.lastLease++
 			t.Attempt++
+			t.UpdatedAt = vectord.Timestamp(time.Now().UnixMilli())
 			t.Status, t.Agent, t.LeaseID, t.LeaseExpiresAt = vectord.TaskRunning, r.AgentID, m.lastLease, vectord.Timestamp(time.Now().Add(m.leaseTime).UnixMilli())
 			m.worked[r.AgentID]++
 			leased = append(leased, *t)
