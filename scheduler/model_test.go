@@ -509,7 +509,7 @@ func (h *harness) state() string {
 		submitted.Payload, submitted.Metadata = nil, nil // may be in the row only
 		body := format.AppendBody(nil, &submitted)
 		fmt.Fprintf(&b, "task %s seq %d header %x body %x open %d due %d timer %t dependents %v\n", t.id, t.Seq,
-			format.AppendHeader(nil, t.queue.id, t.Seq, &t.Header), body, t.openDependencies, t.due(), t.timer != 0,
+			format.AppendHeader(nil, t.queue.id, t.Seq, &t.Header), body, t.openDependencies, t.due(s.timers.jump), t.timer != 0,
 			names(slices.DeleteFunc(slices.Clone(s.dependents[t.id]),
 				func(c *task) bool { return c.Status != vectord.TaskBlocked })))
 	}
