@@ -28,6 +28,8 @@ from langgraph.checkpoint.base import (
 )
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
+from ._forks import PerProcess
+
 PIECE_BYTES = 32 << 10
 START_BYTES = 16  # a list begins with its length, which changes while the rest remains
 RECENT_MAX = 256  # checkpoints that a process remembers
@@ -260,7 +262,7 @@ class Recent:
     """The last checkpoints of this process. They tell which pieces are stored already."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = PerProcess(threading.Lock)
         self._known: dict[tuple[Place, str], Known] = {}
 
     def get(self, place: Place, checkpoint_id: str | None) -> Known | None:
@@ -268,7 +270,7 @@ class Recent:
 
     def add(self, place: Place, checkpoint_id: str, record: Record, head: int) -> None:
         pieces = frozenset(name for value in record.values() for name in value.pieces)
-        with self._lock:
+        with self._lock.here():
             self._known.pop((place, checkpoint_id), None)
             self._known[place, checkpoint_id] = Known(record, pieces, head)
             while len(self._known) > RECENT_MAX:

@@ -10,10 +10,13 @@ import subprocess
 import sysconfig
 import tempfile
 import threading
+import weakref
 from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
+
+from . import _forks
 
 STOP_SECONDS = 15.0  # the server needs at most 10
 LOG_LINES_KEPT = 50
@@ -60,6 +63,8 @@ class Server:
             stderr=subprocess.PIPE,
             start_new_session=True,  # Ctrl+C is for this process
         )
+        self._owner = _forks.process()
+        _servers.add(self)
         self._log: collections.deque[str] = collections.deque(maxlen=LOG_LINES_KEPT)
         self.url = self._wait()
         threading.Thread(target=self._read, daemon=True).start()
@@ -85,7 +90,9 @@ class Server:
             self._log.append(line.decode("utf-8", "replace"))
 
     def stop(self) -> None:
-        """Stops the server. A temporary folder is deleted."""
+        """Stops the server. A temporary folder is deleted. In a forked child, it does nothing."""
+        if _forks.process() != self._owner:
+            return
         assert self.process.stdin is not None
         self.process.stdin.close()
         try:
@@ -103,6 +110,19 @@ class Server:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self.stop()
+
+
+_servers: weakref.WeakSet[Server] = weakref.WeakSet()
+
+
+def _disown() -> None:
+    """Closes a child's copies of the servers' standard inputs, which would keep them running."""
+    for server in _servers:
+        assert server.process.stdin is not None
+        server.process.stdin.close()
+
+
+_forks.in_every_child(_disown)
 
 
 def local(path: str | os.PathLike[str] | None = None, *, port: int = 0, options: Sequence[str] = ()) -> Server:

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 import httpx
 import msgspec
 
-from .. import _requests, models
+from .. import _forks, _requests, models
 from .transport import AsyncTransport
 
 DATA = "data: "
@@ -33,6 +33,7 @@ async def follow(
     failures = 0
     while True:
         headers = {} if after is None else {"Last-Event-ID": str(after)}
+        process = _forks.process()
         try:
             async with transport.stream(path, query, headers) as response:
                 if response.status_code >= 400:
@@ -52,8 +53,12 @@ async def follow(
                         event = msgspec.json.decode(data, type=models.Event)
                         after, failures = event.id, 0
                         yield event
+                        if _forks.process() != process:  # the connection belongs to the parent
+                            break
         except httpx.TransportError:
             transport.leave()
+        if _forks.process() != process:
+            continue
         if task_id is not None:  # its stream ends with the task, but also when the server stops
             task = await transport.call("GET", _requests.path("tasks", task_id), _Status)
             if task.status in ENDED:

@@ -32,6 +32,8 @@ class Client:
     `retry_seconds`. If an answer is lost, it does not repeat a request that could do harm the second
     time, such as the deletion of all memories of a user, and raises Unavailable. `http` replaces the
     httpx client, for example to trust other certificates.
+
+    A client may be used before and after a fork: each process opens its own connections.
     """
 
     def __init__(

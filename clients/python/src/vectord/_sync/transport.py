@@ -10,6 +10,7 @@ import httpx
 
 from .. import _json, _requests, errors
 from .._alive import LIFE_SIGN_SECONDS, while_alive
+from .._forks import PerProcess, without_connections
 
 T = TypeVar("T")
 
@@ -25,9 +26,13 @@ class Transport:
         self._headers = _requests.headers(api_key)
         self._retry_seconds = retry_seconds
         self._session = _requests.Session()
-        self._http = http or httpx.Client(limits=httpx.Limits(max_connections=256, keepalive_expiry=20))
+        if http is not None:
+            self._http = self._asking = PerProcess(lambda: without_connections(http), http)
+            return
+        limits = httpx.Limits(max_connections=256, keepalive_expiry=20)
+        self._http = PerProcess(lambda: httpx.Client(limits=limits))
         # It has its own connections, because all those of _http may be in use.
-        self._asking = http or httpx.Client() if len(self._servers) > 1 else self._http
+        self._asking = PerProcess(httpx.Client) if len(self._servers) > 1 else self._http
 
     @property
     def url(self) -> str:
@@ -109,14 +114,15 @@ class Transport:
 
     def _exchange(self, at: int, method: str, url: str, **options: Any) -> httpx.Response:
         """Makes one attempt. If there are other servers, it ends when this one hangs."""
+        http = self._http.here()
         if len(self._servers) == 1:
-            return self._http.request(method, url, **options)
-        return while_alive(lambda: self._http.request(method, url, **options), lambda: self._lives(at))
+            return http.request(method, url, **options)
+        return while_alive(lambda: http.request(method, url, **options), lambda: self._lives(at))
 
     def _lives(self, at: int) -> bool:
         """Reports whether a server answers at all."""
         try:
-            self._asking.get(self._servers[at] + "/livez", timeout=LIFE_SIGN_SECONDS)
+            self._asking.here().get(self._servers[at] + "/livez", timeout=LIFE_SIGN_SECONDS)
         except httpx.PoolTimeout:  # this program uses all connections, so the server answers some of them
             return True
         except httpx.TransportError:
@@ -132,7 +138,7 @@ class Transport:
 
     def stream(self, path: str, query: Mapping[str, Any], headers: Mapping[str, str]) -> Any:
         """Opens an endless answer. The server sends something at least every 15 seconds."""
-        return self._http.stream(
+        return self._http.here().stream(
             "GET",
             self.url + path,
             params=query,
@@ -153,5 +159,5 @@ class Transport:
             self._current = (failed + 1) % len(self._servers)
 
     def close(self) -> None:
-        self._http.close()
-        self._asking.close()
+        self._http.here().close()
+        self._asking.here().close()
