@@ -69,6 +69,7 @@ const (
 	CodeUnknownField      Code = "unknown_field" // in the request's body or query
 	CodeEventsCompacted   Code = "events_compacted"
 	CodeQueueNotEmpty     Code = "queue_not_empty"
+	CodeQuestionReplaced  Code = "question_replaced" // the answer is for an earlier question of the task
 	CodeTeamNotFound      Code = "team_not_found"
 )
 

@@ -35,6 +35,8 @@ const (
 	MaxLeaseWaitMillis   = 30_000
 	MaxLeaseSeconds      = 24 * 60 * 60
 	MaxAttempts          = 1_000
+	MaxReleases          = 20                   // of one task; each further one is a failed attempt
+	MaxQuestions         = 100                  // of one task; it fails if it asks another
 	MaxQueueTasks        = 10_000_000           // waiting tasks in one queue, and its leases at a time
 	MaxKeepSeconds       = 365 * 24 * 60 * 60   // how long a terminal task or an idempotency key may be kept
 	MaxPauseMillis       = 7 * 24 * 3600 * 1000 // of the pause before a retry, and of the wait for an agent
@@ -457,7 +459,13 @@ const (
 	ErrorEvicted          = "evicted"
 	ErrorDependencyFailed = "dependency_failed"
 	ErrorQueueDeleted     = "queue_deleted"
+	ErrorTooManyReleases  = "too_many_releases"
+	ErrorTooManyQuestions = "too_many_questions"
 )
+
+// ErrorUnstableQuestion is the code with which workers fail a task that asks something else after
+// each answer.
+const ErrorUnstableQuestion = "unstable_question"
 
 // Task is the current state of a task.
 type Task struct {

@@ -187,9 +187,11 @@ func (c *Client) callTasks(ctx context.Context, path string, body any, n int) ([
 	return outcomes, nil
 }
 
-// GiveInput answers an agent's request for input. The response can be any JSON.
-func (c *Client) GiveInput(ctx context.Context, id vectord.TaskID, response json.RawMessage) (task vectord.Task, err error) {
-	err = c.changeOnce(ctx, http.MethodPost, taskPath(id, "/input"), rest.Input{Response: response}, &task)
+// GiveInput answers an agent's request for input. The response can be any JSON. Pass the Attempt
+// that the task had when its question was read: if another question has replaced that one, the
+// error has vectord.CodeQuestionReplaced. Attempt 0 answers whichever question is open.
+func (c *Client) GiveInput(ctx context.Context, id vectord.TaskID, attempt int, response json.RawMessage) (task vectord.Task, err error) {
+	err = c.changeOnce(ctx, http.MethodPost, taskPath(id, "/input"), rest.Input{Response: response, Attempt: attempt}, &task)
 	return task, err
 }
 

@@ -65,8 +65,8 @@ func (m *mouthpiece) Cancel(_ context.Context, id vectord.TaskID) (vectord.Task,
 	m.asked = said{id}
 	return m.tasks[0], m.err
 }
-func (m *mouthpiece) GiveInput(_ context.Context, id vectord.TaskID, response []byte) (vectord.Task, error) {
-	m.asked = said{id, string(response)}
+func (m *mouthpiece) GiveInput(_ context.Context, id vectord.TaskID, attempt int, response []byte) (vectord.Task, error) {
+	m.asked = said{id, attempt, string(response)}
 	return m.tasks[0], m.err
 }
 func (m *mouthpiece) Task(id vectord.TaskID) (vectord.Task, error) {
@@ -234,8 +234,8 @@ func TestTasks(t *testing.T) {
 	f("task", task, err, want, id)
 	task, err = c.CancelTask(ctx, id)
 	f("cancel", task, err, want, id)
-	task, err = c.GiveInput(ctx, id, json.RawMessage(`"yes"`))
-	f("give input", task, err, want, id, `"yes"`)
+	task, err = c.GiveInput(ctx, id, 2, json.RawMessage(`"yes"`))
+	f("give input", task, err, want, id, 2, `"yes"`)
 	task, err = c.TaskResult(ctx, id, time.Second)
 	f("result", task, err, vectord.Task{ID: id, Status: held.Status, Attempt: 1, Progress: held.Progress,
 		InputRequest: held.InputRequest, Result: held.Result, Error: held.Error}, id)
@@ -406,7 +406,7 @@ func TestOnce(t *testing.T) {
 		return c.CreateCollection(t.Context(), "c", vectord.DefaultCollectionConfig(2, vectord.Cosine))
 	})
 	f("the end of a collection", 1, func() error { _, err := c.DeleteCollection(t.Context(), "c"); return err })
-	f("an answer", 1, func() error { _, err := c.GiveInput(t.Context(), vectord.TaskID{}, nil); return err })
+	f("an answer", 1, func() error { _, err := c.GiveInput(t.Context(), vectord.TaskID{}, 0, nil); return err })
 	f("a redrive", 1, func() error { _, err := c.RedriveAll(t.Context(), "q"); return err })
 	f("a use", 1, func() error { _, err := c.TouchMemories(t.Context(), "c", nil); return err })
 	f("a call of a task", 2, func() error {

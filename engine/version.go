@@ -46,7 +46,7 @@ const tokensVersion = 8
 
 // TaskRulesVersion is the first version with the newest rules of the scheduler. When it is active,
 // all nodes support these rules.
-const TaskRulesVersion = 8
+const TaskRulesVersion = 9
 
 type setVersion struct {
 	Version uint32 `json:"version"`

@@ -46,11 +46,19 @@ func (x *tx) giveInput(c format.GiveInput) (value any, refusal, err error) {
 		return nil, x.absent(c.ID), nil
 	case t.Status != vectord.TaskInputRequired:
 		return nil, vectord.Errorf(vectord.KindConflict, "task %s is %s and waits for no input", c.ID, t.Status), nil
+	case t.asksAnother(c.Attempt):
+		return nil, refuse.QuestionReplaced(c.ID, c.Attempt, t.Attempt), nil
 	}
 	t.InputAnswer = c.Response
 	x.event(t, "input_given")
 	x.queue(t)
 	return nil, nil, nil
+}
+
+// asksAnother reports whether the task waits for the answer to another question than that of the
+// given attempt. Attempt 0 stands for any.
+func (t *task) asksAnother(attempt int) bool {
+	return t.Status == vectord.TaskInputRequired && attempt != 0 && attempt != t.Attempt
 }
 
 // absent returns the error for a task that is terminal or does not exist.
@@ -137,7 +145,10 @@ func (x *tx) redriveOne(t *task) {
 	if last, ok := t.LastAttempt(); ok {
 		x.keepAttempt(t, last)
 	}
-	t.Series, t.Status, t.CancelBy = 0, 0, 0
+	t.Series, t.Releases, t.Questions, t.Status, t.CancelBy = 0, 0, 0, 0, 0
+	if x.s.rules >= repeatRules && t.Failure != nil && t.Failure.Code == vectord.ErrorUnstableQuestion {
+		t.InputRequest, t.InputAnswer = nil, nil // the worker's count of changes is in the request
+	}
 	t.new.Deadline = 0 // the old deadline may have passed
 	if x.s.rules == 0 {
 		t.new.DependsOn = nil

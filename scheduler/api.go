@@ -518,7 +518,7 @@ func (s *Scheduler) Cancel(ctx context.Context, id vectord.TaskID) (vectord.Task
 }
 
 // GiveInput implements the server's Scheduler.
-func (s *Scheduler) GiveInput(ctx context.Context, id vectord.TaskID, response []byte) (vectord.Task, error) {
+func (s *Scheduler) GiveInput(ctx context.Context, id vectord.TaskID, attempt int, response []byte) (vectord.Task, error) {
 	if len(response) > vectord.MaxMetadataBytes {
 		return vectord.Task{}, vectord.Errorf(vectord.KindUnprocessable,
 			"response: %d bytes, at most %d are accepted", len(response), vectord.MaxMetadataBytes)
@@ -526,7 +526,23 @@ func (s *Scheduler) GiveInput(ctx context.Context, id vectord.TaskID, response [
 	if !json.Valid(response) {
 		return vectord.Task{}, vectord.Errorf(vectord.KindInvalid, "response: is not valid JSON")
 	}
-	return s.change(ctx, id, format.EncodeJSON(format.CommandGiveInput, format.GiveInput{ID: id, Response: response}))
+	if attempt < 0 {
+		return vectord.Task{}, vectord.Errorf(vectord.KindUnprocessable, "attempt: %d is negative", attempt)
+	}
+	c := format.GiveInput{ID: id, Response: response, Attempt: attempt}
+	var refusal error
+	s.mu.Lock()
+	if s.rules < repeatRules { // older replicas would ignore the attempt, so only this node checks it
+		if t := s.tasks[id]; t != nil && t.asksAnother(attempt) {
+			refusal = refuse.QuestionReplaced(id, attempt, t.Attempt)
+		}
+		c.Attempt = 0
+	}
+	s.mu.Unlock()
+	if refusal != nil {
+		return vectord.Task{}, refusal
+	}
+	return s.change(ctx, id, format.EncodeJSON(format.CommandGiveInput, c))
 }
 
 // Redrive implements the server's Scheduler. If ids is nil, it redrives all failed tasks. If ids is

@@ -777,14 +777,8 @@ func (x *tx) call(c *format.Call) (vectord.CallOutcome, error) {
 		err := x.fail(t, c.Error, c.Final, pause)
 		return vectord.CallOutcome{Status: t.Status}, err
 	case vectord.CallRelease:
-		t.Series--
-		if t.CancelBy != 0 {
-			err := x.end(t, vectord.TaskCancelled, nil)
-			return vectord.CallOutcome{Status: t.Status}, err
-		}
-		x.attemptEnded(t, vectord.AttemptReleased, nil)
-		x.event(t, "released")
-		x.queue(t)
+		err := x.giveBack(t)
+		return vectord.CallOutcome{Status: t.Status}, err
 	case vectord.CallHeartbeat:
 		extend := c.Extend
 		if extend == 0 {
@@ -800,19 +794,51 @@ func (x *tx) call(c *format.Call) (vectord.CallOutcome, error) {
 		return vectord.CallOutcome{Status: t.Status, LeaseExpiresAt: vectord.Timestamp(t.LeaseExpires),
 			CancelRequested: t.CancelBy != 0}, nil
 	case vectord.CallRequestInput:
-		if t.CancelBy != 0 {
-			err := x.end(t, vectord.TaskCancelled, nil)
-			return vectord.CallOutcome{Status: t.Status}, err
-		}
-		x.attemptEnded(t, vectord.AttemptInputRequired, nil)
-		t.Series-- // the attempt will continue after the input
-		t.InputRequest, t.InputAnswer = bytes.Clone(c.Request), nil
-		t.Preferred = t.Agent
-		x.set(t, vectord.TaskInputRequired)
-		x.save(t)
-		x.event(t, "input_required")
+		err := x.ask(t, c.Request)
+		return vectord.CallOutcome{Status: t.Status}, err
 	}
 	return vectord.CallOutcome{Status: t.Status}, nil
+}
+
+// giveBack queues a task that its agent has released. The attempt counts only if the task was
+// released too often, so that no agent can repeat a task without end.
+func (x *tx) giveBack(t *task) error {
+	if t.Releases >= vectord.MaxReleases && t.CancelBy == 0 {
+		return x.fail(t, vectord.TaskError{Code: vectord.ErrorTooManyReleases,
+			Message: fmt.Sprintf("agents gave the task back more than %d times", vectord.MaxReleases)}, false, -1)
+	}
+	t.Series--
+	if t.CancelBy != 0 {
+		return x.end(t, vectord.TaskCancelled, nil)
+	}
+	if x.s.rules >= repeatRules {
+		t.Releases++
+	}
+	x.attemptEnded(t, vectord.AttemptReleased, nil)
+	x.event(t, "released")
+	x.queue(t)
+	return nil
+}
+
+// ask makes a task wait for the answer to a question.
+func (x *tx) ask(t *task, question []byte) error {
+	switch {
+	case t.CancelBy != 0:
+		return x.end(t, vectord.TaskCancelled, nil)
+	case t.Questions >= vectord.MaxQuestions:
+		return x.end(t, vectord.TaskFailed, &vectord.TaskError{Code: vectord.ErrorTooManyQuestions,
+			Message: fmt.Sprintf("the task asked more than %d questions", vectord.MaxQuestions)})
+	case x.s.rules >= repeatRules:
+		t.Questions++
+	}
+	x.attemptEnded(t, vectord.AttemptInputRequired, nil)
+	t.Series-- // the attempt will continue after the input
+	t.InputRequest, t.InputAnswer = bytes.Clone(question), nil
+	t.Preferred = t.Agent
+	x.set(t, vectord.TaskInputRequired)
+	x.save(t)
+	x.event(t, "input_required")
+	return nil
 }
 
 // complete completes a task together with all effects of the completion. If one effect is refused,

@@ -69,7 +69,7 @@ func TestAttempts(t *testing.T) {
 			check("")
 			attempt(vectord.TaskCall{Kind: vectord.CallRelease}, "1 a 1 running", "1 a 1-2 released")
 			attempt(vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(`"?"`)}, "2 a 3 running", "2 a 3-4 input_required")
-			_, err := h.s.GiveInput(background, id, []byte(`"!"`))
+			_, err := h.s.GiveInput(background, id, 0, []byte(`"!"`))
 			h.must(err)
 			failure := vectord.TaskCall{Kind: vectord.CallFail, Error: vectord.TaskError{Code: "no", Message: strings.Repeat("é", 500)}}
 			attempt(failure, "3 a 5 running", "3 a 5-6 failed no")
@@ -104,8 +104,8 @@ func TestManyAttempts(t *testing.T) {
 	h.agent("a", 1, "q")
 	id := h.accepted("q", vectord.NewTask{})
 	for range 2 * vectord.MaxAttemptsShown {
-		held := h.lease("a", 1)[0]
-		h.must(h.call(vectord.TaskCall{Kind: vectord.CallRelease, ID: id, LeaseID: held.LeaseID}).Err)
+		h.ask("a")
+		h.must(h.answer(id, 0))
 	}
 	h.complete(h.lease("a", 1)[0])
 	got := h.task(id).Attempts

@@ -40,7 +40,10 @@ import (
 // paused without losing its max_in_flight. Fingerprints of submissions depend on values, not bytes.
 // A graph of tasks can span queues, and there is CommandSubmitGraph. An update of tasks
 // can have format.Edits.
-const newestRules = 4
+//
+// Rules 5: A task has a limit on its releases and on its questions. An answer can name the attempt
+// that has asked.
+const newestRules = 5
 
 // indexRules are the first rules that index ended tasks.
 const indexRules = 1
@@ -80,6 +83,9 @@ const graphRules = 4
 
 // editRules are the first rules that know format.Edits.
 const editRules = 4
+
+// repeatRules are the first rules that limit releases and questions, and know GiveInput.Attempt.
+const repeatRules = 5
 
 // follows returns an error unless all replicas follow the given rules.
 func (s *Scheduler) follows(ctx context.Context, rules uint64) error {

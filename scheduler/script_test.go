@@ -242,7 +242,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 	case "ask": // TASK...: ask for input
 		return s.calls(words, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: []byte(`"?"`)})
 	case "answer": // TASK: give the input
-		_, err := s.s.GiveInput(background, s.tasks[words[0]].id, []byte(`"!"`))
+		_, err := s.s.GiveInput(background, s.tasks[words[0]].id, 0, []byte(`"!"`))
 		return err
 	case "cancel": // TASK
 		_, err := s.s.Cancel(background, s.tasks[words[0]].id)

@@ -118,7 +118,7 @@ func (f *fakeScheduler) Cancel(_ context.Context, id vectord.TaskID) (vectord.Ta
 	return task, err
 }
 
-func (f *fakeScheduler) GiveInput(_ context.Context, id vectord.TaskID, response []byte) (vectord.Task, error) {
+func (f *fakeScheduler) GiveInput(_ context.Context, id vectord.TaskID, _ int, response []byte) (vectord.Task, error) {
 	task, err := f.Task(id)
 	task.InputResponse = response
 	return task, err

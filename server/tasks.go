@@ -335,7 +335,7 @@ func (s *Server) giveInput(r *request, id vectord.TaskID, in rest.Input) error {
 		}
 		return s.answerCall(r, question)
 	}
-	task, err := r.tasks.GiveInput(r.ctx, id, in.Response)
+	task, err := r.tasks.GiveInput(r.ctx, id, in.Attempt, in.Response)
 	return r.task(task, err, false)
 }
 

@@ -194,11 +194,11 @@ func (o *ownQueues) Cancel(ctx context.Context, id vectord.TaskID) (vectord.Task
 	return o.all.Cancel(ctx, id)
 }
 
-func (o *ownQueues) GiveInput(ctx context.Context, id vectord.TaskID, response []byte) (vectord.Task, error) {
+func (o *ownQueues) GiveInput(ctx context.Context, id vectord.TaskID, attempt int, response []byte) (vectord.Task, error) {
 	if t, err := o.task(token.QueueSubmit, id); err != nil {
 		return t, err
 	}
-	return o.all.GiveInput(ctx, id, response)
+	return o.all.GiveInput(ctx, id, attempt, response)
 }
 
 func (o *ownQueues) Task(id vectord.TaskID) (vectord.Task, error) { return o.task(token.QueueRead, id) }

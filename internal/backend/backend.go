@@ -103,8 +103,9 @@ type Scheduler interface {
 	TaskCaller
 	// Cancel cancels a waiting task. If the task is running, Cancel asks its agent to stop.
 	Cancel(ctx context.Context, id vectord.TaskID) (vectord.Task, error)
-	// GiveInput answers the question that an agent asked with CallRequestInput.
-	GiveInput(ctx context.Context, id vectord.TaskID, response []byte) (vectord.Task, error)
+	// GiveInput answers the question that an agent asked with CallRequestInput. Unless attempt is
+	// 0, it refuses the answer if the open question is from another attempt.
+	GiveInput(ctx context.Context, id vectord.TaskID, attempt int, response []byte) (vectord.Task, error)
 
 	Task(id vectord.TaskID) (vectord.Task, error)
 	// TaskResult waits until the task is terminal or ctx ends, and returns its current state.

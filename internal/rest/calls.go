@@ -87,6 +87,7 @@ type Input struct {
 	LeaseID  vectord.LeaseID `json:"lease_id,omitempty"`
 	Request  json.RawMessage `json:"request,omitempty"`
 	Response json.RawMessage `json:"response,omitempty"`
+	Attempt  int             `json:"attempt,omitempty"` // whose question Response answers; 0: any
 }
 
 // callOf returns the body of a call.
@@ -238,6 +239,9 @@ func checkCalls(calls []vectord.TaskCall) error {
 func (b *Input) Check() error {
 	if (b.Request == nil) == (b.Response == nil) {
 		return InBody(vectord.Errorf(vectord.KindInvalid, "exactly one of request, with lease_id, and response must be given"))
+	}
+	if b.Attempt != 0 && b.Response == nil {
+		return InBody(vectord.Errorf(vectord.KindInvalid, "attempt: belongs to a response, not to a request"))
 	}
 	if len(b.Response) > vectord.MaxMetadataBytes {
 		return vectord.Errorf(vectord.KindUnprocessable, "response: %d bytes, at most %d are accepted",

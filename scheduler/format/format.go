@@ -365,6 +365,7 @@ type (
 	GiveInput struct {
 		ID       vectord.TaskID  `json:"id"`
 		Response json.RawMessage `json:"response"`
+		Attempt  int             `json:"attempt,omitempty"` // that has asked; 0: any. From rules 5 on
 	}
 	// TaskCommand is about one task.
 	TaskCommand struct {
@@ -456,6 +457,9 @@ type Header struct {
 	// Earlier has the attempts that have ended, the oldest first. It lacks the attempt that is
 	// running, and the one with which the task has ended. The other fields describe these.
 	Earlier []vectord.Attempt
+	// Releases and Questions count the attempts that Series does not count, since the submission
+	// or the last redrive. Invariant: both are 0 if Earlier is empty.
+	Releases, Questions int
 }
 
 // DefaultPriority is the priority of tasks that do not set one.
@@ -547,6 +551,9 @@ func AppendHeader(dst []byte, queue uint32, seq uint64, h *Header) []byte {
 		dst = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, a.Number), a.StartedAt), a.EndedAt)
 		dst = appendFailure(binary.AppendBytes(binary.AppendBytes(dst, a.AgentID), a.Outcome), a.Error)
 	}
+	if h.Releases != 0 || h.Questions != 0 {
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, h.Releases), h.Questions)
+	}
 	return dst
 }
 
@@ -586,6 +593,9 @@ func DecodeHeader(b []byte) (queue uint32, seq uint64, h Header, err error) {
 			a.Error = readFailure(&r)
 			h.Earlier = append(h.Earlier, a)
 		}
+	}
+	if len(r.Rest) > 0 && len(h.Earlier) > 0 {
+		h.Releases, h.Questions = r.Int(), r.Int()
 	}
 	if h.Status < vectord.TaskScheduled || h.Status > vectord.TaskCancelled {
 		r.Fail(binary.ErrMalformed)

@@ -41,7 +41,7 @@ func FuzzHeader(f *testing.F) {
 	h := Header{Status: vectord.TaskRunning, Created: 1, Updated: 2, RunAt: 3, Attempt: 4, Series: 5, Started: 6, Agent: "a", Lease: 7, LeaseSeconds: 8, LeaseExpires: 9,
 		CancelBy: 10, Preferred: "p", Progress: []byte(`1`), InputRequest: []byte(`2`),
 		InputAnswer: []byte(`3`), Result: []byte(`4`),
-		Failure: &vectord.TaskError{Code: "c", Message: "m"}, Fingerprint: 11,
+		Failure: &vectord.TaskError{Code: "c", Message: "m"}, Fingerprint: 11, Releases: 14, Questions: 15,
 		Earlier: []vectord.Attempt{{Number: 1, AgentID: "a", StartedAt: 12, EndedAt: 13, Outcome: vectord.AttemptReleased},
 			{Number: 2, Outcome: vectord.AttemptFailed, Error: &vectord.TaskError{Code: "d"}}}}
 	f.Add(AppendHeader(nil, 1, 2, &h))

@@ -79,6 +79,8 @@ var reasons = map[string]bool{
 	vectord.ErrorTimeout:          true,
 	vectord.ErrorDeadline:         true,
 	vectord.ErrorAgentDied:        true,
+	vectord.ErrorTooManyReleases:  true,
+	vectord.ErrorTooManyQuestions: true,
 	vectord.ErrorEvicted:          true,
 	vectord.ErrorDependencyFailed: true,
 	vectord.ErrorQueueDeleted:     true}

@@ -17,6 +17,13 @@ func LeaseLost(id vectord.TaskID) error {
 		"task %s is not, or no longer, held under this lease", id)
 }
 
+// QuestionReplaced is for an answer to the question of another attempt than the one that waits.
+func QuestionReplaced(id vectord.TaskID, answered, asking int) error {
+	return vectord.Refuse(vectord.KindConflict, vectord.CodeQuestionReplaced,
+		"the answer is for attempt %d of task %s, but the open question is from attempt %d: read it first",
+		answered, id, asking)
+}
+
 // NoTask is for a task that does not exist.
 func NoTask(id vectord.TaskID) error {
 	return vectord.Refuse(vectord.KindNotFound, vectord.CodeTaskNotFound, "there is no task %s", id)

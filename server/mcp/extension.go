@@ -194,7 +194,7 @@ func (s *Server) tasksGet(ctx context.Context, _ *sdk.ServerSession, p *taskPara
 		if err != nil {
 			return nil, s.protocolError("tasks/get", err)
 		}
-		state.InputRequests = pending.open()
+		state.InputRequests = pending.open(t.Attempt)
 	}
 	return state, nil
 }

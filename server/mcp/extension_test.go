@@ -200,14 +200,38 @@ func TestInputs(t *testing.T) {
 		h.task("tasks/cancel", taskParams{TaskID: id})
 	}
 	const elicit = `{"method":"elicitation/create","params":{"message":"sure?"}}`
-	f(`"who?"`, "input", []string{`{"input":{"action":"accept","content":{"response":"me"}}}`},
-		`{"action":"accept","content":{"response":"me"}}`)
+	f(`"who?"`, "input", []string{`{"input":{"action":"accept","content":{"response":"me"}}}`}, `"me"`)
+	f(`"how many?"`, "input", []string{`{"input":{"action":"accept","content":{"response":"2"}}}`}, `2`)
+	f(`"who?"`, "input", []string{`{"input":{"action":"decline"}}`}, `{"action":"decline"}`)
 	f(`{"message":"who?","why":1}`, "input", []string{`{"input":1}`}, `1`)
 	f(elicit, "input", []string{`{"other":1}`, `{"input":{"action":"decline"}}`}, `{"action":"decline"}`)
 	f(`{"a":`+elicit+`}`, "a", []string{`{"a":1}`}, `{"a":1}`)
 	f(`{"a":`+elicit+`,"b":`+elicit+`}`, "a b", []string{`{"a":1,"b":2,"c":3}`}, `{"a":1,"b":2}`)
 	f(`{"a":`+elicit+`,"b":`+elicit+`}`, "a b", []string{`{"b":2}`, `{"a":1}`}, `{"a":1,"b":2}`)
 	f(`{"a":`+elicit+`,"b":`+elicit+`}`, "a b", []string{`{"b":2}`, `{"b":3}`}, ``)
+}
+
+// TestLateInput sends the answer to a question again after the agent has asked another one.
+func TestLateInput(t *testing.T) {
+	s, _, tasks := newServer(t)
+	h := local(t, s, sessionless, declaring())
+	h.ok("register_agent", `{"agent_id":"a","queues":["q"]}`, nil)
+	id := handle(t, h, "q")
+	f := func(name, want string) {
+		t.Helper()
+		h.task("tasks/update", taskParams{TaskID: id, InputResponses: map[string]json.RawMessage{name: json.RawMessage(`"yes"`)}})
+		if state := h.task("tasks/get", taskParams{TaskID: id}); state.Status != want {
+			t.Fatalf("after an answer to %q: %+v, want %s", name, state, want)
+		}
+	}
+	do(t, tasks, id, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(`"Refund 20?"`)})
+	f("input", "working")
+	do(t, tasks, id, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(`{"question":"Refund 2000?"}`)})
+	f("input", "input_required")
+	if open := h.task("tasks/get", taskParams{TaskID: id}).InputRequests; !strings.Contains(string(open["input#2"]), `"Refund 2000?"`) {
+		t.Errorf("open requests: %s", open)
+	}
+	f("input#2", "working")
 }
 
 // TestInputsOfQueue answers two requests one after the other with a token for a single queue. A

@@ -1,9 +1,11 @@
 package mcpserver
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
+	"strconv"
 
 	"github.com/vectord/vectord"
 )
@@ -19,14 +21,28 @@ const soleInput = "input"
 type inputs struct {
 	requests map[string]json.RawMessage
 	sole     bool // the agent sent one request and gets one response, not a map
+	plain    bool // the one request is the result of question
 	answers  map[string]json.RawMessage
 	version  uint64 // version of the state that stores the answers; 0: no state
 }
 
-// open returns the requests without an answer.
-func (in *inputs) open() map[string]json.RawMessage {
-	open := maps.Clone(in.requests)
-	maps.DeleteFunc(open, func(name string, _ json.RawMessage) bool { return in.answers[name] != nil })
+// ofAttempt returns a name that is unique over the life of a task, so that a late answer never
+// fits a later question.
+func ofAttempt(name string, attempt int) string {
+	if attempt <= 1 {
+		return name
+	}
+	return name + "#" + strconv.Itoa(attempt)
+}
+
+// open returns the requests of an attempt that have no answer, by the names that clients see.
+func (in *inputs) open(attempt int) map[string]json.RawMessage {
+	open := map[string]json.RawMessage{}
+	for name, request := range in.requests {
+		if in.answers[name] == nil {
+			open[ofAttempt(name, attempt)] = request
+		}
+	}
 	return open
 }
 
@@ -42,10 +58,11 @@ func inputsOf(request json.RawMessage) *inputs {
 			return &inputs{requests: several}
 		}
 	}
-	if !isRequest(request) {
+	plain := !isRequest(request)
+	if plain {
 		request = question(request)
 	}
-	return &inputs{requests: map[string]json.RawMessage{soleInput: request}, sole: true}
+	return &inputs{requests: map[string]json.RawMessage{soleInput: request}, sole: true, plain: plain}
 }
 
 // isRequest reports whether text is an MCP request.
@@ -61,13 +78,14 @@ func question(request json.RawMessage) json.RawMessage {
 	message := string(request)
 	var text string
 	var object struct {
-		Message string `json:"message"`
+		Message  string `json:"message"`
+		Question string `json:"question"` // as the workers of Python and TypeScript ask
 	}
 	switch {
 	case json.Unmarshal(request, &text) == nil:
 		message = text
-	case json.Unmarshal(request, &object) == nil && object.Message != "":
-		message = object.Message
+	case json.Unmarshal(request, &object) == nil && object.Message+object.Question != "":
+		message = cmp.Or(object.Message, object.Question)
 	}
 	asked, err := json.Marshal(map[string]any{"method": "elicitation/create",
 		"params": map[string]any{"mode": "form", "message": message,
@@ -79,9 +97,29 @@ func question(request json.RawMessage) json.RawMessage {
 	return asked
 }
 
+// typed returns what a person has typed into the form of question, as the command line and the
+// console send it: JSON if it is valid, or else a text. It returns other answers unchanged, such as
+// a refusal to answer.
+func typed(answer json.RawMessage) json.RawMessage {
+	var form struct {
+		Action  string `json:"action"`
+		Content struct {
+			Response json.RawMessage `json:"response"`
+		} `json:"content"`
+	}
+	if json.Unmarshal(answer, &form) != nil || form.Action != "accept" || form.Content.Response == nil {
+		return answer
+	}
+	var text string
+	if json.Unmarshal(form.Content.Response, &text) == nil && json.Valid([]byte(text)) {
+		return json.RawMessage(text)
+	}
+	return form.Content.Response
+}
+
 // inputsKey is the key of the state with the answers so far. Tokens for single queues permit no
 // states, so this state is used with allTasksOf, after a check of the permission for the task.
-func inputsKey(id vectord.TaskID) string { return "mcp/inputs/" + id.String() }
+func inputsKey(t *vectord.Task) string { return ofAttempt("mcp/inputs/"+t.ID.String(), t.Attempt) }
 
 // inputsOfTask returns the requests of a task that the caller may read, with the answers so far.
 func (s *Server) inputsOfTask(ctx context.Context, t vectord.Task) (*inputs, error) {
@@ -89,7 +127,7 @@ func (s *Server) inputsOfTask(ctx context.Context, t vectord.Task) (*inputs, err
 	if len(in.requests) == 1 {
 		return in, nil
 	}
-	state, err := s.allTasksOf(ctx).State(ctx, inputsKey(t.ID), 0)
+	state, err := s.allTasksOf(ctx).State(ctx, inputsKey(&t), 0)
 	switch {
 	case vectord.CodeOf(err) == vectord.CodeStateNotFound:
 		return in, nil
@@ -117,8 +155,8 @@ func (s *Server) giveInputs(ctx context.Context, t vectord.Task, answers map[str
 	if all == nil {
 		all = map[string]json.RawMessage{}
 	}
-	for name, answer := range answers {
-		if _, asked := in.requests[name]; asked {
+	for name := range in.requests {
+		if answer, given := answers[ofAttempt(name, t.Attempt)]; given {
 			all[name] = answer
 		}
 	}
@@ -126,7 +164,9 @@ func (s *Server) giveInputs(ctx context.Context, t vectord.Task, answers map[str
 		return nil
 	}
 	var response json.RawMessage
-	if in.sole {
+	if in.plain {
+		response = typed(all[soleInput])
+	} else if in.sole {
 		response = all[soleInput]
 	} else if response, err = json.Marshal(all); err != nil {
 		return vectord.Errorf(vectord.KindInvalid, "inputResponses: %v", err)
@@ -136,15 +176,15 @@ func (s *Server) giveInputs(ctx context.Context, t vectord.Task, answers map[str
 			len(response), vectord.MaxTaskBytes)
 	}
 	if len(all) < len(in.requests) {
-		_, err := s.allTasksOf(ctx).PutState(ctx, inputsKey(t.ID), response,
+		_, err := s.allTasksOf(ctx).PutState(ctx, inputsKey(&t), response,
 			vectord.StateWrite{ContentType: jsonType, TTLSeconds: inputsKeptSeconds, IfVersion: &in.version})
 		return err
 	}
-	if _, err := s.tasksOf(ctx).GiveInput(ctx, t.ID, response); err != nil {
+	if _, err := s.tasksOf(ctx).GiveInput(ctx, t.ID, t.Attempt, response); err != nil {
 		return err
 	}
 	if in.version != 0 {
-		_, err = s.allTasksOf(ctx).DeleteState(ctx, inputsKey(t.ID), nil)
+		_, err = s.allTasksOf(ctx).DeleteState(ctx, inputsKey(&t), nil)
 	}
 	return err
 }

@@ -201,7 +201,7 @@ func (s *memoryScheduler) Cancel(_ context.Context, id vectord.TaskID) (vectord.
 }
 
 // GiveInput stores the answer to a task's question and queues the task again.
-func (s *memoryScheduler) GiveInput(_ context.Context, id vectord.TaskID, response []byte) (vectord.Task, error) {
+func (s *memoryScheduler) GiveInput(_ context.Context, id vectord.TaskID, _ int, response []byte) (vectord.Task, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, err := s.find(id)

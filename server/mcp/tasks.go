@@ -380,6 +380,7 @@ func (s *Server) listTasks(ctx context.Context, in vectord.TaskScroll) (out list
 type answerTaskIn struct {
 	TaskID   vectord.TaskID  `json:"task_id" jsonschema:"of the task"`
 	Response json.RawMessage `json:"response" jsonschema:"a text or any JSON"`
+	Attempt  int             `json:"attempt,omitempty" jsonschema:"of the task when it asked"`
 }
 
 // answerTask answers a whole question. Clients that support the tasks extension can answer a
@@ -389,7 +390,7 @@ func (s *Server) answerTask(ctx context.Context, in answerTaskIn) (getTaskOut, e
 		return getTaskOut{}, vectord.Errorf(vectord.KindTooLarge, "response: %d bytes, at most %d are accepted",
 			len(in.Response), vectord.MaxTaskBytes)
 	}
-	t, err := s.tasksOf(ctx).GiveInput(ctx, in.TaskID, in.Response)
+	t, err := s.tasksOf(ctx).GiveInput(ctx, in.TaskID, in.Attempt, in.Response)
 	return getTaskOut{outOf(t)}, err
 }
 

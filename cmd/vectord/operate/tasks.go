@@ -424,6 +424,7 @@ func (c *tasksRedriveCmd) Run(s *cli.Session, server *client.Client) error {
 type tasksAnswerCmd struct {
 	Task       vectord.TaskID `arg:"" help:"Id of the task."`
 	Answer     string         `arg:"" help:"JSON for the agent; a text needs no quotes."`
+	Attempt    int            `help:"Refuse the answer unless the question is from this attempt, as tasks list shows it." placeholder:"N"`
 	cli.Server `embed:""`
 }
 
@@ -432,9 +433,10 @@ func (tasksAnswerCmd) Help() string {
 	return `Examples:
 
     vectord tasks list --status input_required
-    vectord tasks answer 01a20edb-0459-718d-898d-8548cd753421 '{"approved": true}'
+    vectord tasks answer 01a20edb-0459-718d-898d-8548cd753421 '{"approved": true}' --attempt 1
 
-Afterwards an agent continues the task.`
+Afterwards an agent continues the task. Without --attempt, the answer is for the question that is open now, which may have
+replaced the one that you have read.`
 }
 
 // Run answers the question.
@@ -443,7 +445,7 @@ func (c *tasksAnswerCmd) Run(s *cli.Session, server *client.Client) error {
 	if !json.Valid(answer) {
 		answer = cli.JSONValue(c.Answer)
 	}
-	task, err := server.GiveInput(s.Ctx, c.Task, answer)
+	task, err := server.GiveInput(s.Ctx, c.Task, c.Attempt, answer)
 	if err == nil {
 		_, err = fmt.Fprintf(s.Stdout, "%s %s\n", task.ID, task.Status)
 	}
