@@ -160,6 +160,104 @@ def test_questions(client: vectord.Client, queue: str) -> None:
     assert len(calls) >= 3
 
 
+def question_of(client: vectord.Client, task_id: str) -> tuple[Any, int]:
+    """Waits until a task asks, and returns its question and its attempt."""
+    eventually("a question", lambda: client.tasks.get(task_id).status not in ("queued", "running"))
+    task = client.tasks.get(task_id)
+    assert task.status == "input_required"
+    return task.input_request["question"], task.attempt
+
+
+def test_an_answer_fits_only_its_question(client: vectord.Client, queue: str) -> None:
+    worker = vectord.Worker(queue)
+
+    @worker.task
+    def refund(task: vectord.RunningTask) -> list[Any]:
+        amount = 20 if task.attempt < 3 else 2000
+        question = {"amount": amount, "unit": "€"} if task.attempt % 2 else {"unit": "€", "amount": amount}
+        try:
+            return [amount, task.ask(question), task.ask("Sure?")]
+        except BaseException:  # the question is asked nevertheless
+            return []
+
+    with worker:
+        task = client.tasks.submit(queue)
+        questions = [{"amount": 20, "unit": "€"}, "Sure?", {"amount": 2000, "unit": "€"}, "Sure?"]
+        for attempt, question in enumerate(questions, 1):
+            assert question_of(client, task) == (question, attempt)
+            if attempt > 1:
+                with pytest.raises(vectord.VectordError) as late:
+                    client.tasks.answer(task, "late", attempt=attempt - 1)
+                assert late.value.code == "question_replaced"
+            client.tasks.answer(task, attempt, attempt=attempt)
+        assert client.tasks.result(task) == [2000, 3, 4]
+
+
+def test_a_question_that_always_changes(client: vectord.Client, queue: str) -> None:
+    worker = vectord.Worker(queue)
+
+    @worker.task
+    def ask(task: vectord.RunningTask) -> Any:
+        return task.ask(task.attempt)
+
+    with worker:
+        task = client.tasks.submit(queue)
+        for attempt in range(1, 7):
+            assert question_of(client, task) == (attempt, attempt)
+            client.tasks.answer(task, "yes")
+        with pytest.raises(vectord.TaskFailed) as failure:
+            client.tasks.result(task)
+        assert failure.value.code == "unstable_question"
+        client.tasks.redrive(queue)
+        assert question_of(client, task) == (8, 8)
+
+
+def raises_cancelled() -> None:
+    raise asyncio.CancelledError
+
+
+def raises_stopped() -> None:
+    raise vectord.Stopped
+
+
+async def awaits_cancelled() -> None:
+    helper = asyncio.create_task(asyncio.Event().wait())
+    helper.cancel()
+    await helper
+
+
+async def cancels_all() -> None:
+    for task in asyncio.all_tasks():
+        task.cancel()
+
+
+async def helper_exits() -> None:
+    async def helper() -> None:
+        sys.exit(1)
+
+    await asyncio.create_task(helper())
+
+
+@pytest.mark.parametrize("processes", [0, 1])
+def test_stray_cancellations_count(client: vectord.Client, queue: str, processes: int) -> None:
+    codes = {
+        raises_cancelled: "CancelledError",
+        raises_stopped: "Stopped",
+        cancels_all: "CancelledError",
+        helper_exits: "SystemExit",
+        awaits_cancelled: "CancelledError",
+    }
+    worker = vectord.Worker(queue, processes=processes, concurrency=2)
+    for function in codes:
+        worker.task(function)
+    with worker:
+        for function, code in codes.items():
+            task = client.tasks.submit(queue, type=function.__name__, max_attempts=1)
+            with pytest.raises(vectord.TaskFailed) as failure:
+                client.tasks.result(task)
+            assert (failure.value.code, client.tasks.get(task).attempt) == (code, 1)
+
+
 def test_stored_together(client: vectord.Client, queue: str) -> None:
     notes = client.memories(queue)
     notes.create()

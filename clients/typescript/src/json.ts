@@ -36,6 +36,14 @@ export function stringify(value: unknown): string {
     }
 }
 
+/** Compares two results of `parse`. The order of an object's fields does not matter. */
+export function sameJson(a: unknown, b: unknown): boolean {
+    if (a === null || b === null || typeof a !== 'object' || typeof b !== 'object') return a === b;
+    const [fields, others] = [Object.entries(a), new Map(Object.entries(b))];
+    if (Array.isArray(a) !== Array.isArray(b) || fields.length !== others.size) return false;
+    return fields.every(([name, field]) => sameJson(field, others.get(name)));
+}
+
 /** Remembers the other form of each name, because there are few names and many objects. */
 function renamer(rename: (name: string) => string): (name: string) => string {
     const known = new Map<string, string>();

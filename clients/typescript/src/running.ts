@@ -1,11 +1,12 @@
 import {type Duration, toMilliseconds} from './duration.js';
-import {fromServer, stringify, toServer} from './json.js';
+import {fromServer, parse, sameJson, stringify, toServer} from './json.js';
 import {type Dedup, memoryBody, type MemoryOptions} from './memories.js';
 import type {Parent} from './schema.js';
 import {taskBody, type TaskOptions} from './tasks.js';
 
 const messageBytesMax = 4096; // of an error
 const codeBytesMax = 128;
+const changesMax = 5; // how often a task may replace a question that has an answer
 
 /**
  * Throw it in a worker's function to try the task again after a pause. Any other error does the
@@ -62,6 +63,9 @@ export interface RunningTask {
      * answer is there, the function runs again from its beginning, perhaps on another machine, and
      * `ask` returns the answer. So do what must happen only once after the question.
      * `client.tasks.answer` gives the answer.
+     *
+     * An answer belongs to its question. If the next run asks something else, people are asked
+     * again. After five such changes the task fails.
      */
     ask<T = unknown>(question: unknown): Promise<T>;
     /**
@@ -127,6 +131,15 @@ interface Answered {
     answer: unknown;
 }
 
+/** What the server stores for a question. */
+interface Request {
+    question: unknown;
+    /** The questions before it. */
+    answered?: Answered[];
+    /** How often a run has asked something else than the run before it. */
+    changes?: number | undefined;
+}
+
 /** One attempt at a task: it runs the function, and turns what comes of it into an outcome. */
 export class Attempt implements RunningTask {
     /** When the server handed out the task, by `performance.now()`. */
@@ -139,9 +152,8 @@ export class Attempt implements RunningTask {
     outcome: Outcome | undefined;
 
     private controller: AbortController | undefined; // most functions do not need one, and it costs a microsecond
-    private answers: Answered[] | undefined;
     private asked = 0;
-    private question: Outcome | undefined;
+    private question: Outcome | undefined; // of the first `ask` without an answer
     private followUps: Record<string, unknown[]> | undefined;
     private memories: {collection: string; memories: unknown[]; dedup?: {action: Dedup}} | undefined;
 
@@ -189,24 +201,37 @@ export class Attempt implements RunningTask {
     }
 
     async ask<T>(question: unknown): Promise<T> {
-        const answers = (this.answers ??= this.earlierAnswers());
-        const answered = answers[this.asked];
-        if (answered) {
-            this.asked++;
-            return answered.answer as T;
+        if (!this.question) {
+            let {answered, changes} = this.earlier();
+            const same = answered[this.asked];
+            if (same && sameJson(same.question, parse(stringify(question)))) {
+                this.asked++;
+                return same.answer as T;
+            }
+            if (same) {
+                // Later answers are void, too: "Are you sure?" meant the old question.
+                answered = answered.slice(0, this.asked);
+                changes++;
+            }
+            const request: Request = {question, answered, changes: changes || undefined};
+            this.question =
+                changes > changesMax
+                    ? failed('unstable_question', `the question changed ${changes} times, last to ${stringify(question)}`, {final: true})
+                    : {call: 'input', fields: `,"request":${stringify(request)}`};
         }
-        this.question = {call: 'input', fields: `,"request":${stringify({question, answered: answers})}`};
         const waiting = new Error('the function ends here, and runs again when the answer is there');
         this.abort(waiting);
         throw waiting;
     }
 
-    /** The request of the last question has the questions before it, with their answers. */
-    private earlierAnswers(): Answered[] {
+    /** Returns the questions that earlier runs have asked, with their answers. */
+    private earlier(): {answered: Answered[]; changes: number} {
         const {input_request: request, input_response: answer} = this.leased;
-        if (answer === undefined || request === null || typeof request !== 'object' || !('question' in request)) return [];
-        const {question, answered = []} = request as {question: unknown; answered?: Answered[]};
-        return [...answered, {question, answer}];
+        if (answer === undefined || request === null || typeof request !== 'object' || !('question' in request)) {
+            return {answered: [], changes: 0};
+        }
+        const {question, answered = [], changes = 0} = request as Request;
+        return {answered: [...answered, {question, answer}], changes};
     }
 
     submit(queue: string, payload?: unknown, options: TaskOptions & {ref?: string} = {}): void {

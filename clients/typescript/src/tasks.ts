@@ -262,9 +262,13 @@ export class Tasks {
 
     /**
      * Answers the question of a task, which then continues. The question is in its `inputRequest`.
+     *
+     * Pass the `attempt` that the task had when you read the question. If another question has
+     * replaced that one, the error has the code `question_replaced`. Without it, the answer is for
+     * whichever question is open.
      */
-    async answer(taskId: string, response: unknown): Promise<void> {
-        const content = stringify({response});
+    async answer(taskId: string, response: unknown, {attempt}: {attempt?: number} = {}): Promise<void> {
+        const content = stringify({response, attempt});
         await this.transport.exchange('POST', `${pathOf('tasks', taskId)}/input`, {content, repeatable: false});
     }
 

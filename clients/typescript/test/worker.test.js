@@ -82,6 +82,47 @@ test('a function asks people', async (t) => {
     assert.equal(runs.length, 3);
 });
 
+/** Waits until a task asks, and returns its question and its attempt. */
+const questionOf = (id) =>
+    eventually(async () => {
+        const {status, inputRequest, attempt} = await client.tasks.get(id);
+        return status === 'input_required' && [inputRequest.question, attempt];
+    });
+
+test('an answer fits only its question', async (t) => {
+    const worker = workerFor('changed');
+    worker.task('refund', async (_, task) => {
+        const amount = task.attempt < 3 ? 20 : 2000;
+        const question = task.attempt % 2 ? {amount, unit: '€'} : {unit: '€', amount};
+        return [amount, ...(await Promise.all([task.ask(question), task.ask('Sure?')]))];
+    });
+    startWorker(t, worker);
+    const id = await client.tasks.submit('changed');
+    for (const [i, question] of [{amount: 20, unit: '€'}, 'Sure?', {amount: 2000, unit: '€'}, 'Sure?'].entries()) {
+        assert.deepEqual(await questionOf(id), [question, i + 1]);
+        if (i > 0) await assert.rejects(client.tasks.answer(id, 'late', {attempt: i}), {code: 'question_replaced'});
+        await client.tasks.answer(id, i + 1, {attempt: i + 1});
+    }
+    assert.deepEqual(await client.tasks.result(id), [2000, 3, 4]);
+});
+
+test('a question that always changes fails its task', async (t) => {
+    startWorker(t, workerFor('unstable').task('ask', (_, task) => task.ask(task.attempt)));
+    const id = await client.tasks.submit('unstable');
+    for (let attempt = 1; attempt <= 6; attempt++) {
+        assert.deepEqual(await questionOf(id), [attempt, attempt]);
+        await client.tasks.answer(id, 'yes');
+    }
+    await assert.rejects(client.tasks.result(id), {code: 'unstable_question'});
+});
+
+test('a stray AbortError is a failed attempt', async (t) => {
+    startWorker(t, workerFor('stray').task('think', () => AbortSignal.abort().throwIfAborted()));
+    const id = await client.tasks.submit('stray', null, {maxAttempts: 1});
+    await assert.rejects(client.tasks.result(id), {code: 'AbortError'});
+    assert.equal((await client.tasks.get(id)).attempt, 1);
+});
+
 test('progress is stored, and a cancelled function stops', async (t) => {
     const worker = workerFor('films');
     const stopped = gate();

@@ -220,11 +220,17 @@ class AsyncTasks:
         """Cancels a task. If it is running, its worker is asked to stop."""
         return await self._transport.call("POST", _requests.path("tasks", task_id, "cancel"), models.Task)
 
-    async def answer(self, task_id: str, answer: object) -> models.Task:
+    async def answer(self, task_id: str, answer: object, *, attempt: int | None = None) -> models.Task:
         """Answers the question of a task, which then continues. The question is its
-        `input_request`."""
+        `input_request`.
+
+        Pass the `attempt` that the task had when you read the question. If another question has
+        replaced that one, the error has the code `question_replaced`. Without it, the answer is for
+        whichever question is open.
+        """
         path = _requests.path("tasks", task_id, "input")
-        return await self._transport.call("POST", path, models.Task, {"response": answer}, repeatable=False)
+        body = {"response": answer} if attempt is None else {"response": answer, "attempt": attempt}
+        return await self._transport.call("POST", path, models.Task, body, repeatable=False)
 
     async def redrive(self, queue: str, task_ids: Sequence[str] = ALL) -> int:
         """Gives failed tasks of a queue new attempts, by default all of them, and returns their

@@ -14,7 +14,7 @@ import msgspec
 
 from .. import _json
 from ..errors import Fail, Retry, Stopped
-from .running import Asked, Leased, Outcome, Question, RunningTask, failed, released
+from .running import Leased, Outcome, RunningTask, failed, released
 
 logger = logging.getLogger("vectord")
 
@@ -79,16 +79,13 @@ def _rejected(leased: Leased, code: str, message: str, *, final: bool = True) ->
     return failed(leased, code, message, final=final)
 
 
-def _outcome_of(error: BaseException, leased: Leased) -> Outcome:
+def outcome_of(error: BaseException, task: RunningTask, leased: Leased) -> Outcome:
     """Returns what an exception of a function means for its task."""
+    if task.question is not None:
+        return task.question
     match error:
-        case Asked():
-            try:
-                body = _json.encode(Question(leased.lease_id, error.request))
-            except _json.ENCODE_ERRORS as e:
-                return failed(leased, "invalid_question", str(e), final=True)
-            return Outcome("input", leased.task_id, leased.lease_id, body)
-        case Stopped() | asyncio.CancelledError():
+        # Libraries let CancelledError escape, too. The attempt is free only if the worker ended it.
+        case Stopped() | asyncio.CancelledError() if task.cancelled.is_set():
             return released(leased)
         case Retry():
             return failed(leased, error.code, str(error), after=error.after)
@@ -101,7 +98,7 @@ def _outcome_of(error: BaseException, leased: Leased) -> Outcome:
 
 def _completed(task: RunningTask, leased: Leased, result: object) -> Outcome:
     try:
-        return task.completed(result)
+        return task.question or task.completed(result)
     except _json.ENCODE_ERRORS as e:
         logger.warning("the result of task %s is no JSON: %s", leased.task_id, e)
         return failed(leased, "invalid_result", str(e), final=True)
@@ -128,7 +125,7 @@ def run(functions: Functions, leased: Leased, task: RunningTask, invoke: Callabl
     try:
         outcome = _completed(task, leased, invoke(call))
     except BaseException as e:
-        outcome = _outcome_of(e, leased)
+        outcome = outcome_of(e, task, leased)
     outcome.seconds = time.perf_counter() - begin
     return outcome
 
@@ -142,6 +139,6 @@ async def run_async(functions: Functions, leased: Leased, task: RunningTask) -> 
     try:
         outcome = _completed(task, leased, await call())
     except BaseException as e:
-        outcome = _outcome_of(e, leased)
+        outcome = outcome_of(e, task, leased)
     outcome.seconds = time.perf_counter() - begin
     return outcome

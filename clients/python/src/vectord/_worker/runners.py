@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import queue
 import threading
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from .functions import Functions, run_async
+from .functions import Functions, outcome_of, run_async
 from .names import Name
 from .process import Child
 from .running import Leased, Outcome, RunningTask, released
@@ -119,12 +120,17 @@ class Loop:
         self._waiting = Waiting(done)
         self._running: dict[str, tuple[RunningTask, asyncio.Task[Outcome]]] = {}
         self._queue: asyncio.Queue[str] = asyncio.Queue()
+        self._closing = self._closed = False
         self._loop = asyncio.new_event_loop()
         self._places = [self._loop.create_task(self._work(first + i)) for i in range(count)]
         threading.Thread(target=self._run, name="vectord-loop", daemon=True).start()
 
     def _run(self) -> None:
-        self._loop.run_forever()
+        while not self._closed:
+            # If any asyncio task raises one of these, it ends run_forever. The function that awaits
+            # the task gets the error, too.
+            with contextlib.suppress(SystemExit, KeyboardInterrupt):
+                self._loop.run_forever()
         self._loop.close()
 
     def begin(self, leased: Leased) -> None:
@@ -142,9 +148,13 @@ class Loop:
         self._loop.call_soon_threadsafe(lambda: self._loop.create_task(self._end()))
 
     async def _end(self) -> None:
+        self._closing = True
+        for task, _ in self._running.values():
+            task.cancelled.set()
         for place in self._places:
             place.cancel()
         await asyncio.wait(self._places, timeout=CLOSE_SECONDS)
+        self._closed = True
         self._loop.stop()
 
     def _cancel(self, lease_id: str) -> None:
@@ -155,8 +165,11 @@ class Loop:
                 work.cancel()
 
     async def _work(self, place: int) -> None:
-        while True:
-            leased = self._waiting.take(await self._queue.get())
+        while not self._closing:
+            try:
+                leased = self._waiting.take(await self._queue.get())
+            except asyncio.CancelledError:  # by _end, or by a function that cancels all asyncio tasks
+                continue
             if leased is None:
                 continue
             task = RunningTask(leased, self._report)
@@ -165,8 +178,8 @@ class Loop:
             self._name.mark(place, leased.lease_id)
             try:
                 outcome = await work
-            except asyncio.CancelledError:  # cancelled before it began
-                outcome = released(leased)
+            except asyncio.CancelledError as e:  # before the function began, or after its last await
+                outcome = outcome_of(e, task, leased)
             self._name.mark(place, None)
             del self._running[leased.lease_id]
             self._done(outcome)

@@ -63,11 +63,18 @@ class Failure(msgspec.Struct, omit_defaults=True):
     retry_after_ms: int = 0
 
 
-class Request(msgspec.Struct):
+class Answered(msgspec.Struct):
+    question: Any
+    answer: Any
+
+
+class Request(msgspec.Struct, omit_defaults=True):
     """A question, and those that were answered before it."""
 
     question: Any
-    answered: list[dict[str, Any]]
+    answered: list[Answered]
+    changes: int = 0
+    """How often a run has asked something else than the run before it."""
 
 
 class Question(msgspec.Struct):
@@ -81,6 +88,7 @@ class Release(msgspec.Struct):
 
 
 MESSAGE_BYTES_MAX = 4096  # of an error
+CHANGES_MAX = 5  # how often a task may replace a question that has an answer
 
 
 def failed(
@@ -101,9 +109,21 @@ def released(leased: Leased) -> Outcome:
 class Asked(BaseException):
     """Ends a function that waits for an answer. Only `RunningTask.ask` raises it."""
 
-    def __init__(self, request: Request) -> None:
-        super().__init__()
-        self.request = request
+
+def _canonical(value: object) -> bytes:
+    """Returns the same JSON for the same value, whatever the order of an object's fields."""
+    return msgspec.json.encode(msgspec.json.decode(_json.encode(value)), order="sorted")
+
+
+def _earlier(leased: Leased) -> tuple[list[Answered], int]:
+    """Returns the questions that earlier runs have asked, and the number of changes so far."""
+    if leased.input_response is msgspec.UNSET:
+        return [], 0
+    try:
+        request = msgspec.convert(leased.input_request, Request)
+    except msgspec.ValidationError:  # another kind of agent has asked
+        return [], 0
+    return [*request.answered, Answered(request.question, leased.input_response)], request.changes
 
 
 class RunningTask:
@@ -115,12 +135,14 @@ class RunningTask:
     def __init__(self, leased: Leased, report: Callable[[Leased, bytes], None]) -> None:
         self._leased = leased
         self._report = report
-        self._answers: list[dict[str, Any]] | None = None
         self._asked = 0
         self._tasks: dict[str, list[dict[str, Any]]] = {}
         self._memories: dict[str, Any] | None = None
         self.cancelled = threading.Event()
         """Set when nobody wants the result any more. The function is also interrupted."""
+        self.question: Outcome | None = None
+        """For the worker: the outcome of the first `ask` without an answer. It holds even if the
+        function catches Asked."""
 
     @property
     def id(self) -> str:
@@ -174,20 +196,33 @@ class RunningTask:
         the function runs again from its beginning, perhaps on another machine, and `ask` returns
         the answer. So do what must happen only once after the question. `client.tasks.answer` gives
         the answer.
-        """
-        if self._answers is None:
-            self._answers = self._earlier_answers()
-        if self._asked == len(self._answers):
-            raise Asked(Request(question, self._answers))
-        answer = self._answers[self._asked]["answer"]
-        self._asked += 1
-        return answer
 
-    def _earlier_answers(self) -> list[dict[str, Any]]:
-        if self._leased.input_request is None or self._leased.input_response is msgspec.UNSET:
-            return []
-        request = msgspec.convert(self._leased.input_request, Request)
-        return [*request.answered, {"question": request.question, "answer": self._leased.input_response}]
+        An answer belongs to its question. If the next run asks something else, people are asked
+        again. After five such changes the task fails.
+        """
+        if self.question is not None:
+            raise Asked
+        leased = self._leased
+        try:
+            text = _canonical(question)
+        except _json.ENCODE_ERRORS as e:
+            self.question = failed(leased, "invalid_question", str(e), final=True)
+            raise Asked from e
+        answered, changes = _earlier(leased)
+        if self._asked < len(answered):
+            same = answered[self._asked]
+            if _canonical(same.question) == text:
+                self._asked += 1
+                return same.answer
+            del answered[self._asked :]  # later answers are void, too: "Are you sure?" meant the old question
+            changes += 1
+        if changes > CHANGES_MAX:
+            message = f"the question changed {changes} times, last to {text.decode()}"
+            self.question = failed(leased, "unstable_question", message, final=True)
+        else:
+            body = _json.encode(Question(leased.lease_id, Request(question, answered, changes)))
+            self.question = Outcome("input", leased.task_id, leased.lease_id, body)
+        raise Asked
 
     def submit(
         self, queue: str, payload: object = None, *, ref: str | None = None, **options: Unpack[TaskOptions]
