@@ -40,10 +40,17 @@ both('tasks', async (t, device) => {
     await end(leased, 'input', {request: {question: 'Is it Go?'}});
     await go(page, `tasks/${asking}`);
     await page.locator('blockquote', {hasText: 'Is it Go?'}).waitFor();
-    await page.getByLabel('Your answer').fill('Yes.');
+    await page.getByLabel('Your answer').fill('typed for the first question');
+    await call(server, 'POST', `/tasks/${asking}/input`, {response: 'no'}); // somebody else is faster
+    await end(await lease('ann'), 'input', {request: {question: 'Is it Rust?'}});
+    await page.locator('blockquote', {hasText: 'Is it Rust?'}).waitFor();
+    assert.equal(await page.getByLabel('Your answer').inputValue(), '');
+    await page.getByLabel('Your answer').fill('yes');
+    const sent = page.waitForRequest(/\/input/);
     await page.getByRole('button', {name: 'Answer'}).click();
+    assert.deepEqual((await sent).postDataJSON(), {response: 'yes', attempt: 2});
     await page.getByText('Why does it wait?').waitFor();
-    assert.deepEqual((await call(server, 'GET', `/tasks/${asking}`)).input_response, {answer: 'Yes.'});
+    assert.equal((await call(server, 'GET', `/tasks/${asking}`)).input_response, 'yes');
 });
 
 both('acting on queues and agents', async (t, device) => {

@@ -44,7 +44,7 @@ export default function TaskPage({names: [id = '']}: {names: string[]}) {
                     </p>
                     {value.cancel_requested && !ended(value) && <p class="warning">The agent was asked to stop.</p>}
                     <Waiting task={value} />
-                    {value.status === 'input_required' && <Question task={value} path={path} done={refresh} />}
+                    {value.status === 'input_required' && <Question key={value.attempt} task={value} path={path} done={refresh} />}
                     <Timeline task={value} />
                     <section>
                         <h2>Why this agent?</h2>
@@ -118,14 +118,16 @@ function Other({id}: {id: string}) {
     );
 }
 
-/** The question of the agent, with a field for the answer. */
+/**
+ * The question of the agent, with a field for the answer. Like `vectord tasks answer`, it sends
+ * valid JSON as it is, and anything else as a text.
+ */
 function Question({task, path, done}: {task: Task; path: string; done: () => void}) {
     const [answer, setAnswer] = useState('');
     const asked = task.input_request as {question?: Json} | undefined;
-    let response: Json = {answer};
+    let response: Json = answer;
     try {
-        const parsed = parse(answer);
-        response = typeof parsed === 'object' && parsed !== null && !Array.isArray(parsed) ? parsed : response;
+        response = parse(answer);
     } catch {
         // It is a text.
     }
@@ -135,8 +137,8 @@ function Question({task, path, done}: {task: Task; path: string; done: () => voi
             <blockquote>{plain(asked?.question ?? task.input_request)}</blockquote>
             {mayTasks('write', task.queue) && (
                 <>
-                    <Field label="Your answer" hint="A text, or a JSON object"><textarea rows={2} value={answer} onInput={(event) => setAnswer(event.currentTarget.value)} /></Field>
-                    <Act look="main" request={{method: 'POST', path: `${path}/input`, body: {response}}} said="The agent gets your answer." done={done}>Answer</Act>
+                    <Field label="Your answer" hint="A text, or JSON"><textarea rows={2} value={answer} onInput={(event) => setAnswer(event.currentTarget.value)} /></Field>
+                    <Act look="main" request={{method: 'POST', path: `${path}/input`, body: {response, attempt: task.attempt}}} said="The agent gets your answer." done={done}>Answer</Act>
                 </>
             )}
         </section>
