@@ -303,7 +303,7 @@ func (b *Batch) PutMeta(key string, value []byte) {
 // DeleteMeta removes a meta entry.
 func (b *Batch) DeleteMeta(key string) { b.delete(metaKey(key)) }
 
-// PutRow writes a row of a table. The key must have 1 to 1,024 bytes. The caller decides which
+// PutRow writes a row of a table. The key must have 1 to 8,192 bytes. The caller decides which
 // tables there are and what their rows contain.
 func (b *Batch) PutRow(table byte, key, value []byte) {
 	if b.rowKey(key) {

@@ -29,7 +29,7 @@ const (
 	receiptKeySize = 1 + 4 + 16     // kind, group, key
 	expiryKeySize  = 1 + 4 + 8 + 16 // kind, group, time, key
 	metaKeyMax     = 2048           // maximum length of a meta entry's name
-	tableKeyMax    = 1024           // maximum length of a row's key within its table
+	tableKeyMax    = 8192           // maximum length of a row's key within its table
 	postingSizeMin = 2 + 1 + 4      // field, a term of one byte, slot
 )
 
