@@ -17,12 +17,19 @@ func DecodedBytes(body []byte) int {
 
 // upsertBytes counts each entry of a map as a named vector, and each element of an array as a
 // component.
-func upsertBytes(b []byte) int {
-	const entryBytes, elementBytes = 192, 4
+func upsertBytes(b []byte) int { return messageBytes(b, 1, 4) }
+
+// TaskBytes estimates the memory that a Submit or a CallBatch takes until it is applied. Its
+// payloads and results are copied into a command, into the log and into rows. An element of an
+// array may be a string.
+func TaskBytes(b []byte) int { return messageBytes(b, 4, 16) }
+
+func messageBytes(b []byte, copies, elementBytes int) int {
+	const entryBytes = 192
 	if len(b) <= decoded.SmallBytes {
 		return 0
 	}
-	total := len(b)
+	total := copies * len(b)
 	for err := error(nil); len(b) > 0 && err == nil; {
 		var n uint32
 		switch msgp.NextType(b) {

@@ -118,6 +118,7 @@ func serveBatches[T, R any](c *conn, l lane, kind *batches[T, R]) {
 		for next != nil {
 			together = append(together[:0], next)
 			next = nil
+			bytes := len(together[0].frame.body)
 			for items := len(together[0].items); next == nil && items < vectord.MaxTaskBatch; {
 				more, ok := takeBatch(c, l, kind)
 				if !ok {
@@ -126,7 +127,8 @@ func serveBatches[T, R any](c *conn, l lane, kind *batches[T, R]) {
 				if more == nil { // refused
 					continue
 				}
-				if more.queue != together[0].queue || items+len(more.items) > vectord.MaxTaskBatch {
+				bytes += len(more.frame.body)
+				if more.queue != together[0].queue || items+len(more.items) > vectord.MaxTaskBatch || bytes > wire.MaxFrameBytes {
 					next = more
 					continue
 				}
@@ -157,7 +159,12 @@ func readBatch[T, R any](c *conn, f *frame, kind *batches[T, R]) *batch[T, R] {
 		c.finish(f, nil, err)
 		return nil
 	}
-	b, err := guarded(context.Background(), c, f, func(context.Context) (*batch[T, R], error) { return kind.read(f) })
+	b, err := guarded(context.Background(), c, f, func(context.Context) (*batch[T, R], error) {
+		if err := c.reserveDecoded(f, wire.TaskBytes(f.body)); err != nil {
+			return nil, err
+		}
+		return kind.read(f)
+	})
 	if err != nil {
 		c.finish(f, nil, err)
 		return nil

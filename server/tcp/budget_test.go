@@ -97,5 +97,10 @@ func TestDecodedFramesAreBounded(t *testing.T) {
 		}
 		r.send(wire.FrameUpsert, 0, 3, &wire.Upsert{Collection: "c", Points: slices.Repeat([]wire.Point{{Vector: named}}, 50)})
 		r.refusal(3, 413)
+		large := wire.Raw(`"` + strings.Repeat("x", 110_000) + `"`)
+		r.send(wire.FrameSubmitBatch, 0, 4, &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{Payload: large}}})
+		r.refusal(4, 413)
+		r.send(wire.FrameAckBatch, 0, 5, &wire.CallBatch{Calls: []wire.Call{{Call: "complete", Result: large}}})
+		r.refusal(5, 413)
 	})
 }
