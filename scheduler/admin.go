@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -16,7 +17,7 @@ import (
 func (x *tx) cancel(c format.TaskCommand) (value any, refusal, err error) {
 	t := x.s.tasks[c.ID]
 	if t == nil {
-		h, err := x.terminal(nil, c.ID)
+		h, err := x.terminal(c.ID)
 		switch {
 		case err != nil:
 			return nil, nil, err
@@ -63,7 +64,7 @@ func (t *task) asksAnother(attempt int) bool {
 
 // absent returns the error for a task that is terminal or does not exist.
 func (x *tx) absent(id vectord.TaskID) error {
-	if h, err := x.terminal(nil, id); err == nil && h != nil {
+	if h, err := x.terminal(id); err == nil && h != nil {
 		return vectord.Refuse(vectord.KindConflict, vectord.CodeTaskTerminal, "task %s is %s", id, h.Status)
 	}
 	return refuse.NoTask(id)
@@ -72,7 +73,8 @@ func (x *tx) absent(id vectord.TaskID) error {
 // redriven is the result of a redrive.
 type redriven struct {
 	tasks int
-	full  bool // the queue had no room for the other tasks
+	full  bool             // the queue had no room for the other tasks
+	rest  []vectord.TaskID // for which the budget was not enough
 }
 
 // redrive queues failed tasks again, with as many attempts as new tasks have. It skips tasks that
@@ -84,7 +86,12 @@ func (x *tx) redrive(c format.Redrive) (value any, refusal, err error) {
 		return nil, refuse.NoQueue(c.Queue), nil
 	}
 	var tasks []*task
-	for _, id := range c.IDs {
+	var rest []vectord.TaskID
+	for i, id := range c.IDs {
+		if x.exhausted() {
+			rest = c.IDs[i:]
+			break
+		}
 		t, err := x.failed(q, id)
 		if err != nil {
 			return nil, nil, err
@@ -97,7 +104,12 @@ func (x *tx) redrive(c format.Redrive) (value any, refusal, err error) {
 		sortTasks(tasks) // dependencies first
 	}
 	again, full := map[vectord.TaskID]bool{}, false
-	for _, t := range tasks {
+	x.budget(0)
+	for i, t := range tasks {
+		if x.exhausted() {
+			rest = append(idsOf(tasks[i:]), rest...)
+			break
+		}
 		if full = x.s.depth(q, false) >= q.config.MaxDepth+q.config.MaxOverflow; full {
 			break
 		}
@@ -121,7 +133,7 @@ func (x *tx) redrive(c format.Redrive) (value any, refusal, err error) {
 			}
 		}
 	}
-	return redriven{len(again), full}, nil, nil
+	return redriven{len(again), full, rest}, nil, nil
 }
 
 // doomed reports whether a task must not run because a task on which it depends has failed or was
@@ -134,7 +146,7 @@ func (x *tx) doomed(t *task) (bool, error) {
 		if x.s.tasks[id] != nil {
 			continue
 		}
-		if h, err := x.terminal(t.queue, id); err != nil || h != nil && h.Status != vectord.TaskCompleted {
+		if status, err := x.outcome(id); err != nil || status > vectord.TaskCompleted {
 			return true, err
 		}
 	}
@@ -155,7 +167,9 @@ func (x *tx) redriveOne(t *task) {
 	}
 	if x.batch != nil {
 		t.queue.counts[vectord.TaskFailed]--
-		x.batch.PutRow(format.TableBody, t.id[:], format.AppendBody(nil, &t.new))
+		body := format.AppendBody(nil, &t.new)
+		t.size = len(body)
+		x.batch.PutRow(format.TableBody, t.id[:], body)
 		x.unlist(t.queue, t.id, vectord.TaskFailed, &t.new)
 	} else {
 		x.s.volatile.forget(t)
@@ -169,7 +183,7 @@ func (x *tx) redriveOne(t *task) {
 		x.begin(t, slices.DeleteFunc(slices.Clone(t.new.DependsOn),
 			func(id vectord.TaskID) bool { return x.s.tasks[id] == nil }))
 	}
-	x.s.spill(t)
+	x.s.spillSoon(t)
 }
 
 // failed returns a failed task of a queue, or nil if the queue has no failed task with this id.
@@ -235,6 +249,9 @@ func (x *tx) deleteQueue(c format.DeleteQueue) (value any, refusal, err error) {
 	if live > 0 && !c.Force && q.durable() {
 		return nil, refuse.NotEmpty(c.Name, live), nil
 	}
+	if live > 0 && q.durable() && x.s.rules >= boundRules {
+		return nil, nil, x.beginDeletion(q)
+	}
 	ends := x
 	if !q.durable() { // its tasks have no rows, and use volatile.timers
 		ends = &tx{s: x.s, now: x.now}
@@ -247,6 +264,34 @@ func (x *tx) deleteQueue(c format.DeleteQueue) (value any, refusal, err error) {
 			return nil, nil, err
 		}
 	}
+	x.removeQueue(q)
+	return nil, nil, nil
+}
+
+// beginDeletion adds the tasks of a queue to the backlog.
+func (x *tx) beginDeletion(q *queue) error {
+	q.deleting, x.s.deleting = true, q
+	for _, t := range x.s.tasks {
+		if t.queue == q {
+			x.s.timers.set(t)
+		}
+	}
+	if err := cmp.Or(x.cascade(), x.saveQueue(q)); err != nil {
+		return err
+	}
+	x.finishDeletion()
+	return nil
+}
+
+// finishDeletion removes the queue that is being deleted if all of its tasks have ended.
+func (x *tx) finishDeletion() {
+	if q := x.s.deleting; q != nil && q.waiting+q.counts[vectord.TaskRunning] == 0 {
+		x.s.deleting = nil
+		x.removeQueue(q)
+	}
+}
+
+func (x *tx) removeQueue(q *queue) {
 	delete(x.s.queues, q.name)
 	delete(x.s.queueByID, q.id)
 	if q.durable() && q.endedTasks() > 0 {
@@ -262,7 +307,6 @@ func (x *tx) deleteQueue(c format.DeleteQueue) (value any, refusal, err error) {
 	if x.batch != nil {
 		x.batch.DeleteRow(format.TableQueue, format.QueueKey(q.id))
 	}
-	return nil, nil, nil
 }
 
 func (x *tx) putAgent(c format.PutAgent) (value any, refusal, err error) {
@@ -361,8 +405,8 @@ func (x *tx) removeAgent(c format.AgentCommand) (value any, refusal, err error) 
 	if a == nil {
 		return nil, refuse.NoAgent(c.ID), nil
 	}
-	if err := x.endLeasesOf(a, "the agent was removed"); err != nil {
-		return nil, nil, err
+	if again, err := x.endLeasesOf(a, "the agent was removed"); again != nil || err != nil {
+		return again, nil, err
 	}
 	x.s.dropAgent(a)
 	x.batch.DeleteRow(format.TableAgent, []byte(a.id))
@@ -386,10 +430,12 @@ func (x *tx) endLeases(c format.AgentCommand) (value any, refusal, err error) {
 	if a == nil {
 		return nil, refuse.NoAgent(c.ID), nil
 	}
-	return nil, nil, x.endLeasesOf(a, c.Reason)
+	value, err = x.endLeasesOf(a, c.Reason)
+	return value, nil, err
 }
 
-func (x *tx) endLeasesOf(a *agent, reason string) error {
+// endLeasesOf returns postponed if the budget was not enough for all leases, and otherwise nil.
+func (x *tx) endLeasesOf(a *agent, reason string) (again any, err error) {
 	held := make([]*task, 0, len(a.held))
 	for _, t := range a.held {
 		if t.queue.durable() == (x.batch != nil) {
@@ -398,11 +444,14 @@ func (x *tx) endLeasesOf(a *agent, reason string) error {
 	}
 	sortTasks(held)
 	for _, t := range held {
+		if x.exhausted() {
+			return postponed{}, nil
+		}
 		if err := x.fail(t, vectord.TaskError{Code: vectord.ErrorAgentDied, Message: reason}, false, 0); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	return nil
+	return nil, nil
 }
 
 func (x *tx) remember(q *queue, c *format.Submission) {
@@ -439,12 +488,17 @@ func (x *tx) lookUp(q *queue, key [16]byte) (e format.SubmittedEarlier, ok bool,
 }
 
 // purge deletes terminal tasks, idempotency keys, shared states and agents that a sweep found
-// expired. It skips everything that is in use again.
+// expired. It skips everything that is in use again. If the budget is used up, it returns the
+// rest of the command.
 func (x *tx) purge(c format.Purge) (value any, refusal, err error) {
 	if x.s.timers.jump.Holds(x.now) {
 		return nil, nil, nil
 	}
-	for _, id := range c.Tasks {
+	for i, id := range c.Tasks {
+		if x.exhausted() {
+			c.Tasks = c.Tasks[i:]
+			return c, nil, nil
+		}
 		if err := x.purgeTask(id); err != nil {
 			return nil, nil, err
 		}

@@ -201,6 +201,10 @@ func (s *Scheduler) submit(ctx context.Context, kind format.Kind, g format.Graph
 			}
 			err = cmp.Or(err, refusal)
 		})
+	case kind == format.CommandSubmit:
+		return proposeEach(ctx, s, g[0].Tasks, func(tasks []format.Submission) []byte {
+			return (&format.Submit{Queue: g[0].Queue, Config: g[0].Config, Tasks: tasks}).Append([]byte{byte(kind)})
+		}, func(err error) vectord.Submitted { return vectord.Submitted{Err: err} })
 	case kind == format.CommandSubmitGraph:
 		value, err = s.propose(ctx, g.Append([]byte{byte(kind)}))
 	default:
@@ -379,12 +383,13 @@ func (s *Scheduler) Call(ctx context.Context, calls []vectord.TaskCall) ([]vecto
 		}
 	}
 	if len(durable) > 0 {
-		value, err := s.propose(ctx, format.AppendCalls(nil, durable))
+		answers, err := proposeEach(ctx, s, durable, func(calls []format.Call) []byte { return format.AppendCalls(nil, calls) },
+			func(err error) vectord.CallOutcome { return vectord.CallOutcome{Err: err} })
 		if err != nil {
 			return nil, err
 		}
 		for i, at := range places {
-			out[at] = value.([]vectord.CallOutcome)[i]
+			out[at] = answers[i]
 			format.AsRequested(durable[i].Submits, out[at].Tasks)
 		}
 	}
@@ -555,35 +560,56 @@ func (s *Scheduler) Redrive(ctx context.Context, queue string, ids []vectord.Tas
 	if ids == nil {
 		return s.redriveSelected(ctx, &vectord.TaskScroll{Queue: queue, Status: []vectord.TaskStatus{vectord.TaskFailed}})
 	}
-	return s.redriveAll(ctx, queue, slices.DeleteFunc(slices.Clone(ids), func(id vectord.TaskID) bool {
-		_, err := s.Task(id)
-		return vectord.CodeOf(err) == vectord.CodeTaskNotFound // it may have expired
-	}))
+	var tasks []ordinalTask
+	for _, id := range ids {
+		s.mu.Lock()
+		t, err := s.find(id)
+		if t != nil { // it may have expired
+			tasks = append(tasks, ordinalTask{id, t.Seq})
+		}
+		s.mu.Unlock()
+		if err != nil {
+			return 0, err
+		}
+	}
+	return s.redriveAll(ctx, queue, tasks)
+}
+
+// ordinalTask is a task with its place in the order of submission.
+type ordinalTask struct {
+	id  vectord.TaskID
+	seq uint64
 }
 
 // redriveSelected redrives the selected tasks of one queue.
 func (s *Scheduler) redriveSelected(ctx context.Context, c *vectord.TaskScroll) (int, error) {
-	var ids []vectord.TaskID
+	var tasks []ordinalTask
 	_, err := s.scroll(c, math.MaxInt, func(t *task) bool {
-		ids = append(ids, t.id)
+		tasks = append(tasks, ordinalTask{t.id, t.Seq})
 		return true
 	})
 	if err != nil {
 		return 0, err
 	}
-	slices.Reverse(ids) // so that tasks come before those that depend on them
-	return s.redriveAll(ctx, c.Queue, ids)
+	return s.redriveAll(ctx, c.Queue, tasks)
 }
 
-// redriveAll redrives tasks until the queue is full. It skips tasks that were deleted or redriven
-// since the caller listed them.
-func (s *Scheduler) redriveAll(ctx context.Context, queue string, ids []vectord.TaskID) (n int, err error) {
-	for some := range slices.Chunk(ids, vectord.MaxTaskBatch) {
-		r, err := s.redrive(ctx, queue, some)
-		// Agents may have made room since. But the tasks that are left come first, because later ones may
-		// depend on them.
-		if n += r.tasks; err != nil || r.full {
-			return n, err
+// redriveAll redrives tasks until the queue is full, even if ctx ends. It skips tasks that were
+// deleted or redriven since the caller listed them.
+func (s *Scheduler) redriveAll(ctx context.Context, queue string, tasks []ordinalTask) (n int, err error) {
+	slices.SortFunc(tasks, func(a, b ordinalTask) int { return cmp.Compare(a.seq, b.seq) }) // dependencies first
+	for some := range slices.Chunk(tasks, vectord.MaxTaskBatch) {
+		var r redriven
+		for _, t := range some {
+			r.rest = append(r.rest, t.id)
+		}
+		for len(r.rest) > 0 {
+			r, err = s.redrive(context.WithoutCancel(ctx), queue, r.rest)
+			// Agents may have made room since. But the tasks that are left come first, because later
+			// ones may depend on them.
+			if n += r.tasks; err != nil || r.full {
+				return n, err
+			}
 		}
 	}
 	return n, nil
@@ -666,7 +692,7 @@ func (s *Scheduler) endVolatile(id, reason string) (err error) {
 	}
 	s.inMemory(func(x *tx) {
 		if a := s.agents[id]; a != nil {
-			err = x.endLeasesOf(a, reason)
+			_, err = x.endLeasesOf(a, reason)
 		}
 	})
 	return err
@@ -754,18 +780,4 @@ func (s *Scheduler) Route(ctx context.Context, r vectord.RouteRequest) (vectord.
 		}
 	}
 	return *s.explain(t, chosen.Agent, began, cmp.Or(r.Limit, candidatesMax)), nil
-}
-
-// propose sends a command to the log and returns the result of applying it. It first waits until
-// CommandElected has extended the leases. Any other command would end these leases, because it
-// advances the time beyond their expiry.
-func (s *Scheduler) propose(ctx context.Context, command []byte) (any, error) {
-	if err := s.elected(ctx); err != nil {
-		return nil, err
-	}
-	r, err := s.log.Propose(ctx, command)
-	if err != nil {
-		return nil, err
-	}
-	return r.Value, r.Err
 }

@@ -26,6 +26,13 @@ type tx struct {
 	// ending is the task whose completion is being checked. Its idempotency key counts as if the
 	// task had ended already, because its follow-up tasks are submitted after its end.
 	ending vectord.TaskID
+
+	// See bounds.go.
+	free        int // the bytes of the batch that do not count against the budget
+	cascading   bool
+	causes      []cause // of the durable tasks that the command has woken
+	outcomes    map[vectord.TaskID]vectord.TaskStatus
+	largeQueues []uint32
 }
 
 // A command gives numbers to the things that it creates. A number is the command's index in the
@@ -55,12 +62,19 @@ func (s *Scheduler) Apply(b *storage.Batch, e vectord.Entry, command []byte, wri
 	// not have it.
 	s.lastTime = max(s.lastTime, e.Time)
 	x := &tx{s: s, batch: b, index: e.Index, now: s.lastTime, write: write}
+	ready := true
 	if format.Kind(command[0]) != format.CommandElected { // CommandElected extends leases that would expire here
-		if err := x.advance(&s.timers); err != nil {
+		x.budget(0)
+		if ready, err = x.catchUp(); err != nil {
 			return nil, nil, err
 		}
 	}
-	return x.apply(format.Kind(command[0]), command[1:])
+	if value = (postponed{}); ready {
+		x.budget(len(command))
+		value, refusal, err = x.apply(format.Kind(command[0]), command[1:])
+	}
+	s.behind.Store(x.saveBacklog() || !ready)
+	return value, refusal, err
 }
 
 func (x *tx) apply(kind format.Kind, body []byte) (value any, refusal, err error) {
@@ -157,11 +171,13 @@ func decoded[T any](body []byte, apply func(T) (any, error, error)) (value any, 
 	return apply(c)
 }
 
-// advance handles all timers that are due.
-func (x *tx) advance(h *timers) error {
+// advance handles the timers that are due, as far as the budget allows.
+func (x *tx) advance(h *timers) error { return x.fire(h, x.now) }
+
+func (x *tx) fire(h *timers, until int64) error {
 	for {
 		t, at := h.next()
-		if t == nil || at > x.now {
+		if t == nil || at > until || t.queue.durable() && x.exhausted() {
 			return nil
 		}
 		if err := x.expire(t); err != nil {
@@ -174,6 +190,13 @@ func (x *tx) advance(h *timers) error {
 func (x *tx) expire(t *task) error {
 	due := func(at int64) bool { return at != 0 && at <= x.now }
 	switch {
+	case t.doom != nil:
+		return x.end(t, vectord.TaskFailed, dependencyFailed(t.doom.id, t.doom.status))
+	case t.queue.deleting:
+		return x.end(t, vectord.TaskFailed, &vectord.TaskError{Code: vectord.ErrorQueueDeleted})
+	case t.woken:
+		x.unblock(t)
+		return nil
 	case due(t.deadline(x.s.timers.jump)):
 		return x.end(t, vectord.TaskFailed,
 			&vectord.TaskError{Code: vectord.ErrorDeadline, Message: "not completed by " + t.new.Deadline.String()})
@@ -198,13 +221,29 @@ func (x *tx) expire(t *task) error {
 // elected restarts every durable lease and the timeout of its attempt, so that both run for their
 // full time from now on.
 func (x *tx) elected() {
-	for _, t := range x.s.ordered(func(t *task) bool { return t.Status == vectord.TaskRunning && t.queue.durable() }) {
+	x.s.renewFrom = 1
+	x.renewLeases()
+}
+
+// renewLeases does the work of elected, from Scheduler.renewFrom on.
+func (x *tx) renewLeases() {
+	s := x.s
+	for _, t := range s.ordered(func(t *task) bool {
+		return t.Status == vectord.TaskRunning && t.queue.durable() && t.Seq >= s.renewFrom
+	}) {
+		if x.exhausted() {
+			s.renewFrom = t.Seq
+			x.saveCounter(counterRenew, s.renewFrom)
+			return
+		}
 		t.LeaseExpires = max(t.LeaseExpires, x.now+int64(t.LeaseSeconds)*1000)
-		if t.new.TimeoutSeconds > 0 && x.s.rules >= timeoutRules {
+		if t.new.TimeoutSeconds > 0 && s.rules >= timeoutRules {
 			t.RunAt = x.now
 		}
 		x.save(t)
 	}
+	s.renewFrom = 0
+	x.batch.DeleteRow(format.TableCounter, []byte(counterRenew))
 }
 
 // ordered returns the tasks for which the function want returns true, in the order of submission.
@@ -223,10 +262,8 @@ func (s *Scheduler) ordered(want func(*task) bool) (tasks []*task) {
 func (x *tx) save(t *task) {
 	if t.queue.durable() {
 		x.batch.PutRow(format.TableHeader, t.id[:], format.AppendHeader(nil, t.queue.id, t.Seq, &t.Header))
-		x.s.timers.set(t)
-	} else {
-		x.s.volatile.timers.set(t)
 	}
+	x.s.timersOf(t).set(t)
 }
 
 // set changes the status of a task. The caller saves the task.
@@ -251,7 +288,7 @@ func (x *tx) set(t *task, status vectord.TaskStatus) {
 		}
 	}
 	t.count(-1)
-	t.Status, t.Updated = status, x.now
+	t.Status, t.Updated, t.woken, t.doom = status, x.now, false, nil
 	t.count(1)
 	q.counts[status]++
 	if status != vectord.TaskRunning && !status.Terminal() {
@@ -312,6 +349,9 @@ func (x *tx) end(t *task, status vectord.TaskStatus, failure *vectord.TaskError)
 
 	children := s.dependents[t.id]
 	delete(s.dependents, t.id)
+	if s.rules >= boundRules {
+		return x.wakeChildren(cause{t.id, status}, children)
+	}
 	for _, child := range children {
 		if child.Status != vectord.TaskBlocked {
 			continue
@@ -323,7 +363,8 @@ func (x *tx) end(t *task, status vectord.TaskStatus, failure *vectord.TaskError)
 	return nil
 }
 
-// parentEnded updates a blocked task after a task on which it depends has ended.
+// parentEnded updates a blocked task after a task on which it depends has ended. It is for the
+// rules before boundRules.
 func (x *tx) parentEnded(t *task, parent vectord.TaskID, status vectord.TaskStatus) error {
 	if status != vectord.TaskCompleted && !t.new.RunOnDependencyFailure {
 		return x.end(t, vectord.TaskFailed, dependencyFailed(parent, status))
@@ -402,7 +443,8 @@ func (x *tx) fail(t *task, failure vectord.TaskError, final bool, pause int64) e
 	return nil
 }
 
-// submit adds tasks to a queue. A refused task does not affect the others.
+// submit adds tasks to a queue. A refused task does not affect the others. If the budget is used
+// up, the last tasks get no answer.
 func (x *tx) submit(c *format.Submit) (value any, refusal, err error) {
 	q, refusal, err := x.queueFor(c)
 	if refusal != nil || err != nil {
@@ -410,6 +452,9 @@ func (x *tx) submit(c *format.Submit) (value any, refusal, err error) {
 	}
 	out := make([]vectord.Submitted, len(c.Tasks))
 	for i := range c.Tasks {
+		if i > 0 && x.exhausted() {
+			return out[:i], nil, nil
+		}
 		if out[i], err = x.submitOne(q, &c.Tasks[i], false); err != nil {
 			return nil, nil, err
 		}
@@ -513,7 +558,8 @@ func (x *tx) saveQueue(q *queue) error {
 	if !q.durable() {
 		size = q.config.Routing.VectorSize // q.size may come from tasks that only this node has
 	}
-	row, err := json.Marshal(format.QueueRow{ID: q.id, Name: q.name, Size: size, Config: q.config, Unindexed: q.unindexed})
+	row, err := json.Marshal(format.QueueRow{ID: q.id, Name: q.name, Size: size, Config: q.config, Unindexed: q.unindexed,
+		Deleting: q.deleting})
 	if err == nil && x.batch != nil {
 		x.batch.PutRow(format.TableQueue, format.QueueKey(q.id), row)
 	}
@@ -552,7 +598,7 @@ func (x *tx) submitOne(q *queue, c *format.Submission, followUp bool) (vectord.S
 		return vectord.Submitted{}, err
 	}
 	t := x.newTask()
-	t.id, t.queue, t.size = c.ID, q, len(c.Body)
+	t.id, t.queue, t.size = c.ID, q, max(len(c.Body), len(c.New.Payload)) // tasks in memory have no Body
 	t.Seq, t.Created = x.number(), x.now
 	t.new = c.New
 	x.s.tasks[t.id] = t
@@ -560,9 +606,7 @@ func (x *tx) submitOne(q *queue, c *format.Submission, followUp bool) (vectord.S
 	x.remember(q, c)
 	if x.batch != nil {
 		x.batch.PutRow(format.TableBody, t.id[:], c.Body)
-		if q.waiting >= q.config.MaxDepth {
-			x.s.spill(t)
-		}
+		x.s.spillSoon(t)
 	}
 	x.s.metrics.Accepted()
 	x.event(t, "submitted")
@@ -599,10 +643,7 @@ func (x *tx) submitted(q *queue, c *format.Submission) (*vectord.Submitted, erro
 		out.Status = t.Status
 		return &out, nil
 	}
-	h, err := x.terminal(q, earlier.ID)
-	if h != nil {
-		out.Status = h.Status
-	}
+	out.Status, err = x.outcome(earlier.ID)
 	return &out, err
 }
 
@@ -661,23 +702,23 @@ func (x *tx) dependencies(q *queue, n *vectord.NewTask) (open []vectord.TaskID, 
 			open = append(open, parent)
 			continue
 		}
-		h, err := x.terminal(q, parent)
+		status, err := x.outcome(parent)
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		if h == nil {
+		if status == 0 {
 			return nil, nil, vectord.Refuse(vectord.KindNotFound, vectord.CodeTaskNotFound,
 				"depends_on: there is no task %s", parent), nil
 		}
-		if h.Status != vectord.TaskCompleted && !n.RunOnDependencyFailure && failed == nil {
-			failed = dependencyFailed(parent, h.Status)
+		if status != vectord.TaskCompleted && !n.RunOnDependencyFailure && failed == nil {
+			failed = dependencyFailed(parent, status)
 		}
 	}
 	return open, failed, nil, nil
 }
 
 // terminal returns the header of a terminal task, or nil if no terminal task has this id.
-func (x *tx) terminal(q *queue, id vectord.TaskID) (*format.Header, error) {
+func (x *tx) terminal(id vectord.TaskID) (*format.Header, error) {
 	if x.batch == nil {
 		if t := cmp.Or(x.s.ending[id], x.s.volatile.done[id]); t != nil {
 			return &t.Header, nil
@@ -698,7 +739,7 @@ func (s *Scheduler) storedHeader(r storage.Reader, id vectord.TaskID) (*format.H
 
 // grant leases tasks to an agent and appends them to leased, whose capacity must have zeroed room
 // for them. It leaves out tasks that have changed since they were chosen, and tasks for which the
-// agent has no room any more.
+// agent or the budget has no room any more.
 func (x *tx) grant(leased []vectord.Task, g *format.Grant) []vectord.Task {
 	a := x.s.agents[g.Agent]
 	if a == nil {
@@ -706,7 +747,7 @@ func (x *tx) grant(leased []vectord.Task, g *format.Grant) []vectord.Task {
 	}
 	for _, l := range g.Leases {
 		t := x.s.tasks[l.ID]
-		if t != nil && t.Status == vectord.TaskQueued && x.heldBy(a) < a.config.Capacity {
+		if t != nil && t.Status == vectord.TaskQueued && x.heldBy(a) < a.config.Capacity && !x.exhausted() {
 			x.lease(t, a, l)
 			leased = leased[:len(leased)+1]
 			t.public(&leased[len(leased)-1])
@@ -746,10 +787,13 @@ func (x *tx) lease(t *task, a *agent, l format.Granted) {
 }
 
 // calls applies the calls that agents make about their tasks. A refused call does not affect the
-// others.
+// others. If the budget is used up, the last calls get no outcome.
 func (x *tx) calls(calls []format.Call) ([]vectord.CallOutcome, error) {
 	out := make([]vectord.CallOutcome, len(calls))
 	for i := range calls {
+		if x.exhausted() {
+			return out[:i], nil
+		}
 		var err error
 		if out[i], err = x.call(&calls[i]); err != nil {
 			return nil, err
@@ -955,6 +999,10 @@ func (x *tx) checkTasks(c *format.Submit, config vectord.QueueConfig, followUps 
 	before.queues[c.Queue] = own
 	keys, ids, room := own.keys, before.ids, own.room
 	for at := range c.Tasks {
+		if x.exceeds(x.s.bounds.together) {
+			return at, vectord.Errorf(vectord.KindTooLarge, "tasks: looking up their dependencies reads more than %d bytes: "+
+				"submit fewer tasks together", x.s.bounds.together), nil
+		}
 		t := &c.Tasks[at]
 		first := keys[t.Key]
 		if first != nil && !x.s.sameTask(first.Fingerprint, t.Fingerprint) {
@@ -1009,7 +1057,7 @@ func (x *tx) checkTasks(c *format.Submit, config vectord.QueueConfig, followUps 
 
 // lateCall answers a call for a task that is terminal or does not exist.
 func (x *tx) lateCall(c *format.Call) (vectord.CallOutcome, error) {
-	h, err := x.terminal(nil, c.ID)
+	h, err := x.terminal(c.ID)
 	switch {
 	case err != nil:
 		return vectord.CallOutcome{}, err
@@ -1054,6 +1102,10 @@ func (s *Scheduler) Committed() (durable func()) {
 	s.mu.Lock()
 	ended := append(s.ended, s.volatile.takeEnded()...)
 	s.ended = nil
+	for _, t := range s.spilling {
+		t.spill()
+	}
+	s.spilling = nil
 	clear(s.unlisted)
 	s.commits++
 	pending := s.pending()

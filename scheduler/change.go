@@ -7,7 +7,6 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/scheduler/format"
-	"github.com/vectord/vectord/scheduler/listing"
 )
 
 // This file changes many tasks at once.
@@ -63,22 +62,33 @@ func (s *Scheduler) changeSome(ctx context.Context, command format.ChangeTasks) 
 	s.inMemory(func(x *tx) {
 		var value any
 		value, _, err = x.changeTasks(command)
-		changed, _ = value.(int)
+		done, _ := value.(changes)
+		changed = done.tasks
 	})
-	if err != nil {
-		return changed, err
+	for err == nil && len(command.IDs) > 0 {
+		var value any
+		value, err = s.propose(context.WithoutCancel(ctx), format.EncodeJSON(format.CommandChangeTasks, command))
+		done, _ := value.(changes)
+		changed, command.IDs = changed+done.tasks, done.rest
 	}
-	value, err := s.propose(context.WithoutCancel(ctx), format.EncodeJSON(format.CommandChangeTasks, command))
-	n, _ := value.(int)
-	return changed + n, err
+	return changed, err
 }
 
-// changeTasks returns how many tasks it has changed. If x has a batch, it only changes durable
-// tasks. Otherwise it only changes tasks that are kept in memory alone.
+// changes is the result of changeTasks.
+type changes struct {
+	tasks int
+	rest  []vectord.TaskID // for which the budget was not enough
+}
+
+// changeTasks changes only durable tasks if x has a batch. Otherwise it only changes tasks that are
+// kept in memory alone.
 func (x *tx) changeTasks(c format.ChangeTasks) (value any, refusal, err error) {
 	changed := 0
 	var tasks []*task
-	for _, id := range c.IDs {
+	for i, id := range c.IDs {
+		if x.exhausted() {
+			return changes{changed, c.IDs[i:]}, nil, nil
+		}
 		if c.Action == vectord.DeleteTasks {
 			deleted, err := x.deleteEnded(id, c.Status)
 			if err != nil {
@@ -93,7 +103,10 @@ func (x *tx) changeTasks(c format.ChangeTasks) (value any, refusal, err error) {
 	}
 	sortTasks(tasks)
 	// Cancel a task before the tasks on which it depends, because their end would make it fail.
-	for _, t := range slices.Backward(tasks) {
+	for i, t := range slices.Backward(tasks) {
+		if x.exhausted() {
+			return changes{changed, idsOf(tasks[:i+1])}, nil, nil
+		}
 		if !slices.Contains(c.Status, t.Status) || t.CancelBy != 0 {
 			continue
 		}
@@ -102,7 +115,7 @@ func (x *tx) changeTasks(c format.ChangeTasks) (value any, refusal, err error) {
 		}
 		changed++
 	}
-	return changed, nil, nil
+	return changes{tasks: changed}, nil, nil
 }
 
 func (x *tx) changeTask(c *format.ChangeTasks, t *task) error {
@@ -139,13 +152,12 @@ func (x *tx) deleteEnded(id vectord.TaskID, statuses []vectord.TaskStatus) (dele
 
 // update replaces fields of a task that waits. A queued task then waits as if it had just been
 // queued, but keeps its position among the tasks of the same priority.
-func (x *tx) update(t *task, c *format.ChangeTasks) (err error) {
-	n := t.new
-	if t.spilled {
-		if n, err = listing.Body(x.batch.Reader, t.id); err != nil {
-			return fmt.Errorf("task %s: %w", t.id, err)
-		}
+func (x *tx) update(t *task, c *format.ChangeTasks) error {
+	n, err := x.body(t)
+	if err != nil {
+		return fmt.Errorf("task %s: %w", t.id, err)
 	}
+	x.free -= t.size // on some replicas, body has read it
 	c.Update(&n, false)
 	body := format.AppendBody(nil, &n)
 	if t.size = len(body); x.batch != nil {

@@ -55,7 +55,7 @@ func (s *Scheduler) drive(l *leadership) {
 			})
 			continue
 		}
-		if due != 0 && due <= now {
+		if due != 0 && due <= now || s.behind.Load() {
 			if _, err := s.propose(l.stop, []byte{byte(format.CommandTick)}); err != nil {
 				s.pause(l, retryProposal)
 			}
@@ -122,12 +122,13 @@ func (s *Scheduler) sweepStates(ctx context.Context, now int64) error {
 
 // purge proposes p and empties it, if it has at least the given number of items.
 func (s *Scheduler) purge(ctx context.Context, p *format.Purge, atLeast int) error {
-	if len(p.Tasks)+len(p.Keys)+len(p.States)+len(p.Agents) < atLeast {
-		return nil
+	for ; len(p.Tasks)+len(p.Keys)+len(p.States)+len(p.Agents) >= atLeast; atLeast = 1 {
+		rest, err := s.propose(ctx, format.EncodeJSON(format.CommandPurge, p))
+		if *p, _ = rest.(format.Purge); err != nil {
+			return err
+		}
 	}
-	_, err := s.propose(ctx, format.EncodeJSON(format.CommandPurge, p))
-	*p = format.Purge{}
-	return err
+	return nil
 }
 
 func (s *Scheduler) sweepTasks(ctx context.Context) error {

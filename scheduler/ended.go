@@ -78,6 +78,9 @@ func (x *tx) list(t *task) (err error) {
 	if err := x.renewTerms(t); err != nil {
 		return err
 	}
+	if len(q.config.IndexFields) > 0 {
+		x.free -= t.size // on some replicas, renewTerms has read the body
+	}
 	if x.s.rules >= termRules {
 		terms := listing.WithType(t.terms, t.new.Type)
 		if x.terms += len(terms); x.terms > listing.CommandTermsMax && len(terms) > 0 {
@@ -127,12 +130,13 @@ func (x *tx) indexSome(c format.Index) (value any, refusal, err error) {
 	if q == nil || !q.indexing() {
 		return false, nil, nil
 	}
-	for i := 0; i < listing.IndexBatch && len(q.stale) > 0 && err == nil; i++ {
+	for i, read := 0, 0; i < listing.IndexBatch && read < x.s.bounds.command && len(q.stale) > 0 && err == nil; i++ {
+		read += q.stale[0].size
 		err = x.renewTerms(q.stale[0])
 		q.stale[0], q.stale = nil, q.stale[1:]
 	}
 	if q.unindexed != nil && err == nil {
-		q.unindexed, err = listing.IndexSome(x.batch, q.unindexed, q.config.IndexFields)
+		q.unindexed, err = listing.IndexSome(x.batch, q.unindexed, q.config.IndexFields, x.exhausted)
 		q.indexedAt, err = x.s.commits+1, cmp.Or(err, x.saveQueue(q))
 	}
 	return q.indexing(), nil, err
@@ -144,8 +148,8 @@ func (q *queue) indexing() bool { return q.unindexed != nil || len(q.stale) > 0 
 func (x *tx) renewTerms(t *task) (err error) {
 	if t.stale {
 		n := t.new
-		if t.spilled {
-			n, err = listing.Body(x.batch.Reader, t.id)
+		if len(t.queue.config.IndexFields) > 0 {
+			n, err = x.body(t)
 		}
 		t.setTerms(&n)
 	}

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -33,6 +34,9 @@ type harness struct {
 	index uint64
 	now   int64 // milliseconds
 	log   []vectord.Entry
+
+	bounds  bounds
+	largest int // the most bytes that an entry has read and written
 }
 
 // epoch is the start time of the test's clock.
@@ -69,7 +73,7 @@ func (h *harness) openIn(dir string) {
 	if h.s, err = Open(h.store, Options{Now: func() int64 { return h.now }, Logger: quiet}); err != nil {
 		h.t.Fatalf("open the scheduler: %v", err)
 	}
-	h.s.log = h
+	h.s.log, h.s.bounds = h, cmp.Or(h.bounds, defaultBounds)
 	l := newLeadership(h.s.stop)
 	close(l.elected)
 	h.s.leads.Store(l)
@@ -83,6 +87,12 @@ func (h *harness) close() {
 	if err := h.store.Close(); err != nil {
 		h.t.Errorf("close the store: %v", err)
 	}
+}
+
+// limit sets the budget of commands.
+func (h *harness) limit(bytes int) {
+	h.bounds = bounds{command: bytes, together: defaultBounds.together}
+	h.s.bounds = h.bounds
 }
 
 // reopen stops and starts the scheduler, without an election.
@@ -106,6 +116,7 @@ func (h *harness) apply(e vectord.Entry) (vectord.Result, error) {
 	if err != nil {
 		h.t.Fatalf("entry %d, a command of kind %d, ended the server: %v", e.Index, e.Command[0], err)
 	}
+	h.largest = max(h.largest, b.Size().Bytes())
 	if err := b.CommitUnsynced(); err != nil {
 		h.t.Fatalf("commit: %v", err)
 	}
@@ -139,11 +150,11 @@ func (h *harness) pass(millis int64) {
 
 func (h *harness) command(command []byte) any {
 	h.t.Helper()
-	r, _ := h.Propose(background, command)
-	if r.Err != nil {
-		h.t.Fatalf("refused: %v", r.Err)
+	value, err := h.s.propose(background, command)
+	if err != nil {
+		h.t.Fatalf("refused: %v", err)
 	}
-	return r.Value
+	return value
 }
 
 func (h *harness) must(err error) {
@@ -218,7 +229,7 @@ func (h *harness) wantStatus(id vectord.TaskID, want vectord.TaskStatus) {
 }
 
 var allTables = []byte{format.TableBody, format.TableHeader, format.TableEnded, format.TableTerm, format.TableKey, format.TableQueue, format.TableAgent, format.TableDecision, format.TableState, format.TableValue,
-	format.TableCounter, format.TableIntent}
+	format.TableCounter, format.TableIntent, format.TableCause}
 
 // rows returns all rows of the store, by table and key.
 func (h *harness) rows() map[string]string {
@@ -248,14 +259,21 @@ func sameRows(t tester, got, want map[string]string) {
 	}
 }
 
-// replay applies the log to a second, empty store and returns the harness with that store.
+// replay applies the log to a second, empty store and returns the harness with that store. It
+// restarts that scheduler after some of the entries that leave a backlog.
 func (h *harness) replay() *harness {
 	h.t.Helper()
 	other := newOldHarness(h.t)
+	other.bounds, other.s.bounds = h.bounds, h.s.bounds
+	restarts := 0
 	for _, e := range h.log {
 		other.now = e.Time
 		if _, err := other.apply(e); err != nil {
 			h.t.Fatalf("replay: %v", err)
+		}
+		if other.s.behind.Load() && e.Index%3 == 0 && restarts < 5 {
+			other.reopen()
+			restarts++
 		}
 	}
 	return other

@@ -300,6 +300,9 @@ func (m *schedulerModel) leaseSome(t *rapid.T) {
 	slices.SortStableFunc(queued, func(a, b *modelTask) int { return cmp.Compare(b.priority, a.priority) })
 	queued = queued[:min(len(queued), want, m.capacity[agent]-m.held(agent))]
 	got := m.lease(agent, want)
+	for i := 1; i < len(queued) && len(got) < len(queued) && m.bounds != defaultBounds; i++ { // the budget ends a grant early
+		got = append(got, m.lease(agent, want-len(got))...)
+	}
 	if len(got) != len(queued) {
 		t.Fatalf("agent %s leased %d tasks, want %d", agent, len(got), len(queued))
 	}
@@ -539,13 +542,15 @@ func (h *harness) state() string {
 
 // TestModel applies random operations to a scheduler and to a simple model, and compares every task
 // after every step. At the end it replays the log into an empty store, which must get the same
-// rows, and restarts the scheduler, which must then know the same as before. Use -rapid.checks=N
-// for a longer run, and -rapid.seed=S to repeat one.
+// rows, and restarts the scheduler, which must then know the same as before. Most runs have a tiny
+// budget, so that commands are split and postponed. Use -rapid.checks=N for a longer run, and
+// -rapid.seed=S to repeat one.
 func TestModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &schedulerModel{harness: newHarness(t), evicts: rapid.Bool().Draw(t, "evicts"),
 			keys: map[string]modelKey{}, capacity: map[string]int{"a": 2, "b": 3}}
 		defer func() { m.close() }()
+		m.limit(rapid.SampledFrom([]int{defaultBounds.command, 1, 400}).Draw(t, "budget"))
 		m.queue("q", func(c *vectord.QueueConfig) {
 			c.MaxDepth, c.MaxOverflow, c.AgingSeconds, c.LeaseSeconds, c.MaxAttempts, c.CancelGraceSeconds = modelDepth/2, modelDepth/2, 0, modelLease, modelAttempts, modelGrace
 			c.Backoff = vectord.Backoff{InitialMS: modelBackoff, Factor: 2, MaxMS: modelBackoffMost}

@@ -18,11 +18,18 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-// spill drops a task's payload and metadata from memory if the task waits beyond the queue's
-// max_depth.
-func (s *Scheduler) spill(t *task) {
-	if t.queue.durable() && t.queue.waiting > t.queue.config.MaxDepth {
-		t.new.Payload, t.new.Metadata, t.spilled = nil, nil, true
+// spills reports whether a task should not keep its payload and metadata in memory, because they
+// are large or because the task waits beyond the queue's max_depth.
+func (t *task) spills() bool {
+	return t.queue.durable() && (t.queue.waiting > t.queue.config.MaxDepth || len(t.new.Payload)+len(t.new.Metadata) > format.LargeBodyBytes)
+}
+
+func (t *task) spill() { t.new.Payload, t.new.Metadata, t.spilled = nil, nil, true }
+
+// spillSoon spills a task, if it should, as soon as readers can see its rows.
+func (s *Scheduler) spillSoon(t *task) {
+	if t.spills() {
+		s.spilling = append(s.spilling, t)
 	}
 }
 

@@ -42,7 +42,8 @@ import (
 // can have format.Edits.
 //
 // Rules 5: A task has a limit on its releases and on its questions. An answer can name the attempt
-// that has asked.
+// that has asked. The bytes that a command reads and writes are limited (see bounds.go). Keys of
+// states can have their full length.
 const newestRules = 5
 
 // indexRules are the first rules that index ended tasks.
@@ -86,6 +87,9 @@ const editRules = 4
 
 // repeatRules are the first rules that limit releases and questions, and know GiveInput.Attempt.
 const repeatRules = 5
+
+// boundRules are the first rules that limit the bytes of a command.
+const boundRules = 5
 
 // follows returns an error unless all replicas follow the given rules.
 func (s *Scheduler) follows(ctx context.Context, rules uint64) error {

@@ -117,6 +117,7 @@ type Scheduler struct {
 	o       Options
 	metrics *metrics.Metrics
 	now     func() int64
+	bounds  bounds
 
 	*states.Client
 	states *states.States
@@ -144,6 +145,12 @@ type Scheduler struct {
 	lastTime   int64                        // time of the last log entry
 	rules      uint64                       // version of the rules that Apply follows, see rules.go
 	driven     int64                        // when the driver will check the timers next; 0: not soon
+	spilling   []*task                      // see spillSoon
+
+	// The backlog, see bounds.go. Its tasks are in timers.
+	renewFrom uint64 // Seq of the first task whose lease an election has not renewed yet; 0: none
+	deleting  *queue // nil: none
+	hasCauses bool   // whether format.TableCause has rows
 
 	// The dispatcher's fields.
 	freedAgents map[*agent]struct{} // agents with waiting polls that may have room for more tasks since the last dispatch
@@ -153,6 +160,8 @@ type Scheduler struct {
 
 	leads        atomic.Pointer[leadership] // nil: this node does not lead
 	registry     atomic.Pointer[registry]   // nil: agents or queues have changed, so registered must rebuild it
+	behind       atomic.Bool                // whether the last entry has left a backlog
+	ticking      chan struct{}              // full while a goroutine proposes ticks for the backlog
 	wake         chan struct{}              // makes the driver check the timers
 	dispatchWake chan struct{}              // makes the dispatcher check fresh tasks and freed agents
 	stop         context.Context
@@ -167,6 +176,7 @@ type queue struct {
 	config    vectord.QueueConfig
 	size      int     // components of its tasks' vectors; 0: not known yet
 	unindexed []byte  // see format.QueueRow
+	deleting  bool    // see format.QueueRow
 	indexedAt uint64  // readers see all rows that indexSome has written once Scheduler.commits reaches it
 	stale     []*task // includes all tasks in memory whose terms are stale
 
@@ -237,6 +247,8 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		store:        store,
 		o:            o,
 		now:          o.Now,
+		bounds:       defaultBounds,
+		ticking:      make(chan struct{}, 1),
 		queues:       map[string]*queue{},
 		queueByID:    map[uint32]*queue{},
 		deleted:      map[uint32]*queue{},
@@ -289,7 +301,8 @@ func (s *Scheduler) Interrupt() { s.cancel() }
 func (s *Scheduler) load() error {
 	var err error
 	if s.states, err = states.Open(s.stop, s.store, s.now); err == nil {
-		s.Client = states.NewClient(s.states, s.propose, func(ctx context.Context) error { return s.follows(ctx, batchRules) })
+		s.Client = states.NewClient(s.states, s.propose, func(ctx context.Context) error { return s.follows(ctx, batchRules) },
+			func(ctx context.Context) error { return s.follows(ctx, boundRules) })
 		err = s.store.ScanRows(format.TableCounter, nil, s.loadCounter)
 	}
 	if err == nil {
@@ -298,7 +311,10 @@ func (s *Scheduler) load() error {
 			if err := json.Unmarshal(row, &q); err != nil {
 				return false, fmt.Errorf("queue %x: %w", key, err)
 			}
-			s.addQueue(&queue{id: q.ID, name: q.Name, config: q.Config, size: q.Size, unindexed: q.Unindexed})
+			s.addQueue(&queue{id: q.ID, name: q.Name, config: q.Config, size: q.Size, unindexed: q.Unindexed, deleting: q.Deleting})
+			if q.Deleting {
+				s.deleting = s.queues[q.Name]
+			}
 			return true, nil
 		})
 	}
@@ -332,6 +348,7 @@ const (
 	counterQueues = "queues"
 	counterAgents = "agents"
 	counterRules  = "rules"
+	counterRenew  = "renew"
 )
 
 func (x *tx) saveCounter(name string, last uint64) {
@@ -347,6 +364,8 @@ func (s *Scheduler) loadCounter(key, row []byte) (bool, error) {
 		s.nextAgent = max(s.nextAgent, last)
 	case counterRules:
 		s.rules = last
+	case counterRenew:
+		s.renewFrom = last
 	}
 	return true, r.End()
 }
@@ -381,15 +400,7 @@ func (s *Scheduler) loadTasks() error {
 		if q == nil {
 			return false, fmt.Errorf("task %s: queue %d is not there", id, number)
 		}
-		body, ok, err := s.store.Row(format.TableBody, id[:])
-		if err != nil || !ok {
-			return false, fmt.Errorf("task %s: body (found: %t): %w", id, ok, err)
-		}
-		t := &task{id: id, queue: q, Item: ready.Item[*task]{Seq: seq}, Header: h, size: len(body)}
-		if t.new, err = format.DecodeBody(body); err != nil {
-			return false, fmt.Errorf("task %s: %w", id, err)
-		}
-		tasks = append(tasks, t)
+		tasks = append(tasks, &task{id: id, queue: q, Item: ready.Item[*task]{Seq: seq}, Header: h})
 		return true, nil
 	})
 	if err != nil {
@@ -399,10 +410,18 @@ func (s *Scheduler) loadTasks() error {
 	for _, t := range tasks {
 		s.tasks[t.id] = t
 	}
-	for _, t := range tasks {
+	for _, t := range tasks { // one body at a time, because adopt drops the large ones
+		body, ok, err := s.store.Row(format.TableBody, t.id[:])
+		if err != nil || !ok {
+			return fmt.Errorf("task %s: body (found: %t): %w", t.id, ok, err)
+		}
+		if t.new, err = format.DecodeBody(body); err != nil {
+			return fmt.Errorf("task %s: %w", t.id, err)
+		}
+		t.size = len(body)
 		s.adopt(t)
 	}
-	return nil
+	return s.loadCauses(tasks)
 }
 
 // adopt puts a loaded task into the lists that its status calls for.
@@ -412,7 +431,9 @@ func (s *Scheduler) adopt(t *task) {
 	s.refer(t)
 	if t.Status != vectord.TaskRunning {
 		q.waiting++
-		s.spill(t)
+	}
+	if t.spills() {
+		t.spill()
 	}
 	switch t.Status {
 	case vectord.TaskQueued:

@@ -26,10 +26,12 @@ type task struct {
 	// Derived from the fields above.
 	terms            []listing.Term // of the fields that its queue indexes
 	openDependencies int
-	timer            int64 // its key in the timers; 0: it is not there
-	keptAt           int32 // its index in volatile.order, if it is in volatile.done
-	stale            bool  // the terms are those of earlier index_fields
-	spilled          bool  // the payload and the metadata are only in the body's row
+	woken            bool   // it is blocked, but can fail or go on now; see wake
+	doom             *cause // why it must fail, if it is woken
+	timer            int64  // its key in the timers; 0: it is not there
+	keptAt           int32  // its index in volatile.order, if it is in volatile.done
+	stale            bool   // the terms are those of earlier index_fields
+	spilled          bool   // the payload and the metadata are only in the body's row
 
 	// The dispatcher's fields.
 	routed bool // whether comparison is set
@@ -94,6 +96,9 @@ func (t *task) selectedBy(c *vectord.TaskScroll) bool {
 
 // due returns when a timer of the task fires next, 0 for never.
 func (t *task) due(j clock.Jump) int64 {
+	if t.woken || t.queue.deleting {
+		return atOnce
+	}
 	due := t.deadline(j)
 	sooner := func(at int64) {
 		if at != 0 && (due == 0 || at < due) {
@@ -151,6 +156,14 @@ func (x *tx) keepAttempt(t *task, a vectord.Attempt) {
 
 func sortTasks(tasks []*task) {
 	slices.SortFunc(tasks, func(a, b *task) int { return cmp.Compare(a.Seq, b.Seq) })
+}
+
+func idsOf(tasks []*task) []vectord.TaskID {
+	ids := make([]vectord.TaskID, len(tasks))
+	for i, t := range tasks {
+		ids[i] = t.id
+	}
+	return ids
 }
 
 // millis converts milliseconds to a Duration.

@@ -27,3 +27,10 @@ func (h *timers) next() (*task, int64) {
 	t, key := h.tasks.First()
 	return t, key.At
 }
+
+func (s *Scheduler) timersOf(t *task) *timers {
+	if t.queue.durable() {
+		return &s.timers
+	}
+	return &s.volatile.timers
+}

@@ -6,6 +6,7 @@ package format
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/zeebo/xxh3"
@@ -76,6 +77,11 @@ type Submit struct {
 func (s *Submit) Append(dst []byte) []byte {
 	dst = binary.AppendBytes(binary.AppendBytes(dst, s.Queue), s.Config)
 	dst = binary.AppendUvarint(dst, len(s.Tasks))
+	payloads := 0
+	for i := range s.Tasks {
+		payloads += len(s.Tasks[i].New.Payload) + 2*submissionSizeMin
+	}
+	dst = slices.Grow(dst, payloads) // growing step by step would take five times the memory
 	var body []byte
 	for i := range s.Tasks {
 		t := &s.Tasks[i]
@@ -90,6 +96,9 @@ func (s *Submit) Append(dst []byte) []byte {
 // submissionSizeMin is the least number of bytes that a submission takes in a command.
 const submissionSizeMin = 16 + 16 + 8 + 1
 
+// LargeBodyBytes is the size above which the payload of a waiting task is not kept in memory.
+const LargeBodyBytes = 16 << 10
+
 // ReadSubmit reads a Submit that shares memory with the command, except for the tasks' bodies.
 func ReadSubmit(r *binary.Reader) (s Submit) {
 	s.Queue, s.Config = r.String(), r.Bytes()
@@ -98,14 +107,19 @@ func ReadSubmit(r *binary.Reader) (s Submit) {
 	for i := range s.Tasks {
 		t := &s.Tasks[i]
 		t.ID, t.Key, t.Fingerprint, t.Body = r.Bytes16(), r.Bytes16(), r.Fixed64(), r.Bytes()
-		total += len(t.Body)
+		if len(t.Body) <= LargeBodyBytes {
+			total += len(t.Body)
+		}
 	}
-	own := make([]byte, 0, total) // one allocation for all bodies, as they live about equally long
+	own := make([]byte, 0, total) // one allocation for all small bodies, as they live about equally long
 	for i := range s.Tasks {
 		t := &s.Tasks[i]
-		at := len(own)
-		own = append(own, t.Body...)
-		t.Body = own[at:len(own):len(own)]
+		if at := len(own); len(t.Body) <= LargeBodyBytes {
+			own = append(own, t.Body...)
+			t.Body = own[at:len(own):len(own)]
+		} else {
+			t.Body = slices.Clone(t.Body)
+		}
 		var err error
 		if t.New, err = DecodeBody(t.Body); err != nil {
 			r.Fail(err)
@@ -428,6 +442,7 @@ const (
 	TableValue    = 'v' // key, number → a piece of a shared state's value
 	TableCounter  = 'n' // name of a counter → the last number given out
 	TableIntent   = 'i' // log, number → what a completion writes to that log
+	TableCause    = 'w' // task → how it ended, while blocked tasks that this has woken wait for their turn
 )
 
 // RowVersion is the first byte of binary rows.
@@ -620,6 +635,8 @@ type QueueRow struct {
 	// Unindexed is the key in TableEnded from which on the tasks may be missing in TableTerm; nil:
 	// none is missing.
 	Unindexed []byte `json:"unindexed,omitempty"`
+	// Deleting says that the queue is removed as soon as all of its tasks have failed.
+	Deleting bool `json:"deleting,omitempty"`
 }
 
 // AgentRow is the row of an agent, as JSON.

@@ -55,6 +55,12 @@ func (l List) Delete(b *storage.Batch, id vectord.TaskID, terms []Term) {
 	}
 }
 
+// Has reports whether a task is in the list.
+func (l List) Has(r storage.Reader, id vectord.TaskID) (bool, error) {
+	_, ok, err := r.Row(l.table(), l.key(id[:]))
+	return ok, err
+}
+
 func (l List) table() byte {
 	switch {
 	case l.Headers:
@@ -216,26 +222,34 @@ func ForgetTerms(b *storage.Batch, queue uint32) (from []byte) {
 const CommandTermsMax = 20_000
 
 // IndexSome adds ended tasks of a queue to the lists for their terms. It begins at a key of
-// format.TableEnded, and returns the key at which to continue, or nil if it is done.
-func IndexSome(b *storage.Batch, from []byte, fields []string) (next []byte, err error) {
-	var ids []vectord.TaskID
+// format.TableEnded, and returns the key at which to continue, or nil if it is done. It stops early
+// if the function exhausted returns true, but not before the first task.
+func IndexSome(b *storage.Batch, from []byte, fields []string, exhausted func() bool) (next []byte, err error) {
+	var keys [][]byte
 	queue := format.QueueOf(from)
 	err = b.ScanRows(format.TableEnded, from, func(key, _ []byte) (bool, error) {
 		if format.QueueOf(key) != queue {
 			return false, nil
 		}
-		if len(ids) == IndexBatch {
-			next = bytes.Clone(key)
-			return false, nil
+		keys = append(keys, bytes.Clone(key))
+		return len(keys) <= IndexBatch, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for i, key := range keys {
+		if i == IndexBatch || i > 0 && exhausted() {
+			return key, nil
 		}
 		id, err := format.ParseTaskKey(key[len(List{}.key(nil)):])
-		ids = append(ids, id)
-		return true, err
-	})
-	for i := 0; i < len(ids) && err == nil; i++ {
-		err = index(b, ids[i], fields)
+		if err == nil {
+			err = index(b, id, fields)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
-	return next, err
+	return nil, nil
 }
 
 func index(b *storage.Batch, id vectord.TaskID, fields []string) error {

@@ -28,6 +28,7 @@ func DropIncomplete(store *storage.Store) (lost []string, err error) {
 	}{
 		{format.TableQueue, r.queue},
 		{format.TableHeader, r.task},
+		{format.TableCause, r.cause},
 		{format.TableState, r.state},
 	} {
 		if err := r.scan(scan.table, scan.visit); err != nil {
@@ -46,7 +47,7 @@ type repair struct {
 	batch   *storage.Batch
 	lost    []string
 	queues  map[uint32]bool
-	open    map[vectord.TaskID]bool             // complete tasks that are not terminal
+	open    map[vectord.TaskID]bool             // complete tasks that are not terminal, and causes
 	blocked map[vectord.TaskID][]vectord.TaskID // complete tasks that wait for others
 	dropped map[vectord.TaskID]bool
 }
@@ -96,6 +97,13 @@ func (r *repair) task(key, row []byte) error {
 		r.blocked[id] = n.DependsOn
 	}
 	return nil
+}
+
+// cause keeps the blocked tasks that the end of a task has woken: they do not wait forever.
+func (r *repair) cause(key, _ []byte) error {
+	id, err := format.ParseTaskKey(key)
+	r.open[id] = true
+	return err
 }
 
 func (r *repair) drop(id vectord.TaskID, reason string) {

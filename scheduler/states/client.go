@@ -1,6 +1,7 @@
 package states
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/vectord/vectord"
@@ -10,16 +11,29 @@ import (
 // Client reads states, and changes them through the log. Package scheduler offers its methods to
 // the servers.
 type Client struct {
-	states  *States
-	propose func(ctx context.Context, command []byte) (value any, err error)
-	batches func(context.Context) error
+	states   *States
+	propose  func(ctx context.Context, command []byte) (value any, err error)
+	batches  func(context.Context) error
+	longKeys func(context.Context) error
 }
 
 // NewClient returns a Client. The function propose sends a command to the log and returns the
 // result of applying it. The function batches returns an error while a node of the cluster does not
-// know the command that writes several states.
-func NewClient(x *States, propose func(context.Context, []byte) (any, error), batches func(context.Context) error) *Client {
-	return &Client{x, propose, batches}
+// know the command that writes several states, and longKeys while a node cannot store keys
+// of more than shortKeyBytes.
+func NewClient(x *States, propose func(context.Context, []byte) (any, error), batches, longKeys func(context.Context) error) *Client {
+	return &Client{x, propose, batches, longKeys}
+}
+
+// shortKeyBytes is the length of the longest key that all versions of the program can store.
+const shortKeyBytes = 1024 - 5
+
+// storable returns an error if a node of the cluster would fail to store a key.
+func (c *Client) storable(ctx context.Context, key string) error {
+	if len(key) <= shortKeyBytes {
+		return nil
+	}
+	return c.longKeys(ctx)
 }
 
 // PutState implements the server's Scheduler.
@@ -35,7 +49,7 @@ func (c *Client) putState(ctx context.Context, key string, value []byte, w vecto
 		return vectord.State{}, vectord.Errorf(vectord.KindTooLarge,
 			"value: %d bytes, at most %d are accepted", len(value), vectord.MaxStateBytes)
 	}
-	if err := w.Check(); err != nil {
+	if err := cmp.Or(w.Check(), c.storable(ctx, key)); err != nil {
 		return vectord.State{}, err
 	}
 	v, err := c.propose(ctx, (&format.PutState{Key: key, ContentType: w.ContentType, TTLMillis: int64(w.TTLSeconds) * 1000,
@@ -59,6 +73,9 @@ func (c *Client) WriteStates(ctx context.Context, changes []vectord.StateChange)
 	command := make([]format.StateChange, len(changes))
 	for i := range changes {
 		s := &changes[i]
+		if err := c.storable(ctx, s.Key); err != nil {
+			return nil, err
+		}
 		command[i] = format.StateChange{Delete: s.Delete, PutState: format.PutState{Key: s.Key, ContentType: s.ContentType,
 			TTLMillis: int64(s.TTLSeconds) * 1000, IfVersion: s.IfVersion, Value: s.Value}}
 	}

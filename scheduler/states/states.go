@@ -213,15 +213,13 @@ func (x *States) put(b *storage.Batch, c *format.PutState, version uint64, now i
 	if c.TTLMillis > 0 {
 		own.ExpiresAt = vectord.Timestamp(now + c.TTLMillis)
 	}
+	if old, ok := x.byKey.Get(c.Key); ok {
+		x.drop(old)
+		deleteChunks(b, old, (len(c.Value)+chunkBytes-1)/chunkBytes)
+	}
 	for chunk := range slices.Chunk(c.Value, chunkBytes) {
 		b.PutRow(format.TableValue, format.ChunkKey(c.Key, own.chunks), chunk)
 		own.chunks++
-	}
-	if old, ok := x.byKey.Get(c.Key); ok {
-		x.drop(old)
-		for i := own.chunks; i < old.chunks; i++ {
-			b.DeleteRow(format.TableValue, format.ChunkKey(c.Key, i))
-		}
 	}
 	b.PutRow(format.TableState, []byte(c.Key), format.AppendState(nil, &own.State, own.size, own.chunks))
 	x.byKey.Set(c.Key, own)
@@ -289,13 +287,24 @@ func (x *States) Delete(b *storage.Batch, c *format.DeleteState, now int64) (exi
 
 func (x *States) remove(b *storage.Batch, st *state) {
 	b.DeleteRow(format.TableState, []byte(st.Key))
-	for i := range st.chunks {
-		b.DeleteRow(format.TableValue, format.ChunkKey(st.Key, i))
-	}
+	deleteChunks(b, st, 0)
 	x.drop(st)
 	x.byKey.Delete(st.Key)
 	x.changed()
 	x.tell(st.Key, st.Version, nil)
+}
+
+// deleteChunks deletes the pieces of a value from the given one on. If these are many, it deletes
+// all pieces as one range, so that it never writes much more than the command is long.
+func deleteChunks(b *storage.Batch, st *state, from int) {
+	const singlyMax = 4
+	if st.chunks-from > singlyMax {
+		b.DropRows(format.TableValue, append([]byte(st.Key), 0))
+		return
+	}
+	for i := from; i < st.chunks; i++ {
+		b.DeleteRow(format.TableValue, format.ChunkKey(st.Key, i))
+	}
 }
 
 // Expire removes a state if it has expired.
