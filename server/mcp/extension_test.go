@@ -226,6 +226,7 @@ func TestLateInput(t *testing.T) {
 	}
 	do(t, tasks, id, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(`"Refund 20?"`)})
 	f("input", "working")
+	h.ok("lease_tasks", `{"agent_id":"a","queue":"q"}`, nil)
 	do(t, tasks, id, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(`{"question":"Refund 2000?"}`)})
 	f("input", "input_required")
 	if open := h.task("tasks/get", taskParams{TaskID: id}).InputRequests; !strings.Contains(string(open["input#2"]), `"Refund 2000?"`) {

@@ -18,7 +18,7 @@ func FuzzInputs(f *testing.F) {
 		if len(in.requests) == 0 || in.sole && in.requests[soleInput] == nil {
 			t.Errorf("%s: nothing is asked", request)
 		}
-		for name, r := range in.open() {
+		for name, r := range in.open(1) {
 			if !isRequest(r) {
 				t.Errorf("%s: %s is no request: %s", request, name, r)
 			}
