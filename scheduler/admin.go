@@ -56,8 +56,8 @@ func (x *tx) giveInput(c format.GiveInput) (value any, refusal, err error) {
 	return nil, nil, nil
 }
 
-// asksAnother reports whether the task waits for the answer to another question than that of the
-// given attempt. Attempt 0 stands for any.
+// asksAnother reports whether the task has an open question that the given attempt did not
+// ask. Attempt 0 stands for any.
 func (t *task) asksAnother(attempt int) bool {
 	return t.Status == vectord.TaskInputRequired && attempt != 0 && attempt != t.Attempt
 }

@@ -42,7 +42,7 @@ var defaultBounds = bounds{command: 4 << 20, together: 256 << 20}
 // postponed is the result of a command that must be proposed again.
 type postponed struct{}
 
-// atOnce is the due time of the tasks in the backlog. It comes before that of all other timers.
+// atOnce is the due time of the tasks in the backlog. They come before all other timers.
 const atOnce = -1
 
 // budget begins a new budget, which is larger than usual by the given number of bytes.

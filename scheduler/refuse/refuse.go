@@ -17,7 +17,7 @@ func LeaseLost(id vectord.TaskID) error {
 		"task %s is not, or no longer, held under this lease", id)
 }
 
-// QuestionReplaced is for an answer to the question of another attempt than the one that waits.
+// QuestionReplaced is for an answer that names another attempt than the open question.
 func QuestionReplaced(id vectord.TaskID, answered, asking int) error {
 	return vectord.Refuse(vectord.KindConflict, vectord.CodeQuestionReplaced,
 		"the answer is for attempt %d of task %s, but the open question is from attempt %d: read it first",

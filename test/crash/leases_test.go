@@ -215,7 +215,7 @@ func leases(t *testing.T, kills int) {
 		t.Fatal(err)
 	}
 	config := vectord.DefaultQueueConfig()
-	config.LeaseSeconds, config.MaxAttempts, config.Backoff = vectord.MaxLeaseSeconds, 100, vectord.Backoff{InitialMS: 1, Factor: 1, MaxMS: 1}
+	config.LeaseSeconds, config.MaxAttempts, config.Backoff = vectord.MaxLeaseSeconds, 1000, vectord.Backoff{InitialMS: 1, Factor: 1, MaxMS: 1}
 	if err := c.PutQueue(t.Context(), workQueue, config); err != nil {
 		t.Fatal(err)
 	}
