@@ -371,7 +371,7 @@ func (a *amnesia) groups() (groups [][]member, missing string) {
 				members = append(members, m)
 			}
 		}
-		if len(members) != a.copies {
+		if len(members) != len(p.Nodes) {
 			return nil, fmt.Sprint("replica ", p.Shard, " is on ", len(members), " of the nodes")
 		}
 		groups = append(groups, members)
@@ -452,18 +452,28 @@ const replaceAfter = 40 * time.Second
 // grow adds nodes until the cluster has the given size.
 func (a *amnesia) grow(size int) {
 	for len(a.nodes) < size {
-		a.made++
-		c := &clusterNode{t: a.t, dir: filepath.Join(a.base, fmt.Sprint(a.made), "data"), mayEnd: true,
-			cluster: Cluster{Listen: fmt.Sprintf("127.0.0.%d:6336", a.made), ReplaceAfter: replaceAfter}}
-		for _, other := range a.nodes {
-			c.cluster.Join = append(c.cluster.Join, other.address())
-		}
-		c.run()
-		a.note(c, "joins")
-		a.tally.add("nodes that joined", 1)
-		a.setNodes(append(slices.Clone(a.nodes), c))
+		a.join(a.newNode())
 		a.whole()
 	}
+}
+
+// newNode describes a node with a directory and an address of its own.
+func (a *amnesia) newNode() *clusterNode {
+	a.made++
+	return &clusterNode{t: a.t, dir: filepath.Join(a.base, fmt.Sprint(a.made), "data"), mayEnd: true,
+		cluster: Cluster{Listen: fmt.Sprintf("127.0.0.%d:6336", a.made), ReplaceAfter: replaceAfter}}
+}
+
+// join starts a new node, which joins the others.
+func (a *amnesia) join(c *clusterNode) *clusterNode {
+	for _, other := range a.nodes {
+		c.cluster.Join = append(c.cluster.Join, other.address())
+	}
+	c.run()
+	a.note(c, "joins")
+	a.tally.add("nodes that joined", 1)
+	a.setNodes(append(slices.Clone(a.nodes), c))
+	return c
 }
 
 // shrink removes nodes until the cluster has the given size.
@@ -685,23 +695,31 @@ func dumpStore(s *storage.Store) (string, error) {
 // acknowledged write.
 func TestAmnesia(t *testing.T) { testAmnesia(t, 2) }
 
-// TestLongAmnesia is like TestAmnesia, but has more runs. AMNESIA_RUNS sets their number.
-func TestLongAmnesia(t *testing.T) {
-	runs := 10
-	if s := os.Getenv("AMNESIA_RUNS"); s != "" {
-		var err error
-		if runs, err = strconv.Atoi(s); err != nil {
-			t.Fatal(err)
-		}
+// TestLongAmnesia is like TestAmnesia, but has more runs. CHAOS_RUNS sets their number.
+func TestLongAmnesia(t *testing.T) { testAmnesia(t, chaosRuns(t)) }
+
+func chaosRuns(t *testing.T) int {
+	runs, err := strconv.Atoi(cmp.Or(os.Getenv("CHAOS_RUNS"), "10"))
+	if err != nil {
+		t.Fatal(err)
 	}
-	testAmnesia(t, runs)
+	return runs
 }
 
 func testAmnesia(t *testing.T, runs int) {
+	tallied(t, runs, func(t *testing.T, rng *rand.Rand, y *tally) (*amnesia, func()) {
+		a := &amnesia{t: t, rng: rng, tally: y, acknowledged: map[uint64]bool{}}
+		return a, a.run
+	})
+}
+
+// tallied makes seeded runs and logs their tally. The function prepare returns the state of a run,
+// and the function that makes the run.
+func tallied(t *testing.T, runs int, prepare func(*testing.T, *rand.Rand, *tally) (*amnesia, func())) {
 	y := &tally{counts: map[string]int{}}
 	t.Cleanup(func() { t.Log(y) })
 	seeded(t, runs, func(t *testing.T, rng *rand.Rand) {
-		a := &amnesia{t: t, rng: rng, tally: y, acknowledged: map[uint64]bool{}}
+		a, run := prepare(t, rng, y)
 		defer func() {
 			y.add("runs", 1)
 			if a.hurt {
@@ -712,6 +730,6 @@ func testAmnesia(t *testing.T, runs int) {
 				t.Log(strings.Join(a.did, "\n"))
 			}
 		}()
-		a.run()
+		run()
 	})
 }
