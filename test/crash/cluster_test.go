@@ -27,18 +27,19 @@ const (
 
 // member is a cluster node throughout its restarts.
 type member struct {
-	cluster *cluster
-	number  int
-	dir     string
-	http    string   // address for clients
-	listen  string   // address for other nodes
-	below   []string // command that runs the server, if any
-	binary  string   // used from the next start on; empty: built from this tree
-	flags   []string // additional flags
-	log     *os.File // output of all its processes
-	api     *api
-	process *process // the current process, or the last one
-	id      uint64   // id of the node in the cluster
+	cluster  *cluster
+	number   int
+	dir      string
+	http     string   // address for clients
+	listen   string   // address for other nodes
+	below    []string // command that runs the server, if any
+	binary   string   // used from the next start on; empty: built from this tree
+	flags    []string // additional flags
+	security []string // flags that protect the traffic between nodes; nil: clusterSecret
+	log      *os.File // output of all its processes
+	api      *api
+	process  *process // the current process, or the last one
+	id       uint64   // id of the node in the cluster
 }
 
 // cluster is a number of nodes on this machine.
@@ -127,8 +128,10 @@ func (m *member) start(join bool) {
 // launch is like start, but does not wait.
 func (m *member) launch(join bool) {
 	m.cluster.t.Helper()
-	args := []string{"serve", "--data-dir", m.dir, "--http", m.http, "--cluster-listen", m.listen,
-		"--cluster-secret", clusterSecret}
+	args := []string{"serve", "--data-dir", m.dir, "--http", m.http, "--cluster-listen", m.listen}
+	if args = append(args, m.security...); m.security == nil {
+		args = append(args, "--cluster-secret", clusterSecret)
+	}
 	if join {
 		var others []string
 		for _, other := range m.cluster.members {

@@ -18,6 +18,9 @@
 // and are skipped without it. After a failure, the nodes' logs remain in a folder that the output
 // names.
 //
+// The tests named TestLongManual… follow the procedures of docs/OPERATIONS.md and docs/CLUSTER.md
+// with the commands of vectord, while clients write to collections and teams.
+//
 // The quick tests cause a few faults of the most important kinds. The tests named TestLong… cause
 // more faults, of all kinds. These environment variables make them even longer: CRASH_ROUNDS
 // (number of kills, default 30), CRASH_POINTS (points that stay untouched, default 2000),
