@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/catalog"
 	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/engine/fields"
 	"github.com/vectord/vectord/engine/reshard"
 	"github.com/vectord/vectord/engine/schema"
 	"github.com/vectord/vectord/engine/shard"
@@ -51,6 +53,11 @@ type Applier struct {
 	// reindexed has the ids of collections whose payload indexes were created, dropped or made
 	// ready.
 	reindexed []uint32
+	// progressed says that the pending writes have changed, and ended has those that have ended.
+	progressed bool
+	ended      []endedWrite
+	// effectBytes is how much the entry has read and written for completed tasks.
+	effectBytes int
 }
 
 // Begin returns an Applier for the next commit.
@@ -65,7 +72,8 @@ func (a *Applier) Batch() *storage.Batch { return a.batch }
 // Next begins an entry. It returns false if the entry was already applied before a restart and the
 // log only replays it.
 func (a *Applier) Next(e vectord.Entry) bool {
-	a.entry = e
+	a.entry, a.effectBytes = e, 0
+	a.changes.StartCommand()
 	return e.Index > a.db.applied[e.Group].Index
 }
 
@@ -130,6 +138,9 @@ func (a *Applier) Commit() (durable func() error, err error) {
 		return nil, err
 	}
 	a.releaseFields()
+	if a.progressed {
+		db.publishPending(a.ended)
+	}
 	for _, c := range a.changed {
 		for _, s := range c.Shards {
 			s.FollowConfig(&c.Schema)
@@ -201,8 +212,21 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		refusal, err = a.expirePoints(e, x)
-		return nil, refusal, err
+		value, err = a.expirePoints(e, x)
+		return value, nil, err
+	case commands.KindFilteredWrite:
+		w, err := commands.DecodeFilteredWrite(body)
+		if err != nil {
+			return nil, nil, err
+		}
+		return a.filteredWrite(w)
+	case commands.KindContinueWrite:
+		c, err := commands.DecodeContinueWrite(body)
+		if err != nil {
+			return nil, nil, err
+		}
+		value, err = a.continueWrite(c)
+		return value, nil, err
 	case commands.KindDeliver, commands.KindForward:
 		d, err := commands.DecodeDelivery(kind, body)
 		if err != nil {
@@ -356,6 +380,10 @@ func (a *Applier) updateCollection(c updateCollection) (value any, refusal, err 
 	if refusal != nil {
 		return nil, refusal, nil
 	}
+	if size := len(config.Metadata); size > max(vectord.MaxPayloadBytes, len(col.Config.Metadata)) && a.db.limited() {
+		return nil, vectord.Errorf(vectord.KindTooLarge, "metadata: %d bytes with the new values, at most %d are accepted",
+			size, vectord.MaxPayloadBytes), nil
+	}
 	changed := *col
 	if err := a.reshape(&changed, config, col.Numbers); err != nil {
 		return nil, nil, err
@@ -384,8 +412,12 @@ func (a *Applier) deleteCollection(c deleteCollection) (existed any, refusal, er
 	return true, nil, nil
 }
 
-// dropGroups drops the replication groups of a collection, and with them its receipts.
+// dropGroups drops the replication groups of a collection, and with them its receipts and its
+// pending writes.
 func (a *Applier) dropGroups(col *catalog.Collection) {
+	for _, p := range pendingOf(a.db.pending.applied, col.ID) {
+		a.endPending(p.Index, errCollectionGone)
+	}
 	for _, s := range col.Shards {
 		a.batch.DropGroup(s.Group)
 		delete(a.db.applied, s.Group)
@@ -414,47 +446,82 @@ func (a *Applier) updateAliases(c updateAliases) (value any, refusal, err error)
 	return nil, nil, nil
 }
 
+var errCollectionGone = vectord.Errorf(vectord.KindNotFound, "the collection was deleted or replaced while the write waited")
+
+// written is the result of a write.
+type written struct {
+	deleted int // points
+	// cut says that the command was too large. Only the first done items were applied then (see
+	// commands.Items), and the idempotency key was not recorded. fits is shard.Cut.Fits.
+	cut        bool
+	done, fits int
+	pending    bool // the write continues in the background
+	repeated   bool // the idempotency key was used before
+}
+
 // write applies the operations of one write in order. If an operation is refused, it has no effect.
-// The operations before it stay applied, and those after it are skipped. The first result is the
-// number of deleted points.
+// The operations before it stay applied, and those after it are skipped.
 func (a *Applier) write(e vectord.Entry, w *commands.Write) (value any, refusal, err error) {
-	col := a.db.catalog.Get(w.Collection)
-	if col == nil {
-		return nil, vectord.Errorf(vectord.KindNotFound, "the collection was deleted or replaced while the write waited"), nil
+	col, repeated, refusal, err := a.target(w)
+	if repeated || refusal != nil || err != nil {
+		return written{repeated: repeated}, refusal, err
 	}
-	s := col.Shard(w.Shard)
-	if s == nil || s.Group != e.Group {
-		return nil, nil, fmt.Errorf("shard %d is not one of collection %q in group %d", w.Shard, col.Name, e.Group)
-	}
-	if col.Sealed() {
-		return nil, catalog.ErrReplaced(), nil
-	}
-	if w.Receipt != ([16]byte{}) {
-		refusal, seen, err := a.repeated(e, w)
-		if err != nil || seen {
-			return nil, refusal, err
-		}
-	}
-	pw := a.writer(col, s, e)
-	for i := range w.Operations {
-		if refusal, err = pw.Apply(&w.Operations[i]); refusal != nil || err != nil {
-			break
-		}
-	}
+	pw := a.writer(col, col.Shard(w.Shard))
+	done, refusal, err := applyOperations(pw, w.Operations)
 	if err == nil {
-		err = pw.Finish()
+		err = a.finish(pw)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	if w.Receipt != ([16]byte{}) {
-		outcome := commands.EncodeOutcome(refusal, w.Answer)
-		if a.db.untrusted {
-			outcome = commands.WithIndex(e.Index, outcome)
-		}
-		a.putReceipt(col, e.Group, w.Receipt, storage.Receipt{Time: e.Time, Fingerprint: w.Fingerprint, Result: outcome})
+	if cut := shard.CutOf(refusal); cut != nil {
+		return written{deleted: pw.Deleted, cut: true, done: done, fits: cut.Fits}, nil, nil
 	}
-	return pw.Deleted, refusal, nil
+	a.record(col, e.Group, w, refusal)
+	return written{deleted: pw.Deleted}, refusal, nil
+}
+
+// applyOperations applies operations until one is refused. It returns how many items it applied.
+func applyOperations(w *shard.Writer, ops []vectord.Operation) (done int, refusal, err error) {
+	for i := range ops {
+		if refusal, err = w.Apply(&ops[i]); refusal != nil || err != nil {
+			if cut := shard.CutOf(refusal); cut != nil {
+				done += cut.Done
+			}
+			break
+		}
+		done += commands.Items(ops[i])
+	}
+	return done, refusal, err
+}
+
+// target returns the collection of a write, and reports whether its idempotency key was used before.
+func (a *Applier) target(w *commands.Write) (col *catalog.Collection, repeated bool, refusal, err error) {
+	if col = a.db.catalog.Get(w.Collection); col == nil {
+		return nil, false, errCollectionGone, nil
+	}
+	if s := col.Shard(w.Shard); s == nil || s.Group != a.entry.Group {
+		return nil, false, nil, fmt.Errorf("shard %d is not one of collection %q in group %d", w.Shard, col.Name, a.entry.Group)
+	}
+	if col.Sealed() {
+		return nil, false, catalog.ErrReplaced(), nil
+	}
+	if w.Receipt != ([16]byte{}) {
+		refusal, repeated, err = a.repeated(a.entry, w)
+	}
+	return col, repeated, refusal, err
+}
+
+// record stores the outcome of a write in a group, if the write has an idempotency key.
+func (a *Applier) record(col *catalog.Collection, group uint32, w *commands.Write, refusal error) {
+	if w.Receipt == ([16]byte{}) {
+		return
+	}
+	outcome := commands.EncodeOutcome(refusal, w.Answer)
+	if a.db.untrusted {
+		outcome = commands.WithIndex(a.entry.Index, outcome)
+	}
+	a.putReceipt(col, group, w.Receipt, storage.Receipt{Time: a.entry.Time, Fingerprint: w.Fingerprint, Result: outcome})
 }
 
 func (a *Applier) putReceipt(col *catalog.Collection, group uint32, key [16]byte, r storage.Receipt) {
@@ -476,18 +543,41 @@ func (a *Applier) repeated(e vectord.Entry, w *commands.Write) (refusal error, s
 	return refusal, true, nil
 }
 
-// writer returns a shard.Writer that changes points of a shard for the entry.
-func (a *Applier) writer(col *catalog.Collection, s *shard.Shard, e vectord.Entry) *shard.Writer {
+// limited reports whether all replicas limit commands and know pending writes.
+func (db *DB) limited() bool { return db.Version() >= limitVersion }
+
+// writer returns a shard.Writer that changes points of a shard for the entry. The caller ends it
+// with finish or shard.Undo.
+func (a *Applier) writer(col *catalog.Collection, s *shard.Shard) *shard.Writer {
 	if s.Use() {
 		a.used = append(a.used, col.ID)
 	}
-	w := a.changes.Writer(s, &col.Schema, e)
+	w := a.changes.Writer(s, &col.Schema, a.entry)
 	w.ValidPayloads = a.db.Version() >= payloadVersion
+	if a.db.limited() {
+		w.Limit, w.TermsMax = a.db.process.CommandBytes, fields.TermsMax
+		w.Pending = pendingOf(a.db.pending.applied, col.ID)
+	}
 	if col.Tracked() {
-		w.Changed = func(id vectord.PointID) { reshard.NoteChange(a.batch, e.Index, id) }
+		w.Changed = func(id vectord.PointID) { reshard.NoteChange(a.batch, a.entry.Index, id) }
 	}
 	return w
 }
+
+// finish ends writers whose changes stay.
+func (a *Applier) finish(writers ...*shard.Writer) error {
+	for _, w := range writers {
+		w.Finish()
+		if err := a.noteEffects(w.Effects); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// effectFactor is how many times more than a command the points of a completed task may read and
+// write. They cannot be applied in parts.
+const effectFactor = 4
 
 // Write applies the writes that PrepareWrites returned. It applies all of them, or refuses and
 // applies none.
@@ -497,7 +587,7 @@ func (a *Applier) Write(b []byte) (refusal, err error) {
 		return nil, err
 	}
 	if gone {
-		return vectord.Errorf(vectord.KindNotFound, "the collection was deleted or replaced while the write waited"), nil
+		return errCollectionGone, nil
 	}
 	for _, p := range parts {
 		for i := range p.Operations {
@@ -508,18 +598,64 @@ func (a *Applier) Write(b []byte) (refusal, err error) {
 			}
 		}
 	}
-	return nil, a.applyWrites(parts)
+	if !a.db.limited() {
+		return a.writeWhole(parts, 0)
+	}
+	limit := effectFactor * a.db.process.CommandBytes
+	if a.effectBytes >= limit {
+		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: time.Second,
+			Text: "other completions in the same batch have written too many points: send this one again"}, nil
+	}
+	a.changes.StartCommand()
+	refusal, err = a.writeWhole(parts, limit)
+	a.effectBytes += a.changes.Spent().Bytes()
+	return refusal, err
 }
 
-// locatedWrite is a write command with the collection and the shard that it changes.
+// writeWhole applies checked writes within a limit, or none of them.
+func (a *Applier) writeWhole(parts []locatedWrite, limit int) (refusal, err error) {
+	var writers []*shard.Writer
+	for _, p := range parts {
+		w := a.writer(p.collection, p.shard)
+		w.Limit, writers = limit, append(writers, w)
+		for i := range p.Operations {
+			refusal, err := w.Apply(&p.Operations[i])
+			if shard.CutOf(refusal) != nil {
+				refusal = vectord.Errorf(vectord.KindTooLarge, "the points and memories of a completion may read and write %d bytes, "+
+					"including the points that they replace and payload indexes: write some of them before completing the task", limit)
+			} else if refusal != nil && !errors.Is(refusal, shard.ErrTooLarge) && !errors.Is(refusal, fields.ErrTooManyTerms) {
+				a.skipped(p, refusal)
+				continue
+			}
+			if refusal != nil || err != nil {
+				shard.Undo(writers...)
+				return refusal, err
+			}
+		}
+	}
+	for _, p := range parts {
+		a.setApplied(p.shard.Group) // all groups of this DB share one log
+	}
+	return nil, a.finish(writers...)
+}
+
+// skipped logs an operation that was refused after its check. That happens if the payload of a
+// stored point, such as a superseded memory, has no room for new values. An error would stop every
+// replica, again and again.
+func (a *Applier) skipped(p locatedWrite, refusal error) {
+	a.db.logger.Warn("skipped an operation that was refused after its check", "collection", p.collection.Name, "error", refusal)
+}
+
+// locatedWrite is a write command with the collection and the shard that it changes. Both are nil
+// if the collection was deleted.
 type locatedWrite struct {
 	*commands.Write
 	collection *catalog.Collection
 	shard      *shard.Shard
 }
 
-// located decodes write commands, each preceded by its length. It skips commands whose collection
-// was deleted. It also reports whether it has skipped any.
+// located decodes write commands, each preceded by its length. It also reports whether the
+// collection of any of them was deleted.
 func (a *Applier) located(b []byte) (parts []locatedWrite, gone bool, err error) {
 	for r := (binary.Reader{Rest: b}); len(r.Rest) > 0; {
 		kind, body, err := commands.Split(r.Bytes())
@@ -533,9 +669,7 @@ func (a *Applier) located(b []byte) (parts []locatedWrite, gone bool, err error)
 		p := locatedWrite{Write: w, collection: a.db.catalog.Get(w.Collection)}
 		if p.collection == nil {
 			gone = true
-			continue
-		}
-		if p.shard = p.collection.Shard(w.Shard); p.shard == nil {
+		} else if p.shard = p.collection.Shard(w.Shard); p.shard == nil {
 			return nil, false, fmt.Errorf("shard %d is not one of collection %q", w.Shard, p.collection.Name)
 		}
 		parts = append(parts, p)
@@ -543,31 +677,44 @@ func (a *Applier) located(b []byte) (parts []locatedWrite, gone bool, err error)
 	return parts, gone, nil
 }
 
-// applyWrites applies checked writes. The entry also counts as applied in the groups of the changed
-// shards, because all groups of this DB share one log.
-//
-// An operation can still be refused if the payload of a stored point, such as a superseded memory,
-// has no room for new values. applyWrites skips this operation. An error would stop every replica,
-// again and again.
-func (a *Applier) applyWrites(parts []locatedWrite) error {
+// writeSome applies checked writes that cannot be refused, as far as they fit in the command. It
+// skips the first done items, which earlier commands have applied (see commands.Items). It returns
+// how many items are done afterwards, and whether another command must continue.
+func (a *Applier) writeSome(parts []locatedWrite, done int) (_ int, more bool, err error) {
+	first := 0 // the number of items before the part
 	for _, p := range parts {
-		e := a.entry
-		e.Group = p.shard.Group
-		writer := a.writer(p.collection, p.shard, e)
-		for i := range p.Operations {
-			refusal, err := writer.Apply(&p.Operations[i])
+		_, ops := commands.Divide(p.Operations, done-first)
+		first += commands.Items(p.Operations...)
+		if p.collection == nil {
+			done = max(done, first)
+			continue
+		}
+		dropUnknownVectors(p.collection, ops)
+		w := a.writer(p.collection, p.shard)
+		w.TermsMax = math.MaxInt
+		for i := 0; i < len(ops) && !more; i++ {
+			refusal, err := w.Apply(&ops[i])
+			if errors.Is(refusal, shard.ErrTooLarge) && w.Limit == 0 {
+				// No earlier program gets past this entry, so it can be cut like later ones.
+				a.changes.StartCommand()
+				w.Limit, more = a.db.process.CommandBytes, true
+				refusal, err = w.Apply(&ops[i])
+			}
 			if err != nil {
-				return err
+				return 0, false, err
 			}
-			if refusal != nil {
-				a.db.logger.Warn("skipped an operation that was refused after its check",
-					"collection", p.collection.Name, "error", refusal)
+			if cut := shard.CutOf(refusal); cut != nil {
+				done, more = done+cut.Done, true
+				break
+			}
+			if done += commands.Items(ops[i]); refusal != nil {
+				a.skipped(p, refusal)
 			}
 		}
-		if err := writer.Finish(); err != nil {
-			return err
+		a.setApplied(p.shard.Group) // all groups of this DB share one log
+		if err := a.finish(w); err != nil || more {
+			return done, more, err
 		}
-		a.setApplied(p.shard.Group)
 	}
-	return nil
+	return done, false, nil
 }

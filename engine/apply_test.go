@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,10 +30,14 @@ type replica struct {
 	disk  *storagetest.CrashFS
 	store *storage.Store
 	db    *DB
+	// commandBytes replaces vectord.MaxCommandBytes unless it is 0.
+	commandBytes int
 }
 
-func newReplica(t testing.TB) *replica {
-	r := &replica{t: t, disk: storagetest.NewCrashFS(nil)}
+func newReplica(t testing.TB) *replica { return newLimitedReplica(t, 0) }
+
+func newLimitedReplica(t testing.TB, commandBytes int) *replica {
+	r := &replica{t: t, disk: storagetest.NewCrashFS(nil), commandBytes: commandBytes}
 	r.open()
 	return r
 }
@@ -43,7 +48,9 @@ func (r *replica) open() {
 	if r.store, err = storage.Open(storage.Options{Dir: "data", FS: r.disk, Logger: quiet, Fatal: func(err error) { panic(err) }}); err != nil {
 		r.t.Fatal(err)
 	}
-	if r.db, err = Open(r.store, Options{Logger: quiet}); err != nil {
+	process := NewProcess(0, nil)
+	process.CommandBytes = cmp.Or(r.commandBytes, process.CommandBytes)
+	if r.db, err = Open(r.store, Options{Logger: quiet, Process: process}); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -587,10 +594,10 @@ func TestMustExist(t *testing.T) {
 	for i := range op.Points {
 		op.Points[i].ID = vectord.NumberID(uint64(i))
 	}
-	if ids := mustExist(&op); len(ids) != len(op.Points) || ids[999] != vectord.NumberID(999) {
+	if ids := commands.MustExist(&op); len(ids) != len(op.Points) || ids[999] != vectord.NumberID(999) {
 		t.Errorf("%d ids, the last is %s", len(ids), ids[len(ids)-1])
 	}
-	if n := testing.AllocsPerRun(1, func() { mustExist(&op) }); n > 50 {
+	if n := testing.AllocsPerRun(1, func() { commands.MustExist(&op) }); n > 50 {
 		t.Errorf("%v allocations for %d points", n, len(op.Points))
 	}
 }

@@ -181,9 +181,14 @@ func (db *DB) info(ctx context.Context, name string) (vectord.CollectionInfo, er
 	}
 	for _, d := range c.Fields {
 		info.Fields[d.Name] = vectord.FieldInfo{FieldSchema: d.Schema}
-		if !d.Ready && info.Status == vectord.StatusGreen {
+		if d.Problem != "" {
+			info.Status, info.Problem = vectord.StatusRed, d.Problem
+		} else if !d.Ready && info.Status == vectord.StatusGreen {
 			info.Status = vectord.StatusYellow
 		}
+	}
+	if info.PendingWrites = db.pending.describe(c.ID); len(info.PendingWrites) > 0 && info.Status == vectord.StatusGreen {
+		info.Status = vectord.StatusYellow
 	}
 	if err = db.reader.Of(c).AddInfo(ctx, &info); err == nil && c.Placement != nil && c.Resharding != nil {
 		info.Resharding, err = db.reshardingProgress(c)

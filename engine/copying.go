@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/zeebo/xxh3"
+
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/catalog"
 	"github.com/vectord/vectord/engine/commands"
@@ -57,13 +59,19 @@ func (db *DB) CopyTo(ctx context.Context, number, first uint32, to []reshard.Tar
 		if col == nil {
 			return nil
 		}
+		// The new shards do not get pending writes. So the copies are complete only after these writes
+		// have ended. A sealed shard continues them, and accepts no new ones.
+		busy := len(db.pending.of(col.ID)) > 0
+		if busy {
+			now = &reshard.Change{Shards: now.Shards, Step: now.Step}
+		}
 		state := db.store.NewSnapshot()
 		near, complete, err := c.Step(ctx, now, &reshard.Source{Reader: state.Reader, Schema: &col.Schema,
 			Shard: col.Shards[0].ID, Group: col.Shards[0].Group})
 		if err := errors.Join(err, state.Close()); err != nil {
 			return err
 		}
-		report(reshard.CopyStatus{Change: first, Step: now.Step, Near: near, Complete: complete})
+		report(reshard.CopyStatus{Change: first, Step: now.Step, Near: near && !busy, Complete: complete})
 		if near && (complete || !now.Sealed) {
 			select {
 			case <-time.After(copyPause):
@@ -118,23 +126,34 @@ func (db *DB) Take(ctx context.Context, p crosslog.Parcel) (got crosslog.Copied,
 			}
 		}
 	}
-	command, err := commands.AppendParcel(nil, &p)
-	if err != nil {
-		return got, err
+	for {
+		command, err := commands.AppendParcel(nil, &p)
+		if err != nil {
+			return got, err
+		}
+		r, err := db.log.Propose(ctx, catalog.MetaGroup, command)
+		if err = cmp.Or(err, r.Err); err != nil {
+			return got, err
+		}
+		part, more := r.Value.(partlyTaken)
+		if !more {
+			return r.Value.(crosslog.Copied), nil
+		}
+		p.After = part.id
+		_, p.Operations = commands.Divide(p.Operations, part.done)
 	}
-	r, err := db.log.Propose(ctx, catalog.MetaGroup, command)
-	if err == nil {
-		err = r.Err
-	}
-	if err != nil {
-		return got, err
-	}
-	return r.Value.(crosslog.Copied), nil
+}
+
+// partlyTaken is the result of a parcel that was too large for one command. Its first done items
+// count as a parcel of their own, with this id and the positions of the previous parcel.
+type partlyTaken struct {
+	id   crosslog.ParcelID
+	done int
 }
 
 // take applies a parcel.
-func (a *Applier) take(p *crosslog.Parcel) (got crosslog.Copied, err error) {
-	got = a.db.copied[p.From]
+func (a *Applier) take(p *crosslog.Parcel) (value any, err error) {
+	got := a.db.copied[p.From]
 	if p.After != got.Last || p.Copied.Step < got.Step || got.Complete && p.Copied.Step == got.Step {
 		return got, nil
 	}
@@ -143,20 +162,28 @@ func (a *Applier) take(p *crosslog.Parcel) (got crosslog.Copied, err error) {
 		return got, fmt.Errorf("parcel of shard %d for a DB that has no shard", p.From)
 	}
 	w := locatedWrite{Write: &commands.Write{Operations: p.Operations}, collection: col, shard: col.Shards[0]}
-	w.dropUnknownVectors()
-	if err := a.applyWrites([]locatedWrite{w}); err != nil {
+	done, more, err := a.writeSome([]locatedWrite{w}, 0)
+	if err != nil {
 		return got, err
+	}
+	if more {
+		got.Last, got.Step, got.Complete = xxh3.Hash128Seed(p.Copied.Last[:], a.entry.Index).Bytes(), p.Copied.Step, false
+		return partlyTaken{got.Last, done}, a.putCopied(p.From, got)
 	}
 	for _, r := range p.Receipts {
 		a.putReceipt(col, w.shard.Group, r.Key, storage.Receipt{Time: r.Time, Fingerprint: r.Fingerprint, Result: r.Result})
 	}
 	for _, s := range p.Sources {
-		if err := a.putSource(s.Log, source{s.Last, a.entry.Index}); err != nil {
+		if err := a.putSource(s.Log, source{Last: s.Last, Index: a.entry.Index}); err != nil {
 			return got, err
 		}
 	}
-	a.db.copied[p.From] = p.Copied
-	return p.Copied, a.putMeta(catalog.MetaCopiedPrefix+strconv.FormatUint(uint64(p.From), 10), p.Copied)
+	return p.Copied, a.putCopied(p.From, p.Copied)
+}
+
+func (a *Applier) putCopied(from uint32, c crosslog.Copied) error {
+	a.db.copied[from] = c
+	return a.putMeta(catalog.MetaCopiedPrefix+strconv.FormatUint(uint64(from), 10), c)
 }
 
 func (db *DB) loadCopied(shard string, value []byte) error {

@@ -7,8 +7,8 @@
 //
 // Lock order: memory.Locks and Process.mu come first. Then follow Shard.applying and
 // fields.Indexes, and then one of expiry.mu, vectors.Index.mu, fields.Cache and the lock of a
-// recall.Gauge. No goroutine holds two of these last four. The locks of catalog.Catalog and of
-// snapshots are never held together with any other lock.
+// recall.Gauge. No goroutine holds two of these last four. The locks of catalog.Catalog, of
+// snapshots and of pending writes are never held while another lock is taken.
 package engine
 
 import (
@@ -140,6 +140,8 @@ type DB struct {
 	// copied says what this shard has got from the shards that it replaces. Only Apply uses it.
 	copied map[uint32]crosslog.Copied
 
+	pending pendingWrites
+
 	reader *query.Reader
 	recall *recall.Measurer
 
@@ -180,6 +182,7 @@ func Open(store *storage.Store, o Options) (*DB, error) {
 		applied: map[uint32]storage.Applied{}, sources: map[uint64]source{}, copied: map[uint32]crosslog.Copied{},
 		now:       func() int64 { return o.Now().UnixMilli() },
 		fieldTick: make(chan struct{}),
+		pending:   pendingWrites{turn: make(chan struct{}, 1)},
 		snapshots: snapshots{dir: snapshot.Dir(o.SnapshotDir), fetch: o.FetchSnapshot, backups: o.Backups,
 			places: make(chan struct{}, snapshotOperationsMax), imported: map[uint32]*shard.Shard{}}}
 	if db.expiredBy = o.ExpiredBy; db.expiredBy == nil {
@@ -196,8 +199,9 @@ func Open(store *storage.Store, o Options) (*DB, error) {
 		Limiters: &db.limiters, Now: func() int64 { return db.now() }, AwaitField: db.awaitField,
 		Cluster: func() query.Cluster { return db.shards },
 		Flags:   o.Flags, Background: func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
-	db.memories = memory.New(db.reader, db.metrics.memories)
-	db.placed = placed.DB{Reader: db.reader, Memories: db.memories, Steady: db.steady, CheckExistence: db.checkExistence}
+	db.memories = memory.New(db.reader, db.metrics.memories, db.pending.of)
+	db.placed = placed.DB{Reader: db.reader, Memories: db.memories, Steady: db.steady, CheckExistence: db.checkExistence,
+		HasPending: db.limited}
 	db.recall = &recall.Measurer{Next: db.vectorsToMeasure, Searching: &db.reader.Searching, Stop: db.stop, Log: o.Logger,
 		Measurements: db.metrics.recallMeasurements, Seconds: db.metrics.recallSeconds}
 	db.own = db.process.join(db)
@@ -246,6 +250,8 @@ func (db *DB) load() error {
 			db.sources[log] = s
 		case strings.HasPrefix(key, catalog.MetaCopiedPrefix):
 			err = db.loadCopied(strings.TrimPrefix(key, catalog.MetaCopiedPrefix), value)
+		case strings.HasPrefix(key, catalog.MetaPendingPrefix):
+			err = db.loadPending(key, value)
 		default:
 			err = errors.New("unknown key: a newer vectord wrote it")
 		}
@@ -258,6 +264,7 @@ func (db *DB) load() error {
 		return err
 	}
 	db.catalog.SetAliases(aliases)
+	db.publishPending(nil)
 	if err := db.removeOrphans(stored); err != nil {
 		return err
 	}
@@ -390,11 +397,12 @@ func (db *DB) LastApplied() (index uint64, timeMillis int64, err error) {
 	return last.Index, last.Time, err
 }
 
-// Lead sets whether this node is the leader. Only the leader removes expired points and builds
-// payload indexes. An unreplicated DB always leads.
+// Lead sets whether this node is the leader. Only the leader removes expired points, builds payload
+// indexes and continues pending writes. An unreplicated DB always leads.
 func (db *DB) Lead(leading bool) {
 	db.leading.Store(leading)
 	db.fieldChanges.send()
+	db.pending.changes.send()
 }
 
 // Start starts serving and background work. The given log must apply its entries to this DB.
@@ -402,6 +410,7 @@ func (db *DB) Start(log Log) {
 	db.log = checkedLog{log, db}
 	db.leading.Store(!db.replicated || db.untrusted)
 	db.started.Store(true)
+	db.pending.changes.send()
 	db.background.Add(4)
 	go db.maintain()
 	go db.sweep()

@@ -61,26 +61,31 @@ func (db *DB) sweepShard(ctx context.Context, col *catalog.Collection, s *shard.
 		if err != nil {
 			return fmt.Errorf("remove %d expired points: %w", len(w.IDs), err)
 		}
-		db.metrics.expired.Add(float64(len(w.IDs)))
-		if len(w.IDs) < sweptPerCommand {
+		done, _ := r.Value.(int)
+		db.metrics.expired.Add(float64(done))
+		if done == 0 || done == len(w.IDs) && done < sweptPerCommand {
 			return nil
 		}
 	}
 	return ctx.Err()
 }
 
-// expirePoints applies an expire command.
-func (a *Applier) expirePoints(e vectord.Entry, x *commands.Expire) (refusal, err error) {
+// expirePoints applies an expire command. It returns how many of the ids fit in the command.
+func (a *Applier) expirePoints(e vectord.Entry, x *commands.Expire) (done int, err error) {
 	if a.KeepExpired {
-		return nil, nil
+		return len(x.IDs), nil
 	}
 	col := a.db.catalog.Get(x.Collection)
 	if col == nil || col.Sealed() {
-		return nil, nil // the points were dropped with the collection, or have other shards now
+		return 0, nil // the points were dropped with the collection, or have other shards now
 	}
 	s := col.Shard(x.Shard)
 	if s == nil || s.Group != e.Group {
-		return nil, fmt.Errorf("shard %d is not one of collection %q in group %d", x.Shard, col.Name, e.Group)
+		return 0, fmt.Errorf("shard %d is not one of collection %q in group %d", x.Shard, col.Name, e.Group)
 	}
-	return nil, a.writer(col, s, e).Expire(x.IDs)
+	w := a.writer(col, s)
+	if done, err = w.Expire(x.IDs); err != nil {
+		return 0, err
+	}
+	return done, a.finish(w)
 }

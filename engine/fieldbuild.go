@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/vectord/vectord/engine/catalog"
 	"github.com/vectord/vectord/engine/commands"
 	"github.com/vectord/vectord/engine/fields"
+	"github.com/vectord/vectord/engine/shard"
 	"github.com/vectord/vectord/internal/requests"
 )
 
@@ -129,6 +132,9 @@ func (db *DB) awaitField(ctx context.Context, collection uint32, name string, wa
 		if d == nil || col.AllReady(d.Number) {
 			return false, nil
 		}
+		if d.Problem != "" {
+			return false, vectord.Errorf(vectord.KindTooLarge, "%s", d.Problem)
+		}
 		if !wait {
 			return true, nil
 		}
@@ -176,7 +182,7 @@ func (db *DB) buildFields() {
 		changed := db.fieldChanges.next()
 		for _, col := range db.catalog.Building() {
 			for _, d := range col.Fields {
-				if d.Ready || !db.leading.Load() {
+				if d.Ready || d.Problem != "" || !db.leading.Load() {
 					continue
 				}
 				if err := db.buildField(col, d); err != nil && db.stop.Err() == nil {
@@ -253,6 +259,7 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 		refusal = vectord.Errorf(vectord.KindInvalid,
 			"the collection has had %d payload indexes, which is the most", fieldsMax)
 	}
+	before := a.batch.Savepoint()
 	if replaced != nil && (refusal == nil || a.db.Version() < cleanupVersion) {
 		a.dropPostings(col, replaced)
 	}
@@ -264,8 +271,9 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 	changed.Fields = append(changed.Fields, def)
 	if a.db.untrusted {
 		def.Ready = true
-		if err := a.fillAll(&changed, def); err != nil {
-			return nil, nil, err
+		if refusal, err := a.fillAll(&changed, def); refusal != nil || err != nil {
+			a.batch.Rollback(before)
+			return nil, refusal, err
 		}
 	}
 	return nil, nil, a.putFields(&changed)
@@ -273,16 +281,19 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 
 // fillAll adds all points to a new index at once, while other writes wait. It is for logs with
 // malicious members: one of them could otherwise report too early that the index is complete.
-func (a *Applier) fillAll(col *catalog.Collection, def *fields.Spec) error {
+func (a *Applier) fillAll(col *catalog.Collection, def *fields.Spec) (refusal, err error) {
+	var writers []*shard.Writer
 	for _, s := range col.Shards {
+		w := a.writer(col, s)
+		writers = append(writers, w)
 		for from, more := uint32(0), true; more; {
-			var err error
-			if from, more, err = a.writer(col, s, a.entry).FillField(def, from); err != nil {
-				return err
+			if from, more, refusal, err = w.FillField(def, from); refusal != nil || err != nil {
+				shard.Undo(writers...)
+				return refusal, err
 			}
 		}
 	}
-	return nil
+	return nil, nil
 }
 
 // renewFields rebuilds the payload indexes whose terms older programs wrote in another form. It
@@ -360,8 +371,17 @@ func (a *Applier) fillField(c fillField) (value any, refusal, err error) {
 	if def == nil || s == nil {
 		return filled{}, nil, nil
 	}
-	next, more, err := a.writer(col, s, a.entry).FillField(def, c.From)
-	return filled{next, more}, nil, err
+	w := a.writer(col, s)
+	next, more, refusal, err := w.FillField(def, c.From)
+	if refusal != nil {
+		shard.Undo(w)
+	}
+	if errors.Is(refusal, fields.ErrTooManyTerms) { // another attempt would fail in the same way
+		failed := *def
+		failed.Problem = fmt.Sprintf("the payload index on %q cannot be built, delete it: %v", def.Name, refusal)
+		err = a.replaceField(col, &failed)
+	}
+	return filled{next, more}, refusal, err
 }
 
 func (a *Applier) fieldReady(c fieldReady) (refusal, err error) {
@@ -373,16 +393,17 @@ func (a *Applier) fieldReady(c fieldReady) (refusal, err error) {
 	if old == nil || old.Ready {
 		return nil, nil
 	}
+	ready := *old
+	ready.Ready, ready.Problem = true, ""
+	return nil, a.replaceField(col, &ready)
+}
+
+// replaceField replaces the payload index that has the same number as def.
+func (a *Applier) replaceField(col *catalog.Collection, def *fields.Spec) error {
 	changed := *col
 	changed.Fields = slices.Clone(col.Fields)
-	for i, d := range changed.Fields {
-		if d == old {
-			now := *d
-			now.Ready = true
-			changed.Fields[i] = &now
-		}
-	}
-	return nil, a.putFields(&changed)
+	changed.Fields[slices.Index(col.Fields, col.Fields.ByNumber(def.Number))] = def
+	return a.putFields(&changed)
 }
 
 // followFields creates and drops the same payload indexes in memory that the batch creates and

@@ -137,7 +137,7 @@ func (b *fieldBench) check(what string) {
 			if err != nil || !ok || point.Slot != slot {
 				return errors.Join(err, fmt.Errorf("slot %d", slot))
 			}
-			steps, err := ready.AppendSteps(nil, nil, &point)
+			steps, err := ready.AppendSteps(nil, nil, &point, fields.TermsMax)
 			stored.Add(slot)
 			want.Add(slot)
 			want.Apply(steps)

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -45,7 +46,14 @@ const (
 type source struct {
 	Last  crosslog.IntentID `json:"last"`
 	Index uint64            `json:"index"` // log index of the entry that delivered it
+	// Next is the intent after Last if that was too large for one command. Done is how many of its
+	// items were applied (see commands.Items).
+	Next crosslog.IntentID `json:"next,omitzero"`
+	Done int               `json:"done,omitzero"`
 }
+
+// partlyDelivered is the result of a delivery that was too large for one command.
+type partlyDelivered crosslog.Delivered
 
 func sourceKey(log uint64) string { return catalog.MetaSourcePrefix + strconv.FormatUint(log, 10) }
 
@@ -221,14 +229,20 @@ func (db *DB) Receive(ctx context.Context, d crosslog.Delivery) (crosslog.Delive
 	if err := db.fit(ctx, d.Intents); err != nil {
 		return crosslog.Delivered{}, err
 	}
-	r, err := db.log.Propose(ctx, catalog.MetaGroup, commands.AppendDelivery(nil, &d))
-	if err == nil {
-		err = r.Err
+	for lost := 0; ; {
+		r, err := db.log.Propose(ctx, catalog.MetaGroup, commands.AppendDelivery(nil, &d))
+		if err = cmp.Or(err, r.Err); err != nil {
+			return crosslog.Delivered{}, err
+		}
+		part, more := r.Value.(partlyDelivered)
+		if !more {
+			all := r.Value.(crosslog.Delivered)
+			all.Lost += lost
+			return all, nil
+		}
+		last := slices.IndexFunc(d.Intents, func(i crosslog.Intent) bool { return i.ID == part.Last })
+		d.After, d.Intents, lost = part.Last, d.Intents[last+1:], lost+part.Lost
 	}
-	if err != nil {
-		return crosslog.Delivered{}, err
-	}
-	return r.Value.(crosslog.Delivered), nil
 }
 
 // fit returns an error if the DB of a shard has an older revision of its collection than an intent
@@ -257,32 +271,38 @@ func (db *DB) fit(ctx context.Context, intents []crosslog.Intent) error {
 // cannot refuse any writes, because the completion of the task was already acknowledged. It skips
 // writes to collections or vector names that were dropped in the meantime. If these writes had
 // arrived earlier, the drop would have deleted the written data.
-func (a *Applier) deliver(e vectord.Entry, d *crosslog.Delivery) (r crosslog.Delivered, err error) {
-	if r.Last = a.db.sources[d.From].Last; r.Last != d.After {
+func (a *Applier) deliver(e vectord.Entry, d *crosslog.Delivery) (value any, err error) {
+	before := a.db.sources[d.From]
+	r := crosslog.Delivered{Last: before.Last}
+	if r.Last != d.After {
 		return r, nil
 	}
-	for i := range d.Intents {
-		writes := binary.Reader{Rest: d.Intents[i].Writes}
+	for _, intent := range d.Intents {
+		writes := binary.Reader{Rest: intent.Writes}
 		writes.Uvarint() // the revision, which the proposer has checked
 		if writes.Err != nil {
-			return r, fmt.Errorf("intent: %w", writes.Err)
+			return nil, fmt.Errorf("intent: %w", writes.Err)
 		}
 		parts, gone, err := a.located(writes.Rest)
 		if err != nil {
-			return r, err
+			return nil, err
 		}
-		if gone {
+		done := 0
+		if intent.ID == before.Next {
+			done = before.Done
+		}
+		done, more, err := a.writeSome(parts, done)
+		if err != nil {
+			return nil, err
+		}
+		if more {
+			return partlyDelivered(r), a.putSource(d.From, source{Last: r.Last, Index: e.Index, Next: intent.ID, Done: done})
+		}
+		if r.Last = intent.ID; gone {
 			r.Lost++
 		}
-		for _, p := range parts {
-			p.dropUnknownVectors()
-		}
-		if err := a.applyWrites(parts); err != nil {
-			return r, err
-		}
-		r.Last = d.Intents[i].ID
 	}
-	return r, a.putSource(d.From, source{r.Last, e.Index})
+	return r, a.putSource(d.From, source{Last: r.Last, Index: e.Index})
 }
 
 func (a *Applier) putSource(log uint64, s source) error {
@@ -317,12 +337,12 @@ func (a *Applier) forgetOldest(log uint64, most int) {
 }
 
 // dropUnknownVectors removes the vectors that do not fit the collection.
-func (p *locatedWrite) dropUnknownVectors() {
-	for i := range p.Operations {
-		for j := range p.Operations[i].Points {
-			point := &p.Operations[i].Points[j]
+func dropUnknownVectors(col *catalog.Collection, ops []vectord.Operation) {
+	for i := range ops {
+		for j := range ops[i].Points {
+			point := &ops[i].Points[j]
 			point.Vectors = slices.DeleteFunc(point.Vectors, func(v vectord.NamedVector) bool {
-				return p.collection.CheckVectors(vectord.Vectors{v}) != nil
+				return col.CheckVectors(vectord.Vectors{v}) != nil
 			})
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/engine/commands"
 	"github.com/vectord/vectord/engine/memory"
 	"github.com/vectord/vectord/engine/schema"
+	"github.com/vectord/vectord/internal/requests"
 	"github.com/vectord/vectord/internal/slow"
 )
 
@@ -147,8 +148,8 @@ func holding(ctx context.Context, release func(), commit func(ctx context.Contex
 // memories of its scope, and dedup says what happens if one of them is similar. If dedup is nil,
 // all memories are written. The results are in the order of the memories.
 //
-// If the collection has one shard, everything is one command. Otherwise each shard first gets a
-// command with the changes that do not depend on other shards. When these are durable, further
+// If the collection has one shard, everything is one command unless it is too large. Otherwise each
+// shard first gets the changes that do not depend on other shards. When these are durable, further
 // commands mark the memories that were superseded by a memory of another shard. So no memory is
 // ever marked before its successor exists.
 func (db *DB) StoreMemories(ctx context.Context, name string, memories []vectord.Memory,
@@ -374,10 +375,16 @@ func (p *proposal) change(ctx context.Context, ids []vectord.PointID,
 func (p *proposal) Forget(ctx context.Context, s vectord.MemorySelector, f *vectord.Filter) (int, error) {
 	op := vectord.Operation{Kind: vectord.OpDelete, Filter: f}
 	var err error
-	if s.IDs == nil {
-		_, err = p.proposeFiltered(ctx, op, true)
+	if s.IDs != nil {
+		op.IDs = s.IDs
+		_, err = p.propose(ctx, []vectord.Operation{op}, true)
 	} else {
-		_, err = p.proposeFor(ctx, s.IDs, op, true)
+		sending, cancel := requests.Linger(ctx) // the other shards of a placed collection get the same request
+		defer cancel()
+		var r vectord.UpdateResult
+		if r, err = p.proposeFiltered(sending, op, true); err == nil && r.Pending {
+			p.deleted, err = p.db.awaitPending(ctx, p.collection.ID, r.OperationID)
+		}
 	}
 	p.db.metrics.memories.Forgotten.Add(float64(p.deleted))
 	return p.deleted, err

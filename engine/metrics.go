@@ -66,6 +66,20 @@ func newMetrics(p *Process, registry prometheus.Registerer) *metrics {
 		p.own(func(db *DB) int { return int(db.Version()) }))
 	gauge("vectord_collections", "Collections.", p.own(func(db *DB) int { return db.catalog.Count() }))
 	gauge("vectord_points", "Points of all collections.", func() float64 { return float64(p.Points()) })
+	pending := func(of func(*pendingWrite) int) func() float64 {
+		return func() (total float64) {
+			p.each(func(db *DB) {
+				for _, w := range db.pending.committed() {
+					total += float64(of(&w))
+				}
+			})
+			return total
+		}
+	}
+	gauge("vectord_pending_writes", "Writes by filter that were accepted and continue in the background.",
+		pending(func(*pendingWrite) int { return 1 }))
+	gauge("vectord_pending_write_points", "Points that these writes still have to change.",
+		pending(func(w *pendingWrite) int { return max(w.Left, 0) }))
 	owners := map[string]func() float64{
 		"graph":  sum(func(s *shard.Shard) int64 { return s.Memory().Graphs }),
 		"fresh":  sum(func(s *shard.Shard) int64 { return s.Memory().Fresh }),

@@ -29,6 +29,8 @@ import (
 type cluster struct {
 	t    testing.TB
 	base *fieldBench
+	// commandBytes is the limit of the DBs that are created from now on; 0: the usual one.
+	commandBytes int
 
 	mu     sync.Mutex // guards the fields below
 	shards map[uint32]*fieldBench
@@ -46,7 +48,7 @@ func newCluster(t testing.TB) *cluster {
 }
 
 func (c *cluster) bench() *fieldBench {
-	b := &fieldBench{replica: newReplica(c.t)}
+	b := &fieldBench{replica: newLimitedReplica(c.t, c.commandBytes)}
 	// The log of the tests begins at time 0, and receipts of replaced shards are only read for a day.
 	b.db.now = func() int64 { return 0 }
 	b.start()
@@ -115,6 +117,7 @@ func (deadShard) CollectionInfo(string) (vectord.CollectionInfo, error) {
 func (deadShard) Write(context.Context, string, []vectord.Operation, vectord.WriteOptions) ([]vectord.UpdateResult, error) {
 	return nil, errDead
 }
+func (deadShard) AwaitWrites(context.Context, string, uint64) error { return errDead }
 func (deadShard) Retrieve(context.Context, string, []vectord.PointID, vectord.Selection) ([]vectord.Record, error) {
 	return nil, errDead
 }
@@ -1153,7 +1156,7 @@ func TestUnreadablePlacement(t *testing.T) {
 	if err := db.CreateCollection(ctx, "c", spreadConfig(vectord.Dot, 1)); err != nil {
 		t.Fatal(err)
 	}
-	db.catalog.Collections["c"].Config.Metadata = json.RawMessage("{")
+	db.catalog.Collections["c"].Config.Quantization = json.RawMessage("{")
 	_, changed, err := db.PlacedCollections()
 	if err == nil {
 		t.Fatal("the definition can be encoded")

@@ -68,6 +68,7 @@ func (db *DB) definition(c *catalog.Collection, r *reshard.Change) ([]byte, erro
 		NextNumber: c.NextNumber}
 	d.Config.Params.ShardNumber = 1
 	d.Config.StrictMode = nil // the limits are checked before requests go to the shards
+	d.Config.Metadata = nil   // a shard would write it again for each payload index
 	for _, f := range c.Fields {
 		d.Fields = append(d.Fields, createField{Collection: d.Name, Name: f.Name, Schema: f.Schema})
 	}

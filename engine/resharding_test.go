@@ -517,7 +517,7 @@ type sealedLog struct {
 }
 
 func (l *sealedLog) Propose(ctx context.Context, group uint32, command []byte) (vectord.Result, error) {
-	if commands.Kind(command[1]) == commands.KindWrite {
+	if kind := commands.Kind(command[1]); kind == commands.KindWrite || kind == commands.KindFilteredWrite {
 		if l.writes--; l.writes == 0 {
 			l.before()
 			defer l.after()

@@ -133,6 +133,9 @@ func (db *DB) CreateSnapshot(ctx context.Context, name string) (vectord.Snapshot
 		name = c.Name
 	}
 	begin := time.Now()
+	if err := db.awaitBeforeSnapshot(ctx, name); err != nil {
+		return vectord.Snapshot{}, err
+	}
 	s, err := steadily(ctx, db, func() (vectord.Snapshot, error) {
 		return db.snapshots.dir.Create(name, begin, func(w io.Writer) error { return db.writeArchive(ctx, w, name) })
 	})
@@ -141,6 +144,20 @@ func (db *DB) CreateSnapshot(ctx context.Context, name string) (vectord.Snapshot
 	}
 	db.logger.Info("snapshot made", "snapshot", s.Name, "bytes", s.Size, "took", time.Since(begin).String())
 	return s, nil
+}
+
+// awaitBeforeSnapshot waits for the pending writes of a collection, or of all if name is empty. A
+// snapshot has no pending writes, so they would stay half applied after a recovery.
+func (db *DB) awaitBeforeSnapshot(ctx context.Context, name string) error {
+	for _, col := range db.catalog.All() {
+		if name != "" && col.Name != name || col.Placement == nil && len(db.pending.of(col.ID)) == 0 {
+			continue
+		}
+		if err := db.writeTo(col, "", 0).Await(ctx, 0); vectord.CodeOf(err) == vectord.CodeWritePending && ctx.Err() != nil {
+			return vectord.Errorf(vectord.KindTimeout, "the snapshot has waited for pending writes of `%s`: %v", col.Name, ctx.Err())
+		}
+	}
+	return nil // other errors end the snapshot when it reads the collection
 }
 
 // Archive returns a snapshot of all collections as a stream. The caller closes it.

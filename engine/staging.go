@@ -211,7 +211,7 @@ func (s *staging) write(ctx context.Context, ops []vectord.Operation) error {
 			if err := db.waitForIndex(ctx, col, ops); err != nil {
 				return err
 			}
-			_, err := (&proposal{db: db, collection: col}).inOrder(ctx, ops)
+			_, err := (&proposal{db: db, collection: col}).inOrder(ctx, ctx, ops)
 			return err
 		})
 	}

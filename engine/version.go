@@ -44,6 +44,10 @@ const reshardVersion = 7
 // From tokensVersion on, a collection stores how many tokens its models read.
 const tokensVersion = 8
 
+// From limitVersion on, Apply stops a command that has read and written too much, and writes by
+// filter continue in the background. See shard/limit.go and pending.go.
+const limitVersion = 9
+
 // TaskRulesVersion is the first version with the newest rules of the scheduler. When it is active,
 // all nodes support these rules.
 const TaskRulesVersion = 9

@@ -20,16 +20,14 @@ import (
 	"github.com/vectord/vectord/internal/requests"
 )
 
-// selectedPerCommand bounds the points that one command of a filtered operation changes.
-const selectedPerCommand = 4096
-
 // Write applies operations to a collection in order. It returns when all of them are durable and
-// visible to every later read. Each operation is atomic within a shard. If an operation is refused,
-// the earlier ones stay applied and the later ones are not tried. Everything that can be checked
-// without reading points is checked for all operations before anything changes.
+// visible to every later read. An operation that fits in one command is atomic within a shard. If
+// an operation is refused, the earlier ones stay applied and the later ones are not tried.
+// Everything that can be checked without reading points is checked for all operations before
+// anything changes.
 //
-// An operation with a filter changes the points that match when it is proposed and still match when
-// it is applied.
+// An operation with a filter changes the points that match when it is accepted. If ctx ends after
+// that, the error has CodeWritePending, and the operation continues (see pending.go).
 func (db *DB) Write(ctx context.Context, name string, ops []vectord.Operation,
 	o vectord.WriteOptions) (results []vectord.UpdateResult, err error) {
 	began := time.Now()
@@ -42,25 +40,25 @@ func (db *DB) Write(ctx context.Context, name string, ops []vectord.Operation,
 		}
 	}
 	// If the shards of the collection are being replaced, steadily writes to the new ones.
-	results, err = steadily(ctx, db, func() ([]vectord.UpdateResult, error) { return db.write(ctx, name, ops, o.IdempotencyKey, hash) })
+	results, err = steadily(ctx, db, func() ([]vectord.UpdateResult, error) { return db.write(ctx, name, ops, o, hash) })
 	if err == nil {
 		db.latencies.writes.Note(time.Since(began))
 	}
 	return results, err
 }
 
-func (db *DB) write(ctx context.Context, name string, ops []vectord.Operation, key string,
+func (db *DB) write(ctx context.Context, name string, ops []vectord.Operation, o vectord.WriteOptions,
 	hash uint64) ([]vectord.UpdateResult, error) {
 	col, err := db.catalog.Resolve(name)
 	if err != nil {
 		return nil, err
 	}
-	adds, grows := false, false
+	adds, grows := false, false // points or terms in memory; bytes on disk
 	for i := range ops {
 		if err := db.checkOperation(col, &ops[i]); err != nil {
 			return nil, err
 		}
-		adds = adds || ops[i].Kind == vectord.OpUpsert
+		adds = adds || ops[i].Kind == vectord.OpUpsert || addsTerms(col, ops[i].Kind)
 		grows = grows || !frees(ops[i].Kind)
 	}
 	if err := db.checkStrictWrite(ctx, col, ops); err != nil {
@@ -75,6 +73,8 @@ func (db *DB) write(ctx context.Context, name string, ops []vectord.Operation, k
 		if err := db.budget.Admit(); err != nil {
 			return nil, err
 		}
+	}
+	if slices.ContainsFunc(ops, func(op vectord.Operation) bool { return op.Kind == vectord.OpUpsert }) {
 		if err := db.waitForIndex(ctx, col, ops); err != nil {
 			return nil, err
 		}
@@ -83,9 +83,13 @@ func (db *DB) write(ctx context.Context, name string, ops []vectord.Operation, k
 	for i := range ops {
 		truncated[i] = db.models.Truncated(ops[i].Points, col.Spec)
 	}
-	results, err := db.writeTo(col, key, hash).Run(ctx, ops)
-	for i := range results {
-		results[i].Truncated = truncated[i]
+	w := db.writeTo(col, o.IdempotencyKey, hash)
+	results, err := w.Run(ctx, ops)
+	for i := 0; i < len(results) && err == nil; i++ {
+		r := &results[i]
+		if r.Truncated = truncated[i]; r.Pending && !o.NoWait {
+			r.Pending, err = false, w.Await(ctx, r.OperationID)
+		}
 	}
 	return results, err
 }
@@ -174,6 +178,15 @@ func (p *preparation) addMemories(ctx context.Context, m *vectord.MemoryEffects)
 }
 
 func (p *preparation) add(col *catalog.Collection, ops []vectord.Operation) (err error) {
+	if p.apart || col.Placement != nil { // the other log cannot refuse these points
+		for _, op := range ops {
+			for _, point := range op.Points {
+				if err := col.Fields.CheckTerms(point.Payload); err != nil {
+					return fmt.Errorf("point %s: %w", point.ID, err)
+				}
+			}
+		}
+	}
 	if col.Placement == nil {
 		p.writes.Own, err = appendWrites(p.writes.Own, col, ops)
 		return err
@@ -232,8 +245,10 @@ func appendWrites(writes []byte, col *catalog.Collection, ops []vectord.Operatio
 // anyWrite is a running write to a collection. There are two implementations. A proposal writes to
 // the log of this DB. A placed.Write writes to the DBs of a placed collection's shards.
 type anyWrite interface {
-	// Run applies checked operations in order.
+	// Run applies checked operations in order. Results may be pending.
 	Run(ctx context.Context, ops []vectord.Operation) ([]vectord.UpdateResult, error)
+	// Await waits until the pending write with this id has ended; 0: all that are pending now.
+	Await(ctx context.Context, id uint64) error
 	// AwaitField reports whether a new payload index is still being built. If wait is set, it first
 	// waits until the index is ready or ctx ends.
 	AwaitField(ctx context.Context, field string, schema vectord.FieldSchema, wait bool) (pending bool, err error)
@@ -280,7 +295,7 @@ func (db *DB) waitForIndex(ctx context.Context, col *catalog.Collection, ops []v
 // applied. For a single command, Apply does this check itself, and also notices points that are
 // deleted just before the command.
 func (db *DB) checkExistence(ctx context.Context, c *catalog.Collection, op *vectord.Operation) error {
-	missing := mustExist(op)
+	missing := commands.MustExist(op)
 	if len(missing) == 0 {
 		return nil
 	}
@@ -296,19 +311,6 @@ func (db *DB) checkExistence(ctx context.Context, c *catalog.Collection, op *vec
 		err = shard.NoPoint(missing[0])
 	}
 	return err
-}
-
-// mustExist returns the ids of the points that must exist. If one is missing, the operation is
-// refused.
-func mustExist(op *vectord.Operation) []vectord.PointID {
-	if op.Kind == vectord.OpUpsert || op.Kind == vectord.OpDelete {
-		return nil
-	}
-	ids := slices.Clip(op.IDs) // append must not write into the operation's list
-	for i := range op.Points {
-		ids = append(ids, op.Points[i].ID)
-	}
-	return ids
 }
 
 // checkOperation checks everything about an operation that can be checked before it reaches the
@@ -435,9 +437,19 @@ func frees(kind vectord.OperationKind) bool {
 	return false
 }
 
+// addsTerms reports whether operations of a kind can make the payload indexes of a collection grow.
+func addsTerms(col *catalog.Collection, kind vectord.OperationKind) bool {
+	return len(col.Fields) > 0 && (kind == vectord.OpSetPayload || kind == vectord.OpOverwritePayload)
+}
+
+// embeddedBytesMax bounds the vectors that one write makes from texts. A text of a few bytes may
+// become a vector of several kilobytes, so the limit on the request is not enough.
+const embeddedBytesMax = 64 << 20
+
 // embedPoints replaces the texts in checked operations by vectors.
 func (db *DB) embedPoints(ctx context.Context, col *catalog.Collection, ops []vectord.Operation) error {
 	var batch texts.Batch
+	bytes := 0
 	for _, op := range ops {
 		for _, p := range op.Points {
 			for i := range p.Vectors {
@@ -453,227 +465,22 @@ func (db *DB) embedPoints(ctx context.Context, col *catalog.Collection, ops []ve
 				if err != nil {
 					return err
 				}
+				bytes += 4 * spec.Dim
 				// Clone the vector, because it will be normalized in place and other points may
 				// share it.
 				batch.Add(e, v.Text.Text, func(made []float32) { v.Vector = vectord.Dense(slices.Clone(made)) })
 			}
 		}
 	}
+	if bytes == 0 {
+		return nil
+	}
+	if bytes > embeddedBytesMax {
+		return vectord.Errorf(vectord.KindTooLarge,
+			"the vectors of the texts would take %d bytes, at most %d are accepted: send fewer texts at a time", bytes, embeddedBytesMax)
+	}
+	if err := requests.ReserveWork(ctx, bytes); err != nil {
+		return err
+	}
 	return batch.Embed(ctx)
-}
-
-// proposal sends the operations of one Write to the log.
-type proposal struct {
-	db          *DB
-	collection  *catalog.Collection
-	key         string   // idempotency key; may be empty
-	receipt     [16]byte // hash of the key; zero if there is none
-	fingerprint uint64   // hash of the request, if it has a key
-	// These shards record the idempotency key. Each of them gets the last command of the write,
-	// even if the command changes nothing there.
-	noting []*shard.Shard
-	// answer, if not nil, is recorded with the key. If the request is a repetition, repeatedAnswer
-	// is the answer that the first attempt recorded.
-	answer, repeatedAnswer []byte
-	repeatedIndex          uint64 // of the last entry of the first attempt; only ledgers record it
-	deleted                int    // number of deleted points so far
-}
-
-// Run implements anyWrite.
-func (p *proposal) Run(ctx context.Context, ops []vectord.Operation) ([]vectord.UpdateResult, error) {
-	if p.key != "" {
-		p.receipt = commands.ReceiptKey(p.collection.ID, p.key)
-		p.noting = p.targets(ops)
-		// The filters are resolved below. A repeated request must not resolve them again, because
-		// other points may match now than at the first attempt.
-		if done, err := p.repeated(ctx); done || err != nil {
-			results := make([]vectord.UpdateResult, len(ops))
-			if len(ops) > 0 {
-				results[len(ops)-1].OperationID = p.repeatedIndex
-			}
-			return results, err
-		}
-	}
-	if err := p.db.embedPoints(ctx, p.collection, ops); err != nil {
-		return nil, err
-	}
-	p.collection.Prepare(ops)
-	return p.inOrder(ctx, ops)
-}
-
-// repeated reports whether all shards in p.noting have already recorded the idempotency key. It
-// returns an error if the key was used for another request.
-func (p *proposal) repeated(ctx context.Context) (done bool, err error) {
-	var entries []uint64
-	for _, s := range p.noting {
-		receipt, ok, err := p.db.store.Receipt(s.Group, p.receipt)
-		if err != nil || !ok {
-			return false, err
-		}
-		if p.repeatedAnswer, err = commands.Outcome(receipt.Fingerprint, receipt.Result, p.fingerprint); err != nil {
-			return true, err
-		}
-		if index, _ := commands.CutIndex(receipt.Result); index != 0 {
-			entries, p.repeatedIndex = append(entries, index), max(p.repeatedIndex, index)
-		}
-	}
-	requests.NoteEntries(ctx, entries...)
-	return true, nil
-}
-
-// targets returns the shards that the operations change. If an operation has a filter, that means
-// all shards.
-func (p *proposal) targets(ops []vectord.Operation) []*shard.Shard {
-	if len(p.collection.Shards) == 1 ||
-		slices.ContainsFunc(ops, func(op vectord.Operation) bool { return op.Filter != nil }) {
-		return p.collection.Shards
-	}
-	var targets []*shard.Shard
-	for i, parts := range p.collection.Divided(ops) {
-		if len(parts) > 0 {
-			targets = append(targets, p.collection.Shards[i])
-		}
-	}
-	return targets
-}
-
-// inOrder proposes consecutive operations as one command where possible (see commands.Separate).
-// If the collection has several shards, each operation needs a proposal of its own. Otherwise one
-// shard could apply an operation although another shard has refused an earlier one.
-func (p *proposal) inOrder(ctx context.Context, ops []vectord.Operation) ([]vectord.UpdateResult, error) {
-	results := make([]vectord.UpdateResult, 0, len(ops))
-	for len(ops) > 0 {
-		n := slices.IndexFunc(ops, commands.Separate)
-		if n < 0 {
-			n = len(ops)
-		}
-		if len(p.collection.Shards) > 1 {
-			n = min(n, 1)
-		}
-		var index uint64
-		var err error
-		switch {
-		case n == 0 && ops[0].Filter != nil:
-			n = 1
-			index, err = p.proposeFiltered(ctx, ops[0], len(ops) == 1)
-		case n == 0:
-			n = 1
-			index, err = p.proposeLong(ctx, ops[0], len(ops) == 1)
-		default:
-			if len(p.collection.Shards) > 1 {
-				err = p.db.checkExistence(ctx, p.collection, &ops[0])
-			}
-			if err == nil {
-				index, err = p.propose(ctx, ops[:n], n == len(ops))
-			}
-		}
-		if err != nil {
-			return nil, err
-		}
-		for range n {
-			results = append(results, vectord.UpdateResult{OperationID: index})
-		}
-		ops = ops[n:]
-	}
-	return results, nil
-}
-
-// proposeLong splits an operation into several commands.
-func (p *proposal) proposeLong(ctx context.Context, op vectord.Operation, last bool) (index uint64, err error) {
-	if err := p.db.checkExistence(ctx, p.collection, &op); err != nil {
-		return 0, err
-	}
-	points, ids := op.Points, op.IDs
-	for err == nil && len(points)+len(ids) > 0 {
-		n, m := min(len(points), vectord.MaxBatchPoints), min(len(ids), vectord.MaxBatchPoints)
-		op.Points, op.IDs = points[:n], ids[:m]
-		points, ids = points[n:], ids[m:]
-		index, err = p.propose(ctx, []vectord.Operation{op}, last && len(points)+len(ids) == 0)
-	}
-	return index, err
-}
-
-// propose sends all shards their parts of the operations concurrently. With the last operations of
-// a request, the shards also record its idempotency key.
-func (p *proposal) propose(ctx context.Context, ops []vectord.Operation, last bool) (index uint64, err error) {
-	type outcome struct {
-		result vectord.Result
-		err    error
-	}
-	outcomes := make(chan outcome, len(p.collection.Shards))
-	sent := 0
-	parts := p.collection.Divided(ops)
-	if p.db.untrusted && len(slices.Concat(parts...)) == 0 {
-		parts[0] = ops // in a ledger, even operations without points get an entry, and so a proof
-	}
-	for i, s := range p.collection.Shards {
-		w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: parts[i]}
-		if last {
-			w.Receipt, w.Fingerprint, w.Answer = p.receipt, p.fingerprint, p.answer
-		}
-		if len(w.Operations) == 0 && !(last && slices.Contains(p.noting, s)) {
-			continue
-		}
-		command, err := w.Append(nil)
-		if err != nil {
-			return 0, err
-		}
-		sent++
-		propose := func() {
-			r, err := p.db.log.Propose(ctx, s.Group, command)
-			outcomes <- outcome{r, err}
-		}
-		if len(p.collection.Shards) == 1 {
-			propose()
-		} else {
-			go propose()
-		}
-	}
-	for range sent {
-		o := <-outcomes
-		index = max(index, o.result.Index)
-		if o.err == nil {
-			o.err = o.result.Err
-		}
-		deleted, _ := o.result.Value.(int)
-		p.deleted += deleted
-		if err == nil {
-			err = o.err
-		}
-	}
-	return index, err
-}
-
-// proposeFiltered resolves the filter of an operation to ids, and proposes the operation for the
-// points with these ids.
-func (p *proposal) proposeFiltered(ctx context.Context, op vectord.Operation, last bool) (index uint64, err error) {
-	m, err := p.collection.CompileFilter(op.Filter)
-	if err != nil {
-		return 0, err
-	}
-	ids, err := p.db.reader.MatchingIDs(ctx, p.collection, m)
-	if err != nil {
-		return 0, err
-	}
-	return p.proposeFor(ctx, ids, op, last)
-}
-
-// proposeFor proposes an operation on the given points, in commands of bounded size. The commands
-// also contain the operation's filter, and Apply skips points that do not match it any more.
-func (p *proposal) proposeFor(ctx context.Context, ids []vectord.PointID, op vectord.Operation,
-	last bool) (index uint64, err error) {
-	for {
-		n := min(len(ids), selectedPerCommand)
-		op.IDs = ids[:n]
-		ids = ids[n:]
-		index, err = p.propose(ctx, []vectord.Operation{op}, last && len(ids) == 0)
-		if err != nil || len(ids) == 0 {
-			return index, err
-		}
-	}
-}
-
-// AwaitField implements anyWrite.
-func (p *proposal) AwaitField(ctx context.Context, field string, _ vectord.FieldSchema, wait bool) (pending bool, err error) {
-	return p.db.awaitField(ctx, p.collection.ID, field, wait)
 }

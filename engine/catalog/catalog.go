@@ -55,6 +55,7 @@ const (
 	MetaLeavingPrefix    = "leaving/"    // + ID of a node
 	MetaSourcePrefix     = "source/"     // + number of a log that has sent intents
 	MetaCopiedPrefix     = "copied/"     // + number of a shard that this shard replaces
+	MetaPendingPrefix    = "pending/"    // + log index of a write by filter that has not ended
 )
 
 // AliasMeta is the stored form of an alias.

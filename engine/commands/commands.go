@@ -62,6 +62,8 @@ const (
 	KindStepStaged    Kind = 28
 	KindRecoverGroup  Kind = 29
 	KindSetTime       Kind = 30
+	KindFilteredWrite Kind = 31
+	KindContinueWrite Kind = 32
 )
 
 // Version returns the version of commands that introduced the kind. Nodes that support this version
@@ -95,9 +97,9 @@ type Write struct {
 }
 
 // Separate reports whether an operation needs commands of its own. All consecutive operations of a
-// request for which it returns false fit into one command, if they change the same shard. An
-// operation with a filter is separate, because the filter must see the changes of earlier
-// operations. An operation on very many points is split into several commands.
+// request for which it returns false share one command, if they change the same shard and are not
+// too large. An operation with a filter is separate, because the filter must see the changes of
+// earlier operations. An operation on very many points is split into several commands.
 func Separate(op vectord.Operation) bool {
 	return op.Filter != nil || max(len(op.Points), len(op.IDs)) > vectord.MaxBatchPoints
 }
@@ -138,6 +140,10 @@ func (w *Write) Append(dst []byte) ([]byte, error) {
 	} else {
 		dst = appendKind(dst, KindWrite)
 	}
+	return w.appendBody(dst)
+}
+
+func (w *Write) appendBody(dst []byte) ([]byte, error) {
 	dst = binary.AppendFixed32(dst, w.Collection)
 	dst = binary.AppendFixed32(dst, w.Shard)
 	dst = append(dst, w.Receipt[:]...)
@@ -170,11 +176,7 @@ func appendOperation(dst []byte, op *vectord.Operation) (_ []byte, err error) {
 		}
 		return dst, nil
 	}
-	dst = binary.AppendUvarint(dst, len(op.IDs))
-	for _, id := range op.IDs {
-		dst = id.AppendBinary(dst)
-	}
-	if dst, err = appendFilter(dst, op.Filter); err != nil {
+	if dst, err = appendFilter(appendIDs(dst, op.IDs), op.Filter); err != nil {
 		return nil, err
 	}
 	dst = binary.AppendBytes(dst, op.Payload)
@@ -267,8 +269,12 @@ func (x *Expire) Append(dst []byte) []byte {
 	dst = appendKind(dst, KindExpire)
 	dst = binary.AppendFixed32(dst, x.Collection)
 	dst = binary.AppendFixed32(dst, x.Shard)
-	dst = binary.AppendUvarint(dst, len(x.IDs))
-	for _, id := range x.IDs {
+	return appendIDs(dst, x.IDs)
+}
+
+func appendIDs(dst []byte, ids []vectord.PointID) []byte {
+	dst = binary.AppendUvarint(dst, len(ids))
+	for _, id := range ids {
 		dst = id.AppendBinary(dst)
 	}
 	return dst

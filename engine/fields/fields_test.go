@@ -38,7 +38,7 @@ func newIndexes(specs Specs) *Indexes {
 
 // put adds a point to the indexes.
 func (f *Indexes) put(t interface{ Fatal(...any) }, specs Specs, slot uint32, object []byte) {
-	steps, err := specs.AppendSteps(nil, nil, &storage.PointRow{Slot: slot, Payload: object})
+	steps, err := specs.AppendSteps(nil, nil, &storage.PointRow{Slot: slot, Payload: object}, TermsMax)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,7 +213,7 @@ func BenchmarkTermsOf(b *testing.B) {
 	row := &storage.PointRow{Payload: []byte(`{"city":"Berlin","price":12.5,"tags":["a","b","c"],"text":"some words that nobody indexes"}`)}
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := specs.terms(row); err != nil {
+		if _, err := specs.terms(row, TermsMax); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -234,7 +234,7 @@ func FuzzTerms(f *testing.F) {
 		defer parsed.Close()
 		for _, of := range fieldTypes {
 			d := mustSpec(t, Meta{Name: "a", Schema: vectord.FieldSchema{Type: of}})
-			terms := d.appendTerms(nil, parsed.Root)
+			terms := d.terms(parsed.Root, TermsMax)
 			for i, term := range terms {
 				if term == "" || len(term) > storage.TermBytesMax || i > 0 && terms[i-1] >= term {
 					t.Errorf("%s: terms %q of %s", of, terms, object)

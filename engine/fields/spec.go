@@ -18,6 +18,8 @@ type Meta struct {
 	Name   string              `json:"name"`   // the path as the client wrote it
 	Schema vectord.FieldSchema `json:"schema"`
 	Ready  bool                `json:"ready"` // all points are in the index
+	// Problem says why the index will never be ready. It is empty for nearly all indexes.
+	Problem string `json:"problem,omitempty"`
 }
 
 // Spec contains the settings of one payload index. It is immutable.
@@ -116,8 +118,26 @@ func (all Specs) Rules(path string) (r payload.Rules) {
 	return r
 }
 
-// terms returns, for each index, the terms of a row. A nil row has no terms.
-func (all Specs) terms(row *storage.PointRow) ([][]string, error) {
+// TermsMax is how many different terms one point may have in all payload indexes together. A point
+// cannot be written in parts, so this bounds the smallest command.
+const TermsMax = 1_000_000
+
+// ErrTooManyTerms is the error for a payload with more than TermsMax terms.
+var ErrTooManyTerms = vectord.Errorf(vectord.KindTooLarge,
+	"the payload has more than %d different values and tokens in payload indexes: split it, or index less of it", TermsMax)
+
+// CheckTerms returns ErrTooManyTerms if a valid payload has too many terms.
+func (all Specs) CheckTerms(object []byte) error {
+	if len(object)*len(all) < TermsMax/4 { // a byte of text makes at most a few terms
+		return nil
+	}
+	_, err := all.terms(&storage.PointRow{Payload: object}, TermsMax)
+	return err
+}
+
+// terms returns, for each index, the terms of a row. A nil row has no terms. If there are more than
+// most in all, it returns ErrTooManyTerms.
+func (all Specs) terms(row *storage.PointRow, most int) ([][]string, error) {
 	terms := make([][]string, len(all))
 	if row == nil || len(row.Payload) == 0 {
 		return terms, nil
@@ -128,72 +148,100 @@ func (all Specs) terms(row *storage.PointRow) ([][]string, error) {
 	}
 	defer object.Close()
 	for i, s := range all {
-		terms[i] = s.appendTerms(nil, object.Root)
+		terms[i] = s.terms(object.Root, most)
+		if most -= len(terms[i]); most < 0 {
+			return nil, ErrTooManyTerms
+		}
 	}
 	return terms, nil
 }
 
-// appendTerms appends the terms that this index stores for a payload. The appended terms are sorted
-// and have no duplicates.
-func (s *Spec) appendTerms(dst []string, root payload.Value) []string {
-	first := len(dst)
+// termSet collects terms. It removes duplicates from time to time, so that a payload which repeats
+// a value millions of times needs little memory.
+type termSet struct {
+	terms    []string
+	distinct int // number of terms when duplicates were last removed
+}
+
+// add adds a term. It returns false once it has noticed that there are more than most.
+func (t *termSet) add(term string, most int) bool {
+	const duplicatesMax = 1 << 16
+	if t.distinct > most {
+		return false
+	}
+	if t.terms = append(t.terms, term); len(t.terms) > 2*t.distinct+duplicatesMax {
+		t.distinct = len(t.sorted())
+	}
+	return true
+}
+
+// sorted returns the terms in ascending order and without duplicates.
+func (t *termSet) sorted() []string {
+	slices.Sort(t.terms)
+	t.terms = slices.Compact(t.terms)
+	return t.terms
+}
+
+// terms returns the terms that this index stores for a payload, sorted and without duplicates. If
+// there are more than most, the result has more than most too, but perhaps not all.
+func (s *Spec) terms(root payload.Value, most int) []string {
+	var set termSet
 	values := 0
 	s.path.Each(root, func(e payload.Value, inArray bool) {
 		values++
-		dst = s.appendElement(dst, e)
+		tokens := false
+		if s.text != nil {
+			if text, ok := e.Text(); ok {
+				s.text.EachToken(string(text), func(token string) bool {
+					tokens = true
+					return set.add(field.Token(token), most)
+				})
+			}
+		}
+		if !tokens {
+			set.add(s.termOf(e), most)
+		}
 		if inArray && e.IsNull() {
-			dst = append(dst, field.Array)
+			set.add(field.Array, most)
 		}
 	})
 	if values > 1 {
-		dst = append(dst, field.Several)
+		set.add(field.Several, most)
 	}
-	slices.Sort(dst[first:])
-	return dst[:first+len(slices.Compact(dst[first:]))]
+	return set.sorted()
 }
 
-// appendElement appends the terms of one value.
-func (s *Spec) appendElement(dst []string, e payload.Value) []string {
+// termOf returns the term of a value without tokens.
+func (s *Spec) termOf(e payload.Value) string {
 	if e.IsNull() {
-		return append(dst, field.Null)
+		return field.Null
 	}
 	switch s.Schema.Type {
 	case vectord.FieldKeyword:
 		if text, ok := e.Text(); ok {
-			return append(dst, field.String(string(text)))
+			return field.String(string(text))
 		}
 	case vectord.FieldUUID:
 		if text, ok := e.Text(); ok {
-			return append(dst, field.UUIDOrString(string(text)))
+			return field.UUIDOrString(string(text))
 		}
 	case vectord.FieldInteger, vectord.FieldFloat:
 		if n, ok := e.Number(); ok {
 			_, integer := e.Int() // match conditions use the same call to recognize integers
-			return append(dst, field.Number(n, integer))
+			return field.Number(n, integer)
 		}
 	case vectord.FieldBool:
 		if b, ok := e.Bool(); ok {
-			return append(dst, field.Bool(b))
+			return field.Bool(b)
 		}
 	case vectord.FieldDatetime:
 		if moment, ok := e.Time(); ok {
-			return append(dst, field.Time(moment))
+			return field.Time(moment)
 		}
 	case vectord.FieldGeo:
 		if place, ok := e.Place(); ok {
-			return append(dst, field.Place(place.Lon, place.Lat))
-		}
-	case vectord.FieldText:
-		if text, ok := e.Text(); ok {
-			before := len(dst)
-			dst = s.text.Tokens(dst, string(text))
-			for i := before; i < len(dst); i++ {
-				dst[i] = field.Token(dst[i])
-			}
-			if len(dst) > before {
-				return dst
-			}
+			return field.Place(place.Lon, place.Lat)
 		}
 	}
-	return append(dst, field.Other)
+	return field.Other
 }

@@ -1,6 +1,7 @@
 package fields
 
 import (
+	"math"
 	"slices"
 
 	"github.com/vectord/vectord/index/field"
@@ -25,18 +26,19 @@ func (s *Step) Write(b *storage.Batch, shard uint32) {
 	}
 }
 
-// AppendSteps appends the steps that update the indexes after a change of a point. The second
-// parameter is the point's old row, or nil if the point is new. The last parameter is the point's
-// new row, or nil if the point was deleted.
-func (all Specs) AppendSteps(dst []Step, from, to *storage.PointRow) ([]Step, error) {
+// AppendSteps appends the steps that update the indexes after a change of a point. The
+// parameter from is the point's old row, or nil if the point is new. The parameter to is the point's
+// new row, or nil if the point was deleted. If the new row has more than termsMax terms, the error
+// is ErrTooManyTerms.
+func (all Specs) AppendSteps(dst []Step, from, to *storage.PointRow, termsMax int) ([]Step, error) {
 	if len(all) == 0 {
 		return dst, nil
 	}
-	before, err := all.terms(from)
+	before, err := all.terms(from, math.MaxInt)
 	if err != nil {
 		return dst, err
 	}
-	after, err := all.terms(to)
+	after, err := all.terms(to, termsMax)
 	if err != nil {
 		return dst, err
 	}

@@ -32,12 +32,14 @@ import (
 type Memories struct {
 	reader  *query.Reader
 	metrics *Metrics
+	pending func(collection uint32) []*shard.Pending
 	Locks   *Locks
 }
 
-// New returns the Memories of the DB that r reads.
-func New(r *query.Reader, metrics *Metrics) *Memories {
-	return &Memories{reader: r, metrics: metrics, Locks: newMemoryLocks()}
+// New returns the Memories of the DB that r reads. The function pending returns the pending writes
+// of a collection.
+func New(r *query.Reader, metrics *Metrics, pending func(collection uint32) []*shard.Pending) *Memories {
+	return &Memories{reader: r, pending: pending, metrics: metrics, Locks: newMemoryLocks()}
 }
 
 // memoryStripes is the number of locks that the scopes and ids of all collections share.
@@ -663,13 +665,15 @@ func (w *Write) compare(ctx context.Context) error {
 		g := group{item.memory.Scope, item.memory.Using}
 		groups[g] = append(groups[g], item)
 	}
+	pending := w.of.pending(w.Collection.ID)
 	for g, items := range groups {
 		filter, err := w.Collection.CompileFilter(currentMemories(g.scope, w.now))
 		if err != nil {
 			return err
 		}
 		compare := func(id vectord.PointID, row storage.PointRow, v *vectord.Vector) bool {
-			if ours[id] {
+			// A memory that is being forgotten must not take the place of a new one.
+			if ours[id] || len(pending) > 0 && w.Collection.ShardOf(id).Doomed(pending, id, row) {
 				return true
 			}
 			var stored vectord.Memory

@@ -10,6 +10,9 @@
 // answered without reading the points, which may have changed. A different request with the same
 // key is refused.
 //
+// A shard answers a write by filter as soon as it has accepted it. The request waits for the end of
+// such writes only after all shards have all its operations (see pending.go).
+//
 // The shards may be replaced meanwhile. Each of them then either applies its part or refuses it.
 // The refused parts go to the new shards, which divide the points differently. So a reshard.Portion
 // says which points are left. If a client repeats a request later, the receipts of the replaced
@@ -44,6 +47,8 @@ type DB struct {
 	Steady func(ctx context.Context, fn func() error) error
 	// CheckExistence returns an error if a point that the operation names does not exist.
 	CheckExistence func(ctx context.Context, c *catalog.Collection, op *vectord.Operation) error
+	// HasPending reports whether all nodes know pending writes.
+	HasPending func() bool
 }
 
 // Write is a write to a placed collection in progress.
@@ -52,10 +57,29 @@ type Write struct {
 	Collection  *catalog.Collection
 	Key         string // idempotency key; may be empty
 	Fingerprint uint64 // hash of the request, if it has a key
+
+	mu      sync.Mutex // guards pending
+	pending []pendingPart
 }
 
 // Run applies checked operations in order.
-func (w *Write) Run(ctx context.Context, ops []vectord.Operation) (results []vectord.UpdateResult, err error) {
+func (w *Write) Run(ctx context.Context, ops []vectord.Operation) ([]vectord.UpdateResult, error) {
+	sending := ctx
+	if commands.Filtered(ops) { // all shards must accept such a write, or it would never finish
+		var cancel context.CancelFunc
+		sending, cancel = requests.Linger(ctx)
+		defer cancel()
+	}
+	results, err := w.run(sending, ctx, ops)
+	if err == nil {
+		err = w.await(ctx)
+	}
+	return results, err
+}
+
+// run sends the operations to the shards. It waits for pending writes only as long as the context
+// patience lasts.
+func (w *Write) run(ctx, patience context.Context, ops []vectord.Operation) (results []vectord.UpdateResult, err error) {
 	// A shard that was always the only one gets all operations at once if they are in one command.
 	// With several commands, the shard could be sealed in between. All operations would then be sent
 	// again, and the first ones would undo what later ones have done.
@@ -72,6 +96,9 @@ func (w *Write) Run(ctx context.Context, ops []vectord.Operation) (results []vec
 	}
 	results = make([]vectord.UpdateResult, len(ops))
 	if done, err := w.repeated(ctx, ops); done || err != nil {
+		if commands.Filtered(ops) {
+			w.expectAll()
+		}
 		return results, err
 	}
 	left, done, err := w.left(ctx, ops)
@@ -85,6 +112,11 @@ func (w *Write) Run(ctx context.Context, ops []vectord.Operation) (results []vec
 		key := ""
 		if w.Key != "" {
 			key = partKey(i, w.Key)
+		}
+		if len(commands.MustExist(&ops[i])) > 0 { // an earlier operation may be deleting these points
+			if err := w.await(patience); err != nil && vectord.CodeOf(err) != vectord.CodeWritePending {
+				return nil, err
+			}
 		}
 		err := w.steady(ctx, func() error { return w.DB.CheckExistence(ctx, w.Collection, &ops[i]) })
 		if err == nil {
@@ -179,7 +211,8 @@ func (w *Write) send(ctx context.Context, place int, ops []vectord.Operation,
 	if err != nil {
 		return nil, err
 	}
-	results, err := shard.Write(ctx, w.Collection.Name, ops, vectord.WriteOptions{IdempotencyKey: key})
+	results, err := shard.Write(ctx, w.Collection.Name, ops, vectord.WriteOptions{IdempotencyKey: key, NoWait: true})
+	w.expect(place, results)
 	if kind := vectord.KindOf(err); kind == vectord.KindClosed || kind == vectord.KindTimeout {
 		err = fmt.Errorf("shard %d of collection `%s`: %w", place, w.Collection.Name, err)
 	}
@@ -362,6 +395,8 @@ func (w *Write) Pin(ctx context.Context, ids []vectord.PointID, pinned bool) (in
 
 // Forget deletes the selected memories and returns how many there were.
 func (w *Write) Forget(ctx context.Context, s vectord.MemorySelector, _ *vectord.Filter) (int, error) {
+	ctx, cancel := requests.Linger(ctx) // as in Run
+	defer cancel()
 	return w.sum(ctx, func(left reshard.Portion) func(int, query.Remote) (int, error) {
 		part := s
 		if s.IDs == nil {

@@ -3,7 +3,6 @@ package query
 import (
 	"cmp"
 	"context"
-	"math"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/catalog"
@@ -93,25 +92,44 @@ func (db *Reader) Scroll(ctx context.Context, name string, p vectord.ScrollReque
 	return page, err
 }
 
-// MatchingIDs returns the ids of all matching points.
-func (db *Reader) MatchingIDs(ctx context.Context, col *catalog.Collection, filter *schema.Filter) ([]vectord.PointID, error) {
+// MatchingIDs returns the ids of the matching points, and the bytes of their payloads. It stops as
+// soon as there are more than idsMax ids or more than bytesMax bytes.
+func (db *Reader) MatchingIDs(ctx context.Context, col *catalog.Collection, filter *schema.Filter,
+	idsMax, bytesMax int) (ids []vectord.PointID, bytes int, err error) {
+	ctx, leave, err := db.enter(ctx, col, admission.Light)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer leave()
+	more := true
+	for _, s := range col.Shards {
+		err = s.EachMatching(ctx, db.Now(), nil, idsMax, filter,
+			func(_ *storage.Snapshot, id vectord.PointID, row storage.PointRow) (bool, error) {
+				ids, bytes = append(ids, id), bytes+len(row.Payload)
+				more = len(ids) <= idsMax && bytes <= bytesMax
+				return more, nil
+			})
+		if err != nil || !more {
+			break
+		}
+	}
+	return ids, bytes, err
+}
+
+// Selected returns the result of Shard.Selected for each shard of a collection.
+func (db *Reader) Selected(ctx context.Context, col *catalog.Collection, p *shard.Pending) (slots [][]uint32, err error) {
 	ctx, leave, err := db.enter(ctx, col, admission.Light)
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	var ids []vectord.PointID
-	for _, s := range col.Shards {
-		err := s.EachMatching(ctx, db.Now(), nil, math.MaxInt, filter,
-			func(_ *storage.Snapshot, id vectord.PointID, _ storage.PointRow) (bool, error) {
-				ids = append(ids, id)
-				return true, nil
-			})
-		if err != nil {
+	slots = make([][]uint32, len(col.Shards))
+	for i, s := range col.Shards {
+		if slots[i], err = s.Selected(ctx, p); err != nil {
 			return nil, err
 		}
 	}
-	return ids, nil
+	return slots, nil
 }
 
 // Count returns the exact number of matching points.

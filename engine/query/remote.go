@@ -329,6 +329,8 @@ type Remote interface {
 	CollectionInfo(name string) (vectord.CollectionInfo, error)
 	Write(ctx context.Context, collection string, ops []vectord.Operation,
 		o vectord.WriteOptions) ([]vectord.UpdateResult, error)
+	// AwaitWrites waits until the pending write with this id has ended; 0: all that are pending now.
+	AwaitWrites(ctx context.Context, collection string, id uint64) error
 	Retrieve(ctx context.Context, collection string, ids []vectord.PointID, s vectord.Selection) ([]vectord.Record, error)
 	Scroll(ctx context.Context, collection string, r vectord.ScrollRequest) (vectord.ScrollPage, error)
 	Count(ctx context.Context, collection string, f *vectord.Filter) (int, error)

@@ -268,6 +268,10 @@ func (s Shards) AddInfo(ctx context.Context, info *vectord.CollectionInfo) error
 		info.IndexedVectors += of.IndexedVectors
 		info.VectorBytes += of.VectorBytes
 		info.PayloadBytes += of.PayloadBytes
+		for _, w := range of.PendingWrites { // only the DB of a shard reports them here
+			w.Shard = &i
+			info.PendingWrites = append(info.PendingWrites, w)
+		}
 		if worse(of.Status, info.Status) {
 			info.Status, info.Problem = of.Status, of.Problem
 		}

@@ -90,9 +90,7 @@ func (b *bench) writeDuring(fn func(), ops ...vectord.Operation) {
 			b.t.Fatal(refusal, err)
 		}
 	}
-	if err := w.Finish(); err != nil {
-		b.t.Fatal(err)
-	}
+	w.Finish()
 	c.Begin()
 	if err := batch.CommitUnsynced(); err != nil {
 		b.t.Fatal(err)

@@ -191,6 +191,15 @@ func (a *allocator) release(slot uint32) {
 	}
 }
 
+// take undoes release.
+func (a *allocator) take(slot uint32) {
+	if slot < a.next {
+		a.free.Remove(slot)
+	} else {
+		a.load(slot)
+	}
+}
+
 // load marks a slot as live. At the start, it is called for all live slots in ascending order.
 func (a *allocator) load(slot uint32) {
 	if slot > a.next {

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"math"
 	"slices"
 
 	"github.com/vectord/vectord"
@@ -13,102 +14,154 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-// Writer changes the points of one shard within a batch.
+// Writer changes the points of one shard within a batch. limit.go explains how it bounds its work.
 type Writer struct {
 	schema  *schema.Schema
 	batch   *storage.Batch
+	all     *Changes
 	changes *shardChanges
-	pace    *yield.Pace
-	index   uint64 // of the entry being applied
-	time    int64  // of the entry being applied
-	before  int    // number of slots that earlier entries of the batch touched
-	Deleted int    // number of deleted points
+	index   uint64       // of the entry being applied
+	time    int64        // of the entry being applied
+	before  int          // number of slots that earlier entries of the batch touched
+	created mark         // the state before the first change
+	begun   storage.Size // of the batch when the present operation began
+	Deleted int          // number of deleted points, without those of pending writes
 	// ValidPayloads makes sure that merged payloads are valid JSON of at most MaxPayloadBytes. It is
 	// false as long as there may be replicas that do not.
 	ValidPayloads bool
+	// Limit is how many bytes a command may read and write, see storage.Size.Bytes. It is 0 as long
+	// as there may be replicas without such a limit.
+	Limit int
+	// TermsMax is how many terms a written payload may have in payload indexes.
+	TermsMax int
+	// Pending has the pending writes of the collection, the oldest first. Effects has one element
+	// for each time that one of them has matched a point.
+	Pending []*Pending
+	Effects []Effect
 	// Changed, if not nil, is called with the id of each point that is written or deleted.
 	Changed func(vectord.PointID)
-	err     error // the first error of reindex; Finish returns it
 }
 
-// Apply applies one operation. If it refuses the operation, nothing has changed.
+// Apply applies one operation. If it refuses the operation, nothing has changed, unless the refusal
+// is a *Cut.
 func (w *Writer) Apply(op *vectord.Operation) (refusal, err error) {
+	if len(op.Points)+len(op.IDs) > 0 {
+		if w.all.worked && w.exceeds(w.all.begun, w.Limit) {
+			return &Cut{}, nil
+		}
+		w.all.worked = true
+	}
+	w.begun = w.batch.Size()
+	before := w.mark()
 	if op.Kind == vectord.OpUpsert || op.Kind == vectord.OpUpdateVectors {
-		return w.points(op)
+		refusal, err = w.points(op)
+	} else {
+		refusal, err = w.edit(op)
 	}
-	selected, refusal, err := w.selected(op)
-	if refusal != nil || err != nil {
-		return refusal, err
+	if refusal != nil && CutOf(refusal) == nil {
+		w.undo(before)
 	}
-	var at payload.Path
-	var paths []payload.Path
-	var numbers []uint16
-	switch op.Kind {
+	return refusal, err
+}
+
+// edit is an operation that selects its points, in parsed form.
+type edit struct {
+	op      *vectord.Operation
+	filter  *schema.Filter
+	at      payload.Path
+	paths   []payload.Path
+	numbers []uint16
+}
+
+// parse parses the parts of the operation other than its filter.
+func (e *edit) parse(of *schema.Schema) (refusal error) {
+	switch op := e.op; op.Kind {
 	case vectord.OpSetPayload:
 		if op.Key != "" {
-			at, refusal = payload.ParsePath(op.Key)
+			e.at, refusal = payload.ParsePath(op.Key)
 		}
 	case vectord.OpDeletePayload:
-		paths, refusal = payload.ParsePaths(op.Keys)
+		e.paths, refusal = payload.ParsePaths(op.Keys)
 	case vectord.OpDeleteVectors:
-		numbers, refusal = w.schema.NumbersOf(op.Keys)
+		e.numbers, refusal = of.NumbersOf(op.Keys)
 	}
-	if refusal == nil && op.Kind == vectord.OpSetPayload && w.ValidPayloads {
-		refusal, err = checkMerged(selected, op.Payload, at)
+	return refusal
+}
+
+// edit applies an operation that selects its points.
+func (w *Writer) edit(op *vectord.Operation) (refusal, err error) {
+	e := edit{op: op}
+	if e.filter, refusal = w.schema.CompileFilter(op.Filter); refusal != nil {
+		return refusal, nil
+	}
+	selected, read, refusal, err := w.selected(&e)
+	if refusal == nil && err == nil {
+		refusal = e.parse(w.schema)
+	}
+	if refusal == nil && err == nil && w.Limit == 0 {
+		refusal, err = w.checkUnlimited(&e, selected)
 	}
 	if refusal != nil || err != nil {
 		return refusal, err
 	}
-	for _, p := range selected {
-		object := p.row.Payload
-		switch op.Kind {
-		case vectord.OpDelete:
-			w.delete(p.id, p.row)
-			continue
-		case vectord.OpSetExpiry:
-			w.setExpiry(p.id, p.row, op.Expires)
-			continue
-		case vectord.OpDeleteVectors:
-			if err := w.deleteVectors(p.id, p.row, numbers); err != nil {
-				return nil, err
-			}
-			continue
-		case vectord.OpSetPayload:
-			object, err = payload.Merge(object, op.Payload, at)
-		case vectord.OpOverwritePayload:
-			object = op.Payload
-		case vectord.OpDeletePayload:
-			object, err = payload.Remove(object, paths)
-		case vectord.OpClearPayload:
-			object = nil
+	for i, p := range selected {
+		if i > 0 && w.exceeds(w.begun, w.Limit) {
+			return &Cut{Done: p.place, Fits: p.place}, nil
 		}
-		if err != nil {
-			return nil, err
+		row, err := w.rowOf(op, p)
+		if err == nil {
+			refusal, err = w.change(&e, op.IDs[p.place], row)
 		}
-		if w.ValidPayloads {
-			object = payload.Valid(object)
+		if refusal != nil || err != nil {
+			return refusal, err
 		}
-		w.setPayload(p.id, p.row, object)
+	}
+	if read < len(op.IDs) {
+		return &Cut{Done: read, Fits: read}, nil
 	}
 	return nil, nil
 }
 
-// checkMerged returns a refusal if the payload of a selected point would become too large.
-func checkMerged(selected []selectedPoint, given []byte, at payload.Path) (refusal, err error) {
-	for _, p := range selected {
-		if len(p.row.Payload)+len(given) < vectord.MaxPayloadBytes/8 { // escape sequences may become longer
-			continue
+// change applies an edit to one point. After a refusal, the caller must undo the changes.
+func (w *Writer) change(e *edit, id vectord.PointID, row storage.PointRow) (refusal, err error) {
+	switch e.op.Kind {
+	case vectord.OpDelete:
+		err = w.delete(id, row)
+	case vectord.OpSetExpiry:
+		w.setExpiry(id, row, e.op.Expires)
+	case vectord.OpDeleteVectors:
+		err = w.deleteVectors(id, row, e.numbers)
+	default:
+		object, fits, editErr := w.edited(e, row.Payload)
+		if err = editErr; err == nil && !fits {
+			return vectord.Errorf(vectord.KindTooLarge, "payload of point %s: too large with the new values, at most %d bytes are accepted",
+				id, vectord.MaxPayloadBytes), nil
 		}
-		merged, err := payload.Merge(p.row.Payload, given, at)
-		if err != nil {
-			return nil, err
-		}
-		if len(payload.Valid(merged)) > vectord.MaxPayloadBytes {
-			return vectord.Errorf(vectord.KindTooLarge, "payload of point %s: %d bytes with the new values, at most %d are accepted",
-				p.id, len(merged), vectord.MaxPayloadBytes), nil
+		if err == nil {
+			err = w.setPayload(id, row, object)
 		}
 	}
-	return nil, nil
+	return w.outcome(id, err)
+}
+
+// edited returns a payload after an edit, and whether it is small enough.
+func (w *Writer) edited(e *edit, old []byte) (object []byte, fits bool, err error) {
+	switch kind := e.op.Kind; {
+	case kind == vectord.OpSetPayload && w.Limit > 0:
+		return payload.SetKeys(old, e.op.Payload, e.at, vectord.MaxPayloadBytes)
+	case kind == vectord.OpSetPayload:
+		object, err = payload.Merge(old, e.op.Payload, e.at) // checkUnlimited has checked the size
+	case kind == vectord.OpDeletePayload && w.Limit > 0:
+		object, err = payload.DeleteKeys(old, e.paths)
+	case kind == vectord.OpDeletePayload:
+		object, err = payload.Remove(old, e.paths)
+	case kind == vectord.OpOverwritePayload:
+		object = e.op.Payload
+	}
+	if w.ValidPayloads {
+		object = payload.Valid(object)
+	}
+	return object, true, err
 }
 
 // points applies an operation that contains whole points, or new vectors for points.
@@ -124,6 +177,9 @@ func (w *Writer) points(op *vectord.Operation) (refusal, err error) {
 	}
 	if op.Kind == vectord.OpUpdateVectors {
 		for i := range op.Points {
+			if i > 0 && w.readEnough() {
+				return &Cut{Fits: i}, nil
+			}
 			if _, ok, _, err := w.point(op.Points[i].ID); err != nil {
 				return nil, err
 			} else if !ok {
@@ -133,6 +189,9 @@ func (w *Writer) points(op *vectord.Operation) (refusal, err error) {
 	}
 	w.changes.steps = slices.Grow(w.changes.steps, 2*len(op.Points)) // a new slot, and perhaps an old one
 	for i := range op.Points {
+		if i > 0 && w.exceeds(w.begun, w.Limit) {
+			return &Cut{Done: i, Fits: i}, nil
+		}
 		p := &op.Points[i]
 		row, ok, exists, err := w.point(p.ID)
 		if err != nil {
@@ -153,51 +212,70 @@ func (w *Writer) points(op *vectord.Operation) (refusal, err error) {
 		default:
 			err = w.setVectors(p.ID, row, p.Vectors)
 		}
-		if err != nil {
-			return nil, err
+		if refusal, err := w.outcome(p.ID, err); refusal != nil || err != nil {
+			return refusal, err
 		}
 	}
 	return nil, nil
 }
 
 type selectedPoint struct {
-	id  vectord.PointID
-	row storage.PointRow
+	place int               // in the operation's ids
+	row   *storage.PointRow // nil if there was no room for it
 }
+
+// selectedBytesMax is how many bytes of payloads stay in memory between the selection and the
+// change. The others are read twice.
+const selectedBytesMax = 16 << 20
 
 // selected returns the existing points among the operation's ids. If the operation has a filter,
 // only points that still match it are returned. If an id has no point, the operation is refused,
-// unless it deletes points or the ids come from a filter.
-func (w *Writer) selected(op *vectord.Operation) (points []selectedPoint, refusal, err error) {
-	m, refusal := w.schema.CompileFilter(op.Filter)
-	if refusal != nil {
-		return nil, refusal, nil
-	}
+// unless it deletes points or the ids come from a filter. The second result is the number of ids
+// that it has read within the limit.
+func (w *Writer) selected(e *edit) (points []selectedPoint, read int, refusal, err error) {
+	op, kept := e.op, 0
+	mustExist := op.Kind != vectord.OpDelete && op.Filter == nil
 	seen := make(map[vectord.PointID]struct{}, len(op.IDs))
-	for _, id := range op.IDs {
+	for i, id := range op.IDs {
+		if i > 0 && w.readEnough() {
+			if mustExist {
+				return nil, 0, &Cut{Fits: i}, nil
+			}
+			return points, i, nil, nil
+		}
 		if _, twice := seen[id]; twice {
 			continue
 		}
 		seen[id] = struct{}{}
 		row, ok, _, err := w.point(id)
+		if err == nil && !ok && mustExist {
+			return nil, 0, NoPoint(id), nil
+		}
+		if err == nil && ok {
+			ok, err = e.filter.Matches(id, row)
+		}
 		if err != nil {
-			return nil, nil, err
+			return nil, 0, nil, err
 		}
 		if !ok {
-			if op.Kind == vectord.OpDelete || op.Filter != nil {
-				continue
-			}
-			return nil, NoPoint(id), nil
+			continue
 		}
-		matches, err := m.Matches(id, row)
-		if err != nil {
-			return nil, nil, err
+		p := selectedPoint{place: i}
+		if kept += len(row.Payload); kept <= selectedBytesMax {
+			p.row = &row
 		}
-		if matches {
-			points = append(points, selectedPoint{id, row})
-		}
+		points = append(points, p)
 	}
-	return points, nil, nil
+	return points, len(op.IDs), nil, nil
+}
+
+// rowOf returns the row of a selected point.
+func (w *Writer) rowOf(op *vectord.Operation, p selectedPoint) (storage.PointRow, error) {
+	if p.row != nil {
+		return *p.row, nil
+	}
+	row, _, err := w.rows().Point(w.changes.shard.ID, op.IDs[p.place])
+	return row, err
 }
 
 // NoPoint returns the error for an id without a point.
@@ -205,10 +283,14 @@ func NoPoint(id vectord.PointID) error {
 	return vectord.Errorf(vectord.KindNotFound, "No point with id %s found", id)
 }
 
-// point returns the row of a point. ok is false if the point does not exist, or expired before the
-// time of the entry. exists reports whether there is a row, expired or not.
+// point returns the row of a point, after the pending writes have changed it. ok is false if the
+// point does not exist, or expired before the time of the entry. exists reports whether there is a
+// row, expired or not.
 func (w *Writer) point(id vectord.PointID) (row storage.PointRow, ok, exists bool, err error) {
 	row, exists, err = w.rows().Point(w.changes.shard.ID, id)
+	if exists && err == nil && len(w.Pending) > 0 {
+		row, exists, err = w.catchUp(id, row)
+	}
 	return row, exists && !Gone(row, w.time), exists, err
 }
 
@@ -220,13 +302,12 @@ func (w *Writer) rows() storage.Reader {
 	return w.batch.AsStored()
 }
 
-// Finish adds the changes of the entry to the change feed. It returns the first error of reindex.
-func (w *Writer) Finish() error {
+// Finish adds the changes of the entry to the change feed.
+func (w *Writer) Finish() {
 	s := w.changes.shard
 	if touched := w.changes.touched[w.before:]; len(touched) > 0 && len(s.Indexes()) > 0 {
 		w.batch.AppendChange(s.ID, w.index, touched)
 	}
-	return w.err
 }
 
 func (w *Writer) step(s slotStep) {
@@ -235,25 +316,23 @@ func (w *Writer) step(s slotStep) {
 }
 
 // reindex updates the payload indexes after a change of a point. It gets the old row and the new
-// row. A new point has no old row, and a deleted point has no new row. An error is stored in w.err.
-func (w *Writer) reindex(from, to *storage.PointRow) {
+// row. A new point has no old row, and a deleted point has no new row.
+func (w *Writer) reindex(from, to *storage.PointRow) error {
 	if from != nil {
 		w.batch.Discard(w.changes.shard.ID, int64(len(from.Payload)))
 	}
-	w.reindexIn(w.schema.Fields, from, to)
+	return w.reindexIn(w.schema.Fields, from, to)
 }
 
 // reindexIn does the work of reindex for some of the collection's payload indexes.
-func (w *Writer) reindexIn(specs fields.Specs, from, to *storage.PointRow) {
-	if w.err != nil {
-		return
-	}
+func (w *Writer) reindexIn(specs fields.Specs, from, to *storage.PointRow) (err error) {
 	c := w.changes
 	before := len(c.fields)
-	c.fields, w.err = specs.AppendSteps(c.fields, from, to)
+	c.fields, err = specs.AppendSteps(c.fields, from, to, w.TermsMax)
 	for i := before; i < len(c.fields); i++ {
 		c.fields[i].Write(w.batch, c.shard.ID)
 	}
+	return err
 }
 
 // upsert creates a point or replaces it completely. If the point existed, old is its previous row.
@@ -264,14 +343,12 @@ func (w *Writer) upsert(p *vectord.Point, old storage.PointRow, existed bool) er
 	}
 	row := w.place(p.ID, numbers, p.Vectors, p.Payload, p.Expires)
 	w.changes.payload += int64(len(p.Payload) - len(old.Payload))
-	if existed {
-		w.reindex(&old, &row)
-		w.free(old)
-	} else {
-		w.reindex(nil, &row)
+	if !existed {
 		w.changes.points++
+		return w.reindex(nil, &row)
 	}
-	return nil
+	w.free(old)
+	return w.reindex(&old, &row)
 }
 
 // numbered sorts the vectors by the numbers of their names, and returns these numbers.
@@ -315,7 +392,7 @@ func (w *Writer) place(id vectord.PointID, numbers []uint16, vectors vectord.Vec
 
 // note must be called before a point changes.
 func (w *Writer) note(id vectord.PointID) {
-	w.pace.Next()
+	w.all.pace.Next()
 	if w.Changed != nil {
 		w.Changed(id)
 	}
@@ -335,27 +412,27 @@ func (w *Writer) free(row storage.PointRow) {
 	w.step(slotStep{kind: slotFreed, slot: row.Slot, numbers: row.Vectors})
 }
 
-func (w *Writer) delete(id vectord.PointID, row storage.PointRow) {
+func (w *Writer) delete(id vectord.PointID, row storage.PointRow) error {
 	w.note(id)
 	w.batch.DeletePoint(w.changes.shard.ID, id)
 	w.changes.payload -= int64(len(row.Payload))
-	w.reindex(&row, nil)
 	w.free(row)
 	w.changes.points--
 	w.Deleted++
+	return w.reindex(&row, nil)
 }
 
 // setPayload replaces the payload of a point. The slot and the vectors stay the same.
-func (w *Writer) setPayload(id vectord.PointID, row storage.PointRow, payload []byte) {
+func (w *Writer) setPayload(id vectord.PointID, row storage.PointRow, payload []byte) error {
 	w.note(id)
 	s := w.changes.shard
 	old := row
 	row.Payload = payload
 	w.changes.payload += int64(len(payload) - len(old.Payload))
 	w.batch.PutPoint(s.ID, id, row)
-	w.reindex(&old, &row)
 	w.batch.PutSlot(s.ID, row.Slot, storage.SlotRow{ID: id, Version: w.index, Expires: row.Expires, Vectors: row.Vectors})
 	w.step(slotStep{kind: slotKept, slot: row.Slot, point: slotPoint{id, w.index}})
+	return w.reindex(&old, &row)
 }
 
 // setExpiry changes when a point expires; 0 means never.
@@ -411,24 +488,26 @@ func (w *Writer) move(id vectord.PointID, row storage.PointRow, vectors vectord.
 		return err
 	}
 	placed := w.place(id, numbers, vectors, row.Payload, row.Expires)
-	w.reindex(&row, &placed)
 	w.free(row)
-	return nil
+	return w.reindex(&row, &placed)
 }
 
 // Expire deletes points that have expired. It skips points that no longer exist, and points that
-// were written again and have not expired.
-func (w *Writer) Expire(ids []vectord.PointID) error {
-	for _, id := range ids {
-		row, ok, err := w.rows().Point(w.changes.shard.ID, id)
-		if err != nil {
-			return err
+// were written again and have not expired. It returns how many of the ids fit in the command.
+func (w *Writer) Expire(ids []vectord.PointID) (done int, err error) {
+	for i, id := range ids {
+		if i > 0 && (w.exceeds(w.all.begun, w.Limit) || w.overflows()) {
+			return i, nil
 		}
-		if ok && Gone(row, w.time) {
-			w.delete(id, row)
+		row, ok, exists, err := w.point(id)
+		if err == nil && exists && !ok {
+			err = w.delete(id, row)
+		}
+		if err != nil {
+			return 0, err
 		}
 	}
-	return w.Finish()
+	return len(ids), nil
 }
 
 const (
@@ -438,8 +517,8 @@ const (
 
 // FillField adds existing points to a payload index, as many as fit in one command. It begins at
 // the given slot. If points are left, it returns true and the slot at which the next command must
-// begin.
-func (w *Writer) FillField(def *fields.Spec, from uint32) (next uint32, more bool, err error) {
+// begin. After a refusal, the caller must call Undo.
+func (w *Writer) FillField(def *fields.Spec, from uint32) (next uint32, more bool, refusal, err error) {
 	type slotID struct {
 		slot uint32
 		id   vectord.PointID
@@ -451,26 +530,26 @@ func (w *Writer) FillField(def *fields.Spec, from uint32) (next uint32, more boo
 		return len(slots) <= fillPointsMax, nil
 	})
 	if err != nil {
-		return 0, false, err
+		return 0, false, nil, err
 	}
-	bytes := 0
+	bytes, begun := 0, w.batch.Size()
 	for i, at := range slots {
-		if i == fillPointsMax || bytes >= fillBytesMax {
-			return at.slot, true, nil
+		if i == fillPointsMax || bytes >= fillBytesMax || w.exceeds(begun, w.Limit) {
+			return at.slot, true, nil, nil
 		}
 		row, ok, err := w.rows().Point(s.ID, at.id)
 		if err != nil {
-			return 0, false, err
+			return 0, false, nil, err
 		}
 		if !ok || row.Slot != at.slot {
 			continue // damage that storage.Verify reports
 		}
 		bytes += len(row.Payload)
-		if w.reindexIn(fields.Specs{def}, nil, &row); w.err != nil {
-			return 0, false, w.err
+		if refusal, err := w.outcome(at.id, w.reindexIn(fields.Specs{def}, nil, &row)); refusal != nil || err != nil {
+			return 0, false, refusal, err
 		}
 	}
-	return 0, false, nil
+	return 0, false, nil, nil
 }
 
 // shardChanges collects the changes of one batch to a shard, in order. The state in memory changes
@@ -616,6 +695,8 @@ type Changes struct {
 	all     []*shardChanges
 	byShard map[uint32]*shardChanges
 	pace    yield.Pace
+	begun   storage.Size // of the batch at the last call of StartCommand
+	worked  bool         // an operation with points was applied since then
 }
 
 // NewChanges returns changes that will be committed with the batch.
@@ -625,11 +706,11 @@ func NewChanges(batch *storage.Batch) *Changes {
 
 // Writer returns a Writer that changes points of a shard for an entry of the log.
 func (c *Changes) Writer(s *Shard, of *schema.Schema, e vectord.Entry) *Writer {
-	w := &Writer{schema: of, batch: c.batch, changes: c.of(s), pace: &c.pace, index: e.Index, time: e.Time}
+	w := &Writer{schema: of, batch: c.batch, all: c, changes: c.of(s), index: e.Index, time: e.Time, TermsMax: math.MaxInt}
 	if w.changes.through != e.Index { // an entry may have several writers for a shard
 		w.changes.through, w.changes.before = e.Index, len(w.changes.touched)
 	}
-	w.before = w.changes.before
+	w.before, w.created = w.changes.before, w.mark()
 	return w
 }
 

@@ -37,6 +37,8 @@ type clusterNode struct {
 	machine machineClock
 	output  output
 	tail    sync.WaitGroup // counts killed processes that have not ended yet
+	// commandBytes replaces vectord.MaxCommandBytes unless it is 0.
+	commandBytes int
 
 	mu  sync.Mutex // guards the next field
 	now *process   // nil while the node is down
@@ -176,6 +178,7 @@ func (p *process) open() (err error) {
 			runtime.Goexit() // ends this goroutine, like the end of the process would
 		}
 	}}
+	config.commandBytes = c.commandBytes
 	p.node, err = Open(config)
 	if err != nil {
 		logger.Error("the node does not start", "err", err)

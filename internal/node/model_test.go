@@ -43,11 +43,13 @@ func TestModel(t *testing.T) { testModel(t, 40) }
 func TestLongModel(t *testing.T) { testModel(t, 1000) }
 
 // testModel applies random operations to a node and to a simple model, and compares every answer.
-// Restarts and power cuts are among the operations. Use -rapid.checks=N for a longer run, and
-// -rapid.seed=S to repeat one.
+// Restarts and power cuts are among the operations. In most histories, commands may read and write
+// so little that they are cut, and writes by filter become pending. Use -rapid.checks=N for a longer
+// run, and -rapid.seed=S to repeat one.
 func testModel(t *testing.T, histories int) {
 	check(t, histories, func(t *rapid.T) {
-		m := &modelMachine{disk: storagetest.NewCrashFS(nil), model: model.New()}
+		m := &modelMachine{disk: storagetest.NewCrashFS(nil), model: model.New(),
+			commandBytes: rapid.SampledFrom([]int{0, 2, 500, 3000}).Draw(t, "bytes of a command")}
 		m.open(t)
 		defer func() { m.node.Close() }()
 		t.Repeat(map[string]func(*rapid.T){
@@ -125,6 +127,8 @@ type modelMachine struct {
 	node  *Node
 	model *model.Model
 	keys  int
+	// commandBytes replaces vectord.MaxCommandBytes unless it is 0.
+	commandBytes int
 	// building is set while a payload index may still be being built in the background.
 	building bool
 }
@@ -132,7 +136,7 @@ type modelMachine struct {
 var background = context.Background()
 
 func (m *modelMachine) open(t *rapid.T) {
-	n, err := Open(Config{DataDir: "data", FS: m.disk, MemoryLimit: 256 << 20, Logger: quiet,
+	n, err := Open(Config{DataDir: "data", FS: m.disk, MemoryLimit: 256 << 20, Logger: quiet, commandBytes: m.commandBytes,
 		Fatal: func(err error) { panic(err) }})
 	if err != nil {
 		t.Fatal(err)

@@ -3,6 +3,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -73,6 +74,7 @@ type Config struct {
 	Fatal func(error)
 
 	machineClock func() time.Time // for tests; nil: time.Now
+	commandBytes int              // for tests, see engine.Process.CommandBytes; 0: the usual limit
 }
 
 // Node is a running node.
@@ -124,6 +126,7 @@ func (n *Node) open(c *Config) (err error) {
 		return err
 	}
 	n.process = engine.NewProcess(c.MemoryLimit, metrics)
+	n.process.CommandBytes = cmp.Or(c.commandBytes, n.process.CommandBytes)
 	set := flags.NewSet(c.Logger, c.Metrics)
 	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
 	routing := routingModels(models)

@@ -29,8 +29,9 @@ func TestLongReshard(t *testing.T) { seeded(t, 100, testReshard) }
 func testReshard(t *testing.T, rng *rand.Rand) {
 	base := tempDir(t)
 	var nodes []*clusterNode
+	commandBytes := 1000 * rng.IntN(2) // with so few, parcels are cut and writes by filter are pending
 	for i := range 3 {
-		c := &clusterNode{t: t, dir: filepath.Join(base, fmt.Sprint(i), "data"), mayEnd: true,
+		c := &clusterNode{t: t, dir: filepath.Join(base, fmt.Sprint(i), "data"), mayEnd: true, commandBytes: commandBytes,
 			cluster: Cluster{Listen: fmt.Sprintf("127.0.0.%d:6336", i+1)}}
 		if i > 0 {
 			c.cluster.Join = []string{nodes[0].address()}

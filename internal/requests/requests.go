@@ -6,6 +6,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 )
 
 type timeoutKey struct{}
@@ -22,6 +23,34 @@ func WithTimeout(ctx context.Context, seconds int) context.Context {
 func Timeout(ctx context.Context) (seconds int, ok bool) {
 	seconds, ok = ctx.Value(timeoutKey{}).(int)
 	return seconds, ok
+}
+
+// lingerTime is how much longer than its request a context from Linger lasts.
+const lingerTime = 5 * time.Second
+
+// Linger returns a context that ends a few seconds after ctx, unless ctx has ended already. It is
+// for short steps that belong together, so that a timeout does not leave some of them undone.
+func Linger(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Err() != nil {
+		return ctx, func() {}
+	}
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		select {
+		case <-time.After(lingerTime):
+			cancel()
+		case <-longer.Done():
+		}
+	})
+	limited, release := longer, func() {}
+	if deadline, ok := ctx.Deadline(); ok { // calls to other nodes carry the deadline
+		limited, release = context.WithDeadline(longer, deadline.Add(lingerTime))
+	}
+	return limited, func() {
+		stop()
+		release()
+		cancel()
+	}
 }
 
 type linearizableKey struct{}

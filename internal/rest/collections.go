@@ -451,8 +451,9 @@ type infoJSON struct {
 	Config          vectord.CollectionConfig           `json:"config"`
 	Fields          map[string]vectord.FieldInfo       `json:"payload_schema"`
 	Warnings        []warningJSON                      `json:"warnings,omitempty"`
-	Recall          recallJSON                         `json:"recall,omitempty"` // not in Qdrant's API
-	Models          map[string]vectord.CollectionModel `json:"models,omitempty"` // not in Qdrant's API
+	Recall          recallJSON                         `json:"recall,omitempty"`         // not in Qdrant's API
+	Models          map[string]vectord.CollectionModel `json:"models,omitempty"`         // not in Qdrant's API
+	PendingWrites   []vectord.PendingWrite             `json:"pending_writes,omitempty"` // not in Qdrant's API
 }
 
 type warningJSON struct {
@@ -462,7 +463,7 @@ type warningJSON struct {
 func infoOf(info vectord.CollectionInfo) infoJSON {
 	out := infoJSON{Status: info.Status, OptimizerStatus: OptimizerStatus(info.Problem), Points: info.Points, Indexed: info.IndexedVectors,
 		Segments: info.Config.Params.ShardNumber, Config: info.Config, Fields: info.Fields, Recall: info.Recall,
-		Models: info.Models}
+		Models: info.Models, PendingWrites: info.PendingWrites}
 	out.Config.Quantization = QuantizationInEffect(info.Config.Quantization)
 	for _, text := range warnings.Of(&info) {
 		out.Warnings = append(out.Warnings, warningJSON{text})
@@ -472,7 +473,7 @@ func infoOf(info vectord.CollectionInfo) infoJSON {
 
 func (i *infoJSON) info() (vectord.CollectionInfo, error) {
 	out := vectord.CollectionInfo{Status: i.Status, Points: i.Points, IndexedVectors: i.Indexed, Config: i.Config,
-		Fields: i.Fields, Recall: i.Recall, Models: i.Models}
+		Fields: i.Fields, Recall: i.Recall, Models: i.Models, PendingWrites: i.PendingWrites}
 	if status, ok := i.OptimizerStatus.(map[string]any); ok {
 		out.Problem, _ = status["error"].(string)
 	}

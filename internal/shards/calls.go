@@ -168,6 +168,9 @@ var (
 	receipts = declare(18, nothing, func(ctx context.Context, s engine.Shard, c askCall[[][16]byte]) ([]crosslog.ParcelReceipt, error) {
 		return s.Receipts(ctx, c.Collection, c.Ask)
 	})
+	awaitWrites = declare(19, settles, func(ctx context.Context, s engine.Shard, c askCall[uint64]) (struct{}, error) {
+		return struct{}{}, s.AwaitWrites(ctx, c.Collection, c.Ask)
+	})
 )
 
 var codec = json.JoinOptions(

@@ -244,6 +244,12 @@ func (r reach) Write(ctx context.Context, collection string, ops []vectord.Opera
 	return ask(ctx, r, m, writeCall{collection, ops, o})
 }
 
+// AwaitWrites implements engine.Shard.
+func (r reach) AwaitWrites(ctx context.Context, collection string, id uint64) error {
+	_, err := ask(ctx, r, awaitWrites, askCall[uint64]{collection, id})
+	return err
+}
+
 // Retrieve implements engine.Shard.
 func (r reach) Retrieve(ctx context.Context, collection string, ids []vectord.PointID,
 	sel vectord.Selection) ([]vectord.Record, error) {

@@ -80,12 +80,32 @@ func (a *Analyzer) WithoutAccents() bool { return a.form.accentsGone }
 func (a *Analyzer) Tokens(dst []string, s string) []string {
 	n := a.normalizer()
 	for word := range a.words(s) {
-		token := n.token(word)
-		if a.tokenizer == Prefix {
-			dst = a.appendPrefixes(dst, token)
-		} else if a.fits(token) {
-			dst = append(dst, token)
+		dst = a.appendTokens(dst, n.token(word))
+	}
+	return dst
+}
+
+// EachToken calls yield with the tokens that Tokens would append, until yield returns false.
+func (a *Analyzer) EachToken(s string, yield func(token string) bool) {
+	n := a.normalizer()
+	var tokens []string
+	for word := range a.words(s) {
+		tokens = a.appendTokens(tokens[:0], n.token(word))
+		for _, token := range tokens {
+			if !yield(token) {
+				return
+			}
 		}
+	}
+}
+
+// appendTokens appends the tokens of one normalized word.
+func (a *Analyzer) appendTokens(dst []string, token string) []string {
+	if a.tokenizer == Prefix {
+		return a.appendPrefixes(dst, token)
+	}
+	if a.fits(token) {
+		dst = append(dst, token)
 	}
 	return dst
 }

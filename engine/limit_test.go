@@ -1,0 +1,267 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/engine/catalog"
+	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/engine/fields"
+	"github.com/vectord/vectord/engine/reshard"
+	"github.com/vectord/vectord/internal/crosslog"
+)
+
+// newLimitedBench returns a bench with the collection "c", the newest commands and a limit for them.
+func newLimitedBench(t *testing.T, shards, commandBytes int) *fieldBench {
+	b := &fieldBench{replica: newLimitedReplica(t, commandBytes)}
+	b.start()
+	t.Cleanup(b.stop)
+	config := vectord.DefaultCollectionConfig(2, vectord.Euclid)
+	config.Params.ShardNumber = shards
+	b.must(b.db.RaiseVersion(t.Context(), CommandVersion))
+	b.must(b.db.CreateCollection(t.Context(), "c", config))
+	return b
+}
+
+func (b *fieldBench) must(err error) {
+	b.t.Helper()
+	if err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// has fails unless so many points match a filter.
+func (b *fieldBench) has(filter string, want int) {
+	b.t.Helper()
+	if got, err := b.db.Count(context.Background(), "c", filterFrom(b.t, filter)); got != want || err != nil {
+		b.t.Errorf("%d points match %s, expected %d: %v", got, filter, want, err)
+	}
+}
+
+func filterFrom(t testing.TB, text string) *vectord.Filter {
+	t.Helper()
+	f, err := vectord.ParseFilter([]byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+func keyIs(key string, value any) string {
+	return fmt.Sprintf(`{"must":[{"key":%q,"match":{"value":%#v}}]}`, key, value)
+}
+
+func firstIDs(n int) (ids []vectord.PointID) {
+	for i := range uint64(n) {
+		ids = append(ids, vectord.NumberID(i))
+	}
+	return ids
+}
+
+// upsertFirst returns an upsert of the first n ids with the same payload.
+func upsertFirst(n int, payload string) vectord.Operation {
+	op := vectord.Operation{Kind: vectord.OpUpsert}
+	for _, id := range firstIDs(n) {
+		op.Points = append(op.Points, vectord.Point{ID: id, Vectors: vectord.Unnamed([]float32{1, 2}), Payload: []byte(payload)})
+	}
+	return op
+}
+
+// differentWords returns a text with n different words.
+func differentWords(n int, suffix string) string {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintf(&b, "w%d%s ", i, suffix)
+	}
+	return b.String()
+}
+
+// measuringLog applies commands like fieldLog, and fails the test if one reads and writes too much.
+type measuringLog struct {
+	*fieldLog
+	most int
+}
+
+func (l measuringLog) Propose(_ context.Context, group uint32, command []byte) (r vectord.Result, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.last++
+	a := l.r.db.Begin()
+	a.Next(vectord.Entry{Group: group, Index: l.last, Time: int64(l.last), Command: command})
+	if r.Value, r.Err, err = a.Apply(); err != nil {
+		return r, err
+	}
+	if size := a.batch.Size(); size.Bytes() > l.most {
+		l.r.t.Errorf("a command of kind %d has the size %+v, expected at most %d bytes", command[1], size, l.most)
+	}
+	r.Index, err = l.last, a.Done(r.Err)
+	durable, committed := a.Commit()
+	if err = errors.Join(err, committed); err != nil {
+		return r, err
+	}
+	return r, durable()
+}
+
+// TestCommandsAreLimited sends each kind of command that changes points, with far too many large
+// points for one command. Most of these commands are small themselves.
+func TestCommandsAreLimited(t *testing.T) {
+	t.Parallel()
+	const limit, points = 20_000, 60
+	b := &fieldBench{replica: newLimitedReplica(t, limit)}
+	b.log = &fieldLog{r: b.replica}
+	b.db.Start(measuringLog{b.log, 3 * limit})
+	defer b.stop()
+	ctx, ids := t.Context(), firstIDs(points)
+	b.must(b.db.RaiseVersion(ctx, CommandVersion))
+	b.must(b.db.CreateCollection(ctx, "c", vectord.DefaultCollectionConfig(2, vectord.Euclid)))
+	large := fmt.Sprintf(`{"text":%q,"page":%q}`, differentWords(30, ""), strings.Repeat("x", 2000))
+	f := func(what string, filter string, want int, change func()) {
+		t.Helper()
+		b.write(upsertFirst(points, large))
+		change()
+		b.has(filter, want)
+		b.check(what)
+	}
+	write := func(ops ...vectord.Operation) func() { return func() { b.write(ops...) } }
+	set, small := []byte(`{"n":1}`), upsertFirst(points, `{"n":1}`)
+
+	f("index", `{"must":[{"key":"text","match":{"text":"w7"}}]}`, points,
+		func() { b.index("text", vectord.FieldSchema{Type: vectord.FieldText}, true) })
+	f("replace", keyIs("n", 1), points, write(small))
+	f("set", keyIs("n", 1), points, write(vectord.Operation{Kind: vectord.OpSetPayload, IDs: ids, Payload: set}))
+	f("vectors", `{}`, points, write(vectord.Operation{Kind: vectord.OpUpdateVectors, Points: upsertFirst(points, "").Points}))
+	f("delete", `{}`, 0, write(vectord.Operation{Kind: vectord.OpDelete, IDs: ids}))
+	f("by filter", keyIs("n", 1), points, write(vectord.Operation{Kind: vectord.OpSetPayload, Filter: &vectord.Filter{}, Payload: set}))
+	f("missing point", keyIs("n", 1), 0, func() {
+		op := vectord.Operation{Kind: vectord.OpSetPayload, IDs: firstIDs(points + 1), Payload: set}
+		if _, err := b.db.Write(ctx, "c", []vectord.Operation{op}, vectord.WriteOptions{}); vectord.KindOf(err) != vectord.KindNotFound {
+			t.Errorf("the last point is missing: %v", err)
+		}
+	})
+	f("one point again and again", keyIs("n", 99), 1, func() {
+		var ops []vectord.Operation
+		for i := range 100 {
+			ops = append(ops, vectord.Operation{Kind: vectord.OpSetPayload, IDs: ids[:1], Payload: fmt.Appendf(nil, `{"n":%d}`, i)})
+		}
+		b.write(ops...)
+	})
+	f("expiry", `{}`, 0, func() {
+		b.write(vectord.Operation{Kind: vectord.OpSetExpiry, IDs: ids, Expires: 1})
+		b.must(b.db.sweepShard(ctx, b.collection(), b.collection().Shards[0]))
+		if n := b.collection().Points(); n != 0 {
+			t.Errorf("%d expired points are left", n)
+		}
+	})
+	f("delivery", keyIs("n", 2), points, func() {
+		d := crosslog.Delivery{From: 7}
+		for _, op := range []vectord.Operation{small, upsertFirst(points, large), upsertFirst(points, `{"n":2}`)} {
+			w, err := b.db.PrepareWrites(ctx, &vectord.Effects{Points: map[string][]vectord.Point{"c": op.Points}}, true)
+			b.must(err)
+			d.Intents = append(d.Intents, w.Intents...)
+		}
+		if r, err := b.db.Receive(ctx, d); r.Last != d.Intents[2].ID || err != nil {
+			t.Errorf("delivery: %+v, %v", r, err)
+		}
+	})
+	f("parcel", keyIs("n", 1), points-5, func() {
+		p := crosslog.Parcel{From: 7, Copied: crosslog.Copied{Last: reshard.NewID(), Step: 1},
+			Operations: []vectord.Operation{small, {Kind: vectord.OpDelete, IDs: ids[:5]}}}
+		if got, err := b.db.Take(ctx, p); got.Last != p.Copied.Last || err != nil {
+			t.Errorf("parcel: %+v, %v", got, err)
+		}
+	})
+}
+
+// TestLargeCompletion refuses the points of a completed task, which cannot be applied in parts.
+// Nothing of them may stay, and the slots must be assigned as if they had never come.
+func TestLargeCompletion(t *testing.T) {
+	t.Parallel()
+	var dumps [2]string
+	for i := range dumps {
+		b := newLimitedBench(t, 2, 5000)
+		b.index("n", vectord.FieldSchema{Type: vectord.FieldInteger}, true)
+		b.write(upsertFirst(1, `{}`))
+		for n := range 40 {
+			op := upsertFirst(n+1, fmt.Sprintf(`{"page":%q}`, strings.Repeat("x", 2000)))
+			op.Points = op.Points[n:]
+			b.write(op)
+		}
+		w, err := b.db.PrepareWrites(t.Context(), &vectord.Effects{Points: map[string][]vectord.Point{"c": upsertFirst(40, `{"n":1}`).Points}}, false)
+		b.must(err)
+		b.log.mu.Lock()
+		b.log.last++
+		a := b.db.Begin()
+		a.Next(vectord.Entry{Group: OtherGroup, Index: b.log.last})
+		if i == 0 {
+			if refusal, err := a.Write(w.Own); vectord.KindOf(refusal) != vectord.KindTooLarge || err != nil {
+				t.Errorf("the completion has replaced 40 large points: %v, %v", refusal, err)
+			}
+		}
+		durable, err := a.Commit()
+		b.log.mu.Unlock()
+		b.must(errors.Join(err, durable()))
+		b.write(upsertFirst(1, `{"n":2}`))
+		b.has(keyIs("n", 1), 0)
+		b.check("after the refusal")
+		dumps[i] = b.dump()
+	}
+	if dumps[0] != dumps[1] {
+		t.Errorf("the refused completion has left traces:\n%s\n\n%s", dumps[0], dumps[1])
+	}
+}
+
+// TestEntryThatStoppedOlderPrograms applies entries from before limitVersion. One of them writes
+// more than a batch of those programs could hold. The other exceeds only the present limit, and
+// must be applied completely, because older replicas have done so.
+func TestEntryThatStoppedOlderPrograms(t *testing.T) {
+	t.Parallel()
+	const points = 4000
+	b := newFieldBench(t, 1)
+	defer b.stop()
+	b.must(b.db.RaiseVersion(t.Context(), limitVersion-1))
+	b.write(upsertFirst(points, `{"a":[1,2,3]}`))
+	b.db.process.CommandBytes = 1000
+	apply := func(ids int, key, payload string) error {
+		op := vectord.Operation{Kind: vectord.OpSetPayload, IDs: firstIDs(ids), Filter: &vectord.Filter{}, Key: key, Payload: []byte(payload)}
+		command, err := (&commands.Write{Collection: 1, Shard: 1, Operations: []vectord.Operation{op}}).Append(nil)
+		b.must(err)
+		r, err := b.log.Propose(t.Context(), catalog.MetaGroup+1, command)
+		b.must(err)
+		return r.Err
+	}
+	for key, bytes := range map[string]int{"": 280_000, "a[]": 100_000} {
+		if err := apply(points, key, fmt.Sprintf(`{"n":1,"page":%q}`, strings.Repeat("x", bytes))); vectord.KindOf(err) != vectord.KindTooLarge {
+			t.Errorf("more than 1 GiB below the key %q: %v", key, err)
+		}
+	}
+	b.has(keyIs("n", 1), 0)
+	b.must(apply(100, "", `{"n":2}`))
+	b.has(keyIs("n", 2), 100)
+}
+
+// TestLongTooManyTerms writes a point with more terms than any command may write.
+func TestLongTooManyTerms(t *testing.T) {
+	b := newLimitedBench(t, 1, 0)
+	prefixes := vectord.FieldSchema{Type: vectord.FieldText, Params: []byte(`{"tokenizer":"prefix","type":"text"}`)}
+	op := upsertFirst(2, `{}`)
+	op.Points[1].Payload = fmt.Appendf(nil, `{"text":%q}`, differentWords(fields.TermsMax/50, strings.Repeat("x", 55)))
+	b.index("text", prefixes, true)
+	_, err := b.db.Write(t.Context(), "c", []vectord.Operation{op}, vectord.WriteOptions{})
+	if !errors.Is(err, fields.ErrTooManyTerms) {
+		t.Errorf("upsert: %v", err)
+	}
+	b.has(`{}`, 0)
+	_, err = b.db.DeleteFieldIndex(t.Context(), "c", "text")
+	b.must(err)
+	b.write(op)
+	if _, err = b.db.CreateFieldIndex(t.Context(), "c", "text", prefixes, true); vectord.KindOf(err) != vectord.KindTooLarge {
+		t.Errorf("index: %v", err)
+	}
+	if info, err := b.db.CollectionInfo("c"); info.Status != vectord.StatusRed || err != nil {
+		t.Errorf("status %s, %v", info.Status, err)
+	}
+}

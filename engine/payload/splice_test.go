@@ -1,0 +1,67 @@
+package payload
+
+import (
+	"math"
+	"runtime"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// TestSplicesMeanTheSame compares the edits of texts with those of parsed payloads.
+func TestSplicesMeanTheSame(test *testing.T) {
+	path := rapid.StringMatching(`[abc](\[[01]?\]){0,2}(\.[ab](\[[01]?\])?){0,2}`)
+	rapid.Check(test, func(t *rapid.T) {
+		object := func() []byte {
+			return []byte(` { "x\\":"\",:]}", "b" : ` + random(t).Value(2) + `,"\u0061":` + random(t).Value(3) + " }")
+		}
+		paths, err := ParsePaths(rapid.SliceOfN(path, 1, 3).Draw(t, "paths"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		old, given, at := object(), object(), paths[0]
+		if rapid.Bool().Draw(t, "at the top") {
+			at = nil
+		}
+		merged, _ := Merge(old, given, at)
+		removed, _ := Remove(old, paths)
+		whenWide(1, func() bool {
+			if got, ok, err := SetKeys(old, given, at, math.MaxInt); !ok || err != nil || !sameJSON(test, got, string(Valid(merged))) {
+				t.Fatalf("set %s at %s in %s gives %s, expected %s: %v", given, at, old, got, merged, err)
+			}
+			if got, err := DeleteKeys(old, paths); err != nil || !sameJSON(test, got, string(Valid(removed))) {
+				t.Fatalf("delete %s in %s gives %s, expected %s: %v", paths, old, got, removed, err)
+			}
+			return true
+		})
+		marked, _ := Merge(old, []byte(`{"mark":1}`), at)
+		if got, want := Targets(old, at), strings.Count(string(marked), `"mark"`); got != want {
+			t.Fatalf("%s has %d targets at %s, expected %d", old, got, at, want)
+		}
+	})
+}
+
+// TestSplicesNeedLittleMemory edits a payload whose parsed values would take 100 MB.
+func TestSplicesNeedLittleMemory(t *testing.T) {
+	object := []byte(`{"n":1,"a":[` + strings.Repeat("0,", 250_000) + `1]}`)
+	paths, err := ParsePaths([]string{"n", "a[]"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	if _, ok, err := SetKeys(object, []byte(`{"n":2}`), nil, 1<<20); !ok || err != nil {
+		t.Errorf("one small key does not fit: %v", err)
+	}
+	if _, ok, err := SetKeys(object, object, paths[1], 1<<20); ok || err != nil {
+		t.Errorf("a copy of the payload in each element fits: %v", err)
+	}
+	if _, err := DeleteKeys(object, paths[:1]); err != nil {
+		t.Error(err)
+	}
+	runtime.ReadMemStats(&after)
+	if bytes := int(after.TotalAlloc - before.TotalAlloc); bytes > 20*len(object) {
+		t.Errorf("%d bytes were allocated for a payload of %d", bytes, len(object))
+	}
+}

@@ -1,0 +1,329 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/engine/catalog"
+	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/engine/schema"
+	"github.com/vectord/vectord/engine/shard"
+	"github.com/vectord/vectord/internal/requests"
+)
+
+const (
+	// selectedPerCommand bounds the points that one command of a filtered operation changes.
+	selectedPerCommand = 4096
+	// resolveTimeMax is how long a request looks for the points that match its filter. After that it
+	// leaves the search to a pending write, which no timeout ends.
+	resolveTimeMax = 500 * time.Millisecond
+)
+
+// proposal sends the operations of one Write to the log.
+type proposal struct {
+	db          *DB
+	collection  *catalog.Collection
+	key         string   // idempotency key; may be empty
+	receipt     [16]byte // hash of the key; zero if there is none
+	fingerprint uint64   // hash of the request, if it has a key
+	// These shards record the idempotency key. Each of them gets the last command of the write,
+	// even if the command changes nothing there.
+	noting []*shard.Shard
+	// answer, if not nil, is recorded with the key. If the request is a repetition, repeatedAnswer
+	// is the answer that the first attempt recorded.
+	answer, repeatedAnswer []byte
+	repeatedIndex          uint64 // of the last entry of the first attempt; only ledgers record it
+	deleted                int    // number of deleted points so far
+	itemsMax               int    // points of one operation in a command; 0: vectord.MaxBatchPoints
+}
+
+// Run implements anyWrite.
+func (p *proposal) Run(ctx context.Context, ops []vectord.Operation) ([]vectord.UpdateResult, error) {
+	if p.key != "" {
+		p.receipt = commands.ReceiptKey(p.collection.ID, p.key)
+		p.noting = p.targets(ops)
+		// The filters are resolved below. A repeated request must not resolve them again, because
+		// other points may match now than at the first attempt.
+		if done, err := p.repeated(ctx); done || err != nil {
+			results := make([]vectord.UpdateResult, len(ops))
+			if len(ops) > 0 {
+				// The first attempt may still be pending. Its id is unknown then, and p.repeatedIndex is 0.
+				results[len(ops)-1] = vectord.UpdateResult{OperationID: p.repeatedIndex, Pending: p.db.limited() && commands.Filtered(ops)}
+			}
+			return results, err
+		}
+	}
+	if err := p.db.embedPoints(ctx, p.collection, ops); err != nil {
+		return nil, err
+	}
+	p.collection.Prepare(ops)
+	if !commands.Filtered(ops) || !p.db.limited() {
+		return p.inOrder(ctx, ctx, ops)
+	}
+	sending, cancel := requests.Linger(ctx)
+	defer cancel()
+	return p.inOrder(sending, ctx, ops)
+}
+
+// Await implements anyWrite.
+func (p *proposal) Await(ctx context.Context, id uint64) error {
+	_, err := p.db.awaitPending(ctx, p.collection.ID, id)
+	return err
+}
+
+// repeated reports whether all shards in p.noting have already recorded the idempotency key. It
+// returns an error if the key was used for another request.
+func (p *proposal) repeated(ctx context.Context) (done bool, err error) {
+	var entries []uint64
+	for _, s := range p.noting {
+		receipt, ok, err := p.db.store.Receipt(s.Group, p.receipt)
+		if err != nil || !ok {
+			return false, err
+		}
+		if p.repeatedAnswer, err = commands.Outcome(receipt.Fingerprint, receipt.Result, p.fingerprint); err != nil {
+			return true, err
+		}
+		if index, _ := commands.CutIndex(receipt.Result); index != 0 {
+			entries, p.repeatedIndex = append(entries, index), max(p.repeatedIndex, index)
+		}
+	}
+	requests.NoteEntries(ctx, entries...)
+	return true, nil
+}
+
+// targets returns the shards that the operations change. If an operation has a filter, that means
+// all shards.
+func (p *proposal) targets(ops []vectord.Operation) []*shard.Shard {
+	if len(p.collection.Shards) == 1 || commands.Filtered(ops) {
+		return p.collection.Shards
+	}
+	var targets []*shard.Shard
+	for i, parts := range p.collection.Divided(ops) {
+		if len(parts) > 0 {
+			targets = append(targets, p.collection.Shards[i])
+		}
+	}
+	return targets
+}
+
+// inOrder proposes consecutive operations as one command where possible (see commands.Separate).
+// If the collection has several shards, each operation needs a proposal of its own. Otherwise one
+// shard could apply an operation although another shard has refused an earlier one.
+//
+// Operations follow a pending write at once, so that a crash leaves none of them out. Only those
+// whose points must exist wait for it, as long as the context patience lasts.
+func (p *proposal) inOrder(ctx, patience context.Context, ops []vectord.Operation) ([]vectord.UpdateResult, error) {
+	results := make([]vectord.UpdateResult, 0, len(ops))
+	var pending []uint64
+	for len(ops) > 0 {
+		n := slices.IndexFunc(ops, commands.Separate)
+		if n < 0 {
+			n = len(ops)
+		}
+		if n == 0 || len(p.collection.Shards) > 1 {
+			n = 1
+		}
+		for len(pending) > 0 && slices.ContainsFunc(ops[:n], func(op vectord.Operation) bool { return len(commands.MustExist(&op)) > 0 }) {
+			if err := p.Await(patience, pending[0]); err != nil && vectord.CodeOf(err) != vectord.CodeWritePending {
+				return nil, err
+			}
+			pending = pending[1:]
+		}
+		r, err := p.proposeNext(ctx, ops[:n], n == len(ops))
+		if err != nil {
+			return nil, err
+		}
+		if r.Pending {
+			pending = append(pending, r.OperationID)
+		}
+		for range n {
+			results = append(results, r)
+		}
+		ops = ops[n:]
+	}
+	return results, nil
+}
+
+// proposeNext proposes operations that can share a command.
+func (p *proposal) proposeNext(ctx context.Context, ops []vectord.Operation, last bool) (r vectord.UpdateResult, err error) {
+	if ops[0].Filter != nil {
+		return p.proposeFiltered(ctx, ops[0], last)
+	}
+	if len(p.collection.Shards) > 1 {
+		if err := p.db.checkExistence(ctx, p.collection, &ops[0]); err != nil {
+			return r, err
+		}
+	}
+	r.OperationID, err = p.propose(ctx, ops, last)
+	return r, err
+}
+
+// sent is the outcome of the commands for one shard.
+type sent struct {
+	index   uint64 // of the last command
+	deleted int
+	err     error
+}
+
+// propose sends all shards their parts of the operations concurrently. With the last operations of
+// a request, the shards also record its idempotency key.
+func (p *proposal) propose(ctx context.Context, ops []vectord.Operation, last bool) (index uint64, err error) {
+	outcomes := make(chan sent, len(p.collection.Shards))
+	shards := 0
+	parts := p.collection.Divided(ops)
+	if p.db.untrusted && len(slices.Concat(parts...)) == 0 {
+		parts[0] = ops // in a ledger, even operations without points get an entry, and so a proof
+	}
+	for i, s := range p.collection.Shards {
+		if len(parts[i]) == 0 && !(last && slices.Contains(p.noting, s)) {
+			continue
+		}
+		shards++
+		if len(p.collection.Shards) == 1 {
+			outcomes <- p.send(ctx, s, parts[i], last)
+		} else {
+			go func() { outcomes <- p.send(ctx, s, parts[i], last) }()
+		}
+	}
+	for range shards {
+		o := <-outcomes
+		index, err = max(index, o.index), cmp.Or(err, o.err)
+		p.deleted += o.deleted
+	}
+	return index, err
+}
+
+// command returns the command for operations on a shard.
+func (p *proposal) command(s *shard.Shard, ops []vectord.Operation, last bool) commands.Write {
+	w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops}
+	if last {
+		w.Receipt, w.Fingerprint, w.Answer = p.receipt, p.fingerprint, p.answer
+	}
+	return w
+}
+
+// send proposes operations for one shard, in as many commands as they need. Only Apply knows how
+// large the stored points are. So it may cut a command short, and send continues from there.
+func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []vectord.Operation, last bool) (o sent) {
+	usual := cmp.Or(p.itemsMax, vectord.MaxBatchPoints)
+	itemsMax, bytesMax := usual, math.MaxInt
+	if p.db.limited() {
+		bytesMax = p.db.process.CommandBytes
+	}
+	checked := len(p.collection.Shards) > 1 // the points of ops[0] are known to exist
+	for several, begun := len(ops) > 1, false; ; {
+		head, tail := commands.Divide(ops, commands.Fitting(ops, itemsMax, bytesMax))
+		if divided := len(head)+len(tail) > len(ops); divided && !checked {
+			if o.err, checked = p.db.checkExistence(ctx, p.collection, &ops[0]), true; o.err != nil {
+				return o
+			}
+		}
+		w := p.command(s, head, last && len(tail) == 0)
+		index, result, err := p.write(ctx, s, w.Append)
+		if several && begun && vectord.CodeOf(err) == vectord.CodeShardReplaced {
+			// The new shards would get all operations again, and the first could undo later ones.
+			err = vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
+				"the number of shards has changed after only some of the operations were applied")
+		}
+		o = sent{index: index, deleted: o.deleted + result.deleted, err: err}
+		if result.cut {
+			_, tail = commands.Divide(ops, result.done)
+		}
+		if err != nil || len(tail) == 0 {
+			return o
+		}
+		begun = begun || !result.cut || result.done > 0
+		itemsMax = min(2*itemsMax, usual)
+		if len(tail) < len(ops) {
+			itemsMax, checked = usual, false
+		}
+		itemsMax, ops = cmp.Or(result.fits, itemsMax), tail
+	}
+}
+
+// write proposes one command.
+func (p *proposal) write(ctx context.Context, s *shard.Shard,
+	encode func([]byte) ([]byte, error)) (index uint64, result written, err error) {
+	command, err := encode(nil)
+	if err != nil {
+		return 0, result, err
+	}
+	r, err := p.db.log.Propose(ctx, s.Group, command)
+	result, _ = r.Value.(written)
+	return r.Index, result, cmp.Or(err, r.Err)
+}
+
+// proposeFiltered proposes an operation with a filter. The result may be pending.
+func (p *proposal) proposeFiltered(ctx context.Context, op vectord.Operation, last bool) (r vectord.UpdateResult, err error) {
+	m, err := p.collection.CompileFilter(op.Filter)
+	if err != nil {
+		return r, err
+	}
+	if !p.db.limited() {
+		r.OperationID, err = p.proposeMatching(ctx, op, m, last)
+		return r, err
+	}
+	var w commands.FilteredWrite
+	if op.IDs, w.Resolved, err = p.resolve(ctx, &op, m); err != nil {
+		return r, err
+	}
+	if w.Resolved && len(op.IDs) == 0 && (!last || p.key == "") {
+		return r, nil
+	}
+	s := p.collection.Shards[0]
+	w.Write = p.command(s, []vectord.Operation{op}, last)
+	index, result, err := p.write(ctx, s, w.Append)
+	p.deleted += result.deleted
+	if result.repeated {
+		return vectord.UpdateResult{Pending: true}, err // the first attempt may still be pending
+	}
+	return vectord.UpdateResult{OperationID: index, Pending: result.pending}, err
+}
+
+// resolve returns the ids of the points that match the filter of an operation. ok is false if they
+// probably do not fit in one command, or cannot be found quickly.
+func (p *proposal) resolve(ctx context.Context, op *vectord.Operation,
+	m *schema.Filter) (ids []vectord.PointID, ok bool, err error) {
+	if p.db.replicated { // this node must have the points of all earlier writes
+		if _, err := p.db.log.Barrier(ctx); err != nil {
+			return nil, false, err
+		}
+	}
+	if slices.ContainsFunc(p.db.pending.of(p.collection.ID), changesMatches) {
+		return nil, false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeMax)
+	defer cancel()
+	bytesMax := p.db.process.CommandBytes / 2
+	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, m, selectedPerCommand, bytesMax)
+	if kind := vectord.KindOf(err); err != nil && kind != vectord.KindTimeout && kind != vectord.KindOverloaded {
+		return nil, false, err
+	}
+	if err != nil || len(ids) > selectedPerCommand || bytes+len(ids)*len(op.Payload) > bytesMax {
+		return nil, false, nil
+	}
+	return ids, true, nil
+}
+
+// proposeMatching is proposeFiltered for logs without pending writes: ledgers, and clusters with
+// older nodes. It proposes the operation for the ids of the matching points. The commands also
+// contain the filter, and Apply skips points that do not match it any more.
+func (p *proposal) proposeMatching(ctx context.Context, op vectord.Operation, m *schema.Filter, last bool) (index uint64, err error) {
+	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, m, math.MaxInt, math.MaxInt)
+	if err != nil {
+		return 0, err
+	}
+	each := 1 + len(op.Payload) + bytes/max(len(ids), 1)
+	op.IDs, p.itemsMax = ids, min(max(p.db.process.CommandBytes/each, 1), selectedPerCommand)
+	defer func() { p.itemsMax = 0 }()
+	return p.propose(ctx, []vectord.Operation{op}, last)
+}
+
+// AwaitField implements anyWrite.
+func (p *proposal) AwaitField(ctx context.Context, field string, _ vectord.FieldSchema, wait bool) (pending bool, err error) {
+	return p.db.awaitField(ctx, p.collection.ID, field, wait)
+}
