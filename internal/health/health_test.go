@@ -96,6 +96,7 @@ func TestGroups(t *testing.T) {
 	f(healthOf(3, 3, of(1, func(r *Replica) { r.Applied = 5000 })), "healthy [current current current], may stop [1 2 3]")
 	f(healthOf(3, 3, of(3, func(r *Replica) { r.Applied-- })), "degraded [current current behind], may stop [3]")
 	f(healthOf(3, 3, of(3, func(r *Replica) { r.Leaderless = true })), "degraded [current current behind], may stop [3]")
+	f(healthOf(3, 2, of(2, func(r *Replica) { r.Unsettled = true })), "degraded [current behind], may stop [3]")
 	f(healthOf(3, 3, of(3, func(r *Replica) { r.Term-- })), "degraded [current current behind], may stop [3]")
 	f(healthOf(3, 3, of(3, func(r *Replica) { r.Votes = false })), "degraded [current current joining], may stop [3]")
 	f(healthOf(3, 3, of(3, func(r *Replica) { *r = Replica{Opening: true} })), "degraded [current current opening], may stop [3]")

@@ -40,6 +40,9 @@ type Replica struct {
 	Leaderless bool   `json:"leaderless,omitempty"` // it knows no leader
 	Term       uint64 `json:"term,omitempty"`
 	Applied    uint64 `json:"applied,omitempty"`
+	// Unsettled is true for one of two copies that has not yet applied the last change of members.
+	// Until then, it could not continue alone without an operator.
+	Unsettled bool `json:"unsettled,omitempty"`
 	// Members may be empty if the replica follows a leader, whose list counts.
 	Members []Member `json:"members,omitempty"`
 }
@@ -68,7 +71,7 @@ func (s *Survey) Begin() {
 func (s *Survey) Lagging() (nodes []uint64) {
 	for node, report := range s.Reports {
 		for number, r := range report {
-			if r.Votes && r.Applied < s.Targets[number] {
+			if r.Votes && (r.Applied < s.Targets[number] || r.Unsettled && !r.Leaderless) {
 				nodes = append(nodes, node)
 				break
 			}
@@ -199,7 +202,7 @@ func (s *Survey) state(g *Group, c *Copy, leader Replica) State {
 		return Joining
 	case g.Leader == 0:
 		return Leaderless
-	case r.Leaderless || r.Term != leader.Term || r.Applied < target:
+	case r.Leaderless || r.Unsettled || r.Term != leader.Term || r.Applied < target:
 		return Behind
 	}
 	return Current

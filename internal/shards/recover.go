@@ -166,6 +166,17 @@ func (k *keeper) lossless(v *census) bool {
 	return v.best.intact(v.placed) && len(v.best.Voters()) > 1 && len(v.missing()) <= 1 && k.needed.Load() == v.Version
 }
 
+// unsettled reports whether this node has one of two copies, and the method lossless would not yet
+// accept it after the loss of the other one.
+func (k *keeper) unsettled(g *group.Group) bool {
+	p, _ := k.set.placement(k.shard)
+	if len(p.Nodes) != 2 {
+		return false
+	}
+	state, err := g.LogState()
+	return err == nil && state.Changing || k.needed.Load() != p.Version
+}
+
 // noteNeeded raises the field needed to the version of p, if that is certain.
 func (k *keeper) noteNeeded(ctx context.Context, r *replica.Replica, p placed) error {
 	needed := k.needed.Load()

@@ -118,7 +118,9 @@ func (s *Set) report() health.Report {
 	s.mu.RUnlock()
 	for _, k := range keepers {
 		if r := k.replica(); r != nil {
-			report[k.shard] = describe(r.Group, false)
+			described := describe(r.Group, false)
+			described.Unsettled = described.Votes && k.unsettled(r.Group)
+			report[k.shard] = described
 		} else if k.failure.Load() == nil && k.outdated.Load() == nil {
 			report[k.shard] = health.Replica{Opening: true}
 		}
