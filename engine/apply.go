@@ -495,7 +495,8 @@ func applyOperations(w *shard.Writer, ops []vectord.Operation) (done int, refusa
 	return done, refusal, err
 }
 
-// target returns the collection of a write, and reports whether its idempotency key was used before.
+// target returns the collection of a write, and reports whether its idempotency key was used
+// before.
 func (a *Applier) target(w *commands.Write) (col *catalog.Collection, repeated bool, refusal, err error) {
 	if col = a.db.catalog.Get(w.Collection); col == nil {
 		return nil, false, errCollectionGone, nil

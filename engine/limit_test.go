@@ -15,7 +15,8 @@ import (
 	"github.com/vectord/vectord/internal/crosslog"
 )
 
-// newLimitedBench returns a bench with the collection "c", the newest commands and a limit for them.
+// newLimitedBench returns a bench with the collection "c", the newest commands and a limit for
+// them.
 func newLimitedBench(t *testing.T, shards, commandBytes int) *fieldBench {
 	b := &fieldBench{replica: newLimitedReplica(t, commandBytes)}
 	b.start()

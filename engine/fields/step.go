@@ -27,9 +27,9 @@ func (s *Step) Write(b *storage.Batch, shard uint32) {
 }
 
 // AppendSteps appends the steps that update the indexes after a change of a point. The
-// parameter from is the point's old row, or nil if the point is new. The parameter to is the point's
-// new row, or nil if the point was deleted. If the new row has more than termsMax terms, the error
-// is ErrTooManyTerms.
+// parameter from is the point's old row, or nil if the point is new. The parameter to is the
+// point's new row, or nil if the point was deleted. If the new row has more than termsMax terms,
+// the error is ErrTooManyTerms.
 func (all Specs) AppendSteps(dst []Step, from, to *storage.PointRow, termsMax int) ([]Step, error) {
 	if len(all) == 0 {
 		return dst, nil

@@ -8,8 +8,8 @@ import (
 
 // Merge and Remove parse a whole payload, which takes gigabytes if it has millions of values. And a
 // path with [] lets Merge repeat the given keys for each element, without a bound. SetKeys and
-// DeleteKeys edit the text of such payloads instead. Their results mean the same, but may be spelled
-// differently. So replicas must agree on which functions they call.
+// DeleteKeys edit the text of such payloads instead. Their results mean the same, but may be
+// spelled differently. So replicas must agree on which functions they call.
 
 // SetKeys is like Merge followed by Valid, for valid JSON. It needs little more memory than its
 // result. ok is false if the result would have more than most bytes.

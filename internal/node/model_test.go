@@ -44,8 +44,8 @@ func TestLongModel(t *testing.T) { testModel(t, 1000) }
 
 // testModel applies random operations to a node and to a simple model, and compares every answer.
 // Restarts and power cuts are among the operations. In most histories, commands may read and write
-// so little that they are cut, and writes by filter become pending. Use -rapid.checks=N for a longer
-// run, and -rapid.seed=S to repeat one.
+// so little that they are cut, and writes by filter become pending. Use -rapid.checks=N for a
+// longer run, and -rapid.seed=S to repeat one.
 func testModel(t *testing.T, histories int) {
 	check(t, histories, func(t *rapid.T) {
 		m := &modelMachine{disk: storagetest.NewCrashFS(nil), model: model.New(),

@@ -28,8 +28,8 @@ type operator struct {
 	writers                 uint64 // number of writers started so far
 }
 
-// procedures are the steps of a run. The function of a procedure returns false if the cluster is not
-// fit for it.
+// procedures are the steps of a run. The function of a procedure returns false if the cluster is
+// not fit for it.
 var procedures = []struct {
 	name   string
 	follow func(*operator) bool

@@ -10,7 +10,8 @@ import (
 )
 
 // TestPendingWriteOutlivesItsNode stops the leader while it deletes by a filter, in an ordinary and
-// in a placed collection. The other nodes must finish the work, and spare the points that come later.
+// in a placed collection. The other nodes must finish the work, and spare the points that come
+// later.
 func TestPendingWriteOutlivesItsNode(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		var nodes []*clusterNode

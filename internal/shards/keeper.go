@@ -394,8 +394,8 @@ func (s *Set) finishRemoval(shard uint32) error {
 }
 
 // attend regularly compares the replica with the catalog until the replica must be closed. It
-// returns errGone if this node must not keep the shard any more, and nil or errReopen if the replica
-// must be opened again or the set closes.
+// returns errGone if this node must not keep the shard any more, and nil or errReopen if the
+// replica must be opened again or the set closes.
 func (k *keeper) attend(r *replica.Replica) error {
 	tick := time.NewTicker(attendInterval)
 	defer tick.Stop()
