@@ -483,7 +483,7 @@ func (d Dir) Scratch(bytes uint64) (path string, remove func() error, err error)
 	if err != nil {
 		return "", nil, err
 	}
-	defer root.Close() // it has no data of its own
+	defer func() { _ = root.Close() }() // it has no data of its own
 	if free, ok := storage.DiskAvailable(string(d)); ok && free < bytes+DiskReserve {
 		return "", nil, vectord.Errorf(vectord.KindNoSpace,
 			"the recovery needs up to %d bytes on the disk of the snapshots, and %d are left, of which %d are kept free",

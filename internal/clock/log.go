@@ -6,11 +6,11 @@ import (
 )
 
 const (
-	// Heartbeat is the longest time without an entry while a log has a leader. So a gap of more than
-	// GapMax between two entries means that the log was down, or that a clock is wrong. Nothing
-	// tells these two apart.
+	// Heartbeat is the longest time without an entry while a log has a leader.
 	Heartbeat = 15 * time.Minute
-	GapMax    = time.Hour
+	// GapMax is the longest normal gap between two entries. A longer one means that the log was
+	// down, or that a clock is wrong. Nothing tells these two apart.
+	GapMax = time.Hour
 	// HoldMax is how long a log keeps expired data after a jump. After a shorter jump, the hold
 	// lasts as long as the time that was skipped.
 	HoldMax = time.Hour
