@@ -212,7 +212,7 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		value, err = a.expirePoints(e, x)
+		value, err = a.expirePoints(x)
 		return value, nil, err
 	case commands.KindFilteredWrite:
 		w, err := commands.DecodeFilteredWrite(body)
@@ -501,8 +501,8 @@ func (a *Applier) target(w *commands.Write) (col *catalog.Collection, repeated b
 	if col = a.db.catalog.Get(w.Collection); col == nil {
 		return nil, false, errCollectionGone, nil
 	}
-	if s := col.Shard(w.Shard); s == nil || s.Group != a.entry.Group {
-		return nil, false, nil, fmt.Errorf("shard %d is not one of collection %q in group %d", w.Shard, col.Name, a.entry.Group)
+	if _, err := a.entryShard(col, w.Shard); err != nil {
+		return nil, false, nil, err
 	}
 	if col.Sealed() {
 		return nil, false, catalog.ErrReplaced(), nil
@@ -511,6 +511,15 @@ func (a *Applier) target(w *commands.Write) (col *catalog.Collection, repeated b
 		refusal, repeated, err = a.repeated(a.entry, w)
 	}
 	return col, repeated, refusal, err
+}
+
+// entryShard returns a shard of a collection, or an error unless the shard is in the entry's group.
+func (a *Applier) entryShard(col *catalog.Collection, id uint32) (*shard.Shard, error) {
+	s := col.Shard(id)
+	if s == nil || s.Group != a.entry.Group {
+		return nil, fmt.Errorf("shard %d is not one of collection %q in group %d", id, col.Name, a.entry.Group)
+	}
+	return s, nil
 }
 
 // record stores the outcome of a write in a group, if the write has an idempotency key.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/catalog"
 	"github.com/vectord/vectord/engine/commands"
 	"github.com/vectord/vectord/engine/shard"
@@ -71,7 +70,7 @@ func (db *DB) sweepShard(ctx context.Context, col *catalog.Collection, s *shard.
 }
 
 // expirePoints applies an expire command. It returns how many of the ids fit in the command.
-func (a *Applier) expirePoints(e vectord.Entry, x *commands.Expire) (done int, err error) {
+func (a *Applier) expirePoints(x *commands.Expire) (done int, err error) {
 	if a.KeepExpired {
 		return len(x.IDs), nil
 	}
@@ -79,9 +78,9 @@ func (a *Applier) expirePoints(e vectord.Entry, x *commands.Expire) (done int, e
 	if col == nil || col.Sealed() {
 		return 0, nil // the points were dropped with the collection, or have other shards now
 	}
-	s := col.Shard(x.Shard)
-	if s == nil || s.Group != e.Group {
-		return 0, fmt.Errorf("shard %d is not one of collection %q in group %d", x.Shard, col.Name, e.Group)
+	s, err := a.entryShard(col, x.Shard)
+	if err != nil {
+		return 0, err
 	}
 	w := a.writer(col, s)
 	if done, err = w.Expire(x.IDs); err != nil {

@@ -398,9 +398,9 @@ func (a *Applier) continueWrite(c *commands.ContinueWrite) (done int, err error)
 	}
 	pending := &a.db.pending.applied[place]
 	col := a.db.catalog.Get(pending.collection)
-	s := col.Shard(c.Shard)
-	if s == nil || s.Group != a.entry.Group {
-		return 0, fmt.Errorf("shard %d is not one of collection %q in group %d", c.Shard, col.Name, a.entry.Group)
+	s, err := a.entryShard(col, c.Shard)
+	if err != nil {
+		return 0, err
 	}
 	w := a.writer(col, s)
 	if done, err = w.CatchUp(c.IDs); err == nil {

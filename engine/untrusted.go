@@ -105,9 +105,9 @@ func (a *Applier) checkShard(collection, shard uint32, ids []vectord.PointID) er
 	if col == nil {
 		return nil // Apply handles commands for deleted collections
 	}
-	s := col.Shard(shard)
-	if s == nil || s.Group != a.entry.Group {
-		return fmt.Errorf("shard %d is not one of collection %q in group %d", shard, col.Name, a.entry.Group)
+	s, err := a.entryShard(col, shard)
+	if err != nil {
+		return err
 	}
 	if i := slices.IndexFunc(ids, func(id vectord.PointID) bool { return col.ShardOf(id) != s }); i >= 0 {
 		return fmt.Errorf("point %s is not one of shard %d", ids[i], shard)
