@@ -52,10 +52,9 @@ type Applier struct {
 	used    []uint32 // ids of collections that got their first points
 	// reindexed has the ids of collections whose payload indexes were created, dropped or made
 	// ready.
-	reindexed []uint32
-	// progressed says that the pending writes have changed, and ended has those that have ended.
-	progressed bool
-	ended      []endedWrite
+	reindexed  []uint32
+	progressed bool         // the pending writes have changed
+	ended      []endedWrite // the pending writes that this commit ends
 	// effectBytes is how much the entry has read and written for completed tasks.
 	effectBytes int
 }

@@ -114,8 +114,8 @@ func (p *proposal) targets(ops []vectord.Operation) []*shard.Shard {
 // If the collection has several shards, each operation needs a proposal of its own. Otherwise one
 // shard could apply an operation although another shard has refused an earlier one.
 //
-// Operations follow a pending write at once, so that a crash leaves none of them out. Only those
-// whose points must exist wait for it, as long as the context patience lasts.
+// Operations follow a pending write at once, so that a crash leaves none of them out. An
+// operation waits for the write only if its points must exist, and only until patience ends.
 func (p *proposal) inOrder(ctx, patience context.Context, ops []vectord.Operation) ([]vectord.UpdateResult, error) {
 	results := make([]vectord.UpdateResult, 0, len(ops))
 	var pending []uint64

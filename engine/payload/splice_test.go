@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestSplicesMeanTheSame compares the edits of texts with those of parsed payloads.
+// TestSplicesMeanTheSame edits each payload as text and in parsed form, and compares the results.
 func TestSplicesMeanTheSame(test *testing.T) {
 	path := rapid.StringMatching(`[abc](\[[01]?\]){0,2}(\.[ab](\[[01]?\])?){0,2}`)
 	rapid.Check(test, func(t *rapid.T) {

@@ -27,7 +27,7 @@ type Effect struct {
 	Refusal error  // nil if the point was changed
 }
 
-// NewPending compiles an operation with a filter. The schema is that of the collection at the
+// NewPending compiles an operation with a filter. It needs the collection's schema as of the
 // entry, because payload indexes determine how filters compare values.
 func NewPending(op *vectord.Operation, of *schema.Schema, index uint64, time int64) (p *Pending, refusal error) {
 	p = &Pending{Index: index, Time: time, edit: edit{op: op}}
