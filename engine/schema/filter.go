@@ -72,9 +72,12 @@ func (m *Filter) Source() *vectord.Filter {
 	return m.source
 }
 
-// Both returns a filter that matches if both filters match.
+// Both returns a filter that matches if both filters match. The result is nil only if both are nil,
+// because a write with an empty filter changes all points, and one without a filter only its ids.
 func Both(a, b *vectord.Filter) *vectord.Filter {
 	switch {
+	case b == nil:
+		return a
 	case a.Empty():
 		return b
 	case b.Empty():
