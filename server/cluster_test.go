@@ -251,7 +251,7 @@ func TestPlacedCollection(t *testing.T) {
 	h.refused(400, "POST", "/collections/c/cluster", `{"move_shard": {"shard_id": 1, "from_peer_id": 2}}`,
 		"Wrong input: move_shard: the number of a peer is missing")
 	h.refused(400, "POST", "/collections/c/cluster", `{"start_resharding": {}}`,
-		"Bad request: expected one of move_shard, replicate_shard, drop_replica, reshard and abort_resharding: this server offers no other operation")
+		"Bad request: expected one of move_shard, replicate_shard, drop_replica, recover_shard, reshard and abort_resharding: this server offers no other operation")
 	f(`{"reshard": {"shard_number": 6}}`, "c to 6 shards")
 	f(`{"abort_resharding": {}}`, "c keeps its shards")
 	h.refused(400, "POST", "/collections/c/cluster", `{"reshard": {}}`,

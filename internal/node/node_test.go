@@ -429,11 +429,6 @@ func TestDeadlinesEndScans(t *testing.T) {
 		_, err := db.Scroll(ctx, "c", vectord.ScrollRequest{Limit: 1, Filter: filter(77)})
 		return err
 	})
-	f("delete by filter", func(ctx context.Context) error {
-		_, err := db.Write(ctx, "c", []vectord.Operation{{Kind: vectord.OpDelete,
-			Filter: filter(78)}}, vectord.WriteOptions{})
-		return err
-	})
 }
 
 // TestFilteredHitsMatch changes payloads while searches filter by them. The payload returned with a

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -24,7 +25,8 @@ func TestLargeEntriesShareNoCommit(t *testing.T) {
 	w.must(err)
 	w.DB, err = engine.Open(w.Store, engine.Options{Process: process, Logger: logger})
 	w.must(err)
-	defer w.Close()
+	w.must(w.openClock(&Options{}))
+	defer func() { w.must(errors.Join(w.DB.Close(), w.Store.Close())) }()
 
 	create, err := commands.Encode(commands.KindCreateCollection,
 		commands.CreateCollection{Name: "c", Config: vectord.DefaultCollectionConfig(2, vectord.Dot)})

@@ -20,7 +20,7 @@ func TestFollow(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			for _, queue := range queues {
-				l.Add(vectord.TaskEvent{ID: id, Queue: queue})
+				l.Add(vectord.TaskEvent{ID: id, Type: "queued", Queue: queue})
 			}
 			l.Announce()
 		}
@@ -54,7 +54,7 @@ func TestFollow(t *testing.T) {
 func TestDropped(t *testing.T) {
 	l := New(new(sync.Mutex))
 	for range kept + 5 {
-		l.Add(vectord.TaskEvent{})
+		l.Add(vectord.TaskEvent{Type: "queued"})
 	}
 	stop := errors.New("stop")
 	f := func(after, first uint64, code vectord.Code) {
