@@ -9,10 +9,12 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"strings"
 	"sync"
 )
 
-// capturedBytesMax is the largest body that is checked. Longer ones pass unchecked.
+// capturedBytesMax is the largest body that is checked. Longer ones pass unchecked, and so
+// do streams of events.
 const capturedBytesMax = 8 << 20
 
 // Proxy returns a handler that forwards requests to a server and checks the answers. If an answer
@@ -31,6 +33,9 @@ func Proxy(target *url.URL, report func(error), descriptions ...*Description) ht
 			}
 		},
 		ModifyResponse: func(answer *http.Response) error {
+			if strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream") {
+				return nil // it may never end
+			}
 			body, err := io.ReadAll(io.LimitReader(answer.Body, capturedBytesMax))
 			if err != nil {
 				return err
