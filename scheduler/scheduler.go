@@ -92,6 +92,8 @@ type Options struct {
 	Now    func() int64
 	Jump   clock.Jump   // the last jump of the log's time
 	Logger *slog.Logger // nil: slog.Default()
+	// MemoryLimit is that of the process, in bytes; 0: none. It bounds the states kept in memory.
+	MemoryLimit int64
 	// Replicated says that other nodes apply the same log. This node then leads only after a call
 	// of Lead.
 	Replicated bool
@@ -300,7 +302,7 @@ func (s *Scheduler) Interrupt() { s.cancel() }
 // load reads the rows of everything that is not terminal.
 func (s *Scheduler) load() error {
 	var err error
-	if s.states, err = states.Open(s.stop, s.store, s.now); err == nil {
+	if s.states, err = states.Open(s.stop, s.store, s.now, s.o.MemoryLimit); err == nil {
 		s.Client = states.NewClient(s.states, s.propose, func(ctx context.Context) error { return s.follows(ctx, batchRules) },
 			func(ctx context.Context) error { return s.follows(ctx, boundRules) })
 		err = s.store.ScanRows(format.TableCounter, nil, s.loadCounter)

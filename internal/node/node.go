@@ -131,7 +131,7 @@ func (n *Node) open(c *Config) (err error) {
 	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
 	routing := routingModels(models)
 	tasks := scheduler.Options{Embed: routing.embed, Test: payload.TestOf, Logger: c.Logger, Flag: tagFlags(set),
-		Attempted: set.Attempted, Truncates: routing.truncates}
+		Attempted: set.Attempted, Truncates: routing.truncates, MemoryLimit: c.MemoryLimit}
 	member, err := openLedger(c)
 	if err != nil {
 		return err

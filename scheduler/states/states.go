@@ -21,8 +21,9 @@ import (
 const (
 	// chunkBytes is the size of the pieces in which values are stored.
 	chunkBytes = 1 << 20
-	// memoryMax bounds the values that are kept in memory.
-	memoryMax = 256 << 20
+	// The values in memory take at most memoryMax bytes, and 1/memoryShare of the memory limit.
+	memoryMax   = 256 << 20
+	memoryShare = 16
 )
 
 // States are the values that agents share. Any goroutine may call the methods, except those with a
@@ -36,6 +37,7 @@ type States struct {
 	store *storage.Store
 	now   func() int64    // milliseconds since the Unix epoch
 	stop  context.Context // ends waiting calls
+	room  int             // bytes for values in memory
 
 	mu         sync.Mutex // guards the fields below
 	byKey      btree.Map[string, *state]
@@ -60,9 +62,13 @@ type state struct {
 	chunks        int
 }
 
-// Open loads the states of a store. Waiting calls end when the context stop is done.
-func Open(stop context.Context, store *storage.Store, now func() int64) (*States, error) {
-	x := &States{store: store, now: now, stop: stop, refs: map[string]references{}}
+// Open loads the states of a store. Waiting calls end when the context stop is done. The memory
+// limit of the process is in bytes; 0: none.
+func Open(stop context.Context, store *storage.Store, now func() int64, memoryLimit int64) (*States, error) {
+	x := &States{store: store, now: now, stop: stop, room: memoryMax, refs: map[string]references{}}
+	if memoryLimit > 0 {
+		x.room = int(min(memoryLimit/memoryShare, memoryMax))
+	}
 	return x, store.ScanRows(format.TableState, nil, func(key, row []byte) (bool, error) {
 		st := &state{}
 		var err error
@@ -175,7 +181,7 @@ func (x *States) drop(st *state) {
 // task refers, because looking for a few of them would take as long, and for each new value again.
 func (x *States) keep(st *state, value []byte) {
 	x.drop(st)
-	if x.cached+len(value) > memoryMax {
+	if x.cached+len(value) > x.room {
 		x.byKey.Scan(func(_ string, other *state) bool {
 			if x.refs[other.Key].all() == 0 {
 				x.drop(other)
@@ -183,7 +189,7 @@ func (x *States) keep(st *state, value []byte) {
 			return true
 		})
 	}
-	if x.cached+len(value) <= memoryMax {
+	if x.cached+len(value) <= x.room {
 		st.Value = value
 		x.cached += len(value)
 	}

@@ -22,7 +22,7 @@ func TestChunks(t *testing.T) {
 	now := func() int64 { return 1 }
 	for i, size := range []int{2*chunkBytes + 1, chunkBytes, 0} {
 		version := uint64(i + 1)
-		x, err := Open(t.Context(), store, now)
+		x, err := Open(t.Context(), store, now, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -34,7 +34,7 @@ func TestChunks(t *testing.T) {
 		if err := b.CommitUnsynced(); err != nil {
 			t.Fatal(err)
 		}
-		if x, err = Open(t.Context(), store, now); err != nil {
+		if x, err = Open(t.Context(), store, now, 0); err != nil {
 			t.Fatal(err)
 		}
 		if st, err := x.Get(t.Context(), "k", 0); err != nil || !bytes.Equal(st.Value, value) || st.Version != version {
@@ -52,8 +52,8 @@ func TestChunks(t *testing.T) {
 
 // TestFullMemory checks that a full memory is emptied at once, except for values of tasks.
 func TestFullMemory(t *testing.T) {
-	x := &States{refs: map[string]references{}}
-	value := make([]byte, memoryMax/8)
+	x := &States{room: 800, refs: map[string]references{}}
+	value := make([]byte, x.room/8)
 	for _, key := range []string{"a", "b", "c", "d", "e", "f", "g", "h", "i"} {
 		st := &state{State: vectord.State{Key: key}}
 		x.byKey.Set(key, st)
