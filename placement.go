@@ -10,8 +10,8 @@ type ShardPlacement struct {
 	Nodes   []uint64 `json:"nodes"`   // ids of the nodes; the first one leads if it can
 	// Former lists other nodes that have a copy. They keep it until the new Nodes have caught up.
 	Former []uint64 `json:"former,omitempty"`
-	// Wanted is 0, except for a shard that was restored from a backup and is still on a single node.
-	// It is then the number of nodes that should keep the shard.
+	// Wanted is the number of nodes that should keep the shard if Nodes are fewer, and otherwise 0.
+	// They are fewer after a restore from a backup, or after a node was removed with a loss.
 	Wanted int `json:"wanted,omitempty"`
 	// Group is 0, except for a shard that was recovered after it had lost its majority. It is then
 	// the number of its new replication group, from the same sequence as the numbers of shards.

@@ -55,6 +55,19 @@ func (a *Applier) markLeaving(c markLeaving) (refusal, err error) {
 	return nil, nil
 }
 
+// replaced returns a placement with other nodes. If it loses the copy of a leaving node, it still
+// wants that copy, so that it does not count as healthy and the next new node gets one.
+func (a *Applier) replaced(p vectord.ShardPlacement, nodes []uint64) vectord.ShardPlacement {
+	next, leaving := p.Replaced(nodes), a.db.Leaving()
+	lost := func(node uint64) bool {
+		return slices.Contains(leaving[node], p.Shard) && !slices.Contains(nodes, node)
+	}
+	if wanted := max(p.Wanted, len(p.Nodes)); len(nodes) < wanted && slices.ContainsFunc(p.Nodes, lost) {
+		next.Wanted = wanted
+	}
+	return next
+}
+
 // refuseLeaving returns a refusal if a leaving node would get a copy that it did not have before.
 func (a *Applier) refuseLeaving(before []uint64, placements ...[]uint64) error {
 	leaving := a.db.Leaving()

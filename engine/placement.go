@@ -217,7 +217,7 @@ func (db *DB) Follow(ctx context.Context, body []byte) error {
 // placeShard applies a placeShard command.
 func (a *Applier) placeShard(c placeShard) (refusal, err error) {
 	return a.changePlacement(c.Collection, c.Shard, c.Version,
-		func(p vectord.ShardPlacement) vectord.ShardPlacement { return p.Replaced(c.Nodes) })
+		func(p vectord.ShardPlacement) vectord.ShardPlacement { return a.replaced(p, c.Nodes) })
 }
 
 // changePlacement changes the placement of a shard, if the placement still has the given version.

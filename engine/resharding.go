@@ -79,7 +79,7 @@ func (db *DB) Reshard(ctx context.Context, name string, shards int) error {
 		return vectord.Errorf(vectord.KindInvalid, "reshard.shard_number: the collection has %d shards already", shards)
 	case slices.ContainsFunc(col.Placement, func(p vectord.ShardPlacement) bool { return p.Wanted > 0 }):
 		return vectord.Errorf(vectord.KindConflict,
-			"the collection comes from a backup, and not all of its shards have been copied to other nodes yet: try again later")
+			"some shards of the collection lack copies after a restore or the removal of a node: try again when they have them")
 	}
 	if err := db.requireVersion(uint32(commands.KindReshard.Version())); err != nil {
 		return err

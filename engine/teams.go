@@ -124,7 +124,7 @@ func (a *Applier) putTeam(c putTeam) (refusal, err error) {
 	case ok && c.Version != p.Version:
 		return teamMoved(c.Name), nil
 	case ok:
-		p = p.Replaced(c.Nodes)
+		p = a.replaced(p, c.Nodes)
 	case c.Version != 0:
 		return noTeam(c.Name), nil
 	case len(cat.AllTeams()) >= maxTeams:

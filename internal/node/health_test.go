@@ -126,6 +126,14 @@ func TestRemoveWithTooFewNodes(t *testing.T) {
 		nodes[1].shut()
 		intact(t, nodes[0])
 		refused(t, m.RemovePeer(t.Context(), m.Self(), true), vectord.KindConflict, "no majority")
+		if h := healthAt(t, nodes[0]); h.Healthy || h.Placed()[0].Wanted != 2 {
+			t.Errorf("with one of two copies: %+v", h.Groups)
+		}
+		describeNode(t, nodes[0].address()).run()
+		awaitHealthy(t, nodes[0])
+		if g := healthAt(t, nodes[0]).Placed()[0]; g.Current != 2 {
+			t.Errorf("after a node has joined: %+v", g)
+		}
 	})
 }
 

@@ -264,6 +264,7 @@ func (m Move) After(p vectord.ShardPlacement, something string) (vectord.ShardPl
 	}
 	at := slices.Index(p.Nodes, *m.From)
 	switch {
+	case at < 0 && m.To == nil && p.Wanted > 0: // drops the copies that are missing
 	case at < 0:
 		return p, vectord.Errorf(vectord.KindNotFound, "peer %d has no copy of %s", *m.From, something)
 	case m.To == nil:

@@ -49,7 +49,7 @@ func (s *Set) heal() {
 		l.replaceAll(h)
 		if time.Since(l.steady) >= s.o.ReplaceAfter/steadyShare {
 			if err := s.spread(h); err != nil {
-				s.o.Logger.Warn("restored data are not yet on as many nodes as they should be", "err", err)
+				s.o.Logger.Warn("some shards or teams are not yet on as many nodes as they should be", "err", err)
 			}
 		}
 	}
@@ -71,9 +71,9 @@ func (l *healer) observe(h *health.Cluster) {
 	}
 }
 
-// spread makes the missing copies of teams and shards after a backup was restored. At first, a
-// single node keeps each team or shard. As soon as enough nodes answer, this method places the team
-// or shard on as many nodes as it should have copies.
+// spread makes the missing copies of teams and shards after a backup was restored, or a node was
+// removed with a loss. As soon as enough nodes answer, it places each team or shard on as many nodes
+// as it should have copies.
 func (s *Set) spread(h *health.Cluster) (err error) {
 	up := h.Eligible()
 	for _, p := range *s.placed.Load() {
