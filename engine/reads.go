@@ -65,8 +65,16 @@ func (db *DB) Count(ctx context.Context, name string, f *vectord.Filter) (int, e
 }
 
 // HasMatch reports whether any point matches. The collection's limits for clients do not apply.
+// Before a replica answers no, it catches up with its leader, if it has one.
 func (db *DB) HasMatch(ctx context.Context, name string, f *vectord.Filter) (bool, error) {
-	return steadily(ctx, db, func() (bool, error) { return db.reader.HasMatch(ctx, name, f) })
+	ask := func() (bool, error) { return db.reader.HasMatch(ctx, name, f) }
+	found, err := steadily(ctx, db, ask)
+	if !found && db.replicated && !db.untrusted {
+		if _, behind := db.log.Barrier(ctx); behind == nil {
+			return steadily(ctx, db, ask)
+		}
+	}
+	return found, err
 }
 
 // Search returns the points that match the query, best first. Equal scores are ordered by id.
