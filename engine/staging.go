@@ -106,9 +106,9 @@ func (r *recovery) config() vectord.CollectionConfig {
 		p.Placed = p.ReplicationFactor > 1
 	case err != nil:
 		p.Placed = slices.Contains(r.head.Placed, r.original)
-	case old.Placement != nil:
+	default:
 		of := &old.Config.Params
-		p.Placed, p.ShardNumber = true, of.ShardNumber
+		p.Placed, p.ShardNumber = old.Placement != nil, of.ShardNumber
 		p.ReplicationFactor, p.WriteConsistencyFactor = of.ReplicationFactor, of.WriteConsistencyFactor
 	}
 	return config
