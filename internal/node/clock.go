@@ -156,7 +156,10 @@ func (n *Node) setTime(ctx context.Context, action string) (logs int, err error)
 		changed, err := k.setTimeAt(ctx, m, n.replica, action)
 		if logs += changed; err != nil && failed == nil {
 			failed = fmt.Errorf("node %s: %w", m.ID, err)
-			if errors.Is(err, transport.ErrUnreachable) {
+			if errors.Is(err, transport.ErrUnreachable) && vectord.KindOf(err) == vectord.KindUnsupported {
+				failed = vectord.Refuse(vectord.KindUnsupported, vectord.CodeUpgrade,
+					"node %s runs a version that cannot change the time: upgrade it, and repeat this", m.ID)
+			} else if errors.Is(err, transport.ErrUnreachable) {
 				failed = vectord.Errorf(vectord.KindClosed,
 					"node %s does not answer, so logs that only this node has are unchanged: repeat this when it is back", m.ID)
 			}
