@@ -194,8 +194,8 @@ func (db *DB) publishPending(ended []endedWrite) {
 // drive continues a write whenever this node leads, until the write has ended or the DB closes.
 //
 // An earlier write may make further points match. So the write can only end with a pass that begins
-// after such writes have ended. A delete makes one pass before, because the earlier write may be
-// waiting for the room that the delete frees.
+// after such writes have ended. A write that frees space makes one pass before, because the earlier
+// write may be waiting for that space.
 func (db *DB) drive(collection uint32, w *shard.Pending) {
 	passed, said := false, ""
 	for db.stop.Err() == nil {
@@ -207,7 +207,7 @@ func (db *DB) drive(collection uint32, w *shard.Pending) {
 		}
 		var backoff <-chan time.Time
 		blocked := slices.ContainsFunc(all[:place], changesMatches)
-		if db.leading.Load() && (!blocked || w.Kind() == vectord.OpDelete && !passed) {
+		if db.leading.Load() && (!blocked || frees(w.Kind()) && !passed) {
 			err := db.pass(collection, w, !blocked)
 			if err == nil {
 				passed = true
@@ -234,7 +234,7 @@ func (db *DB) pass(collection uint32, w *shard.Pending, last bool) error {
 	if col == nil {
 		return errCollectionGone
 	}
-	if err := db.roomFor(col, w); err != nil {
+	if err := db.noRoom(col, w.Kind()); err != nil {
 		return err
 	}
 	selected, err := db.reader.Selected(db.stop, col, w)
@@ -260,7 +260,7 @@ func (db *DB) pass(collection uint32, w *shard.Pending, last bool) error {
 // points that come after these.
 func (db *DB) proposePart(col *catalog.Collection, s *shard.Shard, w *shard.Pending, ids []vectord.PointID, left int, last bool) error {
 	for {
-		if err := db.roomFor(col, w); err != nil {
+		if err := db.noRoom(col, w.Kind()); err != nil {
 			return err
 		}
 		if !db.leading.Load() {
@@ -277,17 +277,6 @@ func (db *DB) proposePart(col *catalog.Collection, s *shard.Shard, w *shard.Pend
 			return nil
 		}
 	}
-}
-
-// roomFor returns an error if a write must pause until there is disk space or memory.
-func (db *DB) roomFor(col *catalog.Collection, w *shard.Pending) (err error) {
-	if !frees(w.Kind()) {
-		err = db.budget.NoDisk()
-	}
-	if err == nil && addsTerms(col, w.Kind()) {
-		err = db.budget.NoMemory()
-	}
-	return err
 }
 
 // filteredWrite applies a write by filter to all shards at once if it fits in the command.

@@ -222,6 +222,9 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []vectord.Opera
 				return o
 			}
 		}
+		if o.err = p.db.awaitSpareDisk(ctx, head...); o.err != nil {
+			return o
+		}
 		w := p.command(s, head, last && len(tail) == 0)
 		index, result, err := p.write(ctx, s, w.Append)
 		if several && begun && vectord.CodeOf(err) == vectord.CodeShardReplaced {
@@ -285,7 +288,7 @@ func (p *proposal) proposeFiltered(ctx context.Context, op vectord.Operation, la
 }
 
 // resolve returns the ids of the points that match the filter of an operation. ok is false if they
-// probably do not fit in one command, or cannot be found quickly.
+// probably do not fit in one command, cannot be found quickly, or must wait for room.
 func (p *proposal) resolve(ctx context.Context, op *vectord.Operation,
 	m *schema.Filter) (ids []vectord.PointID, ok bool, err error) {
 	if p.db.replicated { // this node must have the points of all earlier writes
@@ -293,13 +296,13 @@ func (p *proposal) resolve(ctx context.Context, op *vectord.Operation,
 			return nil, false, err
 		}
 	}
-	if slices.ContainsFunc(p.db.pending.of(p.collection.ID), changesMatches) {
+	if slices.ContainsFunc(p.db.pending.of(p.collection.ID), changesMatches) || p.db.noRoom(p.collection, op.Kind) != nil {
 		return nil, false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeMax)
 	defer cancel()
 	bytesMax := p.db.process.CommandBytes / 2
-	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, m, selectedPerCommand, bytesMax)
+	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, op.Kind, m, selectedPerCommand, bytesMax)
 	if kind := vectord.KindOf(err); err != nil && kind != vectord.KindTimeout && kind != vectord.KindOverloaded {
 		return nil, false, err
 	}
@@ -313,7 +316,7 @@ func (p *proposal) resolve(ctx context.Context, op *vectord.Operation,
 // older nodes. It proposes the operation for the ids of the matching points. The commands also
 // contain the filter, and Apply skips points that do not match it any more.
 func (p *proposal) proposeMatching(ctx context.Context, op vectord.Operation, m *schema.Filter, last bool) (index uint64, err error) {
-	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, m, math.MaxInt, math.MaxInt)
+	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, op.Kind, m, math.MaxInt, math.MaxInt)
 	if err != nil {
 		return 0, err
 	}

@@ -1,12 +1,11 @@
 package engine
 
 import (
-	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
-	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/engine/catalog"
 	"github.com/vectord/vectord/engine/shard"
 	"github.com/vectord/vectord/engine/vectors"
@@ -21,8 +20,8 @@ const purgePause = 50 * time.Millisecond
 // database may contain points that were deleted or had expired before the call.
 func (db *DB) Purge(ctx context.Context) error {
 	for _, c := range db.catalog.InUse() {
-		if err := db.awaitAccepted(ctx, c); err != nil {
-			return err
+		if _, err := db.awaitPending(ctx, c.ID, 0); err != nil {
+			return fmt.Errorf("wait for the writes to collection `%s`: %w", c.Name, err)
 		}
 	}
 	for now := db.now(); db.hasExpired(now) || db.hasRetired(); {
@@ -47,26 +46,6 @@ func (db *DB) Purge(ctx context.Context) error {
 			return err
 		}
 	}
-}
-
-// awaitAccepted waits until this DB has applied the writes by filter that are pending in a
-// collection.
-func (db *DB) awaitAccepted(ctx context.Context, c *catalog.Collection) error {
-	for last := uint64(0); c.Placement == nil; {
-		info, err := db.CollectionInfo(c.Name)
-		if vectord.KindOf(err) == vectord.KindNotFound {
-			return nil
-		}
-		pending := info.PendingWrites // the oldest first
-		if err != nil || len(pending) == 0 || last != 0 && pending[0].OperationID > last {
-			return err
-		}
-		last = cmp.Or(last, pending[len(pending)-1].OperationID)
-		if err := pause(ctx, purgePause); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // hasExpired reports whether the leader has yet to remove points that had expired at the given

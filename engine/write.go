@@ -428,20 +428,6 @@ func (db *DB) takeTexts(c *catalog.Collection, vectors vectord.Vectors) error {
 	return nil
 }
 
-// frees reports whether operations of a kind free disk space.
-func frees(kind vectord.OperationKind) bool {
-	switch kind {
-	case vectord.OpDelete, vectord.OpDeletePayload, vectord.OpClearPayload, vectord.OpDeleteVectors:
-		return true
-	}
-	return false
-}
-
-// addsTerms reports whether operations of a kind can make the payload indexes of a collection grow.
-func addsTerms(col *catalog.Collection, kind vectord.OperationKind) bool {
-	return len(col.Fields) > 0 && (kind == vectord.OpSetPayload || kind == vectord.OpOverwritePayload)
-}
-
 // embeddedBytesMax bounds the vectors that one write makes from texts. A text of a few bytes may
 // become a vector of several kilobytes, so the limit on the request is not enough.
 const embeddedBytesMax = 64 << 20

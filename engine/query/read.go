@@ -92,10 +92,10 @@ func (db *Reader) Scroll(ctx context.Context, name string, p vectord.ScrollReque
 	return page, err
 }
 
-// MatchingIDs returns the ids of the matching points, and the bytes of their payloads. It stops as
-// soon as there are more than idsMax ids or more than bytesMax bytes.
-func (db *Reader) MatchingIDs(ctx context.Context, col *catalog.Collection, filter *schema.Filter,
-	idsMax, bytesMax int) (ids []vectord.PointID, bytes int, err error) {
+// MatchingIDs returns the ids of the points that a write by filter of this kind selects, and the
+// bytes of their payloads. It stops as soon as there are more than idsMax ids or bytesMax bytes.
+func (db *Reader) MatchingIDs(ctx context.Context, col *catalog.Collection, kind vectord.OperationKind,
+	filter *schema.Filter, idsMax, bytesMax int) (ids []vectord.PointID, bytes int, err error) {
 	ctx, leave, err := db.enter(ctx, col, admission.Light)
 	if err != nil {
 		return nil, 0, err
@@ -103,7 +103,7 @@ func (db *Reader) MatchingIDs(ctx context.Context, col *catalog.Collection, filt
 	defer leave()
 	more := true
 	for _, s := range col.Shards {
-		err = s.EachMatching(ctx, db.Now(), nil, idsMax, filter,
+		err = s.EachMatching(ctx, shard.LiveAt(kind, db.Now()), nil, idsMax, filter,
 			func(_ *storage.Snapshot, id vectord.PointID, row storage.PointRow) (bool, error) {
 				ids, bytes = append(ids, id), bytes+len(row.Payload)
 				more = len(ids) <= idsMax && bytes <= bytesMax

@@ -138,5 +138,14 @@ func (s *Shard) without(found *fields.Matches, expired []uint32) *fields.Matches
 // beforeAll is a time at which no point has expired yet.
 const beforeAll = math.MinInt64
 
+// LiveAt returns the time at which a point must not have expired for a write of this kind to reach
+// it. A delete reaches expired points too, because they come back if a wrong clock is repaired.
+func LiveAt(kind vectord.OperationKind, now int64) int64 {
+	if kind == vectord.OpDelete {
+		return beforeAll
+	}
+	return now
+}
+
 // Gone reports whether a point has expired at the given time.
 func Gone(row storage.PointRow, now int64) bool { return row.Expires != 0 && row.Expires <= now }

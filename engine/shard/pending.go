@@ -42,7 +42,7 @@ func (p *Pending) Kind() vectord.OperationKind { return p.op.Kind }
 
 // selects reports whether the write has yet to change a point with this row and version.
 func (p *Pending) selects(id vectord.PointID, row storage.PointRow, version uint64) (bool, error) {
-	if version > p.Index || Gone(row, p.Time) {
+	if version > p.Index || Gone(row, LiveAt(p.Kind(), p.Time)) {
 		return false, nil
 	}
 	return p.filter.Matches(id, row)
@@ -70,7 +70,9 @@ func (w *Writer) catchUp(id vectord.PointID, row storage.PointRow) (_ storage.Po
 		if refusal != nil {
 			w.undo(before)
 		}
-		w.Deleted, w.Effects = before.deleted, append(w.Effects, Effect{p.Index, refusal})
+		if w.Deleted = before.deleted; !Gone(row, p.Time) {
+			w.Effects = append(w.Effects, Effect{p.Index, refusal})
+		}
 		if row, exists, err = w.rows().Point(s.ID, id); err != nil || !exists {
 			return row, false, err
 		}

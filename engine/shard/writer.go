@@ -126,7 +126,9 @@ func (w *Writer) edit(op *vectord.Operation) (refusal, err error) {
 func (w *Writer) change(e *edit, id vectord.PointID, row storage.PointRow) (refusal, err error) {
 	switch e.op.Kind {
 	case vectord.OpDelete:
-		err = w.delete(id, row)
+		if err = w.delete(id, row); Gone(row, w.time) {
+			w.Deleted-- // no client could see this point
+		}
 	case vectord.OpSetExpiry:
 		w.setExpiry(id, row, e.op.Expires)
 	case vectord.OpDeleteVectors:
@@ -247,7 +249,8 @@ func (w *Writer) selected(e *edit) (points []selectedPoint, read int, refusal, e
 			continue
 		}
 		seen[id] = struct{}{}
-		row, ok, _, err := w.point(id)
+		row, ok, exists, err := w.point(id)
+		ok = ok || exists && op.Kind == vectord.OpDelete && w.Limit > 0 // see LiveAt
 		if err == nil && !ok && mustExist {
 			return nil, 0, NoPoint(id), nil
 		}

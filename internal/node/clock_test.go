@@ -205,6 +205,23 @@ func TestClockComesBack(t *testing.T) {
 	f("behind while running", -oneYear, running)
 }
 
+// TestDeletesDuringHold deletes points that only a wrong clock has made expire. They must not come
+// back with the others.
+func TestDeletesDuringHold(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		s := newTimed(t)
+		putExpiring(t, s.Engine(), "c", vectord.DefaultCollectionConfig(2, vectord.Dot))
+		s.restart(oneYear)
+		some, err := vectord.ParseFilter([]byte(`{"must":[{"has_id":[2,3,4]}]}`))
+		s.must(err)
+		mustWrite(t, s.Engine(), "c", vectord.Operation{Kind: vectord.OpDelete, IDs: idRange(0, 2)})
+		mustWrite(t, s.Engine(), "c", vectord.Operation{Kind: vectord.OpDelete, Filter: some})
+		s.restart(0)
+		time.Sleep(2 * time.Second)
+		wantVisible(t, s.Engine(), "c", 5)
+	})
+}
+
 // TestRealPause starts a server after three months.
 func TestRealPause(t *testing.T) {
 	const pause = 90 * oneDay

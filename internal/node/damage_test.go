@@ -333,6 +333,8 @@ func TestTasksLeaveRoomOnDisk(t *testing.T) {
 	f("another state", true, state(vectord.StateChange{Key: "b", Value: []byte("1")}))
 	_, err := s.PutState(ctx, "b", []byte("1"), vectord.StateWrite{})
 	f("a single state", true, err)
+	_, _, err = s.ChangeTasks(ctx, vectord.TaskChange{Action: vectord.UpdateTasks, Select: vectord.TaskScroll{Queue: "q"}, MaxAttempts: 9})
+	f("an update of tasks", true, err)
 	f("a collection", true, node.Engine().CreateCollection(ctx, "c", vectord.DefaultCollectionConfig(2, vectord.Dot)))
 
 	f("deleting a state", false, state(vectord.StateChange{Key: "a", Delete: true}))

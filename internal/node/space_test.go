@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"encoding/base64"
 	"fmt"
 	"math/rand/v2"
@@ -75,6 +76,42 @@ func TestDeletesHelpOnFullDisk(t *testing.T) {
 		n, err = Open(config)
 		succeed(t, err)
 		succeed(t, n.Close())
+	})
+}
+
+// TestRewritesLeaveRoom deletes a small key from large payloads, which writes these again. The
+// writes must stop before the disk is full, and the one by filter must continue when there is room.
+func TestRewritesLeaveRoom(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		disk := storagetest.NewCrashFS(nil)
+		n, err := Open(Config{DataDir: "/data", FS: disk, Logger: quiet})
+		succeed(t, err)
+		defer func() { succeed(t, n.Close()) }()
+		db, ids := n.Engine(), idRange(0, 3)
+		createBulky(t, db, "c", 0)
+		succeed(t, writeBulky(t, db, "c", 0, 3))
+		mustWrite(t, db, "c", vectord.Operation{Kind: vectord.OpSetPayload, IDs: ids, Payload: []byte(`{"a":1}`)})
+		marked, err := vectord.ParseFilter([]byte(`{"must":[{"key":"a","match":{"value":1}}]}`))
+		succeed(t, err)
+		f := func(op vectord.Operation, want vectord.Kind, left int) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			if _, err := db.Write(ctx, "c", []vectord.Operation{op}, vectord.WriteOptions{}); vectord.KindOf(err) != want {
+				t.Errorf("%v: %v", op.Kind, err)
+			}
+			if got, err := db.Count(t.Context(), "c", marked); got != left || err != nil {
+				t.Errorf("after %v, %d points have the key, want %d: %v", op.Kind, got, left, err)
+			}
+		}
+		disk.SetAvailable(vectord.DiskReserve / 2)
+		eventually.True(t, "the disk is measured", func() bool { return db.AdmitDisk() != nil })
+		f(vectord.Operation{Kind: vectord.OpDeletePayload, IDs: ids, Keys: []string{"a"}}, vectord.KindNoSpace, 3)
+		f(vectord.Operation{Kind: vectord.OpDeletePayload, Filter: marked, Keys: []string{"a"}}, vectord.KindTimeout, 3)
+		f(vectord.Operation{Kind: vectord.OpDelete, IDs: ids[:1]}, vectord.KindOf(nil), 2)
+		disk.SetAvailable(vectord.DiskReserve - 1)
+		succeed(t, db.AwaitWrites(t.Context(), "c", 0))
+		f(vectord.Operation{Kind: vectord.OpClearPayload, IDs: ids[1:]}, vectord.KindOf(nil), 0)
 	})
 }
 

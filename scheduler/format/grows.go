@@ -1,9 +1,11 @@
 package format
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 
+	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/binary"
 )
 
@@ -16,8 +18,11 @@ const smallCommandBytes = 64 << 10
 func Grows(command []byte) bool {
 	r := &binary.Reader{Rest: command[1:]}
 	switch Kind(command[0]) {
-	case CommandSubmit, CommandSubmitAll, CommandSubmitGraph:
+	case CommandSubmit, CommandSubmitAll, CommandSubmitGraph, CommandRedrive:
 		return true
+	case CommandChangeTasks:
+		var c ChangeTasks
+		return json.Unmarshal(r.Rest, &c) == nil && (c.Action == vectord.UpdateTasks || c.Action == vectord.RedriveTasks)
 	case CommandPutState:
 		return !strings.HasPrefix(r.String(), reservedPrefix)
 	case CommandWriteStates:
