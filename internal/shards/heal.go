@@ -72,8 +72,8 @@ func (l *healer) observe(h *health.Cluster) {
 }
 
 // spread makes the missing copies of teams and shards after a backup was restored, or a node was
-// removed with a loss. As soon as enough nodes answer, it places each team or shard on as many nodes
-// as it should have copies.
+// removed with a loss. As soon as enough nodes answer, it places each team or shard on as many
+// nodes as it should have copies.
 func (s *Set) spread(h *health.Cluster) (err error) {
 	up := h.Eligible()
 	for _, p := range *s.placed.Load() {
