@@ -92,7 +92,7 @@ type Options struct {
 	Now    func() int64
 	Jump   clock.Jump   // the last jump of the log's time
 	Logger *slog.Logger // nil: slog.Default()
-	// MemoryLimit is that of the process, in bytes; 0: none. It bounds the states kept in memory.
+	// MemoryLimit is the process's limit in bytes; 0: none. It bounds the states kept in memory.
 	MemoryLimit int64
 	// Replicated says that other nodes apply the same log. This node then leads only after a call
 	// of Lead.

@@ -146,9 +146,9 @@ func (b *Budget) HasRoom(bytes int64) bool {
 // NoDisk returns an error if writes that need disk space are refused.
 func (b *Budget) NoDisk() error { return b.noDisk(vectord.DiskReserve) }
 
-// NoSpareDisk returns an error if not even the writes that may use the reserve can continue. These
-// are admitted writes, and those that free space later. They get one command's share of the
-// reserve, and the rest is for flushes, compactions and deletes.
+// NoSpareDisk returns an error if not even the writes that may use the reserve can continue. A
+// write may use it once it is admitted, or if it frees space later. Such writes get as much as one
+// command needs. The rest is for flushes, compactions and deletes.
 func (b *Budget) NoSpareDisk() error { return b.noDisk(vectord.DiskReserve - vectord.MaxCommandBytes) }
 
 func (b *Budget) noDisk(needed uint64) error {
