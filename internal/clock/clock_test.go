@@ -80,3 +80,18 @@ func TestJump(t *testing.T) {
 		t.Error("only a clock that soon returns to a time after the jump's beginning undoes it")
 	}
 }
+
+// TestFollowerAfterRewind: a restarted leader takes the log back from the time of its last entry.
+// A follower that has counted on since that entry must not stay ahead.
+func TestFollowerAfterRewind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		last := time.Now().Add(year).UnixMilli()
+		l := NewLog(Alone(nil), last, State{})
+		time.Sleep(time.Minute)
+		now := time.Now().UnixMilli()
+		l.Applied(now, State{Offset: now - last})
+		if ahead := l.Ahead(); ahead != 0 {
+			t.Errorf("the log is %v ahead", ahead)
+		}
+	})
+}

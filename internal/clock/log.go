@@ -122,9 +122,10 @@ func (l *Log) Applied(at int64, s State) {
 	l.node.saw(at)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now := l.steady.now(); s.Offset != l.state.Offset {
+	// A follower may have counted further than a leader that has restarted, so it begins again.
+	if now, back := l.steady.now(), s.Offset != l.state.Offset; back && l.leading {
 		l.steady = readingOf(time.UnixMilli(max(at, now.UnixMilli()+s.Offset-l.state.Offset)))
-	} else if at > now.UnixMilli() {
+	} else if back || at > now.UnixMilli() {
 		l.steady = readingOf(time.UnixMilli(at))
 	}
 	l.state, l.last = s, at
