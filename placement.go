@@ -20,6 +20,9 @@ type ShardPlacement struct {
 	Survivor uint64 `json:"survivor,omitempty"`
 }
 
+// Copies returns how many copies the shard should have.
+func (p ShardPlacement) Copies() int { return max(len(p.Nodes), p.Wanted) }
+
 // Replaced returns the placement with new nodes. The old ones become Former.
 func (p ShardPlacement) Replaced(nodes []uint64) ShardPlacement {
 	former := slices.Concat(p.Nodes, p.Former)
@@ -31,11 +34,7 @@ func (p ShardPlacement) Replaced(nodes []uint64) ShardPlacement {
 
 // Restored returns the first placement of a shard that one node has restored from a backup.
 func (p ShardPlacement) Restored(node uint64) ShardPlacement {
-	wanted := p.Wanted
-	if wanted == 0 {
-		wanted = len(p.Nodes)
-	}
-	return ShardPlacement{Shard: p.Shard, Version: 1, Nodes: []uint64{node}, Wanted: wanted, Group: p.Group}
+	return ShardPlacement{Shard: p.Shard, Version: 1, Nodes: []uint64{node}, Wanted: p.Copies(), Group: p.Group}
 }
 
 // Team is a set of agents with their own queues, tasks and shared states. Some nodes of the cluster

@@ -55,14 +55,19 @@ func (a *Applier) markLeaving(c markLeaving) (refusal, err error) {
 	return nil, nil
 }
 
-// replaced returns a placement with other nodes. If it loses the copy of a leaving node, it still
-// wants that copy, so that it does not count as healthy and the next new node gets one.
+// replaced returns a placement with other nodes. It still wants the copies that were missing
+// before, and those that it loses with a leaving node. So it does not count as healthy, and new
+// nodes get these copies. Only an operator's drop, which adds no node, gives them up.
 func (a *Applier) replaced(p vectord.ShardPlacement, nodes []uint64) vectord.ShardPlacement {
-	next, leaving := p.Replaced(nodes), a.db.Leaving()
-	lost := func(node uint64) bool {
-		return slices.Contains(leaving[node], p.Shard) && !slices.Contains(nodes, node)
+	next, leaving, wanted := p.Replaced(nodes), a.db.Leaving(), 0
+	lost := func(node uint64) bool { return slices.Contains(leaving[node], p.Shard) && !slices.Contains(nodes, node) }
+	added := func(node uint64) bool { return !slices.Contains(p.Nodes, node) }
+	if slices.ContainsFunc(p.Nodes, lost) {
+		wanted = p.Copies()
+	} else if slices.ContainsFunc(nodes, added) && a.db.Version() >= WantedVersion {
+		wanted = p.Wanted
 	}
-	if wanted := max(p.Wanted, len(p.Nodes)); len(nodes) < wanted && slices.ContainsFunc(p.Nodes, lost) {
+	if len(nodes) < wanted {
 		next.Wanted = wanted
 	}
 	return next

@@ -72,9 +72,9 @@ func (db *DB) CreateTeam(ctx context.Context, name string, copies int) error {
 }
 
 func sameTeam(t vectord.Team, copies int) error {
-	if len(t.Nodes) != copies {
+	if t.Copies() != copies {
 		return vectord.Errorf(vectord.KindConflict, "replication_factor: team %q has %d copies already, not %d",
-			t.Name, len(t.Nodes), copies)
+			t.Name, t.Copies(), copies)
 	}
 	return nil
 }

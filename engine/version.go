@@ -48,6 +48,9 @@ const tokensVersion = 8
 // filter continue in the background. See shard/limit.go and pending.go.
 const limitVersion = 9
 
+// WantedVersion is the first version in which a shard that moves still wants its missing copies.
+const WantedVersion = 9
+
 // TaskRulesVersion is the first version with the newest rules of the scheduler. When it is active,
 // all nodes support these rules.
 const TaskRulesVersion = 9

@@ -98,7 +98,7 @@ func (s *Survey) Health() *Cluster {
 	c := &Cluster{Nodes: make([]Node, len(members)), Groups: []Group{own}}
 	for _, p := range s.Placements {
 		g := Group{Name: p.name(), Number: p.Shard, Collection: p.Collection, Team: p.Team,
-			Wanted: max(len(p.Nodes), p.Wanted)}
+			Wanted: p.Copies()}
 		s.fill(&g, p.ShardPlacement, nil, all)
 		c.Groups = append(c.Groups, g)
 	}

@@ -137,6 +137,37 @@ func TestRemoveWithTooFewNodes(t *testing.T) {
 	})
 }
 
+// TestMissingCopiesStayWanted shrinks a cluster with a loss of two copies. The shard must want them
+// until it has them, also if it moves or gets only one of them.
+func TestMissingCopiesStayWanted(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := newTestCluster(t, 3)
+		filled(t, nodes[0], 1, 3)
+		remove := func(at, c *clusterNode, acceptLoss bool) {
+			succeed(t, at.get().Membership().RemovePeer(t.Context(), c.get().cluster.id, acceptLoss))
+			c.shut()
+		}
+		has := func(at *clusterNode, current int) {
+			t.Helper()
+			eventually.True(t, fmt.Sprint(current, " current copies"), func() bool { return healthAt(t, at).Placed()[0].Current == current })
+			if g := healthAt(t, at).Placed()[0]; g.Wanted != 3 {
+				t.Fatalf("with %d copies: %+v", current, g)
+			}
+		}
+		remove(nodes[0], nodes[2], true)
+		remove(nodes[0], nodes[1], true)
+		last := describeNode(t, nodes[0].address()).run()
+		votes(t, last, 2)
+		remove(last, nodes[0], true)
+		has(last, 1)
+		for current := 2; current <= 3; current++ {
+			describeNode(t, last.address()).run()
+			has(last, current)
+		}
+		intact(t, last)
+	})
+}
+
 // TestAbsentNodeWithTheOnlyCopy: neither a request nor a long absence removes the node, unless the
 // operator accepts the loss.
 func TestAbsentNodeWithTheOnlyCopy(t *testing.T) {

@@ -108,6 +108,11 @@ func TestRecoverShard(t *testing.T) {
 		recoverShard(true, "")
 		has(t, other, p, 10)
 		fill(t, other, p, 20)
+		began := time.Now()
+		everyCopy(t, nodes[2:], p, 20)
+		if took := time.Since(began); took > time.Minute { // in virtual time
+			t.Errorf("the missing copies took %v", took)
+		}
 
 		for _, c := range nodes[2:] {
 			c.shut()
@@ -126,13 +131,13 @@ func TestRecoverShard(t *testing.T) {
 			eventually.True(t, "the news of the recovery", func() bool { return placementOf(t, c)[0].Group != 0 })
 		}
 		eventually.True(t, "three copies", func() bool { return len(nodesOf(t, other, p)) == 3 })
-		everyCopy(t, nodes[:3], p, 20)
+		everyCopy(t, nodes[2:], p, 20)
 
 		survivor.shut()
 		survivor.dir = oldDisk
 		survivor.start()
 		fill(t, other, p, 30)
-		everyCopy(t, nodes[:3], p, 30)
+		everyCopy(t, nodes[2:], p, 30)
 	})
 }
 

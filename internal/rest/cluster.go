@@ -296,7 +296,7 @@ type TeamNode struct {
 
 // TeamOf describes a team. Its group is nil if the team was just deleted.
 func TeamOf(t *vectord.Team, g *health.Group) Team {
-	out := Team{Name: t.Name, Copies: len(t.Nodes)}
+	out := Team{Name: t.Name, Copies: t.Copies()}
 	if g != nil {
 		for _, c := range g.Copies {
 			out.Nodes = append(out.Nodes, TeamNode{Node: c.Node, Voter: c.State == health.Current || c.State == health.Behind,

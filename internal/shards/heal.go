@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/health"
 )
 
@@ -72,19 +73,21 @@ func (l *healer) observe(h *health.Cluster) {
 }
 
 // spread makes the missing copies of teams and shards after a backup was restored, or a node was
-// removed with a loss. As soon as enough nodes answer, it places each team or shard on as many
-// nodes as it should have copies.
+// removed with a loss. Each gets as many of them as there are nodes.
 func (s *Set) spread(h *health.Cluster) (err error) {
 	up := h.Eligible()
 	for _, p := range *s.placed.Load() {
+		copies := min(p.Wanted, len(up))
+		all := copies == p.Wanted && len(up) > 1
+		some := copies > len(p.Nodes) && s.catalog.Version() >= engine.WantedVersion
 		// Until the group has started, other nodes could not join it.
-		if g := h.Group(p.Shard); p.Wanted == 0 || len(up) < max(p.Wanted, 2) || g == nil || g.Leader == 0 {
+		if g := h.Group(p.Shard); p.Wanted == 0 || !all && !some || g == nil || g.Leader == 0 {
 			continue
 		}
 		if p.team != "" {
-			err = errors.Join(err, s.assign(s.stop, p, s.placeTeam(p.team, p.Wanted, up)))
+			err = errors.Join(err, s.assign(s.stop, p, s.placeTeam(p.team, copies, up)))
 		} else {
-			err = errors.Join(err, s.assign(s.stop, p, place(p.collection, p.shards, p.Wanted, up, nil)[p.number]))
+			err = errors.Join(err, s.assign(s.stop, p, place(p.collection, p.shards, copies, up, nil)[p.number]))
 		}
 	}
 	return err
@@ -134,7 +137,7 @@ func (l *healer) replace(h *health.Cluster, p placed, leaving map[uint64][]uint3
 	for i, node := range nodes {
 		_, leaves := leaving[node]
 		since, away := l.away[node]
-		if !leaves && l.isMember(node) && (!away || time.Since(since) < l.o.ReplaceAfter) {
+		if !leaves && l.isMember(node) && (!away || time.Since(since) < l.o.ReplaceAfter && !abandoned(h, p, node)) {
 			continue
 		}
 		others := slices.DeleteFunc(slices.Clone(l.eligible), func(other uint64) bool { return slices.Contains(nodes, other) })
@@ -165,6 +168,13 @@ func (l *healer) replace(h *health.Cluster, p placed, leaving map[uint64][]uint3
 		return slices.DeleteFunc(nodes, func(node uint64) bool { return dropped(node) || !l.isMember(node) })
 	}
 	return nodes
+}
+
+// abandoned reports whether a recovery has left behind the copy of a node that does not answer.
+// That node would need a whole new copy, so the shard does not wait for it.
+func abandoned(h *health.Cluster, p placed, node uint64) bool {
+	n, c := h.Node(node), h.Group(p.Shard).Copy(node)
+	return p.Group != 0 && n != nil && !n.State.Answers() && (c == nil || !c.Voter)
 }
 
 // isMember reports whether a node is a member of the cluster.

@@ -491,11 +491,8 @@ func (k *keeper) lead(ctx context.Context, r *replica.Replica, p placed) error {
 		}
 		complete = complete && members[i].Voter
 	}
-	if !complete {
-		return nil
-	}
 	for _, m := range members {
-		if slices.ContainsFunc(p.Nodes, func(node uint64) bool { return id(node) == m.ID }) {
+		if m.Voter && !complete || slices.ContainsFunc(p.Nodes, func(node uint64) bool { return id(node) == m.ID }) {
 			continue
 		}
 		// The group may need this member for its majority until it has dropped an absent member.
@@ -503,7 +500,7 @@ func (k *keeper) lead(ctx context.Context, r *replica.Replica, p placed) error {
 			return err
 		}
 	}
-	if err != nil {
+	if err != nil || !complete {
 		return err
 	}
 	if p.Nodes[0] != k.set.o.Node && time.Since(k.transferred) > transferPause {

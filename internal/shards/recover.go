@@ -26,7 +26,8 @@ import (
 //  2. When the survivor sees its random number in the catalog, it applies its whole log and becomes
 //     the only member of the new group. The ID of its node would not do: an old backup of that
 //     node's disk has the same ID, and must not start the group a second time.
-//  3. As the leader, it adds the other nodes of the placement as usual.
+//  3. As the leader, it adds the other nodes of the placement as usual. The healer replaces those
+//     that do not answer at once.
 //
 // Raft's connections and all calls between nodes carry the group number, so copies of the old group
 // never talk to the new one. A node closes its old copy as soon as it sees the new number, and
