@@ -146,7 +146,7 @@ var quickLanes = [][]part{
 // raceLanes has the packages whose goroutines share the data of a server. The tests of whole nodes
 // take too long with the race detector, so only fullLanes has them.
 var raceLanes = [][]part{{
-	races("./replication", "./replication/group", "./replication/logstore", "./replication/transport",
+	races(sequentialTests+"|"+slowRaces, "./replication", "./replication/group", "./replication/logstore", "./replication/transport",
 		"./engine", "./engine/vectors", "./storage", "./scheduler", "./scheduler/outbox", "./schedules",
 		"./webhooks", "./internal/access", "./internal/admission", "./internal/shards", "./internal/share",
 		"./server", "./server/tcp"),
@@ -154,7 +154,7 @@ var raceLanes = [][]part{{
 
 var fullLanes = [][]part{
 	{
-		races(slowest, "./..."),
+		races(sequentialTests, slowest, "./..."),
 	},
 	{
 		{name: "arm64",
@@ -184,15 +184,22 @@ const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestSta
 	"TestSchedules$|TestMistakes$|TestSilentReplica$|TestAlerts$|TestRules$|TestAgainstServers$|" +
 	"TestCluster$|TestKill$|TestTerminate$|TestSecondProcess$|TestTasksSurviveChaos$|TestLeasesAreLinearizable$)"
 
+// slowRaces matches tests that compute for a quarter of a minute or more with the race detector.
+// Only fullLanes runs them with it.
+const slowRaces = "^Test(PowerCut|SalvageDamagedTables|ReclaimInSteps|ReclaimOnlyAfterShrinking|" +
+	"YellowUntilMeasured|MeasurementIsOvertaken|GreenWithoutIndexing|MergedPayloads|MemoriesLikeModel|" +
+	"MemoryRankingIsExact|IndexKeepsEveryVector|CodesSuitAllWaitingVectors)$"
+
 // goTest returns a command that runs Go tests. It does not vet them, because `make check` does. On
 // a slow machine with all lanes busy, the package "slowest" needs half an hour.
 func goTest(args ...string) []string {
 	return append([]string{"go", "test", "-json", "-vet=off", "-timeout=1h"}, args...)
 }
 
-// races returns the part that runs the quick tests of packages with the race detector.
-func races(packages ...string) part {
-	command := append(goTest("-race", "-skip", longTests+"|"+sequentialTests), packages...)
+// races returns the part that runs the quick tests of packages with the race detector, except for
+// the tests that match skip.
+func races(skip string, packages ...string) part {
+	command := append(goTest("-race", "-skip", longTests+"|"+skip), packages...)
 	return part{name: "race", command: command, env: []string{"CGO_ENABLED=1"}, needs: "gcc", read: readGo}
 }
 
