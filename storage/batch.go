@@ -323,6 +323,10 @@ func (b *Batch) DeleteRow(table byte, key []byte) {
 // DropRows removes the rows of a table whose keys begin with the given bytes; nil: all rows.
 func (b *Batch) DropRows(table byte, begin []byte) { b.drop(tableKey(table, begin)) }
 
+// DiscardRows tells the store that DropRows removes values of about this size. The store itself
+// only counts values that it has flushed.
+func (b *Batch) DiscardRows(table byte, bytes int) { b.count(tableKey(table, nil), bytes, 0) }
+
 func (b *Batch) rowKey(key []byte) bool {
 	if len(key) == 0 || len(key) > tableKeyMax {
 		b.fail(fmt.Errorf("key of a row with %d bytes: must be from 1 to %d", len(key), tableKeyMax))

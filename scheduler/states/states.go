@@ -306,6 +306,7 @@ func deleteChunks(b *storage.Batch, st *state, from int) {
 	const singlyMax = 4
 	if st.chunks-from > singlyMax {
 		b.DropRows(format.TableValue, append([]byte(st.Key), 0))
+		b.DiscardRows(format.TableValue, st.size)
 		return
 	}
 	for i := from; i < st.chunks; i++ {
