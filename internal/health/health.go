@@ -207,12 +207,17 @@ type Obstacle struct {
 	Loss  string // says what would be lost, and begins with the group's name
 }
 
-// Obstacles returns the shards and teams whose copy on a node cannot move to another node.
+// Obstacles returns the shards and teams whose copy on a node cannot move to another node, or that
+// need the node for a missing copy.
 func (c *Cluster) Obstacles(node uint64) (all []Obstacle) {
 	for i := range c.Placed() {
 		g := &c.Placed()[i]
-		own := g.Copy(node)
-		if own == nil {
+		own, missing := g.Copy(node), g.Wanted-g.count(func(c Copy) bool { return c.Planned })
+		tooFew := fmt.Sprintf("would have fewer than its %d copies, because no other node can take one", g.Wanted)
+		if own == nil { // after a restore, the node may be about to get a missing copy
+			if left := c.spares(g, node); left < missing && left < c.spares(g, 0) {
+				all = append(all, Obstacle{g, g.Name + " " + tooFew})
+			}
 			continue
 		}
 		others := g.count(func(c Copy) bool { return c.Node != node && c.Voter && c.State != Removed })
@@ -225,8 +230,8 @@ func (c *Cluster) Obstacles(node uint64) (all []Obstacle) {
 			loss = "would lose its only copy, and all its data"
 		case g.Stuck():
 			loss = "has no majority that could make a new copy, and may stay unavailable and lose its last writes"
-		case own.Planned && toReplace > c.spares(g, node):
-			loss = fmt.Sprintf("would have fewer than its %d copies, because no other node can take one", g.Wanted)
+		case own.Planned && toReplace+missing > c.spares(g, node):
+			loss = tooFew
 		default:
 			continue
 		}

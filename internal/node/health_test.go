@@ -158,6 +158,8 @@ func TestMissingCopiesStayWanted(t *testing.T) {
 		remove(nodes[0], nodes[1], true)
 		last := describeNode(t, nodes[0].address()).run()
 		votes(t, last, 2)
+		refused(t, last.get().Membership().RemovePeer(t.Context(), last.get().cluster.id, false), vectord.KindConflict,
+			"fewer than its 3 copies")
 		remove(last, nodes[0], true)
 		has(last, 1)
 		for current := 2; current <= 3; current++ {
