@@ -60,7 +60,9 @@ func (a *Applier) markLeaving(c markLeaving) (refusal, err error) {
 // nodes get these copies. Only an operator's drop, which adds no node, gives them up.
 func (a *Applier) replaced(p vectord.ShardPlacement, nodes []uint64) vectord.ShardPlacement {
 	next, leaving, wanted := p.Replaced(nodes), a.db.Leaving(), 0
-	lost := func(node uint64) bool { return slices.Contains(leaving[node], p.Shard) && !slices.Contains(nodes, node) }
+	lost := func(node uint64) bool {
+		return slices.Contains(leaving[node], p.Shard) && !slices.Contains(nodes, node)
+	}
 	added := func(node uint64) bool { return !slices.Contains(p.Nodes, node) }
 	if slices.ContainsFunc(p.Nodes, lost) {
 		wanted = p.Copies()
