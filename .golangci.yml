@@ -1,9 +1,9 @@
 # go vet and other linters, chosen for finding mistakes rather than for having opinions. What packages may import is not
-# here: internal/arch holds those rules as a test, because they are about packages and not about files.
+# here: test/lint holds those rules as a test, because they are about packages and not about files.
 version: "2"
 
 run:
-  timeout: 10m
+  timeout: 30m
   allow-parallel-runners: true
   modules-download-mode: readonly
 

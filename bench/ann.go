@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/bench/plot"
 	"github.com/vectord/vectord/index"
@@ -33,7 +33,7 @@ const (
 type ANN struct {
 	Base, Queries *dataset.Vectors // for Cosine, they are normalised in place
 	Truth         [][]int32        // rows of the nearest neighbors of each query; if nil, Run computes them
-	Metric        vectord.Distance
+	Metric        api.Distance
 	K             int
 	M             int
 	EfConstruct   int
@@ -72,8 +72,8 @@ func (a *ANN) validate() error {
 		return errors.New("metric: not given")
 	case a.Base.Dim != a.Queries.Dim:
 		return fmt.Errorf("the queries have %d components, the base vectors %d", a.Queries.Dim, a.Base.Dim)
-	case a.K < 1 || a.K > min(a.Base.Len(), vectord.MaxEf):
-		return fmt.Errorf("k: %d invalid, must be from 1 to %d", a.K, min(a.Base.Len(), vectord.MaxEf))
+	case a.K < 1 || a.K > min(a.Base.Len(), api.MaxEf):
+		return fmt.Errorf("k: %d invalid, must be from 1 to %d", a.K, min(a.Base.Len(), api.MaxEf))
 	case len(a.Ef) == 0:
 		return errors.New("ef: none given")
 	case a.Threads < 1 || a.Threads > ThreadsMax:
@@ -83,8 +83,8 @@ func (a *ANN) validate() error {
 		return err
 	}
 	for _, ef := range a.Ef {
-		if ef < a.K || ef > vectord.MaxEf {
-			return fmt.Errorf("ef: %d invalid, must be from k = %d to %d", ef, a.K, vectord.MaxEf)
+		if ef < a.K || ef > api.MaxEf {
+			return fmt.Errorf("ef: %d invalid, must be from k = %d to %d", ef, a.K, api.MaxEf)
 		}
 	}
 	return nil
@@ -130,7 +130,7 @@ func (a *ANN) Run(ctx context.Context, progress func(step string)) (ANNReport, e
 // open normalises the vectors if necessary, builds the graph, and returns it with the first part of
 // the report.
 func (a *ANN) open(ctx context.Context, progress func(step string)) (*hnsw.Graph, ANNReport, error) {
-	if a.Metric == vectord.Cosine {
+	if a.Metric == api.Cosine {
 		a.Base.Normalize()
 		a.Queries.Normalize()
 	}
@@ -339,7 +339,7 @@ func (l Latency) cells() []string {
 func (r *ANNReport) PlotPoints() []plot.Point {
 	points := make([]plot.Point, len(r.Rows))
 	for i, row := range r.Rows {
-		points[i] = plot.Point{Recall: row.Recall, QPS: row.QPS, Label: fmt.Sprintf("ef %d", row.Ef)}
+		points[i] = plot.Point{X: row.Recall, Y: row.QPS, Label: fmt.Sprintf("ef %d", row.Ef)}
 	}
 	return points
 }

@@ -20,16 +20,16 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // ParseMetric parses the name of a distance as it is given on the command line. Upper and lower
 // case do not matter.
-func ParseMetric(s string) (vectord.Distance, error) {
+func ParseMetric(s string) (api.Distance, error) {
 	if s == "" {
 		return 0, fmt.Errorf("metric: empty, expected one of cosine, euclid, dot, manhattan")
 	}
-	d, err := vectord.ParseDistance(strings.ToUpper(s[:1]) + strings.ToLower(s[1:]))
+	d, err := api.ParseDistance(strings.ToUpper(s[:1]) + strings.ToLower(s[1:]))
 	if err != nil {
 		return 0, fmt.Errorf("metric %q: expected one of cosine, euclid, dot, manhattan", s)
 	}

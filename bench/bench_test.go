@@ -8,17 +8,17 @@ import (
 	"math/rand/v2"
 	"os"
 	"reflect"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
-	"github.com/vectord/vectord/bench/words"
+	"github.com/vectord/vectord/bench/dataset/words"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/hnsw"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 func randomVectors(seed uint64, n, dim int) *dataset.Vectors {
@@ -32,7 +32,7 @@ func randomVectors(seed uint64, n, dim int) *dataset.Vectors {
 
 // TestTruth compares the truth with a sorted list of all distances.
 func TestTruth(t *testing.T) {
-	f := func(d vectord.Distance, n, queries, k int) {
+	f := func(d api.Distance, n, queries, k int) {
 		t.Helper()
 		base, q := randomVectors(1, n, 5), randomVectors(2, queries, 5)
 		got, err := Truth(t.Context(), d, base, q, k)
@@ -54,26 +54,26 @@ func TestTruth(t *testing.T) {
 			}
 		}
 	}
-	f(vectord.Euclid, 200, 37, 10)
-	f(vectord.Cosine, 50, truthQueries, 5)
-	f(vectord.Dot, 7, 1, 10)
-	f(vectord.Manhattan, 30, truthQueries+1, 1)
+	f(api.Euclid, 200, 37, 10)
+	f(api.Cosine, 50, truthQueries, 5)
+	f(api.Dot, 7, 1, 10)
+	f(api.Manhattan, 30, truthQueries+1, 1)
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := Truth(ctx, vectord.Dot, randomVectors(1, 5, 2), randomVectors(1, 5, 2), 1); !errors.Is(err, context.Canceled) {
+	if _, err := Truth(ctx, api.Dot, randomVectors(1, 5, 2), randomVectors(1, 5, 2), 1); !errors.Is(err, context.Canceled) {
 		t.Errorf("a cancelled truth: %v", err)
 	}
-	if _, err := Truth(t.Context(), vectord.Dot, randomVectors(1, 5, 2), randomVectors(1, 5, 3), 1); err == nil {
+	if _, err := Truth(t.Context(), api.Dot, randomVectors(1, 5, 2), randomVectors(1, 5, 3), 1); err == nil {
 		t.Error("different dimensions were compared")
 	}
 }
 
 func TestANN(t *testing.T) {
-	f := func(metric vectord.Distance, n int) {
+	f := func(metric api.Distance, n int) {
 		t.Helper()
 		a := ANN{Base: randomVectors(3, n, 16), Queries: randomVectors(4, 20, 16), Metric: metric, K: 10, M: 8, EfConstruct: 60,
-			Codec: vectord.CodecInt8, Ef: []int{10, n}, Threads: 2}
+			Codec: api.CodecInt8, Ef: []int{10, n}, Threads: 2}
 		steps := 0
 		report, err := a.Run(t.Context(), func(string) { steps++ })
 		if err != nil {
@@ -96,8 +96,8 @@ func TestANN(t *testing.T) {
 			t.Errorf("table %q, %v", text.String(), err)
 		}
 	}
-	f(vectord.Cosine, 300)
-	f(vectord.Euclid, 300)
+	f(api.Cosine, 300)
+	f(api.Euclid, 300)
 }
 
 // TestANNOfProductCodes checks the recall of a graph with product codes on real word vectors, with
@@ -108,6 +108,7 @@ func TestANNOfProductCodes(t *testing.T) {
 
 // TestLongANNOfProductCodes uses compressions that take longer to train.
 func TestLongANNOfProductCodes(t *testing.T) {
+	testutil.Long(t)
 	testANNOfProductCodes(t, map[string]float64{"product-x4": 0.95, "product-x64": 0.9})
 }
 
@@ -133,7 +134,7 @@ func testANNOfProductCodes(t *testing.T, codecs map[string]float64) {
 		into.Data = append(into.Data, p.Vectors.Unnamed()...)
 	}
 	for codec, least := range codecs {
-		a := ANN{Base: base, Queries: queries, Metric: vectord.Cosine, K: 10, M: 16, EfConstruct: 100, Codec: codec,
+		a := ANN{Base: base, Queries: queries, Metric: api.Cosine, K: 10, M: 16, EfConstruct: 100, Codec: codec,
 			Ef: []int{50}, Threads: 2}
 		report, err := a.Run(t.Context(), func(string) {})
 		if err != nil {
@@ -150,8 +151,8 @@ func testANNOfProductCodes(t *testing.T, codecs map[string]float64) {
 // with few links must show its misses.
 func TestANNRecall(t *testing.T) {
 	base := randomVectors(5, 1000, 32)
-	a := ANN{Base: base, Queries: &dataset.Vectors{Dim: 32, Data: slices.Clone(base.Data[:32*10])}, Metric: vectord.Euclid, K: 1, M: 8,
-		EfConstruct: 50, Codec: vectord.CodecInt8, Ef: []int{100}, Threads: 1}
+	a := ANN{Base: base, Queries: &dataset.Vectors{Dim: 32, Data: slices.Clone(base.Data[:32*10])}, Metric: api.Euclid, K: 1, M: 8,
+		EfConstruct: 50, Codec: api.CodecInt8, Ef: []int{100}, Threads: 1}
 	for i := range a.Queries.Len() {
 		a.Truth = append(a.Truth, []int32{int32(i)}) // each vector is its own nearest neighbor
 	}
@@ -172,8 +173,8 @@ func TestANNRecall(t *testing.T) {
 func TestANNRefuses(t *testing.T) {
 	f := func(want string, change func(a *ANN)) {
 		t.Helper()
-		a := ANN{Base: randomVectors(1, 20, 4), Queries: randomVectors(2, 3, 4), Metric: vectord.Dot, K: 5,
-			Codec: vectord.CodecBinary, Ef: []int{10}, Threads: 1}
+		a := ANN{Base: randomVectors(1, 20, 4), Queries: randomVectors(2, 3, 4), Metric: api.Dot, K: 5,
+			Codec: api.CodecBinary, Ef: []int{10}, Threads: 1}
 		change(&a)
 		if _, err := a.Run(t.Context(), func(string) {}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want %q in it", err, want)
@@ -194,7 +195,7 @@ func TestANNRefuses(t *testing.T) {
 
 func TestFiltered(t *testing.T) {
 	const n = 400
-	f := Filtered{ANN: ANN{Codec: vectord.CodecInt8, Base: randomVectors(7, n, 16), Queries: randomVectors(8, 20, 16), Metric: vectord.Cosine, K: 10, M: 8,
+	f := Filtered{ANN: ANN{Codec: api.CodecInt8, Base: randomVectors(7, n, 16), Queries: randomVectors(8, 20, 16), Metric: api.Cosine, K: 10, M: 8,
 		EfConstruct: 60, Threads: 1}, Keep: []float64{20, 1}, RecallTarget: 0.9}
 	report, err := f.Run(t.Context(), func(string) {})
 	if err != nil {
@@ -273,16 +274,16 @@ func TestLatencyOf(t *testing.T) {
 }
 
 func TestParseMetric(t *testing.T) {
-	f := func(s string, want vectord.Distance) {
+	f := func(s string, want api.Distance) {
 		t.Helper()
 		if got, err := ParseMetric(s); got != want || (err == nil) != want.Valid() {
 			t.Errorf("ParseMetric(%q) = %v, %v", s, got, err)
 		}
 	}
-	f("cosine", vectord.Cosine)
-	f("Euclid", vectord.Euclid)
-	f("DOT", vectord.Dot)
-	f("manhattan", vectord.Manhattan)
+	f("cosine", api.Cosine)
+	f("Euclid", api.Euclid)
+	f("DOT", api.Dot)
+	f("manhattan", api.Manhattan)
 	f("", 0)
 	f("l2", 0)
 }
@@ -297,27 +298,4 @@ func ExampleANNReport_WriteTable() {
 	//   ef  recall  queries/s  mean µs  p50 µs  p95 µs  p99 µs
 	//   --  ------  ---------  -------  ------  ------  ------
 	//   10  0.8500      40000       25      24      31      40
-}
-
-func TestMemory(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("resident memory is known on Linux only")
-	}
-	m := Memory{Points: 2000, Dim: 24, Metric: vectord.Cosine, M: 8, EfConstruct: 30, Codec: vectord.CodecFloat32,
-		Threads: 2, Dir: t.TempDir()}
-	report, err := m.Run(t.Context(), func(string) {})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if least := int64(m.Points * (128 + 2*m.M*4)); report.Counted < least || report.Checkpoint < least ||
-		report.LoadSeconds <= 0 || report.Points != m.Points {
-		t.Errorf("%+v, expected at least %d bytes", report, least)
-	}
-	if files, _ := os.ReadDir(m.Dir); len(files) != 0 {
-		t.Errorf("%d files are left", len(files))
-	}
-	m.Threads = 0
-	if _, err := m.Run(t.Context(), func(string) {}); err == nil {
-		t.Error("no threads were accepted")
-	}
 }

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord/internal/arrival"
+	"github.com/vectord/vectord/internal/conns"
 )
 
 // callerBuffer is the size of a caller's read buffer in bytes.
@@ -24,11 +24,11 @@ const callerBuffer = 4 << 10
 // would mostly measure itself. Only one goroutine may use a caller at a time.
 type caller struct {
 	server *url.URL
-	timed  bool // note when answers arrive
+	timed  bool // note when responses arrive
 
-	conn     net.Conn      // nil: not connected
-	arrivals *arrival.Conn // conn without TLS, if timed is set
-	unwatch  func() bool   // keeps the end of the context from closing conn
+	conn     net.Conn           // nil: not connected
+	arrivals *conns.StampedConn // conn without TLS, if timed is set
+	unwatch  func() bool        // keeps the end of the context from closing conn
 	in       *bufio.Reader
 }
 
@@ -59,13 +59,13 @@ func encodePointRequest(method, base, collection, path, apiKey string, body []by
 	return encodeRequest(method, to, header, body)
 }
 
-// call sends a request and copies the body of the answer to w, up to answerBytesMax. If it
+// call sends a request and copies the body of the response to w, up to responseBytesMax. If it
 // returns an error, it has closed the connection, and the next call opens a new one. All calls must
 // have the same ctx.
-func (c *caller) call(ctx context.Context, deadline time.Time, request []byte, w io.Writer) (answer *http.Response,
+func (c *caller) call(ctx context.Context, deadline time.Time, request []byte, w io.Writer) (response *http.Response,
 	err error) {
 	defer func() {
-		if err != nil || answer.Close {
+		if err != nil || response.Close {
 			c.close()
 		}
 	}()
@@ -80,13 +80,13 @@ func (c *caller) call(ctx context.Context, deadline time.Time, request []byte, w
 	if _, err := c.conn.Write(request); err != nil {
 		return nil, err
 	}
-	if answer, err = http.ReadResponse(c.in, nil); err != nil {
+	if response, err = http.ReadResponse(c.in, nil); err != nil {
 		return nil, err
 	}
-	if _, err := io.Copy(w, http.MaxBytesReader(nil, answer.Body, answerBytesMax)); err != nil {
+	if _, err := io.Copy(w, http.MaxBytesReader(nil, response.Body, responseBytesMax)); err != nil {
 		return nil, err
 	}
-	return answer, nil
+	return response, nil
 }
 
 // connect opens the connection.
@@ -98,7 +98,7 @@ func (c *caller) connect(ctx context.Context, deadline time.Time) error {
 	}
 	c.conn, c.unwatch = conn, context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends a call that waits
 	if c.timed {
-		c.arrivals = arrival.New(conn)
+		c.arrivals = conns.Stamp(conn)
 		c.conn = c.arrivals
 	}
 	if c.server.Scheme == "https" {

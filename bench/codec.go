@@ -5,22 +5,22 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index/quant"
 )
 
 // Codecs are the names of the codecs that a benchmark can use. The names of product codecs end with
 // the compression.
 var Codecs = func() []string {
-	names := []string{vectord.CodecInt8, vectord.CodecBinary, vectord.CodecFloat32}
-	for _, c := range vectord.Compressions() {
+	names := []string{api.CodecInt8, api.CodecBinary, api.CodecFloat32}
+	for _, c := range api.Compressions() {
 		names = append(names, productName(c))
 	}
 	return names
 }()
 
 func productName(compression int) string {
-	return fmt.Sprintf("%s-x%d", vectord.CodecProduct, compression)
+	return fmt.Sprintf("%s-x%d", api.CodecProduct, compression)
 }
 
 // codecName returns the name of a codec in Codecs.
@@ -40,14 +40,14 @@ func checkCodec(name string) error {
 }
 
 // trainCodec trains the codec with this name with a sample of vectors.
-func trainCodec(name string, d vectord.Distance, dim int, sample [][]float32) (quant.Codec, error) {
+func trainCodec(name string, d api.Distance, dim int, sample [][]float32) (quant.Codec, error) {
 	switch name {
-	case vectord.CodecBinary:
+	case api.CodecBinary:
 		return quant.TrainBinary(d, dim, sample)
-	case vectord.CodecFloat32:
+	case api.CodecFloat32:
 		return quant.NewFloat32(d, dim)
 	}
-	for _, c := range vectord.Compressions() {
+	for _, c := range api.Compressions() {
 		if name == productName(c) {
 			return quant.TrainProduct(d, dim, sample, c)
 		}

@@ -287,11 +287,11 @@ func ratio(x, y at) string {
 
 // Plot returns a plot of all engines. It leaves out points with a recall below comparePlotRecall.
 func (c *Comparison) Plot(title string) *plot.Plot {
-	p := &plot.Plot{Title: title}
+	p := plot.Recall(title)
 	for _, r := range c.Engines {
 		s := plot.Series{Name: r.Name()}
 		for _, point := range r.PlotPoints() {
-			if point.Recall >= comparePlotRecall {
+			if point.X >= comparePlotRecall {
 				s.Points = append(s.Points, point)
 			}
 		}

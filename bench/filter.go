@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/hnsw"
 )
@@ -171,8 +171,8 @@ func (f *Filtered) rows(ctx context.Context, progress func(string), search *annS
 // efFor returns the lowest ef whose recall reaches the target. It increases ef in steps of a tenth.
 func (s *annSearch) efFor(ctx context.Context, target float64) (int, error) {
 	for ef := s.K; ; ef += max(ef/10, 1) {
-		if ef > vectord.MaxEf {
-			return 0, fmt.Errorf("recall target: %v is not reached at ef %d", target, vectord.MaxEf)
+		if ef > api.MaxEf {
+			return 0, fmt.Errorf("recall target: %v is not reached at ef %d", target, api.MaxEf)
 		}
 		if m, err := s.count(ctx, ef); err != nil || m.Recall >= target {
 			return ef, err
@@ -269,7 +269,7 @@ func (s *filterSets) distances(dst []float32, v []float32) []float32 {
 	return dst
 }
 
-// settle finds the true neighbors of a query. The parameter distances has the query's distances
+// settle finds the true neighbors of a query. distances has the query's distances
 // from all base vectors.
 func (c *cases) settle(q, k int, distances []float32) {
 	var top index.Top

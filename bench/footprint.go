@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
 )
@@ -62,9 +62,9 @@ const (
 
 func (f *Footprint) validate() error {
 	switch {
-	case f.Points < 1 || f.Dim < 1 || f.Dim > vectord.MaxDimension:
+	case f.Points < 1 || f.Dim < 1 || f.Dim > api.MaxDimension:
 		return fmt.Errorf("%d points of dimension %d: points must be 1 or more, the dimension from 1 to %d",
-			f.Points, f.Dim, vectord.MaxDimension)
+			f.Points, f.Dim, api.MaxDimension)
 	case f.Agents < 1 || f.Agents > ServeConcurrencyMax:
 		return fmt.Errorf("agents: %d invalid, must be from 1 to %d", f.Agents, ServeConcurrencyMax)
 	case f.Queued < 0 || f.Duration <= 0:
@@ -86,7 +86,7 @@ func (f *Footprint) Run(ctx context.Context, progress func(step string)) (report
 	}
 	progress(fmt.Sprintf("writing %d points", f.Points))
 	if err := f.Client.CreateCollection(ctx, footprintName,
-		vectord.DefaultCollectionConfig(f.Dim, vectord.Cosine)); err != nil {
+		api.DefaultCollectionConfig(f.Dim, api.Cosine)); err != nil {
 		return report, err
 	}
 	load := Load{Client: f.Client, Collection: footprintName, Batch: fillBatch, Concurrency: fillConcurrency}
@@ -99,13 +99,13 @@ func (f *Footprint) Run(ctx context.Context, progress func(step string)) (report
 	}
 	progress("submitting the waiting tasks and registering the agents")
 	for _, name := range []string{footprintName, footprintName + "-waiting"} {
-		if err := f.Client.PutQueue(ctx, name, vectord.DefaultQueueConfig()); err != nil {
+		if err := f.Client.PutQueue(ctx, name, api.DefaultQueueConfig()); err != nil {
 			return report, err
 		}
 	}
 	payload := footprintText("0")
 	for left := f.Queued; left > 0; {
-		tasks := make([]vectord.NewTask, min(left, vectord.MaxTaskBatch))
+		tasks := make([]api.NewTask, min(left, api.MaxTaskBatch))
 		for i := range tasks {
 			tasks[i].Payload = payload
 		}
@@ -117,7 +117,7 @@ func (f *Footprint) Run(ctx context.Context, progress func(step string)) (report
 	r := footprintRun{Footprint: f, begin: time.Now(), rng: rand.New(rand.NewPCG(1, 9))}
 	for i := range f.Agents {
 		err := f.Client.RegisterAgent(ctx, r.agent(i),
-			vectord.AgentConfig{Queues: []string{footprintName}, Vectors: [][]float32{r.vector()}, Capacity: 5})
+			api.AgentConfig{Queues: []string{footprintName}, Vectors: [][]float32{r.vector()}, Capacity: 5})
 		if err != nil {
 			return report, err
 		}
@@ -147,14 +147,14 @@ func (f *Footprint) owners(ctx context.Context) (map[string]int64, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer, err := http.DefaultClient.Do(req)
+	response, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, answerBytesMax))
-	if err != nil || answer.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("metrics: status %d: %w", answer.StatusCode, err)
+	defer response.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(response.Body, responseBytesMax))
+	if err != nil || response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("metrics: status %d: %w", response.StatusCode, err)
 	}
 	owners := map[string]int64{}
 	for line := range strings.Lines(string(text)) {
@@ -213,7 +213,7 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 	for i := range r.Agents {
 		all.Go(func() {
 			for over.Err() == nil {
-				held, err := r.Client.Lease(over, vectord.LeaseRequest{AgentID: r.agent(i), MaxTasks: 1, WaitMS: 5_000})
+				held, err := r.Client.Lease(over, api.LeaseRequest{AgentID: r.agent(i), MaxTasks: 1, WaitMS: 5_000})
 				fail(err)
 				for j := range held {
 					at, _, _ := strings.Cut(strings.Trim(string(held[j].Payload), `"`), " ")
@@ -223,7 +223,7 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 						mu.Unlock()
 					}
 					_, err := r.Client.CallTask(over,
-						vectord.TaskCall{Kind: vectord.CallComplete, ID: held[j].ID, LeaseID: held[j].LeaseID, Result: []byte(`"done"`)})
+						api.TaskCall{Kind: api.CallComplete, ID: held[j].ID, LeaseID: held[j].LeaseID, Result: []byte(`"done"`)})
 					fail(err)
 					r.tasks.Add(1)
 				}
@@ -234,14 +234,14 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 	repeat := func(rate float64, do func(at time.Time) error) {
 		all.Go(func() {
 			for at := begin; over.Err() == nil; at = at.Add(time.Duration(float64(time.Second) / rate)) {
-				if sleepUntil(over, at) {
+				if SleepUntil(over, at) {
 					fail(do(at))
 				}
 			}
 		})
 	}
 	repeat(r.Rate/footprintBatch, func(at time.Time) error {
-		tasks := make([]vectord.NewTask, footprintBatch)
+		tasks := make([]api.NewTask, footprintBatch)
 		for i := range tasks {
 			tasks[i].Payload = footprintText(strconv.FormatInt(int64(at.Sub(begin)), 10))
 		}
@@ -249,14 +249,14 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 	})
 	repeat(r.Searches, func(time.Time) error {
 		_, err := r.Client.Query(over, footprintName,
-			vectord.Query{Nearest: &vectord.Example{Vector: vectord.Dense(r.vector())}, Limit: 10})
+			api.Query{Nearest: &api.Example{Vector: api.Dense(r.vector())}, Limit: 10})
 		if err == nil {
 			r.finds.Add(1)
 		}
 		return err
 	})
 	for end := begin.Add(r.Duration); time.Now().Before(end) && over.Err() == nil; {
-		sleepUntil(over, earliest(end, time.Now().Add(time.Second)))
+		SleepUntil(over, earliest(end, time.Now().Add(time.Second)))
 		now, err := r.resident("VmRSS")
 		fail(err)
 		report.Highest, report.End = max(report.Highest, now), now

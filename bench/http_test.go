@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 func TestLoad(t *testing.T) {
@@ -105,9 +105,9 @@ type repeated struct {
 	ids int
 }
 
-func (r *repeated) Next() (vectord.Point, error) {
+func (r *repeated) Next() (api.Point, error) {
 	p, err := r.rows.Next()
-	p.ID = vectord.NumberID(p.ID.Number() % uint64(r.ids))
+	p.ID = api.NumberID(p.ID.Number() % uint64(r.ids))
 	return p, err
 }
 
@@ -133,6 +133,27 @@ func TestLoadRepeatedIDs(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestLoadWaitsForMemory(t *testing.T) {
+	f := func(patience time.Duration, wantPoints uint64, wantRefused int) {
+		t.Helper()
+		s, server := newStandIn(t)
+		s.dim = 2
+		s.refuse = func(upsert int) int {
+			if upsert == 2 {
+				return http.StatusInsufficientStorage
+			}
+			return 0
+		}
+		l := Load{Client: newClient(t, server.URL), Collection: "c", Batch: 10, Concurrency: 1, Patience: patience}
+		report, err := l.Run(t.Context(), &rows{n: 30})
+		if report.Points != wantPoints || report.Refused != wantRefused || (err == nil) != (wantPoints == 30) {
+			t.Errorf("patience %v: %+v, %v", patience, report, err)
+		}
+	}
+	f(0, 10, 0)
+	f(time.Hour, 30, 1)
 }
 
 func TestLoadFailures(t *testing.T) {
@@ -179,7 +200,7 @@ func TestLoadFailures(t *testing.T) {
 		}
 	}
 	f("batch: 0 invalid", func(l *Load) { l.Batch = 0 }, 1)
-	f("batch: 10001 invalid", func(l *Load) { l.Batch = vectord.MaxBatchPoints + 1 }, 1)
+	f("batch: 10001 invalid", func(l *Load) { l.Batch = api.MaxBatchPoints + 1 }, 1)
 	f("concurrency: 0 invalid", func(l *Load) { l.Concurrency = 0 }, 1)
 	f("empty", func(*Load) {}, 0)
 	f("3 points, of which 4 were to be skipped", func(l *Load) { l.Skip = 4 }, 3)
@@ -189,30 +210,30 @@ func TestLoadFailures(t *testing.T) {
 // wide returns points with the longest allowed vectors.
 type wide struct{ left int }
 
-func (w *wide) Next() (vectord.Point, error) {
+func (w *wide) Next() (api.Point, error) {
 	if w.left == 0 {
-		return vectord.Point{}, io.EOF
+		return api.Point{}, io.EOF
 	}
 	w.left--
-	return vectord.Point{Vectors: vectord.Unnamed(make([]float32, vectord.MaxDimension))}, nil
+	return api.Point{Vectors: api.Unnamed(make([]float32, api.MaxDimension))}, nil
 }
 
 // TestLoadBatchBytes checks that a batch with long vectors ends at its size limit, before it has
 // the requested number of points.
 func TestLoadBatchBytes(t *testing.T) {
 	s, server := newStandIn(t)
-	s.dim = vectord.MaxDimension
+	s.dim = api.MaxDimension
 	l := Load{Client: newClient(t, server.URL), Collection: "c", Batch: 1000, Concurrency: 1}
-	perBatch := batchBytesMax / (vectorTextBytes * vectord.MaxDimension)
+	perBatch := batchBytesMax / (vectorTextBytes * api.MaxDimension)
 	report, err := l.Run(t.Context(), &wide{left: perBatch + 1})
 	if err != nil || report.Batches != 2 {
-		t.Errorf("%d points of %d components: %+v, %v, want 2 batches", perBatch+1, vectord.MaxDimension, report, err)
+		t.Errorf("%d points of %d components: %+v, %v, want 2 batches", perBatch+1, api.MaxDimension, report, err)
 	}
 }
 
 // TestLoadNamed checks that all vectors of a point are sent, and not only the default one.
 func TestLoadNamed(t *testing.T) {
-	var sent []vectord.Point
+	var sent []api.Point
 	_, server := newStandIn(t)
 	server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
@@ -224,24 +245,24 @@ func TestLoadNamed(t *testing.T) {
 		}
 		fmt.Fprint(w, `{"result":{}}`)
 	})
-	point := vectord.Point{ID: vectord.NumberID(7), Payload: []byte(`{"text":"a b"}`), Vectors: vectord.Vectors{
-		{Name: "dense", Vector: vectord.Dense([]float32{1, 2})},
-		{Name: "sparse", Vector: vectord.Sparse([]uint32{3, 5}, []float32{0.5, 0.25})}}}
+	point := api.Point{ID: api.NumberID(7), Payload: []byte(`{"text":"a b"}`), Vectors: api.Vectors{
+		{Name: "dense", Vector: api.Dense([]float32{1, 2})},
+		{Name: "sparse", Vector: api.Sparse([]uint32{3, 5}, []float32{0.5, 0.25})}}}
 	l := Load{Client: newClient(t, server.URL), Collection: "c", Batch: 10, Concurrency: 1}
 	if _, err := l.Run(t.Context(), &one{point}); err != nil {
 		t.Fatal(err)
 	}
-	if !reflect.DeepEqual(sent, []vectord.Point{point}) {
+	if !reflect.DeepEqual(sent, []api.Point{point}) {
 		t.Errorf("sent %+v, want %+v", sent, point)
 	}
 }
 
 // one is a data set with a single point.
-type one struct{ vectord.Point }
+type one struct{ api.Point }
 
-func (o *one) Next() (vectord.Point, error) {
+func (o *one) Next() (api.Point, error) {
 	p := o.Point
-	o.Point = vectord.Point{}
+	o.Point = api.Point{}
 	if p.Vectors == nil {
 		return p, io.EOF
 	}
@@ -251,7 +272,7 @@ func (o *one) Next() (vectord.Point, error) {
 func TestIngest(t *testing.T) {
 	s, server := newStandIn(t)
 	g := Ingest{Client: newClient(t, server.URL), URL: server.URL, Collection: "c", Base: &rows{n: 50},
-		Metric: vectord.Euclid, Batch: 8, Concurrency: 2}
+		Metric: api.Euclid, Batch: 8, Concurrency: 2}
 	report, err := g.Run(t.Context())
 	if err != nil || report.Points != 50 || report.Batches != 7 || len(s.points) != 50 || s.dim != 2 ||
 		!(report.PointRate > 0) {
@@ -319,8 +340,8 @@ func TestServeOpenLoop(t *testing.T) {
 	const stall = 200 * time.Millisecond
 	st, server := newStandIn(t)
 	st.dim = 2
-	st.points[vectord.NumberID(0)] = []float32{0, 1}
-	st.points[vectord.NumberID(1)] = []float32{1, 1}
+	st.points[api.NumberID(0)] = []float32{0, 1}
+	st.points[api.NumberID(1)] = []float32{1, 1}
 	s := Serve{URL: server.URL, Collection: "c", Queries: vectorsOf(0), K: 1, Concurrency: []int{1},
 		Duration: 400 * time.Millisecond, Rate: 200}
 	if err := s.validate(); err != nil {

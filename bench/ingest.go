@@ -7,7 +7,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
 )
@@ -19,7 +19,7 @@ type Ingest struct {
 	URL         string // only for the report
 	Collection  string // created if missing; not deleted afterwards
 	Base        dataset.Reader
-	Metric      vectord.Distance // distance of the collection if it is created
+	Metric      api.Distance // distance of the collection if it is created
 	Batch       int
 	Concurrency int
 }
@@ -48,7 +48,7 @@ func (g *Ingest) Run(ctx context.Context) (IngestReport, error) {
 	}
 	if _, err := g.Client.Collection(ctx, g.Collection); client.StatusOf(err) == http.StatusNotFound {
 		err = g.Client.CreateCollection(ctx, g.Collection,
-			vectord.DefaultCollectionConfig(len(first.Vectors.Unnamed()), g.Metric))
+			api.DefaultCollectionConfig(len(first.Vectors.Unnamed()), g.Metric))
 		if err != nil {
 			return IngestReport{}, err
 		}
@@ -66,11 +66,11 @@ func (g *Ingest) Run(ctx context.Context) (IngestReport, error) {
 // points.
 type unread struct {
 	dataset.Reader
-	first *vectord.Point // nil once it was read again
+	first *api.Point // nil once it was read again
 }
 
 // Next implements dataset.Reader.
-func (u *unread) Next() (vectord.Point, error) {
+func (u *unread) Next() (api.Point, error) {
 	if p := u.first; p != nil {
 		u.first = nil
 		return *p, nil

@@ -5,13 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
 )
@@ -33,6 +35,9 @@ const (
 	fillConcurrency = 4
 )
 
+// refusedPause is how long a load waits before it sends a refused batch again.
+const refusedPause = 200 * time.Millisecond
+
 // vectorTextBytes is the estimated size of one component in JSON.
 const vectorTextBytes = 13
 
@@ -42,9 +47,13 @@ type Load struct {
 	Client      *client.Client
 	Collection  string
 	Dim         int    // dimension of plain vectors, which have no name; 0: that of the first one
-	Batch       int    // points per request, from 1 to vectord.MaxBatchPoints
+	Batch       int    // points per request, from 1 to api.MaxBatchPoints
 	Concurrency int    // simultaneous requests, from 1 to LoadConcurrencyMax
 	Skip        uint64 // number of points at the start of the data set that were already written
+
+	// Patience is how long a batch is sent again while the server refuses it for lack of memory,
+	// disk or time. This is in addition to the retries of Client.
+	Patience time.Duration
 
 	// Acknowledged, if not nil, is called with the number of points from the start of the data set
 	// that are durable. The number increases with each call. Calls do not overlap.
@@ -55,6 +64,7 @@ type Load struct {
 type LoadReport struct {
 	Points       uint64 // acknowledged points from the start of the data set without a gap, including the skipped ones
 	Batches      int
+	Refused      int // how often a batch was sent again within Load.Patience
 	Seconds      float64
 	BatchLatency Latency // as the client sees it, including encoding and retries
 }
@@ -63,8 +73,8 @@ type LoadReport struct {
 // error. After an error, it is unknown whether the batches that were being sent have been written.
 // LoadReport.Points says where to continue.
 func (l *Load) Run(ctx context.Context, r dataset.Reader) (LoadReport, error) {
-	if l.Batch < 1 || l.Batch > vectord.MaxBatchPoints {
-		return LoadReport{}, fmt.Errorf("batch: %d invalid, must be from 1 to %d", l.Batch, vectord.MaxBatchPoints)
+	if l.Batch < 1 || l.Batch > api.MaxBatchPoints {
+		return LoadReport{}, fmt.Errorf("batch: %d invalid, must be from 1 to %d", l.Batch, api.MaxBatchPoints)
 	}
 	if l.Concurrency < 1 || l.Concurrency > LoadConcurrencyMax {
 		return LoadReport{}, fmt.Errorf("concurrency: %d invalid, must be from 1 to %d", l.Concurrency, LoadConcurrencyMax)
@@ -75,15 +85,16 @@ func (l *Load) Run(ctx context.Context, r dataset.Reader) (LoadReport, error) {
 
 	state := loadState{acknowledged: l.Acknowledged, histogram: newHistogram(), points: l.Skip,
 		ends:    make(map[int]uint64),
-		writing: make(map[vectord.PointID]chan struct{}),
+		writing: make(map[api.PointID]chan struct{}),
 		ahead:   make(chan struct{}, loadAheadMax*l.Concurrency)}
 	batches := make(chan batch)
+	var refused atomic.Int64
 	var workers sync.WaitGroup
 	for range l.Concurrency {
 		workers.Go(func() {
 			for b := range batches {
 				sent := time.Now()
-				if _, err := l.Client.Load(ctx, l.Collection, b.points, vectord.WriteOptions{}); err != nil {
+				if err := l.write(ctx, b.points, &refused); err != nil {
 					cancel(fmt.Errorf("points %d to %d of the data set: %w", b.end-uint64(len(b.points)), b.end-1, err))
 					continue // read stops, and requests that were still to be sent fail because ctx has ended
 				}
@@ -98,18 +109,32 @@ func (l *Load) Run(ctx context.Context, r dataset.Reader) (LoadReport, error) {
 	workers.Wait()
 
 	report := LoadReport{Points: state.points, Batches: state.batches, Seconds: time.Since(begin).Seconds(),
-		BatchLatency: latencyOfHistogram(state.histogram)}
+		Refused: int(refused.Load()), BatchLatency: latencyOfHistogram(state.histogram)}
 	if ctx.Err() != nil {
 		return report, context.Cause(ctx)
 	}
 	return report, nil
 }
 
+// write writes one batch, and counts the refusals.
+func (l *Load) write(ctx context.Context, points []api.Point, refused *atomic.Int64) error {
+	for end := time.Now().Add(l.Patience); ; refused.Add(1) {
+		_, err := l.Client.Load(ctx, l.Collection, points, api.WriteOptions{})
+		switch client.StatusOf(err) {
+		case http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusInsufficientStorage:
+			if time.Now().Before(end) && SleepUntil(ctx, time.Now().Add(refusedPause)) {
+				continue
+			}
+		}
+		return err
+	}
+}
+
 // batch contains consecutive points of the data set. The field end is the row after the last one.
 type batch struct {
 	number  int
 	end     uint64
-	points  []vectord.Point
+	points  []api.Point
 	written chan struct{} // closed when the batch is acknowledged
 }
 
@@ -130,7 +155,7 @@ func (l *Load) read(ctx context.Context, r dataset.Reader, out chan<- batch, sta
 			return context.Cause(ctx)
 		case out <- b:
 		}
-		b = batch{number: b.number + 1, points: make([]vectord.Point, 0, l.Batch)}
+		b = batch{number: b.number + 1, points: make([]api.Point, 0, l.Batch)}
 		size = 0
 		return nil
 	}
@@ -188,8 +213,8 @@ func (l *Load) read(ctx context.Context, r dataset.Reader, out chan<- batch, sta
 
 // PlainDim returns the dimension of a point's vector without a name, or 0 if the point has no such
 // vector or it is a multivector.
-func PlainDim(p *vectord.Point) int {
-	if v, ok := p.Vectors.Get(""); ok && v.Kind == vectord.DenseVector {
+func PlainDim(p *api.Point) int {
+	if v, ok := p.Vectors.Get(""); ok && v.Kind == api.DenseVector {
 		return len(v.Values)
 	}
 	return 0
@@ -207,7 +232,7 @@ type loadState struct {
 	ends      map[int]uint64 // ends of later batches that are already acknowledged, by batch number
 	ahead     chan struct{}  // contains one element for each sent batch that starts at points or later
 	// writing has the ids in unacknowledged batches, each with the channel "written" of its batch.
-	writing map[vectord.PointID]chan struct{}
+	writing map[api.PointID]chan struct{}
 }
 
 // begin waits until b may be sent. No other batch with one of its ids may be on its way then,
@@ -226,7 +251,7 @@ func (s *loadState) begin(ctx context.Context, b batch) error {
 	return nil
 }
 
-func (s *loadState) claim(ctx context.Context, id vectord.PointID, written chan struct{}) error {
+func (s *loadState) claim(ctx context.Context, id api.PointID, written chan struct{}) error {
 	for {
 		s.mu.Lock()
 		earlier, taken := s.writing[id]
@@ -284,15 +309,15 @@ func Settle(ctx context.Context, c *client.Client, collection string) error {
 // AwaitRecall is like Settle, but also waits until the server has measured the recall of the graph,
 // if there is one. Before that, each search of a small graph compares all of its codes.
 func AwaitRecall(ctx context.Context, c *client.Client, collection string) error {
-	return await(ctx, c, collection, func(info *vectord.CollectionInfo) bool {
+	return await(ctx, c, collection, func(info *api.CollectionInfo) bool {
 		return indexed(info) && (info.IndexedVectors == 0 || info.Recall[""].Ratio != nil)
 	})
 }
 
-func indexed(info *vectord.CollectionInfo) bool { return info.Status != vectord.StatusYellow }
+func indexed(info *api.CollectionInfo) bool { return info.Status != api.StatusYellow }
 
 // await waits until the collection is ready, for at most indexWithin.
-func await(ctx context.Context, c *client.Client, collection string, ready func(*vectord.CollectionInfo) bool) error {
+func await(ctx context.Context, c *client.Client, collection string, ready func(*api.CollectionInfo) bool) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, indexWithin,
 		fmt.Errorf("collection %q is not indexed after %v", collection, indexWithin))
 	defer cancel()
@@ -306,7 +331,7 @@ func await(ctx context.Context, c *client.Client, collection string, ready func(
 		case ready(&info):
 			return nil
 		}
-		if !sleepUntil(ctx, time.Now().Add(indexPoll)) {
+		if !SleepUntil(ctx, time.Now().Add(indexPoll)) {
 			return context.Cause(ctx)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
 )
@@ -56,9 +56,9 @@ const (
 // client sends its next request when the previous one has ended. A request is good if it succeeds
 // before the deadline. At the deadline, the client closes the connection.
 //
-// Goodput is the processor time that an idle server needs for the same good answers, divided by the
-// processor time that the server has used. So other programs on the machine have little influence
-// on it, and a server gains nothing by preferring one kind of request.
+// Goodput is the processor time that an idle server needs for the same good responses, divided by
+// the processor time that the server has used. So other programs on the machine have little
+// influence on it, and a server gains nothing by preferring one kind of request.
 type Overload struct {
 	Client     *client.Client
 	URL        string
@@ -137,8 +137,8 @@ type OverloadKind struct {
 	Rate    float64 `json:"good_per_second"`
 	Cost    float64 `json:"cpu_ms,omitempty"` // processor time per request on an idle server
 	Latency         // latency of the good requests
-	// Arrival is the latency until the answers have reached the client's machine. Unlike Latency, it
-	// does not include how long the answers wait there until the client has a processor.
+	// Arrival is the latency until the responses have reached the client's machine. Unlike Latency, it
+	// does not include how long the responses wait there until the client has a processor.
 	Arrival Latency `json:"arrival"`
 }
 
@@ -146,8 +146,8 @@ func (o *Overload) validate() error {
 	switch {
 	case o.Points < OverloadPointsMin || o.Points > OverloadPointsMax:
 		return fmt.Errorf("points: %d invalid, must be from %d to %d", o.Points, OverloadPointsMin, OverloadPointsMax)
-	case o.Dim < 1 || o.Dim > vectord.MaxDimension:
-		return fmt.Errorf("dim: %d invalid, must be from 1 to %d", o.Dim, vectord.MaxDimension)
+	case o.Dim < 1 || o.Dim > api.MaxDimension:
+		return fmt.Errorf("dim: %d invalid, must be from 1 to %d", o.Dim, api.MaxDimension)
 	case o.Duration <= 0:
 		return fmt.Errorf("duration: %v invalid, must be positive", o.Duration)
 	case o.Deadline < time.Second:
@@ -245,7 +245,7 @@ func (o *Overload) fill(ctx context.Context, progress func(step string)) error {
 		return err
 	default:
 		if err := o.Client.CreateCollection(ctx, o.Collection,
-			vectord.DefaultCollectionConfig(o.Dim, vectord.Cosine)); err != nil {
+			api.DefaultCollectionConfig(o.Dim, api.Cosine)); err != nil {
 			return err
 		}
 		progress(fmt.Sprintf("writing %d points", o.Points))
@@ -286,7 +286,7 @@ func (o *Overload) prepare() (*overloadRun, error) {
 	points := dataset.NewClustered(1, o.Points, o.Dim)
 	for i := range overloadBodies {
 		upload := []byte(`{"points":[`)
-		var last vectord.Point
+		var last api.Point
 		for j := range overloadUpload {
 			if j > 0 {
 				upload = append(upload, ',')
@@ -294,10 +294,10 @@ func (o *Overload) prepare() (*overloadRun, error) {
 			if last, err = points.Next(); err != nil {
 				return nil, err
 			}
-			last.ID = vectord.NumberID(uint64(i*overloadUpload + j))
+			last.ID = api.NumberID(uint64(i*overloadUpload + j))
 			upload = client.AppendPoint(upload, last)
 		}
-		near := vectord.Query{Nearest: vectord.Near(last.Vectors.Unnamed()), Limit: 10}
+		near := api.Query{Nearest: api.Near(last.Vectors.Unnamed()), Limit: 10}
 		search, err := client.AppendQuery(nil, near)
 		if err != nil {
 			return nil, err
@@ -325,7 +325,7 @@ func (o *Overload) prepare() (*overloadRun, error) {
 type overloadTally struct {
 	mu                    sync.Mutex              // guards the fields below
 	histogram             *hdrhistogram.Histogram // latencies of the good requests
-	arrivals              *hdrhistogram.Histogram // the same until the answers arrived
+	arrivals              *hdrhistogram.Histogram // the same until the responses arrived
 	refused, late, failed int64
 }
 
@@ -371,12 +371,12 @@ func (r *overloadRun) cpu(ctx context.Context) (all, recall float64, err error) 
 	if r.APIKey != "" {
 		request.Header.Set("Api-Key", r.APIKey)
 	}
-	answer, err := http.DefaultClient.Do(request)
+	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return 0, 0, err
 	}
-	defer answer.Body.Close()
-	lines := bufio.NewScanner(io.LimitReader(answer.Body, answerBytesMax))
+	defer response.Body.Close()
+	lines := bufio.NewScanner(io.LimitReader(response.Body, responseBytesMax))
 	values := map[string]string{}
 	for lines.Scan() {
 		name, value, _ := strings.Cut(lines.Text(), " ")
@@ -384,7 +384,7 @@ func (r *overloadRun) cpu(ctx context.Context) (all, recall float64, err error) 
 	}
 	if all, err = strconv.ParseFloat(values["process_cpu_seconds_total"], 64); err != nil {
 		return 0, 0, cmp.Or(lines.Err(),
-			fmt.Errorf("the metrics of %s have no process_cpu_seconds_total: status %d", r.URL, answer.StatusCode))
+			fmt.Errorf("the metrics of %s have no process_cpu_seconds_total: status %d", r.URL, response.StatusCode))
 	}
 	recall, err = strconv.ParseFloat(cmp.Or(values["vectord_recall_work_seconds_total"], "0"), 64)
 	return all, recall, err
@@ -404,7 +404,7 @@ func (r *overloadRun) run(ctx context.Context, clients int, kinds []int) (Overlo
 		working.Go(func() {
 			c := overloadClient{caller: caller{server: r.server, timed: true}, run: r, end: end}
 			defer c.close()
-			sleepUntil(ctx, begin.Add(r.Duration*time.Duration(i)/time.Duration(overloadStart*clients)))
+			SleepUntil(ctx, begin.Add(r.Duration*time.Duration(i)/time.Duration(overloadStart*clients)))
 			for n := i; n == i || time.Now().Before(end) && ctx.Err() == nil; n++ { // at least once
 				kind := kinds[n%len(kinds)]
 				c.send(ctx, &all[kind], r.requests[kind][rand.IntN(overloadBodies)])
@@ -479,20 +479,20 @@ func (c *overloadClient) send(ctx context.Context, t *overloadTally, request []b
 		if again.After(c.end) {
 			again = c.end
 		}
-		sleepUntil(ctx, again)
+		SleepUntil(ctx, again)
 	}
 }
 
-// exchange sends a request. It returns the status of the answer, how long a refusal asks to wait,
-// and when the answer has arrived.
+// exchange sends a request. It returns the status of the response, how long a refusal asks to wait,
+// and when the response has arrived.
 func (c *overloadClient) exchange(ctx context.Context, deadline time.Time, request []byte) (status int,
 	wait time.Duration, arrived time.Time, err error) {
-	answer, err := c.call(ctx, deadline, request, io.Discard)
+	response, err := c.call(ctx, deadline, request, io.Discard)
 	if err != nil {
 		return 0, 0, arrived, err
 	}
-	seconds, err := strconv.Atoi(cmp.Or(answer.Header.Get("Retry-After"), "0"))
-	return answer.StatusCode, time.Duration(seconds) * time.Second, c.arrivals.Last(), err
+	seconds, err := strconv.Atoi(cmp.Or(response.Header.Get("Retry-After"), "0"))
+	return response.StatusCode, time.Duration(seconds) * time.Second, c.arrivals.Last(), err
 }
 
 // WriteTable prints the report as a table.

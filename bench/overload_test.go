@@ -10,21 +10,21 @@ import (
 	"time"
 )
 
-// fixedServer reports a cost of one millisecond for every answer. It refuses every tenth upload.
-type fixedServer struct{ answers, uploads atomic.Int64 }
+// fixedServer reports a cost of one millisecond for every response. It refuses every tenth upload.
+type fixedServer struct{ responses, uploads atomic.Int64 }
 
 func (s *fixedServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.URL.Path == "/metrics":
 		fmt.Fprintf(w, "# TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total %g\n",
-			float64(s.answers.Load())/1000)
+			float64(s.responses.Load())/1000)
 	case r.Method == http.MethodGet:
 		fmt.Fprintf(w, `{"result":{"status":"green","points_count":%d,"config":{"params":{"vectors":{"size":2,"distance":"Cosine"}}}}}`, OverloadPointsMin)
 	case r.Method == http.MethodPut && s.uploads.Add(1)%10 == 0:
 		w.Header().Set("Retry-After", "0")
 		w.WriteHeader(http.StatusTooManyRequests)
 	default:
-		s.answers.Add(1)
+		s.responses.Add(1)
 		fmt.Fprint(w, `{"result":{}}`)
 	}
 }
@@ -43,7 +43,7 @@ func TestOverload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// All answers cost the same, so one client achieves as much as many, except for requests that
+	// All responses cost the same, so one client achieves as much as many, except for requests that
 	// are still running at the end.
 	if len(report.Idle) != 4 || len(report.Loads) != 6 || len(report.Rounds) != 2 {
 		t.Fatalf("report %+v", report)

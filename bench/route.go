@@ -17,7 +17,7 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Route measures how long it takes to choose an agent for a task, and how evenly the tasks are
@@ -28,11 +28,11 @@ type Route struct {
 	Dim     int // dimension of the vectors of tasks and agents
 	Samples int // tasks per case
 
-	Policies []vectord.RoutingPolicy // policies whose balance is measured
-	Agents   int                     // number of agents for the balance
-	Load     float64                 // load of all agents, from 0 to 1
-	RunTime  time.Duration           // mean run time of a task on an agent with speed 1
-	Duration time.Duration           // duration of the simulation for each policy
+	Policies []api.RoutingPolicy // policies whose balance is measured
+	Agents   int                 // number of agents for the balance
+	Load     float64             // load of all agents, from 0 to 1
+	RunTime  time.Duration       // mean run time of a task on an agent with speed 1
+	Duration time.Duration       // duration of the simulation for each policy
 	Seed     uint64
 }
 
@@ -60,13 +60,13 @@ type RouteRow struct {
 
 // BalanceRow says how evenly a policy distributed the tasks among the agents.
 type BalanceRow struct {
-	Policy      vectord.RoutingPolicy `json:"policy"`
-	Tasks       int64                 `json:"tasks"`
-	Jain        float64               `json:"jain"`        // index of the agents' utilisations; 1 if all are equal
-	Utilisation float64               `json:"utilisation"` // average share of the agents' capacity that was busy
-	Lowest      float64               `json:"lowest"`      // lowest utilisation of an agent
-	Highest     float64               `json:"highest"`
-	Wait        Latency               `json:"wait"` // how long a task waited for an agent
+	Policy      api.RoutingPolicy `json:"policy"`
+	Tasks       int64             `json:"tasks"`
+	Jain        float64           `json:"jain"`        // index of the agents' utilisations; 1 if all are equal
+	Utilisation float64           `json:"utilisation"` // average share of the agents' capacity that was busy
+	Lowest      float64           `json:"lowest"`      // lowest utilisation of an agent
+	Highest     float64           `json:"highest"`
+	Wait        Latency           `json:"wait"` // how long a task waited for an agent
 }
 
 // Fixed settings of Route.
@@ -75,7 +75,7 @@ const (
 	routeQueuedMax = 1_000_000
 	routeSamples   = 1_000_000
 	routeWithin    = 30 * time.Second // for one assignment
-	routePollMS    = vectord.MaxLeaseWaitMillis
+	routePollMS    = api.MaxLeaseWaitMillis
 	routeClients   = 64 // simultaneous registrations
 	routeNoise     = 0.05
 	// Maximum capacity and speed of the agents for the balance, and the standard deviation of the
@@ -91,8 +91,8 @@ func (r *Route) validate() error {
 		}
 	}
 	switch {
-	case r.Dim < 1 || r.Dim > vectord.MaxDimension:
-		return fmt.Errorf("dimension: %d invalid, must be from 1 to %d", r.Dim, vectord.MaxDimension)
+	case r.Dim < 1 || r.Dim > api.MaxDimension:
+		return fmt.Errorf("dimension: %d invalid, must be from 1 to %d", r.Dim, api.MaxDimension)
 	case r.Samples < 1 || r.Samples > routeSamples:
 		return fmt.Errorf("samples: %d invalid, must be from 1 to %d", r.Samples, routeSamples)
 	case len(r.Policies) > 0 && (r.Agents < 1 || r.Agents > routeAgentsMax):
@@ -141,12 +141,12 @@ type assignment struct {
 func (a *assignment) agent(i int) string { return fmt.Sprintf("%s-agent-%d", a.queue, i) }
 
 // near returns a task that fits the given agent.
-func (a *assignment) near(agent int) vectord.NewTask {
+func (a *assignment) near(agent int) api.NewTask {
 	v := slices.Clone(a.vectors[agent])
 	for i := range v {
 		v[i] += routeNoise * float32(a.rng.NormFloat64())
 	}
-	return vectord.NewTask{Vector: v, Payload: []byte("1")}
+	return api.NewTask{Vector: v, Payload: []byte("1")}
 }
 
 // assign measures the assignments of a case, in one or two ways:
@@ -158,9 +158,9 @@ func (a *assignment) near(agent int) vectord.NewTask {
 func (r *Route) assign(ctx context.Context, c RouteCase, progress func(string)) (rows []RouteRow, err error) {
 	a := &assignment{Route: r, RouteCase: c, queue: fmt.Sprintf("bench-route-%d", tasksQueues.Add(1)),
 		rng: rand.New(rand.NewPCG(r.Seed, 7))}
-	config := vectord.DefaultQueueConfig()
-	config.Durability, config.MaxDepth, config.LeaseSeconds = vectord.InMemory, vectord.MaxQueueTasks,
-		vectord.MaxLeaseSeconds
+	config := api.DefaultQueueConfig()
+	config.Durability, config.MaxDepth, config.LeaseSeconds = api.InMemory, api.MaxQueueTasks,
+		api.MaxLeaseSeconds
 	config.Routing.MinSimilarity = 0.75 // so that no agent gets a task that does not fit it
 	if err := r.Node.PutQueue(ctx, a.queue, config); err != nil {
 		return nil, err
@@ -181,8 +181,8 @@ func (r *Route) assign(ctx context.Context, c RouteCase, progress func(string)) 
 	}
 	err = Each(ctx, routeClients, c.Agents, func(i int) error {
 		return r.Node.RegisterAgent(ctx, a.agent(i),
-			vectord.AgentConfig{Queues: []string{a.queue}, Vectors: a.vectors[i : i+1],
-				LeaseTTLSeconds: vectord.MaxLeaseSeconds})
+			api.AgentConfig{Queues: []string{a.queue}, Vectors: a.vectors[i : i+1],
+				LeaseTTLSeconds: api.MaxLeaseSeconds})
 	})
 	if err != nil {
 		return nil, err
@@ -191,7 +191,7 @@ func (r *Route) assign(ctx context.Context, c RouteCase, progress func(string)) 
 	if err := a.fill(ctx, func() int { return 0 }, c.Queued+1); err != nil {
 		return nil, err
 	}
-	held, err := r.Node.Lease(ctx, vectord.LeaseRequest{Queue: a.queue, AgentID: a.agent(0), WaitMS: routePollMS})
+	held, err := r.Node.Lease(ctx, api.LeaseRequest{Queue: a.queue, AgentID: a.agent(0), WaitMS: routePollMS})
 	if err != nil || len(held) != 1 {
 		return nil, fmt.Errorf("the first agent got %d tasks, expected 1: %w", len(held), err)
 	}
@@ -213,14 +213,14 @@ func (r *Route) assign(ctx context.Context, c RouteCase, progress func(string)) 
 }
 
 // renew deletes all tasks in the queue.
-func (a *assignment) renew(ctx context.Context, config vectord.QueueConfig) error {
+func (a *assignment) renew(ctx context.Context, config api.QueueConfig) error {
 	return errors.Join(a.Node.DeleteQueue(ctx, a.queue, true), a.Node.PutQueue(ctx, a.queue, config))
 }
 
 // fill submits n tasks. Each fits the agent that the function agent returns.
 func (a *assignment) fill(ctx context.Context, agent func() int, n int) error {
 	for n > 0 {
-		tasks := make([]vectord.NewTask, min(n, vectord.MaxTaskBatch))
+		tasks := make([]api.NewTask, min(n, api.MaxTaskBatch))
 		for i := range tasks {
 			tasks[i] = a.near(agent())
 		}
@@ -233,7 +233,7 @@ func (a *assignment) fill(ctx context.Context, agent func() int, n int) error {
 }
 
 // submitted returns err, or the first error in out.
-func submitted(out []vectord.Submitted, err error) error {
+func submitted(out []api.Submitted, err error) error {
 	for i := range out {
 		err = cmp.Or(err, out[i].Err)
 	}
@@ -241,16 +241,16 @@ func submitted(out []vectord.Submitted, err error) error {
 }
 
 // completed returns err, or the first error in out.
-func completed(out []vectord.CallOutcome, err error) error {
+func completed(out []api.CallOutcome, err error) error {
 	for i := range out {
 		err = cmp.Or(err, out[i].Err)
 	}
 	return err
 }
 
-func complete(ctx context.Context, door TaskDoor, t *vectord.Task) error {
-	return completed(door.Call(ctx,
-		[]vectord.TaskCall{{Kind: vectord.CallComplete, ID: t.ID, LeaseID: t.LeaseID, Result: []byte("1")}}))
+func complete(ctx context.Context, c TaskClient, t *api.Task) error {
+	return completed(c.Call(ctx,
+		[]api.TaskCall{{Kind: api.CallComplete, ID: t.ID, LeaseID: t.LeaseID, Result: []byte("1")}}))
 }
 
 // tasksCome measures tasks that arrive while agents wait.
@@ -267,7 +267,7 @@ func (a *assignment) tasksCome(ctx context.Context) (row RouteRow, err error) {
 	for i := 1; i < a.RouteCase.Agents; i++ {
 		agents.Go(func() {
 			for over.Err() == nil {
-				held, err := a.Node.Lease(over, vectord.LeaseRequest{Queue: a.queue, AgentID: a.agent(i), WaitMS: routePollMS})
+				held, err := a.Node.Lease(over, api.LeaseRequest{Queue: a.queue, AgentID: a.agent(i), WaitMS: routePollMS})
 				at := time.Now()
 				if err == nil && len(held) == 1 {
 					err = complete(ctx, a.Node, &held[0])
@@ -282,11 +282,11 @@ func (a *assignment) tasksCome(ctx context.Context) (row RouteRow, err error) {
 			}
 		})
 	}
-	sleepUntil(ctx, time.Now().Add(time.Second)) // wait until the agents wait for tasks
+	SleepUntil(ctx, time.Now().Add(time.Second)) // wait until the agents wait for tasks
 	took, longest := newHistogram(), time.Duration(0)
 	for range a.Samples {
-		tasks := []vectord.NewTask{a.near(1 + a.rng.IntN(a.RouteCase.Agents-1))}
-		if !sleepUntil(ctx, time.Now().Add(time.Duration(a.rng.ExpFloat64()*float64(2*time.Millisecond)))) {
+		tasks := []api.NewTask{a.near(1 + a.rng.IntN(a.RouteCase.Agents-1))}
+		if !SleepUntil(ctx, time.Now().Add(time.Duration(a.rng.ExpFloat64()*float64(2*time.Millisecond)))) {
 			return row, ctx.Err()
 		}
 		begin := time.Now()
@@ -316,12 +316,12 @@ func (a *assignment) agentsCome(ctx context.Context) (row RouteRow, err error) {
 	}
 	took, longest := newHistogram(), time.Duration(0)
 	for n := 0; n < a.Samples; {
-		if !sleepUntil(ctx, time.Now().Add(time.Duration(a.rng.ExpFloat64()*float64(time.Millisecond)))) {
+		if !SleepUntil(ctx, time.Now().Add(time.Duration(a.rng.ExpFloat64()*float64(time.Millisecond)))) {
 			return row, ctx.Err()
 		}
 		agent := a.agent(a.rng.IntN(a.RouteCase.Agents))
 		begin := time.Now()
-		held, err := a.Node.Lease(ctx, vectord.LeaseRequest{Queue: a.queue, AgentID: agent})
+		held, err := a.Node.Lease(ctx, api.LeaseRequest{Queue: a.queue, AgentID: agent})
 		d := time.Since(begin)
 		if err != nil {
 			return row, err
@@ -351,16 +351,16 @@ type worker struct {
 	id       string
 	capacity int
 	speed    float64
-	busy     atomic.Int64 // busy time of its places during the measurement, in nanoseconds
+	busy     atomic.Int64 // busy time of all its capacity during the measurement, in nanoseconds
 }
 
 // balance simulates agents with different capacities and speeds. The tasks have no vectors and
 // arrive at random times. On average, the tasks need the share Load of the speed of all agents
 // together. The first and the last tenth of the time are not counted.
-func (r *Route) balance(ctx context.Context, policy vectord.RoutingPolicy) (row BalanceRow, err error) {
+func (r *Route) balance(ctx context.Context, policy api.RoutingPolicy) (row BalanceRow, err error) {
 	queue := fmt.Sprintf("bench-balance-%d", tasksQueues.Add(1))
-	config := vectord.DefaultQueueConfig()
-	config.Durability, config.MaxDepth, config.Routing.Policy = vectord.InMemory, vectord.MaxQueueTasks, policy
+	config := api.DefaultQueueConfig()
+	config.Durability, config.MaxDepth, config.Routing.Policy = api.InMemory, api.MaxQueueTasks, policy
 	if err := r.Node.PutQueue(ctx, queue, config); err != nil {
 		return row, err
 	}
@@ -373,7 +373,7 @@ func (r *Route) balance(ctx context.Context, policy vectord.RoutingPolicy) (row 
 		workers[i] = w
 		power += float64(w.capacity) * w.speed
 		if err := r.Node.RegisterAgent(ctx, w.id,
-			vectord.AgentConfig{Queues: []string{queue}, Capacity: w.capacity}); err != nil {
+			api.AgentConfig{Queues: []string{queue}, Capacity: w.capacity}); err != nil {
 			return row, err
 		}
 		defer func() { err = errors.Join(err, r.Node.RemoveAgent(context.WithoutCancel(ctx), w.id)) }()
@@ -412,7 +412,7 @@ func (r *Route) balance(ctx context.Context, policy vectord.RoutingPolicy) (row 
 					continue
 				}
 				held, err := r.Node.Lease(over,
-					vectord.LeaseRequest{Queue: queue, AgentID: w.id, MaxTasks: free, WaitMS: tasksWaitMillis})
+					api.LeaseRequest{Queue: queue, AgentID: w.id, MaxTasks: free, WaitMS: tasksWaitMillis})
 				if err != nil {
 					fail(err)
 					return
@@ -449,12 +449,12 @@ func (r *Route) balance(ctx context.Context, policy vectord.RoutingPolicy) (row 
 	rate := r.Load * power / r.RunTime.Seconds()
 	mu2 := math.Log(float64(r.RunTime)) - balanceSigma*balanceSigma/2 // so that the mean is RunTime
 	for at := time.Now(); at.Before(end) && over.Err() == nil; at = at.Add(time.Duration(rng.ExpFloat64() / rate * float64(time.Second))) {
-		if !sleepUntil(over, at) {
+		if !SleepUntil(over, at) {
 			break
 		}
 		payload := `"` + strconv.FormatInt(int64(math.Exp(mu2+balanceSigma*rng.NormFloat64())), 10) + " " +
 			strconv.FormatInt(int64(time.Since(begin)), 10) + `"`
-		if err := submitted(r.Node.Submit(ctx, queue, []vectord.NewTask{{Payload: []byte(payload)}})); err != nil {
+		if err := submitted(r.Node.Submit(ctx, queue, []api.NewTask{{Payload: []byte(payload)}})); err != nil {
 			fail(err)
 		}
 	}
@@ -467,14 +467,14 @@ func (r *Route) balance(ctx context.Context, policy vectord.RoutingPolicy) (row 
 		return row, ctx.Err()
 	}
 	row = BalanceRow{Policy: policy, Tasks: count.Load(), Lowest: math.Inf(1), Wait: latencyOfHistogram(waits)}
-	sum, squares, busy, places := 0.0, 0.0, 0.0, 0.0
+	sum, squares, busy, capacity := 0.0, 0.0, 0.0, 0.0
 	for _, w := range workers {
 		u := float64(w.busy.Load()) / float64(w.capacity) / float64(to.Sub(from))
 		sum, squares = sum+u, squares+u*u
-		busy, places = busy+float64(w.busy.Load()), places+float64(w.capacity)
+		busy, capacity = busy+float64(w.busy.Load()), capacity+float64(w.capacity)
 		row.Lowest, row.Highest = min(row.Lowest, u), max(row.Highest, u)
 	}
-	row.Utilisation = busy / places / float64(to.Sub(from))
+	row.Utilisation = busy / capacity / float64(to.Sub(from))
 	if squares > 0 {
 		row.Jain = sum * sum / (float64(len(workers)) * squares)
 	}

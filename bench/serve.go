@@ -16,7 +16,7 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
 )
@@ -29,10 +29,10 @@ const (
 	// how fast the benchmark itself is.
 	rateMax = 1_000_000
 
-	// requestTimeout is the timeout of a request. A request without an answer counts as an error.
+	// requestTimeout is the timeout of a request. A request without a response counts as an error.
 	requestTimeout = 30 * time.Second
 
-	answerBytesMax = 16 << 20
+	responseBytesMax = 16 << 20
 
 	// exactQueries limits the number of queries for the recall if the server has to find the true
 	// neighbors itself. The server compares each of these queries with every point.
@@ -82,10 +82,10 @@ type ServeRow struct {
 
 func (s *Serve) validate() error {
 	switch {
-	case s.K < 1 || s.K > vectord.MaxLimit:
-		return fmt.Errorf("k: %d invalid, must be from 1 to %d", s.K, vectord.MaxLimit)
-	case s.Ef < 0 || s.Ef > vectord.MaxEf:
-		return fmt.Errorf("ef: %d invalid, must be from 0 to %d", s.Ef, vectord.MaxEf)
+	case s.K < 1 || s.K > api.MaxLimit:
+		return fmt.Errorf("k: %d invalid, must be from 1 to %d", s.K, api.MaxLimit)
+	case s.Ef < 0 || s.Ef > api.MaxEf:
+		return fmt.Errorf("ef: %d invalid, must be from 0 to %d", s.Ef, api.MaxEf)
 	case s.Duration <= 0:
 		return fmt.Errorf("duration: %v invalid, must be positive", s.Duration)
 	case !(s.Rate >= 0 && s.Rate <= rateMax):
@@ -132,7 +132,7 @@ func (s *Serve) Run(ctx context.Context, progress func(step string)) (ServeRepor
 	return report, nil
 }
 
-// recall sends queries once and compares the answers with the true neighbors.
+// recall sends queries once and compares the responses with the true neighbors.
 func (s *Serve) recall(ctx context.Context, c *client.Client) (float64, error) {
 	info, err := c.Collection(ctx, s.Collection)
 	if err != nil {
@@ -149,7 +149,7 @@ func (s *Serve) recall(ctx context.Context, c *client.Client) (float64, error) {
 		stride = (s.Queries.Len() + exactQueries - 1) / exactQueries
 	}
 	for i := 0; i < s.Queries.Len(); i += stride {
-		q := vectord.Query{Nearest: vectord.Near(s.Queries.At(i)), Limit: s.K, Params: vectord.SearchParams{HNSWEf: s.Ef}}
+		q := api.Query{Nearest: api.Near(s.Queries.At(i)), Limit: s.K, Params: api.SearchParams{HNSWEf: s.Ef}}
 		hits, err := c.Query(ctx, s.Collection, q)
 		if err != nil {
 			return 0, err
@@ -162,7 +162,7 @@ func (s *Serve) recall(ctx context.Context, c *client.Client) (float64, error) {
 			wanted += s.K
 			continue
 		}
-		q.Params = vectord.SearchParams{Exact: true}
+		q.Params = api.SearchParams{Exact: true}
 		exact, err := c.Query(ctx, s.Collection, q)
 		if err != nil {
 			return 0, err
@@ -182,10 +182,10 @@ func (s *Serve) recall(ctx context.Context, c *client.Client) (float64, error) {
 }
 
 // countIDs returns the number of hits that have one of the IDs.
-func countIDs(hits []vectord.Hit, ids []int32) (n int) {
-	set := make(map[vectord.PointID]bool, len(ids))
+func countIDs(hits []api.Hit, ids []int32) (n int) {
+	set := make(map[api.PointID]bool, len(ids))
 	for _, id := range ids {
-		set[vectord.NumberID(uint64(id))] = true
+		set[api.NumberID(uint64(id))] = true
 	}
 	for _, h := range hits {
 		if set[h.ID] {
@@ -199,7 +199,7 @@ func countIDs(hits []vectord.Hit, ids []int32) (n int) {
 type requests struct {
 	server  *url.URL
 	encoded [][]byte
-	check   func(answer []byte) error // checks an answer with status 200; nil: all are valid
+	check   func(response []byte) error // checks a response with status 200; nil: all are valid
 }
 
 func (s *Serve) prepare() (*requests, error) {
@@ -210,7 +210,7 @@ func (s *Serve) prepare() (*requests, error) {
 	r := &requests{server: server}
 	for i := range s.Queries.Len() {
 		body, err := client.AppendQuery(nil,
-			vectord.Query{Nearest: vectord.Near(s.Queries.At(i)), Limit: s.K, Params: vectord.SearchParams{HNSWEf: s.Ef}})
+			api.Query{Nearest: api.Near(s.Queries.At(i)), Limit: s.K, Params: api.SearchParams{HNSWEf: s.Ef}})
 		if err != nil {
 			return nil, err
 		}
@@ -267,7 +267,7 @@ func (l loop) run(ctx context.Context, r *requests) (outcome, error) {
 		callers.Go(func() {
 			c := caller{server: r.server}
 			defer c.close()
-			var answer bytes.Buffer
+			var response bytes.Buffer
 			for ctx.Err() == nil {
 				n := next.Add(1) - 1
 				start := time.Now()
@@ -279,10 +279,10 @@ func (l loop) run(ctx context.Context, r *requests) (outcome, error) {
 				if !start.Before(end) {
 					return
 				}
-				if !sleepUntil(ctx, start) {
+				if !SleepUntil(ctx, start) {
 					return
 				}
-				if err := r.send(ctx, &c, r.encoded[n%int64(len(r.encoded))], &answer); err != nil {
+				if err := r.send(ctx, &c, r.encoded[n%int64(len(r.encoded))], &response); err != nil {
 					if ctx.Err() == nil {
 						failed.Add(1)
 						firstError.CompareAndSwap(nil, &err)
@@ -322,9 +322,9 @@ func (o *outcome) row(connections int) ServeRow {
 		Max: float64(o.histogram.Max())}
 }
 
-// sleepUntil waits until t, or returns immediately if t has passed. It returns false if ctx has
+// SleepUntil waits until t, or returns immediately if t has passed. It returns false if ctx has
 // ended.
-func sleepUntil(ctx context.Context, t time.Time) bool {
+func SleepUntil(ctx context.Context, t time.Time) bool {
 	d := time.Until(t)
 	if d <= 0 {
 		return ctx.Err() == nil
@@ -339,18 +339,18 @@ func sleepUntil(ctx context.Context, t time.Time) bool {
 	}
 }
 
-// send sends one request, and replaces the contents of answer by the body of its answer.
-func (r *requests) send(ctx context.Context, c *caller, request []byte, answer *bytes.Buffer) error {
-	answer.Reset()
-	resp, err := c.call(ctx, time.Now().Add(requestTimeout), request, answer)
+// send sends one request, and replaces the contents of response by the body that it gets.
+func (r *requests) send(ctx context.Context, c *caller, request []byte, response *bytes.Buffer) error {
+	response.Reset()
+	resp, err := c.call(ctx, time.Now().Add(requestTimeout), request, response)
 	if err != nil {
 		return err
 	}
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("server answered %d: %.200s", resp.StatusCode, answer.Bytes())
+		return fmt.Errorf("server answered %d: %.200s", resp.StatusCode, response.Bytes())
 	}
 	if r.check != nil {
-		return r.check(answer.Bytes())
+		return r.check(response.Bytes())
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/wire"
@@ -23,7 +23,7 @@ import (
 type standIn struct {
 	mu      sync.Mutex // guards the fields below
 	dim     int        // 0: the collection does not exist
-	points  map[vectord.PointID][]float32
+	points  map[api.PointID][]float32
 	upserts int
 	deletes int
 	refuse  func(upsert int) int // returns the status to refuse the n-th upsert with, or 0 to accept it; may be nil
@@ -31,7 +31,7 @@ type standIn struct {
 }
 
 func newStandIn(t *testing.T) (*standIn, *httptest.Server) {
-	s := &standIn{points: make(map[vectord.PointID][]float32)}
+	s := &standIn{points: make(map[api.PointID][]float32)}
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
 	return s, server
@@ -39,7 +39,7 @@ func newStandIn(t *testing.T) (*standIn, *httptest.Server) {
 
 // upsertedPoints returns the points of an upsert, which may be JSON or a message of the TCP
 // protocol.
-func upsertedPoints(r *http.Request, body []byte) ([]vectord.Point, error) {
+func upsertedPoints(r *http.Request, body []byte) ([]api.Point, error) {
 	if r.Header.Get("Content-Type") == wire.UpsertType {
 		var m wire.Upsert
 		if _, err := m.UnmarshalMsg(body); err != nil {
@@ -50,14 +50,14 @@ func upsertedPoints(r *http.Request, body []byte) ([]vectord.Point, error) {
 	}
 	var upsert struct {
 		Points []struct {
-			ID     vectord.PointID
+			ID     api.PointID
 			Vector []float32
 		}
 	}
 	err := json.Unmarshal(body, &upsert)
-	var points []vectord.Point
+	var points []api.Point
 	for _, p := range upsert.Points {
-		points = append(points, vectord.Point{ID: p.ID, Vectors: vectord.Unnamed(p.Vector)})
+		points = append(points, api.Point{ID: p.ID, Vectors: api.Unnamed(p.Vector)})
 	}
 	return points, err
 }
@@ -75,7 +75,7 @@ func (s *standIn) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	switch path := strings.TrimPrefix(r.URL.Path, "/collections/c"); {
 	case r.Method == "PUT" && path == "":
-		var create struct{ Vectors vectord.VectorParams }
+		var create struct{ Vectors api.VectorParams }
 		json.Unmarshal(body, &create)
 		s.dim = create.Vectors.Size
 		io.WriteString(w, `{"result":true}`)
@@ -101,7 +101,7 @@ func (s *standIn) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		io.WriteString(w, `{"result":{"operation_id":1}}`)
 	case path == "/points/delete":
-		var remove struct{ Points []vectord.PointID }
+		var remove struct{ Points []api.PointID }
 		json.Unmarshal(body, &remove)
 		for _, id := range remove.Points {
 			delete(s.points, id)
@@ -116,8 +116,8 @@ func (s *standIn) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		json.Unmarshal(body, &q)
 		type hit struct {
-			ID    vectord.PointID `json:"id"`
-			Score float32         `json:"score"`
+			ID    api.PointID `json:"id"`
+			Score float32     `json:"score"`
 		}
 		var hits []hit
 		for id, v := range s.points {
@@ -155,13 +155,13 @@ func newClient(t *testing.T, url string) *client.Client {
 // rows is a data set with n vectors. Vector i is (i, 1).
 type rows struct{ next, n int }
 
-func (r *rows) Next() (vectord.Point, error) {
+func (r *rows) Next() (api.Point, error) {
 	if r.next == r.n {
-		return vectord.Point{}, io.EOF
+		return api.Point{}, io.EOF
 	}
 	i := r.next
 	r.next++
-	return vectord.Point{ID: vectord.NumberID(uint64(i)), Vectors: vectord.Unnamed([]float32{float32(i), 1})}, nil
+	return api.Point{ID: api.NumberID(uint64(i)), Vectors: api.Unnamed([]float32{float32(i), 1})}, nil
 }
 
 // vectorsOf returns the vectors of rows with the given numbers.

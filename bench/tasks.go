@@ -13,58 +13,58 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 )
 
-// TaskDoor is a connection to the tasks of a node: inside the process, over TCP or over HTTP.
-type TaskDoor interface {
-	Submit(ctx context.Context, queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error)
-	Lease(ctx context.Context, r vectord.LeaseRequest) ([]vectord.Task, error)
-	Call(ctx context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error)
+// TaskClient is a connection to the tasks of a node: inside the process, over TCP or over HTTP.
+type TaskClient interface {
+	Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error)
+	Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error)
+	Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error)
 }
 
 // TaskNode is a node on which the benchmarks create queues and agents.
 type TaskNode interface {
-	TaskDoor
-	PutQueue(ctx context.Context, name string, config vectord.QueueConfig) error
+	TaskClient
+	PutQueue(ctx context.Context, name string, config api.QueueConfig) error
 	DeleteQueue(ctx context.Context, name string, force bool) error
-	RegisterAgent(ctx context.Context, id string, config vectord.AgentConfig) error
+	RegisterAgent(ctx context.Context, id string, config api.AgentConfig) error
 	RemoveAgent(ctx context.Context, id string) error
 }
 
-// NamedDoor contains a door and its name in reports.
-type NamedDoor struct {
+// Protocol is a way to reach a node, with its name in reports.
+type Protocol struct {
 	Name string
-	Dial func(ctx context.Context) (TaskDoor, io.Closer, error) // opens a connection
+	Dial func(ctx context.Context) (TaskClient, io.Closer, error) // opens a connection
 }
 
-// OverTCP returns a door that uses a client of the TCP protocol.
-func OverTCP(c *client.TCP) TaskDoor { return tcpDoor{c} }
+// OverTCP returns a TaskClient that uses a client of the TCP protocol.
+func OverTCP(c *client.TCP) TaskClient { return tcpClient{c} }
 
-type tcpDoor struct{ *client.TCP }
+type tcpClient struct{ *client.TCP }
 
-// Submit implements TaskDoor.
-func (d tcpDoor) Submit(ctx context.Context, queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
+// Submit implements TaskClient.
+func (d tcpClient) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	return d.TCP.Submit(ctx, queue, tasks...)
 }
 
-// Call implements TaskDoor.
-func (d tcpDoor) Call(ctx context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error) {
+// Call implements TaskClient.
+func (d tcpClient) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	return d.TCP.Call(ctx, calls...)
 }
 
-// OverHTTP returns a door that uses an HTTP client. HTTP has no request that completes several
-// tasks, so it sends one request per task, and up to httpCalls at the same time.
-func OverHTTP(c *client.Client) TaskDoor { return httpDoor{c} }
+// OverHTTP returns a TaskClient that uses an HTTP client. HTTP has no request that completes
+// several tasks, so it sends one request per task, and up to httpCalls at the same time.
+func OverHTTP(c *client.Client) TaskClient { return httpClient{c} }
 
-type httpDoor struct{ *client.Client }
+type httpClient struct{ *client.Client }
 
 const httpCalls = 16
 
-// Call implements TaskDoor.
-func (d httpDoor) Call(ctx context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error) {
-	out := make([]vectord.CallOutcome, len(calls))
+// Call implements TaskClient.
+func (d httpClient) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
+	out := make([]api.CallOutcome, len(calls))
 	err := Each(ctx, httpCalls, len(calls), func(i int) (err error) {
 		out[i], err = d.CallTask(ctx, calls[i])
 		return err
@@ -72,12 +72,12 @@ func (d httpDoor) Call(ctx context.Context, calls []vectord.TaskCall) ([]vectord
 	return out, err
 }
 
-// Tasks measures how many tasks per second a node can handle through each door. Each task is
+// Tasks measures how many tasks per second a node can handle with each protocol. Each task is
 // submitted, leased and completed. It can also measure the latencies at half of that rate.
 type Tasks struct {
 	Node       TaskNode
-	Doors      []NamedDoor
-	Durability vectord.Durability
+	Protocols  []Protocol
+	Durability api.Durability
 	Batch      int // tasks per request, and tasks that an agent leases at once
 	Producers  int // each producer submits tasks over its own connection
 	Agents     int // each agent has its own connection too
@@ -100,17 +100,17 @@ type TasksReport struct {
 	Rows       []TasksRow `json:"rows"`
 }
 
-// TasksRow is the result for one door with one load.
+// TasksRow is the result for one protocol with one load.
 type TasksRow struct {
-	Door string  `json:"door"`
-	Load string  `json:"load"`             // "peak": as fast as possible; "half": at half of that rate
-	Rate float64 `json:"tasks_per_second"` // completed tasks
+	Protocol string  `json:"protocol"`
+	Load     string  `json:"load"`             // "peak": as fast as possible; "half": at half of that rate
+	Rate     float64 `json:"tasks_per_second"` // completed tasks
 	// Messages counts three messages for each task: its submission, lease and completion.
 	Messages float64 `json:"messages_per_second"`
 	// CPU is the processor time per task in microseconds. It includes the clients, if they are in
 	// this process. Other load on the machine lowers Rate, but has little influence on CPU.
 	CPU float64 `json:"cpu_us_per_task"`
-	// Acknowledged is the time from the planned submission of a task to the answer. Leased is the
+	// Acknowledged is the time from the planned submission of a task to the response. Leased is the
 	// time from the planned submission until an agent has the task.
 	Acknowledged Latency `json:"acknowledged"`
 	Leased       Latency `json:"leased"`
@@ -128,19 +128,19 @@ const (
 
 func (t *Tasks) validate() error {
 	switch {
-	case len(t.Doors) == 0:
-		return errors.New("doors: none given")
-	case t.Batch < 1 || t.Batch > vectord.MaxTaskBatch:
-		return fmt.Errorf("batch: %d invalid, must be from 1 to %d", t.Batch, vectord.MaxTaskBatch)
+	case len(t.Protocols) == 0:
+		return errors.New("protocols: none given")
+	case t.Batch < 1 || t.Batch > api.MaxTaskBatch:
+		return fmt.Errorf("batch: %d invalid, must be from 1 to %d", t.Batch, api.MaxTaskBatch)
 	case t.Producers < 1 || t.Producers > ServeConcurrencyMax:
 		return fmt.Errorf("producers: %d invalid, must be from 1 to %d", t.Producers, ServeConcurrencyMax)
 	case t.Agents < 1 || t.Agents > ServeConcurrencyMax:
 		return fmt.Errorf("agents: %d invalid, must be from 1 to %d", t.Agents, ServeConcurrencyMax)
 	case t.UnderWay < t.Batch || t.UnderWay > tasksUnderWay:
 		return fmt.Errorf("under way: %d tasks invalid, must be from a batch (%d) to %d", t.UnderWay, t.Batch, tasksUnderWay)
-	case t.Payload < TasksPayloadMin || t.Payload > vectord.MaxTaskBytes:
+	case t.Payload < TasksPayloadMin || t.Payload > api.MaxTaskBytes:
 		return fmt.Errorf("payload: %d bytes invalid, must be from %d to %d",
-			t.Payload, TasksPayloadMin, vectord.MaxTaskBytes)
+			t.Payload, TasksPayloadMin, api.MaxTaskBytes)
 	case t.Duration <= 0:
 		return fmt.Errorf("duration: %v invalid, must be positive", t.Duration)
 	case t.Rounds < 1 || t.Rounds > tasksRoundsMax:
@@ -149,7 +149,7 @@ func (t *Tasks) validate() error {
 	return nil
 }
 
-// Run runs the benchmark. The doors take turns. progress is called with each step.
+// Run runs the benchmark. The protocols take turns. progress is called with each step.
 func (t *Tasks) Run(ctx context.Context, progress func(step string)) (TasksReport, error) {
 	report := TasksReport{Durability: string(t.Durability), Batch: t.Batch, Producers: t.Producers, Agents: t.Agents,
 		UnderWay: t.UnderWay, Payload: t.Payload, Rounds: t.Rounds}
@@ -160,15 +160,15 @@ func (t *Tasks) Run(ctx context.Context, progress func(step string)) (TasksRepor
 	if t.Half {
 		loads = append(loads, "half")
 	}
-	rows := make([][]TasksRow, len(t.Doors)*len(loads))
+	rows := make([][]TasksRow, len(t.Protocols)*len(loads))
 	for round := range t.Rounds {
-		for i, door := range t.Doors {
+		for i, protocol := range t.Protocols {
 			rate := 0.0
 			for j, load := range loads {
-				progress(fmt.Sprintf("round %d of %d: %s, %s, %v", round+1, t.Rounds, door.Name, load, t.Duration))
-				row, err := t.measure(ctx, door, rate)
+				progress(fmt.Sprintf("round %d of %d: %s, %s, %v", round+1, t.Rounds, protocol.Name, load, t.Duration))
+				row, err := t.measure(ctx, protocol, rate)
 				if err != nil {
-					return report, fmt.Errorf("%s: %w", door.Name, err)
+					return report, fmt.Errorf("%s: %w", protocol.Name, err)
 				}
 				row.Load = load
 				rate = row.Rate / 2
@@ -185,7 +185,7 @@ func (t *Tasks) Run(ctx context.Context, progress func(step string)) (TasksRepor
 // medianTasks returns the median of each number.
 func medianTasks(rows []TasksRow) TasksRow {
 	return TasksRow{
-		Door:         rows[0].Door,
+		Protocol:     rows[0].Protocol,
 		Load:         rows[0].Load,
 		Rate:         median(rows, func(r *TasksRow) float64 { return r.Rate }),
 		Messages:     median(rows, func(r *TasksRow) float64 { return r.Messages }),
@@ -198,7 +198,7 @@ func medianTasks(rows []TasksRow) TasksRow {
 type tasksRun struct {
 	*Tasks
 	queue     string
-	connected []TaskDoor
+	connected []TaskClient
 	begin     time.Time
 	room      room
 	submitted atomic.Int64
@@ -245,14 +245,14 @@ func (r *room) end() {
 
 var tasksQueues atomic.Int64
 
-// measure measures one door. The parameter rate is in tasks per second; 0 means as fast as
+// measure measures one protocol. rate is in tasks per second; 0 means as fast as
 // possible.
-func (t *Tasks) measure(ctx context.Context, door NamedDoor, rate float64) (row TasksRow, err error) {
+func (t *Tasks) measure(ctx context.Context, protocol Protocol, rate float64) (row TasksRow, err error) {
 	r := &tasksRun{Tasks: t, queue: fmt.Sprintf("bench-%d", tasksQueues.Add(1)), acknowledged: newHistogram(),
 		leased: newHistogram()}
 	r.room.free, r.room.more.L = t.UnderWay, &r.room.mu
-	config := vectord.DefaultQueueConfig()
-	config.Durability, config.MaxDepth = t.Durability, vectord.MaxQueueTasks
+	config := api.DefaultQueueConfig()
+	config.Durability, config.MaxDepth = t.Durability, api.MaxQueueTasks
 	if err := t.Node.PutQueue(ctx, r.queue, config); err != nil {
 		return row, err
 	}
@@ -260,13 +260,13 @@ func (t *Tasks) measure(ctx context.Context, door NamedDoor, rate float64) (row 
 	for i := range t.Agents {
 		id := r.agent(i)
 		if err := t.Node.RegisterAgent(ctx, id,
-			vectord.AgentConfig{Queues: []string{r.queue}, Capacity: vectord.MaxAgentCapacity}); err != nil {
+			api.AgentConfig{Queues: []string{r.queue}, Capacity: api.MaxAgentCapacity}); err != nil {
 			return row, err
 		}
 		defer func() { err = errors.Join(err, t.Node.RemoveAgent(context.WithoutCancel(ctx), id)) }()
 	}
 	for range t.Producers + t.Agents {
-		connected, closer, err := door.Dial(ctx)
+		connected, closer, err := protocol.Dial(ctx)
 		if err != nil {
 			return row, err
 		}
@@ -292,7 +292,7 @@ func (t *Tasks) measure(ctx context.Context, door NamedDoor, rate float64) (row 
 			producers.Go(func() { r.submitAll(ctx, end, r.connected[i]) })
 		}
 	}
-	sleepUntil(ctx, end)
+	SleepUntil(ctx, end)
 	r.await(ctx, func() bool { return r.completed.Load() > 0 }) // on a slow machine, even one task may take longer
 	elapsed, completed, took := time.Since(r.begin), r.completed.Load(), CPUTime()-before
 	r.room.end()
@@ -313,7 +313,7 @@ func (t *Tasks) measure(ctx context.Context, door NamedDoor, rate float64) (row 
 		return row, fmt.Errorf("no task was completed within %v", t.Duration)
 	}
 	perSecond := float64(completed) / elapsed.Seconds()
-	return TasksRow{Door: door.Name, Rate: perSecond, Messages: 3 * perSecond, CPU: micros(took) / float64(completed),
+	return TasksRow{Protocol: protocol.Name, Rate: perSecond, Messages: 3 * perSecond, CPU: micros(took) / float64(completed),
 		Acknowledged: latencyOfHistogram(r.acknowledged), Leased: latencyOfHistogram(r.leased)}, nil
 }
 
@@ -328,17 +328,17 @@ func (r *tasksRun) fail(err error) {
 // await waits until the function done returns true, but not longer than tasksDrain.
 func (r *tasksRun) await(ctx context.Context, done func() bool) {
 	for within := time.Now().Add(tasksDrain); !done() && r.failed.Load() == nil && ctx.Err() == nil && time.Now().Before(within); {
-		sleepUntil(ctx, time.Now().Add(time.Millisecond))
+		SleepUntil(ctx, time.Now().Add(time.Millisecond))
 	}
 }
 
 // submitAll submits tasks as soon as there is room, at least once.
-func (r *tasksRun) submitAll(ctx context.Context, end time.Time, door TaskDoor) {
+func (r *tasksRun) submitAll(ctx context.Context, end time.Time, c TaskClient) {
 	took := newHistogram()
 	defer r.merge(r.acknowledged, took)
 	for first := true; (first || time.Now().Before(end)) && r.room.take(r.Batch); first = false {
 		begin := time.Now()
-		if !r.submit(ctx, door, begin) {
+		if !r.submit(ctx, c, begin) {
 			return
 		}
 		record(took, time.Since(begin))
@@ -355,14 +355,14 @@ func (r *tasksRun) submitByClock(ctx context.Context, end time.Time, rate float6
 	took := newHistogram()
 	i := 0
 	for at := time.Now(); at.Before(end) && r.failed.Load() == nil; at = at.Add(every) {
-		if !sleepUntil(ctx, at) {
+		if !SleepUntil(ctx, at) {
 			break
 		}
-		door := r.connected[i%r.Producers]
+		c := r.connected[i%r.Producers]
 		i++
 		out <- struct{}{}
 		all.Go(func() {
-			if r.submit(ctx, door, at) {
+			if r.submit(ctx, c, at) {
 				mu.Lock()
 				record(took, time.Since(at))
 				mu.Unlock()
@@ -375,14 +375,14 @@ func (r *tasksRun) submitByClock(ctx context.Context, end time.Time, rate float6
 }
 
 // submit submits a batch. The payload of each task contains its planned time.
-func (r *tasksRun) submit(ctx context.Context, door TaskDoor, at time.Time) bool {
+func (r *tasksRun) submit(ctx context.Context, c TaskClient, at time.Time) bool {
 	payload := r.payload(at)
-	tasks := make([]vectord.NewTask, r.Batch)
+	tasks := make([]api.NewTask, r.Batch)
 	for i := range tasks {
 		tasks[i].Payload = payload
 	}
 	r.submitted.Add(int64(len(tasks)))
-	out, err := door.Submit(ctx, r.queue, tasks)
+	out, err := c.Submit(ctx, r.queue, tasks)
 	for i := range out {
 		err = errors.Join(err, out[i].Err)
 	}
@@ -416,12 +416,12 @@ func (r *tasksRun) since(payload []byte) time.Duration {
 }
 
 // work leases tasks and completes them.
-func (r *tasksRun) work(over, ctx context.Context, door TaskDoor, agent string) {
+func (r *tasksRun) work(over, ctx context.Context, c TaskClient, agent string) {
 	took := newHistogram()
 	defer r.merge(r.leased, took)
 	for over.Err() == nil && r.failed.Load() == nil {
-		held, err := door.Lease(ctx,
-			vectord.LeaseRequest{Queue: r.queue, AgentID: agent, MaxTasks: r.Batch, WaitMS: tasksWaitMillis})
+		held, err := c.Lease(ctx,
+			api.LeaseRequest{Queue: r.queue, AgentID: agent, MaxTasks: r.Batch, WaitMS: tasksWaitMillis})
 		if err != nil {
 			r.fail(fmt.Errorf("lease: %w", err))
 			return
@@ -429,13 +429,13 @@ func (r *tasksRun) work(over, ctx context.Context, door TaskDoor, agent string) 
 		if len(held) == 0 {
 			continue
 		}
-		calls := make([]vectord.TaskCall, len(held))
+		calls := make([]api.TaskCall, len(held))
 		for i := range held {
 			record(took, r.since(held[i].Payload))
-			calls[i] = vectord.TaskCall{Kind: vectord.CallComplete, ID: held[i].ID, LeaseID: held[i].LeaseID,
+			calls[i] = api.TaskCall{Kind: api.CallComplete, ID: held[i].ID, LeaseID: held[i].LeaseID,
 				Result: []byte("1")}
 		}
-		out, err := door.Call(ctx, calls)
+		out, err := c.Call(ctx, calls)
 		for i := range out {
 			err = errors.Join(err, out[i].Err)
 		}
@@ -461,10 +461,10 @@ func (r *TasksReport) WriteTable(w io.Writer) error {
 	var rows [][]string
 	for _, row := range r.Rows {
 		rows = append(rows,
-			append(append([]string{row.Door, row.Load, fmt.Sprintf("%.0f", row.Rate), fmt.Sprintf("%.0f", row.Messages),
+			append(append([]string{row.Protocol, row.Load, fmt.Sprintf("%.0f", row.Rate), fmt.Sprintf("%.0f", row.Messages),
 				fmt.Sprintf("%.1f", row.CPU)}, row.Acknowledged.millisCells()...), row.Leased.millisCells()...))
 	}
-	return Table(w, strings.Split("door|load|tasks/s|messages/s|CPU µs/task|acknowledged ms p50|p95|p99|leased ms p50|p95|p99",
+	return Table(w, strings.Split("protocol|load|tasks/s|messages/s|CPU µs/task|acknowledged ms p50|p95|p99|leased ms p50|p95|p99",
 		"|"), rows)
 }
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"runtime"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/index"
 )
@@ -18,7 +18,7 @@ const truthQueries = 16
 // rows of the k nearest neighbors, or of all base vectors if there are fewer than k. The neighbors
 // are sorted by distance. Neighbors with the same distance are sorted by row. For Cosine, the
 // vectors must be normalised. If ctx ends, Truth returns its error.
-func Truth(ctx context.Context, d vectord.Distance, base, queries *dataset.Vectors, k int) ([][]int32, error) {
+func Truth(ctx context.Context, d api.Distance, base, queries *dataset.Vectors, k int) ([][]int32, error) {
 	if base.Dim != queries.Dim {
 		return nil, fmt.Errorf("the queries have %d components, the base vectors %d", queries.Dim, base.Dim)
 	}
@@ -40,7 +40,7 @@ type truthScan struct {
 	found    []index.Neighbor
 }
 
-func newTruthScan(d vectord.Distance, k int) *truthScan {
+func newTruthScan(d api.Distance, k int) *truthScan {
 	return &truthScan{distance: index.DistanceFunc(d), k: k}
 }
 

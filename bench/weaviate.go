@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/index"
@@ -34,11 +34,11 @@ const (
 var weaviateClass = regexp.MustCompile(`^[A-Z][_0-9A-Za-z]*$`)
 
 // weaviateDistances are the names of the distances in Weaviate.
-var weaviateDistances = map[vectord.Distance]string{
-	vectord.Cosine:    "cosine",
-	vectord.Euclid:    "l2-squared",
-	vectord.Dot:       "dot",
-	vectord.Manhattan: "manhattan",
+var weaviateDistances = map[api.Distance]string{
+	api.Cosine:    "cosine",
+	api.Euclid:    "l2-squared",
+	api.Dot:       "dot",
+	api.Manhattan: "manhattan",
 }
 
 // Weaviate measures the searches of a running Weaviate server over HTTP, for a comparison with
@@ -55,7 +55,7 @@ type Weaviate struct {
 
 	Base, Queries *dataset.Vectors // for Cosine, they are normalised in place
 	Truth         [][]int32        // rows of the nearest neighbors of each query; if nil, Run computes them
-	Metric        vectord.Distance
+	Metric        api.Distance
 	K             int
 	M             int // maxConnections: maximum number of links of a node; on the lowest layer it is twice as high
 	EfConstruct   int
@@ -94,7 +94,7 @@ func (w *Weaviate) Run(ctx context.Context, progress func(step string)) (ServeRe
 	if err := w.validate(); err != nil {
 		return ServeReport{}, err
 	}
-	if w.Metric == vectord.Cosine {
+	if w.Metric == api.Cosine {
 		w.Base.Normalize()
 		w.Queries.Normalize()
 	}
@@ -190,7 +190,7 @@ func (w *Weaviate) checkCount(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, _, err := w.ask(ctx, http.MethodPost, "/v1/graphql", body)
+	response, _, err := w.ask(ctx, http.MethodPost, "/v1/graphql", body)
 	if err != nil {
 		return err
 	}
@@ -199,13 +199,13 @@ func (w *Weaviate) checkCount(ctx context.Context) error {
 			Aggregate map[string][]struct{ Meta struct{ Count int } }
 		}
 	}
-	if err := unmarshalGraphQL(answer, &counts); err != nil {
+	if err := unmarshalGraphQL(response, &counts); err != nil {
 		return err
 	}
 	groups := counts.Data.Aggregate[w.Class]
 	if len(groups) != 1 || groups[0].Meta.Count != w.Base.Len() {
 		return fmt.Errorf("class %s already exists, but does not contain %d objects: %.200s",
-			w.Class, w.Base.Len(), answer)
+			w.Class, w.Base.Len(), response)
 	}
 	return nil
 }
@@ -261,7 +261,7 @@ func (w *Weaviate) appendBatch(dst []byte, first, last int) []byte {
 
 // sendBatch sends a batch. Weaviate can reject single objects of it.
 func (w *Weaviate) sendBatch(ctx context.Context, body []byte) error {
-	answer, _, err := w.ask(ctx, http.MethodPost, "/v1/batch/objects", body)
+	response, _, err := w.ask(ctx, http.MethodPost, "/v1/batch/objects", body)
 	if err != nil {
 		return err
 	}
@@ -269,7 +269,7 @@ func (w *Weaviate) sendBatch(ctx context.Context, body []byte) error {
 		ID     string
 		Result struct{ Errors json.RawMessage }
 	}
-	if err := json.Unmarshal(answer, &objects); err != nil {
+	if err := json.Unmarshal(response, &objects); err != nil {
 		return err
 	}
 	for _, o := range objects {
@@ -320,21 +320,21 @@ func (w *Weaviate) prepare() (*requests, error) {
 	return r, nil
 }
 
-// checkGraphQL returns an error if the answer contains errors. GraphQL sends them with the status
+// checkGraphQL returns an error if the response contains errors. GraphQL sends them with the status
 // 200.
-func checkGraphQL(answer []byte) error {
-	if bytes.Contains(answer, []byte(`"errors":`)) {
-		return fmt.Errorf("server answered %.200s", answer)
+func checkGraphQL(response []byte) error {
+	if bytes.Contains(response, []byte(`"errors":`)) {
+		return fmt.Errorf("server answered %.200s", response)
 	}
 	return nil
 }
 
-func unmarshalGraphQL(answer []byte, into any) error {
-	if err := checkGraphQL(answer); err != nil {
+func unmarshalGraphQL(response []byte, into any) error {
+	if err := checkGraphQL(response); err != nil {
 		return err
 	}
-	if err := json.Unmarshal(answer, into); err != nil {
-		return fmt.Errorf("%w in %.200s", err, answer)
+	if err := json.Unmarshal(response, into); err != nil {
+		return fmt.Errorf("%w in %.200s", err, response)
 	}
 	return nil
 }
@@ -345,9 +345,9 @@ func (w *Weaviate) recall(ctx context.Context, r *requests, truth [][]int32) (fl
 	right := 0
 	c := caller{server: r.server}
 	defer c.close()
-	var answer bytes.Buffer
+	var response bytes.Buffer
 	for i := range w.Queries.Len() {
-		if err := r.send(ctx, &c, r.encoded[i], &answer); err != nil {
+		if err := r.send(ctx, &c, r.encoded[i], &response); err != nil {
 			return 0, err
 		}
 		var found struct {
@@ -357,7 +357,7 @@ func (w *Weaviate) recall(ctx context.Context, r *requests, truth [][]int32) (fl
 				}
 			}
 		}
-		if err := unmarshalGraphQL(answer.Bytes(), &found); err != nil {
+		if err := unmarshalGraphQL(response.Bytes(), &found); err != nil {
 			return 0, err
 		}
 		query := w.Queries.At(i)
@@ -382,7 +382,7 @@ func (w *Weaviate) endpoint(path string) string { return strings.TrimRight(w.URL
 
 // ask sends one request. Every status except 200 is an error. The status is 0 if there was no
 // answer.
-func (w *Weaviate) ask(ctx context.Context, method, path string, body []byte) (answer []byte, status int, err error) {
+func (w *Weaviate) ask(ctx context.Context, method, path string, body []byte) (response []byte, status int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, weaviateTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, w.endpoint(path), bytes.NewReader(body))
@@ -395,15 +395,15 @@ func (w *Weaviate) ask(ctx context.Context, method, path string, body []byte) (a
 		return nil, 0, err
 	}
 	defer resp.Body.Close()
-	if answer, err = io.ReadAll(io.LimitReader(resp.Body, weaviateAnswerMax)); err != nil {
+	if response, err = io.ReadAll(io.LimitReader(resp.Body, weaviateResponseMax)); err != nil {
 		return nil, 0, err
 	}
 	if resp.StatusCode != http.StatusOK {
-		return nil, resp.StatusCode, fmt.Errorf("%s %s: server answered %d: %.200s", method, path, resp.StatusCode, answer)
+		return nil, resp.StatusCode, fmt.Errorf("%s %s: server answered %d: %.200s", method, path, resp.StatusCode, response)
 	}
-	return answer, resp.StatusCode, nil
+	return response, resp.StatusCode, nil
 }
 
-// weaviateAnswerMax limits the size of an answer. The answer to a batch repeats its vectors, which
-// have up to vectord.MaxDimension components.
-const weaviateAnswerMax = weaviateBatch * vectord.MaxDimension * 24
+// weaviateResponseMax limits the size of a response. The response to a batch repeats its vectors,
+// which have up to api.MaxDimension components.
+const weaviateResponseMax = weaviateBatch * api.MaxDimension * 24

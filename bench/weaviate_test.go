@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/index"
 )
@@ -55,7 +55,7 @@ func (f *fakeWeaviate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(401)
 		return
 	}
-	answer := func(v any) {
+	respond := func(v any) {
 		b, err := json.Marshal(v)
 		if err != nil {
 			f.t.Error(err)
@@ -73,7 +73,7 @@ func (f *fakeWeaviate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			w.WriteHeader(404)
 			return
 		}
-		answer(f.class)
+		respond(f.class)
 	case "POST /v1/schema":
 		decode(&f.class)
 		// The client must send back fields that the server adds.
@@ -101,7 +101,7 @@ func (f *fakeWeaviate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			f.points[o.ID] = o.Vector
 			results = append(results, map[string]any{"id": o.ID, "result": map[string]any{"status": "SUCCESS"}})
 		}
-		answer(results)
+		respond(results)
 	case "POST /v1/graphql":
 		var q struct{ Query string }
 		decode(&q)
@@ -119,7 +119,7 @@ func (f *fakeWeaviate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if err := json.Unmarshal([]byte(numbers+"]"), &vector); err != nil || rest != "}){_additional{id}}}}" {
 			f.t.Errorf("query %s", q.Query)
 		}
-		answer(map[string]any{"data": map[string]any{"Get": map[string]any{"Words": f.nearest(vector, limit)}}})
+		respond(map[string]any{"data": map[string]any{"Get": map[string]any{"Words": f.nearest(vector, limit)}}})
 	default:
 		f.t.Errorf("%s %s was asked", r.Method, r.URL.Path)
 	}
@@ -128,7 +128,7 @@ func (f *fakeWeaviate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (f *fakeWeaviate) config() map[string]any { return f.class["vectorIndexConfig"].(map[string]any) }
 
 func (f *fakeWeaviate) nearest(q []float32, limit int) []any {
-	var metric vectord.Distance
+	var metric api.Distance
 	for d, name := range weaviateDistances {
 		if f.config()["distance"] == name {
 			metric = d
@@ -159,12 +159,12 @@ func (f *fakeWeaviate) nearest(q []float32, limit int) []any {
 }
 
 func newWeaviate(url string) Weaviate {
-	return Weaviate{URL: url + "/", Class: "Words", Base: randomVectors(1, 600, 8), Queries: randomVectors(2, 5, 8), Metric: vectord.Cosine,
+	return Weaviate{URL: url + "/", Class: "Words", Base: randomVectors(1, 600, 8), Queries: randomVectors(2, 5, 8), Metric: api.Cosine,
 		K: 4, M: 16, EfConstruct: 200, Ef: 20, Concurrency: []int{1, 3}, Duration: 100 * time.Millisecond}
 }
 
 func TestWeaviate(t *testing.T) {
-	for _, metric := range []vectord.Distance{vectord.Cosine, vectord.Euclid, vectord.Dot, vectord.Manhattan} {
+	for _, metric := range []api.Distance{api.Cosine, api.Euclid, api.Dot, api.Manhattan} {
 		fake, url := newFakeWeaviate(t)
 		fake.key = "secret"
 		w := newWeaviate(url)
@@ -213,7 +213,7 @@ func TestWeaviate(t *testing.T) {
 func TestWeaviateTies(t *testing.T) {
 	_, url := newFakeWeaviate(t)
 	w := newWeaviate(url)
-	w.Metric, w.K = vectord.Euclid, 1
+	w.Metric, w.K = api.Euclid, 1
 	w.Base = &dataset.Vectors{Dim: 1, Data: []float32{1, 5, 1}}
 	w.Queries = &dataset.Vectors{Dim: 1, Data: []float32{1}}
 	for _, row := range []int32{0, 2} {

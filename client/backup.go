@@ -15,14 +15,14 @@ import (
 type Backup struct {
 	io.ReadCloser
 	Size int64 // in bytes
-	// LeftOut names everything that may be incomplete because it had no majority: placed collections
-	// by their names, teams as teams/NAME, and the data that all nodes keep as /.
+	// LeftOut names everything that may be incomplete because it had no majority: distributed
+	// collections by their names, teams as teams/NAME, and the data that all nodes keep as /.
 	LeftOut []string
 }
 
-// Backup requests a backup. It fails if no node answers for a shard of a placed collection or for a
-// team, unless allowMissingShards is set. The backup then lacks their data. The returned Backup
-// fails with io.ErrUnexpectedEOF if the server does not send all of it.
+// Backup requests a backup. It fails if no node answers for a shard of a distributed collection or
+// for a team, unless allowMissingShards is set. The backup then lacks their data. The returned
+// Backup fails with io.ErrUnexpectedEOF if the server does not send all of it.
 func (c *Client) Backup(ctx context.Context, allowMissingShards bool) (*Backup, error) {
 	r := request{method: http.MethodGet, path: "/backup?allow_missing_shards=" + strconv.FormatBool(allowMissingShards)}
 	resp, err := c.open(ctx, c.servers.list[c.servers.at()], r)

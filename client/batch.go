@@ -5,26 +5,26 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/wire"
 )
 
-// batcher sends messages of type M in batches, and delivers an answer of type R for each message.
+// batcher sends messages of type M in batches, and delivers a response of type R for each message.
 // The client's mu guards its fields.
 type batcher[M, R any] struct {
 	client  *TCP
 	waiting []item[M, R]
 	bytes   int         // bytes of the waiting messages
-	onWay   int         // number of batches without an answer
+	onWay   int         // number of batches without a response
 	timer   *time.Timer // runs while messages wait for a batch
 	due     bool        // the first waiting message has waited for BatchWait
 
-	frame  func(key string, messages []M) (wire.FrameType, wire.Marshaler)
-	decode func(body []byte, n int) (answers []R, refusals []*wire.Error, err error)
-	size   func(*M) int
+	send    func(t transport, key string, messages []M, done func([]R, error))
+	refusal func(*R) error // why the server has refused a message, or nil
+	size    func(*M) int
 }
 
-// item is a message that waits to be sent, or for its answer.
+// item is a message that waits to be sent, or for its response.
 type item[M, R any] struct {
 	message M
 	key     string // only messages with equal keys share a batch
@@ -34,57 +34,26 @@ type item[M, R any] struct {
 	bytes   int // approximate size of the message
 }
 
-// sink receives answers, from any goroutine. The method deliver must not block.
+// sink receives results, from any goroutine. The method deliver must not block.
 type sink[R any] interface {
-	deliver(index int, answer R, err error)
+	deliver(index int, result R, err error)
 }
 
-func newTaskBatcher(c *TCP) *batcher[wire.NewTask, vectord.Submitted] {
-	return newBatcher(c, &batcher[wire.NewTask, vectord.Submitted]{
-		frame: func(queue string, tasks []wire.NewTask) (wire.FrameType, wire.Marshaler) {
-			return wire.FrameSubmitBatch, &wire.Submit{Queue: queue, Tasks: tasks}
-		},
-		decode: func(body []byte, n int) (answers []vectord.Submitted, refusals []*wire.Error, err error) {
-			var b wire.SubmittedBatch
-			if _, err = b.UnmarshalMsg(body); err != nil || len(b.Results) != n {
-				return nil, nil, fmt.Errorf("%w: %d results for %d tasks: %w", errResponse, len(b.Results), n, err)
-			}
-			answers, refusals = make([]vectord.Submitted, n), make([]*wire.Error, n)
-			for i := range b.Results {
-				refusals[i] = b.Results[i].Refusal()
-				if answers[i], err = b.Results[i].Submitted(); err != nil {
-					return nil, nil, fmt.Errorf("%w: %w", errResponse, err)
-				}
-			}
-			return answers, refusals, nil
-		},
-		size: (*wire.NewTask).Msgsize,
+func newTaskBatcher(c *TCP) *batcher[wire.NewTask, api.Submitted] {
+	return newBatcher(c, &batcher[wire.NewTask, api.Submitted]{
+		send:    transport.submit,
+		refusal: func(s *api.Submitted) error { return s.Err },
+		size:    (*wire.NewTask).Msgsize,
 	})
 }
 
-func newCallBatcher(c *TCP) *batcher[wire.Call, vectord.CallOutcome] {
-	return newBatcher(c, &batcher[wire.Call, vectord.CallOutcome]{
-		frame: func(key string, calls []wire.Call) (wire.FrameType, wire.Marshaler) {
-			if key == heartbeats {
-				return wire.FrameHeartbeatBatch, &wire.CallBatch{Calls: calls}
-			}
-			return wire.FrameAckBatch, &wire.CallBatch{Calls: calls}
+func newCallBatcher(c *TCP) *batcher[wire.Call, api.CallOutcome] {
+	return newBatcher(c, &batcher[wire.Call, api.CallOutcome]{
+		send: func(t transport, key string, calls []wire.Call, done func([]api.CallOutcome, error)) {
+			t.call(key == heartbeats, calls, done)
 		},
-		decode: func(body []byte, n int) (answers []vectord.CallOutcome, refusals []*wire.Error, err error) {
-			var b wire.OutcomeBatch
-			if _, err = b.UnmarshalMsg(body); err != nil || len(b.Results) != n {
-				return nil, nil, fmt.Errorf("%w: %d results for %d calls: %w", errResponse, len(b.Results), n, err)
-			}
-			answers, refusals = make([]vectord.CallOutcome, n), make([]*wire.Error, n)
-			for i := range b.Results {
-				refusals[i] = b.Results[i].Refusal()
-				if answers[i], err = b.Results[i].Outcome(); err != nil {
-					return nil, nil, fmt.Errorf("%w: %w", errResponse, err)
-				}
-			}
-			return answers, refusals, nil
-		},
-		size: (*wire.Call).Msgsize,
+		refusal: func(o *api.CallOutcome) error { return o.Err },
+		size:    (*wire.Call).Msgsize,
 	})
 }
 
@@ -128,16 +97,18 @@ func (b *batcher[M, R]) flush() {
 		select {
 		case b.client.frames <- struct{}{}:
 		default:
-			return // finish calls flush again after the next answer
+			return // the client calls flush again after the next response
 		}
 		items := b.take()
 		messages := make([]M, len(items))
 		for i := range items {
 			messages[i] = items[i].message
 		}
-		t, m := b.frame(items[0].key, messages)
+		key := items[0].key
 		b.onWay++
-		b.client.sendLocked(t, m, true, func(body []byte, err error) { b.answered(items, body, err) })
+		sendLocked(b.client, true,
+			func(t transport, done func([]R, error)) { b.send(t, key, messages, done) },
+			func(results []R, err error) { b.finish(items, results, err) })
 	}
 	if len(b.waiting) == 0 {
 		b.due = false
@@ -166,15 +137,10 @@ func (b *batcher[M, R]) take() []item[M, R] {
 	return items
 }
 
-// answered is called when a batch has its answer, or has failed. It passes the answer to each
+// finish is called when a batch has its response, or has failed. It passes the response to each
 // message to the message's sink. If the server has refused a message temporarily, the client sends
 // this message again. If the server is not the leader, the client first connects to another server.
-func (b *batcher[M, R]) answered(items []item[M, R], body []byte, err error) {
-	var answers []R
-	var refusals []*wire.Error
-	if err == nil {
-		answers, refusals, err = b.decode(body, len(items))
-	}
+func (b *batcher[M, R]) finish(items []item[M, R], results []R, err error) {
 	b.client.mu.Lock()
 	b.onWay--
 	closed := b.client.failed != nil
@@ -183,14 +149,12 @@ func (b *batcher[M, R]) answered(items []item[M, R], body []byte, err error) {
 	var after time.Duration
 	for i := range items {
 		itemErr := err
-		var answer R
+		var result R
 		if err == nil {
-			answer = answers[i]
-			if refusals[i] != nil {
-				itemErr = refusalOf(refusals[i])
-				// This is the goroutine of the method read. It owns the field leave.
-				b.client.leave = b.client.leave || refusals[i].Code == string(vectord.CodeNotLeader)
+			if itemErr = b.refusal(&results[i]); itemErr == nil {
+				result = results[i]
 			}
+			b.client.leaveFollower(itemErr)
 		}
 		if itemErr != nil && StatusOf(itemErr) != 0 && retryable(itemErr) && items[i].attempt+1 < b.client.options.Attempts && !closed {
 			items[i].attempt++
@@ -198,7 +162,7 @@ func (b *batcher[M, R]) answered(items []item[M, R], body []byte, err error) {
 			after = max(after, b.client.refused(items[i].attempt, itemErr))
 			continue
 		}
-		b.deliver(&items[i], answer, itemErr)
+		b.deliver(&items[i], result, itemErr)
 	}
 	if len(again) > 0 {
 		time.AfterFunc(after, func() { b.sendAgain(again) })
@@ -234,11 +198,11 @@ func (b *batcher[M, R]) takeAll() []item[M, R] {
 	return items
 }
 
-// deliver passes the answer to the message's sink and removes a value from TCP.room. The client's
+// deliver passes the response to the message's sink and removes a value from TCP.room. The client's
 // mu must not be held.
-func (b *batcher[M, R]) deliver(i *item[M, R], answer R, err error) {
+func (b *batcher[M, R]) deliver(i *item[M, R], result R, err error) {
 	<-b.client.room
-	i.to.deliver(i.index, answer, err)
+	i.to.deliver(i.index, result, err)
 }
 
 // take waits until c.room is not full, and adds a value to it for a new message.
@@ -258,17 +222,17 @@ func (c *TCP) take(ctx context.Context) error {
 	}
 }
 
-// SubmitFunc submits a task to a queue. It does not wait for the answer, but calls the function
-// done when the answer arrives. SubmitFunc blocks only while MaxPending messages have no answer.
-// The function done must not block, and the task's data must not change before its call. A task
-// without an idempotency key gets one.
-func (c *TCP) SubmitFunc(ctx context.Context, queue string, task *vectord.NewTask, done func(vectord.Submitted, error)) error {
-	return c.submit(ctx, queue, task, doneFunc[vectord.Submitted](done), 0)
+// SubmitFunc submits a task to a queue. It does not wait for the response, but calls the function
+// done when the response arrives. SubmitFunc blocks only while MaxPending messages have no
+// response. The function done must not block, and the task's data must not change before its call.
+// A task without an idempotency key gets one.
+func (c *TCP) SubmitFunc(ctx context.Context, queue string, task *api.NewTask, done func(api.Submitted, error)) error {
+	return c.submit(ctx, queue, task, doneFunc[api.Submitted](done), 0)
 }
 
-func (c *TCP) submit(ctx context.Context, queue string, task *vectord.NewTask, to sink[vectord.Submitted], index int) error {
+func (c *TCP) submit(ctx context.Context, queue string, task *api.NewTask, to sink[api.Submitted], index int) error {
 	if task.Ref+task.OtherQueue != "" || len(task.DependsOnRefs) > 0 { // the client may send related tasks in different batches
-		return vectord.Errorf(vectord.KindUnsupported, "tasks that refer to each other or name another queue must be submitted over HTTP")
+		return api.Errorf(api.KindUnsupported, "tasks that refer to each other or name another queue must be submitted over HTTP")
 	}
 	if err := c.take(ctx); err != nil {
 		return err
@@ -277,7 +241,7 @@ func (c *TCP) submit(ctx context.Context, queue string, task *vectord.NewTask, t
 	if m.IdempotencyKey == "" {
 		m.IdempotencyKey = c.newKey()
 	}
-	err := c.tasks.add(item[wire.NewTask, vectord.Submitted]{message: m, key: queue, to: to, index: index})
+	err := c.tasks.add(item[wire.NewTask, api.Submitted]{message: m, key: queue, to: to, index: index})
 	if err != nil {
 		<-c.room
 	}
@@ -286,34 +250,34 @@ func (c *TCP) submit(ctx context.Context, queue string, task *vectord.NewTask, t
 
 type doneFunc[R any] func(R, error)
 
-func (f doneFunc[R]) deliver(_ int, answer R, err error) { f(answer, err) }
+func (f doneFunc[R]) deliver(_ int, result R, err error) { f(result, err) }
 
 // Submit submits tasks to a queue and returns the results in the order of the tasks. If a task was
 // refused, the Err of its result is an *Error. Submit itself fails if ctx ends, if the connection
 // fails or if tasks refer to each other. After such an error, it is unknown which tasks were
 // accepted.
-func (c *TCP) Submit(ctx context.Context, queue string, tasks ...vectord.NewTask) ([]vectord.Submitted, error) {
-	all := newGather[vectord.Submitted](len(tasks))
+func (c *TCP) Submit(ctx context.Context, queue string, tasks ...api.NewTask) ([]api.Submitted, error) {
+	all := newGather[api.Submitted](len(tasks))
 	for i := range tasks {
 		if err := c.submit(ctx, queue, &tasks[i], all, i); err != nil {
 			return nil, fmt.Errorf("submit to %q: %w", queue, err)
 		}
 	}
-	answers, errs, err := all.wait(ctx)
+	results, errs, err := all.wait(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("submit to %q: %w", queue, err)
 	}
 	for i, err := range errs {
-		answers[i].Err = err
+		results[i].Err = err
 	}
-	return answers, nil
+	return results, nil
 }
 
 // Call makes calls about leased tasks and returns the outcomes in the order of the calls. If a call
 // was refused, the Err of its outcome is an *Error. Call itself fails only if ctx ends or the
 // connection fails. It is then unknown which calls took effect.
-func (c *TCP) Call(ctx context.Context, calls ...vectord.TaskCall) ([]vectord.CallOutcome, error) {
-	all := newGather[vectord.CallOutcome](len(calls))
+func (c *TCP) Call(ctx context.Context, calls ...api.TaskCall) ([]api.CallOutcome, error) {
+	all := newGather[api.CallOutcome](len(calls))
 	for i := range calls {
 		m, err := wire.CallOf(&calls[i])
 		if err == nil {
@@ -323,20 +287,20 @@ func (c *TCP) Call(ctx context.Context, calls ...vectord.TaskCall) ([]vectord.Ca
 			return nil, fmt.Errorf("call %d: %w", i, err)
 		}
 		key := ""
-		if calls[i].Kind == vectord.CallHeartbeat {
+		if calls[i].Kind == api.CallHeartbeat {
 			key = heartbeats
 		}
-		if err := c.calls.add(item[wire.Call, vectord.CallOutcome]{message: m, key: key, to: all, index: i}); err != nil {
+		if err := c.calls.add(item[wire.Call, api.CallOutcome]{message: m, key: key, to: all, index: i}); err != nil {
 			<-c.room
 			return nil, fmt.Errorf("call %d: %w", i, err)
 		}
 	}
-	answers, errs, err := all.wait(ctx)
+	results, errs, err := all.wait(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("call: %w", err)
 	}
 	for i, err := range errs {
-		answers[i].Err = err
+		results[i].Err = err
 	}
-	return answers, nil
+	return results, nil
 }

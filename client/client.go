@@ -2,14 +2,14 @@
 // TCP protocol.
 //
 // A Client is safe for concurrent use. Every call takes a context and returns when the context
-// ends. The Client retries temporary failures (429, 503, a broken connection) with growing, random
-// pauses. It retries a write under the same Idempotency-Key, so that the write takes effect only
-// once. Some requests have no such key and would do harm if they took effect twice. The Client
+// ends. The Client retries temporary failures (429, 503, a broken connection) with a growing,
+// random backoff. It retries a write under the same Idempotency-Key, so that the write takes effect
+// only once. Some requests have no such key and would do harm if they took effect twice. The Client
 // retries these only if the failed attempt surely had no effect. Otherwise it returns
 // ErrOutcomeUnknown.
 //
 // A Client with several servers uses one server until this server fails, and then the next one.
-// Each answer contains the position in the cluster's log that the server has reached. The Client
+// Each response contains the position in the cluster's log that the server has reached. The Client
 // sends the latest position with each request. So its reads see its own writes and never go back in
 // time, whichever server answers.
 package client
@@ -31,7 +31,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/internal/wire"
 )
@@ -40,7 +40,7 @@ const (
 	// DefaultAttempts is how often a request is sent at most if there is only one server.
 	DefaultAttempts = 6
 
-	// ResponseBytesMax is the largest answer that is accepted. An answer with 10,000 points of
+	// ResponseBytesMax is the largest response that is accepted. A response with 10,000 points of
 	// 4,096 components is smaller.
 	ResponseBytesMax = 1 << 30
 
@@ -49,7 +49,7 @@ const (
 	backoffFirst          = 50 * time.Millisecond
 	backoffMax            = 2 * time.Second
 	retryAfterMax         = 30 * time.Second // a longer Retry-After is cut to this
-	errorTextMax          = 1024             // bytes of an unexpected answer that an error quotes
+	errorTextMax          = 1024             // bytes of an unexpected response that an error quotes
 )
 
 // Options tune a Client. The zero value works.
@@ -73,7 +73,7 @@ type Client struct {
 	// asking sends the requests that check whether a server is alive. It has its own connections,
 	// because all connections of the field http may be in use.
 	asking  *http.Client
-	session atomic.Pointer[wire.Session] // latest log position in an answer; nil: no answer had one yet
+	session atomic.Pointer[wire.Session] // latest log position in a response; nil: no response had one yet
 }
 
 const sessionHeader = wire.SessionHeader
@@ -127,8 +127,8 @@ func parseBase(address string) (string, error) {
 type Error struct {
 	Status     int           // HTTP status code; 0 if the error concerns only a part of the request
 	Text       string        // the server's error message
-	Code       vectord.Code  // more precise than Status; may be empty
-	RetryAfter time.Duration // with 429 and 503: the pause that the server asked for; 0: none
+	Code       api.Code      // more precise than Status; may be empty
+	RetryAfter time.Duration // with 429 and 503: the backoff that the server asked for; 0: none
 	httpPort   int           // with CodeBinaryOff over TCP: where the HTTP API is
 }
 
@@ -140,7 +140,7 @@ func (e *Error) Error() string {
 }
 
 // CodeOf returns the code of the *Error in err, or "" if there is none.
-func CodeOf(err error) vectord.Code {
+func CodeOf(err error) api.Code {
 	var e *Error
 	if errors.As(err, &e) {
 		return e.Code
@@ -163,23 +163,23 @@ var ErrOutcomeUnknown = errors.New("the outcome is unknown, the request may have
 
 // request is a request that may be sent several times.
 type request struct {
-	method  string
-	path    string // with a leading slash, escaped
-	body    []byte // nil: none
-	changes bool   // the request changes something on the server
-	key     string // Idempotency-Key of a write, empty for a read
-	once    bool   // must not be sent again if it may have taken effect
-	header  http.Header
-	stream  io.Reader // a body that can be sent only once; nil: see body
+	method   string
+	path     string // with a leading slash, escaped
+	body     []byte // nil: none
+	mutating bool   // the request changes something on the server
+	key      string // Idempotency-Key of a write, empty for a read
+	once     bool   // must not be sent again if it may have taken effect
+	header   http.Header
+	stream   io.Reader // a body that can be sent only once; nil: see body
 }
 
 // write returns a request that changes something. The request gets a new idempotency key unless o
 // contains one.
-func write(method, path string, body []byte, o vectord.WriteOptions) request {
+func write(method, path string, body []byte, o api.WriteOptions) request {
 	if o.IdempotencyKey == "" {
 		o.IdempotencyKey = newIdempotencyKey()
 	}
-	return request{method: method, path: path, body: body, changes: true, key: o.IdempotencyKey}
+	return request{method: method, path: path, body: body, mutating: true, key: o.IdempotencyKey}
 }
 
 func newIdempotencyKey() string {
@@ -191,13 +191,13 @@ func newIdempotencyKey() string {
 // writeOnce is like write. It is for routes that ignore the idempotency key, where a repeated
 // request would change something again.
 func writeOnce(method, path string, body []byte) request {
-	r := write(method, path, body, vectord.WriteOptions{})
+	r := write(method, path, body, api.WriteOptions{})
 	r.once = true
 	return r
 }
 
-// call sends r until it succeeds or fails for good, and decodes the result in the answer into the
-// parameter "result", which may be nil.
+// call sends r until it succeeds or fails for good, and decodes the result in the response into
+// result, which may be nil.
 func (c *Client) call(ctx context.Context, r request, result any) error {
 	body, _, err := c.exchange(ctx, r)
 	if err != nil {
@@ -206,7 +206,7 @@ func (c *Client) call(ctx context.Context, r request, result any) error {
 	return decodeResult(body, result)
 }
 
-// exchange sends r until it succeeds or fails for good, and returns the answer.
+// exchange sends r until it succeeds or fails for good, and returns the response.
 func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, error) {
 	perhaps := false // whether an attempt may have taken effect
 	for attempt := 1; ; attempt++ {
@@ -215,7 +215,7 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 		if err == nil {
 			return body, header, nil
 		}
-		perhaps = perhaps || r.changes && !withoutEffect(err)
+		perhaps = perhaps || r.mutating && !withoutEffect(err)
 		failed := func(err error) ([]byte, http.Header, error) {
 			if perhaps {
 				err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
@@ -225,18 +225,18 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 		if !c.servers.retryable(err) || ctx.Err() != nil {
 			return failed(err)
 		}
-		pause := c.servers.next(at, attempt, err) // switch servers even after the last attempt, for other requests
+		delay := c.servers.next(at, attempt, err) // switch servers even after the last attempt, for other requests
 		if attempt == c.attempts || r.once && perhaps {
 			return failed(err)
 		}
-		if waitErr := wait(ctx, pause); waitErr != nil {
+		if waitErr := wait(ctx, delay); waitErr != nil {
 			return failed(fmt.Errorf("%w (last answer: %w)", waitErr, err))
 		}
 	}
 }
 
 // Call makes any request of the API, for routes that have no method here. The path begins with a
-// slash and is escaped. The body is JSON or nil. Call decodes the answer's result into the last
+// slash and is escaped. The body is JSON or nil. Call decodes the response's result into the last
 // parameter, which may be nil.
 //
 // PUT, PATCH and DELETE requests get an idempotency key. POST requests get none, because most of
@@ -244,7 +244,7 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 func (c *Client) Call(ctx context.Context, method, path string, body []byte, result any) error {
 	r := request{method: method, path: path, body: body}
 	if method != http.MethodGet && method != http.MethodPost {
-		r = write(method, path, body, vectord.WriteOptions{})
+		r = write(method, path, body, api.WriteOptions{})
 	}
 	return c.call(ctx, r, result)
 }
@@ -262,11 +262,11 @@ func retryable(err error) bool {
 	return false
 }
 
-// pause returns how long to wait before the next attempt. The parameter "attempt" is the number of
+// retryDelay returns how long to wait before the next attempt. attempt is the number of
 // attempts so far. If the server's error says how long to wait, the function returns that time.
 // Otherwise it returns a random part of a limit that doubles with each attempt, so that refused
 // callers do not all try again at once.
-func pause(attempt int, err error) time.Duration {
+func retryDelay(attempt int, err error) time.Duration {
 	var e *Error
 	if errors.As(err, &e) && e.RetryAfter > 0 {
 		return min(e.RetryAfter, retryAfterMax)
@@ -293,11 +293,11 @@ func wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// errResponse marks an answer that cannot be understood. Sending the request again would not help.
+// errResponse marks a response that cannot be understood. Sending the request again would not help.
 var errResponse = errors.New("unexpected answer")
 
-// send makes one attempt at one server and returns the answer if it succeeds.
-func (c *Client) send(ctx context.Context, to *node, r request) (answer []byte, header http.Header, err error) {
+// send makes one attempt at one server and returns the response if it succeeds.
+func (c *Client) send(ctx context.Context, to *node, r request) (response []byte, header http.Header, err error) {
 	err = c.whileAlive(ctx, to, func(ctx context.Context) error {
 		resp, err := c.open(ctx, to, r)
 		if err != nil {
@@ -305,10 +305,10 @@ func (c *Client) send(ctx context.Context, to *node, r request) (answer []byte, 
 		}
 		defer resp.Body.Close()
 		header = resp.Header
-		answer, err = readAnswer(resp)
+		response, err = readResponse(resp)
 		return err
 	})
-	return answer, header, err
+	return response, header, err
 }
 
 // whileAlive calls exchange, which talks to a server. If there are other servers and this one
@@ -327,8 +327,8 @@ func (c *Client) whileAlive(ctx context.Context, with *node, exchange func(conte
 	return err
 }
 
-// open sends r to one server. If the request succeeds, the caller must read and close the answer's
-// body.
+// open sends r to one server. If the request succeeds, the caller must read and close the
+// response's body.
 func (c *Client) open(ctx context.Context, to *node, r request) (*http.Response, error) {
 	body := r.stream
 	if r.body != nil {
@@ -361,25 +361,25 @@ func (c *Client) open(ctx context.Context, to *node, r request) (*http.Response,
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	answer, err := readAnswer(resp)
+	response, err := readResponse(resp)
 	if err != nil {
 		return nil, err
 	}
-	return nil, refusal(resp, answer)
+	return nil, refusal(resp, response)
 }
 
-func readAnswer(resp *http.Response) ([]byte, error) {
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, ResponseBytesMax+1))
+func readResponse(resp *http.Response) ([]byte, error) {
+	response, err := io.ReadAll(io.LimitReader(resp.Body, ResponseBytesMax+1))
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("read the answer: %w", err)
-	case len(answer) > ResponseBytesMax:
+		return nil, fmt.Errorf("read the response: %w", err)
+	case len(response) > ResponseBytesMax:
 		return nil, fmt.Errorf("%w: longer than %d bytes", errResponse, ResponseBytesMax)
 	}
-	return answer, nil
+	return response, nil
 }
 
-// learn updates c.session if the log position in the header of an answer is later.
+// learn updates c.session if the log position in the header of a response is later.
 func (c *Client) learn(h http.Header) {
 	next, err := wire.ParseSession(h.Get(sessionHeader))
 	if err != nil {
@@ -396,7 +396,7 @@ func (c *Client) learn(h http.Header) {
 	}
 }
 
-// errorOf converts a refusal in an answer to an error. It returns nil if r is empty.
+// errorOf converts a refusal in a response to an error. It returns nil if r is empty.
 func errorOf(r rest.Refusal) error {
 	if r.Error == "" {
 		return nil
@@ -404,14 +404,14 @@ func errorOf(r rest.Refusal) error {
 	return &Error{Text: r.Error, Code: r.Code, RetryAfter: time.Duration(r.RetryAfterMS) * time.Millisecond}
 }
 
-// refusal returns the error in the envelope {"status": {"error": text}}. If the answer has no such
-// envelope, the error quotes the answer.
-func refusal(resp *http.Response, answer []byte) error {
+// refusal returns the error in the envelope {"status": {"error": text}}. If the response has no
+// such envelope, the error quotes the response.
+func refusal(resp *http.Response, response []byte) error {
 	var envelope struct {
 		Status rest.Refusal `json:"status"`
 	}
-	if json.Unmarshal(answer, &envelope) != nil || envelope.Status.Error == "" {
-		envelope.Status = rest.Refusal{Error: quoted(answer)}
+	if json.Unmarshal(response, &envelope) != nil || envelope.Status.Error == "" {
+		envelope.Status = rest.Refusal{Error: quoted(response)}
 	}
 	e := &Error{Status: resp.StatusCode, Text: envelope.Status.Error, Code: envelope.Status.Code,
 		RetryAfter: retryAfter(resp.Header)}
@@ -421,11 +421,11 @@ func refusal(resp *http.Response, answer []byte) error {
 	return e
 }
 
-func quoted(answer []byte) string {
-	if len(answer) > errorTextMax {
-		answer = append(answer[:errorTextMax:errorTextMax], "…"...)
+func quoted(response []byte) string {
+	if len(response) > errorTextMax {
+		response = append(response[:errorTextMax:errorTextMax], "…"...)
 	}
-	return strings.ToValidUTF8(strings.TrimSpace(string(answer)), "�")
+	return strings.ToValidUTF8(strings.TrimSpace(string(response)), "�")
 }
 
 func retryAfter(h http.Header) time.Duration {
@@ -436,14 +436,14 @@ func retryAfter(h http.Header) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-func decodeResult(answer []byte, result any) error {
+func decodeResult(response []byte, result any) error {
 	if result == nil {
 		return nil
 	}
 	envelope := struct {
 		Result any `json:"result"`
 	}{result}
-	if err := rest.Unmarshal(answer, &envelope); err != nil {
+	if err := rest.Unmarshal(response, &envelope); err != nil {
 		return fmt.Errorf("%w: %w", errResponse, err)
 	}
 	return nil

@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // roundTripper answers requests in the same goroutine, so that tests with synctest need no sockets.
@@ -24,7 +24,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-func answer(status int, body string, header ...string) *http.Response {
+func response(status int, body string, header ...string) *http.Response {
 	h := http.Header{}
 	for i := 0; i < len(header); i += 2 {
 		h.Set(header[i], header[i+1])
@@ -60,12 +60,12 @@ func TestRequests(t *testing.T) {
 			strings.Contains(r.URL.Path, "delete"); isWrite != (r.Header.Get("Idempotency-Key") != "") {
 			t.Errorf("%s: Idempotency-Key %q", got, r.Header.Get("Idempotency-Key"))
 		}
-		return answer(200, reply), nil
+		return response(200, reply), nil
 	})
 	ctx := t.Context()
-	id := vectord.UUIDID([16]byte{15: 1})
-	city := &vectord.Filter{Must: []vectord.Condition{{Field: &vectord.FieldCondition{Key: "city",
-		Match: &vectord.Match{Value: &vectord.Scalar{Kind: vectord.ScalarString, String: "Oslo"}}}}}}
+	id := api.UUIDID([16]byte{15: 1})
+	city := &api.Filter{Must: []api.Condition{{Field: &api.FieldCondition{Key: "city",
+		Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarString, String: "Oslo"}}}}}}
 	threshold := float32(0.25)
 
 	f := func(name, wantRequest, replyWith string, call func() (any, error), want any) {
@@ -84,73 +84,73 @@ func TestRequests(t *testing.T) {
 	}
 	f("upsert", `PUT /collections/a%20b/points?wait=true {"points":[{"id":18446744073709551615,"vector":[0.1,-2e-07],"payload":{"n":1.0}},{"id":"00000000-0000-0000-0000-000000000001","vector":[1,2]}]}`, updated,
 		func() (any, error) {
-			return c.Upsert(ctx, "a b", []vectord.Point{
-				{ID: vectord.NumberID(math.MaxUint64), Vectors: vectord.Unnamed([]float32{0.1, -2e-7}),
+			return c.Upsert(ctx, "a b", []api.Point{
+				{ID: api.NumberID(math.MaxUint64), Vectors: api.Unnamed([]float32{0.1, -2e-7}),
 					Payload: []byte(`{"n":1.0}`)},
-				{ID: id, Vectors: vectord.Unnamed([]float32{1, 2})},
-			}, vectord.WriteOptions{})
-		}, vectord.UpdateResult{OperationID: 7})
+				{ID: id, Vectors: api.Unnamed([]float32{1, 2})},
+			}, api.WriteOptions{})
+		}, api.UpdateResult{OperationID: 7})
 	f("delete", `POST /collections/c/points/delete?wait=true {"points":[3,4]}`, updated,
 		func() (any, error) {
-			return c.Delete(ctx, "c", []vectord.PointID{vectord.NumberID(3),
-				vectord.NumberID(4)}, vectord.WriteOptions{})
-		}, vectord.UpdateResult{OperationID: 7})
+			return c.Delete(ctx, "c", []api.PointID{api.NumberID(3),
+				api.NumberID(4)}, api.WriteOptions{})
+		}, api.UpdateResult{OperationID: 7})
 	f("delete matching", `POST /collections/c/points/delete?wait=true {"filter":{"must":[{"key":"city","match":{"value":"Oslo"}}]}}`, updated,
-		func() (any, error) { return c.DeleteMatching(ctx, "c", city, vectord.WriteOptions{}) },
-		vectord.UpdateResult{OperationID: 7})
+		func() (any, error) { return c.DeleteMatching(ctx, "c", city, api.WriteOptions{}) },
+		api.UpdateResult{OperationID: 7})
 	f("query", `POST /collections/c/points/query {"limit":3,"offset":2,"query":[1,0],"filter":{"must":[{"key":"city","match":{"value":"Oslo"}}]},"params":{"hnsw_ef":64},"score_threshold":0.25,"with_vector":true,"with_payload":{"include":["n"]}}`,
 		`{"result":{"points":[{"id":5,"version":9,"score":0.5,"vector":[1,0],"payload":{"n":1}},{"id":6,"version":9,"score":0.25,"payload":null}]}}`,
 		func() (any, error) {
-			return c.Query(ctx, "c", vectord.Query{Nearest: vectord.Near([]float32{1, 0}), Filter: city, Limit: 3, Offset: 2, ScoreThreshold: &threshold,
-				Params: vectord.SearchParams{HNSWEf: 64},
-				Select: vectord.Selection{Vectors: true, Payload: true, Include: []string{"n"}}})
-		}, []vectord.Hit{
-			{Record: vectord.Record{ID: vectord.NumberID(5), Version: 9, Vectors: vectord.Unnamed([]float32{1, 0}),
+			return c.Query(ctx, "c", api.Query{Nearest: api.Near([]float32{1, 0}), Filter: city, Limit: 3, Offset: 2, ScoreThreshold: &threshold,
+				Params: api.SearchParams{HNSWEf: 64},
+				Select: api.Selection{Vectors: true, Payload: true, Include: []string{"n"}}})
+		}, []api.Hit{
+			{Record: api.Record{ID: api.NumberID(5), Version: 9, Vectors: api.Unnamed([]float32{1, 0}),
 				Payload: []byte(`{"n":1}`)}, Score: 0.5},
-			{Record: vectord.Record{ID: vectord.NumberID(6), Version: 9}, Score: 0.25},
+			{Record: api.Record{ID: api.NumberID(6), Version: 9}, Score: 0.25},
 		})
 	f("query by id", `POST /collections/c/points/query {"limit":1,"query":"00000000-0000-0000-0000-000000000001","with_vector":false,"with_payload":false}`,
 		`{"result":{"points":[]}}`,
 		func() (any, error) {
-			return c.Query(ctx, "c", vectord.Query{Nearest: &vectord.Example{ID: &id}, Limit: 1})
-		}, []vectord.Hit{})
+			return c.Query(ctx, "c", api.Query{Nearest: &api.Example{ID: &id}, Limit: 1})
+		}, []api.Hit{})
 	f("count", `POST /collections/c/points/count {"exact":true}`, `{"result":{"count":12}}`,
 		func() (any, error) { return c.Count(ctx, "c", nil) }, 12)
-	next := vectord.NumberID(18446744073709551614)
+	next := api.NumberID(18446744073709551614)
 	f("scroll", `POST /collections/c/points/scroll {"limit":1,"offset":"00000000-0000-0000-0000-000000000001","with_vector":false,"with_payload":{"exclude":["x"]}}`,
 		`{"result":{"points":[{"id":1}],"next_page_offset":18446744073709551614}}`,
 		func() (any, error) {
-			return c.Scroll(ctx, "c", vectord.ScrollRequest{Offset: &id, Limit: 1,
-				Select: vectord.Selection{Payload: true, Exclude: []string{"x"}}})
-		}, vectord.ScrollPage{Points: []vectord.Record{{ID: vectord.NumberID(1)}}, Next: &next})
+			return c.Scroll(ctx, "c", api.ScrollRequest{Offset: &id, Limit: 1,
+				Select: api.Selection{Payload: true, Exclude: []string{"x"}}})
+		}, api.ScrollPage{Points: []api.Record{{ID: api.NumberID(1)}}, Next: &next})
 	f("last page", `POST /collections/c/points/scroll {"limit":1,"with_vector":false,"with_payload":false}`,
 		`{"result":{"points":[],"next_page_offset":null}}`,
-		func() (any, error) { return c.Scroll(ctx, "c", vectord.ScrollRequest{Limit: 1}) },
-		vectord.ScrollPage{Points: []vectord.Record{}})
+		func() (any, error) { return c.Scroll(ctx, "c", api.ScrollRequest{Limit: 1}) },
+		api.ScrollPage{Points: []api.Record{}})
 	f("ordered page", `POST /collections/c/points/scroll {"limit":2,"with_vector":false,"with_payload":false,"order_by":{"key":"n","direction":"asc"}}`,
 		`{"result":{"points":[{"id":1,"order_value":9007199254740993},{"id":2,"order_value":0.5}],"next_page_offset":null}}`,
 		func() (any, error) {
-			return c.Scroll(ctx, "c", vectord.ScrollRequest{Limit: 2, OrderBy: &vectord.OrderBy{Key: "n"}})
-		}, vectord.ScrollPage{Points: []vectord.Record{
-			{ID: vectord.NumberID(1), Order: &vectord.OrderValue{Int: 9007199254740993}},
-			{ID: vectord.NumberID(2), Order: &vectord.OrderValue{Kind: vectord.OrderFloat, Float: 0.5}}}})
+			return c.Scroll(ctx, "c", api.ScrollRequest{Limit: 2, OrderBy: &api.OrderBy{Key: "n"}})
+		}, api.ScrollPage{Points: []api.Record{
+			{ID: api.NumberID(1), Order: &api.OrderValue{Int: 9007199254740993}},
+			{ID: api.NumberID(2), Order: &api.OrderValue{Kind: api.OrderFloat, Float: 0.5}}}})
 	f("retrieve", `POST /collections/c/points {"ids":[2],"with_vector":true,"with_payload":true}`,
 		`{"result":[{"id":2,"vector":[0.5],"payload":{"a":9007199254740993}}]}`,
 		func() (any, error) {
-			return c.Retrieve(ctx, "c", []vectord.PointID{vectord.NumberID(2)},
-				vectord.Selection{Vectors: true, Payload: true})
-		}, []vectord.Record{{ID: vectord.NumberID(2), Vectors: vectord.Unnamed([]float32{0.5}), Payload: []byte(`{"a":9007199254740993}`)}})
+			return c.Retrieve(ctx, "c", []api.PointID{api.NumberID(2)},
+				api.Selection{Vectors: true, Payload: true})
+		}, []api.Record{{ID: api.NumberID(2), Vectors: api.Unnamed([]float32{0.5}), Payload: []byte(`{"a":9007199254740993}`)}})
 	f("delete collection", `DELETE /collections/c `, `{"result":false}`,
 		func() (any, error) { return c.DeleteCollection(ctx, "c") }, false)
-	config, ratio := vectord.DefaultCollectionConfig(2, vectord.Euclid), 0.97
+	config, ratio := api.DefaultCollectionConfig(2, api.Euclid), 0.97
 	f("collection", `GET /collections/c `,
 		`{"result":{"status":"yellow","points_count":3,"indexed_vectors_count":2,"config":{"params":{"vectors":{"size":2,"distance":"Euclid"}}},
 			"recall":{"ef":64,"ratio":0.97,"queries":300}}}`,
 		func() (any, error) { return c.Collection(ctx, "c") },
-		vectord.CollectionInfo{Status: vectord.StatusYellow, Points: 3, IndexedVectors: 2,
-			Config: vectord.CollectionConfig{
-				Params: vectord.CollectionParams{Vectors: config.Params.Vectors}},
-			Recall: map[string]vectord.RecallState{"": {Ef: 64, Ratio: &ratio, Queries: 300}}})
+		api.CollectionInfo{Status: api.StatusYellow, Points: 3, IndexedVectors: 2,
+			Config: api.CollectionConfig{
+				Params: api.CollectionParams{Vectors: config.Params.Vectors}},
+			Recall: map[string]api.RecallState{"": {Ef: 64, Ratio: &ratio, Queries: 300}}})
 	f("create", `PUT /collections/c {"vectors":{"size":2,"distance":"Euclid"},"shard_number":1,"write_consistency_factor":1,"on_disk_payload":true,"hnsw_config":{"m":16,"ef_construct":200,"ef_search":0,"recall_target":0.95,"max_layers":5,"full_scan_threshold":10000,"max_indexing_threads":0,"on_disk":false},"optimizers_config":{"deleted_threshold":0.2,"vacuum_min_vector_number":1000,"default_segment_number":0,"indexing_threshold":10000,"flush_interval_sec":5},"wal_config":{"wal_capacity_mb":32,"wal_segments_ahead":0}}`,
 		`{"result":true}`, func() (any, error) { return nil, c.CreateCollection(ctx, "c", config) }, nil)
 }
@@ -158,7 +158,7 @@ func TestRequests(t *testing.T) {
 func TestRefusedBeforeSending(t *testing.T) {
 	c := newTestClient(t, Options{}, func(r *http.Request) (*http.Response, error) {
 		t.Errorf("sent %s %s", r.Method, r.URL)
-		return answer(200, updated), nil
+		return response(200, updated), nil
 	})
 	ctx := t.Context()
 	f := func(name, want string, call func() error) {
@@ -168,29 +168,29 @@ func TestRefusedBeforeSending(t *testing.T) {
 		}
 	}
 	f("NaN", "component 1 of the vector is NaN", func() error {
-		_, err := c.Upsert(ctx, "c", []vectord.Point{{Vectors: vectord.Unnamed([]float32{0,
-			float32(math.NaN())})}}, vectord.WriteOptions{})
+		_, err := c.Upsert(ctx, "c", []api.Point{{Vectors: api.Unnamed([]float32{0,
+			float32(math.NaN())})}}, api.WriteOptions{})
 		return err
 	})
 	f("NaN in a completion", "component 0 of the vector is NaN", func() error {
-		points := map[string][]vectord.Point{"c": {{Vectors: vectord.Unnamed([]float32{float32(math.NaN())})}}}
-		_, err := c.CallTask(ctx, vectord.TaskCall{Kind: vectord.CallComplete, Effects: vectord.Effects{Points: points}})
+		points := map[string][]api.Point{"c": {{Vectors: api.Unnamed([]float32{float32(math.NaN())})}}}
+		_, err := c.CallTask(ctx, api.TaskCall{Kind: api.CallComplete, Effects: api.Effects{Points: points}})
 		return err
 	})
 	f("infinite query", "component 0 of the vector is +Inf", func() error {
-		_, err := c.Query(ctx, "c", vectord.Query{Nearest: vectord.Near([]float32{float32(math.Inf(1))})})
+		_, err := c.Query(ctx, "c", api.Query{Nearest: api.Near([]float32{float32(math.Inf(1))})})
 		return err
 	})
 	f("delete everything", "would select every point", func() error {
-		_, err := c.DeleteMatching(ctx, "c", &vectord.Filter{}, vectord.WriteOptions{})
+		_, err := c.DeleteMatching(ctx, "c", &api.Filter{}, api.WriteOptions{})
 		return err
 	})
 	f("include and exclude", "both given", func() error {
-		_, err := c.Retrieve(ctx, "c", nil, vectord.Selection{Include: []string{"a"}, Exclude: []string{"b"}})
+		_, err := c.Retrieve(ctx, "c", nil, api.Selection{Include: []string{"a"}, Exclude: []string{"b"}})
 		return err
 	})
 	f("dimension", "vectors.size", func() error {
-		return c.CreateCollection(ctx, "c", vectord.DefaultCollectionConfig(0, vectord.Cosine))
+		return c.CreateCollection(ctx, "c", api.DefaultCollectionConfig(0, api.Cosine))
 	})
 }
 
@@ -213,7 +213,7 @@ func TestNewRefuses(t *testing.T) {
 // after the requested pause.
 func TestRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := func(name string, wantAttempts int, atLeast time.Duration, wantErr bool, answers ...func() (*http.Response, error)) {
+		f := func(name string, wantAttempts int, atLeast time.Duration, wantErr bool, responses ...func() (*http.Response, error)) {
 			t.Helper()
 			keys := map[string]bool{}
 			attempts := 0
@@ -224,11 +224,11 @@ func TestRetries(t *testing.T) {
 				}
 				keys[r.Header.Get("Idempotency-Key")] = true
 				attempts++
-				return answers[min(attempts, len(answers))-1]()
+				return responses[min(attempts, len(responses))-1]()
 			})
 			begin := time.Now()
 			_, err := c.Upsert(context.Background(), "c",
-				[]vectord.Point{{Vectors: vectord.Unnamed([]float32{1})}}, vectord.WriteOptions{})
+				[]api.Point{{Vectors: api.Unnamed([]float32{1})}}, api.WriteOptions{})
 			if (err != nil) != wantErr {
 				t.Errorf("%s: error %v", name, err)
 			}
@@ -239,9 +239,9 @@ func TestRetries(t *testing.T) {
 				t.Errorf("%s: took %v, want at least %v and not much more", name, d, atLeast)
 			}
 		}
-		ok := func() (*http.Response, error) { return answer(200, updated), nil }
+		ok := func() (*http.Response, error) { return response(200, updated), nil }
 		status := func(code int, header ...string) func() (*http.Response, error) {
-			return func() (*http.Response, error) { return answer(code, `{"status":{"error":"no"}}`, header...), nil }
+			return func() (*http.Response, error) { return response(code, `{"status":{"error":"no"}}`, header...), nil }
 		}
 		broken := func() (*http.Response, error) { return nil, errors.New("connection reset") }
 
@@ -261,7 +261,7 @@ func TestRetryEndsWithContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		c := newTestClient(t, Options{}, func(*http.Request) (*http.Response, error) {
-			return answer(429, "busy", "Retry-After", "20"), nil
+			return response(429, "busy", "Retry-After", "20"), nil
 		})
 		begin := time.Now()
 		_, err := c.Count(ctx, "c", nil)
@@ -278,7 +278,7 @@ func TestErrorText(t *testing.T) {
 	f := func(status int, body, want string) {
 		t.Helper()
 		c := newTestClient(t, Options{Attempts: 1},
-			func(*http.Request) (*http.Response, error) { return answer(status, body), nil })
+			func(*http.Request) (*http.Response, error) { return response(status, body), nil })
 		_, err := c.Count(t.Context(), "c", nil)
 		var e *Error
 		if !errors.As(err, &e) || e.Status != status || e.Text != want {
@@ -291,7 +291,7 @@ func TestErrorText(t *testing.T) {
 	f(502, strings.Repeat("x", 5000), strings.Repeat("x", errorTextMax)+"…")
 	f(500, "\xff\xfe", "�")
 
-	c := newTestClient(t, Options{}, func(*http.Request) (*http.Response, error) { return answer(200, `{"result":{"count":"x"}}`), nil })
+	c := newTestClient(t, Options{}, func(*http.Request) (*http.Response, error) { return response(200, `{"result":{"count":"x"}}`), nil })
 	if _, err := c.Count(t.Context(), "c", nil); err == nil || !errors.Is(err, errResponse) {
 		t.Errorf("an answer of the wrong shape gives %v", err)
 	}
@@ -368,6 +368,6 @@ func BenchmarkAppendPoint(b *testing.B) {
 	var dst []byte
 	b.ReportAllocs()
 	for b.Loop() {
-		dst = AppendPoint(dst[:0], vectord.Point{ID: vectord.NumberID(7), Vectors: vectord.Unnamed(v)})
+		dst = AppendPoint(dst[:0], api.Point{ID: api.NumberID(7), Vectors: api.Unnamed(v)})
 	}
 }

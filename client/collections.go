@@ -4,14 +4,14 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
 )
 
 // CreateCollection creates a collection. By default, every node of a cluster keeps the whole
-// collection. If config.Params.Placed is set or the replication factor is larger than 1, only some
-// of the nodes keep each shard.
-func (c *Client) CreateCollection(ctx context.Context, name string, config vectord.CollectionConfig) error {
+// collection. If config.Params.Distributed is set or the replication factor is larger than 1, only
+// some of the nodes keep each shard.
+func (c *Client) CreateCollection(ctx context.Context, name string, config api.CollectionConfig) error {
 	if err := config.Validate(); err != nil {
 		return err
 	}
@@ -23,7 +23,7 @@ func (c *Client) CreateCollection(ctx context.Context, name string, config vecto
 }
 
 // Collection returns the state and configuration of a collection. name may be an alias.
-func (c *Client) Collection(ctx context.Context, name string) (info vectord.CollectionInfo, err error) {
+func (c *Client) Collection(ctx context.Context, name string) (info api.CollectionInfo, err error) {
 	err = c.get(ctx, collectionPath(name, ""), &info)
 	return info, err
 }

@@ -11,21 +11,21 @@ import (
 	"net/url"
 	"strconv"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
 )
 
 // EventSource says which events to follow. The zero value means the events of all tasks, from now
 // on.
 type EventSource struct {
-	Queue string         // empty: any
-	Task  vectord.TaskID // zero: any; otherwise Queue is ignored
-	After uint64         // id of the last known event; 0: only new events
+	Queue string     // empty: any
+	Task  api.TaskID // zero: any; otherwise Queue is ignored
+	After uint64     // id of the last known event; 0: only new events
 }
 
 func (s *EventSource) path() string {
 	switch {
-	case s.Task != vectord.TaskID{}:
+	case s.Task != api.TaskID{}:
 		return taskPath(s.Task, "/events")
 	case s.Queue != "":
 		return "/events?queue=" + url.QueryEscape(s.Queue)
@@ -40,19 +40,19 @@ const eventBytesMax = 4 << 20
 // ended. If the connection breaks, Events connects again and continues after the last event, so
 // that none is missing. Only events before the first one that arrives can be lost in this way.
 //
-// If the server no longer has the next event, the error has the code vectord.CodeEventsCompacted.
-func (c *Client) Events(ctx context.Context, s EventSource, f func(vectord.TaskEvent) error) error {
-	var stop error              // result of the last call of f
-	var last vectord.TaskStatus // in the last event
+// If the server no longer has the next event, the error has the code api.CodeEventsCompacted.
+func (c *Client) Events(ctx context.Context, s EventSource, f func(api.TaskEvent) error) error {
+	var stop error          // result of the last call of f
+	var last api.TaskStatus // in the last event
 	for attempt := 1; ; attempt++ {
 		at, before := c.servers.at(), s.After
 		err := c.whileAlive(ctx, c.servers.list[at], func(alive context.Context) error {
-			return c.follow(alive, c.servers.list[at], &s, func(event vectord.TaskEvent) error {
+			return c.follow(alive, c.servers.list[at], &s, func(event api.TaskEvent) error {
 				last, stop = event.Status, f(event)
 				return stop
 			})
 		})
-		if err == nil && s.Task != (vectord.TaskID{}) { // the stream ends with its task, but also if the server stops
+		if err == nil && s.Task != (api.TaskID{}) { // the stream ends with its task, but also if the server stops
 			if last.Terminal() {
 				return nil
 			}
@@ -82,7 +82,7 @@ func (c *Client) Events(ctx context.Context, s EventSource, f func(vectord.TaskE
 }
 
 // follow reads one stream of events until it ends, and keeps s.After up to date.
-func (c *Client) follow(ctx context.Context, to *node, s *EventSource, f func(vectord.TaskEvent) error) error {
+func (c *Client) follow(ctx context.Context, to *node, s *EventSource, f func(api.TaskEvent) error) error {
 	r := request{method: http.MethodGet, path: s.path(), header: http.Header{}}
 	if s.After > 0 {
 		r.header.Set("Last-Event-ID", strconv.FormatUint(s.After, 10))
@@ -118,7 +118,7 @@ func (c *Client) follow(ctx context.Context, to *node, s *EventSource, f func(ve
 }
 
 // readEvent decodes the data of an event. It returns an error if the server reports one.
-func readEvent(kind string, data []byte) (event vectord.TaskEvent, err error) {
+func readEvent(kind string, data []byte) (event api.TaskEvent, err error) {
 	var r rest.Refusal
 	if kind == "error" {
 		err = json.Unmarshal(data, &r)

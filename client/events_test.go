@@ -10,13 +10,13 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // TestEvents reads a stream whose connection breaks in the middle.
 func TestEvents(t *testing.T) {
-	id := vectord.TaskID{6: 0x70, 15: 1}
-	event := func(n int, status vectord.TaskStatus) string {
+	id := api.TaskID{6: 0x70, 15: 1}
+	event := func(n int, status api.TaskStatus) string {
 		return fmt.Sprintf("id: %d\nevent: %s\ndata: {\"id\":%[1]d,\"type\":%q,\"task_id\":%q,\"status\":%[2]q}\n\n", n, status, id)
 	}
 	var asked []string
@@ -25,17 +25,17 @@ func TestEvents(t *testing.T) {
 		asked = append(asked, r.URL.String()+" "+after)
 		switch after {
 		case "":
-			fmt.Fprint(w, ": these are the events\n\n", event(5, vectord.TaskQueued), event(6, vectord.TaskRunning), "id: 7\ndata: {")
+			fmt.Fprint(w, ": these are the events\n\n", event(5, api.TaskQueued), event(6, api.TaskRunning), "id: 7\ndata: {")
 			w.(http.Flusher).Flush()
 			panic(http.ErrAbortHandler)
 		case "6":
-			fmt.Fprint(w, event(7, vectord.TaskCompleted))
+			fmt.Fprint(w, event(7, api.TaskCompleted))
 		case "1":
 			w.WriteHeader(http.StatusGone)
 			fmt.Fprint(w, `{"status": {"error": "gone", "code": "events_compacted"}}`)
 		case "10", "11", "12", "13":
 			n, _ := strconv.Atoi(after)
-			fmt.Fprint(w, event(n+1, vectord.TaskRunning)) // and then the connection breaks
+			fmt.Fprint(w, event(n+1, api.TaskRunning)) // and then the connection breaks
 		case "2":
 			fmt.Fprint(w, "event: error\ndata: {\"error\":\"out of luck\"}\n\n")
 		}
@@ -48,7 +48,7 @@ func TestEvents(t *testing.T) {
 	var got []uint64
 	follow := func(source EventSource, stop error) error {
 		got, asked = nil, nil
-		return c.Events(t.Context(), source, func(e vectord.TaskEvent) error {
+		return c.Events(t.Context(), source, func(e api.TaskEvent) error {
 			got = append(got, e.ID)
 			return stop
 		})
@@ -65,7 +65,7 @@ func TestEvents(t *testing.T) {
 	if err := follow(EventSource{After: 10}, nil); err == nil || !slices.Equal(got, []uint64{11, 12, 13, 14}) {
 		t.Errorf("more breaks than attempts, with events between them: got %d, and the error %v", got, err)
 	}
-	if err := follow(EventSource{After: 1}, nil); CodeOf(err) != vectord.CodeEventsCompacted || len(asked) != 1 {
+	if err := follow(EventSource{After: 1}, nil); CodeOf(err) != api.CodeEventsCompacted || len(asked) != 1 {
 		t.Errorf("lost events: %v after %q", err, asked)
 	}
 	if err := follow(EventSource{After: 2}, nil); err == nil || len(asked) != 1 {
@@ -76,10 +76,10 @@ func TestEvents(t *testing.T) {
 // TestEventsWhenTheServerStops checks that the events of a task go on after a server has ended the
 // stream because it stops.
 func TestEventsWhenTheServerStops(t *testing.T) {
-	id := vectord.TaskID{6: 0x70, 15: 1}
+	id := api.TaskID{6: 0x70, 15: 1}
 	f := func(name string, want []uint64, streams ...string) {
 		t.Helper()
-		status, opened := vectord.TaskRunning, 0
+		status, opened := api.TaskRunning, 0
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/tasks/"+id.String() {
 				fmt.Fprintf(w, `{"result": {"task_id": %q, "status": %q}}`, id, status)
@@ -87,7 +87,7 @@ func TestEventsWhenTheServerStops(t *testing.T) {
 			}
 			fmt.Fprint(w, streams[opened])
 			if opened++; opened == len(streams) {
-				status = vectord.TaskCompleted
+				status = api.TaskCompleted
 			}
 		}))
 		defer s.Close()
@@ -96,7 +96,7 @@ func TestEventsWhenTheServerStops(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got []uint64
-		err = c.Events(t.Context(), EventSource{Task: id}, func(e vectord.TaskEvent) error {
+		err = c.Events(t.Context(), EventSource{Task: id}, func(e api.TaskEvent) error {
 			got = append(got, e.ID)
 			return nil
 		})
@@ -104,10 +104,10 @@ func TestEventsWhenTheServerStops(t *testing.T) {
 			t.Errorf("%s: got %d from %d streams, and the error %v", name, got, opened, err)
 		}
 	}
-	event := func(n int, status vectord.TaskStatus) string {
+	event := func(n int, status api.TaskStatus) string {
 		return fmt.Sprintf("data: {\"id\":%d,\"task_id\":%q,\"status\":%q}\n\n", n, id, status)
 	}
-	f("while the task runs", []uint64{5, 6}, event(5, vectord.TaskRunning), event(6, vectord.TaskCompleted))
-	f("before the first event", []uint64{6}, "", event(6, vectord.TaskCompleted))
+	f("while the task runs", []uint64{5, 6}, event(5, api.TaskRunning), event(6, api.TaskCompleted))
+	f("before the first event", []uint64{6}, "", event(6, api.TaskCompleted))
 	f("the task has ended before", nil, "")
 }

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 )
 
@@ -22,9 +22,9 @@ func ExampleClient_Query() {
 	if err != nil {
 		panic(err)
 	}
-	king := vectord.NumberID(654)
-	hits, err := c.Query(context.Background(), "words", vectord.Query{
-		Nearest: &vectord.Example{ID: &king}, Limit: 1, Select: vectord.Selection{Payload: true},
+	king := api.NumberID(654)
+	hits, err := c.Query(context.Background(), "words", api.Query{
+		Nearest: &api.Example{ID: &king}, Limit: 1, Select: api.Selection{Payload: true},
 	})
 	if err != nil {
 		panic(err)

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -17,21 +17,21 @@ func flagPath(name, rest string) string { return "/flags/" + url.PathEscape(name
 // PutFlag creates or replaces a feature flag. If ifRevision is not nil, the flag must have this
 // revision; 0 means that the flag must not exist yet. A write with ifRevision is not retried if the
 // connection fails; see PutState.
-func (c *Client) PutFlag(ctx context.Context, name string, flag vectord.Flag, ifRevision *uint64) (info vectord.FlagInfo, err error) {
-	r := request{method: http.MethodPut, path: flagPath(name, ""), changes: true}
+func (c *Client) PutFlag(ctx context.Context, name string, flag api.Flag, ifRevision *uint64) (info api.FlagInfo, err error) {
+	r := request{method: http.MethodPut, path: flagPath(name, ""), mutating: true}
 	r.require(ifRevision)
 	err = c.tell(ctx, r, flag, &info)
 	return info, err
 }
 
 // Flag returns a feature flag and the state of its rollout.
-func (c *Client) Flag(ctx context.Context, name string) (info vectord.FlagInfo, err error) {
+func (c *Client) Flag(ctx context.Context, name string) (info api.FlagInfo, err error) {
 	err = c.get(ctx, flagPath(name, ""), &info)
 	return info, err
 }
 
 // Flags returns all feature flags, sorted by name.
-func (c *Client) Flags(ctx context.Context) ([]vectord.FlagInfo, error) {
+func (c *Client) Flags(ctx context.Context) ([]api.FlagInfo, error) {
 	var result rest.Flags
 	err := c.get(ctx, "/flags", &result)
 	return result.Flags, err
@@ -39,7 +39,7 @@ func (c *Client) Flags(ctx context.Context) ([]vectord.FlagInfo, error) {
 
 // FlagHistory returns the changes of a feature flag, the newest first. It also works for a deleted
 // flag.
-func (c *Client) FlagHistory(ctx context.Context, name string) ([]vectord.FlagChange, error) {
+func (c *Client) FlagHistory(ctx context.Context, name string) ([]api.FlagChange, error) {
 	var result rest.FlagHistory
 	err := c.get(ctx, flagPath(name, "/history"), &result)
 	return result.Changes, err
@@ -52,8 +52,8 @@ func (c *Client) DeleteFlag(ctx context.Context, name string, ifRevision *uint64
 	return existed, err
 }
 
-// ReportOutcomes sends up to vectord.MaxFlagOutcomes outcomes to the guards of a feature flag. If
-// an answer is lost, the error is ErrOutcomeUnknown, because a retry could count an outcome twice.
-func (c *Client) ReportOutcomes(ctx context.Context, flag string, outcomes []vectord.FlagOutcome) error {
+// ReportOutcomes sends up to api.MaxFlagOutcomes outcomes to the guards of a feature flag. If
+// a response is lost, the error is ErrOutcomeUnknown, because a retry could count an outcome twice.
+func (c *Client) ReportOutcomes(ctx context.Context, flag string, outcomes []api.FlagOutcome) error {
 	return c.changeOnce(ctx, http.MethodPost, flagPath(flag, "/outcomes"), rest.FlagOutcomes{Outcomes: outcomes}, nil)
 }

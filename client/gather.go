@@ -5,17 +5,17 @@ import (
 	"sync/atomic"
 )
 
-// gather collects the answers to several messages. Only one goroutine writes each answer. The
-// method wait reads the answers when all have arrived.
+// gather collects the responses to several messages. Only one goroutine writes each response. The
+// method wait reads the responses when all have arrived.
 type gather[R any] struct {
-	answers []R
+	results []R
 	errs    []error
 	left    atomic.Int64
-	all     chan struct{} // closed when all answers are there
+	all     chan struct{} // closed when all responses are there
 }
 
 func newGather[R any](n int) *gather[R] {
-	g := &gather[R]{answers: make([]R, n), errs: make([]error, n), all: make(chan struct{})}
+	g := &gather[R]{results: make([]R, n), errs: make([]error, n), all: make(chan struct{})}
 	g.left.Store(int64(n))
 	if n == 0 {
 		close(g.all)
@@ -23,16 +23,16 @@ func newGather[R any](n int) *gather[R] {
 	return g
 }
 
-func (g *gather[R]) deliver(index int, answer R, err error) {
-	g.answers[index], g.errs[index] = answer, err
+func (g *gather[R]) deliver(index int, result R, err error) {
+	g.results[index], g.errs[index] = result, err
 	if g.left.Add(-1) == 0 {
 		close(g.all)
 	}
 }
 
-// wait waits for all answers. errs contains the server's refusals of single messages. The last
+// wait waits for all responses. errs contains the server's refusals of single messages. The last
 // result is not nil if ctx ends, or if a message failed for any other reason than a refusal.
-func (g *gather[R]) wait(ctx context.Context) (answers []R, errs []error, err error) {
+func (g *gather[R]) wait(ctx context.Context) (results []R, errs []error, err error) {
 	select {
 	case <-g.all:
 	case <-ctx.Done():
@@ -43,5 +43,5 @@ func (g *gather[R]) wait(ctx context.Context) (answers []R, errs []error, err er
 			return nil, nil, err
 		}
 	}
-	return g.answers, g.errs, nil
+	return g.results, g.errs, nil
 }

@@ -3,8 +3,7 @@ package client
 import (
 	"strconv"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/floats"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -24,15 +23,15 @@ func AppendVector(dst []byte, v []float32) []byte {
 // ParseVector appends the numbers of the JSON array b to dst. Unlike encoding/json, it refuses null
 // components.
 func ParseVector(dst []float32, b []byte) ([]float32, error) {
-	values, err := floats.Parse(b)
+	values, err := rest.ParseFloats(b)
 	return append(dst, values...), err
 }
 
 // AppendPoint appends p in the JSON form of the API: {"id": …, "vector": […], "payload": {…}}.
-func AppendPoint(dst []byte, p vectord.Point) []byte { return rest.AppendPoint(dst, &p, AppendVector) }
+func AppendPoint(dst []byte, p api.Point) []byte { return rest.AppendPoint(dst, &p, AppendVector) }
 
 // AppendQuery appends the JSON form of q, as Query sends it. It ignores q.Explain.
-func AppendQuery(dst []byte, q vectord.Query) ([]byte, error) {
+func AppendQuery(dst []byte, q api.Query) ([]byte, error) {
 	body, err := rest.MarshalQuery(&q)
 	return append(dst, body...), err
 }

@@ -5,21 +5,21 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // purgePause is the time between two questions whether a purge is complete.
 const purgePause = 250 * time.Millisecond
 
 // Purge erases everything that was deleted before the call from the files and events of all nodes,
-// and waits until that is done. If a node is away or fails, the error has vectord.CodePurgeBlocked.
+// and waits until that is done. If a node is away or fails, the error has api.CodePurgeBlocked.
 // The purge continues after an error, and when ctx ends.
 func (c *Client) Purge(ctx context.Context) error {
-	var p vectord.Purge
+	var p api.Purge
 	err := c.call(ctx, request{method: http.MethodPost, path: "/purge?wait=false"}, &p) // a second purge does no harm
 	for requested := p.RequestedAt; err == nil; {
 		if done, blocked := p.Done(requested); blocked != nil {
-			return &Error{Status: http.StatusConflict, Text: blocked.Error(), Code: vectord.CodePurgeBlocked}
+			return &Error{Status: http.StatusConflict, Text: blocked.Error(), Code: api.CodePurgeBlocked}
 		} else if done {
 			return nil
 		}
@@ -31,7 +31,7 @@ func (c *Client) Purge(ctx context.Context) error {
 }
 
 // PurgeStatus returns the state of the latest purge.
-func (c *Client) PurgeStatus(ctx context.Context) (p vectord.Purge, err error) {
+func (c *Client) PurgeStatus(ctx context.Context) (p api.Purge, err error) {
 	err = c.get(ctx, "/purge", &p)
 	return p, err
 }

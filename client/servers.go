@@ -11,12 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 const (
-	// hopPause is the longest pause before a request goes to the next server.
-	hopPause = 20 * time.Millisecond
+	// hopBackoff is the longest backoff before a request goes to the next server.
+	hopBackoff = 20 * time.Millisecond
 	// hangsAfter is how long a request waits before the client checks whether the server is alive.
 	// It is also the pause between two such checks. Only a client with several servers makes these
 	// checks. A server that hangs or is cut off leaves its connections open, so the request would
@@ -48,24 +48,24 @@ func (s *servers) retryable(err error) bool {
 	return retryable(err) || len(s.list) > 1 && StatusOf(err) == http.StatusRequestTimeout
 }
 
-// next chooses the server for the next attempt, and returns the pause before it. The parameter
-// "attempt" is the number of failed attempts so far, and "at" is the index of the server that
-// failed last. The pause is short until all servers have failed, and then grows. After a 503, the
-// method ignores the pause that the server asked for. That pause allows for a restart of the
-// server, but the cluster may have a new leader much sooner.
+// next chooses the server for the next attempt, and returns the backoff before it. attempt is the
+// number of failed attempts so far, and "at" is the index of the server that failed last. The
+// backoff is short until all servers have failed, and then grows. After a 503, the method ignores
+// the backoff that the server asked for. That backoff allows for a restart of the server, but the
+// cluster may have a new leader much sooner.
 func (s *servers) next(at uint32, attempt int, err error) time.Duration {
 	n := len(s.list)
-	if n == 1 || CodeOf(err) == vectord.CodeQueueFull { // all servers have the same queue
-		return pause(attempt, err)
+	if n == 1 || CodeOf(err) == api.CodeQueueFull { // all servers have the same queue
+		return retryDelay(attempt, err)
 	}
 	s.leave(at)
 	switch {
 	case attempt%n != 0:
-		return rand.N(hopPause)
+		return rand.N(hopBackoff)
 	case StatusOf(err) == http.StatusServiceUnavailable:
 		return backoff(attempt / n)
 	}
-	return pause(attempt/n, err)
+	return retryDelay(attempt/n, err)
 }
 
 // withoutEffect reports whether a failed request certainly has no effect, neither now nor later.
@@ -75,7 +75,7 @@ func withoutEffect(err error) bool {
 		var network *net.OpError
 		return errors.As(err, &network) && network.Op == "dial"
 	case http.StatusServiceUnavailable:
-		return CodeOf(err) == vectord.CodeNotLeader
+		return CodeOf(err) == api.CodeNotLeader
 	case http.StatusInsufficientStorage:
 		return true
 	default:
@@ -88,7 +88,7 @@ type node struct {
 	base string // scheme, host and path prefix without a trailing slash
 
 	mu    sync.Mutex // guards asked
-	asked *lifeSign  // check that has no answer yet, or nil
+	asked *lifeSign  // check that has no response yet, or nil
 }
 
 // lifeSign is a check whether a server is alive.
@@ -139,7 +139,7 @@ func (c *Client) askLife(s *node, sign *lifeSign) {
 	if err == nil {
 		var resp *http.Response
 		if resp, err = c.asking.Do(req); err == nil {
-			_ = resp.Body.Close() // any answer is enough
+			_ = resp.Body.Close() // any response is enough
 		}
 	}
 	s.mu.Lock()

@@ -18,7 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 const (
@@ -48,27 +48,27 @@ func TestFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		upsert := func(c *Client) error {
 			_, err := c.Upsert(context.Background(), "c",
-				[]vectord.Point{{Vectors: vectord.Unnamed([]float32{1})}}, vectord.WriteOptions{})
+				[]api.Point{{Vectors: api.Unnamed([]float32{1})}}, api.WriteOptions{})
 			return err
 		}
 		count := func(c *Client) error { _, err := c.Count(context.Background(), "c", nil); return err }
 		create := func(c *Client) error {
-			return c.CreateCollection(context.Background(), "c", vectord.DefaultCollectionConfig(2, vectord.Cosine))
+			return c.CreateCollection(context.Background(), "c", api.DefaultCollectionConfig(2, api.Cosine))
 		}
 		search := func(touch bool) func(*Client) error {
 			return func(c *Client) error {
-				_, err := c.SearchMemories(context.Background(), "c", vectord.MemoryQuery{Text: "x", Limit: 1, Touch: touch})
+				_, err := c.SearchMemories(context.Background(), "c", api.MemoryQuery{Text: "x", Limit: 1, Touch: touch})
 				return err
 			}
 		}
 		// complete is a change without an idempotency key that is safe to repeat.
 		complete := func(c *Client) error {
-			_, err := c.CallTask(context.Background(), vectord.TaskCall{Kind: vectord.CallComplete})
+			_, err := c.CallTask(context.Background(), api.TaskCall{Kind: api.CallComplete})
 			return err
 		}
 		type reply = func() (*http.Response, error)
 		says := func(status int, body string, header ...string) reply {
-			return func() (*http.Response, error) { return answer(status, body, header...), nil }
+			return func() (*http.Response, error) { return response(status, body, header...), nil }
 		}
 		fails := func(err error) reply { return func() (*http.Response, error) { return nil, err } }
 		ok := says(200, `{"result":{"operation_id":7,"status":"completed","count":1}}`)
@@ -99,7 +99,7 @@ func TestFailover(t *testing.T) {
 				t.Errorf("%s: took %v, at most %v is right", name, took, most)
 			}
 		}
-		const hop = 2 * hopPause
+		const hop = 2 * hopBackoff
 		f("first", upsert, "a", 0, 200, false, ok)
 		f("down", upsert, "ab", hop, 200, false, down, ok)
 		f("down twice", upsert, "abc", hop, 200, false, down, down, ok)
@@ -144,8 +144,8 @@ func TestFailover(t *testing.T) {
 // context ends, with limited pauses.
 func TestFailoverLastsAsLongAsTheContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const patience = 10 * time.Minute
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		const timeout = 10 * time.Minute
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		asked := 0
 		c := newClusterClient(t, Options{}, func(string, *http.Request) (*http.Response, error) {
@@ -157,12 +157,12 @@ func TestFailoverLastsAsLongAsTheContext(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) || !errors.As(err, new(*net.OpError)) {
 			t.Errorf("%v, want the deadline and the last failure", err)
 		}
-		if took := time.Since(begin); took != patience {
+		if took := time.Since(begin); took != timeout {
 			t.Errorf("returned after %v", took)
 		}
-		if rounds := asked / 3; rounds < int(patience/(backoffMax+2*hopPause)) ||
-			rounds > int(patience/(backoffMax/2))+10 {
-			t.Errorf("asked %d times in %v", asked, patience)
+		if rounds := asked / 3; rounds < int(timeout/(backoffMax+2*hopBackoff)) ||
+			rounds > int(timeout/(backoffMax/2))+10 {
+			t.Errorf("asked %d times in %v", asked, timeout)
 		}
 	})
 }
@@ -181,7 +181,7 @@ func TestStaysWithTheServerThatAnswers(t *testing.T) {
 			if server == "a" {
 				return nil, errRefused
 			}
-			return answer(200, `{"result":{"count":1}}`), nil
+			return response(200, `{"result":{"count":1}}`), nil
 		})
 		var all sync.WaitGroup
 		for range 50 {
@@ -211,7 +211,7 @@ func TestHangingServer(t *testing.T) {
 			c := newClusterClient(t, Options{}, func(server string, r *http.Request) (*http.Response, error) {
 				if r.URL.Path == "/livez" {
 					if lives++; alive || lives == 1 {
-						return answer(503, "full"), nil
+						return response(503, "full"), nil
 					}
 					<-r.Context().Done()
 					return nil, r.Context().Err()
@@ -224,13 +224,13 @@ func TestHangingServer(t *testing.T) {
 					case <-time.After(slow):
 					}
 				}
-				return answer(200, `{"result":{"count":1}}`), nil
+				return response(200, `{"result":{"count":1}}`), nil
 			})
 			begin := time.Now()
 			if _, err := c.Count(context.Background(), "c", nil); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
-			if took := time.Since(begin); asked != wantAsked || took < wantTook || took > wantTook+hopPause {
+			if took := time.Since(begin); asked != wantAsked || took < wantTook || took > wantTook+hopBackoff {
 				t.Errorf("%s: asked %s for %v, want %s for %v", name, asked, took, wantAsked, wantTook)
 			}
 		}
@@ -239,7 +239,7 @@ func TestHangingServer(t *testing.T) {
 
 		c := newClusterClient(t, Options{Attempts: 1}, func(server string, r *http.Request) (*http.Response, error) {
 			if server != "a" {
-				return answer(200, updated), nil
+				return response(200, updated), nil
 			}
 			<-r.Context().Done()
 			return nil, r.Context().Err()
@@ -248,11 +248,11 @@ func TestHangingServer(t *testing.T) {
 			t.Errorf("events of a server that hangs: %v", err)
 		}
 		c.servers.current.Store(0)
-		_, err := c.Upsert(context.Background(), "c", nil, vectord.WriteOptions{})
+		_, err := c.Upsert(context.Background(), "c", nil, api.WriteOptions{})
 		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, errHangs) {
 			t.Errorf("a write at a server that hangs: %v", err)
 		}
-		if _, err := c.Upsert(context.Background(), "c", nil, vectord.WriteOptions{}); err != nil {
+		if _, err := c.Upsert(context.Background(), "c", nil, api.WriteOptions{}); err != nil {
 			t.Errorf("the next write, which goes elsewhere: %v", err)
 		}
 	})
@@ -269,7 +269,7 @@ func TestSession(t *testing.T) {
 		if len(sent) == 5 {
 			status = 404 // error answers have a session number, too
 		}
-		return answer(status, `{"result":{"count":1}}`, sessionHeader, replies[len(sent)-1]), nil
+		return response(status, `{"result":{"count":1}}`, sessionHeader, replies[len(sent)-1]), nil
 	})
 	for range replies {
 		_, _ = c.Count(t.Context(), "c", nil)
@@ -379,8 +379,8 @@ func TestClusterThatFails(t *testing.T) {
 			read := 0
 			for i := range writes {
 				u, err := c.Upsert(t.Context(), "c",
-					[]vectord.Point{{ID: vectord.NumberID(uint64(w*writes + i)),
-						Vectors: vectord.Unnamed([]float32{1})}}, vectord.WriteOptions{})
+					[]api.Point{{ID: api.NumberID(uint64(w*writes + i)),
+						Vectors: api.Unnamed([]float32{1})}}, api.WriteOptions{})
 				if err != nil {
 					t.Errorf("write: %v", err)
 					return

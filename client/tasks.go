@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -19,18 +19,18 @@ import (
 
 func queuePath(name, rest string) string { return "/queues/" + url.PathEscape(name) + rest }
 
-func taskPath(id vectord.TaskID, rest string) string { return "/tasks/" + id.String() + rest }
+func taskPath(id api.TaskID, rest string) string { return "/tasks/" + id.String() + rest }
 
 func agentPath(id, rest string) string { return "/agents/" + url.PathEscape(id) + rest }
 
 // change sends v to a route that tolerates repetition, and decodes the result.
 func (c *Client) change(ctx context.Context, method, path string, v, result any) error {
-	return c.tell(ctx, request{method: method, path: path, changes: true}, v, result)
+	return c.tell(ctx, request{method: method, path: path, mutating: true}, v, result)
 }
 
 // changeOnce sends v to a route that does not tolerate repetition, and decodes the result.
 func (c *Client) changeOnce(ctx context.Context, method, path string, v, result any) error {
-	return c.tell(ctx, request{method: method, path: path, changes: true, once: true}, v, result)
+	return c.tell(ctx, request{method: method, path: path, mutating: true, once: true}, v, result)
 }
 
 // ask sends v to a route that changes nothing, and decodes the result.
@@ -52,7 +52,7 @@ func (c *Client) get(ctx context.Context, path string, result any) error {
 }
 
 // PutQueue creates a queue or replaces its configuration.
-func (c *Client) PutQueue(ctx context.Context, name string, config vectord.QueueConfig) error {
+func (c *Client) PutQueue(ctx context.Context, name string, config api.QueueConfig) error {
 	return c.change(ctx, http.MethodPut, queuePath(name, ""), config, nil)
 }
 
@@ -62,13 +62,13 @@ func (c *Client) PauseQueue(ctx context.Context, name string, paused bool) error
 }
 
 // Queue returns the current state of a queue.
-func (c *Client) Queue(ctx context.Context, name string) (queue vectord.QueueInfo, err error) {
+func (c *Client) Queue(ctx context.Context, name string) (queue api.QueueInfo, err error) {
 	err = c.get(ctx, queuePath(name, ""), &queue)
 	return queue, err
 }
 
 // Queues returns all queues, sorted by name.
-func (c *Client) Queues(ctx context.Context) ([]vectord.QueueInfo, error) {
+func (c *Client) Queues(ctx context.Context) ([]api.QueueInfo, error) {
 	var result rest.Queues
 	err := c.get(ctx, "/queues", &result)
 	return result.Queues, err
@@ -79,13 +79,13 @@ func (c *Client) DeleteQueue(ctx context.Context, name string, force bool) error
 	return c.changeOnce(ctx, http.MethodDelete, queuePath(name, "?force="+strconv.FormatBool(force)), nil, nil)
 }
 
-// Submit submits up to vectord.MaxTaskBatch tasks and returns the result of each. It returns an
+// Submit submits up to api.MaxTaskBatch tasks and returns the result of each. It returns an
 // error if the whole request failed, for example because the queue was full. If one of the tasks
 // has a Ref or an OtherQueue, the server accepts either all tasks or none.
 //
 // If the connection breaks, it is unknown which tasks were accepted. Submit then sends all tasks
 // again under the same idempotency keys. Submit gives a new key to each task that has none.
-func (c *Client) Submit(ctx context.Context, queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
+func (c *Client) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	tasks = slices.Clone(tasks)
 	for i := range tasks {
 		if tasks[i].IdempotencyKey == "" {
@@ -97,9 +97,9 @@ func (c *Client) Submit(ctx context.Context, queue string, tasks []vectord.NewTa
 		return nil, err
 	}
 	if len(result.Tasks) != len(tasks) {
-		return nil, fmt.Errorf("%w: %d tasks have %d answers", errResponse, len(tasks), len(result.Tasks))
+		return nil, fmt.Errorf("%w: %d tasks have %d results", errResponse, len(tasks), len(result.Tasks))
 	}
-	out := make([]vectord.Submitted, len(tasks))
+	out := make([]api.Submitted, len(tasks))
 	for i, t := range result.Tasks {
 		if t.Error == "" {
 			out[i] = t.Submitted
@@ -112,7 +112,7 @@ func (c *Client) Submit(ctx context.Context, queue string, tasks []vectord.NewTa
 
 // Lease leases tasks for an agent. It waits up to r.WaitMS for the first task. If none arrives in
 // time, the result is empty.
-func (c *Client) Lease(ctx context.Context, r vectord.LeaseRequest) ([]vectord.Task, error) {
+func (c *Client) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
 	path := "/tasks/lease"
 	if r.Queue != "" {
 		path = queuePath(r.Queue, "/tasks/lease")
@@ -122,7 +122,7 @@ func (c *Client) Lease(ctx context.Context, r vectord.LeaseRequest) ([]vectord.T
 	return result.Tasks, err
 }
 
-func outcomeOf(o *rest.Outcome) vectord.CallOutcome {
+func outcomeOf(o *rest.Outcome) api.CallOutcome {
 	out := o.Outcome()
 	if o.Refusal != nil {
 		out.Err = errorOf(*o.Refusal)
@@ -131,56 +131,56 @@ func outcomeOf(o *rest.Outcome) vectord.CallOutcome {
 }
 
 // callPaths maps each kind of call to the last part of its URL path.
-var callPaths = map[vectord.TaskCallKind]string{
-	vectord.CallComplete:     "/complete",
-	vectord.CallFail:         "/fail",
-	vectord.CallRelease:      "/release",
-	vectord.CallHeartbeat:    "/heartbeat",
-	vectord.CallRequestInput: "/input"}
+var callPaths = map[api.TaskCallKind]string{
+	api.CallComplete:     "/complete",
+	api.CallFail:         "/fail",
+	api.CallRelease:      "/release",
+	api.CallHeartbeat:    "/heartbeat",
+	api.CallRequestInput: "/input"}
 
 // CallTask makes a call about a leased task.
-func (c *Client) CallTask(ctx context.Context, t vectord.TaskCall) (vectord.CallOutcome, error) {
+func (c *Client) CallTask(ctx context.Context, t api.TaskCall) (api.CallOutcome, error) {
 	path, ok := callPaths[t.Kind]
 	if !ok {
-		return vectord.CallOutcome{}, fmt.Errorf("call of task %s: unknown kind %d", t.ID, t.Kind)
+		return api.CallOutcome{}, fmt.Errorf("call of task %s: unknown kind %d", t.ID, t.Kind)
 	}
 	var result rest.Outcome
 	err := c.change(ctx, http.MethodPost, taskPath(t.ID, path), t, &result)
 	return outcomeOf(&result), err
 }
 
-// HeartbeatTasks extends the leases of up to vectord.MaxTaskBatch tasks and returns the outcome of
+// HeartbeatTasks extends the leases of up to api.MaxTaskBatch tasks and returns the outcome of
 // each call. It ignores the Kind of the calls.
-func (c *Client) HeartbeatTasks(ctx context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error) {
+func (c *Client) HeartbeatTasks(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	calls = slices.Clone(calls)
 	for i := range calls {
-		calls[i].Kind = vectord.CallHeartbeat
+		calls[i].Kind = api.CallHeartbeat
 	}
 	return c.callTasks(ctx, "/tasks/heartbeat", rest.Heartbeats{Tasks: &calls}, len(calls))
 }
 
-// CompleteTasks completes up to vectord.MaxTaskBatch tasks and returns the outcome of each call. It
+// CompleteTasks completes up to api.MaxTaskBatch tasks and returns the outcome of each call. It
 // ignores the Kind of the calls.
-func (c *Client) CompleteTasks(ctx context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error) {
+func (c *Client) CompleteTasks(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	return c.callTasks(ctx, "/tasks/complete", rest.CompletionsOf(calls), len(calls))
 }
 
-// ReleaseTasks returns up to vectord.MaxTaskBatch tasks to their queues without counting the
+// ReleaseTasks returns up to api.MaxTaskBatch tasks to their queues without counting the
 // attempts, and returns the outcome of each call. It ignores the Kind of the calls.
-func (c *Client) ReleaseTasks(ctx context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error) {
+func (c *Client) ReleaseTasks(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	return c.callTasks(ctx, "/tasks/release", rest.ReleasesOf(calls), len(calls))
 }
 
 // callTasks sends a body with n calls, and returns the outcome of each.
-func (c *Client) callTasks(ctx context.Context, path string, body any, n int) ([]vectord.CallOutcome, error) {
+func (c *Client) callTasks(ctx context.Context, path string, body any, n int) ([]api.CallOutcome, error) {
 	var result rest.Outcomes
 	if err := c.change(ctx, http.MethodPost, path, body, &result); err != nil {
 		return nil, err
 	}
 	if len(result.Tasks) != n {
-		return nil, fmt.Errorf("%w: %d calls have %d answers", errResponse, n, len(result.Tasks))
+		return nil, fmt.Errorf("%w: %d calls have %d results", errResponse, n, len(result.Tasks))
 	}
-	outcomes := make([]vectord.CallOutcome, n)
+	outcomes := make([]api.CallOutcome, n)
 	for i := range result.Tasks {
 		outcomes[i] = outcomeOf(&result.Tasks[i])
 	}
@@ -189,40 +189,40 @@ func (c *Client) callTasks(ctx context.Context, path string, body any, n int) ([
 
 // GiveInput answers an agent's request for input. The response can be any JSON. Pass the Attempt
 // that the task had when its question was read: if another question has replaced that one, the
-// error has vectord.CodeQuestionReplaced. Attempt 0 answers whichever question is open.
-func (c *Client) GiveInput(ctx context.Context, id vectord.TaskID, attempt int, response json.RawMessage) (task vectord.Task, err error) {
+// error has api.CodeQuestionReplaced. Attempt 0 answers whichever question is open.
+func (c *Client) GiveInput(ctx context.Context, id api.TaskID, attempt int, response json.RawMessage) (task api.Task, err error) {
 	err = c.changeOnce(ctx, http.MethodPost, taskPath(id, "/input"), rest.Input{Response: response, Attempt: attempt}, &task)
 	return task, err
 }
 
 // CancelTask cancels a waiting task. If the task is running, the server asks the agent to stop.
-func (c *Client) CancelTask(ctx context.Context, id vectord.TaskID) (task vectord.Task, err error) {
+func (c *Client) CancelTask(ctx context.Context, id api.TaskID) (task api.Task, err error) {
 	err = c.change(ctx, http.MethodPost, taskPath(id, "/cancel"), nil, &task)
 	return task, err
 }
 
 // Task returns the current state of a task, without its vector.
-func (c *Client) Task(ctx context.Context, id vectord.TaskID) (task vectord.Task, err error) {
+func (c *Client) Task(ctx context.Context, id api.TaskID) (task api.Task, err error) {
 	err = c.get(ctx, taskPath(id, ""), &task)
 	return task, err
 }
 
-// TaskResult waits until the task is terminal, for up to vectord.MaxLeaseWaitMillis. The returned
+// TaskResult waits until the task is terminal, for up to api.MaxLeaseWaitMillis. The returned
 // task has only its id, status, attempt, progress, input request, result and error.
-func (c *Client) TaskResult(ctx context.Context, id vectord.TaskID, wait time.Duration) (task vectord.Task, err error) {
+func (c *Client) TaskResult(ctx context.Context, id api.TaskID, wait time.Duration) (task api.Task, err error) {
 	err = c.get(ctx, taskPath(id, "/result?wait_ms="+millis(wait)), &task)
 	return task, err
 }
 
-// TaskResults returns the same as TaskResult for up to vectord.MaxTaskBatch tasks. If the parameter
-// "one" is true, it waits until at least one of the tasks is terminal. Otherwise it waits until all
-// tasks are terminal.
-func (c *Client) TaskResults(ctx context.Context, ids []vectord.TaskID, one bool, wait time.Duration) ([]vectord.Task, error) {
+// TaskResults returns the same as TaskResult for up to api.MaxTaskBatch tasks. If one is true, it
+// waits until at least one of the tasks is terminal. Otherwise it waits until all tasks are
+// terminal.
+func (c *Client) TaskResults(ctx context.Context, ids []api.TaskID, one bool, wait time.Duration) ([]api.Task, error) {
 	a := rest.AwaitTasks{TaskIDs: ids, WaitMS: wait.Milliseconds()}
 	if one {
 		a.Until = rest.UntilAny
 	}
-	var tasks []vectord.Task
+	var tasks []api.Task
 	for {
 		var result rest.Tasks
 		if err := c.ask(ctx, "/tasks/results", a, &result); err != nil {
@@ -232,7 +232,7 @@ func (c *Client) TaskResults(ctx context.Context, ids []vectord.TaskID, one bool
 		if len(tasks) >= len(ids) || len(result.Tasks) == 0 {
 			return tasks, nil
 		}
-		a.TaskIDs, a.WaitMS = ids[len(tasks):], 0 // the remaining tasks did not fit into the answer
+		a.TaskIDs, a.WaitMS = ids[len(tasks):], 0 // the remaining tasks did not fit into the response
 	}
 }
 
@@ -240,14 +240,14 @@ func millis(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(),
 
 // ScrollTasks returns a page of tasks without their vectors. The second result is the value of
 // s.After for the next page, or nil on the last page.
-func (c *Client) ScrollTasks(ctx context.Context, s vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
+func (c *Client) ScrollTasks(ctx context.Context, s api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error) {
 	var result rest.TaskPage
 	err = c.ask(ctx, "/tasks/scroll", s, &result)
 	return result.Tasks.Tasks, result.NextAfter, err
 }
 
 // CountTasks returns the number of tasks that s selects.
-func (c *Client) CountTasks(ctx context.Context, s vectord.TaskScroll) (int, error) {
+func (c *Client) CountTasks(ctx context.Context, s api.TaskScroll) (int, error) {
 	var result struct {
 		Count int `json:"count"`
 	}
@@ -257,9 +257,9 @@ func (c *Client) CountTasks(ctx context.Context, s vectord.TaskScroll) (int, err
 
 // Redrive queues failed tasks again, with new attempts, and returns their number. It refuses ids
 // that are nil, because a program may have found none.
-func (c *Client) Redrive(ctx context.Context, queue string, ids []vectord.TaskID) (int, error) {
+func (c *Client) Redrive(ctx context.Context, queue string, ids []api.TaskID) (int, error) {
 	if ids == nil {
-		return 0, vectord.Errorf(vectord.KindUnprocessable, "ids: is nil; RedriveAll redrives all failed tasks")
+		return 0, api.Errorf(api.KindUnprocessable, "ids: is nil; RedriveAll redrives all failed tasks")
 	}
 	return c.redrive(ctx, queue, rest.Redrive{TaskIDs: ids})
 }
@@ -282,9 +282,9 @@ func (c *Client) redrive(ctx context.Context, queue string, body rest.Redrive) (
 // may already be changed.
 //
 // The selection must name a queue, unless t.AllQueues is true.
-func (c *Client) ChangeTasks(ctx context.Context, t vectord.TaskChange) (changed int, err error) {
+func (c *Client) ChangeTasks(ctx context.Context, t api.TaskChange) (changed int, err error) {
 	if (t.Select.Queue == "") != t.AllQueues {
-		return 0, vectord.Errorf(vectord.KindUnprocessable, "select.queue: either a queue or AllQueues must be given")
+		return 0, api.Errorf(api.KindUnprocessable, "select.queue: either a queue or AllQueues must be given")
 	}
 	for {
 		var result rest.ChangedTasks
@@ -300,22 +300,22 @@ func (c *Client) ChangeTasks(ctx context.Context, t vectord.TaskChange) (changed
 }
 
 // Decisions returns to which agents a task went and why, the oldest decision first.
-func (c *Client) Decisions(ctx context.Context, id vectord.TaskID) ([]vectord.Decision, error) {
+func (c *Client) Decisions(ctx context.Context, id api.TaskID) ([]api.Decision, error) {
 	var result rest.Decisions
 	err := c.get(ctx, taskPath(id, "/route"), &result)
 	return result.Decisions, err
 }
 
 // Route returns which agent would get a task.
-func (c *Client) Route(ctx context.Context, r vectord.RouteRequest) (vectord.Decision, error) {
-	var decision vectord.Decision
+func (c *Client) Route(ctx context.Context, r api.RouteRequest) (api.Decision, error) {
+	var decision api.Decision
 	err := c.ask(ctx, "/route", r, &decision)
 	return decision, err
 }
 
 // RegisterAgent registers an agent or changes its configuration. After a restart, the agent may
-// still hold tasks: ScrollTasks finds them with vectord.HeldBy.
-func (c *Client) RegisterAgent(ctx context.Context, id string, config vectord.AgentConfig) error {
+// still hold tasks: ScrollTasks finds them with api.HeldBy.
+func (c *Client) RegisterAgent(ctx context.Context, id string, config api.AgentConfig) error {
 	if config.Transport == "" {
 		config.Transport = "pull"
 	}
@@ -323,13 +323,13 @@ func (c *Client) RegisterAgent(ctx context.Context, id string, config vectord.Ag
 }
 
 // Agent returns the current state of an agent, without its vectors.
-func (c *Client) Agent(ctx context.Context, id string) (agent vectord.Agent, err error) {
+func (c *Client) Agent(ctx context.Context, id string) (agent api.Agent, err error) {
 	err = c.get(ctx, agentPath(id, ""), &agent)
 	return agent, err
 }
 
 // Agents returns all agents without their vectors, sorted by id.
-func (c *Client) Agents(ctx context.Context) ([]vectord.Agent, error) {
+func (c *Client) Agents(ctx context.Context) ([]api.Agent, error) {
 	var result rest.Agents
 	err := c.get(ctx, "/agents", &result)
 	return result.Agents, err
@@ -341,7 +341,7 @@ func (c *Client) RemoveAgent(ctx context.Context, id string) error {
 }
 
 // HeartbeatAgent tells the server that an agent is alive.
-func (c *Client) HeartbeatAgent(ctx context.Context, id string, h vectord.AgentHeartbeat) (news vectord.AgentNews, err error) {
+func (c *Client) HeartbeatAgent(ctx context.Context, id string, h api.AgentHeartbeat) (news api.AgentNews, err error) {
 	err = c.change(ctx, http.MethodPost, agentPath(id, "/heartbeat"), h, &news)
 	return news, err
 }
@@ -376,7 +376,7 @@ func (r *request) require(version *uint64) {
 // deletion returns a request that deletes an object if it has the given version. nil matches every
 // version.
 func deletion(path string, ifVersion *uint64) request {
-	r := request{method: http.MethodDelete, path: path, changes: true}
+	r := request{method: http.MethodDelete, path: path, mutating: true}
 	if ifVersion != nil {
 		r.header, r.once = http.Header{"If-Match": {etag(*ifVersion)}}, true
 	}
@@ -386,36 +386,36 @@ func deletion(path string, ifVersion *uint64) request {
 // PutState writes a state and returns it. If w.IfVersion is set and the connection fails, PutState
 // does not retry the write, because the first attempt may have changed the version. The error is
 // then ErrOutcomeUnknown.
-func (c *Client) PutState(ctx context.Context, key string, value []byte, w vectord.StateWrite) (vectord.State, error) {
+func (c *Client) PutState(ctx context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
 	r := request{method: http.MethodPut, path: statePath(key, "?ttl_seconds="+strconv.Itoa(w.TTLSeconds)), body: value,
-		changes: true}
+		mutating: true}
 	r.require(w.IfVersion)
 	if w.ContentType != "" {
 		r.header.Set("Content-Type", w.ContentType)
 	}
-	state := vectord.State{Value: value}
+	state := api.State{Value: value}
 	err := c.call(ctx, r, &state)
 	return state, err
 }
 
 // State returns a state with its value, content type, version and time. If since is not 0, State
-// waits for a later version, for up to vectord.MaxLeaseWaitMillis. The second result is false if no
+// waits for a later version, for up to api.MaxLeaseWaitMillis. The second result is false if no
 // later version appears in that time.
-func (c *Client) State(ctx context.Context, key string, since uint64, wait time.Duration) (state vectord.State, changed bool, err error) {
+func (c *Client) State(ctx context.Context, key string, since uint64, wait time.Duration) (state api.State, changed bool, err error) {
 	path := statePath(key, "?since="+strconv.FormatUint(since, 10)+"&wait_ms="+millis(wait))
 	value, header, err := c.exchange(ctx, request{method: http.MethodGet, path: path})
 	if StatusOf(err) == http.StatusNotModified {
-		return vectord.State{Key: key, Version: since}, false, nil
+		return api.State{Key: key, Version: since}, false, nil
 	}
 	if err != nil {
 		return state, false, err
 	}
-	state = vectord.State{Key: key, Value: value, ContentType: header.Get("Content-Type")}
+	state = api.State{Key: key, Value: value, ContentType: header.Get("Content-Type")}
 	if state.Version, err = strconv.ParseUint(strings.Trim(header.Get("ETag"), `W/"`), 10, 64); err != nil {
 		return state, false, fmt.Errorf("%w: ETag %q", errResponse, header.Get("ETag"))
 	}
 	if at, err := http.ParseTime(header.Get("Last-Modified")); err == nil {
-		state.UpdatedAt = vectord.Timestamp(at.UnixMilli())
+		state.UpdatedAt = api.Timestamp(at.UnixMilli())
 	}
 	return state, true, nil
 }
@@ -429,7 +429,7 @@ func (c *Client) DeleteState(ctx context.Context, key string, ifVersion *uint64)
 
 // ReadStates returns several states with their values, in the order of the keys, which must differ.
 // It leaves out states that do not exist.
-func (c *Client) ReadStates(ctx context.Context, keys []string) (states []vectord.State, err error) {
+func (c *Client) ReadStates(ctx context.Context, keys []string) (states []api.State, err error) {
 	for left := keys; ; {
 		var page rest.StateValues
 		if err := c.ask(ctx, "/states/read", rest.StateKeys{Keys: &left}, &page); err != nil {
@@ -442,16 +442,16 @@ func (c *Client) ReadStates(ctx context.Context, keys []string) (states []vector
 		if page.NextAfter == nil {
 			return states, nil
 		}
-		left = left[slices.Index(left, *page.NextAfter)+1:] // the others did not fit into the answer
+		left = left[slices.Index(left, *page.NextAfter)+1:] // the others did not fit into the response
 	}
 }
 
-// WriteStates makes up to vectord.MaxTaskBatch changes of states, either all or none, and returns
+// WriteStates makes up to api.MaxTaskBatch changes of states, either all or none, and returns
 // the written states without their values. If a change names a version and the connection fails,
 // the error is ErrOutcomeUnknown, as with PutState.
-func (c *Client) WriteStates(ctx context.Context, changes []vectord.StateChange) ([]vectord.State, error) {
+func (c *Client) WriteStates(ctx context.Context, changes []api.StateChange) ([]api.State, error) {
 	send := c.change
-	if slices.ContainsFunc(changes, func(s vectord.StateChange) bool { return s.IfVersion != nil }) {
+	if slices.ContainsFunc(changes, func(s api.StateChange) bool { return s.IfVersion != nil }) {
 		send = c.changeOnce
 	}
 	var result rest.WrittenStates
@@ -460,7 +460,7 @@ func (c *Client) WriteStates(ctx context.Context, changes []vectord.StateChange)
 }
 
 // States returns a page of states, without their values.
-func (c *Client) States(ctx context.Context, l vectord.StateList) (states []vectord.State, err error) {
+func (c *Client) States(ctx context.Context, l api.StateList) (states []api.State, err error) {
 	query := url.Values{"prefix": {l.Prefix}, "after": {l.After}, "limit": {strconv.Itoa(l.Limit)}}
 	if l.Descending {
 		query.Set("order", "desc")

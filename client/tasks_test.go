@@ -12,119 +12,121 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/server"
 )
 
 // said has the arguments of a call to the scheduler.
 type said []any
 
-// mouthpiece is a scheduler that records the last call and returns the answers that the test has
+// mouthpiece is a scheduler that records the last call and returns the responses that the test has
 // set.
 type mouthpiece struct {
-	asked    said
-	queue    vectord.QueueInfo
-	answers  []vectord.Submitted
-	tasks    []vectord.Task
-	outcomes []vectord.CallOutcome
-	decision vectord.Decision
-	agent    vectord.Agent
-	news     vectord.AgentNews
-	state    vectord.State
-	n        int
-	err      error
+	server.Scheduler // nil; TestCorrections in node covers the other methods
+
+	asked     said
+	queue     api.QueueInfo
+	responses []api.Submitted
+	tasks     []api.Task
+	outcomes  []api.CallOutcome
+	decision  api.Decision
+	agent     api.Agent
+	news      api.AgentNews
+	state     api.State
+	n         int
+	err       error
 }
 
-func (m *mouthpiece) PutQueue(_ context.Context, name string, config vectord.QueueConfig) error {
+func (m *mouthpiece) PutQueue(_ context.Context, name string, config api.QueueConfig) error {
 	m.asked = said{name, config}
 	return m.err
 }
-func (m *mouthpiece) Queue(name string) (vectord.QueueInfo, error) {
+func (m *mouthpiece) Queue(name string) (api.QueueInfo, error) {
 	m.asked = said{name}
 	return m.queue, m.err
 }
-func (m *mouthpiece) Queues() []vectord.QueueInfo { return []vectord.QueueInfo{m.queue} }
+func (m *mouthpiece) Queues() []api.QueueInfo { return []api.QueueInfo{m.queue} }
 func (m *mouthpiece) DeleteQueue(_ context.Context, name string, force bool) error {
 	m.asked = said{name, force}
 	return m.err
 }
-func (m *mouthpiece) Submit(_ context.Context, queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
+func (m *mouthpiece) Submit(_ context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	m.asked = said{queue, tasks}
-	return m.answers, m.err
+	return m.responses, m.err
 }
-func (m *mouthpiece) Lease(_ context.Context, r vectord.LeaseRequest) ([]vectord.Task, error) {
+func (m *mouthpiece) Lease(_ context.Context, r api.LeaseRequest) ([]api.Task, error) {
 	m.asked = said{r}
 	return m.tasks, m.err
 }
-func (m *mouthpiece) Call(_ context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error) {
+func (m *mouthpiece) Call(_ context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	m.asked = said{calls}
 	return m.outcomes, m.err
 }
-func (m *mouthpiece) Cancel(_ context.Context, id vectord.TaskID) (vectord.Task, error) {
+func (m *mouthpiece) Cancel(_ context.Context, id api.TaskID) (api.Task, error) {
 	m.asked = said{id}
 	return m.tasks[0], m.err
 }
-func (m *mouthpiece) GiveInput(_ context.Context, id vectord.TaskID, attempt int, response []byte) (vectord.Task, error) {
+func (m *mouthpiece) GiveInput(_ context.Context, id api.TaskID, attempt int, response []byte) (api.Task, error) {
 	m.asked = said{id, attempt, string(response)}
 	return m.tasks[0], m.err
 }
-func (m *mouthpiece) Task(id vectord.TaskID) (vectord.Task, error) {
+func (m *mouthpiece) Task(id api.TaskID) (api.Task, error) {
 	m.asked = said{id}
 	return m.tasks[0], m.err
 }
-func (m *mouthpiece) TaskResult(_ context.Context, id vectord.TaskID) (vectord.Task, error) {
+func (m *mouthpiece) TaskResult(_ context.Context, id api.TaskID) (api.Task, error) {
 	m.asked = said{id}
 	return m.tasks[0], m.err
 }
-func (m *mouthpiece) TaskResults(_ context.Context, ids []vectord.TaskID, one bool) ([]vectord.Task, error) {
+func (m *mouthpiece) TaskResults(_ context.Context, ids []api.TaskID, one bool) ([]api.Task, error) {
 	m.asked = said{ids, one}
 	return m.tasks, m.err
 }
-func (m *mouthpiece) ScrollTasks(_ context.Context, s vectord.TaskScroll) ([]vectord.Task, *vectord.TaskID, error) {
-	if reflect.DeepEqual(s, vectord.HeldBy(s.Agent)) { // part of a registration
+func (m *mouthpiece) ScrollTasks(_ context.Context, s api.TaskScroll) ([]api.Task, *api.TaskID, error) {
+	if reflect.DeepEqual(s, api.HeldBy(s.Agent)) { // part of a registration
 		return nil, nil, nil
 	}
 	s.MaxBytes = 0 // the server sets it
 	m.asked = said{s}
 	return m.tasks, &m.tasks[0].ID, m.err
 }
-func (m *mouthpiece) CountTasks(s vectord.TaskScroll) (int, error) {
+func (m *mouthpiece) CountTasks(s api.TaskScroll) (int, error) {
 	m.asked = said{s}
 	return m.n, m.err
 }
-func (m *mouthpiece) Decisions(id vectord.TaskID) ([]vectord.Decision, error) {
+func (m *mouthpiece) Decisions(id api.TaskID) ([]api.Decision, error) {
 	m.asked = said{id}
-	return []vectord.Decision{m.decision}, m.err
+	return []api.Decision{m.decision}, m.err
 }
-func (m *mouthpiece) Redrive(_ context.Context, queue string, ids []vectord.TaskID) (int, error) {
+func (m *mouthpiece) Redrive(_ context.Context, queue string, ids []api.TaskID) (int, error) {
 	m.asked = said{queue, ids}
 	return m.n, m.err
 }
-func (m *mouthpiece) ChangeTasks(_ context.Context, c vectord.TaskChange) (int, *vectord.TaskID, error) {
+func (m *mouthpiece) ChangeTasks(_ context.Context, c api.TaskChange) (int, *api.TaskID, error) {
 	m.asked = said{c}
-	if c.Select.After == (vectord.TaskID{}) {
-		return m.n, &vectord.TaskID{7}, m.err
+	if c.Select.After == (api.TaskID{}) {
+		return m.n, &api.TaskID{7}, m.err
 	}
 	return 1, nil, m.err
 }
-func (m *mouthpiece) Events(context.Context, string, vectord.TaskID, uint64, func(vectord.TaskEvent) error) error {
+func (m *mouthpiece) Events(context.Context, string, api.TaskID, uint64, func(api.TaskEvent) error) error {
 	return errors.New("the client has no events")
 }
-func (m *mouthpiece) RegisterAgent(_ context.Context, id string, config vectord.AgentConfig) error {
+func (m *mouthpiece) RegisterAgent(_ context.Context, id string, config api.AgentConfig) error {
 	m.asked = said{id, config}
 	return m.err
 }
-func (m *mouthpiece) Agent(id string) (vectord.Agent, error) {
+func (m *mouthpiece) Agent(id string) (api.Agent, error) {
 	m.asked = said{id}
 	return m.agent, m.err
 }
-func (m *mouthpiece) Agents() []vectord.Agent { return []vectord.Agent{m.agent} }
+func (m *mouthpiece) Agents() []api.Agent { return []api.Agent{m.agent} }
 func (m *mouthpiece) RemoveAgent(_ context.Context, id string) error {
 	m.asked = said{id}
 	return m.err
 }
-func (m *mouthpiece) HeartbeatAgent(id string, h vectord.AgentHeartbeat) (vectord.AgentNews, error) {
+func (m *mouthpiece) HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNews, error) {
 	m.asked = said{id, h}
 	return m.news, m.err
 }
@@ -132,15 +134,15 @@ func (m *mouthpiece) DrainAgent(_ context.Context, id string, drain bool) error 
 	m.asked = said{id, drain}
 	return m.err
 }
-func (m *mouthpiece) Route(_ context.Context, r vectord.RouteRequest) (vectord.Decision, error) {
+func (m *mouthpiece) Route(_ context.Context, r api.RouteRequest) (api.Decision, error) {
 	m.asked = said{r}
 	return m.decision, m.err
 }
-func (m *mouthpiece) PutState(_ context.Context, key string, value []byte, w vectord.StateWrite) (vectord.State, error) {
+func (m *mouthpiece) PutState(_ context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
 	m.asked = said{key, string(value), w}
 	return m.state, m.err
 }
-func (m *mouthpiece) State(_ context.Context, key string, since uint64) (vectord.State, error) {
+func (m *mouthpiece) State(_ context.Context, key string, since uint64) (api.State, error) {
 	m.asked = said{key, since}
 	return m.state, m.err
 }
@@ -148,20 +150,20 @@ func (m *mouthpiece) DeleteState(_ context.Context, key string, ifVersion *uint6
 	m.asked = said{key, ifVersion}
 	return true, m.err
 }
-func (m *mouthpiece) WriteStates(_ context.Context, changes []vectord.StateChange) ([]vectord.State, error) {
+func (m *mouthpiece) WriteStates(_ context.Context, changes []api.StateChange) ([]api.State, error) {
 	m.asked = said{changes}
-	return []vectord.State{m.state}, m.err
+	return []api.State{m.state}, m.err
 }
-func (m *mouthpiece) States(l vectord.StateList) ([]vectord.State, error) {
+func (m *mouthpiece) States(l api.StateList) ([]api.State, error) {
 	m.asked = said{l}
-	return []vectord.State{m.state}, m.err
+	return []api.State{m.state}, m.err
 }
 
 // TestTasks makes every call through a server. The scheduler must get the same arguments, and the
-// client the same answers.
+// client the same responses.
 func TestTasks(t *testing.T) {
 	m := &mouthpiece{}
-	s := server.New(model.New(), server.Options{Scheduler: m, Logger: slog.New(slog.DiscardHandler)})
+	s := server.New(oracle.New(), server.Options{Scheduler: m, Logger: slog.New(slog.DiscardHandler)})
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -192,44 +194,44 @@ func TestTasks(t *testing.T) {
 		m.asked = nil
 	}
 
-	config := vectord.DefaultQueueConfig()
-	config.AgingSeconds, config.RateLimit = 0, vectord.RateLimit{PerSecond: 0.5, Burst: 3}
-	m.queue = vectord.QueueInfo{Name: "q 1", Config: config,
-		Counts: map[vectord.TaskStatus]int{vectord.TaskQueued: 2}, Agents: 1, OldestMS: 5}
+	config := api.DefaultQueueConfig()
+	config.AgingSeconds, config.RateLimit = 0, api.RateLimit{PerSecond: 0.5, Burst: 3}
+	m.queue = api.QueueInfo{Name: "q 1", Config: config,
+		Counts: map[api.TaskStatus]int{api.TaskQueued: 2}, Agents: 1, OldestMS: 5}
 	f("put queue", nil, c.PutQueue(ctx, "q 1", config), nil, "q 1", config)
 	queue, err := c.Queue(ctx, "q 1")
 	f("queue", queue, err, m.queue, "q 1")
 	queues, err := c.Queues(ctx)
-	f("queues", queues, err, []vectord.QueueInfo{m.queue})
+	f("queues", queues, err, []api.QueueInfo{m.queue})
 	f("delete queue", nil, c.DeleteQueue(ctx, "q", true), nil, "q", true)
 
-	nine, id, other := 9, vectord.TaskID{6: 0x70, 15: 1}, vectord.TaskID{6: 0x70, 15: 2}
-	newTask := vectord.NewTask{Payload: json.RawMessage(`{"a":1}`), Type: "t", Vector: []float32{1, 0.1}, Tags: []string{"x"}, AgentID: "a", Priority: &nine,
+	nine, id, other := 9, api.TaskID{6: 0x70, 15: 1}, api.TaskID{6: 0x70, 15: 2}
+	newTask := api.NewTask{Payload: json.RawMessage(`{"a":1}`), Type: "t", Vector: []float32{1, 0.1}, Tags: []string{"x"}, AgentID: "a", Priority: &nine,
 		FairnessKey: "k", FairnessWeight: 0.5, RunAt: 1_700_000_000_123, Deadline: 1_800_000_000_000, TimeoutSeconds: 3,
 		MaxAttempts: 2, IdempotencyKey: "i",
-		DependsOn: []vectord.TaskID{other}, RunOnDependencyFailure: true, StateRefs: []string{"s"},
+		DependsOn: []api.TaskID{other}, RunOnDependencyFailure: true, StateRefs: []string{"s"},
 		Metadata: json.RawMessage(`{"m":1}`), TraceParent: "00"}
-	m.answers = []vectord.Submitted{{TaskID: id, Status: vectord.TaskBlocked, Admission: vectord.AdmissionBackpressure, RetryAfterMS: 7, Deduplicated: true, Position: 3, Durable: true},
-		{Err: &vectord.Error{Kind: vectord.KindOverloaded, Code: vectord.CodeQueueFull, Text: "full",
+	m.responses = []api.Submitted{{TaskID: id, Status: api.TaskBlocked, Admission: api.AdmissionBackpressure, RetryAfterMS: 7, Deduplicated: true, Position: 3, Durable: true},
+		{Err: &api.Error{Kind: api.KindOverloaded, Code: api.CodeQueueFull, Text: "full",
 			RetryAfter: time.Second}}}
-	answers, err := c.Submit(ctx, "q", []vectord.NewTask{newTask, {IdempotencyKey: "j"}})
-	f("submit", answers, err, []vectord.Submitted{m.answers[0], {Err: &Error{Text: "Too many requests: full", Code: vectord.CodeQueueFull, RetryAfter: time.Second}}},
-		"q", []vectord.NewTask{newTask, {IdempotencyKey: "j"}})
+	responses, err := c.Submit(ctx, "q", []api.NewTask{newTask, {IdempotencyKey: "j"}})
+	f("submit", responses, err, []api.Submitted{m.responses[0], {Err: &Error{Text: "Too many requests: full", Code: api.CodeQueueFull, RetryAfter: time.Second}}},
+		"q", []api.NewTask{newTask, {IdempotencyKey: "j"}})
 
-	held := vectord.Task{ID: id, Queue: "q", Status: vectord.TaskRunning, NewTask: newTask, CreatedAt: 1, UpdatedAt: 2, Attempt: 1, Agent: "b", LeaseID: 1<<63 + 5,
+	held := api.Task{ID: id, Queue: "q", Status: api.TaskRunning, NewTask: newTask, CreatedAt: 1, UpdatedAt: 2, Attempt: 1, Agent: "b", LeaseID: 1<<63 + 5,
 		LeaseExpiresAt: 3, Progress: json.RawMessage(`1`), CancelRequested: true, WaitingReason: "w",
 		InputRequest:  json.RawMessage(`"?"`),
 		InputResponse: json.RawMessage(`"!"`), Result: json.RawMessage(`[]`),
-		Error: &vectord.TaskError{Code: "c", Message: "m"}, Durable: true}
-	m.tasks = []vectord.Task{held}
+		Error: &api.TaskError{Code: "c", Message: "m"}, Durable: true}
+	m.tasks = []api.Task{held}
 	want := held
 	want.Vector = nil
-	lease := vectord.LeaseRequest{Queue: "q", AgentID: "b", MaxTasks: 2, WaitMS: 5, LeaseSeconds: 6}
+	lease := api.LeaseRequest{Queue: "q", AgentID: "b", MaxTasks: 2, WaitMS: 5, LeaseSeconds: 6}
 	tasks, err := c.Lease(ctx, lease)
-	f("lease", tasks, err, []vectord.Task{want}, lease)
+	f("lease", tasks, err, []api.Task{want}, lease)
 	lease.Queue = ""
 	tasks, err = c.Lease(ctx, lease)
-	f("lease of all", tasks, err, []vectord.Task{want}, lease)
+	f("lease of all", tasks, err, []api.Task{want}, lease)
 	task, err := c.Task(ctx, id)
 	f("task", task, err, want, id)
 	task, err = c.CancelTask(ctx, id)
@@ -237,138 +239,138 @@ func TestTasks(t *testing.T) {
 	task, err = c.GiveInput(ctx, id, 2, json.RawMessage(`"yes"`))
 	f("give input", task, err, want, id, 2, `"yes"`)
 	task, err = c.TaskResult(ctx, id, time.Second)
-	f("result", task, err, vectord.Task{ID: id, Status: held.Status, Attempt: 1, Progress: held.Progress,
+	f("result", task, err, api.Task{ID: id, Status: held.Status, Attempt: 1, Progress: held.Progress,
 		InputRequest: held.InputRequest, Result: held.Result, Error: held.Error}, id)
-	tasks, err = c.TaskResults(ctx, []vectord.TaskID{id}, true, time.Second)
-	f("results", tasks, err, []vectord.Task{task}, []vectord.TaskID{id}, true)
-	scroll := vectord.TaskScroll{Queue: "q", Agent: "a", Status: []vectord.TaskStatus{vectord.TaskFailed, vectord.TaskQueued}, Type: "t", Tags: []string{"x"},
-		Filter: &vectord.Filter{Must: []vectord.Condition{{HasID: &[]vectord.PointID{}}}}, After: other, Limit: 1}
+	tasks, err = c.TaskResults(ctx, []api.TaskID{id}, true, time.Second)
+	f("results", tasks, err, []api.Task{task}, []api.TaskID{id}, true)
+	scroll := api.TaskScroll{Queue: "q", Agent: "a", Status: []api.TaskStatus{api.TaskFailed, api.TaskQueued}, Type: "t", Tags: []string{"x"},
+		Filter: &api.Filter{Must: []api.Condition{{HasID: &[]api.PointID{}}}}, After: other, Limit: 1}
 	tasks, next, err := c.ScrollTasks(ctx, scroll)
-	f("scroll", tasks, err, []vectord.Task{want}, scroll)
+	f("scroll", tasks, err, []api.Task{want}, scroll)
 	f("next", next, nil, &id)
 	m.n = 5
-	n, err := c.ChangeTasks(ctx, vectord.TaskChange{AllQueues: true, Select: vectord.TaskScroll{Type: "t"}, Action: vectord.UpdateTasks, Priority: new(3), RunAt: 5,
+	n, err := c.ChangeTasks(ctx, api.TaskChange{AllQueues: true, Select: api.TaskScroll{Type: "t"}, Action: api.UpdateTasks, Priority: new(3), RunAt: 5,
 		Deadline: 6, TimeoutSeconds: 7, MaxAttempts: 8, Payload: []byte(`{}`), Metadata: []byte(`{}`)})
-	f("change", n, err, 6, vectord.TaskChange{Select: vectord.TaskScroll{Type: "t", After: vectord.TaskID{7},
-		Status: []vectord.TaskStatus{vectord.TaskScheduled, vectord.TaskBlocked, vectord.TaskQueued}},
-		Action: vectord.UpdateTasks, Priority: new(3), RunAt: 5,
+	f("change", n, err, 6, api.TaskChange{Select: api.TaskScroll{Type: "t", After: api.TaskID{7},
+		Status: []api.TaskStatus{api.TaskScheduled, api.TaskBlocked, api.TaskQueued}},
+		Action: api.UpdateTasks, Priority: new(3), RunAt: 5,
 		Deadline: 6, TimeoutSeconds: 7, MaxAttempts: 8, Payload: []byte(`{}`), Metadata: []byte(`{}`)})
 	n, err = c.CountTasks(ctx, scroll)
 	f("count", n, err, 5, scroll)
-	ofNone := vectord.TaskScroll{Status: []vectord.TaskStatus{}, Limit: 1}
+	ofNone := api.TaskScroll{Status: []api.TaskStatus{}, Limit: 1}
 	n, err = c.CountTasks(ctx, ofNone)
 	f("count none", n, err, 5, ofNone)
-	n, err = c.Redrive(ctx, "q", []vectord.TaskID{id})
-	f("redrive", n, err, 5, "q", []vectord.TaskID{id})
+	n, err = c.Redrive(ctx, "q", []api.TaskID{id})
+	f("redrive", n, err, 5, "q", []api.TaskID{id})
 	n, err = c.RedriveAll(ctx, "q")
-	f("redrive all", n, err, 5, "q", []vectord.TaskID(nil))
-	n, err = c.Redrive(ctx, "q", []vectord.TaskID{})
-	f("redrive none", n, err, 5, "q", []vectord.TaskID{})
+	f("redrive all", n, err, 5, "q", []api.TaskID(nil))
+	n, err = c.Redrive(ctx, "q", []api.TaskID{})
+	f("redrive none", n, err, 5, "q", []api.TaskID{})
 	// A value that was not set must not select everything.
-	if _, err := c.Redrive(ctx, "q", nil); vectord.KindOf(err) != vectord.KindUnprocessable {
+	if _, err := c.Redrive(ctx, "q", nil); api.KindOf(err) != api.KindUnprocessable {
 		t.Errorf("redrive nil: %v", err)
 	}
-	cancel := vectord.TaskChange{Select: vectord.TaskScroll{Queue: "", Status: []vectord.TaskStatus{vectord.TaskQueued}}, Action: vectord.CancelTasks}
-	if _, err := c.ChangeTasks(ctx, cancel); vectord.KindOf(err) != vectord.KindUnprocessable {
+	cancel := api.TaskChange{Select: api.TaskScroll{Queue: "", Status: []api.TaskStatus{api.TaskQueued}}, Action: api.CancelTasks}
+	if _, err := c.ChangeTasks(ctx, cancel); api.KindOf(err) != api.KindUnprocessable {
 		t.Errorf("cancel the tasks of no queue: %v", err)
 	}
 
-	for _, call := range []vectord.TaskCall{
-		{Kind: vectord.CallComplete, Result: json.RawMessage(`1`), Effects: vectord.Effects{
-			Points: map[string][]vectord.Point{"c": {{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1}), Payload: []byte(`{"a":1}`)}, {ID: vectord.NumberID(2), Vectors: vectord.Unnamed([]float32{2})}}},
-			Tasks:  map[string][]vectord.NewTask{"q": {newTask}}}},
-		{Kind: vectord.CallFail, Error: vectord.TaskError{Code: "c", Message: "m"}, Final: true, RetryAfterMS: 5},
-		{Kind: vectord.CallFail, Error: vectord.TaskError{Code: "c"}},
-		{Kind: vectord.CallRelease},
-		{Kind: vectord.CallHeartbeat, Extend: 9, Progress: json.RawMessage(`0.5`)},
-		{Kind: vectord.CallRequestInput, Request: json.RawMessage(`"?"`)},
+	for _, call := range []api.TaskCall{
+		{Kind: api.CallComplete, Result: json.RawMessage(`1`), Effects: api.Effects{
+			Points: map[string][]api.Point{"c": {{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1}), Payload: []byte(`{"a":1}`)}, {ID: api.NumberID(2), Vectors: api.Unnamed([]float32{2})}}},
+			Tasks:  map[string][]api.NewTask{"q": {newTask}}}},
+		{Kind: api.CallFail, Error: api.TaskError{Code: "c", Message: "m"}, Final: true, RetryAfterMS: 5},
+		{Kind: api.CallFail, Error: api.TaskError{Code: "c"}},
+		{Kind: api.CallRelease},
+		{Kind: api.CallHeartbeat, Extend: 9, Progress: json.RawMessage(`0.5`)},
+		{Kind: api.CallRequestInput, Request: json.RawMessage(`"?"`)},
 	} {
 		call.ID, call.LeaseID = id, 7
-		m.outcomes = []vectord.CallOutcome{{Status: vectord.TaskRunning, LeaseExpiresAt: 4,
-			CancelRequested: call.Kind == vectord.CallHeartbeat, Tasks: []vectord.TaskID{other}}}
+		m.outcomes = []api.CallOutcome{{Status: api.TaskRunning, LeaseExpiresAt: 4,
+			CancelRequested: call.Kind == api.CallHeartbeat, Tasks: []api.TaskID{other}}}
 		outcome, err := c.CallTask(ctx, call)
-		f("call", outcome, err, m.outcomes[0], []vectord.TaskCall{call})
+		f("call", outcome, err, m.outcomes[0], []api.TaskCall{call})
 	}
-	calls := []vectord.TaskCall{{Kind: vectord.CallHeartbeat, ID: id, LeaseID: 1},
-		{Kind: vectord.CallHeartbeat, ID: other, LeaseID: 2}}
-	m.outcomes = []vectord.CallOutcome{{Err: vectord.Refuse(vectord.KindConflict, vectord.CodeLeaseLost, "gone")},
-		{Status: vectord.TaskRunning, LeaseExpiresAt: 4}}
-	outcomes, err := c.HeartbeatTasks(ctx, []vectord.TaskCall{{ID: id, LeaseID: 1}, {ID: other, LeaseID: 2}})
-	f("heartbeats", outcomes, err, []vectord.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
-		Code: vectord.CodeLeaseLost}}, m.outcomes[1]}, calls)
-	calls = []vectord.TaskCall{{Kind: vectord.CallComplete, ID: id, LeaseID: 1, Result: json.RawMessage(`1`)},
-		{Kind: vectord.CallComplete, ID: other, LeaseID: 2, Effects: vectord.Effects{Tasks: map[string][]vectord.NewTask{"q": {newTask}}}}}
-	m.outcomes[1] = vectord.CallOutcome{Status: vectord.TaskCompleted, Tasks: []vectord.TaskID{id}}
+	calls := []api.TaskCall{{Kind: api.CallHeartbeat, ID: id, LeaseID: 1},
+		{Kind: api.CallHeartbeat, ID: other, LeaseID: 2}}
+	m.outcomes = []api.CallOutcome{{Err: api.Refuse(api.KindConflict, api.CodeLeaseLost, "gone")},
+		{Status: api.TaskRunning, LeaseExpiresAt: 4}}
+	outcomes, err := c.HeartbeatTasks(ctx, []api.TaskCall{{ID: id, LeaseID: 1}, {ID: other, LeaseID: 2}})
+	f("heartbeats", outcomes, err, []api.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
+		Code: api.CodeLeaseLost}}, m.outcomes[1]}, calls)
+	calls = []api.TaskCall{{Kind: api.CallComplete, ID: id, LeaseID: 1, Result: json.RawMessage(`1`)},
+		{Kind: api.CallComplete, ID: other, LeaseID: 2, Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": {newTask}}}}}
+	m.outcomes[1] = api.CallOutcome{Status: api.TaskCompleted, Tasks: []api.TaskID{id}}
 	outcomes, err = c.CompleteTasks(ctx, calls)
-	f("completions", outcomes, err, []vectord.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
-		Code: vectord.CodeLeaseLost}}, m.outcomes[1]}, calls)
-	calls = []vectord.TaskCall{{Kind: vectord.CallRelease, ID: id, LeaseID: 1}, {Kind: vectord.CallRelease, ID: other, LeaseID: 2}}
-	m.outcomes[1] = vectord.CallOutcome{Status: vectord.TaskQueued}
+	f("completions", outcomes, err, []api.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
+		Code: api.CodeLeaseLost}}, m.outcomes[1]}, calls)
+	calls = []api.TaskCall{{Kind: api.CallRelease, ID: id, LeaseID: 1}, {Kind: api.CallRelease, ID: other, LeaseID: 2}}
+	m.outcomes[1] = api.CallOutcome{Status: api.TaskQueued}
 	outcomes, err = c.ReleaseTasks(ctx, calls)
-	f("releases", outcomes, err, []vectord.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
-		Code: vectord.CodeLeaseLost}}, m.outcomes[1]}, calls)
-	if _, err := c.CallTask(ctx, vectord.TaskCall{}); err == nil {
+	f("releases", outcomes, err, []api.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
+		Code: api.CodeLeaseLost}}, m.outcomes[1]}, calls)
+	if _, err := c.CallTask(ctx, api.TaskCall{}); err == nil {
 		t.Error("a call without a kind was sent")
 	}
 
-	m.decision = vectord.Decision{AgentID: "a", Policy: vectord.Nearest, TookUS: 3, Fallback: "any", Threshold: 0.5, Attempt: 2,
-		Candidates: []vectord.Candidate{{AgentID: "a", Similarity: 0.75, Load: vectord.AgentLoad{Score: 0.5},
+	m.decision = api.Decision{AgentID: "a", Policy: api.Nearest, TookUS: 3, Fallback: "any", Threshold: 0.5, Attempt: 2,
+		Candidates: []api.Candidate{{AgentID: "a", Similarity: 0.75, Load: api.AgentLoad{Score: 0.5},
 			Eligible: true}, {AgentID: "b", Reason: "at capacity 1/1"}}}
 	decisions, err := c.Decisions(ctx, id)
-	f("decisions", decisions, err, []vectord.Decision{m.decision}, id)
-	route := vectord.RouteRequest{Queue: "q", Vector: []float32{1}, Tags: []string{"x"}, AgentID: "a", Limit: 2}
+	f("decisions", decisions, err, []api.Decision{m.decision}, id)
+	route := api.RouteRequest{Queue: "q", Vector: []float32{1}, Tags: []string{"x"}, AgentID: "a", Limit: 2}
 	decision, err := c.Route(ctx, route)
 	f("route", decision, err, m.decision, route)
 
-	agentConfig := vectord.AgentConfig{Queues: []string{"q"}, Vectors: [][]float32{{1, 0.1}}, Texts: []string{"t"}, Capabilities: []string{"gpu"}, Capacity: 2, LeaseTTLSeconds: 9,
+	agentConfig := api.AgentConfig{Queues: []string{"q"}, Vectors: [][]float32{{1, 0.1}}, Texts: []string{"t"}, Capabilities: []string{"gpu"}, Capacity: 2, LeaseTTLSeconds: 9,
 		Transport: "pull", Labels: map[string]string{"zone": "x"}}
 	f("register", nil, c.RegisterAgent(ctx, "a 1", agentConfig), nil, "a 1", agentConfig)
-	m.agent = vectord.Agent{ID: "a 1", AgentConfig: agentConfig, Status: vectord.AgentDraining, InFlight: 1,
-		Load: vectord.AgentLoad{Score: 0.25}, Completed: 1, Failed: 2, LastSeen: 3}
+	m.agent = api.Agent{ID: "a 1", AgentConfig: agentConfig, Status: api.AgentDraining, InFlight: 1,
+		Load: api.AgentLoad{Score: 0.25}, Completed: 1, Failed: 2, LastSeen: 3}
 	wantAgent := m.agent
 	wantAgent.Vectors = nil
 	agent, err := c.Agent(ctx, "a 1")
 	f("agent", agent, err, wantAgent, "a 1")
 	agents, err := c.Agents(ctx)
-	f("agents", agents, err, []vectord.Agent{wantAgent})
-	m.news = vectord.AgentNews{Status: vectord.AgentActive, CancelRequested: []vectord.TaskID{id}}
-	news, err := c.HeartbeatAgent(ctx, "a", vectord.AgentHeartbeat{LatencyMS: 1.5})
-	f("heartbeat", news, err, m.news, "a", vectord.AgentHeartbeat{LatencyMS: 1.5})
+	f("agents", agents, err, []api.Agent{wantAgent})
+	m.news = api.AgentNews{Status: api.AgentActive, CancelRequested: []api.TaskID{id}}
+	news, err := c.HeartbeatAgent(ctx, "a", api.AgentHeartbeat{LatencyMS: 1.5})
+	f("heartbeat", news, err, m.news, "a", api.AgentHeartbeat{LatencyMS: 1.5})
 	f("drain", nil, c.DrainAgent(ctx, "a", true), nil, "a", true)
 	f("resume", nil, c.DrainAgent(ctx, "a", false), nil, "a", false)
 	f("remove", nil, c.RemoveAgent(ctx, "a"), nil, "a")
 
-	m.state = vectord.State{Key: "a/b", Value: []byte("v"), ContentType: "text/plain", Version: 5,
+	m.state = api.State{Key: "a/b", Value: []byte("v"), ContentType: "text/plain", Version: 5,
 		UpdatedAt: 2000, ExpiresAt: 9, Refs: 1}
 	one, none := uint64(1), uint64(0)
-	for _, w := range []vectord.StateWrite{{}, {ContentType: "text/plain", TTLSeconds: 60}, {IfVersion: &one}, {IfVersion: &none}} {
+	for _, w := range []api.StateWrite{{}, {ContentType: "text/plain", TTLSeconds: 60}, {IfVersion: &one}, {IfVersion: &none}} {
 		state, err := c.PutState(ctx, "a/b", []byte("v"), w)
 		f("put state", state, err, m.state, "a/b", "v", w)
 	}
 	state, changed, err := c.State(ctx, "a/b", 4, time.Millisecond)
-	f("state", state, err, vectord.State{Key: "a/b", Value: []byte("v"), ContentType: "text/plain", Version: 5,
+	f("state", state, err, api.State{Key: "a/b", Value: []byte("v"), ContentType: "text/plain", Version: 5,
 		UpdatedAt: 2000}, "a/b", uint64(4))
 	f("changed", changed, nil, true)
 	state, changed, err = c.State(ctx, "a/b", 5, 0)
-	f("same state", state, err, vectord.State{Key: "a/b", Version: 5}, "a/b", uint64(5))
+	f("same state", state, err, api.State{Key: "a/b", Version: 5}, "a/b", uint64(5))
 	f("unchanged", changed, nil, false)
 	existed, err := c.DeleteState(ctx, "a/b", &one)
 	f("delete state", existed, err, true, "a/b", &one)
-	list := vectord.StateList{Prefix: "a/", After: "a/a", Limit: 7, Descending: true}
+	list := api.StateList{Prefix: "a/", After: "a/a", Limit: 7, Descending: true}
 	states, err := c.States(ctx, list)
 	wantState := m.state
 	wantState.Value = nil
-	f("states", states, err, []vectord.State{wantState}, list)
-	changes := []vectord.StateChange{{Key: "a", Value: []byte("v"), StateWrite: vectord.StateWrite{ContentType: "text/plain", TTLSeconds: 9, IfVersion: &one}},
-		{Key: "b", Value: []byte{0xff}, StateWrite: vectord.StateWrite{ContentType: "application/octet-stream"}}, {Key: "c", Delete: true}}
+	f("states", states, err, []api.State{wantState}, list)
+	changes := []api.StateChange{{Key: "a", Value: []byte("v"), StateWrite: api.StateWrite{ContentType: "text/plain", TTLSeconds: 9, IfVersion: &one}},
+		{Key: "b", Value: []byte{0xff}, StateWrite: api.StateWrite{ContentType: "application/octet-stream"}}, {Key: "c", Delete: true}}
 	states, err = c.WriteStates(ctx, changes)
-	f("write states", states, err, []vectord.State{wantState}, changes)
-	m.state.Value = make([]byte, 32<<20) // so that an answer has only one of them
+	f("write states", states, err, []api.State{wantState}, changes)
+	m.state.Value = make([]byte, 32<<20) // so that a response has only one of them
 	states, err = c.ReadStates(ctx, []string{"a", "b"})
-	f("read states", states, err, []vectord.State{m.state, m.state}, "b", uint64(0))
+	f("read states", states, err, []api.State{m.state, m.state}, "b", uint64(0))
 
-	m.err = vectord.Refuse(vectord.KindNotFound, vectord.CodeTaskNotFound, "no such task")
-	if _, err := c.Task(ctx, id); StatusOf(err) != 404 || CodeOf(err) != vectord.CodeTaskNotFound {
+	m.err = api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "no such task")
+	if _, err := c.Task(ctx, id); StatusOf(err) != 404 || CodeOf(err) != api.CodeTaskNotFound {
 		t.Errorf("%v has status %d and code %s", err, StatusOf(err), CodeOf(err))
 	}
 	if CodeOf(io.EOF) != "" {
@@ -392,25 +394,25 @@ func TestOnce(t *testing.T) {
 			t.Errorf("%s was sent %d times, %v", name, sent, err)
 		}
 	}
-	submit := func(tasks ...vectord.NewTask) func() error {
+	submit := func(tasks ...api.NewTask) func() error {
 		return func() error { _, err := c.Submit(t.Context(), "q", tasks); return err }
 	}
-	f("tasks with keys", 2, submit(vectord.NewTask{IdempotencyKey: "a"}, vectord.NewTask{IdempotencyKey: "b"}))
-	f("a task without", 2, submit(vectord.NewTask{IdempotencyKey: "a"}, vectord.NewTask{}))
-	f("a write", 2, func() error { _, err := c.PutState(t.Context(), "k", nil, vectord.StateWrite{}); return err })
+	f("tasks with keys", 2, submit(api.NewTask{IdempotencyKey: "a"}, api.NewTask{IdempotencyKey: "b"}))
+	f("a task without", 2, submit(api.NewTask{IdempotencyKey: "a"}, api.NewTask{}))
+	f("a write", 2, func() error { _, err := c.PutState(t.Context(), "k", nil, api.StateWrite{}); return err })
 	f("a write of a version", 1, func() error {
-		_, err := c.PutState(t.Context(), "k", nil, vectord.StateWrite{IfVersion: &version})
+		_, err := c.PutState(t.Context(), "k", nil, api.StateWrite{IfVersion: &version})
 		return err
 	})
 	f("a collection", 1, func() error {
-		return c.CreateCollection(t.Context(), "c", vectord.DefaultCollectionConfig(2, vectord.Cosine))
+		return c.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Cosine))
 	})
 	f("the end of a collection", 1, func() error { _, err := c.DeleteCollection(t.Context(), "c"); return err })
-	f("an answer", 1, func() error { _, err := c.GiveInput(t.Context(), vectord.TaskID{}, 0, nil); return err })
+	f("an answer", 1, func() error { _, err := c.GiveInput(t.Context(), api.TaskID{}, 0, nil); return err })
 	f("a redrive", 1, func() error { _, err := c.RedriveAll(t.Context(), "q"); return err })
 	f("a use", 1, func() error { _, err := c.TouchMemories(t.Context(), "c", nil); return err })
 	f("a call of a task", 2, func() error {
-		_, err := c.CallTask(t.Context(), vectord.TaskCall{Kind: vectord.CallComplete})
+		_, err := c.CallTask(t.Context(), api.TaskCall{Kind: api.CallComplete})
 		return err
 	})
 }

@@ -1,25 +1,21 @@
 package client
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	crand "crypto/rand"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -35,10 +31,10 @@ const (
 	// A buffer larger than this is not reused. This size is enough for all unanswered frames
 	// together if each message has 1 KB.
 	tcpKeptBufferBytes = 8 << 20
-	tcpFramesMax       = 64      // frames without an answer; fewer if the server grants fewer
+	tcpFramesMax       = 64      // frames without a response; fewer if the server grants fewer
 	tcpBatchBytesMax   = 8 << 20 // bytes of the messages in one batch
 
-	// With several servers, a server that owes an answer and has been silent for tcpQuietAfter gets
+	// With several servers, a server that owes a response and has been silent for tcpQuietAfter gets
 	// a ping. If it stays silent for as long again, the connection is closed. This check pauses
 	// while a write to the server goes on, for at most tcpWriteMax.
 	tcpQuietAfter = 2 * time.Second
@@ -50,7 +46,7 @@ type TCPOptions struct {
 	APIKey   string
 	Team     string      // team whose tasks the client handles; empty: the tasks that belong to no team
 	TLS      *tls.Config // nil: no TLS
-	Compress bool        // compress batches and answers with S2
+	Compress bool        // compress batches and responses with S2
 	// Servers are the addresses of other servers of the same cluster. The client connects to them
 	// when the current server fails or is not the leader.
 	Servers []string
@@ -61,8 +57,8 @@ type TCPOptions struct {
 	HTTP []string
 
 	BatchSize  int           // messages per batch; 0: DefaultBatchSize
-	BatchWait  time.Duration // how long a message waits for a full batch while another batch has no answer yet; 0: DefaultBatchWait
-	MaxPending int           // limits the messages without an answer; beyond it, new messages wait. 0: DefaultMaxPending
+	BatchWait  time.Duration // how long a message waits for a full batch while another batch has no response yet; 0: DefaultBatchWait
+	MaxPending int           // limits the messages without a response; beyond it, new messages wait. 0: DefaultMaxPending
 	// Attempts limits how often the client sends a message that the server refuses temporarily. It
 	// also limits how often in a row the client dials each server. 0 means DefaultAttempts for one
 	// server and DefaultClusterAttempts for several.
@@ -81,42 +77,35 @@ const DefaultClusterAttempts = 40
 //
 // If the server refuses a message temporarily, the client sends it again after the time that the
 // server asks for. A task keeps its idempotency key. When the connection breaks, the client
-// connects again and repeats everything that has no answer.
+// connects again and repeats everything that has no response.
 //
-// The server's operator can switch the protocol off by the flag vectord.FlagBinaryProtocol. The
-// client then makes all requests over HTTP, until the protocol is on again; see bridge.
+// The server's operator can switch the protocol off by the flag api.FlagBinaryProtocol. The
+// client then makes all requests over HTTP, until the protocol is on again; see transport.
 type TCP struct {
 	servers  []string
-	current  int  // servers[current] is the server to dial; owned by the caller of dial
-	leave    bool // the server is not the leader, so connect to another one; owned by the goroutine of the method read
+	current  int // servers[current] is the server to dial; owned by the caller of dial
 	options  TCPOptions
 	keys     string // prefix of this client's idempotency keys
 	lastKey  atomic.Uint64
-	room     chan struct{} // holds a value for each message without an answer
-	frames   chan struct{} // holds a value for each frame without an answer, except polls for tasks
+	room     chan struct{} // holds a value for each message without a response
+	frames   chan struct{} // holds a value for each frame without a response, except polls for tasks
 	closed   chan struct{}
 	ended    chan struct{}
-	tasks    *batcher[wire.NewTask, vectord.Submitted]
-	calls    *batcher[wire.Call, vectord.CallOutcome]
+	tasks    *batcher[wire.NewTask, api.Submitted]
+	calls    *batcher[wire.Call, api.CallOutcome]
 	closeOne sync.Once
 
-	mu       sync.Mutex // guards the fields below, and the batchers
-	changed  sync.Cond  // signals changes of unsent and link
-	requests map[uint32]*tcpRequest
-	lastID   uint32
-	sequence uint64
-	unsent   []byte
-	link     net.Conn // nil while there is no connection
-	failed   error    // why the client has failed for good
+	mu        sync.Mutex             // guards the fields below, and the batchers; is taken before a transport's lock
+	requests  map[uint64]*tcpRequest // by ids, which ascend in the order of sending
+	lastID    uint64
+	transport transport // nil while there is no connection
+	failed    error     // why the client has failed for good
 }
 
-// tcpRequest is a frame without an answer.
+// tcpRequest is a request without a response. The caller that removes it from TCP.requests ends it.
 type tcpRequest struct {
-	sequence uint64
-	kind     wire.FrameType
-	message  wire.Marshaler
-	credit   bool                         // it holds a value in TCP.frames
-	done     func(body []byte, err error) // called once, without locks; body must not be kept, as it is reused
+	start func(transport) // sends it; called again for each new transport
+	fail  func(error)     // ends it without a response; the caller must not hold TCP.mu
 }
 
 // ErrClosed is returned by the calls of a closed client.
@@ -125,9 +114,9 @@ var ErrClosed = errors.New("the client is closed")
 // DialTCP connects to the server at an address such as "127.0.0.1:6335", or to another server of
 // its cluster, and returns a client.
 func DialTCP(ctx context.Context, address string, o TCPOptions) (*TCP, error) {
-	if min(o.BatchSize, o.MaxPending, o.Attempts) < 0 || o.BatchWait < 0 || o.BatchSize > vectord.MaxTaskBatch {
+	if min(o.BatchSize, o.MaxPending, o.Attempts) < 0 || o.BatchWait < 0 || o.BatchSize > api.MaxTaskBatch {
 		return nil, fmt.Errorf("TCP client: options must not be negative, and batches have at most %d messages",
-			vectord.MaxTaskBatch)
+			api.MaxTaskBatch)
 	}
 	if len(o.HTTP) != 0 && len(o.HTTP) != 1+len(o.Servers) {
 		return nil, fmt.Errorf("TCP client: %d URLs in HTTP for %d servers", len(o.HTTP), 1+len(o.Servers))
@@ -145,32 +134,27 @@ func DialTCP(ctx context.Context, address string, o TCPOptions) (*TCP, error) {
 		room:     make(chan struct{}, o.MaxPending),
 		closed:   make(chan struct{}),
 		ended:    make(chan struct{}),
-		requests: map[uint32]*tcpRequest{}}
-	c.changed.L = &c.mu
+		requests: map[uint64]*tcpRequest{}}
 	c.tasks, c.calls = newTaskBatcher(c), newCallBatcher(c)
-	link, welcome, err := c.dial(ctx)
+	t, credits, err := c.dial(ctx)
 	for tried := 1; err != nil && tried < len(c.servers) && ctx.Err() == nil; tried++ {
 		c.next()
-		link, welcome, err = c.dial(ctx)
+		t, credits, err = c.dial(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
-	c.frames = make(chan struct{}, max(1, min(welcome.Credits, tcpFramesMax)))
-	go c.run(link)
+	c.frames = make(chan struct{}, max(1, min(credits, tcpFramesMax)))
+	go c.run(t)
 	return c, nil
 }
 
-// Close closes the connection. Calls without an answer return ErrClosed, and it is unknown whether
+// Close closes the connection. Calls without a response return ErrClosed, and it is unknown whether
 // they took effect.
 func (c *TCP) Close() error {
 	c.closeOne.Do(func() {
 		close(c.closed)
-		c.mu.Lock()
-		if c.link != nil {
-			_ = c.link.Close() // an error does not matter any more
-		}
-		c.mu.Unlock()
+		c.disconnect()
 	})
 	<-c.ended
 	return nil
@@ -180,125 +164,40 @@ func (c *TCP) Close() error {
 func (c *TCP) next() { c.current = (c.current + 1) % len(c.servers) }
 
 // dial connects to the current server, over HTTP if the server has switched the TCP protocol off.
-func (c *TCP) dial(ctx context.Context) (*tcpLink, *wire.Welcome, error) {
+// credits is how many requests may be without a response.
+func (c *TCP) dial(ctx context.Context) (_ transport, credits int, err error) {
 	address := c.servers[c.current]
-	link, welcome, err := c.connect(ctx, address)
-	if CodeOf(err) == vectord.CodeBinaryOff {
-		return c.dialHTTP(ctx, address, err)
+	frames, welcome, err := dialFrames(ctx, address, &c.options)
+	switch {
+	case err == nil:
+		return frames, welcome.Credits, nil
+	case CodeOf(err) == api.CodeBinaryOff:
+		t, err := c.dialHTTP(ctx, address, err)
+		return t, tcpFramesMax, err
 	}
-	return link, welcome, err
+	return nil, 0, err
 }
 
-// connect connects to a server and exchanges the first frames.
-func (c *TCP) connect(ctx context.Context, address string) (*tcpLink, *wire.Welcome, error) {
-	ctx, cancel := context.WithTimeout(ctx, tcpDialTimeout)
-	defer cancel()
-	dialer := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: tcpPingEvery,
-		Interval: tcpPingEvery / 6, Count: 3}}
-	nc, err := dialer.DialContext(ctx, "tcp", address)
-	if err != nil {
-		return nil, nil, err
+// disconnect ends the current transport, if there is one.
+func (c *TCP) disconnect() {
+	c.mu.Lock()
+	t := c.transport
+	c.mu.Unlock()
+	if t != nil {
+		t.close()
 	}
-	if c.options.TLS != nil {
-		nc = tls.Client(nc, c.options.TLS)
-	}
-	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Now()) }) // fails if the connection is gone
-	link := &tcpLink{Conn: nc, in: bufio.NewReaderSize(nc, tcpReadBufferBytes)}
-	welcome, err := c.hello(link)
-	if !stop() && err == nil {
-		err = ctx.Err()
-	}
-	if err != nil {
-		_ = nc.Close() // an error does not matter any more
-		return nil, nil, fmt.Errorf("connect to %s: %w", address, err)
-	}
-	return link, welcome, nil
 }
 
-func (c *TCP) hello(link *tcpLink) (*wire.Welcome, error) {
-	var flags uint16
-	if c.options.Compress {
-		flags = wire.FlagS2
+// leaveFollower makes the client connect to its next server if err says that the current one is not
+// the leader.
+func (c *TCP) leaveFollower(err error) {
+	if err != nil && len(c.servers) > 1 && CodeOf(err) == api.CodeNotLeader {
+		c.disconnect()
 	}
-	b := binary.BigEndian.AppendUint16([]byte(wire.Magic), wire.Version)
-	b = binary.BigEndian.AppendUint16(b, flags)
-	b, err := wire.AppendFrame(b, wire.FrameHello, 0, 0,
-		&wire.Hello{APIKey: c.options.APIKey, Client: "vectord-go " + vectord.Version, Team: c.options.Team})
-	if err != nil {
-		return nil, err
-	}
-	if _, err := link.Write(b); err != nil {
-		return nil, err
-	}
-	h, body, err := link.next()
-	if err != nil {
-		return nil, err
-	}
-	switch h.Type {
-	case wire.FrameResult:
-		welcome := new(wire.Welcome)
-		_, err := welcome.UnmarshalMsg(body)
-		return welcome, err
-	case wire.FrameError, wire.FrameGoaway:
-		return nil, refusalIn(body)
-	}
-	return nil, fmt.Errorf("%w: frame %s", errResponse, h.Type)
-}
-
-// tcpLink is a connection. Only one goroutine may call next. The atomic fields are times in
-// nanoseconds since the Unix epoch.
-type tcpLink struct {
-	net.Conn
-	heard        atomic.Int64 // when the last frame came
-	writingUntil atomic.Int64 // when the current write must have ended; 0: there is none
-
-	in    *bufio.Reader
-	body  []byte // body of the last frame
-	plain []byte // the last body, decompressed
-}
-
-// next reads a frame. The body is valid until the next call.
-func (l *tcpLink) next() (h wire.Header, body []byte, err error) {
-	var header [wire.HeaderBytes]byte
-	if _, err := io.ReadFull(l.in, header[:]); err != nil {
-		return h, nil, err
-	}
-	if h, err = wire.ParseHeader(&header); err != nil {
-		return h, nil, err
-	}
-	if cap(l.body) < h.BodyBytes || cap(l.body) > tcpKeptBufferBytes {
-		l.body = make([]byte, h.BodyBytes)
-	}
-	l.body = l.body[:h.BodyBytes]
-	if _, err := io.ReadFull(l.in, l.body); err != nil {
-		return h, nil, err
-	}
-	if h.Flags&(wire.FlagS2|wire.FlagZstd) == 0 {
-		return h, l.body, nil
-	}
-	if cap(l.plain) > tcpKeptBufferBytes {
-		l.plain = nil
-	}
-	l.plain, err = wire.Decompress(l.plain[:0], h.Flags, l.body)
-	return h, l.plain, err
-}
-
-// refusalIn decodes the body of an error frame.
-func refusalIn(body []byte) error {
-	var e wire.Error
-	if _, err := e.UnmarshalMsg(body); err != nil {
-		return fmt.Errorf("%w: %w", errResponse, err)
-	}
-	return refusalOf(&e)
-}
-
-func refusalOf(e *wire.Error) *Error {
-	return &Error{Status: e.Status, Code: vectord.Code(e.Code), Text: e.Text, RetryAfter: e.RetryAfter(),
-		httpPort: e.HTTPPort}
 }
 
 // run keeps the client connected until it is closed.
-func (c *TCP) run(link *tcpLink) {
+func (c *TCP) run(t transport) {
 	defer close(c.ended)
 	defer c.fail(ErrClosed)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -309,13 +208,13 @@ func (c *TCP) run(link *tcpLink) {
 	}()
 	for attempt := 1; ; attempt++ {
 		var err error
-		if link == nil {
-			link, _, err = c.dial(ctx)
+		if t == nil {
+			t, _, err = c.dial(ctx)
 		}
 		if err == nil {
 			begin := time.Now()
-			c.serve(link)
-			link = nil
+			c.serve(t)
+			t = nil
 			if time.Since(begin) > backoffMax {
 				attempt = 1
 			}
@@ -323,132 +222,88 @@ func (c *TCP) run(link *tcpLink) {
 			c.failRequests(err)
 		}
 		c.next()
-		if wait(ctx, c.pause(attempt, err)) != nil {
+		if wait(ctx, c.dialDelay(attempt, err)) != nil {
 			return
 		}
 	}
 }
 
-// pause returns how long to wait before the next server is dialed. The wait is short until all
+// dialDelay returns how long to wait before the next server is dialed. The wait is short until all
 // servers have failed.
-func (c *TCP) pause(attempt int, err error) time.Duration {
+func (c *TCP) dialDelay(attempt int, err error) time.Duration {
 	if attempt%len(c.servers) != 0 {
-		return rand.N(hopPause)
+		return rand.N(hopBackoff)
 	}
-	return pause(attempt/len(c.servers), err)
+	return retryDelay(attempt/len(c.servers), err)
 }
 
 // refused returns how long to wait before sending a message again that the server has refused
 // temporarily.
 func (c *TCP) refused(attempt int, err error) time.Duration {
-	if len(c.servers) > 1 && CodeOf(err) == vectord.CodeNotLeader {
+	if len(c.servers) > 1 && CodeOf(err) == api.CodeNotLeader {
 		return backoff(attempt)
 	}
-	return pause(attempt, err)
+	return retryDelay(attempt, err)
 }
 
-// serve uses a connection until it ends.
-func (c *TCP) serve(link *tcpLink) {
-	stop := make(chan struct{})
-	var helpers sync.WaitGroup
+// serve uses a transport until it ends. It first repeats all requests that have no response.
+func (c *TCP) serve(t transport) {
 	c.mu.Lock()
 	select {
 	case <-c.closed:
 		c.mu.Unlock()
-		_ = link.Close() // an error does not matter any more
+		t.close()
 		return
 	default:
 	}
-	c.link = link
-	c.unsent = c.unsent[:0]
-	for _, id := range slices.SortedFunc(maps.Keys(c.requests), func(a, b uint32) int {
-		return cmp.Compare(c.requests[a].sequence, c.requests[b].sequence)
-	}) {
-		c.append(id, c.requests[id])
+	c.transport = t
+	for _, id := range slices.Sorted(maps.Keys(c.requests)) {
+		c.requests[id].start(t)
 	}
 	c.mu.Unlock()
-	helpers.Go(func() { c.write(link, stop) })
+	stop := make(chan struct{})
+	var helpers sync.WaitGroup
 	helpers.Go(func() { c.pingIdle(stop) })
 	if len(c.servers) > 1 {
-		helpers.Go(func() { c.watchSilence(link, stop) })
+		helpers.Go(func() { c.watchSilence(t, stop) })
 	}
-	c.read(link)
-	_ = link.Close() // an error does not matter any more
+	t.run()
 	c.mu.Lock()
-	c.link = nil
-	close(stop)
-	c.changed.Broadcast()
+	c.transport = nil
 	c.mu.Unlock()
+	close(stop)
 	helpers.Wait()
-}
-
-// append encodes a request into c.unsent. mu must be held.
-func (c *TCP) append(id uint32, r *tcpRequest) {
-	var flags uint8
-	if c.options.Compress && r.kind != wire.FrameUpsert && r.kind != wire.FrameSearch { // vectors hardly shrink
-		flags = wire.FlagS2
-	}
-	var err error
-	if c.unsent, err = wire.AppendFrame(c.unsent, r.kind, flags, id, r.message); err != nil {
-		delete(c.requests, id)
-		go c.finish(r, nil, err) // without mu
-		return
-	}
-	c.changed.Broadcast()
-}
-
-func (c *TCP) write(link *tcpLink, stop <-chan struct{}) {
-	var sending []byte
-	for {
-		c.mu.Lock()
-		for len(c.unsent) == 0 && c.link == link {
-			c.changed.Wait()
-		}
-		if c.link != link {
-			c.mu.Unlock()
-			return
-		}
-		if cap(sending) > tcpKeptBufferBytes {
-			sending = nil
-		}
-		sending, c.unsent = c.unsent, sending[:0]
-		c.mu.Unlock()
-		link.writingUntil.Store(time.Now().Add(tcpWriteMax).UnixNano())
-		_, err := link.Write(sending)
-		link.writingUntil.Store(0)
-		if err != nil {
-			_ = link.Close() // makes read return
-			<-stop
-			return
-		}
-	}
 }
 
 // pingIdle sends pings, so that the server does not close an idle connection.
 func (c *TCP) pingIdle(stop <-chan struct{}) {
-	t := time.NewTicker(tcpPingEvery)
-	defer t.Stop()
+	ticker := time.NewTicker(tcpPingEvery)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-stop:
 			return
-		case <-t.C:
-			_ = c.send(wire.FramePing, nil, false, func([]byte, error) {}) // fails when the client is closed
+		case <-ticker.C:
+			c.sendPing()
 		}
 	}
 }
 
-// watchSilence closes a connection whose server owes an answer but stays silent.
-func (c *TCP) watchSilence(link *tcpLink, stop <-chan struct{}) {
-	t := time.NewTicker(tcpQuietAfter)
-	defer t.Stop()
+func (c *TCP) sendPing() {
+	_ = send(c, false, transport.ping, func(struct{}, error) {}) // fails when the client is closed
+}
+
+// watchSilence closes a transport whose server owes a response but stays silent.
+func (c *TCP) watchSilence(t transport, stop <-chan struct{}) {
+	ticker := time.NewTicker(tcpQuietAfter)
+	defer ticker.Stop()
 	asked := false
 	for {
 		select {
 		case <-stop:
 			return
-		case now := <-t.C:
-			if now.Sub(time.Unix(0, link.heard.Load())) < tcpQuietAfter || now.UnixNano() < link.writingUntil.Load() {
+		case now := <-ticker.C:
+			if !t.quiet(now) {
 				asked = false
 				continue
 			}
@@ -457,81 +312,71 @@ func (c *TCP) watchSilence(link *tcpLink, stop <-chan struct{}) {
 		owes := len(c.requests) > 0
 		c.mu.Unlock()
 		if owes && asked {
-			_ = link.Close() // makes read return
-			<-stop
+			t.close()
 			return
 		}
 		if asked = owes; asked {
-			_ = c.send(wire.FramePing, nil, false, func([]byte, error) {}) // fails when the client is closed
+			c.sendPing()
 		}
 	}
 }
 
-// read handles answers until the connection ends. With several servers, the method also returns
-// when the server refuses a message because it is not the leader.
-func (c *TCP) read(link *tcpLink) {
-	for c.leave = false; !c.leave || len(c.servers) == 1; {
-		h, body, err := link.next()
-		if err != nil {
-			return
-		}
-		link.heard.Store(time.Now().UnixNano())
-		if h.Type == wire.FrameGoaway {
-			continue // the server still answers the frames that it has read; the client sends all other frames again later
-		}
-		c.mu.Lock()
-		r := c.requests[h.ID]
-		delete(c.requests, h.ID)
-		c.mu.Unlock()
-		switch {
-		case r == nil: // the caller has given up
-		case h.Type == wire.FrameError:
-			refusal := refusalIn(body)
-			c.leave = c.leave || CodeOf(refusal) == vectord.CodeNotLeader
-			c.finish(r, nil, refusal)
-		default:
-			c.finish(r, body, nil)
-		}
-	}
-}
-
-func (c *TCP) finish(r *tcpRequest, body []byte, err error) {
-	if r.credit {
-		<-c.frames
-	}
-	r.done(body, err)
-	if r.credit {
-		c.mu.Lock()
-		if c.failed == nil {
-			c.tasks.flush()
-			c.calls.flush()
-		}
-		c.mu.Unlock()
-	}
-}
-
-// send sends a request. If credit is true, the request counts towards the limit of frames without
-// an answer. The caller must then put a value into c.frames before it calls send, and finish
-// removes this value.
-func (c *TCP) send(t wire.FrameType, m wire.Marshaler, credit bool, done func([]byte, error)) error {
+// send sends a request by calling start with the current transport, and with each later one until
+// there is a response. Then it calls done once, without locks. If credit is true, the caller has
+// put a value into c.frames, which is removed before done is called.
+func send[R any](c *TCP, credit bool, start func(transport, func(R, error)), done func(R, error)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.failed != nil {
 		return c.failed
 	}
-	c.sendLocked(t, m, credit, done)
+	sendLocked(c, credit, start, done)
 	return nil
 }
 
 // sendLocked is like send, but the caller holds mu and has checked that the client has not failed.
-func (c *TCP) sendLocked(t wire.FrameType, m wire.Marshaler, credit bool, done func([]byte, error)) {
-	for c.lastID++; c.requests[c.lastID] != nil || c.lastID == 0; c.lastID++ { // ids wrap around
+func sendLocked[R any](c *TCP, credit bool, start func(transport, func(R, error)), done func(R, error)) {
+	c.lastID++
+	id := c.lastID
+	finish := func(result R, err error) {
+		if credit {
+			<-c.frames
+			defer c.flush()
+		}
+		done(result, err)
 	}
-	c.sequence++
-	r := &tcpRequest{sequence: c.sequence, kind: t, message: m, credit: credit, done: done}
-	c.requests[c.lastID] = r
-	if c.link != nil {
-		c.append(c.lastID, r)
+	responded := func(result R, err error) {
+		if c.remove(id) {
+			c.leaveFollower(err)
+			finish(result, err)
+		}
+	}
+	r := &tcpRequest{
+		start: func(t transport) { start(t, responded) },
+		fail:  func(err error) { finish(*new(R), err) },
+	}
+	c.requests[id] = r
+	if c.transport != nil {
+		r.start(c.transport)
+	}
+}
+
+// remove removes a request from c.requests, and reports whether it was there.
+func (c *TCP) remove(id uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, found := c.requests[id]
+	delete(c.requests, id)
+	return found
+}
+
+// flush sends the batches that have waited for a credit.
+func (c *TCP) flush() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.failed == nil {
+		c.tasks.flush()
+		c.calls.flush()
 	}
 }
 
@@ -543,126 +388,101 @@ func (c *TCP) fail(err error) {
 	c.failRequests(err)
 }
 
-// failRequests ends all requests, tasks and calls without an answer with err.
+// failRequests ends all requests, tasks and calls without a response with err.
 func (c *TCP) failRequests(err error) {
 	c.mu.Lock()
 	requests := c.requests
-	c.requests = map[uint32]*tcpRequest{}
+	c.requests = map[uint64]*tcpRequest{}
 	tasks, calls := c.tasks.takeAll(), c.calls.takeAll()
 	c.mu.Unlock()
 	for _, r := range requests {
-		c.finish(r, nil, err)
+		r.fail(err)
 	}
 	for i := range tasks {
-		c.tasks.deliver(&tasks[i], vectord.Submitted{}, err)
+		c.tasks.deliver(&tasks[i], api.Submitted{}, err)
 	}
 	for i := range calls {
-		c.calls.deliver(&calls[i], vectord.CallOutcome{}, err)
+		c.calls.deliver(&calls[i], api.CallOutcome{}, err)
 	}
 }
 
-// request sends a frame, waits for its answer and decodes it. It repeats the request after a
-// temporary refusal.
-func (c *TCP) request(ctx context.Context, t wire.FrameType, m wire.Marshaler, decode func([]byte) error) error {
+// roundTrip sends a request and waits for its result. It repeats the request after a temporary
+// refusal. kind names the request in errors, and decides whether it needs a credit.
+func roundTrip[R any](ctx context.Context, c *TCP, kind wire.FrameType, start func(transport, func(R, error))) (R, error) {
+	credit := kind != wire.FrameLease && kind != wire.FramePing
 	for attempt := 1; ; attempt++ {
-		err := c.requestOnce(ctx, t, m, decode)
+		result, err := roundTripOnce(ctx, c, credit, start)
 		if err == nil {
-			return nil
+			return result, nil
 		}
 		if StatusOf(err) == 0 || attempt == c.options.Attempts || !retryable(err) || ctx.Err() != nil {
-			return fmt.Errorf("%s: %w", t, err)
+			return result, fmt.Errorf("%s: %w", kind, err)
 		}
 		if waitErr := wait(ctx, c.refused(attempt, err)); waitErr != nil {
-			return fmt.Errorf("%s: %w (last answer: %w)", t, waitErr, err)
+			return result, fmt.Errorf("%s: %w (last answer: %w)", kind, waitErr, err)
 		}
 	}
 }
 
-func (c *TCP) requestOnce(ctx context.Context, t wire.FrameType, m wire.Marshaler, decode func([]byte) error) error {
-	credit := t != wire.FrameLease && t != wire.FramePing
+func roundTripOnce[R any](ctx context.Context, c *TCP, credit bool, start func(transport, func(R, error))) (none R, err error) {
 	if credit {
 		select {
 		case c.frames <- struct{}{}:
 		case <-ctx.Done():
-			return ctx.Err()
+			return none, ctx.Err()
 		case <-c.closed:
-			return ErrClosed
+			return none, ErrClosed
 		}
 	}
-	answered := make(chan error, 1)
-	// gone is set when the function decode starts or the caller gives up, whichever happens first.
-	// After the caller has given up, this function must not run, because it writes into the
-	// caller's memory.
-	var gone atomic.Bool
-	err := c.send(t, m, credit, func(body []byte, err error) {
-		if err == nil && gone.CompareAndSwap(false, true) {
-			if err = decode(body); err != nil {
-				err = fmt.Errorf("%w: %w", errResponse, err)
-			}
-		}
-		answered <- err
-	})
-	if err != nil {
+	type response struct {
+		result R
+		err    error
+	}
+	responded := make(chan response, 1)
+	if err := send(c, credit, start, func(result R, err error) { responded <- response{result, err} }); err != nil {
 		if credit {
 			<-c.frames
 		}
-		return err
+		return none, err
 	}
 	select {
-	case err := <-answered:
-		return err
+	case r := <-responded:
+		return r.result, r.err
 	case <-ctx.Done():
-		if gone.CompareAndSwap(false, true) {
-			return ctx.Err()
+		if len(responded) == 0 {
+			return none, ctx.Err()
 		}
-		return <-answered
+		r := <-responded // prefer the response, which may have leased tasks
+		return r.result, r.err
 	}
 }
 
 // Ping returns when the server has answered.
 func (c *TCP) Ping(ctx context.Context) error {
-	return c.request(ctx, wire.FramePing, nil, func([]byte) error { return nil })
+	_, err := roundTrip(ctx, c, wire.FramePing, transport.ping)
+	return err
 }
 
 // Lease leases tasks for an agent. It returns no tasks if none became available within r.WaitMS.
 // After the first Lease, the server considers the agent alive only while this client is connected.
 // If the connection is gone for a while, the server ends the agent's leases.
-func (c *TCP) Lease(ctx context.Context, r vectord.LeaseRequest) ([]vectord.Task, error) {
-	m := &wire.Lease{Queue: r.Queue, AgentID: r.AgentID, MaxTasks: r.MaxTasks, WaitMS: r.WaitMS,
-		LeaseSeconds: r.LeaseSeconds}
-	var tasks []vectord.Task
-	err := c.request(ctx, wire.FrameLease, m, func(body []byte) error {
-		var leased wire.LeasedBatch
-		if _, err := leased.UnmarshalMsg(body); err != nil {
-			return err
-		}
-		tasks = make([]vectord.Task, len(leased.Tasks))
-		for i := range tasks {
-			tasks[i] = leased.Tasks[i].Task()
-		}
-		return nil
-	})
-	return tasks, err
+func (c *TCP) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
+	return roundTrip(ctx, c, wire.FrameLease, func(t transport, done func([]api.Task, error)) { t.lease(r, done) })
 }
 
 // Upsert writes points and returns when they are durable.
-func (c *TCP) Upsert(ctx context.Context, collection string, points []vectord.Point) (vectord.UpdateResult, error) {
+func (c *TCP) Upsert(ctx context.Context, collection string, points []api.Point) (api.UpdateResult, error) {
 	m := &wire.Upsert{Collection: collection, IdempotencyKey: c.newKey(), Points: make([]wire.Point, len(points))}
 	for i := range points {
 		m.Points[i] = wire.PointOf(&points[i])
 	}
-	var upserted wire.Upserted
-	err := c.request(ctx, wire.FrameUpsert, m, func(body []byte) error {
-		_, err := upserted.UnmarshalMsg(body)
-		return err
-	})
-	return vectord.UpdateResult{OperationID: upserted.OperationID}, err
+	return roundTrip(ctx, c, wire.FrameUpsert, func(t transport, done func(api.UpdateResult, error)) { t.upsert(m, done) })
 }
 
 // Search returns the points nearest to a vector. It supports only these fields of q: Nearest with a
 // vector, Using, Filter, Limit, Offset, ScoreThreshold, HNSWEf and Exact of Params, and Payload and
 // Vectors of Select.
-func (c *TCP) Search(ctx context.Context, collection string, q vectord.Query) ([]vectord.Hit, error) {
+func (c *TCP) Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error) {
 	if q.Nearest == nil || q.Nearest.ID != nil {
 		return nil, errors.New("search: only the nearest points of a vector can be asked for over TCP")
 	}
@@ -684,16 +504,7 @@ func (c *TCP) Search(ctx context.Context, collection string, q vectord.Query) ([
 		}
 		m.Filter = filter
 	}
-	var hits []vectord.Hit
-	err := c.request(ctx, wire.FrameSearch, m, func(body []byte) error {
-		var found wire.Hits
-		if _, err := found.UnmarshalMsg(body); err != nil {
-			return err
-		}
-		hits = found.Hits()
-		return nil
-	})
-	return hits, err
+	return roundTrip(ctx, c, wire.FrameSearch, func(t transport, done func([]api.Hit, error)) { t.search(m, done) })
 }
 
 // newKey returns a new idempotency key.

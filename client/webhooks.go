@@ -5,20 +5,20 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 func webhookPath(queue string) string { return "/queues/" + url.PathEscape(queue) + "/webhook" }
 
 // PutWebhook creates or replaces the webhook of a queue. From then on, the webhook gets a message
 // whenever a task of the queue ends.
-func (c *Client) PutWebhook(ctx context.Context, queue string, w vectord.Webhook) (info vectord.WebhookInfo, err error) {
+func (c *Client) PutWebhook(ctx context.Context, queue string, w api.Webhook) (info api.WebhookInfo, err error) {
 	err = c.change(ctx, http.MethodPut, webhookPath(queue), w, &info)
 	return info, err
 }
 
 // Webhook returns the webhook of a queue, without its secrets, and the state of its deliveries.
-func (c *Client) Webhook(ctx context.Context, queue string) (info vectord.WebhookInfo, err error) {
+func (c *Client) Webhook(ctx context.Context, queue string) (info api.WebhookInfo, err error) {
 	err = c.get(ctx, webhookPath(queue), &info)
 	return info, err
 }

@@ -4,8 +4,8 @@ package docs
 
 import "embed"
 
-// Pages are the pages for users, without those for engineers who change vectord.
+// Pages are the pages for users, in one folder for each kind. They lack the pages for engineers who
+// change vectord.
 //
-//go:embed API.md BYZANTINE.md CLUSTER.md FLAGS.md MCP.md MIGRATION.md OPERATIONS.md ORCHESTRATION.md
-//go:embed POOLS.md runbook.md
+//go:embed concepts/*.md guides/*.md operations/*.md reference/*.md
 var Pages embed.FS

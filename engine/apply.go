@@ -5,25 +5,22 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/fields"
-	"github.com/vectord/vectord/engine/reshard"
-	"github.com/vectord/vectord/engine/schema"
-	"github.com/vectord/vectord/engine/shard"
-	"github.com/vectord/vectord/internal/binary"
-	"github.com/vectord/vectord/internal/settings"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/storage"
 )
 
 const (
-	// Each replication group removes its expired receipts once per second of log time, at most
-	// receiptsPerSweep of them.
-	receiptSweepMillis = 1000
-	receiptsPerSweep   = 10_000
+	// Each replication group removes its expired idempotency records once per second of log time, at
+	// most recordsPerSweep of them.
+	recordSweepMillis = 1000
+	recordsPerSweep   = 10_000
 )
 
 // Applier turns entries of the log into one commit. For each entry, the caller first calls Next. It
@@ -34,16 +31,16 @@ const (
 // the state that earlier entries left. Apply uses no clock, no randomness and no configuration, so
 // all replicas that apply the same log hold the same bytes.
 type Applier struct {
-	// KeepExpired says that the entry must not remove expired points and receipts, because its time
-	// may be wrong.
+	// KeepExpired says that the entry must not remove expired points and idempotency records, because
+	// its time may be wrong.
 	KeepExpired bool
 
 	db      *DB
 	batch   *storage.Batch
-	entry   vectord.Entry // as of the last Next
+	entry   logentry.Entry // as of the last Next
 	changes *shard.Changes
-	// In this order: the deleted collections, the collections that a snapshot replaced, and the
-	// collections with a new configuration.
+	// In this order: the deleted collections, the collections whose shards a snapshot or distributed
+	// shards have replaced, and the collections with a new configuration.
 	dropped []*catalog.Collection
 	retired []*catalog.Collection
 	changed []*catalog.Collection
@@ -70,7 +67,7 @@ func (a *Applier) Batch() *storage.Batch { return a.batch }
 
 // Next begins an entry. It returns false if the entry was already applied before a restart and the
 // log only replays it.
-func (a *Applier) Next(e vectord.Entry) bool {
+func (a *Applier) Next(e logentry.Entry) bool {
 	a.entry, a.effectBytes = e, 0
 	a.changes.StartCommand()
 	return e.Index > a.db.applied[e.Group].Index
@@ -84,8 +81,8 @@ func (a *Applier) Done(refusal error) error {
 	} else {
 		db.metrics.applied.WithLabelValues("refused").Inc()
 	}
-	if !a.KeepExpired && e.Time/receiptSweepMillis != db.applied[e.Group].Time/receiptSweepMillis {
-		if _, err := a.batch.ExpireReceipts(e.Group, e.Time-commands.ReceiptLifetime.Milliseconds(), receiptsPerSweep); err != nil {
+	if !a.KeepExpired && e.Time/recordSweepMillis != db.applied[e.Group].Time/recordSweepMillis {
+		if _, err := a.batch.ExpireIdempotencyRecords(e.Group, e.Time-commands.RecordLifetime.Milliseconds(), recordsPerSweep); err != nil {
 			return err
 		}
 	}
@@ -119,8 +116,8 @@ func (a *Applier) Close() error { return a.batch.Close() }
 // disagree.
 func (a *Applier) Commit() (durable func() error, err error) {
 	db := a.db
-	if a.entry.Trail.Term != 0 {
-		a.batch.SetTrail(a.entry.Index, a.entry.Trail)
+	if a.entry.LogHash.Term != 0 {
+		a.batch.SetLogHash(a.entry.Index, a.entry.LogHash)
 	}
 	a.followFields()
 	a.changes.Begin()
@@ -138,7 +135,7 @@ func (a *Applier) Commit() (durable func() error, err error) {
 	}
 	a.releaseFields()
 	if a.progressed {
-		db.publishPending(a.ended)
+		db.pending.publish(a.ended)
 	}
 	for _, c := range a.changed {
 		for _, s := range c.Shards {
@@ -152,7 +149,7 @@ func (a *Applier) Commit() (durable func() error, err error) {
 		db.background.Go(release)
 	}
 	for _, c := range a.retired {
-		db.retire(c)
+		db.handover.retire(c)
 	}
 	if db.catalog.ShiftedSince() {
 		db.placements.send()
@@ -200,8 +197,8 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 			return nil, nil, err
 		}
 		return a.write(e, w)
-	case commands.KindAnsweredWrite:
-		w, err := commands.DecodeAnsweredWrite(body)
+	case commands.KindWriteWithResult:
+		w, err := commands.DecodeWriteWithResult(body)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -231,13 +228,13 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		if col := a.db.catalog.Get(soleNumber); col != nil && col.Sealed() {
+		if col := a.db.catalog.Get(soleNumber); col != nil && col.Unreadable() {
 			return nil, catalog.ErrReplaced(), nil
 		}
 		value, err = a.deliver(e, d)
 		return value, nil, err
-	case commands.KindParcel:
-		p, err := commands.DecodeParcel(body)
+	case commands.KindMigrationBatch:
+		p, err := commands.DecodeMigrationBatch(body)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -279,6 +276,10 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		return decoded(body, refusing(a.markLeaving))
 	case commands.KindReshard:
 		return decoded(body, refusing(a.reshard))
+	case commands.KindSpread:
+		return decoded(body, refusing(a.spread))
+	case commands.KindMarkJoining:
+		return decoded(body, refusing(a.markJoining))
 	case commands.KindStepReshard:
 		return decoded(body, refusing(a.stepResharding))
 	case commands.KindReplaceCollections:
@@ -320,15 +321,16 @@ func (a *Applier) putMeta(key string, value any) error {
 func (a *Applier) createCollection(c createCollection) (value any, refusal, err error) {
 	cat := a.db.catalog
 	if _, ok := cat.Collections[c.Name]; ok {
-		return nil, vectord.Errorf(vectord.KindExists, "Collection `%s` already exists!", c.Name), nil
+		return nil, api.Errorf(api.KindExists, "Collection `%s` already exists!", c.Name), nil
 	}
 	if _, ok := cat.Aliases[c.Name]; ok {
-		return nil, vectord.Errorf(vectord.KindInvalid,
+		return nil, api.Errorf(api.KindInvalid,
 			"Can't create collection with name %s. Alias with the same name already exists", c.Name), nil
 	}
 	if refusal := a.refuseLeaving(nil, c.Nodes...); refusal != nil {
 		return nil, refusal, nil
 	}
+	a.dropNewerSettings(&c.Config)
 	numbers := numberNames(&c.Config)
 	shape, err := a.db.shapes.Of(c.Config, numbers)
 	if err != nil {
@@ -337,8 +339,15 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 	return nil, nil, a.addCollection(&catalog.Collection{Name: c.Name, Schema: schema.Schema{Shape: shape, NextNumber: uint16(len(numbers))}}, c.Nodes)
 }
 
-// addCollection gives a new collection its id and its shards. For a placed collection, nodes lists
-// the nodes that keep each shard.
+// dropNewerSettings removes the settings that replicas of the active version would not store.
+func (a *Applier) dropNewerSettings(config *api.CollectionConfig) {
+	if a.db.Version() < payloadMVersion {
+		config.HNSW.PayloadM = 0
+	}
+}
+
+// addCollection gives a new collection its id and its shards. For a distributed collection, nodes
+// lists the nodes that keep each shard.
 func (a *Applier) addCollection(col *catalog.Collection, nodes [][]uint64) error {
 	cat := a.db.catalog
 	col.ID = cat.Next.Collection
@@ -347,7 +356,7 @@ func (a *Applier) addCollection(col *catalog.Collection, nodes [][]uint64) error
 		id := cat.Next.Shard
 		cat.Next.Shard++
 		if nodes != nil {
-			col.Placement = append(col.Placement, vectord.ShardPlacement{Shard: id, Version: 1, Nodes: nodes[i]})
+			col.Placement = append(col.Placement, api.ShardPlacement{Shard: id, Version: 1, Nodes: nodes[i]})
 			continue
 		}
 		col.Shards = append(col.Shards, shard.New(a.db.resources, id, id, &col.Schema, a.entry.Index))
@@ -361,7 +370,7 @@ func (a *Applier) addCollection(col *catalog.Collection, nodes [][]uint64) error
 
 // putCollection writes the catalog entry of a new or changed collection.
 func (a *Applier) putCollection(col *catalog.Collection) error {
-	if col.Placement != nil {
+	if col.Placement != nil || col.Spreading() {
 		col.Revision++
 	}
 	return a.putMeta(catalog.CollectionKey(col.ID), col.Meta())
@@ -375,14 +384,15 @@ func (a *Applier) updateCollection(c updateCollection) (value any, refusal, err 
 	if refusal := changeable(col, false); refusal != nil {
 		return nil, refusal, nil
 	}
-	config, refusal := settings.Update(col.Config, c.Update)
+	config, refusal := api.UpdateConfig(col.Config, c.Update)
 	if refusal != nil {
 		return nil, refusal, nil
 	}
-	if size := len(config.Metadata); size > max(vectord.MaxPayloadBytes, len(col.Config.Metadata)) && a.db.limited() {
-		return nil, vectord.Errorf(vectord.KindTooLarge, "metadata: %d bytes with the new values, at most %d are accepted",
-			size, vectord.MaxPayloadBytes), nil
+	if size := len(config.Metadata); size > max(api.MaxPayloadBytes, len(col.Config.Metadata)) && a.db.limited() {
+		return nil, api.Errorf(api.KindTooLarge, "metadata: %d bytes with the new values, at most %d are accepted",
+			size, api.MaxPayloadBytes), nil
 	}
+	a.dropNewerSettings(&config)
 	changed := *col
 	if err := a.reshape(&changed, config, col.Numbers); err != nil {
 		return nil, nil, err
@@ -411,9 +421,10 @@ func (a *Applier) deleteCollection(c deleteCollection) (existed any, refusal, er
 	return true, nil, nil
 }
 
-// dropGroups drops the replication groups of a collection, and with them its receipts and its
-// pending writes.
+// dropGroups drops the replication groups of a collection, and with them its idempotency records,
+// its pending writes and its recorded changes.
 func (a *Applier) dropGroups(col *catalog.Collection) {
+	a.dropJournals(col)
 	for _, p := range pendingOf(a.db.pending.applied, col.ID) {
 		a.endPending(p.Index, errCollectionGone)
 	}
@@ -445,7 +456,7 @@ func (a *Applier) updateAliases(c updateAliases) (value any, refusal, err error)
 	return nil, nil, nil
 }
 
-var errCollectionGone = vectord.Errorf(vectord.KindNotFound, "the collection was deleted or replaced while the write waited")
+var errCollectionGone = api.Errorf(api.KindNotFound, "the collection was deleted or replaced while the write waited")
 
 // written is the result of a write.
 type written struct {
@@ -460,7 +471,7 @@ type written struct {
 
 // write applies the operations of one write in order. If an operation is refused, it has no effect.
 // The operations before it stay applied, and those after it are skipped.
-func (a *Applier) write(e vectord.Entry, w *commands.Write) (value any, refusal, err error) {
+func (a *Applier) write(e logentry.Entry, w *commands.Write) (value any, refusal, err error) {
 	col, repeated, refusal, err := a.target(w)
 	if repeated || refusal != nil || err != nil {
 		return written{repeated: repeated}, refusal, err
@@ -481,7 +492,7 @@ func (a *Applier) write(e vectord.Entry, w *commands.Write) (value any, refusal,
 }
 
 // applyOperations applies operations until one is refused. It returns how many items it applied.
-func applyOperations(w *shard.Writer, ops []vectord.Operation) (done int, refusal, err error) {
+func applyOperations(w *shard.Writer, ops []api.Operation) (done int, refusal, err error) {
 	for i := range ops {
 		if refusal, err = w.Apply(&ops[i]); refusal != nil || err != nil {
 			if cut := shard.CutOf(refusal); cut != nil {
@@ -500,17 +511,20 @@ func (a *Applier) target(w *commands.Write) (col *catalog.Collection, repeated b
 	if col = a.db.catalog.Get(w.Collection); col == nil {
 		return nil, false, errCollectionGone, nil
 	}
+	if moved(col) {
+		return nil, false, catalog.ErrReplaced(), nil
+	}
 	if _, err := a.entryShard(col, w.Shard); err != nil {
 		return nil, false, nil, err
 	}
-	if col.Sealed() {
-		return nil, false, catalog.ErrReplaced(), nil
-	}
-	if w.Receipt != ([16]byte{}) {
+	if w.RecordKey != ([16]byte{}) {
 		refusal, repeated, err = a.repeated(a.entry, w)
 	}
 	return col, repeated, refusal, err
 }
+
+// moved reports whether the points of a collection are in other DBs, or are just getting there.
+func moved(col *catalog.Collection) bool { return col.Placement != nil || col.Sealed() }
 
 // entryShard returns a shard of a collection, or an error unless the shard is in the entry's group.
 func (a *Applier) entryShard(col *catalog.Collection, id uint32) (*shard.Shard, error) {
@@ -523,32 +537,32 @@ func (a *Applier) entryShard(col *catalog.Collection, id uint32) (*shard.Shard, 
 
 // record stores the outcome of a write in a group, if the write has an idempotency key.
 func (a *Applier) record(col *catalog.Collection, group uint32, w *commands.Write, refusal error) {
-	if w.Receipt == ([16]byte{}) {
+	if w.RecordKey == ([16]byte{}) {
 		return
 	}
-	outcome := commands.EncodeOutcome(refusal, w.Answer)
+	outcome := commands.EncodeOutcome(refusal, w.Result)
 	if a.db.untrusted {
 		outcome = commands.WithIndex(a.entry.Index, outcome)
 	}
-	a.putReceipt(col, group, w.Receipt, storage.Receipt{Time: a.entry.Time, Fingerprint: w.Fingerprint, Result: outcome})
+	a.putRecord(col, group, w.RecordKey, storage.IdempotencyRecord{Time: a.entry.Time, Fingerprint: w.Fingerprint, Result: outcome})
 }
 
-func (a *Applier) putReceipt(col *catalog.Collection, group uint32, key [16]byte, r storage.Receipt) {
-	a.batch.PutReceipt(group, key, r)
+func (a *Applier) putRecord(col *catalog.Collection, group uint32, key [16]byte, r storage.IdempotencyRecord) {
+	a.batch.PutIdempotencyRecord(group, key, r)
 	if col.Tracked() {
-		reshard.NoteReceipt(a.batch, a.entry.Index, key)
+		journalOf(col, group).NoteRecord(a.batch, a.entry.Index, key) // a group has the number of its shard
 	}
 }
 
 // repeated reports whether the write's idempotency key was used before. It also returns the
 // refusal, if the first attempt was refused or was a different request.
-func (a *Applier) repeated(e vectord.Entry, w *commands.Write) (refusal error, seen bool, err error) {
-	receipt, ok, err := a.batch.Receipt(e.Group, w.Receipt)
-	if err != nil || !ok || receipt.Time < e.Time-commands.ReceiptLifetime.Milliseconds() {
+func (a *Applier) repeated(e logentry.Entry, w *commands.Write) (refusal error, seen bool, err error) {
+	record, ok, err := a.batch.IdempotencyRecord(e.Group, w.RecordKey)
+	if err != nil || !ok || record.Time < e.Time-commands.RecordLifetime.Milliseconds() {
 		return nil, false, err
 	}
 	a.db.metrics.applied.WithLabelValues("repeated").Inc()
-	_, refusal = commands.Outcome(receipt.Fingerprint, receipt.Result, w.Fingerprint)
+	_, refusal = commands.Outcome(record.Fingerprint, record.Result, w.Fingerprint)
 	return refusal, true, nil
 }
 
@@ -562,13 +576,15 @@ func (a *Applier) writer(col *catalog.Collection, s *shard.Shard) *shard.Writer 
 		a.used = append(a.used, col.ID)
 	}
 	w := a.changes.Writer(s, &col.Schema, a.entry)
-	w.ValidPayloads = a.db.Version() >= payloadVersion
+	w.ValidPayloads = !a.db.untrusted // see UntrustedVersion
 	if a.db.limited() {
-		w.Limit, w.TermsMax = a.db.process.CommandBytes, fields.TermsMax
+		w.Limit, w.TermsMax = a.db.process.CommandBytes, payloadindex.TermsMax
 		w.Pending = pendingOf(a.db.pending.applied, col.ID)
 	}
+	w.KeepSlots = a.db.Version() >= keptSlotsVersion
 	if col.Tracked() {
-		w.Changed = func(id vectord.PointID) { reshard.NoteChange(a.batch, a.entry.Index, id) }
+		journal := journalOf(col, s.ID)
+		w.Changed = func(id api.PointID) { journal.NoteChange(a.batch, a.entry.Index, id) }
 	}
 	return w
 }
@@ -582,148 +598,4 @@ func (a *Applier) finish(writers ...*shard.Writer) error {
 		}
 	}
 	return nil
-}
-
-// effectFactor is how many times more than a command the points of a completed task may read and
-// write. They cannot be applied in parts.
-const effectFactor = 4
-
-// Write applies the writes that PrepareWrites returned. It applies all of them, or refuses and
-// applies none.
-func (a *Applier) Write(b []byte) (refusal, err error) {
-	parts, gone, err := a.located(b)
-	if err != nil {
-		return nil, err
-	}
-	if gone {
-		return errCollectionGone, nil
-	}
-	for _, p := range parts {
-		for i := range p.Operations {
-			for j := range p.Operations[i].Points {
-				if refusal := p.collection.CheckVectors(p.Operations[i].Points[j].Vectors); refusal != nil {
-					return refusal, nil
-				}
-			}
-		}
-	}
-	if !a.db.limited() {
-		return a.writeWhole(parts, 0)
-	}
-	limit := effectFactor * a.db.process.CommandBytes
-	if a.effectBytes >= limit {
-		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: time.Second,
-			Text: "other completions in the same batch have written too many points: send this one again"}, nil
-	}
-	a.changes.StartCommand()
-	refusal, err = a.writeWhole(parts, limit)
-	a.effectBytes += a.changes.Spent().Bytes()
-	return refusal, err
-}
-
-// writeWhole applies checked writes within a limit, or none of them.
-func (a *Applier) writeWhole(parts []locatedWrite, limit int) (refusal, err error) {
-	var writers []*shard.Writer
-	for _, p := range parts {
-		w := a.writer(p.collection, p.shard)
-		w.Limit, writers = limit, append(writers, w)
-		for i := range p.Operations {
-			refusal, err := w.Apply(&p.Operations[i])
-			if shard.CutOf(refusal) != nil {
-				refusal = vectord.Errorf(vectord.KindTooLarge, "the points and memories of a completion may read and write %d bytes, "+
-					"including the points that they replace and payload indexes: write some of them before completing the task", limit)
-			} else if refusal != nil && !errors.Is(refusal, shard.ErrTooLarge) && !errors.Is(refusal, fields.ErrTooManyTerms) {
-				a.skipped(p, refusal)
-				continue
-			}
-			if refusal != nil || err != nil {
-				shard.Undo(writers...)
-				return refusal, err
-			}
-		}
-	}
-	for _, p := range parts {
-		a.setApplied(p.shard.Group) // all groups of this DB share one log
-	}
-	return nil, a.finish(writers...)
-}
-
-// skipped logs an operation that was refused after its check. That happens if the payload of a
-// stored point, such as a superseded memory, has no room for new values. An error would stop every
-// replica, again and again.
-func (a *Applier) skipped(p locatedWrite, refusal error) {
-	a.db.logger.Warn("skipped an operation that was refused after its check", "collection", p.collection.Name, "error", refusal)
-}
-
-// locatedWrite is a write command with the collection and the shard that it changes. Both are nil
-// if the collection was deleted.
-type locatedWrite struct {
-	*commands.Write
-	collection *catalog.Collection
-	shard      *shard.Shard
-}
-
-// located decodes write commands, each preceded by its length. It also reports whether the
-// collection of any of them was deleted.
-func (a *Applier) located(b []byte) (parts []locatedWrite, gone bool, err error) {
-	for r := (binary.Reader{Rest: b}); len(r.Rest) > 0; {
-		kind, body, err := commands.Split(r.Bytes())
-		if err != nil || kind != commands.KindWrite {
-			return nil, false, fmt.Errorf("command of kind %d among writes: %w", kind, err)
-		}
-		w, err := commands.DecodeWrite(body)
-		if err != nil {
-			return nil, false, err
-		}
-		p := locatedWrite{Write: w, collection: a.db.catalog.Get(w.Collection)}
-		if p.collection == nil {
-			gone = true
-		} else if p.shard = p.collection.Shard(w.Shard); p.shard == nil {
-			return nil, false, fmt.Errorf("shard %d is not one of collection %q", w.Shard, p.collection.Name)
-		}
-		parts = append(parts, p)
-	}
-	return parts, gone, nil
-}
-
-// writeSome applies checked writes that cannot be refused, as far as they fit in the command. It
-// skips the first done items, which earlier commands have applied (see commands.Items). It returns
-// how many items are done afterwards, and whether another command must continue.
-func (a *Applier) writeSome(parts []locatedWrite, done int) (_ int, more bool, err error) {
-	first := 0 // the number of items before the part
-	for _, p := range parts {
-		_, ops := commands.Divide(p.Operations, done-first)
-		first += commands.Items(p.Operations...)
-		if p.collection == nil {
-			done = max(done, first)
-			continue
-		}
-		dropUnknownVectors(p.collection, ops)
-		w := a.writer(p.collection, p.shard)
-		w.TermsMax = math.MaxInt
-		for i := 0; i < len(ops) && !more; i++ {
-			refusal, err := w.Apply(&ops[i])
-			if errors.Is(refusal, shard.ErrTooLarge) && w.Limit == 0 {
-				// No earlier program gets past this entry, so it can be cut like later ones.
-				a.changes.StartCommand()
-				w.Limit, more = a.db.process.CommandBytes, true
-				refusal, err = w.Apply(&ops[i])
-			}
-			if err != nil {
-				return 0, false, err
-			}
-			if cut := shard.CutOf(refusal); cut != nil {
-				done, more = done+cut.Done, true
-				break
-			}
-			if done += commands.Items(ops[i]); refusal != nil {
-				a.skipped(p, refusal)
-			}
-		}
-		a.setApplied(p.shard.Group) // all groups of this DB share one log
-		if err := a.finish(w); err != nil || more {
-			return done, more, err
-		}
-	}
-	return done, false, nil
 }

@@ -10,14 +10,15 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/reshard"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/reshard"
 	"github.com/vectord/vectord/internal/binary"
-	"github.com/vectord/vectord/internal/crosslog"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -26,12 +27,14 @@ var quiet = slog.New(slog.NewTextHandler(io.Discard, nil))
 
 // replica is an engine to which a test applies entries.
 type replica struct {
-	t     testing.TB
-	disk  *storagetest.CrashFS
-	store *storage.Store
-	db    *DB
-	// commandBytes replaces vectord.MaxCommandBytes unless it is 0.
+	t      testing.TB
+	disk   *storagetest.CrashFS
+	store  *storage.Store
+	db     *DB
+	engine *Coordinator
+	// commandBytes replaces api.MaxCommandBytes unless it is 0.
 	commandBytes int
+	untrusted    bool // see Options.Untrusted
 }
 
 func newReplica(t testing.TB) *replica { return newLimitedReplica(t, 0) }
@@ -39,7 +42,30 @@ func newReplica(t testing.TB) *replica { return newLimitedReplica(t, 0) }
 func newLimitedReplica(t testing.TB, commandBytes int) *replica {
 	r := &replica{t: t, disk: storagetest.NewCrashFS(nil), commandBytes: commandBytes}
 	r.open()
+	r.storeVersion(oldestVersion)
+	r.db.version.stored.Store(oldestVersion)
 	return r
+}
+
+// newBlankReplica returns a replica that has not stored a version.
+func newBlankReplica(t testing.TB, untrusted bool) *replica {
+	r := &replica{t: t, disk: storagetest.NewCrashFS(nil), untrusted: untrusted}
+	r.open()
+	return r
+}
+
+// storeVersion writes a version to the store, without an entry in the log.
+func (r *replica) storeVersion(version uint32) {
+	r.t.Helper()
+	b := r.store.NewBatch()
+	b.PutMeta(catalog.MetaVersion, fmt.Append(nil, version))
+	durable, err := b.Commit()
+	if err == nil {
+		err = durable()
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
 }
 
 func (r *replica) open() {
@@ -50,13 +76,24 @@ func (r *replica) open() {
 	}
 	process := NewProcess(0, nil)
 	process.CommandBytes = cmp.Or(r.commandBytes, process.CommandBytes)
-	if r.db, err = Open(r.store, Options{Logger: quiet, Process: process}); err != nil {
+	if r.db, err = Open(r.store, Options{Logger: quiet, Process: process, Untrusted: r.untrusted}); err != nil {
+		r.t.Fatal(err)
+	}
+	if r.engine, err = NewCoordinator(r.db, CoordinatorOptions{}); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
+// join makes the Coordinator reach the given shards from now on.
+func (r *replica) join(shards Shards) { useShards(r.engine, shards) }
+
+func useShards(co *Coordinator, shards Shards) {
+	co.fanout.shards, co.fanout.reader.Cluster = shards, shards
+}
+
 func (r *replica) close() {
 	r.t.Helper()
+	r.engine.Close()
 	if err := r.db.Close(); err != nil {
 		r.t.Fatal(err)
 	}
@@ -65,7 +102,7 @@ func (r *replica) close() {
 	}
 }
 
-func (r *replica) apply(entries ...vectord.Entry) []vectord.Result {
+func (r *replica) apply(entries ...logentry.Entry) []logentry.Result {
 	r.t.Helper()
 	results, durable, err := applyAll(r.db, entries)
 	if err == nil {
@@ -78,9 +115,9 @@ func (r *replica) apply(entries ...vectord.Entry) []vectord.Result {
 }
 
 // applyAll applies entries in one commit.
-func applyAll(db *DB, entries []vectord.Entry) (results []vectord.Result, durable func() error, err error) {
+func applyAll(db *DB, entries []logentry.Entry) (results []logentry.Result, durable func() error, err error) {
 	a := db.Begin()
-	results = make([]vectord.Result, len(entries))
+	results = make([]logentry.Result, len(entries))
 	for i, e := range entries {
 		results[i].Index = e.Index
 		if !a.Next(e) {
@@ -114,7 +151,7 @@ func (r *replica) dump() string {
 		applied, err := r.store.Applied(id)
 		check(err)
 		fmt.Fprintf(&b, "applied %d %+v\n", id, applied)
-		check(r.store.ScanPoints(id, nil, func(p vectord.PointID, row storage.PointRow) (bool, error) {
+		check(r.store.ScanPoints(id, nil, func(p api.PointID, row storage.PointRow) (bool, error) {
 			_, err := fmt.Fprintf(&b, "point %d %s %d %s\n", id, p, row.Slot, row.Payload)
 			return true, err
 		}))
@@ -132,10 +169,10 @@ func (r *replica) dump() string {
 				return err
 			}))
 		}
-		for key := range receiptKeys {
-			receipt, ok, err := r.store.Receipt(id, commands.ReceiptKey(1, fmt.Sprint(key)))
+		for key := range recordKeys {
+			record, ok, err := r.store.IdempotencyRecord(id, commands.RecordKey(1, fmt.Sprint(key)))
 			check(err)
-			fmt.Fprintf(&b, "receipt %d %d %v %+v\n", id, key, ok, receipt)
+			fmt.Fprintf(&b, "receipt %d %d %v %+v\n", id, key, ok, record)
 		}
 	}
 	check(r.store.ScanRows(reshard.Table, nil, func(key, _ []byte) (bool, error) {
@@ -145,14 +182,14 @@ func (r *replica) dump() string {
 	return b.String()
 }
 
-// receiptKeys is the number of different idempotency keys in random logs.
-const receiptKeys = 6
+// recordKeys is the number of different idempotency keys in random logs.
+const recordKeys = 6
 
 // randomLog is a log in the making.
 type randomLog struct {
 	t       *testing.T
 	rng     *rand.Rand
-	entries []vectord.Entry
+	entries []logentry.Entry
 }
 
 func (l *randomLog) add(group uint32, command []byte, err error) {
@@ -161,7 +198,7 @@ func (l *randomLog) add(group uint32, command []byte, err error) {
 		l.t.Fatal(err)
 	}
 	index := uint64(len(l.entries) + 1)
-	l.entries = append(l.entries, vectord.Entry{Group: group, Index: index, Time: int64(index) * 700, Command: command})
+	l.entries = append(l.entries, logentry.Entry{Group: group, Index: index, Time: int64(index) * 700, Command: command})
 }
 
 func (l *randomLog) addCatalog(kind commands.Kind, body any) {
@@ -171,10 +208,10 @@ func (l *randomLog) addCatalog(kind commands.Kind, body any) {
 }
 
 // points returns up to 3 points with 3 dimensions.
-func (l *randomLog) points() (points []vectord.Point) {
+func (l *randomLog) points() (points []api.Point) {
 	for range l.rng.IntN(4) {
-		points = append(points, vectord.Point{ID: vectord.NumberID(l.rng.Uint64N(30)),
-			Vectors: vectord.Unnamed([]float32{l.rng.Float32(), l.rng.Float32(), l.rng.Float32()}),
+		points = append(points, api.Point{ID: api.NumberID(l.rng.Uint64N(30)),
+			Vectors: api.Unnamed([]float32{l.rng.Float32(), l.rng.Float32(), l.rng.Float32()}),
 			Payload: fmt.Appendf(nil, `{"b":%d,"a":{"z":%d,"c":[1,2]}}`, l.rng.IntN(3), l.rng.IntN(3))})
 	}
 	return points
@@ -185,23 +222,23 @@ func (l *randomLog) write(collection, shard uint32, latest int64) {
 	l.t.Helper()
 	w := commands.Write{Collection: collection, Shard: shard}
 	if l.rng.IntN(4) == 0 {
-		w.Receipt, w.Fingerprint = commands.ReceiptKey(1, fmt.Sprint(l.rng.IntN(receiptKeys))), l.rng.Uint64N(2)
+		w.RecordKey, w.Fingerprint = commands.RecordKey(1, fmt.Sprint(l.rng.IntN(recordKeys))), l.rng.Uint64N(2)
 	}
 	for range 1 + l.rng.IntN(3) {
-		op := vectord.Operation{Kind: vectord.OperationKind(1 + l.rng.IntN(9))}
-		if op.Kind == vectord.OpUpsert || op.Kind == vectord.OpUpdateVectors {
+		op := api.Operation{Kind: api.OperationKind(1 + l.rng.IntN(9))}
+		if op.Kind == api.OpUpsert || op.Kind == api.OpUpdateVectors {
 			op.Points = l.points()
 		} else {
 			op.IDs = l.ids()
 		}
 		switch op.Kind {
-		case vectord.OpSetPayload, vectord.OpOverwritePayload:
+		case api.OpSetPayload, api.OpOverwritePayload:
 			op.Payload = []byte(`{"k":1,"j":2,"a":{"y":3}}`)
-		case vectord.OpDeletePayload:
+		case api.OpDeletePayload:
 			op.Keys = []string{"a.c", "b"}
-		case vectord.OpDeleteVectors:
+		case api.OpDeleteVectors:
 			op.Keys = []string{""}
-		case vectord.OpSetExpiry:
+		case api.OpSetExpiry:
 			op.Expires = l.rng.Int64N(latest)
 		}
 		w.Operations = append(w.Operations, op)
@@ -210,27 +247,27 @@ func (l *randomLog) write(collection, shard uint32, latest int64) {
 	l.add(shard, command, err)
 }
 
-func (l *randomLog) ids() (ids []vectord.PointID) {
+func (l *randomLog) ids() (ids []api.PointID) {
 	for range l.rng.IntN(4) {
-		ids = append(ids, vectord.NumberID(l.rng.Uint64N(30)))
+		ids = append(ids, api.NumberID(l.rng.Uint64N(30)))
 	}
 	return ids
 }
 
 // randomEntries returns a log with commands as a proposer would write them. Apply must refuse some
 // of them.
-func randomEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
+func randomEntries(t *testing.T, rng *rand.Rand, n int) []logentry.Entry {
 	t.Helper()
 	l := &randomLog{t: t, rng: rng}
 	for i := range uint32(3) {
-		config := vectord.DefaultCollectionConfig(3, vectord.Euclid)
+		config := api.DefaultCollectionConfig(3, api.Euclid)
 		config.Params.ShardNumber = 1 + int(i)
 		config.Optimizer.IndexingThreshold = 1
 		l.addCatalog(commands.KindCreateCollection, createCollection{Name: fmt.Sprint("c", i), Config: config})
 	}
-	placed := createCollection{Name: "placed", Config: vectord.DefaultCollectionConfig(3, vectord.Dot), Nodes: [][]uint64{{1}, {2}}}
-	placed.Config.Params.ShardNumber, placed.Config.Params.Placed = 2, true
-	l.addCatalog(commands.KindCreateCollection, placed)
+	distributed := createCollection{Name: "placed", Config: api.DefaultCollectionConfig(3, api.Dot), Nodes: [][]uint64{{1}, {2}}}
+	distributed.Config.Params.ShardNumber, distributed.Config.Params.Distributed = 2, true
+	l.addCatalog(commands.KindCreateCollection, distributed)
 	of := func() string { return []string{"c0", "c1", "c2", "c3", "placed"}[rng.IntN(5)] }
 	field := func() string { return []string{"b", "a.z", "a.c", "k"}[rng.IntN(4)] }
 	for len(l.entries) < n {
@@ -239,14 +276,14 @@ func randomEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
 			l.addCatalog(commands.KindDeleteCollection, deleteCollection{Name: of()})
 		case 1:
 			l.addCatalog(commands.KindCreateCollection, createCollection{Name: fmt.Sprint("c", rng.IntN(4)),
-				Config: vectord.DefaultCollectionConfig(3, vectord.Dot)})
+				Config: api.DefaultCollectionConfig(3, api.Dot)})
 		case 2:
-			l.addCatalog(commands.KindUpdateAliases, updateAliases{Actions: []vectord.AliasAction{
-				{Create: &vectord.Alias{Name: fmt.Sprint("a", rng.IntN(3)), Collection: of()}}}})
+			l.addCatalog(commands.KindUpdateAliases, updateAliases{Actions: []api.AliasAction{
+				{Create: &api.Alias{Name: fmt.Sprint("a", rng.IntN(3)), Collection: of()}}}})
 		case 3:
-			types := []vectord.FieldType{vectord.FieldInteger, vectord.FieldKeyword, vectord.FieldFloat}
+			types := []api.FieldType{api.FieldInteger, api.FieldKeyword, api.FieldFloat}
 			l.addCatalog(commands.KindCreateField,
-				createField{Collection: of(), Name: field(), Schema: vectord.FieldSchema{Type: types[rng.IntN(len(types))]}})
+				createField{Collection: of(), Name: field(), Schema: api.FieldSchema{Type: types[rng.IntN(len(types))]}})
 		case 4:
 			l.addCatalog(commands.KindDeleteField, deleteField{Collection: of(), Name: field()})
 		case 5:
@@ -258,7 +295,7 @@ func randomEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
 		case 6:
 			l.addCatalog(commands.KindFieldReady, fieldReady{1 + rng.Uint32N(3), uint16(rng.IntN(4))})
 		case 7:
-			l.addCatalog(commands.KindCreateCollection, placed)
+			l.addCatalog(commands.KindCreateCollection, distributed)
 		case 8, 9:
 			nodes := make([][]uint64, rng.IntN(4))
 			for i := range nodes {
@@ -269,7 +306,7 @@ func randomEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
 			actions := []ReshardingAction{SealShards, SealShards, OpenShards, ReplaceShards, ReplaceShards, AbortCopies}
 			l.addCatalog(commands.KindStepReshard, stepResharding{"placed", 0, rng.Uint32N(4), actions[rng.IntN(len(actions))]})
 		case 16:
-			l.addCatalog(commands.KindCreateVectorName, createVectorName{Collection: of(), Name: "s", Vectors: vectord.NewVectors{Sparse: &vectord.SparseParams{}}})
+			l.addCatalog(commands.KindCreateVectorName, createVectorName{Collection: of(), Name: "s", Vectors: api.NewVectors{Sparse: &api.SparseParams{}}})
 		case 17:
 			l.addCatalog(commands.KindDeleteVectorName, deleteVectorName{Collection: of(), Name: "s"})
 		default:
@@ -282,12 +319,12 @@ func randomEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
 	return l.entries
 }
 
-// randomShardEntries returns the log of the DB of a placed shard. The shard replaces two others,
-// and is itself replaced again and again.
-func randomShardEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
+// randomShardEntries returns the log of the DB of a distributed shard. The shard replaces two
+// others, and is itself replaced again and again.
+func randomShardEntries(t *testing.T, rng *rand.Rand, n int) []logentry.Entry {
 	t.Helper()
 	l := &randomLog{t: t, rng: rng}
-	d := definition{Name: "c", Config: vectord.DefaultCollectionConfig(3, vectord.Euclid), Numbers: map[string]uint16{"": 0}, NextNumber: 1}
+	d := definition{Name: "c", Config: api.DefaultCollectionConfig(3, api.Euclid), Numbers: map[string]uint16{"": 0}, NextNumber: 1}
 	follow := func() {
 		d.Revision++
 		l.addCatalog(commands.KindFollow, d)
@@ -299,8 +336,8 @@ func randomShardEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
 		}
 		return id
 	}
-	copied := map[uint32]crosslog.ParcelID{}    // the last parcels
-	delivered := map[uint64]crosslog.IntentID{} // the last intents
+	copied := map[uint32]logentry.BatchID{}      // the last migration batches
+	delivered := map[uint64]logentry.MessageID{} // the last outbox messages
 	sealed := func() bool { return d.Resharding != nil && d.Resharding.Sealed }
 	logs := []uint64{100, reshard.Forwarded(100, 20), reshard.Forwarded(100, 21)}
 	for len(l.entries) < n {
@@ -308,22 +345,22 @@ func randomShardEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
 		case 0:
 			d.Resharding = nil
 			if rng.IntN(4) > 0 {
-				d.Resharding = &reshard.Change{Shards: []vectord.ShardPlacement{{Shard: 50}}, Step: uint32(d.Revision),
+				d.Resharding = &catalog.Resharding{Shards: []api.ShardPlacement{{Shard: 50}}, Step: uint32(d.Revision),
 					Sealed: rng.IntN(3) == 0}
 			}
 			follow()
 		case 1, 2, 3:
 			from := 20 + rng.Uint32N(2)
-			p := crosslog.Parcel{From: from, After: copied[from], Copied: crosslog.Copied{Last: id(), Step: uint32(len(l.entries)),
+			p := logentry.MigrationBatch{From: from, After: copied[from], Copied: logentry.Copied{Last: id(), Step: uint32(len(l.entries)),
 				Complete: rng.IntN(4) == 0, Rows: []byte("z")}}
 			if points := l.points(); len(points) > 0 {
-				p.Operations = append(p.Operations, vectord.Operation{Kind: vectord.OpUpsert, Points: points})
+				p.Operations = append(p.Operations, api.Operation{Kind: api.OpUpsert, Points: points})
 			}
 			if ids := l.ids(); len(ids) > 0 {
-				p.Operations = append(p.Operations, vectord.Operation{Kind: vectord.OpDelete, IDs: ids})
+				p.Operations = append(p.Operations, api.Operation{Kind: api.OpDelete, IDs: ids})
 			}
 			if rng.IntN(3) == 0 {
-				p.Receipts = []crosslog.ParcelReceipt{{Key: commands.ReceiptKey(1, fmt.Sprint(rng.IntN(receiptKeys))),
+				p.Records = []logentry.IdempotencyRecord{{Key: commands.RecordKey(1, fmt.Sprint(rng.IntN(recordKeys))),
 					Time: int64(len(l.entries)) * 700, Fingerprint: rng.Uint64N(2)}}
 			}
 			if rng.IntN(5) == 0 {
@@ -331,26 +368,26 @@ func randomShardEntries(t *testing.T, rng *rand.Rand, n int) []vectord.Entry {
 			} else {
 				copied[from] = p.Copied.Last
 				if rng.IntN(4) == 0 {
-					p.Sources = []crosslog.ParcelSource{{Log: logs[rng.IntN(len(logs))], Last: id()}}
+					p.Sources = []logentry.MigrationSource{{Log: logs[rng.IntN(len(logs))], Last: id()}}
 					delivered[p.Sources[0].Log] = p.Sources[0].Last
 				}
 			}
-			command, err := commands.AppendParcel(nil, &p)
+			command, err := commands.AppendMigrationBatch(nil, &p)
 			l.add(catalog.MetaGroup, command, err)
 		case 4, 5:
 			w := commands.Write{Collection: soleNumber, Shard: soleNumber,
-				Operations: []vectord.Operation{{Kind: vectord.OpUpsert, Points: l.points()}}}
+				Operations: []api.Operation{{Kind: api.OpUpsert, Points: l.points()}}}
 			command, err := w.Append(nil)
 			if err != nil {
 				t.Fatal(err)
 			}
 			from := logs[rng.IntN(len(logs))]
-			delivery := crosslog.Delivery{From: from, After: delivered[from],
-				Intents: []crosslog.Intent{{ID: id(), Writes: binary.AppendBytes(binary.AppendUvarint(nil, 0), command)}}}
+			delivery := logentry.Delivery{From: from, After: delivered[from],
+				Messages: []logentry.OutboxMessage{{ID: id(), Writes: binary.AppendBytes(binary.AppendUvarint(nil, 0), command)}}}
 			if rng.IntN(5) == 0 {
 				delivery.After = id()
 			} else if !sealed() {
-				delivered[from] = delivery.Intents[0].ID
+				delivered[from] = delivery.Messages[0].ID
 			}
 			l.add(catalog.MetaGroup, commands.AppendDelivery(nil, &delivery), nil)
 		default:
@@ -374,9 +411,9 @@ func TestApplyIsDeterministic(t *testing.T) {
 		}
 		entries := random(t, rng, 250)
 		one, other := newReplica(t), newReplica(t)
-		var answers, otherAnswers []vectord.Result
+		var results, otherAnswers []logentry.Result
 		for _, e := range entries {
-			answers = append(answers, one.apply(e)...)
+			results = append(results, one.apply(e)...)
 		}
 		for at := 0; at < len(entries); {
 			n := min(1+rng.IntN(40), len(entries)-at)
@@ -393,8 +430,8 @@ func TestApplyIsDeterministic(t *testing.T) {
 		if a, b := one.dump(), other.dump(); a != b {
 			t.Fatalf("seed %d: two replicas of one log differ:\n%s\n\n%s", seed, a, b)
 		}
-		for i := range answers {
-			if a, b := fmt.Sprint(answers[i]), fmt.Sprint(otherAnswers[i]); a != b {
+		for i := range results {
+			if a, b := fmt.Sprint(results[i]), fmt.Sprint(otherAnswers[i]); a != b {
 				t.Fatalf("seed %d: entry %d is answered %s and %s", seed, i, a, b)
 			}
 		}
@@ -421,14 +458,14 @@ func FuzzDamagedResharding(f *testing.F) {
 			r.apply(entries...)
 		}
 		last := entries[len(entries)-1]
-		entries = slices.DeleteFunc(entries, func(e vectord.Entry) bool { return commands.Kind(e.Command[1]) < commands.KindDeliver })
+		entries = slices.DeleteFunc(entries, func(e logentry.Entry) bool { return commands.Kind(e.Command[1]) < commands.KindDeliver })
 		for range 50 {
 			e := entries[rng.IntN(len(entries))]
 			last.Index++
 			e.Index, e.Time, e.Command = last.Index, last.Time, damaged(rng, e.Command, 2)
 			var outcomes [2]string
 			for i, r := range replicas {
-				results, durable, err := applyAll(r.db, []vectord.Entry{e})
+				results, durable, err := applyAll(r.db, []logentry.Entry{e})
 				if err == nil {
 					err = durable()
 				}
@@ -474,7 +511,7 @@ func damaged(rng *rand.Rand, command []byte, first int) []byte {
 func TestApplyStopsAtWhatItDoesNotKnow(t *testing.T) {
 	for _, command := range [][]byte{{}, {1}, {2, byte(commands.KindWrite)}, {CommandVersion, 99}, {CommandVersion + 1, 99}, {1, byte(commands.KindWrite), 1}} {
 		r := newReplica(t)
-		if _, _, err := applyAll(r.db, []vectord.Entry{{Index: 1, Command: command}}); err == nil {
+		if _, _, err := applyAll(r.db, []logentry.Entry{{Index: 1, Command: command}}); err == nil {
 			t.Errorf("command % x was applied", command)
 		}
 		r.close()
@@ -483,31 +520,39 @@ func TestApplyStopsAtWhatItDoesNotKnow(t *testing.T) {
 
 // logOf is a log that applies each proposal at once, as an idle log does.
 type logOf struct {
-	r    *replica
+	r *replica
+
+	mu   sync.Mutex // held during a proposal, because the shards of a write propose at the same time
 	last uint64
 }
 
-func (l *logOf) Propose(_ context.Context, group uint32, command []byte) (vectord.Result, error) {
+func (l *logOf) Propose(_ context.Context, group uint32, command []byte) (logentry.Result, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.last++
-	return l.r.apply(vectord.Entry{Group: group, Index: l.last, Time: int64(l.last), Command: command})[0], nil
+	return l.r.apply(logentry.Entry{Group: group, Index: l.last, Time: int64(l.last), Command: command})[0], nil
 }
 
-func (l *logOf) Barrier(context.Context) (uint64, error) { return l.last, nil }
+func (l *logOf) Barrier(context.Context) (uint64, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.last, nil
+}
 
-// TestReceiptsEnd checks that an idempotency key is forgotten once the log's time has advanced by a
-// day, and not earlier.
-func TestReceiptsEnd(t *testing.T) {
+// TestIdempotencyRecordsExpire checks that an idempotency key is forgotten once the log's time has
+// advanced by a day, and not earlier.
+func TestIdempotencyRecordsExpire(t *testing.T) {
 	r := newReplica(t)
 	defer r.close()
-	config := vectord.DefaultCollectionConfig(1, vectord.Dot)
+	config := api.DefaultCollectionConfig(1, api.Dot)
 	create, err := commands.Encode(commands.KindCreateCollection, createCollection{Name: "c", Config: config})
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.apply(vectord.Entry{Index: 1, Time: 1000, Command: create})
-	w := commands.Write{Collection: 1, Shard: 1, Receipt: commands.ReceiptKey(1, "key"), Fingerprint: 5,
-		Operations: []vectord.Operation{{Kind: vectord.OpUpsert,
-			Points: []vectord.Point{{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1})}}}}}
+	r.apply(logentry.Entry{Index: 1, Time: 1000, Command: create})
+	w := commands.Write{Collection: 1, Shard: 1, RecordKey: commands.RecordKey(1, "key"), Fingerprint: 5,
+		Operations: []api.Operation{{Kind: api.OpUpsert,
+			Points: []api.Point{{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1})}}}}}
 	command, err := w.Append(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -519,13 +564,13 @@ func TestReceiptsEnd(t *testing.T) {
 		}
 		return row.Version
 	}
-	day := commands.ReceiptLifetime.Milliseconds()
-	r.apply(vectord.Entry{Group: 1, Index: 2, Time: 2000, Command: command})
-	r.apply(vectord.Entry{Group: 1, Index: 3, Time: 2000 + day, Command: command})
+	day := commands.RecordLifetime.Milliseconds()
+	r.apply(logentry.Entry{Group: 1, Index: 2, Time: 2000, Command: command})
+	r.apply(logentry.Entry{Group: 1, Index: 3, Time: 2000 + day, Command: command})
 	if got := version(); got != 2 {
 		t.Errorf("the point has version %d after a repetition within a day, want 2", got)
 	}
-	r.apply(vectord.Entry{Group: 1, Index: 4, Time: 2000 + day + 1, Command: command})
+	r.apply(logentry.Entry{Group: 1, Index: 4, Time: 2000 + day + 1, Command: command})
 	if p, ok, err := r.store.Slot(1, 1); err != nil || !ok || p.Version != 4 {
 		t.Errorf("a day later slot 1 holds %v, %v; want version 4", p, ok)
 	}
@@ -541,20 +586,20 @@ func TestWriteAfterDeletion(t *testing.T) {
 		kind  commands.Kind
 		body  any
 	}{
-		{catalog.MetaGroup, commands.KindCreateCollection, createCollection{Name: "c", Config: vectord.DefaultCollectionConfig(1, vectord.Dot)}},
+		{catalog.MetaGroup, commands.KindCreateCollection, createCollection{Name: "c", Config: api.DefaultCollectionConfig(1, api.Dot)}},
 		{catalog.MetaGroup, commands.KindDeleteCollection, deleteCollection{Name: "c"}},
 		{1, commands.KindWrite, nil},
 	} {
 		command, err := commands.Encode(c.kind, c.body)
 		if c.kind == commands.KindWrite {
-			w := commands.Write{Collection: 1, Shard: 1, Operations: []vectord.Operation{{Kind: vectord.OpDelete, IDs: []vectord.PointID{vectord.NumberID(1)}}}}
+			w := commands.Write{Collection: 1, Shard: 1, Operations: []api.Operation{{Kind: api.OpDelete, IDs: []api.PointID{api.NumberID(1)}}}}
 			command, err = w.Append(nil)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 		index := uint64(i + 1)
-		r.apply(vectord.Entry{Group: c.group, Index: index, Time: 1000, Command: command})
+		r.apply(logentry.Entry{Group: c.group, Index: index, Time: 1000, Command: command})
 		if last, err := r.store.LastApplied(); err != nil || last.Index != index {
 			t.Errorf("after entry %d, the state ends at %d: %v", index, last.Index, err)
 		}
@@ -567,13 +612,13 @@ func TestIdempotencyKeyOfAnotherRequest(t *testing.T) {
 	defer r.close()
 	r.db.Start(&logOf{r: r})
 	ctx := context.Background()
-	if err := r.db.CreateCollection(ctx, "c", vectord.DefaultCollectionConfig(1, vectord.Dot)); err != nil {
+	if err := r.engine.CreateCollection(ctx, "c", api.DefaultCollectionConfig(1, api.Dot)); err != nil {
 		t.Fatal(err)
 	}
 	write := func(x float32) error {
-		op := vectord.Operation{Kind: vectord.OpUpsert,
-			Points: []vectord.Point{{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{x})}}}
-		_, err := r.db.Write(ctx, "c", []vectord.Operation{op}, vectord.WriteOptions{IdempotencyKey: "k"})
+		op := api.Operation{Kind: api.OpUpsert,
+			Points: []api.Point{{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{x})}}}
+		_, err := r.engine.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{IdempotencyKey: "k"})
 		return err
 	}
 	if err := write(1); err != nil {
@@ -582,7 +627,7 @@ func TestIdempotencyKeyOfAnotherRequest(t *testing.T) {
 	if err := write(1); err != nil {
 		t.Errorf("the same request again: %v", err)
 	}
-	if err := write(2); vectord.KindOf(err) != vectord.KindUnprocessable {
+	if err := write(2); api.KindOf(err) != api.KindUnprocessable {
 		t.Errorf("another request under the same key: %v", err)
 	}
 }
@@ -590,11 +635,11 @@ func TestIdempotencyKeyOfAnotherRequest(t *testing.T) {
 // TestMustExist checks the list of the points that must exist. Building it must not copy it for
 // each point, because an operation may have a million of them.
 func TestMustExist(t *testing.T) {
-	op := vectord.Operation{Kind: vectord.OpUpdateVectors, Points: make([]vectord.Point, 1000)}
+	op := api.Operation{Kind: api.OpUpdateVectors, Points: make([]api.Point, 1000)}
 	for i := range op.Points {
-		op.Points[i].ID = vectord.NumberID(uint64(i))
+		op.Points[i].ID = api.NumberID(uint64(i))
 	}
-	if ids := commands.MustExist(&op); len(ids) != len(op.Points) || ids[999] != vectord.NumberID(999) {
+	if ids := commands.MustExist(&op); len(ids) != len(op.Points) || ids[999] != api.NumberID(999) {
 		t.Errorf("%d ids, the last is %s", len(ids), ids[len(ids)-1])
 	}
 	if n := testing.AllocsPerRun(1, func() { commands.MustExist(&op) }); n > 50 {

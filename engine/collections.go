@@ -2,46 +2,34 @@ package engine
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/payload"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // CreateCollection creates an empty collection.
-func (db *DB) CreateCollection(ctx context.Context, name string, config vectord.CollectionConfig) error {
+func (co *Coordinator) CreateCollection(ctx context.Context, name string, config api.CollectionConfig) error {
 	if err := checkCollection(name, &config); err != nil {
 		return err
 	}
-	if err := db.proposeCollection(ctx, name, db.models.ChooseAll(config, db.Version() >= tokensVersion)); err != nil {
+	if co.db.Version() < payloadMVersion { // the same graph, in a form that all replicas know
+		config.HNSW.M, config.HNSW.PayloadM = config.HNSW.Links(), 0
+	}
+	if err := co.fanout.proposeCollection(ctx, name, co.db.models.ChooseAll(config)); err != nil {
 		return err
 	}
-	return db.settle(ctx, name)
-}
-
-// proposeCollection creates a collection. If the collection is placed, it chooses the nodes first.
-func (db *DB) proposeCollection(ctx context.Context, name string, config vectord.CollectionConfig) error {
-	c := createCollection{Name: name, Config: config}
-	if config.Params.Placed && db.shards != nil {
-		// Nodes with an older program would treat the new collection as one that all nodes keep.
-		err := db.requireVersion(uint32(commands.KindPlaceShard.Version()))
-		if err != nil {
-			return err
-		}
-		if c.Nodes, err = db.shards.Place(name, config.Params.ShardNumber, config.Params.ReplicationFactor); err != nil {
-			return err
-		}
-	}
-	return db.proposeCatalog(ctx, commands.KindCreateCollection, c)
+	return co.fanout.settle(ctx, name)
 }
 
 // checkCollection returns an error if a collection cannot be created with this name and
 // configuration.
-func checkCollection(name string, config *vectord.CollectionConfig) error {
-	if err := vectord.CheckCollectionName(name); err != nil {
+func checkCollection(name string, config *api.CollectionConfig) error {
+	if err := api.CheckCollectionName(name); err != nil {
 		return err
 	}
 	if err := config.Validate(); err != nil {
@@ -51,49 +39,40 @@ func checkCollection(name string, config *vectord.CollectionConfig) error {
 }
 
 // UpdateCollection changes settings of a collection while searches and writes continue.
-func (db *DB) UpdateCollection(ctx context.Context, name string, u vectord.CollectionUpdate) error {
+func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.CollectionUpdate) error {
 	if err := payload.Check("metadata", u.Metadata); err != nil {
 		return err
 	}
-	err := db.steady(ctx, func() error {
-		return db.proposeCatalog(ctx, commands.KindUpdateCollection, updateCollection{Name: name, Update: u})
+	var graph api.HNSWConfig
+	if json.Unmarshal(u.HNSW, &graph) == nil && graph.PayloadM > 0 { // Apply refuses invalid JSON
+		if err := co.db.version.require(payloadMVersion); err != nil {
+			return err
+		}
+	}
+	err := co.fanout.retryOnReshard(ctx, func() error {
+		return co.db.log.proposeCatalog(ctx, commands.KindUpdateCollection, updateCollection{Name: name, Update: u})
 	})
 	if err != nil {
 		return err
 	}
-	return db.settle(ctx, name)
+	return co.fanout.settle(ctx, name)
 }
 
 // DeleteCollection removes a collection with its points and the aliases that point to it. It
 // reports whether the collection existed.
-func (db *DB) DeleteCollection(ctx context.Context, name string) (existed bool, err error) {
-	return db.proposeDeletion(ctx, commands.KindDeleteCollection, deleteCollection{Name: name})
-}
-
-// proposeDeletion proposes a command that deletes something, and reports whether there was anything
-// to delete.
-func (db *DB) proposeDeletion(ctx context.Context, kind commands.Kind, body any) (existed bool, err error) {
-	command, err := commands.Encode(kind, body)
-	if err != nil {
-		return false, err
-	}
-	r, err := db.log.Propose(ctx, catalog.MetaGroup, command)
-	if err != nil {
-		return false, err
-	}
-	existed, _ = r.Value.(bool)
-	return existed, r.Err
+func (co *Coordinator) DeleteCollection(ctx context.Context, name string) (existed bool, err error) {
+	return co.db.log.proposeDeletion(ctx, commands.KindDeleteCollection, deleteCollection{Name: name})
 }
 
 // UpdateAliases applies all actions or none.
-func (db *DB) UpdateAliases(ctx context.Context, actions []vectord.AliasAction) error {
+func (co *Coordinator) UpdateAliases(ctx context.Context, actions []api.AliasAction) error {
 	if err := checkAliases(actions); err != nil {
 		return err
 	}
-	return db.proposeCatalog(ctx, commands.KindUpdateAliases, updateAliases{Actions: actions})
+	return co.db.log.proposeCatalog(ctx, commands.KindUpdateAliases, updateAliases{Actions: actions})
 }
 
-func checkAliases(actions []vectord.AliasAction) error {
+func checkAliases(actions []api.AliasAction) error {
 	for _, a := range actions {
 		var name string
 		switch {
@@ -104,96 +83,90 @@ func checkAliases(actions []vectord.AliasAction) error {
 		default:
 			continue
 		}
-		if err := vectord.CheckCollectionName(name); err != nil {
+		if err := api.CheckCollectionName(name); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (db *DB) proposeCatalog(ctx context.Context, kind commands.Kind, body any) error {
-	command, err := commands.Encode(kind, body)
-	if err != nil {
-		return err
-	}
-	r, err := db.log.Propose(ctx, catalog.MetaGroup, command)
-	if err != nil {
-		return err
-	}
-	return r.Err
-}
-
 // Collections returns the names of all collections in ascending order, without aliases.
-func (db *DB) Collections() []string {
-	return slices.Clone(db.catalog.Names())
+func (co *Coordinator) Collections() []string {
+	return slices.Clone(co.catalog.Names())
 }
 
 // CollectionExists reports whether a collection or an alias has the name.
-func (db *DB) CollectionExists(name string) bool {
-	_, err := db.catalog.Resolve(name)
+func (co *Coordinator) CollectionExists(name string) bool {
+	_, err := co.catalog.Resolve(name)
 	return err == nil
 }
 
 // Aliases returns all aliases, sorted by name.
-func (db *DB) Aliases() []vectord.Alias { return db.catalog.AllAliases() }
+func (co *Coordinator) Aliases() []api.Alias { return co.catalog.AllAliases() }
 
 // ResolveAlias returns the collection that an alias points to. It returns any other name unchanged,
 // whether or not a collection has this name.
-func (db *DB) ResolveAlias(name string) string { return db.catalog.ResolveAlias(name) }
+func (co *Coordinator) ResolveAlias(name string) string { return co.catalog.ResolveAlias(name) }
 
 // TextModels returns the models that turn texts into vectors.
-func (db *DB) TextModels() []vectord.TextModel { return db.models.All() }
+func (co *Coordinator) TextModels() []api.TextModel { return co.db.models.All() }
 
 // CollectionInfo returns the configuration and state of a collection.
-func (db *DB) CollectionInfo(name string) (vectord.CollectionInfo, error) {
+func (co *Coordinator) CollectionInfo(name string) (api.CollectionInfo, error) {
 	ctx := context.Background()
-	return steadily(ctx, db, func() (vectord.CollectionInfo, error) { return db.info(ctx, name) })
+	return retryOnReshard(ctx, co.fanout, func() (api.CollectionInfo, error) { return co.info(ctx, name) })
 }
 
 // ReachableInfo is like CollectionInfo, but shards that do not answer count as empty.
-func (db *DB) ReachableInfo(name string) (vectord.CollectionInfo, error) {
-	ctx, _ := requests.AllowMissingShards(context.Background())
-	return steadily(ctx, db, func() (vectord.CollectionInfo, error) { return db.info(ctx, name) })
+func (co *Coordinator) ReachableInfo(name string) (api.CollectionInfo, error) {
+	ctx, _ := reqctx.AllowMissingShards(context.Background())
+	return retryOnReshard(ctx, co.fanout, func() (api.CollectionInfo, error) { return co.info(ctx, name) })
 }
 
-// Placement returns the nodes of each shard of a placed collection, or nil for other collections.
-// It asks no shard.
-func (db *DB) Placement(name string) ([]vectord.ShardPlacement, error) {
-	c, err := db.catalog.Resolve(name)
+// Placement returns the nodes of each shard of a distributed collection, or nil for other
+// collections. It asks no shard.
+func (co *Coordinator) Placement(name string) ([]api.ShardPlacement, error) {
+	c, err := co.catalog.Resolve(name)
 	if err != nil {
 		return nil, err
 	}
 	return c.Placement, nil
 }
 
-func (db *DB) info(ctx context.Context, name string) (vectord.CollectionInfo, error) {
-	c, err := db.catalog.Resolve(name)
+func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInfo, error) {
+	c, err := co.catalog.Resolve(name)
 	if err != nil {
-		return vectord.CollectionInfo{}, err
+		return api.CollectionInfo{}, err
 	}
-	info := vectord.CollectionInfo{Status: vectord.StatusGreen, Config: c.Config}
-	if db.shards != nil {
-		info.Status, info.Problem = db.shards.Condition(c.Placement)
+	info := api.CollectionInfo{Status: api.StatusGreen}
+	if co.fanout.shards != nil {
+		info.Status, info.Problem = co.fanout.shards.Condition(c.Placement)
 	}
-	db.models.Describe(&info)
-	if len(c.Fields) > 0 {
-		info.Fields = make(map[string]vectord.FieldInfo, len(c.Fields))
-	}
-	for _, d := range c.Fields {
-		info.Fields[d.Name] = vectord.FieldInfo{FieldSchema: d.Schema}
-		if d.Problem != "" {
-			info.Status, info.Problem = vectord.StatusRed, d.Problem
-		} else if !d.Ready && info.Status == vectord.StatusGreen {
-			info.Status = vectord.StatusYellow
-		}
-	}
-	if info.PendingWrites = db.pending.describe(c.ID); len(info.PendingWrites) > 0 && info.Status == vectord.StatusGreen {
-		info.Status = vectord.StatusYellow
-	}
-	if err = db.reader.Of(c).AddInfo(ctx, &info); err == nil && c.Placement != nil && c.Resharding != nil {
-		info.Resharding, err = db.reshardingProgress(c)
+	co.db.describeCollection(c, &info)
+	if err = co.fanout.reader.Of(c).AddInfo(ctx, &info); err == nil && c.Resharding != nil {
+		info.Resharding, err = co.reshardingProgress(c)
 	}
 	return info, err
+}
+
+// describeCollection adds everything to info that is known without asking the shards.
+func (db *DB) describeCollection(c *catalog.Collection, info *api.CollectionInfo) {
+	info.Config = c.Config
+	db.models.Describe(info)
+	if len(c.Fields) > 0 {
+		info.Fields = make(map[string]api.FieldInfo, len(c.Fields))
+	}
+	for _, d := range c.Fields {
+		info.Fields[d.Name] = api.FieldInfo{FieldSchema: d.Schema}
+		if d.Problem != "" {
+			info.Status, info.Problem = api.StatusRed, d.Problem
+		} else if !d.Ready && info.Status == api.StatusGreen {
+			info.Status = api.StatusYellow
+		}
+	}
+	if info.PendingWrites = db.pending.describe(c.ID); len(info.PendingWrites) > 0 && info.Status == api.StatusGreen {
+		info.Status = api.StatusYellow
+	}
 }
 
 type (

@@ -10,25 +10,26 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/zoo"
-	"github.com/vectord/vectord/engine/shard"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage"
 )
 
 // plainExact answers a query by comparing it with every vector in storage.
-func (b *recallBench) plainExact(q vectord.Query) []vectord.Hit {
+func (b *recallBench) plainExact(q api.Query) []api.Hit {
 	b.t.Helper()
 	s, err := b.db.reader.NewSearch(b.t.Context(), b.collection(), &q)
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	type compared struct {
-		id       vectord.PointID
+		id       api.PointID
 		distance float32
 	}
 	var all []compared
-	err = b.shard().EachVector(b.t.Context(), &s.Search, s.Filter, func(id vectord.PointID, _ storage.PointRow, v *vectord.Vector) bool {
+	err = b.shard().EachVector(b.t.Context(), &s.Search, s.Filter, func(id api.PointID, _ storage.PointRow, v *api.Vector) bool {
 		if distance, ok := s.DistanceTo(v); ok && distance == distance {
 			all = append(all, compared{id, distance})
 		}
@@ -38,7 +39,7 @@ func (b *recallBench) plainExact(q vectord.Query) []vectord.Hit {
 		b.t.Fatal(err)
 	}
 	slices.SortFunc(all, func(a, b compared) int { return cmp.Or(cmp.Compare(a.distance, b.distance), a.id.Compare(b.id)) })
-	hits := []vectord.Hit{}
+	hits := []api.Hit{}
 	for _, c := range all[min(q.Offset, len(all)):min(q.Offset+q.Limit, len(all))] {
 		score := shard.ScoreOf(s.Order, c.distance)
 		if q.ScoreThreshold != nil && !s.Order.Nearer(score, *q.ScoreThreshold) {
@@ -52,7 +53,7 @@ func (b *recallBench) plainExact(q vectord.Query) []vectord.Hit {
 		if err != nil {
 			b.t.Fatal(err)
 		}
-		hits = append(hits, vectord.Hit{Record: vectord.Record{ID: c.id, Version: slot.Version}, Score: score})
+		hits = append(hits, api.Hit{Record: api.Record{ID: c.id, Version: slot.Version}, Score: score})
 	}
 	return hits
 }
@@ -60,21 +61,22 @@ func (b *recallBench) plainExact(q vectord.Query) []vectord.Hit {
 // TestExact checks that an exact search returns the same hits as a comparison with every vector. It
 // covers some kinds of data, TestLongExact covers all.
 func TestExact(t *testing.T) {
-	testExact(t, 800, map[string][]vectord.Distance{"clusters": {vectord.Cosine}, "words": {vectord.Euclid}, "half-equal": {vectord.Manhattan},
-		"one-long": {vectord.Dot}, "huge": {vectord.Dot}, "places": {vectord.Euclid}})
+	testExact(t, 800, map[string][]api.Distance{"clusters": {api.Cosine}, "words": {api.Euclid}, "half-equal": {api.Manhattan},
+		"one-long": {api.Dot}, "huge": {api.Dot}, "places": {api.Euclid}})
 }
 
 // TestLongExact is TestExact for all kinds of data. Each run picks a random distance for each kind.
 func TestLongExact(t *testing.T) {
-	all := map[string][]vectord.Distance{}
-	distances := []vectord.Distance{vectord.Cosine, vectord.Dot, vectord.Euclid, vectord.Manhattan}
+	testutil.Long(t)
+	all := map[string][]api.Distance{}
+	distances := []api.Distance{api.Cosine, api.Dot, api.Euclid, api.Manhattan}
 	for _, kind := range zoo.Kinds() {
 		all[kind.Name] = distances[rand.IntN(len(distances)):][:1]
 	}
 	testExact(t, 3000, all)
 }
 
-func testExact(t *testing.T, n int, cells map[string][]vectord.Distance) {
+func testExact(t *testing.T, n int, cells map[string][]api.Distance) {
 	seed := uint64(time.Now().UnixNano())
 	for _, kind := range zoo.Kinds() {
 		for _, d := range cells[kind.Name] {
@@ -85,21 +87,21 @@ func testExact(t *testing.T, n int, cells map[string][]vectord.Distance) {
 				b, _ := zooBench(t, &kind, d, size)
 				base, asked := kind.Vectors(seed, size/10, 100)
 				b.delete(rng.IntN(size/2), size/10)
-				fresh := vectord.Operation{Kind: vectord.OpUpsert}
+				fresh := api.Operation{Kind: api.OpUpsert}
 				for i := range size / 10 { // some are new, some replace others
-					fresh.Points = append(fresh.Points, vectord.Point{ID: vectord.NumberID(uint64(size*9/10 + 2*i)),
-						Vectors: vectord.Unnamed(base.At(i))})
+					fresh.Points = append(fresh.Points, api.Point{ID: api.NumberID(uint64(size*9/10 + 2*i)),
+						Vectors: api.Unnamed(base.At(i))})
 				}
 				b.write(fresh)
 				for i := range asked.Len() {
-					q := vectord.Query{Nearest: vectord.Near(asked.At(i)), Limit: 1 + rng.IntN(20), Offset: rng.IntN(3) * rng.IntN(20),
-						Params: vectord.SearchParams{Exact: true}}
+					q := api.Query{Nearest: api.Near(asked.At(i)), Limit: 1 + rng.IntN(20), Offset: rng.IntN(3) * rng.IntN(20),
+						Params: api.SearchParams{Exact: true}}
 					if i%3 == 0 {
-						ids := make([]vectord.PointID, size/2)
+						ids := make([]api.PointID, size/2)
 						for j := range ids {
-							ids[j] = vectord.NumberID(rng.Uint64N(uint64(size)))
+							ids[j] = api.NumberID(rng.Uint64N(uint64(size)))
 						}
-						q.Filter = &vectord.Filter{Must: []vectord.Condition{{HasID: &ids}}}
+						q.Filter = &api.Filter{Must: []api.Condition{{HasID: &ids}}}
 					}
 					want := b.plainExact(q)
 					if i%4 == 0 && len(want) > 0 {
@@ -120,11 +122,11 @@ func testExact(t *testing.T, n int, cells map[string][]vectord.Distance) {
 func TestExactProves(t *testing.T) {
 	t.Parallel()
 	kind := zoo.Kinds()[0]
-	b, _ := zooBench(t, &kind, vectord.Cosine, 1000)
+	b, _ := zooBench(t, &kind, api.Cosine, 1000)
 	_, asked := kind.Vectors(2, 1, 20)
 	for i := range asked.Len() {
-		q := vectord.Query{Nearest: vectord.Near(asked.At(i)), Limit: 10, Params: vectord.SearchParams{Exact: true},
-			Explain: &vectord.Explanation{}}
+		q := api.Query{Nearest: api.Near(asked.At(i)), Limit: 10, Params: api.SearchParams{Exact: true},
+			Explain: &api.Explanation{}}
 		b.search(q)
 		if x := q.Explain; !x.Exact || x.Candidates > 100 || x.Visited < 1000 ||
 			len(x.Plans) != 1 || x.Plans[0] != "exact" {
@@ -138,18 +140,18 @@ func TestExactProves(t *testing.T) {
 func TestExactDuringWrites(t *testing.T) {
 	t.Parallel()
 	kind := zoo.Kinds()[0]
-	b, _ := zooBench(t, &kind, vectord.Euclid, 1200)
+	b, _ := zooBench(t, &kind, api.Euclid, 1200)
 	base, _ := kind.Vectors(3, 1000, 1)
 	var writing sync.WaitGroup
 	writing.Go(func() {
 		for i := range 100 {
-			op := vectord.Operation{Kind: vectord.OpUpsert}
-			op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(7), Vectors: vectord.Unnamed(base.At(0))})
+			op := api.Operation{Kind: api.OpUpsert}
+			op.Points = append(op.Points, api.Point{ID: api.NumberID(7), Vectors: api.Unnamed(base.At(0))})
 			for j := range 5 {
-				op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(100 + 5*i + j)),
-					Vectors: vectord.Unnamed(base.At(5*i + j + 1))})
+				op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(100 + 5*i + j)),
+					Vectors: api.Unnamed(base.At(5*i + j + 1))})
 			}
-			if _, err := b.db.Write(context.Background(), "c", []vectord.Operation{op}, vectord.WriteOptions{}); err != nil {
+			if _, err := b.engine.Write(context.Background(), "c", []api.Operation{op}, api.WriteOptions{}); err != nil {
 				t.Error(err)
 				return
 			}
@@ -157,13 +159,13 @@ func TestExactDuringWrites(t *testing.T) {
 	})
 	done := make(chan struct{})
 	go func() { writing.Wait(); close(done) }()
-	q := vectord.Query{Nearest: vectord.Near(base.At(0)), Limit: 1, Params: vectord.SearchParams{Exact: true}}
+	q := api.Query{Nearest: api.Near(base.At(0)), Limit: 1, Params: api.SearchParams{Exact: true}}
 	for found := false; ; {
-		hits, err := b.db.Search(context.Background(), "c", q)
+		hits, err := b.engine.Search(context.Background(), "c", q)
 		if err != nil {
 			t.Fatal(err)
 		}
-		is := len(hits) == 1 && hits[0].ID == vectord.NumberID(7)
+		is := len(hits) == 1 && hits[0].ID == api.NumberID(7)
 		if found && !is {
 			t.Fatalf("the point itself was found, and then %v", hits)
 		}

@@ -3,11 +3,14 @@ package engine
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"time"
 
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/shard"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/shard"
 )
 
 // A point may have an expiry time. After this time, reads leave the point out. Each node decides
@@ -21,24 +24,22 @@ const (
 	sweptPerCommand = 4096
 )
 
-// sweep removes expired points of all collections until the DB closes. Only the leader does this.
-func (db *DB) sweep() {
-	defer db.background.Done()
-	tick := time.NewTicker(sweepInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-db.stop.Done():
-			return
-		}
-		if !db.leading.Load() {
-			continue
-		}
-		for _, col := range db.catalog.InUse() {
+// expirer proposes the commands that remove expired points.
+type expirer struct {
+	catalog   *catalog.Catalog
+	log       *proposer
+	logger    *slog.Logger
+	expiredBy func() int64       // see Options.ExpiredBy
+	removed   prometheus.Counter // of points
+}
+
+// Run removes the expired points of all collections until ctx ends. Only the leader runs it.
+func (e *expirer) Run(ctx context.Context) {
+	for pause(ctx, sweepInterval) == nil {
+		for _, col := range e.catalog.InUse() {
 			for _, s := range col.Shards {
-				if err := db.sweepShard(db.stop, col, s); err != nil && db.stop.Err() == nil {
-					db.logger.Error("removing expired points failed, reads leave them out",
+				if err := e.sweepShard(ctx, col, s); err != nil && ctx.Err() == nil {
+					e.logger.Error("removing expired points failed, reads leave them out",
 						"collection", col.Name, "error", err)
 				}
 			}
@@ -47,13 +48,13 @@ func (db *DB) sweep() {
 }
 
 // sweepShard removes the expired points of a shard.
-func (db *DB) sweepShard(ctx context.Context, col *catalog.Collection, s *shard.Shard) error {
+func (e *expirer) sweepShard(ctx context.Context, col *catalog.Collection, s *shard.Shard) error {
 	for ctx.Err() == nil {
-		w := commands.Expire{Collection: col.ID, Shard: s.ID, IDs: s.ExpiredIDs(db.expiredBy(), sweptPerCommand)}
+		w := commands.Expire{Collection: col.ID, Shard: s.ID, IDs: s.ExpiredIDs(e.expiredBy(), sweptPerCommand)}
 		if len(w.IDs) == 0 {
 			return nil
 		}
-		r, err := db.log.Propose(ctx, s.Group, w.Append(nil))
+		r, err := e.log.Propose(ctx, s.Group, w.Append(nil))
 		if err == nil {
 			err = r.Err
 		}
@@ -61,7 +62,7 @@ func (db *DB) sweepShard(ctx context.Context, col *catalog.Collection, s *shard.
 			return fmt.Errorf("remove %d expired points: %w", len(w.IDs), err)
 		}
 		done, _ := r.Value.(int)
-		db.metrics.expired.Add(float64(done))
+		e.removed.Add(float64(done))
 		if done == 0 || done == len(w.IDs) && done < sweptPerCommand {
 			return nil
 		}
@@ -75,7 +76,7 @@ func (a *Applier) expirePoints(x *commands.Expire) (done int, err error) {
 		return len(x.IDs), nil
 	}
 	col := a.db.catalog.Get(x.Collection)
-	if col == nil || col.Sealed() {
+	if col == nil || moved(col) {
 		return 0, nil // the points were dropped with the collection, or have other shards now
 	}
 	s, err := a.entryShard(col, x.Shard)

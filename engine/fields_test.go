@@ -9,14 +9,15 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/fields"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/storage"
 )
 
-var fieldTypes = []vectord.FieldType{vectord.FieldKeyword, vectord.FieldInteger, vectord.FieldFloat, vectord.FieldBool,
-	vectord.FieldDatetime, vectord.FieldUUID, vectord.FieldGeo, vectord.FieldText}
+var fieldTypes = []api.FieldType{api.FieldKeyword, api.FieldInteger, api.FieldFloat, api.FieldBool,
+	api.FieldDatetime, api.FieldUUID, api.FieldGeo, api.FieldText}
 
 // fieldLog is a log that applies proposals one after another. Several goroutines may propose.
 type fieldLog struct {
@@ -26,14 +27,14 @@ type fieldLog struct {
 	closed bool
 }
 
-func (l *fieldLog) Propose(_ context.Context, group uint32, command []byte) (vectord.Result, error) {
+func (l *fieldLog) Propose(_ context.Context, group uint32, command []byte) (logentry.Result, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
-		return vectord.Result{}, vectord.Errorf(vectord.KindClosed, "closed")
+		return logentry.Result{}, api.Errorf(api.KindClosed, "closed")
 	}
 	l.last++
-	return l.r.apply(vectord.Entry{Group: group, Index: l.last, Time: int64(l.last), Command: command})[0], nil
+	return l.r.apply(logentry.Entry{Group: group, Index: l.last, Time: int64(l.last), Command: command})[0], nil
 }
 
 func (l *fieldLog) Barrier(context.Context) (uint64, error) {
@@ -51,9 +52,9 @@ type fieldBench struct {
 func newFieldBench(t testing.TB, shards int) *fieldBench {
 	b := &fieldBench{replica: newReplica(t)}
 	b.start()
-	config := vectord.DefaultCollectionConfig(2, vectord.Euclid)
+	config := api.DefaultCollectionConfig(2, api.Euclid)
 	config.Params.ShardNumber = shards
-	if err := b.db.CreateCollection(context.Background(), "c", config); err != nil {
+	if err := b.engine.CreateCollection(context.Background(), "c", config); err != nil {
 		t.Fatal(err)
 	}
 	return b
@@ -92,15 +93,15 @@ func (b *fieldBench) cut(percent int, seed uint64) {
 	b.start()
 }
 
-func (b *fieldBench) write(ops ...vectord.Operation) {
-	if _, err := b.db.Write(context.Background(), "c", ops, vectord.WriteOptions{}); err != nil {
+func (b *fieldBench) write(ops ...api.Operation) {
+	if _, err := b.engine.Write(context.Background(), "c", ops, api.WriteOptions{}); err != nil {
 		b.t.Error(err)
 	}
 }
 
-func (b *fieldBench) index(name string, schema vectord.FieldSchema, wait bool) {
+func (b *fieldBench) index(name string, schema api.FieldSchema, wait bool) {
 	b.t.Helper()
-	r, err := b.db.CreateFieldIndex(context.Background(), "c", name, schema, wait)
+	r, err := b.engine.CreateFieldIndex(context.Background(), "c", name, schema, wait)
 	if err != nil || wait && r.Pending {
 		b.t.Fatalf("index on %s: pending %v: %v", name, r.Pending, err)
 	}
@@ -123,13 +124,13 @@ func (b *fieldBench) check(what string) {
 	defer b.log.mu.Unlock()
 	c := b.collection()
 	for _, s := range c.Shards {
-		var ready fields.Specs
+		var ready payloadindex.Specs
 		for _, d := range c.Fields {
 			if d.Ready {
 				ready = append(ready, d)
 			}
 		}
-		var stored, want fields.Indexes
+		var stored, want payloadindex.Indexes
 		want.Follow(ready)
 		want.Release()
 		err := b.store.ScanSlots(s.ID, func(slot uint32, row storage.SlotRow) error {
@@ -137,7 +138,7 @@ func (b *fieldBench) check(what string) {
 			if err != nil || !ok || point.Slot != slot {
 				return errors.Join(err, fmt.Errorf("slot %d", slot))
 			}
-			steps, err := ready.AppendSteps(nil, nil, &point, fields.TermsMax)
+			steps, err := ready.AppendSteps(nil, nil, &point, payloadindex.TermsMax)
 			stored.Add(slot)
 			want.Add(slot)
 			want.Apply(steps)
@@ -165,17 +166,17 @@ var fieldPayloads = []string{``, `{}`, `{"k":"red","n":1,"tags":["a","b"]}`, `{"
 func randomPayload(rng *rand.Rand) []byte { return []byte(fieldPayloads[rng.IntN(len(fieldPayloads))]) }
 
 func (b *fieldBench) randomWrite(rng *rand.Rand, ids int) {
-	op := vectord.Operation{Kind: vectord.OperationKind(1 + rng.IntN(7))}
+	op := api.Operation{Kind: api.OperationKind(1 + rng.IntN(7))}
 	for _, n := range rng.Perm(ids)[:1+rng.IntN(8)] {
-		id := vectord.NumberID(uint64(n))
+		id := api.NumberID(uint64(n))
 		switch op.Kind {
-		case vectord.OpUpsert:
-			op.Points = append(op.Points, vectord.Point{ID: id, Vectors: vectord.Unnamed([]float32{rng.Float32(), 1}),
+		case api.OpUpsert:
+			op.Points = append(op.Points, api.Point{ID: id, Vectors: api.Unnamed([]float32{rng.Float32(), 1}),
 				Payload: randomPayload(rng)})
-		case vectord.OpUpdateVectors:
+		case api.OpUpdateVectors:
 			if _, ok, _ := b.store.Point(b.collection().ShardOf(id).ID, id); ok {
-				op.Points = append(op.Points, vectord.Point{ID: id,
-					Vectors: vectord.Unnamed([]float32{rng.Float32(), 1})})
+				op.Points = append(op.Points, api.Point{ID: id,
+					Vectors: api.Unnamed([]float32{rng.Float32(), 1})})
 			}
 		default:
 			if _, ok, _ := b.store.Point(b.collection().ShardOf(id).ID, id); ok {
@@ -187,13 +188,13 @@ func (b *fieldBench) randomWrite(rng *rand.Rand, ids int) {
 		return
 	}
 	switch op.Kind {
-	case vectord.OpSetPayload:
+	case api.OpSetPayload:
 		op.Payload = []byte(`{"k":"set","n":7}`)
-	case vectord.OpOverwritePayload:
+	case api.OpOverwritePayload:
 		if op.Payload = randomPayload(rng); len(op.Payload) == 0 {
 			op.Payload = []byte(`{}`)
 		}
-	case vectord.OpDeletePayload:
+	case api.OpDeletePayload:
 		op.Keys = []string{"k", "tags[]"}
 	}
 	b.write(op)
@@ -212,10 +213,10 @@ func TestFieldIndexesFollow(t *testing.T) {
 			what := fmt.Sprintf("seed %d, step %d", seed, step)
 			switch n := rng.IntN(30); {
 			case n < 3:
-				schema := vectord.FieldSchema{Type: fieldTypes[rng.IntN(len(fieldTypes))]}
+				schema := api.FieldSchema{Type: fieldTypes[rng.IntN(len(fieldTypes))]}
 				b.index(name(), schema, rng.IntN(4) > 0)
 			case n == 3:
-				if _, err := b.db.DeleteFieldIndex(context.Background(), "c", name()); err != nil {
+				if _, err := b.engine.DeleteFieldIndex(context.Background(), "c", name()); err != nil {
 					t.Fatal(err)
 				}
 			case n == 4:
@@ -251,14 +252,14 @@ func TestFieldIndexBuiltUnderWrites(t *testing.T) {
 	defer b.stop()
 	const points = 2*2048 + 100 // more than two commands fill
 	for first := 0; first < points; first += 500 {
-		op := vectord.Operation{Kind: vectord.OpUpsert}
+		op := api.Operation{Kind: api.OpUpsert}
 		for id := first; id < min(first+500, points); id++ {
-			op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(id)),
-				Vectors: vectord.Unnamed([]float32{1, 2}), Payload: randomPayload(rng)})
+			op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(id)),
+				Vectors: api.Unnamed([]float32{1, 2}), Payload: randomPayload(rng)})
 		}
 		b.write(op)
 	}
-	filter, err := vectord.ParseFilter([]byte(`{"must":[{"key":"k","match":{"value":"red"}},{"key":"n","range":{"gt":0}}]}`))
+	filter, err := api.ParseFilter([]byte(`{"must":[{"key":"k","match":{"value":"red"}},{"key":"n","range":{"gt":0}}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -273,11 +274,11 @@ func TestFieldIndexBuiltUnderWrites(t *testing.T) {
 					return
 				default:
 				}
-				op := vectord.Operation{Kind: vectord.OpUpsert}
+				op := api.Operation{Kind: api.OpUpsert}
 				for range 5 {
 					id := uint64(rng.IntN(points/2))*2 + worker // each worker has its own IDs
-					op.Points = append(op.Points[:0], vectord.Point{ID: vectord.NumberID(id),
-						Vectors: vectord.Unnamed([]float32{1, 2}), Payload: randomPayload(rng)})
+					op.Points = append(op.Points[:0], api.Point{ID: api.NumberID(id),
+						Vectors: api.Unnamed([]float32{1, 2}), Payload: randomPayload(rng)})
 				}
 				b.write(op)
 			}
@@ -290,16 +291,16 @@ func TestFieldIndexBuiltUnderWrites(t *testing.T) {
 				return
 			default:
 			}
-			if _, err := b.db.Count(context.Background(), "c", filter); err != nil {
+			if _, err := b.engine.Count(context.Background(), "c", filter); err != nil {
 				t.Error(err)
 			}
-			if _, err := b.db.Search(context.Background(), "c", vectord.Query{Nearest: vectord.Near([]float32{1, 2}), Limit: 5, Filter: filter}); err != nil {
+			if _, err := b.engine.Search(context.Background(), "c", api.Query{Nearest: api.Near([]float32{1, 2}), Limit: 5, Filter: filter}); err != nil {
 				t.Error(err)
 			}
 		}
 	})
-	b.index("k", vectord.FieldSchema{Type: vectord.FieldKeyword}, true)
-	b.index("n", vectord.FieldSchema{Type: vectord.FieldFloat}, true)
+	b.index("k", api.FieldSchema{Type: api.FieldKeyword}, true)
+	b.index("n", api.FieldSchema{Type: api.FieldFloat}, true)
 	for range 30 {
 		b.randomWrite(rng, points)
 	}
@@ -318,9 +319,9 @@ func TestIndexedSearchMeetsNoHalf(t *testing.T) {
 	defer b.stop()
 	const points = 40
 	upsert := func(rng *rand.Rand, ids ...int) {
-		op := vectord.Operation{Kind: vectord.OpUpsert}
+		op := api.Operation{Kind: api.OpUpsert}
 		for _, id := range ids {
-			p := vectord.Point{ID: vectord.NumberID(uint64(id)), Vectors: vectord.Unnamed([]float32{rng.Float32(), 1}),
+			p := api.Point{ID: api.NumberID(uint64(id)), Vectors: api.Unnamed([]float32{rng.Float32(), 1}),
 				Payload: []byte(`{"k":"red"}`)}
 			if id >= points {
 				// Enough points that do not match, so that a full scan costs more than the index.
@@ -332,8 +333,8 @@ func TestIndexedSearchMeetsNoHalf(t *testing.T) {
 	}
 	seed := rand.Uint64()
 	rng := rand.New(rand.NewPCG(seed, 1))
-	upsert(rng, rng.Perm((2+fields.ReadCost)*points)...)
-	b.index("k", vectord.FieldSchema{Type: vectord.FieldKeyword}, true)
+	upsert(rng, rng.Perm((2+payloadindex.ReadCost)*points)...)
+	b.index("k", api.FieldSchema{Type: api.FieldKeyword}, true)
 	var work sync.WaitGroup
 	stop := make(chan struct{})
 	work.Go(func() {
@@ -350,17 +351,17 @@ func TestIndexedSearchMeetsNoHalf(t *testing.T) {
 	ctx := context.Background()
 	for i := range 300 {
 		// Use different filters, so that their results do not come from the cache.
-		filter, err := vectord.ParseFilter(fmt.Appendf(nil, `{"must":{"key":"k","match":{"any":["red","%d"]}}}`, i%100))
+		filter, err := api.ParseFilter(fmt.Appendf(nil, `{"must":{"key":"k","match":{"any":["red","%d"]}}}`, i%100))
 		if err != nil {
 			t.Fatal(err)
 		}
-		hits, err := b.db.Search(ctx, "c", vectord.Query{Nearest: vectord.Near([]float32{1, 2}),
+		hits, err := b.engine.Search(ctx, "c", api.Query{Nearest: api.Near([]float32{1, 2}),
 			Limit: points + i%5, Filter: filter})
 		if err != nil || len(hits) != points {
 			t.Errorf("seed %d: search %d found %d of %d points: %v", seed, i, len(hits), points, err)
 			break
 		}
-		page, err := b.db.Scroll(ctx, "c", vectord.ScrollRequest{Limit: points, Filter: filter})
+		page, err := b.engine.Scroll(ctx, "c", api.ScrollRequest{Limit: points, Filter: filter})
 		if err != nil || len(page.Points) != points || page.Next != nil {
 			t.Errorf("seed %d: scroll %d found %d of %d points: %v", seed, i, len(page.Points), points, err)
 			break
@@ -375,7 +376,7 @@ func TestIndexedSearchMeetsNoHalf(t *testing.T) {
 func TestFieldIndexCommands(t *testing.T) {
 	b := newFieldBench(t, 2)
 	defer b.stop()
-	keyword, integer := vectord.FieldSchema{Type: vectord.FieldKeyword}, vectord.FieldSchema{Type: vectord.FieldInteger}
+	keyword, integer := api.FieldSchema{Type: api.FieldKeyword}, api.FieldSchema{Type: api.FieldInteger}
 	numbers := func() (numbers []uint16) {
 		for _, d := range b.collection().Fields {
 			numbers = append(numbers, d.Number)
@@ -388,8 +389,8 @@ func TestFieldIndexCommands(t *testing.T) {
 			t.Errorf("indexes %v, want %v", got, want)
 		}
 	}
-	b.write(vectord.Operation{Kind: vectord.OpUpsert,
-		Points: []vectord.Point{{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1, 2}),
+	b.write(api.Operation{Kind: api.OpUpsert,
+		Points: []api.Point{{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1, 2}),
 			Payload: []byte(`{"k":"x","n":1}`)}}})
 	b.index("k", keyword, true)
 	b.index("k", keyword, true)
@@ -402,35 +403,35 @@ func TestFieldIndexCommands(t *testing.T) {
 	b.index("k", integer, true)
 	expect(1, 2)
 	ctx := context.Background()
-	if _, err := b.db.DeleteFieldIndex(ctx, "c", "n"); err != nil {
+	if _, err := b.engine.DeleteFieldIndex(ctx, "c", "n"); err != nil {
 		t.Error(err)
 	}
 	expect(2)
 	b.index("n", keyword, true)
 	expect(2, 3)
 	b.check("at the end")
-	refused := func(collection, name string, s vectord.FieldSchema, kind vectord.Kind) {
+	refused := func(collection, name string, s api.FieldSchema, kind api.Kind) {
 		t.Helper()
-		if _, err := b.db.CreateFieldIndex(ctx, collection, name, s, true); vectord.KindOf(err) != kind {
+		if _, err := b.engine.CreateFieldIndex(ctx, collection, name, s, true); api.KindOf(err) != kind {
 			t.Errorf("index on %q of type %s: %v, want kind %s", name, s.Type, err, kind)
 		}
 	}
-	refused("none", "k", keyword, vectord.KindNotFound)
-	refused("c", "", keyword, vectord.KindUnprocessable)
-	refused("c", "a[", keyword, vectord.KindInvalid)
-	refused("c", `"k"`, keyword, vectord.KindInvalid)
-	refused("c", "x", vectord.FieldSchema{Type: "color"}, vectord.KindInvalid)
-	refused("c", "x", vectord.FieldSchema{Type: vectord.FieldText,
-		Params: []byte(`{"tokenizer":"none"}`)}, vectord.KindInvalid)
+	refused("none", "k", keyword, api.KindNotFound)
+	refused("c", "", keyword, api.KindUnprocessable)
+	refused("c", "a[", keyword, api.KindInvalid)
+	refused("c", `"k"`, keyword, api.KindInvalid)
+	refused("c", "x", api.FieldSchema{Type: "color"}, api.KindInvalid)
+	refused("c", "x", api.FieldSchema{Type: api.FieldText,
+		Params: []byte(`{"tokenizer":"none"}`)}, api.KindInvalid)
 	expect(2, 3)
-	info, err := b.db.CollectionInfo("c")
-	if f := info.Fields["k"]; err != nil || f.Type != vectord.FieldInteger || f.Points != 1 || len(info.Fields) != 2 {
+	info, err := b.engine.CollectionInfo("c")
+	if f := info.Fields["k"]; err != nil || f.Type != api.FieldInteger || f.Points != 1 || len(info.Fields) != 2 {
 		t.Errorf("info %+v: %v", info.Fields, err)
 	}
-	for i := range vectord.MaxFieldIndexes - 2 {
+	for i := range api.MaxFieldIndexes - 2 {
 		b.index(fmt.Sprint("f", i), keyword, false)
 	}
-	refused("c", "one.more", keyword, vectord.KindInvalid)
+	refused("c", "one.more", keyword, api.KindInvalid)
 }
 
 // TestRefusedFieldIndex refuses to replace a payload index, because the collection has had too many
@@ -441,11 +442,11 @@ func TestRefusedFieldIndex(t *testing.T) {
 	if err := b.db.RaiseVersion(t.Context(), CommandVersion); err != nil {
 		t.Fatal(err)
 	}
-	b.write(vectord.Operation{Kind: vectord.OpUpsert, Points: []vectord.Point{pointAt(1, 1, 2, `{"k":"x"}`)}})
-	b.index("k", vectord.FieldSchema{Type: vectord.FieldKeyword}, true)
+	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{pointAt(1, 1, 2, `{"k":"x"}`)}})
+	b.index("k", api.FieldSchema{Type: api.FieldKeyword}, true)
 	b.collection().NextField = fieldsMax
-	_, err := b.db.CreateFieldIndex(t.Context(), "c", "k", vectord.FieldSchema{Type: vectord.FieldText}, true)
-	if vectord.KindOf(err) != vectord.KindInvalid {
+	_, err := b.engine.CreateFieldIndex(t.Context(), "c", "k", api.FieldSchema{Type: api.FieldText}, true)
+	if api.KindOf(err) != api.KindInvalid {
 		t.Errorf("index %d of a collection: %v", fieldsMax+1, err)
 	}
 	b.restart()
@@ -458,38 +459,38 @@ func TestRefusedFieldIndex(t *testing.T) {
 func TestTextIndexDecides(t *testing.T) {
 	b := newFieldBench(t, 1)
 	defer b.stop()
-	b.write(vectord.Operation{Kind: vectord.OpUpsert, Points: []vectord.Point{
-		{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1, 2}),
+	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{
+		{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1, 2}),
 			Payload: []byte(`{"t":"Quick brown foxes"}`)},
-		{ID: vectord.NumberID(2), Vectors: vectord.Unnamed([]float32{1, 2}), Payload: []byte(`{"t":"brown quick"}`)},
-		{ID: vectord.NumberID(3), Vectors: vectord.Unnamed([]float32{1, 2}),
+		{ID: api.NumberID(2), Vectors: api.Unnamed([]float32{1, 2}), Payload: []byte(`{"t":"brown quick"}`)},
+		{ID: api.NumberID(3), Vectors: api.Unnamed([]float32{1, 2}),
 			Payload: []byte(`{"t":["quick","brown"]}`)},
 	}})
 	count := func(match string, want int) {
 		t.Helper()
-		f, err := vectord.ParseFilter([]byte(`{"must":{"key":"t","match":` + match + `}}`))
+		f, err := api.ParseFilter([]byte(`{"must":{"key":"t","match":` + match + `}}`))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := b.db.Count(context.Background(), "c", f); err != nil || got != want {
+		if got, err := b.engine.Count(context.Background(), "c", f); err != nil || got != want {
 			t.Errorf("%s: %d %v, want %d", match, got, err, want)
 		}
 	}
 	count(`{"text":"brown QUICK"}`, 2)
 	count(`{"text":"rown"}`, 0)
-	b.index("t", vectord.FieldSchema{Type: vectord.FieldText}, true)
+	b.index("t", api.FieldSchema{Type: api.FieldText}, true)
 	count(`{"text":"brown QUICK"}`, 3)
 	count(`{"text":"rown"}`, 0)
 	count(`{"phrase":"quick brown"}`, 1)
 	count(`{"text_any":"foxes none"}`, 1)
-	f, err := vectord.ParseFilter([]byte(`{"must":{"key":"t","match":{"text":"FOXES quick"}}}`))
+	f, err := api.ParseFilter([]byte(`{"must":{"key":"t","match":{"text":"FOXES quick"}}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.write(vectord.Operation{Kind: vectord.OpSetPayload, Filter: f, Payload: []byte(`{"t":"found"}`)})
+	b.write(api.Operation{Kind: api.OpSetPayload, Filter: f, Payload: []byte(`{"t":"found"}`)})
 	count(`{"text":"Found"}`, 1)
 	count(`{"text":"brown QUICK"}`, 2)
-	if _, err := b.db.DeleteFieldIndex(context.Background(), "c", "t"); err != nil {
+	if _, err := b.engine.DeleteFieldIndex(context.Background(), "c", "t"); err != nil {
 		t.Fatal(err)
 	}
 	count(`{"text":"brown QUICK"}`, 1)

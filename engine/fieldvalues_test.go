@@ -8,8 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/fields"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/index"
 )
 
 // TestValuesOfFields compares the values and the order that indexes return with those in the
@@ -22,29 +23,29 @@ func TestValuesOfFields(t *testing.T) {
 	type point struct {
 		words  []string
 		number float64
-		when   vectord.Datetime
+		when   api.Datetime
 	}
 	long := strings.Repeat("long ", 60)
 	words := []string{"a", "b", "", "c\x00", long + "1", long + "2", "00000000-0000-0000-0000-000000000001"}
-	points := map[vectord.PointID]point{}
-	op := vectord.Operation{Kind: vectord.OpUpsert}
+	points := map[api.PointID]point{}
+	op := api.Operation{Kind: api.OpUpsert}
 	for i := range uint64(300) {
-		p := point{number: float64(rng.IntN(40)-20) / 2, when: vectord.Datetime(rng.IntN(1000)) * 1_000_000}
+		p := point{number: float64(rng.IntN(40)-20) / 2, when: api.Datetime(rng.IntN(1000)) * 1_000_000}
 		for _, w := range rng.Perm(len(words))[:rng.IntN(3)] {
 			p.words = append(p.words, words[w])
 		}
-		points[vectord.NumberID(i)] = p
+		points[api.NumberID(i)] = p
 		var texts []string
 		for _, w := range p.words {
 			texts = append(texts, `"`+strings.ReplaceAll(w, "\x00", `\u0000`)+`"`)
 		}
-		op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(i), Vectors: vectord.Unnamed([]float32{1, 2}),
+		op.Points = append(op.Points, api.Point{ID: api.NumberID(i), Vectors: api.Unnamed([]float32{1, 2}),
 			Payload: fmt.Appendf(nil, `{"w":[%s],"n":%v,"d":"%s","f":%v}`, strings.Join(texts, ","),
 				p.number, p.when, i%2 == 0)})
 	}
 	b.write(op)
-	for name, of := range map[string]vectord.FieldType{"w": vectord.FieldUUID, "n": vectord.FieldFloat, "d": vectord.FieldDatetime, "f": vectord.FieldBool} {
-		b.index(name, vectord.FieldSchema{Type: of}, true)
+	for name, of := range map[string]api.FieldType{"w": api.FieldUUID, "n": api.FieldFloat, "d": api.FieldDatetime, "f": api.FieldBool} {
+		b.index(name, api.FieldSchema{Type: of}, true)
 	}
 	c := b.collection()
 	s := c.Shards[0]
@@ -57,7 +58,7 @@ func TestValuesOfFields(t *testing.T) {
 		return row.Payload, err
 	}
 	for _, text := range []string{"{}", `{"must":{"key":"n","range":{"gt":0}}}`} {
-		filter, err := vectord.ParseFilter([]byte(text))
+		filter, err := api.ParseFilter([]byte(text))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -65,9 +66,9 @@ func TestValuesOfFields(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var found *fields.Matches
+		var found *payloadindex.Matches
 		if m != nil {
-			found = &fields.Matches{}
+			var slots index.Bitset
 			for id := range points {
 				row, _, err := b.store.Point(s.ID, id)
 				if err != nil {
@@ -76,10 +77,10 @@ func TestValuesOfFields(t *testing.T) {
 				if holds, err := m.Matches(id, row); err != nil {
 					t.Fatal(err)
 				} else if holds {
-					found.Slots = found.Slots.Set(row.Slot)
-					found.Count++
+					slots = slots.Set(row.Slot)
 				}
 			}
+			found = payloadindex.MatchesOf(slots, 0)
 		}
 		inFilter := func(p point) bool { return filter == nil || p.number > 0 }
 
@@ -92,11 +93,11 @@ func TestValuesOfFields(t *testing.T) {
 			}
 		}
 		grant := func(int) error { return nil }
-		counts, err := s.Fields.Counts(c.Fields.ByName("w"), found.AsFilter(), vectord.MaxLimit, grant, read)
+		counts, err := s.Fields.Counts(c.Fields.ByName("w"), found.AsFilter(), api.MaxLimit, grant, read)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !slices.IsSortedFunc(counts, fields.MostFirst) || len(counts) != len(want) {
+		if !slices.IsSortedFunc(counts, payloadindex.MostFirst) || len(counts) != len(want) {
 			t.Errorf("seed %d, %s: values %v, want %v in order", seed, text, counts, want)
 		}
 		for _, v := range counts {
@@ -117,12 +118,12 @@ func TestValuesOfFields(t *testing.T) {
 		}
 
 		for _, descending := range []bool{false, true} {
-			for _, from := range []*vectord.Number{nil, new(vectord.FloatNumber(2.5)), new(vectord.IntNumber(-3)), new(vectord.IntNumber(500_000_000))} {
-				for name, value := range map[string]func(p point) vectord.Number{
-					"n": func(p point) vectord.Number { return vectord.FloatNumber(p.number) },
-					"d": func(p point) vectord.Number { return vectord.IntNumber(int64(p.when)) },
+			for _, from := range []*api.Number{nil, new(api.FloatNumber(2.5)), new(api.IntNumber(-3)), new(api.IntNumber(500_000_000))} {
+				for name, value := range map[string]func(p point) api.Number{
+					"n": func(p point) api.Number { return api.FloatNumber(p.number) },
+					"d": func(p point) api.Number { return api.IntNumber(int64(p.when)) },
 				} {
-					var want []fields.Ordered
+					var want []payloadindex.Ordered
 					for id, p := range points {
 						row, _, err := b.store.Point(s.ID, id)
 						if err != nil {
@@ -130,10 +131,10 @@ func TestValuesOfFields(t *testing.T) {
 						}
 						v := value(p)
 						if inFilter(p) && (from == nil || v == *from || (v.Compare(*from) > 0) == !descending) {
-							want = append(want, fields.Ordered{Slot: row.Slot, Value: v})
+							want = append(want, payloadindex.Ordered{Slot: row.Slot, Value: v})
 						}
 					}
-					order := func(a, b fields.Ordered) int {
+					order := func(a, b payloadindex.Ordered) int {
 						c := a.Value.Compare(b.Value)
 						if descending {
 							c = -c
@@ -149,7 +150,7 @@ func TestValuesOfFields(t *testing.T) {
 						t.Fatalf("seed %d: %s from %v, descending %v: %v, want %v", seed, name,
 							from, descending, got, want)
 					}
-					bySlot := func(a, b fields.Ordered) int { return cmp.Compare(a.Slot, b.Slot) }
+					bySlot := func(a, b payloadindex.Ordered) int { return cmp.Compare(a.Slot, b.Slot) }
 					want = want[:len(got)] // got contains all points with its last value
 					slices.SortFunc(got, bySlot)
 					slices.SortFunc(want, bySlot)
@@ -161,7 +162,7 @@ func TestValuesOfFields(t *testing.T) {
 			}
 		}
 	}
-	if _, err := s.Fields.InOrder(c.Fields.ByName("w"), nil, false, nil, 10); vectord.KindOf(err) != vectord.KindInvalid {
+	if _, err := s.Fields.InOrder(c.Fields.ByName("w"), nil, false, nil, 10); api.KindOf(err) != api.KindInvalid {
 		t.Errorf("order by words: %v", err)
 	}
 }

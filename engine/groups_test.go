@@ -8,12 +8,12 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // groupedPoint describes a point for the tests of groups.
 type groupedPoint struct {
-	id     vectord.PointID
+	id     api.PointID
 	x      float32
 	values []string // as JSON
 }
@@ -25,7 +25,7 @@ func newGroupsBench(t testing.TB, rng *rand.Rand, large, others int) (*fieldBenc
 	b := newFieldBench(t, 3)
 	var points []groupedPoint
 	add := func(x float32, values ...string) {
-		points = append(points, groupedPoint{vectord.NumberID(uint64(len(points))), x, values})
+		points = append(points, groupedPoint{api.NumberID(uint64(len(points))), x, values})
 	}
 	for range large {
 		add(rng.Float32(), `"large"`)
@@ -41,7 +41,7 @@ func newGroupsBench(t testing.TB, rng *rand.Rand, large, others int) (*fieldBenc
 		}
 	}
 	for some := range slices.Chunk(points, 5000) {
-		op := vectord.Operation{Kind: vectord.OpUpsert}
+		op := api.Operation{Kind: api.OpUpsert}
 		for _, p := range some {
 			payload := "{\"g\":["
 			for i, v := range p.values {
@@ -50,7 +50,7 @@ func newGroupsBench(t testing.TB, rng *rand.Rand, large, others int) (*fieldBenc
 				}
 				payload += v
 			}
-			op.Points = append(op.Points, vectord.Point{ID: p.id, Vectors: vectord.Unnamed([]float32{p.x, 0}),
+			op.Points = append(op.Points, api.Point{ID: p.id, Vectors: api.Unnamed([]float32{p.x, 0}),
 				Payload: []byte(payload + "]}")})
 		}
 		b.write(op)
@@ -69,7 +69,7 @@ func TestGroupsAreFull(t *testing.T) {
 	defer b.stop()
 	slices.SortFunc(points, func(a, b groupedPoint) int { return cmp.Or(cmp.Compare(a.x, b.x), a.id.Compare(b.id)) })
 	var names []string // names of all groups, nearest first
-	members := map[string][]vectord.PointID{}
+	members := map[string][]api.PointID{}
 	for _, p := range points {
 		for _, v := range p.values {
 			if v == "2.5" || v == "true" {
@@ -83,20 +83,20 @@ func TestGroupsAreFull(t *testing.T) {
 	}
 	f := func(limit, size int) {
 		t.Helper()
-		groups, err := b.db.SearchGroups(t.Context(), "c", vectord.Groups{By: "g", Size: size,
-			Query: vectord.Query{Nearest: vectord.Near([]float32{0, 0}), Limit: limit,
-				Params: vectord.SearchParams{Exact: true}}})
+		groups, err := b.engine.SearchGroups(t.Context(), "c", api.Groups{By: "g", Size: size,
+			Query: api.Query{Nearest: api.Near([]float32{0, 0}), Limit: limit,
+				Params: api.SearchParams{Exact: true}}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		var got []string
 		for _, g := range groups {
 			name := fmt.Sprint(g.Value.Int)
-			if g.Value.Kind == vectord.ScalarString {
+			if g.Value.Kind == api.ScalarString {
 				name = fmt.Sprintf("%q", g.Value.String)
 			}
 			got = append(got, name)
-			var hits []vectord.PointID
+			var hits []api.PointID
 			for _, hit := range g.Hits {
 				hits = append(hits, hit.ID)
 			}
@@ -111,7 +111,7 @@ func TestGroupsAreFull(t *testing.T) {
 	f(1, 1)
 	f(2, 5)
 	f(40, 3)
-	b.index("g", vectord.FieldSchema{Type: vectord.FieldKeyword}, true)
+	b.index("g", api.FieldSchema{Type: api.FieldKeyword}, true)
 	f(1, 3)
 	f(10, 1)
 	f(len(names), 5)
@@ -124,14 +124,14 @@ func TestFacetsUnderWrites(t *testing.T) {
 	b := newFieldBench(t, 2)
 	defer b.stop()
 	const points = 300
-	op := vectord.Operation{Kind: vectord.OpUpsert}
+	op := api.Operation{Kind: api.OpUpsert}
 	for i := range uint64(points) {
-		op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(i), Vectors: vectord.Unnamed([]float32{float32(i), 1}),
+		op.Points = append(op.Points, api.Point{ID: api.NumberID(i), Vectors: api.Unnamed([]float32{float32(i), 1}),
 			Payload: fmt.Appendf(nil, `{"k":"red","n":%d}`, i%7)})
 	}
 	b.write(op)
-	b.index("k", vectord.FieldSchema{Type: vectord.FieldKeyword}, true)
-	b.index("n", vectord.FieldSchema{Type: vectord.FieldInteger}, true)
+	b.index("k", api.FieldSchema{Type: api.FieldKeyword}, true)
+	b.index("n", api.FieldSchema{Type: api.FieldInteger}, true)
 	ctx, stop := context.WithCancel(context.Background())
 	written := make(chan struct{})
 	go func() {
@@ -143,17 +143,17 @@ func TestFacetsUnderWrites(t *testing.T) {
 		}
 	}()
 	for i := range 200 {
-		filter, err := vectord.ParseFilter([]byte([]string{`{}`, `{"must":{"key":"n","range":{"gte":0}}}`, `{"must":{"key":"n","values_count":{"gte":1}}}`}[i%3]))
+		filter, err := api.ParseFilter([]byte([]string{`{}`, `{"must":{"key":"n","range":{"gte":0}}}`, `{"must":{"key":"n","values_count":{"gte":1}}}`}[i%3]))
 		if err != nil {
 			t.Fatal(err)
 		}
-		hits, err := b.db.Facet(ctx, "c", vectord.Facet{Key: "k", Limit: 3, Filter: filter})
+		hits, err := b.engine.Facet(ctx, "c", api.Facet{Key: "k", Limit: 3, Filter: filter})
 		if err != nil || len(hits) != 1 || hits[0].Count != points {
 			t.Errorf("facet %d: %v, %v, want %d points", i, hits, err, points)
 			break
 		}
-		page, err := b.db.Scroll(ctx, "c", vectord.ScrollRequest{Limit: vectord.MaxLimit,
-			OrderBy: &vectord.OrderBy{Key: "n"}, Filter: filter})
+		page, err := b.engine.Scroll(ctx, "c", api.ScrollRequest{Limit: api.MaxLimit,
+			OrderBy: &api.OrderBy{Key: "n"}, Filter: filter})
 		if err != nil || len(page.Points) != points {
 			t.Errorf("scroll %d: %d points, %v, want %d", i, len(page.Points), err, points)
 			break
@@ -166,10 +166,10 @@ func TestFacetsUnderWrites(t *testing.T) {
 func BenchmarkSearchGroups(b *testing.B) {
 	bench, _ := newGroupsBench(b, rand.New(rand.NewPCG(1, 1)), 5000, 1000)
 	defer bench.stop()
-	bench.index("g", vectord.FieldSchema{Type: vectord.FieldKeyword}, true)
+	bench.index("g", api.FieldSchema{Type: api.FieldKeyword}, true)
 	for b.Loop() {
-		if _, err := bench.db.SearchGroups(context.Background(), "c", vectord.Groups{By: "g", Size: 3,
-			Query: vectord.Query{Nearest: vectord.Near([]float32{2, 0}), Limit: 10}}); err != nil {
+		if _, err := bench.engine.SearchGroups(context.Background(), "c", api.Groups{By: "g", Size: 3,
+			Query: api.Query{Nearest: api.Near([]float32{2, 0}), Limit: 10}}); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -178,9 +178,9 @@ func BenchmarkSearchGroups(b *testing.B) {
 func BenchmarkFacet(b *testing.B) {
 	bench, _ := newGroupsBench(b, rand.New(rand.NewPCG(1, 1)), 5000, 1000)
 	defer bench.stop()
-	bench.index("g", vectord.FieldSchema{Type: vectord.FieldKeyword}, true)
+	bench.index("g", api.FieldSchema{Type: api.FieldKeyword}, true)
 	for b.Loop() {
-		if _, err := bench.db.Facet(context.Background(), "c", vectord.Facet{Key: "g", Limit: 10}); err != nil {
+		if _, err := bench.engine.Facet(context.Background(), "c", api.Facet{Key: "g", Limit: 10}); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -190,7 +190,7 @@ func BenchmarkMatrix(b *testing.B) {
 	bench, _ := newGroupsBench(b, rand.New(rand.NewPCG(1, 1)), 5000, 1000)
 	defer bench.stop()
 	for b.Loop() {
-		if _, err := bench.db.Matrix(context.Background(), "c", vectord.Matrix{Sample: 100, Limit: 10}); err != nil {
+		if _, err := bench.engine.Matrix(context.Background(), "c", api.Matrix{Sample: 100, Limit: 10}); err != nil {
 			b.Fatal(err)
 		}
 	}

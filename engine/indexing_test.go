@@ -3,8 +3,8 @@ package engine
 import (
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestIndexedOnly checks that an indexed_only query skips vectors that are not in the graph yet,
@@ -12,30 +12,59 @@ import (
 func TestIndexedOnly(t *testing.T) {
 	b := newClockBench(t)
 	defer b.close()
-	config := vectord.DefaultCollectionConfig(2, vectord.Dot)
-	b.must(b.db.CreateCollection(t.Context(), "c", config))
-	var points []vectord.Point
+	config := api.DefaultCollectionConfig(2, api.Dot)
+	b.must(b.engine.CreateCollection(t.Context(), "c", config))
+	var points []api.Point
 	for id := range uint64(50) {
 		points = append(points, expiringPoint(id, 0))
 	}
 	b.must(b.write(upsertOf(points...)))
 	search := func(want int) {
 		t.Helper()
-		q := vectord.Query{Nearest: vectord.Near([]float32{1, 1}), Limit: 100,
-			Params: vectord.SearchParams{IndexedOnly: true}}
-		if hits, err := b.db.Search(t.Context(), "c", q); err != nil || len(hits) != want {
+		q := api.Query{Nearest: api.Near([]float32{1, 1}), Limit: 100,
+			Params: api.SearchParams{IndexedOnly: true}}
+		if hits, err := b.engine.Search(t.Context(), "c", q); err != nil || len(hits) != want {
 			t.Errorf("%d hits, want %d (%v)", len(hits), want, err)
 		}
 	}
 	search(50)
-	b.must(b.db.UpdateCollection(t.Context(), "c",
-		vectord.CollectionUpdate{Optimizer: []byte(`{"indexing_threshold":1}`)}))
+	b.must(b.engine.UpdateCollection(t.Context(), "c",
+		api.CollectionUpdate{Optimizer: []byte(`{"indexing_threshold":1}`)}))
 	x := b.db.catalog.Get(1).Shards[0].Indexes()[0]
-	eventually.True(t, "the graph", func() bool {
+	testutil.Eventually(t, "the graph", func() bool {
 		x.Kick()
 		return x.Indexed() == len(points)
 	})
 	x.Stop()
 	b.must(b.write(upsertOf(expiringPoint(99, 0))))
 	search(50)
+}
+
+// TestTenantRecipeGetsAGraph follows Qdrant's advice for many tenants, before and after an upgrade.
+func TestTenantRecipeGetsAGraph(t *testing.T) {
+	t.Parallel()
+	update := api.CollectionUpdate{HNSW: []byte(`{"m":0,"payload_m":8}`)}
+	f := func(version uint32, m, payloadM int, code string) {
+		t.Helper()
+		b := emptyRecallBench(t, api.Euclid)
+		config := recallConfig(api.Euclid, 1)
+		config.HNSW.M, config.HNSW.PayloadM = 0, 8
+		if err := b.db.RaiseVersion(t.Context(), version); err != nil {
+			t.Fatal(err)
+		}
+		if err := b.engine.CreateCollection(t.Context(), "c", config); err != nil {
+			t.Fatal(err)
+		}
+		b.upsert(0, 100, b.easy)
+		if err := b.engine.UpdateCollection(t.Context(), "c", update); string(api.CodeOf(err)) != code {
+			t.Errorf("version %d: update: %v", version, err)
+		}
+		b.settle()
+		h := b.collection().Config.HNSW
+		if indexed := b.vectors().Dense.Indexed(); indexed != 100 || h.M != m || h.PayloadM != payloadM {
+			t.Errorf("version %d: %d vectors are in the graph, with %+v", version, indexed, h)
+		}
+	}
+	f(payloadMVersion, 0, 8, "")
+	f(payloadMVersion-1, 8, 0, string(api.CodeUpgrade))
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
 )
 
 // The catalog marks the nodes that are leaving the cluster. So the next leader continues to move
@@ -22,15 +22,15 @@ type markLeaving struct {
 	Losses  []uint32 `json:"losses,omitempty"` // numbers of shards and teams
 }
 
-// MarkLeaving marks a node as leaving. The parameter losses has the numbers of the shards and teams
-// that may lose their copy on the node without a replacement.
+// MarkLeaving marks a node as leaving. losses has the numbers of the shards and teams that may lose
+// their copy on the node without a replacement.
 func (db *DB) MarkLeaving(ctx context.Context, node uint64, losses []uint32) error {
-	return db.proposeCatalog(ctx, commands.KindMarkLeaving, markLeaving{Node: node, Leaving: true, Losses: losses})
+	return db.log.proposeCatalog(ctx, commands.KindMarkLeaving, markLeaving{Node: node, Leaving: true, Losses: losses})
 }
 
 // UnmarkLeaving clears the mark of a node.
 func (db *DB) UnmarkLeaving(ctx context.Context, node uint64) error {
-	return db.proposeCatalog(ctx, commands.KindMarkLeaving, markLeaving{Node: node})
+	return db.log.proposeCatalog(ctx, commands.KindMarkLeaving, markLeaving{Node: node})
 }
 
 // Leaving returns the marked nodes, each with its accepted losses. The caller must not change the
@@ -55,10 +55,10 @@ func (a *Applier) markLeaving(c markLeaving) (refusal, err error) {
 	return nil, nil
 }
 
-// replaced returns a placement with other nodes. It still wants the copies that were missing
-// before, and those that it loses with a leaving node. So it does not count as healthy, and new
-// nodes get these copies. Only an operator's drop, which adds no node, gives them up.
-func (a *Applier) replaced(p vectord.ShardPlacement, nodes []uint64) vectord.ShardPlacement {
+// replaced returns a placement with other nodes. It keeps the wanted number of copies if some were
+// missing before, or are lost with a leaving node. So the healer makes them again. Only an
+// operator's drop, which adds no node, lowers that number.
+func (a *Applier) replaced(p api.ShardPlacement, nodes []uint64) api.ShardPlacement {
 	next, leaving, wanted := p.Replaced(nodes), a.db.Leaving(), 0
 	lost := func(node uint64) bool {
 		return slices.Contains(leaving[node], p.Shard) && !slices.Contains(nodes, node)
@@ -80,7 +80,7 @@ func (a *Applier) refuseLeaving(before []uint64, placements ...[]uint64) error {
 	leaving := a.db.Leaving()
 	for _, node := range slices.Concat(placements...) {
 		if _, ok := leaving[node]; ok && !slices.Contains(before, node) {
-			return vectord.Errorf(vectord.KindConflict, "node %d is leaving the cluster, and gets no new copies", node)
+			return api.Errorf(api.KindConflict, "node %d is leaving the cluster, and gets no new copies", node)
 		}
 	}
 	return nil

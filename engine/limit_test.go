@@ -7,12 +7,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/fields"
-	"github.com/vectord/vectord/engine/reshard"
-	"github.com/vectord/vectord/internal/crosslog"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/engine/internal/reshard"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // newLimitedBench returns a bench with the collection "c", the newest commands and a limit for
@@ -21,10 +22,10 @@ func newLimitedBench(t *testing.T, shards, commandBytes int) *fieldBench {
 	b := &fieldBench{replica: newLimitedReplica(t, commandBytes)}
 	b.start()
 	t.Cleanup(b.stop)
-	config := vectord.DefaultCollectionConfig(2, vectord.Euclid)
+	config := api.DefaultCollectionConfig(2, api.Euclid)
 	config.Params.ShardNumber = shards
 	b.must(b.db.RaiseVersion(t.Context(), CommandVersion))
-	b.must(b.db.CreateCollection(t.Context(), "c", config))
+	b.must(b.engine.CreateCollection(t.Context(), "c", config))
 	return b
 }
 
@@ -38,14 +39,14 @@ func (b *fieldBench) must(err error) {
 // has fails unless so many points match a filter.
 func (b *fieldBench) has(filter string, want int) {
 	b.t.Helper()
-	if got, err := b.db.Count(context.Background(), "c", filterFrom(b.t, filter)); got != want || err != nil {
+	if got, err := b.engine.Count(context.Background(), "c", filterFrom(b.t, filter)); got != want || err != nil {
 		b.t.Errorf("%d points match %s, expected %d: %v", got, filter, want, err)
 	}
 }
 
-func filterFrom(t testing.TB, text string) *vectord.Filter {
+func filterFrom(t testing.TB, text string) *api.Filter {
 	t.Helper()
-	f, err := vectord.ParseFilter([]byte(text))
+	f, err := api.ParseFilter([]byte(text))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,18 +57,18 @@ func keyIs(key string, value any) string {
 	return fmt.Sprintf(`{"must":[{"key":%q,"match":{"value":%#v}}]}`, key, value)
 }
 
-func firstIDs(n int) (ids []vectord.PointID) {
+func firstIDs(n int) (ids []api.PointID) {
 	for i := range uint64(n) {
-		ids = append(ids, vectord.NumberID(i))
+		ids = append(ids, api.NumberID(i))
 	}
 	return ids
 }
 
 // upsertFirst returns an upsert of the first n ids with the same payload.
-func upsertFirst(n int, payload string) vectord.Operation {
-	op := vectord.Operation{Kind: vectord.OpUpsert}
+func upsertFirst(n int, payload string) api.Operation {
+	op := api.Operation{Kind: api.OpUpsert}
 	for _, id := range firstIDs(n) {
-		op.Points = append(op.Points, vectord.Point{ID: id, Vectors: vectord.Unnamed([]float32{1, 2}), Payload: []byte(payload)})
+		op.Points = append(op.Points, api.Point{ID: id, Vectors: api.Unnamed([]float32{1, 2}), Payload: []byte(payload)})
 	}
 	return op
 }
@@ -87,12 +88,12 @@ type measuringLog struct {
 	most int
 }
 
-func (l measuringLog) Propose(_ context.Context, group uint32, command []byte) (r vectord.Result, err error) {
+func (l measuringLog) Propose(_ context.Context, group uint32, command []byte) (r logentry.Result, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.last++
 	a := l.r.db.Begin()
-	a.Next(vectord.Entry{Group: group, Index: l.last, Time: int64(l.last), Command: command})
+	a.Next(logentry.Entry{Group: group, Index: l.last, Time: int64(l.last), Command: command})
 	if r.Value, r.Err, err = a.Apply(); err != nil {
 		return r, err
 	}
@@ -118,7 +119,7 @@ func TestCommandsAreLimited(t *testing.T) {
 	defer b.stop()
 	ctx, ids := t.Context(), firstIDs(points)
 	b.must(b.db.RaiseVersion(ctx, CommandVersion))
-	b.must(b.db.CreateCollection(ctx, "c", vectord.DefaultCollectionConfig(2, vectord.Euclid)))
+	b.must(b.engine.CreateCollection(ctx, "c", api.DefaultCollectionConfig(2, api.Euclid)))
 	large := fmt.Sprintf(`{"text":%q,"page":%q}`, differentWords(30, ""), strings.Repeat("x", 2000))
 	f := func(what string, filter string, want int, change func()) {
 		t.Helper()
@@ -127,52 +128,52 @@ func TestCommandsAreLimited(t *testing.T) {
 		b.has(filter, want)
 		b.check(what)
 	}
-	write := func(ops ...vectord.Operation) func() { return func() { b.write(ops...) } }
+	write := func(ops ...api.Operation) func() { return func() { b.write(ops...) } }
 	set, small := []byte(`{"n":1}`), upsertFirst(points, `{"n":1}`)
 
 	f("index", `{"must":[{"key":"text","match":{"text":"w7"}}]}`, points,
-		func() { b.index("text", vectord.FieldSchema{Type: vectord.FieldText}, true) })
+		func() { b.index("text", api.FieldSchema{Type: api.FieldText}, true) })
 	f("replace", keyIs("n", 1), points, write(small))
-	f("set", keyIs("n", 1), points, write(vectord.Operation{Kind: vectord.OpSetPayload, IDs: ids, Payload: set}))
-	f("vectors", `{}`, points, write(vectord.Operation{Kind: vectord.OpUpdateVectors, Points: upsertFirst(points, "").Points}))
-	f("delete", `{}`, 0, write(vectord.Operation{Kind: vectord.OpDelete, IDs: ids}))
-	f("by filter", keyIs("n", 1), points, write(vectord.Operation{Kind: vectord.OpSetPayload, Filter: &vectord.Filter{}, Payload: set}))
+	f("set", keyIs("n", 1), points, write(api.Operation{Kind: api.OpSetPayload, IDs: ids, Payload: set}))
+	f("vectors", `{}`, points, write(api.Operation{Kind: api.OpUpdateVectors, Points: upsertFirst(points, "").Points}))
+	f("delete", `{}`, 0, write(api.Operation{Kind: api.OpDelete, IDs: ids}))
+	f("by filter", keyIs("n", 1), points, write(api.Operation{Kind: api.OpSetPayload, Filter: &api.Filter{}, Payload: set}))
 	f("missing point", keyIs("n", 1), 0, func() {
-		op := vectord.Operation{Kind: vectord.OpSetPayload, IDs: firstIDs(points + 1), Payload: set}
-		if _, err := b.db.Write(ctx, "c", []vectord.Operation{op}, vectord.WriteOptions{}); vectord.KindOf(err) != vectord.KindNotFound {
+		op := api.Operation{Kind: api.OpSetPayload, IDs: firstIDs(points + 1), Payload: set}
+		if _, err := b.engine.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{}); api.KindOf(err) != api.KindNotFound {
 			t.Errorf("the last point is missing: %v", err)
 		}
 	})
 	f("one point again and again", keyIs("n", 99), 1, func() {
-		var ops []vectord.Operation
+		var ops []api.Operation
 		for i := range 100 {
-			ops = append(ops, vectord.Operation{Kind: vectord.OpSetPayload, IDs: ids[:1], Payload: fmt.Appendf(nil, `{"n":%d}`, i)})
+			ops = append(ops, api.Operation{Kind: api.OpSetPayload, IDs: ids[:1], Payload: fmt.Appendf(nil, `{"n":%d}`, i)})
 		}
 		b.write(ops...)
 	})
 	f("expiry", `{}`, 0, func() {
-		b.write(vectord.Operation{Kind: vectord.OpSetExpiry, IDs: ids, Expires: 1})
-		b.must(b.db.sweepShard(ctx, b.collection(), b.collection().Shards[0]))
+		b.write(api.Operation{Kind: api.OpSetExpiry, IDs: ids, Expires: 1})
+		b.must(b.db.expirer.sweepShard(ctx, b.collection(), b.collection().Shards[0]))
 		if n := b.collection().Points(); n != 0 {
 			t.Errorf("%d expired points are left", n)
 		}
 	})
 	f("delivery", keyIs("n", 2), points, func() {
-		d := crosslog.Delivery{From: 7}
-		for _, op := range []vectord.Operation{small, upsertFirst(points, large), upsertFirst(points, `{"n":2}`)} {
-			w, err := b.db.PrepareWrites(ctx, &vectord.Effects{Points: map[string][]vectord.Point{"c": op.Points}}, true)
+		d := logentry.Delivery{From: 7}
+		for _, op := range []api.Operation{small, upsertFirst(points, large), upsertFirst(points, `{"n":2}`)} {
+			w, err := b.engine.PrepareWrites(ctx, &api.Effects{Points: map[string][]api.Point{"c": op.Points}}, true)
 			b.must(err)
-			d.Intents = append(d.Intents, w.Intents...)
+			d.Messages = append(d.Messages, w.Outbox...)
 		}
-		if r, err := b.db.Receive(ctx, d); r.Last != d.Intents[2].ID || err != nil {
+		if r, err := b.db.Receive(ctx, d); r.Last != d.Messages[2].ID || err != nil {
 			t.Errorf("delivery: %+v, %v", r, err)
 		}
 	})
-	f("parcel", keyIs("n", 1), points-5, func() {
-		p := crosslog.Parcel{From: 7, Copied: crosslog.Copied{Last: reshard.NewID(), Step: 1},
-			Operations: []vectord.Operation{small, {Kind: vectord.OpDelete, IDs: ids[:5]}}}
+	f("migration batch", keyIs("n", 1), points-5, func() {
+		p := logentry.MigrationBatch{From: 7, Copied: logentry.Copied{Last: reshard.NewID(), Step: 1},
+			Operations: []api.Operation{small, {Kind: api.OpDelete, IDs: ids[:5]}}}
 		if got, err := b.db.Take(ctx, p); got.Last != p.Copied.Last || err != nil {
-			t.Errorf("parcel: %+v, %v", got, err)
+			t.Errorf("migration batch: %+v, %v", got, err)
 		}
 	})
 }
@@ -184,21 +185,21 @@ func TestLargeCompletion(t *testing.T) {
 	var dumps [2]string
 	for i := range dumps {
 		b := newLimitedBench(t, 2, 5000)
-		b.index("n", vectord.FieldSchema{Type: vectord.FieldInteger}, true)
+		b.index("n", api.FieldSchema{Type: api.FieldInteger}, true)
 		b.write(upsertFirst(1, `{}`))
 		for n := range 40 {
 			op := upsertFirst(n+1, fmt.Sprintf(`{"page":%q}`, strings.Repeat("x", 2000)))
 			op.Points = op.Points[n:]
 			b.write(op)
 		}
-		w, err := b.db.PrepareWrites(t.Context(), &vectord.Effects{Points: map[string][]vectord.Point{"c": upsertFirst(40, `{"n":1}`).Points}}, false)
+		w, err := b.engine.PrepareWrites(t.Context(), &api.Effects{Points: map[string][]api.Point{"c": upsertFirst(40, `{"n":1}`).Points}}, false)
 		b.must(err)
 		b.log.mu.Lock()
 		b.log.last++
 		a := b.db.Begin()
-		a.Next(vectord.Entry{Group: OtherGroup, Index: b.log.last})
+		a.Next(logentry.Entry{Group: OtherGroup, Index: b.log.last})
 		if i == 0 {
-			if refusal, err := a.Write(w.Own); vectord.KindOf(refusal) != vectord.KindTooLarge || err != nil {
+			if refusal, err := a.Write(w.Own); api.KindOf(refusal) != api.KindTooLarge || err != nil {
 				t.Errorf("the completion has replaced 40 large points: %v, %v", refusal, err)
 			}
 		}
@@ -227,15 +228,15 @@ func TestEntryThatStoppedOlderPrograms(t *testing.T) {
 	b.write(upsertFirst(points, `{"a":[1,2,3]}`))
 	b.db.process.CommandBytes = 1000
 	apply := func(ids int, key, payload string) error {
-		op := vectord.Operation{Kind: vectord.OpSetPayload, IDs: firstIDs(ids), Filter: &vectord.Filter{}, Key: key, Payload: []byte(payload)}
-		command, err := (&commands.Write{Collection: 1, Shard: 1, Operations: []vectord.Operation{op}}).Append(nil)
+		op := api.Operation{Kind: api.OpSetPayload, IDs: firstIDs(ids), Filter: &api.Filter{}, Key: key, Payload: []byte(payload)}
+		command, err := (&commands.Write{Collection: 1, Shard: 1, Operations: []api.Operation{op}}).Append(nil)
 		b.must(err)
 		r, err := b.log.Propose(t.Context(), catalog.MetaGroup+1, command)
 		b.must(err)
 		return r.Err
 	}
 	for key, bytes := range map[string]int{"": 280_000, "a[]": 100_000} {
-		if err := apply(points, key, fmt.Sprintf(`{"n":1,"page":%q}`, strings.Repeat("x", bytes))); vectord.KindOf(err) != vectord.KindTooLarge {
+		if err := apply(points, key, fmt.Sprintf(`{"n":1,"page":%q}`, strings.Repeat("x", bytes))); api.KindOf(err) != api.KindTooLarge {
 			t.Errorf("more than 1 GiB below the key %q: %v", key, err)
 		}
 	}
@@ -246,23 +247,24 @@ func TestEntryThatStoppedOlderPrograms(t *testing.T) {
 
 // TestLongTooManyTerms writes a point with more terms than any command may write.
 func TestLongTooManyTerms(t *testing.T) {
+	testutil.Long(t)
 	b := newLimitedBench(t, 1, 0)
-	prefixes := vectord.FieldSchema{Type: vectord.FieldText, Params: []byte(`{"tokenizer":"prefix","type":"text"}`)}
+	prefixes := api.FieldSchema{Type: api.FieldText, Params: []byte(`{"tokenizer":"prefix","type":"text"}`)}
 	op := upsertFirst(2, `{}`)
-	op.Points[1].Payload = fmt.Appendf(nil, `{"text":%q}`, differentWords(fields.TermsMax/50, strings.Repeat("x", 55)))
+	op.Points[1].Payload = fmt.Appendf(nil, `{"text":%q}`, differentWords(payloadindex.TermsMax/50, strings.Repeat("x", 55)))
 	b.index("text", prefixes, true)
-	_, err := b.db.Write(t.Context(), "c", []vectord.Operation{op}, vectord.WriteOptions{})
-	if !errors.Is(err, fields.ErrTooManyTerms) {
+	_, err := b.engine.Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{})
+	if !errors.Is(err, payloadindex.ErrTooManyTerms) {
 		t.Errorf("upsert: %v", err)
 	}
 	b.has(`{}`, 0)
-	_, err = b.db.DeleteFieldIndex(t.Context(), "c", "text")
+	_, err = b.engine.DeleteFieldIndex(t.Context(), "c", "text")
 	b.must(err)
 	b.write(op)
-	if _, err = b.db.CreateFieldIndex(t.Context(), "c", "text", prefixes, true); vectord.KindOf(err) != vectord.KindTooLarge {
+	if _, err = b.engine.CreateFieldIndex(t.Context(), "c", "text", prefixes, true); api.KindOf(err) != api.KindTooLarge {
 		t.Errorf("index: %v", err)
 	}
-	if info, err := b.db.CollectionInfo("c"); info.Status != vectord.StatusRed || err != nil {
+	if info, err := b.engine.CollectionInfo("c"); info.Status != api.StatusRed || err != nil {
 		t.Errorf("status %s, %v", info.Status, err)
 	}
 }

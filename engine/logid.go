@@ -4,15 +4,15 @@ import (
 	"errors"
 	"math/rand/v2"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/internal/logentry"
 )
 
-// BeginLog gives the new log a random number, and begins its trail (see vectord.Trail) with this
-// number. Clients use the number to distinguish positions in this log from positions in an earlier
-// log of the same data. Some changes of the earlier log may be missing in the data, for example if
-// the data come from a backup or from the last remaining node of a cluster. BeginLog is called
-// before the log exists. Nodes that join later receive the number with the data.
+// BeginLog gives the new log a random number, and begins its log hash (see logentry.LogHash) with
+// this number. Clients use the number to distinguish positions in this log from positions in an
+// earlier log of the same data. Some changes of the earlier log may be missing in the data, for
+// example if the data come from a backup or from the last remaining node of a cluster. BeginLog is
+// called before the log exists. Nodes that join later receive the number with the data.
 func (db *DB) BeginLog() error {
 	id := 1 + rand.Uint32N(1<<32-1)
 	last, err := db.store.LastApplied()
@@ -23,7 +23,7 @@ func (db *DB) BeginLog() error {
 	if err := a.putMeta(catalog.MetaLog, id); err != nil {
 		return errors.Join(err, a.batch.Close())
 	}
-	a.batch.SetTrail(last.Index, vectord.Trail{Since: 1, Hash: uint64(id)})
+	a.batch.SetLogHash(last.Index, logentry.LogHash{Since: 1, Hash: uint64(id)})
 	durable, err := a.batch.Commit()
 	if err != nil {
 		return err

@@ -7,12 +7,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/budget"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/memory"
-	"github.com/vectord/vectord/engine/shard"
-	"github.com/vectord/vectord/engine/vectors"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
 )
 
 // metrics are the engine's own counters. All DBs of a process share them.
@@ -24,7 +23,7 @@ type metrics struct {
 	refusedForDisk   prometheus.Counter
 	refusedForMemory prometheus.Counter
 
-	memories *memory.Metrics
+	memories *memories.Metrics
 
 	recallMeasurements prometheus.Counter
 	recallSeconds      prometheus.Counter
@@ -39,7 +38,7 @@ func newMetrics(p *Process, registry prometheus.Registerer) *metrics {
 			[]string{"outcome"}),
 		expired: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_expired_points_total",
 			Help: "Points removed because they expired."}),
-		memories: memory.NewMetrics(registry),
+		memories: memories.NewMetrics(registry),
 		recallMeasurements: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_recall_measurements_total",
 			Help: "Measurements of a shard's recall."}),
 		recallSeconds: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_recall_work_seconds_total",
@@ -63,8 +62,8 @@ func newMetrics(p *Process, registry prometheus.Registerer) *metrics {
 		}
 	}
 	gauge("vectord_command_version", "The active version of commands, which all nodes know.",
-		p.own(func(db *DB) int { return int(db.Version()) }))
-	gauge("vectord_collections", "Collections.", p.own(func(db *DB) int { return db.catalog.Count() }))
+		p.ofMain(func(db *DB) int { return int(db.Version()) }))
+	gauge("vectord_collections", "Collections.", p.ofMain(func(db *DB) int { return db.catalog.Count() }))
 	gauge("vectord_points", "Points of all collections.", func() float64 { return float64(p.Points()) })
 	pending := func(of func(*pendingWrite) int) func() float64 {
 		return func() (total float64) {
@@ -82,16 +81,17 @@ func newMetrics(p *Process, registry prometheus.Registerer) *metrics {
 		pending(func(w *pendingWrite) int { return max(w.Left, 0) }))
 	owners := map[string]func() float64{
 		"graph":  sum(func(s *shard.Shard) int64 { return s.Memory().Graphs }),
-		"fresh":  sum(func(s *shard.Shard) int64 { return s.Memory().Fresh }),
+		"fresh":  sum(func(s *shard.Shard) int64 { return s.Memory().Buffer }),
 		"sparse": sum(func(s *shard.Shard) int64 { return s.Memory().Sparse }),
 		"slots":  sum(func(s *shard.Shard) int64 { return s.Memory().Slots }),
 		"fields": sum(func(s *shard.Shard) int64 { return s.Memory().Fields }),
+		"words":  sum(func(s *shard.Shard) int64 { return s.Memory().Texts }),
 		"hot_set": func() (total float64) {
-			p.eachHotSet(func(h *vectors.HotSet) { total += float64(h.MemoryBytes()) })
+			p.eachHotSet(func(h *vectorindex.HotSet) { total += float64(h.MemoryBytes()) })
 			return total
 		},
-		"program": func() float64 { return budget.RuntimeBytes },
-		"storage": func() float64 { return float64(budget.StorageBytes(p.memoryLimit)) },
+		"program": func() float64 { return runtimeBytes },
+		"storage": func() float64 { return float64(storageBytes(p.memoryLimit)) },
 	}
 	for owner, value := range owners {
 		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "vectord_memory_bytes",
@@ -143,7 +143,7 @@ func (c recallCollector) Collect(values chan<- prometheus.Metric) {
 			if s == nil {
 				s = &sized{Collection: *col}
 				byName[col.Name] = s
-			} else { // each shard of a placed collection has its own DB
+			} else { // each shard of a distributed collection has its own DB
 				s.Shards = slices.Concat(s.Shards, col.Shards)
 			}
 			for _, shard := range col.Shards {
@@ -155,14 +155,14 @@ func (c recallCollector) Collect(values chan<- prometheus.Metric) {
 		func(a, b *sized) int { return cmp.Or(cmp.Compare(b.points, a.points), cmp.Compare(a.Name, b.Name)) })
 	for _, col := range all[:min(len(all), recallSeriesMax)] {
 		for _, spec := range col.Specs {
-			if spec.Kind == vectord.DenseVector {
+			if spec.Kind == api.DenseVector {
 				collectRecall(&col.Collection, values, spec)
 			}
 		}
 	}
 }
 
-func collectRecall(c *catalog.Collection, values chan<- prometheus.Metric, spec *vectors.Spec) {
+func collectRecall(c *catalog.Collection, values chan<- prometheus.Metric, spec *vectorindex.Spec) {
 	gauge := func(desc *prometheus.Desc, value float64) {
 		values <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, c.Name, spec.Name)
 	}

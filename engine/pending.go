@@ -10,11 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/placed"
-	"github.com/vectord/vectord/engine/shard"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/shard"
 )
 
 // A write by filter that does not fit in one command becomes a pending write: its command only
@@ -40,10 +39,7 @@ const (
 // pendingWrites are the pending writes of a DB, the oldest first.
 type pendingWrites struct {
 	applied []pendingWrite // as of the last entry; only Apply uses it
-	changes broadcast      // sent when shown has changed, or the leader
-	// turn has an element while a command that continues a write is in the log. So a client's write
-	// waits for at most one such command.
-	turn chan struct{}
+	changes broadcast      // sent when shown has changed
 
 	mu    sync.Mutex     // guards the fields below
 	shown []pendingWrite // as of the last commit; replaced, never changed
@@ -94,13 +90,13 @@ func pendingOf(all []pendingWrite, collection uint32) (of []*shard.Pending) {
 	return of
 }
 
-// placeOf returns the position of the write with this log index, or -1.
-func placeOf(all []pendingWrite, index uint64) int {
+// positionOf returns the position of the write with this log index, or -1.
+func positionOf(all []pendingWrite, index uint64) int {
 	return slices.IndexFunc(all, func(w pendingWrite) bool { return w.Index == index })
 }
 
 // changesMatches reports whether a write can make points match a filter that they do not match yet.
-func changesMatches(p *shard.Pending) bool { return p.Kind() != vectord.OpDelete }
+func changesMatches(p *shard.Pending) bool { return p.Kind() != api.OpDelete }
 
 // committed returns the pending writes as readers see them.
 func (p *pendingWrites) committed() []pendingWrite {
@@ -115,12 +111,12 @@ func (p *pendingWrites) of(collection uint32) []*shard.Pending {
 }
 
 // describe returns the committed writes of a collection for its info.
-func (p *pendingWrites) describe(collection uint32) (all []vectord.PendingWrite) {
+func (p *pendingWrites) describe(collection uint32) (all []api.PendingWrite) {
 	for _, w := range p.committed() {
 		if w.collection != collection {
 			continue
 		}
-		d := vectord.PendingWrite{OperationID: w.Index, Operation: w.Kind().String(), AcceptedAt: vectord.Timestamp(w.Time), Done: w.Done}
+		d := api.PendingWrite{OperationID: w.Index, Operation: w.Kind().String(), AcceptedAt: api.Timestamp(w.Time), Done: w.Done}
 		if w.Left >= 0 {
 			d.Left = &w.Left
 		}
@@ -132,17 +128,21 @@ func (p *pendingWrites) describe(collection uint32) (all []vectord.PendingWrite)
 // AwaitWrites waits until a pending write by filter has ended. If id is 0, it waits for all writes
 // that the collection has accepted so far, in all its shards. If ctx ends first, the error has
 // CodeWritePending. Other replicas may apply the end of a write a moment later.
-func (db *DB) AwaitWrites(ctx context.Context, name string, id uint64) error {
-	col, err := db.catalog.Resolve(name)
-	if err != nil || !db.limited() {
+func (co *Coordinator) AwaitWrites(ctx context.Context, name string, id uint64) error {
+	col, err := co.catalog.Resolve(name)
+	switch {
+	case err != nil:
 		return err
+	case col.Placement == nil:
+		return co.db.AwaitWrites(ctx, name, id)
 	}
-	if db.replicated && col.Placement == nil { // another node may have proposed the write
-		if _, err := db.log.Barrier(ctx); err != nil {
-			return err
-		}
-	}
-	return db.writeTo(col, "", 0).Await(ctx, id)
+	return co.fanout.writeTo(col, "", 0).Await(ctx, id)
+}
+
+// errPending returns the error for a request that stops waiting for an accepted write.
+func errPending() error {
+	return api.Refuse(api.KindTimeout, api.CodeWritePending,
+		"the write by filter was accepted and continues in the background: pending_writes in the collection's info shows its progress")
 }
 
 // awaitPending is AwaitWrites for writes that this DB has applied. It also returns how many points
@@ -151,20 +151,20 @@ func (db *DB) awaitPending(ctx context.Context, collection uint32, id uint64) (d
 	p := &db.pending
 	awaited := slices.DeleteFunc(p.of(collection), func(w *shard.Pending) bool { return id != 0 && w.Index != id })
 	for _, w := range awaited {
-		for changed := p.changes.next(); placeOf(p.committed(), w.Index) >= 0; changed = p.changes.next() {
+		for changed := p.changes.next(); positionOf(p.committed(), w.Index) >= 0; changed = p.changes.next() {
 			select {
 			case <-changed:
 			case <-ctx.Done():
-				return 0, placed.ErrPending()
+				return 0, errPending()
 			case <-db.stop.Done():
-				return 0, vectord.Refuse(vectord.KindClosed, vectord.CodeWritePending,
+				return 0, api.Refuse(api.KindClosed, api.CodeWritePending,
 					"the server is shutting down: the write by filter was accepted and will continue")
 			}
 		}
 	}
 	if !db.replicated { // the last commit may not be durable yet
 		if _, err := db.log.Barrier(ctx); err != nil {
-			return 0, placed.ErrPending()
+			return 0, errPending()
 		}
 	}
 	p.mu.Lock()
@@ -175,108 +175,13 @@ func (db *DB) awaitPending(ctx context.Context, collection uint32, id uint64) (d
 	return 0, nil
 }
 
-// publishPending shows readers the pending writes after a commit, and starts to continue new ones.
-func (db *DB) publishPending(ended []endedWrite) {
-	p := &db.pending
+// publish shows readers and the driver the pending writes after a commit.
+func (p *pendingWrites) publish(ended []endedWrite) {
 	p.mu.Lock()
-	before := p.shown
 	p.shown, p.ended = slices.Clone(p.applied), append(p.ended, ended...)
 	p.ended = p.ended[max(len(p.ended)-endedMax, 0):]
 	p.mu.Unlock()
 	p.changes.send()
-	for _, w := range p.applied {
-		if placeOf(before, w.Index) < 0 {
-			db.background.Go(func() { db.drive(w.collection, w.Pending) })
-		}
-	}
-}
-
-// drive continues a write whenever this node leads, until the write has ended or the DB closes.
-//
-// An earlier write may make further points match. So the write can only end with a pass that begins
-// after such writes have ended. A write that frees space makes one pass before, because the earlier
-// write may be waiting for that space.
-func (db *DB) drive(collection uint32, w *shard.Pending) {
-	passed, said := false, ""
-	for db.stop.Err() == nil {
-		wake := db.pending.changes.next()
-		all := db.pending.of(collection)
-		place := slices.Index(all, w)
-		if place < 0 {
-			return
-		}
-		var backoff <-chan time.Time
-		blocked := slices.ContainsFunc(all[:place], changesMatches)
-		if db.leading.Load() && (!blocked || frees(w.Kind()) && !passed) {
-			err := db.pass(collection, w, !blocked)
-			if err == nil {
-				passed = true
-				continue
-			}
-			if err.Error() != said && db.stop.Err() == nil {
-				said = err.Error()
-				db.logger.Warn("a write by filter pauses and will continue", "operation_id", w.Index, "error", err)
-			}
-			wake, backoff = nil, time.After(pendingBackoff)
-		}
-		select {
-		case <-wake:
-		case <-backoff:
-		case <-db.stop.Done():
-		}
-	}
-}
-
-// pass finds the points that a write has yet to change, and proposes commands for all of them. If
-// last is set, the last command ends the write.
-func (db *DB) pass(collection uint32, w *shard.Pending, last bool) error {
-	col := db.catalog.Get(collection)
-	if col == nil {
-		return errCollectionGone
-	}
-	if err := db.noRoom(col, w.Kind()); err != nil {
-		return err
-	}
-	selected, err := db.reader.Selected(db.stop, col, w)
-	if err != nil {
-		return err
-	}
-	left := 0
-	for _, slots := range selected {
-		left += len(slots)
-	}
-	for i, s := range col.Shards {
-		for slots := range slices.Chunk(selected[i], selectedPerCommand) {
-			left -= len(slots)
-			if err := db.proposePart(col, s, w, s.IDsIn(slots), left, last && left == 0); err != nil || left == 0 {
-				return err
-			}
-		}
-	}
-	return db.proposePart(col, col.Shards[0], w, nil, 0, last)
-}
-
-// proposePart continues a write with some points of a shard. The parameter left is the number of
-// points that come after these.
-func (db *DB) proposePart(col *catalog.Collection, s *shard.Shard, w *shard.Pending, ids []vectord.PointID, left int, last bool) error {
-	for {
-		if err := db.noRoom(col, w.Kind()); err != nil {
-			return err
-		}
-		if !db.leading.Load() {
-			return vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "another node leads now")
-		}
-		c := commands.ContinueWrite{Shard: s.ID, Write: w.Index, Left: left + len(ids), Last: last, IDs: ids}
-		db.pending.turn <- struct{}{}
-		r, err := db.log.Propose(db.stop, s.Group, c.Append(nil))
-		<-db.pending.turn
-		if err = cmp.Or(err, r.Err); err != nil {
-			return err
-		}
-		if ids = ids[r.Value.(int):]; len(ids) == 0 {
-			return nil
-		}
-	}
 }
 
 // filteredWrite applies a write by filter to all shards at once if it fits in the command.
@@ -307,10 +212,10 @@ func (a *Applier) filteredWrite(w *commands.FilteredWrite) (value any, refusal, 
 }
 
 // writeResolved applies an operation in all shards, or in none.
-func (a *Applier) writeResolved(col *catalog.Collection, ops []vectord.Operation) (deleted int, refusal, err error) {
+func (a *Applier) writeResolved(col *catalog.Collection, ops []api.Operation) (deleted int, refusal, err error) {
 	var writers []*shard.Writer
-	for place, part := range col.Divided(ops) {
-		w := a.writer(col, col.Shards[place])
+	for shardIndex, part := range col.Divided(ops) {
+		w := a.writer(col, col.Shards[shardIndex])
 		writers = append(writers, w)
 		if _, refusal, err = applyOperations(w, part); refusal != nil || err != nil {
 			shard.Undo(writers...)
@@ -325,7 +230,7 @@ func (a *Applier) writeResolved(col *catalog.Collection, ops []vectord.Operation
 func (a *Applier) beginPending(col *catalog.Collection, w commands.FilteredWrite) (refusal, err error) {
 	op := w.Operations[0]
 	op.IDs = nil
-	w.Operations, w.Resolved = []vectord.Operation{op}, false
+	w.Operations, w.Resolved = []api.Operation{op}, false
 	stored := storedWrite{Index: a.entry.Index, Time: a.entry.Time, Collection: col.Meta()}
 	stored.Collection.Config.Metadata = nil
 	if stored.Command, err = w.Append(nil); err != nil {
@@ -335,8 +240,8 @@ func (a *Applier) beginPending(col *catalog.Collection, w commands.FilteredWrite
 	for i := range all {
 		bytes += all[i].bytes
 	}
-	if n := len(pendingOf(all, col.ID)); n >= vectord.MaxPendingWrites || len(all) >= pendingMax || len(all) > 0 && bytes > pendingBytesMax {
-		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: pendingBackoff, Text: fmt.Sprintf(
+	if n := len(pendingOf(all, col.ID)); n >= api.MaxPendingWrites || len(all) >= pendingMax || len(all) > 0 && bytes > pendingBytesMax {
+		return &api.Error{Kind: api.KindOverloaded, RetryAfter: pendingBackoff, Text: fmt.Sprintf(
 			"too many writes by filter continue in the background: %d of this collection, and %d in all", n, len(all))}, nil
 	}
 	pending, refusal := shard.NewPending(&op, &col.Schema, stored.Index, stored.Time)
@@ -381,11 +286,11 @@ func (db *DB) loadPending(key string, value []byte) error {
 // continueWrite applies a part of a pending write. It returns how many of the ids need no further
 // command. A sealed shard applies it too, see CopyTo.
 func (a *Applier) continueWrite(c *commands.ContinueWrite) (done int, err error) {
-	place := placeOf(a.db.pending.applied, c.Write)
-	if place < 0 {
+	position := positionOf(a.db.pending.applied, c.Write)
+	if position < 0 {
 		return len(c.IDs), nil // another leader has ended it, or its collection is gone
 	}
-	pending := &a.db.pending.applied[place]
+	pending := &a.db.pending.applied[position]
 	col := a.db.catalog.Get(pending.collection)
 	s, err := a.entryShard(col, c.Shard)
 	if err != nil {
@@ -403,7 +308,7 @@ func (a *Applier) continueWrite(c *commands.ContinueWrite) (done int, err error)
 	}
 	var refusal error
 	if pending.Refusal != "" {
-		refusal = vectord.Errorf(vectord.KindTooLarge, "the write has changed %d points and skipped others: %s", pending.Done, pending.Refusal)
+		refusal = api.Errorf(api.KindTooLarge, "the write has changed %d points and skipped others: %s", pending.Done, pending.Refusal)
 		a.db.logger.Warn("a write by filter has skipped points", "collection", col.Name, "operation_id", c.Write, "error", refusal)
 	}
 	a.endPending(c.Write, refusal)
@@ -445,9 +350,9 @@ func (a *Applier) putProgress(w *pendingWrite) error {
 // endPending removes a pending write. The requests that wait for it get the given error.
 func (a *Applier) endPending(index uint64, err error) {
 	p := &a.db.pending
-	place := placeOf(p.applied, index)
-	a.progressed, a.ended = true, append(a.ended, endedWrite{index, p.applied[place].Done, err})
-	p.applied = slices.Delete(p.applied, place, place+1)
+	position := positionOf(p.applied, index)
+	a.progressed, a.ended = true, append(a.ended, endedWrite{index, p.applied[position].Done, err})
+	p.applied = slices.Delete(p.applied, position, position+1)
 	a.batch.DeleteMeta(pendingKey(index))
 	a.batch.DeleteMeta(pendingKey(index) + progressSuffix)
 }

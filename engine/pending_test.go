@@ -8,20 +8,20 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/reshard"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/reshard"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // accept writes operations, and does not wait for pending ones.
-func (b *fieldBench) accept(ops ...vectord.Operation) error {
-	_, err := b.db.Write(context.Background(), "c", ops, vectord.WriteOptions{NoWait: true})
+func (b *fieldBench) accept(ops ...api.Operation) error {
+	_, err := b.engine.Write(context.Background(), "c", ops, api.WriteOptions{NoWait: true})
 	return err
 }
 
 // listed returns all points as text, without their versions.
 func (b *fieldBench) listed() (text string) {
-	page, err := b.db.Scroll(context.Background(), "c", vectord.ScrollRequest{Limit: 100, Select: vectord.Selection{Payload: true, Vectors: true}})
+	page, err := b.engine.Scroll(context.Background(), "c", api.ScrollRequest{Limit: 100, Select: api.Selection{Payload: true, Vectors: true}})
 	b.must(err)
 	for _, p := range page.Points {
 		text += fmt.Sprintf("%s %d %s\n", p.ID, len(p.Vectors), p.Payload)
@@ -40,7 +40,7 @@ func TestPendingWritesKeepTheirPlace(t *testing.T) {
 		shards := 1 + rng.IntN(2)
 		whole, parts := newLimitedBench(t, shards, 0), newLimitedBench(t, shards, 1000)
 		if rng.IntN(2) == 0 {
-			parts.index("n", vectord.FieldSchema{Type: vectord.FieldInteger}, true)
+			parts.index("n", api.FieldSchema{Type: api.FieldInteger}, true)
 		}
 		overtaken := 0
 		for step := 0; step < 60 || overtaken == 0; step++ {
@@ -53,7 +53,7 @@ func TestPendingWritesKeepTheirPlace(t *testing.T) {
 				parts.db.Lead(false)
 			}
 			op, pending := randomOperation(t, rng), len(parts.db.pending.committed())
-			if pending == vectord.MaxPendingWrites {
+			if pending == api.MaxPendingWrites {
 				continue
 			}
 			overtaken += pending
@@ -63,7 +63,7 @@ func TestPendingWritesKeepTheirPlace(t *testing.T) {
 			}
 		}
 		parts.db.Lead(true)
-		parts.must(parts.db.AwaitWrites(t.Context(), "c", 0))
+		parts.must(parts.engine.AwaitWrites(t.Context(), "c", 0))
 		if got, want := parts.listed(), whole.listed(); got != want {
 			t.Fatalf("seed %d: the points are\n%s\nexpected\n%s", seed, got, want)
 		}
@@ -73,25 +73,25 @@ func TestPendingWritesKeepTheirPlace(t *testing.T) {
 
 // randomOperation returns a function that makes the same operation each time. The operation cannot
 // be refused, and its filter often depends on earlier operations.
-func randomOperation(t *testing.T, rng *rand.Rand) func() vectord.Operation {
+func randomOperation(t *testing.T, rng *rand.Rand) func() api.Operation {
 	seed := rng.Uint64()
-	return func() vectord.Operation {
+	return func() api.Operation {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		value := fmt.Appendf(nil, `{"n":%d,"at %d":1}`, rng.IntN(3), rng.IntN(100))
 		filter := filterFrom(t, []string{keyIs("n", rng.IntN(3)), `{"must":[{"has_vector":""}]}`, `{}`}[rng.IntN(8)/3])
 		switch rng.IntN(10) {
 		case 0:
-			return vectord.Operation{Kind: vectord.OpDelete, Filter: filter}
+			return api.Operation{Kind: api.OpDelete, Filter: filter}
 		case 1:
-			return vectord.Operation{Kind: vectord.OpDeleteVectors, Filter: filter, Keys: []string{""}}
+			return api.Operation{Kind: api.OpDeleteVectors, Filter: filter, Keys: []string{""}}
 		case 2:
-			return vectord.Operation{Kind: vectord.OpDeletePayload, Filter: filter, Keys: []string{"n"}}
+			return api.Operation{Kind: api.OpDeletePayload, Filter: filter, Keys: []string{"n"}}
 		case 3, 4, 5:
-			return vectord.Operation{Kind: vectord.OpSetPayload, Filter: filter, Payload: value}
+			return api.Operation{Kind: api.OpSetPayload, Filter: filter, Payload: value}
 		}
 		op := upsertFirst(40, string(value))
 		rng.Shuffle(len(op.Points), func(i, j int) { op.Points[i], op.Points[j] = op.Points[j], op.Points[i] })
-		op.Points, op.UpdateMode = op.Points[:1+rng.IntN(20)], vectord.UpdateMode(rng.IntN(4)%3)
+		op.Points, op.UpdateMode = op.Points[:1+rng.IntN(20)], api.UpdateMode(rng.IntN(4)%3)
 		return op
 	}
 }
@@ -106,28 +106,28 @@ func TestPendingWriteAfterTimeout(t *testing.T) {
 		batch := func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			_, err := b.db.Write(ctx, "c", []vectord.Operation{{Kind: vectord.OpDelete, Filter: filterFrom(t, keyIs("tenant", "a"))},
-				upsertFirst(3, `{"tenant":"a"}`)}, vectord.WriteOptions{IdempotencyKey: "k"})
+			_, err := b.engine.Write(ctx, "c", []api.Operation{{Kind: api.OpDelete, Filter: filterFrom(t, keyIs("tenant", "a"))},
+				upsertFirst(3, `{"tenant":"a"}`)}, api.WriteOptions{IdempotencyKey: "k"})
 			return err
 		}
 		for range 2 {
-			if err := batch(); vectord.CodeOf(err) != vectord.CodeWritePending {
+			if err := batch(); api.CodeOf(err) != api.CodeWritePending {
 				t.Errorf("the delete cannot continue: %v", err)
 			}
 		}
-		info, err := b.db.CollectionInfo("c")
-		if p := info.PendingWrites; err != nil || len(p) != 1 || p[0].Operation != "delete" || p[0].Done != 3 || info.Status != vectord.StatusYellow {
+		info, err := b.engine.CollectionInfo("c")
+		if p := info.PendingWrites; err != nil || len(p) != 1 || p[0].Operation != "delete" || p[0].Done != 3 || info.Status != api.StatusYellow {
 			t.Errorf("status %s, pending %+v: %v", info.Status, p, err)
 		}
-		set := vectord.Operation{Kind: vectord.OpSetPayload, IDs: firstIDs(4)[3:], Payload: []byte(`{"n":1}`)}
-		if err := b.accept(set); vectord.KindOf(err) != vectord.KindNotFound {
+		set := api.Operation{Kind: api.OpSetPayload, IDs: firstIDs(4)[3:], Payload: []byte(`{"n":1}`)}
+		if err := b.accept(set); api.KindOf(err) != api.KindNotFound {
 			t.Errorf("a change of a point that is being deleted: %v", err)
 		}
-		set.IDs, set.Filter = nil, &vectord.Filter{}
-		for range vectord.MaxPendingWrites - 1 {
+		set.IDs, set.Filter = nil, &api.Filter{}
+		for range api.MaxPendingWrites - 1 {
 			b.must(b.accept(set))
 		}
-		if err := b.accept(set); vectord.KindOf(err) != vectord.KindOverloaded {
+		if err := b.accept(set); api.KindOf(err) != api.KindOverloaded {
 			t.Errorf("too many pending writes: %v", err)
 		}
 		b.restart()
@@ -138,7 +138,7 @@ func TestPendingWriteAfterTimeout(t *testing.T) {
 		b.write(upsertFirst(50, `{}`))
 		b.db.Lead(false)
 		b.must(b.accept(set))
-		_, err = b.db.DeleteCollection(t.Context(), "c")
+		_, err = b.engine.DeleteCollection(t.Context(), "c")
 		b.must(err)
 		if p := b.db.pending.committed(); len(p) > 0 {
 			t.Errorf("a deleted collection has pending writes: %+v", p)
@@ -151,10 +151,10 @@ func TestPendingWriteAfterTimeout(t *testing.T) {
 func TestForgetInParts(t *testing.T) {
 	t.Parallel()
 	b := newLimitedBench(t, 1, 2000)
-	store := func(text string, dedup *vectord.MemoryDedup) {
-		v := vectord.Dense([]float32{1, 0})
-		_, err := b.db.StoreMemories(t.Context(), "c", []vectord.Memory{{Text: text, Vector: &v, Scope: vectord.MemoryScope{UserID: "u"}}},
-			dedup, vectord.WriteOptions{})
+	store := func(text string, dedup *api.MemoryDedup) {
+		v := api.Dense([]float32{1, 0})
+		_, err := b.engine.StoreMemories(t.Context(), "c", []api.Memory{{Text: text, Vector: &v, Scope: api.MemoryScope{UserID: "u"}}},
+			dedup, api.WriteOptions{})
 		b.must(err)
 	}
 	for i := range 30 {
@@ -163,14 +163,14 @@ func TestForgetInParts(t *testing.T) {
 	b.db.Lead(false)
 	forgotten := make(chan int)
 	go func() {
-		n, err := b.db.ForgetMemories(t.Context(), "c", vectord.MemorySelector{Scope: vectord.MemoryScope{UserID: "u"}})
+		n, err := b.engine.ForgetMemories(t.Context(), "c", api.MemorySelector{Scope: api.MemoryScope{UserID: "u"}})
 		if err != nil {
 			t.Error(err)
 		}
 		forgotten <- n
 	}()
-	eventually.True(t, "the write is accepted", func() bool { return len(b.db.pending.committed()) == 1 })
-	store("fact 1", &vectord.MemoryDedup{Action: vectord.DedupSkip})
+	testutil.Eventually(t, "the write is accepted", func() bool { return len(b.db.pending.committed()) == 1 })
+	store("fact 1", &api.MemoryDedup{Action: api.DedupSkip})
 	b.db.Lead(true)
 	if n := <-forgotten; n != 30 {
 		t.Errorf("%d memories were forgotten", n)
@@ -184,9 +184,9 @@ func TestPendingWriteWhileResharding(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.commandBytes = 1000
-	db, config := c.base.db, vectord.DefaultCollectionConfig(2, vectord.Dot)
-	config.Params.ShardNumber, config.Params.Placed = 2, true
-	c.base.must(db.CreateCollection(t.Context(), "c", config))
+	co, config := c.base.engine, api.DefaultCollectionConfig(2, api.Dot)
+	config.Params.ShardNumber, config.Params.Distributed = 2, true
+	c.base.must(co.CreateCollection(t.Context(), "c", config))
 	c.base.write(upsertFirst(60, `{}`))
 	from := c.follow().Shards[1]
 	slow := c.Shard(from).(*DB)
@@ -194,11 +194,11 @@ func TestPendingWriteWhileResharding(t *testing.T) {
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
-		c.base.write(vectord.Operation{Kind: vectord.OpSetPayload, Filter: &vectord.Filter{}, Payload: []byte(`{"n":1}`)})
+		c.base.write(api.Operation{Kind: api.OpSetPayload, Filter: &api.Filter{}, Payload: []byte(`{"n":1}`)})
 		c.base.has(keyIs("n", 1), 60)
 	}()
-	eventually.True(t, "only the second shard has a pending write", func() bool {
-		info, err := db.CollectionInfo("c")
+	testutil.Eventually(t, "only the second shard has a pending write", func() bool {
+		info, err := co.CollectionInfo("c")
 		return err == nil && len(info.PendingWrites) == 1 && *info.PendingWrites[0].Shard == 1
 	})
 	c.reshard(3, func() {

@@ -9,48 +9,29 @@ import (
 	"math"
 	"slices"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/query"
-	"github.com/vectord/vectord/engine/reshard"
-	"github.com/vectord/vectord/engine/schema"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/schema"
 )
 
-// A placed collection has a replication factor: each of its shards is kept by that many nodes of
-// the cluster. These nodes form a replication group with a DB of its own, in which the shard is the
-// only collection. The DB that every node keeps has the placed collection in its catalog, but none
-// of its points. It sends requests to the DBs of the shards and merges their answers.
+// A distributed collection has a replication factor: each of its shards is kept by that many nodes
+// of the cluster. These nodes form a replication group with a DB of its own, in which the shard is
+// the only collection. The DB that every node keeps has the distributed collection in its catalog,
+// but none of its points. It sends requests to the DBs of the shards and merges their results.
 
-// Shard is the DB of a shard of a placed collection, on this node or another one. DB implements it.
-type Shard = query.Remote
-
-// Shards gives access to the shards of placed collections.
-type Shards interface {
-	// Place chooses different nodes for the copies of each new shard of a collection.
-	Place(collection string, shards, copies int) ([][]uint64, error)
-	// PlaceTeam chooses different nodes for the copies of a new team.
-	PlaceTeam(team string, copies int) ([]uint64, error)
-	// Condition returns the status that follows from the copies of a collection's shards, and the
-	// problem if it is red. The parameter is nil for a collection that every node keeps.
-	Condition(shards []vectord.ShardPlacement) (status vectord.CollectionStatus, problem string)
-	query.Cluster
-}
-
-var _ Shard = (*DB)(nil)
-
-// definition describes a placed collection to the DBs of its shards.
+// definition describes a distributed collection to the DBs of its shards.
 type definition struct {
 	Name string `json:"name"`
 	// Version is the active version of commands in the cluster.
-	Version    uint32                   `json:"version"`
-	Revision   uint64                   `json:"revision"`
-	Config     vectord.CollectionConfig `json:"config"`
-	Numbers    map[string]uint16        `json:"vector_numbers"`
-	NextNumber uint16                   `json:"next_vector_number"`
-	Fields     []createField            `json:"fields,omitempty"`
+	Version    uint32               `json:"version"`
+	Revision   uint64               `json:"revision"`
+	Config     api.CollectionConfig `json:"config"`
+	Numbers    map[string]uint16    `json:"vector_numbers"`
+	NextNumber uint16               `json:"next_vector_number"`
+	Fields     []createField        `json:"fields,omitempty"`
 	// Resharding is set for the present shards while their number changes.
-	Resharding *reshard.Change `json:"resharding,omitempty"`
+	Resharding *catalog.Resharding `json:"resharding,omitempty"`
 }
 
 // placeShard is the command that assigns a shard to other nodes.
@@ -61,9 +42,9 @@ type placeShard struct {
 	Nodes      []uint64 `json:"nodes"`
 }
 
-// definition returns the definition of a placed collection for the DBs of its shards. The parameter
+// definition returns the definition of a distributed collection for the DBs of its shards.
 // r is nil for shards that stay, and for new ones.
-func (db *DB) definition(c *catalog.Collection, r *reshard.Change) ([]byte, error) {
+func (db *DB) definition(c *catalog.Collection, r *catalog.Resharding) ([]byte, error) {
 	d := definition{Name: catalog.FinalName(c.Name), Version: db.Version(), Revision: c.Revision, Config: c.Config, Numbers: c.Numbers,
 		NextNumber: c.NextNumber}
 	d.Config.Params.ShardNumber = 1
@@ -76,28 +57,31 @@ func (db *DB) definition(c *catalog.Collection, r *reshard.Change) ([]byte, erro
 	return json.Marshal(d)
 }
 
-// PlacedCollection is a collection whose shards are each kept by some of the cluster's nodes.
-type PlacedCollection struct {
+// DistributedCollection is a collection whose shards are each kept by some of the cluster's nodes.
+type DistributedCollection struct {
 	Name   string
-	Shards []vectord.ShardPlacement // in the order of their numbers
+	Shards []api.ShardPlacement // in the order of their numbers
+	// Local has the numbers of the shards in the main DB while an ordinary collection is spread.
+	// Shards is empty then.
+	Local []uint32
 	// Definition is the collection's definition. The DBs of its shards must follow it
 	// (DB.Follow). A later definition of the same collection replaces it.
 	Definition []byte
 	// Resharding is nil, except while the number of shards changes. NewDefinition is then the
 	// definition for the new shards.
-	Resharding    *reshard.Change
+	Resharding    *catalog.Resharding
 	NewDefinition []byte
 }
 
-// PlacedCollections returns the placed collections ordered by name. The channel is closed when a
-// placed collection or a team is created, changed or dropped after this call. The channel is also
-// valid if there was an error.
-func (db *DB) PlacedCollections() ([]PlacedCollection, <-chan struct{}, error) {
+// DistributedCollections returns the collections that are distributed or being spread,
+// ordered by name. The channel is closed when a distributed collection or a team is created,
+// changed or dropped after this call. The channel is also valid if there was an error.
+func (db *DB) DistributedCollections() ([]DistributedCollection, <-chan struct{}, error) {
 	changed := db.placements.next()
-	cols := db.catalog.AllPlaced()
-	placed := make([]PlacedCollection, len(cols))
+	cols := db.catalog.AllDistributed()
+	distributed := make([]DistributedCollection, len(cols))
 	for i, c := range cols {
-		p := PlacedCollection{Name: c.Name, Shards: c.Placement, Resharding: c.Resharding}
+		p := DistributedCollection{Name: c.Name, Shards: c.Placement, Local: c.LocalShards(), Resharding: c.Resharding}
 		var err error
 		if p.Definition, err = db.definition(c, c.Resharding); err == nil && c.Resharding != nil {
 			p.NewDefinition, err = db.definition(c, nil)
@@ -105,15 +89,15 @@ func (db *DB) PlacedCollections() ([]PlacedCollection, <-chan struct{}, error) {
 		if err != nil {
 			return nil, changed, fmt.Errorf("definition of collection %q: %w", c.Name, err)
 		}
-		placed[i] = p
+		distributed[i] = p
 	}
-	return placed, changed, nil
+	return distributed, changed, nil
 }
 
-// PlaceShard assigns a shard of a placed collection to other nodes. If the placement no longer has
-// the given version, the change is refused.
+// PlaceShard assigns a shard of a distributed collection to other nodes. If the placement no longer
+// has the given version, the change is refused.
 func (db *DB) PlaceShard(ctx context.Context, name string, shard, version uint32, nodes []uint64) error {
-	return db.proposeCatalog(ctx, commands.KindPlaceShard,
+	return db.log.proposeCatalog(ctx, commands.KindPlaceShard,
 		placeShard{Collection: name, Shard: shard, Version: version, Nodes: nodes})
 }
 
@@ -126,6 +110,9 @@ const revisionsOfBackup = 1 << 32
 // not have the data. PlaceAlone is used to start a new cluster with the data of another one, before
 // the log starts.
 func (db *DB) PlaceAlone(node uint64, has func(shard uint32) bool) error {
+	if err := db.AbortSpreadingAlone(); err != nil {
+		return err
+	}
 	a := &Applier{db: db, batch: db.store.NewBatch()}
 	for _, col := range db.catalog.All() {
 		if col.Placement == nil {
@@ -146,7 +133,7 @@ func (db *DB) PlaceAlone(node uint64, has func(shard uint32) bool) error {
 		changed.Revision += revisionsOfBackup
 		// The points of such a shard may list vectors whose names the catalog does not know. No other
 		// name may get their numbers.
-		changed.NextNumber = uint16(min(int(changed.NextNumber)+vectord.MaxVectorNames, math.MaxUint16))
+		changed.NextNumber = uint16(min(int(changed.NextNumber)+api.MaxVectorNames, math.MaxUint16))
 		if err := a.putCollection(&changed); err != nil {
 			return errors.Join(err, a.batch.Close())
 		}
@@ -168,42 +155,14 @@ func (db *DB) PlaceAlone(node uint64, has func(shard uint32) bool) error {
 	return durable()
 }
 
-// settle waits until all shards of a placed collection follow its current definition. For other
-// collections it does nothing.
-func (db *DB) settle(ctx context.Context, name string) error {
-	return db.steady(ctx, func() error { return db.settleOnce(ctx, name) })
-}
-
-func (db *DB) settleOnce(ctx context.Context, name string) error {
-	col, err := db.catalog.Resolve(name)
-	if err != nil || col.Placement == nil {
-		return nil // not placed, or just dropped
-	}
-	d, err := db.definition(col, col.Resharding)
-	if err != nil {
-		return err
-	}
-	errs, _ := query.Ask(db.reader.Of(col), func(i int, _ query.Shard) (error, error) {
-		shard, err := db.reader.PlacedShard(col.Placement[i])
-		if err == nil {
-			err = shard.Follow(ctx, d)
-		}
-		if err != nil {
-			err = fmt.Errorf("the cluster has applied the change, but shard %d of the collection has not yet: %w", i, err)
-		}
-		return err, nil
-	})
-	return errors.Join(errs...)
-}
-
 // Follow changes the collection of a shard's DB to match the definition, unless the collection
 // already has the same or a later definition.
 func (db *DB) Follow(ctx context.Context, body []byte) error {
 	var d definition
 	if err := json.Unmarshal(body, &d); err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "malformed definition of a collection: %v", err)
+		return api.Errorf(api.KindInvalid, "malformed definition of a collection: %v", err)
 	}
-	if db.Version() < d.Version {
+	if db.version.stored.Load() < d.Version {
 		if err := db.RaiseVersion(ctx, d.Version); err != nil {
 			return err
 		}
@@ -211,18 +170,18 @@ func (db *DB) Follow(ctx context.Context, body []byte) error {
 	if col, err := db.catalog.Resolve(d.Name); err == nil && col.Revision >= d.Revision {
 		return nil
 	}
-	return db.proposeCatalog(ctx, commands.KindFollow, d)
+	return db.log.proposeCatalog(ctx, commands.KindFollow, d)
 }
 
 // placeShard applies a placeShard command.
 func (a *Applier) placeShard(c placeShard) (refusal, err error) {
 	return a.changePlacement(c.Collection, c.Shard, c.Version,
-		func(p vectord.ShardPlacement) vectord.ShardPlacement { return a.replaced(p, c.Nodes) })
+		func(p api.ShardPlacement) api.ShardPlacement { return a.replaced(p, c.Nodes) })
 }
 
 // changePlacement changes the placement of a shard, if the placement still has the given version.
 func (a *Applier) changePlacement(collection string, shard, version uint32,
-	change func(vectord.ShardPlacement) vectord.ShardPlacement) (refusal, err error) {
+	change func(api.ShardPlacement) api.ShardPlacement) (refusal, err error) {
 	col := a.db.catalog.Collections[collection]
 	if col == nil {
 		return catalog.NoCollection(collection), nil
@@ -230,7 +189,7 @@ func (a *Applier) changePlacement(collection string, shard, version uint32,
 	changed := *col
 	changed.Placement = slices.Clone(col.Placement)
 	of := changed.Placement
-	isIt := func(p vectord.ShardPlacement) bool { return p.Shard == shard }
+	isIt := func(p api.ShardPlacement) bool { return p.Shard == shard }
 	if r := col.Resharding; r != nil && slices.ContainsFunc(r.Shards, isIt) {
 		next := *r
 		next.Shards = slices.Clone(r.Shards)
@@ -239,9 +198,9 @@ func (a *Applier) changePlacement(collection string, shard, version uint32,
 	i := slices.IndexFunc(of, isIt)
 	switch {
 	case i < 0:
-		return vectord.Errorf(vectord.KindNotFound, "collection `%s` does not have the shard any more", collection), nil
+		return api.Errorf(api.KindNotFound, "collection `%s` does not have the shard any more", collection), nil
 	case of[i].Version != version:
-		return vectord.Errorf(vectord.KindConflict, "the nodes of shard %d have changed meanwhile", i), nil
+		return api.Errorf(api.KindConflict, "the nodes of shard %d have changed meanwhile", i), nil
 	}
 	next := change(of[i])
 	if refusal := a.refuseLeaving(of[i].Nodes, next.Nodes); refusal != nil {
@@ -289,7 +248,7 @@ func (a *Applier) follow(d definition) (refusal, err error) {
 	changed := *cat.Collections[d.Name]
 	changed.Shape, changed.NextNumber, changed.Revision = shape, d.NextNumber, d.Revision
 	if changed.Resharding != nil && d.Resharding == nil {
-		a.batch.DropRows(reshard.Table, nil) // nobody copies the recorded changes any more
+		a.dropJournals(&changed) // nobody copies the recorded changes any more
 	}
 	changed.Resharding = d.Resharding
 	if err := a.putCollection(&changed); err != nil {

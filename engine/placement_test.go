@@ -3,14 +3,14 @@ package engine
 import (
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 )
 
 // TestShardsAreCountedFromZero checks that an error identifies a shard by its index in the
 // collection, as the API does, and not by its number in the cluster.
 func TestShardsAreCountedFromZero(t *testing.T) {
-	placement := []vectord.ShardPlacement{{Shard: 8, Version: 1}, {Shard: 9, Version: 3}}
+	placement := []api.ShardPlacement{{Shard: 8, Version: 1}, {Shard: 9, Version: 3}}
 	a := &Applier{db: &DB{catalog: &catalog.Catalog{Collections: map[string]*catalog.Collection{"c": {Name: "c",
 		Placement: placement}}}}}
 	refusal, err := a.placeShard(placeShard{Collection: "c", Shard: 9, Version: 2})

@@ -8,50 +8,49 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/budget"
-	"github.com/vectord/vectord/engine/shard"
-	"github.com/vectord/vectord/engine/vectors"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
 )
 
 // Process is what the DBs of one process share: the memory limit and the metrics. A member of a
-// cluster has several DBs, because each placed shard and each team has its own.
+// cluster has several DBs, because each distributed shard and each team has its own.
 type Process struct {
-	// CommandBytes is vectord.MaxCommandBytes. Only tests change it, before they open a DB. It must
+	// CommandBytes is api.MaxCommandBytes. Only tests change it, before they open a DB. It must
 	// be the same for all replicas.
 	CommandBytes int
 
 	memoryLimit int64 // bytes; 0: none
 	metrics     *metrics
-	indexes     *vectors.Metrics
+	indexes     *vectorindex.Metrics
 
 	mu sync.RWMutex // guards dbs, and is held while a method uses the DBs
-	// dbs are the open DBs. The node's own DB comes first, because it opens first and closes last.
+	// dbs are the open DBs. The node's main DB comes first, because it opens first and closes last.
 	dbs []*DB
 	// This hot set stays empty and only keeps the counters of closed DBs. Without these, the sums
 	// over all hot sets would decrease when a DB closes.
-	past *vectors.HotSet
+	past *vectorindex.HotSet
 }
 
 // NewProcess returns a process without DBs. memoryLimit is in bytes; 0 means no limit. The metrics
 // are registered with registry, unless it is nil.
 func NewProcess(memoryLimit int64, registry prometheus.Registerer) *Process {
-	p := &Process{CommandBytes: vectord.MaxCommandBytes, memoryLimit: memoryLimit, past: vectors.NewHotSet(0)}
+	p := &Process{CommandBytes: api.MaxCommandBytes, memoryLimit: memoryLimit, past: vectorindex.NewHotSet(0)}
 	p.metrics = newMetrics(p, registry)
-	p.indexes = vectors.NewMetrics(registry, p.eachHotSet, p.eachIndex)
+	p.indexes = vectorindex.NewMetrics(registry, p.eachHotSet, p.eachIndex)
 	return p
 }
 
 // MemoryLimit returns the limit in bytes, or 0 if there is none.
 func (p *Process) MemoryLimit() int64 { return p.memoryLimit }
 
-// Memory returns how many bytes the process uses: the memory of the Go runtime, the graphs outside
-// of it, and an estimate for the program.
+// Memory returns how many bytes the process uses: the memory of the Go runtime, the graphs and
+// caches outside of it, and an estimate for the program.
 func (p *Process) Memory() int64 {
 	samples := []runtimemetrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	runtimemetrics.Read(samples)
 	_, outside, _ := p.memoryBytes()
-	return int64(samples[0].Value.Uint64()-samples[1].Value.Uint64()) + outside + budget.ProgramBytes
+	return int64(samples[0].Value.Uint64()-samples[1].Value.Uint64()) + outside + p.mallocBytes() + programBytes
 }
 
 // Refusal returns why writes that add data are refused, or nil if they are accepted.
@@ -66,12 +65,10 @@ func (p *Process) Points() (n int64) {
 	return n
 }
 
-// join adds a DB and reports whether it is the node's own.
-func (p *Process) join(db *DB) (own bool) {
+func (p *Process) join(db *DB) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.dbs = append(p.dbs, db)
-	return len(p.dbs) == 1
 }
 
 func (p *Process) leave(db *DB) {
@@ -91,8 +88,14 @@ func (p *Process) memoryBytes() (heap, outside int64, dbs int) {
 	return heap, outside, dbs
 }
 
-// own returns a function that calls the given one with the node's own DB.
-func (p *Process) own(value func(*DB) int) func() float64 {
+// mallocBytes returns how many bytes the stores of all DBs use outside the Go heap.
+func (p *Process) mallocBytes() (bytes int64) {
+	p.each(func(db *DB) { bytes += db.store.MallocBytes() })
+	return bytes
+}
+
+// ofMain returns a function that calls value with the node's main DB.
+func (p *Process) ofMain(value func(*DB) int) func() float64 {
 	return func() float64 {
 		p.mu.RLock()
 		defer p.mu.RUnlock()
@@ -113,9 +116,9 @@ func (p *Process) each(fn func(*DB)) {
 
 func (p *Process) eachShard(fn func(*shard.Shard)) { p.each(func(db *DB) { db.eachShard(fn) }) }
 
-func (p *Process) eachIndex(fn func(*vectors.Index)) { p.each(func(db *DB) { db.eachIndex(fn) }) }
+func (p *Process) eachIndex(fn func(*vectorindex.Index)) { p.each(func(db *DB) { db.eachIndex(fn) }) }
 
-func (p *Process) eachHotSet(fn func(*vectors.HotSet)) {
+func (p *Process) eachHotSet(fn func(*vectorindex.HotSet)) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	fn(p.past)

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/schema"
-	"github.com/vectord/vectord/engine/shard"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 const (
@@ -26,50 +26,57 @@ const (
 // proposal sends the operations of one Write to the log.
 type proposal struct {
 	db          *DB
+	fanout      *fanout // nil: the collection cannot be spread
 	collection  *catalog.Collection
 	key         string   // idempotency key; may be empty
-	receipt     [16]byte // hash of the key; zero if there is none
+	recordKey   [16]byte // hash of the key; zero if there is none
 	fingerprint uint64   // hash of the request, if it has a key
 	// These shards record the idempotency key. Each of them gets the last command of the write,
 	// even if the command changes nothing there.
 	noting []*shard.Shard
-	// answer, if not nil, is recorded with the key. If the request is a repetition, repeatedAnswer
-	// is the answer that the first attempt recorded.
-	answer, repeatedAnswer []byte
+	// result, if not nil, is recorded with the key. If the request is a repetition, repeatedResult
+	// is the result that the first attempt recorded.
+	result, repeatedResult []byte
 	repeatedIndex          uint64 // of the last entry of the first attempt; only ledgers record it
 	deleted                int    // number of deleted points so far
-	itemsMax               int    // points of one operation in a command; 0: vectord.MaxBatchPoints
+	itemsMax               int    // points of one operation in a command; 0: api.MaxBatchPoints
+	// begun says that commands were applied which a repetition of the request would apply again.
+	// continued says that distributed shards get the rest of the request, see continueElsewhere.
+	begun, continued bool
 }
 
-// Run implements anyWrite.
-func (p *proposal) Run(ctx context.Context, ops []vectord.Operation) ([]vectord.UpdateResult, error) {
+// Run implements collectionWrite.
+func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
 	if p.key != "" {
-		p.receipt = commands.ReceiptKey(p.collection.ID, p.key)
+		p.recordKey = commands.RecordKey(p.collection.ID, p.key)
 		p.noting = p.targets(ops)
 		// The filters are resolved below. A repeated request must not resolve them again, because
 		// other points may match now than at the first attempt.
 		if done, err := p.repeated(ctx); done || err != nil {
-			results := make([]vectord.UpdateResult, len(ops))
+			results := make([]api.UpdateResult, len(ops))
 			if len(ops) > 0 {
 				// The first attempt may still be pending. Its id is unknown then, and p.repeatedIndex is 0.
-				results[len(ops)-1] = vectord.UpdateResult{OperationID: p.repeatedIndex, Pending: p.db.limited() && commands.Filtered(ops)}
+				results[len(ops)-1] = api.UpdateResult{OperationID: p.repeatedIndex, Pending: p.db.limited() && commands.Filtered(ops)}
 			}
 			return results, err
 		}
+		if p.fanout != nil && p.fanout.shards != nil {
+			ops = cloned(ops) // if the collection is spread meanwhile, its shards must get the originals
+		}
 	}
-	if err := p.db.embedPoints(ctx, p.collection, ops); err != nil {
+	if err := embedPoints(ctx, p.db.models, p.collection, ops); err != nil {
 		return nil, err
 	}
 	p.collection.Prepare(ops)
 	if !commands.Filtered(ops) || !p.db.limited() {
 		return p.inOrder(ctx, ctx, ops)
 	}
-	sending, cancel := requests.Linger(ctx)
+	sending, cancel := reqctx.Linger(ctx)
 	defer cancel()
 	return p.inOrder(sending, ctx, ops)
 }
 
-// Await implements anyWrite.
+// Await implements collectionWrite.
 func (p *proposal) Await(ctx context.Context, id uint64) error {
 	_, err := p.db.awaitPending(ctx, p.collection.ID, id)
 	return err
@@ -80,24 +87,27 @@ func (p *proposal) Await(ctx context.Context, id uint64) error {
 func (p *proposal) repeated(ctx context.Context) (done bool, err error) {
 	var entries []uint64
 	for _, s := range p.noting {
-		receipt, ok, err := p.db.store.Receipt(s.Group, p.receipt)
+		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.recordKey)
+		if err == nil && !ok && p.spread() {
+			err = catalog.ErrReplaced() // only the new shards have the records
+		}
 		if err != nil || !ok {
 			return false, err
 		}
-		if p.repeatedAnswer, err = commands.Outcome(receipt.Fingerprint, receipt.Result, p.fingerprint); err != nil {
+		if p.repeatedResult, err = commands.Outcome(record.Fingerprint, record.Result, p.fingerprint); err != nil {
 			return true, err
 		}
-		if index, _ := commands.CutIndex(receipt.Result); index != 0 {
+		if index, _ := commands.CutIndex(record.Result); index != 0 {
 			entries, p.repeatedIndex = append(entries, index), max(p.repeatedIndex, index)
 		}
 	}
-	requests.NoteEntries(ctx, entries...)
+	reqctx.NoteEntries(ctx, entries...)
 	return true, nil
 }
 
 // targets returns the shards that the operations change. If an operation has a filter, that means
 // all shards.
-func (p *proposal) targets(ops []vectord.Operation) []*shard.Shard {
+func (p *proposal) targets(ops []api.Operation) []*shard.Shard {
 	if len(p.collection.Shards) == 1 || commands.Filtered(ops) {
 		return p.collection.Shards
 	}
@@ -115,9 +125,9 @@ func (p *proposal) targets(ops []vectord.Operation) []*shard.Shard {
 // shard could apply an operation although another shard has refused an earlier one.
 //
 // Operations follow a pending write at once, so that a crash leaves none of them out. An
-// operation waits for the write only if its points must exist, and only until patience ends.
-func (p *proposal) inOrder(ctx, patience context.Context, ops []vectord.Operation) ([]vectord.UpdateResult, error) {
-	results := make([]vectord.UpdateResult, 0, len(ops))
+// operation waits for the write only if its points must exist, and only until waitCtx ends.
+func (p *proposal) inOrder(ctx, waitCtx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
+	results := make([]api.UpdateResult, 0, len(ops))
 	var pending []uint64
 	for len(ops) > 0 {
 		n := slices.IndexFunc(ops, commands.Separate)
@@ -127,8 +137,8 @@ func (p *proposal) inOrder(ctx, patience context.Context, ops []vectord.Operatio
 		if n == 0 || len(p.collection.Shards) > 1 {
 			n = 1
 		}
-		for len(pending) > 0 && slices.ContainsFunc(ops[:n], func(op vectord.Operation) bool { return len(commands.MustExist(&op)) > 0 }) {
-			if err := p.Await(patience, pending[0]); err != nil && vectord.CodeOf(err) != vectord.CodeWritePending {
+		for len(pending) > 0 && slices.ContainsFunc(ops[:n], func(op api.Operation) bool { return len(commands.MustExist(&op)) > 0 }) {
+			if err := p.Await(waitCtx, pending[0]); err != nil && api.CodeOf(err) != api.CodeWritePending {
 				return nil, err
 			}
 			pending = pending[1:]
@@ -149,12 +159,25 @@ func (p *proposal) inOrder(ctx, patience context.Context, ops []vectord.Operatio
 }
 
 // proposeNext proposes operations that can share a command.
-func (p *proposal) proposeNext(ctx context.Context, ops []vectord.Operation, last bool) (r vectord.UpdateResult, err error) {
+func (p *proposal) proposeNext(ctx context.Context, ops []api.Operation, last bool) (r api.UpdateResult, err error) {
+	if !p.continued {
+		if r, err = p.proposeHere(ctx, ops, last); !p.interrupted(err) || ops[0].Filter == nil {
+			return r, err
+		}
+	}
+	return api.UpdateResult{}, p.continueElsewhere(ctx, last, func(w *distributedWrite) error {
+		_, err := w.Run(ctx, ops)
+		return err
+	})
+}
+
+// proposeHere is proposeNext for a request that has not gone to distributed shards yet.
+func (p *proposal) proposeHere(ctx context.Context, ops []api.Operation, last bool) (r api.UpdateResult, err error) {
 	if ops[0].Filter != nil {
 		return p.proposeFiltered(ctx, ops[0], last)
 	}
 	if len(p.collection.Shards) > 1 {
-		if err := p.db.checkExistence(ctx, p.collection, &ops[0]); err != nil {
+		if err := checkExistence(ctx, p.db.reader.Of(p.collection), &ops[0]); err != nil {
 			return r, err
 		}
 	}
@@ -167,11 +190,16 @@ type sent struct {
 	index   uint64 // of the last command
 	deleted int
 	err     error
+	begun   bool            // commands before the last one were applied
+	rest    []api.Operation // the operations that were left before the last command
 }
 
 // propose sends all shards their parts of the operations concurrently. With the last operations of
 // a request, the shards also record its idempotency key.
-func (p *proposal) propose(ctx context.Context, ops []vectord.Operation, last bool) (index uint64, err error) {
+func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) (index uint64, err error) {
+	if p.continued {
+		return 0, p.proposeElsewhere(ctx, ops, last)
+	}
 	outcomes := make(chan sent, len(p.collection.Shards))
 	shards := 0
 	parts := p.collection.Divided(ops)
@@ -189,27 +217,42 @@ func (p *proposal) propose(ctx context.Context, ops []vectord.Operation, last bo
 			go func() { outcomes <- p.send(ctx, s, parts[i], last) }()
 		}
 	}
+	var rest []api.Operation
+	var replaced error
+	applied, cut := false, false // a shard has applied all of its part; one has applied only some
 	for range shards {
 		o := <-outcomes
-		index, err = max(index, o.index), cmp.Or(err, o.err)
-		p.deleted += o.deleted
+		index, p.deleted = max(index, o.index), p.deleted+o.deleted
+		if api.CodeOf(o.err) == api.CodeShardReplaced {
+			replaced, rest, cut = o.err, append(rest, o.rest...), cut || o.begun
+		} else {
+			err, applied = cmp.Or(err, o.err), true
+		}
 	}
-	return index, err
+	if recorded := applied && last && p.key != ""; recorded && !cut {
+		p.begun = false // the idempotency records tell a repetition what is left
+	} else {
+		p.begun = p.begun || applied || cut
+	}
+	if err == nil && p.interrupted(replaced) {
+		return index, p.proposeElsewhere(ctx, rest, last)
+	}
+	return index, cmp.Or(err, replaced)
 }
 
 // command returns the command for operations on a shard.
-func (p *proposal) command(s *shard.Shard, ops []vectord.Operation, last bool) commands.Write {
+func (p *proposal) command(s *shard.Shard, ops []api.Operation, last bool) commands.Write {
 	w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops}
 	if last {
-		w.Receipt, w.Fingerprint, w.Answer = p.receipt, p.fingerprint, p.answer
+		w.RecordKey, w.Fingerprint, w.Result = p.recordKey, p.fingerprint, p.result
 	}
 	return w
 }
 
 // send proposes operations for one shard, in as many commands as they need. Only Apply knows how
 // large the stored points are. So it may cut a command short, and send continues from there.
-func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []vectord.Operation, last bool) (o sent) {
-	usual := cmp.Or(p.itemsMax, vectord.MaxBatchPoints)
+func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []api.Operation, last bool) (o sent) {
+	usual := cmp.Or(p.itemsMax, api.MaxBatchPoints)
 	itemsMax, bytesMax := usual, math.MaxInt
 	if p.db.limited() {
 		bytesMax = p.db.process.CommandBytes
@@ -218,21 +261,21 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []vectord.Opera
 	for several, begun := len(ops) > 1, false; ; {
 		head, tail := commands.Divide(ops, commands.Fitting(ops, itemsMax, bytesMax))
 		if divided := len(head)+len(tail) > len(ops); divided && !checked {
-			if o.err, checked = p.db.checkExistence(ctx, p.collection, &ops[0]), true; o.err != nil {
+			if o.err, checked = checkExistence(ctx, p.db.reader.Of(p.collection), &ops[0]), true; o.err != nil {
 				return o
 			}
 		}
-		if o.err = p.db.awaitSpareDisk(ctx, head...); o.err != nil {
+		if o.err = p.db.budget.awaitSpareDisk(ctx, head...); o.err != nil {
 			return o
 		}
 		w := p.command(s, head, last && len(tail) == 0)
 		index, result, err := p.write(ctx, s, w.Append)
-		if several && begun && vectord.CodeOf(err) == vectord.CodeShardReplaced {
+		if several && begun && p.fanout == nil && api.CodeOf(err) == api.CodeShardReplaced {
 			// The new shards would get all operations again, and the first could undo later ones.
-			err = vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
+			err = api.Refuse(api.KindClosed, api.CodeShardUnavailable,
 				"the number of shards has changed after only some of the operations were applied")
 		}
-		o = sent{index: index, deleted: o.deleted + result.deleted, err: err}
+		o = sent{index: index, deleted: o.deleted + result.deleted, err: err, begun: begun, rest: ops}
 		if result.cut {
 			_, tail = commands.Divide(ops, result.done)
 		}
@@ -255,13 +298,17 @@ func (p *proposal) write(ctx context.Context, s *shard.Shard,
 	if err != nil {
 		return 0, result, err
 	}
-	r, err := p.db.log.Propose(ctx, s.Group, command)
-	result, _ = r.Value.(written)
-	return r.Index, result, cmp.Or(err, r.Err)
+	err = p.whileOrdinary(ctx, func() error {
+		r, err := p.db.log.Propose(ctx, s.Group, command)
+		index = r.Index
+		result, _ = r.Value.(written)
+		return cmp.Or(err, r.Err)
+	})
+	return index, result, err
 }
 
 // proposeFiltered proposes an operation with a filter. The result may be pending.
-func (p *proposal) proposeFiltered(ctx context.Context, op vectord.Operation, last bool) (r vectord.UpdateResult, err error) {
+func (p *proposal) proposeFiltered(ctx context.Context, op api.Operation, last bool) (r api.UpdateResult, err error) {
 	m, err := p.collection.CompileFilter(op.Filter)
 	if err != nil {
 		return r, err
@@ -278,32 +325,35 @@ func (p *proposal) proposeFiltered(ctx context.Context, op vectord.Operation, la
 		return r, nil
 	}
 	s := p.collection.Shards[0]
-	w.Write = p.command(s, []vectord.Operation{op}, last)
+	w.Write = p.command(s, []api.Operation{op}, last)
 	index, result, err := p.write(ctx, s, w.Append)
-	p.deleted += result.deleted
+	p.deleted, p.begun = p.deleted+result.deleted, p.begun || err == nil
 	if result.repeated {
-		return vectord.UpdateResult{Pending: true}, err // the first attempt may still be pending
+		return api.UpdateResult{Pending: true}, err // the first attempt may still be pending
 	}
-	return vectord.UpdateResult{OperationID: index, Pending: result.pending}, err
+	return api.UpdateResult{OperationID: index, Pending: result.pending}, err
 }
 
 // resolve returns the ids of the points that match the filter of an operation. ok is false if they
 // probably do not fit in one command, cannot be found quickly, or must wait for room.
-func (p *proposal) resolve(ctx context.Context, op *vectord.Operation,
-	m *schema.Filter) (ids []vectord.PointID, ok bool, err error) {
+func (p *proposal) resolve(ctx context.Context, op *api.Operation,
+	m *schema.Filter) (ids []api.PointID, ok bool, err error) {
 	if p.db.replicated { // this node must have the points of all earlier writes
 		if _, err := p.db.log.Barrier(ctx); err != nil {
 			return nil, false, err
 		}
 	}
-	if slices.ContainsFunc(p.db.pending.of(p.collection.ID), changesMatches) || p.db.noRoom(p.collection, op.Kind) != nil {
+	if p.spread() {
+		return nil, false, catalog.ErrReplaced()
+	}
+	if slices.ContainsFunc(p.db.pending.of(p.collection.ID), changesMatches) || p.db.budget.noRoom(p.collection, op.Kind) != nil {
 		return nil, false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeMax)
 	defer cancel()
 	bytesMax := p.db.process.CommandBytes / 2
 	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, op.Kind, m, selectedPerCommand, bytesMax)
-	if kind := vectord.KindOf(err); err != nil && kind != vectord.KindTimeout && kind != vectord.KindOverloaded {
+	if kind := api.KindOf(err); err != nil && kind != api.KindTimeout && kind != api.KindOverloaded {
 		return nil, false, err
 	}
 	if err != nil || len(ids) > selectedPerCommand || bytes+len(ids)*len(op.Payload) > bytesMax {
@@ -312,10 +362,10 @@ func (p *proposal) resolve(ctx context.Context, op *vectord.Operation,
 	return ids, true, nil
 }
 
-// proposeMatching is proposeFiltered for logs without pending writes: ledgers, and clusters with
-// older nodes. It proposes the operation for the ids of the matching points. The commands also
+// proposeMatching is proposeFiltered for logs without pending writes: ledgers, and logs before
+// limitVersion. It proposes the operation for the ids of the matching points. The commands also
 // contain the filter, and Apply skips points that do not match it any more.
-func (p *proposal) proposeMatching(ctx context.Context, op vectord.Operation, m *schema.Filter, last bool) (index uint64, err error) {
+func (p *proposal) proposeMatching(ctx context.Context, op api.Operation, m *schema.Filter, last bool) (index uint64, err error) {
 	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, op.Kind, m, math.MaxInt, math.MaxInt)
 	if err != nil {
 		return 0, err
@@ -323,10 +373,10 @@ func (p *proposal) proposeMatching(ctx context.Context, op vectord.Operation, m 
 	each := 1 + len(op.Payload) + bytes/max(len(ids), 1)
 	op.IDs, p.itemsMax = ids, min(max(p.db.process.CommandBytes/each, 1), selectedPerCommand)
 	defer func() { p.itemsMax = 0 }()
-	return p.propose(ctx, []vectord.Operation{op}, last)
+	return p.propose(ctx, []api.Operation{op}, last)
 }
 
-// AwaitField implements anyWrite.
-func (p *proposal) AwaitField(ctx context.Context, field string, _ vectord.FieldSchema, wait bool) (pending bool, err error) {
-	return p.db.awaitField(ctx, p.collection.ID, field, wait)
+// AwaitField implements collectionWrite.
+func (p *proposal) AwaitField(ctx context.Context, field string, _ api.FieldSchema, wait bool) (pending bool, err error) {
+	return p.db.fields.await(ctx, p.collection.ID, field, wait)
 }

@@ -6,17 +6,18 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/shard"
-	"github.com/vectord/vectord/engine/vectors"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/storage"
 )
 
-// purgePause is the time between two checks whether the deletes before a purge have finished.
-const purgePause = 50 * time.Millisecond
+// purgePollInterval is the time between two checks whether the deletes before a purge have
+// finished.
+const purgePollInterval = 50 * time.Millisecond
 
 // Purge waits for the deletes that continue in the background, and removes the deleted vectors from
-// the checkpoints of graphs. It also forgets the slow searches. Afterwards, only the store's
+// the checkpoints of graphs. Afterwards, only the store's
 // database may contain points that were deleted or had expired before the call.
 func (db *DB) Purge(ctx context.Context) error {
 	for _, c := range db.catalog.InUse() {
@@ -25,24 +26,23 @@ func (db *DB) Purge(ctx context.Context) error {
 		}
 	}
 	for now := db.now(); db.hasExpired(now) || db.hasRetired(); {
-		if err := pause(ctx, purgePause); err != nil {
+		if err := pause(ctx, purgePollInterval); err != nil {
 			return err
 		}
 	}
-	var indexes []*vectors.Index
-	db.eachIndex(func(x *vectors.Index) { indexes = append(indexes, x) })
+	var indexes []*vectorindex.Index
+	db.eachIndex(func(x *vectorindex.Index) { indexes = append(indexes, x) })
 	for _, x := range indexes {
 		if err := x.Purge(ctx); err != nil {
 			return err
 		}
 	}
-	db.slow.Clear()
 	for { // the files of dropped vectors are removed in the background
 		files, err := db.store.ListFiles()
 		if err != nil || len(db.orphanFiles(files)) == 0 {
 			return err
 		}
-		if err := pause(ctx, purgePause); err != nil {
+		if err := pause(ctx, purgePollInterval); err != nil {
 			return err
 		}
 	}
@@ -58,7 +58,7 @@ func (db *DB) hasExpired(now int64) bool {
 
 // hasRetired reports whether the store still has collections that a snapshot has replaced.
 func (db *DB) hasRetired() (found bool) {
-	db.eachRetired(func(*shard.Shard) { found = true })
+	db.handover.eachRetired(func(*shard.Shard) { found = true })
 	return found
 }
 
@@ -73,7 +73,7 @@ func (db *DB) orphanFiles(files []string) []string {
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(files), func(name string) bool {
-		set, ok := vectors.SetOfFile(name)
+		set, ok := vectorindex.SetOfFile(name)
 		return !ok || sets[set]
 	})
 }

@@ -7,34 +7,33 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/slow"
+	"github.com/vectord/vectord/api"
 )
 
 // TestMap checks which points a map has, and that they are in groups.
 func TestMap(t *testing.T) {
 	b := newFieldBench(t, 2)
 	defer b.stop()
-	op := vectord.Operation{Kind: vectord.OpUpsert}
+	op := api.Operation{Kind: api.OpUpsert}
 	for i := range 500 {
 		at := float32(10 * (i % 2))
-		op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(i)), Payload: fmt.Appendf(nil, `{"side":%d,"i":%d}`, i%2, i),
-			Vectors: vectord.Unnamed([]float32{at, at + float32(i%7)/7})})
+		op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(i)), Payload: fmt.Appendf(nil, `{"side":%d,"i":%d}`, i%2, i),
+			Vectors: api.Unnamed([]float32{at, at + float32(i%7)/7})})
 	}
-	op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(500)}) // has no vector
+	op.Points = append(op.Points, api.Point{ID: api.NumberID(500)}) // has no vector
 	b.write(op)
-	get := func(m vectord.MapRequest) vectord.PointMap {
+	get := func(m api.MapRequest) api.PointMap {
 		t.Helper()
-		got, err := b.db.Map(t.Context(), "c", m)
+		got, err := b.engine.Map(t.Context(), "c", m)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if n := len(got.IDs); len(got.X) != n || len(got.Y) != n || m.GroupBy != "" && len(got.Groups) != n || !slices.IsSortedFunc(got.IDs, vectord.PointID.Compare) {
+		if n := len(got.IDs); len(got.X) != n || len(got.Y) != n || m.GroupBy != "" && len(got.Groups) != n || !slices.IsSortedFunc(got.IDs, api.PointID.Compare) {
 			t.Fatalf("columns of %d, %d, %d and %d", n, len(got.X), len(got.Y), len(got.Groups))
 		}
 		return got
 	}
-	all := get(vectord.MapRequest{Limit: vectord.MaxMapPoints, GroupBy: "side"})
+	all := get(api.MapRequest{Limit: api.MaxMapPoints, GroupBy: "side"})
 	if all.Total != 501 || len(all.IDs) != 500 || len(all.Values) != 2 || all.Values[0].Count != 250 {
 		t.Errorf("%d of %d points, values %+v", len(all.IDs), all.Total, all.Values)
 	}
@@ -46,18 +45,18 @@ func TestMap(t *testing.T) {
 			t.Fatalf("point %d is in group %d at %v, %v", i, all.Groups[i], all.X[i], all.Y[i])
 		}
 	}
-	if rare := get(vectord.MapRequest{Limit: 1000, GroupBy: "i"}); len(rare.Values) != vectord.MaxMapGroups || rare.Groups[499] != -1 {
+	if rare := get(api.MapRequest{Limit: 1000, GroupBy: "i"}); len(rare.Values) != api.MaxMapGroups || rare.Groups[499] != -1 {
 		t.Errorf("%d groups, the last point is in %d", len(rare.Values), rare.Groups[499])
 	}
-	some := get(vectord.MapRequest{Limit: 100})
-	if again := get(vectord.MapRequest{Limit: 100}); some.Total != 501 || len(some.IDs) != 100 || !slices.Equal(some.IDs, again.IDs) || !slices.Equal(some.X, again.X) {
+	some := get(api.MapRequest{Limit: 100})
+	if again := get(api.MapRequest{Limit: 100}); some.Total != 501 || len(some.IDs) != 100 || !slices.Equal(some.IDs, again.IDs) || !slices.Equal(some.X, again.X) {
 		t.Errorf("a sample of %d and %d points", len(some.IDs), len(again.IDs))
 	}
-	if most := get(vectord.MapRequest{Limit: 300}); most.IDs[len(most.IDs)-1].Number() < 400 {
+	if most := get(api.MapRequest{Limit: 300}); most.IDs[len(most.IDs)-1].Number() < 400 {
 		t.Errorf("the sample has the lowest ids, up to %s", most.IDs[len(most.IDs)-1])
 	}
-	for _, m := range []vectord.MapRequest{{Limit: 1}, {Limit: vectord.MaxMapPoints + 1}, {Limit: 2, Using: "absent"}, {Limit: 2, GroupBy: "a["}} {
-		if _, err := b.db.Map(t.Context(), "c", m); err == nil {
+	for _, m := range []api.MapRequest{{Limit: 1}, {Limit: api.MaxMapPoints + 1}, {Limit: 2, Using: "absent"}, {Limit: 2, GroupBy: "a["}} {
+		if _, err := b.engine.Map(t.Context(), "c", m); err == nil {
 			t.Errorf("%+v was accepted", m)
 		}
 	}
@@ -67,35 +66,35 @@ func TestMap(t *testing.T) {
 func TestSlowSearches(t *testing.T) {
 	b := newFieldBench(t, 1)
 	defer b.stop()
-	b.write(vectord.Operation{Kind: vectord.OpUpsert, Points: []vectord.Point{
-		{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1, 2}), Payload: []byte(`{"a":"secret"}`)}}})
-	filter, err := vectord.ParseFilter([]byte(`{"must": {"key": "a", "match": {"value": "secret"}}}`))
+	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{
+		{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1, 2}), Payload: []byte(`{"a":"secret"}`)}}})
+	filter, err := api.ParseFilter([]byte(`{"must": {"key": "a", "match": {"value": "secret"}}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := b.db.UpdateAliases(t.Context(), []vectord.AliasAction{{Create: &vectord.Alias{Name: "alias", Collection: "c"}}}); err != nil {
+	if err := b.engine.UpdateAliases(t.Context(), []api.AliasAction{{Create: &api.Alias{Name: "alias", Collection: "c"}}}); err != nil {
 		t.Fatal(err)
 	}
-	q := vectord.Query{Nearest: vectord.Near([]float32{1, 2}), Limit: 3, Filter: filter}
-	if _, err := b.db.Search(t.Context(), "alias", q); err != nil {
+	q := api.Query{Nearest: api.Near([]float32{1, 2}), Limit: 3, Filter: filter}
+	if _, err := b.engine.Search(t.Context(), "alias", q); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.db.SearchBatch(t.Context(), "c", []vectord.Query{q, q}); err != nil {
+	if _, err := b.engine.SearchBatch(t.Context(), "c", []api.Query{q, q}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.db.SearchGroups(t.Context(), "c", vectord.Groups{Query: q, By: "a", Size: 1}); err != nil {
+	if _, err := b.engine.SearchGroups(t.Context(), "c", api.Groups{Query: q, By: "a", Size: 1}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.db.Search(t.Context(), "absent", q); err == nil {
+	if _, err := b.engine.Search(t.Context(), "absent", q); err == nil {
 		t.Fatal("searched a collection that does not exist")
 	}
 	late, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
 	defer cancel()
-	if _, err := b.db.Search(late, "c", q); vectord.KindOf(err) != vectord.KindTimeout {
+	if _, err := b.engine.Search(late, "c", q); api.KindOf(err) != api.KindTimeout {
 		t.Fatalf("a late search: %v", err)
 	}
-	got := map[string]slow.Search{}
-	for _, s := range b.db.SlowSearches() {
+	got := map[string]api.SlowSearch{}
+	for _, s := range b.engine.SlowSearches() {
 		got[fmt.Sprint(s.Kind, s.TimedOut)] = s
 		if s.Collection != "c" || !slices.Equal(s.Fields, []string{"a"}) || s.At == 0 {
 			t.Errorf("%+v", s)
@@ -111,10 +110,10 @@ func TestSlowSearches(t *testing.T) {
 		t.Errorf("the late search is missing: %+v", got)
 	}
 	values := make([]float64, 3)
-	if b.db.Measures()[0].Read(values); values[0] != 4 {
+	if b.engine.Measures()[0].Read(values); values[0] != 4 {
 		t.Errorf("%v searches were measured", values[0])
 	}
-	if b.db.Measures()[1].Read(values); values[0] != 1 {
+	if b.engine.Measures()[1].Read(values); values[0] != 1 {
 		t.Errorf("%v writes were measured", values[0])
 	}
 }

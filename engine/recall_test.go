@@ -6,17 +6,19 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/recall"
-	"github.com/vectord/vectord/engine/shard"
-	"github.com/vectord/vectord/engine/vectors"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/recall"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 const (
@@ -34,35 +36,35 @@ const (
 // recallBench is a collection whose recall the test measures step by step, with a clock of its own.
 type recallBench struct {
 	*replica
-	distance vectord.Distance
+	distance api.Distance
 	rng      *rand.Rand
 	now      time.Time
-	points   map[vectord.PointID][]float32 // the points in the collection
+	points   map[api.PointID][]float32 // the points in the collection
 }
 
 // newRecallBench creates a collection whose graph has few links, so that searches miss many points.
 // One thread builds the graph from a fixed seed, so that all runs measure the same graph.
-func newRecallBench(t *testing.T) *recallBench { return newRecallBenchOf(t, vectord.Euclid, 1) }
+func newRecallBench(t *testing.T) *recallBench { return newRecallBenchOf(t, api.Euclid, 1) }
 
-func newRecallBenchOf(t *testing.T, d vectord.Distance, shards int) *recallBench {
+func newRecallBenchOf(t *testing.T, d api.Distance, shards int) *recallBench {
 	b := emptyRecallBench(t, d)
-	if err := b.db.CreateCollection(context.Background(), "c", recallConfig(d, shards)); err != nil {
+	if err := b.engine.CreateCollection(context.Background(), "c", recallConfig(d, shards)); err != nil {
 		t.Fatal(err)
 	}
 	return b
 }
 
 // emptyRecallBench returns a recallBench without the collection.
-func emptyRecallBench(t *testing.T, d vectord.Distance) *recallBench {
-	b := &recallBench{replica: newReplica(t), distance: d, now: time.Unix(1_000_000, 0), points: map[vectord.PointID][]float32{}}
+func emptyRecallBench(t *testing.T, d api.Distance) *recallBench {
+	b := &recallBench{replica: newReplica(t), distance: d, now: time.Unix(1_000_000, 0), points: map[api.PointID][]float32{}}
 	t.Cleanup(func() { b.close() })
 	b.rng = rand.New(rand.NewPCG(1, 0))
 	b.serve()
 	return b
 }
 
-func recallConfig(d vectord.Distance, shards int) vectord.CollectionConfig {
-	config := vectord.DefaultCollectionConfig(recallDim, d)
+func recallConfig(d api.Distance, shards int) api.CollectionConfig {
+	config := api.DefaultCollectionConfig(recallDim, d)
 	config.HNSW.M, config.HNSW.EfConstruct = recallM, 100
 	config.Optimizer.IndexingThreshold = 1
 	config.Params.ShardNumber = shards
@@ -75,8 +77,8 @@ func (b *recallBench) serve() {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	b.db.resources.Indexing.Workers = make(vectors.Workers, 1)
-	b.db.log = &logOf{b.replica, last}
+	b.db.resources.Indexing.Workers = make(vectorindex.Workers, 1)
+	b.db.log.Log = &logOf{r: b.replica, last: last}
 	b.db.started.Store(true)
 }
 
@@ -111,9 +113,9 @@ func (b *recallBench) easy() []float32 {
 func (b *recallBench) upsert(first, n int, vector func() []float32) {
 	b.t.Helper()
 	for n > 0 {
-		op := vectord.Operation{Kind: vectord.OpUpsert}
+		op := api.Operation{Kind: api.OpUpsert}
 		for range min(n, 500) {
-			p := vectord.Point{ID: vectord.NumberID(uint64(first)), Vectors: vectord.Unnamed(vector())}
+			p := api.Point{ID: api.NumberID(uint64(first)), Vectors: api.Unnamed(vector())}
 			b.points[p.ID] = p.Vectors.Unnamed()
 			op.Points = append(op.Points, p)
 			first++
@@ -125,17 +127,17 @@ func (b *recallBench) upsert(first, n int, vector func() []float32) {
 }
 
 func (b *recallBench) delete(first, n int) {
-	op := vectord.Operation{Kind: vectord.OpDelete}
+	op := api.Operation{Kind: api.OpDelete}
 	for i := range n {
-		op.IDs = append(op.IDs, vectord.NumberID(uint64(first+i)))
+		op.IDs = append(op.IDs, api.NumberID(uint64(first+i)))
 		delete(b.points, op.IDs[i])
 	}
 	b.write(op)
 }
 
-func (b *recallBench) write(op vectord.Operation) {
+func (b *recallBench) write(op api.Operation) {
 	b.t.Helper()
-	if _, err := b.db.Write(context.Background(), "c", []vectord.Operation{op}, vectord.WriteOptions{}); err != nil {
+	if _, err := b.engine.Write(context.Background(), "c", []api.Operation{op}, api.WriteOptions{}); err != nil {
 		b.t.Fatal(err)
 	}
 }
@@ -175,7 +177,7 @@ func (b *recallBench) askFor(hits, n, ef int, vector func() []float32) float64 {
 	distance := index.DistanceFunc(b.distance)
 	var top index.Top
 	for range n {
-		q := vectord.Query{Nearest: vectord.Near(vector()), Limit: hits, Params: vectord.SearchParams{HNSWEf: ef}}
+		q := api.Query{Nearest: api.Near(vector()), Limit: hits, Params: api.SearchParams{HNSWEf: ef}}
 		top.Reset(hits)
 		for _, v := range b.points {
 			top.Offer(index.Neighbor{Distance: distance(q.Nearest.Vector.Values, v)})
@@ -190,9 +192,9 @@ func (b *recallBench) askFor(hits, n, ef int, vector func() []float32) float64 {
 	return float64(found) / float64(n*hits)
 }
 
-func (b *recallBench) search(q vectord.Query) []vectord.Hit {
+func (b *recallBench) search(q api.Query) []api.Hit {
 	b.t.Helper()
-	hits, err := b.db.Search(context.Background(), "c", q)
+	hits, err := b.engine.Search(context.Background(), "c", q)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -214,9 +216,9 @@ func (b *recallBench) measure(after time.Duration) (passes int) {
 	return passes
 }
 
-func (b *recallBench) update(u vectord.CollectionUpdate) {
+func (b *recallBench) update(u api.CollectionUpdate) {
 	b.t.Helper()
-	if err := b.db.UpdateCollection(context.Background(), "c", u); err != nil {
+	if err := b.engine.UpdateCollection(context.Background(), "c", u); err != nil {
 		b.t.Fatal(err)
 	}
 }
@@ -237,11 +239,11 @@ func TestRecallIsHeld(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
 	b.upsert(0, 3000, b.hard)
-	if b.ef() != vectord.UncalibratedEf {
+	if b.ef() != api.UncalibratedEf {
 		t.Errorf("ef %d before anything was measured", b.ef())
 	}
 	const low = 32
-	b.vectors().Dense.SetEf(low, vectors.GrowthMin)
+	b.vectors().Dense.SetEf(low, vectorindex.GrowthMin)
 	if recall := b.ask(100, 0, b.hard); recall > 0.93 {
 		t.Fatalf("recall %v with ef %d: the test needs harder data", recall, b.ef())
 	}
@@ -249,7 +251,7 @@ func TestRecallIsHeld(t *testing.T) {
 		t.Errorf("ef %d after %d measurements", b.ef(), n)
 	}
 	b.held(0.95, b.hard)
-	info, err := b.db.CollectionInfo("c")
+	info, err := b.engine.CollectionInfo("c")
 	if r := info.Recall[""]; err != nil || r.Ef != b.ef() || r.Ratio == nil || *r.Ratio < 0.955 ||
 		r.Queries < recallQueriesMin {
 		t.Errorf("the collection says %+v (%v)", r, err)
@@ -261,8 +263,8 @@ func TestRecallIsHeld(t *testing.T) {
 	easy := newRecallBench(t)
 	easy.upsert(0, 3000, easy.easy)
 	easy.measure(0)
-	if easy.ef() >= vectord.UncalibratedEf {
-		t.Errorf("ef %d where %d was far more than needed", easy.ef(), vectord.UncalibratedEf)
+	if easy.ef() >= api.UncalibratedEf {
+		t.Errorf("ef %d where %d was far more than needed", easy.ef(), api.UncalibratedEf)
 	}
 	easy.held(0.95, easy.easy)
 }
@@ -271,39 +273,39 @@ func TestRecallIsHeld(t *testing.T) {
 func TestYellowUntilMeasured(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
-	f := func(when string, want vectord.CollectionStatus) {
+	f := func(when string, want api.CollectionStatus) {
 		t.Helper()
-		if info, err := b.db.CollectionInfo("c"); err != nil || info.Status != want {
+		if info, err := b.engine.CollectionInfo("c"); err != nil || info.Status != want {
 			t.Errorf("%s: status %s, want %s: %v", when, info.Status, want, err)
 		}
 	}
 	b.upsert(0, 1200, b.easy)
-	f("while a small graph is scanned", vectord.StatusGreen)
+	f("while a small graph is scanned", api.StatusGreen)
 	b.measure(0)
 	b.upsert(1200, 600, b.easy)
-	f("after a little growth", vectord.StatusGreen)
+	f("after a little growth", api.StatusGreen)
 	b.upsert(1800, 600, b.easy)
-	f("after the graph has doubled", vectord.StatusYellow)
+	f("after the graph has doubled", api.StatusYellow)
 	b.measure(0)
-	f("after the next measurement", vectord.StatusGreen)
+	f("after the next measurement", api.StatusGreen)
 	b.upsert(0, 600, b.easy)
-	f("after a few points were replaced", vectord.StatusGreen)
+	f("after a few points were replaced", api.StatusGreen)
 	b.upsert(600, 600, b.easy)
-	f("after half of the points were replaced", vectord.StatusYellow)
+	f("after half of the points were replaced", api.StatusYellow)
 	b.measure(0)
-	f("after they were measured", vectord.StatusGreen)
-	b.update(vectord.CollectionUpdate{Quantization: []byte(vectord.QuantizationDisabled)})
+	f("after they were measured", api.StatusGreen)
+	b.update(api.CollectionUpdate{Quantization: []byte(api.QuantizationDisabled)})
 	b.settle()
-	f("after the graph was built again", vectord.StatusYellow)
+	f("after the graph was built again", api.StatusYellow)
 	b.measure(0)
-	f("after the new graph was measured", vectord.StatusGreen)
+	f("after the new graph was measured", api.StatusGreen)
 	b.restart()
 	b.settle()
-	f("after a start", vectord.StatusGreen)
+	f("after a start", api.StatusGreen)
 	if b.db.recall.Step(b.now) {
 		b.upsert(2400, 2400, b.easy)
 	}
-	f("after the graph has doubled since the start", vectord.StatusYellow)
+	f("after the graph has doubled since the start", api.StatusYellow)
 }
 
 // TestGreenWithoutIndexing checks that the status does not wait for vectors that stay outside the
@@ -312,13 +314,13 @@ func TestGreenWithoutIndexing(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
 	b.upsert(0, 1200, b.easy)
-	b.vectors().Dense.SetEf(vectors.EfMin, vectors.GrowthMin)
+	b.vectors().Dense.SetEf(vectorindex.EfMin, vectorindex.GrowthMin)
 	b.measure(0)
 	b.upsert(1200, 1200, b.easy)
-	b.update(vectord.CollectionUpdate{Optimizer: []byte(`{"indexing_threshold": 0}`)})
+	b.update(api.CollectionUpdate{Optimizer: []byte(`{"indexing_threshold": 0}`)})
 	b.upsert(2400, 1200, b.easy)
 	b.measure(0)
-	if info, err := b.db.CollectionInfo("c"); err != nil || info.Status != vectord.StatusGreen {
+	if info, err := b.engine.CollectionInfo("c"); err != nil || info.Status != api.StatusGreen {
 		t.Errorf("status %s: %v", info.Status, err)
 	}
 }
@@ -329,15 +331,15 @@ func TestRoutineMakesWay(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
 	b.upsert(0, 1200, b.easy)
-	if err := b.db.CreateCollection(t.Context(), "d", recallConfig(vectord.Euclid, 1)); err != nil {
+	if err := b.engine.CreateCollection(t.Context(), "d", recallConfig(api.Euclid, 1)); err != nil {
 		t.Fatal(err)
 	}
 	grow := func(first int) {
-		op := vectord.Operation{Kind: vectord.OpUpsert}
+		op := api.Operation{Kind: api.OpUpsert}
 		for i := range 1200 {
-			op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(first + i)), Vectors: vectord.Unnamed(b.easy())})
+			op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(first + i)), Vectors: api.Unnamed(b.easy())})
 		}
-		if _, err := b.db.Write(t.Context(), "d", []vectord.Operation{op}, vectord.WriteOptions{}); err != nil {
+		if _, err := b.engine.Write(t.Context(), "d", []api.Operation{op}, api.WriteOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		d, _ := b.db.catalog.Resolve("d")
@@ -378,7 +380,7 @@ func TestRecallOfManyHits(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
 	b.upsert(0, 6000, b.hard)
-	b.vectors().Dense.SetEf(74, vectors.GrowthMin)
+	b.vectors().Dense.SetEf(74, vectorindex.GrowthMin)
 	if few, many := b.ask(200, 0, b.hard), b.askFor(3*recallK, 200, 0, b.hard); many < few-0.01 {
 		t.Errorf("recall %.4f of %d hits, but %.4f of %d", few, recallK, many, 3*recallK)
 	}
@@ -401,7 +403,7 @@ func (b *recallBench) order() []float32 {
 // easier to find.
 func TestRecallOfHubs(t *testing.T) {
 	t.Parallel()
-	b := newRecallBenchOf(t, vectord.Dot, 1)
+	b := newRecallBenchOf(t, api.Dot, 1)
 	b.upsert(0, 6000, b.order)
 	b.measure(0)
 	for _, hits := range []int{recallK, 2 * recallK, 5 * recallK, 10 * recallK} {
@@ -414,14 +416,14 @@ func TestRecallOfHubs(t *testing.T) {
 
 // TestRecallOfBlends checks that recommendations reach the target even if the measured ef is low.
 // They search near the mean of their examples, often between groups of vectors. The points are in a
-// shard of a placed collection, which the test searches directly and through that collection.
+// shard of a distributed collection, which the test searches directly and through that collection.
 func TestRecallOfBlends(t *testing.T) {
 	t.Parallel()
-	b, whole := emptyRecallBench(t, vectord.Euclid), newCluster(t)
+	b, whole := emptyRecallBench(t, api.Euclid), newCluster(t)
 	whole.shards[1] = &fieldBench{replica: b.replica}
-	config := recallConfig(vectord.Euclid, 1)
-	config.Params.Placed = true
-	if err := whole.base.db.CreateCollection(context.Background(), "c", config); err != nil {
+	config := recallConfig(api.Euclid, 1)
+	config.Params.Distributed = true
+	if err := whole.base.engine.CreateCollection(context.Background(), "c", config); err != nil {
 		t.Fatal(err)
 	}
 	groups := make([][]float32, 60)
@@ -435,18 +437,18 @@ func TestRecallOfBlends(t *testing.T) {
 		}
 		return v
 	})
-	const low = vectors.EfMin // enough for searches near a single vector
-	b.vectors().Dense.SetEf(low, vectors.GrowthMin)
-	recall := func(db *DB, ef int) float64 {
+	const low = vectorindex.EfMin // enough for searches near a single vector
+	b.vectors().Dense.SetEf(low, vectorindex.GrowthMin)
+	recall := func(co *Coordinator, ef int) float64 {
 		const queries = 200
 		found := 0
 		for range queries {
-			blend := vectord.Recommend{Positive: make([]vectord.Example, 2)}
+			blend := api.Recommend{Positive: make([]api.Example, 2)}
 			for i := range blend.Positive {
-				blend.Positive[i].ID = new(vectord.NumberID(b.rng.Uint64N(6000)))
+				blend.Positive[i].ID = new(api.NumberID(b.rng.Uint64N(6000)))
 			}
-			q := vectord.Query{Recommend: &blend, Limit: recallK, Params: vectord.SearchParams{HNSWEf: ef}}
-			hits, err := db.Search(context.Background(), "c", q)
+			q := api.Query{Recommend: &blend, Limit: recallK, Params: api.SearchParams{HNSWEf: ef}}
+			hits, err := co.Search(context.Background(), "c", q)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -460,11 +462,11 @@ func TestRecallOfBlends(t *testing.T) {
 		}
 		return float64(found) / (queries * recallK)
 	}
-	if r := recall(b.db, low); r > 0.9 {
+	if r := recall(b.engine, low); r > 0.9 {
 		t.Fatalf("recall %.4f with ef %d: the test needs harder data", r, low)
 	}
-	for what, db := range map[string]*DB{"shard": b.db, "placed collection": whole.base.db} {
-		r := recall(db, 0)
+	for what, co := range map[string]*Coordinator{"shard": b.engine, "distributed collection": whole.base.engine} {
+		r := recall(co, 0)
 		t.Logf("%s: recall %.4f", what, r)
 		if r < 0.93 {
 			t.Errorf("%s: recall %.4f, the target is 0.95", what, r)
@@ -477,9 +479,9 @@ func TestRecallOfBlends(t *testing.T) {
 // nearest points of all shards.
 func TestRecallOfAllShards(t *testing.T) {
 	t.Parallel()
-	b := newRecallBenchOf(t, vectord.Euclid, 4)
+	b := newRecallBenchOf(t, api.Euclid, 4)
 	b.upsert(0, 6000, b.hard)
-	b.update(vectord.CollectionUpdate{HNSW: []byte(`{"ef_search":16}`)})
+	b.update(api.CollectionUpdate{HNSW: []byte(`{"ef_search":16}`)})
 	b.ask(300, 0, b.hard) // these queries are the sample of the measurements
 	if n := b.measure(0); n != 4 {
 		t.Errorf("%d measurements of 4 shards", n)
@@ -500,7 +502,7 @@ func TestRecallFollowsTheSettings(t *testing.T) {
 	first := b.ef()
 	set := func(target float64) int {
 		t.Helper()
-		b.update(vectord.CollectionUpdate{HNSW: fmt.Appendf(nil, `{"recall_target":%v}`, target)})
+		b.update(api.CollectionUpdate{HNSW: fmt.Appendf(nil, `{"recall_target":%v}`, target)})
 		if n := b.measure(0); n != 1 {
 			t.Errorf("%d measurements after the target became %v", n, target)
 		}
@@ -513,7 +515,7 @@ func TestRecallFollowsTheSettings(t *testing.T) {
 		t.Errorf("ef %d for 0.55, %d for 0.8, %d for 0.95, %d for 0.99", lowest, low, first, high)
 	}
 	fixed, none := 33, 0
-	b.update(vectord.CollectionUpdate{HNSW: fmt.Appendf(nil, `{"ef_search":%d}`, fixed)})
+	b.update(api.CollectionUpdate{HNSW: fmt.Appendf(nil, `{"ef_search":%d}`, fixed)})
 	if b.ef() != fixed {
 		t.Errorf("ef %d, the collection fixes %d", b.ef(), fixed)
 	}
@@ -525,7 +527,7 @@ func TestRecallFollowsTheSettings(t *testing.T) {
 		state.Ratio == nil || *state.Ratio > 0.9 {
 		t.Errorf("with a fixed ef: %+v", state)
 	}
-	b.update(vectord.CollectionUpdate{HNSW: fmt.Appendf(nil, `{"ef_search":%d}`, none)})
+	b.update(api.CollectionUpdate{HNSW: fmt.Appendf(nil, `{"ef_search":%d}`, none)})
 	if n := b.measure(0); n != 1 || b.ef() < high*2/3 {
 		t.Errorf("%d measurements and ef %d after the ef was let go, for 0.99 it was %d", n, b.ef(), high)
 	}
@@ -538,7 +540,7 @@ func TestRecallFollowsTheGraph(t *testing.T) {
 	b := newRecallBench(t)
 	b.upsert(0, 3000, b.hard)
 	b.measure(0)
-	b.update(vectord.CollectionUpdate{HNSW: []byte(`{"m":2,"ef_construct":10}`)})
+	b.update(api.CollectionUpdate{HNSW: []byte(`{"m":2,"ef_construct":10}`)})
 	b.settle()
 	if n := b.measure(0); n == 0 {
 		t.Error("the recall of the new graph was not measured")
@@ -549,7 +551,10 @@ func TestRecallFollowsTheGraph(t *testing.T) {
 func TestRecallFollowsTheData(t *testing.T) { testRecallFollowsTheData(t, 1) }
 
 // TestLongRecallFollowsTheData also measures after half of the points were replaced.
-func TestLongRecallFollowsTheData(t *testing.T) { testRecallFollowsTheData(t, 2) }
+func TestLongRecallFollowsTheData(t *testing.T) {
+	testutil.Long(t)
+	testRecallFollowsTheData(t, 2)
+}
 
 // testRecallFollowsTheData replaces all easy points by hard ones, in the given number of steps, and
 // then does the reverse.
@@ -606,7 +611,10 @@ func TestRecallFollowsTheQueries(t *testing.T) {
 func TestRecallDoesNotFlap(t *testing.T) { testRecallDoesNotFlap(t, 2) }
 
 // TestLongRecallDoesNotFlap also detects an ef that changes only now and then.
-func TestLongRecallDoesNotFlap(t *testing.T) { testRecallDoesNotFlap(t, 10) }
+func TestLongRecallDoesNotFlap(t *testing.T) {
+	testutil.Long(t)
+	testRecallDoesNotFlap(t, 10)
+}
 
 // testRecallDoesNotFlap repeats the measurement with new queries of the same kind. ef must not keep
 // changing.
@@ -618,7 +626,7 @@ func testRecallDoesNotFlap(t *testing.T, measurements int) {
 	changes, ef := 0, b.ef()
 	for range measurements {
 		for range 300 {
-			b.search(vectord.Query{Nearest: vectord.Near(b.hard()), Limit: recallK})
+			b.search(api.Query{Nearest: api.Near(b.hard()), Limit: recallK})
 		}
 		if n := b.measure(time.Minute); n != 1 {
 			t.Fatalf("%d measurements of 300 new queries", n)
@@ -643,10 +651,10 @@ func TestMeasurementIsOvertaken(t *testing.T) {
 	b := newRecallBench(t)
 	b.upsert(0, 1500, b.hard)
 	b.db.resources.Indexing.Workers <- struct{}{} // stops indexing
-	op := vectord.Operation{Kind: vectord.OpUpsert}
+	op := api.Operation{Kind: api.OpUpsert}
 	for i := range 500 {
-		op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(5000 + i)),
-			Vectors: vectord.Unnamed(b.hard())})
+		op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(5000 + i)),
+			Vectors: api.Unnamed(b.hard())})
 	}
 	b.write(op)
 	b.db.recall.Step(b.now)
@@ -697,18 +705,18 @@ func TestRecallIsMeasuredWhileItMatters(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
 	none := 0
-	b.update(vectord.CollectionUpdate{Optimizer: fmt.Appendf(nil, `{"indexing_threshold":%d}`, none)})
-	op := vectord.Operation{Kind: vectord.OpUpsert}
+	b.update(api.CollectionUpdate{Optimizer: fmt.Appendf(nil, `{"indexing_threshold":%d}`, none)})
+	op := api.Operation{Kind: api.OpUpsert}
 	for i := range 2000 {
-		op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(i)),
-			Vectors: vectord.Unnamed(b.hard())})
+		op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(i)),
+			Vectors: api.Unnamed(b.hard())})
 	}
 	b.write(op)
 	if n := b.measure(time.Hour); n != 0 {
 		t.Errorf("%d measurements without a graph", n)
 	}
 	b.delete(recallVectorsMin-1, 2000)
-	b.update(vectord.CollectionUpdate{Optimizer: []byte(`{"indexing_threshold":1}`)})
+	b.update(api.CollectionUpdate{Optimizer: []byte(`{"indexing_threshold":1}`)})
 	b.settle()
 	if n := b.measure(time.Hour); n != 0 {
 		t.Errorf("%d measurements of %d points", n, b.shard().Size())
@@ -737,7 +745,7 @@ func TestRecallOfMovingPoints(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
 	fixed := 3000 // finds everything
-	b.update(vectord.CollectionUpdate{HNSW: fmt.Appendf(nil, `{"ef_search":%d}`, fixed)})
+	b.update(api.CollectionUpdate{HNSW: fmt.Appendf(nil, `{"ef_search":%d}`, fixed)})
 	b.upsert(0, 3000, b.hard)
 	b.ask(400, 0, b.hard)
 	step := func(until func(p recall.Progress) bool) {
@@ -778,15 +786,15 @@ func TestRecallOfADroppedCollection(t *testing.T) {
 	if b.db.resources.Sampled.Load() == 0 {
 		t.Error("no query was kept")
 	}
-	b.update(vectord.CollectionUpdate{HNSW: []byte(`{"recall_target":0.9}`)})
+	b.update(api.CollectionUpdate{HNSW: []byte(`{"recall_target":0.9}`)})
 	for range 3 {
 		b.db.recall.Step(b.now)
 	}
-	gauge := &b.vectors().Recall
+	estimate := &b.vectors().Recall
 	if b.db.recall.Progress().Compared == 0 {
 		t.Fatal("no measurement is under way")
 	}
-	if _, err := b.db.DeleteCollection(context.Background(), "c"); err != nil {
+	if _, err := b.engine.DeleteCollection(context.Background(), "c"); err != nil {
 		t.Fatal(err)
 	}
 	b.db.background.Wait()
@@ -794,7 +802,7 @@ func TestRecallOfADroppedCollection(t *testing.T) {
 	if b.db.recall.Progress().Running || b.db.recall.Step(b.now) {
 		t.Error("a dropped collection is measured")
 	}
-	gauge.Offer(b.hard(), &b.db.resources.Sampled)
+	estimate.Offer(b.hard(), &b.db.resources.Sampled)
 	if n := b.db.resources.Sampled.Load(); n != 0 {
 		t.Errorf("%d bytes of queries are kept of a dropped collection", n)
 	}
@@ -825,7 +833,7 @@ func TestRecallAfterAStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b.restart(); b.ef() != vectord.UncalibratedEf {
+	if b.restart(); b.ef() != api.UncalibratedEf {
 		t.Errorf("ef %d from a damaged file", b.ef())
 	}
 }
@@ -838,10 +846,10 @@ func TestRecallMetrics(t *testing.T) {
 	b.upsert(0, 1500, b.hard)
 	b.measure(0)
 	for i := range recallSeriesMax + 10 {
-		if err := b.db.CreateCollection(context.Background(), fmt.Sprint("few", i), vectord.DefaultCollectionConfig(2, vectord.Dot)); err != nil {
+		if err := b.engine.CreateCollection(context.Background(), fmt.Sprint("few", i), api.DefaultCollectionConfig(2, api.Dot)); err != nil {
 			t.Fatal(err)
 		}
-		upsertInto(t, b.db, fmt.Sprint("few", i))
+		upsertInto(t, b.engine, fmt.Sprint("few", i))
 	}
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(recallCollector{b.db.process})
@@ -870,10 +878,52 @@ func TestRecallMetrics(t *testing.T) {
 }
 
 // upsertInto writes a point with two dimensions.
-func upsertInto(t *testing.T, db *DB, name string) {
+func upsertInto(t *testing.T, co *Coordinator, name string) {
 	t.Helper()
-	point := vectord.Point{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1, 0})}
-	if _, err := db.Write(context.Background(), name, []vectord.Operation{{Kind: vectord.OpUpsert, Points: []vectord.Point{point}}}, vectord.WriteOptions{}); err != nil {
+	point := api.Point{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1, 0})}
+	if _, err := co.Write(context.Background(), name, []api.Operation{{Kind: api.OpUpsert, Points: []api.Point{point}}}, api.WriteOptions{}); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// TestBinaryCodesRuleOutCandidates compares a default search with a search that sets oversampling,
+// and so reads all candidates.
+func TestBinaryCodesRuleOutCandidates(t *testing.T) {
+	const dim, queries = 256, 50
+	b := emptyRecallBench(t, api.Cosine)
+	config := api.DefaultCollectionConfig(dim, api.Cosine)
+	config.HNSW.EfConstruct, config.Optimizer.IndexingThreshold = 16, 1
+	config.Quantization = []byte(`{"binary":{}}`)
+	if err := b.engine.CreateCollection(t.Context(), "c", config); err != nil {
+		t.Fatal(err)
+	}
+	vector := func() []float32 { // with 20 degrees of freedom
+		free, v := b.hard(), make([]float32, dim)
+		for i := range v {
+			v[i] = free[i%recallDim]
+		}
+		return v
+	}
+	b.upsert(0, 1500, vector)
+	search := func(v []float32, oversampling float64, compared *int) []api.Hit {
+		q := api.Query{Nearest: api.Near(v), Limit: recallK, Explain: &api.Explanation{}}
+		q.Params.Quantization.Oversampling = oversampling
+		hits := b.search(q)
+		*compared += q.Explain.Candidates
+		return hits
+	}
+	var some, all int
+	lost := 0
+	for range queries {
+		v := vector()
+		hits := search(v, 0, &some)
+		for _, want := range search(v, 10, &all) {
+			if !slices.ContainsFunc(hits, func(h api.Hit) bool { return h.ID == want.ID && h.Score == want.Score }) {
+				lost++
+			}
+		}
+	}
+	if lost > 2 || some > all*2/3 || some <= 2*recallK*queries {
+		t.Errorf("%d instead of %d vectors were compared, and %d hits were lost", some, all, lost)
 	}
 }

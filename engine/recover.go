@@ -3,9 +3,9 @@ package engine
 import (
 	"context"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
 )
 
 // Recovery is the command that gives a shard or a team a new replication group. The new group
@@ -15,19 +15,19 @@ type Recovery struct {
 	Team       string `json:"team,omitempty"` // empty: it is a shard of Collection
 	Shard      uint32 `json:"shard"`
 	Version    uint32 `json:"version"`  // of the placement that the command replaces
-	Survivor   uint64 `json:"survivor"` // see vectord.ShardPlacement
+	Survivor   uint64 `json:"survivor"` // see api.ShardPlacement
 }
 
 // RecoverGroup gives a shard or a team a new replication group. If the placement no longer has the
 // given version, the change is refused.
 func (db *DB) RecoverGroup(ctx context.Context, r Recovery) error {
-	return db.proposeCatalog(ctx, commands.KindRecoverGroup, r)
+	return db.log.proposeCatalog(ctx, commands.KindRecoverGroup, r)
 }
 
 // recoverGroup applies a Recovery.
 func (a *Applier) recoverGroup(c Recovery) (refusal, err error) {
 	cat := a.db.catalog
-	recovered := func(p vectord.ShardPlacement) vectord.ShardPlacement {
+	recovered := func(p api.ShardPlacement) api.ShardPlacement {
 		p.Version, p.Group, p.Survivor = p.Version+1, cat.Next.Shard, c.Survivor
 		return p
 	}

@@ -9,24 +9,24 @@ import (
 	"math"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/fields"
-	"github.com/vectord/vectord/engine/payload"
-	"github.com/vectord/vectord/engine/shard"
-	"github.com/vectord/vectord/engine/snapshot"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/engine/internal/snapshot"
+	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
 )
 
 // recovery is the state of recovering one snapshot.
 type recovery struct {
-	db       *DB
-	name     string // of the collection to replace; empty: restore the whole node
-	original string // name of the wanted collection in the snapshot
-	file     io.ReadSeeker
-	head     snapshot.Head
-	bytes    uint64 // size of the wanted rows
+	db        *DB
+	snapshots *snapshotter
+	name      string // of the collection to replace; empty: restore the whole node
+	original  string // name of the wanted collection in the snapshot
+	file      io.ReadSeeker
+	head      snapshot.Head
+	bytes     uint64 // size of the wanted rows
 
 	wanted []catalog.Meta
 	shards []*shard.Shard // loaded shards of the wanted collections
@@ -37,51 +37,51 @@ type recovery struct {
 }
 
 // recoverFile recovers an archive of size bytes.
-func (db *DB) recoverFile(ctx context.Context, name string, file io.ReadSeeker, size int64,
+func (s *snapshotter) recoverFile(ctx context.Context, name string, file io.ReadSeeker, size int64,
 	checksum string) (err error) {
 	begin := time.Now()
-	name = db.catalog.ResolveAlias(name)
-	if err := db.mayRecover(name); err != nil {
+	name = s.db.catalog.ResolveAlias(name)
+	if err := s.mayRecover(name); err != nil {
 		return err
 	}
-	r := &recovery{db: db, name: name, file: file}
+	r := &recovery{db: s.db, snapshots: s, name: name, file: file}
 	if err := r.check(ctx, checksum); err != nil {
 		return err
 	}
 	write := r.directly
-	if db.replicated {
+	if s.db.replicated {
 		write = r.throughLog
 	}
 	points, err := write(ctx)
 	if err != nil {
 		return snapshot.NoSpace(err)
 	}
-	db.logger.Info("snapshot recovered", "collection", name, "collections", len(r.wanted), "bytes", size,
+	s.db.logger.Info("snapshot recovered", "collection", name, "collections", len(r.wanted), "bytes", size,
 		"points", points, "took", time.Since(begin).String())
 	return nil
 }
 
 // mayRecover returns an error if the DB cannot recover a collection now. The empty name stands for
 // all collections.
-func (db *DB) mayRecover(name string) error {
-	switch c, err := db.catalog.Resolve(name); {
-	case db.untrusted:
-		return vectord.Errorf(vectord.KindUnsupported, "a ledger cannot recover a snapshot")
-	case db.replicated && name == "":
-		return vectord.Errorf(vectord.KindUnsupported, "a cluster recovers one collection at a time")
-	case db.replicated:
-		return cmp.Or(db.requireVersion(uint32(commands.KindStepStaged.Version())), db.budget.Admit())
+func (s *snapshotter) mayRecover(name string) error {
+	switch c, err := s.db.catalog.Resolve(name); {
+	case s.db.untrusted:
+		return api.Errorf(api.KindUnsupported, "a ledger cannot recover a snapshot")
+	case s.db.replicated && name == "":
+		return api.Errorf(api.KindUnsupported, "a cluster recovers one collection at a time")
+	case s.db.replicated:
+		return cmp.Or(s.db.version.require(uint32(commands.KindStepStaged.Version())), s.db.budget.Admit())
 	case err == nil:
-		return cmp.Or(c.Undivided("snapshot"), db.budget.Admit())
+		return cmp.Or(c.Undivided("snapshot"), s.db.budget.Admit())
 	}
-	return db.budget.Admit()
+	return s.db.budget.Admit()
 }
 
 // directly recovers the wanted collections on a node whose log no other node applies, and returns
 // their number of points.
 func (r *recovery) directly(ctx context.Context) (points int64, err error) {
 	if free, ok := r.db.store.DiskAvailable(); ok && free < r.bytes+snapshot.DiskReserve {
-		return 0, vectord.Errorf(vectord.KindNoSpace,
+		return 0, api.Errorf(api.KindNoSpace,
 			"the snapshot takes up to %d bytes, and %d are left on the disk, of which %d are kept free",
 			r.bytes, free, snapshot.DiskReserve)
 	}
@@ -127,8 +127,11 @@ func (r *recovery) check(ctx context.Context, checksum string) error {
 		return err
 	}
 	r.head = head
+	if head.Version < UntrustedVersion { // the snapshots of a ledger have the lowest supported version
+		return api.Errorf(api.KindUnsupported, "snapshot: %v", errTooOld(max(head.Version, 1)))
+	}
 	if r.name == "" && !head.Node {
-		return vectord.Errorf(vectord.KindInvalid,
+		return api.Errorf(api.KindInvalid,
 			"the snapshot contains a single collection, expected the snapshot of a node")
 	}
 	for i, m := range all {
@@ -138,9 +141,6 @@ func (r *recovery) check(ctx context.Context, checksum string) error {
 		if r.name != "" {
 			r.original, m.Name = m.Name, r.name
 		}
-		if err := r.renewFields(&m); err != nil {
-			return err
-		}
 		r.wanted = append(r.wanted, m)
 		r.bytes += sizes[i]
 		r.count += len(m.Shards)
@@ -149,14 +149,14 @@ func (r *recovery) check(ctx context.Context, checksum string) error {
 		return snapshot.Damaged("it has collection `%s` twice", r.name)
 	}
 	if r.name != "" && len(r.wanted) == 0 {
-		return vectord.Errorf(vectord.KindNotFound, "the snapshot, of a node, has no collection `%s`", r.name)
+		return api.Errorf(api.KindNotFound, "the snapshot, of a node, has no collection `%s`", r.name)
 	}
 	return nil
 }
 
 // checkRecovered returns an error for a collection that could not have been created here.
 func checkRecovered(m catalog.Meta) error {
-	if err := errors.Join(vectord.CheckCollectionName(m.Name), m.Config.Validate(),
+	if err := errors.Join(api.CheckCollectionName(m.Name), m.Config.Validate(),
 		payload.Check("metadata", m.Config.Metadata)); err != nil {
 		return damagedCollection(m.Name, err)
 	}
@@ -174,36 +174,11 @@ func damagedCollection(name string, cause error) error {
 	return snapshot.Damaged("collection `%.300s`: %v", name, cause)
 }
 
-// renewFields marks the payload indexes whose terms have changed since the snapshot was made. They
-// are built again after the recovery, because the old terms would hide points from filters.
-func (r *recovery) renewFields(m *catalog.Meta) error {
-	if r.head.Version >= termsVersion {
-		return nil
-	}
-	for i := range m.Fields {
-		d, err := fields.NewSpec(m.Fields[i])
-		if err != nil {
-			return damagedCollection(m.Name, err)
-		}
-		if d.TermsChanged() {
-			m.Fields[i].Ready = false
-		}
-	}
-	return nil
-}
-
 // reserve gets numbers for the new shards from the catalog, which never gives a number twice.
 func (r *recovery) reserve(ctx context.Context) error {
-	command, err := commands.Encode(commands.KindReserveShards, reserveShards{Count: r.count})
+	result, err := r.db.log.proposeJSON(ctx, catalog.MetaGroup, commands.KindReserveShards, reserveShards{Count: r.count})
 	if err != nil {
 		return err
-	}
-	result, err := r.db.log.Propose(ctx, catalog.MetaGroup, command)
-	if err != nil {
-		return err
-	}
-	if result.Err != nil {
-		return result.Err
 	}
 	first, ok := result.Value.(uint32)
 	if !ok {
@@ -240,12 +215,11 @@ func (r *recovery) add(ctx context.Context, store *storage.Store) (err error) {
 			return nil
 		}
 		first, next = next, next+len(m.Shards)
-		err := r.renewFields(&m)
 		clear(ready)
 		for _, d := range m.Fields {
 			ready[d.Number] = d.Ready
 		}
-		return err
+		return nil
 	}, func(shard int, key, value []byte) error {
 		if field, ok := storage.PostingField(key); !wanted || ok && !ready[field] {
 			return nil
@@ -272,11 +246,11 @@ func (r *recovery) load(ctx context.Context) error {
 		}
 		r.shards = append(r.shards, c.Shards...)
 		for _, s := range c.Shards {
-			belongs := func(id vectord.PointID) bool { return c.ShardOf(id) == s }
+			belongs := func(id api.PointID) bool { return c.ShardOf(id) == s }
 			if err := shard.Verify(ctx, r.db.store, s.ID, &c.Schema, belongs); err != nil {
 				return err
 			}
-			if err := s.Load(&c.Schema); err != nil {
+			if err := s.Load(&c.Schema, nil); err != nil {
 				return fmt.Errorf("load a shard of collection %q: %w", m.Name, err)
 			}
 		}
@@ -287,7 +261,7 @@ func (r *recovery) load(ctx context.Context) error {
 // replace proposes the command that gives the collections their new shards. It waits for the
 // outcome, however long that takes, because a proposal cannot be withdrawn.
 func (r *recovery) replace() error {
-	r.db.snapshots.keep(r.shards)
+	r.db.handover.keep(r.shards)
 	body := replaceCollections{Collections: r.wanted}
 	if r.name == "" {
 		body.Aliases = r.head.Aliases
@@ -297,12 +271,12 @@ func (r *recovery) replace() error {
 		return errors.Join(err, r.discard())
 	}
 	result, err := r.db.log.Propose(context.Background(), catalog.MetaGroup, command)
-	switch kind := vectord.KindOf(err); {
+	switch kind := api.KindOf(err); {
 	case err == nil && result.Err == nil:
 		return nil
 	case err == nil:
 		return errors.Join(result.Err, r.discard())
-	case kind == vectord.KindOverloaded, kind == vectord.KindTooLarge, kind == vectord.KindClosed:
+	case kind == api.KindOverloaded, kind == api.KindTooLarge, kind == api.KindClosed:
 		return errors.Join(err, r.discard())
 	}
 	// The log has failed and the process ends. The next start will see whether the command was
@@ -312,8 +286,8 @@ func (r *recovery) replace() error {
 
 // discard frees the new shards, which belong to no collection, and deletes their rows.
 func (r *recovery) discard() error {
-	r.db.snapshots.forget(r.shards)
 	for _, s := range r.shards {
+		r.db.handover.take(s.ID)
 		s.Close()
 	}
 	return r.db.dropRows(r.first, r.count)
@@ -333,7 +307,7 @@ func (db *DB) dropRows(first uint32, count int) error {
 func (a *Applier) reserveShards(c reserveShards) (value any, refusal, err error) {
 	cat := a.db.catalog
 	if c.Count < 0 || uint64(cat.Next.Shard)+uint64(c.Count) > math.MaxUint32 {
-		return nil, vectord.Errorf(vectord.KindUnprocessable, "%d shards are more than there are numbers for", c.Count), nil
+		return nil, api.Errorf(api.KindUnprocessable, "%d shards are more than there are numbers for", c.Count), nil
 	}
 	first := cat.Next.Shard
 	cat.Next.Shard += uint32(c.Count)
@@ -355,10 +329,10 @@ func (a *Applier) replaceCollections(c replaceCollections) (value any, refusal, 
 			return nil, nil, err
 		}
 		for _, sm := range m.Shards {
-			s := a.db.snapshots.take(sm.ID)
+			s := a.db.handover.take(sm.ID)
 			if s == nil { // this replica has not loaded the shard yet
 				s = shard.New(a.db.resources, sm.ID, sm.Group, &col.Schema, 0)
-				if err := s.Load(&col.Schema); err != nil {
+				if err := s.Load(&col.Schema, nil); err != nil {
 					return nil, nil, fmt.Errorf("load a shard of collection %q: %w", m.Name, err)
 				}
 			}
@@ -379,7 +353,7 @@ func (a *Applier) replaceCollections(c replaceCollections) (value any, refusal, 
 	}
 	var set updateAliases
 	for _, alias := range c.Aliases {
-		set.Actions = append(set.Actions, vectord.AliasAction{Create: &alias})
+		set.Actions = append(set.Actions, api.AliasAction{Create: &alias})
 	}
 	_, refusal, err = a.updateAliases(set)
 	if refusal != nil {
@@ -396,9 +370,7 @@ func (a *Applier) retire(name string) {
 		return
 	}
 	a.batch.DeleteMeta(catalog.CollectionKey(old.ID))
-	if a.db.Version() >= cleanupVersion {
-		a.dropGroups(old)
-	}
+	a.dropGroups(old)
 	a.retired = append(a.retired, old)
 }
 
@@ -409,6 +381,6 @@ type reserveShards struct {
 // replaceCollections replaces collections by new ones from a snapshot. The new collections have no
 // ids yet, because Apply assigns them. The rows of their shards are already in storage.
 type replaceCollections struct {
-	Collections []catalog.Meta  `json:"collections"`
-	Aliases     []vectord.Alias `json:"aliases,omitempty"`
+	Collections []catalog.Meta `json:"collections"`
+	Aliases     []api.Alias    `json:"aliases,omitempty"`
 }

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/snapshot"
-	"github.com/vectord/vectord/engine/snapshot/snapshottest"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/snapshot"
+	"github.com/vectord/vectord/engine/internal/snapshot/snapshottest"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -33,10 +33,10 @@ func archiveOf(t testing.TB, head snapshot.Head, meta any, rows []snapshottest.R
 	return b.Bytes()
 }
 
-var oneCollection = snapshot.Head{Index: 7, Time: 9, Collections: 1}
+var oneCollection = snapshot.Head{Version: oldestVersion, Index: 7, Time: 9, Collections: 1}
 
 func metaOf(name string, dim, shards int) catalog.Meta {
-	m := catalog.Meta{ID: 5, Name: name, Config: vectord.DefaultCollectionConfig(dim, vectord.Euclid),
+	m := catalog.Meta{ID: 5, Name: name, Config: api.DefaultCollectionConfig(dim, api.Euclid),
 		Numbers: map[string]uint16{"": 0}, NextNumber: 1}
 	m.Config.Params.ShardNumber = shards
 	for i := range uint32(shards) {
@@ -55,15 +55,15 @@ func TestForeignArchives(t *testing.T) {
 	good := func(b *storage.Batch, shard uint32) { snapshottest.PutPoint(b, shard, 0, 1, `{"a":1}`, 1, 2) }
 	bring := func(head snapshot.Head, meta any, rows ...snapshottest.Row) error {
 		content := bytes.NewReader(archiveOf(t, head, meta, rows))
-		return r.db.recoverFile(context.Background(), "c", content, content.Size(), "")
+		return r.engine.recoverFile(context.Background(), "c", content, content.Size(), "")
 	}
 	f := func(what, want string, head snapshot.Head, meta any, rows ...snapshottest.Row) {
 		t.Helper()
-		if err := bring(head, meta, rows...); vectord.KindOf(err) != vectord.KindInvalid ||
+		if err := bring(head, meta, rows...); api.KindOf(err) != api.KindInvalid ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", what, err)
 		}
-		if r.db.CollectionExists("c") {
+		if r.engine.CollectionExists("c") {
 			t.Fatalf("%s: it was recovered", what)
 		}
 		if err := r.store.ShardsWithRows(func(shard uint32) error { return fmt.Errorf("shard %d has rows", shard) }); err != nil {
@@ -86,11 +86,11 @@ func TestForeignArchives(t *testing.T) {
 	write("a payload that is broken", "payload",
 		func(b *storage.Batch, shard uint32) { snapshottest.PutPoint(b, shard, 0, 1, `{"a":`, 1, 2) })
 	write("a point without a slot", "belong together", func(b *storage.Batch, shard uint32) {
-		b.PutPoint(shard, vectord.NumberID(1), storage.PointRow{Slot: 3, Vectors: []uint16{0}})
+		b.PutPoint(shard, api.NumberID(1), storage.PointRow{Slot: 3, Vectors: []uint16{0}})
 	})
 	write("two points in a slot", "belong together", func(b *storage.Batch, shard uint32) {
 		good(b, shard)
-		b.PutPoint(shard, vectord.NumberID(2), storage.PointRow{Slot: 0, Vectors: []uint16{0}})
+		b.PutPoint(shard, api.NumberID(2), storage.PointRow{Slot: 0, Vectors: []uint16{0}})
 	})
 	write("a vector without a slot", "belong together",
 		func(b *storage.Batch, shard uint32) { b.PutVector(storage.VectorSet{Shard: shard}, 3, []float32{1, 2}) })
@@ -114,7 +114,7 @@ func TestForeignArchives(t *testing.T) {
 	f("metadata that is no object", "metadata", oneCollection, broken, rows...)
 	f("no JSON", "collection 1", oneCollection, "text", rows...)
 
-	if err := bring(oneCollection, meta, rows...); err != nil || !r.db.CollectionExists("c") {
+	if err := bring(oneCollection, meta, rows...); err != nil || !r.engine.CollectionExists("c") {
 		t.Errorf("what is as it should be: %v", err)
 	}
 }
@@ -133,21 +133,21 @@ func TestReplacementIsReplicated(t *testing.T) {
 	for _, loads := range []bool{true, false} {
 		r := newReplica(t)
 		index := uint64(0)
-		apply := func(kind commands.Kind, body any) vectord.Result {
+		apply := func(kind commands.Kind, body any) logentry.Result {
 			t.Helper()
 			b, err := commands.Encode(kind, body)
 			if err != nil {
 				t.Fatal(err)
 			}
 			index++
-			return r.apply(vectord.Entry{Group: catalog.MetaGroup, Index: index, Time: int64(index), Command: b})[0]
+			return r.apply(logentry.Entry{Group: catalog.MetaGroup, Index: index, Time: int64(index), Command: b})[0]
 		}
 		for _, name := range []string{"c", "d"} {
-			if result := apply(commands.KindCreateCollection, createCollection{Name: name, Config: vectord.DefaultCollectionConfig(3, vectord.Dot)}); result.Err != nil {
+			if result := apply(commands.KindCreateCollection, createCollection{Name: name, Config: api.DefaultCollectionConfig(3, api.Dot)}); result.Err != nil {
 				t.Fatal(result.Err)
 			}
 		}
-		alias := updateAliases{Actions: []vectord.AliasAction{{Create: &vectord.Alias{Name: "a", Collection: "c"}}}}
+		alias := updateAliases{Actions: []api.AliasAction{{Create: &api.Alias{Name: "a", Collection: "c"}}}}
 		if result := apply(commands.KindUpdateAliases, alias); result.Err != nil {
 			t.Fatal(result.Err)
 		}
@@ -166,41 +166,41 @@ func TestReplacementIsReplicated(t *testing.T) {
 		}
 		m := metaOf("c", 2, 1)
 		m.ID, m.Shards[0] = 0, catalog.ShardMeta{ID: first, Group: first}
-		refused := func(kind vectord.Kind, body replaceCollections) {
+		refused := func(kind api.Kind, body replaceCollections) {
 			t.Helper()
-			if result := apply(commands.KindReplaceCollections, body); vectord.KindOf(result.Err) != kind || result.Err == nil {
+			if result := apply(commands.KindReplaceCollections, body); api.KindOf(result.Err) != kind || result.Err == nil {
 				t.Errorf("%+v: %v", body, result.Err)
 			}
 		}
 		named := func(name string) catalog.Meta { m := m; m.Name = name; return m }
-		to := func(name, target string) []vectord.Alias { return []vectord.Alias{{Name: name, Collection: target}} }
-		refused(vectord.KindInvalid, replaceCollections{Collections: []catalog.Meta{m, m}})
-		refused(vectord.KindInvalid, replaceCollections{Collections: []catalog.Meta{named("a")}})
-		refused(vectord.KindExists, replaceCollections{Collections: []catalog.Meta{m}, Aliases: to("d", "c")})
-		refused(vectord.KindExists, replaceCollections{Collections: []catalog.Meta{named("e")}, Aliases: to("e", "c")})
-		refused(vectord.KindNotFound, replaceCollections{Collections: []catalog.Meta{m}, Aliases: to("x", "e")})
-		refused(vectord.KindUnprocessable, replaceCollections{Collections: []catalog.Meta{m},
+		to := func(name, target string) []api.Alias { return []api.Alias{{Name: name, Collection: target}} }
+		refused(api.KindInvalid, replaceCollections{Collections: []catalog.Meta{m, m}})
+		refused(api.KindInvalid, replaceCollections{Collections: []catalog.Meta{named("a")}})
+		refused(api.KindExists, replaceCollections{Collections: []catalog.Meta{m}, Aliases: to("d", "c")})
+		refused(api.KindExists, replaceCollections{Collections: []catalog.Meta{named("e")}, Aliases: to("e", "c")})
+		refused(api.KindNotFound, replaceCollections{Collections: []catalog.Meta{m}, Aliases: to("x", "e")})
+		refused(api.KindUnprocessable, replaceCollections{Collections: []catalog.Meta{m},
 			Aliases: to("x/y", "c")})
 		if loads {
 			c, err := r.db.newCollection(m)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := c.Shards[0].Load(&c.Schema); err != nil {
+			if err := c.Shards[0].Load(&c.Schema, nil); err != nil {
 				t.Fatal(err)
 			}
-			r.db.snapshots.keep(c.Shards)
+			r.db.handover.keep(c.Shards)
 		}
 		if result := apply(commands.KindReplaceCollections, replaceCollections{Collections: []catalog.Meta{m}, Aliases: to("x", "c")}); result.Err != nil {
 			t.Fatal(result.Err)
 		}
 		for _, name := range []string{"c", "a", "x"} {
-			if info, err := r.db.CollectionInfo(name); err != nil || info.Points != 50 ||
+			if info, err := r.engine.CollectionInfo(name); err != nil || info.Points != 50 ||
 				info.Config.Params.Vectors[""].Size != 2 {
 				t.Errorf("%s: %+v, %v", name, info, err)
 			}
 		}
-		if len(r.db.snapshots.imported) != 0 {
+		if len(r.db.handover.imported) != 0 {
 			t.Error("shards are kept after they were given away")
 		}
 		dumps = append(dumps, r.dump())
@@ -216,58 +216,31 @@ func TestReplacementIsReplicated(t *testing.T) {
 	}
 }
 
-// TestRecoveryRenewsFields recovers the snapshot of an older program in a newer one. Indexes whose
-// terms have changed since must be built again, and others must not.
-func TestRecoveryRenewsFields(t *testing.T) {
+// TestRecoveryDropsIdempotencyRecords checks that the idempotency records of a collection end when
+// a snapshot replaces it.
+func TestRecoveryDropsIdempotencyRecords(t *testing.T) {
 	t.Parallel()
-	b, count := newOldIndexBench(t)
-	ready := func(name string) bool { return b.collection().Fields.ByName(name).Ready }
-	old := b.archive()
+	b := newResultsBench(t, 1, api.Dot, "")
 	if err := b.db.RaiseVersion(t.Context(), CommandVersion); err != nil {
 		t.Fatal(err)
 	}
-	b.recover(old)
-	if count() != 1 { // read from the payloads while the index is built
-		t.Error("the date is not found")
-	}
-	eventually.True(t, "the index is built again", func() bool { return ready("at") && ready("k") })
-	if count() != 1 {
-		t.Error("the date is not found by the new index")
-	}
-	b.check("after the recovery of an old snapshot")
-
-	b.recover(b.archive())
-	if !ready("at") || !ready("k") || count() != 1 {
-		t.Error("the indexes of a new snapshot are not used")
-	}
-	b.check("after the recovery of a new snapshot")
-}
-
-// TestRecoveryDropsReceipts checks that the receipts of a collection end when a snapshot replaces
-// it.
-func TestRecoveryDropsReceipts(t *testing.T) {
-	t.Parallel()
-	b := newAnswersBench(t, 1, vectord.Dot, "")
-	if err := b.db.RaiseVersion(t.Context(), CommandVersion); err != nil {
-		t.Fatal(err)
-	}
-	op := vectord.Operation{Kind: vectord.OpUpsert, Points: []vectord.Point{pointAt(1, 1, 0, "")}}
-	if _, err := b.db.Write(t.Context(), "c", []vectord.Operation{op}, vectord.WriteOptions{IdempotencyKey: "k"}); err != nil {
+	op := api.Operation{Kind: api.OpUpsert, Points: []api.Point{pointAt(1, 1, 0, "")}}
+	if _, err := b.engine.Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{IdempotencyKey: "k"}); err != nil {
 		t.Fatal(err)
 	}
 	old := b.collection()
-	receipt := func() bool {
-		_, ok, err := b.store.Receipt(old.Shards[0].Group, commands.ReceiptKey(old.ID, "k"))
+	record := func() bool {
+		_, ok, err := b.store.IdempotencyRecord(old.Shards[0].Group, commands.RecordKey(old.ID, "k"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return ok
 	}
-	if !receipt() {
+	if !record() {
 		t.Fatal("the write has no receipt")
 	}
 	b.recover(b.archive())
-	if receipt() {
+	if record() {
 		t.Error("the receipt is still there")
 	}
 }
@@ -276,7 +249,7 @@ func TestRecoveryDropsReceipts(t *testing.T) {
 func (r *replica) archive() []byte {
 	r.t.Helper()
 	var b bytes.Buffer
-	if err := r.db.writeArchive(context.Background(), &b, "c"); err != nil {
+	if err := writeArchive(context.Background(), r.engine.fanout.reader, &b, "c"); err != nil {
 		r.t.Fatal(err)
 	}
 	return b.Bytes()
@@ -285,7 +258,7 @@ func (r *replica) archive() []byte {
 // recover replaces the collection "c" by a snapshot.
 func (r *replica) recover(archive []byte) {
 	r.t.Helper()
-	if err := r.db.recoverFile(context.Background(), "c", bytes.NewReader(archive), int64(len(archive)), ""); err != nil {
+	if err := r.engine.recoverFile(context.Background(), "c", bytes.NewReader(archive), int64(len(archive)), ""); err != nil {
 		r.t.Fatal(err)
 	}
 }

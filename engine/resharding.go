@@ -7,13 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/reshard"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
 )
 
-// The number of shards of a placed collection changes in these steps:
+// The number of shards of a distributed collection changes in these steps:
 //
 //  1. The catalog gets new shards, which are still empty. The present shards stay in use, and begin
 //     to record which points change.
@@ -25,17 +24,21 @@ import (
 //  4. The catalog replaces the present shards by the new ones, and the requests are sent to these.
 //
 // Each step is one command in the cluster's log. If step 3 takes too long, the shards are opened
-// again, and step 3 begins anew later. Package internal/shards decides when to take the steps.
+// again, and step 3 begins anew later. Package node/internal/cluster decides when to take the
+// steps. An ordinary collection is spread over the cluster in the same steps (see spreading.go).
 
 const (
 	// earlierMax is the number of earlier layouts that a collection remembers. All replicas must
 	// forget the same ones, so changing this number needs a new kind of command.
 	earlierMax = 64
 	// replacedWaitMax is how long requests wait for the shards that replace sealed ones, and
-	// replacedPause is how often they look without a change in the catalog.
-	replacedWaitMax = 30 * time.Second
-	replacedPause   = 10 * time.Millisecond
+	// replacedPollInterval is how often they look without a change in the catalog.
+	replacedWaitMax      = 30 * time.Second
+	replacedPollInterval = 10 * time.Millisecond
 )
+
+// Resharding describes a running change of the number of a collection's shards.
+type Resharding = catalog.Resharding
 
 // reshardCollection is the command that begins to change the number of shards.
 type reshardCollection struct {
@@ -46,7 +49,7 @@ type reshardCollection struct {
 // stepResharding is the command for the next step of a resharding.
 type stepResharding struct {
 	Collection string           `json:"collection"`
-	Change     uint32           `json:"change,omitempty"` // reshard.Change.ID; 0: any
+	Change     uint32           `json:"change,omitempty"` // catalog.Resharding.ID; 0: any
 	Step       uint32           `json:"step"`             // the step that must be the present one; 0: any
 	Action     ReshardingAction `json:"action"`
 }
@@ -62,53 +65,59 @@ const (
 	AbortCopies   ReshardingAction = "abort"   // the new shards are removed
 )
 
-// Reshard begins to change the number of shards of a placed collection. Reads and writes continue.
-func (db *DB) Reshard(ctx context.Context, name string, shards int) error {
-	col, err := db.catalog.Resolve(name)
+// Reshard begins to change the number of shards of a distributed collection. Reads and writes
+// continue.
+func (co *Coordinator) Reshard(ctx context.Context, name string, shards int) error {
+	col, err := co.catalog.Resolve(name)
 	if err != nil {
+		return err
+	}
+	if err := checkShardNumber(shards); err != nil {
 		return err
 	}
 	switch {
-	case shards < 1 || shards > vectord.MaxShards:
-		return vectord.Errorf(vectord.KindUnprocessable, "reshard.shard_number: value %d invalid, must be from 1 to %d",
-			shards, vectord.MaxShards)
 	case col.Placement == nil:
-		return vectord.Errorf(vectord.KindUnsupported, "reshard: every node has every shard of `%s`, so their number cannot change: "+
-			"shards are placed if the collection is created with a replication_factor", col.Name)
+		return api.Errorf(api.KindUnsupported,
+			"reshard: every node keeps all of `%s`: give a replication_factor to spread it over the nodes", col.Name)
 	case len(col.Placement) == shards && col.Resharding == nil:
-		return vectord.Errorf(vectord.KindInvalid, "reshard.shard_number: the collection has %d shards already", shards)
-	case slices.ContainsFunc(col.Placement, func(p vectord.ShardPlacement) bool { return p.Wanted > 0 }):
-		return vectord.Errorf(vectord.KindConflict,
+		return api.Errorf(api.KindInvalid, "reshard.shard_number: the collection has %d shards already", shards)
+	case slices.ContainsFunc(col.Placement, func(p api.ShardPlacement) bool { return p.Wanted > 0 }):
+		return api.Errorf(api.KindConflict,
 			"some shards of the collection lack copies after a restore or the removal of a node: try again when they have them")
 	}
-	if err := db.requireVersion(uint32(commands.KindReshard.Version())); err != nil {
-		return err
-	}
-	nodes, err := db.shards.Place(col.Name, shards, col.Config.Params.ReplicationFactor)
+	nodes, err := co.fanout.shards.Place(col.Name, shards, col.Config.Params.ReplicationFactor)
 	if err != nil {
 		return err
 	}
-	return db.proposeCatalog(ctx, commands.KindReshard, reshardCollection{Collection: col.Name, Nodes: nodes})
+	return co.db.log.proposeCatalog(ctx, commands.KindReshard, reshardCollection{Collection: col.Name, Nodes: nodes})
 }
 
-// AbortResharding ends a change of the number of shards. The present shards stay.
-func (db *DB) AbortResharding(ctx context.Context, name string) error {
-	return db.proposeCatalog(ctx, commands.KindStepReshard, stepResharding{Collection: db.catalog.ResolveAlias(name), Action: AbortCopies})
+func checkShardNumber(shards int) error {
+	if shards < 1 || shards > api.MaxShards {
+		return api.Errorf(api.KindUnprocessable, "reshard.shard_number: value %d invalid, must be from 1 to %d",
+			shards, api.MaxShards)
+	}
+	return nil
+}
+
+// AbortResharding ends a change that Reshard or Spread has begun. The present shards stay.
+func (co *Coordinator) AbortResharding(ctx context.Context, name string) error {
+	return co.db.log.proposeCatalog(ctx, commands.KindStepReshard, stepResharding{Collection: co.catalog.ResolveAlias(name), Action: AbortCopies})
 }
 
 // StepResharding takes the next step of a resharding, unless it has changed since it was seen.
-func (db *DB) StepResharding(ctx context.Context, name string, seen *reshard.Change, action ReshardingAction) error {
-	return db.proposeCatalog(ctx, commands.KindStepReshard, stepResharding{name, seen.ID(), seen.Step, action})
+func (db *DB) StepResharding(ctx context.Context, name string, seen *catalog.Resharding, action ReshardingAction) error {
+	return db.log.proposeCatalog(ctx, commands.KindStepReshard, stepResharding{name, seen.ID(), seen.Step, action})
 }
 
 // reshardingProgress returns how far the new shards of a collection are. Those that do not answer
 // yet count as empty.
-func (db *DB) reshardingProgress(c *catalog.Collection) (*vectord.ReshardingProgress, error) {
-	progress := &vectord.ReshardingProgress{Shards: len(c.Resharding.Shards)}
+func (co *Coordinator) reshardingProgress(c *catalog.Collection) (*api.ReshardingProgress, error) {
+	progress := &api.ReshardingProgress{Shards: len(c.Resharding.Shards)}
 	points := make([]int, progress.Shards)
 	var asked sync.WaitGroup
 	for i, p := range c.Resharding.Shards {
-		shard, err := db.reader.PlacedShard(p)
+		shard, err := co.fanout.reader.ShardClient(p)
 		if err != nil {
 			return nil, err
 		}
@@ -127,26 +136,32 @@ func (db *DB) reshardingProgress(c *catalog.Collection) (*vectord.ReshardingProg
 
 // reshard applies a reshardCollection command.
 func (a *Applier) reshard(c reshardCollection) (refusal, err error) {
-	cat := a.db.catalog
-	col := cat.Collections[c.Collection]
-	switch {
-	case col == nil || col.Placement == nil:
+	col := a.db.catalog.Collections[c.Collection]
+	if col == nil || col.Placement == nil {
 		return catalog.NoCollection(c.Collection), nil
-	case len(c.Nodes) == 0:
-		return vectord.Errorf(vectord.KindUnprocessable, "reshard: a collection needs at least one shard"), nil
+	}
+	return a.beginResharding(col, c.Nodes, 0)
+}
+
+// beginResharding adds new shards on the given nodes to a collection. copies is Resharding.Copies.
+func (a *Applier) beginResharding(col *catalog.Collection, placement [][]uint64, copies int) (refusal, err error) {
+	cat := a.db.catalog
+	switch {
+	case len(placement) == 0:
+		return api.Errorf(api.KindUnprocessable, "reshard: a collection needs at least one shard"), nil
 	case col.Resharding != nil:
-		return vectord.Errorf(vectord.KindConflict,
+		return api.Errorf(api.KindConflict,
 			"the number of shards of `%s` is changing to %d already: wait, or abort this change", col.Name,
 			len(col.Resharding.Shards)), nil
 	}
-	if refusal := a.refuseLeaving(nil, c.Nodes...); refusal != nil {
+	if refusal := a.refuseLeaving(nil, placement...); refusal != nil {
 		return refusal, nil
 	}
 	changed := *col
-	changed.Resharding = &reshard.Change{Step: 1}
-	for _, nodes := range c.Nodes {
+	changed.Resharding = &catalog.Resharding{Step: 1, Copies: copies}
+	for _, nodes := range placement {
 		changed.Resharding.Shards = append(changed.Resharding.Shards,
-			vectord.ShardPlacement{Shard: cat.Next.Shard, Version: 1, Nodes: nodes})
+			api.ShardPlacement{Shard: cat.Next.Shard, Version: 1, Nodes: nodes})
 		cat.Next.Shard++
 	}
 	if err := a.putMeta(catalog.MetaCounters, cat.Next); err != nil {
@@ -166,9 +181,9 @@ func (a *Applier) stepResharding(c stepResharding) (refusal, err error) {
 	case col == nil:
 		return catalog.NoCollection(c.Collection), nil
 	case col.Resharding == nil || c.Step != 0 && c.Step != col.Resharding.Step ||
-		c.Change != 0 && c.Change != col.Resharding.ID() && a.db.Version() >= reshardVersion ||
+		c.Change != 0 && c.Change != col.Resharding.ID() ||
 		c.Action == ReplaceShards && !col.Resharding.Sealed:
-		return vectord.Errorf(vectord.KindConflict, "the number of shards of `%s` does not change, or not in this way any more",
+		return api.Errorf(api.KindConflict, "the number of shards of `%s` does not change, or not in this way any more",
 			col.Name), nil
 	}
 	changed, next := *col, *col.Resharding
@@ -179,10 +194,17 @@ func (a *Applier) stepResharding(c stepResharding) (refusal, err error) {
 	switch c.Action {
 	case SealShards, OpenShards:
 	case AbortCopies:
+		a.dropJournals(col)
 		changed.Resharding = nil
 	case ReplaceShards:
-		before := reshard.Layout{Shards: reshard.Numbers(col.Placement), Until: a.entry.Time,
+		before := catalog.Layout{Shards: catalog.ShardNumbers(col.Placement), Until: a.entry.Time,
 			Whole: len(col.Placement) == 1 && len(col.Earlier) == 0}
+		if col.Spreading() {
+			before.Shards, before.Ordinary = col.LocalShards(), true
+			changed.Shards, config.Params.ReplicationFactor = nil, next.Copies
+			a.dropGroups(col)
+			a.retired = append(a.retired, col)
+		}
 		changed.Earlier = append(slices.Clone(col.Earlier[max(0, len(col.Earlier)+1-earlierMax):]), before)
 		changed.Placement, changed.Resharding = next.Shards, nil
 		config.Params.ShardNumber = len(next.Shards)
@@ -201,10 +223,10 @@ func (a *Applier) stepResharding(c stepResharding) (refusal, err error) {
 // to them. Other settings can change until the present shards are sealed.
 func changeable(col *catalog.Collection, names bool) error {
 	switch r := col.Resharding; {
-	case r == nil || col.Placement == nil:
+	case r == nil || col.Placement == nil && !col.Spreading(): // the DB of a shard follows the catalog
 		return nil
 	case names:
-		return vectord.Errorf(vectord.KindConflict,
+		return api.Errorf(api.KindConflict,
 			"the vector names of `%s` cannot change while its number of shards does: wait, or abort that change", col.Name)
 	case r.Sealed:
 		return catalog.ErrReplaced()
@@ -212,36 +234,6 @@ func changeable(col *catalog.Collection, names bool) error {
 	return nil
 }
 
-// steady calls a function that sends requests to placed shards. If these shards are being replaced,
-// it waits for their successors and calls the function again. An error with CodeShardReplaced must
-// mean that the call has changed nothing, or that the next call continues where this one ended.
-func (db *DB) steady(ctx context.Context, fn func() error) error {
-	err := fn()
-	// The DB of a shard does not know the successors, and returns the error to the node that does.
-	if err == nil || db.shards == nil {
-		return err
-	}
-	for begun := time.Now(); vectord.CodeOf(err) == vectord.CodeShardReplaced; err = fn() {
-		if time.Since(begun) > replacedWaitMax {
-			return vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable,
-				"the number of shards is changing, and the new shards have not taken over for %s", replacedWaitMax)
-		}
-		select {
-		case <-db.placements.next():
-		case <-time.After(replacedPause): // the catalog may have changed before
-		case <-ctx.Done():
-			return vectord.Errorf(vectord.KindTimeout,
-				"the number of shards is changing, and the request has ended before the new shards took over: %v", ctx.Err())
-		}
-	}
-	return err
-}
-
-// steadily is steady for functions with a result.
-func steadily[T any](ctx context.Context, db *DB, fn func() (T, error)) (result T, err error) {
-	err = db.steady(ctx, func() (err error) {
-		result, err = fn()
-		return err
-	})
-	return result, err
-}
+// ErrShardReplaced returns the error for requests to a shard that other shards replace. The request
+// has had no effect, and must be repeated with the latest placement of the collection.
+func ErrShardReplaced() error { return catalog.ErrReplaced() }

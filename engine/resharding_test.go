@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
@@ -12,45 +13,51 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/memory"
-	"github.com/vectord/vectord/engine/placed"
-	"github.com/vectord/vectord/engine/reshard"
-	"github.com/vectord/vectord/engine/snapshot"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/reshard"
+	"github.com/vectord/vectord/engine/internal/snapshot"
 	"github.com/vectord/vectord/internal/binary"
-	"github.com/vectord/vectord/internal/crosslog"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // reshard changes the number of shards of the collection "c", as the leaders of a cluster would do.
-// The function meanwhile runs while the points are being copied.
+// It spreads an ordinary collection. The function meanwhile runs while the points are being copied.
 func (c *cluster) reshard(shards int, meanwhile func()) {
 	c.t.Helper()
-	db := c.base.db
+	co := c.base.engine
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if err := db.Reshard(ctx, "c", shards); err != nil {
+	if err := co.Spread(ctx, "c", shards, 1); err != nil {
 		c.t.Fatal(err)
 	}
 	p := c.follow()
+	sources := map[uint32]*DB{}
+	for _, from := range p.Shards {
+		sources[from.Shard] = c.Shard(from).(*DB)
+	}
+	for _, from := range p.Local {
+		sources[from] = c.base.db
+	}
 	var targets []reshard.Target
 	for _, to := range p.Resharding.Shards {
 		targets = append(targets, c.Shard(to))
 	}
-	copied := make([]atomic.Pointer[reshard.CopyStatus], len(p.Shards))
+	copied := make([]atomic.Pointer[reshard.CopyStatus], len(sources))
 	var copying sync.WaitGroup
-	for i, from := range p.Shards {
-		shard := c.Shard(from).(*DB)
+	for i, from := range slices.Sorted(maps.Keys(sources)) {
+		shard := sources[from]
 		copying.Go(func() {
 			// Two copiers compete, as if the lead had just changed.
 			var other sync.WaitGroup
 			for range 2 {
 				other.Go(func() {
 					for ctx.Err() == nil {
-						err := shard.CopyTo(ctx, from.Shard, p.Resharding.Shards[0].Shard, targets, func(s reshard.CopyStatus) { copied[i].Store(&s) })
-						if err != nil && ctx.Err() == nil && vectord.KindOf(err) != vectord.KindConflict {
+						err := shard.CopyTo(ctx, from, p.Resharding.Shards[0].Shard, targets, func(s reshard.CopyStatus) { copied[i].Store(&s) })
+						if err != nil && ctx.Err() == nil && api.KindOf(err) != api.KindConflict {
 							c.t.Error(err)
 							return
 						}
@@ -63,7 +70,7 @@ func (c *cluster) reshard(shards int, meanwhile func()) {
 	await := func(what string, holds func(*reshard.CopyStatus) bool) {
 		c.t.Helper()
 		for i := range copied {
-			eventually.True(c.t, what, func() bool { s := copied[i].Load(); return s != nil && holds(s) })
+			testutil.Eventually(c.t, what, func() bool { s := copied[i].Load(); return s != nil && holds(s) })
 		}
 	}
 	meanwhile()
@@ -88,27 +95,27 @@ func (c *cluster) step(of uint32, action ReshardingAction) {
 }
 
 // at returns the running change of the number of shards, as it was at the given step.
-func (c *cluster) at(step uint32) *reshard.Change {
+func (c *cluster) at(step uint32) *catalog.Resharding {
 	c.t.Helper()
 	col, err := c.base.db.catalog.Resolve("c")
 	if err != nil || col.Resharding == nil {
 		c.t.Fatalf("the number of shards does not change (%v)", err)
 	}
-	return &reshard.Change{Shards: col.Resharding.Shards, Step: step}
+	return &catalog.Resharding{Shards: col.Resharding.Shards, Step: step}
 }
 
 // follow sends all shards of the collection "c" their definitions.
-func (c *cluster) follow() PlacedCollection {
+func (c *cluster) follow() DistributedCollection {
 	c.t.Helper()
-	placed, _, err := c.base.db.PlacedCollections()
+	distributed, _, err := c.base.db.DistributedCollections()
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	p := placed[slices.IndexFunc(placed, func(p PlacedCollection) bool { return p.Name == "c" })]
+	p := distributed[slices.IndexFunc(distributed, func(p DistributedCollection) bool { return p.Name == "c" })]
 	if p.Resharding == nil {
-		p.Resharding = &reshard.Change{}
+		p.Resharding = &catalog.Resharding{}
 	}
-	for definition, shards := range map[string][]vectord.ShardPlacement{
+	for definition, shards := range map[string][]api.ShardPlacement{
 		string(p.Definition): p.Shards, string(p.NewDefinition): p.Resharding.Shards} {
 		for _, shard := range shards {
 			if err := c.Shard(shard).Follow(context.Background(), []byte(definition)); err != nil {
@@ -124,14 +131,18 @@ func (c *cluster) follow() PlacedCollection {
 func TestReshardedIsAsOne(t *testing.T) {
 	t.Parallel()
 	w, c := newTwins(t, rand.Uint64(), 1+rand.IntN(4))
+	reshardedIsAsOne(t, w, c, 5, 2, 1, 3)
+}
+
+func reshardedIsAsOne(t *testing.T, w *twins, c *cluster, numbers ...int) {
 	w.fill("c")
 	w.fill("other")
-	for _, shards := range []int{5, 2, 1, 3} {
-		if info, err := w.placed.CollectionInfo("c"); err == nil && len(info.Placement) == shards {
+	for _, shards := range numbers {
+		if info, err := w.distributed.CollectionInfo("c"); err == nil && len(info.Placement) == shards {
 			continue
 		}
 		c.reshard(shards, func() {
-			if info, err := w.placed.CollectionInfo("c"); err != nil || info.Resharding == nil || info.Resharding.Shards != shards {
+			if info, err := w.distributed.CollectionInfo("c"); err != nil || info.Resharding == nil || info.Resharding.Shards != shards {
 				t.Errorf("seed %d: while the number changes to %d: %+v, %v", w.seed, shards, info.Resharding, err)
 			}
 			for i := range 15 {
@@ -139,7 +150,7 @@ func TestReshardedIsAsOne(t *testing.T) {
 				w.read()
 			}
 		})
-		info, err := w.placed.CollectionInfo("c")
+		info, err := w.distributed.CollectionInfo("c")
 		if err != nil || len(info.Placement) != shards || info.Config.Params.ShardNumber != shards {
 			t.Fatalf("seed %d: %+v, %v", w.seed, info, err)
 		}
@@ -158,24 +169,24 @@ func TestReshardedIsAsOne(t *testing.T) {
 func TestSnapshotWhileResharding(t *testing.T) {
 	t.Parallel()
 	w, c := newTwins(t, 2*rand.Uint64N(1<<62), 3)
-	w.placed.snapshots.dir = snapshot.Dir(t.TempDir())
+	w.distributed.dir = snapshot.Dir(t.TempDir())
 	w.fill("c")
-	var s vectord.Snapshot
+	var s api.Snapshot
 	c.reshard(5, func() {
 		w.write("c", "", w.operation())
 		var err error
-		if s, err = w.placed.CreateSnapshot(t.Context(), ""); err != nil {
+		if s, err = w.distributed.CreateSnapshot(t.Context(), ""); err != nil {
 			t.Fatal(err)
 		}
 	})
-	alone := c.bench().db
-	if err := alone.RestoreNode(t.Context(), filepath.Join(string(w.placed.snapshots.dir), s.Name)); err != nil {
+	alone := c.bench().engine
+	if err := alone.RestoreNode(t.Context(), filepath.Join(string(w.distributed.dir), s.Name)); err != nil {
 		t.Fatal(err)
 	}
 	if col := alone.catalog.Collections["c"]; col.Resharding != nil || len(col.Shards) != 3 {
 		t.Errorf("%d shards are recovered, which others replace: %+v", len(col.Shards), col.Resharding)
 	}
-	w.placed = alone
+	w.distributed = alone
 	for range 20 {
 		w.search()
 	}
@@ -185,15 +196,15 @@ func TestSnapshotWhileResharding(t *testing.T) {
 
 // TestRecoverElsewhere checks that a snapshot cannot contain a collection without its points.
 func TestRecoverElsewhere(t *testing.T) {
-	ordinary := catalog.Meta{Name: "c", Config: vectord.DefaultCollectionConfig(1, vectord.Dot), Shards: make([]catalog.ShardMeta, 1)}
-	placed, replaced := ordinary, ordinary
-	placed.Placement = []vectord.ShardPlacement{{Shard: 1}}
-	replaced.Resharding = &reshard.Change{Sealed: true}
+	ordinary := catalog.Meta{Name: "c", Config: api.DefaultCollectionConfig(1, api.Dot), Shards: make([]catalog.ShardMeta, 1)}
+	distributed, replaced := ordinary, ordinary
+	distributed.Placement = []api.ShardPlacement{{Shard: 1}}
+	replaced.Resharding = &catalog.Resharding{Sealed: true}
 	if err := checkRecovered(ordinary); err != nil {
 		t.Error(err)
 	}
-	for _, m := range []catalog.Meta{placed, replaced} {
-		if err := checkRecovered(m); vectord.KindOf(err) != vectord.KindInvalid {
+	for _, m := range []catalog.Meta{distributed, replaced} {
+		if err := checkRecovered(m); api.KindOf(err) != api.KindInvalid {
 			t.Errorf("%+v: %v", m, err)
 		}
 	}
@@ -203,36 +214,36 @@ func TestRecoverElsewhere(t *testing.T) {
 // changes. Only vector names must stay as they are.
 func TestChangesWhileResharding(t *testing.T) {
 	t.Parallel()
-	c, db := threeShards(t)
+	c, co := threeShards(t)
 	names := func() {
 		t.Helper()
-		_, created := db.CreateVectorName(t.Context(), "c", "later", vectord.NewVectors{Sparse: &vectord.SparseParams{}})
-		_, deleted := db.DeleteVectorName(t.Context(), "c", "")
+		_, created := co.CreateVectorName(t.Context(), "c", "later", api.NewVectors{Sparse: &api.SparseParams{}})
+		_, deleted := co.DeleteVectorName(t.Context(), "c", "")
 		for _, err := range []error{created, deleted} {
 			const want = "the vector names of `c` cannot change while its number of shards does: wait, or abort that change"
-			if vectord.KindOf(err) != vectord.KindConflict || err.Error() != want {
+			if api.KindOf(err) != api.KindConflict || err.Error() != want {
 				t.Errorf("a vector name changes: %v", err)
 			}
 		}
 	}
 	changes := func(n int) map[string]func(context.Context) error {
-		field, alias := fmt.Sprint("n", n), vectord.Alias{Name: fmt.Sprint("alias", n), Collection: "c"}
+		field, alias := fmt.Sprint("n", n), api.Alias{Name: fmt.Sprint("alias", n), Collection: "c"}
 		return map[string]func(context.Context) error{
 			"settings": func(ctx context.Context) error {
-				return db.UpdateCollection(ctx, "c", vectord.CollectionUpdate{Metadata: fmt.Appendf(nil, `{"n":%d}`, n)})
+				return co.UpdateCollection(ctx, "c", api.CollectionUpdate{Metadata: fmt.Appendf(nil, `{"n":%d}`, n)})
 			},
 			"new index": func(ctx context.Context) error {
-				return second(db.CreateFieldIndex(ctx, "c", field, vectord.FieldSchema{Type: vectord.FieldInteger}, false))
+				return second(co.CreateFieldIndex(ctx, "c", field, api.FieldSchema{Type: api.FieldInteger}, false))
 			},
-			"old index": func(ctx context.Context) error { return second(db.DeleteFieldIndex(ctx, "c", "old")) },
+			"old index": func(ctx context.Context) error { return second(co.DeleteFieldIndex(ctx, "c", "old")) },
 			"alias": func(ctx context.Context) error {
-				return db.UpdateAliases(ctx, []vectord.AliasAction{{Create: &alias}})
+				return co.UpdateAliases(ctx, []api.AliasAction{{Create: &alias}})
 			},
 		}
 	}
 	check := func(n int) {
 		t.Helper()
-		info, err := db.CollectionInfo(fmt.Sprint("alias", n))
+		info, err := co.CollectionInfo(fmt.Sprint("alias", n))
 		if _, there := info.Fields[fmt.Sprint("n", n)]; err != nil || !there || string(info.Config.Metadata) != fmt.Sprintf(`{"n":%d}`, n) {
 			t.Errorf("after change %d: %+v, %v", n, info, err)
 		}
@@ -240,7 +251,7 @@ func TestChangesWhileResharding(t *testing.T) {
 			t.Error("a deleted index is there")
 		}
 	}
-	c.base.index("old", vectord.FieldSchema{Type: vectord.FieldInteger}, true)
+	c.base.index("old", api.FieldSchema{Type: api.FieldInteger}, true)
 	n := 0
 	c.reshard(2, func() {
 		names()
@@ -255,11 +266,11 @@ func TestChangesWhileResharding(t *testing.T) {
 	check(n)
 
 	// While the new shards take over, changes wait for them.
-	c.base.index("old", vectord.FieldSchema{Type: vectord.FieldInteger}, true)
-	if err := db.Reshard(t.Context(), "c", 4); err != nil {
+	c.base.index("old", api.FieldSchema{Type: api.FieldInteger}, true)
+	if err := co.Reshard(t.Context(), "c", 4); err != nil {
 		t.Fatal(err)
 	}
-	if err := db.StepResharding(t.Context(), "c", c.at(1), SealShards); err != nil {
+	if err := co.db.StepResharding(t.Context(), "c", c.at(1), SealShards); err != nil {
 		t.Fatal(err)
 	}
 	names()
@@ -267,7 +278,7 @@ func TestChangesWhileResharding(t *testing.T) {
 	end()
 	n++
 	for what, change := range changes(n) {
-		if err := change(ended); what != "alias" && (vectord.KindOf(err) != vectord.KindTimeout ||
+		if err := change(ended); what != "alias" && (api.KindOf(err) != api.KindTimeout ||
 			!strings.Contains(err.Error(), "the number of shards is changing")) {
 			t.Errorf("%s has not waited: %v", what, err)
 		}
@@ -280,7 +291,7 @@ func TestChangesWhileResharding(t *testing.T) {
 			}
 		})
 	}
-	if err := db.StepResharding(t.Context(), "c", c.at(2), ReplaceShards); err != nil {
+	if err := co.db.StepResharding(t.Context(), "c", c.at(2), ReplaceShards); err != nil {
 		t.Fatal(err)
 	}
 	waiting.Wait()
@@ -290,36 +301,36 @@ func TestChangesWhileResharding(t *testing.T) {
 // TestReshardedIdempotency repeats writes that shards got before others replaced them.
 func TestReshardedIdempotency(t *testing.T) {
 	t.Parallel()
-	c, db := threeShards(t)
-	ids := make([]vectord.PointID, 30)
+	c, co := threeShards(t)
+	ids := make([]api.PointID, 30)
 	for i := range ids {
-		ids[i] = vectord.NumberID(uint64(i))
+		ids[i] = api.NumberID(uint64(i))
 	}
-	all := &vectord.Filter{Must: []vectord.Condition{memory.OnField("n",
-		vectord.FieldCondition{Range: &vectord.Range{GTE: new(vectord.IntNumber(0))}})}}
-	mark := func(value int, filter *vectord.Filter) vectord.Operation {
-		op := vectord.Operation{Kind: vectord.OpSetPayload, Payload: fmt.Appendf(nil, `{"mark":%d}`, value), Filter: filter}
+	all := &api.Filter{Must: []api.Condition{memories.OnField("n",
+		api.FieldCondition{Range: &api.Range{GTE: new(api.IntNumber(0))}})}}
+	mark := func(value int, filter *api.Filter) api.Operation {
+		op := api.Operation{Kind: api.OpSetPayload, Payload: fmt.Appendf(nil, `{"mark":%d}`, value), Filter: filter}
 		if filter == nil {
 			op.IDs = ids
 		}
 		return op
 	}
-	write := func(key string, want vectord.Kind, fails bool, ops ...vectord.Operation) {
+	write := func(key string, want api.Kind, fails bool, ops ...api.Operation) {
 		t.Helper()
-		if _, err := db.Write(t.Context(), "c", ops, vectord.WriteOptions{IdempotencyKey: key}); (err != nil) != fails ||
-			fails && vectord.KindOf(err) != want {
+		if _, err := co.Write(t.Context(), "c", ops, api.WriteOptions{IdempotencyKey: key}); (err != nil) != fails ||
+			fails && api.KindOf(err) != want {
 			t.Errorf("write %q: %v", key, err)
 		}
 	}
 	marked := func(value, want int) {
 		t.Helper()
-		f := &vectord.Filter{Must: []vectord.Condition{memory.OnField("mark",
-			vectord.FieldCondition{Match: &vectord.Match{Value: &vectord.Scalar{Kind: vectord.ScalarInt, Int: int64(value)}}})}}
-		if n, err := db.Count(t.Context(), "c", f); err != nil || n != want {
+		f := &api.Filter{Must: []api.Condition{memories.OnField("mark",
+			api.FieldCondition{Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarInt, Int: int64(value)}}})}}
+		if n, err := co.Count(t.Context(), "c", f); err != nil || n != want {
 			t.Errorf("%d points are marked with %d, want %d: %v", n, value, want, err)
 		}
 	}
-	points := func(mark int) vectord.Operation {
+	points := func(mark int) api.Operation {
 		op := pointsTo(30)
 		for i := range op.Points {
 			op.Points[i].Payload = fmt.Appendf(nil, `{"n":%d,"mark":%d}`, i, mark)
@@ -329,14 +340,14 @@ func TestReshardedIdempotency(t *testing.T) {
 	write("complete", 0, false, mark(1, nil))
 	write("complete filter", 0, false, mark(2, all))
 	col := c.base.collection()
-	lost := 0 // the place of a shard that records neither of the following keys for the whole request
-	for lost == (&placed.Write{Key: "points"}).Home(3) || lost == (&placed.Write{Key: "filter"}).Home(3) {
+	lost := 0 // the index of a shard that records neither of the following keys for the whole request
+	for lost == (&distributedWrite{key: "points"}).home(3) || lost == (&distributedWrite{key: "filter"}).home(3) {
 		lost++
 	}
-	lacking := len(col.ByPlace(ids)[lost])
+	lacking := len(col.ByShard(ids)[lost])
 	c.setDown(col.Placement[lost].Shard, true)
-	write("points", vectord.KindClosed, true, points(3))
-	write("filter", vectord.KindClosed, true, mark(4, all))
+	write("points", api.KindClosed, true, points(3))
+	write("filter", api.KindClosed, true, mark(4, all))
 	c.setDown(col.Placement[lost].Shard, false)
 	marked(4, 30-lacking)
 	for i, shards := range []int{5, 1, 2} {
@@ -344,11 +355,11 @@ func TestReshardedIdempotency(t *testing.T) {
 		write("", 0, false, mark(10+i, nil))
 		write("complete", 0, false, mark(1, nil))
 		write("complete filter", 0, false, mark(2, all))
-		write("complete", vectord.KindUnprocessable, true, mark(5, nil))
+		write("complete", api.KindUnprocessable, true, mark(5, nil))
 		marked(10+i, 30)
 	}
 	// Only the shard that was down has not applied these, so only its points change.
-	write("points", vectord.KindUnprocessable, true, points(5))
+	write("points", api.KindUnprocessable, true, points(5))
 	write("points", 0, false, points(3))
 	marked(3, lacking)
 	write("filter", 0, false, mark(4, all))
@@ -364,19 +375,22 @@ func TestReshardedIdempotency(t *testing.T) {
 // in the meantime. Each must have its effect once, and in order.
 func TestDeliveredAfterResharding(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	c, _ := threeShards(t)
+	deliveredAfterResharding(t, c, rand.Uint64())
+}
+
+func deliveredAfterResharding(t *testing.T, c *cluster, seed uint64) {
 	t.Log("seed", seed)
-	rng := rand.New(rand.NewPCG(seed, 0))
-	c, db := threeShards(t)
-	type queue struct { // the intents of one log for one shard
+	rng, co := rand.New(rand.NewPCG(seed, 0)), c.base.engine
+	type queue struct { // the outbox messages of one log for one shard
 		from      uint64
 		to        uint32
-		waiting   []crosslog.Intent
-		last      crosslog.IntentID
-		delivered []crosslog.Delivery
+		waiting   []logentry.OutboxMessage
+		last      logentry.MessageID
+		delivered []logentry.Delivery
 	}
 	queues := map[[2]uint64]*queue{}
-	payloads := map[crosslog.IntentID]map[uint64]string{} // by intent: the payloads of its points
+	payloads := map[logentry.MessageID]map[uint64]string{} // by outbox message: the payloads of its points
 	want := map[uint64]string{}
 	for i := range 240 {
 		if i%80 == 40 {
@@ -386,37 +400,37 @@ func TestDeliveredAfterResharding(t *testing.T) {
 		switch rng.IntN(5) {
 		case 0: // a client writes
 			id := rng.Uint64N(8)
-			c.base.write(vectord.Operation{Kind: vectord.OpUpsert, Points: effectsOn("c", payload, id).Points["c"]})
+			c.base.write(api.Operation{Kind: api.OpUpsert, Points: effectsOn("c", payload, id).Points["c"]})
 			want[id] = payload
 		case 1, 2: // a task is completed
 			ids := []uint64{rng.Uint64N(8), 8 + rng.Uint64N(8)}
-			w, err := db.PrepareWrites(t.Context(), effectsOn("c", payload, ids...), true)
+			w, err := co.PrepareWrites(t.Context(), effectsOn("c", payload, ids...), true)
 			if err != nil {
 				t.Fatal(err)
 			}
 			from := 100 + rng.Uint64N(2)
-			for _, intent := range w.Intents {
-				of := [2]uint64{from, uint64(intent.To)}
+			for _, message := range w.Outbox {
+				of := [2]uint64{from, uint64(message.To)}
 				if queues[of] == nil {
-					queues[of] = &queue{from: from, to: intent.To}
+					queues[of] = &queue{from: from, to: message.To}
 				}
-				queues[of].waiting = append(queues[of].waiting, intent)
-				payloads[intent.ID] = map[uint64]string{ids[0]: payload, ids[1]: payload}
+				queues[of].waiting = append(queues[of].waiting, message)
+				payloads[message.ID] = map[uint64]string{ids[0]: payload, ids[1]: payload}
 			}
-		case 3: // some intents are delivered
+		case 3: // some outbox messages are delivered
 			for _, q := range queues {
 				n := min(len(q.waiting), 1+rng.IntN(3))
 				if n == 0 {
 					continue
 				}
-				d := crosslog.Delivery{From: q.from, After: q.last, Intents: q.waiting[:n:n]}
-				r, err := db.Deliver(t.Context(), q.to, d)
+				d := logentry.Delivery{From: q.from, After: q.last, Messages: q.waiting[:n:n]}
+				r, err := co.Deliver(t.Context(), q.to, d)
 				if err != nil || r.Last != q.waiting[n-1].ID || r.Lost > 0 {
 					t.Fatalf("%+v, %v", r, err)
 				}
-				for _, intent := range d.Intents {
-					for id, payload := range payloads[intent.ID] {
-						if slices.ContainsFunc(pointsOfIntent(t, intent), func(p vectord.PointID) bool { return p.Number() == id }) {
+				for _, message := range d.Messages {
+					for id, payload := range payloads[message.ID] {
+						if slices.ContainsFunc(pointsOfMessage(t, message), func(p api.PointID) bool { return p.Number() == id }) {
 							want[id] = payload
 						}
 					}
@@ -427,7 +441,7 @@ func TestDeliveredAfterResharding(t *testing.T) {
 		default: // an old delivery comes again
 			for _, q := range queues {
 				if len(q.delivered) > 0 {
-					r, err := db.Deliver(t.Context(), q.to, q.delivered[rng.IntN(len(q.delivered))])
+					r, err := co.Deliver(t.Context(), q.to, q.delivered[rng.IntN(len(q.delivered))])
 					if err != nil || r.Last != q.last {
 						t.Fatalf("a delivery that came before: %+v, %v", r, err)
 					}
@@ -435,15 +449,15 @@ func TestDeliveredAfterResharding(t *testing.T) {
 			}
 		}
 		for id, payload := range want {
-			if got := payloadOf(t, db, "c", id); got != payload {
+			if got := payloadOf(t, co, "c", id); got != payload {
 				t.Fatalf("step %d: point %d has %s, want %s", i, id, got, payload)
 			}
 		}
 	}
 }
 
-// pointsOfIntent returns the ids of the points that an intent writes.
-func pointsOfIntent(t *testing.T, i crosslog.Intent) (ids []vectord.PointID) {
+// pointsOfMessage returns the ids of the points that an outbox message writes.
+func pointsOfMessage(t *testing.T, i logentry.OutboxMessage) (ids []api.PointID) {
 	r := binary.Reader{Rest: i.Writes}
 	r.Uvarint()
 	for len(r.Rest) > 0 {
@@ -464,17 +478,17 @@ func pointsOfIntent(t *testing.T, i crosslog.Intent) (ids []vectord.PointID) {
 	return ids
 }
 
-// TestParcelsInOrder sends parcels that another node has made before it lost the lead. They must
-// not bring back older points.
-func TestParcelsInOrder(t *testing.T) {
+// TestMigrationBatchesInOrder sends migration batches that another node has made before it lost the
+// lead. They must not bring back older points.
+func TestMigrationBatchesInOrder(t *testing.T) {
 	c, _ := threeShards(t)
 	shard := c.Shard(c.base.collection().Placement[0])
-	take := func(after crosslog.ParcelID, step uint32, complete bool, payload string) (id crosslog.ParcelID, accepted bool) {
+	take := func(after logentry.BatchID, step uint32, complete bool, payload string) (id logentry.BatchID, accepted bool) {
 		t.Helper()
 		id = reshard.NewID()
-		got, err := shard.Take(t.Context(), crosslog.Parcel{From: 99, After: after,
-			Copied:     crosslog.Copied{Last: id, Step: step, Complete: complete},
-			Operations: []vectord.Operation{{Kind: vectord.OpUpsert, Points: effectsOn("c", payload, 1000).Points["c"]}}})
+		got, err := shard.Take(t.Context(), logentry.MigrationBatch{From: 99, After: after,
+			Copied:     logentry.Copied{Last: id, Step: step, Complete: complete},
+			Operations: []api.Operation{{Kind: api.OpUpsert, Points: effectsOn("c", payload, 1000).Points["c"]}}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -482,30 +496,30 @@ func TestParcelsInOrder(t *testing.T) {
 	}
 	of := func() string {
 		t.Helper()
-		found, err := shard.Retrieve(t.Context(), "c", []vectord.PointID{vectord.NumberID(1000)}, vectord.Selection{Payload: true})
+		found, err := shard.Retrieve(t.Context(), "c", []api.PointID{api.NumberID(1000)}, api.Selection{Payload: true})
 		if err != nil || len(found) != 1 {
 			t.Fatalf("%v, %v", found, err)
 		}
 		return string(found[0].Payload)
 	}
-	first, ok := take(crosslog.ParcelID{}, 1, false, `{"i":1}`)
+	first, ok := take(logentry.BatchID{}, 1, false, `{"i":1}`)
 	if !ok {
-		t.Fatal("the first parcel was refused")
+		t.Fatal("the first migration batch was refused")
 	}
-	if _, ok := take(crosslog.ParcelID{}, 1, false, `{"i":0}`); ok || of() != `{"i":1}` {
-		t.Errorf("a parcel that does not follow the last one was accepted: %s", of())
+	if _, ok := take(logentry.BatchID{}, 1, false, `{"i":0}`); ok || of() != `{"i":1}` {
+		t.Errorf("a migration batch that does not follow the last one was accepted: %s", of())
 	}
 	last, ok := take(first, 2, true, `{"i":2}`)
 	if !ok || of() != `{"i":2}` {
-		t.Errorf("the last parcel was refused: %s", of())
+		t.Errorf("the last migration batch was refused: %s", of())
 	}
 	for step := range uint32(2) {
 		if _, ok := take(last, 1+step, false, `{"i":0}`); ok || of() != `{"i":2}` {
-			t.Errorf("a parcel of step %d was accepted after the shard was complete in step 2: %s", 1+step, of())
+			t.Errorf("a migration batch of step %d was accepted after the shard was complete in step 2: %s", 1+step, of())
 		}
 	}
 	if _, ok := take(last, 3, false, `{"i":3}`); !ok || of() != `{"i":3}` {
-		t.Errorf("a parcel was refused after the replaced shard was opened again: %s", of())
+		t.Errorf("a migration batch was refused after the replaced shard was opened again: %s", of())
 	}
 }
 
@@ -516,7 +530,7 @@ type sealedLog struct {
 	before, after func() // They seal the shard, and end that.
 }
 
-func (l *sealedLog) Propose(ctx context.Context, group uint32, command []byte) (vectord.Result, error) {
+func (l *sealedLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
 	if kind := commands.Kind(command[1]); kind == commands.KindWrite || kind == commands.KindFilteredWrite {
 		if l.writes--; l.writes == 0 {
 			l.before()
@@ -527,29 +541,29 @@ func (l *sealedLog) Propose(ctx context.Context, group uint32, command []byte) (
 }
 
 // valued returns a filter for the points that have a number in a field.
-func valued(field string, value int64) *vectord.Filter {
-	return &vectord.Filter{Must: []vectord.Condition{memory.OnField(field,
-		vectord.FieldCondition{Match: &vectord.Match{Value: &vectord.Scalar{Kind: vectord.ScalarInt, Int: value}}})}}
+func valued(field string, value int64) *api.Filter {
+	return &api.Filter{Must: []api.Condition{memories.OnField(field,
+		api.FieldCondition{Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarInt, Int: value}}})}}
 }
 
-// oneShard returns a placed collection "c" with one shard and 10 points.
-func oneShard(t *testing.T) (c *cluster, db, shard *DB) {
+// oneShard returns a distributed collection "c" with one shard and 10 points.
+func oneShard(t *testing.T) (c *cluster, co *Coordinator, shard *DB) {
 	c = newCluster(t)
-	config := vectord.DefaultCollectionConfig(1, vectord.Dot)
-	config.Params.ShardNumber, config.Params.Placed = 1, true
-	if err := c.base.db.CreateCollection(t.Context(), "c", config); err != nil {
+	config := api.DefaultCollectionConfig(1, api.Dot)
+	config.Params.ShardNumber, config.Params.Distributed = 1, true
+	if err := c.base.engine.CreateCollection(t.Context(), "c", config); err != nil {
 		t.Fatal(err)
 	}
 	c.base.write(pointsTo(10))
-	return c, c.base.db, c.Shard(c.base.collection().Placement[0]).(*DB)
+	return c, c.base.engine, c.Shard(c.base.collection().Placement[0]).(*DB)
 }
 
 // batchOfThree deletes point 0, and then changes point 1 so that a repetition would delete it, too.
-func batchOfThree() []vectord.Operation {
-	return []vectord.Operation{
-		{Kind: vectord.OpDelete, Filter: valued("n", 0)},
-		{Kind: vectord.OpSetPayload, IDs: []vectord.PointID{vectord.NumberID(1)}, Payload: []byte(`{"n":0}`)},
-		{Kind: vectord.OpSetPayload, Filter: valued("n", 0), Payload: []byte(`{"mark":1}`)},
+func batchOfThree() []api.Operation {
+	return []api.Operation{
+		{Kind: api.OpDelete, Filter: valued("n", 0)},
+		{Kind: api.OpSetPayload, IDs: []api.PointID{api.NumberID(1)}, Payload: []byte(`{"n":0}`)},
+		{Kind: api.OpSetPayload, Filter: valued("n", 0), Payload: []byte(`{"mark":1}`)},
 	}
 }
 
@@ -557,61 +571,42 @@ func batchOfThree() []vectord.Operation {
 // The batch must continue with the operation that the shard has refused.
 func TestBatchForSealedShard(t *testing.T) {
 	for _, key := range []string{"", "key"} {
-		c, db, shard := oneShard(t)
-		if err := db.Reshard(t.Context(), "c", 2); err != nil {
+		c, co, shard := oneShard(t)
+		if err := co.Reshard(t.Context(), "c", 2); err != nil {
 			t.Fatal(err)
 		}
 		c.follow()
-		shard.log = &sealedLog{Log: shard.log, writes: 3,
+		shard.log.Log = &sealedLog{Log: shard.log.Log, writes: 3,
 			before: func() { c.step(1, SealShards) }, after: func() { c.step(2, OpenShards) }}
-		_, err := db.Write(t.Context(), "c", batchOfThree(), vectord.WriteOptions{IdempotencyKey: key})
+		_, err := co.Write(t.Context(), "c", batchOfThree(), api.WriteOptions{IdempotencyKey: key})
 		if err != nil {
 			t.Errorf("key %q: %v", key, err)
 		}
-		if n, err := db.Count(t.Context(), "c", valued("mark", 1)); err != nil || n != 1 {
+		if n, err := co.Count(t.Context(), "c", valued("mark", 1)); err != nil || n != 1 {
 			t.Errorf("key %q: %d points have the last change, want 1: %v", key, n, err)
 		}
-	}
-}
-
-// TestBatchOfEarlierRelease repeats a batch that a node with an earlier release has sent to the
-// only shard of a collection.
-func TestBatchOfEarlierRelease(t *testing.T) {
-	_, db, shard := oneShard(t)
-	o := vectord.WriteOptions{IdempotencyKey: "key"}
-	if _, err := shard.Write(t.Context(), "c", batchOfThree(), o); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := db.Write(t.Context(), "c", batchOfThree(), o); err != nil {
-		t.Errorf("the same request: %v", err)
-	}
-	if n, err := db.Count(t.Context(), "c", nil); err != nil || n != 9 {
-		t.Errorf("%d points are left, want 9: %v", n, err)
-	}
-	if _, err := db.Write(t.Context(), "c", batchOfThree()[1:], o); vectord.KindOf(err) != vectord.KindUnprocessable {
-		t.Errorf("another request: %v", err)
 	}
 }
 
 // TestRepeatedAfterRefusal repeats a write that all present shards have refused, because they were
 // just being replaced, and that only some of the new ones have applied.
 func TestRepeatedAfterRefusal(t *testing.T) {
-	c, db := threeShards(t)
+	c, co := threeShards(t)
 	c.reshard(1, func() {})
-	if err := db.Reshard(t.Context(), "c", 2); err != nil {
+	if err := co.Reshard(t.Context(), "c", 2); err != nil {
 		t.Fatal(err)
 	}
 	lost := c.follow().Resharding.Shards[0].Shard
 	shard := c.Shard(c.base.collection().Placement[0]).(*DB)
-	shard.log = &sealedLog{Log: shard.log, writes: 1, before: func() { c.step(1, SealShards) }, after: func() {
+	shard.log.Log = &sealedLog{Log: shard.log.Log, writes: 1, before: func() { c.step(1, SealShards) }, after: func() {
 		c.step(2, ReplaceShards)
 		c.setDown(lost, true)
 	}}
 	write := func() error {
-		op := vectord.Operation{Kind: vectord.OpSetPayload, Filter: valued("n", 1), Payload: []byte(`{"mark":1}`)}
-		return second(db.Write(t.Context(), "c", []vectord.Operation{op}, vectord.WriteOptions{IdempotencyKey: "key"}))
+		op := api.Operation{Kind: api.OpSetPayload, Filter: valued("n", 1), Payload: []byte(`{"mark":1}`)}
+		return second(co.Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{IdempotencyKey: "key"}))
 	}
-	if err := write(); vectord.KindOf(err) != vectord.KindClosed {
+	if err := write(); api.KindOf(err) != api.KindClosed {
 		t.Fatalf("a new shard is down: %v", err)
 	}
 	c.setDown(lost, false)
@@ -622,14 +617,14 @@ func TestRepeatedAfterRefusal(t *testing.T) {
 
 // TestMapOfSealedShards checks that a map waits for the shards that replace the present ones.
 func TestMapOfSealedShards(t *testing.T) {
-	c, db := threeShards(t)
-	if err := db.Reshard(t.Context(), "c", 2); err != nil {
+	c, co := threeShards(t)
+	if err := co.Reshard(t.Context(), "c", 2); err != nil {
 		t.Fatal(err)
 	}
 	c.step(1, SealShards)
 	ended, end := context.WithCancel(t.Context())
 	end()
-	if _, err := db.Map(ended, "c", vectord.MapRequest{Limit: 10}); vectord.KindOf(err) != vectord.KindTimeout ||
+	if _, err := co.Map(ended, "c", api.MapRequest{Limit: 10}); api.KindOf(err) != api.KindTimeout ||
 		!strings.Contains(err.Error(), "the number of shards is changing") {
 		t.Errorf("a map has not waited: %v", err)
 	}
@@ -641,7 +636,7 @@ type countingTarget struct {
 	points *atomic.Int64
 }
 
-func (t countingTarget) Take(ctx context.Context, p crosslog.Parcel) (crosslog.Copied, error) {
+func (t countingTarget) Take(ctx context.Context, p logentry.MigrationBatch) (logentry.Copied, error) {
 	for _, op := range p.Operations {
 		t.points.Add(int64(len(op.Points)))
 	}
@@ -651,8 +646,8 @@ func (t countingTarget) Take(ctx context.Context, p crosslog.Parcel) (crosslog.C
 // TestCopyContinues interrupts the copy of a shard. When the number of shards doubles, most new
 // shards get no points from it, and the copy must go on where it was anyway.
 func TestCopyContinues(t *testing.T) {
-	c, db := threeShards(t)
-	if err := db.Reshard(t.Context(), "c", 6); err != nil {
+	c, co := threeShards(t)
+	if err := co.Reshard(t.Context(), "c", 6); err != nil {
 		t.Fatal(err)
 	}
 	p := c.follow()
@@ -676,10 +671,11 @@ func TestCopyContinues(t *testing.T) {
 	}
 }
 
-// TestLargeChanges checks that the changes of large points are copied in parcels of limited size.
+// TestLargeChanges checks that the changes of large points are copied in migration batches of
+// limited size.
 func TestLargeChanges(t *testing.T) {
-	c, db, shard := oneShard(t)
-	if err := db.Reshard(t.Context(), "c", 2); err != nil {
+	c, co, shard := oneShard(t)
+	if err := co.Reshard(t.Context(), "c", 2); err != nil {
 		t.Fatal(err)
 	}
 	c.follow()
@@ -694,7 +690,7 @@ func TestLargeChanges(t *testing.T) {
 	for _, want := range []int{4, 4, 2, 0} {
 		content, next, err := source.Changes(last)
 		if err != nil || len(content.Points) != want || content.Full() != (want == 4) {
-			t.Fatalf("%d points in a parcel, want %d: %v", len(content.Points), want, err)
+			t.Fatalf("%d points in a migration batch, want %d: %v", len(content.Points), want, err)
 		}
 		last = next
 	}

@@ -5,40 +5,40 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 )
 
 // A request is admitted once, but may become many commands. And an operation that frees space in
 // the end may need more at first: deleting a small key writes the rest of each payload again. So
-// every command other than a delete of points also needs spare disk space (see Budget.NoSpareDisk).
+// every command other than a delete of points also needs spare disk space (see budget.NoSpareDisk).
 
 const (
 	// spareWaitMax is how long a command waits for compactions to free disk space.
 	spareWaitMax = 10 * time.Second
-	sparePause   = 100 * time.Millisecond
+	spareBackoff = 100 * time.Millisecond
 )
 
 // frees reports whether operations of a kind free disk space in the end.
-func frees(kind vectord.OperationKind) bool {
+func frees(kind api.OperationKind) bool {
 	switch kind {
-	case vectord.OpDelete, vectord.OpDeletePayload, vectord.OpClearPayload, vectord.OpDeleteVectors:
+	case api.OpDelete, api.OpDeletePayload, api.OpClearPayload, api.OpDeleteVectors:
 		return true
 	}
 	return false
 }
 
 // addsTerms reports whether operations of a kind can make the payload indexes of a collection grow.
-func addsTerms(col *catalog.Collection, kind vectord.OperationKind) bool {
-	return len(col.Fields) > 0 && (kind == vectord.OpSetPayload || kind == vectord.OpOverwritePayload)
+func addsTerms(col *catalog.Collection, kind api.OperationKind) bool {
+	return len(col.Fields) > 0 && (kind == api.OpSetPayload || kind == api.OpOverwritePayload)
 }
 
 // awaitSpareDisk waits until the disk has room for a command with these operations. It returns an
 // error of KindNoSpace after spareWaitMax, or when ctx ends.
-func (db *DB) awaitSpareDisk(ctx context.Context, ops ...vectord.Operation) error {
-	writes := func(op vectord.Operation) bool { return op.Kind != vectord.OpDelete }
-	for waited := time.Duration(0); slices.ContainsFunc(ops, writes); waited += sparePause {
-		if err := db.budget.NoSpareDisk(); err == nil || waited >= spareWaitMax || pause(ctx, sparePause) != nil {
+func (b *budget) awaitSpareDisk(ctx context.Context, ops ...api.Operation) error {
+	writes := func(op api.Operation) bool { return op.Kind != api.OpDelete }
+	for waited := time.Duration(0); slices.ContainsFunc(ops, writes); waited += spareBackoff {
+		if err := b.NoSpareDisk(); err == nil || waited >= spareWaitMax || pause(ctx, spareBackoff) != nil {
 			return err
 		}
 	}
@@ -46,16 +46,59 @@ func (db *DB) awaitSpareDisk(ctx context.Context, ops ...vectord.Operation) erro
 }
 
 // noRoom returns an error if a pending write must pause until there is disk space or memory.
-func (db *DB) noRoom(col *catalog.Collection, kind vectord.OperationKind) error {
+func (b *budget) noRoom(col *catalog.Collection, kind api.OperationKind) error {
 	switch {
-	case kind == vectord.OpDelete:
+	case kind == api.OpDelete:
 		return nil
 	case frees(kind):
-		return db.budget.NoSpareDisk()
+		return b.NoSpareDisk()
 	}
-	err := db.budget.NoDisk()
+	err := b.NoDisk()
 	if err == nil && addsTerms(col, kind) {
-		err = db.budget.NoMemory()
+		err = b.NoMemory()
 	}
 	return err
+}
+
+// admitWrite returns an error if the node lacks disk space or memory for the operations. It waits
+// while the indexes are too far behind.
+func (db *DB) admitWrite(ctx context.Context, col *catalog.Collection, ops []api.Operation) error {
+	upserts, adds, grows := false, false, false // points; points or terms in memory; bytes on disk
+	for i := range ops {
+		upserts = upserts || ops[i].Kind == api.OpUpsert
+		adds = adds || upserts || addsTerms(col, ops[i].Kind)
+		grows = grows || !frees(ops[i].Kind)
+	}
+	if grows {
+		if err := db.budget.AdmitDisk(); err != nil {
+			return err
+		}
+	}
+	if adds {
+		if err := db.budget.Admit(); err != nil {
+			return err
+		}
+	}
+	if upserts {
+		return waitForIndex(ctx, col, ops)
+	}
+	return nil
+}
+
+// waitForIndex holds writers back while too many vectors wait for the graph, because every search
+// scans them.
+func waitForIndex(ctx context.Context, col *catalog.Collection, ops []api.Operation) error {
+	points := 0
+	for i := range ops {
+		points += len(ops[i].Points)
+	}
+	began := time.Now()
+	for _, s := range col.Shards {
+		for _, x := range s.Indexes() {
+			if err := x.AwaitRoom(ctx, began, 1+points/len(col.Shards)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

@@ -11,14 +11,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/RoaringBitmap/roaring/v2"
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/fields"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
 )
 
 // TestScripts runs the scripts in testdata, which explain by examples how filters and searches are
-// planned. A script consists of blocks: a command with its input, a line with ----, and the answer.
+// planned. A script consists of blocks: a command with its input, a line with ----, and the result.
 // After a change of the plans, run the test with -rewrite and look at the difference.
 func TestScripts(t *testing.T) {
 	paths, err := filepath.Glob("testdata/*.txt")
@@ -44,9 +45,9 @@ type script struct {
 func newScript(t *testing.T) *script {
 	s := &script{fieldBench: &fieldBench{replica: newReplica(t)}, rng: rand.New(rand.NewPCG(1, 0))}
 	s.start()
-	config := vectord.DefaultCollectionConfig(16, vectord.Euclid)
+	config := api.DefaultCollectionConfig(16, api.Euclid)
 	config.HNSW.M = 4
-	if err := s.db.CreateCollection(context.Background(), "c", config); err != nil {
+	if err := s.engine.CreateCollection(context.Background(), "c", config); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -59,7 +60,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	case "indexes": // create payload indexes; each line has a field and its type
 		for line := range strings.Lines(d.Input) {
 			name, kind, _ := strings.Cut(strings.TrimSpace(line), " ")
-			s.index(name, vectord.FieldSchema{Type: vectord.FieldType(kind)}, true)
+			s.index(name, api.FieldSchema{Type: api.FieldType(kind)}, true)
 		}
 	case "points": // add points with these payloads; the first one has id 1
 		for line := range strings.Lines(d.Input) {
@@ -76,8 +77,8 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		}
 		s.upsert(payloads...)
 	case "graph": // move all vectors into a graph
-		threshold := vectord.CollectionUpdate{Optimizer: []byte(`{"indexing_threshold": 1}`)}
-		if err := s.db.UpdateCollection(context.Background(), "c", threshold); err != nil {
+		threshold := api.CollectionUpdate{Optimizer: []byte(`{"indexing_threshold": 1}`)}
+		if err := s.engine.UpdateCollection(context.Background(), "c", threshold); err != nil {
 			t.Fatal(err)
 		}
 		s.collection().Shards[0].Indexes()[0].Settle()
@@ -94,21 +95,21 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 }
 
 func (s *script) upsert(payloads ...string) {
-	op := vectord.Operation{Kind: vectord.OpUpsert}
+	op := api.Operation{Kind: api.OpUpsert}
 	for _, payload := range payloads {
 		v := make([]float32, 16)
 		for i := range v {
 			v[i] = float32(s.rng.NormFloat64())
 		}
 		s.last++
-		op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(s.last), Payload: []byte(payload), Vectors: vectord.Unnamed(v)})
+		op.Points = append(op.Points, api.Point{ID: api.NumberID(s.last), Payload: []byte(payload), Vectors: api.Unnamed(v)})
 	}
 	s.write(op)
 }
 
-func (s *script) filter(condition string) *vectord.Filter {
+func (s *script) filter(condition string) *api.Filter {
 	s.t.Helper()
-	filter, err := vectord.ParseFilter([]byte(`{"must":` + condition + `}`))
+	filter, err := api.ParseFilter([]byte(`{"must":` + condition + `}`))
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -121,12 +122,15 @@ func (s *script) bounds(condition string) string {
 	s.t.Helper()
 	c := s.collection()
 	filter := s.filter(condition)
-	evaluate := func(known fields.Specs) (sure, perhaps string) {
-		slots, ask, ok := c.Shards[0].Fields.Evaluate(filter, known)
-		if !ok {
-			s.t.Fatalf("the indexes %v do not evaluate %s", known, condition)
+	evaluate := func(known payloadindex.Specs) (sure, perhaps string) {
+		b, err := c.Shards[0].Fields.Evaluate(payloadindex.Question{Filter: filter, Known: known})
+		if err != nil {
+			s.t.Fatal(err)
 		}
-		return s.points(slots.AppendSlots(nil)), s.points(ask)
+		if b.Maybe == nil { // no point was deleted, so the first slots are in use
+			b.Maybe = roaring.Flip(b.Sure, 0, uint64(b.Live))
+		}
+		return s.points(b.Sure.ToArray()), s.points(roaring.AndNot(b.Maybe, b.Sure).ToArray())
 	}
 	sure, perhaps := evaluate(c.Fields)
 	var used []string
@@ -160,7 +164,7 @@ func (s *script) points(slots []uint32) (ids string) {
 
 func (s *script) search(d *datadriven.TestData) string {
 	s.t.Helper()
-	q := vectord.Query{Nearest: vectord.Near(make([]float32, 16)), Limit: 10, Explain: &vectord.Explanation{}}
+	q := api.Query{Nearest: api.Near(make([]float32, 16)), Limit: 10, Explain: &api.Explanation{}}
 	for _, a := range d.CmdArgs {
 		n, _ := strconv.Atoi(a.Vals[0])
 		switch a.Key {
@@ -174,7 +178,7 @@ func (s *script) search(d *datadriven.TestData) string {
 			q.Params.Exact = true
 		}
 	}
-	hits, err := s.db.Search(context.Background(), "c", q)
+	hits, err := s.engine.Search(context.Background(), "c", q)
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -6,17 +6,18 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/reshard"
-	"github.com/vectord/vectord/engine/shard"
-	"github.com/vectord/vectord/internal/crosslog"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/reshard"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -39,9 +40,9 @@ const (
 	renewInterval  = 10 * time.Second
 	abandonedAfter = time.Minute
 	// stalledAfter is how long a recovery repeats a write that is refused for overload or for lack
-	// of a leader. stalledPause is the time between the attempts.
-	stalledAfter = 5 * time.Minute
-	stalledPause = 100 * time.Millisecond
+	// of a leader. stalledBackoff is the time between the attempts.
+	stalledAfter   = 5 * time.Minute
+	stalledBackoff = 100 * time.Millisecond
 )
 
 // stepStaged is the command that renews or publishes a staged collection.
@@ -52,12 +53,12 @@ type stepStaged struct {
 
 // throughLog recovers the wanted collection in a cluster, and returns its number of points.
 func (r *recovery) throughLog(ctx context.Context) (points int64, err error) {
-	dir, remove, err := r.db.snapshots.dir.Scratch(r.bytes)
+	dir, remove, err := r.snapshots.dir.Scratch(r.bytes)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	store, err := r.db.openScratch(filepath.Join(dir, "rows"), false)
+	store, err := r.snapshots.openScratch(filepath.Join(dir, "rows"), false)
 	if err != nil {
 		return 0, err
 	}
@@ -66,9 +67,9 @@ func (r *recovery) throughLog(ctx context.Context) (points int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	s := &staging{db: r.db, name: catalog.StagedName(r.name, rand.Text())}
+	s := &staging{db: r.db, fanout: r.snapshots.fanout, name: catalog.StagedName(r.name, rand.Text())}
 	if err := s.run(ctx, r.config(), &r.wanted[0], sources); err != nil {
-		if err := s.discard(err); err != nil {
+		if err := s.discard(r.snapshots.gate.stop, err); err != nil {
 			return 0, err
 		}
 	}
@@ -87,7 +88,7 @@ func (r *recovery) unpack(ctx context.Context, store *storage.Store) ([]reshard.
 	sources := make([]reshard.Source, r.count)
 	for i := range sources {
 		sources[i] = reshard.Source{Reader: store.Reader, Schema: &col.Schema, Shard: uint32(i)}
-		belongs := func(id vectord.PointID) bool { return id.Hash()%uint64(r.count) == uint64(i) }
+		belongs := func(id api.PointID) bool { return id.Hash()%uint64(r.count) == uint64(i) }
 		if err := shard.Verify(ctx, store, uint32(i), &col.Schema, belongs); err != nil {
 			return nil, err
 		}
@@ -98,17 +99,17 @@ func (r *recovery) unpack(ctx context.Context, store *storage.Store) ([]reshard.
 // config returns the configuration with which a cluster recovers the wanted collection. An existing
 // collection keeps its distribution, because the snapshot may be older than a resharding, or come
 // from another cluster.
-func (r *recovery) config() vectord.CollectionConfig {
+func (r *recovery) config() api.CollectionConfig {
 	config := r.wanted[0].Config
 	p := &config.Params
 	switch old, err := r.db.catalog.Resolve(r.name); {
-	case err != nil && r.head.Placed == nil:
-		p.Placed = p.ReplicationFactor > 1
+	case err != nil && r.head.Distributed == nil:
+		p.Distributed = p.ReplicationFactor > 1
 	case err != nil:
-		p.Placed = slices.Contains(r.head.Placed, r.original)
+		p.Distributed = slices.Contains(r.head.Distributed, r.original)
 	default:
 		of := &old.Config.Params
-		p.Placed, p.ShardNumber = old.Placement != nil, of.ShardNumber
+		p.Distributed, p.ShardNumber = old.Placement != nil, of.ShardNumber
 		p.ReplicationFactor, p.WriteConsistencyFactor = of.ReplicationFactor, of.WriteConsistencyFactor
 	}
 	return config
@@ -117,15 +118,16 @@ func (r *recovery) config() vectord.CollectionConfig {
 // staging fills one staged collection.
 type staging struct {
 	db         *DB
+	fanout     *fanout
 	name       string              // of the staged collection
 	collection *catalog.Collection // nil until it is created
-	parcels    []crosslog.Copied   // the last one that each placed shard has got; Step counts them
+	batches    []logentry.Copied   // the last one that each distributed shard has got; Step counts them
 	points     int64               // written so far
 	publishing bool                // the command that publishes the collection may be in the log
 }
 
 // run creates the collection, writes the points of the sources to it, and publishes it.
-func (s *staging) run(ctx context.Context, config vectord.CollectionConfig, m *catalog.Meta,
+func (s *staging) run(ctx context.Context, config api.CollectionConfig, m *catalog.Meta,
 	sources []reshard.Source) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var renewing sync.WaitGroup
@@ -135,7 +137,7 @@ func (s *staging) run(ctx context.Context, config vectord.CollectionConfig, m *c
 		return err
 	}
 	renewing.Go(func() { cancel(s.renew(ctx)) })
-	if err := s.persist(ctx, func() error { return s.db.settle(ctx, s.name) }); err != nil {
+	if err := s.persist(ctx, func() error { return s.fanout.settle(ctx, s.name) }); err != nil {
 		return err
 	}
 	for i := range sources {
@@ -144,22 +146,22 @@ func (s *staging) run(ctx context.Context, config vectord.CollectionConfig, m *c
 		}
 	}
 	s.publishing = true
-	return s.db.proposeCatalog(ctx, commands.KindStepStaged, stepStaged{Name: s.name, Publish: true})
+	return s.db.log.proposeCatalog(ctx, commands.KindStepStaged, stepStaged{Name: s.name, Publish: true})
 }
 
 // create creates the collection with its payload indexes.
-func (s *staging) create(ctx context.Context, config vectord.CollectionConfig, m *catalog.Meta) (err error) {
-	if err := s.db.proposeCollection(ctx, s.name, config); err != nil {
+func (s *staging) create(ctx context.Context, config api.CollectionConfig, m *catalog.Meta) (err error) {
+	if err := s.fanout.proposeCollection(ctx, s.name, config); err != nil {
 		return err
 	}
 	for _, f := range m.Fields {
 		c := createField{Collection: s.name, Name: f.Name, Schema: f.Schema}
-		if err := s.db.proposeCatalog(ctx, commands.KindCreateField, c); err != nil {
+		if err := s.db.log.proposeCatalog(ctx, commands.KindCreateField, c); err != nil {
 			return err
 		}
 	}
 	if s.collection, err = s.db.catalog.Resolve(s.name); err == nil {
-		s.parcels = make([]crosslog.Copied, len(s.collection.Placement))
+		s.batches = make([]logentry.Copied, len(s.collection.Placement))
 	}
 	return err
 }
@@ -173,12 +175,12 @@ func (s *staging) renew(ctx context.Context) error {
 		case <-time.After(renewInterval):
 		}
 		attempt, cancel := context.WithTimeout(ctx, renewInterval)
-		err := s.db.proposeCatalog(attempt, commands.KindStepStaged, stepStaged{Name: s.name})
+		err := s.db.log.proposeCatalog(attempt, commands.KindStepStaged, stepStaged{Name: s.name})
 		cancel()
 		if err == nil {
 			renewed = time.Now()
 		} else if time.Since(renewed) > abandonedAfter {
-			return vectord.Errorf(vectord.KindTimeout, "the recovery has lost contact with the cluster: %v", err)
+			return api.Errorf(api.KindTimeout, "the recovery has lost contact with the cluster: %v", err)
 		}
 	}
 }
@@ -201,14 +203,14 @@ func (s *staging) copy(ctx context.Context, source *reshard.Source) error {
 
 // write stores points as they are. It skips the limits for clients, and does not normalize vectors
 // again, which could change their last bits.
-func (s *staging) write(ctx context.Context, ops []vectord.Operation) error {
+func (s *staging) write(ctx context.Context, ops []api.Operation) error {
 	db, col := s.db, s.collection
 	if col.Placement == nil {
 		return s.persist(ctx, func() error {
 			if err := db.budget.Admit(); err != nil {
 				return err
 			}
-			if err := db.waitForIndex(ctx, col, ops); err != nil {
+			if err := waitForIndex(ctx, col, ops); err != nil {
 				return err
 			}
 			_, err := (&proposal{db: db, collection: col}).inOrder(ctx, ctx, ops)
@@ -217,26 +219,26 @@ func (s *staging) write(ctx context.Context, ops []vectord.Operation) error {
 	}
 	errs := make([]error, len(col.Placement))
 	var sent sync.WaitGroup
-	for place, part := range col.Divided(ops) {
+	for shardIndex, part := range col.Divided(ops) {
 		if len(part) > 0 {
-			sent.Go(func() { errs[place] = s.send(ctx, place, part) })
+			sent.Go(func() { errs[shardIndex] = s.send(ctx, shardIndex, part) })
 		}
 	}
 	sent.Wait()
 	return cmp.Or(errs...)
 }
 
-// send writes to a placed shard. It uses a parcel, which has its effect once however often it
-// arrives. So a late copy cannot overwrite what clients write after the recovery.
-func (s *staging) send(ctx context.Context, place int, ops []vectord.Operation) error {
-	to, err := s.db.reader.PlacedShard(s.collection.Placement[place])
+// send writes to a distributed shard. It uses a migration batch, which has its effect once however
+// often it arrives. So a late copy cannot overwrite what clients write after the recovery.
+func (s *staging) send(ctx context.Context, shardIndex int, ops []api.Operation) error {
+	to, err := s.fanout.reader.ShardClient(s.collection.Placement[shardIndex])
 	if err != nil {
 		return err
 	}
-	before := s.parcels[place]
-	p := crosslog.Parcel{After: before.Last, Copied: crosslog.Copied{Last: reshard.NewID(), Step: before.Step + 1},
+	before := s.batches[shardIndex]
+	p := logentry.MigrationBatch{After: before.Last, Copied: logentry.Copied{Last: reshard.NewID(), Step: before.Step + 1},
 		Operations: ops}
-	s.parcels[place] = p.Copied
+	s.batches[shardIndex] = p.Copied
 	return s.persist(ctx, func() error {
 		for {
 			got, err := to.Take(ctx, p)
@@ -244,9 +246,9 @@ func (s *staging) send(ctx context.Context, place int, ops []vectord.Operation) 
 			case err != nil || got.Last == p.Copied.Last:
 				return err
 			case got.Step != p.Copied.Step:
-				return vectord.Errorf(vectord.KindConflict, "shard %d has lost points during the recovery", place)
+				return api.Errorf(api.KindConflict, "shard %d has lost points during the recovery", shardIndex)
 			}
-			p.After = got.Last // an earlier attempt has stored a part of the parcel
+			p.After = got.Last // an earlier attempt has stored a part of the migration batch
 		}
 	})
 }
@@ -255,32 +257,33 @@ func (s *staging) send(ctx context.Context, place int, ops []vectord.Operation) 
 func (s *staging) persist(ctx context.Context, fn func() error) error {
 	for begun := time.Now(); ; {
 		err := fn()
-		kind := vectord.KindOf(err)
-		passing := kind == vectord.KindOverloaded || kind == vectord.KindTimeout || kind == vectord.KindClosed
+		kind := api.KindOf(err)
+		passing := kind == api.KindOverloaded || kind == api.KindTimeout || kind == api.KindClosed
 		if err == nil || !passing || time.Since(begun) > stalledAfter {
 			return err
 		}
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-time.After(stalledPause):
+		case <-time.After(stalledBackoff):
 		}
 	}
 }
 
 // discard deletes the staged collection after a failure, and returns the error for the client. That
 // is nil if the collection was published in spite of the failure.
-func (s *staging) discard(cause error) error {
-	ctx, cancel := context.WithTimeout(s.db.stop, renewInterval)
+func (s *staging) discard(ctx context.Context, cause error) error {
+	ctx, cancel := context.WithTimeout(ctx, renewInterval)
 	defer cancel()
-	_, err := s.db.DeleteCollection(ctx, s.name) // if this fails, the leader does it later
+	// If this fails, the leader does it later.
+	err := s.db.log.proposeCatalog(ctx, commands.KindDeleteCollection, deleteCollection{Name: s.name})
 	switch {
 	case s.publishing && err != nil:
 		return cause // it says that the outcome is unknown
 	case s.publishing && s.db.catalog.Get(s.collection.ID) != nil:
 		return nil
 	}
-	return vectord.Refuse(vectord.KindOf(cause), vectord.CodeOf(cause),
+	return api.Refuse(api.KindOf(cause), api.CodeOf(cause),
 		"the recovery has failed, and has changed nothing: %v", cause)
 }
 
@@ -289,9 +292,9 @@ func (a *Applier) stepStaged(c stepStaged) (refusal, err error) {
 	cat := a.db.catalog
 	staged := cat.Collections[c.Name]
 	if staged == nil || !catalog.IsStaged(c.Name) {
-		return vectord.Errorf(vectord.KindConflict, "the cluster has given up the recovery"), nil
+		return api.Errorf(api.KindConflict, "the cluster has given up the recovery"), nil
 	}
-	a.db.snapshots.unrenewed.Delete(c.Name)
+	a.db.janitor.renewed(c.Name)
 	if !c.Publish {
 		return nil, nil
 	}
@@ -311,32 +314,47 @@ func (a *Applier) stepStaged(c stepStaged) (refusal, err error) {
 	return nil, nil
 }
 
-// dropAbandoned deletes the staged collections that nobody renews, if this node leads.
-func (db *DB) dropAbandoned() {
-	unrenewed := &db.snapshots.unrenewed
-	staged := db.catalog.Staged()
-	if len(staged) == 0 || !db.leading.Load() {
-		unrenewed.Clear()
-		return
+// stagingJanitor deletes the staged collections that nobody renews.
+type stagingJanitor struct {
+	catalog *catalog.Catalog
+	log     *proposer
+	logger  *slog.Logger
+	// unrenewed says since when the leader has seen no renewal of a staged collection: name ->
+	// time.Time. It is not part of the replicated state.
+	unrenewed sync.Map
+}
+
+// Run looks for abandoned collections until ctx ends. Only the leader runs it.
+func (j *stagingJanitor) Run(ctx context.Context) {
+	j.unrenewed.Clear() // without a leader, nobody could renew them
+	for pause(ctx, maintenanceInterval) == nil {
+		j.dropAbandoned(ctx, time.Now())
+	}
+}
+
+func (j *stagingJanitor) renewed(name string) { j.unrenewed.Delete(name) }
+
+func (j *stagingJanitor) dropAbandoned(ctx context.Context, now time.Time) {
+	staged := j.catalog.Staged()
+	if len(staged) == 0 {
+		j.unrenewed.Clear()
 	}
 	for _, name := range staged {
-		if since, _ := unrenewed.LoadOrStore(name, time.Now()); time.Since(since.(time.Time)) < abandonedAfter {
+		if since, _ := j.unrenewed.LoadOrStore(name, now); now.Sub(since.(time.Time)) < abandonedAfter {
 			continue
 		}
-		unrenewed.Delete(name) // if the deletion fails, it is tried again after abandonedAfter
-		db.background.Go(func() {
-			_, err := db.DeleteCollection(db.stop, name)
-			db.logger.Warn("deleting the points of a recovery that was cut short",
-				"collection", catalog.FinalName(name), "error", err)
-		})
+		j.unrenewed.Delete(name) // if the deletion fails, it is tried again after abandonedAfter
+		err := j.log.proposeCatalog(ctx, commands.KindDeleteCollection, deleteCollection{Name: name})
+		j.logger.Warn("deleting the points of a recovery that was cut short",
+			"collection", catalog.FinalName(name), "error", err)
 	}
 }
 
 // openScratch opens a store that the node can do without: its failures do not end the process.
-func (db *DB) openScratch(dir string, readOnly bool) (*storage.Store, error) {
+func (s *snapshotter) openScratch(dir string, readOnly bool) (*storage.Store, error) {
 	const bytes = 8 << 20 // of its cache, and of a memtable
 	store, err := storage.Open(storage.Options{Dir: dir, ReadOnly: readOnly, CacheBytes: bytes, MemTableBytes: bytes,
-		Logger: db.logger, Fatal: func(error) {}}) // the store's methods return the error too
+		Logger: s.db.logger, Fatal: func(error) {}}) // the store's methods return the error too
 	if err != nil {
 		return nil, fmt.Errorf("temporary data of the recovery: %w", err)
 	}

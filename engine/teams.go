@@ -5,14 +5,14 @@ import (
 	"context"
 	"encoding/json"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
 )
 
 // A team has a replication group of its own for its queues, tasks, agents and states. The group is
-// placed on nodes like the shard of a placed collection, and gets its number from the same sequence
-// as shards. The catalog stores which nodes keep the group.
+// placed on nodes like the shard of a distributed collection, and gets its number from the same
+// sequence as shards. The catalog stores which nodes keep the group.
 
 // maxTeams bounds the teams of a cluster, because each costs heartbeats and a database on its
 // nodes. All replicas must refuse the same teams, so changing this number requires a new kind of
@@ -33,36 +33,33 @@ type deleteTeam struct {
 func teamKey(name string) string { return catalog.MetaTeamPrefix + name }
 
 func noTeam(name string) error {
-	return vectord.Refuse(vectord.KindNotFound, vectord.CodeTeamNotFound, "there is no team %q", name)
+	return api.Refuse(api.KindNotFound, api.CodeTeamNotFound, "there is no team %q", name)
 }
 
 func teamMoved(name string) error {
-	return vectord.Errorf(vectord.KindConflict, "the nodes of team %q have changed meanwhile", name)
+	return api.Errorf(api.KindConflict, "the nodes of team %q have changed meanwhile", name)
 }
 
 // CreateTeam creates a team that is kept by the given number of nodes. If the team already exists
 // with the same number of copies, nothing changes.
-func (db *DB) CreateTeam(ctx context.Context, name string, copies int) error {
-	if err := vectord.CheckName("team", name); err != nil {
+func (co *Coordinator) CreateTeam(ctx context.Context, name string, copies int) error {
+	if err := api.CheckName("team", name); err != nil {
 		return err
 	}
-	if err := db.requireVersion(uint32(commands.KindPutTeam.Version())); err != nil {
-		return err
-	}
-	if t, err := db.Team(name); err == nil {
+	if t, err := co.db.Team(name); err == nil {
 		return sameTeam(t, copies)
 	}
-	if db.shards == nil {
-		return vectord.Errorf(vectord.KindUnsupported,
+	if co.fanout.shards == nil {
+		return api.Errorf(api.KindUnsupported,
 			"teams are placed on the nodes of a cluster, and this server is not in one")
 	}
-	nodes, err := db.shards.PlaceTeam(name, copies)
-	if err = cmp.Or(err, db.AdmitDisk()); err != nil {
+	nodes, err := co.fanout.shards.PlaceTeam(name, copies)
+	if err = cmp.Or(err, co.db.AdmitDisk()); err != nil {
 		return err
 	}
-	err = db.proposeCatalog(ctx, commands.KindPutTeam, putTeam{Name: name, Nodes: nodes})
-	if vectord.KindOf(err) == vectord.KindExists { // another client was faster
-		t, err := db.Team(name)
+	err = co.db.log.proposeCatalog(ctx, commands.KindPutTeam, putTeam{Name: name, Nodes: nodes})
+	if api.KindOf(err) == api.KindExists { // another client was faster
+		t, err := co.db.Team(name)
 		if err != nil {
 			return err
 		}
@@ -71,9 +68,9 @@ func (db *DB) CreateTeam(ctx context.Context, name string, copies int) error {
 	return err
 }
 
-func sameTeam(t vectord.Team, copies int) error {
+func sameTeam(t api.Team, copies int) error {
 	if t.Copies() != copies {
-		return vectord.Errorf(vectord.KindConflict, "replication_factor: team %q has %d copies already, not %d",
+		return api.Errorf(api.KindConflict, "replication_factor: team %q has %d copies already, not %d",
 			t.Name, t.Copies(), copies)
 	}
 	return nil
@@ -81,31 +78,31 @@ func sameTeam(t vectord.Team, copies int) error {
 
 // DeleteTeam deletes a team with its queues, tasks, agents and states. It reports whether the team
 // existed.
-func (db *DB) DeleteTeam(ctx context.Context, name string) (existed bool, err error) {
-	return db.proposeDeletion(ctx, commands.KindDeleteTeam, deleteTeam{name})
+func (co *Coordinator) DeleteTeam(ctx context.Context, name string) (existed bool, err error) {
+	return co.db.log.proposeDeletion(ctx, commands.KindDeleteTeam, deleteTeam{name})
 }
 
 // PlaceTeam assigns a team to other nodes. If the placement no longer has the given version, the
 // change is refused.
 func (db *DB) PlaceTeam(ctx context.Context, name string, version uint32, nodes []uint64) error {
-	return db.proposeCatalog(ctx, commands.KindPutTeam, putTeam{Name: name, Version: version, Nodes: nodes})
+	return db.log.proposeCatalog(ctx, commands.KindPutTeam, putTeam{Name: name, Version: version, Nodes: nodes})
 }
 
 // Team returns a team and its placement.
-func (db *DB) Team(name string) (vectord.Team, error) {
+func (db *DB) Team(name string) (api.Team, error) {
 	p, ok := db.catalog.Team(name)
 	if !ok {
-		return vectord.Team{}, noTeam(name)
+		return api.Team{}, noTeam(name)
 	}
-	return vectord.Team{Name: name, ShardPlacement: p}, nil
+	return api.Team{Name: name, ShardPlacement: p}, nil
 }
 
-// Teams returns all teams ordered by name. The channel that PlacedCollections returns is closed
-// when teams change.
-func (db *DB) Teams() []vectord.Team { return db.catalog.AllTeams() }
+// Teams returns all teams ordered by name. The channel that DistributedCollections returns is
+// closed when teams change.
+func (db *DB) Teams() []api.Team { return db.catalog.AllTeams() }
 
 func (db *DB) loadTeam(name string, value []byte) error {
-	var p vectord.ShardPlacement
+	var p api.ShardPlacement
 	err := json.Unmarshal(value, &p)
 	db.catalog.SetTeam(name, p)
 	return err
@@ -120,7 +117,7 @@ func (a *Applier) putTeam(c putTeam) (refusal, err error) {
 	}
 	switch {
 	case ok && c.Version == 0:
-		return vectord.Errorf(vectord.KindExists, "team %q already exists", c.Name), nil
+		return api.Errorf(api.KindExists, "team %q already exists", c.Name), nil
 	case ok && c.Version != p.Version:
 		return teamMoved(c.Name), nil
 	case ok:
@@ -128,9 +125,9 @@ func (a *Applier) putTeam(c putTeam) (refusal, err error) {
 	case c.Version != 0:
 		return noTeam(c.Name), nil
 	case len(cat.AllTeams()) >= maxTeams:
-		return vectord.Errorf(vectord.KindConflict, "there are already %d teams, the maximum", maxTeams), nil
+		return api.Errorf(api.KindConflict, "there are already %d teams, the maximum", maxTeams), nil
 	default:
-		p = vectord.ShardPlacement{Shard: cat.Next.Shard, Version: 1, Nodes: c.Nodes}
+		p = api.ShardPlacement{Shard: cat.Next.Shard, Version: 1, Nodes: c.Nodes}
 		cat.Next.Shard++
 		if err := a.putMeta(catalog.MetaCounters, cat.Next); err != nil {
 			return nil, err
@@ -139,7 +136,7 @@ func (a *Applier) putTeam(c putTeam) (refusal, err error) {
 	return nil, a.saveTeam(c.Name, p)
 }
 
-func (a *Applier) saveTeam(name string, p vectord.ShardPlacement) error {
+func (a *Applier) saveTeam(name string, p api.ShardPlacement) error {
 	if err := a.putMeta(teamKey(name), p); err != nil {
 		return err
 	}

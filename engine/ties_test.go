@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // TestPagesOfEqualScores reads all points page by page from tables in which most scores are equal.
@@ -16,38 +16,38 @@ func TestPagesOfEqualScores(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
-	words := func(weight float32) vectord.Vector {
-		return vectord.Vector{Kind: vectord.SparseVector, Indices: []uint32{7}, Values: []float32{weight}}
+	words := func(weight float32) api.Vector {
+		return api.Vector{Kind: api.SparseVector, Indices: []uint32{7}, Values: []float32{weight}}
 	}
 	for name, threshold := range map[string]int{"no-graph": 10_000, "graph": 100} {
 		t.Run(name, func(t *testing.T) {
 			b := &recallBench{replica: newReplica(t)}
 			defer b.close()
 			b.serve()
-			config := vectord.DefaultCollectionConfig(2, vectord.Euclid)
-			config.Params.SparseVectors = map[string]vectord.SparseParams{"words": {}}
+			config := api.DefaultCollectionConfig(2, api.Euclid)
+			config.Params.SparseVectors = map[string]api.SparseParams{"words": {}}
 			config.Optimizer.IndexingThreshold = threshold
-			if err := b.db.CreateCollection(context.Background(), "c", config); err != nil {
+			if err := b.engine.CreateCollection(context.Background(), "c", config); err != nil {
 				t.Fatal(err)
 			}
 			const n = 600
 			for range 3 {
-				op := vectord.Operation{Kind: vectord.OpUpsert}
+				op := api.Operation{Kind: api.OpUpsert}
 				for _, id := range r.Perm(n) {
-					op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(id)), Vectors: vectord.Vectors{
-						{Vector: vectord.Vector{Values: []float32{float32(id % 3), 1}}},
+					op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(id)), Vectors: api.Vectors{
+						{Vector: api.Vector{Values: []float32{float32(id % 3), 1}}},
 						{Name: "words", Vector: words(float32(id%3 + 1))},
 					}})
 				}
 				b.write(op)
 				b.settle()
 			}
-			for _, q := range []vectord.Query{
-				{Nearest: vectord.Near([]float32{0, 1}), Params: vectord.SearchParams{Exact: threshold == 100}},
-				{Nearest: &vectord.Example{Vector: words(-1)}, Using: "words"},
+			for _, q := range []api.Query{
+				{Nearest: api.Near([]float32{0, 1}), Params: api.SearchParams{Exact: threshold == 100}},
+				{Nearest: &api.Example{Vector: words(-1)}, Using: "words"},
 			} {
 				q.Limit = 1 + r.IntN(50)
-				var ids, want []vectord.PointID
+				var ids, want []api.PointID
 				for ; q.Offset < n; q.Offset += q.Limit {
 					for _, hit := range b.search(q) {
 						ids = append(ids, hit.ID)
@@ -55,7 +55,7 @@ func TestPagesOfEqualScores(t *testing.T) {
 				}
 				for value := range 3 {
 					for id := value; id < n; id += 3 {
-						want = append(want, vectord.NumberID(uint64(id)))
+						want = append(want, api.NumberID(uint64(id)))
 					}
 				}
 				if !reflect.DeepEqual(ids, want) {

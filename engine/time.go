@@ -1,10 +1,13 @@
 package engine
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/storage"
 )
 
 // The owner of the DB keeps the time of the log, because the scheduler shares this log. It applies
@@ -21,6 +24,23 @@ func (db *DB) ProposeTime(ctx context.Context, body any) (any, error) {
 	}
 	r, err := db.log.Propose(ctx, catalog.MetaGroup, command)
 	return r.Value, err
+}
+
+// timeHead contains the first two bytes of a command of the kind KindSetTime.
+var timeHead = []byte{commands.KindSetTime.Version(), byte(commands.KindSetTime)}
+
+// TimeCommand returns the body of a command that ProposeTime has proposed, or false for any other
+// command.
+func TimeCommand(command []byte) (body []byte, ok bool) { return bytes.CutPrefix(command, timeHead) }
+
+// ReadTime decodes the state that SetTime has stored last. If there is none, state stays as it is.
+func ReadTime(store *storage.Store, state any) error {
+	return store.ScanMeta(func(key string, value []byte) error {
+		if key != catalog.MetaTime {
+			return nil
+		}
+		return json.Unmarshal(value, state)
+	})
 }
 
 // SetTime changes the time of the entry, and stores state under the key catalog.MetaTime.

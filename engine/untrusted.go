@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/engine/payload"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/payload"
 )
 
 // Usually, every command in the log comes from a DB that has checked it. If such a command cannot
@@ -19,6 +19,9 @@ import (
 // UntrustedVersion is the version of commands in a log whose members may be malicious. It is active
 // from the beginning and never rises, because no member can be trusted to raise it. If this number
 // changed, old and new members of existing logs would disagree.
+//
+// In this version, Apply limits neither the size of a command nor that of a merged payload, and
+// stores a merged payload with the escape sequences of Go, which readers correct.
 const UntrustedVersion = 5
 
 // CollectionsByID returns the names of the collections, by the ids that writes in the log have.
@@ -30,24 +33,27 @@ func (db *DB) CollectionsByID() map[uint32]string {
 	return names
 }
 
+// DescribeCommand says in a few words what a command of a ledger does.
+func DescribeCommand(command []byte) (string, error) { return commands.Describe(command) }
+
 // check returns an error if the command of the entry must be refused.
 func (a *Applier) check() error {
 	kind, body, err := commands.Split(a.entry.Command)
 	if err == nil {
 		err = a.checkKind(kind, body)
 	}
-	if err != nil && vectord.KindOf(err) == vectord.KindInternal {
-		err = vectord.Errorf(vectord.KindInvalid, "no honest member sends this: %v", err)
+	if err != nil && api.KindOf(err) == api.KindInternal {
+		err = api.Errorf(api.KindInvalid, "no honest member sends this: %v", err)
 	}
 	return err
 }
 
 func (a *Applier) checkKind(kind commands.Kind, body []byte) error {
 	switch kind {
-	case commands.KindWrite, commands.KindAnsweredWrite:
+	case commands.KindWrite, commands.KindWriteWithResult:
 		decode := commands.DecodeWrite
-		if kind == commands.KindAnsweredWrite {
-			decode = commands.DecodeAnsweredWrite
+		if kind == commands.KindWriteWithResult {
+			decode = commands.DecodeWriteWithResult
 		}
 		w, err := decode(body)
 		if err != nil {
@@ -68,7 +74,7 @@ func (a *Applier) checkKind(kind commands.Kind, body []byte) error {
 	case commands.KindCreateCollection:
 		return checkBody(body, func(c createCollection) error {
 			if c.Nodes != nil {
-				return vectord.Errorf(vectord.KindUnsupported, "this log has no placed collections")
+				return api.Errorf(api.KindUnsupported, "this log has no distributed collections")
 			}
 			return checkCollection(c.Name, &c.Config)
 		})
@@ -83,11 +89,11 @@ func (a *Applier) checkKind(kind commands.Kind, body []byte) error {
 	case commands.KindDeleteField:
 		return checkBody(body, func(deleteField) error { return nil })
 	case commands.KindCreateVectorName:
-		return checkBody(body, func(c createVectorName) error { return vectord.CheckVectorName(c.Name) })
+		return checkBody(body, func(c createVectorName) error { return api.CheckVectorName(c.Name) })
 	case commands.KindDeleteVectorName:
 		return checkBody(body, func(deleteVectorName) error { return nil })
 	}
-	return vectord.Errorf(vectord.KindUnsupported, "commands of kind %d are not for a log whose members may lie", kind)
+	return api.Errorf(api.KindUnsupported, "commands of kind %d are not for a log whose members may lie", kind)
 }
 
 func checkBody[T any](body []byte, check func(T) error) error {
@@ -100,7 +106,7 @@ func checkBody[T any](body []byte, check func(T) error) error {
 
 // checkShard returns an error if the shard does not belong to the entry's group, or if one of the
 // points does not belong to the shard.
-func (a *Applier) checkShard(collection, shard uint32, ids []vectord.PointID) error {
+func (a *Applier) checkShard(collection, shard uint32, ids []api.PointID) error {
 	col := a.db.catalog.Get(collection)
 	if col == nil {
 		return nil // Apply handles commands for deleted collections
@@ -109,7 +115,7 @@ func (a *Applier) checkShard(collection, shard uint32, ids []vectord.PointID) er
 	if err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(ids, func(id vectord.PointID) bool { return col.ShardOf(id) != s }); i >= 0 {
+	if i := slices.IndexFunc(ids, func(id api.PointID) bool { return col.ShardOf(id) != s }); i >= 0 {
 		return fmt.Errorf("point %s is not one of shard %d", ids[i], shard)
 	}
 	return nil
@@ -134,7 +140,7 @@ func (a *Applier) checkWrite(w *commands.Write) error {
 			filtered.IDs = nil
 			op = &filtered
 		}
-		if err := a.db.checkOperation(col, op); err != nil {
+		if err := checkOperation(a.db.models, col, op); err != nil {
 			return err
 		}
 	}

@@ -8,27 +8,27 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/logentry"
 )
 
 // heard is a log that remembers its entries.
 type heard struct {
 	logOf
-	entries []vectord.Entry
+	entries []logentry.Entry
 }
 
-func (l *heard) Propose(ctx context.Context, group uint32, command []byte) (vectord.Result, error) {
+func (l *heard) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
 	r, err := l.logOf.Propose(ctx, group, command)
-	l.entries = append(l.entries, vectord.Entry{Group: group, Index: l.last, Time: int64(l.last), Command: command})
+	l.entries = append(l.entries, logentry.Entry{Group: group, Index: l.last, Time: int64(l.last), Command: command})
 	return r, err
 }
 
 // newUntrusted returns a DB whose log may contain lies, with a collection of 10 points.
 func newUntrusted(t testing.TB) *heard {
-	r := newReplica(t)
-	r.db.untrusted = true
+	r := newBlankReplica(t, true)
 	if err := r.db.BeginUntrusted(); err != nil {
 		t.Fatal(err)
 	}
@@ -36,21 +36,21 @@ func newUntrusted(t testing.TB) *heard {
 	r.db.Start(l)
 	t.Cleanup(r.close)
 	ctx := context.Background()
-	config := vectord.DefaultCollectionConfig(2, vectord.Cosine)
+	config := api.DefaultCollectionConfig(2, api.Cosine)
 	config.Params.ShardNumber = 2
-	if err := r.db.CreateCollection(ctx, "c", config); err != nil {
+	if err := r.engine.CreateCollection(ctx, "c", config); err != nil {
 		t.Fatal(err)
 	}
 	for id := range uint64(10) {
-		l.write(t, vectord.Operation{Kind: vectord.OpUpsert, Points: []vectord.Point{
-			{ID: vectord.NumberID(id), Vectors: vectord.Unnamed([]float32{1, float32(id)}), Payload: []byte(`{"n": 7}`)}}})
+		l.write(t, api.Operation{Kind: api.OpUpsert, Points: []api.Point{
+			{ID: api.NumberID(id), Vectors: api.Unnamed([]float32{1, float32(id)}), Payload: []byte(`{"n": 7}`)}}})
 	}
 	return l
 }
 
-func (l *heard) write(t testing.TB, ops ...vectord.Operation) {
+func (l *heard) write(t testing.TB, ops ...api.Operation) {
 	t.Helper()
-	if _, err := l.r.db.Write(context.Background(), "c", ops, vectord.WriteOptions{}); err != nil {
+	if _, err := l.r.engine.Write(context.Background(), "c", ops, api.WriteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -60,7 +60,7 @@ func (l *heard) write(t testing.TB, ops ...vectord.Operation) {
 func TestLiesAreRefused(t *testing.T) {
 	l := newUntrusted(t)
 	col := l.r.db.catalog.Collections["c"]
-	here := col.ShardOf(vectord.NumberID(1))
+	here := col.ShardOf(api.NumberID(1))
 	there := col.Shards[0]
 	if here == there {
 		there = col.Shards[1]
@@ -80,8 +80,8 @@ func TestLiesAreRefused(t *testing.T) {
 		return b
 	}
 	write := func(shard uint32, values ...float32) []byte {
-		w := commands.Write{Collection: col.ID, Shard: shard, Operations: []vectord.Operation{{Kind: vectord.OpUpsert,
-			Points: []vectord.Point{{ID: vectord.NumberID(1), Vectors: vectord.Unnamed(values)}}}}}
+		w := commands.Write{Collection: col.ID, Shard: shard, Operations: []api.Operation{{Kind: api.OpUpsert,
+			Points: []api.Point{{ID: api.NumberID(1), Vectors: api.Unnamed(values)}}}}}
 		b, err := w.Append(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -110,15 +110,15 @@ func TestLiesAreRefused(t *testing.T) {
 // say when it is.
 func TestIndexOfUntrusted(t *testing.T) {
 	l := newUntrusted(t)
-	result, err := l.r.db.CreateFieldIndex(t.Context(), "c", "n", vectord.FieldSchema{Type: vectord.FieldInteger}, false)
+	result, err := l.r.engine.CreateFieldIndex(t.Context(), "c", "n", api.FieldSchema{Type: api.FieldInteger}, false)
 	if err != nil || result.Pending {
 		t.Fatalf("pending: %t, %v", result.Pending, err)
 	}
-	filter, err := vectord.ParseFilter([]byte(`{"must": {"key": "n", "match": {"value": 7}}}`))
+	filter, err := api.ParseFilter([]byte(`{"must": {"key": "n", "match": {"value": 7}}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, err := l.r.db.Count(t.Context(), "c", filter); err != nil || n != 10 {
+	if n, err := l.r.engine.Count(t.Context(), "c", filter); err != nil || n != 10 {
 		t.Errorf("%d points match (%v), want 10", n, err)
 	}
 	if d := l.r.db.catalog.Collections["c"].Fields.ByName("n"); !d.Ready {
@@ -135,9 +135,9 @@ func FuzzUntrusted(f *testing.F) {
 	f.Fuzz(func(t *testing.T, seed uint64) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		l := newUntrusted(t)
-		l.write(t, vectord.Operation{Kind: vectord.OpSetPayload, IDs: []vectord.PointID{vectord.NumberID(1)}, Payload: []byte(`{"a": {"b": 2}}`), Key: "a"})
+		l.write(t, api.Operation{Kind: api.OpSetPayload, IDs: []api.PointID{api.NumberID(1)}, Payload: []byte(`{"a": {"b": 2}}`), Key: "a"})
 		honest := slices.Clone(l.entries)
-		for _, random := range []func(*testing.T, *rand.Rand, int) []vectord.Entry{randomEntries, randomShardEntries} {
+		for _, random := range []func(*testing.T, *rand.Rand, int) []logentry.Entry{randomEntries, randomShardEntries} {
 			honest = append(honest, random(t, rng, 20)...)
 		}
 		for range 200 {
@@ -146,9 +146,8 @@ func FuzzUntrusted(f *testing.F) {
 				t.Fatal(err)
 			}
 		}
-		other := newReplica(t)
+		other := newBlankReplica(t, true)
 		defer other.close()
-		other.db.untrusted = true
 		if err := other.db.BeginUntrusted(); err != nil {
 			t.Fatal(err)
 		}

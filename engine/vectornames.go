@@ -6,10 +6,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
-	"github.com/vectord/vectord/internal/settings"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -19,7 +18,7 @@ import (
 // Points keep their slots and versions.
 
 // numberNames assigns numbers to the vector names of a new collection.
-func numberNames(config *vectord.CollectionConfig) map[string]uint16 {
+func numberNames(config *api.CollectionConfig) map[string]uint16 {
 	numbers := map[string]uint16{}
 	names := slices.Concat(slices.Collect(maps.Keys(config.Params.Vectors)),
 		slices.Collect(maps.Keys(config.Params.SparseVectors)))
@@ -37,31 +36,31 @@ type (
 
 // CreateVectorName adds a vector name, for which no point has a vector yet. If the name already
 // exists with the same settings, nothing changes.
-func (db *DB) CreateVectorName(ctx context.Context, name, vectorName string,
-	v vectord.NewVectors) (vectord.UpdateResult, error) {
-	col, err := db.catalog.Resolve(name)
+func (co *Coordinator) CreateVectorName(ctx context.Context, name, vectorName string,
+	v api.NewVectors) (api.UpdateResult, error) {
+	col, err := co.catalog.Resolve(name)
 	if err != nil {
-		return vectord.UpdateResult{}, err
+		return api.UpdateResult{}, err
 	}
-	if _, err := settings.AddVectors(col.Config, vectorName, v); err != nil {
-		return vectord.UpdateResult{}, err
+	if _, err := api.AddVectors(col.Config, vectorName, v); err != nil {
+		return api.UpdateResult{}, err
 	}
 	if v.Dense != nil {
 		dense := *v.Dense
-		db.models.Choose(&dense, db.Version() >= tokensVersion)
+		co.db.models.Choose(&dense)
 		v.Dense = &dense
 	}
-	return db.proposeField(ctx, col, commands.KindCreateVectorName,
+	return co.proposeField(ctx, col, commands.KindCreateVectorName,
 		createVectorName{Collection: col.Name, Name: vectorName, Vectors: v})
 }
 
 // DeleteVectorName drops a vector name and deletes all its vectors.
-func (db *DB) DeleteVectorName(ctx context.Context, name, vectorName string) (vectord.UpdateResult, error) {
-	col, err := db.catalog.Resolve(name)
+func (co *Coordinator) DeleteVectorName(ctx context.Context, name, vectorName string) (api.UpdateResult, error) {
+	col, err := co.catalog.Resolve(name)
 	if err != nil {
-		return vectord.UpdateResult{}, err
+		return api.UpdateResult{}, err
 	}
-	return db.proposeField(ctx, col, commands.KindDeleteVectorName, deleteVectorName{Collection: col.Name, Name: vectorName})
+	return co.proposeField(ctx, col, commands.KindDeleteVectorName, deleteVectorName{Collection: col.Name, Name: vectorName})
 }
 
 // createVectorName applies a createVectorName command.
@@ -73,7 +72,7 @@ func (a *Applier) createVectorName(c createVectorName) (value any, refusal, err 
 	if refusal := changeable(col, true); refusal != nil {
 		return nil, refusal, nil
 	}
-	config, refusal := settings.AddVectors(col.Config, c.Name, c.Vectors)
+	config, refusal := api.AddVectors(col.Config, c.Name, c.Vectors)
 	if refusal != nil {
 		return nil, refusal, nil
 	}
@@ -81,7 +80,7 @@ func (a *Applier) createVectorName(c createVectorName) (value any, refusal, err 
 		return nil, nil, nil // exists with the same settings
 	}
 	if col.NextNumber == math.MaxUint16 {
-		return nil, vectord.Errorf(vectord.KindInvalid, "the collection has had %d vector names, the maximum",
+		return nil, api.Errorf(api.KindInvalid, "the collection has had %d vector names, the maximum",
 			math.MaxUint16), nil
 	}
 	changed := *col
@@ -113,12 +112,12 @@ func (a *Applier) deleteVectorName(c deleteVectorName) (value any, refusal, err 
 	}
 	number, ok := col.Numbers[c.Name]
 	if !ok {
-		return nil, vectord.NoVectorName(c.Name), nil
+		return nil, api.NoVectorName(c.Name), nil
 	}
 	changed := *col
 	numbers := maps.Clone(col.Numbers)
 	delete(numbers, c.Name)
-	if err := a.reshape(&changed, settings.RemoveVectors(col.Config, c.Name), numbers); err != nil {
+	if err := a.reshape(&changed, api.RemoveVectors(col.Config, c.Name), numbers); err != nil {
 		return nil, nil, err
 	}
 	a.db.catalog.Put(&changed)
@@ -131,7 +130,7 @@ func (a *Applier) deleteVectorName(c deleteVectorName) (value any, refusal, err 
 
 // reshape gives a changed collection its new configuration and saves the collection's catalog
 // entry.
-func (a *Applier) reshape(changed *catalog.Collection, config vectord.CollectionConfig, numbers map[string]uint16) (err error) {
+func (a *Applier) reshape(changed *catalog.Collection, config api.CollectionConfig, numbers map[string]uint16) (err error) {
 	if changed.Shape, err = a.db.shapes.Of(config, numbers); err != nil {
 		return err
 	}

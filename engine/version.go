@@ -6,10 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/logentry"
 )
 
 // Every node applies every command, and cannot skip an unknown one. So a new kind of command may
@@ -21,28 +23,9 @@ import (
 // CommandVersion is the highest version of commands that this program knows.
 const CommandVersion = commands.Newest
 
-// firstVersion is active if the data contain no version. Such data were written before versions
-// existed.
-const firstVersion = 1
-
-// From termsVersion on, payload indexes recognize additional spellings of dates and UUIDs, and text
-// indexes can ignore accents.
-const termsVersion = 4
-
-// From payloadVersion on, a merged payload is valid JSON and has the same maximum size as a new
-// one.
-const payloadVersion = 7
-
-// From cleanupVersion on, a snapshot that replaces a collection deletes the receipts of the old
-// one, and a refused command to create a payload index keeps the postings of the index that it
-// would have replaced.
-const cleanupVersion = 7
-
-// From reshardVersion on, a step of a resharding is refused if another resharding has begun.
-const reshardVersion = 7
-
-// From tokensVersion on, a collection stores how many tokens its models read.
-const tokensVersion = 8
+// oldestVersion is the lowest version of commands that this program supports, except in a ledger
+// (see UntrustedVersion). It is active in a DB that has not stored a version yet.
+const oldestVersion = 8
 
 // From limitVersion on, Apply stops a command that has read and written too much, and writes by
 // filter continue in the background. See shard/limit.go and pending.go.
@@ -53,30 +36,68 @@ const WantedVersion = 9
 
 // TaskRulesVersion is the first version with the newest rules of the scheduler. When it is active,
 // all nodes support these rules.
-const TaskRulesVersion = 9
+const TaskRulesVersion = 10
+
+// From keptSlotsVersion on, a point keeps its slot if a write does not change its vectors.
+const keptSlotsVersion = 11
+
+// From payloadMVersion on, the configuration of a collection keeps api.HNSWConfig.PayloadM.
+const payloadMVersion = 11
+
+// SpreadVersion is the first version in which ordinary collections can be spread, distributed ones
+// have all features of memories, and new nodes get a share of the shards.
+const SpreadVersion = 11
 
 type setVersion struct {
 	Version uint32 `json:"version"`
 }
 
-// Version returns the active version of commands, which all nodes know.
-func (db *DB) Version() uint32 { return db.version.Load() }
+// versionGate holds the active version of a DB. Only Apply changes it.
+type versionGate struct {
+	untrusted bool          // see Options.Untrusted
+	stored    atomic.Uint32 // 0: the log has set no version yet
+}
 
-// requireVersion returns an error if the active version is lower than the given one. checkedLog
-// does the same check for every proposal. requireVersion is for callers that must do other work
-// before they propose.
-func (db *DB) requireVersion(version uint32) error {
-	if active := db.Version(); active < version {
-		return vectord.Refuse(vectord.KindUnsupported, vectord.CodeUpgrade,
+func (g *versionGate) active() uint32 { return cmp.Or(g.stored.Load(), oldestVersion) }
+
+// require returns an error if the active version is lower than the given one.
+func (g *versionGate) require(version uint32) error {
+	if active := g.active(); active < version {
+		return api.Refuse(api.KindUnsupported, api.CodeUpgrade,
 			"this needs version %d of the log's commands and version %d is active: upgrade all nodes first, then the active version rises by itself",
 			version, active)
 	}
 	return nil
 }
 
+// set activates a version. It returns an error if this program cannot apply a log of that version.
+func (g *versionGate) set(version uint32) error {
+	switch {
+	case version > CommandVersion:
+		return fmt.Errorf(
+			"version %d of the log's commands is active, and this program knows them up to version %d: start a newer vectord",
+			version, CommandVersion)
+	case version < oldestVersion && (!g.untrusted || version != UntrustedVersion):
+		return errTooOld(version)
+	}
+	g.stored.Store(version)
+	return nil
+}
+
+// errTooOld returns the error for data of a version that this program does not support. Data
+// without a version have version 1.
+func errTooOld(version uint32) error {
+	return fmt.Errorf("the data are too old: they have version %d of the log's commands, and this program needs "+
+		"version %d or later: export them with the program that wrote them, and import them into a new data directory",
+		version, oldestVersion)
+}
+
+// Version returns the active version of commands, which all nodes know.
+func (db *DB) Version() uint32 { return db.version.active() }
+
 // RaiseVersion raises the active version. All nodes must know the new one.
 func (db *DB) RaiseVersion(ctx context.Context, version uint32) error {
-	return db.proposeCatalog(ctx, commands.KindSetVersion, setVersion{version})
+	return db.log.proposeCatalog(ctx, commands.KindSetVersion, setVersion{version})
 }
 
 // RaiseVersionAlone activates CommandVersion, as if the log's next entry contained the command for
@@ -89,15 +110,19 @@ func (db *DB) RaiseVersionAlone() error { return db.raiseAlone(CommandVersion) }
 func (db *DB) BeginUntrusted() error { return db.raiseAlone(UntrustedVersion) }
 
 func (db *DB) raiseAlone(version uint32) error {
-	if db.Version() == version {
+	stored := db.version.stored.Load()
+	if stored == version {
 		return nil
 	}
 	index, time, err := db.LastApplied()
 	if err != nil {
 		return err
 	}
+	if stored == 0 && index > 0 { // every supported program begins such a log with its version
+		return errTooOld(1)
+	}
 	a := db.Begin()
-	a.Next(vectord.Entry{Group: catalog.MetaGroup, Index: index + 1, Time: time})
+	a.Next(logentry.Entry{Group: catalog.MetaGroup, Index: index + 1, Time: time})
 	if err = a.setVersion(setVersion{version}); err == nil {
 		err = a.Done(nil)
 	}
@@ -112,23 +137,14 @@ func (db *DB) raiseAlone(version uint32) error {
 }
 
 func (a *Applier) setVersion(c setVersion) error {
-	if c.Version <= a.db.Version() {
+	if c.Version <= a.db.version.stored.Load() {
 		return nil
 	}
-	if err := knowVersion(c.Version); err != nil {
+	if err := a.db.version.set(c.Version); err != nil {
 		return err
 	}
-	if err := a.putMeta(catalog.MetaVersion, c.Version); err != nil {
-		return err
-	}
-	if a.db.Version() < termsVersion && c.Version >= termsVersion {
-		if err := a.renewFields(); err != nil {
-			return err
-		}
-	}
-	a.db.version.Store(c.Version)
 	a.db.catalog.Shift()
-	return nil
+	return a.putMeta(catalog.MetaVersion, c.Version)
 }
 
 func (db *DB) loadVersion(value []byte) error {
@@ -136,42 +152,5 @@ func (db *DB) loadVersion(value []byte) error {
 	if err := json.Unmarshal(value, &version); err != nil {
 		return err
 	}
-	db.version.Store(version)
-	return knowVersion(version)
-}
-
-// knowVersion returns an error if this program does not know the version, and so cannot apply the
-// log.
-func knowVersion(version uint32) error {
-	if version > CommandVersion {
-		return fmt.Errorf(
-			"version %d of the log's commands is active, and this program knows them up to version %d: start a newer vectord",
-			version, CommandVersion)
-	}
-	return nil
-}
-
-// AdmitDisk returns an error of KindNoSpace if the disk is too full for new data.
-func (db *DB) AdmitDisk() error { return db.budget.AdmitDisk() }
-
-// checkedLog only accepts commands of active versions, and no new shards or vectors on a full disk.
-type checkedLog struct {
-	Log
-	db *DB
-}
-
-// Propose implements Log.
-func (l checkedLog) Propose(ctx context.Context, group uint32, command []byte) (vectord.Result, error) {
-	kind := commands.Kind(command[1])
-	err := l.db.requireVersion(uint32(kind.Version()))
-	switch kind {
-	case commands.KindSetVersion: // it must pass, even if its own version is not active yet
-		err = nil
-	case commands.KindCreateCollection, commands.KindCreateVectorName, commands.KindReshard:
-		err = cmp.Or(err, l.db.AdmitDisk())
-	}
-	if err != nil {
-		return vectord.Result{}, err
-	}
-	return l.Log.Propose(ctx, group, command)
+	return db.version.set(version)
 }

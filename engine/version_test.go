@@ -1,27 +1,29 @@
 package engine
 
 import (
-	"encoding/json"
+	"bytes"
+	"fmt"
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/catalog"
-	"github.com/vectord/vectord/engine/commands"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/storage"
 )
 
 // TestVersionBeforeItsCommands checks that no command reaches the log before all nodes know it, and
 // that a raised version survives a restart.
 func TestVersionBeforeItsCommands(t *testing.T) {
-	r := newReplica(t)
+	r := newBlankReplica(t, false)
 	log := &logOf{r: r}
 	r.db.Start(log)
-	if v := r.db.Version(); v != firstVersion {
-		t.Errorf("version %d is active in data of before there were versions", v)
+	if v := r.db.Version(); v != oldestVersion {
+		t.Errorf("version %d is active in a new DB", v)
 	}
-	newest := []byte{CommandVersion, byte(commands.KindSetVersion) + 1}
-	if _, err := r.db.log.Propose(t.Context(), catalog.MetaGroup, newest); vectord.CodeOf(err) != vectord.CodeUpgrade || log.last != 0 {
+	newest := []byte{CommandVersion, byte(commands.KindSpread)}
+	if _, err := r.db.log.Propose(t.Context(), catalog.MetaGroup, newest); api.CodeOf(err) != api.CodeUpgrade || log.last != 0 {
 		t.Errorf("a command that not all nodes know was proposed: %v", err)
 	}
 	for range 2 { // as after a change of leader
@@ -34,7 +36,7 @@ func TestVersionBeforeItsCommands(t *testing.T) {
 	if v := r.db.Version(); v != CommandVersion {
 		t.Errorf("version %d is active after a restart, want %d", v, CommandVersion)
 	}
-	if err := r.db.requireVersion(CommandVersion); err != nil {
+	if err := r.db.version.require(CommandVersion); err != nil {
 		t.Error(err)
 	}
 	r.close()
@@ -42,7 +44,7 @@ func TestVersionBeforeItsCommands(t *testing.T) {
 
 // TestVersionAlone checks that a single node may use all commands that it knows at once.
 func TestVersionAlone(t *testing.T) {
-	r := newReplica(t)
+	r := newBlankReplica(t, false)
 	for range 2 {
 		if err := r.db.RaiseVersionAlone(); err != nil {
 			t.Fatal(err)
@@ -64,27 +66,71 @@ func TestVersionOfANewerProgram(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := applyAll(r.db, []vectord.Entry{{Index: 1, Command: newer}}); err == nil ||
+	if _, _, err := applyAll(r.db, []logentry.Entry{{Index: 1, Command: newer}}); err == nil ||
 		!strings.Contains(err.Error(), "start a newer vectord") {
 		t.Errorf("a version that this program does not know became active: %v", err)
 	}
-	value, err := json.Marshal(CommandVersion + 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := r.store.NewBatch()
-	b.PutMeta(catalog.MetaVersion, value)
-	if _, err := b.Commit(); err != nil {
-		t.Fatal(err)
-	}
+	r.storeVersion(CommandVersion + 1)
+	r.refusesToOpen("start a newer vectord")
+}
+
+// refusesToOpen closes the replica, and checks that opening its data fails with the given text.
+func (r *replica) refusesToOpen(text string) {
+	r.t.Helper()
 	r.close()
 	store, err := storage.Open(storage.Options{Dir: "data", FS: r.disk, Logger: quiet})
 	if err != nil {
-		t.Fatal(err)
+		r.t.Fatal(err)
 	}
 	defer store.Close()
-	if _, err := Open(store, Options{Logger: quiet}); err == nil ||
-		!strings.Contains(err.Error(), "start a newer vectord") {
-		t.Errorf("data of a newer program were opened: %v", err)
+	if _, err := Open(store, Options{Logger: quiet}); err == nil || !strings.Contains(err.Error(), text) {
+		r.t.Errorf("opened with error %v, want one with %q", err, text)
+	}
+}
+
+func TestOlderDataAreRefused(t *testing.T) {
+	for _, version := range []uint32{2, UntrustedVersion, oldestVersion - 1} {
+		r := newReplica(t)
+		r.storeVersion(version)
+		r.refusesToOpen(fmt.Sprintf("too old: they have version %d", version))
+	}
+
+	r := newBlankReplica(t, false)
+	r.db.Start(&logOf{r: r})
+	if err := r.engine.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot)); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.db.RaiseVersionAlone(); err == nil || !strings.Contains(err.Error(), "too old") {
+		t.Errorf("a log without a version was continued: %v", err)
+	}
+	archive := r.archive()
+	r.refusesToOpen("too old: they have version 1")
+
+	r = newReplica(t)
+	defer r.close()
+	err := r.engine.recoverFile(t.Context(), "c", bytes.NewReader(archive), int64(len(archive)), "")
+	if api.KindOf(err) != api.KindUnsupported || !strings.Contains(err.Error(), "too old") {
+		t.Errorf("a snapshot without a version: %v", err)
+	}
+}
+
+// TestLogMayBeginWithoutVersion follows the log of a shard, whose first entries precede its
+// version, and may be all that it has at a restart.
+func TestLogMayBeginWithoutVersion(t *testing.T) {
+	r := newBlankReplica(t, false)
+	log := &logOf{r: r}
+	r.db.Start(log)
+	if err := r.engine.UpdateAliases(t.Context(), nil); err != nil {
+		t.Fatal(err)
+	}
+	r.close()
+	r.open()
+	r.db.Start(log)
+	defer r.close()
+	if err := r.db.RaiseVersion(t.Context(), oldestVersion); err != nil {
+		t.Fatal(err)
+	}
+	if want := fmt.Sprintf("meta version %d\n", oldestVersion); !strings.Contains(r.dump(), want) {
+		t.Errorf("the store lacks %q", want)
 	}
 }

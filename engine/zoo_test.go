@@ -6,26 +6,27 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/zoo"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // zooBench returns a replica with a collection that holds one kind of data.
-func zooBench(t *testing.T, kind *zoo.Kind, d vectord.Distance, n int) (*recallBench, *zoo.Truth) {
+func zooBench(t *testing.T, kind *zoo.Kind, d api.Distance, n int) (*recallBench, *zoo.Truth) {
 	b := &recallBench{replica: newReplica(t)}
 	t.Cleanup(func() { b.close() })
 	b.serve()
-	config := vectord.DefaultCollectionConfig(kind.Dim, d)
+	config := api.DefaultCollectionConfig(kind.Dim, d)
 	config.Optimizer.IndexingThreshold = 100
-	if err := b.db.CreateCollection(context.Background(), "c", config); err != nil {
+	if err := b.engine.CreateCollection(context.Background(), "c", config); err != nil {
 		t.Fatal(err)
 	}
 	base, asked := kind.Vectors(1, n, 100)
 	for first := 0; first < n; first += 500 {
-		op := vectord.Operation{Kind: vectord.OpUpsert}
+		op := api.Operation{Kind: api.OpUpsert}
 		for i := first; i < min(first+500, n); i++ {
-			op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(i)),
-				Vectors: vectord.Unnamed(base.At(i))})
+			op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(i)),
+				Vectors: api.Unnamed(base.At(i))})
 		}
 		b.write(op)
 	}
@@ -35,7 +36,7 @@ func zooBench(t *testing.T, kind *zoo.Kind, d vectord.Distance, n int) (*recallB
 
 func (b *recallBench) measureZoo(truth *zoo.Truth) zoo.Result {
 	b.t.Helper()
-	r, err := truth.Measure(context.Background(), b.db, "c", vectord.SearchParams{})
+	r, err := truth.Measure(context.Background(), b.engine, "c", api.SearchParams{})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -46,20 +47,21 @@ func (b *recallBench) measureZoo(truth *zoo.Truth) zoo.Result {
 // measures right after indexing and again after the recall was tuned. TestLongZoo covers all kinds,
 // and "go run ./bench/lab zoo" also uses more points.
 func TestZoo(t *testing.T) {
-	testZoo(t, 2500, map[string]vectord.Distance{"tight-clusters": vectord.Euclid, "row-numbers": vectord.Manhattan, "one-long": vectord.Dot,
-		"placeholders": vectord.Euclid, "one-hot": vectord.Cosine, "customers-since": vectord.Euclid})
+	testZoo(t, 2500, map[string]api.Distance{"tight-clusters": api.Euclid, "row-numbers": api.Manhattan, "one-long": api.Dot,
+		"placeholders": api.Euclid, "one-hot": api.Cosine, "customers-since": api.Euclid})
 }
 
 func TestLongZoo(t *testing.T) {
-	all := map[string]vectord.Distance{}
-	distances := []vectord.Distance{vectord.Euclid, vectord.Cosine, vectord.Dot, vectord.Manhattan}
+	testutil.Long(t)
+	all := map[string]api.Distance{}
+	distances := []api.Distance{api.Euclid, api.Cosine, api.Dot, api.Manhattan}
 	for i, kind := range zoo.Kinds() {
 		all[kind.Name] = distances[i%len(distances)]
 	}
 	testZoo(t, 5000, all)
 }
 
-func testZoo(t *testing.T, n int, cells map[string]vectord.Distance) {
+func testZoo(t *testing.T, n int, cells map[string]api.Distance) {
 	for _, kind := range zoo.Kinds() {
 		d, ok := cells[kind.Name]
 		if !ok {
@@ -92,11 +94,11 @@ func TestRecallAfterStoredQueries(t *testing.T) {
 	const n = 8000
 	kinds := zoo.Kinds()
 	kind := &kinds[slices.IndexFunc(kinds, func(k zoo.Kind) bool { return k.Name == "second-language" })]
-	b, truth := zooBench(t, kind, vectord.Cosine, n)
+	b, truth := zooBench(t, kind, api.Cosine, n)
 	base, _ := kind.Vectors(1, n, 0)
 	for i := range 300 {
 		base.At(i)[0] *= 1.00001 // as if the text was embedded again
-		b.search(vectord.Query{Nearest: vectord.Near(base.At(i)), Limit: zoo.Nearest})
+		b.search(api.Query{Nearest: api.Near(base.At(i)), Limit: zoo.Nearest})
 	}
 	b.measure(recallRestMin)
 	if r := b.measureZoo(truth); r.New < zoo.RecallMin {
@@ -104,9 +106,9 @@ func TestRecallAfterStoredQueries(t *testing.T) {
 	}
 }
 
-// TestApart checks that vectors which the quantizer cannot represent stay out of the graph and are
-// found all the same, also after a restart.
-func TestApart(t *testing.T) {
+// TestOutliersStayOutOfTheGraph checks that vectors which the quantizer cannot represent stay out
+// of the graph and are found all the same, also after a restart.
+func TestOutliersStayOutOfTheGraph(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
 	far := func(i int) []float32 {
@@ -117,17 +119,17 @@ func TestApart(t *testing.T) {
 	b.upsert(0, 1500, b.easy)
 	next := 0
 	b.upsert(10_000, 20, func() []float32 { next++; return far(next) })
-	apart := b.vectors().Dense.Status().Apart
+	outliers := b.vectors().Dense.Status().Outliers
 	check := func() {
 		t.Helper()
-		if x := b.vectors().Dense; apart < 20 || x.Status().Apart != apart || x.Indexed() != 1520 ||
-			x.Codec() != vectord.CodecInt8 {
-			t.Errorf("%d vectors are apart, %d indexed, codes %s", x.Status().Apart, x.Indexed(),
+		if x := b.vectors().Dense; outliers < 20 || x.Status().Outliers != outliers || x.Indexed() != 1520 ||
+			x.Codec() != api.CodecInt8 {
+			t.Errorf("%d vectors are apart, %d indexed, codes %s", x.Status().Outliers, x.Indexed(),
 				x.Codec())
 		}
 		for id := range uint64(20) {
-			q := vectord.Query{Nearest: vectord.Near(b.points[vectord.NumberID(10_000+id)]), Limit: 1}
-			if hits := b.search(q); len(hits) != 1 || hits[0].ID != vectord.NumberID(10_000+id) {
+			q := api.Query{Nearest: api.Near(b.points[api.NumberID(10_000+id)]), Limit: 1}
+			if hits := b.search(q); len(hits) != 1 || hits[0].ID != api.NumberID(10_000+id) {
 				t.Errorf("the nearest of %d is %v", 10_000+id, hits)
 			}
 		}
@@ -137,7 +139,7 @@ func TestApart(t *testing.T) {
 	b.settle()
 	check()
 	b.delete(10_000, 20)
-	if n := b.vectors().Dense.Status().Apart; n != apart-20 {
+	if n := b.vectors().Dense.Status().Outliers; n != outliers-20 {
 		t.Errorf("%d vectors are apart after they were deleted", n)
 	}
 }
@@ -158,7 +160,7 @@ func (b *recallBench) near(spread float32) func() []float32 {
 func newCodedBench(t *testing.T) *recallBench {
 	b := newRecallBench(t)
 	b.upsert(0, 500, b.hard)
-	if codec := b.vectors().Dense.Codec(); codec != vectord.CodecInt8 {
+	if codec := b.vectors().Dense.Codec(); codec != api.CodecInt8 {
 		t.Fatalf("the graph has codes of %s", codec)
 	}
 	return b
@@ -172,9 +174,9 @@ func TestNearlyEqualPointsAreFound(t *testing.T) {
 	b.upsert(500, 1500, b.hard)
 	b.upsert(2000, 200, b.near(1e-4))
 	for id := uint64(2000); id < 2200; id += 5 {
-		q := vectord.Query{Nearest: vectord.Near(b.points[vectord.NumberID(id)]), Limit: 1,
-			Params: vectord.SearchParams{HNSWEf: 4}} // so small that a walk is always cheaper than a scan
-		if hits := b.search(q); len(hits) != 1 || hits[0].ID != vectord.NumberID(id) {
+		q := api.Query{Nearest: api.Near(b.points[api.NumberID(id)]), Limit: 1,
+			Params: api.SearchParams{HNSWEf: 4}} // so small that a walk is always cheaper than a scan
+		if hits := b.search(q); len(hits) != 1 || hits[0].ID != api.NumberID(id) {
 			t.Fatalf("the nearest of %d is %v", id, hits)
 		}
 	}
@@ -206,8 +208,8 @@ func TestLateDenseGroup(t *testing.T) {
 					t.Errorf("recall %.3f with ef %d, want 0.95", got, ef)
 				}
 			}
-			var explained vectord.Explanation
-			b.search(vectord.Query{Nearest: vectord.Near(b.near(spread)()), Limit: recallK, Explain: &explained})
+			var explained api.Explanation
+			b.search(api.Query{Nearest: api.Near(b.near(spread)()), Limit: recallK, Explain: &explained})
 			if explained.Exact != wantExact {
 				t.Errorf("the search was %+v", explained)
 			}
@@ -224,10 +226,10 @@ func TestLateDenseGroup(t *testing.T) {
 // fixed ef, for which measurements choose no remedy.
 func TestBlurredSearchesGetFinerCodes(t *testing.T) {
 	t.Parallel()
-	b := emptyRecallBench(t, vectord.Euclid)
-	config := recallConfig(vectord.Euclid, 1)
+	b := emptyRecallBench(t, api.Euclid)
+	config := recallConfig(api.Euclid, 1)
 	config.HNSW.EfSearch = 64
-	if err := b.db.CreateCollection(t.Context(), "c", config); err != nil {
+	if err := b.engine.CreateCollection(t.Context(), "c", config); err != nil {
 		t.Fatal(err)
 	}
 	b.upsert(0, 2000, b.hard)
@@ -235,13 +237,13 @@ func TestBlurredSearchesGetFinerCodes(t *testing.T) {
 	f := func(searches int, codec string) {
 		t.Helper()
 		for range searches {
-			b.search(vectord.Query{Nearest: vectord.Near(b.near(1e-3)()), Limit: recallK})
+			b.search(api.Query{Nearest: api.Near(b.near(1e-3)()), Limit: recallK})
 		}
 		b.measure(recallRestMin)
 		if b.settle(); b.vectors().Dense.Codec() != codec {
 			t.Fatalf("the codes are %s after %d searches, want %s", b.vectors().Dense.Codec(), searches, codec)
 		}
 	}
-	f(10, vectord.CodecInt8)
-	f(400, vectord.CodecFloat32)
+	f(10, api.CodecInt8)
+	f(400, api.CodecFloat32)
 }

@@ -8,11 +8,11 @@ package index
 import (
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 func TestFlatSearchDoesNotAllocate(t *testing.T) {
-	f := NewFlat(vectord.Dot, 4)
+	f := NewFlat(api.Dot, 4)
 	v := []float32{1, 2, 3, 4}
 	for slot := range uint32(100) {
 		f.Add(slot, v)

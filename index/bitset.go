@@ -54,10 +54,8 @@ func (b Bitset) Count() int {
 // AppendSlots appends the slots in the set to dst, in ascending order.
 func (b Bitset) AppendSlots(dst []uint32) []uint32 {
 	for w, word := range b {
-		for slot := uint32(w) * 64; word != 0; word, slot = word>>1, slot+1 {
-			if word&1 == 1 {
-				dst = append(dst, slot)
-			}
+		for ; word != 0; word &= word - 1 {
+			dst = append(dst, uint32(64*w+bits.TrailingZeros64(word)))
 		}
 	}
 	return dst
@@ -67,6 +65,17 @@ func (b Bitset) AppendSlots(dst []uint32) []uint32 {
 type Filter struct {
 	Slots Bitset // must not change until the search returns
 	Count int    // number of slots in the set
+	// List, if not nil, has the same slots in ascending order. With it, a search among a few slots
+	// need not read the whole set.
+	List []uint32
+}
+
+// AppendSlots appends the slots of the filter to dst, in ascending order. f must not be nil.
+func (f *Filter) AppendSlots(dst []uint32) []uint32 {
+	if f.List != nil {
+		return append(dst, f.List...)
+	}
+	return f.Slots.AppendSlots(dst)
 }
 
 // Allow returns the filter in the form that Flat.Search takes. It returns nil for a nil Filter.

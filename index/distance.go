@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 //go:generate go run -C asm ./float32 -pkg index -out ../kernel_amd64.s -stubs ../kernel_stubs_amd64.go
@@ -20,7 +20,7 @@ import (
 // larger errors. The distance is NaN if a component is NaN, and may be NaN or infinite if terms
 // overflow. It depends only on the two vectors and simd.Chosen. The functions Distances and Scan
 // give the same bits, wherever the vectors are in memory.
-func DistanceFunc(d vectord.Distance) func(a, b []float32) float32 {
+func DistanceFunc(d api.Distance) func(a, b []float32) float32 {
 	checkDistance(d)
 	return distanceAt(simd.Chosen, d)
 }
@@ -28,14 +28,14 @@ func DistanceFunc(d vectord.Distance) func(a, b []float32) float32 {
 // FiniteDistanceFunc does the same as DistanceFunc, but its function never returns NaN or infinity
 // if all components are finite. If a distance exceeds the range of float32, the function returns
 // the nearest finite float32.
-func FiniteDistanceFunc(d vectord.Distance) func(a, b []float32) float32 {
+func FiniteDistanceFunc(d api.Distance) func(a, b []float32) float32 {
 	quick := DistanceFunc(d)
 	return func(a, b []float32) float32 { return finite(d, quick(a, b), a, b) }
 }
 
 // finite returns the given distance between a and b if it is finite. Otherwise terms have
 // overflowed, and the function computes the distance again in float64.
-func finite(d vectord.Distance, distance float32, a, b []float32) float32 {
+func finite(d api.Distance, distance float32, a, b []float32) float32 {
 	if distance-distance == 0 {
 		return distance
 	}
@@ -43,29 +43,29 @@ func finite(d vectord.Distance, distance float32, a, b []float32) float32 {
 	for i := range a {
 		x, y := float64(a[i]), float64(b[i])
 		switch d {
-		case vectord.Euclid:
+		case api.Euclid:
 			sum += (x - y) * (x - y)
-		case vectord.Manhattan:
+		case api.Manhattan:
 			sum += math.Abs(x - y)
 		default:
 			sum -= x * y
 		}
 	}
-	return vectord.Finite(sum)
+	return api.Finite(sum)
 }
 
 // Distances sets dst[i] to the distance from q to row slots[i] of rows, in which row r begins at
 // r*len(q). It uses the distance of DistanceFunc(d). Use it to compare one vector with many: while
 // it compares some rows, it prefetches the next ones. It panics if d is not valid, q is empty, dst
 // is shorter than slots, or a slot is not in rows.
-func Distances(d vectord.Distance, dst, q, rows []float32, slots []uint32) {
+func Distances(d api.Distance, dst, q, rows []float32, slots []uint32) {
 	distancesAt(simd.Chosen, d, dst, q, rows, slots)
 }
 
 // Scan sets dst[i] to the distance from q to row i of rows, for every row. It uses the distance of
 // DistanceFunc(d). It panics if d is not valid, q is empty, len(rows) is not a multiple of len(q),
 // or dst has fewer elements than there are rows.
-func Scan(d vectord.Distance, dst, q, rows []float32) { scanAt(simd.Chosen, d, dst, q, rows) }
+func Scan(d api.Distance, dst, q, rows []float32) { scanAt(simd.Chosen, d, dst, q, rows) }
 
 // kernelBytes limits how much one call of a kernel reads, so that the call takes at most some ten
 // microseconds. If a single row is longer, a call reads that whole row. The Go runtime cannot
@@ -77,7 +77,7 @@ const kernelBytes = 128 << 10
 func kernelRows(dim int) int { return max(kernelBytes/(4*dim), 1) }
 
 // distancesAt does the same as Distances, with the kernels of level l.
-func distancesAt(l simd.Level, d vectord.Distance, dst, q, rows []float32, slots []uint32) {
+func distancesAt(l simd.Level, d api.Distance, dst, q, rows []float32, slots []uint32) {
 	checkQuery(d, q)
 	dst = dst[:len(slots)]
 	checkSlots(slots, len(rows)/len(q))
@@ -89,7 +89,7 @@ func distancesAt(l simd.Level, d vectord.Distance, dst, q, rows []float32, slots
 }
 
 // scanAt does the same as Scan, with the kernels of level l.
-func scanAt(l simd.Level, d vectord.Distance, dst, q, rows []float32) {
+func scanAt(l simd.Level, d api.Distance, dst, q, rows []float32) {
 	checkQuery(d, q)
 	if len(rows)%len(q) != 0 {
 		panic(fmt.Sprintf("index: %d components are not rows of %d", len(rows), len(q)))
@@ -97,7 +97,7 @@ func scanAt(l simd.Level, d vectord.Distance, dst, q, rows []float32) {
 	dst = dst[:len(rows)/len(q)]
 	for n := min(kernelRows(len(q)), len(ascending)); len(dst) > 0; {
 		n = min(n, len(dst))
-		compareAt(l, d, dst[:n], q, rows, ascending[:n])
+		compareFirstAt(l, d, dst[:n], q, rows)
 		dst, rows = dst[n:], rows[n*len(q):]
 	}
 }
@@ -110,13 +110,13 @@ var ascending = func() (slots [256]uint32) {
 	return slots
 }()
 
-func checkDistance(d vectord.Distance) {
+func checkDistance(d api.Distance) {
 	if !d.Valid() {
 		panic(fmt.Sprintf("index: distance %d is not valid", d))
 	}
 }
 
-func checkQuery(d vectord.Distance, q []float32) {
+func checkQuery(d api.Distance, q []float32) {
 	checkDistance(d)
 	if len(q) == 0 {
 		panic("index: the query has no components")
@@ -146,11 +146,11 @@ func panicPair(a, b int) {
 
 // distancePortable returns the distance function written in Go, which is the reference for the
 // kernels in assembly.
-func distancePortable(d vectord.Distance) func(a, b []float32) float32 {
+func distancePortable(d api.Distance) func(a, b []float32) float32 {
 	switch d {
-	case vectord.Euclid:
+	case api.Euclid:
 		return squaredL2Portable
-	case vectord.Manhattan:
+	case api.Manhattan:
 		return l1Portable
 	}
 	return negativeDotPortable

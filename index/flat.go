@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // flatChunkBytes is the approximate size of the chunks in which a Flat allocates and frees memory.
@@ -31,7 +31,7 @@ const noRow = -1
 // Flat is safe for concurrent use. Searches run in parallel; a change waits until the running
 // searches have ended.
 type Flat struct {
-	distance vectord.Distance
+	distance api.Distance
 	dim      int
 	shift    uint // a chunk has 1<<shift rows
 
@@ -55,7 +55,7 @@ type flatRow struct {
 
 // NewFlat returns an empty index of vectors of length dim compared by d. It panics unless d is
 // valid and dim positive.
-func NewFlat(d vectord.Distance, dim int) *Flat {
+func NewFlat(d api.Distance, dim int) *Flat {
 	checkDistance(d)
 	if dim <= 0 {
 		panic(fmt.Sprintf("index: dimension %d is not positive", dim))

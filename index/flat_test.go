@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // flatModel is the expected content of a Flat: the vectors by slot, and the slots in the order in
@@ -33,7 +33,7 @@ func (m *flatModel) remove(slot uint32) bool {
 	return true
 }
 
-func (m *flatModel) search(d vectord.Distance, q []float32, k int, allow func(uint32) bool) []Neighbor {
+func (m *flatModel) search(d api.Distance, q []float32, k int, allow func(uint32) bool) []Neighbor {
 	var all []Neighbor
 	for slot, v := range m.vectors {
 		if allow == nil || allow(slot) {
@@ -50,7 +50,7 @@ func TestFlatAgainstModel(t *testing.T) {
 	odd := func(slot uint32) bool { return slot%2 == 1 }
 	// With 6,000 components a chunk holds only two rows, so chunks are added and removed often.
 	for _, dim := range []int{3, 6000} {
-		d := vectord.Distance(1 + r.IntN(4))
+		d := api.Distance(1 + r.IntN(4))
 		f := NewFlat(d, dim)
 		m := &flatModel{vectors: map[uint32][]float32{}}
 		for step := range 2000 {
@@ -141,7 +141,7 @@ func TestFlatSteps(t *testing.T) {
 
 func TestFlatGivesMemoryBack(t *testing.T) {
 	const dim, count = 1000, 5000
-	f := NewFlat(vectord.Dot, dim)
+	f := NewFlat(api.Dot, dim)
 	empty := f.MemoryBytes()
 	v := make([]float32, dim)
 	for slot := range uint32(count) {
@@ -164,7 +164,7 @@ func TestFlatGivesMemoryBack(t *testing.T) {
 
 func TestFlatConcurrent(t *testing.T) {
 	const dim, count = 8, 200
-	f := NewFlat(vectord.Euclid, dim)
+	f := NewFlat(api.Euclid, dim)
 	var wg sync.WaitGroup
 	for g := range uint32(4) {
 		wg.Go(func() {
@@ -191,7 +191,7 @@ func TestFlatConcurrent(t *testing.T) {
 }
 
 func TestFlatPanicsOnWrongDimension(t *testing.T) {
-	f := NewFlat(vectord.Dot, 2)
+	f := NewFlat(api.Dot, 2)
 	panics := func(what string, do func()) {
 		t.Helper()
 		defer func() {
@@ -203,7 +203,7 @@ func TestFlatPanicsOnWrongDimension(t *testing.T) {
 	}
 	panics("Add", func() { f.Add(0, []float32{1}) })
 	panics("Search", func() { f.Search(nil, []float32{1, 2, 3}, 1, nil, nil) })
-	panics("NewFlat without a dimension", func() { NewFlat(vectord.Dot, 0) })
+	panics("NewFlat without a dimension", func() { NewFlat(api.Dot, 0) })
 	panics("NewFlat without a distance", func() { NewFlat(0, 2) })
 	if f.Len() != 0 {
 		t.Errorf("a refused vector was stored")
@@ -211,12 +211,12 @@ func TestFlatPanicsOnWrongDimension(t *testing.T) {
 }
 
 func ExampleFlat() {
-	f := NewFlat(vectord.Euclid, 2)
+	f := NewFlat(api.Euclid, 2)
 	f.Add(0, []float32{0, 0})
 	f.Add(1, []float32{3, 4})
 	f.Add(2, []float32{6, 8})
 	for _, n := range f.Search(nil, []float32{0, 1}, 2, nil, nil) {
-		fmt.Printf("slot %d, score %.2f\n", n.Slot, Score(vectord.Euclid, n.Distance))
+		fmt.Printf("slot %d, score %.2f\n", n.Slot, Score(api.Euclid, n.Distance))
 	}
 	// Output:
 	// slot 0, score 1.00
@@ -228,7 +228,7 @@ func BenchmarkFlatSearch(b *testing.B) {
 		b.Run(fmt.Sprint(dim), func(b *testing.B) {
 			const count = 1000
 			r := rand.New(rand.NewPCG(1, 1))
-			f := NewFlat(vectord.Dot, dim)
+			f := NewFlat(api.Dot, dim)
 			for slot := range uint32(count) {
 				f.Add(slot, randomVector(r, dim))
 			}

@@ -1,6 +1,8 @@
 // Package index defines what all vector indexes share: neighbors and their order, exact distances
 // and sets of slots. It also contains Flat, the exact index, which is the reference for all others.
 //
+// This package is stable: later releases do not break programs that use it.
+//
 // An index identifies vectors by slot, a small number that the caller assigns. The caller also
 // handles ids, payloads and filters.
 package index
@@ -9,11 +11,11 @@ import (
 	"cmp"
 	"math"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Neighbor is a slot found by a search. A smaller Distance means nearer, for every
-// vectord.Distance.
+// api.Distance.
 type Neighbor struct {
 	Slot     uint32
 	Distance float32
@@ -46,11 +48,11 @@ func b2i(b bool) int {
 
 // Score converts a distance of DistanceFunc to the score that the API returns: the dot product for
 // Cosine and Dot, the L2 distance for Euclid, the L1 distance for Manhattan.
-func Score(d vectord.Distance, distance float32) float32 {
+func Score(d api.Distance, distance float32) float32 {
 	switch d {
-	case vectord.Cosine, vectord.Dot:
+	case api.Cosine, api.Dot:
 		return 0 - distance // not -distance, which would turn a dot product of zero into -0
-	case vectord.Euclid:
+	case api.Euclid:
 		return float32(math.Sqrt(float64(distance)))
 	}
 	return distance

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 func TestCompare(t *testing.T) {
@@ -39,7 +39,7 @@ func TestDistanceFunc(t *testing.T) {
 			l1 += math.Abs(x - y)
 			l2 += (x - y) * (x - y)
 		}
-		f := func(d vectord.Distance, distance, score float64) {
+		f := func(d api.Distance, distance, score float64) {
 			t.Helper()
 			got := DistanceFunc(d)(a, b)
 			if math.Abs(float64(got)-distance) > 1e-4*(1+math.Abs(distance)) {
@@ -49,12 +49,12 @@ func TestDistanceFunc(t *testing.T) {
 				t.Errorf("%s, dimension %d: score %v, want %v (seed %d)", d, dim, s, score, seed)
 			}
 		}
-		f(vectord.Cosine, -dot, dot)
-		f(vectord.Dot, -dot, dot)
-		f(vectord.Euclid, l2, math.Sqrt(l2))
-		f(vectord.Manhattan, l1, l1)
+		f(api.Cosine, -dot, dot)
+		f(api.Dot, -dot, dot)
+		f(api.Euclid, l2, math.Sqrt(l2))
+		f(api.Manhattan, l1, l1)
 	}
-	if s := Score(vectord.Dot, 0); math.Signbit(float64(s)) {
+	if s := Score(api.Dot, 0); math.Signbit(float64(s)) {
 		t.Errorf("score of orthogonal vectors is %v", s)
 	}
 }
@@ -184,7 +184,7 @@ func ExampleBitset() {
 func ExampleDistances() {
 	rows := []float32{0, 0, 3, 4, 0.5, 0}
 	distances := make([]float32, 2)
-	Distances(vectord.Euclid, distances, []float32{0, 0}, rows, []uint32{1, 2})
+	Distances(api.Euclid, distances, []float32{0, 0}, rows, []uint32{1, 2})
 	fmt.Println(distances)
 	// Output: [25 0.25]
 }
@@ -192,7 +192,7 @@ func ExampleDistances() {
 func ExampleScan() {
 	rows := []float32{0, 0, 3, 4, 0.5, 0}
 	distances := make([]float32, 3)
-	Scan(vectord.Manhattan, distances, []float32{0, 1}, rows)
+	Scan(api.Manhattan, distances, []float32{0, 1}, rows)
 	fmt.Println(distances)
 	// Output: [1 6 1.5]
 }

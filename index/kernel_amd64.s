@@ -36,6 +36,16 @@ DATA tail<>+120(SB)/4, $0x0000001e
 DATA tail<>+124(SB)/4, $0x0000001f
 GLOBL tail<>(SB), RODATA|NOPTR, $128
 
+DATA unsigned<>+0(SB)/4, $0x7fffffff
+DATA unsigned<>+4(SB)/4, $0x7fffffff
+DATA unsigned<>+8(SB)/4, $0x7fffffff
+DATA unsigned<>+12(SB)/4, $0x7fffffff
+DATA unsigned<>+16(SB)/4, $0x7fffffff
+DATA unsigned<>+20(SB)/4, $0x7fffffff
+DATA unsigned<>+24(SB)/4, $0x7fffffff
+DATA unsigned<>+28(SB)/4, $0x7fffffff
+GLOBL unsigned<>(SB), RODATA|NOPTR, $32
+
 // func dotAVX512(a *float32, b *float32, dim int) float32
 // Requires: AVX, AVX512F, AVX512VL
 TEXT ·dotAVX512(SB), NOSPLIT, $0-28
@@ -395,9 +405,9 @@ TEXT ·dotAVX2(SB), NOSPLIT, $0-28
 	VXORPS Y2, Y2, Y2
 	VXORPS Y3, Y3, Y3
 	SUBQ   $0x20, DX
-	JL     tail
+	JL     tail1
 
-step:
+step1:
 	VMOVUPS      (AX), Y4
 	VFNMADD231PS (CX), Y4, Y0
 	VMOVUPS      32(AX), Y4
@@ -409,42 +419,37 @@ step:
 	ADDQ         $0x80, AX
 	ADDQ         $0x80, CX
 	SUBQ         $0x20, DX
-	JGE          step
+	JGE          step1
 
-tail:
+tail1:
 	ADDQ         $0x20, DX
+	JZ           sum1
 	VMOVD        DX, X4
 	VPBROADCASTD X4, Y4
-	CMPQ         DX, $0x00
-	JLE          sum
-	VMOVDQU      tail<>+0(SB), Y5
-	VPCMPGTD     Y5, Y4, Y5
+	VPCMPGTD     tail<>+0(SB), Y4, Y5
 	VMASKMOVPS   (AX), Y5, Y6
 	VMASKMOVPS   (CX), Y5, Y5
 	VFNMADD231PS Y5, Y6, Y0
 	CMPQ         DX, $0x08
-	JLE          sum
-	VMOVDQU      tail<>+32(SB), Y5
-	VPCMPGTD     Y5, Y4, Y5
+	JLE          sum1
+	VPCMPGTD     tail<>+32(SB), Y4, Y5
 	VMASKMOVPS   32(AX), Y5, Y6
 	VMASKMOVPS   32(CX), Y5, Y5
 	VFNMADD231PS Y5, Y6, Y1
 	CMPQ         DX, $0x10
-	JLE          sum
-	VMOVDQU      tail<>+64(SB), Y5
-	VPCMPGTD     Y5, Y4, Y5
+	JLE          sum1
+	VPCMPGTD     tail<>+64(SB), Y4, Y5
 	VMASKMOVPS   64(AX), Y5, Y6
 	VMASKMOVPS   64(CX), Y5, Y5
 	VFNMADD231PS Y5, Y6, Y2
 	CMPQ         DX, $0x18
-	JLE          sum
-	VMOVDQU      tail<>+96(SB), Y5
-	VPCMPGTD     Y5, Y4, Y5
-	VMASKMOVPS   96(AX), Y5, Y4
-	VMASKMOVPS   96(CX), Y5, Y5
-	VFNMADD231PS Y5, Y4, Y3
+	JLE          sum1
+	VPCMPGTD     tail<>+96(SB), Y4, Y4
+	VMASKMOVPS   96(AX), Y4, Y5
+	VMASKMOVPS   96(CX), Y4, Y4
+	VFNMADD231PS Y4, Y5, Y3
 
-sum:
+sum1:
 	VADDPS       Y1, Y0, Y0
 	VADDPS       Y3, Y2, Y2
 	VADDPS       Y2, Y0, Y0
@@ -455,6 +460,218 @@ sum:
 	VMOVSHDUP    X1, X0
 	VADDSS       X1, X0, X1
 	MOVSS        X1, ret+24(FP)
+	VZEROUPPER
+	RET
+
+// func dotScanAVX2(dst *float32, n int, query *float32, rows *float32, dim int)
+// Requires: AVX, AVX2, FMA3
+TEXT ·dotScanAVX2(SB), NOSPLIT, $0-40
+	MOVQ dst+0(FP), AX
+	MOVQ n+8(FP), CX
+	MOVQ rows+24(FP), DX
+
+rows3:
+	CMPQ   CX, $0x03
+	JL     done3
+	MOVQ   dim+32(FP), BX
+	MOVQ   DX, SI
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   DX, DI
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   DX, R8
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   query+16(FP), R9
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+	VXORPS Y6, Y6, Y6
+	VXORPS Y7, Y7, Y7
+	VXORPS Y8, Y8, Y8
+	VXORPS Y9, Y9, Y9
+	VXORPS Y10, Y10, Y10
+	VXORPS Y11, Y11, Y11
+	SUBQ   $0x20, BX
+	JL     tail3
+
+step3:
+	VMOVUPS      (R9), Y12
+	VFNMADD231PS (SI), Y12, Y0
+	VFNMADD231PS (DI), Y12, Y4
+	VFNMADD231PS (R8), Y12, Y8
+	VMOVUPS      32(R9), Y12
+	VFNMADD231PS 32(SI), Y12, Y1
+	VFNMADD231PS 32(DI), Y12, Y5
+	VFNMADD231PS 32(R8), Y12, Y9
+	VMOVUPS      64(R9), Y12
+	VFNMADD231PS 64(SI), Y12, Y2
+	VFNMADD231PS 64(DI), Y12, Y6
+	VFNMADD231PS 64(R8), Y12, Y10
+	VMOVUPS      96(R9), Y12
+	VFNMADD231PS 96(SI), Y12, Y3
+	VFNMADD231PS 96(DI), Y12, Y7
+	VFNMADD231PS 96(R8), Y12, Y11
+	ADDQ         $0x80, R9
+	ADDQ         $0x80, SI
+	ADDQ         $0x80, DI
+	ADDQ         $0x80, R8
+	SUBQ         $0x20, BX
+	JGE          step3
+
+tail3:
+	ADDQ         $0x20, BX
+	JZ           sum3
+	VMOVD        BX, X12
+	VPBROADCASTD X12, Y12
+	VPCMPGTD     tail<>+0(SB), Y12, Y13
+	VMASKMOVPS   (R9), Y13, Y14
+	VMASKMOVPS   (SI), Y13, Y15
+	VFNMADD231PS Y15, Y14, Y0
+	VMASKMOVPS   (DI), Y13, Y15
+	VFNMADD231PS Y15, Y14, Y4
+	VMASKMOVPS   (R8), Y13, Y13
+	VFNMADD231PS Y13, Y14, Y8
+	CMPQ         BX, $0x08
+	JLE          sum3
+	VPCMPGTD     tail<>+32(SB), Y12, Y13
+	VMASKMOVPS   32(R9), Y13, Y14
+	VMASKMOVPS   32(SI), Y13, Y15
+	VFNMADD231PS Y15, Y14, Y1
+	VMASKMOVPS   32(DI), Y13, Y15
+	VFNMADD231PS Y15, Y14, Y5
+	VMASKMOVPS   32(R8), Y13, Y13
+	VFNMADD231PS Y13, Y14, Y9
+	CMPQ         BX, $0x10
+	JLE          sum3
+	VPCMPGTD     tail<>+64(SB), Y12, Y13
+	VMASKMOVPS   64(R9), Y13, Y14
+	VMASKMOVPS   64(SI), Y13, Y15
+	VFNMADD231PS Y15, Y14, Y2
+	VMASKMOVPS   64(DI), Y13, Y15
+	VFNMADD231PS Y15, Y14, Y6
+	VMASKMOVPS   64(R8), Y13, Y13
+	VFNMADD231PS Y13, Y14, Y10
+	CMPQ         BX, $0x18
+	JLE          sum3
+	VPCMPGTD     tail<>+96(SB), Y12, Y12
+	VMASKMOVPS   96(R9), Y12, Y13
+	VMASKMOVPS   96(SI), Y12, Y14
+	VFNMADD231PS Y14, Y13, Y3
+	VMASKMOVPS   96(DI), Y12, Y14
+	VFNMADD231PS Y14, Y13, Y7
+	VMASKMOVPS   96(R8), Y12, Y12
+	VFNMADD231PS Y12, Y13, Y11
+
+sum3:
+	VADDPS       Y1, Y0, Y0
+	VADDPS       Y3, Y2, Y2
+	VADDPS       Y2, Y0, Y0
+	VEXTRACTF128 $0x01, Y0, X1
+	VADDPS       X0, X1, X1
+	VMOVHLPS     X1, X1, X0
+	VADDPS       X1, X0, X1
+	VMOVSHDUP    X1, X0
+	VADDSS       X1, X0, X1
+	VADDPS       Y5, Y4, Y4
+	VADDPS       Y7, Y6, Y6
+	VADDPS       Y6, Y4, Y4
+	VEXTRACTF128 $0x01, Y4, X0
+	VADDPS       X4, X0, X0
+	VMOVHLPS     X0, X0, X2
+	VADDPS       X0, X2, X0
+	VMOVSHDUP    X0, X2
+	VADDSS       X0, X2, X0
+	VADDPS       Y9, Y8, Y8
+	VADDPS       Y11, Y10, Y10
+	VADDPS       Y10, Y8, Y8
+	VEXTRACTF128 $0x01, Y8, X2
+	VADDPS       X8, X2, X2
+	VMOVHLPS     X2, X2, X3
+	VADDPS       X2, X3, X2
+	VMOVSHDUP    X2, X3
+	VADDSS       X2, X3, X2
+	VMOVSS       X1, (AX)
+	VMOVSS       X0, 4(AX)
+	VMOVSS       X2, 8(AX)
+	ADDQ         $0x0c, AX
+	SUBQ         $0x03, CX
+	JMP          rows3
+
+done3:
+rows1:
+	CMPQ   CX, $0x01
+	JL     done1
+	MOVQ   dim+32(FP), BX
+	MOVQ   DX, SI
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   query+16(FP), DI
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	SUBQ   $0x20, BX
+	JL     tail1
+
+step1:
+	VMOVUPS      (DI), Y4
+	VFNMADD231PS (SI), Y4, Y0
+	VMOVUPS      32(DI), Y4
+	VFNMADD231PS 32(SI), Y4, Y1
+	VMOVUPS      64(DI), Y4
+	VFNMADD231PS 64(SI), Y4, Y2
+	VMOVUPS      96(DI), Y4
+	VFNMADD231PS 96(SI), Y4, Y3
+	ADDQ         $0x80, DI
+	ADDQ         $0x80, SI
+	SUBQ         $0x20, BX
+	JGE          step1
+
+tail1:
+	ADDQ         $0x20, BX
+	JZ           sum1
+	VMOVD        BX, X4
+	VPBROADCASTD X4, Y4
+	VPCMPGTD     tail<>+0(SB), Y4, Y5
+	VMASKMOVPS   (DI), Y5, Y6
+	VMASKMOVPS   (SI), Y5, Y5
+	VFNMADD231PS Y5, Y6, Y0
+	CMPQ         BX, $0x08
+	JLE          sum1
+	VPCMPGTD     tail<>+32(SB), Y4, Y5
+	VMASKMOVPS   32(DI), Y5, Y6
+	VMASKMOVPS   32(SI), Y5, Y5
+	VFNMADD231PS Y5, Y6, Y1
+	CMPQ         BX, $0x10
+	JLE          sum1
+	VPCMPGTD     tail<>+64(SB), Y4, Y5
+	VMASKMOVPS   64(DI), Y5, Y6
+	VMASKMOVPS   64(SI), Y5, Y5
+	VFNMADD231PS Y5, Y6, Y2
+	CMPQ         BX, $0x18
+	JLE          sum1
+	VPCMPGTD     tail<>+96(SB), Y4, Y4
+	VMASKMOVPS   96(DI), Y4, Y5
+	VMASKMOVPS   96(SI), Y4, Y4
+	VFNMADD231PS Y4, Y5, Y3
+
+sum1:
+	VADDPS       Y1, Y0, Y0
+	VADDPS       Y3, Y2, Y2
+	VADDPS       Y2, Y0, Y0
+	VEXTRACTF128 $0x01, Y0, X1
+	VADDPS       X0, X1, X1
+	VMOVHLPS     X1, X1, X0
+	VADDPS       X1, X0, X1
+	VMOVSHDUP    X1, X0
+	VADDSS       X1, X0, X1
+	VMOVSS       X1, (AX)
+	ADDQ         $0x04, AX
+	SUBQ         $0x01, CX
+	JMP          rows1
+
+done1:
 	VZEROUPPER
 	RET
 
@@ -865,9 +1082,9 @@ TEXT ·euclidAVX2(SB), NOSPLIT, $0-28
 	VXORPS Y2, Y2, Y2
 	VXORPS Y3, Y3, Y3
 	SUBQ   $0x20, DX
-	JL     tail
+	JL     tail1
 
-step:
+step1:
 	VMOVUPS     (AX), Y4
 	VSUBPS      (CX), Y4, Y4
 	VFMADD231PS Y4, Y4, Y0
@@ -883,46 +1100,41 @@ step:
 	ADDQ        $0x80, AX
 	ADDQ        $0x80, CX
 	SUBQ        $0x20, DX
-	JGE         step
+	JGE         step1
 
-tail:
+tail1:
 	ADDQ         $0x20, DX
+	JZ           sum1
 	VMOVD        DX, X4
 	VPBROADCASTD X4, Y4
-	CMPQ         DX, $0x00
-	JLE          sum
-	VMOVDQU      tail<>+0(SB), Y5
-	VPCMPGTD     Y5, Y4, Y5
+	VPCMPGTD     tail<>+0(SB), Y4, Y5
 	VMASKMOVPS   (AX), Y5, Y6
 	VMASKMOVPS   (CX), Y5, Y5
-	VSUBPS       Y5, Y6, Y6
-	VFMADD231PS  Y6, Y6, Y0
+	VSUBPS       Y5, Y6, Y5
+	VFMADD231PS  Y5, Y5, Y0
 	CMPQ         DX, $0x08
-	JLE          sum
-	VMOVDQU      tail<>+32(SB), Y5
-	VPCMPGTD     Y5, Y4, Y5
+	JLE          sum1
+	VPCMPGTD     tail<>+32(SB), Y4, Y5
 	VMASKMOVPS   32(AX), Y5, Y6
 	VMASKMOVPS   32(CX), Y5, Y5
-	VSUBPS       Y5, Y6, Y6
-	VFMADD231PS  Y6, Y6, Y1
+	VSUBPS       Y5, Y6, Y5
+	VFMADD231PS  Y5, Y5, Y1
 	CMPQ         DX, $0x10
-	JLE          sum
-	VMOVDQU      tail<>+64(SB), Y5
-	VPCMPGTD     Y5, Y4, Y5
+	JLE          sum1
+	VPCMPGTD     tail<>+64(SB), Y4, Y5
 	VMASKMOVPS   64(AX), Y5, Y6
 	VMASKMOVPS   64(CX), Y5, Y5
-	VSUBPS       Y5, Y6, Y6
-	VFMADD231PS  Y6, Y6, Y2
+	VSUBPS       Y5, Y6, Y5
+	VFMADD231PS  Y5, Y5, Y2
 	CMPQ         DX, $0x18
-	JLE          sum
-	VMOVDQU      tail<>+96(SB), Y5
-	VPCMPGTD     Y5, Y4, Y5
-	VMASKMOVPS   96(AX), Y5, Y4
-	VMASKMOVPS   96(CX), Y5, Y5
-	VSUBPS       Y5, Y4, Y4
+	JLE          sum1
+	VPCMPGTD     tail<>+96(SB), Y4, Y4
+	VMASKMOVPS   96(AX), Y4, Y5
+	VMASKMOVPS   96(CX), Y4, Y4
+	VSUBPS       Y4, Y5, Y4
 	VFMADD231PS  Y4, Y4, Y3
 
-sum:
+sum1:
 	VADDPS       Y1, Y0, Y0
 	VADDPS       Y3, Y2, Y2
 	VADDPS       Y2, Y0, Y0
@@ -933,6 +1145,250 @@ sum:
 	VMOVSHDUP    X1, X0
 	VADDSS       X1, X0, X1
 	MOVSS        X1, ret+24(FP)
+	VZEROUPPER
+	RET
+
+// func euclidScanAVX2(dst *float32, n int, query *float32, rows *float32, dim int)
+// Requires: AVX, AVX2, FMA3
+TEXT ·euclidScanAVX2(SB), NOSPLIT, $0-40
+	MOVQ dst+0(FP), AX
+	MOVQ n+8(FP), CX
+	MOVQ rows+24(FP), DX
+
+rows3:
+	CMPQ   CX, $0x03
+	JL     done3
+	MOVQ   dim+32(FP), BX
+	MOVQ   DX, SI
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   DX, DI
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   DX, R8
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   query+16(FP), R9
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+	VXORPS Y6, Y6, Y6
+	VXORPS Y7, Y7, Y7
+	VXORPS Y8, Y8, Y8
+	VXORPS Y9, Y9, Y9
+	VXORPS Y10, Y10, Y10
+	VXORPS Y11, Y11, Y11
+	SUBQ   $0x20, BX
+	JL     tail3
+
+step3:
+	VMOVUPS     (R9), Y12
+	VSUBPS      (SI), Y12, Y13
+	VFMADD231PS Y13, Y13, Y0
+	VSUBPS      (DI), Y12, Y13
+	VFMADD231PS Y13, Y13, Y4
+	VSUBPS      (R8), Y12, Y12
+	VFMADD231PS Y12, Y12, Y8
+	VMOVUPS     32(R9), Y12
+	VSUBPS      32(SI), Y12, Y13
+	VFMADD231PS Y13, Y13, Y1
+	VSUBPS      32(DI), Y12, Y13
+	VFMADD231PS Y13, Y13, Y5
+	VSUBPS      32(R8), Y12, Y12
+	VFMADD231PS Y12, Y12, Y9
+	VMOVUPS     64(R9), Y12
+	VSUBPS      64(SI), Y12, Y13
+	VFMADD231PS Y13, Y13, Y2
+	VSUBPS      64(DI), Y12, Y13
+	VFMADD231PS Y13, Y13, Y6
+	VSUBPS      64(R8), Y12, Y12
+	VFMADD231PS Y12, Y12, Y10
+	VMOVUPS     96(R9), Y12
+	VSUBPS      96(SI), Y12, Y13
+	VFMADD231PS Y13, Y13, Y3
+	VSUBPS      96(DI), Y12, Y13
+	VFMADD231PS Y13, Y13, Y7
+	VSUBPS      96(R8), Y12, Y12
+	VFMADD231PS Y12, Y12, Y11
+	ADDQ        $0x80, R9
+	ADDQ        $0x80, SI
+	ADDQ        $0x80, DI
+	ADDQ        $0x80, R8
+	SUBQ        $0x20, BX
+	JGE         step3
+
+tail3:
+	ADDQ         $0x20, BX
+	JZ           sum3
+	VMOVD        BX, X12
+	VPBROADCASTD X12, Y12
+	VPCMPGTD     tail<>+0(SB), Y12, Y13
+	VMASKMOVPS   (R9), Y13, Y14
+	VMASKMOVPS   (SI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VFMADD231PS  Y15, Y15, Y0
+	VMASKMOVPS   (DI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VFMADD231PS  Y15, Y15, Y4
+	VMASKMOVPS   (R8), Y13, Y13
+	VSUBPS       Y13, Y14, Y13
+	VFMADD231PS  Y13, Y13, Y8
+	CMPQ         BX, $0x08
+	JLE          sum3
+	VPCMPGTD     tail<>+32(SB), Y12, Y13
+	VMASKMOVPS   32(R9), Y13, Y14
+	VMASKMOVPS   32(SI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VFMADD231PS  Y15, Y15, Y1
+	VMASKMOVPS   32(DI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VFMADD231PS  Y15, Y15, Y5
+	VMASKMOVPS   32(R8), Y13, Y13
+	VSUBPS       Y13, Y14, Y13
+	VFMADD231PS  Y13, Y13, Y9
+	CMPQ         BX, $0x10
+	JLE          sum3
+	VPCMPGTD     tail<>+64(SB), Y12, Y13
+	VMASKMOVPS   64(R9), Y13, Y14
+	VMASKMOVPS   64(SI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VFMADD231PS  Y15, Y15, Y2
+	VMASKMOVPS   64(DI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VFMADD231PS  Y15, Y15, Y6
+	VMASKMOVPS   64(R8), Y13, Y13
+	VSUBPS       Y13, Y14, Y13
+	VFMADD231PS  Y13, Y13, Y10
+	CMPQ         BX, $0x18
+	JLE          sum3
+	VPCMPGTD     tail<>+96(SB), Y12, Y12
+	VMASKMOVPS   96(R9), Y12, Y13
+	VMASKMOVPS   96(SI), Y12, Y14
+	VSUBPS       Y14, Y13, Y14
+	VFMADD231PS  Y14, Y14, Y3
+	VMASKMOVPS   96(DI), Y12, Y14
+	VSUBPS       Y14, Y13, Y14
+	VFMADD231PS  Y14, Y14, Y7
+	VMASKMOVPS   96(R8), Y12, Y12
+	VSUBPS       Y12, Y13, Y12
+	VFMADD231PS  Y12, Y12, Y11
+
+sum3:
+	VADDPS       Y1, Y0, Y0
+	VADDPS       Y3, Y2, Y2
+	VADDPS       Y2, Y0, Y0
+	VEXTRACTF128 $0x01, Y0, X1
+	VADDPS       X0, X1, X1
+	VMOVHLPS     X1, X1, X0
+	VADDPS       X1, X0, X1
+	VMOVSHDUP    X1, X0
+	VADDSS       X1, X0, X1
+	VADDPS       Y5, Y4, Y4
+	VADDPS       Y7, Y6, Y6
+	VADDPS       Y6, Y4, Y4
+	VEXTRACTF128 $0x01, Y4, X0
+	VADDPS       X4, X0, X0
+	VMOVHLPS     X0, X0, X2
+	VADDPS       X0, X2, X0
+	VMOVSHDUP    X0, X2
+	VADDSS       X0, X2, X0
+	VADDPS       Y9, Y8, Y8
+	VADDPS       Y11, Y10, Y10
+	VADDPS       Y10, Y8, Y8
+	VEXTRACTF128 $0x01, Y8, X2
+	VADDPS       X8, X2, X2
+	VMOVHLPS     X2, X2, X3
+	VADDPS       X2, X3, X2
+	VMOVSHDUP    X2, X3
+	VADDSS       X2, X3, X2
+	VMOVSS       X1, (AX)
+	VMOVSS       X0, 4(AX)
+	VMOVSS       X2, 8(AX)
+	ADDQ         $0x0c, AX
+	SUBQ         $0x03, CX
+	JMP          rows3
+
+done3:
+rows1:
+	CMPQ   CX, $0x01
+	JL     done1
+	MOVQ   dim+32(FP), BX
+	MOVQ   DX, SI
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   query+16(FP), DI
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	SUBQ   $0x20, BX
+	JL     tail1
+
+step1:
+	VMOVUPS     (DI), Y4
+	VSUBPS      (SI), Y4, Y4
+	VFMADD231PS Y4, Y4, Y0
+	VMOVUPS     32(DI), Y4
+	VSUBPS      32(SI), Y4, Y4
+	VFMADD231PS Y4, Y4, Y1
+	VMOVUPS     64(DI), Y4
+	VSUBPS      64(SI), Y4, Y4
+	VFMADD231PS Y4, Y4, Y2
+	VMOVUPS     96(DI), Y4
+	VSUBPS      96(SI), Y4, Y4
+	VFMADD231PS Y4, Y4, Y3
+	ADDQ        $0x80, DI
+	ADDQ        $0x80, SI
+	SUBQ        $0x20, BX
+	JGE         step1
+
+tail1:
+	ADDQ         $0x20, BX
+	JZ           sum1
+	VMOVD        BX, X4
+	VPBROADCASTD X4, Y4
+	VPCMPGTD     tail<>+0(SB), Y4, Y5
+	VMASKMOVPS   (DI), Y5, Y6
+	VMASKMOVPS   (SI), Y5, Y5
+	VSUBPS       Y5, Y6, Y5
+	VFMADD231PS  Y5, Y5, Y0
+	CMPQ         BX, $0x08
+	JLE          sum1
+	VPCMPGTD     tail<>+32(SB), Y4, Y5
+	VMASKMOVPS   32(DI), Y5, Y6
+	VMASKMOVPS   32(SI), Y5, Y5
+	VSUBPS       Y5, Y6, Y5
+	VFMADD231PS  Y5, Y5, Y1
+	CMPQ         BX, $0x10
+	JLE          sum1
+	VPCMPGTD     tail<>+64(SB), Y4, Y5
+	VMASKMOVPS   64(DI), Y5, Y6
+	VMASKMOVPS   64(SI), Y5, Y5
+	VSUBPS       Y5, Y6, Y5
+	VFMADD231PS  Y5, Y5, Y2
+	CMPQ         BX, $0x18
+	JLE          sum1
+	VPCMPGTD     tail<>+96(SB), Y4, Y4
+	VMASKMOVPS   96(DI), Y4, Y5
+	VMASKMOVPS   96(SI), Y4, Y4
+	VSUBPS       Y4, Y5, Y4
+	VFMADD231PS  Y4, Y4, Y3
+
+sum1:
+	VADDPS       Y1, Y0, Y0
+	VADDPS       Y3, Y2, Y2
+	VADDPS       Y2, Y0, Y0
+	VEXTRACTF128 $0x01, Y0, X1
+	VADDPS       X0, X1, X1
+	VMOVHLPS     X1, X1, X0
+	VADDPS       X1, X0, X1
+	VMOVSHDUP    X1, X0
+	VADDSS       X1, X0, X1
+	VMOVSS       X1, (AX)
+	ADDQ         $0x04, AX
+	SUBQ         $0x01, CX
+	JMP          rows1
+
+done1:
 	VZEROUPPER
 	RET
 
@@ -1387,82 +1843,75 @@ done:
 // func manhattanAVX2(a *float32, b *float32, dim int) float32
 // Requires: AVX, AVX2, SSE
 TEXT ·manhattanAVX2(SB), NOSPLIT, $0-28
-	MOVQ     a+0(FP), AX
-	MOVQ     b+8(FP), CX
-	MOVQ     dim+16(FP), DX
-	VXORPS   Y0, Y0, Y0
-	VXORPS   Y1, Y1, Y1
-	VXORPS   Y2, Y2, Y2
-	VXORPS   Y3, Y3, Y3
-	VPCMPEQD Y4, Y4, Y4
-	VPSRLD   $0x01, Y4, Y4
-	SUBQ     $0x20, DX
-	JL       tail
+	MOVQ   a+0(FP), AX
+	MOVQ   b+8(FP), CX
+	MOVQ   dim+16(FP), DX
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	SUBQ   $0x20, DX
+	JL     tail1
 
-step:
-	VMOVUPS (AX), Y5
-	VSUBPS  (CX), Y5, Y5
-	VANDPS  Y4, Y5, Y5
-	VADDPS  Y5, Y0, Y0
-	VMOVUPS 32(AX), Y5
-	VSUBPS  32(CX), Y5, Y5
-	VANDPS  Y4, Y5, Y5
-	VADDPS  Y5, Y1, Y1
-	VMOVUPS 64(AX), Y5
-	VSUBPS  64(CX), Y5, Y5
-	VANDPS  Y4, Y5, Y5
-	VADDPS  Y5, Y2, Y2
-	VMOVUPS 96(AX), Y5
-	VSUBPS  96(CX), Y5, Y5
-	VANDPS  Y4, Y5, Y5
-	VADDPS  Y5, Y3, Y3
+step1:
+	VMOVUPS (AX), Y4
+	VSUBPS  (CX), Y4, Y4
+	VANDPS  unsigned<>+0(SB), Y4, Y4
+	VADDPS  Y4, Y0, Y0
+	VMOVUPS 32(AX), Y4
+	VSUBPS  32(CX), Y4, Y4
+	VANDPS  unsigned<>+0(SB), Y4, Y4
+	VADDPS  Y4, Y1, Y1
+	VMOVUPS 64(AX), Y4
+	VSUBPS  64(CX), Y4, Y4
+	VANDPS  unsigned<>+0(SB), Y4, Y4
+	VADDPS  Y4, Y2, Y2
+	VMOVUPS 96(AX), Y4
+	VSUBPS  96(CX), Y4, Y4
+	VANDPS  unsigned<>+0(SB), Y4, Y4
+	VADDPS  Y4, Y3, Y3
 	ADDQ    $0x80, AX
 	ADDQ    $0x80, CX
 	SUBQ    $0x20, DX
-	JGE     step
+	JGE     step1
 
-tail:
+tail1:
 	ADDQ         $0x20, DX
-	VMOVD        DX, X5
-	VPBROADCASTD X5, Y5
-	CMPQ         DX, $0x00
-	JLE          sum
-	VMOVDQU      tail<>+0(SB), Y6
-	VPCMPGTD     Y6, Y5, Y6
-	VMASKMOVPS   (AX), Y6, Y7
-	VMASKMOVPS   (CX), Y6, Y6
-	VSUBPS       Y6, Y7, Y7
-	VANDPS       Y4, Y7, Y7
-	VADDPS       Y7, Y0, Y0
+	JZ           sum1
+	VMOVD        DX, X4
+	VPBROADCASTD X4, Y4
+	VPCMPGTD     tail<>+0(SB), Y4, Y5
+	VMASKMOVPS   (AX), Y5, Y6
+	VMASKMOVPS   (CX), Y5, Y5
+	VSUBPS       Y5, Y6, Y5
+	VANDPS       unsigned<>+0(SB), Y5, Y5
+	VADDPS       Y5, Y0, Y0
 	CMPQ         DX, $0x08
-	JLE          sum
-	VMOVDQU      tail<>+32(SB), Y6
-	VPCMPGTD     Y6, Y5, Y6
-	VMASKMOVPS   32(AX), Y6, Y7
-	VMASKMOVPS   32(CX), Y6, Y6
-	VSUBPS       Y6, Y7, Y7
-	VANDPS       Y4, Y7, Y7
-	VADDPS       Y7, Y1, Y1
+	JLE          sum1
+	VPCMPGTD     tail<>+32(SB), Y4, Y5
+	VMASKMOVPS   32(AX), Y5, Y6
+	VMASKMOVPS   32(CX), Y5, Y5
+	VSUBPS       Y5, Y6, Y5
+	VANDPS       unsigned<>+0(SB), Y5, Y5
+	VADDPS       Y5, Y1, Y1
 	CMPQ         DX, $0x10
-	JLE          sum
-	VMOVDQU      tail<>+64(SB), Y6
-	VPCMPGTD     Y6, Y5, Y6
-	VMASKMOVPS   64(AX), Y6, Y7
-	VMASKMOVPS   64(CX), Y6, Y6
-	VSUBPS       Y6, Y7, Y7
-	VANDPS       Y4, Y7, Y7
-	VADDPS       Y7, Y2, Y2
+	JLE          sum1
+	VPCMPGTD     tail<>+64(SB), Y4, Y5
+	VMASKMOVPS   64(AX), Y5, Y6
+	VMASKMOVPS   64(CX), Y5, Y5
+	VSUBPS       Y5, Y6, Y5
+	VANDPS       unsigned<>+0(SB), Y5, Y5
+	VADDPS       Y5, Y2, Y2
 	CMPQ         DX, $0x18
-	JLE          sum
-	VMOVDQU      tail<>+96(SB), Y6
-	VPCMPGTD     Y6, Y5, Y6
-	VMASKMOVPS   96(AX), Y6, Y5
-	VMASKMOVPS   96(CX), Y6, Y6
-	VSUBPS       Y6, Y5, Y5
-	VANDPS       Y4, Y5, Y5
-	VADDPS       Y5, Y3, Y3
+	JLE          sum1
+	VPCMPGTD     tail<>+96(SB), Y4, Y4
+	VMASKMOVPS   96(AX), Y4, Y5
+	VMASKMOVPS   96(CX), Y4, Y4
+	VSUBPS       Y4, Y5, Y4
+	VANDPS       unsigned<>+0(SB), Y4, Y4
+	VADDPS       Y4, Y3, Y3
 
-sum:
+sum1:
 	VADDPS       Y1, Y0, Y0
 	VADDPS       Y3, Y2, Y2
 	VADDPS       Y2, Y0, Y0
@@ -1473,6 +1922,282 @@ sum:
 	VMOVSHDUP    X1, X0
 	VADDSS       X1, X0, X1
 	MOVSS        X1, ret+24(FP)
+	VZEROUPPER
+	RET
+
+// func manhattanScanAVX2(dst *float32, n int, query *float32, rows *float32, dim int)
+// Requires: AVX, AVX2
+TEXT ·manhattanScanAVX2(SB), NOSPLIT, $0-40
+	MOVQ dst+0(FP), AX
+	MOVQ n+8(FP), CX
+	MOVQ rows+24(FP), DX
+
+rows3:
+	CMPQ   CX, $0x03
+	JL     done3
+	MOVQ   dim+32(FP), BX
+	MOVQ   DX, SI
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   DX, DI
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   DX, R8
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   query+16(FP), R9
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+	VXORPS Y6, Y6, Y6
+	VXORPS Y7, Y7, Y7
+	VXORPS Y8, Y8, Y8
+	VXORPS Y9, Y9, Y9
+	VXORPS Y10, Y10, Y10
+	VXORPS Y11, Y11, Y11
+	SUBQ   $0x20, BX
+	JL     tail3
+
+step3:
+	VMOVUPS (R9), Y12
+	VSUBPS  (SI), Y12, Y13
+	VANDPS  unsigned<>+0(SB), Y13, Y13
+	VADDPS  Y13, Y0, Y0
+	VSUBPS  (DI), Y12, Y13
+	VANDPS  unsigned<>+0(SB), Y13, Y13
+	VADDPS  Y13, Y4, Y4
+	VSUBPS  (R8), Y12, Y12
+	VANDPS  unsigned<>+0(SB), Y12, Y12
+	VADDPS  Y12, Y8, Y8
+	VMOVUPS 32(R9), Y12
+	VSUBPS  32(SI), Y12, Y13
+	VANDPS  unsigned<>+0(SB), Y13, Y13
+	VADDPS  Y13, Y1, Y1
+	VSUBPS  32(DI), Y12, Y13
+	VANDPS  unsigned<>+0(SB), Y13, Y13
+	VADDPS  Y13, Y5, Y5
+	VSUBPS  32(R8), Y12, Y12
+	VANDPS  unsigned<>+0(SB), Y12, Y12
+	VADDPS  Y12, Y9, Y9
+	VMOVUPS 64(R9), Y12
+	VSUBPS  64(SI), Y12, Y13
+	VANDPS  unsigned<>+0(SB), Y13, Y13
+	VADDPS  Y13, Y2, Y2
+	VSUBPS  64(DI), Y12, Y13
+	VANDPS  unsigned<>+0(SB), Y13, Y13
+	VADDPS  Y13, Y6, Y6
+	VSUBPS  64(R8), Y12, Y12
+	VANDPS  unsigned<>+0(SB), Y12, Y12
+	VADDPS  Y12, Y10, Y10
+	VMOVUPS 96(R9), Y12
+	VSUBPS  96(SI), Y12, Y13
+	VANDPS  unsigned<>+0(SB), Y13, Y13
+	VADDPS  Y13, Y3, Y3
+	VSUBPS  96(DI), Y12, Y13
+	VANDPS  unsigned<>+0(SB), Y13, Y13
+	VADDPS  Y13, Y7, Y7
+	VSUBPS  96(R8), Y12, Y12
+	VANDPS  unsigned<>+0(SB), Y12, Y12
+	VADDPS  Y12, Y11, Y11
+	ADDQ    $0x80, R9
+	ADDQ    $0x80, SI
+	ADDQ    $0x80, DI
+	ADDQ    $0x80, R8
+	SUBQ    $0x20, BX
+	JGE     step3
+
+tail3:
+	ADDQ         $0x20, BX
+	JZ           sum3
+	VMOVD        BX, X12
+	VPBROADCASTD X12, Y12
+	VPCMPGTD     tail<>+0(SB), Y12, Y13
+	VMASKMOVPS   (R9), Y13, Y14
+	VMASKMOVPS   (SI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VANDPS       unsigned<>+0(SB), Y15, Y15
+	VADDPS       Y15, Y0, Y0
+	VMASKMOVPS   (DI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VANDPS       unsigned<>+0(SB), Y15, Y15
+	VADDPS       Y15, Y4, Y4
+	VMASKMOVPS   (R8), Y13, Y13
+	VSUBPS       Y13, Y14, Y13
+	VANDPS       unsigned<>+0(SB), Y13, Y13
+	VADDPS       Y13, Y8, Y8
+	CMPQ         BX, $0x08
+	JLE          sum3
+	VPCMPGTD     tail<>+32(SB), Y12, Y13
+	VMASKMOVPS   32(R9), Y13, Y14
+	VMASKMOVPS   32(SI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VANDPS       unsigned<>+0(SB), Y15, Y15
+	VADDPS       Y15, Y1, Y1
+	VMASKMOVPS   32(DI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VANDPS       unsigned<>+0(SB), Y15, Y15
+	VADDPS       Y15, Y5, Y5
+	VMASKMOVPS   32(R8), Y13, Y13
+	VSUBPS       Y13, Y14, Y13
+	VANDPS       unsigned<>+0(SB), Y13, Y13
+	VADDPS       Y13, Y9, Y9
+	CMPQ         BX, $0x10
+	JLE          sum3
+	VPCMPGTD     tail<>+64(SB), Y12, Y13
+	VMASKMOVPS   64(R9), Y13, Y14
+	VMASKMOVPS   64(SI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VANDPS       unsigned<>+0(SB), Y15, Y15
+	VADDPS       Y15, Y2, Y2
+	VMASKMOVPS   64(DI), Y13, Y15
+	VSUBPS       Y15, Y14, Y15
+	VANDPS       unsigned<>+0(SB), Y15, Y15
+	VADDPS       Y15, Y6, Y6
+	VMASKMOVPS   64(R8), Y13, Y13
+	VSUBPS       Y13, Y14, Y13
+	VANDPS       unsigned<>+0(SB), Y13, Y13
+	VADDPS       Y13, Y10, Y10
+	CMPQ         BX, $0x18
+	JLE          sum3
+	VPCMPGTD     tail<>+96(SB), Y12, Y12
+	VMASKMOVPS   96(R9), Y12, Y13
+	VMASKMOVPS   96(SI), Y12, Y14
+	VSUBPS       Y14, Y13, Y14
+	VANDPS       unsigned<>+0(SB), Y14, Y14
+	VADDPS       Y14, Y3, Y3
+	VMASKMOVPS   96(DI), Y12, Y14
+	VSUBPS       Y14, Y13, Y14
+	VANDPS       unsigned<>+0(SB), Y14, Y14
+	VADDPS       Y14, Y7, Y7
+	VMASKMOVPS   96(R8), Y12, Y12
+	VSUBPS       Y12, Y13, Y12
+	VANDPS       unsigned<>+0(SB), Y12, Y12
+	VADDPS       Y12, Y11, Y11
+
+sum3:
+	VADDPS       Y1, Y0, Y0
+	VADDPS       Y3, Y2, Y2
+	VADDPS       Y2, Y0, Y0
+	VEXTRACTF128 $0x01, Y0, X1
+	VADDPS       X0, X1, X1
+	VMOVHLPS     X1, X1, X0
+	VADDPS       X1, X0, X1
+	VMOVSHDUP    X1, X0
+	VADDSS       X1, X0, X1
+	VADDPS       Y5, Y4, Y4
+	VADDPS       Y7, Y6, Y6
+	VADDPS       Y6, Y4, Y4
+	VEXTRACTF128 $0x01, Y4, X0
+	VADDPS       X4, X0, X0
+	VMOVHLPS     X0, X0, X2
+	VADDPS       X0, X2, X0
+	VMOVSHDUP    X0, X2
+	VADDSS       X0, X2, X0
+	VADDPS       Y9, Y8, Y8
+	VADDPS       Y11, Y10, Y10
+	VADDPS       Y10, Y8, Y8
+	VEXTRACTF128 $0x01, Y8, X2
+	VADDPS       X8, X2, X2
+	VMOVHLPS     X2, X2, X3
+	VADDPS       X2, X3, X2
+	VMOVSHDUP    X2, X3
+	VADDSS       X2, X3, X2
+	VMOVSS       X1, (AX)
+	VMOVSS       X0, 4(AX)
+	VMOVSS       X2, 8(AX)
+	ADDQ         $0x0c, AX
+	SUBQ         $0x03, CX
+	JMP          rows3
+
+done3:
+rows1:
+	CMPQ   CX, $0x01
+	JL     done1
+	MOVQ   dim+32(FP), BX
+	MOVQ   DX, SI
+	LEAQ   (DX)(BX*4), DX
+	MOVQ   query+16(FP), DI
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	SUBQ   $0x20, BX
+	JL     tail1
+
+step1:
+	VMOVUPS (DI), Y4
+	VSUBPS  (SI), Y4, Y4
+	VANDPS  unsigned<>+0(SB), Y4, Y4
+	VADDPS  Y4, Y0, Y0
+	VMOVUPS 32(DI), Y4
+	VSUBPS  32(SI), Y4, Y4
+	VANDPS  unsigned<>+0(SB), Y4, Y4
+	VADDPS  Y4, Y1, Y1
+	VMOVUPS 64(DI), Y4
+	VSUBPS  64(SI), Y4, Y4
+	VANDPS  unsigned<>+0(SB), Y4, Y4
+	VADDPS  Y4, Y2, Y2
+	VMOVUPS 96(DI), Y4
+	VSUBPS  96(SI), Y4, Y4
+	VANDPS  unsigned<>+0(SB), Y4, Y4
+	VADDPS  Y4, Y3, Y3
+	ADDQ    $0x80, DI
+	ADDQ    $0x80, SI
+	SUBQ    $0x20, BX
+	JGE     step1
+
+tail1:
+	ADDQ         $0x20, BX
+	JZ           sum1
+	VMOVD        BX, X4
+	VPBROADCASTD X4, Y4
+	VPCMPGTD     tail<>+0(SB), Y4, Y5
+	VMASKMOVPS   (DI), Y5, Y6
+	VMASKMOVPS   (SI), Y5, Y5
+	VSUBPS       Y5, Y6, Y5
+	VANDPS       unsigned<>+0(SB), Y5, Y5
+	VADDPS       Y5, Y0, Y0
+	CMPQ         BX, $0x08
+	JLE          sum1
+	VPCMPGTD     tail<>+32(SB), Y4, Y5
+	VMASKMOVPS   32(DI), Y5, Y6
+	VMASKMOVPS   32(SI), Y5, Y5
+	VSUBPS       Y5, Y6, Y5
+	VANDPS       unsigned<>+0(SB), Y5, Y5
+	VADDPS       Y5, Y1, Y1
+	CMPQ         BX, $0x10
+	JLE          sum1
+	VPCMPGTD     tail<>+64(SB), Y4, Y5
+	VMASKMOVPS   64(DI), Y5, Y6
+	VMASKMOVPS   64(SI), Y5, Y5
+	VSUBPS       Y5, Y6, Y5
+	VANDPS       unsigned<>+0(SB), Y5, Y5
+	VADDPS       Y5, Y2, Y2
+	CMPQ         BX, $0x18
+	JLE          sum1
+	VPCMPGTD     tail<>+96(SB), Y4, Y4
+	VMASKMOVPS   96(DI), Y4, Y5
+	VMASKMOVPS   96(SI), Y4, Y4
+	VSUBPS       Y4, Y5, Y4
+	VANDPS       unsigned<>+0(SB), Y4, Y4
+	VADDPS       Y4, Y3, Y3
+
+sum1:
+	VADDPS       Y1, Y0, Y0
+	VADDPS       Y3, Y2, Y2
+	VADDPS       Y2, Y0, Y0
+	VEXTRACTF128 $0x01, Y0, X1
+	VADDPS       X0, X1, X1
+	VMOVHLPS     X1, X1, X0
+	VADDPS       X1, X0, X1
+	VMOVSHDUP    X1, X0
+	VADDSS       X1, X0, X1
+	VMOVSS       X1, (AX)
+	ADDQ         $0x04, AX
+	SUBQ         $0x01, CX
+	JMP          rows1
+
+done1:
 	VZEROUPPER
 	RET
 

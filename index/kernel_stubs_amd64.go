@@ -17,6 +17,11 @@ func dotListAVX512(dst *float32, n int, query *float32, rows *float32, dim int, 
 //go:noescape
 func dotAVX2(a *float32, b *float32, dim int) float32
 
+// dotScanAVX2 sets dst[i] = -sum(a*b) for the query a and each of the first n rows b.
+//
+//go:noescape
+func dotScanAVX2(dst *float32, n int, query *float32, rows *float32, dim int)
+
 // euclidAVX512 returns sum((a-b)^2) over dim components.
 //
 //go:noescape
@@ -32,6 +37,11 @@ func euclidListAVX512(dst *float32, n int, query *float32, rows *float32, dim in
 //go:noescape
 func euclidAVX2(a *float32, b *float32, dim int) float32
 
+// euclidScanAVX2 sets dst[i] = sum((a-b)^2) for the query a and each of the first n rows b.
+//
+//go:noescape
+func euclidScanAVX2(dst *float32, n int, query *float32, rows *float32, dim int)
+
 // manhattanAVX512 returns sum(|a-b|) over dim components.
 //
 //go:noescape
@@ -46,6 +56,11 @@ func manhattanListAVX512(dst *float32, n int, query *float32, rows *float32, dim
 //
 //go:noescape
 func manhattanAVX2(a *float32, b *float32, dim int) float32
+
+// manhattanScanAVX2 sets dst[i] = sum(|a-b|) for the query a and each of the first n rows b.
+//
+//go:noescape
+func manhattanScanAVX2(dst *float32, n int, query *float32, rows *float32, dim int)
 
 // prefetch loads the beginnings of the n rows at slots into the cache. A row has dim components.
 //

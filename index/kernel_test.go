@@ -8,11 +8,11 @@ import (
 	"testing"
 	"unsafe"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
-var distances = []vectord.Distance{vectord.Cosine, vectord.Dot, vectord.Euclid, vectord.Manhattan}
+var distances = []api.Distance{api.Cosine, api.Dot, api.Euclid, api.Manhattan}
 
 // levels returns the levels that this machine supports, and logs the missing ones.
 func levels(tb testing.TB) []simd.Level {
@@ -27,7 +27,7 @@ func levels(tb testing.TB) []simd.Level {
 
 // checkForms computes distances in three ways: for a list of slots, in a scan, and for single
 // pairs. All three must give the same bits, and be close to sums in float64.
-func checkForms(t *testing.T, l simd.Level, d vectord.Distance, q, rows []float32, slots []uint32) {
+func checkForms(t *testing.T, l simd.Level, d api.Distance, q, rows []float32, slots []uint32) {
 	t.Helper()
 	const canary = 0x1p100
 	list := slices.Repeat([]float32{canary}, len(slots)+1)
@@ -62,7 +62,7 @@ func sameBits(a, b float32) bool {
 
 // checkFloat returns an error if got differs from the distance between a and b by more than
 // float32's rounding explains.
-func checkFloat(d vectord.Distance, a, b []float32, got float32) error {
+func checkFloat(d api.Distance, a, b []float32, got float32) error {
 	const (
 		tolerance = 1e-5 // relative to the sum of magnitudes
 		overflow  = math.MaxFloat32 * (1 - tolerance)
@@ -72,9 +72,9 @@ func checkFloat(d vectord.Distance, a, b []float32, got float32) error {
 		x, y := float64(a[i]), float64(b[i])
 		term := -x * y
 		switch d {
-		case vectord.Euclid:
+		case api.Euclid:
 			term = (x - y) * (x - y)
-		case vectord.Manhattan:
+		case api.Manhattan:
 			term = math.Abs(x - y)
 		}
 		want += term
@@ -88,7 +88,7 @@ func checkFloat(d vectord.Distance, a, b []float32, got float32) error {
 		ok = got != got
 	case magnitude <= overflow, finite:
 		ok = math.Abs(float64(got)-want) <= tolerance*magnitude+underflow
-	case d == vectord.Euclid || d == vectord.Manhattan: // no term is negative
+	case d == api.Euclid || d == api.Manhattan: // no term is negative
 		ok = math.IsInf(float64(got), 1)
 	default: // terms of both signs may have overflowed
 		ok = true
@@ -219,7 +219,7 @@ func TestDistancesInPieces(t *testing.T) {
 			slots[i] = uint32(r.IntN(shape.count))
 		}
 		for _, l := range levels(t) {
-			checkForms(t, l, vectord.Euclid, q, rows, slots)
+			checkForms(t, l, api.Euclid, q, rows, slots)
 		}
 	}
 }
@@ -291,7 +291,7 @@ var benchmarkDims = []int{4, 16, 100, 128, 384, 768, 1536}
 
 // benchmarkForm reports the time of one distance as ns/op, for each level. run computes some
 // distances and returns their number.
-func benchmarkForm(b *testing.B, prepare func(l simd.Level, d vectord.Distance, dim int) (run func() int)) {
+func benchmarkForm(b *testing.B, prepare func(l simd.Level, d api.Distance, dim int) (run func() int)) {
 	for _, d := range distances[1:] {
 		for _, dim := range benchmarkDims {
 			for _, l := range levels(b) {
@@ -308,7 +308,7 @@ func benchmarkForm(b *testing.B, prepare func(l simd.Level, d vectord.Distance, 
 
 // BenchmarkPair measures the distance between two vectors in the L1 cache.
 func BenchmarkPair(b *testing.B) {
-	benchmarkForm(b, func(l simd.Level, d vectord.Distance, dim int) func() int {
+	benchmarkForm(b, func(l simd.Level, d api.Distance, dim int) func() int {
 		r := rand.New(rand.NewPCG(1, 2))
 		x, y := randomVector(r, dim), randomVector(r, dim)
 		distance := distanceAt(l, d)
@@ -347,7 +347,7 @@ func gatherList(dim int) func() []uint32 {
 
 // BenchmarkList measures Distances for lists of rows scattered over 256 MiB, per distance.
 func BenchmarkList(b *testing.B) {
-	benchmarkForm(b, func(l simd.Level, d vectord.Distance, dim int) func() int {
+	benchmarkForm(b, func(l simd.Level, d api.Distance, dim int) func() int {
 		next, q, dst := gatherList(dim), make([]float32, dim), make([]float32, 30)
 		return func() int {
 			slots := next()
@@ -359,7 +359,7 @@ func BenchmarkList(b *testing.B) {
 
 // BenchmarkPairs computes the distances of BenchmarkList one pair at a time.
 func BenchmarkPairs(b *testing.B) {
-	benchmarkForm(b, func(l simd.Level, d vectord.Distance, dim int) func() int {
+	benchmarkForm(b, func(l simd.Level, d api.Distance, dim int) func() int {
 		next, q, dst := gatherList(dim), make([]float32, dim), make([]float32, 30)
 		distance := distanceAt(l, d)
 		return func() int {
@@ -374,7 +374,7 @@ func BenchmarkPairs(b *testing.B) {
 
 // BenchmarkScan measures a scan of 512 KiB, which fit into the L2 cache, per distance.
 func BenchmarkScan(b *testing.B) {
-	benchmarkForm(b, func(l simd.Level, d vectord.Distance, dim int) func() int {
+	benchmarkForm(b, func(l simd.Level, d api.Distance, dim int) func() int {
 		count := 512 << 10 / 4 / dim
 		q, rows, dst := make([]float32, dim), slices.Repeat([]float32{1}, count*dim), make([]float32, count)
 		return func() int {
@@ -398,7 +398,7 @@ func TestWholeNumbersAreExact(t *testing.T) {
 				squares += (a[i] - b[i]) * (a[i] - b[i])
 				sum += float32(math.Abs(float64(a[i] - b[i])))
 			}
-			for d, want := range map[vectord.Distance]float32{vectord.Dot: -dot, vectord.Euclid: squares, vectord.Manhattan: sum} {
+			for d, want := range map[api.Distance]float32{api.Dot: -dot, api.Euclid: squares, api.Manhattan: sum} {
 				if got := distanceAt(l, d)(a, b); got != want {
 					t.Errorf("%s, %s, dimension %d: %v, want %v", l, d, dim, got, want)
 				}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/replication"
 )
 
@@ -12,11 +12,11 @@ import (
 // only, so its results count as durable at once.
 type counter int
 
-func (c *counter) Apply(entries []vectord.Entry) ([]vectord.Result, func() error, error) {
-	results := make([]vectord.Result, len(entries))
+func (c *counter) Apply(entries []logentry.Entry) ([]logentry.Result, func() error, error) {
+	results := make([]logentry.Result, len(entries))
 	for i, e := range entries {
 		*c += counter(len(e.Command))
-		results[i] = vectord.Result{Index: e.Index, Value: int(*c)}
+		results[i] = logentry.Result{Index: e.Index, Value: int(*c)}
 	}
 	return results, func() error { return nil }, nil
 }

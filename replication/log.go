@@ -1,12 +1,14 @@
 // Package replication puts opaque commands in one order and applies them. Standalone does this on a
 // single node. Other implementations of Log do it on every replica. Only the Applier interprets the
 // commands.
+//
+// This package is not stable: its API may change in any release.
 package replication
 
 import (
 	"context"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/logentry"
 )
 
 // Log puts commands in one order. Its methods may be called from any goroutine.
@@ -16,7 +18,7 @@ import (
 type Log interface {
 	// Propose appends a command to the log. It returns the command's result once the command's
 	// effects are durable and visible. The caller must not change command after the call, whatever
-	// Propose returns. Errors by kind (vectord.KindOf):
+	// Propose returns. Errors by kind (api.KindOf):
 	//
 	//   - KindOverloaded, KindTooLarge, KindClosed: refused, and without effect.
 	//   - KindTimeout: ctx ended. The text says whether the command was not accepted, or the
@@ -25,7 +27,7 @@ type Log interface {
 	//
 	// If the Applier refuses the command, that is not an error of the log: the refusal is in the
 	// Result.
-	Propose(ctx context.Context, group uint32, command []byte) (vectord.Result, error)
+	Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error)
 
 	// Barrier returns once every entry that was accepted before the call is applied and durable.
 	// index is the index of the last of these entries.
@@ -46,5 +48,5 @@ type Applier interface {
 	//
 	// The commands in entries are valid only during the call of Apply. An error means that the
 	// state cannot be trusted any more, and is fatal to the log.
-	Apply(entries []vectord.Entry) (results []vectord.Result, durable func() error, err error)
+	Apply(entries []logentry.Entry) (results []logentry.Result, durable func() error, err error)
 }

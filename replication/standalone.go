@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/span"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/tracing"
 )
 
 // Defaults of StandaloneOptions.
@@ -105,9 +107,9 @@ type Standalone struct {
 	lastIndex  uint64
 	lastMillis int64
 
-	taken      int       // bytes of the batches in flight
-	answeredAt time.Time // when the last batch was durable
-	perByte    float64   // nanoseconds that the log needs per byte, a moving average
+	taken       int       // bytes of the batches in flight
+	respondedAt time.Time // when the last batch was durable
+	perByte     float64   // nanoseconds that the log needs per byte, a moving average
 }
 
 var _ Log = (*Standalone)(nil)
@@ -125,7 +127,7 @@ type proposal struct {
 }
 
 type outcome struct {
-	result vectord.Result
+	result logentry.Result
 	err    error
 	steps  steps // for traces
 }
@@ -161,8 +163,8 @@ func (q *queue) pop() *proposal {
 // batch is a group of proposals that are applied together and then made durable together.
 type batch struct {
 	proposals []*proposal
-	entries   []vectord.Entry // of the proposals that are not barriers
-	results   []vectord.Result
+	entries   []logentry.Entry // of the proposals that are not barriers
+	results   []logentry.Result
 	durable   func() error // nil if there are no entries
 	steps     steps
 	bytes     int // of the proposals
@@ -187,12 +189,12 @@ func NewStandalone(a Applier, lastIndex uint64, lastTime int64, o StandaloneOpti
 	l.work.L = &l.mu
 	l.metrics = newMetrics(o.Registerer, l.queueBytes)
 	go l.applyBatches()
-	go l.answerBatches()
+	go l.respondToBatches()
 	return l
 }
 
 // Propose implements Log.
-func (l *Standalone) Propose(ctx context.Context, group uint32, command []byte) (vectord.Result, error) {
+func (l *Standalone) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
 	return l.wait(ctx, &proposal{group: group, command: command})
 }
 
@@ -213,27 +215,27 @@ func (l *Standalone) Close() error {
 }
 
 // wait puts p in the queue and returns its outcome.
-func (l *Standalone) wait(ctx context.Context, p *proposal) (vectord.Result, error) {
+func (l *Standalone) wait(ctx context.Context, p *proposal) (logentry.Result, error) {
 	if err := ctx.Err(); err != nil {
-		return vectord.Result{}, vectord.Errorf(vectord.KindTimeout, "not accepted, and without effect: %v", err)
+		return logentry.Result{}, api.Errorf(api.KindTimeout, "not accepted, and without effect: %v", err)
 	}
 	queued := time.Now()
 	p.outcome = make(chan outcome, 1)
 	if err := l.accept(ctx, p); err != nil {
-		return vectord.Result{}, err
+		return logentry.Result{}, err
 	}
 	select {
 	case o := <-p.outcome:
-		span.Record(ctx, "wait for the log", queued, o.steps.taken)
-		span.Record(ctx, "apply to the shard", o.steps.taken, o.steps.applied)
-		span.Record(ctx, "sync to disk", o.steps.applied, o.steps.durable)
+		tracing.Record(ctx, "wait for the log", queued, o.steps.taken)
+		tracing.Record(ctx, "apply to the shard", o.steps.taken, o.steps.applied)
+		tracing.Record(ctx, "sync to disk", o.steps.applied, o.steps.durable)
 		return o.result, o.err
 	case <-ctx.Done():
 	}
 	if l.leave(p) {
-		return vectord.Result{}, vectord.Errorf(vectord.KindTimeout, "not accepted, and without effect: %v", ctx.Err())
+		return logentry.Result{}, api.Errorf(api.KindTimeout, "not accepted, and without effect: %v", ctx.Err())
 	}
-	return vectord.Result{}, vectord.Errorf(vectord.KindTimeout,
+	return logentry.Result{}, api.Errorf(api.KindTimeout,
 		"the outcome is unknown, the write may still take effect: %v", ctx.Err())
 }
 
@@ -253,14 +255,14 @@ func (l *Standalone) accept(ctx context.Context, p *proposal) error {
 	case l.failed != nil:
 		return l.failed
 	case l.closed:
-		return vectord.Errorf(vectord.KindClosed, "the server is shutting down")
+		return api.Errorf(api.KindClosed, "the server is shutting down")
 	case p.size() > l.o.QueueBytes:
-		return vectord.Errorf(vectord.KindTooLarge, "command of %d bytes, at most %d are accepted",
+		return api.Errorf(api.KindTooLarge, "command of %d bytes, at most %d are accepted",
 			len(p.command), l.o.QueueBytes-proposalBytes)
 	case l.queue.bytes+p.size() > l.o.QueueBytes:
 		l.metrics.refused.Inc()
-		return &vectord.Error{
-			Kind:       vectord.KindOverloaded,
+		return &api.Error{
+			Kind:       api.KindOverloaded,
 			Text:       fmt.Sprintf("%d bytes of writes are waiting, at most %d may", l.queue.bytes, l.o.QueueBytes),
 			RetryAfter: retryAfter,
 		}
@@ -268,8 +270,8 @@ func (l *Standalone) accept(ctx context.Context, p *proposal) error {
 	wait := time.Duration(l.perByte * float64(l.taken+l.queue.bytes+p.size()))
 	if deadline, ok := ctx.Deadline(); ok && l.queue.first != nil && time.Until(deadline) < wait {
 		l.metrics.refused.Inc()
-		return &vectord.Error{
-			Kind: vectord.KindOverloaded,
+		return &api.Error{
+			Kind: api.KindOverloaded,
 			Text: fmt.Sprintf("the waiting writes take %v, so this one would miss its deadline",
 				wait.Round(time.Millisecond)),
 			RetryAfter: max(wait, retryAfter),
@@ -296,8 +298,8 @@ func (l *Standalone) applyBatches() {
 	}
 }
 
-// answerBatches is the goroutine that waits for the disk and answers proposals.
-func (l *Standalone) answerBatches() {
+// respondToBatches is the goroutine that waits for the disk and responds to proposals.
+func (l *Standalone) respondToBatches() {
 	defer close(l.done)
 	for b := range l.pending {
 		if b.durable != nil && l.failure() == nil {
@@ -306,7 +308,7 @@ func (l *Standalone) answerBatches() {
 					b.entries[len(b.entries)-1].Index, err))
 			}
 		}
-		l.answer(b)
+		l.respond(b)
 	}
 }
 
@@ -346,7 +348,7 @@ func (l *Standalone) take() (batch, bool) {
 			continue
 		}
 		l.lastIndex++
-		b.entries = append(b.entries, vectord.Entry{
+		b.entries = append(b.entries, logentry.Entry{
 			Group: p.group, Index: l.lastIndex, Time: l.lastMillis, Command: p.command,
 		})
 	}
@@ -371,9 +373,9 @@ func (l *Standalone) apply(b *batch) error {
 	return nil
 }
 
-// answer delivers the outcomes of a durable batch, which is then no longer in flight. It holds the
+// respond delivers the outcomes of a durable batch, which is then no longer in flight. It holds the
 // lock, so that nothing is acknowledged after the method fail has run.
-func (l *Standalone) answer(b batch) {
+func (l *Standalone) respond(b batch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.inFlight--
@@ -388,7 +390,7 @@ func (l *Standalone) answer(b batch) {
 	results := b.results
 	for _, p := range b.proposals {
 		if p.barrier {
-			p.outcome <- outcome{result: vectord.Result{Index: p.index}}
+			p.outcome <- outcome{result: logentry.Result{Index: p.index}}
 			continue
 		}
 		p.outcome <- outcome{result: results[0], steps: b.steps}
@@ -396,13 +398,13 @@ func (l *Standalone) answer(b batch) {
 	}
 	l.taken -= b.bytes
 	begun := b.steps.taken
-	if l.answeredAt.After(begun) {
-		begun = l.answeredAt // until then, the log was busy with the previous batch
+	if l.respondedAt.After(begun) {
+		begun = l.respondedAt // until then, the log was busy with the previous batch
 	}
-	l.answeredAt = b.steps.durable
+	l.respondedAt = b.steps.durable
 	if b.bytes > 0 {
 		const weight = 8 // the last batch counts for one eighth
-		l.perByte += (float64(l.answeredAt.Sub(begun))/float64(b.bytes) - l.perByte) / weight
+		l.perByte += (float64(l.respondedAt.Sub(begun))/float64(b.bytes) - l.perByte) / weight
 	}
 	if len(b.entries) > 0 {
 		l.metrics.batchEntries.Observe(float64(len(b.entries)))
@@ -411,7 +413,7 @@ func (l *Standalone) answer(b batch) {
 }
 
 // fail stops the log. Proposals in the queue get the error here, and those in flight get it from
-// the method answer.
+// the method respond.
 func (l *Standalone) fail(err error) {
 	l.mu.Lock()
 	if l.failed != nil {

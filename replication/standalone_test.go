@@ -14,7 +14,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logentry"
 )
 
 // disk is an Applier that records its batches. Tests choose how long it takes to apply and to sync
@@ -26,13 +27,13 @@ type disk struct {
 	onApply             func() // called at the start of Apply; may be nil
 
 	mu      sync.Mutex // guards the fields below
-	batches [][]vectord.Entry
+	batches [][]logentry.Entry
 	durable int // batches that are durable
 	flying  int // batches applied but not yet durable
 	maxFly  int
 }
 
-func (d *disk) Apply(entries []vectord.Entry) ([]vectord.Result, func() error, error) {
+func (d *disk) Apply(entries []logentry.Entry) ([]logentry.Result, func() error, error) {
 	if d.onApply != nil {
 		d.onApply()
 	}
@@ -46,12 +47,12 @@ func (d *disk) Apply(entries []vectord.Entry) ([]vectord.Result, func() error, e
 		}
 	}
 	batch := slices.Clone(entries)
-	results := make([]vectord.Result, len(entries))
+	results := make([]logentry.Result, len(entries))
 	for i, e := range entries {
 		batch[i].Command = slices.Clone(e.Command)
-		results[i] = vectord.Result{Index: e.Index, Value: string(e.Command)}
+		results[i] = logentry.Result{Index: e.Index, Value: string(e.Command)}
 		if strings.HasPrefix(string(e.Command), "refuse") {
-			results[i].Err = vectord.Errorf(vectord.KindInvalid, "refused")
+			results[i].Err = api.Errorf(api.KindInvalid, "refused")
 		}
 	}
 	d.batches = append(d.batches, batch)
@@ -107,18 +108,18 @@ func closeLog(t *testing.T, l Log) {
 func TestProposeReturnsItsOwnResult(t *testing.T) {
 	l := NewStandalone(&disk{}, 41, 0, StandaloneOptions{})
 	defer closeLog(t, l)
-	f := func(command string, index uint64, kind vectord.Kind) {
+	f := func(command string, index uint64, kind api.Kind) {
 		t.Helper()
 		r, err := l.Propose(t.Context(), 7, []byte(command))
 		if err != nil || r.Index != index || r.Value != command {
 			t.Fatalf("Propose(%q) = %v, %v; want index %d", command, r, err, index)
 		}
-		if (r.Err != nil) != (kind != 0) || r.Err != nil && vectord.KindOf(r.Err) != kind {
+		if (r.Err != nil) != (kind != 0) || r.Err != nil && api.KindOf(r.Err) != kind {
 			t.Fatalf("Propose(%q): refusal %v, want kind %v", command, r.Err, kind)
 		}
 	}
 	f("one", 42, 0)
-	f("refuse this", 43, vectord.KindInvalid)
+	f("refuse this", 43, api.KindInvalid)
 	f("", 44, 0)
 }
 
@@ -266,7 +267,7 @@ func TestAcknowledgedMeansDurable(t *testing.T) {
 					if i%10 == 9 {
 						index, err = l.Barrier(t.Context())
 					} else {
-						var r vectord.Result
+						var r logentry.Result
 						r, err = l.Propose(t.Context(), 0, []byte("x"))
 						index = r.Index
 					}
@@ -330,11 +331,11 @@ func TestQueueIsBounded(t *testing.T) {
 			synctest.Wait()
 		}
 		_, err := l.Propose(t.Context(), 0, nil)
-		var e *vectord.Error
-		if !errors.As(err, &e) || e.Kind != vectord.KindOverloaded || e.RetryAfter <= 0 {
+		var e *api.Error
+		if !errors.As(err, &e) || e.Kind != api.KindOverloaded || e.RetryAfter <= 0 {
 			t.Errorf("got %v, want an overload with a time to retry after", err)
 		}
-		if _, err := l.Propose(t.Context(), 0, make([]byte, 1<<20)); vectord.KindOf(err) != vectord.KindTooLarge {
+		if _, err := l.Propose(t.Context(), 0, make([]byte, 1<<20)); api.KindOf(err) != api.KindTooLarge {
 			t.Errorf("a command larger than the queue: %v", err)
 		}
 		m := gather(t, registry)
@@ -387,14 +388,14 @@ func TestContextEnds(t *testing.T) {
 		defer cancel()
 		start := time.Now()
 		_, err := l.Propose(ctx, 0, []byte("x"))
-		if vectord.KindOf(err) != vectord.KindTimeout || !strings.Contains(err.Error(), "unknown") {
+		if api.KindOf(err) != api.KindTimeout || !strings.Contains(err.Error(), "unknown") {
 			t.Errorf("got %v, want a timeout that says the outcome is unknown", err)
 		}
 		if took := time.Since(start); took != 100*time.Millisecond {
 			t.Errorf("took %v, want 100ms", took)
 		}
 		_, err = l.Propose(ctx, 0, []byte("y"))
-		if vectord.KindOf(err) != vectord.KindTimeout || !strings.Contains(err.Error(), "without effect") {
+		if api.KindOf(err) != api.KindTimeout || !strings.Contains(err.Error(), "without effect") {
 			t.Errorf("after the deadline: got %v, want a timeout without effect", err)
 		}
 		closeLog(t, l)
@@ -429,8 +430,8 @@ func TestWritesThatWouldBeLate(t *testing.T) {
 		}
 		first, second := propose("1", time.Minute), propose("2", time.Minute)
 		late := <-propose("3", 2*time.Second)
-		var refused *vectord.Error
-		if !errors.As(late, &refused) || refused.Kind != vectord.KindOverloaded || refused.RetryAfter < time.Second {
+		var refused *api.Error
+		if !errors.As(late, &refused) || refused.Kind != api.KindOverloaded || refused.RetryAfter < time.Second {
 			t.Errorf("a write that would be late got %#v", late)
 		}
 		last := propose("4", time.Minute)
@@ -464,7 +465,7 @@ func TestLeavingTheQueue(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(100*time.Millisecond, cancel)
 		_, err := l.Propose(ctx, 0, []byte("2"))
-		if vectord.KindOf(err) != vectord.KindTimeout || !strings.Contains(err.Error(), "without effect") {
+		if api.KindOf(err) != api.KindTimeout || !strings.Contains(err.Error(), "without effect") {
 			t.Errorf("got %v", err)
 		}
 		closeLog(t, l)
@@ -491,10 +492,10 @@ func TestClose(t *testing.T) {
 			wg.Go(func() { closeLog(t, l) })
 		}
 		synctest.Wait()
-		if _, err := l.Propose(t.Context(), 0, []byte("x")); vectord.KindOf(err) != vectord.KindClosed {
+		if _, err := l.Propose(t.Context(), 0, []byte("x")); api.KindOf(err) != api.KindClosed {
 			t.Errorf("after Close: got %v, want closed", err)
 		}
-		if _, err := l.Barrier(t.Context()); vectord.KindOf(err) != vectord.KindClosed {
+		if _, err := l.Barrier(t.Context()); api.KindOf(err) != api.KindClosed {
 			t.Errorf("Barrier after Close: got %v, want closed", err)
 		}
 		wg.Wait()
@@ -545,7 +546,7 @@ func TestFatal(t *testing.T) {
 							t.Errorf("entry %d acknowledged after the failure", r.Index)
 						case err == nil:
 							good++
-						case !errors.Is(err, io.ErrUnexpectedEOF) || vectord.KindOf(err) != vectord.KindInternal:
+						case !errors.Is(err, io.ErrUnexpectedEOF) || api.KindOf(err) != api.KindInternal:
 							t.Errorf("waiter got %v", err)
 						}
 					})
@@ -593,7 +594,7 @@ func TestMissingResults(t *testing.T) {
 // forgetful is an Applier that returns no results.
 type forgetful struct{}
 
-func (forgetful) Apply([]vectord.Entry) ([]vectord.Result, func() error, error) {
+func (forgetful) Apply([]logentry.Entry) ([]logentry.Result, func() error, error) {
 	return nil, func() error { return nil }, nil
 }
 
@@ -614,8 +615,8 @@ func BenchmarkPropose(b *testing.B) {
 // instant is an Applier that costs nothing.
 type instant struct{}
 
-func (instant) Apply(entries []vectord.Entry) ([]vectord.Result, func() error, error) {
-	return make([]vectord.Result, len(entries)), func() error { return nil }, nil
+func (instant) Apply(entries []logentry.Entry) ([]logentry.Result, func() error, error) {
+	return make([]logentry.Result, len(entries)), func() error { return nil }, nil
 }
 
 // TestClock checks that the log's clock continues from the time of the last entry, even if the

@@ -1,127 +1,49 @@
 package scheduler
 
 import (
-	"fmt"
+	"cmp"
+	"context"
+	"encoding/json"
 	"slices"
 	"sync/atomic"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/affinity"
-	"github.com/vectord/vectord/scheduler/load"
-	"github.com/vectord/vectord/scheduler/ready"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/affinity"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
-// agent is a registered agent. The scheduler's mu guards it, except for the atomic fields.
+// agent is a registered agent. The state's lock guards it, except for the atomic fields.
 type agent struct {
-	id      string
-	number  uint64 // agents are sorted by it
-	config  vectord.AgentConfig
-	vectors affinity.Vectors // of config
-	held    map[uint64]*task // tasks that it has leased, by Seq
+	id     string
+	number uint64 // agents are sorted by it
+	config api.AgentConfig
+	held   map[uint64]*task // tasks that it has leased, by Seq
 	// heldDurable is how many of the held tasks are durable. It is the same on every replica.
 	heldDurable int
 
-	// The dispatcher's fields.
-	reserved int     // tasks chosen for it that are not granted yet
-	polls    []*poll // polls that wait, the longest-waiting first
-	idleAt   int64   // when it was last given a task
-	busyAt   int64   // when the sweep last saw it with a task
-	turn     uint64  // Scheduler.turns when it was last given a task
-	// firstQueue is the index of the queue that the previous poll started with. Each poll starts
-	// with the next queue. firstQueue cannot be derived from turn, which counts tasks: an agent
-	// with two queues that takes two tasks at a time would always start with the same queue.
-	firstQueue int
+	agentDispatch
 
-	// routeFresh reads these without the lock, by the method Suits. traits has its own copy of what it
+	// compareAll reads these without the lock, by Suits. traits has its own copy of what it
 	// needs from config.
 	traits   atomic.Pointer[traits]
 	draining atomic.Bool
-	waiting  atomic.Int64 // len(polls)
+	removed  atomic.Bool
+	waiting  atomic.Int64 // how many of its polls wait
+	calledAt atomic.Int64 // when it last made a call about one of its tasks
 
 	inFlight atomic.Int64 // len(held)
 	lastSeen atomic.Int64
-	meter    load.Meter
+	meter    meter
 }
 
 // traits are the settings of an agent that decide whether it suits a task.
 type traits struct {
 	capabilities []string
 	leaseTTL     int64 // milliseconds
+	description  *affinity.Description
 }
 
-const defaultLeaseTTL = 30 // seconds
-
-func (s *Scheduler) newAgent(id string) *agent {
-	s.nextAgent++
-	a := &agent{id: id, number: s.nextAgent, held: map[uint64]*task{}}
-	s.agents[id] = a
-	return a
-}
-
-func (s *Scheduler) configure(a *agent, c vectord.AgentConfig) {
-	a.config, a.vectors = c, affinity.Encode(c.Vectors)
-	a.traits.Store(&traits{c.Capabilities, int64(c.LeaseTTLSeconds) * 1000})
-	s.registry.Store(nil)
-	if len(a.polls) > 0 {
-		s.relatePolls()
-		s.freed(a) // its polls may also get tasks of queues whose fallback is one of its queues
-	}
-	for q := range s.queuesOf(a) {
-		s.rethink(q)
-	}
-}
-
-// rethink makes the dispatcher match all tasks of a queue again. Tasks with vectors are compared
-// with the agents anew.
-func (s *Scheduler) rethink(q *queue) {
-	now := s.now()
-	for p := range q.queued {
-		for t := range q.queued[p].Values() {
-			if t.routed || t.prefers() {
-				t.routed = false // even if it is reserved: it may become ready again
-				t.settle(now)
-			}
-		}
-	}
-	s.offerAll(q)
-}
-
-// offerAll makes the dispatcher offer all ready tasks of a queue to the waiting polls again.
-func (s *Scheduler) offerAll(q *queue) {
-	q.anew = true
-	q.rethought++
-	s.fresh[q] = struct{}{}
-}
-
-func (s *Scheduler) dropAgent(a *agent) {
-	for _, q := range s.queues {
-		delete(q.pollers, a)
-	}
-	for _, p := range a.polls {
-		p.end()
-	}
-	a.polls = nil
-	a.waiting.Store(0)
-	delete(s.agents, a.id)
-	s.registry.Store(nil)
-}
-
-// queuesOf yields the existing queues that an agent serves.
-func (s *Scheduler) queuesOf(a *agent) func(yield func(*queue) bool) {
-	return func(yield func(*queue) bool) {
-		for _, name := range a.config.Queues {
-			if q := s.queues[name]; q != nil && !yield(q) {
-				return
-			}
-		}
-	}
-}
-
-// at returns the properties of the agent that decide which tasks of a queue it may get.
-func (a *agent) at(q *queue) ready.Agent {
-	return ready.Agent{ID: a.id, Queues: a.config.Queues, Tags: a.config.Capabilities,
-		Serves: slices.Contains(a.config.Queues, q.name)}
-}
+func (a *agent) description() *affinity.Description { return a.traits.Load().description }
 
 func (a *agent) seen(now int64) { a.lastSeen.Store(now) }
 
@@ -141,38 +63,23 @@ func (a *agent) letGo(t *task) {
 	a.inFlight.Store(int64(len(a.held)))
 }
 
-// free returns how many more tasks the agent can take.
-func (a *agent) free() int { return a.config.Capacity - len(a.held) - a.reserved }
-
-func (a *agent) status(now int64) vectord.AgentStatus {
+func (a *agent) status(now int64) api.AgentStatus {
 	switch {
 	case now-a.lastSeen.Load() > a.traits.Load().leaseTTL && a.waiting.Load() == 0:
-		return vectord.AgentOffline
+		return api.AgentOffline
 	case a.draining.Load():
-		return vectord.AgentDraining
+		return api.AgentDraining
 	}
-	return vectord.AgentActive
+	return api.AgentActive
 }
 
-// load returns how busy the agent is. reference is the run time, in milliseconds, with which the
-// agent's average run time is compared (see queue.reference).
-func (a *agent) load(reference float64) vectord.AgentLoad {
-	return a.meter.Load(int(a.inFlight.Load())+a.reserved, a.config.Capacity, reference)
-}
-
-// unsuited returns why the agent cannot get a task now, or "" if it can. It ignores the similarity
-// of task and agent.
-func (a *agent) unsuited(tags []string, pin string, now int64) string {
-	if pin != "" && pin != a.id {
-		return "the task is for agent " + pin
+// present reports whether it makes sense for a task to wait for the agent. An agent that works on a
+// long task may send no heartbeats of its own, and so count as offline, but it will ask again.
+func (a *agent) present(now int64) bool {
+	if a.removed.Load() || a.draining.Load() {
+		return false
 	}
-	if tag := a.missing(tags); tag != "" {
-		return "missing tag " + tag
-	}
-	if status := a.status(now); status != vectord.AgentActive {
-		return string(status)
-	}
-	return ""
+	return a.status(now) == api.AgentActive || a.inFlight.Load() > 0 || now-a.calledAt.Load() <= a.traits.Load().leaseTTL
 }
 
 // Suits implements affinity.Agent. It needs no lock.
@@ -180,7 +87,7 @@ func (a *agent) Suits(tags []string, pin string, now int64) (suits, active bool)
 	if pin != "" && pin != a.id || a.missing(tags) != "" {
 		return false, false
 	}
-	return true, a.status(now) == vectord.AgentActive
+	return true, a.present(now)
 }
 
 // missing returns one of the tags that the agent lacks, or "" if it has them all.
@@ -193,6 +100,245 @@ func (a *agent) missing(tags []string) string {
 	return ""
 }
 
-func (a *agent) busy() string {
-	return fmt.Sprintf("at capacity %d/%d", a.config.Capacity-a.free(), a.config.Capacity)
+// queuesOf yields the existing queues that an agent serves.
+func (s *state) queuesOf(a *agent) func(yield func(*queue) bool) {
+	return func(yield func(*queue) bool) {
+		for _, name := range a.config.Queues {
+			if q := s.queues[name]; q != nil && !yield(q) {
+				return
+			}
+		}
+	}
+}
+
+// activeAgents returns how many active agents serve each queue.
+func (s *state) activeAgents(now int64) map[string]int {
+	active := map[string]int{}
+	for _, a := range s.agents {
+		if a.status(now) == api.AgentActive {
+			for _, name := range a.config.Queues {
+				active[name]++
+			}
+		}
+	}
+	return active
+}
+
+const defaultLeaseTTL = 30 // seconds
+
+// RegisterAgent implements api.Agents.
+func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config api.AgentConfig) (err error) {
+	if err := api.CheckName("agent_id", id); err != nil {
+		return err
+	}
+	if err := config.Check(); err != nil {
+		return err
+	}
+	config.Capacity = cmp.Or(config.Capacity, 1)
+	config.LeaseTTLSeconds = cmp.Or(config.LeaseTTLSeconds, defaultLeaseTTL)
+	config.Transport = cmp.Or(config.Transport, "pull")
+	size := cmp.Or(affinity.SizeOf(config.Vectors), s.sizeIn(config.Queues...))
+	if config.Vectors, err = affinity.VectorsOf(ctx, &config, size, embedFunc(s.o.Embedder)); err != nil {
+		return err
+	}
+	_, err = s.propose(ctx, commands.EncodeJSON(commands.CommandPutAgent, commands.PutAgent{ID: id, Config: config, Queue: api.DefaultQueueConfig()}))
+	return err
+}
+
+func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
+	s := x.s
+	a := s.agents[c.ID]
+	var missing []string
+	for _, name := range c.Config.Queues {
+		if s.queues[name] == nil && !slices.Contains(missing, name) {
+			missing = append(missing, name)
+		}
+	}
+	if len(s.queues)+len(missing) > api.MaxQueues {
+		return nil, api.Errorf(api.KindInvalid,
+			"there are %d queues, and may be %d", len(s.queues), api.MaxQueues), nil
+	}
+	if refusal := s.checkSize(&c.Config); refusal != nil {
+		return nil, refusal, nil
+	}
+	for _, name := range missing {
+		if _, err := x.newQueue(name, c.Queue); err != nil {
+			return nil, nil, err
+		}
+	}
+	for _, name := range c.Config.Queues {
+		if err := x.sizeQueue(s.queues[name], affinity.SizeOf(c.Config.Vectors)); err != nil {
+			return nil, nil, err
+		}
+	}
+	if a == nil {
+		if len(s.agents) >= api.MaxAgents {
+			return nil, api.Errorf(api.KindInvalid, "there are %d agents, which is the maximum", len(s.agents)), nil
+		}
+		a = s.newAgent(c.ID)
+		saveCounter(x.batch, counterAgents, a.number)
+	}
+	a.draining.Store(false)
+	s.configure(a, c.Config)
+	a.seen(x.now)
+	return nil, nil, x.saveAgent(a)
+}
+
+// checkSize refuses an agent whose vectors have another size than the vectors of one of its queues.
+func (s *state) checkSize(c *api.AgentConfig) error {
+	for _, name := range c.Queues {
+		q := s.queues[name]
+		if q == nil || len(c.Vectors) == 0 {
+			continue
+		}
+		size := q.size
+		if !q.durable() {
+			size = q.config.Routing.VectorSize // q.size may come from tasks that only this node has
+		}
+		if got := affinity.SizeOf(c.Vectors); size > 0 && got != size {
+			return api.Refuse(api.KindInvalid, api.CodeDimensionMismatch,
+				"vectors of %d components, those of queue %q have %d", got, name, size)
+		}
+	}
+	return nil
+}
+
+func (s *state) newAgent(id string) *agent {
+	s.nextAgent++
+	a := &agent{id: id, number: s.nextAgent, held: map[uint64]*task{}}
+	s.agents[id] = a
+	return a
+}
+
+func (s *state) configure(a *agent, c api.AgentConfig) {
+	served := a.config.Queues
+	a.config = c
+	a.traits.Store(&traits{c.Capabilities, int64(c.LeaseTTLSeconds) * 1000, affinity.Describe(&c)})
+	s.changes++
+	s.listener.agentChanged(a, served)
+}
+
+func (x *tx) saveAgent(a *agent) error {
+	row, err := json.Marshal(commands.AgentRow{Config: a.config, Draining: a.draining.Load(), Number: a.number})
+	if err == nil {
+		x.batch.PutRow(commands.TableAgent, []byte(a.id), row)
+	}
+	return err
+}
+
+// RemoveAgent implements api.Agents.
+func (s *Scheduler) RemoveAgent(ctx context.Context, id string) error {
+	if err := s.endVolatile(id, "the agent was removed"); err != nil {
+		return err
+	}
+	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandRemoveAgent, commands.AgentCommand{ID: id}))
+	return err
+}
+
+func (x *tx) removeAgent(c commands.AgentCommand) (value any, refusal, err error) {
+	a := x.s.agents[c.ID]
+	if a == nil {
+		return nil, errNoAgent(c.ID), nil
+	}
+	if again, err := x.endLeasesOf(a, "the agent was removed"); again != nil || err != nil {
+		return again, nil, err
+	}
+	x.s.dropAgent(a)
+	x.batch.DeleteRow(commands.TableAgent, []byte(a.id))
+	return nil, nil, nil
+}
+
+func (s *state) dropAgent(a *agent) {
+	a.removed.Store(true)
+	delete(s.agents, a.id)
+	s.changes++
+	s.listener.agentRemoved(a)
+}
+
+// DrainAgent implements api.Agents.
+func (s *Scheduler) DrainAgent(ctx context.Context, id string, drain bool) error {
+	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandDrainAgent, commands.AgentCommand{ID: id, Drain: drain}))
+	return err
+}
+
+func (x *tx) drainAgent(c commands.AgentCommand) (value any, refusal, err error) {
+	a := x.s.agents[c.ID]
+	if a == nil {
+		return nil, errNoAgent(c.ID), nil
+	}
+	a.draining.Store(c.Drain)
+	x.s.changes++
+	x.s.listener.agentFreed(a)
+	return nil, nil, x.saveAgent(a)
+}
+
+// HeartbeatAgent implements api.Agents.
+func (s *Scheduler) HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNews, error) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	d, err := s.dispatcher()
+	if err != nil {
+		return api.AgentNews{}, err
+	}
+	a := s.state.agents[id]
+	if a == nil {
+		return api.AgentNews{}, errNoAgent(id)
+	}
+	now := s.now()
+	back := a.status(now) == api.AgentOffline
+	a.seen(now)
+	if h.LatencyMS > 0 {
+		a.meter.observe(h.LatencyMS)
+	}
+	if back {
+		d.rematchFor(a)
+		d.kick()
+	}
+	news := api.AgentNews{Status: a.status(now), CancelRequested: []api.TaskID{}}
+	for _, t := range a.held {
+		if t.CancelBy != 0 {
+			news.CancelRequested = append(news.CancelRequested, t.id)
+		}
+	}
+	slices.SortFunc(news.CancelRequested, func(a, b api.TaskID) int { return slices.Compare(a[:], b[:]) })
+	return news, nil
+}
+
+// Agent implements api.Agents.
+func (s *Scheduler) Agent(id string) (api.Agent, error) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	a := s.state.agents[id]
+	if a == nil {
+		return api.Agent{}, errNoAgent(id)
+	}
+	return s.publicAgent(a), nil
+}
+
+// Agents implements api.Agents.
+func (s *Scheduler) Agents() []api.Agent {
+	s.state.Lock()
+	defer s.state.Unlock()
+	list := make([]api.Agent, 0, len(s.state.agents))
+	for _, a := range s.state.agents {
+		list = append(list, s.publicAgent(a))
+	}
+	slices.SortFunc(list, func(a, b api.Agent) int { return cmp.Compare(a.ID, b.ID) })
+	return list
+}
+
+func (s *Scheduler) publicAgent(a *agent) api.Agent {
+	reference := 0.0
+	for q := range s.state.queuesOf(a) {
+		reference = max(reference, q.reference())
+	}
+	return api.Agent{
+		ID:          a.id,
+		AgentConfig: a.config,
+		Status:      a.status(s.now()),
+		InFlight:    int(a.inFlight.Load()),
+		Load:        a.load(reference),
+		Completed:   a.meter.completed.Load(),
+		Failed:      a.meter.failed.Load(),
+		LastSeen:    api.Timestamp(a.lastSeen.Load())}
 }

@@ -7,13 +7,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // attemptsOf describes the attempts at a task: number, agent, start and end in seconds, and
 // outcome.
-func (h *harness) attemptsOf(id vectord.TaskID) (out []string) {
+func (h *harness) attemptsOf(id api.TaskID) (out []string) {
 	h.t.Helper()
 	for _, a := range h.task(id).Attempts {
 		text := fmt.Sprintf("%d %s %d", a.Number, a.AgentID, (a.StartedAt-epoch)/1000)
@@ -32,15 +32,15 @@ func (h *harness) attemptsOf(id vectord.TaskID) (out []string) {
 // TestAttempts checks that a task lists its attempts, also after a restart and for tasks that are
 // kept in memory alone.
 func TestAttempts(t *testing.T) {
-	for _, durability := range []vectord.Durability{vectord.Replicated, vectord.InMemory} {
+	for _, durability := range []api.Durability{api.Replicated, api.InMemory} {
 		t.Run(string(durability), func(t *testing.T) {
 			h := newHarness(t)
 			defer func() { h.close() }()
-			h.queue("q", func(c *vectord.QueueConfig) {
-				c.Durability, c.MaxAttempts, c.Backoff = durability, 2, vectord.Backoff{Factor: 1}
+			h.queue("q", func(c *api.QueueConfig) {
+				c.Durability, c.MaxAttempts, c.Backoff = durability, 2, api.Backoff{Factor: 1}
 			})
 			h.agent("a", 1, "q")
-			id := h.accepted("q", vectord.NewTask{})
+			id := h.accepted("q", api.NewTask{})
 			want := []string(nil)
 			check := func(latest string) {
 				t.Helper()
@@ -49,7 +49,7 @@ func TestAttempts(t *testing.T) {
 				}
 			}
 			// attempt lets the agent hold the task for a second, and then makes the call.
-			attempt := func(call vectord.TaskCall, running, ended string) {
+			attempt := func(call api.TaskCall, running, ended string) {
 				t.Helper()
 				h.pass(1000)
 				held := h.lease("a", 1)
@@ -60,24 +60,24 @@ func TestAttempts(t *testing.T) {
 				h.pass(1000)
 				call.ID, call.LeaseID = held[0].ID, held[0].LeaseID
 				h.must(h.call(call).Err)
-				if durability == vectord.Replicated {
+				if durability == api.Replicated {
 					h.reopen()
 				}
 				want = append(want, ended)
 				check("")
 			}
 			check("")
-			attempt(vectord.TaskCall{Kind: vectord.CallRelease}, "1 a 1 running", "1 a 1-2 released")
-			attempt(vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(`"?"`)}, "2 a 3 running", "2 a 3-4 input_required")
+			attempt(api.TaskCall{Kind: api.CallRelease}, "1 a 1 running", "1 a 1-2 released")
+			attempt(api.TaskCall{Kind: api.CallRequestInput, Request: json.RawMessage(`"?"`)}, "2 a 3 running", "2 a 3-4 input_required")
 			_, err := h.s.GiveInput(background, id, 0, []byte(`"!"`))
 			h.must(err)
-			failure := vectord.TaskCall{Kind: vectord.CallFail, Error: vectord.TaskError{Code: "no", Message: strings.Repeat("é", 500)}}
+			failure := api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: "no", Message: strings.Repeat("é", 500)}}
 			attempt(failure, "3 a 5 running", "3 a 5-6 failed no")
-			if message := h.task(id).Attempts[2].Error.Message; len(message) > format.AttemptErrorBytes+len("…") {
+			if message := h.task(id).Attempts[2].Error.Message; len(message) > commands.AttemptErrorBytes+len("…") {
 				t.Errorf("a message of %d bytes is kept", len(message))
 			}
 			attempt(failure, "4 a 7 running", "4 a 7-8 failed no")
-			h.wantStatus(id, vectord.TaskFailed)
+			h.wantStatus(id, api.TaskFailed)
 			h.pass(1000)
 			if n, err := h.s.Redrive(background, "q", nil); n != 1 || err != nil {
 				t.Fatalf("redriven %d, %v", n, err)
@@ -87,7 +87,7 @@ func TestAttempts(t *testing.T) {
 			_, err = h.s.Cancel(background, id) // while it waits, so no attempt ends with it
 			h.must(err)
 			check("")
-			if durability == vectord.Replicated {
+			if durability == api.Replicated {
 				other := h.replay()
 				defer other.close()
 				sameRows(t, h.rows(), other.rows())
@@ -102,15 +102,15 @@ func TestManyAttempts(t *testing.T) {
 	defer h.close()
 	h.queue("q", nil)
 	h.agent("a", 1, "q")
-	id := h.accepted("q", vectord.NewTask{})
-	for range 2 * vectord.MaxAttemptsShown {
+	id := h.accepted("q", api.NewTask{})
+	for range 2 * api.MaxAttemptsShown {
 		h.ask("a")
 		h.must(h.answer(id, 0))
 	}
 	h.complete(h.lease("a", 1)[0])
 	got := h.task(id).Attempts
-	if n := len(got); n != vectord.MaxAttemptsShown || got[n-1].Number != 2*vectord.MaxAttemptsShown+1 ||
-		got[n-1].Outcome != vectord.AttemptCompleted || got[0].Number != got[n-1].Number-n+1 {
+	if n := len(got); n != api.MaxAttemptsShown || got[n-1].Number != 2*api.MaxAttemptsShown+1 ||
+		got[n-1].Outcome != api.AttemptCompleted || got[0].Number != got[n-1].Number-n+1 {
 		t.Errorf("%d attempts, from %+v to %+v", n, got[0], got[n-1])
 	}
 }
@@ -119,8 +119,8 @@ func TestManyAttempts(t *testing.T) {
 func TestDecisionsHaveTimes(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	h.must(h.s.RegisterAgent(background, "a", vectord.AgentConfig{Queues: []string{"q"}, Capabilities: []string{"x"}}))
-	id := h.accepted("q", vectord.NewTask{Tags: []string{"x"}})
+	h.must(h.s.RegisterAgent(background, "a", api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{"x"}}))
+	id := h.accepted("q", api.NewTask{Tags: []string{"x"}})
 	h.pass(5)
 	h.lease("a", 1)
 	decisions, err := h.s.Decisions(id)
@@ -128,7 +128,7 @@ func TestDecisionsHaveTimes(t *testing.T) {
 	if len(decisions) != 1 || decisions[0].At != epoch+5 {
 		t.Errorf("%+v", decisions)
 	}
-	now, err := h.s.Route(background, vectord.RouteRequest{Queue: "q", Tags: []string{"x"}})
+	now, err := h.s.Route(background, api.RouteRequest{Queue: "q", Tags: []string{"x"}})
 	h.must(err)
 	if now.At != 0 {
 		t.Errorf("a decision that nobody has made: %+v", now)

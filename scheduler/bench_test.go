@@ -6,21 +6,21 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // BenchmarkThrough submits, leases and completes tasks of 256 bytes in batches of 100. Producers
 // and agents run at the same time.
 func BenchmarkThrough(b *testing.B) {
-	for _, durability := range []vectord.Durability{vectord.InMemory, vectord.Replicated} {
+	for _, durability := range []api.Durability{api.InMemory, api.Replicated} {
 		b.Run(string(durability), func(b *testing.B) {
 			s := start(b)
-			config := vectord.DefaultQueueConfig()
+			config := api.DefaultQueueConfig()
 			config.Durability = durability
 			must(b, s.PutQueue(background, "q", config))
 			const agents, batch = 8, 100
 			for i := range agents {
-				register(b, s, string(rune('a'+i)), vectord.AgentConfig{Capacity: 1000})
+				register(b, s, string(rune('a'+i)), api.AgentConfig{Capacity: 1000})
 			}
 			payload := json.RawMessage(`"` + string(make([]byte, 254)) + `"`)
 			for i := range payload[1:255] {
@@ -33,7 +33,7 @@ func BenchmarkThrough(b *testing.B) {
 			const producers = 8
 			for range producers {
 				all.Go(func() {
-					tasks := make([]vectord.NewTask, batch)
+					tasks := make([]api.NewTask, batch)
 					for i := range tasks {
 						tasks[i].Payload = payload
 					}
@@ -59,9 +59,9 @@ func BenchmarkThrough(b *testing.B) {
 						if len(held) == 0 {
 							continue
 						}
-						calls := make([]vectord.TaskCall, len(held))
+						calls := make([]api.TaskCall, len(held))
 						for i, task := range held {
-							calls[i] = vectord.TaskCall{Kind: vectord.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
+							calls[i] = api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
 								Result: json.RawMessage(`1`)}
 						}
 						out, err := s.Call(background, calls)

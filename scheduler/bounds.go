@@ -2,13 +2,12 @@ package scheduler
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"slices"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
-	"github.com/vectord/vectord/scheduler/listing"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
 
 // This file limits the bytes that applying a command reads and writes. A short command can cause
@@ -63,12 +62,12 @@ func (x *tx) exhausted() bool { return x.exceeds(x.s.bounds.command) }
 
 // body returns a task with its payload. The read does not count against the budget, because other
 // replicas may have the payload in memory.
-func (x *tx) body(t *task) (vectord.NewTask, error) {
+func (x *tx) body(t *task) (api.NewTask, error) {
 	if !t.spilled {
 		return t.new, nil
 	}
 	before := x.batch.Size()
-	n, err := listing.Body(x.batch.Reader, t.id)
+	n, err := taskindex.Body(x.batch.Reader, t.id)
 	x.free += x.batch.Size().Since(before).Bytes()
 	return n, err
 }
@@ -90,14 +89,14 @@ func (x *tx) catchUp() (done bool, err error) {
 
 // cause is a task whose end has woken blocked tasks.
 type cause struct {
-	id     vectord.TaskID
-	status vectord.TaskStatus
+	id     api.TaskID
+	status api.TaskStatus
 }
 
 // wake adds a blocked task to the backlog if the end of one of its dependencies decides its fate.
 // The task's openDependencies must not count that dependency any more.
 func (t *task) wake(c cause) (woken bool) {
-	doomed := c.status != vectord.TaskCompleted && !t.new.RunOnDependencyFailure
+	doomed := c.status != api.TaskCompleted && !t.new.RunOnDependencyFailure
 	// After a restart the causes come in another order, so the lowest id wins, not the first.
 	if doomed && (t.doom == nil || bytes.Compare(c.id[:], t.doom.id[:]) < 0) {
 		t.doom = new(c)
@@ -112,7 +111,7 @@ func (t *task) wake(c cause) (woken bool) {
 func (x *tx) wakeChildren(c cause, children []*task) error {
 	durable := false
 	for _, t := range children {
-		if t.Status != vectord.TaskBlocked {
+		if t.Status != api.TaskBlocked {
 			continue
 		}
 		if t.openDependencies--; t.wake(c) {
@@ -148,30 +147,30 @@ func (x *tx) saveBacklog() (left bool) {
 	s := x.s
 	if _, at := s.timers.next(); at == atOnce {
 		for _, c := range x.causes {
-			x.batch.PutRow(format.TableCause, c.id[:], []byte{byte(c.status)})
+			x.batch.PutRow(commands.TableCause, c.id[:], []byte{byte(c.status)})
 			s.hasCauses = true
 		}
 		return true
 	}
 	if s.hasCauses {
-		x.batch.DropRows(format.TableCause, nil)
+		x.batch.DropRows(commands.TableCause, nil)
 		s.hasCauses = false
 	}
 	return s.renewFrom != 0
 }
 
 // loadCauses wakes the loaded tasks that were woken before the restart.
-func (s *Scheduler) loadCauses(tasks []*task) error {
-	causes := map[vectord.TaskID]vectord.TaskStatus{}
-	err := s.store.ScanRows(format.TableCause, nil, func(key, row []byte) (bool, error) {
-		id, err := format.ParseTaskKey(key)
+func (s *state) loadCauses(tasks []*task) error {
+	causes := map[api.TaskID]api.TaskStatus{}
+	err := s.store.ScanRows(commands.TableCause, nil, func(key, row []byte) (bool, error) {
+		id, err := commands.ParseTaskKey(key)
 		if err != nil {
 			return false, err
 		}
-		if len(row) != 1 || row[0] < byte(vectord.TaskCompleted) || row[0] > byte(vectord.TaskCancelled) {
+		if len(row) != 1 || row[0] < byte(api.TaskCompleted) || row[0] > byte(api.TaskCancelled) {
 			return false, fmt.Errorf("task %s: %x is no terminal status", id, row)
 		}
-		causes[id], s.hasCauses = vectord.TaskStatus(row[0]), true
+		causes[id], s.hasCauses = api.TaskStatus(row[0]), true
 		return true, nil
 	})
 	if err != nil || !s.hasCauses {
@@ -179,7 +178,7 @@ func (s *Scheduler) loadCauses(tasks []*task) error {
 	}
 	for _, t := range tasks {
 		for _, parent := range t.new.DependsOn {
-			if status, ok := causes[parent]; ok && t.Status == vectord.TaskBlocked && t.wake(cause{parent, status}) {
+			if status, ok := causes[parent]; ok && t.Status == api.TaskBlocked && t.wake(cause{parent, status}) {
 				s.timers.set(t)
 			}
 		}
@@ -194,23 +193,23 @@ const (
 	largeQueuesMax   = 32
 )
 
-// outcome returns the status of a task that is not in Scheduler.tasks, or 0 if there is no such
+// outcome returns the status of a task that is not in state.tasks, or 0 if there is no such
 // task. The status is in the header, but so is a result of up to a megabyte, and a command may ask
-// a million times. So outcome remembers its answers, and avoids large headers.
-func (x *tx) outcome(id vectord.TaskID) (status vectord.TaskStatus, err error) {
+// a million times. So outcome remembers its results, and avoids large headers.
+func (x *tx) outcome(id api.TaskID) (status api.TaskStatus, err error) {
 	if status = x.outcomes[id]; status != 0 {
 		return status, nil
 	}
 	if status, err = x.readOutcome(id); status != 0 {
 		if x.outcomes == nil {
-			x.outcomes = map[vectord.TaskID]vectord.TaskStatus{}
+			x.outcomes = map[api.TaskID]api.TaskStatus{}
 		}
 		x.outcomes[id] = status
 	}
 	return status, err
 }
 
-func (x *tx) readOutcome(id vectord.TaskID) (vectord.TaskStatus, error) {
+func (x *tx) readOutcome(id api.TaskID) (api.TaskStatus, error) {
 	if x.batch == nil {
 		h, err := x.terminal(id)
 		if h == nil {
@@ -219,83 +218,17 @@ func (x *tx) readOutcome(id vectord.TaskID) (vectord.TaskStatus, error) {
 		return h.Status, err
 	}
 	for _, queue := range x.largeQueues {
-		if ok, err := (listing.List{Queue: queue, Status: vectord.TaskCompleted}).Has(x.batch.Reader, id); ok || err != nil {
-			return vectord.TaskCompleted, err
+		if ok, err := (taskindex.List{Queue: queue, Status: api.TaskCompleted}).Has(x.batch.Reader, id); ok || err != nil {
+			return api.TaskCompleted, err
 		}
 	}
-	row, ok, err := x.batch.Row(format.TableHeader, id[:])
+	row, ok, err := x.batch.Row(commands.TableHeader, id[:])
 	if err != nil || !ok {
 		return 0, err
 	}
-	queue, status, err := format.PeekHeader(row)
+	queue, status, err := commands.PeekHeader(row)
 	if len(row) >= largeHeaderBytes && len(x.largeQueues) < largeQueuesMax && !slices.Contains(x.largeQueues, queue) {
 		x.largeQueues = append(x.largeQueues, queue)
 	}
 	return status, err
-}
-
-// propose sends a command to the log and returns the result of applying it. It first waits until
-// CommandElected has extended the leases. Any other command would end these leases, because it
-// advances the time beyond their expiry.
-//
-// If the command leaves a backlog, propose waits for that too, so that the client finds all
-// consequences of its request. If ctx ends first, the driver finishes the backlog.
-func (s *Scheduler) propose(ctx context.Context, command []byte) (any, error) {
-	if err := s.elected(ctx); err != nil {
-		return nil, err
-	}
-	for {
-		r, err := s.log.Propose(ctx, command)
-		if err != nil {
-			return nil, err
-		}
-		err = s.awaitBacklog(ctx)
-		if _, again := r.Value.(postponed); !again {
-			return r.Value, r.Err
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-}
-
-// awaitBacklog proposes ticks until there is no backlog. One caller does so at a time.
-func (s *Scheduler) awaitBacklog(ctx context.Context) error {
-	if !s.behind.Load() {
-		return nil
-	}
-	select {
-	case s.ticking <- struct{}{}:
-		defer func() { <-s.ticking }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	for s.behind.Load() {
-		if err := s.elected(ctx); err != nil {
-			return err
-		}
-		if _, err := s.log.Propose(ctx, []byte{byte(format.CommandTick)}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// proposeEach proposes commands until each item has an answer. A command answers at least its first
-// item. Once one has taken effect, the others follow even if ctx ends, and an error of the log
-// becomes the answer to the remaining items.
-func proposeEach[T, R any](ctx context.Context, s *Scheduler, items []T, encode func([]T) []byte, failed func(error) R) ([]R, error) {
-	value, err := s.propose(ctx, encode(items))
-	if err != nil {
-		return nil, err
-	}
-	answers := value.([]R)
-	for len(answers) < len(items) {
-		rest := items[len(answers):]
-		if value, err = s.propose(context.WithoutCancel(ctx), encode(rest)); err != nil {
-			return append(answers, slices.Repeat([]R{failed(err)}, len(rest))...), nil
-		}
-		answers = append(answers, value.([]R)...)
-	}
-	return answers, nil
 }

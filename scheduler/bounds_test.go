@@ -7,37 +7,37 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
-// The tests of bounds have crowdSize tasks, whose rows together are many times the budget.
+// The tests of bounds have bulkSize tasks, whose rows together are many times the budget.
 const (
-	crowdSize   = 24
-	crowdBytes  = 17_000 // of a payload or a result
-	crowdBudget = 20_000
+	bulkSize   = 24
+	bulkBytes  = 17_000 // of a payload or a result
+	bulkBudget = 20_000
 )
 
 func text(bytes int) json.RawMessage {
 	return json.RawMessage(`"` + strings.Repeat("x", bytes-2) + `"`)
 }
 
-// crowd is a harness with large tasks in queue q, on which agent a works.
-type crowd struct {
+// bulk is a harness with large tasks in queue q, on which agent a works.
+type bulk struct {
 	*harness
-	ids  []vectord.TaskID
-	held []vectord.Task
+	ids  []api.TaskID
+	held []api.Task
 }
 
-// newCrowd submits the tasks. Each depends on the tasks that the function parents returns.
-func newCrowd(t *testing.T, parents func(earlier []vectord.TaskID) []vectord.TaskID) *crowd {
-	c := &crowd{harness: newHarness(t)}
+// newBulk submits the tasks. Each depends on the tasks that parents returns.
+func newBulk(t *testing.T, parents func(earlier []api.TaskID) []api.TaskID) *bulk {
+	c := &bulk{harness: newHarness(t)}
 	t.Cleanup(func() { c.close() })
-	c.limit(crowdBudget)
-	c.queue("q", func(q *vectord.QueueConfig) { q.IndexFields = []string{"metadata.a"} })
-	c.agent("a", crowdSize, "q")
-	for i := range crowdSize {
-		n := vectord.NewTask{Payload: text(crowdBytes), Metadata: []byte(`{"a":1,"b":2}`), IdempotencyKey: fmt.Sprint(i)}
+	c.limit(bulkBudget)
+	c.queue("q", func(q *api.QueueConfig) { q.IndexFields = []string{"metadata.a"} })
+	c.agent("a", bulkSize, "q")
+	for i := range bulkSize {
+		n := api.NewTask{Payload: text(bulkBytes), Metadata: []byte(`{"a":1,"b":2}`), IdempotencyKey: fmt.Sprint(i)}
 		if parents != nil && i > 0 {
 			n.DependsOn = parents(c.ids)
 		}
@@ -47,14 +47,14 @@ func newCrowd(t *testing.T, parents func(earlier []vectord.TaskID) []vectord.Tas
 }
 
 // run leases all tasks and makes their headers large.
-func (c *crowd) run() {
-	c.held = c.lease("a", crowdSize)
-	c.callAll(vectord.TaskCall{Kind: vectord.CallHeartbeat, Progress: text(vectord.MaxMetadataBytes)})
+func (c *bulk) run() {
+	c.held = c.lease("a", bulkSize)
+	c.callAll(api.TaskCall{Kind: api.CallHeartbeat, Progress: text(api.MaxMetadataBytes)})
 }
 
-func (c *crowd) callAll(call vectord.TaskCall) {
+func (c *bulk) callAll(call api.TaskCall) {
 	c.t.Helper()
-	var calls []vectord.TaskCall
+	var calls []api.TaskCall
 	for _, t := range c.held {
 		call.ID, call.LeaseID = t.ID, t.LeaseID
 		calls = append(calls, call)
@@ -66,52 +66,52 @@ func (c *crowd) callAll(call vectord.TaskCall) {
 	}
 }
 
-func (c *crowd) completeAll() {
-	c.held = c.lease("a", crowdSize)
-	c.callAll(vectord.TaskCall{Kind: vectord.CallComplete, Result: text(crowdBytes)})
+func (c *bulk) completeAll() {
+	c.held = c.lease("a", bulkSize)
+	c.callAll(api.TaskCall{Kind: api.CallComplete, Result: text(bulkBytes)})
 }
 
-func (c *crowd) failAll() {
+func (c *bulk) failAll() {
 	c.run()
-	c.callAll(vectord.TaskCall{Kind: vectord.CallFail, Final: true, Error: vectord.TaskError{Code: "no"}})
+	c.callAll(api.TaskCall{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: "no"}})
 }
 
-func (c *crowd) changeAll(change vectord.TaskChange) {
+func (c *bulk) changeAll(change api.TaskChange) {
 	c.t.Helper()
 	change.Select.Queue = "q"
 	n, _, err := c.s.ChangeTasks(background, change)
-	if err != nil || n != crowdSize {
+	if err != nil || n != bulkSize {
 		c.t.Errorf("%s has changed %d tasks: %v", change.Action, n, err)
 	}
 }
 
-func (c *crowd) cancelFirst() {
+func (c *bulk) cancelFirst() {
 	_, err := c.s.Cancel(background, c.ids[0])
 	c.must(err)
 }
 
-func onFirst(earlier []vectord.TaskID) []vectord.TaskID { return earlier[:1] }
-func onLast(earlier []vectord.TaskID) []vectord.TaskID  { return earlier[len(earlier)-1:] }
+func onFirst(earlier []api.TaskID) []api.TaskID { return earlier[:1] }
+func onLast(earlier []api.TaskID) []api.TaskID  { return earlier[len(earlier)-1:] }
 
 // TestCommandsAreBounded runs each kind of work on many large tasks. No entry may read and write
 // much more than its budgets, the work must finish, and a replica that restarts in the middle must
 // get the same rows.
 func TestCommandsAreBounded(t *testing.T) {
-	const deleted = vectord.TaskStatus(0)
-	f := func(name string, parents func([]vectord.TaskID) []vectord.TaskID, prepare, work func(*crowd), want vectord.TaskStatus) {
+	const deleted = api.TaskStatus(0)
+	f := func(name string, parents func([]api.TaskID) []api.TaskID, prepare, work func(*bulk), want api.TaskStatus) {
 		t.Run(name, func(t *testing.T) {
-			c := newCrowd(t, parents)
+			c := newBulk(t, parents)
 			if prepare != nil {
 				prepare(c)
 			}
 			c.largest = 0
 			entries := len(c.log)
 			work(c)
-			if most := 7 * crowdBudget; c.largest > most || len(c.log)-entries < 3 {
+			if most := 7 * bulkBudget; c.largest > most || len(c.log)-entries < 3 {
 				t.Errorf("%d entries with up to %d bytes, want several with at most %d", len(c.log)-entries, c.largest, most)
 			}
 			for _, id := range c.ids[1:] {
-				if got, _ := c.s.Task(id); got.Status != want || want != deleted && len(got.Payload) != crowdBytes {
+				if got, _ := c.s.Task(id); got.Status != want || want != deleted && len(got.Payload) != bulkBytes {
 					t.Fatalf("task %s is %q with a payload of %d bytes, want %q", id, got.Status, len(got.Payload), want)
 				}
 			}
@@ -120,132 +120,132 @@ func TestCommandsAreBounded(t *testing.T) {
 			sameRows(t, other.rows(), c.rows())
 		})
 	}
-	run, failAll, completeAll := (*crowd).run, (*crowd).failAll, (*crowd).completeAll
-	f("chain fails", onLast, nil, (*crowd).cancelFirst, vectord.TaskFailed)
-	f("fan-out fails", onFirst, nil, (*crowd).cancelFirst, vectord.TaskFailed)
-	f("all depend on all", slices.Clone, nil, (*crowd).cancelFirst, vectord.TaskFailed)
-	f("leases expire", nil, run, func(c *crowd) { c.pass(61_000) }, vectord.TaskQueued)
-	f("leases expire before a command", nil, run, func(c *crowd) {
+	run, failAll, completeAll := (*bulk).run, (*bulk).failAll, (*bulk).completeAll
+	f("chain fails", onLast, nil, (*bulk).cancelFirst, api.TaskFailed)
+	f("fan-out fails", onFirst, nil, (*bulk).cancelFirst, api.TaskFailed)
+	f("all depend on all", slices.Clone, nil, (*bulk).cancelFirst, api.TaskFailed)
+	f("leases expire", nil, run, func(c *bulk) { c.pass(61_000) }, api.TaskQueued)
+	f("leases expire before a command", nil, run, func(c *bulk) {
 		c.now += 61_000
 		c.cancelFirst()
-		c.wantStatus(c.ids[0], vectord.TaskCancelled)
-	}, vectord.TaskQueued)
-	f("election", nil, run, func(c *crowd) {
+		c.wantStatus(c.ids[0], api.TaskCancelled)
+	}, api.TaskQueued)
+	f("election", nil, run, func(c *bulk) {
 		c.now += 61_000
-		c.command([]byte{byte(format.CommandElected)})
+		c.command([]byte{byte(commands.CommandElected)})
 		c.pass(59_000)
-	}, vectord.TaskRunning)
-	f("agent dies", nil, run, func(c *crowd) { c.must(c.s.EndLeases(background, "a", "died")) }, vectord.TaskQueued)
-	f("agent is removed", nil, run, func(c *crowd) { c.must(c.s.RemoveAgent(background, "a")) }, vectord.TaskQueued)
-	f("releases", nil, run, func(c *crowd) { c.callAll(vectord.TaskCall{Kind: vectord.CallRelease}) }, vectord.TaskQueued)
-	f("grants", nil, func(c *crowd) {
+	}, api.TaskRunning)
+	f("agent dies", nil, run, func(c *bulk) { c.must(c.s.EndLeases(background, "a", "died")) }, api.TaskQueued)
+	f("agent is removed", nil, run, func(c *bulk) { c.must(c.s.RemoveAgent(background, "a")) }, api.TaskQueued)
+	f("releases", nil, run, func(c *bulk) { c.callAll(api.TaskCall{Kind: api.CallRelease}) }, api.TaskQueued)
+	f("grants", nil, func(c *bulk) {
 		c.run()
-		c.callAll(vectord.TaskCall{Kind: vectord.CallRequestInput, Request: text(vectord.MaxMetadataBytes)})
+		c.callAll(api.TaskCall{Kind: api.CallRequestInput, Request: text(api.MaxMetadataBytes)})
 		for _, id := range c.ids {
 			c.must(c.answer(id, 0))
 		}
-	}, func(c *crowd) {
-		for range crowdSize {
-			c.lease("a", crowdSize)
+	}, func(c *bulk) {
+		for range bulkSize {
+			c.lease("a", bulkSize)
 		}
-	}, vectord.TaskRunning)
-	f("queue is deleted", nil, run, func(c *crowd) {
+	}, api.TaskRunning)
+	f("queue is deleted", nil, run, func(c *bulk) {
 		c.must(c.s.DeleteQueue(background, "q", true))
 		if _, err := c.s.Queue("q"); err == nil {
 			c.t.Errorf("the queue is still there")
 		}
-	}, vectord.TaskFailed)
-	f("cancel", onLast, nil, func(c *crowd) { c.changeAll(vectord.TaskChange{Action: vectord.CancelTasks}) }, vectord.TaskCancelled)
-	f("update", nil, nil, func(c *crowd) {
-		c.changeAll(vectord.TaskChange{Action: vectord.UpdateTasks, RunAt: 2 * epoch})
-	}, vectord.TaskScheduled)
-	f("redrive", nil, failAll, func(c *crowd) { c.changeAll(vectord.TaskChange{Action: vectord.RedriveTasks}) }, vectord.TaskQueued)
-	f("redrive a chain, last first", onLast, failAll, func(c *crowd) {
+	}, api.TaskFailed)
+	f("cancel", onLast, nil, func(c *bulk) { c.changeAll(api.TaskChange{Action: api.CancelTasks}) }, api.TaskCancelled)
+	f("update", nil, nil, func(c *bulk) {
+		c.changeAll(api.TaskChange{Action: api.UpdateTasks, RunAt: 2 * epoch})
+	}, api.TaskScheduled)
+	f("redrive", nil, failAll, func(c *bulk) { c.changeAll(api.TaskChange{Action: api.RedriveTasks}) }, api.TaskQueued)
+	f("redrive a chain, last first", onLast, failAll, func(c *bulk) {
 		ids := slices.Clone(c.ids)
 		slices.Reverse(ids)
 		_, err := c.s.Redrive(background, "q", ids)
 		c.must(err)
-	}, vectord.TaskBlocked)
-	f("delete", nil, completeAll, func(c *crowd) { c.changeAll(vectord.TaskChange{Action: vectord.DeleteTasks}) }, deleted)
-	f("retention", nil, completeAll, func(c *crowd) {
+	}, api.TaskBlocked)
+	f("delete", nil, completeAll, func(c *bulk) { c.changeAll(api.TaskChange{Action: api.DeleteTasks}) }, deleted)
+	f("retention", nil, completeAll, func(c *bulk) {
 		c.now += 2 * 24 * 3600_000
-		c.must(c.s.sweepTasks(background))
-		if left := c.s.queues["q"].endedTasks(); left > 0 {
+		c.must(c.sweeper.sweepTasks(background))
+		if left := c.s.state.queues["q"].endedTasks(); left > 0 {
 			c.t.Errorf("%d tasks are left", left)
 		}
 	}, deleted)
-	f("new index", nil, completeAll, func(c *crowd) {
-		c.queue("q", func(q *vectord.QueueConfig) { q.IndexFields = []string{"metadata.b"} })
-		c.must(c.s.completeIndexes(background))
-	}, vectord.TaskCompleted)
-	f("evictions", nil, func(c *crowd) {
+	f("new index", nil, completeAll, func(c *bulk) {
+		c.queue("q", func(q *api.QueueConfig) { q.IndexFields = []string{"metadata.b"} })
+		c.must(c.sweeper.completeIndexes(background))
+	}, api.TaskCompleted)
+	f("evictions", nil, func(c *bulk) {
 		c.run()
 		c.pass(61_000)
-		c.queue("q", func(q *vectord.QueueConfig) {
-			q.MaxDepth, q.MaxOverflow, q.DropPolicy = crowdSize, 0, vectord.EvictLowest
+		c.queue("q", func(q *api.QueueConfig) {
+			q.MaxDepth, q.MaxOverflow, q.DropPolicy = bulkSize, 0, api.EvictLowest
 		})
-	}, func(c *crowd) {
-		out, err := c.s.Submit(background, "q", slices.Repeat([]vectord.NewTask{{Priority: new(9)}}, crowdSize))
+	}, func(c *bulk) {
+		out, err := c.s.Submit(background, "q", slices.Repeat([]api.NewTask{{Priority: new(9)}}, bulkSize))
 		c.must(err)
-		c.wantStatus(out[crowdSize-1].TaskID, vectord.TaskQueued)
-	}, vectord.TaskFailed)
+		c.wantStatus(out[bulkSize-1].TaskID, api.TaskQueued)
+	}, api.TaskFailed)
 }
 
 // TestBacklogOutlivesItsProposer stops the scheduler right after an entry has left a backlog.
 func TestBacklogOutlivesItsProposer(t *testing.T) {
-	f := func(command func(*crowd) []byte) {
+	f := func(command func(*bulk) []byte) {
 		t.Helper()
-		c := newCrowd(t, onLast)
+		c := newBulk(t, onLast)
 		_, err := c.Propose(background, command(c))
 		c.must(err)
-		last := c.ids[crowdSize-1]
-		c.wantStatus(last, vectord.TaskBlocked)
+		last := c.ids[bulkSize-1]
+		c.wantStatus(last, api.TaskBlocked)
 		c.reopen()
-		c.command([]byte{byte(format.CommandElected)})
-		c.wantStatus(last, vectord.TaskFailed)
+		c.command([]byte{byte(commands.CommandElected)})
+		c.wantStatus(last, api.TaskFailed)
 		for key := range c.rows() {
-			if key[0] == format.TableCause {
+			if key[0] == commands.TableCause {
 				t.Errorf("row %q is left", key)
 			}
 		}
 	}
-	f(func(c *crowd) []byte {
-		return format.EncodeJSON(format.CommandCancel, format.TaskCommand{ID: c.ids[0]})
+	f(func(c *bulk) []byte {
+		return commands.EncodeJSON(commands.CommandCancel, commands.TaskCommand{ID: c.ids[0]})
 	})
-	f(func(*crowd) []byte {
-		return format.EncodeJSON(format.CommandDeleteQueue, format.DeleteQueue{Name: "q", Force: true})
+	f(func(*bulk) []byte {
+		return commands.EncodeJSON(commands.CommandDeleteQueue, commands.DeleteQueue{Name: "q", Force: true})
 	})
 }
 
 // TestFanIn submits tasks together that each depend on many tasks with large results.
 func TestFanIn(t *testing.T) {
-	c := newCrowd(t, nil)
+	c := newBulk(t, nil)
 	c.completeAll()
-	tasks := slices.Repeat([]vectord.NewTask{{DependsOn: c.ids}}, 10)
+	tasks := slices.Repeat([]api.NewTask{{DependsOn: c.ids}}, 10)
 	tasks[0].Ref = "first"
 	c.largest = 0
-	if _, err := c.s.Submit(background, "q", tasks); err != nil || c.largest > 2*crowdBytes {
+	if _, err := c.s.Submit(background, "q", tasks); err != nil || c.largest > 2*bulkBytes {
 		t.Errorf("the submission has read and written %d bytes: %v", c.largest, err)
 	}
-	c.s.bounds.together = 1_000
+	c.s.state.bounds.together = 1_000
 	before := c.rows()
-	if _, err := c.s.Submit(background, "q", tasks); vectord.KindOf(err) != vectord.KindTooLarge {
+	if _, err := c.s.Submit(background, "q", tasks); api.KindOf(err) != api.KindTooLarge {
 		t.Errorf("a submission that reads too much: %v", err)
 	}
 	sameRows(t, c.rows(), before)
 }
 
 func TestLargePayloadsLeaveMemory(t *testing.T) {
-	c := newCrowd(t, nil)
+	c := newBulk(t, nil)
 	for range 2 {
-		for _, task := range c.s.tasks {
+		for _, task := range c.s.state.tasks {
 			if task.new.Payload != nil {
 				t.Fatalf("task %s has %d bytes in memory", task.id, len(task.new.Payload))
 			}
 		}
 		c.reopen()
 	}
-	if got := c.lease("a", 1)[0]; len(got.Payload) != crowdBytes || got.Metadata == nil {
+	if got := c.lease("a", 1)[0]; len(got.Payload) != bulkBytes || got.Metadata == nil {
 		t.Errorf("the agent gets %d bytes and the metadata %s", len(got.Payload), got.Metadata)
 	}
 }
@@ -253,16 +253,16 @@ func TestLargePayloadsLeaveMemory(t *testing.T) {
 // TestLargestStateKey stores a value of several pieces under the longest key, and a shorter one
 // over it.
 func TestLargestStateKey(t *testing.T) {
-	h := newOldHarness(t)
+	h := newHarnessWithRules(t, boundRules-1)
 	defer func() { h.close() }()
-	key := strings.Repeat("k", vectord.MaxStateKeyBytes)
-	if _, err := h.s.PutState(background, key, nil, vectord.StateWrite{}); vectord.CodeOf(err) != vectord.CodeUpgrade {
+	key := strings.Repeat("k", api.MaxStateKeyBytes)
+	if _, err := h.s.PutState(background, key, nil, api.StateWrite{}); api.CodeOf(err) != api.CodeUpgrade {
 		t.Errorf("while older nodes may follow the log: %v", err)
 	}
-	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: newestRules}))
+	h.setRules(newestRules)
 	empty := len(h.rows())
 	for _, size := range []int{6 << 20, 3} {
-		_, err := h.s.PutState(background, key, make([]byte, size), vectord.StateWrite{})
+		_, err := h.s.PutState(background, key, make([]byte, size), api.StateWrite{})
 		h.must(err)
 	}
 	h.reopen()

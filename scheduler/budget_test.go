@@ -7,16 +7,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/answers"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// within returns a context whose answer may have so many bytes.
+// within returns a context whose response may have so many bytes.
 func within(bytes int) context.Context {
-	return requests.WithAnswerBudget(background, func(n int) error {
+	return reqctx.WithResponseBudget(background, func(n int) error {
 		if n > bytes {
-			return vectord.Errorf(vectord.KindOverloaded, "no memory")
+			return api.Errorf(api.KindOverloaded, "no memory")
 		}
 		bytes -= n
 		return nil
@@ -25,7 +24,7 @@ func within(bytes int) context.Context {
 
 func wantOverloaded(t *testing.T, err error) {
 	t.Helper()
-	if vectord.KindOf(err) != vectord.KindOverloaded {
+	if api.KindOf(err) != api.KindOverloaded {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }
@@ -36,12 +35,12 @@ func TestReadsReserveMemory(t *testing.T) {
 	const size = 100_000
 	s := start(t)
 	for range 5 {
-		submit(t, s, "q", vectord.NewTask{Payload: textOf(size)})
+		submit(t, s, "q", api.NewTask{Payload: textOf(size)})
 	}
-	_, _, err := s.ScrollTasks(within(4*size), vectord.TaskScroll{})
+	_, _, err := s.ScrollTasks(within(4*size), api.TaskScroll{})
 	wantOverloaded(t, err)
 	var pages []int
-	for c := (vectord.TaskScroll{MaxBytes: 2 * size}); ; {
+	for c := (api.TaskScroll{MaxBytes: 2 * size}); ; {
 		tasks, next, err := s.ScrollTasks(within(3*size), c)
 		must(t, err)
 		if pages = append(pages, len(tasks)); next == nil {
@@ -53,7 +52,7 @@ func TestReadsReserveMemory(t *testing.T) {
 		t.Errorf("pages of %v tasks", pages)
 	}
 
-	_, err = s.PutState(background, "k", make([]byte, size), vectord.StateWrite{})
+	_, err = s.PutState(background, "k", make([]byte, size), api.StateWrite{})
 	must(t, err)
 	_, err = s.State(within(size-1), "k", 0)
 	wantOverloaded(t, err)
@@ -63,30 +62,30 @@ func TestReadsReserveMemory(t *testing.T) {
 
 func TestResultsReserveMemory(t *testing.T) {
 	s := start(t)
-	register(t, s, "a", vectord.AgentConfig{})
-	id := submit(t, s, "q", vectord.NewTask{Payload: textOf(vectord.MaxTaskBytes)}).TaskID
-	complete(t, s, lease(t, s, "a", 1, 0)[0], string(textOf(vectord.MaxTaskBytes)))
-	ids := slices.Repeat([]vectord.TaskID{id}, vectord.MaxTaskBatch)
-	tasks, err := s.TaskResults(within(answers.ResultsBytes+vectord.MaxTaskBytes), ids, false)
-	if err != nil || len(tasks) != answers.ResultsBytes/vectord.MaxTaskBytes {
+	register(t, s, "a", api.AgentConfig{})
+	id := submit(t, s, "q", api.NewTask{Payload: textOf(api.MaxTaskBytes)}).TaskID
+	complete(t, s, lease(t, s, "a", 1, 0)[0], string(textOf(api.MaxTaskBytes)))
+	ids := slices.Repeat([]api.TaskID{id}, api.MaxTaskBatch)
+	tasks, err := s.TaskResults(within(reqctx.ResultsBytes+api.MaxTaskBytes), ids, false)
+	if err != nil || len(tasks) != reqctx.ResultsBytes/api.MaxTaskBytes {
 		t.Errorf("%d results, %v", len(tasks), err)
 	}
-	_, err = s.TaskResults(within(vectord.MaxTaskBytes), ids, false)
+	_, err = s.TaskResults(within(api.MaxTaskBytes), ids, false)
 	wantOverloaded(t, err)
 }
 
-// TestLeaseWithinMemory checks that tasks for which the answer has no room stay in their queue, and
-// lose no attempt.
+// TestLeaseWithinMemory checks that tasks for which the response has no room stay in their queue,
+// and lose no attempt.
 func TestLeaseWithinMemory(t *testing.T) {
 	const size = 100_000
 	s := start(t)
-	register(t, s, "a", vectord.AgentConfig{Capacity: 4})
-	parent := submit(t, s, "q", vectord.NewTask{}).TaskID
+	register(t, s, "a", api.AgentConfig{Capacity: 4})
+	parent := submit(t, s, "q", api.NewTask{}).TaskID
 	complete(t, s, lease(t, s, "a", 1, 0)[0], string(textOf(size/2)))
 	for range 4 {
-		submit(t, s, "q", vectord.NewTask{Payload: textOf(size / 2), DependsOn: []vectord.TaskID{parent}})
+		submit(t, s, "q", api.NewTask{Payload: textOf(size / 2), DependsOn: []api.TaskID{parent}})
 	}
-	request := vectord.LeaseRequest{AgentID: "a", MaxTasks: 4}
+	request := api.LeaseRequest{AgentID: "a", MaxTasks: 4}
 	_, err := s.Lease(within(size), request)
 	wantOverloaded(t, err)
 	leased, err := s.Lease(within(2*size), request)

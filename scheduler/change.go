@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // This file changes many tasks at once.
@@ -19,23 +19,19 @@ const (
 	changesMax = 100_000
 )
 
-// ChangeTasks implements the server's Scheduler.
-func (s *Scheduler) ChangeTasks(ctx context.Context, c vectord.TaskChange) (changed int, next *vectord.TaskID, err error) {
+// ChangeTasks implements api.Tasks.
+func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed int, next *api.TaskID, err error) {
 	if err := c.Check(); err != nil {
 		return 0, nil, err
 	}
-	if c.Action == vectord.RedriveTasks {
+	if c.Action == api.RedriveTasks {
 		changed, err := s.redriveSelected(ctx, &c.Select)
 		return changed, nil, err
 	}
-	command, rules := format.ChangeOf(&c), uint64(batchRules)
-	if command.Edits != (format.Edits{}) {
-		rules = editRules
-	}
-	if err := s.follows(ctx, rules); err != nil {
+	if err := s.elected(ctx); err != nil {
 		return 0, nil, err
 	}
-	var ids []vectord.TaskID
+	var ids []api.TaskID
 	next, err = s.scroll(&c.Select, countLooks, func(t *task) bool {
 		ids = append(ids, t.id)
 		return len(ids) < changesMax
@@ -43,6 +39,7 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c vectord.TaskChange) (chan
 	if err != nil {
 		return 0, nil, err
 	}
+	command := commands.ChangeOf(&c)
 	for command.IDs = range slices.Chunk(ids, changeBatch) {
 		n, err := s.changeSome(ctx, command)
 		if changed += n; err != nil {
@@ -56,7 +53,7 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c vectord.TaskChange) (chan
 }
 
 // changeSome changes the tasks of a command that still have one of the selected statuses.
-func (s *Scheduler) changeSome(ctx context.Context, command format.ChangeTasks) (changed int, err error) {
+func (s *Scheduler) changeSome(ctx context.Context, command commands.ChangeTasks) (changed int, err error) {
 	// Change the tasks that are kept in memory alone first, because they may depend on durable
 	// tasks.
 	s.inMemory(func(x *tx) {
@@ -67,7 +64,7 @@ func (s *Scheduler) changeSome(ctx context.Context, command format.ChangeTasks) 
 	})
 	for err == nil && len(command.IDs) > 0 {
 		var value any
-		value, err = s.propose(context.WithoutCancel(ctx), format.EncodeJSON(format.CommandChangeTasks, command))
+		value, err = s.propose(context.WithoutCancel(ctx), commands.EncodeJSON(commands.CommandChangeTasks, command))
 		done, _ := value.(changes)
 		changed, command.IDs = changed+done.tasks, done.rest
 	}
@@ -77,19 +74,19 @@ func (s *Scheduler) changeSome(ctx context.Context, command format.ChangeTasks) 
 // changes is the result of changeTasks.
 type changes struct {
 	tasks int
-	rest  []vectord.TaskID // for which the budget was not enough
+	rest  []api.TaskID // for which the budget was not enough
 }
 
 // changeTasks changes only durable tasks if x has a batch. Otherwise it only changes tasks that are
 // kept in memory alone.
-func (x *tx) changeTasks(c format.ChangeTasks) (value any, refusal, err error) {
+func (x *tx) changeTasks(c commands.ChangeTasks) (value any, refusal, err error) {
 	changed := 0
 	var tasks []*task
 	for i, id := range c.IDs {
 		if x.exhausted() {
 			return changes{changed, c.IDs[i:]}, nil, nil
 		}
-		if c.Action == vectord.DeleteTasks {
+		if c.Action == api.DeleteTasks {
 			deleted, err := x.deleteEnded(id, c.Status)
 			if err != nil {
 				return nil, nil, err
@@ -118,19 +115,19 @@ func (x *tx) changeTasks(c format.ChangeTasks) (value any, refusal, err error) {
 	return changes{tasks: changed}, nil, nil
 }
 
-func (x *tx) changeTask(c *format.ChangeTasks, t *task) error {
+func (x *tx) changeTask(c *commands.ChangeTasks, t *task) error {
 	switch c.Action {
-	case vectord.CancelTasks:
-		_, _, err := x.cancel(format.TaskCommand{ID: t.id}) // a refusal would mean that the task has ended
+	case api.CancelTasks:
+		_, _, err := x.cancel(commands.TaskCommand{ID: t.id}) // a refusal would mean that the task has ended
 		return err
-	case vectord.UpdateTasks:
+	case api.UpdateTasks:
 		return x.update(t, c)
 	}
 	return fmt.Errorf("change of tasks with the unknown action %q", c.Action)
 }
 
 // deleteEnded deletes a task if it has one of the statuses, which are all terminal.
-func (x *tx) deleteEnded(id vectord.TaskID, statuses []vectord.TaskStatus) (deleted bool, err error) {
+func (x *tx) deleteEnded(id api.TaskID, statuses []api.TaskStatus) (deleted bool, err error) {
 	if x.batch == nil {
 		t := x.s.volatile.done[id]
 		if t == nil || !slices.Contains(statuses, t.Status) {
@@ -139,11 +136,11 @@ func (x *tx) deleteEnded(id vectord.TaskID, statuses []vectord.TaskStatus) (dele
 		x.s.volatile.forget(t)
 		return true, nil
 	}
-	row, ok, err := x.batch.Row(format.TableHeader, id[:])
+	row, ok, err := x.batch.Row(commands.TableHeader, id[:])
 	if err != nil || !ok {
 		return false, err
 	}
-	number, _, h, err := format.DecodeHeader(row)
+	number, _, h, err := commands.DecodeHeader(row)
 	if err != nil || !slices.Contains(statuses, h.Status) {
 		return false, err
 	}
@@ -152,26 +149,26 @@ func (x *tx) deleteEnded(id vectord.TaskID, statuses []vectord.TaskStatus) (dele
 
 // update replaces fields of a task that waits. A queued task then waits as if it had just been
 // queued, but keeps its position among the tasks of the same priority.
-func (x *tx) update(t *task, c *format.ChangeTasks) error {
+func (x *tx) update(t *task, c *commands.ChangeTasks) error {
 	n, err := x.body(t)
 	if err != nil {
 		return fmt.Errorf("task %s: %w", t.id, err)
 	}
 	x.free -= t.size // on some replicas, body has read it
 	c.Update(&n, false)
-	body := format.AppendBody(nil, &n)
+	body := commands.AppendBody(nil, &n)
 	if t.size = len(body); x.batch != nil {
-		x.batch.PutRow(format.TableBody, t.id[:], body)
+		x.batch.PutRow(commands.TableBody, t.id[:], body)
 	}
 	status := t.Status
-	x.set(t, vectord.TaskBlocked) // a queued task leaves the lists of its old priority
+	x.set(t, api.TaskBlocked) // a queued task leaves the lists of its old priority
 	c.Update(&t.new, t.spilled)
 	t.setTerms(&n)
 	defer x.event(t, "updated") // with its new status
 	switch {
-	case status == vectord.TaskQueued && c.RunAt == 0:
+	case status == api.TaskQueued && c.RunAt == 0:
 		x.queue(t)
-	case status == vectord.TaskBlocked:
+	case status == api.TaskBlocked:
 		x.save(t)
 	case c.RunAt != 0:
 		x.unblock(t)

@@ -6,20 +6,21 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // TestChangePayload updates a task whose payload is not in memory.
 func TestChangePayload(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	h.queue("q", func(c *vectord.QueueConfig) { c.MaxDepth = 1 })
+	h.queue("q", func(c *api.QueueConfig) { c.MaxDepth = 1 })
 	h.agent("a", 2, "q")
-	h.accepted("q", vectord.NewTask{Payload: []byte(`1`)})
-	id := h.accepted("q", vectord.NewTask{Payload: []byte(`2`)})
-	n, next, err := h.s.ChangeTasks(background, vectord.TaskChange{Select: vectord.TaskScroll{Queue: "q"},
-		Action: vectord.UpdateTasks, Priority: new(7)})
+	h.accepted("q", api.NewTask{Payload: []byte(`1`)})
+	id := h.accepted("q", api.NewTask{Payload: []byte(`2`)})
+	n, next, err := h.s.ChangeTasks(background, api.TaskChange{Select: api.TaskScroll{Queue: "q"},
+		Action: api.UpdateTasks, Priority: new(7)})
 	if n != 2 || next != nil || err != nil {
 		t.Fatalf("changed %d, then %v, %v", n, next, err)
 	}
@@ -34,50 +35,39 @@ func TestChangePayload(t *testing.T) {
 
 // TestEdit replaces fields of tasks. The payload of the second task is not in memory.
 func TestEdit(t *testing.T) {
-	for _, durability := range []vectord.Durability{vectord.Replicated, vectord.InMemory} {
+	for _, durability := range []api.Durability{api.Replicated, api.InMemory} {
 		h := newHarness(t)
-		h.queue("q", func(c *vectord.QueueConfig) { c.MaxDepth, c.Durability = 1, durability; indexUser(c) })
-		old := vectord.NewTask{Payload: []byte(`{"user":1}`), Metadata: []byte(`{"a":1}`), Type: "t"}
-		ids := []vectord.TaskID{h.accepted("q", old), h.accepted("q", old)}
+		h.queue("q", func(c *api.QueueConfig) { c.MaxDepth, c.Durability = 1, durability; indexUser(c) })
+		old := api.NewTask{Payload: []byte(`{"user":1}`), Metadata: []byte(`{"a":1}`), Type: "t"}
+		ids := []api.TaskID{h.accepted("q", old), h.accepted("q", old)}
 		want := old
-		f := func(c vectord.TaskChange) {
+		f := func(c api.TaskChange) {
 			t.Helper()
-			c.Select.Queue, c.Action = "q", vectord.UpdateTasks
+			c.Select.Queue, c.Action = "q", api.UpdateTasks
 			_, _, err := h.s.ChangeTasks(background, c)
 			h.must(err)
 			for _, id := range ids {
-				if got := h.task(id).NewTask; !bytes.Equal(format.AppendBody(nil, &got), format.AppendBody(nil, &want)) {
+				if got := h.task(id).NewTask; !bytes.Equal(commands.AppendBody(nil, &got), commands.AppendBody(nil, &want)) {
 					t.Errorf("got %+v, want %+v", got, want)
 				}
 			}
 		}
 		want.Payload, want.MaxAttempts = []byte(`{"user": "<2>"}`), 7
-		f(vectord.TaskChange{Payload: want.Payload, MaxAttempts: 7})
+		f(api.TaskChange{Payload: want.Payload, MaxAttempts: 7})
 		wantUsers(t, h, `1`, 0)
 		wantUsers(t, h, `"<2>"`, 2)
-		if durability == vectord.Replicated {
+		if durability == api.Replicated {
 			h.reopen()
 		}
-		want.Metadata, want.TimeoutSeconds, want.Deadline = []byte(`{}`), 3, vectord.Timestamp(h.now+5)
-		f(vectord.TaskChange{Metadata: want.Metadata, TimeoutSeconds: 3, Deadline: want.Deadline})
+		want.Metadata, want.TimeoutSeconds, want.Deadline = []byte(`{}`), 3, api.Timestamp(h.now+5)
+		f(api.TaskChange{Metadata: want.Metadata, TimeoutSeconds: 3, Deadline: want.Deadline})
 		h.pass(5)
-		h.wantStatus(ids[1], vectord.TaskFailed)
+		h.wantStatus(ids[1], api.TaskFailed)
 		wantUsers(t, h, `"<2>"`, 2)
 		other := h.replay()
 		sameRows(t, h.rows(), other.rows())
 		other.close()
 		h.close()
-	}
-}
-
-// TestEditNeedsRules edits tasks before all replicas know how.
-func TestEditNeedsRules(t *testing.T) {
-	h := newOldHarness(t)
-	defer h.close()
-	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: editRules - 1}))
-	c := vectord.TaskChange{Select: vectord.TaskScroll{Type: "t"}, Action: vectord.UpdateTasks, MaxAttempts: 1}
-	if _, _, err := h.s.ChangeTasks(background, c); vectord.CodeOf(err) != vectord.CodeUpgrade {
-		t.Errorf("got error %v", err)
 	}
 }
 
@@ -87,10 +77,10 @@ func TestChangeInSteps(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	ctx, cancel := context.WithCancel(background)
-	_, err := h.s.Submit(background, "q", make([]vectord.NewTask, 2*changeBatch+1))
+	_, err := h.s.Submit(background, "q", make([]api.NewTask, 2*changeBatch+1))
 	h.must(err)
 	h.s.log = cancelling{h, cancel}
-	c := vectord.TaskChange{Select: vectord.TaskScroll{Queue: "q"}, Action: vectord.CancelTasks}
+	c := api.TaskChange{Select: api.TaskScroll{Queue: "q"}, Action: api.CancelTasks}
 	n, next, err := h.s.ChangeTasks(ctx, c)
 	if n != changeBatch || next == nil || err != nil {
 		t.Fatalf("changed %d, then %v, %v", n, next, err)
@@ -107,8 +97,8 @@ type cancelling struct {
 	cancel func()
 }
 
-func (c cancelling) Propose(ctx context.Context, command []byte) (vectord.Result, error) {
-	if format.Kind(command[0]) == format.CommandChangeTasks {
+func (c cancelling) Propose(ctx context.Context, command []byte) (logentry.Result, error) {
+	if commands.Kind(command[0]) == commands.CommandChangeTasks {
 		c.cancel()
 	}
 	return c.harness.Propose(ctx, command)
@@ -116,23 +106,23 @@ func (c cancelling) Propose(ctx context.Context, command []byte) (vectord.Result
 
 // BenchmarkChange measures for how long one command holds up other requests.
 func BenchmarkChange(b *testing.B) {
-	for _, action := range []vectord.TaskAction{vectord.CancelTasks, vectord.UpdateTasks} {
+	for _, action := range []api.TaskAction{api.CancelTasks, api.UpdateTasks} {
 		b.Run(fmt.Sprint(action), func(b *testing.B) {
 			h := newHarness(b)
 			defer h.close()
-			c := vectord.TaskChange{Select: vectord.TaskScroll{Queue: "q"}, Action: action}
-			if action == vectord.UpdateTasks {
+			c := api.TaskChange{Select: api.TaskScroll{Queue: "q"}, Action: action}
+			if action == api.UpdateTasks {
 				c.Priority = new(7)
 			}
 			for b.Loop() {
 				b.StopTimer()
-				_, err := h.s.Submit(background, "q", make([]vectord.NewTask, changeBatch))
+				_, err := h.s.Submit(background, "q", make([]api.NewTask, changeBatch))
 				h.must(err)
 				b.StartTimer()
 				_, _, err = h.s.ChangeTasks(background, c)
 				h.must(err)
 				b.StopTimer()
-				_, _, err = h.s.ChangeTasks(background, vectord.TaskChange{Select: c.Select, Action: vectord.CancelTasks})
+				_, _, err = h.s.ChangeTasks(background, api.TaskChange{Select: c.Select, Action: api.CancelTasks})
 				h.must(err)
 				b.StartTimer()
 			}

@@ -7,9 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/payload"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // TestCountsReadNoTasks hides the tasks in memory and the rows of the index from a repeated count.
@@ -24,10 +23,10 @@ func TestCountsReadNoTasks(t *testing.T) {
 	submitUsers(h, `1`, 4, 1)
 	h.pass(1)
 	b := h.store.NewBatch()
-	b.DropRows(format.TableTerm, format.QueueKey(h.s.queues["q"].id))
+	b.DropRows(commands.TableTerm, commands.QueueKey(h.s.state.queues["q"].id))
 	h.must(b.CommitUnsynced())
-	clear(h.s.tasks)
-	if n, err := h.s.CountTasks(vectord.TaskScroll{Filter: matching(t, "payload.user", `1`)}); n != 9 || err != nil {
+	clear(h.s.state.tasks)
+	if n, err := h.s.CountTasks(api.TaskScroll{Filter: matching(t, "payload.user", `1`)}); n != 9 || err != nil {
 		t.Errorf("counted %d, want 9: %v", n, err)
 	}
 }
@@ -37,20 +36,19 @@ func TestCountsFollowChanges(t *testing.T) {
 	for seed := range uint64(4) {
 		h, random := newHarness(t), rand.New(rand.NewPCG(seed, 0))
 		configure := func(fields ...string) {
-			h.queue("q", func(c *vectord.QueueConfig) {
+			h.queue("q", func(c *api.QueueConfig) {
 				c.IndexFields, c.MaxDepth, c.ResultTTLSeconds = fields, 3, 20
 				if seed == 0 {
-					c.Durability = vectord.InMemory
+					c.Durability = api.InMemory
 				}
 			})
 		}
 		configure("payload.user", "payload.user")
 		h.agent("a", 1000, "q")
-		var ids []vectord.TaskID
+		var ids []api.TaskID
 		check := func() {
-			h.s.o.Test = payload.TestOf
-			status := []vectord.TaskStatus{vectord.TaskStatus(1 + random.IntN(int(vectord.TaskCancelled)))}
-			for _, c := range []vectord.TaskScroll{{Type: "t0"}, {Type: "t1", Status: status}, {Filter: matching(t, "payload.user", `0`)}} {
+			status := []api.TaskStatus{api.TaskStatus(1 + random.IntN(int(api.TaskCancelled)))}
+			for _, c := range []api.TaskScroll{{Type: "t0"}, {Type: "t1", Status: status}, {Filter: matching(t, "payload.user", `0`)}} {
 				want := 0
 				for _, id := range ids {
 					task, err := h.s.Task(id)
@@ -65,20 +63,20 @@ func TestCountsFollowChanges(t *testing.T) {
 		}
 		for range 150 {
 			kind, user := fmt.Sprint("t", random.IntN(2)), fmt.Appendf(nil, `{"user":%d}`, random.IntN(2))
-			change := func(c vectord.TaskChange) {
-				c.Select = vectord.TaskScroll{Queue: "q", Type: kind}
+			change := func(c api.TaskChange) {
+				c.Select = api.TaskScroll{Queue: "q", Type: kind}
 				_, _, err := h.s.ChangeTasks(background, c)
 				h.must(err)
 			}
 			switch random.IntN(16) {
 			case 0:
-				change(vectord.TaskChange{Action: vectord.CancelTasks})
+				change(api.TaskChange{Action: api.CancelTasks})
 			case 1:
-				change(vectord.TaskChange{Action: vectord.RedriveTasks})
+				change(api.TaskChange{Action: api.RedriveTasks})
 			case 2:
-				change(vectord.TaskChange{Action: vectord.DeleteTasks})
+				change(api.TaskChange{Action: api.DeleteTasks})
 			case 3:
-				change(vectord.TaskChange{Action: vectord.UpdateTasks, Payload: user})
+				change(api.TaskChange{Action: api.UpdateTasks, Payload: user})
 			case 4:
 				for _, task := range h.lease("a", 2) {
 					h.complete(task)
@@ -86,16 +84,16 @@ func TestCountsFollowChanges(t *testing.T) {
 			case 5:
 				h.pass(5_000)
 			case 6:
-				h.must(h.s.sweepTasks(background))
+				h.must(h.sweeper.sweepTasks(background))
 			case 7:
 				if configure([]string{"payload.user", "payload.other"}[:random.IntN(3)]...); seed == 1 {
 					h.reopen()
 				}
 			case 8:
 				h.now += 5_000
-				h.beforeCommit([]byte{byte(format.CommandTick)}, check)
+				h.beforeCommit([]byte{byte(commands.CommandTick)}, check)
 			default:
-				ids = append(ids, h.accepted("q", vectord.NewTask{Type: kind, Payload: user, Deadline: vectord.Timestamp(h.now + 5_000)}))
+				ids = append(ids, h.accepted("q", api.NewTask{Type: kind, Payload: user, Deadline: api.Timestamp(h.now + 5_000)}))
 			}
 			check()
 		}
@@ -115,18 +113,17 @@ func BenchmarkCounts(b *testing.B) {
 	h := &harness{t: b, now: epoch}
 	h.openIn(b.TempDir())
 	defer h.close()
-	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: newestRules}))
-	h.s.o.Test = payload.TestOf
+	h.setRules(newestRules)
 	queues := []string{"a", "b"}
 	for _, name := range queues {
-		h.queue(name, func(c *vectord.QueueConfig) { indexUser(c); c.MaxDepth = vectord.MaxQueueTasks / 2 })
+		h.queue(name, func(c *api.QueueConfig) { indexUser(c); c.MaxDepth = api.MaxQueueTasks / 2 })
 	}
-	tasks := make([]vectord.NewTask, batch)
+	tasks := make([]api.NewTask, batch)
 	for round := range rounds * 20 {
 		for i := range tasks {
-			tasks[i] = vectord.NewTask{Type: fmt.Sprint("t", i%4), Payload: fmt.Appendf(nil, `{"user":%d}`, i%users)}
+			tasks[i] = api.NewTask{Type: fmt.Sprint("t", i%4), Payload: fmt.Appendf(nil, `{"user":%d}`, i%users)}
 			if round%20 >= 2 {
-				tasks[i].Deadline = vectord.Timestamp(h.now + 1)
+				tasks[i].Deadline = api.Timestamp(h.now + 1)
 			}
 		}
 		_, err := h.s.Submit(background, queues[round%2], tasks)
@@ -134,7 +131,7 @@ func BenchmarkCounts(b *testing.B) {
 		h.pass(1)
 		h.log = nil
 	}
-	f := func(name string, c vectord.TaskScroll, want int) {
+	f := func(name string, c api.TaskScroll, want int) {
 		count := func(b *testing.B) {
 			if n, err := h.s.CountTasks(c); n != want || err != nil {
 				b.Fatalf("counted %d, want %d: %v", n, want, err)
@@ -151,9 +148,9 @@ func BenchmarkCounts(b *testing.B) {
 			b.ReportMetric(float64(want), "tasks")
 		})
 	}
-	f("all", vectord.TaskScroll{}, total)
-	f("queue", vectord.TaskScroll{Queue: "a"}, total/2)
-	f("status", vectord.TaskScroll{Status: []vectord.TaskStatus{vectord.TaskFailed}}, total/10*9)
-	f("type", vectord.TaskScroll{Type: "t1"}, total/4)
-	f("field", vectord.TaskScroll{Filter: matching(b, "payload.user", `7`)}, total/users)
+	f("all", api.TaskScroll{}, total)
+	f("queue", api.TaskScroll{Queue: "a"}, total/2)
+	f("status", api.TaskScroll{Status: []api.TaskStatus{api.TaskFailed}}, total/10*9)
+	f("type", api.TaskScroll{Type: "t1"}, total/4)
+	f("field", api.TaskScroll{Filter: matching(b, "payload.user", `7`)}, total/users)
 }

@@ -10,8 +10,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/ready"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/ready"
 )
 
 // dispatchModel runs random sequences of polls, tasks and agents on a scheduler. It checks the
@@ -22,9 +22,9 @@ type dispatchModel struct {
 	keys    []string // fairness keys
 	waiting []*poll  // polls that wait for a task
 	chosen  []*poll  // polls with chosen tasks that are not granted yet
-	held    []vectord.Task
-	asked   []vectord.TaskID // tasks that wait for input
-	flag    TagFlag
+	held    []api.Task
+	asked   []api.TaskID // tasks that wait for input
+	flags   fakeFlags
 }
 
 // tasksOf returns the ready tasks of a queue.
@@ -56,49 +56,50 @@ func shownTo(q *queue, a *agent) map[*task]bool {
 }
 
 // check checks that every agent is shown all tasks that it may have, and that the tasks are on the
-// shelves on which they should be.
+// buckets in which they should be.
 func (m *dispatchModel) check(t *rapid.T) {
-	s := m.s
-	for _, name := range slices.Sorted(maps.Keys(s.queues)) {
-		q := s.queues[name]
+	m.finishTraining()
+	s, d := m.s, m.dispatcher
+	for _, name := range slices.Sorted(maps.Keys(s.state.queues)) {
+		q := s.state.queues[name]
 		tasks := tasksOf(q)
 		if n := len(shown(q, q.ready.All(), false)); n != len(tasks) || n != q.ready.Len() {
 			t.Fatalf("queue %s: %d tasks are ready, %d in rows, %d counted", name, len(tasks), n, q.ready.Len())
 		}
-		m.checkShelves(t, q, tasks)
-		for _, id := range slices.Sorted(maps.Keys(s.agents)) {
-			a := s.agents[id]
+		m.checkBuckets(t, q, tasks)
+		for _, id := range slices.Sorted(maps.Keys(s.state.agents)) {
+			a := s.state.agents[id]
 			view := shownTo(q, a)
 			for _, c := range tasks {
-				if _, ok := s.may(c, a, m.now); ok && !view[c] {
+				if _, ok := d.may(c, a, m.now); ok && !view[c] {
 					t.Fatalf("agent %s may have task %s of queue %s, %+v, and is not shown it; it is on %v", id,
-						c.id, name, c.new, c.audiences(nil))
+						c.id, name, c.new, c.buckets(nil))
 				}
 			}
 		}
 	}
 }
 
-// checkShelves looks at each shelf alone.
-func (m *dispatchModel) checkShelves(t *rapid.T, q *queue, tasks []*task) {
-	views := map[ready.Shelf]map[*task]bool{}
+// checkBuckets looks at each bucket alone.
+func (m *dispatchModel) checkBuckets(t *rapid.T, q *queue, tasks []*task) {
+	views := map[ready.Bucket]map[*task]bool{}
 	for _, id := range m.agents {
-		views[ready.Shelf{Audience: ready.ByAgent, Name: id}] = shown(q, q.ready.Suiting(ready.Agent{ID: id}), false)
+		views[ready.Bucket{Eligibility: ready.ByAgent, Name: id}] = shown(q, q.ready.Suiting(ready.Agent{ID: id}), false)
 	}
-	for name := range m.s.queues {
-		views[ready.Shelf{Audience: ready.ByQueue, Name: name}] = shown(q, q.ready.Suiting(ready.Agent{Queues: []string{name}}), false)
+	for name := range m.s.state.queues {
+		views[ready.Bucket{Eligibility: ready.ByQueue, Name: name}] = shown(q, q.ready.Suiting(ready.Agent{Queues: []string{name}}), false)
 	}
 	untagged := shown(q, q.ready.Suiting(ready.Agent{}), false) // those to compare with any agent
 	for _, c := range tasks {
-		on := c.audiences(nil)
-		for shelf, view := range views {
-			if want := c.constrained() && slices.Contains(on, shelf) || untagged[c]; view[c] != want {
-				t.Fatalf("task %s should be on the shelves %v; on %v: %t", c.id, on, shelf, view[c])
+		on := c.buckets(nil)
+		for bucket, view := range views {
+			if want := c.constrained() && slices.Contains(on, bucket) || untagged[c]; view[c] != want {
+				t.Fatalf("task %s should be in the buckets %v; on %v: %t", c.id, on, bucket, view[c])
 			}
 		}
-		if c.constrained() && len(on) == 1 && (on[0].Audience == ready.ByTags || on[0].Audience == ready.Uncompared) &&
+		if c.constrained() && len(on) == 1 && (on[0].Eligibility == ready.ByTags || on[0].Eligibility == ready.Uncompared) &&
 			!shown(q, q.ready.Suiting(ready.Agent{Tags: c.tags(), Serves: true}), false)[c] {
-			t.Fatalf("task %s should be on the shelf of its tags, %v", c.id, on)
+			t.Fatalf("task %s should be in the bucket of its tags, %v", c.id, on)
 		}
 	}
 }
@@ -108,26 +109,26 @@ func (m *dispatchModel) checkShelves(t *rapid.T, q *queue, tasks []*task) {
 // only poll. The agent then no longer counts as active, and a task that preferred it becomes free
 // for other agents in the next run.
 func (m *dispatchModel) dispatch(t *rapid.T) {
-	s := m.s
-	for before := uint64(math.MaxUint64); before != s.turns; {
-		before = s.turns
-		m.pass(rethinkEvery.Milliseconds())
-		for s.dispatch(true) {
+	d := m.dispatcher
+	for before := uint64(math.MaxUint64); before != d.turns; {
+		before = d.turns
+		m.pass(rematchEvery.Milliseconds())
+		for d.dispatch(true) {
 		}
 	}
 	for _, p := range m.waiting {
 		if p.room() <= 0 || p.agent.draining.Load() || !p.waiting {
 			continue
 		}
-		for q := range s.sources(p) {
+		for q := range d.sources(p) {
 			if p.agent.open(q) == nil { // a poll for one queue gets no tasks of queues that fall back to it
 				continue
 			}
 			for _, c := range tasksOf(q) {
 				all, this := q.limited(c, m.now)
-				if _, ok := s.may(c, p.agent, m.now); ok && !all && !this {
+				if _, ok := d.may(c, p.agent, m.now); ok && !all && !this {
 					t.Fatalf("agent %s waits, and task %s of queue %s, %+v, is not given to it; it is on %v",
-						p.agent.id, c.id, q.name, c.new, c.audiences(nil))
+						p.agent.id, c.id, q.name, c.new, c.buckets(nil))
 				}
 			}
 		}
@@ -168,7 +169,7 @@ func (m *dispatchModel) order(q *queue, a *agent, n int, view map[*task]bool) (g
 			}
 		}
 		delete(view, next)
-		if _, ok := m.s.may(next, a, m.now); ok {
+		if _, ok := m.dispatcher.may(next, a, m.now); ok {
 			got = append(got, next)
 		}
 	}
@@ -178,7 +179,7 @@ func (m *dispatchModel) order(q *queue, a *agent, n int, view map[*task]bool) (g
 func (m *dispatchModel) poll(t *rapid.T, a *agent) *poll {
 	p := &poll{agent: a, want: rapid.IntRange(1, 4).Draw(t, "want"), filled: make(chan struct{}, 1)}
 	if rapid.Bool().Draw(t, "of one queue") {
-		p.only = m.s.queues[rapid.SampledFrom(a.config.Queues).Draw(t, "queue")]
+		p.only = m.s.state.queues[rapid.SampledFrom(a.config.Queues).Draw(t, "queue")]
 	}
 	return p
 }
@@ -189,24 +190,26 @@ func (m *dispatchModel) ask(t *rapid.T) {
 	if a == nil || a.draining.Load() {
 		return
 	}
-	s := m.s
+	s, d := m.s, m.dispatcher
 	a.seen(m.now)
 	p := m.poll(t, a)
 	var want []*task
 	exact := false
 	if q := p.only; q != nil {
-		for s.widen(q, m.now) {
+		for d.widen(q, m.now) {
 		}
 		q.anew = true
-		s.routeFresh(q)
-		exact = len(m.keys) == 1 && q.config.MaxInFlight == vectord.MaxQueueTasks && q.config.RateLimit.PerSecond == 0 && q.config.Fairness.MaxInFlightPerKey == 0 && q.config.Fairness.RateLimitPerKey.PerSecond == 0
+		s.state.Lock()
+		d.routeFresh(q)
+		s.state.Unlock()
+		exact = len(m.keys) == 1 && q.config.MaxInFlight == api.MaxQueueTasks && q.config.RateLimit.PerSecond == 0 && q.config.Fairness.MaxInFlightPerKey == 0 && q.config.Fairness.RateLimitPerKey.PerSecond == 0
 		view := shownTo(q, a)
 		if q.config.AgingSeconds == 0 {
 			view = shown(q, q.ready.All(), false) // includes tasks that the agent may not have, which must make no difference
 		}
 		want = m.order(q, a, p.room(), view)
 	}
-	s.collect(p)
+	d.collect(p)
 	for i, c := range want {
 		if exact && (i >= len(p.chosen) || p.chosen[i].task != c) {
 			t.Fatalf("choice %d of %d for agent %s should be task %s, %+v", i, len(p.chosen), a.id, c.id, c.new)
@@ -215,19 +218,19 @@ func (m *dispatchModel) ask(t *rapid.T) {
 	if len(p.chosen) > 0 {
 		m.chosen = append(m.chosen, p)
 	} else if rapid.Bool().Draw(t, "wait") {
-		s.wait(p, true)
+		d.wait(p, true)
 		m.waiting = append(m.waiting, p)
 	}
 }
 
 func (m *dispatchModel) anyAgent(t *rapid.T) *agent {
-	return m.s.agents[rapid.SampledFrom(m.agents).Draw(t, "agent")]
+	return m.s.state.agents[rapid.SampledFrom(m.agents).Draw(t, "agent")]
 }
 
 func (m *dispatchModel) submitSome(t *rapid.T) {
 	queue := rapid.SampledFrom([]string{"q", "q", "far"}).Draw(t, "queue")
 	for range rapid.IntRange(1, 3).Draw(t, "tasks") {
-		n := vectord.NewTask{Type: rapid.SampledFrom([]string{"", "", "x"}).Draw(t, "type"), Priority: priority(rapid.IntRange(3, 5).Draw(t, "priority")), FairnessKey: rapid.SampledFrom(m.keys).Draw(t, "key"),
+		n := api.NewTask{Type: rapid.SampledFrom([]string{"", "", "x"}).Draw(t, "type"), Priority: priority(rapid.IntRange(3, 5).Draw(t, "priority")), FairnessKey: rapid.SampledFrom(m.keys).Draw(t, "key"),
 			FairnessWeight: rapid.SampledFrom([]float64{0, 2}).Draw(t, "weight")}
 		kind := rapid.IntRange(0, 6).Draw(t, "kind")
 		if kind >= 3 {
@@ -254,7 +257,7 @@ func (m *dispatchModel) registerOne(t *rapid.T) {
 }
 
 func (m *dispatchModel) register(t *rapid.T, id string) {
-	c := vectord.AgentConfig{Capacity: rapid.IntRange(1, 3).Draw(t, "capacity"),
+	c := api.AgentConfig{Capacity: rapid.IntRange(1, 3).Draw(t, "capacity"),
 		Vectors: [][]float32{direction(t)}, LeaseTTLSeconds: 10}
 	c.Queues = rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"q", "far", "third"}), 1, 2, rapid.ID).Draw(t, "queues")
 	c.Capabilities = rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"t", "u", "v"}), 0, 2, rapid.ID).Draw(t, "capabilities")
@@ -263,17 +266,17 @@ func (m *dispatchModel) register(t *rapid.T, id string) {
 
 func (m *dispatchModel) configureOne(t *rapid.T) {
 	name := rapid.SampledFrom([]string{"q", "far"}).Draw(t, "queue")
-	m.queue(name, func(c *vectord.QueueConfig) {
+	m.queue(name, func(c *api.QueueConfig) {
 		c.TagFlag = rapid.SampledFrom([]string{"", "", "f"}).Draw(t, "flag")
 		c.AgingSeconds = rapid.SampledFrom([]int{0, 1, 5}).Draw(t, "aging")
-		c.MaxInFlight = rapid.SampledFrom([]int{vectord.MaxQueueTasks, vectord.MaxQueueTasks, vectord.MaxQueueTasks, 3, 0}).Draw(t, "in flight")
+		c.MaxInFlight = rapid.SampledFrom([]int{api.MaxQueueTasks, api.MaxQueueTasks, api.MaxQueueTasks, 3, 0}).Draw(t, "in flight")
 		c.Fairness.MaxInFlightPerKey = rapid.SampledFrom([]int{0, 0, 0, 1}).Draw(t, "in flight of a key")
-		c.RateLimit = rapid.SampledFrom([]vectord.RateLimit{{}, {}, {}, {PerSecond: 10, Burst: 2}}).Draw(t, "rate")
+		c.RateLimit = rapid.SampledFrom([]api.RateLimit{{}, {}, {}, {PerSecond: 10, Burst: 2}}).Draw(t, "rate")
 		r := &c.Routing
-		r.Policy = rapid.SampledFrom([]vectord.RoutingPolicy{vectord.NearestThenLeastLoaded, vectord.NearestThenLeastLoaded, vectord.Nearest, vectord.RoundRobin}).Draw(t, "policy")
+		r.Policy = rapid.SampledFrom([]api.RoutingPolicy{api.NearestThenLeastLoaded, api.NearestThenLeastLoaded, api.Nearest, api.RoundRobin}).Draw(t, "policy")
 		r.MinSimilarity = rapid.SampledFrom([]float64{0, 0.55, 0.9, 0.99}).Draw(t, "similarity")
 		r.AffinityWaitMS = rapid.SampledFrom([]int64{0, 100, 500}).Draw(t, "affinity")
-		r.CollectMS = 700
+		r.CollectMS, r.SpillOver = 700, rapid.Bool().Draw(t, "spill over")
 		r.Fallback = rapid.SampledFrom([]string{"wait", "any", "agent:a0", "queue:third", "queue:q"}).Draw(t, "fallback")
 		if r.Fallback == "queue:"+name {
 			r.Fallback = "wait"
@@ -288,7 +291,7 @@ func (m *dispatchModel) grantOne(t *rapid.T) {
 	i := rapid.IntRange(0, len(m.chosen)-1).Draw(t, "poll")
 	p := m.chosen[i]
 	m.chosen = slices.Delete(m.chosen, i, i+1)
-	tasks, _ := m.s.grantAll(background, p, 0) // some grants may be refused
+	tasks, _ := m.s.grantAll(background, m.dispatcher, p, 0) // some grants may be refused
 	m.held = append(m.held, tasks...)
 }
 
@@ -299,10 +302,10 @@ func (m *dispatchModel) callOne(t *rapid.T) {
 	i := rapid.IntRange(0, len(m.held)-1).Draw(t, "held")
 	c := m.held[i]
 	m.held = slices.Delete(m.held, i, i+1)
-	kind := rapid.SampledFrom([]vectord.TaskCallKind{vectord.CallComplete, vectord.CallFail, vectord.CallRelease, vectord.CallRequestInput}).Draw(t, "kind")
-	out := m.call(vectord.TaskCall{Kind: kind, ID: c.ID, LeaseID: c.LeaseID, Result: []byte(`1`), Request: []byte(`1`),
-		Error: vectord.TaskError{Code: "x"}, RetryAfterMS: 1})
-	if out.Err == nil && kind == vectord.CallRequestInput {
+	kind := rapid.SampledFrom([]api.TaskCallKind{api.CallComplete, api.CallFail, api.CallRelease, api.CallRequestInput}).Draw(t, "kind")
+	out := m.call(api.TaskCall{Kind: kind, ID: c.ID, LeaseID: c.LeaseID, Result: []byte(`1`), Request: []byte(`1`),
+		Error: api.TaskError{Code: "x"}, RetryAfterMS: 1, NotForMe: kind == api.CallRelease && rapid.Bool().Draw(t, "not for me")})
+	if out.Err == nil && kind == api.CallRequestInput {
 		m.asked = append(m.asked, c.ID)
 	}
 }
@@ -325,7 +328,7 @@ func TestDispatchModel(t *testing.T) {
 		for i := range 12 { // more than addressedMax
 			m.agents = append(m.agents, fmt.Sprint("a", i))
 		}
-		m.s.o.Flag = func(string) TagFlag { return m.flag }
+		m.dispatcher.flags = &m.flags
 		m.queue("q", nil)
 		m.queue("far", nil)
 		m.queue("third", nil)
@@ -345,24 +348,30 @@ func TestDispatchModel(t *testing.T) {
 			"dispatch":       m.dispatch,
 			"dispatch again": m.dispatch,
 			"dispatch fresh": func(*rapid.T) {
-				m.s.dispatch(false)
+				m.dispatcher.dispatch(false)
 				m.takeUp()
 			},
 			"flag": func(t *rapid.T) {
-				m.flag = nil
+				m.flags.flag = nil
 				if tag := rapid.SampledFrom([]string{"", "t", "v", "nobody"}).Draw(t, "tag"); tag != "" {
-					m.flag = &typeFlag{"x": tag}
+					m.flags.flag = &typeFlag{"x": tag}
 				}
 			},
 			"grant":  m.grantOne,
 			"call":   m.callOne,
 			"answer": m.answerOne,
 			"cancel": func(t *rapid.T) {
-				for _, c := range m.s.ordered(func(*task) bool { return true }) {
+				for _, c := range m.s.state.ordered(func(*task) bool { return true }) {
 					if rapid.IntRange(0, 9).Draw(t, "cancel") == 0 {
 						_, err := m.s.Cancel(background, c.id)
 						m.must(err)
 					}
+				}
+			},
+			"reassign": func(t *rapid.T) {
+				if tasks := m.s.state.ordered(func(*task) bool { return true }); len(tasks) > 0 {
+					id := tasks[rapid.IntRange(0, len(tasks)-1).Draw(t, "task")].id
+					_, _ = m.s.Reassign(background, id, rapid.SampledFrom(m.agents).Draw(t, "agent")) // it may not suit
 				}
 			},
 			"drain": func(t *rapid.T) {
@@ -376,9 +385,15 @@ func TestDispatchModel(t *testing.T) {
 					m.waiting = slices.DeleteFunc(m.waiting, func(p *poll) bool { return p.agent == a })
 				}
 			},
+			"new leader": func(t *rapid.T) {
+				if rapid.IntRange(0, 3).Draw(t, "really") == 0 {
+					m.lead()
+					m.dispatcher.flags, m.waiting, m.chosen = &m.flags, nil, nil
+				}
+			},
 			"give up": func(t *rapid.T) {
 				if len(m.waiting) > 0 {
-					m.s.wait(m.waiting[0], false)
+					m.dispatcher.wait(m.waiting[0], false)
 					m.waiting = m.waiting[1:]
 				}
 			},
@@ -387,5 +402,8 @@ func TestDispatchModel(t *testing.T) {
 			},
 		})
 		m.dispatch(t)
+		other := m.replay()
+		defer other.close()
+		sameRows(t, m.rows(), other.rows())
 	})
 }

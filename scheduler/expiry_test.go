@@ -3,18 +3,18 @@ package scheduler
 import (
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
-var durabilities = []vectord.Durability{vectord.Replicated, vectord.InMemory}
+var durabilities = []api.Durability{api.Replicated, api.InMemory}
 
 // wantKept checks that all ways to read the tasks of queue q show so many ended tasks, which
 // have the type "t".
-func (h *harness) wantKept(status vectord.TaskStatus, want int) {
+func (h *harness) wantKept(status api.TaskStatus, want int) {
 	h.t.Helper()
-	for _, c := range []vectord.TaskScroll{{}, {Queue: "q"}, {Type: "t"}, {Queue: "q", After: vectord.TaskID{0xff}}} {
-		c.Status = []vectord.TaskStatus{status}
+	for _, c := range []api.TaskScroll{{}, {Queue: "q"}, {Type: "t"}, {Queue: "q", After: api.TaskID{0xff}}} {
+		c.Status = []api.TaskStatus{status}
 		n, err := h.s.CountTasks(c)
 		h.must(err)
 		tasks, _, err := h.s.ScrollTasks(background, c)
@@ -32,33 +32,30 @@ func (h *harness) wantKept(status vectord.TaskStatus, want int) {
 
 // TestExpiredTasksAreHidden lowers the time for which tasks are kept, and reads before any sweep.
 func TestExpiredTasksAreHidden(t *testing.T) {
-	for _, rules := range []uint64{0, termRules - 1, newestRules} {
-		for _, durability := range durabilities {
-			h := newOldHarness(t)
-			h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: rules}))
-			h.queue("q", func(c *vectord.QueueConfig) { c.Durability = durability })
-			id := h.accepted("q", vectord.NewTask{Type: "t", Deadline: vectord.Timestamp(h.now + 1)})
-			h.accepted("q", vectord.NewTask{Type: "t", Deadline: vectord.Timestamp(h.now + 2)})
-			h.pass(1)
-			h.pass(1)
-			h.queue("q", func(c *vectord.QueueConfig) { c.Durability, c.ResultTTLSeconds = durability, 1 })
-			h.now += 998
-			h.wantKept(vectord.TaskFailed, 2)
-			h.now++
-			h.wantKept(vectord.TaskFailed, 1)
-			if _, err := h.s.Task(id); vectord.CodeOf(err) != vectord.CodeTaskNotFound {
-				t.Errorf("rules %d, %s: an expired task is read: %v", rules, durability, err)
-			}
-			if n, err := h.s.Redrive(background, "q", []vectord.TaskID{id}); n != 0 || err != nil {
-				t.Errorf("rules %d, %s: %d expired tasks are redriven: %v", rules, durability, n, err)
-			}
-			h.must(h.s.sweepTasks(background))
-			h.wantKept(vectord.TaskFailed, 1)
-			if n := h.s.queues["q"].endedTasks(); n != 1 {
-				t.Errorf("rules %d, %s: the sweep has left %d tasks", rules, durability, n)
-			}
-			h.close()
+	for _, durability := range durabilities {
+		h := newHarness(t)
+		h.queue("q", func(c *api.QueueConfig) { c.Durability = durability })
+		id := h.accepted("q", api.NewTask{Type: "t", Deadline: api.Timestamp(h.now + 1)})
+		h.accepted("q", api.NewTask{Type: "t", Deadline: api.Timestamp(h.now + 2)})
+		h.pass(1)
+		h.pass(1)
+		h.queue("q", func(c *api.QueueConfig) { c.Durability, c.ResultTTLSeconds = durability, 1 })
+		h.now += 998
+		h.wantKept(api.TaskFailed, 2)
+		h.now++
+		h.wantKept(api.TaskFailed, 1)
+		if _, err := h.s.Task(id); api.CodeOf(err) != api.CodeTaskNotFound {
+			t.Errorf("%s: an expired task is read: %v", durability, err)
 		}
+		if n, err := h.s.Redrive(background, "q", []api.TaskID{id}); n != 0 || err != nil {
+			t.Errorf("%s: %d expired tasks are redriven: %v", durability, n, err)
+		}
+		h.must(h.sweeper.sweepTasks(background))
+		h.wantKept(api.TaskFailed, 1)
+		if n := h.s.state.queues["q"].endedTasks(); n != 1 {
+			t.Errorf("%s: the sweep has left %d tasks", durability, n)
+		}
+		h.close()
 	}
 }
 
@@ -66,26 +63,26 @@ func TestExpiredTasksAreHidden(t *testing.T) {
 func TestParentsDoNotExpire(t *testing.T) {
 	for _, durability := range durabilities {
 		h := newHarness(t)
-		h.queue("q", func(c *vectord.QueueConfig) { c.Durability, c.ResultTTLSeconds = durability, 1 })
+		h.queue("q", func(c *api.QueueConfig) { c.Durability, c.ResultTTLSeconds = durability, 1 })
 		h.agent("a", 2, "q")
-		quick, slow := h.accepted("q", vectord.NewTask{Type: "t"}), h.accepted("q", vectord.NewTask{Type: "t"})
-		h.accepted("q", vectord.NewTask{Type: "t", DependsOn: []vectord.TaskID{quick, slow}})
+		quick, slow := h.accepted("q", api.NewTask{Type: "t"}), h.accepted("q", api.NewTask{Type: "t"})
+		h.accepted("q", api.NewTask{Type: "t", DependsOn: []api.TaskID{quick, slow}})
 		parents := h.lease("a", 2)
 		h.complete(parents[0])
 		h.pass(5_000)
-		if durability == vectord.Replicated {
+		if durability == api.Replicated {
 			h.reopen()
-			h.command(format.EncodeJSON(format.CommandPurge, format.Purge{Tasks: []vectord.TaskID{quick}}))
+			h.command(commands.EncodeJSON(commands.CommandPurge, commands.Purge{Tasks: []api.TaskID{quick}}))
 		}
-		h.must(h.s.sweepTasks(background))
-		h.wantKept(vectord.TaskCompleted, 1)
+		h.must(h.sweeper.sweepTasks(background))
+		h.wantKept(api.TaskCompleted, 1)
 		h.complete(parents[1])
 		child := h.lease("a", 1)[0]
 		if len(child.Parents) != 2 || string(child.Parents[0].Result) != "1" {
 			t.Errorf("%s: parents %+v", durability, child.Parents)
 		}
 		h.complete(child)
-		h.wantKept(vectord.TaskCompleted, 2)
+		h.wantKept(api.TaskCompleted, 2)
 		h.close()
 	}
 }
@@ -95,20 +92,20 @@ func TestSweepLeavesNoRows(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	for _, queue := range []string{"q", "deleted"} {
-		h.queue(queue, func(c *vectord.QueueConfig) { c.IndexFields = []string{"payload.user"} })
-		_, err := h.s.Cancel(background, h.accepted(queue, vectord.NewTask{Type: "t", IdempotencyKey: "k", Payload: []byte(`{"user":1}`)}))
+		h.queue(queue, func(c *api.QueueConfig) { c.IndexFields = []string{"payload.user"} })
+		_, err := h.s.Cancel(background, h.accepted(queue, api.NewTask{Type: "t", IdempotencyKey: "k", Payload: []byte(`{"user":1}`)}))
 		h.must(err)
 	}
 	h.must(h.s.DeleteQueue(background, "deleted", false))
-	h.pass(int64(vectord.DefaultQueueConfig().ResultTTLSeconds)*1000 + 1)
-	h.must(h.s.sweepTasks(background))
-	h.must(h.s.sweepKeys(background, h.now))
+	h.pass(int64(api.DefaultQueueConfig().ResultTTLSeconds)*1000 + 1)
+	h.must(h.sweeper.sweepTasks(background))
+	h.must(h.sweeper.sweepKeys(background, h.now))
 	for key := range h.rows() {
-		if key[0] != format.TableQueue && key[0] != format.TableCounter {
+		if key[0] != commands.TableQueue && key[0] != commands.TableCounter {
 			t.Errorf("row %q is left", key)
 		}
 	}
-	if len(h.s.deleted) > 0 {
+	if len(h.s.state.deleted) > 0 {
 		t.Error("the deleted queue is still in memory")
 	}
 }
@@ -117,19 +114,19 @@ func TestSweepLeavesNoRows(t *testing.T) {
 func TestAgentsExpire(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	h.queue("q", func(c *vectord.QueueConfig) { c.LeaseSeconds = vectord.MaxLeaseSeconds })
+	h.queue("q", func(c *api.QueueConfig) { c.LeaseSeconds = api.MaxLeaseSeconds })
 	for _, id := range []string{"away", "alive", "working"} {
 		h.agent(id, 1, "q")
 	}
 	h.pass(60_000)
-	h.accepted("q", vectord.NewTask{})
+	h.accepted("q", api.NewTask{})
 	h.now += 60_000
 	long := h.lease("working", 1)[0]
-	_, err := h.s.HeartbeatAgent("alive", vectord.AgentHeartbeat{})
+	_, err := h.s.HeartbeatAgent("alive", api.AgentHeartbeat{})
 	h.must(err)
 	want := func(agents int) {
 		t.Helper()
-		h.must(h.s.sweepAgents(background, h.now))
+		h.must(h.sweeper.sweepAgents(background, h.now))
 		if got := h.s.Agents(); len(got) != agents || got[agents-1].ID != "working" {
 			t.Fatalf("agents %+v, want %d", got, agents)
 		}
@@ -142,4 +139,34 @@ func TestAgentsExpire(t *testing.T) {
 	want(1)
 	h.reopen()
 	want(1)
+}
+
+// TestPurgeOfRedriven purges a task that was redriven and has ended again since the sweep found it.
+func TestPurgeOfRedriven(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("q", func(c *api.QueueConfig) { c.MaxAttempts, c.ResultTTLSeconds = 1, 60 })
+	h.agent("a", 1, "q")
+	id := h.accepted("q", api.NewTask{})
+	h.lease("a", 1)
+	h.must(h.s.EndLeases(background, "a", "died"))
+	h.pass(59_000)
+	late := commands.EncodeJSON(commands.CommandPurge, commands.Purge{Tasks: []api.TaskID{id}})
+	if n, err := h.s.Redrive(background, "q", []api.TaskID{}); n != 0 || err != nil {
+		t.Fatalf("redriven without ids: %d, %v", n, err)
+	}
+	if n, err := h.s.Redrive(background, "q", nil); n != 1 || err != nil {
+		t.Fatalf("redriven: %d, %v", n, err)
+	}
+	h.complete(h.lease("a", 1)[0])
+	h.command(late)
+	h.wantStatus(id, api.TaskCompleted)
+	h.pass(60_000)
+	h.command(late)
+	if _, err := h.s.Task(id); api.CodeOf(err) != api.CodeTaskNotFound {
+		t.Errorf("after its time: %v", err)
+	}
+	if n, err := h.s.CountTasks(api.TaskScroll{Queue: "q"}); n != 0 || err != nil {
+		t.Errorf("%d tasks are counted, %v", n, err)
+	}
 }

@@ -4,15 +4,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
-// TagFlag chooses one more tag for each task of a queue; see vectord.QueueConfig.TagFlag. Any
-// goroutine may call its methods. A TagFlag never changes: when a flag is changed, Options.Flag
+// TagFlag chooses one more tag for each task of a queue; see api.QueueConfig.TagFlag. Any
+// goroutine may call its methods. A TagFlag never changes: when a flag is changed, Flags.TagFlag
 // returns another TagFlag. The scheduler compares the two with != to notice the change.
 type TagFlag interface {
 	// Tag returns the tag for a task of the given type, or "" for none.
-	Tag(id vectord.TaskID, kind string) string
+	Tag(id api.TaskID, kind string) string
 	// Tags returns all tags that the flag can choose.
 	Tags() []string
 }
@@ -23,7 +23,8 @@ const flagInterval = time.Second
 
 // flagged holds a queue's flag and the tags that the flag has chosen.
 type flagged struct {
-	flag TagFlag // nil: there is none, or this node has not led yet
+	configured bool    // whether the queue named a flag when its tasks became ready
+	flag       TagFlag // nil: there is none
 	// offered are the tags of the flag that at least one active agent of the queue has. Other tags
 	// of the flag are ignored, because tasks with them could wait forever.
 	offered []string
@@ -68,49 +69,50 @@ func (t *task) tags() []string {
 	return t.new.Tags
 }
 
-// setConfig replaces the configuration of a queue. If the new configuration has a TagFlag, all
-// tasks of the queue are constrained.
-func (s *Scheduler) setConfig(q *queue, c vectord.QueueConfig) {
-	var moved []*task
-	if (q.config.TagFlag == "") != (c.TagFlag == "") {
-		moved = s.ordered(func(t *task) bool { return t.queue == q && t.Queued() })
+// reclassify makes the ready tasks of a queue ready anew if the queue has got or lost its TagFlag.
+// With a flag, all tasks are constrained.
+func (d *dispatcher) reclassify(q *queue) {
+	configured := q.config.TagFlag != ""
+	if q.flagged.configured == configured {
+		return
 	}
+	q.flagged.configured = configured
+	moved, now := d.state.ordered(func(t *task) bool { return t.queue == q && t.Queued() }), d.now()
 	for _, t := range moved {
 		q.unready(t)
 	}
-	q.config = c
 	for _, t := range moved {
-		q.makeReady(t, s.now())
+		q.makeReady(t, now)
 	}
 }
 
 // followFlags gives the ready tasks new tags if a flag or the set of active agents has changed.
-func (s *Scheduler) followFlags(now int64) {
-	if now < s.flagsDue {
+func (d *dispatcher) followFlags(now int64) {
+	if now < d.flagsDue {
 		return
 	}
-	s.flagsDue = now + flagInterval.Milliseconds()
-	for _, q := range s.queues {
+	d.flagsDue = now + flagInterval.Milliseconds()
+	for _, q := range d.state.queues {
 		if q.config.TagFlag == "" && q.flagged.flag == nil {
 			continue
 		}
 		var flag TagFlag
-		if q.config.TagFlag != "" && s.o.Flag != nil {
-			flag = s.o.Flag(q.config.TagFlag)
+		if q.config.TagFlag != "" && d.flags != nil {
+			flag = d.flags.TagFlag(q.config.TagFlag)
 		}
-		offered := s.offered(q, flag, now)
+		offered := d.offered(q, flag, now)
 		if flag != q.flagged.flag || !slices.Equal(offered, q.flagged.offered) {
 			q.flagged.flag, q.flagged.offered = flag, offered
-			s.retag(q, now)
+			d.retag(q, now)
 		}
 	}
 }
 
-func (s *Scheduler) offered(q *queue, flag TagFlag, now int64) (tags []string) {
+func (d *dispatcher) offered(q *queue, flag TagFlag, now int64) (tags []string) {
 	if flag == nil {
 		return nil
 	}
-	agents := s.registered().byQueue[q.name].List
+	agents := d.registered().of(q.name).List
 	for _, tag := range flag.Tags() {
 		if slices.ContainsFunc(agents, func(a *agent) bool { return a.unsuited([]string{tag}, "", now) == "" }) {
 			tags = append(tags, tag)
@@ -120,7 +122,7 @@ func (s *Scheduler) offered(q *queue, flag TagFlag, now int64) (tags []string) {
 }
 
 // retag uses the flag of a queue to choose the tags of all ready tasks again.
-func (s *Scheduler) retag(q *queue, now int64) {
+func (d *dispatcher) retag(q *queue, now int64) {
 	for p := range q.queued {
 		for t := range q.queued[p].Values() {
 			if t.Queued() && q.flagged.set(t, q.flagged.choose(t)) {
@@ -129,17 +131,16 @@ func (s *Scheduler) retag(q *queue, now int64) {
 			}
 		}
 	}
-	s.offerAll(q)
+	d.offerAll(q)
 }
 
-// attempted reports to the queue's flag how an attempt has ended. Only the leader reports it. All
-// nodes apply the same commands, so the attempt would otherwise count several times.
-func (s *Scheduler) attempted(t *task, a *agent, status vectord.TaskStatus, millis int64) {
+// attemptEnded reports to the queue's flag how an attempt has ended. Only the leader reports it.
+// All nodes apply the same commands, so the attempt would otherwise count several times.
+func (d *dispatcher) attemptEnded(t *task, a *agent, status api.TaskStatus, millis int64) {
 	name := t.queue.config.TagFlag
-	if name == "" || s.o.Attempted == nil || s.leads.Load() == nil ||
-		status != vectord.TaskCompleted && status != vectord.TaskFailed {
+	if name == "" || d.flags == nil || status != api.TaskCompleted && status != api.TaskFailed {
 		return
 	}
-	s.o.Attempted(name, a.config.Capabilities, vectord.TaskAttempt{Failed: status == vectord.TaskFailed,
+	d.flags.Attempted(name, a.config.Capabilities, api.TaskAttempt{Failed: status == api.TaskFailed,
 		Duration: time.Duration(millis) * time.Millisecond, Retries: t.Series - 1})
 }

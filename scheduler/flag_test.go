@@ -7,29 +7,37 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // typeFlag gives tags to tasks by their type.
 type typeFlag map[string]string
 
-func (f *typeFlag) Tag(_ vectord.TaskID, kind string) string { return (*f)[kind] }
+func (f *typeFlag) Tag(_ api.TaskID, kind string) string { return (*f)[kind] }
 
 func (f *typeFlag) Tags() []string { return slices.Sorted(maps.Values(*f)) }
+
+// fakeFlags has the same flag under all names, and records the attempts.
+type fakeFlags struct {
+	flag     TagFlag
+	attempts []string
+}
+
+func (f *fakeFlags) TagFlag(string) TagFlag { return f.flag }
+
+func (f *fakeFlags) Attempted(flag string, capabilities []string, a api.TaskAttempt) {
+	f.attempts = append(f.attempts, fmt.Sprint(flag, " ", capabilities, " ", a))
+}
 
 // TestTagFlag changes a flag while tasks wait. The tag of a version brings a task to an agent with
 // this version, as long as there is one.
 func TestTagFlag(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	var flag TagFlag = &typeFlag{"a": "v1", "b": "v2"}
-	var attempts []string
-	h.s.o.Flag = func(string) TagFlag { return flag }
-	h.s.o.Attempted = func(flag string, capabilities []string, a vectord.TaskAttempt) {
-		attempts = append(attempts, fmt.Sprint(flag, " ", capabilities, " ", a))
-	}
+	flags := &fakeFlags{flag: &typeFlag{"a": "v1", "b": "v2"}}
+	h.dispatcher.flags = flags
 	register := func(version string) {
-		h.must(h.s.RegisterAgent(background, version, vectord.AgentConfig{Capacity: 9, Queues: []string{"q"},
+		h.must(h.s.RegisterAgent(background, version, api.AgentConfig{Capacity: 9, Queues: []string{"q"},
 			Capabilities: []string{version}, LeaseTTLSeconds: 10}))
 	}
 	register("v1")
@@ -38,49 +46,49 @@ func TestTagFlag(t *testing.T) {
 	f := func(agent string, want ...string) {
 		t.Helper()
 		h.pass(flagInterval.Milliseconds())
-		h.s.dispatch(true)
+		h.dispatcher.dispatch(true)
 		var got []string
 		for _, task := range h.lease(agent, 9) {
 			got = append(got, task.Type)
-			h.must(h.call(vectord.TaskCall{Kind: vectord.CallRelease, ID: task.ID, LeaseID: task.LeaseID}).Err)
+			h.must(h.call(api.TaskCall{Kind: api.CallRelease, ID: task.ID, LeaseID: task.LeaseID}).Err)
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("%s may have tasks of the types %q, want %q", agent, got, want)
 		}
 	}
 	for _, kind := range []string{"a", "b", "c"} {
-		h.accepted("q", vectord.NewTask{Type: kind})
+		h.accepted("q", api.NewTask{Type: kind})
 	}
 	f("v1", "a", "b", "c")
-	h.queue("q", func(c *vectord.QueueConfig) { c.TagFlag = "rollout" })
+	h.queue("q", func(c *api.QueueConfig) { c.TagFlag = "rollout" })
 	f("v1", "a", "c")
 	f("v2", "b", "c")
-	flag = &typeFlag{"a": "v2", "b": "v2"}
+	flags.flag = &typeFlag{"a": "v2", "b": "v2"}
 	f("v1", "c")
 	f("v2", "a", "b", "c")
 	h.now += 11_000
-	_, err := h.s.HeartbeatAgent("v1", vectord.AgentHeartbeat{})
+	_, err := h.s.HeartbeatAgent("v1", api.AgentHeartbeat{})
 	h.must(err)
 	f("v1", "a", "b", "c") // v2 is offline
 	register("v2")
 	f("v1", "c")
-	flag = nil
+	flags.flag = nil
 	f("v1", "a", "b", "c")
 	h.queue("q", nil)
 	f("v2", "a", "b", "c")
 
-	h.queue("q", func(c *vectord.QueueConfig) { c.TagFlag = "rollout" })
+	h.queue("q", func(c *api.QueueConfig) { c.TagFlag = "rollout" })
 	tasks := h.lease("v1", 1)
 	h.now += 2_000
-	h.must(h.call(vectord.TaskCall{Kind: vectord.CallFail, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, RetryAfterMS: 1,
-		Error: vectord.TaskError{Code: "x"}}).Err)
+	h.must(h.call(api.TaskCall{Kind: api.CallFail, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, RetryAfterMS: 1,
+		Error: api.TaskError{Code: "x"}}).Err)
 	h.pass(3_000)
 	tasks = h.lease("v2", 9)
 	h.now += 4_000
 	h.complete(tasks[0])
-	want := []string{fmt.Sprint("rollout [v1] ", vectord.TaskAttempt{Failed: true, Duration: 2 * time.Second}),
-		fmt.Sprint("rollout [v2] ", vectord.TaskAttempt{Duration: 4 * time.Second, Retries: 1})}
-	if !slices.Equal(attempts, want) {
-		t.Errorf("attempts: %q, want %q", attempts, want)
+	want := []string{fmt.Sprint("rollout [v1] ", api.TaskAttempt{Failed: true, Duration: 2 * time.Second}),
+		fmt.Sprint("rollout [v2] ", api.TaskAttempt{Duration: 4 * time.Second, Retries: 1})}
+	if !slices.Equal(flags.attempts, want) {
+		t.Errorf("attempts: %q, want %q", flags.attempts, want)
 	}
 }

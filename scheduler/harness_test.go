@@ -9,8 +9,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -27,13 +28,14 @@ type tester interface {
 // harness is a scheduler whose log and clock are controlled by the test. No goroutines run, so
 // timers fire and tasks are matched with polls only when the test says so.
 type harness struct {
-	t     tester
-	disk  storage.FS
-	store *storage.Store
-	s     *Scheduler
-	index uint64
-	now   int64 // milliseconds
-	log   []vectord.Entry
+	t           tester
+	disk        storage.FS
+	store       *storage.Store
+	s           *Scheduler
+	*leadership // whose services do not run
+	index       uint64
+	now         int64 // milliseconds
+	log         []logentry.Entry
 
 	bounds  bounds
 	largest int // the most bytes that an entry has read and written
@@ -42,17 +44,25 @@ type harness struct {
 // epoch is the start time of the test's clock.
 const epoch = 1_700_000_000_000
 
-func newHarness(t tester) *harness {
-	h := newOldHarness(t)
-	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: newestRules}))
+func newHarness(t tester) *harness { return newHarnessWithRules(t, newestRules) }
+
+// newHarnessWithRules returns a harness that follows the given rules for tasks.
+func newHarnessWithRules(t tester, rules uint64) *harness {
+	h := newEmptyHarness(t)
+	h.setRules(rules)
 	return h
 }
 
-// newOldHarness returns a harness that follows the oldest rules for tasks.
-func newOldHarness(t tester) *harness {
+// newEmptyHarness returns a harness whose log has no entry yet.
+func newEmptyHarness(t tester) *harness {
 	h := &harness{t: t, disk: storagetest.NewCrashFS(nil), now: epoch}
 	h.open()
 	return h
+}
+
+func (h *harness) setRules(rules uint64) {
+	h.t.Helper()
+	h.command(commands.EncodeJSON(commands.CommandSetRules, commands.SetRules{Version: rules}))
 }
 
 func (h *harness) open() {
@@ -73,10 +83,15 @@ func (h *harness) openIn(dir string) {
 	if h.s, err = Open(h.store, Options{Now: func() int64 { return h.now }, Logger: quiet}); err != nil {
 		h.t.Fatalf("open the scheduler: %v", err)
 	}
-	h.s.log, h.s.bounds = h, cmp.Or(h.bounds, defaultBounds)
-	l := newLeadership(h.s.stop)
-	close(l.elected)
-	h.s.leads.Store(l)
+	h.s.log, h.s.state.bounds = h, cmp.Or(h.bounds, defaultBounds)
+	h.lead()
+}
+
+// lead begins a new leadership, without a command.
+func (h *harness) lead() {
+	h.s.endLeadership()
+	h.leadership = h.s.beginLeadership()
+	close(h.driver.elected)
 }
 
 func (h *harness) close() {
@@ -92,7 +107,7 @@ func (h *harness) close() {
 // limit sets the budget of commands.
 func (h *harness) limit(bytes int) {
 	h.bounds = bounds{command: bytes, together: defaultBounds.together}
-	h.s.bounds = h.bounds
+	h.s.state.bounds = h.bounds
 }
 
 // reopen stops and starts the scheduler, without an election.
@@ -103,14 +118,14 @@ func (h *harness) reopen() {
 }
 
 // Propose implements Log. It applies the command at once, at the time of the test's clock.
-func (h *harness) Propose(_ context.Context, command []byte) (vectord.Result, error) {
+func (h *harness) Propose(_ context.Context, command []byte) (logentry.Result, error) {
 	h.index++
-	e := vectord.Entry{Index: h.index, Time: h.now, Command: slices.Clone(command)}
+	e := logentry.Entry{Index: h.index, Time: h.now, Command: slices.Clone(command)}
 	h.log = append(h.log, e)
 	return h.apply(e)
 }
 
-func (h *harness) apply(e vectord.Entry) (vectord.Result, error) {
+func (h *harness) apply(e logentry.Entry) (logentry.Result, error) {
 	b := h.store.NewBatch()
 	value, refusal, err := h.s.Apply(b, e, e.Command, nil)
 	if err != nil {
@@ -121,7 +136,7 @@ func (h *harness) apply(e vectord.Entry) (vectord.Result, error) {
 		h.t.Fatalf("commit: %v", err)
 	}
 	h.s.Committed()()
-	return vectord.Result{Index: e.Index, Value: value, Err: refusal}, nil
+	return logentry.Result{Index: e.Index, Value: value, Err: refusal}, nil
 }
 
 // beforeCommit applies a command, calls fn, and only then commits the command.
@@ -129,7 +144,7 @@ func (h *harness) beforeCommit(command []byte, fn func()) {
 	h.t.Helper()
 	b := h.store.NewBatch()
 	h.index++
-	_, refusal, err := h.s.Apply(b, vectord.Entry{Index: h.index, Time: h.now}, command, nil)
+	_, refusal, err := h.s.Apply(b, logentry.Entry{Index: h.index, Time: h.now}, command, nil)
 	h.must(errors.Join(refusal, err))
 	fn()
 	h.must(b.CommitUnsynced())
@@ -140,12 +155,19 @@ func (h *harness) beforeCommit(command []byte, fn func()) {
 func (h *harness) pass(millis int64) {
 	h.t.Helper()
 	h.now += millis
-	h.command([]byte{byte(format.CommandTick)})
+	h.command([]byte{byte(commands.CommandTick)})
 	h.s.inMemory(func(x *tx) {
-		if err := x.advance(&h.s.volatile.timers); err != nil {
+		if err := x.advance(&h.s.state.volatile.timers); err != nil {
 			h.t.Fatalf("tasks in memory: %v", err)
 		}
 	})
+}
+
+// finishTraining brings all classifiers up to date, so that no goroutine runs afterwards.
+func (h *harness) finishTraining() {
+	for name := range h.s.state.queues {
+		h.s.freshen(background, name, withExamples)
+	}
 }
 
 func (h *harness) command(command []byte) any {
@@ -166,9 +188,9 @@ func (h *harness) must(err error) {
 
 // queue creates or changes a queue. It has the default settings, except for those that edit
 // changes.
-func (h *harness) queue(name string, edit func(*vectord.QueueConfig)) {
+func (h *harness) queue(name string, edit func(*api.QueueConfig)) {
 	h.t.Helper()
-	c := vectord.DefaultQueueConfig()
+	c := api.DefaultQueueConfig()
 	if edit != nil {
 		edit(&c)
 	}
@@ -177,59 +199,59 @@ func (h *harness) queue(name string, edit func(*vectord.QueueConfig)) {
 
 func (h *harness) agent(id string, capacity int, queues ...string) {
 	h.t.Helper()
-	h.must(h.s.RegisterAgent(background, id, vectord.AgentConfig{Capacity: capacity, Queues: queues}))
+	h.must(h.s.RegisterAgent(background, id, api.AgentConfig{Capacity: capacity, Queues: queues}))
 }
 
-func (h *harness) submit(queue string, n vectord.NewTask) vectord.Submitted {
+func (h *harness) submit(queue string, n api.NewTask) api.Submitted {
 	h.t.Helper()
-	out, err := h.s.Submit(background, queue, []vectord.NewTask{n})
+	out, err := h.s.Submit(background, queue, []api.NewTask{n})
 	h.must(err)
 	return out[0]
 }
 
 // accepted submits a task and fails the test if the task is refused.
-func (h *harness) accepted(queue string, n vectord.NewTask) vectord.TaskID {
+func (h *harness) accepted(queue string, n api.NewTask) api.TaskID {
 	h.t.Helper()
 	out := h.submit(queue, n)
 	h.must(out.Err)
 	return out.TaskID
 }
 
-func (h *harness) lease(agent string, n int) []vectord.Task {
+func (h *harness) lease(agent string, n int) []api.Task {
 	h.t.Helper()
-	tasks, err := h.s.Lease(background, vectord.LeaseRequest{AgentID: agent, MaxTasks: n})
+	tasks, err := h.s.Lease(background, api.LeaseRequest{AgentID: agent, MaxTasks: n})
 	h.must(err)
 	return tasks
 }
 
-func (h *harness) call(c vectord.TaskCall) vectord.CallOutcome {
+func (h *harness) call(c api.TaskCall) api.CallOutcome {
 	h.t.Helper()
-	out, err := h.s.Call(background, []vectord.TaskCall{c})
+	out, err := h.s.Call(background, []api.TaskCall{c})
 	h.must(err)
 	return out[0]
 }
 
-func (h *harness) complete(task vectord.Task) {
+func (h *harness) complete(task api.Task) {
 	h.t.Helper()
-	h.must(h.call(vectord.TaskCall{Kind: vectord.CallComplete, ID: task.ID, LeaseID: task.LeaseID, Result: json.RawMessage(`1`)}).Err)
+	h.must(h.call(api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID, Result: json.RawMessage(`1`)}).Err)
 }
 
-func (h *harness) task(id vectord.TaskID) vectord.Task {
+func (h *harness) task(id api.TaskID) api.Task {
 	h.t.Helper()
 	task, err := h.s.Task(id)
 	h.must(err)
 	return task
 }
 
-func (h *harness) wantStatus(id vectord.TaskID, want vectord.TaskStatus) {
+func (h *harness) wantStatus(id api.TaskID, want api.TaskStatus) {
 	h.t.Helper()
 	if task := h.task(id); task.Status != want {
 		h.t.Errorf("task %s is %s, want %s", id, task.Status, want)
 	}
 }
 
-var allTables = []byte{format.TableBody, format.TableHeader, format.TableEnded, format.TableTerm, format.TableKey, format.TableQueue, format.TableAgent, format.TableDecision, format.TableState, format.TableValue,
-	format.TableCounter, format.TableIntent, format.TableCause}
+var allTables = []byte{commands.TableBody, commands.TableHeader, commands.TableEnded, commands.TableTerm, commands.TableKey, commands.TableQueue, commands.TableAgent, commands.TableDecision, commands.TableState, commands.TableValue,
+	commands.TableCounter, commands.TableOutbox, commands.TableCause, commands.TableExample}
 
 // rows returns all rows of the store, by table and key.
 func (h *harness) rows() map[string]string {
@@ -263,15 +285,15 @@ func sameRows(t tester, got, want map[string]string) {
 // restarts that scheduler after some of the entries that leave a backlog.
 func (h *harness) replay() *harness {
 	h.t.Helper()
-	other := newOldHarness(h.t)
-	other.bounds, other.s.bounds = h.bounds, h.s.bounds
+	other := newEmptyHarness(h.t)
+	other.bounds, other.s.state.bounds = h.bounds, h.s.state.bounds
 	restarts := 0
 	for _, e := range h.log {
 		other.now = e.Time
 		if _, err := other.apply(e); err != nil {
 			h.t.Fatalf("replay: %v", err)
 		}
-		if other.s.behind.Load() && e.Index%3 == 0 && restarts < 5 {
+		if other.s.state.behind.Load() && e.Index%3 == 0 && restarts < 5 {
 			other.reopen()
 			restarts++
 		}

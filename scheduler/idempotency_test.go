@@ -3,68 +3,62 @@ package scheduler
 import (
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // TestSubmitsItselfAgain completes a task that submits itself again under the same idempotency key.
 // The key is free once the task has ended, so the new task is checked like any other.
 func TestSubmitsItselfAgain(t *testing.T) {
-	for rules := range uint64(newestRules + 1) {
-		h := newOldHarness(t)
-		h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: rules}))
-		h.queue("q", func(c *vectord.QueueConfig) { c.IdempotencyWindowSeconds = 0 })
-		h.agent("a", 9, "q")
-		put := func() {
-			_, err := h.s.PutState(background, "cursor", []byte("1"), vectord.StateWrite{})
-			h.must(err)
-		}
-		put()
-		n := vectord.NewTask{IdempotencyKey: "sync", StateRefs: []string{"cursor"}}
-		h.accepted("q", n)
-		h.now += 10
-		l := h.lease("a", 1)[0]
-		_, err := h.s.DeleteState(background, "cursor", nil)
+	h := newHarness(t)
+	h.queue("q", func(c *api.QueueConfig) { c.IdempotencyWindowSeconds = 0 })
+	h.agent("a", 9, "q")
+	put := func() {
+		_, err := h.s.PutState(background, "cursor", []byte("1"), api.StateWrite{})
 		h.must(err)
-		c := vectord.TaskCall{Kind: vectord.CallComplete, ID: l.ID, LeaseID: l.LeaseID,
-			Effects: vectord.Effects{Tasks: map[string][]vectord.NewTask{"q": {n}}}}
-		if out := h.call(c); vectord.CodeOf(out.Err) != vectord.CodeStateNotFound {
-			t.Errorf("rules %d: %+v, want a refusal", rules, out)
-		}
-		h.wantStatus(l.ID, vectord.TaskRunning)
-		put()
-		out := h.call(c)
-		h.must(out.Err)
-		if len(out.Tasks) != 1 || out.Tasks[0] == l.ID {
-			t.Fatalf("rules %d: follow-up tasks %v of task %s", rules, out.Tasks, l.ID)
-		}
-		h.wantStatus(out.Tasks[0], vectord.TaskQueued)
-		other := h.replay()
-		sameRows(t, h.rows(), other.rows())
-		other.close()
-		h.close()
 	}
+	put()
+	n := api.NewTask{IdempotencyKey: "sync", StateRefs: []string{"cursor"}}
+	h.accepted("q", n)
+	h.now += 10
+	l := h.lease("a", 1)[0]
+	_, err := h.s.DeleteState(background, "cursor", nil)
+	h.must(err)
+	c := api.TaskCall{Kind: api.CallComplete, ID: l.ID, LeaseID: l.LeaseID,
+		Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": {n}}}}
+	if out := h.call(c); api.CodeOf(out.Err) != api.CodeStateNotFound {
+		t.Errorf("%+v, want a refusal", out)
+	}
+	h.wantStatus(l.ID, api.TaskRunning)
+	put()
+	out := h.call(c)
+	h.must(out.Err)
+	if len(out.Tasks) != 1 || out.Tasks[0] == l.ID {
+		t.Fatalf("follow-up tasks %v of task %s", out.Tasks, l.ID)
+	}
+	h.wantStatus(out.Tasks[0], api.TaskQueued)
+	other := h.replay()
+	sameRows(t, h.rows(), other.rows())
+	other.close()
+	h.close()
 }
 
 // TestDependsOnItselfAgain is about a task that depends on the new task with the key of the
 // completed one.
 func TestDependsOnItselfAgain(t *testing.T) {
-	for rules, want := range map[uint64]vectord.TaskStatus{2: vectord.TaskQueued, 3: vectord.TaskBlocked} {
-		h := newOldHarness(t)
-		h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: rules}))
-		h.queue("q", func(c *vectord.QueueConfig) { c.IdempotencyWindowSeconds = 0 })
-		h.agent("a", 9, "q")
-		n := vectord.NewTask{IdempotencyKey: "sync", Ref: "again"}
-		_, err := h.s.Submit(background, "q", []vectord.NewTask{n})
-		h.must(err)
-		h.now += 10
-		l := h.lease("a", 1)[0]
-		out := h.call(vectord.TaskCall{Kind: vectord.CallComplete, ID: l.ID, LeaseID: l.LeaseID, Effects: vectord.Effects{
-			Tasks: map[string][]vectord.NewTask{"q": {n, {DependsOnRefs: []string{"again"}}}}}})
-		h.must(out.Err)
-		h.wantStatus(out.Tasks[1], want)
-		h.close()
-	}
+	h := newHarness(t)
+	h.queue("q", func(c *api.QueueConfig) { c.IdempotencyWindowSeconds = 0 })
+	h.agent("a", 9, "q")
+	n := api.NewTask{IdempotencyKey: "sync", Ref: "again"}
+	_, err := h.s.Submit(background, "q", []api.NewTask{n})
+	h.must(err)
+	h.now += 10
+	l := h.lease("a", 1)[0]
+	out := h.call(api.TaskCall{Kind: api.CallComplete, ID: l.ID, LeaseID: l.LeaseID, Effects: api.Effects{
+		Tasks: map[string][]api.NewTask{"q": {n, {DependsOnRefs: []string{"again"}}}}}})
+	h.must(out.Err)
+	h.wantStatus(out.Tasks[1], api.TaskBlocked)
+	h.close()
 }
 
 // TestRefusedAfterCheck submits a task that no check has seen. Its refusal must not stop the log.
@@ -74,10 +68,10 @@ func TestRefusedAfterCheck(t *testing.T) {
 	h.queue("q", nil)
 	b := h.store.NewBatch()
 	defer b.Close()
-	x := &tx{s: h.s, batch: b, index: h.index + 1, now: h.now}
-	refused := format.Submission{ID: vectord.TaskID{1}, New: vectord.NewTask{StateRefs: []string{"none"}}}
-	out, refusal, err := x.submitChecked(&format.Submit{Queue: "q", Tasks: []format.Submission{refused}})
-	if err != nil || vectord.CodeOf(refusal) != vectord.CodeStateNotFound || len(out) != 1 {
+	x := &tx{s: h.s.state, batch: b, index: h.index + 1, now: h.now}
+	refused := commands.Submission{ID: api.TaskID{1}, New: api.NewTask{StateRefs: []string{"none"}}}
+	out, refusal, err := x.submitChecked(&commands.Submit{Queue: "q", Tasks: []commands.Submission{refused}})
+	if err != nil || api.CodeOf(refusal) != api.CodeStateNotFound || len(out) != 1 {
 		t.Errorf("%v, %v, %v", out, refusal, err)
 	}
 }
@@ -86,7 +80,7 @@ func TestRefusedAfterCheck(t *testing.T) {
 func TestRepeatedWithAnotherTrace(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	n := vectord.NewTask{IdempotencyKey: "k", TraceParent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}
+	n := api.NewTask{IdempotencyKey: "k", TraceParent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}
 	id := h.accepted("q", n)
 	if got := h.task(id).TraceParent; got != n.TraceParent {
 		t.Errorf("the task has the trace %q", got)
@@ -97,31 +91,27 @@ func TestRepeatedWithAnotherTrace(t *testing.T) {
 	}
 }
 
-// TestRepeatedValues repeats submissions and a completion with other bytes for the same values. One
-// of the tasks was first submitted under rules that compared bytes.
+// TestRepeatedValues repeats submissions and a completion with other bytes for the same values.
 func TestRepeatedValues(t *testing.T) {
-	h := newOldHarness(t)
+	h := newHarness(t)
 	defer h.close()
-	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: valueRules - 1}))
 	first, same, other := []byte(`{"a":1,"b":"é"}`), []byte(`{"b": "\u00e9", "a": 1.0}`), []byte(`{"a":2,"b":"é"}`)
-	submit := func(key string, payload []byte) vectord.Submitted {
-		return h.submit("q", vectord.NewTask{IdempotencyKey: key, Payload: payload, Metadata: payload})
+	submit := func(key string, payload []byte) api.Submitted {
+		return h.submit("q", api.NewTask{IdempotencyKey: key, Payload: payload, Metadata: payload})
 	}
-	submit("old", first)
-	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: newestRules}))
 	submit("new", first)
-	for _, out := range []vectord.Submitted{submit("old", first), submit("new", same)} {
+	for _, out := range []api.Submitted{submit("new", first), submit("new", same)} {
 		if !out.Deduplicated {
 			t.Errorf("repeated: %+v", out)
 		}
 	}
-	if out := submit("new", other); vectord.CodeOf(out.Err) != vectord.CodeKeyReused {
+	if out := submit("new", other); api.CodeOf(out.Err) != api.CodeKeyReused {
 		t.Errorf("another task: %+v", out)
 	}
 	h.agent("a", 1, "q")
 	l := h.lease("a", 1)[0]
-	complete := func(result []byte) vectord.CallOutcome {
-		return h.call(vectord.TaskCall{Kind: vectord.CallComplete, ID: l.ID, LeaseID: l.LeaseID, Result: result})
+	complete := func(result []byte) api.CallOutcome {
+		return h.call(api.TaskCall{Kind: api.CallComplete, ID: l.ID, LeaseID: l.LeaseID, Result: result})
 	}
 	h.must(complete(first).Err)
 	if again, changed := complete(same), complete(other); !again.Repeated || changed.Err == nil {

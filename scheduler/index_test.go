@@ -6,14 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/engine/payload"
-	"github.com/vectord/vectord/scheduler/format"
-	"github.com/vectord/vectord/scheduler/listing"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
 
-func matching(t testing.TB, key, value string) *vectord.Filter {
-	f, err := vectord.ParseFilter(fmt.Appendf(nil, `{"must":[{"key":%q,"match":{"value":%s}}]}`, key, value))
+func matching(t testing.TB, key, value string) *api.Filter {
+	f, err := api.ParseFilter(fmt.Appendf(nil, `{"must":[{"key":%q,"match":{"value":%s}}]}`, key, value))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,15 +22,14 @@ func matching(t testing.TB, key, value string) *vectord.Filter {
 // TestIndexes finds few old tasks behind many others. Some of the tasks had ended before there was
 // an index. Neither a listing nor a count may examine the others.
 func TestIndexes(t *testing.T) {
-	h := newOldHarness(t)
+	h := newHarness(t)
 	defer h.close()
-	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: termRules - 1}))
-	config := vectord.DefaultQueueConfig()
+	config := api.DefaultQueueConfig()
 	config.MaxDepth, config.MaxAttempts = 10, 1 // the payloads of further tasks are not in memory
 	h.must(h.s.PutQueue(background, "q", config))
-	var want []vectord.TaskID
+	var want []api.TaskID
 	submit := func(others int, deadline int64) {
-		tasks := slices.Repeat([]vectord.NewTask{{Type: "usual", Payload: []byte(`{"user":"bob"}`), Deadline: vectord.Timestamp(deadline)}}, others+1)
+		tasks := slices.Repeat([]api.NewTask{{Type: "usual", Payload: []byte(`{"user":"bob"}`), Deadline: api.Timestamp(deadline)}}, others+1)
 		tasks[others].Type, tasks[others].Payload = "rare", []byte(`{"user":["ann",7]}`)
 		out, err := h.s.Submit(background, "q", tasks)
 		h.must(err)
@@ -41,17 +39,13 @@ func TestIndexes(t *testing.T) {
 	submit(600, h.now+1)
 	submit(50, 0)
 	config.IndexFields = []string{"payload.user"}
-	if err := h.s.PutQueue(background, "q", config); vectord.CodeOf(err) != vectord.CodeUpgrade {
-		t.Errorf("an index before all replicas know it: %v", err)
-	}
-	check := func(c vectord.TaskScroll, indexed bool) {
+	check := func(c api.TaskScroll, indexed bool) {
 		t.Helper()
-		h.s.o.Test = payload.TestOf
 		looks := countLooks
 		if indexed {
 			looks = len(want)*(filterLooks+1) + 1
 		}
-		var got []vectord.TaskID
+		var got []api.TaskID
 		next, err := h.s.scroll(&c, looks, func(t *task) bool {
 			got = append(got, t.id)
 			return true
@@ -66,15 +60,12 @@ func TestIndexes(t *testing.T) {
 			t.Errorf("%+v: counted %d, want %d: %v", c, n, len(want), err)
 		}
 	}
-	byType, byUser := vectord.TaskScroll{Type: "rare"}, vectord.TaskScroll{Filter: matching(t, "payload.user", `"ann"`)}
-	h.command(format.EncodeJSON(format.CommandSetRules, format.SetRules{Version: newestRules}))
-	check(byType, false)
-	h.must(h.s.completeIndexes(background))
+	byType, byUser := api.TaskScroll{Type: "rare"}, api.TaskScroll{Filter: matching(t, "payload.user", `"ann"`)}
 	check(byType, true)
 	h.must(h.s.PutQueue(background, "q", config))
 	check(byUser, false)
 	submit(50, h.now+1)
-	h.must(h.s.completeIndexes(background))
+	h.must(h.sweeper.completeIndexes(background))
 	check(byUser, true)
 	_, err := h.s.Redrive(background, "q", want[:1])
 	h.must(err)
@@ -83,7 +74,7 @@ func TestIndexes(t *testing.T) {
 	h.reopen()
 	check(byType, true)
 	check(byUser, true)
-	check(vectord.TaskScroll{Queue: "q", Filter: matching(t, "payload.user", `7`)}, true)
+	check(api.TaskScroll{Queue: "q", Filter: matching(t, "payload.user", `7`)}, true)
 	other := h.replay()
 	defer other.close()
 	sameRows(t, h.rows(), other.rows())
@@ -93,10 +84,9 @@ func TestIndexes(t *testing.T) {
 func TestIndexedValues(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	h.s.o.Test = payload.TestOf
 	fields := []string{"payload.a", "payload.b[].a", "metadata.a"}
-	h.queue("indexed", func(c *vectord.QueueConfig) { c.IndexFields = fields })
-	h.queue("memory", func(c *vectord.QueueConfig) { c.IndexFields, c.Durability = fields, vectord.InMemory })
+	h.queue("indexed", func(c *api.QueueConfig) { c.IndexFields = fields })
+	h.queue("memory", func(c *api.QueueConfig) { c.IndexFields, c.Durability = fields, api.InMemory })
 	many := strings.ReplaceAll(fmt.Sprint(slices.Collect(func(yield func(int) bool) {
 		for i := 0; i < 50 && yield(i); i++ {
 		}
@@ -104,8 +94,8 @@ func TestIndexedValues(t *testing.T) {
 	for _, value := range []string{`1`, `1.0`, `"1"`, `[1,1,"é"]`, `[[1]]`, `"\u00e9"`, `true`, `"true"`, `null`, `{"a":1}`, many} {
 		object := fmt.Appendf(nil, `{"a":%s,"b":[{"a":%[1]s}]}`, value)
 		for _, queue := range []string{"indexed", "memory", "plain"} {
-			h.accepted(queue, vectord.NewTask{Payload: object})
-			_, err := h.s.Cancel(background, h.accepted(queue, vectord.NewTask{Payload: object, Metadata: object}))
+			h.accepted(queue, api.NewTask{Payload: object})
+			_, err := h.s.Cancel(background, h.accepted(queue, api.NewTask{Payload: object, Metadata: object}))
 			h.must(err)
 		}
 		for _, field := range fields {
@@ -113,7 +103,7 @@ func TestIndexedValues(t *testing.T) {
 				var got [3]int
 				for i, queue := range []string{"indexed", "memory", "plain"} {
 					var err error
-					got[i], err = h.s.CountTasks(vectord.TaskScroll{Queue: queue, Filter: matching(t, field, wanted)})
+					got[i], err = h.s.CountTasks(api.TaskScroll{Queue: queue, Filter: matching(t, field, wanted)})
 					h.must(err)
 				}
 				if got[0] != got[2] || got[1] != got[2] {
@@ -128,21 +118,20 @@ func TestIndexedValues(t *testing.T) {
 func TestManyTermsAtOnce(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	h.queue("q", func(c *vectord.QueueConfig) { c.IndexFields = []string{"payload.a"} })
-	const values, count = 25, listing.CommandTermsMax/25 + 10
+	h.queue("q", func(c *api.QueueConfig) { c.IndexFields = []string{"payload.a"} })
+	const values, count = 25, taskindex.CommandTermsMax/25 + 10
 	list := []byte(`{"a":[0`)
 	for i := 1; i < values; i++ {
 		list = fmt.Appendf(list, ",%d", i)
 	}
-	task := vectord.NewTask{Payload: append(list, "]}"...), Deadline: vectord.Timestamp(h.now + 1)}
-	_, err := h.s.Submit(background, "q", slices.Repeat([]vectord.NewTask{task}, count))
+	task := api.NewTask{Payload: append(list, "]}"...), Deadline: api.Timestamp(h.now + 1)}
+	_, err := h.s.Submit(background, "q", slices.Repeat([]api.NewTask{task}, count))
 	h.must(err)
 	h.pass(1)
 	h.reopen()
-	h.s.o.Test = payload.TestOf
 	f := func(indexed bool) {
 		t.Helper()
-		c := vectord.TaskScroll{Queue: "q", Status: []vectord.TaskStatus{vectord.TaskFailed}, Filter: matching(t, "payload.a", `7`)}
+		c := api.TaskScroll{Queue: "q", Status: []api.TaskStatus{api.TaskFailed}, Filter: matching(t, "payload.a", `7`)}
 		if _, err := h.s.count(&c); (err == nil) != indexed {
 			t.Errorf("a count by the index: %v", err)
 		}
@@ -151,15 +140,14 @@ func TestManyTermsAtOnce(t *testing.T) {
 		}
 	}
 	f(false)
-	h.must(h.s.completeIndexes(background))
+	h.must(h.sweeper.completeIndexes(background))
 	f(true)
 }
 
 // wantUsers lists and counts the tasks of the queue q that have a value in payload.user.
 func wantUsers(t *testing.T, h *harness, user string, want int) {
 	t.Helper()
-	h.s.o.Test = payload.TestOf
-	c := vectord.TaskScroll{Queue: "q", Filter: matching(t, "payload.user", user), Limit: 1000}
+	c := api.TaskScroll{Queue: "q", Filter: matching(t, "payload.user", user), Limit: 1000}
 	if tasks, _, err := h.s.ScrollTasks(background, c); len(tasks) != want || err != nil {
 		t.Errorf("listed %d tasks of %s, want %d: %v", len(tasks), user, want, err)
 	}
@@ -170,27 +158,27 @@ func wantUsers(t *testing.T, h *harness, user string, want int) {
 
 // submitUsers submits tasks to the queue q. They fail after some milliseconds, unless that is 0.
 func submitUsers(h *harness, user string, count int, millis int64) {
-	task := vectord.NewTask{Payload: fmt.Appendf(nil, `{"user":%s}`, user)}
+	task := api.NewTask{Payload: fmt.Appendf(nil, `{"user":%s}`, user)}
 	if millis != 0 {
-		task.Deadline = vectord.Timestamp(h.now + millis)
+		task.Deadline = api.Timestamp(h.now + millis)
 	}
-	_, err := h.s.Submit(background, "q", slices.Repeat([]vectord.NewTask{task}, count))
+	_, err := h.s.Submit(background, "q", slices.Repeat([]api.NewTask{task}, count))
 	h.must(err)
 }
 
-func indexUser(c *vectord.QueueConfig) { c.IndexFields = []string{"payload.user"} }
+func indexUser(c *api.QueueConfig) { c.IndexFields = []string{"payload.user"} }
 
 // TestIndexBeforeCommit reads tasks after a command that builds their index was applied, and before
 // it was committed.
 func TestIndexBeforeCommit(t *testing.T) {
-	for _, count := range []int{1, listing.IndexBatch + 1} {
+	for _, count := range []int{1, taskindex.IndexBatch + 1} {
 		h := newHarness(t)
 		submitUsers(h, `1`, count, 1)
 		h.pass(1)
-		config := vectord.DefaultQueueConfig()
+		config := api.DefaultQueueConfig()
 		indexUser(&config)
-		for _, command := range [][]byte{format.EncodeJSON(format.CommandPutQueue, format.PutQueue{Name: "q", Config: config}),
-			format.EncodeJSON(format.CommandIndex, format.Index{Queue: "q"})} {
+		for _, command := range [][]byte{commands.EncodeJSON(commands.CommandPutQueue, commands.PutQueue{Name: "q", Config: config}),
+			commands.EncodeJSON(commands.CommandIndex, commands.Index{Queue: "q"})} {
 			h.beforeCommit(command, func() { wantUsers(t, h, `1`, count) })
 		}
 		h.close()
@@ -205,7 +193,7 @@ func TestIndexDroppedWhileListing(t *testing.T) {
 	const count = 40 // more than the first piece that is read
 	submitUsers(h, `1`, count, 1)
 	h.pass(1)
-	ids, rows, err := h.s.candidates(&vectord.TaskScroll{Filter: matching(t, "payload.user", `1`)}, pageLooks)
+	ids, rows, err := h.s.candidates(&api.TaskScroll{Filter: matching(t, "payload.user", `1`)}, pageLooks)
 	h.must(err)
 	defer func() { h.must(rows.Close()) }()
 	n := 0
@@ -223,21 +211,21 @@ func TestIndexDroppedWhileListing(t *testing.T) {
 // TestIndexWaitingTasks adds a field to a queue with many waiting tasks. One command may read only
 // some of them. Others end before they are read.
 func TestIndexWaitingTasks(t *testing.T) {
-	for _, durability := range []vectord.Durability{vectord.Replicated, vectord.InMemory} {
+	for _, durability := range []api.Durability{api.Replicated, api.InMemory} {
 		h := newHarness(t)
-		small := func(c *vectord.QueueConfig) { c.MaxDepth, c.Durability = 10, durability }
+		small := func(c *api.QueueConfig) { c.MaxDepth, c.Durability = 10, durability }
 		h.queue("q", small)
-		const count = listing.IndexBatch + 10
+		const count = taskindex.IndexBatch + 10
 		submitUsers(h, `1`, count, 1)
 		submitUsers(h, `2`, count, 0)
-		h.queue("q", func(c *vectord.QueueConfig) { small(c); indexUser(c) })
-		if read := h.s.ordered(func(t *task) bool { return t.terms != nil }); len(read) > listing.IndexBatch {
+		h.queue("q", func(c *api.QueueConfig) { small(c); indexUser(c) })
+		if read := h.s.state.ordered(func(t *task) bool { return t.terms != nil }); len(read) > taskindex.IndexBatch {
 			t.Errorf("one command has read %d tasks", len(read))
 		}
 		h.pass(1)
 		wantUsers(t, h, `2`, count)
-		h.must(h.s.completeIndexes(background))
-		if _, err := h.s.count(&vectord.TaskScroll{Filter: matching(t, "payload.user", `1`)}); err != nil {
+		h.must(h.sweeper.completeIndexes(background))
+		if _, err := h.s.count(&api.TaskScroll{Filter: matching(t, "payload.user", `1`)}); err != nil {
 			t.Errorf("a count by the index: %v", err)
 		}
 		wantUsers(t, h, `1`, count)
@@ -246,5 +234,44 @@ func TestIndexWaitingTasks(t *testing.T) {
 		sameRows(t, h.rows(), other.rows())
 		other.close()
 		h.close()
+	}
+}
+
+// TestListingByQueue lists and counts the tasks of a queue among many ended tasks of another one.
+// The listing must not examine the ended tasks of the other queue.
+func TestListingByQueue(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("other", func(c *api.QueueConfig) { c.MaxDepth = api.MaxQueueTasks })
+	h.agent("a", 10, "q")
+	var want []api.TaskID
+	for i := range 3 {
+		h.now++ // ids are ordered by time
+		want = append([]api.TaskID{h.accepted("q", api.NewTask{Deadline: api.Timestamp(h.now + 1_000)})}, want...)
+		for range i * 2 {
+			_, err := h.s.Submit(background, "other", make([]api.NewTask, 1_000))
+			h.must(err)
+		}
+	}
+	h.must(h.s.DeleteQueue(background, "other", true))
+	h.lease("a", 1)
+	h.pass(1_100)
+	h.reopen()
+	failed := []api.TaskStatus{api.TaskFailed}
+	var got []api.TaskID
+	next, err := h.s.scroll(&api.TaskScroll{Queue: "q", Status: failed}, len(want)+1, func(t *task) bool {
+		got = append(got, t.id)
+		return true
+	})
+	if err != nil || next != nil || len(got) != len(want) || got[0] != want[0] || got[2] != want[2] {
+		t.Errorf("dead letters: %v, more behind %v, %v; want %v", got, next, err, want)
+	}
+	for _, queue := range []string{"q", ""} {
+		if n, err := h.s.CountTasks(api.TaskScroll{Queue: queue, Status: []api.TaskStatus{}}); n != 0 || err != nil {
+			t.Errorf("%d tasks have none of the statuses, %v", n, err)
+		}
+	}
+	if n, err := h.s.CountTasks(api.TaskScroll{Queue: "q", Status: failed}); n != len(want) || err != nil {
+		t.Errorf("%d dead letters are counted, want %d: %v", n, len(want), err)
 	}
 }

@@ -4,48 +4,87 @@ import (
 	"context"
 	"sync"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
-// leadership is a period during which this node leads: it decides which agent gets which task.
-// Otherwise the Scheduler refuses all requests that need the leader.
+// leadership is a period during which this node leads, with the services that exist only then.
+// Without one, the Scheduler refuses all requests that need the leader.
 type leadership struct {
-	stop    context.Context // done when the leadership ends
-	cancel  context.CancelFunc
-	elected chan struct{} // closed once CommandElected is applied
-	workers sync.WaitGroup
-}
-
-func newLeadership(within context.Context) *leadership {
-	l := &leadership{elected: make(chan struct{})}
-	l.stop, l.cancel = context.WithCancel(within)
-	return l
+	stop       context.Context // done when the leadership ends
+	cancel     context.CancelFunc
+	running    sync.WaitGroup // the services
+	dispatcher *dispatcher
+	driver     *driver
+	sweeper    *sweeper
 }
 
 // Lead turns dispatching on this node on or off. Start turns it on for a Scheduler that is not
 // replicated. When it is turned on, all existing leases run for their full time again, because the
-// agents had no leader that could extend them. Calls must not overlap.
+// agents had no leader that could extend them.
 func (s *Scheduler) Lead(leading bool) {
-	if l := s.leads.Swap(nil); l != nil {
-		l.cancel()
-		l.workers.Wait()
-	}
+	s.changingLead.Lock()
+	defer s.changingLead.Unlock()
+	s.endLeadership()
 	if !leading || s.stop.Err() != nil {
 		return
 	}
-	l := newLeadership(s.stop)
-	s.mu.Lock()
-	now := s.now()
-	for _, a := range s.agents { // they may have sent heartbeats to the previous leader
-		a.seen(now)
+	l := s.beginLeadership()
+	for _, run := range []func(context.Context){l.driver.Run, l.dispatcher.Run, l.sweeper.Run, s.state.outbox.Run} {
+		l.running.Go(func() { run(l.stop) })
 	}
-	s.mu.Unlock()
+}
+
+// beginLeadership creates the services of a leadership, but does not run them.
+func (s *Scheduler) beginLeadership() *leadership {
+	l := &leadership{
+		driver: &driver{state: s.state, log: s.log, proposer: s, now: s.now, upgraded: s.o.Upgraded, logger: s.o.Logger,
+			elected: make(chan struct{}), wake: make(chan struct{}, 1)},
+		sweeper: &sweeper{state: s.state, propose: s.propose, now: s.now, logger: s.o.Logger},
+	}
+	l.stop, l.cancel = context.WithCancel(s.stop)
+	s.state.Lock()
+	defer s.state.Unlock()
+	l.dispatcher = newDispatcher(s.state, dispatcherOptions{stop: l.stop, background: &s.background, now: s.now,
+		embed: embedFunc(s.o.Embedder), flags: s.o.Flags, logger: s.o.Logger})
 	s.leads.Store(l)
-	l.workers.Go(func() { s.drive(l) })
-	l.workers.Go(func() { s.dispatchLoop(l) })
-	l.workers.Go(func() { s.sweep(l) })
-	l.workers.Go(func() { s.outbox.Run(l.stop) })
-	s.kick()
+	close(s.nextLeadership)
+	s.nextLeadership = make(chan struct{})
+	return l
+}
+
+// endLeadership stops the services and drops them, if this node leads.
+func (s *Scheduler) endLeadership() {
+	l := s.leads.Swap(nil)
+	if l == nil {
+		return
+	}
+	l.cancel()
+	l.running.Wait()
+	s.state.Lock()
+	defer s.state.Unlock()
+	l.dispatcher.close()
+}
+
+// WhileLeading calls run once for each period in which this node leads, with a context that ends
+// with that period. The calls do not overlap. WhileLeading returns when ctx has ended and run has
+// returned.
+func (s *Scheduler) WhileLeading(ctx context.Context, run func(context.Context)) {
+	for ctx.Err() == nil {
+		s.state.Lock()
+		l, next := s.leads.Load(), s.nextLeadership
+		s.state.Unlock()
+		if l != nil {
+			leading, cancel := context.WithCancel(ctx)
+			forget := context.AfterFunc(l.stop, cancel)
+			run(leading)
+			forget()
+			cancel()
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // lead returns the current leadership, or an error if this node does not lead.
@@ -53,14 +92,22 @@ func (s *Scheduler) lead() (*leadership, error) {
 	l := s.leads.Load()
 	switch {
 	case s.stop.Err() != nil:
-		return nil, vectord.Errorf(vectord.KindClosed, "the server is stopping")
+		return nil, api.Errorf(api.KindClosed, "the server is stopping")
 	case l == nil && s.log == nil:
-		return nil, vectord.Errorf(vectord.KindClosed, "the server is starting")
+		return nil, api.Errorf(api.KindClosed, "the server is starting")
 	case l == nil:
-		return nil, vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader,
-			"this node does not lead, and only the leader handles tasks")
+		return nil, errNotLeader()
 	}
 	return l, nil
+}
+
+// dispatcher returns the current dispatcher, or an error if this node does not lead.
+func (s *Scheduler) dispatcher() (*dispatcher, error) {
+	l, err := s.lead()
+	if err != nil {
+		return nil, err
+	}
+	return l.dispatcher, nil
 }
 
 // elected waits until CommandElected is applied.
@@ -70,11 +117,25 @@ func (s *Scheduler) elected(ctx context.Context) error {
 		return err
 	}
 	select {
-	case <-l.elected:
+	case <-l.driver.elected:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-l.stop.Done():
 		return s.elected(ctx) // by the next leadership, if this node leads again
+	}
+}
+
+// unlockAndWake releases the state's lock, and then wakes the services that have got work. If they
+// woke earlier, they would only wait for the lock.
+func (s *Scheduler) unlockAndWake() {
+	l := s.leads.Load()
+	pending, late := l != nil && l.dispatcher.pending(), l != nil && l.driver.late()
+	s.state.Unlock()
+	if pending {
+		l.dispatcher.kick()
+	}
+	if late {
+		l.driver.kick()
 	}
 }

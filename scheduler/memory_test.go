@@ -7,11 +7,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
-func inMemory(c *vectord.QueueConfig) { c.Durability = vectord.InMemory }
+func inMemory(c *api.QueueConfig) { c.Durability = api.InMemory }
 
 // TestDeletedMeanwhile checks that a submission is refused if its queue is deleted before the
 // submission reaches the log. This once crashed the server.
@@ -19,29 +19,29 @@ func TestDeletedMeanwhile(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	h.queue("q", nil)
-	c, _, err := h.s.prepare(background, "q", []vectord.NewTask{{}})
+	c, _, err := h.s.prepare(background, "q", []api.NewTask{{}})
 	h.must(err)
 	h.must(h.s.DeleteQueue(background, "q", false))
-	command := c.Append([]byte{byte(format.CommandSubmit)})
-	if r, _ := h.Propose(background, command); vectord.CodeOf(r.Err) != vectord.CodeQueueNotFound {
+	command := c.Append([]byte{byte(commands.CommandSubmit)})
+	if r, _ := h.Propose(background, command); api.CodeOf(r.Err) != api.CodeQueueNotFound {
 		t.Errorf("a task for a queue that was deleted: %v", r.Err)
 	}
 	h.queue("q", inMemory)
-	if r, _ := h.Propose(background, command); vectord.KindOf(r.Err) != vectord.KindConflict {
+	if r, _ := h.Propose(background, command); api.KindOf(r.Err) != api.KindConflict {
 		t.Errorf("a task for a queue that is in memory only by now: %v", r.Err)
 	}
 
 	// The same must hold for a follow-up task.
 	h.agent("a", 1, "other")
-	id := h.accepted("other", vectord.NewTask{})
+	id := h.accepted("other", api.NewTask{})
 	held := h.lease("a", 1)[0]
-	complete := format.Call{TaskCall: vectord.TaskCall{Kind: vectord.CallComplete, ID: id, LeaseID: held.LeaseID},
-		Submits: []format.Submit{{Queue: "gone", Tasks: c.Tasks}}}
-	outcomes := h.command(format.AppendCalls(nil, []format.Call{complete})).([]vectord.CallOutcome)
-	if vectord.CodeOf(outcomes[0].Err) != vectord.CodeQueueNotFound {
+	complete := commands.Call{TaskCall: api.TaskCall{Kind: api.CallComplete, ID: id, LeaseID: held.LeaseID},
+		Submits: []commands.Submit{{Queue: "gone", Tasks: c.Tasks}}}
+	outcomes := h.command(commands.AppendCalls(nil, []commands.Call{complete})).([]api.CallOutcome)
+	if api.CodeOf(outcomes[0].Err) != api.CodeQueueNotFound {
 		t.Errorf("a follow-up task for a queue that is not there: %+v", outcomes[0])
 	}
-	h.wantStatus(id, vectord.TaskRunning)
+	h.wantStatus(id, api.TaskRunning)
 }
 
 // TestDurableOfMemory completes a task that exists only in memory, with follow-up tasks for durable
@@ -53,17 +53,17 @@ func TestDurableOfMemory(t *testing.T) {
 	h.queue("m", inMemory)
 	h.queue("q", nil)
 	h.agent("a", 1, "m", "q", "new")
-	id := h.accepted("m", vectord.NewTask{})
+	id := h.accepted("m", api.NewTask{})
 	held := h.lease("a", 1)[0]
 	for _, queue := range []string{"q", "new"} {
-		out := h.call(vectord.TaskCall{Kind: vectord.CallComplete, ID: id, LeaseID: held.LeaseID,
-			Effects: vectord.Effects{Tasks: map[string][]vectord.NewTask{queue: {{}}}}})
-		if vectord.KindOf(out.Err) != vectord.KindInvalid {
+		out := h.call(api.TaskCall{Kind: api.CallComplete, ID: id, LeaseID: held.LeaseID,
+			Effects: api.Effects{Tasks: map[string][]api.NewTask{queue: {{}}}}})
+		if api.KindOf(out.Err) != api.KindInvalid {
 			t.Errorf("follow-up task for queue %s: %+v", queue, out)
 		}
 	}
-	out := h.call(vectord.TaskCall{Kind: vectord.CallComplete, ID: id, LeaseID: held.LeaseID,
-		Result: json.RawMessage(`1`), Effects: vectord.Effects{Tasks: map[string][]vectord.NewTask{"m": {{}}}}})
+	out := h.call(api.TaskCall{Kind: api.CallComplete, ID: id, LeaseID: held.LeaseID,
+		Result: json.RawMessage(`1`), Effects: api.Effects{Tasks: map[string][]api.NewTask{"m": {{}}}}})
 	if out.Err != nil || len(out.Tasks) != 1 {
 		t.Errorf("follow-up task that is in memory too: %+v", out)
 	}
@@ -80,16 +80,16 @@ func TestMemoryOfDurable(t *testing.T) {
 	defer h.close()
 	h.queue("m", inMemory)
 	h.agent("a", 1, "q")
-	parent := h.accepted("q", vectord.NewTask{})
-	child := h.accepted("m", vectord.NewTask{DependsOn: []vectord.TaskID{parent}, Deadline: epoch + 1_000_000})
-	h.wantStatus(child, vectord.TaskBlocked)
+	parent := h.accepted("q", api.NewTask{})
+	child := h.accepted("m", api.NewTask{DependsOn: []api.TaskID{parent}, Deadline: epoch + 1_000_000})
+	h.wantStatus(child, api.TaskBlocked)
 	h.complete(h.lease("a", 1)[0])
-	h.wantStatus(child, vectord.TaskQueued)
-	if h.s.timers.tasks.Len() != 0 || h.s.volatile.timers.tasks.Len() != 1 {
-		t.Errorf("%d timers of durable tasks, %d of others", h.s.timers.tasks.Len(), h.s.volatile.timers.tasks.Len())
+	h.wantStatus(child, api.TaskQueued)
+	if h.s.state.timers.tasks.Len() != 0 || h.s.state.volatile.timers.tasks.Len() != 1 {
+		t.Errorf("%d timers of durable tasks, %d of others", h.s.state.timers.tasks.Len(), h.s.state.volatile.timers.tasks.Len())
 	}
 	h.reopen()
-	if _, err := h.s.Task(child); vectord.CodeOf(err) != vectord.CodeTaskNotFound {
+	if _, err := h.s.Task(child); api.CodeOf(err) != api.CodeTaskNotFound {
 		t.Errorf("after a restart: %v", err)
 	}
 }
@@ -101,16 +101,16 @@ func TestDeleteMemoryQueue(t *testing.T) {
 	defer h.close()
 	h.queue("m", inMemory)
 	h.agent("a", 1, "m")
-	first, second := h.accepted("m", vectord.NewTask{}), h.accepted("m", vectord.NewTask{Deadline: epoch + 1_000_000})
+	first, second := h.accepted("m", api.NewTask{}), h.accepted("m", api.NewTask{Deadline: epoch + 1_000_000})
 	h.lease("a", 1)
-	if err := h.s.DeleteQueue(background, "m", false); vectord.CodeOf(err) != vectord.CodeQueueNotEmpty {
+	if err := h.s.DeleteQueue(background, "m", false); api.CodeOf(err) != api.CodeQueueNotEmpty {
 		t.Errorf("a queue with tasks: %v", err)
 	}
 	h.must(h.s.DeleteQueue(background, "m", true))
-	h.wantStatus(first, vectord.TaskFailed)
-	h.wantStatus(second, vectord.TaskFailed)
+	h.wantStatus(first, api.TaskFailed)
+	h.wantStatus(second, api.TaskFailed)
 	for key := range h.rows() {
-		if key[0] == format.TableHeader {
+		if key[0] == commands.TableHeader {
 			t.Errorf("row %q of a task that is in memory only", key)
 		}
 	}
@@ -126,9 +126,9 @@ func TestMemoryLeavesNoTrace(t *testing.T) {
 	h.queue("q", nil)
 	h.agent("a", 2, "m", "q")
 	h.now += 5_000 // ahead of the last log entry
-	volatile := h.accepted("m", vectord.NewTask{Vector: []float32{1, 0}, AgentID: "a"})
+	volatile := h.accepted("m", api.NewTask{Vector: []float32{1, 0}, AgentID: "a"})
 	h.now -= 5_000 // the next leader's clock may be behind
-	durable := h.accepted("q", vectord.NewTask{})
+	durable := h.accepted("q", api.NewTask{})
 	if task := h.task(durable); task.CreatedAt != epoch {
 		t.Errorf("created at %d, its entry is of %d", task.CreatedAt, epoch)
 	}
@@ -138,21 +138,21 @@ func TestMemoryLeavesNoTrace(t *testing.T) {
 	// The agent's capacity is used up by an in-memory task, so it gets no more tasks. A grant that
 	// is already in the log must be applied all the same.
 	h.agent("b", 1, "q")
-	h.s.mu.Lock()
-	h.s.agents["b"].hold(h.s.tasks[volatile])
-	h.s.mu.Unlock()
-	id := h.accepted("q", vectord.NewTask{})
-	grant := format.Grant{Agent: "b", Leases: []format.Granted{{ID: id, LeaseSeconds: 1}}}
-	if leased := h.command(grant.Append(nil)).([]vectord.Task); len(leased) != 1 {
+	h.s.state.Lock()
+	h.s.state.agents["b"].hold(h.s.state.tasks[volatile])
+	h.s.state.Unlock()
+	id := h.accepted("q", api.NewTask{})
+	grant := commands.Grant{Agent: "b", Leases: []commands.Granted{{ID: id, LeaseSeconds: 1}}}
+	if leased := h.command(grant.Append(nil)).([]api.Task); len(leased) != 1 {
 		t.Errorf("a grant from the log leased %d tasks, want 1", len(leased))
 	}
 	// A durable task cannot depend on an in-memory one.
-	h.must(h.call(vectord.TaskCall{Kind: vectord.CallComplete, ID: volatile, LeaseID: h.task(volatile).LeaseID}).Err)
-	if out := h.submit("q", vectord.NewTask{DependsOn: []vectord.TaskID{volatile}}); out.Err == nil {
+	h.must(h.call(api.TaskCall{Kind: api.CallComplete, ID: volatile, LeaseID: h.task(volatile).LeaseID}).Err)
+	if out := h.submit("q", api.NewTask{DependsOn: []api.TaskID{volatile}}); out.Err == nil {
 		t.Errorf("a durable task depends on one in memory: %+v", out)
 	}
-	config := vectord.DefaultQueueConfig()
-	config.Durability, config.MaxDepth = vectord.InMemory, 7
+	config := api.DefaultQueueConfig()
+	config.Durability, config.MaxDepth = api.InMemory, 7
 	h.must(h.s.PutQueue(background, "m", config))
 	other := h.replay()
 	defer other.close()
@@ -165,19 +165,19 @@ func TestStateOfMemory(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	h.queue("m", inMemory)
-	write := func(key string, w vectord.StateWrite) error {
+	write := func(key string, w api.StateWrite) error {
 		_, err := h.s.PutState(background, key, []byte("v"), w)
 		return err
 	}
 	for _, key := range []string{"written", "purged"} {
-		h.must(write(key, vectord.StateWrite{TTLSeconds: 1}))
+		h.must(write(key, api.StateWrite{TTLSeconds: 1}))
 	}
-	h.accepted("m", vectord.NewTask{StateRefs: []string{"written", "purged"}})
+	h.accepted("m", api.NewTask{StateRefs: []string{"written", "purged"}})
 	h.pass(1_000)
 	absent := uint64(0)
-	h.must(write("written", vectord.StateWrite{IfVersion: &absent}))
-	h.must(h.s.sweepStates(background, h.now))
-	if _, err := h.s.State(background, "purged", 0); vectord.CodeOf(err) != vectord.CodeStateNotFound {
+	h.must(write("written", api.StateWrite{IfVersion: &absent}))
+	h.must(h.sweeper.sweepStates(background, h.now))
+	if _, err := h.s.State(background, "purged", 0); api.CodeOf(err) != api.CodeStateNotFound {
 		t.Errorf("a state that has expired: %v", err)
 	}
 	other := h.replay()
@@ -192,11 +192,11 @@ func TestMemoryOfEnding(t *testing.T) {
 	defer h.close()
 	h.queue("m", inMemory)
 	h.agent("a", 1, "q")
-	parent := h.accepted("q", vectord.NewTask{})
+	parent := h.accepted("q", api.NewTask{})
 	held := h.lease("a", 1)[0]
-	complete := format.Call{TaskCall: vectord.TaskCall{Kind: vectord.CallComplete, ID: parent, LeaseID: held.LeaseID}}
-	h.beforeCommit(format.AppendCalls(nil, []format.Call{complete}), func() {
-		h.wantStatus(h.accepted("m", vectord.NewTask{DependsOn: []vectord.TaskID{parent}}), vectord.TaskQueued)
+	complete := commands.Call{TaskCall: api.TaskCall{Kind: api.CallComplete, ID: parent, LeaseID: held.LeaseID}}
+	h.beforeCommit(commands.AppendCalls(nil, []commands.Call{complete}), func() {
+		h.wantStatus(h.accepted("m", api.NewTask{DependsOn: []api.TaskID{parent}}), api.TaskQueued)
 	})
 }
 
@@ -209,37 +209,37 @@ func TestEndedInMemory(t *testing.T) {
 	h.agent("a", 1, "m")
 	fail := func() {
 		held := h.lease("a", 1)[0]
-		h.must(h.call(vectord.TaskCall{Kind: vectord.CallFail, ID: held.ID, LeaseID: held.LeaseID, Final: true,
-			Error: vectord.TaskError{Code: "broken"}}).Err)
+		h.must(h.call(api.TaskCall{Kind: api.CallFail, ID: held.ID, LeaseID: held.LeaseID, Final: true,
+			Error: api.TaskError{Code: "broken"}}).Err)
 	}
-	complete := func(n int) (last vectord.TaskID) {
+	complete := func(n int) (last api.TaskID) {
 		for range n {
-			last = h.accepted("m", vectord.NewTask{})
+			last = h.accepted("m", api.NewTask{})
 			h.complete(h.lease("a", 1)[0])
 		}
 		return last
 	}
-	f := func(want counts, kept, dropped vectord.TaskID) {
+	f := func(want counts, kept, dropped api.TaskID) {
 		t.Helper()
-		if got := h.s.queues["m"].counts; got != want {
+		if got := h.s.state.queues["m"].counts; got != want {
 			t.Errorf("counts %v, want %v", got, want)
 		}
 		h.task(kept)
-		if _, err := h.s.Task(dropped); vectord.CodeOf(err) != vectord.CodeTaskNotFound {
+		if _, err := h.s.Task(dropped); api.CodeOf(err) != api.CodeTaskNotFound {
 			t.Errorf("a dropped task: %v", err)
 		}
 	}
-	twice := h.accepted("m", vectord.NewTask{})
+	twice := h.accepted("m", api.NewTask{})
 	fail()
 	second := complete(1)
 	_, err := h.s.Redrive(background, "m", nil)
 	h.must(err)
-	f(counts{vectord.TaskQueued: 1, vectord.TaskCompleted: 1}, second, vectord.TaskID{1})
+	f(counts{api.TaskQueued: 1, api.TaskCompleted: 1}, second, api.TaskID{1})
 	fail()
 	complete(volatileDoneMax - 1)
-	f(counts{vectord.TaskFailed: 1, vectord.TaskCompleted: volatileDoneMax - 1}, twice, second)
+	f(counts{api.TaskFailed: 1, api.TaskCompleted: volatileDoneMax - 1}, twice, second)
 	last := complete(1)
-	f(counts{vectord.TaskCompleted: volatileDoneMax}, last, twice)
+	f(counts{api.TaskCompleted: volatileDoneMax}, last, twice)
 }
 
 // TestDecisionInMemory checks that a task in memory has the same decision as a durable one. It also
@@ -250,15 +250,15 @@ func TestDecisionInMemory(t *testing.T) {
 	h.queue("m", inMemory)
 	h.queue("q", nil)
 	for i := range 40 {
-		h.must(h.s.RegisterAgent(background, fmt.Sprint("a", i), vectord.AgentConfig{Queues: []string{"m", "q"},
+		h.must(h.s.RegisterAgent(background, fmt.Sprint("a", i), api.AgentConfig{Queues: []string{"m", "q"},
 			Capacity: 4, Vectors: [][]float32{{1, float32(i / 7)}}}))
 	}
 	for _, busy := range []string{"a7", "a8", "a9"} { // they come behind the others that are as near
-		h.accepted("q", vectord.NewTask{AgentID: busy})
+		h.accepted("q", api.NewTask{AgentID: busy})
 		h.lease(busy, 1)
 	}
-	route := func(limit int) []vectord.Candidate {
-		d, err := h.s.Route(background, vectord.RouteRequest{Queue: "q", Vector: []float32{1, 0}, Limit: limit})
+	route := func(limit int) []api.Candidate {
+		d, err := h.s.Route(background, api.RouteRequest{Queue: "q", Vector: []float32{1, 0}, Limit: limit})
 		h.must(err)
 		return d.Candidates
 	}
@@ -268,11 +268,11 @@ func TestDecisionInMemory(t *testing.T) {
 			t.Fatalf("the first %d candidates are %v, want %v", limit, got, all[:limit])
 		}
 	}
-	var decisions [][]vectord.Decision
+	var decisions [][]api.Decision
 	for _, queue := range []string{"m", "q"} {
-		id := h.accepted(queue, vectord.NewTask{Vector: []float32{1, 0}})
+		id := h.accepted(queue, api.NewTask{Vector: []float32{1, 0}})
 		held := h.lease("a0", 1)[0]
-		h.must(h.call(vectord.TaskCall{Kind: vectord.CallRelease, ID: id, LeaseID: held.LeaseID}).Err)
+		h.must(h.call(api.TaskCall{Kind: api.CallRelease, ID: id, LeaseID: held.LeaseID}).Err)
 		_, err := h.s.Cancel(background, id)
 		h.must(err)
 		d, err := h.s.Decisions(id)

@@ -5,8 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/metrics"
+	"github.com/vectord/vectord/api"
 )
 
 // TestQueueMetrics checks the metrics on which alerts about queues depend.
@@ -14,7 +13,7 @@ func TestQueueMetrics(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	registry := prometheus.NewRegistry()
-	h.s.metrics = metrics.New(registry, h.s.gauges)
+	h.s.state.metrics.register(registry, h.s.gauges)
 	want := func(name string, value float64) {
 		t.Helper()
 		families, err := registry.Gather()
@@ -33,10 +32,10 @@ func TestQueueMetrics(t *testing.T) {
 		t.Errorf("there is no %s", name)
 	}
 
-	h.queue("q", func(c *vectord.QueueConfig) { c.MaxAttempts, c.LeaseSeconds = 1, 10 })
+	h.queue("q", func(c *api.QueueConfig) { c.MaxAttempts, c.LeaseSeconds = 1, 10 })
 	h.agent("a", 1, "q")
 	want("vectord_queue_oldest_seconds", 0)
-	h.accepted("q", vectord.NewTask{})
+	h.accepted("q", api.NewTask{})
 	h.pass(5_000)
 	want("vectord_queue_oldest_seconds", 5)
 

@@ -11,8 +11,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // These are the settings of the queue in the model test.
@@ -28,14 +28,14 @@ const (
 
 // modelTask is the model's view of a task.
 type modelTask struct {
-	id       vectord.TaskID
+	id       api.TaskID
 	number   int // position among the submitted tasks
 	priority int
-	status   vectord.TaskStatus
+	status   api.TaskStatus
 	attempt  int
 	series   int
 	agent    string
-	lease    vectord.LeaseID
+	lease    api.LeaseID
 	expires  int64
 	started  int64
 	start    int64 // requested start time
@@ -58,9 +58,9 @@ func (m *modelTask) due() int64 {
 		}
 	}
 	switch m.status {
-	case vectord.TaskScheduled:
+	case api.TaskScheduled:
 		sooner(m.runAt)
-	case vectord.TaskRunning:
+	case api.TaskRunning:
 		sooner(m.expires)
 		sooner(m.cancelBy)
 		if m.timeout > 0 {
@@ -83,40 +83,40 @@ type schedulerModel struct {
 	tasks     []*modelTask // in the order of submission
 	keys      map[string]modelKey
 	capacity  map[string]int
-	lastLease vectord.LeaseID
+	lastLease api.LeaseID
 	stale     []modelTask // copies of running tasks, whose leases may have ended since
 }
 
 // waiting counts the scheduled tasks if delayed is set, or else all other waiting tasks.
 func (m *schedulerModel) waiting(delayed bool) (n int) {
 	for _, t := range m.tasks {
-		if t.status != vectord.TaskRunning && !t.status.Terminal() && (t.status == vectord.TaskScheduled) == delayed {
+		if t.status != api.TaskRunning && !t.status.Terminal() && (t.status == api.TaskScheduled) == delayed {
 			n++
 		}
 	}
 	return n
 }
 
-func (m *schedulerModel) set(t *modelTask, status vectord.TaskStatus) {
-	if t.status == vectord.TaskRunning {
+func (m *schedulerModel) set(t *modelTask, status api.TaskStatus) {
+	if t.status == api.TaskRunning {
 		t.expires, t.cancelBy = 0, 0
 	}
-	if t.status = status; status != vectord.TaskScheduled {
+	if t.status = status; status != api.TaskScheduled {
 		t.runAt = 0
 	}
 }
 
-func (m *schedulerModel) end(t *modelTask, status vectord.TaskStatus) {
-	if status == vectord.TaskFailed && t.cancelBy != 0 {
-		status = vectord.TaskCancelled
+func (m *schedulerModel) end(t *modelTask, status api.TaskStatus) {
+	if status == api.TaskFailed && t.cancelBy != 0 {
+		status = api.TaskCancelled
 	}
 	m.set(t, status)
 	for _, child := range m.tasks {
 		i := slices.Index(child.open, t)
 		switch {
-		case child.status != vectord.TaskBlocked || i < 0:
-		case status != vectord.TaskCompleted && !child.stubborn:
-			m.end(child, vectord.TaskFailed)
+		case child.status != api.TaskBlocked || i < 0:
+		case status != api.TaskCompleted && !child.stubborn:
+			m.end(child, api.TaskFailed)
 		default:
 			child.open = slices.Delete(child.open, i, i+1)
 			m.unblock(child)
@@ -133,32 +133,32 @@ func (m *schedulerModel) begin(t *modelTask) {
 func (m *schedulerModel) unblock(t *modelTask) {
 	switch {
 	case len(t.open) > 0:
-		m.set(t, vectord.TaskBlocked)
+		m.set(t, api.TaskBlocked)
 	case t.start > m.now:
-		m.set(t, vectord.TaskScheduled)
+		m.set(t, api.TaskScheduled)
 		t.runAt = t.start
 	default:
-		m.set(t, vectord.TaskQueued)
+		m.set(t, api.TaskQueued)
 	}
 }
 
 func (m *schedulerModel) fail(t *modelTask, final bool, pause int64) {
 	switch {
 	case final || t.series >= modelAttempts:
-		m.end(t, vectord.TaskFailed)
+		m.end(t, api.TaskFailed)
 		return
 	case t.cancelBy != 0:
-		m.end(t, vectord.TaskCancelled)
+		m.end(t, api.TaskCancelled)
 		return
 	}
 	if pause < 0 {
 		pause = int64(min(modelBackoff<<(t.series-1), modelBackoffMost))
 	}
 	if pause == 0 {
-		m.set(t, vectord.TaskQueued)
+		m.set(t, api.TaskQueued)
 		return
 	}
-	m.set(t, vectord.TaskScheduled)
+	m.set(t, api.TaskScheduled)
 	t.runAt = m.now + pause
 }
 
@@ -166,11 +166,11 @@ func (m *schedulerModel) expire(t *modelTask) {
 	due := func(at int64) bool { return at != 0 && at <= m.now }
 	switch {
 	case due(t.deadline):
-		m.end(t, vectord.TaskFailed)
-	case t.status == vectord.TaskScheduled:
-		m.set(t, vectord.TaskQueued)
+		m.end(t, api.TaskFailed)
+	case t.status == api.TaskScheduled:
+		m.set(t, api.TaskQueued)
 	case due(t.cancelBy):
-		m.end(t, vectord.TaskCancelled)
+		m.end(t, api.TaskCancelled)
 	case due(t.expires):
 		m.fail(t, false, 0)
 	default:
@@ -196,8 +196,8 @@ func (m *schedulerModel) passTime(t *rapid.T) {
 }
 
 func (m *schedulerModel) submitOne(t *rapid.T) {
-	n := vectord.NewTask{Payload: json.RawMessage(rapid.SampledFrom([]string{"1", "2"}).Draw(t, "payload"))}
-	c := &modelTask{number: len(m.tasks), status: vectord.TaskBlocked}
+	n := api.NewTask{Payload: json.RawMessage(rapid.SampledFrom([]string{"1", "2"}).Draw(t, "payload"))}
+	c := &modelTask{number: len(m.tasks), status: api.TaskBlocked}
 	if rapid.Bool().Draw(t, "plain") {
 		n.IdempotencyKey = rapid.SampledFrom([]string{"", "k", "l"}).Draw(t, "key")
 	} else {
@@ -211,7 +211,7 @@ func (m *schedulerModel) submitOne(t *rapid.T) {
 		}
 		if deadline := rapid.SampledFrom([]int64{0, 0, 5_000, 20_000}).Draw(t, "deadline"); deadline > 0 {
 			c.deadline = m.now + deadline
-			n.Deadline = vectord.Timestamp(c.deadline)
+			n.Deadline = api.Timestamp(c.deadline)
 		}
 		for range rapid.IntRange(0, 2).Draw(t, "parents") {
 			if p := m.any(t); p != nil && !slices.Contains(c.parents, p) {
@@ -225,7 +225,7 @@ func (m *schedulerModel) submitOne(t *rapid.T) {
 	out := m.submit("q", n)
 	if k, ok := m.keys[n.IdempotencyKey]; ok && (m.now-k.time <= modelWindow || !k.task.status.Terminal()) {
 		if k.payload != string(n.Payload) {
-			if vectord.CodeOf(out.Err) != vectord.CodeKeyReused {
+			if api.CodeOf(out.Err) != api.CodeKeyReused {
 				t.Fatalf("a key was used for another task: %+v", out)
 			}
 		} else if out.Err != nil || !out.Deduplicated || out.TaskID != k.task.id || out.Status != k.task.status {
@@ -238,18 +238,18 @@ func (m *schedulerModel) submitOne(t *rapid.T) {
 		var victim *modelTask
 		for p := 0; m.evicts && !delayed && p < c.priority && victim == nil; p++ {
 			for _, v := range m.tasks {
-				if v.priority == p && v.status == vectord.TaskQueued {
+				if v.priority == p && v.status == api.TaskQueued {
 					victim = v
 				}
 			}
 		}
 		if victim == nil {
-			if vectord.CodeOf(out.Err) != vectord.CodeQueueFull {
+			if api.CodeOf(out.Err) != api.CodeQueueFull {
 				t.Fatalf("submitted to a full queue: %+v", out)
 			}
 			return
 		}
-		m.end(victim, vectord.TaskFailed)
+		m.end(victim, api.TaskFailed)
 	}
 	if out.Err != nil || out.Deduplicated {
 		t.Fatalf("submitted: %+v", out)
@@ -260,9 +260,9 @@ func (m *schedulerModel) submitOne(t *rapid.T) {
 		m.keys[n.IdempotencyKey] = modelKey{c, string(n.Payload), m.now}
 	}
 	if !c.stubborn && slices.ContainsFunc(c.parents, func(p *modelTask) bool {
-		return p.status.Terminal() && p.status != vectord.TaskCompleted
+		return p.status.Terminal() && p.status != api.TaskCompleted
 	}) {
-		m.end(c, vectord.TaskFailed)
+		m.end(c, api.TaskFailed)
 	} else {
 		m.begin(c)
 	}
@@ -281,7 +281,7 @@ func (m *schedulerModel) any(t *rapid.T) *modelTask {
 
 func (m *schedulerModel) held(agent string) (n int) {
 	for _, t := range m.tasks {
-		if t.status == vectord.TaskRunning && t.agent == agent {
+		if t.status == api.TaskRunning && t.agent == agent {
 			n++
 		}
 	}
@@ -293,7 +293,7 @@ func (m *schedulerModel) leaseSome(t *rapid.T) {
 	want := rapid.IntRange(1, 4).Draw(t, "tasks")
 	var queued []*modelTask
 	for _, c := range m.tasks {
-		if c.status == vectord.TaskQueued {
+		if c.status == api.TaskQueued {
 			queued = append(queued, c)
 		}
 	}
@@ -314,7 +314,7 @@ func (m *schedulerModel) leaseSome(t *rapid.T) {
 			t.Fatalf("lease %s after %s", got[i].LeaseID, m.lastLease)
 		}
 		m.lastLease = got[i].LeaseID
-		c.status, c.agent, c.lease, c.started, c.expires = vectord.TaskRunning, agent, got[i].LeaseID, m.now, m.now+modelLease*1_000
+		c.status, c.agent, c.lease, c.started, c.expires = api.TaskRunning, agent, got[i].LeaseID, m.now, m.now+modelLease*1_000
 		c.attempt++
 		c.series++
 		m.stale = append(m.stale, *c)
@@ -328,51 +328,51 @@ func (m *schedulerModel) callSome(t *rapid.T) {
 	}
 	lease := m.stale[max(0, len(m.stale)-1-rapid.IntRange(0, 5).Draw(t, "lease"))]
 	c := m.tasks[lease.number]
-	call := vectord.TaskCall{ID: c.id, LeaseID: lease.lease,
-		Kind: rapid.SampledFrom([]vectord.TaskCallKind{vectord.CallComplete, vectord.CallComplete, vectord.CallFail, vectord.CallRelease, vectord.CallHeartbeat, vectord.CallRequestInput}).Draw(t, "kind")}
-	holds := c.status == vectord.TaskRunning && c.lease == lease.lease
-	want := vectord.CodeLeaseLost
+	call := api.TaskCall{ID: c.id, LeaseID: lease.lease,
+		Kind: rapid.SampledFrom([]api.TaskCallKind{api.CallComplete, api.CallComplete, api.CallFail, api.CallRelease, api.CallHeartbeat, api.CallRequestInput}).Draw(t, "kind")}
+	holds := c.status == api.TaskRunning && c.lease == lease.lease
+	want := api.CodeLeaseLost
 	switch {
 	case holds:
 		want = ""
 	case c.status.Terminal() && c.lease == lease.lease:
-		want = vectord.CodeTaskTerminal
+		want = api.CodeTaskTerminal
 	}
 	switch call.Kind {
-	case vectord.CallComplete:
+	case api.CallComplete:
 		call.Result = json.RawMessage(rapid.SampledFrom([]string{"1", "2"}).Draw(t, "result"))
-		if c.status == vectord.TaskCompleted && c.lease == lease.lease && c.result == string(call.Result) {
+		if c.status == api.TaskCompleted && c.lease == lease.lease && c.result == string(call.Result) {
 			want = ""
 		}
 		if holds {
 			c.result = string(call.Result)
-			m.end(c, vectord.TaskCompleted)
+			m.end(c, api.TaskCompleted)
 		}
-	case vectord.CallFail:
+	case api.CallFail:
 		call.Error.Code, call.Final = "x", rapid.IntRange(0, 4).Draw(t, "final") == 0
 		call.RetryAfterMS = rapid.SampledFrom([]int64{0, 2_000}).Draw(t, "pause")
 		if holds {
 			m.fail(c, call.Final, cmp.Or(call.RetryAfterMS, -1))
 		}
-	case vectord.CallRelease, vectord.CallRequestInput:
+	case api.CallRelease, api.CallRequestInput:
 		if holds {
 			c.series--
 			switch {
 			case c.cancelBy != 0:
-				m.end(c, vectord.TaskCancelled)
-			case call.Kind == vectord.CallRelease:
-				m.set(c, vectord.TaskQueued)
+				m.end(c, api.TaskCancelled)
+			case call.Kind == api.CallRelease:
+				m.set(c, api.TaskQueued)
 			default:
-				m.set(c, vectord.TaskInputRequired)
+				m.set(c, api.TaskInputRequired)
 			}
 		}
-	case vectord.CallHeartbeat:
+	case api.CallHeartbeat:
 		call.Extend = rapid.SampledFrom([]int{0, 1, 20}).Draw(t, "extend")
 		if holds {
 			c.expires = m.now + int64(cmp.Or(call.Extend, modelLease))*1_000
 		}
 	}
-	if out := m.call(call); vectord.CodeOf(out.Err) != want || want == "" && out.Status != c.status {
+	if out := m.call(call); api.CodeOf(out.Err) != want || want == "" && out.Status != c.status {
 		t.Fatalf("call %d of task %s, which is %s: %+v, want code %q", call.Kind, c.id, c.status, out, want)
 	}
 }
@@ -382,18 +382,18 @@ func (m *schedulerModel) cancelSome(t *rapid.T) {
 	if c == nil {
 		return
 	}
-	want := vectord.Code("")
+	want := api.Code("")
 	switch {
-	case c.status == vectord.TaskRunning:
+	case c.status == api.TaskRunning:
 		if c.cancelBy == 0 {
 			c.cancelBy = m.now + modelGrace*1_000
 		}
 	case !c.status.Terminal():
-		m.end(c, vectord.TaskCancelled)
-	case c.status != vectord.TaskCancelled:
-		want = vectord.CodeTaskTerminal
+		m.end(c, api.TaskCancelled)
+	case c.status != api.TaskCancelled:
+		want = api.CodeTaskTerminal
 	}
-	if _, err := m.s.Cancel(background, c.id); vectord.CodeOf(err) != want {
+	if _, err := m.s.Cancel(background, c.id); api.CodeOf(err) != want {
 		t.Fatalf("cancel task %s: %v, want code %q", c.id, err, want)
 	}
 }
@@ -403,9 +403,9 @@ func (m *schedulerModel) giveSome(t *rapid.T) {
 	if c == nil {
 		return
 	}
-	asked := c.status == vectord.TaskInputRequired
+	asked := c.status == api.TaskInputRequired
 	if asked {
-		m.set(c, vectord.TaskQueued)
+		m.set(c, api.TaskQueued)
 	}
 	if _, err := m.s.GiveInput(background, c.id, 0, []byte(`1`)); (err == nil) != asked {
 		t.Fatalf("give input to task %s, which asked: %t: %v", c.id, asked, err)
@@ -418,18 +418,18 @@ func (m *schedulerModel) redriveSome(t *rapid.T) {
 		return
 	}
 	want := 0
-	doomed := !c.stubborn && slices.ContainsFunc(c.parents, func(p *modelTask) bool { return p.status > vectord.TaskCompleted })
-	if c.status == vectord.TaskFailed && m.waiting(false) < modelDepth && !doomed {
+	doomed := !c.stubborn && slices.ContainsFunc(c.parents, func(p *modelTask) bool { return p.status > api.TaskCompleted })
+	if c.status == api.TaskFailed && m.waiting(false) < modelDepth && !doomed {
 		want = 1
 		c.series, c.deadline, c.cancelBy = 0, 0, 0
 		m.begin(c)
 		for _, child := range m.tasks {
-			if child.status == vectord.TaskBlocked && child != c && slices.Contains(child.parents, c) {
+			if child.status == api.TaskBlocked && child != c && slices.Contains(child.parents, c) {
 				child.open = append(child.open, c)
 			}
 		}
 	}
-	if n, err := m.s.Redrive(background, "q", []vectord.TaskID{c.id}); n != want || err != nil {
+	if n, err := m.s.Redrive(background, "q", []api.TaskID{c.id}); n != want || err != nil {
 		t.Fatalf("redrive task %s: %d, %v, want %d", c.id, n, err, want)
 	}
 }
@@ -438,7 +438,7 @@ func (m *schedulerModel) agentDies(t *rapid.T) {
 	agent := rapid.SampledFrom([]string{"a", "b"}).Draw(t, "agent")
 	m.must(m.s.EndLeases(background, agent, "died"))
 	for _, c := range m.tasks {
-		if c.status == vectord.TaskRunning && c.agent == agent {
+		if c.status == api.TaskRunning && c.agent == agent {
 			m.fail(c, false, 0)
 		}
 	}
@@ -451,9 +451,9 @@ func (m *schedulerModel) restart(t *rapid.T) {
 		t.Fatalf("before the restart:\n%s\nafter it:\n%s", before, after)
 	}
 	if rapid.Bool().Draw(t, "elected") {
-		m.command([]byte{byte(format.CommandElected)})
+		m.command([]byte{byte(commands.CommandElected)})
 		for _, c := range m.tasks {
-			if c.status == vectord.TaskRunning {
+			if c.status == api.TaskRunning {
 				c.expires, c.renewed = max(c.expires, m.now+modelLease*1_000), m.now
 			}
 		}
@@ -462,7 +462,7 @@ func (m *schedulerModel) restart(t *rapid.T) {
 
 // check compares all tasks and the queue's counters with the model.
 func (m *schedulerModel) check(t *rapid.T) {
-	var counts [vectord.TaskCancelled + 1]int
+	var counts [api.TaskCancelled + 1]int
 	for _, c := range m.tasks {
 		got, err := m.s.Task(c.id)
 		if err != nil {
@@ -472,20 +472,20 @@ func (m *schedulerModel) check(t *rapid.T) {
 			got.CancelRequested != (c.cancelBy != 0) {
 			t.Fatalf("task %s, the submission %d: %+v, want %+v", c.id, c.number, got, *c)
 		}
-		if c.status == vectord.TaskRunning && (got.LeaseID != c.lease || got.Agent != c.agent) {
+		if c.status == api.TaskRunning && (got.LeaseID != c.lease || got.Agent != c.agent) {
 			t.Fatalf("task %s is held by %s under %s, want %s under %s", c.id, got.Agent, got.LeaseID, c.agent, c.lease)
 		}
 		counts[c.status]++
 	}
-	q := m.s.queues["q"]
+	q := m.s.state.queues["q"]
 	if q.counts != counts {
 		t.Fatalf("tasks by status: %v, want %v", q.counts, counts)
 	}
-	if q.waiting != m.waiting(false)+m.waiting(true) || q.ready.Len() != counts[vectord.TaskQueued] || q.reserved != 0 {
+	if q.waiting != m.waiting(false)+m.waiting(true) || q.ready.Len() != counts[api.TaskQueued] || q.reserved != 0 {
 		t.Fatalf("%d wait, %d are ready, %d reserved; want %d and %d", q.waiting, q.ready.Len(), q.reserved,
-			m.waiting(false)+m.waiting(true), counts[vectord.TaskQueued])
+			m.waiting(false)+m.waiting(true), counts[api.TaskQueued])
 	}
-	for id, a := range m.s.agents {
+	for id, a := range m.s.state.agents {
 		if len(a.held) != m.held(id) || int(a.inFlight.Load()) != len(a.held) || a.heldDurable != len(a.held) ||
 			a.reserved != 0 || len(a.held) > a.config.Capacity {
 			t.Fatalf("agent %s holds %d (%d counted, %d durable, %d reserved), want %d", id, len(a.held),
@@ -498,26 +498,26 @@ func (m *schedulerModel) check(t *rapid.T) {
 func (h *harness) state() string {
 	s := h.s
 	var b strings.Builder
-	shared, err := s.States(vectord.StateList{Limit: vectord.MaxTaskBatch})
+	shared, err := s.States(api.StateList{Limit: api.MaxTaskBatch})
 	h.must(err)
-	fmt.Fprintln(&b, "numbers", s.nextQueue, s.nextAgent, "states", shared)
+	fmt.Fprintln(&b, "numbers", s.state.nextQueue, s.state.nextAgent, "states", shared)
 	names := func(tasks []*task) (ids []string) {
 		for _, t := range tasks {
 			ids = append(ids, t.id.String())
 		}
 		return ids
 	}
-	for _, t := range s.ordered(func(t *task) bool { return t.queue.durable() }) {
+	for _, t := range s.state.ordered(func(t *task) bool { return t.queue.durable() }) {
 		submitted := t.new
 		submitted.Payload, submitted.Metadata = nil, nil // may be in the row only
-		body := format.AppendBody(nil, &submitted)
+		body := commands.AppendBody(nil, &submitted)
 		fmt.Fprintf(&b, "task %s seq %d header %x body %x open %d due %d timer %t dependents %v\n", t.id, t.Seq,
-			format.AppendHeader(nil, t.queue.id, t.Seq, &t.Header), body, t.openDependencies, t.due(s.timers.jump), t.timer != 0,
-			names(slices.DeleteFunc(slices.Clone(s.dependents[t.id]),
-				func(c *task) bool { return c.Status != vectord.TaskBlocked })))
+			commands.AppendHeader(nil, t.queue.id, t.Seq, &t.Header), body, t.openDependencies, t.due(s.state.timers.jump), t.timer != 0,
+			names(slices.DeleteFunc(slices.Clone(s.state.dependents[t.id]),
+				func(c *task) bool { return c.Status != api.TaskBlocked })))
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.queues)) {
-		q := s.queues[name]
+	for _, name := range slices.Sorted(maps.Keys(s.state.queues)) {
+		q := s.state.queues[name]
 		fmt.Fprintf(&b, "queue %s %d %+v size %d waiting %d counts %v\n", name, q.id, q.config, q.size, q.waiting, q.counts)
 		for p := range q.queued {
 			fmt.Fprintln(&b, "  queued", p, names(slices.Collect(q.queued[p].Values())))
@@ -527,12 +527,12 @@ func (h *harness) state() string {
 				}
 			}
 		}
-		for _, key := range slices.Sorted(maps.Keys(q.limits.Leases)) {
-			fmt.Fprintln(&b, "  key", key, q.limits.Leases[key])
+		for _, key := range slices.Sorted(maps.Keys(q.limits.leases)) {
+			fmt.Fprintln(&b, "  key", key, q.limits.leases[key])
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(s.agents)) {
-		a := s.agents[id]
+	for _, id := range slices.Sorted(maps.Keys(s.state.agents)) {
+		a := s.state.agents[id]
 		held := slices.Collect(maps.Values(a.held))
 		sortTasks(held)
 		fmt.Fprintf(&b, "agent %s %d %+v draining %t holds %v\n", id, a.number, a.config, a.draining.Load(), names(held))
@@ -551,13 +551,13 @@ func TestModel(t *testing.T) {
 			keys: map[string]modelKey{}, capacity: map[string]int{"a": 2, "b": 3}}
 		defer func() { m.close() }()
 		m.limit(rapid.SampledFrom([]int{defaultBounds.command, 1, 400}).Draw(t, "budget"))
-		m.queue("q", func(c *vectord.QueueConfig) {
+		m.queue("q", func(c *api.QueueConfig) {
 			c.MaxDepth, c.MaxOverflow, c.AgingSeconds, c.LeaseSeconds, c.MaxAttempts, c.CancelGraceSeconds = modelDepth/2, modelDepth/2, 0, modelLease, modelAttempts, modelGrace
-			c.Backoff = vectord.Backoff{InitialMS: modelBackoff, Factor: 2, MaxMS: modelBackoffMost}
+			c.Backoff = api.Backoff{InitialMS: modelBackoff, Factor: 2, MaxMS: modelBackoffMost}
 			c.IdempotencyWindowSeconds = modelWindow / 1_000
 			c.Routing.AffinityWaitMS = 0
 			if m.evicts {
-				c.DropPolicy = vectord.EvictLowest
+				c.DropPolicy = api.EvictLowest
 			}
 		})
 		m.agent("a", 2, "q")

@@ -1,13 +1,12 @@
 package scheduler
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 func priority(p int) *int { return &p }
@@ -20,21 +19,21 @@ func TestPollsFollowChanges(t *testing.T) {
 	h.queue("near", nil)
 	h.queue("far", nil)
 	h.agent("a", 1, "near")
-	h.s.mu.Lock()
-	p := &poll{agent: h.s.agents["a"], want: 1, filled: make(chan struct{}, 1)}
-	h.s.wait(p, true)
-	h.s.mu.Unlock()
-	h.queue("far", func(c *vectord.QueueConfig) { c.Routing.Fallback = "queue:near" })
-	h.accepted("far", vectord.NewTask{Vector: []float32{1, 0}})
-	h.s.dispatch(false)
+	h.s.state.Lock()
+	p := &poll{agent: h.s.state.agents["a"], want: 1, filled: make(chan struct{}, 1)}
+	h.dispatcher.wait(p, true)
+	h.s.state.Unlock()
+	h.queue("far", func(c *api.QueueConfig) { c.Routing.Fallback = "queue:near" })
+	h.accepted("far", api.NewTask{Vector: []float32{1, 0}})
+	h.dispatcher.dispatch(false)
 	if len(p.chosen) != 1 {
 		t.Fatalf("chosen for the poll: %v", p.chosen)
 	}
-	if tasks, err := h.s.grantAll(background, p, 0); err != nil || len(tasks) != 1 {
+	if tasks, err := h.s.grantAll(background, h.dispatcher, p, 0); err != nil || len(tasks) != 1 {
 		t.Errorf("leased: %+v, %v", tasks, err)
 	}
 	h.must(h.s.RemoveAgent(background, "a"))
-	for name, q := range h.s.queues {
+	for name, q := range h.s.state.queues {
 		if len(q.pollers) > 0 {
 			t.Errorf("queue %s knows %d agents that wait for it", name, len(q.pollers))
 		}
@@ -49,29 +48,29 @@ func TestChosenOnce(t *testing.T) {
 	h.agent("a", 1, "q")
 	h.agent("b", 1, "q")
 	h.agent("c", 1, "q")
-	id := h.accepted("q", vectord.NewTask{})
+	id := h.accepted("q", api.NewTask{})
 	choose := func(agent string) *poll {
-		h.s.mu.Lock()
-		defer h.s.mu.Unlock()
-		p := &poll{agent: h.s.agents[agent], want: 1, filled: make(chan struct{}, 1)}
-		h.s.collect(p)
+		h.s.state.Lock()
+		defer h.s.state.Unlock()
+		p := &poll{agent: h.s.state.agents[agent], want: 1, filled: make(chan struct{}, 1)}
+		h.dispatcher.collect(p)
 		return p
 	}
 	first := choose("a")
-	g := format.Grant{Agent: "a", Leases: []format.Granted{{ID: id, LeaseSeconds: 1}}}
+	g := commands.Grant{Agent: "a", Leases: []commands.Granted{{ID: id, LeaseSeconds: 1}}}
 	h.command(g.Append(nil))
 	h.must(h.s.EndLeases(background, "a", "died"))
 	second := choose("b")
-	h.s.mu.Lock()
-	h.s.unreserve(first, first.chosen[0].task)
-	h.s.mu.Unlock()
+	h.s.state.Lock()
+	h.dispatcher.unreserve(first, first.chosen[0].task)
+	h.s.state.Unlock()
 	if third := choose("c"); len(third.chosen) > 0 {
 		t.Error("a task is chosen for two polls")
 	}
-	if tasks, err := h.s.grantAll(background, second, 0); err != nil || len(tasks) != 1 {
+	if tasks, err := h.s.grantAll(background, h.dispatcher, second, 0); err != nil || len(tasks) != 1 {
 		t.Errorf("leased: %+v, %v", tasks, err)
 	}
-	if q := h.s.queues["q"]; q.reserved != 0 || h.s.agents["a"].reserved != 0 || h.s.agents["b"].reserved != 0 {
+	if q := h.s.state.queues["q"]; q.reserved != 0 || h.s.state.agents["a"].reserved != 0 || h.s.state.agents["b"].reserved != 0 {
 		t.Errorf("reserved: %d", q.reserved)
 	}
 }
@@ -81,14 +80,14 @@ func TestChosenOnce(t *testing.T) {
 func TestNumbersOfOneCommand(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	calls := make([]vectord.TaskCall, 70)
+	calls := make([]api.TaskCall, 70)
 	for i := range calls {
-		calls[i] = vectord.TaskCall{Kind: vectord.CallComplete, ID: vectord.TaskID{1}, LeaseID: 1,
-			Effects: vectord.Effects{Tasks: map[string][]vectord.NewTask{"q": make([]vectord.NewTask, 1_000)}}}
+		calls[i] = api.TaskCall{Kind: api.CallComplete, ID: api.TaskID{1}, LeaseID: 1,
+			Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": make([]api.NewTask, 1_000)}}}
 	}
 	out, err := h.s.Call(background, calls)
 	h.must(err)
-	if vectord.KindOf(out[65].Err) != vectord.KindTooLarge || vectord.KindOf(out[64].Err) != vectord.KindNotFound {
+	if api.KindOf(out[65].Err) != api.KindTooLarge || api.KindOf(out[64].Err) != api.KindNotFound {
 		t.Errorf("outcomes: %v, %v", out[64].Err, out[65].Err)
 	}
 }
@@ -98,13 +97,13 @@ func TestNumbersOfOneCommand(t *testing.T) {
 func TestFairness(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	h.queue("q", func(c *vectord.QueueConfig) { c.MaxOverflow = 10_000 })
+	h.queue("q", func(c *api.QueueConfig) { c.MaxOverflow = 10_000 })
 	h.agent("a", 1_000, "q")
 	weights := map[string]float64{"one": 1, "two": 2, "five": 5}
 	for _, key := range []string{"one", "five", "two"} {
-		tasks := make([]vectord.NewTask, 1_000)
+		tasks := make([]api.NewTask, 1_000)
 		for i := range tasks {
-			tasks[i] = vectord.NewTask{FairnessKey: key, FairnessWeight: weights[key],
+			tasks[i] = api.NewTask{FairnessKey: key, FairnessWeight: weights[key],
 				Payload: fmt.Appendf(nil, "%d", i)}
 		}
 		_, err := h.s.Submit(background, "q", tasks)
@@ -138,12 +137,12 @@ func TestNoStarvation(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	const aging = 10
-	h.queue("q", func(c *vectord.QueueConfig) { c.AgingSeconds = aging })
+	h.queue("q", func(c *api.QueueConfig) { c.AgingSeconds = aging })
 	h.agent("a", 1, "q")
-	low := h.accepted("q", vectord.NewTask{Priority: priority(0)})
+	low := h.accepted("q", api.NewTask{Priority: priority(0)})
 	for second := 0; ; second++ {
-		h.accepted("q", vectord.NewTask{Priority: priority(9)})
-		h.accepted("q", vectord.NewTask{Priority: priority(9)})
+		h.accepted("q", api.NewTask{Priority: priority(9)})
+		h.accepted("q", api.NewTask{Priority: priority(9)})
 		task := h.lease("a", 1)[0]
 		h.complete(task)
 		if task.ID == low {
@@ -165,30 +164,30 @@ func TestNoStarvation(t *testing.T) {
 // so for each possible reason. The poll must still find the task behind them that the agent may
 // have.
 func TestBehindMany(t *testing.T) {
-	for reason, other := range map[string]vectord.NewTask{
+	for reason, other := range map[string]api.NewTask{
 		"tags":   {Tags: []string{"gpu"}},
 		"pin":    {AgentID: "other"},
 		"vector": {Vector: []float32{1, 0}},
 	} {
 		h := newHarness(t)
-		h.queue("q", func(c *vectord.QueueConfig) {
+		h.queue("q", func(c *api.QueueConfig) {
 			inMemory(c)
 			c.MaxOverflow = 2 * scanMax
 		})
 		h.must(h.s.RegisterAgent(background, "other",
-			vectord.AgentConfig{Queues: []string{"q"}, Vectors: [][]float32{{1, 0}}}))
-		h.must(h.s.RegisterAgent(background, "a", vectord.AgentConfig{Queues: []string{"q"},
+			api.AgentConfig{Queues: []string{"q"}, Vectors: [][]float32{{1, 0}}}))
+		h.must(h.s.RegisterAgent(background, "a", api.AgentConfig{Queues: []string{"q"},
 			Vectors: [][]float32{{0, 1}}}))
 		for range scanMax/1_000 + 1 {
-			_, err := h.s.Submit(background, "q", slices.Repeat([]vectord.NewTask{other}, 1_000))
+			_, err := h.s.Submit(background, "q", slices.Repeat([]api.NewTask{other}, 1_000))
 			h.must(err)
 		}
 		h.lease("a", 1) // compares the vectors
-		for _, n := range []vectord.NewTask{{Vector: []float32{0, 1}}, {}} {
+		for _, n := range []api.NewTask{{Vector: []float32{0, 1}}, {}} {
 			id := h.accepted("q", n)
 			if got := h.lease("a", 1); len(got) != 1 || got[0].ID != id {
 				t.Errorf("behind %d tasks that the agent may not have for their %s: %+v, want task %s",
-					h.s.queues["q"].ready.Len(), reason, got, id)
+					h.s.state.queues["q"].ready.Len(), reason, got, id)
 			} else {
 				h.complete(got[0])
 			}
@@ -204,27 +203,27 @@ func TestPassing(t *testing.T) {
 	defer h.close()
 	h.queue("q", inMemory)
 	for id, v := range map[string][]float32{"a": {0, 1}, "b": {1, 0}} {
-		h.must(h.s.RegisterAgent(background, id, vectord.AgentConfig{Queues: []string{"q"}, Capacity: 100,
+		h.must(h.s.RegisterAgent(background, id, api.AgentConfig{Queues: []string{"q"}, Capacity: 100,
 			Vectors: [][]float32{v}}))
 	}
-	var far []vectord.TaskID
+	var far []api.TaskID
 	for range 50 {
-		far = append(far, h.accepted("q", vectord.NewTask{Vector: []float32{1, 0}}))
+		far = append(far, h.accepted("q", api.NewTask{Vector: []float32{1, 0}}))
 	}
-	near := h.accepted("q", vectord.NewTask{Vector: []float32{0, 1}})
+	near := h.accepted("q", api.NewTask{Vector: []float32{0, 1}})
 	if got := h.lease("a", 10); len(got) != 1 || got[0].ID != near {
 		t.Errorf("agent a got %+v, want task %s", got, near)
 	}
 	compared := 0
 	for _, id := range far {
-		if h.s.tasks[id].routed {
+		if h.s.state.tasks[id].routed {
 			compared++
 		}
 	}
 	if compared != aheadMax {
 		t.Errorf("%d tasks of agent b were compared with all agents, want %d", compared, aheadMax)
 	}
-	var got []vectord.TaskID
+	var got []api.TaskID
 	for _, task := range h.lease("b", 100) {
 		got = append(got, task.ID)
 	}
@@ -236,21 +235,16 @@ func TestPassing(t *testing.T) {
 // TestListingGoesOn checks that a filtered listing reaches a match behind more tasks than one page
 // looks at.
 func TestListingGoesOn(t *testing.T) {
-	for _, durability := range []vectord.Durability{vectord.Replicated, vectord.InMemory} {
+	for _, durability := range []api.Durability{api.Replicated, api.InMemory} {
 		h := newHarness(t)
-		h.s.o.Test = func(f *vectord.Filter) (func([]byte) (bool, error), error) {
-			return func(object []byte) (bool, error) {
-				return bytes.Contains(object, []byte(`"payload":{"user":"u"}`)), nil
-			}, nil
-		}
-		h.queue("q", func(c *vectord.QueueConfig) { c.Durability, c.MaxDepth = durability, vectord.MaxQueueTasks })
-		want := h.accepted("q", vectord.NewTask{Payload: []byte(`{"user":"u"}`)})
+		h.queue("q", func(c *api.QueueConfig) { c.Durability, c.MaxDepth = durability, api.MaxQueueTasks })
+		want := h.accepted("q", api.NewTask{Payload: []byte(`{"user":"u"}`)})
 		h.now++ // ids are ordered by time
 		for range pageLooks/filterLooks/1_000 + 1 {
-			_, err := h.s.Submit(background, "q", make([]vectord.NewTask, 1_000))
+			_, err := h.s.Submit(background, "q", make([]api.NewTask, 1_000))
 			h.must(err)
 		}
-		scroll := vectord.TaskScroll{Queue: "q", Limit: 1, Filter: &vectord.Filter{Must: []vectord.Condition{{}}}}
+		scroll := api.TaskScroll{Queue: "q", Limit: 1, Filter: matching(t, "payload.user", `"u"`)}
 		tasks, next, err := h.s.ScrollTasks(background, scroll)
 		h.must(err)
 		if len(tasks) != 0 || next == nil {

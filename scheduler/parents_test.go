@@ -6,19 +6,19 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // TestParents leases a task that depends on other tasks, and checks which outcomes of these tasks
 // come with it.
 func TestParents(t *testing.T) {
-	for _, durability := range []vectord.Durability{vectord.Replicated, vectord.InMemory} {
+	for _, durability := range []api.Durability{api.Replicated, api.InMemory} {
 		h := newHarness(t)
-		h.queue("q", func(c *vectord.QueueConfig) { c.Durability, c.ResultTTLSeconds = durability, 60 })
+		h.queue("q", func(c *api.QueueConfig) { c.Durability, c.ResultTTLSeconds = durability, 60 })
 		h.agent("a", 10, "q")
-		large := json.RawMessage(`"` + strings.Repeat("x", vectord.MaxParentBytes*2/3) + `"`)
+		large := json.RawMessage(`"` + strings.Repeat("x", api.MaxParentBytes*2/3) + `"`)
 		results := []json.RawMessage{json.RawMessage(`1`), large, large, nil, json.RawMessage(`2`)}
-		tasks := make([]vectord.NewTask, len(results)+1)
+		tasks := make([]api.NewTask, len(results)+1)
 		last := &tasks[len(results)]
 		last.RunOnDependencyFailure = true
 		for i := range results {
@@ -28,9 +28,9 @@ func TestParents(t *testing.T) {
 		_, err := h.s.Submit(background, "q", tasks)
 		h.must(err)
 		for i, parent := range h.lease("a", 10) {
-			c := vectord.TaskCall{Kind: vectord.CallComplete, ID: parent.ID, LeaseID: parent.LeaseID, Result: results[i]}
+			c := api.TaskCall{Kind: api.CallComplete, ID: parent.ID, LeaseID: parent.LeaseID, Result: results[i]}
 			if results[i] == nil {
-				c.Kind, c.Final, c.Error.Code = vectord.CallFail, true, "broken"
+				c.Kind, c.Final, c.Error.Code = api.CallFail, true, "broken"
 			}
 			h.must(h.call(c).Err)
 		}
@@ -39,12 +39,12 @@ func TestParents(t *testing.T) {
 			t.Fatalf("%s: leased %d tasks: %.300v", durability, len(leased), leased)
 		}
 		for i, p := range leased[0].Parents {
-			want := vectord.Parent{TaskID: leased[0].DependsOn[i], Type: tasks[i].Type, Status: vectord.TaskCompleted, Result: results[i]}
+			want := api.Parent{TaskID: leased[0].DependsOn[i], Type: tasks[i].Type, Status: api.TaskCompleted, Result: results[i]}
 			switch i {
 			case 2: // does not fit beside the other large one
 				want.Result, want.ResultOmitted = nil, true
 			case 3:
-				want.Status, want.Error = vectord.TaskFailed, &vectord.TaskError{Code: "broken"}
+				want.Status, want.Error = api.TaskFailed, &api.TaskError{Code: "broken"}
 			}
 			if got, _ := json.Marshal(p); string(got) != marshalled(want) {
 				t.Errorf("%s: parent %d is %.200s, want %.200s", durability, i, got, marshalled(want))
@@ -68,10 +68,10 @@ func TestRelatedFollowUps(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	h.agent("a", 1, "q")
-	h.accepted("q", vectord.NewTask{})
+	h.accepted("q", api.NewTask{})
 	planned := h.lease("a", 1)[0]
-	c := vectord.TaskCall{Kind: vectord.CallComplete, ID: planned.ID, LeaseID: planned.LeaseID}
-	c.Effects.Tasks = map[string][]vectord.NewTask{
+	c := api.TaskCall{Kind: api.CallComplete, ID: planned.ID, LeaseID: planned.LeaseID}
+	c.Effects.Tasks = map[string][]api.NewTask{
 		"p": {{Type: "other"}},
 		"q": {{Type: "last", DependsOnRefs: []string{"first"}}, {Type: "first", Ref: "first"}}}
 	out := h.call(c)
@@ -81,9 +81,9 @@ func TestRelatedFollowUps(t *testing.T) {
 			t.Errorf("task %d is %s, want %s", i, task.Type, want)
 		}
 	}
-	h.wantStatus(out.Tasks[1], vectord.TaskBlocked)
+	h.wantStatus(out.Tasks[1], api.TaskBlocked)
 	h.complete(h.lease("a", 1)[0])
-	h.wantStatus(out.Tasks[1], vectord.TaskQueued)
+	h.wantStatus(out.Tasks[1], api.TaskQueued)
 	other := h.replay()
 	defer other.close()
 	sameRows(t, h.rows(), other.rows())
@@ -92,12 +92,12 @@ func TestRelatedFollowUps(t *testing.T) {
 // BenchmarkParents submits a task that depends on many others, completes these, and leases it. The
 // time for each parent must not grow with their number.
 func BenchmarkParents(b *testing.B) {
-	for _, n := range []int{10, 100, vectord.MaxTaskDependencies - 1} {
+	for _, n := range []int{10, 100, api.MaxTaskDependencies - 1} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			h := newHarness(b)
 			defer h.close()
-			h.agent("a", vectord.MaxAgentCapacity, "q")
-			tasks := make([]vectord.NewTask, n+1)
+			h.agent("a", api.MaxAgentCapacity, "q")
+			tasks := make([]api.NewTask, n+1)
 			for i := range n {
 				tasks[i].Ref = fmt.Sprint(i)
 				tasks[n].DependsOnRefs = append(tasks[n].DependsOnRefs, tasks[i].Ref)
@@ -121,16 +121,16 @@ func TestGraphAcrossQueues(t *testing.T) {
 	for _, durability := range durabilities {
 		h := newHarness(t)
 		for _, queue := range []string{"p", "q"} {
-			h.queue(queue, func(c *vectord.QueueConfig) { c.Durability, c.MaxDepth, c.MaxOverflow = durability, 2, 0 })
+			h.queue(queue, func(c *api.QueueConfig) { c.Durability, c.MaxDepth, c.MaxOverflow = durability, 2, 0 })
 		}
 		h.agent("a", 9, "p", "q")
-		last := vectord.NewTask{Type: "last", DependsOnRefs: []string{"middle"}}
-		middle := vectord.NewTask{Type: "middle", Ref: "middle", DependsOnRefs: []string{"first"}}
-		first := vectord.NewTask{Type: "first", Ref: "first"}
-		graph := []vectord.NewTask{last, middle, first, last}
+		last := api.NewTask{Type: "last", DependsOnRefs: []string{"middle"}}
+		middle := api.NewTask{Type: "middle", Ref: "middle", DependsOnRefs: []string{"first"}}
+		first := api.NewTask{Type: "first", Ref: "first"}
+		graph := []api.NewTask{last, middle, first, last}
 		graph[1].OtherQueue = "p"
 		_, err := h.s.Submit(background, "q", graph)
-		if n, _ := h.s.CountTasks(vectord.TaskScroll{}); n != 0 || vectord.CodeOf(err) != vectord.CodeQueueFull || !strings.HasSuffix(err.Error(), "(tasks[3])") {
+		if n, _ := h.s.CountTasks(api.TaskScroll{}); n != 0 || api.CodeOf(err) != api.CodeQueueFull || !strings.HasSuffix(err.Error(), "(tasks[3])") {
 			t.Fatalf("%s: %d tasks of a graph that does not fit: %v", durability, n, err)
 		}
 		graph = graph[:3]
@@ -141,15 +141,15 @@ func TestGraphAcrossQueues(t *testing.T) {
 		h.must(err)
 		out, err := h.s.Submit(background, "q", graph) // repeats two of the tasks
 		h.must(err)
-		ids := []vectord.TaskID{out[2].TaskID, out[1].TaskID, out[0].TaskID}
+		ids := []api.TaskID{out[2].TaskID, out[1].TaskID, out[0].TaskID}
 		for i := range 6 {
 			leased := h.lease("a", 9)
 			if len(leased) != 1 || leased[0].ID != ids[i] || len(leased[0].Parents) != min(i%3, 1) || (leased[0].Queue == "p") != (i%3 == 1) {
 				t.Fatalf("%s: step %d: leased %+v", durability, i, leased)
 			}
-			c := vectord.TaskCall{Kind: vectord.CallComplete, ID: ids[i], LeaseID: leased[0].LeaseID}
+			c := api.TaskCall{Kind: api.CallComplete, ID: ids[i], LeaseID: leased[0].LeaseID}
 			if i == 2 {
-				c.Effects.Tasks = map[string][]vectord.NewTask{"p": {middle}, "q": {last, first}}
+				c.Effects.Tasks = map[string][]api.NewTask{"p": {middle}, "q": {last, first}}
 			}
 			done := h.call(c)
 			h.must(done.Err)
@@ -169,10 +169,10 @@ func TestPaused(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	h.agent("a", 9, "q")
-	_, err := h.s.Submit(background, "q", make([]vectord.NewTask, 5))
+	_, err := h.s.Submit(background, "q", make([]api.NewTask, 5))
 	h.must(err)
 	for i, want := range []int{0, 3} {
-		h.queue("q", func(c *vectord.QueueConfig) { c.MaxInFlight, c.Paused = 3, i == 0 })
+		h.queue("q", func(c *api.QueueConfig) { c.MaxInFlight, c.Paused = 3, i == 0 })
 		h.reopen()
 		if leased := h.lease("a", 9); len(leased) != want {
 			t.Errorf("%d tasks are leased, want %d", len(leased), want)

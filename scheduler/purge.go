@@ -2,10 +2,12 @@ package scheduler
 
 import (
 	"context"
+	"fmt"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/listing"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
 
 // purgePause is the time between two checks for expired rows.
@@ -29,8 +31,8 @@ func (s *Scheduler) Purge(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 	}
-	return s.events.Erase(func(id vectord.TaskID) (bool, error) {
-		t, err := s.find(id)
+	return s.state.events.erase(func(id api.TaskID) (bool, error) {
+		t, err := s.state.find(id, s.now())
 		return t == nil, err
 	})
 }
@@ -38,23 +40,106 @@ func (s *Scheduler) Purge(ctx context.Context) error {
 // unswept reports whether there are rows of states or tasks that had expired at the given time. In
 // a deleted queue, all tasks that had ended count as expired.
 func (s *Scheduler) unswept(now int64) (left bool, err error) {
-	s.mu.Lock()
-	f, _ := s.search(&vectord.TaskScroll{}) // cannot fail without a queue
-	f.now = now
+	s.state.Lock()
+	f, _ := s.state.search(&api.TaskScroll{}, now) // cannot fail without a queue
 	lists := f.lists()
 	for i := range lists {
-		if s.deleted[lists[i].queue.id] != nil {
+		if s.state.deleted[lists[i].queue.id] != nil {
 			lists[i].ExpiredBy = now
 		}
 	}
-	s.mu.Unlock()
-	left = len(s.states.Expired(now, 1)) > 0
+	s.state.Unlock()
+	left = len(s.state.shared.Expired(now, 1)) > 0
 	for i := 0; i < len(lists) && !left && err == nil; i++ {
 		l := &lists[i]
-		err = l.Scan(s.store.Reader, listing.SubmittedBy(l.ExpiredBy), func(e listing.Entry) (bool, error) {
-			left = s.gone(l, e)
+		err = l.Scan(s.state.store.Reader, taskindex.SubmittedBy(l.ExpiredBy), func(e taskindex.Entry) (bool, error) {
+			left = s.state.gone(l, e)
 			return !left, nil
 		})
 	}
 	return left, err
+}
+
+// purge deletes terminal tasks, idempotency keys, shared states and agents that a sweep found
+// expired. It skips everything that is in use again. If the budget is used up, it returns the
+// rest of the command.
+func (x *tx) purge(c commands.Purge) (value any, refusal, err error) {
+	if x.s.timers.jump.Holds(x.now) {
+		return nil, nil, nil
+	}
+	for i, id := range c.Tasks {
+		if x.exhausted() {
+			c.Tasks = c.Tasks[i:]
+			return c, nil, nil
+		}
+		if err := x.purgeTask(id); err != nil {
+			return nil, nil, err
+		}
+	}
+	for _, key := range c.Keys {
+		row, ok, err := x.batch.Row(commands.TableKey, key)
+		if err != nil {
+			return nil, nil, err
+		}
+		if e, err := commands.DecodeSubmitted(row); ok && (err != nil || x.s.keyExpired(key, e, x.now)) {
+			x.batch.DeleteRow(commands.TableKey, key)
+		}
+	}
+	for _, key := range c.States {
+		x.s.shared.Expire(x.batch, key, x.now)
+	}
+	for _, id := range c.Agents {
+		if a := x.s.agents[id]; a != nil && a.heldDurable == 0 {
+			x.s.dropAgent(a)
+			x.batch.DeleteRow(commands.TableAgent, []byte(id))
+		}
+	}
+	return nil, nil, nil
+}
+
+func (x *tx) purgeTask(id api.TaskID) error {
+	row, ok, err := x.batch.Row(commands.TableHeader, id[:])
+	if err != nil || !ok {
+		return err
+	}
+	number, _, h, err := commands.DecodeHeader(row)
+	if err != nil || !h.Status.Terminal() {
+		return err
+	}
+	if q := x.s.queueByID[number]; q != nil && h.Updated > q.expiredBy(x.now) {
+		return nil // the task was redriven after the sweep, and has ended again
+	}
+	if x.s.needed[id].durable > 0 {
+		return nil
+	}
+	return x.deleteTask(id, number, &h)
+}
+
+// deleteTask deletes a terminal task. number identifies the task's queue, which may
+// not exist any more.
+func (x *tx) deleteTask(id api.TaskID, number uint32, h *commands.Header) error {
+	n, err := taskindex.Body(x.batch.Reader, id)
+	if err != nil {
+		return fmt.Errorf("task %s: %w", id, err)
+	}
+	q := x.s.queueOrStandIn(number)
+	x.unlist(q, id, h.Status, &n)
+	if q.counts[h.Status]--; q.endedTasks() == 0 {
+		delete(x.s.deleted, number)
+	}
+	x.batch.DeleteRow(commands.TableHeader, id[:])
+	x.batch.DeleteRow(commands.TableBody, id[:])
+	for attempt := 1; attempt <= h.Attempt; attempt++ {
+		x.batch.DeleteRow(commands.TableDecision, commands.DecisionKey(id, attempt))
+	}
+	return nil
+}
+
+// keyExpired reports whether the time for which an idempotency key is kept has passed.
+func (s *state) keyExpired(key []byte, e commands.SubmittedEarlier, now int64) bool {
+	if s.tasks[e.ID] != nil || len(key) < 4 {
+		return false
+	}
+	q := s.queueByID[commands.QueueOf(key)]
+	return q == nil || now-e.Time > int64(q.config.IdempotencyWindowSeconds)*1000
 }

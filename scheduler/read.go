@@ -9,100 +9,45 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/answers"
-	"github.com/vectord/vectord/scheduler/format"
-	"github.com/vectord/vectord/scheduler/listing"
-	"github.com/vectord/vectord/scheduler/ready"
-	"github.com/vectord/vectord/scheduler/refuse"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
 	"github.com/vectord/vectord/storage"
 )
 
-// spills reports whether a task should not keep its payload and metadata in memory, because they
-// are large or because the task waits beyond the queue's max_depth.
-func (t *task) spills() bool {
-	return t.queue.durable() && (t.queue.waiting > t.queue.config.MaxDepth || len(t.new.Payload)+len(t.new.Metadata) > format.LargeBodyBytes)
-}
-
-func (t *task) spill() { t.new.Payload, t.new.Metadata, t.spilled = nil, nil, true }
-
-// spillSoon spills a task, if it should, as soon as readers can see its rows.
-func (s *Scheduler) spillSoon(t *task) {
-	if t.spills() {
-		s.spilling = append(s.spilling, t)
-	}
-}
-
-// loadPayload reads the payload and metadata that spill has dropped.
-func (s *Scheduler) loadPayload(t *vectord.Task) error {
-	row, ok, err := s.store.Row(format.TableBody, t.ID[:])
-	if err != nil || !ok {
-		return err // deleted in the meantime, or only in memory
-	}
-	n, err := format.DecodeBody(row)
-	t.Payload, t.Metadata = n.Payload, n.Metadata
-	return err
-}
-
-// storedTask returns a task from its rows, or nil if there is none. The Scheduler does not keep the
-// returned task in memory.
-func (s *Scheduler) storedTask(r storage.Reader, id vectord.TaskID) (*task, error) {
-	rows, ok, err := listing.Read(r, id)
-	if err != nil || !ok {
-		return nil, err
-	}
-	t := &task{id: id, Item: ready.Item[*task]{Seq: rows.Seq}, Header: rows.Header, new: rows.New, size: rows.Size}
-	if t.queue = s.queueByID[rows.Queue]; t.queue == nil {
-		t.queue = &queue{config: vectord.DefaultQueueConfig()} // the queue was deleted
-	}
-	return t, nil
-}
-
-// present returns the task from memory if memory has a newer version than the committed rows, or
-// else nil.
-func (s *Scheduler) present(id vectord.TaskID) *task {
-	if t := s.tasks[id]; t != nil {
-		return t
-	}
-	return s.ending[id]
-}
-
-// Task implements the server's Scheduler.
-func (s *Scheduler) Task(id vectord.TaskID) (vectord.Task, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// Task implements api.Tasks.
+func (s *Scheduler) Task(id api.TaskID) (api.Task, error) {
+	s.state.Lock()
+	defer s.state.Unlock()
 	return s.task(id)
 }
 
-// find returns a task from memory or from its rows, or nil if there is none or it has expired.
-func (s *Scheduler) find(id vectord.TaskID) (t *task, err error) {
-	if t := s.present(id); t != nil {
-		return t, nil
-	}
-	if t = s.volatile.done[id]; t == nil {
-		t, err = s.storedTask(s.store.Reader, id)
-	}
-	if t == nil || s.expired(t, s.now()) {
-		return nil, err
-	}
-	return t, nil
-}
-
-func (s *Scheduler) task(id vectord.TaskID) (vectord.Task, error) {
-	t, err := s.find(id)
+func (s *Scheduler) task(id api.TaskID) (api.Task, error) {
+	t, err := s.state.find(id, s.now())
 	if err != nil {
-		return vectord.Task{}, err
+		return api.Task{}, err
 	}
 	if t == nil {
-		return vectord.Task{}, refuse.NoTask(id)
+		return api.Task{}, errNoTask(id)
 	}
-	p := t.withAttempts()
+	p := s.shown(t)
 	if t.spilled {
-		if err := s.loadPayload(&p); err != nil {
-			return vectord.Task{}, err
+		if err := s.state.loadPayload(&p); err != nil {
+			return api.Task{}, err
 		}
 	}
 	return p, nil
+}
+
+// shown returns a task as clients see it when they read it.
+func (s *Scheduler) shown(t *task) api.Task {
+	p := t.withAttempts()
+	if l := s.leads.Load(); l != nil {
+		p.WaitingReason = l.dispatcher.explainWait(t)
+	}
+	return p
 }
 
 const (
@@ -115,16 +60,63 @@ const (
 	filterLooks = 10
 )
 
-// scroll calls fn for the selected tasks, the newest first. It stops when fn returns false, or when
-// it has examined about as many tasks as the parameter looks says. The result next is the last
-// examined task, or nil if there are no further tasks.
-func (s *Scheduler) scroll(c *vectord.TaskScroll, looks int, fn func(*task) (more bool)) (next *vectord.TaskID, err error) {
-	test := func([]byte) (bool, error) { return true, nil }
-	if !c.Filter.Empty() {
-		if s.o.Test == nil {
-			return nil, vectord.Errorf(vectord.KindUnsupported, "filter: tasks cannot be filtered here")
+// ScrollTasks implements api.Tasks.
+func (s *Scheduler) ScrollTasks(ctx context.Context, c api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error) {
+	if err := c.Check(); err != nil {
+		return nil, nil, err
+	}
+	page := reqctx.TaskPage{Tasks: []api.Task{}}
+	var spilled []int
+	next, err = s.scroll(&c, pageLooks, func(t *task) bool {
+		unloaded := 0
+		if t.spilled {
+			spilled, unloaded = append(spilled, len(page.Tasks)), t.size
 		}
-		if test, err = s.o.Test(c.Filter); err != nil {
+		return page.Add(ctx, &c, s.shown(t), unloaded)
+	})
+	tasks, err = page.Tasks, cmp.Or(err, page.Err)
+	for _, i := range spilled {
+		if err == nil {
+			err = s.state.loadPayload(&tasks[i])
+		}
+	}
+	return tasks, next, err
+}
+
+// CountTasks implements api.Tasks.
+func (s *Scheduler) CountTasks(c api.TaskScroll) (n int, err error) {
+	if err := c.Check(); err != nil {
+		return 0, err
+	}
+	if byQueue, err := s.count(&c); !errors.Is(err, taskindex.ErrInexact) {
+		for _, counts := range byQueue {
+			for status, tasks := range counts {
+				if c.SelectsStatus(api.TaskStatus(status)) {
+					n += tasks
+				}
+			}
+		}
+		return n, err
+	}
+	next, err := s.scroll(&c, countLooks, func(*task) bool {
+		n++
+		return true
+	})
+	if err == nil && next != nil {
+		err = api.Errorf(api.KindLimited,
+			"too many tasks to count: at most %d are looked at, and a tenth of that with a filter; "+
+				"name a queue, and add the field to its index_fields", countLooks)
+	}
+	return n, err
+}
+
+// scroll calls fn for the selected tasks, the newest first. It stops when fn returns false, or when
+// it has examined about as many tasks as looks says. next is the last
+// examined task, or nil if there are no further tasks.
+func (s *Scheduler) scroll(c *api.TaskScroll, looks int, fn func(*task) (more bool)) (next *api.TaskID, err error) {
+	var filter *payload.Filter
+	if !c.Filter.Empty() {
+		if filter, err = payload.NewFilter(c.Filter, nil, nil); err != nil {
 			return nil, err
 		}
 	}
@@ -134,11 +126,11 @@ func (s *Scheduler) scroll(c *vectord.TaskScroll, looks int, fn func(*task) (mor
 	}
 	defer func() { err = errors.Join(err, rows.Close()) }()
 	// look passes one task to fn if it is selected, and reports whether to continue. The
-	// scheduler's mu is held for one task at a time, so that the scan does not block others.
-	look := func(id vectord.TaskID) (more bool, err error) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		t, err := s.find(id)
+	// state's lock is held for one task at a time, so that the scan does not block others.
+	look := func(id api.TaskID) (more bool, err error) {
+		s.state.Lock()
+		defer s.state.Unlock()
+		t, err := s.state.find(id, s.now())
 		if t == nil || err != nil || !t.selectedBy(c) {
 			return true, err
 		}
@@ -148,7 +140,7 @@ func (s *Scheduler) scroll(c *vectord.TaskScroll, looks int, fn func(*task) (mor
 			if err != nil {
 				return false, err
 			}
-			if passes, err := test(object); !passes || err != nil {
+			if passes, err := filter.Matches(payload.View{Payload: object}); !passes || err != nil {
 				return true, err
 			}
 		}
@@ -172,148 +164,99 @@ func (s *Scheduler) scroll(c *vectord.TaskScroll, looks int, fn func(*task) (mor
 // candidates yields at least the selected tasks, the newest first. Tasks that have not ended are
 // all in memory. Durable tasks that have ended are in the indexes. These are read from a snapshot,
 // because a command may drop them at any time. The caller closes the snapshot.
-func (s *Scheduler) candidates(c *vectord.TaskScroll, looks int) (iter.Seq2[vectord.TaskID, error], *storage.Snapshot, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	f, err := s.search(c)
+func (s *Scheduler) candidates(c *api.TaskScroll, looks int) (iter.Seq2[api.TaskID, error], *storage.Snapshot, error) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	f, err := s.state.search(c, s.now())
 	if err != nil {
 		return nil, nil, err
 	}
-	var lists []listing.List
+	var lists []taskindex.List
 	for _, l := range f.lists() {
 		lists = append(lists, l.List)
 	}
-	before, rows := cmp.Or(c.After, listing.Newest), s.store.NewSnapshot()
-	return listing.Merge(rows.Reader, s.inMemoryBefore(f, before, looks), lists, before), rows, nil
+	before, rows := cmp.Or(c.After, taskindex.Newest), s.state.store.NewSnapshot()
+	return taskindex.Merge(rows.Reader, s.state.inMemoryBefore(f, before, looks), lists, before), rows, nil
 }
 
-// EndedSince returns the ended durable tasks of a queue, the earliest first. It leaves out tasks
-// that ended before the time since, and tasks for which the function skip returns true. If more
-// than limit tasks remain, it returns the first of them, and the result more is true.
-//
-// EndedSince reads all ended tasks of the queue. The end of a returned task may not be on disk yet.
-// A node that does not lead returns an error.
-func (s *Scheduler) EndedSince(ctx context.Context, queue string, since vectord.Timestamp, limit int,
-	skip func(vectord.EndedTask) bool) (found []vectord.EndedTask, more bool, err error) {
-
-	if err := s.follows(ctx, indexRules); err != nil {
-		return nil, false, err
-	}
-	s.mu.Lock()
-	q := s.queues[queue]
-	s.mu.Unlock()
-	if q == nil {
-		return nil, false, refuse.NoQueue(queue)
-	}
-	return listing.EndedSince(ctx, s.store.Reader, q.id, since, limit, skip)
-}
-
-// inMemoryBefore returns the selected tasks in memory whose ids are lower than the parameter
+// inMemoryBefore returns the selected tasks in memory whose ids are lower than
 // before, the newest first. If there are many, it leaves out the oldest of them, so that the result
 // has fewer than 2*limit tasks.
-func (s *Scheduler) inMemoryBefore(c *search, before vectord.TaskID, limit int) (ids []vectord.TaskID) {
+func (s *state) inMemoryBefore(c *search, before api.TaskID, limit int) (ids []api.TaskID) {
 	add := func(tasks iter.Seq[*task]) {
 		for t := range tasks {
-			if listing.NewestFirst(before, t.id) < 0 && c.admits(t) {
-				ids = listing.KeepNewest(ids, t.id, limit)
+			if taskindex.NewestFirst(before, t.id) < 0 && c.admits(t) {
+				ids = taskindex.KeepNewest(ids, t.id, limit)
 			}
 		}
 	}
-	if a := s.agents[c.Agent]; a != nil && slices.Equal(c.Status, []vectord.TaskStatus{vectord.TaskRunning}) {
+	if a := s.agents[c.Agent]; a != nil && slices.Equal(c.Status, []api.TaskStatus{api.TaskRunning}) {
 		add(maps.Values(a.held))
 	} else {
-		if c.Status == nil || slices.ContainsFunc(c.Status, func(s vectord.TaskStatus) bool { return !s.Terminal() }) {
+		if c.Status == nil || slices.ContainsFunc(c.Status, func(s api.TaskStatus) bool { return !s.Terminal() }) {
 			add(maps.Values(s.tasks))
 		}
 		add(maps.Values(s.ending))
 		add(maps.Values(s.volatile.done))
 	}
-	slices.SortFunc(ids, listing.NewestFirst)
+	slices.SortFunc(ids, taskindex.NewestFirst)
 	return ids
 }
 
-// objectOf returns a task as JSON, as answers show it but without its vector.
+// objectOf returns a task as JSON, as responses show it but without its vector.
 func (s *Scheduler) objectOf(t *task) ([]byte, error) {
 	object := struct {
-		vectord.Task
+		api.Task
 		AgentID string `json:"agent_id,omitempty"`
 	}{Task: t.withAttempts()}
 	object.AgentID, object.Vector = object.Agent, nil
+	object.WaitingReason = t.waitingReason()
 	if t.spilled {
-		if err := s.loadPayload(&object.Task); err != nil {
+		if err := s.state.loadPayload(&object.Task); err != nil {
 			return nil, err
 		}
 	}
 	return json.Marshal(object)
 }
 
-// ScrollTasks implements the server's Scheduler.
-func (s *Scheduler) ScrollTasks(ctx context.Context, c vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
-	if err := c.Check(); err != nil {
-		return nil, nil, err
+// EndedSince returns the ended durable tasks of a queue, the earliest first. It leaves out tasks
+// that ended before the time since, and tasks for which skip returns true. If more
+// than limit tasks remain, it returns the first of them, and more is true.
+//
+// EndedSince reads all ended tasks of the queue. The end of a returned task may not be on disk yet.
+// A node that does not lead returns an error.
+func (s *Scheduler) EndedSince(ctx context.Context, queue string, since api.Timestamp, limit int,
+	skip func(api.EndedTask) bool) (found []api.EndedTask, more bool, err error) {
+
+	if err := s.elected(ctx); err != nil {
+		return nil, false, err
 	}
-	page := answers.Page{Tasks: []vectord.Task{}}
-	var spilled []int
-	next, err = s.scroll(&c, pageLooks, func(t *task) bool {
-		unloaded := 0
-		if t.spilled {
-			spilled, unloaded = append(spilled, len(page.Tasks)), t.size
-		}
-		return page.Add(ctx, &c, t.withAttempts(), unloaded)
-	})
-	tasks, err = page.Tasks, cmp.Or(err, page.Err)
-	for _, i := range spilled {
-		if err == nil {
-			err = s.loadPayload(&tasks[i])
-		}
+	s.state.Lock()
+	q := s.state.queues[queue]
+	s.state.Unlock()
+	if q == nil {
+		return nil, false, errNoQueue(queue)
 	}
-	return tasks, next, err
+	return taskindex.EndedSince(ctx, s.state.store.Reader, q.id, since, limit, skip)
 }
 
-// CountTasks implements the server's Scheduler.
-func (s *Scheduler) CountTasks(c vectord.TaskScroll) (n int, err error) {
-	if err := c.Check(); err != nil {
-		return 0, err
-	}
-	if byQueue, err := s.count(&c); !errors.Is(err, listing.ErrInexact) {
-		for _, counts := range byQueue {
-			for status, tasks := range counts {
-				if c.SelectsStatus(vectord.TaskStatus(status)) {
-					n += tasks
-				}
-			}
-		}
-		return n, err
-	}
-	next, err := s.scroll(&c, countLooks, func(*task) bool {
-		n++
-		return true
-	})
-	if err == nil && next != nil {
-		err = vectord.Errorf(vectord.KindLimited,
-			"too many tasks to count: at most %d are looked at, and a tenth of that with a filter; "+
-				"name a queue, and add the field to its index_fields", countLooks)
-	}
-	return n, err
-}
-
-// Decisions implements the server's Scheduler.
-func (s *Scheduler) Decisions(id vectord.TaskID) ([]vectord.Decision, error) {
+// Decisions implements api.Tasks.
+func (s *Scheduler) Decisions(id api.TaskID) ([]api.Decision, error) {
 	t, err := s.Task(id)
 	if err != nil {
 		return nil, err
 	}
-	decisions := []vectord.Decision{}
-	s.mu.Lock()
-	for _, d := range s.volatile.decisions[id] {
+	decisions := []api.Decision{}
+	s.state.Lock()
+	for _, d := range s.state.volatile.decisions[id] {
 		decisions = append(decisions, *d)
 		decisions[len(decisions)-1].Candidates = slices.Clone(d.Candidates)
 	}
-	s.mu.Unlock()
+	s.state.Unlock()
 	for attempt := 1; attempt <= t.Attempt; attempt++ {
-		row, ok, err := s.store.Row(format.TableDecision, format.DecisionKey(id, attempt))
+		row, ok, err := s.state.store.Row(commands.TableDecision, commands.DecisionKey(id, attempt))
 		if err == nil && ok {
-			var d vectord.Decision
+			var d api.Decision
 			err = json.Unmarshal(row, &d)
 			decisions = append(decisions, d)
 		}
@@ -322,96 +265,4 @@ func (s *Scheduler) Decisions(id vectord.TaskID) ([]vectord.Decision, error) {
 		}
 	}
 	return decisions, nil
-}
-
-// Queue implements the server's Scheduler.
-func (s *Scheduler) Queue(name string) (vectord.QueueInfo, error) {
-	byQueue, err := s.count(&vectord.TaskScroll{Queue: name})
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if q := s.queues[name]; q != nil && err == nil {
-		return s.queueInfo(q, byQueue[q]), nil
-	}
-	return vectord.QueueInfo{}, cmp.Or(err, refuse.NoQueue(name))
-}
-
-// queueInfo describes a queue. If the parameter kept is nil, the counts include expired tasks.
-func (s *Scheduler) queueInfo(q *queue, kept *counts) vectord.QueueInfo {
-	info := vectord.QueueInfo{Name: q.name, Config: q.config, Counts: map[vectord.TaskStatus]int{}}
-	info.Config.Routing.VectorSize = q.size
-	for status := vectord.TaskScheduled; status <= vectord.TaskCancelled; status++ {
-		info.Counts[status] = cmp.Or(kept, &q.counts)[status]
-	}
-	now := s.now()
-	for _, a := range s.registered().byQueue[q.name].List {
-		if a.status(now) == vectord.AgentActive {
-			info.Agents++
-		}
-	}
-	info.OldestMS = q.oldestMillis(now)
-	return info
-}
-
-// oldestMillis returns how long the oldest ready task has waited for an agent, or 0 if there is
-// none.
-func (q *queue) oldestMillis(now int64) (waited int64) {
-	if since, ok := q.ready.Oldest(); ok {
-		waited = max(now-since, 0)
-	}
-	return waited
-}
-
-// Queues implements the server's Scheduler.
-func (s *Scheduler) Queues() []vectord.QueueInfo {
-	byQueue, err := s.count(&vectord.TaskScroll{})
-	if err != nil {
-		s.o.Logger.Warn("cannot leave expired tasks out of the counts of queues", "error", err)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	list := make([]vectord.QueueInfo, 0, len(s.queues))
-	for _, q := range s.queues {
-		list = append(list, s.queueInfo(q, byQueue[q]))
-	}
-	slices.SortFunc(list, func(a, b vectord.QueueInfo) int { return cmp.Compare(a.Name, b.Name) })
-	return list
-}
-
-// Agent implements the server's Scheduler.
-func (s *Scheduler) Agent(id string) (vectord.Agent, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	a := s.agents[id]
-	if a == nil {
-		return vectord.Agent{}, refuse.NoAgent(id)
-	}
-	return s.publicAgent(a), nil
-}
-
-func (s *Scheduler) publicAgent(a *agent) vectord.Agent {
-	reference := 0.0
-	for q := range s.queuesOf(a) {
-		reference = max(reference, q.reference())
-	}
-	return vectord.Agent{
-		ID:          a.id,
-		AgentConfig: a.config,
-		Status:      a.status(s.now()),
-		InFlight:    int(a.inFlight.Load()),
-		Load:        a.load(reference),
-		Completed:   a.meter.Completed.Load(),
-		Failed:      a.meter.Failed.Load(),
-		LastSeen:    vectord.Timestamp(a.lastSeen.Load())}
-}
-
-// Agents implements the server's Scheduler.
-func (s *Scheduler) Agents() []vectord.Agent {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	list := make([]vectord.Agent, 0, len(s.agents))
-	for _, a := range s.agents {
-		list = append(list, s.publicAgent(a))
-	}
-	slices.SortFunc(list, func(a, b vectord.Agent) int { return cmp.Compare(a.ID, b.ID) })
-	return list
 }

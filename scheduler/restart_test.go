@@ -5,10 +5,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
-	"github.com/vectord/vectord/scheduler/format"
-	"github.com/vectord/vectord/scheduler/salvage"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // TestNumbersAreNotReused deletes the newest queue and agent, restarts, and creates others. The new
@@ -21,7 +21,7 @@ func TestNumbersAreNotReused(t *testing.T) {
 	h.agent("b", 1, "old")
 	h.agent("a", 1, "old")
 	h.agent("c", 1, "old")
-	task := vectord.NewTask{IdempotencyKey: "k"}
+	task := api.NewTask{IdempotencyKey: "k"}
 	h.accepted("old", task)
 	h.must(h.s.DeleteQueue(background, "old", true))
 	h.must(h.s.RemoveAgent(background, "c"))
@@ -45,11 +45,11 @@ func TestDamagedKey(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	h.queue("q", nil)
-	c, _, err := h.s.prepare(background, "q", []vectord.NewTask{{IdempotencyKey: "k"}})
+	c, _, err := h.s.prepare(background, "q", []api.NewTask{{IdempotencyKey: "k"}})
 	h.must(err)
 	b := h.store.NewBatch()
-	b.PutRow(format.TableKey, format.SubmissionKey(h.s.queues["q"].id, c.Tasks[0].Key), []byte("damaged"))
-	_, _, err = h.s.Apply(b, vectord.Entry{Index: h.index + 1, Time: h.now}, c.Append([]byte{byte(format.CommandSubmit)}), nil)
+	b.PutRow(commands.TableKey, commands.SubmissionKey(h.s.state.queues["q"].id, c.Tasks[0].Key), []byte("damaged"))
+	_, _, err = h.s.Apply(b, logentry.Entry{Index: h.index + 1, Time: h.now}, c.Append([]byte{byte(commands.CommandSubmit)}), nil)
 	if !errors.Is(err, binary.ErrMalformed) {
 		t.Errorf("submitted: %v", err)
 	}
@@ -62,20 +62,21 @@ func TestSalvage(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	h.queue("q", nil)
-	again := vectord.NewTask{IdempotencyKey: "k"}
-	lost, kept := h.accepted("q", again), h.accepted("q", vectord.NewTask{})
-	child := h.accepted("q", vectord.NewTask{DependsOn: []vectord.TaskID{lost, kept}})
-	grandchild := h.accepted("q", vectord.NewTask{DependsOn: []vectord.TaskID{child}})
-	waiting := h.accepted("q", vectord.NewTask{DependsOn: []vectord.TaskID{kept}})
+	again := api.NewTask{IdempotencyKey: "k"}
+	lost, kept := h.accepted("q", again), h.accepted("q", api.NewTask{})
+	child := h.accepted("q", api.NewTask{DependsOn: []api.TaskID{lost, kept}})
+	grandchild := h.accepted("q", api.NewTask{DependsOn: []api.TaskID{child}})
+	waiting := h.accepted("q", api.NewTask{DependsOn: []api.TaskID{kept}})
 	for _, key := range []string{"\x00flag/kept", "\x00flag/lost"} {
-		h.command((&format.PutState{Key: key, Value: []byte("null")}).Append())
+		h.command((&commands.PutState{Key: key, Value: []byte("null")}).Append())
 	}
 	b := h.store.NewBatch()
-	b.DeleteRow(format.TableBody, lost[:])
-	b.DeleteRow(format.TableValue, format.ChunkKey("\x00flag/lost", 0))
+	b.DeleteRow(commands.TableBody, lost[:])
+	b.DeleteRow(commands.TableCounter, []byte(counterRules))
+	b.DeleteRow(commands.TableValue, commands.ChunkKey("\x00flag/lost", 0))
 	h.must(b.CommitUnsynced())
 
-	got, err := salvage.DropIncomplete(h.store)
+	got, err := DropIncomplete(h.store)
 	h.must(err)
 	want := []string{"task " + lost.String() + ": a part of it is lost", `flag "lost": a part of its value is lost`,
 		"task " + child.String() + ": a task on which it depends is lost",
@@ -84,13 +85,13 @@ func TestSalvage(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	h.reopen()
-	h.wantStatus(kept, vectord.TaskQueued)
-	h.wantStatus(waiting, vectord.TaskBlocked)
+	h.wantStatus(kept, api.TaskQueued)
+	h.wantStatus(waiting, api.TaskBlocked)
 	if out := h.submit("q", again); out.Err != nil || out.Deduplicated {
 		t.Errorf("submitted again: %+v", out)
 	}
 	var flags []string
-	h.must(h.s.states.Follow(func(key string, _ uint64, _ []byte) { flags = append(flags, key) }))
+	h.must(h.s.state.shared.Follow(func(key string, _ uint64, _ []byte) { flags = append(flags, key) }))
 	if !slices.Equal(flags, []string{"\x00flag/kept"}) {
 		t.Errorf("flags: %q", flags)
 	}

@@ -2,113 +2,252 @@ package scheduler
 
 import (
 	"cmp"
+	"context"
+	"math"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/affinity"
-	"github.com/vectord/vectord/scheduler/load"
-	"github.com/vectord/vectord/scheduler/ready"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/affinity"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/ready"
 )
 
-// candidatesMax is how many agents a decision lists unless the request says otherwise.
-const candidatesMax = 10
+// This file decides which agents may get a task, and which of them is the best.
+
+const (
+	// candidatesMax is how many agents a decision lists unless the request says otherwise.
+	candidatesMax = 10
+	// lookEveryMillis is how often a waiting task checks whether its best agent is still there.
+	lookEveryMillis = 500
+	// A task avoids an agent that has released it releasesTolerated times, if another agent suits it.
+	releasesTolerated = 3
+)
 
 type (
 	similar    = affinity.Similar[*agent]
 	comparison = affinity.Comparison[*agent]
+	roster     = affinity.Agents[*agent]
 )
 
 // registry lists the agents of each queue, in the order of their first registration. It is
 // immutable.
 type registry struct {
-	byQueue map[string]affinity.Agents[*agent]
+	changes uint64 // state.changes when it was built
+	byQueue map[string]*roster
 }
 
+var noAgents roster
+
+func (r *registry) of(queue string) *roster { return cmp.Or(r.byQueue[queue], &noAgents) }
+
 // registered returns the registry, and rebuilds it if agents or queues have changed. The
-// scheduler's mu must be held.
-func (s *Scheduler) registered() *registry {
-	if r := s.registry.Load(); r != nil {
+// state's lock must be held.
+func (d *dispatcher) registered() *registry {
+	if r := d.registry; r != nil && r.changes == d.state.changes {
 		return r
 	}
-	r := &registry{byQueue: map[string]affinity.Agents[*agent]{}}
-	agents := make([]*agent, 0, len(s.agents))
-	for _, a := range s.agents {
+	r := &registry{changes: d.state.changes, byQueue: map[string]*roster{}}
+	agents := make([]*agent, 0, len(d.state.agents))
+	for _, a := range d.state.agents {
 		agents = append(agents, a)
 	}
 	slices.SortFunc(agents, func(a, b *agent) int { return cmp.Compare(a.number, b.number) })
 	for _, a := range agents {
-		for _, name := range a.config.Queues {
-			of := r.byQueue[name]
-			of.Add(a, a.vectors)
-			r.byQueue[name] = of
+		for q := range d.state.queuesOf(a) {
+			if r.byQueue[q.name] == nil {
+				r.byQueue[q.name] = &roster{}
+			}
+			r.byQueue[q.name].Add(a, a.description())
 		}
 	}
 	for name, of := range r.byQueue {
-		if q := s.queues[name]; q != nil && q.size > 0 && len(of.List) > smallRegistry {
-			of.Quantize(q.size)
-			r.byQueue[name] = of
-		}
+		q := d.state.queues[name]
+		of.Finish(q.size, q.config.Routing.SimilarityMargin, len(of.List) > smallRegistry)
 	}
-	s.registry.Store(r)
+	d.registry = r
 	return r
 }
 
-// route stores the result of a comparison in the task, and sets how long the task waits for the
-// agents near it.
-func (t *task) route(c comparison, now int64) {
-	t.comparison, t.routed = c, true
-	r := &t.queue.config.Routing
-	wait := r.AffinityWaitMS
-	for _, s := range c.Similars {
-		if s.Similarity < c.Best-r.SimilarityMargin {
-			break
-		}
-		if s.Agent.free() > 0 && s.Agent.status(now) == vectord.AgentActive {
-			wait = r.CollectMS
+// constrained reports whether the task may only go to certain agents.
+func (t *task) constrained() bool {
+	return len(t.new.Vector) > 0 || len(t.new.Tags) > 0 || t.new.AgentID != "" || t.queue.config.TagFlag != "" || t.prefers() ||
+		len(t.Declined) > 0
+}
+
+// byVector reports whether the task's vector decides which agents may get it.
+func (t *task) byVector() bool { return len(t.new.Vector) > 0 && t.new.AgentID == "" }
+
+// prefers reports whether some agents should get the task rather than others.
+func (t *task) prefers() bool { return t.Preferred != "" || len(t.failedBy) > 0 }
+
+// query has all that is needed to compare a task with the agents, so that this needs no lock.
+type query struct {
+	of       *roster
+	request  affinity.Request[*agent]
+	declined []commands.Decline
+	avoided  []string
+}
+
+// ranking is the result of a query.
+type ranking struct {
+	comparison
+	avoiding bool
+}
+
+func (d *dispatcher) query(t *task, now int64) query {
+	q := t.queue
+	return query{of: d.registered().of(q.name), declined: t.Declined, avoided: t.avoided(),
+		request: affinity.Request[*agent]{Vector: t.new.Vector, Text: t.new.Text, Tags: t.tags(), Pin: t.new.AgentID,
+			MinSimilarity: q.config.Routing.MinSimilarity, Model: q.training.model, Now: now}}
+}
+
+func (q query) run() ranking {
+	declined, avoided := q.declined, q.avoided
+	if len(avoided) > 0 {
+		q.request.Skip = func(a *agent) bool { return declines(declined, a, true) || slices.Contains(avoided, a.id) }
+		if c := q.of.Nearest(&q.request); c.Reached {
+			return ranking{c, true}
 		}
 	}
-	t.widenAt = max(t.Since, now) + max(wait, 1)
-	if t.steps > 0 {
-		t.widenAt = now + max(r.AffinityWaitMS, 1)
+	if q.request.Skip = nil; len(declined) > 0 {
+		q.request.Skip = func(a *agent) bool { return declines(declined, a, true) }
+	}
+	return ranking{comparison: q.of.Nearest(&q.request)}
+}
+
+// avoided returns the agents that have released the task releasesTolerated times.
+func (t *task) avoided() (agents []string) {
+	if t.Releases < releasesTolerated {
+		return nil
+	}
+	releases := map[string]int{}
+	for _, a := range t.Earlier {
+		if a.Outcome == api.AttemptReleased {
+			if releases[a.AgentID]++; releases[a.AgentID] == releasesTolerated {
+				agents = append(agents, a.AgentID)
+			}
+		}
+	}
+	return agents
+}
+
+// declines reports whether an agent must not get the task because it was handed back.
+func (t *task) declines(a *agent) bool { return declines(t.Declined, a, t.byVector()) }
+
+// declines reports whether the list has the agent. If trades is true, another agent
+// of its trade counts, too.
+func declines(list []commands.Decline, a *agent, trades bool) bool {
+	return slices.ContainsFunc(list, func(d commands.Decline) bool {
+		return d.Agent == a.id || trades && d.Trade != 0 && d.Trade == a.description().Trade
+	})
+}
+
+// route stores the result of a comparison in the task. A task that had one goes on waiting as it
+// did.
+func (t *task) route(a ranking, now int64) {
+	if t.comparison, t.avoiding = a.comparison, a.avoiding; !t.routed {
+		t.routed = true
+		t.rest(now)
 	}
 }
 
-// threshold returns the similarity that an agent needs now to get the task. The result far is true
-// if no active agent reaches the queue's min_similarity.
+// rest sets when a routed task looks at its agents again. In a queue that spills over, agents that
+// fit less may get it from then on.
+func (t *task) rest(now int64) {
+	r := &t.queue.config.Routing
+	switch {
+	case !r.SpillOver:
+		t.widenAt = now + lookEveryMillis
+	case t.steps > 0:
+		t.widenAt = now + max(r.AffinityWaitMS, 1)
+	case slices.ContainsFunc(t.Similars, func(c similar) bool {
+		return c.Agent.free() > 0 && c.Agent.status(now) == api.AgentActive && t.admits(c)
+	}):
+		t.widenAt = max(t.Since, now) + max(r.CollectMS, 1)
+	default:
+		t.widenAt = max(t.Since, now) + max(r.AffinityWaitMS, 1)
+	}
+}
+
+// threshold returns the similarity below which no agent gets the task now. far is true
+// if no agent that is present fits the task, so that the queue's fallback applies.
 func (t *task) threshold() (similarity float64, far bool) {
 	r := &t.queue.config.Routing
-	if t.Incomparable() {
+	switch {
+	case t.Incomparable():
 		return 0, false
-	}
-	if t.Best < r.MinSimilarity {
+	case !t.Reached || t.Unfit && t.refusable():
 		return r.MinSimilarity, true
+	case !t.queue.ranksByFit():
+		return r.MinSimilarity, false
 	}
-	switch r.Policy {
-	case vectord.NearestThenLeastLoaded:
-		return max(r.MinSimilarity, t.Best-r.SimilarityMargin*float64(1+t.steps)), false
-	case vectord.Nearest:
-		return max(r.MinSimilarity, t.Best-r.SimilarityMargin*float64(t.steps)), false
+	return min(t.forAlike(), t.forOthers()), false
+}
+
+// refusable reports whether the fallback applies to a task that the classifier finds unfit. The
+// classifier finds some proper tasks unfit, too, so the fallback must be better than the best
+// agent.
+func (t *task) refusable() bool {
+	kind, _ := t.queue.fallback()
+	submitted := t.Seq != 0
+	return t.queue.config.Routing.MinSimilarity > 0 && (kind == "queue" || kind == "agent" || kind == "reject" && !submitted)
+}
+
+// forAlike returns the similarity that an agent needs if it is alike to the best one. The best one
+// may be below min_similarity, if the task is near to an example that it has learned.
+func (t *task) forAlike() float64 {
+	r, best := &t.queue.config.Routing, t.First.Similarity
+	if r.Policy == api.Nearest {
+		return best
 	}
-	return r.MinSimilarity, false
+	return max(min(r.MinSimilarity, best), best-t.Tolerance.Margin)
+}
+
+// forOthers returns the similarity that any other agent needs. It is infinite until the task spills
+// over.
+func (t *task) forOthers() float64 {
+	r, steps := &t.queue.config.Routing, t.steps
+	if !r.SpillOver || steps == 0 {
+		return math.Inf(1)
+	}
+	if r.Policy != api.Nearest {
+		steps++
+	}
+	return max(r.MinSimilarity, t.First.Similarity-t.Tolerance.Scaled*float64(steps))
+}
+
+// admits reports whether an agent fits a routed task well enough to get it now.
+func (t *task) admits(c similar) bool {
+	switch threshold, far := t.threshold(); {
+	case far || c.Similarity < threshold:
+		return false
+	case t.Incomparable() || !t.queue.ranksByFit():
+		return true
+	}
+	return c.Similarity >= t.forOthers() || t.fits(c)
+}
+
+// fits reports whether an agent is the best one for a routed task, or as good.
+func (t *task) fits(c similar) bool {
+	return t.First.Agent != nil && c.Similarity >= t.forAlike() &&
+		t.Tolerance.Alike(t.First.Agent.description(), c.Agent.description(), t.new.Vector)
 }
 
 // beyond reports whether an agent is too far from a task to ever get it, whatever the other agents
 // are. This takes much less time than a comparison with all agents. If beyond returns false, the
 // agent may still be too far.
 func (t *task) beyond(a *agent) bool {
-	if kind, _ := t.queue.fallback(); kind != "wait" && kind != "reject" {
+	if !t.queue.waitsIfFar() || t.queue.examples.Len() > 0 {
 		return false
 	}
 	near := affinity.Similarity(t.new.Vector, a.config.Vectors)
 	return near > 0 && near < t.queue.config.Routing.MinSimilarity // 0: if no agent is comparable, all may get the task
 }
 
-// This method reports whether an agent may get a queued task now. It also returns the similarity of
+// may reports whether an agent may get a queued task now. It also returns the similarity of
 // the two.
-func (s *Scheduler) may(t *task, a *agent, now int64) (near float64, ok bool) {
+func (d *dispatcher) may(t *task, a *agent, now int64) (near float64, ok bool) {
 	serves := slices.Contains(a.config.Queues, t.queue.name)
 	if !t.constrained() {
 		return 1, serves
@@ -116,7 +255,7 @@ func (s *Scheduler) may(t *task, a *agent, now int64) (near float64, ok bool) {
 	if a.unsuited(t.tags(), t.new.AgentID, now) != "" {
 		return 0, false
 	}
-	if s.prefersOther(t, a, now) {
+	if d.prefersOther(t, a, now) || t.declines(a) {
 		return 0, false
 	}
 	if len(t.new.Vector) == 0 {
@@ -125,13 +264,12 @@ func (s *Scheduler) may(t *task, a *agent, now int64) (near float64, ok bool) {
 	if t.new.AgentID != "" {
 		return affinity.Similarity(t.new.Vector, a.config.Vectors), serves // the similarity does not matter
 	}
-	if !t.routed {
+	if !t.routed || t.avoiding && slices.Contains(t.avoided(), a.id) {
 		return 0, false
 	}
 	near = affinity.Similarity(t.new.Vector, a.config.Vectors)
-	threshold, far := t.threshold()
-	if !far {
-		return near, serves && near >= threshold
+	if _, far := t.threshold(); !far {
+		return near, serves && t.admits(similar{Agent: a, Similarity: near})
 	}
 	switch kind, name := t.queue.fallback(); kind {
 	case "any":
@@ -144,30 +282,45 @@ func (s *Scheduler) may(t *task, a *agent, now int64) (near float64, ok bool) {
 	return near, false
 }
 
-// If at most addressedMax agents may get a task, the task is on the own shelf of each of these
-// agents. If more agents may get it, the task is on the shelf of its tags instead.
+// unsuited returns why the agent cannot get a task now, or "" if it can. It ignores the similarity
+// of task and agent.
+func (a *agent) unsuited(tags []string, pin string, now int64) string {
+	if pin != "" && pin != a.id {
+		return "the task is for agent " + pin
+	}
+	if tag := a.missing(tags); tag != "" {
+		return "missing tag " + tag
+	}
+	if status := a.status(now); status != api.AgentActive {
+		return string(status)
+	}
+	return ""
+}
+
+// If at most addressedMax agents may get a task, the task is in the own bucket of each of these
+// agents. If more agents may get it, the task is in the bucket of its tags instead.
 const addressedMax = 8
 
 // settle tells the queue which agents may get a ready task now, and when that may change.
 //
-// Invariant: if an agent may get a constrained task (Scheduler.may), one of the task's shelves is
-// for this agent. A task may also be on the shelf of an agent that may not get it, or not yet. A
-// task that is far from all agents and has no fallback is on no shelf.
+// Invariant: if an agent may get a constrained task (dispatcher.may), one of the task's buckets is
+// for this agent. A task may also be in the bucket of an agent that may not get it, or not yet. A
+// task that is far from all agents and has no fallback is in no bucket.
 //
 // Call settle when the task's route has changed. When the configuration of a queue or an agent
-// changes, Scheduler.rethink calls settle. When the status of an agent changes, no task moves,
-// because the shelves ignore the status.
+// changes, dispatcher.rematch calls settle. When the status of an agent changes, no task moves,
+// because the buckets ignore the status.
 func (t *task) settle(now int64) {
 	if t.Queued() && t.constrained() {
-		var room [addressedMax]ready.Shelf
-		t.queue.ready.Settle(&t.Item, t.audiences(room[:0]), t.tags(), t.nextLook(now))
+		var room [addressedMax]ready.Bucket
+		t.queue.ready.Settle(&t.Item, t.buckets(room[:0]), t.tags(), t.nextLook(now))
 	}
 }
 
-// audiences appends the shelves on which a constrained task belongs now.
-func (t *task) audiences(dst []ready.Shelf) []ready.Shelf {
+// buckets appends the buckets in which a constrained task belongs now.
+func (t *task) buckets(dst []ready.Bucket) []ready.Bucket {
 	if pin := t.new.AgentID; pin != "" {
-		return append(dst, ready.Shelf{Audience: ready.ByAgent, Name: pin})
+		return append(dst, ready.Bucket{Eligibility: ready.ByAgent, Name: pin})
 	}
 	if len(t.new.Vector) == 0 {
 		return append(dst, ready.ForTags(ready.ByTags, t.tags()))
@@ -175,19 +328,20 @@ func (t *task) audiences(dst []ready.Shelf) []ready.Shelf {
 	if !t.routed {
 		return append(dst, ready.ForTags(ready.Uncompared, t.tags()))
 	}
-	if candidates, all := t.candidates(); all && len(candidates) <= addressedMax {
+	var room [addressedMax]similar
+	if candidates, all := t.candidates(room[:0]); all && len(candidates) <= addressedMax {
 		for _, c := range candidates {
-			dst = append(dst, ready.Shelf{Audience: ready.ByAgent, Name: c.Agent.id})
+			dst = append(dst, ready.Bucket{Eligibility: ready.ByAgent, Name: c.Agent.id})
 		}
 		return dst
 	}
 	if _, far := t.threshold(); far {
 		switch kind, name := t.queue.fallback(); kind {
-		case "any": // on the shelf of its tags
+		case "any": // in the bucket of its tags
 		case "queue":
-			return append(dst, ready.Shelf{Audience: ready.ByQueue, Name: name})
+			return append(dst, ready.Bucket{Eligibility: ready.ByQueue, Name: name})
 		case "agent":
-			return append(dst, ready.Shelf{Audience: ready.ByAgent, Name: name})
+			return append(dst, ready.Bucket{Eligibility: ready.ByAgent, Name: name})
 		default:
 			return dst
 		}
@@ -198,24 +352,30 @@ func (t *task) audiences(dst []ready.Shelf) []ready.Shelf {
 // prefersOther reports whether a task should still wait for an agent other than the given one. If a
 // task got the input that its agent had asked for, it waits for this agent. If attempts have
 // failed, it waits for an agent with which no attempt has failed.
-func (s *Scheduler) prefersOther(t *task, a *agent, now int64) bool {
+func (d *dispatcher) prefersOther(t *task, a *agent, now int64) bool {
 	if !t.prefers() || now >= t.Since+t.queue.config.Routing.AffinityWaitMS {
 		return false
 	}
 	if t.Preferred != "" {
-		other := s.agents[t.Preferred]
-		return other != nil && other != a && other.status(now) == vectord.AgentActive
+		other := d.state.agents[t.Preferred]
+		return other != nil && other != a && other.status(now) == api.AgentActive
 	}
-	return slices.Contains(t.failedBy, a.id) && slices.ContainsFunc(s.registered().byQueue[t.queue.name].List, func(other *agent) bool {
+	return slices.Contains(t.failedBy, a.id) && slices.ContainsFunc(d.registered().of(t.queue.name).List, func(other *agent) bool {
 		return !slices.Contains(t.failedBy, other.id) && other.unsuited(t.tags(), t.new.AgentID, now) == ""
 	})
 }
 
 // fallback returns what happens to tasks that are far from all agents. If they go to another queue
-// or to a certain agent, the result name is the name of that queue or agent.
+// or to a certain agent, name is the name of that queue or agent.
 func (q *queue) fallback() (kind, name string) {
 	kind, name, _ = strings.Cut(q.config.Routing.Fallback, ":")
 	return kind, name
+}
+
+// waitsIfFar reports whether the queue's tasks go to nobody if they are far from all agents.
+func (q *queue) waitsIfFar() bool {
+	kind, _ := q.fallback()
+	return kind == "wait" || kind == "reject"
 }
 
 // nextLook returns when other agents may become eligible for the task just because time passes, or
@@ -227,7 +387,7 @@ func (t *task) nextLook(now int64) (at int64) {
 	if !t.prefers() || now >= t.Since+t.queue.config.Routing.AffinityWaitMS {
 		return at
 	}
-	if soon := now + rethinkEvery.Milliseconds(); at == 0 || soon < at { // preferred agents may go offline at any time
+	if soon := now + rematchEvery.Milliseconds(); at == 0 || soon < at { // preferred agents may go offline at any time
 		return soon
 	}
 	return at
@@ -235,86 +395,77 @@ func (t *task) nextLook(now int64) (at int64) {
 
 // better reports whether a task should go to agent a rather than to agent b. Both agents must be
 // eligible.
-func (q *queue) better(a, b similar) bool {
-	of := func(s similar) load.Candidate {
-		return load.Candidate{Similarity: s.Similarity, Score: s.Agent.load(q.reference()).Score, Turn: s.Agent.turn}
-	}
-	idle := cmp.Or(cmp.Compare(a.Agent.idleAt, b.Agent.idleAt), cmp.Compare(a.Agent.turn, b.Agent.turn),
-		cmp.Compare(a.Agent.number, b.Agent.number))
-	return cmp.Or(load.Compare(&q.config.Routing, of(a), of(b)), idle) < 0
-}
-
-// explain returns why a task goes to the chosen agent, or why no agent gets it now if chosen is
-// nil. The scheduler's mu must be held.
-func (s *Scheduler) explain(t *task, chosen *agent, began time.Time, limit int) *vectord.Decision {
-	now := s.now()
+func (t *task) better(a, b similar) bool {
 	q := t.queue
-	d := &vectord.Decision{Policy: q.config.Routing.Policy, Attempt: t.Attempt + 1}
-	threshold, far := t.threshold()
-	if len(t.new.Vector) > 0 {
-		d.Threshold = threshold
+	alike := q.config.Routing.Policy == api.NearestThenLeastLoaded
+	if t.steps > 0 && q.ranksByFit() {
+		if t.fits(a) != t.fits(b) {
+			return t.fits(a)
+		}
+		alike = alike && t.fits(a)
 	}
-	if far && len(t.new.Vector) > 0 && t.new.AgentID == "" && (chosen == nil || q.config.Routing.Fallback != "wait") {
-		d.Fallback = q.config.Routing.Fallback
+	of := func(s similar) contender {
+		c := contender{similarity: s.Similarity, score: s.Agent.load(q.reference()).Score, turn: s.Agent.turn}
+		if alike { // otherwise the same one of them would win every tie
+			c.similarity = 0
+		}
+		return c
 	}
-	considered := t.Similars
-	if len(t.new.Vector) == 0 {
-		for _, a := range s.registered().byQueue[q.name].List {
-			if considered = append(considered, similar{Agent: a, Similarity: 1}); len(considered) == affinity.SimilarsKept {
-				break
-			}
-		}
-	}
-	if chosen != nil {
-		d.AgentID = chosen.id
-		if !slices.ContainsFunc(considered, func(c similar) bool { return c.Agent == chosen }) {
-			considered = append(slices.Clip(considered), similar{Agent: chosen, Similarity: affinity.Similarity(t.new.Vector, chosen.config.Vectors)})
-		}
-	}
-	reference := q.reference()
-	d.Candidates = make([]vectord.Candidate, 0, min(len(considered), limit))
-	for i, c := range considered {
-		tooFar := len(t.new.Vector) > 0 && t.new.AgentID == "" && c.Similarity < threshold && d.Fallback == ""
-		if tooFar && c.Agent != chosen && i >= limit && c.Similarity < considered[limit-1].Similarity {
-			continue // the limit would cut it off
-		}
-		candidate := vectord.Candidate{AgentID: c.Agent.id, Similarity: c.Similarity, Load: c.Agent.load(reference)}
-		candidate.Reason = c.Agent.unsuited(t.tags(), t.new.AgentID, now)
-		if candidate.Reason == "" && tooFar {
-			candidate.Reason = "similarity " + formatSimilarity(c.Similarity) + " < " + formatSimilarity(threshold)
-		}
-		if candidate.Reason == "" && s.prefersOther(t, c.Agent, now) {
-			candidate.Reason = "the task prefers another agent"
-		}
-		if candidate.Reason == "" && c.Agent.free() <= 0 && c.Agent != chosen {
-			candidate.Reason = c.Agent.busy()
-		}
-		candidate.Eligible = candidate.Reason == "" || c.Agent == chosen
-		if c.Agent == chosen {
-			candidate.Reason = ""
-			d.Candidates = slices.Insert(d.Candidates, 0, candidate) // first, so that the limit cannot cut it off
-			continue
-		}
-		d.Candidates = append(d.Candidates, candidate)
-	}
-	slices.SortStableFunc(d.Candidates, func(a, b vectord.Candidate) int {
-		first := func(c vectord.Candidate) int {
-			switch {
-			case chosen != nil && c.AgentID == chosen.id:
-				return 0
-			case c.Eligible:
-				return 1
-			}
-			return 2
-		}
-		return cmp.Or(cmp.Compare(first(a), first(b)), cmp.Compare(b.Similarity, a.Similarity),
-			cmp.Compare(a.Load.Score, b.Load.Score))
-	})
-	if len(d.Candidates) > limit {
-		d.Candidates = slices.Clone(d.Candidates[:limit]) // a task may keep the decision for long
-	}
-	d.TookUS = time.Since(began).Microseconds()
-	return d
+	return cmp.Or(compareByPolicy(&q.config.Routing, of(a), of(b)), cmp.Compare(a.Agent.idleAt, b.Agent.idleAt),
+		cmp.Compare(a.Agent.turn, b.Agent.turn), cmp.Compare(b.Similarity, a.Similarity), cmp.Compare(a.Agent.number, b.Agent.number)) < 0
 }
 
-func formatSimilarity(s float64) string { return strconv.FormatFloat(s, 'f', 2, 64) }
+// load returns how busy the agent is. reference is the run time, in milliseconds, with which the
+// agent's average run time is compared (see queue.reference).
+func (a *agent) load(reference float64) api.AgentLoad {
+	return a.meter.load(int(a.inFlight.Load())+a.reserved, a.config.Capacity, reference)
+}
+
+// screen waits for the classifier that new tasks need. If the queue's fallback is "reject", it then
+// moves the tasks that no agent suits from c to refused.
+func (d *dispatcher) screen(ctx context.Context, q *queue, c *commands.Submit, refused []error) error {
+	if q.size > 0 && slices.ContainsFunc(c.Tasks, func(t commands.Submission) bool { return len(t.New.Vector) > 0 }) {
+		d.awaitTraining(ctx, q, withAgents)
+	}
+	if q.config.Routing.Fallback != "reject" {
+		return nil
+	}
+	kept, at := c.Tasks[:0], 0
+	for _, t := range c.Tasks {
+		if d.closed {
+			return errNotLeader()
+		}
+		for refused[at] != nil {
+			at++
+		}
+		if refused[at] = d.reject(q, &t.New); refused[at] == nil {
+			kept = append(kept, t)
+		}
+		at++
+	}
+	clear(c.Tasks[len(kept):])
+	c.Tasks = kept
+	return nil
+}
+
+// reject returns an error if no agent suits a new task. The state's lock must be held, and is
+// released during the comparison.
+func (d *dispatcher) reject(q *queue, n *api.NewTask) error {
+	t := &task{queue: q, new: *n}
+	query := d.query(t, d.now())
+	d.state.Unlock()
+	t.comparison = query.run().comparison
+	d.state.Lock()
+	switch _, far := t.threshold(); {
+	case len(t.Similars) > 0 && (!far || len(n.Vector) == 0):
+		return nil
+	case !t.Reached:
+		return api.Refuse(api.KindUnprocessable, api.CodeNoEligibleAgent,
+			"no agent suits the task: the nearest of %d has similarity %s, %s is wanted",
+			len(query.of.List), formatSimilarity(t.First.Similarity), formatSimilarity(q.config.Routing.MinSimilarity))
+	case n.AgentID != "":
+		return nil
+	}
+	return api.Refuse(api.KindUnprocessable, api.CodeNoEligibleAgent,
+		"no agent suits the task: it is unlike the examples of all agents; the best is %s", t.First.Agent.id)
+}

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/scheduler"
 )
 
@@ -47,15 +47,15 @@ func must(t testing.TB, err error) {
 }
 
 // submit submits one task and fails the test if it is refused.
-func submit(t testing.TB, s *scheduler.Scheduler, queue string, n vectord.NewTask) vectord.Submitted {
+func submit(t testing.TB, s *scheduler.Scheduler, queue string, n api.NewTask) api.Submitted {
 	t.Helper()
-	out, err := s.Submit(background, queue, []vectord.NewTask{n})
+	out, err := s.Submit(background, queue, []api.NewTask{n})
 	must(t, err)
 	must(t, out[0].Err)
 	return out[0]
 }
 
-func register(t testing.TB, s *scheduler.Scheduler, id string, c vectord.AgentConfig) {
+func register(t testing.TB, s *scheduler.Scheduler, id string, c api.AgentConfig) {
 	t.Helper()
 	if c.Queues == nil {
 		c.Queues = []string{"q"}
@@ -63,39 +63,39 @@ func register(t testing.TB, s *scheduler.Scheduler, id string, c vectord.AgentCo
 	must(t, s.RegisterAgent(background, id, c))
 }
 
-func lease(t testing.TB, s *scheduler.Scheduler, agent string, n int, wait int64) []vectord.Task {
+func lease(t testing.TB, s *scheduler.Scheduler, agent string, n int, wait int64) []api.Task {
 	t.Helper()
-	tasks, err := s.Lease(background, vectord.LeaseRequest{AgentID: agent, MaxTasks: n, WaitMS: wait})
+	tasks, err := s.Lease(background, api.LeaseRequest{AgentID: agent, MaxTasks: n, WaitMS: wait})
 	must(t, err)
 	return tasks
 }
 
-func call(t testing.TB, s *scheduler.Scheduler, c vectord.TaskCall) vectord.CallOutcome {
+func call(t testing.TB, s *scheduler.Scheduler, c api.TaskCall) api.CallOutcome {
 	t.Helper()
-	out, err := s.Call(background, []vectord.TaskCall{c})
+	out, err := s.Call(background, []api.TaskCall{c})
 	must(t, err)
 	return out[0]
 }
 
-func complete(t testing.TB, s *scheduler.Scheduler, task vectord.Task, result string) {
+func complete(t testing.TB, s *scheduler.Scheduler, task api.Task, result string) {
 	t.Helper()
-	must(t, call(t, s, vectord.TaskCall{Kind: vectord.CallComplete, ID: task.ID, LeaseID: task.LeaseID, Result: json.RawMessage(result)}).Err)
+	must(t, call(t, s, api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID, Result: json.RawMessage(result)}).Err)
 }
 
-func wantCode(t testing.TB, err error, want vectord.Code) {
+func wantCode(t testing.TB, err error, want api.Code) {
 	t.Helper()
-	if vectord.CodeOf(err) != want {
-		t.Errorf("got %v (code %q), want code %q", err, vectord.CodeOf(err), want)
+	if api.CodeOf(err) != want {
+		t.Errorf("got %v (code %q), want code %q", err, api.CodeOf(err), want)
 	}
 }
 
 func TestLife(t *testing.T) {
 	dir := t.TempDir()
 	n, s := open(t, dir)
-	register(t, s, "a", vectord.AgentConfig{Capacity: 2})
-	first := submit(t, s, "q", vectord.NewTask{Payload: json.RawMessage(`{"n":1}`),
+	register(t, s, "a", api.AgentConfig{Capacity: 2})
+	first := submit(t, s, "q", api.NewTask{Payload: json.RawMessage(`{"n":1}`),
 		Metadata: json.RawMessage(`{"m":2}`)})
-	if first.Status != vectord.TaskQueued || first.Admission != vectord.AdmissionOK ||
+	if first.Status != api.TaskQueued || first.Admission != api.AdmissionOK ||
 		first.Position != 1 || !first.Durable {
 		t.Errorf("submitted: %+v", first)
 	}
@@ -104,7 +104,7 @@ func TestLife(t *testing.T) {
 		tasks[0].Attempt != 1 || tasks[0].Agent != "a" {
 		t.Fatalf("leased: %+v", tasks)
 	}
-	waited := make(chan vectord.Task)
+	waited := make(chan api.Task)
 	go func() {
 		task, err := s.TaskResult(background, first.TaskID)
 		if err != nil {
@@ -113,28 +113,28 @@ func TestLife(t *testing.T) {
 		waited <- task
 	}()
 	complete(t, s, tasks[0], `{"answer":42}`)
-	if task := <-waited; task.Status != vectord.TaskCompleted || string(task.Result) != `{"answer":42}` {
+	if task := <-waited; task.Status != api.TaskCompleted || string(task.Result) != `{"answer":42}` {
 		t.Errorf("result: %+v", task)
 	}
 	complete(t, s, tasks[0], `{"answer":42}`) // a repeated call succeeds
-	wantCode(t, call(t, s, vectord.TaskCall{Kind: vectord.CallComplete, ID: first.TaskID, LeaseID: tasks[0].LeaseID, Result: json.RawMessage(`1`)}).Err, vectord.CodeTaskTerminal)
-	wantCode(t, call(t, s, vectord.TaskCall{Kind: vectord.CallFail, ID: first.TaskID, LeaseID: tasks[0].LeaseID + 1, Error: vectord.TaskError{Code: "x"}}).Err, vectord.CodeLeaseLost)
+	wantCode(t, call(t, s, api.TaskCall{Kind: api.CallComplete, ID: first.TaskID, LeaseID: tasks[0].LeaseID, Result: json.RawMessage(`1`)}).Err, api.CodeTaskTerminal)
+	wantCode(t, call(t, s, api.TaskCall{Kind: api.CallFail, ID: first.TaskID, LeaseID: tasks[0].LeaseID + 1, Error: api.TaskError{Code: "x"}}).Err, api.CodeLeaseLost)
 
 	// A waiting poll gets a new task at once.
-	got := make(chan []vectord.Task)
+	got := make(chan []api.Task)
 	go func() { got <- lease(t, s, "a", 1, 10_000) }()
-	second := submit(t, s, "q", vectord.NewTask{Payload: json.RawMessage(`2`)})
+	second := submit(t, s, "q", api.NewTask{Payload: json.RawMessage(`2`)})
 	held := <-got
 	if len(held) != 1 || held[0].ID != second.TaskID {
 		t.Fatalf("polled: %+v", held)
 	}
-	third := submit(t, s, "q", vectord.NewTask{Payload: json.RawMessage(`3`), Priority: new(int)})
+	third := submit(t, s, "q", api.NewTask{Payload: json.RawMessage(`3`), Priority: new(int)})
 	must(t, n.Close())
 
 	// After a restart, acknowledged results are still there, and leases are still valid.
 	n, s = open(t, dir)
 	defer n.Close()
-	if task, err := s.Task(first.TaskID); err != nil || task.Status != vectord.TaskCompleted ||
+	if task, err := s.Task(first.TaskID); err != nil || task.Status != api.TaskCompleted ||
 		string(task.Result) != `{"answer":42}` || string(task.Payload) != `{"n":1}` {
 		t.Errorf("after a restart: %+v, %v", task, err)
 	}
@@ -144,10 +144,10 @@ func TestLife(t *testing.T) {
 		t.Fatalf("after a restart: %+v", again)
 	}
 	info, err := s.Queue("q")
-	if err != nil || info.Counts[vectord.TaskRunning] != 1 || info.Counts[vectord.TaskQueued] != 0 {
+	if err != nil || info.Counts[api.TaskRunning] != 1 || info.Counts[api.TaskQueued] != 0 {
 		t.Errorf("queue: %+v, %v", info, err)
 	}
-	list, _, err := s.ScrollTasks(background, vectord.TaskScroll{Queue: "q"})
+	list, _, err := s.ScrollTasks(background, api.TaskScroll{Queue: "q"})
 	if err != nil || len(list) != 3 {
 		t.Errorf("scrolled: %+v, %v", list, err)
 	}
@@ -159,16 +159,16 @@ func TestStates(t *testing.T) {
 	for i := range value {
 		value[i] = byte(i >> 8)
 	}
-	first, err := s.PutState(background, "k", value, vectord.StateWrite{ContentType: "x/y"})
+	first, err := s.PutState(background, "k", value, api.StateWrite{ContentType: "x/y"})
 	must(t, err)
 	zero := uint64(0)
-	_, err = s.PutState(background, "k", value, vectord.StateWrite{IfVersion: &zero})
-	wantCode(t, err, vectord.CodeVersionConflict)
+	_, err = s.PutState(background, "k", value, api.StateWrite{IfVersion: &zero})
+	wantCode(t, err, api.CodeVersionConflict)
 	st, err := s.State(background, "k", 0)
 	if err != nil || string(st.Value) != string(value) || st.ContentType != "x/y" || st.Version != first.Version {
 		t.Fatalf("read: %d bytes, %v", len(st.Value), err)
 	}
-	changed := make(chan vectord.State)
+	changed := make(chan api.State)
 	go func() {
 		st, err := s.State(background, "k", first.Version)
 		if err != nil {
@@ -176,32 +176,32 @@ func TestStates(t *testing.T) {
 		}
 		changed <- st
 	}()
-	_, err = s.PutState(background, "k", []byte("new"), vectord.StateWrite{IfVersion: &first.Version, TTLSeconds: 1})
+	_, err = s.PutState(background, "k", []byte("new"), api.StateWrite{IfVersion: &first.Version, TTLSeconds: 1})
 	must(t, err)
 	if st := <-changed; string(st.Value) != "new" {
 		t.Errorf("watched: %q", st.Value)
 	}
-	submit(t, s, "q", vectord.NewTask{StateRefs: []string{"k"}})
+	submit(t, s, "q", api.NewTask{StateRefs: []string{"k"}})
 	if st, _ := s.State(background, "k", 0); st.Refs != 1 {
 		t.Errorf("references: %+v", st)
 	}
-	out, err := s.Submit(background, "q", []vectord.NewTask{{StateRefs: []string{"absent"}}})
+	out, err := s.Submit(background, "q", []api.NewTask{{StateRefs: []string{"absent"}}})
 	must(t, err)
-	wantCode(t, out[0].Err, vectord.CodeStateNotFound)
+	wantCode(t, out[0].Err, api.CodeStateNotFound)
 	if existed, err := s.DeleteState(background, "k", nil); !existed || err != nil {
 		t.Errorf("deleted: %t, %v", existed, err)
 	}
 	_, err = s.State(background, "k", 0)
-	wantCode(t, err, vectord.CodeStateNotFound)
+	wantCode(t, err, api.CodeStateNotFound)
 }
 
 // TestWriteStates checks that several states change together or not at all.
 func TestWriteStates(t *testing.T) {
 	s := start(t)
-	f := func(want string, changes ...vectord.StateChange) []vectord.State {
+	f := func(want string, changes ...api.StateChange) []api.State {
 		t.Helper()
 		written, err := s.WriteStates(background, changes)
-		if got := vectord.CodeOf(err); got != "" || err == nil {
+		if got := api.CodeOf(err); got != "" || err == nil {
 			if string(got) != want {
 				t.Errorf("%v: %v, want %q", changes, err, want)
 			}
@@ -214,8 +214,8 @@ func TestWriteStates(t *testing.T) {
 		st, _ := s.State(background, key, 0)
 		return string(st.Value)
 	}
-	put := func(key, value string, ifVersion ...uint64) vectord.StateChange {
-		c := vectord.StateChange{Key: key, Value: []byte(value)}
+	put := func(key, value string, ifVersion ...uint64) api.StateChange {
+		c := api.StateChange{Key: key, Value: []byte(value)}
 		if len(ifVersion) > 0 {
 			c.IfVersion = &ifVersion[0]
 		}
@@ -225,11 +225,11 @@ func TestWriteStates(t *testing.T) {
 	if len(written) != 2 || written[0].Key != "a" || written[0].Version >= written[1].Version {
 		t.Fatalf("written: %+v", written)
 	}
-	f(string(vectord.CodeVersionConflict), put("b", "2"), vectord.StateChange{Key: "c", Delete: true}, put("a", "2", 0))
+	f(string(api.CodeVersionConflict), put("b", "2"), api.StateChange{Key: "c", Delete: true}, put("a", "2", 0))
 	if read("a")+read("b") != "11" {
 		t.Errorf("a refused request has changed something: a is %s, b is %s", read("a"), read("b"))
 	}
-	f("", put("b", "2"), vectord.StateChange{Key: "a", Delete: true, StateWrite: vectord.StateWrite{IfVersion: &written[0].Version}})
+	f("", put("b", "2"), api.StateChange{Key: "a", Delete: true, StateWrite: api.StateWrite{IfVersion: &written[0].Version}})
 	if read("a") != "" || read("b") != "2" {
 		t.Errorf("a is %q, b is %q", read("a"), read("b"))
 	}
@@ -246,20 +246,20 @@ func TestWriteStates(t *testing.T) {
 func TestEffects(t *testing.T) {
 	dir := t.TempDir()
 	n, s := open(t, dir)
-	register(t, s, "a", vectord.AgentConfig{Capacity: 10})
-	must(t, n.Engine().CreateCollection(background, "c", vectord.DefaultCollectionConfig(2, vectord.Cosine)))
-	must(t, n.Engine().CreateCollection(background, "m", vectord.DefaultCollectionConfig(256, vectord.Cosine)))
-	point := func(v ...float32) vectord.Point {
-		return vectord.Point{ID: vectord.NumberID(7), Vectors: vectord.Unnamed(v)}
+	register(t, s, "a", api.AgentConfig{Capacity: 10})
+	must(t, n.Engine().CreateCollection(background, "c", api.DefaultCollectionConfig(2, api.Cosine)))
+	must(t, n.Engine().CreateCollection(background, "m", api.DefaultCollectionConfig(256, api.Cosine)))
+	point := func(v ...float32) api.Point {
+		return api.Point{ID: api.NumberID(7), Vectors: api.Unnamed(v)}
 	}
-	submit(t, s, "q", vectord.NewTask{})
+	submit(t, s, "q", api.NewTask{})
 	task := lease(t, s, "a", 1, 0)[0]
-	attempt := func(e vectord.Effects) vectord.CallOutcome {
+	attempt := func(e api.Effects) api.CallOutcome {
 		t.Helper()
-		return call(t, s, vectord.TaskCall{Kind: vectord.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
+		return call(t, s, api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
 			Result: json.RawMessage(`1`), Effects: e})
 	}
-	nothing := func(o vectord.CallOutcome, why string) {
+	nothing := func(o api.CallOutcome, why string) {
 		t.Helper()
 		if o.Err == nil {
 			t.Fatalf("%s: completed", why)
@@ -267,56 +267,56 @@ func TestEffects(t *testing.T) {
 		stands, err := s.Task(task.ID)
 		points, countErr := n.Engine().Count(background, "c", nil)
 		memories, memoriesErr := n.Engine().Count(background, "m", nil)
-		tasks, tasksErr := s.CountTasks(vectord.TaskScroll{})
+		tasks, tasksErr := s.CountTasks(api.TaskScroll{})
 		must(t, errors.Join(err, countErr, memoriesErr, tasksErr))
-		if stands.Status != vectord.TaskRunning || points != 0 || memories != 0 || tasks != 1 {
+		if stands.Status != api.TaskRunning || points != 0 || memories != 0 || tasks != 1 {
 			t.Fatalf("%s: %v; the task is %s, there are %d points, %d memories and %d tasks", why, o.Err, stands.Status,
 				points, memories, tasks)
 		}
 	}
-	remember := &vectord.MemoryEffects{Collection: "m", Memories: []vectord.Memory{{Text: "the sky is blue"}},
-		Dedup: &vectord.MemoryDedup{}}
-	good := vectord.Effects{Points: map[string][]vectord.Point{"c": {point(1, 0)}}, Memories: remember,
-		Tasks: map[string][]vectord.NewTask{"next": {{Type: "more"}}}}
+	remember := &api.MemoryEffects{Collection: "m", Memories: []api.Memory{{Text: "the sky is blue"}},
+		Dedup: &api.MemoryDedup{}}
+	good := api.Effects{Points: map[string][]api.Point{"c": {point(1, 0)}}, Memories: remember,
+		Tasks: map[string][]api.NewTask{"next": {{Type: "more"}}}}
 	bad := good
-	bad.Points = map[string][]vectord.Point{"c": {point(1, 0)}, "absent": {point(1)}}
+	bad.Points = map[string][]api.Point{"c": {point(1, 0)}, "absent": {point(1)}}
 	nothing(attempt(bad), "no such collection")
 	bad = good
-	bad.Points = map[string][]vectord.Point{"c": {point(1, 0, 0)}}
+	bad.Points = map[string][]api.Point{"c": {point(1, 0, 0)}}
 	nothing(attempt(bad), "another dimension")
 	bad = good
-	bad.Tasks = map[string][]vectord.NewTask{"next": {{}, {DependsOn: []vectord.TaskID{{9}}}}}
+	bad.Tasks = map[string][]api.NewTask{"next": {{}, {DependsOn: []api.TaskID{{9}}}}}
 	nothing(attempt(bad), "no such dependency")
-	o := call(t, s, vectord.TaskCall{Kind: vectord.CallComplete, ID: task.ID, LeaseID: task.LeaseID + 1, Effects: good})
-	wantCode(t, o.Err, vectord.CodeLeaseLost)
+	o := call(t, s, api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID + 1, Effects: good})
+	wantCode(t, o.Err, api.CodeLeaseLost)
 	nothing(o, "another lease")
 
 	if o = attempt(good); o.Err != nil || len(o.Tasks) != 1 || len(o.Memories) != 1 ||
-		o.Memories[0].Outcome != vectord.MemoryCreated {
+		o.Memories[0].Outcome != api.MemoryCreated {
 		t.Fatalf("%+v", o)
 	}
 	must(t, n.Close())
 	n, s = open(t, dir)
 	defer n.Close()
-	records, err := n.Engine().Retrieve(background, "c", []vectord.PointID{vectord.NumberID(7)}, vectord.Selection{})
+	records, err := n.Engine().Retrieve(background, "c", []api.PointID{api.NumberID(7)}, api.Selection{})
 	must(t, err)
 	memories, err := n.Engine().Count(background, "m", nil)
 	must(t, err)
 	next, err := s.Task(o.Tasks[0])
 	must(t, err)
 	if done, err := s.Task(task.ID); err != nil || len(records) != 1 || memories != 1 || next.Queue != "next" ||
-		done.Status != vectord.TaskCompleted {
+		done.Status != api.TaskCompleted {
 		t.Errorf("after a restart: %d points, %d memories, %+v, %+v, %v", len(records), memories, next, done, err)
 	}
 }
 
-// TestLeaseBytes checks that the total size of the tasks in one answer is limited.
+// TestLeaseBytes checks that the total size of the tasks in one response is limited.
 func TestLeaseBytes(t *testing.T) {
 	s := start(t)
-	register(t, s, "a", vectord.AgentConfig{Capacity: 100})
+	register(t, s, "a", api.AgentConfig{Capacity: 100})
 	payload := json.RawMessage(`"` + strings.Repeat("x", 1<<20-2) + `"`)
 	for range 4 {
-		out, err := s.Submit(background, "q", slices.Repeat([]vectord.NewTask{{Payload: payload}}, 6))
+		out, err := s.Submit(background, "q", slices.Repeat([]api.NewTask{{Payload: payload}}, 6))
 		must(t, err)
 		must(t, out[5].Err)
 	}
@@ -331,17 +331,17 @@ func TestLeaseBytes(t *testing.T) {
 func TestStateShared(t *testing.T) {
 	s := start(t)
 	const agents, size = 60, 1 << 20
-	_, err := s.PutState(background, "context", bytes.Repeat([]byte("c"), size), vectord.StateWrite{TTLSeconds: 3600})
+	_, err := s.PutState(background, "context", bytes.Repeat([]byte("c"), size), api.StateWrite{TTLSeconds: 3600})
 	must(t, err)
 	for i := range agents {
-		register(t, s, fmt.Sprint("a", i), vectord.AgentConfig{})
-		submit(t, s, "q", vectord.NewTask{StateRefs: []string{"context"}})
+		register(t, s, fmt.Sprint("a", i), api.AgentConfig{})
+		submit(t, s, "q", api.NewTask{StateRefs: []string{"context"}})
 	}
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	values := make([][]byte, agents)
-	held := make([]vectord.Task, agents)
+	held := make([]api.Task, agents)
 	for i := range agents {
 		held[i] = lease(t, s, fmt.Sprint("a", i), 1, 0)[0]
 		st, err := s.State(background, held[i].StateRefs[0], 0)
@@ -372,16 +372,16 @@ func TestStateShared(t *testing.T) {
 // result. This is delicate because the task leaves memory before its row has the result.
 func TestResultIsTheEnd(t *testing.T) {
 	s := start(t)
-	register(t, s, "a", vectord.AgentConfig{})
+	register(t, s, "a", api.AgentConfig{})
 	for range 300 {
-		id := submit(t, s, "q", vectord.NewTask{}).TaskID
+		id := submit(t, s, "q", api.NewTask{}).TaskID
 		task := lease(t, s, "a", 1, 0)[0]
 		completed := make(chan struct{})
 		go func() {
 			defer close(completed)
 			complete(t, s, task, `1`)
 		}()
-		for status := vectord.TaskRunning; !status.Terminal(); {
+		for status := api.TaskRunning; !status.Terminal(); {
 			now, err := s.Task(id)
 			must(t, err)
 			if result, err := s.TaskResult(background, id); err != nil || !result.Status.Terminal() {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // TestScripts runs the scripts in testdata, which explain by examples who gets which task. A script
@@ -55,11 +55,11 @@ type script struct {
 
 // told is what the script has last said about a task.
 type told struct {
-	id      vectord.TaskID
-	lease   vectord.LeaseID // its last one
-	status  vectord.TaskStatus
+	id      api.TaskID
+	lease   api.LeaseID // its last one
+	status  api.TaskStatus
 	attempt int
-	runAt   vectord.Timestamp
+	runAt   api.Timestamp
 	stops   bool // its agent is asked to stop
 }
 
@@ -121,7 +121,7 @@ func (s *script) set(settings map[string]any, key string, values []string) {
 	list := make([]any, len(values))
 	for i, v := range values {
 		if key == "depends_on" {
-			id := vectord.TaskID{1}
+			id := api.TaskID{1}
 			if task := s.tasks[v]; task != nil {
 				id = task.id
 			}
@@ -154,8 +154,8 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 	s.t.Helper()
 	switch cmd {
 	case "queue": // QUEUE SETTING=VALUE...: create a queue, or change the given settings
-		config := vectord.DefaultQueueConfig()
-		if q := s.s.queues[words[0]]; q != nil {
+		config := api.DefaultQueueConfig()
+		if q := s.s.state.queues[words[0]]; q != nil {
 			config = q.config
 		}
 		s.read(settings, &config)
@@ -165,10 +165,10 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 			delete(settings, "vector")
 			settings["vectors"] = []any{v}
 		}
-		var config vectord.AgentConfig
+		var config api.AgentConfig
 		s.read(settings, &config)
 		err := s.s.RegisterAgent(background, words[0], config)
-		held, _, _ := s.s.ScrollTasks(background, vectord.HeldBy(words[0]))
+		held, _, _ := s.s.ScrollTasks(background, api.HeldBy(words[0]))
 		for i := range held {
 			s.say("%s holds %s", words[0], held[i].ID)
 		}
@@ -177,12 +177,12 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		n := s.task(settings)
 		for _, name := range words[1:] {
 			n.Payload = strconv.AppendQuote(nil, name)
-			out, err := s.s.Submit(background, words[0], []vectord.NewTask{n})
+			out, err := s.s.Submit(background, words[0], []api.NewTask{n})
 			if err = cmp.Or(err, out[0].Err); err != nil {
 				return err
 			}
 			s.add(name, out[0].TaskID)
-			if out[0].Admission == vectord.AdmissionBackpressure {
+			if out[0].Admission == api.AdmissionBackpressure {
 				s.say("%s: please slow down", name)
 			}
 			if out[0].Deduplicated {
@@ -191,11 +191,11 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		}
 	case "route": // QUEUE SETTING=VALUE...: say who would get a task
 		n := s.task(settings)
-		d, err := s.s.Route(background, vectord.RouteRequest{Queue: words[0], Vector: n.Vector, Tags: n.Tags, AgentID: n.AgentID})
+		d, err := s.s.Route(background, api.RouteRequest{Queue: words[0], Vector: n.Vector, Tags: n.Tags, AgentID: n.AgentID})
 		s.explain(&d)
 		return err
 	case "lease": // AGENT [NUMBER] [queue=QUEUE]: ask for tasks
-		r := vectord.LeaseRequest{AgentID: words[0]}
+		r := api.LeaseRequest{AgentID: words[0]}
 		if len(words) > 1 {
 			r.MaxTasks, _ = strconv.Atoi(words[1])
 		}
@@ -207,27 +207,27 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		return err
 	case "wait": // AGENT...: ask, and wait for a task
 		for _, name := range words {
-			p := &poll{agent: s.s.agents[name], want: 1, filled: make(chan struct{}, 1)}
+			p := &poll{agent: s.s.state.agents[name], want: 1, filled: make(chan struct{}, 1)}
 			p.agent.seen(s.now)
-			if s.s.collect(p); len(p.chosen) == 0 {
-				s.s.wait(p, true)
+			if s.dispatcher.collect(p); len(p.chosen) == 0 {
+				s.dispatcher.wait(p, true)
 			}
 			s.waiting = append(s.waiting, p)
 		}
 	case "complete": // TASK... [queue=QUEUE submit=(TASK,...)]: complete tasks, and submit others in the same step
-		c := vectord.TaskCall{Kind: vectord.CallComplete, Result: []byte("1")}
+		c := api.TaskCall{Kind: api.CallComplete, Result: []byte("1")}
 		var names []string
 		if queue, ok := settings["queue"].(string); ok {
-			var followUps []vectord.NewTask
+			var followUps []api.NewTask
 			for _, name := range settings["submit"].([]any) {
 				names = append(names, name.(string))
-				followUps = append(followUps, vectord.NewTask{Payload: strconv.AppendQuote(nil, name.(string))})
+				followUps = append(followUps, api.NewTask{Payload: strconv.AppendQuote(nil, name.(string))})
 			}
-			c.Effects.Tasks = map[string][]vectord.NewTask{queue: followUps}
+			c.Effects.Tasks = map[string][]api.NewTask{queue: followUps}
 		}
 		return s.calls(words, c, names...)
 	case "fail": // TASK... [code=CODE] [final=true] [retry_after_ms=N]: report failed attempts
-		c := vectord.TaskCall{Kind: vectord.CallFail, Error: vectord.TaskError{Code: "broken"}, Final: settings["final"] != nil}
+		c := api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: "broken"}, Final: settings["final"] != nil}
 		if code, ok := settings["code"].(string); ok {
 			c.Error.Code = code
 		}
@@ -236,11 +236,43 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		}
 		return s.calls(words, c)
 	case "release": // TASK...: give tasks back
-		return s.calls(words, vectord.TaskCall{Kind: vectord.CallRelease})
+		return s.calls(words, api.TaskCall{Kind: api.CallRelease})
+	case "handback": // TASK...: say that tasks are not for their agents
+		return s.calls(words, api.TaskCall{Kind: api.CallRelease, NotForMe: true})
+	case "reassign": // TASK AGENT
+		_, err := s.s.Reassign(background, s.tasks[words[0]].id, words[1])
+		return err
+	case "who": // QUEUE vector=VECTOR: name the agent that would get a task
+		d, err := s.s.Route(background, api.RouteRequest{Queue: words[0], Vector: s.task(settings).Vector})
+		s.say("it would go to %s", cmp.Or(d.AgentID, "nobody"))
+		return err
+	case "examples": // QUEUE: list what the queue has learned
+		examples, err := s.s.Examples(words[0], api.ExampleSelector{})
+		var lines []string
+		for _, e := range examples {
+			lines = append(lines, fmt.Sprintf("%s is for %s, %s", s.nameOf(e.TaskID), cmp.Or(e.AgentID, "somebody else"), e.Source))
+		}
+		slices.Sort(lines)
+		s.say("learned: %s", cmp.Or(strings.Join(lines, "; "), "nothing"))
+		return err
+	case "forget": // QUEUE TASK: remove an example
+		n, err := s.s.ForgetExamples(background, words[0], api.ExampleSelector{TaskID: s.tasks[words[1]].id})
+		s.say("forgotten: %d", n)
+		return err
+	case "trades": // QUEUE: list the trades
+		trades, err := s.s.Trades(background, words[0])
+		for _, t := range trades {
+			s.say("trade of %s: %d of %d busy, %d waiting", strings.Join(t.AgentIDs, ", "), t.InFlight, t.Capacity, t.Waiting)
+		}
+		return err
+	case "stalled": // QUEUE: say whether a task waits until somebody acts
+		info, err := s.s.Queue(words[0])
+		s.say("stalled: %s", cmp.Or(info.Stalled, "none"))
+		return err
 	case "heartbeat": // TASK...: extend leases
-		return s.calls(words, vectord.TaskCall{Kind: vectord.CallHeartbeat})
+		return s.calls(words, api.TaskCall{Kind: api.CallHeartbeat})
 	case "ask": // TASK...: ask for input
-		return s.calls(words, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: []byte(`"?"`)})
+		return s.calls(words, api.TaskCall{Kind: api.CallRequestInput, Request: []byte(`"?"`)})
 	case "answer": // TASK: give the input
 		_, err := s.s.GiveInput(background, s.tasks[words[0]].id, 0, []byte(`"!"`))
 		return err
@@ -248,7 +280,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		_, err := s.s.Cancel(background, s.tasks[words[0]].id)
 		return err
 	case "redrive": // QUEUE [TASK...]: queue dead letters again; all of them if none is named
-		var ids []vectord.TaskID
+		var ids []api.TaskID
 		for _, name := range words[1:] {
 			ids = append(ids, s.tasks[name].id)
 		}
@@ -256,7 +288,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		s.say("redriven: %d", n)
 		return err
 	case "change": // ACTION QUEUE [STATUS...] [type=TYPE] [priority=N] [run_at=TIME]: change many tasks
-		c := vectord.TaskChange{Action: vectord.TaskAction(words[0]), Select: vectord.TaskScroll{Queue: words[1]}}
+		c := api.TaskChange{Action: api.TaskAction(words[0]), Select: api.TaskScroll{Queue: words[1]}}
 		for _, word := range words[2:] {
 			c.Select.Status = append(c.Select.Status, 0)
 			s.must(c.Select.Status[len(c.Select.Status)-1].UnmarshalText([]byte(word)))
@@ -268,7 +300,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		s.say("changed: %d", n)
 		return err
 	case "news": // AGENT: send its heartbeat, and say which tasks it should stop
-		news, err := s.s.HeartbeatAgent(words[0], vectord.AgentHeartbeat{})
+		news, err := s.s.HeartbeatAgent(words[0], api.AgentHeartbeat{})
 		for _, name := range s.names {
 			if slices.Contains(news.CancelRequested, s.tasks[name].id) {
 				s.say("%s should stop %s", words[0], name)
@@ -288,13 +320,13 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		s.passTime(d.Milliseconds())
 		return err
 	case "sweep": // delete what was kept long enough
-		return s.s.sweepTasks(background)
+		return s.sweeper.sweepTasks(background)
 	case "restart": // DURATION: stop the server for some time
 		d, err := time.ParseDuration(words[0])
 		s.must(err)
 		s.reopen()
 		s.now += d.Milliseconds()
-		s.command([]byte{byte(format.CommandElected)})
+		s.command([]byte{byte(commands.CommandElected)})
 		s.waiting = nil
 	case "why": // TASK: say why it waits, or why its agent got it
 		task, err := s.s.Task(s.tasks[words[0]].id)
@@ -308,7 +340,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		}
 		return err
 	case "list": // QUEUE [STATUS]: list tasks
-		c := vectord.TaskScroll{Queue: words[0]}
+		c := api.TaskScroll{Queue: words[0]}
 		for _, word := range words[1:] {
 			c.Status = append(c.Status, 0)
 			s.must(c.Status[len(c.Status)-1].UnmarshalText([]byte(word)))
@@ -320,7 +352,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		return err
 	case "count": // QUEUE: count tasks by status
 		info, err := s.s.Queue(words[0])
-		for status := vectord.TaskScheduled; status <= vectord.TaskCancelled; status++ {
+		for status := api.TaskScheduled; status <= api.TaskCancelled; status++ {
 			if n := info.Counts[status]; n > 0 {
 				s.say("%d %s", n, status)
 			}
@@ -333,7 +365,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 }
 
 // task returns a new task with the given settings.
-func (s *script) task(settings map[string]any) (n vectord.NewTask) {
+func (s *script) task(settings map[string]any) (n api.NewTask) {
 	s.t.Helper()
 	n.RunOnDependencyFailure = settings["on_dependency_failure"] == "run"
 	delete(settings, "on_dependency_failure")
@@ -343,7 +375,7 @@ func (s *script) task(settings map[string]any) (n vectord.NewTask) {
 
 // graph submits tasks in one request: QUEUE TASK... TASK=PARENT... TASK=(PARENT,...)...
 func (s *script) graph(queue string, args []datadriven.CmdArg) error {
-	tasks := make([]vectord.NewTask, len(args))
+	tasks := make([]api.NewTask, len(args))
 	for i, a := range args {
 		n := &tasks[i]
 		n.Ref, n.IdempotencyKey, n.Payload = a.Key, a.Key, strconv.AppendQuote(nil, a.Key)
@@ -366,7 +398,11 @@ func (s *script) graph(queue string, args []datadriven.CmdArg) error {
 	return err
 }
 
-func (s *script) add(name string, id vectord.TaskID) {
+func (s *script) nameOf(id api.TaskID) string {
+	return s.names[slices.IndexFunc(s.names, func(name string) bool { return s.tasks[name].id == id })]
+}
+
+func (s *script) add(name string, id api.TaskID) {
 	if s.tasks[name] == nil {
 		s.names = append(s.names, name)
 		s.tasks[name] = &told{id: id}
@@ -375,7 +411,7 @@ func (s *script) add(name string, id vectord.TaskID) {
 
 // calls makes the same call for several tasks, each under the last lease of the task. followUps are
 // the names of the tasks that the call submits.
-func (s *script) calls(names []string, c vectord.TaskCall, followUps ...string) error {
+func (s *script) calls(names []string, c api.TaskCall, followUps ...string) error {
 	s.t.Helper()
 	for _, name := range names {
 		c.ID, c.LeaseID = s.tasks[name].id, s.tasks[name].lease
@@ -395,13 +431,13 @@ func (s *script) passTime(millis int64) {
 	s.t.Helper()
 	for start, end := s.now, s.now+millis; s.now < end; {
 		step := end - s.now
-		for _, h := range [...]*timers{&s.s.timers, &s.s.volatile.timers} {
+		for _, h := range [...]*timers{&s.s.state.timers, &s.s.state.volatile.timers} {
 			if _, at := h.next(); at != 0 {
 				step = min(step, max(at-s.now, 1))
 			}
 		}
 		if len(s.waiting) > 0 {
-			step = min(step, rethinkEvery.Milliseconds())
+			step = min(step, rematchEvery.Milliseconds())
 		}
 		s.pass(step)
 		s.dispatch(fmt.Sprintf("after %v, ", time.Duration(s.now-start)*time.Millisecond))
@@ -410,25 +446,26 @@ func (s *script) passTime(millis int64) {
 
 // dispatch gives tasks to the agents that wait. Then it says which tasks have changed.
 func (s *script) dispatch(when string) {
-	for turns := ^uint64(0); turns != s.s.turns; {
-		turns = s.s.turns
-		for s.s.dispatch(true) {
+	for turns := ^uint64(0); turns != s.dispatcher.turns; {
+		turns = s.dispatcher.turns
+		s.finishTraining()
+		for s.dispatcher.dispatch(true) {
 		}
 		s.waiting = slices.DeleteFunc(s.waiting, func(p *poll) bool {
 			if len(p.chosen) > 0 {
-				_, err := s.s.grantAll(background, p, 0)
+				_, err := s.s.grantAll(background, s.dispatcher, p, 0)
 				s.must(err)
 			}
 			return len(p.chosen) > 0
 		})
 	}
-	tasks := make([]vectord.Task, len(s.names))
+	tasks := make([]api.Task, len(s.names))
 	for i, name := range s.names {
 		tasks[i], _ = s.s.Task(s.tasks[name].id) // stays empty if the task is no longer kept
 		tasks[i].Type = name
 	}
 	// In the order in which they were leased.
-	slices.SortStableFunc(tasks, func(a, b vectord.Task) int { return cmp.Compare(a.LeaseID, b.LeaseID) })
+	slices.SortStableFunc(tasks, func(a, b api.Task) int { return cmp.Compare(a.LeaseID, b.LeaseID) })
 	for i := range tasks {
 		t := &tasks[i]
 		last := s.tasks[t.Type]
@@ -440,23 +477,23 @@ func (s *script) dispatch(when string) {
 	}
 }
 
-func (s *script) describe(t *vectord.Task) string {
+func (s *script) describe(t *api.Task) string {
 	switch {
 	case t.Status == 0:
 		return "no longer kept"
 	case t.CancelRequested:
 		return t.Agent + " is asked to stop"
-	case t.Status == vectord.TaskRunning:
+	case t.Status == api.TaskRunning:
 		return fmt.Sprintf("%s gets it, attempt %d", t.Agent, t.Attempt)
-	case t.Status == vectord.TaskScheduled:
+	case t.Status == api.TaskScheduled:
 		return fmt.Sprintf("scheduled in %v", time.Duration(int64(t.RunAt)-s.now)*time.Millisecond)
-	case t.Error != nil && t.Status != vectord.TaskCompleted:
+	case t.Error != nil && t.Status != api.TaskCompleted:
 		return fmt.Sprintf("%s, %s", t.Status, t.Error.Code)
 	}
 	return t.Status.String()
 }
 
-func (s *script) explain(d *vectord.Decision) {
+func (s *script) explain(d *api.Decision) {
 	for _, c := range d.Candidates {
 		if c.AgentID == d.AgentID {
 			c.Reason = "chosen"

@@ -5,43 +5,36 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/clock"
-	"github.com/vectord/vectord/scheduler/format"
-	"github.com/vectord/vectord/scheduler/listing"
-	"github.com/vectord/vectord/scheduler/ready"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/sorted"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
 
 // task is a task in memory: one that has not ended, or one that was read from its rows. A durable
 // task has two rows: the body holds the task as it was submitted, and the header holds the fields
 // that change later.
 type task struct {
-	id    vectord.TaskID
+	id    api.TaskID
+	Seq   uint64 // its position in the order of submission; taskDispatch has a copy
 	queue *queue
-	new   vectord.NewTask
+	new   api.NewTask
 	size  int // bytes of the body
-	format.Header
-	ready.Item[*task] // its place in queue.ready
+	commands.Header
 
 	// Derived from the fields above.
-	terms            []listing.Term // of the fields that its queue indexes
+	terms            []taskindex.Term // of the fields that its queue indexes
 	openDependencies int
-	woken            bool   // it is blocked, but can fail or go on now; see wake
-	doom             *cause // why it must fail, if it is woken
-	timer            int64  // its key in the timers; 0: it is not there
-	keptAt           int32  // its index in volatile.order, if it is in volatile.done
-	stale            bool   // the terms are those of earlier index_fields
-	spilled          bool   // the payload and the metadata are only in the body's row
+	woken            bool     // it is blocked, but can fail or go on now; see wake
+	doom             *cause   // why it must fail, if it is woken
+	timer            int64    // its key in the timers; 0: it is not there
+	keptAt           int32    // its index in volatile.order, if it is in volatile.done
+	stale            bool     // the terms are those of earlier index_fields
+	spilled          bool     // the payload and the metadata are only in the body's row
+	failedBy         []string // agents whose attempts have failed since the last start or redrive
 
-	// The dispatcher's fields.
-	routed bool // whether comparison is set
-	fresh  bool // whether it is in queue.fresh
-	comparison
-	chosenBy *poll // last poll that chose it; only this poll may make it ready again
-	steps    int   // how often its similarity margin was widened
-	widenAt  int64
-	waiting  string   // why it waits, as shown to clients
-	failedBy []string // agents whose attempts have failed since the last start or redrive
+	taskDispatch
 }
 
 // blankTasks allocates tasks. Call it without the lock, because an allocation waits for memory and
@@ -62,6 +55,9 @@ func (x *tx) newTask() (t *task) {
 	return t
 }
 
+// key sorts tasks in the order of submission.
+func (t *task) key() sorted.Key { return sorted.Key{Seq: t.Seq} }
+
 // limit returns the maximum number of attempts.
 func (t *task) limit() int {
 	if t.new.MaxAttempts > 0 {
@@ -74,19 +70,11 @@ func (t *task) priority() int {
 	if t.new.Priority != nil {
 		return *t.new.Priority
 	}
-	return format.DefaultPriority
+	return commands.DefaultPriority
 }
-
-// constrained reports whether the task may only go to certain agents.
-func (t *task) constrained() bool {
-	return len(t.new.Vector) > 0 || len(t.new.Tags) > 0 || t.new.AgentID != "" || t.queue.config.TagFlag != "" || t.prefers()
-}
-
-// prefers reports whether some agents should get the task rather than others.
-func (t *task) prefers() bool { return t.Preferred != "" || len(t.failedBy) > 0 }
 
 // selectedBy reports whether c selects the task. It ignores the filter of c.
-func (t *task) selectedBy(c *vectord.TaskScroll) bool {
+func (t *task) selectedBy(c *api.TaskScroll) bool {
 	return (c.Queue == "" || t.queue.name == c.Queue) &&
 		(c.Agent == "" || t.Agent == c.Agent) &&
 		(c.Type == "" || t.new.Type == c.Type) &&
@@ -106,11 +94,11 @@ func (t *task) due(j clock.Jump) int64 {
 		}
 	}
 	switch t.Status {
-	case vectord.TaskQueued:
+	case api.TaskQueued:
 		sooner(int64(t.new.Deadline))
-	case vectord.TaskScheduled:
+	case api.TaskScheduled:
 		sooner(t.RunAt)
-	case vectord.TaskRunning:
+	case api.TaskRunning:
 		sooner(t.LeaseExpires)
 		sooner(t.CancelBy)
 		if t.new.TimeoutSeconds > 0 {
@@ -120,37 +108,33 @@ func (t *task) due(j clock.Jump) int64 {
 	return due
 }
 
-// public fills the empty p with the task as clients see it. p shares memory with t, but no later
-// change of t affects it.
-func (t *task) public(p *vectord.Task) {
-	p.ID, p.Queue, p.Durable, p.WaitingReason = t.id, t.queue.name, t.queue.durable(), t.waiting
+// public fills the empty p with the task as clients see it, except for its waiting reason. p shares
+// memory with t, but no later change of t affects it.
+func (t *task) public(p *api.Task) {
+	p.ID, p.Queue, p.Durable = t.id, t.queue.name, t.queue.durable()
 	p.NewTask = t.new
 	t.Public(p)
-	if t.Queued() && t.queue.ready.Held(&t.Item) {
-		p.WaitingReason = "limit of the fairness key"
-	}
-	if t.Status != vectord.TaskQueued {
-		p.WaitingReason = ""
-	}
 }
 
 // withAttempts returns the public task with its attempts.
-func (t *task) withAttempts() (p vectord.Task) {
+func (t *task) withAttempts() (p api.Task) {
 	t.public(&p)
 	p.Attempts = t.Attempts()
 	return p
 }
 
-// attemptEnded adds the current attempt to the earlier ones. It is only called if the task does not
-// end with the attempt. The caller saves the task.
-func (x *tx) attemptEnded(t *task, outcome vectord.AttemptOutcome, failure *vectord.TaskError) {
-	x.keepAttempt(t, vectord.Attempt{Number: t.Attempt, AgentID: t.Agent, StartedAt: vectord.Timestamp(t.Started),
-		EndedAt: vectord.Timestamp(x.now), Outcome: outcome, Error: failure})
+// spills reports whether a task should not keep its payload and metadata in memory, because they
+// are large or because the task waits beyond the queue's max_depth.
+func (t *task) spills() bool {
+	return t.queue.durable() && (t.queue.waiting > t.queue.config.MaxDepth || len(t.new.Payload)+len(t.new.Metadata) > commands.LargeBodyBytes)
 }
 
-func (x *tx) keepAttempt(t *task, a vectord.Attempt) {
-	if x.s.rules >= attemptRules {
-		t.KeepAttempt(a)
+func (t *task) spill() { t.new.Payload, t.new.Metadata, t.spilled = nil, nil, true }
+
+// spillSoon spills a task, if it should, as soon as readers can see its rows.
+func (s *state) spillSoon(t *task) {
+	if t.spills() {
+		s.spilling = append(s.spilling, t)
 	}
 }
 
@@ -158,8 +142,8 @@ func sortTasks(tasks []*task) {
 	slices.SortFunc(tasks, func(a, b *task) int { return cmp.Compare(a.Seq, b.Seq) })
 }
 
-func idsOf(tasks []*task) []vectord.TaskID {
-	ids := make([]vectord.TaskID, len(tasks))
+func idsOf(tasks []*task) []api.TaskID {
+	ids := make([]api.TaskID, len(tasks))
 	for i, t := range tasks {
 		ids[i] = t.id
 	}

@@ -4,10 +4,11 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/clock"
-	"github.com/vectord/vectord/scheduler/format"
-	"github.com/vectord/vectord/scheduler/listing"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -28,19 +29,50 @@ const (
 )
 
 // Jump lets the time go forward to the entry's. Leases begin again, as after an election.
-func (s *Scheduler) Jump(b *storage.Batch, e vectord.Entry, j clock.Jump) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.resume(b, e, max(s.lastTime, e.Time), j)
+func (s *Scheduler) Jump(b *storage.Batch, e logentry.Entry, j clock.Jump) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	s.state.resume(b, e, max(s.state.lastTime, e.Time), j)
+	s.timeChanged(e.Time)
 }
 
 // Rewind lets the time go back from the time from to the entry's. Leases begin again. The
 // caller then calls Mend for the tasks that wait, and for the states.
-func (s *Scheduler) Rewind(b *storage.Batch, e vectord.Entry, from int64, j clock.Jump) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (s *Scheduler) Rewind(b *storage.Batch, e logentry.Entry, from int64, j clock.Jump) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	s.state.rewind(b, e, from, j)
+	s.timeChanged(e.Time)
+}
+
+// Confirm ends the hold after a jump.
+func (s *Scheduler) Confirm() {
+	s.state.Lock()
+	defer s.state.Unlock()
+	s.state.setJump(clock.Jump{})
+	s.timeChanged(s.now())
+}
+
+// Mend changes some of the tasks and states that were last changed at a time after the entry's,
+// because the log has since gone back by the given milliseconds. It reports whether more are left.
+func (s *Scheduler) Mend(b *storage.Batch, e logentry.Entry, rewound int64) (more bool, err error) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	defer s.timeChanged(e.Time)
+	return s.state.mend(b, e, rewound)
+}
+
+// timeChanged tells the leader's services that their times are outdated. The state's lock must be
+// held.
+func (s *Scheduler) timeChanged(now int64) {
+	if l := s.leads.Load(); l != nil {
+		l.dispatcher.timeChanged(now)
+		l.driver.kick()
+	}
+}
+
+func (s *state) rewind(b *storage.Batch, e logentry.Entry, from int64, j clock.Jump) {
 	s.resume(b, e, from, j)
-	s.flagsDue = 0
 	x := &tx{s: s, now: e.Time}
 	for _, t := range s.ordered(func(t *task) bool { return !t.queue.durable() && t.fromFuture(x.now) }) {
 		_ = x.mend(t, from-e.Time) // only durable tasks are read from the store
@@ -48,10 +80,10 @@ func (s *Scheduler) Rewind(b *storage.Batch, e vectord.Entry, from int64, j cloc
 }
 
 // resume goes on at the time of the entry, as if no time had passed since the time from.
-func (s *Scheduler) resume(b *storage.Batch, e vectord.Entry, from int64, j clock.Jump) {
+func (s *state) resume(b *storage.Batch, e logentry.Entry, from int64, j clock.Jump) {
 	s.lastTime, s.volatile.time = e.Time, e.Time
 	x := &tx{s: s, batch: b, index: e.Index, now: e.Time}
-	for _, t := range s.ordered(func(t *task) bool { return t.Status == vectord.TaskRunning }) {
+	for _, t := range s.ordered(func(t *task) bool { return t.Status == api.TaskRunning }) {
 		t.LeaseExpires = x.now + max(t.LeaseExpires-from, int64(t.LeaseSeconds)*1000)
 		if t.CancelBy != 0 {
 			t.CancelBy = x.now + max(t.CancelBy-from, 0)
@@ -64,19 +96,11 @@ func (s *Scheduler) resume(b *storage.Batch, e vectord.Entry, from int64, j cloc
 	}
 	for _, a := range s.agents {
 		a.seen(x.now)
-		a.busyAt, a.idleAt = min(a.busyAt, x.now), min(a.idleAt, x.now)
 	}
 	s.setJump(j)
 }
 
-// Confirm ends the hold after a jump.
-func (s *Scheduler) Confirm() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.setJump(clock.Jump{})
-}
-
-func (s *Scheduler) setJump(j clock.Jump) {
+func (s *state) setJump(j clock.Jump) {
 	s.timers.jump, s.volatile.timers.jump = j, j
 	for _, t := range s.tasks {
 		switch {
@@ -87,14 +111,6 @@ func (s *Scheduler) setJump(j clock.Jump) {
 			s.volatile.timers.set(t)
 		}
 	}
-	s.wakeDriver()
-}
-
-// holds reports whether the hold after a jump lasts.
-func (s *Scheduler) holds() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.timers.jump.Holds(s.now())
 }
 
 // deadline returns when the task fails for being late, 0 for never.
@@ -108,17 +124,13 @@ func (t *task) deadline(j clock.Jump) int64 {
 
 // park keeps a queued task from agents until the hold ends.
 func (x *tx) park(t *task) {
-	x.set(t, vectord.TaskScheduled)
+	x.set(t, api.TaskScheduled)
 	t.RunAt = x.s.timers.jump.Until
 	x.save(t)
 	x.event(t, "scheduled")
 }
 
-// Mend changes some of the tasks and states that were last changed at a time after the entry's,
-// because the log has since gone back by the given milliseconds. It reports whether more are left.
-func (s *Scheduler) Mend(b *storage.Batch, e vectord.Entry, rewound int64) (more bool, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (s *state) mend(b *storage.Batch, e logentry.Entry, rewound int64) (more bool, err error) {
 	s.lastTime = max(s.lastTime, e.Time)
 	x := &tx{s: s, batch: b, index: e.Index, now: s.lastTime}
 	tasks := s.ordered(func(t *task) bool { return t.queue.durable() && t.fromFuture(x.now) })
@@ -132,8 +144,7 @@ func (s *Scheduler) Mend(b *storage.Batch, e vectord.Entry, rewound int64) (more
 		}
 		bytes += t.size + len(t.Progress) + len(t.InputRequest) + len(t.InputAnswer)
 	}
-	s.wakeDriver()
-	return len(tasks) > 0 || s.states.Mend(b, x.now, mendItemsMax), nil
+	return len(tasks) > 0 || s.shared.Mend(b, x.now, mendItemsMax), nil
 }
 
 func (t *task) fromFuture(now int64) bool { return max(t.Created, t.Updated) > now }
@@ -141,8 +152,8 @@ func (t *task) fromFuture(now int64) bool { return max(t.Created, t.Updated) > n
 // mend lets the wait of a task begin again now.
 func (x *tx) mend(t *task, rewound int64) error {
 	parked := t.new.Deadline != 0 && int64(t.new.Deadline) <= t.Updated
-	backoff := t.RunAt != int64(t.new.RunAt) && !parked
-	pause := t.RunAt - t.Updated
+	retrying := t.RunAt != int64(t.new.RunAt) && !parked
+	backoff := t.RunAt - t.Updated
 	// A task stores its delay as a run_at. If this is hardly later than a wrong time of submission,
 	// it comes from this time and not from a client's calendar.
 	if delay := int64(t.new.RunAt) - t.Created; t.Created > x.now && delay > 0 && delay < rewound &&
@@ -156,10 +167,10 @@ func (x *tx) mend(t *task, rewound int64) error {
 	}
 	t.Created, t.Updated, t.Started = min(t.Created, x.now), min(t.Updated, x.now), min(t.Started, x.now)
 	switch {
-	case t.Status == vectord.TaskScheduled && backoff:
-		t.RunAt = x.now + pause
+	case t.Status == api.TaskScheduled && retrying:
+		t.RunAt = x.now + backoff
 		x.save(t)
-	case t.Status == vectord.TaskScheduled, t.Status == vectord.TaskQueued:
+	case t.Status == api.TaskScheduled, t.Status == api.TaskQueued:
 		x.unblock(t)
 	default:
 		x.save(t)
@@ -169,17 +180,17 @@ func (x *tx) mend(t *task, rewound int64) error {
 
 // setRunAt replaces the run_at with which a task was submitted.
 func (x *tx) setRunAt(t *task, at int64) (err error) {
-	t.new.RunAt = vectord.Timestamp(at)
+	t.new.RunAt = api.Timestamp(at)
 	if !t.queue.durable() {
 		return nil
 	}
-	n, err := listing.Body(x.batch.Reader, t.id)
+	n, err := taskindex.Body(x.batch.Reader, t.id)
 	if err != nil {
 		return err
 	}
 	n.RunAt = t.new.RunAt
-	body := format.AppendBody(nil, &n)
+	body := commands.AppendBody(nil, &n)
 	t.size = len(body)
-	x.batch.PutRow(format.TableBody, t.id[:], body)
+	x.batch.PutRow(commands.TableBody, t.id[:], body)
 	return nil
 }

@@ -1,8 +1,11 @@
 package scheduler
 
 import (
+	"fmt"
+
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/clock"
-	"github.com/vectord/vectord/scheduler/sorted"
+	"github.com/vectord/vectord/scheduler/internal/sorted"
 )
 
 // timers sorts the tasks with a timer by the time of the timer. Tasks with the same time are in the
@@ -28,9 +31,56 @@ func (h *timers) next() (*task, int64) {
 	return t, key.At
 }
 
-func (s *Scheduler) timersOf(t *task) *timers {
+func (s *state) timersOf(t *task) *timers {
 	if t.queue.durable() {
 		return &s.timers
 	}
 	return &s.volatile.timers
+}
+
+// advance handles the timers that are due, as far as the budget allows.
+func (x *tx) advance(h *timers) error { return x.fire(h, x.now) }
+
+func (x *tx) fire(h *timers, until int64) error {
+	for {
+		t, at := h.next()
+		if t == nil || at > until || t.queue.durable() && x.exhausted() {
+			return nil
+		}
+		if err := x.expire(t); err != nil {
+			return err
+		}
+	}
+}
+
+// expire handles the due timer of a task.
+func (x *tx) expire(t *task) error {
+	due := func(at int64) bool { return at != 0 && at <= x.now }
+	switch {
+	case t.doom != nil:
+		return x.end(t, api.TaskFailed, dependencyFailed(t.doom.id, t.doom.status))
+	case t.queue.deleting:
+		return x.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorQueueDeleted})
+	case t.woken:
+		x.unblock(t)
+		return nil
+	case due(t.deadline(x.s.timers.jump)):
+		return x.end(t, api.TaskFailed,
+			&api.TaskError{Code: api.ErrorDeadline, Message: "not completed by " + t.new.Deadline.String()})
+	case t.Status == api.TaskQueued: // a jump of the time has postponed its deadline
+		x.park(t)
+		return nil
+	case t.Status == api.TaskScheduled:
+		x.queue(t)
+		return nil
+	case due(t.CancelBy):
+		return x.end(t, api.TaskCancelled, nil)
+	case due(t.LeaseExpires):
+		x.s.metrics.leaseExpired()
+		return x.fail(t, api.TaskError{Code: api.ErrorLeaseExpired,
+			Message: fmt.Sprintf("agent %s did not extend its lease", t.Agent)}, false, 0)
+	default:
+		return x.fail(t, api.TaskError{Code: api.ErrorTimeout,
+			Message: fmt.Sprintf("the attempt took longer than %d s", t.new.TimeoutSeconds)}, false, -1)
+	}
 }

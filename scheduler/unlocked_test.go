@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // TestComparedWithoutLock lets agents poll, drain and register again while the dispatcher compares
@@ -13,10 +13,10 @@ import (
 // without the lock.
 func TestComparedWithoutLock(t *testing.T) {
 	s := start(t)
-	must(t, s.PutQueue(background, "q", vectord.DefaultQueueConfig()))
+	must(t, s.PutQueue(background, "q", api.DefaultQueueConfig()))
 	const agents, rounds = 300, 15
-	config := func(i int) vectord.AgentConfig {
-		return vectord.AgentConfig{Queues: []string{"q"}, Capabilities: []string{"a"}, Capacity: 1000,
+	config := func(i int) api.AgentConfig {
+		return api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{"a"}, Capacity: 1000,
 			Vectors: [][]float32{{float32(i), agents}}}
 	}
 	for i := range agents {
@@ -34,16 +34,16 @@ func TestComparedWithoutLock(t *testing.T) {
 	}
 	for worker := range 4 {
 		run(func(i int) error {
-			_, err := s.Lease(background, vectord.LeaseRequest{AgentID: fmt.Sprint(worker), MaxTasks: 1, WaitMS: 20})
+			_, err := s.Lease(background, api.LeaseRequest{AgentID: fmt.Sprint(worker), MaxTasks: 1, WaitMS: 20})
 			return err
 		})
 	}
 	run(func(i int) error { return s.DrainAgent(background, "299", i%2 == 0) })
 	run(func(i int) error { return s.RegisterAgent(background, "298", config(i)) })
 	run(func(i int) error {
-		tasks := make([]vectord.NewTask, 100)
+		tasks := make([]api.NewTask, 100)
 		for j := range tasks {
-			tasks[j] = vectord.NewTask{Vector: []float32{float32(i), float32(j + 1)}, Tags: []string{"a"}}
+			tasks[j] = api.NewTask{Vector: []float32{float32(i), float32(j + 1)}, Tags: []string{"a"}}
 		}
 		_, err := s.Submit(background, "q", tasks)
 		return err

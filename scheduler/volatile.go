@@ -1,8 +1,8 @@
 package scheduler
 
 import (
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/scheduler/format"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // volatileDoneMax is how many terminal tasks are kept in memory so that clients can read their
@@ -20,23 +20,22 @@ const volatileNumbers = 1 << 63
 // volatile holds the data about tasks that are kept in memory alone.
 type volatile struct {
 	timers    timers
-	done      map[vectord.TaskID]*task // terminal tasks
-	order     []endedTask              // the tasks in done in the order of their end, as a ring buffer with gaps
-	at        int                      // index in order for the next task
-	decisions map[vectord.TaskID][]*vectord.Decision
-	keys      map[volatileKey]format.SubmittedEarlier
+	done      map[api.TaskID]*task // terminal tasks
+	order     []endedTask          // the tasks in done in the order of their end, as a ring buffer with gaps
+	at        int                  // index in order for the next task
+	decisions map[api.TaskID][]*api.Decision
+	keys      map[volatileKey]commands.SubmittedEarlier
 	last      uint64  // last number given out
 	time      int64   // time of the last change
 	ended     []*task // tasks that have ended since the last call of takeEnded
-	driven    int64   // when the driver will check the timers next; 0: not soon
 }
 
 // endedTask lets drop remove a terminal task without reading the task, which has long left the
 // processor's caches. The zero value is a gap.
 type endedTask struct {
-	id     vectord.TaskID
+	id     api.TaskID
 	queue  *queue
-	status vectord.TaskStatus
+	status api.TaskStatus
 }
 
 type volatileKey struct {
@@ -46,7 +45,7 @@ type volatileKey struct {
 
 // init makes sure that new numbers are greater than those that earlier processes have given.
 func (v *volatile) init(now int64) {
-	v.done, v.decisions, v.keys = map[vectord.TaskID]*task{}, map[vectord.TaskID][]*vectord.Decision{}, map[volatileKey]format.SubmittedEarlier{}
+	v.done, v.decisions, v.keys = map[api.TaskID]*task{}, map[api.TaskID][]*api.Decision{}, map[volatileKey]commands.SubmittedEarlier{}
 	v.last = volatileNumbers | uint64(now)<<20
 }
 
@@ -56,7 +55,7 @@ func (v *volatile) number() uint64 {
 }
 
 // keep adds a terminal task, and drops the oldest one if there are too many.
-func (v *volatile) keep(s *Scheduler, t *task) {
+func (v *volatile) keep(s *state, t *task) {
 	if v.at == len(v.order) {
 		v.order = append(v.order, endedTask{})
 	}
@@ -84,8 +83,16 @@ func (v *volatile) drop(at int) {
 	}
 }
 
-func (v *volatile) decide(t *task, decision *vectord.Decision) {
+func (v *volatile) decide(t *task, decision *api.Decision) {
 	if decision != nil {
 		v.decisions[t.id] = append(v.decisions[t.id], decision)
 	}
+}
+
+// takeEnded returns the tasks that have ended since the last call. It only returns tasks that are
+// kept in memory alone.
+func (v *volatile) takeEnded() []*task {
+	ended := v.ended
+	v.ended = nil
+	return ended
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // TestTaskResults waits for the first of two tasks, and then for both.
@@ -13,16 +13,16 @@ func TestTaskResults(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	h.agent("a", 2, "q")
-	ids := []vectord.TaskID{h.accepted("q", vectord.NewTask{}), h.accepted("q", vectord.NewTask{})}
+	ids := []api.TaskID{h.accepted("q", api.NewTask{}), h.accepted("q", api.NewTask{})}
 	held := h.lease("a", 2)
-	wait := func(ctx context.Context, one bool) chan []vectord.TaskStatus {
-		statuses := make(chan []vectord.TaskStatus, 1)
+	wait := func(ctx context.Context, one bool) chan []api.TaskStatus {
+		statuses := make(chan []api.TaskStatus, 1)
 		go func() {
 			tasks, err := h.s.TaskResults(ctx, ids, one)
 			if err != nil {
 				t.Error(err)
 			}
-			var got []vectord.TaskStatus
+			var got []api.TaskStatus
 			for i := range tasks {
 				got = append(got, tasks[i].Status)
 			}
@@ -30,7 +30,7 @@ func TestTaskResults(t *testing.T) {
 		}()
 		return statuses
 	}
-	want := func(got []vectord.TaskStatus, want ...vectord.TaskStatus) {
+	want := func(got []api.TaskStatus, want ...api.TaskStatus) {
 		t.Helper()
 		if !slices.Equal(got, want) {
 			t.Errorf("the tasks are %v, want %v", got, want)
@@ -38,18 +38,18 @@ func TestTaskResults(t *testing.T) {
 	}
 	gone, cancel := context.WithCancel(background)
 	cancel()
-	want(<-wait(gone, false), vectord.TaskRunning, vectord.TaskRunning)
+	want(<-wait(gone, false), api.TaskRunning, api.TaskRunning)
 	first, both := wait(background, true), wait(background, false)
 	h.complete(held[1])
-	want(<-first, vectord.TaskRunning, vectord.TaskCompleted)
-	want(<-wait(background, true), vectord.TaskRunning, vectord.TaskCompleted)
+	want(<-first, api.TaskRunning, api.TaskCompleted)
+	want(<-wait(background, true), api.TaskRunning, api.TaskCompleted)
 	h.complete(held[0])
-	want(<-both, vectord.TaskCompleted, vectord.TaskCompleted)
-	want(<-wait(background, false), vectord.TaskCompleted, vectord.TaskCompleted)
+	want(<-both, api.TaskCompleted, api.TaskCompleted)
+	want(<-wait(background, false), api.TaskCompleted, api.TaskCompleted)
 	if len(h.s.waiters) > 0 {
 		t.Errorf("%d tasks still have waiters", len(h.s.waiters))
 	}
-	if _, err := h.s.TaskResults(background, append(ids, vectord.TaskID{1}), false); vectord.CodeOf(err) != vectord.CodeTaskNotFound {
+	if _, err := h.s.TaskResults(background, append(ids, api.TaskID{1}), false); api.CodeOf(err) != api.CodeTaskNotFound {
 		t.Errorf("an unknown task: %v", err)
 	}
 }

@@ -14,25 +14,25 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/admission"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/requests"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // busyModel is a model whose searches pass a gate that admits one at a time. They run until the
 // test lets them find something or their request ends.
 type busyModel struct {
-	*model.Model
+	*oracle.Model
 	gate     *admission.Gate
 	searches chan int // gets the limit of each query when its search begins
 	found    chan struct{}
 	writes   chan struct{} // if set, writes block
 }
 
-func (b *busyModel) Search(ctx context.Context, _ string, q vectord.Query) ([]vectord.Hit, error) {
+func (b *busyModel) Search(ctx context.Context, _ string, q api.Query) ([]api.Hit, error) {
 	_, leave, err := b.gate.Enter(ctx, admission.Heavy)
 	if err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func (b *busyModel) Search(ctx context.Context, _ string, q vectord.Query) ([]ve
 	}
 }
 
-func (b *busyModel) Write(ctx context.Context, name string, ops []vectord.Operation, o vectord.WriteOptions) ([]vectord.UpdateResult, error) {
+func (b *busyModel) Write(ctx context.Context, name string, ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error) {
 	if b.writes != nil {
 		b.writes <- struct{}{}
 		<-b.found
@@ -57,11 +57,11 @@ func (b *busyModel) Write(ctx context.Context, name string, ops []vectord.Operat
 }
 
 func newBusyModel() *busyModel {
-	return &busyModel{Model: model.New(), gate: admission.New(1, nil), searches: make(chan int, 1000),
+	return &busyModel{Model: oracle.New(), gate: admission.New(1, nil), searches: make(chan int, 1000),
 		found: make(chan struct{})}
 }
 
-// search sends a query and does not wait for the answer.
+// search sends a query and does not wait for the response.
 func (h *harness) search(limit int) net.Conn {
 	h.t.Helper()
 	c := h.idle()
@@ -80,11 +80,11 @@ func TestSearchesOfClientsThatLeft(t *testing.T) {
 	var clients []net.Conn
 	for i := range 4 {
 		clients = append(clients, h.search(i+1))
-		eventually.True(t, "the search to be in line",
+		testutil.Eventually(t, "the search to be in line",
 			func() bool { return len(b.searches) == 1 && b.gate.Waiting(admission.Heavy) == i })
 	}
 	clients[1].Close() // its search is waiting
-	eventually.True(t, "the second search to leave the line",
+	testutil.Eventually(t, "the second search to leave the line",
 		func() bool { return b.gate.Waiting(admission.Heavy) == 2 })
 	clients[0].Close() // its search is running
 	var ran []int
@@ -97,14 +97,14 @@ func TestSearchesOfClientsThatLeft(t *testing.T) {
 	if want := []int{1, 3, 4}; !slices.Equal(ran, want) {
 		t.Errorf("searches %v ran, want %v", ran, want)
 	}
-	eventually.True(t, "all to be over", func() bool { return h.srv.calls.Load() == 0 && h.srv.options.Memory.Used() == 0 })
-	if h.srv.writes.Load() != 0 {
-		t.Errorf("%d writes are counted", h.srv.writes.Load())
+	testutil.Eventually(t, "all to be over", func() bool { return h.srv.limiter.calls.Load() == 0 && h.srv.options.Memory.Used() == 0 })
+	if h.srv.limiter.writes.Load() != 0 {
+		t.Errorf("%d writes are counted", h.srv.limiter.writes.Load())
 	}
 }
 
 // TestForwardedSearchOfClientThatLeft checks that the leader ends a search when the node that has
-// forwarded it stops waiting for the answer.
+// forwarded it stops waiting for the response.
 func TestForwardedSearchOfClientThatLeft(t *testing.T) {
 	b := newBusyModel()
 	h := start(t, b, Options{Gate: b.gate, RequestTimeout: time.Hour})
@@ -112,34 +112,34 @@ func TestForwardedSearchOfClientThatLeft(t *testing.T) {
 	defer leave()
 	defer close(b.found)
 	go h.srv.ServeForwarded(ctx, []byte("POST /collections/c/points/query HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}"))
-	eventually.True(t, "the search to run", func() bool { return len(b.searches) == 1 })
+	testutil.Eventually(t, "the search to run", func() bool { return len(b.searches) == 1 })
 	leave()
-	eventually.True(t, "the search to end", func() bool { return h.srv.calls.Load() == 0 })
+	testutil.Eventually(t, "the search to end", func() bool { return h.srv.limiter.calls.Load() == 0 })
 }
 
-// TestRefusedSearch checks the answer to a client when the queue of searches is full.
+// TestRefusedSearch checks the response to a client when the queue of searches is full.
 func TestRefusedSearch(t *testing.T) {
 	b := newBusyModel()
 	h := start(t, b, Options{Gate: b.gate})
 	for n := range 257 {
 		h.search(n + 1)
-		eventually.True(t, "the search to be in line",
+		testutil.Eventually(t, "the search to be in line",
 			func() bool { return len(b.searches) == 1 && b.gate.Waiting(admission.Heavy) == n })
 	}
-	status, answer, header := h.send("POST", "/collections/c/points/query", strings.NewReader(`{"limit":1}`))
+	status, response, header := h.send("POST", "/collections/c/points/query", strings.NewReader(`{"limit":1}`))
 	want := "Too many requests: 256 other requests of this kind are waiting, which is the limit"
-	if status != 429 || header.Get("Retry-After") != "1" || result(t, answer) != want {
-		t.Errorf("%d, again after %q s: %s", status, header.Get("Retry-After"), answer)
+	if status != 429 || header.Get("Retry-After") != "1" || result(t, response) != want {
+		t.Errorf("%d, again after %q s: %s", status, header.Get("Retry-After"), response)
 	}
 }
 
-// floodedModel is a model whose searches and writes make many light reads.
-type floodedModel struct {
-	*model.Model
+// overloadedModel is a model whose searches and writes make many light reads.
+type overloadedModel struct {
+	*oracle.Model
 	gate *admission.Gate
 }
 
-func (m floodedModel) work(ctx context.Context) error {
+func (m overloadedModel) work(ctx context.Context) error {
 	for begin := time.Now(); time.Since(begin) < 50*time.Millisecond; {
 		_, leave, err := m.gate.Enter(ctx, admission.Light)
 		if err != nil {
@@ -152,12 +152,12 @@ func (m floodedModel) work(ctx context.Context) error {
 	return nil
 }
 
-func (m floodedModel) Search(ctx context.Context, _ string, _ vectord.Query) ([]vectord.Hit, error) {
+func (m overloadedModel) Search(ctx context.Context, _ string, _ api.Query) ([]api.Hit, error) {
 	return nil, m.work(ctx)
 }
 
-func (m floodedModel) Write(ctx context.Context, _ string, _ []vectord.Operation, _ vectord.WriteOptions) ([]vectord.UpdateResult, error) {
-	return make([]vectord.UpdateResult, 1), m.work(ctx)
+func (m overloadedModel) Write(ctx context.Context, _ string, _ []api.Operation, _ api.WriteOptions) ([]api.UpdateResult, error) {
+	return make([]api.UpdateResult, 1), m.work(ctx)
 }
 
 // TestFlood sends three requests at once over one connection, so that the later ones wait unread.
@@ -166,7 +166,7 @@ func TestFlood(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux tells when a request has arrived")
 	}
-	m := floodedModel{model.New(), admission.New(1, nil)}
+	m := overloadedModel{oracle.New(), admission.New(1, nil)}
 	h := start(t, m, Options{Gate: m.gate})
 	for range 100 {
 		go func() {
@@ -179,16 +179,16 @@ func TestFlood(t *testing.T) {
 	const format = "POST /collections/c/points/%s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s"
 	search, write := fmt.Sprintf(format, "query", 2, "{}"), fmt.Sprintf(format, "delete", 14, `{"points":[1]}`)
 	c := h.idle()
-	answers := bufio.NewReader(c)
+	responses := bufio.NewReader(c)
 	status := func() int {
-		answer, err := http.ReadResponse(answers, nil)
+		response, err := http.ReadResponse(responses, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer.Body.Close()
-		return answer.StatusCode
+		response.Body.Close()
+		return response.StatusCode
 	}
-	eventually.True(t, "a search to be refused", func() bool {
+	testutil.Eventually(t, "a search to be refused", func() bool {
 		if _, err := io.WriteString(c, write+write+search); err != nil {
 			t.Fatal(err)
 		}
@@ -204,7 +204,7 @@ func TestFlood(t *testing.T) {
 func TestWritesLockNobodyOut(t *testing.T) {
 	b := newBusyModel()
 	b.writes = make(chan struct{})
-	h := start(t, b, Options{MaxConcurrentCalls: 4, Memory: share.NewMemory(4 * firstBufferBytes)})
+	h := start(t, b, Options{MaxConcurrentCalls: 4, Memory: quota.NewMemory(4 * firstBufferBytes)})
 	defer close(b.found)
 	const write = `{"points":[1]}`
 	for range 3 {
@@ -212,7 +212,7 @@ func TestWritesLockNobodyOut(t *testing.T) {
 		if _, err := fmt.Fprintf(c, "POST /collections/c/points/delete?timeout=30 HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", len(write), write); err != nil {
 			t.Fatal(err)
 		}
-		eventually.Receive(t, "a write to wait", b.writes)
+		testutil.Receive(t, "a write to wait", b.writes)
 	}
 	h.refused(429, "POST", "/collections/c/points/delete", write,
 		"Too many requests: more than 3 requests at the same time that write")
@@ -223,7 +223,7 @@ func TestWritesLockNobodyOut(t *testing.T) {
 // bodies do not wait for them.
 func TestLargeBodiesWait(t *testing.T) {
 	gate := admission.New(1, nil)
-	h := start(t, model.New(), Options{Gate: gate})
+	h := start(t, oracle.New(), Options{Gate: gate})
 	h.ok("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`, "true")
 	_, leave, err := gate.Enter(t.Context(), admission.Upload)
 	if err != nil {
@@ -238,15 +238,15 @@ func TestLargeBodiesWait(t *testing.T) {
 			t.Error(err)
 			return
 		}
-		answer, err := h.http.Do(request)
+		response, err := h.http.Do(request)
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		answer.Body.Close()
-		status <- answer.StatusCode
+		response.Body.Close()
+		status <- response.StatusCode
 	}()
-	eventually.True(t, "the upload to wait", func() bool { return gate.Waiting(admission.Upload) == 1 })
+	testutil.Eventually(t, "the upload to wait", func() bool { return gate.Waiting(admission.Upload) == 1 })
 	h.ok("PUT", "/collections/c/points", `{"points":[{"id":2,"vector":[1,2]}]}`, "")
 	h.ok("POST", "/collections/c/points/count", `{}`, `{"count":1}`)
 	leave()
@@ -256,45 +256,45 @@ func TestLargeBodiesWait(t *testing.T) {
 }
 
 // reservingModel reserves memory for hits, like the engine.
-type reservingModel struct{ *model.Model }
+type reservingModel struct{ *oracle.Model }
 
-func (m *reservingModel) Search(ctx context.Context, name string, q vectord.Query) ([]vectord.Hit, error) {
+func (m *reservingModel) Search(ctx context.Context, name string, q api.Query) ([]api.Hit, error) {
 	hits, err := m.Model.Search(ctx, name, q)
 	for i := range hits {
-		if err := requests.ReserveAnswer(ctx, hits[i].Bytes()); err != nil {
+		if err := reqctx.ReserveResponse(ctx, hits[i].Bytes()); err != nil {
 			return nil, err
 		}
 	}
 	return hits, err
 }
 
-func (m *reservingModel) Scroll(ctx context.Context, name string, r vectord.ScrollRequest) (vectord.ScrollPage, error) {
+func (m *reservingModel) Scroll(ctx context.Context, name string, r api.ScrollRequest) (api.ScrollPage, error) {
 	page, err := m.Model.Scroll(ctx, name, r)
 	for i := range page.Points {
-		if err := requests.ReserveAnswer(ctx, page.Points[i].Bytes()); err != nil {
+		if err := reqctx.ReserveResponse(ctx, page.Points[i].Bytes()); err != nil {
 			return page, err
 		}
 	}
 	return page, err
 }
 
-// TestLargeAnswersInPieces checks that queries and ordered pages that are too large for one answer
-// are produced in pieces, with the same result.
-func TestLargeAnswersInPieces(t *testing.T) {
+// TestLargeResponsesInPieces checks that queries and ordered pages that are too large for one
+// response are produced in pieces, with the same result.
+func TestLargeResponsesInPieces(t *testing.T) {
 	m := largePoints(t, 100<<10)
-	if _, err := m.CreateFieldIndex(t.Context(), "c", "n", vectord.FieldSchema{Type: vectord.FieldInteger}, true); err != nil {
+	if _, err := m.CreateFieldIndex(t.Context(), "c", "n", api.FieldSchema{Type: api.FieldInteger}, true); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 100 {
-		op := vectord.Operation{Kind: vectord.OpSetPayload, IDs: []vectord.PointID{vectord.NumberID(uint64(i))},
+		op := api.Operation{Kind: api.OpSetPayload, IDs: []api.PointID{api.NumberID(uint64(i))},
 			Payload: fmt.Appendf(nil, `{"n":[%d,%d]}`, 100-i, i/7)}
-		if _, err := m.Write(t.Context(), "c", []vectord.Operation{op}, vectord.WriteOptions{}); err != nil {
+		if _, err := m.Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	took := regexp.MustCompile(`"time":[0-9.]+}$`)
 	whole, split := start(t, m, Options{}), start(t, &reservingModel{m},
-		Options{Memory: share.NewMemory(answerFactor*wholeBytes + pageReserve)})
+		Options{Memory: quota.NewMemory(responseFactor*wholeBytes + pageReserve)})
 	for _, request := range [][2]string{
 		{"query", `{"query":[1,2],"limit":100,"with_payload":true,"with_vector":true}`},
 		{"query", `{"query":{"order_by":"n"},"limit":150,"with_payload":true}`},
@@ -324,5 +324,5 @@ func TestLargeAnswersInPieces(t *testing.T) {
 			t.Errorf("%s: in pieces: %v", request, pieces)
 		}
 	}
-	eventually.True(t, "the memory to be given back", func() bool { return split.srv.options.Memory.Used() == 0 })
+	testutil.Eventually(t, "the memory to be given back", func() bool { return split.srv.options.Memory.Used() == 0 })
 }

@@ -2,18 +2,27 @@ package server
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// TestPermissionsInTheDocs compares the permissions in docs/API.md with those of the routes. It
-// only checks table rows with complete routes and a single permission.
+// TestPermissionsInTheDocs compares the permissions in docs/reference with those of the
+// routes. It only checks table rows with complete routes and a single permission.
 func TestPermissionsInTheDocs(t *testing.T) {
-	text, err := os.ReadFile("../docs/API.md")
+	pages, err := filepath.Glob("../docs/reference/*.md")
 	if err != nil {
 		t.Fatal(err)
+	}
+	var text []byte
+	for _, name := range pages {
+		page, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text = append(text, page...)
 	}
 	call := regexp.MustCompile("`([A-Z]+) (/[^`]*)`")
 	compared := 0

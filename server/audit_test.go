@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/internal/auth/token"
 )
 
 // TestAudit checks what the logs of a follower and its leader say about requests.

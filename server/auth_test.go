@@ -4,14 +4,15 @@ import (
 	"bytes"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // signed returns a signed token.
@@ -47,7 +48,7 @@ func TestEveryRouteDeclares(t *testing.T) {
 		named := strings.Contains(rt.path, "{name}")
 		f(named == (rt.scope == scopeCollection || rt.scope == scopeMemories),
 			"{name} and scopeCollection or scopeMemories belong together")
-		f(rt.scope == scopeChecked || rt.ofTasks() == (rt.scope == scopeTeam || rt.scope == scopeQueues),
+		f(rt.ofTasks() == slices.ContainsFunc(taskRoutes, func(o route) bool { return o.method == rt.method && o.path == rt.path }),
 			"routes that exist for each team are open to tokens for a team")
 		f(rt.scope != scopeListed || rt.needs == permissionRead, "lists are for reading")
 		f(rt.needs != permissionOpen || rt.scope == scopeServer && rt.method == "GET",
@@ -67,11 +68,11 @@ func TestEveryRouteDeclares(t *testing.T) {
 // TestPermissions sends every kind of credential to every route, and compares the outcome with what
 // the route declares.
 func TestPermissions(t *testing.T) {
-	h := start(t, model.New(), everyKey)
+	h := start(t, oracle.New(), everyKey)
 	exists := &token.Exists{Collection: "absent", Matches: []token.Match{{Key: "a", Value: []byte("1")}}}
 	// none: no valid credential; bad: an invalid token; closed: it only opens what smaller lists
 	const none, bad, closed permission = 0, 100, 101
-	ada := vectord.MemoryScope{UserID: "ada"}
+	ada := api.MemoryScope{UserID: "ada"}
 	smaller := map[string]func(rt *route) bool{
 		"token of memories, r": func(rt *route) bool { return rt.scope == scopeMemories && rt.needs == permissionRead },
 		"token of memories":    func(rt *route) bool { return rt.scope == scopeMemories },
@@ -135,14 +136,14 @@ func TestPermissions(t *testing.T) {
 			// Use a different header for each combination, so that every credential and every route
 			// is tested with all of them.
 			header := [][]string{{"api-key", c.text}, {"Authorization", "Bearer " + c.text}, {"Authorization", "bearer " + c.text}}[(i+j)%3]
-			status, answer, got := h.send(rt.method, path, strings.NewReader("{}"), header...)
+			status, response, got := h.send(rt.method, path, strings.NewReader("{}"), header...)
 			denied := 0
 			if status == 401 || status == 403 {
 				denied = status
 			}
 			if denied != want {
 				t.Errorf("%s %s with %s in %s: %d %s, want %d", rt.method, rt.path, c.name,
-					header[0], status, answer, want)
+					header[0], status, response, want)
 			} else if denied != 0 && plain != strings.HasPrefix(got.Get("Content-Type"), "text/plain") {
 				t.Errorf("%s %s with %s: %d as %s", rt.method, rt.path, c.name, status, got.Get("Content-Type"))
 			}
@@ -164,23 +165,23 @@ func TestPermissions(t *testing.T) {
 }
 
 func TestTokensNeedToBeSwitchedOn(t *testing.T) {
-	h := start(t, model.New(), Options{APIKey: "secret"})
-	if status, answer, _ := h.send("GET", "/collections", nil, "api-key", signed(t, "secret", token.Claims{Access: token.Manage})); status != 401 {
-		t.Errorf("%d %s", status, answer)
+	h := start(t, oracle.New(), Options{APIKey: "secret"})
+	if status, response, _ := h.send("GET", "/collections", nil, "api-key", signed(t, "secret", token.Claims{Access: token.Manage})); status != 401 {
+		t.Errorf("%d %s", status, response)
 	}
 	defer func() {
 		if recover() == nil {
 			t.Error("tokens were switched on without a key")
 		}
 	}()
-	New(model.New(), Options{ReadOnlyAPIKey: "look", JWTRBAC: true})
+	New(oracle.New(), Options{ReadOnlyAPIKey: "look", JWTRBAC: true})
 }
 
 // tenants returns a server with collections a and b, which have one point each, and an alias x for
 // a.
 func tenants(t *testing.T) *harness {
 	t.Helper()
-	h := start(t, model.New(), everyKey)
+	h := start(t, oracle.New(), everyKey)
 	h.key = "secret"
 	for _, c := range []string{"a", "b"} {
 		h.ok("PUT", "/collections/"+c, `{"vectors":{"size":1,"distance":"Dot"}}`, "true")
@@ -261,8 +262,8 @@ func TestAliasesAndTokens(t *testing.T) {
 	ofA, ofX := opening(t, "a", token.Read), opening(t, "x", token.Read)
 	read := func(key, name string, want int) {
 		t.Helper()
-		if status, answer, _ := h.send("GET", "/collections/"+name+"/points/1", nil, "api-key", key); status != want {
-			t.Errorf("%s: %d %s, want %d", name, status, answer, want)
+		if status, response, _ := h.send("GET", "/collections/"+name+"/points/1", nil, "api-key", key); status != want {
+			t.Errorf("%s: %d %s, want %d", name, status, response, want)
 		}
 	}
 	read(ofA, "a", 200)
@@ -286,8 +287,8 @@ func TestTokenThatBecomesValid(t *testing.T) {
 	h := tenants(t)
 	f := func(path string, want int) {
 		t.Helper()
-		if status, answer, _ := h.send("GET", path, nil, refusedHeader, refusedForCredential); status != want {
-			t.Errorf("%s: %d %s, want %d", path, status, answer, want)
+		if status, response, _ := h.send("GET", path, nil, refusedHeader, refusedForCredential); status != want {
+			t.Errorf("%s: %d %s, want %d", path, status, response, want)
 		}
 	}
 	f("/collections/a", 429)
@@ -301,7 +302,7 @@ func TestAccessLog(t *testing.T) {
 	o := everyKey
 	o.Logger = slog.New(slog.NewTextHandler(&lockedWriter{w: &logged, mu: &mu},
 		&slog.HandlerOptions{Level: slog.LevelDebug}))
-	h := start(t, model.New(), o)
+	h := start(t, oracle.New(), o)
 	text := signed(t, "secret", token.Claims{Subject: "ann\nbob",
 		Collections: []token.Collection{{Name: "a", Access: token.Read}}})
 	h.send("GET", "/collections/a", nil, "api-key", text)
@@ -336,7 +337,7 @@ func TestAccessLog(t *testing.T) {
 }
 
 func TestOnlyAReadOnlyKey(t *testing.T) {
-	h := start(t, model.New(), Options{ReadOnlyAPIKey: "look"})
+	h := start(t, oracle.New(), Options{ReadOnlyAPIKey: "look"})
 	if status, _, _ := h.send("DELETE", "/collections/c", nil); status != 401 {
 		t.Errorf("without a key: %d", status)
 	}

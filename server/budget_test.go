@@ -5,33 +5,33 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestAnswersAboutTasksAndStatesAreBounded fills the budget step by step, as slow readers do.
 func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
 	const size, budget = 300_000, 7 * 300_000
-	h, f := startTasks(t, Options{Memory: share.NewMemory(budget)})
+	h, f := startTasks(t, Options{Memory: quota.NewMemory(budget)})
 	value := strings.Repeat("x", size)
-	f.addTask(vectord.Task{ID: taskID(t, taskA), Queue: "q", Status: vectord.TaskQueued,
-		NewTask: vectord.NewTask{Payload: []byte(`"` + value + `"`)}})
+	f.addTask(api.Task{ID: taskID(t, taskA), Queue: "q", Status: api.TaskQueued,
+		NewTask: api.NewTask{Payload: []byte(`"` + value + `"`)}})
 	for _, key := range []string{"a", "b"} {
-		if _, err := f.PutState(t.Context(), key, []byte(value), vectord.StateWrite{}); err != nil {
+		if _, err := f.PutState(t.Context(), key, []byte(value), api.StateWrite{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	check := func(free int, method, path, body string, want int, part string) {
 		t.Helper()
-		h.srv.options.Memory.Overdraw(share.Owner, budget-free)
-		status, answer, _ := h.send(method, path, strings.NewReader(body))
-		if status != want || !strings.Contains(answer, part) {
-			t.Errorf("%s with %d bytes free: %d %.200s", path, free, status, answer)
+		h.srv.options.Memory.Overdraw(quota.Owner, budget-free)
+		status, response, _ := h.send(method, path, strings.NewReader(body))
+		if status != want || !strings.Contains(response, part) {
+			t.Errorf("%s with %d bytes free: %d %.200s", path, free, status, response)
 		}
-		h.srv.options.Memory.Return(share.Owner, budget-free)
-		eventually.True(t, "the memory to be given back", func() bool { return h.srv.options.Memory.Used() == 0 })
+		h.srv.options.Memory.Return(quota.Owner, budget-free)
+		testutil.Eventually(t, "the memory to be given back", func() bool { return h.srv.options.Memory.Used() == 0 })
 	}
 	check(budget, "POST", "/states/read", `{"keys":["a","none","b"]}`, 200, `"next_after":"none"`)
 	check(size, "POST", "/states/read", `{"keys":["a"]}`, 429, "")
@@ -41,7 +41,7 @@ func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
 	check(2*size, "GET", "/tasks/"+taskA, "", 200, value)
 }
 
-// TestChangesAreNotRefusedAfterwards checks the routes whose answers may carry leases.
+// TestChangesAreNotRefusedAfterwards checks the routes whose responses may carry leases.
 func TestChangesAreNotRefusedAfterwards(t *testing.T) {
 	for _, rt := range routes {
 		if (strings.HasSuffix(rt.path, "/lease") || strings.HasSuffix(rt.path, "/mcp")) && rt.refusable() {
@@ -52,36 +52,36 @@ func TestChangesAreNotRefusedAfterwards(t *testing.T) {
 
 func TestDecodedBodiesAreBounded(t *testing.T) {
 	const budget = 1 << 20
-	h := withPoints(t, Options{Memory: share.NewMemory(budget)})
+	h := withPoints(t, Options{Memory: quota.NewMemory(budget)})
 	f := func(ids, want int, part string) {
 		t.Helper()
 		body := `{"filter":{"must":[{"has_id":[` + strings.Repeat("1,", ids) + `1]}]}}`
-		if status, answer, _ := h.send("POST", countPath, strings.NewReader(body)); status != want || !strings.Contains(answer, part) {
-			t.Errorf("%d ids: %d %s", ids, status, answer)
+		if status, response, _ := h.send("POST", countPath, strings.NewReader(body)); status != want || !strings.Contains(response, part) {
+			t.Errorf("%d ids: %d %s", ids, status, response)
 		}
 	}
 	f(20_000, 413, "when decoded, at most 2097152 are accepted")
 	f(10_000, 200, "count")
-	h.srv.options.Memory.Overdraw(share.Owner, budget/2)
+	h.srv.options.Memory.Overdraw(quota.Owner, budget/2)
 	f(10_000, 429, "would exceed")
 	f(1000, 200, "count")
-	h.srv.options.Memory.Return(share.Owner, budget/2)
-	eventually.True(t, "the memory to be given back", func() bool { return h.srv.options.Memory.Used() == 0 })
+	h.srv.options.Memory.Return(quota.Owner, budget/2)
+	testutil.Eventually(t, "the memory to be given back", func() bool { return h.srv.options.Memory.Used() == 0 })
 }
 
 func TestSmallRequestsAreServedWhenMemoryIsFull(t *testing.T) {
 	h := withPoints(t, Options{})
-	h.srv.options.Memory.Overdraw(share.Owner, share.DefaultMemoryBytes)
+	h.srv.options.Memory.Overdraw(quota.Owner, quota.DefaultMemoryBytes)
 	h.ok("POST", countPath, "{}", `{"count":3}`)
 }
 
 func TestDecodedMCPMessagesAreBounded(t *testing.T) {
-	h := withPoints(t, Options{Memory: share.NewMemory(1 << 20),
-		MCP: func(w http.ResponseWriter, _ *http.Request, _ access.Caller, _ Scheduler) { w.WriteHeader(202) }})
+	h := withPoints(t, Options{Memory: quota.NewMemory(1 << 20),
+		MCP: func(w http.ResponseWriter, _ *http.Request, _ auth.Caller, _ Scheduler) { w.WriteHeader(202) }})
 	for objects, want := range map[int]int{1000: 202, 10_000: 413} {
 		body := `{"jsonrpc":"2.0","method":"a","params":{"a":[` + strings.Repeat("{},", objects) + "{}]}}"
-		if status, answer, _ := h.send("POST", mcpPath, strings.NewReader(body)); status != want {
-			t.Errorf("%d objects: %d %s", objects, status, answer)
+		if status, response, _ := h.send("POST", mcpPath, strings.NewReader(body)); status != want {
+			t.Errorf("%d objects: %d %s", objects, status, response)
 		}
 	}
 }

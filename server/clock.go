@@ -2,8 +2,6 @@ package server
 
 import (
 	"context"
-
-	"github.com/vectord/vectord"
 )
 
 // Clock corrects the time of the logs on all nodes. Each method returns how many logs it has
@@ -15,15 +13,24 @@ type Clock interface {
 	ConfirmTime(ctx context.Context) (logs int, err error)
 }
 
-// ofClock returns the handler that calls a method of Options.Clock.
-func ofClock(change func(Clock, context.Context) (int, error)) handler {
-	return func(s *Server, r *request) error {
-		if s.options.Clock == nil {
-			return vectord.Errorf(vectord.KindUnsupported, "this server cannot change its time")
-		}
-		logs, err := change(s.options.Clock, r.ctx)
+// clockAPI serves the routes that correct the time of the logs.
+type clockAPI struct {
+	clock Clock // nil: the routes refuse
+}
+
+func (a *clockAPI) routes() []route {
+	return []route{
+		{"POST", "/clock/repair", permissionManage, scopeServer, a.calling(Clock.RepairTime)},
+		{"POST", "/clock/confirm", permissionManage, scopeServer, a.calling(Clock.ConfirmTime)},
+	}
+}
+
+// calling returns the handler that calls a method of the clock.
+func (a *clockAPI) calling(change func(Clock, context.Context) (int, error)) handler {
+	return offeredIf(a.clock != nil, "this server cannot change its time", func(r *request) error {
+		logs, err := change(a.clock, r.ctx)
 		return r.reply(struct {
 			Logs int `json:"logs"`
 		}{logs}, err)
-	}
+	})
 }

@@ -1,9 +1,11 @@
 package server
 
 import (
+	"context"
 	"strconv"
+	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/rest"
 )
@@ -11,9 +13,94 @@ import (
 // alonePeerID is the peer id that a standalone node reports in Qdrant's API.
 const alonePeerID = 1
 
+// Cluster is the server's view of the cluster that its node belongs to. Its methods may be called
+// concurrently.
+type Cluster interface {
+	ClusterAdmin
+	ClusterStatus
+	Forwarder
+	Follower
+}
+
+// ClusterAdmin describes and changes the members of a cluster and the placement of its shards.
+type ClusterAdmin interface {
+	// Self returns this node's id.
+	Self() uint64
+	// Peers returns all nodes, with the state of those that answer within a second.
+	Peers(ctx context.Context) ([]api.Peer, error)
+	// Health asks all nodes about their copies, and returns the health of the cluster.
+	Health(ctx context.Context) (*health.Cluster, error)
+	// RemovePeer moves a node's copies away, and then removes the node from the cluster. It refuses
+	// if no majority of live nodes would remain. Unless acceptLoss is true, it also refuses if some
+	// copies cannot move. The removal continues after ctx has ended.
+	RemovePeer(ctx context.Context, id uint64, acceptLoss bool) error
+	// AbortRemoval lets a node stay whose copies are moving away.
+	AbortRemoval(ctx context.Context, id uint64) error
+	// TransferLeadership makes a node the leader, or any suitable node if id is 0.
+	TransferLeadership(ctx context.Context, id uint64) error
+	// MoveShard moves a shard to the nodes that p names. It fails if the placement's version has
+	// changed since p was read.
+	MoveShard(ctx context.Context, collection string, p api.ShardPlacement) error
+	// RecoverShard makes a shard or a team that has lost its majority continue with its best copy.
+	// Unless acceptLoss is set, it fails if that copy may lack acknowledged writes.
+	RecoverShard(ctx context.Context, p api.ShardPlacement, acceptLoss bool) error
+	// Reshard begins to change the number of shards of a distributed collection.
+	Reshard(ctx context.Context, collection string, shards int) error
+	// Spread begins to turn an ordinary collection into a distributed one.
+	Spread(ctx context.Context, collection string, shards, copies int) error
+	// AbortResharding ends such a change. The number of shards then stays as it is.
+	AbortResharding(ctx context.Context, collection string) error
+}
+
+// ClusterStatus tells what this node knows about its own state without asking others.
+type ClusterStatus interface {
+	// Self returns this node's id.
+	Self() uint64
+	// LastHealth returns the health as of a few seconds ago, or nil right after the start.
+	LastHealth() *health.Cluster
+	// CaughtUp returns an error while this node is too far behind to answer requests: a new node
+	// lacks most data, and a restarted one may briefly lack the latest.
+	CaughtUp() error
+	// Ready is like CaughtUp, but also returns an error until this node has its copies of shards and
+	// teams.
+	Ready() error
+	// Connected reports whether this node has been in touch with a leader within the last seconds.
+	Connected() bool
+	// Differed reports whether a replica on this node has recently differed from another, and when.
+	Differed() (ago time.Duration, recently bool)
+}
+
+// clusterAPI serves the routes for the nodes of a cluster and the shards on them.
+type clusterAPI struct {
+	cluster  ClusterAdmin // nil: standalone
+	engine   placements
+	inLedger bool // the server is a member of a ledger instead
+}
+
+// placements tells where the shards of collections are. See api.Collections.
+type placements interface {
+	ReachableInfo(name string) (api.CollectionInfo, error)
+	Placement(name string) ([]api.ShardPlacement, error)
+	ResolveAlias(name string) string
+}
+
+func (a *clusterAPI) routes() []route {
+	ofPeer := with(a.peerID)
+	return []route{
+		{"GET", "/cluster", permissionRead, scopeServer, a.getCluster},
+		{"GET", "/cluster/peers", permissionRead, scopeServer, a.listPeers},
+		{"GET", "/cluster/health", permissionRead, scopeServer, a.getClusterHealth},
+		{"DELETE", "/cluster/peer/{peer}", permissionManage, scopeServer, ofPeer(a.removePeer)},
+		{"DELETE", "/cluster/peer/{peer}/removal", permissionManage, scopeServer, ofPeer(a.abortRemoval)},
+		{"POST", "/cluster/leader", permissionManage, scopeServer, a.transferLeadership},
+		{"GET", "/collections/{name}/cluster", permissionRead, scopeCollection, a.getCollectionCluster},
+		{"POST", "/collections/{name}/cluster", permissionManage, scopeCollection, a.updateCollectionCluster},
+	}
+}
+
 // getCluster describes the cluster in the form of Qdrant's API.
-func (s *Server) getCluster(r *request) error {
-	c := s.options.Cluster
+func (a *clusterAPI) getCluster(r *request) error {
+	c := a.cluster
 	if c == nil {
 		r.out = append(r.out, `{"status":"disabled"}`...)
 		return nil
@@ -26,145 +113,137 @@ func (s *Server) getCluster(r *request) error {
 }
 
 // getCollectionCluster lists the nodes that keep each shard of a collection.
-func (s *Server) getCollectionCluster(r *request) error {
-	info, err := s.engine.ReachableInfo(r.collection)
+func (a *clusterAPI) getCollectionCluster(r *request) error {
+	info, err := a.engine.ReachableInfo(r.collection)
 	if err != nil {
 		return err
 	}
-	if info.Placement != nil && s.options.Cluster == nil { // the data come from the backup of a cluster
-		return s.errNoCluster()
+	if info.Placement != nil && a.cluster == nil { // the data come from the backup of a cluster
+		return a.errNoCluster()
 	}
 	self, h := uint64(alonePeerID), &health.Cluster{}
-	if c := s.options.Cluster; c != nil {
+	if c := a.cluster; c != nil {
 		self = c.Self()
 		if h, err = c.Health(r.ctx); err != nil {
 			return err
 		}
 	}
-	answer := rest.NewCollectionCluster(self, len(info.ShardPoints))
+	response := rest.NewCollectionCluster(self, len(info.ShardPoints))
 	for i, points := range info.ShardPoints {
 		if info.Placement == nil {
-			answer.AddShared(i, points, h.Nodes)
+			response.AddShared(i, points, h.Nodes)
 		} else if g := h.Group(info.Placement[i].Shard); g != nil { // nil: it was just dropped or replaced
-			answer.AddPlaced(i, points, g)
+			response.AddDistributed(i, points, g)
 		}
 	}
 	if p := info.Resharding; p != nil {
-		answer.Resharding = &rest.Resharding{Shards: p.Shards, Points: p.Points}
+		response.Resharding = &rest.Resharding{Shards: p.Shards, Points: p.Points}
 	}
-	return r.json(answer)
+	return r.json(response)
 }
 
-// updateCollectionCluster moves, adds or drops a replica of a shard, recovers a shard, or changes
-// the number of shards.
-func (s *Server) updateCollectionCluster(r *request) error {
-	placement, err := s.engine.Placement(r.collection)
+// updateCollectionCluster moves, adds or drops a replica of a shard, recovers a shard, changes the
+// number of shards, or spreads a collection.
+func (a *clusterAPI) updateCollectionCluster(r *request) error {
+	placement, err := a.engine.Placement(r.collection)
 	switch {
 	case err != nil:
 		return err
-	case s.options.Ledger != nil:
-		return s.errNoCluster()
-	case s.options.Cluster == nil:
-		return vectord.Errorf(vectord.KindUnsupported,
+	case a.inLedger:
+		return a.errNoCluster()
+	case a.cluster == nil:
+		return api.Errorf(api.KindUnsupported,
 			"this server runs in standalone mode, there is no other node to move shards to")
-	case placement == nil:
-		return vectord.Errorf(vectord.KindUnsupported, "every node of this cluster has every shard of the collection, there is nothing to move: "+
-			"shards are placed if the collection is created with a replication_factor")
 	}
-	change, err := call(r, rest.ReadShardsChange)
+	change, err := decodeBody(r, rest.ReadShardsChange)
 	if err != nil {
 		return err
 	}
-	name := s.engine.ResolveAlias(r.collection)
+	name := a.engine.ResolveAlias(r.collection)
 	switch {
+	case change.Reshard != nil && change.Reshard.Copies != nil:
+		return r.done(a.cluster.Spread(r.ctx, name, *change.Reshard.Shards, *change.Reshard.Copies))
 	case change.Reshard != nil:
-		return r.done(s.options.Cluster.Reshard(r.ctx, name, *change.Reshard.Shards))
+		return r.done(a.cluster.Reshard(r.ctx, name, *change.Reshard.Shards))
+	case change.Abort != nil:
+		return r.done(a.cluster.AbortResharding(r.ctx, name))
+	case placement == nil:
+		return api.Errorf(api.KindUnsupported, "every node of this cluster has every shard of the collection, there is nothing to move: "+
+			"spread it first, by reshard with a replication_factor")
 	case change.Recover != nil:
 		p, err := rest.ShardOf(placement, *change.Recover.Shard)
 		if err != nil {
 			return err
 		}
-		return r.done(s.options.Cluster.RecoverShard(r.ctx, p, change.Recover.AcceptLoss))
-	case change.Abort != nil:
-		return r.done(s.options.Cluster.AbortResharding(r.ctx, name))
+		return r.done(a.cluster.RecoverShard(r.ctx, p, change.Recover.AcceptLoss))
 	}
 	p, err := change.Move.Of(placement)
 	if err != nil {
 		return err
 	}
-	return r.done(s.options.Cluster.MoveShard(r.ctx, name, p))
+	return r.done(a.cluster.MoveShard(r.ctx, name, p))
 }
 
-func (s *Server) errNoCluster() error {
-	if s.options.Ledger != nil {
-		return vectord.Errorf(vectord.KindUnsupported, "this server is a member of a ledger, not of a cluster: see GET /ledger/members")
+func (a *clusterAPI) errNoCluster() error {
+	if a.inLedger {
+		return api.Errorf(api.KindUnsupported, "this server is a member of a ledger, not of a cluster: see GET /ledger/members")
 	}
-	return vectord.Errorf(vectord.KindUnsupported, "this server runs in standalone mode, there is no cluster")
+	return api.Errorf(api.KindUnsupported, "this server runs in standalone mode, there is no cluster")
 }
 
 // listPeers returns the state that each node reports.
-func (s *Server) listPeers(r *request) error {
-	if s.options.Cluster == nil {
-		return s.errNoCluster()
+func (a *clusterAPI) listPeers(r *request) error {
+	if a.cluster == nil {
+		return a.errNoCluster()
 	}
-	return r.reply(s.options.Cluster.Peers(r.ctx))
+	return r.reply(a.cluster.Peers(r.ctx))
 }
 
 // getClusterHealth returns the current copies of every Raft group, and which nodes may stop.
-func (s *Server) getClusterHealth(r *request) error {
-	if s.options.Cluster == nil {
-		return s.errNoCluster()
+func (a *clusterAPI) getClusterHealth(r *request) error {
+	if a.cluster == nil {
+		return a.errNoCluster()
 	}
-	return r.reply(s.options.Cluster.Health(r.ctx))
+	return r.reply(a.cluster.Health(r.ctx))
 }
 
 // peerID returns the node that the path names, or an error if there is no cluster.
-func (r *request) peerID() (uint64, error) {
-	if r.server.options.Cluster == nil {
-		return 0, r.server.errNoCluster()
+func (a *clusterAPI) peerID(r *request) (uint64, error) {
+	if a.cluster == nil {
+		return 0, a.errNoCluster()
 	}
-	text, err := r.segment("peer")
+	text, err := r.params.segment("peer")
 	if err != nil {
 		return 0, err
 	}
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, vectord.Errorf(vectord.KindInvalid, "peer_id: expected a number, got %q", vectord.Excerpt(text))
+		return 0, api.Errorf(api.KindInvalid, "peer_id: expected a number, got %q", api.Excerpt(text))
 	}
 	return id, nil
 }
 
-func (s *Server) removePeer(r *request, id uint64) error {
-	acceptLoss, err := r.boolParameter("force")
+func (a *clusterAPI) removePeer(r *request, id uint64) error {
+	acceptLoss, err := r.params.boolean("force")
 	if err != nil {
 		return err
 	}
-	return r.done(s.options.Cluster.RemovePeer(r.ctx, id, acceptLoss))
+	return r.done(a.cluster.RemovePeer(r.ctx, id, acceptLoss))
 }
 
-func (s *Server) abortRemoval(r *request, id uint64) error {
-	return r.done(s.options.Cluster.AbortRemoval(r.ctx, id))
+func (a *clusterAPI) abortRemoval(r *request, id uint64) error {
+	return r.done(a.cluster.AbortRemoval(r.ctx, id))
 }
 
 // transferLeadership makes the node in the body the leader, or any suitable node if the body names
 // none.
-func (s *Server) transferLeadership(r *request) error {
-	if s.options.Cluster == nil {
-		return s.errNoCluster()
+func (a *clusterAPI) transferLeadership(r *request) error {
+	if a.cluster == nil {
+		return a.errNoCluster()
 	}
-	leader, err := call(r, optional(rest.ReadOwn[rest.NewLeader]))
+	leader, err := decodeBody(r, optional(rest.ReadOwn[rest.NewLeader]))
 	if err != nil {
 		return err
 	}
-	return r.done(s.options.Cluster.TransferLeadership(r.ctx, leader.Node))
-}
-
-// listIssues always returns an empty list: problems are in the log and the metrics.
-func (s *Server) listIssues(r *request) error {
-	r.out = append(r.out, `{"issues":[]}`...)
-	return nil
-}
-
-func (s *Server) clearIssues(r *request) error {
-	return r.done(nil)
+	return r.done(a.cluster.TransferLeadership(r.ctx, leader.Node))
 }

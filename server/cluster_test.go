@@ -11,14 +11,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/health"
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // fakeCluster is a cluster in which the server under test is node 1.
 type fakeCluster struct {
-	peers   []vectord.Peer
+	peers   []api.Peer
 	leads   bool
 	index   uint64
 	calls   []string // calls to the cluster, in order
@@ -39,7 +39,7 @@ type fakeCluster struct {
 
 func (c *fakeCluster) Self() uint64 { return 1 }
 
-func (c *fakeCluster) Peers(context.Context) ([]vectord.Peer, error) { return c.peers, nil }
+func (c *fakeCluster) Peers(context.Context) ([]api.Peer, error) { return c.peers, nil }
 
 func (c *fakeCluster) RemovePeer(_ context.Context, id uint64, acceptLoss bool) error {
 	c.calls = append(c.calls, fmt.Sprint("remove ", id, " ", acceptLoss))
@@ -62,8 +62,8 @@ func (c *fakeCluster) Health(context.Context) (*health.Cluster, error) { return 
 // to node 2. The second has no leader.
 func (c *fakeCluster) LastHealth() *health.Cluster {
 	s := health.Survey{Reports: map[uint64]health.Report{}, Placements: []health.Placement{
-		{ShardPlacement: vectord.ShardPlacement{Shard: 7, Nodes: []uint64{2}}},
-		{ShardPlacement: vectord.ShardPlacement{Shard: 8, Nodes: []uint64{2, 3}}, Index: 1}}}
+		{ShardPlacement: api.ShardPlacement{Shard: 7, Nodes: []uint64{2}}},
+		{ShardPlacement: api.ShardPlacement{Shard: 8, Nodes: []uint64{2, 3}}, Index: 1}}}
 	for _, p := range c.peers {
 		s.Members = append(s.Members, health.Member{Node: p.ID, Voter: p.Voter, Address: p.Address})
 	}
@@ -88,18 +88,23 @@ func (c *fakeCluster) Ready() error {
 	return c.CaughtUp()
 }
 
-func (c *fakeCluster) MoveShard(_ context.Context, collection string, p vectord.ShardPlacement) error {
+func (c *fakeCluster) MoveShard(_ context.Context, collection string, p api.ShardPlacement) error {
 	c.calls = append(c.calls, fmt.Sprintf("%s %d at %d to %v", collection, p.Shard, p.Version, p.Nodes))
 	return c.refusal
 }
 
-func (c *fakeCluster) RecoverShard(_ context.Context, p vectord.ShardPlacement, acceptLoss bool) error {
+func (c *fakeCluster) RecoverShard(_ context.Context, p api.ShardPlacement, acceptLoss bool) error {
 	c.calls = append(c.calls, fmt.Sprintf("recover %d, %t", p.Shard, acceptLoss))
 	return c.refusal
 }
 
 func (c *fakeCluster) Reshard(_ context.Context, collection string, shards int) error {
 	c.calls = append(c.calls, fmt.Sprintf("%s to %d shards", collection, shards))
+	return c.refusal
+}
+
+func (c *fakeCluster) Spread(_ context.Context, collection string, shards, copies int) error {
+	c.calls = append(c.calls, fmt.Sprintf("%s to %d shards with %d copies", collection, shards, copies))
 	return c.refusal
 }
 
@@ -112,14 +117,14 @@ func (c *fakeCluster) Leading() bool { return c.leads }
 
 func (c *fakeCluster) CaughtUp() error {
 	if c.behind {
-		return vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "behind")
+		return api.Refuse(api.KindClosed, api.CodeNotLeader, "behind")
 	}
 	return nil
 }
 
 func (c *fakeCluster) Differed() (time.Duration, bool) { return c.differed, c.differed > 0 }
 
-// Forward returns the answer of a leader.
+// Forward returns the response of a leader.
 func (c *fakeCluster) Forward(_ context.Context, request []byte) ([]byte, error) {
 	line, _, _ := strings.Cut(string(request), " HTTP/1.1\r\n")
 	c.calls = append(c.calls, "forward "+line)
@@ -155,7 +160,7 @@ func (c *fakeCluster) Applied(_ context.Context, index uint64) error {
 func (c *fakeCluster) Index() uint64 { return c.index }
 
 func newFakeCluster() *fakeCluster {
-	return &fakeCluster{index: 41, leads: true, peers: []vectord.Peer{
+	return &fakeCluster{index: 41, leads: true, peers: []api.Peer{
 		{ID: 1, Address: "a:1", Version: "0.1.0", Voter: true, Leader: true, Alive: true, Applied: 40, Term: 3},
 		{ID: 2, Address: "b:1", Version: "0.1.0", Voter: false, Alive: true, Applied: 38, Term: 3},
 		{ID: 3, Address: "c:1", Voter: true, State: "dead", StateSince: 1000, MemoryBytes: 5},
@@ -166,31 +171,33 @@ func newFakeCluster() *fakeCluster {
 // cluster.
 func TestClusterOfSeveral(t *testing.T) {
 	c := newFakeCluster()
-	h := start(t, model.New(), Options{Cluster: c})
+	h := start(t, oracle.New(), Options{Cluster: c})
 	h.ok("PUT", "/collections/c", `{"vectors": {"size": 2, "distance": "Dot"}}`, `true`)
 	h.ok("GET", "/cluster/peers", "", `[{"id":1,"address":"a:1","version":"0.1.0","voter":true,"leader":true,"alive":true,"applied":40,"term":3},`+
 		`{"id":2,"address":"b:1","version":"0.1.0","voter":false,"leader":false,"alive":true,"applied":38,"term":3},`+
 		`{"id":3,"address":"c:1","version":"","voter":true,"leader":false,"alive":false,"applied":0,"term":0,"state":"dead","state_since":"1970-01-01T00:00:01.000Z","memory_bytes":5}]`)
-	_, answer, _ := h.send("GET", "/cluster", nil)
+	_, response, _ := h.send("GET", "/cluster", nil)
 	for _, want := range []string{`"status":"enabled"`, `"peer_id":1`, `"2":{"uri":"http://b:1"}`, `"term":3,"commit":40`, `"leader":1,"role":"Leader"`} {
-		if !strings.Contains(answer, want) {
-			t.Errorf("GET /cluster lacks %s: %s", want, answer)
+		if !strings.Contains(response, want) {
+			t.Errorf("GET /cluster lacks %s: %s", want, response)
 		}
 	}
-	_, answer, _ = h.send("GET", "/collections/c/cluster", nil)
-	if want := `"remote_shards":[{"shard_id":0,"peer_id":2,"state":"Recovery"},{"shard_id":0,"peer_id":3,"state":"Dead"}]`; !strings.Contains(answer, want) {
-		t.Errorf("GET /collections/c/cluster lacks %s: %s", want, answer)
+	_, response, _ = h.send("GET", "/collections/c/cluster", nil)
+	if want := `"remote_shards":[{"shard_id":0,"peer_id":2,"state":"Recovery"},{"shard_id":0,"peer_id":3,"state":"Dead"}]`; !strings.Contains(response, want) {
+		t.Errorf("GET /collections/c/cluster lacks %s: %s", want, response)
 	}
-	h.refused(400, "POST", "/collections/c/cluster", `{"move_shard": {}}`,
-		"Bad request: every node of this cluster has every shard of the collection, there is nothing to move: shards are placed if the collection is created with a replication_factor")
+	h.refused(400, "POST", "/collections/c/cluster", `{"drop_replica": {"shard_id": 0, "peer_id": 1}}`,
+		"Bad request: every node of this cluster has every shard of the collection, there is nothing to move: spread it first, by reshard with a replication_factor")
+	h.ok("POST", "/collections/c/cluster", `{"reshard": {"shard_number": 6, "replication_factor": 2}}`, `true`)
+	c.calls = nil
 
-	_, answer, _ = h.send("GET", "/cluster/health", nil)
-	if want := `{"id":1,"address":"a:1","state":"current","copies":1,"leaving":false,"may_stop":false`; !strings.Contains(answer, want) {
-		t.Errorf("GET /cluster/health lacks %s: %s", want, answer)
+	_, response, _ = h.send("GET", "/cluster/health", nil)
+	if want := `{"id":1,"address":"a:1","state":"current","copies":1,"leaving":false,"may_stop":false`; !strings.Contains(response, want) {
+		t.Errorf("GET /cluster/health lacks %s: %s", want, response)
 	}
-	_, answer, _ = h.send("GET", "/overview", nil)
-	if want := "has no majority, and accepts no writes: node 2 lacks its copy, node 3 does not answer."; !strings.Contains(answer, want) {
-		t.Errorf("GET /overview lacks %s: %s", want, answer)
+	_, response, _ = h.send("GET", "/overview", nil)
+	if want := "has no majority, and accepts no writes: node 2 lacks its copy, node 3 does not answer."; !strings.Contains(response, want) {
+		t.Errorf("GET /overview lacks %s: %s", want, response)
 	}
 	h.ok("DELETE", "/cluster/peer/3", "", `true`)
 	h.ok("DELETE", "/cluster/peer/3?force=true", "", `true`)
@@ -201,7 +208,7 @@ func TestClusterOfSeveral(t *testing.T) {
 	h.refused(400, "POST", "/cluster/leader", `{"peer_id": "x"}`,
 		`Format error in JSON body: peer_id: expected a non-negative integer, got a string`)
 	h.refused(400, "POST", "/cluster/leader", `{"peer": 2}`, "Format error in JSON body: peer: unknown field")
-	c.refusal = vectord.Errorf(vectord.KindConflict, "only 1 of the 2 remaining voters answer, which is no majority")
+	c.refusal = api.Errorf(api.KindConflict, "only 1 of the 2 remaining voters answer, which is no majority")
 	h.refused(409, "DELETE", "/cluster/peer/2", "",
 		"Wrong input: only 1 of the 2 remaining voters answer, which is no majority")
 	if got, want := strings.Join(c.calls, ", "), "remove 3 false, remove 3 true, keep 3, lead 2, lead 0, remove 2 false"; got != want {
@@ -210,26 +217,26 @@ func TestClusterOfSeveral(t *testing.T) {
 }
 
 // placedEngine has a single collection, which is placed. One of its shards does not answer.
-type placedEngine struct{ *model.Model }
+type placedEngine struct{ *oracle.Model }
 
-func (placedEngine) CollectionInfo(string) (vectord.CollectionInfo, error) {
-	return vectord.CollectionInfo{}, vectord.Refuse(vectord.KindClosed, vectord.CodeShardUnavailable, "nobody answers")
+func (placedEngine) CollectionInfo(string) (api.CollectionInfo, error) {
+	return api.CollectionInfo{}, api.Refuse(api.KindClosed, api.CodeShardUnavailable, "nobody answers")
 }
 
-func (e placedEngine) ReachableInfo(name string) (vectord.CollectionInfo, error) {
+func (e placedEngine) ReachableInfo(name string) (api.CollectionInfo, error) {
 	placement, err := e.Placement(name)
-	return vectord.CollectionInfo{ShardPoints: []int{10, 0}, Placement: placement}, err
+	return api.CollectionInfo{ShardPoints: []int{10, 0}, Placement: placement}, err
 }
 
-func (placedEngine) Placement(string) ([]vectord.ShardPlacement, error) {
-	return []vectord.ShardPlacement{{Shard: 7, Version: 1, Nodes: []uint64{1}}, {Shard: 8, Version: 4, Nodes: []uint64{2, 3}}}, nil
+func (placedEngine) Placement(string) ([]api.ShardPlacement, error) {
+	return []api.ShardPlacement{{Shard: 7, Version: 1, Nodes: []uint64{1}}, {Shard: 8, Version: 4, Nodes: []uint64{2, 3}}}, nil
 }
 
-// TestPlacedCollection checks what a server reports about the placement of shards, and that it
+// TestDistributedCollection checks what a server reports about the placement of shards, and that it
 // moves shards on request, although one of them does not answer.
-func TestPlacedCollection(t *testing.T) {
+func TestDistributedCollection(t *testing.T) {
 	c := newFakeCluster()
-	h := start(t, placedEngine{model.New()}, Options{Cluster: c})
+	h := start(t, placedEngine{oracle.New()}, Options{Cluster: c})
 	h.ok("GET", "/collections/c/cluster", "", `{"peer_id":1,"shard_count":2,"local_shards":[{"shard_id":0,"points_count":10,"state":"Active"}],`+
 		`"remote_shards":[{"shard_id":0,"peer_id":2,"state":"Recovery"},{"shard_id":1,"peer_id":2,"state":"Recovery"},{"shard_id":1,"peer_id":3,"state":"Dead"}],`+
 		`"shard_transfers":[{"shard_id":0,"from":1,"to":2,"sync":false}]}`)
@@ -253,17 +260,18 @@ func TestPlacedCollection(t *testing.T) {
 	h.refused(400, "POST", "/collections/c/cluster", `{"start_resharding": {}}`,
 		"Bad request: expected one of move_shard, replicate_shard, drop_replica, recover_shard, reshard and abort_resharding: this server offers no other operation")
 	f(`{"reshard": {"shard_number": 6}}`, "c to 6 shards")
+	f(`{"reshard": {"shard_number": 6, "replication_factor": 2}}`, "c to 6 shards with 2 copies")
 	f(`{"abort_resharding": {}}`, "c keeps its shards")
 	h.refused(400, "POST", "/collections/c/cluster", `{"reshard": {}}`,
 		"Format error in JSON body: missing field `reshard.shard_number`")
 
-	start(t, placedEngine{model.New()}, Options{}).refused(400, "GET", "/collections/c/cluster", "",
+	start(t, placedEngine{oracle.New()}, Options{}).refused(400, "GET", "/collections/c/cluster", "",
 		"Bad request: this server runs in standalone mode, there is no cluster")
 }
 
-// TestWithoutCluster checks the answers of a standalone server about its cluster.
+// TestWithoutCluster checks the responses of a standalone server about its cluster.
 func TestWithoutCluster(t *testing.T) {
-	h := start(t, model.New(), Options{})
+	h := start(t, oracle.New(), Options{})
 	h.ok("GET", "/cluster", "", `{"status":"disabled"}`)
 	const want = "Bad request: this server runs in standalone mode, there is no cluster"
 	h.refused(400, "GET", "/cluster/peers", "", want)
@@ -275,7 +283,7 @@ func TestWithoutCluster(t *testing.T) {
 // leader.
 func TestConsistency(t *testing.T) {
 	c := newFakeCluster()
-	h := start(t, model.New(), Options{Cluster: c})
+	h := start(t, oracle.New(), Options{Cluster: c})
 	f := func(leads bool, query, session, want string) {
 		t.Helper()
 		c.leads, c.calls, c.checks = leads, nil, nil
@@ -283,10 +291,10 @@ func TestConsistency(t *testing.T) {
 		if session != "" {
 			header = []string{sessionHeader, session}
 		}
-		status, answer, got := h.send("GET", "/collections/c/exists"+query, nil, header...)
+		status, response, got := h.send("GET", "/collections/c/exists"+query, nil, header...)
 		if calls := strings.Join(slices.Concat(c.calls, c.checks), ", "); status != 200 || calls != want {
 			t.Errorf("leading %t, %q, session %q: %d, asked %q, want %q: %s", leads, query, session,
-				status, calls, want, answer)
+				status, calls, want, response)
 		}
 		applied := "41"
 		if strings.HasPrefix(want, "forward") {
@@ -313,13 +321,13 @@ func TestConsistency(t *testing.T) {
 	f(false, "?consistency=leader", "", "forward GET /collections/c/exists?consistency=leader")
 
 	c.leads = false
-	if status, answer, _ := h.send("GET", "/collections/c/exists", nil, sessionHeader, "x"); status != 400 ||
-		!strings.Contains(answer, sessionHeader) {
-		t.Errorf("%d %s", status, answer)
+	if status, response, _ := h.send("GET", "/collections/c/exists", nil, sessionHeader, "x"); status != 400 ||
+		!strings.Contains(response, sessionHeader) {
+		t.Errorf("%d %s", status, response)
 	}
 	// A forwarded request is not forwarded again, to prevent loops.
-	if status, answer, _ := h.send("GET", "/collections/c/exists?consistency=leader", nil, forwardedHeader, "1"); status != 503 || !strings.Contains(answer, string(vectord.CodeNotLeader)) {
-		t.Errorf("%d %s", status, answer)
+	if status, response, _ := h.send("GET", "/collections/c/exists?consistency=leader", nil, forwardedHeader, "1"); status != 503 || !strings.Contains(response, string(api.CodeNotLeader)) {
+		t.Errorf("%d %s", status, response)
 	}
 }
 
@@ -327,10 +335,10 @@ func TestConsistency(t *testing.T) {
 func TestProbes(t *testing.T) {
 	f := func(c *fakeCluster, ready, serving int) {
 		t.Helper()
-		h := start(t, model.New(), Options{Cluster: c})
+		h := start(t, oracle.New(), Options{Cluster: c})
 		for path, want := range map[string]int{"/livez": 200, "/readyz": ready, "/servingz": serving} {
-			if status, answer, _ := h.send("GET", path, nil); status != want {
-				t.Errorf("%s: %d %s, want %d", path, status, answer, want)
+			if status, response, _ := h.send("GET", path, nil); status != want {
+				t.Errorf("%s: %d %s, want %d", path, status, response, want)
 			}
 		}
 	}
@@ -342,15 +350,15 @@ func TestProbes(t *testing.T) {
 // TestWithoutLeader checks which routes a node answers if no leader confirms its data.
 func TestWithoutLeader(t *testing.T) {
 	c := newFakeCluster()
-	h := start(t, model.New(), Options{Cluster: c})
+	h := start(t, oracle.New(), Options{Cluster: c})
 	h.ok("PUT", "/collections/c", `{"vectors": {"size": 2, "distance": "Dot"}}`, `true`)
-	c.unconfirmed = vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "no leader")
+	c.unconfirmed = api.Refuse(api.KindClosed, api.CodeNotLeader, "no leader")
 	f := func(method, path string, wantStatus int, want string) {
 		t.Helper()
 		c.calls, c.checks = nil, nil
-		status, answer, _ := h.send(method, path, strings.NewReader("{}"))
+		status, response, _ := h.send(method, path, strings.NewReader("{}"))
 		if got := strings.Join(slices.Concat(c.checks, c.calls), ", "); status != wantStatus || got != want {
-			t.Errorf("%s %s: %d after %q, want %d after %q: %s", method, path, status, got, wantStatus, want, answer)
+			t.Errorf("%s %s: %d after %q, want %d after %q: %s", method, path, status, got, wantStatus, want, response)
 		}
 	}
 	f("POST", "/collections/c/points/count", 503, "sync")
@@ -374,13 +382,13 @@ func TestWithoutLeader(t *testing.T) {
 func TestNotCaughtUp(t *testing.T) {
 	c := newFakeCluster()
 	c.behind = true
-	h := start(t, model.New(), Options{Cluster: c})
+	h := start(t, oracle.New(), Options{Cluster: c})
 	f := func(method, path, body string, want int) {
 		t.Helper()
-		status, answer, _ := h.send(method, path, strings.NewReader(body))
+		status, response, _ := h.send(method, path, strings.NewReader(body))
 		if status != want || want == 503 && path != "/readyz" &&
-			!strings.Contains(answer, string(vectord.CodeNotLeader)) {
-			t.Errorf("%s %s: %d, want %d: %s", method, path, status, want, answer)
+			!strings.Contains(response, string(api.CodeNotLeader)) {
+			t.Errorf("%s %s: %d, want %d: %s", method, path, status, want, response)
 		}
 	}
 	f("GET", "/collections", "", 503)
@@ -401,9 +409,9 @@ func TestReadinessTellsOfDifferences(t *testing.T) {
 		t.Helper()
 		c := newFakeCluster()
 		c.differed, c.behind = differed, behind
-		status, answer, _ := start(t, model.New(), Options{Cluster: c}).send("GET", "/readyz", nil)
-		if status != wantStatus || answer != want {
-			t.Errorf("%d %q, want %d %q", status, answer, wantStatus, want)
+		status, response, _ := start(t, oracle.New(), Options{Cluster: c}).send("GET", "/readyz", nil)
+		if status != wantStatus || response != want {
+			t.Errorf("%d %q, want %d %q", status, response, wantStatus, want)
 		}
 	}
 	f(0, false, 200, "all shards are ready")

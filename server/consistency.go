@@ -5,10 +5,32 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/wire"
 )
+
+// Follower tells how much of the cluster's log this node has applied, and waits for more.
+type Follower interface {
+	// CaughtUp returns an error while this node is too far behind to answer requests: a new node
+	// lacks most data, and a restarted one may briefly lack the latest.
+	CaughtUp() error
+	// Current returns when this node has applied every write that was acknowledged before the call.
+	// It fails with CodeNotLeader if no leader confirms that.
+	Current(ctx context.Context) error
+	// Refresh does the same as Current if that is possible at once, and nothing otherwise.
+	Refresh(ctx context.Context)
+	// Fresh returns when this node has applied every write that was acknowledged more than `within`
+	// ago.
+	Fresh(ctx context.Context, within time.Duration) error
+	// Applied returns when this node has applied the log entry with this index.
+	Applied(ctx context.Context, index uint64) error
+	// Index returns the index of the last applied log entry.
+	Index() uint64
+	// LogID identifies the log that indexes refer to. A cluster that is restored from a backup
+	// begins a new log.
+	LogID() uint32
+}
 
 const sessionHeader = wire.SessionHeader
 
@@ -19,7 +41,7 @@ type consistency string
 
 const (
 	readStale        consistency = "stale"        // sees what the node has
-	readSession      consistency = "session"      // at least as new as the client's last answer
+	readSession      consistency = "session"      // at least as new as the client's last response
 	readBounded      consistency = "bounded"      // at most max_lag_ms old
 	readLeader       consistency = "leader"       // answered by the leader
 	readLinearizable consistency = "linearizable" // the leaders of shards and tasks also confirm that they lead
@@ -27,13 +49,6 @@ const (
 
 // defaultMaxLag is the maximum age of a bounded read without max_lag_ms.
 const defaultMaxLag = time.Second
-
-// answersBehind reports whether a node that has not caught up still answers the route. These routes
-// describe the node itself, or evaluate feature flags.
-func (rt *route) answersBehind() bool {
-	return rt.needs == permissionOpen || rt.alwaysServed() || rt.path == "/metrics" || rt.path == "/telemetry" || rt.path == "/overview" ||
-		strings.HasPrefix(rt.path, "/cluster")
-}
 
 // leaderCheck says whether a node makes sure that it has the latest writes before it handles a
 // request. Writes need that too: they look up collections, aliases and the points of filters.
@@ -45,8 +60,8 @@ const (
 	checkNone
 )
 
-// leaderCheck returns the check that a request needs by default.
-func (r *request) leaderCheck() leaderCheck {
+// leaderCheckOf returns the check that a request needs by default.
+func leaderCheckOf(r *request) leaderCheck {
 	rt := r.route
 	switch first, _, _ := strings.Cut(strings.TrimPrefix(rt.path, "/"), "/"); first {
 	case "metrics", "telemetry", "history", "searches", "issues", "models", "pools", "cluster", "ledger", "other":
@@ -69,7 +84,7 @@ func (r *request) leaderCheck() leaderCheck {
 			break
 		}
 		// A leader handles the request. But this node looks up the team, and streams the events.
-		if r.ofTeam() && !r.wasForwarded() || strings.HasSuffix(rt.path, "/events") {
+		if r.params.hasTeam() && !r.wasForwarded() || strings.HasSuffix(rt.path, "/events") {
 			return checkTried
 		}
 		return checkNone
@@ -77,20 +92,34 @@ func (r *request) leaderCheck() leaderCheck {
 	return checkRequired
 }
 
-// keepUp waits until this node is up to date enough for the request. It returns true if another
+// readBarrier holds requests back until this node has the data that they must see.
+type readBarrier struct {
+	cluster interface {
+		Follower
+		Forwarder
+	}
+}
+
+// wait waits until this node is up to date enough for the request. It returns true if another
 // node has answered the request instead.
-func (r *request) keepUp(c Cluster) (answered bool, err error) {
-	session, err := r.session()
+func (b *readBarrier) wait(r *request) (answered bool, err error) {
+	c := b.cluster
+	if !r.route.servedBehind() {
+		if err := c.CaughtUp(); err != nil {
+			return false, err
+		}
+	}
+	session, err := r.params.session()
 	if err != nil {
 		return false, err
 	}
-	level := r.consistency
+	level := r.params.consistency
 	if r.route.needs != permissionRead {
 		level = ""
 	}
 	switch level {
 	case readStale:
-		r.ctx = requests.WithStale(r.ctx)
+		r.ctx = reqctx.WithStale(r.ctx)
 		return false, nil
 	case readSession:
 		if session.Log != c.LogID() || session.Index <= c.Index() { // indexes of different logs cannot be compared
@@ -98,50 +127,41 @@ func (r *request) keepUp(c Cluster) (answered bool, err error) {
 		}
 		return false, r.await(func(ctx context.Context) error { return c.Applied(ctx, session.Index) })
 	case readBounded:
-		return false, r.await(func(ctx context.Context) error { return c.Fresh(ctx, r.maxLag) })
+		return false, r.await(func(ctx context.Context) error { return c.Fresh(ctx, r.params.maxLag) })
 	case readLeader:
-		if !c.Leading() && !r.ofTeam() { // requests for a team go to the team's leader anyway
-			return r.server.forward(r, c.Forward)
+		if !c.Leading() && !r.params.hasTeam() { // requests for a team go to the team's leader anyway
+			return forward(r, c.Forward)
 		}
 		return false, nil
 	case readLinearizable, "majority", "quorum", "all":
-		r.ctx = requests.WithLinearizable(r.ctx)
-		return r.catchUp(c)
+		r.ctx = reqctx.WithLinearizable(r.ctx)
+		return b.catchUp(r)
 	}
-	switch r.leaderCheck() {
+	switch leaderCheckOf(r) {
 	case checkRequired:
-		return r.catchUp(c)
+		return b.catchUp(r)
 	case checkTried:
 		c.Refresh(r.ctx)
 	}
 	return false, nil
 }
 
-// session returns the client's session, or the zero value if it has sent none.
-func (r *request) session() (session wire.Session, err error) {
-	if v := r.http.Request.Header.Peek(sessionHeader); len(v) > 0 {
-		if session, err = wire.ParseSession(string(v)); err != nil {
-			return session, badHeader(sessionHeader, v, "the value of this header in an earlier answer")
-		}
-	}
-	return session, nil
-}
-
 // catchUp waits until this node has every acknowledged write. If only its link to the leader is
 // broken, another node answers the request, and catchUp returns true.
-func (r *request) catchUp(c Cluster) (answered bool, err error) {
+func (b *readBarrier) catchUp(r *request) (answered bool, err error) {
+	c := b.cluster
 	err = r.await(c.Current)
-	if vectord.CodeOf(err) != vectord.CodeNotLeader {
+	if api.CodeOf(err) != api.CodeNotLeader {
 		return false, err
 	}
-	// Snapshots are files of this node, and only whole answers can be relayed.
+	// Snapshots are files of this node, and only whole responses can be relayed.
 	if path := r.route.path; !r.wasForwarded() && !strings.Contains(path, "/snapshots") && !strings.HasSuffix(path, "/events") {
-		if answered, err := r.server.forward(r, c.Relay); answered || err != nil {
+		if answered, err := forward(r, c.Relay); answered || err != nil {
 			return answered, err
 		}
 	}
 	if r.route.needs == permissionRead {
-		err = vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader,
+		err = api.Refuse(api.KindClosed, api.CodeNotLeader,
 			"%v: ask another node, or accept old data with consistency=stale", err)
 	}
 	return false, err

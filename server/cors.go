@@ -5,7 +5,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // A browser names the origin of the page that sends a cross-site request in the header Origin. Some
@@ -20,26 +20,25 @@ import (
 // anyOrigin stands for every origin in Options.CORSOrigins.
 const anyOrigin = "*"
 
-// preflightSeconds is how long a browser may cache the answer to a preflight request.
+// preflightSeconds is how long a browser may cache the response to a preflight request.
 const preflightSeconds = "600"
 
-// exposedHeaders are the headers of an answer that pages of other origins may read.
+// exposedHeaders are the headers of a response that pages of other origins may read.
 const exposedHeaders = fasthttp.HeaderRetryAfter + ", " + fasthttp.HeaderETag
 
-func (s *Server) mayCross(origin string) bool {
-	return slices.Contains(s.options.CORSOrigins, anyOrigin) || slices.Contains(s.options.CORSOrigins, origin)
+func (g *guard) mayCross(origin string) bool {
+	return slices.Contains(g.origins, anyOrigin) || slices.Contains(g.origins, origin)
 }
 
 // checkOrigin refuses requests that come from pages of other sites.
-func (r *request) checkOrigin() error {
-	h := &r.http.Request.Header
+func (g *guard) checkOrigin(h *fasthttp.RequestHeader) error {
 	origin := h.Peek(fasthttp.HeaderOrigin)
-	if len(origin) == 0 || r.server.mayCross(string(origin)) || isOwnOrigin(string(origin), string(h.Host())) ||
+	if len(origin) == 0 || g.mayCross(string(origin)) || isOwnOrigin(string(origin), string(h.Host())) ||
 		string(h.Peek("Sec-Fetch-Site")) == "same-origin" {
 		return nil
 	}
 	return &refusal{status: fasthttp.StatusForbidden, reason: reasonForbidden,
-		text: "Forbidden: requests by pages of " + vectord.Excerpt(origin) +
+		text: "Forbidden: requests by pages of " + api.Excerpt(origin) +
 			" are not allowed; the server's --cors lists the allowed origins"}
 }
 
@@ -48,8 +47,8 @@ func isPreflight(ctx *fasthttp.RequestCtx) bool {
 	return ctx.IsOptions() && len(ctx.Request.Header.Peek(fasthttp.HeaderAccessControlRequestMethod)) > 0
 }
 
-// answerPreflight allows every method and header: the key decides what a request may do.
-func answerPreflight(ctx *fasthttp.RequestCtx) {
+// allowPreflight allows every method and header: the key decides what a request may do.
+func allowPreflight(ctx *fasthttp.RequestCtx) {
 	h := &ctx.Response.Header
 	h.SetBytesV(fasthttp.HeaderAccessControlAllowMethods,
 		ctx.Request.Header.Peek(fasthttp.HeaderAccessControlRequestMethod))
@@ -59,7 +58,7 @@ func answerPreflight(ctx *fasthttp.RequestCtx) {
 	ctx.SetStatusCode(fasthttp.StatusNoContent)
 }
 
-// allowOrigin lets the page that sent the request read the answer.
+// allowOrigin lets the page that sent the request read the response.
 func allowOrigin(response *fasthttp.Response, origin string) {
 	response.Header.Set(fasthttp.HeaderAccessControlAllowOrigin, origin)
 	response.Header.Set(fasthttp.HeaderAccessControlExposeHeaders, exposedHeaders)

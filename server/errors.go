@@ -3,6 +3,8 @@ package server
 import (
 	"errors"
 	"fmt"
+	"log/slog"
+	"math"
 	"net"
 	"strconv"
 	"strings"
@@ -10,13 +12,12 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/rest"
-	"github.com/vectord/vectord/server/connection"
 )
 
-// refusal is the answer to a request that the server does not admit.
+// refusal is the response to a request that the server does not admit.
 type refusal struct {
 	status int
 	text   string
@@ -38,48 +39,48 @@ func statusOf(err error) (status int, text string) {
 		place = form.Place
 	}
 	text = strings.ToValidUTF8(err.Error(), "\uFFFD")
-	switch vectord.CodeOf(err) { // codes with their own status
-	case vectord.CodeKeyReused, vectord.CodeNoEligibleAgent:
+	switch api.CodeOf(err) { // codes with their own status
+	case api.CodeKeyReused, api.CodeNoEligibleAgent:
 		return fasthttp.StatusUnprocessableEntity, text
-	case vectord.CodeEventsCompacted:
+	case api.CodeEventsCompacted:
 		return fasthttp.StatusGone, text
-	case vectord.CodeQueueFull:
+	case api.CodeQueueFull:
 		return fasthttp.StatusTooManyRequests, "Too many requests: " + text
 	}
-	switch vectord.KindOf(err) {
-	case vectord.KindInvalid:
+	switch api.KindOf(err) {
+	case api.KindInvalid:
 		if place != "" {
 			return fasthttp.StatusBadRequest, "Format error in " + place + ": " + text
 		}
 		return fasthttp.StatusBadRequest, "Wrong input: " + text
-	case vectord.KindUnprocessable:
+	case api.KindUnprocessable:
 		if place == "" {
 			place = "JSON body"
 		}
 		return fasthttp.StatusUnprocessableEntity, "Validation error in " + place + ": [" + text + "]"
-	case vectord.KindUnsupported, vectord.KindLimited:
+	case api.KindUnsupported, api.KindLimited:
 		return fasthttp.StatusBadRequest, "Bad request: " + text
-	case vectord.KindNotFound:
+	case api.KindNotFound:
 		return fasthttp.StatusNotFound, "Not found: " + text
-	case vectord.KindExists, vectord.KindConflict:
+	case api.KindExists, api.KindConflict:
 		return fasthttp.StatusConflict, "Wrong input: " + text
-	case vectord.KindTooLarge:
+	case api.KindTooLarge:
 		return fasthttp.StatusRequestEntityTooLarge, "Bad request: " + text
-	case vectord.KindOverloaded:
+	case api.KindOverloaded:
 		return fasthttp.StatusTooManyRequests, "Too many requests: " + text
-	case vectord.KindNoMemory:
+	case api.KindNoMemory:
 		return fasthttp.StatusInsufficientStorage, "Insufficient memory: " + text
-	case vectord.KindNoSpace:
+	case api.KindNoSpace:
 		return fasthttp.StatusInsufficientStorage, "Insufficient storage: " + text
-	case vectord.KindTimeout:
+	case api.KindTimeout:
 		return fasthttp.StatusRequestTimeout, "Timeout: " + text
-	case vectord.KindClosed:
+	case api.KindClosed:
 		return fasthttp.StatusServiceUnavailable, "Service unavailable: " + text
 	}
 	return fasthttp.StatusInternalServerError, "Service internal error: the server's log has the details"
 }
 
-// retryAfter returns the seconds for the Retry-After header of a 429 or 503 answer, at least 1.
+// retryAfter returns the seconds for the Retry-After header of a 429 or 503 response, at least 1.
 func retryAfter(err error) string {
 	wait := retryAfterOf(err)
 	if wait == 0 {
@@ -90,19 +91,19 @@ func retryAfter(err error) string {
 
 // retryAfterOf returns how long to wait before a retry, or 0 if the error does not say.
 func retryAfterOf(err error) time.Duration {
-	var e *vectord.Error
+	var e *api.Error
 	if errors.As(err, &e) && e.RetryAfter > 0 {
 		return e.RetryAfter
 	}
 	return 0
 }
 
-// refusalOf returns the HTTP answer to a denial.
-func refusalOf(d *access.Denial) *refusal {
+// refusalOf returns the HTTP response to a denial.
+func refusalOf(d *auth.Denial) *refusal {
 	switch d.Kind {
-	case access.NoKey:
+	case auth.NoKey:
 		return &refusal{status: fasthttp.StatusUnauthorized, text: d.Text, plain: true, reason: reasonUnauthenticated}
-	case access.BadToken:
+	case auth.BadToken:
 		return &refusal{status: fasthttp.StatusForbidden, text: d.Text, plain: true, reason: reasonUnauthenticated}
 	default:
 		return &refusal{status: fasthttp.StatusForbidden, text: "Forbidden: " + d.Text, reason: reasonForbidden}
@@ -110,15 +111,15 @@ func refusalOf(d *access.Denial) *refusal {
 }
 
 // writeError answers with an error. If much of the body is unread, it closes the connection.
-func (s *Server) writeError(r *request, err error, start time.Time) {
+func (s *Server) writeError(r *request, err error) {
 	response := &r.http.Response
 	setSafeHeaders(response)
-	if !r.bodyRead && bodyLeftUnread(r.http) {
+	if !r.body.complete && bodyLeftUnread(r.http) {
 		response.SetConnectionClose()
-		connection.Linger(r.http.Conn())
+		lingerOnClose(r.http.Conn())
 	}
 	var refused *refusal
-	if denied := (*access.Denial)(nil); errors.As(err, &denied) {
+	if denied := (*auth.Denial)(nil); errors.As(err, &denied) {
 		refused = refusalOf(denied)
 	}
 	if refused != nil || errors.As(err, &refused) {
@@ -126,13 +127,13 @@ func (s *Server) writeError(r *request, err error, start time.Time) {
 			s.metrics.rejected.WithLabelValues(refused.reason).Inc()
 		}
 		if refused.plain {
-			response.Header.Del(fasthttp.HeaderAllow) // set by the router; strangers should not learn which routes exist
+			response.Header.Del(fasthttp.HeaderAllow) // set by the router; unauthenticated clients should not learn which routes exist
 			response.SetStatusCode(refused.status)
 			response.Header.SetContentType(textContentType)
 			response.SetBodyString(refused.text)
 			return
 		}
-		writeErrorText(response, r.out, refused.status, rest.Refusal{Error: refused.text}, start)
+		writeErrorText(response, r.out, refused.status, rest.Refusal{Error: refused.text}, r.start)
 		return
 	}
 	status, text := statusOf(err)
@@ -147,10 +148,10 @@ func (s *Server) writeError(r *request, err error, start time.Time) {
 	case fasthttp.StatusRequestEntityTooLarge:
 		s.metrics.rejected.WithLabelValues(reasonTooLarge).Inc()
 	}
-	writeErrorText(response, r.out, status, rest.Refusal{Error: text, Code: vectord.CodeOf(err), RetryAfterMS: retryAfterMillis(err)}, start)
+	writeErrorText(response, r.out, status, rest.Refusal{Error: text, Code: api.CodeOf(err), RetryAfterMS: retryAfterMillis(err)}, r.start)
 }
 
-// writeErrorText writes the envelope of an error. It reuses the memory of the parameter "buffer".
+// writeErrorText writes the envelope of an error. It reuses the memory of buffer.
 func writeErrorText(response *fasthttp.Response, buffer []byte, status int, e rest.Refusal, start time.Time) {
 	out := append(buffer[:0], `{"status":{"error":`...)
 	out = rest.AppendString(out, e.Error)
@@ -183,7 +184,39 @@ func (s *Server) handleMalformed(ctx *fasthttp.RequestCtx, err error) {
 		status, text = fasthttp.StatusRequestTimeout, "Timeout: the request did not arrive in time"
 	}
 	s.metrics.rejected.WithLabelValues(reasonMalformed).Inc()
-	connection.Linger(ctx.Conn())
+	lingerOnClose(ctx.Conn())
 	setSafeHeaders(&ctx.Response)
 	writeErrorText(&ctx.Response, nil, status, rest.Refusal{Error: text}, time.Now())
+}
+
+// describeError describes an error in a response, or returns nil for nil. The text of an internal
+// error appears only in the log.
+func describeError(log *slog.Logger, err error) *rest.Refusal {
+	if err == nil {
+		return nil
+	}
+	if denied := (*auth.Denial)(nil); errors.As(err, &denied) {
+		return &rest.Refusal{Error: refusalOf(denied).text}
+	}
+	status, text := statusOf(err)
+	if status == fasthttp.StatusInternalServerError {
+		log.Error("part of a request failed", "error", err)
+	}
+	return &rest.Refusal{Error: text, Code: api.CodeOf(err), RetryAfterMS: retryAfterMillis(err)}
+}
+
+// retryAfterMillis returns how many milliseconds to wait before a retry, or 0 if the error does not
+// say.
+func retryAfterMillis(err error) int64 {
+	return int64(math.Ceil(float64(retryAfterOf(err)) / float64(time.Millisecond)))
+}
+
+func notFound(r *request) error {
+	return &refusal{status: fasthttp.StatusNotFound,
+		text: fmt.Sprintf("Not found: no route %s %s", api.Excerpt(r.http.Method()), api.Excerpt(r.http.URI().PathOriginal()))}
+}
+
+func methodNotAllowed(r *request) error {
+	return &refusal{status: fasthttp.StatusMethodNotAllowed,
+		text: fmt.Sprintf("Bad request: method %s is not allowed here", api.Excerpt(r.http.Method()))}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -13,11 +14,9 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/rest"
-	"github.com/vectord/vectord/internal/share"
-	"github.com/vectord/vectord/server/connection"
 )
 
 // This file streams task events as server-sent events.
@@ -39,30 +38,55 @@ const (
 	refusalWithin = 250 * time.Millisecond
 )
 
-func (s *Server) taskEvents(r *request, id vectord.TaskID) error {
-	if _, err := r.tasks.Task(id); err != nil {
-		return err
-	}
-	return s.streamEvents(r, "", id)
+// eventsAPI serves the routes that stream the events of tasks.
+type eventsAPI struct {
+	schedulers *schedulers
+	streams    *streamLimit
+	log        *slog.Logger
 }
 
-func (s *Server) events(r *request) error {
+// eventSource has the events of tasks. See api.Tasks and api.Queues.
+type eventSource interface {
+	Events(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error
+	Task(id api.TaskID) (api.Task, error)
+	Queue(name string) (api.QueueInfo, error)
+}
+
+func (a *eventsAPI) routes() []route {
+	streamed := a.schedulers.streamed
+	return []route{
+		{"GET", "/tasks/{task}/events", permissionRead, scopeQueues, streamed(ofTask(a.taskEvents))},
+		{"GET", "/events", permissionRead, scopeQueues, streamed(a.events)},
+	}
+}
+
+// of returns the part of the request's scheduler that these routes use.
+func (*eventsAPI) of(r *request) eventSource { return r.scheduler }
+
+func (a *eventsAPI) taskEvents(r *request, id api.TaskID) error {
+	if _, err := a.of(r).Task(id); err != nil {
+		return err
+	}
+	return a.streamEvents(r, "", id)
+}
+
+func (a *eventsAPI) events(r *request) error {
 	args := r.http.QueryArgs()
 	queue := string(args.Peek("queue"))
 	if args.Has("queue") { // an empty name is an error, it must not select the events of all queues
-		if err := vectord.CheckName("queue", queue); err != nil {
+		if err := api.CheckName("queue", queue); err != nil {
 			return rest.InQuery(err)
 		}
-		if _, err := r.tasks.Queue(queue); err != nil {
+		if _, err := a.of(r).Queue(queue); err != nil {
 			return err
 		}
 	}
-	return s.streamEvents(r, queue, vectord.TaskID{})
+	return a.streamEvents(r, queue, api.TaskID{})
 }
 
 // streamEvents streams the events of a queue, of a task, or of all tasks, beginning after the last
 // event that the client has received.
-func (s *Server) streamEvents(r *request, queue string, task vectord.TaskID) error {
+func (a *eventsAPI) streamEvents(r *request, queue string, task api.TaskID) error {
 	var after uint64
 	if v := r.http.Request.Header.Peek("Last-Event-ID"); len(v) > 0 {
 		var err error
@@ -75,56 +99,41 @@ func (s *Server) streamEvents(r *request, queue string, task vectord.TaskID) err
 		return err
 	}
 	defer done()
-	if err := s.addStream(r.caller.Holder()); err != nil {
+	release, err := a.streams.acquire(r.caller.Principal())
+	if err != nil {
 		return err
 	}
-	stream := s.newEventStream(r, queue, task, after)
+	stream := a.newEventStream(r, queue, task, after, release)
 	if err := stream.refused(wait); err != nil {
 		stream.stop()
 		return err
 	}
 	done()
 	r.http.Response.Header.SetContentType(eventContentType)
-	r.sendEvents(stream, stream.cancel)
+	sendEvents(r, stream, stream.cancel)
 	return nil
 }
 
-// addStream counts a stream of events until removeStream is called.
-func (s *Server) addStream(h share.Holder) error {
-	if err := s.shares.streams.Take(h, 1); err != nil {
-		return err
-	}
-	if s.streams.Add(1) > maxEventStreams {
-		s.removeStream(h)
-		return vectord.Errorf(vectord.KindOverloaded, "more than %d streams of events are being sent", maxEventStreams)
-	}
-	return nil
-}
-
-func (s *Server) removeStream(h share.Holder) {
-	s.shares.streams.Return(h, 1)
-	s.streams.Add(-1)
-}
-
-// sendEvents makes events the body of the answer. If the client closes the connection, it calls the
-// function gone, which must end the events. The request must not be waiting for anything else.
-func (r *request) sendEvents(events io.ReadCloser, gone func()) {
-	if client, direct := conns.Find[*connection.Conn](r.http.Conn()); direct {
-		events = client.WatchDuring(events, watchAfter, r.server.options.RequestTimeout, gone)
+// sendEvents makes events the body of the response. If the client closes the connection, it calls
+// the function gone, which must end the events. The request must not be waiting for anything else.
+func sendEvents(r *request, events io.ReadCloser, gone func()) {
+	if client, direct := conns.Find[*clientConn](r.http.Conn()); direct {
+		events = client.watchDuring(events, watchAfter, r.timeout, gone)
 	}
 	r.streamed = true
 	r.http.Response.SetBodyStream(events, -1)
 }
 
-// eventStream is the body of an answer that streams events. fasthttp reads and closes it. Each
+// eventStream is the body of a response that streams events. fasthttp reads and closes it. Each
 // write to the client may take RequestTimeout.
 type eventStream struct {
-	server *Server
-	http   *fasthttp.RequestCtx
-	holder share.Holder
-	tasks  Scheduler
-	done   func()         // releases the scheduler in tasks; nil if not needed
-	task   vectord.TaskID // the stream ends with this task; the zero value means all tasks
+	log     *slog.Logger
+	timeout time.Duration // of each write
+	http    *fasthttp.RequestCtx
+	release func() // stops counting the stream
+	tasks   eventSource
+	done    func()     // releases the scheduler in tasks; nil if not needed
+	task    api.TaskID // the stream ends with this task; the zero value means all tasks
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -132,7 +141,7 @@ type eventStream struct {
 	denied  atomic.Pointer[error] // why the token has ended
 	stopped sync.Once
 	sending sync.WaitGroup // the goroutine that fills events
-	events  chan vectord.TaskEvent
+	events  chan api.TaskEvent
 	ended   chan error // receives one value when the scheduler sends no more events
 
 	pending []byte // bytes for the next Read
@@ -140,17 +149,18 @@ type eventStream struct {
 	timer   *time.Timer
 }
 
-func (s *Server) newEventStream(r *request, queue string, task vectord.TaskID, after uint64) *eventStream {
-	e := &eventStream{server: s, http: r.http, holder: r.caller.Holder(), tasks: r.tasks, done: r.tasksDone, task: task,
-		events: make(chan vectord.TaskEvent, eventsAhead), ended: make(chan error, 1), timer: time.NewTimer(keepAlive)}
-	r.tasksDone = nil // the stream now owns it
-	e.ctx, e.cancel = context.WithCancel(s.serving)
+func (a *eventsAPI) newEventStream(r *request, queue string, task api.TaskID, after uint64, release func()) *eventStream {
+	e := &eventStream{log: a.log, timeout: r.timeout, http: r.http, release: release,
+		tasks: a.of(r), done: r.schedulerDone, task: task,
+		events: make(chan api.TaskEvent, eventsAhead), ended: make(chan error, 1), timer: time.NewTimer(keepAlive)}
+	r.schedulerDone = nil // the stream now owns it
+	e.ctx, e.cancel = context.WithCancel(r.serving)
 	e.unwatch = r.caller.Watch(func(err error) {
 		e.denied.Store(&err)
 		e.cancel()
 	})
 	e.sending.Go(func() {
-		e.ended <- e.tasks.Events(e.ctx, queue, task, after, func(event vectord.TaskEvent) error {
+		e.ended <- e.tasks.Events(e.ctx, queue, task, after, func(event api.TaskEvent) error {
 			select {
 			case e.events <- event:
 				return nil
@@ -164,7 +174,7 @@ func (s *Server) newEventStream(r *request, queue string, task vectord.TaskID, a
 }
 
 // refused returns after the first event, after a refusal by the scheduler, or when the context in
-// the parameter "wait" ends. It returns an error only if the scheduler has refused the stream.
+// wait ends. It returns an error only if the scheduler has refused the stream.
 func (e *eventStream) refused(wait context.Context) error {
 	select {
 	case event := <-e.events:
@@ -192,7 +202,7 @@ func (e *eventStream) Read(p []byte) (int, error) {
 		}
 		e.await()
 	}
-	if err := e.http.SetWriteDeadline(time.Now().Add(e.server.options.RequestTimeout)); err != nil {
+	if err := e.http.SetWriteDeadline(time.Now().Add(e.timeout)); err != nil {
 		return 0, err
 	}
 	n := copy(p, e.pending)
@@ -225,21 +235,21 @@ func (e *eventStream) await() {
 // hasEnded reports whether the stream's task is terminal. Such a stream may get no more events,
 // because the client may have received the task's last event on an earlier connection.
 func (e *eventStream) hasEnded() bool {
-	if e.task == (vectord.TaskID{}) {
+	if e.task == (api.TaskID{}) {
 		return false
 	}
 	t, err := e.tasks.Task(e.task)
 	return err != nil || t.Status.Terminal()
 }
 
-func (e *eventStream) append(event vectord.TaskEvent) {
+func (e *eventStream) append(event api.TaskEvent) {
 	data, err := json.Marshal(event)
 	if err != nil {
 		e.end(fmt.Errorf("encode event %d: %w", event.ID, err))
 		return
 	}
 	e.pending = fmt.Appendf(e.pending, "id: %d\nevent: %s\ndata: %s\n\n", event.ID, event.Type, data)
-	if e.task != (vectord.TaskID{}) && event.Status.Terminal() {
+	if e.task != (api.TaskID{}) && event.Status.Terminal() {
 		e.over = true
 	}
 }
@@ -253,7 +263,7 @@ func (e *eventStream) end(err error) {
 	} else if err == nil || e.ctx.Err() != nil || errors.Is(err, context.Canceled) {
 		return
 	}
-	data, err := json.Marshal(e.server.errorAnswer(err))
+	data, err := json.Marshal(describeError(e.log, err))
 	if err == nil {
 		e.pending = fmt.Appendf(e.pending, "event: error\ndata: %s\n\n", data)
 	}
@@ -264,7 +274,7 @@ func (e *eventStream) stop() {
 		e.unwatch()
 		e.cancel()
 		e.timer.Stop()
-		e.server.removeStream(e.holder)
+		e.release()
 		if e.done != nil {
 			e.sending.Wait()
 			e.done()

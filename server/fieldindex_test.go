@@ -5,21 +5,21 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // buildsSlowly is an engine whose payload indexes are never ready before the request ends.
-type buildsSlowly struct{ *model.Model }
+type buildsSlowly struct{ *oracle.Model }
 
-func (b buildsSlowly) CreateFieldIndex(ctx context.Context, collection, field string, schema vectord.FieldSchema, wait bool) (vectord.UpdateResult, error) {
+func (b buildsSlowly) CreateFieldIndex(ctx context.Context, collection, field string, schema api.FieldSchema, wait bool) (api.UpdateResult, error) {
 	r, err := b.Model.CreateFieldIndex(ctx, collection, field, schema, wait)
 	r.Pending = true
 	return r, err
 }
 
 func TestFieldIndexes(t *testing.T) {
-	h := start(t, model.New(), Options{})
+	h := start(t, oracle.New(), Options{})
 	h.ok("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`, "true")
 	h.ok("PUT", "/collections/c/points?wait=true", `{"points":[{"id":1,"vector":[1,2],"payload":{"city":"Berlin","a":[{"b":"x"}]}},{"id":2,"vector":[1,2]}]}`,
 		`{"operation_id":1,"status":"completed"}`)
@@ -29,9 +29,9 @@ func TestFieldIndexes(t *testing.T) {
 		`{"operation_id":3,"status":"completed"}`)
 	schema := func(want string) {
 		t.Helper()
-		_, answer, _ := h.send("GET", "/collections/c", nil)
-		if !strings.Contains(answer, `"payload_schema":`+want+`}`) {
-			t.Errorf("got %s, want the schema %s", answer, want)
+		_, response, _ := h.send("GET", "/collections/c", nil)
+		if !strings.Contains(response, `"payload_schema":`+want+`}`) {
+			t.Errorf("got %s, want the schema %s", response, want)
 		}
 	}
 	schema(`{"a[].b":{"data_type":"text","params":{"min_token_len":2,"tokenizer":"prefix","type":"text"},"points":1},"city":{"data_type":"keyword","points":1}}`)
@@ -41,9 +41,9 @@ func TestFieldIndexes(t *testing.T) {
 
 	refused := func(status int, method, path, body, want string) {
 		t.Helper()
-		got, answer, _ := h.send(method, path, strings.NewReader(body))
-		if got != status || !strings.Contains(answer, want) {
-			t.Errorf("%s %s %s: %d %s, want %d %s", method, path, body, got, answer, status, want)
+		got, response, _ := h.send(method, path, strings.NewReader(body))
+		if got != status || !strings.Contains(response, want) {
+			t.Errorf("%s %s %s: %d %s, want %d %s", method, path, body, got, response, status, want)
 		}
 	}
 	refused(400, "PUT", "/collections/c/index", `{"field_schema":"keyword"}`, "field_name")
@@ -55,9 +55,9 @@ func TestFieldIndexes(t *testing.T) {
 	refused(422, "PUT", "/collections/c/index", `{"field_name":"","field_schema":"bool"}`, "field_name")
 	refused(404, "PUT", "/collections/none/index", `{"field_name":"x","field_schema":"bool"}`, "doesn't exist")
 	refused(404, "DELETE", "/collections/none/index/x", "", "doesn't exist")
-	refused(422, "DELETE", "/collections/c/index/"+strings.Repeat("x", vectord.MaxFieldNameBytes+1), "", "field_name")
+	refused(422, "DELETE", "/collections/c/index/"+strings.Repeat("x", api.MaxFieldNameBytes+1), "", "field_name")
 
-	slow := start(t, buildsSlowly{model.New()}, Options{})
+	slow := start(t, buildsSlowly{oracle.New()}, Options{})
 	slow.ok("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`, "true")
 	slow.ok("PUT", "/collections/c/index?wait=true", `{"field_name":"x","field_schema":"bool"}`,
 		`{"operation_id":1,"status":"acknowledged"}`)

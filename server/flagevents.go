@@ -14,10 +14,9 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/conns"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/internal/quota"
 )
 
 // This file notifies open browser pages of changes to feature flags.
@@ -27,16 +26,11 @@ import (
 // the server's key and permits nothing else. All nodes accept it, because they have the same server
 // keys. A page with a token gets a ticket instead, which ends together with the token.
 
-const (
-	flagEventsPath = "/ofrep/v1/events"
-
-	// maxPages limits the pages that wait for changes. Each occupies a connection.
-	maxPages = 1_024
-)
+const flagEventsPath = "/ofrep/v1/events"
 
 // flagEventsTarget returns the address of the events for the caller of a request, without the host.
-func (r *request) flagEventsTarget() (string, error) {
-	if !r.server.hasKey {
+func (a *evaluationAPI) flagEventsTarget(r *request) (string, error) {
+	if len(a.keys) == 0 {
 		return flagEventsPath, nil
 	}
 	key, err := r.caller.Ticket()
@@ -54,61 +48,55 @@ func flagEventsKey(key string) string {
 }
 
 // admitPage checks the key in the address of the events. The result can only be watched.
-func (s *Server) admitPage(got []byte) (access.Caller, error) {
-	known := !s.hasKey
-	for _, key := range []string{s.options.APIKey, s.options.AltAPIKey, s.options.ReadOnlyAPIKey} {
-		known = known || key != "" && hmac.Equal([]byte(flagEventsKey(key)), got)
+func (a *evaluationAPI) admitPage(got []byte) (auth.Caller, error) {
+	known := len(a.keys) == 0
+	for _, key := range a.keys {
+		known = known || hmac.Equal([]byte(flagEventsKey(key)), got)
 	}
 	switch {
 	case known:
-		return access.Caller{}, nil
+		return auth.Caller{}, nil
 	case bytes.ContainsRune(got, '.'):
-		return s.authorizer.Redeem(string(got))
+		return a.authorizer.Redeem(string(got))
 	}
-	return access.Caller{}, &refusal{status: fasthttp.StatusForbidden, reason: reasonForbidden,
+	return auth.Caller{}, &refusal{status: fasthttp.StatusForbidden, reason: reasonForbidden,
 		text: "Forbidden: key: is not the one in eventStreams of an evaluation"}
 }
 
 // flagEvents tells a page when flags have changed, as server-sent events.
-func (s *Server) flagEvents(r *request) error {
-	page, err := s.admitPage(r.http.QueryArgs().Peek("key"))
+func (a *evaluationAPI) flagEvents(r *request) error {
+	page, err := a.admitPage(r.http.QueryArgs().Peek("key"))
 	if err != nil {
 		return err
 	}
-	client, holder := conns.Of(r.http.Conn()), share.Owner
-	if s.hasKey { // all pages have the same key, so only their addresses tell them apart
-		holder = share.Holder(maphash.Comparable(s.seed, client.From()) | 1)
+	client, principal := conns.Of(r.http.Conn()), quota.Owner
+	if len(a.keys) > 0 { // all pages have the same key, so only their addresses tell them apart
+		principal = quota.Principal(maphash.Comparable(clientSeed, client.From()) | 1)
 	}
 	if client.Spare() {
-		return errManyPages()
+		return a.pages.errFull()
 	}
-	if err := s.shares.pages.Take(holder, 1); err != nil {
+	release, err := a.pages.acquire(principal)
+	if err != nil {
 		return err
 	}
-	e := &flagEventStream{server: s, http: r.http, holder: holder}
-	e.ctx, e.cancel = context.WithCancel(s.serving)
+	e := &flagEventStream{flags: a.flags, timeout: r.timeout, http: r.http, release: release}
+	e.ctx, e.cancel = context.WithCancel(r.serving)
 	e.unwatch = page.Watch(func(error) { e.cancel() })
-	if s.pages.Add(1) > maxPages {
-		_ = e.Close() // it cannot fail
-		return errManyPages()
-	}
-	client.Trust(holder)
+	client.Trust(principal)
 	e.refetch() // the page may have missed changes while it was not connected, and does not check that itself
 	r.http.Response.Header.SetContentType(eventContentType)
-	r.sendEvents(e, e.cancel)
+	sendEvents(r, e, e.cancel)
 	return nil
 }
 
-func errManyPages() error {
-	return vectord.Errorf(vectord.KindOverloaded, "more than %d pages wait for changes of flags", maxPages)
-}
-
-// flagEventStream is the body of an answer that tells a page about changes. fasthttp reads and
+// flagEventStream is the body of a response that tells a page about changes. fasthttp reads and
 // closes it.
 type flagEventStream struct {
-	server  *Server
+	flags   FlagEvaluator
+	timeout time.Duration // of each write
 	http    *fasthttp.RequestCtx
-	holder  share.Holder
+	release func()          // stops counting the page
 	ctx     context.Context // ends when the page leaves, its token ends or the server shuts down
 	unwatch func()
 	cancel  context.CancelFunc
@@ -121,7 +109,7 @@ type flagEventStream struct {
 // page sends this version back with its next request, so that a node that does not have it yet
 // waits for it.
 func (e *flagEventStream) refetch() {
-	version, next := e.server.options.Flags.Version()
+	version, next := e.flags.Version()
 	e.next = next
 	e.pending = fmt.Appendf(e.pending[:0], "data: {\"type\":\"refetchEvaluation\",\"etag\":\"%d\"}\n\n", version)
 }
@@ -140,7 +128,7 @@ func (e *flagEventStream) Read(b []byte) (int, error) {
 			return 0, io.EOF
 		}
 	}
-	if err := e.http.SetWriteDeadline(time.Now().Add(e.server.options.RequestTimeout)); err != nil {
+	if err := e.http.SetWriteDeadline(time.Now().Add(e.timeout)); err != nil {
 		return 0, err
 	}
 	n := copy(b, e.pending)
@@ -153,8 +141,7 @@ func (e *flagEventStream) Close() error {
 	e.closed.Do(func() {
 		e.unwatch()
 		e.cancel()
-		e.server.shares.pages.Return(e.holder, 1)
-		e.server.pages.Add(-1)
+		e.release()
 	})
 	return nil
 }

@@ -4,29 +4,24 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/internal/wire"
 )
 
 // Flags keeps and evaluates feature flags. Its methods may be called concurrently.
 type Flags interface {
-	// Put creates or replaces a flag if it has the given revision. nil matches any revision, and 0
-	// only a flag that does not exist. The parameter "by" names the author of the change.
-	Put(ctx context.Context, name string, flag vectord.Flag, by string, ifRevision *uint64) (vectord.FlagInfo, error)
-	Delete(ctx context.Context, name, by string, ifRevision *uint64) (existed bool, err error)
-	Info(name string) (vectord.FlagInfo, error)
-	Infos() []vectord.FlagInfo                         // sorted by name
-	History(name string) ([]vectord.FlagChange, error) // the newest change first; also of deleted flags
-
-	// Report counts outcomes for the guards of a flag.
-	Report(ctx context.Context, name string, outcomes []vectord.FlagOutcome) error
-
-	// Evaluate evaluates a flag for a subject. The attributes are a JSON object that describes the
-	// subject, or empty. Evaluate and the methods below work without other nodes.
-	Evaluate(name string, attributes []byte) (vectord.FlagAnswer, error)
-	EvaluateAll(attributes []byte) ([]vectord.FlagAnswer, error) // sorted by name
+	FlagStore
+	FlagEvaluator
 	wire.Flags
+}
+
+// FlagEvaluator evaluates feature flags. It works without other nodes.
+type FlagEvaluator interface {
+	// Evaluate evaluates a flag for a subject. The attributes are a JSON object that describes the
+	// subject, or empty.
+	Evaluate(name string, attributes []byte) (api.FlagResult, error)
+	EvaluateAll(attributes []byte) ([]api.FlagResult, error) // sorted by name
 	// Version returns the version of the last change, and a channel that is closed at the next
 	// change.
 	Version() (version uint64, next <-chan struct{})
@@ -34,52 +29,78 @@ type Flags interface {
 	Wait(ctx context.Context, version uint64) error
 }
 
-// ofFlags returns a handler that calls h, or fails if the server does not offer feature flags.
-func ofFlags(h handler) handler {
-	return func(s *Server, r *request) error {
-		if s.options.Flags == nil {
-			return vectord.Errorf(vectord.KindUnsupported, "feature flags are not offered by this server")
-		}
-		return h(s, r)
+// FlagStore keeps feature flags.
+type FlagStore interface {
+	// Put creates or replaces a flag if it has the given revision. nil matches any revision, and 0
+	// only a flag that does not exist. by names the author of the change.
+	Put(ctx context.Context, name string, flag api.Flag, by string, ifRevision *uint64) (api.FlagInfo, error)
+	Delete(ctx context.Context, name, by string, ifRevision *uint64) (existed bool, err error)
+	Info(name string) (api.FlagInfo, error)
+	Infos() []api.FlagInfo                         // sorted by name
+	History(name string) ([]api.FlagChange, error) // the newest change first; also of deleted flags
+
+	// Report counts outcomes for the guards of a flag.
+	Report(ctx context.Context, name string, outcomes []api.FlagOutcome) error
+}
+
+// flagsAPI serves the routes that manage feature flags. See evaluationAPI for their clients.
+type flagsAPI struct {
+	flags   FlagStore // nil: the routes refuse
+	cluster Forwarder // nil: standalone
+}
+
+func (a *flagsAPI) routes() []route {
+	return []route{
+		{"GET", "/flags", permissionRead, scopeServer, a.offered(a.listFlags)},
+		{"GET", "/flags/{flag}", permissionRead, scopeServer, a.offered(ofFlag(a.getFlag))},
+		{"PUT", "/flags/{flag}", permissionMaintain, scopeServer, byLeader(a.cluster, a.offered(ofFlag(alsoTakes(rest.ReadFlag, a.putFlag))))},
+		{"DELETE", "/flags/{flag}", permissionMaintain, scopeServer, byLeader(a.cluster, a.offered(ofFlag(a.deleteFlag)))},
+		{"GET", "/flags/{flag}/history", permissionRead, scopeServer, a.offered(ofFlag(a.getFlagHistory))},
+		{"POST", "/flags/{flag}/outcomes", permissionWrite, scopeServer, byLeader(a.cluster, a.offered(ofFlag(alsoTakes(rest.ReadOwn[rest.FlagOutcomes], a.reportOutcomes))))},
 	}
 }
 
-func (r *request) flagName() (string, error) { return r.named("flag", vectord.CheckFlagName) }
+const noFlags = "feature flags are not offered by this server"
 
-// author says who sends the request, for the history of flags.
-func (r *request) author() string { return cmp.Or(r.caller.Subject(), r.caller.Credential()) }
-
-func (s *Server) listFlags(r *request) error {
-	return r.json(rest.Flags{Flags: s.options.Flags.Infos()})
+// offered returns h if the server has flags, and otherwise a handler that refuses.
+func (a *flagsAPI) offered(h handler) handler {
+	return offeredIf(a.flags != nil, noFlags, h)
 }
 
-func (s *Server) getFlag(r *request, name string) error {
-	info, err := s.options.Flags.Info(name)
+// authorOf says who sends the request, for the history of flags.
+func authorOf(r *request) string { return cmp.Or(r.caller.Subject(), r.caller.Credential()) }
+
+func (a *flagsAPI) listFlags(r *request) error {
+	return r.json(rest.Flags{Flags: a.flags.Infos()})
+}
+
+func (a *flagsAPI) getFlag(r *request, name string) error {
+	info, err := a.flags.Info(name)
 	return r.versioned(info.Revision, info, err)
 }
 
-func (s *Server) putFlag(r *request, name string, flag vectord.Flag) error {
-	revision, err := r.writeCondition()
+func (a *flagsAPI) putFlag(r *request, name string, flag api.Flag) error {
+	revision, err := r.params.writeCondition()
 	if err != nil {
 		return err
 	}
-	info, err := s.options.Flags.Put(r.ctx, name, flag, r.author(), revision)
+	info, err := a.flags.Put(r.ctx, name, flag, authorOf(r), revision)
 	return r.versioned(info.Revision, info, err)
 }
 
-func (s *Server) deleteFlag(r *request, name string) error {
-	revision, err := r.ifMatch()
+func (a *flagsAPI) deleteFlag(r *request, name string) error {
+	revision, err := r.params.ifMatch()
 	if err != nil {
 		return err
 	}
-	return r.reply(s.options.Flags.Delete(r.ctx, name, r.author(), revision))
+	return r.reply(a.flags.Delete(r.ctx, name, authorOf(r), revision))
 }
 
-func (s *Server) getFlagHistory(r *request, name string) error {
-	changes, err := s.options.Flags.History(name)
+func (a *flagsAPI) getFlagHistory(r *request, name string) error {
+	changes, err := a.flags.History(name)
 	return r.reply(rest.FlagHistory{Changes: changes}, err)
 }
 
-func (s *Server) reportOutcomes(r *request, name string, report rest.FlagOutcomes) error {
-	return r.done(s.options.Flags.Report(r.ctx, name, report.Outcomes))
+func (a *flagsAPI) reportOutcomes(r *request, name string, report rest.FlagOutcomes) error {
+	return r.done(a.flags.Report(r.ctx, name, report.Outcomes))
 }

@@ -10,16 +10,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/flags/flagstest"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/flags/flagstest"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 func startWithFlags(t *testing.T, o Options) *harness {
 	t.Helper()
 	o.Flags, _ = flagstest.New()
-	h := start(t, model.New(), o)
+	h := start(t, oracle.New(), o)
 	h.key = o.APIKey
 	return h
 }
@@ -34,8 +34,8 @@ func TestFlagRoutes(t *testing.T) {
 	h.ok("GET", "/flags", "", `{"flags":[`+first+`]}`)
 	conditional := func(want int, header ...string) {
 		t.Helper()
-		if status, answer, _ := h.send("PUT", "/flags/a%2Fb", strings.NewReader(onOff), header...); status != want {
-			t.Errorf("PUT with %q: %d %s", header, status, answer)
+		if status, response, _ := h.send("PUT", "/flags/a%2Fb", strings.NewReader(onOff), header...); status != want {
+			t.Errorf("PUT with %q: %d %s", header, status, response)
 		}
 	}
 	conditional(409, "If-None-Match", "*")
@@ -54,13 +54,13 @@ func TestFlagRoutes(t *testing.T) {
 		`{"revision":1,"at":"1970-01-01T00:00:01.000Z","by":"api-key","action":"put","flag":`+onOff+`}]}`)
 }
 
-// evaluate sends an evaluation, and compares the answer without the addresses of events.
+// evaluate sends an evaluation, and compares the response without the addresses of events.
 func (h *harness) evaluate(path, body string, wantStatus int, want string, header ...string) http.Header {
 	h.t.Helper()
-	status, answer, got := h.send("POST", path, strings.NewReader(body), header...)
-	answer, _, _ = strings.Cut(answer, `,"eventStreams"`)
-	if status != wantStatus || answer != want {
-		h.t.Errorf("POST %s %s: %d %s\nwant %d %s", path, body, status, answer, wantStatus, want)
+	status, response, got := h.send("POST", path, strings.NewReader(body), header...)
+	response, _, _ = strings.Cut(response, `,"eventStreams"`)
+	if status != wantStatus || response != want {
+		h.t.Errorf("POST %s %s: %d %s\nwant %d %s", path, body, status, response, wantStatus, want)
 	}
 	return got
 }
@@ -93,8 +93,8 @@ func TestEvaluations(t *testing.T) {
 		`{"errorCode":"INVALID_CONTEXT","errorDetails":"context: expected an object, got number"}`)
 }
 
-// TestEvaluationTag checks that the ETag depends on the answers: another user with the same answers
-// has the same tag, and one with other answers does not.
+// TestEvaluationTag checks that the ETag depends on the responses: another user with the same
+// responses has the same tag, and one with other answers does not.
 func TestEvaluationTag(t *testing.T) {
 	h := startWithFlags(t, Options{})
 	h.ok("PUT", "/flags/f", `{"variants":{"off":1,"on":2},"default_variant":"off","rules":[
@@ -102,9 +102,9 @@ func TestEvaluationTag(t *testing.T) {
 	const path = "/ofrep/v1/evaluate/flags"
 	f := func(plan, tag string, want int) string {
 		t.Helper()
-		status, answer, got := h.send("POST", path, strings.NewReader(`{"context":{"plan":"`+plan+`"}}`), "If-None-Match", tag)
-		if status != want || want == 304 && answer != "" {
-			t.Errorf("plan %s with tag %s: %d %s", plan, tag, status, answer)
+		status, response, got := h.send("POST", path, strings.NewReader(`{"context":{"plan":"`+plan+`"}}`), "If-None-Match", tag)
+		if status != want || want == 304 && response != "" {
+			t.Errorf("plan %s with tag %s: %d %s", plan, tag, status, response)
 		}
 		return got.Get("ETag")
 	}
@@ -121,15 +121,15 @@ func TestEvaluationTag(t *testing.T) {
 func TestEvaluationsHaveNoLimits(t *testing.T) {
 	h := startWithFlags(t, Options{MaxConcurrentCalls: 1})
 	h.ok("PUT", "/flags/f", onOff, "")
-	h.srv.calls.Add(5)
-	h.srv.options.Memory.Overdraw(share.Owner, 1<<40)
+	h.srv.limiter.calls.Add(5)
+	h.srv.options.Memory.Overdraw(quota.Owner, 1<<40)
 	h.evaluate("/ofrep/v1/evaluate/flags/f", `{}`, 200, `{"key":"f","reason":"STATIC","variant":"off","value":null}`)
-	if status, answer, header := h.send("GET", "/flags", nil); status != 429 || header.Get("Retry-After") != "1" ||
-		!strings.HasPrefix(answer, "{") {
-		t.Errorf("other requests have limits: %d %s, Retry-After %q", status, answer, header.Get("Retry-After"))
+	if status, response, header := h.send("GET", "/flags", nil); status != 429 || header.Get("Retry-After") != "1" ||
+		!strings.HasPrefix(response, "{") {
+		t.Errorf("other requests have limits: %d %s, Retry-After %q", status, response, header.Get("Retry-After"))
 	}
-	h.srv.options.Memory.Return(share.Owner, 1<<40)
-	h.srv.calls.Add(-5)
+	h.srv.options.Memory.Return(quota.Owner, 1<<40)
+	h.srv.limiter.calls.Add(-5)
 }
 
 func TestEvaluationKeys(t *testing.T) {
@@ -137,11 +137,11 @@ func TestEvaluationKeys(t *testing.T) {
 	h.ok("PUT", "/flags/f", onOff, "")
 	h.key = ""
 	const path = "/ofrep/v1/evaluate/flags/f"
-	const answer = `{"key":"f","reason":"STATIC","variant":"off","value":null}`
-	h.evaluate(path, `{}`, 200, answer, "X-API-Key", "secret")
-	h.evaluate(path, `{}`, 200, answer, "Authorization", "Bearer secret")
+	const response = `{"key":"f","reason":"STATIC","variant":"off","value":null}`
+	h.evaluate(path, `{}`, 200, response, "X-API-Key", "secret")
+	h.evaluate(path, `{}`, 200, response, "Authorization", "Bearer secret")
 	h.evaluate(path, `{}`, 401, "Invalid API key or token", "X-API-Key", "other")
-	got := h.evaluate(path, `{}`, 200, answer, "X-API-Key", "secret", "Origin", "https://a.example")
+	got := h.evaluate(path, `{}`, 200, response, "X-API-Key", "secret", "Origin", "https://a.example")
 	if exposed := got.Get("Access-Control-Expose-Headers"); exposed != "Retry-After, ETag" {
 		t.Errorf("pages may read %q", exposed)
 	}
@@ -150,8 +150,8 @@ func TestEvaluationKeys(t *testing.T) {
 // openEvents opens the events at the address that an evaluation returns.
 func (h *harness) openEvents() *bufio.Reader {
 	h.t.Helper()
-	_, answer, _ := h.send("POST", "/ofrep/v1/evaluate/flags", nil)
-	_, target, _ := strings.Cut(answer, `"requestUri":"`)
+	_, response, _ := h.send("POST", "/ofrep/v1/evaluate/flags", nil)
+	_, target, _ := strings.Cut(response, `"requestUri":"`)
 	target, _, _ = strings.Cut(target, `"`)
 	resp, err := http.Get("http://" + h.addr + target) // without a key, like a browser
 	if err != nil {
@@ -190,38 +190,38 @@ func TestFlagEvents(t *testing.T) {
 	}
 
 	// A page may ask a node that does not have the change yet. The node waits for it.
-	answers := make(chan string)
+	responses := make(chan string)
 	go func() {
-		_, answer, _ := h.send("POST", "/ofrep/v1/evaluate/flags?flagConfigEtag=4", nil)
-		answers <- answer
+		_, response, _ := h.send("POST", "/ofrep/v1/evaluate/flags?flagConfigEtag=4", nil)
+		responses <- response
 	}()
 	h.ok("PUT", "/flags/f", `{"variants":{"new":4},"default_variant":"new"}`, "")
-	if answer := <-answers; !strings.Contains(answer, `"variant":"new"`) {
-		t.Errorf("a page that knows of the change gets %s", answer)
+	if response := <-responses; !strings.Contains(response, `"variant":"new"`) {
+		t.Errorf("a page that knows of the change gets %s", response)
 	}
 }
 
 func TestFlagEventsRefuse(t *testing.T) {
 	h := startWithFlags(t, Options{APIKey: "secret"})
 	h.refused(403, "GET", "/ofrep/v1/events?key=secret", "", "Forbidden: key: is not the one in eventStreams of an evaluation")
-	h.srv.pages.Add(maxPages)
-	h.key, h.srv.hasKey = "", false
+	h = startWithFlags(t, Options{})
+	h.srv.limiter.pages.open.Add(maxPages)
 	h.refused(429, "GET", "/ofrep/v1/events", "", "Too many requests: more than 1024 pages wait for changes of flags")
-	h.srv.pages.Add(-maxPages)
+	h.srv.limiter.pages.open.Add(-maxPages)
 }
 
 // leaderless is a cluster without a leader.
 type leaderless struct{ *fakeCluster }
 
 func (leaderless) Forward(context.Context, []byte) ([]byte, error) {
-	return nil, vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "no leader")
+	return nil, api.Refuse(api.KindClosed, api.CodeNotLeader, "no leader")
 }
 func (leaderless) Fresh(context.Context, time.Duration) error { return context.DeadlineExceeded }
 
 // TestEvaluationsInCluster checks who answers: this node, unless it lacks data and there is a
 // leader.
 func TestEvaluationsInCluster(t *testing.T) {
-	const path, answer = "/ofrep/v1/evaluate/flags", `{"flags":[{"key":"f","reason":"STATIC","variant":"off","value":null}]`
+	const path, response = "/ofrep/v1/evaluate/flags", `{"flags":[{"key":"f","reason":"STATIC","variant":"off","value":null}]`
 	cluster := newFakeCluster()
 	f := func(c Cluster) *harness {
 		h := startWithFlags(t, Options{Cluster: c})
@@ -230,10 +230,10 @@ func TestEvaluationsInCluster(t *testing.T) {
 		return h
 	}
 	h := f(cluster)
-	tag := h.evaluate(path, "{}", 200, answer).Get("ETag")
+	tag := h.evaluate(path, "{}", 200, response).Get("ETag")
 	h.evaluate(path, "{}", 304, "", "If-None-Match", tag)
 	cluster.behind = true
-	resp, err := http.Post("http://"+h.addr+path, "application/json", nil) // the leader's answer is not checked
+	resp, err := http.Post("http://"+h.addr+path, "application/json", nil) // the leader's response is not checked
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -244,10 +244,10 @@ func TestEvaluationsInCluster(t *testing.T) {
 
 	// Without a leader, nobody knows whether the flags have changed. So the page gets them again.
 	h = f(leaderless{cluster})
-	h.evaluate(path, "{}", 200, answer, "If-None-Match", tag)
+	h.evaluate(path, "{}", 200, response, "If-None-Match", tag)
 	cluster.behind = true
-	h.evaluate(path, "{}", 200, answer)
-	if calls, waiting := h.srv.calls.Load(), h.srv.waiting.Load(); calls != 0 || waiting != 0 {
+	h.evaluate(path, "{}", 200, response)
+	if calls, waiting := h.srv.limiter.calls.Load(), h.srv.limiter.waiting.Load(); calls != 0 || waiting != 0 {
 		t.Errorf("%d requests still count as being served, and %d as waiting", calls, waiting)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // electedCluster is a node that becomes the leader while it forwards a request.
@@ -26,9 +26,9 @@ func TestBecomesLeaderWhileItForwards(t *testing.T) {
 	c := electedCluster{newFakeCluster()}
 	h, scheduler := startTasks(t, Options{Cluster: c})
 	payload := ""
-	scheduler.submit = func(_ string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
+	scheduler.submit = func(_ string, tasks []api.NewTask) ([]api.Submitted, error) {
 		payload = string(tasks[0].Payload)
-		return []vectord.Submitted{{Status: vectord.TaskQueued}}, nil
+		return []api.Submitted{{Status: api.TaskQueued}}, nil
 	}
 	for _, encoding := range []string{"identity", "gzip"} {
 		c.leads, payload = false, ""
@@ -36,11 +36,11 @@ func TestBecomesLeaderWhileItForwards(t *testing.T) {
 		if encoding == "gzip" {
 			body = string(gzipped(t, []byte(body)))
 		}
-		status, answer, header := h.send("POST", "/queues/q/tasks", strings.NewReader(body), "Content-Type",
+		status, response, header := h.send("POST", "/queues/q/tasks", strings.NewReader(body), "Content-Type",
 			"application/json", "Content-Encoding", encoding)
 		if status != 200 || payload != `"`+encoding+`"` || header.Get(sessionHeader) != "41" {
 			t.Errorf("%s: status %d, task %s, session %q: %s", encoding, status, payload,
-				header.Get(sessionHeader), answer)
+				header.Get(sessionHeader), response)
 		}
 	}
 }
@@ -65,7 +65,7 @@ func TestForwardedPoll(t *testing.T) {
 	h, _ := startTasks(t, Options{RequestTimeout: requestTimeout, Cluster: followingCluster{c, leader.srv}})
 	const poll = `{"agent_id":"a","wait_ms":30000}`
 
-	tasks.lease = func(ctx context.Context, _ vectord.LeaseRequest) ([]vectord.Task, error) {
+	tasks.lease = func(ctx context.Context, _ api.LeaseRequest) ([]api.Task, error) {
 		select {
 		case <-time.After(2 * requestTimeout):
 			return nil, nil
@@ -77,7 +77,7 @@ func TestForwardedPoll(t *testing.T) {
 
 	// When the client goes away, the leader must notice, or it would lease tasks to nobody.
 	waiting, ended := make(chan struct{}), make(chan struct{})
-	tasks.lease = func(ctx context.Context, _ vectord.LeaseRequest) ([]vectord.Task, error) {
+	tasks.lease = func(ctx context.Context, _ api.LeaseRequest) ([]api.Task, error) {
 		close(waiting)
 		<-ctx.Done()
 		close(ended)
@@ -92,12 +92,12 @@ func TestForwardedPoll(t *testing.T) {
 	gone := make(chan struct{})
 	go func() {
 		defer close(gone)
-		if answer, err := http.DefaultClient.Do(request); err == nil {
-			t.Errorf("status %d for a client that has gone", answer.StatusCode)
-			_ = answer.Body.Close()
+		if response, err := http.DefaultClient.Do(request); err == nil {
+			t.Errorf("status %d for a client that has gone", response.StatusCode)
+			_ = response.Body.Close()
 		}
 	}()
-	eventually.Receive(t, "the poll", waiting)
+	testutil.Receive(t, "the poll", waiting)
 	leave()
 	<-gone
 	select {

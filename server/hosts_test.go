@@ -12,13 +12,13 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 func TestHostsOfAServerWithoutAKey(t *testing.T) {
 	h := withPoints(t, Options{Hosts: []string{"db.example.org"}, Dashboard: fstest.MapFS{"index.html": {}}})
-	keyed := start(t, model.New(), Options{APIKey: "secret"})
+	keyed := start(t, oracle.New(), Options{APIKey: "secret"})
 	ask := func(h *harness, method, path, host string, header ...string) (int, string) {
 		t.Helper()
 		request := method + " " + path + " HTTP/1.1\r\nHost: " + host + "\r\nConnection: close\r\n"
@@ -32,15 +32,15 @@ func TestHostsOfAServerWithoutAKey(t *testing.T) {
 		"xn--e1afmkfd.xn--p1ai", "example.org", "www.db.example.org", "x.notlocal"} {
 		for _, path := range []string{"/", "/collections", "/collections/c/points/1", "/backup", "/readyz", "/nothing",
 			"/dashboard/"} {
-			if status, answer := ask(h, "GET", path, host); status != 403 || !strings.Contains(answer, "--hosts") {
-				t.Errorf("GET %s at %s: %d %s", path, host, status, answer)
+			if status, response := ask(h, "GET", path, host); status != 403 || !strings.Contains(response, "--hosts") {
+				t.Errorf("GET %s at %s: %d %s", path, host, status, response)
 			}
 		}
-		if status, answer := ask(h, "POST", "/mcp", host); status != 403 {
-			t.Errorf("POST /mcp at %s: %d %s", host, status, answer)
+		if status, response := ask(h, "POST", "/mcp", host); status != 403 {
+			t.Errorf("POST /mcp at %s: %d %s", host, status, response)
 		}
-		if status, answer := ask(keyed, "GET", "/collections", host, "api-key", "secret"); status != 200 {
-			t.Errorf("GET /collections at %s with a key: %d %s", host, status, answer)
+		if status, response := ask(keyed, "GET", "/collections", host, "api-key", "secret"); status != 200 {
+			t.Errorf("GET /collections at %s with a key: %d %s", host, status, response)
 		}
 	}
 	for _, host := range []string{"127.0.0.1", "127.0.0.1:6333", "127.1:6333", "10.1.2.3", "[::1]:6333", "[::1]", "localhost", "LOCALHOST:6333",
@@ -51,8 +51,8 @@ func TestHostsOfAServerWithoutAKey(t *testing.T) {
 		if host == "vectord-0.vectord" { // "vectord" could become a top-level domain
 			want = 403
 		}
-		if status, answer := ask(h, "GET", "/collections", host); status != want {
-			t.Errorf("GET /collections at %s: %d %s", host, status, answer)
+		if status, response := ask(h, "GET", "/collections", host); status != want {
+			t.Errorf("GET /collections at %s: %d %s", host, status, response)
 		}
 	}
 	// Browsers always send a host.
@@ -67,15 +67,15 @@ func TestPagesOfTheServerItself(t *testing.T) {
 		"ftp://" + h.addr: 403, "http://" + h.addr + ".attacker.com": 403, "null": 403} {
 		for _, path := range []string{"/collections/c/points/count", "/collections/c/points/delete"} {
 			body := `{"filter":{}}`
-			if status, answer, header := h.send("POST", path, strings.NewReader(body), "Origin", origin); status != want || header.Get("Access-Control-Allow-Origin") != "" {
-				t.Errorf("POST %s from %s: %d %s", path, origin, status, answer)
+			if status, response, header := h.send("POST", path, strings.NewReader(body), "Origin", origin); status != want || header.Get("Access-Control-Allow-Origin") != "" {
+				t.Errorf("POST %s from %s: %d %s", path, origin, status, response)
 			}
 		}
 	}
 	// A proxy has changed the host. The browser says where the page comes from.
 	for site, want := range map[string]int{"same-origin": 200, "same-site": 403, "cross-site": 403} {
-		if status, answer, _ := h.send("POST", "/collections/c/points/count", strings.NewReader("{}"), "Origin", "https://proxy.example", "Sec-Fetch-Site", site); status != want {
-			t.Errorf("a page behind a proxy, %s: %d %s", site, status, answer)
+		if status, response, _ := h.send("POST", "/collections/c/points/count", strings.NewReader("{}"), "Origin", "https://proxy.example", "Sec-Fetch-Site", site); status != want {
+			t.Errorf("a page behind a proxy, %s: %d %s", site, status, response)
 		}
 	}
 }
@@ -94,18 +94,18 @@ func (h *harness) idle() net.Conn {
 // TestIdleConnectionsLockNobodyOut opens more idle connections than the server accepts. It must
 // still answer requests.
 func TestIdleConnectionsLockNobodyOut(t *testing.T) {
-	h := start(t, model.New(), Options{MaxConnections: 20, HeaderTimeout: time.Hour,
+	h := start(t, oracle.New(), Options{MaxConnections: 20, HeaderTimeout: time.Hour,
 		RequestTimeout: time.Hour, APIKey: "secret"})
 	for range 150 {
 		h.idle()
 	}
 	for range 3 {
 		h.http.CloseIdleConnections()
-		if status, answer, _ := h.send("GET", "/livez", nil); status != 200 {
-			t.Errorf("/livez: %d %s", status, answer)
+		if status, response, _ := h.send("GET", "/livez", nil); status != 200 {
+			t.Errorf("/livez: %d %s", status, response)
 		}
-		if status, answer, _ := h.send("GET", "/collections", nil, "api-key", "secret"); status != 200 {
-			t.Errorf("/collections: %d %s", status, answer)
+		if status, response, _ := h.send("GET", "/collections", nil, "api-key", "secret"); status != 200 {
+			t.Errorf("/collections: %d %s", status, response)
 		}
 	}
 }
@@ -113,7 +113,7 @@ func TestIdleConnectionsLockNobodyOut(t *testing.T) {
 // TestProbesOfAFullServer checks that health probes succeed even if clients with valid credentials
 // use all connections.
 func TestProbesOfAFullServer(t *testing.T) {
-	h := start(t, model.New(), Options{MaxConnections: 5, APIKey: "secret"})
+	h := start(t, oracle.New(), Options{MaxConnections: 5, APIKey: "secret"})
 	for range 5 {
 		c := h.idle()
 		if _, err := io.WriteString(c, "GET /collections HTTP/1.1\r\nHost: x\r\napi-key: secret\r\n\r\n"); err != nil {
@@ -125,8 +125,8 @@ func TestProbesOfAFullServer(t *testing.T) {
 		}
 	}
 	for path, want := range map[string]int{"/livez": 200, "/readyz": 200, "/collections": 429} {
-		if status, answer, _ := h.send("GET", path, nil, "api-key", "secret"); status != want {
-			t.Errorf("GET %s: %d %s", path, status, answer)
+		if status, response, _ := h.send("GET", path, nil, "api-key", "secret"); status != want {
+			t.Errorf("GET %s: %d %s", path, status, response)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func TestProbesOfAFullServer(t *testing.T) {
 // TestHeadersHaveLessTimeThanBodies checks that a connection without complete headers is closed
 // long before the time limit for a whole request.
 func TestHeadersHaveLessTimeThanBodies(t *testing.T) {
-	h := start(t, model.New(), Options{HeaderTimeout: 50 * time.Millisecond, RequestTimeout: time.Hour})
+	h := start(t, oracle.New(), Options{HeaderTimeout: 50 * time.Millisecond, RequestTimeout: time.Hour})
 	for _, text := range []string{"", "GET / HTTP/1.1\r\nHo"} {
 		c := h.idle()
 		if _, err := io.WriteString(c, text); err != nil {
@@ -150,7 +150,7 @@ func TestHeadersHaveLessTimeThanBodies(t *testing.T) {
 			}
 			closed <- resp.StatusCode
 		}()
-		if status := eventually.Receive(t, "the end of the connection", closed); status != 408 {
+		if status := testutil.Receive(t, "the end of the connection", closed); status != 408 {
 			t.Errorf("after %q: status %d", text, status)
 		}
 	}

@@ -29,20 +29,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // stub is a model with a replaceable count.
 type stub struct {
-	*model.Model
+	*oracle.Model
 	count func(context.Context) (int, error)
 	ready error
 }
 
-func (s stub) Count(ctx context.Context, _ string, _ *vectord.Filter) (int, error) {
+func (s stub) Count(ctx context.Context, _ string, _ *api.Filter) (int, error) {
 	return s.count(ctx)
 }
 func (s stub) Ready() error { return s.ready }
@@ -53,28 +53,28 @@ func TestStatusOfEveryKind(t *testing.T) {
 	var err error
 	var logged bytes.Buffer
 	var mu sync.Mutex
-	h := start(t, stub{Model: model.New(), count: func(context.Context) (int, error) { return 0, err }},
+	h := start(t, stub{Model: oracle.New(), count: func(context.Context) (int, error) { return 0, err }},
 		Options{Logger: slog.New(slog.NewTextHandler(&lockedWriter{w: &logged, mu: &mu}, nil))})
 	f := func(e error, status int, want string) {
 		t.Helper()
 		err = e
 		h.refused(status, "POST", countPath, "{}", want)
 	}
-	f(vectord.Errorf(vectord.KindInvalid, "a %d", 1), 400, "Wrong input: a 1")
-	f(fmt.Errorf("wrapped: %w", vectord.Errorf(vectord.KindInvalid, "a")), 400, "Wrong input: wrapped: a")
-	f(vectord.Errorf(vectord.KindUnprocessable, "limit: 0"), 422, "Validation error in JSON body: [limit: 0]")
-	f(vectord.Errorf(vectord.KindUnsupported, "a"), 400, "Bad request: a")
-	f(vectord.Errorf(vectord.KindLimited, "a"), 400, "Bad request: a")
-	f(vectord.Errorf(vectord.KindNotFound, "a"), 404, "Not found: a")
-	f(vectord.Errorf(vectord.KindExists, "a"), 409, "Wrong input: a")
-	f(vectord.Errorf(vectord.KindTooLarge, "a"), 413, "Bad request: a")
-	f(vectord.Errorf(vectord.KindOverloaded, "a"), 429, "Too many requests: a")
-	f(vectord.Errorf(vectord.KindNoMemory, "a"), 507, "Insufficient memory: a")
-	f(vectord.Errorf(vectord.KindNoSpace, "a"), 507, "Insufficient storage: a")
-	f(vectord.Errorf(vectord.KindTimeout, "a"), 408, "Timeout: a")
+	f(api.Errorf(api.KindInvalid, "a %d", 1), 400, "Wrong input: a 1")
+	f(fmt.Errorf("wrapped: %w", api.Errorf(api.KindInvalid, "a")), 400, "Wrong input: wrapped: a")
+	f(api.Errorf(api.KindUnprocessable, "limit: 0"), 422, "Validation error in JSON body: [limit: 0]")
+	f(api.Errorf(api.KindUnsupported, "a"), 400, "Bad request: a")
+	f(api.Errorf(api.KindLimited, "a"), 400, "Bad request: a")
+	f(api.Errorf(api.KindNotFound, "a"), 404, "Not found: a")
+	f(api.Errorf(api.KindExists, "a"), 409, "Wrong input: a")
+	f(api.Errorf(api.KindTooLarge, "a"), 413, "Bad request: a")
+	f(api.Errorf(api.KindOverloaded, "a"), 429, "Too many requests: a")
+	f(api.Errorf(api.KindNoMemory, "a"), 507, "Insufficient memory: a")
+	f(api.Errorf(api.KindNoSpace, "a"), 507, "Insufficient storage: a")
+	f(api.Errorf(api.KindTimeout, "a"), 408, "Timeout: a")
 	f(context.DeadlineExceeded, 408, "Timeout: context deadline exceeded")
-	f(vectord.Errorf(vectord.KindClosed, "a"), 503, "Service unavailable: a")
-	f(vectord.Errorf(vectord.KindInvalid, "\xff"), 400, "Wrong input: \uFFFD")
+	f(api.Errorf(api.KindClosed, "a"), 503, "Service unavailable: a")
+	f(api.Errorf(api.KindInvalid, "\xff"), 400, "Wrong input: \uFFFD")
 	f(errors.New("disk on fire"), 500, "Service internal error: the server's log has the details")
 	mu.Lock()
 	defer mu.Unlock()
@@ -95,8 +95,8 @@ func (l *lockedWriter) Write(b []byte) (int, error) {
 }
 
 func TestRetryAfter(t *testing.T) {
-	h := start(t, stub{Model: model.New(), count: func(context.Context) (int, error) {
-		return 0, &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: 2100 * time.Millisecond}
+	h := start(t, stub{Model: oracle.New(), count: func(context.Context) (int, error) {
+		return 0, &api.Error{Kind: api.KindOverloaded, RetryAfter: 2100 * time.Millisecond}
 	}}, Options{})
 	if status, _, header := h.send("POST", countPath, strings.NewReader("{}")); status != 429 ||
 		header.Get("Retry-After") != "3" {
@@ -107,7 +107,7 @@ func TestRetryAfter(t *testing.T) {
 func TestPanicCostsOneAnswer(t *testing.T) {
 	var logged bytes.Buffer
 	var mu sync.Mutex
-	h := start(t, stub{Model: model.New(), count: func(context.Context) (int, error) { panic("out of luck") }},
+	h := start(t, stub{Model: oracle.New(), count: func(context.Context) (int, error) { panic("out of luck") }},
 		Options{Logger: slog.New(slog.NewTextHandler(&lockedWriter{w: &logged, mu: &mu}, nil))})
 	c, err := net.Dial("tcp", h.addr)
 	if err != nil {
@@ -136,7 +136,7 @@ func TestPanicCostsOneAnswer(t *testing.T) {
 
 func TestConcurrencyIsBounded(t *testing.T) {
 	entered, leave := make(chan struct{}), make(chan struct{})
-	h := start(t, stub{Model: model.New(), count: func(context.Context) (int, error) {
+	h := start(t, stub{Model: oracle.New(), count: func(context.Context) (int, error) {
 		entered <- struct{}{}
 		<-leave
 		return 0, nil
@@ -144,16 +144,16 @@ func TestConcurrencyIsBounded(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 2 {
 		wg.Go(func() {
-			if status, answer, _ := h.send("POST", countPath, strings.NewReader("{}")); status != 200 {
-				t.Errorf("an admitted request: %d %s", status, answer)
+			if status, response, _ := h.send("POST", countPath, strings.NewReader("{}")); status != 200 {
+				t.Errorf("an admitted request: %d %s", status, response)
 			}
 		})
 		<-entered
 	}
-	status, answer, header := h.send("POST", countPath, strings.NewReader("{}"))
+	status, response, header := h.send("POST", countPath, strings.NewReader("{}"))
 	if status != 429 || header.Get("Retry-After") != "1" ||
-		result(t, answer) != "Too many requests: more than 2 requests at the same time" {
-		t.Errorf("one too many: %d %s", status, answer)
+		result(t, response) != "Too many requests: more than 2 requests at the same time" {
+		t.Errorf("one too many: %d %s", status, response)
 	}
 	if status, _, _ := h.send("GET", "/healthz", nil); status != 200 {
 		t.Errorf("/healthz of a full server: %d", status)
@@ -166,7 +166,7 @@ func TestConcurrencyIsBounded(t *testing.T) {
 func TestTimeoutBoundsTheContext(t *testing.T) {
 	const requestTimeout = 20 * time.Second
 	var deadline time.Time
-	h := start(t, stub{Model: model.New(), count: func(ctx context.Context) (int, error) {
+	h := start(t, stub{Model: oracle.New(), count: func(ctx context.Context) (int, error) {
 		deadline, _ = ctx.Deadline()
 		return 0, nil
 	}}, Options{RequestTimeout: requestTimeout})
@@ -227,9 +227,9 @@ func TestBodies(t *testing.T) {
 	h := withPoints(t, Options{MaxBodyBytes: 100_000})
 	f := func(body io.Reader, encoding string, wantStatus int, want string) {
 		t.Helper()
-		status, answer, _ := h.send("POST", countPath, body, "Content-Encoding", encoding)
-		if status != wantStatus || !strings.Contains(result(t, answer), want) {
-			t.Errorf("%d %s, want %d %s", status, answer, wantStatus, want)
+		status, response, _ := h.send("POST", countPath, body, "Content-Encoding", encoding)
+		if status != wantStatus || !strings.Contains(result(t, response), want) {
+			t.Errorf("%d %s, want %d %s", status, response, wantStatus, want)
 		}
 	}
 	padded := func(n int) []byte { return append([]byte("{}"), bytes.Repeat([]byte(" "), n-2)...) }
@@ -271,30 +271,30 @@ func TestBodies(t *testing.T) {
 }
 
 func TestBodiesInMemoryAreBounded(t *testing.T) {
-	h := withPoints(t, Options{Memory: share.NewMemory(100_000)})
+	h := withPoints(t, Options{Memory: quota.NewMemory(100_000)})
 	body := append([]byte("{}"), bytes.Repeat([]byte(" "), 99_000)...)
 	h.ok("POST", countPath, string(body), `{"count":3}`)
-	h.srv.options.Memory.Overdraw(share.Owner, 50_000) // used by another request
+	h.srv.options.Memory.Overdraw(quota.Owner, 50_000) // used by another request
 	h.refused(429, "POST", countPath, string(body),
 		"Too many requests: requests and answers in memory would exceed 100000 bytes")
-	h.srv.options.Memory.Return(share.Owner, 50_000)
+	h.srv.options.Memory.Return(quota.Owner, 50_000)
 	h.ok("POST", countPath, string(body), `{"count":3}`)
 }
 
 func TestSlowBodyIsCut(t *testing.T) {
-	h := start(t, model.New(), Options{RequestTimeout: 200 * time.Millisecond})
+	h := start(t, oracle.New(), Options{RequestTimeout: 200 * time.Millisecond})
 	// More than the server reads ahead.
 	for _, partial := range []string{"Content-Length: 20000\r\n\r\n" + strings.Repeat(" ", 10_000),
 		"Content-Length: 10\r\n\r\n{", "Transfer-Encoding: chunked\r\n\r\n5\r\n{"} {
 		resp := h.rawRequest("POST " + countPath + " HTTP/1.1\r\nHost: x\r\n" + partial)
-		if answer := readAll(t, resp.Body); resp.StatusCode != 408 {
-			t.Errorf("%.40q: %d %s, want 408", partial, resp.StatusCode, answer)
+		if response := readAll(t, resp.Body); resp.StatusCode != 408 {
+			t.Errorf("%.40q: %d %s, want 408", partial, resp.StatusCode, response)
 		}
 	}
 }
 
 func TestMalformedHTTP(t *testing.T) {
-	h := start(t, model.New(), Options{})
+	h := start(t, oracle.New(), Options{})
 	f := func(text string, status int, want string) {
 		t.Helper()
 		resp := h.rawRequest(text)
@@ -321,34 +321,34 @@ func TestAnswersAreCompressed(t *testing.T) {
 	h.ok("PUT", "/collections/c/points", `{"points":[`+points.String()[1:]+`]}`, "")
 	f := func(accept, want string, body string) {
 		t.Helper()
-		_, answer, header := h.send("POST", "/collections/c/points/scroll", strings.NewReader(body),
+		_, response, header := h.send("POST", "/collections/c/points/scroll", strings.NewReader(body),
 			"Accept-Encoding", accept)
 		if got := header.Get("Content-Encoding"); got != want {
 			t.Errorf("Accept-Encoding %q: encoding %q, want %q", accept, got, want)
 		}
 		switch want {
 		case "gzip":
-			z, err := gzip.NewReader(strings.NewReader(answer))
+			z, err := gzip.NewReader(strings.NewReader(response))
 			if err != nil {
 				t.Fatal(err)
 			}
-			answer = readAll(t, z)
+			response = readAll(t, z)
 		case "zstd":
-			z, err := zstd.NewReader(strings.NewReader(answer))
+			z, err := zstd.NewReader(strings.NewReader(response))
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer z.Close()
-			answer = readAll(t, z)
+			response = readAll(t, z)
 		case "deflate":
-			z, err := zlib.NewReader(strings.NewReader(answer))
+			z, err := zlib.NewReader(strings.NewReader(response))
 			if err != nil {
 				t.Fatal(err)
 			}
-			answer = readAll(t, z)
+			response = readAll(t, z)
 		}
-		if !strings.HasPrefix(result(t, answer), `{"points":[{"id":`) {
-			t.Errorf("Accept-Encoding %q: answer %.60q", accept, answer)
+		if !strings.HasPrefix(result(t, response), `{"points":[{"id":`) {
+			t.Errorf("Accept-Encoding %q: answer %.60q", accept, response)
 		}
 	}
 	f("gzip", "gzip", `{"limit":200}`)
@@ -360,8 +360,8 @@ func TestAnswersAreCompressed(t *testing.T) {
 	f("gzip", "", `{"limit":2}`)
 }
 
-func TestLargeAnswersOnOneConnection(t *testing.T) {
-	h := start(t, model.New(), Options{})
+func TestLargeResponsesOnOneConnection(t *testing.T) {
+	h := start(t, oracle.New(), Options{})
 	h.ok("PUT", "/collections/c", `{"vectors":{"size":1,"distance":"Dot"}}`, "true")
 	payload := strings.Repeat("x", 300_000)
 	h.ok("PUT", "/collections/c/points", `{"points":[{"id":1,"vector":[1],"payload":{"a":"`+payload+
@@ -374,10 +374,10 @@ func TestLargeAnswersOnOneConnection(t *testing.T) {
 }
 
 func TestReady(t *testing.T) {
-	h := start(t, stub{Model: model.New(), ready: errors.New("replaying the log: 12 %")}, Options{})
-	status, answer, _ := h.send("GET", "/readyz", nil)
-	if status != 503 || answer != "not ready: replaying the log: 12 %" {
-		t.Errorf("%d %s", status, answer)
+	h := start(t, stub{Model: oracle.New(), ready: errors.New("replaying the log: 12 %")}, Options{})
+	status, response, _ := h.send("GET", "/readyz", nil)
+	if status != 503 || response != "not ready: replaying the log: 12 %" {
+		t.Errorf("%d %s", status, response)
 	}
 }
 
@@ -387,7 +387,7 @@ func TestShutdownDrains(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := New(stub{Model: model.New(), count: func(context.Context) (int, error) {
+	s := New(stub{Model: oracle.New(), count: func(context.Context) (int, error) {
 		close(entered)
 		<-leave
 		return 7, nil
@@ -397,12 +397,12 @@ func TestShutdownDrains(t *testing.T) {
 	h := &harness{t: t, addr: ln.Addr().String(), srv: s, http: &http.Client{}}
 	answered := make(chan string, 1)
 	go func() {
-		_, answer, _ := h.send("POST", countPath, strings.NewReader("{}"))
-		answered <- answer
+		_, response, _ := h.send("POST", countPath, strings.NewReader("{}"))
+		answered <- response
 	}()
 	<-entered
 	shut := make(chan error, 1)
-	ctx, cancel := context.WithTimeout(context.Background(), eventually.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testutil.Timeout)
 	defer cancel()
 	go func() { shut <- s.Shutdown(ctx) }()
 	if err := <-served; err != nil { // the listener is closed while the request is still running
@@ -418,8 +418,8 @@ func TestShutdownDrains(t *testing.T) {
 		t.Error("a new connection was accepted")
 	}
 	close(leave)
-	if answer := <-answered; result(t, answer) != `{"count":7}` {
-		t.Errorf("the last answer is %s", answer)
+	if response := <-answered; result(t, response) != `{"count":7}` {
+		t.Errorf("the last answer is %s", response)
 	}
 	if err := <-shut; err != nil {
 		t.Error(err)
@@ -445,7 +445,7 @@ func TestTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := New(model.New(), Options{APIKey: "secret", Logger: slog.New(slog.DiscardHandler)})
+	s := New(oracle.New(), Options{APIKey: "secret", Logger: slog.New(slog.DiscardHandler)})
 	if err := s.ServeTLS(ln, &tls.Config{}); err == nil {
 		t.Fatal("a configuration without a certificate was accepted")
 	}
@@ -482,7 +482,7 @@ func TestTLS(t *testing.T) {
 
 func TestMetrics(t *testing.T) {
 	registry := prometheus.NewRegistry()
-	h := start(t, model.New(), Options{Metrics: registry, APIKey: "secret", ReadOnlyAPIKey: "look", MaxBodyBytes: 1000})
+	h := start(t, oracle.New(), Options{Metrics: registry, APIKey: "secret", ReadOnlyAPIKey: "look", MaxBodyBytes: 1000})
 	h.send("GET", "/collections/some%20name", nil, "api-key", "look")
 	h.send("GET", "/collections/other", nil, "api-key", "look")
 	h.send("GET", "/collections", nil, "api-key", "wrong")
@@ -527,7 +527,7 @@ func TestMetrics(t *testing.T) {
 // TestEveryRouteIsCounted checks that each row of the route table has its own metric.
 func TestEveryRouteIsCounted(t *testing.T) {
 	registry := prometheus.NewRegistry()
-	h := start(t, model.New(), Options{Metrics: registry})
+	h := start(t, oracle.New(), Options{Metrics: registry})
 	for _, rt := range routes {
 		h.send(rt.method, strings.NewReplacer("{name}", "c", "{id}", "1", "{snapshot}", "x").Replace(rt.path),
 			strings.NewReader("{}"))
@@ -545,11 +545,11 @@ func TestEveryRouteIsCounted(t *testing.T) {
 
 // found is a model that returns the same hits for every search.
 type found struct {
-	*model.Model
-	hits []vectord.Hit
+	*oracle.Model
+	hits []api.Hit
 }
 
-func (f found) Search(context.Context, string, vectord.Query) ([]vectord.Hit, error) {
+func (f found) Search(context.Context, string, api.Query) ([]api.Hit, error) {
 	return f.hits, nil
 }
 
@@ -560,7 +560,7 @@ func BenchmarkQueryOverLoopback(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s := New(found{model.New(), make([]vectord.Hit, 10)},
+	s := New(found{oracle.New(), make([]api.Hit, 10)},
 		Options{APIKey: "secret", Logger: slog.New(slog.DiscardHandler)})
 	go func() { _ = s.Serve(ln) }()
 	defer s.Shutdown(context.Background())
@@ -601,7 +601,7 @@ func TestServeAfterShutdown(t *testing.T) {
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- s.Serve(ln) }()
-	if err := eventually.Receive(t, "the end of Serve", ended); err != nil {
+	if err := testutil.Receive(t, "the end of Serve", ended); err != nil {
 		t.Errorf("Serve: %v", err)
 	}
 	if c, err := net.Dial("tcp", ln.Addr().String()); err == nil {

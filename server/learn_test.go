@@ -5,42 +5,41 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/backend"
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // sameVectors is an engine that gives all texts the same vector.
-type sameVectors struct{ *model.Model }
+type sameVectors struct{ *oracle.Model }
 
-func (e sameVectors) StoreMemories(ctx context.Context, name string, memories []vectord.Memory, d *vectord.MemoryDedup,
-	o vectord.WriteOptions) ([]vectord.MemoryResult, error) {
+func (e sameVectors) StoreMemories(ctx context.Context, name string, memories []api.Memory, d *api.MemoryDedup,
+	o api.WriteOptions) ([]api.MemoryResult, error) {
 	memories = slices.Clone(memories)
 	for i := range memories {
-		memories[i].Vector = new(vectord.Dense([]float32{1, 0}))
+		memories[i].Vector = new(api.Dense([]float32{1, 0}))
 	}
 	return e.Model.StoreMemories(ctx, name, memories, d, o)
 }
 
-func (e sameVectors) SearchMemories(ctx context.Context, name string, q vectord.MemoryQuery) ([]vectord.MemoryHit, error) {
+func (e sameVectors) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
 	if q.Text == "\u200b" {
-		return nil, vectord.Errorf(vectord.KindUnprocessable, "has nothing to embed")
+		return nil, api.Errorf(api.KindUnprocessable, "has nothing to embed")
 	}
-	q.Text, q.Vector = "", new(vectord.Dense([]float32{1, 0}))
+	q.Text, q.Vector = "", new(api.Dense([]float32{1, 0}))
 	return e.Model.SearchMemories(ctx, name, q)
 }
 
 // finder returns the same facts for every conversation, and notes what it was told.
 type finder struct {
-	facts    []backend.Fact
+	facts    []api.Fact
 	known    []string
-	messages []backend.Message
+	messages []api.Message
 }
 
-func (f *finder) Facts(_ context.Context, messages []backend.Message, known []string) ([]backend.Fact, error) {
+func (f *finder) Facts(_ context.Context, messages []api.Message, known []string) ([]api.Fact, error) {
 	f.known, f.messages = known, messages
 	return f.facts, nil
 }
@@ -48,9 +47,9 @@ func (f *finder) Facts(_ context.Context, messages []backend.Message, known []st
 // TestLearnMemories stores the facts of a conversation. They may only replace memories of the same
 // scope, and what they replace stays available.
 func TestLearnMemories(t *testing.T) {
-	facts := &finder{facts: []backend.Fact{{Text: "Ada drinks coffee.", Replaces: 0}, {Text: "Ada gave up tea.", Replaces: 0},
-		{Text: "Ada was in Oslo.", Kind: vectord.MemoryEpisodic, Replaces: -1}}}
-	h := start(t, sameVectors{model.New()}, Options{Facts: facts})
+	facts := &finder{facts: []api.Fact{{Text: "Ada drinks coffee.", Replaces: 0}, {Text: "Ada gave up tea.", Replaces: 0},
+		{Text: "Ada was in Oslo.", Kind: api.MemoryEpisodic, Replaces: -1}}}
+	h := start(t, sameVectors{oracle.New()}, Options{Facts: facts})
 	h.ok("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Cosine"}}`, "true")
 	h.ok("PUT", memoriesOfC, `{"memories":[{"id":1,"text":"Ada drinks tea.","scope":{"user_id":"ada"}},
 		{"id":2,"text":"Bob drinks tea.","scope":{"user_id":"bob"}},
@@ -77,7 +76,7 @@ func TestLearnMemories(t *testing.T) {
 // TestLearnFromTranscript sends a conversation as OpenAI's chat API records it.
 func TestLearnFromTranscript(t *testing.T) {
 	facts := &finder{}
-	h := start(t, sameVectors{model.New()}, Options{Facts: facts})
+	h := start(t, sameVectors{oracle.New()}, Options{Facts: facts})
 	h.ok("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Cosine"}}`, "true")
 	h.ok("POST", memoriesOfC, `{"messages":[{"role":"user","content":" "}]}`, `{"memories":[]}`)
 	h.ok("POST", memoriesOfC, `{"messages":[
@@ -86,7 +85,7 @@ func TestLearnFromTranscript(t *testing.T) {
 		{"role":"assistant","content":null,"refusal":null,"tool_calls":[{"id":"1","type":"function","function":{"name":"f"}}]},
 		{"role":"tool","tool_call_id":"1","content":"\u200b"},
 		{"role":"assistant"},{"role":"user","content":" "}]}`, `{"memories":[]}`)
-	want := []backend.Message{{Role: "user", Name: "ada", Content: "My cat.\nTom."}, {Role: "tool", Content: "\u200b"}}
+	want := []api.Message{{Role: "user", Name: "ada", Content: "My cat.\nTom."}, {Role: "tool", Content: "\u200b"}}
 	if !slices.Equal(facts.messages, want) {
 		t.Errorf("the language model got %q", facts.messages)
 	}

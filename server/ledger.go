@@ -3,32 +3,13 @@ package server
 import (
 	"strconv"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/api"
 )
-
-// LedgerMember is what one member of a ledger knows about another, or about itself.
-type LedgerMember struct {
-	Address string `json:"address"` // where the other members reach it
-	Key     []byte `json:"key"`     // its public key, ed25519
-	Self    bool   `json:"self"`    // it is the member that answers
-	Alive   bool   `json:"alive"`   // it has sent something in the last 5 seconds
-	Primary bool   `json:"primary"` // it proposes the order of the commands at the moment
-	// Evidence has two signed statements of this member that contradict each other; empty: none are
-	// known.
-	Evidence []byte `json:"evidence,omitempty"`
-}
-
-// LedgerProof proves that the members of a ledger have agreed on an entry.
-type LedgerProof struct {
-	Index uint64 `json:"index"`
-	Proof []byte `json:"proof"`
-}
 
 // Ledger is the shared log of servers that do not trust each other. These servers are its members.
 type Ledger interface {
 	// Members returns what this member knows about all members, including itself.
-	Members() []LedgerMember
+	Members() []api.LedgerMember
 	// Writable returns an error if this member hears from too few others to agree on a write.
 	Writable() error
 	// Proof returns a proof that the members have agreed on an entry.
@@ -37,41 +18,40 @@ type Ledger interface {
 	Collections() map[uint32]string
 }
 
-// appendEntries appends the part of an envelope that lists the entries of a request, if it has any.
-func appendEntries(dst []byte, entries []uint64) []byte {
-	if len(entries) == 0 {
-		return dst
-	}
-	return rest.AppendArray(append(dst, `,"ledger_entries":`...), len(entries),
-		func(dst []byte, i int) []byte { return strconv.AppendUint(dst, entries[i], 10) })
+// ledgerAPI serves the routes that describe a ledger.
+type ledgerAPI struct {
+	ledger Ledger // nil: the routes refuse
 }
 
-// ofLedger returns a handler that calls h, or fails if the server is not a member of a ledger.
-func ofLedger(h handler) handler {
-	return func(s *Server, r *request) error {
-		if s.options.Ledger == nil {
-			return vectord.Errorf(vectord.KindUnsupported, "this server is not a member of a ledger: see --consensus")
-		}
-		return h(s, r)
+func (a *ledgerAPI) routes() []route {
+	return []route{
+		{"GET", "/ledger/members", permissionRead, scopeServer, a.offered(a.listLedgerMembers)},
+		{"GET", "/ledger/collections", permissionRead, scopeServer, a.offered(a.listLedgerCollections)},
+		{"GET", "/ledger/proofs/{index}", permissionRead, scopeServer, a.offered(a.getLedgerProof)},
 	}
 }
 
-func (s *Server) listLedgerMembers(r *request) error { return r.reply(s.options.Ledger.Members(), nil) }
+// offered returns h if the server has a ledger, and otherwise a handler that refuses.
+func (a *ledgerAPI) offered(h handler) handler {
+	return offeredIf(a.ledger != nil, "this server is not a member of a ledger: see --consensus", h)
+}
 
-func (s *Server) listLedgerCollections(r *request) error {
-	return r.reply(s.options.Ledger.Collections(), nil)
+func (a *ledgerAPI) listLedgerMembers(r *request) error { return r.reply(a.ledger.Members(), nil) }
+
+func (a *ledgerAPI) listLedgerCollections(r *request) error {
+	return r.reply(a.ledger.Collections(), nil)
 }
 
 // getLedgerProof returns the proof of an entry.
-func (s *Server) getLedgerProof(r *request) error {
-	text, err := r.segment("index")
+func (a *ledgerAPI) getLedgerProof(r *request) error {
+	text, err := r.params.segment("index")
 	if err != nil {
 		return err
 	}
 	index, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "index: expected an operation_id, got %q", vectord.Excerpt(text))
+		return api.Errorf(api.KindInvalid, "index: expected an operation_id, got %q", api.Excerpt(text))
 	}
-	proof, err := s.options.Ledger.Proof(index)
-	return r.reply(LedgerProof{Index: index, Proof: proof}, err)
+	proof, err := a.ledger.Proof(index)
+	return r.reply(api.LedgerProof{Index: index, Proof: proof}, err)
 }

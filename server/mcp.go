@@ -9,45 +9,63 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/decoded"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // MCPHandler answers requests to the endpoint of MCP's streamable HTTP transport. It is like
 // http.Handler, but has two more parameters: the caller, and the scheduler of the team in the path.
 // The scheduler is nil if the path names no team. w does not support streaming. The context of r
 // ends at the request's deadline.
-type MCPHandler func(w http.ResponseWriter, r *http.Request, caller access.Caller, team Scheduler)
+type MCPHandler func(w http.ResponseWriter, r *http.Request, caller auth.Caller, team Scheduler)
 
 // mcpPath is the path of MCP. It also exists below teamPath for each team. Each tool checks the
 // permission that it needs, so the route admits every caller who has any permission.
 const mcpPath = "/mcp"
 
-// mcpAnswerFactor is like answerFactor. An answer of a tool contains its JSON twice, once as a
+// mcpResponseFactor is like responseFactor. A response of a tool contains its JSON twice, once as a
 // text.
-const mcpAnswerFactor = 2 * answerFactor
+const mcpResponseFactor = 2 * responseFactor
+
+// mcpAPI serves the endpoint of MCP.
+type mcpAPI struct {
+	handler    MCPHandler // nil: the route does not exist
+	schedulers *schedulers
+	cluster    mcpCluster // nil: standalone
+}
+
+type mcpCluster interface {
+	Forwarder
+	Current(ctx context.Context) error
+}
+
+func (a *mcpAPI) routes() []route {
+	return []route{
+		{"POST", mcpPath, permissionRead, scopeChecked, a.routeMCP},
+	}
+}
 
 // routeMCP forwards the request to a leader, because MCP tools may access tasks. That is the leader
 // of the team in the path, or of the cluster if the path names no team.
-func routeMCP(s *Server, r *request) error {
-	if r.ofTeam() {
-		return s.byTeam(r, (*Server).serveMCP, (*Server).passRequest)
+func (a *mcpAPI) routeMCP(r *request) error {
+	if r.params.hasTeam() {
+		return a.schedulers.byTeam(r, a.serveMCP, a.schedulers.passRequest)
 	}
-	return byLeader((*Server).serveMCP)(s, r)
+	return byLeader(a.cluster, a.serveMCP)(r)
 }
 
-func (s *Server) serveMCP(r *request) error {
-	if s.options.MCP == nil {
-		return s.notFound(r)
+func (a *mcpAPI) serveMCP(r *request) error {
+	if a.handler == nil {
+		return notFound(r)
 	}
-	if c := s.options.Cluster; c != nil && r.consistency != readStale {
+	if c := a.cluster; c != nil && r.params.consistency != readStale {
 		if err := r.await(c.Current); err != nil {
 			return err
 		}
 	}
-	body, err := r.bodyToDecode(decoded.Untyped)
+	body, err := r.body.readToDecode(quota.UntypedBytes)
 	if err != nil {
 		return err
 	}
@@ -58,18 +76,18 @@ func (s *Server) serveMCP(r *request) error {
 	h.Del(fasthttp.HeaderContentEncoding) // already decoded
 	in := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: mcpPath}, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: h,
 		Host: string(r.http.Host()), Body: io.NopCloser(bytes.NewReader(body)), ContentLength: int64(len(body)), RemoteAddr: r.address()}
-	w := &mcpAnswer{header: http.Header{}, body: r.out[:0]}
+	w := &mcpResponse{header: http.Header{}, body: r.out[:0]}
 	ctx, cancel, err := r.startWaiting(r.ctx) // many tools wait
 	if err != nil {
 		return err
 	}
 	defer cancel()
-	defer context.AfterFunc(s.serving, cancel)() // ends all waits when the server shuts down
-	ctx = requests.WithAnswerBudget(ctx, func(bytes int) error { return r.takeForAnswer(mcpAnswerFactor * bytes) })
-	s.options.MCP(w, in.WithContext(ctx), r.caller, r.tasks)
+	defer context.AfterFunc(r.serving, cancel)() // ends all waits when the server shuts down
+	ctx = reqctx.WithResponseBudget(ctx, func(bytes int) error { return r.reserved.takeResponse(mcpResponseFactor * bytes) })
+	a.handler(w, in.WithContext(ctx), r.caller, r.scheduler)
 	if w.status == 0 {
-		if s.serving.Err() != nil {
-			return vectord.Errorf(vectord.KindClosed, "the server is shutting down")
+		if r.serving.Err() != nil {
+			return api.Errorf(api.KindClosed, "the server is shutting down")
 		}
 		return context.DeadlineExceeded
 	}
@@ -85,26 +103,26 @@ func (s *Server) serveMCP(r *request) error {
 	return nil
 }
 
-// mcpAnswer is an http.ResponseWriter that stores the answer.
-type mcpAnswer struct {
+// mcpResponse is an http.ResponseWriter that stores the response.
+type mcpResponse struct {
 	header http.Header
-	status int // 0: no answer yet
+	status int // 0: no response yet
 	body   []byte
 }
 
-func (w *mcpAnswer) Header() http.Header { return w.header }
+func (w *mcpResponse) Header() http.Header { return w.header }
 
-func (w *mcpAnswer) WriteHeader(status int) {
+func (w *mcpResponse) WriteHeader(status int) {
 	if w.status == 0 {
 		w.status = status
 	}
 }
 
-func (w *mcpAnswer) Write(b []byte) (int, error) {
+func (w *mcpResponse) Write(b []byte) (int, error) {
 	w.WriteHeader(http.StatusOK)
 	w.body = append(w.body, b...)
 	return len(b), nil
 }
 
-// Flush implements http.Flusher. It does nothing, because the answer is sent as a whole.
-func (w *mcpAnswer) Flush() {}
+// Flush implements http.Flusher. It does nothing, because the response is sent as a whole.
+func (w *mcpResponse) Flush() {}

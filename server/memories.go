@@ -3,13 +3,40 @@ package server
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"strconv"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/rest"
 )
 
-func (s *Server) storeMemories(r *request, w rest.MemoryWrite) error {
+// memoriesAPI serves the routes for the memories of agents.
+type memoriesAPI struct {
+	all        auth.MemoryStore // handlers use it only through the method of
+	facts      FactFinder       // nil: conversations are refused
+	cluster    Forwarder        // nil: standalone
+	authorizer *auth.Authorizer
+	log        *slog.Logger
+}
+
+func (a *memoriesAPI) routes() []route {
+	return []route{
+		{"PUT", "/collections/{name}/memories", permissionWrite, scopeMemories, byLeader(a.cluster, takes(rest.ReadMemories, a.storeMemories))},
+		{"POST", "/collections/{name}/memories", permissionWrite, scopeMemories, byLeader(a.cluster, takes(rest.ReadOwn[rest.Conversation], a.learnMemories))},
+		{"POST", "/collections/{name}/memories/search", permissionRead, scopeMemories, takes(rest.ReadMemoryQuery, a.searchMemories)},
+		{"POST", "/collections/{name}/memories/list", permissionRead, scopeMemories, takes(rest.ReadMemoryList, a.listMemories)},
+		{"POST", "/collections/{name}/memories/history", permissionRead, scopeMemories, takes(rest.ReadOwn[rest.MemoryID], a.memoryHistory)},
+		{"POST", "/collections/{name}/memories/pin", permissionWrite, scopeMemories, byLeader(a.cluster, takes(rest.ReadOwn[rest.PinnedMemories], a.pinMemories))},
+		{"POST", "/collections/{name}/memories/touch", permissionWrite, scopeMemories, byLeader(a.cluster, takes(rest.ReadOwn[rest.TouchedMemories], a.touchMemories))},
+		{"POST", "/collections/{name}/memories/delete", permissionWrite, scopeMemories, byLeader(a.cluster, takes(rest.ReadMemorySelector, a.forgetMemories))},
+	}
+}
+
+// of returns the memories of the collection in the path, within the caller's permissions.
+func (a *memoriesAPI) of(r *request) api.Memories { return r.caller.Memories(a.all, r.collection) }
+
+func (a *memoriesAPI) storeMemories(r *request, w rest.MemoryWrite) error {
 	memories, dedup, err := w.Write()
 	if err != nil {
 		return err
@@ -17,8 +44,8 @@ func (s *Server) storeMemories(r *request, w rest.MemoryWrite) error {
 	for i := range memories {
 		memories[i].Author = cmp.Or(memories[i].Author, r.caller.Author())
 	}
-	results, err := r.memories().StoreMemories(r.ctx, r.collection, memories, dedup,
-		vectord.WriteOptions{IdempotencyKey: r.idempotencyKey})
+	results, err := a.of(r).StoreMemories(r.ctx, r.collection, memories, dedup,
+		api.WriteOptions{IdempotencyKey: r.params.idempotencyKey})
 	if err != nil {
 		return err
 	}
@@ -28,23 +55,23 @@ func (s *Server) storeMemories(r *request, w rest.MemoryWrite) error {
 	return r.json(rest.MemoryResults{Memories: results})
 }
 
-func (s *Server) searchMemories(r *request, q rest.MemoryQuery) error {
+func (a *memoriesAPI) searchMemories(r *request, q rest.MemoryQuery) error {
 	if q.Touch { // a write
-		if _, err := r.server.authorizer.Authorize(&r.caller, permissionWrite, scopeMemories, r.collection); err != nil {
+		if _, err := a.authorizer.Authorize(&r.caller, permissionWrite, scopeMemories, r.collection); err != nil {
 			return err
 		}
 	}
-	hits, err := r.memories().SearchMemories(r.ctx, r.collection, q.MemoryQuery)
-	r.out = rest.AppendMemoryHits(r.out, hits, &q.Answer)
+	hits, err := a.of(r).SearchMemories(r.ctx, r.collection, q.MemoryQuery)
+	r.out = rest.AppendMemoryHits(r.out, hits, &q.Response)
 	return err
 }
 
-func (s *Server) listMemories(r *request, l rest.MemoryList) error {
-	page, err := r.memories().ListMemories(r.ctx, r.collection, l.MemoryList)
+func (a *memoriesAPI) listMemories(r *request, l rest.MemoryList) error {
+	page, err := a.of(r).ListMemories(r.ctx, r.collection, l.MemoryList)
 	if err != nil {
 		return err
 	}
-	r.out = append(rest.AppendMemories(r.out, page.Memories, &l.Answer), `,"next_after":`...)
+	r.out = append(rest.AppendMemories(r.out, page.Memories, &l.Response), `,"next_after":`...)
 	if page.Next == "" {
 		r.out = append(r.out, "null}"...)
 		return nil
@@ -53,30 +80,30 @@ func (s *Server) listMemories(r *request, l rest.MemoryList) error {
 	return nil
 }
 
-func (s *Server) memoryHistory(r *request, of rest.MemoryID) error {
-	records, err := r.memories().MemoryHistory(r.ctx, r.collection, *of.ID)
+func (a *memoriesAPI) memoryHistory(r *request, of rest.MemoryID) error {
+	records, err := a.of(r).MemoryHistory(r.ctx, r.collection, *of.ID)
 	everything := rest.Everything()
 	everything.Vectors = false
 	r.out = append(rest.AppendMemories(r.out, records, &everything), '}')
 	return err
 }
 
-func (s *Server) pinMemories(r *request, p rest.PinnedMemories) error {
-	changed, err := r.memories().PinMemories(r.ctx, r.collection, *p.IDs, p.Pinned == nil || *p.Pinned)
+func (a *memoriesAPI) pinMemories(r *request, p rest.PinnedMemories) error {
+	changed, err := a.of(r).PinMemories(r.ctx, r.collection, *p.IDs, p.Pinned == nil || *p.Pinned)
 	return r.reply(map[string]int{"changed": changed}, err)
 }
 
-func (s *Server) touchMemories(r *request, memories rest.TouchedMemories) error {
-	touched, err := r.memories().TouchMemories(r.ctx, r.collection, *memories.IDs)
+func (a *memoriesAPI) touchMemories(r *request, memories rest.TouchedMemories) error {
+	touched, err := a.of(r).TouchMemories(r.ctx, r.collection, *memories.IDs)
 	return r.reply(map[string]int{"touched": touched}, err)
 }
 
 // forgetMemories deletes memories and logs who deleted which. It also logs deletions that failed
 // halfway.
-func (s *Server) forgetMemories(r *request, selector vectord.MemorySelector) error {
-	deleted, err := r.memories().ForgetMemories(r.ctx, r.collection, selector)
+func (a *memoriesAPI) forgetMemories(r *request, selector api.MemorySelector) error {
+	deleted, err := a.of(r).ForgetMemories(r.ctx, r.collection, selector)
 	if err == nil || deleted > 0 {
-		s.log.Info("memories forgotten", "collection", r.collection, "credential", r.caller.Credential(), "subject", r.caller.Subject(),
+		a.log.Info("memories forgotten", "collection", r.collection, "credential", r.caller.Credential(), "subject", r.caller.Subject(),
 			"user", selector.Scope.UserID, "agent", selector.Scope.AgentID, "session", selector.Scope.SessionID, "run", selector.Scope.RunID,
 			"kind", selector.Kind, "ids", len(selector.IDs), "filtered", selector.Filter != nil, "pinned_too", selector.IncludePinned, "history_too", selector.History, "deleted", deleted, "error", err)
 	}

@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 const memoriesOfC = "/collections/c/memories"
 
 func withMemories(t *testing.T, o Options) *harness {
-	m := model.New()
+	m := oracle.New()
 	m.Clock = func() int64 { return 1_767_225_600_000 } // 2026-01-01
 	h := start(t, m, o)
 	h.key = o.APIKey
@@ -34,8 +34,7 @@ func TestMemories(t *testing.T) {
 		`{"memories":[{"id":2,"version":1,"score":1,"parts":{"similarity":1,"recency":0.5,"importance":0.5},"expires_at":"2026-01-01T00:01:00Z"}]}`)
 	h.ok("POST", memoriesOfC+"/search", `{"vector":[0,2],"all_users":true,"kind":"episodic"}`, `{"memories":[]}`) // no longer valid
 	h.ok("POST", memoriesOfC+"/search", `{"vector":[1,0],"all_users":true,"as_of":"1965-06-01","with_payload":false}`,
-		`{"memories":[{"id":1,"version":1,"score":1,"parts":{"similarity":1,"recency":1,"importance":0.25}},`+
-			`{"id":2,"version":1,"score":0,"parts":{"similarity":0,"recency":0.9057237,"importance":0.5},"expires_at":"2026-01-01T00:01:00Z"}]}`)
+		`{"memories":[{"id":2,"version":1,"score":0,"parts":{"similarity":0,"recency":0.9057237,"importance":0.5},"expires_at":"2026-01-01T00:01:00Z"}]}`)
 	h.ok("POST", memoriesOfC+"/search", `{"vector":[1,0],"min_score":0.5,"limit":1,"as_of":"1970-01-01T00:00:01Z","filter":{"must":{"has_id":[2]}}}`, `{"memories":[]}`)
 	h.ok("POST", memoriesOfC+"/touch", `{"ids":[1,7]}`, `{"touched":1}`)
 	h.ok("PUT", memoriesOfC, `{"id":3,"text":"likes green tea","vector":[2,0],"scope":{"user_id":"u","agent_id":"a"},"dedup":{"threshold":0.9,"action":"supersede"}}`,

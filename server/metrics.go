@@ -12,6 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/common/expfmt"
 	"github.com/valyala/fasthttp"
+
+	"github.com/vectord/vectord/internal/monitor"
 )
 
 // Reasons for refusing requests, the values of the label "reason" of rejected_total.
@@ -35,6 +37,7 @@ type metrics struct {
 	rejected *prometheus.CounterVec
 	inFlight prometheus.Gauge
 	dropped  prometheus.Counter
+	routes   []*routeMetrics // of the rows of the route table; does not change after New
 }
 
 func newMetrics(o *Options, waiting *atomic.Int64) *metrics {
@@ -46,7 +49,7 @@ func newMetrics(o *Options, waiting *atomic.Int64) *metrics {
 		}, []string{"route", "method", "code"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "vectord_http_request_duration_seconds",
-			Help:    "Time from a request's header to its encoded answer, by route and method.",
+			Help:    "Time from a request's header to its encoded response, by route and method.",
 			Buckets: durationBuckets,
 		}, []string{"route", "method"}),
 		rejected: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -68,7 +71,7 @@ func newMetrics(o *Options, waiting *atomic.Int64) *metrics {
 	}, func() float64 { return float64(waiting.Load()) })
 	reserved := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "vectord_http_memory_bytes",
-		Help: "Memory reserved for the bodies of requests and for large answers.",
+		Help: "Memory reserved for the bodies of requests and for large responses.",
 	}, func() float64 { return float64(o.Memory.Used()) })
 	info := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name:        "vectord_build_info",
@@ -88,25 +91,25 @@ func newMetrics(o *Options, waiting *atomic.Int64) *metrics {
 type routeMetrics struct {
 	all      *metrics
 	route    *route
-	succeeds atomic.Pointer[prometheus.Counter] // answers with status 200
+	succeeds atomic.Pointer[prometheus.Counter] // statusCounts with status 200
 	duration atomic.Pointer[prometheus.Observer]
-	answers  sync.Map // *answers by status code
+	byStatus sync.Map // *statusCounts by status code
 }
 
-// answers counts the answers of a route with one status code.
-type answers struct {
+// statusCounts counts the responses of a route with one status code.
+type statusCounts struct {
 	count  atomic.Uint64
 	micros atomic.Uint64 // total duration
-	last   atomic.Int64  // time of the last answer, in milliseconds since the Unix epoch
+	last   atomic.Int64  // time of the last response, in milliseconds since the Unix epoch
 }
 
-// answered counts one answered request.
-func (m *routeMetrics) answered(status int, took time.Duration) {
-	counted, ok := m.answers.Load(status)
+// observe counts one answered request.
+func (m *routeMetrics) observe(status int, took time.Duration) {
+	counted, ok := m.byStatus.Load(status)
 	if !ok {
-		counted, _ = m.answers.LoadOrStore(status, new(answers))
+		counted, _ = m.byStatus.LoadOrStore(status, new(statusCounts))
 	}
-	a := counted.(*answers)
+	a := counted.(*statusCounts)
 	a.count.Add(1)
 	a.micros.Add(uint64(took.Microseconds()))
 	a.last.Store(time.Now().UnixMilli())
@@ -150,3 +153,25 @@ func (m *metrics) appendText(dst []byte) ([]byte, error) {
 }
 
 var metricsFormat = expfmt.NewFormat(expfmt.TypeTextPlain)
+
+// requestMeasures counts the responses to HTTP requests for the history.
+func (m *metrics) requestMeasures() monitor.SeriesGroup {
+	return monitor.SeriesGroup{
+		Series: []monitor.Series{
+			{Name: "requests", Unit: monitor.PerSecond, Total: true, About: "HTTP requests that were answered."},
+			{Name: "request_errors", Unit: monitor.PerSecond, Total: true,
+				About: "HTTP requests that failed because of the server: it was busy, or had a problem."}},
+		Read: func(values []float64) {
+			values[0], values[1] = 0, 0
+			for _, route := range m.routes {
+				route.byStatus.Range(func(status, counted any) bool {
+					n := float64(counted.(*statusCounts).count.Load())
+					values[0] += n
+					if code := status.(int); code >= fasthttp.StatusInternalServerError || code == fasthttp.StatusTooManyRequests {
+						values[1] += n
+					}
+					return true
+				})
+			}
+		}}
+}

@@ -11,13 +11,15 @@ import (
 	"github.com/valyala/fasthttp"
 	"github.com/zeebo/xxh3"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/rest"
 )
 
 // This file evaluates feature flags for the clients of OpenFeature, by their Remote Evaluation
-// Protocol (https://github.com/open-feature/protocol). docs/FLAGS.md lists the points in which
-// these clients are stricter than the protocol, and TestOpenFeatureClients tests them.
+// Protocol (https://github.com/open-feature/protocol). docs/guides/feature-flags.md lists the
+// points in which these clients are stricter than the protocol, and TestOpenFeature tests
+// them.
 //
 // A browser page requests an evaluation once, when it opens. If the request fails, the page does
 // not retry. So the server does not limit the rate of evaluations, and it can evaluate flags
@@ -29,22 +31,45 @@ const (
 	// maxEvaluationBytes limits the body of an evaluation, which has the attributes of a subject.
 	maxEvaluationBytes = 64 << 10
 
-	// behindPatience is how long an evaluation waits for changes that this node does not have yet.
-	behindPatience = 2 * time.Second
+	// behindTimeout is how long an evaluation waits for changes that this node does not have yet.
+	behindTimeout = 2 * time.Second
 
 	// A node tells a client that the flags have not changed only if the node has applied all
-	// changes older than maxFlagLag. If it cannot verify this within lagPatience, it sends the
+	// changes older than maxFlagLag. If it cannot verify this within lagTimeout, it sends the
 	// flags again.
-	maxFlagLag  = time.Second
-	lagPatience = 250 * time.Millisecond
+	maxFlagLag = time.Second
+	lagTimeout = 250 * time.Millisecond
 )
 
-// alwaysServed reports whether the route has no limits on its rate.
-func (rt *route) alwaysServed() bool {
-	return rt.path == evaluationPath || rt.path == evaluationPath+"/{flag}"
+// evaluationAPI serves the routes for the clients of OpenFeature.
+type evaluationAPI struct {
+	flags      FlagEvaluator     // nil: the routes refuse
+	cluster    evaluationCluster // nil: standalone
+	keys       []string          // of the server; empty: it has none
+	authorizer *auth.Authorizer  // redeems the tickets of pages
+	pages      *streamLimit
 }
 
-// evaluationFailure is the answer to an evaluation that fails.
+// evaluationCluster tells whether this node's flags are recent, and reaches the leader if not.
+type evaluationCluster interface {
+	Forwarder
+	Follower
+}
+
+func (a *evaluationAPI) routes() []route {
+	return []route{
+		{"POST", evaluationPath, permissionRead, scopeListed, a.offered(a.evaluateFlags)},
+		{"POST", evaluationPath + "/{flag}", permissionRead, scopeListed, a.offered(a.evaluateFlag)},
+		{"GET", flagEventsPath, permissionOpen, scopeServer, a.offered(a.flagEvents)},
+	}
+}
+
+// offered returns h if the server has flags, and otherwise a handler that refuses.
+func (a *evaluationAPI) offered(h handler) handler {
+	return offeredIf(a.flags != nil, noFlags, h)
+}
+
+// evaluationFailure is the response to an evaluation that fails.
 type evaluationFailure struct {
 	Key     string `json:"key,omitempty"`
 	Code    string `json:"errorCode"`
@@ -57,21 +82,21 @@ const (
 	invalidContext = "INVALID_CONTEXT"
 )
 
-func (r *request) refuseEvaluation(status int, f evaluationFailure) error {
+func refuseEvaluation(r *request, status int, f evaluationFailure) error {
 	r.http.SetStatusCode(status)
 	r.text(jsonContentType)
 	return r.json(f)
 }
 
-// attributes returns the attributes of the subject in the body. They may be absent.
-func (r *request) attributes() ([]byte, error) {
-	body, err := r.bodyUpTo(maxEvaluationBytes)
+// readAttributes returns the attributes of the subject in the body. They may be absent.
+func readAttributes(r *request) ([]byte, error) {
+	body, err := r.body.readUpTo(maxEvaluationBytes)
 	if err != nil || len(body) == 0 {
 		return nil, err
 	}
 	var request struct{ Context json.RawMessage }
 	if err := json.Unmarshal(body, &request); err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "the body is not a JSON object: %v", err)
+		return nil, api.Errorf(api.KindInvalid, "the body is not a JSON object: %v", err)
 	}
 	if string(request.Context) == "null" {
 		return nil, nil
@@ -79,42 +104,42 @@ func (r *request) attributes() ([]byte, error) {
 	return request.Context, nil
 }
 
-func (s *Server) evaluateFlag(r *request) error {
-	if s.answeredWhileBehind(r) {
+func (a *evaluationAPI) evaluateFlag(r *request) error {
+	if a.forwardedWhileBehind(r) {
 		return nil
 	}
-	name, err := r.flagName()
+	name, err := r.params.name("flag", api.CheckFlagName)
 	if err != nil {
-		return r.refuseEvaluation(fasthttp.StatusNotFound, evaluationFailure{name, flagNotFound, err.Error()})
+		return refuseEvaluation(r, fasthttp.StatusNotFound, evaluationFailure{name, flagNotFound, err.Error()})
 	}
-	attributes, err := r.attributes()
+	attributes, err := readAttributes(r)
 	if err != nil {
-		return r.refuseContext(name, err)
+		return refuseContext(r, name, err)
 	}
-	answer, err := s.options.Flags.Evaluate(name, attributes)
-	if vectord.CodeOf(err) == vectord.CodeFlagNotFound {
-		return r.refuseEvaluation(fasthttp.StatusNotFound, evaluationFailure{name, flagNotFound, err.Error()})
+	result, err := a.flags.Evaluate(name, attributes)
+	if api.CodeOf(err) == api.CodeFlagNotFound {
+		return refuseEvaluation(r, fasthttp.StatusNotFound, evaluationFailure{name, flagNotFound, err.Error()})
 	}
 	if err != nil {
-		return r.refuseContext(name, err)
+		return refuseContext(r, name, err)
 	}
 	r.text(jsonContentType)
-	r.out = appendFlagAnswer(r.out, &answer)
+	r.out = appendEvaluation(r.out, &result)
 	return nil
 }
 
 // refuseContext answers a request whose attributes are not valid. It returns all other errors.
-func (r *request) refuseContext(name string, err error) error {
-	if kind := vectord.KindOf(err); kind != vectord.KindInvalid && kind != vectord.KindUnprocessable {
+func refuseContext(r *request, name string, err error) error {
+	if kind := api.KindOf(err); kind != api.KindInvalid && kind != api.KindUnprocessable {
 		return err
 	}
-	return r.refuseEvaluation(fasthttp.StatusBadRequest, evaluationFailure{name, invalidContext, err.Error()})
+	return refuseEvaluation(r, fasthttp.StatusBadRequest, evaluationFailure{name, invalidContext, err.Error()})
 }
 
-// appendFlagAnswer appends an answer in the form of the protocol. Some clients require the member
-// variant, even if it is empty. A disabled flag has no value in the answer, because some clients
+// appendEvaluation appends a response in the form of the protocol. Some clients require the member
+// variant, even if it is empty. A disabled flag has no value in the response, because some clients
 // would use it.
-func appendFlagAnswer(dst []byte, a *vectord.FlagAnswer) []byte {
+func appendEvaluation(dst []byte, a *api.FlagResult) []byte {
 	dst = rest.AppendString(append(dst, `{"key":`...), a.Name)
 	dst = append(append(append(dst, `,"reason":"`...), a.Reason...), `","variant":`...)
 	dst = rest.AppendString(dst, a.Variant)
@@ -124,27 +149,27 @@ func appendFlagAnswer(dst []byte, a *vectord.FlagAnswer) []byte {
 	return append(dst, '}')
 }
 
-// evaluateFlags evaluates all flags for a page, which caches the answers. The ETag is a hash of the
-// answers, not a version of the flags: when another user logs in, a page still sends the ETag for
-// the previous user.
-func (s *Server) evaluateFlags(r *request) error {
-	if s.answeredWhileBehind(r) {
+// evaluateFlags evaluates all flags for a page, which caches the responses. The ETag is a hash of
+// the responses, not a version of the flags: when another user logs in, a page still sends the ETag
+// for the previous user.
+func (a *evaluationAPI) evaluateFlags(r *request) error {
+	if a.forwardedWhileBehind(r) {
 		return nil
 	}
-	attributes, err := r.attributes()
+	attributes, err := readAttributes(r)
 	if err != nil {
-		return r.refuseContext("", err)
+		return refuseContext(r, "", err)
 	}
 	has := r.http.Request.Header.Peek(fasthttp.HeaderIfNoneMatch)
-	current := s.awaitFlags(r, len(has) > 0)
-	answers, err := s.options.Flags.EvaluateAll(attributes)
+	current := a.awaitFlags(r, len(has) > 0)
+	results, err := a.flags.EvaluateAll(attributes)
 	if err != nil {
-		return r.refuseContext("", err)
+		return refuseContext(r, "", err)
 	}
 	r.text(jsonContentType)
 	r.out = append(r.out, `{"flags":`...)
-	r.out = rest.AppendArray(r.out, len(answers), func(dst []byte, i int) []byte { return appendFlagAnswer(dst, &answers[i]) })
-	target, err := r.flagEventsTarget()
+	r.out = rest.AppendArray(r.out, len(results), func(dst []byte, i int) []byte { return appendEvaluation(dst, &results[i]) })
+	target, err := a.flagEventsTarget(r)
 	if err != nil {
 		return err
 	}
@@ -161,36 +186,36 @@ func (s *Server) evaluateFlags(r *request) error {
 }
 
 // awaitFlags waits until this node has the version of the flags that the request names. Then it
-// reports whether the node's flags are recent enough for the answer "not modified". Only a request
-// with an ETag can get this answer. For other requests, the parameter "asks" is false, and
-// awaitFlags does not check how recent the flags are.
-func (s *Server) awaitFlags(r *request, asks bool) (current bool) {
+// reports whether the node's flags are recent enough for the response "not modified". Only a
+// request with an ETag can get this response. For other requests, asks is false, and awaitFlags
+// does not check how recent the flags are.
+func (a *evaluationAPI) awaitFlags(r *request, asks bool) (current bool) {
 	// Ignore a value that is not a version. It comes from a server of another kind.
 	if version, err := strconv.ParseUint(string(r.http.QueryArgs().Peek("flagConfigEtag")), 10, 64); err == nil {
-		ctx, cancel := context.WithTimeout(r.ctx, behindPatience)
+		ctx, cancel := context.WithTimeout(r.ctx, behindTimeout)
 		defer cancel()
-		if s.options.Flags.Wait(ctx, version) != nil {
+		if a.flags.Wait(ctx, version) != nil {
 			return false
 		}
 	}
-	if s.options.Cluster == nil || !asks {
+	if a.cluster == nil || !asks {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, lagPatience)
+	ctx, cancel := context.WithTimeout(r.ctx, lagTimeout)
 	defer cancel()
-	return s.options.Cluster.Fresh(ctx, maxFlagLag) == nil
+	return a.cluster.Fresh(ctx, maxFlagLag) == nil
 }
 
-// answeredWhileBehind forwards the request to the leader while this node has not caught up with the
-// cluster. If there is no leader, it returns false, and this node answers with the flags that it
-// has.
-func (s *Server) answeredWhileBehind(r *request) bool {
-	c := s.options.Cluster
+// forwardedWhileBehind forwards the request to the leader while this node has not caught up with
+// the cluster. If there is no leader, it returns false, and this node answers with the flags that
+// it has.
+func (a *evaluationAPI) forwardedWhileBehind(r *request) bool {
+	c := a.cluster
 	if c == nil || c.CaughtUp() == nil {
 		return false
 	}
-	answered, err := s.forward(r, func(ctx context.Context, request []byte) ([]byte, error) {
-		ctx, cancel := context.WithTimeout(ctx, behindPatience)
+	answered, err := forward(r, func(ctx context.Context, request []byte) ([]byte, error) {
+		ctx, cancel := context.WithTimeout(ctx, behindTimeout)
 		defer cancel()
 		return c.Forward(ctx, request)
 	})

@@ -12,28 +12,28 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/openapi"
+	"github.com/vectord/vectord/internal/testutil/apicheck"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // descriptions returns the server's own OpenAPI description and, if available, Qdrant's.
-var descriptions = sync.OnceValues(func() ([]*openapi.Description, error) {
-	own, err := openapi.Parse(describeAPI(), openapi.Options{Name: "vectord's description", Closed: true})
+var descriptions = sync.OnceValues(func() ([]*apicheck.Description, error) {
+	own, err := apicheck.Parse(describeAPI(routes), apicheck.Options{Name: "vectord's description", Closed: true})
 	if err != nil {
 		return nil, err
 	}
-	qdrant, err := openapi.Qdrant()
+	qdrant, err := apicheck.Qdrant()
 	if err != nil || qdrant == nil {
-		return []*openapi.Description{own}, err
+		return []*apicheck.Description{own}, err
 	}
-	return []*openapi.Description{own, qdrant}, nil
+	return []*apicheck.Description{own, qdrant}, nil
 })
 
 // ownRoutes matches routes that Qdrant does not have, or that differ from Qdrant's on purpose.
 var ownRoutes = regexp.MustCompile(`^/(openapi\.json|cluster/peers|cluster/leader|clock|ledger|queues|tasks|events|agents|route|states|teams|pools|flags|ofrep|schedules|access|overview|models|history|searches|demo)\b|/memories\b|/map$`)
 
-// checkExchange checks a request and its answer against the descriptions.
-func checkExchange(t *testing.T, x openapi.Exchange) {
+// checkExchange checks a request and its response against the descriptions.
+func checkExchange(t *testing.T, x apicheck.Exchange) {
 	t.Helper()
 	if x.Method == "OPTIONS" { // a browser's preflight request, not a route
 		return
@@ -67,7 +67,7 @@ func TestDescription(t *testing.T) {
 			Summary     string
 		}
 	}
-	if err := json.Unmarshal(describeAPI(), &doc); err != nil {
+	if err := json.Unmarshal(describeAPI(routes), &doc); err != nil {
 		t.Fatal(err)
 	}
 	var described, served []string
@@ -90,7 +90,7 @@ func TestDescription(t *testing.T) {
 		}
 	}
 	used := map[string]bool{}
-	for _, match := range regexp.MustCompile(`"\$ref":"#/components/([^"]*)"`).FindAllSubmatch(describeAPI(), -1) {
+	for _, match := range regexp.MustCompile(`"\$ref":"#/components/([^"]*)"`).FindAllSubmatch(describeAPI(routes), -1) {
 		used[string(match[1])] = true
 	}
 	had := map[string]bool{}
@@ -120,10 +120,10 @@ func TestDescription(t *testing.T) {
 			ids[o.OperationID] = true
 		}
 	}
-	h := start(t, model.New(), Options{APIKey: "secret"})
-	if status, answer, got := h.send("GET", "/openapi.json", nil); status != 200 || answer != string(describeAPI()) ||
+	h := start(t, oracle.New(), Options{APIKey: "secret"})
+	if status, response, got := h.send("GET", "/openapi.json", nil); status != 200 || response != string(describeAPI(routes)) ||
 		got.Get("Content-Type") != "application/json" {
-		t.Errorf("GET /openapi.json: %d, %d bytes as %s", status, len(answer), got.Get("Content-Type"))
+		t.Errorf("GET /openapi.json: %d, %d bytes as %s", status, len(response), got.Get("Content-Type"))
 	}
 }
 

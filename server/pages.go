@@ -4,17 +4,17 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"time"
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/admission"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
-	"github.com/vectord/vectord/internal/share"
 	"github.com/vectord/vectord/internal/yield"
-	"github.com/vectord/vectord/server/coding"
 )
 
 // As JSON, a page of 10,000 points with large vectors takes hundreds of megabytes. So the server
@@ -24,7 +24,7 @@ const (
 	// pieceBytes is the approximate size in memory of the records in a piece.
 	pieceBytes = 256 << 10
 
-	// wholeBytes limits the records of an answer that is sent as a whole. Larger answers are sent
+	// wholeBytes limits the records of a response that is sent as a whole. Larger responses are sent
 	// in pieces if the client supports it.
 	wholeBytes = 4 << 20
 
@@ -39,11 +39,12 @@ const (
 	pageWithin = 10 * time.Minute
 )
 
-// page is the body of an answer that consists of an array of records with text before and after it.
-// fasthttp writes and closes it.
+// page is the body of a response that consists of an array of records with text before and after
+// it. fasthttp writes and closes it.
 type page struct {
-	server   *Server
-	holder   share.Holder // whose share has the pageReserve
+	log      *slog.Logger
+	timeout  time.Duration // of each piece
+	release  func()        // returns the pageReserve
 	http     *fasthttp.RequestCtx
 	ctx      context.Context
 	cancel   context.CancelFunc
@@ -54,21 +55,22 @@ type page struct {
 	next func(ctx context.Context, dst []byte) (piece []byte, more bool, err error)
 }
 
-// answerInPieces sends an answer in pieces. It calls the function next once for each piece, and
+// respondInPieces sends a response in pieces. It calls the function next once for each piece, and
 // this function appends the piece to dst. If there is only one piece, it is sent as a normal
-// answer. Otherwise each piece is produced when the previous ones have been sent.
-func (r *request) answerInPieces(next func(ctx context.Context, dst []byte) (piece []byte, more bool, err error)) error {
+// response. Otherwise each piece is produced when the previous ones have been sent.
+func (a *pointsAPI) respondInPieces(r *request, next func(ctx context.Context, dst []byte) (piece []byte, more bool, err error)) error {
 	r.ctx = admission.OneRequest(r.ctx)
 	var more bool
 	var err error
 	if r.out, more, err = next(r.ctx, r.out); err != nil || !more {
 		return err
 	}
-	if err := r.takeAnswerMemory(pageReserve); err != nil {
+	release, err := r.reserved.takeForStream(pageReserve)
+	if err != nil {
 		return err
 	}
-	p := &page{server: r.server, holder: r.caller.Holder(), http: r.http, buffer: r.out,
-		encoding: coding.Accepted(&r.http.Request.Header)}
+	p := &page{log: a.log, timeout: r.timeout, release: release, http: r.http, buffer: r.out,
+		encoding: acceptedCoding(&r.http.Request.Header)}
 	p.next = func(ctx context.Context, dst []byte) ([]byte, bool, error) {
 		leave, err := admission.Resume(ctx) // wait for admission again, because encoding takes longer than reading
 		if err != nil {
@@ -81,8 +83,8 @@ func (r *request) answerInPieces(next func(ctx context.Context, dst []byte) (pie
 		}
 		return dst, more, err
 	}
-	// pageReserve already covers the whole page, so the answer budget has no limit here.
-	free := requests.WithoutAnswerBudget(context.WithoutCancel(r.ctx))
+	// pageReserve already covers the whole page, so the response budget has no limit here.
+	free := reqctx.WithoutResponseBudget(context.WithoutCancel(r.ctx))
 	limited, cancel := context.WithTimeout(free, pageWithin)
 	unwatch := r.caller.Watch(func(error) { cancel() })
 	p.ctx, p.cancel = limited, func() { unwatch(); cancel() }
@@ -107,13 +109,13 @@ func (p *page) Read([]byte) (int, error) { return 0, errors.New("a page is writt
 // WriteTo implements io.WriterTo. After an error fasthttp closes the connection, which tells the
 // client that the page is incomplete.
 func (p *page) WriteTo(w io.Writer) (int64, error) {
-	to, err := coding.NewWriter(p.encoding, w, p.buffer, pieceBytes)
+	to, err := newCompressor(p.encoding, w, p.buffer, pieceBytes)
 	if err != nil {
 		return 0, err
 	}
 	paced := yield.Writer(to)
 	for more := true; ; {
-		if err := p.http.SetWriteDeadline(time.Now().Add(p.server.options.RequestTimeout)); err != nil {
+		if err := p.http.SetWriteDeadline(time.Now().Add(p.timeout)); err != nil {
 			return 0, err
 		}
 		if _, err := paced.Write(p.buffer); err != nil {
@@ -125,14 +127,14 @@ func (p *page) WriteTo(w io.Writer) (int64, error) {
 		if err := p.ctx.Err(); err != nil {
 			return 0, err
 		}
-		ctx, cancel := context.WithTimeout(p.ctx, p.server.options.RequestTimeout)
+		ctx, cancel := context.WithTimeout(p.ctx, p.timeout)
 		p.buffer, more, err = p.next(ctx, p.buffer[:0])
-		for vectord.KindOf(err) == vectord.KindOverloaded && sleep(ctx, pieceRetry) { // another node refused
+		for api.KindOf(err) == api.KindOverloaded && sleep(ctx, pieceRetry) { // another node refused
 			p.buffer, more, err = p.next(ctx, p.buffer)
 		}
 		cancel()
 		if err != nil {
-			p.server.log.Warn("a page was cut off", "path", string(p.http.Path()), "error", err)
+			p.log.Warn("a page was cut off", "path", string(p.http.Path()), "error", err)
 			return 0, err
 		}
 	}
@@ -153,27 +155,27 @@ func (p *page) Close() error {
 	if p.buffer != nil {
 		p.buffer = nil
 		p.cancel()
-		p.server.options.Memory.Return(p.holder, pageReserve)
+		p.release()
 	}
 	return nil
 }
 
 // scroll answers with a page of points.
-func (s *Server) scroll(r *request, request rest.Scroll) error {
+func (a *pointsAPI) scroll(r *request, request rest.Scroll) error {
 	if request.OrderBy != nil {
-		return s.scrollOrdered(r, &request)
+		return a.scrollOrdered(r, &request)
 	}
-	if r.inPieces() {
+	if acceptsPieces(r) {
 		request.MaxBytes = pieceBytes
 	}
 	r.out = append(r.out, `{"points":[`...)
 	first := true
-	return r.answerInPieces(func(ctx context.Context, dst []byte) ([]byte, bool, error) {
-		page, err := s.engine.Scroll(ctx, r.collection, request.ScrollRequest)
+	return a.respondInPieces(r, func(ctx context.Context, dst []byte) ([]byte, bool, error) {
+		page, err := a.engine.Scroll(ctx, r.collection, request.ScrollRequest)
 		if err != nil {
 			return dst, false, err
 		}
-		dst = rest.AppendRecords(dst, page.Points, &request.Answer, first)
+		dst = rest.AppendRecords(dst, page.Points, &request.Response, first)
 		first = first && len(page.Points) == 0
 		request.Limit -= len(page.Points)
 		if request.Offset = page.Next; page.Next != nil && request.Limit > 0 {
@@ -188,11 +190,11 @@ func (s *Server) scroll(r *request, request rest.Scroll) error {
 }
 
 // scrollOrdered answers with points ordered by a payload value.
-func (s *Server) scrollOrdered(r *request, request *rest.Scroll) error {
+func (a *pointsAPI) scrollOrdered(r *request, request *rest.Scroll) error {
 	const begin, end = `{"points":[`, `],"next_page_offset":null}`
-	var page vectord.ScrollPage
-	split, err := r.perhapsSplit(&request.Select, func() (err error) {
-		page, err = s.engine.Scroll(r.ctx, r.collection, request.ScrollRequest)
+	var page api.ScrollPage
+	split, err := perhapsSplit(r, &request.Select, func() (err error) {
+		page, err = a.engine.Scroll(r.ctx, r.collection, request.ScrollRequest)
 		return err
 	})
 	if err != nil {
@@ -200,28 +202,28 @@ func (s *Server) scrollOrdered(r *request, request *rest.Scroll) error {
 	}
 	r.out = append(r.out, begin...)
 	if !split {
-		r.out = append(rest.AppendRecords(r.out, page.Points, &request.Answer, true), end...)
+		r.out = append(rest.AppendRecords(r.out, page.Points, &request.Response, true), end...)
 		return nil
 	}
-	ids := make([]vectord.PointID, len(page.Points))
+	ids := make([]api.PointID, len(page.Points))
 	for i := range page.Points {
 		ids[i] = page.Points[i].ID
 	}
-	return r.recordsInPieces(ids, firstRecords, &request.Answer, func(dst []byte, i int, record *vectord.Record) []byte {
+	return a.recordsInPieces(r, ids, firstRecords, &request.Response, func(dst []byte, i int, record *api.Record) []byte {
 		record.Order = page.Points[i].Order
-		return rest.AppendRecord(dst, record, &request.Answer)
+		return rest.AppendRecord(dst, record, &request.Response)
 	}, func(dst []byte) []byte { return append(dst, end...) })
 }
 
 // retrieve answers with the points that have the requested ids.
-func (s *Server) retrieve(r *request, request rest.Retrieve) error {
+func (a *pointsAPI) retrieve(r *request, request rest.Retrieve) error {
 	n := len(request.IDs)
-	if r.inPieces() && n <= vectord.MaxLimit { // the engine refuses more
+	if acceptsPieces(r) && n <= api.MaxLimit { // the engine refuses more
 		n = min(n, firstRecords)
 	}
 	r.out = append(r.out, '[')
-	return r.recordsInPieces(request.IDs, n, &request.Answer, func(dst []byte, _ int, record *vectord.Record) []byte {
-		return rest.AppendRecord(dst, record, &request.Answer)
+	return a.recordsInPieces(r, request.IDs, n, &request.Response, func(dst []byte, _ int, record *api.Record) []byte {
+		return rest.AppendRecord(dst, record, &request.Response)
 	}, func(dst []byte) []byte { return append(dst, ']') })
 }
 
@@ -231,13 +233,13 @@ const firstRecords = 32
 // recordsInPieces answers with the points that have the ids. It first reads n points and adapts n
 // to their size. The function add appends a record, given its index in ids. The function end
 // appends the text after the records.
-func (r *request) recordsInPieces(ids []vectord.PointID, n int, s *rest.Selection, add func(dst []byte, i int, record *vectord.Record) []byte,
+func (a *pointsAPI) recordsInPieces(r *request, ids []api.PointID, n int, selected *rest.Selection, add func(dst []byte, i int, record *api.Record) []byte,
 	end func(dst []byte) []byte) error {
 	next, first := 0, true
-	return r.answerInPieces(func(ctx context.Context, dst []byte) ([]byte, bool, error) {
+	return a.respondInPieces(r, func(ctx context.Context, dst []byte) ([]byte, bool, error) {
 		for {
 			some := ids[next:][:min(n, len(ids)-next)]
-			records, err := r.server.engine.Retrieve(ctx, r.collection, some, s.Selection)
+			records, err := a.engine.Retrieve(ctx, r.collection, some, selected.Selection)
 			if err != nil {
 				return dst, false, err
 			}
@@ -263,4 +265,29 @@ func (r *request) recordsInPieces(ids []vectord.PointID, n int, s *rest.Selectio
 			}
 		}
 	})
+}
+
+// errSplit ends a search whose response should be sent in pieces.
+var errSplit = errors.New("the answer is larger than what is sent as a whole")
+
+// perhapsSplit calls the function find to get points with the selected parts. If they are too large
+// for one response and the client accepts pieces, it calls this function again for the points
+// without these parts and returns true. The caller then reads the records piece by piece.
+func perhapsSplit(r *request, selected *api.Selection, find func() error) (split bool, err error) {
+	r.reserved.splits = acceptsPieces(r)
+	err = find()
+	r.reserved.splits = false
+	if !errors.Is(err, errSplit) {
+		return false, err
+	}
+	r.reserved.returnResponse()
+	*selected = api.Selection{}
+	return true, find()
+}
+
+// acceptsPieces reports whether the response can be sent in pieces. This requires a direct
+// connection to the client and HTTP/1.1.
+func acceptsPieces(r *request) bool {
+	_, direct := conns.Find[*clientConn](r.http.Conn())
+	return direct && r.http.Request.Header.IsHTTP11()
 }

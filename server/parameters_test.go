@@ -4,19 +4,19 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/server/apidoc"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/server/internal/apidoc"
 )
 
 // TestUnknownParameters checks that a misspelled parameter is an error on vectord's own routes, and
 // that Qdrant's routes ignore it.
 func TestUnknownParameters(t *testing.T) {
-	h := start(t, model.New(), Options{})
+	h := start(t, oracle.New(), Options{})
 	h.ok("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Cosine"}}`, "true")
 	f := func(method, path, body, want string) {
 		t.Helper()
-		h.refusedAs(400, vectord.CodeUnknownField, method, path, body)
+		h.refusedAs(400, api.CodeUnknownField, method, path, body)
 		if _, text, _ := h.send(method, path, strings.NewReader(body)); !strings.Contains(text, want) {
 			t.Errorf("%s %s: %s, want %s", method, path, text, want)
 		}

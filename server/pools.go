@@ -2,9 +2,7 @@ package server
 
 import (
 	"context"
-	"strings"
 
-	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -18,64 +16,43 @@ type Pools interface {
 	WarmingPools() []string // pools that have never been fully ready
 }
 
-// pools returns the pools, or an error if the server has none.
-func (s *Server) pools() (Pools, error) {
-	if s.options.Pools == nil {
-		return nil, vectord.Errorf(vectord.KindUnsupported, "pools are not offered by this server")
-	}
-	return s.options.Pools, nil
+// poolsAPI serves the routes for pools of local agents.
+type poolsAPI struct {
+	pools Pools // nil: the routes refuse
 }
 
-func (s *Server) listPools(r *request) error {
-	p, err := s.pools()
-	if err != nil {
-		return err
+func (a *poolsAPI) routes() []route {
+	return []route{
+		{"GET", "/pools", permissionRead, scopeServer, a.offered(a.listPools)},
+		{"PUT", "/pools/{pool}", permissionManage, scopeServer, a.offered(ofPool(a.putPool))},
+		{"DELETE", "/pools/{pool}", permissionManage, scopeServer, a.offered(ofPool(a.removePool))},
+		{"POST", "/pools/{pool}/scale", permissionManage, scopeServer, a.offered(ofPool(alsoTakes(rest.ReadOwn[rest.PoolSize], a.scalePool)))},
 	}
-	list, err := p.Pools()
+}
+
+// offered returns h if the server has pools, and otherwise a handler that refuses.
+func (a *poolsAPI) offered(h handler) handler {
+	return offeredIf(a.pools != nil, "pools are not offered by this server", h)
+}
+
+func (a *poolsAPI) listPools(r *request) error {
+	list, err := a.pools.Pools()
 	r.out = append(append(append(r.out, `{"pools":`...), list...), '}')
 	return err
 }
 
-// ofPool returns the handler of a route that applies fn to the pool in the path.
-func ofPool(fn func(p Pools, r *request, name string) error) handler {
-	return func(s *Server, r *request) error {
-		p, err := s.pools()
-		if err != nil {
-			return err
-		}
-		name, err := r.named("pool", vectord.CheckName)
-		if err != nil {
-			return err
-		}
-		return r.done(fn(p, r, name))
-	}
-}
-
-func putPool(p Pools, r *request, name string) error {
-	body, err := r.body()
+func (a *poolsAPI) putPool(r *request, name string) error {
+	body, err := r.body.read()
 	if err != nil {
 		return err
 	}
-	return p.PutPool(name, body)
+	return r.done(a.pools.PutPool(name, body))
 }
 
-func scalePool(p Pools, r *request, name string) error {
-	size, err := call(r, rest.ReadOwn[rest.PoolSize])
-	if err != nil {
-		return err
-	}
-	return p.ScalePool(name, size.Min, size.Max)
+func (a *poolsAPI) scalePool(r *request, name string, size rest.PoolSize) error {
+	return r.done(a.pools.ScalePool(name, size.Min, size.Max))
 }
 
-func removePool(p Pools, r *request, name string) error { return p.RemovePool(r.ctx, name) }
-
-// warming lists the pools that are not ready yet, for the answer to a readiness probe.
-func (s *Server) warming() string {
-	if s.options.Pools == nil {
-		return ""
-	}
-	if names := s.options.Pools.WarmingPools(); len(names) > 0 {
-		return "; warming pools: " + strings.Join(names, ", ")
-	}
-	return ""
+func (a *poolsAPI) removePool(r *request, name string) error {
+	return r.done(a.pools.RemovePool(r.ctx, name))
 }

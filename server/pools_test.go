@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // fakePools records the sizes that a pool is given.
@@ -22,7 +22,7 @@ func (p *fakePools) WarmingPools() []string                   { return nil }
 
 func TestScalePool(t *testing.T) {
 	p := &fakePools{}
-	h := start(t, model.New(), Options{Pools: p})
+	h := start(t, oracle.New(), Options{Pools: p})
 	h.ok("POST", "/pools/p/scale", `{"min_size":2,"max_size":3}`, `true`)
 	h.refused(400, "POST", "/pools/p/scale", `{"min_size":2,"maxsize":3}`, "Format error in JSON body: maxsize: unknown field")
 	if len(p.sizes) != 1 || p.sizes[0] != [2]int{2, 3} {

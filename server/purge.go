@@ -6,35 +6,43 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Purger erases deleted data from the files of all nodes. Only the leader's Purger is called.
 type Purger interface {
 	// StartPurge requests a purge of everything that was deleted before the call.
-	StartPurge(ctx context.Context) (vectord.Purge, error)
+	StartPurge(ctx context.Context) (api.Purge, error)
 	// PurgeStatus returns the state of the latest purge.
-	PurgeStatus(ctx context.Context) (vectord.Purge, error)
+	PurgeStatus(ctx context.Context) (api.Purge, error)
 }
 
-// purgePause is the time between two checks whether a purge is complete.
-const purgePause = 100 * time.Millisecond
+// purgePollInterval is the time between two checks whether a purge is complete.
+const purgePollInterval = 100 * time.Millisecond
 
-// ofPurger refuses requests if the server has no Purger.
-func ofPurger(h handler) handler {
-	return func(s *Server, r *request) error {
-		if s.options.Purger == nil {
-			return vectord.Errorf(vectord.KindUnsupported, "this server cannot purge: a ledger keeps all its entries")
-		}
-		return h(s, r)
+// purgeAPI serves the routes that erase deleted data.
+type purgeAPI struct {
+	purger  Purger    // nil: the routes refuse
+	cluster Forwarder // nil: standalone
+}
+
+func (a *purgeAPI) routes() []route {
+	return []route{
+		{"GET", "/purge", permissionRead, scopeServer, byLeader(a.cluster, a.offered(a.getPurge))},
+		{"POST", "/purge", permissionManage, scopeServer, byLeader(a.cluster, a.offered(a.purge))},
 	}
 }
 
-func (s *Server) getPurge(r *request) error { return r.reply(s.options.Purger.PurgeStatus(r.ctx)) }
+// offered returns h if the server has a Purger, and otherwise a handler that refuses.
+func (a *purgeAPI) offered(h handler) handler {
+	return offeredIf(a.purger != nil, "this server cannot purge: a ledger keeps all its entries", h)
+}
+
+func (a *purgeAPI) getPurge(r *request) error { return r.reply(a.purger.PurgeStatus(r.ctx)) }
 
 // purge starts a purge. It answers with 200 only when all nodes have completed it.
-func (s *Server) purge(r *request) error {
-	p, err := s.options.Purger.StartPurge(r.ctx)
+func (a *purgeAPI) purge(r *request) error {
+	p, err := a.purger.StartPurge(r.ctx)
 	if err != nil {
 		return err
 	}
@@ -45,11 +53,11 @@ func (s *Server) purge(r *request) error {
 	err = r.await(func(ctx context.Context) (err error) {
 		for requested, done := p.RequestedAt, false; !done && err == nil; {
 			select {
-			case <-time.After(purgePause):
+			case <-time.After(purgePollInterval):
 			case <-ctx.Done():
-				return vectord.Errorf(vectord.KindTimeout, "the purge is not complete yet, and continues: see GET /purge")
+				return api.Errorf(api.KindTimeout, "the purge is not complete yet, and continues: see GET /purge")
 			}
-			if p, err = s.options.Purger.PurgeStatus(ctx); err == nil {
+			if p, err = a.purger.PurgeStatus(ctx); err == nil {
 				done, err = p.Done(requested)
 			}
 		}

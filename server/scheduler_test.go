@@ -9,23 +9,23 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // fakeScheduler keeps queues, agents and states in maps. Tests define what it does with tasks.
 type fakeScheduler struct {
-	submit func(queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error)
-	lease  func(ctx context.Context, r vectord.LeaseRequest) ([]vectord.Task, error)
-	call   func(calls []vectord.TaskCall) []vectord.CallOutcome
-	events func(ctx context.Context, queue string, task vectord.TaskID, after uint64, fn func(vectord.TaskEvent) error) error
+	submit func(queue string, tasks []api.NewTask) ([]api.Submitted, error)
+	lease  func(ctx context.Context, r api.LeaseRequest) ([]api.Task, error)
+	call   func(calls []api.TaskCall) []api.CallOutcome
+	events func(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error
 
 	mu      sync.Mutex // guards the fields below
-	queues  map[string]vectord.QueueConfig
-	tasks   map[vectord.TaskID]vectord.Task
-	agents  map[string]vectord.Agent
-	states  map[string]vectord.State
+	queues  map[string]api.QueueConfig
+	tasks   map[api.TaskID]api.Task
+	agents  map[string]api.Agent
+	states  map[string]api.State
 	version uint64
 	changed chan struct{} // closed and replaced when a state or task changes
 	said    []string      // calls without a visible effect
@@ -34,8 +34,8 @@ type fakeScheduler struct {
 var _ Scheduler = (*fakeScheduler)(nil)
 
 func newFakeScheduler() *fakeScheduler {
-	return &fakeScheduler{queues: map[string]vectord.QueueConfig{}, tasks: map[vectord.TaskID]vectord.Task{},
-		agents: map[string]vectord.Agent{}, states: map[string]vectord.State{}, changed: make(chan struct{})}
+	return &fakeScheduler{queues: map[string]api.QueueConfig{}, tasks: map[api.TaskID]api.Task{},
+		agents: map[string]api.Agent{}, states: map[string]api.State{}, changed: make(chan struct{})}
 }
 
 // startTasks starts a server with a fake scheduler.
@@ -43,7 +43,7 @@ func startTasks(t *testing.T, o Options) (*harness, *fakeScheduler) {
 	t.Helper()
 	f := newFakeScheduler()
 	o.Scheduler = f
-	return start(t, model.New(), o), f
+	return start(t, oracle.New(), o), f
 }
 
 func (f *fakeScheduler) note(format string, args ...any) {
@@ -55,37 +55,37 @@ func (f *fakeScheduler) notify() {
 	f.changed = make(chan struct{})
 }
 
-func (f *fakeScheduler) addTask(task vectord.Task) {
+func (f *fakeScheduler) addTask(task api.Task) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.tasks[task.ID] = task
 	f.notify()
 }
 
-func (f *fakeScheduler) PutQueue(_ context.Context, name string, config vectord.QueueConfig) error {
+func (f *fakeScheduler) PutQueue(_ context.Context, name string, config api.QueueConfig) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.queues[name] = config
 	return nil
 }
 
-func (f *fakeScheduler) Queue(name string) (vectord.QueueInfo, error) {
+func (f *fakeScheduler) Queue(name string) (api.QueueInfo, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	config, ok := f.queues[name]
 	if !ok {
-		return vectord.QueueInfo{}, vectord.Refuse(vectord.KindNotFound, vectord.CodeQueueNotFound,
+		return api.QueueInfo{}, api.Refuse(api.KindNotFound, api.CodeQueueNotFound,
 			"queue %q does not exist", name)
 	}
-	return vectord.QueueInfo{Name: name, Config: config, Counts: map[vectord.TaskStatus]int{vectord.TaskQueued: 2},
+	return api.QueueInfo{Name: name, Config: config, Counts: map[api.TaskStatus]int{api.TaskQueued: 2},
 		Agents: 1, OldestMS: 5}, nil
 }
 
-func (f *fakeScheduler) Queues() (infos []vectord.QueueInfo) {
+func (f *fakeScheduler) Queues() (infos []api.QueueInfo) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(f.queues)) {
-		infos = append(infos, vectord.QueueInfo{Name: name, Config: f.queues[name]})
+		infos = append(infos, api.QueueInfo{Name: name, Config: f.queues[name]})
 	}
 	return infos
 }
@@ -94,46 +94,64 @@ func (f *fakeScheduler) DeleteQueue(_ context.Context, name string, force bool) 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !force {
-		return vectord.Refuse(vectord.KindConflict, vectord.CodeQueueNotEmpty, "queue %q has 2 tasks", name)
+		return api.Refuse(api.KindConflict, api.CodeQueueNotEmpty, "queue %q has 2 tasks", name)
 	}
 	delete(f.queues, name)
 	return nil
 }
 
-func (f *fakeScheduler) Submit(_ context.Context, queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
+func (f *fakeScheduler) Submit(_ context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	return f.submit(queue, tasks)
 }
 
-func (f *fakeScheduler) Lease(ctx context.Context, r vectord.LeaseRequest) ([]vectord.Task, error) {
+func (f *fakeScheduler) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
 	return f.lease(ctx, r)
 }
 
-func (f *fakeScheduler) Call(_ context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error) {
+func (f *fakeScheduler) Call(_ context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	return f.call(calls), nil
 }
 
-func (f *fakeScheduler) Cancel(_ context.Context, id vectord.TaskID) (vectord.Task, error) {
+func (f *fakeScheduler) Cancel(_ context.Context, id api.TaskID) (api.Task, error) {
 	task, err := f.Task(id)
 	task.CancelRequested = true
 	return task, err
 }
 
-func (f *fakeScheduler) GiveInput(_ context.Context, id vectord.TaskID, _ int, response []byte) (vectord.Task, error) {
+func (f *fakeScheduler) GiveInput(_ context.Context, id api.TaskID, _ int, response []byte) (api.Task, error) {
 	task, err := f.Task(id)
 	task.InputResponse = response
 	return task, err
 }
 
-func (f *fakeScheduler) Task(id vectord.TaskID) (vectord.Task, error) {
+func (f *fakeScheduler) Reassign(_ context.Context, id api.TaskID, agent string) (api.Task, error) {
+	task, err := f.Task(id)
+	task.AgentID = agent
+	return task, err
+}
+
+func (f *fakeScheduler) Trades(context.Context, string) ([]api.Trade, error) {
+	return []api.Trade{{ID: 7, Description: "bills", AgentIDs: []string{"ann"}}}, nil
+}
+
+func (f *fakeScheduler) Examples(_ string, s api.ExampleSelector) ([]api.RoutingExample, error) {
+	return []api.RoutingExample{{TaskID: api.TaskID{1}, Source: api.ExampleReassigned, TradeID: s.TradeID, LearnedAt: 1}}, nil
+}
+
+func (f *fakeScheduler) ForgetExamples(context.Context, string, api.ExampleSelector) (int, error) {
+	return 1, nil
+}
+
+func (f *fakeScheduler) Task(id api.TaskID) (api.Task, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if task, ok := f.tasks[id]; ok {
 		return task, nil
 	}
-	return vectord.Task{}, vectord.Refuse(vectord.KindNotFound, vectord.CodeTaskNotFound, "task %s does not exist", id)
+	return api.Task{}, api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "task %s does not exist", id)
 }
 
-func (f *fakeScheduler) TaskResult(ctx context.Context, id vectord.TaskID) (vectord.Task, error) {
+func (f *fakeScheduler) TaskResult(ctx context.Context, id api.TaskID) (api.Task, error) {
 	for {
 		f.mu.Lock()
 		changed := f.changed
@@ -150,7 +168,7 @@ func (f *fakeScheduler) TaskResult(ctx context.Context, id vectord.TaskID) (vect
 	}
 }
 
-func (f *fakeScheduler) TaskResults(ctx context.Context, ids []vectord.TaskID, one bool) (tasks []vectord.Task, err error) {
+func (f *fakeScheduler) TaskResults(ctx context.Context, ids []api.TaskID, one bool) (tasks []api.Task, err error) {
 	for _, id := range ids {
 		task, err := f.TaskResult(ctx, id)
 		if err != nil {
@@ -162,7 +180,7 @@ func (f *fakeScheduler) TaskResults(ctx context.Context, ids []vectord.TaskID, o
 	return tasks, nil
 }
 
-func (f *fakeScheduler) ScrollTasks(_ context.Context, s vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
+func (f *fakeScheduler) ScrollTasks(_ context.Context, s api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.note("scroll %+v", s)
@@ -171,55 +189,55 @@ func (f *fakeScheduler) ScrollTasks(_ context.Context, s vectord.TaskScroll) (ta
 			tasks = append(tasks, task)
 		}
 	}
-	slices.SortFunc(tasks, func(a, b vectord.Task) int { return strings.Compare(a.ID.String(), b.ID.String()) })
+	slices.SortFunc(tasks, func(a, b api.Task) int { return strings.Compare(a.ID.String(), b.ID.String()) })
 	if len(tasks) >= s.Limit {
 		tasks, next = tasks[:s.Limit], &tasks[s.Limit-1].ID
 	}
 	return tasks, next, nil
 }
 
-func (f *fakeScheduler) CountTasks(vectord.TaskScroll) (int, error) { return len(f.tasks), nil }
+func (f *fakeScheduler) CountTasks(api.TaskScroll) (int, error) { return len(f.tasks), nil }
 
-func (f *fakeScheduler) Decisions(vectord.TaskID) ([]vectord.Decision, error) {
-	return []vectord.Decision{{AgentID: "a", Policy: vectord.Nearest, TookUS: 3, Threshold: 0.5, Attempt: 1}}, nil
+func (f *fakeScheduler) Decisions(api.TaskID) ([]api.Decision, error) {
+	return []api.Decision{{AgentID: "a", Policy: api.Nearest, TookUS: 3, Threshold: 0.5, Attempt: 1}}, nil
 }
 
-func (f *fakeScheduler) Redrive(_ context.Context, queue string, ids []vectord.TaskID) (int, error) {
+func (f *fakeScheduler) Redrive(_ context.Context, queue string, ids []api.TaskID) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.note("redrive %s %v", queue, ids)
 	return len(ids), nil
 }
 
-func (f *fakeScheduler) ChangeTasks(_ context.Context, c vectord.TaskChange) (int, *vectord.TaskID, error) {
+func (f *fakeScheduler) ChangeTasks(_ context.Context, c api.TaskChange) (int, *api.TaskID, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.note("%s %s %v", c.Action, c.Select.Queue, c.Select.Status)
 	return 3, &c.Select.After, nil
 }
 
-func (f *fakeScheduler) Events(ctx context.Context, queue string, task vectord.TaskID, after uint64, fn func(vectord.TaskEvent) error) error {
+func (f *fakeScheduler) Events(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error {
 	return f.events(ctx, queue, task, after, fn)
 }
 
-func (f *fakeScheduler) RegisterAgent(_ context.Context, id string, config vectord.AgentConfig) error {
+func (f *fakeScheduler) RegisterAgent(_ context.Context, id string, config api.AgentConfig) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.agents[id] = vectord.Agent{ID: id, AgentConfig: config, Status: vectord.AgentActive}
+	f.agents[id] = api.Agent{ID: id, AgentConfig: config, Status: api.AgentActive}
 	return nil
 }
 
-func (f *fakeScheduler) Agent(id string) (vectord.Agent, error) {
+func (f *fakeScheduler) Agent(id string) (api.Agent, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if a, ok := f.agents[id]; ok {
 		return a, nil
 	}
-	return vectord.Agent{}, vectord.Refuse(vectord.KindNotFound, vectord.CodeAgentNotFound,
+	return api.Agent{}, api.Refuse(api.KindNotFound, api.CodeAgentNotFound,
 		"agent %q does not exist", id)
 }
 
-func (f *fakeScheduler) Agents() (agents []vectord.Agent) {
+func (f *fakeScheduler) Agents() (agents []api.Agent) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(f.agents)) {
@@ -235,12 +253,12 @@ func (f *fakeScheduler) RemoveAgent(_ context.Context, id string) error {
 	return nil
 }
 
-func (f *fakeScheduler) HeartbeatAgent(id string, h vectord.AgentHeartbeat) (vectord.AgentNews, error) {
+func (f *fakeScheduler) HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNews, error) {
 	_, err := f.Agent(id)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.note("heartbeat %s %v", id, h.LatencyMS)
-	return vectord.AgentNews{Status: vectord.AgentActive}, err
+	return api.AgentNews{Status: api.AgentActive}, err
 }
 
 func (f *fakeScheduler) DrainAgent(_ context.Context, id string, drain bool) error {
@@ -250,34 +268,34 @@ func (f *fakeScheduler) DrainAgent(_ context.Context, id string, drain bool) err
 	return nil
 }
 
-func (f *fakeScheduler) Route(_ context.Context, r vectord.RouteRequest) (vectord.Decision, error) {
+func (f *fakeScheduler) Route(_ context.Context, r api.RouteRequest) (api.Decision, error) {
 	if r.Queue == "strict" {
-		return vectord.Decision{}, vectord.Refuse(vectord.KindUnprocessable,
-			vectord.CodeNoEligibleAgent, "no agent is eligible")
+		return api.Decision{}, api.Refuse(api.KindUnprocessable,
+			api.CodeNoEligibleAgent, "no agent is eligible")
 	}
-	return vectord.Decision{AgentID: "a", Policy: vectord.NearestThenLeastLoaded,
-		Candidates: []vectord.Candidate{{AgentID: "a", Similarity: 1, Eligible: true}}}, nil
+	return api.Decision{AgentID: "a", Policy: api.NearestThenLeastLoaded,
+		Candidates: []api.Candidate{{AgentID: "a", Similarity: 1, Eligible: true}}}, nil
 }
 
 func conflict(key string, have uint64) error {
-	return vectord.Refuse(vectord.KindConflict, vectord.CodeVersionConflict, "state %q has version %d", key, have)
+	return api.Refuse(api.KindConflict, api.CodeVersionConflict, "state %q has version %d", key, have)
 }
 
-func (f *fakeScheduler) PutState(_ context.Context, key string, value []byte, w vectord.StateWrite) (vectord.State, error) {
+func (f *fakeScheduler) PutState(_ context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if have := f.states[key].Version; w.IfVersion != nil && *w.IfVersion != have {
-		return vectord.State{}, conflict(key, have)
+		return api.State{}, conflict(key, have)
 	}
 	f.version++
-	state := vectord.State{Key: key, Value: value, ContentType: w.ContentType, Version: f.version, UpdatedAt: 1000,
-		ExpiresAt: vectord.Timestamp(1000 * w.TTLSeconds)}
+	state := api.State{Key: key, Value: value, ContentType: w.ContentType, Version: f.version, UpdatedAt: 1000,
+		ExpiresAt: api.Timestamp(1000 * w.TTLSeconds)}
 	f.states[key] = state
 	f.notify()
 	return state, nil
 }
 
-func (f *fakeScheduler) State(ctx context.Context, key string, since uint64) (vectord.State, error) {
+func (f *fakeScheduler) State(ctx context.Context, key string, since uint64) (api.State, error) {
 	for {
 		f.mu.Lock()
 		state, ok := f.states[key]
@@ -285,10 +303,10 @@ func (f *fakeScheduler) State(ctx context.Context, key string, since uint64) (ve
 		f.mu.Unlock()
 		switch {
 		case !ok:
-			return state, vectord.Refuse(vectord.KindNotFound, vectord.CodeStateNotFound,
+			return state, api.Refuse(api.KindNotFound, api.CodeStateNotFound,
 				"state %q does not exist", key)
 		case state.Version > since:
-			return state, requests.ReserveAnswer(ctx, len(state.Value))
+			return state, reqctx.ReserveResponse(ctx, len(state.Value))
 		}
 		select {
 		case <-changed:
@@ -310,13 +328,13 @@ func (f *fakeScheduler) DeleteState(_ context.Context, key string, ifVersion *ui
 }
 
 // WriteStates is not atomic: it makes the changes before a refused one.
-func (f *fakeScheduler) WriteStates(ctx context.Context, changes []vectord.StateChange) (written []vectord.State, err error) {
-	written = []vectord.State{}
+func (f *fakeScheduler) WriteStates(ctx context.Context, changes []api.StateChange) (written []api.State, err error) {
+	written = []api.State{}
 	for i := range changes {
 		if c := &changes[i]; c.Delete {
 			_, err = f.DeleteState(ctx, c.Key, c.IfVersion)
 		} else {
-			var state vectord.State
+			var state api.State
 			state, err = f.PutState(ctx, c.Key, c.Value, c.StateWrite)
 			written = append(written, state)
 		}
@@ -327,7 +345,7 @@ func (f *fakeScheduler) WriteStates(ctx context.Context, changes []vectord.State
 	return written, nil
 }
 
-func (f *fakeScheduler) States(l vectord.StateList) (states []vectord.State, err error) {
+func (f *fakeScheduler) States(l api.StateList) (states []api.State, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, key := range slices.Sorted(maps.Keys(f.states)) {

@@ -1,5 +1,5 @@
 // Package server speaks HTTP for an Engine and a Scheduler: it decodes a request, makes one call
-// and encodes the answer. Requests for the Engine have the form of Qdrant's REST API; the other
+// and encodes the response. Requests for the Engine have the form of Qdrant's REST API; the other
 // routes follow its conventions.
 //
 // Every request passes the same steps, in this order:
@@ -7,27 +7,28 @@
 //   - authentication: the key or token
 //   - authorization: the permission that the route declares, and its scope
 //   - the body, beginning with its declared size
-//   - the call and the answer
+//   - the call and the response
 //
-// The route table in routes.go is the only list of routes.
+// pipeline.go has these steps. The handlers are in groups, such as pointsAPI and tasksAPI. Each
+// group lists its own routes and holds only the interfaces that it calls; routes.go assembles them.
 //
 // fasthttp owns the bytes of a request and reuses them after the handler, so the server copies
 // everything that it passes to the Engine.
+//
+// This package is not a stable API: it may change in any release.
 package server
 
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"io/fs"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/fasthttp/router"
@@ -35,26 +36,22 @@ import (
 	"github.com/valyala/fasthttp"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/admission"
-	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/conns"
-	"github.com/vectord/vectord/internal/history"
-	"github.com/vectord/vectord/internal/overview"
-	"github.com/vectord/vectord/internal/share"
-	"github.com/vectord/vectord/server/coding"
-	"github.com/vectord/vectord/server/connection"
-	"github.com/vectord/vectord/server/dashboard"
+	"github.com/vectord/vectord/internal/monitor"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/server/internal/console"
 )
 
 type (
 	// Engine executes the requests for collections, points and memories.
-	Engine = backend.Engine
+	Engine = api.Engine
 	// Scheduler executes the requests for tasks, agents and states.
-	Scheduler = backend.Scheduler
+	Scheduler = api.Scheduler
 	// FactFinder extracts facts from conversations, for agents to remember.
-	FactFinder = backend.FactFinder
+	FactFinder = api.FactFinder
 )
 
 // The defaults of Options, and limits without an option.
@@ -91,7 +88,7 @@ type Options struct {
 	// a key accepts every name.
 	Hosts []string
 
-	// RequestTimeout limits a request, from its first byte to the answer; 0 means
+	// RequestTimeout limits a request, from its first byte to the response; 0 means
 	// DefaultRequestTimeout.
 	RequestTimeout time.Duration
 	// HeaderTimeout limits the header of a request, from its first byte. For the first request of a
@@ -102,15 +99,15 @@ type Options struct {
 	IdleTimeout time.Duration
 	// MaxBodyBytes limits one body, before and after decompression; 0 means DefaultMaxBodyBytes.
 	MaxBodyBytes int
-	// Memory limits all bodies and answers in memory together. Servers of other protocols may use
-	// the same one. nil means that this server has its own, of share.DefaultMemoryBytes.
-	Memory *share.Memory
-	// MaxSnapshotBytes limits an uploaded snapshot; 0 means vectord.MaxSnapshotBytes.
+	// Memory limits all bodies and responses in memory together. Servers of other protocols may use
+	// the same one. nil means that this server has its own, of quota.DefaultMemoryBytes.
+	Memory *quota.Memory
+	// MaxSnapshotBytes limits an uploaded snapshot; 0 means api.MaxSnapshotBytes.
 	MaxSnapshotBytes   int64
 	MaxConnections     int // 0 means DefaultMaxConnections
 	MaxConcurrentCalls int // served at the same time; 0 means DefaultMaxConcurrentCalls
 
-	Version string // of this build; empty means vectord.Version
+	Version string // of this build; empty means api.Version
 	Commit  string // shown if not empty
 
 	Tracer    trace.Tracer    // traces requests; nil: none
@@ -125,13 +122,13 @@ type Options struct {
 	// Purger erases deleted data; nil: the server refuses purges.
 	Purger Purger
 	// Backup returns the current state of the whole server; nil means no such route.
-	Backup   func(context.Context) (vectord.Backup, error)
-	Usage    func() overview.Usage  // of the machine by this node; nil: unknown
-	Measures func() []history.Group // of this node, for its history
-	Clock    Clock                  // nil: the routes for the time are refused
-	Cluster  Cluster                // nil means a standalone server
-	Teams    Teams                  // teams with their own tasks, which need Cluster; nil: no routes for them
-	Ledger   Ledger                 // nil: the server is not a member of a ledger
+	Backup   func(context.Context) (api.Backup, error)
+	Usage    func() monitor.Usage         // of the machine by this node; nil: unknown
+	Measures func() []monitor.SeriesGroup // of this node, for its history
+	Clock    Clock                        // nil: the routes for the time are refused
+	Cluster  Cluster                      // nil means a standalone server
+	Teams    Teams                        // teams with their own tasks, which need Cluster; nil: no routes for them
+	Ledger   Ledger                       // nil: the server is not a member of a ledger
 
 	Dashboard fs.FS // files of the console, see package web; nil: none
 
@@ -139,9 +136,18 @@ type Options struct {
 	Metrics *prometheus.Registry // registers the server's metrics and is shown by /metrics; nil means a new registry
 }
 
-func (o *Options) keys() access.Keys {
-	return access.Keys{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC,
+func (o *Options) keys() auth.Keys {
+	return auth.Keys{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC,
 		Now: o.Now}
+}
+
+// givenKeys returns the keys that are not empty.
+func (o *Options) givenKeys() []string {
+	return slices.DeleteFunc([]string{o.APIKey, o.AltAPIKey, o.ReadOnlyAPIKey}, func(key string) bool { return key == "" })
+}
+
+func (o *Options) bodyLimits() *bodyLimits {
+	return &bodyLimits{bytes: o.MaxBodyBytes, snapshotBytes: o.MaxSnapshotBytes, timeout: o.RequestTimeout, gate: o.Gate}
 }
 
 func (o *Options) setDefaults() {
@@ -149,88 +155,64 @@ func (o *Options) setDefaults() {
 	o.HeaderTimeout = cmp.Or(o.HeaderTimeout, DefaultHeaderTimeout)
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, DefaultIdleTimeout)
 	o.MaxBodyBytes = cmp.Or(o.MaxBodyBytes, DefaultMaxBodyBytes)
-	o.Memory = cmp.Or(o.Memory, share.NewMemory(share.DefaultMemoryBytes))
-	o.MaxSnapshotBytes = cmp.Or(o.MaxSnapshotBytes, vectord.MaxSnapshotBytes)
+	o.Memory = cmp.Or(o.Memory, quota.NewMemory(quota.DefaultMemoryBytes))
+	o.MaxSnapshotBytes = cmp.Or(o.MaxSnapshotBytes, api.MaxSnapshotBytes)
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxConcurrentCalls = cmp.Or(o.MaxConcurrentCalls, DefaultMaxConcurrentCalls)
-	o.Version = cmp.Or(o.Version, vectord.Version)
+	o.Version = cmp.Or(o.Version, api.Version)
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.Metrics = cmp.Or(o.Metrics, prometheus.NewRegistry())
 }
 
 // Server serves an Engine over HTTP. Its methods may be called concurrently.
 type Server struct {
-	engine     Engine
-	options    Options
-	authorizer *access.Authorizer
-	http       *fasthttp.Server
-	router     *router.Router
-	dashboard  *dashboard.Handler
-	metrics    *metrics
-	log        *slog.Logger
+	options   Options
+	log       *slog.Logger
+	http      *fasthttp.Server
+	dashboard *console.Handler
+	routes    []route
+	router    *router.Router
 
-	routeMetrics []*routeMetrics         // in the order of routes
-	description  func() *coding.Constant // the OpenAPI description, built when it is first requested
-	id           string                  // identifies this process in telemetry
-	seed         maphash.Seed            // for the hashes that identify clients
-	hasKey       bool                    // requests must bring a key
-	started      time.Time
+	// The steps of a request use these parts.
+	limiter  *limiter
+	guard    *guard
+	bodies   *bodyLimits
+	barrier  *readBarrier // nil: standalone
+	position logPosition  // nil: standalone
+	metrics  *metrics
 
-	calls     atomic.Int64 // requests being served, except those of open routes
-	writes    atomic.Int64 // the write requests among those in calls
-	written   atomic.Int64 // the part of bodies that belongs to write requests
-	waiting   atomic.Int64 // requests that wait, including those that other nodes forwarded
-	waiters   *share.Waiters
-	streams   atomic.Int64 // event streams being sent
-	pages     atomic.Int64 // browser pages that wait for changes of flags
-	downloads atomic.Int64 // snapshots being sent
-	shares    shares
-	history   *history.History
+	history   *monitor.History
 	measuring sync.Once // starts the history, when the server begins to serve
 	// readers waits for the goroutines that read from the engine outside of requests: the history, and
 	// overviews that did not wait for all collections.
-	readers   sync.WaitGroup
-	draining  atomic.Bool
-	mu        sync.Mutex      // held while draining begins and while a listener is added
-	listeners []net.Listener  // guarded by mu
+	readers sync.WaitGroup
+
 	serving   context.Context // ends when shutdown begins; this ends all waits
 	drain     context.CancelFunc
-
-	buffers sync.Pool // *[]byte, for bodies
-}
-
-// shares counts how much each key uses of the counters of Server that have the same names.
-type shares struct{ calls, writes, written, streams, pages, downloads *share.Limit }
-
-func newShares(o *Options) shares {
-	return shares{
-		calls:     share.New(o.MaxConcurrentCalls, "requests at the same time"),
-		writes:    share.New(shareOfWrites(o.MaxConcurrentCalls), "writes at the same time"),
-		written:   share.New(shareOfWrites(o.Memory.Bytes()), "bytes of writes in memory"),
-		streams:   share.New(maxEventStreams, "streams of events"),
-		pages:     share.New(maxPages, "pages"),
-		downloads: share.New(maxDownloads, "downloads of snapshots"),
-	}
+	mu        sync.Mutex // guards listeners; held while drain is called
+	listeners []net.Listener
 }
 
 // New returns a server of e. It panics if another Server uses the same o.Metrics, or if o.JWTRBAC
 // is set without o.APIKey.
 func New(e Engine, o Options) *Server {
 	o.setDefaults()
-	s := &Server{engine: e, options: o, authorizer: access.New(o.keys(), e), log: o.Logger,
-		dashboard:   dashboard.New(o.Dashboard),
-		description: sync.OnceValue(func() *coding.Constant { return coding.NewConstant(describeAPI()) }),
-		shares:      newShares(&o), id: rand.Text(), started: time.Now()}
-	s.hasKey = o.APIKey != "" || o.AltAPIKey != "" || o.ReadOnlyAPIKey != ""
+	s := &Server{options: o, log: o.Logger, dashboard: console.NewHandler(o.Dashboard),
+		limiter: newLimiter(&o), bodies: o.bodyLimits()}
 	s.serving, s.drain = context.WithCancel(context.Background())
-	s.waiters, s.seed = share.NewWaiters(o.MaxConnections), maphash.MakeSeed()
-	s.metrics = newMetrics(&s.options, &s.waiting)
-	s.router = s.newRouter()
-	measures := []history.Group{s.requestMeasures()}
+	s.guard = &guard{authorizer: auth.New(o.keys(), e), hasKey: len(o.givenKeys()) > 0, hosts: o.Hosts,
+		origins: o.CORSOrigins, inCluster: o.Cluster != nil}
+	if o.Cluster != nil {
+		s.barrier, s.position = &readBarrier{o.Cluster}, o.Cluster
+	}
+	s.metrics = newMetrics(&o, &s.limiter.waiting)
+	measures := []monitor.SeriesGroup{s.metrics.requestMeasures()}
 	if o.Measures != nil {
 		measures = append(o.Measures(), measures...)
 	}
-	s.history = history.New(measures)
+	s.history = monitor.NewHistory(measures)
+	s.routes = s.newRoutes(e)
+	s.router = s.newRouter()
 	s.http = &fasthttp.Server{
 		Name:                         "vectord",
 		Handler:                      s.handle,
@@ -246,7 +228,7 @@ func New(e Engine, o Options) *Server {
 		// The listener enforces the limit on connections. fasthttp's own limit is higher, because
 		// it counts a closed connection a little longer.
 		Concurrency:           2 * (o.MaxConnections + probeConnections),
-		ConnState:             answered,
+		ConnState:             connStateChanged,
 		TCPKeepalive:          true,
 		CloseOnShutdown:       true,
 		NoDefaultContentType:  true,
@@ -273,17 +255,17 @@ func (s *Server) ServeTLS(ln net.Listener, config *tls.Config) error {
 // limited wraps ln with the limits on connections.
 func (s *Server) limited(ln net.Listener) net.Listener {
 	limits := conns.Limits{Max: s.options.MaxConnections, Spare: probeConnections}
-	return &connection.Listener{Listener: conns.Limit(ln, limits, s.metrics.dropped.Inc)}
+	return &clientListener{Listener: conns.Limit(ln, limits, s.metrics.dropped.Inc)}
 }
 
-// answered is called by fasthttp when the state of a connection changes. A connection that is idle
-// or closed has sent its answer.
-func answered(c net.Conn, state fasthttp.ConnState) {
+// connStateChanged is called by fasthttp when the state of a connection changes. A connection that
+// is idle or closed has sent its response.
+func connStateChanged(c net.Conn, state fasthttp.ConnState) {
 	if state != fasthttp.StateIdle && state != fasthttp.StateClosed {
 		return
 	}
-	if client, ok := conns.Find[*connection.Conn](c); ok {
-		client.Answered()
+	if client, ok := conns.Find[*clientConn](c); ok {
+		client.responseSent()
 	}
 }
 
@@ -303,7 +285,7 @@ func (s *Server) serve(ln net.Listener) error {
 func (s *Server) addListener(ln net.Listener) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.draining.Load() {
+	if s.serving.Err() != nil {
 		return false
 	}
 	s.listeners = append(s.listeners, ln)
@@ -314,12 +296,11 @@ func (s *Server) addListener(ln net.Listener) bool {
 // their connections. If ctx ends first, it returns ctx's error. Serve accepts nothing afterwards.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
-	s.draining.Store(true)
 	for _, ln := range s.listeners {
 		_ = ln.Close() // fasthttp does not close it if Serve has only just begun
 	}
-	s.mu.Unlock()
 	s.drain()
+	s.mu.Unlock()
 	if err := s.http.ShutdownWithContext(ctx); err != nil && !errors.Is(err, net.ErrClosed) {
 		return fmt.Errorf("shut down HTTP: %w", err)
 	}

@@ -14,23 +14,27 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/openapi"
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/apicheck"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/internal/wire"
 )
 
-var _ Engine = (*model.Model)(nil)
+var _ Engine = (*oracle.Model)(nil)
+
+// routes is the whole API.
+var routes = New(nil, Options{}).routes
 
 // harness is a server with an engine that listens on a real socket.
 type harness struct {
-	t    *testing.T
-	addr string
-	srv  *Server
-	http *http.Client
-	key  string // sent with every request that has no key; may be empty
+	t      *testing.T
+	addr   string
+	srv    *Server
+	engine Engine
+	http   *http.Client
+	key    string // sent with every request that has no key; may be empty
 }
 
 func start(t *testing.T, e Engine, o Options) *harness {
@@ -42,13 +46,13 @@ func start(t *testing.T, e Engine, o Options) *harness {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &harness{t: t, addr: ln.Addr().String(), srv: New(e, o),
+	h := &harness{t: t, addr: ln.Addr().String(), srv: New(e, o), engine: e,
 		http: &http.Client{Transport: &http.Transport{DisableCompression: true}}}
 	served := make(chan error, 1)
 	go func() { served <- h.srv.Serve(ln) }()
 	t.Cleanup(func() {
 		h.http.CloseIdleConnections()
-		ctx, cancel := context.WithTimeout(context.Background(), eventually.Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testutil.Timeout)
 		defer cancel()
 		if err := h.srv.Shutdown(ctx); err != nil {
 			t.Error(err)
@@ -60,9 +64,9 @@ func start(t *testing.T, e Engine, o Options) *harness {
 	return h
 }
 
-// send makes one request and checks it and its answer against the API descriptions. header contains
-// alternating names and values.
-func (h *harness) send(method, path string, body io.Reader, header ...string) (status int, answer string, got http.Header) {
+// send makes one request and checks it and its response against the API descriptions. header
+// contains alternating names and values.
+func (h *harness) send(method, path string, body io.Reader, header ...string) (status int, response string, got http.Header) {
 	h.t.Helper()
 	req, err := http.NewRequest(method, "http://"+h.addr+path, body)
 	if err != nil {
@@ -84,39 +88,39 @@ func (h *harness) send(method, path string, body io.Reader, header ...string) (s
 	if err != nil {
 		h.t.Fatalf("%s %s: %v", method, path, err)
 	}
-	x := openapi.Exchange{Method: method, Path: req.URL.EscapedPath(), RequestType: req.Header.Get("Content-Type"), Status: resp.StatusCode,
-		AnswerType: resp.Header.Get("Content-Type")}
+	x := apicheck.Exchange{Method: method, Path: req.URL.EscapedPath(), RequestType: req.Header.Get("Content-Type"), Status: resp.StatusCode,
+		ResponseType: resp.Header.Get("Content-Type")}
 	// The descriptions do not cover this format.
 	if req.Header.Get("Content-Encoding") == "" && x.RequestType != wire.UpsertType {
 		x.Request = sent
 	}
 	if resp.Header.Get("Content-Encoding") == "" {
-		x.Answer = b
+		x.Response = b
 	}
 	checkExchange(h.t, x)
 	return resp.StatusCode, string(b), resp.Header
 }
 
-// result removes the envelope from an answer and returns the result or the error text.
-func result(t *testing.T, answer string) string {
+// result removes the envelope from a response and returns the result or the error text.
+func result(t *testing.T, response string) string {
 	t.Helper()
 	var e struct {
 		Result json.RawMessage
 		Status json.RawMessage
 		Time   *float64
 	}
-	if err := json.Unmarshal([]byte(answer), &e); err != nil {
-		t.Fatalf("answer %q: %v", answer, err)
+	if err := json.Unmarshal([]byte(response), &e); err != nil {
+		t.Fatalf("answer %q: %v", response, err)
 	}
 	if e.Time == nil || *e.Time < 0 {
-		t.Errorf("answer %q has no time", answer)
+		t.Errorf("answer %q has no time", response)
 	}
 	if string(e.Status) == `"ok"` {
 		return string(e.Result)
 	}
 	var failed struct{ Error string }
 	if err := json.Unmarshal(e.Status, &failed); err != nil || e.Result != nil {
-		t.Fatalf("answer %q is neither a result nor an error", answer)
+		t.Fatalf("answer %q is neither a result nor an error", response)
 	}
 	return failed.Error
 }
@@ -124,13 +128,13 @@ func result(t *testing.T, answer string) string {
 // ok makes a request that must succeed. If want is not empty, the result must equal it.
 func (h *harness) ok(method, path, body, want string) {
 	h.t.Helper()
-	status, answer, header := h.send(method, path, strings.NewReader(body))
+	status, response, header := h.send(method, path, strings.NewReader(body))
 	if status != 200 || header.Get("Content-Type") != "application/json" {
 		h.t.Errorf("%s %s %s: status %d, content type %q: %s", method, path, body, status,
-			header.Get("Content-Type"), answer)
+			header.Get("Content-Type"), response)
 		return
 	}
-	if got := result(h.t, answer); want != "" && got != want {
+	if got := result(h.t, response); want != "" && got != want {
 		h.t.Errorf("%s %s %s:\n got %s\nwant %s", method, path, body, got, want)
 	}
 }
@@ -138,18 +142,18 @@ func (h *harness) ok(method, path, body, want string) {
 // refused makes a request that must fail with the given status and text.
 func (h *harness) refused(status int, method, path, body, want string) {
 	h.t.Helper()
-	got, answer, header := h.send(method, path, strings.NewReader(body))
+	got, response, header := h.send(method, path, strings.NewReader(body))
 	if got != status || header.Get("Content-Type") != "application/json" {
-		h.t.Errorf("%s %s %.200s: status %d, want %d: %s", method, path, body, got, status, answer)
+		h.t.Errorf("%s %s %.200s: status %d, want %d: %s", method, path, body, got, status, response)
 		return
 	}
-	if text := result(h.t, answer); text != want {
+	if text := result(h.t, response); text != want {
 		h.t.Errorf("%s %s %.200s:\n got %s\nwant %s", method, path, body, text, want)
 	}
 }
 
 func withPoints(t *testing.T, o Options) *harness {
-	h := start(t, model.New(), o)
+	h := start(t, oracle.New(), o)
 	h.ok("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`, "true")
 	h.ok("PUT", "/collections/c/points?wait=true", `{"points":[
 		{"id":1,"vector":[1,0],"payload":{"city":"Berlin","n":1,"big":12345678901234567890}},
@@ -160,15 +164,15 @@ func withPoints(t *testing.T, o Options) *harness {
 }
 
 func TestRoutesOfCollections(t *testing.T) {
-	h := start(t, model.New(), Options{Commit: "abc"})
-	status, answer, _ := h.send("GET", "/", nil)
-	if want := `{"title":"vectord","version":"1.19.0","vectord":"` + vectord.Version + `","commit":"abc"}`; status != 200 || answer != want {
-		t.Errorf("GET /: %d %s, want %s", status, answer, want)
+	h := start(t, oracle.New(), Options{Commit: "abc"})
+	status, response, _ := h.send("GET", "/", nil)
+	if want := `{"title":"vectord","version":"1.19.0","vectord":"` + api.Version + `","commit":"abc"}`; status != 200 || response != want {
+		t.Errorf("GET /: %d %s, want %s", status, response, want)
 	}
 	for path, want := range map[string]string{"/healthz": "healthz check passed", "/livez": "healthz check passed", "/readyz": "all shards are ready"} {
-		status, answer, header := h.send("GET", path, nil)
-		if status != 200 || answer != want || !strings.HasPrefix(header.Get("Content-Type"), "text/plain") {
-			t.Errorf("GET %s: %d %s", path, status, answer)
+		status, response, header := h.send("GET", path, nil)
+		if status != 200 || response != want || !strings.HasPrefix(header.Get("Content-Type"), "text/plain") {
+			t.Errorf("GET %s: %d %s", path, status, response)
 		}
 	}
 	h.ok("GET", "/collections", "", `{"collections":[]}`)
@@ -195,7 +199,7 @@ func TestRoutesOfCollections(t *testing.T) {
 	h.ok("PATCH", "/collections/b", `{"vectors":{"":{"hnsw_config":{"m":32}}},"hnsw_config":{"ef_construct":99,"recall_target":0.75},
 		"optimizers_config":{"indexing_threshold":7,"max_optimization_threads":"auto"},"strict_mode_config":{"enabled":true,"max_query_limit":5},
 		"params":{"on_disk_payload":true},"quantization_config":"Disabled","metadata":{"owner":null,"x":1}}`, "true")
-	info, err := h.srv.engine.CollectionInfo("b")
+	info, err := h.engine.CollectionInfo("b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,8 +211,8 @@ func TestRoutesOfCollections(t *testing.T) {
 		t.Errorf("after PATCH: %+v", c)
 	}
 	for path, want := range map[string]string{"b": `"quantization_config":null`, "a%20%C3%A9": `"quantization_config":{"scalar":{"type":"int8"}}`} {
-		if _, answer, _ := h.send("GET", "/collections/"+path, nil); !strings.Contains(answer, want) {
-			t.Errorf("GET of %s: %s, want %s", path, answer, want)
+		if _, response, _ := h.send("GET", "/collections/"+path, nil); !strings.Contains(response, want) {
+			t.Errorf("GET of %s: %s, want %s", path, response, want)
 		}
 	}
 	for _, name := range []struct{ path, body, want string }{
@@ -217,12 +221,12 @@ func TestRoutesOfCollections(t *testing.T) {
 		{"sparse", `{"sparse":{"modifier":"idf"}}`, `"sparse_vectors":{"sparse":{"modifier":"idf"}}`},
 	} {
 		path := "/collections/b/vectors/" + name.path
-		if status, answer, _ := h.send("PUT", path+"?wait=true", strings.NewReader(name.body)); status != 200 ||
-			!strings.Contains(answer, `"status":"completed"`) {
-			t.Errorf("PUT %s: %d %s", path, status, answer)
+		if status, response, _ := h.send("PUT", path+"?wait=true", strings.NewReader(name.body)); status != 200 ||
+			!strings.Contains(response, `"status":"completed"`) {
+			t.Errorf("PUT %s: %d %s", path, status, response)
 		}
-		if _, answer, _ := h.send("GET", "/collections/b", nil); !strings.Contains(answer, name.want) {
-			t.Errorf("after PUT %s: %s, want %s", path, answer, name.want)
+		if _, response, _ := h.send("GET", "/collections/b", nil); !strings.Contains(response, name.want) {
+			t.Errorf("after PUT %s: %s, want %s", path, response, name.want)
 		}
 	}
 	for _, refused := range []struct {
@@ -234,20 +238,20 @@ func TestRoutesOfCollections(t *testing.T) {
 		{"PUT", "x", `{"sparse":{"datatype":"uint8"}}`, 400}, {"PUT", "a%3Ab", `{"sparse":{}}`, 422},
 		{"DELETE", "missing", ``, 400},
 	} {
-		if status, answer, _ := h.send(refused.method, "/collections/b/vectors/"+refused.path, strings.NewReader(refused.body)); status != refused.status {
+		if status, response, _ := h.send(refused.method, "/collections/b/vectors/"+refused.path, strings.NewReader(refused.body)); status != refused.status {
 			t.Errorf("%s of vectors %s %s: %d %s, want %d", refused.method, refused.path, refused.body,
-				status, answer, refused.status)
+				status, response, refused.status)
 		}
 	}
-	if status, answer, _ := h.send("DELETE", "/collections/b/vectors/dense%20one", nil); status != 200 {
-		t.Errorf("DELETE: %d %s", status, answer)
+	if status, response, _ := h.send("DELETE", "/collections/b/vectors/dense%20one", nil); status != 200 {
+		t.Errorf("DELETE: %d %s", status, response)
 	}
-	if _, answer, _ := h.send("GET", "/collections/b", nil); strings.Contains(answer, "dense one") {
-		t.Errorf("after DELETE: %s", answer)
+	if _, response, _ := h.send("GET", "/collections/b", nil); strings.Contains(response, "dense one") {
+		t.Errorf("after DELETE: %s", response)
 	}
 	h.ok("PUT", "/collections/f", `{"vectors":{"size":4,"distance":"Dot","quantization_config":"Disabled"}}`, "true")
 	h.ok("PATCH", "/collections/f", `{"quantization_config":{"binary":{"always_ram":true}}}`, "true")
-	if info, err := h.srv.engine.CollectionInfo("f"); err != nil ||
+	if info, err := h.engine.CollectionInfo("f"); err != nil ||
 		string(info.Config.Quantization) != `{"binary":{"always_ram":true}}` {
 		t.Errorf("after PATCH: %s (%v)", info.Config.Quantization, err)
 	}
@@ -665,8 +669,8 @@ func TestErrors(t *testing.T) {
 func TestIdempotencyKey(t *testing.T) {
 	h := withPoints(t, Options{})
 	put := func(body, key string) (int, string) {
-		status, answer, _ := h.send("PUT", "/collections/c/points", strings.NewReader(body), "Idempotency-Key", key)
-		return status, result(t, answer)
+		status, response, _ := h.send("PUT", "/collections/c/points", strings.NewReader(body), "Idempotency-Key", key)
+		return status, result(t, response)
 	}
 	const body = `{"points":[{"id":9,"vector":[1,2]}]}`
 	status, first := put(body, "k")
@@ -686,7 +690,7 @@ func TestIdempotencyKey(t *testing.T) {
 	}
 }
 
-// rawRequest sends text over a new connection and returns the first answer.
+// rawRequest sends text over a new connection and returns the first response.
 func (h *harness) rawRequest(text string) *http.Response {
 	h.t.Helper()
 	c, err := net.Dial("tcp", h.addr)
@@ -694,7 +698,7 @@ func (h *harness) rawRequest(text string) *http.Response {
 		h.t.Fatal(err)
 	}
 	h.t.Cleanup(func() { c.Close() })
-	if err := c.SetDeadline(time.Now().Add(eventually.Patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(testutil.Timeout)); err != nil {
 		h.t.Fatal(err)
 	}
 	if _, err := io.WriteString(c, text); err != nil {
@@ -719,7 +723,7 @@ func readAll(t *testing.T, r io.Reader) string {
 // TestRefusedWithoutTheBody sends only headers. The server must refuse such requests without
 // waiting for the body.
 func TestRefusedWithoutTheBody(t *testing.T) {
-	h := start(t, model.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "look", JWTRBAC: true,
+	h := start(t, oracle.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "look", JWTRBAC: true,
 		RequestTimeout: 20 * time.Second})
 	bearer := func(c token.Claims) string { return "Authorization: Bearer " + signed(t, "secret", c) + "\r\n" }
 	forged := "Authorization: Bearer " + signed(t, "guess", token.Claims{Access: token.Manage}) + "\r\n"
@@ -745,7 +749,7 @@ func TestRefusedWithoutTheBody(t *testing.T) {
 		f(403, expired+length, "the token has expired")
 		f(403, revoked+length, "the token is not valid any more")
 	}
-	// The key is checked before the size, so that strangers do not even learn the limit.
+	// The key is checked before the size, so that unauthenticated clients do not even learn the limit.
 	for _, length := range []string{"Content-Length: 33554433", "Content-Length: 33554433\r\nExpect: 100-continue"} {
 		f(401, length, "Must provide an API key or an Authorization bearer token")
 		f(401, "api-key: wrong\r\n"+length, "Invalid API key or token")
@@ -761,16 +765,16 @@ func TestRefusedWithoutTheBody(t *testing.T) {
 	f(403, elsewhere+"Transfer-Encoding: chunked", "Forbidden: the token does not permit to write collection `c`")
 }
 
-// TestRefusalReachesABusyClient checks that a client that is still sending gets the answer, and not
-// a connection reset.
+// TestRefusalReachesABusyClient checks that a client that is still sending gets the response, and
+// not a connection reset.
 func TestRefusalReachesABusyClient(t *testing.T) {
-	h := start(t, model.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "look"})
+	h := start(t, oracle.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "look"})
 	body := bytes.Repeat([]byte(" "), 20<<20)
 	for _, key := range []string{"wrong", "look"} {
 		for range 3 {
-			status, answer, _ := h.send("PUT", "/collections/c/points", bytes.NewReader(body), "api-key", key)
+			status, response, _ := h.send("PUT", "/collections/c/points", bytes.NewReader(body), "api-key", key)
 			if want := map[string]int{"wrong": 401, "look": 403}[key]; status != want {
-				t.Errorf("key %q: %d %s, want %d", key, status, answer, want)
+				t.Errorf("key %q: %d %s, want %d", key, status, response, want)
 			}
 		}
 	}

@@ -14,12 +14,12 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/flags/flagstest"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/share"
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/flags/flagstest"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // beginBody sends a request with only the beginning of a body of the given size.
@@ -32,7 +32,7 @@ func (h *harness) beginBody(path, key string, size int) net.Conn {
 	return c
 }
 
-// get sends a request on a new connection, and reads only the header of the answer.
+// get sends a request on a new connection, and reads only the header of the response.
 func (h *harness) get(path, key string) (status int, c net.Conn) {
 	h.t.Helper()
 	c = h.idle()
@@ -46,13 +46,13 @@ func (h *harness) get(path, key string) (status int, c net.Conn) {
 	return resp.StatusCode, c
 }
 
-func (h *harness) holder(key string) share.Holder {
+func (h *harness) principal(key string) quota.Principal {
 	h.t.Helper()
-	caller, err := h.srv.authorizer.Authenticate(key)
+	caller, err := h.srv.guard.authorizer.Authenticate(key)
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	return caller.Holder()
+	return caller.Principal()
 }
 
 // TestSharesOfRequests fills a share of one key with requests whose bodies are incomplete. Only
@@ -61,12 +61,12 @@ func TestSharesOfRequests(t *testing.T) {
 	f := func(o Options, key, path string, requests, size int, want string) {
 		t.Helper()
 		o.APIKey, o.ReadOnlyAPIKey, o.JWTRBAC = "secret", "look", true
-		h := start(t, model.New(), o)
+		h := start(t, oracle.New(), o)
 		var clients []net.Conn
 		for range requests {
 			clients = append(clients, h.beginBody(path, key, size))
 		}
-		eventually.True(t, "the bodies to be awaited", func() bool { return h.srv.options.Memory.Used() == requests*(size+1) })
+		testutil.Eventually(t, "the bodies to be awaited", func() bool { return h.srv.options.Memory.Used() == requests*(size+1) })
 		h.key = key
 		h.refused(429, "POST", path, `{"filter":{}}`, "Too many requests: more than "+want+" with this key")
 		h.key = "secret"
@@ -74,13 +74,13 @@ func TestSharesOfRequests(t *testing.T) {
 		for _, c := range clients {
 			c.Close()
 		}
-		eventually.True(t, "the shares to be returned", func() bool {
-			holder, s := h.holder(key), h.srv.shares
-			for _, l := range []*share.Limit{s.calls, s.writes, s.written} {
-				if l.Take(holder, l.Each()) != nil {
+		testutil.Eventually(t, "the shares to be returned", func() bool {
+			principal, s := h.principal(key), h.srv.limiter.shares
+			for _, l := range []*quota.Limit{s.calls, s.writes, s.written} {
+				if l.Take(principal, l.Each()) != nil {
 					return false
 				}
-				l.Return(holder, l.Each())
+				l.Return(principal, l.Each())
 			}
 			return h.srv.options.Memory.Used() == 0
 		})
@@ -89,26 +89,26 @@ func TestSharesOfRequests(t *testing.T) {
 	writer := opening(t, "c", token.WritePoints)
 	f(Options{MaxConcurrentCalls: 4}, "look", countPath, 3, 20_000, "3 requests at the same time")
 	f(Options{MaxConcurrentCalls: 8}, writer, deletePath, 3, 20_000, "3 writes at the same time")
-	f(Options{Memory: share.NewMemory(400_000)}, "look", countPath, 2, 145_000, "300000 bytes of requests and answers in memory")
-	f(Options{Memory: share.NewMemory(400_000)}, writer, deletePath, 2, 110_000, "225000 bytes of writes in memory")
-	f(Options{Memory: share.NewMemory(400_000)}, writer, deletePath, 1, 250_000, "225000 bytes of writes in memory")
+	f(Options{Memory: quota.NewMemory(400_000)}, "look", countPath, 2, 145_000, "300000 bytes of requests and answers in memory")
+	f(Options{Memory: quota.NewMemory(400_000)}, writer, deletePath, 2, 110_000, "225000 bytes of writes in memory")
+	f(Options{Memory: quota.NewMemory(400_000)}, writer, deletePath, 1, 250_000, "225000 bytes of writes in memory")
 }
 
 // TestEvaluationsTakeNoPlaces checks that evaluations, which are never refused for their number,
 // leave the places and the memory to other requests.
 func TestEvaluationsTakeNoPlaces(t *testing.T) {
-	h := startWithFlags(t, Options{APIKey: "secret", ReadOnlyAPIKey: "look", MaxConcurrentCalls: 1, Memory: share.NewMemory(50_000)})
+	h := startWithFlags(t, Options{APIKey: "secret", ReadOnlyAPIKey: "look", MaxConcurrentCalls: 1, Memory: quota.NewMemory(50_000)})
 	for range 3 {
 		h.beginBody(evaluationPath, "look", 10_000)
 	}
 	h.beginBody(evaluationPath, "look", 20_000)
-	eventually.True(t, "only the large body to be counted", func() bool { return h.srv.options.Memory.Used() == 20_001 })
+	testutil.Eventually(t, "only the large body to be counted", func() bool { return h.srv.options.Memory.Used() == 20_001 })
 	h.refused(404, "POST", countPath, "{}", "Not found: Collection `c` doesn't exist!")
 }
 
 // TestSharesOfConnections opens more connections with one key than the server accepts.
 func TestSharesOfConnections(t *testing.T) {
-	h := start(t, model.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "look", MaxConnections: 8})
+	h := start(t, oracle.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "look", MaxConnections: 8})
 	for range 12 {
 		h.get("/collections", "look")
 	}
@@ -120,8 +120,8 @@ func TestSharesOfConnections(t *testing.T) {
 // TestSharesOfStreams checks that a key or address gets only its share of each kind of stream.
 func TestSharesOfStreams(t *testing.T) {
 	f := newFakeScheduler()
-	f.events = func(ctx context.Context, _ string, _ vectord.TaskID, _ uint64, send func(vectord.TaskEvent) error) error {
-		_ = send(vectord.TaskEvent{}) // fails only if ctx has ended
+	f.events = func(ctx context.Context, _ string, _ api.TaskID, _ uint64, send func(api.TaskEvent) error) error {
+		_ = send(api.TaskEvent{}) // fails only if ctx has ended
 		<-ctx.Done()
 		return ctx.Err()
 	}
@@ -132,9 +132,9 @@ func TestSharesOfStreams(t *testing.T) {
 			t.Errorf("GET %s with %q: %d, want %d", path, key, status, want)
 		}
 	}
-	s, reader := h.srv.shares, h.holder("look")
-	if s.streams.Take(reader, s.streams.Each()-1) != nil || s.downloads.Take(reader, s.downloads.Each()) != nil ||
-		s.pages.Take(reader, s.pages.Each()) != nil || s.pages.Take(reader+2, maxPages/8-1) != nil {
+	s, reader := h.srv.limiter, h.principal("look")
+	if s.streams.shares.Take(reader, s.streams.shares.Each()-1) != nil || s.downloads.shares.Take(reader, s.downloads.shares.Each()) != nil ||
+		s.pages.shares.Take(reader, s.pages.shares.Each()) != nil || s.pages.shares.Take(reader+2, maxPages/8-1) != nil {
 		t.Fatal("the shares are not free")
 	}
 	want(200, "/events", "look")
@@ -171,7 +171,7 @@ func (l *pipeListener) Accept() (net.Conn, error) {
 func overPipes(t *testing.T, o func() Options, test func(t *testing.T, s *Server, get func(path string) net.Conn)) {
 	_ = new(fasthttp.ResponseHeader).Header() // starts the clock of fasthttp, which never stops, outside the bubble
 	synctest.Test(t, func(t *testing.T) {
-		s, ln := New(model.New(), o()), &pipeListener{conns: make(chan net.Conn)}
+		s, ln := New(oracle.New(), o()), &pipeListener{conns: make(chan net.Conn)}
 		ln.closed, ln.close = context.WithCancel(t.Context())
 		go s.Serve(ln)
 		var clients []net.Conn
@@ -195,11 +195,11 @@ func overPipes(t *testing.T, o func() Options, test func(t *testing.T, s *Server
 	})
 }
 
-// TestStreamsEndWithTheirClients checks that a stream frees its place before the next keep-alive.
+// TestStreamsEndWithTheirClients checks that a stream frees its permit before the next keep-alive.
 func TestStreamsEndWithTheirClients(t *testing.T) {
 	overPipes(t, func() Options {
 		f := newFakeScheduler()
-		f.events = func(ctx context.Context, _ string, _ vectord.TaskID, _ uint64, _ func(vectord.TaskEvent) error) error {
+		f.events = func(ctx context.Context, _ string, _ api.TaskID, _ uint64, _ func(api.TaskEvent) error) error {
 			<-ctx.Done()
 			return ctx.Err()
 		}
@@ -210,18 +210,18 @@ func TestStreamsEndWithTheirClients(t *testing.T) {
 			c := get(path)
 			go io.Copy(io.Discard, c)
 			time.Sleep(time.Second)
-			open := s.streams.Load() + s.pages.Load()
+			open := s.limiter.streams.open.Load() + s.limiter.pages.open.Load()
 			c.Close()
-			if synctest.Wait(); open != 1 || s.streams.Load()+s.pages.Load() != 0 {
-				t.Errorf("%s: %d were open, %d are left", path, open, s.streams.Load()+s.pages.Load())
+			if synctest.Wait(); open != 1 || s.limiter.streams.open.Load()+s.limiter.pages.open.Load() != 0 {
+				t.Errorf("%s: %d were open, %d are left", path, open, s.limiter.streams.open.Load()+s.limiter.pages.open.Load())
 			}
 		}
 	})
 }
 
-// TestUnreadAnswersOfStrangers checks that clients without a key keep neither memory nor their
-// connections while their answers are unread.
-func TestUnreadAnswersOfStrangers(t *testing.T) {
+// TestUnreadResponsesOfUnauthenticatedClients checks that clients without a key keep neither memory
+// nor their connections while their responses are unread.
+func TestUnreadResponsesOfUnauthenticatedClients(t *testing.T) {
 	overPipes(t, func() Options { return Options{APIKey: "secret", MaxConnections: 8} },
 		func(t *testing.T, s *Server, get func(string) net.Conn) {
 			first := get("/openapi.json")
@@ -240,7 +240,7 @@ func TestUnreadAnswersOfStrangers(t *testing.T) {
 func TestSlowReadersFillOnlyTheirShare(t *testing.T) {
 	const path, page = "/collections/c/points/scroll", `{"limit":100}`
 	h := start(t, shortPages{Model: largePoints(t, 100<<10)},
-		Options{APIKey: "secret", ReadOnlyAPIKey: "look", Memory: share.NewMemory(5 * pageReserve)})
+		Options{APIKey: "secret", ReadOnlyAPIKey: "look", Memory: quota.NewMemory(5 * pageReserve)})
 	var readers []net.Conn
 	for status := 200; status == 200; {
 		c := h.idle()
@@ -257,13 +257,13 @@ func TestSlowReadersFillOnlyTheirShare(t *testing.T) {
 		t.Errorf("reader %d was refused, want the fourth", len(readers))
 	}
 	h.key = "secret"
-	if status, answer, _ := h.send("POST", path, strings.NewReader(page)); status != 200 {
-		t.Errorf("another key: %d %.300s", status, answer)
+	if status, response, _ := h.send("POST", path, strings.NewReader(page)); status != 200 {
+		t.Errorf("another key: %d %.300s", status, response)
 	}
 	for _, c := range readers {
 		c.Close()
 	}
-	eventually.True(t, "the share to be returned", func() bool {
-		return h.srv.options.Memory.Grow(h.holder("look"), 0, h.srv.options.Memory.Bytes()/4*3) == nil
+	testutil.Eventually(t, "the share to be returned", func() bool {
+		return h.srv.options.Memory.Grow(h.principal("look"), 0, h.srv.options.Memory.Bytes()/4*3) == nil
 	})
 }

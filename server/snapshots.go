@@ -1,11 +1,11 @@
 package server
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"mime"
 	"mime/multipart"
 	"net/url"
@@ -14,7 +14,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -22,8 +22,6 @@ const (
 	// snapshotTimeout limits creating or recovering a snapshot, which may take longer than other
 	// requests.
 	snapshotTimeout = 6 * time.Hour
-	// maxDownloads limits how many snapshots are sent at the same time. Each keeps a file open.
-	maxDownloads = 32
 	// maxUploadParts limits the number of form parts before the snapshot, and partBytesMax the size
 	// of each.
 	maxUploadParts = 16
@@ -33,34 +31,45 @@ const (
 	uploadPath = "/snapshots/upload"
 )
 
-// isUpload reports whether a request uploads a snapshot.
-func isUpload(h *fasthttp.RequestHeader) bool {
-	path, _, _ := bytes.Cut(h.RequestURI(), []byte("?"))
-	return h.IsPost() && bytes.HasPrefix(path, []byte("/collections/")) &&
-		bytes.HasSuffix(bytes.TrimRight(path, "/"), []byte(uploadPath))
+// snapshotsAPI serves the routes for snapshots and backups.
+type snapshotsAPI struct {
+	engine    snapshotEngine
+	backup    func(context.Context) (api.Backup, error) // nil: its route refuses
+	downloads *streamLimit
+	log       *slog.Logger
 }
 
-// bodyLimit returns the maximum size of a request's body.
-func (s *Server) bodyLimit(h *fasthttp.RequestHeader) int64 {
-	if isUpload(h) {
-		return s.options.MaxSnapshotBytes
+type snapshotEngine interface {
+	api.Snapshots
+	CollectionInfo(name string) (api.CollectionInfo, error)
+}
+
+func (a *snapshotsAPI) routes() []route {
+	return []route{
+		{"GET", "/backup", permissionManage, scopeServer, a.getBackup},
+		{"GET", "/collections/{name}/snapshots", permissionRead, scopeCollection, a.listSnapshots},
+		{"POST", "/collections/{name}/snapshots", permissionMaintain, scopeCollection, a.createSnapshot},
+		{"GET", "/collections/{name}/snapshots/{snapshot}", permissionRead, scopeCollection, ofSnapshot(a.getSnapshot)},
+		{"DELETE", "/collections/{name}/snapshots/{snapshot}", permissionMaintain, scopeCollection, ofSnapshot(a.deleteSnapshot)},
+		{"PUT", "/collections/{name}/snapshots/recover", permissionManage, scopeCollection, takes(rest.ReadSnapshotSource, a.recoverSnapshot)},
+		{"POST", "/collections/{name}" + uploadPath, permissionManage, scopeCollection, a.uploadSnapshot},
+		{"GET", "/snapshots", permissionManage, scopeServer, a.listSnapshots},
+		{"POST", "/snapshots", permissionManage, scopeServer, a.createSnapshot},
+		{"GET", "/snapshots/{snapshot}", permissionManage, scopeServer, ofSnapshot(a.getSnapshot)},
+		{"DELETE", "/snapshots/{snapshot}", permissionManage, scopeServer, ofSnapshot(a.deleteSnapshot)},
 	}
-	if isStateWrite(h) {
-		return vectord.MaxStateBytes
-	}
-	return int64(s.options.MaxBodyBytes)
 }
 
 // long runs a slow operation. By default the client waits for the result. With wait=false, the
-// client gets an answer at once, which only says that the server has accepted the work. Errors then
-// appear only in the log.
-func (r *request) long(what string, work func(ctx context.Context) (answer any, err error)) error {
+// client gets a response at once, which only says that the server has accepted the work. Errors
+// then appear only in the log.
+func (a *snapshotsAPI) long(r *request, what string, work func(ctx context.Context) (result any, err error)) error {
 	ctx, cancel := context.WithTimeout(context.Background(), snapshotTimeout)
 	if string(r.http.QueryArgs().Peek("wait")) != "false" {
 		defer cancel()
 		return r.reply(work(ctx))
 	}
-	log := r.server.log.With("collection", r.collection)
+	log := a.log.With("collection", r.collection)
 	go func() {
 		defer cancel()
 		if _, err := work(ctx); err != nil {
@@ -73,30 +82,30 @@ func (r *request) long(what string, work func(ctx context.Context) (answer any, 
 	return nil
 }
 
-func (s *Server) createSnapshot(r *request) error {
+func (a *snapshotsAPI) createSnapshot(r *request) error {
 	collection := r.collection
 	if collection != "" { // check this even if the client does not wait
-		if _, err := s.engine.CollectionInfo(collection); err != nil {
+		if _, err := a.engine.CollectionInfo(collection); err != nil {
 			return err
 		}
 	}
-	return r.long("make a snapshot", func(ctx context.Context) (any, error) { return s.engine.CreateSnapshot(ctx, collection) })
+	return a.long(r, "make a snapshot", func(ctx context.Context) (any, error) { return a.engine.CreateSnapshot(ctx, collection) })
 }
 
-func (s *Server) listSnapshots(r *request) error {
-	return r.reply(s.engine.Snapshots(r.collection))
+func (a *snapshotsAPI) listSnapshots(r *request) error {
+	return r.reply(a.engine.Snapshots(r.collection))
 }
 
-func (s *Server) deleteSnapshot(r *request, name string) error {
+func (a *snapshotsAPI) deleteSnapshot(r *request, name string) error {
 	collection := r.collection
-	return r.long("delete a snapshot",
-		func(context.Context) (any, error) { return true, s.engine.DeleteSnapshot(collection, name) })
+	return a.long(r, "delete a snapshot",
+		func(context.Context) (any, error) { return true, a.engine.DeleteSnapshot(collection, name) })
 }
 
 // getSnapshot streams a snapshot.
-func (s *Server) getSnapshot(r *request, name string) error {
-	return r.stream(func(header *fasthttp.ResponseHeader) (io.ReadCloser, int64, error) {
-		file, size, err := s.engine.OpenSnapshot(r.collection, name)
+func (a *snapshotsAPI) getSnapshot(r *request, name string) error {
+	return a.stream(r, func(header *fasthttp.ResponseHeader) (io.ReadCloser, int64, error) {
+		file, size, err := a.engine.OpenSnapshot(r.collection, name)
 		if err == nil {
 			header.Set(fasthttp.HeaderContentDisposition, `attachment; filename="`+name+`"`)
 		}
@@ -105,20 +114,12 @@ func (s *Server) getSnapshot(r *request, name string) error {
 }
 
 // stream sends the file that the function open returns. This function may also add headers to the
-// answer.
-func (r *request) stream(open func(*fasthttp.ResponseHeader) (io.ReadCloser, int64, error)) error {
-	s, response := r.server, &r.http.Response
-	holder := r.caller.Holder()
-	if err := s.shares.downloads.Take(holder, 1); err != nil {
+// response.
+func (a *snapshotsAPI) stream(r *request, open func(*fasthttp.ResponseHeader) (io.ReadCloser, int64, error)) error {
+	response := &r.http.Response
+	ended, err := a.downloads.acquire(r.caller.Principal())
+	if err != nil {
 		return err
-	}
-	ended := func() {
-		s.shares.downloads.Return(holder, 1)
-		s.downloads.Add(-1)
-	}
-	if s.downloads.Add(1) > maxDownloads {
-		ended()
-		return vectord.Errorf(vectord.KindOverloaded, "more than %d snapshots are being sent", maxDownloads)
 	}
 	file, size, err := open(&response.Header)
 	if err != nil {
@@ -127,19 +128,19 @@ func (r *request) stream(open func(*fasthttp.ResponseHeader) (io.ReadCloser, int
 	}
 	r.streamed = true
 	response.Header.SetContentType("application/octet-stream")
-	d := &download{ReadCloser: file, http: r.http, timeout: s.options.RequestTimeout, ended: ended}
+	d := &download{ReadCloser: file, http: r.http, timeout: r.timeout, ended: ended}
 	d.unwatch = r.caller.Watch(func(err error) { d.denied.Store(&err) })
 	response.SetBodyStream(d, int(size))
 	return nil
 }
 
 // getBackup streams a backup of the whole state, including tasks.
-func (s *Server) getBackup(r *request) error {
-	if s.options.Backup == nil {
-		return vectord.Errorf(vectord.KindUnsupported, "backups are not offered by this server")
+func (a *snapshotsAPI) getBackup(r *request) error {
+	if a.backup == nil {
+		return api.Errorf(api.KindUnsupported, "backups are not offered by this server")
 	}
-	return r.stream(func(header *fasthttp.ResponseHeader) (io.ReadCloser, int64, error) {
-		backup, err := s.options.Backup(r.ctx)
+	return a.stream(r, func(header *fasthttp.ResponseHeader) (io.ReadCloser, int64, error) {
+		backup, err := a.backup(r.ctx)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -150,7 +151,7 @@ func (s *Server) getBackup(r *request) error {
 	})
 }
 
-// leftOutHeader contains one name from vectord.Backup.LeftOut, percent-encoded. The answer has one
+// leftOutHeader contains one name from api.Backup.LeftOut, percent-encoded. The response has one
 // such header for each name.
 const leftOutHeader = "Vectord-Left-Out"
 
@@ -183,56 +184,56 @@ func (d *download) Close() error {
 	return d.ReadCloser.Close()
 }
 
-func (s *Server) recoverSnapshot(r *request, source vectord.SnapshotSource) error {
+func (a *snapshotsAPI) recoverSnapshot(r *request, source api.SnapshotSource) error {
 	collection := r.collection
-	return r.long("recover a snapshot",
-		func(ctx context.Context) (any, error) { return true, s.engine.RecoverSnapshot(ctx, collection, source) })
+	return a.long(r, "recover a snapshot",
+		func(ctx context.Context) (any, error) { return true, a.engine.RecoverSnapshot(ctx, collection, source) })
 }
 
 // uploadSnapshot recovers an uploaded snapshot. The body is a form with the file in its part
 // "snapshot".
-func (s *Server) uploadSnapshot(r *request) error {
+func (a *snapshotsAPI) uploadSnapshot(r *request) error {
 	args := r.http.QueryArgs()
 	checksum := string(args.Peek("checksum"))
-	if err := errors.Join(rest.CheckPriority(string(args.Peek("priority"))), vectord.CheckSnapshotChecksum(checksum)); err != nil {
+	if err := errors.Join(rest.CheckPriority(string(args.Peek("priority"))), api.CheckSnapshotChecksum(checksum)); err != nil {
 		return rest.InQuery(err)
 	}
-	part, rest, err := r.snapshotPart()
+	part, rest, err := snapshotPart(r)
 	if err != nil {
 		return err
 	}
 	collection := r.collection
 	ctx, cancel := context.WithTimeout(context.Background(), snapshotTimeout)
 	defer cancel()
-	recoverIt, err := s.engine.ReceiveSnapshot(ctx, collection, part, checksum)
+	recoverIt, err := a.engine.ReceiveSnapshot(ctx, collection, part, checksum)
 	if err != nil {
 		return err
 	}
 	if _, err := io.CopyN(io.Discard, rest, partBytesMax); errors.Is(err, io.EOF) {
-		r.bodyRead = true
+		r.body.complete = true
 	}
-	return r.long("recover an uploaded snapshot", func(ctx context.Context) (any, error) { return true, recoverIt(ctx) })
+	return a.long(r, "recover an uploaded snapshot", func(ctx context.Context) (any, error) { return true, recoverIt(ctx) })
 }
 
 // snapshotPart finds the snapshot in the request's body, which is a form. The first result reads
 // the snapshot, and the second one reads the whole form.
-func (r *request) snapshotPart() (part, body io.Reader, err error) {
+func snapshotPart(r *request) (part, body io.Reader, err error) {
 	h := &r.http.Request.Header
 	if encoding := h.ContentEncoding(); len(encoding) > 0 && string(encoding) != "identity" {
-		return nil, nil, vectord.Errorf(vectord.KindUnsupported, "Content-Encoding %s is not offered for snapshots",
-			vectord.Excerpt(encoding))
+		return nil, nil, api.Errorf(api.KindUnsupported, "Content-Encoding %s is not offered for snapshots",
+			api.Excerpt(encoding))
 	}
 	kind, parameters, err := mime.ParseMediaType(string(h.ContentType()))
 	if err != nil || kind != "multipart/form-data" || parameters["boundary"] == "" {
-		return nil, nil, vectord.Errorf(vectord.KindInvalid, "Content-Type %s, expected multipart/form-data with a boundary",
-			vectord.Excerpt(h.ContentType()))
+		return nil, nil, api.Errorf(api.KindInvalid, "Content-Type %s, expected multipart/form-data with a boundary",
+			api.Excerpt(h.ContentType()))
 	}
 	stream := r.http.RequestBodyStream()
 	if stream == nil {
-		return nil, nil, vectord.Errorf(vectord.KindInvalid, "the body is empty")
+		return nil, nil, api.Errorf(api.KindInvalid, "the body is empty")
 	}
-	body = &upload{r: stream, http: r.http, timeout: r.server.options.RequestTimeout,
-		left: r.server.options.MaxSnapshotBytes}
+	body = &upload{r: stream, http: r.http, timeout: r.timeout,
+		left: r.body.limits.snapshotBytes}
 	form := multipart.NewReader(body, parameters["boundary"])
 	for range maxUploadParts {
 		p, err := form.NextPart()
@@ -240,17 +241,17 @@ func (r *request) snapshotPart() (part, body io.Reader, err error) {
 			break
 		}
 		if err != nil {
-			return nil, nil, readError(err, r.server.options.RequestTimeout.String())
+			return nil, nil, readError(err, r.timeout.String())
 		}
 		if p.FormName() == "snapshot" {
-			return &formPart{p, r.server.options.RequestTimeout}, body, nil
+			return &formPart{p, r.timeout}, body, nil
 		}
 		if n, err := io.Copy(io.Discard, io.LimitReader(p, partBytesMax+1)); err != nil || n > partBytesMax {
-			return nil, nil, vectord.Errorf(vectord.KindInvalid, "the form's part %q before the snapshot is larger than %d bytes or broken",
-				vectord.Excerpt(p.FormName()), partBytesMax)
+			return nil, nil, api.Errorf(api.KindInvalid, "the form's part %q before the snapshot is larger than %d bytes or broken",
+				api.Excerpt(p.FormName()), partBytesMax)
 		}
 	}
-	return nil, nil, vectord.Errorf(vectord.KindInvalid, "the form has no part `snapshot`, or more than %d before it",
+	return nil, nil, api.Errorf(api.KindInvalid, "the form has no part `snapshot`, or more than %d before it",
 		maxUploadParts)
 }
 
@@ -284,7 +285,7 @@ func (u *upload) Read(p []byte) (int, error) {
 	}
 	n, err := u.r.Read(p)
 	if u.left -= int64(n); u.left < 0 {
-		return 0, vectord.Errorf(vectord.KindTooLarge, "the body is larger than this server accepts")
+		return 0, api.Errorf(api.KindTooLarge, "the body is larger than this server accepts")
 	}
 	return n, err
 }

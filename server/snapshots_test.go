@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // form returns a multipart body and its content type. parts has alternating names and contents.
@@ -48,11 +48,11 @@ type description struct {
 
 func (h *harness) snapshot(method, path string) (d description) {
 	h.t.Helper()
-	status, answer, _ := h.send(method, path, nil)
+	status, response, _ := h.send(method, path, nil)
 	if status != 200 {
-		h.t.Fatalf("%s %s: %d %s", method, path, status, answer)
+		h.t.Fatalf("%s %s: %d %s", method, path, status, response)
 	}
-	if err := json.Unmarshal([]byte(result(h.t, answer)), &d); err != nil {
+	if err := json.Unmarshal([]byte(result(h.t, response)), &d); err != nil {
 		h.t.Fatal(err)
 	}
 	return d
@@ -88,7 +88,7 @@ func TestSnapshotRoutes(t *testing.T) {
 	if status, got, _ := h.send("GET", "/snapshots/"+whole.Name, nil); status != 200 || int64(len(got)) != whole.Size {
 		t.Errorf("download: %d %q", status, got)
 	}
-	if n := h.srv.downloads.Load(); n != 0 {
+	if n := h.srv.limiter.downloads.open.Load(); n != 0 {
 		t.Errorf("%d downloads are left", n)
 	}
 
@@ -98,10 +98,10 @@ func TestSnapshotRoutes(t *testing.T) {
 		`{"location":"file:///`+d.Name+`","priority":"snapshot","checksum":"`+d.Checksum+`","api_key":null}`, "true")
 	h.ok("POST", countPath, "{}", `{"count":3}`)
 	body, kind := form(t, "other", "ignored", "snapshot", content)
-	status, answer, _ := h.send("POST", "/collections/new/snapshots/upload?priority=no_sync&checksum="+d.Checksum,
+	status, response, _ := h.send("POST", "/collections/new/snapshots/upload?priority=no_sync&checksum="+d.Checksum,
 		body, "Content-Type", kind)
-	if status != 200 || result(t, answer) != "true" {
-		t.Errorf("upload: %d %s", status, answer)
+	if status != 200 || result(t, response) != "true" {
+		t.Errorf("upload: %d %s", status, response)
 	}
 	h.ok("POST", "/collections/new/points/count", "{}", `{"count":3}`)
 
@@ -120,9 +120,9 @@ func TestSnapshotRefusals(t *testing.T) {
 	h.refused(404, "GET", "/collections/x/snapshots", "", "Not found: Collection `x` doesn't exist!")
 	f := func(status int, method, path, body, want string) {
 		t.Helper()
-		got, answer, _ := h.send(method, path, strings.NewReader(body))
-		if got != status || !strings.HasPrefix(result(t, answer), want) {
-			t.Errorf("%s %s %s: %d %s", method, path, body, got, answer)
+		got, response, _ := h.send(method, path, strings.NewReader(body))
+		if got != status || !strings.HasPrefix(result(t, response), want) {
+			t.Errorf("%s %s %s: %d %s", method, path, body, got, response)
 		}
 	}
 	for _, name := range []string{"%2e%2e", "..%2fc.snapshot", "a%00.snapshot", "a.snapshot%2f", "%7ea.snapshot", "a"} {
@@ -140,10 +140,10 @@ func TestSnapshotRefusals(t *testing.T) {
 
 	upload := func(status int, query, contentType, body, want string, header ...string) {
 		t.Helper()
-		got, answer, _ := h.send("POST", "/collections/c/snapshots/upload"+query, strings.NewReader(body),
+		got, response, _ := h.send("POST", "/collections/c/snapshots/upload"+query, strings.NewReader(body),
 			append(header, "Content-Type", contentType)...)
-		if got != status || !strings.HasPrefix(result(t, answer), want) {
-			t.Errorf("upload %s %s %.80q: %d %s", query, contentType, body, got, answer)
+		if got != status || !strings.HasPrefix(result(t, response), want) {
+			t.Errorf("upload %s %s %.80q: %d %s", query, contentType, body, got, response)
 		}
 	}
 	body, kind := form(t, "snapshot", "what is none")
@@ -171,7 +171,7 @@ func TestSnapshotRefusals(t *testing.T) {
 // and one that is larger than the limit for snapshots.
 func TestUploadsAreNotBodies(t *testing.T) {
 	var got int64
-	e := receiver{Model: model.New(), receive: func(content io.Reader) (err error) {
+	e := receiver{Model: oracle.New(), receive: func(content io.Reader) (err error) {
 		got, err = io.Copy(io.Discard, content)
 		return err
 	}}
@@ -180,9 +180,9 @@ func TestUploadsAreNotBodies(t *testing.T) {
 		t.Helper()
 		body, kind := form(t, "snapshot", strings.Repeat("x", size))
 		got = 0
-		status, answer, _ := h.send("POST", path, wrap(body), append(header, "Content-Type", kind)...)
+		status, response, _ := h.send("POST", path, wrap(body), append(header, "Content-Type", kind)...)
 		if status != want || want == 200 && got != int64(size) {
-			t.Errorf("%d bytes: %d %s", size, status, answer)
+			t.Errorf("%d bytes: %d %s", size, status, response)
 		}
 		if want != 200 && want != 413 && got != 0 {
 			t.Errorf("%d bytes of a refused body were read", got)
@@ -202,7 +202,7 @@ func TestUploadsAreNotBodies(t *testing.T) {
 
 // receiver is a model with a replaceable function for uploads.
 type receiver struct {
-	*model.Model
+	*oracle.Model
 	receive   func(io.Reader) error
 	recovered chan error
 }
@@ -219,29 +219,29 @@ func (r receiver) ReceiveSnapshot(_ context.Context, _ string, content io.Reader
 	}, nil
 }
 
-func (r receiver) RecoverSnapshot(ctx context.Context, _ string, _ vectord.SnapshotSource) error {
+func (r receiver) RecoverSnapshot(ctx context.Context, _ string, _ api.SnapshotSource) error {
 	r.recovered <- ctx.Err()
 	return errors.New("nobody waits for this")
 }
 
-func (r receiver) CreateSnapshot(ctx context.Context, _ string) (vectord.Snapshot, error) {
+func (r receiver) CreateSnapshot(ctx context.Context, _ string) (api.Snapshot, error) {
 	r.recovered <- ctx.Err()
-	return vectord.Snapshot{}, nil
+	return api.Snapshot{}, nil
 }
 
-// TestSnapshotsWithoutWaiting uses wait=false. The answer must come before the work is done, and
+// TestSnapshotsWithoutWaiting uses wait=false. The response must come before the work is done, and
 // the work must go on after the request has ended.
 func TestSnapshotsWithoutWaiting(t *testing.T) {
-	e := receiver{Model: model.New(), recovered: make(chan error),
+	e := receiver{Model: oracle.New(), recovered: make(chan error),
 		receive: func(r io.Reader) error { _, err := io.Copy(io.Discard, r); return err }}
 	h := start(t, e, Options{})
 	h.ok("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`, "true")
 	f := func(method, path string, body io.Reader, header ...string) {
 		t.Helper()
-		status, answer, got := h.send(method, path+"?wait=false", body, header...)
-		if status != 202 || answer != `{"status":"accepted","time":0.0}` ||
+		status, response, got := h.send(method, path+"?wait=false", body, header...)
+		if status != 202 || response != `{"status":"accepted","time":0.0}` ||
 			got.Get("Content-Type") != "application/json" {
-			t.Errorf("%s %s: %d %s", method, path, status, answer)
+			t.Errorf("%s %s: %d %s", method, path, status, response)
 		}
 		if err := <-e.recovered; err != nil {
 			t.Error(err)
@@ -258,10 +258,10 @@ func TestSnapshotsWithoutWaiting(t *testing.T) {
 func TestDownloadsAreBounded(t *testing.T) {
 	h := withPoints(t, Options{})
 	d := h.snapshot("POST", "/collections/c/snapshots")
-	h.srv.downloads.Add(maxDownloads)
+	h.srv.limiter.downloads.open.Add(maxDownloads)
 	h.refused(429, "GET", "/collections/c/snapshots/"+d.Name, "",
 		"Too many requests: more than 32 snapshots are being sent")
-	h.srv.downloads.Add(-maxDownloads)
+	h.srv.limiter.downloads.open.Add(-maxDownloads)
 	if status, _, _ := h.send(http.MethodGet, "/collections/c/snapshots/"+d.Name, nil); status != 200 {
 		t.Errorf("status %d", status)
 	}

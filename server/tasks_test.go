@@ -16,9 +16,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 const (
@@ -26,57 +26,57 @@ const (
 	taskB = "01900000-0000-7000-8000-00000000000b"
 )
 
-func taskID(t testing.TB, text string) vectord.TaskID {
+func taskID(t testing.TB, text string) api.TaskID {
 	t.Helper()
-	id, err := vectord.ParseTaskID(text)
+	id, err := api.ParseTaskID(text)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return id
 }
 
-// refusedAs makes a request that must fail with the given status and code, and returns the answer's
-// header.
-func (h *harness) refusedAs(status int, code vectord.Code, method, path, body string, header ...string) http.Header {
+// refusedAs makes a request that must fail with the given status and code, and returns the
+// response's header.
+func (h *harness) refusedAs(status int, code api.Code, method, path, body string, header ...string) http.Header {
 	h.t.Helper()
-	got, answer, gotHeader := h.send(method, path, strings.NewReader(body), header...)
+	got, response, gotHeader := h.send(method, path, strings.NewReader(body), header...)
 	var e struct {
 		Status struct {
 			Error string
-			Code  vectord.Code
+			Code  api.Code
 		}
 	}
-	if err := json.Unmarshal([]byte(answer), &e); err != nil || got != status ||
+	if err := json.Unmarshal([]byte(response), &e); err != nil || got != status ||
 		e.Status.Code != code || e.Status.Error == "" {
-		h.t.Errorf("%s %s %.200s: %d %s (%v), want %d and code %q", method, path, body, got, answer, err, status, code)
+		h.t.Errorf("%s %s %.200s: %d %s (%v), want %d and code %q", method, path, body, got, response, err, status, code)
 	}
 	return gotHeader
 }
 
 func TestWithoutScheduler(t *testing.T) {
-	h := start(t, model.New(), Options{})
+	h := start(t, oracle.New(), Options{})
 	h.refused(400, "GET", "/queues", "", "Bad request: queues, tasks, agents and states are not offered by this server")
 	h.refused(400, "PUT", "/states/a", "x", "Bad request: queues, tasks, agents and states are not offered by this server")
 }
 
 func TestRoutesOfQueues(t *testing.T) {
 	h, f := startTasks(t, Options{})
-	h.refusedAs(404, vectord.CodeQueueNotFound, "GET", "/queues/q", "")
-	h.refusedAs(404, vectord.CodeQueueNotFound, "PATCH", "/queues/q", "{}")
+	h.refusedAs(404, api.CodeQueueNotFound, "GET", "/queues/q", "")
+	h.refusedAs(404, api.CodeQueueNotFound, "PATCH", "/queues/q", "{}")
 	h.ok("PUT", "/queues/q", "", "true")
-	if !reflect.DeepEqual(f.queues["q"], vectord.DefaultQueueConfig()) {
+	if !reflect.DeepEqual(f.queues["q"], api.DefaultQueueConfig()) {
 		t.Errorf("the defaults are %+v", f.queues["q"])
 	}
 	h.ok("PATCH", "/queues/q", `{"max_depth":7,"backoff":{"factor":3,"jitter":null},"routing":null}`, "true")
-	h.refusedAs(400, vectord.CodeUnknownField, "PATCH", "/queues/q", `{"max_depth":8,"backoff":{"factors":3}}`)
-	want := vectord.DefaultQueueConfig()
+	h.refusedAs(400, api.CodeUnknownField, "PATCH", "/queues/q", `{"max_depth":8,"backoff":{"factors":3}}`)
+	want := api.DefaultQueueConfig()
 	want.MaxDepth, want.Backoff.Factor = 7, 3
 	if !reflect.DeepEqual(f.queues["q"], want) {
 		t.Errorf("after PATCH %+v", f.queues["q"])
 	}
 	h.ok("PUT", "/queues/q", `{"max_in_flight":1,"routing":{"policy":"weighted"}}`, "true")
-	want = vectord.DefaultQueueConfig()
-	want.MaxInFlight, want.Routing.Policy = 1, vectord.Weighted
+	want = api.DefaultQueueConfig()
+	want.MaxInFlight, want.Routing.Policy = 1, api.Weighted
 	if !reflect.DeepEqual(f.queues["q"], want) {
 		t.Errorf("after PUT %+v", f.queues["q"])
 	}
@@ -93,20 +93,20 @@ func TestRoutesOfQueues(t *testing.T) {
 		`,"counts":{"queued":2},"agents":1,"oldest_ms":5}`)
 	h.ok("GET", "/queues", "", `{"queues":[{"name":"q","config":`+string(config)+
 		`,"counts":{},"agents":0,"oldest_ms":0}]}`)
-	h.refusedAs(409, vectord.CodeQueueNotEmpty, "DELETE", "/queues/q", "")
+	h.refusedAs(409, api.CodeQueueNotEmpty, "DELETE", "/queues/q", "")
 	h.refused(400, "DELETE", "/queues/q?force=1", "",
 		`Format error in query parameters: force: expected true or false, got "1"`)
 	h.ok("DELETE", "/queues/q?force=true", "", "true")
 	h.ok("GET", "/queues", "", `{"queues":[]}`)
 
 	f.queues["q"] = want
-	f.addTask(vectord.Task{ID: taskID(t, taskA), Queue: "q", Status: vectord.TaskFailed})
-	f.addTask(vectord.Task{ID: taskID(t, taskB), Queue: "q", Status: vectord.TaskQueued})
+	f.addTask(api.Task{ID: taskID(t, taskA), Queue: "q", Status: api.TaskFailed})
+	f.addTask(api.Task{ID: taskID(t, taskB), Queue: "q", Status: api.TaskQueued})
 	f.said = nil
 	h.ok("GET", "/queues/q/dead_letters?limit=1", "", `{"next_after":"`+taskA+`","tasks":[{"task_id":"`+taskA+`","queue":"q","status":"failed",`+
 		`"created_at":"1970-01-01T00:00:00.000Z","updated_at":"1970-01-01T00:00:00.000Z","attempt":0,"durable":false}]}`)
 	h.ok("GET", "/queues/q/dead_letters?after="+taskA, "", `{"next_after":null,"tasks":[]}`)
-	h.refusedAs(404, vectord.CodeQueueNotFound, "GET", "/queues/none/dead_letters", "")
+	h.refusedAs(404, api.CodeQueueNotFound, "GET", "/queues/none/dead_letters", "")
 	h.refused(422, "GET", "/queues/q/dead_letters?limit=0", "",
 		"Validation error in query parameters: [limit: value 0 invalid, must be from 1 to 1000]")
 	h.ok("POST", "/queues/q/dead_letters/redrive", "", `{"redriven":0}`)
@@ -123,8 +123,8 @@ func TestRoutesOfQueues(t *testing.T) {
 		if !strings.Contains(part, "queue") {
 			body = strings.Replace(body, `{"select":{`, `{"select":{"queue":"q",`, 1)
 		}
-		if status, answer, _ := h.send("POST", "/tasks/change", strings.NewReader(body)); status != 422 && status != 400 {
-			t.Errorf("%s: %d %s", body, status, answer)
+		if status, response, _ := h.send("POST", "/tasks/change", strings.NewReader(body)); status != 422 && status != 400 {
+			t.Errorf("%s: %d %s", body, status, response)
 		}
 	}
 	for _, path := range []string{"/tasks/scroll", "/tasks/count"} {
@@ -140,33 +140,33 @@ func TestRoutesOfQueues(t *testing.T) {
 
 func TestSubmit(t *testing.T) {
 	h, f := startTasks(t, Options{})
-	var got []vectord.NewTask
-	var answers []vectord.Submitted
-	f.submit = func(queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
+	var got []api.NewTask
+	var responses []api.Submitted
+	f.submit = func(queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 		if queue != "q" {
 			t.Errorf("submitted to %q", queue)
 		}
 		got = tasks
-		return answers, nil
+		return responses, nil
 	}
 	id := taskID(t, taskA)
-	answers = []vectord.Submitted{{TaskID: id, Status: vectord.TaskQueued, Admission: vectord.AdmissionBackpressure,
+	responses = []api.Submitted{{TaskID: id, Status: api.TaskQueued, Admission: api.AdmissionBackpressure,
 		RetryAfterMS: 9, Position: 3, Durable: true}}
 	full := `{"payload":{"a":[1,"<"]},"type":"t","vector":[1,0.5],"tags":["x"],"agent_id":"a","priority":"high","fairness_key":"k",` +
 		`"fairness_weight":2,"run_at":"2026-01-31T12:00:00Z","deadline":1800000000000,"timeout_seconds":5,"max_attempts":2,"idempotency_key":"i",` +
 		`"depends_on":["` + taskB + `"],"on_dependency_failure":"run","state_refs":["s/1"],"metadata":{"m":1},"traceparent":"00-1"}`
-	status, answer, _ := h.send("POST", "/queues/q/tasks", strings.NewReader(full), "Idempotency-Key",
+	status, response, _ := h.send("POST", "/queues/q/tasks", strings.NewReader(full), "Idempotency-Key",
 		"other", "traceparent", "00-2")
 	wantAnswer := `{"task_id":"` + taskA + `","status":"queued","admission":"backpressure","retry_after_ms":9,"deduplicated":false,"position":3,"durable":true}`
-	if status != 200 || result(t, answer) != wantAnswer {
-		t.Errorf("%d %s", status, answer)
+	if status != 200 || result(t, response) != wantAnswer {
+		t.Errorf("%d %s", status, response)
 	}
 	seven := 7
-	want := vectord.NewTask{Payload: json.RawMessage(`{"a":[1,"<"]}`), Type: "t", Vector: []float32{1, 0.5}, Tags: []string{"x"}, AgentID: "a", Priority: &seven,
+	want := api.NewTask{Payload: json.RawMessage(`{"a":[1,"<"]}`), Type: "t", Vector: []float32{1, 0.5}, Tags: []string{"x"}, AgentID: "a", Priority: &seven,
 		FairnessKey: "k", FairnessWeight: 2,
-		RunAt:          vectord.Timestamp(time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC).UnixMilli()),
+		RunAt:          api.Timestamp(time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC).UnixMilli()),
 		Deadline:       1800000000000,
-		TimeoutSeconds: 5, MaxAttempts: 2, IdempotencyKey: "i", DependsOn: []vectord.TaskID{taskID(t, taskB)},
+		TimeoutSeconds: 5, MaxAttempts: 2, IdempotencyKey: "i", DependsOn: []api.TaskID{taskID(t, taskB)},
 		RunOnDependencyFailure: true,
 		StateRefs:              []string{"s/1"}, Metadata: json.RawMessage(`{"m":1}`), TraceParent: "00-1"}
 	if len(got) != 1 || !reflect.DeepEqual(got[0], want) {
@@ -178,15 +178,15 @@ func TestSubmit(t *testing.T) {
 		t.Errorf("submitted %+v", got)
 	}
 
-	// In a batch, each task has its own answer.
-	fullQueue := &vectord.Error{Kind: vectord.KindOverloaded, Code: vectord.CodeQueueFull, Text: "the queue is full",
+	// In a batch, each task has its own response.
+	fullQueue := &api.Error{Kind: api.KindOverloaded, Code: api.CodeQueueFull, Text: "the queue is full",
 		RetryAfter: 1500 * time.Millisecond}
-	answers = append(answers, vectord.Submitted{Err: fullQueue})
+	responses = append(responses, api.Submitted{Err: fullQueue})
 	two := `{"tasks":[{"payload":1},{"payload":2}]}`
-	status, answer, _ = h.send("POST", "/queues/q/tasks", strings.NewReader(two), "Idempotency-Key",
+	status, response, _ = h.send("POST", "/queues/q/tasks", strings.NewReader(two), "Idempotency-Key",
 		"other", "traceparent", "00-2")
-	if status != 200 || result(t, answer) != `{"tasks":[`+wantAnswer+`,{"retry_after_ms":1500,"error":"Too many requests: the queue is full","code":"queue_full"}]}` {
-		t.Errorf("%d %s", status, answer)
+	if status != 200 || result(t, response) != `{"tasks":[`+wantAnswer+`,{"retry_after_ms":1500,"error":"Too many requests: the queue is full","code":"queue_full"}]}` {
+		t.Errorf("%d %s", status, response)
 	}
 	if len(got) != 2 || got[0].IdempotencyKey != "other/0" || got[1].IdempotencyKey != "other/1" ||
 		got[1].TraceParent != "00-2" {
@@ -194,19 +194,19 @@ func TestSubmit(t *testing.T) {
 	}
 	h.send("POST", "/queues/q/tasks", strings.NewReader(`{"tasks":[{"ref":"a"},{"depends_on":["a","`+taskB+`"]}]}`))
 	if len(got) != 2 || got[0].Ref != "a" || !slices.Equal(got[1].DependsOnRefs, []string{"a"}) ||
-		!slices.Equal(got[1].DependsOn, []vectord.TaskID{taskID(t, taskB)}) {
+		!slices.Equal(got[1].DependsOn, []api.TaskID{taskID(t, taskB)}) {
 		t.Errorf("submitted %+v", got)
 	}
-	answers = []vectord.Submitted{{Err: fullQueue}, {Err: fullQueue}}
-	if header := h.refusedAs(429, vectord.CodeQueueFull, "POST", "/queues/q/tasks", two); header.Get("Retry-After") != "2" {
+	responses = []api.Submitted{{Err: fullQueue}, {Err: fullQueue}}
+	if header := h.refusedAs(429, api.CodeQueueFull, "POST", "/queues/q/tasks", two); header.Get("Retry-After") != "2" {
 		t.Errorf("Retry-After %q", header.Get("Retry-After"))
 	}
-	answers = []vectord.Submitted{{Err: fullQueue}}
-	h.refusedAs(429, vectord.CodeQueueFull, "POST", "/queues/q/tasks", `{}`)
-	answers = []vectord.Submitted{{Err: vectord.Refuse(vectord.KindUnprocessable, vectord.CodeKeyReused,
+	responses = []api.Submitted{{Err: fullQueue}}
+	h.refusedAs(429, api.CodeQueueFull, "POST", "/queues/q/tasks", `{}`)
+	responses = []api.Submitted{{Err: api.Refuse(api.KindUnprocessable, api.CodeKeyReused,
 		"another task has the key")}}
-	h.refusedAs(422, vectord.CodeKeyReused, "POST", "/queues/q/tasks", `{}`)
-	answers = []vectord.Submitted{}
+	h.refusedAs(422, api.CodeKeyReused, "POST", "/queues/q/tasks", `{}`)
+	responses = []api.Submitted{}
 	h.ok("POST", "/queues/q/tasks", `{"tasks":[]}`, `{"tasks":[]}`)
 	h.refused(500, "POST", "/queues/q/tasks", `{}`, "Service internal error: the server's log has the details")
 
@@ -235,7 +235,7 @@ func TestSubmit(t *testing.T) {
 		`Format error in JSON body: tasks[0].on_dependency_failure: expected fail or run, got skip`)
 	r(400, `{"run_at":"soon"}`, `Format error in JSON body: run_at: expected milliseconds since 1970 or a time like 2026-01-31T12:00:00Z, got "soon"`)
 	r(400, `{"metadata":[]}`, `Format error in JSON body: metadata: expected an object or null, got []`)
-	r(413, `{"payload":"`+strings.Repeat("x", vectord.MaxTaskBytes)+`"}`,
+	r(413, `{"payload":"`+strings.Repeat("x", api.MaxTaskBytes)+`"}`,
 		"Bad request: payload: 1048578 bytes, at most 1048576 are accepted")
 	if got != nil {
 		t.Errorf("submitted %+v", got)
@@ -245,63 +245,63 @@ func TestSubmit(t *testing.T) {
 func TestCalls(t *testing.T) {
 	h, f := startTasks(t, Options{})
 	a, b := taskID(t, taskA), taskID(t, taskB)
-	var got []vectord.TaskCall
-	var outcomes []vectord.CallOutcome
-	f.call = func(calls []vectord.TaskCall) []vectord.CallOutcome {
+	var got []api.TaskCall
+	var outcomes []api.CallOutcome
+	f.call = func(calls []api.TaskCall) []api.CallOutcome {
 		got = calls
 		return outcomes
 	}
-	c := func(path, body string, want vectord.TaskCall, outcome vectord.CallOutcome, answer string) {
+	c := func(path, body string, want api.TaskCall, outcome api.CallOutcome, response string) {
 		t.Helper()
-		outcomes = []vectord.CallOutcome{outcome}
+		outcomes = []api.CallOutcome{outcome}
 		want.ID, want.LeaseID = a, 0x1f
-		h.ok("POST", "/tasks/"+taskA+path, body, answer)
-		if !reflect.DeepEqual(got, []vectord.TaskCall{want}) {
+		h.ok("POST", "/tasks/"+taskA+path, body, response)
+		if !reflect.DeepEqual(got, []api.TaskCall{want}) {
 			t.Errorf("%s: called %+v\nwant %+v", path, got, want)
 		}
 	}
 	const l = `{"lease_id":"000000000000001f"`
-	c("/heartbeat", l+`,"extend_seconds":9,"progress":{"done":0.5}}`, vectord.TaskCall{Kind: vectord.CallHeartbeat, Extend: 9, Progress: json.RawMessage(`{"done":0.5}`)},
-		vectord.CallOutcome{Status: vectord.TaskRunning, LeaseExpiresAt: 1000},
+	c("/heartbeat", l+`,"extend_seconds":9,"progress":{"done":0.5}}`, api.TaskCall{Kind: api.CallHeartbeat, Extend: 9, Progress: json.RawMessage(`{"done":0.5}`)},
+		api.CallOutcome{Status: api.TaskRunning, LeaseExpiresAt: 1000},
 		`{"task_id":"`+taskA+`","status":"running","lease_expires_at":"1970-01-01T00:00:01.000Z","cancel_requested":false}`)
 	c("/complete", l+`,"result":[1],"points":{"c":[{"id":1,"vector":[1,0]}]},"tasks":{"q":[{"payload":1}]}}`,
-		vectord.TaskCall{Kind: vectord.CallComplete, Result: json.RawMessage(`[1]`), Effects: vectord.Effects{
-			Points: map[string][]vectord.Point{"c": {{ID: vectord.NumberID(1),
-				Vectors: vectord.Unnamed([]float32{1, 0})}}},
-			Tasks: map[string][]vectord.NewTask{"q": {{Payload: json.RawMessage("1")}}}}},
-		vectord.CallOutcome{Status: vectord.TaskCompleted, Tasks: []vectord.TaskID{b}},
+		api.TaskCall{Kind: api.CallComplete, Result: json.RawMessage(`[1]`), Effects: api.Effects{
+			Points: map[string][]api.Point{"c": {{ID: api.NumberID(1),
+				Vectors: api.Unnamed([]float32{1, 0})}}},
+			Tasks: map[string][]api.NewTask{"q": {{Payload: json.RawMessage("1")}}}}},
+		api.CallOutcome{Status: api.TaskCompleted, Tasks: []api.TaskID{b}},
 		`{"task_id":"`+taskA+`","status":"completed","tasks":["`+taskB+`"]}`)
 	c("/fail", l+`,"error":{"code":"boom","message":"it broke"},"retryable":false,"retry_after_ms":5}`,
-		vectord.TaskCall{Kind: vectord.CallFail, Error: vectord.TaskError{Code: "boom", Message: "it broke"},
+		api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: "boom", Message: "it broke"},
 			Final: true, RetryAfterMS: 5},
-		vectord.CallOutcome{Status: vectord.TaskFailed}, `{"task_id":"`+taskA+`","status":"failed"}`)
-	c("/release", l+`}`, vectord.TaskCall{Kind: vectord.CallRelease}, vectord.CallOutcome{Status: vectord.TaskQueued},
+		api.CallOutcome{Status: api.TaskFailed}, `{"task_id":"`+taskA+`","status":"failed"}`)
+	c("/release", l+`}`, api.TaskCall{Kind: api.CallRelease}, api.CallOutcome{Status: api.TaskQueued},
 		`{"task_id":"`+taskA+`","status":"queued"}`)
-	c("/input", l+`,"request":"which?"}`, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(`"which?"`)},
-		vectord.CallOutcome{Status: vectord.TaskInputRequired}, `{"task_id":"`+taskA+`","status":"input_required"}`)
+	c("/input", l+`,"request":"which?"}`, api.TaskCall{Kind: api.CallRequestInput, Request: json.RawMessage(`"which?"`)},
+		api.CallOutcome{Status: api.TaskInputRequired}, `{"task_id":"`+taskA+`","status":"input_required"}`)
 
-	outcomes = []vectord.CallOutcome{{Err: vectord.Refuse(vectord.KindConflict,
-		vectord.CodeLeaseLost, "another has it")}}
-	h.refusedAs(409, vectord.CodeLeaseLost, "POST", "/tasks/"+taskA+"/release", l+`}`)
-	outcomes = append(outcomes, vectord.CallOutcome{Status: vectord.TaskRunning,
+	outcomes = []api.CallOutcome{{Err: api.Refuse(api.KindConflict,
+		api.CodeLeaseLost, "another has it")}}
+	h.refusedAs(409, api.CodeLeaseLost, "POST", "/tasks/"+taskA+"/release", l+`}`)
+	outcomes = append(outcomes, api.CallOutcome{Status: api.TaskRunning,
 		CancelRequested: true, LeaseExpiresAt: 1})
 	h.ok("POST", "/tasks/heartbeat", `{"tasks":[{"task_id":"`+taskA+`","lease_id":"0000000000000001"},{"task_id":"`+taskB+`","lease_id":"0000000000000002"}]}`,
 		`{"tasks":[{"task_id":"`+taskA+`","error":"Wrong input: another has it","code":"lease_lost"},`+
 			`{"task_id":"`+taskB+`","status":"running","lease_expires_at":"1970-01-01T00:00:00.001Z","cancel_requested":true}]}`)
-	outcomes[1] = vectord.CallOutcome{Status: vectord.TaskCompleted}
+	outcomes[1] = api.CallOutcome{Status: api.TaskCompleted}
 	h.ok("POST", "/tasks/complete", `{"tasks":[{"task_id":"`+taskA+`","lease_id":"0000000000000001"},`+
 		`{"task_id":"`+taskB+`","lease_id":"0000000000000002","result":7,"tasks":{"q":[{"payload":1}]}}]}`,
 		`{"tasks":[{"task_id":"`+taskA+`","error":"Wrong input: another has it","code":"lease_lost"},`+
 			`{"task_id":"`+taskB+`","status":"completed"}]}`)
-	if want := []vectord.TaskCall{{Kind: vectord.CallComplete, ID: a, LeaseID: 1},
-		{Kind: vectord.CallComplete, ID: b, LeaseID: 2, Result: json.RawMessage("7"),
-			Effects: vectord.Effects{Tasks: map[string][]vectord.NewTask{"q": {{Payload: json.RawMessage("1")}}}}}}; !reflect.DeepEqual(got, want) {
+	if want := []api.TaskCall{{Kind: api.CallComplete, ID: a, LeaseID: 1},
+		{Kind: api.CallComplete, ID: b, LeaseID: 2, Result: json.RawMessage("7"),
+			Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": {{Payload: json.RawMessage("1")}}}}}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("called %+v\nwant %+v", got, want)
 	}
 	h.ok("POST", "/tasks/release", `{"tasks":[{"task_id":"`+taskA+`","lease_id":"0000000000000001"},{"task_id":"`+taskB+`","lease_id":"0000000000000002"}]}`,
 		`{"tasks":[{"task_id":"`+taskA+`","error":"Wrong input: another has it","code":"lease_lost"},`+
 			`{"task_id":"`+taskB+`","status":"completed"}]}`)
-	if want := []vectord.TaskCall{{Kind: vectord.CallRelease, ID: a, LeaseID: 1}, {Kind: vectord.CallRelease, ID: b, LeaseID: 2}}; !reflect.DeepEqual(got, want) {
+	if want := []api.TaskCall{{Kind: api.CallRelease, ID: a, LeaseID: 1}, {Kind: api.CallRelease, ID: b, LeaseID: 2}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("called %+v\nwant %+v", got, want)
 	}
 
@@ -341,28 +341,28 @@ func TestCalls(t *testing.T) {
 func TestRoutesOfTasks(t *testing.T) {
 	h, f := startTasks(t, Options{})
 	four := 4
-	f.addTask(vectord.Task{ID: taskID(t, taskA), Queue: "q", Status: vectord.TaskRunning, Agent: "holder", LeaseID: 5, Attempt: 1, Durable: true,
-		NewTask: vectord.NewTask{AgentID: "pinned", Vector: []float32{1, 0.1}, Priority: &four,
-			Payload: json.RawMessage(`"<&>"`), DependsOn: []vectord.TaskID{{1}}}})
+	f.addTask(api.Task{ID: taskID(t, taskA), Queue: "q", Status: api.TaskRunning, Agent: "principal", LeaseID: 5, Attempt: 1, Durable: true,
+		NewTask: api.NewTask{AgentID: "pinned", Vector: []float32{1, 0.1}, Priority: &four,
+			Payload: json.RawMessage(`"<&>"`), DependsOn: []api.TaskID{{1}}}})
 	const times = `"created_at":"1970-01-01T00:00:00.000Z","updated_at":"1970-01-01T00:00:00.000Z",`
 	const depends = `"depends_on":["01000000-0000-0000-0000-000000000000"],`
-	answer := func(vector, extra string) string {
+	response := func(vector, extra string) string {
 		return `{"task_id":"` + taskA + `","queue":"q","status":"running","payload":"<&>",` + vector + `"priority":4,` + depends + times +
 			`"attempt":1,"lease_id":"0000000000000005",` + extra +
-			`"durable":true,"agent_id":"holder","pinned_agent_id":"pinned","on_dependency_failure":"fail"}`
+			`"durable":true,"agent_id":"principal","pinned_agent_id":"pinned","on_dependency_failure":"fail"}`
 	}
-	h.ok("GET", "/tasks/"+taskA, "", answer("", ""))
-	h.ok("GET", "/tasks/"+taskA+"?with_vector=true", "", answer(`"vector":[1,0.1],`, ""))
-	h.ok("POST", "/tasks/"+taskA+"/cancel", "", answer("", `"cancel_requested":true,`))
-	h.ok("POST", "/tasks/"+taskA+"/input", `{"response":{"yes":true}}`, answer("", `"input_response":{"yes":true},`))
-	h.refusedAs(404, vectord.CodeTaskNotFound, "GET", "/tasks/"+taskB, "")
+	h.ok("GET", "/tasks/"+taskA, "", response("", ""))
+	h.ok("GET", "/tasks/"+taskA+"?with_vector=true", "", response(`"vector":[1,0.1],`, ""))
+	h.ok("POST", "/tasks/"+taskA+"/cancel", "", response("", `"cancel_requested":true,`))
+	h.ok("POST", "/tasks/"+taskA+"/input", `{"response":{"yes":true}}`, response("", `"input_response":{"yes":true},`))
+	h.refusedAs(404, api.CodeTaskNotFound, "GET", "/tasks/"+taskB, "")
 	h.ok("POST", "/tasks/count", `{"queue":"q"}`, `{"count":1}`)
 	f.said = nil
 	h.ok("POST", "/tasks/scroll", `{"queue":"q","agent_id":"a","status":["running","queued"],"type":"t","tags":["x"],"after":"`+taskB+`","limit":7}`, `{"next_after":null,"tasks":[]}`)
 	h.ok("POST", "/tasks/scroll", `{"status":"running","limit":1}`,
-		`{"next_after":"`+taskA+`","tasks":[`+answer("", "")+`]}`)
-	h.ok("POST", "/tasks/scroll", ``, `{"next_after":null,"tasks":[`+answer("", "")+`]}`)
-	if want := fmt.Sprintf("scroll %+v", vectord.TaskScroll{Queue: "q", Agent: "a", Status: []vectord.TaskStatus{vectord.TaskRunning, vectord.TaskQueued}, Type: "t",
+		`{"next_after":"`+taskA+`","tasks":[`+response("", "")+`]}`)
+	h.ok("POST", "/tasks/scroll", ``, `{"next_after":null,"tasks":[`+response("", "")+`]}`)
+	if want := fmt.Sprintf("scroll %+v", api.TaskScroll{Queue: "q", Agent: "a", Status: []api.TaskStatus{api.TaskRunning, api.TaskQueued}, Type: "t",
 		Tags: []string{"x"}, After: taskID(t, taskB), Limit: 7, MaxBytes: taskPageBytes}); f.said[0] != want {
 		t.Errorf("%s, want %s", f.said[0], want)
 	}
@@ -387,7 +387,7 @@ func TestRoutesOfTasks(t *testing.T) {
 		`{"tasks":[{"task_id":"`+taskA+`","status":"running","attempt":1}]}`)
 	h.refused(422, "POST", "/tasks/results", `{}`,
 		"Validation error in JSON body: [task_ids: value 0 invalid, must be from 1 to 1000 tasks]")
-	h.refusedAs(404, vectord.CodeTaskNotFound, "POST", "/tasks/results", `{"task_ids":["`+strings.Replace(taskA, "0a", "0f", 1)+`"]}`)
+	h.refusedAs(404, api.CodeTaskNotFound, "POST", "/tasks/results", `{"task_ids":["`+strings.Replace(taskA, "0a", "0f", 1)+`"]}`)
 	h.refused(422, "GET", "/tasks/"+taskA+"/result?wait_ms=30001", "",
 		"Validation error in query parameters: [wait_ms: value 30001 invalid, must be from 0 to 30000]")
 	var wg sync.WaitGroup
@@ -395,15 +395,15 @@ func TestRoutesOfTasks(t *testing.T) {
 		h.ok("GET", "/tasks/"+taskA+"/result?wait_ms=30000", "",
 			`{"task_id":"`+taskA+`","status":"completed","attempt":1,"result":{"n":1}}`)
 	})
-	f.addTask(vectord.Task{ID: taskID(t, taskA), Status: vectord.TaskCompleted, Attempt: 1,
+	f.addTask(api.Task{ID: taskID(t, taskA), Status: api.TaskCompleted, Attempt: 1,
 		Result: json.RawMessage(`{"n":1}`)})
 	wg.Wait()
 
-	f.lease = func(_ context.Context, r vectord.LeaseRequest) ([]vectord.Task, error) {
+	f.lease = func(_ context.Context, r api.LeaseRequest) ([]api.Task, error) {
 		if r.AgentID == "b" {
 			return nil, nil
 		}
-		return []vectord.Task{{ID: taskID(t, taskA), Queue: r.Queue, Status: vectord.TaskRunning, LeaseID: 1,
+		return []api.Task{{ID: taskID(t, taskA), Queue: r.Queue, Status: api.TaskRunning, LeaseID: 1,
 			LeaseExpiresAt: 1}}, nil
 	}
 	const leased = `","status":"running",` + times +
@@ -427,18 +427,18 @@ func TestRoutesOfAgents(t *testing.T) {
 	const agent = `{"agent_id":"a 1","queues":["q"],%s"capabilities":["gpu"],"capacity":2,"lease_ttl_seconds":0,"transport":"","labels":{"zone":"x"},` +
 		`"status":"active","in_flight":0,"load":{"score":0,"task_ratio":0,"latency_ratio":0,"latency_ms":0},"completed":0,"failed":0,"last_seen":"1970-01-01T00:00:00.000Z"}`
 	// The fake keeps zero values, while the real scheduler replaces them by defaults.
-	status, answer, _ := h.send("GET", "/agents/a%201", nil)
-	if want := fmt.Sprintf(agent, ""); status != 200 || result(t, answer) != want {
-		t.Errorf("%d %s, want %s", status, answer, want)
+	status, response, _ := h.send("GET", "/agents/a%201", nil)
+	if want := fmt.Sprintf(agent, ""); status != 200 || result(t, response) != want {
+		t.Errorf("%d %s, want %s", status, response, want)
 	}
 	h.ok("GET", "/agents?with_vector=true", "", `{"agents":[`+fmt.Sprintf(agent, `"vectors":[[1,0]],`)+`]}`)
 	h.ok("POST", "/agents/a%201/heartbeat", `{"latency_ms":1.5}`, `{"status":"active","cancel_requested":[]}`)
 	h.ok("POST", "/agents/a%201/drain", "", "true")
 	h.ok("POST", "/agents/a%201/resume", "", "true")
-	if want := []string{fmt.Sprintf("scroll %+v", vectord.HeldBy("a 1")), "heartbeat a 1 1.5", "drain a 1 true", "drain a 1 false"}; !reflect.DeepEqual(f.said, want) {
+	if want := []string{fmt.Sprintf("scroll %+v", api.HeldBy("a 1")), "heartbeat a 1 1.5", "drain a 1 true", "drain a 1 false"}; !reflect.DeepEqual(f.said, want) {
 		t.Errorf("the scheduler was asked %v", f.said)
 	}
-	h.refusedAs(404, vectord.CodeAgentNotFound, "POST", "/agents/none/heartbeat", "")
+	h.refusedAs(404, api.CodeAgentNotFound, "POST", "/agents/none/heartbeat", "")
 	h.refused(422, "POST", "/agents/a/heartbeat", `{"latency_ms":-1}`,
 		"Validation error in JSON body: [latency_ms: value -1 invalid, must be from 0 to 86400000]")
 	h.refused(422, "PUT", "/agents/a", `{}`,
@@ -450,7 +450,7 @@ func TestRoutesOfAgents(t *testing.T) {
 
 	h.ok("POST", "/route", `{"queue":"q","vector":[1,0]}`, `{"agent_id":"a","policy":"nearest_then_least_loaded","took_us":0,"threshold":0,"candidates":[`+
 		`{"agent_id":"a","similarity":1,"load":{"score":0,"task_ratio":0,"latency_ratio":0,"latency_ms":0},"eligible":true}]}`)
-	h.refusedAs(422, vectord.CodeNoEligibleAgent, "POST", "/route", `{"queue":"strict"}`)
+	h.refusedAs(422, api.CodeNoEligibleAgent, "POST", "/route", `{"queue":"strict"}`)
 	h.refused(422, "POST", "/route", `{"queue":"q","vector":[0]}`,
 		"Validation error in JSON body: [vector: no component differs from 0, so it has no direction]")
 }
@@ -460,19 +460,19 @@ func TestStates(t *testing.T) {
 	const s = "/states/a%2Fb"
 	put := func(body string, wantStatus int, wantETag string, header ...string) {
 		t.Helper()
-		status, answer, got := h.send("PUT", s, strings.NewReader(body), header...)
+		status, response, got := h.send("PUT", s, strings.NewReader(body), header...)
 		if status != wantStatus || got.Get("ETag") != wantETag {
-			t.Errorf("PUT %v: %d, ETag %s, %s", header, status, got.Get("ETag"), answer)
+			t.Errorf("PUT %v: %d, ETag %s, %s", header, status, got.Get("ETag"), response)
 		}
 	}
 	get := func(path string, wantStatus int, wantBody, wantType string, header ...string) {
 		t.Helper()
-		status, answer, got := h.send("GET", path, nil, header...)
-		if status != wantStatus || answer != wantBody || wantType != "" && got.Get("Content-Type") != wantType {
-			t.Errorf("GET %s %v: %d %.100s as %s", path, header, status, answer, got.Get("Content-Type"))
+		status, response, got := h.send("GET", path, nil, header...)
+		if status != wantStatus || response != wantBody || wantType != "" && got.Get("Content-Type") != wantType {
+			t.Errorf("GET %s %v: %d %.100s as %s", path, header, status, response, got.Get("Content-Type"))
 		}
 	}
-	h.refusedAs(404, vectord.CodeStateNotFound, "GET", s, "")
+	h.refusedAs(404, api.CodeStateNotFound, "GET", s, "")
 	put("one", 200, `"1"`, "Content-Type", "text/x-notes", "If-None-Match", "*")
 	put("two", 409, "", "If-None-Match", "*")
 	get(s, 200, "one", "text/x-notes")
@@ -504,19 +504,19 @@ func TestStates(t *testing.T) {
 	put("", 200, `"5"`)
 	get(s, 200, "", "")
 
-	status, answer, _ := h.send("PUT", "/states/c?ttl_seconds=60", strings.NewReader("{}"),
+	status, response, _ := h.send("PUT", "/states/c?ttl_seconds=60", strings.NewReader("{}"),
 		"Content-Type", "application/json")
-	if want := `{"key":"c","content_type":"application/json","version":6,"updated_at":"1970-01-01T00:00:01.000Z","expires_at":"1970-01-01T00:01:00.000Z","refs":0}`; status != 200 || result(t, answer) != want {
-		t.Errorf("%d %s, want %s", status, answer, want)
+	if want := `{"key":"c","content_type":"application/json","version":6,"updated_at":"1970-01-01T00:00:01.000Z","expires_at":"1970-01-01T00:01:00.000Z","refs":0}`; status != 200 || result(t, response) != want {
+		t.Errorf("%d %s, want %s", status, response, want)
 	}
 	h.refused(422, "PUT", "/states/c?ttl_seconds=-1", "",
 		"Validation error in query parameters: [ttl_seconds: value -1 invalid, must be from 0 to 315360000]")
-	h.refused(422, "PUT", "/states/"+strings.Repeat("x", vectord.MaxStateKeyBytes+1), "",
+	h.refused(422, "PUT", "/states/"+strings.Repeat("x", api.MaxStateKeyBytes+1), "",
 		"Validation error in path parameters: [key: 4097 bytes, at most 4096 are accepted]")
 	h.ok("GET", "/states?prefix=a%2F", "", `{"next_after":null,"states":[{"key":"a/b","version":5,"updated_at":"1970-01-01T00:00:01.000Z","refs":0}]}`)
 	h.ok("GET", "/states?limit=1", "", `{"next_after":"a/b","states":[{"key":"a/b","version":5,"updated_at":"1970-01-01T00:00:01.000Z","refs":0}]}`)
 	h.ok("GET", "/states?after=c", "", `{"next_after":null,"states":[]}`)
-	h.refusedAs(409, vectord.CodeVersionConflict, "DELETE", s, "", "If-Match", `"4"`)
+	h.refusedAs(409, api.CodeVersionConflict, "DELETE", s, "", "If-Match", `"4"`)
 	h.ok("DELETE", s, "", "true")
 	h.ok("DELETE", s, "", "false")
 }
@@ -527,7 +527,7 @@ func TestSeveralStates(t *testing.T) {
 		`{"states":[{"key":"a/b","content_type":"text/plain","version":1,"updated_at":"1970-01-01T00:00:01.000Z","refs":0},{"key":"c","version":2,"updated_at":"1970-01-01T00:00:01.000Z","refs":0}]}`)
 	h.ok("POST", "/states/read", `{"keys":["c","absent","a/b"]}`,
 		`{"states":[{"key":"c","version":2,"updated_at":"1970-01-01T00:00:01.000Z","refs":0,"value":""},{"key":"a/b","content_type":"text/plain","version":1,"updated_at":"1970-01-01T00:00:01.000Z","refs":0,"value":"b25l"}],"next_after":null}`)
-	h.refusedAs(409, vectord.CodeVersionConflict, "POST", "/states/write", `{"states":[{"key":"c","delete":true,"if_version":1}]}`)
+	h.refusedAs(409, api.CodeVersionConflict, "POST", "/states/write", `{"states":[{"key":"c","delete":true,"if_version":1}]}`)
 	h.ok("POST", "/states/write", `{"states":[{"key":"c","delete":true,"if_version":2}]}`, `{"states":[]}`)
 	h.ok("POST", "/states/read", `{"keys":["c"]}`, `{"states":[],"next_after":null}`)
 	h.ok("POST", "/states/write", `{"states":[{"key":"t","text":"done"},{"key":"j","text":"[1]","content_type":"application/json"},{"key":"b","value":"done","content_type":"image/png"}]}`, "")
@@ -537,26 +537,26 @@ func TestSeveralStates(t *testing.T) {
 		`{"key":"b","content_type":"image/png","version":5,"updated_at":"1970-01-01T00:00:01.000Z","refs":0,"value":"done"}],"next_after":null}`)
 	for _, text := range []string{"done", "DATA", "test1234", "hello world"} { // not all are valid Base64
 		body := `{"states":[{"key":"a","value":"` + text + `"}]}`
-		if status, answer, _ := h.send("POST", "/states/write", strings.NewReader(body)); status/100 != 4 || !strings.Contains(answer, "give plain text as text") {
-			t.Errorf("%s: %d %s", body, status, answer)
+		if status, response, _ := h.send("POST", "/states/write", strings.NewReader(body)); status/100 != 4 || !strings.Contains(response, "give plain text as text") {
+			t.Errorf("%s: %d %s", body, status, response)
 		}
 	}
 	for _, body := range []string{`{"states":[{"key":"a"}]}`, `{"states":[{"key":"a","value":"","delete":true}]}`, `{"states":[{"key":"a","value":"","text":""}]}`, `{}`} {
-		if status, answer, _ := h.send("POST", "/states/write", strings.NewReader(body)); status != 400 && status != 422 {
-			t.Errorf("%s: %d %s", body, status, answer)
+		if status, response, _ := h.send("POST", "/states/write", strings.NewReader(body)); status != 400 && status != 422 {
+			t.Errorf("%s: %d %s", body, status, response)
 		}
 	}
 	h.refused(422, "POST", "/states/read", `{"keys":[]}`, "Validation error in JSON body: [keys: 0 of them, must be from 1 to 1000]")
 
-	// An answer ends when its values are large enough.
+	// A response ends when its values are large enough.
 	large := strings.Repeat("x", statesReadBytes/2)
 	for _, key := range []string{"1", "2", "3"} {
-		if status, answer, _ := h.send("PUT", "/states/"+key, strings.NewReader(large)); status != 200 {
-			t.Fatalf("%d %s", status, answer)
+		if status, response, _ := h.send("PUT", "/states/"+key, strings.NewReader(large)); status != 200 {
+			t.Fatalf("%d %s", status, response)
 		}
 	}
 	for body, end := range map[string]string{`{"keys":["1","2","3"]}`: `"next_after":"2"}`, `{"keys":["3","1"]}`: `"next_after":null}`} {
-		if _, answer, _ := h.send("POST", "/states/read", strings.NewReader(body)); !strings.Contains(answer, end) {
+		if _, response, _ := h.send("POST", "/states/read", strings.NewReader(body)); !strings.Contains(response, end) {
 			t.Errorf("%s: the answer has no %s", body, end)
 		}
 	}
@@ -567,14 +567,14 @@ func TestSeveralStates(t *testing.T) {
 // server shuts down.
 func TestWaitingTakesNoPlace(t *testing.T) {
 	h, f := startTasks(t, Options{MaxConcurrentCalls: 1})
-	f.addTask(vectord.Task{ID: taskID(t, taskA), Status: vectord.TaskRunning})
+	f.addTask(api.Task{ID: taskID(t, taskA), Status: api.TaskRunning})
 	waiting := make(chan struct{})
-	f.lease = func(ctx context.Context, _ vectord.LeaseRequest) ([]vectord.Task, error) {
+	f.lease = func(ctx context.Context, _ api.LeaseRequest) ([]api.Task, error) {
 		waiting <- struct{}{}
 		<-ctx.Done()
 		return nil, nil
 	}
-	f.events = func(ctx context.Context, _ string, _ vectord.TaskID, _ uint64, _ func(vectord.TaskEvent) error) error {
+	f.events = func(ctx context.Context, _ string, _ api.TaskID, _ uint64, _ func(api.TaskEvent) error) error {
 		waiting <- struct{}{}
 		<-ctx.Done()
 		return ctx.Err()
@@ -585,20 +585,20 @@ func TestWaitingTakesNoPlace(t *testing.T) {
 		<-waiting
 	}
 	wg.Go(func() {
-		status, answer, _ := h.send("GET", "/tasks/"+taskA+"/events", nil)
-		if status != 200 || answer != ": these are the events\n\n" {
-			t.Errorf("%d %q", status, answer)
+		status, response, _ := h.send("GET", "/tasks/"+taskA+"/events", nil)
+		if status != 200 || response != ": these are the events\n\n" {
+			t.Errorf("%d %q", status, response)
 		}
 	})
 	<-waiting
 	h.ok("GET", "/tasks/"+taskA+"/result", "", "")
-	ctx, cancel := context.WithTimeout(t.Context(), eventually.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testutil.Timeout)
 	defer cancel()
 	if err := h.srv.Shutdown(ctx); err != nil {
 		t.Error(err)
 	}
 	wg.Wait()
-	if n, m, c := h.srv.waiting.Load(), h.srv.streams.Load(), h.srv.calls.Load(); n != 0 || m != 0 || c != 0 {
+	if n, m, c := h.srv.limiter.waiting.Load(), h.srv.limiter.streams.open.Load(), h.srv.limiter.calls.Load(); n != 0 || m != 0 || c != 0 {
 		t.Errorf("%d requests wait, %d streams are sent, %d are served", n, m, c)
 	}
 }
@@ -608,20 +608,18 @@ func TestWaitingTakesNoPlace(t *testing.T) {
 func TestKeepAlive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeScheduler()
-		f.events = func(ctx context.Context, _ string, _ vectord.TaskID, _ uint64, _ func(vectord.TaskEvent) error) error {
+		f.events = func(ctx context.Context, _ string, _ api.TaskID, _ uint64, _ func(api.TaskEvent) error) error {
 			<-ctx.Done()
 			return ctx.Err()
 		}
-		s := New(model.New(), Options{Scheduler: f})
-		id := vectord.TaskID{1}
-		f.addTask(vectord.Task{ID: id, Status: vectord.TaskRunning})
-		e := s.newEventStream(&request{tasks: f}, "", id, 0)
-		s.streams.Add(1)
+		id := api.TaskID{1}
+		f.addTask(api.Task{ID: id, Status: api.TaskRunning})
+		e := new(eventsAPI).newEventStream(&request{scheduler: f, serving: t.Context()}, "", id, 0, func() {})
 		defer e.stop()
 		begun := time.Now()
 		for i := range 3 {
 			if i == 2 {
-				f.addTask(vectord.Task{ID: id, Status: vectord.TaskCompleted})
+				f.addTask(api.Task{ID: id, Status: api.TaskCompleted})
 			}
 			e.await()
 			if took := time.Since(begun); took != time.Duration(i+1)*keepAlive ||
@@ -634,15 +632,15 @@ func TestKeepAlive(t *testing.T) {
 
 func TestWaitingIsBounded(t *testing.T) {
 	h, f := startTasks(t, Options{})
-	f.addTask(vectord.Task{ID: taskID(t, taskA), Status: vectord.TaskRunning})
-	h.srv.waiting.Add(maxWaiting)
+	f.addTask(api.Task{ID: taskID(t, taskA), Status: api.TaskRunning})
+	h.srv.limiter.waiting.Add(maxWaiting)
 	h.refused(429, "POST", "/tasks/lease", `{"agent_id":"a","wait_ms":1}`,
 		"Too many requests: more than 16384 requests wait")
-	h.srv.waiting.Add(-maxWaiting)
-	h.srv.streams.Add(maxEventStreams)
+	h.srv.limiter.waiting.Add(-maxWaiting)
+	h.srv.limiter.streams.open.Add(maxEventStreams)
 	h.refused(429, "GET", "/events", "", "Too many requests: more than 1024 streams of events are being sent")
-	h.srv.streams.Add(-maxEventStreams)
-	if n := h.srv.calls.Load(); n != 0 {
+	h.srv.limiter.streams.open.Add(-maxEventStreams)
+	if n := h.srv.limiter.calls.Load(); n != 0 {
 		t.Errorf("%d requests are served", n)
 	}
 }
@@ -650,18 +648,18 @@ func TestWaitingIsBounded(t *testing.T) {
 func TestEvents(t *testing.T) {
 	h, f := startTasks(t, Options{})
 	id := taskID(t, taskA)
-	f.addTask(vectord.Task{ID: id, Queue: "q", Status: vectord.TaskRunning})
-	f.queues["q"] = vectord.DefaultQueueConfig()
-	log := []vectord.TaskEvent{{ID: 5, Type: "started", TaskID: id, Queue: "q", Status: vectord.TaskRunning, Attempt: 1},
-		{ID: 8, Type: "completed", TaskID: id, Queue: "q", Status: vectord.TaskCompleted, Attempt: 1}}
+	f.addTask(api.Task{ID: id, Queue: "q", Status: api.TaskRunning})
+	f.queues["q"] = api.DefaultQueueConfig()
+	log := []api.TaskEvent{{ID: 5, Type: "started", TaskID: id, Queue: "q", Status: api.TaskRunning, Attempt: 1},
+		{ID: 8, Type: "completed", TaskID: id, Queue: "q", Status: api.TaskCompleted, Attempt: 1}}
 	cancelled := make(chan struct{}, 1)
-	f.events = func(ctx context.Context, queue string, task vectord.TaskID, after uint64, fn func(vectord.TaskEvent) error) error {
+	f.events = func(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error {
 		if after == 1 {
-			return vectord.Refuse(vectord.KindNotFound, vectord.CodeEventsCompacted, "the events up to 4 are gone")
+			return api.Refuse(api.KindNotFound, api.CodeEventsCompacted, "the events up to 4 are gone")
 		}
 		for _, event := range log {
 			if event.ID > after && (queue == "" || queue == event.Queue) &&
-				(task == (vectord.TaskID{}) || task == event.TaskID) {
+				(task == (api.TaskID{}) || task == event.TaskID) {
 				if err := fn(event); err != nil {
 					return err
 				}
@@ -681,10 +679,10 @@ func TestEvents(t *testing.T) {
 		"\",\"queue\":\"q\",\"status\":\"completed\",\"attempt\":1}\n\n"
 	whole := func(path, after, want string) {
 		t.Helper()
-		status, answer, header := h.send("GET", path, nil, "Last-Event-ID", after)
-		if status != 200 || answer != want || header.Get("Content-Type") != "text/event-stream" ||
+		status, response, header := h.send("GET", path, nil, "Last-Event-ID", after)
+		if status != 200 || response != want || header.Get("Content-Type") != "text/event-stream" ||
 			header.Get("Cache-Control") != "no-store" {
-			t.Errorf("GET %s after %s: %d %q, want %q", path, after, status, answer, want)
+			t.Errorf("GET %s after %s: %d %q, want %q", path, after, status, response, want)
 		}
 	}
 	whole("/tasks/"+taskA+"/events", "4", begin+started+completed) // until the task ends
@@ -693,9 +691,9 @@ func TestEvents(t *testing.T) {
 	<-cancelled
 	whole("/events?queue=q", "3", begin+started+completed+
 		"event: error\ndata: {\"error\":\"Service internal error: the server's log has the details\"}\n\n")
-	h.refusedAs(410, vectord.CodeEventsCompacted, "GET", "/tasks/"+taskA+"/events", "", "Last-Event-ID", "1")
-	h.refusedAs(404, vectord.CodeTaskNotFound, "GET", "/tasks/"+taskB+"/events", "")
-	h.refusedAs(404, vectord.CodeQueueNotFound, "GET", "/events?queue=none", "")
+	h.refusedAs(410, api.CodeEventsCompacted, "GET", "/tasks/"+taskA+"/events", "", "Last-Event-ID", "1")
+	h.refusedAs(404, api.CodeTaskNotFound, "GET", "/tasks/"+taskB+"/events", "")
+	h.refusedAs(404, api.CodeQueueNotFound, "GET", "/events?queue=none", "")
 	h.refusedAs(400, "", "GET", "/events", "", "Last-Event-ID", "x")
 
 	// A stream goes on until the client leaves. The server notices this when it sends something.
@@ -718,7 +716,7 @@ func TestEvents(t *testing.T) {
 	resp.Body.Close()
 
 	// The stream of a finished task ends at once.
-	f.addTask(vectord.Task{ID: id, Status: vectord.TaskCompleted})
+	f.addTask(api.Task{ID: id, Status: api.TaskCompleted})
 	log = nil
 	whole("/tasks/"+taskA+"/events", "8", begin)
 	<-cancelled

@@ -9,22 +9,22 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // fakeTeams has teams on the nodes 1 to copies. All teams share the same tasks, or another server
 // leads them.
 type fakeTeams struct {
-	teams  map[string]vectord.Team
+	teams  map[string]api.Team
 	tasks  Scheduler
 	leader *Server      // used if tasks is nil
 	held   atomic.Int32 // number of users of tasks that have not released them
 }
 
 func (f *fakeTeams) Create(_ context.Context, name string, copies int) error {
-	t := vectord.Team{Name: name}
+	t := api.Team{Name: name}
 	t.Shard = uint32(7 + len(f.teams)) // see fakeCluster.LastHealth
 	for node := range copies {
 		t.Nodes = append(t.Nodes, uint64(node+1))
@@ -39,27 +39,27 @@ func (f *fakeTeams) Delete(_ context.Context, name string) (existed bool, err er
 	return existed, nil
 }
 
-func (f *fakeTeams) Move(_ context.Context, t vectord.Team) error {
+func (f *fakeTeams) Move(_ context.Context, t api.Team) error {
 	f.teams[t.Name] = t
 	return nil
 }
 
-func (f *fakeTeams) All() (all []vectord.Team) {
+func (f *fakeTeams) All() (all []api.Team) {
 	for _, name := range slices.Sorted(maps.Keys(f.teams)) {
 		all = append(all, f.teams[name])
 	}
 	return all
 }
 
-func (f *fakeTeams) Get(_ context.Context, name string) (vectord.Team, error) {
+func (f *fakeTeams) Get(_ context.Context, name string) (api.Team, error) {
 	t, ok := f.teams[name]
 	if !ok {
-		return t, vectord.Refuse(vectord.KindNotFound, vectord.CodeTeamNotFound, "there is no team %q", name)
+		return t, api.Refuse(api.KindNotFound, api.CodeTeamNotFound, "there is no team %q", name)
 	}
 	return t, nil
 }
 
-func (f *fakeTeams) Tasks(context.Context, vectord.Team) (Scheduler, func(), error) {
+func (f *fakeTeams) Tasks(context.Context, api.Team) (Scheduler, func(), error) {
 	if f.tasks == nil {
 		return nil, nil, nil
 	}
@@ -67,11 +67,11 @@ func (f *fakeTeams) Tasks(context.Context, vectord.Team) (Scheduler, func(), err
 	return f.tasks, func() { f.held.Add(-1) }, nil
 }
 
-func (f *fakeTeams) Forward(ctx context.Context, _ vectord.Team, request []byte) ([]byte, error) {
+func (f *fakeTeams) Forward(ctx context.Context, _ api.Team, request []byte) ([]byte, error) {
 	return f.leader.ServeForwarded(ctx, request)
 }
 
-func (f *fakeTeams) Connect(context.Context, vectord.Team) (net.Conn, error) {
+func (f *fakeTeams) Connect(context.Context, api.Team) (net.Conn, error) {
 	here, there := net.Pipe()
 	go f.leader.ServeConn(there)
 	return here, nil
@@ -81,11 +81,11 @@ func (f *fakeTeams) Connect(context.Context, vectord.Team) (net.Conn, error) {
 // tasks whether the server leads the team or not.
 func TestTeams(t *testing.T) {
 	tasks := newFakeScheduler()
-	tasks.events = func(_ context.Context, _ string, _ vectord.TaskID, _ uint64, fn func(vectord.TaskEvent) error) error {
-		return fn(vectord.TaskEvent{ID: 7, Type: "submitted"})
+	tasks.events = func(_ context.Context, _ string, _ api.TaskID, _ uint64, fn func(api.TaskEvent) error) error {
+		return fn(api.TaskEvent{ID: 7, Type: "submitted"})
 	}
-	lead := &fakeTeams{teams: map[string]vectord.Team{}, tasks: tasks}
-	leader := start(t, model.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "reader", Teams: lead,
+	lead := &fakeTeams{teams: map[string]api.Team{}, tasks: tasks}
+	leader := start(t, oracle.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "reader", Teams: lead,
 		Cluster: newFakeCluster(), Scheduler: newFakeScheduler()})
 	leader.key = "secret"
 	leader.ok("PUT", "/teams/a", `{"replication_factor": 2}`, `true`)
@@ -97,16 +97,16 @@ func TestTeams(t *testing.T) {
 	leader.ok("GET", "/teams", "", `{"teams":[`+a+
 		`,{"name":"b","replication_factor":1,"peers":[{"peer_id":2,"voter":false,"leader":false},{"peer_id":3,"voter":false,"leader":false}]}]}`)
 
-	away := start(t, model.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "reader",
+	away := start(t, oracle.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "reader",
 		Teams: &fakeTeams{teams: lead.teams, leader: leader.srv}, Cluster: newFakeCluster()})
 	away.key = "secret"
 	for _, h := range []*harness{leader, away} {
 		h.ok("PUT", "/teams/a/queues/q", `{}`, `true`)
-		if _, answer, _ := h.send("GET", "/teams/a/queues?consistency=leader", nil); !strings.Contains(answer, `"name":"q"`) {
-			t.Errorf("queues of a team: %s", answer)
+		if _, response, _ := h.send("GET", "/teams/a/queues?consistency=leader", nil); !strings.Contains(response, `"name":"q"`) {
+			t.Errorf("queues of a team: %s", response)
 		}
-		if _, answer, _ := h.send("GET", "/teams/a/events", nil); !strings.Contains(answer, "id: 7\nevent: submitted\n") {
-			t.Errorf("events of a team: %s", answer)
+		if _, response, _ := h.send("GET", "/teams/a/events", nil); !strings.Contains(response, "id: 7\nevent: submitted\n") {
+			t.Errorf("events of a team: %s", response)
 		}
 		h.refused(404, "GET", "/teams/c/queues", "", `Not found: there is no team "c"`)
 		h.refused(404, "GET", "/teams/a/queues/other", "", `Not found: queue "other" does not exist`)
@@ -136,37 +136,47 @@ func TestTeams(t *testing.T) {
 	leader.ok("DELETE", "/teams/a", "", `true`)
 	leader.ok("DELETE", "/teams/a", "", `false`)
 
-	alone := start(t, model.New(), Options{Scheduler: tasks})
+	alone := start(t, oracle.New(), Options{Scheduler: tasks})
 	for _, path := range []string{"/teams", "/teams/a", "/teams/a/queues"} {
-		alone.refused(400, "GET", path, "", "Bad request: "+errNoTeams().Error())
+		alone.refused(400, "GET", path, "", "Bad request: "+noTeams)
 	}
 }
+
+// taskRoutes are the routes of the groups that use the scheduler of a request.
+var taskRoutes = func() (all []route) {
+	s := new(schedulers)
+	for _, g := range []group{&queuesAPI{schedulers: s}, &tasksAPI{schedulers: s}, &eventsAPI{schedulers: s},
+		&agentsAPI{schedulers: s}, &routingAPI{schedulers: s}, &statesAPI{schedulers: s}, &mcpAPI{schedulers: s}} {
+		all = append(all, g.routes()...)
+	}
+	return all
+}()
 
 // TestTokensOfTeams sends tokens for a team, and for a queue of a team, to all routes that exist
 // for each team: below that team, below another one, and without a team.
 func TestTokensOfTeams(t *testing.T) {
 	tasks := newFakeScheduler()
-	tasks.lease = func(context.Context, vectord.LeaseRequest) ([]vectord.Task, error) { return nil, nil }
-	tasks.events = func(context.Context, string, vectord.TaskID, uint64, func(vectord.TaskEvent) error) error { return nil }
-	teams := &fakeTeams{teams: map[string]vectord.Team{"a": {Name: "a"}, "b": {Name: "b"}}, tasks: tasks}
-	h := start(t, model.New(), Options{APIKey: "secret", JWTRBAC: true, Teams: teams, Scheduler: tasks})
+	tasks.lease = func(context.Context, api.LeaseRequest) ([]api.Task, error) { return nil, nil }
+	tasks.events = func(context.Context, string, api.TaskID, uint64, func(api.TaskEvent) error) error { return nil }
+	teams := &fakeTeams{teams: map[string]api.Team{"a": {Name: "a"}, "b": {Name: "b"}}, tasks: tasks}
+	h := start(t, oracle.New(), Options{APIKey: "secret", JWTRBAC: true, Teams: teams, Scheduler: tasks})
 	f := func(of string, c token.Claims, opens func(rt *route) bool) {
 		t.Helper()
 		h.key = signed(t, "secret", c)
 		for i := range taskRoutes {
 			rt := &taskRoutes[i]
 			for _, team := range []string{"/teams/a", "/teams/b", ""} {
-				path := team + strings.NewReplacer("{queue}", "q", "{task}", vectord.TaskID{1}.String()).Replace(rt.path)
-				status, answer, _ := h.send(rt.method, path, strings.NewReader("{}"))
+				path := team + strings.NewReplacer("{queue}", "q", "{task}", api.TaskID{1}.String()).Replace(rt.path)
+				status, response, _ := h.send(rt.method, path, strings.NewReader("{}"))
 				want := rt.scope == scopeChecked || team == "/teams/a" && opens(rt)
 				if (status != 403) != want {
-					t.Errorf("%s %s with a token of %s: %d %s", rt.method, path, of, status, answer)
+					t.Errorf("%s %s with a token of %s: %d %s", rt.method, path, of, status, response)
 				}
 			}
 		}
 		for _, path := range []string{"/teams", "/teams/a", "/collections", "/metrics", "/flags"} {
-			if status, answer, _ := h.send("GET", path, nil); status != 403 {
-				t.Errorf("%s with a token of %s: %d %s", path, of, status, answer)
+			if status, response, _ := h.send("GET", path, nil); status != 403 {
+				t.Errorf("%s with a token of %s: %d %s", path, of, status, response)
 			}
 		}
 	}

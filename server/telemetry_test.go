@@ -7,11 +7,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 func TestTelemetry(t *testing.T) {
-	h := start(t, model.New(), Options{Version: "0.9.0"})
+	h := start(t, oracle.New(), Options{Version: "0.9.0"})
 	h.ok("PUT", "/collections/private", `{"vectors":{"image":{"size":2,"distance":"Dot"}},"shard_number":2,"metadata":{"owner":"me"}}`, "true")
 	h.ok("PUT", "/collections/private/points", `{"points":[{"id":1,"vector":{"image":[1,2]}}]}`, "")
 	h.refused(404, "GET", "/collections/absent", "", "Not found: Collection `absent` doesn't exist!")
@@ -19,10 +19,10 @@ func TestTelemetry(t *testing.T) {
 	keys := func(v any) string { return strings.Join(slices.Sorted(maps.Keys(v.(map[string]any))), " ") }
 	get := func(query string) map[string]any {
 		t.Helper()
-		status, answer, _ := h.send("GET", "/telemetry"+query, nil)
+		status, response, _ := h.send("GET", "/telemetry"+query, nil)
 		var out map[string]any
-		if err := json.Unmarshal([]byte(result(t, answer)), &out); status != 200 || err != nil {
-			t.Fatalf("GET /telemetry%s: %d %s", query, status, answer)
+		if err := json.Unmarshal([]byte(result(t, response)), &out); status != 200 || err != nil {
+			t.Fatalf("GET /telemetry%s: %d %s", query, status, response)
 		}
 		return out
 	}

@@ -13,12 +13,12 @@ func BenchmarkTraced(b *testing.B) {
 	provider := sdk.NewTracerProvider(sdk.WithBatcher(tracetest.NewNoopExporter()),
 		sdk.WithSampler(sdk.ParentBased(sdk.TraceIDRatioBased(0.01))))
 	defer provider.Shutdown(b.Context())
-	s := &Server{options: Options{Tracer: provider.Tracer("test")}}
+	tracer := provider.Tracer("test")
 	rt := &route{method: "POST", path: "/collections/{name}/points/query", needs: permissionRead}
 	var header fasthttp.RequestHeader
 	b.ReportAllocs()
 	for b.Loop() {
-		_, end := s.traced(rt, &header)
+		_, end := traced(tracer, rt, &header)
 		end(fasthttp.StatusOK)
 	}
 }

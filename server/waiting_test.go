@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 func (c *fakeCluster) LogID() uint32 { return c.logID }
@@ -47,33 +47,33 @@ func (h *harness) readTheFuture(key string) net.Conn {
 func TestReadsOfTheFutureLockNobodyOut(t *testing.T) {
 	c := &futureCluster{fakeCluster: newFakeCluster()}
 	c.logID = 7
-	h := start(t, model.New(), Options{Cluster: c, APIKey: "secret", ReadOnlyAPIKey: "look",
+	h := start(t, oracle.New(), Options{Cluster: c, APIKey: "secret", ReadOnlyAPIKey: "look",
 		MaxConcurrentCalls: 3, MaxConnections: 40})
 	var waiting []net.Conn
 	for i := range int64(20) {
 		waiting = append(waiting, h.readTheFuture("look"))
-		eventually.True(t, "the read to wait", func() bool { return c.waits.Load() == i+1 })
+		testutil.Eventually(t, "the read to wait", func() bool { return c.waits.Load() == i+1 })
 	}
 	for _, key := range []string{"secret", "look"} {
-		if status, answer, _ := h.send("GET", "/collections?consistency=stale", nil, "api-key", key); status != 200 {
-			t.Errorf("with %s: %d %s", key, status, answer)
+		if status, response, _ := h.send("GET", "/collections?consistency=stale", nil, "api-key", key); status != 200 {
+			t.Errorf("with %s: %d %s", key, status, response)
 		}
 	}
-	status, answer, _ := h.send("GET", "/collections?consistency=session", nil, "api-key", "look", sessionHeader, "7-1000000")
+	status, response, _ := h.send("GET", "/collections?consistency=session", nil, "api-key", "look", sessionHeader, "7-1000000")
 	if want := "Too many requests: more than 20 requests with this key wait"; status != 429 ||
-		result(t, answer) != want {
-		t.Errorf("one more that waits: %d %s", status, answer)
+		result(t, response) != want {
+		t.Errorf("one more that waits: %d %s", status, response)
 	}
 	waiting = append(waiting, h.readTheFuture("secret"))
-	eventually.True(t, "a read with another key to wait", func() bool { return c.waits.Load() == 21 })
+	testutil.Eventually(t, "a read with another key to wait", func() bool { return c.waits.Load() == 21 })
 	for _, client := range waiting {
 		client.Close()
 	}
-	eventually.True(t, "the reads to end with their connections", func() bool {
-		return c.gone.Load() == 21 && h.srv.waiting.Load() == 0 && h.srv.calls.Load() == 0
+	testutil.Eventually(t, "the reads to end with their connections", func() bool {
+		return c.gone.Load() == 21 && h.srv.limiter.waiting.Load() == 0 && h.srv.limiter.calls.Load() == 0
 	})
 	h.readTheFuture("look")
-	eventually.True(t, "the first key to have a place again", func() bool { return c.waits.Load() == 22 })
+	testutil.Eventually(t, "the first key to have a place again", func() bool { return c.waits.Load() == 22 })
 }
 
 // TestSessionsOfAnotherLog checks that a read does not wait for a position in another log. Such a
@@ -81,11 +81,11 @@ func TestReadsOfTheFutureLockNobodyOut(t *testing.T) {
 func TestSessionsOfAnotherLog(t *testing.T) {
 	c := &futureCluster{fakeCluster: newFakeCluster()}
 	c.logID = 7
-	h := start(t, model.New(), Options{Cluster: c})
+	h := start(t, oracle.New(), Options{Cluster: c})
 	for _, session := range []string{"1000000", "8-1000000", "7-41"} {
-		status, answer, header := h.send("GET", "/collections?consistency=session", nil, sessionHeader, session)
+		status, response, header := h.send("GET", "/collections?consistency=session", nil, sessionHeader, session)
 		if status != 200 || header.Get(sessionHeader) != "7-41" {
-			t.Errorf("session %s: %d %s, then %s", session, status, answer, header.Get(sessionHeader))
+			t.Errorf("session %s: %d %s, then %s", session, status, response, header.Get(sessionHeader))
 		}
 	}
 }
@@ -94,17 +94,17 @@ func TestSessionsOfAnotherLog(t *testing.T) {
 // requests.
 func TestToolsThatWaitLockNobodyOut(t *testing.T) {
 	entered := make(chan struct{}, 5)
-	tool := func(_ http.ResponseWriter, r *http.Request, _ access.Caller, _ Scheduler) {
+	tool := func(_ http.ResponseWriter, r *http.Request, _ auth.Caller, _ Scheduler) {
 		entered <- struct{}{}
 		<-r.Context().Done()
 	}
-	h := start(t, model.New(), Options{MaxConcurrentCalls: 2, MCP: tool})
+	h := start(t, oracle.New(), Options{MaxConcurrentCalls: 2, MCP: tool})
 	for range 5 {
 		c := h.idle()
 		if _, err := io.WriteString(c, "POST /mcp HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}"); err != nil {
 			t.Fatal(err)
 		}
-		eventually.Receive(t, "a tool to wait", entered)
+		testutil.Receive(t, "a tool to wait", entered)
 	}
 	h.ok("GET", "/collections", "", `{"collections":[]}`)
 }

@@ -3,36 +3,45 @@ package server
 import (
 	"context"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/rest"
 )
 
 // Webhooks sends messages about ended tasks. Its methods may be called concurrently.
 type Webhooks interface {
 	// Put creates or replaces the webhook of a queue.
-	Put(ctx context.Context, queue string, w vectord.Webhook) (vectord.WebhookInfo, error)
+	Put(ctx context.Context, queue string, w api.Webhook) (api.WebhookInfo, error)
 	Delete(ctx context.Context, queue string) (existed bool, err error)
-	Info(queue string) (vectord.WebhookInfo, error)
+	Info(queue string) (api.WebhookInfo, error)
 }
 
-// ofWebhook returns a handler that passes the name of a queue to h. It fails if the server has no
-// webhooks.
-func ofWebhook(h func(*Server, *request, string) error) handler {
-	return func(s *Server, r *request) error {
-		if s.options.Webhooks == nil {
-			return vectord.Errorf(vectord.KindUnsupported, "webhooks are not offered by this server")
-		}
-		return ofQueue(h)(s, r)
+// webhooksAPI serves the routes for the webhooks of queues.
+type webhooksAPI struct {
+	webhooks Webhooks  // nil: the routes refuse
+	cluster  Forwarder // nil: standalone
+}
+
+func (a *webhooksAPI) routes() []route {
+	return []route{
+		{"GET", "/queues/{queue}/webhook", permissionRead, scopeServer, byLeader(a.cluster, a.offered(ofQueue(a.getWebhook)))},
+		{"PUT", "/queues/{queue}/webhook", permissionMaintain, scopeServer, byLeader(a.cluster, a.offered(ofQueue(alsoTakes(rest.ReadOwn[api.Webhook], a.putWebhook))))},
+		{"DELETE", "/queues/{queue}/webhook", permissionMaintain, scopeServer, byLeader(a.cluster, a.offered(ofQueue(a.deleteWebhook)))},
 	}
 }
 
-func (s *Server) getWebhook(r *request, queue string) error {
-	return r.reply(s.options.Webhooks.Info(queue))
+// offered returns h if the server has webhooks, and otherwise a handler that refuses.
+func (a *webhooksAPI) offered(h handler) handler {
+	return offeredIf(a.webhooks != nil, "webhooks are not offered by this server", h)
 }
 
-func (s *Server) putWebhook(r *request, queue string, webhook vectord.Webhook) error {
-	return r.reply(s.options.Webhooks.Put(r.ctx, queue, webhook))
+func (a *webhooksAPI) getWebhook(r *request, queue string) error {
+	return r.reply(a.webhooks.Info(queue))
 }
 
-func (s *Server) deleteWebhook(r *request, queue string) error {
-	return r.reply(s.options.Webhooks.Delete(r.ctx, queue))
+func (a *webhooksAPI) putWebhook(r *request, queue string, webhook api.Webhook) error {
+	return r.reply(a.webhooks.Put(r.ctx, queue, webhook))
+}
+
+func (a *webhooksAPI) deleteWebhook(r *request, queue string) error {
+	return r.reply(a.webhooks.Delete(r.ctx, queue))
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logentry"
 )
 
 // BatchBytesMax is the maximum size of a batch. Pebble's own limit is 4 GiB. Callers stay far below
@@ -28,6 +29,8 @@ type Batch struct {
 
 	changes map[string]*regionChange // by prefix; see garbage.go
 	last    *regionChange            // the latest one in use
+	streams map[stream]int           // bytes written; see load.go
+	value   []byte                   // reused to encode vectors
 }
 
 // Size says how much a batch has read and written. It counts keys and values, so it does not depend
@@ -106,8 +109,8 @@ func (b *Batch) Commit() (durable func() error, err error) {
 	if err := b.store.db.ApplyNoSyncWait(batch, pebble.Sync); err != nil {
 		return nil, errors.Join(fmt.Errorf("commit: %w", err), batch.Close())
 	}
-	// If Pebble cannot write its log, it calls Store.fail, which normally ends the process. In
-	// tests it does not, and Pebble's commit then returns no error. So check here.
+	// If Pebble cannot write its log, it calls Store.fail, which ends a server. A program
+	// that embeds the store goes on, and Pebble's commit then returns no error. So check here.
 	if err := b.store.failure(); err != nil {
 		return nil, err
 	}
@@ -158,16 +161,18 @@ func (b *Batch) take() (*pebble.Batch, error) {
 	batch := b.batch
 	b.batch = nil
 	b.store.garbage.add(b.changes, batch.Len())
+	b.store.noteCommit(b.streams, batch.Len())
 	return batch, nil
 }
 
 // PutPoint writes the row of a point.
-func (b *Batch) PutPoint(shard uint32, id vectord.PointID, row PointRow) {
+func (b *Batch) PutPoint(shard uint32, id api.PointID, row PointRow) {
+	b.countStream(stream{set: VectorSet{Shard: shard}, points: true}, len(row.Payload))
 	b.set(pointKey(shard, id), encodePoint(row))
 }
 
 // DeletePoint removes the row of a point.
-func (b *Batch) DeletePoint(shard uint32, id vectord.PointID) { b.delete(pointKey(shard, id)) }
+func (b *Batch) DeletePoint(shard uint32, id api.PointID) { b.delete(pointKey(shard, id)) }
 
 // PutSlot writes the row of a slot.
 func (b *Batch) PutSlot(shard, slot uint32, row SlotRow) {
@@ -180,12 +185,16 @@ func (b *Batch) DeleteSlot(shard, slot uint32) { b.delete(slotKey(shard, slot)) 
 // PutVector writes a dense vector, or all rows of a multivector, at a slot. It keeps the exact
 // bits.
 func (b *Batch) PutVector(set VectorSet, slot uint32, v []float32) {
-	b.set(vectorKey(set, slot), encodeVector(v))
+	b.value = encodeVector(b.value, v)
+	b.countStream(stream{set: set}, len(b.value))
+	b.set(vectorKey(set, slot), b.value)
 }
 
 // PutSparse writes a sparse vector at a slot.
 func (b *Batch) PutSparse(set VectorSet, slot uint32, indices []uint32, values []float32) {
-	b.set(vectorKey(set, slot), encodeSparse(indices, values))
+	value := encodeSparse(indices, values)
+	b.countStream(stream{set: set}, len(value))
+	b.set(vectorKey(set, slot), value)
 }
 
 // DeleteVector removes the vector at a slot.
@@ -200,6 +209,11 @@ func (b *Batch) AppendChange(shard uint32, index uint64, slots []uint32) {
 	b.set(changeKey(shard, index), encodeChange(slots))
 }
 
+// trimmedSinglyMax is how many entries TrimChanges deletes one by one. Deleting a range makes
+// Pebble flush within dropDelay, and each flush causes a compaction. That would be most of what a
+// store with few writes has to write.
+const trimmedSinglyMax = 10_000
+
 // TrimChanges removes the entries of the shard's change feed whose index is at most upTo.
 func (b *Batch) TrimChanges(shard uint32, upTo uint64) {
 	first := shardPrefix(shard, subChange)
@@ -207,7 +221,18 @@ func (b *Batch) TrimChanges(shard uint32, upTo uint64) {
 	if upTo+1 != 0 {
 		end = changeKey(shard, upTo+1)
 	}
-	b.deleteRange(first, end)
+	var indexes []uint64
+	err := b.scan(first, end, func(k parsedKey, _ []byte) (bool, error) {
+		indexes = append(indexes, k.index)
+		return len(indexes) <= trimmedSinglyMax, nil
+	})
+	if err != nil || len(indexes) > trimmedSinglyMax { // a range also removes unreadable entries
+		b.deleteRange(first, end)
+		return
+	}
+	for _, index := range indexes {
+		b.delete(changeKey(shard, index))
+	}
 }
 
 // PutPosting records that the slot's payload has the term at a field. The term must have 1 to
@@ -231,10 +256,10 @@ func (b *Batch) DropPostings(shard uint32, field uint16) { b.drop(postingPrefix(
 // DropShard removes all points, slots, vectors, postings and changes of a shard.
 func (b *Batch) DropShard(shard uint32) { b.drop(kindPrefix(kindShard, shard)) }
 
-// DropGroup removes the applied index of a group, and its receipts.
+// DropGroup removes the applied index of a group, and its idempotency records.
 func (b *Batch) DropGroup(group uint32) {
 	b.delete(appliedKey(group))
-	for _, kind := range []byte{kindReceipt, kindExpiry} {
+	for _, kind := range []byte{kindIdempotency, kindExpiry} {
 		prefix := kindPrefix(kind, group)
 		b.deleteRange(prefix, prefixEnd(prefix))
 	}
@@ -243,32 +268,32 @@ func (b *Batch) DropGroup(group uint32) {
 // SetApplied records how far a group's log has been applied.
 func (b *Batch) SetApplied(group uint32, a Applied) { b.set(appliedKey(group), encodeApplied(a)) }
 
-// SetTrail records the trail (see vectord.Trail) of the batch's last log entry, which has the given
-// index.
-func (b *Batch) SetTrail(index uint64, t vectord.Trail) {
-	b.set(trailKey, encodeTrail(index, t))
+// SetLogHash records the log hash (see logentry.LogHash) of the batch's last log entry, which has
+// the given index.
+func (b *Batch) SetLogHash(index uint64, t logentry.LogHash) {
+	b.set(logHashKey, encodeLogHash(index, t))
 }
 
-// PutReceipt stores the result of a write under its idempotency key. It replaces any earlier
-// result.
-func (b *Batch) PutReceipt(group uint32, key [16]byte, receipt Receipt) {
-	old, ok, err := b.Receipt(group, key)
+// PutIdempotencyRecord stores the result of a write under its idempotency key. It replaces any
+// earlier result.
+func (b *Batch) PutIdempotencyRecord(group uint32, key [16]byte, record IdempotencyRecord) {
+	old, ok, err := b.IdempotencyRecord(group, key)
 	if err != nil {
 		b.fail(err)
 		return
 	}
-	if ok && old.Time != receipt.Time {
+	if ok && old.Time != record.Time {
 		b.delete(expiryKey(group, old.Time, key))
 	}
-	b.set(expiryKey(group, receipt.Time, key), encodeExpiry())
-	b.set(receiptKey(group, key), encodeReceipt(receipt))
+	b.set(expiryKey(group, record.Time, key), encodeExpiry())
+	b.set(idempotencyKey(group, key), encodeIdempotencyRecord(record))
 }
 
-// ExpireReceipts removes receipts of a group for which Receipt.Time < before. It removes at most
-// limit receipts, the oldest first, and returns how many it removed. A call takes longer if the
-// previous call removed many receipts. So expire some receipts every second rather than one at
-// every write.
-func (b *Batch) ExpireReceipts(group uint32, before int64, limit int) (n int, err error) {
+// ExpireIdempotencyRecords removes idempotency records of a group for which IdempotencyRecord.Time
+// < before. It removes at most limit records, the oldest first, and returns how many it removed. A
+// call takes longer if the previous call removed many records. So expire some every second rather
+// than one at every write.
+func (b *Batch) ExpireIdempotencyRecords(group uint32, before int64, limit int) (n int, err error) {
 	if limit <= 0 {
 		return 0, nil
 	}
@@ -285,8 +310,8 @@ func (b *Batch) ExpireReceipts(group uint32, before int64, limit int) (n int, er
 		return 0, err
 	}
 	for _, k := range expired {
-		b.delete(expiryKey(group, k.time, k.receipt))
-		b.delete(receiptKey(group, k.receipt))
+		b.delete(expiryKey(group, k.time, k.idempotency))
+		b.delete(idempotencyKey(group, k.idempotency))
 	}
 	return len(expired), nil
 }

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/vectord/vectord/internal/fsync"
-	"github.com/vectord/vectord/internal/synced"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 // Checkpoint writes a complete, durable copy of the current state to the folder dir, which it
@@ -22,7 +22,7 @@ import (
 func (s *Store) Checkpoint(dir string) error {
 	err := s.failure()
 	if err == nil {
-		err = fsync.MakeDir(s.fs, dir)
+		err = durable.MakeDir(s.fs, dir)
 	}
 	if err == nil {
 		err = s.db.Checkpoint(s.fs.PathJoin(dir, pebbleDir), pebble.WithFlushedWAL())
@@ -34,7 +34,10 @@ func (s *Store) Checkpoint(dir string) error {
 		err = copyFile(s.fs, s.path(formatFile), s.fs.PathJoin(dir, formatFile))
 	}
 	if err == nil {
-		err = fsync.Dir(s.fs, dir)
+		err = durable.SyncDir(s.fs, dir)
+	}
+	if err == nil {
+		err = s.failure() // Pebble does not learn that it could not flush its log; see failStopFS
 	}
 	if err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
@@ -45,7 +48,7 @@ func (s *Store) Checkpoint(dir string) error {
 // VerifyCheckpoint verifies the checksums of all tables in a folder that Checkpoint has written.
 // Unlike Open, it creates no lock files there.
 func VerifyCheckpoint(ctx context.Context, dir string) error {
-	return synced.CheckTablesIn(ctx, vfs.Default, vfs.Default.PathJoin(dir, pebbleDir))
+	return durable.CheckTablesIn(ctx, vfs.Default, vfs.Default.PathJoin(dir, pebbleDir))
 }
 
 // StateNames returns the names of everything that Checkpoint writes into a folder.
@@ -63,7 +66,7 @@ func Replace(fsys FS, dir, checkpoint string) error {
 		fsys = vfs.Default
 	}
 	unfinished := fsys.PathJoin(dir, replacementDir+".tmp")
-	err := fsync.MakeDir(fsys, dir)
+	err := durable.MakeDir(fsys, dir)
 	if err == nil {
 		err = fsys.RemoveAll(unfinished)
 	}
@@ -76,7 +79,7 @@ func Replace(fsys FS, dir, checkpoint string) error {
 		err = copyFile(fsys, fsys.PathJoin(checkpoint, formatFile), fsys.PathJoin(unfinished, formatFile))
 	}
 	if err == nil {
-		err = fsync.Dir(fsys, unfinished)
+		err = durable.SyncDir(fsys, unfinished)
 	}
 	if err == nil {
 		err = Adopt(fsys, dir, unfinished)
@@ -96,7 +99,7 @@ func Adopt(fsys FS, dir, state string) error {
 	}
 	err := fsys.Rename(state, fsys.PathJoin(dir, replacementDir))
 	if err == nil {
-		err = fsync.Dir(fsys, dir)
+		err = durable.SyncDir(fsys, dir)
 	}
 	if err == nil {
 		err = finishReplacement(fsys, dir)
@@ -117,7 +120,7 @@ func Remove(fsys FS, dir string) error {
 			return fmt.Errorf("remove the state of data directory %q: %w", dir, err)
 		}
 	}
-	return fsync.Dir(fsys, dir)
+	return durable.SyncDir(fsys, dir)
 }
 
 // finishReplacement moves a complete replacement into place. If an earlier call was interrupted at
@@ -138,40 +141,43 @@ func finishReplacement(fsys vfs.FS, dir string) error {
 		if err := fsys.RemoveAll(target); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if err := fsync.Dir(fsys, dir); err != nil {
+		if err := durable.SyncDir(fsys, dir); err != nil {
 			return err
 		}
 		if err := fsys.Rename(source, target); err != nil {
 			return err
 		}
 		// Sync both folders, or a power cut could leave the file in neither.
-		if err := errors.Join(fsync.Dir(fsys, dir), fsync.Dir(fsys, from)); err != nil {
+		if err := errors.Join(durable.SyncDir(fsys, dir), durable.SyncDir(fsys, from)); err != nil {
 			return err
 		}
 	}
 	if err := fsys.RemoveAll(from); err != nil {
 		return err
 	}
-	return fsync.Dir(fsys, dir)
+	return durable.SyncDir(fsys, dir)
 }
 
 // linkFolder copies a folder. It links files that never change, and copies the others, because
 // Pebble reuses its log files.
 func linkFolder(fsys vfs.FS, from, to string) error {
-	if err := fsync.MakeDir(fsys, to); err != nil {
+	if err := durable.MakeDir(fsys, to); err != nil {
 		return err
 	}
 	names, err := fsys.List(from)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	// A graph's checkpoint is written after its code files, and its name sorts after theirs. So if
+	// it is replaced meanwhile, the copy still gets the files that it needs.
+	slices.Sort(names)
 	derived := fsys.PathBase(from) == indexDir
 	for _, name := range names {
 		source, target := fsys.PathJoin(from, name), fsys.PathJoin(to, name)
 		switch {
 		case derived && checkFileName(name) != nil:
 			continue // a file that is still being written
-		case derived || strings.HasSuffix(name, fsync.TableSuffix) || strings.HasSuffix(name, ".blob"):
+		case derived || strings.HasSuffix(name, durable.TableSuffix) || strings.HasSuffix(name, ".blob"):
 			err = fsys.Link(source, target)
 		default:
 			err = copyFile(fsys, source, target)
@@ -183,7 +189,7 @@ func linkFolder(fsys vfs.FS, from, to string) error {
 			return err
 		}
 	}
-	return fsync.Dir(fsys, to)
+	return durable.SyncDir(fsys, to)
 }
 
 // copyFile makes a durable copy of a file. The caller must sync the folder that contains it.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // fillStore commits points from, from+1 and so on up to to-1, and writes a derived file.
@@ -15,7 +15,7 @@ func fillStore(t *testing.T, s *Store, from, to uint64, file string) {
 	t.Helper()
 	for i := from; i < to; i++ {
 		b := s.NewBatch()
-		b.PutPoint(1, vectord.NumberID(i), PointRow{Slot: uint32(i), Payload: []byte(`{"a":1}`)})
+		b.PutPoint(1, api.NumberID(i), PointRow{Slot: uint32(i), Payload: []byte(`{"a":1}`)})
 		b.SetApplied(1, Applied{Index: i + 1, Time: 1})
 		if err := b.CommitUnsynced(); err != nil {
 			t.Fatal(err)
@@ -47,7 +47,7 @@ func checkStore(t *testing.T, fsys vfs.FS, dir string, want uint64, file string)
 		t.Fatalf("applied up to %d, want %d: %v", last.Index, want, err)
 	}
 	for i := range want {
-		if _, ok, err := s.Point(1, vectord.NumberID(i)); err != nil || !ok {
+		if _, ok, err := s.Point(1, api.NumberID(i)); err != nil || !ok {
 			t.Fatalf("point %d: %v %v", i, ok, err)
 		}
 	}

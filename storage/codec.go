@@ -6,8 +6,10 @@ import (
 	"hash/crc32"
 	"math"
 	"slices"
+	"unsafe"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logentry"
 )
 
 // A value consists of a version byte, a body, and the CRC-32C of both. All numbers are
@@ -141,10 +143,10 @@ func takeHoldings(b []byte) (expires int64, vectors []uint16, rest []byte, err e
 // SlotRow is the stored data of a slot in use. It lets a reader list all points without reading
 // their payloads.
 type SlotRow struct {
-	ID      vectord.PointID // the point that the slot belongs to
-	Version uint64          // log index of the last entry that wrote the point
-	Expires int64           // as in the point's row
-	Vectors []uint16        // as in the point's row
+	ID      api.PointID // the point that the slot belongs to
+	Version uint64      // log index of the last entry that wrote the point
+	Expires int64       // as in the point's row
+	Vectors []uint16    // as in the point's row
 }
 
 const slotHeaderSize = 8
@@ -169,14 +171,26 @@ func decodeSlot(value []byte) (SlotRow, error) {
 	if row.Expires, row.Vectors, rest, err = takeHoldings(body[slotHeaderSize:]); err != nil {
 		return SlotRow{}, err
 	}
-	if row.ID, rest, err = vectord.DecodePointID(rest); err != nil || len(rest) != 0 {
+	if row.ID, rest, err = api.DecodePointID(rest); err != nil || len(rest) != 0 {
 		return SlotRow{}, wrongSize("slot", len(body))
 	}
 	return row, nil
 }
 
-func encodeVector(v []float32) []byte {
-	value := begin(4 * len(v))
+// littleEndian is true if a float32 has the same bytes in memory as on disk.
+var littleEndian = binary.NativeEndian.Uint16([]byte{1, 0}) == 1
+
+// memoryOf returns the memory of a vector as bytes.
+func memoryOf(v []float32) []byte {
+	return unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(v))), 4*len(v))
+}
+
+// encodeVector returns the value of a vector. It reuses the memory of dst.
+func encodeVector(dst []byte, v []float32) []byte {
+	value := append(slices.Grow(dst[:0], 4*len(v)+valueOverhead), valueVersion)
+	if littleEndian {
+		return seal(append(value, memoryOf(v)...))
+	}
 	for _, x := range v {
 		value = binary.LittleEndian.AppendUint32(value, math.Float32bits(x))
 	}
@@ -193,9 +207,12 @@ func decodeVector(dst []float32, value []byte) ([]float32, error) {
 	if len(body)%4 != 0 {
 		return dst, wrongSize("vector", len(body))
 	}
-	// Grow once and avoid append, because an exact search spends most of its time here.
 	n := len(dst)
 	dst = slices.Grow(dst, len(body)/4)[:n+len(body)/4]
+	if littleEndian {
+		copy(memoryOf(dst[n:]), body)
+		return dst, nil
+	}
 	for i := range dst[n:] {
 		dst[n+i] = math.Float32frombits(binary.LittleEndian.Uint32(body[4*i : 4*i+4]))
 	}
@@ -278,58 +295,57 @@ func decodeApplied(value []byte) (Applied, error) {
 	return Applied{Index: binary.LittleEndian.Uint64(body), Time: int64(binary.LittleEndian.Uint64(body[8:]))}, nil
 }
 
-// trailKey is the key of the trail's row. The scheduler never uses table 0, so older programs
-// ignore this row.
-var trailKey = tableKey(0, []byte("trail"))
+// logHashKey is the key of the log hash's row. It is in table 0, which the scheduler never uses.
+var logHashKey = tableKey(0, []byte("trail"))
 
-const trailSize = 4 * 8
+const logHashSize = 4 * 8
 
-func encodeTrail(index uint64, t vectord.Trail) []byte {
-	value := begin(trailSize)
+func encodeLogHash(index uint64, t logentry.LogHash) []byte {
+	value := begin(logHashSize)
 	for _, n := range []uint64{index, t.Term, t.Since, t.Hash} {
 		value = binary.LittleEndian.AppendUint64(value, n)
 	}
 	return seal(value)
 }
 
-func decodeTrail(value []byte) (index uint64, t vectord.Trail, err error) {
+func decodeLogHash(value []byte) (index uint64, t logentry.LogHash, err error) {
 	body, err := unseal(value)
 	if err != nil {
 		return 0, t, err
 	}
-	if len(body) != trailSize {
-		return 0, t, wrongSize("trail", len(body))
+	if len(body) != logHashSize {
+		return 0, t, wrongSize("log hash", len(body))
 	}
-	return binary.LittleEndian.Uint64(body), vectord.Trail{Term: binary.LittleEndian.Uint64(body[8:]),
+	return binary.LittleEndian.Uint64(body), logentry.LogHash{Term: binary.LittleEndian.Uint64(body[8:]),
 		Since: binary.LittleEndian.Uint64(body[16:]), Hash: binary.LittleEndian.Uint64(body[24:])}, nil
 }
 
-// Receipt is the stored result of a write with an idempotency key.
-type Receipt struct {
+// IdempotencyRecord is the stored result of a write with an idempotency key.
+type IdempotencyRecord struct {
 	Time        int64  // of the entry that wrote it, in milliseconds since the Unix epoch
 	Fingerprint uint64 // of the operations, to tell a retry from a different write
 	Result      []byte // opaque
 }
 
-const receiptHeaderSize = 8 + 8
+const idempotencyHeaderSize = 8 + 8
 
-func encodeReceipt(s Receipt) []byte {
-	value := binary.LittleEndian.AppendUint64(begin(receiptHeaderSize+len(s.Result)), uint64(s.Time))
+func encodeIdempotencyRecord(s IdempotencyRecord) []byte {
+	value := binary.LittleEndian.AppendUint64(begin(idempotencyHeaderSize+len(s.Result)), uint64(s.Time))
 	value = binary.LittleEndian.AppendUint64(value, s.Fingerprint)
 	return seal(append(value, s.Result...))
 }
 
-// decodeReceipt returns a receipt whose Result aliases value.
-func decodeReceipt(value []byte) (Receipt, error) {
+// decodeIdempotencyRecord returns an idempotency record whose Result aliases value.
+func decodeIdempotencyRecord(value []byte) (IdempotencyRecord, error) {
 	body, err := unseal(value)
 	if err != nil {
-		return Receipt{}, err
+		return IdempotencyRecord{}, err
 	}
-	if len(body) < receiptHeaderSize {
-		return Receipt{}, wrongSize("receipt", len(body))
+	if len(body) < idempotencyHeaderSize {
+		return IdempotencyRecord{}, wrongSize("idempotency record", len(body))
 	}
-	s := Receipt{Time: int64(binary.LittleEndian.Uint64(body)), Fingerprint: binary.LittleEndian.Uint64(body[8:])}
-	if result := body[receiptHeaderSize:]; len(result) > 0 {
+	s := IdempotencyRecord{Time: int64(binary.LittleEndian.Uint64(body)), Fingerprint: binary.LittleEndian.Uint64(body[8:])}
+	if result := body[idempotencyHeaderSize:]; len(result) > 0 {
 		s.Result = result[:len(result):len(result)]
 	}
 	return s, nil
@@ -340,7 +356,7 @@ func encodeMeta(blob []byte) []byte { return seal(append(begin(len(blob)), blob.
 // The body of an expiry entry is empty, because its key contains everything.
 func encodeExpiry() []byte { return seal(begin(0)) }
 
-func decodeExpiry(value []byte) error { return decodeEmpty("receipt expiry", value) }
+func decodeExpiry(value []byte) error { return decodeEmpty("idempotency record expiry", value) }
 
 // The body of a posting is empty too.
 func encodePosting() []byte { return seal(begin(0)) }

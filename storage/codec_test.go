@@ -8,17 +8,17 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 var (
-	number = vectord.NumberID(0x0102030405060708)
-	uuid   = vectord.UUIDID([16]byte{0: 0xa0, 15: 0xaf})
+	number = api.NumberID(0x0102030405060708)
+	uuid   = api.UUIDID([16]byte{0: 0xa0, 15: 0xaf})
 	key16  = [16]byte{0: 0xb0, 15: 0xbf}
 )
 
-// TestFormatOfKeys fixes the encoding of keys in format 1, as described in docs/FORMAT.md. If it
-// fails, the format has changed.
+// TestFormatOfKeys fixes the encoding of keys in format 1, as described in
+// docs/internals/format.md. If it fails, the format has changed.
 func TestFormatOfKeys(t *testing.T) {
 	f := func(key []byte, want string) {
 		t.Helper()
@@ -30,7 +30,7 @@ func TestFormatOfKeys(t *testing.T) {
 		}
 	}
 	f(appliedKey(0x11121314), "6111121314")
-	f(receiptKey(0x11121314, key16), "7311121314b00000000000000000000000000000bf")
+	f(idempotencyKey(0x11121314, key16), "7311121314b00000000000000000000000000000bf")
 	f(expiryKey(0x11121314, 1, key16), "65111213148000000000000001b00000000000000000000000000000bf")
 	f(expiryKey(0x11121314, -1, key16), "65111213147fffffffffffffffb00000000000000000000000000000bf")
 	f(metaKey("name"), "6d6e616d65")
@@ -60,10 +60,10 @@ func TestFormatOfValues(t *testing.T) {
 	f(encodeSlot(SlotRow{ID: uuid, Version: 0x0a, Expires: 1}),
 		"01"+"0a00000000000000"+"01"+"00"+"02a00000000000000000000000000000af"+"a2785a74")
 	f(encodeSparse([]uint32{7, 8}, []float32{1, -2}), "01"+"07000000"+"08000000"+"0000803f"+"000000c0"+"9c2489f8")
-	f(encodeVector([]float32{1, -2}), "01"+"0000803f"+"000000c0"+"a8fec569")
+	f(encodeVector(nil, []float32{1, -2}), "01"+"0000803f"+"000000c0"+"a8fec569")
 	f(encodeChange([]uint32{1, math.MaxUint32}), "01"+"01000000"+"ffffffff"+"f4777fb1")
 	f(encodeApplied(Applied{Index: 2, Time: -1}), "01"+"0200000000000000"+"ffffffffffffffff"+"f6ebb2a0")
-	f(encodeReceipt(Receipt{Time: 3, Fingerprint: 4, Result: []byte{5}}),
+	f(encodeIdempotencyRecord(IdempotencyRecord{Time: 3, Fingerprint: 4, Result: []byte{5}}),
 		"01"+"0300000000000000"+"0400000000000000"+"05"+"c17d5fcd")
 	f(encodeExpiry(), "01"+"52d016a0")
 	f(encodePosting(), "01"+"52d016a0")
@@ -76,15 +76,15 @@ func TestOrderOfKeys(t *testing.T) {
 		appliedKey(0), appliedKey(math.MaxUint32),
 		changeKey(0, 0), changeKey(0, math.MaxUint64),
 		postingKey(0, 1, "a", 0), postingKey(0, 1, "a", 1), postingKey(0, 1, "b", 0), postingKey(0, 2, "a", 0),
-		pointKey(0, vectord.NumberID(0)), pointKey(0, vectord.NumberID(255)), pointKey(0, vectord.NumberID(256)),
-		pointKey(0, vectord.NumberID(math.MaxUint64)), pointKey(0, vectord.UUIDID([16]byte{})), pointKey(0, uuid),
+		pointKey(0, api.NumberID(0)), pointKey(0, api.NumberID(255)), pointKey(0, api.NumberID(256)),
+		pointKey(0, api.NumberID(math.MaxUint64)), pointKey(0, api.UUIDID([16]byte{})), pointKey(0, uuid),
 		slotKey(0, 0), slotKey(0, math.MaxUint32), vectorKey(VectorSet{0, 0}, 0),
 		vectorKey(VectorSet{0, 0}, math.MaxUint32), vectorKey(VectorSet{0, 1}, 0),
 		changeKey(1, 0), vectorKey(VectorSet{math.MaxUint32, math.MaxUint16}, math.MaxUint32),
 		expiryKey(0, math.MinInt64, key16), expiryKey(0, -1, key16), expiryKey(0, 0, key16),
 		expiryKey(0, math.MaxInt64, key16),
 		expiryKey(1, math.MinInt64, key16),
-		metaKey("a"), metaKey("a/b"), metaKey("b"), receiptKey(0, key16), receiptKey(1, [16]byte{}),
+		metaKey("a"), metaKey("a/b"), metaKey("b"), idempotencyKey(0, key16), idempotencyKey(1, [16]byte{}),
 	}
 	if !slices.IsSortedFunc(keys, bytes.Compare) {
 		t.Errorf("keys are not in order: %x", keys)
@@ -116,7 +116,7 @@ var decoders = map[string]func(value []byte) (again []byte, err error){
 	},
 	"vector": func(value []byte) ([]byte, error) {
 		v, err := decodeVector(nil, value)
-		return encodeVector(v), err
+		return encodeVector(nil, v), err
 	},
 	"change": func(value []byte) ([]byte, error) {
 		slots, err := decodeChange(nil, value)
@@ -126,9 +126,9 @@ var decoders = map[string]func(value []byte) (again []byte, err error){
 		a, err := decodeApplied(value)
 		return encodeApplied(a), err
 	},
-	"receipt": func(value []byte) ([]byte, error) {
-		s, err := decodeReceipt(value)
-		return encodeReceipt(s), err
+	"idempotency record": func(value []byte) ([]byte, error) {
+		s, err := decodeIdempotencyRecord(value)
+		return encodeIdempotencyRecord(s), err
 	},
 	"expiry":  func(value []byte) ([]byte, error) { return encodeExpiry(), decodeExpiry(value) },
 	"posting": func(value []byte) ([]byte, error) { return encodePosting(), decodePosting(value) },
@@ -140,15 +140,15 @@ var decoders = map[string]func(value []byte) (again []byte, err error){
 
 // samples has a valid value for each decoder.
 var samples = map[string][]byte{
-	"point":   encodePoint(PointRow{Slot: 7, Payload: []byte(`{"a":1}`)}),
-	"slot":    encodeSlot(SlotRow{ID: uuid, Version: 9}),
-	"vector":  encodeVector([]float32{1, 2, float32(math.NaN())}),
-	"change":  encodeChange([]uint32{1, 2, 3}),
-	"applied": encodeApplied(Applied{Index: 1, Time: 2}),
-	"receipt": encodeReceipt(Receipt{Time: 1, Fingerprint: 2, Result: []byte("result")}),
-	"expiry":  encodeExpiry(),
-	"posting": encodePosting(),
-	"meta":    encodeMeta([]byte("blob")),
+	"point":              encodePoint(PointRow{Slot: 7, Payload: []byte(`{"a":1}`)}),
+	"slot":               encodeSlot(SlotRow{ID: uuid, Version: 9}),
+	"vector":             encodeVector(nil, []float32{1, 2, float32(math.NaN())}),
+	"change":             encodeChange([]uint32{1, 2, 3}),
+	"applied":            encodeApplied(Applied{Index: 1, Time: 2}),
+	"idempotency record": encodeIdempotencyRecord(IdempotencyRecord{Time: 1, Fingerprint: 2, Result: []byte("result")}),
+	"expiry":             encodeExpiry(),
+	"posting":            encodePosting(),
+	"meta":               encodeMeta([]byte("blob")),
 }
 
 // TestDamagedValues checks that every decoder detects every flipped bit and every truncation.
@@ -192,7 +192,7 @@ func TestDamagedValues(t *testing.T) {
 	f("change", make([]byte, 5))
 	f("applied", make([]byte, 15))
 	f("applied", make([]byte, 17))
-	f("receipt", make([]byte, 15))
+	f("idempotency record", make([]byte, 15))
 	f("expiry", make([]byte, 1))
 	f("posting", make([]byte, 1))
 }
@@ -216,7 +216,7 @@ func FuzzDecodeValue(f *testing.F) {
 }
 
 func FuzzParseKey(f *testing.F) {
-	for _, key := range [][]byte{appliedKey(1), receiptKey(1, key16), expiryKey(1, 2, key16), metaKey("x"),
+	for _, key := range [][]byte{appliedKey(1), idempotencyKey(1, key16), expiryKey(1, 2, key16), metaKey("x"),
 		pointKey(1, number), pointKey(1, uuid), slotKey(1, 2), vectorKey(VectorSet{1, 3}, 2), postingKey(1, 2, "term", 3), changeKey(1, 2)} {
 		f.Add(key)
 	}
@@ -239,10 +239,10 @@ func unparse(k parsedKey) []byte {
 	switch {
 	case k.kind == kindApplied:
 		return appliedKey(k.group)
-	case k.kind == kindReceipt:
-		return receiptKey(k.group, k.receipt)
+	case k.kind == kindIdempotency:
+		return idempotencyKey(k.group, k.idempotency)
 	case k.kind == kindExpiry:
-		return expiryKey(k.group, k.time, k.receipt)
+		return expiryKey(k.group, k.time, k.idempotency)
 	case k.kind == kindMeta:
 		return metaKey(k.name)
 	case k.kind == kindTable:
@@ -276,8 +276,8 @@ func TestDecodedSlicesAreFull(t *testing.T) {
 	if err != nil || cap(row.Payload) != len(row.Payload) {
 		t.Errorf("payload of %d bytes has room for %d: %v", len(row.Payload), cap(row.Payload), err)
 	}
-	receipt, err := decodeReceipt(samples["receipt"])
-	if err != nil || cap(receipt.Result) != len(receipt.Result) {
-		t.Errorf("result of %d bytes has room for %d: %v", len(receipt.Result), cap(receipt.Result), err)
+	record, err := decodeIdempotencyRecord(samples["idempotency record"])
+	if err != nil || cap(record.Result) != len(record.Result) {
+		t.Errorf("result of %d bytes has room for %d: %v", len(record.Result), cap(record.Result), err)
 	}
 }

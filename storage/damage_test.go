@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -25,9 +25,9 @@ func TestFlippedByteInLog(t *testing.T) {
 		b := s.NewBatch()
 		for j := range uint64(each) {
 			n := i*each + j
-			b.PutPoint(1, vectord.NumberID(n), storage.PointRow{Slot: uint32(n), Vectors: []uint16{0},
+			b.PutPoint(1, api.NumberID(n), storage.PointRow{Slot: uint32(n), Vectors: []uint16{0},
 				Payload: fmt.Appendf(nil, `{"n":%d,"pad":%q}`, n, strings.Repeat("x", 60))})
-			b.PutSlot(1, uint32(n), storage.SlotRow{Version: i + 1, Vectors: []uint16{0}, ID: vectord.NumberID(n)})
+			b.PutSlot(1, uint32(n), storage.SlotRow{Version: i + 1, Vectors: []uint16{0}, ID: api.NumberID(n)})
 			b.PutVector(storage.VectorSet{Shard: 1}, uint32(n), []float32{float32(n), 1})
 		}
 		b.SetApplied(0, storage.Applied{Index: i + 1})
@@ -91,7 +91,7 @@ func TestStartOnFullDisk(t *testing.T) {
 	o := storage.Options{FS: fs, Dir: "data", Logger: quiet}
 	closeStore(t, open(t, o))
 	fs.SetAvailable(1 << 20)
-	if s, err := storage.Open(o); vectord.KindOf(err) != vectord.KindNoSpace ||
+	if s, err := storage.Open(o); api.KindOf(err) != api.KindNoSpace ||
 		!strings.Contains(err.Error(), "1 MiB left") {
 		t.Errorf("Open returned %v, %v", s, err)
 	}
@@ -113,7 +113,7 @@ func TestSalvageDamagedTables(t *testing.T) {
 		s := open(t, options)
 		b := s.NewBatch()
 		for n := 0; n < points; n += step {
-			id := vectord.NumberID(uint64(n))
+			id := api.NumberID(uint64(n))
 			b.PutPoint(1, id, storage.PointRow{Slot: uint32(n), Vectors: []uint16{0}, Payload: fmt.Appendf(nil, `{"version":%d}`, version)})
 			b.PutSlot(1, uint32(n), storage.SlotRow{Version: version, Vectors: []uint16{0}, ID: id})
 			vector := make([]float32, 32)
@@ -214,7 +214,7 @@ func TestVerifyStopsAtDamagedBlock(t *testing.T) {
 	o := storage.Options{FS: storagetest.NewCrashFS(nil), Dir: "data", Logger: quiet}
 	path := writeTable(t, o, func(b *storage.Batch) {
 		for n := range uint32(2000) {
-			id := vectord.NumberID(uint64(n))
+			id := api.NumberID(uint64(n))
 			b.PutPoint(1, id, storage.PointRow{Slot: n, Vectors: []uint16{0}})
 			b.PutSlot(1, n, storage.SlotRow{Version: 1, Vectors: []uint16{0}, ID: id})
 			b.PutVector(storage.VectorSet{Shard: 1}, n, []float32{float32(n), 1})

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"log"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -18,9 +18,9 @@ func Example() {
 	}
 	batch := store.NewBatch()
 	vectors := []uint16{0}
-	batch.PutPoint(0, vectord.NumberID(7), storage.PointRow{Slot: 0, Vectors: vectors,
+	batch.PutPoint(0, api.NumberID(7), storage.PointRow{Slot: 0, Vectors: vectors,
 		Payload: []byte(`{"city":"Berlin"}`)})
-	batch.PutSlot(0, 0, storage.SlotRow{ID: vectord.NumberID(7), Version: 1, Vectors: vectors})
+	batch.PutSlot(0, 0, storage.SlotRow{ID: api.NumberID(7), Version: 1, Vectors: vectors})
 	batch.PutVector(storage.VectorSet{}, 0, []float32{0.6, 0.8})
 	batch.SetApplied(0, storage.Applied{Index: 1})
 	durable, err := batch.Commit()
@@ -35,7 +35,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	point, found, err := after.Point(0, vectord.NumberID(7))
+	point, found, err := after.Point(0, api.NumberID(7))
 	fmt.Println(found, string(point.Payload), err)
 	// Output: true {"city":"Berlin"} <nil>
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -249,7 +249,7 @@ func BenchmarkImport(b *testing.B) {
 	batch := from.NewBatch()
 	v := make([]float32, 384)
 	for i := range uint32(1000) {
-		id := vectord.NumberID(uint64(i))
+		id := api.NumberID(uint64(i))
 		batch.PutPoint(1, id, storage.PointRow{Slot: i, Vectors: []uint16{0}})
 		batch.PutSlot(1, i, storage.SlotRow{ID: id, Vectors: []uint16{0}})
 		batch.PutVector(storage.VectorSet{Shard: 1}, i, v)

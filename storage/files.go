@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/vectord/vectord/internal/fsync"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 // Derived files, such as checkpoints of indexes, are in the index folder of the data directory.
@@ -33,7 +33,7 @@ func (s *Store) WriteFile(name string, write func(io.Writer) error) error {
 	if err := s.checkFile(name); err != nil {
 		return err
 	}
-	if err := s.replaceFile(s.path(indexDir), name, write); err != nil {
+	if err := s.writeFile(s.path(indexDir), name, write); err != nil {
 		return fmt.Errorf("write file %q: %w", name, err)
 	}
 	return nil
@@ -67,7 +67,7 @@ func (s *Store) RemoveFile(name string) error {
 		return nil
 	}
 	if err == nil {
-		err = fsync.Dir(s.fs, s.path(indexDir))
+		err = durable.SyncDir(s.fs, s.path(indexDir))
 	}
 	if err != nil {
 		return fmt.Errorf("remove file %q: %w", name, err)
@@ -94,6 +94,9 @@ func (s *Store) checkFile(name string) error {
 	if s.readOnly {
 		return fmt.Errorf("file %q: the data directory is open for reading only", name)
 	}
+	if err := s.failure(); err != nil { // the file could be ahead of the rows on the disk
+		return fmt.Errorf("file %q: %w", name, err)
+	}
 	return checkFileName(name)
 }
 
@@ -112,7 +115,7 @@ func checkFileName(name string) error {
 // prepareFiles creates the index folder and removes temporary files of interrupted writes.
 func (s *Store) prepareFiles() error {
 	dir := s.path(indexDir)
-	if err := fsync.MakeDir(s.fs, dir); err != nil {
+	if err := durable.MakeDir(s.fs, dir); err != nil {
 		return fmt.Errorf("create folder %q: %w", dir, err)
 	}
 	for _, dir := range []string{s.dir, dir} {
@@ -132,43 +135,20 @@ func (s *Store) prepareFiles() error {
 	return nil
 }
 
-// replaceFile writes dir/name atomically: it writes and syncs a temporary file, renames it, and
-// syncs the folder.
-func (s *Store) replaceFile(dir, name string, write func(io.Writer) error) error {
+// writeFile replaces dir/name atomically. It leaves the last bytes of the disk to the logs, and
+// syncs in small steps.
+func (s *Store) writeFile(dir, name string, write func(io.Writer) error) error {
 	temp := s.fs.PathJoin(dir, fmt.Sprintf("%s%d-%s", tempPrefix, s.tempFiles.Add(1), name))
-	err := s.createFile(temp, write)
-	if err == nil {
-		err = s.fs.Rename(temp, s.fs.PathJoin(dir, name))
-	}
-	if err != nil {
-		if removeErr := s.fs.Remove(temp); !errors.Is(removeErr, fs.ErrNotExist) {
-			err = errors.Join(err, removeErr)
+	err := durable.ReplaceFile(s.fs, s.fs.PathJoin(dir, name), temp, func(f durable.File) error {
+		f = vfs.NewSyncingFile(s.db.Sparing(f), vfs.SyncingFileOptions{BytesPerSync: fileSyncBytes})
+		buffer := bufio.NewWriterSize(f, fileBuffer)
+		if err := write(buffer); err != nil {
+			return err
 		}
-		return err
-	}
-	if err := fsync.Dir(s.fs, dir); err != nil {
+		return buffer.Flush()
+	})
+	if err != nil {
 		return err
 	}
 	return s.failure()
-}
-
-// createFile writes and syncs a new file.
-func (s *Store) createFile(path string, write func(io.Writer) error) error {
-	file, err := s.fs.Create(path, vfs.WriteCategoryUnspecified)
-	if err != nil {
-		return err
-	}
-	file = vfs.NewSyncingFile(s.db.Sparing(file), vfs.SyncingFileOptions{BytesPerSync: fileSyncBytes})
-	buffer := bufio.NewWriterSize(file, fileBuffer)
-	err = write(buffer)
-	if err == nil {
-		err = buffer.Flush()
-	}
-	if err == nil {
-		err = file.Sync()
-	}
-	if closeErr := file.Close(); err == nil {
-		err = closeErr
-	}
-	return err
 }

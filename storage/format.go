@@ -72,7 +72,7 @@ func (s *Store) writeFormat() error {
 	if !empty {
 		return fmt.Errorf("data directory %q is %w: it holds a database but no %s file", s.dir, ErrDamaged, formatFile)
 	}
-	err = s.replaceFile(s.dir, formatFile, func(w io.Writer) error {
+	err = s.writeFile(s.dir, formatFile, func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, "%s%d\n", formatPrefix, formatVersion)
 		return err
 	})

@@ -8,8 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/synced"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 // Garbage is the disk space of rows that were deleted or overwritten. Pebble frees it as a side
@@ -33,7 +33,7 @@ const (
 
 	// With less than tightBytes of free space, the store drops its logs whenever they have grown by
 	// tightLogBytes. Then flushes and the next start need little room.
-	tightBytes    = 3 * vectord.DiskReserve
+	tightBytes    = 3 * api.DiskReserve
 	tightLogBytes = 8 << 20
 
 	// rowOverhead is about what a row and its tombstone take besides key and value.
@@ -177,7 +177,7 @@ func (s *Store) Reclaim(ctx context.Context, release func(context.Context) error
 	if err != nil {
 		return fmt.Errorf("drop the logs: %w", err)
 	}
-	due := s.dueRegions(ok && free < vectord.DiskReserve)
+	due := s.dueRegions(ok && free < api.DiskReserve)
 	if len(due) == 0 {
 		return nil
 	}
@@ -217,7 +217,7 @@ func (s *Store) reclaimLogs(ctx context.Context, tight bool, release func(contex
 
 func regionKeys(prefix string) pebble.KeyRange {
 	if prefix == "" {
-		return synced.AllKeys
+		return durable.AllKeys
 	}
 	return pebble.KeyRange{Start: []byte(prefix), End: prefixEnd([]byte(prefix))}
 }

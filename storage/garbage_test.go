@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -20,14 +20,15 @@ import (
 type rowBench struct {
 	*testing.T
 	*storage.Store
-	disk   storage.FS
-	random *rand.ChaCha8
+	disk          storage.FS
+	random        *rand.ChaCha8
+	memTableBytes int64
 }
 
 const benchRowBytes = 16 << 10
 
 func newRowBench(t *testing.T, capacity uint64) *rowBench {
-	b := &rowBench{T: t, disk: storagetest.SmallDisk(capacity), random: rand.NewChaCha8([32]byte{})}
+	b := &rowBench{T: t, disk: storagetest.SmallDisk(capacity), random: rand.NewChaCha8([32]byte{}), memTableBytes: 4 << 20}
 	b.open()
 	t.Cleanup(func() { b.must(b.Close()) })
 	return b
@@ -35,7 +36,7 @@ func newRowBench(t *testing.T, capacity uint64) *rowBench {
 
 func (b *rowBench) open() {
 	var err error
-	b.Store, err = storage.Open(storage.Options{Dir: "/data", FS: b.disk, MemTableBytes: 4 << 20, Logger: slog.New(slog.DiscardHandler)})
+	b.Store, err = storage.Open(storage.Options{Dir: "/data", FS: b.disk, MemTableBytes: b.memTableBytes, Logger: slog.New(slog.DiscardHandler)})
 	b.must(err)
 }
 
@@ -144,7 +145,7 @@ func TestStartWithOldLogs(t *testing.T) {
 	b.must(b.Close())
 	b.must(b.disk.Rename("/other", "/first"))
 	b.fillDisk(1 << 20)
-	if _, err := storage.Open(storage.Options{Dir: "/data", FS: b.disk}); vectord.KindOf(err) != vectord.KindNoSpace {
+	if _, err := storage.Open(storage.Options{Dir: "/data", FS: b.disk}); api.KindOf(err) != api.KindNoSpace {
 		t.Errorf("a start without room: %v", err)
 	}
 	b.must(b.disk.Remove("/other"))
@@ -157,11 +158,12 @@ func TestReclaimAfterRestart(t *testing.T) {
 		b := newRowBench(t, 1<<40)
 		b.put(0, 1280)
 		b.must(b.Compact(t.Context()))
-		b.remove(0, 1280, 2)
+		b.remove(0, 1280, 3)
 		b.must(b.Close())
+		b.memTableBytes = 8 << 20 // more than the garbage, so that Pebble leaves it alone
 		b.open()
-		if b.wait(time.Minute); b.mib() > 10 {
-			t.Errorf("%d MiB, want 10", b.mib())
+		if releases := b.wait(time.Minute); releases != 1 || b.mib() > 13 {
+			t.Errorf("%d MiB after %d compactions, want 13", b.mib(), releases)
 		}
 	})
 }

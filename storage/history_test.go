@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -60,31 +60,31 @@ func commit(t *testing.T, s *storage.Store, fill func(b *storage.Batch)) {
 
 // There are only a few different keys, so that random operations often hit the same ones.
 const (
-	shards      = 2
-	groups      = 2
-	receiptKeys = 6
-	pointIDs    = 24
+	shards          = 2
+	groups          = 2
+	idempotencyKeys = 6
+	pointIDs        = 24
 )
 
-func someID(n int) vectord.PointID {
+func someID(n int) api.PointID {
 	if n%3 == 0 {
-		return vectord.UUIDID([16]byte{byte(n), 15: 0xff})
+		return api.UUIDID([16]byte{byte(n), 15: 0xff})
 	}
-	return vectord.NumberID(uint64(n) << (n % 5 * 14))
+	return api.NumberID(uint64(n) << (n % 5 * 14))
 }
 
 func someKey(n int) [16]byte { return [16]byte{0: byte(n), 15: byte(n)} }
 
 // model is the expected content of a store, as plain maps.
 type model struct {
-	shards   [shards]modelShard
-	applied  [groups]storage.Applied
-	receipts [groups]map[int]storage.Receipt
-	meta     map[string]string
+	shards  [shards]modelShard
+	applied [groups]storage.Applied
+	records [groups]map[int]storage.IdempotencyRecord
+	meta    map[string]string
 }
 
 type modelShard struct {
-	points  map[vectord.PointID]storage.PointRow
+	points  map[api.PointID]storage.PointRow
 	slots   map[uint32]storage.SlotRow
 	vectors map[uint32][]float32
 	// postings has the postings of occupied slots. The key is their field, term and slot as text.
@@ -98,14 +98,14 @@ func newModel() *model {
 	for i := range m.shards {
 		m.shards[i].drop()
 	}
-	for i := range m.receipts {
-		m.receipts[i] = map[int]storage.Receipt{}
+	for i := range m.records {
+		m.records[i] = map[int]storage.IdempotencyRecord{}
 	}
 	return m
 }
 
 func (s *modelShard) drop() {
-	s.points = map[vectord.PointID]storage.PointRow{}
+	s.points = map[api.PointID]storage.PointRow{}
 	s.slots = map[uint32]storage.SlotRow{}
 	s.vectors = map[uint32][]float32{}
 	s.postings = map[string]posting{}
@@ -216,19 +216,19 @@ func (m *model) step(rng *rand.Rand, index uint64) func(b *storage.Batch) {
 	m.applied[group] = storage.Applied{Index: index, Time: now}
 	do(func(b *storage.Batch) { b.SetApplied(uint32(group), storage.Applied{Index: index, Time: now}) })
 	if rng.IntN(3) == 0 {
-		key := rng.IntN(receiptKeys)
-		receipt := storage.Receipt{Time: now, Fingerprint: rng.Uint64(), Result: fmt.Appendf(nil, "result %d", index)}
-		m.receipts[group][key] = receipt
-		do(func(b *storage.Batch) { b.PutReceipt(uint32(group), someKey(key), receipt) })
+		key := rng.IntN(idempotencyKeys)
+		record := storage.IdempotencyRecord{Time: now, Fingerprint: rng.Uint64(), Result: fmt.Appendf(nil, "result %d", index)}
+		m.records[group][key] = record
+		do(func(b *storage.Batch) { b.PutIdempotencyRecord(uint32(group), someKey(key), record) })
 	}
 	if rng.IntN(6) == 0 {
 		before := now - int64(rng.IntN(200))
-		n := len(m.receipts[group])
-		maps.DeleteFunc(m.receipts[group], func(_ int, s storage.Receipt) bool { return s.Time < before })
-		n -= len(m.receipts[group])
+		n := len(m.records[group])
+		maps.DeleteFunc(m.records[group], func(_ int, s storage.IdempotencyRecord) bool { return s.Time < before })
+		n -= len(m.records[group])
 		do(func(b *storage.Batch) {
-			if got, err := b.ExpireReceipts(uint32(group), before, receiptKeys); err != nil || got != n {
-				panic(fmt.Sprintf("expired %d receipts, want %d: %v", got, n, err))
+			if got, err := b.ExpireIdempotencyRecords(uint32(group), before, idempotencyKeys); err != nil || got != n {
+				panic(fmt.Sprintf("expired %d idempotency records, want %d: %v", got, n, err))
 			}
 		})
 	}
@@ -255,7 +255,7 @@ func (m *model) String() string {
 	var w strings.Builder
 	for shard := range m.shards {
 		s := &m.shards[shard]
-		for _, id := range slices.SortedFunc(maps.Keys(s.points), vectord.PointID.Compare) {
+		for _, id := range slices.SortedFunc(maps.Keys(s.points), api.PointID.Compare) {
 			writePoint(&w, uint32(shard), id, s.points[id])
 		}
 		for _, slot := range slices.Sorted(maps.Keys(s.slots)) {
@@ -275,8 +275,8 @@ func (m *model) String() string {
 	}
 	for group, a := range m.applied {
 		fmt.Fprintf(&w, "applied %d %v\n", group, a)
-		for _, key := range slices.Sorted(maps.Keys(m.receipts[group])) {
-			fmt.Fprintf(&w, "receipt %d/%d %v\n", group, key, m.receipts[group][key])
+		for _, key := range slices.Sorted(maps.Keys(m.records[group])) {
+			fmt.Fprintf(&w, "idempotency record %d/%d %v\n", group, key, m.records[group][key])
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.meta)) {
@@ -285,7 +285,7 @@ func (m *model) String() string {
 	return w.String()
 }
 
-func writePoint(w io.Writer, shard uint32, id vectord.PointID, row storage.PointRow) {
+func writePoint(w io.Writer, shard uint32, id api.PointID, row storage.PointRow) {
 	fmt.Fprintf(w, "point %d/%s %d %s %v\n", shard, id, row.Slot, row.Payload, row.Payload == nil)
 }
 
@@ -293,7 +293,7 @@ func writePoint(w io.Writer, shard uint32, id vectord.PointID, row storage.Point
 func dump(r storage.Reader) (string, error) {
 	var w bytes.Buffer
 	for shard := range uint32(shards) {
-		err := r.ScanPoints(shard, nil, func(id vectord.PointID, row storage.PointRow) (bool, error) {
+		err := r.ScanPoints(shard, nil, func(id api.PointID, row storage.PointRow) (bool, error) {
 			writePoint(&w, shard, id, row)
 			return true, nil
 		})
@@ -337,13 +337,13 @@ func dump(r storage.Reader) (string, error) {
 			return "", err
 		}
 		fmt.Fprintf(&w, "applied %d %v\n", group, a)
-		for key := range receiptKeys {
-			receipt, ok, err := r.Receipt(group, someKey(key))
+		for key := range idempotencyKeys {
+			record, ok, err := r.IdempotencyRecord(group, someKey(key))
 			if err != nil {
 				return "", err
 			}
 			if ok {
-				fmt.Fprintf(&w, "receipt %d/%d %v\n", group, key, receipt)
+				fmt.Fprintf(&w, "idempotency record %d/%d %v\n", group, key, record)
 			}
 		}
 	}

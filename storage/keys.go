@@ -4,18 +4,18 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Every key begins with a byte for its kind. Numbers in keys are big-endian, so that keys sort like
 // the numbers.
 const (
-	kindApplied = 'a' // group → index and time of the last applied entry
-	kindShard   = 'd' // shard, one of the sub-kinds below, …; one range deletion drops a whole shard
-	kindExpiry  = 'e' // group, time, receipt key → nothing; lists the receipts by age
-	kindMeta    = 'm' // name → a value of the catalog
-	kindReceipt = 's' // group, receipt key → receipt
-	kindTable   = 't' // table, key → a row of the scheduler, which defines its contents
+	kindApplied     = 'a' // group → index and time of the last applied entry
+	kindShard       = 'd' // shard, one of the sub-kinds below, …; one range deletion drops a whole shard
+	kindExpiry      = 'e' // group, time, idempotency key → nothing; lists the records by age
+	kindMeta        = 'm' // name → a value of the catalog
+	kindIdempotency = 's' // group, idempotency key → idempotency record
+	kindTable       = 't' // table, key → a row of the scheduler, which defines its contents
 
 	subChange  = 'c' // log index → slots that the entry changed
 	subPosting = 'f' // field number, term, slot → nothing; the slot's payload has the term at that field
@@ -26,11 +26,11 @@ const (
 
 // Sizes of keys and their parts, in bytes.
 const (
-	receiptKeySize = 1 + 4 + 16     // kind, group, key
-	expiryKeySize  = 1 + 4 + 8 + 16 // kind, group, time, key
-	metaKeyMax     = 2048           // maximum length of a meta entry's name
-	tableKeyMax    = 8192           // maximum length of a row's key within its table
-	postingSizeMin = 2 + 1 + 4      // field, a term of one byte, slot
+	idempotencyKeySize = 1 + 4 + 16     // kind, group, key
+	expiryKeySize      = 1 + 4 + 8 + 16 // kind, group, time, key
+	metaKeyMax         = 2048           // maximum length of a meta entry's name
+	tableKeyMax        = 8192           // maximum length of a row's key within its table
+	postingSizeMin     = 2 + 1 + 4      // field, a term of one byte, slot
 )
 
 // TermBytesMax is the maximum length of a posting's term. The minimum is 1.
@@ -48,7 +48,7 @@ func shardPrefix(shard uint32, sub byte) []byte {
 	return append(key, sub)
 }
 
-func pointKey(shard uint32, id vectord.PointID) []byte {
+func pointKey(shard uint32, id api.PointID) []byte {
 	return id.AppendBinary(shardPrefix(shard, subPoint))
 }
 
@@ -87,16 +87,16 @@ func postingKey(shard uint32, field uint16, term string, slot uint32) []byte {
 
 func appliedKey(group uint32) []byte { return kindPrefix(kindApplied, group) }
 
-func receiptKey(group uint32, key [16]byte) []byte {
-	return append(kindPrefix(kindReceipt, group), key[:]...)
+func idempotencyKey(group uint32, key [16]byte) []byte {
+	return append(kindPrefix(kindIdempotency, group), key[:]...)
 }
 
 func expiryKey(group uint32, time int64, key [16]byte) []byte {
 	return append(expiryPrefix(group, time), key[:]...)
 }
 
-// expiryPrefix returns the prefix of the keys of all receipts with this time. Flipping the sign bit
-// makes negative times sort first.
+// expiryPrefix returns the prefix of the keys of all idempotency records with this time. Flipping
+// the sign bit makes negative times sort first.
 func expiryPrefix(group uint32, time int64) []byte {
 	return binary.BigEndian.AppendUint64(kindPrefix(kindExpiry, group), uint64(time)^1<<63)
 }
@@ -121,20 +121,20 @@ func prefixEnd(prefix []byte) []byte {
 
 // parsedKey contains the parts of a key. Which fields are set depends on kind and sub.
 type parsedKey struct {
-	kind, sub byte
-	shard     uint32
-	group     uint32
-	slot      uint32
-	field     uint16
-	term      []byte // shares the memory of the parsed key
-	number    uint16 // of the vector
-	index     uint64
-	time      int64
-	id        vectord.PointID
-	receipt   [16]byte
-	name      string
-	table     byte
-	tableKey  []byte // shares the memory of the parsed key
+	kind, sub   byte
+	shard       uint32
+	group       uint32
+	slot        uint32
+	field       uint16
+	term        []byte // shares the memory of the parsed key
+	number      uint16 // of the vector
+	index       uint64
+	time        int64
+	id          api.PointID
+	idempotency [16]byte
+	name        string
+	table       byte
+	tableKey    []byte // shares the memory of the parsed key
 }
 
 // parseKey splits a key into its parts. ok is false if the key is invalid.
@@ -164,16 +164,16 @@ func parseKey(key []byte) (k parsedKey, ok bool) {
 	case kindApplied:
 		k.group = number
 		return k, len(rest) == 0
-	case kindReceipt:
+	case kindIdempotency:
 		k.group = number
-		return k, len(rest) == copy(k.receipt[:], rest) && len(key) == receiptKeySize
+		return k, len(rest) == copy(k.idempotency[:], rest) && len(key) == idempotencyKeySize
 	case kindExpiry:
 		k.group = number
 		if len(key) != expiryKeySize {
 			return k, false
 		}
 		k.time = int64(binary.BigEndian.Uint64(rest) ^ 1<<63)
-		copy(k.receipt[:], rest[8:])
+		copy(k.idempotency[:], rest[8:])
 		return k, true
 	case kindShard:
 		k.shard = number
@@ -191,7 +191,7 @@ func (k *parsedKey) parseShard(rest []byte) bool {
 	switch k.sub {
 	case subPoint:
 		var err error
-		k.id, rest, err = vectord.DecodePointID(rest)
+		k.id, rest, err = api.DecodePointID(rest)
 		return err == nil && len(rest) == 0
 	case subVector:
 		if len(rest) != 2+4 {
@@ -227,10 +227,10 @@ func (k parsedKey) String() string {
 	switch {
 	case k.kind == kindApplied:
 		return fmt.Sprintf("applied index of group %d", k.group)
-	case k.kind == kindReceipt:
-		return fmt.Sprintf("receipt %x of group %d", k.receipt, k.group)
+	case k.kind == kindIdempotency:
+		return fmt.Sprintf("idempotency record %x of group %d", k.idempotency, k.group)
 	case k.kind == kindExpiry:
-		return fmt.Sprintf("expiry at %d of receipt %x of group %d", k.time, k.receipt, k.group)
+		return fmt.Sprintf("expiry at %d of idempotency record %x of group %d", k.time, k.idempotency, k.group)
 	case k.kind == kindMeta:
 		return fmt.Sprintf("meta entry %q", k.name)
 	case k.kind == kindTable:

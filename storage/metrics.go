@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/vectord/vectord/internal/synced"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 // Metrics contains statistics of the store. Counters start at 0 when the store is opened.
@@ -49,6 +49,17 @@ func (s *Store) Metrics() Metrics {
 		WriteStallTime:      stalled,
 		BackgroundErrors:    s.backgroundErrors.Load(),
 	}
+}
+
+// MallocBytes returns about how much memory the store uses outside the Go heap. In a program that
+// was built with cgo, that is the cache and the memtables. Otherwise it is 0.
+func (s *Store) MallocBytes() int64 {
+	if !withCgo {
+		return 0
+	}
+	m := s.db.Metrics()
+	// The cache counts neither its own entries nor the gaps that malloc leaves between blocks.
+	return m.BlockCache.Size*5/4 + int64(m.MemTable.Size+m.MemTable.ZombieSize)
 }
 
 // Disk returns how many bytes this process can still write to the disk, and the size of the disk.
@@ -120,7 +131,7 @@ func (s *Store) events() *pebble.EventListener {
 		WriteStallEnd: s.stalls.end,
 		CompactionEnd: s.garbage.compacted,
 	}
-	synced.WatchTables(l, s.tableDamaged)
+	durable.WatchTables(l, s.tableDamaged)
 	return l
 }
 
@@ -131,6 +142,6 @@ func (s *Store) tableDamaged(err error) {
 	s.logger.Error("a table is damaged", "err", err.Error()) // the text, without err's stack trace
 	if s.damaged != nil {
 		err = fmt.Errorf("%w: %w", ErrDamaged, err)
-		s.damaged(errors.Join(err, synced.Condemn(s.fs, s.path(pebbleDir), err.Error())))
+		s.damaged(errors.Join(err, durable.Condemn(s.fs, s.path(pebbleDir), err.Error())))
 	}
 }

@@ -1,15 +1,18 @@
 package storage
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/escapes"
+	"github.com/vectord/vectord/internal/logentry"
 )
 
 // Reader reads one state of the store. Store, Snapshot and Batch embed it. If a method says that an
@@ -47,7 +50,7 @@ func (r Reader) point(value []byte) (PointRow, error) {
 }
 
 // Point returns the row of a point, and whether the point exists. The caller owns the payload.
-func (r Reader) Point(shard uint32, id vectord.PointID) (row PointRow, ok bool, err error) {
+func (r Reader) Point(shard uint32, id api.PointID) (row PointRow, ok bool, err error) {
 	ok, err = r.get(pointKey(shard, id), func(value []byte) error {
 		row, err = r.point(value)
 		row.Payload = slices.Clone(row.Payload)
@@ -100,22 +103,26 @@ func (r Reader) ScanSparse(set VectorSet, fn func(slot uint32, indices []uint32,
 }
 
 // Vectors calls fn for each of the given slots that has a vector, in the given order. Ascending
-// slots are fastest. v is valid during fn. One iterator serves all slots, which makes rescoring
-// fast.
+// slots are fastest. v is valid during fn. All vectors come from the same state of the store.
 func (r Reader) Vectors(set VectorSet, slots []uint32, fn func(slot uint32, v []float32) error) (err error) {
 	if len(slots) == 0 {
 		return nil
 	}
-	prefix := set.prefix()
-	it, err := r.r.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
+	it, err := r.r.NewIter(nil)
 	if err != nil {
 		return fmt.Errorf("read %s: %w", set, err)
 	}
 	defer func() { err = closeIter(it, err) }()
-	var v []float32
+	v := vectorBuffers.Get().(*[]float32)
+	defer vectorBuffers.Put(v)
+	prefix := set.prefix()
 	for _, slot := range slots {
+		// Without bounds around the key, Pebble would try to reach it by stepping from the previous
+		// one, and read up to four blocks in vain.
+		end := append(binary.BigEndian.AppendUint32(prefix, slot), 0)
+		key := end[:len(end)-1]
+		it.SetBounds(key, end)
 		// Bloom filters contain whole keys, so the key is its own prefix.
-		key := vectorKey(set, slot)
 		if !it.SeekPrefixGE(key) {
 			if it.Error() != nil {
 				break
@@ -126,21 +133,23 @@ func (r Reader) Vectors(set VectorSet, slots []uint32, fn func(slot uint32, v []
 		if err != nil {
 			return fmt.Errorf("read %s: %w", keyText(key), err)
 		}
-		if v, err = decodeVector(v[:0], value); err != nil {
+		if *v, err = decodeVector((*v)[:0], value); err != nil {
 			return fmt.Errorf("read %s: %w", keyText(key), err)
 		}
-		if err := fn(slot, v); err != nil {
+		if err := fn(slot, *v); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+var vectorBuffers = sync.Pool{New: func() any { return new([]float32) }}
+
 // ScanPoints calls fn for the points of a shard in ascending order of ids, until fn returns false.
 // It starts with the first id that is not less than *from, or with the first point if from is nil.
 // row.Payload is valid during fn.
-func (r Reader) ScanPoints(shard uint32, from *vectord.PointID,
-	fn func(id vectord.PointID, row PointRow) (more bool, err error)) error {
+func (r Reader) ScanPoints(shard uint32, from *api.PointID,
+	fn func(id api.PointID, row PointRow) (more bool, err error)) error {
 	prefix := shardPrefix(shard, subPoint)
 	start := prefix
 	if from != nil {
@@ -235,10 +244,10 @@ func (r Reader) LastApplied() (last Applied, err error) {
 	return last, err
 }
 
-// Trail returns the values of the last SetTrail, or zeros if there were none.
-func (r Reader) Trail() (index uint64, t vectord.Trail, err error) {
-	_, err = r.get(trailKey, func(value []byte) error {
-		index, t, err = decodeTrail(value)
+// LogHash returns the values of the last SetLogHash, or zeros if there were none.
+func (r Reader) LogHash() (index uint64, t logentry.LogHash, err error) {
+	_, err = r.get(logHashKey, func(value []byte) error {
+		index, t, err = decodeLogHash(value)
 		return err
 	})
 	return index, t, err
@@ -256,29 +265,29 @@ func (r Reader) ScanApplied(fn func(group uint32, a Applied) error) error {
 	})
 }
 
-// Receipt returns the receipt that is stored under an idempotency key, and whether there is one.
-// The caller owns its Result.
-func (r Reader) Receipt(group uint32, key [16]byte) (receipt Receipt, ok bool, err error) {
-	ok, err = r.get(receiptKey(group, key), func(value []byte) error {
-		receipt, err = decodeReceipt(value)
-		receipt.Result = slices.Clone(receipt.Result)
+// IdempotencyRecord returns the record that is stored under an idempotency key, and whether there
+// is one. The caller owns its Result.
+func (r Reader) IdempotencyRecord(group uint32, key [16]byte) (record IdempotencyRecord, ok bool, err error) {
+	ok, err = r.get(idempotencyKey(group, key), func(value []byte) error {
+		record, err = decodeIdempotencyRecord(value)
+		record.Result = slices.Clone(record.Result)
 		return err
 	})
-	return receipt, ok, err
+	return record, ok, err
 }
 
-// ScanReceipts calls fn for the receipts of a group in ascending order of idempotency keys, until
-// fn returns false. It skips keys that are less than the given key. receipt.Result is valid during
-// fn.
-func (r Reader) ScanReceipts(group uint32, from [16]byte,
-	fn func(key [16]byte, receipt Receipt) (more bool, err error)) error {
-	return r.scan(receiptKey(group, from), prefixEnd(kindPrefix(kindReceipt, group)),
+// ScanIdempotencyRecords calls fn for the idempotency records of a group in ascending order of
+// idempotency keys, until fn returns false. It skips keys that are less than the given key.
+// record.Result is valid during fn.
+func (r Reader) ScanIdempotencyRecords(group uint32, from [16]byte,
+	fn func(key [16]byte, record IdempotencyRecord) (more bool, err error)) error {
+	return r.scan(idempotencyKey(group, from), prefixEnd(kindPrefix(kindIdempotency, group)),
 		func(k parsedKey, value []byte) (bool, error) {
-			receipt, err := decodeReceipt(value)
+			record, err := decodeIdempotencyRecord(value)
 			if err != nil {
 				return false, damaged(k, err)
 			}
-			return fn(k.receipt, receipt)
+			return fn(k.idempotency, record)
 		})
 }
 

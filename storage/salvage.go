@@ -10,7 +10,7 @@ import (
 // Salvaged tells what Salvage has copied and what was lost.
 type Salvaged struct {
 	Points    uint64
-	Rows      uint64 // rows of the catalog, the scheduler and receipts
+	Rows      uint64 // rows of the catalog, the scheduler and idempotency records
 	LostCount uint64
 	Lost      []string // descriptions of the first 100 losses
 }
@@ -113,12 +113,12 @@ func (v *salvager) row(key, value []byte) {
 	case k.kind == kindShard && k.sub == subSlot:
 		err = v.slot(k, value)
 	case k.kind == kindShard, k.kind == kindExpiry:
-		// Vectors are copied with their points, and expiries with their receipts. Postings and
-		// changes can be rebuilt.
-	case k.kind == kindReceipt:
-		var receipt Receipt
-		if receipt, err = decodeReceipt(value); err == nil {
-			v.batch.PutReceipt(k.group, k.receipt, receipt)
+		// Vectors are copied with their points, and expiries with their idempotency records.
+		// Postings and changes can be rebuilt.
+	case k.kind == kindIdempotency:
+		var record IdempotencyRecord
+		if record, err = decodeIdempotencyRecord(value); err == nil {
+			v.batch.PutIdempotencyRecord(k.group, k.idempotency, record)
 			v.report.Rows++
 		}
 	default:

@@ -1,8 +1,10 @@
 // Package storage keeps points, tasks and the applied index of a node in Pebble.
 //
+// This package is not stable: its API may change in any release.
+//
 // One Store serves all shards and replication groups of a node. It does not interpret indexes,
 // filters or commands. It maps keys to checksummed values, commits batches of them atomically, and
-// keeps derived files beside them. docs/FORMAT.md describes the bytes on disk.
+// keeps derived files beside them. docs/internals/format.md describes the bytes on disk.
 //
 // Reading. Store, Snapshot and Batch embed a Reader. A Store reads the latest state, a Snapshot a
 // frozen one, and a Batch the latest state plus its own writes. Any number of goroutines may read a
@@ -14,7 +16,7 @@
 //
 // Failing. After a failed fsync, the state of the disk is unknown: the kernel may drop the dirty
 // pages and report success the next time. So the first such error, for any file, calls
-// Options.Fatal, which ends the process. From then on, the store acknowledges no writes. Every
+// Options.Fatal, which ends a server. From then on, the store acknowledges no writes. Every
 // value has a checksum. If it does not match, the read returns an ErrDamaged that names the key.
 package storage
 
@@ -32,11 +34,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/fsync"
-	"github.com/vectord/vectord/internal/synced"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 // FS is the file system that a Store uses. Tests use one in memory that can simulate power cuts;
@@ -70,8 +72,8 @@ type Options struct {
 	Logger        *slog.Logger // nil: slog.Default()
 	// Fatal is called once, with the first error after which the store can no longer guarantee that
 	// data is durable: a failed fsync, or a failed write to the write-ahead log. The store may call
-	// Fatal on any goroutine. Fatal should not return. nil means: log the error and exit with
-	// status 1.
+	// Fatal on any goroutine. If Fatal returns, all later writes fail, and the store can be closed.
+	// nil means: log the error and exit with status 1.
 	Fatal func(error)
 	// TableDamaged is called when the store finds a damaged table. After that, the directory cannot
 	// be opened any more: Open fails with ErrDamaged. Set it only if the data can be restored from
@@ -84,15 +86,28 @@ const (
 	lockFile    = "LOCK"
 	pebbleDir   = "pebble"
 	indexDir    = "index"
-	bloomBits   = 10      // bits per key; about 1 % of lookups of absent keys still read a block
-	blockBytes  = 8 << 10 // small, because rescoring reads scattered vectors
-	memTables   = 4       // number of full memtables at which writes stall
-	l0Sublevels = 20      // number of sublevels at which writes stall
+	bloomBits   = 10 // bits per key; about 1 % of lookups of absent keys still read a block
+	memTables   = 4  // number of full memtables at which writes stall
+	l0Sublevels = 20 // number of sublevels at which writes stall
+	// A search reads scattered rows, and each costs a whole block. A block ends before the row that
+	// would take it beyond blockBytes, if it has blockPercentMin of them. So a long vector has a
+	// block of its own.
+	blockBytes      = 3 << 10
+	blockPercentMin = 50
+	indexBlockBytes = 4 << 10
 	// dropDelay is the maximum time until a flush frees the space of a dropped shard.
 	dropDelay = 10 * time.Second
-	// Tables grow from level to level, but a full disk must still have room to compact one of them.
-	tableBytesMin = 2 << 20
-	tableBytesMax = vectord.DiskReserve / 2
+
+	// Most tables of vectors keep the size with which they were flushed (see load.go).
+	flushedTableBytes = 16 << 20
+	// Pebble rewrites neighboring flushed tables together, instead of moving each, if they have
+	// less than 25 times the size of a table of the first sorted level. So these tables are small.
+	baseTableBytes = 1 << 20
+	// Below that, tables grow from level to level. But a full disk must still have room to compact
+	// one of them.
+	tableBytesMax = api.DiskReserve / 2
+	// openTablesMax tables have about 60 GB. A read of any other table must open it first.
+	openTablesMax = 4000
 )
 
 // Store is an open data directory. Any goroutine may call its methods, but none may be called after
@@ -100,9 +115,9 @@ const (
 type Store struct {
 	Reader // the latest state
 
-	db       *synced.DB
-	damages  []*synced.Damage // found in the logs, if Options.Damaged is set
-	options  *pebble.Options  // of db
+	db       *durable.DB
+	damages  []*durable.Damage // found in the logs, if Options.Damaged is set
+	options  *pebble.Options   // of db
 	fs       FS
 	dir      string
 	readOnly bool
@@ -115,6 +130,7 @@ type Store struct {
 	tempFiles        atomic.Uint64         // number of temporary files created so far, for unique names
 	stalls           stallClock
 	garbage          garbage
+	load             load
 	backgroundErrors atomic.Uint64
 	backgroundError  atomic.Int64 // time of the latest background error, in seconds since the Unix epoch
 }
@@ -140,7 +156,7 @@ func Open(o Options) (*Store, error) {
 			os.Exit(1)
 		}
 	}
-	s.fs = fsync.Watch(s.fs, s.fail)
+	s.fs = durable.WatchSyncs(s.fs, s.fail)
 	if err := s.open(o); err != nil {
 		if s.lock != nil {
 			err = errors.Join(err, s.lock.Close())
@@ -155,7 +171,7 @@ func (s *Store) open(o Options) (err error) {
 		if _, err := s.fs.Stat(s.dir); err != nil {
 			return fmt.Errorf("open data directory %q: %w", s.dir, err)
 		}
-	} else if err := fsync.MakeDir(s.fs, s.dir); err != nil {
+	} else if err := durable.MakeDir(s.fs, s.dir); err != nil {
 		return fmt.Errorf("create data directory %q: %w", s.dir, err)
 	}
 	if s.lock, err = s.fs.Lock(s.path(lockFile)); err != nil {
@@ -176,16 +192,20 @@ func (s *Store) open(o Options) (err error) {
 		return err
 	}
 	po := s.pebbleOptions(o)
+	failStop := &failStopFS{FS: s.fs, store: s}
+	if !s.readOnly {
+		po.FS = failStop
+	}
 	po.ErrorIfNotExists = exists
 	po.EnsureDefaults() // Pebble would set the defaults only in its own copy
 	s.options = po
 	if s.readOnly && o.Damaged {
-		s.db, s.damages, err = synced.OpenDamaged(s.path(pebbleDir), o.Scratch, po)
+		s.db, s.damages, err = durable.OpenDamaged(s.path(pebbleDir), o.Scratch, po)
 	} else {
-		s.db, err = synced.Open(s.path(pebbleDir), po)
+		s.db, err = durable.Open(s.path(pebbleDir), po)
 	}
-	if full := (*synced.NoRoom)(nil); errors.As(err, &full) {
-		return vectord.Errorf(vectord.KindNoSpace, "data directory %q: %v", s.dir, full)
+	if full := (*durable.NoRoom)(nil); errors.As(err, &full) {
+		return api.Errorf(api.KindNoSpace, "data directory %q: %v", s.dir, full)
 	}
 	if IsDamage(err) {
 		return fmt.Errorf("open database in data directory %q: %w: %w. Restore a backup, or copy what can be read with `vectord check --data-dir %s --salvage DIR`", s.dir, ErrDamaged, err, s.dir)
@@ -207,12 +227,13 @@ func (s *Store) open(o Options) (err error) {
 	if err != nil {
 		return errors.Join(err, s.db.Close())
 	}
+	failStop.opened.Store(true)
 	return nil
 }
 
 // IsDamage reports whether an error means that a file is missing or differs from what was written.
 func IsDamage(err error) bool {
-	damage := (*synced.Damage)(nil)
+	damage := (*durable.Damage)(nil)
 	return errors.Is(err, ErrDamaged) || errors.As(err, &damage) || pebble.IsCorruptionError(err) ||
 		errors.Is(err, pebble.ErrDBDoesNotExist) || errors.Is(err, fs.ErrNotExist)
 }
@@ -228,7 +249,8 @@ func (s *Store) pebbleOptions(o Options) *pebble.Options {
 		FS:                 s.fs,
 		ReadOnly:           s.readOnly,
 		FormatMajorVersion: pebble.FormatValueSeparation,
-		CacheSize:          o.CacheBytes,
+		CacheSize:          o.CacheBytes + 2*o.MemTableBytes, // Pebble subtracts its memtables
+		MaxOpenFiles:       openTablesMax,
 		MemTableSize:       uint64(o.MemTableBytes),
 
 		MemTableStopWritesThreshold: memTables,
@@ -238,15 +260,28 @@ func (s *Store) pebbleOptions(o Options) *pebble.Options {
 		FlushDelayDeleteRange:       dropDelay,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) },
 
-		Logger:        synced.Logger{Log: s.logger, Name: "pebble", Fatal: s.fail},
+		Logger:        durable.Logger{Log: s.logger, Name: "pebble", Fatal: s.fail},
 		EventListener: s.events(),
 	}
-	// Value separation stays off. docs/FORMAT.md has the measurements.
+	s.load.memTableBytes = int(o.MemTableBytes)
+	po.Experimental.SpanPolicyFunc = s.load.tableEnd
+	po.Experimental.MultiLevelCompactionHeuristic = pebble.NoMultiLevel{} // it rewrites tables that could move
+
+	// Blocks of an index are read far more often than they are written, and are a small part of a
+	// table.
+	compression := *sstable.FastestCompression
+	compression.OtherBlocks = sstable.NoCompression.OtherBlocks
 	for i := range po.Levels {
-		po.TargetFileSizes[i] = min(int64(tableBytesMin)<<i, tableBytesMax)
-		po.Levels[i].BlockSize = blockBytes
-		po.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBits)
+		po.TargetFileSizes[i] = min(int64(2*baseTableBytes)<<i, tableBytesMax)
+		po.Levels[i] = pebble.LevelOptions{
+			BlockSize:          blockBytes,
+			BlockSizeThreshold: blockPercentMin,
+			IndexBlockSize:     indexBlockBytes,
+			FilterPolicy:       bloom.FilterPolicy(bloomBits),
+			Compression:        func() *sstable.CompressionProfile { return &compression },
+		}
 	}
+	po.TargetFileSizes[0], po.TargetFileSizes[1] = flushedTableBytes, baseTableBytes
 	return po
 }
 
@@ -306,8 +341,7 @@ func (s *Store) fail(err error) {
 	}
 }
 
-// failure returns the error passed to fail, or nil. It matters only if Options.Fatal returns, as it
-// does in tests.
+// failure returns the error passed to fail, or nil. It matters only if Options.Fatal returns.
 func (s *Store) failure() error {
 	if err := s.failed.Load(); err != nil {
 		return fmt.Errorf("storage has failed: %w", *err)

@@ -19,7 +19,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -73,7 +73,7 @@ func TestModel(t *testing.T) {
 func TestEmptyStore(t *testing.T) {
 	s := open(t, storage.Options{FS: vfs.NewMem()})
 	defer closeStore(t, s)
-	id := vectord.NumberID(1)
+	id := api.NumberID(1)
 	if row, ok, err := s.Point(1, id); ok || err != nil || row.Payload != nil {
 		t.Errorf("Point = %v, %v, %v", row, ok, err)
 	}
@@ -86,8 +86,8 @@ func TestEmptyStore(t *testing.T) {
 	if a, err := s.LastApplied(); a != (storage.Applied{}) || err != nil {
 		t.Errorf("LastApplied = %v, %v", a, err)
 	}
-	if _, ok, err := s.Receipt(1, someKey(1)); ok || err != nil {
-		t.Errorf("Receipt = %v, %v", ok, err)
+	if _, ok, err := s.IdempotencyRecord(1, someKey(1)); ok || err != nil {
+		t.Errorf("IdempotencyRecord = %v, %v", ok, err)
 	}
 	checkVerify(t, s)
 }
@@ -97,8 +97,8 @@ func TestEmptyStore(t *testing.T) {
 func TestExtremes(t *testing.T) {
 	s := open(t, storage.Options{FS: vfs.NewMem()})
 	defer closeStore(t, s)
-	ids := []vectord.PointID{vectord.NumberID(0), vectord.NumberID(math.MaxUint64), vectord.UUIDID([16]byte{}),
-		vectord.UUIDID([16]byte{0: 0xff, 15: 0xff})}
+	ids := []api.PointID{api.NumberID(0), api.NumberID(math.MaxUint64), api.UUIDID([16]byte{}),
+		api.UUIDID([16]byte{0: 0xff, 15: 0xff})}
 	vector := []float32{0, float32(math.Copysign(0, -1)), math.MaxFloat32, math.SmallestNonzeroFloat32, -1}
 	all, numbers := []uint32{0, 1, math.MaxUint32}, []uint16{0, math.MaxUint16}
 	commit(t, s, func(b *storage.Batch) {
@@ -114,8 +114,8 @@ func TestExtremes(t *testing.T) {
 			b.AppendChange(n, 0, nil)
 			b.AppendChange(n, math.MaxUint64, all)
 			b.SetApplied(n, storage.Applied{Index: math.MaxUint64 - uint64(n), Time: int64(n)})
-			b.PutReceipt(n, someKey(0), storage.Receipt{Time: math.MinInt64})
-			b.PutReceipt(n, someKey(1), storage.Receipt{Time: math.MaxInt64})
+			b.PutIdempotencyRecord(n, someKey(0), storage.IdempotencyRecord{Time: math.MinInt64})
+			b.PutIdempotencyRecord(n, someKey(1), storage.IdempotencyRecord{Time: math.MaxInt64})
 		}
 	})
 	for _, n := range all {
@@ -155,15 +155,15 @@ func TestExtremes(t *testing.T) {
 	}
 	checkVerify(t, s)
 	commit(t, s, func(b *storage.Batch) {
-		if n, err := b.ExpireReceipts(0, math.MaxInt64, 10); n != 1 || err != nil {
-			t.Errorf("expired %d receipts, want the one of the least time: %v", n, err)
+		if n, err := b.ExpireIdempotencyRecords(0, math.MaxInt64, 10); n != 1 || err != nil {
+			t.Errorf("expired %d idempotency records, want the one of the least time: %v", n, err)
 		}
 		b.TrimChanges(0, math.MaxUint64)
 		b.DropShard(math.MaxUint32)
 	})
 	report, err := s.Verify(t.Context(), nil)
-	if err != nil || report.Points != 8 || report.Vectors != 16 || report.Changes != 2 || report.Receipts != 5 {
-		t.Errorf("after dropping a shard, trimming a feed and expiring a receipt: %+v, %v", report, err)
+	if err != nil || report.Points != 8 || report.Vectors != 16 || report.Changes != 2 || report.IdempotencyRecords != 5 {
+		t.Errorf("after dropping a shard, trimming a feed and expiring an idempotency record: %+v, %v", report, err)
 	}
 	checkVerify(t, s)
 }
@@ -174,10 +174,10 @@ func sameBits(a, b float32) bool { return math.Float32bits(a) == math.Float32bit
 func TestReadsAreCopies(t *testing.T) {
 	s := open(t, storage.Options{FS: vfs.NewMem()})
 	defer closeStore(t, s)
-	id := vectord.NumberID(1)
+	id := api.NumberID(1)
 	commit(t, s, func(b *storage.Batch) {
 		b.PutPoint(0, id, storage.PointRow{Payload: []byte("{}")})
-		b.PutReceipt(0, someKey(1), storage.Receipt{Result: []byte("result")})
+		b.PutIdempotencyRecord(0, someKey(1), storage.IdempotencyRecord{Result: []byte("result")})
 	})
 	for range 2 {
 		row, _, err := s.Point(0, id)
@@ -185,42 +185,42 @@ func TestReadsAreCopies(t *testing.T) {
 			t.Errorf("payload %q, %v", row.Payload, err)
 		}
 		clear(row.Payload)
-		receipt, _, err := s.Receipt(0, someKey(1))
-		if err != nil || string(receipt.Result) != "result" {
-			t.Errorf("result %q, %v", receipt.Result, err)
+		record, _, err := s.IdempotencyRecord(0, someKey(1))
+		if err != nil || string(record.Result) != "result" {
+			t.Errorf("result %q, %v", record.Result, err)
 		}
-		clear(receipt.Result)
+		clear(record.Result)
 	}
 }
 
-// TestExpireReceipts: receipts expire by age, oldest first, and only as many at a time as
-// requested. Using a receipt again makes it young again.
-func TestExpireReceipts(t *testing.T) {
+// TestIdempotencyRecordsExpireOldestFirst: idempotency records expire by age, oldest first, and
+// only as many at a time as requested. Using an idempotency record again makes it young again.
+func TestIdempotencyRecordsExpireOldestFirst(t *testing.T) {
 	s := open(t, storage.Options{FS: vfs.NewMem()})
 	defer closeStore(t, s)
 	commit(t, s, func(b *storage.Batch) {
 		for n := range 6 {
-			b.PutReceipt(0, someKey(n), storage.Receipt{Time: int64(50 - n*10)})
-			b.PutReceipt(1, someKey(n), storage.Receipt{Time: 0})
+			b.PutIdempotencyRecord(0, someKey(n), storage.IdempotencyRecord{Time: int64(50 - n*10)})
+			b.PutIdempotencyRecord(1, someKey(n), storage.IdempotencyRecord{Time: 0})
 		}
-		b.PutReceipt(0, someKey(5), storage.Receipt{Time: 60})
+		b.PutIdempotencyRecord(0, someKey(5), storage.IdempotencyRecord{Time: 60})
 	})
 	f := func(before int64, limit int, left ...int) {
 		t.Helper()
 		commit(t, s, func(b *storage.Batch) {
-			if _, err := b.ExpireReceipts(0, before, limit); err != nil {
+			if _, err := b.ExpireIdempotencyRecords(0, before, limit); err != nil {
 				t.Error(err)
 			}
 		})
 		var got []int
 		for n := range 6 {
-			if _, ok, err := s.Receipt(0, someKey(n)); err != nil {
+			if _, ok, err := s.IdempotencyRecord(0, someKey(n)); err != nil {
 				t.Error(err)
 			} else if ok {
 				got = append(got, n)
 			}
-			if _, ok, err := s.Receipt(1, someKey(n)); !ok || err != nil {
-				t.Errorf("receipt %d of another group is gone: %v", n, err)
+			if _, ok, err := s.IdempotencyRecord(1, someKey(n)); !ok || err != nil {
+				t.Errorf("idempotency record %d of another group is gone: %v", n, err)
 			}
 		}
 		if !slices.Equal(got, left) {
@@ -275,14 +275,14 @@ func TestScanPointsFromAndStop(t *testing.T) {
 	defer closeStore(t, s)
 	commit(t, s, func(b *storage.Batch) {
 		for n := range uint64(10) {
-			b.PutPoint(1, vectord.NumberID(n*10), storage.PointRow{Slot: uint32(n)})
+			b.PutPoint(1, api.NumberID(n*10), storage.PointRow{Slot: uint32(n)})
 		}
 	})
 	f := func(from uint64, limit int, want ...uint64) {
 		t.Helper()
 		var got []uint64
-		start := vectord.NumberID(from)
-		err := s.ScanPoints(1, &start, func(id vectord.PointID, _ storage.PointRow) (bool, error) {
+		start := api.NumberID(from)
+		err := s.ScanPoints(1, &start, func(id api.PointID, _ storage.PointRow) (bool, error) {
 			got = append(got, id.Number())
 			return len(got) < limit, nil
 		})

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 const (
@@ -19,15 +19,15 @@ const (
 
 // Report is the result of Verify.
 type Report struct {
-	Keys     uint64 // number of keys read
-	Points   uint64
-	Slots    uint64
-	Vectors  uint64
-	Postings uint64
-	Changes  uint64
-	Receipts uint64
-	Meta     uint64
-	Rows     uint64 // rows of the scheduler's tables
+	Keys               uint64 // number of keys read
+	Points             uint64
+	Slots              uint64
+	Vectors            uint64
+	Postings           uint64
+	Changes            uint64
+	IdempotencyRecords uint64
+	Meta               uint64
+	Rows               uint64 // rows of the scheduler's tables
 
 	ProblemCount uint64
 	Problems     []string // descriptions of the first 100 problems
@@ -41,7 +41,7 @@ func (r *Report) Add(other Report) {
 	r.Vectors += other.Vectors
 	r.Postings += other.Postings
 	r.Changes += other.Changes
-	r.Receipts += other.Receipts
+	r.IdempotencyRecords += other.IdempotencyRecords
 	r.Meta += other.Meta
 	r.Rows += other.Rows
 	r.ProblemCount += other.ProblemCount
@@ -49,9 +49,9 @@ func (r *Report) Add(other Report) {
 }
 
 // Verify reads every key in the store and verifies every checksum. It also checks that points,
-// slots and vectors refer to each other correctly, and likewise receipts and their expiries. It
-// continues after problems, and returns an error only if ctx ends or the store cannot be read at
-// all. progress, if not nil, is called now and then with the number of keys read so far.
+// slots and vectors refer to each other correctly, and likewise idempotency records and their
+// expiries. It continues after problems, and returns an error only if ctx ends or the store cannot
+// be read at all. progress, if not nil, is called now and then with the number of keys read so far.
 //
 // Derived files have their own checksums, which the code that owns them verifies. Reading the
 // rows also verifies Pebble's own checksums of their blocks. If the store is read-only, Verify also
@@ -152,14 +152,14 @@ func (v *verifier) checkEntry(k parsedKey, value []byte) error {
 		if err := decodeExpiry(value); err != nil {
 			return err
 		}
-		return v.expectReceipt(k)
-	case kindReceipt:
-		v.report.Receipts++
-		receipt, err := decodeReceipt(value)
+		return v.expectIdempotencyRecord(k)
+	case kindIdempotency:
+		v.report.IdempotencyRecords++
+		record, err := decodeIdempotencyRecord(value)
 		if err != nil {
 			return err
 		}
-		return v.expectKey(expiryKey(k.group, receipt.Time, k.receipt))
+		return v.expectKey(expiryKey(k.group, record.Time, k.idempotency))
 	}
 	switch k.sub {
 	case subPoint:
@@ -200,7 +200,7 @@ func (v *verifier) checkEntry(k parsedKey, value []byte) error {
 }
 
 // expectSlot returns an error unless the slot belongs to the point.
-func (v *verifier) expectSlot(shard, slot uint32, id vectord.PointID) error {
+func (v *verifier) expectSlot(shard, slot uint32, id api.PointID) error {
 	owner, ok, err := v.r.Slot(shard, slot)
 	switch {
 	case err != nil:
@@ -254,7 +254,7 @@ func (v *verifier) expectHolder(k parsedKey) error {
 	return nil
 }
 
-func (v *verifier) expectPoint(shard uint32, id vectord.PointID, slot uint32) error {
+func (v *verifier) expectPoint(shard uint32, id api.PointID, slot uint32) error {
 	row, ok, err := v.r.Point(shard, id)
 	switch {
 	case err != nil:
@@ -267,15 +267,15 @@ func (v *verifier) expectPoint(shard uint32, id vectord.PointID, slot uint32) er
 	return nil
 }
 
-func (v *verifier) expectReceipt(expiry parsedKey) error {
-	receipt, ok, err := v.r.Receipt(expiry.group, expiry.receipt)
+func (v *verifier) expectIdempotencyRecord(expiry parsedKey) error {
+	record, ok, err := v.r.IdempotencyRecord(expiry.group, expiry.idempotency)
 	switch {
 	case err != nil:
 		return err
 	case !ok:
-		return errors.New("the receipt does not exist")
-	case receipt.Time != expiry.time:
-		return fmt.Errorf("the receipt is of time %d", receipt.Time)
+		return errors.New("the idempotency record does not exist")
+	case record.Time != expiry.time:
+		return fmt.Errorf("the idempotency record is of time %d", record.Time)
 	}
 	return nil
 }

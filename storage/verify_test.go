@@ -7,13 +7,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // TestVerifyFinds checks that Verify finds and names each kind of damage, and that a scan stops
 // with an error at a damaged value.
 func TestVerifyFinds(t *testing.T) {
-	one, two, three := vectord.NumberID(1), vectord.NumberID(2), vectord.NumberID(3)
+	one, two, three := api.NumberID(1), api.NumberID(2), api.NumberID(3)
 	set := VectorSet{1, 3}
 	key := [16]byte{1}
 	f := func(name string, damage func(b *Batch), want string) {
@@ -32,7 +32,7 @@ func TestVerifyFinds(t *testing.T) {
 		b.PutSlot(1, 12, SlotRow{ID: three, Vectors: []uint16{3, 4}}) // 4 belongs to a vector name that was dropped
 		b.PutPoint(1, three, PointRow{Slot: 12, Vectors: []uint16{3, 4}})
 		b.AppendChange(1, 5, []uint32{10})
-		b.PutReceipt(0, key, Receipt{Time: 100})
+		b.PutIdempotencyRecord(0, key, IdempotencyRecord{Time: 100})
 		b.SetApplied(0, Applied{Index: 5})
 		b.PutMeta("collection", []byte("{}"))
 		damage(b)
@@ -80,10 +80,10 @@ func TestVerifyFinds(t *testing.T) {
 		"point 2 of shard 1: slot 10 belongs to point 1")
 	f("two slots for a point", func(b *Batch) { b.PutSlot(1, 11, SlotRow{ID: one}) },
 		"slot 11 of shard 1: point 1 is at slot 10")
-	f("receipt without expiry", func(b *Batch) { b.delete(expiryKey(0, 100, key)) }, "receipt 01")
-	f("expiry without receipt", func(b *Batch) { b.delete(receiptKey(0, key)) }, "the receipt does not exist")
+	f("idempotency record without expiry", func(b *Batch) { b.delete(expiryKey(0, 100, key)) }, "idempotency record 01")
+	f("expiry without idempotency record", func(b *Batch) { b.delete(idempotencyKey(0, key)) }, "the idempotency record does not exist")
 	f("expiry of another time", func(b *Batch) { b.set(expiryKey(0, 99, key), encodeExpiry()) },
-		"the receipt is of time 100")
+		"the idempotency record is of time 100")
 	f("unknown kind", func(b *Batch) { b.set([]byte("zebra"), encodeExpiry()) }, "unknown key 7a 65")
 	f("unknown sub-kind", func(b *Batch) { b.set(shardPrefix(1, 'x'), encodeExpiry()) }, "unknown key")
 	f("damaged point", flip(pointKey(1, one)), "point 1 of shard 1: damaged")
@@ -92,8 +92,8 @@ func TestVerifyFinds(t *testing.T) {
 		`posting of slot 10, field 7 and term "term" of shard 1: damaged`)
 	f("damaged vector", flip(vectorKey(set, 10)), "vector 3 at slot 10 of shard 1: damaged")
 	f("damaged change", flip(changeKey(1, 5)), "change 5 of shard 1: damaged")
-	f("damaged receipt", flip(receiptKey(0, key)), "of group 0: damaged")
-	f("damaged expiry", flip(expiryKey(0, 100, key)), "expiry at 100 of receipt")
+	f("damaged idempotency record", flip(idempotencyKey(0, key)), "of group 0: damaged")
+	f("damaged expiry", flip(expiryKey(0, 100, key)), "expiry at 100 of idempotency record")
 	f("damaged applied index", flip(appliedKey(0)), "applied index of group 0: damaged")
 	f("damaged meta entry", flip(metaKey("collection")), `meta entry "collection": damaged`)
 	f("many", func(b *Batch) {

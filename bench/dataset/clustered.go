@@ -4,7 +4,7 @@ import (
 	"io"
 	"math/rand/v2"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // clusterPoints is the approximate number of vectors per center.
@@ -35,9 +35,9 @@ func NewClustered(seed uint64, n, dim int) *Clustered {
 }
 
 // Next implements Reader.
-func (c *Clustered) Next() (vectord.Point, error) {
+func (c *Clustered) Next() (api.Point, error) {
 	if c.left == 0 {
-		return vectord.Point{}, io.EOF
+		return api.Point{}, io.EOF
 	}
 	c.left--
 	center := c.centers[c.rng.IntN(len(c.centers))]
@@ -45,5 +45,5 @@ func (c *Clustered) Next() (vectord.Point, error) {
 		c.vector[i] = center[i] + float32(c.rng.NormFloat64())
 	}
 	c.row++
-	return vectord.Point{ID: vectord.NumberID(c.row - 1), Vectors: vectord.Unnamed(c.vector)}, nil
+	return api.Point{ID: api.NumberID(c.row - 1), Vectors: api.Unnamed(c.vector)}, nil
 }

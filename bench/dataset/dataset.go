@@ -17,7 +17,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Reader returns the points of a data set in order.
@@ -25,7 +25,7 @@ type Reader interface {
 	// Next returns the next point. Its vector and payload are valid until the next call. If the
 	// format has no IDs, the ID is the number of the row, starting at 0. After the last point, Next
 	// returns io.EOF. Other errors contain the row, starting at 0, or the line, starting at 1.
-	Next() (vectord.Point, error)
+	Next() (api.Point, error)
 }
 
 // Options are the options of a reader. The zero value contains the defaults.
@@ -152,19 +152,19 @@ type rowReader struct {
 }
 
 // Next implements Reader.
-func (r *rowReader) Next() (vectord.Point, error) {
+func (r *rowReader) Next() (api.Point, error) {
 	if r.next == r.end {
-		return vectord.Point{}, io.EOF
+		return api.Point{}, io.EOF
 	}
 	row := r.next
 	r.next++
-	return vectord.Point{ID: vectord.NumberID(uint64(row)), Vectors: vectord.Unnamed(r.vectors.At(row))}, nil
+	return api.Point{ID: api.NumberID(uint64(row)), Vectors: api.Unnamed(r.vectors.At(row))}, nil
 }
 
-// Normalize normalises all vectors with vectord.Normalize.
+// Normalize normalises all vectors with api.Normalize.
 func (v *Vectors) Normalize() {
 	for i := range v.Len() {
-		vectord.Normalize(v.At(i))
+		api.Normalize(v.At(i))
 	}
 }
 
@@ -223,8 +223,8 @@ func checkFinite(v []float32) error {
 }
 
 func checkDim(dim int64) error {
-	if dim < 1 || dim > vectord.MaxDimension {
-		return fmt.Errorf("dimension %d invalid, must be from 1 to %d", dim, vectord.MaxDimension)
+	if dim < 1 || dim > api.MaxDimension {
+		return fmt.Errorf("dimension %d invalid, must be from 1 to %d", dim, api.MaxDimension)
 	}
 	return nil
 }

@@ -14,11 +14,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // readAll returns copies of all points in r.
-func readAll(r Reader) (points []vectord.Point, err error) {
+func readAll(r Reader) (points []api.Point, err error) {
 	for {
 		p, err := r.Next()
 		if err == io.EOF {
@@ -27,15 +27,15 @@ func readAll(r Reader) (points []vectord.Point, err error) {
 		if err != nil {
 			return points, err
 		}
-		p.Vectors = vectord.Unnamed(append([]float32(nil), p.Vectors.Unnamed()...))
+		p.Vectors = api.Unnamed(append([]float32(nil), p.Vectors.Unnamed()...))
 		p.Payload = bytes.Clone(p.Payload)
 		points = append(points, p)
 	}
 }
 
-func numbered(vectors ...[]float32) (points []vectord.Point) {
+func numbered(vectors ...[]float32) (points []api.Point) {
 	for i, v := range vectors {
-		points = append(points, vectord.Point{ID: vectord.NumberID(uint64(i)), Vectors: vectord.Unnamed(v)})
+		points = append(points, api.Point{ID: api.NumberID(uint64(i)), Vectors: api.Unnamed(v)})
 	}
 	return points
 }
@@ -43,7 +43,7 @@ func numbered(vectors ...[]float32) (points []vectord.Point) {
 func TestRoundTrips(t *testing.T) {
 	vectors := [][]float32{{1, -2, 0.1}, {math.MaxFloat32, math.SmallestNonzeroFloat32, -0}, {3, 4, 5}}
 	points := numbered(vectors...)
-	f := func(name string, file []byte, want []vectord.Point) {
+	f := func(name string, file []byte, want []api.Point) {
 		t.Helper()
 		r, err := NewReader(name, bytes.NewReader(file), Options{})
 		if err != nil {
@@ -60,7 +60,7 @@ func TestRoundTrips(t *testing.T) {
 		t.Errorf("the npy header has %d bytes, not a multiple of 64", len(npy))
 	}
 	withPayload := numbered(vectors...)
-	withPayload[1].ID = vectord.UUIDID([16]byte{1})
+	withPayload[1].ID = api.UUIDID([16]byte{1})
 	withPayload[1].Payload = []byte(`{"word": "king", "n": 1.0}`)
 	for i, v := range vectors {
 		fvecs = AppendFVec(fvecs, v)
@@ -212,13 +212,13 @@ func TestRefused(t *testing.T) {
 }
 
 func TestJSONLIDs(t *testing.T) {
-	f := func(file string, o Options, want ...vectord.PointID) {
+	f := func(file string, o Options, want ...api.PointID) {
 		t.Helper()
 		points, err := readAll(NewJSONLReader(strings.NewReader(file), o))
 		if err != nil {
 			t.Errorf("%s: %v", file, err)
 		}
-		var got []vectord.PointID
+		var got []api.PointID
 		for _, p := range points {
 			got = append(got, p.ID)
 		}
@@ -226,30 +226,30 @@ func TestJSONLIDs(t *testing.T) {
 			t.Errorf("%s: ids %v, want %v", file, got, want)
 		}
 	}
-	f(`{"id":18446744073709551615,"vector":[1],"payload":null}`, Options{}, vectord.NumberID(math.MaxUint64))
-	f(`{"key":5,"vector":[1]}`, Options{IDField: "key"}, vectord.NumberID(5))
+	f(`{"id":18446744073709551615,"vector":[1],"payload":null}`, Options{}, api.NumberID(math.MaxUint64))
+	f(`{"key":5,"vector":[1]}`, Options{IDField: "key"}, api.NumberID(5))
 	f("{\"vector\":[1]}\n\n{\"id\":\"doc-1\",\"vector\":[1]}", Options{NumberRows: true},
-		vectord.NumberID(0), vectord.NumberID(1))
+		api.NumberID(0), api.NumberID(1))
 }
 
 // TestJSONLForms reads points in all forms that the API accepts or returns.
 func TestJSONLForms(t *testing.T) {
-	f := func(line string, want vectord.Point) {
+	f := func(line string, want api.Point) {
 		t.Helper()
 		got, err := NewJSONLReader(strings.NewReader(line), Options{}).Next()
-		want.ID = vectord.NumberID(1)
+		want.ID = api.NumberID(1)
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, %v, want %+v", line, got, err, want)
 		}
 	}
-	rows := vectord.Vector{Kind: vectord.MultiVector, Values: []float32{1, 2, 3, 4}, Rows: 2}
-	f(`{"id":1,"vector":[1],"version":7,"score":0.5,"order_value":3,"shard_key":null}`, vectord.Point{Vectors: vectord.Unnamed([]float32{1})})
-	f(`{"id":1,"vector":{}}`, vectord.Point{Vectors: vectord.Vectors{}})
-	f(`{"id":1,"vector": [ [1,2], [3,4]]}`, vectord.Point{Vectors: vectord.Vectors{{Vector: rows}}})
-	f(`{"id":1,"vector":{"b":[[1,2],[3,4]],"a":{"indices":[9,3],"values":[1,2]}}}`, vectord.Point{Vectors: vectord.Vectors{
-		{Name: "a", Vector: vectord.Sparse([]uint32{3, 9}, []float32{2, 1})}, {Name: "b", Vector: rows}}})
-	f(`{"id":1,"vector":{},"expires_at":"2100-01-01T00:00:00.5Z"}`, vectord.Point{Vectors: vectord.Vectors{}, Expires: 4102444800500})
-	f(`{"id":1,"vector":{},"expires_at":4102444800500}`, vectord.Point{Vectors: vectord.Vectors{}, Expires: 4102444800500})
+	rows := api.Vector{Kind: api.MultiVector, Values: []float32{1, 2, 3, 4}, Rows: 2}
+	f(`{"id":1,"vector":[1],"version":7,"score":0.5,"order_value":3,"shard_key":null}`, api.Point{Vectors: api.Unnamed([]float32{1})})
+	f(`{"id":1,"vector":{}}`, api.Point{Vectors: api.Vectors{}})
+	f(`{"id":1,"vector": [ [1,2], [3,4]]}`, api.Point{Vectors: api.Vectors{{Vector: rows}}})
+	f(`{"id":1,"vector":{"b":[[1,2],[3,4]],"a":{"indices":[9,3],"values":[1,2]}}}`, api.Point{Vectors: api.Vectors{
+		{Name: "a", Vector: api.Sparse([]uint32{3, 9}, []float32{2, 1})}, {Name: "b", Vector: rows}}})
+	f(`{"id":1,"vector":{},"expires_at":"2100-01-01T00:00:00.5Z"}`, api.Point{Vectors: api.Vectors{}, Expires: 4102444800500})
+	f(`{"id":1,"vector":{},"expires_at":4102444800500}`, api.Point{Vectors: api.Vectors{}, Expires: 4102444800500})
 }
 
 // BenchmarkJSONL reads plain vectors.
@@ -258,7 +258,7 @@ func BenchmarkJSONL(b *testing.B) {
 	for i := range vector {
 		vector[i] = 1 / float32(i+3)
 	}
-	line := AppendJSONLine(nil, vectord.Point{ID: vectord.NumberID(1), Vectors: vectord.Unnamed(vector), Payload: []byte(`{"a":1}`)})
+	line := AppendJSONLine(nil, api.Point{ID: api.NumberID(1), Vectors: api.Unnamed(vector), Payload: []byte(`{"a":1}`)})
 	file := bytes.Repeat(line, 1000)
 	b.SetBytes(int64(len(file)))
 	b.ReportAllocs()
@@ -359,7 +359,7 @@ func fuzzReader(f *testing.F, name string) {
 			if err != nil {
 				return
 			}
-			if len(p.Vectors.Unnamed()) == 0 || len(p.Vectors.Unnamed()) > vectord.MaxDimension {
+			if len(p.Vectors.Unnamed()) == 0 || len(p.Vectors.Unnamed()) > api.MaxDimension {
 				t.Fatalf("a vector of %d components", len(p.Vectors.Unnamed()))
 			}
 			if err := checkFinite(p.Vectors.Unnamed()); err != nil {

@@ -8,14 +8,14 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/rest"
 )
 
 // LineBytesMax limits the length of a JSON line. It is enough for the largest payload and for all
 // vectors that fit into one request.
-const LineBytesMax = vectord.MaxPayloadBytes + 32<<20
+const LineBytesMax = api.MaxPayloadBytes + 32<<20
 
 // JSONLReader reads points from JSON lines: {"id": 7, "vector": [0.1, …], "payload": {…}}. The
 // vectors may have all forms of the API, and "expires_at" is optional. So the reader understands
@@ -41,7 +41,7 @@ func NewJSONLReader(r io.Reader, o Options) *JSONLReader {
 }
 
 // Next implements Reader.
-func (j *JSONLReader) Next() (vectord.Point, error) {
+func (j *JSONLReader) Next() (api.Point, error) {
 	for j.lines.Scan() {
 		j.line++
 		line := bytes.TrimSpace(j.lines.Bytes())
@@ -50,27 +50,27 @@ func (j *JSONLReader) Next() (vectord.Point, error) {
 		}
 		p, err := j.parse(line)
 		if err != nil {
-			return vectord.Point{}, fmt.Errorf("line %d: %w", j.line, err)
+			return api.Point{}, fmt.Errorf("line %d: %w", j.line, err)
 		}
 		j.row++
 		return p, nil
 	}
 	switch err := j.lines.Err(); {
 	case errors.Is(err, bufio.ErrTooLong):
-		return vectord.Point{}, fmt.Errorf("line %d: longer than the limit of %d bytes", j.line+1, LineBytesMax)
+		return api.Point{}, fmt.Errorf("line %d: longer than the limit of %d bytes", j.line+1, LineBytesMax)
 	case err != nil:
-		return vectord.Point{}, fmt.Errorf("line %d: %w", j.line+1, err)
+		return api.Point{}, fmt.Errorf("line %d: %w", j.line+1, err)
 	}
-	return vectord.Point{}, io.EOF
+	return api.Point{}, io.EOF
 }
 
-func (j *JSONLReader) parse(line []byte) (p vectord.Point, err error) {
+func (j *JSONLReader) parse(line []byte) (p api.Point, err error) {
 	clear(j.fields)
 	if err := json.Unmarshal(line, &j.fields); err != nil {
 		return p, err
 	}
 	idGiven := false
-	p.ID = vectord.NumberID(j.row)
+	p.ID = api.NumberID(j.row)
 	for name, value := range j.fields {
 		switch name {
 		case j.options.IDField:
@@ -93,21 +93,21 @@ func (j *JSONLReader) parse(line []byte) (p vectord.Point, err error) {
 			err = fmt.Errorf("unknown field, expected %q, \"vector\", \"payload\" or \"expires_at\"", j.options.IDField)
 		}
 		if err != nil {
-			return vectord.Point{}, fmt.Errorf("%s: %w", name, err)
+			return api.Point{}, fmt.Errorf("%s: %w", name, err)
 		}
 	}
 	switch {
 	case !idGiven && !j.options.NumberRows:
-		return vectord.Point{}, fmt.Errorf("%s: missing", j.options.IDField)
+		return api.Point{}, fmt.Errorf("%s: missing", j.options.IDField)
 	case p.Vectors == nil:
-		return vectord.Point{}, errors.New("vector: missing or empty")
+		return api.Point{}, errors.New("vector: missing or empty")
 	}
 	return p, nil
 }
 
 // vectors parses the field "vector". It returns nil if the field is null or an empty array. A point
 // without vectors has an empty object there.
-func (j *JSONLReader) vectors(field []byte) (vectord.Vectors, error) {
+func (j *JSONLReader) vectors(field []byte) (api.Vectors, error) {
 	if inner := bytes.TrimLeft(field[1:], " \t\r\n"); field[0] == '{' || bytes.HasPrefix(inner, []byte("[")) {
 		return rest.ReadVectors(field)
 	}
@@ -123,10 +123,10 @@ func (j *JSONLReader) vectors(field []byte) (vectord.Vectors, error) {
 	if err := checkFinite(j.vector); err != nil {
 		return nil, err
 	}
-	return vectord.Unnamed(j.vector), checkDim(int64(len(j.vector)))
+	return api.Unnamed(j.vector), checkDim(int64(len(j.vector)))
 }
 
 // AppendJSONLine appends p as a JSON line.
-func AppendJSONLine(dst []byte, p vectord.Point) []byte {
+func AppendJSONLine(dst []byte, p api.Point) []byte {
 	return append(client.AppendPoint(dst, p), '\n')
 }

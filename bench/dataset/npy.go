@@ -10,7 +10,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+
+	"github.com/x448/float16"
 )
 
 const (
@@ -66,25 +68,25 @@ func NewNPYReader(r io.Reader) (*NPYReader, error) {
 
 // Next implements Reader. It returns an error if there is more data after the last row, because
 // then the header is wrong.
-func (n *NPYReader) Next() (vectord.Point, error) {
+func (n *NPYReader) Next() (api.Point, error) {
 	if n.row == n.rows {
 		if _, err := n.r.ReadByte(); err != io.EOF {
-			return vectord.Point{}, fmt.Errorf("there is more data after the %d rows of the npy header", n.rows)
+			return api.Point{}, fmt.Errorf("there is more data after the %d rows of the npy header", n.rows)
 		}
-		return vectord.Point{}, io.EOF
+		return api.Point{}, io.EOF
 	}
 	if err := readRow(n.r, n.buf, true); err != nil {
-		return vectord.Point{}, fmt.Errorf("row %d of %d: %w", n.row, n.rows, err)
+		return api.Point{}, fmt.Errorf("row %d of %d: %w", n.row, n.rows, err)
 	}
 	n.vector = n.vector[:0]
 	for b := n.buf; len(b) > 0; b = b[n.size:] {
 		n.vector = append(n.vector, n.decode(b))
 	}
 	if err := checkFinite(n.vector); err != nil {
-		return vectord.Point{}, fmt.Errorf("row %d: %w", n.row, err)
+		return api.Point{}, fmt.Errorf("row %d: %w", n.row, err)
 	}
 	n.row++
-	return vectord.Point{ID: vectord.NumberID(n.row - 1), Vectors: vectord.Unnamed(n.vector)}, nil
+	return api.Point{ID: api.NumberID(n.row - 1), Vectors: api.Unnamed(n.vector)}, nil
 }
 
 // readNPYHeader reads the whole header and returns its text.
@@ -270,7 +272,7 @@ func npyDecoder(descr string) (size int, decode func([]byte) float32, err error)
 	}
 	switch descr[1:] {
 	case "f2":
-		return 2, func(b []byte) float32 { return float16(order.Uint16(b)) }, nil
+		return 2, func(b []byte) float32 { return float16.Frombits(order.Uint16(b)).Float32() }, nil
 	case "f4":
 		return 4, func(b []byte) float32 { return math.Float32frombits(order.Uint32(b)) }, nil
 	case "f8":
@@ -293,20 +295,6 @@ func npyDecoder(descr string) (size int, decode func([]byte) float32, err error)
 		return 8, func(b []byte) float32 { return float32(order.Uint64(b)) }, nil
 	}
 	return 0, nil, unknown
-}
-
-// float16 converts an IEEE 754 half-precision number. It has 1 bit for the sign, 5 bits for the
-// exponent and 10 bits for the fraction.
-func float16(h uint16) float32 {
-	sign := uint32(h>>15) << 31
-	exponent, fraction := uint32(h>>10&0x1f), uint32(h&0x3ff)
-	switch exponent {
-	case 0: // zero and subnormal numbers: multiples of 2^-24, which are exact in float32
-		return math.Float32frombits(sign | math.Float32bits(float32(fraction)*0x1p-24))
-	case 0x1f: // infinite numbers and NaN
-		return math.Float32frombits(sign | 0x7f800000 | fraction<<13)
-	}
-	return math.Float32frombits(sign | (exponent+127-15)<<23 | fraction<<13)
 }
 
 // shorten shortens s for an error message.

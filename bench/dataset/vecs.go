@@ -9,7 +9,7 @@ import (
 	"math"
 	"os"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // In the vecs formats, a row consists of a little-endian int32, which is the number of values, and
@@ -67,10 +67,10 @@ func NewFVecsReader(r io.Reader) *FVecsReader {
 }
 
 // Next implements Reader.
-func (f *FVecsReader) Next() (vectord.Point, error) {
+func (f *FVecsReader) Next() (api.Point, error) {
 	b, err := f.rows.next()
 	if err != nil {
-		return vectord.Point{}, err
+		return api.Point{}, err
 	}
 	f.vector = f.vector[:0]
 	for ; len(b) > 0; b = b[4:] {
@@ -78,9 +78,9 @@ func (f *FVecsReader) Next() (vectord.Point, error) {
 	}
 	row := f.rows.row - 1
 	if err := checkFinite(f.vector); err != nil {
-		return vectord.Point{}, fmt.Errorf("row %d: %w", row, err)
+		return api.Point{}, fmt.Errorf("row %d: %w", row, err)
 	}
-	return vectord.Point{ID: vectord.NumberID(row), Vectors: vectord.Unnamed(f.vector)}, nil
+	return api.Point{ID: api.NumberID(row), Vectors: api.Unnamed(f.vector)}, nil
 }
 
 // ReadIVecs reads at most limit rows of ivecs, for example the true neighbors of queries.

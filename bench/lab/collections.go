@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
 )
 
@@ -29,10 +29,10 @@ type Collections struct {
 // CollectionsEngine contains the methods of a node that Collections uses.
 type CollectionsEngine interface {
 	Collections() []string
-	CreateCollection(ctx context.Context, name string, config vectord.CollectionConfig) error
+	CreateCollection(ctx context.Context, name string, config api.CollectionConfig) error
 	DeleteCollection(ctx context.Context, name string) (existed bool, err error)
-	Write(ctx context.Context, name string, ops []vectord.Operation,
-		o vectord.WriteOptions) ([]vectord.UpdateResult, error)
+	Write(ctx context.Context, name string, ops []api.Operation,
+		o api.WriteOptions) ([]api.UpdateResult, error)
 }
 
 // CollectionsReport is the result of Collections. Peak is the peak of the whole process. If the run
@@ -59,10 +59,10 @@ type CollectionsReport struct {
 
 // Run runs the benchmark. progress is called with each step.
 func (c *Collections) Run(ctx context.Context, progress func(step string)) (report CollectionsReport, err error) {
-	if c.Count < 1 || c.Dim < 1 || c.Dim > vectord.MaxDimension ||
+	if c.Count < 1 || c.Dim < 1 || c.Dim > api.MaxDimension ||
 		c.Cycles < 0 || c.Clients < 1 || c.Clients > bench.ThreadsMax {
 		return report, fmt.Errorf("%d collections of dimension %d, %d cycles, %d clients: collections must be 1 or more, the dimension from 1 to %d, cycles 0 or more, clients from 1 to %d",
-			c.Count, c.Dim, c.Cycles, c.Clients, vectord.MaxDimension, bench.ThreadsMax)
+			c.Count, c.Dim, c.Cycles, c.Clients, api.MaxDimension, bench.ThreadsMax)
 	}
 	progress("starting")
 	begin := time.Now()
@@ -124,7 +124,7 @@ func (c *Collections) create(ctx context.Context, db CollectionsEngine,
 			return nil
 		}
 		created.Add(1)
-		return db.CreateCollection(ctx, name, vectord.DefaultCollectionConfig(c.Dim, vectord.Cosine))
+		return db.CreateCollection(ctx, name, api.DefaultCollectionConfig(c.Dim, api.Cosine))
 	})
 	report.Created, report.CreateSeconds = int(created.Load()), time.Since(begin).Seconds()
 	return err
@@ -147,7 +147,7 @@ func (c *Collections) cycle(ctx context.Context, db CollectionsEngine,
 		return runtime.NumGoroutine(), len(entries), bytes, err
 	}
 	progress(fmt.Sprintf("creating and dropping %d collections", c.Cycles))
-	config := vectord.DefaultCollectionConfig(c.Dim, vectord.Cosine)
+	config := api.DefaultCollectionConfig(c.Dim, api.Cosine)
 	vector := make([]float32, c.Dim)
 	vector[0] = 1
 	var begin time.Time
@@ -162,10 +162,10 @@ func (c *Collections) cycle(ctx context.Context, db CollectionsEngine,
 		if err := db.CreateCollection(ctx, name, config); err != nil {
 			return err
 		}
-		point := vectord.Point{ID: vectord.NumberID(1),
-			Vectors: vectord.Vectors{{Vector: vectord.Dense(append([]float32(nil), vector...))}}}
-		if _, err := db.Write(ctx, name, []vectord.Operation{{Kind: vectord.OpUpsert, Points: []vectord.Point{point}}},
-			vectord.WriteOptions{}); err != nil {
+		point := api.Point{ID: api.NumberID(1),
+			Vectors: api.Vectors{{Vector: api.Dense(append([]float32(nil), vector...))}}}
+		if _, err := db.Write(ctx, name, []api.Operation{{Kind: api.OpUpsert, Points: []api.Point{point}}},
+			api.WriteOptions{}); err != nil {
 			return err
 		}
 		if _, err := db.DeleteCollection(ctx, name); err != nil {

@@ -1,4 +1,4 @@
-// Command lab runs the experiments of docs/lab that need no server: go run ./bench/lab --help
+// Command lab runs experiments that need no server: go run ./bench/lab --help
 // describes them. The benchmarks for users are in vectord bench.
 package main
 
@@ -19,7 +19,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/vectord/vectord/bench"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 )
 
 type cli struct {

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/bench/zoo"
 )
@@ -23,7 +23,7 @@ import (
 type Zoo struct {
 	Open    func() (ZooEngine, io.Closer, error) // opens an empty node; may be called concurrently
 	Kinds   *regexp.Regexp                       // names of the kinds to measure
-	Metrics []vectord.Distance
+	Metrics []api.Distance
 	Points  []int // numbers of points; each is measured separately; kinds with long vectors get fewer
 	Batch   int   // points per write
 	Deletes bool  // delete every third point, and then insert a third of the deleted ones again
@@ -31,11 +31,11 @@ type Zoo struct {
 
 // ZooEngine contains the methods of a node that Zoo uses.
 type ZooEngine interface {
-	CreateCollection(ctx context.Context, name string, config vectord.CollectionConfig) error
+	CreateCollection(ctx context.Context, name string, config api.CollectionConfig) error
 	DeleteCollection(ctx context.Context, name string) (existed bool, err error)
-	Write(ctx context.Context, name string, ops []vectord.Operation,
-		o vectord.WriteOptions) ([]vectord.UpdateResult, error)
-	CollectionInfo(name string) (vectord.CollectionInfo, error)
+	Write(ctx context.Context, name string, ops []api.Operation,
+		o api.WriteOptions) ([]api.UpdateResult, error)
+	CollectionInfo(name string) (api.CollectionInfo, error)
 	zoo.Searcher
 }
 
@@ -113,7 +113,7 @@ func (z *Zoo) Run(ctx context.Context, progress func(step string)) (report ZooRe
 // zooTask is a cell that is to be measured.
 type zooTask struct {
 	kind     zoo.Kind
-	distance vectord.Distance
+	distance api.Distance
 	cell     ZooCell
 	done     bool
 }
@@ -159,7 +159,7 @@ func (z *Zoo) measure(ctx context.Context, engine ZooEngine, t *zooTask) (err er
 	const name = "zoo"
 	kind, d, cell := &t.kind, t.distance, &t.cell
 	points := cell.Points
-	config := vectord.DefaultCollectionConfig(kind.Dim, d)
+	config := api.DefaultCollectionConfig(kind.Dim, d)
 	config.Optimizer.IndexingThreshold = zooThreshold
 	if err := engine.CreateCollection(ctx, name, config); err != nil {
 		return err
@@ -169,14 +169,14 @@ func (z *Zoo) measure(ctx context.Context, engine ZooEngine, t *zooTask) (err er
 		err = errors.Join(err, dropErr)
 	}()
 	base, asked := kind.Vectors(1, points, zooQueries)
-	write := func(op vectord.Operation) error {
-		_, err := engine.Write(ctx, name, []vectord.Operation{op}, vectord.WriteOptions{})
+	write := func(op api.Operation) error {
+		_, err := engine.Write(ctx, name, []api.Operation{op}, api.WriteOptions{})
 		return err
 	}
 	upsert := func(every int) error {
-		op := vectord.Operation{Kind: vectord.OpUpsert}
+		op := api.Operation{Kind: api.OpUpsert}
 		for i := 0; i < points; i += every {
-			op.Points = append(op.Points, vectord.Point{ID: vectord.NumberID(uint64(i)), Vectors: vectord.Unnamed(base.At(i))})
+			op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(i)), Vectors: api.Unnamed(base.At(i))})
 			if len(op.Points) == z.Batch || i+every >= points {
 				if err := write(op); err != nil {
 					return err
@@ -192,9 +192,9 @@ func (z *Zoo) measure(ctx context.Context, engine ZooEngine, t *zooTask) (err er
 	var deleted func(i int) bool
 	if z.Deletes {
 		deleted = func(i int) bool { return i%3 == 0 && i%9 != 0 }
-		op := vectord.Operation{Kind: vectord.OpDelete}
+		op := api.Operation{Kind: api.OpDelete}
 		for i := 0; i < points; i += 3 {
-			op.IDs = append(op.IDs, vectord.NumberID(uint64(i)))
+			op.IDs = append(op.IDs, api.NumberID(uint64(i)))
 		}
 		if err := errors.Join(write(op), upsert(9)); err != nil {
 			return err
@@ -209,20 +209,20 @@ func (z *Zoo) measure(ctx context.Context, engine ZooEngine, t *zooTask) (err er
 			if recall.Ratio != nil {
 				cell.Reported = *recall.Ratio
 			}
-			return info.Status == vectord.StatusGreen &&
+			return info.Status == api.StatusGreen &&
 				(!measured || recall.Ratio != nil || info.IndexedVectors < zooMeasuredMin), err
 		})
 	}
 	if err := settled(false); err != nil {
 		return err
 	}
-	if cell.Indexed, err = truth.Measure(ctx, engine, name, vectord.SearchParams{}); err != nil {
+	if cell.Indexed, err = truth.Measure(ctx, engine, name, api.SearchParams{}); err != nil {
 		return err
 	}
 	if err := settled(true); err != nil {
 		return err
 	}
-	cell.Settled, err = truth.Measure(ctx, engine, name, vectord.SearchParams{})
+	cell.Settled, err = truth.Measure(ctx, engine, name, api.SearchParams{})
 	return err
 }
 

@@ -2,7 +2,6 @@ package nodes
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 )
@@ -11,16 +10,17 @@ import (
 // of replication/pbft/ledger measures the same among members that may lie.
 func BenchmarkConsensus(b *testing.B) {
 	for _, delay := range []time.Duration{0, 10 * time.Millisecond} {
-		for _, clients := range []int{1, 64} {
-			b.Run(fmt.Sprintf("delay=%v,clients=%d", delay, clients), func(b *testing.B) {
-				c := Consensus{Dir: b.TempDir(), Nodes: 3, Clients: clients, Duration: 2 * time.Second, Delay: delay}
-				took, err := c.Run(b.Context())
+		for _, load := range []struct{ clients, batch int }{{1, 1}, {64, 1}, {16, 100}} {
+			b.Run(fmt.Sprintf("delay=%v,clients=%d,batch=%d", delay, load.clients, load.batch), func(b *testing.B) {
+				c := Consensus{Dir: b.TempDir(), Nodes: 3, Clients: load.clients, Batch: load.batch,
+					Duration: 2 * time.Second, Delay: delay}
+				report, err := c.Run(b.Context())
 				if err != nil {
 					b.Fatal(err)
 				}
-				slices.Sort(took)
-				b.ReportMetric(took[len(took)/2].Seconds()*1e3, "p50-ms")
-				b.ReportMetric(float64(len(took))/c.Duration.Seconds(), "writes/s")
+				b.ReportMetric(report.Latency.P50/1e3, "p50-ms")
+				b.ReportMetric(report.Rate, "writes/s")
+				b.ReportMetric(report.CPU, "cpu-µs/write")
 			})
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 )
 
@@ -48,8 +48,8 @@ type killsRun struct {
 	client *client.Client
 
 	mu           sync.Mutex // guards the fields below
-	acknowledged map[vectord.TaskID]bool
-	completed    map[vectord.TaskID]bool
+	acknowledged map[api.TaskID]bool
+	completed    map[api.TaskID]bool
 }
 
 // Run starts the server and runs the benchmark. It leaves the server running.
@@ -62,17 +62,17 @@ func (k *Kills) Run(ctx context.Context) (report KillsReport, err error) {
 	if err != nil {
 		return report, err
 	}
-	r := &killsRun{Kills: k, client: c, acknowledged: map[vectord.TaskID]bool{}, completed: map[vectord.TaskID]bool{}}
+	r := &killsRun{Kills: k, client: c, acknowledged: map[api.TaskID]bool{}, completed: map[api.TaskID]bool{}}
 	if _, err := r.start(ctx); err != nil {
 		return report, err
 	}
-	config := vectord.DefaultQueueConfig()
+	config := api.DefaultQueueConfig()
 	config.LeaseSeconds = 1 // a task whose lease was not answered comes back soon
 	if err := c.PutQueue(ctx, killsAgent, config); err != nil {
 		return report, err
 	}
-	if err := c.RegisterAgent(ctx, killsAgent, vectord.AgentConfig{Queues: []string{killsAgent},
-		Capacity: vectord.MaxAgentCapacity}); err != nil {
+	if err := c.RegisterAgent(ctx, killsAgent, api.AgentConfig{Queues: []string{killsAgent},
+		Capacity: api.MaxAgentCapacity}); err != nil {
 		return report, err
 	}
 	over, stop := context.WithCancel(ctx)
@@ -160,7 +160,7 @@ func (r *killsRun) await(ctx context.Context, done func() bool) error {
 
 // submit submits tasks until enough are acknowledged. Requests may fail while the server is down.
 func (r *killsRun) submit(ctx context.Context) {
-	tasks := make([]vectord.NewTask, killsBatch)
+	tasks := make([]api.NewTask, killsBatch)
 	for i := range tasks {
 		tasks[i].Payload = []byte(`"lorem ipsum"`)
 	}
@@ -183,14 +183,14 @@ func (r *killsRun) submit(ctx context.Context) {
 // work leases and completes tasks.
 func (r *killsRun) work(ctx context.Context) {
 	for ctx.Err() == nil {
-		held, err := r.client.Lease(ctx, vectord.LeaseRequest{AgentID: killsAgent, Queue: killsAgent, MaxTasks: killsBatch, WaitMS: 100})
+		held, err := r.client.Lease(ctx, api.LeaseRequest{AgentID: killsAgent, Queue: killsAgent, MaxTasks: killsBatch, WaitMS: 100})
 		if err != nil {
 			time.Sleep(time.Millisecond)
 			continue
 		}
 		for i := range held {
 			out, err := r.client.CallTask(ctx,
-				vectord.TaskCall{Kind: vectord.CallComplete, ID: held[i].ID, LeaseID: held[i].LeaseID, Result: []byte("1")})
+				api.TaskCall{Kind: api.CallComplete, ID: held[i].ID, LeaseID: held[i].LeaseID, Result: []byte("1")})
 			if err == nil && out.Err == nil {
 				r.mu.Lock()
 				r.completed[held[i].ID] = true
@@ -212,7 +212,7 @@ func (r *killsRun) lost(ctx context.Context) (n int, err error) {
 		if err != nil && client.StatusOf(err) != http.StatusNotFound {
 			return n, err
 		}
-		if err != nil || task.Status != vectord.TaskCompleted {
+		if err != nil || task.Status != api.TaskCompleted {
 			n++
 		}
 	}

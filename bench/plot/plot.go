@@ -1,4 +1,4 @@
-// Package plot draws the recall of searches against their speed.
+// Package plot draws the results of benchmarks as lines.
 package plot
 
 import (
@@ -11,6 +11,7 @@ import (
 	"image/png"
 	"io"
 	"math"
+	"strconv"
 
 	"golang.org/x/image/font"
 	"golang.org/x/image/font/gofont/goregular"
@@ -19,11 +20,10 @@ import (
 	"golang.org/x/image/vector"
 )
 
-// Point is one measurement of recall and speed.
+// Point is one measurement.
 type Point struct {
-	Recall float64
-	QPS    float64
-	Label  string // for example "ef 80"; only drawn if the plot has a single series
+	X, Y  float64
+	Label string // for example "ef 80"; only drawn if the plot has a single series
 }
 
 // Series contains the points of one engine. They are connected in the given order.
@@ -32,12 +32,23 @@ type Series struct {
 	Points []Point
 }
 
-// Plot is a diagram with the recall on the x axis and the queries per second on a logarithmic y
-// axis. This package draws it itself, because the chart libraries for Go bring code for fonts, PDF
-// and LaTeX with them.
+// Plot is a diagram with a line for each series. This package draws it itself, because the chart
+// libraries for Go bring code for fonts, PDF and LaTeX with them.
 type Plot struct {
 	Title  string
+	X, Y   Axis
 	Series []Series
+}
+
+// Axis describes an axis. Its range follows from the points.
+type Axis struct {
+	Label string
+	Log   bool // logarithmic; all values must be positive
+}
+
+// Recall returns a plot of the queries per second (Y) against their recall (X).
+func Recall(title string, series ...Series) *Plot {
+	return &Plot{Title: title, X: Axis{Label: "recall"}, Y: Axis{Label: "queries/s", Log: true}, Series: series}
 }
 
 // Sizes and margins of a plot, in pixels of the SVG image. A PNG image has plotScale times as many
@@ -49,7 +60,8 @@ const (
 	plotTicksMax           = 10
 	plotInnerW, plotInnerH = plotWidth - plotLeft - plotRight, plotHeight - plotTop - plotBottom
 	plotLegendLine         = 18
-	plotRecallSpanMin      = 0.01 // a single point, or equal ones, still get an axis
+	plotLegendWidth        = 280
+	plotSpanMin            = 0.01 // a single point, or equal ones, still get a linear axis
 	plotFontSize           = 12
 	plotLineWidth          = 2
 	plotDot                = 4 // radius; smaller if there are several series
@@ -123,7 +135,7 @@ func (p *Plot) draw(c canvas) error {
 		ink := plotColors[i%len(plotColors)]
 		line := make([]pixel, len(s.Points))
 		for j, point := range s.Points {
-			line[j] = pixel{axes.x(point.Recall), axes.y(point.QPS)}
+			line[j] = pixel{axes.x(point.X), axes.y(point.Y)}
 		}
 		c.line(line, plotLineWidth, ink)
 		for j, at := range line {
@@ -135,97 +147,124 @@ func (p *Plot) draw(c canvas) error {
 			c.text(pixel{at.x - 8, at.y + 16}, anchorEnd, s.Points[j].Label)
 		}
 	}
-	// The legend is in the corner of low recall and low speed, where there are no interesting
-	// curves.
 	if len(p.Series) > 1 {
-		y := float64(plotTop + plotInnerH - plotLegendLine*len(p.Series))
-		for i, s := range p.Series {
-			ink := plotColors[i%len(plotColors)]
-			at := y + float64(i)*plotLegendLine
-			c.line([]pixel{{plotLeft + 12, at}, {plotLeft + 36, at}}, plotLineWidth, ink)
-			c.dot(pixel{plotLeft + 24, at}, plotDot-1, ink)
-			c.text(pixel{plotLeft + 44, at + 4}, anchorStart, s.Name)
-		}
+		p.drawLegend(c)
 	}
 	return nil
 }
 
-// plotAxes are the ranges of the axes.
-type plotAxes struct {
-	low, high, step float64    // of the recall
-	decades         [2]float64 // of the queries per second
+// drawLegend draws the legend into the lower corner that the curves leave free: the right one if
+// they rise, and otherwise the left one.
+func (p *Plot) drawLegend(c canvas) {
+	x, y := float64(plotLeft), float64(plotTop+plotInnerH-plotLegendLine*len(p.Series))
+	if points := p.Series[0].Points; points[0].Y < points[len(points)-1].Y {
+		x += plotInnerW - plotLegendWidth
+	}
+	for i, s := range p.Series {
+		ink := plotColors[i%len(plotColors)]
+		at := y + float64(i)*plotLegendLine
+		c.line([]pixel{{x + 12, at}, {x + 36, at}}, plotLineWidth, ink)
+		c.dot(pixel{x + 24, at}, plotDot-1, ink)
+		c.text(pixel{x + 44, at + 4}, anchorStart, s.Name)
+	}
 }
 
-func (p *Plot) axes() (plotAxes, error) {
+// A ruler is an Axis with its ticks. The first and the last tick are its ends.
+type ruler struct {
+	Axis
+	ticks []float64
+}
+
+// newRuler returns a ruler with round ticks that covers all values. There must be at least one.
+func newRuler(a Axis, values []float64) (ruler, error) {
+	r := ruler{Axis: a}
 	low, high := math.Inf(1), math.Inf(-1)
-	slow, fast := math.Inf(1), math.Inf(-1)
-	for _, s := range p.Series {
-		if len(s.Points) == 0 {
-			return plotAxes{}, fmt.Errorf("plot: %q has no points", s.Name)
+	for _, v := range values {
+		if !(math.Abs(v) < math.MaxFloat32) || a.Log && v <= 0 {
+			return r, fmt.Errorf("plot: %v %s cannot be drawn", v, a.Label)
 		}
-		for _, point := range s.Points {
-			if !(point.QPS > 0 && point.QPS < math.MaxFloat64) || !(point.Recall >= 0 && point.Recall <= 1) {
-				return plotAxes{}, fmt.Errorf("plot: recall %v at %v queries/s cannot be drawn", point.Recall, point.QPS)
-			}
-			low, high = min(low, point.Recall), max(high, point.Recall)
-			slow, fast = min(slow, point.QPS), max(fast, point.QPS)
+		low, high = min(low, v), max(high, v)
+	}
+	if !a.Log {
+		step := roundStep(max(high-low, plotSpanMin))
+		first := math.Floor(low / step)
+		for i := range 1 + max(1, int(math.Ceil(high/step)-first)) {
+			r.ticks = append(r.ticks, (first+float64(i))*step)
 		}
+		return r, nil
 	}
-	if len(p.Series) == 0 {
-		return plotAxes{}, fmt.Errorf("plot: there is nothing to draw")
+	first := math.Floor(math.Log10(low))
+	last := max(math.Ceil(math.Log10(high)), first+1)
+	for decade := first; decade < last; decade++ {
+		power := math.Pow(10, decade)
+		r.ticks = append(r.ticks, power, 2*power, 5*power)
 	}
-	a := plotAxes{step: recallStep(max(high-low, plotRecallSpanMin))}
-	a.low = math.Floor(low/a.step) * a.step
-	a.high = max(math.Ceil(high/a.step)*a.step, a.low+a.step)
-	a.decades = [2]float64{math.Floor(math.Log10(slow)), math.Ceil(math.Log10(fast))}
-	if a.decades[0] == a.decades[1] {
-		a.decades[1]++
-	}
-	return a, nil
+	r.ticks = append(r.ticks, math.Pow(10, last))
+	return r, nil
 }
 
-func (a *plotAxes) x(recall float64) float64 {
-	return plotLeft + (recall-a.low)/(a.high-a.low)*plotInnerW
-}
-
-func (a *plotAxes) y(qps float64) float64 {
-	return plotTop + (a.decades[1]-math.Log10(qps))/(a.decades[1]-a.decades[0])*plotInnerH
-}
-
-func (a *plotAxes) draw(c canvas) {
-	c.text(pixel{plotLeft + plotInnerW/2, plotHeight - 16}, anchorMiddle, "recall")
-	c.text(pixel{plotLeft, plotTop - 10}, anchorEnd, "queries/s")
-	for i := range plotTicksMax + 2 {
-		recall := a.low + float64(i)*a.step
-		if recall > a.high+a.step/2 {
-			break
-		}
-		x := a.x(recall)
-		c.line([]pixel{{x, plotTop}, {x, plotTop + plotInnerH}}, 1, plotGrid)
-		c.text(pixel{x, plotTop + plotInnerH + 18}, anchorMiddle, fmt.Sprintf("%.4g", recall))
-	}
-	for decade := a.decades[0]; decade <= a.decades[1]; decade++ {
-		for _, mantissa := range [...]float64{1, 2, 5} {
-			qps := mantissa * math.Pow(10, decade)
-			if decade == a.decades[1] && mantissa > 1 {
-				break
-			}
-			y := a.y(qps)
-			c.line([]pixel{{plotLeft, y}, {plotLeft + plotInnerW, y}}, 1, plotGrid)
-			c.text(pixel{plotLeft - 6, y + 4}, anchorEnd, fmt.Sprintf("%.7g", qps))
-		}
-	}
-}
-
-// recallStep returns the smallest round distance between ticks that divides span into at most
+// roundStep returns the smallest round distance between ticks that divides span into at most
 // plotTicksMax parts.
-func recallStep(span float64) float64 {
+func roundStep(span float64) float64 {
 	for step := 0.001; ; step *= 10 {
 		for _, s := range [...]float64{step, 2 * step, 5 * step} {
 			if span/s <= plotTicksMax {
 				return s
 			}
 		}
+	}
+}
+
+// share returns where a value lies between the ends of the ruler, from 0 to 1.
+func (r *ruler) share(v float64) float64 {
+	low, high := r.ticks[0], r.ticks[len(r.ticks)-1]
+	if r.Log {
+		return math.Log(v/low) / math.Log(high/low)
+	}
+	return (v - low) / (high - low)
+}
+
+// plotAxes turns values into pixels.
+type plotAxes struct{ horizontal, vertical ruler }
+
+func (p *Plot) axes() (a plotAxes, err error) {
+	if len(p.Series) == 0 {
+		return a, fmt.Errorf("plot: there is nothing to draw")
+	}
+	var xs, ys []float64
+	for _, s := range p.Series {
+		if len(s.Points) == 0 {
+			return a, fmt.Errorf("plot: %q has no points", s.Name)
+		}
+		for _, point := range s.Points {
+			xs, ys = append(xs, point.X), append(ys, point.Y)
+		}
+	}
+	if a.horizontal, err = newRuler(p.X, xs); err != nil {
+		return a, err
+	}
+	a.vertical, err = newRuler(p.Y, ys)
+	return a, err
+}
+
+func (a *plotAxes) x(v float64) float64 { return plotLeft + a.horizontal.share(v)*plotInnerW }
+
+func (a *plotAxes) y(v float64) float64 { return plotTop + (1-a.vertical.share(v))*plotInnerH }
+
+func (a *plotAxes) draw(c canvas) {
+	// The precision of float32 hides the rounding errors of the ticks.
+	label := func(tick float64) string { return strconv.FormatFloat(tick, 'f', -1, 32) }
+	c.text(pixel{plotLeft + plotInnerW/2, plotHeight - 16}, anchorMiddle, a.horizontal.Label)
+	c.text(pixel{plotLeft, plotTop - 10}, anchorEnd, a.vertical.Label)
+	for _, tick := range a.horizontal.ticks {
+		x := a.x(tick)
+		c.line([]pixel{{x, plotTop}, {x, plotTop + plotInnerH}}, 1, plotGrid)
+		c.text(pixel{x, plotTop + plotInnerH + 18}, anchorMiddle, label(tick))
+	}
+	for _, tick := range a.vertical.ticks {
+		y := a.y(tick)
+		c.line([]pixel{{plotLeft, y}, {plotLeft + plotInnerW, y}}, 1, plotGrid)
+		c.text(pixel{plotLeft - 6, y + 4}, anchorEnd, label(tick))
 	}
 }
 

@@ -15,9 +15,11 @@ import (
 )
 
 func TestPlot(t *testing.T) {
+	logX := false
 	f := func(series ...Series) {
 		t.Helper()
-		plot := Plot{Title: `<words> & "more"`, Series: series}
+		plot := Recall(`<words> & "more"`, series...)
+		plot.X.Log = logX
 		var b strings.Builder
 		if err := plot.WriteSVG(&b); err != nil {
 			t.Fatal(err)
@@ -80,7 +82,7 @@ func TestPlot(t *testing.T) {
 		}
 		for i, s := range series {
 			last := s.Points[len(s.Points)-1]
-			x, y := int(plotScale*axes.x(last.Recall)), int(plotScale*axes.y(last.QPS))
+			x, y := int(plotScale*axes.x(last.X)), int(plotScale*axes.y(last.Y))
 			if got := drawn.At(x, y); got != color.Color(plotColors[i]) {
 				t.Errorf("series %d: color %v at (%d, %d), want %v", i, got, x, y, plotColors[i])
 			}
@@ -105,10 +107,12 @@ func TestPlot(t *testing.T) {
 	f(one(Point{0.7, 16565, "ef 10"}, Point{0.94, 5260, "ef 40"}, Point{0.9917, 1490, "ef 160"}))
 	f(Series{"a", []Point{{0.7, 16565, ""}, {0.7, 16565, ""}, {0.9, 5260, ""}}}, Series{"b", []Point{{0.8, 1000, ""}, {0.9, 2000, ""}}},
 		Series{"c", []Point{{1, 1500, ""}}})
+	logX = true
+	f(Series{"a", []Point{{1e5, 200, ""}, {1e7, 900, ""}}}, Series{"b", []Point{{1e5, 300, ""}, {1e6, 5200, ""}}})
 
 	refused := func(series ...Series) {
 		t.Helper()
-		plot := Plot{Series: series}
+		plot := Recall("", series...)
 		if plot.WriteSVG(io.Discard) == nil || plot.WritePNG(io.Discard) == nil {
 			t.Errorf("%v was drawn", series)
 		}
@@ -117,7 +121,6 @@ func TestPlot(t *testing.T) {
 	refused(one())
 	refused(one(Point{0.5, 1, ""}), one())
 	refused(one(Point{0.5, 0, ""}))
-	refused(one(Point{1.5, 1, ""}))
 	refused(one(Point{math.NaN(), 1, ""}))
 	refused(one(Point{0.5, math.Inf(1), ""}))
 }

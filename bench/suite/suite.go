@@ -43,6 +43,11 @@ func More(name, unit string, value float64) Measure {
 	return Measure{Name: name, Unit: unit, More: true, Values: []float64{value}}
 }
 
+// Less returns a measure without a target. Lower values are better.
+func Less(name, unit string, value float64) Measure {
+	return Measure{Name: name, Unit: unit, Values: []float64{value}}
+}
+
 // Gain returns a measure that shows what an optimization gains. Higher values are better.
 func Gain(name, unit string, without, with float64) Measure {
 	m := More(name, unit, with)

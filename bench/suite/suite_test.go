@@ -30,7 +30,7 @@ func parts(speed float64) []Part {
 			}
 			return Result{Measures: []Measure{AtLeast(1000, "sent", "messages/s", speed*(2000+runs)),
 				AtMost(5, "wait | p99", "ms", (9+runs/100)/speed), Gain("batches", "messages/s", speed*10, speed*25)},
-				Curve: []plot.Point{{Recall: 0.9, QPS: 100}, {Recall: 0.95, QPS: 50}}}, nil
+				Curve: []plot.Point{{X: 0.9, Y: 100}, {X: 0.95, Y: 50}}}, nil
 		}},
 		{Name: "once", Once: true, Run: func(context.Context, func(string)) (Result, error) {
 			return Result{Measures: []Measure{More("size", "MB", 1)}, Limit: "the size"}, nil

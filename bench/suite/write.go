@@ -136,7 +136,7 @@ func (r *Report) WriteMarkdown(w io.Writer, before *Report) error {
 }
 
 func (p *PartReport) plot() *plot.Plot {
-	return &plot.Plot{Title: p.Name + ": recall and queries per second", Series: []plot.Series{{Points: p.Curve}}}
+	return plot.Recall(p.Name+": recall and queries per second", plot.Series{Points: p.Curve})
 }
 
 // PlotFile returns the name of the image to which the Markdown refers, if the part has a curve.

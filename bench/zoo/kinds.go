@@ -10,7 +10,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/vectord/vectord/bench/dataset"
-	"github.com/vectord/vectord/bench/words"
+	"github.com/vectord/vectord/bench/dataset/words"
 )
 
 // Kind is a kind of data.
@@ -417,7 +417,7 @@ func ratings(r *rand.Rand, dim int) vectorFunc {
 	}
 }
 
-// copies generates vectors, of which some are the zero vector or close to it. The parameter share
+// copies generates vectors, of which some are the zero vector or close to it. share
 // is the share of these vectors, and width is their standard deviation.
 func copies(share, width float64) func(*rand.Rand, int) vectorFunc {
 	return func(r *rand.Rand, _ int) vectorFunc {

@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/index"
 )
@@ -23,42 +23,42 @@ const (
 // Searcher searches in a collection that contains the base vectors of a data set. The ID of a
 // vector is its index. It returns the same scores as the API.
 type Searcher interface {
-	Search(ctx context.Context, collection string, q vectord.Query) ([]vectord.Hit, error)
+	Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error)
 }
 
 // Truth contains the correct answers for the queries of a data set. The first queries are vectors
 // from the data set itself, the others are new.
 type Truth struct {
-	distance vectord.Distance
+	distance api.Distance
 	queries  [][]float32
 	own      int                // number of queries that are stored vectors
-	place    []int              // indexes of these vectors
+	row      []int              // indexes of these vectors
 	nearest  [][]index.Neighbor // nearest neighbors of each query, nearest first
 }
 
 // NewTruth compares all queries with all vectors. Vectors for which the function deleted returns
 // true are not in the collection.
-func NewTruth(d vectord.Distance, base, asked *dataset.Vectors, own int, deleted func(i int) bool) *Truth {
+func NewTruth(d api.Distance, base, asked *dataset.Vectors, own int, deleted func(i int) bool) *Truth {
 	t := &Truth{distance: d}
 	normalized := func(v []float32) []float32 {
 		v = append([]float32(nil), v...)
-		if d == vectord.Cosine {
-			vectord.Normalize(v)
+		if d == api.Cosine {
+			api.Normalize(v)
 		}
 		return v
 	}
-	var places []int
+	var rows []int
 	var vectors [][]float32
 	for i := range base.Len() {
 		if deleted == nil || !deleted(i) {
-			places, vectors = append(places, i), append(vectors, normalized(base.At(i)))
+			rows, vectors = append(rows, i), append(vectors, normalized(base.At(i)))
 		}
 	}
-	own = min(own, len(places))
+	own = min(own, len(rows))
 	for i := range own {
-		place := places[i*len(places)/own]
-		t.place = append(t.place, place)
-		t.queries = append(t.queries, base.At(place))
+		row := rows[i*len(rows)/own]
+		t.row = append(t.row, row)
+		t.queries = append(t.queries, base.At(row))
 	}
 	t.own = own
 	for i := range asked.Len() {
@@ -73,7 +73,7 @@ func NewTruth(d vectord.Distance, base, asked *dataset.Vectors, own int, deleted
 		}
 		for j, v := range vectors {
 			for i, q := range queries {
-				tops[i].Offer(index.Neighbor{Slot: uint32(places[j]), Distance: distance(q, v)})
+				tops[i].Offer(index.Neighbor{Slot: uint32(rows[j]), Distance: distance(q, v)})
 			}
 		}
 		for i := range tops {
@@ -106,10 +106,10 @@ func (r Result) String() string {
 
 // Measure sends all queries and returns the result.
 func (t *Truth) Measure(ctx context.Context, s Searcher, collection string,
-	params vectord.SearchParams) (Result, error) {
+	params api.SearchParams) (Result, error) {
 	var found, wanted, foundNew, wantedNew, self, selves int
 	for i, q := range t.queries {
-		hits, err := s.Search(ctx, collection, vectord.Query{Nearest: vectord.Near(q), Limit: Nearest, Params: params})
+		hits, err := s.Search(ctx, collection, api.Query{Nearest: api.Near(q), Limit: Nearest, Params: params})
 		if err != nil {
 			return Result{}, fmt.Errorf("query %d: %w", i, err)
 		}
@@ -127,7 +127,7 @@ func (t *Truth) Measure(ctx context.Context, s Searcher, collection string,
 		// vectors can be nearer to the query than the vector itself. Then near does not contain it,
 		// and it does not count.
 		for _, n := range near {
-			if n.Slot == uint32(t.place[i]) {
+			if n.Slot == uint32(t.row[i]) {
 				selves++
 				self += t.found([]index.Neighbor{n}, hits)
 			}
@@ -142,10 +142,10 @@ func (t *Truth) Measure(ctx context.Context, s Searcher, collection string,
 
 // found counts the nearest neighbors that are among the hits. It also counts a missing neighbor if
 // the list of hits is full and its last hit is as near (a tie).
-func (t *Truth) found(near []index.Neighbor, hits []vectord.Hit) (found int) {
+func (t *Truth) found(near []index.Neighbor, hits []api.Hit) (found int) {
 	for _, n := range near {
 		if len(hits) == Nearest && !t.less(n.Distance, t.distanceOf(hits[Nearest-1].Score)) ||
-			slices.ContainsFunc(hits, func(h vectord.Hit) bool { return h.ID == vectord.NumberID(uint64(n.Slot)) }) {
+			slices.ContainsFunc(hits, func(h api.Hit) bool { return h.ID == api.NumberID(uint64(n.Slot)) }) {
 			found++
 		}
 	}
@@ -155,9 +155,9 @@ func (t *Truth) found(near []index.Neighbor, hits []vectord.Hit) (found int) {
 // distanceOf converts a score into a distance of index.DistanceFunc.
 func (t *Truth) distanceOf(score float32) float32 {
 	switch t.distance {
-	case vectord.Cosine, vectord.Dot:
+	case api.Cosine, api.Dot:
 		return -score
-	case vectord.Euclid:
+	case api.Euclid:
 		return score * score
 	}
 	return score

@@ -21,9 +21,9 @@ import unasync
 
 HERE = Path(__file__).resolve().parent
 PACKAGE = HERE / "src" / "vectord"
-DESCRIPTION = HERE.parents[1] / "server" / "apidoc" / "openapi.json"
+DESCRIPTION = HERE.parents[1] / "server" / "internal" / "apidoc" / "openapi.json"
 
-ANSWERS = ["Agent", "Decision", "FlagInfo", "Queue", "ScheduleInfo", "State", "Task"]
+ANSWERS = ["Agent", "Decision", "FlagInfo", "Queue", "RoutingExample", "ScheduleInfo", "State", "Task", "Trade"]
 SETTINGS = {"QueueConfig": "QueueSettings", "Flag": "FlagSettings"}
 FLAG_ARGUMENTS = ["variants", "default_variant"]  # client.flags.set takes them apart from the others
 

@@ -20,7 +20,7 @@ class Metadata(MetadataHookInterface):
     PLUGIN_NAME = "custom"
 
     def update(self, metadata: dict[str, Any]) -> None:
-        source = Path(self.root).parents[1] / "vectord.go"
+        source = Path(self.root).parents[1] / "api" / "api.go"
         metadata["version"] = VERSION.search(source.read_text())[1]
 
 

@@ -1,5 +1,5 @@
 // Writes src/schema.ts from the description of the API: run it after a change of
-// server/apidoc/openapi.json, by `npm run generate`. `make check-generated` does so, too.
+// server/internal/apidoc/openapi.json, by `npm run generate`. `make check-generated` does so, too.
 //
 // The types have the names of the API in camel case. Two lists in the file say at run time which
 // values must stay as they are, because programs choose their keys, and which ones are dates.
@@ -8,7 +8,7 @@ import {readFile, writeFile} from 'node:fs/promises';
 import openapiTS, {astToString} from 'openapi-typescript';
 import ts from 'typescript';
 
-const description = new URL('../../server/apidoc/openapi.json', import.meta.url);
+const description = new URL('../../server/internal/apidoc/openapi.json', import.meta.url);
 const target = new URL('src/schema.ts', import.meta.url);
 
 /** The schemas that programs see, with their names here. */
@@ -22,12 +22,14 @@ const wanted = {
     Parent: 'Parent',
     Queue: 'Queue',
     QueueConfig: 'QueueSettings',
+    RoutingExample: 'RoutingExample',
     Schedule: 'Schedule',
     ScheduleInfo: 'ScheduleInfo',
     State: 'State',
     Task: 'Task',
     TaskError: 'TaskError',
     TaskStatus: 'TaskStatus',
+    Trade: 'Trade',
 };
 
 const {schemas} = JSON.parse(await readFile(description, 'utf8')).components;
@@ -93,7 +95,7 @@ const tidy = (text) => text
     .replaceAll('@description ', '')
     .replace(/components\["schemas"\]\["(\w+)"\]/g, '$1');
 const list = (names) => [...names].sort().map((name) => `    '${name}',\n`).join('');
-await writeFile(target, `// generate.js writes this file from server/apidoc/openapi.json.
+await writeFile(target, `// generate.js writes this file from server/internal/apidoc/openapi.json.
 
 ${tidy(astToString(own))}
 /** Fields whose values belong to programs, so that their keys are never renamed. */

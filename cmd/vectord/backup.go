@@ -10,11 +10,10 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 type backupCmd struct {
-	cli.Once
+	onceFlags
 	To      string       `arg:"" help:"File to write, folder for a file named after the current time, or s3://BUCKET/KEY."`
 	Storage storageFlags `embed:"" prefix:"s3-"`
 	Missing bool         `help:"If the cluster, a shard or a team has no majority, back up what is left." name:"allow-missing-shards"`
@@ -23,7 +22,7 @@ type backupCmd struct {
 // Help is shown by backup --help.
 func (backupCmd) Help() string {
 	return `Writes the whole state of a server or a cluster to a file: points, tasks, queues, agents and states. For a cluster, give any
-node. The backup is consistent, except that each team and each shard of a placed collection has its own point in time. Reads
+node. The backup is consistent, except that each team and each shard of a distributed collection has its own point in time. Reads
 and writes continue. vectord restore restores the backup into an empty data directory.
 
     vectord backup --url http://127.0.0.1:6333 /backups/
@@ -34,7 +33,7 @@ and writes continue. vectord restore restores the backup into an empty data dire
 const backupSuffix = ".vdsnap"
 
 // Run writes the backup.
-func (c *backupCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *backupCmd) Run(s *session, server *client.Client) error {
 	bucket, key, remote, err := parseS3(c.To)
 	if err != nil {
 		return err
@@ -82,7 +81,7 @@ func save(path string, content io.Reader) error {
 }
 
 // report prints where the backup was written, and the collections that are incomplete in it.
-func (c *backupCmd) report(s *cli.Session, b *client.Backup, where string) error {
+func (c *backupCmd) report(s *session, b *client.Backup, where string) error {
 	if _, err := fmt.Fprintf(s.Stdout, "wrote %d bytes to %s\n", b.Size, where); err != nil || len(b.LeftOut) == 0 {
 		return err
 	}

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server"
 )
 
@@ -91,10 +91,10 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	if err := n.Engine().CreateCollection(t.Context(), "c", vectord.DefaultCollectionConfig(2, vectord.Dot)); err != nil {
+	if err := n.Engine().CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Tasks().Submit(t.Context(), "q", []vectord.NewTask{{Payload: []byte(`1`)}}); err != nil {
+	if _, err := n.Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: []byte(`1`)}}); err != nil {
 		t.Fatal(err)
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -134,7 +134,7 @@ func TestBackupAndRestore(t *testing.T) {
 		if _, err := again.Engine().CollectionInfo("c"); err != nil {
 			t.Error(err)
 		}
-		if q, err := again.Tasks().Queue("q"); err != nil || q.Counts[vectord.TaskQueued] != 1 {
+		if q, err := again.Tasks().Queue("q"); err != nil || q.Counts[api.TaskQueued] != 1 {
 			t.Errorf("queue after a restore: %+v: %v", q, err)
 		}
 		if err := again.Close(); err != nil {

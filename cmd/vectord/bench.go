@@ -11,11 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/bench/plot"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 const (
@@ -33,7 +32,7 @@ type benchCmd struct {
 	Filter benchFilterCmd `cmd:"" help:"Build an index in this process and measure searches under filters."`
 	Serve  benchServeCmd  `cmd:"" help:"Measure the searches of a running server."`
 	Ingest benchIngestCmd `cmd:"" help:"Measure the writes of a running server."`
-	Memory benchMemoryCmd `cmd:"" help:"Measure the memory of an index in this process."`
+	Scale  benchScaleCmd  `cmd:"" help:"Measure what a large collection costs a server: time, memory and disk."`
 	Truth  benchTruthCmd  `cmd:"" help:"Find the true neighbors of queries and write them to a file."`
 
 	Compare   benchCompareCmd   `cmd:"" help:"Compare the reports of several engines."`
@@ -41,6 +40,7 @@ type benchCmd struct {
 	Tasks     benchTasksCmd     `cmd:"" help:"Measure durable tasks in this process, over several protocols."`
 	Messages  benchMessagesCmd  `cmd:"" help:"Measure in-memory tasks in this process, over several protocols."`
 	Route     benchRouteCmd     `cmd:"" help:"Measure in this process how fast and how evenly tasks are assigned to agents."`
+	Relevance benchRelevanceCmd `cmd:"" help:"Measure in this process how often the right agent is chosen, on public data or your own."`
 	Footprint benchFootprintCmd `cmd:"" help:"Measure the memory of a server with an index, agents and a full queue."`
 }
 
@@ -85,7 +85,7 @@ type codecFlags struct {
 
 // name returns the codec's name in bench.Codecs.
 func (c *codecFlags) name() string {
-	if c.Codec == vectord.CodecProduct {
+	if c.Codec == api.CodecProduct {
 		return c.Codec + "-" + c.Compression
 	}
 	return c.Codec
@@ -102,7 +102,7 @@ does: max(2k, 30) with int8. For recall, a point is correct if it is no further 
 }
 
 // Run runs the benchmark.
-func (c *benchANNCmd) Run(s *cli.Session) error {
+func (c *benchANNCmd) Run(s *session) error {
 	if err := checkPlot(c.Plot); err != nil {
 		return err
 	}
@@ -121,9 +121,9 @@ func (c *benchANNCmd) Run(s *cli.Session) error {
 		return err
 	}
 	if c.Plot != "" {
-		recall := plot.Plot{Series: []plot.Series{{Points: report.PlotPoints()}},
-			Title: fmt.Sprintf("%s: %d × %d %s, recall@%d", filepath.Base(c.Base), report.N, report.Dim, report.Metric, c.K)}
-		if err := writePlot(c.Plot, &recall); err != nil {
+		recall := plot.Recall(fmt.Sprintf("%s: %d × %d %s, recall@%d", filepath.Base(c.Base), report.N, report.Dim, report.Metric, c.K),
+			plot.Series{Points: report.PlotPoints()})
+		if err := writePlot(c.Plot, recall); err != nil {
 			return err
 		}
 	}
@@ -148,7 +148,7 @@ Other benchmarks take the file as --truth, and the drivers in bench/peers use it
 }
 
 // Run computes the true neighbors and writes them.
-func (c *benchTruthCmd) Run(s *cli.Session) error {
+func (c *benchTruthCmd) Run(s *session) error {
 	metric, err := bench.ParseMetric(c.Metric)
 	if err != nil {
 		return fmt.Errorf("--metric: %w", err)
@@ -161,10 +161,10 @@ func (c *benchTruthCmd) Run(s *cli.Session) error {
 	if err != nil {
 		return err
 	}
-	if most := min(base.Len(), vectord.MaxEf); c.K < 1 || c.K > most {
+	if most := min(base.Len(), api.MaxEf); c.K < 1 || c.K > most {
 		return fmt.Errorf("--k: %d invalid, must be from 1 to %d", c.K, most)
 	}
-	if metric == vectord.Cosine {
+	if metric == api.Cosine {
 		base.Normalize()
 		queries.Normalize()
 	}
@@ -196,7 +196,7 @@ sets, and compares vectord with the best other engine.`
 }
 
 // Run compares the reports.
-func (c *benchCompareCmd) Run(s *cli.Session) error {
+func (c *benchCompareCmd) Run(s *session) error {
 	var all []*bench.Comparison
 	for _, path := range c.Results {
 		comparison, err := readComparison(path)
@@ -233,7 +233,7 @@ func readComparison(path string) (*bench.Comparison, error) {
 }
 
 type benchServeCmd struct {
-	cli.Server  `embed:""`
+	serverFlags `embed:""`
 	Collection  string        `help:"Collection to search." required:""`
 	Query       string        `help:"Vectors to search for: .fvecs, .npy or .jsonl." required:"" placeholder:"FILE"`
 	Truth       string        `help:"Ids of the queries' true neighbors (.ivecs); by default exact searches on the server find some of them." placeholder:"FILE"`
@@ -241,7 +241,7 @@ type benchServeCmd struct {
 	Ef          int           `help:"Candidates while searching; 0 means the collection's setting." default:"0"`
 	Concurrency []int         `help:"Numbers of connections; one measurement for each value." default:"1,2,8,16"`
 	Duration    time.Duration `help:"Length of each measurement." default:"10s"`
-	Rate        float64       `help:"Requests to start per second, regardless of the answers; 0 waits for the answer before the next request." default:"0"`
+	Rate        float64       `help:"Requests to start per second, regardless of the responses; 0 waits for the response before the next request." default:"0"`
 	JSON        bool          `help:"Print one line of JSON instead of a table." name:"json"`
 }
 
@@ -257,8 +257,8 @@ because the server stalled.`
 }
 
 // Run runs the benchmark.
-func (c *benchServeCmd) Run(s *cli.Session) error {
-	key, err := cli.Secret("api-key", c.APIKey, c.APIKeyFile)
+func (c *benchServeCmd) Run(s *session) error {
+	key, err := readSecret("api-key", c.APIKey, c.APIKeyFile)
 	if err != nil {
 		return err
 	}
@@ -274,7 +274,7 @@ func (c *benchServeCmd) Run(s *cli.Session) error {
 }
 
 type benchIngestCmd struct {
-	cli.Server  `embed:""`
+	serverFlags `embed:""`
 	Collection  string `help:"Collection to write to, created if missing; it is not deleted afterwards." default:"bench"`
 	Base        string `help:"Vectors to write: .fvecs, .npy or .jsonl." required:"" placeholder:"FILE"`
 	Metric      string `help:"Distance of a new collection: cosine, euclid, dot or manhattan." default:"cosine"`
@@ -284,7 +284,7 @@ type benchIngestCmd struct {
 }
 
 // Run runs the benchmark.
-func (c *benchIngestCmd) Run(s *cli.Session) error {
+func (c *benchIngestCmd) Run(s *session) error {
 	metric, err := bench.ParseMetric(c.Metric)
 	if err != nil {
 		return fmt.Errorf("--metric: %w", err)
@@ -341,7 +341,7 @@ func writePlot(path string, p *plot.Plot) error {
 func printRun[R any, P interface {
 	*R
 	WriteTable(w io.Writer) error
-}](s *cli.Session, asJSON bool,
+}](s *session, asJSON bool,
 	run func(ctx context.Context, progress func(string)) (R, error),
 ) error {
 	bar := newProgress(s.Stderr)

@@ -15,14 +15,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/bench/nodes"
 	"github.com/vectord/vectord/bench/suite"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/embed"
+	"github.com/vectord/vectord/internal/embedding"
 )
 
 type benchAllCmd struct {
@@ -50,7 +49,7 @@ Something got slower if the medians differ by more than 5 %, and every round is 
 }
 
 // Run runs the suite and writes the reports.
-func (c *benchAllCmd) Run(s *cli.Session) error {
+func (c *benchAllCmd) Run(s *session) error {
 	parts, err := c.chosen(s)
 	if err != nil {
 		return err
@@ -70,7 +69,7 @@ func (c *benchAllCmd) Run(s *cli.Session) error {
 		return err
 	}
 	bar := newProgress(s.Stderr)
-	report, err := suite.Run(s.Ctx, vectord.Version, parts, c.Rounds, bar.show)
+	report, err := suite.Run(s.Ctx, api.Version, parts, c.Rounds, bar.show)
 	bar.clear()
 	if err != nil {
 		return err
@@ -85,10 +84,8 @@ func (c *benchAllCmd) Run(s *cli.Session) error {
 			files[p.PlotFile()] = p.WritePlot
 		}
 	}
-	for name, write := range files {
-		if err := writeTo(filepath.Join(c.Out, name), write); err != nil {
-			return err
-		}
+	if err := writeFiles(c.Out, files); err != nil {
+		return err
 	}
 	if err := report.WriteMarkdown(s.Stdout, before); err != nil {
 		return err
@@ -104,6 +101,16 @@ func (c *benchAllCmd) Run(s *cli.Session) error {
 	}
 	if len(slower) > 0 {
 		return fmt.Errorf("worse than before: %s", strings.Join(slower, ", "))
+	}
+	return nil
+}
+
+// writeFiles writes each of the named files into a folder.
+func writeFiles(dir string, files map[string]func(io.Writer) error) error {
+	for name, write := range files {
+		if err := writeTo(filepath.Join(dir, name), write); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -124,7 +131,7 @@ func (c *benchAllCmd) names() (names []string) {
 }
 
 // chosen returns the parts to run.
-func (c *benchAllCmd) chosen(s *cli.Session) ([]suite.Part, error) {
+func (c *benchAllCmd) chosen(s *session) ([]suite.Part, error) {
 	if c.Duration <= 0 {
 		return nil, fmt.Errorf("--duration: %v invalid, must be positive", c.Duration)
 	}
@@ -139,20 +146,20 @@ func (c *benchAllCmd) chosen(s *cli.Session) ([]suite.Part, error) {
 }
 
 // all returns all parts.
-func (c *benchAllCmd) all(s *cli.Session) []suite.Part {
+func (c *benchAllCmd) all(s *session) []suite.Part {
 	r := allRun{benchAllCmd: c, s: s}
 	return []suite.Part{
 		{Name: "messages", Run: r.messages}, {Name: "tasks", Run: r.tasks}, {Name: "kills", Run: r.kills},
-		{Name: "consensus", Run: r.consensus}, {Name: "gossip", Run: r.gossip}, {Name: "routing", Run: r.routing},
-		{Name: "texts", Run: r.texts}, {Name: "index", Run: r.index}, {Name: "search", Run: r.search},
-		{Name: "memory", Once: true, Run: r.memory},
+		{Name: "consensus", Run: r.consensus}, {Name: "replication", Run: r.replication}, {Name: "gossip", Run: r.gossip},
+		{Name: "routing", Run: r.routing}, {Name: "texts", Run: r.texts}, {Name: "index", Run: r.index},
+		{Name: "search", Run: r.search}, {Name: "memory", Once: true, Run: r.memory},
 	}
 }
 
 // allRun has a method for each part of the suite.
 type allRun struct {
 	*benchAllCmd
-	s *cli.Session
+	s *session
 }
 
 type shower = func(step string)
@@ -167,22 +174,22 @@ const (
 )
 
 // through returns the settings with which the suite sends tasks.
-func (r *allRun) through(d vectord.Durability, batch int) bench.Tasks {
+func (r *allRun) through(d api.Durability, batch int) bench.Tasks {
 	return bench.Tasks{Durability: d, Batch: batch, Producers: 4, Agents: 4, UnderWay: 4000, Payload: 256,
 		Duration: r.Duration, Rounds: 1}
 }
 
-// sendTasks sends tasks to a new node through each of the given doors (see benchNode.door). The
-// report has a row for each door.
-func (r *allRun) sendTasks(ctx context.Context, show shower, b bench.Tasks, doors ...string) (report bench.TasksReport, err error) {
+// sendTasks sends tasks to a new node with each of the given protocols (see benchNode.protocol).
+// The report has a row for each protocol.
+func (r *allRun) sendTasks(ctx context.Context, show shower, b bench.Tasks, protocols ...string) (report bench.TasksReport, err error) {
 	err = withBenchNode(r.s, r.DataDir, func(n *benchNode) error {
 		b.Node = n.Tasks()
-		for _, name := range doors {
-			door, err := n.door(name)
+		for _, name := range protocols {
+			protocol, err := n.protocol(name)
 			if err != nil {
 				return err
 			}
-			b.Doors = append(b.Doors, door)
+			b.Protocols = append(b.Protocols, protocol)
 		}
 		report, err = b.Run(ctx, show)
 		return err
@@ -191,7 +198,7 @@ func (r *allRun) sendTasks(ctx context.Context, show shower, b bench.Tasks, door
 }
 
 func (r *allRun) messages(ctx context.Context, show shower) (suite.Result, error) {
-	report, err := r.sendTasks(ctx, show, r.through(vectord.InMemory, 100), "process")
+	report, err := r.sendTasks(ctx, show, r.through(api.InMemory, 100), "process")
 	if err != nil {
 		return suite.Result{}, err
 	}
@@ -202,17 +209,17 @@ func (r *allRun) messages(ctx context.Context, show shower) (suite.Result, error
 
 func (r *allRun) tasks(ctx context.Context, show shower) (suite.Result, error) {
 	var result suite.Result
-	b := r.through(vectord.Replicated, 100)
+	b := r.through(api.Replicated, 100)
 	b.Half = true
 	fast, err := r.sendTasks(ctx, show, b, "tcp")
 	if err != nil {
 		return result, err
 	}
-	one, err := r.sendTasks(ctx, show, r.through(vectord.Replicated, 1), "tcp")
+	one, err := r.sendTasks(ctx, show, r.through(api.Replicated, 1), "tcp")
 	if err != nil {
 		return result, err
 	}
-	web, err := r.sendTasks(ctx, show, r.through(vectord.Replicated, 100), "http")
+	web, err := r.sendTasks(ctx, show, r.through(api.Replicated, 100), "http")
 	if err != nil {
 		return result, err
 	}
@@ -253,13 +260,39 @@ func (r *allRun) consensus(ctx context.Context, show shower) (suite.Result, erro
 	for _, n := range []int{3, 5} {
 		c := nodes.Consensus{Dir: r.DataDir, Nodes: n, Clients: 100, Duration: r.Duration}
 		show(fmt.Sprintf("%d nodes, %d clients", c.Nodes, c.Clients))
-		took, err := c.Run(ctx)
+		report, err := c.Run(ctx)
 		if err != nil {
 			return result, err
 		}
 		result.Measures = append(result.Measures,
-			suite.AtMost(100, fmt.Sprintf("%d nodes, a write is final, p99", n), "ms", bench.LatencyOf(took).P99*milli),
-			suite.More(fmt.Sprintf("%d nodes, writes of 100 clients", n), "writes/s", float64(len(took))/r.Duration.Seconds()))
+			suite.AtMost(100, fmt.Sprintf("%d nodes, a write is final, p99", n), "ms", report.Latency.P99*milli),
+			suite.More(fmt.Sprintf("%d nodes, writes of 100 clients", n), "writes/s", report.Rate))
+	}
+	return result, nil
+}
+
+// replication measures how many writes three nodes accept in batches. The target is for the
+// simplest write, a put. A task costs more, because each node also keeps it in a queue.
+func (r *allRun) replication(ctx context.Context, show shower) (result suite.Result, err error) {
+	run := func(o nodes.Operation, name string) (nodes.ConsensusReport, error) {
+		c := nodes.Consensus{Dir: r.DataDir, Nodes: 3, Clients: 16, Operation: o, Batch: 100, Duration: r.Duration}
+		show(fmt.Sprintf("%d nodes, %d clients, batches of %d %s", c.Nodes, c.Clients, c.Batch, name))
+		return c.Run(ctx)
+	}
+	points, err := run(nodes.PutPoint, "points")
+	if err != nil {
+		return result, err
+	}
+	tasks, err := run(nodes.SubmitTask, "tasks")
+	if err != nil {
+		return result, err
+	}
+	result.Measures = []suite.Measure{
+		suite.AtLeast(100_000, "3 nodes, new points of 200 bytes without vectors, in batches of 100", "writes/s", points.Rate),
+		suite.AtMost(100, "a batch is final, p99", "ms", points.Latency.P99*milli),
+		suite.Less("processor time of all nodes for a point", "µs", points.CPU),
+		suite.More("tasks of 200 bytes instead of points", "writes/s", tasks.Rate),
+		suite.Less("processor time of all nodes for a task", "µs", tasks.CPU),
 	}
 	return result, nil
 }
@@ -276,7 +309,7 @@ func (r *allRun) gossip(ctx context.Context, show shower) (suite.Result, error) 
 
 func (r *allRun) routing(ctx context.Context, show shower) (result suite.Result, err error) {
 	b := bench.Route{Cases: []bench.RouteCase{{Agents: 60, Queued: 10_000}, {Agents: 10_000}}, Dim: 256, Samples: 1000, Seed: 1,
-		Policies: []vectord.RoutingPolicy{vectord.NearestThenLeastLoaded}, Agents: 60, Load: 0.7, RunTime: 100 * time.Millisecond,
+		Policies: []api.RoutingPolicy{api.NearestThenLeastLoaded}, Agents: 60, Load: 0.7, RunTime: 100 * time.Millisecond,
 		Duration: 2 * r.Duration}
 	var report bench.RouteReport
 	err = withBenchNode(r.s, r.DataDir, func(n *benchNode) error {
@@ -302,7 +335,7 @@ func (r *allRun) texts(ctx context.Context, show shower) (suite.Result, error) {
 	const different, asked = 20_000, 200_000
 	show(fmt.Sprintf("%d texts", asked))
 	var result suite.Result
-	cache, err := embed.NewCache(embed.StaticMiniLM(), embed.CacheOptions{})
+	cache, err := embedding.NewCache(embedding.StaticMiniLM(), embedding.CacheOptions{})
 	if err != nil {
 		return result, err
 	}
@@ -343,15 +376,15 @@ func (r *allRun) index(ctx context.Context, show shower) (suite.Result, error) {
 		return result, err
 	}
 	run := func(codec string) (bench.ANNReport, error) {
-		a := bench.ANN{Base: base, Queries: queries, Metric: vectord.Cosine, K: 10, M: 16, EfConstruct: 200, Codec: codec,
+		a := bench.ANN{Base: base, Queries: queries, Metric: api.Cosine, K: 10, M: 16, EfConstruct: 200, Codec: codec,
 			Ef: []int{10, 20, 40, 80, 160}, Threads: 1}
 		return a.Run(ctx, show)
 	}
-	plain, err := run(vectord.CodecFloat32)
+	plain, err := run(api.CodecFloat32)
 	if err != nil {
 		return result, err
 	}
-	quantized, err := run(vectord.CodecInt8)
+	quantized, err := run(api.CodecInt8)
 	if err != nil {
 		return result, err
 	}
@@ -373,16 +406,16 @@ func (r *allRun) search(ctx context.Context, show shower) (result suite.Result, 
 	var wrote bench.IngestReport
 	var found bench.ServeReport
 	err = withBenchNode(r.s, r.DataDir, func(n *benchNode) error {
-		if _, err := n.door("http"); err != nil {
+		if _, err := n.protocol("http"); err != nil {
 			return err
 		}
-		url := "http://" + n.doors["http"]
+		url := "http://" + n.listeners["http"]
 		server, err := client.New(url, client.Options{Attempts: benchAttempts})
 		if err != nil {
 			return err
 		}
 		show(fmt.Sprintf("writing %d points", base.Len()))
-		g := bench.Ingest{Client: server, URL: url, Collection: name, Metric: vectord.Cosine, Batch: 256, Concurrency: 4,
+		g := bench.Ingest{Client: server, URL: url, Collection: name, Metric: api.Cosine, Batch: 256, Concurrency: 4,
 			Base: base.Points(0, base.Len())}
 		if wrote, err = g.Run(ctx); err != nil {
 			return err

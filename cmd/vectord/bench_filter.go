@@ -2,7 +2,6 @@ package main
 
 import (
 	"github.com/vectord/vectord/bench"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 type benchFilterCmd struct {
@@ -24,7 +23,7 @@ filter.`
 }
 
 // Run runs the benchmark.
-func (c *benchFilterCmd) Run(s *cli.Session) error {
+func (c *benchFilterCmd) Run(s *session) error {
 	a, err := c.load()
 	if err != nil {
 		return err

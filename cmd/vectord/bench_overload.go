@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/bench"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 // overloadAttempts is the number of attempts for requests that are not measured, such as those that
@@ -12,7 +11,7 @@ import (
 const overloadAttempts = 10
 
 type benchOverloadCmd struct {
-	cli.Server  `embed:""`
+	serverFlags `embed:""`
 	Collection  string        `help:"Collection for this benchmark, created if missing; it is not deleted afterwards." default:"bench-overload"`
 	Points      int           `help:"Points of the collection." default:"50000"`
 	Dim         int           `help:"Dimension of their vectors." default:"128"`
@@ -33,26 +32,24 @@ func (benchOverloadCmd) Help() string {
 Seven of ten requests are cheap searches; the others are an exact search, a page of 2,000 points with
 vectors and an upload of 100 points. The benchmark first sends each kind alone, and then all of them
 from 1 to 32 clients, to find the peak of the goodput. Each of the following rounds measures the idle
-server, the peak, and 4 and 100 times its clients. Only answers within the deadline count.
+server, the peak, and 4 and 100 times its clients. Only responses within the deadline count.
 
-Goodput is the processor time that the same answers would cost an idle server, per second of processor
+Goodput is the processor time that the same responses would cost an idle server, per second of processor
 time that the server got. It does not depend on which requests the server prefers, and hardly on other
 programs. But latencies do, so measure on a quiet machine.
 
 "busy cores" is the number of cores that the server has used on average. "cpu ms" is its processor
 time for one request when it is idle.
 
-"arrival p99" is the p99 latency until the answers have reached this machine (on Linux). With many
-clients on few processors, "p99" is much higher, because an answer waits until its client may run.
+"arrival p99" is the p99 latency until the responses have reached this machine (on Linux). With many
+clients on few processors, "p99" is much higher, because a response waits until its client may run.
 
-Good figures: 80 % of the peak's goodput or more under both loads, and a p99 of searches of no more
-than 5 times the idle server's lowest. If the clients share the server's cores, that needs Linux 6.12
-or later without a seccomp filter.`
+Good figures: 80 % of the peak's goodput or more under both loads. Latencies have no target.`
 }
 
 // Run runs the benchmark.
-func (c *benchOverloadCmd) Run(s *cli.Session) error {
-	key, err := cli.Secret("api-key", c.APIKey, c.APIKeyFile)
+func (c *benchOverloadCmd) Run(s *session) error {
+	key, err := readSecret("api-key", c.APIKey, c.APIKeyFile)
 	if err != nil {
 		return err
 	}

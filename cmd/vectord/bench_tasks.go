@@ -11,11 +11,10 @@ import (
 	"runtime/pprof"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server"
 	tcpserver "github.com/vectord/vectord/server/tcp"
 )
@@ -30,21 +29,21 @@ type throughFlags struct {
 	Payload   int           `help:"Bytes of a task's payload." default:"256"`
 	Duration  time.Duration `help:"Length of each measurement." default:"5s"`
 	Rounds    int           `help:"Number of measurements; the medians count." default:"3"`
-	Doors     []string      `help:"How to reach the node: process (direct calls), tcp or http." default:"process,tcp"`
+	Protocols []string      `help:"How to reach the node: process (direct calls), tcp or http." default:"process,tcp"`
 	Profile   string        `help:"Also write a CPU profile for go tool pprof." placeholder:"FILE"`
 	JSON      bool          `help:"Print one line of JSON instead of a table." name:"json"`
 }
 
-func (f *throughFlags) run(s *cli.Session, durability vectord.Durability, half bool) error {
+func (f *throughFlags) run(s *session, durability api.Durability, half bool) error {
 	return withBenchNode(s, f.DataDir, func(n *benchNode) error {
 		b := bench.Tasks{Node: n.Tasks(), Durability: durability, Batch: f.Batch, Producers: f.Producers, Agents: f.Agents,
 			UnderWay: f.UnderWay, Payload: f.Payload, Duration: f.Duration, Rounds: f.Rounds, Half: half}
-		for _, name := range f.Doors {
-			door, err := n.door(name)
+		for _, name := range f.Protocols {
+			protocol, err := n.protocol(name)
 			if err != nil {
 				return err
 			}
-			b.Doors = append(b.Doors, door)
+			b.Protocols = append(b.Protocols, protocol)
 		}
 		return profiled(f.Profile, func() error { return printRun(s, f.JSON, b.Run) })
 	})
@@ -75,7 +74,7 @@ type benchMessagesCmd struct {
 func (benchMessagesCmd) Help() string {
 	return `Example:
 
-    vectord bench messages --doors process,tcp --under-way 4000
+    vectord bench messages --protocols process,tcp --under-way 4000
 
 Submits, leases and completes tasks of an in-memory queue. Each task takes three messages. The node, its servers and the
 clients run in one process. After measuring the peak rate, the benchmark submits tasks at half of this rate. Latencies then
@@ -83,7 +82,7 @@ begin when a task should have been submitted.`
 }
 
 // Run runs the benchmark.
-func (c *benchMessagesCmd) Run(s *cli.Session) error { return c.run(s, vectord.InMemory, true) }
+func (c *benchMessagesCmd) Run(s *session) error { return c.run(s, api.InMemory, true) }
 
 type benchTasksCmd struct {
 	throughFlags `embed:""`
@@ -93,7 +92,7 @@ type benchTasksCmd struct {
 func (benchTasksCmd) Help() string {
 	return `Example:
 
-    vectord bench tasks --doors process,tcp,http --under-way 16000
+    vectord bench tasks --protocols process,tcp,http --under-way 16000
 
 Submits, leases and completes tasks. Each of these steps is synced to disk before it is acknowledged. The node, its servers and
 the clients run in one process. After measuring the peak rate, the benchmark submits tasks at half of this rate. Latencies
@@ -103,30 +102,37 @@ Good figures: at half of the peak, a task is acknowledged within 10 ms (p50), 30
 }
 
 // Run runs the benchmark.
-func (c *benchTasksCmd) Run(s *cli.Session) error { return c.run(s, vectord.Replicated, true) }
+func (c *benchTasksCmd) Run(s *session) error { return c.run(s, api.Replicated, true) }
 
 // benchNode is a node in this process with its own data directory, and the servers that a benchmark
 // needs.
 type benchNode struct {
 	*node.Node
-	logger  *slog.Logger
-	closers []func() error
-	doors   map[string]string // name → address
+	logger    *slog.Logger
+	closers   []func() error
+	listeners map[string]string // name → address
 }
 
 // withBenchNode opens a node, calls fn with it, and removes its data afterwards.
-func withBenchNode(s *cli.Session, below string, fn func(*benchNode) error) (err error) {
+func withBenchNode(s *session, below string, fn func(*benchNode) error) error {
+	return withConfiguredNode(s, below, node.Config{}, fn)
+}
+
+// withConfiguredNode is like withBenchNode. It sets the directory and the logger of the
+// configuration.
+func withConfiguredNode(s *session, below string, config node.Config, fn func(*benchNode) error) (err error) {
 	dir, err := os.MkdirTemp(below, "vectord-bench-")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	logger := slog.New(slog.NewTextHandler(s.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	opened, err := node.Open(node.Config{DataDir: dir, Logger: logger})
+	config.DataDir, config.Logger = dir, logger
+	opened, err := node.Open(config)
 	if err != nil {
 		return err
 	}
-	n := &benchNode{Node: opened, logger: logger, doors: map[string]string{}}
+	n := &benchNode{Node: opened, logger: logger, listeners: map[string]string{}}
 	defer func() {
 		n.Tasks().Interrupt() // ends polls
 		for _, stop := range n.closers {
@@ -137,36 +143,36 @@ func withBenchNode(s *cli.Session, below string, fn func(*benchNode) error) (err
 	return fn(n)
 }
 
-// door returns a way to reach the node: direct calls (name "process"), or a connection ("tcp" or
-// "http"). It starts the server for a connection if necessary.
-func (n *benchNode) door(name string) (bench.NamedDoor, error) {
-	door := bench.NamedDoor{Name: name}
+// protocol returns a way to reach the node: direct calls (name "process"), or a connection ("tcp"
+// or "http"). It starts the server for a connection if necessary.
+func (n *benchNode) protocol(name string) (bench.Protocol, error) {
+	protocol := bench.Protocol{Name: name}
 	switch name {
 	case "process":
-		door.Dial = func(context.Context) (bench.TaskDoor, io.Closer, error) { return n.Tasks(), nil, nil }
-		return door, nil
+		protocol.Dial = func(context.Context) (bench.TaskClient, io.Closer, error) { return n.Tasks(), nil, nil }
+		return protocol, nil
 	case "tcp":
 		address, err := n.serve(name, tcpserver.New(n.Tasks(), n.Engine(), tcpserver.Options{Logger: n.logger}))
-		door.Dial = func(ctx context.Context) (bench.TaskDoor, io.Closer, error) {
+		protocol.Dial = func(ctx context.Context) (bench.TaskClient, io.Closer, error) {
 			c, err := client.DialTCP(ctx, address, client.TCPOptions{Attempts: benchAttempts})
 			if err != nil {
 				return nil, nil, err
 			}
 			return bench.OverTCP(c), c, nil
 		}
-		return door, err
+		return protocol, err
 	case "http":
 		address, err := n.serve(name, server.New(n.Engine(), server.Options{Scheduler: n.Tasks(), Logger: n.logger}))
-		door.Dial = func(context.Context) (bench.TaskDoor, io.Closer, error) {
+		protocol.Dial = func(context.Context) (bench.TaskClient, io.Closer, error) {
 			c, err := client.New("http://"+address, client.Options{Attempts: benchAttempts})
 			if err != nil {
 				return nil, nil, err
 			}
 			return bench.OverHTTP(c), nil, nil
 		}
-		return door, err
+		return protocol, err
 	}
-	return door, fmt.Errorf("--doors: %q is unknown, expected process, tcp or http", name)
+	return protocol, fmt.Errorf("--protocols: %q is unknown, expected process, tcp or http", name)
 }
 
 // serve starts a service on a free loopback port and returns its address.
@@ -174,7 +180,7 @@ func (n *benchNode) serve(name string, service interface {
 	Serve(net.Listener) error
 	Shutdown(context.Context) error
 }) (string, error) {
-	if address := n.doors[name]; address != "" {
+	if address := n.listeners[name]; address != "" {
 		return address, nil
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -188,8 +194,8 @@ func (n *benchNode) serve(name string, service interface {
 		defer cancel()
 		return errors.Join(service.Shutdown(ctx), <-served)
 	})
-	n.doors[name] = ln.Addr().String()
-	return n.doors[name], nil
+	n.listeners[name] = ln.Addr().String()
+	return n.listeners[name], nil
 }
 
 type benchRouteCmd struct {
@@ -223,7 +229,7 @@ Good figures: a p99 of assignments below 1 ms with up to 10,000 agents, and an i
 }
 
 // Run runs the benchmark.
-func (c *benchRouteCmd) Run(s *cli.Session) error {
+func (c *benchRouteCmd) Run(s *session) error {
 	return withBenchNode(s, c.DataDir, func(n *benchNode) error {
 		b := bench.Route{Node: n.Tasks(), Dim: c.Dim, Samples: c.Samples, Agents: c.Agents, Load: c.Load, RunTime: c.RunTime,
 			Duration: c.Duration, Seed: c.Seed}
@@ -235,7 +241,7 @@ func (c *benchRouteCmd) Run(s *cli.Session) error {
 			b.Cases = append(b.Cases, of)
 		}
 		for _, name := range c.Policies {
-			b.Policies = append(b.Policies, vectord.RoutingPolicy(name))
+			b.Policies = append(b.Policies, api.RoutingPolicy(name))
 		}
 		return profiled(c.Profile, func() error { return printRun(s, c.JSON, b.Run) })
 	})
@@ -270,7 +276,7 @@ Good figures: below 512 MiB under the load, of which the index takes less than 1
 }
 
 // Run runs the benchmark.
-func (c *benchFootprintCmd) Run(s *cli.Session) error {
+func (c *benchFootprintCmd) Run(s *session) error {
 	b := bench.Footprint{URL: c.URL, Process: c.Process, Points: c.Points, Dim: c.Dim, Agents: c.Agents, Queued: c.Queued,
 		Rate: c.Rate, Searches: c.Searches, Duration: c.Duration}
 	return printRun(s, c.JSON, func(ctx context.Context, progress func(string)) (bench.FootprintReport, error) {
@@ -283,7 +289,7 @@ func (c *benchFootprintCmd) Run(s *cli.Session) error {
 
 // footprintOfNew starts a server with a memory limit, runs the benchmark with it, and stops it. See
 // newBenchServer for program and below.
-func footprintOfNew(ctx context.Context, s *cli.Session, program, below, memoryLimit string, b *bench.Footprint,
+func footprintOfNew(ctx context.Context, s *session, program, below, memoryLimit string, b *bench.Footprint,
 	progress func(string)) (report bench.FootprintReport, err error) {
 	server, err := newBenchServer(s, program, below, "--memory-limit", memoryLimit)
 	if err != nil {

@@ -15,18 +15,18 @@ import (
 
 // TestBenchTasks briefly sends tasks through each of the APIs.
 func TestBenchTasks(t *testing.T) {
-	for _, of := range []struct{ command, durability, doors string }{{"tasks", "replicated", "process,tcp,http"}, {"messages", "memory", "tcp"}} {
-		code, stdout, stderr := invoke(t, nil, "bench", of.command, "--data-dir", t.TempDir(), "--doors", of.doors, "--batch", "5", "--producers", "2",
+	for _, of := range []struct{ command, durability, protocols string }{{"tasks", "replicated", "process,tcp,http"}, {"messages", "memory", "tcp"}} {
+		code, stdout, stderr := invoke(t, nil, "bench", of.command, "--data-dir", t.TempDir(), "--protocols", of.protocols, "--batch", "5", "--producers", "2",
 			"--agents", "2", "--under-way", "50", "--duration", "300ms", "--rounds", "1", "--json")
 		var report bench.TasksReport
 		if err := json.Unmarshal([]byte(stdout), &report); err != nil || code != exitOK {
 			t.Fatalf("exit code %d, %s%s (%v)", code, stdout, stderr, err)
 		}
-		if report.Durability != of.durability || len(report.Rows) != 2*len(strings.Split(of.doors, ",")) {
+		if report.Durability != of.durability || len(report.Rows) != 2*len(strings.Split(of.protocols, ",")) {
 			t.Fatalf("%+v", report)
 		}
 		for i, row := range report.Rows {
-			if row.Door != strings.Split(of.doors, ",")[i/2] || row.Load != []string{"peak", "half"}[i%2] || row.Rate <= 0 || row.Messages != 3*row.Rate ||
+			if row.Protocol != strings.Split(of.protocols, ",")[i/2] || row.Load != []string{"peak", "half"}[i%2] || row.Rate <= 0 || row.Messages != 3*row.Rate ||
 				row.Acknowledged.P50 <= 0 || row.Leased.P99 < row.Leased.P50 {
 				t.Errorf("row %d: %+v", i, row)
 			}
@@ -39,7 +39,7 @@ func TestBenchTasks(t *testing.T) {
 			t.Errorf("exit code %d, %s", code, stderr)
 		}
 	}
-	refused("window", "--doors", "window")
+	refused("window", "--protocols", "window")
 	refused("batch", "--batch", "1001")
 	refused("under way", "--under-way", "10")
 	refused("payload", "--payload", "3")

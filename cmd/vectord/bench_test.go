@@ -2,14 +2,17 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"image/png"
 	"os"
 	"path/filepath"
 	"reflect"
+	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/bench/scale"
 )
 
 // TestBenchFiles uses the same steps as bench/peers/run: it writes a truth file, measures with it,
@@ -85,7 +88,7 @@ func TestBenchFiles(t *testing.T) {
 func TestBenchAll(t *testing.T) {
 	t.Setenv(runAsProgram, "1") // for the server that the suite starts
 	dir := t.TempDir()
-	args := []string{"bench", "all", "--parts", "tasks,kills,consensus,gossip,texts,search", "--rounds", "1",
+	args := []string{"bench", "all", "--parts", "tasks,kills,consensus,replication,gossip,texts,search", "--rounds", "1",
 		"--duration", "20ms", "--data-dir", dir, "--out", dir}
 	code, stdout, stderr := invoke(t, nil, args...)
 	if code != exitOK || !strings.Contains(stdout, "| kills: lost tasks | ≤ 0 | 0 of 100 acknowledged | pass |") ||
@@ -109,4 +112,50 @@ func TestBenchAll(t *testing.T) {
 			t.Errorf("%q: exit code %d, %s", args, code, stderr)
 		}
 	}
+}
+
+// TestBenchScale runs all steps with a small collection, with and without a memory limit.
+func TestBenchScale(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("the benchmark needs Linux")
+	}
+	t.Setenv(runAsProgram, "1") // for the servers that the benchmark starts
+	out, data := t.TempDir(), t.TempDir()
+	code, stdout, stderr := invoke(t, nil, "bench", "scale", "--points", "300,1001", "--dim", "16", "--searches", "20",
+		"--trickle", "200ms", "--memory-limit", "0,1GiB", "--out", out, "--data-dir", data)
+	if code != exitOK || !strings.Contains(stdout, "| start within 1 GiB |") || !strings.Contains(stderr, "300 points, one tenant") {
+		t.Fatalf("exit code %d\n%s%s", code, stdout, stderr)
+	}
+	text, err := os.ReadFile(filepath.Join(out, "scale.json"))
+	var report scale.Report
+	if err := errors.Join(err, json.Unmarshal(text, &report)); err != nil || len(report.Runs) != 2 {
+		t.Fatalf("%v in %s", err, text)
+	}
+	for _, run := range report.Runs {
+		for _, step := range run.Steps {
+			if s := step.Searches; step.Anonymous == 0 || step.Disk == 0 || s != nil && (s.Recall < 0.9 || s.CPU == 0) {
+				t.Errorf("%s: %s", run.Name(), &step)
+			}
+		}
+	}
+	if _, err := os.Stat(filepath.Join(out, "scale-search.svg")); err != nil {
+		t.Error(err)
+	}
+	if left, _ := os.ReadDir(data); len(left) != 0 {
+		t.Errorf("data are left: %v", left)
+	}
+}
+
+func TestBenchScaleChecksItsFlagsFirst(t *testing.T) {
+	f := func(want string, args ...string) {
+		t.Helper()
+		code, _, stderr := invoke(t, nil, append([]string{"bench", "scale", "--out", t.TempDir()}, args...)...)
+		if code != exitError || !strings.Contains(stderr, want) {
+			t.Errorf("%q: exit code %d, %s", args, code, stderr)
+		}
+	}
+	f("must ascend", "--points", "20,10")
+	f("not a JSON object", "--collection", "null")
+	f("--memory-limit", "--memory-limit", "0,1MiB")
+	f("--server", "--server", filepath.Join(t.TempDir(), "missing"))
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/vectord/vectord/cmd/vectord/cli"
 	"github.com/vectord/vectord/replication/transport"
 )
 
@@ -34,7 +33,7 @@ Existing files are not overwritten.`
 }
 
 // Run creates the authority.
-func (c *certCACmd) Run(s *cli.Session) error {
+func (c *certCACmd) Run(s *session) error {
 	if err := transport.CreateAuthority(c.Cert, c.Key, c.ValidFor); err != nil {
 		return err
 	}
@@ -53,7 +52,7 @@ type certNodeCmd struct {
 }
 
 // Run creates the certificate.
-func (c *certNodeCmd) Run(s *cli.Session) error {
+func (c *certNodeCmd) Run(s *session) error {
 	cert, key := cmp.Or(c.Cert, c.Name+".pem"), cmp.Or(c.Key, c.Name+"-key.pem")
 	if err := transport.CreateCertificate(c.CA, c.CAKey, cert, key, c.Name, c.ValidFor); err != nil {
 		return err

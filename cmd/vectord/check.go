@@ -4,8 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 )
 
 type checkCmd struct {
@@ -24,7 +23,7 @@ says where that is possible.`
 }
 
 // Run verifies or salvages the directory.
-func (c *checkCmd) Run(s *cli.Session) error {
+func (c *checkCmd) Run(s *session) error {
 	bar := newProgress(s.Stderr)
 	logger := slog.New(slog.NewTextHandler(s.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if c.Salvage != "" {
@@ -36,7 +35,7 @@ func (c *checkCmd) Run(s *cli.Session) error {
 		return err
 	}
 	fmt.Fprintf(s.Stdout, "%d keys read: %d points, %d slots, %d vectors, %d changes, %d idempotency keys, %d of metadata\n",
-		report.Keys, report.Points, report.Slots, report.Vectors, report.Changes, report.Receipts, report.Meta+report.Rows)
+		report.Keys, report.Points, report.Slots, report.Vectors, report.Changes, report.IdempotencyRecords, report.Meta+report.Rows)
 	if report.ProblemCount == 0 {
 		_, err = fmt.Fprintln(s.Stdout, "no damage found")
 		return err
@@ -48,7 +47,7 @@ func (c *checkCmd) Run(s *cli.Session) error {
 		c.DataDir, report.ProblemCount, len(report.Problems))
 }
 
-func (c *checkCmd) salvage(s *cli.Session, bar *progress, logger *slog.Logger) error {
+func (c *checkCmd) salvage(s *session, bar *progress, logger *slog.Logger) error {
 	if err := keepPrivate(c.Salvage); err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"net/http"
 
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 type clockCmd struct {
@@ -14,31 +13,31 @@ type clockCmd struct {
 }
 
 type clockRepairCmd struct {
-	cli.Once `embed:""`
+	onceFlags `embed:""`
 }
 
 // Help is shown by clock repair --help.
 func (*clockRepairCmd) Help() string {
-	return `Correct the clocks of the machines first. Leases, pauses between attempts and the lifetimes of states then begin again,
+	return `Correct the clocks of the machines first. Leases, backoffs between attempts and the lifetimes of states then begin again,
 and schedules go on from now. Data that was deleted because it seemed to have expired does not come back. In a cluster, any
 node repairs all logs. It is safe to repeat the command.`
 }
 
 // Run repairs the logs.
-func (*clockRepairCmd) Run(s *cli.Session, server *client.Client) error {
+func (*clockRepairCmd) Run(s *session, server *client.Client) error {
 	return changeTime(s, server, "/clock/repair", "logs that were in the future")
 }
 
 type clockConfirmCmd struct {
-	cli.Once `embed:""`
+	onceFlags `embed:""`
 }
 
 // Run ends the holds.
-func (*clockConfirmCmd) Run(s *cli.Session, server *client.Client) error {
+func (*clockConfirmCmd) Run(s *session, server *client.Client) error {
 	return changeTime(s, server, "/clock/confirm", "logs that were waiting")
 }
 
-func changeTime(s *cli.Session, server *client.Client, path, what string) error {
+func changeTime(s *session, server *client.Client, path, what string) error {
 	var changed struct {
 		Logs int `json:"logs"`
 	}

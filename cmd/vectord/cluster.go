@@ -5,8 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/replication/logstore"
 	"github.com/vectord/vectord/replication/transport"
 )
@@ -25,7 +24,7 @@ type clusterFlags struct {
 	LogStore     string        `help:"Storage of the replicated log: pebble or boltdb." enum:"pebble,boltdb" default:"pebble" setting:""`
 	UpgradeWait  time.Duration `help:"How long all servers must run a new version before its new features are used; until then you can go back to the old version." default:"1m" setting:""`
 	RemoveAfter  time.Duration `help:"How long a server may be absent before it is removed from the cluster, if three others are left; 0 means forever." default:"24h" setting:""`
-	ReplaceAfter time.Duration `help:"How long a server may be absent before other servers take over its shards of placed collections." default:"10m" setting:""`
+	ReplaceAfter time.Duration `help:"How long a server may be absent before other servers take over its shards of distributed collections." default:"10m" setting:""`
 	Insecure     bool          `help:"No encryption and no authentication; only allowed on this machine." setting:""`
 }
 
@@ -43,7 +42,7 @@ func (f *clusterFlags) options() (*node.Cluster, error) {
 	if f.ReplaceAfter < time.Second {
 		return nil, fmt.Errorf("--cluster-replace-after is %v: it must be a second at least", f.ReplaceAfter)
 	}
-	given, err := cli.Secret("cluster-secret", f.Secret, f.SecretFile)
+	given, err := readSecret("cluster-secret", f.Secret, f.SecretFile)
 	if err != nil {
 		return nil, err
 	}

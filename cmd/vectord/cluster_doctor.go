@@ -18,23 +18,22 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/cmd/vectord/cli"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/health"
-	"github.com/vectord/vectord/internal/node"
-	"github.com/vectord/vectord/internal/overview"
+	"github.com/vectord/vectord/internal/monitor"
+	"github.com/vectord/vectord/node"
 )
 
 const (
-	// doctorPause is the time between the two checks of the nodes. A warning about a collection counts
-	// only if both checks find it.
-	doctorPause = time.Second
-	// doctorPatience limits how long a node may take to answer one request. It must exceed 3 s,
+	// doctorInterval is the time between the two checks of the nodes. A warning about a collection
+	// counts only if both checks find it.
+	doctorInterval = time.Second
+	// doctorTimeout limits how long a node may take to answer one request. It must exceed 3 s,
 	// because a server itself waits that long for the reports of the other nodes.
-	doctorPatience = 5 * time.Second
-	// doctorAnswerBytes limits the size of an answer.
-	doctorAnswerBytes = 16 << 20
+	doctorTimeout = 5 * time.Second
+	// doctorResponseBytes limits the size of a response.
+	doctorResponseBytes = 16 << 20
 
 	// clockTolerance is how far clocks may differ. The Date header has a resolution of one second,
 	// and servers update it once a second, so the measured difference can be wrong by up to 1.5 s.
@@ -47,8 +46,8 @@ const (
 )
 
 type clusterDoctorCmd struct {
-	Nodes      []string `arg:"" optional:"" help:"Addresses of the nodes' HTTP APIs; default: only --url." placeholder:"URL"`
-	cli.Server `embed:""`
+	Nodes       []string `arg:"" optional:"" help:"Addresses of the nodes' HTTP APIs; default: only --url." placeholder:"URL"`
+	serverFlags `embed:""`
 }
 
 // Help is shown by cluster doctor --help.
@@ -63,8 +62,8 @@ the members of a ledger, it shows evidence against those that have lied.`
 }
 
 // Run checks the nodes and prints the problems.
-func (c *clusterDoctorCmd) Run(s *cli.Session) error {
-	key, err := cli.Secret("api-key", c.APIKey, c.APIKeyFile)
+func (c *clusterDoctorCmd) Run(s *session) error {
+	key, err := readSecret("api-key", c.APIKey, c.APIKeyFile)
 	if err != nil {
 		return err
 	}
@@ -72,13 +71,13 @@ func (c *clusterDoctorCmd) Run(s *cli.Session) error {
 	if len(urls) == 0 {
 		urls = []string{c.URL}
 	}
-	d := doctor{http: &http.Client{Timeout: doctorPatience}, key: key}
+	d := doctor{http: &http.Client{Timeout: doctorTimeout}, key: key}
 	defer d.http.CloseIdleConnections()
 	first := d.lookAtAll(s.Ctx, urls)
 	select {
 	case <-s.Ctx.Done():
 		return s.Ctx.Err()
-	case <-time.After(doctorPause):
+	case <-time.After(doctorInterval):
 	}
 	second := d.lookAtAll(s.Ctx, urls)
 	if err := s.Ctx.Err(); err != nil {
@@ -122,8 +121,8 @@ type look struct {
 	ledger  ledgerMembers   // as this member sees them; empty: it is not a member of a ledger
 	health  *health.Cluster // as this node sees it; nil: its version does not report that
 	metrics map[string]float64
-	clock   time.Duration      // how far its clock is ahead of ours
-	notices []overview.Warning // what the leader warns about; without one, the node
+	clock   time.Duration     // how far its clock is ahead of ours
+	notices []monitor.Warning // what the leader warns about; without one, the node
 }
 
 // doctor requests the state of nodes.
@@ -154,17 +153,17 @@ func (d *doctor) lookAt(ctx context.Context, url string) look {
 		l.ready = strings.TrimPrefix(strings.TrimSpace(string(body)), "not ready: ")
 	}
 	if date, err := http.ParseTime(header.Get("Date")); err == nil {
-		now := sent.Add(time.Since(sent) / 2) // estimated time of the node's answer
+		now := sent.Add(time.Since(sent) / 2) // estimated time of the node's response
 		l.clock = date.Add(time.Second / 2).Sub(now)
 	}
-	var answer struct {
+	var envelope struct {
 		Status string `json:"status"`
 		Peer   uint64 `json:"peer_id"`
 	}
-	if l.err = d.result(ctx, l.url+"/cluster", &answer); l.err != nil {
+	if l.err = d.result(ctx, l.url+"/cluster", &envelope); l.err != nil {
 		return l
 	}
-	if l.alone, l.self = answer.Status != "enabled", answer.Peer; l.alone {
+	if l.alone, l.self = envelope.Status != "enabled", envelope.Peer; l.alone {
 		// Only members of a ledger answer this request. Other standalone servers refuse it.
 		if err := d.result(ctx, l.url+"/ledger/members", &l.ledger); err == nil {
 			l.alone = false
@@ -180,7 +179,7 @@ func (d *doctor) lookAt(ctx context.Context, url string) look {
 		return l
 	}
 	var own struct {
-		Warnings []overview.Warning `json:"warnings"`
+		Warnings []monitor.Warning `json:"warnings"`
 	}
 	if err := d.result(ctx, l.url+"/overview", &own); err == nil { // older versions refuse it
 		l.notices = own.Warnings
@@ -195,7 +194,7 @@ func (d *doctor) lookAt(ctx context.Context, url string) look {
 	return l
 }
 
-// get requests url and returns the answer, whatever its status.
+// get requests url and returns the response, whatever its status.
 func (d *doctor) get(ctx context.Context, url string) (status int, body []byte, header http.Header, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -209,7 +208,7 @@ func (d *doctor) get(ctx context.Context, url string) (status int, body []byte, 
 		return 0, nil, nil, err
 	}
 	defer response.Body.Close()
-	if body, err = io.ReadAll(io.LimitReader(response.Body, doctorAnswerBytes)); err != nil {
+	if body, err = io.ReadAll(io.LimitReader(response.Body, doctorResponseBytes)); err != nil {
 		return 0, nil, nil, fmt.Errorf("GET %s: %w", url, err)
 	}
 	return response.StatusCode, body, response.Header, nil
@@ -217,7 +216,7 @@ func (d *doctor) get(ctx context.Context, url string) (status int, body []byte, 
 
 var errNoRoute = errors.New("status 404")
 
-// result requests url and decodes the result in the answer into v.
+// result requests url and decodes the result in the response into v.
 func (d *doctor) result(ctx context.Context, url string, v any) error {
 	status, body, _, err := d.get(ctx, url)
 	if err != nil {
@@ -229,13 +228,13 @@ func (d *doctor) result(ctx context.Context, url string, v any) error {
 	if status == http.StatusNotFound {
 		return fmt.Errorf("GET %s: %w", url, errNoRoute)
 	}
-	answer := struct {
+	envelope := struct {
 		Result any `json:"result"`
 	}{v}
 	if status != http.StatusOK {
 		return fmt.Errorf("GET %s: status %d", url, status)
 	}
-	if err := json.Unmarshal(body, &answer); err != nil {
+	if err := json.Unmarshal(body, &envelope); err != nil {
 		return fmt.Errorf("GET %s: the answer does not come from vectord: %w", url, err)
 	}
 	return nil
@@ -262,7 +261,7 @@ func gauges(text []byte) (map[string]float64, error) {
 type finding struct{ wrong, remedy string }
 
 // diagnose returns the problems, worst first. Its parameters are two looks at the same nodes, in
-// the same order, doctorPause apart. It reports only the problems in the later look.
+// the same order, doctorInterval apart. It reports only the problems in the later look.
 func diagnose(first, second []look) []finding {
 	var found []finding
 	add := func(remedy, wrong string, args ...any) {
@@ -319,8 +318,8 @@ func diagnose(first, second []look) []finding {
 			add("The node that differs from the majority automatically gets new data. The logs show the cause.",
 				"The data of node %d differed from another node's %v ago.", l.self, ago.Round(time.Second))
 		}
-		if free := l.metrics["vectord_storage_disk_free_bytes"]; free > 0 && free < vectord.DiskReserve {
-			add("Make room on its disk: see docs/OPERATIONS.md, \"Disks\".",
+		if free := l.metrics["vectord_storage_disk_free_bytes"]; free > 0 && free < api.DiskReserve {
+			add("Make room on its disk: see docs/operations/disks.md.",
 				"Node %d at %s refuses writes: its disk has only %v left.", l.self, l.url, byteSize(free))
 		}
 		if bytes := l.metrics["vectord_raft_log_bytes"]; bytes > logBytesHigh {
@@ -375,10 +374,10 @@ func diagnoseCollections(first, second []look, add func(remedy, wrong string, ar
 	said := map[string]bool{}
 	for i, l := range second {
 		for _, n := range l.notices {
-			lasting := slices.ContainsFunc(first[i].notices, func(before overview.Warning) bool {
+			lasting := slices.ContainsFunc(first[i].notices, func(before monitor.Warning) bool {
 				return before.Path == n.Path && before.Level == n.Level
 			})
-			if lasting && n.Level == overview.LevelError && strings.HasPrefix(n.Path, "/collections/") && !said[n.Path] {
+			if lasting && n.Level == monitor.LevelError && strings.HasPrefix(n.Path, "/collections/") && !said[n.Path] {
 				said[n.Path] = true
 				add("The logs of the nodes that keep the collection show the cause.", "%s", n.Text)
 			}

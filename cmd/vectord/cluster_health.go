@@ -39,7 +39,7 @@ func diagnoseMajority(own *health.Group, add func(remedy, wrong string, args ...
 	needed := health.Majority(all)
 	switch {
 	case own.Stuck():
-		add("Start the nodes that are down. If they are lost for good, see docs/OPERATIONS.md, \"When the majority is lost\".",
+		add("Start the nodes that are down. If they are lost for good, see docs/operations/recovery.md, \"When the majority is lost\".",
 			"%s", own.Sentence())
 	case own.Leader == 0:
 		add(electionRemedy, "%s", own.Sentence())
@@ -82,7 +82,7 @@ const recoverRemedy = "use vectord cluster recover-shard or recover-team."
 func diagnoseGroups(h *health.Cluster, add func(remedy, wrong string, args ...any)) {
 	for _, r := range groupRemedies {
 		var sentences []string
-		for _, g := range h.Placed() {
+		for _, g := range h.Distributed() {
 			if g.Status == r.status {
 				sentences = append(sentences, g.Sentence())
 			}

@@ -11,9 +11,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 	"github.com/vectord/vectord/internal/health"
 )
 
@@ -21,7 +20,7 @@ type clusterCmd struct {
 	Status    clusterStatusCmd    `cmd:"" help:"List the nodes of a cluster."`
 	Shards    clusterShardsCmd    `cmd:"" help:"List the nodes that keep each shard of a collection."`
 	MoveShard clusterMoveShardCmd `cmd:"" help:"Move, add or drop a replica of a shard."`
-	Reshard   clusterReshardCmd   `cmd:"" help:"Change the number of shards of a collection."`
+	Reshard   clusterReshardCmd   `cmd:"" help:"Change the number of shards of a collection, or spread it over the servers."`
 	Teams     clusterTeamsCmd     `cmd:"" help:"List the nodes that keep each team."`
 	MoveTeam  clusterMoveTeamCmd  `cmd:"" help:"Move, add or drop a replica of a team."`
 	Remove    clusterRemoveCmd    `cmd:"" help:"Move the copies of a node away, and remove it from the cluster."`
@@ -34,7 +33,7 @@ type clusterCmd struct {
 }
 
 // members are the nodes of a cluster as one of them sees them.
-type members []vectord.Peer
+type members []api.Peer
 
 // membersOf requests the nodes of a server's cluster.
 func membersOf(ctx context.Context, c *client.Client) (members, error) {
@@ -49,7 +48,7 @@ func membersOf(ctx context.Context, c *client.Client) (members, error) {
 }
 
 // leader returns the leader, or nil if there is none.
-func (m members) leader() *vectord.Peer {
+func (m members) leader() *api.Peer {
 	for i := range m {
 		if m[i].Leader && m[i].Alive {
 			return &m[i]
@@ -59,7 +58,7 @@ func (m members) leader() *vectord.Peer {
 }
 
 // find returns the node with this id, or nil.
-func (m members) find(id uint64) *vectord.Peer {
+func (m members) find(id uint64) *api.Peer {
 	for i := range m {
 		if m[i].ID == id {
 			return &m[i]
@@ -124,7 +123,7 @@ func yesNo(b bool) string {
 }
 
 type clusterStatusCmd struct {
-	cli.Once `embed:""`
+	onceFlags `embed:""`
 }
 
 // Help is shown by cluster status --help.
@@ -136,7 +135,7 @@ A member of a ledger lists the members as it sees them. EVIDENCE says whether a 
 }
 
 // Run prints the table of nodes.
-func (c *clusterStatusCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *clusterStatusCmd) Run(s *session, server *client.Client) error {
 	m, err := membersOf(s.Ctx, server)
 	if client.StatusOf(err) == http.StatusBadRequest { // there is no cluster, but perhaps a ledger
 		var ledger ledgerMembers
@@ -160,12 +159,12 @@ const (
 )
 
 type clusterTransferCmd struct {
-	ID       uint64 `arg:"" optional:"" help:"Id of the new leader; default: any voter with the complete log."`
-	cli.Once `embed:""`
+	ID        uint64 `arg:"" optional:"" help:"Id of the new leader; default: any voter with the complete log."`
+	onceFlags `embed:""`
 }
 
 // Run transfers the leadership, and waits until the server reports a new leader.
-func (c *clusterTransferCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *clusterTransferCmd) Run(s *session, server *client.Client) error {
 	m, err := membersOf(s.Ctx, server)
 	if err != nil {
 		return err

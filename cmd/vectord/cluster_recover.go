@@ -8,8 +8,7 @@ import (
 	"net/url"
 
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 )
 
 type clusterRecoverCmd struct {
@@ -28,7 +27,7 @@ the node as before and let new nodes with empty data directories join. Never sta
 }
 
 // Run makes the node the only member of its cluster.
-func (c *clusterRecoverCmd) Run(s *cli.Session) error {
+func (c *clusterRecoverCmd) Run(s *session) error {
 	if !c.Yes {
 		return errors.New("--yes is missing: it confirms that the other nodes are lost for good and will never be started again")
 	}
@@ -50,7 +49,7 @@ func (c *clusterRecoverCmd) Run(s *cli.Session) error {
 // recoverFlags are the flags of the commands that recover a shard or a team.
 type recoverFlags struct {
 	AcceptLoss bool `help:"Continue even if the best copy may lack the last writes. Stop the nodes of the other copies first."`
-	cli.Once   `embed:""`
+	onceFlags  `embed:""`
 }
 
 // Help is shown by cluster recover-shard --help and cluster recover-team --help.
@@ -61,7 +60,7 @@ itself. Otherwise the command names the nodes that may have had later writes, an
 }
 
 // send asks the server for the recovery.
-func (recoverFlags) send(s *cli.Session, server *client.Client, path string, body []byte) error {
+func (recoverFlags) send(s *session, server *client.Client, path string, body []byte) error {
 	if err := server.Call(s.Ctx, http.MethodPost, path, body, nil); err != nil {
 		return err
 	}
@@ -76,7 +75,7 @@ type clusterRecoverShardCmd struct {
 }
 
 // Run recovers the shard.
-func (c *clusterRecoverShardCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *clusterRecoverShardCmd) Run(s *session, server *client.Client) error {
 	return c.send(s, server, shardsPath(c.Collection),
 		fmt.Appendf(nil, `{"recover_shard":{"shard_id":%d,"accept_loss":%t}}`, c.Shard, c.AcceptLoss))
 }
@@ -87,6 +86,6 @@ type clusterRecoverTeamCmd struct {
 }
 
 // Run recovers the team.
-func (c *clusterRecoverTeamCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *clusterRecoverTeamCmd) Run(s *session, server *client.Client) error {
 	return c.send(s, server, "/teams/"+url.PathEscape(c.Team)+"/recover", fmt.Appendf(nil, `{"accept_loss":%t}`, c.AcceptLoss))
 }

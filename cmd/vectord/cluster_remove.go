@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 	"github.com/vectord/vectord/internal/health"
 )
 
@@ -19,7 +18,7 @@ type clusterRemoveCmd struct {
 	ID         uint64 `arg:"" help:"Id of the node, as shown by cluster status."`
 	AcceptLoss bool   `help:"Remove the node even if some of its copies cannot move. Run the command without this flag first: it names them."`
 	Abort      bool   `help:"Let a node stay whose copies are still moving."`
-	cli.Once   `embed:""`
+	onceFlags  `embed:""`
 }
 
 // Help is shown by cluster remove --help.
@@ -32,7 +31,7 @@ started again with --cluster-join becomes a member again.`
 }
 
 // Run removes the node from the cluster.
-func (c *clusterRemoveCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *clusterRemoveCmd) Run(s *session, server *client.Client) error {
 	path := "/cluster/peer/" + strconv.FormatUint(c.ID, 10)
 	switch {
 	case c.Abort && c.AcceptLoss:
@@ -61,15 +60,15 @@ func (c *clusterRemoveCmd) Run(s *cli.Session, server *client.Client) error {
 }
 
 // remove sends the request until the node is gone.
-func (c *clusterRemoveCmd) remove(s *cli.Session, server *client.Client, path string) error {
+func (c *clusterRemoveCmd) remove(s *session, server *client.Client, path string) error {
 	said := ""
-	answer := make(chan error, 1)
-	send := func() { answer <- server.Call(s.Ctx, http.MethodDelete, path, nil, nil) }
+	result := make(chan error, 1)
+	send := func() { result <- server.Call(s.Ctx, http.MethodDelete, path, nil, nil) }
 	go send()
 	for repeated := false; ; {
 		var failed error
 		select {
-		case failed = <-answer:
+		case failed = <-result:
 			status := client.StatusOf(failed)
 			if failed == nil || repeated && status == http.StatusNotFound {
 				return nil
@@ -105,7 +104,7 @@ func (c *clusterRemoveCmd) remove(s *cli.Session, server *client.Client, path st
 // progressOf says how many copies a leaving node has left, and what the first of them waits for.
 func progressOf(h *health.Cluster, n *health.Node) string {
 	text := fmt.Sprintf("node %d has %d copies left", n.ID, n.Copies)
-	for _, g := range h.Placed() {
+	for _, g := range h.Distributed() {
 		if g.Copy(n.ID) != nil && g.Problem != "" {
 			return text + "; " + g.Name + " " + g.Problem
 		}
@@ -113,7 +112,7 @@ func progressOf(h *health.Cluster, n *health.Node) string {
 	return text
 }
 
-func healthOf(s *cli.Session, server *client.Client) (*health.Cluster, error) {
+func healthOf(s *session, server *client.Client) (*health.Cluster, error) {
 	var h health.Cluster
 	if err := server.Call(s.Ctx, http.MethodGet, "/cluster/health", nil, &h); err != nil {
 		return nil, err

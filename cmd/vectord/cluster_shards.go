@@ -10,10 +10,9 @@ import (
 	"text/tabwriter"
 
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
-// collectionShards is a server's answer about the replicas of a collection's shards.
+// collectionShards is a server's response about the replicas of a collection's shards.
 type collectionShards struct {
 	Peer  uint64 `json:"peer_id"`
 	Local []struct {
@@ -35,7 +34,7 @@ type shardCopy struct {
 
 type clusterShardsCmd struct {
 	Collection string `arg:"" help:"Name of the collection."`
-	cli.Once   `embed:""`
+	onceFlags  `embed:""`
 }
 
 // Help is shown by cluster shards --help.
@@ -45,7 +44,7 @@ collections. STATE is Active, Recovery while the replica catches up, or Dead if 
 }
 
 // Run prints a line for each replica of each shard.
-func (c *clusterShardsCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *clusterShardsCmd) Run(s *session, server *client.Client) error {
 	var of collectionShards
 	if err := server.Call(s.Ctx, http.MethodGet, shardsPath(c.Collection), nil, &of); err != nil {
 		return err
@@ -78,7 +77,7 @@ type clusterMoveShardCmd struct {
 	Shard      uint32 `arg:"" help:"Number of the shard, as shown by cluster shards."`
 	From       uint64 `help:"Id of the node that loses its replica." placeholder:"ID"`
 	To         uint64 `help:"Id of the node that gets a replica." placeholder:"ID"`
-	cli.Once   `embed:""`
+	onceFlags  `embed:""`
 }
 
 // Help is shown by cluster move-shard --help.
@@ -88,7 +87,7 @@ replica stays until the new one has caught up. cluster shards shows the progress
 }
 
 // Run starts the move.
-func (c *clusterMoveShardCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *clusterMoveShardCmd) Run(s *session, server *client.Client) error {
 	type move struct {
 		Shard uint32 `json:"shard_id"`
 		From  uint64 `json:"from_peer_id,omitempty"`
@@ -119,24 +118,28 @@ func (c *clusterMoveShardCmd) Run(s *cli.Session, server *client.Client) error {
 }
 
 type clusterReshardCmd struct {
-	Collection string `arg:"" help:"Name of the collection."`
-	Shards     int    `arg:"" optional:"" help:"The new number of shards."`
-	Abort      bool   `help:"End a running change. The collection keeps its present shards."`
-	cli.Once   `embed:""`
+	Collection        string `arg:"" help:"Name of the collection."`
+	Shards            int    `arg:"" optional:"" help:"The new number of shards."`
+	ReplicationFactor int    `help:"Spread a collection that all servers keep, with so many copies of each shard." placeholder:"N"`
+	Abort             bool   `help:"End a running change. The collection keeps its present shards."`
+	onceFlags         `embed:""`
 }
 
 // Help is shown by cluster reshard --help.
 func (clusterReshardCmd) Help() string {
-	return `The collection must have been created with a replication_factor. Reads and writes continue while its points are copied to new
-shards. Until that is done, the collection needs twice as much disk and memory. cluster shards shows the progress.`
+	return `A collection that all servers keep needs --replication-factor, and becomes a distributed one. Reads and writes continue while
+the points are copied to new shards. Until that is done, the collection needs twice as much disk and memory. cluster shards shows the progress.`
 }
 
 // Run starts the change, or ends it.
-func (c *clusterReshardCmd) Run(s *cli.Session, server *client.Client) error {
-	if (c.Shards != 0) == c.Abort {
+func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
+	if (c.Shards != 0) == c.Abort || c.Abort && c.ReplicationFactor != 0 {
 		return errors.New("give either the new number of shards or --abort")
 	}
 	body, said := fmt.Sprintf(`{"reshard":{"shard_number":%d}}`, c.Shards), "the cluster has begun to copy the points: cluster shards shows the progress"
+	if c.ReplicationFactor != 0 {
+		body = fmt.Sprintf(`{"reshard":{"shard_number":%d,"replication_factor":%d}}`, c.Shards, c.ReplicationFactor)
+	}
 	if c.Abort {
 		body, said = `{"abort_resharding":{}}`, "the collection keeps its present shards"
 	}

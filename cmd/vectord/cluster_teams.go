@@ -9,21 +9,20 @@ import (
 	"text/tabwriter"
 
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 	"github.com/vectord/vectord/internal/rest"
 )
 
 type clusterTeamsCmd struct {
-	cli.Once `embed:""`
+	onceFlags `embed:""`
 }
 
 // Help is shown by cluster teams --help.
 func (clusterTeamsCmd) Help() string {
-	return `A team is a set of agents with its own queues, tasks and states: see docs/CLUSTER.md. A node that is no voter is still catching up.`
+	return `A team is a set of agents with its own queues, tasks and states: see docs/operations/sharding.md. A node that is no voter is still catching up.`
 }
 
 // Run prints a line for each node of each team.
-func (c *clusterTeamsCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *clusterTeamsCmd) Run(s *session, server *client.Client) error {
 	var all rest.Teams
 	if err := server.Call(s.Ctx, http.MethodGet, "/teams", nil, &all); err != nil {
 		return err
@@ -39,10 +38,10 @@ func (c *clusterTeamsCmd) Run(s *cli.Session, server *client.Client) error {
 }
 
 type clusterMoveTeamCmd struct {
-	Team     string `arg:"" help:"Name of the team."`
-	From     uint64 `help:"Id of the node that loses its replica." placeholder:"ID"`
-	To       uint64 `help:"Id of the node that gets a replica." placeholder:"ID"`
-	cli.Once `embed:""`
+	Team      string `arg:"" help:"Name of the team."`
+	From      uint64 `help:"Id of the node that loses its replica." placeholder:"ID"`
+	To        uint64 `help:"Id of the node that gets a replica." placeholder:"ID"`
+	onceFlags `embed:""`
 }
 
 // Help is shown by cluster move-team --help.
@@ -52,7 +51,7 @@ replica stays until the new one has caught up. cluster teams shows the progress.
 }
 
 // Run starts the move.
-func (c *clusterMoveTeamCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *clusterMoveTeamCmd) Run(s *session, server *client.Client) error {
 	if c.From == 0 && c.To == 0 {
 		return errors.New("give --from, --to or both")
 	}

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/health"
-	"github.com/vectord/vectord/internal/overview"
+	"github.com/vectord/vectord/internal/monitor"
 )
 
 // stubNode answers the requests that the cluster commands send to a node.
@@ -28,7 +28,7 @@ type stubNode struct {
 	ahead   time.Duration // how far its clock is ahead
 	key     string
 	asked   []string
-	shard   []uint64 // the nodes of a placed shard; nil: there is none
+	shard   []uint64 // the nodes of a distributed shard; nil: there is none
 	refuse  string   // if set, the error for all changes
 }
 
@@ -36,7 +36,7 @@ func (n *stubNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	w.Header().Set("Date", time.Now().Add(n.ahead).UTC().Format(http.TimeFormat))
-	answer := func(v any) {
+	respond := func(v any) {
 		b, _ := json.Marshal(v)
 		fmt.Fprintf(w, `{"result":%s,"status":"ok","time":0}`, b)
 	}
@@ -64,33 +64,33 @@ vectord_raft_log_bytes{shard="4"} 2
 		return
 	case "GET /cluster":
 		if n.self == 0 {
-			answer(map[string]string{"status": "disabled"})
+			respond(map[string]string{"status": "disabled"})
 		} else {
-			answer(map[string]any{"status": "enabled", "peer_id": n.self})
+			respond(map[string]any{"status": "enabled", "peer_id": n.self})
 		}
 		return
 	case "GET /collections/c/cluster":
-		answer(json.RawMessage(`{"peer_id":1,"local_shards":[{"shard_id":1,"points_count":5,"state":"Active"}],"remote_shards":[{"shard_id":0,"peer_id":2,"state":"Dead"},{"shard_id":1,"peer_id":3,"state":"Recovery"}]}`))
+		respond(json.RawMessage(`{"peer_id":1,"local_shards":[{"shard_id":1,"points_count":5,"state":"Active"}],"remote_shards":[{"shard_id":0,"peer_id":2,"state":"Dead"},{"shard_id":1,"peer_id":3,"state":"Recovery"}]}`))
 		return
 	case "GET /teams":
-		answer(json.RawMessage(`{"teams":[{"name":"a","replication_factor":2,"peers":[{"peer_id":1,"voter":true,"leader":true},{"peer_id":2,"voter":false,"leader":false}]}]}`))
+		respond(json.RawMessage(`{"teams":[{"name":"a","replication_factor":2,"peers":[{"peer_id":1,"voter":true,"leader":true},{"peer_id":2,"voter":false,"leader":false}]}]}`))
 		return
 	case "GET /ledger/members":
 		if n.ledger == nil {
 			refuse(http.StatusBadRequest, "Bad request: this server is not a member of a ledger")
 			return
 		}
-		answer(n.ledger)
+		respond(n.ledger)
 		return
 	case "GET /cluster/health":
-		answer(healthOfMembers(n.members, n.shard))
+		respond(healthOfMembers(n.members, n.shard))
 		return
 	case "GET /cluster/peers":
 		if n.self == 0 {
 			refuse(http.StatusBadRequest, "Bad request: this server runs in standalone mode, there is no cluster")
 			return
 		}
-		answer(n.members)
+		respond(n.members)
 		return
 	}
 	body, _ := io.ReadAll(r.Body)
@@ -104,14 +104,14 @@ vectord_raft_log_bytes{shard="4"} 2
 			n.members[i].Leader = n.members[i].ID == 2
 		}
 	}
-	answer(true)
+	respond(true)
 }
 
 // threeMembers returns the members of a healthy cluster. Node 1 leads.
 func threeMembers() members {
 	var m members
 	for id := range uint64(3) {
-		m = append(m, vectord.Peer{ID: id + 1, Address: fmt.Sprintf("10.0.0.%d:6336", id+1), Version: "1.0.0",
+		m = append(m, api.Peer{ID: id + 1, Address: fmt.Sprintf("10.0.0.%d:6336", id+1), Version: "1.0.0",
 			Voter: true, Leader: id == 0, Alive: true, Applied: 100, Term: 2})
 	}
 	return m
@@ -122,7 +122,7 @@ func threeMembers() members {
 func healthOfMembers(m members, shard []uint64) *health.Cluster {
 	s := health.Survey{Reports: map[uint64]health.Report{}, Targets: map[uint32]uint64{0: 100}}
 	if shard != nil {
-		s.Placements = []health.Placement{{Collection: "c", ShardPlacement: vectord.ShardPlacement{Shard: 1, Nodes: shard}}}
+		s.Placements = []health.Placement{{Collection: "c", ShardPlacement: api.ShardPlacement{Shard: 1, Nodes: shard}}}
 	}
 	for _, p := range m {
 		s.Members = append(s.Members, health.Member{Node: p.ID, Voter: p.Voter, Address: p.Address})
@@ -197,6 +197,7 @@ func TestClusterShards(t *testing.T) {
 	}
 	reshard(path+`{"reshard":{"shard_number":6}}`, "6")
 	reshard(path+`{"abort_resharding":{}}`, "--abort")
+	reshard(path+`{"reshard":{"shard_number":6,"replication_factor":2}}`, "6", "--replication-factor=2")
 	reshard("")
 	reshard("", "6", "--abort")
 }
@@ -377,7 +378,7 @@ func TestDiagnose(t *testing.T) {
 	f(func(first, second looks) {
 		for _, all := range []looks{first, second} {
 			for i := range all {
-				all[i].members = append(all[i].members, vectord.Peer{ID: 4, Address: "10.0.0.4:6336", Version: "1.0.0",
+				all[i].members = append(all[i].members, api.Peer{ID: 4, Address: "10.0.0.4:6336", Version: "1.0.0",
 					Voter: true, Alive: true, Applied: 100})
 			}
 		}
@@ -425,9 +426,9 @@ func TestDiagnose(t *testing.T) {
 		second[1].self, second[1].members = 9, members{{ID: 9, Voter: true, Leader: true,
 			Alive: true, Version: "1.0.0"}}
 	}, "Node 9 at http://n2 is not a member of the other nodes' cluster")
-	notices := []overview.Warning{
-		{Level: overview.LevelError, Path: "/collections/c/cluster", Text: "Collection \"c\" does not answer completely: so."},
-		{Level: overview.LevelWarning, Path: "/collections/d", Text: "Searches of collection \"d\" are slow."}}
+	notices := []monitor.Warning{
+		{Level: monitor.LevelError, Path: "/collections/c/cluster", Text: "Collection \"c\" does not answer completely: so."},
+		{Level: monitor.LevelWarning, Path: "/collections/d", Text: "Searches of collection \"d\" are slow."}}
 	f(func(first, second looks) {
 		first[0].notices, second[0].notices = notices, notices
 		first[1].notices, second[1].notices = notices[:1], notices[:1]
@@ -465,7 +466,7 @@ func TestDiagnose(t *testing.T) {
 	}, "The cluster has no leader at present")
 }
 
-// TestDoctor checks real answers over HTTP.
+// TestDoctor checks real responses over HTTP.
 func TestDoctor(t *testing.T) {
 	t.Parallel()
 	var nodes []*stubNode

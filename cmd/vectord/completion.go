@@ -2,8 +2,6 @@ package main
 
 import (
 	"fmt"
-
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 type completionCmd struct {
@@ -28,7 +26,7 @@ var completions = map[string]string{
 }
 
 // Run prints the script.
-func (c *completionCmd) Run(s *cli.Session) error {
+func (c *completionCmd) Run(s *session) error {
 	_, err := fmt.Fprint(s.Stdout, completions[c.Shell])
 	return err
 }

@@ -7,11 +7,10 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
-	"github.com/vectord/vectord/bench/words"
+	"github.com/vectord/vectord/bench/dataset/words"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 const (
@@ -20,10 +19,10 @@ const (
 )
 
 type demoCmd struct {
-	Words      []string `arg:"" optional:"" help:"Words whose neighbors to find; default: \"king\"." placeholder:"WORD"`
-	cli.Server `embed:""`
-	Collection string `help:"Collection to load the sample into." default:"words"`
-	Limit      int    `help:"Neighbors to show." default:"8"`
+	Words       []string `arg:"" optional:"" help:"Words whose neighbors to find; default: \"king\"." placeholder:"WORD"`
+	serverFlags `embed:""`
+	Collection  string `help:"Collection to load the sample into." default:"words"`
+	Limit       int    `help:"Neighbors to show." default:"8"`
 }
 
 // Help is shown by demo --help.
@@ -38,7 +37,7 @@ curl command that finds the same neighbors.`
 }
 
 // Run loads the sample if necessary and prints the neighbors of each word.
-func (c *demoCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *demoCmd) Run(s *session, server *client.Client) error {
 	if len(c.Words) == 0 {
 		c.Words = []string{"king"}
 	}
@@ -55,11 +54,11 @@ func (c *demoCmd) Run(s *cli.Session, server *client.Client) error {
 
 // load writes the sample into the collection unless the collection already has at least as many
 // points as the sample.
-func (c *demoCmd) load(s *cli.Session, server *client.Client) error {
+func (c *demoCmd) load(s *session, server *client.Client) error {
 	info, err := server.Collection(s.Ctx, c.Collection)
 	switch {
 	case client.StatusOf(err) == http.StatusNotFound:
-		if err := server.CreateCollection(s.Ctx, c.Collection, vectord.DefaultCollectionConfig(words.Dimension, vectord.Cosine)); err != nil {
+		if err := server.CreateCollection(s.Ctx, c.Collection, api.DefaultCollectionConfig(words.Dimension, api.Cosine)); err != nil {
 			return err
 		}
 	case err != nil:
@@ -85,13 +84,13 @@ func (c *demoCmd) load(s *cli.Session, server *client.Client) error {
 }
 
 // show prints the nearest neighbors of a word.
-func (c *demoCmd) show(s *cli.Session, server *client.Client, word string) error {
+func (c *demoCmd) show(s *session, server *client.Client, word string) error {
 	id, err := c.find(s.Ctx, server, word)
 	if err != nil {
 		return err
 	}
 	hits, err := server.Query(s.Ctx, c.Collection,
-		vectord.Query{Nearest: &vectord.Example{ID: &id}, Limit: c.Limit, Select: vectord.Selection{Payload: true}})
+		api.Query{Nearest: &api.Example{ID: &id}, Limit: c.Limit, Select: api.Selection{Payload: true}})
 	if err != nil {
 		return err
 	}
@@ -120,15 +119,15 @@ func (c *demoCmd) curlKey() string {
 }
 
 // find returns the id of the point with this word in its payload.
-func (c *demoCmd) find(ctx context.Context, server *client.Client, word string) (vectord.PointID, error) {
-	is := vectord.Scalar{Kind: vectord.ScalarString, String: word}
-	page, err := server.Scroll(ctx, c.Collection, vectord.ScrollRequest{Limit: 1, Filter: &vectord.Filter{
-		Must: []vectord.Condition{{Field: &vectord.FieldCondition{Key: "word", Match: &vectord.Match{Value: &is}}}}}})
+func (c *demoCmd) find(ctx context.Context, server *client.Client, word string) (api.PointID, error) {
+	is := api.Scalar{Kind: api.ScalarString, String: word}
+	page, err := server.Scroll(ctx, c.Collection, api.ScrollRequest{Limit: 1, Filter: &api.Filter{
+		Must: []api.Condition{{Field: &api.FieldCondition{Key: "word", Match: &api.Match{Value: &is}}}}}})
 	if err != nil {
-		return vectord.PointID{}, err
+		return api.PointID{}, err
 	}
 	if len(page.Points) == 0 {
-		return vectord.PointID{}, fmt.Errorf("collection %q does not have the word %q", c.Collection, word)
+		return api.PointID{}, fmt.Errorf("collection %q does not have the word %q", c.Collection, word)
 	}
 	return page.Points[0].ID, nil
 }

@@ -5,8 +5,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/embed"
+	"github.com/vectord/vectord/internal/embedding"
 )
 
 // embeddingFlags configure a model that embeds texts. The server loads the model from a directory,
@@ -23,7 +22,7 @@ type embeddingFlags struct {
 
 // embedder returns the configured model, or the zero value if there is none. Prefixes given by
 // flags take precedence over those in the model's files.
-func (f *embeddingFlags) embedder(logger *slog.Logger) (embed.Prefixed, error) {
+func (f *embeddingFlags) embedder(logger *slog.Logger) (embedding.Prefixed, error) {
 	e, err := f.model(logger)
 	if e.Embedder == nil && err == nil && f.Query+f.Passage != "" {
 		err = errors.New("--embed-query-prefix and --embed-passage-prefix require --embed-model")
@@ -32,19 +31,19 @@ func (f *embeddingFlags) embedder(logger *slog.Logger) (embed.Prefixed, error) {
 	return e, err
 }
 
-func (f *embeddingFlags) model(logger *slog.Logger) (e embed.Prefixed, err error) {
-	key, err := cli.Secret("embed-key", f.Key, f.KeyFile)
+func (f *embeddingFlags) model(logger *slog.Logger) (e embedding.Prefixed, err error) {
+	key, err := readSecret("embed-key", f.Key, f.KeyFile)
 	switch {
 	case err != nil:
 		return e, err
 	case f.URL != "" && (f.Model == "" || f.Dim == 0):
 		return e, errors.New("--embed-url needs --embed-model and --embed-dim")
 	case f.URL != "":
-		e.Embedder, err = embed.NewHTTP(embed.HTTPOptions{URL: f.URL, Model: f.Model, Dim: f.Dim, Key: key, Logger: logger})
+		e.Embedder, err = embedding.NewHTTP(embedding.HTTPOptions{URL: f.URL, Model: f.Model, Dim: f.Dim, Key: key, Logger: logger})
 	case f.Dim != 0 || key != "":
 		return e, errors.New("--embed-dim and --embed-key require --embed-url")
 	case f.Model != "":
-		return embed.Open(f.Model)
+		return embedding.Open(f.Model)
 	}
 	return e, err
 }

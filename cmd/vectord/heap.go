@@ -13,23 +13,25 @@ const (
 	// outside of the heap or small. So a busy server would collect many times per second.
 	garbageBytes = 64 << 20
 
-	gcPercentMin = 100 // Go's default
+	gcPercentDefault = 100
+	// gcPercentMin is for large heaps with few pointers, such as cached vectors and blocks.
+	gcPercentMin = gcPercentDefault / 8
 	// gcPercentMax is for heaps below 4 MiB: Go multiplies 4 MiB with this percentage, too.
 	gcPercentMax = garbageBytes / (4 << 20) * 100
 )
 
-// collectLess makes the garbage collector wait for garbageBytes of garbage. The memory limit still
-// applies. If the user has set the variable GOGC, that value stays.
-func collectLess() {
+// paceCollector makes the garbage collector follow gcPercent. The memory limit still applies. If
+// the user has set the variable GOGC, that value stays.
+func paceCollector() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
 	type sentinel struct{ _ [64]byte } // each collection calls its finalizer
-	live, percent := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}, gcPercentMin
+	heap, percent := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}, gcPercentDefault
 	var collected func(*sentinel)
 	collected = func(s *sentinel) {
-		metrics.Read(live)
-		if next := gcPercent(live[0].Value.Uint64()); next != percent {
+		metrics.Read(heap)
+		if next := gcPercent(heap[0].Value.Uint64(), heap[1].Value.Uint64()); next != percent {
 			percent = next
 			debug.SetGCPercent(next)
 		}
@@ -38,10 +40,21 @@ func collectLess() {
 	runtime.SetFinalizer(new(sentinel), collected)
 }
 
-// gcPercent returns the value of GOGC with which a heap with the given live bytes grows by
-// garbageBytes before the next collection. It is a multiple of 100, so that it seldom changes: each
-// change stops all goroutines for a moment.
-func gcPercent(live uint64) int {
-	times := (garbageBytes + live - 1) / max(live, 1)
-	return min(int(times)*gcPercentMin, gcPercentMax)
+// gcPercent returns the value of GOGC for a heap with the given live bytes, of which the collector
+// must scan some for pointers. The heap may grow by garbageBytes before the next collection. A
+// large heap may grow by twice the scanned bytes, because only these make a collection expensive.
+// It never more than doubles.
+//
+// The value has coarse steps, so that it seldom changes: each change stops all goroutines for a
+// moment.
+func gcPercent(live, scanned uint64) int {
+	if live < garbageBytes {
+		times := (garbageBytes + live - 1) / max(live, 1)
+		return min(int(times)*gcPercentDefault, gcPercentMax)
+	}
+	percent := gcPercentDefault
+	for growth := live / 2; growth >= max(garbageBytes, 2*scanned) && percent > gcPercentMin; growth /= 2 {
+		percent /= 2
+	}
+	return percent
 }

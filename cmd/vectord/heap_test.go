@@ -6,35 +6,44 @@ import (
 	"runtime/metrics"
 	"testing"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 func TestGCPercent(t *testing.T) {
-	for live, want := range map[uint64]int{0: 1600, 1 << 20: 1600, 4 << 20: 1600, 10 << 20: 700, 63 << 20: 200,
-		64 << 20: 100, 10 << 30: 100} {
-		if got := gcPercent(live); got != want {
-			t.Errorf("%d MiB: %d %%, want %d", live>>20, got, want)
+	f := func(liveMiB, scannedMiB uint64, want int) {
+		t.Helper()
+		if got := gcPercent(liveMiB<<20, scannedMiB<<20); got != want {
+			t.Errorf("%d MiB, of which %d have pointers: %d %%, want %d", liveMiB, scannedMiB, got, want)
 		}
 	}
+	f(0, 0, 1600)
+	f(4, 4, 1600)
+	f(10, 1, 700)
+	f(63, 63, 200)
+	f(64, 1, 100)
+	f(300, 10, 25)
+	f(300, 50, 50)
+	f(10_000, 10, 12)
+	f(10_000, 5_000, 100)
 }
 
-// TestCollectLess checks that the percentage follows the size of the heap.
-func TestCollectLess(t *testing.T) {
+// TestCollectorFollowsTheHeap checks that the percentage follows the size of the heap.
+func TestCollectorFollowsTheHeap(t *testing.T) {
 	t.Setenv("GOGC", "")
-	defer debug.SetGCPercent(gcPercentMin)
+	defer debug.SetGCPercent(gcPercentDefault)
 	percent := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 	follows := func(what string, holds func(percent uint64) bool) {
 		t.Helper()
-		eventually.True(t, what, func() bool {
+		testutil.Eventually(t, what, func() bool {
 			runtime.GC()
 			metrics.Read(percent)
 			return holds(percent[0].Value.Uint64())
 		})
 	}
-	collectLess()
-	follows("less garbage collection", func(percent uint64) bool { return percent > gcPercentMin })
-	data := make([]byte, 2*garbageBytes)
-	follows("the default for a large heap", func(percent uint64) bool { return percent == gcPercentMin })
+	paceCollector()
+	follows("less garbage collection", func(percent uint64) bool { return percent > gcPercentDefault })
+	data := make([]byte, 4*garbageBytes)
+	follows("more collections for a large heap without pointers", func(percent uint64) bool { return percent < gcPercentDefault })
 	runtime.KeepAlive(data)
-	follows("less garbage collection again", func(percent uint64) bool { return percent > gcPercentMin })
+	follows("less garbage collection again", func(percent uint64) bool { return percent > gcPercentDefault })
 }

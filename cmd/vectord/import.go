@@ -13,11 +13,11 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 type importCmd struct {
@@ -25,7 +25,7 @@ type importCmd struct {
 	FromQdrant     string   `help:"Instead of files: copy the collections of this server with Qdrant's REST API." placeholder:"URL" name:"from-qdrant"`
 	FromAPIKey     string   `help:"API key of this server." placeholder:"KEY" name:"from-api-key" setting:""`
 	FromAPIKeyFile string   `help:"File with that key in its first line." placeholder:"FILE" name:"from-api-key-file" setting:""`
-	cli.Server     `embed:""`
+	serverFlags    `embed:""`
 	Collection     string `help:"Collection to load into; with --from-qdrant the collection to copy, default: all."`
 	Create         bool   `help:"Create the collection if it does not exist."`
 	Distance       string `help:"With --create: cosine (the default), euclid, dot or manhattan." placeholder:"NAME"`
@@ -79,18 +79,18 @@ func (c *importCmd) Validate() error {
 }
 
 // Run imports files or copies collections from a server.
-func (c *importCmd) Run(s *cli.Session) error {
+func (c *importCmd) Run(s *session) error {
 	if c.FromQdrant != "" {
 		return c.migrate(s)
 	}
-	distance := vectord.Cosine
+	distance := api.Cosine
 	if c.Distance != "" {
 		var err error
 		if distance, err = bench.ParseMetric(c.Distance); err != nil {
 			return fmt.Errorf("--distance: %w", err)
 		}
 	}
-	if err := vectord.CheckCollectionName(c.Collection); err != nil {
+	if err := api.CheckCollectionName(c.Collection); err != nil {
 		return err
 	}
 	server, err := c.Client(importAttempts)
@@ -151,7 +151,7 @@ func (c *importCmd) Run(s *cli.Session) error {
 // prepare checks that the collection exists and fits the vectors. With --create it creates a
 // missing collection. dim is 0 if the first point has no plain vector. Then the server alone checks
 // whether the points fit.
-func (c *importCmd) prepare(ctx context.Context, server *client.Client, dim int, distance vectord.Distance) error {
+func (c *importCmd) prepare(ctx context.Context, server *client.Client, dim int, distance api.Distance) error {
 	info, err := server.Collection(ctx, c.Collection)
 	switch {
 	case err == nil:
@@ -174,7 +174,7 @@ func (c *importCmd) prepare(ctx context.Context, server *client.Client, dim int,
 		return fmt.Errorf("--create needs points with one plain vector, such as [0.1, 0.2]: create collection %q first, "+
 			"with the settings for your vectors", c.Collection)
 	}
-	return server.CreateCollection(ctx, c.Collection, vectord.DefaultCollectionConfig(dim, distance))
+	return server.CreateCollection(ctx, c.Collection, api.DefaultCollectionConfig(dim, distance))
 }
 
 const (
@@ -182,7 +182,7 @@ const (
 	// this much work.
 	importSaveEvery = time.Second
 
-	// importAttempts lets an import survive a restart of the server: the pauses between the
+	// importAttempts lets an import survive a restart of the server: the backoffs between the
 	// attempts add up to ten seconds.
 	importAttempts = 12
 )
@@ -251,21 +251,17 @@ func (c *importCmd) openState() (*importState, error) {
 	return state, nil
 }
 
-func (s *importState) save() error { return replaceFile(s.path, s) }
+func (s *importState) save() error { return saveJSON(s.path, s) }
 
 func (s *importState) remove() error { return removeFile(s.path) }
 
-// replaceFile writes v as JSON and replaces the file atomically.
-func replaceFile(path string, v any) error {
+// saveJSON writes v as JSON and replaces the file atomically.
+func saveJSON(path string, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	next := path + ".next"
-	if err := os.WriteFile(next, append(b, '\n'), 0o600); err != nil {
-		return err
-	}
-	return os.Rename(next, path)
+	return durable.WriteFile(durable.OS, path, append(b, '\n'))
 }
 
 func removeFile(path string) error {
@@ -279,9 +275,9 @@ func removeFile(path string) error {
 // from any goroutine until Close.
 type importReader struct {
 	files  []*dataset.File
-	file   int            // index of the file being read
-	first  *vectord.Point // returned by peek; Next returns it again
-	number uint64         // id of the next row without an id
+	file   int        // index of the file being read
+	first  *api.Point // returned by peek; Next returns it again
+	number uint64     // id of the next row without an id
 
 	lines      *bufio.Scanner // nil without --lines
 	linesFile  *os.File
@@ -309,7 +305,7 @@ func (c *importCmd) open() (_ *importReader, err error) {
 		return nil, err
 	}
 	r.lines, r.linesField = bufio.NewScanner(r.linesFile), c.LinesField
-	r.lines.Buffer(nil, vectord.MaxPayloadBytes/8) // JSON can need six bytes for one byte of text
+	r.lines.Buffer(nil, api.MaxPayloadBytes/8) // JSON can need six bytes for one byte of text
 	return r, nil
 }
 
@@ -334,7 +330,7 @@ func (r *importReader) share() float64 {
 }
 
 // peek returns the first point. Next will return it again.
-func (r *importReader) peek() (vectord.Point, error) {
+func (r *importReader) peek() (api.Point, error) {
 	p, err := r.Next()
 	if errors.Is(err, io.EOF) {
 		return p, errors.New("the data set is empty")
@@ -344,7 +340,7 @@ func (r *importReader) peek() (vectord.Point, error) {
 }
 
 // Next implements dataset.Reader.
-func (r *importReader) Next() (vectord.Point, error) {
+func (r *importReader) Next() (api.Point, error) {
 	if p := r.first; p != nil {
 		r.first = nil
 		return *p, nil
@@ -356,33 +352,33 @@ func (r *importReader) Next() (vectord.Point, error) {
 			continue
 		}
 		if err != nil {
-			return vectord.Point{}, fmt.Errorf("%s: %w", f.Name(), err)
+			return api.Point{}, fmt.Errorf("%s: %w", f.Name(), err)
 		}
 		if f.Numbered() {
-			p.ID = vectord.NumberID(r.number)
+			p.ID = api.NumberID(r.number)
 			r.number++
 		}
 		return r.addLine(p)
 	}
 	if r.lines != nil && r.lines.Scan() {
-		return vectord.Point{}, fmt.Errorf("%s: has more lines than there are points", r.linesFile.Name())
+		return api.Point{}, fmt.Errorf("%s: has more lines than there are points", r.linesFile.Name())
 	}
-	return vectord.Point{}, io.EOF
+	return api.Point{}, io.EOF
 }
 
 // addLine adds the next line of --lines to the payload of p.
-func (r *importReader) addLine(p vectord.Point) (vectord.Point, error) {
+func (r *importReader) addLine(p api.Point) (api.Point, error) {
 	if r.lines == nil {
 		return p, nil
 	}
 	if p.Payload != nil {
-		return vectord.Point{}, fmt.Errorf("point %s has a payload of its own, so --lines cannot give it one", p.ID)
+		return api.Point{}, fmt.Errorf("point %s has a payload of its own, so --lines cannot give it one", p.ID)
 	}
 	if !r.lines.Scan() {
 		if err := r.lines.Err(); err != nil {
-			return vectord.Point{}, fmt.Errorf("%s: %w", r.linesFile.Name(), err)
+			return api.Point{}, fmt.Errorf("%s: %w", r.linesFile.Name(), err)
 		}
-		return vectord.Point{}, fmt.Errorf("%s: has no line for point %s", r.linesFile.Name(), p.ID)
+		return api.Point{}, fmt.Errorf("%s: has no line for point %s", r.linesFile.Name(), p.ID)
 	}
 	var err error
 	p.Payload, err = json.Marshal(map[string]string{r.linesField: r.lines.Text()})

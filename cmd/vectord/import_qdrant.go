@@ -18,9 +18,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 const (
@@ -54,12 +53,12 @@ type migration struct {
 }
 
 // migrate runs an import with --from-qdrant.
-func (c *importCmd) migrate(s *cli.Session) error {
+func (c *importCmd) migrate(s *session) error {
 	target, err := c.Client(importAttempts)
 	if err != nil {
 		return err
 	}
-	key, err := cli.Secret("from-api-key", c.FromAPIKey, c.FromAPIKeyFile)
+	key, err := readSecret("from-api-key", c.FromAPIKey, c.FromAPIKeyFile)
 	if err != nil {
 		return err
 	}
@@ -83,7 +82,7 @@ func (c *importCmd) migrate(s *cli.Session) error {
 	return state.remove()
 }
 
-// run copies collections to the target. The parameter "only" is the name of the collection to copy;
+// run copies collections to the target. only is the name of the collection to copy;
 // empty means all collections.
 func (m *migration) run(ctx context.Context, only string) error {
 	var list struct {
@@ -165,7 +164,7 @@ type sourceCollection struct {
 		StrictMode   json.RawMessage            `json:"strict_mode_config"`
 		Metadata     json.RawMessage            `json:"metadata"`
 
-		vectors vectord.VectorsParams // decoded from Params
+		vectors api.VectorsParams // decoded from Params
 	} `json:"config"`
 	Fields map[string]struct {
 		Type   json.RawMessage `json:"data_type"`
@@ -239,13 +238,13 @@ func (m *migration) pageOf(strictMode json.RawMessage) (int, error) {
 // be empty.
 func (m *migration) create(ctx context.Context, name string, source *sourceCollection, progress *migratedCollection) error {
 	if !progress.Begun {
-		var answer struct {
+		var response struct {
 			Exists bool `json:"exists"`
 		}
-		if err := m.target.Call(ctx, http.MethodGet, collectionPath(name, "/exists"), nil, &answer); err != nil {
+		if err := m.target.Call(ctx, http.MethodGet, collectionPath(name, "/exists"), nil, &response); err != nil {
 			return err
 		}
-		if answer.Exists {
+		if response.Exists {
 			n, err := m.target.Count(ctx, name, nil)
 			if err != nil {
 				return err
@@ -301,9 +300,9 @@ func (m *migration) createLike(ctx context.Context, name string, source *sourceC
 		return err
 	}
 	m.warn("collection %q: it has the default settings, because the target refuses its own: %v", name, err)
-	vectors := vectord.VectorsParams{}
+	vectors := api.VectorsParams{}
 	for name, v := range source.Config.vectors {
-		vectors[name] = vectord.VectorParams{Size: v.Size, Distance: v.Distance, Datatype: v.Datatype, Multi: v.Multi}
+		vectors[name] = api.VectorParams{Size: v.Size, Distance: v.Distance, Datatype: v.Datatype, Multi: v.Multi}
 	}
 	return m.send(ctx, http.MethodPut, collectionPath(name, ""),
 		map[string]any{"vectors": vectors, "sparse_vectors": source.Config.Params["sparse_vectors"]}, nil)
@@ -319,14 +318,14 @@ func (c *sourceCollection) adapt() (changes []string, err error) {
 		}
 	}
 	own := config.Quantization
-	config.Quantization = nearestCodes(own, vectord.Dot)
+	config.Quantization = nearestCodes(own, api.Dot)
 	if string(config.Quantization) != string(own) {
 		changes = append(changes, fmt.Sprintf("vectord has no quantization %s and uses %s", own, config.Quantization))
 	}
 	for _, name := range slices.Sorted(maps.Keys(config.vectors)) {
 		v := config.vectors[name]
 		switch v.Datatype {
-		case "", vectord.Float32, vectord.Float16, vectord.Uint8:
+		case "", api.Float32, api.Float16, api.Uint8:
 		default:
 			changes = append(changes,
 				fmt.Sprintf("vectord has no datatype %s and keeps the vectors %q as float32", v.Datatype, name))
@@ -351,9 +350,9 @@ func (c *sourceCollection) adapt() (changes []string, err error) {
 
 // nearestCodes returns a quantization_config for vectors compared by d: the given one if vectord
 // supports it, otherwise one with codes of about the same size.
-func nearestCodes(raw json.RawMessage, d vectord.Distance) json.RawMessage {
+func nearestCodes(raw json.RawMessage, d api.Distance) json.RawMessage {
 	const int8Codes, binaryCodes = `{"scalar":{"type":"int8"}}`, `{"binary":{}}`
-	q, err := vectord.ParseQuantization(raw)
+	q, err := api.ParseQuantization(raw)
 	if err != nil {
 		var kind struct {
 			Binary json.RawMessage `json:"binary"`
@@ -364,10 +363,10 @@ func nearestCodes(raw json.RawMessage, d vectord.Distance) json.RawMessage {
 		_ = json.Unmarshal(raw, &kind) // unreadable settings are none of these kinds
 		raw = json.RawMessage(int8Codes)
 		if kind.Binary != nil || slices.Contains([]string{"bits1", "bits1_5", "bits2"}, kind.Turbo.Bits) {
-			raw, q.Codec = json.RawMessage(binaryCodes), vectord.CodecBinary
+			raw, q.Codec = json.RawMessage(binaryCodes), api.CodecBinary
 		}
 	}
-	if q.Codec == vectord.CodecBinary && d == vectord.Manhattan {
+	if q.Codec == api.CodecBinary && d == api.Manhattan {
 		return json.RawMessage(int8Codes)
 	}
 	return raw
@@ -395,7 +394,7 @@ func settingsOf(source *sourceCollection) map[string]any {
 	set("metadata", c.Metadata)
 	if _, own := c.HNSW["recall_target"]; own && !given(c.Quantization) {
 		// A vectord source shows disabled quantization as null.
-		body["quantization_config"] = json.RawMessage(vectord.QuantizationDisabled)
+		body["quantization_config"] = json.RawMessage(api.QuantizationDisabled)
 	}
 	return body
 }
@@ -481,7 +480,7 @@ func (p *migratedCollection) add(id json.RawMessage) {
 }
 
 // read reads the source's points in pages of at most limit points, and sends them to the channel
-// pages. It begins with the point whose id is the parameter "next".
+// pages. It begins with the point whose id is next.
 func (m *migration) read(ctx context.Context, name string, limit int, next json.RawMessage, pages chan<- sourcePage) error {
 	for {
 		body, err := json.Marshal(map[string]any{"limit": limit, "offset": next, "with_payload": true, "with_vector": true})
@@ -715,6 +714,6 @@ func (c *importCmd) openMigration() (*migrationState, error) {
 	return state, nil
 }
 
-func (s *migrationState) save() error { return replaceFile(s.path, s) }
+func (s *migrationState) save() error { return saveJSON(s.path, s) }
 
 func (s *migrationState) remove() error { return removeFile(s.path) }

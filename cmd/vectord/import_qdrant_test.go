@@ -63,13 +63,13 @@ func ask(t *testing.T, method, url, body string, header ...string) string {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
+	response, err := io.ReadAll(resp.Body)
 	var envelope struct{ Result json.RawMessage }
 	if err == nil {
-		err = json.Unmarshal(answer, &envelope)
+		err = json.Unmarshal(response, &envelope)
 	}
 	if err != nil || resp.StatusCode != 200 {
-		t.Fatalf("%s %s: %d %s (%v)", method, url, resp.StatusCode, answer, err)
+		t.Fatalf("%s %s: %d %s (%v)", method, url, resp.StatusCode, response, err)
 	}
 	return string(envelope.Result)
 }
@@ -321,7 +321,7 @@ func TestMigrationFromQdrant(t *testing.T) {
 		t.Fatalf("exit code %d: %s%s", code, stdout, stderr)
 	}
 	info := ask(t, "GET", to+"/collections/shop", "")
-	for _, want := range []string{`"image":{"size":2,"distance":"Cosine","on_disk":true,"hnsw_config":{"m":32}}`, `"modifier":"idf"`, `"shard_number":2`, `"m":12,"ef_construct":64`,
+	for _, want := range []string{`"image":{"size":2,"distance":"Cosine","on_disk":true,"hnsw_config":{"m":32,"payload_m":16}}`, `"modifier":"idf"`, `"shard_number":2`, `"m":12,"ef_construct":64`,
 		`"recall_target":0.95`, `"indexing_threshold":20000`, `"quantization_config":{"scalar":{"type":"int8"}}`,
 		`"upsert_max_batchsize":1`, `"at":{"data_type":"datetime","points":1}`,
 		`"is_tenant":true`} {

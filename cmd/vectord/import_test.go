@@ -12,30 +12,30 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/internal/wire"
 )
 
-// keeper is a fake server that stores the points of one collection.
-type keeper struct {
+// fakeCollection is a fake server that stores the points of one collection.
+type fakeCollection struct {
 	mu      sync.Mutex // guards the fields below
-	config  *vectord.VectorParams
-	points  map[vectord.PointID]string // payloads by id
-	writes  int                        // number of received points, including repeated ones
-	freeze  int                        // stops answering upserts after this number of points; 0: never
+	config  *api.VectorParams
+	points  map[api.PointID]string // payloads by id
+	writes  int                    // number of received points, including repeated ones
+	freeze  int                    // stops answering upserts after this number of points; 0: never
 	release chan struct{}
 }
 
-func newKeeper(t *testing.T) (*keeper, string) {
-	k := &keeper{points: make(map[vectord.PointID]string), release: make(chan struct{})}
+func newFakeCollection(t *testing.T) (*fakeCollection, string) {
+	k := &fakeCollection{points: make(map[api.PointID]string), release: make(chan struct{})}
 	server := httptest.NewServer(k)
 	t.Cleanup(server.Close)
 	t.Cleanup(func() { close(k.release) })
 	return k, server.URL
 }
 
-func (k *keeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (k *fakeCollection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -63,7 +63,7 @@ func (k *keeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		io.WriteString(w, `{"result":{"operation_id":1}}`)
 	default:
-		var create struct{ Vectors vectord.VectorParams }
+		var create struct{ Vectors api.VectorParams }
 		json.Unmarshal(body, &create)
 		k.config = &create.Vectors
 		io.WriteString(w, `{"result":true}`)
@@ -85,7 +85,7 @@ func writeRows(t *testing.T, path string, n int) string {
 
 func TestImport(t *testing.T) {
 	dir := t.TempDir()
-	k, url := newKeeper(t)
+	k, url := newFakeCollection(t)
 	one, two := writeRows(t, filepath.Join(dir, "one.fvecs"), 10), writeRows(t, filepath.Join(dir, "two.fvecs"), 5)
 	lines := filepath.Join(dir, "lines.txt")
 	if err := os.WriteFile(lines, []byte(strings.Repeat("a \"word\"\n", 15)), 0o600); err != nil {
@@ -96,11 +96,11 @@ func TestImport(t *testing.T) {
 	if code != exitOK || !strings.Contains(stdout, "15 points in collection") {
 		t.Fatalf("exit code %d: %s%s", code, stdout, stderr)
 	}
-	if k.config.Size != 2 || k.config.Distance != vectord.Euclid || len(k.points) != 15 {
+	if k.config.Size != 2 || k.config.Distance != api.Euclid || len(k.points) != 15 {
 		t.Errorf("created %+v with %d points", k.config, len(k.points))
 	}
 	for i := range uint64(15) {
-		if payload, ok := k.points[vectord.NumberID(100+i)]; !ok || payload != `{"word":"a \"word\""}` {
+		if payload, ok := k.points[api.NumberID(100+i)]; !ok || payload != `{"word":"a \"word\""}` {
 			t.Errorf("point %d: %t, payload %s", 100+i, ok, payload)
 		}
 	}
@@ -146,8 +146,8 @@ func TestImport(t *testing.T) {
 // them twice.
 func TestImportResumes(t *testing.T) {
 	const n, batch, concurrency = 2000, 10, 4
-	k, url := newKeeper(t)
-	k.config = &vectord.VectorParams{Size: 2, Distance: vectord.Cosine}
+	k, url := newFakeCollection(t)
+	k.config = &api.VectorParams{Size: 2, Distance: api.Cosine}
 	k.freeze = n / 2
 	path := writeRows(t, filepath.Join(t.TempDir(), "rows.fvecs"), n)
 	args := []string{"import", path, "--url", url, "--collection", "c", "--batch", fmt.Sprint(batch), "--concurrency",
@@ -216,8 +216,8 @@ func TestImportOfExport(t *testing.T) {
 	export := func(name, order string) (lines string) {
 		t.Helper()
 		var page struct{ Points []json.RawMessage }
-		answer := ask(t, "POST", url+"/collections/"+name+"/points/scroll", `{"limit":500,"with_payload":true,"with_vector":true`+order+`}`)
-		if err := json.Unmarshal([]byte(answer), &page); err != nil {
+		response := ask(t, "POST", url+"/collections/"+name+"/points/scroll", `{"limit":500,"with_payload":true,"with_vector":true`+order+`}`)
+		if err := json.Unmarshal([]byte(response), &page); err != nil {
 			t.Fatal(err)
 		}
 		for _, p := range page.Points {

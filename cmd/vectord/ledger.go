@@ -10,17 +10,16 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/replication/pbft/ledger"
-	"github.com/vectord/vectord/server"
 )
 
 const byzantine = "byzantine"
 
 // ledgerFlags configure a server that is a member of a ledger.
 type ledgerFlags struct {
-	Consensus string `help:"How servers agree: raft, or byzantine if they belong to parties that do not trust each other; see docs/BYZANTINE.md." enum:"raft,byzantine" default:"raft" setting:""`
+	Consensus string `help:"How servers agree: raft, or byzantine if they belong to parties that do not trust each other; see docs/concepts/byzantine.md." enum:"raft,byzantine" default:"raft" setting:""`
 	Members   string `help:"With --consensus byzantine: file with the address and public key of each server, the same for all." setting:"" placeholder:"FILE"`
 	MemberKey string `help:"With --consensus byzantine: file with this server's key; see vectord cert member." setting:"" placeholder:"FILE"`
 }
@@ -69,7 +68,7 @@ are the file for --members. An existing key is not overwritten.`
 }
 
 // Run creates the key and prints the member's line.
-func (c *certMemberCmd) Run(s *cli.Session) error {
+func (c *certMemberCmd) Run(s *session) error {
 	key, err := ledger.CreateKey(c.Key)
 	if err != nil {
 		return err
@@ -79,7 +78,7 @@ func (c *certMemberCmd) Run(s *cli.Session) error {
 }
 
 type verifyCmd struct {
-	File    string `arg:"" help:"File with the answer of GET /ledger/proofs/{index} or GET /ledger/members; - for stdin."`
+	File    string `arg:"" help:"File with the response of GET /ledger/proofs/{index} or GET /ledger/members; - for stdin."`
 	Members string `help:"File with the members of the ledger." required:"" placeholder:"FILE"`
 }
 
@@ -90,15 +89,15 @@ func (verifyCmd) Help() string {
     curl localhost:6333/ledger/proofs/16777217 > proof.json
     vectord verify --members members proof.json
 
-The answer to a write lists its indexes in ledger_entries. The version of a point is such an index too. The command prints
+The response to a write lists its indexes in ledger_entries. The version of a point is such an index too. The command prints
 the entry, and which member has signed it. The exit code is 1 if the members have not agreed on it.
 
-Given the answer of GET /ledger/members, the command checks the evidence against members that have contradicted themselves.
+Given the response of GET /ledger/members, the command checks the evidence against members that have contradicted themselves.
 The exit code is 1 if there is no evidence, or if any of it is invalid.`
 }
 
 // Run checks the proof or the evidence.
-func (c *verifyCmd) Run(s *cli.Session) error {
+func (c *verifyCmd) Run(s *session) error {
 	group, err := ledger.ReadMembers(c.Members)
 	if err != nil {
 		return err
@@ -116,7 +115,7 @@ func (c *verifyCmd) Run(s *cli.Session) error {
 	if err != nil {
 		return fmt.Errorf("read %s: %w", c.File, err)
 	}
-	var proof struct{ Result server.LedgerProof }
+	var proof struct{ Result api.LedgerProof }
 	if json.Unmarshal(text, &proof) == nil && proof.Result.Proof != nil {
 		return verifyProof(s.Stdout, group, proof.Result)
 	}
@@ -131,7 +130,7 @@ func (c *verifyCmd) Run(s *cli.Session) error {
 const proofCaveat = `The members have agreed on this command. The proof does not show whether it had an effect: they skip
 repeated requests, and refuse commands that do not fit their data.`
 
-func verifyProof(w io.Writer, group ledger.Group, p server.LedgerProof) error {
+func verifyProof(w io.Writer, group ledger.Group, p api.LedgerProof) error {
 	proved, err := ledger.Verify(group, p.Proof, p.Index)
 	if err != nil {
 		return err
@@ -169,7 +168,7 @@ func verifyEvidence(w io.Writer, group ledger.Group, members ledgerMembers) erro
 }
 
 // ledgerMembers are the members of a ledger as one of them sees them.
-type ledgerMembers []server.LedgerMember
+type ledgerMembers []api.LedgerMember
 
 // err returns an error if too few members answer to agree on a write.
 func (m ledgerMembers) err() error {

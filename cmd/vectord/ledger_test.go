@@ -13,10 +13,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/replication/pbft"
 	"github.com/vectord/vectord/replication/pbft/ledger"
-	"github.com/vectord/vectord/server"
 )
 
 // newMembers creates the keys of four members, and the file that lists them.
@@ -58,26 +58,26 @@ func propose(t *testing.T, group ledger.Group, key ed25519.PrivateKey, command s
 	return r.Take().Records[0].(*pbft.Proposal).Statement
 }
 
-// verify runs the command verify on an answer with this result.
+// verify runs the command verify on a response with this result.
 func verify(t *testing.T, members string, result any) (code int, stdout, stderr string) {
 	t.Helper()
-	answer := filepath.Join(t.TempDir(), "answer.json")
+	file := filepath.Join(t.TempDir(), "answer.json")
 	text, err := json.Marshal(map[string]any{"result": result})
 	if err == nil {
-		err = os.WriteFile(answer, text, 0o600)
+		err = os.WriteFile(file, text, 0o600)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return invoke(t, nil, "verify", "--members", members, answer)
+	return invoke(t, nil, "verify", "--members", members, file)
 }
 
 // applyNothing accepts all entries.
 type applyNothing struct{}
 
-func (applyNothing) Apply(entries []vectord.Entry) (results []vectord.Result, durable func() error, err error) {
+func (applyNothing) Apply(entries []logentry.Entry) (results []logentry.Result, durable func() error, err error) {
 	for _, e := range entries {
-		results = append(results, vectord.Result{Index: e.Index})
+		results = append(results, logentry.Result{Index: e.Index})
 	}
 	return results, func() error { return nil }, nil
 }
@@ -104,7 +104,7 @@ func TestVerifyProof(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		code, stdout, stderr := verify(t, file, server.LedgerProof{Index: written.Index, Proof: proof})
+		code, stdout, stderr := verify(t, file, api.LedgerProof{Index: written.Index, Proof: proof})
 		if code != exitOK || !strings.Contains(stdout, "sent by  member 3 (") || !strings.HasSuffix(stdout, "command  "+want+"\n\n"+proofCaveat+"\n") {
 			t.Errorf("exit code %d, want %q:\n%s%s", code, want, stdout, stderr)
 		}
@@ -133,7 +133,7 @@ func TestVerifyEvidence(t *testing.T) {
 	f(ledgerMembers{{Evidence: evidence(a, b)}, {Evidence: evidence(a, propose(t, group, keys[1], "b"))}}, exitError, "wrong signature")
 	f(ledgerMembers{{Evidence: pbft.Append(nil, a)}}, exitError, "another kind of message")
 	f(ledgerMembers{{}}, exitError, "has no evidence")
-	f(server.LedgerProof{Index: 1, Proof: evidence(a, b)}, exitError, "no proof of entry 1")
+	f(api.LedgerProof{Index: 1, Proof: evidence(a, b)}, exitError, "no proof of entry 1")
 	f(true, exitError, "is not an answer of")
 }
 

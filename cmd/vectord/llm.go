@@ -4,8 +4,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/facts"
+	"github.com/vectord/vectord/internal/llm"
 	"github.com/vectord/vectord/server"
 )
 
@@ -19,14 +18,14 @@ type llmFlags struct {
 
 // finder returns the configured model, or nil if there is none.
 func (f *llmFlags) finder(logger *slog.Logger) (server.FactFinder, error) {
-	key, err := cli.Secret("llm-key", f.Key, f.KeyFile)
+	key, err := readSecret("llm-key", f.Key, f.KeyFile)
 	switch {
 	case err != nil:
 		return nil, err
 	case f.URL != "" && f.Model == "":
 		return nil, errors.New("--llm-url needs --llm-model")
 	case f.URL != "":
-		return facts.New(facts.Options{URL: f.URL, Model: f.Model, Key: key, Logger: logger})
+		return llm.NewFinder(llm.FinderOptions{URL: f.URL, Model: f.Model, Key: key, Logger: logger})
 	case f.Model != "" || key != "":
 		return nil, errors.New("--llm-model and --llm-key require --llm-url")
 	}

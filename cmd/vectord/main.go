@@ -16,9 +16,7 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/willabides/kongplete"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/cmd/vectord/operate"
+	"github.com/vectord/vectord/api"
 )
 
 // Exit codes. Usage errors have their own code, so that scripts can distinguish them from a server
@@ -41,38 +39,52 @@ Every flag of serve can also be set by an environment variable (VECTORD_DATA_DIR
 file given as --config (data-dir: ./data). Flags override variables, and variables override the file. Unknown names are
 errors.`
 
+// groups are the headings of the help. They appear in the order of their commands.
+var groups = []kong.Group{
+	{Key: "start", Title: "Start here:"},
+	{Key: "work", Title: "Tasks, agents and memories:"},
+	{Key: "operate", Title: "Operate servers:"},
+	{Key: "repair", Title: "Check and repair:"},
+	{Key: "other", Title: "Other commands:"},
+}
+
 // commands is the command line. Flags with the tag "setting" can also come from the environment and
 // the configuration file.
 type commands struct {
-	Config string `help:"YAML file with settings; also $$VECTORD_CONFIG." placeholder:"FILE"`
+	Config       string           `help:"YAML file with settings; also $$VECTORD_CONFIG." placeholder:"FILE"`
+	PrintVersion kong.VersionFlag `name:"version" help:"Print the version."`
 
-	Serve      serveCmd         `cmd:"" help:"Start a server."`
-	Import     importCmd        `cmd:"" help:"Load points from files into a collection."`
-	Demo       demoCmd          `cmd:"" help:"Load a sample of word vectors and find nearest words."`
-	Bench      benchCmd         `cmd:"" help:"Run benchmarks."`
-	MCP        mcpCmd           `cmd:"" name:"mcp" help:"Speak the Model Context Protocol over stdin and stdout."`
-	Tasks      operate.Tasks    `cmd:"" help:"List, follow, submit, cancel and redrive tasks."`
-	Queues     operate.Queues   `cmd:"" help:"List, pause and resume queues."`
-	Agents     operate.Agents   `cmd:"" help:"List and drain agents."`
-	Memories   operate.Memories `cmd:"" help:"List, find and delete what agents remember."`
-	Token      tokenCmd         `cmd:"" help:"Create a token with fewer permissions than the API key."`
-	Cluster    clusterCmd       `cmd:"" help:"Manage the servers of a cluster."`
-	Clock      clockCmd         `cmd:"" help:"Repair or confirm the time of a server or cluster."`
-	Cert       certCmd          `cmd:"" help:"Create certificates for the servers of a cluster."`
-	Backup     backupCmd        `cmd:"" help:"Back up the whole state of a running server to a file or an S3 bucket."`
-	Restore    restoreCmd       `cmd:"" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`
-	Purge      purgeCmd         `cmd:"" help:"Erase deleted data from the files of all nodes."`
-	Plan       planCmd          `cmd:"" help:"Compute the memory, disk and servers that points need."`
-	Check      checkCmd         `cmd:"" help:"Verify a data directory that no server has open."`
-	Verify     verifyCmd        `cmd:"" help:"Check a proof or evidence from a ledger, without a connection."`
-	Completion completionCmd    `cmd:"" help:"Print a script with which a shell completes commands."`
-	Version    versionCmd       `cmd:"" help:"Print the version."`
+	Serve  serveCmd  `cmd:"" group:"start" help:"Start a server."`
+	Demo   demoCmd   `cmd:"" group:"start" help:"Load a sample of word vectors and find nearest words."`
+	Import importCmd `cmd:"" group:"start" help:"Load points from files into a collection."`
+	MCP    mcpCmd    `cmd:"" group:"start" name:"mcp" help:"Speak the Model Context Protocol over stdin and stdout."`
+
+	Tasks    tasksCmd    `cmd:"" group:"work" help:"List, follow, submit, cancel and redrive tasks."`
+	Queues   queuesCmd   `cmd:"" group:"work" help:"List, pause and resume queues."`
+	Agents   agentsCmd   `cmd:"" group:"work" help:"List and drain agents."`
+	Memories memoriesCmd `cmd:"" group:"work" help:"List, find and delete what agents remember."`
+
+	Backup  backupCmd  `cmd:"" group:"operate" help:"Back up the whole state of a running server to a file or an S3 bucket."`
+	Restore restoreCmd `cmd:"" group:"operate" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`
+	Token   tokenCmd   `cmd:"" group:"operate" help:"Create a token with fewer permissions than the API key."`
+	Cluster clusterCmd `cmd:"" group:"operate" help:"Manage the servers of a cluster."`
+	Cert    certCmd    `cmd:"" group:"operate" help:"Create certificates for the servers of a cluster."`
+	Plan    planCmd    `cmd:"" group:"operate" help:"Compute the memory, disk and servers that points need."`
+
+	Check  checkCmd  `cmd:"" group:"repair" help:"Verify a data directory that no server has open."`
+	Clock  clockCmd  `cmd:"" group:"repair" help:"Repair or confirm the time of a server or cluster."`
+	Purge  purgeCmd  `cmd:"" group:"repair" help:"Erase deleted data from the files of all nodes."`
+	Verify verifyCmd `cmd:"" group:"repair" help:"Check a proof or evidence from a ledger, without a connection."`
+
+	Bench      benchCmd      `cmd:"" group:"other" help:"Run benchmarks."`
+	Completion completionCmd `cmd:"" group:"other" help:"Print a script with which a shell completes commands."`
+	Version    versionCmd    `cmd:"" group:"other" help:"Print the version."`
 
 	environ []string
 }
 
 func main() {
-	collectLess()
+	paceCollector()
 	ctx, stop := context.WithCancel(context.Background())
 	signals := make(chan os.Signal, 2) // the second signal may follow immediately
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
@@ -82,19 +94,13 @@ func main() {
 		<-signals
 		os.Exit(exitInterrupted)
 	}()
-	os.Exit(run(&cli.Session{Ctx: ctx, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}, os.Args[1:], os.Environ()))
+	os.Exit(run(&session{Ctx: ctx, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}, os.Args[1:], os.Environ()))
 }
 
 // run executes one command line and returns the exit code.
-func run(s *cli.Session, args, environ []string) int {
-	c := &commands{environ: environ}
-	exited := -1 // set after the parser has printed help
-	parser, err := kong.New(c, kong.Name("vectord"), kong.Description(description), kong.UsageOnError(),
-		kong.Writers(s.Stdout, s.Stderr), kong.Exit(func(code int) { exited = code }), kong.Bind(s),
-		kong.ConfigureHelp(kong.HelpOptions{Compact: true, WrapUpperBound: 120}))
-	if err != nil {
-		panic(fmt.Sprintf("the command line is declared wrongly: %v", err))
-	}
+func run(s *session, args, environ []string) int {
+	exited := -1 // set after the parser has printed the help or the version
+	parser := newParser(&commands{environ: environ}, s, func(code int) { exited = code })
 	kongplete.Complete(parser) // answers a shell that completes a command line
 	if exited >= 0 {
 		return exited
@@ -118,19 +124,32 @@ func run(s *cli.Session, args, environ []string) int {
 	if interrupted {
 		return exitInterrupted
 	}
-	if _, failed := errors.AsType[*operate.TaskFailedError](err); failed {
+	if _, failed := errors.AsType[*taskFailedError](err); failed {
 		return exitTaskFailed
 	}
 	return exitError
 }
 
+// newParser returns a parser that fills in c, and calls exit instead of ending the process.
+func newParser(c *commands, s *session, exit func(code int)) *kong.Kong {
+	return kong.Must(c, kong.Name("vectord"), kong.Description(description), kong.UsageOnError(),
+		kong.Writers(s.Stdout, s.Stderr), kong.Exit(exit), kong.Bind(s),
+		kong.Vars{"version": version()}, kong.ExplicitGroups(groups),
+		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true, WrapUpperBound: 120}))
+}
+
 type versionCmd struct{}
 
-// Run prints the version, the commit and the Go version.
-func (versionCmd) Run(s *cli.Session) error {
-	_, err := fmt.Fprintf(s.Stdout, "vectord %s (commit %s, %s %s/%s)\n",
-		vectord.Version, cmp.Or(commit(), "unknown"), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+// Run prints the version.
+func (versionCmd) Run(s *session) error {
+	_, err := fmt.Fprintln(s.Stdout, version())
 	return err
+}
+
+// version returns the version, the commit and the Go version.
+func version() string {
+	return fmt.Sprintf("vectord %s (commit %s, %s %s/%s)",
+		api.Version, cmp.Or(commit(), "unknown"), runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
 // commit returns the commit that the program was built from, or "" if it was not built from a

@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
-
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 // TestMain lets the test binary act as the program, so that tests can start real processes.
@@ -33,7 +31,7 @@ const runAsProgram = "TEST_RUN_AS_VECTORD"
 func invoke(t *testing.T, environ []string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	code = run(&cli.Session{Ctx: t.Context(), Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errs}, args, environ)
+	code = run(&session{Ctx: t.Context(), Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errs}, args, environ)
 	return code, out.String(), errs.String()
 }
 
@@ -60,6 +58,9 @@ func TestUsage(t *testing.T) {
 	f(exitOK, "--keep=100,50,20,10,5,2,1,0.5,0.1", "bench", "filter", "--help")
 	f(exitOK, "--rate 2000", "bench", "serve", "--help")
 	f(exitOK, "vectord 0.1.0", "version")
+	f(exitOK, "vectord 0.1.0", "--version")
+	f(exitOK, "Start here:\n  serve ", "--help")
+	f(exitOK, "redrive", "tasks", "--help")
 	f(exitUsage, "expected one of")
 	f(exitUsage, "unexpected argument srve, did you mean \"serve\"?", "srve")
 	f(exitUsage, "unknown flag --data-dri, did you mean \"--data-dir\"?", "serve", "--data-dri=x")
@@ -121,6 +122,7 @@ func TestPrecedence(t *testing.T) {
 	f(nil, nil, defaults)
 	f([]string{"VECTORD_HTTP=from-env", "HTTP=x"}, nil, with(func(c *serveCmd) { c.HTTP = "from-env" }))
 	f([]string{"VECTORD_KERNEL=go"}, nil, defaults) // neither a setting nor an error
+	f([]string{"VECTORD_MINILM_DIR=models"}, nil, defaults)
 	f([]string{"VECTORD_GRPC=from-env"}, nil, with(func(c *serveCmd) { c.GRPC = "from-env" }))
 	f([]string{"VECTORD_GRPC=from-env"}, []string{"--grpc="}, with(func(c *serveCmd) { c.GRPC = "" }))
 	f([]string{"VECTORD_HTTP=from-env"}, []string{"--http", "from-flag"},
@@ -242,7 +244,7 @@ func TestInterruptedCommand(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	var out bytes.Buffer
-	if code := run(&cli.Session{Ctx: ctx, Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out}, []string{"demo"}, nil); code != exitInterrupted {
+	if code := run(&session{Ctx: ctx, Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out}, []string{"demo"}, nil); code != exitInterrupted {
 		t.Errorf("exit code %d: %s", code, out.String())
 	}
 }

@@ -7,8 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 	mcpserver "github.com/vectord/vectord/server/mcp"
 )
 
@@ -33,7 +32,7 @@ A running server offers the same at POST /mcp, for clients that support streamab
 }
 
 // Run serves until stdin ends or a signal arrives.
-func (c *mcpCmd) Run(s *cli.Session) error {
+func (c *mcpCmd) Run(s *session) error {
 	logger := slog.New(slog.NewTextHandler(s.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	err := c.serve(s, logger)
 	if errors.Is(err, context.Canceled) && s.Ctx.Err() != nil { // clients end an MCP server with a signal
@@ -42,9 +41,9 @@ func (c *mcpCmd) Run(s *cli.Session) error {
 	return err
 }
 
-func (c *mcpCmd) serve(s *cli.Session, logger *slog.Logger) (err error) {
+func (c *mcpCmd) serve(s *session, logger *slog.Logger) (err error) {
 	if c.URL != "" {
-		key, err := cli.Secret("api-key", c.APIKey, c.APIKeyFile)
+		key, err := readSecret("api-key", c.APIKey, c.APIKeyFile)
 		if err != nil {
 			return err
 		}

@@ -5,12 +5,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 )
 
-// TestMCP checks that stdout only contains the protocol's answers, and that a data directory in use
-// is refused with advice.
+// TestMCP checks that stdout only contains the protocol's responses, and that a data directory in
+// use is refused with advice.
 func TestMCP(t *testing.T) {
 	dir := t.TempDir()
 	speak := func() (code int, stdout, stderr string) {
@@ -19,7 +18,7 @@ func TestMCP(t *testing.T) {
 {"jsonrpc":"2.0","method":"notifications/initialized"}
 {"jsonrpc":"2.0","id":2,"method":"tools/call","params":{"name":"submit_task","arguments":{"queue":"q"}}}
 `)
-		code = run(&cli.Session{Ctx: t.Context(), Stdin: in, Stdout: &out, Stderr: &errs}, []string{"mcp", "--data-dir", dir}, nil)
+		code = run(&session{Ctx: t.Context(), Stdin: in, Stdout: &out, Stderr: &errs}, []string{"mcp", "--data-dir", dir}, nil)
 		return code, out.String(), errs.String()
 	}
 	code, stdout, stderr := speak()

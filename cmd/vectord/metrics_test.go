@@ -11,15 +11,16 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/replication/transport"
 	"github.com/vectord/vectord/server"
 	grpcserver "github.com/vectord/vectord/server/grpc"
 	tcpserver "github.com/vectord/vectord/server/tcp"
 )
 
-// TestMetricsPage compares the tables of docs/metrics.md with the metrics that a standalone server,
-// a node of a cluster and a member of a ledger register, labels included. All have certificates.
+// TestMetricsPage compares the tables of docs/reference/metrics.md with the metrics that a
+// standalone server, a node of a cluster and a member of a ledger register, labels included. All
+// have certificates.
 func TestMetricsPage(t *testing.T) {
 	registered := map[string]map[string]bool{} // labels by name
 	certFile, keyFile := writeCertificate(t, t.TempDir(), "server")
@@ -47,7 +48,7 @@ func TestMetricsPage(t *testing.T) {
 	_, group, keys := newMembers(t)
 	f(nil, &node.Ledger{Group: group, Key: keys[0]})
 
-	page, err := os.ReadFile("../../docs/metrics.md")
+	page, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,14 +62,14 @@ func TestMetricsPage(t *testing.T) {
 			want = "`" + strings.Join(slices.Sorted(maps.Keys(labels)), "`, `") + "`"
 		}
 		if got, ok := documented[name]; !ok {
-			t.Errorf("docs/metrics.md lacks %s, with the labels %s", name, want)
+			t.Errorf("docs/reference/metrics.md lacks %s, with the labels %s", name, want)
 		} else if strings.TrimSpace(got) != want {
-			t.Errorf("docs/metrics.md gives %s the labels %s, but they are %s", name, got, want)
+			t.Errorf("docs/reference/metrics.md gives %s the labels %s, but they are %s", name, got, want)
 		}
 	}
 	for name := range documented {
 		if registered[name] == nil {
-			t.Errorf("docs/metrics.md describes %s, which the server does not have", name)
+			t.Errorf("docs/reference/metrics.md describes %s, which the server does not have", name)
 		}
 	}
 }

@@ -7,9 +7,8 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/plan"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/cmd/vectord/internal/plan"
 )
 
 type planCmd struct {
@@ -34,10 +33,10 @@ The sizes of the index and of the data are accurate to 15 %, without payload ind
 }
 
 // Run prints what the points need.
-func (c *planCmd) Run(s *cli.Session) error {
+func (c *planCmd) Run(s *session) error {
 	w := plan.Workload{Points: int64(c.Points), Dim: c.Dim, Codec: c.Codec, PayloadBytes: int(c.Payload),
 		Replicas: c.Replicas, Searches: c.Searches, ServerMemory: int64(c.ServerMemory)}
-	if c.Codec == vectord.CodecProduct {
+	if c.Codec == api.CodecProduct {
 		var err error
 		if w.Compression, err = strconv.Atoi(strings.TrimPrefix(c.Compression, "x")); err != nil {
 			return fmt.Errorf("--compression: %w", err)
@@ -58,6 +57,7 @@ func writePlan(out io.Writer, n plan.Needs) error {
 	size := func(bytes int64) string { return byteSize(bytes).String() }
 	row("Servers", strconv.Itoa(n.Servers), "each with %d points", n.Points)
 	row("Memory", size(n.Memory), "with --memory-limit %d MiB; the index takes %s", n.MemoryLimit>>20, size(n.Index))
+	row("At least", size(n.MemoryLimitMin), "as --memory-limit; then the codes are on disk, and searches may be slower")
 	row("Disk", size(n.Disk), "points take %s and saved graphs %s; the rest is for logs and a second copy", size(n.Data),
 		size(n.SavedGraph))
 	row("Cores", strconv.Itoa(n.Cores), "more make the index grow faster")

@@ -4,13 +4,12 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 type purgeCmd struct {
-	cli.Server
+	serverFlags
 	Status bool `help:"Start no purge, but show the latest one. Fails unless it is completed."`
 }
 
@@ -24,7 +23,7 @@ from before the purge keep the data.
 }
 
 // Run purges, or shows the latest purge.
-func (c *purgeCmd) Run(s *cli.Session, server *client.Client) error {
+func (c *purgeCmd) Run(s *session, server *client.Client) error {
 	if !c.Status {
 		if err := server.Purge(s.Ctx); err != nil {
 			return err
@@ -36,7 +35,7 @@ func (c *purgeCmd) Run(s *cli.Session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if p.Status == vectord.PurgeNone {
+	if p.Status == api.PurgeNone {
 		return errors.New("nobody has requested a purge")
 	}
 	done, err := p.Done(p.RequestedAt)

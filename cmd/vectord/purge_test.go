@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server"
 )
 

@@ -10,24 +10,23 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/node"
 )
 
 type restoreCmd struct {
-	Snapshot   string `arg:"" help:"Backup or snapshot: a file, or s3://BUCKET/KEY."`
-	DataDir    string `help:"Directory to restore into, created if missing; it must not contain collections." default:"./data" setting:""`
-	Collection string `help:"Restore only this collection, into the running server or cluster at --url." placeholder:"NAME"`
-	cli.Server `embed:""`
-	Storage    storageFlags `embed:"" prefix:"s3-"`
+	Snapshot    string `arg:"" help:"Backup or snapshot: a file, or s3://BUCKET/KEY."`
+	DataDir     string `help:"Directory to restore into, created if missing; it must not contain collections." default:"./data" setting:""`
+	Collection  string `help:"Restore only this collection, into the running server or cluster at --url." placeholder:"NAME"`
+	serverFlags `embed:""`
+	Storage     storageFlags `embed:"" prefix:"s3-"`
 }
 
 // Help is shown by restore --help.
 func (restoreCmd) Help() string {
 	return `Restores a backup that vectord backup has written, with points, tasks, queues, agents and states. The data directory must be
 empty, and no server may have it open. The backup is checked completely before anything changes. To restore a cluster, restore
-its first server. It keeps all shards of placed collections until other servers join.
+its first server. It keeps all shards of distributed collections until other servers join.
 
 Also restores a node's snapshot from POST /snapshots, with all collections and aliases, into a data directory without
 collections. This is atomic: a damaged snapshot changes nothing.
@@ -40,7 +39,7 @@ see the old points until all new ones are there, and a failure changes nothing.
 }
 
 // Run restores a backup or a snapshot.
-func (c *restoreCmd) Run(s *cli.Session, line *kong.Context) error {
+func (c *restoreCmd) Run(s *session, line *kong.Context) error {
 	given := func(flag string) bool { // on the command line, not as a setting for all commands
 		return slices.ContainsFunc(line.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == flag && !p.Resolved })
 	}
@@ -60,8 +59,8 @@ func (c *restoreCmd) Run(s *cli.Session, line *kong.Context) error {
 }
 
 // restoreCollection sends the file to a running server.
-func (c *restoreCmd) restoreCollection(s *cli.Session) error {
-	if err := vectord.CheckCollectionName(c.Collection); err != nil {
+func (c *restoreCmd) restoreCollection(s *session) error {
+	if err := api.CheckCollectionName(c.Collection); err != nil {
 		return err
 	}
 	server, err := c.Client(1)
@@ -83,7 +82,7 @@ func (c *restoreCmd) restoreCollection(s *cli.Session) error {
 }
 
 // restoreAll restores a backup or the snapshot of a node into the data directory.
-func (c *restoreCmd) restoreAll(s *cli.Session) (err error) {
+func (c *restoreCmd) restoreAll(s *session) (err error) {
 	if err := keepPrivate(c.DataDir); err != nil {
 		return err
 	}
@@ -121,7 +120,7 @@ func (c *restoreCmd) restoreAll(s *cli.Session) (err error) {
 }
 
 // restore restores a backup into the data directory.
-func (c *restoreCmd) restore(s *cli.Session, backup io.Reader) error {
+func (c *restoreCmd) restore(s *session, backup io.Reader) error {
 	if err := node.Restore(c.DataDir, backup); err != nil {
 		return err
 	}

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 )
 
 // TestRestore restores a node's snapshot into an empty data directory. A directory with data must
@@ -21,12 +21,12 @@ func TestRestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.Engine().CreateCollection(ctx, "c", vectord.DefaultCollectionConfig(2, vectord.Dot)); err != nil {
+	if err := n.Engine().CreateCollection(ctx, "c", api.DefaultCollectionConfig(2, api.Dot)); err != nil {
 		t.Fatal(err)
 	}
-	op := vectord.Operation{Kind: vectord.OpUpsert,
-		Points: []vectord.Point{{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1, 2})}}}
-	if _, err := n.Engine().Write(ctx, "c", []vectord.Operation{op}, vectord.WriteOptions{}); err != nil {
+	op := api.Operation{Kind: api.OpUpsert,
+		Points: []api.Point{{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1, 2})}}}
+	if _, err := n.Engine().Write(ctx, "c", []api.Operation{op}, api.WriteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	s, err := n.Engine().CreateSnapshot(ctx, "")

@@ -10,8 +10,6 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
-
-	"github.com/vectord/vectord/cmd/vectord/cli"
 )
 
 // storageFlags configure access to the bucket of an s3://BUCKET/KEY URL.
@@ -42,7 +40,7 @@ func (f *storageFlags) client() (*minio.Client, error) {
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "" {
 		return nil, fmt.Errorf("--s3-endpoint: %q is not http://HOST or https://HOST", f.Endpoint)
 	}
-	given, err := cli.Secret("s3-secret-key", f.SecretKey, f.SecretFile)
+	given, err := readSecret("s3-secret-key", f.SecretKey, f.SecretFile)
 	if err != nil {
 		return nil, err
 	}

@@ -21,11 +21,9 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/embed"
-	"github.com/vectord/vectord/internal/node"
-	"github.com/vectord/vectord/internal/tracing"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/scheduler/pool"
 	"github.com/vectord/vectord/server"
 	"github.com/vectord/vectord/web"
@@ -72,7 +70,7 @@ type serveCmd struct {
 	LLM                llmFlags       `embed:""`
 	Cluster            clusterFlags   `embed:"" prefix:"cluster-"`
 	Ledger             ledgerFlags    `embed:""`
-	Pools              string         `help:"JSON file with pools of agents that the server starts itself; see docs/POOLS.md." name:"pools" setting:"" placeholder:"FILE"`
+	Pools              string         `help:"JSON file with pools of agents that the server starts itself; see docs/guides/pools.md." name:"pools" setting:"" placeholder:"FILE"`
 	AllowExec          string         `help:"Comma-separated absolute paths of programs that requests may start as pools." name:"allow-exec" setting:"" placeholder:"PATHS"`
 	CORS               string         `help:"Comma-separated origins whose pages may send requests from a browser, such as https://app.example.com; * for all." name:"cors" setting:"" placeholder:"ORIGINS"`
 	Hosts              string         `help:"Comma-separated host names that a server without a key accepts, besides IP addresses and names that public DNS does not resolve." name:"hosts" setting:"" placeholder:"NAMES"`
@@ -134,7 +132,7 @@ type service interface {
 }
 
 // Run serves until a signal arrives.
-func (c *serveCmd) Run(s *cli.Session) error {
+func (c *serveCmd) Run(s *session) error {
 	return c.run(s, openService, func(code int) { os.Exit(code) })
 }
 
@@ -150,37 +148,37 @@ type services struct {
 	reopen <-chan struct{}
 }
 
-// door is an address that the server listens on, with the service that answers there.
-type door struct {
+// listener is an address that the server listens on, with the service that answers there.
+type listener struct {
 	flag, scheme, address string
-	listener              net.Listener
+	socket                net.Listener
 	service               service
 }
 
 // serve runs the service. It always returns an error, because the service should not end by itself.
-func (d *door) serve(secure *tls.Config) error {
+func (l *listener) serve(secure *tls.Config) error {
 	var err error
 	if secure != nil {
-		err = d.service.ServeTLS(d.listener, secure)
+		err = l.service.ServeTLS(l.socket, secure)
 	} else {
-		err = d.service.Serve(d.listener)
+		err = l.service.Serve(l.socket)
 	}
 	if err == nil {
 		err = errors.New("the listener closed")
 	}
-	return fmt.Errorf("serve %s: %w", d.address, err)
+	return fmt.Errorf("serve %s: %w", l.address, err)
 }
 
-// doors returns a door for each address in the flags.
-func (c *serveCmd) doors() []*door {
-	doors := []*door{{flag: "--http", scheme: "http", address: c.HTTP}}
+// listeners returns a listener for each address in the flags.
+func (c *serveCmd) listeners() []*listener {
+	listeners := []*listener{{flag: "--http", scheme: "http", address: c.HTTP}}
 	if c.GRPC != "" {
-		doors = append(doors, &door{flag: "--grpc", scheme: "grpc", address: c.GRPC})
+		listeners = append(listeners, &listener{flag: "--grpc", scheme: "grpc", address: c.GRPC})
 	}
 	if c.TCP != "" && !c.Ledger.on() { // the protocol is for tasks, which a ledger does not have
-		doors = append(doors, &door{flag: "--tcp", scheme: "tcp", address: c.TCP})
+		listeners = append(listeners, &listener{flag: "--tcp", scheme: "tcp", address: c.TCP})
 	}
-	return doors
+	return listeners
 }
 
 // serviceOptions contains the settings after they were checked and converted.
@@ -195,7 +193,7 @@ type serviceOptions struct {
 	webhookURLs       []string
 	corsOrigins       []string
 	hosts             []string
-	embedder          embed.Prefixed
+	embedder          embedding.Prefixed
 	facts             server.FactFinder // nil: none
 	pools             []pool.Definition
 	allowExec         []string
@@ -218,7 +216,7 @@ func listed(list string) (parts []string) {
 	return parts
 }
 
-func (c *serveCmd) run(s *cli.Session, open opener, exit func(code int)) error {
+func (c *serveCmd) run(s *session, open opener, exit func(code int)) error {
 	if c.StopWithStdin {
 		stopping := *s
 		var stop context.CancelFunc
@@ -257,13 +255,13 @@ func (c *serveCmd) run(s *cli.Session, open opener, exit func(code int)) error {
 	if options.facts, err = c.LLM.finder(logger); err != nil {
 		return err
 	}
-	if options.apiKey, err = cli.Secret("api-key", c.APIKey, c.APIKeyFile); err != nil {
+	if options.apiKey, err = readSecret("api-key", c.APIKey, c.APIKeyFile); err != nil {
 		return err
 	}
-	if options.altAPIKey, err = cli.Secret("alt-api-key", c.AltAPIKey, c.AltAPIKeyFile); err != nil {
+	if options.altAPIKey, err = readSecret("alt-api-key", c.AltAPIKey, c.AltAPIKeyFile); err != nil {
 		return err
 	}
-	if options.readOnlyAPIKey, err = cli.Secret("read-only-api-key", c.ReadOnlyAPIKey, c.ReadOnlyAPIKeyFile); err != nil {
+	if options.readOnlyAPIKey, err = readSecret("read-only-api-key", c.ReadOnlyAPIKey, c.ReadOnlyAPIKeyFile); err != nil {
 		return err
 	}
 	if err := c.checkExposure(options); err != nil {
@@ -299,7 +297,7 @@ func (c *serveCmd) run(s *cli.Session, open opener, exit func(code int)) error {
 	}
 	if c.TraceURL != "" {
 		var stop func(context.Context) error
-		options.tracer, stop, err = tracing.Start(tracing.Options{URL: c.TraceURL, Share: c.TraceShare, Logger: logger})
+		options.tracer, stop, err = startTracing(tracingOptions{URL: c.TraceURL, Share: c.TraceShare, Logger: logger})
 		if err != nil {
 			return fmt.Errorf("traces: %w", err)
 		}
@@ -334,45 +332,45 @@ func (c *serveCmd) run(s *cli.Session, open opener, exit func(code int)) error {
 }
 
 // serve serves until a signal arrives or the data directory must be opened again.
-func (c *serveCmd) serve(s *cli.Session, options serviceOptions, open opener) (again bool, err error) {
+func (c *serveCmd) serve(s *session, options serviceOptions, open opener) (again bool, err error) {
 	logger := options.logger
 	// Listen first, so that an address in use is reported before the data directory is opened and
 	// locked.
-	doors := c.doors()
-	for _, d := range doors {
-		if d.listener, err = net.Listen("tcp", d.address); errors.Is(err, syscall.EADDRINUSE) {
-			return false, fmt.Errorf("%s: another program, perhaps another vectord, already listens on %s: stop it, or choose another address", d.flag, d.address)
+	listeners := c.listeners()
+	for _, l := range listeners {
+		if l.socket, err = net.Listen("tcp", l.address); errors.Is(err, syscall.EADDRINUSE) {
+			return false, fmt.Errorf("%s: another program, perhaps another vectord, already listens on %s: stop it, or choose another address", l.flag, l.address)
 		} else if err != nil {
-			return false, fmt.Errorf("%s: %w", d.flag, err)
+			return false, fmt.Errorf("%s: %w", l.flag, err)
 		}
-		defer d.listener.Close()
+		defer l.socket.Close()
 	}
-	options.httpPort = doors[0].listener.Addr().(*net.TCPAddr).Port // the first door is HTTP
-	logger.Info("starting", "version", vectord.Version, "commit", cmp.Or(commit(), "unknown"), "data", c.DataDir,
+	options.httpPort = listeners[0].socket.Addr().(*net.TCPAddr).Port // the first listener is HTTP
+	logger.Info("starting", "version", api.Version, "commit", cmp.Or(commit(), "unknown"), "data", c.DataDir,
 		"memory", byteSize(options.memoryLimit).String())
 	begin := time.Now()
 	opened, closer, err := open(options)
 	if err != nil {
 		return false, err
 	}
-	served, secure := make(chan error, len(doors)), options.certificate.config()
-	for _, d := range doors {
-		switch d.scheme {
+	served, secure := make(chan error, len(listeners)), options.certificate.config()
+	for _, l := range listeners {
+		switch l.scheme {
 		case "http":
-			d.service = opened.http
+			l.service = opened.http
 		case "grpc":
-			d.service = opened.grpc
+			l.service = opened.grpc
 		case "tcp":
-			d.service = opened.tcp
+			l.service = opened.tcp
 		}
-		scheme := d.scheme
+		scheme := l.scheme
 		if secure != nil {
 			scheme += "s"
 		}
-		go func() { served <- d.serve(secure) }()
-		url := fmt.Sprintf("%s://%s", scheme, d.listener.Addr())
+		go func() { served <- l.serve(secure) }()
+		url := fmt.Sprintf("%s://%s", scheme, l.socket.Addr())
 		logger.Info("listening", "url", url, "started_in", time.Since(begin).Round(time.Millisecond).String())
-		if d.scheme == "http" && c.LogFormat == "text" && options.apiKey == "" {
+		if l.scheme == "http" && c.LogFormat == "text" && options.apiKey == "" {
 			c.welcome(s.Stdout, url)
 		}
 	}
@@ -386,7 +384,7 @@ func (c *serveCmd) serve(s *cli.Session, options serviceOptions, open opener) (a
 		logger.Info("restarting with the state that another node has sent")
 		again = true
 	}
-	shutdown(context.WithoutCancel(s.Ctx), doors, logger)
+	shutdown(context.WithoutCancel(s.Ctx), listeners, logger)
 	return again, errors.Join(broken, closer.Close())
 }
 
@@ -402,14 +400,14 @@ func (c *serveCmd) welcome(out io.Writer, url string) {
 }
 
 // shutdown shuts down all services at the same time, within drainWithin.
-func shutdown(ctx context.Context, doors []*door, logger *slog.Logger) {
+func shutdown(ctx context.Context, listeners []*listener, logger *slog.Logger) {
 	ctx, cancel := context.WithTimeout(ctx, drainWithin)
 	defer cancel()
 	var all sync.WaitGroup
-	for _, d := range doors {
+	for _, l := range listeners {
 		all.Go(func() {
-			if err := d.service.Shutdown(ctx); err != nil {
-				logger.Warn("some requests were cut off", "address", d.address, "error", err)
+			if err := l.service.Shutdown(ctx); err != nil {
+				logger.Warn("some requests were cut off", "address", l.address, "error", err)
 			}
 		})
 	}
@@ -449,13 +447,13 @@ func (c *serveCmd) checkExposure(o serviceOptions) error {
 	if o.apiKey != "" || c.Insecure {
 		return nil
 	}
-	for _, d := range c.doors() {
-		addr, err := net.ResolveTCPAddr("tcp", d.address)
+	for _, l := range c.listeners() {
+		addr, err := net.ResolveTCPAddr("tcp", l.address)
 		if err != nil {
-			return fmt.Errorf("%s: %w", d.flag, err)
+			return fmt.Errorf("%s: %w", l.flag, err)
 		}
 		if !addr.IP.IsLoopback() {
-			return fmt.Errorf("%s %s is reachable from other machines, and there is no key: give --api-key, or --insecure to allow this", d.flag, d.address)
+			return fmt.Errorf("%s %s is reachable from other machines, and there is no key: give --api-key, or --insecure to allow this", l.flag, l.address)
 		}
 	}
 	return nil

@@ -30,8 +30,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // process is a real server process.
@@ -91,7 +90,7 @@ func (p *process) output() string {
 // wait waits until the process has ended and returns its exit code.
 func (p *process) wait() int {
 	p.t.Helper()
-	eventually.Receive(p.t, "the end of the process", p.done)
+	testutil.Receive(p.t, "the end of the process", p.done)
 	return p.cmd.ProcessState.ExitCode()
 }
 
@@ -117,7 +116,7 @@ func (p *process) says(re *regexp.Regexp) string {
 // until waits until a condition holds. It fails the test if the process ends before that.
 func (p *process) until(what string, holds func() bool) {
 	p.t.Helper()
-	eventually.True(p.t, what, func() bool {
+	testutil.Eventually(p.t, what, func() bool {
 		select {
 		case <-p.done:
 			if !holds() {
@@ -295,7 +294,7 @@ func runIdle(t *testing.T, i *idle) (exitCode int, err error) {
 	c := serveCmd{HTTP: "127.0.0.1:0", LogLevel: "info", MemoryLimit: 1 << 30}
 	var exited atomic.Int32
 	exited.Store(-1)
-	err = c.run(&cli.Session{Ctx: ctx, Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: io.Discard},
+	err = c.run(&session{Ctx: ctx, Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: io.Discard},
 		func(o serviceOptions) (services, io.Closer, error) {
 			if i.serve == nil {
 				cancel()

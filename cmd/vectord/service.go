@@ -8,10 +8,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/node"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server"
 	grpcserver "github.com/vectord/vectord/server/grpc"
 	tcpserver "github.com/vectord/vectord/server/tcp"
@@ -38,13 +38,13 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 	if err != nil {
 		return services{}, nil, err
 	}
-	memory := share.NewMemory(bodiesBytes(o.memoryLimit))
-	keys := access.Keys{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, JWTRBAC: o.jwtRBAC, Now: n.Now}
+	memory := quota.NewMemory(bodiesBytes(o.memoryLimit))
+	keys := auth.Keys{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, JWTRBAC: o.jwtRBAC, Now: n.Now}
 	overHTTP := server.Options{APIKey: o.apiKey, AltAPIKey: o.altAPIKey, ReadOnlyAPIKey: o.readOnlyAPIKey, Gate: n.Gate(),
 		Clock: n, Now: n.Now, Pools: n, Backup: n.Backup, Facts: o.facts, Usage: n.Usage, Measures: n.Measures,
 		Dashboard: o.dashboard,
 		JWTRBAC:   o.jwtRBAC, CORSOrigins: o.corsOrigins, Hosts: o.hosts, Tracer: o.tracer,
-		MCP: node.MCP(newMCP(n, o.logger)), Commit: commit(), Memory: memory, Logger: o.logger,
+		MCP: newMCP(n, o.logger).HandleHTTP, Commit: commit(), Memory: memory, Logger: o.logger,
 		Flags: n.Flags(), Metrics: metrics}
 	overGRPC := grpcserver.Options{Keys: keys, Commit: commit(), Memory: memory, Logger: o.logger, Metrics: metrics}
 	overTCP := tcpserver.Options{Keys: keys, Flags: n.Flags(), HTTPPort: o.httpPort, Memory: memory,
@@ -63,19 +63,19 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 		overGRPC.Current, overTCP.Current = membership.Current, membership.Current
 		overTCP.CaughtUp, overTCP.Team = membership.CaughtUp, teams.OverTCP
 	}
-	answering := server.New(n.Engine(), overHTTP)
+	httpServer := server.New(n.Engine(), overHTTP)
 	if membership != nil {
-		membership.Answer(answering)
+		membership.SetServer(httpServer)
 	}
-	return services{answering, grpcserver.New(n.Engine(), overGRPC), tcpserver.New(n.Tasks(), n.Engine(), overTCP),
+	return services{httpServer, grpcserver.New(n.Engine(), overGRPC), tcpserver.New(n.Tasks(), n.Engine(), overTCP),
 		n.Reopen()}, n, nil
 }
 
-// bodiesBytes returns how much memory the requests and answers of all protocols may use together.
+// bodiesBytes returns how much memory the requests and responses of all protocols may use together.
 // It is an eighth of the memory limit, within bounds. Writes may use only three quarters of the
 // result. So the lower bound is large enough for the largest state, or for two other bodies of the
 // maximum size, to fit into these three quarters.
 func bodiesBytes(memoryLimit int64) int {
-	const least = (vectord.MaxStateBytes + 2<<20) / 3 * 4
-	return int(min(max(memoryLimit/8, least), share.DefaultMemoryBytes))
+	const least = (api.MaxStateBytes + 2<<20) / 3 * 4
+	return int(min(max(memoryLimit/8, least), quota.DefaultMemoryBytes))
 }

@@ -9,8 +9,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/vectord/vectord/index/simd"
-	"github.com/vectord/vectord/internal/config"
+	"github.com/vectord/vectord/cmd/vectord/internal/config"
+	"github.com/vectord/vectord/internal/embedding/minilm"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 const (
@@ -31,7 +32,8 @@ func (c *commands) BeforeResolve(ctx *kong.Context) error {
 		if ok {
 			path = value
 		}
-		return ok || strings.HasPrefix(entry, simd.Env+"=") // package simd reads this variable itself
+		// Packages simd and minilm read their variables themselves.
+		return ok || strings.HasPrefix(entry, simd.Env+"=") || strings.HasPrefix(entry, minilm.DirVariable+"=")
 	})
 	for _, p := range ctx.Path {
 		if p.Flag != nil && p.Flag.Name == "config" {

@@ -9,12 +9,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
 )
 
 // TestOperators runs the commands for tasks, queues, agents and memories as an operator would.
 func TestOperators(t *testing.T) {
+	minilmtest.Need(t)
 	url := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "").url()
 	c, err := client.New(url, client.Options{})
 	if err != nil {
@@ -36,15 +38,15 @@ func TestOperators(t *testing.T) {
 		return strings.TrimSpace(stdout)
 	}
 	ctx := t.Context()
-	must(c.PutQueue(ctx, "desk", vectord.DefaultQueueConfig()))
-	must(c.RegisterAgent(ctx, "ann", vectord.AgentConfig{Queues: []string{"desk"}, Capacity: 2}))
+	must(c.PutQueue(ctx, "desk", api.DefaultQueueConfig()))
+	must(c.RegisterAgent(ctx, "ann", api.AgentConfig{Queues: []string{"desk"}, Capacity: 2}))
 
 	f(exitOK, "^no tasks\n$", "tasks", "list")
 	one := f(exitOK, "^[0-9a-f-]{36}\n$", "tasks", "submit", "desk", `{"user": 7, "to": "ada"}`, "--priority", "9")
 	two := f(exitOK, "", "tasks", "submit", "desk", `"two"`, "--type", "count")
 	f(exitError, "not JSON", "tasks", "submit", "desk", "{oops")
 	f(exitOK, "TASK +STATUS.*\n"+two+" +queued +desk +count.*\n"+one+" +queued", "tasks", "list", "--queue", "desk")
-	var listed vectord.Task
+	var listed api.Task
 	must(json.Unmarshal([]byte(f(exitOK, "", "tasks", "list", "--where", "payload.user=7", "--json")), &listed))
 	if listed.ID.String() != one {
 		t.Errorf("found %s, want %s", listed.ID, one)
@@ -52,21 +54,21 @@ func TestOperators(t *testing.T) {
 	f(exitOK, "^TASK[^\n]*\n"+two+"[^\n]*\n$", "tasks", "list", "--limit", "1")
 	f(exitError, "expected one of scheduled", "tasks", "list", "--status", "done")
 
-	tasks, err := c.Lease(ctx, vectord.LeaseRequest{AgentID: "ann"})
+	tasks, err := c.Lease(ctx, api.LeaseRequest{AgentID: "ann"})
 	must(err)
 	f(exitOK, "ann +active +1 +2", "agents", "list")
 	f(exitOK, "capacity +2\n.*Its tasks:.*"+one, "agents", "show", "ann")
 	f(exitOK, "desk +1 +1 +0", "queues", "list")
-	_, err = c.CallTask(ctx, vectord.TaskCall{Kind: vectord.CallFail, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Final: true,
-		Error: vectord.TaskError{Code: "no_stamps", Message: "none left"}})
+	_, err = c.CallTask(ctx, api.TaskCall{Kind: api.CallFail, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Final: true,
+		Error: api.TaskError{Code: "no_stamps", Message: "none left"}})
 	must(err)
 	f(exitOK, `status +failed\n.*payload +{"user":7,"to":"ada"}`, "tasks", "show", one)
 	f(exitTaskFailed, "failed", "tasks", "follow", one)
 	f(exitOK, one+" +failed.*no_stamps: none left", "tasks", "list", "--status", "failed,cancelled")
 	f(exitOK, "^redriven 1\n$", "tasks", "redrive", one)
-	tasks, err = c.Lease(ctx, vectord.LeaseRequest{AgentID: "ann"})
+	tasks, err = c.Lease(ctx, api.LeaseRequest{AgentID: "ann"})
 	must(err)
-	_, err = c.CallTask(ctx, vectord.TaskCall{Kind: vectord.CallRequestInput, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
+	_, err = c.CallTask(ctx, api.TaskCall{Kind: api.CallRequestInput, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
 		Request: []byte(`"may I?"`)})
 	must(err)
 	f(exitOK, one+".*may I", "tasks", "list", "--status", "input_required")
@@ -89,8 +91,8 @@ func TestOperators(t *testing.T) {
 	f(exitOK, "ann +draining", "agents", "list")
 
 	must(c.Call(ctx, "PUT", "/collections/notes", []byte(`{"vectors": {"size": 384, "distance": "Cosine"}}`), nil))
-	_, err = c.StoreMemories(ctx, "notes", []vectord.Memory{{Text: "likes trains", Scope: vectord.MemoryScope{UserID: "ada"}},
-		{Text: "allergic to peanuts", Scope: vectord.MemoryScope{UserID: "bob"}}}, nil, vectord.WriteOptions{})
+	_, err = c.StoreMemories(ctx, "notes", []api.Memory{{Text: "likes trains", Scope: api.MemoryScope{UserID: "ada"}},
+		{Text: "allergic to peanuts", Scope: api.MemoryScope{UserID: "bob"}}}, nil, api.WriteOptions{})
 	must(err)
 	f(exitOK, "trains.*ada\n", "memories", "list", "notes", "--user", "ada")
 	f(exitUsage, "--user: is empty", "memories", "list", "notes", "--user", "")
@@ -108,7 +110,7 @@ func TestCompletion(t *testing.T) {
 	}
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = []string{runAsProgram + "=1", "COMP_LINE=vectord tasks re"}
-	if out, err := cmd.CombinedOutput(); err != nil || !bytes.Equal(bytes.TrimSpace(out), []byte("redrive")) {
+	if out, err := cmd.Output(); err != nil || !bytes.Equal(bytes.TrimSpace(out), []byte("redrive")) {
 		t.Errorf("completed to %q: %v", out, err)
 	}
 }

@@ -6,9 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/cmd/vectord/cli"
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth/token"
 )
 
 type tokenCmd struct {
@@ -43,8 +42,8 @@ An integer, true or false as a value of --match has that type. Quotes make it a 
 }
 
 // Run creates and prints a token.
-func (c *tokenCmd) Run(s *cli.Session) error {
-	key, err := cli.Secret("api-key", c.APIKey, c.APIKeyFile)
+func (c *tokenCmd) Run(s *session) error {
+	key, err := readSecret("api-key", c.APIKey, c.APIKeyFile)
 	if err != nil {
 		return err
 	}
@@ -98,7 +97,7 @@ func (c *tokenCmd) claims() (*token.Claims, error) {
 			if !ok {
 				return nil, fmt.Errorf("--match: expected PATH=VALUE, got %q", pair)
 			}
-			claims.Exists.Matches = append(claims.Exists.Matches, token.Match{Key: path, Value: cli.JSONValue(value)})
+			claims.Exists.Matches = append(claims.Exists.Matches, token.Match{Key: path, Value: jsonValue(value)})
 		}
 	}
 	return claims, nil
@@ -159,7 +158,7 @@ func permitted[A any](flag, pair string, parse func(string) (A, error)) (name st
 	return pair[:at], access, nil
 }
 
-func (c *tokenCmd) memoryScope() (scope vectord.MemoryScope, err error) {
+func (c *tokenCmd) memoryScope() (scope api.MemoryScope, err error) {
 	parts := map[string]*string{"user_id": &scope.UserID, "agent_id": &scope.AgentID, "session_id": &scope.SessionID,
 		"run_id": &scope.RunID}
 	for _, pair := range c.Scope {

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth/token"
 )
 
 func TestToken(t *testing.T) {
@@ -37,7 +37,7 @@ func TestToken(t *testing.T) {
 			"--collection", "a,b=rw", "--collection", "c=d=prw", "--exp", "1m", "--subject", "me")
 		f(token.Claims{Expires: day, Queues: []token.Queue{{Name: "mail", Access: token.QueueWork}, {Team: "red", Name: "a=b", Access: token.QueueSubmit}},
 			Teams:    []token.Team{{Name: "blue", Access: token.Write}},
-			Memories: []token.Memories{{Collection: "notes", Scope: vectord.MemoryScope{UserID: "ada=1", RunID: "7"}, Access: token.Read}}},
+			Memories: []token.Memories{{Collection: "notes", Scope: api.MemoryScope{UserID: "ada=1", RunID: "7"}, Access: token.Read}}},
 			"--queue", "mail=work", "--queue", "red/a=b=submit", "--team", "blue=rw", "--memories", "notes=r",
 			"--scope", "user_id=ada=1", "--scope", "run_id=7")
 		values := []token.Match{{Key: "s", Value: json.RawMessage(`"a=b"`)}, {Key: "n", Value: json.RawMessage(`7`)}, {Key: "b", Value: json.RawMessage(`true`)},

@@ -18,7 +18,7 @@ tests:
           - exp_labels: {job: vectord, cluster: a, severity: critical}
             exp_annotations:
               summary: 'No server of vectord answers'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectorddown
+              runbook_url: docs/operations/runbook.md#vectorddown
   - name: VectordNodeDown (all of cluster b is down, which is VectordDown)
     interval: 1m
     input_series:
@@ -32,7 +32,7 @@ tests:
           - exp_labels: {job: vectord, cluster: a, instance: n1, severity: warning}
             exp_annotations:
               summary: 'n1 does not answer, but other nodes do'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordnodedown
+              runbook_url: docs/operations/runbook.md#vectordnodedown
   - name: VectordInternalErrors (503 is an election or a start)
     interval: 1m
     input_series:
@@ -46,11 +46,11 @@ tests:
           - exp_labels: {instance: n1, code: 500, severity: warning}
             exp_annotations:
               summary: 'n1 answered 10 requests with 500 within 10 minutes'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordinternalerrors
+              runbook_url: docs/operations/runbook.md#vectordinternalerrors
           - exp_labels: {instance: n2, code: 500, severity: warning}
             exp_annotations:
               summary: 'n2 answered 1 requests with 500 within 10 minutes'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordinternalerrors
+              runbook_url: docs/operations/runbook.md#vectordinternalerrors
   - name: VectordNoLeader (the cluster has a leader, and n1 is cut off)
     interval: 1m
     input_series:
@@ -65,7 +65,7 @@ tests:
           - exp_labels: {group: team red, severity: critical}
             exp_annotations:
               summary: 'Writes fail, because team red has no leader'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordnoleader
+              runbook_url: docs/operations/runbook.md#vectordnoleader
   - name: VectordTwoLeaders (shard 7 changes its leader, and one scrape is older than the other)
     interval: 1m
     input_series:
@@ -80,7 +80,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: 'The cluster has 2 leaders: some nodes have a cluster of their own'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordtwoleaders
+              runbook_url: docs/operations/runbook.md#vectordtwoleaders
   - name: VectordUnstableLeader (shard 7 elected a leader once on each node, as in a rolling restart)
     interval: 1m
     input_series:
@@ -95,7 +95,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: 'The cluster elected 5 leaders within 15 minutes'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordunstableleader
+              runbook_url: docs/operations/runbook.md#vectordunstableleader
   - name: VectordReplicasDiffer (the nodes of shard 3 differed in minute 8, those of shard 7 never)
     interval: 1m
     input_series:
@@ -108,7 +108,7 @@ tests:
           - exp_labels: {shard: 3, severity: warning}
             exp_annotations:
               summary: 'The nodes had different data in shard 3 within the last 10 minutes'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordreplicasdiffer
+              runbook_url: docs/operations/runbook.md#vectordreplicasdiffer
   - name: VectordCopiesMissing (the cluster lacks a copy only during a restart, and team blue has no leader)
     interval: 1m
     input_series:
@@ -125,7 +125,7 @@ tests:
           - exp_labels: {group: team red, severity: warning}
             exp_annotations:
               summary: 'Only 2 copies of team red are current'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordcopiesmissing
+              runbook_url: docs/operations/runbook.md#vectordcopiesmissing
   - name: VectordLogNotTrimmed (a node takes a snapshot after 256 MiB)
     interval: 1m
     input_series:
@@ -138,7 +138,7 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: 'The replicated log of n1 has grown to 8GiB, because the node takes no Raft snapshots'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordlognottrimmed
+              runbook_url: docs/operations/runbook.md#vectordlognottrimmed
   - name: VectordNodesRefused (n2 refused some an hour ago)
     interval: 1m
     input_series:
@@ -151,7 +151,7 @@ tests:
           - exp_labels: {instance: n1, reason: tls, severity: warning}
             exp_annotations:
               summary: 'n1 refused 10 connections of other nodes within 10 minutes (tls)'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordnodesrefused
+              runbook_url: docs/operations/runbook.md#vectordnodesrefused
   - name: VectordLedgerStalled (n1 lacks a quorum, n2 just has one, and the writes of n3 wait)
     interval: 1m
     input_series:
@@ -174,11 +174,11 @@ tests:
           - exp_labels: {instance: n1, severity: critical}
             exp_annotations:
               summary: 'n1 cannot write, because the members of its ledger do not agree'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgerstalled
+              runbook_url: docs/operations/runbook.md#vectordledgerstalled
           - exp_labels: {instance: n3, severity: critical}
             exp_annotations:
               summary: 'n3 cannot write, because the members of its ledger do not agree'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgerstalled
+              runbook_url: docs/operations/runbook.md#vectordledgerstalled
   - name: VectordLedgerMemberAbsent (member 2 only restarts)
     interval: 1m
     input_series:
@@ -191,7 +191,7 @@ tests:
           - exp_labels: {instance: n1, member: 1, severity: warning}
             exp_annotations:
               summary: 'n1 does not hear from member 1 of its ledger'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgermemberabsent
+              runbook_url: docs/operations/runbook.md#vectordledgermemberabsent
   - name: VectordLedgerEvidence (member 2 is honest)
     interval: 1m
     input_series:
@@ -204,7 +204,7 @@ tests:
           - exp_labels: {instance: n1, member: 1, severity: warning}
             exp_annotations:
               summary: 'n1 has evidence that member 1 of its ledger has contradicted itself'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordledgerevidence
+              runbook_url: docs/operations/runbook.md#vectordledgerevidence
   - name: VectordCertificateExpires (the certificates of n2 are valid for 30 days)
     interval: 1m
     input_series:
@@ -219,11 +219,11 @@ tests:
           - exp_labels: {instance: n1, severity: warning, used_for: nodes}
             exp_annotations:
               summary: 'The certificate of n1 for other nodes expires in 10d 0h 0m 0s'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordcertificateexpires
+              runbook_url: docs/operations/runbook.md#vectordcertificateexpires
           - exp_labels: {instance: n1, severity: warning, used_for: clients}
             exp_annotations:
               summary: 'The certificate of n1 for clients expires in 2d 0h 0m 0s'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordcertificateexpires
+              runbook_url: docs/operations/runbook.md#vectordcertificateexpires
   - name: VectordWritesRefused (there was always enough disk)
     interval: 1m
     input_series:
@@ -236,7 +236,7 @@ tests:
           - exp_labels: {instance: n1, reason: memory, severity: critical}
             exp_annotations:
               summary: 'n1 refused 15 writes within 5 minutes for lack of memory'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordwritesrefused
+              runbook_url: docs/operations/runbook.md#vectordwritesrefused
   - name: VectordDiskLow (n2 has 11 % left, and the disk of n3 is unknown)
     interval: 1m
     input_series:
@@ -253,7 +253,7 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: '9% of the disk of n1 is free'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectorddisklow
+              runbook_url: docs/operations/runbook.md#vectorddisklow
   - name: VectordMemoryLow (n2 gives the hot set what it does not need, and n3 has no limit)
     interval: 1m
     input_series:
@@ -272,7 +272,7 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: 'n1 uses 90% of its memory limit'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordmemorylow
+              runbook_url: docs/operations/runbook.md#vectordmemorylow
   - name: VectordDiskErrors (the errors of n2 are from last week)
     interval: 1m
     input_series:
@@ -285,7 +285,7 @@ tests:
           - exp_labels: {instance: n1, severity: critical}
             exp_annotations:
               summary: 'n1 failed 15 times within 15 minutes to write tables to its disk'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectorddiskerrors
+              runbook_url: docs/operations/runbook.md#vectorddiskerrors
   - name: VectordClockWrong and VectordTimeJumped (n3 is right)
     interval: 1m
     input_series:
@@ -302,18 +302,18 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: 'The clock or a log of n1 is off by 2m 0s'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordclockwrong
+              runbook_url: docs/operations/runbook.md#vectordclockwrong
           - exp_labels: {instance: n2, severity: warning}
             exp_annotations:
               summary: 'The clock or a log of n2 is off by 10m 0s'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordclockwrong
+              runbook_url: docs/operations/runbook.md#vectordclockwrong
       - alertname: VectordTimeJumped
         eval_time: 3m
         exp_alerts:
           - exp_labels: {instance: n2, severity: warning}
             exp_annotations:
               summary: 'The time of n2 has jumped, and expired data will be deleted in 30m 0s'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordtimejumped
+              runbook_url: docs/operations/runbook.md#vectordtimejumped
   - name: VectordSlowWrites (all writes of n2 take at most 0.4 s)
     interval: 1m
     input_series:
@@ -330,7 +330,7 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: '1 % of the writes of n1 take 760ms or longer'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordslowwrites
+              runbook_url: docs/operations/runbook.md#vectordslowwrites
   - name: VectordOverloaded (a refusal every two seconds is little)
     interval: 1m
     input_series:
@@ -343,7 +343,7 @@ tests:
           - exp_labels: {instance: n1, class: heavy, severity: warning}
             exp_annotations:
               summary: 'n1 refuses 2.0 heavy requests per second with 429'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordoverloaded
+              runbook_url: docs/operations/runbook.md#vectordoverloaded
   - name: VectordRecallLow (images is within its tolerance, and words has no target)
     interval: 1m
     input_series:
@@ -359,7 +359,7 @@ tests:
           - exp_labels: {instance: n1, collection: docs, severity: warning}
             exp_annotations:
               summary: 'Searches of docs find 90% of the nearest points, less than their target'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordrecalllow
+              runbook_url: docs/operations/runbook.md#vectordrecalllow
   - name: VectordIndexBehind (n2 has worked off a bulk load)
     interval: 1m
     input_series:
@@ -372,7 +372,7 @@ tests:
           - exp_labels: {instance: n1, severity: warning}
             exp_annotations:
               summary: 'n1 has had at least 200000 vectors outside of its graphs for an hour, which makes searches slow'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordindexbehind
+              runbook_url: docs/operations/runbook.md#vectordindexbehind
   - name: VectordTasksWait (mails waits for ten minutes; both nodes of a cluster report the same tasks)
     interval: 1m
     input_series:
@@ -386,7 +386,7 @@ tests:
           - exp_labels: {queue: reviews, severity: warning}
             exp_annotations:
               summary: 'A task in queue reviews has waited for an agent for 20m 0s'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordtaskswait
+              runbook_url: docs/operations/runbook.md#vectordtaskswait
   - name: VectordTasksFail (the tasks of mails failed earlier)
     interval: 1m
     input_series:
@@ -400,7 +400,7 @@ tests:
           - exp_labels: {queue: reviews, severity: warning}
             exp_annotations:
               summary: '3 tasks of queue reviews failed for good within 15 minutes'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordtasksfail
+              runbook_url: docs/operations/runbook.md#vectordtasksfail
   - name: VectordLeasesExpire (a single agent of team b was restarted)
     interval: 1m
     input_series:
@@ -414,7 +414,7 @@ tests:
           - exp_labels: {team: a, severity: warning}
             exp_annotations:
               summary: '15 leases ended within 15 minutes because agents did not extend them'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordleasesexpire
+              runbook_url: docs/operations/runbook.md#vectordleasesexpire
   - name: VectordFlagRolledBack (ranking has got its next round)
     interval: 1m
     input_series:
@@ -428,7 +428,7 @@ tests:
           - exp_labels: {flag: writer, severity: warning}
             exp_annotations:
               summary: 'A guard has rolled back the feature flag writer'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordflagrolledback
+              runbook_url: docs/operations/runbook.md#vectordflagrolledback
   - name: VectordWebhookFails (the receiver of mails is slow; n2 does not lead, so it sends nothing)
     interval: 1m
     input_series:
@@ -441,4 +441,4 @@ tests:
           - exp_labels: {queue: reviews, severity: warning}
             exp_annotations:
               summary: 'The webhook of queue reviews has not accepted a message for 20m 0s'
-              runbook_url: https://github.com/vectord/vectord/blob/main/docs/runbook.md#vectordwebhookfails
+              runbook_url: docs/operations/runbook.md#vectordwebhookfails

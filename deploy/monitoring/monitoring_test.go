@@ -59,13 +59,13 @@ func compare(t *testing.T, what string, names map[string]bool, where string, the
 	}
 }
 
-// TestMetricsExist compares the metrics in alerts and dashboards with docs/metrics.md, which
-// TestMetricsPage in cmd/vectord compares with the server.
+// TestMetricsExist compares the metrics in alerts and dashboards with docs/reference/metrics.md,
+// which TestMetricsPage in cmd/vectord compares with the server.
 func TestMetricsExist(t *testing.T) {
-	documented := names(read(t, "../../docs/metrics.md"), "(?m)^\\| `(vectord_\\w+)`")
+	documented := names(read(t, "../../docs/reference/metrics.md"), "(?m)^\\| `(vectord_\\w+)`")
 	for _, file := range append(dashboards(t), "alerts.yaml", "alerts_test.yaml") {
 		used := names(read(t, file), `\b(vectord_\w+?)(?:_bucket|_sum|_count)?\b`)
-		compare(t, file+":", used, "docs/metrics.md", documented)
+		compare(t, file+":", used, "docs/reference/metrics.md", documented)
 	}
 }
 
@@ -73,14 +73,14 @@ func TestMetricsExist(t *testing.T) {
 // real server triggers it in test/crash, and that there are no entries for other alerts.
 func TestRunbook(t *testing.T) {
 	alerts := names(read(t, "alerts.yaml"), `(?m)^ +- alert: (\w+)$`)
-	entries := names(read(t, "../../docs/runbook.md"), `(?m)^### (Vectord\w+)$`)
+	entries := names(read(t, "../../docs/operations/runbook.md"), `(?m)^### (Vectord\w+)$`)
 	tested := names(read(t, "alerts_test.yaml"), `(?m)^ +- alertname: (\w+)$`)
-	compare(t, "alert", alerts, "docs/runbook.md", entries)
+	compare(t, "alert", alerts, "docs/operations/runbook.md", entries)
 	compare(t, "alert", alerts, "alerts_test.yaml", tested)
 	compare(t, "runbook entry", entries, "alerts.yaml", alerts)
 	triggered := names(read(t, "../../test/crash/monitoring_test.go"), `waitForAlert\("(\w+)"\)`)
 	compare(t, "alert", alerts, "test/crash/monitoring_test.go", triggered)
-	links := names(read(t, "alerts.yaml"), `(?m)runbook_url: \S+/docs/runbook.md#(\w+)$`)
+	links := names(read(t, "alerts.yaml"), `(?m)runbook_url: \S*docs/operations/runbook.md#(\w+)$`)
 	for alert := range alerts {
 		if !links[strings.ToLower(alert)] {
 			t.Errorf("alert %s has no link to its entry in the runbook", alert)

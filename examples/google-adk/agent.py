@@ -1,6 +1,6 @@
 """An agent that remembers earlier conversations.
 
-    pip install 'vectord[adk]' && vectord serve
+    pip install './clients/python[adk]' && make run
     GOOGLE_API_KEY=… python agent.py ada "My cat is called Tom."
     GOOGLE_API_KEY=… python agent.py ada "What is the name of my cat?"
 

@@ -1,6 +1,6 @@
 """An agent that goes on where it stopped, and remembers what you tell it in all conversations.
 
-    pip install 'vectord[langgraph]' langchain langchain-openai && vectord serve
+    pip install './clients/python[langgraph]' langchain langchain-openai && make run
     python agent.py ada monday "My cat is called Tom. Remember that."
     python agent.py ada tuesday "What is the name of my cat?"
 

@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // none marks the end of a row of links that is not full.
@@ -16,11 +17,11 @@ const none = math.MaxUint32
 // The bits of a slot's state; zero means that the slot is free. Only Insert, Delete, Unlink and
 // Load change the bits other than locked.
 const (
-	locked   = 1 << iota // a writer is changing the node's links
-	occupied             // the slot is taken
-	linked               // Insert has finished
-	dead                 // deleted; mirrors the slot's bit in arena.dead, which searches read
-	twin                 // a twin, see twins.go; mirrors the slot's bit in arena.twins
+	locked    = 1 << iota // a writer is changing the node's links
+	occupied              // the slot is taken
+	linked                // Insert has finished
+	dead                  // deleted; mirrors the slot's bit in arena.dead, which searches read
+	duplicate             // a duplicate, see duplicates.go; mirrors the slot's bit in arena.duplicates
 )
 
 // arena is the memory of a graph: flat arrays without pointers, with one row or word for each slot.
@@ -37,16 +38,16 @@ type arena struct {
 	sketchSize int // bytes of one sketch; 0 if the graph has none
 	m          int // links of a node on an upper layer; layer 0 has twice as many
 
-	codes    []byte   // [slots][rowSize]
-	sketches []byte   // [slots][sketchSize] see sketch.go
-	base     []uint32 // [slots][2m] links of layer 0
-	states   []uint32 // [slots]
-	towers   []uint32 // [slots] 1 + index of the row in upper with the node's links on layer 1; 0: no such row
-	dead     []uint64 // [slots/64] one bit for each dead node
-	twins    []uint64 // [slots/64] one bit for each twin
-	behind   []uint32 // [slots] 1 + the slot of the next twin in the node's list; 0 ends the list
-	losses   []uint32 // [slots] quantization errors of the codes as float32 bits, see quant.Bounded
-	upper    []uint32 // [][m] links of layers 1 and up; the rows of one node are adjacent
+	codes         []byte   // [slots][rowSize]
+	sketches      []byte   // [slots][sketchSize] see sketch.go
+	base          []uint32 // [slots][2m] links of layer 0
+	states        []uint32 // [slots]
+	towers        []uint32 // [slots] 1 + index of the row in upper with the node's links on layer 1; 0: no such row
+	dead          []uint64 // [slots/64] one bit for each dead node
+	duplicates    []uint64 // [slots/64] one bit for each duplicate
+	nextDuplicate []uint32 // [slots] 1 + the slot of the next duplicate in the node's list; 0 ends the list
+	losses        []uint32 // [slots] quantization errors of the codes as float32 bits, see quant.Bounded
+	upper         []uint32 // [][m] links of layers 1 and up; the rows of one node are adjacent
 }
 
 // slotWords is the number of 32-bit words that a slot takes besides its code and links.
@@ -61,7 +62,8 @@ const arenaAlign = 4096
 func newArena(slots uint32, rowSize, sketchSize, m int, towers uint64) (*arena, error) {
 	n := uint64(slots)
 	sizes := [...]uint64{
-		n * uint64(rowSize),
+		alignFile(n * uint64(rowSize)),
+		alignFile(n * uint64(sketchSize)),
 		n * uint64(2*m) * 4,
 		n * 4,
 		n * 4,
@@ -70,7 +72,6 @@ func newArena(slots uint32, rowSize, sketchSize, m int, towers uint64) (*arena, 
 		n * 4,
 		n * 4,
 		towers * uint64(m) * 4,
-		n * uint64(sketchSize),
 	}
 	var total uint64
 	for i, size := range sizes {
@@ -91,15 +92,15 @@ func newArena(slots uint32, rowSize, sketchSize, m int, towers uint64) (*arena, 
 		return b
 	}
 	a.codes = cut(0)
-	a.base = view[uint32](cut(1))
-	a.states = view[uint32](cut(2))
-	a.towers = view[uint32](cut(3))
-	a.dead = view[uint64](cut(4))
-	a.twins = view[uint64](cut(5))
-	a.behind = view[uint32](cut(6))
-	a.losses = view[uint32](cut(7))
-	a.upper = view[uint32](cut(8))
-	a.sketches = cut(9)
+	a.sketches = cut(1)
+	a.base = view[uint32](cut(2))
+	a.states = view[uint32](cut(3))
+	a.towers = view[uint32](cut(4))
+	a.dead = view[uint64](cut(5))
+	a.duplicates = view[uint64](cut(6))
+	a.nextDuplicate = view[uint32](cut(7))
+	a.losses = view[uint32](cut(8))
+	a.upper = view[uint32](cut(9))
 	return a, nil
 }
 
@@ -110,14 +111,17 @@ const hugeBytes = 16 << 20
 // hugeSlots returns how many slots must be in use before an arena asks for huge pages.
 func (a *arena) hugeSlots() uint32 { return uint32(hugeBytes / (a.rowSize + 2*a.m*4)) }
 
-// adviseHuge asks for huge pages for the codes, sketches and links. Slots below high are in use.
-func (a *arena) adviseHuge(high uint32) {
+// adviseHuge asks for huge pages for the links, and optionally for the codes and sketches. Slots
+// below high are in use.
+func (a *arena) adviseHuge(high uint32, codes bool) {
+	adviseHuge(a.baseBytes(), int(high)*2*a.m*4)
+	if !codes {
+		return
+	}
 	adviseHuge(a.codes, int(high)*a.rowSize)
 	if a.sketchSize > 0 {
 		adviseHuge(a.sketches, int(high)*a.sketchSize)
 	}
-	links := a.memory[len(a.codes):][:4*len(a.base)]
-	adviseHuge(links, int(high)*2*a.m*4)
 }
 
 // view returns b, which must be aligned to 8 bytes, as a slice of words.
@@ -125,20 +129,37 @@ func view[T uint32 | uint64](b []byte) []T {
 	return unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(b))), len(b)/int(unsafe.Sizeof(T(0))))
 }
 
-// copyFrom copies the slots below high and the rows of upper links from a smaller arena. towers is
-// the number of these rows. No writer may run.
-func (a *arena) copyFrom(old *arena, high uint32, towers uint64) {
+// copyNodes copies the slots below high and the rows of upper links from another arena, without the
+// arrays that Delete changes. towers is the number of these rows. No other writer may run.
+func (a *arena) copyNodes(old *arena, high uint32, towers uint64) {
 	n := int(high)
-	copy(a.codes, old.codes[:n*a.rowSize])
-	copy(a.sketches, old.sketches[:n*a.sketchSize])
-	copy(a.base, old.base[:n*2*a.m])
-	copy(a.states, old.states[:n])
-	copy(a.towers, old.towers[:n])
-	copy(a.dead, old.dead[:(n+63)/64])
-	copy(a.twins, old.twins[:(n+63)/64])
-	copy(a.behind, old.behind[:n])
-	copy(a.losses, old.losses[:n])
-	copy(a.upper, old.upper[:int(towers)*a.m])
+	adviseSequential(old.codes)
+	adviseSequential(old.sketches)
+	copyPaced(a.codes, old.codes[:n*a.rowSize])
+	copyPaced(a.sketches, old.sketches[:n*a.sketchSize])
+	copyPaced(a.base, old.base[:n*2*a.m])
+	copyPaced(a.towers, old.towers[:n])
+	copyPaced(a.duplicates, old.duplicates[:(n+63)/64])
+	copyPaced(a.nextDuplicate, old.nextDuplicate[:n])
+	copyPaced(a.losses, old.losses[:n])
+	copyPaced(a.upper, old.upper[:int(towers)*a.m])
+}
+
+// copyStates copies what copyNodes leaves out. No Delete may run.
+func (a *arena) copyStates(old *arena, high uint32) {
+	copy(a.states, old.states[:high])
+	copy(a.dead, old.dead[:(high+63)/64])
+}
+
+// copyChunk is how many elements copyPaced copies at a time. The runtime cannot preempt a copy.
+const copyChunk = 64 << 10
+
+func copyPaced[T any](dst, src []T) {
+	var pace yield.Pace
+	for at := 0; at < len(src); at += copyChunk {
+		pace.Next()
+		copy(dst[at:], src[at:min(at+copyChunk, len(src))])
+	}
 }
 
 // code returns the row of a slot's quantized vector.
@@ -246,6 +267,7 @@ func (a *arena) isLive(slot uint32) bool {
 type visibility struct {
 	dead     []uint64     // nil if no node was deleted when the walk began
 	allow    index.Bitset // if filtered is true: the nodes that match
+	list     []uint32     // if not nil: the same nodes as allow
 	filtered bool
 }
 

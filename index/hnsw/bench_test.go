@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
 
@@ -22,7 +22,7 @@ var benchWorld *world
 
 func benchGraph(b *testing.B) *world {
 	if benchWorld == nil {
-		w := newWorld(b, vectord.Cosine, benchVectors(), 1, Config{})
+		w := newWorld(b, api.Cosine, benchVectors(), 1, Config{})
 		benchWorld = &world{graph: mustNew(b, w.graph), vectors: w.vectors}
 		for slot := range uint32(benchNodes) {
 			if err := benchWorld.graph.Insert(slot, w.vectors[slot]); err != nil {
@@ -47,7 +47,7 @@ func BenchmarkInsert(b *testing.B) {
 	for i := 0; b.Loop(); i++ {
 		slot := i % benchNodes
 		if slot == 0 {
-			g = newWorld(b, vectord.Cosine, vectors, 1, Config{}).graph
+			g = newWorld(b, api.Cosine, vectors, 1, Config{}).graph
 			continue
 		}
 		if err := g.Insert(uint32(slot), vectors[slot]); err != nil {

@@ -11,8 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // findable returns the share of live nodes that a search for their own vector finds.
@@ -67,9 +68,9 @@ func TestHistory(t *testing.T) {
 	}
 	for _, seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		d := vectord.Cosine + vectord.Distance(rng.IntN(4))
-		if d == vectord.Dot {
-			d = vectord.Euclid // by dot product, the nearest node to a vector need not be its own
+		d := api.Cosine + api.Distance(rng.IntN(4))
+		if d == api.Dot {
+			d = api.Euclid // by dot product, the nearest node to a vector need not be its own
 		}
 		w := newWorld(t, d, withCopies(clustered(seed, slots, dim), 3), 0, Config{M: 8, EfConstruction: 64})
 		live, gone := map[uint32]bool{}, map[uint32]bool{}
@@ -88,7 +89,7 @@ func TestHistory(t *testing.T) {
 					slot := uint32(rng.IntN(slots))
 					switch err := w.graph.Insert(slot, w.vectors[slot]); {
 					case live[slot] || gone[slot]:
-						if vectord.KindOf(err) != vectord.KindExists {
+						if api.KindOf(err) != api.KindExists {
 							t.Fatalf("seed %d step %d: insert of occupied slot %d: %v", seed, step, slot, err)
 						}
 					case err != nil:
@@ -145,14 +146,17 @@ func TestHistory(t *testing.T) {
 func TestChurn(t *testing.T) { testChurn(t, 2000) }
 
 // TestLongChurn uses a graph so large that a search sees only a small part of it.
-func TestLongChurn(t *testing.T) { testChurn(t, 10_000) }
+func TestLongChurn(t *testing.T) {
+	testutil.Long(t)
+	testChurn(t, 10_000)
+}
 
 // testChurn replaces a twentieth of the nodes ten times, and checks that recall does not drop much.
 func testChurn(t *testing.T, n int) {
 	oneGoroutine(t)
 	const dim, k, ef = 32, 10, 24 // a large ef would hide lost recall
 	vectors := clustered(11, n+200, dim)
-	w := newWorld(t, vectord.Euclid, vectors, n, Config{})
+	w := newWorld(t, api.Euclid, vectors, n, Config{})
 	before := w.codeRecall(vectors[n:], k, ef, nil)
 	rng := rand.New(rand.NewPCG(11, 3))
 	for range 10 {
@@ -188,7 +192,7 @@ func TestMassDelete(t *testing.T) {
 	const n, dim = 1000, 16
 	f := func(name string, doomed func(w *world, slot uint32) bool) {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, vectord.Euclid, clustered(13, n+500, dim), n, Config{})
+			w := newWorld(t, api.Euclid, clustered(13, n+500, dim), n, Config{})
 			for slot := range uint32(n) {
 				if doomed(w, slot) {
 					w.delete(t, slot)
@@ -230,7 +234,7 @@ func TestCopies(t *testing.T) {
 	for i := range copies {
 		copy(vectors[i], vectors[0])
 	}
-	w := newWorld(t, vectord.Euclid, vectors, n, Config{})
+	w := newWorld(t, api.Euclid, vectors, n, Config{})
 	verify(t, w.graph)
 	if r := w.recall(vectors[copies:copies+200], 1, 64, nil); r < 0.99 {
 		t.Errorf("%.4f of the others found", r)
@@ -250,7 +254,7 @@ func TestCopies(t *testing.T) {
 func TestConcurrent(t *testing.T) {
 	const dim, slots, inserters, rounds = 8, 384, 4, 2
 	vectors := withCopies(clustered(19, slots, dim), 4)
-	w := newWorld(t, vectord.Euclid, vectors, 0, Config{M: 6, EfConstruction: 32})
+	w := newWorld(t, api.Euclid, vectors, 0, Config{M: 6, EfConstruction: 32})
 	g := w.graph
 	var (
 		mu       sync.RWMutex // held to change deleted; read-locked from before a search until its result is checked
@@ -344,7 +348,7 @@ func TestConcurrent(t *testing.T) {
 // free.
 func TestSearchWhileFreed(t *testing.T) {
 	const n, kept = 64, 8 // so few live nodes that the search walks only along visible ones
-	w := newWorld(t, vectord.Euclid, clustered(37, n, 8), n, Config{})
+	w := newWorld(t, api.Euclid, clustered(37, n, 8), n, Config{})
 	for slot := uint32(kept); slot < n; slot++ {
 		w.delete(t, slot)
 	}
@@ -369,7 +373,7 @@ func TestSearchWhileFreed(t *testing.T) {
 // TestUnlinkGivesUp checks that a cancelled Unlink frees no slot and leaves the graph valid.
 func TestUnlinkGivesUp(t *testing.T) {
 	const n = 500
-	w := newWorld(t, vectord.Euclid, clustered(29, n, 8), n, Config{})
+	w := newWorld(t, api.Euclid, clustered(29, n, 8), n, Config{})
 	for slot := range uint32(100) {
 		w.delete(t, slot)
 	}
@@ -380,7 +384,7 @@ func TestUnlinkGivesUp(t *testing.T) {
 		t.Fatalf("Unlink beside a search = %d, %v, want 0, %v", freed, err, context.Canceled)
 	}
 	verify(t, w.graph)
-	if err := w.graph.Insert(0, w.vectors[0]); vectord.KindOf(err) != vectord.KindExists {
+	if err := w.graph.Insert(0, w.vectors[0]); api.KindOf(err) != api.KindExists {
 		t.Fatalf("insert in a slot that was not freed: %v", err)
 	}
 	reader.exit()
@@ -395,7 +399,7 @@ func TestUnlinkGivesUp(t *testing.T) {
 func TestUnlinkWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, victim = 300, 5
-		w := newWorld(t, vectord.Euclid, clustered(29, n+1, 8), n, Config{})
+		w := newWorld(t, api.Euclid, clustered(29, n+1, 8), n, Config{})
 		g := w.graph
 		done := make(chan struct{})
 
@@ -446,7 +450,7 @@ func TestUnlinkWaits(t *testing.T) {
 func TestUnlinkAdopts(t *testing.T) {
 	oneGoroutine(t)
 	const n = 1000
-	w := newWorld(t, vectord.Euclid, clustered(47, n, 8), n, Config{})
+	w := newWorld(t, api.Euclid, clustered(47, n, 8), n, Config{})
 	a := w.graph.arena.Load()
 	lost := []uint32{123, 500, 501, 502}
 	island := lost[1:]
@@ -484,7 +488,7 @@ func TestUnlinkAdopts(t *testing.T) {
 // its searcher began.
 func TestRelinkKeepsNew(t *testing.T) {
 	const n, node = 300, 7
-	w := newWorld(t, vectord.Euclid, clustered(53, n+1, 8), n, Config{})
+	w := newWorld(t, api.Euclid, clustered(53, n+1, 8), n, Config{})
 	s := acquire()
 	defer s.release()
 	s.begin(w.graph)
@@ -506,7 +510,7 @@ func TestRelinkKeepsNew(t *testing.T) {
 func TestInsertAmongDead(t *testing.T) {
 	oneGoroutine(t)
 	const n, lone = 3000, 17
-	w := newWorld(t, vectord.Euclid, clustered(59, n+1, 8), n, Config{EfConstruction: 10})
+	w := newWorld(t, api.Euclid, clustered(59, n+1, 8), n, Config{EfConstruction: 10})
 	for slot := range uint32(n) {
 		if slot != lone {
 			w.delete(t, slot)

@@ -26,22 +26,26 @@ import (
 //	trailer  u64 live nodes, u64 deleted nodes, u32 slot of each landmark
 //
 // Frames of nodes follow the header, in the order of their slots, until all slots are covered. The
-// states are 0 for a free slot, 1 for a live node, 2 for a deleted node, 3 for a live twin and 4
-// for a deleted twin. A twin's only link leads to its original; a deleted twin may have none. Rows
-// of links are padded with 0xFFFFFFFF. The entry point is layer<<32 | slot, or all ones if there is
-// no node. The number of layers that a node reaches follows from its slot, M and the maximum number
-// of layers.
+// states are 0 for a free slot, 1 for a live node, 2 for a deleted node, 3 for a live duplicate and
+// 4 for a deleted duplicate. A duplicate's only link leads to its original; a deleted duplicate may
+// have none. Rows of links are padded with 0xFFFFFFFF. The entry point is layer<<32 | slot, or all
+// ones if there is no node. The number of layers that a node reaches follows from its slot, M and
+// the maximum number of layers.
 //
-// Checkpoints of the earlier version (earlierMagic) have no quantization errors and no landmarks.
+// A checkpoint with code files (see codefiles.go) begins with "vdhnsw04". Its nodes have neither
+// code nor sketch, and one more frame follows its header:
+//
+//	files    u32 slots of a range, then for each range u64 id and u32 CRC32C of its file
 const (
 	checkpointMagic = "vdhnsw03"
-	earlierMagic    = "vdhnsw02"
+	filedMagic      = "vdhnsw04"
 )
 
 const (
 	frameHeaderBytes = 8
 	headerBytesMin   = 4*4 + 3*8
 	lossBytes        = 4
+	codeFileBytes    = 8 + 4
 	trailerBytesMin  = 2 * 8
 	trailerBytesMax  = trailerBytesMin + 4*landmarksMax
 
@@ -59,8 +63,8 @@ const (
 	savedFree = iota
 	savedLive
 	savedDeleted
-	savedTwin
-	savedDeletedTwin
+	savedDuplicate
+	savedDeletedDuplicate
 	savedStates
 )
 
@@ -73,16 +77,33 @@ var ErrCorrupt = errors.New("corrupt checkpoint")
 // Save writes the graph in the format that Load reads. Insert and Unlink wait until Save returns.
 // Searches and deletes continue, and the checkpoint may or may not contain a concurrent delete.
 // Save returns the first error of w, or an error if the graph is closed.
-func (g *Graph) Save(w io.Writer) error {
-	g.unlinking.Lock()
-	defer g.unlinking.Unlock()
-	g.writers.Lock()
-	defer g.writers.Unlock()
-	if g.closed.Load() {
-		return errClosed
+func (g *Graph) Save(w io.Writer) error { return g.SaveWith(w, nil) }
+
+// SaveWith does the same as Save, but keeps the codes of a large graph in the store. It writes only
+// those code files that have changed. LoadWith reads the result. The store may be nil.
+func (g *Graph) SaveWith(w io.Writer, store CodeStore) error {
+	return g.alone(func(a *arena) (err error) {
+		filed := store != nil && g.filed(g.high.Load())
+		if filed {
+			err = g.saveRanges(store, a)
+		}
+		if err == nil {
+			err = g.save(&frameWriter{w: w, filed: filed})
+		}
+		if err != nil {
+			return fmt.Errorf("hnsw: save: %w", err)
+		}
+		return nil
+	})
+}
+
+// save writes all frames.
+func (g *Graph) save(out *frameWriter) error {
+	magic := checkpointMagic
+	if out.filed {
+		magic = filedMagic
 	}
-	out := frameWriter{w: w}
-	out.write([]byte(checkpointMagic))
+	out.write([]byte(magic))
 	high := g.high.Load()
 	out.begin()
 	out.u32(uint32(g.cfg.M))
@@ -94,21 +115,28 @@ func (g *Graph) Save(w io.Writer) error {
 	out.u64(uint64(g.growth.count.Load()))
 	out.buf = g.codec.AppendBinary(out.buf)
 	out.end()
+	if out.filed {
+		out.begin()
+		out.u32(g.ranges.slots)
+		for i := range g.rangeCount(high) {
+			file := g.ranges.get(i).file
+			out.u64(file.id)
+			out.u32(file.sum)
+		}
+		out.end()
+	}
 	var counts [savedStates]uint64
 	for first := uint32(0); first < high && out.err == nil; {
-		first = g.saveNodes(&out, first, high, &counts)
+		first = g.saveNodes(out, first, high, &counts)
 	}
 	out.begin()
-	out.u64(counts[savedLive] + counts[savedTwin])
-	out.u64(counts[savedDeleted] + counts[savedDeletedTwin])
+	out.u64(counts[savedLive] + counts[savedDuplicate])
+	out.u64(counts[savedDeleted] + counts[savedDeletedDuplicate])
 	for _, l := range g.landmarks.all() {
 		out.u32(l.slot)
 	}
 	out.end()
-	if out.err != nil {
-		return fmt.Errorf("hnsw: save: %w", out.err)
-	}
-	return nil
+	return out.err
 }
 
 // saveChunk is how many slots saveNodes copies without considering to yield.
@@ -122,18 +150,18 @@ func (g *Graph) saveNodes(out *frameWriter, first, high uint32, counts *[savedSt
 	size := 0
 	for slot := first; slot < high && size < frameBytes && len(states) < frameSlotsMax; slot++ {
 		saved := savedFree
-		switch atomic.LoadUint32(&a.states[slot]) & (linked | dead | twin) {
+		switch atomic.LoadUint32(&a.states[slot]) & (linked | dead | duplicate) {
 		case linked:
 			saved = savedLive
 		case linked | dead:
 			saved = savedDeleted
-		case linked | twin:
-			saved = savedTwin
-		case linked | dead | twin:
-			saved = savedDeletedTwin
+		case linked | duplicate:
+			saved = savedDuplicate
+		case linked | dead | duplicate:
+			saved = savedDeletedDuplicate
 		}
 		if saved != savedFree {
-			size += g.nodeBytes(slot)
+			size += g.nodeBytes(slot, out.filed)
 		}
 		states = append(states, byte(saved))
 		counts[saved]++
@@ -149,7 +177,9 @@ func (g *Graph) saveNodes(out *frameWriter, first, high uint32, counts *[savedSt
 			continue
 		}
 		slot := first + uint32(i)
-		out.buf = append(append(out.buf, a.code(slot)...), a.sketch(slot)...)
+		if !out.filed {
+			out.buf = append(append(out.buf, a.code(slot)...), a.sketch(slot)...)
+		}
 		out.u32(a.losses[slot])
 		for l := range g.level(slot) + 1 {
 			for _, link := range a.links(slot, l) {
@@ -162,15 +192,20 @@ func (g *Graph) saveNodes(out *frameWriter, first, high uint32, counts *[savedSt
 }
 
 // nodeBytes returns the size of a node in a checkpoint, without its state byte.
-func (g *Graph) nodeBytes(slot uint32) int {
-	return g.codec.RowSize() + g.sketchSize() + lossBytes + (2+g.level(slot))*g.cfg.M*4
+func (g *Graph) nodeBytes(slot uint32, filed bool) int {
+	bytes := lossBytes + (2+g.level(slot))*g.cfg.M*4
+	if !filed {
+		bytes += int(g.codeBytes())
+	}
+	return bytes
 }
 
 // frameWriter writes frames until the first error, and keeps that error.
 type frameWriter struct {
-	w   io.Writer
-	buf []byte // the current frame
-	err error
+	w     io.Writer
+	filed bool   // the codes are in code files
+	buf   []byte // the current frame
+	err   error
 }
 
 func (f *frameWriter) begin()       { f.buf = append(f.buf[:0], make([]byte, frameHeaderBytes)...) }
@@ -201,11 +236,16 @@ type Limits struct {
 // length and link, so that even a malicious file cannot break the graph later. It allocates memory
 // as it reads nodes, not by the sizes in the header. The error wraps ErrCorrupt and names the
 // position, unless r failed or memory ran out.
-func Load(r io.Reader, limits Limits) (*Graph, error) {
+func Load(r io.Reader, limits Limits) (*Graph, error) { return LoadWith(r, nil, limits) }
+
+// LoadWith does the same as Load, for a graph that SaveWith or Save has written. The codes of a
+// large graph are paged out from the beginning, so they never take memory; PageIn changes that. If
+// Save has written such a graph, LoadWith adds its code files to the store. The store may be nil.
+func LoadWith(r io.Reader, store CodeStore, limits Limits) (*Graph, error) {
 	if _, err := (Config{MaxSlots: limits.MaxSlots}).withDefaults(); err != nil {
 		return nil, err
 	}
-	in := frameReader{r: r}
+	in := frameReader{r: r, store: store}
 	g, err := in.graph(limits)
 	if err != nil {
 		return nil, fmt.Errorf("hnsw: load: %w", err)
@@ -215,10 +255,14 @@ func Load(r io.Reader, limits Limits) (*Graph, error) {
 
 // frameReader reads one frame at a time.
 type frameReader struct {
-	r       io.Reader
-	offset  int64 // bytes read
-	buf     []byte
-	earlier bool // the checkpoint has the earlier version
+	r      io.Reader
+	offset int64 // bytes read
+	buf    []byte
+
+	store CodeStore
+	filed bool       // the codes are in code files
+	files []codeFile // by range
+	done  int        // number of ranges that were loaded or paged out
 }
 
 func (f *frameReader) graph(limits Limits) (*Graph, error) {
@@ -226,8 +270,7 @@ func (f *frameReader) graph(limits Limits) (*Graph, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.earlier = string(magic) == earlierMagic
-	if !f.earlier && string(magic) != checkpointMagic {
+	if f.filed = f.store != nil && string(magic) == filedMagic; !f.filed && string(magic) != checkpointMagic {
 		return nil, corrupt("begins with %q, expected %q", magic, checkpointMagic)
 	}
 	g, high, entry, err := f.header(limits)
@@ -279,15 +322,21 @@ func (f *frameReader) header(limits Limits) (g *Graph, high uint32, entry uint64
 
 // body reads everything after the header into the graph.
 func (f *frameReader) body(g *Graph, high uint32, entry uint64) error {
+	if f.filed {
+		if err := f.codeFiles(g, high); err != nil {
+			return err
+		}
+	}
 	for next := uint32(0); next < high; {
 		at := f.offset
 		frame, err := f.frame(frameBytesMax)
 		if err != nil {
 			return err
 		}
-		if next, err = g.loadNodes(frame, next, high, f.earlier); err != nil {
+		if next, err = f.nodes(g, frame, next, high); err != nil {
 			return fmt.Errorf("frame at byte %d: %w", at, err)
 		}
+		f.pageOutBelow(g, next, high)
 	}
 	trailer, err := f.frame(trailerBytesMax)
 	if err != nil {
@@ -307,19 +356,69 @@ func (f *frameReader) body(g *Graph, high uint32, entry uint64) error {
 	}
 	s := acquire()
 	defer s.release()
-	if f.earlier {
-		err = g.write(s, func() {
-			for _, slot := range g.AppendLive(nil) {
-				s.survey(slot)
-			}
-		})
-	} else {
-		err = g.loadLandmarks(s, trailer[trailerBytesMin:])
-	}
-	if err != nil {
+	if err := g.loadLandmarks(s, trailer[trailerBytesMin:]); err != nil {
 		return err
 	}
 	return g.write(s, s.sampleSpacing)
+}
+
+// codeFiles reads the frame that lists the code files.
+func (f *frameReader) codeFiles(g *Graph, high uint32) error {
+	frame, err := f.frame(4 + codeFileBytes*(high/rangeSlotsMin+1))
+	if err != nil {
+		return err
+	}
+	if len(frame) < 4 {
+		return corrupt("list of code files with %d bytes", len(frame))
+	}
+	slots, list := binary.LittleEndian.Uint32(frame), frame[4:]
+	if slots < rangeSlotsMin || slots > rangeSlotsMax || slots%rangeSlotsMin != 0 {
+		return corrupt("ranges of %d slots", slots)
+	}
+	if g.ranges.slots = slots; len(list) != codeFileBytes*g.rangeCount(high) {
+		return corrupt("list of %d bytes for %d code files", len(list), g.rangeCount(high))
+	}
+	for i := range g.rangeCount(high) {
+		entry := list[codeFileBytes*i:]
+		file := codeFile{id: binary.LittleEndian.Uint64(entry), sum: binary.LittleEndian.Uint32(entry[8:])}
+		_, file.slots = g.rangeExtent(i, high)
+		f.files = append(f.files, file)
+	}
+	return nil
+}
+
+// makeRoom prepares the arena for the nodes up to the given slot, and loads their code files. So
+// the codes are still in the page cache when their nodes need them.
+func (f *frameReader) makeRoom(g *Graph, last, high uint32) error {
+	ranges := g.rangeCount(last + 1)
+	if f.filed {
+		last = high - 1 // a larger arena would not get the codes of nodes that are still to come
+	}
+	if a := g.arena.Load(); a == nil || last >= a.slots {
+		if err := g.grow(last); err != nil {
+			return err
+		}
+	}
+	for ; f.filed && f.done < ranges; f.done++ {
+		if err := g.loadRange(f.store, g.arena.Load(), f.done, f.files[f.done]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pageOutBelow pages out the ranges that are complete below a slot, if their codes came with their
+// nodes. After an error, all further codes stay in memory.
+func (f *frameReader) pageOutBelow(g *Graph, slot, high uint32) {
+	if f.filed || f.store == nil || !canMap {
+		return
+	}
+	for ; f.done < int(slot/g.ranges.slots); f.done++ {
+		if !g.filed(high) || g.pageOut(f.store, g.arena.Load(), f.done) != nil {
+			f.store = nil
+			return
+		}
+	}
 }
 
 // loadLandmarks restores the landmarks from the trailer.
@@ -328,7 +427,7 @@ func (g *Graph) loadLandmarks(s *searcher, saved []byte) error {
 	writeErr := g.write(s, func() {
 		for ; len(saved) > 0; saved = saved[4:] {
 			slot := binary.LittleEndian.Uint32(saved)
-			if slot >= s.limit || s.arena.states[slot]&(linked|twin) != linked {
+			if slot >= s.limit || s.arena.states[slot]&(linked|duplicate) != linked {
 				err = corrupt("landmark %d is no node", slot)
 				return
 			}
@@ -338,9 +437,8 @@ func (g *Graph) loadLandmarks(s *searcher, saved []byte) error {
 	return errors.Join(writeErr, err)
 }
 
-// loadNodes reads a frame of nodes into the graph and returns the slot after the last one. earlier
-// is true if the frame has the earlier version's format.
-func (g *Graph) loadNodes(frame []byte, first, high uint32, earlier bool) (uint32, error) {
+// nodes reads a frame of nodes into the graph and returns the slot after the last one.
+func (f *frameReader) nodes(g *Graph, frame []byte, first, high uint32) (uint32, error) {
 	if len(frame) < 8 {
 		return 0, corrupt("%d bytes, expected at least 8", len(frame))
 	}
@@ -352,10 +450,8 @@ func (g *Graph) loadNodes(frame []byte, first, high uint32, earlier bool) (uint3
 	}
 	states, rows := frame[:count], frame[count:]
 	last := first + count - 1
-	if a := g.arena.Load(); a == nil || last >= a.slots {
-		if err := g.grow(last); err != nil {
-			return 0, err
-		}
+	if err := f.makeRoom(g, last, high); err != nil {
+		return 0, err
 	}
 	a := g.arena.Load()
 	for i, saved := range states {
@@ -363,37 +459,34 @@ func (g *Graph) loadNodes(frame []byte, first, high uint32, earlier bool) (uint3
 		switch saved {
 		case savedFree:
 			continue
-		case savedLive, savedTwin:
+		case savedLive, savedDuplicate:
 			a.states[slot] = occupied | linked
 			g.live.Add(1)
-		case savedDeleted, savedDeletedTwin:
+		case savedDeleted, savedDeletedDuplicate:
 			a.states[slot] = occupied | linked | dead
 			a.dead[slot/64] |= 1 << (slot % 64)
 			g.deleted.Add(1)
 		default:
 			return 0, corrupt("slot %d: unknown state %d", slot, saved)
 		}
-		if saved == savedTwin || saved == savedDeletedTwin {
-			a.setTwin(slot)
-			g.twins.Add(1)
+		if saved == savedDuplicate || saved == savedDeletedDuplicate {
+			a.setDuplicate(slot)
+			g.duplicates.Add(1)
 		}
-		size := g.nodeBytes(slot)
-		if earlier {
-			size -= lossBytes
-		}
+		size := g.nodeBytes(slot, f.filed)
 		if size > len(rows) {
 			return 0, corrupt("slot %d: %d bytes left of %d", slot, len(rows), size)
 		}
 		if err := g.takeTower(a, slot, g.level(slot)); err != nil {
 			return 0, err
 		}
-		links := rows[copy(a.code(slot), rows):size]
-		links = links[copy(a.sketch(slot), links):]
-		a.losses[slot] = math.Float32bits(float32(math.Inf(1))) // no bound is known
-		if !earlier {
-			a.losses[slot] = binary.LittleEndian.Uint32(links)
-			links = links[lossBytes:]
+		links := rows[:size]
+		if !f.filed {
+			links = links[copy(a.code(slot), links):]
+			links = links[copy(a.sketch(slot), links):]
 		}
+		a.losses[slot] = binary.LittleEndian.Uint32(links)
+		links = links[lossBytes:]
 		if loss := math.Float32frombits(a.losses[slot]); !(loss >= 0) {
 			return 0, corrupt("slot %d: its code loses %v", slot, loss)
 		}
@@ -405,7 +498,7 @@ func (g *Graph) loadNodes(frame []byte, first, high uint32, earlier bool) (uint3
 			}
 			links = links[4*len(row):]
 		}
-		if a.states[slot]&twin == 0 {
+		if a.states[slot]&duplicate == 0 {
 			g.codes.add(a, slot)
 		}
 		rows = rows[size:]
@@ -423,11 +516,11 @@ func (g *Graph) validate() error {
 	a := g.arena.Load()
 	high := g.high.Load()
 	isOn := func(slot uint32, layer int) bool {
-		return slot < high && a.states[slot]&(linked|twin) == linked && g.level(slot) >= layer
+		return slot < high && a.states[slot]&(linked|duplicate) == linked && g.level(slot) >= layer
 	}
 	for slot := range high {
-		if a.states[slot]&twin != 0 {
-			if err := g.validateTwin(slot, isOn); err != nil {
+		if a.states[slot]&duplicate != 0 {
+			if err := g.validateDuplicate(slot, isOn); err != nil {
 				return err
 			}
 			continue
@@ -461,22 +554,22 @@ func (g *Graph) validate() error {
 	return nil
 }
 
-// validateTwin validates a twin and adds it to the list of its original.
-func (g *Graph) validateTwin(slot uint32, isOn func(slot uint32, layer int) bool) error {
+// validateDuplicate validates a duplicate and adds it to the list of its original.
+func (g *Graph) validateDuplicate(slot uint32, isOn func(slot uint32, layer int) bool) error {
 	a := g.arena.Load()
 	links := appendLinks(nil, a.links(slot, 0))
 	switch {
 	case len(links) == 0 && a.isDead(slot):
 		return nil
 	case len(links) != 1 || !isOn(links[0], 0):
-		return corrupt("slot %d: a twin of %d, where there is to be one other node", slot, links)
+		return corrupt("slot %d: a duplicate of %d, where there is to be one other node", slot, links)
 	}
 	for l := 1; l <= g.level(slot); l++ {
 		if a.links(slot, l)[0] != none {
-			return corrupt("slot %d layer %d: a twin with links", slot, l)
+			return corrupt("slot %d layer %d: a duplicate with links", slot, l)
 		}
 	}
-	a.behind[slot], a.behind[links[0]] = a.behind[links[0]], slot+1
+	a.nextDuplicate[slot], a.nextDuplicate[links[0]] = a.nextDuplicate[links[0]], slot+1
 	return nil
 }
 

@@ -11,13 +11,13 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // saved returns a small graph with deleted nodes and free slots, and its checkpoint.
 func saved(t testing.TB, n, dim int) (*world, []byte) {
 	t.Helper()
-	w := newWorld(t, vectord.Euclid, clustered(31, n+20, dim), n, Config{M: 4, EfConstruction: 30, MaxLayers: 3})
+	w := newWorld(t, api.Euclid, clustered(31, n+20, dim), n, Config{M: 4, EfConstruction: 30, MaxLayers: 3})
 	for slot := 0; slot < n; slot += 5 {
 		w.delete(t, uint32(slot))
 	}
@@ -64,7 +64,7 @@ func TestSaveLoad(t *testing.T) {
 }
 
 func TestSaveLoadEmpty(t *testing.T) {
-	w := newWorld(t, vectord.Cosine, clustered(1, 10, 4), 0, Config{})
+	w := newWorld(t, api.Cosine, clustered(1, 10, 4), 0, Config{})
 	w.reload(t)
 	if got := w.graph.Search(nil, w.vectors[0], Params{K: 5, Ef: 50}); len(got) != 0 {
 		t.Errorf("found %v in an empty graph", got)
@@ -101,7 +101,7 @@ func TestLoadDamaged(t *testing.T) {
 	if _, err := Load(bytes.NewReader(b), Limits{MaxSlots: 39}); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("more slots than the limit: %v", err)
 	}
-	if _, err := Load(bytes.NewReader(b), Limits{MaxSlots: 1 << 31}); vectord.KindOf(err) != vectord.KindInvalid {
+	if _, err := Load(bytes.NewReader(b), Limits{MaxSlots: 1 << 31}); api.KindOf(err) != api.KindInvalid {
 		t.Errorf("limit out of range: %v", err)
 	}
 	broken := errors.New("broken")
@@ -218,7 +218,7 @@ func FuzzLoad(f *testing.F) {
 		q := make([]float32, g.codec.Dim())
 		g.Search(nil, q, Params{K: 3, Ef: 20})
 		for slot := range uint32(4) {
-			if err := g.Insert(slot, q); err != nil && vectord.KindOf(err) != vectord.KindExists {
+			if err := g.Insert(slot, q); err != nil && api.KindOf(err) != api.KindExists {
 				t.Fatal(err)
 			}
 			g.Delete(slot + 1)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/quant"
 )
@@ -51,11 +51,11 @@ func embeddings(seed uint64, n, dim int) [][]float32 {
 func TestCodecs(t *testing.T) {
 	oneGoroutine(t)
 	const n, queries, dim = 600, 50, 64
-	for _, d := range []vectord.Distance{vectord.Cosine, vectord.Dot, vectord.Euclid} {
+	for _, d := range []api.Distance{api.Cosine, api.Dot, api.Euclid} {
 		vectors := embeddings(1, n+queries, dim)
-		if d == vectord.Cosine {
+		if d == api.Cosine {
 			for _, v := range vectors {
-				vectord.Normalize(v)
+				api.Normalize(v)
 			}
 		}
 		flat := index.NewFlat(d, dim)
@@ -133,7 +133,7 @@ func TestCodecs(t *testing.T) {
 // frame of nodes.
 func TestCheckpointOfLargeCodec(t *testing.T) {
 	vectors := embeddings(2, 20, 3000)
-	codec, err := quant.TrainProduct(vectord.Euclid, 3000, vectors, 64)
+	codec, err := quant.TrainProduct(api.Euclid, 3000, vectors, 64)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,11 +26,11 @@ import (
 // at, so the cells are roughly in the order of their hashes. Readers take no lock. A reader may
 // find the slot of a node that was just deleted. It never finds a free slot, because Unlink first
 // drops the deleted nodes from the table, then waits for the readers, and then frees the slots.
-// Twins are not in the table.
+// Duplicates are not in the table.
 //
-// In graphs that an earlier version has built, thousands of nodes may have the same code. Probing
-// past all of them would take quadratic time. So only codeCopiesMax of them are where searches
-// look. The others are at random positions until Unlink makes room.
+// A checkpoint may contain any number of ordinary nodes with the same code. Probing past thousands
+// of them would take quadratic time. So only codeCopiesMax of them are where searches look. The
+// others are at random positions until Unlink makes room.
 type codeTable struct {
 	cells atomic.Pointer[[]uint64] // length is a power of two; nil if the table is empty
 
@@ -38,10 +38,10 @@ type codeTable struct {
 	used int        // cells that are not free
 }
 
-// Sizes of the table. It doubles when more than 1/codeCellsShare of the cells are in use.
+// Sizes of the table. It doubles when less than 1/codeCellsFreeShare of the cells are free.
 const (
-	codeCellsMin   = 1 << 10
-	codeCellsShare = 2
+	codeCellsMin       = 1 << 10
+	codeCellsFreeShare = 3
 )
 
 // codeCellsChunk is how many cells rebuild copies before it considers yielding.
@@ -83,7 +83,7 @@ func firstCell(cells []uint64, hash uint64) int {
 func (t *codeTable) add(a *arena, slot uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if cells := t.all(); codeCellsShare*(t.used+1) > len(cells) {
+	if cells := t.all(); codeCellsFreeShare*(len(cells)-t.used-1) < len(cells) {
 		t.rebuild(max(2*len(cells), codeCellsMin), a.isDead)
 	}
 	if place(*t.cells.Load(), codeCell(a.code(slot), slot), a.isDead) {
@@ -163,6 +163,6 @@ func (s *searcher) startAtCopies() {
 	s.batch = s.slots
 	s.scoreBy(&s.query) // not by sketches, whose estimates could be so high that the walk drops them
 	for i, d := range s.scores {
-		s.pool.insert(key(d, s.batch[i]))
+		s.candidates.insert(key(d, s.batch[i]))
 	}
 }

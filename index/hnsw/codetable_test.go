@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/quant"
 )
@@ -26,7 +26,7 @@ func TestFoundByOwnVector(t *testing.T) {
 			vectors[i][j] = float32(length * (rng.NormFloat64() + 0.5))
 		}
 	}
-	codec, err := quant.Train(vectord.Dot, dim, vectors)
+	codec, err := quant.Train(api.Dot, dim, vectors)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +137,7 @@ func TestCodeTableWithManyCopies(t *testing.T) {
 func TestAvoid(t *testing.T) {
 	const dim, n = 8, 2000
 	vectors := clustered(7, n, dim)
-	w := newWorld(t, vectord.Euclid, vectors, n, Config{})
+	w := newWorld(t, api.Euclid, vectors, n, Config{})
 	for slot := uint32(0); slot < n; slot += 100 {
 		nearest := w.graph.Search(nil, vectors[slot], Params{K: 11, Scan: true})
 		found := w.graph.Search(nil, vectors[slot], Params{K: 10, Ef: 200, Avoid: &slot})

@@ -108,7 +108,7 @@ func (g *Graph) measureStep() float64 {
 		steps[round] = float64(time.Since(begin)) / float64(max(n, 1))
 
 		first := splitmix64(uint64(round+costRounds)) % uint64(s.limit)
-		s.pool.reset(costKeys)
+		s.candidates.reset(costKeys)
 		s.slots = s.slots[:0]
 		begin = time.Now()
 		for i := range uint64(costRows) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
 
@@ -32,7 +32,7 @@ func TestDenseTopic(t *testing.T) {
 			}
 		}
 	}
-	w := newWorld(t, vectord.Cosine, vectors, others+topic, Config{})
+	w := newWorld(t, api.Cosine, vectors, others+topic, Config{})
 	for _, scan := range []bool{false, true} {
 		found := 0
 		for _, q := range vectors[others+topic:] {
@@ -67,7 +67,7 @@ func TestShortVectors(t *testing.T) {
 			vectors[i][j] = float32(length * rng.NormFloat64())
 		}
 	}
-	w := newWorld(t, vectord.Dot, vectors, long+short, Config{})
+	w := newWorld(t, api.Dot, vectors, long+short, Config{})
 	filter := filterOf(long+short, func(slot uint32) bool { return slot >= long })
 	found := 0
 	for _, q := range vectors[long+short:] {

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/hnsw"
 	"github.com/vectord/vectord/index/quant"
@@ -17,7 +17,7 @@ func grid() *hnsw.Graph {
 	for slot := range 100 {
 		points = append(points, []float32{float32(slot / 10), float32(slot % 10)})
 	}
-	codec, err := quant.Train(vectord.Euclid, 2, points)
+	codec, err := quant.Train(api.Euclid, 2, points)
 	if err != nil {
 		panic(err)
 	}

@@ -6,8 +6,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // filterOf returns a filter with those of n slots for which keep returns true.
@@ -49,13 +50,16 @@ func TestFilteredRecall(t *testing.T) { testFilteredRecall(t, 2500) }
 
 // TestLongFilteredRecall does the same in a graph so large that a search sees only a small part of
 // it.
-func TestLongFilteredRecall(t *testing.T) { testFilteredRecall(t, 20_000) }
+func TestLongFilteredRecall(t *testing.T) {
+	testutil.Long(t)
+	testFilteredRecall(t, 20_000)
+}
 
 func testFilteredRecall(t *testing.T, n int) {
 	oneGoroutine(t)
 	const dim, queries, k, ef = 32, 60, 10, 64
 	vectors := clustered(3, n+queries, dim)
-	w := newWorld(t, vectord.Euclid, vectors, n, Config{})
+	w := newWorld(t, api.Euclid, vectors, n, Config{})
 	order := make([][]index.Neighbor, queries) // for each query, all nodes by distance
 	for i, q := range vectors[n:] {
 		order[i] = w.flat.Search(nil, q, n, nil, nil)
@@ -94,7 +98,7 @@ func TestFilterFindsAll(t *testing.T) {
 	oneGoroutine(t)
 	const n, dim = 3000, 8
 	vectors := clustered(5, n+20, dim)
-	w := newWorld(t, vectord.Cosine, vectors, n, Config{M: 4, EfConstruction: 20})
+	w := newWorld(t, api.Cosine, vectors, n, Config{M: 4, EfConstruction: 20})
 	f := func(matches, k int) {
 		t.Helper()
 		rng := rand.New(rand.NewPCG(uint64(matches), uint64(k)))
@@ -131,7 +135,7 @@ func TestHoleOfDeletes(t *testing.T) {
 	oneGoroutine(t)
 	const n, dim, k, ef = 5000, 3, 10, 64 // in 3 dimensions links are short, so the way out is long
 	vectors := clustered(61, n, dim)
-	w := newWorld(t, vectord.Euclid, vectors, n, Config{})
+	w := newWorld(t, api.Euclid, vectors, n, Config{})
 	center := vectors[0]
 	order := w.flat.Search(nil, center, n, nil, nil)
 	for _, neighbor := range order[:n/2] {
@@ -143,7 +147,7 @@ func TestHoleOfDeletes(t *testing.T) {
 		t.Fatal("search does not begin with a walk")
 	}
 	if s.walk(0); !s.settlePlain() && !s.searchVisible() {
-		t.Fatalf("walks ended with %d nodes", len(s.pool.keys))
+		t.Fatalf("walks ended with %d nodes", len(s.candidates.keys))
 	}
 	best := w.graph.Scan(nil, center, 1, w.graph.AppendLive(nil))[0].Distance
 	if got := s.appendResults(nil, 1)[0].Distance; got > 1.3*best {
@@ -190,7 +194,7 @@ func TestWork(t *testing.T) {
 	oneGoroutine(t)
 	const n, dim = 4000, 16
 	vectors := clustered(81, n+1, dim)
-	w := newWorld(t, vectord.Euclid, vectors, n, Config{})
+	w := newWorld(t, api.Euclid, vectors, n, Config{})
 	q := vectors[n]
 	f := func(p Params, want Plan, least, most int) {
 		t.Helper()
@@ -222,7 +226,7 @@ func TestWalkInHole(t *testing.T) {
 	oneGoroutine(t)
 	const n, dim, k, ef = 6000, 16, 10, 128
 	vectors := clustered(83, n+40, dim)
-	w := newWorld(t, vectord.Euclid, vectors, n, Config{})
+	w := newWorld(t, api.Euclid, vectors, n, Config{})
 	found := 0
 	filter := &index.Filter{Slots: index.Bitset{}.Grow(n)}
 	for _, neighbor := range w.flat.Search(nil, vectors[n], n, nil, nil)[n/4:] { // far from the first query
@@ -269,7 +273,7 @@ func appendSet(dst []uint32, set index.Bitset) []uint32 {
 // TestCosts checks when the cost of a step is measured, and that the result is within its limits.
 func TestCosts(t *testing.T) {
 	const n, dim, usual = 2000, 16, 64
-	w := newWorld(t, vectord.Euclid, clustered(85, n, dim), n, Config{EfConstruction: 40})
+	w := newWorld(t, api.Euclid, clustered(85, n, dim), n, Config{EfConstruction: 40})
 	g := w.graph
 	if got := g.costs.get(g, usual); got != usual || g.costs.stepRows.Load() != nil {
 		t.Errorf("a small graph measures: %v", got)

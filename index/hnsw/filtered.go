@@ -134,7 +134,7 @@ func (s *searcher) probe() {
 	if !s.see.filtered {
 		return
 	}
-	around := s.visibleShare(s.pool.keys[:min(probeNodes, len(s.pool.keys))])
+	around := s.visibleShare(s.candidates.keys[:min(probeNodes, len(s.candidates.keys))])
 	hole := around*holeRatio < s.share
 	wide := holeWidth * float64(s.goal.ef)
 	switch {
@@ -159,10 +159,11 @@ func (s *searcher) visibleShare(keys []uint64) float64 {
 	return float64(visible) / float64(max(len(keys), 1))
 }
 
-// finish ends the search that startPlain began. Afterwards, the pool has only visible nodes.
+// finish ends the search that startPlain began. Afterwards, the candidate list has only visible
+// nodes.
 func (s *searcher) finish() {
 	s.endSketches(s.goal.scale(s.share))
-	if s.work.Plan == PlanWalk && s.inCrowd() {
+	if s.work.Plan == PlanWalk && s.amongNearDuplicates() {
 		s.work.Plan = PlanScan
 	}
 	if s.work.Plan == PlanWalk {
@@ -183,95 +184,95 @@ func (s *searcher) finish() {
 	}
 }
 
-// inCrowd reports whether half of the nearest nodes that a walk has found have nearly the same
-// vector, at some distance from the query. If such a crowd lies near the middle of the data, most
-// other nodes are even further from the query. The crowd then fills the pool, so that the walk
-// misses the few nodes that are nearer to the query than the crowd.
-func (s *searcher) inCrowd() bool {
+// amongNearDuplicates reports whether half of the nearest nodes that a walk has found have nearly
+// the same vector, at some distance from the query. If such near-duplicates lie near the middle of
+// the data, most other nodes are even further from the query. The near-duplicates then fill the
+// candidate list, so that the walk misses the few nodes that are nearer to the query than they are.
+func (s *searcher) amongNearDuplicates() bool {
 	codec, spacing := s.graph.codec, s.graph.growth.spacing()
-	keys := s.pool.keys[:min(len(s.pool.keys), s.goal.ef)]
-	if len(keys) < crowdMin || spacing == 0 || math.IsNaN(s.origin) {
+	keys := s.candidates.keys[:min(len(s.candidates.keys), s.goal.ef)]
+	if len(keys) < nearDuplicatesMin || spacing == 0 || math.IsNaN(s.origin) {
 		return false
 	}
 	middle := s.length(keys[len(keys)/2])
-	if middle-s.length(keys[len(keys)/4]) > crowdSpread*spacing || middle < crowdApart*spacing {
+	if middle-s.length(keys[len(keys)/4]) > nearDuplicateSpread*spacing || middle < nearDuplicateDistance*spacing {
 		return false
 	}
 	codec.QueryFromRow(&s.pivot, s.arena.code(keySlot(keys[len(keys)/2])))
 	s.scoreKeys(&s.pivot, keys)
 	near, origin := 0, s.graph.origin()
 	for _, d := range s.scores {
-		if float64(codec.Float(&s.pivot, d))-origin < crowdWidth*spacing {
+		if float64(codec.Float(&s.pivot, d))-origin < nearDuplicateWidth*spacing {
 			near++
 		}
 	}
 	return near >= len(keys)/2
 }
 
-// The nodes of a crowd lie within crowdWidth of one node, and at least crowdApart from the query.
-// The unit of these lengths is the typical length between a node and its neighbors. inCrowd returns
-// false if the walk has found fewer than crowdMin nodes. It also returns false if the node in the
-// middle of the sorted list is more than crowdSpread further from the query than the node after the
-// first quarter.
+// Near-duplicates lie within nearDuplicateWidth of one node, and at least nearDuplicateDistance
+// from the query. The unit of these lengths is the typical length between a node and its neighbors.
+// amongNearDuplicates returns false if the walk has found fewer than nearDuplicatesMin nodes. It
+// also returns false if the node in the middle of the sorted list is more than nearDuplicateSpread
+// further from the query than the node after the first quarter.
 const (
-	crowdMin    = 8
-	crowdWidth  = 0.01
-	crowdApart  = 0.25
-	crowdSpread = 0.02
+	nearDuplicatesMin     = 8
+	nearDuplicateWidth    = 0.01
+	nearDuplicateDistance = 0.25
+	nearDuplicateSpread   = 0.02
 )
 
-// settlePlain adds twins to the pool and removes hidden nodes from it. It reports false if too few
-// nodes remain.
+// settlePlain adds duplicates to the candidate list and removes hidden nodes from it. It reports
+// false if too few nodes remain.
 func (s *searcher) settlePlain() bool {
-	if s.graph.twins.Load() != 0 {
+	if s.graph.duplicates.Load() != 0 {
 		s.unfold()
 	}
 	s.dropHidden(&s.see)
-	return len(s.pool.keys) >= min(s.goal.depth, s.matches)
+	return len(s.candidates.keys) >= min(s.goal.depth, s.matches)
 }
 
-// searchVisible walks along the visible nodes, starting from those in the pool and from seeds.
-// Afterwards, the pool contains the nearest nodes that it has found. It reports false if these are
-// too few.
+// searchVisible walks along the visible nodes, starting from those in the candidate list and from
+// seeds. Afterwards, the candidate list contains the nearest nodes that it has found. It reports
+// false if these are too few.
 func (s *searcher) searchVisible() bool {
-	s.keys = append(s.keys[:0], s.pool.keys...)
+	s.keys = append(s.keys[:0], s.candidates.keys...)
 	s.startEmpty(s.goal)
 	shown, limit := s.shownWords()
 	for _, k := range s.keys {
 		if slot := keySlot(k); slot < limit && shown[slot/64]>>(slot%64)&1 != 0 && s.visited.add(slot) {
-			s.pool.insert(k &^ expandedBit)
+			s.candidates.insert(k &^ expandedBit)
 		}
 	}
 	s.seed(shown, limit)
 	s.walkVisible(shown, limit)
 	s.reviewWalk()
-	if s.graph.twins.Load() == 0 {
-		return len(s.pool.keys) >= min(s.goal.depth, s.matches)
+	if s.graph.duplicates.Load() == 0 {
+		return len(s.candidates.keys) >= min(s.goal.depth, s.matches)
 	}
 	return s.settlePlain()
 }
 
-// dropHidden removes the hidden nodes from the pool.
+// dropHidden removes the hidden nodes from the candidate list.
 func (s *searcher) dropHidden(see *visibility) {
 	if see.dead == nil && !see.filtered {
 		return
 	}
-	visible := s.pool.keys[:0]
-	for _, k := range s.pool.keys {
+	visible := s.candidates.keys[:0]
+	for _, k := range s.candidates.keys {
 		if !see.hides(keySlot(k)) {
 			visible = append(visible, k)
 		}
 	}
-	s.pool.keys = visible
+	s.candidates.keys = visible
 }
 
 // shownWords returns one bit for every slot below a limit, and that limit. A bit tells whether a
-// walk along visible nodes may go to the slot, because the node or one of its twins is visible. The
-// limit is lower than s.limit if it is clear that no higher slot is visible.
+// walk along visible nodes may go to the slot, because the node or one of its duplicates is
+// visible. The limit is lower than s.limit if it is clear that no higher slot is visible.
 func (s *searcher) shownWords() (shown []uint64, limit uint32) {
 	limit = s.limit
-	twins := s.graph.twins.Load() != 0
-	if s.see.filtered && !twins {
+	duplicates := s.graph.duplicates.Load() != 0
+	if s.see.filtered && !duplicates {
 		limit = min(limit, uint32(min(64*len(s.see.allow), math.MaxUint32)))
 		if s.see.dead == nil {
 			return s.see.allow, limit
@@ -281,7 +282,7 @@ func (s *searcher) shownWords() (shown []uint64, limit uint32) {
 	for i := range (int(limit) + 63) / 64 {
 		s.shown = append(s.shown, s.see.word(i))
 	}
-	if twins {
+	if duplicates {
 		s.showOriginals(s.shown)
 	}
 	return s.shown, limit
@@ -304,14 +305,14 @@ func (s *searcher) walkVisible(shown []uint64, limit uint32) {
 	for {
 		s.slots = s.slots[:0]
 		for turn := range turnNodes {
-			k, ok := s.pool.peek()
-			if !ok || k > s.reach.limit {
+			k, ok := s.candidates.peek()
+			if !ok || k > s.stop.limit {
 				if turn == 0 {
 					return
 				}
 				break
 			}
-			s.pool.expand()
+			s.candidates.expand()
 			row, before := a.links(keySlot(k), 0), len(s.slots)
 			s.slots = s.visited.addVisible(s.slots, row, shown, limit, s.fetch)
 			// addVisible has marked the visible neighbors as visited, so addLinks returns only the
@@ -328,8 +329,8 @@ func (s *searcher) walkVisible(shown []uint64, limit uint32) {
 	}
 }
 
-// seed adds about seedsMax of the shown nodes to the pool, evenly spaced in the order of their
-// slots.
+// seed adds about seedsMax of the shown nodes to the candidate list, evenly spaced in the order of
+// their slots.
 //
 // The search does not reach these nodes by a link, so seed must check that each is live: Unlink may
 // be freeing the slot of a deleted node at this moment, without waiting for this search.
@@ -361,9 +362,9 @@ func (s *searcher) seed(shown []uint64, limit uint32) {
 	s.admit(0)
 }
 
-// scanVisible fills the pool with the k nearest of all visible live nodes.
+// scanVisible fills the candidate list with the k nearest of all visible live nodes.
 func (s *searcher) scanVisible(k int, see *visibility) {
-	s.pool.reset(k)
+	s.candidates.reset(k)
 	s.slots = s.slots[:0]
 	s.eachBatch(see, s.scanFlush)
 	s.scanEnd()
@@ -373,11 +374,24 @@ func (s *searcher) scanVisible(k int, see *visibility) {
 // flush, which must empty s.slots. The last slots, which do not fill a batch, stay in s.slots for
 // the caller.
 func (s *searcher) eachBatch(see *visibility, flush func()) {
+	if see.list != nil {
+		for _, slot := range see.list {
+			if slot < s.limit && !see.hides(slot) {
+				s.slots = append(s.slots, slot)
+			}
+			if len(s.slots) >= scanBatch {
+				flush()
+			}
+		}
+		return
+	}
 	words := (int(s.limit) + 63) / 64
 	if see.filtered {
 		words = min(words, len(see.allow))
 	}
+	ahead := s.readAhead()
 	for i := range words {
+		ahead.reach(64 * i)
 		w := see.word(i)
 		for base := uint32(64 * i); w != 0; w &= w - 1 {
 			s.slots = append(s.slots, base+uint32(bits.TrailingZeros64(w)))
@@ -388,12 +402,12 @@ func (s *searcher) eachBatch(see *visibility, flush func()) {
 	}
 }
 
-// scanFlush puts the live nodes among s.slots into the pool.
+// scanFlush puts the live nodes among s.slots into the candidate list.
 func (s *searcher) scanFlush() {
 	s.scoreLive()
 	for i, d := range s.scores {
-		if d <= keyDistance(s.pool.bound) {
-			s.pool.collect(key(d, s.batch[i]))
+		if d <= keyDistance(s.candidates.bound) {
+			s.candidates.collect(key(d, s.batch[i]))
 		}
 	}
 	s.slots = s.slots[:0]
@@ -426,8 +440,8 @@ func liveBit(a *arena, slot uint32) uint32 {
 	return state / linked &^ (state / dead) & 1
 }
 
-// scanEnd scores the remaining slots and sorts the pool.
+// scanEnd scores the remaining slots and sorts the candidate list.
 func (s *searcher) scanEnd() {
 	s.scanFlush()
-	s.pool.settle()
+	s.candidates.settle()
 }

@@ -1,6 +1,8 @@
 // Package hnsw is an approximate vector index: a hierarchical navigable small world graph over
 // quantized vectors. Any number of goroutines may change and search it at the same time.
 //
+// This package is stable: later releases do not break programs that use it.
+//
 // The algorithm is described by Malkov and Yashunin, "Efficient and robust approximate nearest
 // neighbor search using Hierarchical Navigable Small World graphs" (2016). We keep the paper's
 // letters M and ef. Deleted nodes are removed as in FreshDiskANN (Singh et al., 2021). Filtered
@@ -46,7 +48,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index/quant"
 )
 
@@ -93,7 +95,7 @@ func (c Config) withDefaults() (Config, error) {
 			*value = standard
 		}
 		if *value < least || *value > most {
-			return vectord.Errorf(vectord.KindInvalid, "hnsw: %s is %d, must be %d to %d", name, *value, least, most)
+			return api.Errorf(api.KindInvalid, "hnsw: %s is %d, must be %d to %d", name, *value, least, most)
 		}
 		return nil
 	}
@@ -110,7 +112,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.MaxSlots = DefaultMaxSlots
 	}
 	if c.MaxSlots > slotsMax {
-		return c, vectord.Errorf(vectord.KindInvalid, "hnsw: MaxSlots is %d, must be 1 to %d", c.MaxSlots, slotsMax)
+		return c, api.Errorf(api.KindInvalid, "hnsw: MaxSlots is %d, must be 1 to %d", c.MaxSlots, slotsMax)
 	}
 	return c, nil
 }
@@ -134,7 +136,7 @@ type Graph struct {
 	high           atomic.Uint32         // 1 + the largest slot ever inserted
 	live           atomic.Int64          // linked nodes that are not deleted
 	deleted        atomic.Int64          // deleted nodes whose slots are not yet free
-	twins          atomic.Int64          // nodes that are twins, see twins.go
+	duplicates     atomic.Int64          // nodes that are duplicates, see duplicates.go
 	lossMax        atomic.Uint32         // largest value ever written to arena.losses
 	closed         atomic.Bool
 	growth         growth
@@ -143,6 +145,7 @@ type Graph struct {
 	costs     costs
 	landmarks landmarks
 	codes     codeTable
+	ranges    codeRanges
 
 	// arenaSlots is the function arenaSlots, unless a test replaces it.
 	arenaSlots func(least, most uint64, slotBytes int) uint64
@@ -170,6 +173,7 @@ func New(codec quant.Codec, cfg Config) (*Graph, error) {
 	if scalar, ok := codec.(*quant.Scalar); ok {
 		g.sketcher = scalar.Sketcher()
 	}
+	g.ranges.slots = rangeSlots(int(g.codeBytes()))
 	threshold := float64(1 << 64)
 	for range cfg.MaxLayers - 1 {
 		threshold /= float64(cfg.M)
@@ -234,7 +238,7 @@ func (g *Graph) AppendLive(dst []uint32) []uint32 {
 }
 
 // MemoryBytes returns the memory of the nodes. It counts all slots up to the largest one ever
-// inserted, whether or not they are in use.
+// inserted, whether or not they are in use. It does not count PagedBytes.
 func (g *Graph) MemoryBytes() int64 {
 	if g.arena.Load() == nil {
 		return 0
@@ -243,6 +247,7 @@ func (g *Graph) MemoryBytes() int64 {
 	towers := g.towers
 	g.towersMu.Unlock()
 	bytes := int64(towers) * int64(g.cfg.M) * 4
+	bytes -= g.PagedBytes()
 	high := int64(g.high.Load())
 	bytes += 8 * int64(len(g.codes.all()))
 	return bytes + high*int64(g.SlotBytes()) + 2*(high+7)/8
@@ -250,9 +255,10 @@ func (g *Graph) MemoryBytes() int64 {
 
 // SlotBytes returns the memory that each slot takes: its code, its sketch, its links on layer 0 and
 // its state.
-func (g *Graph) SlotBytes() int {
-	return g.codec.RowSize() + g.sketchSize() + 2*g.cfg.M*4 + slotWords*4
-}
+func (g *Graph) SlotBytes() int { return int(g.codeBytes()) + g.LinkBytes() }
+
+// LinkBytes returns the part of SlotBytes that PageOut cannot free.
+func (g *Graph) LinkBytes() int { return 2*g.cfg.M*4 + slotWords*4 }
 
 // Delete hides the slot's node from every search that begins after Delete returns. It reports
 // whether there was a node to hide: a live one, or one that is being inserted. Until Unlink, the
@@ -304,6 +310,7 @@ func (g *Graph) Close() {
 // no lock.
 func (g *Graph) replaceArena(next *arena) {
 	old := g.arena.Swap(next)
+	g.ranges.noteUnmapped()
 	if old == nil {
 		return
 	}
@@ -315,18 +322,34 @@ func (g *Graph) replaceArena(next *arena) {
 func (g *Graph) grow(slot uint32) error {
 	g.writers.Lock()
 	defer g.writers.Unlock()
-	g.growing.Lock()
-	defer g.growing.Unlock()
 	old := g.arena.Load()
 	if g.closed.Load() || old != nil && slot < old.slots {
 		return nil // the caller checks again
 	}
-	a, err := g.newArena(uint64(slot) + 1)
-	if err != nil {
+	if err := g.moveArena(old, uint64(slot)+1); err != nil {
 		return fmt.Errorf("hnsw: make room for slot %d: %w", slot, err)
 	}
+	return nil
+}
+
+// moveArena copies the present arena, which may be nil, to a new one with at least the given number
+// of slots. The caller must hold g.writers.
+func (g *Graph) moveArena(old *arena, least uint64) error {
+	a, err := g.newArena(least)
+	if err != nil {
+		return err
+	}
+	high := g.high.Load()
+	if high >= a.hugeSlots() {
+		a.adviseHuge(0, true)
+	}
 	if old != nil {
-		a.copyFrom(old, g.high.Load(), g.towers)
+		a.copyNodes(old, high, g.towers)
+	}
+	g.growing.Lock()
+	defer g.growing.Unlock()
+	if old != nil {
+		a.copyStates(old, high)
 	}
 	g.replaceArena(a)
 	return nil

@@ -7,13 +7,13 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/quant"
 )
 
 func TestConfig(t *testing.T) {
-	codec, err := quant.Train(vectord.Dot, 2, [][]float32{{1, 2}})
+	codec, err := quant.Train(api.Dot, 2, [][]float32{{1, 2}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +24,7 @@ func TestConfig(t *testing.T) {
 			g.Close()
 			return
 		}
-		if err == nil || err.Error() != want || vectord.KindOf(err) != vectord.KindInvalid {
+		if err == nil || err.Error() != want || api.KindOf(err) != api.KindInvalid {
 			t.Errorf("New(%+v): %v, want %q", cfg, err, want)
 		}
 	}
@@ -39,11 +39,11 @@ func TestConfig(t *testing.T) {
 }
 
 func TestErrors(t *testing.T) {
-	w := newWorld(t, vectord.Euclid, clustered(1, 50, 4), 10, Config{MaxSlots: 20})
+	w := newWorld(t, api.Euclid, clustered(1, 50, 4), 10, Config{MaxSlots: 20})
 	g := w.graph
-	f := func(slot uint32, v []float32, kind vectord.Kind, want string) {
+	f := func(slot uint32, v []float32, kind api.Kind, want string) {
 		t.Helper()
-		if err := g.Insert(slot, v); err == nil || err.Error() != want || vectord.KindOf(err) != kind {
+		if err := g.Insert(slot, v); err == nil || err.Error() != want || api.KindOf(err) != kind {
 			t.Errorf("Insert(%d): %v, want %q", slot, err, want)
 		}
 		if g.Len() != 10 {
@@ -51,10 +51,10 @@ func TestErrors(t *testing.T) {
 		}
 	}
 	v := w.vectors[10]
-	f(10, v[:3], vectord.KindInvalid, "hnsw: insert slot 10: vector of dimension 3, expected 4")
-	f(20, v, vectord.KindInvalid, "hnsw: insert slot 20: must be below 20")
-	f(math.MaxUint32, v, vectord.KindInvalid, "hnsw: insert slot 4294967295: must be below 20")
-	f(9, v, vectord.KindExists, "hnsw: insert slot 9: occupied")
+	f(10, v[:3], api.KindInvalid, "hnsw: insert slot 10: vector of dimension 3, expected 4")
+	f(20, v, api.KindInvalid, "hnsw: insert slot 20: must be below 20")
+	f(math.MaxUint32, v, api.KindInvalid, "hnsw: insert slot 4294967295: must be below 20")
+	f(9, v, api.KindExists, "hnsw: insert slot 9: occupied")
 	for _, slot := range []uint32{10, 20, math.MaxUint32} {
 		if g.Delete(slot) || g.Live(slot) || g.Occupied(slot) {
 			t.Errorf("free slot %d: deleted, live or occupied", slot)
@@ -76,8 +76,8 @@ func TestErrors(t *testing.T) {
 			t.Errorf("after Close: %s", what)
 		}
 	}
-	closed("Insert", vectord.KindOf(g.Insert(11, v)) == vectord.KindClosed)
-	closed("Save", vectord.KindOf(g.Save(nil)) == vectord.KindClosed)
+	closed("Insert", api.KindOf(g.Insert(11, v)) == api.KindClosed)
+	closed("Save", api.KindOf(g.Save(nil)) == api.KindClosed)
 	closed("Delete", !g.Delete(1))
 	closed("Search", len(g.Search(nil, v, Params{K: 5, Ef: 10})) == 0)
 	closed("Scan", len(g.Scan(nil, v, 5, []uint32{1, 2})) == 0)
@@ -90,7 +90,7 @@ func TestErrors(t *testing.T) {
 func TestGrow(t *testing.T) {
 	const n, dim, small = 1<<10 + 600, 4, 1 << 10
 	vectors := clustered(37, n, dim)
-	w := newWorld(t, vectord.Euclid, vectors, 0, Config{M: 4, EfConstruction: 10})
+	w := newWorld(t, api.Euclid, vectors, 0, Config{M: 4, EfConstruction: 10})
 	g := w.graph
 	g.arenaSlots = func(least, _ uint64, _ int) uint64 { return max(least, small) }
 	const first = 400
@@ -127,7 +127,7 @@ func TestGrow(t *testing.T) {
 func TestScan(t *testing.T) {
 	oneGoroutine(t)
 	const n = 1000
-	w := newWorld(t, vectord.Cosine, clustered(41, n+1, 16), n, Config{})
+	w := newWorld(t, api.Cosine, clustered(41, n+1, 16), n, Config{})
 	for slot := uint32(0); slot < n; slot += 3 {
 		w.delete(t, slot)
 	}
@@ -159,9 +159,9 @@ func TestScan(t *testing.T) {
 	f([]uint32{1, n, n + 5, math.MaxUint32, 2}, 5)
 }
 
-// TestPool fills one pool with the kernel and one with Go code, and compares both with a sorted
-// list of all offered keys.
-func TestPool(t *testing.T) {
+// TestKernelKeepsCandidatesLikeGo fills one candidate list with the kernel and one with Go code,
+// and compares both with a sorted list of all offered keys.
+func TestKernelKeepsCandidatesLikeGo(t *testing.T) {
 	for range 1000 {
 		seed := rand.Uint64()
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -172,7 +172,7 @@ func TestPool(t *testing.T) {
 		}
 		spread := 1 + rng.IntN(100)
 		links := make([]uint32, 4*1000)
-		var fast, slow pool
+		var fast, slow candidateList
 		fast.reset(capacity)
 		slow.reset(capacity)
 		fast.bound, slow.bound = bound, bound
@@ -203,7 +203,7 @@ func TestPool(t *testing.T) {
 				slow.expand()
 			}
 			if fast.bound != slow.bound || !slices.Equal(fast.keys, slow.keys) {
-				t.Fatalf("seed %d: the kernel's pool %x, bound %x; Go's %x, bound %x", seed, fast.keys,
+				t.Fatalf("seed %d: the kernel's candidates %x, bound %x; Go's %x, bound %x", seed, fast.keys,
 					fast.bound, slow.keys, slow.bound)
 			}
 		}
@@ -214,7 +214,7 @@ func TestPool(t *testing.T) {
 			got[i] &^= expandedBit
 		}
 		if !slices.Equal(got, all) {
-			t.Fatalf("seed %d: pool %x, want %x", seed, got, all)
+			t.Fatalf("seed %d: candidates %x, want %x", seed, got, all)
 		}
 		for {
 			k, ok := slow.peek()
@@ -296,7 +296,7 @@ func TestVisited(t *testing.T) {
 // limit.
 func TestLevels(t *testing.T) {
 	const n = 1 << 16
-	w := newWorld(t, vectord.Dot, clustered(1, 4, 2), 0, Config{MaxLayers: 3})
+	w := newWorld(t, api.Dot, clustered(1, 4, 2), 0, Config{MaxLayers: 3})
 	var counts [3]int
 	for slot := range uint32(n) {
 		counts[w.graph.level(slot)]++
@@ -311,7 +311,7 @@ func TestLevels(t *testing.T) {
 // TestMemory checks the documented limit of 176 bytes per point besides its code.
 func TestMemory(t *testing.T) {
 	const n = 5000
-	w := newWorld(t, vectord.Euclid, clustered(1, n, 8), n, Config{EfConstruction: 20})
+	w := newWorld(t, api.Euclid, clustered(1, n, 8), n, Config{EfConstruction: 20})
 	if each := float64(w.graph.MemoryBytes())/n - float64(w.graph.codec.RowSize()); each > 176 {
 		t.Errorf("%.1f bytes for a point besides its code, want at most 176", each)
 	}
@@ -322,7 +322,7 @@ func TestSearchAllocs(t *testing.T) {
 		t.Skip("the race detector makes pools forget")
 	}
 	const n = 3000
-	w := newWorld(t, vectord.Euclid, clustered(1, n, 16), n, Config{})
+	w := newWorld(t, api.Euclid, clustered(1, n, 16), n, Config{})
 	w.delete(t, 7)
 	filter := filterOf(n, func(slot uint32) bool { return slot%4 != 0 })
 	few := filterOf(n, func(slot uint32) bool { return slot%20 == 0 })
@@ -362,7 +362,7 @@ func TestSearchAllocs(t *testing.T) {
 func TestPlausible(t *testing.T) {
 	const n, k, depth = 2000, 10, 30
 	vectors := clustered(5, n+50, 32)
-	w := newWorld(t, vectord.Euclid, vectors, n, Config{})
+	w := newWorld(t, api.Euclid, vectors, n, Config{})
 	found := 0
 	for i, q := range vectors[n:] {
 		p := Params{K: k, Depth: depth, Ef: n} // with such an ef, a walk finds the same as a scan

@@ -6,9 +6,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/quant"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // clustered returns n vectors of length dim in clusters of different sizes, like embeddings. The
@@ -43,7 +44,7 @@ func oneGoroutine(t *testing.T) {
 }
 
 // Scan appends to dst the k nearest live nodes among the given slots, nearest first, with the same
-// distances as Search. slots must not contain duplicates. Tests compare searches with it.
+// distances as Search. No slot may occur twice. Tests compare searches with it.
 func (g *Graph) Scan(dst []index.Neighbor, q []float32, k int, slots []uint32) []index.Neighbor {
 	if k <= 0 || g.arena.Load() == nil {
 		return dst
@@ -55,7 +56,7 @@ func (g *Graph) Scan(dst []index.Neighbor, q []float32, k int, slots []uint32) [
 		return dst
 	}
 	s.certain = 0
-	s.pool.reset(min(k, len(slots)+1))
+	s.candidates.reset(min(k, len(slots)+1))
 	s.slots = s.slots[:0]
 	for batch := range slices.Chunk(slots, scanBatch) {
 		s.slots = append(s.slots, batch...)
@@ -74,11 +75,11 @@ type world struct {
 
 // newWorld returns a world whose graph contains the first n vectors. The others serve as queries or
 // for later inserts.
-func newWorld(t testing.TB, d vectord.Distance, vectors [][]float32, n int, cfg Config) *world {
+func newWorld(t testing.TB, d api.Distance, vectors [][]float32, n int, cfg Config) *world {
 	t.Helper()
-	if d == vectord.Cosine {
+	if d == api.Cosine {
 		for _, v := range vectors {
-			vectord.Normalize(v)
+			api.Normalize(v)
 		}
 	}
 	dim := len(vectors[0])
@@ -140,12 +141,15 @@ func (w *world) recall(queries [][]float32, k, ef int, filter *index.Filter) flo
 func TestRecall(t *testing.T) { testRecall(t, 2000, 0.99) }
 
 // TestLongRecall checks the recall of graphs so large that a search sees only a small part of them.
-func TestLongRecall(t *testing.T) { testRecall(t, 10_000, 0.95) }
+func TestLongRecall(t *testing.T) {
+	testutil.Long(t)
+	testRecall(t, 10_000, 0.95)
+}
 
 func testRecall(t *testing.T, n int, least float64) {
 	oneGoroutine(t)
 	const dim, k, ef = 32, 10, 128
-	f := func(d vectord.Distance) {
+	f := func(d api.Distance) {
 		t.Run(d.String(), func(t *testing.T) {
 			t.Parallel()
 			vectors := clustered(7, n+200, dim)
@@ -158,10 +162,10 @@ func testRecall(t *testing.T, n int, least float64) {
 			}
 		})
 	}
-	f(vectord.Cosine)
-	f(vectord.Dot)
-	f(vectord.Euclid)
-	f(vectord.Manhattan)
+	f(api.Cosine)
+	f(api.Dot)
+	f(api.Euclid)
+	f(api.Manhattan)
 }
 
 // verify checks all invariants of a graph that is not being changed.
@@ -184,8 +188,8 @@ func (g *Graph) check() error {
 		if state&locked != 0 {
 			return fmt.Errorf("slot %d is locked", slot)
 		}
-		if (state&twin != 0) != a.isTwin(slot) {
-			return fmt.Errorf("slot %d: state %b, twin %v", slot, state, a.isTwin(slot))
+		if (state&duplicate != 0) != a.isDuplicate(slot) {
+			return fmt.Errorf("slot %d: state %b, duplicate %v", slot, state, a.isDuplicate(slot))
 		}
 		if (state&dead != 0) != a.isDead(slot) {
 			return fmt.Errorf("slot %d: state %b, dead %v", slot, state, a.isDead(slot))
@@ -217,8 +221,8 @@ func (g *Graph) check() error {
 					return fmt.Errorf("slot %d layer %d: link to free slot %d", slot, l, link)
 				case g.level(link) < l:
 					return fmt.Errorf("slot %d layer %d: link to %d of level %d", slot, l, link, g.level(link))
-				case a.isTwin(link):
-					return fmt.Errorf("slot %d layer %d: link to %d, which is a twin", slot, l, link)
+				case a.isDuplicate(link):
+					return fmt.Errorf("slot %d layer %d: link to %d, which is a duplicate", slot, l, link)
 				case slices.Contains(links[:i], link):
 					return fmt.Errorf("slot %d layer %d: two links to %d", slot, l, link)
 				}

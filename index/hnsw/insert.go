@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index/quant"
 )
 
@@ -18,11 +18,11 @@ import (
 // the other always makes the same graph.
 func (g *Graph) Insert(slot uint32, v []float32) error {
 	if len(v) != g.codec.Dim() {
-		return vectord.Errorf(vectord.KindInvalid, "hnsw: insert slot %d: vector of dimension %d, expected %d",
+		return api.Errorf(api.KindInvalid, "hnsw: insert slot %d: vector of dimension %d, expected %d",
 			slot, len(v), g.codec.Dim())
 	}
 	if slot >= g.cfg.MaxSlots {
-		return vectord.Errorf(vectord.KindInvalid, "hnsw: insert slot %d: must be below %d", slot, g.cfg.MaxSlots)
+		return api.Errorf(api.KindInvalid, "hnsw: insert slot %d: must be below %d", slot, g.cfg.MaxSlots)
 	}
 	a, err := g.lockWriter(slot)
 	if err != nil {
@@ -35,8 +35,9 @@ func (g *Graph) Insert(slot uint32, v []float32) error {
 		return err
 	}
 	if !atomic.CompareAndSwapUint32(&a.states[slot], 0, occupied) {
-		return vectord.Errorf(vectord.KindExists, "hnsw: insert slot %d: occupied", slot)
+		return api.Errorf(api.KindExists, "hnsw: insert slot %d: occupied", slot)
 	}
+	g.ranges.noteInsert(a, slot)
 	g.codec.EncodeRow(a.code(slot), v)
 	g.noteLoss(a, slot, v)
 	g.raiseHigh(a, slot+1)
@@ -63,7 +64,7 @@ func (g *Graph) raiseHigh(a *arena, to uint32) {
 		}
 		if g.high.CompareAndSwap(high, to) {
 			if enough := a.hugeSlots(); high < enough && enough <= to {
-				a.adviseHuge(to)
+				a.adviseHuge(to, g.PagedBytes() == 0)
 			}
 			return
 		}
@@ -90,7 +91,7 @@ func (g *Graph) lockWriter(slot uint32) (*arena, error) {
 	}
 }
 
-var errClosed = vectord.Errorf(vectord.KindClosed, "hnsw: the graph is closed")
+var errClosed = api.Errorf(api.KindClosed, "hnsw: the graph is closed")
 
 // linker is the part of a searcher that only writers use.
 type linker struct {
@@ -106,10 +107,10 @@ type linker struct {
 
 // insert links a node into the graph. The node's code must be written, and no link may lead to it
 // yet. If mayStand is true and the graph has enough nodes with the same code, the node becomes a
-// twin instead.
+// duplicate instead.
 func (s *searcher) insert(slot uint32, level int, mayStand bool) {
 	g := s.graph
-	if mayStand && s.stand(slot, level) {
+	if mayStand && s.makeDuplicate(slot, level) {
 		return
 	}
 	if level <= s.top() && s.plan(slot, level) {
@@ -138,9 +139,9 @@ func (s *searcher) top() int {
 	return int(s.entry >> 32)
 }
 
-// An insert expands only one node for every insertReach candidates that it keeps. That is enough,
-// because it finds the nearest candidates first, and these decide the links.
-const insertReach = 3
+// An insert expands only one node for every candidatesPerExpansion candidates that it keeps. That
+// is enough, because it finds the nearest candidates first, and these decide the links.
+const candidatesPerExpansion = 3
 
 // plan chooses the node's links on layers 0 to level. It reports whether it found any on layer 0.
 func (s *searcher) plan(slot uint32, level int) bool {
@@ -157,7 +158,7 @@ func (s *searcher) plan(slot uint32, level int) bool {
 		see.dead = s.arena.dead
 	}
 	ef := int(s.graph.efConstruction.Load())
-	walked := goal{k: min(s.arena.m, ef), depth: ef, ef: (ef + insertReach - 1) / insertReach}
+	walked := goal{k: min(s.arena.m, ef), depth: ef, ef: (ef + candidatesPerExpansion - 1) / candidatesPerExpansion}
 	walked.ef = max(walked.ef, walked.k)
 	highest := min(level, s.top())
 	if highest == 0 {
@@ -169,17 +170,17 @@ func (s *searcher) plan(slot uint32, level int) bool {
 		s.start(walked, nearest, l)
 		s.walk(l)
 		s.endSketches(walked)
-		nearest = s.pool.keys[0] &^ expandedBit
+		nearest = s.candidates.keys[0] &^ expandedBit
 		if l == 0 {
-			s.learnGrowth(s.pool.keys[:min(walked.ef, len(s.pool.keys))])
+			s.learnGrowth(s.candidates.keys[:min(walked.ef, len(s.candidates.keys))])
 		}
 		s.dropHidden(&see)
-		if l == 0 && len(s.pool.keys) < min(s.arena.m, s.graph.Len()) {
+		if l == 0 && len(s.candidates.keys) < min(s.arena.m, s.graph.Len()) {
 			s.scanVisible(ef, &see) // the node lies among deleted ones
 		}
 		s.keys = s.keys[:0]
-		for _, k := range s.pool.keys {
-			if other := keySlot(k); other != slot && !s.arena.isTwin(other) {
+		for _, k := range s.candidates.keys {
+			if other := keySlot(k); other != slot && !s.arena.isDuplicate(other) {
 				s.keys = append(s.keys, k&^expandedBit)
 			}
 		}

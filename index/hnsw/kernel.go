@@ -62,11 +62,11 @@ func visitVisiblePortable(row []uint32, words, allow []uint64, limit uint32, met
 	return n
 }
 
-// admitPortable is the Go version of the kernel behind pool.admit.
-func (p *pool) admitPortable(slots []uint32, distances []int32) int {
+// admitPortable is the Go version of the kernel behind candidateList.admit.
+func (c *candidateList) admitPortable(slots []uint32, distances []int32) int {
 	lowest := math.MaxInt
 	for i, d := range distances {
-		lowest = min(lowest, p.insert(key(d, slots[i])))
+		lowest = min(lowest, c.insert(key(d, slots[i])))
 	}
 	return lowest
 }

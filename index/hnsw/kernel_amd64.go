@@ -6,9 +6,9 @@ import (
 	"slices"
 	"unsafe"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index/quant"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // visitLinks marks the links of a row that are below limit as visited, by setting their bits in
@@ -31,17 +31,17 @@ func visitVisible(row []uint32, words, allow []uint64, limit uint32, met []uint3
 	return visitVisibleAMD64(&row[0], len(row), &words[0], &allow[0], uint64(limit), &met[0], &f.codes[0], f.size, f.lines)
 }
 
-// admit inserts the slots that are near enough into the pool. It also prefetches the links of these
-// slots. The parameter links holds all links of layer 0; if it is nil, admit prefetches nothing. It
-// returns the lowest position at which it inserted a key, or a number beyond all positions if it
-// inserted none.
-func (p *pool) admit(slots []uint32, distances []int32, links []uint32, width int) int {
+// admit inserts the slots that are near enough into the candidate list. It also prefetches the
+// links of these slots. The slice links holds all links of layer 0; if it is nil, admit prefetches
+// nothing. It returns the lowest position at which it inserted a key, or a number beyond all
+// positions if it inserted none.
+func (c *candidateList) admit(slots []uint32, distances []int32, links []uint32, width int) int {
 	if !simd.Chosen.Wide() || len(links) == 0 || len(slots) == 0 {
-		return p.admitPortable(slots, distances)
+		return c.admitPortable(slots, distances)
 	}
-	n, lowest := admitAVX512(&p.memory[poolFront], len(p.keys), p.capacity, p.bound, &slots[0], &distances[0], len(slots),
+	n, lowest := admitAVX512(&c.memory[candidatesFront], len(c.keys), c.capacity, c.bound, &slots[0], &distances[0], len(slots),
 		&links[0], 4*width)
-	p.grown(n, lowest)
+	c.grown(n, lowest)
 	return lowest
 }
 
@@ -67,8 +67,8 @@ type hop struct {
 	waiting int     // number of slots just before met that are not compared yet
 	size    int     // number of keys; the kernel updates it
 	next    int     // all keys before this position are expanded; the kernel may raise it
-	bound   uint64  // see pool
-	reach   uint64  // no key beyond it is expanded
+	bound   uint64  // see candidateList
+	stop    uint64  // no key beyond it is expanded; see stopRule
 	count   int     // number of slots met, or -1 if no key was expanded
 	lowest  int     // position of the first key inserted, or a number beyond all positions
 }
@@ -80,10 +80,10 @@ const hopSlack = 3
 // kernel for the codec that runs a whole step.
 func (s *searcher) walkByHops() bool {
 	scalar, ok := s.graph.codec.(*quant.Scalar)
-	if !ok || !simd.Chosen.Wide() || scalar.Distance() == vectord.Manhattan {
+	if !ok || !simd.Chosen.Wide() || scalar.Distance() == api.Manhattan {
 		return false
 	}
-	h, p, v := &s.hop, &s.pool, &s.visited
+	h, c, v := &s.hop, &s.candidates, &s.visited
 	width := s.arena.width(0)
 	s.scores = slices.Grow(s.scores[:0], width+hopSlack)
 	codes, add := scalar.Operands(&s.query)
@@ -93,43 +93,50 @@ func (s *searcher) walkByHops() bool {
 	}
 	*h = hop{links: &s.arena.base[0], linkBytes: 4 * width, width: width, words: &v.words[0], limit: uint64(s.limit),
 		codes: &s.fetch.codes[0], rowSize: s.fetch.size, lines: s.fetch.lines, query: &codes[0], add: int64(add),
-		keys: &p.memory[poolFront], capacity: p.capacity, scores: unsafe.SliceData(s.scores)}
-	for {
-		n := len(v.met)
-		v.met = slices.Grow(v.met, width)
-		h.met, h.size, h.next, h.bound, h.reach = &v.met[:n+1][n], len(p.keys), p.next, p.bound, s.reach.limit
-		run((*byte)(unsafe.Pointer(h)))
-		if h.count < 0 && h.waiting == 0 {
-			return true
-		}
-		h.waiting = max(h.count, 0)
-		v.met = v.met[:n+h.waiting]
+		keys: &c.memory[candidatesFront], capacity: c.capacity, scores: unsafe.SliceData(s.scores)}
+	for h.step(run, c, v, s.stop.limit) {
 		s.work.Rows += h.waiting
-		p.next = h.next
-		p.grown(h.size, h.lowest)
-		s.reach.follow(p, h.lowest)
+		s.stop.follow(c, h.lowest)
 	}
+	return true
+}
+
+// step runs a hop kernel once, and updates the candidate list and the visited slots. It reports
+// false if the walk has ended.
+func (h *hop) step(run func(*byte), c *candidateList, v *visited, stop uint64) bool {
+	n := len(v.met)
+	v.met = slices.Grow(v.met, h.width)
+	h.met, h.size, h.next, h.bound, h.stop = &v.met[:n+1][n], len(c.keys), c.next, c.bound, stop
+	run((*byte)(unsafe.Pointer(h)))
+	if h.count < 0 && h.waiting == 0 {
+		return false
+	}
+	h.waiting = max(h.count, 0)
+	v.met = v.met[:n+h.waiting]
+	c.next = h.next
+	c.grown(h.size, h.lowest)
+	return true
 }
 
 // hopKernel returns the hop kernel for a level with AVX-512 and any distance except Manhattan.
-func hopKernel(l simd.Level, d vectord.Distance) func(*byte) {
+func hopKernel(l simd.Level, d api.Distance) func(*byte) {
 	switch {
-	case l == simd.VNNI && d == vectord.Euclid:
+	case l == simd.VNNI && d == api.Euclid:
 		return euclidHopVNNI
 	case l == simd.VNNI:
 		return dotHopVNNI
-	case d == vectord.Euclid:
+	case d == api.Euclid:
 		return euclidHopAVX512
 	}
 	return dotHopAVX512
 }
 
-// grown updates the pool after a kernel has inserted keys. The pool now has n keys. The keys before
-// position lowest are unchanged.
-func (p *pool) grown(n, lowest int) {
-	p.keys = p.memory[poolFront : poolFront+n]
-	p.next = min(p.next, lowest)
-	if n == p.capacity {
-		p.bound = min(p.bound, p.keys[n-1])
+// grown updates the candidate list after a kernel has inserted keys. The candidate list now has n
+// keys. The keys before position lowest are unchanged.
+func (c *candidateList) grown(n, lowest int) {
+	c.keys = c.memory[candidatesFront : candidatesFront+n]
+	c.next = min(c.next, lowest)
+	if n == c.capacity {
+		c.bound = min(c.bound, c.keys[n-1])
 	}
 }

@@ -17,6 +17,6 @@ func visitVisible(row []uint32, words, allow []uint64, limit uint32, met []uint3
 	return visitVisiblePortable(row, words, allow, limit, met)
 }
 
-func (p *pool) admit(slots []uint32, distances []int32, _ []uint32, _ int) int {
-	return p.admitPortable(slots, distances)
+func (c *candidateList) admit(slots []uint32, distances []int32, _ []uint32, _ int) int {
+	return c.admitPortable(slots, distances)
 }

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // TestLevelsAgree builds and searches the same graph with the kernels of every level. The graphs
@@ -15,7 +15,7 @@ func TestLevelsAgree(t *testing.T) {
 	oneGoroutine(t)
 	defer func(chosen simd.Level) { simd.Chosen = chosen }(simd.Chosen)
 	const n, queries = 600, 60
-	f := func(d vectord.Distance, dim int, cfg Config) {
+	f := func(d api.Distance, dim int, cfg Config) {
 		t.Helper()
 		vectors := clustered(uint64(dim), n+queries, dim)
 		var want [][]index.Neighbor
@@ -45,10 +45,10 @@ func TestLevelsAgree(t *testing.T) {
 			}
 		}
 	}
-	f(vectord.Cosine, 16, Config{EfConstruction: 40})
-	f(vectord.Dot, 100, Config{EfConstruction: 40})
-	f(vectord.Euclid, 60, Config{EfConstruction: 40})
-	f(vectord.Euclid, 7, Config{M: 3, EfConstruction: 20})
-	f(vectord.Cosine, 300, Config{M: 37, EfConstruction: 50})
-	f(vectord.Manhattan, 20, Config{EfConstruction: 40})
+	f(api.Cosine, 16, Config{EfConstruction: 40})
+	f(api.Dot, 100, Config{EfConstruction: 40})
+	f(api.Euclid, 60, Config{EfConstruction: 40})
+	f(api.Euclid, 7, Config{M: 3, EfConstruction: 20})
+	f(api.Cosine, 300, Config{M: 37, EfConstruction: 50})
+	f(api.Manhattan, 20, Config{EfConstruction: 40})
 }

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/internal/yield"
 )
@@ -61,7 +61,7 @@ const selfSpread, clippedShare = 0.05, 10
 // setLandmarks replaces the landmarks. The caller holds their mu.
 func (s *searcher) setLandmarks(chosen []landmark) {
 	l := &s.graph.landmarks
-	if s.graph.codec.Distance() == vectord.Dot {
+	if s.graph.codec.Distance() == api.Dot {
 		l.self.Store(math.Float64bits(commonSelf(chosen)))
 	}
 	l.chosen.Store(&chosen)
@@ -87,7 +87,7 @@ func (s *searcher) survey(slot uint32) {
 	defer l.mu.Unlock()
 	chosen := l.all()
 	self, length := s.lengthTo(slot, chosen)
-	if length <= l.apart || s.arena.isTwin(slot) {
+	if length <= l.apart || s.arena.isDuplicate(slot) {
 		return
 	}
 	chosen = append(slices.Clone(chosen), landmark{slot, self})
@@ -145,7 +145,7 @@ func (s *searcher) startAtLandmark() {
 	}
 	s.batch = s.slots
 	if nearest := s.scoreNearest(); len(s.batch) > 0 && s.visited.add(keySlot(nearest)) {
-		s.pool.insert(nearest)
+		s.candidates.insert(nearest)
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
 
@@ -26,7 +26,7 @@ func TestTopicsFarApart(t *testing.T) {
 			}
 		}
 	}
-	w := newWorld(t, vectord.Euclid, vectors, len(vectors), Config{})
+	w := newWorld(t, api.Euclid, vectors, len(vectors), Config{})
 	finds := func(when string) {
 		t.Helper()
 		lost := 0
@@ -74,7 +74,7 @@ func TestTopicsAmongOutliers(t *testing.T) {
 		vectors, queries = append(vectors, around(center, 0.25, n)...), append(queries, around(center, 0.25, 10)...)
 	}
 	vectors = append(vectors, around(origin, 0.25, 1500)...)
-	w := newWorld(t, vectord.Euclid, vectors, len(vectors), Config{})
+	w := newWorld(t, api.Euclid, vectors, len(vectors), Config{})
 	if recall := w.recall(queries, 10, 50, nil); recall < 0.98 {
 		t.Errorf("recall %.3f", recall)
 	}

@@ -3,6 +3,7 @@
 package hnsw
 
 import (
+	"errors"
 	"fmt"
 	"unsafe"
 )
@@ -38,3 +39,12 @@ func release([]byte) {}
 
 // adviseHuge does nothing: the Go runtime decides about the pages of its heap.
 func adviseHuge([]byte, int) {}
+
+// canMap is false, because files cannot be mapped over the Go heap.
+const canMap = false
+
+func mapOver([]byte, any, int64) error { return errors.ErrUnsupported }
+
+func adviseSequential([]byte) {}
+
+func adviseNeeded([]byte) {}

@@ -3,8 +3,10 @@
 package hnsw
 
 import (
+	"errors"
 	"fmt"
 	"sync/atomic"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -47,3 +49,37 @@ func release(b []byte) {
 	}
 	addressTaken.Add(-int64(len(b)))
 }
+
+// canMap says whether files can be mapped over an arena.
+const canMap = true
+
+// mapOver replaces whole pages of an arena by a private mapping of a file, from the given offset.
+// Goroutines may read the pages meanwhile.
+func mapOver(memory []byte, file any, offset int64) error {
+	f, ok := file.(interface{ Fd() uintptr })
+	if !ok || int(f.Fd()) < 0 {
+		return errors.ErrUnsupported
+	}
+	const protection, flags = unix.PROT_READ | unix.PROT_WRITE, unix.MAP_PRIVATE | unix.MAP_NORESERVE
+	// If a file system refuses a mapping, the system may already have removed the old pages. So try
+	// at another address first.
+	trial, err := unix.Mmap(int(f.Fd()), offset, len(memory), protection, flags)
+	if err != nil {
+		return err
+	}
+	if err := unix.Munmap(trial); err != nil {
+		return err
+	}
+	_, err = unix.MmapPtr(int(f.Fd()), offset, unsafe.Pointer(unsafe.SliceData(memory)), uintptr(len(memory)),
+		protection, flags|unix.MAP_FIXED)
+	if err == nil {
+		_ = unix.Madvise(memory, unix.MADV_RANDOM) // without it, each page fault also reads the pages around it
+	}
+	return err
+}
+
+// adviseSequential announces that b will be read from front to back. A refusal only costs time.
+func adviseSequential(b []byte) { _ = unix.Madvise(b, unix.MADV_SEQUENTIAL) }
+
+// adviseNeeded begins to read the pages of b from their file. A refusal only costs time.
+func adviseNeeded(b []byte) { _ = unix.Madvise(b, unix.MADV_WILLNEED) }

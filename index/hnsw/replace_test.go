@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
 
@@ -32,7 +32,7 @@ func TestReplaced(t *testing.T) {
 		batch    = n / 20
 		k, ef    = 10, 24
 	)
-	f := func(d vectord.Distance) {
+	f := func(d api.Distance) {
 		t.Run(d.String(), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 0))
@@ -93,9 +93,9 @@ func TestReplaced(t *testing.T) {
 			}
 		})
 	}
-	f(vectord.Cosine)
-	f(vectord.Euclid)
-	f(vectord.Manhattan)
+	f(api.Cosine)
+	f(api.Euclid)
+	f(api.Manhattan)
 }
 
 // lost returns how many live nodes a walk to their own vectors does not find.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/viterin/vek/vek32"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/quant"
 )
@@ -31,7 +31,7 @@ type Params struct {
 	// Ef is roughly how many nodes the search expands; values below K count as K. A larger Ef finds
 	// more of the true nearest neighbors and takes more time. The number is an average: the search
 	// ends earlier if the query's neighbors are much nearer than all other nodes, and later if many
-	// nodes are at similar distances (see reach).
+	// nodes are at similar distances (see stopRule).
 	Ef int
 
 	// WidenFar repeats the walk with a larger Ef if the query turns out to be far from all visible
@@ -120,7 +120,7 @@ func (g *Graph) Search(dst []index.Neighbor, q []float32, p Params) []index.Neig
 	return dst
 }
 
-// search fills the pool with the visible nodes that are nearest to q.
+// search fills the candidate list with the visible nodes that are nearest to q.
 func (s *searcher) search(q []float32) {
 	if s.startPlain(q) {
 		s.walk(0)
@@ -134,7 +134,7 @@ func (s *searcher) prepare(g *Graph, q []float32, p Params) bool {
 	if !s.begin(g) {
 		return false
 	}
-	if g.codec.Distance() == vectord.Dot { // the query may be longer or shorter than the nodes
+	if g.codec.Distance() == api.Dot { // the query may be longer or shorter than the nodes
 		s.origin = -math.Sqrt(-s.origin) * float64(vek32.Norm(q))
 	}
 	s.see, s.work = visibility{}, Work{}
@@ -145,7 +145,7 @@ func (s *searcher) prepare(g *Graph, q []float32, p Params) bool {
 	}
 	nodes := s.matches + deleted
 	if p.Filter != nil {
-		s.see.allow, s.see.filtered = p.Filter.Slots, true
+		s.see.allow, s.see.list, s.see.filtered = p.Filter.Slots, p.Filter.List, true
 		s.matches = min(p.Filter.Count, s.matches)
 	}
 	s.share = float64(s.matches) / float64(max(nodes, 1))
@@ -176,16 +176,16 @@ type searcher struct {
 	sketching   bool  // the walk compares sketches instead of codes
 	ownEstimate int32 // while sketching: the estimate for a node with the query's own code
 
-	query   quant.Query // the vector searched for
-	pool    pool
-	reach   reach
-	visited visited
-	batch   []uint32 // slots to score; often part of visited.met
-	slots   []uint32 // memory for batches that are not part of visited.met
-	shown   []uint64 // memory for shownWords
-	row     []byte   // memory for own
-	scores  []int32  // distances of batch
-	hop     hop
+	query      quant.Query // the vector searched for
+	candidates candidateList
+	stop       stopRule
+	visited    visited
+	batch      []uint32 // slots to score; often part of visited.met
+	slots      []uint32 // memory for batches that are not part of visited.met
+	shown      []uint64 // memory for shownWords
+	row        []byte   // memory for own
+	scores     []int32  // distances of batch
+	hop        hop
 
 	// Set by prepare, for searches only.
 	goal       goal
@@ -220,7 +220,7 @@ var (
 
 func acquire() *searcher { return searchers.Get().(*searcher) }
 
-// release ends the reader, if begin started one, and returns the searcher to the pool.
+// release ends the reader, if begin started one, and returns the searcher to searchers.
 func (s *searcher) release() {
 	s.end()
 	searchers.Put(s)
@@ -320,15 +320,15 @@ func (s *searcher) start(g goal, nearest uint64, layer int) {
 		s.startAtCopies()
 		s.startAtLandmark()
 	}
-	if s.visited.add(keySlot(nearest)) || len(s.pool.keys) == 0 {
-		s.pool.insert(nearest)
+	if s.visited.add(keySlot(nearest)) || len(s.candidates.keys) == 0 {
+		s.candidates.insert(nearest)
 	}
 }
 
-// startEmpty begins a walk without starting points. The caller adds them to the pool.
+// startEmpty begins a walk without starting points. The caller adds them to the candidate list.
 func (s *searcher) startEmpty(g goal) {
 	s.aim(g)
-	s.pool.reset(s.reach.capacity)
+	s.candidates.reset(s.stop.capacity)
 	s.beginVisits()
 }
 
@@ -340,7 +340,7 @@ func (s *searcher) beginVisits() {
 	}
 }
 
-// walk expands the nodes of the pool, nearest first, until the next one is out of reach.
+// walk expands the nodes of the candidate list, nearest first, until the stop rule ends the walk.
 //
 // Loading codes from memory takes as long as comparing them. So each turn of the loop prefetches
 // the neighbors of one node, and meanwhile compares the neighbors of the node before. The walk must
@@ -361,40 +361,41 @@ func (s *searcher) walk(layer int) {
 }
 
 // expand expands the nearest unexpanded node: it sets the batch to the node's unvisited links. It
-// reports false if no such node is within reach.
+// reports false if the stop rule allows no such node.
 func (s *searcher) expand(layer int) bool {
-	k, ok := s.pool.peek()
-	if !ok || k > s.reach.limit {
+	k, ok := s.candidates.peek()
+	if !ok || k > s.stop.limit {
 		return false
 	}
-	s.pool.expand()
+	s.candidates.expand()
 	s.batch = s.visited.addLinks(s.arena.links(keySlot(k), layer), s.limit, s.fetch)
 	return true
 }
 
-// admit scores the batch and inserts the near nodes into the pool.
+// admit scores the batch and inserts the near nodes into the candidate list.
 func (s *searcher) admit(layer int) {
 	s.score()
 	var links []uint32
 	if layer == 0 {
 		links = s.arena.base
 	}
-	lowest := s.pool.admit(s.batch, s.scores, links, 2*s.arena.m)
-	s.reach.follow(&s.pool, lowest)
+	lowest := s.candidates.admit(s.batch, s.scores, links, 2*s.arena.m)
+	s.stop.follow(&s.candidates, lowest)
 }
 
 // plausibleMax limits how many nodes a search returns in a dense region, in units of Params.Depth.
 const plausibleMax = 32
 
-// appendResults appends the first n nodes of the pool. With Plausible, it leaves out nodes that are
-// almost certainly too far away, and adds nodes that codes cannot distinguish from the K-th best.
+// appendResults appends the first n nodes of the candidate list. With Plausible, it leaves out
+// nodes that are almost certainly too far away, and adds nodes that codes cannot distinguish from
+// the K-th best.
 func (s *searcher) appendResults(dst []index.Neighbor, n int) []index.Neighbor {
-	keys := s.pool.keys[:min(n, len(s.pool.keys))]
+	keys := s.candidates.keys[:min(n, len(s.candidates.keys))]
 	if s.certain > 0 && s.certain < len(keys) {
 		last := keyDistance(keys[s.certain-1])
 		// By dot product, the nearest vectors are often so long that their codes were clipped. Then
 		// they may be much nearer than their codes say.
-		if s.graph.codec.Distance() != vectord.Dot {
+		if s.graph.codec.Distance() != api.Dot {
 			far := int64(last) + int64(s.graph.codec.Doubt(&s.query, last))
 			for int64(keyDistance(keys[len(keys)-1])) > far {
 				keys = keys[:len(keys)-1]
@@ -402,11 +403,11 @@ func (s *searcher) appendResults(dst []index.Neighbor, n int) []index.Neighbor {
 		}
 		if len(keys) == n {
 			same := indistinct(s.graph.codec, &s.query, last, s.doubtShare)
-			for n < min(len(s.pool.keys), plausibleMax*s.goal.depth) && keyDistance(s.pool.keys[n]) <= same {
+			for n < min(len(s.candidates.keys), plausibleMax*s.goal.depth) && keyDistance(s.candidates.keys[n]) <= same {
 				n++
 			}
-			keys = s.pool.keys[:n]
-			noRoom := n == plausibleMax*s.goal.depth || s.full && n == len(s.pool.keys)
+			keys = s.candidates.keys[:n]
+			noRoom := n == plausibleMax*s.goal.depth || s.full && n == len(s.candidates.keys)
 			s.work.Blurred = noRoom && same > last && keyDistance(keys[n-1]) <= same
 		}
 	}

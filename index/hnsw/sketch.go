@@ -7,15 +7,15 @@ import (
 // A walk spends most of its time waiting for codes to arrive from memory. So if the codec has a
 // quant.Sketcher, each node also has a sketch, which is a fraction of the size of its code.
 // Searches without a filter and most inserts walk by sketches. In the end, they compare the codes
-// of the nodes in the pool.
+// of the nodes in the candidate list.
 //
 // Sketches suit the data on which they were trained, but not every query. For example, they cannot
 // tell nearly equal vectors apart, or vectors about a topic that was added later. So each walk
 // checks its estimates in the end (checkEstimates). If they may have hidden a neighbor, the walk is
-// repeated with codes. See docs/decisions/walks-by-sketches.md.
+// repeated with codes. See docs/internals/decisions/index.md.
 
-// The check looks at the k nearest nodes, but at least at checkedMin. It needs a pool with
-// checkedDepth times as many. At most 1/lateShare of them may have had poor estimates.
+// The check looks at the k nearest nodes, but at least at checkedMin. It needs a candidate list
+// with checkedDepth times as many. At most 1/lateShare of them may have had poor estimates.
 const (
 	checkedMin   = 10
 	checkedDepth = 3
@@ -62,7 +62,7 @@ func (s *searcher) compareSketches(g goal) goal {
 }
 
 // endSketches ends a walk on layer 0 that had the given goal, if it compared sketches. Afterwards,
-// the pool holds distances of codes.
+// the candidate list holds distances of codes.
 func (s *searcher) endSketches(g goal) {
 	if !s.sketching {
 		return
@@ -74,11 +74,11 @@ func (s *searcher) endSketches(g goal) {
 	}
 }
 
-// checkEstimates replaces the estimates in the pool by the distances of the codes. It reports false
-// if the walk may have dropped some of the k nearest nodes. All dropped nodes have higher estimates
-// than the nodes in the pool.
+// checkEstimates replaces the estimates in the candidate list by the distances of the codes. It
+// reports false if the walk may have dropped some of the k nearest nodes. All dropped nodes have
+// higher estimates than the nodes in the candidate list.
 func (s *searcher) checkEstimates(k int) bool {
-	keys := s.pool.keys
+	keys := s.candidates.keys
 	k, half := min(max(k, checkedMin), len(keys)), len(keys)/2
 	// The estimates of dropped nodes may be too high by this margin without any harm.
 	margin := float64(keyDistance(keys[len(keys)-1])) - float64(keyDistance(keys[k-1]))
@@ -101,6 +101,6 @@ func (s *searcher) checkEstimates(k int) bool {
 	case s.ownEstimate >= middle:
 		return false // even a node with the query's own vector might have been dropped
 	}
-	// The pool may look fine and yet consist of nodes about another topic than the query.
+	// The candidate list may look fine and yet consist of nodes about another topic than the query.
 	return s.graph.sketcher.Novelty(&s.query, s.arena.sketches, s.batch) < margin
 }

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // The vectors of these tests have sketchDim components. newWorld trains the codec on the first
@@ -32,7 +32,7 @@ func topic(seed uint64, n int, center []float32, deviation float64, first, end i
 
 // sketchWorld returns a world with sketches. It contains all vectors of the sample, and all but the
 // last 100 of the later ones. It returns these as queries.
-func sketchWorld(t *testing.T, d vectord.Distance, sample, later [][]float32) (w *world, queries [][]float32) {
+func sketchWorld(t *testing.T, d api.Distance, sample, later [][]float32) (w *world, queries [][]float32) {
 	t.Helper()
 	vectors := slices.Concat(sample, later)
 	n := len(vectors) - 100
@@ -81,7 +81,7 @@ func TestSketches(t *testing.T) {
 	}
 	f := func(name string, later [][]float32, trustedMin, trustedMax float64) {
 		t.Helper()
-		for _, d := range []vectord.Distance{vectord.Euclid, vectord.Cosine} { // Cosine changes the vectors
+		for _, d := range []api.Distance{api.Euclid, api.Cosine} { // Cosine changes the vectors
 			sample := usual(1, sketchSample, nil)
 			for i := 0; i < len(sample); i += 13 { // real data have some noisy vectors
 				copy(sample[i][rank:], outside(uint64(100+i), 0.22)[rank:])
@@ -115,7 +115,7 @@ func TestSketches(t *testing.T) {
 // checks that the graph gives the same answers after it was saved and loaded.
 func TestSketchesUnderChanges(t *testing.T) {
 	const n = 600
-	w := newWorld(t, vectord.Euclid, topic(1, sketchSample, nil, 1, 0, 16), 0, Config{EfConstruction: 40})
+	w := newWorld(t, api.Euclid, topic(1, sketchSample, nil, 1, 0, 16), 0, Config{EfConstruction: 40})
 	g := w.graph
 	if g.sketcher == nil {
 		t.Skip("this machine has no kernel for sketches")
@@ -163,7 +163,7 @@ func TestSketchesOnAllLevels(t *testing.T) {
 	oneGoroutine(t)
 	defer func(chosen simd.Level) { simd.Chosen = chosen }(simd.Chosen)
 	const n = 1000
-	w := newWorld(t, vectord.Euclid, topic(1, sketchSample, nil, 1, 0, 16), n, Config{EfConstruction: 40})
+	w := newWorld(t, api.Euclid, topic(1, sketchSample, nil, 1, 0, 16), n, Config{EfConstruction: 40})
 	for i, q := range w.vectors[n : n+30] {
 		var want []index.Neighbor
 		var wantWork Work

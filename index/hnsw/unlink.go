@@ -41,8 +41,8 @@ func (g *Graph) Unlink(ctx context.Context) (freed int, err error) {
 	if err := g.epochs.synchronize(ctx); err != nil {
 		return 0, err
 	}
-	if g.twins.Load() != 0 {
-		if err := g.eachChunk(ctx, len(victims), func(s *searcher, slot uint32) { s.restand(slot, victims) }); err != nil {
+	if g.duplicates.Load() != 0 {
+		if err := g.eachChunk(ctx, len(victims), func(s *searcher, slot uint32) { s.repairDuplicates(slot, victims) }); err != nil {
 			return 0, err
 		}
 	}
@@ -62,7 +62,7 @@ func (g *Graph) Unlink(ctx context.Context) (freed int, err error) {
 		if reached.slots == nil && s.entry != noEntry {
 			reached.spread(s.arena, uint32(s.entry), s.limit)
 		}
-		if s.arena.isLive(slot) && !s.arena.isTwin(slot) && !reached.slots.Contains(slot) {
+		if s.arena.isLive(slot) && !s.arena.isDuplicate(slot) && !reached.slots.Contains(slot) {
 			s.adopt(slot, reached.slots)
 			reached.spread(s.arena, slot, s.limit)
 		}
@@ -183,7 +183,7 @@ func (s *searcher) bypass(slot uint32, victims index.Bitset) {
 	a := s.arena
 	// Skip nodes that are still being inserted. Their inserts began after the victims were deleted,
 	// so these nodes do not link to victims.
-	if atomic.LoadUint32(&a.states[slot])&(linked|twin) != linked || victims.Contains(slot) {
+	if atomic.LoadUint32(&a.states[slot])&(linked|duplicate) != linked || victims.Contains(slot) {
 		return
 	}
 	for l := range s.graph.level(slot) + 1 {
@@ -258,10 +258,10 @@ const (
 	relinkChoice = 2
 )
 
-// bridge adds candidates from s.slots to the links in s.kept. The parameter room is the maximum
-// number of new links. The new links should lead in different directions. So bridge first skips
-// candidates that are nearer to a newly linked node than to the node itself. It adds them only if
-// there are too few other candidates.
+// bridge adds candidates from s.slots to the links in s.kept. It adds at most room links. The new
+// links should lead in different directions. So bridge first skips candidates that are nearer to a
+// newly linked node than to the node itself. It adds them only if there are too few other
+// candidates.
 //
 // It does not compare candidates with the older links, because that would take half as long again
 // and hardly improve the result.
@@ -346,7 +346,7 @@ func (g *Graph) moveEntry(victims index.Bitset) {
 	best, bestRank := uint64(noEntry), -1
 	for slot := range pacedSlots(min(g.high.Load(), a.slots)) {
 		state := atomic.LoadUint32(&a.states[slot])
-		if state&(linked|twin) != linked || victims.Contains(slot) {
+		if state&(linked|duplicate) != linked || victims.Contains(slot) {
 			continue
 		}
 		level := g.level(slot)
@@ -374,12 +374,13 @@ func (g *Graph) free(victims index.Bitset) (int, error) {
 		for ; w != 0; w &= w - 1 {
 			slot := uint32(64*i + bits.TrailingZeros64(w))
 			atomic.AndUint64(&a.dead[i], ^(w & -w))
-			if a.isTwin(slot) {
-				atomic.AndUint64(&a.twins[i], ^(w & -w))
-				g.twins.Add(-1)
+			if a.isDuplicate(slot) {
+				atomic.AndUint64(&a.duplicates[i], ^(w & -w))
+				g.duplicates.Add(-1)
 			}
-			atomic.StoreUint32(&a.behind[slot], 0)
+			atomic.StoreUint32(&a.nextDuplicate[slot], 0)
 			atomic.StoreUint32(&a.states[slot], 0)
+			g.ranges.noteFree(slot)
 			freed++
 		}
 	}

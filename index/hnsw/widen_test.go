@@ -7,17 +7,17 @@ import (
 
 	"github.com/viterin/vek/vek32"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
 
 // TestFarQueries searches vectors on many topics with an ef that is enough for queries about these
-// topics. The nearest nodes of other queries belong to several topics. A walk used to fill its pool
-// with one of them, and missed the others.
+// topics. The nearest nodes of other queries belong to several topics. A walk used to fill its
+// candidate list with one of them, and missed the others.
 func TestFarQueries(t *testing.T) {
 	oneGoroutine(t)
 	const dim, topics, n, queries, k, ef = 48, 40, 8000, 100, 10, 16
-	f := func(d vectord.Distance) {
+	f := func(d api.Distance) {
 		t.Run(d.String(), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(5, 0))
@@ -38,7 +38,7 @@ func TestFarQueries(t *testing.T) {
 							v[j] += x * axis[j]
 						}
 					}
-					vectord.Normalize(v)
+					api.Normalize(v)
 					vectors = append(vectors, v)
 				}
 				return vectors
@@ -68,7 +68,7 @@ func TestFarQueries(t *testing.T) {
 			check("stored topics", about(0, queries), false)
 			check("other topics", about(topics, queries), true)
 			w.reload(t)
-			if d == vectord.Dot {
+			if d == api.Dot {
 				long := about(topics, queries)
 				for _, q := range long {
 					vek32.MulNumber_Inplace(q, 7)
@@ -86,18 +86,18 @@ func TestFarQueries(t *testing.T) {
 			check("deleted topics", deleted[:queries], true)
 		})
 	}
-	f(vectord.Cosine)
-	f(vectord.Dot)
-	f(vectord.Euclid)
-	f(vectord.Manhattan)
+	f(api.Cosine)
+	f(api.Dot)
+	f(api.Euclid)
+	f(api.Manhattan)
 }
 
 // TestOrdinaryQueriesAreNotWidened checks that ordinary queries never take the slow ways, also if
-// the pool is always full, as by Dot, or if twins cut it short.
+// the candidate list is always full, as by Dot, or if duplicates cut it short.
 func TestOrdinaryQueriesAreNotWidened(t *testing.T) {
 	oneGoroutine(t)
 	const n, dim = 2000, 32
-	for _, d := range []vectord.Distance{vectord.Cosine, vectord.Dot, vectord.Euclid, vectord.Manhattan} {
+	for _, d := range []api.Distance{api.Cosine, api.Dot, api.Euclid, api.Manhattan} {
 		vectors := clustered(9, n+50, dim)
 		for i := range 2 * nodesPerCode {
 			copy(vectors[i], vectors[0])

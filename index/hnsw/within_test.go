@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/quant"
 )
@@ -15,7 +15,7 @@ import (
 // before and after a checkpoint.
 func TestWithin(t *testing.T) {
 	const n, k = 1000, 10
-	for _, d := range []vectord.Distance{vectord.Cosine, vectord.Dot, vectord.Euclid, vectord.Manhattan} {
+	for _, d := range []api.Distance{api.Cosine, api.Dot, api.Euclid, api.Manhattan} {
 		w := newWorld(t, d, clustered(23, n+50, 24), n, Config{M: 8, EfConstruction: 40})
 		for slot := uint32(0); slot < n; slot += 7 {
 			w.delete(t, slot)
@@ -63,7 +63,7 @@ func TestWithin(t *testing.T) {
 // BenchmarkWithin scans 44,000 codes of 384 components, of which only few are near enough.
 func BenchmarkWithin(b *testing.B) {
 	const dim, n = 384, 44_000
-	codec, err := quant.ScalarWithin(vectord.Cosine, dim, 0.2)
+	codec, err := quant.ScalarWithin(api.Cosine, dim, 0.2)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func BenchmarkWithin(b *testing.B) {
 		for i := range v {
 			v[i] = float32(r.NormFloat64())
 		}
-		vectord.Normalize(v)
+		api.Normalize(v)
 	}
 	for slot := range uint32(n) {
 		draw()

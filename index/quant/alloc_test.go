@@ -7,11 +7,11 @@ package quant
 import (
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 func TestKernelsDoNotAllocate(t *testing.T) {
-	s := newScalar(vectord.Dot, 100, 1, nil)
+	s := newScalar(api.Dot, 100, 1, nil)
 	var q Query
 	v := make([]float32, 100)
 	rows := make([]byte, 20*s.rowSize)
@@ -24,10 +24,10 @@ func TestKernelsDoNotAllocate(t *testing.T) {
 	}); n != 0 {
 		t.Errorf("%v allocations, want none", n)
 	}
-	checkAllocations(t, newScalar(vectord.Dot, 100, 1, nil))
-	checkAllocations(t, newFloat32(t, vectord.Dot, 100))
-	checkAllocations(t, newBinary(vectord.Dot, make([]float32, 100)))
-	checkAllocations(t, newProduct(vectord.Dot, 100, 16))
+	checkAllocations(t, newScalar(api.Dot, 100, 1, nil))
+	checkAllocations(t, newFloat32(t, api.Dot, 100))
+	checkAllocations(t, newBinary(api.Dot, make([]float32, 100)))
+	checkAllocations(t, newProduct(api.Dot, 100, 16))
 }
 
 func checkAllocations(t *testing.T, c Codec) {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Binary keeps one bit of each component, and estimates the distance that index.DistanceFunc would
@@ -34,7 +34,7 @@ import (
 // operation on float32 is rounded separately. A distance is an int32 that sorts like the estimate
 // (see orderOf). A Binary is immutable and safe for concurrent use.
 type Binary struct {
-	distance vectord.Distance
+	distance api.Distance
 	dim      int
 	center   []float32
 	rotation rotation
@@ -76,10 +76,10 @@ type binaryQuery struct {
 }
 
 // newBinary returns a Binary, with all fields that follow from the distance and the center.
-func newBinary(d vectord.Distance, center []float32) *Binary {
+func newBinary(d api.Distance, center []float32) *Binary {
 	b := &Binary{distance: d, dim: len(center), center: center, rotation: newRotation(len(center))}
 	b.rowSize = alignRow(b.rotation.size/8 + binaryFloats)
-	if d != vectord.Euclid {
+	if d != api.Euclid {
 		b.square = toFloat32(b.centerSquare())
 	}
 	b.cosines = make([]float32, b.rotation.size+1)
@@ -120,9 +120,9 @@ func halfCosine(i, n int) float32 {
 // are very long, TrainBinary uses only some of them, evenly spread over the sample. The same sample
 // always gives the same Binary. Vectors for Cosine must be normalised. TrainBinary returns an error
 // of kind KindInvalid if d, dim or the sample is unusable.
-func TrainBinary(d vectord.Distance, dim int, sample [][]float32) (*Binary, error) {
+func TrainBinary(d api.Distance, dim int, sample [][]float32) (*Binary, error) {
 	if err := checkBinary(d, dim); err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "binary quantizer: %v", err)
+		return nil, api.Errorf(api.KindInvalid, "binary quantizer: %v", err)
 	}
 	sample, err := checkSample(dim, sample)
 	if err != nil {
@@ -132,8 +132,8 @@ func TrainBinary(d vectord.Distance, dim int, sample [][]float32) (*Binary, erro
 }
 
 // checkBinary returns an error if Binary does not support the distance d or the dimension dim.
-func checkBinary(d vectord.Distance, dim int) error {
-	if d == vectord.Manhattan {
+func checkBinary(d api.Distance, dim int) error {
+	if d == api.Manhattan {
 		return fmt.Errorf("distance %s has no binary codes", d)
 	}
 	return checkShape(d, dim)
@@ -149,11 +149,55 @@ func (*Binary) Depth(k int) int { return max(10*k, 100) }
 // Doubt returns math.MaxInt32, because the errors of the estimates depend on the vector.
 func (*Binary) Doubt(*Query, int32) int32 { return math.MaxInt32 }
 
+// The standard deviation of an estimated product of two residuals has two parts. Both are divided
+// by the root of the dimension.
+const (
+	// signsError times the area between the residuals comes from keeping only the signs of the row.
+	// It is the root of π/2 - 1 (theorem 3.2 of the paper).
+	signsError = 0.756
+	// planesError times the lengths of the residuals comes from rounding the query to planeBits.
+	planesError = 0.18
+	// If two residuals nearly agree, rounding the query also makes their product too small, by up to
+	// planesBias of it. That ends where the squared length between them is 1/planesBiasEnd of theirs.
+	planesBias, planesBiasEnd = 0.012, 8
+	// marginDeviations is the number of standard deviations that Margin allows for.
+	marginDeviations = 2.5
+)
+
+// Margin returns by how much the estimate may be too large for a vector that is within the given
+// distance from v. Both are values of index.DistanceFunc. A vector at exactly that distance exceeds
+// the margin once in 160 times, and nearer vectors far less often. For Dot, the margin is infinite,
+// because a distance says nothing about the length of the vector.
+func (b *Binary) Margin(v []float32, distance float32) float32 {
+	// apart is the squared length between the two vectors, and scale converts an error of their
+	// product to one of their distance.
+	var apart, scale float64
+	switch b.distance {
+	case api.Cosine:
+		apart, scale = 2*(1+float64(distance)), 1
+	case api.Euclid:
+		apart, scale = float64(distance), 2
+	default:
+		return float32(math.Inf(1))
+	}
+	query := 0.0 // the squared length of its residual
+	for i, x := range v {
+		d := float64(x) - float64(b.center[i])
+		query += d * d
+	}
+	// The area is at most the length of the query's residual times the length between the vectors.
+	// The squared length of the other residual is hardly ever more than the sum of their squares.
+	apart = max(apart, 0)
+	variance := query * (signsError*signsError*apart + planesError*planesError*(query+apart)) / float64(b.rotation.size)
+	bias := planesBias * max(query-planesBiasEnd*apart, 0)
+	return float32(scale * (bias + marginDeviations*math.Sqrt(variance)))
+}
+
 // Dim returns the length of the vectors.
 func (b *Binary) Dim() int { return b.dim }
 
 // Distance returns the distance by which the vectors are compared.
-func (b *Binary) Distance() vectord.Distance { return b.distance }
+func (b *Binary) Distance() api.Distance { return b.distance }
 
 // RowSize returns the size of a row in bytes, a multiple of 64.
 func (b *Binary) RowSize() int { return b.rowSize }
@@ -228,7 +272,7 @@ func (b *Binary) EncodeRow(row []byte, v []float32) {
 	end := row[b.rowSize-binaryFloats:]
 	putFloat(end, toFloat32(norm))
 	putFloat(end[binaryNorm-binaryFactor:], toFloat32(factor))
-	if b.distance != vectord.Euclid {
+	if b.distance != api.Euclid {
 		putFloat(end[binaryNorm-binaryShift:], toFloat32(product))
 	}
 }
@@ -245,7 +289,7 @@ func (b *Binary) EncodeQuery(q *Query, v []float32) {
 	norm, product := b.residual(q, v)
 	step, inverse := stepOf(maxAbs(q.vector), planeLimit)
 	q.binary = binaryQuery{step: step, norm: toFloat32(norm), spare: q.binary.spare}
-	if b.distance != vectord.Euclid {
+	if b.distance != api.Euclid {
 		// For a stored vector x and the center c, q.x = (q-c).(x-c) + c.(x-c) + q.c. The last term
 		// is (q-c).c + c.c.
 		q.binary.shift = toFloat32(product + b.centerSquare())
@@ -334,7 +378,7 @@ func (b *Binary) measure(dst []int32, q *Query, rows []byte, slots []uint32) {
 			product = float32(float32(signed)*q.binary.step) * b.float(row, binaryFactor)
 		}
 		product = float32(product)
-		if b.distance == vectord.Euclid {
+		if b.distance == api.Euclid {
 			other := b.float(row, binaryNorm)
 			dst[i] = orderOf(square + float32(other*other) - 2*product)
 		} else {

@@ -13,14 +13,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
 
 // binaryDistances are the distances that support binary codes.
-var binaryDistances = []vectord.Distance{vectord.Cosine, vectord.Dot, vectord.Euclid}
+var binaryDistances = []api.Distance{api.Cosine, api.Dot, api.Euclid}
 
-func trainBinary(tb testing.TB, d vectord.Distance, sample [][]float32) *Binary {
+func trainBinary(tb testing.TB, d api.Distance, sample [][]float32) *Binary {
 	tb.Helper()
 	b, err := TrainBinary(d, len(sample[0]), sample)
 	if err != nil {
@@ -30,9 +30,9 @@ func trainBinary(tb testing.TB, d vectord.Distance, sample [][]float32) *Binary 
 }
 
 func TestBinaryRefusesManhattan(t *testing.T) {
-	_, err := TrainBinary(vectord.Manhattan, 2, [][]float32{{1, 2}})
-	var e *vectord.Error
-	if !errors.As(err, &e) || e.Kind != vectord.KindInvalid || !strings.Contains(err.Error(), "Manhattan") {
+	_, err := TrainBinary(api.Manhattan, 2, [][]float32{{1, 2}})
+	var e *api.Error
+	if !errors.As(err, &e) || e.Kind != api.KindInvalid || !strings.Contains(err.Error(), "Manhattan") {
 		t.Errorf("got error %v, want one of KindInvalid that names Manhattan", err)
 	}
 }
@@ -105,6 +105,58 @@ func TestHadamardLevelsAgree(t *testing.T) {
 	}
 }
 
+// TestBinaryMargin checks that few estimates exceed the margin, and that half of it would not do.
+func TestBinaryMargin(t *testing.T) {
+	f := func(d api.Distance, dim int, offset, noise float32) {
+		t.Helper()
+		r := rand.New(rand.NewPCG(17, 0))
+		near := func(center []float32, noise float32) []float32 {
+			v := gaussian(r, dim)
+			for i := range v {
+				v[i] = center[i] + noise*v[i]
+			}
+			return v
+		}
+		center := near(make([]float32, dim), offset)
+		var queries, vectors [][]float32
+		for range 1000 {
+			q := near(center, 1)
+			v := near(q, noise)
+			if d == api.Cosine {
+				api.Normalize(q)
+				api.Normalize(v)
+			}
+			queries, vectors = append(queries, q), append(vectors, v)
+		}
+		b := trainBinary(t, d, vectors)
+		row, estimate, beyond, beyondHalf := make([]byte, b.RowSize()), []int32{0}, 0, 0
+		var q Query
+		for i, v := range vectors {
+			b.EncodeRow(row, v)
+			b.EncodeQuery(&q, queries[i])
+			b.Scan(estimate, &q, row)
+			exact := index.DistanceFunc(d)(queries[i], v)
+			excess := (b.Float(&q, estimate[0]) - exact) / b.Margin(queries[i], exact)
+			if excess > 1 {
+				beyond++
+			}
+			if excess > 0.5 {
+				beyondHalf++
+			}
+		}
+		if beyond > 15 || beyondHalf < 30 {
+			t.Errorf("%s, %d components, offset %v, noise %v: of 1000 estimates, %d exceed the margin and %d half of it",
+				d, dim, offset, noise, beyond, beyondHalf)
+		}
+	}
+	for _, d := range []api.Distance{api.Cosine, api.Euclid} {
+		f(d, 768, 0, 0.8)
+		f(d, 768, 3, 0.5)
+		f(d, 384, 0, 0.01)
+		f(d, 100, 1, 1)
+	}
+}
+
 // TestBinaryEstimates compares estimates with exact distances. As in the paper, the errors must
 // have no bias, and be no larger than one bit per dimension allows.
 func TestBinaryEstimates(t *testing.T) {
@@ -117,8 +169,8 @@ func TestBinaryEstimates(t *testing.T) {
 			for j := range vectors[i] {
 				vectors[i][j] = vectors[i][j]/8 + 0.5 // adds a center that the codec has to subtract
 			}
-			if d == vectord.Cosine {
-				vectord.Normalize(vectors[i])
+			if d == api.Cosine {
+				api.Normalize(vectors[i])
 			}
 		}
 		b := trainBinary(t, d, vectors)
@@ -137,7 +189,7 @@ func TestBinaryEstimates(t *testing.T) {
 				// The error is relative to the product of the residuals, which have about this
 				// length.
 				unit := math.Pow(float64(q.binary.norm), 2)
-				if d == vectord.Euclid {
+				if d == api.Euclid {
 					unit *= 2
 				}
 				for j, v := range vectors {
@@ -299,7 +351,7 @@ func FuzzPlaneKernels(f *testing.F) {
 }
 
 func TestDecodeBinaryRefuses(t *testing.T) {
-	good := trainBinary(t, vectord.Euclid, [][]float32{{1, 2}, {3, 5}}).AppendBinary(nil)
+	good := trainBinary(t, api.Euclid, [][]float32{{1, 2}, {3, 5}}).AppendBinary(nil)
 	f := func(change func(b []byte) []byte, want string) {
 		t.Helper()
 		_, err := DecodeBinary(change(bytes.Clone(good)))
@@ -315,7 +367,7 @@ func TestDecodeBinaryRefuses(t *testing.T) {
 	f(func(b []byte) []byte { return append(b, 0) }, "center of 9 bytes, not 8")
 	f(set(0, 2), "version 2")
 	f(set(1, 0), "distance 0")
-	f(set(1, byte(vectord.Manhattan)), "Manhattan")
+	f(set(1, byte(api.Manhattan)), "Manhattan")
 	f(set(2, 0, 0, 0, 0), "dimension 0")
 	f(set(2, 1, 0, 1, 0), "dimension 65537")
 	f(set(10, 0, 0, 0x80, 0x7f), "component 1 of the center is +Inf")
@@ -325,7 +377,7 @@ func BenchmarkBinaryDistances(b *testing.B) {
 	for _, l := range levels(b) {
 		for _, dim := range []int{384, 768, 1024, 1536} {
 			b.Run(fmt.Sprintf("%s/%d", l, dim), func(b *testing.B) {
-				c := newBinary(vectord.Cosine, make([]float32, dim))
+				c := newBinary(api.Cosine, make([]float32, dim))
 				rows := aligned(nil, 64*c.RowSize())
 				slots := make([]uint32, 16)
 				for i := range slots {
@@ -345,7 +397,7 @@ func BenchmarkBinaryDistances(b *testing.B) {
 
 func BenchmarkBinaryEncode(b *testing.B) {
 	for _, dim := range []int{768, 1024} {
-		c := newBinary(vectord.Cosine, make([]float32, dim))
+		c := newBinary(api.Cosine, make([]float32, dim))
 		v := gaussian(rand.New(rand.NewPCG(1, 2)), dim)
 		b.Run(fmt.Sprintf("row/%d", dim), func(b *testing.B) {
 			row := make([]byte, c.RowSize())

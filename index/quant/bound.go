@@ -3,7 +3,7 @@ package quant
 import (
 	"math"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Bounded is a Codec whose distances have a proven error bound. So a search can prove from the rows
@@ -93,7 +93,7 @@ func (s *Scalar) Loss(row []byte, v []float32) float32 {
 			at -= float64(s.center[i])
 		}
 		off := at - float64(s.scale)*float64(int(row[i])-codeBias)
-		if s.distance == vectord.Manhattan {
+		if s.distance == api.Manhattan {
 			sum += math.Abs(off)
 			size += math.Abs(at)
 			continue
@@ -101,7 +101,7 @@ func (s *Scalar) Loss(row []byte, v []float32) float32 {
 		sum += off * off
 		size += at * at
 	}
-	if s.distance != vectord.Manhattan {
+	if s.distance != api.Manhattan {
 		sum, size = math.Sqrt(sum), math.Sqrt(size)
 	}
 	return roundUp(sum + slack*size)
@@ -122,16 +122,16 @@ func (s *Scalar) Reach(q *Query, v []float32, distance float32) Reach {
 	exact, step := float64(distance), float64(s.scale)
 	sums := sumError(s.dim)
 	switch s.distance {
-	case vectord.Euclid:
+	case api.Euclid:
 		far := math.Sqrt((exact + underflow*float64(s.dim)) / (1 - sums))
 		return Reach{base: (far + off) * (1 + slack) / step, perLoss: (1 + slack) / step, squared: true}
-	case vectord.Manhattan:
+	case api.Manhattan:
 		return Reach{base: (exact/(1-sums) + off) * (1 + slack) / step, perLoss: (1 + slack) / step}
 	}
 	// Let y be the point of a row, x its vector, and c the point of the query's codes. Then -v.x =
 	// -c.y - (v-c).y - v.(x-y). The float32 sum for -v.x has an error of at most sums*|v|*|x|.
 	most := unitLength // limit of |x|; |y| differs from |x| by at most the loss
-	if s.distance == vectord.Dot {
+	if s.distance == api.Dot {
 		most = step * float64(s.limit) * math.Sqrt(float64(s.dim)) // limit of |y|
 	}
 	margin := (off+sums*length)*most + underflow*float64(s.dim)
@@ -144,11 +144,11 @@ func (s *Scalar) Reach(q *Query, v []float32, distance float32) Reach {
 // queryLoss returns the distance between v and the point that its codes represent, measured like
 // Loss, and the length of v.
 func (s *Scalar) queryLoss(q *Query, v []float32) (off, length float64) {
-	if s.distance == vectord.Manhattan { // a query for Manhattan is a row
+	if s.distance == api.Manhattan { // a query for Manhattan is a row
 		return float64(s.Loss(q.codes, v)), 0
 	}
 	step := float64(s.scale)
-	if s.distance != vectord.Euclid {
+	if s.distance != api.Euclid {
 		step = q.unit / step
 	}
 	for i, x := range v {
@@ -169,7 +169,7 @@ func (s *Scalar) queryLoss(q *Query, v []float32) (off, length float64) {
 // orders. For Euclid and Manhattan the loss is 0, because there the distance itself limits the
 // terms and with them the error.
 func (f *Float32) Loss(_ []byte, v []float32) float32 {
-	if f.distance == vectord.Euclid || f.distance == vectord.Manhattan {
+	if f.distance == api.Euclid || f.distance == api.Manhattan {
 		return 0
 	}
 	var sum float64
@@ -183,7 +183,7 @@ func (f *Float32) Loss(_ []byte, v []float32) float32 {
 func (f *Float32) Reach(_ *Query, v []float32, distance float32) Reach {
 	sums := sumError(f.rowSize / float32Bytes)
 	tiny := underflow * float64(len(v))
-	if f.distance == vectord.Euclid || f.distance == vectord.Manhattan {
+	if f.distance == api.Euclid || f.distance == api.Manhattan {
 		return Reach{base: (float64(distance)+tiny)*(1+sums)/(1-sums) + tiny, floats: true}
 	}
 	var sum float64

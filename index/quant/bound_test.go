@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
 
@@ -23,8 +23,8 @@ func TestReachHolds(t *testing.T) {
 			for i := range v {
 				v[i] = size*float32(rng.NormFloat64()*rng.ExpFloat64()) + shift
 			}
-			if d == vectord.Cosine {
-				vectord.Normalize(v)
+			if d == api.Cosine {
+				api.Normalize(v)
 			}
 			return v
 		}

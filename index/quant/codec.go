@@ -3,7 +3,7 @@ package quant
 import (
 	"fmt"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // A Codec encodes vectors of length Dim as rows of RowSize bytes, and computes distances between
@@ -17,7 +17,7 @@ type Codec interface {
 	// Dim returns the length of the vectors.
 	Dim() int
 	// Distance returns the distance by which the vectors are compared.
-	Distance() vectord.Distance
+	Distance() api.Distance
 	// RowSize returns the size of a row in bytes, a multiple of 64.
 	RowSize() int
 
@@ -64,15 +64,13 @@ type Codec interface {
 }
 
 // The binary form of every codec begins with one byte, which identifies the codec and the version
-// of its format.
+// of its format. Never use 1 or 4: files from before the first release have them.
 const (
-	scalarVersion  = 6 // version 1 had no quantile and is not supported any more
-	float32Version = 2
-	binaryVersion  = 3
-	productVersion = 5
-
-	scalarVersionEarlier  = 4 // has no tolerance
-	scalarVersionSketches = 7 // has a Sketcher
+	float32Version        = 2
+	binaryVersion         = 3
+	productVersion        = 5
+	scalarVersion         = 6
+	scalarVersionSketches = 7 // a Scalar with a Sketcher
 )
 
 // Decode reads a codec from the binary form that AppendBinary has written. b must contain nothing
@@ -82,8 +80,6 @@ func Decode(b []byte) (Codec, error) {
 		return nil, fmt.Errorf("decode quantizer: empty")
 	}
 	switch b[0] {
-	case scalarVersionEarlier:
-		return decodeEarlierScalar(b)
 	case scalarVersion, scalarVersionSketches:
 		return DecodeScalar(b)
 	case float32Version:

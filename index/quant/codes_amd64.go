@@ -5,7 +5,7 @@ package quant
 import (
 	"unsafe"
 
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // codesAt does the same as codesPortable, with the kernel of level l. Builds with the race detector

@@ -2,7 +2,7 @@
 
 package quant
 
-import "github.com/vectord/vectord/index/simd"
+import "github.com/vectord/vectord/internal/simd"
 
 // codesAt is documented in codes_amd64.go.
 func (s *Scalar) codesAt(_ simd.Level, row []byte, v []float32, inverse float32) {

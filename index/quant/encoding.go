@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // The binary forms of the codecs. All numbers are little-endian; [n] means n values.
@@ -29,7 +29,7 @@ const (
 	productHeader = shapeBytes + 1
 )
 
-func appendShape(dst []byte, version byte, d vectord.Distance, dim int) []byte {
+func appendShape(dst []byte, version byte, d api.Distance, dim int) []byte {
 	dst = append(dst, version, byte(d))
 	return binary.LittleEndian.AppendUint32(dst, uint32(dim))
 }
@@ -42,17 +42,17 @@ func appendFloats(dst []byte, v []float32) []byte {
 }
 
 // decodeShape reads and checks the beginning of a form, which must have at least size bytes.
-func decodeShape(b []byte, version byte, size int) (vectord.Distance, int, error) {
+func decodeShape(b []byte, version byte, size int) (api.Distance, int, error) {
 	if len(b) < size {
 		return 0, 0, fmt.Errorf("decode quantizer: %d bytes are too few", len(b))
 	}
 	if b[0] != version {
 		return 0, 0, fmt.Errorf("decode quantizer: version %d is unknown", b[0])
 	}
-	d := vectord.Distance(b[1])
+	d := api.Distance(b[1])
 	dim := binary.LittleEndian.Uint32(b[2:])
-	if dim > vectord.MaxDimension {
-		return 0, 0, fmt.Errorf("decode quantizer: dimension %d is not from 1 to %d", dim, vectord.MaxDimension)
+	if dim > api.MaxDimension {
+		return 0, 0, fmt.Errorf("decode quantizer: dimension %d is not from 1 to %d", dim, api.MaxDimension)
 	}
 	if err := checkShape(d, int(dim)); err != nil {
 		return 0, 0, fmt.Errorf("decode quantizer: %w", err)
@@ -61,7 +61,7 @@ func decodeShape(b []byte, version byte, size int) (vectord.Distance, int, error
 }
 
 // FormBytesMax is the maximum size of the binary form of any codec.
-const FormBytesMax = productHeader + vectord.MaxDimension*productDimBytes
+const FormBytesMax = productHeader + api.MaxDimension*productDimBytes
 
 // productDimBytes is how many bytes the form of a Product has for each dimension.
 const productDimBytes = float32Bytes * (2 + productCentroids)
@@ -139,17 +139,6 @@ func DecodeScalar(b []byte) (*Scalar, error) {
 		}
 	}
 	return s, nil
-}
-
-// decodeEarlierScalar reads the earlier form, which has no tolerance. For such a Scalar, Fits
-// accepts all vectors, as it did in the version that wrote the form.
-func decodeEarlierScalar(b []byte) (*Scalar, error) {
-	const end = scalarHeader - float32Bytes
-	if len(b) < end {
-		return nil, fmt.Errorf("decode quantizer: %d bytes are too few", len(b))
-	}
-	now := appendFloats(append([]byte{scalarVersion}, b[1:end]...), []float32{math.MaxFloat32})
-	return DecodeScalar(append(now, b[end:]...))
 }
 
 // AppendBinary appends the binary form of the Float32 to dst.
@@ -248,12 +237,12 @@ func DecodeProduct(b []byte) (*Product, error) {
 }
 
 // checkShape returns an error if d is not a known distance or dim is out of range.
-func checkShape(d vectord.Distance, dim int) error {
+func checkShape(d api.Distance, dim int) error {
 	if !d.Valid() {
 		return fmt.Errorf("distance %d is unknown", uint8(d))
 	}
-	if dim < 1 || dim > vectord.MaxDimension {
-		return fmt.Errorf("dimension %d is not from 1 to %d", dim, vectord.MaxDimension)
+	if dim < 1 || dim > api.MaxDimension {
+		return fmt.Errorf("dimension %d is not from 1 to %d", dim, api.MaxDimension)
 	}
 	return nil
 }

@@ -3,13 +3,13 @@ package quant_test
 import (
 	"fmt"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index/quant"
 )
 
 func Example() {
 	vectors := [][]float32{{0, 0}, {3, 4}, {6, 8}}
-	s, err := quant.Train(vectord.Euclid, 2, vectors)
+	s, err := quant.Train(api.Euclid, 2, vectors)
 	if err != nil {
 		fmt.Println(err)
 		return

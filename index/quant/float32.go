@@ -6,7 +6,7 @@ import (
 	"math"
 	"unsafe"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
 
@@ -18,7 +18,7 @@ import (
 // sums depend on the processor's instruction set. So, unlike with a Scalar, a graph may differ
 // between machines.
 type Float32 struct {
-	distance vectord.Distance
+	distance api.Distance
 	dim      int
 	rowSize  int
 }
@@ -27,16 +27,16 @@ const float32Bytes = 4
 
 // NewFloat32 returns a Float32 for vectors of length dim compared by d. Vectors for Cosine must be
 // normalised. It returns an error of kind KindInvalid if d or dim is unusable.
-func NewFloat32(d vectord.Distance, dim int) (*Float32, error) {
+func NewFloat32(d api.Distance, dim int) (*Float32, error) {
 	if err := checkShape(d, dim); err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "float32 rows: %v", err)
+		return nil, api.Errorf(api.KindInvalid, "float32 rows: %v", err)
 	}
 	return &Float32{d, dim, alignRow(float32Bytes * dim)}, nil
 }
 
 // Float32AsSmall reports whether the rows of a Float32 are no larger than those of a Scalar. This
 // can happen with short vectors, because row sizes are rounded up.
-func Float32AsSmall(d vectord.Distance, dim int) bool {
+func Float32AsSmall(d api.Distance, dim int) bool {
 	return alignRow(float32Bytes*dim) <= newScalar(d, dim, 1, nil).rowSize
 }
 
@@ -53,7 +53,7 @@ func (*Float32) Doubt(*Query, int32) int32 { return 0 }
 func (f *Float32) Dim() int { return f.dim }
 
 // Distance returns the distance by which the vectors are compared.
-func (f *Float32) Distance() vectord.Distance { return f.distance }
+func (f *Float32) Distance() api.Distance { return f.distance }
 
 // RowSize returns the size of a row in bytes, a multiple of 64.
 func (f *Float32) RowSize() int { return f.rowSize }

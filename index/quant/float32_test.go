@@ -8,11 +8,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
 
-func newFloat32(tb testing.TB, d vectord.Distance, dim int) *Float32 {
+func newFloat32(tb testing.TB, d api.Distance, dim int) *Float32 {
 	tb.Helper()
 	f, err := NewFloat32(d, dim)
 	if err != nil {
@@ -115,7 +115,7 @@ func checkSymmetric(t *testing.T, c Codec, rows []byte) {
 }
 
 func TestDecodeFloat32Refuses(t *testing.T) {
-	good := newFloat32(t, vectord.Dot, 2).AppendBinary(nil)
+	good := newFloat32(t, api.Dot, 2).AppendBinary(nil)
 	f := func(change func(b []byte) []byte, want string) {
 		t.Helper()
 		_, err := DecodeFloat32(change(bytes.Clone(good)))
@@ -140,27 +140,19 @@ func FuzzDecode(f *testing.F) {
 			f.Fatal(err)
 		}
 		f.Add(s.AppendBinary(nil))
-		for _, compression := range vectord.Compressions() {
+		for _, compression := range api.Compressions() {
 			f.Add(trainProduct(f, d, [][]float32{{1, 2}, {3, 5}}, compression).AppendBinary(nil))
 		}
-		if d != vectord.Manhattan {
+		if d != api.Manhattan {
 			f.Add(trainBinary(f, d, [][]float32{{1, 2}, {3, 5}}).AppendBinary(nil))
 		}
 	}
-	f.Add([]byte{4, 1, 2, 0, 0, 0, 0, 0, 0x80, 0x3f, 0, 0, 0x80, 0x3f}) // a Scalar in an earlier format
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := Decode(b)
 		if err != nil {
 			return
 		}
-		again := c.AppendBinary(nil)
-		if again[0] != b[0] { // b has an earlier format
-			if c, err = Decode(again); err != nil {
-				t.Fatal(err)
-			}
-			b, again = again, c.AppendBinary(nil)
-		}
-		if !bytes.Equal(again, b) {
+		if again := c.AppendBinary(nil); !bytes.Equal(again, b) {
 			t.Fatalf("decoded % x, encoded % x", b, again)
 		}
 		v := make([]float32, c.Dim())
@@ -184,7 +176,7 @@ func FuzzDecode(f *testing.F) {
 func BenchmarkFloat32Distances(b *testing.B) {
 	for _, dim := range []int{100, 768} {
 		b.Run(fmt.Sprint(dim), func(b *testing.B) {
-			f := newFloat32(b, vectord.Dot, dim)
+			f := newFloat32(b, api.Dot, dim)
 			rows := aligned(nil, 64*f.RowSize())
 			slots := make([]uint32, 16)
 			for i := range slots {

@@ -3,8 +3,8 @@ package quant
 import (
 	"encoding/binary"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 //go:generate go run -C ../asm ./quant -pkg quant -out ../quant/kernel_amd64.s -stubs ../quant/kernel_stubs_amd64.go
@@ -29,10 +29,10 @@ func (s *Scalar) comparePortable(dst []int32, q *Query, rows []byte, slots []uin
 	for i, slot := range slots {
 		row := rows[int(slot)*s.rowSize:][:s.rowSize]
 		switch s.distance {
-		case vectord.Euclid:
+		case api.Euclid:
 			norm := int32(binary.LittleEndian.Uint32(row[len(row)-normBytes:]))
 			dst[i] = q.add + norm - 2*dotPortable(row, q.codes)
-		case vectord.Manhattan:
+		case api.Manhattan:
 			dst[i] = manhattanPortable(row, q.codes)
 		default:
 			dst[i] = q.add - dotPortable(row, q.codes)

@@ -1,8 +1,8 @@
 package quant
 
 import (
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // compareAt does the same as compare, with the kernels of level l. It calls them by name: if it
@@ -16,7 +16,7 @@ func (s *Scalar) compareAt(l simd.Level, dst []int32, q *Query, rows []byte, slo
 	d, n, c, r, size, p := &dst[0], len(dst), &q.codes[0], &rows[0], s.rowSize, &slots[0]
 	add := s.addAt(l, q)
 	switch s.distance {
-	case vectord.Euclid:
+	case api.Euclid:
 		switch l {
 		case simd.VNNI:
 			euclidVNNI(d, n, c, r, size, p, add)
@@ -25,7 +25,7 @@ func (s *Scalar) compareAt(l simd.Level, dst []int32, q *Query, rows []byte, slo
 		default:
 			euclidAVX2(d, n, c, r, size, p, add)
 		}
-	case vectord.Manhattan:
+	case api.Manhattan:
 		if l.Wide() {
 			manhattanAVX512(d, n, c, r, size, p)
 		} else {

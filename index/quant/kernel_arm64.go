@@ -1,8 +1,8 @@
 package quant
 
 import (
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // compareAt does the same as compare, with the kernels of level l. It calls them by name: if it
@@ -15,9 +15,9 @@ func (s *Scalar) compareAt(l simd.Level, dst []int32, q *Query, rows []byte, slo
 	reportAccesses(dst, q.codes, rows, s.rowSize, slots)
 	d, n, c, r, size, p := &dst[0], len(dst), &q.codes[0], &rows[0], s.rowSize, &slots[0]
 	switch s.distance {
-	case vectord.Euclid:
+	case api.Euclid:
 		euclidNEON(d, n, c, r, size, p, q.add)
-	case vectord.Manhattan:
+	case api.Manhattan:
 		manhattanNEON(d, n, c, r, size, p)
 	default:
 		dotNEON(d, n, c, r, size, p, q.add)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"unsafe"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 const page = 1 << 16 // a multiple of every machine's page size
@@ -54,7 +54,7 @@ func TestKernelsStayInside(t *testing.T) {
 	}
 	available := levels(t)
 	for _, d := range distances {
-		for _, compression := range vectord.Compressions() {
+		for _, compression := range api.Compressions() {
 			p := newProduct(d, 24, compression)
 			atEnd := func(floats []float32) []float32 {
 				m := guarded(4 * len(floats))

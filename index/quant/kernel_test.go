@@ -6,11 +6,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
-var distances = []vectord.Distance{vectord.Cosine, vectord.Dot, vectord.Euclid, vectord.Manhattan}
+var distances = []api.Distance{api.Cosine, api.Dot, api.Euclid, api.Manhattan}
 
 // levels returns the levels that this machine supports, and logs the missing ones.
 func levels(tb testing.TB) []simd.Level {
@@ -24,7 +24,7 @@ func levels(tb testing.TB) []simd.Level {
 }
 
 // scalarOfSize returns a Scalar whose rows have the given size, a multiple of 64.
-func scalarOfSize(d vectord.Distance, size int) *Scalar {
+func scalarOfSize(d api.Distance, size int) *Scalar {
 	return &Scalar{distance: d, dim: size, rowSize: size}
 }
 
@@ -64,18 +64,18 @@ func checkLevels(t *testing.T, levels []simd.Level, s *Scalar, q *Query, rows []
 	}
 }
 
-func exactDistance(d vectord.Distance, q *Query, row []byte) int64 {
+func exactDistance(d api.Distance, q *Query, row []byte) int64 {
 	var dot, l1 int64
 	for i, u := range row {
 		dot += int64(u) * int64(int8(q.codes[i]))
 		l1 += max(int64(u)-int64(q.codes[i]), int64(q.codes[i])-int64(u))
 	}
 	switch d {
-	case vectord.Euclid:
+	case api.Euclid:
 		end := row[len(row)-4:]
 		norm := int32(uint32(end[0]) | uint32(end[1])<<8 | uint32(end[2])<<16 | uint32(end[3])<<24)
 		return int64(q.add) + int64(norm) - 2*dot
-	case vectord.Manhattan:
+	case api.Manhattan:
 		return l1
 	}
 	return int64(q.add) - dot
@@ -180,11 +180,11 @@ func BenchmarkDistances(b *testing.B) {
 // distance as ns/op.
 func BenchmarkGather(b *testing.B) {
 	for _, dim := range []int{100, 384, 768} {
-		b.Run(fmt.Sprint(dim), func(b *testing.B) { benchmarkCompare(b, simd.Chosen, vectord.Dot, dim, 256<<20/dim) })
+		b.Run(fmt.Sprint(dim), func(b *testing.B) { benchmarkCompare(b, simd.Chosen, api.Dot, dim, 256<<20/dim) })
 	}
 }
 
-func benchmarkCompare(b *testing.B, l simd.Level, d vectord.Distance, dim, count int) {
+func benchmarkCompare(b *testing.B, l simd.Level, d api.Distance, dim, count int) {
 	const hop = 16
 	s := newScalar(d, dim, 1, nil)
 	r := rand.New(rand.NewPCG(1, 2))
@@ -210,7 +210,7 @@ func benchmarkCompare(b *testing.B, l simd.Level, d vectord.Distance, dim, count
 func BenchmarkScan(b *testing.B) {
 	for _, dim := range []int{100, 384, 768} {
 		b.Run(fmt.Sprint(dim), func(b *testing.B) {
-			s := newScalar(vectord.Dot, dim, 1, nil)
+			s := newScalar(api.Dot, dim, 1, nil)
 			rows := make([]byte, 1<<20)
 			dst := make([]int32, len(rows)/s.rowSize)
 			var q Query
@@ -226,7 +226,7 @@ func BenchmarkScan(b *testing.B) {
 func BenchmarkEncodeRow(b *testing.B) {
 	for _, dim := range []int{100, 384, 768} {
 		b.Run(fmt.Sprint(dim), func(b *testing.B) {
-			s := newScalar(vectord.Dot, dim, 1.0/128, nil)
+			s := newScalar(api.Dot, dim, 1.0/128, nil)
 			r := rand.New(rand.NewPCG(1, 2))
 			v := make([]float32, dim)
 			for i := range v {

@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // panels hold the axes of a Sketcher, arranged for multiplying a query by all of them. With

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math/bits"
 
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 //go:generate go run -C ../asm ./planes -pkg quant -out ../quant/planes_amd64.s -stubs ../quant/planes_stubs_amd64.go

@@ -3,7 +3,7 @@ package quant
 import (
 	"golang.org/x/sys/cpu"
 
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // hasPopcount tells whether the processor can count bits in 512-bit registers. Not every processor

@@ -2,7 +2,7 @@
 
 package quant
 
-import "github.com/vectord/vectord/index/simd"
+import "github.com/vectord/vectord/internal/simd"
 
 // compareAt does the same as compare. This build only has the kernel in Go.
 func (b *Binary) compareAt(_ simd.Level, dst []int32, q *Query, rows []byte, slots []uint32) {

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Product cuts vectors into short pieces. For each piece of 1, 2, 4, 8 or 16 components it stores
@@ -26,7 +26,7 @@ import (
 // the same on all machines, bit for bit. A distance is an int32 that sorts like the float32 (see
 // orderOf). A Product is immutable and safe for concurrent use.
 type Product struct {
-	distance    vectord.Distance
+	distance    api.Distance
 	dim         int
 	compression int
 	width       int // components of a piece, including padding
@@ -58,7 +58,7 @@ const (
 )
 
 // newProduct returns a Product without centroids.
-func newProduct(d vectord.Distance, dim, compression int) *Product {
+func newProduct(d api.Distance, dim, compression int) *Product {
 	p := &Product{distance: d, dim: dim, compression: compression, width: compression / float32Bytes}
 	pieces := (dim + p.width - 1) / p.width
 	p.starts = make([]int, pieces+1)
@@ -91,15 +91,15 @@ func transpose(columns, centroids []float32, width int) {
 }
 
 // checkProduct returns an error if Product does not support d, dim or compression.
-func checkProduct(d vectord.Distance, dim, compression int) error {
-	if !slices.Contains(vectord.Compressions(), compression) {
-		return fmt.Errorf("compression %d is not one of %v", compression, vectord.Compressions())
+func checkProduct(d api.Distance, dim, compression int) error {
+	if !slices.Contains(api.Compressions(), compression) {
+		return fmt.Errorf("compression %d is not one of %v", compression, api.Compressions())
 	}
 	return checkShape(d, dim)
 }
 
 // Name returns "product".
-func (p *Product) Name() string { return vectord.CodecProduct }
+func (p *Product) Name() string { return api.CodecProduct }
 
 // Compression returns how many times smaller than the vectors the codes are: 4, 8, 16, 32 or 64.
 func (p *Product) Compression() int { return p.compression }
@@ -127,7 +127,7 @@ func (*Product) Doubt(*Query, int32) int32 { return math.MaxInt32 }
 func (p *Product) Dim() int { return p.dim }
 
 // Distance returns the distance by which the vectors are compared.
-func (p *Product) Distance() vectord.Distance { return p.distance }
+func (p *Product) Distance() api.Distance { return p.distance }
 
 // RowSize returns the size of a row in bytes, a multiple of 64.
 func (p *Product) RowSize() int { return p.rowSize }
@@ -295,7 +295,7 @@ func sumEntries(tables []float32, codes []byte) float32 {
 // near ones, and the square of its distance.
 func nearest(piece, columns []float32) (code byte, square float32) {
 	var table [productCentroids]float32
-	tabulate(vectord.Euclid, &table, piece, columns)
+	tabulate(api.Euclid, &table, piece, columns)
 	code = leastOf(&table)
 	return code, table[code]
 }

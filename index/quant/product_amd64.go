@@ -3,8 +3,8 @@ package quant
 import (
 	"unsafe"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // compareAt does the same as compare, with the kernel of level l. It calls the kernels by name, so
@@ -18,7 +18,7 @@ func (p *Product) compareAt(l simd.Level, dst, vector []float32, rows []byte, sl
 	d, n, v, c, r, s := &dst[0], len(dst), &vector[0], &p.centroids[0], &rows[0], &slots[0]
 	steps := len(vector) / max(p.width, productLanes)
 	switch p.distance {
-	case vectord.Euclid:
+	case api.Euclid:
 		switch p.width {
 		case 1:
 			sumSquares1AVX2(d, n, v, steps, c, r, p.rowSize, s)
@@ -31,7 +31,7 @@ func (p *Product) compareAt(l simd.Level, dst, vector []float32, rows []byte, sl
 		case 16:
 			sumSquares16AVX2(d, n, v, steps, c, r, p.rowSize, s)
 		}
-	case vectord.Manhattan:
+	case api.Manhattan:
 		switch p.width {
 		case 1:
 			sumDifferences1AVX2(d, n, v, steps, c, r, p.rowSize, s)
@@ -79,16 +79,16 @@ func leastOfAt(l simd.Level, table *[productCentroids]float32) byte {
 }
 
 // tabulateAt does the same as tabulate, with the kernel of level l.
-func tabulateAt(l simd.Level, d vectord.Distance, table *[productCentroids]float32, piece, columns []float32) {
+func tabulateAt(l simd.Level, d api.Distance, table *[productCentroids]float32, piece, columns []float32) {
 	if l == simd.Go {
 		tabulatePortable(d, table, piece, columns)
 		return
 	}
 	columns = columns[:len(piece)*productCentroids]
 	switch d {
-	case vectord.Euclid:
+	case api.Euclid:
 		tableSquaresAVX2(&table[0], &piece[0], len(piece), &columns[0])
-	case vectord.Manhattan:
+	case api.Manhattan:
 		tableDifferencesAVX2(&table[0], &piece[0], len(piece), &columns[0])
 	default:
 		tableProductsAVX2(&table[0], &piece[0], len(piece), &columns[0])

@@ -1,8 +1,8 @@
 package quant
 
 import (
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 //go:generate go run -C ../asm ./product -pkg quant -out ../quant/product_amd64.s -stubs ../quant/product_stubs_amd64.go
@@ -32,12 +32,12 @@ func (p *Product) comparePortable(dst, vector []float32, rows []byte, slots []ui
 			}
 			x := (*[productLanes]float32)(vector[at:])
 			switch p.distance {
-			case vectord.Euclid:
+			case api.Euclid:
 				for lane := range sums {
 					d := x[lane] - y[lane]
 					sums[lane] += float32(d * d) // the conversion prevents a fused multiply-add
 				}
-			case vectord.Manhattan:
+			case api.Manhattan:
 				for lane := range sums {
 					d := x[lane] - y[lane]
 					sums[lane] += max(d, -d)
@@ -54,7 +54,7 @@ func (p *Product) comparePortable(dst, vector []float32, rows []byte, slots []ui
 
 // tabulate sets table[c] to the distance d between piece and centroid c. The centroids are given as
 // columns (see Product). The kernels of all levels give the same bits.
-func tabulate(d vectord.Distance, table *[productCentroids]float32, piece, columns []float32) {
+func tabulate(d api.Distance, table *[productCentroids]float32, piece, columns []float32) {
 	tabulateAt(simd.Chosen, d, table, piece, columns)
 }
 
@@ -74,17 +74,17 @@ func leastOfPortable(table *[productCentroids]float32) (place byte) {
 }
 
 // tabulatePortable implements the kernels in Go.
-func tabulatePortable(d vectord.Distance, table *[productCentroids]float32, piece, columns []float32) {
+func tabulatePortable(d api.Distance, table *[productCentroids]float32, piece, columns []float32) {
 	clear(table[:])
 	for j, x := range piece {
 		column := (*[productCentroids]float32)(columns[j*productCentroids:])
 		switch d {
-		case vectord.Euclid:
+		case api.Euclid:
 			for c, y := range column {
 				y -= x
 				table[c] += float32(y * y)
 			}
-		case vectord.Manhattan:
+		case api.Manhattan:
 			for c, y := range column {
 				y -= x
 				table[c] += max(y, -y)

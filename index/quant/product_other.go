@@ -3,8 +3,8 @@
 package quant
 
 import (
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // compareAt does the same as compare. This build only has the kernel in Go.
@@ -16,6 +16,6 @@ func (p *Product) compareAt(_ simd.Level, dst, vector []float32, rows []byte, sl
 func leastOfAt(_ simd.Level, table *[productCentroids]float32) byte { return leastOfPortable(table) }
 
 // tabulateAt does the same as tabulate. This build only has the kernel in Go.
-func tabulateAt(_ simd.Level, d vectord.Distance, table *[productCentroids]float32, piece, columns []float32) {
+func tabulateAt(_ simd.Level, d api.Distance, table *[productCentroids]float32, piece, columns []float32) {
 	tabulatePortable(d, table, piece, columns)
 }

@@ -12,11 +12,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
-func trainProduct(tb testing.TB, d vectord.Distance, sample [][]float32, compression int) *Product {
+func trainProduct(tb testing.TB, d api.Distance, sample [][]float32, compression int) *Product {
 	tb.Helper()
 	p, err := TrainProduct(d, len(sample[0]), sample, compression)
 	if err != nil {
@@ -48,7 +49,10 @@ func (p *Product) decode(row []byte) []float32 {
 func TestProductDistancesFollowTheCodes(t *testing.T) { testProductDistances(t, 1, 3, 17) }
 
 // TestLongProductDistancesFollowTheCodes uses more dimensions, for which training takes longer.
-func TestLongProductDistancesFollowTheCodes(t *testing.T) { testProductDistances(t, 16, 100) }
+func TestLongProductDistancesFollowTheCodes(t *testing.T) {
+	testutil.Long(t)
+	testProductDistances(t, 16, 100)
+}
 
 func testProductDistances(t *testing.T, dims ...int) {
 	const seed = 3
@@ -58,7 +62,7 @@ func testProductDistances(t *testing.T, dims ...int) {
 			r := rand.New(rand.NewPCG(seed, uint64(dim)))
 			vectors := clusters(r, d, 300, dim)
 			query := clusters(r, d, 1, dim)[0]
-			for _, compression := range vectord.Compressions() {
+			for _, compression := range api.Compressions() {
 				p := trainProduct(t, d, vectors[:280], compression)
 				if want := alignRow((dim*4 + compression - 1) / compression); p.RowSize() != want {
 					t.Fatalf("dimension %d at %d: row size %d, want %d", dim, compression, p.RowSize(), want)
@@ -107,9 +111,9 @@ func testProductDistances(t *testing.T, dims ...int) {
 
 // TestProductCodesAreTheNearest checks that each code names the nearest centroid.
 func TestProductCodesAreTheNearest(t *testing.T) {
-	vectors := clusters(rand.New(rand.NewPCG(8, 8)), vectord.Euclid, 400, 50)
-	for _, compression := range vectord.Compressions() {
-		p := trainProduct(t, vectord.Dot, vectors, compression)
+	vectors := clusters(rand.New(rand.NewPCG(8, 8)), api.Euclid, 400, 50)
+	for _, compression := range api.Compressions() {
+		p := trainProduct(t, api.Dot, vectors, compression)
 		rows := rowsOf(p, vectors)
 		for i, v := range vectors[:50] {
 			for piece := range p.pieces() {
@@ -136,16 +140,17 @@ func TestProductCodesAreTheNearest(t *testing.T) {
 // TestProductRanking checks how many of the true ten nearest vectors are among the thirty nearest
 // by their codes. The vectors have no clusters, and later components vary less than earlier ones.
 func TestProductRanking(t *testing.T) {
-	testProductRanking(t, map[int]float64{16: 0.8}, vectord.Euclid)
+	testProductRanking(t, map[int]float64{16: 0.8}, api.Euclid)
 }
 
 // TestLongProductRanking does the same for all compressions and distances.
 func TestLongProductRanking(t *testing.T) {
+	testutil.Long(t)
 	testProductRanking(t, map[int]float64{4: 0.99, 8: 0.98, 16: 0.8, 32: 0.5, 64: 0.3}, distances...)
 }
 
 // testProductRanking checks the recall for each compression against its minimum in leasts.
-func testProductRanking(t *testing.T, leasts map[int]float64, by ...vectord.Distance) {
+func testProductRanking(t *testing.T, leasts map[int]float64, by ...api.Distance) {
 	const seed, count, queries, dim = 11, 2000, 20, 100
 	for _, d := range by {
 		r := rand.New(rand.NewPCG(seed, uint64(d)))
@@ -155,8 +160,8 @@ func testProductRanking(t *testing.T, leasts map[int]float64, by ...vectord.Dist
 			for j := range vectors[i] {
 				vectors[i][j] /= 1 + float32(j)/10
 			}
-			if d == vectord.Cosine {
-				vectord.Normalize(vectors[i])
+			if d == api.Cosine {
+				api.Normalize(vectors[i])
 			}
 		}
 		base := vectors[:count]
@@ -200,7 +205,7 @@ func testProductRanking(t *testing.T, leasts map[int]float64, by ...vectord.Dist
 func TestProductIsTheSameEverywhere(t *testing.T) {
 	hash := sha256.New()
 	for _, d := range distances {
-		for _, compression := range vectord.Compressions() {
+		for _, compression := range api.Compressions() {
 			r := rand.New(rand.NewPCG(uint64(compression), 0))
 			sample := make([][]float32, 400)
 			for i := range sample {
@@ -238,7 +243,7 @@ func TestProductKernelsAgree(t *testing.T) {
 	levels := levels(t)
 	for _, d := range distances {
 		for _, dim := range []int{1, 7, 8, 16, 31, 100, 513} {
-			for _, compression := range vectord.Compressions() {
+			for _, compression := range api.Compressions() {
 				p := newProduct(d, dim, compression)
 				for piece := range p.pieces() {
 					p.setCentroids(piece, gaussian(r, productCentroids*p.width))
@@ -299,7 +304,7 @@ func TestProductManyRows(t *testing.T) {
 	f := func(dim, compression, count int, tables bool) {
 		t.Helper()
 		r := rand.New(rand.NewPCG(1, uint64(dim)))
-		p := trainProduct(t, vectord.Euclid, [][]float32{gaussian(r, dim), gaussian(r, dim),
+		p := trainProduct(t, api.Euclid, [][]float32{gaussian(r, dim), gaussian(r, dim),
 			gaussian(r, dim)}, compression)
 		if count <= p.callRows() {
 			t.Fatalf("dimension %d: %d rows fit into one call", dim, count)
@@ -321,7 +326,7 @@ func TestProductManyRows(t *testing.T) {
 		scan, gathered := make([]int32, count), make([]int32, count)
 		p.Scan(scan, &q, rows)
 		p.Distances(gathered, &q, rows, slots)
-		exact := index.DistanceFunc(vectord.Euclid)
+		exact := index.DistanceFunc(api.Euclid)
 		for i := range count {
 			want := exact(v, p.decode(rows[i*p.RowSize():]))
 			if got := p.Float(&q, scan[i]); math.Abs(float64(got-want)) > 1e-4*float64(want) ||
@@ -338,21 +343,21 @@ func TestProductManyRows(t *testing.T) {
 }
 
 func TestTrainProductRefuses(t *testing.T) {
-	f := func(d vectord.Distance, dim, compression int, sample [][]float32, want string) {
+	f := func(d api.Distance, dim, compression int, sample [][]float32, want string) {
 		t.Helper()
 		_, err := TrainProduct(d, dim, sample, compression)
-		var e *vectord.Error
-		if !errors.As(err, &e) || e.Kind != vectord.KindInvalid || !strings.Contains(err.Error(), want) {
+		var e *api.Error
+		if !errors.As(err, &e) || e.Kind != api.KindInvalid || !strings.Contains(err.Error(), want) {
 			t.Errorf("got error %v, want one of KindInvalid with %q", err, want)
 		}
 	}
 	one := [][]float32{{1, 2}}
 	f(0, 2, 4, one, "distance 0 is unknown")
-	f(vectord.Dot, 0, 4, one, "dimension 0")
-	f(vectord.Dot, 2, 5, one, "compression 5 is not one of [4 8 16 32 64]")
-	f(vectord.Dot, 2, 4, nil, "empty")
-	f(vectord.Dot, 3, 4, one, "length 2, not 3")
-	f(vectord.Dot, 2, 4, [][]float32{{1, float32(math.NaN())}}, "NaN")
+	f(api.Dot, 0, 4, one, "dimension 0")
+	f(api.Dot, 2, 5, one, "compression 5 is not one of [4 8 16 32 64]")
+	f(api.Dot, 2, 4, nil, "empty")
+	f(api.Dot, 3, 4, one, "length 2, not 3")
+	f(api.Dot, 2, 4, [][]float32{{1, float32(math.NaN())}}, "NaN")
 }
 
 // TestTrainProductOddSamples trains on samples with little information. If there are enough
@@ -362,7 +367,7 @@ func TestTrainProductOddSamples(t *testing.T) {
 	f := func(name string, distinct bool, sample ...[]float32) {
 		t.Helper()
 		for _, d := range distances {
-			for _, compression := range vectord.Compressions() {
+			for _, compression := range api.Compressions() {
 				p := trainProduct(t, d, sample, compression)
 				again, err := Decode(p.AppendBinary(nil))
 				if err != nil {
@@ -397,7 +402,7 @@ func TestTrainProductOddSamples(t *testing.T) {
 }
 
 func TestProductFits(t *testing.T) {
-	p := trainProduct(t, vectord.Dot, [][]float32{{0, -1, 5}, {1, 1, 5}}, 16)
+	p := trainProduct(t, api.Dot, [][]float32{{0, -1, 5}, {1, 1, 5}}, 16)
 	f := func(want bool, v ...float32) {
 		t.Helper()
 		if got := p.Fits(v); got != want {
@@ -411,7 +416,7 @@ func TestProductFits(t *testing.T) {
 }
 
 func TestDecodeProductRefuses(t *testing.T) {
-	good := trainProduct(t, vectord.Euclid, [][]float32{{1, 2}, {3, 5}}, 8).AppendBinary(nil)
+	good := trainProduct(t, api.Euclid, [][]float32{{1, 2}, {3, 5}}, 8).AppendBinary(nil)
 	f := func(change func(b []byte) []byte, want string) {
 		t.Helper()
 		_, err := DecodeProduct(change(bytes.Clone(good)))
@@ -437,9 +442,9 @@ func TestDecodeProductRefuses(t *testing.T) {
 
 func BenchmarkProduct(b *testing.B) {
 	for _, dim := range []int{100, 768} {
-		for _, compression := range vectord.Compressions() {
+		for _, compression := range api.Compressions() {
 			r := rand.New(rand.NewPCG(1, 2))
-			p := newProduct(vectord.Euclid, dim, compression)
+			p := newProduct(api.Euclid, dim, compression)
 			for piece := range p.pieces() {
 				p.setCentroids(piece, gaussian(r, productCentroids*p.width))
 			}

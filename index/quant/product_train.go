@@ -9,7 +9,7 @@ import (
 
 	"github.com/viterin/vek/vek32"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 // TrainProduct returns a Product for vectors of length dim compared by d, trained on a sample of at
 // least one vector. Some ten thousand vectors are enough. If the sample is larger or the vectors
 // are very long, TrainProduct uses only some of them, evenly spread over the sample. compression
-// tells how many times smaller than float32 the codes are, and must be one of vectord.Compressions.
+// tells how many times smaller than float32 the codes are, and must be one of api.Compressions.
 // The same sample always gives the same Product. Vectors for Cosine must be normalised.
 // TrainProduct returns an error of kind KindInvalid if d, dim, compression or the sample is
 // unusable.
@@ -32,9 +32,9 @@ const (
 // It finds the centroids of each piece by k-means with Euclid's distance, whatever d is. The first
 // centroids are chosen by k-means++ (Arthur and Vassilvitskii, "k-means++: The Advantages of
 // Careful Seeding", SODA 2007). Training uses all processors.
-func TrainProduct(d vectord.Distance, dim int, sample [][]float32, compression int) (*Product, error) {
+func TrainProduct(d api.Distance, dim int, sample [][]float32, compression int) (*Product, error) {
 	if err := checkProduct(d, dim, compression); err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "product quantizer: %v", err)
+		return nil, api.Errorf(api.KindInvalid, "product quantizer: %v", err)
 	}
 	sample, err := checkSample(dim, sample)
 	if err != nil {

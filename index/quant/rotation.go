@@ -5,7 +5,7 @@ import (
 
 	"github.com/viterin/vek/vek32"
 
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // rotation multiplies vectors by a fixed, random-looking orthogonal matrix, so that no direction of

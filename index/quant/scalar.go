@@ -1,5 +1,7 @@
 // Package quant quantizes vectors and computes distances between the results, which it calls rows.
 //
+// This package is stable: later releases do not break programs that use it.
+//
 // A Scalar stores each component as one byte, with one scale for all of them. A distance between
 // rows is an integer, which a few instructions compute and which is the same on every machine, bit
 // for bit. This is accurate enough to walk through a graph; the caller then compares the best
@@ -18,8 +20,8 @@ import (
 
 	"github.com/viterin/vek/vek32"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // Limits of the codes. A code is a component divided by the scale and rounded. It is stored as an
@@ -49,7 +51,7 @@ const normBytes = 4
 // Scalar quantizes vectors of length dim. All their components have the same scale. It is immutable
 // and safe for concurrent use.
 type Scalar struct {
-	distance vectord.Distance
+	distance api.Distance
 	dim      int
 	limit    int // largest code
 	rowSize  int
@@ -89,11 +91,11 @@ type Query struct {
 
 // newScalar returns a Scalar, with all fields that follow from the distance, the dimension, the
 // scale and the center.
-func newScalar(d vectord.Distance, dim int, scale float32, center []float32) *Scalar {
+func newScalar(d api.Distance, dim int, scale float32, center []float32) *Scalar {
 	s := &Scalar{distance: d, dim: dim, limit: codeRange(d, dim), scale: scale, inverse: 1 / scale, quantile: 1,
 		tolerance: float32(dim), center: center}
 	size := dim
-	if d == vectord.Euclid {
+	if d == api.Euclid {
 		size += normBytes
 	}
 	s.rowSize = alignRow(size)
@@ -104,8 +106,8 @@ func newScalar(d vectord.Distance, dim int, scale float32, center []float32) *Sc
 func alignRow(size int) int { return (size + rowAlign - 1) / rowAlign * rowAlign }
 
 // codeRange returns the largest code for vectors of length dim compared by d.
-func codeRange(d vectord.Distance, dim int) int {
-	if d == vectord.Euclid && dim > euclidFullDim {
+func codeRange(d api.Distance, dim int) int {
+	if d == api.Euclid && dim > euclidFullDim {
 		return codeLimitHalf
 	}
 	return codeLimit
@@ -113,7 +115,7 @@ func codeRange(d vectord.Distance, dim int) int {
 
 // centered reports whether subtracting the same vector from all vectors leaves the distances d
 // between them unchanged.
-func centered(d vectord.Distance) bool { return d == vectord.Euclid || d == vectord.Manhattan }
+func centered(d api.Distance) bool { return d == api.Euclid || d == api.Manhattan }
 
 // Name returns "int8".
 func (s *Scalar) Name() string { return "int8" }
@@ -147,17 +149,17 @@ func (s *Scalar) Doubt(q *Query, d int32) int32 {
 	}
 	var variance float64 // of one distance
 	switch s.distance {
-	case vectord.Cosine:
+	case api.Cosine:
 		// These are the lengths of the codes of vectors of length 1.
 		query, row := float64(s.scale)/q.unit, float64(s.inverse)
 		variance = (query*query + row*row) / 12
-	case vectord.Dot:
+	case api.Dot:
 		query := float64(max(q.norm, 1))
 		variance = (query + float64(d)*float64(d)/query) / 12
-	case vectord.Euclid:
+	case api.Euclid:
 		// The last term is the variance of the squared errors.
 		variance = 4*float64(max(d, 0))/6 + float64(s.dim)/25
-	case vectord.Manhattan:
+	case api.Manhattan:
 		variance = float64(s.dim) / 6
 	}
 	return int32(min(doubtDeviations*math.Sqrt(2*variance), math.MaxInt32))
@@ -172,7 +174,7 @@ func (s *Scalar) atEdge(codes []byte) int {
 func (s *Scalar) Dim() int { return s.dim }
 
 // Distance returns the distance by which the vectors are compared.
-func (s *Scalar) Distance() vectord.Distance { return s.distance }
+func (s *Scalar) Distance() api.Distance { return s.distance }
 
 // RowSize returns the size of a row in bytes, a multiple of 64.
 func (s *Scalar) RowSize() int { return s.rowSize }
@@ -208,7 +210,7 @@ func (s *Scalar) excess(v []float32) float32 {
 func (s *Scalar) EncodeRow(row []byte, v []float32) {
 	row = row[:s.rowSize]
 	s.encode(row, v, s.inverse)
-	if s.distance == vectord.Euclid {
+	if s.distance == api.Euclid {
 		binary.LittleEndian.PutUint32(row[s.rowSize-normBytes:], uint32(squaredLength(row, codeBias)))
 	}
 }
@@ -305,7 +307,7 @@ func (s *Scalar) EncodeQuery(q *Query, v []float32) {
 	}
 	s.encode(q.codes, v, inverse)
 	q.clipped = centered(s.distance) && s.atEdge(q.codes) > 1+int(edgeShare*float64(s.dim))
-	if s.distance == vectord.Euclid || s.distance == vectord.Dot {
+	if s.distance == api.Euclid || s.distance == api.Dot {
 		q.norm = squaredLength(q.codes, codeBias)
 	}
 	s.finish(q, scale)
@@ -317,7 +319,7 @@ func (s *Scalar) QueryFromRow(q *Query, row []byte) {
 	q.reserve(s.rowSize)
 	q.clipped = false // Doubt is never called for a row
 	copy(q.codes, row)
-	if s.distance == vectord.Euclid {
+	if s.distance == api.Euclid {
 		end := s.rowSize - normBytes
 		q.norm = int32(binary.LittleEndian.Uint32(row[end:]))
 		binary.LittleEndian.PutUint32(q.codes[end:], codeBias*0x01010101)
@@ -348,14 +350,14 @@ func aligned(b []byte, size int) []byte {
 //	Cosine and Dot: -x.c = 128*sum(c) - sum(u*c)
 //	Euclid:         |x-c|^2 = |x|^2 + (|c|^2 + 256*sum(c)) - 2*sum(u*c)
 func (s *Scalar) finish(q *Query, scale float32) {
-	if s.distance == vectord.Manhattan {
+	if s.distance == api.Manhattan {
 		q.add, q.unit = 0, float64(scale)
 		return
 	}
 	q.sum, q.absolute = unbias(q.codes)
 	q.factor = scale / s.scale
 	q.add = codeBias * q.sum
-	if s.distance == vectord.Euclid {
+	if s.distance == api.Euclid {
 		q.add = q.norm + 2*codeBias*q.sum
 	}
 	q.unit = float64(scale) * float64(s.scale)
@@ -442,7 +444,7 @@ func (s *Scalar) addAt(l simd.Level, q *Query) int32 {
 		return q.add
 	}
 	offset := codeBias*q.sum + (q.absolute-q.sum)/2
-	if s.distance == vectord.Euclid {
+	if s.distance == api.Euclid {
 		offset *= 2
 	}
 	return q.add - offset

@@ -9,14 +9,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/internal/simd"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // clusters returns n vectors around n/20 random centers, away from the origin. One component in a
 // hundred is ten times as far from its center, which gives the distribution long tails.
-func clusters(r *rand.Rand, d vectord.Distance, n, dim int) [][]float32 {
+func clusters(r *rand.Rand, d api.Distance, n, dim int) [][]float32 {
 	centers := make([][]float32, max(n/20, 1))
 	for i := range centers {
 		centers[i] = make([]float32, dim)
@@ -34,15 +35,15 @@ func clusters(r *rand.Rand, d vectord.Distance, n, dim int) [][]float32 {
 				v[j] += 5 * float32(r.NormFloat64())
 			}
 		}
-		if d == vectord.Cosine {
-			vectord.Normalize(v)
+		if d == api.Cosine {
+			api.Normalize(v)
 		}
 		vectors[i] = v
 	}
 	return vectors
 }
 
-func train(tb testing.TB, d vectord.Distance, sample [][]float32) *Scalar {
+func train(tb testing.TB, d api.Distance, sample [][]float32) *Scalar {
 	tb.Helper()
 	s, err := Train(d, len(sample[0]), sample)
 	if err != nil {
@@ -64,7 +65,10 @@ func encode(s *Scalar, vectors [][]float32) []byte {
 func TestRanking(t *testing.T) { testRanking(t, 1000, 20) }
 
 // TestLongRanking uses three times as many vectors, among which a true neighbor can get lost.
-func TestLongRanking(t *testing.T) { testRanking(t, 3000, 50) }
+func TestLongRanking(t *testing.T) {
+	testutil.Long(t)
+	testRanking(t, 3000, 50)
+}
 
 func testRanking(t *testing.T, count, queries int) {
 	const seed, dim = 11, 100
@@ -120,7 +124,7 @@ func TestCodesAgree(t *testing.T) {
 				v[i] = odd[r.IntN(len(odd))]
 			}
 		}
-		for _, s := range []*Scalar{newScalar(vectord.Euclid, dim, 0.01, center), newScalar(vectord.Cosine, dim, 0.01, nil)} {
+		for _, s := range []*Scalar{newScalar(api.Euclid, dim, 0.01, center), newScalar(api.Cosine, dim, 0.01, nil)} {
 			want := make([]byte, dim+1)
 			s.codesPortable(want, v, s.inverse)
 			for _, l := range simd.Available() {
@@ -140,7 +144,10 @@ func TestCodesAgree(t *testing.T) {
 func TestDoubt(t *testing.T) { testDoubt(t, 1000, 20, 4, 100) }
 
 // TestLongDoubt uses more vectors and dimensions.
-func TestLongDoubt(t *testing.T) { testDoubt(t, 3000, 100, 4, 100, 784) }
+func TestLongDoubt(t *testing.T) {
+	testutil.Long(t)
+	testDoubt(t, 3000, 100, 4, 100, 784)
+}
 
 func testDoubt(t *testing.T, count, queries int, dims ...int) {
 	const seed, k = 12, 10
@@ -153,8 +160,8 @@ func testDoubt(t *testing.T, count, queries int, dims ...int) {
 				for j := range vectors[i] {
 					vectors[i][j] = r.Float32() - 0.3
 				}
-				if d == vectord.Cosine {
-					vectord.Normalize(vectors[i])
+				if d == api.Cosine {
+					api.Normalize(vectors[i])
 				}
 			}
 			base := vectors[:count]
@@ -243,10 +250,10 @@ func TestDistancesFollowTheCodes(t *testing.T) {
 
 // TestManyRows uses more rows than one kernel call accepts.
 func TestManyRows(t *testing.T) {
-	f := func(d vectord.Distance, dim, count int) {
+	f := func(d api.Distance, dim, count int) {
 		t.Helper()
 		s := newScalar(d, dim, 1, nil)
-		if d != vectord.Manhattan && count <= s.callRows() {
+		if d != api.Manhattan && count <= s.callRows() {
 			t.Fatalf("dimension %d: %d rows fit into one call", dim, count)
 		}
 		rows := make([]byte, count*s.RowSize())
@@ -272,10 +279,10 @@ func TestManyRows(t *testing.T) {
 			}
 		}
 	}
-	f(vectord.Dot, 64, 2500)
-	f(vectord.Euclid, 100, 1300)
-	f(vectord.Dot, vectord.MaxDimension, 5)
-	f(vectord.Manhattan, 64, 257)
+	f(api.Dot, 64, 2500)
+	f(api.Euclid, 100, 1300)
+	f(api.Dot, api.MaxDimension, 5)
+	f(api.Manhattan, 64, 257)
 }
 
 func TestRowQueryIsSymmetric(t *testing.T) {
@@ -305,7 +312,7 @@ func TestRowQueryIsSymmetric(t *testing.T) {
 // TestLargestDistances compares the most distant rows possible, to check that no distance
 // overflows.
 func TestLargestDistances(t *testing.T) {
-	f := func(d vectord.Distance, dim int, want int32) {
+	f := func(d api.Distance, dim int, want int32) {
 		t.Helper()
 		s := newScalar(d, dim, 1, nil)
 		low, high := make([]float32, dim), make([]float32, dim)
@@ -327,18 +334,18 @@ func TestLargestDistances(t *testing.T) {
 			}
 		}
 	}
-	f(vectord.Dot, 1, 127*127)
-	f(vectord.Dot, vectord.MaxDimension, 127*127*vectord.MaxDimension)
-	f(vectord.Cosine, vectord.MaxDimension, 127*127*vectord.MaxDimension)
-	f(vectord.Manhattan, vectord.MaxDimension, 254*vectord.MaxDimension)
-	f(vectord.Euclid, 33_286, 254*254*33_286)
-	f(vectord.Euclid, 33_287, 126*126*33_287)
-	f(vectord.Euclid, vectord.MaxDimension, 126*126*vectord.MaxDimension)
+	f(api.Dot, 1, 127*127)
+	f(api.Dot, api.MaxDimension, 127*127*api.MaxDimension)
+	f(api.Cosine, api.MaxDimension, 127*127*api.MaxDimension)
+	f(api.Manhattan, api.MaxDimension, 254*api.MaxDimension)
+	f(api.Euclid, 33_286, 254*254*33_286)
+	f(api.Euclid, 33_287, 126*126*33_287)
+	f(api.Euclid, api.MaxDimension, 126*126*api.MaxDimension)
 }
 
 func TestQueryOfAnyLength(t *testing.T) {
-	vectors := clusters(rand.New(rand.NewPCG(2, 2)), vectord.Dot, 200, 64)
-	s := train(t, vectord.Dot, vectors)
+	vectors := clusters(rand.New(rand.NewPCG(2, 2)), api.Dot, 200, 64)
+	s := train(t, api.Dot, vectors)
 	rows := encode(s, vectors)
 	long := make([]float32, 64)
 	for i, x := range vectors[0] {
@@ -361,7 +368,7 @@ func TestQueryOfAnyLength(t *testing.T) {
 }
 
 func TestCodes(t *testing.T) {
-	s := newScalar(vectord.Dot, 1, 0.5, nil)
+	s := newScalar(api.Dot, 1, 0.5, nil)
 	row := make([]byte, s.RowSize())
 	f := func(x float32, want int) {
 		t.Helper()
@@ -388,24 +395,24 @@ func TestCodes(t *testing.T) {
 }
 
 func TestTrainRefuses(t *testing.T) {
-	f := func(d vectord.Distance, dim int, sample [][]float32, want string) {
+	f := func(d api.Distance, dim int, sample [][]float32, want string) {
 		t.Helper()
 		_, err := Train(d, dim, sample)
-		if err == nil || !strings.Contains(err.Error(), want) || vectord.KindOf(err) != vectord.KindInvalid {
+		if err == nil || !strings.Contains(err.Error(), want) || api.KindOf(err) != api.KindInvalid {
 			t.Errorf("Train(%d, %d, %v) = %v, want an error with %q", d, dim, sample, err, want)
 		}
 	}
 	one := [][]float32{{1, 2}}
 	f(0, 2, one, "distance 0 is unknown")
 	f(5, 2, one, "distance 5 is unknown")
-	f(vectord.Dot, 0, one, "dimension 0")
-	f(vectord.Dot, -1, one, "dimension -1")
-	f(vectord.Dot, vectord.MaxDimension+1, one, "dimension 65537")
-	f(vectord.Dot, 2, nil, "empty")
-	f(vectord.Dot, 3, one, "length 2, not 3")
-	f(vectord.Dot, 2, [][]float32{{1, 2}, {1}}, "length 1, not 2")
-	f(vectord.Dot, 2, [][]float32{{1, float32(math.NaN())}}, "NaN")
-	f(vectord.Dot, 2, [][]float32{{1, float32(math.Inf(-1))}}, "-Inf")
+	f(api.Dot, 0, one, "dimension 0")
+	f(api.Dot, -1, one, "dimension -1")
+	f(api.Dot, api.MaxDimension+1, one, "dimension 65537")
+	f(api.Dot, 2, nil, "empty")
+	f(api.Dot, 3, one, "length 2, not 3")
+	f(api.Dot, 2, [][]float32{{1, 2}, {1}}, "length 1, not 2")
+	f(api.Dot, 2, [][]float32{{1, float32(math.NaN())}}, "NaN")
+	f(api.Dot, 2, [][]float32{{1, float32(math.Inf(-1))}}, "-Inf")
 }
 
 // TestTrainOddSamples trains on samples with little information. The codes must still distinguish
@@ -437,7 +444,7 @@ func TestTrainOddSamples(t *testing.T) {
 	f("tiny", []float32{1e-45, 0}, []float32{0, 1e-45})
 	f("huge", []float32{huge, -huge}, []float32{-huge, huge}, []float32{huge, huge})
 
-	s := train(t, vectord.Euclid, [][]float32{{3, 4}})
+	s := train(t, api.Euclid, [][]float32{{3, 4}})
 	rows := encode(s, [][]float32{{3, 4}, {2, 4}, {-3, 4}})
 	var q Query
 	dst := make([]int32, 3)
@@ -472,7 +479,7 @@ func TestTrainCutsTails(t *testing.T) {
 			sample[i][0] = 1000
 		}
 	}
-	for _, d := range []vectord.Distance{vectord.Euclid, vectord.Manhattan} {
+	for _, d := range []api.Distance{api.Euclid, api.Manhattan} {
 		s := train(t, d, sample)
 		if reach := s.scale * codeLimit; reach < 3 || reach > 10 {
 			t.Errorf("%s: the codes reach to %v, want about 4, where all but the outliers are", d, reach)
@@ -506,7 +513,7 @@ func TestMagnitudes(t *testing.T) {
 }
 
 func TestDecodeScalarRefuses(t *testing.T) {
-	good := train(t, vectord.Euclid, [][]float32{{1, 2}, {3, 5}}).AppendBinary(nil)
+	good := train(t, api.Euclid, [][]float32{{1, 2}, {3, 5}}).AppendBinary(nil)
 	f := func(change func(b []byte) []byte, want string) {
 		t.Helper()
 		_, err := DecodeScalar(change(bytes.Clone(good)))
@@ -524,7 +531,7 @@ func TestDecodeScalarRefuses(t *testing.T) {
 	f(set(0, 2), "version 2")
 	f(set(1, 0), "distance 0")
 	f(set(1, 9), "distance 9")
-	f(set(1, byte(vectord.Dot)), "center of 8 bytes, not 0")
+	f(set(1, byte(api.Dot)), "center of 8 bytes, not 0")
 	f(set(2, 0, 0, 0, 0), "dimension 0")
 	f(set(2, 1, 0, 1, 0), "dimension 65537")
 	f(set(2, 255, 255, 255, 255), "dimension 4294967295")
@@ -546,7 +553,7 @@ func FuzzDecodeScalar(f *testing.F) {
 		}
 		f.Add(s.AppendBinary(nil))
 	}
-	long := newScalar(vectord.Cosine, 130, 1, nil)
+	long := newScalar(api.Cosine, 130, 1, nil)
 	long.sketcher = long.sketcherOf(rowAlign, make([]float32, long.dim), slices.Repeat([]float32{0.1}, long.dim))
 	f.Add(long.AppendBinary(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -581,26 +588,26 @@ func FuzzDecodeScalar(f *testing.F) {
 // TestScalarWithin checks that a Scalar for a known range equals one that was trained on a sample
 // with that range.
 func TestScalarWithin(t *testing.T) {
-	got, err := ScalarWithin(vectord.Dot, 3, 2)
+	got, err := ScalarWithin(api.Dot, 3, 2)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := Train(vectord.Dot, 3, [][]float32{{2, -2, 0}})
+	want, err := Train(api.Dot, 3, [][]float32{{2, -2, 0}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, want %+v", got, want)
 	}
-	f := func(d vectord.Distance, dim int, peak float32) {
+	f := func(d api.Distance, dim int, peak float32) {
 		t.Helper()
-		if s, err := ScalarWithin(d, dim, peak); vectord.KindOf(err) != vectord.KindInvalid {
+		if s, err := ScalarWithin(d, dim, peak); api.KindOf(err) != api.KindInvalid {
 			t.Errorf("distance %v, %d components within %v: %+v, %v", d, dim, peak, s, err)
 		}
 	}
-	f(vectord.Euclid, 3, 1) // refused, because the center is only known from a sample
-	f(vectord.Dot, 0, 1)
-	f(vectord.Dot, 3, 0)
-	f(vectord.Dot, 3, float32(math.NaN()))
-	f(vectord.Dot, 3, float32(math.Inf(1)))
+	f(api.Euclid, 3, 1) // refused, because the center is only known from a sample
+	f(api.Dot, 0, 1)
+	f(api.Dot, 3, 0)
+	f(api.Dot, 3, float32(math.NaN()))
+	f(api.Dot, 3, float32(math.Inf(1)))
 }

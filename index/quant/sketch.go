@@ -7,8 +7,8 @@ import (
 
 	"github.com/viterin/vek/vek32"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // A Sketcher shortens the rows of a Scalar to sketches of one to four cache lines. A walk through a
@@ -27,7 +27,7 @@ import (
 // the high halves hold the next 64. The last sketchTail bytes hold three float32 instead: the
 // squared length of the row's residual, and the length and the scale of the formula at Estimates.
 type Sketcher struct {
-	distance vectord.Distance
+	distance api.Distance
 	size     int // bytes of a sketch
 
 	// The rows of axes have the format of the Scalar's rows. There is one for each half of a byte in
@@ -63,7 +63,7 @@ const (
 
 // newSketcher returns the Sketcher for the rows of s that has the given axes.
 func newSketcher(s *Scalar, size int, step float32, axes []byte) *Sketcher {
-	k := &Sketcher{distance: s.distance, size: size, axes: axes, step: step, dot: newScalar(vectord.Dot, s.rowSize, 1, nil)}
+	k := &Sketcher{distance: s.distance, size: size, axes: axes, step: step, dot: newScalar(api.Dot, s.rowSize, 1, nil)}
 	k.panels = newPanels(s, axes[:2*size*s.rowSize])
 	var q Query
 	k.dot.QueryFromRow(&q, axes[2*size*s.rowSize:])
@@ -131,7 +131,7 @@ func (k *Sketcher) Encode(sketch []byte, q *Query) {
 	}
 	residual := max(square-covered, 0)
 	length := covered + residualShare*residual
-	if k.distance == vectord.Cosine {
+	if k.distance == api.Cosine {
 		length -= q.sketch.square
 	}
 	appendFloats(sketch[:k.size-sketchTail], []float32{residual, length, scale})
@@ -165,7 +165,7 @@ func (k *Sketcher) Prepare(q *Query) (own int32, usual bool) {
 	// So far, distances are squared Euclidean ones. Cosine has -x.q = (|x-q|² - |x|² - |q|²) / 2
 	// instead.
 	weight, lengths := float32(1), float32(0)
-	if k.distance == vectord.Cosine {
+	if k.distance == api.Cosine {
 		weight, lengths = 1/(2*q.factor), q.sketch.square
 	}
 	q.sketch.weight = weight
@@ -183,6 +183,13 @@ func (k *Sketcher) Estimates(dst []int32, q *Query, sketches []byte, slots []uin
 	if len(slots) > 0 {
 		k.estimatesAt(simd.Chosen, dst[:len(slots)], q.sketch.operand, sketches, slots)
 	}
+}
+
+// EstimateSketches does the same as Sketcher.Estimates for a query's SketchOperand, whose length
+// tells the size of the sketches.
+func EstimateSketches(dst []int32, operand, sketches []byte, slots []uint32) {
+	k := Sketcher{size: (len(operand) - sketchTerms*float32Bytes) / 2}
+	k.Estimates(dst, &Query{sketch: sketchQuery{operand: operand}}, sketches, slots)
 }
 
 // Novelty returns by how much the estimates of a prepared query may be too high for rows about a

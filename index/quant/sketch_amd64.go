@@ -1,6 +1,6 @@
 package quant
 
-import "github.com/vectord/vectord/index/simd"
+import "github.com/vectord/vectord/internal/simd"
 
 // sketchesAreFast reports whether the level has a kernel for sketches.
 func sketchesAreFast(l simd.Level) bool { return l != simd.Go }

@@ -2,7 +2,7 @@
 
 package quant
 
-import "github.com/vectord/vectord/index/simd"
+import "github.com/vectord/vectord/internal/simd"
 
 // These functions are documented in sketch_amd64.go.
 

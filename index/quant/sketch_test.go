@@ -7,13 +7,13 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // ofRank returns n vectors of length dim. Only the first rank components vary much. The mean is far
 // from the origin.
-func ofRank(d vectord.Distance, n, dim, rank int) [][]float32 {
+func ofRank(d api.Distance, n, dim, rank int) [][]float32 {
 	r := rand.New(rand.NewPCG(uint64(dim), uint64(rank)))
 	vectors := make([][]float32, n)
 	for i := range vectors {
@@ -23,8 +23,8 @@ func ofRank(d vectord.Distance, n, dim, rank int) [][]float32 {
 				v[j] = 1 + v[j]/50
 			}
 		}
-		if d == vectord.Cosine {
-			vectord.Normalize(v)
+		if d == api.Cosine {
+			api.Normalize(v)
 		}
 		vectors[i] = v
 	}
@@ -38,7 +38,7 @@ func needSketches(tb testing.TB) {
 }
 
 // sketched returns a Scalar that has sketches, and its sample.
-func sketched(tb testing.TB, d vectord.Distance) (*Scalar, [][]float32) {
+func sketched(tb testing.TB, d api.Distance) (*Scalar, [][]float32) {
 	needSketches(tb)
 	sample := ofRank(d, sketchRowsMin, 200, 20)
 	s := train(tb, d, sample)
@@ -50,7 +50,7 @@ func sketched(tb testing.TB, d vectord.Distance) (*Scalar, [][]float32) {
 
 func TestSketchSize(t *testing.T) {
 	needSketches(t)
-	f := func(d vectord.Distance, sample [][]float32, want int) {
+	f := func(d api.Distance, sample [][]float32, want int) {
 		t.Helper()
 		got := 0
 		if k := train(t, d, sample).Sketcher(); k != nil {
@@ -61,19 +61,19 @@ func TestSketchSize(t *testing.T) {
 		}
 	}
 	const n = sketchRowsMin
-	f(vectord.Euclid, ofRank(vectord.Euclid, n, 380, 20), 64)
-	f(vectord.Cosine, ofRank(vectord.Cosine, n, 384, 170), 128)
-	f(vectord.Euclid, ofRank(vectord.Euclid, n, 380, 380), 0) // no direction can be left out
-	f(vectord.Cosine, ofRank(vectord.Cosine, n, 128, 20), 0)  // rows are short already
-	f(vectord.Euclid, ofRank(vectord.Euclid, n-1, 200, 20), 0)
-	f(vectord.Dot, ofRank(vectord.Dot, n, 200, 20), 0)
-	f(vectord.Euclid, slices.Repeat([][]float32{make([]float32, 200)}, n), 64) // no direction matters
+	f(api.Euclid, ofRank(api.Euclid, n, 380, 20), 64)
+	f(api.Cosine, ofRank(api.Cosine, n, 384, 170), 128)
+	f(api.Euclid, ofRank(api.Euclid, n, 380, 380), 0) // no direction can be left out
+	f(api.Cosine, ofRank(api.Cosine, n, 128, 20), 0)  // rows are short already
+	f(api.Euclid, ofRank(api.Euclid, n-1, 200, 20), 0)
+	f(api.Dot, ofRank(api.Dot, n, 200, 20), 0)
+	f(api.Euclid, slices.Repeat([][]float32{make([]float32, 200)}, n), 64) // no direction matters
 }
 
 // TestEstimates checks that estimates have the unit of the Scalar's distances, and are close to
 // them.
 func TestEstimates(t *testing.T) {
-	for _, d := range []vectord.Distance{vectord.Cosine, vectord.Euclid} {
+	for _, d := range []api.Distance{api.Cosine, api.Euclid} {
 		s, sample := sketched(t, d)
 		const n = 200
 		k, rows := s.sketcher, encode(s, sample[:n])
@@ -141,7 +141,7 @@ func TestSketchKernels(t *testing.T) {
 }
 
 func TestSketcherForm(t *testing.T) {
-	for _, d := range []vectord.Distance{vectord.Cosine, vectord.Euclid} {
+	for _, d := range []api.Distance{api.Cosine, api.Euclid} {
 		s, sample := sketched(t, d)
 		form := s.AppendBinary(nil)
 		decoded, err := Decode(form)
@@ -171,7 +171,7 @@ func TestSketcherForm(t *testing.T) {
 func TestPanels(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 0))
 	for _, dim := range []int{1, 4, 131, 384, 2048} {
-		s := newScalar(vectord.Cosine, dim, 1, nil)
+		s := newScalar(api.Cosine, dim, 1, nil)
 		for _, values := range [][]byte{{255}, {0, 255}, {0, 1, 2, 3, 127, 128, 129, 254}} {
 			rows := make([]byte, (2*panelAxes+1)*s.rowSize)
 			for i := range rows {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/viterin/vek/vek32"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
-	"github.com/vectord/vectord/index/simd"
+	"github.com/vectord/vectord/internal/simd"
 )
 
 // Limits of the training of a Sketcher.
@@ -41,7 +41,7 @@ func SketchSizeMax(rowSize int) int {
 
 // sketchSizeMax does the same as SketchSizeMax, but also considers the distance.
 func (s *Scalar) sketchSizeMax() int {
-	if s.distance != vectord.Cosine && s.distance != vectord.Euclid {
+	if s.distance != api.Cosine && s.distance != api.Euclid {
 		return 0
 	}
 	return SketchSizeMax(s.rowSize)

@@ -7,7 +7,7 @@ import (
 	"github.com/viterin/vek"
 	"github.com/viterin/vek/vek32"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
 
@@ -51,19 +51,19 @@ func validQuantile(q float32) bool { return q >= QuantileMin && q <= 1 }
 // For Euclid and Manhattan, Train first subtracts the mean of the sample, which leaves all
 // distances unchanged and makes the range smaller. The Scalar has a Sketcher if sketches find the
 // neighbors in the sample.
-func Train(d vectord.Distance, dim int, sample [][]float32) (*Scalar, error) {
+func Train(d api.Distance, dim int, sample [][]float32) (*Scalar, error) {
 	return TrainWithin(d, dim, sample, 1)
 }
 
 // ScalarWithin returns a Scalar for vectors whose components are known to lie between -peak and
 // peak, so it needs no sample. d must be Cosine or Dot. It returns an error of kind KindInvalid if
 // d, dim or peak is unusable.
-func ScalarWithin(d vectord.Distance, dim int, peak float32) (*Scalar, error) {
+func ScalarWithin(d api.Distance, dim int, peak float32) (*Scalar, error) {
 	if err := checkShape(d, dim); err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "quantizer: %v", err)
+		return nil, api.Errorf(api.KindInvalid, "quantizer: %v", err)
 	}
 	if centered(d) || !(peak > 0) || !finite(peak) {
-		return nil, vectord.Errorf(vectord.KindInvalid,
+		return nil, api.Errorf(api.KindInvalid,
 			"quantizer: components within %v of 0, compared by %v, need a sample", peak, d)
 	}
 	return fit(d, dim, peak, nil), nil
@@ -71,12 +71,12 @@ func ScalarWithin(d vectord.Distance, dim int, peak float32) (*Scalar, error) {
 
 // TrainWithin does the same as Train, but limits the share of the sample's components that the
 // range covers. quantile is that limit, from QuantileMin to 1.
-func TrainWithin(d vectord.Distance, dim int, sample [][]float32, quantile float32) (*Scalar, error) {
+func TrainWithin(d api.Distance, dim int, sample [][]float32, quantile float32) (*Scalar, error) {
 	if err := checkShape(d, dim); err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "quantizer: %v", err)
+		return nil, api.Errorf(api.KindInvalid, "quantizer: %v", err)
 	}
 	if !validQuantile(quantile) {
-		return nil, vectord.Errorf(vectord.KindInvalid, "quantizer: quantile %v is not from %v to 1", quantile, QuantileMin)
+		return nil, api.Errorf(api.KindInvalid, "quantizer: quantile %v is not from %v to 1", quantile, QuantileMin)
 	}
 	sample, err := checkSample(dim, sample)
 	if err != nil {
@@ -125,17 +125,17 @@ func (s *Scalar) usualExcess(sample [][]float32) float32 {
 // unusable.
 func checkSample(dim int, sample [][]float32) ([][]float32, error) {
 	if len(sample) == 0 {
-		return nil, vectord.Errorf(vectord.KindInvalid, "quantizer: the sample is empty")
+		return nil, api.Errorf(api.KindInvalid, "quantizer: the sample is empty")
 	}
 	sample = thin(sample, min(trainRowsMax, trainComponentsMax/dim))
 	for _, v := range sample {
 		if len(v) != dim {
-			return nil, vectord.Errorf(vectord.KindInvalid, "quantizer: the sample has a vector of length %d, not %d",
+			return nil, api.Errorf(api.KindInvalid, "quantizer: the sample has a vector of length %d, not %d",
 				len(v), dim)
 		}
 		for _, x := range v {
 			if !finite(x) {
-				return nil, vectord.Errorf(vectord.KindInvalid, "quantizer: the sample has a component %v", x)
+				return nil, api.Errorf(api.KindInvalid, "quantizer: the sample has a component %v", x)
 			}
 		}
 	}
@@ -143,7 +143,7 @@ func checkSample(dim int, sample [][]float32) ([][]float32, error) {
 }
 
 // fit returns the Scalar whose largest code represents peak.
-func fit(d vectord.Distance, dim int, peak float32, center []float32) *Scalar {
+func fit(d api.Distance, dim int, peak float32, center []float32) *Scalar {
 	scale, _ := stepOf(peak, codeRange(d, dim))
 	return newScalar(d, dim, scale, center)
 }
@@ -152,7 +152,7 @@ func fit(d vectord.Distance, dim int, peak float32, center []float32) *Scalar {
 // finds the most true neighbors. If several find equally many, judge returns the one with the
 // largest range. As the range shrinks, agreement first rises, because steps get finer, and then
 // falls, because too much is cut off. So the search ends at the first fall.
-func judge(d vectord.Distance, dim int, sample [][]float32, sizes *magnitudes, best *Scalar) *Scalar {
+func judge(d api.Distance, dim int, sample [][]float32, sizes *magnitudes, best *Scalar) *Scalar {
 	sample = thin(sample, judgeRowsMax)
 	queries := thin(sample, judgeQueries)
 	flat := index.NewFlat(d, dim)

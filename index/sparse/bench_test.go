@@ -19,13 +19,15 @@ const (
 	corpusQueries    = 200
 )
 
-// corpus has documents and queries. The terms of documents follow Zipf's law and have BM25 weights.
-// Each term of a query comes from a random document.
+// corpus has documents and queries.
 type corpus struct{ documents, queries []Vector }
 
+// newCorpus returns documents whose terms follow Zipf's law and have BM25 weights. Each term of a
+// query comes from a random document, and has its IDF as its weight.
 func newCorpus(documents int) (c corpus) {
 	r := rand.New(rand.NewPCG(1, 2))
 	zipf := rand.NewZipf(r, 1.05, 10, corpusVocabulary-1)
+	df := map[uint32]int{}
 	for range documents {
 		length := corpusTerms/2 + r.IntN(corpusTerms)
 		counts := map[uint32]int{}
@@ -34,6 +36,7 @@ func newCorpus(documents int) (c corpus) {
 		}
 		v := Vector{Indices: slices.Sorted(maps.Keys(counts))}
 		for _, dim := range v.Indices {
+			df[dim]++
 			tf := float64(counts[dim])
 			v.Values = append(v.Values, float32(tf*2.2/(tf+1.2*(0.25+0.75*float64(length)/corpusTerms))))
 		}
@@ -46,25 +49,44 @@ func newCorpus(documents int) (c corpus) {
 			dims[d.Indices[r.IntN(len(d.Indices))]] = true
 		}
 		q := Vector{Indices: slices.Sorted(maps.Keys(dims))}
-		for range q.Indices {
-			q.Values = append(q.Values, 1)
+		for _, dim := range q.Indices {
+			q.Values = append(q.Values, IDF(documents, df[dim]))
 		}
 		c.queries = append(c.queries, q)
 	}
 	return c
 }
 
-// index returns an index of the documents, and sets the weights of the queries to the IDF of their
-// terms.
+// newLearnedCorpus returns vectors as SPLADE makes them: documents have about 120 terms and queries
+// 30 to 45. The terms follow Zipf's law, and their weights do not depend on their frequency.
+func newLearnedCorpus(documents int) (c corpus) {
+	r := rand.New(rand.NewPCG(7, 8))
+	zipf := rand.NewZipf(r, 1.01, 5, 30_521)
+	vector := func(terms int) (v Vector) {
+		dims := make(map[uint32]bool, terms)
+		for len(dims) < terms {
+			dims[uint32(zipf.Uint64())*2654435761>>1] = true
+		}
+		v.Indices = slices.Sorted(maps.Keys(dims))
+		for range terms {
+			v.Values = append(v.Values, float32(math.Exp(0.6*r.NormFloat64())))
+		}
+		return v
+	}
+	for range documents {
+		c.documents = append(c.documents, vector(90+r.IntN(61)))
+	}
+	for range corpusQueries {
+		c.queries = append(c.queries, vector(30+r.IntN(16)))
+	}
+	return c
+}
+
+// index returns an index of the documents.
 func (c corpus) index() *Index {
 	x := New()
 	for slot, v := range c.documents {
 		x.Add(uint32(slot), v)
-	}
-	for _, q := range c.queries {
-		for i, dim := range q.Indices {
-			q.Values[i] = IDF(x.Len(), x.DF(dim))
-		}
 	}
 	return x
 }
@@ -100,24 +122,49 @@ func exhaustive(x *Index, top *index.Top, sums []float32, seen []bool, q Vector,
 }
 
 // TestCorpus compares pruned with exhaustive searches on posting lists that are long enough to be
-// pruned.
+// pruned. The documents are spread over three windows.
 func TestCorpus(t *testing.T) {
-	c := newCorpus(9000) // three windows
-	x := c.index()
-	checkLists(t, x)
-	var top index.Top
-	sums, seen := make([]float32, len(c.documents)), make([]bool, len(c.documents))
-	for i, q := range c.queries {
-		k := 1 + i*i%1000
-		if got, want := x.Search(nil, q, Params{K: k}), exhaustive(x, &top, sums, seen, q, k); !slices.Equal(got, want) {
-			t.Fatalf("query %d, k %d: got %v, want %v", i, k, got, want)
+	f := func(name string, c corpus) {
+		t.Helper()
+		x, step := New(), 3*windowSlots/len(c.documents)
+		for i, v := range c.documents {
+			x.Add(uint32(i*step), v)
 		}
+		checkLists(t, x)
+		var top index.Top
+		sums, seen := make([]float32, 3*windowSlots), make([]bool, 3*windowSlots)
+		for i, q := range c.queries {
+			for _, k := range []int{1 + i%10, 1 + i*i%1000} {
+				if got, want := x.Search(nil, q, Params{K: k}), exhaustive(x, &top, sums, seen, q, k); !slices.Equal(got, want) {
+					t.Fatalf("%s, query %d, k %d: got %v, want %v", name, i, k, got, want)
+				}
+			}
+		}
+	}
+	f("BM25", newCorpus(8000))
+	f("learned", newLearnedCorpus(2000))
+}
+
+func BenchmarkSearch(b *testing.B) { benchmarkSearch(b, large()) }
+
+// BenchmarkSearchRare searches for terms that few documents have, such as names.
+func BenchmarkSearchRare(b *testing.B) {
+	documents, x := large().documents, large().index()
+	var queries []Vector
+	for _, d := range documents[:corpusQueries] {
+		rare := slices.MinFunc(d.Indices, func(a, b uint32) int { return x.DF(a) - x.DF(b) })
+		queries = append(queries, Vector{[]uint32{rare}, []float32{1}})
+	}
+	var found []index.Neighbor
+	for i := 0; b.Loop(); i++ {
+		found = x.Search(found[:0], queries[i%len(queries)], Params{K: 10})
 	}
 }
 
-func BenchmarkSearch(b *testing.B) {
-	queries, documents := large().queries, len(large().documents)
-	x := large().index()
+func BenchmarkSearchLearned(b *testing.B) { benchmarkSearch(b, newLearnedCorpus(50_000)) }
+
+func benchmarkSearch(b *testing.B, c corpus) {
+	queries, documents, x := c.queries, len(c.documents), c.index()
 	for _, k := range []int{10, 100, 1000} {
 		b.Run(fmt.Sprintf("pruned/k=%d", k), func(b *testing.B) {
 			var found []index.Neighbor

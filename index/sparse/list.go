@@ -3,11 +3,11 @@ package sparse
 import "sort"
 
 // postingsMax is the number of postings in a full block, and blocksMax the number of blocks in a
-// full page. With small blocks and pages, changes are cheap, and the weights of a block have a
-// narrow range. Large blocks and pages need less memory.
+// full page. A change copies one block and one page, so both should be small. But blocks lie apart
+// in memory, and a search waits for the first postings of each block that it adds up.
 const (
-	postingsMax = 64
-	blocksMax   = 64
+	postingsMax = 512
+	blocksMax   = 8
 )
 
 // Neighboring blocks or pages are merged if they have at most this many elements together, so that
@@ -33,7 +33,11 @@ type block struct {
 func newBlock(postings []posting) block {
 	b := block{postings: postings, last: postings[len(postings)-1].slot, min: postings[0].weight, max: postings[0].weight}
 	for _, p := range postings[1:] {
-		b.min, b.max = min(b.min, p.weight), max(b.max, p.weight)
+		if p.weight < b.min { // much faster than the built-in min, which handles NaN
+			b.min = p.weight
+		} else if p.weight > b.max {
+			b.max = p.weight
+		}
 	}
 	return b
 }

@@ -1,5 +1,7 @@
 // Package sparse is an exact in-memory index for searching sparse vectors by dot product.
 //
+// This package is not stable: its API may change in any release.
+//
 // It is an inverted index: each dimension has a posting list with the slots of the vectors that
 // have this dimension, and their weights in it. A search processes the lists of the query's
 // dimensions in windows of slots. It uses the largest weights of their blocks to skip vectors that
@@ -15,8 +17,8 @@
 // change of at most one vector.
 //
 // Replaced nodes live until the last search that uses them has ended. Removed postings are deleted
-// at once, which takes no longer than adding them; docs/decisions/sparse-snapshots.md explains why
-// they are not just marked.
+// at once, which takes no longer than adding them; docs/internals/decisions/index.md
+// explains why they are not just marked.
 package sparse
 
 import (

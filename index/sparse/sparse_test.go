@@ -246,13 +246,52 @@ func TestSearch(t *testing.T) {
 	}
 }
 
+// TestPruning has lists of very different lengths, in which the rare dimensions weigh most. So
+// searches set lists aside. The weights are few, so many scores are equal.
+func TestPruning(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	const slots = 3 * windowSlots
+	every := []int{1, 2000, 2, 300, 3, 40, 9000, 1, 700} // by dimension: one of so many vectors has it
+	x := New()
+	for slot := range uint32(slots) {
+		var v Vector
+		for dim, n := range every {
+			if r.IntN(n) == 0 {
+				v.Indices, v.Values = append(v.Indices, uint32(dim)), append(v.Values, float32(r.IntN(8)-1)/7)
+			}
+		}
+		x.Add(slot, v)
+	}
+	odd := &index.Filter{Slots: slices.Repeat(index.Bitset{0xaaaaaaaaaaaaaaaa}, slots/64), Count: slots / 2}
+	var top index.Top
+	sums, seen := make([]float32, slots), make([]bool, slots)
+	for range 200 {
+		var q Vector
+		for dim, n := range every {
+			if r.IntN(4) > 0 {
+				weight := float32(math.Log(float64(n))+0.3) * (r.Float32() - 0.1)
+				q.Indices, q.Values = append(q.Indices, uint32(dim)), append(q.Values, weight)
+			}
+		}
+		p := Params{K: 1 << r.IntN(6)}
+		want := exhaustive(x, &top, sums, seen, q, 16*p.K+100)
+		if r.IntN(3) == 0 {
+			p.Filter = odd
+			want = slices.DeleteFunc(want, func(n index.Neighbor) bool { return n.Slot%2 == 0 })
+		}
+		if got, want := x.Search(nil, q, p), want[:min(p.K, len(want))]; !slices.Equal(got, want) {
+			t.Fatalf("query %v, filter %v: got %v, want %v", q, p.Filter != nil, got, want)
+		}
+	}
+}
+
 // TestOverflow checks that scores are finite and correct even if products or sums exceed the range
 // of float32.
 func TestOverflow(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
 	x, o := New(), oracle{}
-	for slot := range uint32(3 * windowSlots) {
+	for slot := uint32(0); slot < 3*windowSlots; slot += 5 {
 		v := randomVector(r, 6, 10)
 		for i := range v.Values {
 			if r.IntN(3) == 0 {

@@ -1,19 +1,19 @@
 // Package admission limits how many requests compute at the same time on one node. Without a limit,
-// a flood of requests would slow all of them down until none met its deadline.
+// too many requests would slow all of them down until none met its deadline.
 //
 // A request enters a Gate before it computes. There are four classes of requests: light, medium and
 // heavy reads, and uploads. Most reads are light: they use one core for less than a millisecond.
 // Medium reads take long enough to yield their processor (see package yield). They keep their
-// places meanwhile, so light reads must not need the same ones. Reads that scan many rows are
+// permits meanwhile, so light reads must not need the same ones. Reads that scan many rows are
 // heavy. Either the caller declares a read as heavy, or the read becomes heavy after it has
 // processed many rows.
 //
-// Each class has a limited number of places, and a request needs a place to compute. When all
-// places of a class are taken, its requests wait in line. A request that would probably miss its
-// deadline is refused at once. In a flood, light reads are also refused if they have waited for
-// long before the server could read them (see WithDelay).
+// Each class has a limited number of permits, and a request needs a permit to compute. When all
+// permits of a class are taken, its requests wait in a queue. A request that would probably miss
+// its deadline is refused at once. Under overload, light reads are also refused if they have waited
+// for long before the server could read them (see WithDelay).
 //
-// A request holds a place only while it computes or waits for the disk. It does not hold one while
+// A request holds a permit only while it computes or waits for the disk. It does not hold one while
 // it waits for the log or for another node.
 package admission
 
@@ -27,9 +27,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/span"
-	"github.com/vectord/vectord/internal/yield"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/tracing"
 )
 
 // Class is a kind of work.
@@ -46,18 +45,18 @@ const (
 
 func (c Class) String() string { return [...]string{"light", "medium", "heavy", "upload"}[c] }
 
-// places is the number of requests of a class that may run at the same time, per core. Light and
-// medium reads have more places than cores, because they may wait for the disk. The variable
-// waiting has the maximum length of each class's line, per core.
+// permits is the number of requests of a class that may run at the same time, per core. Light and
+// medium reads have more permits than cores, because they may wait for the disk. The variable
+// waiting has the maximum length of each class's queue, per core.
 var (
-	places  = [classes]int{Light: 4, Medium: 4, Heavy: 1, Upload: 1}
+	permits = [classes]int{Light: 4, Medium: 4, Heavy: 1, Upload: 1}
 	waiting = [classes]int{Light: 64, Medium: 256, Heavy: 256, Upload: 256}
 )
 
 const (
-	// After the line of light reads was full, its maximum length is crowdedWaiting per core,
-	// instead of waiting[Light]. This lower limit applies until the line has not been full for the
-	// duration crowdedFor. So during a lasting flood, the server answers the reads that it admits
+	// After the queue of light reads was full, its maximum length is crowdedWaiting per core,
+	// instead of waiting[Light]. This lower limit applies until the queue has not been full for the
+	// duration crowdedFor. So during lasting overload, the server answers the reads that it admits
 	// almost as quickly as an idle server.
 	crowdedWaiting = 4
 	crowdedFor     = 5 * time.Second
@@ -71,14 +70,14 @@ const (
 	callSteps  = 2
 
 	// heavySlice is how long a heavy read works before it pauses, if other reads are waiting. To
-	// pause, the read gives up its place and goes to the end of the line. The number of paused
-	// reads is limited to the number of places, because all reads would take longer if more of them
+	// pause, the read gives up its permit and goes to the end of the queue. The number of paused
+	// reads is limited to the number of permits, because all reads would take longer if more of them
 	// were in progress.
 	heavySlice = time.Second
 
 	// A request needs deadlineMargin times the typical duration until its deadline, provided that the
-	// last one in the line has so much. In a long line, the first request is always near its deadline.
-	// Without a margin, half of them would be late, and their work would be wasted.
+	// last one in the queue has so much. In a long queue, the first request is always near its
+	// deadline. Without a margin, half of them would be late, and their work would be wasted.
 	deadlineMargin = 3
 
 	// retryAfter is the minimum time that a refused client is told to wait. It is a full second
@@ -91,19 +90,19 @@ type Gate struct {
 	cores int
 
 	mu          sync.Mutex // guards the fields below
-	lines       [classes]line
-	lastRefused time.Time // when a light read was last refused because its line was full
-	lightLoad   load      // of light reads, including those refused in a flood
+	queues      [classes]waitQueue
+	lastRefused time.Time // when a light read was last refused because its queue was full
+	lightLoad   load      // of light reads, including those refused under overload
 }
 
-// line holds the requests of one class.
-type line struct {
+// waitQueue holds the requests of one class.
+type waitQueue struct {
 	running int
 	begun   list.List // of *waiter: requests that continue work; they go first
 	waiting list.List // of *waiter
 	paused  int       // number of heavy reads in waiting that have paused after heavySlice
 
-	// worked / requests is how long a typical request holds a place. Both fields are reduced a
+	// worked / requests is how long a typical request holds a permit. Both fields are reduced a
 	// little with each new request, so that recent requests count more than older ones.
 	worked   time.Duration
 	requests float64
@@ -112,12 +111,12 @@ type line struct {
 	refused  prometheus.Counter
 }
 
-// waiter is a request that waits in a line.
+// waiter is a request that waits in a queue.
 type waiter struct {
 	by       entrance
 	arrived  time.Time
 	deadline time.Time  // zero: no deadline
-	called   chan error // receives nil when the request gets a place, or an error when it is refused
+	called   chan error // receives nil when the request gets a permit, or an error when it is refused
 }
 
 // New returns a gate for a machine with the given number of cores. It registers its metrics with r,
@@ -126,10 +125,10 @@ func New(cores int, r prometheus.Registerer) *Gate {
 	g := &Gate{cores: cores}
 	for c := range classes {
 		labels := prometheus.Labels{"class": c.String()}
-		l := &g.lines[c]
-		l.admitted = prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_admitted_total",
-			Help: "Requests that got a place to compute, by class: light, medium or heavy reads, or uploads.", ConstLabels: labels})
-		l.refused = prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_refused_total",
+		q := &g.queues[c]
+		q.admitted = prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_admitted_total",
+			Help: "Requests that got a permit to compute, by class: light, medium or heavy reads, or uploads.", ConstLabels: labels})
+		q.refused = prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_refused_total",
 			Help: "Requests refused because too many waited, or because they would not have met their deadline.", ConstLabels: labels})
 		if r == nil {
 			continue
@@ -141,68 +140,65 @@ func New(cores int, r prometheus.Registerer) *Gate {
 		gauge("vectord_admission_running", "Requests that compute.", func() int {
 			g.mu.Lock()
 			defer g.mu.Unlock()
-			return l.running
+			return q.running
 		})
-		gauge("vectord_admission_waiting", "Requests that wait for a place to compute.", func() int { return g.Waiting(c) })
-		r.MustRegister(l.admitted, l.refused)
+		gauge("vectord_admission_waiting", "Requests that wait for a permit to compute.", func() int { return g.Waiting(c) })
+		r.MustRegister(q.admitted, q.refused)
 	}
 	return g
 }
 
-// places returns how many requests of a class may run now. The caller holds g.mu.
-func (g *Gate) places(c Class) int {
-	if c == Medium && g.lines[Heavy].length() > 0 {
-		// The cores are busy, so more places would not hide waits for the disk. They would only take
+// permits returns how many requests of a class may run now. The caller holds g.mu.
+func (g *Gate) permits(c Class) int {
+	if c == Medium && g.queues[Heavy].length() > 0 {
+		// The cores are busy, so more permits would not hide waits for the disk. They would only take
 		// turns away from heavy reads, and let several medium reads end together.
 		c = Heavy
 	}
-	return places[c] * g.cores
+	return permits[c] * g.cores
 }
 
-func (l *line) length() int { return l.begun.Len() + l.waiting.Len() }
+func (q *waitQueue) length() int { return q.begun.Len() + q.waiting.Len() }
 
-// typical returns how long a request in this line typically holds a place.
-func (l *line) typical() time.Duration {
-	if l.requests == 0 {
+// typical returns how long a request in this queue typically holds a permit.
+func (q *waitQueue) typical() time.Duration {
+	if q.requests == 0 {
 		return 0
 	}
-	return time.Duration(float64(l.worked) / l.requests)
+	return time.Duration(float64(q.worked) / q.requests)
 }
 
-// admit gives a place to a request. The caller holds g.mu.
-func (l *line) admit(by entrance) {
-	l.running++
+// admit gives a permit to a request. The caller holds g.mu.
+func (q *waitQueue) admit(by entrance) {
+	q.running++
 	if by == asNew {
-		l.admitted.Inc()
+		q.admitted.Inc()
 	}
 }
 
-// entrance tells how a request enters a line.
+// entrance tells how a request enters a queue.
 type entrance uint8
 
 const (
-	asNew   entrance = iota // at the end of the line; may be refused
-	again                   // at the end of the line, after a pause
+	asNew   entrance = iota // at the end of the queue; may be refused
+	again                   // at the end of the queue, after a pause
 	goingOn                 // before new reads, so that work in progress is completed
 )
 
-// acquire waits for a place of the class. It returns nil when the request has a place.
+// acquire waits for a permit of the class. It returns nil when the request has a permit.
 func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	g.mu.Lock()
-	if c == Light && g.lines[Medium].running+g.lines[Heavy].running+g.lines[Upload].running >= g.cores {
-		yield.Hurry()
-	}
-	l := &g.lines[c]
-	if l.length() == 0 && l.running < g.places(c) {
-		l.admit(by)
-		others := l.running - 1
+	q := &g.queues[c]
+	if q.length() == 0 && q.running < g.permits(c) {
+		q.admit(by)
+		others := q.running - 1
 		g.mu.Unlock()
 		if others >= g.cores {
 			// If a client sends its next request at once, the same goroutine would continue with it,
-			// for up to 10 ms. Requests that have a place but no processor go first.
+			// for up to 10 ms. Requests that have a permit but no processor go first.
 			runtime.Gosched()
 		}
 		return nil
@@ -215,17 +211,17 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 			return err
 		}
 	}
-	in := &l.waiting
+	in := &q.waiting
 	if by == goingOn {
-		in = &l.begun
+		in = &q.begun
 	}
-	place := in.PushBack(w)
+	element := in.PushBack(w)
 	if by == again {
-		l.paused++
+		q.paused++
 	}
 	g.mu.Unlock()
 
-	defer func() { span.Record(ctx, "wait for a processor", w.arrived, time.Now()) }()
+	defer func() { tracing.Record(ctx, "wait for a processor", w.arrived, time.Now()) }()
 	select {
 	case err := <-w.called:
 		return err
@@ -236,13 +232,13 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 	select {
 	case err := <-w.called: // g.call has answered just when ctx ended
 		if err == nil {
-			l.running--
+			q.running--
 			g.call(c)
 		}
 	default:
-		in.Remove(place)
+		in.Remove(element)
 		if by == again {
-			l.paused--
+			q.paused--
 		}
 	}
 	return ctx.Err()
@@ -250,48 +246,47 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 
 // refuse returns an error if a new request should not wait. The caller holds g.mu.
 func (g *Gate) refuse(c Class, deadline time.Time) error {
-	l := &g.lines[c]
+	q := &g.queues[c]
 	limit := waiting[c] * g.cores
 	if c == Light && time.Since(g.lastRefused) < crowdedFor {
 		limit = crowdedWaiting * g.cores
 	}
-	if l.length() >= limit {
+	if q.length() >= limit {
 		if c == Light {
 			g.lastRefused = time.Now()
 		}
-		return l.refusal("%d other requests of this kind are waiting, which is the limit", l.length())
+		return q.refusal("%d other requests of this kind are waiting, which is the limit", q.length())
 	}
-	ahead := time.Duration(l.waiting.Len()+1) * l.typical() / time.Duration(g.places(c))
-	if !deadline.IsZero() && time.Until(deadline) < ahead+l.typical() {
+	ahead := time.Duration(q.waiting.Len()+1) * q.typical() / time.Duration(g.permits(c))
+	if !deadline.IsZero() && time.Until(deadline) < ahead+q.typical() {
 		// If the estimate is too high, all requests are refused, and no admitted request can
 		// correct the estimate. So each refusal lowers the estimate a little.
 		const fade = 0.99
-		l.worked = time.Duration(fade * float64(l.worked))
-		return l.refusal("%d other requests of this kind are waiting, so this one would miss its deadline", l.length())
+		q.worked = time.Duration(fade * float64(q.worked))
+		return q.refusal("%d other requests of this kind are waiting, so this one would miss its deadline", q.length())
 	}
 	return nil
 }
 
 // refusal counts a refused request and returns its error.
-func (l *line) refusal(format string, args ...any) error {
-	l.refused.Inc()
-	return &vectord.Error{Kind: vectord.KindOverloaded, Text: fmt.Sprintf(format, args...),
-		RetryAfter: max(retryAfter, l.typical())}
+func (q *waitQueue) refusal(format string, args ...any) error {
+	q.refused.Inc()
+	return &api.Error{Kind: api.KindOverloaded, Text: fmt.Sprintf(format, args...),
+		RetryAfter: max(retryAfter, q.typical())}
 }
 
-// release frees a place. The parameter held is how long the request has held the place. The
-// parameter counts says whether to add the request to line.requests. It is true in only one of the
-// calls for a request.
+// release frees a permit. held is how long the request has held the permit. counts says whether to
+// add the request to waitQueue.requests. It is true in only one of the calls for a request.
 func (g *Gate) release(c Class, held time.Duration, counts bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	l := &g.lines[c]
-	l.running--
+	q := &g.queues[c]
+	q.running--
 	if counts {
 		const fade = 0.9
-		l.worked, l.requests = time.Duration(fade*float64(l.worked)), fade*l.requests+1
+		q.worked, q.requests = time.Duration(fade*float64(q.worked)), fade*q.requests+1
 	}
-	l.worked += held
+	q.worked += held
 	if c == Light {
 		g.lightLoad.add(time.Now(), held)
 	}
@@ -301,33 +296,33 @@ func (g *Gate) release(c Class, held time.Duration, counts bool) {
 // has reports whether the request has the given time left until its deadline.
 func (w *waiter) has(d time.Duration) bool { return w.deadline.IsZero() || time.Until(w.deadline) >= d }
 
-// needed returns how much time a request must have left to get a place.
-func (l *line) needed(w *waiter) time.Duration {
-	safe := deadlineMargin * l.typical()
-	if last := l.waiting.Back(); last != nil && last.Value.(*waiter).has(safe) {
+// needed returns how much time a request must have left to get a permit.
+func (q *waitQueue) needed(w *waiter) time.Duration {
+	safe := deadlineMargin * q.typical()
+	if last := q.waiting.Back(); last != nil && last.Value.(*waiter).has(safe) {
 		// A request with a short deadline still gets its turn in the first half of its time.
-		return max(l.typical(), min(safe, time.Since(w.arrived)))
+		return max(q.typical(), min(safe, time.Since(w.arrived)))
 	}
-	return l.typical()
+	return q.typical()
 }
 
-// call gives free places to waiting requests. The caller holds g.mu.
+// call gives free permits to waiting requests. The caller holds g.mu.
 func (g *Gate) call(c Class) {
-	l := &g.lines[c]
-	for l.running < g.places(c) && l.length() > 0 {
-		in := &l.begun
+	q := &g.queues[c]
+	for q.running < g.permits(c) && q.length() > 0 {
+		in := &q.begun
 		if in.Len() == 0 {
-			in = &l.waiting
+			in = &q.waiting
 		}
 		w := in.Remove(in.Front()).(*waiter)
 		if w.by == again {
-			l.paused--
+			q.paused--
 		}
-		if w.by == asNew && !w.has(l.needed(w)) {
-			w.called <- l.refusal("the request has waited too long to meet its deadline")
+		if w.by == asNew && !w.has(q.needed(w)) {
+			w.called <- q.refusal("the request has waited too long to meet its deadline")
 			continue
 		}
-		l.admit(w.by)
+		q.admit(w.by)
 		w.called <- nil
 	}
 }
@@ -337,13 +332,13 @@ func (g *Gate) call(c Class) {
 func (g *Gate) mayPause() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	l := &g.lines[Heavy]
-	return l.waiting.Len() > l.paused && l.paused < places[Heavy]*g.cores
+	q := &g.queues[Heavy]
+	return q.waiting.Len() > q.paused && q.paused < permits[Heavy]*g.cores
 }
 
-// Waiting returns how many requests wait for a place of the class.
+// Waiting returns how many requests wait for a permit of the class.
 func (g *Gate) Waiting(c Class) int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.lines[c].length()
+	return g.queues[c].length()
 }

@@ -11,11 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/yield"
+	"github.com/vectord/vectord/api"
 )
 
-// enter waits for a place. The test must call the function leave to free it.
+// enter waits for a permit. The test must call the function leave to free it.
 func enter(t *testing.T, g *Gate, c Class) (ctx context.Context, leave func()) {
 	t.Helper()
 	ctx, leave, err := g.Enter(t.Context(), c)
@@ -30,32 +29,9 @@ func held(t *testing.T, g *Gate, c Class, running, waiting int) {
 	t.Helper()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if l := &g.lines[c]; l.running != running || l.length() != waiting {
-		t.Errorf("%s: %d running and %d waiting, want %d and %d", c, l.running, l.length(), running, waiting)
+	if q := &g.queues[c]; q.running != running || q.length() != waiting {
+		t.Errorf("%s: %d running and %d waiting, want %d and %d", c, q.running, q.length(), running, waiting)
 	}
-}
-
-// TestHurry checks that long computations hurry only if a light read finds all cores busy with
-// them.
-func TestHurry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for yield.InHurry() { // because of another test, whose clock was further
-			time.Sleep(24 * time.Hour)
-		}
-		g := New(2, nil)
-		f := func(c Class, want bool) {
-			t.Helper()
-			_, leave := enter(t, g, c)
-			t.Cleanup(leave)
-			if yield.InHurry() != want {
-				t.Errorf("after a request of class %s: hurry is %v", c, !want)
-			}
-		}
-		f(Heavy, false)
-		f(Light, false)
-		f(Upload, false)
-		f(Light, true)
-	})
 }
 
 func TestOrder(t *testing.T) {
@@ -105,8 +81,8 @@ func TestOrder(t *testing.T) {
 func refused(t *testing.T, g *Gate, ctx context.Context, c Class, why string) {
 	t.Helper()
 	_, _, err := g.Enter(ctx, c)
-	var e *vectord.Error
-	if !errors.As(err, &e) || e.Kind != vectord.KindOverloaded || e.RetryAfter < time.Second ||
+	var e *api.Error
+	if !errors.As(err, &e) || e.Kind != api.KindOverloaded || e.RetryAfter < time.Second ||
 		!strings.Contains(e.Text, why) {
 		t.Errorf("got %#v, want a refusal with %q", err, why)
 	}
@@ -129,18 +105,18 @@ func TestCrowded(t *testing.T) {
 				synctest.Wait()
 			}
 		}
-		fill(places[Light] + waiting[Light])
+		fill(permits[Light] + waiting[Light])
 		refused(t, g, t.Context(), Light, fmt.Sprintf("%d other requests", waiting[Light]))
 		cancel()
 		synctest.Wait()
 		held(t, g, Light, 0, 0)
 
 		ctx, cancel = context.WithCancel(t.Context())
-		fill(places[Light] + crowdedWaiting)
+		fill(permits[Light] + crowdedWaiting)
 		refused(t, g, t.Context(), Light, fmt.Sprintf("%d other requests", crowdedWaiting))
 		time.Sleep(crowdedFor)
 		fill(1)
-		held(t, g, Light, places[Light], crowdedWaiting+1)
+		held(t, g, Light, permits[Light], crowdedWaiting+1)
 		cancel()
 		synctest.Wait()
 		held(t, g, Light, 0, 0)
@@ -170,9 +146,9 @@ func TestDeadline(t *testing.T) {
 			_, _, err := g.Enter(within(3*time.Second), Heavy)
 			got <- err
 		}()
-		time.Sleep(2500 * time.Millisecond) // longer than earlier reads held the place
+		time.Sleep(2500 * time.Millisecond) // longer than earlier reads held the permit
 		leave()
-		if err := <-got; vectord.KindOf(err) != vectord.KindOverloaded {
+		if err := <-got; api.KindOf(err) != api.KindOverloaded {
 			t.Errorf("a read that has waited too long got %v", err)
 		}
 		held(t, g, Heavy, 0, 0)
@@ -186,8 +162,8 @@ func TestDeadlineMargin(t *testing.T) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) {
 			g := New(1, nil)
-			read := func(patience, takes time.Duration) error {
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
+			read := func(timeout, takes time.Duration) error {
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
 				_, leave, err := g.Enter(ctx, Heavy)
 				if err == nil {
@@ -207,8 +183,8 @@ func TestDeadlineMargin(t *testing.T) {
 			synctest.Wait()
 			reads.Go(func() { _ = read(waited+behind, time.Second) })
 			reads.Wait()
-			if (vectord.KindOf(got) == vectord.KindOverloaded) != wantRefused {
-				t.Errorf("after %v in line, before a read with %v left: %v", waited, behind, got)
+			if (api.KindOf(got) == api.KindOverloaded) != wantRefused {
+				t.Errorf("after %v in the queue, before a read with %v left: %v", waited, behind, got)
 			}
 		})
 	}
@@ -217,11 +193,11 @@ func TestDeadlineMargin(t *testing.T) {
 	f(time.Second, time.Minute, false)
 }
 
-// TestMedium checks that medium reads take no places from light ones, and may become heavy.
+// TestMedium checks that medium reads take no permits from light ones, and may become heavy.
 func TestMedium(t *testing.T) {
 	g := New(1, nil)
 	var ctx context.Context
-	for range places[Medium] {
+	for range permits[Medium] {
 		var leave func()
 		ctx, leave = enter(t, g, Medium)
 		defer leave()
@@ -233,7 +209,7 @@ func TestMedium(t *testing.T) {
 		}
 	}
 	held(t, g, Light, 0, 0)
-	held(t, g, Medium, places[Medium]-1, 0)
+	held(t, g, Medium, permits[Medium]-1, 0)
 	held(t, g, Heavy, 1, 0)
 }
 
@@ -316,7 +292,7 @@ func TestSteps(t *testing.T) {
 	})
 }
 
-// TestTogether checks that nested calls of one request share a place.
+// TestTogether checks that nested calls of one request share a permit.
 func TestTogether(t *testing.T) {
 	g := New(1, nil)
 	ctx, leave := enter(t, g, Heavy)

@@ -6,12 +6,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // crowd makes n heavy reads wait until the test ends.
 func crowd(t *testing.T, g *Gate, n int) {
-	for range places[Heavy]*g.cores + n {
+	for range permits[Heavy]*g.cores + n {
 		go func() {
 			if _, leave, err := g.Enter(t.Context(), Heavy); err == nil {
 				<-t.Context().Done()
@@ -30,7 +30,7 @@ func read(t *testing.T, g *Gate, ctx context.Context, takes time.Duration) bool 
 	t.Helper()
 	_, leave, err := g.Enter(ctx, Light)
 	if err != nil {
-		if vectord.KindOf(err) != vectord.KindOverloaded {
+		if api.KindOf(err) != api.KindOverloaded {
 			t.Error(err)
 		}
 		return false
@@ -60,21 +60,21 @@ func TestShed(t *testing.T) {
 			time.Sleep(takes)
 		})
 	}
-	f("flood", 1, floodWaiting, search, search, time.Millisecond, false)
-	f("flood on many cores", 32, floodWaitingMax, search, search, time.Millisecond, false)
-	f("short delay", 1, floodWaiting, search, search, 3*search/2, true)
-	f("short delay of tiny reads", 1, floodWaiting, search/10, 0, floodDelayMin, true)
-	f("few long requests", 1, floodWaiting-1, search, 0, time.Second, true)
-	f("few light reads", 1, floodWaiting, search, 10*search, time.Second, true)
-	f("light reads that wait for the disk", 1, floodWaiting, 50*time.Millisecond, 0, time.Second, true)
+	f("overload", 1, overloadWaiting, search, search, time.Millisecond, false)
+	f("overload on many cores", 32, overloadWaitingMax, search, search, time.Millisecond, false)
+	f("short delay", 1, overloadWaiting, search, search, 3*search/2, true)
+	f("short delay of tiny reads", 1, overloadWaiting, search/10, 0, overloadDelayMin, true)
+	f("few long requests", 1, overloadWaiting-1, search, 0, time.Second, true)
+	f("few light reads", 1, overloadWaiting, search, 10*search, time.Second, true)
+	f("light reads that wait for the disk", 1, overloadWaiting, 50*time.Millisecond, 0, time.Second, true)
 }
 
-// TestShedLasts checks that refusals count as demand, so that a flood lasts until the reads stop.
-// It also checks that only the first call of a request is refused, and only if it is light.
+// TestShedLasts checks that refusals count as demand, so that an overload lasts until the reads
+// stop. It also checks that only the first call of a request is refused, and only if it is light.
 func TestShedLasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(1, nil)
-		crowd(t, g, floodWaiting)
+		crowd(t, g, overloadWaiting)
 		late := func() context.Context { return WithDelay(t.Context(), time.Second) }
 		begun := late()
 		read(t, g, begun, search)
@@ -97,12 +97,12 @@ func TestShedLasts(t *testing.T) {
 		}
 		time.Sleep(4 * loadWindow)
 		if !read(t, g, late(), search) {
-			t.Error("refused after the flood")
+			t.Error("refused after the overload")
 		}
 	})
 }
 
-// TestMediumBesideHeavy checks that medium reads have fewer places while heavy reads wait.
+// TestMediumBesideHeavy checks that medium reads have fewer permits while heavy reads wait.
 func TestMediumBesideHeavy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(1, nil)

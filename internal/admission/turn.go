@@ -8,18 +8,18 @@ import (
 	"github.com/vectord/vectord/internal/yield"
 )
 
-// turn is the place of one request. All calls whose context carries the turn share the place, even
-// if they run at the same time.
+// turn is the permit of one request. All calls whose context carries the turn share the permit,
+// even if they run at the same time.
 type turn struct {
 	gate *Gate
 
-	mu    sync.Mutex // guards the fields below; held while the request waits for a place
+	mu    sync.Mutex // guards the fields below; held while the request waits for a permit
 	calls int        // number of running calls
 	begun bool       // a call has completed, so later ones are not refused
 	class Class
 	steps int
-	since time.Time // when the request got its place
-	err   error     // why the request has no place although calls are running
+	since time.Time // when the request got its permit
+	err   error     // why the request has no permit although calls are running
 }
 
 type turnKey struct{}
@@ -30,14 +30,14 @@ func OneRequest(ctx context.Context) context.Context {
 	return context.WithValue(ctx, turnKey{}, new(turn))
 }
 
-// Locked returns a context for work under a lock. With this context, Step never waits for a place,
-// because requests that hold places may be waiting for the lock.
+// Locked returns a context for work under a lock. With this context, Step never waits for a permit,
+// because requests that hold permits may be waiting for the lock.
 func Locked(ctx context.Context) context.Context {
 	return context.WithValue(ctx, turnKey{}, (*turn)(nil))
 }
 
-// Enter waits for a place for a read. The read belongs to class c, or to the request's present
-// class if that is heavier. If the read is refused, the error is a vectord.Error of KindOverloaded.
+// Enter waits for a permit for a read. The read belongs to class c, or to the request's present
+// class if that is heavier. If the read is refused, the error is an api.Error of KindOverloaded.
 // The caller must use the returned context, call Step regularly, and call the function leave at the
 // end.
 func (g *Gate) Enter(ctx context.Context, c Class) (working context.Context, leave func(), err error) {
@@ -80,7 +80,7 @@ func (t *turn) enter(ctx context.Context, g *Gate, c Class) error {
 	return nil
 }
 
-// entrance returns how the request enters a line. It is not for heavy reads that have paused.
+// entrance returns how the request enters a queue. It is not for heavy reads that have paused.
 func (t *turn) entrance() entrance {
 	if t.begun {
 		return goingOn
@@ -88,13 +88,10 @@ func (t *turn) entrance() entrance {
 	return asNew
 }
 
-// acquire waits for a place of t.class, and sets t.err if there is none. The caller holds t.mu.
+// acquire waits for a permit of t.class, and sets t.err if there is none. The caller holds t.mu.
 func (t *turn) acquire(ctx context.Context, by entrance) {
 	t.err = t.gate.acquire(ctx, t.class, by)
-	t.since = time.Now() // the request holds its place while it yields
-	if t.err == nil && t.class != Light {
-		yield.IfInHurry() // a long request often begins with a walk through the graph
-	}
+	t.since = time.Now()
 }
 
 func (t *turn) leave() {
@@ -106,9 +103,9 @@ func (t *turn) leave() {
 	}
 }
 
-// Resume waits for a place for a request that continues after one of its calls has ended, for
-// example to process the answer. The function leave frees the place. If ctx ends before the request
-// gets a place, the result is an error.
+// Resume waits for a permit for a request that continues after one of its calls has ended, for
+// example to process the response. The function leave frees the permit. If ctx ends before the
+// request gets a permit, the result is an error.
 func Resume(ctx context.Context) (leave func(), err error) {
 	t, _ := ctx.Value(turnKey{}).(*turn)
 	if t == nil || t.gate == nil {

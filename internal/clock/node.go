@@ -3,7 +3,7 @@
 // There are three kinds of time. The machine's clock may show anything. A Node has the time that a
 // node believes: its machine's on a single server, and the majority's in a cluster. A
 // Log has the time of one log, which follows the Node only by entries of this log, so that all
-// replicas see the same jumps. docs/decisions/log-clock.md has the reasons.
+// replicas see the same jumps. docs/internals/decisions/replication.md has the reasons.
 //
 // Times of type int64 are milliseconds since the Unix epoch.
 package clock
@@ -21,8 +21,8 @@ const (
 	Tolerance = 10 * time.Second
 	// closeEnough is how far a machine's clock may be from the majority's and still be used.
 	closeEnough = 2 * time.Second
-	// agreePatience is how long Await waits.
-	agreePatience = 2 * time.Second
+	// agreeTimeout is how long Await waits.
+	agreeTimeout = 2 * time.Second
 )
 
 // A reading is a time that goes on by the monotonic clock.
@@ -92,7 +92,7 @@ func (n *Node) Agreed() bool { return n.alone || n.agreed.Load() != nil }
 
 // Await waits until Agreed is true, but not for long: a node without a majority goes on.
 func (n *Node) Await(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, agreePatience)
+	ctx, cancel := context.WithTimeout(ctx, agreeTimeout)
 	defer cancel()
 	select {
 	case <-n.hasAgreed:

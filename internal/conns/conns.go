@@ -1,35 +1,33 @@
 // Package conns accepts the connections of a server and limits their number. To make room for new
-// connections, it closes idle connections of strangers.
+// connections, it closes idle connections of unauthenticated clients.
 //
-// A client is a stranger until it has shown a valid credential. Everybody who can reach the server
-// can open connections and then send nothing, or only requests that need no credential. So a
-// Listener may close the idle connections of strangers, and limits their number for each address.
-// When the server is full and another client connects, the Listener finds the address from which
-// strangers have the most idle connections, and closes one of these connections.
+// A client is unauthenticated until it has shown a valid credential. Everybody who can reach the
+// server can open connections and then send nothing, or only requests that need no credential. So a
+// Listener may close the idle connections of unauthenticated clients, and limits their number for
+// each address. When the server is full and another client connects, the Listener finds the address
+// from which unauthenticated clients have the most idle connections, and closes one of these
+// connections.
 //
-// One credential protects only its share of the connections; see package share. Its further
-// connections are treated like a stranger's.
+// One credential protects only its share of the connections; see package quota. Its further
+// connections are treated like an unauthenticated client's.
 package conns
 
 import (
 	"container/list"
 	"context"
-	"io"
 	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
-	"syscall"
 
-	"github.com/vectord/vectord/internal/share"
-	"github.com/vectord/vectord/internal/yield"
+	"github.com/vectord/vectord/internal/quota"
 )
 
 // Limits bound the connections of a Listener.
 type Limits struct {
-	Max       int // open at the same time
-	Spare     int // connections beyond Max, for requests that even a full server must answer; see Conn.Spare
-	Strangers int // idle connections of strangers from one address; 0: a quarter of Max
+	Max             int // open at the same time
+	Spare           int // connections beyond Max, for requests that even a full server must answer; see Conn.Spare
+	Unauthenticated int // idle connections of unauthenticated clients from one address; 0: a quarter of Max
 }
 
 // Listener accepts connections within limits. It closes connections beyond these limits at once.
@@ -37,11 +35,11 @@ type Listener struct {
 	net.Listener
 	limits  Limits
 	dropped func()
-	shares  *share.Limit // of the trusted connections
+	shares  *quota.Limit // of the trusted connections
 
-	mu        sync.Mutex // guards the fields below, and the fields place, holder and closed of each Conn
-	open      int
-	strangers map[netip.Addr]*list.List // by address: idle *Conn, the longest idle first; no list is empty
+	mu   sync.Mutex // guards the fields below, and the fields element, principal and closed of each Conn
+	open int
+	idle map[netip.Addr]*list.List // by address: idle *Conn, the longest idle first; no list is empty
 }
 
 // Conn is a connection that a Listener accepted.
@@ -54,23 +52,22 @@ type Conn struct {
 	end      context.CancelFunc
 	from     netip.Addr // the client's address; for IPv6 its /64 network, because a client can use all addresses in it
 
-	place  *list.Element // element of a list in Listener.strangers; nil: the connection is trusted, busy or closed
-	holder share.Holder  // whose share the connection uses, if it is trusted
-	closed bool          // it does not count in Listener.open any more
+	element   *list.Element   // element of a list in Listener.idle; nil: the connection is trusted, busy or closed
+	principal quota.Principal // whose share the connection uses, if it is trusted
+	closed    bool            // it does not count in Listener.open any more
 }
 
 // Limit returns a listener over ln. For each connection that it closes to keep the limits, it calls
 // the function dropped, unless this function is nil.
 func Limit(ln net.Listener, limits Limits, dropped func()) *Listener {
-	if limits.Strangers == 0 {
-		limits.Strangers = max(1, limits.Max/4)
+	if limits.Unauthenticated == 0 {
+		limits.Unauthenticated = max(1, limits.Max/4)
 	}
 	if dropped == nil {
 		dropped = func() {}
 	}
-	watch(ln)
-	return &Listener{Listener: ln, limits: limits, dropped: dropped, shares: share.New(limits.Max, "connections"),
-		strangers: map[netip.Addr]*list.List{}}
+	return &Listener{Listener: ln, limits: limits, dropped: dropped, shares: quota.New(limits.Max, "connections"),
+		idle: map[netip.Addr]*list.List{}}
 }
 
 // Accept implements net.Listener.
@@ -88,18 +85,10 @@ func (l *Listener) Accept() (net.Conn, error) {
 			_ = dropped.Close() // it was idle
 		}
 		if admitted {
-			watch(accepted)
 			return c, nil
 		}
 		l.dropped()
 		_ = accepted.Close() // nothing was sent yet
-	}
-}
-
-// watch makes long computations yield to the traffic of a listener or a connection.
-func watch(c io.Closer) {
-	if socket, ok := c.(syscall.Conn); ok {
-		yield.Watch(socket)
 	}
 }
 
@@ -122,7 +111,7 @@ func addressOf(c net.Conn) netip.Addr {
 func (l *Listener) add(c *Conn) (admitted bool, dropped *Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if ofAddress := l.strangers[c.from]; ofAddress != nil && ofAddress.Len() >= l.limits.Strangers {
+	if ofAddress := l.idle[c.from]; ofAddress != nil && ofAddress.Len() >= l.limits.Unauthenticated {
 		dropped = l.remove(ofAddress)
 	} else if l.open >= l.limits.Max {
 		dropped = l.remove(l.longest())
@@ -132,13 +121,14 @@ func (l *Listener) add(c *Conn) (admitted bool, dropped *Conn) {
 	}
 	c.spare = l.open >= l.limits.Max
 	l.open++
-	l.addStranger(c)
+	l.addIdle(c)
 	return true, dropped
 }
 
-// longest returns the longest list in l.strangers, or nil if there are no idle strangers.
+// longest returns the longest list in l.idle, or nil if there are no idle unauthenticated
+// connections.
 func (l *Listener) longest() (most *list.List) {
-	for _, ofAddress := range l.strangers {
+	for _, ofAddress := range l.idle {
 		if most == nil || ofAddress.Len() > most.Len() {
 			most = ofAddress
 		}
@@ -159,32 +149,32 @@ func (l *Listener) remove(ofAddress *list.List) *Conn {
 
 // release stops counting c as open. It does not close c.
 func (l *Listener) release(c *Conn) {
-	l.removeStranger(c)
+	l.removeIdle(c)
 	if c.trusted.Load() {
-		l.shares.Return(c.holder, 1)
+		l.shares.Return(c.principal, 1)
 	}
 	c.closed = true
 	l.open--
 }
 
-func (l *Listener) addStranger(c *Conn) {
-	ofAddress := l.strangers[c.from]
+func (l *Listener) addIdle(c *Conn) {
+	ofAddress := l.idle[c.from]
 	if ofAddress == nil {
 		ofAddress = list.New()
-		l.strangers[c.from] = ofAddress
+		l.idle[c.from] = ofAddress
 	}
-	c.place = ofAddress.PushBack(c)
+	c.element = ofAddress.PushBack(c)
 }
 
-func (l *Listener) removeStranger(c *Conn) {
-	if c.place == nil {
+func (l *Listener) removeIdle(c *Conn) {
+	if c.element == nil {
 		return
 	}
-	ofAddress := l.strangers[c.from]
-	ofAddress.Remove(c.place)
-	c.place = nil
+	ofAddress := l.idle[c.from]
+	ofAddress.Remove(c.element)
+	c.element = nil
 	if ofAddress.Len() == 0 {
-		delete(l.strangers, c.from)
+		delete(l.idle, c.from)
 	}
 }
 
@@ -228,9 +218,9 @@ func (c *Conn) From() netip.Addr {
 func (c *Conn) Spare() bool { return c != nil && c.spare }
 
 // Trust records that the client has shown a valid credential. From now on, the Listener does not
-// close this connection to make room for others. But if h has used up its share of the connections,
+// close this connection to make room for others. But if p has used up its share of the connections,
 // this one counts as idle, even while a request is being served.
-func (c *Conn) Trust(h share.Holder) {
+func (c *Conn) Trust(p quota.Principal) {
 	if c == nil || c.trusted.Load() {
 		return
 	}
@@ -240,12 +230,12 @@ func (c *Conn) Trust(h share.Holder) {
 	if c.closed || c.trusted.Load() {
 		return
 	}
-	l.removeStranger(c)
-	if l.shares.Take(h, 1) != nil {
-		l.addStranger(c)
+	l.removeIdle(c)
+	if l.shares.Take(p, 1) != nil {
+		l.addIdle(c)
 		return
 	}
-	c.holder = h
+	c.principal = p
 	c.trusted.Store(true)
 }
 
@@ -256,19 +246,19 @@ func (c *Conn) Busy() {
 	}
 	c.listener.mu.Lock()
 	defer c.listener.mu.Unlock()
-	c.listener.removeStranger(c)
+	c.listener.removeIdle(c)
 }
 
-// Idle records that the connection is idle, because the server has the answer to the latest request
-// on it. The client may not have read this answer yet.
+// Idle records that the connection is idle, because the server has the response to the latest
+// request on it. The client may not have read this response yet.
 func (c *Conn) Idle() {
 	if c == nil || c.trusted.Load() {
 		return
 	}
 	c.listener.mu.Lock()
 	defer c.listener.mu.Unlock()
-	if c.place == nil && !c.closed && !c.trusted.Load() {
-		c.listener.addStranger(c)
+	if c.element == nil && !c.closed && !c.trusted.Load() {
+		c.listener.addIdle(c)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/internal/quota"
 )
 
 // client is a connection with an address that does nothing.
@@ -84,12 +84,12 @@ func (c *crowd) open(when string, want ...int) {
 	}
 }
 
-func TestStrangersMakeRoom(t *testing.T) {
-	c := newCrowd(t, Limits{Max: 6, Strangers: 3})
+func TestUnauthenticatedClientsMakeRoom(t *testing.T) {
+	c := newCrowd(t, Limits{Max: 6, Unauthenticated: 3})
 	c.come("10.0.0.1", "10.0.0.1", "10.0.0.1")
-	c.conns[0].Trust(share.Owner)
+	c.conns[0].Trust(quota.Owner)
 	c.come("10.0.0.1")
-	c.open("a share of strangers", 0, 1, 2, 3)
+	c.open("a share of unauthenticated clients", 0, 1, 2, 3)
 	c.come("10.0.0.1")
 	c.open("one more", 0, 2, 3, 4)
 	c.come("10.0.0.2", "10.0.0.3")
@@ -107,7 +107,7 @@ func TestStrangersMakeRoom(t *testing.T) {
 // TestNetworksCountAsOne checks that addresses in the same IPv6 network share one limit, because
 // one client can use many of them.
 func TestNetworksCountAsOne(t *testing.T) {
-	c := newCrowd(t, Limits{Max: 100, Strangers: 2})
+	c := newCrowd(t, Limits{Max: 100, Unauthenticated: 2})
 	c.come("2001:db8::1", "2001:db8::2", "2001:db8:0:1::1", "::ffff:10.0.0.1", "10.0.0.1")
 	c.open("two of each", 0, 1, 2, 3, 4)
 	c.come("2001:db8::ffff:3", "10.0.0.1")
@@ -115,14 +115,14 @@ func TestNetworksCountAsOne(t *testing.T) {
 }
 
 func TestSparePlaces(t *testing.T) {
-	c := newCrowd(t, Limits{Max: 2, Spare: 1, Strangers: 9})
+	c := newCrowd(t, Limits{Max: 2, Spare: 1, Unauthenticated: 9})
 	c.come("10.0.0.1", "10.0.0.1")
-	c.conns[0].Trust(share.Owner)
-	c.conns[1].Trust(share.Owner)
+	c.conns[0].Trust(quota.Owner)
+	c.conns[1].Trust(quota.Owner)
 	c.come("10.0.0.1")
-	c.open("a place is spare", 0, 1, 2)
+	c.open("a connection is spare", 0, 1, 2)
 	if c.conns[1].Spare() || !c.conns[2].Spare() {
-		t.Error("the last place is not the spare one")
+		t.Error("the last connection is not the spare one")
 	}
 	c.conns[2].Busy()
 	c.come("10.0.0.1")
@@ -137,7 +137,7 @@ func TestSparePlaces(t *testing.T) {
 	}
 	c.dropped++ // the client closed its connection itself
 	c.come("10.0.0.2")
-	c.conns[5].Trust(share.Owner)
+	c.conns[5].Trust(quota.Owner)
 	c.open("a client went", 1, 5)
 }
 
@@ -149,16 +149,16 @@ func (l *Listener) connections() int {
 }
 
 // TestConnectionsBeyondAShareMakeRoom checks that one key protects only its share of the
-// connections, and gets a place back when one of them closes.
+// connections, and gets a permit back when one of them closes.
 func TestConnectionsBeyondAShareMakeRoom(t *testing.T) {
-	c := newCrowd(t, Limits{Max: 4, Strangers: 9})
+	c := newCrowd(t, Limits{Max: 4, Unauthenticated: 9})
 	for i := range 4 {
 		c.come("10.0.0.1")
 		c.conns[i].Busy()
 		c.conns[i].Trust(1)
 	}
 	c.come("10.0.0.2")
-	c.conns[4].Trust(share.Owner)
+	c.conns[4].Trust(quota.Owner)
 	c.open("the owner came", 0, 1, 2, 4)
 	if err := c.conns[0].Close(); err != nil {
 		t.Fatal(err)

@@ -3,7 +3,7 @@
 //
 // It is the only place that decides this. The probes, the status of collections, the metrics, the
 // overview, cluster doctor, the placement of copies and the removal of nodes all read a Cluster.
-// The package only computes: internal/shards asks the nodes for their reports.
+// The package only computes: node/internal/cluster asks the nodes for their reports.
 package health
 
 import (
@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// Cluster is the health of a cluster, as one node has seen it. It is the answer to GET
+// Cluster is the health of a cluster, as one node has seen it. It is the response to GET
 // /cluster/health. Nobody changes it after Survey.Health has returned it.
 type Cluster struct {
 	Healthy bool    `json:"healthy"` // all groups are healthy, and no node is leaving
@@ -33,10 +33,10 @@ type Node struct {
 	NeededBy []string `json:"needed_by,omitempty"` // names of the groups that would lack a majority
 }
 
-// Group is a Raft group: the cluster's own, a shard of a placed collection, or a team.
+// Group is a Raft group: the cluster's own, a shard of a distributed collection, or a team.
 type Group struct {
 	Name       string `json:"name"`   // for people
-	Number     uint32 `json:"number"` // vectord.ShardPlacement.Shard; 0: the cluster's own group
+	Number     uint32 `json:"number"` // api.ShardPlacement.Shard; 0: the cluster's own group
 	Collection string `json:"collection,omitempty"`
 	Team       string `json:"team,omitempty"`
 	Status     Status `json:"status"`
@@ -87,16 +87,16 @@ const (
 	Healthy     Status = "healthy"     // it has exactly the planned copies, and all are current
 	Moving      Status = "moving"      // it has enough current copies, and gains or drops one
 	Degraded    Status = "degraded"    // too few copies are current, or a voter is not
-	Electing    Status = "electing"    // it has no leader, but the copies that answer can elect one
+	Electing    Status = "electing"    // it has no leader, but the copies that respond can elect one
 	Unavailable Status = "unavailable" // it has no leader until more copies answer
 	Lost        Status = "lost"        // the members of the cluster are no majority of its voters
 )
 
-// Own returns the cluster's own group, which has all data that are not placed.
+// Own returns the cluster's own group, which has all data that are not distributed.
 func (c *Cluster) Own() *Group { return &c.Groups[0] }
 
-// Placed returns the groups of shards and teams.
-func (c *Cluster) Placed() []Group { return c.Groups[1:] }
+// Distributed returns the groups of shards and teams.
+func (c *Cluster) Distributed() []Group { return c.Groups[1:] }
 
 // Group returns the group with this number, or nil.
 func (c *Cluster) Group(number uint32) *Group {
@@ -210,8 +210,8 @@ type Obstacle struct {
 // Obstacles returns the shards and teams whose copy on a node cannot move to another node, or that
 // need the node for a missing copy.
 func (c *Cluster) Obstacles(node uint64) (all []Obstacle) {
-	for i := range c.Placed() {
-		g := &c.Placed()[i]
+	for i := range c.Distributed() {
+		g := &c.Distributed()[i]
 		own, missing := g.Copy(node), g.Wanted-g.count(func(c Copy) bool { return c.Planned })
 		tooFew := fmt.Sprintf("would have fewer than its %d copies, because no other node can take one", g.Wanted)
 		if own == nil { // after a restore, the node may be about to get a missing copy

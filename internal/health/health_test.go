@@ -5,14 +5,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // surveyOf returns a survey of a healthy cluster with the nodes 1 to n. The nodes 1 to copies keep
 // shard 7. Node 1 leads both groups.
 func surveyOf(n, copies uint64) *Survey {
 	s := &Survey{Reports: map[uint64]Report{},
-		Placements: []Placement{{Collection: "c", ShardPlacement: vectord.ShardPlacement{Shard: 7}}}}
+		Placements: []Placement{{Collection: "c", ShardPlacement: api.ShardPlacement{Shard: 7}}}}
 	for node := uint64(1); node <= n; node++ {
 		s.Members = append(s.Members, Member{Node: node, Voter: true})
 		s.Reports[node] = Report{0: {Votes: true, Term: 2, Applied: 10}}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Survey has the facts from which the health of a cluster follows.
@@ -22,7 +22,7 @@ type Survey struct {
 
 // Placement is the catalog's entry of a shard or a team.
 type Placement struct {
-	vectord.ShardPlacement
+	api.ShardPlacement
 	Collection string
 	Index      int  // of the shard within its collection
 	New        bool // the shard will replace the collection's present shards
@@ -94,7 +94,7 @@ func (s *Survey) Health() *Cluster {
 			own.Wanted++
 		}
 	}
-	s.fill(&own, vectord.ShardPlacement{Nodes: all}, members, all)
+	s.fill(&own, api.ShardPlacement{Nodes: all}, members, all)
 	c := &Cluster{Nodes: make([]Node, len(members)), Groups: []Group{own}}
 	for _, p := range s.Placements {
 		g := Group{Name: p.name(), Number: p.Shard, Collection: p.Collection, Team: p.Team,
@@ -136,8 +136,8 @@ func (s *Survey) authority(number uint32) (leader uint64, best Replica) {
 }
 
 // fill sets the copies of a group and all that follows from them. If members is nil, the replicas
-// say who the members are. The parameter cluster lists the members of the cluster.
-func (s *Survey) fill(g *Group, p vectord.ShardPlacement, members []Member, cluster []uint64) {
+// say who the members are. The nodes in cluster are the members of the whole cluster.
+func (s *Survey) fill(g *Group, p api.ShardPlacement, members []Member, cluster []uint64) {
 	var authority Replica
 	g.Leader, authority = s.authority(g.Number)
 	if members == nil {
@@ -170,7 +170,7 @@ func (s *Survey) fill(g *Group, p vectord.ShardPlacement, members []Member, clus
 
 // assumed returns the members of a group of which no replica has named any. A node that kept the
 // group earlier may still have the only data, unless it reports that it has no replica.
-func (s *Survey) assumed(p vectord.ShardPlacement, cluster []uint64) (members []Member) {
+func (s *Survey) assumed(p api.ShardPlacement, cluster []uint64) (members []Member) {
 	for _, node := range slices.Concat(p.Nodes, p.Former) {
 		report, answered := s.Reports[node]
 		r, has := report[p.Shard]

@@ -1,22 +1,22 @@
 package rest
 
-import "github.com/vectord/vectord"
+import "github.com/vectord/vectord/api"
 
-// Aliases is a list of aliases in an answer.
+// Aliases is a list of aliases in a response.
 type Aliases struct {
-	Aliases []vectord.Alias `json:"aliases"`
+	Aliases []api.Alias `json:"aliases"`
 }
 
-// aliasJSON is an alias in a request or an answer.
+// aliasJSON is an alias in a request or a response.
 type aliasJSON struct {
 	Name       string `json:"alias_name"`
 	Collection string `json:"collection_name"`
 }
 
-func aliasOf(a vectord.Alias) aliasJSON { return aliasJSON(a) }
+func aliasOf(a api.Alias) aliasJSON { return aliasJSON(a) }
 
 // ReadAliases reads the body of POST /collections/aliases.
-func ReadAliases(body []byte) ([]vectord.AliasAction, error) {
+func ReadAliases(body []byte) ([]api.AliasAction, error) {
 	var b struct {
 		Actions *list[struct {
 			Create *aliasJSON `json:"create_alias"`
@@ -35,12 +35,12 @@ func ReadAliases(body []byte) ([]vectord.AliasAction, error) {
 	if b.Actions == nil {
 		return nil, missing("actions")
 	}
-	actions := make([]vectord.AliasAction, len(*b.Actions))
+	actions := make([]api.AliasAction, len(*b.Actions))
 	for i, a := range *b.Actions {
 		set := 0
 		var names []string
 		if a.Create != nil {
-			actions[i].Create = (*vectord.Alias)(a.Create)
+			actions[i].Create = (*api.Alias)(a.Create)
 			names = append(names, a.Create.Name, a.Create.Collection)
 			set++
 		}
@@ -50,17 +50,17 @@ func ReadAliases(body []byte) ([]vectord.AliasAction, error) {
 			set++
 		}
 		if a.Rename != nil {
-			actions[i].Rename = (*vectord.AliasRename)(a.Rename)
+			actions[i].Rename = (*api.AliasRename)(a.Rename)
 			names = append(names, a.Rename.Old, a.Rename.New)
 			set++
 		}
 		if set != 1 {
-			return nil, InBody(vectord.Errorf(vectord.KindInvalid,
+			return nil, InBody(api.Errorf(api.KindInvalid,
 				"actions[%d]: exactly one of create_alias, delete_alias, rename_alias must be given, got %d", i, set))
 		}
 		for _, name := range names {
-			if err := vectord.CheckCollectionName(name); err != nil {
-				return nil, vectord.Errorf(vectord.KindOf(err), "actions[%d]: %v", i, err)
+			if err := api.CheckCollectionName(name); err != nil {
+				return nil, api.Errorf(api.KindOf(err), "actions[%d]: %v", i, err)
 			}
 		}
 	}

@@ -3,7 +3,7 @@ package rest
 import (
 	"encoding/json"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // This file has the calls of agents about the tasks that they hold. Each kind of call has a body of
@@ -11,17 +11,17 @@ import (
 
 // Complete is the body of POST /tasks/{task}/complete.
 type Complete struct {
-	LeaseID  vectord.LeaseID              `json:"lease_id"`
-	Result   json.RawMessage              `json:"result,omitempty"`
-	Points   map[string][]vectord.Point   `json:"points,omitempty"`
-	Tasks    map[string][]vectord.NewTask `json:"tasks,omitempty"`
-	Memories *memoryEffectsJSON           `json:"memories,omitempty"`
+	LeaseID  api.LeaseID              `json:"lease_id"`
+	Result   json.RawMessage          `json:"result,omitempty"`
+	Points   map[string][]api.Point   `json:"points,omitempty"`
+	Tasks    map[string][]api.NewTask `json:"tasks,omitempty"`
+	Memories *memoryEffectsJSON       `json:"memories,omitempty"`
 }
 
 // Named is a call in the body of a request about several tasks.
 type Named[B any] struct {
-	TaskID vectord.TaskID `json:"task_id"`
-	Call   B              `json:",embed"`
+	TaskID api.TaskID `json:"task_id"`
+	Call   B          `json:",embed"`
 }
 
 // Several is the body of a request about several tasks, such as POST /tasks/complete.
@@ -30,7 +30,7 @@ type Several[B any] struct {
 }
 
 // CompletionsOf returns the body of POST /tasks/complete.
-func CompletionsOf(calls []vectord.TaskCall) Several[Complete] {
+func CompletionsOf(calls []api.TaskCall) Several[Complete] {
 	tasks := make([]Named[Complete], len(calls))
 	for i := range calls {
 		tasks[i] = Named[Complete]{calls[i].ID, completeOf(&calls[i])}
@@ -39,10 +39,10 @@ func CompletionsOf(calls []vectord.TaskCall) Several[Complete] {
 }
 
 // ReleasesOf returns the body of POST /tasks/release.
-func ReleasesOf(calls []vectord.TaskCall) Several[Release] {
+func ReleasesOf(calls []api.TaskCall) Several[Release] {
 	tasks := make([]Named[Release], len(calls))
 	for i := range calls {
-		tasks[i] = Named[Release]{calls[i].ID, Release{calls[i].LeaseID}}
+		tasks[i] = Named[Release]{calls[i].ID, Release{calls[i].LeaseID, calls[i].NotForMe}}
 	}
 	return Several[Release]{&tasks}
 }
@@ -56,57 +56,58 @@ type memoryEffectsJSON struct {
 
 // Fail is the body of POST /tasks/{task}/fail.
 type Fail struct {
-	LeaseID      vectord.LeaseID    `json:"lease_id"`
-	Error        *vectord.TaskError `json:"error"`
-	Retryable    *bool              `json:"retryable,omitempty"`
-	RetryAfterMS int64              `json:"retry_after_ms,omitempty"`
+	LeaseID      api.LeaseID    `json:"lease_id"`
+	Error        *api.TaskError `json:"error"`
+	Retryable    *bool          `json:"retryable,omitempty"`
+	RetryAfterMS int64          `json:"retry_after_ms,omitempty"`
 }
 
 // Release is the body of POST /tasks/{task}/release.
 type Release struct {
-	LeaseID vectord.LeaseID `json:"lease_id"`
+	LeaseID  api.LeaseID `json:"lease_id"`
+	NotForMe bool        `json:"not_for_me,omitzero"`
 }
 
 // Heartbeat is the body of POST /tasks/{task}/heartbeat. It reports that an agent is still working
 // on a task.
 type Heartbeat struct {
-	TaskID   vectord.TaskID  `json:"task_id"` // only in POST /tasks/heartbeat; otherwise the path has it
-	LeaseID  vectord.LeaseID `json:"lease_id"`
+	TaskID   api.TaskID      `json:"task_id"` // only in POST /tasks/heartbeat; otherwise the path has it
+	LeaseID  api.LeaseID     `json:"lease_id"`
 	Extend   int             `json:"extend_seconds,omitempty"`
 	Progress json.RawMessage `json:"progress,omitempty"`
 }
 
 // Heartbeats is the body of POST /tasks/heartbeat.
 type Heartbeats struct {
-	Tasks *[]vectord.TaskCall `json:"tasks"`
+	Tasks *[]api.TaskCall `json:"tasks"`
 }
 
 // Input is the body of POST /tasks/{task}/input: an agent's question, or the response to such a
 // question.
 type Input struct {
-	LeaseID  vectord.LeaseID `json:"lease_id,omitempty"`
+	LeaseID  api.LeaseID     `json:"lease_id,omitempty"`
 	Request  json.RawMessage `json:"request,omitempty"`
 	Response json.RawMessage `json:"response,omitempty"`
 	Attempt  int             `json:"attempt,omitempty"` // whose question Response answers; 0: any
 }
 
 // callOf returns the body of a call.
-func callOf(c vectord.TaskCall) any {
+func callOf(c api.TaskCall) any {
 	switch c.Kind {
-	case vectord.CallComplete:
+	case api.CallComplete:
 		return completeOf(&c)
-	case vectord.CallFail:
+	case api.CallFail:
 		retryable := !c.Final
 		return Fail{c.LeaseID, &c.Error, &retryable, c.RetryAfterMS}
-	case vectord.CallHeartbeat:
+	case api.CallHeartbeat:
 		return Heartbeat{c.ID, c.LeaseID, c.Extend, c.Progress}
-	case vectord.CallRequestInput:
+	case api.CallRequestInput:
 		return Input{LeaseID: c.LeaseID, Request: c.Request}
 	}
-	return Release{c.LeaseID}
+	return Release{c.LeaseID, c.NotForMe}
 }
 
-func completeOf(c *vectord.TaskCall) Complete {
+func completeOf(c *api.TaskCall) Complete {
 	b := Complete{c.LeaseID, c.Result, c.Effects.Points, c.Effects.Tasks, nil}
 	if m := c.Effects.Memories; m != nil {
 		b.Memories = &memoryEffectsJSON{m.Collection, MemoryWriteOf(m.Memories, m.Dedup)}
@@ -117,8 +118,8 @@ func completeOf(c *vectord.TaskCall) Complete {
 // ReadCall reads the body B of a call about a task.
 func ReadCall[B any, P interface {
 	*B
-	call() (vectord.TaskCall, error)
-}](id vectord.TaskID, body []byte) (c vectord.TaskCall, err error) {
+	call() (api.TaskCall, error)
+}](id api.TaskID, body []byte) (c api.TaskCall, err error) {
 	var b B
 	if err := decodeOwn(body, &b); err != nil {
 		return c, err
@@ -129,7 +130,7 @@ func ReadCall[B any, P interface {
 	return checkCall(id, c)
 }
 
-func checkCall(id vectord.TaskID, c vectord.TaskCall) (vectord.TaskCall, error) {
+func checkCall(id api.TaskID, c api.TaskCall) (api.TaskCall, error) {
 	if c.LeaseID == 0 {
 		return c, missing("lease_id")
 	}
@@ -137,38 +138,38 @@ func checkCall(id vectord.TaskID, c vectord.TaskCall) (vectord.TaskCall, error) 
 	return c, c.Check()
 }
 
-func (b *Complete) call() (c vectord.TaskCall, err error) {
-	c = vectord.TaskCall{Kind: vectord.CallComplete, LeaseID: b.LeaseID, Result: b.Result,
-		Effects: vectord.Effects{Points: b.Points, Tasks: b.Tasks}}
+func (b *Complete) call() (c api.TaskCall, err error) {
+	c = api.TaskCall{Kind: api.CallComplete, LeaseID: b.LeaseID, Result: b.Result,
+		Effects: api.Effects{Points: b.Points, Tasks: b.Tasks}}
 	if m := b.Memories; m != nil {
-		if err := vectord.CheckCollectionName(m.Collection); err != nil {
-			return c, vectord.Errorf(vectord.KindOf(err), "memories.collection: %v", err)
+		if err := api.CheckCollectionName(m.Collection); err != nil {
+			return c, api.Errorf(api.KindOf(err), "memories.collection: %v", err)
 		}
-		c.Effects.Memories = &vectord.MemoryEffects{Collection: m.Collection}
+		c.Effects.Memories = &api.MemoryEffects{Collection: m.Collection}
 		c.Effects.Memories.Memories, c.Effects.Memories.Dedup, err = m.Write()
 	}
 	return c, err
 }
 
-func (b *Fail) call() (c vectord.TaskCall, err error) {
+func (b *Fail) call() (c api.TaskCall, err error) {
 	if b.Error == nil {
 		return c, missing("error")
 	}
-	return vectord.TaskCall{Kind: vectord.CallFail, LeaseID: b.LeaseID, Error: *b.Error,
+	return api.TaskCall{Kind: api.CallFail, LeaseID: b.LeaseID, Error: *b.Error,
 		Final: b.Retryable != nil && !*b.Retryable, RetryAfterMS: b.RetryAfterMS}, nil
 }
 
-func (b *Release) call() (vectord.TaskCall, error) {
-	return vectord.TaskCall{Kind: vectord.CallRelease, LeaseID: b.LeaseID}, nil
+func (b *Release) call() (api.TaskCall, error) {
+	return api.TaskCall{Kind: api.CallRelease, LeaseID: b.LeaseID, NotForMe: b.NotForMe}, nil
 }
 
-func (b *Heartbeat) call() (vectord.TaskCall, error) {
-	return vectord.TaskCall{Kind: vectord.CallHeartbeat, ID: b.TaskID, LeaseID: b.LeaseID, Extend: b.Extend,
+func (b *Heartbeat) call() (api.TaskCall, error) {
+	return api.TaskCall{Kind: api.CallHeartbeat, ID: b.TaskID, LeaseID: b.LeaseID, Extend: b.Extend,
 		Progress: b.Progress}, nil
 }
 
 // ReadHeartbeats reads the body of POST /tasks/heartbeat.
-func ReadHeartbeats(body []byte) ([]vectord.TaskCall, error) {
+func ReadHeartbeats(body []byte) ([]api.TaskCall, error) {
 	var b Heartbeats
 	if err := decodeOwn(body, &b); err != nil {
 		return nil, err
@@ -182,8 +183,8 @@ func ReadHeartbeats(body []byte) ([]vectord.TaskCall, error) {
 // ReadCalls reads the body of a request about several tasks, with a B for each.
 func ReadCalls[B any, P interface {
 	*B
-	call() (vectord.TaskCall, error)
-}](body []byte) ([]vectord.TaskCall, error) {
+	call() (api.TaskCall, error)
+}](body []byte) ([]api.TaskCall, error) {
 	var b Several[B]
 	if err := decodeOwn(body, &b); err != nil {
 		return nil, err
@@ -191,12 +192,12 @@ func ReadCalls[B any, P interface {
 	if b.Tasks == nil {
 		return nil, missing("tasks")
 	}
-	calls := make([]vectord.TaskCall, len(*b.Tasks))
+	calls := make([]api.TaskCall, len(*b.Tasks))
 	for i := range calls {
 		named := &(*b.Tasks)[i]
 		c, err := P(&named.Call).call()
 		if err != nil {
-			return nil, InBody(vectord.Errorf(vectord.KindOf(err), "tasks[%d]: %v", i, err))
+			return nil, InBody(api.Errorf(api.KindOf(err), "tasks[%d]: %v", i, err))
 		}
 		c.ID = named.TaskID
 		calls[i] = c
@@ -206,15 +207,15 @@ func ReadCalls[B any, P interface {
 
 // checkCalls checks the calls of one request. All of them together may add as many tasks, points
 // and memories as a single one.
-func checkCalls(calls []vectord.TaskCall) error {
-	if len(calls) > vectord.MaxTaskBatch {
-		return vectord.Errorf(vectord.KindUnprocessable, "tasks: %d of them, at most %d are accepted",
-			len(calls), vectord.MaxTaskBatch)
+func checkCalls(calls []api.TaskCall) error {
+	if len(calls) > api.MaxTaskBatch {
+		return api.Errorf(api.KindUnprocessable, "tasks: %d of them, at most %d are accepted",
+			len(calls), api.MaxTaskBatch)
 	}
 	var tasks, points, memories int
 	for i := range calls {
 		if err := calls[i].Check(); err != nil {
-			return InBody(vectord.Errorf(vectord.KindOf(err), "tasks[%d].%v", i, err))
+			return InBody(api.Errorf(api.KindOf(err), "tasks[%d].%v", i, err))
 		}
 		effects := &calls[i].Effects
 		for _, list := range effects.Tasks {
@@ -226,10 +227,10 @@ func checkCalls(calls []vectord.TaskCall) error {
 		if effects.Memories != nil {
 			memories += len(effects.Memories.Memories)
 		}
-		if tasks > vectord.MaxTaskBatch || points > vectord.MaxBatchPoints || memories > vectord.MaxMemories {
-			return vectord.Errorf(vectord.KindUnprocessable,
+		if tasks > api.MaxTaskBatch || points > api.MaxBatchPoints || memories > api.MaxMemories {
+			return api.Errorf(api.KindUnprocessable,
 				"tasks: together they add more than %d tasks, %d points or %d memories",
-				vectord.MaxTaskBatch, vectord.MaxBatchPoints, vectord.MaxMemories)
+				api.MaxTaskBatch, api.MaxBatchPoints, api.MaxMemories)
 		}
 	}
 	return nil
@@ -238,54 +239,54 @@ func checkCalls(calls []vectord.TaskCall) error {
 // Check returns an error unless there is either a question or a response.
 func (b *Input) Check() error {
 	if (b.Request == nil) == (b.Response == nil) {
-		return InBody(vectord.Errorf(vectord.KindInvalid, "exactly one of request, with lease_id, and response must be given"))
+		return InBody(api.Errorf(api.KindInvalid, "exactly one of request, with lease_id, and response must be given"))
 	}
 	if b.Attempt != 0 && b.Response == nil {
-		return InBody(vectord.Errorf(vectord.KindInvalid, "attempt: belongs to a response, not to a request"))
+		return InBody(api.Errorf(api.KindInvalid, "attempt: belongs to a response, not to a request"))
 	}
-	if len(b.Response) > vectord.MaxMetadataBytes {
-		return vectord.Errorf(vectord.KindUnprocessable, "response: %d bytes, at most %d are accepted",
-			len(b.Response), vectord.MaxMetadataBytes)
+	if len(b.Response) > api.MaxMetadataBytes {
+		return api.Errorf(api.KindUnprocessable, "response: %d bytes, at most %d are accepted",
+			len(b.Response), api.MaxMetadataBytes)
 	}
 	return nil
 }
 
 // Call returns the question as a call.
-func (b *Input) Call(id vectord.TaskID) (vectord.TaskCall, error) {
-	return checkCall(id, vectord.TaskCall{Kind: vectord.CallRequestInput, LeaseID: b.LeaseID, Request: b.Request})
+func (b *Input) Call(id api.TaskID) (api.TaskCall, error) {
+	return checkCall(id, api.TaskCall{Kind: api.CallRequestInput, LeaseID: b.LeaseID, Request: b.Request})
 }
 
-// Outcome is the answer to a call.
+// Outcome is the response to a call.
 type Outcome struct {
-	TaskID          vectord.TaskID         `json:"task_id"`
-	Status          vectord.TaskStatus     `json:"status,omitempty"`
-	LeaseExpiresAt  vectord.Timestamp      `json:"lease_expires_at,omitempty"`
-	CancelRequested *bool                  `json:"cancel_requested,omitempty"` // only for heartbeats
-	Tasks           []vectord.TaskID       `json:"tasks,omitempty"`
-	Memories        []vectord.MemoryResult `json:"memories,omitempty"`
-	PointsPending   bool                   `json:"points_pending,omitempty"`
-	Repeated        bool                   `json:"repeated,omitempty"`
+	TaskID          api.TaskID         `json:"task_id"`
+	Status          api.TaskStatus     `json:"status,omitempty"`
+	LeaseExpiresAt  api.Timestamp      `json:"lease_expires_at,omitempty"`
+	CancelRequested *bool              `json:"cancel_requested,omitempty"` // only for heartbeats
+	Tasks           []api.TaskID       `json:"tasks,omitempty"`
+	Memories        []api.MemoryResult `json:"memories,omitempty"`
+	PointsPending   bool               `json:"points_pending,omitempty"`
+	Repeated        bool               `json:"repeated,omitempty"`
 	*Refusal
 }
 
-// Outcomes is the answer to several calls.
+// Outcomes is the response to several calls.
 type Outcomes struct {
 	Tasks []Outcome `json:"tasks"`
 }
 
-// OutcomeOf returns the answer to a call that was not refused.
-func OutcomeOf(c *vectord.TaskCall, o *vectord.CallOutcome) Outcome {
-	answer := Outcome{TaskID: c.ID, Status: o.Status, LeaseExpiresAt: o.LeaseExpiresAt, Tasks: o.Tasks,
+// OutcomeOf returns the response to a call that was not refused.
+func OutcomeOf(c *api.TaskCall, o *api.CallOutcome) Outcome {
+	response := Outcome{TaskID: c.ID, Status: o.Status, LeaseExpiresAt: o.LeaseExpiresAt, Tasks: o.Tasks,
 		Memories: o.Memories, PointsPending: o.PointsPending, Repeated: o.Repeated}
-	if c.Kind == vectord.CallHeartbeat {
-		answer.CancelRequested = &o.CancelRequested
+	if c.Kind == api.CallHeartbeat {
+		response.CancelRequested = &o.CancelRequested
 	}
-	return answer
+	return response
 }
 
 // Outcome is the reverse of OutcomeOf.
-func (o *Outcome) Outcome() vectord.CallOutcome {
-	return vectord.CallOutcome{Status: o.Status, LeaseExpiresAt: o.LeaseExpiresAt,
+func (o *Outcome) Outcome() api.CallOutcome {
+	return api.CallOutcome{Status: o.Status, LeaseExpiresAt: o.LeaseExpiresAt,
 		CancelRequested: o.CancelRequested != nil && *o.CancelRequested, Tasks: o.Tasks, Memories: o.Memories,
 		PointsPending: o.PointsPending, Repeated: o.Repeated}
 }

@@ -6,11 +6,11 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/health"
 )
 
-// Cluster is the answer to GET /cluster, in the form of Qdrant's API.
+// Cluster is the response to GET /cluster, in the form of Qdrant's API.
 type Cluster struct {
 	Status string              `json:"status"`
 	Self   uint64              `json:"peer_id"`
@@ -37,7 +37,7 @@ type raftJSON struct {
 }
 
 // ClusterOf describes a cluster, as the node self sees it.
-func ClusterOf(self uint64, peers []vectord.Peer) *Cluster {
+func ClusterOf(self uint64, peers []api.Peer) *Cluster {
 	c := &Cluster{Status: "enabled", Self: self, Peers: map[string]peerJSON{}, Raft: raftJSON{Role: "Follower"}}
 	c.Thread.Status, c.Thread.LastUpdate = "working", time.Now().UTC().Format(time.RFC3339Nano)
 	for _, p := range peers {
@@ -55,7 +55,7 @@ func ClusterOf(self uint64, peers []vectord.Peer) *Cluster {
 	return c
 }
 
-// CollectionCluster is the answer to GET /collections/{name}/cluster.
+// CollectionCluster is the response to GET /collections/{name}/cluster.
 type CollectionCluster struct {
 	Peer      uint64          `json:"peer_id"`
 	Shards    int             `json:"shard_count"`
@@ -92,8 +92,8 @@ type shardTransfer struct {
 	Sync bool   `json:"sync"` // an additional replica, not a move
 }
 
-// NewCollectionCluster returns the answer of the node self, for a collection with the given number
-// of shards. The caller must then add the shards by calling AddShared or AddPlaced.
+// NewCollectionCluster returns the response of the node self, for a collection with the given
+// number of shards. The caller must then add the shards by calling AddShared or AddDistributed.
 func NewCollectionCluster(self uint64, shards int) *CollectionCluster {
 	return &CollectionCluster{Peer: self, Shards: shards, Local: []localShard{}, Remote: []remoteShard{},
 		Transfers: []shardTransfer{}}
@@ -109,8 +109,8 @@ func (a *CollectionCluster) AddShared(shard, points int, nodes []health.Node) {
 	}
 }
 
-// AddPlaced adds a shard that only some nodes keep.
-func (a *CollectionCluster) AddPlaced(shard, points int, g *health.Group) {
+// AddDistributed adds a shard that only some nodes keep.
+func (a *CollectionCluster) AddDistributed(shard, points int, g *health.Group) {
 	moves := slices.ContainsFunc(g.Copies, func(c health.Copy) bool { return !c.Planned })
 	for _, c := range g.Copies {
 		if c.Node == a.Peer {
@@ -145,7 +145,7 @@ type Move struct {
 // Check returns an error if there is nothing to move.
 func (m *Move) Check() error {
 	if m.From == nil && m.To == nil {
-		return vectord.Errorf(vectord.KindInvalid, "expected from_peer_id, to_peer_id or both")
+		return api.Errorf(api.KindInvalid, "expected from_peer_id, to_peer_id or both")
 	}
 	return nil
 }
@@ -177,9 +177,10 @@ type ShardRecovery struct {
 	Shard *uint32 `json:"shard_id"`
 }
 
-// Reshard changes the number of shards.
+// Reshard changes the number of shards. With Copies, it spreads an ordinary collection.
 type Reshard struct {
 	Shards *int `json:"shard_number"`
+	Copies *int `json:"replication_factor"`
 }
 
 // ReadShardsChange reads the body of POST /collections/{name}/cluster.
@@ -200,7 +201,7 @@ func ReadShardsChange(body []byte) (c ShardsChange, err error) {
 			return missing(prefix + ".shard_id")
 		}
 		if slices.Contains(peers, nil) {
-			return vectord.Errorf(vectord.KindInvalid, "%s: the number of a peer is missing", prefix)
+			return api.Errorf(api.KindInvalid, "%s: the number of a peer is missing", prefix)
 		}
 		return nil
 	}
@@ -230,13 +231,13 @@ func ReadShardsChange(body []byte) (c ShardsChange, err error) {
 		c.Abort = b.Abort
 		return c, nil
 	}
-	return c, vectord.Errorf(vectord.KindUnsupported,
+	return c, api.Errorf(api.KindUnsupported,
 		"expected one of move_shard, replicate_shard, drop_replica, recover_shard, reshard and abort_resharding: this server offers no other operation")
 }
 
-// Of returns the placement of the shard after the move. The parameter placement has the current
+// Of returns the placement of the shard after the move. placement has the current
 // placement of each shard of the collection.
-func (m ShardMove) Of(placement []vectord.ShardPlacement) (vectord.ShardPlacement, error) {
+func (m ShardMove) Of(placement []api.ShardPlacement) (api.ShardPlacement, error) {
 	p, err := ShardOf(placement, *m.Shard)
 	if err != nil {
 		return p, err
@@ -245,18 +246,18 @@ func (m ShardMove) Of(placement []vectord.ShardPlacement) (vectord.ShardPlacemen
 }
 
 // ShardOf returns the placement of the shard that a request names in its field shard_id.
-func ShardOf(placement []vectord.ShardPlacement, shard uint32) (vectord.ShardPlacement, error) {
+func ShardOf(placement []api.ShardPlacement, shard uint32) (api.ShardPlacement, error) {
 	if int64(shard) >= int64(len(placement)) {
-		return vectord.ShardPlacement{},
-			vectord.Errorf(vectord.KindNotFound, "shard_id: the collection has %d shards and no shard %d",
+		return api.ShardPlacement{},
+			api.Errorf(api.KindNotFound, "shard_id: the collection has %d shards and no shard %d",
 				len(placement), shard)
 	}
 	return placement[shard], nil
 }
 
-// After returns the placement that results from applying the move to p. In errors, the parameter
-// something names the shard or team.
-func (m Move) After(p vectord.ShardPlacement, something string) (vectord.ShardPlacement, error) {
+// After returns the placement that results from applying the move to p. something names the shard
+// or team in errors.
+func (m Move) After(p api.ShardPlacement, something string) (api.ShardPlacement, error) {
 	p.Nodes = slices.Clone(p.Nodes)
 	if m.From == nil {
 		p.Nodes = append(p.Nodes, *m.To)
@@ -266,7 +267,7 @@ func (m Move) After(p vectord.ShardPlacement, something string) (vectord.ShardPl
 	switch {
 	case at < 0 && m.To == nil && p.Wanted > 0: // drops the copies that are missing
 	case at < 0:
-		return p, vectord.Errorf(vectord.KindNotFound, "peer %d has no copy of %s", *m.From, something)
+		return p, api.Errorf(api.KindNotFound, "peer %d has no copy of %s", *m.From, something)
 	case m.To == nil:
 		p.Nodes = slices.Delete(p.Nodes, at, at+1)
 	default:
@@ -275,12 +276,12 @@ func (m Move) After(p vectord.ShardPlacement, something string) (vectord.ShardPl
 	return p, nil
 }
 
-// Teams is the answer to GET /teams.
+// Teams is the response to GET /teams.
 type Teams struct {
 	Teams []Team `json:"teams"`
 }
 
-// Team describes a team in an answer.
+// Team describes a team in a response.
 type Team struct {
 	Name   string     `json:"name"`
 	Copies int        `json:"replication_factor"`
@@ -295,7 +296,7 @@ type TeamNode struct {
 }
 
 // TeamOf describes a team. Its group is nil if the team was just deleted.
-func TeamOf(t *vectord.Team, g *health.Group) Team {
+func TeamOf(t *api.Team, g *health.Group) Team {
 	out := Team{Name: t.Name, Copies: t.Copies()}
 	if g != nil {
 		for _, c := range g.Copies {

@@ -12,8 +12,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/warnings"
+	"github.com/vectord/vectord/api"
 )
 
 // collectionJSON is the body of PUT /collections/{name}.
@@ -21,18 +20,18 @@ type collectionJSON struct {
 	Vectors       vectorsParamsJSON `json:"vectors"`
 	SparseVectors sparseJSON        `json:"sparse_vectors,omitempty"`
 	collectionParamsJSON
-	ShardingMethod *string             `json:"sharding_method,omitempty"`
-	HNSW           *hnswJSON           `json:"hnsw_config,omitempty"`
-	Optimizers     *optimizersJSON     `json:"optimizers_config,omitempty"`
-	Quantization   jsontext.Value      `json:"quantization_config,omitempty"`
-	StrictMode     *vectord.StrictMode `json:"strict_mode_config,omitempty"`
-	Metadata       jsontext.Value      `json:"metadata,omitempty"`
-	InitFrom       notOffered          `json:"init_from,omitzero"`
-	WAL            *walJSON            `json:"wal_config,omitempty"`
+	ShardingMethod *string         `json:"sharding_method,omitempty"`
+	HNSW           *hnswJSON       `json:"hnsw_config,omitempty"`
+	Optimizers     *optimizersJSON `json:"optimizers_config,omitempty"`
+	Quantization   jsontext.Value  `json:"quantization_config,omitempty"`
+	StrictMode     *api.StrictMode `json:"strict_mode_config,omitempty"`
+	Metadata       jsontext.Value  `json:"metadata,omitempty"`
+	InitFrom       notOffered      `json:"init_from,omitzero"`
+	WAL            *walJSON        `json:"wal_config,omitempty"`
 }
 
 // The fields of these types are pointers, so that the function replace can tell which settings were
-// given, and copies only those. The fields have the same JSON names as in package vectord's
+// given, and copies only those. The fields have the same JSON names as in package api's
 // configuration.
 
 type collectionParamsJSON struct {
@@ -46,6 +45,7 @@ type collectionParamsJSON struct {
 // Qdrant's API.
 type hnswJSON struct {
 	M                  *countJSON `json:"m"`
+	PayloadM           *countJSON `json:"payload_m,omitempty"`
 	EfConstruct        *countJSON `json:"ef_construct"`
 	EfSearch           *countJSON `json:"ef_search"`
 	RecallTarget       *float64   `json:"recall_target"`
@@ -72,7 +72,7 @@ type walJSON struct {
 	SegmentsAhead *countJSON `json:"wal_segments_ahead"`
 }
 
-// settings returns the given settings as JSON, or nil if the parameter of is nil.
+// settings returns the given settings as JSON, or nil for a nil argument.
 func settings[T any](of *T) (json.RawMessage, error) {
 	if of == nil {
 		return nil, nil
@@ -123,7 +123,7 @@ func (t *threadsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	n, ok := given.(float64)
 	switch {
 	case !ok:
-		return invalid(vectord.Excerpt(fmt.Append(nil, given)), `a number or "auto"`)
+		return invalid(api.Excerpt(fmt.Append(nil, given)), `a number or "auto"`)
 	case n < 0 || n > 1024 || n != float64(int(n)):
 		return invalid(n, "an integer from 0 to 1024")
 	}
@@ -135,10 +135,10 @@ func (t threadsJSON) MarshalJSON() ([]byte, error) { return []byte(t), nil }
 
 // ReadCollection reads the body of PUT /collections/{name}. Settings that are not given keep their
 // defaults.
-func ReadCollection(body []byte) (vectord.CollectionConfig, error) {
+func ReadCollection(body []byte) (api.CollectionConfig, error) {
 	var b collectionJSON
 	if err := decode(body, &b); err != nil {
-		return vectord.CollectionConfig{}, err
+		return api.CollectionConfig{}, err
 	}
 	c, err := b.config()
 	if err == nil {
@@ -147,12 +147,12 @@ func ReadCollection(body []byte) (vectord.CollectionConfig, error) {
 	return c, err
 }
 
-func (b *collectionJSON) config() (c vectord.CollectionConfig, err error) {
+func (b *collectionJSON) config() (c api.CollectionConfig, err error) {
 	if m := b.ShardingMethod; m != nil && *m != "auto" {
-		return c, vectord.Errorf(vectord.KindUnsupported, "sharding_method: %s is not offered by this server, only auto",
-			vectord.Excerpt(*m))
+		return c, api.Errorf(api.KindUnsupported, "sharding_method: %s is not offered by this server, only auto",
+			api.Excerpt(*m))
 	}
-	c = vectord.DefaultCollectionConfig(0, 0)
+	c = api.DefaultCollectionConfig(0, 0)
 	c.Params.Vectors, c.StrictMode = b.Vectors.params, b.StrictMode
 	if c.Params.SparseVectors, err = b.SparseVectors.params(); err != nil {
 		return c, err
@@ -161,7 +161,7 @@ func (b *collectionJSON) config() (c vectord.CollectionConfig, err error) {
 		replace(&c.Optimizer, b.Optimizers), replace(&c.WAL, b.WAL)); err != nil {
 		return c, err
 	}
-	c.Params.Placed = b.ReplicationFactor != nil
+	c.Params.Distributed = b.ReplicationFactor != nil
 	if c.Quantization, err = quantizationOf(b.Quantization); err != nil {
 		return c, err
 	}
@@ -170,9 +170,9 @@ func (b *collectionJSON) config() (c vectord.CollectionConfig, err error) {
 }
 
 // MarshalCollection returns the body of PUT /collections/{name}. A body with a replication factor
-// creates a placed collection. So MarshalCollection includes the factor only if c is placed or has
-// more than one replica.
-func MarshalCollection(c *vectord.CollectionConfig) ([]byte, error) {
+// creates a distributed collection. So MarshalCollection includes the factor only if c is
+// distributed or has more than one replica.
+func MarshalCollection(c *api.CollectionConfig) ([]byte, error) {
 	b := collectionJSON{
 		Vectors:      vectorsParamsJSON{c.Params.Vectors},
 		Quantization: jsontext.Value(c.Quantization),
@@ -182,7 +182,7 @@ func MarshalCollection(c *vectord.CollectionConfig) ([]byte, error) {
 		convert(&b.HNSW, c.HNSW), convert(&b.Optimizers, c.Optimizer), convert(&b.WAL, c.WAL)); err != nil {
 		return nil, err
 	}
-	if !c.Params.Placed && c.Params.ReplicationFactor == 1 {
+	if !c.Params.Distributed && c.Params.ReplicationFactor == 1 {
 		b.ReplicationFactor = nil
 	}
 	return Marshal(&b)
@@ -199,19 +199,19 @@ func convert(to, from any) error {
 
 // ReadCollectionUpdate reads the body of PATCH /collections/{name}. Settings that determine the
 // format of stored data cannot change.
-func ReadCollectionUpdate(body []byte) (u vectord.CollectionUpdate, err error) {
+func ReadCollectionUpdate(body []byte) (u api.CollectionUpdate, err error) {
 	var b struct {
 		Vectors map[string]struct {
 			HNSW         *hnswJSON      `json:"hnsw_config"`
 			Quantization jsontext.Value `json:"quantization_config"`
 			OnDisk       *bool          `json:"on_disk"`
 		} `json:"vectors"`
-		SparseVectors sparseJSON          `json:"sparse_vectors"`
-		HNSW          *hnswJSON           `json:"hnsw_config"`
-		Optimizers    *optimizersJSON     `json:"optimizers_config"`
-		Quantization  jsontext.Value      `json:"quantization_config"`
-		StrictMode    *vectord.StrictMode `json:"strict_mode_config"`
-		Metadata      jsontext.Value      `json:"metadata"`
+		SparseVectors sparseJSON      `json:"sparse_vectors"`
+		HNSW          *hnswJSON       `json:"hnsw_config"`
+		Optimizers    *optimizersJSON `json:"optimizers_config"`
+		Quantization  jsontext.Value  `json:"quantization_config"`
+		StrictMode    *api.StrictMode `json:"strict_mode_config"`
+		Metadata      jsontext.Value  `json:"metadata"`
 		Params        struct {
 			OnDiskPayload          *bool      `json:"on_disk_payload"`
 			ReplicationFactor      notOffered `json:"replication_factor"`
@@ -223,10 +223,10 @@ func ReadCollectionUpdate(body []byte) (u vectord.CollectionUpdate, err error) {
 	}
 	for name, v := range b.Vectors {
 		if u.Vectors == nil {
-			u.Vectors = map[string]vectord.VectorUpdate{}
+			u.Vectors = map[string]api.VectorUpdate{}
 		}
 		var errs [2]error
-		changed := vectord.VectorUpdate{OnDisk: v.OnDisk}
+		changed := api.VectorUpdate{OnDisk: v.OnDisk}
 		changed.HNSW, errs[0] = v.HNSW.update(vectorField(name) + ".hnsw_config")
 		changed.Quantization, errs[1] = quantizationOf(v.Quantization)
 		if err := cmp.Or(errs[:]...); err != nil {
@@ -248,7 +248,7 @@ func ReadCollectionUpdate(body []byte) (u vectord.CollectionUpdate, err error) {
 // update returns the settings of the graph that change.
 func (h *hnswJSON) update(field string) (json.RawMessage, error) {
 	if h != nil && h.MaxLayers != nil {
-		return nil, vectord.Errorf(vectord.KindUnsupported, "%s: max_layers of an existing collection cannot change", field)
+		return nil, api.Errorf(api.KindUnsupported, "%s: max_layers of an existing collection cannot change", field)
 	}
 	return settings(h)
 }
@@ -259,14 +259,14 @@ func quantizationOf(raw jsontext.Value) (json.RawMessage, error) {
 	if !given(raw) {
 		return nil, nil
 	}
-	if string(raw) == vectord.QuantizationDisabled {
+	if string(raw) == api.QuantizationDisabled {
 		return json.RawMessage(raw.Clone()), nil
 	}
 	compact, err := rawObject(raw, "quantization_config")
 	if err != nil {
 		return nil, err
 	}
-	_, err = vectord.ParseQuantization(compact)
+	_, err = api.ParseQuantization(compact)
 	return compact, err
 }
 
@@ -279,7 +279,7 @@ func metadataOf(raw jsontext.Value) (json.RawMessage, error) {
 
 // vectorsParamsJSON describes the vectors of a new collection. In JSON, it is one description, or
 // an object that maps names to descriptions.
-type vectorsParamsJSON struct{ params vectord.VectorsParams }
+type vectorsParamsJSON struct{ params api.VectorsParams }
 
 func (v *vectorsParamsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	*v = vectorsParamsJSON{}
@@ -292,13 +292,13 @@ func (v *vectorsParamsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		return nil
 	case '{':
 	default:
-		return vectord.Errorf(vectord.KindInvalid, "expected an object, got %s", vectord.Excerpt(raw))
+		return api.Errorf(api.KindInvalid, "expected an object, got %s", api.Excerpt(raw))
 	}
 	var object map[string]jsontext.Value
 	if err := decodeInner(raw, &object); err != nil {
 		return err
 	}
-	v.params = vectord.VectorsParams{}
+	v.params = api.VectorsParams{}
 	named := map[string]jsontext.Value{"": raw}
 	size, bare := object["size"]
 	if _, ok := object["distance"]; ok && !bare {
@@ -322,18 +322,18 @@ func vectorField(name string) string {
 	if name == "" {
 		return "vectors"
 	}
-	return "vectors." + vectord.Excerpt(name)
+	return "vectors." + api.Excerpt(name)
 }
 
-func vectorParams(raw jsontext.Value, field string) (out vectord.VectorParams, err error) {
+func vectorParams(raw jsontext.Value, field string) (out api.VectorParams, err error) {
 	var p struct {
-		Size         *countJSON           `json:"size"`
-		Distance     *vectord.Distance    `json:"distance"`
-		OnDisk       *bool                `json:"on_disk"`
-		HNSW         *hnswJSON            `json:"hnsw_config"`
-		Quantization jsontext.Value       `json:"quantization_config"`
-		Datatype     string               `json:"datatype"`
-		Multi        *vectord.MultiParams `json:"multivector_config"`
+		Size         *countJSON       `json:"size"`
+		Distance     *api.Distance    `json:"distance"`
+		OnDisk       *bool            `json:"on_disk"`
+		HNSW         *hnswJSON        `json:"hnsw_config"`
+		Quantization jsontext.Value   `json:"quantization_config"`
+		Datatype     string           `json:"datatype"`
+		Multi        *api.MultiParams `json:"multivector_config"`
 	}
 	if err := decodeInner(raw, &p); err != nil {
 		return out, err
@@ -344,7 +344,7 @@ func vectorParams(raw jsontext.Value, field string) (out vectord.VectorParams, e
 	if p.Distance == nil {
 		return out, missing(field + ".distance")
 	}
-	out = vectord.VectorParams{Size: int(*p.Size), Distance: *p.Distance, OnDisk: p.OnDisk, Datatype: p.Datatype, Multi: p.Multi}
+	out = api.VectorParams{Size: int(*p.Size), Distance: *p.Distance, OnDisk: p.OnDisk, Datatype: p.Datatype, Multi: p.Multi}
 	if out.Quantization, err = quantizationOf(p.Quantization); err != nil {
 		return out, err
 	}
@@ -359,18 +359,18 @@ type sparseJSON map[string]*struct {
 	Modifier string         `json:"modifier,omitempty"`
 }
 
-func (s sparseJSON) params() (map[string]vectord.SparseParams, error) {
+func (s sparseJSON) params() (map[string]api.SparseParams, error) {
 	if len(s) == 0 {
 		return nil, nil
 	}
-	out := map[string]vectord.SparseParams{}
+	out := map[string]api.SparseParams{}
 	for name, settings := range s {
-		var p vectord.SparseParams
+		var p api.SparseParams
 		if settings != nil {
 			p.Modifier = settings.Modifier
 			if given(settings.Index) {
 				var err error
-				if p.Index, err = rawObject(settings.Index, "sparse_vectors."+vectord.Excerpt(name)+".index"); err != nil {
+				if p.Index, err = rawObject(settings.Index, "sparse_vectors."+api.Excerpt(name)+".index"); err != nil {
 					return nil, err
 				}
 			}
@@ -381,7 +381,7 @@ func (s sparseJSON) params() (map[string]vectord.SparseParams, error) {
 }
 
 // ReadNewVectors reads the body of PUT /collections/{name}/vectors/{vector}.
-func ReadNewVectors(body []byte) (v vectord.NewVectors, err error) {
+func ReadNewVectors(body []byte) (v api.NewVectors, err error) {
 	var b struct {
 		Dense  jsontext.Value `json:"dense"`
 		Sparse *struct {
@@ -400,11 +400,11 @@ func ReadNewVectors(body []byte) (v vectord.NewVectors, err error) {
 		v.Dense = &dense
 	}
 	if b.Sparse != nil {
-		if d := b.Sparse.Datatype; d != "" && d != vectord.Float32 {
-			return v, vectord.Errorf(vectord.KindUnsupported, "sparse.datatype: only float32 is offered by this server, got %s",
-				vectord.Excerpt(d))
+		if d := b.Sparse.Datatype; d != "" && d != api.Float32 {
+			return v, api.Errorf(api.KindUnsupported, "sparse.datatype: only float32 is offered by this server, got %s",
+				api.Excerpt(d))
 		}
-		v.Sparse = &vectord.SparseParams{Modifier: b.Sparse.Modifier}
+		v.Sparse = &api.SparseParams{Modifier: b.Sparse.Modifier}
 	}
 	if v.Dense == nil && v.Sparse == nil {
 		return v, missing("dense")
@@ -415,7 +415,7 @@ func ReadNewVectors(body []byte) (v vectord.NewVectors, err error) {
 // FieldIndex is a payload index to create.
 type FieldIndex struct {
 	Name   string
-	Schema vectord.FieldSchema
+	Schema api.FieldSchema
 }
 
 // ReadFieldIndex reads the body of PUT /collections/{name}/index.
@@ -434,57 +434,57 @@ func ReadFieldIndex(body []byte) (index FieldIndex, err error) {
 		return index, missing("field_schema")
 	}
 	index.Name = *b.Name
-	if err := vectord.CheckFieldName(index.Name); err != nil {
+	if err := api.CheckFieldName(index.Name); err != nil {
 		return index, err
 	}
-	index.Schema, err = vectord.ParseFieldSchema(b.Schema)
+	index.Schema, err = api.ParseFieldSchema(b.Schema)
 	return index, err
 }
 
-// infoJSON is the answer to GET /collections/{name}.
+// infoJSON is the response to GET /collections/{name}.
 type infoJSON struct {
-	Status          vectord.CollectionStatus           `json:"status"`
-	OptimizerStatus any                                `json:"optimizer_status"`
-	Points          int                                `json:"points_count"`
-	Indexed         int                                `json:"indexed_vectors_count"`
-	Segments        int                                `json:"segments_count"` // vectord has no segments and reports its shards
-	Config          vectord.CollectionConfig           `json:"config"`
-	Fields          map[string]vectord.FieldInfo       `json:"payload_schema"`
-	Warnings        []warningJSON                      `json:"warnings,omitempty"`
-	Recall          recallJSON                         `json:"recall,omitempty"`         // not in Qdrant's API
-	Models          map[string]vectord.CollectionModel `json:"models,omitempty"`         // not in Qdrant's API
-	PendingWrites   []vectord.PendingWrite             `json:"pending_writes,omitempty"` // not in Qdrant's API
+	Status          api.CollectionStatus           `json:"status"`
+	OptimizerStatus any                            `json:"optimizer_status"`
+	Points          int                            `json:"points_count"`
+	Indexed         int                            `json:"indexed_vectors_count"`
+	Segments        int                            `json:"segments_count"` // vectord has no segments and reports its shards
+	Config          api.CollectionConfig           `json:"config"`
+	Fields          map[string]api.FieldInfo       `json:"payload_schema"`
+	Warnings        []warningJSON                  `json:"warnings,omitempty"`
+	Recall          recallJSON                     `json:"recall,omitempty"`         // not in Qdrant's API
+	Models          map[string]api.CollectionModel `json:"models,omitempty"`         // not in Qdrant's API
+	PendingWrites   []api.PendingWrite             `json:"pending_writes,omitempty"` // not in Qdrant's API
 }
 
 type warningJSON struct {
 	Message string `json:"message"`
 }
 
-func infoOf(info vectord.CollectionInfo) infoJSON {
+func infoOf(info api.CollectionInfo) infoJSON {
 	out := infoJSON{Status: info.Status, OptimizerStatus: OptimizerStatus(info.Problem), Points: info.Points, Indexed: info.IndexedVectors,
 		Segments: info.Config.Params.ShardNumber, Config: info.Config, Fields: info.Fields, Recall: info.Recall,
 		Models: info.Models, PendingWrites: info.PendingWrites}
 	out.Config.Quantization = QuantizationInEffect(info.Config.Quantization)
-	for _, text := range warnings.Of(&info) {
+	for _, text := range Warnings(&info) {
 		out.Warnings = append(out.Warnings, warningJSON{text})
 	}
 	return out
 }
 
-func (i *infoJSON) info() (vectord.CollectionInfo, error) {
-	out := vectord.CollectionInfo{Status: i.Status, Points: i.Points, IndexedVectors: i.Indexed, Config: i.Config,
+func (i *infoJSON) info() (api.CollectionInfo, error) {
+	out := api.CollectionInfo{Status: i.Status, Points: i.Points, IndexedVectors: i.Indexed, Config: i.Config,
 		Fields: i.Fields, Recall: i.Recall, Models: i.Models, PendingWrites: i.PendingWrites}
 	if status, ok := i.OptimizerStatus.(map[string]any); ok {
 		out.Problem, _ = status["error"].(string)
 	}
 	if string(i.Config.Quantization) == "null" { // see QuantizationInEffect
-		out.Config.Quantization = json.RawMessage(vectord.QuantizationDisabled)
+		out.Config.Quantization = json.RawMessage(api.QuantizationDisabled)
 	}
 	return out, nil
 }
 
-// OptimizerStatus returns the state of background work in the form of Qdrant's API. The parameter
-// problem is empty if there is no problem.
+// OptimizerStatus returns the state of background work in the form of Qdrant's API. problem is
+// empty if there is no problem.
 func OptimizerStatus(problem string) any {
 	if problem == "" {
 		return "ok"
@@ -498,7 +498,7 @@ func QuantizationInEffect(config json.RawMessage) json.RawMessage {
 	switch {
 	case len(config) == 0 || string(config) == "null":
 		return json.RawMessage(`{"scalar":{"type":"int8"}}`)
-	case string(config) == vectord.QuantizationDisabled:
+	case string(config) == api.QuantizationDisabled:
 		return nil
 	}
 	return config
@@ -506,13 +506,13 @@ func QuantizationInEffect(config json.RawMessage) json.RawMessage {
 
 // recallJSON has a recall state for each vector name. If a collection has only the default vectors,
 // the JSON is their state itself, without a name.
-type recallJSON map[string]vectord.RecallState
+type recallJSON map[string]api.RecallState
 
 func (r recallJSON) MarshalJSON() ([]byte, error) {
 	if unnamed, ok := r[""]; ok && len(r) == 1 {
 		return json.Marshal(unnamed)
 	}
-	return json.Marshal(map[string]vectord.RecallState(r))
+	return json.Marshal(map[string]api.RecallState(r))
 }
 
 func (r *recallJSON) UnmarshalJSON(b []byte) error {
@@ -523,5 +523,5 @@ func (r *recallJSON) UnmarshalJSON(b []byte) error {
 	if ef := states["ef"]; len(ef) > 0 && ef[0] != '{' { // a number, not the state of vectors called ef
 		states = map[string]json.RawMessage{"": b}
 	}
-	return convert((*map[string]vectord.RecallState)(r), states)
+	return convert((*map[string]api.RecallState)(r), states)
 }

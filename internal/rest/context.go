@@ -5,7 +5,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // contextForm prefers points that, for each pair of examples, are nearer to the positive example
@@ -14,13 +14,13 @@ type contextForm struct {
 	Context pairsJSON `json:"context"`
 }
 
-func (f *contextForm) read(q *vectord.Query) error {
+func (f *contextForm) read(q *api.Query) error {
 	pairs, err := f.Context.pairs("context")
 	q.Context = &pairs
 	return err
 }
 
-func (f *contextForm) write(q *vectord.Query) (bool, error) {
+func (f *contextForm) write(q *api.Query) (bool, error) {
 	if q.Context == nil {
 		return false, nil
 	}
@@ -40,8 +40,8 @@ func (p *pairsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	return oneOrMore(d, (*[]pairJSON)(p))
 }
 
-func (p pairsJSON) pairs(field string) ([]vectord.ContextPair, error) {
-	pairs := make([]vectord.ContextPair, len(p))
+func (p pairsJSON) pairs(field string) ([]api.ContextPair, error) {
+	pairs := make([]api.ContextPair, len(p))
 	for i := range p {
 		if p[i].Positive == nil {
 			return nil, missing(field + "[" + strconv.Itoa(i) + "].positive")
@@ -49,12 +49,12 @@ func (p pairsJSON) pairs(field string) ([]vectord.ContextPair, error) {
 		if p[i].Negative == nil {
 			return nil, missing(field + "[" + strconv.Itoa(i) + "].negative")
 		}
-		pairs[i] = vectord.ContextPair{Positive: p[i].Positive.Example, Negative: p[i].Negative.Example}
+		pairs[i] = api.ContextPair{Positive: p[i].Positive.Example, Negative: p[i].Negative.Example}
 	}
 	return pairs, nil
 }
 
-func pairsOf(pairs []vectord.ContextPair) pairsJSON {
+func pairsOf(pairs []api.ContextPair) pairsJSON {
 	out := make(pairsJSON, len(pairs))
 	for i, p := range pairs {
 		out[i] = pairJSON{&exampleJSON{p.Positive}, &exampleJSON{p.Negative}}

@@ -12,7 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // checkDecoder checks what holds for every decoder and every body. Refusals must count as the
@@ -23,10 +24,10 @@ func checkDecoder[T any](t *testing.T, decode func([]byte) (T, error), body []by
 	scratch := bytes.Clone(body)
 	got, err := decode(scratch)
 	if err != nil {
-		switch vectord.KindOf(err) {
-		case vectord.KindInvalid, vectord.KindUnprocessable, vectord.KindUnsupported, vectord.KindLimited:
+		switch api.KindOf(err) {
+		case api.KindInvalid, api.KindUnprocessable, api.KindUnsupported, api.KindLimited:
 		default:
-			t.Fatalf("%q is refused with an error of kind %v: %v", body, vectord.KindOf(err), err)
+			t.Fatalf("%q is refused with an error of kind %v: %v", body, api.KindOf(err), err)
 		}
 		if err.Error() == "" {
 			t.Fatalf("%q is refused without a reason", body)
@@ -43,7 +44,7 @@ func checkDecoder[T any](t *testing.T, decode func([]byte) (T, error), body []by
 	return got, true
 }
 
-func checkOperations(t *testing.T, ops ...vectord.Operation) {
+func checkOperations(t *testing.T, ops ...api.Operation) {
 	t.Helper()
 	for _, op := range ops {
 		for _, p := range op.Points {
@@ -54,18 +55,18 @@ func checkOperations(t *testing.T, ops ...vectord.Operation) {
 				t.Fatalf("payload %q was accepted", p.Payload)
 			}
 		}
-		if op.Kind != vectord.OpUpsert && op.Kind != vectord.OpUpdateVectors && (op.IDs == nil) == (op.Filter == nil) {
+		if op.Kind != api.OpUpsert && op.Kind != api.OpUpdateVectors && (op.IDs == nil) == (op.Filter == nil) {
 			t.Fatalf("%+v selects neither by ids nor by filter, or by both", op)
 		}
 	}
 }
 
-func checkVector(t *testing.T, v *vectord.Vector) {
+func checkVector(t *testing.T, v *api.Vector) {
 	t.Helper()
-	if v.Kind == vectord.DenseVector && (len(v.Values) == 0 || len(v.Values) > vectord.MaxDimension) ||
-		v.Kind == vectord.MultiVector && (v.Rows < 1 || len(v.Values)%v.Rows != 0) ||
-		v.Kind == vectord.SparseVector && len(v.Indices) != len(v.Values) ||
-		v.Kind == vectord.TextVector && v.Text == nil {
+	if v.Kind == api.DenseVector && (len(v.Values) == 0 || len(v.Values) > api.MaxDimension) ||
+		v.Kind == api.MultiVector && (v.Rows < 1 || len(v.Values)%v.Rows != 0) ||
+		v.Kind == api.SparseVector && len(v.Indices) != len(v.Values) ||
+		v.Kind == api.TextVector && v.Text == nil {
 		t.Fatalf("the vector %+v was accepted", v)
 	}
 	for _, x := range v.Values {
@@ -81,14 +82,14 @@ func checkQueries(t *testing.T, queries ...Query) {
 		if err := q.Check(); err != nil {
 			t.Fatalf("%+v was accepted: %v", q, err)
 		}
-		if q.Limit < 1 || q.Limit > vectord.MaxLimit || q.Offset < 0 || q.Offset > vectord.MaxLimit ||
-			q.Params.HNSWEf < 0 || q.Params.HNSWEf > vectord.MaxEf {
+		if q.Limit < 1 || q.Limit > api.MaxLimit || q.Offset < 0 || q.Offset > api.MaxLimit ||
+			q.Params.HNSWEf < 0 || q.Params.HNSWEf > api.MaxEf {
 			t.Fatalf("%+v was accepted", q)
 		}
 	}
 }
 
-func fuzzOperation(f *testing.F, decode func([]byte) (vectord.Operation, error), seeds ...string) {
+func fuzzOperation(f *testing.F, decode func([]byte) (api.Operation, error), seeds ...string) {
 	for _, s := range seeds {
 		f.Add([]byte(s))
 	}
@@ -99,40 +100,40 @@ func fuzzOperation(f *testing.F, decode func([]byte) (vectord.Operation, error),
 	})
 }
 
-func ofKind(kind vectord.OperationKind) func([]byte) (vectord.Operation, error) {
-	return func(body []byte) (vectord.Operation, error) { return ReadOperation(kind, body) }
+func ofKind(kind api.OperationKind) func([]byte) (api.Operation, error) {
+	return func(body []byte) (api.Operation, error) { return ReadOperation(kind, body) }
 }
 
 func FuzzDecodeUpsert(f *testing.F) {
-	fuzzOperation(f, ofKind(vectord.OpUpsert),
+	fuzzOperation(f, ofKind(api.OpUpsert),
 		`{"points":[{"id":1,"vector":[1,2e-3],"payload":{"a":[1,{"b":null}]}},{"id":"550e8400-e29b-41d4-a716-446655440000","vector":{"":[0]}}]}`,
 		`{"batch":{"ids":[1,2],"vectors":[[1],{"":[2]}],"payloads":[null,{"a":"\u00e9"}]},"shard_key":null,"update_mode":"upsert"}`,
 		`{"batch":{"ids":[1],"vectors":{"":[[1,2]]}}}`, `{"points":[{"id":1,"vector":{"text":"x","model":"m"}}]}`)
 }
 
 func FuzzDecodeUpdateVectors(f *testing.F) {
-	fuzzOperation(f, ofKind(vectord.OpUpdateVectors), `{"points":[{"id":1,"vector":[1,2]},{"id":2,"vector":{"":[3]}}]}`, `{"points":[]}`)
+	fuzzOperation(f, ofKind(api.OpUpdateVectors), `{"points":[{"id":1,"vector":[1,2]},{"id":2,"vector":{"":[3]}}]}`, `{"points":[]}`)
 }
 
 func FuzzDecodeDelete(f *testing.F) {
-	fuzzOperation(f, ofKind(vectord.OpDelete), `{"points":[1,"550e8400e29b41d4a716446655440000"]}`,
+	fuzzOperation(f, ofKind(api.OpDelete), `{"points":[1,"550e8400e29b41d4a716446655440000"]}`,
 		`{"filter":{"must":{"key":"a","match":{"value":1}}}}`, `{"filter":{}}`)
 }
 
 func FuzzDecodeClearPayload(f *testing.F) {
-	fuzzOperation(f, ofKind(vectord.OpClearPayload), `{"points":[1]}`, `{"filter":{"should":[{"is_null":{"key":"a"}}]}}`)
+	fuzzOperation(f, ofKind(api.OpClearPayload), `{"points":[1]}`, `{"filter":{"should":[{"is_null":{"key":"a"}}]}}`)
 }
 
 func FuzzDecodeSetPayload(f *testing.F) {
-	fuzzOperation(f, ofKind(vectord.OpSetPayload), `{"payload":{"a":1},"points":[1],"key":"b.c"}`, `{"payload":{},"filter":{}}`)
+	fuzzOperation(f, ofKind(api.OpSetPayload), `{"payload":{"a":1},"points":[1],"key":"b.c"}`, `{"payload":{},"filter":{}}`)
 }
 
 func FuzzDecodeOverwritePayload(f *testing.F) {
-	fuzzOperation(f, ofKind(vectord.OpOverwritePayload), `{"payload":{"a":18446744073709551615},"points":[18446744073709551615]}`)
+	fuzzOperation(f, ofKind(api.OpOverwritePayload), `{"payload":{"a":18446744073709551615},"points":[18446744073709551615]}`)
 }
 
 func FuzzDecodeDeletePayload(f *testing.F) {
-	fuzzOperation(f, ofKind(vectord.OpDeletePayload), `{"keys":["a","b[].c"],"points":[1]}`, `{"keys":[],"filter":{}}`)
+	fuzzOperation(f, ofKind(api.OpDeletePayload), `{"keys":["a","b[].c"],"points":[1]}`, `{"keys":[],"filter":{}}`)
 }
 
 func FuzzDecodeOperations(f *testing.F) {
@@ -167,31 +168,31 @@ func checkShortCut(t *testing.T, body []byte, decode func([]byte) (Query, error)
 	got, err := decode(body)
 	want, wantErr := whole()
 	// If a filter has several errors, any of them may be reported, so the texts may differ.
-	if vectord.KindOf(err) != vectord.KindOf(wantErr) || (err == nil) != (wantErr == nil) ||
+	if api.KindOf(err) != api.KindOf(wantErr) || (err == nil) != (wantErr == nil) ||
 		!reflect.DeepEqual(got, want) {
 		t.Fatalf("%q is decoded to %+v, %v, and without the short cut to %+v, %v", body, got, err, want, wantErr)
 	}
 }
 
 func TestDecodeQuantizationParams(t *testing.T) {
-	f := func(params string, want vectord.QuantizationParams) {
+	f := func(params string, want api.QuantizationParams) {
 		t.Helper()
 		q, err := ReadQuery([]byte(`{"query":[1],"params":` + params + `}`))
 		if err != nil || q.Params.Quantization != want {
 			t.Errorf("%s is %+v, error %v; want %+v", params, q.Params.Quantization, err, want)
 		}
 	}
-	f(`null`, vectord.QuantizationParams{})
-	f(`{}`, vectord.QuantizationParams{})
-	f(`{"quantization":null}`, vectord.QuantizationParams{})
-	f(`{"quantization":{"ignore":false,"rescore":null,"oversampling":null}}`, vectord.QuantizationParams{})
-	f(`{"quantization":{"rescore":true}}`, vectord.QuantizationParams{})
+	f(`null`, api.QuantizationParams{})
+	f(`{}`, api.QuantizationParams{})
+	f(`{"quantization":null}`, api.QuantizationParams{})
+	f(`{"quantization":{"ignore":false,"rescore":null,"oversampling":null}}`, api.QuantizationParams{})
+	f(`{"quantization":{"rescore":true}}`, api.QuantizationParams{})
 	f(`{"quantization":{"ignore":true,"rescore":false,"oversampling":1}}`,
-		vectord.QuantizationParams{Ignore: true, ByCodes: true, Oversampling: 1})
+		api.QuantizationParams{Ignore: true, ByCodes: true, Oversampling: 1})
 }
 
 func TestDecodeForms(t *testing.T) {
-	f := func(query string, want vectord.Query) {
+	f := func(query string, want api.Query) {
 		t.Helper()
 		q, err := ReadQuery([]byte(`{"query":` + query + `}`))
 		want.Limit = 10
@@ -199,88 +200,88 @@ func TestDecodeForms(t *testing.T) {
 			t.Errorf("%s is %+v, error %v; want %+v", query, q.Query, err, want)
 		}
 	}
-	one, two := vectord.NearPoint(vectord.NumberID(1)), vectord.Near([]float32{2, 3})
-	pair := vectord.ContextPair{Positive: *one, Negative: *two}
-	nearest := func(e *vectord.Example) vectord.Query { return vectord.Query{Nearest: e} }
-	f(`null`, vectord.Query{})
+	one, two := api.NearPoint(api.NumberID(1)), api.Near([]float32{2, 3})
+	pair := api.ContextPair{Positive: *one, Negative: *two}
+	nearest := func(e *api.Example) api.Query { return api.Query{Nearest: e} }
+	f(`null`, api.Query{})
 	f(`[2,3]`, nearest(two))
 	f(`1`, nearest(one))
 	f(`{"nearest":1}`, nearest(one))
 	f(`{"nearest":[2,3],"mmr":null}`, nearest(two))
-	f(`{"indices":[2,1],"values":[3,4]}`, nearest(&vectord.Example{Vector: vectord.Sparse([]uint32{1, 2}, []float32{4, 3})}))
-	f(`[[1,2],[3,4]]`, nearest(&vectord.Example{Vector: vectord.Vector{Kind: vectord.MultiVector, Rows: 2,
+	f(`{"indices":[2,1],"values":[3,4]}`, nearest(&api.Example{Vector: api.Sparse([]uint32{1, 2}, []float32{4, 3})}))
+	f(`[[1,2],[3,4]]`, nearest(&api.Example{Vector: api.Vector{Kind: api.MultiVector, Rows: 2,
 		Values: []float32{1, 2, 3, 4}}}))
-	f(`{"text":"x","model":"m"}`, nearest(&vectord.Example{Vector: vectord.Vector{Kind: vectord.TextVector,
-		Text: &vectord.Document{Text: "x", Model: "m"}}}))
-	f(`{"nearest":1,"mmr":{}}`, vectord.Query{Nearest: one, MMR: &vectord.MMR{Diversity: 0.5}})
+	f(`{"text":"x","model":"m"}`, nearest(&api.Example{Vector: api.Vector{Kind: api.TextVector,
+		Text: &api.Document{Text: "x", Model: "m"}}}))
+	f(`{"nearest":1,"mmr":{}}`, api.Query{Nearest: one, MMR: &api.MMR{Diversity: 0.5}})
 	f(`{"nearest":1,"mmr":{"diversity":0,"candidates_limit":7}}`,
-		vectord.Query{Nearest: one, MMR: &vectord.MMR{Candidates: 7}})
+		api.Query{Nearest: one, MMR: &api.MMR{Candidates: 7}})
 	f(`{"recommend":{"positive":[1,[2,3]],"negative":null,"strategy":null}}`,
-		vectord.Query{Recommend: &vectord.Recommend{Positive: []vectord.Example{*one, *two}}})
+		api.Query{Recommend: &api.Recommend{Positive: []api.Example{*one, *two}}})
 	f(`{"recommend":{"negative":[1],"strategy":"best_score"}}`,
-		vectord.Query{Recommend: &vectord.Recommend{Negative: []vectord.Example{*one}, Strategy: vectord.BestScore}})
+		api.Query{Recommend: &api.Recommend{Negative: []api.Example{*one}, Strategy: api.BestScore}})
 	f(`{"discover":{"target":1,"context":{"positive":1,"negative":[2,3]}}}`,
-		vectord.Query{Discover: &vectord.Discover{Target: *one, Context: []vectord.ContextPair{pair}}})
-	f(`{"context":{"positive":1,"negative":[2,3]}}`, vectord.Query{Context: &[]vectord.ContextPair{pair}})
+		api.Query{Discover: &api.Discover{Target: *one, Context: []api.ContextPair{pair}}})
+	f(`{"context":{"positive":1,"negative":[2,3]}}`, api.Query{Context: &[]api.ContextPair{pair}})
 	f(`{"context":[{"positive":1,"negative":[2,3]},{"positive":1,"negative":[2,3]}]}`,
-		vectord.Query{Context: &[]vectord.ContextPair{pair, pair}})
-	f(`{"sample":"random"}`, vectord.Query{Sample: true})
+		api.Query{Context: &[]api.ContextPair{pair, pair}})
+	f(`{"sample":"random"}`, api.Query{Sample: true})
 	f(`1,"using":"a","lookup_from":{"collection":"d"}`,
-		vectord.Query{Nearest: one, Using: "a", Lookup: &vectord.Lookup{Collection: "d"}})
+		api.Query{Nearest: one, Using: "a", Lookup: &api.Lookup{Collection: "d"}})
 
-	list := vectord.Query{Limit: 10}
-	f(`1,"prefetch":{}`, vectord.Query{Nearest: one, Prefetch: []vectord.Query{list}})
-	f(`1,"prefetch":[{"query":[2,3],"using":"a","limit":4,"score_threshold":null,"prefetch":{"limit":5}},{}]`, vectord.Query{Nearest: one,
-		Prefetch: []vectord.Query{{Nearest: two, Using: "a", Limit: 4, Prefetch: []vectord.Query{{Limit: 5}}}, list}})
-	fused := func(f vectord.Fusion) vectord.Query {
-		return vectord.Query{Fusion: &f, Prefetch: []vectord.Query{list}}
+	list := api.Query{Limit: 10}
+	f(`1,"prefetch":{}`, api.Query{Nearest: one, Prefetch: []api.Query{list}})
+	f(`1,"prefetch":[{"query":[2,3],"using":"a","limit":4,"score_threshold":null,"prefetch":{"limit":5}},{}]`, api.Query{Nearest: one,
+		Prefetch: []api.Query{{Nearest: two, Using: "a", Limit: 4, Prefetch: []api.Query{{Limit: 5}}}, list}})
+	fused := func(f api.Fusion) api.Query {
+		return api.Query{Fusion: &f, Prefetch: []api.Query{list}}
 	}
-	f(`{"fusion":"rrf"},"prefetch":{}`, fused(vectord.Fusion{}))
-	f(`{"fusion":"dbsf"},"prefetch":{}`, fused(vectord.Fusion{Method: vectord.DistributionScore}))
-	f(`{"rrf":{}},"prefetch":{}`, fused(vectord.Fusion{}))
-	f(`{"rrf":{"k":60,"weights":[0.5]}},"prefetch":{}`, fused(vectord.Fusion{K: 60, Weights: []float32{0.5}}))
+	f(`{"fusion":"rrf"},"prefetch":{}`, fused(api.Fusion{}))
+	f(`{"fusion":"dbsf"},"prefetch":{}`, fused(api.Fusion{Method: api.DistributionScore}))
+	f(`{"rrf":{}},"prefetch":{}`, fused(api.Fusion{}))
+	f(`{"rrf":{"k":60,"weights":[0.5]}},"prefetch":{}`, fused(api.Fusion{K: 60, Weights: []float32{0.5}}))
 
-	formula := func(text string, want vectord.Expression) {
+	formula := func(text string, want api.Expression) {
 		t.Helper()
-		f(`{"formula":`+text+`},"prefetch":{}`, vectord.Query{Formula: &vectord.Formula{Expression: want},
-			Prefetch: []vectord.Query{list}})
+		f(`{"formula":`+text+`},"prefetch":{}`, api.Query{Formula: &api.Formula{Expression: want},
+			Prefetch: []api.Query{list}})
 	}
-	number := func(x float64) vectord.Expression { return vectord.Expression{Number: x} }
+	number := func(x float64) api.Expression { return api.Expression{Number: x} }
 	formula(`-1.5`, number(-1.5))
-	formula(`"$score"`, vectord.Expression{Kind: vectord.ExprScore})
-	formula(`"$score[0]"`, vectord.Expression{Kind: vectord.ExprScore})
-	formula(`"a.b[0]"`, vectord.Expression{Kind: vectord.ExprValue, Key: "a.b[0]"})
-	formula(`{"must":[{"has_id":[1]}]}`, vectord.Expression{Kind: vectord.ExprCondition, Condition: &vectord.Condition{
-		Filter: &vectord.Filter{Must: []vectord.Condition{{HasID: &[]vectord.PointID{vectord.NumberID(1)}}}}}})
-	formula(`{"has_id":[1]}`, vectord.Expression{Kind: vectord.ExprCondition,
-		Condition: &vectord.Condition{HasID: &[]vectord.PointID{vectord.NumberID(1)}}})
-	for name, kind := range map[string]vectord.ExpressionKind{"sum": vectord.ExprSum, "mult": vectord.ExprMult} {
-		formula(`{"`+name+`":[1,2]}`, vectord.Expression{Kind: kind, Args: []vectord.Expression{number(1), number(2)}})
-		formula(`{"`+name+`":[]}`, vectord.Expression{Kind: kind})
+	formula(`"$score"`, api.Expression{Kind: api.ExprScore})
+	formula(`"$score[0]"`, api.Expression{Kind: api.ExprScore})
+	formula(`"a.b[0]"`, api.Expression{Kind: api.ExprValue, Key: "a.b[0]"})
+	formula(`{"must":[{"has_id":[1]}]}`, api.Expression{Kind: api.ExprCondition, Condition: &api.Condition{
+		Filter: &api.Filter{Must: []api.Condition{{HasID: &[]api.PointID{api.NumberID(1)}}}}}})
+	formula(`{"has_id":[1]}`, api.Expression{Kind: api.ExprCondition,
+		Condition: &api.Condition{HasID: &[]api.PointID{api.NumberID(1)}}})
+	for name, kind := range map[string]api.ExpressionKind{"sum": api.ExprSum, "mult": api.ExprMult} {
+		formula(`{"`+name+`":[1,2]}`, api.Expression{Kind: kind, Args: []api.Expression{number(1), number(2)}})
+		formula(`{"`+name+`":[]}`, api.Expression{Kind: kind})
 	}
-	for name, kind := range map[string]vectord.ExpressionKind{"neg": vectord.ExprNeg, "abs": vectord.ExprAbs, "sqrt": vectord.ExprSqrt, "exp": vectord.ExprExp,
-		"log10": vectord.ExprLog10, "ln": vectord.ExprLn} {
-		formula(`{"`+name+`":2}`, vectord.Expression{Kind: kind, Args: []vectord.Expression{number(2)}})
+	for name, kind := range map[string]api.ExpressionKind{"neg": api.ExprNeg, "abs": api.ExprAbs, "sqrt": api.ExprSqrt, "exp": api.ExprExp,
+		"log10": api.ExprLog10, "ln": api.ExprLn} {
+		formula(`{"`+name+`":2}`, api.Expression{Kind: kind, Args: []api.Expression{number(2)}})
 	}
-	formula(`{"div":{"left":1,"right":2}}`, vectord.Expression{Kind: vectord.ExprDiv,
-		Args: []vectord.Expression{number(1), number(2)}})
+	formula(`{"div":{"left":1,"right":2}}`, api.Expression{Kind: api.ExprDiv,
+		Args: []api.Expression{number(1), number(2)}})
 	formula(`{"div":{"left":1,"right":2,"by_zero_default":0}}`,
-		vectord.Expression{Kind: vectord.ExprDiv, HasNumber: true, Args: []vectord.Expression{number(1), number(2)}})
-	formula(`{"pow":{"base":1,"exponent":2}}`, vectord.Expression{Kind: vectord.ExprPow,
-		Args: []vectord.Expression{number(1), number(2)}})
+		api.Expression{Kind: api.ExprDiv, HasNumber: true, Args: []api.Expression{number(1), number(2)}})
+	formula(`{"pow":{"base":1,"exponent":2}}`, api.Expression{Kind: api.ExprPow,
+		Args: []api.Expression{number(1), number(2)}})
 	formula(`{"geo_distance":{"origin":{"lon":1,"lat":2},"to":"p"}}`,
-		vectord.Expression{Kind: vectord.ExprGeoDistance, Key: "p", Origin: vectord.GeoPoint{Lon: 1, Lat: 2}})
-	formula(`{"datetime":"1970-01-01T00:00:02.5Z"}`, vectord.Expression{Kind: vectord.ExprTime, Time: 2_500_000})
-	formula(`{"datetime_key":"at"}`, vectord.Expression{Kind: vectord.ExprTimeKey, Key: "at"})
+		api.Expression{Kind: api.ExprGeoDistance, Key: "p", Origin: api.GeoPoint{Lon: 1, Lat: 2}})
+	formula(`{"datetime":"1970-01-01T00:00:02.5Z"}`, api.Expression{Kind: api.ExprTime, Time: 2_500_000})
+	formula(`{"datetime_key":"at"}`, api.Expression{Kind: api.ExprTimeKey, Key: "at"})
 	midpoint := 0.25
-	for name, kind := range map[string]vectord.ExpressionKind{"lin_decay": vectord.ExprLinDecay, "exp_decay": vectord.ExprExpDecay, "gauss_decay": vectord.ExprGaussDecay} {
-		formula(`{"`+name+`":{"x":1}}`, vectord.Expression{Kind: kind, Args: []vectord.Expression{number(1)}})
+	for name, kind := range map[string]api.ExpressionKind{"lin_decay": api.ExprLinDecay, "exp_decay": api.ExprExpDecay, "gauss_decay": api.ExprGaussDecay} {
+		formula(`{"`+name+`":{"x":1}}`, api.Expression{Kind: kind, Args: []api.Expression{number(1)}})
 		formula(`{"`+name+`":{"x":1,"target":2,"scale":3,"midpoint":0.25}}`,
-			vectord.Expression{Kind: kind, Args: []vectord.Expression{number(1), number(2)}, Number: 3,
+			api.Expression{Kind: kind, Args: []api.Expression{number(1), number(2)}, Number: 3,
 				HasNumber: true, Midpoint: &midpoint})
 	}
 	f(`{"formula":1,"defaults":{"a":[1],"$score":2}},"prefetch":{}`,
-		vectord.Query{Prefetch: []vectord.Query{list}, Formula: &vectord.Formula{
+		api.Query{Prefetch: []api.Query{list}, Formula: &api.Formula{
 			Expression: number(1), Defaults: map[string]json.RawMessage{"a": json.RawMessage("[1]"),
 				"$score": json.RawMessage("2")}}})
 }
@@ -290,14 +291,14 @@ func TestExplainIsAskedFor(t *testing.T) {
 	if err != nil || q.Explain == nil || q.Prefetch[0].Explain != nil {
 		t.Fatalf("%+v, %v", q, err)
 	}
-	*q.Explain = vectord.Explanation{Plans: []string{"exact", "walk"}, Matching: 4, Candidates: 3,
+	*q.Explain = api.Explanation{Plans: []string{"exact", "walk"}, Matching: 4, Candidates: 3,
 		Visited: 2, Exact: true}
 	const want = `{"points":[],"explain":{"plans":["exact","walk"],"matching":4,"candidates":3,"visited":2,"exact":true}}`
-	if got := string(AppendAnswer(nil, nil, &q)); got != want {
+	if got := string(AppendQueryResponse(nil, nil, &q)); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	if q, err = ReadQuery([]byte(`{"query":[1]}`)); err != nil ||
-		string(AppendAnswer(nil, nil, &q)) != `{"points":[]}` {
+		string(AppendQueryResponse(nil, nil, &q)) != `{"points":[]}` {
 		t.Errorf("%+v, %v", q, err)
 	}
 }
@@ -431,7 +432,7 @@ func fuzzGroups(f *testing.F, decode func([]byte) (Groups, error), seeds ...stri
 	f.Fuzz(func(t *testing.T, body []byte) {
 		if g, ok := checkDecoder(t, decode, body); ok {
 			checkQueries(t, Query{Query: g.Query})
-			if g.By == "" || g.Size < 1 || g.Size > vectord.MaxLimit {
+			if g.By == "" || g.Size < 1 || g.Size > api.MaxLimit {
 				t.Fatalf("%+v was accepted", g)
 			}
 		}
@@ -441,7 +442,7 @@ func fuzzGroups(f *testing.F, decode func([]byte) (Groups, error), seeds ...stri
 func FuzzDecodeFacet(f *testing.F) {
 	f.Add([]byte(`{"key":"a","limit":3,"filter":{"must":{"has_id":[1]}},"exact":true}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if x, ok := checkDecoder(t, ReadFacet, body); ok && (x.Limit < 1 || x.Limit > vectord.MaxLimit) {
+		if x, ok := checkDecoder(t, ReadFacet, body); ok && (x.Limit < 1 || x.Limit > api.MaxLimit) {
 			t.Fatalf("%+v was accepted", x)
 		}
 	})
@@ -450,8 +451,8 @@ func FuzzDecodeFacet(f *testing.F) {
 func FuzzDecodeMatrix(f *testing.F) {
 	f.Add([]byte(`{"sample":3,"limit":2,"using":"a"}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if m, ok := checkDecoder(t, ReadMatrix, body); ok && (m.Limit < 1 || m.Limit > vectord.MaxLimit ||
-			m.Sample < 2 || m.Sample > vectord.MaxMatrixSample) {
+		if m, ok := checkDecoder(t, ReadMatrix, body); ok && (m.Limit < 1 || m.Limit > api.MaxLimit ||
+			m.Sample < 2 || m.Sample > api.MaxMatrixSample) {
 			t.Fatalf("%+v was accepted", m)
 		}
 	})
@@ -466,7 +467,7 @@ func FuzzDecodeScroll(f *testing.F) {
 	f.Add([]byte(`{"offset":7,"limit":100,"filter":{"min_should":{"conditions":[{"key":"a","range":{"gt":1}}],"min_count":1}},"order_by":null}`))
 	f.Add([]byte(`{"order_by":{"key":"a","direction":"asc","start_from":2.5}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if r, ok := checkDecoder(t, ReadScroll, body); ok && (r.Limit < 1 || r.Limit > vectord.MaxLimit) {
+		if r, ok := checkDecoder(t, ReadScroll, body); ok && (r.Limit < 1 || r.Limit > api.MaxLimit) {
 			t.Fatalf("limit %d was accepted", r.Limit)
 		}
 	})
@@ -519,7 +520,7 @@ func TestSmallBodyLargeMemory(t *testing.T) {
 			t.Errorf("%s: %d bytes of body take %d bytes of memory (%v)", name, len(body), taken, err)
 		}
 	}
-	upsert := func(b []byte) error { _, err := ofKind(vectord.OpUpsert)(b); return err }
+	upsert := func(b []byte) error { _, err := ofKind(api.OpUpsert)(b); return err }
 	scroll := func(b []byte) error { _, err := ReadScroll(b); return err }
 	f("points", upsert, `{"points":[`, `{}`, `]}`)
 	f("ids", upsert, `{"batch":{"ids":[`, `1`, `]}}`)
@@ -542,7 +543,7 @@ func TestSmallBodyLargeMemory(t *testing.T) {
 	f("dependencies", submission, `{"depends_on":[`, `"01900000-0000-7000-8000-00000000000b"`, `]}`)
 	f("heartbeats", func(b []byte) error { _, err := ReadHeartbeats(b); return err }, `{"tasks":[`, `{}`, `]}`)
 	f("statuses", func(b []byte) error { _, err := ReadTaskScroll(b); return err }, `{"status":[`, `"failed"`, `]}`)
-	agent := func(b []byte) error { _, err := ReadOwn[vectord.AgentConfig](b); return err }
+	agent := func(b []byte) error { _, err := ReadOwn[api.AgentConfig](b); return err }
 	f("vectors of an agent", agent, `{"vectors":[`, `[]`, `]}`)
 	f("actions", func(b []byte) error { _, err := ReadAliases(b); return err }, `{"actions":[`, `{}`, `]}`)
 }
@@ -573,7 +574,7 @@ func BenchmarkDecodeUpsert(b *testing.B) {
 	b.SetBytes(int64(len(body)))
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := ofKind(vectord.OpUpsert)(body); err != nil {
+		if _, err := ofKind(api.OpUpsert)(body); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -599,9 +600,9 @@ func BenchmarkDecodeQuery(b *testing.B) {
 }
 
 func BenchmarkAppendHits(b *testing.B) {
-	hits := make([]vectord.Hit, 10)
+	hits := make([]api.Hit, 10)
 	for i := range hits {
-		hits[i] = vectord.Hit{Record: vectord.Record{ID: vectord.NumberID(uint64(i)), Version: 7,
+		hits[i] = api.Hit{Record: api.Record{ID: api.NumberID(uint64(i)), Version: 7,
 			Payload: []byte(`{"city":"Berlin"}`)}, Score: 0.9123}
 	}
 	with := &Selection{payload: true}
@@ -612,7 +613,7 @@ func BenchmarkAppendHits(b *testing.B) {
 	}
 }
 
-func readMemories(body []byte) ([]vectord.Memory, error) {
+func readMemories(body []byte) ([]api.Memory, error) {
 	b, err := ReadMemories(body)
 	if err != nil {
 		return nil, err
@@ -632,7 +633,7 @@ func FuzzDecodeSearchMemories(f *testing.F) {
 	f.Add([]byte(`{"vector":[1,2],"scope":{"run_id":"r"},"kind":"semantic","filter":{"must":{"has_id":[1]}},"limit":3,"weights":{"similarity":0.5,"recency":1,"importance":2},
 		"recency":{"half_life_seconds":5,"of":"last_used"},"as_of":"1965-01-01","min_score":-1,"touch":true,"include_superseded":false,"with_payload":["a"]}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if q, ok := checkDecoder(t, ReadMemoryQuery, body); ok && (q.Limit < 1 || q.Limit > vectord.MaxMemories) {
+		if q, ok := checkDecoder(t, ReadMemoryQuery, body); ok && (q.Limit < 1 || q.Limit > api.MaxMemories) {
 			t.Fatalf("%+v was accepted", q)
 		}
 	})
@@ -653,7 +654,7 @@ func FuzzDecodeRecover(f *testing.F) {
 	f.Add([]byte(`{"location":null}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		if source, ok := checkDecoder(t, ReadSnapshotSource, body); ok &&
-			vectord.CheckSnapshotChecksum(source.Checksum) != nil {
+			api.CheckSnapshotChecksum(source.Checksum) != nil {
 			t.Errorf("checksum %q was accepted", source.Checksum)
 		}
 	})
@@ -661,12 +662,13 @@ func FuzzDecodeRecover(f *testing.F) {
 
 // TestLongSparseVector reads a vector with as many components as one may have.
 func TestLongSparseVector(t *testing.T) {
-	indices := make([]string, vectord.MaxSparseComponents)
+	testutil.Long(t)
+	indices := make([]string, api.MaxSparseComponents)
 	for i := range indices {
 		indices[i] = strconv.Itoa(i)
 	}
 	values := strings.Repeat("1,", len(indices)-1) + "1"
-	op, err := ofKind(vectord.OpUpsert)([]byte(`{"points":[{"id":1,"vector":{"s":{"indices":[` + strings.Join(indices, ",") +
+	op, err := ofKind(api.OpUpsert)([]byte(`{"points":[{"id":1,"vector":{"s":{"indices":[` + strings.Join(indices, ",") +
 		`],"values":[` + values + `]}}}]}`))
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,6 @@
 package rest
 
-import "github.com/vectord/vectord"
+import "github.com/vectord/vectord/api"
 
 // discoverForm returns the points nearest to a target, within a context.
 type discoverForm struct {
@@ -13,18 +13,18 @@ type discoverJSON struct {
 	Context pairsJSON    `json:"context,omitempty"`
 }
 
-func (f *discoverForm) read(q *vectord.Query) error { return f.Discover.read(q) }
+func (f *discoverForm) read(q *api.Query) error { return f.Discover.read(q) }
 
-func (j *discoverJSON) read(q *vectord.Query) error {
+func (j *discoverJSON) read(q *api.Query) error {
 	if j.Target == nil {
 		return missing("discover.target")
 	}
 	pairs, err := j.Context.pairs("discover.context")
-	q.Discover = &vectord.Discover{Target: j.Target.Example, Context: pairs}
+	q.Discover = &api.Discover{Target: j.Target.Example, Context: pairs}
 	return err
 }
 
-func (f *discoverForm) write(q *vectord.Query) (bool, error) {
+func (f *discoverForm) write(q *api.Query) (bool, error) {
 	if q.Discover == nil {
 		return false, nil
 	}

@@ -11,7 +11,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // FormError is an error in the form of a request, found before any collection is accessed.
@@ -34,18 +34,18 @@ func InPath(err error) error { return &FormError{"path parameters", err} }
 
 // OutOfRange returns the error for a well-formed value that a field cannot take.
 func OutOfRange(field string, value any, must string) error {
-	return vectord.Errorf(vectord.KindUnprocessable, "%s: %v", field, invalid(value, must))
+	return api.Errorf(api.KindUnprocessable, "%s: %v", field, invalid(value, must))
 }
 
 // invalid returns the same error as OutOfRange, but without the name of the field. It is for values
 // that the decoder is reading, because the decoder adds the name.
 func invalid(value any, must string) error {
-	return vectord.Errorf(vectord.KindUnprocessable, "value %v invalid, must be %s", value, must)
+	return api.Errorf(api.KindUnprocessable, "value %v invalid, must be %s", value, must)
 }
 
 // missing returns the error for a required field that is absent or null.
 func missing(field string) error {
-	return InBody(vectord.Errorf(vectord.KindInvalid, "missing field `%s`", field))
+	return InBody(api.Errorf(api.KindInvalid, "missing field `%s`", field))
 }
 
 // absent is the error for an object that the decoder has read and that lacks a required field. The
@@ -61,29 +61,29 @@ func bodyError(err error) error {
 	var syntactic *jsontext.SyntacticError
 	if errors.As(err, &syntactic) {
 		cause := strings.TrimPrefix(syntactic.Err.Error(), "jsontext: ")
-		return InBody(vectord.Errorf(vectord.KindInvalid, "%s%s at byte %d",
+		return InBody(api.Errorf(api.KindInvalid, "%s%s at byte %d",
 			at(syntactic.JSONPointer), cause, syntactic.ByteOffset))
 	}
 	var semantic *jsonv2.SemanticError
 	if !errors.As(err, &semantic) {
-		return InBody(vectord.Errorf(vectord.KindInvalid, "%v", err))
+		return InBody(api.Errorf(api.KindInvalid, "%v", err))
 	}
 	var field absent
 	if errors.As(semantic.Err, &field) {
 		return missing(strings.TrimPrefix(pathOf(semantic.JSONPointer)+"."+string(field), "."))
 	}
-	var own *vectord.Error
+	var own *api.Error
 	if errors.As(semantic.Err, &own) {
-		return InBody(&vectord.Error{Kind: own.Kind, Text: at(semantic.JSONPointer) + own.Text})
+		return InBody(&api.Error{Kind: own.Kind, Text: at(semantic.JSONPointer) + own.Text})
 	}
 	if errors.Is(semantic.Err, jsonv2.ErrUnknownName) {
-		return InBody(vectord.Refuse(vectord.KindInvalid, vectord.CodeUnknownField, "%sunknown field", at(semantic.JSONPointer)))
+		return InBody(api.Refuse(api.KindInvalid, api.CodeUnknownField, "%sunknown field", at(semantic.JSONPointer)))
 	}
 	got := describeKind(semantic.JSONKind)
 	if len(semantic.JSONValue) > 0 {
-		got = vectord.Excerpt(semantic.JSONValue)
+		got = api.Excerpt(semantic.JSONValue)
 	}
-	return InBody(vectord.Errorf(vectord.KindInvalid, "%sexpected %s, got %s",
+	return InBody(api.Errorf(api.KindInvalid, "%sexpected %s, got %s",
 		at(semantic.JSONPointer), describe(semantic.GoType), got))
 }
 
@@ -106,7 +106,7 @@ func pathOf(p jsontext.Pointer) string {
 		if b.Len() > 0 {
 			b.WriteByte('.')
 		}
-		b.WriteString(vectord.Excerpt(token))
+		b.WriteString(api.Excerpt(token))
 	}
 	return b.String()
 }

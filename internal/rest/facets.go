@@ -4,12 +4,11 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/floats"
+	"github.com/vectord/vectord/api"
 )
 
 // ReadFacet reads the body of POST facet. It ignores "exact": counts are always exact.
-func ReadFacet(body []byte) (out vectord.Facet, err error) {
+func ReadFacet(body []byte) (out api.Facet, err error) {
 	var f struct {
 		Key      *string     `json:"key"`
 		Limit    *uint64     `json:"limit"`
@@ -28,12 +27,12 @@ func ReadFacet(body []byte) (out vectord.Facet, err error) {
 	return out, err
 }
 
-// AppendFacet appends the answer to POST facet.
-func AppendFacet(dst []byte, hits []vectord.FacetHit) []byte {
+// AppendFacet appends the response to POST facet.
+func AppendFacet(dst []byte, hits []api.FacetHit) []byte {
 	return append(appendCounts(append(dst, `{"hits":`...), hits), '}')
 }
 
-func appendCounts(dst []byte, hits []vectord.FacetHit) []byte {
+func appendCounts(dst []byte, hits []api.FacetHit) []byte {
 	return AppendArray(dst, len(hits), func(dst []byte, i int) []byte {
 		dst = appendScalar(append(dst, `{"value":`...), hits[i].Value)
 		return append(strconv.AppendInt(append(dst, `,"count":`...), int64(hits[i].Count), 10), '}')
@@ -41,7 +40,7 @@ func appendCounts(dst []byte, hits []vectord.FacetHit) []byte {
 }
 
 // ReadMatrix reads the body of POST points/search/matrix/pairs and offsets.
-func ReadMatrix(body []byte) (out vectord.Matrix, err error) {
+func ReadMatrix(body []byte) (out api.Matrix, err error) {
 	var m struct {
 		Sample   *uint64     `json:"sample"`
 		Limit    *uint64     `json:"limit"`
@@ -52,47 +51,47 @@ func ReadMatrix(body []byte) (out vectord.Matrix, err error) {
 	if err := decode(body, &m); err != nil {
 		return out, err
 	}
-	out = vectord.Matrix{Sample: vectord.DefaultMatrixSample, Filter: m.Filter.filter(), Using: m.Using}
+	out = api.Matrix{Sample: api.DefaultMatrixSample, Filter: m.Filter.filter(), Using: m.Using}
 	if s := m.Sample; s != nil {
-		if *s < 2 || *s > vectord.MaxMatrixSample {
-			return out, OutOfRange("sample", *s, fmt.Sprintf("from 2 to %d", vectord.MaxMatrixSample))
+		if *s < 2 || *s > api.MaxMatrixSample {
+			return out, OutOfRange("sample", *s, fmt.Sprintf("from 2 to %d", api.MaxMatrixSample))
 		}
 		out.Sample = int(*s)
 	}
-	out.Limit, err = limitOf(m.Limit, vectord.DefaultMatrixLimit, "limit")
+	out.Limit, err = limitOf(m.Limit, api.DefaultMatrixLimit, "limit")
 	return out, err
 }
 
-// AppendMatrixPairs appends the answer to POST points/search/matrix/pairs.
-func AppendMatrixPairs(dst []byte, rows []vectord.MatrixRow) []byte {
-	dst = appendEntries(append(dst, `{"pairs":[`...), rows, func(dst []byte, row int, n *vectord.Hit) []byte {
+// AppendMatrixPairs appends the response to POST points/search/matrix/pairs.
+func AppendMatrixPairs(dst []byte, rows []api.MatrixRow) []byte {
+	dst = appendEntries(append(dst, `{"pairs":[`...), rows, func(dst []byte, row int, n *api.Hit) []byte {
 		dst = rows[row].ID.AppendJSON(append(dst, `{"a":`...))
 		dst = n.ID.AppendJSON(append(dst, `,"b":`...))
-		return append(floats.AppendOne(append(dst, `,"score":`...), n.Score), '}')
+		return append(AppendFloat(append(dst, `,"score":`...), n.Score), '}')
 	})
 	return append(dst, "]}"...)
 }
 
-// AppendMatrixOffsets appends the answer to POST points/search/matrix/offsets. This answer lists
-// each id once, and refers to a point by its position in this list.
-func AppendMatrixOffsets(dst []byte, rows []vectord.MatrixRow) []byte {
-	places := make(map[vectord.PointID]int, len(rows))
+// AppendMatrixOffsets appends the response to POST points/search/matrix/offsets. This response
+// lists each id once, and refers to a point by its position in this list.
+func AppendMatrixOffsets(dst []byte, rows []api.MatrixRow) []byte {
+	positions := make(map[api.PointID]int, len(rows))
 	for i := range rows {
-		places[rows[i].ID] = i
+		positions[rows[i].ID] = i
 	}
 	dst = appendEntries(append(dst, `{"offsets_row":[`...), rows,
-		func(dst []byte, row int, _ *vectord.Hit) []byte { return strconv.AppendInt(dst, int64(row), 10) })
+		func(dst []byte, row int, _ *api.Hit) []byte { return strconv.AppendInt(dst, int64(row), 10) })
 	dst = appendEntries(append(dst, `],"offsets_col":[`...), rows,
-		func(dst []byte, _ int, n *vectord.Hit) []byte { return strconv.AppendInt(dst, int64(places[n.ID]), 10) })
+		func(dst []byte, _ int, n *api.Hit) []byte { return strconv.AppendInt(dst, int64(positions[n.ID]), 10) })
 	dst = appendEntries(append(dst, `],"scores":[`...), rows,
-		func(dst []byte, _ int, n *vectord.Hit) []byte { return floats.AppendOne(dst, n.Score) })
+		func(dst []byte, _ int, n *api.Hit) []byte { return AppendFloat(dst, n.Score) })
 	dst = AppendArray(append(dst, `],"ids":`...), len(rows),
 		func(dst []byte, i int) []byte { return rows[i].ID.AppendJSON(dst) })
 	return append(dst, '}')
 }
 
 // appendEntries appends one element per entry of the matrix, written by appendEntry.
-func appendEntries(dst []byte, rows []vectord.MatrixRow, appendEntry func(dst []byte, row int, n *vectord.Hit) []byte) []byte {
+func appendEntries(dst []byte, rows []api.MatrixRow, appendEntry func(dst []byte, row int, n *api.Hit) []byte) []byte {
 	first := true
 	for i := range rows {
 		for j := range rows[i].Neighbors {

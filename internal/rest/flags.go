@@ -3,26 +3,26 @@ package rest
 import (
 	"encoding/json"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Flags has all feature flags.
 type Flags struct {
-	Flags []vectord.FlagInfo `json:"flags"`
+	Flags []api.FlagInfo `json:"flags"`
 }
 
 // FlagHistory has the changes of a feature flag, the newest first.
 type FlagHistory struct {
-	Changes []vectord.FlagChange `json:"changes"`
+	Changes []api.FlagChange `json:"changes"`
 }
 
 // FlagOutcomes is the body of POST /flags/{flag}/outcomes.
 type FlagOutcomes struct {
-	Outcomes []vectord.FlagOutcome `json:"outcomes"`
+	Outcomes []api.FlagOutcome `json:"outcomes"`
 }
 
 // ReadFlag reads the body of PUT /flags/{flag}.
-func ReadFlag(body []byte) (f vectord.Flag, err error) {
+func ReadFlag(body []byte) (f api.Flag, err error) {
 	if err := decodeOwn(body, &f); err != nil {
 		return f, err
 	}

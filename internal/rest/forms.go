@@ -6,7 +6,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // A form is a way to rank points. Its JSON is an object with a member that no other form has, such
@@ -14,9 +14,9 @@ import (
 // object. To add a form, copy the file of another one, such as sample.go, and add a line to forms.
 type form interface {
 	// read copies the struct into q, after the struct has been read from JSON.
-	read(q *vectord.Query) error
+	read(q *api.Query) error
 	// write fills in the struct, or returns false if q has another form.
-	write(q *vectord.Query) (bool, error)
+	write(q *api.Query) (bool, error)
 }
 
 // forms lists all forms by the member that only they have. Errors name them in this order.
@@ -46,8 +46,8 @@ func newForm[F any, P interface {
 // formJSON is the member "query" of a query: an object with one of the forms, or just an example to
 // search near.
 type formJSON struct {
-	vectord.Query     // the result of reading: only the fields of the form are set
-	form          any // the form to write; nil: none
+	api.Query     // the result of reading: only the fields of the form are set
+	form      any // the form to write; nil: none
 }
 
 // IsZero says whether to leave the member out.
@@ -79,11 +79,11 @@ func (f *formJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	case len(names) == 0:
 		return f.parseExample(raw)
 	case len(names) > 1:
-		return vectord.Errorf(vectord.KindInvalid, "expected one form, got %s", strings.Join(names, ", "))
+		return api.Errorf(api.KindInvalid, "expected one form, got %s", strings.Join(names, ", "))
 	case create == nil:
-		return vectord.Errorf(vectord.KindUnsupported, "%s is not offered by this server", names[0])
+		return api.Errorf(api.KindUnsupported, "%s is not offered by this server", names[0])
 	case object[names[0]].Kind() == 'n':
-		return vectord.Errorf(vectord.KindInvalid, "%s: missing", names[0])
+		return api.Errorf(api.KindInvalid, "%s: missing", names[0])
 	}
 	form := create()
 	if err := decodeInner(raw, form); err != nil {
@@ -100,7 +100,7 @@ func (f *formJSON) parseExample(raw jsontext.Value) error {
 }
 
 // formOf returns the member "query" of q, or nil if q has no form.
-func formOf(q *vectord.Query) (any, error) {
+func formOf(q *api.Query) (any, error) {
 	var found []form
 	for _, f := range forms {
 		if f.new == nil {
@@ -128,7 +128,7 @@ func formOf(q *vectord.Query) (any, error) {
 }
 
 // exampleJSON is a vector, or the id of a point whose vector is the example.
-type exampleJSON struct{ vectord.Example }
+type exampleJSON struct{ api.Example }
 
 func (e *exampleJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	raw, err := d.ReadValue()
@@ -139,12 +139,12 @@ func (e *exampleJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 }
 
 func (e *exampleJSON) parse(raw jsontext.Value) error {
-	e.Example = vectord.Example{}
+	e.Example = api.Example{}
 	switch raw.Kind() {
 	case 'n':
-		return vectord.Errorf(vectord.KindInvalid, "expected a vector or the id of a point, got null")
+		return api.Errorf(api.KindInvalid, "expected a vector or the id of a point, got null")
 	case '0', '"':
-		e.ID = new(vectord.PointID)
+		e.ID = new(api.PointID)
 		return e.ID.UnmarshalJSON(raw)
 	}
 	var v vectorJSON

@@ -8,7 +8,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // formulaForm ranks the prefetched points by a computed score.
@@ -17,8 +17,8 @@ type formulaForm struct {
 	Defaults map[string]jsontext.Value `json:"defaults,omitempty"`
 }
 
-func (f *formulaForm) read(q *vectord.Query) error {
-	q.Formula = &vectord.Formula{Expression: f.Formula.Expression}
+func (f *formulaForm) read(q *api.Query) error {
+	q.Formula = &api.Formula{Expression: f.Formula.Expression}
 	for key, value := range f.Defaults {
 		if q.Formula.Defaults == nil {
 			q.Formula.Defaults = map[string]json.RawMessage{}
@@ -28,7 +28,7 @@ func (f *formulaForm) read(q *vectord.Query) error {
 	return nil
 }
 
-func (f *formulaForm) write(q *vectord.Query) (bool, error) {
+func (f *formulaForm) write(q *api.Query) (bool, error) {
 	if q.Formula == nil {
 		return false, nil
 	}
@@ -48,7 +48,7 @@ const (
 
 // expressionJSON is a number, a payload path, a score, a filter condition, or an object whose only
 // key is an operation.
-type expressionJSON struct{ vectord.Expression }
+type expressionJSON struct{ api.Expression }
 
 func (e *expressionJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	raw, err := d.ReadValue()
@@ -56,10 +56,10 @@ func (e *expressionJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		return err
 	}
 	if len(raw) > maxFormulaBytes {
-		return vectord.Errorf(vectord.KindUnprocessable, "%d bytes, at most %d are accepted", len(raw), maxFormulaBytes)
+		return api.Errorf(api.KindUnprocessable, "%d bytes, at most %d are accepted", len(raw), maxFormulaBytes)
 	}
-	if depth := vectord.JSONDepth(raw); depth > maxFormulaDepth {
-		return vectord.Errorf(vectord.KindUnprocessable, "nested %d deep, at most %d are accepted", depth, maxFormulaDepth)
+	if depth := api.JSONDepth(raw); depth > maxFormulaDepth {
+		return api.Errorf(api.KindUnprocessable, "nested %d deep, at most %d are accepted", depth, maxFormulaDepth)
 	}
 	e.Expression, err = expressionOf(raw)
 	return err
@@ -67,13 +67,13 @@ func (e *expressionJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 
 func (e expressionJSON) MarshalJSON() ([]byte, error) {
 	switch e.Kind {
-	case vectord.ExprNumber:
+	case api.ExprNumber:
 		return Marshal(e.Number)
-	case vectord.ExprScore:
+	case api.ExprScore:
 		return Marshal(fmt.Sprintf("$score[%d]", e.Score))
-	case vectord.ExprValue:
+	case api.ExprValue:
 		return Marshal(e.Key)
-	case vectord.ExprCondition:
+	case api.ExprCondition:
 		return Marshal(e.Condition)
 	}
 	if least, most := e.Kind.Operands(); len(e.Args) < least || len(e.Args) > most {
@@ -99,38 +99,38 @@ func (e expressionJSON) MarshalJSON() ([]byte, error) {
 // {"neg": operand}.
 type operation struct {
 	name  string
-	kind  vectord.ExpressionKind
-	read  func(value jsontext.Value, e *vectord.Expression) error
-	write func(e *vectord.Expression, args []jsontext.Value) any // returns the value
+	kind  api.ExpressionKind
+	read  func(value jsontext.Value, e *api.Expression) error
+	write func(e *api.Expression, args []jsontext.Value) any // returns the value
 }
 
 var operations []operation
 
 func init() { // an initializer above would be a cycle, because the functions refer to operations
 	operations = []operation{
-		{"sum", vectord.ExprSum, readOperands, writeOperands},
-		{"mult", vectord.ExprMult, readOperands, writeOperands},
-		{"neg", vectord.ExprNeg, readOperand, writeOperand},
-		{"abs", vectord.ExprAbs, readOperand, writeOperand},
-		{"sqrt", vectord.ExprSqrt, readOperand, writeOperand},
-		{"exp", vectord.ExprExp, readOperand, writeOperand},
-		{"log10", vectord.ExprLog10, readOperand, writeOperand},
-		{"ln", vectord.ExprLn, readOperand, writeOperand},
-		{"div", vectord.ExprDiv, readDiv, writeDiv},
-		{"pow", vectord.ExprPow, readPow, writePow},
-		{"lin_decay", vectord.ExprLinDecay, readDecay, writeDecay},
-		{"exp_decay", vectord.ExprExpDecay, readDecay, writeDecay},
-		{"gauss_decay", vectord.ExprGaussDecay, readDecay, writeDecay},
-		{"geo_distance", vectord.ExprGeoDistance, readGeoDistance, writeGeoDistance},
-		{"datetime", vectord.ExprTime, readTime, writeTime},
-		{"datetime_key", vectord.ExprTimeKey, readKey, writeKey},
+		{"sum", api.ExprSum, readOperands, writeOperands},
+		{"mult", api.ExprMult, readOperands, writeOperands},
+		{"neg", api.ExprNeg, readOperand, writeOperand},
+		{"abs", api.ExprAbs, readOperand, writeOperand},
+		{"sqrt", api.ExprSqrt, readOperand, writeOperand},
+		{"exp", api.ExprExp, readOperand, writeOperand},
+		{"log10", api.ExprLog10, readOperand, writeOperand},
+		{"ln", api.ExprLn, readOperand, writeOperand},
+		{"div", api.ExprDiv, readDiv, writeDiv},
+		{"pow", api.ExprPow, readPow, writePow},
+		{"lin_decay", api.ExprLinDecay, readDecay, writeDecay},
+		{"exp_decay", api.ExprExpDecay, readDecay, writeDecay},
+		{"gauss_decay", api.ExprGaussDecay, readDecay, writeDecay},
+		{"geo_distance", api.ExprGeoDistance, readGeoDistance, writeGeoDistance},
+		{"datetime", api.ExprTime, readTime, writeTime},
+		{"datetime_key", api.ExprTimeKey, readKey, writeKey},
 	}
 }
 
-func expressionOf(raw jsontext.Value) (e vectord.Expression, err error) {
+func expressionOf(raw jsontext.Value) (e api.Expression, err error) {
 	switch raw.Kind() {
 	case '0':
-		e.Kind = vectord.ExprNumber
+		e.Kind = api.ExprNumber
 		return e, decodeInner(raw, &e.Number)
 	case '"':
 		var name string
@@ -140,8 +140,8 @@ func expressionOf(raw jsontext.Value) (e vectord.Expression, err error) {
 		return variableOf(name)
 	case '{':
 	default:
-		return e, vectord.Errorf(vectord.KindInvalid, "expected a number, a name, a condition or an operation, got %s",
-			vectord.Excerpt(raw))
+		return e, api.Errorf(api.KindInvalid, "expected a number, a name, a condition or an operation, got %s",
+			api.Excerpt(raw))
 	}
 	var object map[string]jsontext.Value
 	if err := decodeInner(raw, &object); err != nil {
@@ -153,28 +153,28 @@ func expressionOf(raw jsontext.Value) (e vectord.Expression, err error) {
 			continue
 		}
 		if len(object) > 1 {
-			return e, vectord.Errorf(vectord.KindInvalid, "expected one operation, got %s", vectord.Excerpt(raw))
+			return e, api.Errorf(api.KindInvalid, "expected one operation, got %s", api.Excerpt(raw))
 		}
 		e.Kind = o.kind
 		if err := o.read(value, &e); err != nil {
-			return e, vectord.Errorf(vectord.KindOf(err), "%s: %v", o.name, err)
+			return e, api.Errorf(api.KindOf(err), "%s: %v", o.name, err)
 		}
 		return e, nil
 	}
-	e.Kind, e.Condition = vectord.ExprCondition, new(vectord.Condition)
+	e.Kind, e.Condition = api.ExprCondition, new(api.Condition)
 	if err := e.Condition.UnmarshalJSON(raw); err != nil {
-		return e, vectord.Errorf(vectord.KindInvalid, "neither an operation nor a condition: %v", err)
+		return e, api.Errorf(api.KindInvalid, "neither an operation nor a condition: %v", err)
 	}
 	return e, nil
 }
 
 // variableOf reads $score, $score[1] or a payload path.
-func variableOf(name string) (e vectord.Expression, err error) {
+func variableOf(name string) (e api.Expression, err error) {
 	if !strings.HasPrefix(name, "$") {
-		e.Kind, e.Key = vectord.ExprValue, name
+		e.Kind, e.Key = api.ExprValue, name
 		return e, nil
 	}
-	e.Kind = vectord.ExprScore
+	e.Kind = api.ExprScore
 	if name == "$score" {
 		return e, nil
 	}
@@ -182,53 +182,53 @@ func variableOf(name string) (e vectord.Expression, err error) {
 	index, ok2 := strings.CutSuffix(index, "]")
 	n, err := strconv.ParseUint(index, 10, 16)
 	if !ok || !ok2 || err != nil {
-		return e, vectord.Errorf(vectord.KindInvalid, "expected $score, $score[i] or a payload path, got %s",
-			vectord.Excerpt(name))
+		return e, api.Errorf(api.KindInvalid, "expected $score, $score[i] or a payload path, got %s",
+			api.Excerpt(name))
 	}
 	e.Score = int(n)
 	return e, nil
 }
 
-func readOperands(raw jsontext.Value, e *vectord.Expression) error {
+func readOperands(raw jsontext.Value, e *api.Expression) error {
 	var values list[jsontext.Value]
 	if err := decodeInner(raw, &values); err != nil {
 		return err
 	}
-	if len(values) > vectord.MaxExpressions {
-		return vectord.Errorf(vectord.KindUnprocessable, "%d operands, at most %d are accepted",
-			len(values), vectord.MaxExpressions)
+	if len(values) > api.MaxExpressions {
+		return api.Errorf(api.KindUnprocessable, "%d operands, at most %d are accepted",
+			len(values), api.MaxExpressions)
 	}
 	for i, value := range values {
 		if err := readOperand(value, e); err != nil {
-			return vectord.Errorf(vectord.KindOf(err), "[%d]: %v", i, err)
+			return api.Errorf(api.KindOf(err), "[%d]: %v", i, err)
 		}
 	}
 	return nil
 }
 
-func writeOperands(_ *vectord.Expression, args []jsontext.Value) any { return args }
+func writeOperands(_ *api.Expression, args []jsontext.Value) any { return args }
 
-func readOperand(raw jsontext.Value, e *vectord.Expression) error {
+func readOperand(raw jsontext.Value, e *api.Expression) error {
 	arg, err := expressionOf(raw)
 	e.Args = append(e.Args, arg)
 	return err
 }
 
-func writeOperand(_ *vectord.Expression, args []jsontext.Value) any { return args[0] }
+func writeOperand(_ *api.Expression, args []jsontext.Value) any { return args[0] }
 
 // readNamed reads a named operand.
-func readNamed(e *vectord.Expression, name string, value jsontext.Value) error {
+func readNamed(e *api.Expression, name string, value jsontext.Value) error {
 	if !given(value) {
 		return missing(name)
 	}
 	if err := readOperand(value, e); err != nil {
-		return vectord.Errorf(vectord.KindOf(err), "%s: %v", name, err)
+		return api.Errorf(api.KindOf(err), "%s: %v", name, err)
 	}
 	return nil
 }
 
 // numberOf returns e.Number if it is set.
-func numberOf(e *vectord.Expression) *float64 {
+func numberOf(e *api.Expression) *float64 {
 	if !e.HasNumber {
 		return nil
 	}
@@ -241,7 +241,7 @@ type divJSON struct {
 	ByZeroDefault *float64       `json:"by_zero_default,omitempty"`
 }
 
-func readDiv(raw jsontext.Value, e *vectord.Expression) error {
+func readDiv(raw jsontext.Value, e *api.Expression) error {
 	var div divJSON
 	if err := decodeInner(raw, &div); err != nil {
 		return err
@@ -255,7 +255,7 @@ func readDiv(raw jsontext.Value, e *vectord.Expression) error {
 	return readNamed(e, "right", div.Right)
 }
 
-func writeDiv(e *vectord.Expression, args []jsontext.Value) any {
+func writeDiv(e *api.Expression, args []jsontext.Value) any {
 	return divJSON{args[0], args[1], numberOf(e)}
 }
 
@@ -264,7 +264,7 @@ type powJSON struct {
 	Exponent jsontext.Value `json:"exponent"`
 }
 
-func readPow(raw jsontext.Value, e *vectord.Expression) error {
+func readPow(raw jsontext.Value, e *api.Expression) error {
 	var pow powJSON
 	if err := decodeInner(raw, &pow); err != nil {
 		return err
@@ -275,7 +275,7 @@ func readPow(raw jsontext.Value, e *vectord.Expression) error {
 	return readNamed(e, "exponent", pow.Exponent)
 }
 
-func writePow(_ *vectord.Expression, args []jsontext.Value) any { return powJSON{args[0], args[1]} }
+func writePow(_ *api.Expression, args []jsontext.Value) any { return powJSON{args[0], args[1]} }
 
 type decayJSON struct {
 	X        jsontext.Value `json:"x"`
@@ -284,7 +284,7 @@ type decayJSON struct {
 	Midpoint *float64       `json:"midpoint,omitempty"`
 }
 
-func readDecay(raw jsontext.Value, e *vectord.Expression) error {
+func readDecay(raw jsontext.Value, e *api.Expression) error {
 	var decay decayJSON
 	if err := decodeInner(raw, &decay); err != nil {
 		return err
@@ -299,7 +299,7 @@ func readDecay(raw jsontext.Value, e *vectord.Expression) error {
 	return readNamed(e, "target", decay.Target)
 }
 
-func writeDecay(e *vectord.Expression, args []jsontext.Value) any {
+func writeDecay(e *api.Expression, args []jsontext.Value) any {
 	decay := decayJSON{X: args[0], Scale: numberOf(e), Midpoint: e.Midpoint}
 	if len(args) == 2 {
 		decay.Target = args[1]
@@ -308,11 +308,11 @@ func writeDecay(e *vectord.Expression, args []jsontext.Value) any {
 }
 
 type geoDistanceJSON struct {
-	Origin *vectord.GeoPoint `json:"origin"`
-	To     *string           `json:"to"`
+	Origin *api.GeoPoint `json:"origin"`
+	To     *string       `json:"to"`
 }
 
-func readGeoDistance(raw jsontext.Value, e *vectord.Expression) error {
+func readGeoDistance(raw jsontext.Value, e *api.Expression) error {
 	var geo geoDistanceJSON
 	if err := decodeInner(raw, &geo); err != nil {
 		return err
@@ -327,25 +327,25 @@ func readGeoDistance(raw jsontext.Value, e *vectord.Expression) error {
 	return nil
 }
 
-func writeGeoDistance(e *vectord.Expression, _ []jsontext.Value) any {
+func writeGeoDistance(e *api.Expression, _ []jsontext.Value) any {
 	return geoDistanceJSON{&e.Origin, &e.Key}
 }
 
-func readTime(raw jsontext.Value, e *vectord.Expression) error {
+func readTime(raw jsontext.Value, e *api.Expression) error {
 	var text string
 	if err := decodeInner(raw, &text); err != nil {
 		return err
 	}
-	moment, ok := vectord.ParseDatetime(text)
+	moment, ok := api.ParseDatetime(text)
 	if !ok {
-		return vectord.Errorf(vectord.KindInvalid, "expected a date and time, got %s", vectord.Excerpt(text))
+		return api.Errorf(api.KindInvalid, "expected a date and time, got %s", api.Excerpt(text))
 	}
 	e.Time = int64(moment)
 	return nil
 }
 
-func writeTime(e *vectord.Expression, _ []jsontext.Value) any { return vectord.Datetime(e.Time) }
+func writeTime(e *api.Expression, _ []jsontext.Value) any { return api.Datetime(e.Time) }
 
-func readKey(raw jsontext.Value, e *vectord.Expression) error { return decodeInner(raw, &e.Key) }
+func readKey(raw jsontext.Value, e *api.Expression) error { return decodeInner(raw, &e.Key) }
 
-func writeKey(e *vectord.Expression, _ []jsontext.Value) any { return e.Key }
+func writeKey(e *api.Expression, _ []jsontext.Value) any { return e.Key }

@@ -3,7 +3,7 @@ package rest
 import (
 	"strconv"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // fusionForm merges the prefetched lists by a method without parameters.
@@ -11,21 +11,21 @@ type fusionForm struct {
 	Fusion string `json:"fusion"`
 }
 
-func (f *fusionForm) read(q *vectord.Query) error {
+func (f *fusionForm) read(q *api.Query) error {
 	switch f.Fusion {
 	case "rrf":
-		q.Fusion = &vectord.Fusion{Method: vectord.ReciprocalRank}
+		q.Fusion = &api.Fusion{Method: api.ReciprocalRank}
 	case "dbsf":
-		q.Fusion = &vectord.Fusion{Method: vectord.DistributionScore}
+		q.Fusion = &api.Fusion{Method: api.DistributionScore}
 	default:
-		return vectord.Errorf(vectord.KindInvalid, "fusion: expected rrf or dbsf, got %s", vectord.Excerpt(f.Fusion))
+		return api.Errorf(api.KindInvalid, "fusion: expected rrf or dbsf, got %s", api.Excerpt(f.Fusion))
 	}
 	return nil
 }
 
-func (f *fusionForm) write(q *vectord.Query) (bool, error) {
+func (f *fusionForm) write(q *api.Query) (bool, error) {
 	f.Fusion = "rrf"
-	if q.Fusion != nil && q.Fusion.Method == vectord.DistributionScore {
+	if q.Fusion != nil && q.Fusion.Method == api.DistributionScore {
 		f.Fusion = "dbsf"
 		return true, nil
 	}
@@ -40,19 +40,19 @@ type rrfForm struct {
 	} `json:"rrf"`
 }
 
-func (f *rrfForm) read(q *vectord.Query) error {
-	q.Fusion = &vectord.Fusion{Method: vectord.ReciprocalRank, Weights: f.RRF.Weights}
+func (f *rrfForm) read(q *api.Query) error {
+	q.Fusion = &api.Fusion{Method: api.ReciprocalRank, Weights: f.RRF.Weights}
 	if k := f.RRF.K; k != nil {
-		if *k < 1 || *k > vectord.MaxRankConstant {
-			return OutOfRange("rrf.k", *k, "from 1 to "+strconv.Itoa(vectord.MaxRankConstant))
+		if *k < 1 || *k > api.MaxRankConstant {
+			return OutOfRange("rrf.k", *k, "from 1 to "+strconv.Itoa(api.MaxRankConstant))
 		}
 		q.Fusion.K = int(*k)
 	}
 	return nil
 }
 
-func (f *rrfForm) write(q *vectord.Query) (bool, error) {
-	if q.Fusion == nil || q.Fusion.Method != vectord.ReciprocalRank || q.Fusion.K == 0 && q.Fusion.Weights == nil {
+func (f *rrfForm) write(q *api.Query) (bool, error) {
+	if q.Fusion == nil || q.Fusion.Method != api.ReciprocalRank || q.Fusion.K == 0 && q.Fusion.Weights == nil {
 		return false, nil
 	}
 	f.RRF.K, f.RRF.Weights = unlessZero(q.Fusion.K), q.Fusion.Weights

@@ -6,14 +6,14 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
-// Groups is a decoded group query. Answer and Lookup select the parts of points that the client
+// Groups is a decoded group query. Response and Lookup select the parts of points that the client
 // receives.
 type Groups struct {
-	vectord.Groups
-	Answer, Lookup Selection
+	api.Groups
+	Response, Lookup Selection
 }
 
 // groupsJSON holds the fields, besides group_by, that turn a query into a group query.
@@ -26,7 +26,7 @@ type groupsJSON struct {
 // parts.
 type withLookup struct {
 	collection string
-	answer     Selection
+	response   Selection
 }
 
 func (w *withLookup) UnmarshalJSONFrom(d *jsontext.Decoder) error {
@@ -44,28 +44,28 @@ func (w *withLookup) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	if object.Collection == nil {
 		return missing("collection")
 	}
-	w.collection, w.answer = *object.Collection, object.selection(true)
+	w.collection, w.response = *object.Collection, object.selection(true)
 	return nil
 }
 
-// groups turns q into a group query. The parameter by is the payload path whose values form the
+// groups turns q into a group query. by is the payload path whose values form the
 // groups.
 func (g *groupsJSON) groups(q Query, by *string) (out Groups, err error) {
 	if by == nil {
 		return out, missing("group_by")
 	}
 	if *by == "" {
-		return out, vectord.Errorf(vectord.KindUnprocessable, "group_by: is empty")
+		return out, api.Errorf(api.KindUnprocessable, "group_by: is empty")
 	}
-	out.Query, out.Answer = q.Query, q.Answer
+	out.Query, out.Response = q.Query, q.Response
 	out.Explain = nil // an explanation describes one search, but a group query runs many
 	out.By = *by
-	if out.Size, err = limitOf(g.GroupSize, vectord.DefaultGroupSize, "group_size"); err != nil {
+	if out.Size, err = limitOf(g.GroupSize, api.DefaultGroupSize, "group_size"); err != nil {
 		return out, err
 	}
 	if w := g.WithLookup; w != nil {
-		out.Lookup = w.answer
-		out.WithPoint = &vectord.GroupLookup{Collection: w.collection, Select: w.answer.Selection}
+		out.Lookup = w.response
+		out.WithPoint = &api.GroupLookup{Collection: w.collection, Select: w.response.Selection}
 	}
 	return out, nil
 }
@@ -126,11 +126,11 @@ func (g *groupsJSON) legacyGroups(query func(field string) (Query, error), by *s
 	return g.groups(q, by)
 }
 
-// AppendGroups appends the answer to a group query.
-func AppendGroups(dst []byte, groups []vectord.Group, g *Groups) []byte {
+// AppendGroups appends the response to a group query.
+func AppendGroups(dst []byte, groups []api.Group, g *Groups) []byte {
 	return append(AppendArray(append(dst, `{"groups":`...), len(groups), func(dst []byte, i int) []byte {
 		dst = appendScalar(append(dst, `{"id":`...), groups[i].Value)
-		dst = AppendHits(append(dst, `,"hits":`...), groups[i].Hits, &g.Answer)
+		dst = AppendHits(append(dst, `,"hits":`...), groups[i].Hits, &g.Response)
 		if groups[i].Point != nil {
 			dst = AppendRecord(append(dst, `,"lookup":`...), groups[i].Point, &g.Lookup)
 		}
@@ -138,11 +138,11 @@ func AppendGroups(dst []byte, groups []vectord.Group, g *Groups) []byte {
 	}), '}')
 }
 
-func appendScalar(dst []byte, v vectord.Scalar) []byte {
+func appendScalar(dst []byte, v api.Scalar) []byte {
 	switch v.Kind {
-	case vectord.ScalarInt:
+	case api.ScalarInt:
 		return strconv.AppendInt(dst, v.Int, 10)
-	case vectord.ScalarBool:
+	case api.ScalarBool:
 		return strconv.AppendBool(dst, v.Bool)
 	}
 	return AppendString(dst, v.String)

@@ -4,7 +4,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // This file reads the bodies of older routes, such as points/search. Each of these routes has only
@@ -56,7 +56,7 @@ func (s *searchJSON) query(field string) (out Query, err error) {
 	if !s.Vector.given {
 		return out, missing(field + "vector")
 	}
-	out.Using, out.Nearest = s.Vector.name, &vectord.Example{Vector: s.Vector.Vector}
+	out.Using, out.Nearest = s.Vector.name, &api.Example{Vector: s.Vector.Vector}
 	if s.Limit == nil {
 		s.Limit = s.Top
 	}

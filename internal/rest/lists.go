@@ -8,8 +8,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/yield"
+	"github.com/vectord/vectord/api"
 )
 
 const (
@@ -43,11 +42,7 @@ func (l *longList[T]) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 // readLong reads the elements of a longList.
 func readLong[T any](d *jsontext.Decoder, l *[]T, read func(*jsontext.Decoder, *T) error) error {
 	start, size := d.InputOffset(), int64(reflect.TypeFor[T]().Size())
-	var pace yield.Pace
 	return readElements(d, l, func(n int) bool {
-		if yield.InHurry() { // at other times, waiting for turns would slow uploads for nothing
-			pace.Next()
-		}
 		return n >= maxListLength && int64(n)*size > longListFactor*(d.InputOffset()-start)
 	}, read)
 }
@@ -69,7 +64,7 @@ func readElements[T any](d *jsontext.Decoder, l *[]T, full func(n int) bool, rea
 		if err != nil {
 			return err
 		}
-		return vectord.Errorf(vectord.KindInvalid, "expected an array, got %s", vectord.Excerpt(raw))
+		return api.Errorf(api.KindInvalid, "expected an array, got %s", api.Excerpt(raw))
 	}
 	if _, err := d.ReadToken(); err != nil {
 		return err
@@ -82,10 +77,10 @@ func readElements[T any](d *jsontext.Decoder, l *[]T, full func(n int) bool, rea
 	}
 	for kind := d.PeekKind(); kind != ']'; kind = d.PeekKind() {
 		if full(len(*l)) {
-			return vectord.Errorf(vectord.KindUnprocessable, "more than %d elements", len(*l))
+			return api.Errorf(api.KindUnprocessable, "more than %d elements", len(*l))
 		}
 		if kind == 'n' && !readsNull {
-			return vectord.Errorf(vectord.KindInvalid, "null at index %d, expected a value", len(*l))
+			return api.Errorf(api.KindInvalid, "null at index %d, expected a value", len(*l))
 		}
 		var zero T
 		*l = append(*l, zero)
@@ -99,12 +94,12 @@ func readElements[T any](d *jsontext.Decoder, l *[]T, full func(n int) bool, rea
 
 // idsJSON is a JSON array of at most maxIDs ids. It counts the ids before it allocates memory for
 // them.
-type idsJSON []vectord.PointID
+type idsJSON []api.PointID
 
 func (l *idsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	*l = nil
 	if d.PeekKind() != '[' {
-		return (*list[vectord.PointID])(l).UnmarshalJSONFrom(d)
+		return (*list[api.PointID])(l).UnmarshalJSONFrom(d)
 	}
 	raw, err := d.ReadValue()
 	if err != nil {
@@ -112,9 +107,9 @@ func (l *idsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	}
 	n := bytes.Count(raw, []byte{','}) + 1
 	if n > maxIDs {
-		return vectord.Errorf(vectord.KindUnprocessable, "%d elements, at most %d are accepted", n, maxIDs)
+		return api.Errorf(api.KindUnprocessable, "%d elements, at most %d are accepted", n, maxIDs)
 	}
-	ids := make([]vectord.PointID, 0, n)
+	ids := make([]api.PointID, 0, n)
 	err = jsonv2.Unmarshal(raw, &ids)
 	var wrong *jsonv2.SemanticError
 	if errors.As(err, &wrong) {
@@ -139,5 +134,5 @@ func checkAlone[T any](list, element string, fields T) error {
 	if reflect.ValueOf(fields).IsZero() {
 		return nil
 	}
-	return vectord.Errorf(vectord.KindUnprocessable, "%s: cannot be given together with fields of a %s", list, element)
+	return api.Errorf(api.KindUnprocessable, "%s: cannot be given together with fields of a %s", list, element)
 }

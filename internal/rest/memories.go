@@ -6,31 +6,29 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/floats"
-	"github.com/vectord/vectord/internal/scope"
+	"github.com/vectord/vectord/api"
 )
 
-// Memory is a memory in a request. The tags of vectord.Memory define the members that look the same
-// in a request and in the stored payload. The fields here replace the fields of vectord.Memory that
+// Memory is a memory in a request. The tags of api.Memory define the members that look the same
+// in a request and in the stored payload. The fields here replace the fields of api.Memory that
 // look different in a request, or that are not part of the stored payload.
 type Memory struct {
-	vectord.Memory
-	ID       *vectord.PointID `json:"id,omitempty"`
-	Text     *string          `json:"text"`
-	Vector   *vectorJSON      `json:"vector,omitempty"`
-	Model    string           `json:"model,omitempty"`
-	Using    string           `json:"using,omitempty"`
-	Expires  timeJSON         `json:"expires_at,omitempty"`
-	TTL      secondsJSON      `json:"ttl_seconds,omitempty"`
-	Metadata payloadJSON      `json:"metadata,omitempty"`
-	Scope    scope.Selector   `json:"scope,omitzero"`
+	api.Memory
+	ID       *api.PointID      `json:"id,omitempty"`
+	Text     *string           `json:"text"`
+	Vector   *vectorJSON       `json:"vector,omitempty"`
+	Model    string            `json:"model,omitempty"`
+	Using    string            `json:"using,omitempty"`
+	Expires  timeJSON          `json:"expires_at,omitempty"`
+	TTL      secondsJSON       `json:"ttl_seconds,omitempty"`
+	Metadata payloadJSON       `json:"metadata,omitempty"`
+	Scope    api.ScopeSelector `json:"scope,omitzero"`
 }
 
-// memory converts m to a vectord.Memory. In errors, field is the path prefix for the fields of m.
-func (m *Memory) memory(field string) (vectord.Memory, error) {
+// memory converts m to an api.Memory. In errors, field is the path prefix for the fields of m.
+func (m *Memory) memory(field string) (api.Memory, error) {
 	if m == nil || m.Text == nil {
-		return vectord.Memory{}, missing(field + "text")
+		return api.Memory{}, missing(field + "text")
 	}
 	out := m.Memory
 	out.ID, out.Text, out.Vector, out.Model, out.Using = m.ID, *m.Text, m.Vector.vector(), m.Model, m.Using
@@ -39,10 +37,10 @@ func (m *Memory) memory(field string) (vectord.Memory, error) {
 	return out, nil
 }
 
-func memoryOf(m *vectord.Memory) Memory {
+func memoryOf(m *api.Memory) Memory {
 	return Memory{Memory: *m, ID: m.ID, Text: &m.Text, Vector: vectorOf(m.Vector), Model: m.Model, Using: m.Using,
 		Expires: timeJSON(m.Expires), TTL: secondsJSON(m.TTL), Metadata: payloadJSON(m.Metadata),
-		Scope: scope.Select(m.Scope)}
+		Scope: api.SelectScope(m.Scope)}
 }
 
 // MemoryWrite is the body of PUT memories: one memory, or a list of them.
@@ -53,12 +51,12 @@ type MemoryWrite struct {
 }
 
 type dedupJSON struct {
-	Threshold *float64            `json:"threshold,omitempty"`
-	Action    vectord.DedupAction `json:"action,omitempty"`
+	Threshold *float64        `json:"threshold,omitempty"`
+	Action    api.DedupAction `json:"action,omitempty"`
 }
 
 // MemoryWriteOf returns a body with several memories.
-func MemoryWriteOf(memories []vectord.Memory, dedup *vectord.MemoryDedup) MemoryWrite {
+func MemoryWriteOf(memories []api.Memory, dedup *api.MemoryDedup) MemoryWrite {
 	all := make(list[Memory], len(memories))
 	for i := range memories {
 		all[i] = memoryOf(&memories[i])
@@ -80,9 +78,9 @@ func ReadMemories(body []byte) (b MemoryWrite, err error) {
 }
 
 // Write returns the memories to store, and the settings for their deduplication.
-func (b *MemoryWrite) Write() (memories []vectord.Memory, dedup *vectord.MemoryDedup, err error) {
+func (b *MemoryWrite) Write() (memories []api.Memory, dedup *api.MemoryDedup, err error) {
 	if d := b.Dedup; d != nil {
-		dedup = &vectord.MemoryDedup{Action: d.Action}
+		dedup = &api.MemoryDedup{Action: d.Action}
 		if d.Threshold != nil {
 			if !(*d.Threshold > 0) {
 				return nil, nil, OutOfRange("dedup.threshold", *d.Threshold, "larger than 0")
@@ -92,14 +90,14 @@ func (b *MemoryWrite) Write() (memories []vectord.Memory, dedup *vectord.MemoryD
 	}
 	if b.Memories == nil {
 		one, err := b.memory("")
-		return []vectord.Memory{one}, dedup, err
+		return []api.Memory{one}, dedup, err
 	}
 	if b.Memory != nil {
 		if err := checkAlone("memories", "memory", *b.Memory); err != nil {
 			return nil, nil, err
 		}
 	}
-	memories = make([]vectord.Memory, len(*b.Memories))
+	memories = make([]api.Memory, len(*b.Memories))
 	for i := range memories {
 		if memories[i], err = (*b.Memories)[i].memory(fmt.Sprintf("memories[%d].", i)); err != nil {
 			return nil, nil, err
@@ -110,8 +108,8 @@ func (b *MemoryWrite) Write() (memories []vectord.Memory, dedup *vectord.MemoryD
 
 // Conversation is the body of POST memories.
 type Conversation struct {
-	Messages []Message      `json:"messages"`
-	Scope    scope.Selector `json:"scope,omitzero"`
+	Messages []Message         `json:"messages"`
+	Scope    api.ScopeSelector `json:"scope,omitzero"`
 }
 
 // Message is a part of a conversation, in the form of OpenAI's chat API. Only the speaker and the
@@ -164,50 +162,50 @@ func (c *Conversation) Check() error {
 	bytes := 0
 	for i, m := range c.Messages {
 		if m.Role == "" {
-			return vectord.Errorf(vectord.KindUnprocessable, "messages[%d]: needs a role", i)
+			return api.Errorf(api.KindUnprocessable, "messages[%d]: needs a role", i)
 		}
 		bytes += len(m.Role) + len(m.Name) + len(m.Content)
 	}
 	if bytes > maxConversationBytes {
-		return vectord.Errorf(vectord.KindTooLarge, "messages: %d bytes, at most %d are accepted", bytes, maxConversationBytes)
+		return api.Errorf(api.KindTooLarge, "messages: %d bytes, at most %d are accepted", bytes, maxConversationBytes)
 	}
 	return c.Scope.Scope().Check()
 }
 
-// LearnedMemory is a memory in the answer to POST memories.
+// LearnedMemory is a memory in the response to POST memories.
 type LearnedMemory struct {
-	vectord.MemoryResult
+	api.MemoryResult
 	Text string `json:"text"`
 }
 
-// MemoryResults is the answer to PUT memories.
+// MemoryResults is the response to PUT memories.
 type MemoryResults struct {
-	Memories []vectord.MemoryResult `json:"memories"`
+	Memories []api.MemoryResult `json:"memories"`
 }
 
-// MemoryQuery is a decoded search for memories. Answer selects the parts of memories that the
+// MemoryQuery is a decoded search for memories. Response selects the parts of memories that the
 // client receives.
 type MemoryQuery struct {
-	vectord.MemoryQuery
-	Answer Selection
+	api.MemoryQuery
+	Response Selection
 }
 
 type memoryQueryJSON struct {
-	Limit             *uint64            `json:"limit,omitempty"`
-	Text              string             `json:"text,omitempty"`
-	Model             string             `json:"model,omitempty"`
-	Vector            *vectorJSON        `json:"vector,omitempty"`
-	Using             string             `json:"using,omitempty"`
-	Scope             scope.Selector     `json:"scope,omitzero"`
-	AllUsers          bool               `json:"all_users,omitempty"`
-	Kind              vectord.MemoryKind `json:"kind,omitempty"`
-	Filter            *filterJSON        `json:"filter,omitempty"`
-	AsOf              vectord.Datetime   `json:"as_of,omitzero"`
-	Weights           *weightsJSON       `json:"weights,omitempty"`
-	Recency           recencyJSON        `json:"recency,omitzero"`
-	MinScore          *float64           `json:"min_score,omitempty"`
-	Touch             bool               `json:"touch,omitempty"`
-	IncludeSuperseded *bool              `json:"include_superseded,omitempty"`
+	Limit             *uint64           `json:"limit,omitempty"`
+	Text              string            `json:"text,omitempty"`
+	Model             string            `json:"model,omitempty"`
+	Vector            *vectorJSON       `json:"vector,omitempty"`
+	Using             string            `json:"using,omitempty"`
+	Scope             api.ScopeSelector `json:"scope,omitzero"`
+	AllUsers          bool              `json:"all_users,omitempty"`
+	Kind              api.MemoryKind    `json:"kind,omitempty"`
+	Filter            *filterJSON       `json:"filter,omitempty"`
+	AsOf              api.Datetime      `json:"as_of,omitzero"`
+	Weights           *weightsJSON      `json:"weights,omitempty"`
+	Recency           recencyJSON       `json:"recency,omitzero"`
+	MinScore          *float64          `json:"min_score,omitempty"`
+	Touch             bool              `json:"touch,omitempty"`
+	IncludeSuperseded *bool             `json:"include_superseded,omitempty"`
 	selectionJSON
 }
 
@@ -218,8 +216,8 @@ type weightsJSON struct {
 }
 
 type recencyJSON struct {
-	HalfLife secondsJSON       `json:"half_life_seconds,omitempty"`
-	Of       vectord.RecencyOf `json:"of,omitempty"`
+	HalfLife secondsJSON   `json:"half_life_seconds,omitempty"`
+	Of       api.RecencyOf `json:"of,omitempty"`
 }
 
 // ReadMemoryQuery reads the body of POST memories/search.
@@ -228,52 +226,52 @@ func ReadMemoryQuery(body []byte) (out MemoryQuery, err error) {
 	if err := decodeOwn(body, &b); err != nil {
 		return out, err
 	}
-	out.MemoryQuery = vectord.MemoryQuery{Text: b.Text, Model: b.Model, Vector: b.Vector.vector(), Using: b.Using,
+	out.MemoryQuery = api.MemoryQuery{Text: b.Text, Model: b.Model, Vector: b.Vector.vector(), Using: b.Using,
 		Scope: b.Scope.Scope(), AllUsers: b.AllUsers, Kind: b.Kind, Filter: b.Filter.filter(), AsOf: b.AsOf,
-		Weights: vectord.MemoryWeights{Similarity: 1}, HalfLife: int64(b.Recency.HalfLife), Of: b.Recency.Of,
+		Weights: api.MemoryWeights{Similarity: 1}, HalfLife: int64(b.Recency.HalfLife), Of: b.Recency.Of,
 		MinScore: b.MinScore, Touch: b.Touch, IncludeSuperseded: b.IncludeSuperseded}
 	if w := b.Weights; w != nil {
 		out.Weights.Recency, out.Weights.Importance = w.Recency, w.Importance
 		if w.Similarity != nil {
 			out.Weights.Similarity = *w.Similarity
 		}
-		if out.Weights == (vectord.MemoryWeights{}) {
-			return out, vectord.Errorf(vectord.KindUnprocessable, "weights: one of them must be larger than 0")
+		if out.Weights == (api.MemoryWeights{}) {
+			return out, api.Errorf(api.KindUnprocessable, "weights: one of them must be larger than 0")
 		}
 	}
-	out.Answer = b.selection(true)
-	out.Select = out.Answer.Selection
+	out.Response = b.selection(true)
+	out.Select = out.Response.Selection
 	out.Limit, err = memoriesLimit(b.Limit)
 	return out, err
 }
 
 // MarshalMemoryQuery is the reverse of ReadMemoryQuery.
-func MarshalMemoryQuery(q *vectord.MemoryQuery) ([]byte, error) {
+func MarshalMemoryQuery(q *api.MemoryQuery) ([]byte, error) {
 	limit := uint64(max(q.Limit, 0))
 	b := memoryQueryJSON{Limit: &limit, Text: q.Text, Model: q.Model, Vector: vectorOf(q.Vector), Using: q.Using,
-		Scope: scope.Select(q.Scope), AllUsers: q.AllUsers, Kind: q.Kind, Filter: filterOf(q.Filter), AsOf: q.AsOf, Recency: recencyJSON{secondsJSON(q.HalfLife), q.Of},
+		Scope: api.SelectScope(q.Scope), AllUsers: q.AllUsers, Kind: q.Kind, Filter: filterOf(q.Filter), AsOf: q.AsOf, Recency: recencyJSON{secondsJSON(q.HalfLife), q.Of},
 		MinScore: q.MinScore, Touch: q.Touch, IncludeSuperseded: q.IncludeSuperseded, selectionJSON: selectionOf(&q.Select)}
-	if w := q.Weights; w != (vectord.MemoryWeights{}) {
+	if w := q.Weights; w != (api.MemoryWeights{}) {
 		b.Weights = &weightsJSON{&w.Similarity, w.Recency, w.Importance}
 	}
 	return Marshal(&b)
 }
 
-// MemoryList is a decoded request for a page of memories. Answer is as in MemoryQuery.
+// MemoryList is a decoded request for a page of memories. Response is as in MemoryQuery.
 type MemoryList struct {
-	vectord.MemoryList
-	Answer Selection
+	api.MemoryList
+	Response Selection
 }
 
 type memoryListJSON struct {
-	Limit             *uint64            `json:"limit,omitempty"`
-	After             string             `json:"after,omitempty"`
-	Scope             scope.Selector     `json:"scope,omitzero"`
-	AllUsers          bool               `json:"all_users,omitempty"`
-	Kind              vectord.MemoryKind `json:"kind,omitempty"`
-	Filter            *filterJSON        `json:"filter,omitempty"`
-	AsOf              vectord.Datetime   `json:"as_of,omitzero"`
-	IncludeSuperseded *bool              `json:"include_superseded,omitempty"`
+	Limit             *uint64           `json:"limit,omitempty"`
+	After             string            `json:"after,omitempty"`
+	Scope             api.ScopeSelector `json:"scope,omitzero"`
+	AllUsers          bool              `json:"all_users,omitempty"`
+	Kind              api.MemoryKind    `json:"kind,omitempty"`
+	Filter            *filterJSON       `json:"filter,omitempty"`
+	AsOf              api.Datetime      `json:"as_of,omitzero"`
+	IncludeSuperseded *bool             `json:"include_superseded,omitempty"`
 	selectionJSON
 }
 
@@ -283,18 +281,18 @@ func ReadMemoryList(body []byte) (out MemoryList, err error) {
 	if err := decodeOwn(body, &b); err != nil {
 		return out, err
 	}
-	out.MemoryList = vectord.MemoryList{Scope: b.Scope.Scope(), AllUsers: b.AllUsers, Kind: b.Kind, Filter: b.Filter.filter(), AsOf: b.AsOf,
+	out.MemoryList = api.MemoryList{Scope: b.Scope.Scope(), AllUsers: b.AllUsers, Kind: b.Kind, Filter: b.Filter.filter(), AsOf: b.AsOf,
 		IncludeSuperseded: b.IncludeSuperseded, After: b.After}
-	out.Answer = b.selection(true)
-	out.Select = out.Answer.Selection
+	out.Response = b.selection(true)
+	out.Select = out.Response.Selection
 	out.Limit, err = memoriesLimit(b.Limit)
 	return out, err
 }
 
 // MarshalMemoryList is the reverse of ReadMemoryList.
-func MarshalMemoryList(l *vectord.MemoryList) ([]byte, error) {
+func MarshalMemoryList(l *api.MemoryList) ([]byte, error) {
 	limit := uint64(max(l.Limit, 0))
-	return Marshal(&memoryListJSON{Limit: &limit, After: l.After, Scope: scope.Select(l.Scope), AllUsers: l.AllUsers, Kind: l.Kind,
+	return Marshal(&memoryListJSON{Limit: &limit, After: l.After, Scope: api.SelectScope(l.Scope), AllUsers: l.AllUsers, Kind: l.Kind,
 		Filter: filterOf(l.Filter), AsOf: l.AsOf, IncludeSuperseded: l.IncludeSuperseded,
 		selectionJSON: selectionOf(&l.Select)})
 }
@@ -303,14 +301,14 @@ func memoriesLimit(given *uint64) (int, error) {
 	if given == nil {
 		return defaultLimit, nil
 	}
-	if *given < 1 || *given > vectord.MaxMemories {
-		return 0, OutOfRange("limit", *given, fmt.Sprintf("from 1 to %d", vectord.MaxMemories))
+	if *given < 1 || *given > api.MaxMemories {
+		return 0, OutOfRange("limit", *given, fmt.Sprintf("from 1 to %d", api.MaxMemories))
 	}
 	return int(*given), nil
 }
 
 // AppendMemories appends an object with an array of memories. The caller must close the object.
-func AppendMemories(dst []byte, memories []vectord.Record, s *Selection) []byte {
+func AppendMemories(dst []byte, memories []api.Record, s *Selection) []byte {
 	return AppendArray(append(dst, `{"memories":`...), len(memories), func(dst []byte, i int) []byte {
 		dst = memories[i].ID.AppendJSON(append(dst, `{"id":`...))
 		dst = strconv.AppendUint(append(dst, `,"version":`...), memories[i].Version, 10)
@@ -318,35 +316,52 @@ func AppendMemories(dst []byte, memories []vectord.Record, s *Selection) []byte 
 	})
 }
 
-// memoryHitJSON is a memory in the answer to POST memories/search.
+// memoryHitJSON is a memory in the response to POST memories/search.
 type memoryHitJSON struct {
 	recordJSON
-	Score float64             `json:"score"`
-	Parts vectord.MemoryParts `json:"parts"`
+	Score   float64         `json:"score"`
+	Parts   api.MemoryParts `json:"parts"`
+	Passage *api.Passage    `json:"passage,omitempty"`
 }
 
-func (h *memoryHitJSON) hit() (vectord.MemoryHit, error) {
+func (h *memoryHitJSON) hit() (api.MemoryHit, error) {
 	r, err := h.record()
-	return vectord.MemoryHit{Record: r, Score: h.Score, Parts: h.Parts}, err
+	return api.MemoryHit{Record: r, Score: h.Score, Parts: h.Parts, Passage: h.Passage}, err
 }
 
-// AppendMemoryHits appends the answer to POST memories/search.
-func AppendMemoryHits(dst []byte, hits []vectord.MemoryHit, s *Selection) []byte {
+// AppendMemoryHits appends the response to POST memories/search.
+func AppendMemoryHits(dst []byte, hits []api.MemoryHit, s *Selection) []byte {
 	return append(AppendArray(append(dst, `{"memories":`...), len(hits), func(dst []byte, i int) []byte {
 		h := &hits[i]
 		dst = h.ID.AppendJSON(append(dst, `{"id":`...))
 		dst = strconv.AppendUint(append(dst, `,"version":`...), h.Version, 10)
-		dst = floats.AppendOne(append(dst, `,"score":`...), float32(h.Score))
-		dst = floats.AppendOne(append(dst, `,"parts":{"similarity":`...), float32(h.Parts.Similarity))
-		dst = floats.AppendOne(append(dst, `,"recency":`...), float32(h.Parts.Recency))
-		dst = floats.AppendOne(append(dst, `,"importance":`...), float32(h.Parts.Importance))
-		return appendParts(append(dst, '}'), &h.Record, s)
+		dst = AppendFloat(append(dst, `,"score":`...), float32(h.Score))
+		dst = AppendFloat(append(dst, `,"parts":{"similarity":`...), float32(h.Parts.Similarity))
+		dst = appendUnlessZero(dst, `,"meaning":`, h.Parts.Meaning)
+		dst = appendUnlessZero(dst, `,"words":`, h.Parts.Words)
+		dst = appendUnlessZero(dst, `,"date":`, h.Parts.Date)
+		dst = appendUnlessZero(dst, `,"neighbors":`, h.Parts.Neighbors)
+		dst = AppendFloat(append(dst, `,"recency":`...), float32(h.Parts.Recency))
+		dst = AppendFloat(append(dst, `,"importance":`...), float32(h.Parts.Importance))
+		dst = append(dst, '}')
+		if h.Passage != nil {
+			passage, _ := json.Marshal(h.Passage) // numbers and a string cannot fail
+			dst = append(append(dst, `,"passage":`...), passage...)
+		}
+		return appendParts(dst, &h.Record, s)
 	}), '}')
+}
+
+func appendUnlessZero(dst []byte, key string, value float64) []byte {
+	if value == 0 {
+		return dst
+	}
+	return AppendFloat(append(dst, key...), float32(value))
 }
 
 // TouchedMemories is the body of POST memories/touch.
 type TouchedMemories struct {
-	IDs *[]vectord.PointID `json:"ids"`
+	IDs *[]api.PointID `json:"ids"`
 }
 
 // Check returns an error if the ids are missing.
@@ -359,8 +374,8 @@ func (t *TouchedMemories) Check() error {
 
 // PinnedMemories is the body of POST memories/pin.
 type PinnedMemories struct {
-	IDs    *[]vectord.PointID `json:"ids"`
-	Pinned *bool              `json:"pinned,omitempty"` // nil: true
+	IDs    *[]api.PointID `json:"ids"`
+	Pinned *bool          `json:"pinned,omitempty"` // nil: true
 }
 
 // Check returns an error if the ids are missing.
@@ -373,7 +388,7 @@ func (p *PinnedMemories) Check() error {
 
 // MemoryID is the body of POST memories/history.
 type MemoryID struct {
-	ID *vectord.PointID `json:"id"`
+	ID *api.PointID `json:"id"`
 }
 
 // Check returns an error if the id is missing.
@@ -386,22 +401,22 @@ func (m *MemoryID) Check() error {
 
 // memorySelectorJSON is the body of POST memories/delete.
 type memorySelectorJSON struct {
-	IDs           *[]vectord.PointID `json:"ids,omitempty"`
-	Scope         scope.Selector     `json:"scope,omitzero"`
-	AllUsers      bool               `json:"all_users,omitempty"`
-	Kind          vectord.MemoryKind `json:"kind,omitempty"`
-	Filter        *filterJSON        `json:"filter,omitempty"`
-	IncludePinned bool               `json:"include_pinned,omitempty"`
-	WithHistory   bool               `json:"with_history,omitempty"`
+	IDs           *[]api.PointID    `json:"ids,omitempty"`
+	Scope         api.ScopeSelector `json:"scope,omitzero"`
+	AllUsers      bool              `json:"all_users,omitempty"`
+	Kind          api.MemoryKind    `json:"kind,omitempty"`
+	Filter        *filterJSON       `json:"filter,omitempty"`
+	IncludePinned bool              `json:"include_pinned,omitempty"`
+	WithHistory   bool              `json:"with_history,omitempty"`
 }
 
 // ReadMemorySelector reads the body of POST memories/delete.
-func ReadMemorySelector(body []byte) (out vectord.MemorySelector, err error) {
+func ReadMemorySelector(body []byte) (out api.MemorySelector, err error) {
 	var b memorySelectorJSON
 	if err := decodeSelecting(body, &b, 1); err != nil {
 		return out, err
 	}
-	out = vectord.MemorySelector{Scope: b.Scope.Scope(), AllUsers: b.AllUsers, Kind: b.Kind, Filter: b.Filter.filter(),
+	out = api.MemorySelector{Scope: b.Scope.Scope(), AllUsers: b.AllUsers, Kind: b.Kind, Filter: b.Filter.filter(),
 		IncludePinned: b.IncludePinned, History: b.WithHistory}
 	if b.IDs != nil {
 		out.IDs = *b.IDs
@@ -410,8 +425,8 @@ func ReadMemorySelector(body []byte) (out vectord.MemorySelector, err error) {
 }
 
 // MarshalMemorySelector is the reverse of ReadMemorySelector.
-func MarshalMemorySelector(s *vectord.MemorySelector) ([]byte, error) {
-	b := memorySelectorJSON{Scope: scope.Select(s.Scope), AllUsers: s.AllUsers, Kind: s.Kind, Filter: filterOf(s.Filter), IncludePinned: s.IncludePinned,
+func MarshalMemorySelector(s *api.MemorySelector) ([]byte, error) {
+	b := memorySelectorJSON{Scope: api.SelectScope(s.Scope), AllUsers: s.AllUsers, Kind: s.Kind, Filter: filterOf(s.Filter), IncludePinned: s.IncludePinned,
 		WithHistory: s.History}
 	if s.IDs != nil { // an empty list selects nothing, but nil means that ids do not restrict the selection
 		b.IDs = &s.IDs

@@ -3,7 +3,7 @@ package rest
 import (
 	"strconv"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // nearestForm returns the points nearest to an example. Without MMR, a body can also have just the
@@ -19,25 +19,25 @@ type mmrJSON struct {
 	Candidates *uint64  `json:"candidates_limit,omitempty"`
 }
 
-func (f *nearestForm) read(q *vectord.Query) error {
+func (f *nearestForm) read(q *api.Query) error {
 	q.Nearest = &f.Nearest.Example
 	if f.MMR == nil {
 		return nil
 	}
-	q.MMR = &vectord.MMR{Diversity: vectord.DefaultDiversity}
+	q.MMR = &api.MMR{Diversity: api.DefaultDiversity}
 	if f.MMR.Diversity != nil {
 		q.MMR.Diversity = *f.MMR.Diversity
 	}
 	if c := f.MMR.Candidates; c != nil {
-		if *c > vectord.MaxMMRCandidates {
-			return OutOfRange("mmr.candidates_limit", *c, strconv.Itoa(vectord.MaxMMRCandidates)+" or less")
+		if *c > api.MaxMMRCandidates {
+			return OutOfRange("mmr.candidates_limit", *c, strconv.Itoa(api.MaxMMRCandidates)+" or less")
 		}
 		q.MMR.Candidates = int(*c)
 	}
 	return nil
 }
 
-func (f *nearestForm) write(q *vectord.Query) (bool, error) {
+func (f *nearestForm) write(q *api.Query) (bool, error) {
 	if q.Nearest == nil {
 		return false, nil
 	}

@@ -9,32 +9,31 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/floats"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/wire"
 )
 
 // operationBody is a body with one operation. fill copies the body into op. The caller has already
-// set op.Kind. The parameter field is the path prefix for the body's fields in errors.
+// set op.Kind. field is the path prefix for the body's fields in errors.
 type operationBody interface {
-	fill(op *vectord.Operation, field string) error
+	fill(op *api.Operation, field string) error
 }
 
 // ReadOperation reads a body with one operation of the given kind.
-func ReadOperation(kind vectord.OperationKind, body []byte) (op vectord.Operation, err error) {
+func ReadOperation(kind api.OperationKind, body []byte) (op api.Operation, err error) {
 	var b operationBody
 	switch kind {
-	case vectord.OpUpsert:
+	case api.OpUpsert:
 		b = new(upsertJSON)
-	case vectord.OpDelete, vectord.OpClearPayload:
+	case api.OpDelete, api.OpClearPayload:
 		b = new(selectorJSON)
-	case vectord.OpSetPayload, vectord.OpOverwritePayload:
+	case api.OpSetPayload, api.OpOverwritePayload:
 		b = new(setPayloadJSON)
-	case vectord.OpDeletePayload:
+	case api.OpDeletePayload:
 		b = new(deletePayloadJSON)
-	case vectord.OpUpdateVectors:
+	case api.OpUpdateVectors:
 		b = new(updateVectorsJSON)
-	case vectord.OpDeleteVectors:
+	case api.OpDeleteVectors:
 		b = new(deleteVectorsJSON)
 	default:
 		return op, fmt.Errorf("there is no body for an operation of kind %d", kind)
@@ -59,7 +58,7 @@ type operationJSON struct {
 }
 
 // ReadOperations reads the body of POST points/batch.
-func ReadOperations(body []byte) ([]vectord.Operation, error) {
+func ReadOperations(body []byte) ([]api.Operation, error) {
 	var b struct {
 		Operations *list[operationJSON] `json:"operations"`
 	}
@@ -69,7 +68,7 @@ func ReadOperations(body []byte) ([]vectord.Operation, error) {
 	if b.Operations == nil {
 		return nil, missing("operations")
 	}
-	ops := make([]vectord.Operation, len(*b.Operations))
+	ops := make([]api.Operation, len(*b.Operations))
 	for i := range ops {
 		if err := (*b.Operations)[i].fill(&ops[i], fmt.Sprintf("operations[%d]", i)); err != nil {
 			return nil, err
@@ -78,22 +77,22 @@ func ReadOperations(body []byte) ([]vectord.Operation, error) {
 	return ops, nil
 }
 
-func (o *operationJSON) fill(op *vectord.Operation, field string) (err error) {
+func (o *operationJSON) fill(op *api.Operation, field string) (err error) {
 	set := 0
 	for _, step := range []struct {
 		given bool
 		name  string
-		kind  vectord.OperationKind
+		kind  api.OperationKind
 		operationBody
 	}{
-		{o.Upsert != nil, "upsert", vectord.OpUpsert, o.Upsert},
-		{o.Delete != nil, "delete", vectord.OpDelete, o.Delete},
-		{o.SetPayload != nil, "set_payload", vectord.OpSetPayload, o.SetPayload},
-		{o.OverwritePayload != nil, "overwrite_payload", vectord.OpOverwritePayload, o.OverwritePayload},
-		{o.DeletePayload != nil, "delete_payload", vectord.OpDeletePayload, o.DeletePayload},
-		{o.ClearPayload != nil, "clear_payload", vectord.OpClearPayload, o.ClearPayload},
-		{o.UpdateVectors != nil, "update_vectors", vectord.OpUpdateVectors, o.UpdateVectors},
-		{o.DeleteVectors != nil, "delete_vectors", vectord.OpDeleteVectors, o.DeleteVectors},
+		{o.Upsert != nil, "upsert", api.OpUpsert, o.Upsert},
+		{o.Delete != nil, "delete", api.OpDelete, o.Delete},
+		{o.SetPayload != nil, "set_payload", api.OpSetPayload, o.SetPayload},
+		{o.OverwritePayload != nil, "overwrite_payload", api.OpOverwritePayload, o.OverwritePayload},
+		{o.DeletePayload != nil, "delete_payload", api.OpDeletePayload, o.DeletePayload},
+		{o.ClearPayload != nil, "clear_payload", api.OpClearPayload, o.ClearPayload},
+		{o.UpdateVectors != nil, "update_vectors", api.OpUpdateVectors, o.UpdateVectors},
+		{o.DeleteVectors != nil, "delete_vectors", api.OpDeleteVectors, o.DeleteVectors},
 	} {
 		if step.given {
 			set++
@@ -102,7 +101,7 @@ func (o *operationJSON) fill(op *vectord.Operation, field string) (err error) {
 		}
 	}
 	if set != 1 {
-		return InBody(vectord.Errorf(vectord.KindInvalid, "%s: exactly one of upsert, delete, set_payload, "+
+		return InBody(api.Errorf(api.KindInvalid, "%s: exactly one of upsert, delete, set_payload, "+
 			"overwrite_payload, delete_payload, clear_payload, update_vectors, delete_vectors must be given, got %d", field, set))
 	}
 	return err
@@ -115,23 +114,23 @@ type selectorJSON struct {
 	ShardKey notOffered  `json:"shard_key,omitzero"`
 }
 
-func (s *selectorJSON) fill(op *vectord.Operation, field string) error {
+func (s *selectorJSON) fill(op *api.Operation, field string) error {
 	switch {
 	case s.Points != nil && s.Filter != nil:
-		return vectord.Errorf(vectord.KindUnprocessable, "%spoints: cannot be given together with filter", field)
+		return api.Errorf(api.KindUnprocessable, "%spoints: cannot be given together with filter", field)
 	case s.Points != nil:
 		op.IDs = *s.Points
 	case s.Filter != nil:
 		op.Filter = &s.Filter.Filter
 	default:
-		return vectord.Errorf(vectord.KindUnprocessable, "%spoints: either points or filter must be given", field)
+		return api.Errorf(api.KindUnprocessable, "%spoints: either points or filter must be given", field)
 	}
 	return nil
 }
 
 // MarshalDelete returns the body of POST points/delete. The request deletes the points that match
 // f, or the points with the given ids if f is nil.
-func MarshalDelete(ids []vectord.PointID, f *vectord.Filter) ([]byte, error) {
+func MarshalDelete(ids []api.PointID, f *api.Filter) ([]byte, error) {
 	if f != nil {
 		return Marshal(&selectorJSON{Filter: &filterJSON{*f}})
 	}
@@ -147,23 +146,23 @@ type upsertJSON struct {
 	UpdateMode   *string     `json:"update_mode"`
 }
 
-func (u *upsertJSON) fill(op *vectord.Operation, field string) (err error) {
+func (u *upsertJSON) fill(op *api.Operation, field string) (err error) {
 	op.UpdateFilter = u.UpdateFilter.filter()
 	if u.UpdateMode != nil {
 		switch *u.UpdateMode {
 		case "upsert":
 		case "insert_only":
-			op.UpdateMode = vectord.WriteNew
+			op.UpdateMode = api.WriteNew
 		case "update_only":
-			op.UpdateMode = vectord.WriteExists
+			op.UpdateMode = api.WriteExists
 		default:
-			return InBody(vectord.Errorf(vectord.KindInvalid, "%supdate_mode: expected upsert, insert_only or update_only, got %s",
-				field, vectord.Excerpt(*u.UpdateMode)))
+			return InBody(api.Errorf(api.KindInvalid, "%supdate_mode: expected upsert, insert_only or update_only, got %s",
+				field, api.Excerpt(*u.UpdateMode)))
 		}
 	}
 	switch {
 	case u.Points != nil && u.Batch != nil:
-		return vectord.Errorf(vectord.KindUnprocessable, "%spoints: cannot be given together with batch", field)
+		return api.Errorf(api.KindUnprocessable, "%spoints: cannot be given together with batch", field)
 	case u.Points != nil:
 		op.Points = *u.Points
 	case u.Batch != nil:
@@ -175,19 +174,19 @@ func (u *upsertJSON) fill(op *vectord.Operation, field string) (err error) {
 }
 
 // pointsJSON is a list of points in a request.
-type pointsJSON []vectord.Point
+type pointsJSON []api.Point
 
 // pointJSON is a point in a request.
 type pointJSON struct {
-	ID      *vectord.PointID `json:"id"`
-	Vector  vectorsJSON      `json:"vector"`
-	Payload payloadJSON      `json:"payload"`
-	Expires timeJSON         `json:"expires_at"`
+	ID      *api.PointID `json:"id"`
+	Vector  vectorsJSON  `json:"vector"`
+	Payload payloadJSON  `json:"payload"`
+	Expires timeJSON     `json:"expires_at"`
 }
 
 func (l *pointsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	var form pointJSON // reused for all points, to avoid an allocation for each one
-	return readLong(d, (*[]vectord.Point)(l), func(d *jsontext.Decoder, p *vectord.Point) error {
+	return readLong(d, (*[]api.Point)(l), func(d *jsontext.Decoder, p *api.Point) error {
 		form = pointJSON{}
 		if err := jsonv2.UnmarshalDecode(d, &form); err != nil {
 			return err
@@ -198,13 +197,13 @@ func (l *pointsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		if !form.Vector.given {
 			return &jsonv2.SemanticError{JSONPointer: d.StackPointer(), Err: absent("vector")}
 		}
-		*p = vectord.Point{ID: *form.ID, Vectors: form.Vector.vectors, Payload: form.Payload, Expires: int64(form.Expires)}
+		*p = api.Point{ID: *form.ID, Vectors: form.Vector.vectors, Payload: form.Payload, Expires: int64(form.Expires)}
 		return nil
 	})
 }
 
 // AppendPoint appends a point of a request. appendFloats writes the components of its vectors.
-func AppendPoint(dst []byte, p *vectord.Point, appendFloats func([]byte, []float32) []byte) []byte {
+func AppendPoint(dst []byte, p *api.Point, appendFloats func([]byte, []float32) []byte) []byte {
 	dst = p.ID.AppendJSON(append(dst, `{"id":`...))
 	dst = appendVectors(append(dst, `,"vector":`...), p.Vectors, appendFloats)
 	if p.Expires != 0 {
@@ -217,33 +216,33 @@ func AppendPoint(dst []byte, p *vectord.Point, appendFloats func([]byte, []float
 }
 
 // newPointJSON is a point in a request of the Go client.
-type newPointJSON vectord.Point
+type newPointJSON api.Point
 
-func pointOf(p vectord.Point) newPointJSON { return newPointJSON(p) }
+func pointOf(p api.Point) newPointJSON { return newPointJSON(p) }
 
 func (p newPointJSON) MarshalJSON() ([]byte, error) {
 	for i := range p.Vectors {
-		if err := floats.CheckFinite(p.Vectors[i].Values); err != nil {
+		if err := CheckFinite(p.Vectors[i].Values); err != nil {
 			return nil, fmt.Errorf("point %s: %w", p.ID, err)
 		}
 	}
-	return AppendPoint(nil, (*vectord.Point)(&p), floats.Append), nil
+	return AppendPoint(nil, (*api.Point)(&p), AppendFloats), nil
 }
 
 // ReadUpsertMessage reads a body of type wire.UpsertType. It contains payloads as JSON and
 // vectors as the bytes of their components.
-func ReadUpsertMessage(body []byte) (vectord.Operation, error) {
+func ReadUpsertMessage(body []byte) (api.Operation, error) {
 	var m wire.Upsert
 	rest, err := m.UnmarshalMsg(body)
 	switch {
 	case err != nil:
-		return vectord.Operation{}, wire.Malformed(wire.FrameUpsert, err)
+		return api.Operation{}, wire.Malformed(wire.FrameUpsert, err)
 	case len(rest) > 0:
-		return vectord.Operation{},
-			vectord.Errorf(vectord.KindInvalid, "%s: %d bytes follow the message", wire.FrameUpsert, len(rest))
+		return api.Operation{},
+			api.Errorf(api.KindInvalid, "%s: %d bytes follow the message", wire.FrameUpsert, len(rest))
 	case m.Collection != "" || m.IdempotencyKey != "":
-		return vectord.Operation{},
-			vectord.Errorf(vectord.KindInvalid, "%s: the collection is in the path and the idempotency key in a header",
+		return api.Operation{},
+			api.Errorf(api.KindInvalid, "%s: the collection is in the path and the idempotency key in a header",
 				wire.FrameUpsert)
 	}
 	return m.Operation()
@@ -256,22 +255,22 @@ type batchJSON struct {
 	Payloads longList[payloadJSON] `json:"payloads"`
 }
 
-func (b *batchJSON) points(field string) ([]vectord.Point, error) {
+func (b *batchJSON) points(field string) ([]api.Point, error) {
 	switch {
 	case b.IDs == nil:
 		return nil, missing(field + ".ids")
 	case !b.Vectors.given:
 		return nil, missing(field + ".vectors")
 	case len(b.Vectors.points) != len(b.IDs):
-		return nil, vectord.Errorf(vectord.KindUnprocessable, "%s: number of ids and vectors must be equal, got %d and %d",
+		return nil, api.Errorf(api.KindUnprocessable, "%s: number of ids and vectors must be equal, got %d and %d",
 			field, len(b.IDs), len(b.Vectors.points))
 	case b.Payloads != nil && len(b.Payloads) != len(b.IDs):
-		return nil, vectord.Errorf(vectord.KindUnprocessable, "%s: number of ids and payloads must be equal, got %d and %d",
+		return nil, api.Errorf(api.KindUnprocessable, "%s: number of ids and payloads must be equal, got %d and %d",
 			field, len(b.IDs), len(b.Payloads))
 	}
-	out := make([]vectord.Point, len(b.IDs))
+	out := make([]api.Point, len(b.IDs))
 	for i, id := range b.IDs {
-		out[i] = vectord.Point{ID: id, Vectors: b.Vectors.points[i]}
+		out[i] = api.Point{ID: id, Vectors: b.Vectors.points[i]}
 		if b.Payloads != nil {
 			out[i].Payload = b.Payloads[i]
 		}
@@ -281,7 +280,7 @@ func (b *batchJSON) points(field string) ([]vectord.Point, error) {
 
 // batchVectorsJSON is an array of vectors, or an object with one array per vector name.
 type batchVectorsJSON struct {
-	points []vectord.Vectors
+	points []api.Vectors
 	given  bool
 }
 
@@ -312,7 +311,7 @@ func (v *batchVectorsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 			err = v.add(name, column)
 		}
 		if err != nil {
-			return vectord.Errorf(vectord.KindOf(err), "%s: %v", vectord.Excerpt(name), err)
+			return api.Errorf(api.KindOf(err), "%s: %v", api.Excerpt(name), err)
 		}
 	}
 	return nil
@@ -321,17 +320,17 @@ func (v *batchVectorsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 // add appends one vector of the column to each point.
 func (v *batchVectorsJSON) add(name string, column longList[vectorJSON]) error {
 	if !v.given {
-		v.given, v.points = true, make([]vectord.Vectors, len(column))
+		v.given, v.points = true, make([]api.Vectors, len(column))
 	}
 	if len(column) != len(v.points) {
-		return vectord.Errorf(vectord.KindUnprocessable, "%d vectors, the names before it have %d",
+		return api.Errorf(api.KindUnprocessable, "%d vectors, the names before it have %d",
 			len(column), len(v.points))
 	}
 	for i := range column {
 		if !column[i].given {
-			return vectord.Errorf(vectord.KindInvalid, "null at index %d, expected a vector", i)
+			return api.Errorf(api.KindInvalid, "null at index %d, expected a vector", i)
 		}
-		v.points[i] = append(v.points[i], vectord.NamedVector{Name: name, Vector: column[i].Vector})
+		v.points[i] = append(v.points[i], api.NamedVector{Name: name, Vector: column[i].Vector})
 	}
 	return nil
 }
@@ -343,7 +342,7 @@ type updateVectorsJSON struct {
 	UpdateFilter *filterJSON `json:"update_filter"`
 }
 
-func (u *updateVectorsJSON) fill(op *vectord.Operation, field string) error {
+func (u *updateVectorsJSON) fill(op *api.Operation, field string) error {
 	if u.Points == nil {
 		return missing(field + "points")
 	}
@@ -357,7 +356,7 @@ type deleteVectorsJSON struct {
 	Vector *list[string] `json:"vector"`
 }
 
-func (d *deleteVectorsJSON) fill(op *vectord.Operation, field string) error {
+func (d *deleteVectorsJSON) fill(op *api.Operation, field string) error {
 	if d.Vector == nil {
 		return missing(field + "vector")
 	}
@@ -372,12 +371,12 @@ type setPayloadJSON struct {
 	Key     string      `json:"key"`
 }
 
-func (s *setPayloadJSON) fill(op *vectord.Operation, field string) error {
+func (s *setPayloadJSON) fill(op *api.Operation, field string) error {
 	if s.Payload == nil {
 		return missing(field + "payload")
 	}
-	if s.Key != "" && op.Kind != vectord.OpSetPayload {
-		return vectord.Errorf(vectord.KindUnsupported, "%skey: not offered where the payload is replaced", field)
+	if s.Key != "" && op.Kind != api.OpSetPayload {
+		return api.Errorf(api.KindUnsupported, "%skey: not offered where the payload is replaced", field)
 	}
 	op.Payload, op.Key = s.Payload, s.Key
 	return s.selectorJSON.fill(op, field)
@@ -389,7 +388,7 @@ type deletePayloadJSON struct {
 	Keys *list[string] `json:"keys"`
 }
 
-func (d *deletePayloadJSON) fill(op *vectord.Operation, field string) error {
+func (d *deletePayloadJSON) fill(op *api.Operation, field string) error {
 	if d.Keys == nil {
 		return missing(field + "keys")
 	}
@@ -397,9 +396,9 @@ func (d *deletePayloadJSON) fill(op *vectord.Operation, field string) error {
 	return d.selectorJSON.fill(op, field)
 }
 
-// AppendUpdateResult appends the answer to a write. waited says whether the client waits for the
+// AppendUpdateResult appends the response to a write. waited says whether the client waits for the
 // write to be applied.
-func AppendUpdateResult(dst []byte, u vectord.UpdateResult, waited bool) []byte {
+func AppendUpdateResult(dst []byte, u api.UpdateResult, waited bool) []byte {
 	dst = strconv.AppendUint(append(dst, `{"operation_id":`...), u.OperationID, 10)
 	if u.Truncated > 0 { // not in Qdrant's API
 		dst = strconv.AppendInt(append(dst, `,"truncated_texts":`...), int64(u.Truncated), 10)

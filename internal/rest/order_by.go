@@ -6,7 +6,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // orderByForm returns points in the order of a payload value.
@@ -14,12 +14,12 @@ type orderByForm struct {
 	OrderBy *orderByJSON `json:"order_by"`
 }
 
-func (f *orderByForm) read(q *vectord.Query) error {
+func (f *orderByForm) read(q *api.Query) error {
 	q.OrderBy = f.OrderBy.orderBy()
 	return nil
 }
 
-func (f *orderByForm) write(q *vectord.Query) (bool, error) {
+func (f *orderByForm) write(q *api.Query) (bool, error) {
 	if q.OrderBy == nil {
 		return false, nil
 	}
@@ -28,7 +28,7 @@ func (f *orderByForm) write(q *vectord.Query) (bool, error) {
 }
 
 // orderByJSON is a payload path, or an object with the path, a direction and a start value.
-type orderByJSON struct{ vectord.OrderBy }
+type orderByJSON struct{ api.OrderBy }
 
 type orderByObject struct {
 	Key       *string         `json:"key"`
@@ -55,8 +55,8 @@ func (o *orderByJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		case "desc":
 			o.Descending = true
 		default:
-			return vectord.Errorf(vectord.KindInvalid, "direction: expected asc or desc, got %s",
-				vectord.Excerpt(*object.Direction))
+			return api.Errorf(api.KindInvalid, "direction: expected asc or desc, got %s",
+				api.Excerpt(*object.Direction))
 		}
 	}
 	if object.StartFrom != nil {
@@ -78,7 +78,7 @@ func (o orderByJSON) MarshalJSON() ([]byte, error) {
 }
 
 // orderBy returns the order, or nil if o is nil.
-func (o *orderByJSON) orderBy() *vectord.OrderBy {
+func (o *orderByJSON) orderBy() *api.OrderBy {
 	if o == nil {
 		return nil
 	}
@@ -86,7 +86,7 @@ func (o *orderByJSON) orderBy() *vectord.OrderBy {
 }
 
 // orderValueJSON is a number, or a string with a date and time.
-type orderValueJSON struct{ vectord.OrderValue }
+type orderValueJSON struct{ api.OrderValue }
 
 func (v *orderValueJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	*v = orderValueJSON{}
@@ -96,34 +96,34 @@ func (v *orderValueJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	}
 	switch raw.Kind() {
 	case '0':
-		var n vectord.Number
+		var n api.Number
 		if err := n.UnmarshalJSON(raw); err != nil {
 			return err
 		}
 		var ok bool
 		if v.Int, ok = n.Int64(); !ok {
-			v.Kind, v.Float = vectord.OrderFloat, n.Float64()
+			v.Kind, v.Float = api.OrderFloat, n.Float64()
 		}
 		return nil
 	case '"':
-		var moment vectord.Datetime
+		var moment api.Datetime
 		err := moment.UnmarshalJSON(raw)
-		v.Kind, v.Int = vectord.OrderTime, int64(moment)
+		v.Kind, v.Int = api.OrderTime, int64(moment)
 		return err
 	}
-	return vectord.Errorf(vectord.KindInvalid, "expected a number or a date and time, got %s", vectord.Excerpt(raw))
+	return api.Errorf(api.KindInvalid, "expected a number or a date and time, got %s", api.Excerpt(raw))
 }
 
 func (v orderValueJSON) MarshalJSON() ([]byte, error) {
-	if v.Kind == vectord.OrderTime {
-		return vectord.Datetime(v.Int).MarshalJSON()
+	if v.Kind == api.OrderTime {
+		return api.Datetime(v.Int).MarshalJSON()
 	}
 	return appendOrderValue(nil, &v.OrderValue), nil
 }
 
 // appendOrderValue appends the number by which a point was ordered. A time is in microseconds.
-func appendOrderValue(dst []byte, v *vectord.OrderValue) []byte {
-	if v.Kind == vectord.OrderFloat {
+func appendOrderValue(dst []byte, v *api.OrderValue) []byte {
+	if v.Kind == api.OrderFloat {
 		return jsontext.AppendFloat(dst, v.Float, 64)
 	}
 	return strconv.AppendInt(dst, v.Int, 10)

@@ -3,7 +3,7 @@ package rest
 import (
 	"strconv"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // mapJSON is the body of POST map.
@@ -15,20 +15,20 @@ type mapJSON struct {
 }
 
 // ReadMap reads the body of POST map.
-func ReadMap(body []byte) (vectord.MapRequest, error) {
+func ReadMap(body []byte) (api.MapRequest, error) {
 	var b mapJSON
 	if err := decodeOwn(body, &b); err != nil {
-		return vectord.MapRequest{}, err
+		return api.MapRequest{}, err
 	}
-	m := vectord.MapRequest{Using: b.Using, Filter: b.Filter.filter(), GroupBy: b.ColorBy, Limit: vectord.MaxMapPoints}
+	m := api.MapRequest{Using: b.Using, Filter: b.Filter.filter(), GroupBy: b.ColorBy, Limit: api.MaxMapPoints}
 	if b.Limit != nil {
 		m.Limit = *b.Limit
 	}
 	return m, m.Check()
 }
 
-// AppendMap appends the answer to POST map.
-func AppendMap(dst []byte, m *vectord.PointMap) []byte {
+// AppendMap appends the response to POST map.
+func AppendMap(dst []byte, m *api.PointMap) []byte {
 	coordinates := func(dst []byte, of []float32) []byte {
 		return AppendArray(dst, len(of), func(dst []byte, i int) []byte {
 			const digits = 100_000 // enough to tell apart 20,000 points, also where they are dense

@@ -4,15 +4,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/floats"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/yield"
 )
 
-// recordJSON is a point in an answer. It is only used for reading; appendParts writes the same
+// recordJSON is a point in a response. It is only used for reading; appendParts writes the same
 // JSON.
 type recordJSON struct {
-	ID      vectord.PointID `json:"id"`
+	ID      api.PointID     `json:"id"`
 	Version uint64          `json:"version"`
 	Vector  vectorsJSON     `json:"vector"`
 	Payload payloadJSON     `json:"payload"`
@@ -20,8 +19,8 @@ type recordJSON struct {
 	Order   *orderValueJSON `json:"order_value"`
 }
 
-func (r *recordJSON) record() (vectord.Record, error) {
-	out := vectord.Record{ID: r.ID, Version: r.Version, Vectors: r.Vector.vectors, Payload: r.Payload,
+func (r *recordJSON) record() (api.Record, error) {
+	out := api.Record{ID: r.ID, Version: r.Version, Vectors: r.Vector.vectors, Payload: r.Payload,
 		Expires: int64(r.Expires)}
 	if r.Order != nil {
 		out.Order = &r.Order.OrderValue
@@ -29,20 +28,20 @@ func (r *recordJSON) record() (vectord.Record, error) {
 	return out, nil
 }
 
-// hitJSON is a point in the answer to a query.
+// hitJSON is a point in the response to a query.
 type hitJSON struct {
 	recordJSON
 	Score float32 `json:"score"`
 }
 
-func (h *hitJSON) hit() (vectord.Hit, error) {
+func (h *hitJSON) hit() (api.Hit, error) {
 	r, err := h.record()
-	return vectord.Hit{Record: r, Score: h.Score}, err
+	return api.Hit{Record: r, Score: h.Score}, err
 }
 
 // appendParts appends the payload and the vectors of a point, if they are requested. Then it closes
 // the JSON object of the point.
-func appendParts(dst []byte, r *vectord.Record, s *Selection) []byte {
+func appendParts(dst []byte, r *api.Record, s *Selection) []byte {
 	if s.payload {
 		dst = append(dst, `,"payload":`...)
 		if len(r.Payload) > 0 {
@@ -52,7 +51,7 @@ func appendParts(dst []byte, r *vectord.Record, s *Selection) []byte {
 		}
 	}
 	if s.Vectors {
-		dst = appendVectors(append(dst, `,"vector":`...), r.Vectors, floats.Append)
+		dst = appendVectors(append(dst, `,"vector":`...), r.Vectors, AppendFloats)
 	}
 	if r.Expires != 0 {
 		dst = append(dst, `,"expires_at":"`...)
@@ -66,13 +65,13 @@ func appendParts(dst []byte, r *vectord.Record, s *Selection) []byte {
 }
 
 // AppendRecord appends the requested parts of a point.
-func AppendRecord(dst []byte, r *vectord.Record, s *Selection) []byte {
+func AppendRecord(dst []byte, r *api.Record, s *Selection) []byte {
 	return appendParts(r.ID.AppendJSON(append(dst, `{"id":`...)), r, s)
 }
 
-// AppendRecords appends records to an open array. The parameter first must be true if the array is
+// AppendRecords appends records to an open array. first must be true if the array is
 // still empty.
-func AppendRecords(dst []byte, records []vectord.Record, s *Selection, first bool) []byte {
+func AppendRecords(dst []byte, records []api.Record, s *Selection, first bool) []byte {
 	var pace yield.Pace
 	for i := range records {
 		pace.Next()

@@ -8,8 +8,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/floats"
+	"github.com/vectord/vectord/api"
 )
 
 const (
@@ -18,10 +17,10 @@ const (
 	maxFilterBytes  = 4 << 20 // of one filter's JSON; enough for 100,000 UUIDs
 )
 
-// Query is a decoded query. Answer selects the parts of points that the client receives.
+// Query is a decoded query. Response selects the parts of points that the client receives.
 type Query struct {
-	vectord.Query
-	Answer Selection
+	api.Query
+	Response Selection
 }
 
 // queryJSON is the body of POST points/query, or one of its prefetch queries.
@@ -43,7 +42,7 @@ func (p *prefetchJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	return oneOrMore(d, (*[]queryJSON)(p))
 }
 
-// windowJSON says which of the points found are in the answer.
+// windowJSON says which of the points found are in the response.
 type windowJSON struct {
 	Limit  *uint64 `json:"limit,omitempty"`
 	Offset *uint64 `json:"offset,omitempty"`
@@ -58,7 +57,7 @@ type nearJSON struct {
 	ShardKey notOffered `json:"shard_key,omitzero"`
 }
 
-// complete checks the fields and copies them into out. The parameter field is the path prefix of
+// complete checks the fields and copies them into out. field is the path prefix of
 // these fields in the body.
 func (n *nearJSON) complete(out *Query, w *windowJSON, field string) (err error) {
 	out.Filter = n.Filter.filter()
@@ -66,7 +65,7 @@ func (n *nearJSON) complete(out *Query, w *windowJSON, field string) (err error)
 		return err
 	}
 	if w.Offset != nil {
-		out.Offset = int(min(*w.Offset, vectord.MaxLimit))
+		out.Offset = int(min(*w.Offset, api.MaxLimit))
 	}
 	if out.Params, err = n.Params.params(field); err != nil {
 		return err
@@ -78,13 +77,12 @@ func (n *nearJSON) complete(out *Query, w *windowJSON, field string) (err error)
 		}
 		out.ScoreThreshold = &threshold
 	}
-	out.Answer = n.selection(false)
-	out.Select = out.Answer.Selection
+	out.Response = n.selection(false)
+	out.Select = out.Response.Selection
 	return nil
 }
 
-// limitOf returns the limit *v, capped at vectord.MaxLimit. If v is nil, it returns the default
-// value in the parameter otherwise.
+// limitOf returns the limit *v, capped at api.MaxLimit. If v is nil, it returns otherwise.
 func limitOf(v *uint64, otherwise int, field string) (int, error) {
 	switch {
 	case v == nil:
@@ -92,7 +90,7 @@ func limitOf(v *uint64, otherwise int, field string) (int, error) {
 	case *v < 1:
 		return 0, OutOfRange(field, *v, "1 or larger")
 	}
-	return int(min(*v, vectord.MaxLimit)), nil
+	return int(min(*v, api.MaxLimit)), nil
 }
 
 // unlessZero returns a pointer to n, or nil if n is 0. So the JSON omits the field if n is 0.
@@ -116,34 +114,34 @@ type paramsJSON struct {
 	Flag         string            `json:"flag,omitempty"` // not in Qdrant's API
 }
 
-// quantizationJSON says how a search uses quantized vectors, see vectord.QuantizationParams.
+// quantizationJSON says how a search uses quantized vectors, see api.QuantizationParams.
 type quantizationJSON struct {
 	Ignore       bool     `json:"ignore,omitempty"`
 	Rescore      *bool    `json:"rescore,omitempty"`
 	Oversampling *float64 `json:"oversampling,omitempty"`
 }
 
-func (p *paramsJSON) params(field string) (out vectord.SearchParams, err error) {
+func (p *paramsJSON) params(field string) (out api.SearchParams, err error) {
 	if p == nil {
 		return out, nil
 	}
 	if p.HNSWEf != nil {
-		if *p.HNSWEf < 1 || *p.HNSWEf > vectord.MaxEf {
-			return out, OutOfRange(field+"params.hnsw_ef", *p.HNSWEf, fmt.Sprintf("from 1 to %d", vectord.MaxEf))
+		if *p.HNSWEf < 1 || *p.HNSWEf > api.MaxEf {
+			return out, OutOfRange(field+"params.hnsw_ef", *p.HNSWEf, fmt.Sprintf("from 1 to %d", api.MaxEf))
 		}
 		out.HNSWEf = int(*p.HNSWEf)
 	}
 	if p.Flag != "" {
-		if err := vectord.CheckFlagName(field+"params.flag", p.Flag); err != nil {
+		if err := api.CheckFlagName(field+"params.flag", p.Flag); err != nil {
 			return out, err
 		}
 	}
 	out.Exact, out.IndexedOnly, out.Flag = p.Exact, p.IndexedOnly, p.Flag
 	if q := p.Quantization; q != nil {
 		if o := q.Oversampling; o != nil {
-			if !(*o >= 1 && *o <= vectord.MaxOversampling) {
+			if !(*o >= 1 && *o <= api.MaxOversampling) {
 				return out, OutOfRange(field+"params.quantization.oversampling",
-					*o, fmt.Sprintf("from 1 to %d", vectord.MaxOversampling))
+					*o, fmt.Sprintf("from 1 to %d", api.MaxOversampling))
 			}
 			out.Quantization.Oversampling = *o
 		}
@@ -152,12 +150,12 @@ func (p *paramsJSON) params(field string) (out vectord.SearchParams, err error) 
 	return out, nil
 }
 
-func paramsOf(p *vectord.SearchParams) *paramsJSON {
-	if *p == (vectord.SearchParams{}) {
+func paramsOf(p *api.SearchParams) *paramsJSON {
+	if *p == (api.SearchParams{}) {
 		return nil
 	}
 	out := &paramsJSON{HNSWEf: unlessZero(p.HNSWEf), Exact: p.Exact, IndexedOnly: p.IndexedOnly, Flag: p.Flag}
-	if q := &p.Quantization; *q != (vectord.QuantizationParams{}) {
+	if q := &p.Quantization; *q != (api.QuantizationParams{}) {
 		out.Quantization = &quantizationJSON{Ignore: q.Ignore}
 		if q.ByCodes {
 			out.Quantization.Rescore = new(bool)
@@ -170,7 +168,7 @@ func paramsOf(p *vectord.SearchParams) *paramsJSON {
 }
 
 // filterJSON is a filter. An empty filter selects every point.
-type filterJSON struct{ vectord.Filter }
+type filterJSON struct{ api.Filter }
 
 func (f *filterJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	raw, err := d.ReadValue()
@@ -178,13 +176,13 @@ func (f *filterJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		return err
 	}
 	if len(raw) > maxFilterBytes {
-		return vectord.Errorf(vectord.KindUnprocessable, "%d bytes, at most %d are accepted", len(raw), maxFilterBytes)
+		return api.Errorf(api.KindUnprocessable, "%d bytes, at most %d are accepted", len(raw), maxFilterBytes)
 	}
-	parsed, err := vectord.ParseFilter(raw)
+	parsed, err := api.ParseFilter(raw)
 	if err != nil {
 		return err
 	}
-	f.Filter = vectord.Filter{}
+	f.Filter = api.Filter{}
 	if parsed != nil {
 		f.Filter = *parsed
 	}
@@ -192,7 +190,7 @@ func (f *filterJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 }
 
 // filter returns the filter, or nil if it is absent or selects every point.
-func (f *filterJSON) filter() *vectord.Filter {
+func (f *filterJSON) filter() *api.Filter {
 	if f == nil || f.Empty() {
 		return nil
 	}
@@ -200,7 +198,7 @@ func (f *filterJSON) filter() *vectord.Filter {
 }
 
 // filterOf is the reverse of the method filter.
-func filterOf(f *vectord.Filter) *filterJSON {
+func filterOf(f *api.Filter) *filterJSON {
 	if f.Empty() {
 		return nil
 	}
@@ -215,11 +213,11 @@ type lookupJSON struct {
 }
 
 // lookup returns the lookup, or nil if l is nil.
-func (l *lookupJSON) lookup() *vectord.Lookup {
+func (l *lookupJSON) lookup() *api.Lookup {
 	if l == nil {
 		return nil
 	}
-	return &vectord.Lookup{Collection: *l.Collection, Vector: l.Vector}
+	return &api.Lookup{Collection: *l.Collection, Vector: l.Vector}
 }
 
 func (l *lookupJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
@@ -234,7 +232,7 @@ func (l *lookupJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 }
 
 // MarshalQuery returns the body of POST points/query. It ignores q.Explain.
-func MarshalQuery(q *vectord.Query) ([]byte, error) {
+func MarshalQuery(q *api.Query) ([]byte, error) {
 	body, err := queryOf(q)
 	if err != nil {
 		return nil, err
@@ -243,7 +241,7 @@ func MarshalQuery(q *vectord.Query) ([]byte, error) {
 	return Marshal(&body)
 }
 
-func queryOf(q *vectord.Query) (out queryJSON, err error) {
+func queryOf(q *api.Query) (out queryJSON, err error) {
 	if q.Limit < 0 || q.Offset < 0 {
 		return out, fmt.Errorf("limit %d and offset %d must not be negative", q.Limit, q.Offset)
 	}
@@ -297,7 +295,7 @@ func cutVector(body []byte, field string) (v vectorJSON, rest []byte, ok bool) {
 		return v, nil, false
 	}
 	end := bytes.IndexByte(after, ']') + 1
-	values, err := floats.Parse(after[:end])
+	values, err := ParseFloats(after[:end])
 	if err != nil || len(values) == 0 {
 		return v, nil, false
 	}
@@ -317,7 +315,7 @@ func cutVector(body []byte, field string) (v vectorJSON, rest []byte, ok bool) {
 	if len(after) == 0 || after[0] != begins {
 		return v, nil, false
 	}
-	return vectorJSON{given: true, Vector: vectord.Dense(values)}, append(rest, after...), true
+	return vectorJSON{given: true, Vector: api.Dense(values)}, append(rest, after...), true
 }
 
 // trimSpace returns b without the white space of JSON at its beginning.
@@ -327,7 +325,7 @@ func trimSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 func ReadQuery(body []byte) (Query, error) {
 	var q queryJSON
 	if vector, rest, ok := cutVector(body, "query"); ok && jsonv2.Unmarshal(rest, &q) == nil {
-		q.Query.Nearest = &vectord.Example{Vector: vector.Vector}
+		q.Query.Nearest = &api.Example{Vector: vector.Vector}
 		return q.query("")
 	}
 	q = queryJSON{}
@@ -340,21 +338,21 @@ func ReadQuery(body []byte) (Query, error) {
 // query returns the query with all its prefetch queries. field is its path prefix in the body.
 func (q *queryJSON) query(field string) (Query, error) {
 	if q.GroupBy != nil {
-		return Query{}, vectord.Errorf(vectord.KindInvalid, "%sgroup_by: belongs to points/query/groups", field)
+		return Query{}, api.Errorf(api.KindInvalid, "%sgroup_by: belongs to points/query/groups", field)
 	}
 	out, err := q.part(field)
 	if err != nil {
 		return out, err
 	}
 	if q.Params != nil && q.Params.Explain {
-		out.Explain = new(vectord.Explanation)
+		out.Explain = new(api.Explanation)
 	}
 	return out, checkQuery(&out, field)
 }
 
 func checkQuery(q *Query, field string) error {
 	if err := q.Check(); err != nil {
-		return vectord.Errorf(vectord.KindOf(err), "%s%v", field, err)
+		return api.Errorf(api.KindOf(err), "%s%v", field, err)
 	}
 	return nil
 }
@@ -370,7 +368,7 @@ func (q *queryJSON) part(field string) (Query, error) {
 		if err != nil {
 			return out, err
 		}
-		prefetch.Select = vectord.Selection{} // only the outer query selects the parts in the answer
+		prefetch.Select = api.Selection{} // only the outer query selects the parts in the response
 		out.Prefetch = append(out.Prefetch, prefetch.Query)
 	}
 	return out, nil
@@ -419,12 +417,13 @@ func readBatch[B any, P queryBody[B]](body []byte) ([]Query, error) {
 // ReadQueryBatch reads the body of POST points/query/batch.
 func ReadQueryBatch(body []byte) ([]Query, error) { return readBatch[queryJSON](body) }
 
-// AppendAnswer appends the answer to a query, with the explanation if the query asks for it.
-func AppendAnswer(dst []byte, hits []vectord.Hit, q *Query) []byte {
-	return AppendExplanation(AppendHits(append(dst, `{"points":`...), hits, &q.Answer), q)
+// AppendQueryResponse appends the response to a query, with the explanation if the query asks for
+// it.
+func AppendQueryResponse(dst []byte, hits []api.Hit, q *Query) []byte {
+	return AppendExplanation(AppendHits(append(dst, `{"points":`...), hits, &q.Response), q)
 }
 
-// AppendExplanation appends the explanation of a query, if requested, and closes the answer.
+// AppendExplanation appends the explanation of a query, if requested, and closes the response.
 func AppendExplanation(dst []byte, q *Query) []byte {
 	if q.Explain != nil {
 		explained, _ := Marshal(q.Explain) // cannot fail: it consists of texts and numbers
@@ -434,14 +433,14 @@ func AppendExplanation(dst []byte, q *Query) []byte {
 }
 
 // AppendHits appends an array of hits.
-func AppendHits(dst []byte, hits []vectord.Hit, s *Selection) []byte {
+func AppendHits(dst []byte, hits []api.Hit, s *Selection) []byte {
 	return AppendArray(dst, len(hits), func(dst []byte, i int) []byte { return AppendHit(dst, &hits[i], s) })
 }
 
 // AppendHit appends the requested parts of a hit.
-func AppendHit(dst []byte, h *vectord.Hit, s *Selection) []byte {
+func AppendHit(dst []byte, h *api.Hit, s *Selection) []byte {
 	dst = h.ID.AppendJSON(append(dst, `{"id":`...))
 	dst = strconv.AppendUint(append(dst, `,"version":`...), h.Version, 10)
-	dst = floats.AppendOne(append(dst, `,"score":`...), h.Score)
+	dst = AppendFloat(append(dst, `,"score":`...), h.Score)
 	return appendParts(dst, &h.Record, s)
 }

@@ -3,7 +3,7 @@ package rest
 import (
 	"fmt"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // recommendForm returns points that resemble some examples and differ from others.
@@ -18,27 +18,27 @@ type recommendJSON struct {
 	Strategy *string           `json:"strategy,omitempty"`
 }
 
-var strategies = [...]string{vectord.AverageVector: "average_vector", vectord.BestScore: "best_score",
-	vectord.SumScores: "sum_scores"}
+var strategies = [...]string{api.AverageVector: "average_vector", api.BestScore: "best_score",
+	api.SumScores: "sum_scores"}
 
-func (f *recommendForm) read(q *vectord.Query) error { return f.Recommend.read(q) }
+func (f *recommendForm) read(q *api.Query) error { return f.Recommend.read(q) }
 
-func (r *recommendJSON) read(q *vectord.Query) error {
-	q.Recommend = &vectord.Recommend{Positive: examplesOf(r.Positive), Negative: examplesOf(r.Negative)}
+func (r *recommendJSON) read(q *api.Query) error {
+	q.Recommend = &api.Recommend{Positive: examplesOf(r.Positive), Negative: examplesOf(r.Negative)}
 	if r.Strategy == nil {
 		return nil
 	}
 	for strategy, name := range strategies {
 		if name == *r.Strategy {
-			q.Recommend.Strategy = vectord.RecommendStrategy(strategy)
+			q.Recommend.Strategy = api.RecommendStrategy(strategy)
 			return nil
 		}
 	}
-	return vectord.Errorf(vectord.KindInvalid,
-		"recommend.strategy: expected average_vector, best_score or sum_scores, got %s", vectord.Excerpt(*r.Strategy))
+	return api.Errorf(api.KindInvalid,
+		"recommend.strategy: expected average_vector, best_score or sum_scores, got %s", api.Excerpt(*r.Strategy))
 }
 
-func (f *recommendForm) write(q *vectord.Query) (bool, error) {
+func (f *recommendForm) write(q *api.Query) (bool, error) {
 	r := q.Recommend
 	if r == nil {
 		return false, nil
@@ -56,8 +56,8 @@ func (f *recommendForm) write(q *vectord.Query) (bool, error) {
 	return true, nil
 }
 
-func examplesOf(list []exampleJSON) []vectord.Example {
-	var examples []vectord.Example
+func examplesOf(list []exampleJSON) []api.Example {
+	var examples []api.Example
 	for i := range list {
 		examples = append(examples, list[i].Example)
 	}

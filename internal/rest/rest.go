@@ -1,12 +1,12 @@
-// Package rest defines the JSON of the REST API. Each body and each answer has one definition here,
-// with reading and writing next to each other. Package server reads bodies and writes answers, and
-// package client does the reverse.
+// Package rest defines the JSON of the REST API. Each body and each response has one definition
+// here, with reading and writing next to each other. Package server reads bodies and writes
+// responses, and package client does the reverse.
 //
-// Bodies and answers are converted to and from types of package vectord. The JSON of these types is
+// Bodies and responses are converted to and from types of package api. The JSON of these types is
 // defined here and not by their tags, for two reasons. The same type can look different in two
 // requests. And the tags define how nodes send these types to each other and how the log stores
 // them. This must stay the same when the API changes. If a type looks the same in Go and in every
-// JSON, such as vectord.QueueConfig, its tags define it, and this package does not mention it.
+// JSON, such as api.QueueConfig, its tags define it, and this package does not mention it.
 //
 // There is a file for each subject, such as tasks.go, and one for each way to rank points, such as
 // recommend.go. The table in forms.go lists these ways.
@@ -29,7 +29,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	jsonv1 "github.com/go-json-experiment/json/v1"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // ReadOwn reads the body of one of vectord's own routes, whose JSON is that of T. It also calls T's
@@ -44,14 +44,14 @@ func ReadOwn[T any](body []byte) (v T, err error) {
 	return v, err
 }
 
-// Marshal returns a body or an answer as JSON.
+// Marshal returns a body or a response as JSON.
 func Marshal(v any) ([]byte, error) { return jsonv2.Marshal(v, writing) }
 
-// Unmarshal reads an answer. It works like json.Unmarshal, but also uses the decoders in the
-// variable answers.
-func Unmarshal(answer []byte, v any) error { return jsonv2.Unmarshal(answer, v, answers) }
+// Unmarshal reads a response. It works like json.Unmarshal, but also uses the decoders in the
+// variable responses.
+func Unmarshal(response []byte, v any) error { return jsonv2.Unmarshal(response, v, responses) }
 
-// These options say how to read and write the types of package vectord whose tags do not define
+// These options say how to read and write the types of package api whose tags do not define
 // their JSON, wherever they occur.
 var (
 	writing = jsonv2.JoinOptions(jsonv1.DefaultOptionsV1(),
@@ -61,7 +61,7 @@ var (
 			written(newTaskOf), written(taskOf), written(callOf), written(pointOf), written(infoOf),
 			written(aliasOf), written(snapshotOf))))
 
-	answers = jsonv2.JoinOptions(jsonv1.DefaultOptionsV1(),
+	responses = jsonv2.JoinOptions(jsonv1.DefaultOptionsV1(),
 		jsonv2.WithUnmarshalers(jsonv2.JoinUnmarshalers(
 			read((*taskJSON).task), read((*recordJSON).record), read((*hitJSON).hit), read((*memoryHitJSON).hit),
 			read((*infoJSON).info))))
@@ -70,14 +70,14 @@ var (
 
 	ownForms = jsonv2.JoinUnmarshalers(
 		read((*newTaskJSON).task), read((*Heartbeat).call),
-		readAs(func(v *vectord.Timestamp) unmarshaler { return (*timeJSON)(v) }),
-		readAs(func(v *vectord.Datetime) unmarshaler { return (*momentJSON)(v) }),
+		readAs(func(v *api.Timestamp) unmarshaler { return (*timeJSON)(v) }),
+		readAs(func(v *api.Datetime) unmarshaler { return (*momentJSON)(v) }),
 		readAs(func(v *json.RawMessage) unmarshaler { return (*rawJSON)(v) }),
-		readAs(func(v *[]vectord.Point) unmarshaler { return (*pointsJSON)(v) }),
-		readAs(func(v *[]vectord.TaskStatus) unmarshaler { return (*statusesJSON)(v) }),
+		readAs(func(v *[]api.Point) unmarshaler { return (*pointsJSON)(v) }),
+		readAs(func(v *[]api.TaskStatus) unmarshaler { return (*statusesJSON)(v) }),
 		readAs(func(v *[]float32) unmarshaler { return (*floatsJSON)(v) }),
-		readList[[]float32](), readList[string](), readList[vectord.PointID](), readList[vectord.TaskID](),
-		readList[vectord.NewTask](), readList[vectord.TaskCall](), readList[Named[Complete]](), readList[Named[Release]]())
+		readList[[]float32](), readList[string](), readList[api.PointID](), readList[api.TaskID](),
+		readList[api.NewTask](), readList[api.TaskCall](), readList[Named[Complete]](), readList[Named[Release]]())
 )
 
 type unmarshaler = jsonv2.UnmarshalerFrom
@@ -113,7 +113,7 @@ func readList[T any]() *jsonv2.Unmarshalers {
 // decode reads a body of Qdrant's API into dst.
 func decode(body []byte, dst any, options ...jsonv2.Options) error {
 	if len(body) == 0 {
-		return InBody(vectord.Errorf(vectord.KindInvalid, "the body is empty"))
+		return InBody(api.Errorf(api.KindInvalid, "the body is empty"))
 	}
 	if err := jsonv2.Unmarshal(body, dst, options...); err != nil {
 		return bodyError(err)
@@ -132,7 +132,7 @@ var selecting = []string{"queue", "agent_id", "type", "status", "tags", "filter"
 func decodeSelecting(body []byte, dst any, depth int) error {
 	noNulls := jsonv2.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {
 		if d.PeekKind() == 'n' && d.StackDepth() <= depth && slices.Contains(selecting, d.StackPointer().LastToken()) {
-			return vectord.Errorf(vectord.KindUnprocessable, "is null, which selects nothing; perhaps a variable was not set")
+			return api.Errorf(api.KindUnprocessable, "is null, which selects nothing; perhaps a variable was not set")
 		}
 		return errors.ErrUnsupported
 	})
@@ -142,7 +142,7 @@ func decodeSelecting(body []byte, dst any, depth int) error {
 // checkSelecting returns an error if a filter that selects what to change is given, but empty.
 func checkSelecting(field string, f *filterJSON) error {
 	if f != nil && f.filter().Empty() {
-		return InBody(vectord.Errorf(vectord.KindUnprocessable, "%s: is empty, which selects all; leave this out", field))
+		return InBody(api.Errorf(api.KindUnprocessable, "%s: is empty, which selects all; leave this out", field))
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func checkSelecting(field string, f *filterJSON) error {
 func decodeInner(raw jsontext.Value, dst any) error {
 	if err := jsonv2.Unmarshal(raw, dst); err != nil {
 		inner := bodyError(err)
-		return vectord.Errorf(vectord.KindOf(inner), "%v", inner)
+		return api.Errorf(api.KindOf(inner), "%v", inner)
 	}
 	return nil
 }

@@ -1,8 +1,8 @@
 package rest
 
-import "github.com/vectord/vectord"
+import "github.com/vectord/vectord/api"
 
 // Schedules has all schedules.
 type Schedules struct {
-	Schedules []vectord.ScheduleInfo `json:"schedules"`
+	Schedules []api.ScheduleInfo `json:"schedules"`
 }

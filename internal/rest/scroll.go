@@ -1,13 +1,13 @@
 package rest
 
-import "github.com/vectord/vectord"
+import "github.com/vectord/vectord/api"
 
 // This file has the bodies of requests that read points without ranking them.
 
 // Retrieve asks for points by their ids.
 type Retrieve struct {
-	IDs    []vectord.PointID
-	Answer Selection
+	IDs      []api.PointID
+	Response Selection
 }
 
 type retrieveJSON struct {
@@ -29,20 +29,20 @@ func ReadRetrieve(body []byte) (out Retrieve, err error) {
 }
 
 // MarshalRetrieve is the reverse of ReadRetrieve.
-func MarshalRetrieve(ids []vectord.PointID, s *vectord.Selection) ([]byte, error) {
+func MarshalRetrieve(ids []api.PointID, s *api.Selection) ([]byte, error) {
 	return Marshal(&retrieveJSON{IDs: (*idsJSON)(&ids), selectionJSON: selectionOf(s)})
 }
 
 // Scroll asks for a page of points.
 type Scroll struct {
-	vectord.ScrollRequest
-	Answer Selection
+	api.ScrollRequest
+	Response Selection
 }
 
 type scrollJSON struct {
-	Limit  *uint64          `json:"limit,omitempty"`
-	Offset *vectord.PointID `json:"offset,omitempty"`
-	Filter *filterJSON      `json:"filter,omitempty"`
+	Limit  *uint64      `json:"limit,omitempty"`
+	Offset *api.PointID `json:"offset,omitempty"`
+	Filter *filterJSON  `json:"filter,omitempty"`
 	selectionJSON
 	OrderBy  *orderByJSON `json:"order_by,omitempty"`
 	ShardKey notOffered   `json:"shard_key,omitzero"`
@@ -55,14 +55,14 @@ func ReadScroll(body []byte) (out Scroll, err error) {
 		return out, err
 	}
 	out.Offset, out.Filter, out.OrderBy = r.Offset, r.Filter.filter(), r.OrderBy.orderBy()
-	out.Answer = r.selection(true)
-	out.Select = out.Answer.Selection
+	out.Response = r.selection(true)
+	out.Select = out.Response.Selection
 	out.Limit, err = limitOf(r.Limit, defaultLimit, "limit")
 	return out, err
 }
 
 // MarshalScroll is the reverse of ReadScroll.
-func MarshalScroll(r *vectord.ScrollRequest) ([]byte, error) {
+func MarshalScroll(r *api.ScrollRequest) ([]byte, error) {
 	limit := uint64(max(r.Limit, 0))
 	b := scrollJSON{Limit: &limit, Offset: r.Offset, Filter: filterOf(r.Filter), selectionJSON: selectionOf(&r.Select)}
 	if r.OrderBy != nil {
@@ -78,14 +78,14 @@ type countBodyJSON struct {
 }
 
 // ReadCount reads the body of POST points/count.
-func ReadCount(body []byte) (*vectord.Filter, error) {
+func ReadCount(body []byte) (*api.Filter, error) {
 	var c countBodyJSON
 	err := decode(body, &c)
 	return c.Filter.filter(), err
 }
 
 // MarshalCount is the reverse of ReadCount.
-func MarshalCount(f *vectord.Filter) ([]byte, error) {
+func MarshalCount(f *api.Filter) ([]byte, error) {
 	exact := true
 	return Marshal(&countBodyJSON{Exact: &exact, Filter: filterOf(f)})
 }

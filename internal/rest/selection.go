@@ -6,36 +6,36 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
-// Selection says which parts of points an answer contains.
+// Selection says which parts of points a response contains.
 type Selection struct {
-	vectord.Selection
-	payload bool // every point in the answer has a payload, even if it is empty
+	api.Selection
+	payload bool // every point in the response has a payload, even if it is empty
 }
 
 // Everything selects all parts of points.
 func Everything() Selection {
-	return Selection{vectord.Selection{Vectors: true, Payload: true}, true}
+	return Selection{api.Selection{Vectors: true, Payload: true}, true}
 }
 
-// selectionJSON holds the fields of a body that select the parts of points in the answer.
+// selectionJSON holds the fields of a body that select the parts of points in the response.
 type selectionJSON struct {
 	WithVector  *withVector  `json:"with_vector,omitempty"`
 	WithPayload *withPayload `json:"with_payload,omitempty"`
 	WithVectors *withVector  `json:"with_vectors,omitempty"` // an older name of with_vector
 }
 
-func selectionOf(s *vectord.Selection) selectionJSON {
+func selectionOf(s *api.Selection) selectionJSON {
 	return selectionJSON{WithVector: &withVector{s.Vectors, s.VectorNames},
 		WithPayload: &withPayload{read: s.Payload, include: s.Include, exclude: s.Exclude}}
 }
 
-// selection returns which parts of points the fields select. The parameter payload is the default
+// selection returns which parts of points the fields select. payload is the default
 // for with_payload.
 func (s *selectionJSON) selection(payload bool) Selection {
-	out := Selection{vectord.Selection{Payload: payload}, payload}
+	out := Selection{api.Selection{Payload: payload}, payload}
 	if w := s.WithPayload; w != nil {
 		out.payload, out.Payload, out.Include, out.Exclude = w.shown, w.read, w.include, w.exclude
 	}
@@ -78,12 +78,12 @@ func (w *withPayload) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		include, hasInclude := object["include"]
 		exclude, hasExclude := object["exclude"]
 		if len(object) != 1 || !hasInclude && !hasExclude {
-			return vectord.Errorf(vectord.KindInvalid, "expected exactly one of include and exclude, got %s", vectord.Excerpt(raw))
+			return api.Errorf(api.KindInvalid, "expected exactly one of include and exclude, got %s", api.Excerpt(raw))
 		}
 		*w = withPayload{shown: true, read: hasExclude || len(include) > 0, include: include, exclude: exclude}
 	default:
-		return vectord.Errorf(vectord.KindInvalid, "expected a bool, an array of paths, include or exclude, got %s",
-			vectord.Excerpt(raw))
+		return api.Errorf(api.KindInvalid, "expected a bool, an array of paths, include or exclude, got %s",
+			api.Excerpt(raw))
 	}
 	return err
 }
@@ -120,7 +120,7 @@ func (w *withVector) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		err = decodeInner(raw, (*list[string])(&w.names))
 		w.any = len(w.names) > 0
 	default:
-		return vectord.Errorf(vectord.KindInvalid, "expected a bool or an array of names, got %s", vectord.Excerpt(raw))
+		return api.Errorf(api.KindInvalid, "expected a bool or an array of names, got %s", api.Excerpt(raw))
 	}
 	return err
 }

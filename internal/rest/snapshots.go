@@ -1,8 +1,8 @@
 package rest
 
-import "github.com/vectord/vectord"
+import "github.com/vectord/vectord/api"
 
-// snapshotJSON is a snapshot in an answer.
+// snapshotJSON is a snapshot in a response.
 type snapshotJSON struct {
 	Name     string  `json:"name"`
 	Created  string  `json:"creation_time"`
@@ -10,7 +10,7 @@ type snapshotJSON struct {
 	Checksum *string `json:"checksum"` // nil: unknown
 }
 
-func snapshotOf(s vectord.Snapshot) snapshotJSON {
+func snapshotOf(s api.Snapshot) snapshotJSON {
 	out := snapshotJSON{Name: s.Name, Created: s.Created.UTC().Format("2006-01-02T15:04:05"), Size: s.Size}
 	if s.Checksum != "" {
 		out.Checksum = &s.Checksum
@@ -19,7 +19,7 @@ func snapshotOf(s vectord.Snapshot) snapshotJSON {
 }
 
 // ReadSnapshotSource reads the body of PUT /collections/{name}/snapshots/recover.
-func ReadSnapshotSource(body []byte) (source vectord.SnapshotSource, err error) {
+func ReadSnapshotSource(body []byte) (source api.SnapshotSource, err error) {
 	var b struct {
 		Location *string `json:"location"`
 		Priority string  `json:"priority"`
@@ -32,11 +32,11 @@ func ReadSnapshotSource(body []byte) (source vectord.SnapshotSource, err error) 
 	if b.Location == nil {
 		return source, missing("location")
 	}
-	source = vectord.SnapshotSource{Location: *b.Location, Checksum: b.Checksum, APIKey: b.APIKey}
+	source = api.SnapshotSource{Location: *b.Location, Checksum: b.Checksum, APIKey: b.APIKey}
 	if err := CheckPriority(b.Priority); err != nil {
 		return source, InBody(err)
 	}
-	if err := vectord.CheckSnapshotChecksum(source.Checksum); err != nil {
+	if err := api.CheckSnapshotChecksum(source.Checksum); err != nil {
 		return source, InBody(err)
 	}
 	return source, nil
@@ -48,6 +48,6 @@ func CheckPriority(priority string) error {
 	case "", "no_sync", "snapshot", "replica":
 		return nil
 	}
-	return vectord.Errorf(vectord.KindInvalid, "priority: expected no_sync, snapshot or replica, got %q",
-		vectord.Excerpt(priority))
+	return api.Errorf(api.KindInvalid, "priority: expected no_sync, snapshot or replica, got %q",
+		api.Excerpt(priority))
 }

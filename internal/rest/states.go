@@ -11,7 +11,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // StateKeys is the body of POST /states/read.
@@ -24,22 +24,22 @@ func (k *StateKeys) Check() error {
 	if k.Keys == nil {
 		return missing("keys")
 	}
-	if n := len(*k.Keys); n < 1 || n > vectord.MaxTaskBatch {
-		return InBody(vectord.Errorf(vectord.KindUnprocessable, "keys: %d of them, must be from 1 to %d", n, vectord.MaxTaskBatch))
+	if n := len(*k.Keys); n < 1 || n > api.MaxTaskBatch {
+		return InBody(api.Errorf(api.KindUnprocessable, "keys: %d of them, must be from 1 to %d", n, api.MaxTaskBatch))
 	}
 	return nil
 }
 
 // StateValue is a state with its value, which JSON has in Base64.
 type StateValue struct {
-	vectord.State
+	api.State
 	Value []byte `json:"value"`
 }
 
-// StateValues is the answer to StateKeys.
+// StateValues is the response to StateKeys.
 type StateValues struct {
 	States    []StateValue `json:"states"`
-	NextAfter *string      `json:"next_after"` // nil unless the answer ended before the last key
+	NextAfter *string      `json:"next_after"` // nil unless the response ended before the last key
 }
 
 // StateWrites is the body of POST /states/write.
@@ -74,7 +74,7 @@ func (b *base64JSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	err := jsonv2.UnmarshalDecode(d, &text)
 	if err == nil {
 		if *b, err = base64.StdEncoding.DecodeString(text); err != nil {
-			err = vectord.Errorf(vectord.KindInvalid, useText, vectord.Excerpt(text))
+			err = api.Errorf(api.KindInvalid, useText, api.Excerpt(text))
 		}
 	}
 	return err
@@ -91,7 +91,7 @@ func (c *stateChange) wasText() bool {
 }
 
 // StateWritesOf returns the body of POST /states/write.
-func StateWritesOf(changes []vectord.StateChange) StateWrites {
+func StateWritesOf(changes []api.StateChange) StateWrites {
 	states := make([]stateChange, len(changes))
 	for i := range changes {
 		c := &changes[i]
@@ -113,10 +113,10 @@ func (w *StateWrites) Check() error {
 	for i, c := range *w.States {
 		given := slices.DeleteFunc([]bool{c.Value != nil, c.Text != nil, c.Delete}, func(is bool) bool { return !is })
 		if len(given) != 1 {
-			return InBody(vectord.Errorf(vectord.KindUnprocessable, "states[%d]: must have one of value, text and delete", i))
+			return InBody(api.Errorf(api.KindUnprocessable, "states[%d]: must have one of value, text and delete", i))
 		}
 		if c.wasText() {
-			return InBody(vectord.Errorf(vectord.KindUnprocessable, "states[%d].value: "+useText, i,
+			return InBody(api.Errorf(api.KindUnprocessable, "states[%d].value: "+useText, i,
 				base64.StdEncoding.EncodeToString(*c.Value)))
 		}
 	}
@@ -124,11 +124,11 @@ func (w *StateWrites) Check() error {
 }
 
 // Changes returns the changes in the body.
-func (w *StateWrites) Changes() []vectord.StateChange {
-	changes := make([]vectord.StateChange, len(*w.States))
+func (w *StateWrites) Changes() []api.StateChange {
+	changes := make([]api.StateChange, len(*w.States))
 	for i, c := range *w.States {
-		changes[i] = vectord.StateChange{Key: c.Key, Delete: c.Delete,
-			StateWrite: vectord.StateWrite{ContentType: c.ContentType, TTLSeconds: c.TTLSeconds, IfVersion: c.IfVersion}}
+		changes[i] = api.StateChange{Key: c.Key, Delete: c.Delete,
+			StateWrite: api.StateWrite{ContentType: c.ContentType, TTLSeconds: c.TTLSeconds, IfVersion: c.IfVersion}}
 		if c.Value != nil {
 			changes[i].Value = *c.Value
 		} else if c.Text != nil {
@@ -138,7 +138,7 @@ func (w *StateWrites) Changes() []vectord.StateChange {
 	return changes
 }
 
-// WrittenStates is the answer to StateWrites.
+// WrittenStates is the response to StateWrites.
 type WrittenStates struct {
-	States []vectord.State `json:"states"`
+	States []api.State `json:"states"`
 }

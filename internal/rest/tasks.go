@@ -10,12 +10,12 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // newTaskJSON is a task in a request.
 type newTaskJSON struct {
-	vectord.NewTask
+	api.NewTask
 	Priority            *priorityJSON `json:"priority,omitempty"`
 	Metadata            payloadJSON   `json:"metadata,omitempty"`
 	Queue               narrowingName `json:"queue,omitempty"`
@@ -25,11 +25,11 @@ type newTaskJSON struct {
 	OnDependencyFailure failureJSON   `json:"on_dependency_failure,omitempty"`
 }
 
-func (t *newTaskJSON) task() (vectord.NewTask, error) {
+func (t *newTaskJSON) task() (api.NewTask, error) {
 	out := t.NewTask
 	out.Ref, out.OtherQueue, out.AgentID = t.Ref, string(t.Queue), string(t.AgentID)
 	for _, parent := range t.DependsOn {
-		if id, err := vectord.ParseTaskID(parent); err == nil {
+		if id, err := api.ParseTaskID(parent); err == nil {
 			out.DependsOn = append(out.DependsOn, id)
 		} else {
 			out.DependsOnRefs = append(out.DependsOnRefs, parent)
@@ -40,7 +40,7 @@ func (t *newTaskJSON) task() (vectord.NewTask, error) {
 	return out, nil
 }
 
-func newTaskOf(t vectord.NewTask) newTaskJSON {
+func newTaskOf(t api.NewTask) newTaskJSON {
 	out := newTaskJSON{NewTask: t, Priority: (*priorityJSON)(t.Priority), Metadata: payloadJSON(t.Metadata)}
 	out.Ref, out.Queue, out.AgentID = t.Ref, narrowingName(t.OtherQueue), narrowingName(t.AgentID)
 	for _, id := range t.DependsOn {
@@ -75,8 +75,8 @@ func (p *priorityJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	} else if jsonv2.Unmarshal(raw, (*int)(p)) == nil {
 		return nil
 	}
-	return vectord.Errorf(vectord.KindInvalid, "expected an integer from 0 to %d, low, normal or high, got %s",
-		vectord.MaxPriority, vectord.Excerpt(raw))
+	return api.Errorf(api.KindInvalid, "expected an integer from 0 to %d, low, normal or high, got %s",
+		api.MaxPriority, api.Excerpt(raw))
 }
 
 // failureJSON says what happens to a task after a task on which it depends has failed: the
@@ -96,18 +96,18 @@ func (f *failureJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	case "", failOnFailure, runOnFailure:
 		return nil
 	}
-	return vectord.Errorf(vectord.KindInvalid, "expected fail or run, got %s", vectord.Excerpt(*f))
+	return api.Errorf(api.KindInvalid, "expected fail or run, got %s", api.Excerpt(*f))
 }
 
-// Submission is the body of a submission: one task, or a list. The two have different answers.
+// Submission is the body of a submission: one task, or a list. The two have different responses.
 type Submission struct {
-	Tasks []vectord.NewTask
+	Tasks []api.NewTask
 	Many  bool
 }
 
 // NewTasks is the body of a submission of several tasks.
 type NewTasks struct {
-	Tasks *[]vectord.NewTask `json:"tasks"`
+	Tasks *[]api.NewTask `json:"tasks"`
 }
 
 // ReadSubmission reads the body of POST /queues/{queue}/tasks.
@@ -122,10 +122,10 @@ func ReadSubmission(body []byte) (s Submission, err error) {
 	if b.Tasks == nil {
 		one, _ := b.task()
 		if len(one.DependsOnRefs) > 0 { // there is no other task
-			_, err := vectord.ParseTaskID(one.DependsOnRefs[0])
+			_, err := api.ParseTaskID(one.DependsOnRefs[0])
 			return s, InBody(fmt.Errorf("depends_on[%d]: %w", slices.Index(b.DependsOn, one.DependsOnRefs[0]), err))
 		}
-		return Submission{Tasks: []vectord.NewTask{one}}, one.Check()
+		return Submission{Tasks: []api.NewTask{one}}, one.Check()
 	}
 	if err := checkAlone("tasks", "task", b.newTaskJSON); err != nil {
 		return s, err
@@ -133,37 +133,37 @@ func ReadSubmission(body []byte) (s Submission, err error) {
 	return Submission{*b.Tasks, true}, checkTasks(*b.Tasks)
 }
 
-func checkTasks(tasks []vectord.NewTask) error {
-	if len(tasks) > vectord.MaxTaskBatch {
-		return vectord.Errorf(vectord.KindUnprocessable, "tasks: %d of them, at most %d are accepted",
-			len(tasks), vectord.MaxTaskBatch)
+func checkTasks(tasks []api.NewTask) error {
+	if len(tasks) > api.MaxTaskBatch {
+		return api.Errorf(api.KindUnprocessable, "tasks: %d of them, at most %d are accepted",
+			len(tasks), api.MaxTaskBatch)
 	}
 	for i := range tasks {
 		if err := tasks[i].Check(); err != nil {
-			return vectord.Errorf(vectord.KindOf(err), "tasks[%d].%v", i, err)
+			return api.Errorf(api.KindOf(err), "tasks[%d].%v", i, err)
 		}
 	}
-	_, err := vectord.ParentsFirst(tasks, vectord.TaskPlace)
+	_, err := api.ParentsFirst(tasks, api.TaskPath)
 	return err
 }
 
-// Refusal says in an answer why something was refused.
+// Refusal says in a response why something was refused.
 type Refusal struct {
-	Error        string       `json:"error,omitempty"`
-	Code         vectord.Code `json:"code,omitempty"`
-	RetryAfterMS int64        `json:"retry_after_ms,omitempty"`
+	Error        string   `json:"error,omitempty"`
+	Code         api.Code `json:"code,omitempty"`
+	RetryAfterMS int64    `json:"retry_after_ms,omitempty"`
 }
 
-// SubmittedTasks is the answer to a submission of several tasks.
+// SubmittedTasks is the response to a submission of several tasks.
 type SubmittedTasks struct {
 	Tasks []SubmittedTask `json:"tasks"`
 }
 
-// SubmittedTask is the answer for one of several tasks.
+// SubmittedTask is the response for one of several tasks.
 type SubmittedTask struct {
-	vectord.Submitted
-	Error string       `json:"error"` // not empty: the task was refused
-	Code  vectord.Code `json:"code"`
+	api.Submitted
+	Error string   `json:"error"` // not empty: the task was refused
+	Code  api.Code `json:"code"`
 }
 
 // MarshalJSON implements json.Marshaler.
@@ -172,21 +172,21 @@ func (t SubmittedTask) MarshalJSON() ([]byte, error) {
 		return Marshal(t.Submitted)
 	}
 	return Marshal(struct {
-		RetryAfterMS int64        `json:"retry_after_ms,omitempty"`
-		Error        string       `json:"error"`
-		Code         vectord.Code `json:"code,omitempty"`
+		RetryAfterMS int64    `json:"retry_after_ms,omitempty"`
+		Error        string   `json:"error"`
+		Code         api.Code `json:"code,omitempty"`
 	}{t.RetryAfterMS, t.Error, t.Code})
 }
 
-// taskJSON is a task in an answer.
+// taskJSON is a task in a response.
 type taskJSON struct {
-	vectord.Task
+	api.Task
 	AgentID             string      `json:"agent_id,omitempty"`        // the agent that holds the task
 	PinnedAgentID       string      `json:"pinned_agent_id,omitempty"` // the only agent that may get the task
 	OnDependencyFailure failureJSON `json:"on_dependency_failure,omitempty"`
 }
 
-func taskOf(t vectord.Task) taskJSON {
+func taskOf(t api.Task) taskJSON {
 	out := taskJSON{Task: t, AgentID: t.Agent, PinnedAgentID: t.NewTask.AgentID}
 	if len(t.DependsOn) > 0 {
 		out.OnDependencyFailure = failOnFailure
@@ -197,51 +197,51 @@ func taskOf(t vectord.Task) taskJSON {
 	return out
 }
 
-func (t *taskJSON) task() (vectord.Task, error) {
+func (t *taskJSON) task() (api.Task, error) {
 	out := t.Task
 	out.Agent, out.NewTask.AgentID = t.AgentID, t.PinnedAgentID
 	out.RunOnDependencyFailure = t.OnDependencyFailure == runOnFailure
 	return out, nil
 }
 
-// Tasks is a list of tasks in an answer.
+// Tasks is a list of tasks in a response.
 type Tasks struct {
-	Tasks []vectord.Task `json:"tasks"`
+	Tasks []api.Task `json:"tasks"`
 }
 
-// TaskPage is a page of tasks in an answer.
+// TaskPage is a page of tasks in a response.
 type TaskPage struct {
-	NextAfter *vectord.TaskID `json:"next_after"` // nil on the last page
+	NextAfter *api.TaskID `json:"next_after"` // nil on the last page
 	Tasks
 }
 
 // TaskResult is the current state of a task, with its result if there is one.
 type TaskResult struct {
-	TaskID       vectord.TaskID     `json:"task_id"`
-	Status       vectord.TaskStatus `json:"status"`
-	Attempt      int                `json:"attempt"`
-	Progress     json.RawMessage    `json:"progress,omitempty"`
-	InputRequest json.RawMessage    `json:"input_request,omitempty"`
-	Result       json.RawMessage    `json:"result,omitempty"`
-	Error        *vectord.TaskError `json:"error,omitempty"`
+	TaskID       api.TaskID      `json:"task_id"`
+	Status       api.TaskStatus  `json:"status"`
+	Attempt      int             `json:"attempt"`
+	Progress     json.RawMessage `json:"progress,omitempty"`
+	InputRequest json.RawMessage `json:"input_request,omitempty"`
+	Result       json.RawMessage `json:"result,omitempty"`
+	Error        *api.TaskError  `json:"error,omitempty"`
 }
 
 // TaskResultOf returns the result of a task.
-func TaskResultOf(t *vectord.Task) TaskResult {
+func TaskResultOf(t *api.Task) TaskResult {
 	return TaskResult{TaskID: t.ID, Status: t.Status, Attempt: t.Attempt, Progress: t.Progress,
 		InputRequest: t.InputRequest, Result: t.Result, Error: t.Error}
 }
 
-// TaskResults is the answer with the results of several tasks.
+// TaskResults is the response with the results of several tasks.
 type TaskResults struct {
 	Tasks []TaskResult `json:"tasks"`
 }
 
 // AwaitTasks is the body of POST /tasks/results.
 type AwaitTasks struct {
-	TaskIDs []vectord.TaskID `json:"task_ids"`
-	WaitMS  int64            `json:"wait_ms,omitempty"`
-	Until   string           `json:"until,omitempty"` // which of the tasks must have ended: UntilAll or UntilAny
+	TaskIDs []api.TaskID `json:"task_ids"`
+	WaitMS  int64        `json:"wait_ms,omitempty"`
+	Until   string       `json:"until,omitempty"` // which of the tasks must have ended: UntilAll or UntilAny
 }
 
 // These are the values of AwaitTasks.Until.
@@ -253,10 +253,10 @@ const (
 // Check returns an error unless the request is valid.
 func (a *AwaitTasks) Check() error {
 	switch {
-	case len(a.TaskIDs) < 1 || len(a.TaskIDs) > vectord.MaxTaskBatch:
-		return OutOfRange("task_ids", len(a.TaskIDs), fmt.Sprintf("from 1 to %d tasks", vectord.MaxTaskBatch))
-	case a.WaitMS < 0 || a.WaitMS > vectord.MaxLeaseWaitMillis:
-		return OutOfRange("wait_ms", a.WaitMS, fmt.Sprintf("from 0 to %d", vectord.MaxLeaseWaitMillis))
+	case len(a.TaskIDs) < 1 || len(a.TaskIDs) > api.MaxTaskBatch:
+		return OutOfRange("task_ids", len(a.TaskIDs), fmt.Sprintf("from 1 to %d tasks", api.MaxTaskBatch))
+	case a.WaitMS < 0 || a.WaitMS > api.MaxLeaseWaitMillis:
+		return OutOfRange("wait_ms", a.WaitMS, fmt.Sprintf("from 0 to %d", api.MaxLeaseWaitMillis))
 	case a.Until != "" && a.Until != UntilAll && a.Until != UntilAny:
 		return OutOfRange("until", a.Until, "all or any")
 	}
@@ -265,14 +265,14 @@ func (a *AwaitTasks) Check() error {
 
 // taskSelectionJSON selects tasks.
 type taskSelectionJSON struct {
-	vectord.TaskScroll
+	api.TaskScroll
 	Queue  *selectingName `json:"queue"`
 	Agent  *selectingName `json:"agent_id"`
 	Type   *selectingName `json:"type"`
 	Filter *filterJSON    `json:"filter"`
 }
 
-func (s *taskSelectionJSON) selection() vectord.TaskScroll {
+func (s *taskSelectionJSON) selection() api.TaskScroll {
 	out := s.TaskScroll
 	out.Queue, out.Agent, out.Type = s.Queue.name(), s.Agent.name(), s.Type.name()
 	out.Filter = s.Filter.filter()
@@ -288,7 +288,7 @@ func (s *selectingName) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		return err
 	}
 	if *s == "" {
-		return vectord.Errorf(vectord.KindUnprocessable, "is empty, which selects nothing; leave this out to select all")
+		return api.Errorf(api.KindUnprocessable, "is empty, which selects nothing; leave this out to select all")
 	}
 	return nil
 }
@@ -302,13 +302,13 @@ func (n *narrowingName) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	if err := jsonv2.UnmarshalDecode(d, (*string)(n)); err != nil || null || *n != "" {
 		return err
 	}
-	return vectord.Errorf(vectord.KindUnprocessable, "is empty; give a name, or leave this out")
+	return api.Errorf(api.KindUnprocessable, "is empty; give a name, or leave this out")
 }
 
 // ReadRoute reads the body of POST /route.
-func ReadRoute(body []byte) (vectord.RouteRequest, error) {
+func ReadRoute(body []byte) (api.RouteRequest, error) {
 	var b struct {
-		vectord.RouteRequest
+		api.RouteRequest
 		AgentID narrowingName `json:"agent_id"`
 	}
 	err := decodeOwn(body, &b)
@@ -317,9 +317,9 @@ func ReadRoute(body []byte) (vectord.RouteRequest, error) {
 }
 
 // ReadAgent reads the body of PUT /agents/{agent}.
-func ReadAgent(body []byte) (vectord.AgentConfig, error) {
+func ReadAgent(body []byte) (api.AgentConfig, error) {
 	var b struct {
-		vectord.AgentConfig
+		api.AgentConfig
 		Capacity *int `json:"capacity"`
 	}
 	err := decodeOwn(body, &b)
@@ -342,9 +342,9 @@ func notZero[T int | float64](field string, limit *T) (T, error) {
 }
 
 // ReadLease reads the body of POST /tasks/lease.
-func ReadLease(body []byte) (vectord.LeaseRequest, error) {
+func ReadLease(body []byte) (api.LeaseRequest, error) {
 	var b struct {
-		vectord.LeaseRequest
+		api.LeaseRequest
 		Queue    selectingName `json:"queue"`
 		MaxTasks *int          `json:"max_tasks"`
 	}
@@ -371,13 +371,13 @@ type taskScrollJSON struct {
 }
 
 // ReadTaskScroll reads the body of POST /tasks/scroll and /tasks/count.
-func ReadTaskScroll(body []byte) (vectord.TaskScroll, error) {
+func ReadTaskScroll(body []byte) (api.TaskScroll, error) {
 	var b taskScrollJSON
 	if err := decodeSelecting(body, &b, 1); err != nil {
 		return b.TaskScroll, err
 	}
 	s := b.selection()
-	s.Limit = vectord.DefaultTaskLimit
+	s.Limit = api.DefaultTaskLimit
 	if b.Limit != nil {
 		if s.Limit = *b.Limit; s.Limit == 0 {
 			return s, OutOfRange("limit", 0, "1 or larger")
@@ -387,9 +387,9 @@ func ReadTaskScroll(body []byte) (vectord.TaskScroll, error) {
 }
 
 // ReadTaskChange reads the body of POST /tasks/change.
-func ReadTaskChange(body []byte) (vectord.TaskChange, error) {
+func ReadTaskChange(body []byte) (api.TaskChange, error) {
 	var b struct {
-		vectord.TaskChange
+		api.TaskChange
 		Select   taskSelectionJSON `json:"select"`
 		Priority *priorityJSON     `json:"priority"`
 		Metadata payloadJSON       `json:"metadata"`
@@ -402,33 +402,33 @@ func ReadTaskChange(body []byte) (vectord.TaskChange, error) {
 	return c, cmp.Or(checkSelecting("select.filter", b.Select.Filter), c.Check())
 }
 
-// ChangedTasks is the answer to a change of several tasks.
+// ChangedTasks is the response to a change of several tasks.
 type ChangedTasks struct {
-	Changed   int             `json:"changed"`
-	NextAfter *vectord.TaskID `json:"next_after"` // nil: all selected tasks were changed
+	Changed   int         `json:"changed"`
+	NextAfter *api.TaskID `json:"next_after"` // nil: all selected tasks were changed
 }
 
 // statusesJSON is a status or an array of statuses.
-type statusesJSON []vectord.TaskStatus
+type statusesJSON []api.TaskStatus
 
 func (s *statusesJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	if d.PeekKind() == '"' {
 		*s = make(statusesJSON, 1)
 		return jsonv2.UnmarshalDecode(d, &(*s)[0])
 	}
-	return (*list[vectord.TaskStatus])(s).UnmarshalJSONFrom(d)
+	return (*list[api.TaskStatus])(s).UnmarshalJSONFrom(d)
 }
 
 // Redrive is the body of POST /queues/{queue}/dead_letters/redrive.
 type Redrive struct {
-	TaskIDs []vectord.TaskID `json:"task_ids,omitzero"` // nil: all; empty: none
+	TaskIDs []api.TaskID `json:"task_ids,omitzero"` // nil: all; empty: none
 }
 
 // ReadRedrive reads the body of POST /queues/{queue}/dead_letters/redrive.
 func ReadRedrive(body []byte) (r Redrive, err error) {
-	if err = decodeSelecting(body, &r, 1); err == nil && len(r.TaskIDs) > vectord.MaxTaskBatch {
-		err = vectord.Errorf(vectord.KindUnprocessable, "task_ids: %d of them, at most %d are accepted",
-			len(r.TaskIDs), vectord.MaxTaskBatch)
+	if err = decodeSelecting(body, &r, 1); err == nil && len(r.TaskIDs) > api.MaxTaskBatch {
+		err = api.Errorf(api.KindUnprocessable, "task_ids: %d of them, at most %d are accepted",
+			len(r.TaskIDs), api.MaxTaskBatch)
 	}
 	return r, err
 }
@@ -443,7 +443,7 @@ var keepOnNull = jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(func(d *jsonte
 
 // ReadQueueConfig overwrites the fields of c that the body contains. A body that resumes a queue
 // also lifts a max_in_flight of 0, unless it sets that too.
-func ReadQueueConfig(c vectord.QueueConfig, body []byte) (vectord.QueueConfig, error) {
+func ReadQueueConfig(c api.QueueConfig, body []byte) (api.QueueConfig, error) {
 	c.IndexFields = slices.Clone(c.IndexFields) // the decoder reuses the memory
 	if err := decode(body, &c, jsonv2.RejectUnknownMembers(true), keepOnNull); err != nil {
 		return c, err
@@ -464,7 +464,7 @@ func ReadQueueConfig(c vectord.QueueConfig, body []byte) (vectord.QueueConfig, e
 		return c, err
 	}
 	if given.Paused != nil && !c.Paused && given.MaxInFlight == nil && c.MaxInFlight == 0 {
-		c.MaxInFlight = vectord.MaxQueueTasks
+		c.MaxInFlight = api.MaxQueueTasks
 	}
 	_, rateErr := notZero("rate_limit.per_second", given.Rate.PerSecond)
 	_, keyErr := notZero("fairness.max_in_flight_per_key", given.Fairness.MaxInFlight)
@@ -472,23 +472,23 @@ func ReadQueueConfig(c vectord.QueueConfig, body []byte) (vectord.QueueConfig, e
 	return c, cmp.Or(rateErr, keyErr, keyRateErr, c.Check())
 }
 
-// These types are lists in answers.
+// These types are lists in responses.
 type (
 	// Queues has all queues.
 	Queues struct {
-		Queues []vectord.QueueInfo `json:"queues"`
+		Queues []api.QueueInfo `json:"queues"`
 	}
 	// Agents has all agents.
 	Agents struct {
-		Agents []vectord.Agent `json:"agents"`
+		Agents []api.Agent `json:"agents"`
 	}
 	// Decisions has the routing decisions about a task.
 	Decisions struct {
-		Decisions []vectord.Decision `json:"decisions"`
+		Decisions []api.Decision `json:"decisions"`
 	}
 	// States is a page of states.
 	States struct {
-		NextAfter *string         `json:"next_after"` // nil on the last page
-		States    []vectord.State `json:"states"`
+		NextAfter *string     `json:"next_after"` // nil on the last page
+		States    []api.State `json:"states"`
 	}
 )

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // checked is a decoded value with a Check method.
@@ -28,8 +28,8 @@ func fuzzChecked[T any, P interface {
 }
 
 // aboutTask turns a decoder for a call about a task into one that only needs the body.
-func aboutTask[T any](decode func(vectord.TaskID, []byte) (T, error)) func([]byte) (T, error) {
-	return func(body []byte) (T, error) { return decode(vectord.TaskID{1}, body) }
+func aboutTask[T any](decode func(api.TaskID, []byte) (T, error)) func([]byte) (T, error) {
+	return func(body []byte) (T, error) { return decode(api.TaskID{1}, body) }
 }
 
 func FuzzDecodeSubmission(f *testing.F) {
@@ -61,7 +61,7 @@ func FuzzDecodeAwaitTasks(f *testing.F) {
 }
 
 func FuzzDecodeLease(f *testing.F) {
-	fuzzChecked(f, ReadOwn[vectord.LeaseRequest], `{"agent_id":"a","queue":"q","max_tasks":5,"wait_ms":100,"lease_seconds":9}`)
+	fuzzChecked(f, ReadOwn[api.LeaseRequest], `{"agent_id":"a","queue":"q","max_tasks":5,"wait_ms":100,"lease_seconds":9}`)
 }
 
 func FuzzDecodeHeartbeats(f *testing.F) {
@@ -98,7 +98,7 @@ func FuzzDecodeInput(f *testing.F) {
 		if (got.Response == nil) == (got.Request == nil) {
 			t.Fatalf("%q is %+v", body, got)
 		}
-		if call, err := got.Call(vectord.TaskID{1}); got.Response == nil && err == nil && call.Check() != nil {
+		if call, err := got.Call(api.TaskID{1}); got.Response == nil && err == nil && call.Check() != nil {
 			t.Fatalf("%q is %+v", body, call)
 		}
 	})
@@ -115,8 +115,8 @@ func FuzzDecodeRedrive(f *testing.F) {
 }
 
 func FuzzDecodeQueueConfig(f *testing.F) {
-	fuzzChecked(f, func(body []byte) (vectord.QueueConfig, error) {
-		return ReadQueueConfig(vectord.DefaultQueueConfig(), body)
+	fuzzChecked(f, func(body []byte) (api.QueueConfig, error) {
+		return ReadQueueConfig(api.DefaultQueueConfig(), body)
 	},
 		`{"max_depth":7,"drop_policy":"evict_lowest","backoff":{"factor":3,"jitter":null},"routing":{"policy":"weighted","fallback":"agent:a"},
 		"rate_limit":{"per_second":0.5,"burst":2},"fairness":{"rate_limit_per_key":null},"durability":"memory"}`)
@@ -128,7 +128,7 @@ func FuzzDecodeAgent(f *testing.F) {
 
 func FuzzDecodeAgentHeartbeat(f *testing.F) {
 	f.Add([]byte(`{"latency_ms":1.5}`))
-	f.Fuzz(func(t *testing.T, body []byte) { checkDecoder(t, ReadOwn[vectord.AgentHeartbeat], body) })
+	f.Fuzz(func(t *testing.T, body []byte) { checkDecoder(t, ReadOwn[api.AgentHeartbeat], body) })
 }
 
 func FuzzDecodeRoute(f *testing.F) {
@@ -141,12 +141,12 @@ func TestEmptyRestrictions(t *testing.T) {
 	f := func(field string) func(any, error) {
 		return func(_ any, err error) {
 			t.Helper()
-			if vectord.KindOf(err) != vectord.KindUnprocessable || !strings.Contains(err.Error(), field) {
+			if api.KindOf(err) != api.KindUnprocessable || !strings.Contains(err.Error(), field) {
 				t.Errorf("%s: got error %v", field, err)
 			}
 		}
 	}
-	c := vectord.DefaultQueueConfig()
+	c := api.DefaultQueueConfig()
 	f("rate_limit.per_second")(ReadQueueConfig(c, []byte(`{"rate_limit":{"per_second":0}}`)))
 	f("max_in_flight_per_key")(ReadQueueConfig(c, []byte(`{"fairness":{"max_in_flight_per_key":0}}`)))
 	f("rate_limit_per_key.per_second")(ReadQueueConfig(c, []byte(`{"fairness":{"rate_limit_per_key":{"per_second":0}}}`)))
@@ -161,7 +161,7 @@ func TestEmptyRestrictions(t *testing.T) {
 
 // TestResumeWithoutLeases resumes a queue that was stopped by its max_in_flight.
 func TestResumeWithoutLeases(t *testing.T) {
-	c := vectord.DefaultQueueConfig()
+	c := api.DefaultQueueConfig()
 	c.MaxInFlight = 0
 	for body, halted := range map[string]bool{`{"paused":false}`: false, `{"paused":false,"max_in_flight":0}`: true, `{}`: true} {
 		if got, err := ReadQueueConfig(c, []byte(body)); err != nil || got.Halted() != halted {

@@ -1,13 +1,13 @@
 package rest
 
-import "github.com/vectord/vectord"
+import "github.com/vectord/vectord/api"
 
-// TextModels is the answer to GET /models.
+// TextModels is the response to GET /models.
 type TextModels struct {
 	Models []TextModel `json:"models"`
 }
 
-// TextModel is a vectord.TextModel in an answer.
+// TextModel is an api.TextModel in a response.
 type TextModel struct {
 	Name      string `json:"name"`
 	Kind      string `json:"kind"` // dense or sparse
@@ -16,8 +16,8 @@ type TextModel struct {
 	Default   bool   `json:"default"`
 }
 
-// TextModelsOf returns the answer for the given models.
-func TextModelsOf(models []vectord.TextModel) TextModels {
+// TextModelsOf returns the response for the given models.
+func TextModelsOf(models []api.TextModel) TextModels {
 	out := TextModels{Models: make([]TextModel, len(models))}
 	for i, m := range models {
 		out.Models[i] = TextModel{m.Name, "dense", m.Size, m.TokensMax, m.Default}

@@ -10,10 +10,10 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
-// notOffered is a field that would change the answer but that this server does not support. It
+// notOffered is a field that would change the response but that this server does not support. It
 // accepts only null and empty values.
 type notOffered struct{}
 
@@ -27,7 +27,7 @@ func (*notOffered) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	case "null", "[]", "{}", `""`:
 		return nil
 	}
-	return vectord.Errorf(vectord.KindUnsupported, "not offered by this server")
+	return api.Errorf(api.KindUnsupported, "not offered by this server")
 }
 
 // payloadJSON is a payload as the client sent it, or nil for null. It owns its bytes.
@@ -44,11 +44,11 @@ func (p *payloadJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		return nil
 	case '{':
 	default:
-		return vectord.Errorf(vectord.KindInvalid, "expected an object or null, got %s", vectord.Excerpt(raw))
+		return api.Errorf(api.KindInvalid, "expected an object or null, got %s", api.Excerpt(raw))
 	}
-	if len(raw) > vectord.MaxPayloadBytes {
-		return vectord.Errorf(vectord.KindUnprocessable, "%d bytes, at most %d are accepted",
-			len(raw), vectord.MaxPayloadBytes)
+	if len(raw) > api.MaxPayloadBytes {
+		return api.Errorf(api.KindUnprocessable, "%d bytes, at most %d are accepted",
+			len(raw), api.MaxPayloadBytes)
 	}
 	if err := checkDepth(raw); err != nil {
 		return err
@@ -73,9 +73,9 @@ func (r *rawJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 }
 
 func checkDepth(raw jsontext.Value) error {
-	if depth := vectord.JSONDepth(raw); depth > vectord.MaxPayloadDepth {
-		return vectord.Errorf(vectord.KindUnprocessable, "nested %d deep, at most %d are accepted",
-			depth, vectord.MaxPayloadDepth)
+	if depth := api.JSONDepth(raw); depth > api.MaxPayloadDepth {
+		return api.Errorf(api.KindUnprocessable, "nested %d deep, at most %d are accepted",
+			depth, api.MaxPayloadDepth)
 	}
 	return nil
 }
@@ -83,10 +83,10 @@ func checkDepth(raw jsontext.Value) error {
 // rawObject checks that raw is a JSON object and returns a compact copy of it.
 func rawObject(raw jsontext.Value, field string) (json.RawMessage, error) {
 	if raw.Kind() != '{' {
-		return nil, InBody(vectord.Errorf(vectord.KindInvalid, "%s: expected an object, got %s", field, vectord.Excerpt(raw)))
+		return nil, InBody(api.Errorf(api.KindInvalid, "%s: expected an object, got %s", field, api.Excerpt(raw)))
 	}
 	if err := checkDepth(raw); err != nil {
-		return nil, vectord.Errorf(vectord.KindOf(err), "%s: %v", field, err)
+		return nil, api.Errorf(api.KindOf(err), "%s: %v", field, err)
 	}
 	compact := raw.Clone()
 	if err := compact.Compact(); err != nil {
@@ -99,7 +99,7 @@ func rawObject(raw jsontext.Value, field string) (json.RawMessage, error) {
 func given(v jsontext.Value) bool { return len(v) > 0 && v.Kind() != 'n' }
 
 // timeJSON is a time in milliseconds since the Unix epoch. Clients send it as a number or in a
-// format that vectord.ParseDatetime accepts. 0 and null mean no time.
+// format that api.ParseDatetime accepts. 0 and null mean no time.
 type timeJSON int64
 
 func (t *timeJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
@@ -112,7 +112,7 @@ func (t *timeJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		*t = timeJSON(n)
 		return err
 	}
-	var moment vectord.Datetime
+	var moment api.Datetime
 	if moment.UnmarshalJSON(raw) != nil || moment < 1000 {
 		return noTime(raw)
 	}
@@ -143,8 +143,8 @@ func millisOf(raw jsontext.Value) (n int64, ok bool, err error) {
 	if err != nil || n < 0 {
 		return 0, false, nil
 	}
-	if n > int64(vectord.MaxTimestamp) {
-		err = invalid(n, fmt.Sprintf("from 0 to %d milliseconds since 1970", vectord.MaxTimestamp))
+	if n > int64(api.MaxTimestamp) {
+		err = invalid(n, fmt.Sprintf("from 0 to %d milliseconds since 1970", api.MaxTimestamp))
 	}
 	if n >= secondsIn1973 && n < secondsIn2286 {
 		err = invalid(n, "in milliseconds since 1970, not in seconds")
@@ -152,9 +152,9 @@ func millisOf(raw jsontext.Value) (n int64, ok bool, err error) {
 	return n, true, err
 }
 
-// momentJSON is a time, possibly before 1970: a string that vectord.ParseDatetime accepts, or
+// momentJSON is a time, possibly before 1970: a string that api.ParseDatetime accepts, or
 // milliseconds since 1970. null means no time.
-type momentJSON vectord.Datetime
+type momentJSON api.Datetime
 
 func (m *momentJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	*m = 0
@@ -166,15 +166,15 @@ func (m *momentJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		*m = momentJSON(n * 1000)
 		return err
 	}
-	if (*vectord.Datetime)(m).UnmarshalJSON(raw) != nil {
+	if (*api.Datetime)(m).UnmarshalJSON(raw) != nil {
 		return noTime(raw)
 	}
 	return nil
 }
 
 func noTime(raw jsontext.Value) error {
-	return vectord.Errorf(vectord.KindInvalid,
-		"expected milliseconds since 1970 or a time like 2026-01-31T12:00:00Z, got %s", vectord.Excerpt(raw))
+	return api.Errorf(api.KindInvalid,
+		"expected milliseconds since 1970 or a time like 2026-01-31T12:00:00Z, got %s", api.Excerpt(raw))
 }
 
 // secondsJSON is a duration in milliseconds. In JSON it is in whole seconds, rounded up.
@@ -189,8 +189,8 @@ func (s *secondsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	if err := jsonv2.UnmarshalDecode(d, &seconds); err != nil {
 		return err
 	}
-	if seconds < 1 || seconds > vectord.MaxMemoryMillis/1000 {
-		return invalid(seconds, fmt.Sprintf("from 1 to %d", vectord.MaxMemoryMillis/1000))
+	if seconds < 1 || seconds > api.MaxMemoryMillis/1000 {
+		return invalid(seconds, fmt.Sprintf("from 1 to %d", api.MaxMemoryMillis/1000))
 	}
 	*s = secondsJSON(seconds * 1000)
 	return nil

@@ -7,14 +7,13 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/floats"
+	"github.com/vectord/vectord/api"
 )
 
 // vectorJSON is one vector: an array of numbers, an array of such arrays, {"indices": […],
 // "values": […]}, or a text for an embedding model.
 type vectorJSON struct {
-	vectord.Vector
+	api.Vector
 	given bool
 }
 
@@ -28,10 +27,10 @@ func (v *vectorJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 }
 
 func (v vectorJSON) MarshalJSON() ([]byte, error) {
-	if err := floats.CheckFinite(v.Values); err != nil {
+	if err := CheckFinite(v.Values); err != nil {
 		return nil, err
 	}
-	return appendVector(nil, &v.Vector, floats.Append), nil
+	return appendVector(nil, &v.Vector, AppendFloats), nil
 }
 
 func (v *vectorJSON) parse(raw jsontext.Value) (err error) {
@@ -43,9 +42,9 @@ func (v *vectorJSON) parse(raw jsontext.Value) (err error) {
 		if trimSpace(raw[1:])[0] == '[' {
 			return v.parseRows(raw)
 		}
-		v.Values, err = floats.Parse(raw)
+		v.Values, err = ParseFloats(raw)
 		if err == nil && len(v.Values) == 0 {
-			err = vectord.Errorf(vectord.KindUnprocessable, "the vector is empty")
+			err = api.Errorf(api.KindUnprocessable, "the vector is empty")
 		}
 		return err
 	case '{':
@@ -55,7 +54,7 @@ func (v *vectorJSON) parse(raw jsontext.Value) (err error) {
 		}
 		return v.parseObject(object)
 	}
-	return vectord.Errorf(vectord.KindInvalid, "expected an array of numbers, got %s", vectord.Excerpt(raw))
+	return api.Errorf(api.KindInvalid, "expected an array of numbers, got %s", api.Excerpt(raw))
 }
 
 // parseRows reads a multivector.
@@ -64,16 +63,16 @@ func (v *vectorJSON) parseRows(raw jsontext.Value) error {
 	if err := decodeInner(raw, &rows); err != nil {
 		return err
 	}
-	v.Kind, v.Rows = vectord.MultiVector, len(rows)
+	v.Kind, v.Rows = api.MultiVector, len(rows)
 	for i, row := range rows {
-		values, err := floats.Parse(row)
+		values, err := ParseFloats(row)
 		switch {
 		case err != nil:
 			return err
 		case len(values) == 0:
-			return vectord.Errorf(vectord.KindUnprocessable, "row %d of the multivector is empty", i)
+			return api.Errorf(api.KindUnprocessable, "row %d of the multivector is empty", i)
 		case i > 0 && len(values)*i != len(v.Values):
-			return vectord.Errorf(vectord.KindUnprocessable, "rows of a multivector must have the same length, row %d has %d, those before it %d",
+			return api.Errorf(api.KindUnprocessable, "rows of a multivector must have the same length, row %d has %d, those before it %d",
 				i, len(values), len(v.Values)/i)
 		}
 		v.Values = append(v.Values, values...)
@@ -82,7 +81,7 @@ func (v *vectorJSON) parseRows(raw jsontext.Value) error {
 }
 
 // vector returns the vector, or nil if it is absent.
-func (v *vectorJSON) vector() *vectord.Vector {
+func (v *vectorJSON) vector() *api.Vector {
 	if v == nil || !v.given {
 		return nil
 	}
@@ -90,7 +89,7 @@ func (v *vectorJSON) vector() *vectord.Vector {
 }
 
 // vectorOf is the reverse of the method vector.
-func vectorOf(v *vectord.Vector) *vectorJSON {
+func vectorOf(v *api.Vector) *vectorJSON {
 	if v == nil {
 		return nil
 	}
@@ -115,37 +114,37 @@ func (v *vectorJSON) parseObject(object map[string]jsontext.Value) (err error) {
 	}
 	for _, key := range []string{"image", "object", "model"} {
 		if _, ok := object[key]; ok {
-			return vectord.Errorf(vectord.KindUnsupported, "inference (%q) is not offered by this server", key)
+			return api.Errorf(api.KindUnsupported, "inference (%q) is not offered by this server", key)
 		}
 	}
 	for _, key := range []string{"indices", "values"} {
 		if value, ok := object[key]; !ok || value.Kind() != '[' {
-			return vectord.Errorf(vectord.KindInvalid, "expected a vector, but %q is missing or is no array", key)
+			return api.Errorf(api.KindInvalid, "expected a vector, but %q is missing or is no array", key)
 		}
 	}
 	var indices []uint32
 	if err := decodeInner(object["indices"], (*longList[uint32])(&indices)); err != nil {
-		return vectord.Errorf(vectord.KindOf(err), "indices: %v", err)
+		return api.Errorf(api.KindOf(err), "indices: %v", err)
 	}
-	values, err := floats.Parse(object["values"])
+	values, err := ParseFloats(object["values"])
 	if err != nil {
 		return err
 	}
 	if len(indices) != len(values) {
-		return vectord.Errorf(vectord.KindUnprocessable,
+		return api.Errorf(api.KindUnprocessable,
 			"values: must be the same length as indices, got %d values and %d indices", len(values), len(indices))
 	}
-	v.Vector = vectord.Sparse(indices, values)
+	v.Vector = api.Sparse(indices, values)
 	for i := 1; i < len(v.Indices); i++ {
 		if v.Indices[i] == v.Indices[i-1] {
-			return vectord.Errorf(vectord.KindUnprocessable, "indices: must be unique, %d occurs twice", v.Indices[i])
+			return api.Errorf(api.KindUnprocessable, "indices: must be unique, %d occurs twice", v.Indices[i])
 		}
 	}
 	return nil
 }
 
 func (v *vectorJSON) parseText(text jsontext.Value, object map[string]jsontext.Value) error {
-	v.Kind, v.Text = vectord.TextVector, &vectord.Document{}
+	v.Kind, v.Text = api.TextVector, &api.Document{}
 	if err := decodeInner(text, &v.Text.Text); err != nil {
 		return err
 	}
@@ -165,7 +164,7 @@ func (v *vectorJSON) parseText(text jsontext.Value, object map[string]jsontext.V
 // vectorsJSON holds the vectors of a point: a single vector, which is the default one, or an object
 // of vectors by name.
 type vectorsJSON struct {
-	vectors vectord.Vectors
+	vectors api.Vectors
 	given   bool
 }
 
@@ -191,32 +190,32 @@ func (v *vectorsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	if err := one.parse(raw); err != nil {
 		return err
 	}
-	v.given, v.vectors = true, vectord.Vectors{{Vector: one.Vector}}
+	v.given, v.vectors = true, api.Vectors{{Vector: one.Vector}}
 	return nil
 }
 
 // ReadVectors reads the field "vector" of a point.
-func ReadVectors(field []byte) (vectord.Vectors, error) {
+func ReadVectors(field []byte) (api.Vectors, error) {
 	var v vectorsJSON
 	err := decodeInner(field, &v)
 	return v.vectors, err
 }
 
 func (v *vectorsJSON) parseNamed(object map[string]jsontext.Value) error {
-	if len(object) > vectord.MaxVectorNames {
-		return vectord.Errorf(vectord.KindUnprocessable, "%d vectors of one point, at most %d are accepted",
-			len(object), vectord.MaxVectorNames)
+	if len(object) > api.MaxVectorNames {
+		return api.Errorf(api.KindUnprocessable, "%d vectors of one point, at most %d are accepted",
+			len(object), api.MaxVectorNames)
 	}
-	v.given, v.vectors = true, vectord.Vectors{}
+	v.given, v.vectors = true, api.Vectors{}
 	for _, name := range slices.Sorted(maps.Keys(object)) {
 		var one vectorJSON
 		if err := one.parse(object[name]); err != nil {
-			return vectord.Errorf(vectord.KindOf(err), "%s: %v", vectord.Excerpt(name), err)
+			return api.Errorf(api.KindOf(err), "%s: %v", api.Excerpt(name), err)
 		}
 		if !one.given {
-			return vectord.Errorf(vectord.KindInvalid, "%s: null, expected a vector", vectord.Excerpt(name))
+			return api.Errorf(api.KindInvalid, "%s: null, expected a vector", api.Excerpt(name))
 		}
-		v.vectors = append(v.vectors, vectord.NamedVector{Name: name, Vector: one.Vector})
+		v.vectors = append(v.vectors, api.NamedVector{Name: name, Vector: one.Vector})
 	}
 	return nil
 }
@@ -230,14 +229,14 @@ func (f *floatsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) (err error) {
 	if err != nil || raw.Kind() == 'n' {
 		return err
 	}
-	*f, err = floats.Parse(raw)
+	*f, err = ParseFloats(raw)
 	return err
 }
 
 // appendVector appends a vector. appendFloats writes its components.
-func appendVector(dst []byte, v *vectord.Vector, appendFloats func([]byte, []float32) []byte) []byte {
+func appendVector(dst []byte, v *api.Vector, appendFloats func([]byte, []float32) []byte) []byte {
 	switch v.Kind {
-	case vectord.SparseVector:
+	case api.SparseVector:
 		dst = append(dst, `{"indices":[`...)
 		for i, index := range v.Indices {
 			if i > 0 {
@@ -246,11 +245,11 @@ func appendVector(dst []byte, v *vectord.Vector, appendFloats func([]byte, []flo
 			dst = strconv.AppendUint(dst, uint64(index), 10)
 		}
 		return append(appendFloats(append(dst, `],"values":`...), v.Values), '}')
-	case vectord.MultiVector:
+	case api.MultiVector:
 		size := len(v.Values) / max(v.Rows, 1)
 		return AppendArray(dst, v.Rows,
 			func(dst []byte, row int) []byte { return appendFloats(dst, v.Values[row*size:(row+1)*size]) })
-	case vectord.TextVector:
+	case api.TextVector:
 		dst = AppendString(append(dst, `{"text":`...), v.Text.Text)
 		if v.Text.Model != "" {
 			dst = AppendString(append(dst, `,"model":`...), v.Text.Model)
@@ -265,7 +264,7 @@ func appendVector(dst []byte, v *vectord.Vector, appendFloats func([]byte, []flo
 
 // appendVectors appends the vectors of a point: a bare vector if it only has the default one,
 // otherwise an object with the names.
-func appendVectors(dst []byte, vectors vectord.Vectors, appendFloats func([]byte, []float32) []byte) []byte {
+func appendVectors(dst []byte, vectors api.Vectors, appendFloats func([]byte, []float32) []byte) []byte {
 	if len(vectors) == 1 && vectors[0].Name == "" {
 		return appendVector(dst, &vectors[0].Vector, appendFloats)
 	}

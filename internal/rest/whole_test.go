@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // fill gives every exported field in v that is zero a value.
@@ -101,10 +101,10 @@ func TestEveryField(t *testing.T) {
 		}
 	}
 	quantization := json.RawMessage(`{"scalar":{"type":"int8"}}`)
-	config := vectord.CollectionConfig{Quantization: quantization, Params: vectord.CollectionParams{
-		Vectors: vectord.VectorsParams{"v": {Distance: vectord.Dot, Datatype: vectord.Float16, Quantization: quantization,
-			Multi: &vectord.MultiParams{Comparator: vectord.MaxSim}}},
-		SparseVectors: map[string]vectord.SparseParams{"s": {Modifier: vectord.ModifierIDF}}}}
+	config := api.CollectionConfig{Quantization: quantization, Params: api.CollectionParams{
+		Vectors: api.VectorsParams{"v": {Distance: api.Dot, Datatype: api.Float16, Quantization: quantization,
+			Multi: &api.MultiParams{Comparator: api.MaxSim}}},
+		SparseVectors: map[string]api.SparseParams{"s": {Modifier: api.ModifierIDF}}}}
 	fill(reflect.ValueOf(&config).Elem())
 	body, err := MarshalCollection(&config)
 	if err != nil {
@@ -114,21 +114,21 @@ func TestEveryField(t *testing.T) {
 	same(read, config, err, "CollectionConfig.Params.Vectors.v.Model", // the server chooses these
 		"CollectionConfig.Params.Vectors.v.TokensMax")
 
-	info := vectord.CollectionInfo{Config: config}
+	info := api.CollectionInfo{Config: config}
 	fill(reflect.ValueOf(&info).Elem())
 	if body, err = Marshal(info); err != nil {
 		t.Fatal(err)
 	}
-	var readInfo vectord.CollectionInfo
+	var readInfo api.CollectionInfo
 	err = Unmarshal(body, &readInfo)
 	same(readInfo, info, err, "CollectionInfo.ShardPoints", "CollectionInfo.Placement", "CollectionInfo.Resharding", "CollectionInfo.VectorBytes",
-		"CollectionInfo.PayloadBytes", "CollectionInfo.Config.Params.Placed", "CollectionInfo.IndexBytes")
+		"CollectionInfo.PayloadBytes", "CollectionInfo.Config.Params.Distributed", "CollectionInfo.IndexBytes")
 
-	hit := vectord.Hit{Record: vectord.Record{ID: vectord.NumberID(1), Payload: []byte(`{"a":1}`),
-		Vectors: vectord.Unnamed([]float32{1}), Order: &vectord.OrderValue{Int: 5}}, Score: 0.5}
+	hit := api.Hit{Record: api.Record{ID: api.NumberID(1), Payload: []byte(`{"a":1}`),
+		Vectors: api.Unnamed([]float32{1}), Order: &api.OrderValue{Int: 5}}, Score: 0.5}
 	hit.Version, hit.Expires = 2, 3000
 	all := Everything()
-	var readHit vectord.Hit
+	var readHit api.Hit
 	err = Unmarshal(AppendHit(nil, &hit, &all), &readHit)
 	if err != nil || !reflect.DeepEqual(readHit, hit) {
 		t.Errorf("a hit was read as\n%+v, want\n%+v, %v", readHit, hit, err)
@@ -138,14 +138,14 @@ func TestEveryField(t *testing.T) {
 // TestDisabledQuantization checks that a client can create a collection like one whose
 // configuration it has read.
 func TestDisabledQuantization(t *testing.T) {
-	info := vectord.CollectionInfo{Config: vectord.DefaultCollectionConfig(2, vectord.Dot)}
-	info.Config.Quantization = json.RawMessage(vectord.QuantizationDisabled)
-	answer, err := Marshal(info)
+	info := api.CollectionInfo{Config: api.DefaultCollectionConfig(2, api.Dot)}
+	info.Config.Quantization = json.RawMessage(api.QuantizationDisabled)
+	response, err := Marshal(info)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var read vectord.CollectionInfo
-	if err := Unmarshal(answer, &read); err != nil || string(read.Config.Quantization) != vectord.QuantizationDisabled {
+	var read api.CollectionInfo
+	if err := Unmarshal(response, &read); err != nil || string(read.Config.Quantization) != api.QuantizationDisabled {
 		t.Errorf("read %s, %v", read.Config.Quantization, err)
 	}
 }

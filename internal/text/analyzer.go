@@ -72,9 +72,6 @@ func New(p Params) (*Analyzer, error) {
 	return a, nil
 }
 
-// WithoutAccents reports whether the tokenizer itself removes accents.
-func (a *Analyzer) WithoutAccents() bool { return a.form.accentsGone }
-
 // Tokens appends the tokens of a document with text s to dst. They come in the order of the text,
 // and repeat as often as they occur. They may share memory with s.
 func (a *Analyzer) Tokens(dst []string, s string) []string {

@@ -13,7 +13,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // parse returns an analyzer with the given parameters.
@@ -103,30 +103,30 @@ func TestPrefixesFindWords(t *testing.T) {
 }
 
 func TestValidate(t *testing.T) {
-	f := func(params string, kind vectord.Kind, want string) {
+	f := func(params string, kind api.Kind, want string) {
 		t.Helper()
 		var p Params
 		err := json.Unmarshal([]byte(params), &p)
 		if err == nil {
 			_, err = New(p)
 		}
-		if err == nil || vectord.KindOf(err) != kind || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v of kind %v, want %q of kind %v", params, err, vectord.KindOf(err), want, kind)
+		if err == nil || api.KindOf(err) != kind || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v of kind %v, want %q of kind %v", params, err, api.KindOf(err), want, kind)
 		}
 	}
-	f(`{"tokenizer":"letters"}`, vectord.KindInvalid, `tokenizer: unknown "letters"`)
-	f(`{"min_token_len":-1}`, vectord.KindUnprocessable, "min_token_len: value -1")
-	f(`{"max_token_len":65537}`, vectord.KindUnprocessable, "max_token_len: value 65537")
-	f(`{"min_token_len":3,"max_token_len":2}`, vectord.KindUnprocessable, "min_token_len: value 3")
-	f(`{"tokenizer":"prefix","min_token_len":65}`, vectord.KindUnprocessable, "min_token_len: value 65")
-	f(`{"stopwords":"klingon"}`, vectord.KindInvalid, `stopwords: unknown "klingon"`)
-	f(`{"stopwords":{"languages":["english","x"]}}`, vectord.KindInvalid, `unknown "x"`)
-	f(`{"stopwords":7}`, vectord.KindInvalid, "expected a language")
-	f(`{"stopwords":{"custom":["`+strings.Repeat("a", 257)+`"]}}`, vectord.KindUnprocessable, "257 bytes")
-	f(`{"stopwords":{"custom":["a"`+strings.Repeat(`,"a"`, 10_000)+`]}}`, vectord.KindUnprocessable, "10001 words")
-	f(`{"stemmer":{"type":"porter"}}`, vectord.KindInvalid, `stemmer.type: unknown "porter"`)
-	f(`{"stemmer":{"type":"snowball"}}`, vectord.KindInvalid, `stemmer.language: unknown ""`)
-	f(`{"stemmer":{"type":"snowball","language":"greek"}}`, vectord.KindUnsupported, "no stemmer for greek")
+	f(`{"tokenizer":"letters"}`, api.KindInvalid, `tokenizer: unknown "letters"`)
+	f(`{"min_token_len":-1}`, api.KindUnprocessable, "min_token_len: value -1")
+	f(`{"max_token_len":65537}`, api.KindUnprocessable, "max_token_len: value 65537")
+	f(`{"min_token_len":3,"max_token_len":2}`, api.KindUnprocessable, "min_token_len: value 3")
+	f(`{"tokenizer":"prefix","min_token_len":65}`, api.KindUnprocessable, "min_token_len: value 65")
+	f(`{"stopwords":"klingon"}`, api.KindInvalid, `stopwords: unknown "klingon"`)
+	f(`{"stopwords":{"languages":["english","x"]}}`, api.KindInvalid, `unknown "x"`)
+	f(`{"stopwords":7}`, api.KindInvalid, "expected a language")
+	f(`{"stopwords":{"custom":["`+strings.Repeat("a", 257)+`"]}}`, api.KindUnprocessable, "257 bytes")
+	f(`{"stopwords":{"custom":["a"`+strings.Repeat(`,"a"`, 10_000)+`]}}`, api.KindUnprocessable, "10001 words")
+	f(`{"stemmer":{"type":"porter"}}`, api.KindInvalid, `stemmer.type: unknown "porter"`)
+	f(`{"stemmer":{"type":"snowball"}}`, api.KindInvalid, `stemmer.language: unknown ""`)
+	f(`{"stemmer":{"type":"snowball","language":"greek"}}`, api.KindUnsupported, "no stemmer for greek")
 }
 
 func TestParamsJSON(t *testing.T) {

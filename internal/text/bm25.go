@@ -2,12 +2,12 @@ package text
 
 import (
 	"cmp"
-	"encoding/binary"
 	"encoding/json"
-	"math/bits"
 	"slices"
 
-	"github.com/vectord/vectord"
+	"github.com/twmb/murmur3"
+
+	"github.com/vectord/vectord/api"
 )
 
 // BM25Params describe how texts become sparse vectors. Their JSON form is Bm25Config of the API.
@@ -66,7 +66,7 @@ func NewBM25(p BM25Params) (*BM25, error) {
 		value, min, max float64
 	}{{"k", p.K, 0, bm25KMax}, {"b", p.B, 0, 1}, {"avg_len", p.AvgLen, bm25AvgLenMin, bm25AvgLenMax}} {
 		if !(v.value >= v.min && v.value <= v.max) {
-			return nil, vectord.Errorf(vectord.KindUnprocessable, "%s: value %v invalid, must be from %v to %v",
+			return nil, api.Errorf(api.KindUnprocessable, "%s: value %v invalid, must be from %v to %v",
 				v.name, v.value, v.min, v.max)
 		}
 	}
@@ -144,30 +144,12 @@ func merge(weights []weight, join func(a, b float32) float32) (indices []uint32,
 	return indices, values
 }
 
-// dimension returns the dimension of a token: the absolute value of its MurmurHash3 as a signed
-// number.
+// dimension returns the dimension of a token: the absolute value of its 32-bit MurmurHash3 as a
+// signed number.
 func dimension(token string) uint32 {
-	h := murmur3(token)
+	h := murmur3.StringSum32(token)
 	if int32(h) < 0 {
 		return -h
 	}
 	return h
-}
-
-// murmur3 returns the 32-bit MurmurHash3 (x86 variant) of s with seed 0.
-func murmur3(s string) uint32 {
-	const c1, c2 = 0xcc9e2d51, 0x1b873593
-	mix := func(k uint32) uint32 { return bits.RotateLeft32(k*c1, 15) * c2 }
-	h := uint32(0)
-	b := []byte(s)
-	for ; len(b) >= 4; b = b[4:] {
-		h = bits.RotateLeft32(h^mix(binary.LittleEndian.Uint32(b)), 13)*5 + 0xe6546b64
-	}
-	var tail [4]byte
-	copy(tail[:], b)
-	h ^= mix(binary.LittleEndian.Uint32(tail[:])) // 0 if the tail is empty
-	h ^= uint32(len(s))
-	h = (h ^ h>>16) * 0x85ebca6b
-	h = (h ^ h>>13) * 0xc2b2ae35
-	return h ^ h>>16
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // TestBM25LikeFastembed compares vectors with those of fastembed 0.9.1 for the model Qdrant/bm25.
@@ -82,7 +82,7 @@ func TestBM25Collisions(t *testing.T) {
 }
 
 func TestBM25Params(t *testing.T) {
-	f := func(params string, kind vectord.Kind, want string) {
+	f := func(params string, kind api.Kind, want string) {
 		t.Helper()
 		var p BM25Params
 		err := json.Unmarshal([]byte(params), &p)
@@ -95,8 +95,8 @@ func TestBM25Params(t *testing.T) {
 			}
 			return
 		}
-		if err == nil || vectord.KindOf(err) != kind || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v of kind %v, want %q of kind %v", params, err, vectord.KindOf(err), want, kind)
+		if err == nil || api.KindOf(err) != kind || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v of kind %v, want %q of kind %v", params, err, api.KindOf(err), want, kind)
 		}
 	}
 	f(`{}`, 0, "")
@@ -105,12 +105,12 @@ func TestBM25Params(t *testing.T) {
 	f(`{"language":"hebrew"}`, 0, "")
 	f(`{"language":"tamil"}`, 0, "")
 	f(`{"language":"greek","stemmer":{"type":"none"}}`, 0, "")
-	f(`{"language":"greek"}`, vectord.KindUnsupported, "no stemmer for greek")
-	f(`{"language":"klingon"}`, vectord.KindInvalid, `language: unknown "klingon"`)
-	f(`{"k":-1}`, vectord.KindUnprocessable, "k: value -1")
-	f(`{"b":1.5}`, vectord.KindUnprocessable, "b: value 1.5")
-	f(`{"avg_len":0}`, vectord.KindUnprocessable, "avg_len: value 0")
-	f(`{"tokenizer":"x"}`, vectord.KindInvalid, "tokenizer")
+	f(`{"language":"greek"}`, api.KindUnsupported, "no stemmer for greek")
+	f(`{"language":"klingon"}`, api.KindInvalid, `language: unknown "klingon"`)
+	f(`{"k":-1}`, api.KindUnprocessable, "k: value -1")
+	f(`{"b":1.5}`, api.KindUnprocessable, "b: value 1.5")
+	f(`{"avg_len":0}`, api.KindUnprocessable, "avg_len: value 0")
+	f(`{"tokenizer":"x"}`, api.KindInvalid, "tokenizer")
 
 	var p BM25Params
 	if err := json.Unmarshal([]byte(`{"stopwords":{},"stemmer":{"type":"none"},"k":null}`), &p); err != nil {
@@ -127,12 +127,12 @@ func TestBM25Params(t *testing.T) {
 
 func sorted(v ...uint32) []uint32 { slices.Sort(v); return v }
 
-// TestMurmur3 compares hashes with published values of MurmurHash3_x86_32 with seed 0. They cover
-// every length of the tail.
-func TestMurmur3(t *testing.T) {
-	f := func(s string, want uint32) {
+// TestDimensionIsMurmurHash compares dimensions with published values of MurmurHash3_x86_32 with
+// seed 0. Stored vectors depend on them.
+func TestDimensionIsMurmurHash(t *testing.T) {
+	f := func(s string, hash uint32) {
 		t.Helper()
-		if got := murmur3(s); got != want {
+		if got, want := dimension(s), min(hash, -hash); got != want {
 			t.Errorf("%q: got %#x, want %#x", s, got, want)
 		}
 	}

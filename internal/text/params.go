@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Tokenizer selects how a text is cut into tokens.
@@ -74,17 +74,17 @@ func (p *Params) Validate() error {
 		value int
 	}{{"min_token_len", p.MinTokenLen}, {"max_token_len", p.MaxTokenLen}} {
 		if l.value < 0 || l.value > tokenLenMax {
-			return vectord.Errorf(vectord.KindUnprocessable, "%s: value %d invalid, must be from 0 to %d",
+			return api.Errorf(api.KindUnprocessable, "%s: value %d invalid, must be from 0 to %d",
 				l.name, l.value, tokenLenMax)
 		}
 	}
 	if p.MaxTokenLen > 0 && p.MinTokenLen > p.MaxTokenLen {
-		return vectord.Errorf(vectord.KindUnprocessable,
+		return api.Errorf(api.KindUnprocessable,
 			"min_token_len: value %d invalid, must not exceed max_token_len, which is %d",
 			p.MinTokenLen, p.MaxTokenLen)
 	}
 	if p.Tokenizer == Prefix && p.MinTokenLen > prefixLenMax {
-		return vectord.Errorf(vectord.KindUnprocessable,
+		return api.Errorf(api.KindUnprocessable,
 			"min_token_len: value %d invalid, must be at most %d with the tokenizer prefix",
 			p.MinTokenLen, prefixLenMax)
 	}
@@ -104,12 +104,12 @@ func (s *Stopwords) validate() error {
 		}
 	}
 	if len(s.Custom) > customStopwordsMax {
-		return vectord.Errorf(vectord.KindUnprocessable, "stopwords.custom: %d words, must be at most %d",
+		return api.Errorf(api.KindUnprocessable, "stopwords.custom: %d words, must be at most %d",
 			len(s.Custom), customStopwordsMax)
 	}
 	for _, w := range s.Custom {
 		if len(w) > stopwordBytesMax {
-			return vectord.Errorf(vectord.KindUnprocessable, "stopwords.custom: %s has %d bytes, must have at most %d",
+			return api.Errorf(api.KindUnprocessable, "stopwords.custom: %s has %d bytes, must have at most %d",
 				excerpt(w), len(w), stopwordBytesMax)
 		}
 	}
@@ -127,7 +127,7 @@ func (s *Stemmer) validate() error {
 		return nil
 	}
 	if slices.Contains(stemmersMissing, s.Language) {
-		return vectord.Errorf(vectord.KindUnsupported, "stemmer.language: this server has no stemmer for %s", s.Language)
+		return api.Errorf(api.KindUnsupported, "stemmer.language: this server has no stemmer for %s", s.Language)
 	}
 	return unknown("stemmer.language", s.Language, stemmerLanguages())
 }
@@ -147,7 +147,7 @@ func (s *Stopwords) UnmarshalJSON(b []byte) error {
 		Custom    []string `json:"custom"`
 	}
 	if err := json.Unmarshal(b, &set); err != nil {
-		return vectord.Errorf(vectord.KindInvalid,
+		return api.Errorf(api.KindInvalid,
 			"stopwords: %v, expected a language or an object of languages and custom", err)
 	}
 	s.Languages, s.Custom = set.Languages, set.Custom
@@ -166,7 +166,7 @@ func (s Stopwords) MarshalJSON() ([]byte, error) {
 }
 
 func unknown(field, value string, known []string) error {
-	return vectord.Errorf(vectord.KindInvalid, "%s: unknown %s, must be one of %s",
+	return api.Errorf(api.KindInvalid, "%s: unknown %s, must be one of %s",
 		field, excerpt(value), strings.Join(known, ", "))
 }
 

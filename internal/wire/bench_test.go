@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // The benchmarks use a task with 12 fields and a payload of 1 KB, and 100 points with vectors of
@@ -22,8 +22,8 @@ func benchTask() NewTask {
 func benchPoints() Upsert {
 	u := Upsert{Collection: "c", Points: make([]Point, 100)}
 	for i := range u.Points {
-		u.Points[i] = Point{ID: PointID{vectord.NumberID(uint64(i))},
-			Vector:  Vectors{{Vector: vectord.Dense(noise(768))}},
+		u.Points[i] = Point{ID: PointID{api.NumberID(uint64(i))},
+			Vector:  Vectors{{Vector: api.Dense(noise(768))}},
 			Payload: Raw(`{"title":"a title","lang":"en","source":"somewhere"}`)}
 	}
 	return u

@@ -8,10 +8,10 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/tinylib/msgp/msgp"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
-// The functions in this file convert messages to the types of package vectord and back. A converted
+// The functions in this file convert messages to the types of package api and back. A converted
 // value shares no memory with the frame of its message, because the frame's buffer is reused.
 
 // text checks JSON text and returns a copy of it, or nil if r is nil.
@@ -20,9 +20,9 @@ func (r Raw) text(field string, limit int) ([]byte, error) {
 	case r == nil:
 		return nil, nil
 	case len(r) > limit:
-		return nil, vectord.Errorf(vectord.KindTooLarge, "%s: %d bytes, at most %d are accepted", field, len(r), limit)
+		return nil, api.Errorf(api.KindTooLarge, "%s: %d bytes, at most %d are accepted", field, len(r), limit)
 	case !validJSON(r):
-		return nil, vectord.Errorf(vectord.KindInvalid, "%s: not valid JSON", field)
+		return nil, api.Errorf(api.KindInvalid, "%s: not valid JSON", field)
 	}
 	return bytes.Clone(r), nil
 }
@@ -31,16 +31,16 @@ func (r Raw) text(field string, limit int) ([]byte, error) {
 // object, and nested at most as deeply as payloads may be.
 func validJSON(b []byte) bool {
 	brackets := bytes.Count(b, []byte{'{'}) + bytes.Count(b, []byte{'['}) // counting is faster than checking the nesting
-	return (brackets <= vectord.MaxPayloadDepth || vectord.JSONDepth(b) <= vectord.MaxPayloadDepth) &&
+	return (brackets <= api.MaxPayloadDepth || api.JSONDepth(b) <= api.MaxPayloadDepth) &&
 		jsontext.Value(b).IsValid()
 }
 
 // NewTask converts the message to a task.
-func (t *NewTask) NewTask() (out vectord.NewTask, err error) {
+func (t *NewTask) NewTask() (out api.NewTask, err error) {
 	if !utf8.ValidString(t.IdempotencyKey) || !utf8.ValidString(t.Text) {
-		return out, vectord.Errorf(vectord.KindInvalid, "idempotency_key or text is not valid UTF-8")
+		return out, api.Errorf(api.KindInvalid, "idempotency_key or text is not valid UTF-8")
 	}
-	out = vectord.NewTask{
+	out = api.NewTask{
 		Type:           t.Type,
 		Vector:         t.Vector,
 		Text:           t.Text,
@@ -49,36 +49,36 @@ func (t *NewTask) NewTask() (out vectord.NewTask, err error) {
 		Priority:       t.Priority,
 		FairnessKey:    t.FairnessKey,
 		FairnessWeight: t.FairnessWeight,
-		RunAt:          vectord.Timestamp(t.RunAt),
+		RunAt:          api.Timestamp(t.RunAt),
 		DelayMS:        t.DelayMS,
-		Deadline:       vectord.Timestamp(t.Deadline),
+		Deadline:       api.Timestamp(t.Deadline),
 		TimeoutSeconds: t.TimeoutSeconds,
 		MaxAttempts:    t.MaxAttempts,
 		IdempotencyKey: t.IdempotencyKey,
 		StateRefs:      t.StateRefs,
 		TraceParent:    t.TraceParent}
 	for _, id := range t.DependsOn {
-		out.DependsOn = append(out.DependsOn, vectord.TaskID(id))
+		out.DependsOn = append(out.DependsOn, api.TaskID(id))
 	}
 	switch t.OnDependencyFailure {
 	case "", "fail":
 	case onFailureRun:
 		out.RunOnDependencyFailure = true
 	default:
-		return out, vectord.Errorf(vectord.KindInvalid,
+		return out, api.Errorf(api.KindInvalid,
 			"on_dependency_failure: %.80q, expected fail or run", t.OnDependencyFailure)
 	}
-	if out.Payload, err = t.Payload.text("payload", vectord.MaxTaskBytes); err != nil {
+	if out.Payload, err = t.Payload.text("payload", api.MaxTaskBytes); err != nil {
 		return out, err
 	}
-	out.Metadata, err = t.Metadata.text("metadata", vectord.MaxMetadataBytes)
+	out.Metadata, err = t.Metadata.text("metadata", api.MaxMetadataBytes)
 	return out, err
 }
 
 const onFailureRun = "run"
 
 // NewTaskOf returns the message for a task. It shares memory with t.
-func NewTaskOf(t *vectord.NewTask) NewTask {
+func NewTaskOf(t *api.NewTask) NewTask {
 	out := NewTask{
 		Payload:        Raw(t.Payload),
 		Text:           t.Text,
@@ -108,7 +108,7 @@ func NewTaskOf(t *vectord.NewTask) NewTask {
 }
 
 // SubmittedOf returns the message for the result of submitting a task.
-func SubmittedOf(s *vectord.Submitted) Submitted {
+func SubmittedOf(s *api.Submitted) Submitted {
 	if s.Err != nil {
 		e := ErrorOf(s.Err)
 		return Submitted{Code: e.Code, Error: e.Text, HTTPStatus: e.Status, RetryAfterMS: e.RetryAfterMS}
@@ -130,11 +130,11 @@ func refusal(code, text string, status int, retryAfterMS int64) *Error {
 
 // Submitted converts the message to a result. If the task was refused, the result is zero; see
 // Refusal.
-func (s *Submitted) Submitted() (out vectord.Submitted, err error) {
-	out = vectord.Submitted{TaskID: vectord.TaskID(s.TaskID), RetryAfterMS: s.RetryAfterMS, Deduplicated: s.Deduplicated,
+func (s *Submitted) Submitted() (out api.Submitted, err error) {
+	out = api.Submitted{TaskID: api.TaskID(s.TaskID), RetryAfterMS: s.RetryAfterMS, Deduplicated: s.Deduplicated,
 		Position: s.Position, Durable: s.Durable, Truncated: s.Truncated}
 	if s.Refusal() != nil {
-		return vectord.Submitted{}, nil
+		return api.Submitted{}, nil
 	}
 	if err := out.Admission.UnmarshalText([]byte(s.Admission)); err != nil {
 		return out, err
@@ -143,7 +143,7 @@ func (s *Submitted) Submitted() (out vectord.Submitted, err error) {
 }
 
 // LeasedOf returns the message for a leased task. It shares memory with t.
-func LeasedOf(t *vectord.Task) Leased {
+func LeasedOf(t *api.Task) Leased {
 	out := Leased{
 		TaskID:         TaskID(t.ID),
 		Queue:          t.Queue,
@@ -175,35 +175,35 @@ func LeasedOf(t *vectord.Task) Leased {
 }
 
 // Task converts the message to the leased task.
-func (l *Leased) Task() vectord.Task {
-	t := vectord.Task{
-		ID:             vectord.TaskID(l.TaskID),
+func (l *Leased) Task() api.Task {
+	t := api.Task{
+		ID:             api.TaskID(l.TaskID),
 		Queue:          l.Queue,
-		Status:         vectord.TaskRunning,
+		Status:         api.TaskRunning,
 		Attempt:        l.Attempt,
-		LeaseID:        vectord.LeaseID(l.LeaseID),
-		LeaseExpiresAt: vectord.Timestamp(l.LeaseExpiresAt),
-		CreatedAt:      vectord.Timestamp(l.CreatedAt),
+		LeaseID:        api.LeaseID(l.LeaseID),
+		LeaseExpiresAt: api.Timestamp(l.LeaseExpiresAt),
+		CreatedAt:      api.Timestamp(l.CreatedAt),
 		InputRequest:   bytes.Clone(l.InputRequest),
 		InputResponse:  bytes.Clone(l.InputResponse)}
-	t.NewTask = vectord.NewTask{
+	t.NewTask = api.NewTask{
 		Payload:        bytes.Clone(l.Payload),
 		Text:           l.Text,
 		Type:           l.Type,
 		Tags:           l.Tags,
 		Priority:       l.Priority,
 		FairnessKey:    l.FairnessKey,
-		Deadline:       vectord.Timestamp(l.Deadline),
+		Deadline:       api.Timestamp(l.Deadline),
 		TimeoutSeconds: l.TimeoutSeconds,
 		MaxAttempts:    l.MaxAttempts,
 		StateRefs:      l.StateRefs,
 		Metadata:       bytes.Clone(l.Metadata),
 		TraceParent:    l.TraceParent}
-	t.Error = (*vectord.TaskError)(l.Error)
+	t.Error = (*api.TaskError)(l.Error)
 	for i := range l.Parents {
 		p := &l.Parents[i]
-		parent := vectord.Parent{TaskID: vectord.TaskID(p.TaskID), Type: p.Type, Result: bytes.Clone(p.Result),
-			ResultOmitted: p.ResultOmitted, Error: (*vectord.TaskError)(p.Error)}
+		parent := api.Parent{TaskID: api.TaskID(p.TaskID), Type: p.Type, Result: bytes.Clone(p.Result),
+			ResultOmitted: p.ResultOmitted, Error: (*api.TaskError)(p.Error)}
 		_ = parent.Status.UnmarshalText([]byte(p.Status)) // stays 0 if a newer server sends an unknown status
 		t.Parents = append(t.Parents, parent)
 	}
@@ -211,13 +211,13 @@ func (l *Leased) Task() vectord.Task {
 }
 
 // callNames are the names of the calls by kind.
-var callNames = [...]string{vectord.CallComplete: "complete", vectord.CallFail: "fail", vectord.CallRelease: "release",
-	vectord.CallHeartbeat: "heartbeat", vectord.CallRequestInput: "request_input"}
+var callNames = [...]string{api.CallComplete: "complete", api.CallFail: "fail", api.CallRelease: "release",
+	api.CallHeartbeat: "heartbeat", api.CallRequestInput: "request_input"}
 
 // Limits of the effects of all completions in one frame.
 const (
-	maxEffectTasks  = vectord.MaxTaskBatch
-	maxEffectPoints = vectord.MaxBatchPoints
+	maxEffectTasks  = api.MaxTaskBatch
+	maxEffectPoints = api.MaxBatchPoints
 )
 
 // Budget is the number of tasks and points that the completions of a frame may still add.
@@ -227,43 +227,44 @@ type Budget struct{ Tasks, Points int }
 func FullBudget() Budget { return Budget{maxEffectTasks, maxEffectPoints} }
 
 // TaskCall converts the message to a call. If the call adds tasks or points, TaskCall subtracts
-// their numbers from the parameter left.
-func (c *Call) TaskCall(left *Budget) (out vectord.TaskCall, err error) {
+// their numbers from *left.
+func (c *Call) TaskCall(left *Budget) (out api.TaskCall, err error) {
 	for kind, name := range callNames {
 		if name == c.Call && name != "" {
-			out.Kind = vectord.TaskCallKind(kind)
+			out.Kind = api.TaskCallKind(kind)
 		}
 	}
 	if out.Kind == 0 {
-		return out, vectord.Errorf(vectord.KindInvalid,
+		return out, api.Errorf(api.KindInvalid,
 			"call: %.80q, expected complete, fail, release, heartbeat or request_input", c.Call)
 	}
-	out.ID, out.LeaseID = vectord.TaskID(c.TaskID), vectord.LeaseID(c.LeaseID)
+	out.ID, out.LeaseID = api.TaskID(c.TaskID), api.LeaseID(c.LeaseID)
 	out.RetryAfterMS, out.Extend, out.Final = c.RetryAfterMS, c.ExtendSeconds, c.Retryable != nil && !*c.Retryable
+	out.NotForMe = c.NotForMe && out.Kind == api.CallRelease
 	if c.Error != nil {
-		if len(c.Error.Code) > vectord.MaxNameBytes || len(c.Error.Message) > vectord.MaxErrorBytes {
-			return out, vectord.Errorf(vectord.KindTooLarge,
-				"error: the code has at most %d bytes and the message %d", vectord.MaxNameBytes, vectord.MaxErrorBytes)
+		if len(c.Error.Code) > api.MaxNameBytes || len(c.Error.Message) > api.MaxErrorBytes {
+			return out, api.Errorf(api.KindTooLarge,
+				"error: the code has at most %d bytes and the message %d", api.MaxNameBytes, api.MaxErrorBytes)
 		}
-		out.Error = vectord.TaskError{Code: c.Error.Code, Message: c.Error.Message}
+		out.Error = api.TaskError{Code: c.Error.Code, Message: c.Error.Message}
 	}
 	var result, progress, request []byte
-	if result, err = c.Result.text("result", vectord.MaxTaskBytes); err != nil {
+	if result, err = c.Result.text("result", api.MaxTaskBytes); err != nil {
 		return out, err
 	}
-	if progress, err = c.Progress.text("progress", vectord.MaxMetadataBytes); err != nil {
+	if progress, err = c.Progress.text("progress", api.MaxMetadataBytes); err != nil {
 		return out, err
 	}
-	if request, err = c.Request.text("request", vectord.MaxTaskBytes); err != nil {
+	if request, err = c.Request.text("request", api.MaxTaskBytes); err != nil {
 		return out, err
 	}
 	out.Result, out.Progress, out.Request = result, progress, request
 	if out.Effects.Points, err = readEffects(c.Points, "points", &left.Points,
-		func(p *Point) (vectord.Point, error) { return p.Point() }); err != nil {
+		func(p *Point) (api.Point, error) { return p.Point() }); err != nil {
 		return out, err
 	}
 	out.Effects.Tasks, err = readEffects(c.Tasks, "tasks", &left.Tasks,
-		func(t *NewTask) (vectord.NewTask, error) { return t.NewTask() })
+		func(t *NewTask) (api.NewTask, error) { return t.NewTask() })
 	return out, err
 }
 
@@ -274,14 +275,14 @@ type message[M any] interface {
 }
 
 // readEffects decodes a map of arrays and converts their elements. It subtracts the number of
-// elements from the parameter left.
+// elements from *left.
 func readEffects[M, T any, P message[M]](b Nested, field string, left *int, convert func(*M) (T, error)) (out map[string][]T, err error) {
 	if len(b) == 0 || msgp.IsNil(b) {
 		return nil, nil
 	}
 	names, rest, err := msgp.ReadMapHeaderBytes(b)
 	if err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "%s: expected a map", field)
+		return nil, api.Errorf(api.KindInvalid, "%s: expected a map", field)
 	}
 	out = map[string][]T{}
 	for range names {
@@ -292,9 +293,9 @@ func readEffects[M, T any, P message[M]](b Nested, field string, left *int, conv
 		}
 		switch _, twice := out[name]; {
 		case err != nil || twice:
-			return nil, vectord.Errorf(vectord.KindInvalid, "%s: expected a map of arrays, each name once", field)
+			return nil, api.Errorf(api.KindInvalid, "%s: expected a map of arrays, each name once", field)
 		case int64(n) > int64(*left):
-			return nil, vectord.Errorf(vectord.KindTooLarge, "%s: too many in one frame", field)
+			return nil, api.Errorf(api.KindTooLarge, "%s: too many in one frame", field)
 		}
 		*left -= int(n)
 		list := make([]T, n)
@@ -304,7 +305,7 @@ func readEffects[M, T any, P message[M]](b Nested, field string, left *int, conv
 				list[i], err = convert(&m)
 			}
 			if err != nil {
-				return nil, vectord.Errorf(kindOf(err), "%s: %.80q, item %d: %v", field, name, i, err)
+				return nil, api.Errorf(kindOf(err), "%s: %.80q, item %d: %v", field, name, i, err)
 			}
 		}
 		out[name] = list
@@ -313,18 +314,19 @@ func readEffects[M, T any, P message[M]](b Nested, field string, left *int, conv
 }
 
 // kindOf returns the kind of an error from a decoder or a check.
-func kindOf(err error) vectord.Kind {
-	if k := vectord.KindOf(err); k != vectord.KindInternal {
+func kindOf(err error) api.Kind {
+	if k := api.KindOf(err); k != api.KindInternal {
 		return k
 	}
-	return vectord.KindInvalid
+	return api.KindInvalid
 }
 
 // CallOf returns the message for a call. It shares memory with c.
-func CallOf(c *vectord.TaskCall) (out Call, err error) {
+func CallOf(c *api.TaskCall) (out Call, err error) {
 	out = Call{Call: callNames[c.Kind], TaskID: TaskID(c.ID), LeaseID: LeaseID(c.LeaseID), Result: Raw(c.Result),
-		RetryAfterMS: c.RetryAfterMS, ExtendSeconds: c.Extend, Progress: Raw(c.Progress), Request: Raw(c.Request)}
-	if c.Kind == vectord.CallFail {
+		RetryAfterMS: c.RetryAfterMS, NotForMe: c.NotForMe, ExtendSeconds: c.Extend, Progress: Raw(c.Progress),
+		Request: Raw(c.Request)}
+	if c.Kind == api.CallFail {
 		retryable := !c.Final
 		out.Retryable = &retryable
 		out.Error = &TaskError{Code: c.Error.Code, Message: c.Error.Message}
@@ -347,7 +349,7 @@ func CallOf(c *vectord.TaskCall) (out Call, err error) {
 			out.Tasks = msgp.AppendArrayHeader(msgp.AppendString(out.Tasks, name), uint32(len(tasks)))
 			for i := range tasks {
 				if tasks[i].Ref+tasks[i].OtherQueue != "" || len(tasks[i].DependsOnRefs) > 0 {
-					return out, vectord.Errorf(vectord.KindUnsupported, "tasks.%s[%d]: tasks with a ref must be submitted over HTTP", name, i)
+					return out, api.Errorf(api.KindUnsupported, "tasks.%s[%d]: tasks with a ref must be submitted over HTTP", name, i)
 				}
 				t := NewTaskOf(&tasks[i])
 				if out.Tasks, err = t.MarshalMsg(out.Tasks); err != nil {
@@ -360,7 +362,7 @@ func CallOf(c *vectord.TaskCall) (out Call, err error) {
 }
 
 // OutcomeOf returns the message for the outcome of a call.
-func OutcomeOf(o *vectord.CallOutcome) Outcome {
+func OutcomeOf(o *api.CallOutcome) Outcome {
 	if o.Err != nil {
 		e := ErrorOf(o.Err)
 		return Outcome{Code: e.Code, Error: e.Text, HTTPStatus: e.Status, RetryAfterMS: e.RetryAfterMS}
@@ -378,28 +380,28 @@ func (o *Outcome) Refusal() *Error { return refusal(o.Code, o.Error, o.HTTPStatu
 
 // Outcome converts the message to an outcome. If the call was refused, the outcome is zero; see
 // Refusal.
-func (o *Outcome) Outcome() (out vectord.CallOutcome, err error) {
-	out = vectord.CallOutcome{LeaseExpiresAt: vectord.Timestamp(o.LeaseExpiresAt), CancelRequested: o.CancelRequested,
+func (o *Outcome) Outcome() (out api.CallOutcome, err error) {
+	out = api.CallOutcome{LeaseExpiresAt: api.Timestamp(o.LeaseExpiresAt), CancelRequested: o.CancelRequested,
 		PointsPending: o.PointsPending, Repeated: o.Repeated}
 	for _, id := range o.Tasks {
-		out.Tasks = append(out.Tasks, vectord.TaskID(id))
+		out.Tasks = append(out.Tasks, api.TaskID(id))
 	}
 	if o.Refusal() != nil {
-		return vectord.CallOutcome{}, nil
+		return api.CallOutcome{}, nil
 	}
 	return out, out.Status.UnmarshalText([]byte(o.Status))
 }
 
 // Point converts the message to a point.
-func (p *Point) Point() (out vectord.Point, err error) {
-	out = vectord.Point{ID: p.ID.PointID, Vectors: vectord.Vectors(p.Vector), Expires: int64(p.ExpiresAt)}
-	out.Payload, err = p.Payload.text("payload", vectord.MaxPayloadBytes)
+func (p *Point) Point() (out api.Point, err error) {
+	out = api.Point{ID: p.ID.PointID, Vectors: api.Vectors(p.Vector), Expires: int64(p.ExpiresAt)}
+	out.Payload, err = p.Payload.text("payload", api.MaxPayloadBytes)
 	return out, err
 }
 
 // Operation converts the message to an operation that writes the points.
-func (u *Upsert) Operation() (op vectord.Operation, err error) {
-	op = vectord.Operation{Kind: vectord.OpUpsert, Points: make([]vectord.Point, len(u.Points))}
+func (u *Upsert) Operation() (op api.Operation, err error) {
+	op = api.Operation{Kind: api.OpUpsert, Points: make([]api.Point, len(u.Points))}
 	for i := range u.Points {
 		if op.Points[i], err = u.Points[i].Point(); err != nil {
 			return op, fmt.Errorf("points[%d]: %w", i, err)
@@ -409,36 +411,36 @@ func (u *Upsert) Operation() (op vectord.Operation, err error) {
 }
 
 // PointOf returns the message for a point. It shares memory with p.
-func PointOf(p *vectord.Point) Point {
+func PointOf(p *api.Point) Point {
 	return Point{ID: PointID{p.ID}, Vector: Vectors(p.Vectors), Payload: Raw(p.Payload), ExpiresAt: Time(p.Expires)}
 }
 
 // Query converts the message to a query.
-func (s *Search) Query() (q vectord.Query, err error) {
+func (s *Search) Query() (q api.Query, err error) {
 	if len(s.Vector) != 1 || s.Vector[0].Name != "" {
-		return q, vectord.Errorf(vectord.KindInvalid, "vector: expected one vector, without a name")
+		return q, api.Errorf(api.KindInvalid, "vector: expected one vector, without a name")
 	}
-	if s.Limit < 1 || min(s.Offset, s.HNSWEf) < 0 || s.HNSWEf > vectord.MaxEf {
-		return q, vectord.Errorf(vectord.KindUnprocessable,
+	if s.Limit < 1 || min(s.Offset, s.HNSWEf) < 0 || s.HNSWEf > api.MaxEf {
+		return q, api.Errorf(api.KindUnprocessable,
 			"limit %d, offset %d, hnsw_ef %d: must be from 1 (offset, hnsw_ef: 0), hnsw_ef to %d",
-			s.Limit, s.Offset, s.HNSWEf, vectord.MaxEf)
+			s.Limit, s.Offset, s.HNSWEf, api.MaxEf)
 	}
-	q = vectord.Query{
-		Nearest:        &vectord.Example{Vector: s.Vector[0].Vector},
+	q = api.Query{
+		Nearest:        &api.Example{Vector: s.Vector[0].Vector},
 		Using:          s.Using,
-		Limit:          min(s.Limit, vectord.MaxLimit),
-		Offset:         min(s.Offset, vectord.MaxLimit),
+		Limit:          min(s.Limit, api.MaxLimit),
+		Offset:         min(s.Offset, api.MaxLimit),
 		ScoreThreshold: s.ScoreThreshold,
-		Params:         vectord.SearchParams{HNSWEf: s.HNSWEf, Exact: s.Exact},
-		Select:         vectord.Selection{Payload: s.WithPayload, Vectors: s.WithVector}}
+		Params:         api.SearchParams{HNSWEf: s.HNSWEf, Exact: s.Exact},
+		Select:         api.Selection{Payload: s.WithPayload, Vectors: s.WithVector}}
 	if s.Filter != nil {
-		q.Filter, err = vectord.ParseFilter(bytes.Clone(s.Filter))
+		q.Filter, err = api.ParseFilter(bytes.Clone(s.Filter))
 	}
 	return q, err
 }
 
 // HitsOf returns the message for the hits of a search. It shares memory with hits.
-func HitsOf(hits []vectord.Hit) *Hits {
+func HitsOf(hits []api.Hit) *Hits {
 	out := &Hits{Points: make([]Hit, len(hits))}
 	for i := range hits {
 		h := &hits[i]
@@ -454,14 +456,14 @@ func HitsOf(hits []vectord.Hit) *Hits {
 }
 
 // Hits converts the message to hits.
-func (h *Hits) Hits() []vectord.Hit {
-	out := make([]vectord.Hit, len(h.Points))
+func (h *Hits) Hits() []api.Hit {
+	out := make([]api.Hit, len(h.Points))
 	for i := range h.Points {
 		p := &h.Points[i]
-		out[i] = vectord.Hit{Score: p.Score, Record: vectord.Record{
+		out[i] = api.Hit{Score: p.Score, Record: api.Record{
 			ID:      p.ID.PointID,
 			Version: p.Version,
-			Vectors: vectord.Vectors(p.Vector),
+			Vectors: api.Vectors(p.Vector),
 			Payload: bytes.Clone(p.Payload),
 			Expires: int64(p.ExpiresAt)}}
 	}

@@ -3,7 +3,7 @@ package wire
 import (
 	"github.com/tinylib/msgp/msgp"
 
-	"github.com/vectord/vectord/internal/decoded"
+	"github.com/vectord/vectord/internal/quota"
 )
 
 // DecodedBytes estimates the memory that a body takes when it is decoded. The body is JSON or an
@@ -12,7 +12,7 @@ func DecodedBytes(body []byte) int {
 	if msgp.NextType(body) == msgp.MapType { // no JSON begins with such a byte
 		return upsertBytes(body)
 	}
-	return decoded.JSON(body)
+	return quota.DecodedBytes(body)
 }
 
 // upsertBytes counts each entry of a map as a named vector, and each element of an array as a
@@ -26,7 +26,7 @@ func TaskBytes(b []byte) int { return messageBytes(b, 4, 16) }
 
 func messageBytes(b []byte, copies, elementBytes int) int {
 	const entryBytes = 192
-	if len(b) <= decoded.SmallBytes {
+	if len(b) <= quota.SmallBodyBytes {
 		return 0
 	}
 	total := copies * len(b)

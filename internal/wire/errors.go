@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // CodeOK is the code of an item that was accepted.
@@ -17,34 +17,34 @@ var kinds = [...]struct {
 	status int
 	code   string
 }{
-	vectord.KindInternal:      {500, "internal"},
-	vectord.KindInvalid:       {400, "bad_request"},
-	vectord.KindUnprocessable: {422, "unprocessable"},
-	vectord.KindNotFound:      {404, "not_found"},
-	vectord.KindExists:        {409, "already_exists"},
-	vectord.KindTooLarge:      {413, "payload_too_large"},
-	vectord.KindOverloaded:    {429, "overloaded"},
-	vectord.KindNoMemory:      {507, "no_memory"},
-	vectord.KindTimeout:       {408, "timeout"},
-	vectord.KindClosed:        {503, "draining"},
-	vectord.KindUnsupported:   {400, "unsupported"},
-	vectord.KindNoSpace:       {507, "no_space"},
-	vectord.KindLimited:       {400, "limited"},
-	vectord.KindConflict:      {409, "conflict"},
+	api.KindInternal:      {500, "internal"},
+	api.KindInvalid:       {400, "bad_request"},
+	api.KindUnprocessable: {422, "unprocessable"},
+	api.KindNotFound:      {404, "not_found"},
+	api.KindExists:        {409, "already_exists"},
+	api.KindTooLarge:      {413, "payload_too_large"},
+	api.KindOverloaded:    {429, "overloaded"},
+	api.KindNoMemory:      {507, "no_memory"},
+	api.KindTimeout:       {408, "timeout"},
+	api.KindClosed:        {503, "draining"},
+	api.KindUnsupported:   {400, "unsupported"},
+	api.KindNoSpace:       {507, "no_space"},
+	api.KindLimited:       {400, "limited"},
+	api.KindConflict:      {409, "conflict"},
 }
 
 // ErrorOf returns the message for an error. If the error is internal, the message does not contain
 // its text. Only the server's log has this text.
 func ErrorOf(err error) *Error {
-	k := vectord.KindOf(err)
+	k := api.KindOf(err)
 	e := &Error{Status: kinds[k].status, Code: kinds[k].code, Text: strings.ToValidUTF8(err.Error(), "\uFFFD")}
-	if code := vectord.CodeOf(err); code != "" {
+	if code := api.CodeOf(err); code != "" {
 		e.Code = string(code)
 	}
-	if k == vectord.KindInternal {
+	if k == api.KindInternal {
 		e.Text = "the server's log has the details"
 	}
-	var own *vectord.Error
+	var own *api.Error
 	if errors.As(err, &own) && own.RetryAfter > 0 {
 		e.RetryAfterMS = max(1, own.RetryAfter.Milliseconds())
 	}
@@ -58,9 +58,9 @@ func (e *Error) RetryAfter() time.Duration {
 
 // Malformed converts the error of a decoder to an error for the client.
 func Malformed(t FrameType, err error) error {
-	var own *vectord.Error
+	var own *api.Error
 	if errors.As(err, &own) {
-		return &vectord.Error{Kind: own.Kind, Text: t.String() + ": " + own.Text}
+		return &api.Error{Kind: own.Kind, Text: t.String() + ": " + own.Text}
 	}
-	return vectord.Errorf(vectord.KindInvalid, "%s: %v", t, err)
+	return api.Errorf(api.KindInvalid, "%s: %v", t, err)
 }

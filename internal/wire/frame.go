@@ -7,11 +7,11 @@ import (
 	"github.com/klauspost/compress/s2"
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // The handshake: the client sends Magic, Version as a u16 and flags as a u16. The flags say how the
-// server may compress its answers: FlagS2, FlagZstd or 0. All numbers are big-endian, in the
+// server may compress its responses: FlagS2, FlagZstd or 0. All numbers are big-endian, in the
 // handshake and in frames.
 const (
 	Magic          = "VDBP"
@@ -39,12 +39,12 @@ const (
 	FramePing                                // answered by a result without a body
 	FrameSubmitBatch                         // Submit; answered by a SubmittedBatch
 	FrameLease                               // Lease; answered by FrameLeased
-	FrameLeased                              // LeasedBatch, the answer to a Lease
+	FrameLeased                              // LeasedBatch, the response to a Lease
 	FrameAckBatch                            // CallBatch; answered by an OutcomeBatch
 	FrameHeartbeatBatch                      // CallBatch with only heartbeats; answered by an OutcomeBatch
 	FrameUpsert                              // Upsert; answered by Upserted
 	FrameSearch                              // Search; answered by Hits
-	FrameResult                              // the answer to any request except a Lease
+	FrameResult                              // the response to any request except a Lease
 	FrameError                               // Error
 	// FrameGoaway has an Error. The server accepts no more requests on this connection, and closes it
 	// when all requests are answered.
@@ -64,8 +64,8 @@ func (t FrameType) String() string {
 const (
 	FlagS2      = 1 // the body is an S2 block
 	FlagZstd    = 2 // the body is compressed with zstd
-	FlagLast    = 4 // last frame of a stream of answers to one request
-	FlagNoReply = 8 // the client wants no answer, except an error
+	FlagLast    = 4 // last frame of a stream of responses to one request
+	FlagNoReply = 8 // the client wants no response, except an error
 
 	knownFlags = FlagS2 | FlagZstd | FlagLast | FlagNoReply
 )
@@ -74,7 +74,7 @@ const (
 type Header struct {
 	Type      FrameType
 	Flags     uint8
-	ID        uint32 // identifies a request; the answer has the same id
+	ID        uint32 // identifies a request; the response has the same id
 	BodyBytes int    // size of the body as it was sent, before decompression
 }
 
@@ -84,10 +84,10 @@ func ParseHeader(b *[HeaderBytes]byte) (h Header, err error) {
 	h = Header{Type: FrameType(b[4]), Flags: b[5], ID: binary.BigEndian.Uint32(b[8:])}
 	switch {
 	case n < HeaderBytes-lengthBytes || n > MaxFrameBytes:
-		return h, vectord.Errorf(vectord.KindTooLarge,
+		return h, api.Errorf(api.KindTooLarge,
 			"frame: length %d, must be from %d to %d", n, HeaderBytes-lengthBytes, MaxFrameBytes)
 	case h.Flags&^knownFlags != 0 || h.Flags&(FlagS2|FlagZstd) == FlagS2|FlagZstd || b[6]|b[7] != 0:
-		return h, vectord.Errorf(vectord.KindInvalid,
+		return h, api.Errorf(api.KindInvalid,
 			"frame: flags %#x and reserved bits %x are not of version %d", h.Flags, b[6:8], Version)
 	}
 	h.BodyBytes = int(n) - (HeaderBytes - lengthBytes)
@@ -119,7 +119,7 @@ func AppendFrame(dst []byte, t FrameType, flags uint8, id uint32, message Marsha
 	}
 	n := len(dst) - start - lengthBytes
 	if n > MaxFrameBytes {
-		return dst[:start], vectord.Errorf(vectord.KindTooLarge, "frame: %d bytes, at most %d fit", n, MaxFrameBytes)
+		return dst[:start], api.Errorf(api.KindTooLarge, "frame: %d bytes, at most %d fit", n, MaxFrameBytes)
 	}
 	binary.BigEndian.PutUint32(dst[start:], uint32(n))
 	dst[start+4], dst[start+5] = byte(t), flags
@@ -175,7 +175,7 @@ func BodyBytes(flags uint8, body []byte) (int, error) {
 	case flags&FlagS2 != 0:
 		n, err := s2.DecodedLen(body)
 		if err != nil || n > MaxFrameBytes {
-			return 0, vectord.Errorf(vectord.KindInvalid, "frame: not S2 of at most %d bytes", MaxFrameBytes)
+			return 0, api.Errorf(api.KindInvalid, "frame: not S2 of at most %d bytes", MaxFrameBytes)
 		}
 		return n, nil
 	case flags&FlagZstd != 0:
@@ -198,13 +198,13 @@ func Decompress(dst []byte, flags uint8, body []byte) ([]byte, error) {
 		start := len(dst)
 		dst = append(dst, make([]byte, n)...)
 		if _, err := s2.Decode(dst[start:], body); err != nil {
-			return dst[:start], vectord.Errorf(vectord.KindInvalid, "frame: not S2: %v", err)
+			return dst[:start], api.Errorf(api.KindInvalid, "frame: not S2: %v", err)
 		}
 		return dst, nil
 	}
 	out, err := zstdDecoder().DecodeAll(body, dst)
 	if err != nil || len(out)-len(dst) > MaxFrameBytes {
-		return dst, vectord.Errorf(vectord.KindInvalid, "frame: not zstd of at most %d bytes: %v", MaxFrameBytes, err)
+		return dst, api.Errorf(api.KindInvalid, "frame: not zstd of at most %d bytes: %v", MaxFrameBytes, err)
 	}
 	return out, nil
 }

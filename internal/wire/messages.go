@@ -17,10 +17,10 @@ type Hello struct {
 	Team   string `msg:"team,omitempty"`   // team that the connection is for; empty: the whole cluster's tasks
 }
 
-// Welcome is the answer to a Hello.
+// Welcome is the response to a Hello.
 type Welcome struct {
 	Server        string `msg:"server"`
-	Credits       int    `msg:"credits"` // maximum number of frames without an answer
+	Credits       int    `msg:"credits"` // maximum number of frames without a response
 	MaxFrameBytes int    `msg:"max_frame_bytes"`
 	MaxBatch      int    `msg:"max_batch"` // maximum number of tasks or calls in one frame
 }
@@ -32,7 +32,7 @@ type Error struct {
 	Code         string `msg:"code"`
 	Text         string `msg:"error"`
 	RetryAfterMS int64  `msg:"retry_after_ms,omitempty"`
-	HTTPPort     int    `msg:"http_port,omitempty"` // with vectord.CodeBinaryOff: where the HTTP API is
+	HTTPPort     int    `msg:"http_port,omitempty"` // with api.CodeBinaryOff: where the HTTP API is
 }
 
 // NewTask is a task to submit.
@@ -81,7 +81,7 @@ type Submitted struct {
 	HTTPStatus   int    `msg:"http_status,omitempty"`
 }
 
-// SubmittedBatch is the answer to a Submit, with one result for each task, in the same order.
+// SubmittedBatch is the response to a Submit, with one result for each task, in the same order.
 type SubmittedBatch struct {
 	Results []Submitted `msg:"results,limit=1000"`
 }
@@ -137,7 +137,7 @@ type Parent struct {
 	Error         *TaskError `msg:"error,omitempty"`
 }
 
-// LeasedBatch is the answer to a Lease.
+// LeasedBatch is the response to a Lease.
 type LeasedBatch struct {
 	Tasks []Leased `msg:"tasks,limit=1000"`
 }
@@ -154,6 +154,7 @@ type Call struct {
 	Error         *TaskError `msg:"error,omitempty"`
 	Retryable     *bool      `msg:"retryable,omitempty"` // nil: true
 	RetryAfterMS  int64      `msg:"retry_after_ms,omitempty"`
+	NotForMe      bool       `msg:"not_for_me,omitempty"`
 	ExtendSeconds int        `msg:"extend_seconds,omitempty"`
 	Progress      Raw        `msg:"progress,omitzero"`
 	Request       Raw        `msg:"request,omitzero"`
@@ -179,7 +180,7 @@ type Outcome struct {
 	HTTPStatus      int      `msg:"http_status,omitempty"`
 }
 
-// OutcomeBatch is the answer to a CallBatch, with one outcome for each call, in the same order.
+// OutcomeBatch is the response to a CallBatch, with one outcome for each call, in the same order.
 type OutcomeBatch struct {
 	Results []Outcome `msg:"results,limit=1000"`
 }
@@ -203,7 +204,7 @@ type Upsert struct {
 	Points         []Point `msg:"points"`
 }
 
-// Upserted is the answer to an Upsert.
+// Upserted is the response to an Upsert.
 type Upserted struct {
 	OperationID uint64 `msg:"operation_id"`
 }
@@ -233,7 +234,7 @@ type Hit struct {
 	ExpiresAt Time    `msg:"expires_at,omitzero"`
 }
 
-// Hits is the answer to a Search, with the best hit first.
+// Hits is the response to a Search, with the best hit first.
 type Hits struct {
 	Points []Hit `msg:"points"`
 }

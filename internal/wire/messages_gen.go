@@ -16,8 +16,8 @@ const (
 func (z *Call) MarshalMsg(b []byte) (o []byte, err error) {
 	o = msgp.Require(b, z.Msgsize())
 	// check for omitted fields
-	zb0001Len := uint32(12)
-	var zb0001Mask uint16 /* 12 bits */
+	zb0001Len := uint32(13)
+	var zb0001Mask uint16 /* 13 bits */
 	_ = zb0001Mask
 	if z.Result.IsZero() {
 		zb0001Len--
@@ -43,17 +43,21 @@ func (z *Call) MarshalMsg(b []byte) (o []byte, err error) {
 		zb0001Len--
 		zb0001Mask |= 0x100
 	}
-	if z.ExtendSeconds == 0 {
+	if z.NotForMe == false {
 		zb0001Len--
 		zb0001Mask |= 0x200
 	}
-	if z.Progress.IsZero() {
+	if z.ExtendSeconds == 0 {
 		zb0001Len--
 		zb0001Mask |= 0x400
 	}
-	if z.Request.IsZero() {
+	if z.Progress.IsZero() {
 		zb0001Len--
 		zb0001Mask |= 0x800
+	}
+	if z.Request.IsZero() {
+		zb0001Len--
+		zb0001Mask |= 0x1000
 	}
 	// variable map header, size zb0001Len
 	o = append(o, 0x80|uint8(zb0001Len))
@@ -155,11 +159,16 @@ func (z *Call) MarshalMsg(b []byte) (o []byte, err error) {
 			o = msgp.AppendInt64(o, z.RetryAfterMS)
 		}
 		if (zb0001Mask & 0x200) == 0 { // if not omitted
+			// string "not_for_me"
+			o = append(o, 0xaa, 0x6e, 0x6f, 0x74, 0x5f, 0x66, 0x6f, 0x72, 0x5f, 0x6d, 0x65)
+			o = msgp.AppendBool(o, z.NotForMe)
+		}
+		if (zb0001Mask & 0x400) == 0 { // if not omitted
 			// string "extend_seconds"
 			o = append(o, 0xae, 0x65, 0x78, 0x74, 0x65, 0x6e, 0x64, 0x5f, 0x73, 0x65, 0x63, 0x6f, 0x6e, 0x64, 0x73)
 			o = msgp.AppendInt(o, z.ExtendSeconds)
 		}
-		if (zb0001Mask & 0x400) == 0 { // if not omitted
+		if (zb0001Mask & 0x800) == 0 { // if not omitted
 			// string "progress"
 			o = append(o, 0xa8, 0x70, 0x72, 0x6f, 0x67, 0x72, 0x65, 0x73, 0x73)
 			o, err = z.Progress.MarshalMsg(o)
@@ -168,7 +177,7 @@ func (z *Call) MarshalMsg(b []byte) (o []byte, err error) {
 				return
 			}
 		}
-		if (zb0001Mask & 0x800) == 0 { // if not omitted
+		if (zb0001Mask & 0x1000) == 0 { // if not omitted
 			// string "request"
 			o = append(o, 0xa7, 0x72, 0x65, 0x71, 0x75, 0x65, 0x73, 0x74)
 			o, err = z.Request.MarshalMsg(o)
@@ -312,6 +321,12 @@ func (z *Call) UnmarshalMsg(bts []byte) (o []byte, err error) {
 				err = msgp.WrapError(err, "RetryAfterMS")
 				return
 			}
+		case "not_for_me":
+			z.NotForMe, bts, err = msgp.ReadBoolBytes(bts)
+			if err != nil {
+				err = msgp.WrapError(err, "NotForMe")
+				return
+			}
 		case "extend_seconds":
 			z.ExtendSeconds, bts, err = msgp.ReadIntBytes(bts)
 			if err != nil {
@@ -356,7 +371,7 @@ func (z *Call) Msgsize() (s int) {
 	} else {
 		s += msgp.BoolSize
 	}
-	s += 15 + msgp.Int64Size + 15 + msgp.IntSize + 9 + z.Progress.Msgsize() + 8 + z.Request.Msgsize()
+	s += 15 + msgp.Int64Size + 11 + msgp.BoolSize + 15 + msgp.IntSize + 9 + z.Progress.Msgsize() + 8 + z.Request.Msgsize()
 	return
 }
 

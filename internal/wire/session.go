@@ -48,9 +48,8 @@ func ParseSession(text string) (s Session, err error) {
 }
 
 // Later returns the session that a client should send from now on. So far the client has sent s,
-// and the parameter next comes from an answer. If both are positions in the same log, Later returns
-// the later one. Otherwise a new log has replaced the old one, and Later returns the position in
-// the new log.
+// and next comes from a response. If both are positions in the same log, Later returns the later
+// one. Otherwise a new log has replaced the old one, and Later returns the position in the new log.
 func (s Session) Later(next Session) Session {
 	if next.Log != s.Log {
 		return next

@@ -6,14 +6,18 @@ import (
 	"math"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/tinylib/msgp/msgp"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // maxVectorComponents limits the number of components in one vector, or in all rows of a
 // multivector together. It is checked before memory is allocated.
-const maxVectorComponents = vectord.MaxMultiVectorBytes / 4
+const maxVectorComponents = api.MaxMultiVectorBytes / 4
+
+// uuidBytes is the length of a hyphenated UUID.
+const uuidBytes = 36
 
 // timeBytes is the length of a Time as text.
 const timeBytes = len("2006-01-02T15:04:05.000Z")
@@ -86,7 +90,7 @@ func readFloats(dst []float32, b []byte) (_ []float32, rest []byte, err error) {
 			return dst, b, err
 		}
 		if len(raw)%4 != 0 {
-			return dst, b, vectord.Errorf(vectord.KindInvalid, "vector: %d bytes are no number of 32-bit floats", len(raw))
+			return dst, b, api.Errorf(api.KindInvalid, "vector: %d bytes are no number of 32-bit floats", len(raw))
 		}
 		if dst, err = growFloats(dst, len(raw)/4); err != nil {
 			return dst, b, err
@@ -115,7 +119,7 @@ func readFloats(dst []float32, b []byte) (_ []float32, rest []byte, err error) {
 
 func growFloats(dst []float32, n int) ([]float32, error) {
 	if len(dst)+n > maxVectorComponents {
-		return dst, vectord.Errorf(vectord.KindUnprocessable,
+		return dst, api.Errorf(api.KindUnprocessable,
 			"vector: %d components, at most %d are accepted", len(dst)+n, maxVectorComponents)
 	}
 	if cap(dst)-len(dst) < n {
@@ -148,7 +152,7 @@ func readNumber(b []byte) (x float64, rest []byte, err error) {
 // Vectors are the vectors of a point. They are encoded as a map by name, or as a single vector if
 // the point has only the default one. A dense vector is a Floats. A sparse vector is a map with the
 // array "indices" and the Floats "values". A multivector is an array of Floats.
-type Vectors vectord.Vectors
+type Vectors api.Vectors
 
 // MarshalMsg implements msgp.Marshaler.
 func (v Vectors) MarshalMsg(dst []byte) ([]byte, error) {
@@ -165,18 +169,18 @@ func (v Vectors) MarshalMsg(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-func appendVector(dst []byte, v *vectord.Vector) ([]byte, error) {
+func appendVector(dst []byte, v *api.Vector) ([]byte, error) {
 	switch v.Kind {
-	case vectord.DenseVector:
+	case api.DenseVector:
 		return appendFloats(dst, v.Values), nil
-	case vectord.SparseVector:
+	case api.SparseVector:
 		dst = msgp.AppendMapHeader(dst, 2)
 		dst = msgp.AppendArrayHeader(msgp.AppendString(dst, "indices"), uint32(len(v.Indices)))
 		for _, i := range v.Indices {
 			dst = msgp.AppendUint32(dst, i)
 		}
 		return appendFloats(msgp.AppendString(dst, "values"), v.Values), nil
-	case vectord.MultiVector:
+	case api.MultiVector:
 		dst = msgp.AppendArrayHeader(dst, uint32(v.Rows))
 		size := len(v.Values) / max(v.Rows, 1)
 		for row := range v.Rows {
@@ -184,7 +188,7 @@ func appendVector(dst []byte, v *vectord.Vector) ([]byte, error) {
 		}
 		return dst, nil
 	}
-	return dst, vectord.Errorf(vectord.KindUnsupported, "vector: a %s has no form in MessagePack", v.Kind)
+	return dst, api.Errorf(api.KindUnsupported, "vector: a %s has no form in MessagePack", v.Kind)
 }
 
 // UnmarshalMsg implements msgp.Unmarshaler.
@@ -194,7 +198,7 @@ func (v *Vectors) UnmarshalMsg(b []byte) (rest []byte, err error) {
 		return b[1:], nil
 	}
 	if msgp.NextType(b) != msgp.MapType || isSparse(b) {
-		var one vectord.Vector
+		var one api.Vector
 		rest, err = readVector(&one, b)
 		*v = Vectors{{Vector: one}}
 		return rest, err
@@ -203,17 +207,17 @@ func (v *Vectors) UnmarshalMsg(b []byte) (rest []byte, err error) {
 	if err != nil {
 		return b, err
 	}
-	if n > vectord.MaxVectorNames {
-		return b, vectord.Errorf(vectord.KindUnprocessable,
-			"vector: %d names, at most %d are accepted", n, vectord.MaxVectorNames)
+	if n > api.MaxVectorNames {
+		return b, api.Errorf(api.KindUnprocessable,
+			"vector: %d names, at most %d are accepted", n, api.MaxVectorNames)
 	}
 	for range n {
-		var one vectord.NamedVector
+		var one api.NamedVector
 		if one.Name, rest, err = msgp.ReadStringBytes(rest); err != nil {
 			return b, err
 		}
-		if _, twice := vectord.Vectors(*v).Get(one.Name); twice {
-			return b, vectord.Errorf(vectord.KindInvalid, "vector: the name %q is given twice", one.Name)
+		if _, twice := api.Vectors(*v).Get(one.Name); twice {
+			return b, api.Errorf(api.KindInvalid, "vector: the name %q is given twice", one.Name)
 		}
 		if rest, err = readVector(&one.Vector, rest); err != nil {
 			return b, err
@@ -242,7 +246,7 @@ func isSparse(b []byte) bool {
 	return true
 }
 
-func readVector(v *vectord.Vector, b []byte) (rest []byte, err error) {
+func readVector(v *api.Vector, b []byte) (rest []byte, err error) {
 	switch msgp.NextType(b) {
 	case msgp.MapType:
 		return readSparse(v, b)
@@ -259,12 +263,12 @@ func readVector(v *vectord.Vector, b []byte) (rest []byte, err error) {
 	return rest, err
 }
 
-func readRows(v *vectord.Vector, n int, b []byte) (rest []byte, err error) {
-	if n > vectord.MaxMultiVectorRows {
-		return b, vectord.Errorf(vectord.KindUnprocessable,
-			"vector: %d rows, at most %d are accepted", n, vectord.MaxMultiVectorRows)
+func readRows(v *api.Vector, n int, b []byte) (rest []byte, err error) {
+	if n > api.MaxMultiVectorRows {
+		return b, api.Errorf(api.KindUnprocessable,
+			"vector: %d rows, at most %d are accepted", n, api.MaxMultiVectorRows)
 	}
-	v.Kind, v.Rows = vectord.MultiVector, n
+	v.Kind, v.Rows = api.MultiVector, n
 	for row := range n {
 		before := len(v.Values)
 		if v.Values, b, err = readFloats(v.Values, b); err != nil {
@@ -272,7 +276,7 @@ func readRows(v *vectord.Vector, n int, b []byte) (rest []byte, err error) {
 		}
 		size := len(v.Values) - before
 		if size == 0 || row > 0 && size != len(v.Values)/(row+1) {
-			return b, vectord.Errorf(vectord.KindInvalid,
+			return b, api.Errorf(api.KindInvalid,
 				"vector: row %d has %d components, not as many as the others", row, size)
 		}
 		if row == 0 {
@@ -284,7 +288,7 @@ func readRows(v *vectord.Vector, n int, b []byte) (rest []byte, err error) {
 	return b, nil
 }
 
-func readSparse(v *vectord.Vector, b []byte) (rest []byte, err error) {
+func readSparse(v *api.Vector, b []byte) (rest []byte, err error) {
 	n, rest, err := msgp.ReadMapHeaderBytes(b)
 	if err != nil {
 		return b, err
@@ -302,17 +306,17 @@ func readSparse(v *vectord.Vector, b []byte) (rest []byte, err error) {
 		case "values":
 			values, rest, err = readFloats(values[:0], rest)
 		default:
-			err = vectord.Errorf(vectord.KindInvalid, "vector: unknown field %.40q, expected indices and values", name)
+			err = api.Errorf(api.KindInvalid, "vector: unknown field %.40q, expected indices and values", name)
 		}
 		if err != nil {
 			return b, err
 		}
 	}
 	if len(indices) != len(values) {
-		return b, vectord.Errorf(vectord.KindUnprocessable,
+		return b, api.Errorf(api.KindUnprocessable,
 			"vector: must be the same length as indices, got %d values and %d indices", len(values), len(indices))
 	}
-	*v = vectord.Sparse(indices, values)
+	*v = api.Sparse(indices, values)
 	return rest, nil
 }
 
@@ -321,9 +325,9 @@ func readIndices(b []byte) (indices []uint32, rest []byte, err error) {
 	if err != nil {
 		return nil, b, err
 	}
-	if n > vectord.MaxSparseComponents || int64(n) > int64(len(rest)) {
-		return nil, b, vectord.Errorf(vectord.KindUnprocessable,
-			"vector: %d indices, at most %d are accepted", n, vectord.MaxSparseComponents)
+	if n > api.MaxSparseComponents || int64(n) > int64(len(rest)) {
+		return nil, b, api.Errorf(api.KindUnprocessable,
+			"vector: %d indices, at most %d are accepted", n, api.MaxSparseComponents)
 	}
 	indices = make([]uint32, n)
 	for i := range indices {
@@ -345,11 +349,11 @@ func (v Vectors) Msgsize() (n int) {
 
 // TaskID is the id of a task. It is encoded as text, and decoded from text or from a bin of 16
 // bytes.
-type TaskID vectord.TaskID
+type TaskID api.TaskID
 
 // MarshalMsg implements msgp.Marshaler.
 func (id TaskID) MarshalMsg(dst []byte) ([]byte, error) {
-	var text [36]byte
+	var text [uuidBytes]byte // uuid.UUID.String would allocate
 	hex.Encode(text[:], id[:4])
 	text[8] = '-'
 	hex.Encode(text[9:], id[4:6])
@@ -371,32 +375,19 @@ func (id *TaskID) UnmarshalMsg(b []byte) (rest []byte, err error) {
 	if err != nil {
 		return b, err
 	}
-	if !parseUUID(id, text) {
-		return b, vectord.Errorf(vectord.KindInvalid, "%.80q is not the id of a task, which is a UUID", text)
+	u, err := uuid.ParseBytes(text)
+	if err != nil || len(text) != uuidBytes {
+		return b, api.Errorf(api.KindInvalid, "%.80q is not the id of a task, which is a UUID", text)
 	}
+	*id = TaskID(u)
 	return rest, nil
 }
 
-func parseUUID(id *TaskID, text []byte) bool {
-	if len(text) != 36 || text[8] != '-' || text[13] != '-' || text[18] != '-' || text[23] != '-' {
-		return false
-	}
-	at := 0
-	for _, group := range [...][]byte{text[:8], text[9:13], text[14:18], text[19:23], text[24:]} {
-		n, err := hex.Decode(id[at:], group)
-		if err != nil {
-			return false
-		}
-		at += n
-	}
-	return true
-}
-
 // Msgsize implements msgp.Sizer.
-func (id TaskID) Msgsize() int { return msgp.StringPrefixSize + 36 }
+func (id TaskID) Msgsize() int { return msgp.StringPrefixSize + uuidBytes }
 
 // LeaseID is the id of a lease. Its form is a text of 16 hexadecimal digits.
-type LeaseID vectord.LeaseID
+type LeaseID api.LeaseID
 
 // MarshalMsg implements msgp.Marshaler.
 func (id LeaseID) MarshalMsg(dst []byte) ([]byte, error) {
@@ -413,7 +404,7 @@ func (id *LeaseID) UnmarshalMsg(b []byte) (rest []byte, err error) {
 	if err != nil {
 		return b, err
 	}
-	return rest, (*vectord.LeaseID)(id).UnmarshalText(text)
+	return rest, (*api.LeaseID)(id).UnmarshalText(text)
 }
 
 // Msgsize implements msgp.Sizer.
@@ -421,7 +412,7 @@ func (id LeaseID) Msgsize() int { return msgp.StringPrefixSize + 16 }
 
 // Time is a time. It is encoded as text, and decoded from text or from a number of milliseconds
 // since the Unix epoch.
-type Time vectord.Timestamp
+type Time api.Timestamp
 
 // MarshalMsg implements msgp.Marshaler.
 func (t Time) MarshalMsg(dst []byte) ([]byte, error) {
@@ -447,11 +438,11 @@ func (t *Time) UnmarshalMsg(b []byte) (rest []byte, err error) {
 		if err != nil {
 			return b, err
 		}
-		return rest, (*vectord.Timestamp)(t).UnmarshalText(text)
+		return rest, (*api.Timestamp)(t).UnmarshalText(text)
 	}
 	n, rest, err := msgp.ReadInt64Bytes(b)
-	if err == nil && (n < 0 || n > int64(vectord.MaxTimestamp)) {
-		err = vectord.Errorf(vectord.KindInvalid, "%d is not a time from 1970 to 9999 in milliseconds", n)
+	if err == nil && (n < 0 || n > int64(api.MaxTimestamp)) {
+		err = api.Errorf(api.KindInvalid, "%d is not a time from 1970 to 9999 in milliseconds", n)
 	}
 	*t = Time(n)
 	return rest, err
@@ -461,7 +452,7 @@ func (t *Time) UnmarshalMsg(b []byte) (rest []byte, err error) {
 func (t Time) Msgsize() int { return msgp.StringPrefixSize + timeBytes }
 
 // PointID is the id of a point: a number, or a UUID as text.
-type PointID struct{ vectord.PointID }
+type PointID struct{ api.PointID }
 
 // MarshalMsg implements msgp.Marshaler.
 func (id PointID) MarshalMsg(dst []byte) ([]byte, error) {
@@ -478,19 +469,19 @@ func (id *PointID) UnmarshalMsg(b []byte) (rest []byte, err error) {
 		if err != nil {
 			return b, err
 		}
-		id.PointID, err = vectord.ParsePointID(string(text))
+		id.PointID, err = api.ParsePointID(string(text))
 		if err == nil && !id.IsUUID() {
-			err = vectord.Errorf(vectord.KindInvalid, "value %q is not a valid point ID, numbers are not given as text", text)
+			err = api.Errorf(api.KindInvalid, "value %q is not a valid point ID, numbers are not given as text", text)
 		}
 		return rest, err
 	}
 	n, rest, err := msgp.ReadUint64Bytes(b)
-	id.PointID = vectord.NumberID(n)
+	id.PointID = api.NumberID(n)
 	return rest, err
 }
 
 // Msgsize implements msgp.Sizer.
-func (id PointID) Msgsize() int { return msgp.StringPrefixSize + 36 }
+func (id PointID) Msgsize() int { return msgp.StringPrefixSize + uuidBytes }
 
 // Nested is a MessagePack value that is not decoded. It is a slice of the frame.
 type Nested []byte

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tinylib/msgp/msgp"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // decoder is a message that can be encoded and decoded.
@@ -31,8 +31,8 @@ var (
 		Deadline: 1, TimeoutSeconds: 3, MaxAttempts: 2, IdempotencyKey: "k", DependsOn: []TaskID{taskID},
 		OnDependencyFailure: "run", StateRefs: []string{"s"}, Metadata: Raw(`{}`), TraceParent: "p"}
 	anError = &Error{Status: 429, Code: "queue_full", Text: "full", RetryAfterMS: 250}
-	vectors = Vectors{{Name: "a", Vector: vectord.Dense([]float32{1, 2})}, {Name: "b", Vector: vectord.Sparse([]uint32{3, 70000}, []float32{1, 2})},
-		{Name: "c", Vector: vectord.Vector{Kind: vectord.MultiVector, Rows: 2, Values: []float32{1, 2, 3, 4}}}}
+	vectors = Vectors{{Name: "a", Vector: api.Dense([]float32{1, 2})}, {Name: "b", Vector: api.Sparse([]uint32{3, 70000}, []float32{1, 2})},
+		{Name: "c", Vector: api.Vector{Kind: api.MultiVector, Rows: 2, Values: []float32{1, 2, 3, 4}}}}
 )
 
 // messages returns each kind of message twice: with every field set, and empty.
@@ -45,14 +45,14 @@ func messages() []decoder {
 			[]string{"s"}, Raw(`{}`), "p", Raw(`1`), Raw(`2`), &TaskError{"c", "m"},
 			[]Parent{{taskID, "t", "completed", Raw(`3`), true, &TaskError{"c", "m"}}}}}},
 		&CallBatch{[]Call{{"fail", taskID, 1, Raw(`1`), Nested{0x80}, Nested{0x80}, &TaskError{"c", "m"}, &no, 1,
-			2, Raw(`3`), Raw(`4`)}}},
+			true, 2, Raw(`3`), Raw(`4`)}}},
 		&OutcomeBatch{[]Outcome{{CodeOK, "running", 9, true, []TaskID{taskID}, true, true, 0, "", 0},
 			{Code: "x", Error: "y", HTTPStatus: 409, RetryAfterMS: 3}}},
-		&Upsert{"c", "k", []Point{{PointID{vectord.NumberID(math.MaxUint64)}, vectors, Raw(`{}`), 1},
-			{ID: PointID{vectord.UUIDID(taskID)}, Vector: vectors[:1]}}},
-		&Upserted{7}, &Search{"c", Vectors{{Vector: vectord.Dense([]float32{1})}}, "u", Raw(`{}`), 1, 2,
+		&Upsert{"c", "k", []Point{{PointID{api.NumberID(math.MaxUint64)}, vectors, Raw(`{}`), 1},
+			{ID: PointID{api.UUIDID(taskID)}, Vector: vectors[:1]}}},
+		&Upserted{7}, &Search{"c", Vectors{{Vector: api.Dense([]float32{1})}}, "u", Raw(`{}`), 1, 2,
 			&third, 3, true, true, true},
-		&Hits{[]Hit{{PointID{vectord.NumberID(1)}, 2, third, vectors, Raw(`{}`), 1}}}}
+		&Hits{[]Hit{{PointID{api.NumberID(1)}, 2, third, vectors, Raw(`{}`), 1}}}}
 	for _, m := range full {
 		full = append(full, reflect.New(reflect.TypeOf(m).Elem()).Interface().(decoder))
 	}
@@ -79,9 +79,9 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestSubmittedKeepsFields checks that the answer for an accepted task keeps all its fields.
+// TestSubmittedKeepsFields checks that the response for an accepted task keeps all its fields.
 func TestSubmittedKeepsFields(t *testing.T) {
-	want := vectord.Submitted{TaskID: vectord.TaskID{1}, Status: vectord.TaskQueued, Admission: vectord.AdmissionBackpressure,
+	want := api.Submitted{TaskID: api.TaskID{1}, Status: api.TaskQueued, Admission: api.AdmissionBackpressure,
 		RetryAfterMS: 1, Deduplicated: true, Position: 2, Durable: true, Truncated: true}
 	m := SubmittedOf(&want)
 	if got, err := m.Submitted(); got != want || err != nil {
@@ -120,11 +120,11 @@ func TestTaskIsAsSubmitted(t *testing.T) {
 }
 
 func TestCallWithEffects(t *testing.T) {
-	want := vectord.TaskCall{Kind: vectord.CallComplete, ID: vectord.TaskID(taskID), LeaseID: 9, Result: []byte(`[1]`),
-		Effects: vectord.Effects{
-			Points: map[string][]vectord.Point{"c": {{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1}),
+	want := api.TaskCall{Kind: api.CallComplete, ID: api.TaskID(taskID), LeaseID: 9, Result: []byte(`[1]`),
+		Effects: api.Effects{
+			Points: map[string][]api.Point{"c": {{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1}),
 				Payload: []byte(`{}`)}}},
-			Tasks: map[string][]vectord.NewTask{"q": {{Payload: []byte(`1`)}, {}}, "r": {}},
+			Tasks: map[string][]api.NewTask{"q": {{Payload: []byte(`1`)}, {}}, "r": {}},
 		}}
 	m, err := CallOf(&want)
 	if err != nil {
@@ -135,30 +135,30 @@ func TestCallWithEffects(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, want) || left != (Budget{maxEffectTasks - 2, maxEffectPoints - 1}) {
 		t.Errorf("got %+v, %v, left %v\nwant %+v", got, err, left, want)
 	}
-	if _, err := m.TaskCall(&Budget{Tasks: 1, Points: 1}); vectord.KindOf(err) != vectord.KindTooLarge {
+	if _, err := m.TaskCall(&Budget{Tasks: 1, Points: 1}); api.KindOf(err) != api.KindTooLarge {
 		t.Errorf("beyond the budget: %v", err)
 	}
 }
 
 // TestVectorForms checks all encodings of vectors that are accepted.
 func TestVectorForms(t *testing.T) {
-	f := func(b []byte, want vectord.Vectors) {
+	f := func(b []byte, want api.Vectors) {
 		t.Helper()
 		var v Vectors
-		if rest, err := v.UnmarshalMsg(b); err != nil || len(rest) > 0 || !reflect.DeepEqual(vectord.Vectors(v), want) {
+		if rest, err := v.UnmarshalMsg(b); err != nil || len(rest) > 0 || !reflect.DeepEqual(api.Vectors(v), want) {
 			t.Errorf("% x is %+v, %v", b, v, err)
 		}
 	}
 	array := msgp.AppendFloat64(msgp.AppendFloat32(msgp.AppendInt(msgp.AppendArrayHeader(nil, 3), -1), 0.5), 2)
-	f(array, vectord.Unnamed([]float32{-1, 0.5, 2}))
+	f(array, api.Unnamed([]float32{-1, 0.5, 2}))
 	f(append(msgp.AppendArrayHeader(nil, 2), append(array, array...)...),
-		vectord.Vectors{{Vector: vectord.Vector{Kind: vectord.MultiVector, Rows: 2,
+		api.Vectors{{Vector: api.Vector{Kind: api.MultiVector, Rows: 2,
 			Values: []float32{-1, 0.5, 2, -1, 0.5, 2}}}})
 	sparse := msgp.AppendString(msgp.AppendMapHeader(nil, 2), "values")
 	sparse = msgp.AppendString(append(sparse, 0x92, 1, 2), "indices")
-	f(append(sparse, 0x92, 9, 8), vectord.Vectors{{Vector: vectord.Sparse([]uint32{8, 9}, []float32{2, 1})}})
+	f(append(sparse, 0x92, 9, 8), api.Vectors{{Vector: api.Sparse([]uint32{8, 9}, []float32{2, 1})}})
 	f([]byte{0xc0}, nil)
-	f([]byte{0xc4, 0}, vectord.Unnamed(nil))
+	f([]byte{0xc4, 0}, api.Unnamed(nil))
 	refused := func(b ...byte) {
 		t.Helper()
 		var v Vectors
@@ -197,16 +197,16 @@ func TestErrors(t *testing.T) {
 			t.Errorf("%v is %+v", err, e)
 		}
 	}
-	f(vectord.Errorf(vectord.KindInvalid, "x"), 400, "bad_request")
-	f(vectord.Refuse(vectord.KindOverloaded, vectord.CodeQueueFull, "x"), 429, "queue_full")
-	f(vectord.Errorf(vectord.KindClosed, "x"), 503, "draining")
+	f(api.Errorf(api.KindInvalid, "x"), 400, "bad_request")
+	f(api.Refuse(api.KindOverloaded, api.CodeQueueFull, "x"), 429, "queue_full")
+	f(api.Errorf(api.KindClosed, "x"), 503, "draining")
 	f(json.Unmarshal([]byte("secret"), new(int)), 500, "internal")
 	if e := ErrorOf(json.Unmarshal([]byte("secret"), new(int))); strings.Contains(e.Text, "s") &&
 		strings.Contains(e.Text, "invalid character") {
 		t.Errorf("the text of an internal error goes out: %q", e.Text)
 	}
-	for k := vectord.KindInternal; k <= vectord.KindConflict; k++ {
-		if e := ErrorOf(vectord.Errorf(k, "x")); e.Status == 0 || e.Code == "" {
+	for k := api.KindInternal; k <= api.KindConflict; k++ {
+		if e := ErrorOf(api.Errorf(k, "x")); e.Status == 0 || e.Code == "" {
 			t.Errorf("%v has no form", k)
 		}
 	}
@@ -246,7 +246,7 @@ func TestFrames(t *testing.T) {
 	if err != nil || len(small) != HeaderBytes || small[5] != 0 {
 		t.Errorf("a ping is % x, %v", small, err)
 	}
-	floats := &Upsert{Points: []Point{{Vector: Vectors{{Vector: vectord.Dense(noise(5000))}}}}}
+	floats := &Upsert{Points: []Point{{Vector: Vectors{{Vector: api.Dense(noise(5000))}}}}}
 	if b, _ := AppendFrame(nil, FrameUpsert, FlagS2, 1, floats); b[5] != 0 {
 		t.Error("a vector is compressed, which saves nothing")
 	}
@@ -291,18 +291,18 @@ func TestBadFrames(t *testing.T) {
 		if _, err := Decompress(nil, flags, b[HeaderBytes:]); err != nil {
 			t.Error(err)
 		}
-		if _, err := Decompress(nil, flags, b[HeaderBytes:len(b)-5]); vectord.KindOf(err) != vectord.KindInvalid {
+		if _, err := Decompress(nil, flags, b[HeaderBytes:len(b)-5]); api.KindOf(err) != api.KindInvalid {
 			t.Errorf("cut off: %v", err)
 		}
 	}
 	bomb := zstdEncoder().EncodeAll(make([]byte, 4*MaxFrameBytes), nil)
-	if out, err := Decompress(nil, FlagZstd, bomb); vectord.KindOf(err) != vectord.KindInvalid || len(out) > 0 {
+	if out, err := Decompress(nil, FlagZstd, bomb); api.KindOf(err) != api.KindInvalid || len(out) > 0 {
 		t.Errorf("a bomb of %d bytes: %v", len(bomb), err)
 	}
-	if _, err := Decompress(nil, FlagS2, binary.AppendUvarint(nil, 1<<31)); vectord.KindOf(err) != vectord.KindInvalid {
+	if _, err := Decompress(nil, FlagS2, binary.AppendUvarint(nil, 1<<31)); api.KindOf(err) != api.KindInvalid {
 		t.Errorf("S2 of 2 GiB: %v", err)
 	}
-	if _, err := AppendFrame(nil, FrameSubmitBatch, 0, 1, &Submit{Tasks: []NewTask{{Payload: make(Raw, MaxFrameBytes)}}}); vectord.KindOf(err) != vectord.KindTooLarge {
+	if _, err := AppendFrame(nil, FrameSubmitBatch, 0, 1, &Submit{Tasks: []NewTask{{Payload: make(Raw, MaxFrameBytes)}}}); api.KindOf(err) != api.KindTooLarge {
 		t.Errorf("a frame that is too large: %v", err)
 	}
 }
@@ -316,8 +316,8 @@ func TestValidJSON(t *testing.T) {
 	}
 	nested := func(n int) string { return strings.Repeat("[", n) + strings.Repeat("]", n) }
 	f(`{"a":[1,"x"]}`, true)
-	f(nested(vectord.MaxPayloadDepth), true)
-	f(nested(vectord.MaxPayloadDepth+1), false)
+	f(nested(api.MaxPayloadDepth), true)
+	f(nested(api.MaxPayloadDepth+1), false)
 	f("["+strings.TrimSuffix(strings.Repeat("[],", 200), ",")+"]", true)
 	f(`{"a":1,"a":2}`, false)
 	f("\"\xff\"", false)

@@ -11,10 +11,7 @@
 // queue. Otherwise a new request would have to wait for all of them.
 //
 // A computation yields after each slice of half a millisecond. Shorter slices would waste time,
-// because mostly no request is waiting. So when requests compete with computations (see Hurry), the
-// computations ask the kernel every few dozen microseconds whether traffic has arrived, and end
-// their slices early only in that case (see Watch). They then also let the kernel switch to other
-// programs sooner, because these may be the clients.
+// because mostly no request is waiting.
 package yield
 
 import (
@@ -24,7 +21,6 @@ import (
 	"runtime"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -32,27 +28,7 @@ import (
 // ToRequests lets other goroutines run, including those whose network traffic has only just
 // arrived. Computations that call it at the same time continue in turn. A call takes some
 // microseconds even if no other goroutine is waiting, so do not call it too often; see Pace.
-func ToRequests() { yield(Usual) }
-
-// IfInHurry calls ToRequests if there is a hurry. It is for the start of a step that cannot yield.
-func IfInHurry() {
-	if InHurry() {
-		ToRequests()
-	}
-}
-
-func yield(priority Priority) {
-	lastYield.Store(time.Now().UnixNano())
-	awaitTurn(priority)
-	for InHurry() {
-		runtime.Gosched() // requests that arrived together with the byte go first
-		shortenKernelSlice()
-		if sinceLastYield() > hurryPatience || !trafficWaits() {
-			return
-		}
-		awaitTurn(priority)
-	}
-}
+func ToRequests() { awaitTurn(Usual) }
 
 // awaitTurn waits until the scheduler has checked the network and it is the caller's turn.
 func awaitTurn(priority Priority) {
@@ -83,84 +59,19 @@ const (
 	// Urgent is for work that makes other requests slower until it is done. It gets every second
 	// turn, however many computations wait.
 	Urgent
-	// Essential is for work that all writes wait for. It yields only in a hurry, and gets the next
-	// turn. Once it has ceded essentialPatience to requests, it works for as long as they did just
-	// before. So it keeps a third of a processor or more, even in a flood of requests.
-	Essential
 	priorities
 )
 
-const (
-	// slice is roughly how long a goroutine works between two calls of ToRequests.
-	slice = 500 * time.Microsecond
-
-	// In a hurry, one of the processors looks for traffic after each lookInterval. A look takes
-	// about a microsecond.
-	lookInterval = 40 * time.Microsecond
-
-	// firstLook is when a computation first looks for traffic. Small requests end before that.
-	firstLook = 100 * time.Microsecond
-
-	// A computation continues only when no traffic waits, or when requests have had the processor
-	// for hurryPatience. It then ignores traffic for 1/hurryShare of the requests' time, up to a
-	// slice. Otherwise a flood would leave it almost nothing.
-	hurryPatience = 3 * time.Millisecond
-	hurryShare    = 10
-
-	// Essential work yields to all traffic until it has ceded essentialPatience. Otherwise a slice of
-	// the same length would follow any pause, and requests would wait for both.
-	essentialPatience = 20 * time.Millisecond
-)
-
-// lookEvery is the time between two looks of one computation. With more processors, each of them
-// looks less often. Otherwise steady traffic would leave them no time to work.
-var lookEvery = min(lookInterval*time.Duration(runtime.GOMAXPROCS(0)), slice/2)
-
-// lastYield is when any computation last yielded, in nanoseconds since the Unix epoch.
-var lastYield atomic.Int64
-
-// sinceLastYield is for a computation whose turn has come. It returns roughly how long requests
-// have had the processors for themselves.
-func sinceLastYield() time.Duration { return time.Since(time.Unix(0, lastYield.Load())).Abs() }
-
-// unpolled is true if a computation has seen traffic, and the Go scheduler has not checked the
-// network since. The kernel reports traffic only once, but all computations have to yield to it.
-var unpolled atomic.Bool
-
-// trafficWaits reports whether network traffic waits for a processor.
-func trafficWaits() bool {
-	if !unpolled.Load() && newTraffic() {
-		unpolled.Store(true)
-	}
-	return unpolled.Load()
-}
-
-// hurryTime is how long a hurry lasts after a call of Hurry. Only tests change it.
-var hurryTime = time.Second
-
-// hurryUntil is when the last hurry ends, in nanoseconds since the Unix epoch.
-var hurryUntil atomic.Int64
-
-// Hurry makes long computations yield to new traffic at once, for a second. That slows them a
-// little, so call it only if a short request has found all processors busy with them.
-func Hurry() { hurryUntil.Store(time.Now().Add(hurryTime).UnixNano()) }
-
-// InHurry reports whether Hurry was called within the last second.
-func InHurry() bool {
-	until := hurryUntil.Load() // first, or a concurrent Hurry could look like a clock that was set back
-	left := time.Duration(until - time.Now().UnixNano())
-	return left > 0 && left <= hurryTime // more is left if the clock was set back
-}
+// slice is roughly how long a goroutine works between two calls of ToRequests.
+const slice = 500 * time.Microsecond
 
 // Pace makes a long computation share its processor. The zero value is ready to use. It is for one
 // goroutine.
 type Pace struct {
 	Priority Priority
 
-	look  time.Time     // when to look for traffic next
-	until time.Time     // end of the slice
-	ceded time.Duration // sum of the times that it has left to requests
-	steps int           // calls of NextEvery since it last called Next
+	until time.Time // end of the slice
+	steps int       // calls of NextEvery since it last called Next
 }
 
 // Next must be called between parts of the work that take some microseconds or more. It calls
@@ -183,36 +94,15 @@ func (p *Pace) NextEvery(n int) {
 // due reports whether the computation must yield.
 func (p *Pace) due(now time.Time) bool {
 	if p.until.IsZero() {
-		p.look, p.until = now.Add(firstLook), now.Add(slice)
+		p.until = now.Add(slice)
 	}
-	if now.Before(p.look) {
-		return false
-	}
-	over := !now.Before(p.until)
-	if p.look = now.Add(lookEvery); !over && p.look.After(p.until) {
-		p.look = p.until
-	}
-	if InHurry() {
-		offerCore()
-		return over || trafficWaits()
-	}
-	return over && p.Priority != Essential
+	return !now.Before(p.until)
 }
 
-// Yield calls ToRequests at once.
+// Yield lets other goroutines run at once, and then begins a new slice.
 func (p *Pace) Yield() {
-	yield(p.Priority)
-	now := time.Now()
-	p.look, p.until = now.Add(p.undisturbedAfter(sinceLastYield())), now.Add(slice)
-}
-
-// undisturbedAfter returns how long a computation may ignore traffic after it has left the
-// processor to requests for the given time.
-func (p *Pace) undisturbedAfter(ceded time.Duration) time.Duration {
-	if p.ceded += ceded; p.Priority == Essential && p.ceded > essentialPatience {
-		return max(ceded, lookEvery)
-	}
-	return min(max(ceded/hurryShare, lookEvery), slice)
+	awaitTurn(p.Priority)
+	p.until = time.Now().Add(slice)
 }
 
 // writeBytesMax is how much a Writer writes without considering to yield.
@@ -267,7 +157,7 @@ func (p *poller) close() {
 	_ = p.in.Close()
 }
 
-// wait waits for its turn, and for a byte from the pipe. It joins the line only after the runtime
+// wait waits for its turn, and for a byte from the pipe. It joins the queue only after the runtime
 // has started to watch the pipe, so the runtime cannot miss the byte.
 func (p *poller) wait(priority Priority) {
 	joined := false
@@ -284,7 +174,6 @@ func (p *poller) wait(priority Priority) {
 	if err != nil {
 		panic(fmt.Sprintf("yield: %v", err)) // only possible if the pipe was closed, which it was not
 	}
-	unpolled.Store(false)
 	waiting.next()
 }
 
@@ -295,41 +184,38 @@ func (p *poller) call() {
 	}
 }
 
-// waiting is the line of all goroutines that yield.
-var waiting line
+// waiting is the queue of all goroutines that yield.
+var waiting waitQueue
 
-// line calls pollers one after the other.
-type line struct {
+// waitQueue calls pollers one after the other.
+type waitQueue struct {
 	mu      sync.Mutex            // guards the fields below
 	calling bool                  // a poller was called and has not received its byte yet
 	pollers [priorities][]*poller // not called yet, in the order of their arrival
 	turns   int
 }
 
-func (l *line) join(p *poller, priority Priority) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.calling {
-		l.pollers[priority] = append(l.pollers[priority], p)
+func (q *waitQueue) join(p *poller, priority Priority) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.calling {
+		q.pollers[priority] = append(q.pollers[priority], p)
 		return
 	}
-	l.calling = true
+	q.calling = true
 	p.call()
 }
 
 // next is called when a poller has received its byte.
-func (l *line) next() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	from := &l.pollers[Essential]
-	if len(*from) == 0 {
-		l.turns++
-		from = &l.pollers[Usual]
-		if urgent := &l.pollers[Urgent]; len(*urgent) > 0 && (l.turns%2 == 0 || len(*from) == 0) {
-			from = urgent
-		}
+func (q *waitQueue) next() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.turns++
+	from := &q.pollers[Usual]
+	if urgent := &q.pollers[Urgent]; len(*urgent) > 0 && (q.turns%2 == 0 || len(*from) == 0) {
+		from = urgent
 	}
-	if l.calling = len(*from) > 0; l.calling {
+	if q.calling = len(*from) > 0; q.calling {
 		(*from)[0].call()
 		*from = slices.Delete(*from, 0, 1)
 	}

@@ -54,7 +54,7 @@ func TestPace(t *testing.T) {
 	var p Pace
 	p.Next()
 	for n := 1; !ran.Load(); n++ {
-		p.look, p.until = p.look.Add(-slice), p.until.Add(-slice)
+		p.until = p.until.Add(-slice)
 		p.Next()
 		if n == 1000 {
 			t.Fatal("the other goroutine has not run")
@@ -73,22 +73,9 @@ func TestNextEvery(t *testing.T) {
 	}
 }
 
-// TestIfInHurry checks that only a hurry makes the goroutine yield.
-func TestIfInHurry(t *testing.T) {
-	longHurries(t)
-	lastYield.Store(0)
-	if IfInHurry(); lastYield.Load() != 0 {
-		t.Error("yielded without a hurry")
-	}
-	Hurry()
-	if IfInHurry(); lastYield.Load() == 0 {
-		t.Error("did not yield in a hurry")
-	}
-}
-
-// TestLine checks the order in which goroutines continue.
-func TestLine(t *testing.T) {
-	var l line
+// TestUrgentWorkGetsEverySecondTurn checks the order in which goroutines continue.
+func TestUrgentWorkGetsEverySecondTurn(t *testing.T) {
+	var q waitQueue
 	var names []string
 	pollers := map[string]*poller{}
 	join := func(name string, priority Priority) {
@@ -98,7 +85,7 @@ func TestLine(t *testing.T) {
 		}
 		t.Cleanup(p.close)
 		pollers[name], names = p, append(names, name)
-		l.join(p, priority)
+		q.join(p, priority)
 	}
 	// called returns the names of the pollers that have received a byte since the last time.
 	called := func() (got string) {
@@ -119,13 +106,12 @@ func TestLine(t *testing.T) {
 	join("U", Urgent)
 	join("V", Urgent)
 	join("W", Urgent)
-	join("E", Essential)
 	order := []string{called()}
 	for range len(names) {
-		l.next()
+		q.next()
 		order = append(order, called())
 	}
-	if want := []string{"a", "E", "b", "U", "c", "V", "d", "W", ""}; !slices.Equal(order, want) {
+	if want := []string{"a", "b", "U", "c", "V", "d", "W", ""}; !slices.Equal(order, want) {
 		t.Errorf("order %q, want %q", order, want)
 	}
 	join("e", Usual)
@@ -153,68 +139,15 @@ func BenchmarkToRequests(b *testing.B) {
 	}
 }
 
-// TestUndisturbed checks how long a computation may ignore traffic after it has yielded.
-func TestUndisturbed(t *testing.T) {
-	var paces [priorities]Pace
-	f := func(priority Priority, ceded, want time.Duration) {
-		t.Helper()
-		p := &paces[priority]
-		p.Priority = priority
-		if got := p.undisturbedAfter(ceded); got != want {
-			t.Errorf("%v after ceding %v, want %v", got, ceded, want)
-		}
+func TestPaceIsDueAfterOneSlice(t *testing.T) {
+	var p Pace
+	begin, worked := time.Now(), time.Duration(0)
+	for worked < time.Second && !p.due(begin.Add(worked)) {
+		worked += time.Microsecond
 	}
-	f(Usual, 0, lookEvery)
-	f(Usual, 3*time.Millisecond, 300*time.Microsecond)
-	f(Urgent, time.Second, slice)
-	f(Essential, 0, lookEvery)
-	f(Essential, essentialPatience, slice)
-	f(Essential, time.Millisecond, time.Millisecond)
-	f(Essential, time.Second, time.Second)
-}
-
-// longHurries makes a hurry last until the end of the test, however slow the machine is.
-func longHurries(t *testing.T) {
-	usual := hurryTime
-	hurryTime = 24 * time.Hour
-	t.Cleanup(func() { hurryTime = usual; hurryUntil.Store(0) })
-}
-
-func TestClockSetBackEndsHurry(t *testing.T) {
-	longHurries(t)
-	if Hurry(); !InHurry() {
-		t.Error("no hurry")
+	if worked != slice {
+		t.Errorf("yields after %v, want %v", worked, slice)
 	}
-	if hurryUntil.Add(int64(hurryTime)); InHurry() {
-		t.Error("the hurry lasts twice as long")
-	}
-}
-
-// TestDue checks when a computation first yields, if it calls Next after every microsecond.
-func TestDue(t *testing.T) {
-	longHurries(t)
-	defer unpolled.Store(false)
-	const never = time.Second
-	f := func(priority Priority, hurry, traffic bool, want time.Duration) {
-		t.Helper()
-		if hurryUntil.Store(0); hurry {
-			Hurry()
-		}
-		unpolled.Store(traffic)
-		p, begin, worked := Pace{Priority: priority}, time.Now(), time.Duration(0)
-		for worked < never && !p.due(begin.Add(worked)) {
-			worked += time.Microsecond
-		}
-		if worked != want {
-			t.Errorf("priority %d, hurry %v, traffic %v: yields after %v, want %v", priority, hurry, traffic, worked, want)
-		}
-	}
-	f(Usual, false, true, slice)
-	f(Usual, true, false, slice)
-	f(Usual, true, true, firstLook)
-	f(Essential, false, true, never)
-	f(Essential, true, false, slice)
-	f(Essential, true, true, firstLook)
 }
 
 // limitedWriter records the sizes of writes, and fails when it has no room left.

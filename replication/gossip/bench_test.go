@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // BenchmarkConvergence publishes events of about 80 bytes, one after the other, at random nodes of
@@ -125,6 +127,7 @@ type conditions struct {
 // time, so only the network's delay and the pauses of the nodes count. If GOSSIP_EVENTS is set, the
 // test measures that many events under all conditions of the table.
 func TestLongHundredNodes(t *testing.T) {
+	testutil.Long(t)
 	events, all := 20, []conditions{{"eager", 100, 5 * time.Millisecond, 0}}
 	if s := os.Getenv("GOSSIP_EVENTS"); s != "" {
 		var err error

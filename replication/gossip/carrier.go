@@ -20,8 +20,8 @@ const (
 	carrierPackets = 1024
 	// carrierSends is how many packets may be sent at the same time. Further packets are dropped.
 	carrierSends = 128
-	// packetPatience is how long it may take to send a packet.
-	packetPatience = time.Second
+	// packetTimeout is how long it may take to send a packet.
+	packetTimeout = time.Second
 )
 
 // Carrier carries gossip over the port that package transport opens. So a node needs only one open
@@ -112,9 +112,9 @@ func (c *Carrier) WriteTo(b []byte, address string) (time.Time, error) {
 	body := append([]byte(nil), b...)
 	c.work.Go(func() {
 		defer func() { <-c.sending }()
-		ctx, cancel := context.WithTimeout(c.stop, packetPatience)
+		ctx, cancel := context.WithTimeout(c.stop, packetTimeout)
 		defer cancel()
-		_, _ = c.t.Call(ctx, address, c.method, body) // memberlist notices a lost packet by the missing answer
+		_, _ = c.t.Call(ctx, address, c.method, body) // memberlist notices a lost packet by the missing response
 	})
 	return now, nil
 }

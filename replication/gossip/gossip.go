@@ -1,12 +1,14 @@
 // Package gossip lets the nodes of a cluster find each other, notice which nodes are gone, and know
 // roughly how the others are doing.
 //
+// This package is not stable: its API may change in any release.
+//
 // HashiCorp's memberlist maintains the membership: which nodes there are, and which do not answer.
 // In addition, every node publishes a small record about itself. All of this is only a hint, for
 // routing and for operators. It may be out of date when it is read, and two nodes may disagree
 // about it. Everything that nodes must agree on, such as placement, leases, access and schemas, is
-// a command in the log and never travels here. docs/decisions/gossip-memberlist.md says why news
-// spreads as it does.
+// a command in the log and never travels here. docs/internals/decisions/replication.md says
+// why news spreads as it does.
 //
 // News spreads in three ways, and each makes up for losses of the previous one. First, a node that
 // receives something new sends it at once to the next member in the order of IDs, and to a few
@@ -38,7 +40,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // SecretBytes is the length of a cluster's secret.
@@ -53,8 +55,8 @@ const (
 	joinDelayMin      = 100 * time.Millisecond // between attempts to reach a seed; doubled up to joinDelayMax
 	joinDelayMax      = 10 * time.Second
 	forgetAfter       = 24 * time.Hour   // how long members that are gone stay listed
-	strangerAfter     = 10 * time.Minute // how long the records of strangers (nodes that never joined) are kept
-	strangersMax      = 64               // strangers whose records are kept
+	nonMemberLifetime = 10 * time.Minute // how long the records of non-members (nodes that never joined) are kept
+	nonMembersMax     = 64               // non-members whose records are kept
 	raiseDelay        = time.Second      // minimum time between two increases of the incarnation; see checkSelf
 	reclaimAfter      = 10 * time.Second // after this time, a dead node may come back under another address
 	packetBytesMax    = 1400
@@ -82,7 +84,7 @@ type Options struct {
 	Secret []byte
 
 	// Seeds are addresses, host:port each, through which this node finds the cluster. At most 64.
-	// They are tried in the background until another node answers, with pauses from 100 ms up to 10
+	// They are tried in the background until another node answers, with a backoff from 100 ms up to 10
 	// s. After that they are tried now and then, so that the parts of a split cluster find each
 	// other again. The node's own address may be among them.
 	Seeds []string
@@ -118,19 +120,19 @@ type Gossip struct {
 	wake    chan struct{} // has a value if there is something to push
 	streams chan streamJob
 
-	mu        sync.Mutex // guards the fields below
-	closed    bool
-	self      Record
-	version   Version              // of self
-	raised    time.Time            // when checkSelf last raised this node's incarnation
-	suspected map[string]Version   // nodes that did not answer this node's probes -> their last known version
-	store     store                // of all nodes, this one included
-	members   map[string]*member   // all nodes that ever joined
-	strangers map[string]time.Time // nodes in the store that never joined -> when their first record came
-	accusers  map[string]struct{}  // nodes whose records contain suspicions
-	live      []*memberlist.Node   // other nodes that are alive or suspect, by ID; the array is never written to
-	next      int                  // index of the next node by ID in the field live; 0 if there is none
-	pending   pending              // news to push
+	mu         sync.Mutex // guards the fields below
+	closed     bool
+	self       Record
+	version    Version              // of self
+	raised     time.Time            // when checkSelf last raised this node's incarnation
+	suspected  map[string]Version   // nodes that did not answer this node's probes -> their last known version
+	store      store                // of all nodes, this one included
+	members    map[string]*member   // all nodes that ever joined
+	nonMembers map[string]time.Time // nodes in the store that never joined -> when their first record came
+	accusers   map[string]struct{}  // nodes whose records contain suspicions
+	live       []*memberlist.Node   // other nodes that are alive or suspect, by ID; the array is never written to
+	next       int                  // index of the next node by ID in the field live; 0 if there is none
+	pending    pending              // news to push
 }
 
 // Open starts gossiping. It fails with KindInvalid if an option is out of range. The seeds are
@@ -151,19 +153,19 @@ func open(o Options, adjust func(*Gossip, *memberlist.Config)) (*Gossip, error) 
 		return nil, err
 	}
 	g := &Gossip{
-		id:        o.ID,
-		logger:    o.Logger,
-		budget:    rate.NewLimiter(budgetBytesPerSecond, budgetBytesBurst),
-		fanout:    fanout,
-		seeds:     slices.Clone(o.Seeds),
-		wake:      make(chan struct{}, 1),
-		streams:   make(chan streamJob, streamQueueMax),
-		version:   Version{Incarnation: o.Incarnation},
-		suspected: map[string]Version{},
-		store:     store{},
-		members:   map[string]*member{},
-		strangers: map[string]time.Time{},
-		accusers:  map[string]struct{}{},
+		id:         o.ID,
+		logger:     o.Logger,
+		budget:     rate.NewLimiter(budgetBytesPerSecond, budgetBytesBurst),
+		fanout:     fanout,
+		seeds:      slices.Clone(o.Seeds),
+		wake:       make(chan struct{}, 1),
+		streams:    make(chan streamJob, streamQueueMax),
+		version:    Version{Incarnation: o.Incarnation},
+		suspected:  map[string]Version{},
+		store:      store{},
+		members:    map[string]*member{},
+		nonMembers: map[string]time.Time{},
+		accusers:   map[string]struct{}{},
 	}
 	if g.logger == nil {
 		g.logger = slog.New(slog.DiscardHandler)
@@ -199,7 +201,7 @@ func open(o Options, adjust func(*Gossip, *memberlist.Config)) (*Gossip, error) 
 // config checks o and returns memberlist's configuration.
 func (o Options) config() (*memberlist.Config, error) {
 	invalid := func(format string, args ...any) (*memberlist.Config, error) {
-		return nil, vectord.Errorf(vectord.KindInvalid, "gossip: "+format, args...)
+		return nil, api.Errorf(api.KindInvalid, "gossip: "+format, args...)
 	}
 	c := memberlist.DefaultLANConfig()
 	if len(o.ID) == 0 || len(o.ID) > IDBytesMax {
@@ -254,7 +256,7 @@ func (g *Gossip) Publish(r Record) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.closed {
-		return vectord.Errorf(vectord.KindClosed, "gossip is closed")
+		return api.Errorf(api.KindClosed, "gossip is closed")
 	}
 	r.Addresses.Gossip = g.self.Addresses.Gossip
 	if r != g.self {

@@ -17,7 +17,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 var secret = bytes.Repeat([]byte{7}, SecretBytes)
@@ -182,16 +183,19 @@ func (c *cluster) everywhere(e sighting) bool {
 
 func load(i int) Record { return Record{Build: "1.0.0", MemoryBytes: uint64(i)} }
 
-// TestConvergence is fault test 57 (docs/CLUSTER.md): every event reaches every node, however many
-// packets are lost.
-func TestConvergence(t *testing.T) {
+// TestEveryEventReachesEveryNode checks that every event reaches every node, however many packets
+// are lost.
+func TestEveryEventReachesEveryNode(t *testing.T) {
 	testConvergence(t, 3, 0, 0.2)
 	testConvergence(t, 10, 0, 0.05, 0.2)
 	testConvergence(t, 20, 0)
 }
 
-// TestLongConvergence is TestConvergence with more nodes.
-func TestLongConvergence(t *testing.T) { testConvergence(t, 30, 0, 0.05, 0.2) }
+// TestLongConvergence is TestEveryEventReachesEveryNode with more nodes.
+func TestLongConvergence(t *testing.T) {
+	testutil.Long(t)
+	testConvergence(t, 30, 0, 0.05, 0.2)
+}
 
 func testConvergence(t *testing.T, n int, losses ...float64) {
 	for _, loss := range losses {
@@ -267,9 +271,9 @@ func TestLargeRecords(t *testing.T) {
 	})
 }
 
-// TestPartition is fault test 58: after a partition, however long, both sides find each other again
+// TestPartitionHeals checks that after a partition, however long, both sides find each other again
 // within one reconciliation.
-func TestPartition(t *testing.T) {
+func TestPartitionHeals(t *testing.T) {
 	f := func(apart time.Duration) {
 		t.Run(apart.String(), func(t *testing.T) {
 			bubble(t, func(t *testing.T, seed uint64) {
@@ -386,9 +390,9 @@ func TestDenial(t *testing.T) {
 	})
 }
 
-// TestRestart is fault test 59: records that a node published before a restart have no effect after
-// it.
-func TestRestart(t *testing.T) {
+// TestRestartOutdatesRecords checks that records that a node published before a restart have no
+// effect after it.
+func TestRestartOutdatesRecords(t *testing.T) {
 	bubble(t, func(t *testing.T, seed uint64) {
 		c := newCluster(t, seed, 5, nil)
 		defer c.close()
@@ -481,8 +485,9 @@ func TestNewAddress(t *testing.T) {
 	})
 }
 
-// TestForgery is fault test 60: nodes ignore senders without the cluster's secret or name.
-func TestForgery(t *testing.T) {
+// TestForgedMessagesAreIgnored checks that nodes ignore senders without the cluster's secret or
+// name.
+func TestForgedMessagesAreIgnored(t *testing.T) {
 	bubble(t, func(t *testing.T, seed uint64) {
 		c := newCluster(t, seed, 3, nil)
 		defer c.close()
@@ -672,7 +677,7 @@ func TestClose(t *testing.T) {
 		if err := g.Close(); err != nil {
 			t.Errorf("closed twice: %v", err)
 		}
-		if err := g.Publish(load(1)); vectord.KindOf(err) != vectord.KindClosed {
+		if err := g.Publish(load(1)); api.KindOf(err) != api.KindClosed {
 			t.Errorf("Publish after Close: %v", err)
 		}
 		stuck.Shutdown()
@@ -704,13 +709,13 @@ func TestRoom(t *testing.T) {
 		defer c.close()
 		g := c.nodes[0]
 		for i := range 2 * originsMax {
-			g.receive(appendRecordItem(appendHeader(nil, id(1), 0), recordItem{origin: fmt.Sprintf("stranger-%d", i), version: Version{1, 1},
+			g.receive(appendRecordItem(appendHeader(nil, id(1), 0), recordItem{origin: fmt.Sprintf("non-member-%d", i), version: Version{1, 1},
 				raw: appendRecord(nil, published{Record: load(i)})}))
 			time.Sleep(time.Millisecond)
 		}
 		g.mu.Lock()
-		if len(g.store) != 2+strangersMax || len(g.strangers) != strangersMax {
-			t.Errorf("%d nodes are known, %d strangers", len(g.store), len(g.strangers))
+		if len(g.store) != 2+nonMembersMax || len(g.nonMembers) != nonMembersMax {
+			t.Errorf("%d nodes are known, %d non-members", len(g.store), len(g.nonMembers))
 		}
 		for i := range originsMax { // all of them are gone, in this order
 			gone := fmt.Sprintf("gone-%d", i)
@@ -722,15 +727,15 @@ func TestRoom(t *testing.T) {
 		}
 		if len(g.store) != originsMax || g.store[id(0)] == nil || g.store[id(1)] == nil ||
 			g.store[fmt.Sprintf("gone-%d", originsMax-1)] == nil ||
-			g.store["gone-0"] != nil || len(g.strangers) != 0 {
-			t.Errorf("%d nodes are known, %d strangers", len(g.store), len(g.strangers))
+			g.store["gone-0"] != nil || len(g.nonMembers) != 0 {
+			t.Errorf("%d nodes are known, %d non-members", len(g.store), len(g.nonMembers))
 		}
 		g.mu.Unlock()
 		other := c.nodes[1]
-		other.forgetOld(time.Now().Add(strangerAfter))
+		other.forgetOld(time.Now().Add(nonMemberLifetime))
 		other.mu.Lock()
-		if n := len(other.strangers); n != 0 {
-			t.Errorf("the other still knows %d strangers", n)
+		if n := len(other.nonMembers); n != 0 {
+			t.Errorf("the other still knows %d non-members", n)
 		}
 		other.mu.Unlock()
 		g.forgetOld(time.Now().Add(forgetAfter))
@@ -740,44 +745,44 @@ func TestRoom(t *testing.T) {
 	})
 }
 
-// TestStrangersDieOut checks that answers do not pass on records of nodes that are not members.
+// TestNonMembersDieOut checks that responses do not pass on records of nodes that are not members.
 // Otherwise the records would come back to nodes that have already forgotten them.
-func TestStrangersDieOut(t *testing.T) {
+func TestNonMembersDieOut(t *testing.T) {
 	bubble(t, func(t *testing.T, seed uint64) {
 		c := newCluster(t, seed, 1, nil)
 		defer c.close()
 		g := c.nodes[0]
 		from := &memberlist.Node{Name: id(1), Addr: net.IPv4(10, 0, 0, 2), Port: 7946}
 		g.setLive(from, true)
-		g.receive(appendRecordItem(appendHeader(nil, id(1), 0), recordItem{origin: "stranger", version: Version{1, 1}}))
-		ask := message{from: id(1), asks: true, digest: []digestEntry{{origin: "stranger"}}, wants: []string{"stranger"}}
+		g.receive(appendRecordItem(appendHeader(nil, id(1), 0), recordItem{origin: "non-member", version: Version{1, 1}}))
+		ask := message{from: id(1), asks: true, digest: []digestEntry{{origin: "non-member"}}, wants: []string{"non-member"}}
 		g.mu.Lock()
-		answer := g.answer(ask)
+		response := g.respond(ask)
 		g.mu.Unlock()
-		for what, b := range map[string][]byte{"state": delegate{g}.LocalState(false), "digest": g.digest(), "answer": answer} {
+		for what, b := range map[string][]byte{"state": delegate{g}.LocalState(false), "digest": g.digest(), "answer": response} {
 			m, err := decodeMessage(b)
 			if err != nil {
 				t.Fatal(err)
 			}
 			for _, r := range m.records {
-				if r.origin == "stranger" {
+				if r.origin == "non-member" {
 					t.Errorf("its record is in the %s", what)
 				}
 			}
-			if slices.ContainsFunc(m.digest, func(e digestEntry) bool { return e.origin == "stranger" }) {
+			if slices.ContainsFunc(m.digest, func(e digestEntry) bool { return e.origin == "non-member" }) {
 				t.Errorf("it is in the %s: %+v", what, m)
 			}
 		}
-		if g.store["stranger"] == nil {
+		if g.store["non-member"] == nil {
 			t.Error("its record was not kept")
 		}
 		g.setLive(from, false)
 	})
 }
 
-// TestStrangerJoins checks that a node whose join message was missed becomes a member when its
+// TestNonMemberJoins checks that a node whose join message was missed becomes a member when its
 // record arrives.
-func TestStrangerJoins(t *testing.T) {
+func TestNonMemberJoins(t *testing.T) {
 	bubble(t, func(t *testing.T, seed uint64) {
 		c := newCluster(t, seed, 2, nil)
 		defer c.close()
@@ -807,7 +812,7 @@ func TestOptions(t *testing.T) {
 		if err == nil {
 			g.Close()
 		}
-		if want == "" && err != nil || want != "" && (err == nil || vectord.KindOf(err) != vectord.KindInvalid ||
+		if want == "" && err != nil || want != "" && (err == nil || api.KindOf(err) != api.KindInvalid ||
 			!strings.Contains(err.Error(), want)) {
 			t.Errorf("%+v: %v, want %q", o, err, want)
 		}
@@ -929,7 +934,7 @@ func TestTargets(t *testing.T) {
 }
 
 // TestLog checks how lines of memberlist's log are passed on. Their number must be limited, because
-// strangers can cause many.
+// non-members can cause many.
 func TestLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer

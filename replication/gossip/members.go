@@ -88,7 +88,7 @@ func (g *Gossip) forget(id string) {
 }
 
 // makeRoom makes room for another node if the limit is reached. It chooses among dead members and
-// strangers, and drops the one that has been dead or a stranger for the longest time.
+// non-members, and drops the one that has been dead or a non-member for the longest time.
 func (g *Gossip) makeRoom() {
 	if len(g.store) < originsMax {
 		return
@@ -104,23 +104,23 @@ func (g *Gossip) makeRoom() {
 			consider(id, m.since)
 		}
 	}
-	for id, t := range g.strangers {
+	for id, t := range g.nonMembers {
 		consider(id, t)
 	}
 	if g.members[oldest] != nil {
 		g.forget(oldest)
 	} else if oldest != "" {
-		g.dropStranger(oldest)
+		g.dropNonMember(oldest)
 	}
 }
 
-func (g *Gossip) dropStranger(id string) {
-	delete(g.strangers, id)
+func (g *Gossip) dropNonMember(id string) {
+	delete(g.nonMembers, id)
 	delete(g.accusers, id)
 	delete(g.store, id)
 }
 
-// forgetOld drops members that are gone, and strangers, after they have been kept long enough.
+// forgetOld drops members that are gone, and non-members, after they have been kept long enough.
 func (g *Gossip) forgetOld(now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -129,9 +129,9 @@ func (g *Gossip) forgetOld(now time.Time) {
 			g.forget(id)
 		}
 	}
-	for id, since := range g.strangers {
-		if now.Sub(since) >= strangerAfter {
-			g.dropStranger(id)
+	for id, since := range g.nonMembers {
+		if now.Sub(since) >= nonMemberLifetime {
+			g.dropNonMember(id)
 		}
 	}
 }
@@ -145,7 +145,7 @@ func (g *Gossip) setLive(node *memberlist.Node, live bool) {
 	if joined {
 		m = &member{}
 		g.members[node.Name] = m
-		delete(g.strangers, node.Name)
+		delete(g.nonMembers, node.Name)
 	}
 	copied := *node
 	copied.Addr, copied.Meta = slices.Clone(node.Addr), nil

@@ -1,7 +1,7 @@
 package gossip
 
 import (
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
 )
 
@@ -15,7 +15,7 @@ const stateBytesMax = 12 << 20
 const (
 	messageFormat = 1
 
-	flagBulk = 1 // an answer or a full state: most nodes already know its content
+	flagBulk = 1 // a response or a full state: most nodes already know its content
 
 	itemRecord = 1 // hops, origin, incarnation, sequence, the encoded record
 	itemDigest = 3 // at most one; for each known record: origin, incarnation, sequence, 8 bytes that are zero
@@ -76,12 +76,12 @@ func appendWantItem(dst []byte, origin string) []byte {
 func decodeMessage(b []byte) (message, error) {
 	var m message
 	if len(b) > stateBytesMax {
-		return m, vectord.Errorf(vectord.KindInvalid, "gossip message of %d bytes, at most %d are allowed",
+		return m, api.Errorf(api.KindInvalid, "gossip message of %d bytes, at most %d are allowed",
 			len(b), stateBytesMax)
 	}
 	r := newReader(b)
 	if format := r.Byte(); format != messageFormat {
-		return m, vectord.Errorf(vectord.KindInvalid, "gossip message of %d bytes is not of format %d",
+		return m, api.Errorf(api.KindInvalid, "gossip message of %d bytes is not of format %d",
 			len(b), messageFormat)
 	}
 	m.bulk = r.Byte()&flagBulk != 0
@@ -117,7 +117,7 @@ func decodeMessage(b []byte) (message, error) {
 		r.check(f.Err == nil)
 	}
 	if r.Err != nil {
-		return message{}, vectord.Errorf(vectord.KindInvalid, "gossip message of %d bytes is malformed", len(b))
+		return message{}, api.Errorf(api.KindInvalid, "gossip message of %d bytes is malformed", len(b))
 	}
 	return m, nil
 }

@@ -4,10 +4,10 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // The values of labels.
 const (
-	wayPush   = "push"
-	wayRepair = "repair"
-	wayDigest = "digest"
-	wayAnswer = "answer"
+	wayPush     = "push"
+	wayRepair   = "repair"
+	wayDigest   = "digest"
+	wayResponse = "answer"
 
 	lostInvalid = "invalid"
 	lostFull    = "full"

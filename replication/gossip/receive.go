@@ -61,14 +61,14 @@ func (g *Gossip) receive(b []byte) {
 		}
 	}
 	if from := g.members[m.from]; from != nil && m.from != g.id && (m.asks || len(m.wants) > 0) {
-		to, reply = from.node, g.answer(m)
+		to, reply = from.node, g.respond(m)
 	}
 	g.mu.Unlock()
 	for _, out := range repairs {
 		g.repair(out)
 	}
 	if reply != nil {
-		g.metrics.sent.WithLabelValues(wayAnswer).Inc()
+		g.metrics.sent.WithLabelValues(wayResponse).Inc()
 		g.stream(streamJob{to: to, message: reply})
 	}
 }
@@ -116,18 +116,18 @@ func (g *Gossip) acceptRecord(it recordItem) bool {
 }
 
 // meet prepares for the first record of a node, and reports whether there is room for it. A
-// stranger never replaces another node. Otherwise, two nodes with full stores would keep sending
+// non-member never replaces another node. Otherwise, two nodes with full stores would keep sending
 // each other the records that the other has dropped.
 func (g *Gossip) meet(id string) bool {
 	if g.members[id] != nil {
 		g.makeRoom()
 		return true
 	}
-	if len(g.strangers) >= strangersMax || len(g.store) >= originsMax {
+	if len(g.nonMembers) >= nonMembersMax || len(g.store) >= originsMax {
 		g.metrics.lost.WithLabelValues(lostFull).Inc()
 		return false
 	}
-	g.strangers[id] = time.Now()
+	g.nonMembers[id] = time.Now()
 	return true
 }
 

@@ -14,7 +14,7 @@ import (
 const (
 	rejoinMax     = 3       // addresses of missing nodes that are tried at each reconciliation
 	resolvedMax   = 8       // addresses that are tried for one name
-	replyBytesMax = 1 << 20 // an answer stops growing here; the next reconciliation brings the rest
+	replyBytesMax = 1 << 20 // a response stops growing here; the next reconciliation brings the rest
 )
 
 // reconcileLoop does two things every reconcileInterval. It compares this node's records with those
@@ -65,11 +65,11 @@ func (g *Gossip) digest() []byte {
 	return appendDigestItem(appendHeader(nil, g.id, flagBulk), digest)
 }
 
-// answer returns the answer to a message that asks for something, or nil if no answer is needed.
-// The answer to a digest contains the records of which the sender has no version or an older one.
-// It also asks for the records of which the sender has a newer version. Together, that is the whole
-// difference between the two nodes.
-func (g *Gossip) answer(m message) []byte {
+// respond returns the response to a message that asks for something, or nil if no response is
+// needed. The response to a digest contains the records of which the sender has no version or an
+// older one. It also asks for the records of which the sender has a newer version. Together, that
+// is the whole difference between the two nodes.
+func (g *Gossip) respond(m message) []byte {
 	head := appendHeader(nil, g.id, flagBulk)
 	reply := slices.Clip(head)
 	if m.asks {
@@ -84,7 +84,7 @@ func (g *Gossip) answer(m message) []byte {
 				mine = it.version
 			}
 			newer := mine.Compare(e.version)
-			if newer > 0 && g.members[e.origin] != nil { // strangers are not passed on, or they would never disappear
+			if newer > 0 && g.members[e.origin] != nil { // non-members are not passed on, or they would never disappear
 				reply = g.store.appendItem(reply, e.origin)
 			} else if newer < 0 {
 				reply = appendWantItem(reply, e.origin)
@@ -107,9 +107,9 @@ func (g *Gossip) answer(m message) []byte {
 	return reply
 }
 
-// rejoin tries to reach nodes that are missing from the cluster: dead members, strangers and seeds.
-// This heals partitions that have lasted so long that each side takes the other for dead, or has
-// forgotten it.
+// rejoin tries to reach nodes that are missing from the cluster: dead members, non-members and
+// seeds. This heals partitions that have lasted so long that each side takes the other for dead, or
+// has forgotten it.
 func (g *Gossip) rejoin() {
 	var attempts sync.WaitGroup
 	for _, address := range g.missing(rejoinMax) {
@@ -119,7 +119,7 @@ func (g *Gossip) rejoin() {
 }
 
 // missing returns at most n addresses. It chooses them at random from the addresses of dead members
-// and strangers, and from the seeds at which no live member is.
+// and non-members, and from the seeds at which no live member is.
 func (g *Gossip) missing(n int) []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -132,7 +132,7 @@ func (g *Gossip) missing(n int) []string {
 			missing = append(missing, m.node.Address())
 		}
 	}
-	for id := range g.strangers { // memberlist has not heard that they joined, or they have died since
+	for id := range g.nonMembers { // memberlist has not heard that they joined, or they have died since
 		if address := g.store[id].record.Addresses.Gossip; address != "" {
 			missing = append(missing, address)
 		}

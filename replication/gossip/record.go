@@ -3,7 +3,7 @@ package gossip
 import (
 	"cmp"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
 )
 
@@ -78,7 +78,7 @@ const (
 	fieldCommands  = 6 // min, max
 	fieldSuspicion = 9 // repeated: id, incarnation, sequence
 	fieldMemory    = 10
-	// Earlier versions of vectord send 4, 7 and 8, which no version reads. None has ever sent 1.
+	// The tags 4, 7 and 8 are reserved.
 )
 
 // appendRecord encodes p. Equal values have equal encodings.
@@ -112,7 +112,7 @@ func appendRecord(dst []byte, p published) []byte {
 func decodeRecord(b []byte) (published, error) {
 	var p published
 	if len(b) > recordBytesMax {
-		return p, vectord.Errorf(vectord.KindInvalid, "gossip record of %d bytes, at most %d are allowed",
+		return p, api.Errorf(api.KindInvalid, "gossip record of %d bytes, at most %d are allowed",
 			len(b), recordBytesMax)
 	}
 	r := newReader(b)
@@ -136,7 +136,7 @@ func decodeRecord(b []byte) (published, error) {
 		r.check(f.Err == nil)
 	}
 	if r.Err != nil {
-		return published{}, vectord.Errorf(vectord.KindInvalid, "gossip record of %d bytes is malformed", len(b))
+		return published{}, api.Errorf(api.KindInvalid, "gossip record of %d bytes is malformed", len(b))
 	}
 	return p, nil
 }
@@ -144,11 +144,11 @@ func decodeRecord(b []byte) (published, error) {
 // check returns an error for a record that other nodes would refuse.
 func (r Record) check() error {
 	if len(r.Addresses.Raft) > addressBytesMax {
-		return vectord.Errorf(vectord.KindInvalid, "gossip record: raft address of %d bytes, at most %d are allowed",
+		return api.Errorf(api.KindInvalid, "gossip record: raft address of %d bytes, at most %d are allowed",
 			len(r.Addresses.Raft), addressBytesMax)
 	}
 	if len(r.Build) > buildBytesMax {
-		return vectord.Errorf(vectord.KindInvalid, "gossip record: build of %d bytes, at most %d are allowed",
+		return api.Errorf(api.KindInvalid, "gossip record: build of %d bytes, at most %d are allowed",
 			len(r.Build), buildBytesMax)
 	}
 	return nil

@@ -98,8 +98,8 @@ func TestMergeIsALattice(t *testing.T) {
 	})
 }
 
-// TestReconciliation checks that two nodes have the same content after a digest, the answer to it
-// and the answer to that.
+// TestReconciliation checks that two nodes have the same content after a digest, the response to it
+// and the response to that.
 func TestReconciliation(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		// Only the owner writes its records, so each version has exactly one content.
@@ -134,7 +134,7 @@ func TestReconciliation(t *testing.T) {
 			for _, it := range m.records {
 				to.store.merge(it)
 			}
-			message = to.answer(m)
+			message = to.respond(m)
 			from, to = to, from
 		}
 		for _, g := range []*Gossip{a, b} {
@@ -240,7 +240,7 @@ func TestMessageCodec(t *testing.T) {
 	b = appendRecordItem(b, recordItem{hops: 3, origin: "a", version: Version{1, 2}, raw: raw})
 	b = appendDigestItem(b, []digestEntry{{"a", Version{1, 2}}, {"b", Version{}}})
 	b = appendWantItem(b, "a")
-	b = appendField(b, itemWant, append(binary.AppendBytes(nil, "b"), 2)) // earlier versions ask for counters
+	b = appendField(b, itemWant, append(binary.AppendBytes(nil, "b"), 2)) // asks for an unknown part
 	got, err := decodeMessage(b)
 	want := message{from: "from", bulk: true, asks: true,
 		records: []recordItem{{3, "a", Version{1, 2}, raw, fullRecord()}},
@@ -309,7 +309,7 @@ func FuzzDecodeMessage(f *testing.F) {
 			}
 		}
 		g := &Gossip{id: "g", store: s, members: map[string]*member{"a": {}}}
-		if reply := g.answer(m); reply != nil {
+		if reply := g.respond(m); reply != nil {
 			if _, err := decodeMessage(reply); err != nil {
 				t.Errorf("an answer that others refuse: %v", err)
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"github.com/vectord/vectord/internal/fsync"
+	"github.com/vectord/vectord/internal/durable"
 	"go.etcd.io/bbolt"
 )
 
@@ -27,7 +27,7 @@ const (
 // boltEngine keeps each group in a file of its own, with raft-boltdb. Its entries have no
 // checksums. So boltEngine uses a whole row, with its checksum, as the data of an entry.
 type boltEngine struct {
-	fs  vfs.FS // the operating system's, wrapped by fsync.Watch
+	fs  vfs.FS // the operating system's, wrapped by durable.WatchSyncs
 	dir string
 	// tables has the open tables (*boltTable), by group (uint32).
 	tables *sync.Map
@@ -75,7 +75,7 @@ func (e boltEngine) create(path string) error {
 		err = os.Rename(temp, path)
 	}
 	if err == nil {
-		err = fsync.Dir(e.fs, e.dir)
+		err = durable.SyncDir(e.fs, e.dir)
 	}
 	return err
 }
@@ -140,7 +140,7 @@ func (e boltEngine) rewrite(path string) error {
 	if err != nil {
 		return err
 	}
-	return fsync.Dir(e.fs, e.dir)
+	return durable.SyncDir(e.fs, e.dir)
 }
 
 func (e boltEngine) purge(ctx context.Context) (err error) {
@@ -155,7 +155,7 @@ func (e boltEngine) drop(group uint32) error {
 	if err := os.Remove(e.path(group)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	return fsync.Dir(e.fs, e.dir)
+	return durable.SyncDir(e.fs, e.dir)
 }
 
 func (boltEngine) close() error { return nil }

@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/vectord/vectord/internal/synced"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 // Check reads the whole store in a directory without changing it, and returns the groups that have
@@ -24,23 +24,23 @@ func Check(dir string, logger *slog.Logger) (groups []uint32, err error) {
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return nil, nil
 	}
-	db, err := synced.Open(path, &pebble.Options{FS: vfs.Default, ReadOnly: true,
+	db, err := durable.Open(path, &pebble.Options{FS: vfs.Default, ReadOnly: true,
 		// A read that finds damage also returns an error, so Pebble need not end the process.
-		Logger: synced.Logger{Log: logger, Name: pebbleName, Fatal: func(error) {}}})
+		Logger: durable.Logger{Log: logger, Name: pebbleName, Fatal: func(error) {}}})
 	if err == nil {
 		if groups, err = readAll(db); err == nil {
 			err = db.CheckTables(context.Background())
 		}
 		err = errors.Join(err, db.Close())
 	}
-	if damage := (*synced.Damage)(nil); errors.As(err, &damage) || pebble.IsCorruptionError(err) {
+	if damage := (*durable.Damage)(nil); errors.As(err, &damage) || pebble.IsCorruptionError(err) {
 		err = fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return groups, err
 }
 
 // readAll verifies the checksums of all rows, and returns the groups that have entries.
-func readAll(db *synced.DB) (groups []uint32, err error) {
+func readAll(db *durable.DB) (groups []uint32, err error) {
 	it, err := db.NewIter(nil)
 	if err != nil {
 		return nil, err

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // digest is a state machine that keeps the number of its commands and a checksum over them in
@@ -127,7 +127,7 @@ func (c *cluster) stop(m *member) {
 
 func (c *cluster) leader() (leader *member) {
 	c.t.Helper()
-	eventually.True(c.t, "a leader", func() bool {
+	testutil.Eventually(c.t, "a leader", func() bool {
 		for _, m := range c.members {
 			if m.raft != nil && m.raft.State() == raft.Leader {
 				leader = m
@@ -143,8 +143,8 @@ func (c *cluster) leader() (leader *member) {
 func (c *cluster) propose(n int) {
 	c.t.Helper()
 	for i := range n {
-		eventually.True(c.t, "a command applied", func() bool {
-			return c.leader().raft.Apply(fmt.Appendf(nil, "command %d", i), eventually.Patience).Error() == nil
+		testutil.Eventually(c.t, "a command applied", func() bool {
+			return c.leader().raft.Apply(fmt.Appendf(nil, "command %d", i), testutil.Timeout).Error() == nil
 		})
 	}
 }
@@ -152,7 +152,7 @@ func (c *cluster) propose(n int) {
 func (c *cluster) agree() {
 	c.t.Helper()
 	leader := c.leader()
-	eventually.True(c.t, "the same state everywhere", func() bool {
+	testutil.Eventually(c.t, "the same state everywhere", func() bool {
 		for _, m := range c.members {
 			if m.raft != nil && m.state.String() != leader.state.String() {
 				return false
@@ -228,8 +228,8 @@ func TestCluster(t *testing.T) {
 				t.Errorf("term %d of %s, it was %d", term, m.id, terms[m.id])
 			}
 		}
-		eventually.True(t, "all commands are applied",
-			func() bool { return c.leader().raft.Barrier(eventually.Patience).Error() == nil })
+		testutil.Eventually(t, "all commands are applied",
+			func() bool { return c.leader().raft.Barrier(testutil.Timeout).Error() == nil })
 		c.agree()
 		if got := c.leader().state.String(); got != want {
 			t.Errorf("after the restart: %s, want %s", got, want)

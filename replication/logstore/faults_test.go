@@ -19,6 +19,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/hashicorp/raft"
+
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 
@@ -52,15 +54,18 @@ func (h *history) run(g *Group, to int) error {
 	return nil
 }
 
-// TestFault29PowerCut cuts the power at every file operation while three groups write at once. It
-// keeps none, half or all of the unsynced data. Each group must then be in the state after its last
-// acknowledged write, or after the write that was in progress. No batch may be partial, and no
-// older term or vote may return.
-func TestFault29PowerCut(t *testing.T) { testPowerCut(t, 3) }
+// TestPowerCutKeepsAcknowledgedWrites cuts the power at every file operation while three groups
+// write at once. It keeps none, half or all of the unsynced data. Each group must then be in the
+// state after its last acknowledged write, or after the write that was in progress. No batch may be
+// partial, and no older term or vote may return.
+func TestPowerCutKeepsAcknowledgedWrites(t *testing.T) { testPowerCut(t, 3) }
 
 // TestLongPowerCut takes more steps, so that the power also fails while Pebble flushes and
 // compacts.
-func TestLongPowerCut(t *testing.T) { testPowerCut(t, 50) }
+func TestLongPowerCut(t *testing.T) {
+	testutil.Long(t)
+	testPowerCut(t, 50)
+}
 
 // testPowerCut performs the given number of steps of each group between two restarts.
 func testPowerCut(t *testing.T, steps int) {
@@ -140,9 +145,10 @@ func checkCrash(t *testing.T, disk vfs.FS, histories []*history, least, most []i
 	return nil
 }
 
-// TestFault30TornTail truncates the write-ahead log at every byte of its last record. Everything
-// acknowledged before must be there, and the last StoreLogs must be complete or absent.
-func TestFault30TornTail(t *testing.T) {
+// TestTornTailKeepsAcknowledgedWrites truncates the write-ahead log at every byte of its last
+// record. Everything acknowledged before must be there, and the last StoreLogs must be complete or
+// absent.
+func TestTornTailKeepsAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	mem := vfs.NewCrashableMem()
 	s := open(t, Pebble, "raft", Options{FS: mem})

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // StoreBytesMax bounds the size of the entries in one StoreLogs.
@@ -109,15 +109,15 @@ func (g *Group) StoreLog(log *raft.Log) error { return g.StoreLogs([]*raft.Log{l
 
 // StoreLogs appends entries, all or none, and returns when they are durable. Their indexes must
 // ascend, and be higher than the last index in the log. Otherwise, the error is of
-// vectord.KindConflict. If the entries are larger than StoreBytesMax, the error is of
-// vectord.KindTooLarge. In both cases, nothing is stored.
+// api.KindConflict. If the entries are larger than StoreBytesMax, the error is of
+// api.KindTooLarge. In both cases, nothing is stored.
 func (g *Group) StoreLogs(logs []*raft.Log) error {
 	return g.write(func() error {
 		s := *g.span.Load()
 		size := uint64(0)
 		for _, log := range logs {
 			if log.Index <= s.last {
-				return vectord.Errorf(vectord.KindConflict, "Raft group %d: entry %d comes after entry %d",
+				return api.Errorf(api.KindConflict, "Raft group %d: entry %d comes after entry %d",
 					g.id, log.Index, s.last)
 			}
 			if s.first == 0 {
@@ -127,7 +127,7 @@ func (g *Group) StoreLogs(logs []*raft.Log) error {
 			size += uint64(entrySize(log))
 		}
 		if size > StoreBytesMax {
-			return vectord.Errorf(vectord.KindTooLarge, "Raft group %d: entries of %d bytes at once, the limit is %d",
+			return api.Errorf(api.KindTooLarge, "Raft group %d: entries of %d bytes at once, the limit is %d",
 				g.id, size, StoreBytesMax)
 		}
 		if len(logs) == 0 {
@@ -148,7 +148,7 @@ func (g *Group) StoreLogs(logs []*raft.Log) error {
 
 // DeleteRange removes the entries from first to last, both included. Some of them may not exist.
 // They must be the beginning of the log, its end, or all of it: a hole is an error of
-// vectord.KindInvalid.
+// api.KindInvalid.
 func (g *Group) DeleteRange(first, last uint64) error {
 	return g.write(func() error {
 		s := *g.span.Load()
@@ -162,7 +162,7 @@ func (g *Group) DeleteRange(first, last uint64) error {
 		case last >= s.last:
 			s.last = first - 1
 		default:
-			return vectord.Errorf(vectord.KindInvalid,
+			return api.Errorf(api.KindInvalid,
 				"Raft group %d: removing entries %d to %d of %d to %d leaves a hole",
 				g.id, first, last, s.first, s.last)
 		}
@@ -244,7 +244,7 @@ func (g *Group) write(change func() error) error {
 		return err
 	}
 	if g.closed {
-		return vectord.Errorf(vectord.KindClosed, "Raft group %d was removed", g.id)
+		return api.Errorf(api.KindClosed, "Raft group %d was removed", g.id)
 	}
 	return change()
 }

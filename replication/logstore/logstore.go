@@ -1,5 +1,7 @@
 // Package logstore keeps the logs, terms and votes of a node's Raft groups.
 //
+// This package is not stable: its API may change in any release.
+//
 // A Store holds all groups of a node. hashicorp/raft uses a Group as the LogStore and the
 // StableStore of one Raft group. There are two kinds of stores. Pebble is one database for all
 // groups, in which concurrent appends share one fsync. Bolt is raft-boltdb, with a file for each
@@ -32,8 +34,9 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/fsync"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 // Kind says how rows are stored.
@@ -75,7 +78,7 @@ type Store struct {
 }
 
 // A lock is a mutex that lets the virtual time of tests pass while a goroutine waits for it. Its
-// holder sleeps if it reads a damaged table; see synced.WatchTables.
+// holder sleeps if it reads a damaged table; see durable.WatchTables.
 type lock chan struct{}
 
 func (l lock) Lock()   { l <- struct{}{} }
@@ -112,7 +115,7 @@ type row struct {
 }
 
 // Open opens the store of the given kind in a directory, or creates it if there is none. If the
-// directory has a store of the other kind, the error is of vectord.KindConflict: a new, empty store
+// directory has a store of the other kind, the error is of api.KindConflict: a new, empty store
 // would forget for whom the node has voted.
 func Open(kind Kind, dir string, o Options) (*Store, error) {
 	s := &Store{logger: o.Logger, fatal: o.Fatal, mu: make(lock, 1), groups: make(map[uint32]*Group)}
@@ -131,21 +134,21 @@ func Open(kind Kind, dir string, o Options) (*Store, error) {
 	case Bolt:
 		open, other, o.FS = s.openBolt, Pebble, nil
 	default:
-		return nil, vectord.Errorf(vectord.KindInvalid, "store of Raft logs: kind %q is neither %q nor %q",
+		return nil, api.Errorf(api.KindInvalid, "store of Raft logs: kind %q is neither %q nor %q",
 			kind, Pebble, Bolt)
 	}
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
-	o.FS = fsync.Watch(o.FS, s.fail)
+	o.FS = durable.WatchSyncs(o.FS, s.fail)
 	if _, err := o.FS.Stat(o.FS.PathJoin(dir, string(other))); err == nil {
-		return nil, vectord.Errorf(vectord.KindConflict, "store of Raft logs in %q is of kind %q, not %q",
+		return nil, api.Errorf(api.KindConflict, "store of Raft logs in %q is of kind %q, not %q",
 			dir, other, kind)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open store of Raft logs in %q: %w", dir, err)
 	}
 	path := o.FS.PathJoin(dir, string(kind))
-	err := fsync.MakeDir(o.FS, path)
+	err := durable.MakeDir(o.FS, path)
 	if err == nil {
 		s.engine, err = open(path, o)
 	}

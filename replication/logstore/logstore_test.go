@@ -19,7 +19,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 var (
@@ -235,7 +236,10 @@ func newModel() *model { return &model{values: make(map[string][]byte)} }
 func TestModel(t *testing.T) { testModel(t, 120) }
 
 // TestLongModel writes enough to fill several of Pebble's tables.
-func TestLongModel(t *testing.T) { testModel(t, 3000) }
+func TestLongModel(t *testing.T) {
+	testutil.Long(t)
+	testModel(t, 3000)
+}
 
 func testModel(t *testing.T, steps int) {
 	forKinds(t, func(t *testing.T, _ Kind, reopen func() *Store) {
@@ -324,22 +328,22 @@ func TestContract(t *testing.T) {
 		must(t, g.StoreLogs(entries(50, 51)), g.DeleteRange(45, 60))
 		state("cut in the gap from the end", [2]uint64{31, 37})
 
-		refused := func(what string, kind vectord.Kind, err error) {
+		refused := func(what string, kind api.Kind, err error) {
 			t.Helper()
-			if err == nil || vectord.KindOf(err) != kind {
+			if err == nil || api.KindOf(err) != kind {
 				t.Errorf("%s: got %v, want an error of kind %v", what, err, kind)
 			}
 			check(t, what, g, m.String())
 		}
-		refused("hole", vectord.KindInvalid, g.DeleteRange(33, 34))
-		refused("again", vectord.KindConflict, g.StoreLog(entry(37)))
-		refused("not ascending", vectord.KindConflict, g.StoreLogs([]*raft.Log{entry(38), entry(40), entry(39)}))
+		refused("hole", api.KindInvalid, g.DeleteRange(33, 34))
+		refused("again", api.KindConflict, g.StoreLog(entry(37)))
+		refused("not ascending", api.KindConflict, g.StoreLogs([]*raft.Log{entry(38), entry(40), entry(39)}))
 		huge := make([]byte, StoreBytesMax/4)
 		var logs []*raft.Log
 		for i := range uint64(4) {
 			logs = append(logs, &raft.Log{Index: 38 + i, Data: huge})
 		}
-		refused("too large", vectord.KindTooLarge, g.StoreLogs(logs))
+		refused("too large", api.KindTooLarge, g.StoreLogs(logs))
 
 		must(t, g.Set([]byte("LastVoteCand"), []byte("a")), g.SetUint64([]byte("CurrentTerm"), 1<<40))
 		m.values["LastVoteCand"] = []byte("a")
@@ -379,7 +383,7 @@ func TestGroups(t *testing.T) {
 			ids = slices.DeleteFunc(ids, func(other uint32) bool { return other == id })
 			g := group(t, s, id)
 			must(t, s.DeleteGroup(id))
-			if err := g.StoreLogs(entries(50, 51)); vectord.KindOf(err) != vectord.KindClosed {
+			if err := g.StoreLogs(entries(50, 51)); api.KindOf(err) != api.KindClosed {
 				t.Errorf("a removed group stored entries: %v", err)
 			}
 			closeStore(t, s)
@@ -398,7 +402,7 @@ func TestGroups(t *testing.T) {
 
 func TestOpenRefuses(t *testing.T) {
 	dir := t.TempDir()
-	if _, err := Open("paper", dir, Options{}); vectord.KindOf(err) != vectord.KindInvalid {
+	if _, err := Open("paper", dir, Options{}); api.KindOf(err) != api.KindInvalid {
 		t.Errorf("unknown kind: %v", err)
 	}
 	forKinds(t, func(t *testing.T, kind Kind, _ func() *Store) {
@@ -406,7 +410,7 @@ func TestOpenRefuses(t *testing.T) {
 		s := open(t, kind, dir, Options{})
 		group(t, s, 1)
 		for _, other := range kinds {
-			if _, err := Open(other, dir, Options{}); other != kind && vectord.KindOf(err) != vectord.KindConflict {
+			if _, err := Open(other, dir, Options{}); other != kind && api.KindOf(err) != api.KindConflict {
 				t.Errorf("opened as %s: %v", other, err)
 			}
 		}

@@ -10,12 +10,12 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 
-	"github.com/vectord/vectord/internal/synced"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 // pebbleEngine keeps the rows of all groups in one database. In Pebble, concurrent commits share
 // one fsync.
-type pebbleEngine struct{ db *synced.DB }
+type pebbleEngine struct{ db *durable.DB }
 
 // pebbleName is the message of what Pebble logs.
 const pebbleName = "pebble of Raft logs"
@@ -35,7 +35,7 @@ func (s *Store) openPebble(path string, o Options) (engine, error) {
 		L0StopWritesThreshold:       l0Stop,
 		LBaseMaxBytes:               baseBytes,
 
-		Logger: synced.Logger{Log: s.logger, Name: pebbleName, Fatal: s.fail},
+		Logger: durable.Logger{Log: s.logger, Name: pebbleName, Fatal: s.fail},
 		EventListener: &pebble.EventListener{
 			// A failed flush or compaction is tried again, and loses nothing.
 			BackgroundError: func(err error) {
@@ -50,18 +50,18 @@ func (s *Store) openPebble(path string, o Options) (engine, error) {
 			},
 		},
 	}
-	synced.WatchTables(po.EventListener, func(err error) {
+	durable.WatchTables(po.EventListener, func(err error) {
 		err = fmt.Errorf("a table of Raft logs is %w: %w", ErrDamaged, err)
 		// Condemn leaves a note. The next start finds the note, and makes the node get its logs
 		// from other nodes.
-		err = errors.Join(err, synced.Condemn(o.FS, path, err.Error()))
+		err = errors.Join(err, durable.Condemn(o.FS, path, err.Error()))
 		go s.fail(err) // Pebble may hold a lock here
 	})
 	for i := range po.Levels {
 		po.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.NoCompression }
 	}
-	db, err := synced.Open(path, po)
-	if damage := (*synced.Damage)(nil); errors.As(err, &damage) {
+	db, err := durable.Open(path, po)
+	if damage := (*durable.Damage)(nil); errors.As(err, &damage) {
 		err = fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	if err != nil {
@@ -70,7 +70,7 @@ func (s *Store) openPebble(path string, o Options) (engine, error) {
 	return pebbleEngine{db}, nil
 }
 
-// Settings of the database. docs/decisions/raft-log-store.md has the measurements.
+// Settings of the database. docs/internals/decisions/replication.md has the measurements.
 const (
 	cacheBytes   = 8 << 20   // small, because old entries are read once, by a follower that is behind
 	memTables    = 4         // full memtables that may wait for the disk before writes stall
@@ -99,7 +99,7 @@ func (e pebbleEngine) purge(ctx context.Context) error { return e.db.Purge(ctx, 
 func (e pebbleEngine) close() error { return e.db.Close() }
 
 type pebbleTable struct {
-	db    *synced.DB
+	db    *durable.DB
 	group uint32
 }
 

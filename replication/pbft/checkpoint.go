@@ -1,6 +1,6 @@
 package pbft
 
-// catchUp is how many committed batches a replica sends in answer to one Status.
+// catchUp is how many committed batches a replica sends in response to one Status.
 const catchUp = 16
 
 // taken is a checkpoint that this replica has reached, and that is not stable yet.

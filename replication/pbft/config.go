@@ -35,7 +35,7 @@ type Config struct {
 	ResendEvery     time.Duration // messages without an effect are repeated after this time
 	// FastPath reports whether this replica may commit the batch with a sequence number after two
 	// message delays; nil: it always may. The replica asks when it could send its Commit for the
-	// batch. The answers may differ between replicas and change at any time, because a replica
+	// batch. The responses may differ between replicas and change at any time, because a replica
 	// that takes the slow path only sends its Commit earlier.
 	FastPath func(seq uint64) bool
 

@@ -22,7 +22,7 @@ const (
 	fastWaitMin   = time.Millisecond
 	fastWaitMax   = 50 * time.Millisecond
 	fastFailures  = 3   // among the last 16 waits; then the fast path is off for a while
-	fastPause     = 256 // sequence numbers
+	fastBackoff   = 256 // sequence numbers
 	fastAllFailed = 1<<fastFailures - 1
 )
 
@@ -40,8 +40,8 @@ func (f *fastPath) wait(seq uint64) time.Duration {
 	return min(max(2*sorted[n/2], fastWaitMin), fastWaitMax)
 }
 
-// complete notes that all replicas have voted. The parameter gap is the time from the vote that
-// completed a quorum to the last vote.
+// complete notes that all replicas have voted. The last vote came gap after the vote that completed
+// a quorum.
 func (f *fastPath) complete(gap time.Duration) {
 	f.gaps[f.completed%len(f.gaps)] = gap
 	f.completed++
@@ -49,11 +49,11 @@ func (f *fastPath) complete(gap time.Duration) {
 }
 
 // fail notes that waiting was in vain. After fastFailures such waits, the fast path is off for
-// fastPause sequence numbers. In the first waits afterwards, a single failure turns it off again.
+// fastBackoff sequence numbers. In the first waits afterwards, a single failure turns it off again.
 func (f *fastPath) fail(seq uint64) {
 	f.results = f.results<<1 | 1
 	if bits.OnesCount16(f.results) >= fastFailures {
-		f.offUntil = seq + fastPause
+		f.offUntil = seq + fastBackoff
 		f.results = fastAllFailed >> 1
 	}
 }

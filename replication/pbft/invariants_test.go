@@ -15,14 +15,14 @@ func (w *world) fail(format string, args ...any) {
 // truth is what an observer knows who sees all honest replicas at once. It checks the invariants in
 // DESIGN.md, whose numbers the comments have.
 type truth struct {
-	log    []Digest   // delivered batches, in order
-	states []uint64   // the application's state after each of them
-	places []place    // by sequence number
-	views  []*NewView // accepted by an honest replica
+	log       []Digest   // delivered batches, in order
+	states    []uint64   // the application's state after each of them
+	positions []position // by sequence number
+	views     []*NewView // accepted by an honest replica
 }
 
-// place is what honest replicas did at a sequence number.
-type place struct {
+// position is what honest replicas did at a sequence number.
+type position struct {
 	views     []ballot // by view
 	committed bool     // a certificate of the commit exists, or liars can make one
 	digest    Digest   // of the committed batch
@@ -48,14 +48,14 @@ type vote struct {
 
 const simViewsMax = 1 << 12 // honest replicas get nowhere near
 
-func (t *truth) ballot(w *world, view, seq uint64) (*place, *ballot) {
+func (t *truth) ballot(w *world, view, seq uint64) (*position, *ballot) {
 	if view > simViewsMax || seq > simViewsMax {
 		w.fail("an honest replica votes in view %d on %d", view, seq)
 	}
-	for uint64(len(t.places)) <= seq {
-		t.places = append(t.places, place{})
+	for uint64(len(t.positions)) <= seq {
+		t.positions = append(t.positions, position{})
 	}
-	p := &t.places[seq]
+	p := &t.positions[seq]
 	for uint64(len(p.views)) <= view {
 		votes := make([]*Digest, 2*w.cfg.Replicas)
 		p.views = append(p.views, ballot{votes[:w.cfg.Replicas], votes[w.cfg.Replicas:]})
@@ -155,7 +155,7 @@ func (t *truth) voted(w *world, n *node, s *Statement) {
 }
 
 // commit notes that liars can complete a certificate. From now on, this batch is the only one.
-func (t *truth) commit(w *world, p *place, s *Statement) {
+func (t *truth) commit(w *world, p *position, s *Statement) {
 	if p.committed {
 		if p.digest != s.Digest {
 			w.fail("I1: two batches can be committed at %d, in views %d and %d", s.Seq, p.view, s.View)
@@ -171,7 +171,7 @@ func (t *truth) commit(w *world, p *place, s *Statement) {
 
 // keeps checks that a new view contains the batch that was committed earlier.
 func (t *truth) keeps(w *world, v *NewView, seq uint64) {
-	p := &t.places[seq]
+	p := &t.positions[seq]
 	stable := lastStable(v.Changes)
 	if !p.committed || v.View <= p.view || seq <= seqOf(stable) {
 		return
@@ -221,7 +221,7 @@ func (t *truth) step(w *world, n *node) {
 		n.seen.newView = r.newView
 		if !slices.ContainsFunc(t.views, func(v *NewView) bool { return v.Signature == r.newView.Signature }) {
 			t.views = append(t.views, r.newView)
-			for seq := range t.places {
+			for seq := range t.positions {
 				t.keeps(w, r.newView, uint64(seq))
 			}
 		}

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // play runs one schedule and returns the violation, if there is one.
@@ -38,6 +40,7 @@ func TestSchedules(t *testing.T) {
 // TestLongSchedules plays PBFT_SCHEDULES schedules from the seed PBFT_FIRST on. Every eighth has
 // 7 replicas, the others have 4.
 func TestLongSchedules(t *testing.T) {
+	testutil.Long(t)
 	first, count := setting(t, "PBFT_FIRST", 0), setting(t, "PBFT_SCHEDULES", 20000)
 	playSchedules(t, 4, first, count-count/8)
 	playSchedules(t, 7, first, count/8)

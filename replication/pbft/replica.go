@@ -1,6 +1,8 @@
 // Package pbft orders requests among replicas that do not trust each other. There are 3f+1
 // replicas, and up to f of them may lie, forget or collude. The others still agree on one order.
 //
+// This package is not stable: its API may change in any release.
+//
 // Replica is a pure state machine: it has no clock, goroutine, network or disk. Its caller
 // passes in messages and the time, and carries out the Output. DESIGN.md explains the
 // protocol, and why it is safe.

@@ -15,12 +15,12 @@ import (
 
 // Times of a schedule.
 const (
-	simStart   = 1000 * time.Hour // so that clocks do not begin at zero
-	simTimeout = 100 * time.Millisecond
-	simResend  = 60 * time.Millisecond
-	simDelay   = 4 * time.Millisecond
-	simPhase   = 150 * time.Millisecond // the network changes at least this often
-	simPatient = 60 * time.Second       // after the network is stable, requests take at most this long
+	simStart           = 1000 * time.Hour // so that clocks do not begin at zero
+	simTimeout         = 100 * time.Millisecond
+	simResend          = 60 * time.Millisecond
+	simDelay           = 4 * time.Millisecond
+	simPhase           = 150 * time.Millisecond // the network changes at least this often
+	simLivenessTimeout = 60 * time.Second       // after the network is stable, requests take at most this long
 )
 
 // world is one schedule.
@@ -232,13 +232,13 @@ func (w *world) run() {
 		}
 		if w.stable {
 			if deadline == 0 {
-				deadline = w.now + simPatient
+				deadline = w.now + simLivenessTimeout
 			}
 			if w.finished() {
 				return
 			}
 			if w.now > deadline {
-				w.fail("liveness: requests are still open %v after the network became stable", simPatient)
+				w.fail("liveness: requests are still open %v after the network became stable", simLivenessTimeout)
 			}
 		}
 	}

@@ -9,8 +9,8 @@ import (
 // A view change replaces the primary. This is the part on which safety depends; see choose.go for
 // the rule, and DESIGN.md for the argument.
 
-// patienceDoublings limits how often the timeout doubles while views fail one after the other.
-const patienceDoublings = 10
+// timeoutDoublingsMax limits how often the timeout doubles while views fail one after the other.
+const timeoutDoublingsMax = 10
 
 // calm is how long a view must have lasted, in request timeouts, before a single replica can end
 // it. This helps a replica that was slow for a moment and was the only one to leave the view. That
@@ -18,10 +18,10 @@ const patienceDoublings = 10
 // replicas follow it into the next view. A liar can also end views in this way, but only rarely.
 const calm = 20
 
-// patience returns how long a request may wait, or a new view may take to begin. It doubles with
+// timeout returns how long a request may wait, or a new view may take to begin. It doubles with
 // each view that fails, so that it exceeds the network's delays at some point.
-func (r *Replica) patience() time.Duration {
-	return r.cfg.RequestTimeout << min(r.attempts, patienceDoublings)
+func (r *Replica) timeout() time.Duration {
+	return r.cfg.RequestTimeout << min(r.attempts, timeoutDoublingsMax)
 }
 
 // viewDeadline returns when this replica leaves the current view if nothing happens until then.
@@ -32,7 +32,7 @@ func (r *Replica) viewDeadline() time.Duration {
 		if r.quorumAt == 0 {
 			return never
 		}
-		return r.quorumAt + r.patience()
+		return r.quorumAt + r.timeout()
 	}
 	oldest := never
 	for i := range r.pending {
@@ -43,7 +43,7 @@ func (r *Replica) viewDeadline() time.Duration {
 	if oldest == never {
 		return never
 	}
-	return oldest + r.patience()
+	return oldest + r.timeout()
 }
 
 func (r *Replica) leaveSlowView() {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 const (
@@ -16,10 +16,10 @@ const (
 	smallBodyBytes = chunkBytes
 	// peersMax is how many nodes a transport may have connections to.
 	peersMax = 1024
-	// dialTimeout is how long it may take to make a connection, from the first packet to the answer
+	// dialTimeout is how long it may take to make a connection, from the first packet to the response
 	// to the hello message.
 	dialTimeout = 3 * time.Second
-	// redialMin and redialMax are the shortest and the longest pause after a failed dial. So after a
+	// redialMin and redialMax are the shortest and the longest backoff after a failed dial. So after a
 	// node comes back, calls reach it within redialMax.
 	redialMin = 10 * time.Millisecond
 	redialMax = 100 * time.Millisecond
@@ -42,7 +42,7 @@ const (
 //     is shutting down. KindUnsupported: the node has no such method. KindConflict: the node
 //     belongs to another cluster.
 //   - ErrUnknown: the call may have had its effect, or may still have it. Its kind is KindTimeout.
-//   - Neither: the handler's answer, a *vectord.Error.
+//   - Neither: the handler's response, a *api.Error.
 //
 // Call may be called from any goroutine, many at once.
 func (t *Transport) Call(ctx context.Context, address string, method byte, body []byte) ([]byte, error) {
@@ -55,7 +55,7 @@ func (t *Transport) Call(ctx context.Context, address string, method byte, body 
 func (t *Transport) call(ctx context.Context, address string, method byte, body []byte) ([]byte, error) {
 	if len(body) > t.o.BodyBytes {
 		return nil, unreachable(address,
-			vectord.Errorf(vectord.KindTooLarge, "body of %d bytes, at most %d can be sent", len(body), t.o.BodyBytes))
+			api.Errorf(api.KindTooLarge, "body of %d bytes, at most %d can be sent", len(body), t.o.BodyBytes))
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, unreachable(address, err)
@@ -165,14 +165,14 @@ func (l *lane) connection(ctx context.Context) (*clientConn, error) {
 		defer l.mu.Unlock()
 		return l.conn, nil
 	}
-	d, pause := l.dialling, time.Until(l.next)
+	d, backoff := l.dialling, time.Until(l.next)
 	first := d == nil
 	if first {
 		d = &dialling{done: make(chan struct{})}
 		l.dialling = d
 	}
 	l.mu.Unlock()
-	if first && !l.t.start(func() { l.dial(d, pause) }) {
+	if first && !l.t.start(func() { l.dial(d, backoff) }) {
 		d.err = errClosed
 		close(d.done) // l.dialling stays set, but after Close nothing dials
 	}
@@ -184,17 +184,17 @@ func (l *lane) connection(ctx context.Context) (*clientConn, error) {
 	}
 }
 
-// dial makes a connection after a pause, wakes the callers that wait for it, and serves it until it
-// ends.
-func (l *lane) dial(d *dialling, pause time.Duration) {
-	d.conn, d.err = l.dialAfter(pause)
+// dial makes a connection after a backoff, wakes the callers that wait for it, and serves it until
+// it ends.
+func (l *lane) dial(d *dialling, backoff time.Duration) {
+	d.conn, d.err = l.dialAfter(backoff)
 	l.mu.Lock()
 	l.dialling = nil
 	if d.err == nil {
 		l.conn, l.failures = d.conn, 0
 	} else {
 		l.next = time.Now().Add(min(redialMin<<l.failures, redialMax))
-		l.failures = min(l.failures+1, 8) // enough for the pause to reach redialMax
+		l.failures = min(l.failures+1, 8) // enough for the backoff to reach redialMax
 	}
 	l.mu.Unlock()
 	close(d.done)
@@ -204,8 +204,8 @@ func (l *lane) dial(d *dialling, pause time.Duration) {
 	}
 }
 
-func (l *lane) dialAfter(pause time.Duration) (*clientConn, error) {
-	timer := time.NewTimer(pause)
+func (l *lane) dialAfter(backoff time.Duration) (*clientConn, error) {
+	timer := time.NewTimer(backoff)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
@@ -216,7 +216,7 @@ func (l *lane) dialAfter(pause time.Duration) (*clientConn, error) {
 	defer cancel()
 	conn, err := l.t.dial(ctx, l.address, hello{kind: l.kind})
 	if err != nil {
-		var refusal *vectord.Error
+		var refusal *api.Error
 		switch {
 		case l.t.ctx.Err() != nil:
 			return nil, errClosed
@@ -236,5 +236,5 @@ func (l *lane) dialAfter(pause time.Duration) (*clientConn, error) {
 
 // overloadedBy turns a network error into one that invites a retry.
 func overloadedBy(err error) error {
-	return &vectord.Error{Kind: vectord.KindOverloaded, Text: err.Error(), RetryAfter: redialMax}
+	return &api.Error{Kind: api.KindOverloaded, Text: err.Error(), RetryAfter: redialMax}
 }

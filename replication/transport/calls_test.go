@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestCall uses bodies of many lengths, especially around the sizes where frames and connections
@@ -34,37 +34,37 @@ func TestCall(t *testing.T) {
 // TestErrorsCross checks which error the caller gets for each error of a handler.
 func TestErrorsCross(t *testing.T) {
 	security := files(t)
-	var answer error
+	var response error
 	server, caller := listen(t, Options{Security: security}), listen(t, Options{Security: security})
 	server.Handle(1, func(_ context.Context, from string, _ []byte) ([]byte, error) {
 		if from != caller.Addr().String() {
 			return nil, fmt.Errorf("from %s", from)
 		}
-		return nil, answer
+		return nil, response
 	})
 	server.Start()
 	long := strings.Repeat("ü", errorTextBytes)
-	f := func(err error, want vectord.Error) {
+	f := func(err error, want api.Error) {
 		t.Helper()
-		answer = err
+		response = err
 		_, got := caller.Call(t.Context(), server.Addr().String(), 1, nil)
-		var e *vectord.Error
+		var e *api.Error
 		if !errors.As(got, &e) || *e != want || errors.Is(got, ErrUnreachable) || errors.Is(got, ErrUnknown) {
 			t.Errorf("%v crossed as %#v, want %#v", err, got, want)
 		}
 	}
-	f(&vectord.Error{Kind: vectord.KindOverloaded, Text: "später", RetryAfter: 1500 * time.Millisecond, Code: vectord.CodeQueueFull},
-		vectord.Error{Kind: vectord.KindOverloaded, Text: "später", RetryAfter: 1500 * time.Millisecond,
-			Code: vectord.CodeQueueFull})
-	f(vectord.Errorf(vectord.KindNotFound, "collection %q", "x"),
-		vectord.Error{Kind: vectord.KindNotFound, Text: `collection "x"`})
-	f(fmt.Errorf("write: %w", vectord.Refuse(vectord.KindConflict, vectord.CodeLeaseLost, "gone")),
-		vectord.Error{Kind: vectord.KindConflict, Text: "write: gone", Code: vectord.CodeLeaseLost})
-	f(errors.New("disk"), vectord.Error{Kind: vectord.KindInternal, Text: "disk"})
+	f(&api.Error{Kind: api.KindOverloaded, Text: "später", RetryAfter: 1500 * time.Millisecond, Code: api.CodeQueueFull},
+		api.Error{Kind: api.KindOverloaded, Text: "später", RetryAfter: 1500 * time.Millisecond,
+			Code: api.CodeQueueFull})
+	f(api.Errorf(api.KindNotFound, "collection %q", "x"),
+		api.Error{Kind: api.KindNotFound, Text: `collection "x"`})
+	f(fmt.Errorf("write: %w", api.Refuse(api.KindConflict, api.CodeLeaseLost, "gone")),
+		api.Error{Kind: api.KindConflict, Text: "write: gone", Code: api.CodeLeaseLost})
+	f(errors.New("disk"), api.Error{Kind: api.KindInternal, Text: "disk"})
 	// The handler's own timeout, not the call's.
-	f(context.DeadlineExceeded, vectord.Error{Kind: vectord.KindTimeout, Text: "context deadline exceeded"})
-	f(errors.New(long), vectord.Error{Kind: vectord.KindInternal, Text: long[:errorTextBytes]})
-	f(errors.New("x"+long), vectord.Error{Kind: vectord.KindInternal, Text: "x" + long[:errorTextBytes-2]})
+	f(context.DeadlineExceeded, api.Error{Kind: api.KindTimeout, Text: "context deadline exceeded"})
+	f(errors.New(long), api.Error{Kind: api.KindInternal, Text: long[:errorTextBytes]})
+	f(errors.New("x"+long), api.Error{Kind: api.KindInternal, Text: "x" + long[:errorTextBytes-2]})
 }
 
 // TestKindsKeepTheirNumbers fails if the kinds are reordered, because nodes of different versions
@@ -73,18 +73,18 @@ func TestKindsKeepTheirNumbers(t *testing.T) {
 	names := []string{"internal", "invalid", "unprocessable", "not found", "exists", "too large", "overloaded",
 		"no memory", "timeout", "closed", "unsupported", "no space", "limited", "conflict"}
 	for i, name := range names {
-		if got := vectord.Kind(i).String(); got != name {
+		if got := api.Kind(i).String(); got != name {
 			t.Errorf("kind %d is %q, want %q", i, got, name)
 		}
 	}
 }
 
 // check checks the outcome and the kind of a call's error.
-func check(t testing.TB, what string, err, outcome error, kind vectord.Kind) {
+func check(t testing.TB, what string, err, outcome error, kind api.Kind) {
 	t.Helper()
-	var e *vectord.Error
-	if !errors.Is(err, outcome) || !errors.As(err, &e) || vectord.KindOf(err) != kind {
-		t.Errorf("%s: %v (%s), want %v (%s)", what, err, vectord.KindOf(err), outcome, kind)
+	var e *api.Error
+	if !errors.Is(err, outcome) || !errors.As(err, &e) || api.KindOf(err) != kind {
+		t.Errorf("%s: %v (%s), want %v (%s)", what, err, api.KindOf(err), outcome, kind)
 	}
 	if errors.Is(err, ErrUnreachable) && errors.Is(err, ErrUnknown) {
 		t.Errorf("%s: %v is both", what, err)
@@ -94,18 +94,18 @@ func check(t testing.TB, what string, err, outcome error, kind vectord.Kind) {
 func TestRefusals(t *testing.T) {
 	p := newPair(t, Options{BodyBytes: 1 << 20})
 	_, err := p.call(t.Context(), 77, nil)
-	check(t, "a method that is not there", err, ErrUnreachable, vectord.KindUnsupported)
+	check(t, "a method that is not there", err, ErrUnreachable, api.KindUnsupported)
 	_, err = p.call(t.Context(), 77, pattern(5*chunkBytes))
-	check(t, "a method that is not there, in chunks", err, ErrUnreachable, vectord.KindUnsupported)
+	check(t, "a method that is not there, in chunks", err, ErrUnreachable, api.KindUnsupported)
 	_, err = p.call(t.Context(), methodEcho, make([]byte, 1<<20+1))
-	check(t, "a body that is too long here", err, ErrUnreachable, vectord.KindTooLarge)
+	check(t, "a body that is too long here", err, ErrUnreachable, api.KindTooLarge)
 	p.caller.o.BodyBytes = 2 << 20
 	_, err = p.call(t.Context(), methodEcho, make([]byte, 1<<20+1))
-	check(t, "a body that is too long there", err, ErrUnreachable, vectord.KindTooLarge)
+	check(t, "a body that is too long there", err, ErrUnreachable, api.KindTooLarge)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err = p.call(ended, methodEcho, nil)
-	check(t, "a context that has ended", err, ErrUnreachable, vectord.KindTimeout)
+	check(t, "a context that has ended", err, ErrUnreachable, api.KindTimeout)
 	if got, err := p.call(t.Context(), methodEcho, pattern(1<<20)); err != nil || len(got) != 1<<20 {
 		t.Errorf("after refusals: %d bytes, %v", len(got), err)
 	}
@@ -125,15 +125,15 @@ func TestReplyTooLarge(t *testing.T) {
 		return caller.Call(t.Context(), server.Addr().String(), 1, binary.BigEndian.AppendUint32(nil, n))
 	}
 	_, err := call(1<<20 + 1)
-	check(t, "a reply that is too long to be sent", err, ErrUnknown, vectord.KindTimeout)
+	check(t, "a reply that is too long to be sent", err, ErrUnknown, api.KindTimeout)
 	_, err = call(1<<19 + 1)
-	check(t, "a reply that is too long to be received", err, ErrUnknown, vectord.KindTimeout)
+	check(t, "a reply that is too long to be received", err, ErrUnknown, api.KindTimeout)
 	if got, err := call(1 << 19); err != nil || len(got) != 1<<19 {
 		t.Errorf("after such replies: %d bytes, %v", len(got), err)
 	}
 }
 
-// TestManyCalls checks that each of many concurrent calls gets its own answer, and that two
+// TestManyCalls checks that each of many concurrent calls gets its own response, and that two
 // connections are enough for all.
 func TestManyCalls(t *testing.T) {
 	network := &faulty{}
@@ -160,16 +160,16 @@ func TestHandlersAreBounded(t *testing.T) {
 	var results []<-chan error
 	for range 2 {
 		results = append(results, p.start(t.Context(), methodBlock, nil))
-		eventually.Receive(t, "handler", p.entered)
+		testutil.Receive(t, "handler", p.entered)
 	}
 	for range 3 {
 		results = append(results, p.start(t.Context(), methodBlock, nil))
 	}
 	block := p.server.methods[methodBlock]
-	eventually.True(t, "all are there", func() bool { return block.admitted.Load() == 5 })
+	testutil.Eventually(t, "all are there", func() bool { return block.admitted.Load() == 5 })
 	_, err := p.call(t.Context(), methodBlock, nil)
-	check(t, "one too many", err, ErrUnreachable, vectord.KindOverloaded)
-	var e *vectord.Error
+	check(t, "one too many", err, ErrUnreachable, api.KindOverloaded)
+	var e *api.Error
 	if errors.As(err, &e); e.RetryAfter != overloadRetry {
 		t.Errorf("retry after %s", e.RetryAfter)
 	}
@@ -183,7 +183,7 @@ func TestHandlersAreBounded(t *testing.T) {
 	}
 	close(p.release)
 	for _, r := range results {
-		if err := eventually.Receive(t, "call", r); err != nil {
+		if err := testutil.Receive(t, "call", r); err != nil {
 			t.Errorf("a call within the bounds: %v", err)
 		}
 	}
@@ -191,7 +191,7 @@ func TestHandlersAreBounded(t *testing.T) {
 }
 
 // TestWaitingHandlers makes a call wait for another call of the same method. The second one arrives
-// when all ordinary places are taken.
+// when all ordinary permits are taken.
 func TestWaitingHandlers(t *testing.T) {
 	const methodMeet = 3
 	security := files(t)
@@ -208,7 +208,7 @@ func TestWaitingHandlers(t *testing.T) {
 	})
 	server.Start()
 	caller := listen(t, Options{Security: security})
-	ctx, cancel := context.WithTimeout(t.Context(), eventually.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testutil.Timeout)
 	defer cancel()
 	results := make(chan error, 2)
 	for range 2 {
@@ -218,25 +218,25 @@ func TestWaitingHandlers(t *testing.T) {
 		}()
 	}
 	for range 2 {
-		if err := eventually.Receive(t, "call", results); err != nil {
+		if err := testutil.Receive(t, "call", results); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-// waitZero waits until calls that have ended hold no places and no budget. These are released
-// shortly after the answer.
+// waitZero waits until calls that have ended hold no permits and no budget. These are released
+// shortly after the response.
 func waitZero(t testing.TB, n *Transport) {
 	t.Helper()
 	held := func() (sum int64) {
 		for _, m := range n.methods {
 			if m != nil {
-				sum += m.admitted.Load() + int64(len(m.places))
+				sum += m.admitted.Load() + int64(len(m.permits))
 			}
 		}
 		return sum + n.budgets[0].used.Load() + n.budgets[1].used.Load()
 	}
-	eventually.True(t, "calls that have ended hold nothing", func() bool { return held() == 0 })
+	testutil.Eventually(t, "calls that have ended hold nothing", func() bool { return held() == 0 })
 }
 
 // TestBudget: bodies beyond the budget are refused, and refused bodies do not count against it.
@@ -244,14 +244,14 @@ func TestBudget(t *testing.T) {
 	p := newPair(t, Options{})
 	p.server.budgets[1].max = 1 << 20
 	first := p.start(t.Context(), methodBlock, pattern(600<<10))
-	ctx := eventually.Receive(t, "handler", p.entered)
+	ctx := testutil.Receive(t, "handler", p.entered)
 	_, err := p.call(t.Context(), methodBlock, pattern(600<<10))
-	check(t, "a body beyond the budget", err, ErrUnreachable, vectord.KindOverloaded)
+	check(t, "a body beyond the budget", err, ErrUnreachable, api.KindOverloaded)
 	if _, err := p.call(t.Context(), methodEcho, pattern(chunkBytes)); err != nil {
 		t.Errorf("a small body meanwhile: %v", err)
 	}
 	close(p.release)
-	if err := eventually.Receive(t, "call", first); err != nil {
+	if err := testutil.Receive(t, "call", first); err != nil {
 		t.Error(err)
 	}
 	waitZero(t, p.server)
@@ -270,10 +270,10 @@ func TestCancel(t *testing.T) {
 	for _, n := range []int{10, 3 * chunkBytes} {
 		ctx, cancel := context.WithCancel(t.Context())
 		result := p.start(ctx, methodBlock, pattern(n))
-		eventually.Receive(t, "handler", p.entered)
+		testutil.Receive(t, "handler", p.entered)
 		cancel()
-		check(t, "a cancelled call", eventually.Receive(t, "call", result), ErrUnknown, vectord.KindTimeout)
-		if err := eventually.Receive(t, "end of the handler's context", p.ended); !errors.Is(err, context.Canceled) {
+		check(t, "a cancelled call", testutil.Receive(t, "call", result), ErrUnknown, api.KindTimeout)
+		if err := testutil.Receive(t, "end of the handler's context", p.ended); !errors.Is(err, context.Canceled) {
 			t.Errorf("the handler's context: %v", err)
 		}
 	}
@@ -289,12 +289,12 @@ func TestDeadlineCrosses(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
 	p.start(ctx, methodBlock, nil)
-	deadline, ok := eventually.Receive(t, "handler", p.entered).Deadline()
+	deadline, ok := testutil.Receive(t, "handler", p.entered).Deadline()
 	if left := time.Until(deadline); !ok || left > time.Hour || left < 50*time.Minute {
 		t.Errorf("of an hour, %s are left (%t)", left, ok)
 	}
 	p.start(t.Context(), methodBlock, nil)
-	if deadline, ok := eventually.Receive(t, "handler", p.entered).Deadline(); ok {
+	if deadline, ok := testutil.Receive(t, "handler", p.entered).Deadline(); ok {
 		t.Errorf("of no deadline, %s has come", deadline)
 	}
 	// A slow machine may not start the handler within the first limits.
@@ -305,7 +305,7 @@ func TestDeadlineCrosses(t *testing.T) {
 		}
 		cancel()
 	}
-	if err := eventually.Receive(t, "end of the handler's context", p.ended); err == nil {
+	if err := testutil.Receive(t, "end of the handler's context", p.ended); err == nil {
 		t.Error("the handler's context has not ended")
 	}
 	close(p.release)
@@ -315,16 +315,16 @@ func TestDeadlineCrosses(t *testing.T) {
 func TestCancelledInQueue(t *testing.T) {
 	p := newPair(t, Options{Handlers: 1, Queue: 1})
 	first := p.start(t.Context(), methodBlock, nil)
-	eventually.Receive(t, "handler", p.entered)
+	testutil.Receive(t, "handler", p.entered)
 	ctx, cancel := context.WithCancel(t.Context())
 	second := p.start(ctx, methodBlock, nil)
 	block := p.server.methods[methodBlock]
-	eventually.True(t, "it is there", func() bool { return block.admitted.Load() == 2 })
+	testutil.Eventually(t, "it is there", func() bool { return block.admitted.Load() == 2 })
 	cancel()
-	check(t, "a call in the queue", eventually.Receive(t, "call", second), ErrUnknown, vectord.KindTimeout)
-	eventually.True(t, "it is gone", func() bool { return block.admitted.Load() == 1 })
+	check(t, "a call in the queue", testutil.Receive(t, "call", second), ErrUnknown, api.KindTimeout)
+	testutil.Eventually(t, "it is gone", func() bool { return block.admitted.Load() == 1 })
 	close(p.release)
-	if err := eventually.Receive(t, "call", first); err != nil {
+	if err := testutil.Receive(t, "call", first); err != nil {
 		t.Error(err)
 	}
 	select {
@@ -340,29 +340,29 @@ func TestCutMidCall(t *testing.T) {
 	network := &faulty{}
 	p := newPair(t, Options{Dial: network.dial})
 	running := p.start(t.Context(), methodBlock, nil)
-	eventually.Receive(t, "handler", p.entered)
+	testutil.Receive(t, "handler", p.entered)
 	conn := network.last()
 	unblock := conn.block()
 	written := p.start(t.Context(), methodEcho, []byte("written in part"))
-	eventually.Receive(t, "write", conn.held)
+	testutil.Receive(t, "write", conn.held)
 	queued := p.start(t.Context(), methodEcho, []byte("not written"))
 	ctx, cancel := context.WithCancel(t.Context())
 	given := p.start(ctx, methodEcho, []byte("not written, and given up"))
 	small := p.caller.peers[p.address()].small.conn
-	eventually.True(t, "all are queued", func() bool {
+	testutil.Eventually(t, "all are queued", func() bool {
 		small.mu.Lock()
 		defer small.mu.Unlock()
 		return len(small.calls) == 4
 	})
 	cancel()
-	check(t, "given up before it was written", eventually.Receive(t, "call", given),
-		ErrUnreachable, vectord.KindTimeout)
+	check(t, "given up before it was written", testutil.Receive(t, "call", given),
+		ErrUnreachable, api.KindTimeout)
 	network.cut()
 	unblock()
-	check(t, "written", eventually.Receive(t, "call", written), ErrUnknown, vectord.KindTimeout)
-	check(t, "running", eventually.Receive(t, "call", running), ErrUnknown, vectord.KindTimeout)
-	check(t, "queued", eventually.Receive(t, "call", queued), ErrUnreachable, vectord.KindOverloaded)
-	if err := eventually.Receive(t, "end of the handler's context", p.ended); err == nil {
+	check(t, "written", testutil.Receive(t, "call", written), ErrUnknown, api.KindTimeout)
+	check(t, "running", testutil.Receive(t, "call", running), ErrUnknown, api.KindTimeout)
+	check(t, "queued", testutil.Receive(t, "call", queued), ErrUnreachable, api.KindOverloaded)
+	if err := testutil.Receive(t, "end of the handler's context", p.ended); err == nil {
 		t.Error("the handler goes on")
 	}
 	if _, err := p.call(t.Context(), methodEcho, nil); err != nil {
@@ -378,12 +378,12 @@ func TestPeerComesBack(t *testing.T) {
 	address := first.Addr().String()
 	first.Start()
 	_, err := caller.Call(t.Context(), address, methodEcho, nil)
-	check(t, "a node without methods", err, ErrUnreachable, vectord.KindUnsupported)
+	check(t, "a node without methods", err, ErrUnreachable, api.KindUnsupported)
 	first.Close()
 	for range 12 {
 		start := time.Now()
 		_, err := caller.Call(t.Context(), address, methodEcho, nil)
-		check(t, "a node that is gone", err, ErrUnreachable, vectord.KindOverloaded)
+		check(t, "a node that is gone", err, ErrUnreachable, api.KindOverloaded)
 		if took := time.Since(start); took > 5*time.Second {
 			t.Errorf("that took %s", took)
 		}
@@ -420,35 +420,35 @@ func TestPanic(t *testing.T) {
 	server.Start()
 	for range 3 {
 		_, err := caller.Call(t.Context(), server.Addr().String(), 1, []byte{1})
-		check(t, "a panic", err, ErrUnknown, vectord.KindTimeout)
+		check(t, "a panic", err, ErrUnknown, api.KindTimeout)
 		if _, err := caller.Call(t.Context(), server.Addr().String(), 1, nil); err != nil {
 			t.Errorf("after a panic: %v", err)
 		}
 	}
 }
 
-// TestClose: closing the answering node cancels its handlers and still sends their answers. Closing
-// the calling node fails its calls at once.
+// TestClose: closing the answering node cancels its handlers and still sends their responses.
+// Closing the calling node fails its calls at once.
 func TestClose(t *testing.T) {
 	p := newPair(t, Options{})
 	result := p.start(t.Context(), methodBlock, nil)
-	eventually.Receive(t, "handler", p.entered)
+	testutil.Receive(t, "handler", p.entered)
 	p.server.Close()
-	if err := eventually.Receive(t, "end of the handler's context", p.ended); err == nil {
+	if err := testutil.Receive(t, "end of the handler's context", p.ended); err == nil {
 		t.Error("the handler's context goes on")
 	}
-	check(t, "a call of a node that closes", eventually.Receive(t, "call", result), ErrUnknown, vectord.KindTimeout)
+	check(t, "a call of a node that closes", testutil.Receive(t, "call", result), ErrUnknown, api.KindTimeout)
 	_, err := p.call(t.Context(), methodEcho, nil)
-	check(t, "a call of a node that is closed", err, ErrUnreachable, vectord.KindOverloaded)
+	check(t, "a call of a node that is closed", err, ErrUnreachable, api.KindOverloaded)
 
 	p = newPair(t, Options{})
 	result = p.start(t.Context(), methodBlock, nil)
-	eventually.Receive(t, "handler", p.entered)
+	testutil.Receive(t, "handler", p.entered)
 	p.caller.Close()
-	check(t, "a call from a node that closes", eventually.Receive(t, "call", result), ErrUnknown, vectord.KindTimeout)
+	check(t, "a call from a node that closes", testutil.Receive(t, "call", result), ErrUnknown, api.KindTimeout)
 	_, err = p.call(t.Context(), methodEcho, nil)
-	check(t, "a call from a node that is closed", err, ErrUnreachable, vectord.KindClosed)
-	if _, err := p.caller.Group(1); vectord.KindOf(err) != vectord.KindClosed {
+	check(t, "a call from a node that is closed", err, ErrUnreachable, api.KindClosed)
+	if _, err := p.caller.Group(1); api.KindOf(err) != api.KindClosed {
 		t.Errorf("a group of a node that is closed: %v", err)
 	}
 	if err := p.caller.Close(); err != nil {
@@ -502,7 +502,7 @@ func TestOutcomes(t *testing.T) {
 				id := uint64(next.Add(1))
 				body := pattern(8 + own.IntN(chunkBytes<<own.IntN(3)))
 				binary.BigEndian.PutUint64(body, id)
-				ctx, cancel := context.WithTimeout(t.Context(), eventually.Patience)
+				ctx, cancel := context.WithTimeout(t.Context(), testutil.Timeout)
 				if own.IntN(4) == 0 {
 					ctx, cancel = context.WithTimeout(t.Context(), time.Duration(own.IntN(5_000))*time.Microsecond)
 				}
@@ -522,7 +522,7 @@ func TestOutcomes(t *testing.T) {
 	}
 	for range faults {
 		enough := answered.Load() + 1 + rng.Int64N(40)
-		eventually.True(t, "calls are answered", func() bool { return answered.Load() >= enough })
+		testutil.Eventually(t, "calls are answered", func() bool { return answered.Load() >= enough })
 		if rng.IntN(6) == 0 {
 			server.Close()
 			server = serve(address)

@@ -14,7 +14,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 // Defaults for the validity of certificates.
@@ -76,7 +77,7 @@ func CreateCertificate(caFile, caKeyFile, certificateFile, keyFile, name string,
 		period.to = end
 	}
 	if !period.to.After(time.Now()) {
-		return vectord.Errorf(vectord.KindInvalid, "authority %s: expired at %s", caFile,
+		return api.Errorf(api.KindInvalid, "authority %s: expired at %s", caFile,
 			a.certificate.NotAfter.Format(time.RFC3339))
 	}
 	_, key, err := ed25519.GenerateKey(rand.Reader)
@@ -95,7 +96,7 @@ type validity struct{ from, to time.Time }
 
 func validFromNow(d, byDefault time.Duration) (validity, error) {
 	if d < 0 {
-		return validity{}, vectord.Errorf(vectord.KindInvalid, "validity of a certificate: %s is below 0", d)
+		return validity{}, api.Errorf(api.KindInvalid, "validity of a certificate: %s is below 0", d)
 	}
 	if d == 0 {
 		d = byDefault
@@ -157,25 +158,25 @@ func readAuthority(certificateFile, keyFile string) (*authority, error) {
 	}
 	certificate, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "authority %s: %v", certificateFile, err)
+		return nil, api.Errorf(api.KindInvalid, "authority %s: %v", certificateFile, err)
 	}
 	if !certificate.IsCA {
-		return nil, vectord.Errorf(vectord.KindInvalid, "authority %s: is the certificate of a node", certificateFile)
+		return nil, api.Errorf(api.KindInvalid, "authority %s: is the certificate of a node", certificateFile)
 	}
 	if der, err = readPEM(keyFile, pemKey); err != nil {
 		return nil, err
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(der)
 	if err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "key of the authority %s: %v", keyFile, err)
+		return nil, api.Errorf(api.KindInvalid, "key of the authority %s: %v", keyFile, err)
 	}
 	key, ok := parsed.(crypto.Signer)
 	if !ok {
-		return nil, vectord.Errorf(vectord.KindInvalid, "key of the authority %s: %T does not sign", keyFile, parsed)
+		return nil, api.Errorf(api.KindInvalid, "key of the authority %s: %T does not sign", keyFile, parsed)
 	}
 	if public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool }); !ok ||
 		!public.Equal(certificate.PublicKey) {
-		return nil, vectord.Errorf(vectord.KindInvalid, "key of the authority %s: does not belong to %s", keyFile,
+		return nil, api.Errorf(api.KindInvalid, "key of the authority %s: does not belong to %s", keyFile,
 			certificateFile)
 	}
 	return &authority{certificate, key}, nil
@@ -189,7 +190,7 @@ func readPEM(name, kind string) ([]byte, error) {
 	}
 	block, _ := pem.Decode(data)
 	if block == nil || block.Type != kind {
-		return nil, vectord.Errorf(vectord.KindInvalid, "%s: does not begin with a PEM block %q", name, kind)
+		return nil, api.Errorf(api.KindInvalid, "%s: does not begin with a PEM block %q", name, kind)
 	}
 	return block.Bytes, nil
 }
@@ -214,7 +215,7 @@ func writePair(certificateFile, keyFile string, certificate []byte, key crypto.S
 func writePEM(name, kind string, der []byte, mode fs.FileMode) (err error) {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if errors.Is(err, fs.ErrExist) {
-		return vectord.Errorf(vectord.KindExists, "%s already exists and is not overwritten", name)
+		return api.Errorf(api.KindExists, "%s already exists and is not overwritten", name)
 	}
 	if err != nil {
 		return err
@@ -234,14 +235,5 @@ func writePEM(name, kind string, der []byte, mode fs.FileMode) (err error) {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
-	return syncDir(filepath.Dir(name))
-}
-
-func syncDir(name string) error {
-	d, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return d.Sync()
+	return durable.SyncDir(durable.OS, filepath.Dir(name))
 }

@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 const (
@@ -169,7 +169,7 @@ func (c *clientConn) finishCall(w *call, r result) {
 	c.mu.Lock()
 	waiting := c.remove(w)
 	if waiting {
-		c.drop(&w.message) // the answer may come before the whole request is written
+		c.drop(&w.message) // the response may come before the whole request is written
 	}
 	c.mu.Unlock()
 	if waiting {
@@ -179,7 +179,7 @@ func (c *clientConn) finishCall(w *call, r result) {
 
 // read reads replies until the connection ends, and returns the reason.
 func (c *clientConn) read() error {
-	frames := newFrames(patientReader{c.conn})
+	frames := newFrames(timeoutReader{c.conn})
 	for {
 		f, err := frames.next()
 		if err != nil {
@@ -216,7 +216,7 @@ func (c *clientConn) receive(f frame) error {
 			return fmt.Errorf("two replies to call %d", f.id)
 		}
 		if length > c.t.o.BodyBytes {
-			c.finishCall(w, result{err: unknown(c.address, vectord.Errorf(vectord.KindTooLarge,
+			c.finishCall(w, result{err: unknown(c.address, api.Errorf(api.KindTooLarge,
 				"its reply has %d bytes, at most %d are accepted", length, c.t.o.BodyBytes))})
 			return nil
 		}
@@ -231,17 +231,17 @@ func (c *clientConn) receive(f frame) error {
 			return err
 		}
 	case frameFailed, frameRefused, frameLost:
-		answer, err := parseError(f.payload)
+		remote, err := parseError(f.payload)
 		if err != nil {
 			return err
 		}
 		switch f.kind {
 		case frameFailed:
-			c.finishCall(w, result{err: answer})
+			c.finishCall(w, result{err: remote})
 		case frameRefused:
-			c.finishCall(w, result{err: unreachable(c.address, answer)})
+			c.finishCall(w, result{err: unreachable(c.address, remote)})
 		case frameLost:
-			c.finishCall(w, result{err: unknown(c.address, answer)})
+			c.finishCall(w, result{err: unknown(c.address, remote)})
 		}
 		return nil
 	default:

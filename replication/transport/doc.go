@@ -1,6 +1,8 @@
 // Package transport connects the nodes of a cluster over one TCP port each. It carries the streams
 // of all Raft groups, and calls between the nodes.
 //
+// This package is not stable: its API may change in any release.
+//
 // # Connections
 //
 // A connection begins with TLS (see Security). Then the dialler sends a hello with the protocol's
@@ -20,7 +22,7 @@
 //
 // When a call fails, the caller must know whether it may have had an effect. With ErrUnreachable,
 // it certainly had none. With ErrUnknown, it may have had one. Any other error is the handler's own
-// answer.
+// response.
 //
 // # Locks
 //

@@ -8,26 +8,26 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
-// Outcomes of calls that got no answer from a handler, for errors.Is. Each such error is also a
-// *vectord.Error, for errors.As and vectord.KindOf.
+// Outcomes of calls that got no response from a handler, for errors.Is. Each such error is also a
+// *api.Error, for errors.As and api.KindOf.
 var (
 	// ErrUnreachable means that no handler has seen the call, and none will, so it certainly had no
 	// effect. Either the node could not be dialled, or it refused the connection or the call, or
 	// ctx or the connection ended before anything of the call was written.
 	ErrUnreachable = errors.New("the call was not delivered")
 	// ErrUnknown means that ctx or the connection ended after the call was written, at least in
-	// part, or that the handler has run but its answer could not be delivered. The call may have
+	// part, or that the handler has run but its response could not be delivered. The call may have
 	// had its effect, or may still have it.
 	ErrUnknown = errors.New("the outcome of the call is unknown")
 )
 
-// outcomeError is the error of a call that got no answer from a handler.
+// outcomeError is the error of a call that got no response from a handler.
 type outcomeError struct {
 	outcome error // ErrUnreachable or ErrUnknown
-	err     *vectord.Error
+	err     *api.Error
 	cause   error // why, or nil
 }
 
@@ -43,13 +43,13 @@ func (e *outcomeError) Unwrap() []error {
 // unreachable returns the error of a call that had no effect. If cause has a kind of its own, the
 // error gets that kind. Other causes are faults of the network, which may soon be over.
 func unreachable(address string, cause error) error {
-	e := &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: redialMax}
-	var own *vectord.Error
+	e := &api.Error{Kind: api.KindOverloaded, RetryAfter: redialMax}
+	var own *api.Error
 	switch {
 	case errors.As(cause, &own):
 		*e = *own
-	case vectord.KindOf(cause) == vectord.KindTimeout:
-		e.Kind, e.RetryAfter = vectord.KindTimeout, 0
+	case api.KindOf(cause) == api.KindTimeout:
+		e.Kind, e.RetryAfter = api.KindTimeout, 0
 	}
 	e.Text = fmt.Sprintf("node %s was not reached: %v", address, cause)
 	return &outcomeError{outcome: ErrUnreachable, err: e, cause: cause}
@@ -59,7 +59,7 @@ func unreachable(address string, cause error) error {
 // also means an unknown outcome for proposals to the log.
 func unknown(address string, cause error) error {
 	text := fmt.Sprintf("call to node %s: the outcome is unknown: %v", address, cause)
-	return &outcomeError{outcome: ErrUnknown, err: &vectord.Error{Kind: vectord.KindTimeout, Text: text}, cause: cause}
+	return &outcomeError{outcome: ErrUnknown, err: &api.Error{Kind: api.KindTimeout, Text: text}, cause: cause}
 }
 
 const (
@@ -74,12 +74,12 @@ const (
 
 // appendError appends the encoding of an error: its kind (1 byte), RetryAfter (8, in microseconds),
 // the lengths of its code (1) and text (2), the code, and the text. If the error wraps a
-// *vectord.Error, the kind, RetryAfter and code come from there. The text is always the whole text
+// *api.Error, the kind, RetryAfter and code come from there. The text is always the whole text
 // of err. The end of a context is sent as a timeout, and any other error as an internal one. The
 // numbers of kinds are part of the protocol and must not change.
 func appendError(dst []byte, err error) []byte {
-	e := vectord.Error{Kind: vectord.KindOf(err)}
-	var own *vectord.Error
+	e := api.Error{Kind: api.KindOf(err)}
+	var own *api.Error
 	if errors.As(err, &own) {
 		e = *own
 	}
@@ -105,7 +105,7 @@ func cut(s string, n int) string {
 }
 
 // parseError decodes an error from appendError. The result does not refer to src.
-func parseError(src []byte) (*vectord.Error, error) {
+func parseError(src []byte) (*api.Error, error) {
 	if len(src) < errorHeadBytes {
 		return nil, fmt.Errorf("an error of %d bytes is too short", len(src))
 	}
@@ -118,10 +118,10 @@ func parseError(src []byte) (*vectord.Error, error) {
 	if text > errorTextBytes || len(rest) != code+text {
 		return nil, fmt.Errorf("an error with a code of %d bytes and a text of %d in %d", code, text, len(rest))
 	}
-	return &vectord.Error{
-		Kind:       vectord.Kind(src[0]),
+	return &api.Error{
+		Kind:       api.Kind(src[0]),
 		RetryAfter: time.Duration(retry) * time.Microsecond,
-		Code:       vectord.Code(rest[:code]),
+		Code:       api.Code(rest[:code]),
 		Text:       string(rest[code:]),
 	}, nil
 }

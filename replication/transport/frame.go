@@ -34,7 +34,7 @@ const (
 	frameFailed  = 5 // the handler's error
 	frameRefused = 6 // an error: the handler has not run and will not
 	frameLost    = 7 // an error: the handler may have run
-	framePing    = 8 // from the caller's side; the answer is a pong
+	framePing    = 8 // from the caller's side; the response is a pong
 	framePong    = 9
 )
 
@@ -138,7 +138,7 @@ func bodyLength(length uint32, begin []byte, more bool) (int, error) {
 // the announced length may be wrong.
 const growBytes = 1 << 20
 
-// grow appends the chunk in f to a body. The parameter length is the size of the whole body.
+// grow appends the chunk in f to a body that will have length bytes in the end.
 func grow(body []byte, length int, f frame) ([]byte, error) {
 	n := len(body) + len(f.payload)
 	if n > length || (n < length) != f.more || len(f.payload) == 0 {

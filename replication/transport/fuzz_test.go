@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // FuzzHello: a hello that can be read encodes to the same bytes.
@@ -35,14 +35,14 @@ func FuzzHello(f *testing.F) {
 	})
 }
 
-// FuzzAnswer decodes answers to a hello, including errors.
-func FuzzAnswer(f *testing.F) {
+// FuzzHelloResponse decodes responses to a hello, including errors.
+func FuzzHelloResponse(f *testing.F) {
 	f.Add([]byte{helloAccepted})
-	f.Add(appendRefusal(nil, vectord.Refuse(vectord.KindConflict, vectord.CodeLeaseLost, "text")))
+	f.Add(appendRefusal(nil, api.Refuse(api.KindConflict, api.CodeLeaseLost, "text")))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bytes.NewReader(b)
-		err := readAnswer(r)
-		var refusal *vectord.Error
+		err := readHelloResponse(r)
+		var refusal *api.Error
 		if !errors.As(err, &refusal) {
 			return
 		}
@@ -93,7 +93,7 @@ func inChunks(kind byte, id uint64, body []byte, n int) []byte {
 }
 
 // FuzzServer feeds random bytes to the answering side of a connection. Each complete call must get
-// exactly one answer of the right type, and no resources may be held afterwards.
+// exactly one response of the right type, and no resources may be held afterwards.
 func FuzzServer(f *testing.F) {
 	one, two := inChunks(frameRequest, 1, []byte("x"), 9), inChunks(frameRequest, 2, pattern(20), 9)
 	f.Add(slices.Concat(one, two, appendHead(nil, 0, frameCancel, 0, 1), appendHead(nil, 0, framePing, 0, 0)))
@@ -111,8 +111,8 @@ func FuzzServer(f *testing.F) {
 		c := newServerConn(n, conn, hello{kind: kindSmall, from: "x:1"})
 		c.serve()
 		for kind, m := range n.methods {
-			if m != nil && (m.admitted.Load() != 0 || len(m.places) != 0) {
-				t.Errorf("method %d holds %d calls, %d places", kind, m.admitted.Load(), len(m.places))
+			if m != nil && (m.admitted.Load() != 0 || len(m.permits) != 0) {
+				t.Errorf("method %d holds %d calls, %d permits", kind, m.admitted.Load(), len(m.permits))
 			}
 		}
 		if used := n.budgets[0].used.Load(); used != 0 {

@@ -11,14 +11,15 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	"github.com/vectord/vectord"
+
+	"github.com/vectord/vectord/api"
 )
 
 const (
 	// acceptMax is how many connections of a group may wait for Accept. Raft accepts them without
 	// delay.
 	acceptMax = 64
-	// RaftTimeout is how long Raft waits for the answer to one message, and for a connection.
+	// RaftTimeout is how long Raft waits for the response to one message, and for a connection.
 	RaftTimeout = 10 * time.Second
 	// raftPool is how many connections to one node Raft keeps for a group.
 	raftPool = 3
@@ -101,7 +102,7 @@ func (t *Transport) Group(id uint32) (raft.StreamLayer, error) {
 		return nil, errClosed
 	}
 	if t.groups[id] != nil {
-		return nil, vectord.Errorf(vectord.KindExists, "group %d is open already", id)
+		return nil, api.Errorf(api.KindExists, "group %d is open already", id)
 	}
 	g := &group{t: t, id: id, accepted: make(chan *stream, acceptMax), streams: map[*stream]struct{}{}}
 	g.ctx, g.cancel = context.WithCancel(t.ctx)
@@ -203,7 +204,7 @@ func (g *group) unreserve() {
 }
 
 func notHere(id uint32) error {
-	return vectord.Errorf(vectord.KindNotFound, "group %d is not on this node", id)
+	return api.Errorf(api.KindNotFound, "group %d is not on this node", id)
 }
 
 // deliver hands a connection to Accept. The caller must have called reserve for it.

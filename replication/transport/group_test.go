@@ -13,8 +13,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // mustGroup opens a group.
@@ -33,7 +34,7 @@ func TestGroup(t *testing.T) {
 	p := newPair(t, Options{})
 	address := raft.ServerAddress(p.address())
 	from, to, other := mustGroup(t, p.caller, 7), mustGroup(t, p.server, 7), mustGroup(t, p.server, 8)
-	if _, err := p.server.Group(7); vectord.KindOf(err) != vectord.KindExists {
+	if _, err := p.server.Group(7); api.KindOf(err) != api.KindExists {
 		t.Errorf("a group that is open: %v", err)
 	}
 	if to.Addr().String() != p.address() {
@@ -68,7 +69,7 @@ func TestGroup(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, conn := range []net.Conn{here, there} {
-		conn.SetDeadline(time.Now().Add(eventually.Patience))
+		conn.SetDeadline(time.Now().Add(testutil.Timeout))
 		if n, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, errTimeout(err)) {
 			t.Errorf("read of a stream of a closed group: %d, %v", n, err)
 		}
@@ -80,7 +81,7 @@ func TestGroup(t *testing.T) {
 		t.Error("dial from a closed group")
 	}
 	start := time.Now()
-	if _, err := from.Dial(address, 0); vectord.KindOf(err) != vectord.KindNotFound {
+	if _, err := from.Dial(address, 0); api.KindOf(err) != api.KindNotFound {
 		t.Errorf("dial to a closed group: %v", err)
 	}
 	if took := time.Since(start); took > 5*time.Second {
@@ -117,7 +118,7 @@ func TestAcceptIsBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := dial(); vectord.KindOf(err) != vectord.KindOverloaded {
+	if err := dial(); api.KindOf(err) != api.KindOverloaded {
 		t.Errorf("one too many: %v", err)
 	}
 	if _, err := to.Accept(); err != nil {
@@ -130,9 +131,9 @@ func TestAcceptIsBounded(t *testing.T) {
 		t.Errorf("%d connections are counted", n)
 	}
 	to.Close()
-	// The caller may have its answer before the server has finished handing over the last
+	// The caller may have its response before the server has finished handing over the last
 	// connection.
-	eventually.True(t, "no connection to be counted after Close", func() bool { return p.server.inbound.Load() == 0 })
+	testutil.Eventually(t, "no connection to be counted after Close", func() bool { return p.server.inbound.Load() == 0 })
 }
 
 // TestGroupsComeAndGo opens and closes groups while others dial them. Afterwards no stream or
@@ -150,11 +151,11 @@ func TestGroupsComeAndGo(t *testing.T) {
 					return
 				default:
 				}
-				conn, err := from.Dial(raft.ServerAddress(p.address()), eventually.Patience)
+				conn, err := from.Dial(raft.ServerAddress(p.address()), testutil.Timeout)
 				if err == nil {
 					conn.Write([]byte("x"))
 					conn.Close()
-				} else if k := vectord.KindOf(err); k != vectord.KindNotFound && k != vectord.KindOverloaded {
+				} else if k := api.KindOf(err); k != api.KindNotFound && k != api.KindOverloaded {
 					t.Errorf("dial: %v", err)
 				}
 			}
@@ -171,7 +172,7 @@ func TestGroupsComeAndGo(t *testing.T) {
 	close(stop)
 	dialling.Wait()
 	from.Close()
-	eventually.True(t, "no connections are counted", func() bool { return p.server.inbound.Load() == 0 })
+	testutil.Eventually(t, "no connections are counted", func() bool { return p.server.inbound.Load() == 0 })
 }
 
 // counter is a raft.FSM that counts the commands applied to it.
@@ -248,9 +249,9 @@ func TestRaft(t *testing.T) {
 	propose := func(g int) *member {
 		t.Helper()
 		var leader *member
-		eventually.True(t, fmt.Sprintf("group %d commits", g), func() bool {
+		testutil.Eventually(t, fmt.Sprintf("group %d commits", g), func() bool {
 			for _, m := range members[g] {
-				if m.raft.State() == raft.Leader && m.raft.Apply([]byte("x"), eventually.Patience).Error() == nil {
+				if m.raft.State() == raft.Leader && m.raft.Apply([]byte("x"), testutil.Timeout).Error() == nil {
 					leader = m
 					return true
 				}
@@ -265,7 +266,7 @@ func TestRaft(t *testing.T) {
 			if m.raft.State() == raft.Shutdown {
 				continue
 			}
-			eventually.True(t, fmt.Sprintf("group %d has applied %d", g, n), func() bool { return m.fsm.count() >= n })
+			testutil.Eventually(t, fmt.Sprintf("group %d has applied %d", g, n), func() bool { return m.fsm.count() >= n })
 		}
 	}
 	const commands = 50
@@ -340,13 +341,13 @@ func TestAnotherNodeAtTheAddress(t *testing.T) {
 		}
 	}
 	if _, err := caller.Call(t.Context(), At("3", address), methodEcho, nil); !errors.Is(err, ErrUnreachable) ||
-		vectord.KindOf(err) != vectord.KindConflict {
+		api.KindOf(err) != api.KindConflict {
 		t.Errorf("node 2 answered for node 3: %v", err)
 	}
 	mustGroup(t, server, 1)
 	log := NewRaftTransport(mustGroup(t, caller, 1), hclog.NewNullLogger())
 	defer log.Close()
-	if _, err := log.AppendEntriesPipeline("3", raft.ServerAddress(address)); vectord.KindOf(err) != vectord.KindConflict {
+	if _, err := log.AppendEntriesPipeline("3", raft.ServerAddress(address)); api.KindOf(err) != api.KindConflict {
 		t.Errorf("node 2 is sent the log as node 3: %v", err)
 	}
 	p, err := log.AppendEntriesPipeline("2", raft.ServerAddress(address))

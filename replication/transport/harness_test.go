@@ -3,7 +3,7 @@ package transport
 import (
 	"bytes"
 	"context"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 	"io"
 	"log/slog"
 	"net"
@@ -74,7 +74,7 @@ func noGoroutines(t testing.TB) {
 		return
 	}
 	left := ours()
-	for deadline := time.Now().Add(eventually.Patience); len(left) > 0 && time.Now().Before(deadline); left = ours() {
+	for deadline := time.Now().Add(testutil.Timeout); len(left) > 0 && time.Now().Before(deadline); left = ours() {
 		runtime.Gosched() // a goroutine may need a moment to end after it has reported to Close
 	}
 	if len(left) > 0 {
@@ -158,14 +158,14 @@ func (p *pair) start(ctx context.Context, method byte, body []byte) <-chan error
 // dialRaw connects to a node as a member of its cluster and sends the hello.
 func dialRaw(t testing.TB, from, to *Transport, h hello) net.Conn {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), eventually.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testutil.Timeout)
 	defer cancel()
 	conn, err := from.dial(ctx, to.Addr().String(), h)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	if err := conn.SetDeadline(time.Now().Add(eventually.Patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(testutil.Timeout)); err != nil {
 		t.Fatal(err)
 	}
 	return conn
@@ -174,7 +174,7 @@ func dialRaw(t testing.TB, from, to *Transport, h hello) net.Conn {
 // mustEnd checks that the other side closes the connection.
 func mustEnd(t testing.TB, conn net.Conn) {
 	t.Helper()
-	if err := conn.SetReadDeadline(time.Now().Add(eventually.Patience)); err != nil {
+	if err := conn.SetReadDeadline(time.Now().Add(testutil.Timeout)); err != nil {
 		t.Fatal(err)
 	}
 	_, err := io.Copy(io.Discard, conn)

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // version is the version of the whole protocol, including the hello message.
@@ -28,7 +28,7 @@ const (
 // wants a certain node, a space and that node's ID follow.
 //
 // The number is the log on connections for calls, and the group on streams of Raft. In streams, the
-// log follows the dialler's address after a #: older versions do not read that address.
+// log follows the dialler's address after a #.
 type hello struct {
 	version byte
 	kind    byte
@@ -45,8 +45,8 @@ const (
 	helloBytesMax  = helloHeadBytes + 2*math.MaxUint8
 )
 
-// The first byte of the acceptor's answer. After helloRefused come the length of an error (2 bytes)
-// and the error.
+// The first byte of the acceptor's response. After helloRefused come the length of an error (2
+// bytes) and the error.
 const (
 	helloAccepted = 0
 	helloRefused  = 1
@@ -113,7 +113,7 @@ func readHello(r io.Reader) (hello, error) {
 	return h, nil
 }
 
-// appendRefusal appends the answer to a hello that is refused because of err.
+// appendRefusal appends the response to a hello that is refused because of err.
 func appendRefusal(dst []byte, err error) []byte {
 	text := appendError(nil, err)
 	dst = append(dst, helloRefused)
@@ -121,33 +121,33 @@ func appendRefusal(dst []byte, err error) []byte {
 	return append(dst, text...)
 }
 
-// readAnswer reads the answer to a hello and nothing beyond it. A refusal is a *vectord.Error.
-func readAnswer(r io.Reader) error {
+// readHelloResponse reads the response to a hello and nothing beyond it. A refusal is a *api.Error.
+func readHelloResponse(r io.Reader) error {
 	var head [2]byte
 	if _, err := io.ReadFull(r, head[:1]); err != nil {
-		return fmt.Errorf("answer to hello: %w", err)
+		return fmt.Errorf("response to hello: %w", err)
 	}
 	switch head[0] {
 	case helloAccepted:
 		return nil
 	case helloRefused:
 	default:
-		return fmt.Errorf("answer to hello: unexpected first byte %#x", head[0])
+		return fmt.Errorf("response to hello: unexpected first byte %#x", head[0])
 	}
 	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return fmt.Errorf("answer to hello: %w", err)
+		return fmt.Errorf("response to hello: %w", err)
 	}
 	length := int(binary.BigEndian.Uint16(head[:]))
 	if length > errorBytesMax {
-		return fmt.Errorf("answer to hello: an error of %d bytes, at most %d are allowed", length, errorBytesMax)
+		return fmt.Errorf("response to hello: an error of %d bytes, at most %d are allowed", length, errorBytesMax)
 	}
 	text := make([]byte, length)
 	if _, err := io.ReadFull(r, text); err != nil {
-		return fmt.Errorf("answer to hello: %w", err)
+		return fmt.Errorf("response to hello: %w", err)
 	}
 	reason, err := parseError(text)
 	if err != nil {
-		return fmt.Errorf("answer to hello: %w", err)
+		return fmt.Errorf("response to hello: %w", err)
 	}
 	return reason
 }
@@ -157,18 +157,18 @@ func readAnswer(r io.Reader) error {
 func (h hello) check(cluster, node string, log uint32) error {
 	switch {
 	case h.version != version:
-		return vectord.Errorf(vectord.KindUnsupported, "protocol version %d is not supported, this node has version %d",
+		return api.Errorf(api.KindUnsupported, "protocol version %d is not supported, this node has version %d",
 			h.version, version)
 	case h.cluster != cluster:
-		return vectord.Errorf(vectord.KindConflict, "this node belongs to cluster %q and not to %q", cluster, h.cluster)
+		return api.Errorf(api.KindConflict, "this node belongs to cluster %q and not to %q", cluster, h.cluster)
 	case h.kind < kindRaft || h.kind > kindLarge:
-		return vectord.Errorf(vectord.KindUnsupported, "connections of kind %d are not served here", h.kind)
+		return api.Errorf(api.KindUnsupported, "connections of kind %d are not served here", h.kind)
 	case h.from == "":
-		return vectord.Errorf(vectord.KindInvalid, "the hello does not say who dials")
+		return api.Errorf(api.KindInvalid, "the hello does not say who dials")
 	case h.to != "" && node != "" && h.to != node:
-		return vectord.Errorf(vectord.KindConflict, "this is node %s, not node %s", node, h.to)
+		return api.Errorf(api.KindConflict, "this is node %s, not node %s", node, h.to)
 	case h.log != 0 && log != 0 && h.log != log:
-		return vectord.Errorf(vectord.KindConflict,
+		return api.Errorf(api.KindConflict,
 			"this node belongs to another cluster, which is also called %q", cluster)
 	}
 	return nil

@@ -23,13 +23,13 @@ type metrics struct {
 	callSeconds prometheus.Histogram
 	calls       [callUnknown + 1]prometheus.Counter // by outcome
 	running     prometheus.Gauge
-	handled     [framePong + 1]prometheus.Counter // by the type of the answer
+	handled     [framePong + 1]prometheus.Counter // by the type of the response
 	sent        prometheus.Counter
 	received    prometheus.Counter
 }
 
-// newMetrics registers the metrics of a transport with r, unless r is nil. The parameter keys is
-// nil for plaintext.
+// newMetrics registers the metrics of a transport with r, unless r is nil. For plaintext, keys is
+// nil.
 func newMetrics(r prometheus.Registerer, keys *keyring) *metrics {
 	open := prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "vectord_transport_connections",
@@ -66,8 +66,8 @@ func newMetrics(r prometheus.Registerer, keys *keyring) *metrics {
 			Help: "Calls of other nodes that are being handled.",
 		}),
 	}
-	for kind, answer := range map[byte]string{frameReply: "reply", frameFailed: "error", frameRefused: "refused", frameLost: "lost"} {
-		m.handled[kind] = handled.WithLabelValues(answer)
+	for kind, response := range map[byte]string{frameReply: "reply", frameFailed: "error", frameRefused: "refused", frameLost: "lost"} {
+		m.handled[kind] = handled.WithLabelValues(response)
 	}
 	for i, outcome := range []string{"reply", "error", "unreachable", "unknown"} {
 		m.calls[i] = calls.WithLabelValues(outcome)

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Security says how nodes authenticate each other. Set exactly one of these: all three files (CA,
@@ -86,7 +86,7 @@ func newKeyring(s Security, logger *slog.Logger) (*keyring, error) {
 		}
 	}
 	if ways != 1 {
-		return nil, vectord.Errorf(vectord.KindInvalid,
+		return nil, api.Errorf(api.KindInvalid,
 			"security of the cluster's port: set one of certificate files, a secret, or plaintext; %d are set", ways)
 	}
 	k := &keyring{logger: logger}
@@ -95,7 +95,7 @@ func newKeyring(s Security, logger *slog.Logger) (*keyring, error) {
 		return nil, nil
 	case files:
 		if s.CA == "" || s.Certificate == "" || s.Key == "" {
-			return nil, vectord.Errorf(vectord.KindInvalid,
+			return nil, api.Errorf(api.KindInvalid,
 				"security of the cluster's port: the files of CA, certificate and key are all needed")
 		}
 		k.files = s
@@ -127,7 +127,7 @@ var derived struct {
 // authorityOf returns the authority of the cluster that has the given secret.
 func authorityOf(secret string) (*authority, error) {
 	if len(secret) < MinSecretBytes {
-		return nil, vectord.Errorf(vectord.KindInvalid, "the cluster's secret has %d bytes, at least %d are needed",
+		return nil, api.Errorf(api.KindInvalid, "the cluster's secret has %d bytes, at least %d are needed",
 			len(secret), MinSecretBytes)
 	}
 	derived.mu.Lock()
@@ -194,21 +194,21 @@ func (k *keyring) load() error {
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(pem) {
-		return vectord.Errorf(vectord.KindInvalid, "authority of the cluster: %s has no certificate", k.files.CA)
+		return api.Errorf(api.KindInvalid, "authority of the cluster: %s has no certificate", k.files.CA)
 	}
 	own, err := tls.LoadX509KeyPair(k.files.Certificate, k.files.Key)
 	if err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "certificate of the node: %v", err)
+		return api.Errorf(api.KindInvalid, "certificate of the node: %v", err)
 	}
 	chain := make([]*x509.Certificate, len(own.Certificate))
 	for i, der := range own.Certificate {
 		if chain[i], err = x509.ParseCertificate(der); err != nil {
-			return vectord.Errorf(vectord.KindInvalid, "certificate of the node: %v", err)
+			return api.Errorf(api.KindInvalid, "certificate of the node: %v", err)
 		}
 	}
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
 		if err := verify(roots, chain, usage); err != nil {
-			return vectord.Errorf(vectord.KindInvalid, "certificate of the node: other nodes would refuse %s: %v",
+			return api.Errorf(api.KindInvalid, "certificate of the node: other nodes would refuse %s: %v",
 				k.files.Certificate, err)
 		}
 	}

@@ -20,8 +20,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 const secret = "a secret of 24 characters"
@@ -40,8 +40,8 @@ func TestSecret(t *testing.T) {
 	server := echoes(listen(t, Options{Security: Security{Secret: secret}}))
 	t.Logf("a node with a secret is there after %s", time.Since(start))
 	friend := listen(t, Options{Security: Security{Secret: secret}})
-	stranger := listen(t, Options{Security: Security{Secret: secret + "?"}})
-	holder := echoes(listen(t, Options{}))
+	outsider := listen(t, Options{Security: Security{Secret: secret + "?"}})
+	withSecret := echoes(listen(t, Options{}))
 	call := func(from, to *Transport) error {
 		_, err := from.Call(t.Context(), to.Addr().String(), methodEcho, []byte("x"))
 		return err
@@ -49,14 +49,14 @@ func TestSecret(t *testing.T) {
 	if err := call(friend, server); err != nil {
 		t.Errorf("with the secret: %v", err)
 	}
-	for _, from := range []*Transport{stranger, holder} {
+	for _, from := range []*Transport{outsider, withSecret} {
 		err := call(from, server)
-		check(t, "a stranger", err, ErrUnreachable, vectord.KindOverloaded)
+		check(t, "a node with another secret", err, ErrUnreachable, api.KindOverloaded)
 		if err == nil || !strings.Contains(err.Error(), "another secret or authority") {
-			t.Errorf("a stranger is told: %v", err)
+			t.Errorf("a node with another secret is told: %v", err)
 		}
 	}
-	check(t, "a node with certificates", call(friend, holder), ErrUnreachable, vectord.KindOverloaded)
+	check(t, "a node with certificates", call(friend, withSecret), ErrUnreachable, api.KindOverloaded)
 }
 
 // TestServerChecksClient: the server must check the client's certificate, even if the client does
@@ -72,16 +72,16 @@ func TestServerChecksClient(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer raw.Close()
-		raw.SetDeadline(time.Now().Add(eventually.Patience))
+		raw.SetDeadline(time.Now().Add(testutil.Timeout))
 		conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, Certificates: certificates,
 			MaxVersion: maxVersion})
 		err = conn.Handshake()
 		if err == nil { // with TLS 1.3, the client finishes its handshake before the server does
 			h := hello{version: version, cluster: "test", kind: kindSmall, from: "x:1"}
 			conn.Write(h.append(nil))
-			err = readAnswer(conn)
+			err = readHelloResponse(conn)
 		}
-		var refusal *vectord.Error
+		var refusal *api.Error
 		if err == nil || errors.As(err, &refusal) {
 			t.Errorf("%s has come beyond TLS: %v", what, err)
 		}
@@ -96,7 +96,7 @@ func TestServerChecksClient(t *testing.T) {
 // and clients.
 func TestUsage(t *testing.T) {
 	server := echoes(listen(t, Options{Security: Security{Secret: secret}}))
-	holder := listen(t, Options{Security: Security{Secret: secret}})
+	withSecret := listen(t, Options{Security: Security{Secret: secret}})
 	authority := mustDerive(t, secret)
 	now := time.Now()
 	f := func(what string, v validity, usage ...x509.ExtKeyUsage) {
@@ -107,14 +107,14 @@ func TestUsage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		holder.keys.mu.Lock()
-		holder.keys.own = &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
-		holder.keys.mu.Unlock()
-		_, err = holder.Call(t.Context(), server.Addr().String(), methodEcho, nil)
+		withSecret.keys.mu.Lock()
+		withSecret.keys.own = &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+		withSecret.keys.mu.Unlock()
+		_, err = withSecret.Call(t.Context(), server.Addr().String(), methodEcho, nil)
 		if ok := what == ""; ok != (err == nil) {
 			t.Errorf("%s: %v", what, err)
 		}
-		holder.peers[server.Addr().String()].small.conn.breakForTest()
+		withSecret.peers[server.Addr().String()].small.conn.breakForTest()
 	}
 	hour := validity{now.Add(-time.Hour), now.Add(time.Hour)}
 	f("", hour, x509.ExtKeyUsageClientAuth)
@@ -165,7 +165,7 @@ func TestOptions(t *testing.T) {
 		if err == nil {
 			n.Close()
 		}
-		if vectord.KindOf(err) != vectord.KindInvalid {
+		if api.KindOf(err) != api.KindInvalid {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -189,7 +189,7 @@ func TestOptions(t *testing.T) {
 		Options{Security: Security{CA: good.CA, Certificate: other.Certificate, Key: other.Key}})
 	f("a key as authority", "127.0.0.1:0", Options{Security: Security{CA: good.Key,
 		Certificate: good.Certificate, Key: good.Key}})
-	if _, err := Listen("127.0.0.1:0", Options{Security: good}); vectord.KindOf(err) != vectord.KindInvalid {
+	if _, err := Listen("127.0.0.1:0", Options{Security: good}); api.KindOf(err) != api.KindInvalid {
 		t.Errorf("no cluster: %v", err)
 	}
 	n := listen(t, Options{Advertise: "node-1.example:7000"})
@@ -207,9 +207,9 @@ func TestInsecure(t *testing.T) {
 		t.Errorf("plaintext: %v", err)
 	}
 	_, err := listen(t, Options{Security: plain}).Call(t.Context(), secured.Addr().String(), methodEcho, nil)
-	check(t, "plaintext to TLS", err, ErrUnreachable, vectord.KindOverloaded)
+	check(t, "plaintext to TLS", err, ErrUnreachable, api.KindOverloaded)
 	_, err = secured.Call(t.Context(), server.Addr().String(), methodEcho, nil)
-	check(t, "TLS to plaintext", err, ErrUnreachable, vectord.KindOverloaded)
+	check(t, "TLS to plaintext", err, ErrUnreachable, api.KindOverloaded)
 }
 
 // TestRotation: changed certificates are used for new connections, and invalid ones are ignored.
@@ -322,30 +322,30 @@ func TestCertificates(t *testing.T) {
 		return all
 	}
 	before := contents()
-	f := func(what string, want vectord.Kind, err error) {
+	f := func(what string, want api.Kind, err error) {
 		t.Helper()
-		if err == nil || vectord.KindOf(err) != want {
-			t.Errorf("%s: %v (%s)", what, err, vectord.KindOf(err))
+		if err == nil || api.KindOf(err) != want {
+			t.Errorf("%s: %v (%s)", what, err, api.KindOf(err))
 		}
 		if contents() != before {
 			t.Fatalf("%s: the files have changed", what)
 		}
 	}
-	f("authority again", vectord.KindExists, CreateAuthority(in("ca.pem"), in("ca-key.pem"), 0))
-	f("authority with a new key", vectord.KindExists, CreateAuthority(in("ca.pem"), in("new-key.pem"), 0))
-	f("authority with a new certificate", vectord.KindExists, CreateAuthority(in("new.pem"), in("ca-key.pem"), 0))
-	f("node again", vectord.KindExists, CreateCertificate(in("ca.pem"), in("ca-key.pem"), in("node.pem"),
+	f("authority again", api.KindExists, CreateAuthority(in("ca.pem"), in("ca-key.pem"), 0))
+	f("authority with a new key", api.KindExists, CreateAuthority(in("ca.pem"), in("new-key.pem"), 0))
+	f("authority with a new certificate", api.KindExists, CreateAuthority(in("new.pem"), in("ca-key.pem"), 0))
+	f("node again", api.KindExists, CreateCertificate(in("ca.pem"), in("ca-key.pem"), in("node.pem"),
 		in("node-key.pem"), "x", 0))
-	f("a node as authority", vectord.KindInvalid, CreateCertificate(in("node.pem"), in("node-key.pem"), in("x.pem"),
+	f("a node as authority", api.KindInvalid, CreateCertificate(in("node.pem"), in("node-key.pem"), in("x.pem"),
 		in("x-key.pem"), "x", 0))
-	f("another's key", vectord.KindInvalid, CreateCertificate(in("ca.pem"), in("node-key.pem"), in("x.pem"),
+	f("another's key", api.KindInvalid, CreateCertificate(in("ca.pem"), in("node-key.pem"), in("x.pem"),
 		in("x-key.pem"), "x", 0))
-	f("a key as certificate", vectord.KindInvalid, CreateCertificate(in("ca-key.pem"), in("ca-key.pem"), in("x.pem"),
+	f("a key as certificate", api.KindInvalid, CreateCertificate(in("ca-key.pem"), in("ca-key.pem"), in("x.pem"),
 		in("x-key.pem"), "x", 0))
-	f("a validity below 0", vectord.KindInvalid, CreateAuthority(in("x.pem"), in("x-key.pem"), -1))
-	f("no authority", vectord.KindInternal, CreateCertificate(in("none.pem"), in("ca-key.pem"), in("x.pem"),
+	f("a validity below 0", api.KindInvalid, CreateAuthority(in("x.pem"), in("x-key.pem"), -1))
+	f("no authority", api.KindInternal, CreateCertificate(in("none.pem"), in("ca-key.pem"), in("x.pem"),
 		in("x-key.pem"), "x", 0))
-	f("no directory", vectord.KindInternal, CreateAuthority(in("none/x.pem"), in("x-key.pem"), 0))
+	f("no directory", api.KindInternal, CreateAuthority(in("none/x.pem"), in("x-key.pem"), 0))
 }
 
 // TestHelloRefused: an unusable hello is refused with the reason.
@@ -354,13 +354,13 @@ func TestHelloRefused(t *testing.T) {
 	server := echoes(listen(t, Options{Security: security}))
 	caller := listen(t, Options{Security: security, Cluster: "staging"})
 	_, err := caller.Call(t.Context(), server.Addr().String(), methodEcho, nil)
-	check(t, "another cluster", err, ErrUnreachable, vectord.KindConflict)
+	check(t, "another cluster", err, ErrUnreachable, api.KindConflict)
 	if err == nil || !strings.Contains(err.Error(), `cluster "test" and not to "staging"`) {
 		t.Errorf("another cluster is told: %v", err)
 	}
 
 	member := listen(t, Options{Security: security})
-	f := func(what string, first []byte, want vectord.Kind) {
+	f := func(what string, first []byte, want api.Kind) {
 		t.Helper()
 		raw, err := net.Dial("tcp", server.Addr().String())
 		if err != nil {
@@ -368,14 +368,14 @@ func TestHelloRefused(t *testing.T) {
 		}
 		defer raw.Close()
 		conn := member.keys.client(raw)
-		conn.SetDeadline(time.Now().Add(eventually.Patience))
+		conn.SetDeadline(time.Now().Add(testutil.Timeout))
 		if _, err := conn.Write(first); err != nil {
 			t.Fatal(err)
 		}
-		err = readAnswer(conn)
-		var refusal *vectord.Error
+		err = readHelloResponse(conn)
+		var refusal *api.Error
 		if refused := errors.As(err, &refusal); refused && refusal.Kind != want ||
-			!refused && want != vectord.KindInternal {
+			!refused && want != api.KindInternal {
 			t.Errorf("%s: %v, want %s", what, err, want)
 		}
 		mustEnd(t, conn)
@@ -386,20 +386,20 @@ func TestHelloRefused(t *testing.T) {
 		change(&h)
 		return h.append(nil)
 	}
-	f("another version", with(func(h *hello) { h.version = 2 }), vectord.KindUnsupported)
-	f("another kind", with(func(h *hello) { h.kind = 9 }), vectord.KindUnsupported)
-	f("no kind", with(func(h *hello) { h.kind = 0 }), vectord.KindUnsupported)
-	f("nobody", with(func(h *hello) { h.from = "" }), vectord.KindInvalid)
-	f("a group that is not there", with(func(h *hello) { h.kind, h.group = kindRaft, 5 }), vectord.KindNotFound)
+	f("another version", with(func(h *hello) { h.version = 2 }), api.KindUnsupported)
+	f("another kind", with(func(h *hello) { h.kind = 9 }), api.KindUnsupported)
+	f("no kind", with(func(h *hello) { h.kind = 0 }), api.KindUnsupported)
+	f("nobody", with(func(h *hello) { h.from = "" }), api.KindInvalid)
+	f("a group that is not there", with(func(h *hello) { h.kind, h.group = kindRaft, 5 }), api.KindNotFound)
 	server.SetLog(7)
-	f("the same log", with(func(h *hello) { h.kind, h.group, h.log = kindRaft, 5, 7 }), vectord.KindNotFound)
-	f("no log yet", with(func(h *hello) { h.kind, h.group = kindRaft, 5 }), vectord.KindNotFound)
-	f("another log", with(func(h *hello) { h.log = 8 }), vectord.KindConflict)
-	f("another log's group", with(func(h *hello) { h.kind, h.group, h.log = kindRaft, 5, 8 }), vectord.KindConflict)
-	f("HTTP", []byte("GET / HTTP/1.1\r\nHost: x\r\n\r\n"), vectord.KindInternal)
+	f("the same log", with(func(h *hello) { h.kind, h.group, h.log = kindRaft, 5, 7 }), api.KindNotFound)
+	f("no log yet", with(func(h *hello) { h.kind, h.group = kindRaft, 5 }), api.KindNotFound)
+	f("another log", with(func(h *hello) { h.log = 8 }), api.KindConflict)
+	f("another log's group", with(func(h *hello) { h.kind, h.group, h.log = kindRaft, 5, 8 }), api.KindConflict)
+	f("HTTP", []byte("GET / HTTP/1.1\r\nHost: x\r\n\r\n"), api.KindInternal)
 }
 
-// TestPlaintextRefused: a client that does not speak TLS gets no answer besides a TLS alert.
+// TestPlaintextRefused: a client that does not speak TLS gets no response besides a TLS alert.
 func TestPlaintextRefused(t *testing.T) {
 	server := echoes(listen(t, Options{}))
 	conn, err := net.Dial("tcp", server.Addr().String())
@@ -411,13 +411,13 @@ func TestPlaintextRefused(t *testing.T) {
 	if _, err := conn.Write(append(h.append(nil), make([]byte, 100)...)); err != nil {
 		t.Fatal(err)
 	}
-	conn.SetReadDeadline(time.Now().Add(eventually.Patience))
-	answer, err := io.ReadAll(conn)
+	conn.SetReadDeadline(time.Now().Add(testutil.Timeout))
+	response, err := io.ReadAll(conn)
 	if n, ok := err.(net.Error); ok && n.Timeout() {
 		t.Error("the connection goes on")
 	}
-	if len(answer) > 0 && answer[0] != 21 { // 21 is a TLS alert
-		t.Errorf("answered by % x", answer)
+	if len(response) > 0 && response[0] != 21 { // 21 is a TLS alert
+		t.Errorf("answered by % x", response)
 	}
 }
 
@@ -442,7 +442,7 @@ func TestSlowHandshakes(t *testing.T) {
 	for {
 		if _, err := p.call(t.Context(), methodEcho, nil); err == nil {
 			break
-		} else if !errors.Is(err, ErrUnreachable) || time.Since(start) > eventually.Patience {
+		} else if !errors.Is(err, ErrUnreachable) || time.Since(start) > testutil.Timeout {
 			t.Fatalf("a node after %s: %v", time.Since(start), err)
 		}
 	}
@@ -451,7 +451,7 @@ func TestSlowHandshakes(t *testing.T) {
 		mustEnd(t, conn)
 	}
 	t.Logf("the slow ones are gone after %s", time.Since(start))
-	eventually.True(t, "one place is taken, for the next connection", func() bool { return len(p.server.places) == 1 })
+	testutil.Eventually(t, "one permit is taken, for the next connection", func() bool { return len(p.server.permits) == 1 })
 	if _, err := member.Write(appendHead(nil, 0, framePing, 0, 0)); err != nil {
 		t.Errorf("a connection from before: %v", err)
 	}

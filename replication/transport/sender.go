@@ -18,7 +18,7 @@ const (
 	unsentBytesMax = 16 << 20
 	// unsentMessagesMax is how many messages may be queued when a refusal or a pong is added,
 	// because these do not wait for room. If more are queued, the peer makes calls and does not
-	// read the answers, so it is disconnected.
+	// read the responses, so it is disconnected.
 	unsentMessagesMax = 16 << 10
 	// stallTimeout is how long a single write may take, and how long the other side may be silent,
 	// before a connection counts as broken.
@@ -29,7 +29,7 @@ const (
 )
 
 // errPeerDoesNotRead is the reason for disconnecting a peer that makes calls and does not read the
-// answers.
+// responses.
 var errPeerDoesNotRead = errors.New("the other side does not read")
 
 // message is something to write: one frame or, if its body is longer than a chunk, several.
@@ -261,10 +261,10 @@ func closeWrite(c net.Conn) error {
 	return nil
 }
 
-// patientReader reads from a connection, and fails if nothing comes for stallTimeout.
-type patientReader struct{ conn net.Conn }
+// timeoutReader reads from a connection, and fails if nothing comes for stallTimeout.
+type timeoutReader struct{ conn net.Conn }
 
-func (r patientReader) Read(p []byte) (int, error) {
+func (r timeoutReader) Read(p []byte) (int, error) {
 	if err := r.conn.SetReadDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return 0, err
 	}

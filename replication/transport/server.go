@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 const (
@@ -21,10 +21,10 @@ const (
 )
 
 // errClosed is the error of all calls after Close.
-var errClosed = vectord.Errorf(vectord.KindClosed, "the node is shutting down")
+var errClosed = api.Errorf(api.KindClosed, "the node is shutting down")
 
 func overloaded(format string, args ...any) error {
-	return &vectord.Error{Kind: vectord.KindOverloaded, Text: fmt.Sprintf(format, args...), RetryAfter: overloadRetry}
+	return &api.Error{Kind: api.KindOverloaded, Text: fmt.Sprintf(format, args...), RetryAfter: overloadRetry}
 }
 
 // Handler answers a call. The handler owns the body, and the transport owns the reply once it is
@@ -41,11 +41,11 @@ type Handler func(ctx context.Context, from string, body []byte) ([]byte, error)
 
 // method is a Handler with its own limits. The methods do not share one limit, because a handler
 // may call another node, which then calls a different method on this node. With a shared limit,
-// waiting handlers could take all places, and the calls that they wait for would never run.
+// waiting handlers could take all permits, and the calls that they wait for would never run.
 type method struct {
 	handler  Handler
-	places   chan struct{} // has an element for each running handler
-	admitted atomic.Int64  // calls that run, wait for a place, or are still arriving
+	permits  chan struct{} // has an element for each running handler
+	admitted atomic.Int64  // calls that run, wait for a permit, or are still arriving
 	max      int64         // Invariant: admitted <= max
 }
 
@@ -82,7 +82,7 @@ type serverConn struct {
 	handlers sync.WaitGroup
 
 	// Guarded by sender.mu:
-	incoming map[uint64]*incoming // by ID: calls without an answer yet
+	incoming map[uint64]*incoming // by ID: calls without a response yet
 	closing  bool                 // no call is accepted and no handler is started any more
 }
 
@@ -136,7 +136,7 @@ func (c *serverConn) stopAccepting(cause error) {
 	c.cancel(cause)
 }
 
-// shut ends the connection. It cancels the handlers, waits until their answers are written, and
+// shut ends the connection. It cancels the handlers, waits until their responses are written, and
 // then waits for the other side to close.
 func (c *serverConn) shut() {
 	c.stopAccepting(errClosed)
@@ -153,7 +153,7 @@ func (c *serverConn) shut() {
 
 // read reads requests until the connection ends, and returns the reason.
 func (c *serverConn) read() error {
-	frames := newFrames(patientReader{c.conn})
+	frames := newFrames(timeoutReader{c.conn})
 	for {
 		f, err := frames.next()
 		if err != nil {
@@ -218,9 +218,9 @@ func (c *serverConn) begin(f frame) error {
 	m := c.t.methods[r.method]
 	switch {
 	case m == nil:
-		return c.refuse(f.id, vectord.Errorf(vectord.KindUnsupported, "method %d is not known here", r.method))
+		return c.refuse(f.id, api.Errorf(api.KindUnsupported, "method %d is not known here", r.method))
 	case r.length > c.t.o.BodyBytes:
-		return c.refuse(f.id, vectord.Errorf(vectord.KindTooLarge, "body of %d bytes, at most %d are accepted",
+		return c.refuse(f.id, api.Errorf(api.KindTooLarge, "body of %d bytes, at most %d are accepted",
 			r.length, c.t.o.BodyBytes))
 	case !m.admit():
 		return c.refuse(f.id, overloaded("%d calls of method %d are here already", m.max, r.method))
@@ -265,27 +265,27 @@ func (c *serverConn) dispatch(in *incoming) {
 	}
 	c.mu.Unlock()
 	if closing {
-		// Do not wait for room in the queue, because the connection is about to end. If the refusal does
-		// not fit, the call gets no answer.
+		// Do not wait for room in the queue, because the connection is about to end. If the refusal
+		// does not fit, the call gets no response.
 		_ = c.refuse(in.id, errClosed)
 		c.forget(in)
 	}
 }
 
-// handle runs a call and queues its answer.
+// handle runs a call and queues its response.
 func (c *serverConn) handle(in *incoming) {
-	kind, body := c.answer(in)
+	kind, body := c.respond(in)
 	c.t.metrics.handled[kind].Inc()
 	c.postWhenRoom(&message{kind: kind, id: in.id, body: body})
 	c.forget(in)
 }
 
-// answer waits until there is room in method.places, and runs the handler. It returns the type and
-// the body of the answer.
-func (c *serverConn) answer(in *incoming) (kind byte, body []byte) {
+// respond waits until there is room in method.permits, and runs the handler. It returns the type
+// and the body of the response.
+func (c *serverConn) respond(in *incoming) (kind byte, body []byte) {
 	if in.ctx.Err() == nil { // otherwise select might still run the handler
 		select {
-		case in.method.places <- struct{}{}:
+		case in.method.permits <- struct{}{}:
 			return c.runHandler(in)
 		case <-in.ctx.Done():
 		}
@@ -293,10 +293,10 @@ func (c *serverConn) answer(in *incoming) (kind byte, body []byte) {
 	return frameRefused, appendError(nil, fmt.Errorf("it was cancelled while it waited: %w", context.Cause(in.ctx)))
 }
 
-// runHandler runs the handler of a call that has an element in method.places, and removes the
+// runHandler runs the handler of a call that has an element in method.permits, and removes the
 // element. If the handler panics, only its caller notices: the outcome of the call is then unknown.
 func (c *serverConn) runHandler(in *incoming) (kind byte, body []byte) {
-	defer func() { <-in.method.places }()
+	defer func() { <-in.method.permits }()
 	c.t.metrics.running.Inc()
 	defer c.t.metrics.running.Dec()
 	defer func() {
@@ -313,7 +313,7 @@ func (c *serverConn) runHandler(in *incoming) (kind byte, body []byte) {
 	case err != nil:
 		return frameFailed, appendError(nil, err)
 	case len(reply) > c.t.o.BodyBytes:
-		return frameLost, appendError(nil, vectord.Errorf(vectord.KindTooLarge,
+		return frameLost, appendError(nil, api.Errorf(api.KindTooLarge,
 			"reply of %d bytes, at most %d can be sent", len(reply), c.t.o.BodyBytes))
 	}
 	return frameReply, reply

@@ -14,8 +14,9 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/vectord/vectord"
 	"golang.org/x/time/rate"
+
+	"github.com/vectord/vectord/api"
 )
 
 // Defaults of Options.
@@ -28,15 +29,15 @@ const (
 
 const (
 	// handshakesMax is how many handshakes may run at the same time. A handshake begins with the
-	// first packet and ends with the answer to hello. Connections beyond the limit wait in the
+	// first packet and ends with the response to hello. Connections beyond the limit wait in the
 	// kernel.
 	//
-	// A handshake may take handshakeTimeout, but only crowdedTimeout while more than half of
+	// A handshake may take handshakeTimeout, but only busyHandshakeTimeout while more than half of
 	// handshakesMax are running. So a client that opens connections and sends nothing cannot keep
 	// others out for long.
-	handshakesMax    = 128
-	handshakeTimeout = 5 * time.Second
-	crowdedTimeout   = time.Second
+	handshakesMax        = 128
+	handshakeTimeout     = 5 * time.Second
+	busyHandshakeTimeout = time.Second
 	// movedTimeout is how long a node may take to answer at its old address, if it was also seen at
 	// another one.
 	movedTimeout = 500 * time.Millisecond
@@ -52,9 +53,9 @@ const (
 	clusterBytesMax = 64
 	addressBytesMax = math.MaxUint8 - 1 - nodeBytesMax
 	nodeBytesMax    = 32
-	// acceptPause is the pause after a failed Accept, for example when there are no file
+	// acceptBackoff is the backoff after a failed Accept, for example when there are no file
 	// descriptors left.
-	acceptPause = 50 * time.Millisecond
+	acceptBackoff = 50 * time.Millisecond
 )
 
 // keepAlive makes the kernel notice within about 20 s that a node has vanished. Idle streams of
@@ -105,16 +106,16 @@ func (o Options) withDefaults() (Options, error) {
 			*d.field = d.value
 		}
 		if *d.field < 0 || *d.field > math.MaxInt32 {
-			return o, vectord.Errorf(vectord.KindInvalid, "transport: %s %d is not between 1 and %d", d.name,
+			return o, api.Errorf(api.KindInvalid, "transport: %s %d is not between 1 and %d", d.name,
 				*d.field, math.MaxInt32)
 		}
 	}
 	if n := len(o.Cluster); n == 0 || n > clusterBytesMax {
-		return o, vectord.Errorf(vectord.KindInvalid, "transport: the cluster's id has %d bytes, expected 1 to %d",
+		return o, api.Errorf(api.KindInvalid, "transport: the cluster's id has %d bytes, expected 1 to %d",
 			n, clusterBytesMax)
 	}
 	if len(o.Node) > nodeBytesMax || strings.ContainsAny(o.Node, " @") {
-		return o, vectord.Errorf(vectord.KindInvalid,
+		return o, api.Errorf(api.KindInvalid,
 			"transport: the node's ID %q has more than %d bytes, or a space or @", o.Node, nodeBytesMax)
 	}
 	if o.Logger == nil {
@@ -148,7 +149,7 @@ type Transport struct {
 	ctx       context.Context            // cancelled by Close
 	cancel    context.CancelFunc
 	running   sync.WaitGroup                           // all long-lived goroutines
-	places    chan struct{}                            // has an element for each running handshake
+	permits   chan struct{}                            // has an element for each running handshake
 	inbound   atomic.Int64                             // connections from other nodes that have finished their handshake
 	log       atomic.Uint32                            // see SetLog
 	locate    atomic.Pointer[func(node string) string] // see SetLocator
@@ -186,10 +187,10 @@ func Listen(addr string, o Options) (*Transport, error) {
 	if keys == nil {
 		tcp, err := net.ResolveTCPAddr("tcp", addr)
 		if err != nil {
-			return nil, vectord.Errorf(vectord.KindInvalid, "listen on %q: %v", addr, err)
+			return nil, api.Errorf(api.KindInvalid, "listen on %q: %v", addr, err)
 		}
 		if !tcp.IP.IsLoopback() {
-			return nil, vectord.Errorf(vectord.KindInvalid,
+			return nil, api.Errorf(api.KindInvalid,
 				"listen on %q: plaintext is for loopback addresses only", addr)
 		}
 		addr = tcp.String() // so that it is not resolved a second time, to something else
@@ -206,7 +207,7 @@ func Listen(addr string, o Options) (*Transport, error) {
 	t := &Transport{
 		o: o, keys: keys, listener: listener, advertise: advertise,
 		metrics:  newMetrics(o.Registerer, keys),
-		places:   make(chan struct{}, handshakesMax),
+		permits:  make(chan struct{}, handshakesMax),
 		refusals: rate.Sometimes{Interval: time.Second},
 		groups:   map[uint32]*group{},
 		peers:    map[string]*peer{},
@@ -221,13 +222,13 @@ func Listen(addr string, o Options) (*Transport, error) {
 func advertised(given string, listener net.Addr) (address, error) {
 	if given == "" {
 		if tcp, ok := listener.(*net.TCPAddr); ok && tcp.IP.IsUnspecified() {
-			return "", vectord.Errorf(vectord.KindInvalid,
+			return "", api.Errorf(api.KindInvalid,
 				"listening on %s: also set the address that other nodes should dial", listener)
 		}
 		given = listener.String()
 	}
 	if _, _, err := net.SplitHostPort(given); err != nil || len(given) > addressBytesMax {
-		return "", vectord.Errorf(vectord.KindInvalid,
+		return "", api.Errorf(api.KindInvalid,
 			"address for other nodes %q: expected host:port of at most %d bytes", given, addressBytesMax)
 	}
 	return address(given), nil
@@ -249,7 +250,7 @@ func (t *Transport) handle(m byte, h Handler, atOnce int) {
 	if started || t.methods[m] != nil {
 		panic(fmt.Sprintf("transport: Handle(%d): started %t, handled %t", m, started, t.methods[m] != nil))
 	}
-	t.methods[m] = &method{handler: h, places: make(chan struct{}, atOnce), max: int64(t.o.Handlers) + int64(t.o.Queue)}
+	t.methods[m] = &method{handler: h, permits: make(chan struct{}, atOnce), max: int64(t.o.Handlers) + int64(t.o.Queue)}
 }
 
 // SetLog sets the number of the log that the node's data come from. From then on, the node and the
@@ -285,8 +286,8 @@ func (t *Transport) Addr() net.Addr { return t.advertise }
 
 // Close closes all connections and returns when everything has ended. Calls of this node fail
 // immediately. For calls of other nodes, Close cancels the handlers' contexts, waits for the
-// handlers and sends their answers. It also closes the groups, although Raft should have done that
-// before. A second call waits for the first.
+// handlers and sends their responses. It also closes the groups, although Raft should have done
+// that before. A second call waits for the first.
 func (t *Transport) Close() error {
 	t.mu.Lock()
 	first := !t.closed
@@ -348,19 +349,19 @@ func (t *Transport) remove(c shutter) {
 func (t *Transport) accept() {
 	for {
 		select {
-		case t.places <- struct{}{}:
+		case t.permits <- struct{}{}:
 		case <-t.ctx.Done():
 			return
 		}
 		raw, err := t.listener.Accept()
 		if err != nil {
-			<-t.places
+			<-t.permits
 			if t.ctx.Err() != nil {
 				return
 			}
 			t.refusals.Do(func() { t.o.Logger.Warn("a connection to the cluster's port was not accepted", "error", err) })
 			select {
-			case <-time.After(acceptPause):
+			case <-time.After(acceptBackoff):
 			case <-t.ctx.Done():
 				return
 			}
@@ -377,7 +378,7 @@ func (t *Transport) accept() {
 // when the connection has ended.
 func (t *Transport) welcome(raw net.Conn) {
 	serve, err := t.handshake(raw)
-	<-t.places
+	<-t.permits
 	if err != nil {
 		_ = raw.Close() // the other side already knows the reason
 		if t.ctx.Err() == nil {
@@ -394,7 +395,7 @@ func (t *Transport) welcome(raw net.Conn) {
 
 // refusalReason returns the label that metrics use for a failed handshake.
 func refusalReason(err error) string {
-	var refusal *vectord.Error
+	var refusal *api.Error
 	switch {
 	case errors.As(err, &refusal):
 		return refusal.Kind.String()
@@ -410,8 +411,8 @@ func refusalReason(err error) string {
 // It returns the function that serves the connection.
 func (t *Transport) handshake(raw net.Conn) (serve func(), err error) {
 	timeout := handshakeTimeout
-	if len(t.places) > handshakesMax/2 {
-		timeout = crowdedTimeout
+	if len(t.permits) > handshakesMax/2 {
+		timeout = busyHandshakeTimeout
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, timeout)
 	defer cancel()
@@ -425,12 +426,12 @@ func (t *Transport) handshake(raw net.Conn) (serve func(), err error) {
 		if err == nil {
 			settle, err = t.reserve(h)
 		}
-		answer := []byte{helloAccepted}
+		response := []byte{helloAccepted}
 		if err != nil {
-			answer = appendRefusal(nil, err)
+			response = appendRefusal(nil, err)
 		}
-		if _, e := conn.Write(answer); e != nil && err == nil {
-			err = fmt.Errorf("answer to hello: %w", e)
+		if _, e := conn.Write(response); e != nil && err == nil {
+			err = fmt.Errorf("response to hello: %w", e)
 		}
 		return err
 	})
@@ -518,7 +519,7 @@ func (t *Transport) dial(ctx context.Context, address string, h hello) (net.Conn
 	return t.dialAt(ctx, seen, h)
 }
 
-// dialAt connects to an address, sends the hello message, and reads the answer.
+// dialAt connects to an address, sends the hello message, and reads the response.
 func (t *Transport) dialAt(ctx context.Context, address string, h hello) (net.Conn, error) {
 	raw, err := t.o.Dial(ctx, address)
 	if err != nil {
@@ -529,7 +530,7 @@ func (t *Transport) dialAt(ctx context.Context, address string, h hello) (net.Co
 		if _, err := conn.Write(h.append(nil)); err != nil {
 			return fmt.Errorf("hello: %w", err)
 		}
-		return readAnswer(conn)
+		return readHelloResponse(conn)
 	})
 	if err != nil {
 		_ = raw.Close() // it is not needed any more

@@ -10,13 +10,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/cenkalti/backoff/v5"
+
+	"github.com/vectord/vectord/api"
 )
 
 const (
-	leaseWaitMillis = vectord.MaxLeaseWaitMillis
+	leaseWaitMillis = api.MaxLeaseWaitMillis
 
-	// beatEvery is the time between an agent's heartbeats. Their answers also say which tasks are
+	// beatEvery is the time between an agent's heartbeats. Their responses also say which tasks are
 	// cancelled.
 	beatEvery = time.Second
 
@@ -33,13 +35,17 @@ const (
 	// progressEvery is the shortest time between two reports of a task's progress to the scheduler.
 	progressEvery = 500 * time.Millisecond
 
-	// callWithin is the timeout for one call to the scheduler about a task. Together with callAttempts
-	// and the pauses between the attempts it determines how long an outage of the scheduler may last.
-	callWithin              = 5 * time.Second
-	hurriedCallWithin       = time.Second // once the process must be killed without delay
-	callAttempts            = 8
-	callPause, callPauseMax = 50 * time.Millisecond, 2 * time.Second
+	// callTimeout is the timeout for one call to the scheduler about a task. Together with
+	// callAttempts and newCallBackoff it determines how long an outage of the scheduler may last.
+	callTimeout       = 5 * time.Second
+	urgentCallTimeout = time.Second // once the process must be killed without delay
+	callAttempts      = 8
 )
+
+// newCallBackoff returns the delays between failed calls to the scheduler.
+func newCallBackoff() backoff.BackOff {
+	return &backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, Multiplier: 2, MaxInterval: 2 * time.Second}
+}
 
 // agent is one process, from its start to its end. See live for the stages.
 type agent struct {
@@ -52,7 +58,7 @@ type agent struct {
 
 	process *process
 	conn    *conn
-	config  vectord.AgentConfig
+	config  api.AgentConfig
 
 	retired chan struct{} // closed when the agent must take no more tasks
 	stopped atomic.Bool   // the process was told to end, so its end is no death
@@ -70,12 +76,12 @@ type agent struct {
 	idleSince time.Time
 
 	mu   sync.Mutex
-	runs map[vectord.TaskID]*run // guarded by mu
+	runs map[api.TaskID]*run // guarded by mu
 }
 
 // run is a task that the process works on.
 type run struct {
-	task     vectord.Task
+	task     api.Task
 	cancel   chan struct{}        // closed when the task is no longer wanted
 	once     sync.Once            // guards the closing of cancel
 	progress chan json.RawMessage // holds the latest progress that was not reported yet
@@ -86,7 +92,7 @@ func (r *run) cancelOnce() { r.once.Do(func() { close(r.cancel) }) }
 // newAgent returns an agent whose process is not started yet. The caller holds the pool's mu.
 func newAgent(p *pool, number int) *agent {
 	a := &agent{pool: p, number: number, id: fmt.Sprintf("%s:%d", p.name, number), generation: p.generation,
-		capacity: p.definition.CapacityPerProcess, retired: make(chan struct{}), runs: map[vectord.TaskID]*run{}}
+		capacity: p.definition.CapacityPerProcess, retired: make(chan struct{}), runs: map[api.TaskID]*run{}}
 	a.logger = p.supervisor.options.Logger.With("pool", p.name, "agent", a.id)
 	return a
 }
@@ -146,7 +152,7 @@ func (a *agent) removed() {
 	a.pool.supervisor.metrics.ends.WithLabelValues(a.pool.name, reason).Inc()
 }
 
-// start starts the process, waits for its answer to the handshake, and registers the agent. If
+// start starts the process, waits for its response to the handshake, and registers the agent. If
 // start fails, the process is gone.
 func (a *agent) start() (reason string, err error) {
 	s, d := a.pool.supervisor, &a.generation.definition
@@ -217,11 +223,11 @@ func (a *agent) register(ctx context.Context) error {
 // persist calls fn until it succeeds, fails for good, or has failed callAttempts times. Once the
 // context calm is done, persist makes only one short attempt.
 func (a *agent) persist(calm context.Context, what string, fn func(context.Context) error) (err error) {
-	wait := callPause
+	delays := newCallBackoff()
 	for attempt := 1; ; attempt++ {
-		limit := callWithin
+		limit := callTimeout
 		if calm.Err() != nil {
-			limit = hurriedCallWithin
+			limit = urgentCallTimeout
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(calm), limit)
 		err = fn(ctx)
@@ -230,12 +236,11 @@ func (a *agent) persist(calm context.Context, what string, fn func(context.Conte
 			break
 		}
 		select {
-		case <-time.After(wait):
+		case <-time.After(delays.NextBackOff()):
 		case <-calm.Done():
 		}
-		wait = min(2*wait, callPauseMax)
 	}
-	if err != nil && vectord.CodeOf(err) == "" {
+	if err != nil && api.CodeOf(err) == "" {
 		a.logger.Warn("could not "+what, "error", err)
 	}
 	return err
@@ -243,8 +248,8 @@ func (a *agent) persist(calm context.Context, what string, fn func(context.Conte
 
 // transient reports whether the same call may succeed later.
 func transient(err error) bool {
-	switch vectord.KindOf(err) {
-	case vectord.KindTimeout, vectord.KindOverloaded, vectord.KindInternal:
+	switch api.KindOf(err) {
+	case api.KindTimeout, api.KindOverloaded, api.KindInternal:
 		return true
 	}
 	return false
@@ -295,18 +300,18 @@ func (a *agent) work() {
 
 // lease leases tasks whenever there is room, until the context polling is done.
 func (a *agent) lease(polling context.Context, runs *sync.WaitGroup) {
-	places := make(chan struct{}, a.capacity)
-	wait := callPause
+	permits := make(chan struct{}, a.capacity)
+	delays := newCallBackoff()
 	for {
-		n := a.takePlaces(polling, places)
+		n := a.takePermits(polling, permits)
 		if n == 0 {
 			return
 		}
 		tasks, err := a.pool.supervisor.options.Tasks.Lease(polling,
-			vectord.LeaseRequest{AgentID: a.id, MaxTasks: n, WaitMS: leaseWaitMillis})
+			api.LeaseRequest{AgentID: a.id, MaxTasks: n, WaitMS: leaseWaitMillis})
 		leased := time.Now()
 		for range n - len(tasks) {
-			<-places
+			<-permits
 		}
 		room := a.begun(len(tasks))
 		for _, t := range tasks {
@@ -323,34 +328,33 @@ func (a *agent) lease(polling context.Context, runs *sync.WaitGroup) {
 				}
 				a.mu.Unlock()
 				a.finished()
-				<-places
+				<-permits
 			})
 		}
 		if err == nil {
-			wait = callPause
+			delays.Reset()
 			continue
 		}
 		if polling.Err() != nil {
 			return
 		}
-		if vectord.CodeOf(err) == vectord.CodeAgentNotFound {
+		if api.CodeOf(err) == api.CodeAgentNotFound {
 			err = a.persist(a.pool.ctx, "register the agent again", a.register)
 		}
 		if err != nil {
 			a.logger.Warn("could not lease tasks", "error", err)
 		}
 		select {
-		case <-time.After(wait):
+		case <-time.After(delays.NextBackOff()):
 		case <-polling.Done():
 		}
-		wait = min(2*wait, callPauseMax)
 	}
 }
 
-// takePlaces waits until the agent has room for a task, and then reserves room for as many tasks as
-// possible. It never exceeds the number of tasks that the process may still take before it is
+// takePermits waits until the agent has room for a task, and then reserves room for as many tasks
+// as possible. It never exceeds the number of tasks that the process may still take before it is
 // replaced. The result 0 means that the agent must take no more tasks.
-func (a *agent) takePlaces(polling context.Context, places chan struct{}) (n int) {
+func (a *agent) takePermits(polling context.Context, permits chan struct{}) (n int) {
 	most := a.capacity
 	if limit := a.generation.definition.MaxTasksPerProcess; limit > 0 {
 		a.pool.mu.Lock()
@@ -365,13 +369,13 @@ func (a *agent) takePlaces(polling context.Context, places chan struct{}) (n int
 		return 0
 	}
 	select {
-	case places <- struct{}{}:
+	case permits <- struct{}{}:
 		n = 1
 	case <-polling.Done():
 		return 0
 	}
 	select {
-	// Polling is about to end. The place may have become free only because the end of the process
+	// Polling is about to end. The permit may have become free only because the end of the process
 	// released its task.
 	case <-a.conn.gone:
 		return 0
@@ -379,7 +383,7 @@ func (a *agent) takePlaces(polling context.Context, places chan struct{}) (n int
 	}
 	for n < most {
 		select {
-		case places <- struct{}{}:
+		case permits <- struct{}{}:
 			n++
 		default:
 			most = n
@@ -416,19 +420,19 @@ func (a *agent) finished() {
 // arrived, and tasks that did not. The arrival time comes from the clock of the node that accepted
 // the task. count skips retries and tasks that waited for other tasks, because their arrival time
 // is not known.
-func (a *agent) count(t *vectord.Task, room time.Time) {
+func (a *agent) count(t *api.Task, room time.Time) {
 	if t.Attempt > 1 || len(t.DependsOn) > 0 {
 		return
 	}
 	warm := "false"
-	if !room.IsZero() && max(t.CreatedAt, t.RunAt) >= vectord.Timestamp(room.UnixMilli()) {
+	if !room.IsZero() && max(t.CreatedAt, t.RunAt) >= api.Timestamp(room.UnixMilli()) {
 		warm = "true"
 	}
 	a.pool.supervisor.metrics.tasks.WithLabelValues(a.pool.name, warm).Inc()
 }
 
-// beat sends heartbeats, cancels the tasks that the answers name, and pings the process when it is
-// idle, until stop is closed.
+// beat sends heartbeats, cancels the tasks that the responses name, and pings the process when it
+// is idle, until stop is closed.
 func (a *agent) beat(stop <-chan struct{}) {
 	ticker := time.NewTicker(beatEvery)
 	defer ticker.Stop()
@@ -439,8 +443,8 @@ func (a *agent) beat(stop <-chan struct{}) {
 			return
 		case <-ticker.C:
 		}
-		news, err := a.pool.supervisor.options.Tasks.HeartbeatAgent(a.id, vectord.AgentHeartbeat{})
-		if vectord.CodeOf(err) == vectord.CodeAgentNotFound && !a.stopped.Load() {
+		news, err := a.pool.supervisor.options.Tasks.HeartbeatAgent(a.id, api.AgentHeartbeat{})
+		if api.CodeOf(err) == api.CodeAgentNotFound && !a.stopped.Load() {
 			_ = a.persist(a.pool.ctx, "register the agent again", a.register)
 		}
 		a.mu.Lock()
@@ -457,7 +461,7 @@ func (a *agent) beat(stop <-chan struct{}) {
 	}
 }
 
-// ping kills the process if it has no task and does not answer. An error counts as an answer. ping
+// ping kills the process if it has no task and does not answer. An error counts as a response. ping
 // does not kill a process that got a task in the meantime, because the process may have read the
 // task before the ping.
 func (a *agent) ping() {
@@ -483,7 +487,7 @@ func (a *agent) load() (taken int, idle bool) {
 // hear handles a notification from the process.
 func (a *agent) hear(method string, params json.RawMessage) {
 	id, progress, ok := a.protocol.progress(method, params)
-	if !ok || len(progress) > vectord.MaxMetadataBytes {
+	if !ok || len(progress) > api.MaxMetadataBytes {
 		return
 	}
 	a.mu.Lock()
@@ -504,7 +508,7 @@ func (a *agent) hear(method string, params json.RawMessage) {
 func (a *agent) run(r *run, leased time.Time) {
 	t := &r.task
 	if a.pool.ctx.Err() != nil {
-		a.settle(t, vectord.TaskCall{Kind: vectord.CallRelease})
+		a.settle(t, api.TaskCall{Kind: api.CallRelease})
 		return
 	}
 	method, params, err := a.protocol.request(t)
@@ -512,7 +516,7 @@ func (a *agent) run(r *run, leased time.Time) {
 		a.settle(t, failure(errorNoTool, err.Error(), true))
 		return
 	}
-	id, answer, err := a.conn.send(method, params)
+	id, response, err := a.conn.send(method, params)
 	switch {
 	case errors.Is(err, errGone):
 		// The process has not read the task and will read no other. The task counts against the
@@ -521,7 +525,7 @@ func (a *agent) run(r *run, leased time.Time) {
 			a.process.kill(deathStuck)
 		}
 		<-a.conn.gone
-		a.settle(t, vectord.TaskCall{Kind: vectord.CallRelease})
+		a.settle(t, api.TaskCall{Kind: api.CallRelease})
 		return
 	case err != nil:
 		a.settle(t, failure(errorTask, err.Error(), true))
@@ -537,7 +541,7 @@ func (a *agent) run(r *run, leased time.Time) {
 	cancel, grace := r.cancel, (<-chan time.Time)(nil)
 	for {
 		select {
-		case reply := <-answer:
+		case reply := <-response:
 			a.account(t, reply, mine, cancelled)
 			return
 		case <-ticker.C:
@@ -564,8 +568,8 @@ func (a *agent) run(r *run, leased time.Time) {
 }
 
 // account reports the outcome of a task to the scheduler. This report is the last call about the
-// task. r is the answer of the process.
-func (a *agent) account(t *vectord.Task, r reply, mine, cancelled bool) {
+// task. r is the response of the process.
+func (a *agent) account(t *api.Task, r reply, mine, cancelled bool) {
 	gone := errors.Is(r.err, errGone)
 	if gone {
 		a.burdened.Store(true)
@@ -575,7 +579,7 @@ func (a *agent) account(t *vectord.Task, r reply, mine, cancelled bool) {
 	case cancelled && (gone || r.err != nil):
 		a.settle(t, failure(errorCancelled, "the agent stopped when the task was cancelled", true))
 	case gone && (a.stopped.Load() || a.released.Load()):
-		a.settle(t, vectord.TaskCall{Kind: vectord.CallRelease})
+		a.settle(t, api.TaskCall{Kind: api.CallRelease})
 	case gone: // EndLeases ends the attempt
 	default:
 		a.settle(t, a.protocol.verdict(r))
@@ -592,21 +596,21 @@ func (r *run) lastProgress() json.RawMessage {
 	}
 }
 
-// extend extends a lease. The result mine is true if this agent still holds the lease. The result
+// extend extends a lease. mine is true if this agent still holds the lease. The result
 // wanted is false if the task was cancelled.
-func (a *agent) extend(t *vectord.Task, progress json.RawMessage) (mine, wanted bool) {
-	ctx, cancel := context.WithTimeout(a.pool.urgent, callWithin)
+func (a *agent) extend(t *api.Task, progress json.RawMessage) (mine, wanted bool) {
+	ctx, cancel := context.WithTimeout(a.pool.urgent, callTimeout)
 	defer cancel()
 	outcomes, err := a.pool.supervisor.options.Tasks.Call(ctx,
-		[]vectord.TaskCall{{Kind: vectord.CallHeartbeat, ID: t.ID, LeaseID: t.LeaseID, Progress: progress}})
+		[]api.TaskCall{{Kind: api.CallHeartbeat, ID: t.ID, LeaseID: t.LeaseID, Progress: progress}})
 	if err == nil && len(outcomes) == 1 {
 		err = outcomes[0].Err
 	}
 	if err == nil && len(outcomes) == 1 {
 		return true, !outcomes[0].CancelRequested
 	}
-	switch vectord.CodeOf(err) {
-	case vectord.CodeLeaseLost, vectord.CodeTaskTerminal, vectord.CodeTaskNotFound:
+	switch api.CodeOf(err) {
+	case api.CodeLeaseLost, api.CodeTaskTerminal, api.CodeTaskNotFound:
 		return false, false
 	}
 	a.logger.Warn("could not extend a lease", "task", t.ID, "error", err)
@@ -614,20 +618,20 @@ func (a *agent) extend(t *vectord.Task, progress json.RawMessage) (mine, wanted 
 }
 
 // settle makes the last call about a task.
-func (a *agent) settle(t *vectord.Task, call vectord.TaskCall) {
-	if len(call.Result) > vectord.MaxTaskBytes {
+func (a *agent) settle(t *api.Task, call api.TaskCall) {
+	if len(call.Result) > api.MaxTaskBytes {
 		call = failure(errorResult,
-			fmt.Sprintf("the result has %d bytes, at most %d are kept", len(call.Result), vectord.MaxTaskBytes), true)
+			fmt.Sprintf("the result has %d bytes, at most %d are kept", len(call.Result), api.MaxTaskBytes), true)
 	}
 	call.ID, call.LeaseID = t.ID, t.LeaseID
 	err := a.persist(a.pool.urgent, "report the outcome of a task", func(ctx context.Context) error {
-		outcomes, err := a.pool.supervisor.options.Tasks.Call(ctx, []vectord.TaskCall{call})
+		outcomes, err := a.pool.supervisor.options.Tasks.Call(ctx, []api.TaskCall{call})
 		if err == nil && len(outcomes) == 1 {
 			err = outcomes[0].Err
 		}
 		return err
 	})
-	if err != nil && call.Kind == vectord.CallComplete && !transient(err) && vectord.CodeOf(err) == "" {
-		a.settle(t, failure(errorAnswer, "the result was refused: "+err.Error(), true))
+	if err != nil && call.Kind == api.CallComplete && !transient(err) && api.CodeOf(err) == "" {
+		a.settle(t, failure(errorResponse, "the result was refused: "+err.Error(), true))
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 func BenchmarkTask(b *testing.B) {
@@ -25,7 +25,7 @@ func benchmarkTask(b *testing.B, submitters int) {
 	m, registry := newMemory(), prometheus.NewRegistry()
 	s := open(b, m, Options{Metrics: registry}, helper(b, "worker",
 		func(d *Definition) { d.MinSize, d.MaxSize = 5, 100 }))
-	eventually.True(b, "all processes", func() bool { return readyCount(s) >= 5 })
+	testutil.Eventually(b, "all processes", func() bool { return readyCount(s) >= 5 })
 	b.ResetTimer()
 	var all sync.WaitGroup
 	var done atomic.Int64

@@ -12,12 +12,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 const (
-	// writeWithin is the default of conn.patience. Tests use less.
-	writeWithin = 10 * time.Second
+	// writeTimeout is the default of conn.timeout. Tests use less.
+	writeTimeout = 10 * time.Second
 
 	// noiseLinesMax is how many lines that are not messages a process may write to stdout during its
 	// life.
@@ -53,7 +53,7 @@ type outgoing struct {
 	Error   *rpcError `json:"error,omitempty"`
 }
 
-// incoming is a message from a process: a request, a notification or an answer.
+// incoming is a message from a process: a request, a notification or a response.
 type incoming struct {
 	ID     json.RawMessage `json:"id"`
 	Method string          `json:"method"`
@@ -62,7 +62,7 @@ type incoming struct {
 	Error  *rpcError       `json:"error"`
 }
 
-// reply is the answer to a call.
+// reply is the response to a call.
 type reply struct {
 	result json.RawMessage
 	err    error // an *rpcError if the process answered with an error
@@ -75,26 +75,26 @@ type conn struct {
 	notify  func(method string, params json.RawMessage) // called by the reading goroutine
 	gone    chan struct{}                               // closed when the process is gone and its whole output was read
 
-	writing  sync.Mutex    // held while a line is written
-	patience time.Duration // how long a write to stdin may block; guarded by writing
+	writing sync.Mutex    // held while a line is written
+	timeout time.Duration // how long a write to stdin may block; guarded by writing
 
 	mu     sync.Mutex
-	calls  map[int64]chan reply // calls without an answer, by id; nil once the process is gone; guarded by mu
+	calls  map[int64]chan reply // calls without a response, by id; nil once the process is gone; guarded by mu
 	lastID int64                // guarded by mu
 }
 
 // newConn starts a goroutine that reads stdout. When the process ends, the goroutine closes stdout
 // and ends too.
 func newConn(p *process, notify func(string, json.RawMessage)) *conn {
-	c := &conn{process: p, notify: notify, gone: make(chan struct{}), patience: writeWithin, calls: map[int64]chan reply{}}
+	c := &conn{process: p, notify: notify, gone: make(chan struct{}), timeout: writeTimeout, calls: map[int64]chan reply{}}
 	go c.read()
 	return c
 }
 
-// send sends a request. The channel answer receives the reply. It is buffered, so sending the reply
-// never blocks.
-func (c *conn) send(method string, params any) (id int64, answer chan reply, err error) {
-	answer = make(chan reply, 1)
+// send sends a request. The channel response receives the reply. It is buffered, so sending the
+// reply never blocks.
+func (c *conn) send(method string, params any) (id int64, response chan reply, err error) {
+	response = make(chan reply, 1)
 	c.mu.Lock()
 	if c.calls == nil {
 		c.mu.Unlock()
@@ -102,35 +102,35 @@ func (c *conn) send(method string, params any) (id int64, answer chan reply, err
 	}
 	c.lastID++
 	id = c.lastID
-	c.calls[id] = answer
+	c.calls[id] = response
 	c.mu.Unlock()
 	if err := c.write(&outgoing{ID: id, Method: method, Params: params}); err != nil {
 		c.forget(id)
 		return 0, nil, err
 	}
-	return id, answer, nil
+	return id, response, nil
 }
 
-// forget makes the connection drop the answer to a call.
+// forget makes the connection drop the response to a call.
 func (c *conn) forget(id int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.calls, id)
 }
 
-// call sends a request, waits for the answer and decodes it into result.
+// call sends a request, waits for the response and decodes it into result.
 func (c *conn) call(ctx context.Context, method string, params, result any) error {
-	id, answer, err := c.send(method, params)
+	id, response, err := c.send(method, params)
 	if err != nil {
 		return err
 	}
 	select {
-	case r := <-answer:
+	case r := <-response:
 		if r.err != nil {
 			return r.err
 		}
 		if err := json.Unmarshal(r.result, result); err != nil {
-			return vectord.Errorf(vectord.KindInvalid, "answer to %s: %v", method, err)
+			return api.Errorf(api.KindInvalid, "answer to %s: %v", method, err)
 		}
 		return nil
 	case <-ctx.Done():
@@ -152,9 +152,9 @@ func (c *conn) write(m *outgoing) error {
 	defer c.writing.Unlock()
 	line, err := encode(m)
 	if err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "%s cannot be encoded: %v", m.Method, err)
+		return api.Errorf(api.KindInvalid, "%s cannot be encoded: %v", m.Method, err)
 	}
-	_ = c.process.stdin.SetWriteDeadline(time.Now().Add(c.patience))
+	_ = c.process.stdin.SetWriteDeadline(time.Now().Add(c.timeout))
 	if _, err := c.process.stdin.Write(line); err != nil {
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			c.process.kill(deathStuck)
@@ -201,8 +201,8 @@ func (c *conn) read() {
 	calls := c.calls
 	c.calls = nil
 	c.mu.Unlock()
-	for _, answer := range calls {
-		answer <- reply{err: errGone}
+	for _, response := range calls {
+		response <- reply{err: errGone}
 	}
 	close(c.gone)
 }
@@ -246,17 +246,17 @@ func (c *conn) receive(line []byte) bool {
 			return false
 		}
 		c.mu.Lock()
-		answer := c.calls[id]
+		response := c.calls[id]
 		delete(c.calls, id)
 		c.mu.Unlock()
-		if answer == nil {
+		if response == nil {
 			return true // the caller has given up
 		}
 		r := reply{result: m.Result}
 		if m.Error != nil {
 			r = reply{err: m.Error}
 		}
-		answer <- r
+		response <- r
 	default:
 		return false
 	}

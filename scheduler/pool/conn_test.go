@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 func TestReadLine(t *testing.T) {
@@ -27,7 +27,7 @@ func TestReadLine(t *testing.T) {
 	}
 }
 
-// FuzzReceive checks that no line from a process does harm, and that answers to calls are told
+// FuzzReceive checks that no line from a process does harm, and that responses to calls are told
 // apart from all other messages.
 func FuzzReceive(f *testing.F) {
 	for _, line := range []string{`{"jsonrpc":"2.0","id":1,"result":null}`, `{"id":"1","result":1}`, `{"id":1,"error":{"code":1,"message":"x","data":[]}}`,
@@ -44,12 +44,12 @@ func FuzzReceive(f *testing.F) {
 			workerProtocol{}.progress(method, params)
 			mcpProtocol{}.progress(method, params)
 		}
-		answer := c.calls[1]
+		response := c.calls[1]
 		c.receive(line)
 		select {
-		case r := <-answer:
+		case r := <-response:
 			for _, p := range []protocol{workerProtocol{}, mcpProtocol{}} {
-				if call := p.verdict(r); call.Kind != vectord.CallComplete && call.Error.Code == "" {
+				if call := p.verdict(r); call.Kind != api.CallComplete && call.Error.Code == "" {
 					t.Fatalf("%s makes %+v", line, call)
 				}
 			}
@@ -59,4 +59,11 @@ func FuzzReceive(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestNotForMe(t *testing.T) {
+	call := workerProtocol{}.verdict(reply{err: &rpcError{Message: "no", Data: json.RawMessage(`{"not_for_me": true}`)}})
+	if call.Kind != api.CallRelease || !call.NotForMe {
+		t.Errorf("got %+v", call)
+	}
 }

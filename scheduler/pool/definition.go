@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Limits of pool definitions.
@@ -34,7 +34,7 @@ type Kind string
 
 // The kinds of pools.
 const (
-	Worker Kind = "worker" // vectord's own protocol, see docs/POOLS.md
+	Worker Kind = "worker" // vectord's own protocol, see docs/guides/pools.md
 	MCP    Kind = "mcp"    // the Model Context Protocol, for any MCP server that talks over stdio
 )
 
@@ -80,7 +80,7 @@ type Restart struct {
 	Max           int `json:"max,omitempty"`            // ends within WindowSeconds; 5
 	WindowSeconds int `json:"window_seconds,omitempty"` // also how long a failed pool pauses; 60
 	// Backoff is the pause before a restart; 100 ms, doubled each time up to 10 s, with 20% jitter.
-	Backoff vectord.Backoff `json:"backoff,omitzero"`
+	Backoff api.Backoff `json:"backoff,omitzero"`
 }
 
 var poolName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
@@ -116,17 +116,17 @@ func (d Definition) withDefaults() Definition {
 	orDefault(&d.StopGraceSeconds, 5)
 	orDefault(&d.Restart.Max, 5)
 	orDefault(&d.Restart.WindowSeconds, 60)
-	orDefault(&d.Restart.Backoff, vectord.Backoff{InitialMS: 100, Factor: 2, MaxMS: 10_000, Jitter: 0.2})
+	orDefault(&d.Restart.Backoff, api.Backoff{InitialMS: 100, Factor: 2, MaxMS: 10_000, Jitter: 0.2})
 	return d
 }
 
 // check refuses a definition that cannot be run. The defaults must be set.
 func (d *Definition) check() error {
 	refuse := func(format string, args ...any) error {
-		return vectord.Errorf(vectord.KindInvalid, "pool %q: %s", d.Name, fmt.Sprintf(format, args...))
+		return api.Errorf(api.KindInvalid, "pool %q: %s", d.Name, fmt.Sprintf(format, args...))
 	}
 	if !poolName.MatchString(d.Name) {
-		return vectord.Errorf(vectord.KindInvalid,
+		return api.Errorf(api.KindInvalid,
 			"%.80q is not the name of a pool: expected a letter or digit and up to 63 of A-Z a-z 0-9 . _ -", d.Name)
 	}
 	if d.Kind != Worker && d.Kind != MCP {
@@ -146,16 +146,16 @@ func (d *Definition) check() error {
 		{"warmup_interval_ms", d.WarmupIntervalMS, 1, MaxSeconds * 1000},
 		{"idle_timeout_seconds", d.IdleTimeoutSeconds, 1, MaxSeconds},
 		{"max_tasks_per_process", d.MaxTasksPerProcess, 0, math.MaxInt32},
-		{"capacity_per_process", d.CapacityPerProcess, 1, vectord.MaxTaskBatch},
+		{"capacity_per_process", d.CapacityPerProcess, 1, api.MaxTaskBatch},
 		{"memory_limit_mb", d.MemoryLimitMB, 0, 1 << 24},
 		{"start_timeout_seconds", d.StartTimeoutSeconds, 1, MaxSeconds},
 		{"stop_grace_seconds", d.StopGraceSeconds, 1, MaxSeconds},
 		{"restart.max", d.Restart.Max, 1, math.MaxInt32},
 		{"restart.window_seconds", d.Restart.WindowSeconds, 1, MaxSeconds},
-		{"the number of queues", len(d.Queues), 1, vectord.MaxQueues},
-		{"the number of vectors", len(d.Vectors), 0, vectord.MaxAgentVectors},
-		{"the number of texts", len(d.Texts), 0, vectord.MaxAgentVectors},
-		{"the number of capabilities", len(d.Capabilities), 0, vectord.MaxTaskTags},
+		{"the number of queues", len(d.Queues), 1, api.MaxQueues},
+		{"the number of vectors", len(d.Vectors), 0, api.MaxAgentVectors},
+		{"the number of texts", len(d.Texts), 0, api.MaxAgentVectors},
+		{"the number of capabilities", len(d.Capabilities), 0, api.MaxTaskTags},
 	} {
 		if b.value < b.atLeast || b.value > b.atMost {
 			return refuse("%s is %d, expected %d to %d", b.field, b.value, b.atLeast, b.atMost)
@@ -166,11 +166,11 @@ func (d *Definition) check() error {
 		return refuse("restart.backoff needs initial_ms from 1 to max_ms, a factor from 1 to 100 and a jitter from 0 to 1")
 	}
 	if d.MemoryLimitMB > 0 && runtime.GOOS != "linux" {
-		return vectord.Errorf(vectord.KindUnsupported, "pool %q: memory_limit_mb is offered on Linux only", d.Name)
+		return api.Errorf(api.KindUnsupported, "pool %q: memory_limit_mb is offered on Linux only", d.Name)
 	}
 	for _, name := range slices.Concat(d.Queues, d.Capabilities) {
-		if name == "" || len(name) > vectord.MaxNameBytes {
-			return refuse("%.80q is not a name: expected 1 to %d bytes", name, vectord.MaxNameBytes)
+		if name == "" || len(name) > api.MaxNameBytes {
+			return refuse("%.80q is not a name: expected 1 to %d bytes", name, api.MaxNameBytes)
 		}
 	}
 	for i, v := range d.Vectors {
@@ -268,7 +268,7 @@ func ReadFile(path string) ([]Definition, error) {
 
 func decodeDefinitions(text []byte) ([]Definition, error) {
 	if len(text) > definitionsBytes {
-		return nil, vectord.Errorf(vectord.KindTooLarge, "longer than %d bytes", definitionsBytes)
+		return nil, api.Errorf(api.KindTooLarge, "longer than %d bytes", definitionsBytes)
 	}
 	var file struct {
 		Pools []Definition `json:"pools"`
@@ -276,10 +276,10 @@ func decodeDefinitions(text []byte) ([]Definition, error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&file); err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "%v", err)
+		return nil, api.Errorf(api.KindInvalid, "%v", err)
 	}
 	if _, err := decoder.Token(); err != io.EOF {
-		return nil, vectord.Errorf(vectord.KindInvalid, "something follows the definitions")
+		return nil, api.Errorf(api.KindInvalid, "something follows the definitions")
 	}
 	return file.Pools, nil
 }

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // TestExamples runs the example workers from the documentation.
@@ -24,7 +24,7 @@ func TestExamples(t *testing.T) {
 			m := newMemory()
 			s := open(t, m, Options{}, Definition{Name: "words", Command: path, Queues: []string{"q"}, MinSize: 2, MaxSize: 2, WarmupIntervalMS: 1,
 				StartTimeoutSeconds: MaxSeconds, StopGraceSeconds: MaxSeconds})
-			var ids []vectord.TaskID
+			var ids []api.TaskID
 			for range 20 {
 				ids = append(ids, m.submit(`{"text": "three  small <words>"}`))
 			}

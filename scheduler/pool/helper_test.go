@@ -73,7 +73,7 @@ type message struct {
 	} `json:"params"`
 }
 
-func answer(id json.RawMessage, result string) {
+func respond(id json.RawMessage, result string) {
 	fmt.Printf(`{"jsonrpc":"2.0","id":%s,"result":%s}`+"\n", id, result)
 }
 
@@ -112,12 +112,12 @@ func helperWorker(mode string) {
 		}
 		switch m.Method {
 		case "initialize":
-			answer(m.ID, `{"name":"helper","capacity":4,"capabilities":["help"]}`)
+			respond(m.ID, `{"name":"helper","capacity":4,"capabilities":["help"]}`)
 			if mode == "deaf" {
 				hang()
 			}
 		case "ping":
-			answer(m.ID, `{}`)
+			respond(m.ID, `{}`)
 		case "task/cancel":
 			if id := waiting[m.Params.TaskID]; id != nil {
 				refuse(id, 1, "cancelled", "null")
@@ -144,14 +144,14 @@ func work(m message, waiting map[string]json.RawMessage) {
 		if m.Params.Task.Attempt == 1 {
 			os.Exit(1)
 		}
-		answer(m.ID, `"second"`)
+		respond(m.ID, `"second"`)
 	case "wait": // answered when the task is cancelled
 		waiting[m.Params.Task.ID] = m.ID
 	case "hang":
 		hang()
 	case "noise":
 		fmt.Println("Loading model...")
-		answer(m.ID, `"after noise"`)
+		respond(m.ID, `"after noise"`)
 	case "much_noise":
 		for range 10 * noiseLinesMax {
 			fmt.Println("noise")
@@ -164,7 +164,7 @@ func work(m message, waiting map[string]json.RawMessage) {
 		}
 		hang()
 	case "large":
-		answer(m.ID, `"`+strings.Repeat("x", 2<<20)+`"`)
+		respond(m.ID, `"`+strings.Repeat("x", 2<<20)+`"`)
 	case "error":
 		refuse(m.ID, 7, payload.Text, `{"code":"no_luck","final":true}`)
 	case "progress":
@@ -172,9 +172,9 @@ func work(m message, waiting map[string]json.RawMessage) {
 		waiting[m.Params.Task.ID] = m.ID
 	case "env":
 		encoded, _ := json.Marshal(os.Environ())
-		answer(m.ID, string(encoded))
+		respond(m.ID, string(encoded))
 	default:
-		answer(m.ID, string(m.Params.Task.Payload))
+		respond(m.ID, string(m.Params.Task.Payload))
 	}
 }
 
@@ -199,20 +199,20 @@ func helperMCP(mode string) {
 		case stateless && version != mcpStateless:
 			refuse(m.ID, -32022, "the request does not name its revision", "null")
 		case stateless && m.Method == "server/discover":
-			answer(m.ID, `{"supportedVersions":["2026-07-28"],"capabilities":{"tools":{}},"resultType":"complete"}`)
+			respond(m.ID, `{"supportedVersions":["2026-07-28"],"capabilities":{"tools":{}},"resultType":"complete"}`)
 		case !stateless && m.Method == "initialize":
 			initialized = true
-			answer(m.ID, `{"protocolVersion":"2025-06-18","capabilities":{"tools":{}},"serverInfo":{"name":"helper","version":"1"}}`)
+			respond(m.ID, `{"protocolVersion":"2025-06-18","capabilities":{"tools":{}},"serverInfo":{"name":"helper","version":"1"}}`)
 		case m.Method == "tools/list":
-			answer(m.ID, `{"tools":[{"name":"shout","description":"Makes text loud."},{"name":"fail","description":"Fails."}]}`)
+			respond(m.ID, `{"tools":[{"name":"shout","description":"Makes text loud."},{"name":"fail","description":"Fails."}]}`)
 		case m.Method == "tools/call" && m.Params.Name == "shout":
 			fmt.Printf(`{"jsonrpc":"2.0","method":"notifications/progress","params":{"progressToken":%s,"progress":1,"total":2}}`+"\n", m.Params.Meta["progressToken"])
 			var arguments struct{ Text string }
 			json.Unmarshal(m.Params.Arguments, &arguments)
 			loud, _ := json.Marshal(strings.ToUpper(arguments.Text))
-			answer(m.ID, fmt.Sprintf(`{"content":[{"type":"text","text":%s}],"structuredContent":{"loud":%s}}`, loud, loud))
+			respond(m.ID, fmt.Sprintf(`{"content":[{"type":"text","text":%s}],"structuredContent":{"loud":%s}}`, loud, loud))
 		case m.Method == "tools/call" && m.Params.Name == "fail":
-			answer(m.ID, `{"content":[{"type":"text","text":"out of luck"}],"isError":true}`)
+			respond(m.ID, `{"content":[{"type":"text","text":"out of luck"}],"isError":true}`)
 		case m.Method == "tools/call":
 			refuse(m.ID, rpcInvalidParams, "unknown tool "+m.Params.Name, "null")
 		default:

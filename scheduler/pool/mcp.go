@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // The supported revisions of MCP. The revision mcpStateless has no handshake. Instead, every
@@ -21,7 +21,7 @@ const (
 const (
 	mcpMeta           = "io.modelcontextprotocol/"
 	mcpToolPages      = 16 // pages of the tool list that are read
-	mcpTextsMax       = vectord.MaxAgentVectors
+	mcpTextsMax       = api.MaxAgentVectors
 	mcpTextBytesMax   = 4 << 10
 	mcpDiscover       = "server/discover"
 	mcpProgressMethod = "notifications/progress"
@@ -48,7 +48,7 @@ func speaksStateless(ctx context.Context, c *conn) bool {
 // withMeta adds the metadata that each request of the revision mcpStateless needs.
 func withMeta(params, meta map[string]any) map[string]any {
 	meta[mcpMeta+"protocolVersion"] = mcpStateless
-	meta[mcpMeta+"clientInfo"] = map[string]any{"name": "vectord", "version": vectord.Version}
+	meta[mcpMeta+"clientInfo"] = map[string]any{"name": "vectord", "version": api.Version}
 	meta[mcpMeta+"clientCapabilities"] = map[string]any{}
 	params["_meta"] = meta
 	return params
@@ -62,7 +62,7 @@ func (m mcpProtocol) greet(ctx context.Context, c *conn, _ string) (g greeting, 
 			Version string `json:"protocolVersion"`
 		}
 		if err = c.call(ctx, "initialize", map[string]any{"protocolVersion": mcpSessions, "capabilities": map[string]any{},
-			"clientInfo": map[string]any{"name": "vectord", "version": vectord.Version}}, &hello); err == nil {
+			"clientInfo": map[string]any{"name": "vectord", "version": api.Version}}, &hello); err == nil {
 			// The server may answer with an earlier revision, because tools/call is the same in all
 			// revisions.
 			err = c.tell("notifications/initialized", map[string]any{})
@@ -119,7 +119,7 @@ func (m mcpProtocol) reaches(tool string) bool {
 	return len(m.tools) == 0
 }
 
-func (m mcpProtocol) request(t *vectord.Task) (string, any, error) {
+func (m mcpProtocol) request(t *api.Task) (string, any, error) {
 	tool := m.tools[t.Type]
 	if tool == "" {
 		tool = m.tools["*"]
@@ -128,12 +128,12 @@ func (m mcpProtocol) request(t *vectord.Task) (string, any, error) {
 		tool = t.Type
 	}
 	if tool == "" {
-		return "", nil, vectord.Errorf(vectord.KindInvalid, "no tool is for tasks of type %q", t.Type)
+		return "", nil, api.Errorf(api.KindInvalid, "no tool is for tasks of type %q", t.Type)
 	}
 	arguments := map[string]json.RawMessage{}
 	if len(t.Payload) > 0 {
 		if err := json.Unmarshal(t.Payload, &arguments); err != nil {
-			return "", nil, vectord.Errorf(vectord.KindInvalid, "the arguments of tool %q have to be an object: %v", tool, err)
+			return "", nil, api.Errorf(api.KindInvalid, "the arguments of tool %q have to be an object: %v", tool, err)
 		}
 	}
 	params := map[string]any{"name": tool, "arguments": arguments}
@@ -151,7 +151,7 @@ func (m mcpProtocol) request(t *vectord.Task) (string, any, error) {
 	return "tools/call", params, nil
 }
 
-func (mcpProtocol) verdict(r reply) vectord.TaskCall {
+func (mcpProtocol) verdict(r reply) api.TaskCall {
 	var rpc *rpcError
 	switch {
 	case errors.As(r.err, &rpc):
@@ -166,13 +166,13 @@ func (mcpProtocol) verdict(r reply) vectord.TaskCall {
 		IsError    bool              `json:"isError"`
 	}
 	if err := json.Unmarshal(r.result, &result); err != nil {
-		return failure(errorAnswer, "the answer is not the result of a tool: "+err.Error(), false)
+		return failure(errorResponse, "the answer is not the result of a tool: "+err.Error(), false)
 	}
 	switch {
 	case result.IsError:
 		return failure(errorTool, textOf(result.Content), false)
 	case result.Type != "" && result.Type != "complete":
-		return failure(errorAnswer,
+		return failure(errorResponse,
 			"the tool wants something that tasks do not have: its result is of the type "+result.Type, true)
 	}
 	out := map[string]any{"content": result.Content}
@@ -184,9 +184,9 @@ func (mcpProtocol) verdict(r reply) vectord.TaskCall {
 	}
 	encoded, err := encode(out)
 	if err != nil {
-		return failure(errorAnswer, err.Error(), false)
+		return failure(errorResponse, err.Error(), false)
 	}
-	return vectord.TaskCall{Kind: vectord.CallComplete, Result: bytes.TrimSpace(encoded)}
+	return api.TaskCall{Kind: api.CallComplete, Result: bytes.TrimSpace(encoded)}
 }
 
 // textOf joins the texts in the content of a result.
@@ -203,19 +203,19 @@ func textOf(content []json.RawMessage) string {
 	return strings.Join(texts, "\n")
 }
 
-func (mcpProtocol) cancellation(_ vectord.TaskID, id int64) (string, any) {
+func (mcpProtocol) cancellation(_ api.TaskID, id int64) (string, any) {
 	return "notifications/cancelled", map[string]any{"requestId": id, "reason": "the task was cancelled"}
 }
 
-func (mcpProtocol) progress(method string, params json.RawMessage) (vectord.TaskID, json.RawMessage, bool) {
+func (mcpProtocol) progress(method string, params json.RawMessage) (api.TaskID, json.RawMessage, bool) {
 	var p struct {
-		Token   vectord.TaskID `json:"progressToken"`
-		Now     float64        `json:"progress"`
-		Total   float64        `json:"total,omitempty"`
-		Message string         `json:"message,omitempty"`
+		Token   api.TaskID `json:"progressToken"`
+		Now     float64    `json:"progress"`
+		Total   float64    `json:"total,omitempty"`
+		Message string     `json:"message,omitempty"`
 	}
 	if method != mcpProgressMethod || json.Unmarshal(params, &p) != nil {
-		return vectord.TaskID{}, nil, false
+		return api.TaskID{}, nil, false
 	}
 	said := map[string]any{"progress": p.Now}
 	if p.Total != 0 {

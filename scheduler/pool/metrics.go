@@ -7,8 +7,8 @@ import (
 // Reasons for which a process ended on its own, or was killed because of its behavior.
 const (
 	deathStart    = "start"         // it could not be started
-	deathTimeout  = "start_timeout" // no answer to the handshake in time
-	deathGreeting = "handshake"     // the answer to the handshake was an error or not understood
+	deathTimeout  = "start_timeout" // no response to the handshake in time
+	deathGreeting = "handshake"     // the response to the handshake was an error or not understood
 	deathRegister = "register"      // the scheduler refused to register the agent
 	deathExit     = "exit"
 	deathSignal   = "signal"

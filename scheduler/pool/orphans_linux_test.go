@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // processes returns the ids of the running processes whose environment has the marker, and the ids
@@ -76,7 +76,10 @@ func pids(s *Supervisor) (out []int) {
 func TestChaos(t *testing.T) { testChaos(t, 25) }
 
 // TestLongChaos kills more processes, to find rare problems.
-func TestLongChaos(t *testing.T) { testChaos(t, 200) }
+func TestLongChaos(t *testing.T) {
+	testutil.Long(t)
+	testChaos(t, 200)
+}
 
 func testChaos(t *testing.T, kills int) {
 	seed := rand.Uint64()
@@ -87,17 +90,17 @@ func testChaos(t *testing.T, kills int) {
 	d := helper(t, "fork", func(d *Definition) { d.MinSize, d.MaxSize, d.Restart.Max = 4, 4, 10*kills })
 	dir := t.TempDir()
 	s := open(t, m, Options{Dir: dir}, d)
-	eventually.True(t, "all processes", func() bool { return readyCount(s) == 4 })
+	testutil.Eventually(t, "all processes", func() bool { return readyCount(s) == 4 })
 	before = descriptors(t)
 
-	var ids []vectord.TaskID
+	var ids []api.TaskID
 	killed := map[int]bool{}
 	for len(killed) < kills {
 		for range 3 {
-			ids = append(ids, m.submitTask(vectord.NewTask{Payload: []byte(`1`), MaxAttempts: vectord.MaxAttempts}))
+			ids = append(ids, m.submitTask(api.NewTask{Payload: []byte(`1`), MaxAttempts: api.MaxAttempts}))
 		}
 		victim := 0
-		eventually.True(t, "a process to kill", func() bool {
+		testutil.Eventually(t, "a process to kill", func() bool {
 			all := slices.DeleteFunc(pids(s), func(pid int) bool { return killed[pid] })
 			if len(all) > 0 {
 				victim = all[random.IntN(len(all))]
@@ -110,14 +113,14 @@ func testChaos(t *testing.T, kills int) {
 		}
 	}
 	for _, id := range ids {
-		if task := m.result(t, id); task.Status != vectord.TaskCompleted {
+		if task := m.result(t, id); task.Status != api.TaskCompleted {
 			t.Fatalf("task %s: %s, %v", id, task.Status, task.Error)
 		}
 	}
-	eventually.True(t, "all processes again", func() bool { return readyCount(s) == 4 })
-	eventually.True(t, "descriptors to be as before", func() bool { return descriptors(t) == before })
+	testutil.Eventually(t, "all processes again", func() bool { return readyCount(s) == 4 })
+	testutil.Eventually(t, "descriptors to be as before", func() bool { return descriptors(t) == before })
 	// Each process has two children.
-	eventually.True(t, "four processes and their children",
+	testutil.Eventually(t, "four processes and their children",
 		func() bool { marked, _ := processes(t, t.Name()); return len(marked) == 3*4 })
 	if records, _ := filepath.Glob(dir + "/*"); len(records) != 4 {
 		t.Errorf("records %q of four processes", records)
@@ -126,7 +129,7 @@ func testChaos(t *testing.T, kills int) {
 		t.Errorf("the pool: %+v", p)
 	}
 	shut(t, s)
-	eventually.True(t, "no process to be left", func() bool {
+	testutil.Eventually(t, "no process to be left", func() bool {
 		marked, zombies := processes(t, t.Name())
 		return len(marked)+len(zombies) == 0
 	})
@@ -169,7 +172,7 @@ func killedServer(t *testing.T, mode string) (dir string) {
 func TestServerKilled(t *testing.T) {
 	t.Parallel()
 	killedServer(t, "stubborn")
-	eventually.True(t, "no worker to be left",
+	testutil.Eventually(t, "no worker to be left",
 		func() bool { marked, _ := processes(t, t.Name()); return len(marked) == 0 })
 }
 
@@ -178,7 +181,7 @@ func TestServerKilled(t *testing.T) {
 func TestLeftovers(t *testing.T) {
 	t.Parallel()
 	dir := killedServer(t, "fork")
-	eventually.True(t, "the children to be left alone",
+	testutil.Eventually(t, "the children to be left alone",
 		func() bool { marked, _ := processes(t, t.Name()); return len(marked) == 6 })
 
 	// Add a record for a process id that now belongs to another process: this test. It must not be
@@ -188,7 +191,7 @@ func TestLeftovers(t *testing.T) {
 		t.Fatal(err)
 	}
 	open(t, newMemory(), Options{Dir: dir})
-	eventually.True(t, "no child to be left",
+	testutil.Eventually(t, "no child to be left",
 		func() bool { marked, _ := processes(t, t.Name()); return len(marked) == 0 })
 	if records, _ := filepath.Glob(dir + "/*"); len(records) != 0 {
 		t.Errorf("records %q are left", records)

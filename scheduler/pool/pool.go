@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // pool keeps as many agents running as its definition asks for.
@@ -20,7 +20,7 @@ type pool struct {
 	ctx        context.Context // done when the pool ends and its agents must stop
 	cancel     context.CancelFunc
 	urgent     context.Context // done when the processes must be killed without delay
-	hurry      context.CancelFunc
+	makeUrgent context.CancelFunc
 	wake       chan struct{} // signals supervise that something has changed; holds at most one signal
 	done       chan struct{} // closed when the last agent is gone
 
@@ -50,7 +50,7 @@ func startPool(s *Supervisor, d Definition) *pool {
 	p := &pool{supervisor: s, name: d.Name, wake: make(chan struct{}, 1), done: make(chan struct{}),
 		definition: d, generation: &generation{definition: d}, agents: map[int]*agent{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
-	p.urgent, p.hurry = context.WithCancel(s.ctx)
+	p.urgent, p.makeUrgent = context.WithCancel(s.ctx)
 	s.metrics.prepare(d.Name)
 	go p.supervise()
 	return p
@@ -61,7 +61,7 @@ func (p *pool) change(d Definition) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ctx.Err() != nil {
-		return vectord.Errorf(vectord.KindConflict, "pool %q is being removed", p.name)
+		return api.Errorf(api.KindConflict, "pool %q is being removed", p.name)
 	}
 	if !p.definition.sameProcesses(d) {
 		p.generation = &generation{definition: d}
@@ -96,9 +96,9 @@ func (p *pool) scale(minSize, maxSize int) error {
 // killed.
 func (p *pool) end(ctx context.Context) {
 	p.cancel()
-	defer context.AfterFunc(ctx, p.hurry)()
+	defer context.AfterFunc(ctx, p.makeUrgent)()
 	<-p.done
-	p.hurry()
+	p.makeUrgent()
 }
 
 // changed makes supervise plan again.
@@ -155,7 +155,7 @@ const (
 	stopping       // takes no more tasks
 )
 
-// member describes an agent for the function plan.
+// member describes an agent for plan.
 type member struct {
 	number    int
 	phase     phase
@@ -165,7 +165,7 @@ type member struct {
 	idleSince time.Time
 }
 
-// view describes a pool for the function plan.
+// view describes a pool for plan.
 type view struct {
 	now                  time.Time
 	minSize, maxSize     int
@@ -176,7 +176,7 @@ type view struct {
 	members              []member // sorted by number
 }
 
-// view copies the state of the pool that the function plan needs. The caller holds mu.
+// view copies the state of the pool that plan needs. The caller holds mu.
 func (p *pool) view(now time.Time) view {
 	d := &p.definition
 	v := view{
@@ -292,7 +292,7 @@ func plan(v view) (s steps) {
 	return s
 }
 
-// died records that an agent's process ended unexpectedly. If the parameter counts is set, the end
+// died records that an agent's process ended unexpectedly. If counts is set, the end
 // counts against the restart budget.
 func (p *pool) died(a *agent, reason string, cause error, counts bool) {
 	p.supervisor.metrics.deaths.WithLabelValues(p.name, reason).Inc()
@@ -308,20 +308,20 @@ func (p *pool) died(a *agent, reason string, cause error, counts bool) {
 	window := time.Duration(r.WindowSeconds) * time.Second
 	p.deaths = append(slices.DeleteFunc(p.deaths, func(t time.Time) bool { return now.Sub(t) > window }), now)
 	if len(p.deaths) <= r.Max {
-		p.notBefore = now.Add(pause(r.Backoff, len(p.deaths)))
+		p.notBefore = now.Add(restartBackoff(r.Backoff, len(p.deaths)))
 		return
 	}
 	p.failed = fmt.Sprintf("%d processes ended within %d seconds, the last one by %s",
 		len(p.deaths), r.WindowSeconds, reason)
 	if cause != nil {
-		p.failed += ": " + cut(cause.Error(), vectord.MaxErrorBytes)
+		p.failed += ": " + cut(cause.Error(), api.MaxErrorBytes)
 	}
 	p.deaths, p.notBefore = nil, now.Add(window)
 	logger.Error("the pool failed and pauses", "reason", p.failed, "retry_in", window.String())
 }
 
-// pause returns the pause before the next start after n deaths.
-func pause(b vectord.Backoff, n int) time.Duration {
+// restartBackoff returns the delay before the next start after n deaths.
+func restartBackoff(b api.Backoff, n int) time.Duration {
 	ms := min(float64(b.InitialMS)*math.Pow(b.Factor, float64(n-1)), float64(b.MaxMS))
 	ms *= 1 + b.Jitter*(2*rand.Float64()-1)
 	return time.Duration(ms * float64(time.Millisecond))

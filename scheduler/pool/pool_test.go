@@ -17,8 +17,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // helper returns the definition of a pool with one test helper; change may adjust it. Helpers have
@@ -32,7 +32,7 @@ func helper(t testing.TB, mode string, change func(d *Definition)) Definition {
 	}
 	d := Definition{Name: "p", Command: self, Env: map[string]string{helperVariable: mode, markerVariable: t.Name()}, Queues: []string{"q"},
 		MinSize: 1, MaxSize: 1, WarmupIntervalMS: 1, StartTimeoutSeconds: MaxSeconds, StopGraceSeconds: MaxSeconds,
-		Restart: Restart{WindowSeconds: MaxSeconds, Backoff: vectord.Backoff{InitialMS: 1, Factor: 1, MaxMS: 1}}}
+		Restart: Restart{WindowSeconds: MaxSeconds, Backoff: api.Backoff{InitialMS: 1, Factor: 1, MaxMS: 1}}}
 	if strings.HasPrefix(mode, "mcp") {
 		d.Kind = MCP
 	}
@@ -57,7 +57,7 @@ func open(t testing.TB, m *memory, o Options, pools ...Definition) *Supervisor {
 // shut closes a Supervisor. If the test has failed, its processes may hang, so they are killed at
 // once.
 func shut(t testing.TB, s *Supervisor) {
-	ctx, cancel := context.WithTimeout(context.Background(), eventually.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testutil.Timeout)
 	defer cancel()
 	if t.Failed() {
 		cancel()
@@ -75,9 +75,9 @@ func TestWorker(t *testing.T) {
 		t.Helper()
 		task := m.result(t, m.submit(payload))
 		switch {
-		case wantError == "" && (task.Status != vectord.TaskCompleted || string(task.Result) != wantResult):
+		case wantError == "" && (task.Status != api.TaskCompleted || string(task.Result) != wantResult):
 			t.Errorf("%s: %s with %.100s, %v", payload, task.Status, task.Result, task.Error)
-		case wantError != "" && (task.Status != vectord.TaskFailed || task.Attempt != 1 ||
+		case wantError != "" && (task.Status != api.TaskFailed || task.Attempt != 1 ||
 			!strings.Contains(fmt.Sprint(*task.Error), wantError)):
 			t.Errorf("%s: %s after %d attempts, %v, want failure with %q", payload, task.Status,
 				task.Attempt, task.Error, wantError)
@@ -128,7 +128,7 @@ func TestPoison(t *testing.T) {
 			m := newMemory()
 			s := open(t, m, Options{}, helper(t, "worker", func(d *Definition) { d.Restart.Max = 1 }))
 			task := m.result(t, m.submit(`{"do":"`+do+`"}`))
-			if task.Status != vectord.TaskFailed || task.Attempt != 3 || task.Error.Code != vectord.ErrorAgentDied {
+			if task.Status != api.TaskFailed || task.Attempt != 3 || task.Error.Code != api.ErrorAgentDied {
 				t.Errorf("%s after %d attempts, %v", task.Status, task.Attempt, task.Error)
 			}
 			m.result(t, m.submit(`1`))
@@ -145,13 +145,13 @@ func TestRestartBudget(t *testing.T) {
 		t.Helper()
 		s := open(t, newMemory(), Options{}, helper(t, mode,
 			func(d *Definition) { d.Restart.Max, d.StartTimeoutSeconds = 2, startTimeout }))
-		eventually.True(t, "the pool to fail", func() bool { return s.Pools()[0].Failed != "" })
+		testutil.Eventually(t, "the pool to fail", func() bool { return s.Pools()[0].Failed != "" })
 		p := s.Pools()[0]
 		if p.Restarts != 3 || !strings.Contains(p.Failed, want) || p.Starting+p.Ready != 0 || len(s.Warming()) != 1 {
 			t.Errorf("%s: %+v", mode, p)
 		}
 		// The definition lacks the values of its variables.
-		if err := s.Put(p.Definition); vectord.KindOf(err) != vectord.KindUnsupported {
+		if err := s.Put(p.Definition); api.KindOf(err) != api.KindUnsupported {
 			t.Errorf("put: %v", err)
 		}
 	}
@@ -164,8 +164,8 @@ func TestRetriesAfterWindow(t *testing.T) {
 	t.Parallel()
 	s := open(t, newMemory(), Options{}, helper(t, "crash_at_start",
 		func(d *Definition) { d.Restart.Max, d.Restart.WindowSeconds = 1, 1 }))
-	eventually.True(t, "a failure", func() bool { return s.Pools()[0].Failed != "" })
-	eventually.True(t, "a retry", func() bool { return s.Pools()[0].Restarts > 2 })
+	testutil.Eventually(t, "a failure", func() bool { return s.Pools()[0].Failed != "" })
+	testutil.Eventually(t, "a retry", func() bool { return s.Pools()[0].Restarts > 2 })
 }
 
 func TestSize(t *testing.T) {
@@ -173,7 +173,7 @@ func TestSize(t *testing.T) {
 	m := newMemory()
 	s := open(t, m, Options{}, helper(t, "worker",
 		func(d *Definition) { d.MinSize, d.MaxSize, d.IdleTimeoutSeconds = 2, 4, 1 }))
-	eventually.True(t, "two processes", func() bool {
+	testutil.Eventually(t, "two processes", func() bool {
 		p := s.Pools()[0]
 		if p.Warming != (p.Ready < 2) {
 			t.Fatalf("%d processes are ready, warming: %v", p.Ready, p.Warming)
@@ -183,13 +183,13 @@ func TestSize(t *testing.T) {
 	if w := s.Warming(); len(w) != 0 {
 		t.Errorf("%q are warming", w)
 	}
-	ids := []vectord.TaskID{m.submit(`{"do":"wait"}`), m.submit(`{"do":"wait"}`)}
-	eventually.True(t, "a spare", func() bool { p := s.Pools()[0]; return p.Busy == 2 && p.Ready == 1 })
+	ids := []api.TaskID{m.submit(`{"do":"wait"}`), m.submit(`{"do":"wait"}`)}
+	testutil.Eventually(t, "a spare", func() bool { p := s.Pools()[0]; return p.Busy == 2 && p.Ready == 1 })
 	ids = append(ids, m.submit(`{"do":"wait"}`), m.submit(`{"do":"wait"}`), m.submit(`{"do":"wait"}`))
-	eventually.True(t, "the most", func() bool { return s.Pools()[0].Busy == 4 })
+	testutil.Eventually(t, "the most", func() bool { return s.Pools()[0].Busy == 4 })
 	// The first two processes work longest, so the others are retired.
 	for _, last := range []bool{false, true} {
-		var cancelled []vectord.TaskID
+		var cancelled []api.TaskID
 		m.change(func() {
 			for _, id := range ids {
 				if task := m.tasks[id]; last || task.Agent != "p:1" && task.Agent != "p:2" {
@@ -202,18 +202,18 @@ func TestSize(t *testing.T) {
 			m.result(t, id)
 		}
 	}
-	eventually.True(t, "the surplus to go", func() bool { p := s.Pools()[0]; return p.Ready == 2 && p.Stopping+p.Busy == 0 })
+	testutil.Eventually(t, "the surplus to go", func() bool { p := s.Pools()[0]; return p.Ready == 2 && p.Stopping+p.Busy == 0 })
 	if names := m.names(); !slices.Equal(names, []string{"p:1", "p:2"}) {
 		t.Errorf("agents %q", names)
 	}
 	if err := s.Scale("p", 3, 0); err != nil {
 		t.Fatal(err)
 	}
-	eventually.True(t, "a third", func() bool { return readyCount(s) == 3 })
+	testutil.Eventually(t, "a third", func() bool { return readyCount(s) == 3 })
 	if err := s.Scale("p", 1, 1); err != nil {
 		t.Fatal(err)
 	}
-	eventually.True(t, "one", func() bool { p := s.Pools()[0]; return p.Ready == 1 && p.Stopping == 0 })
+	testutil.Eventually(t, "one", func() bool { p := s.Pools()[0]; return p.Ready == 1 && p.Stopping == 0 })
 }
 
 func TestRecycledAndReplaced(t *testing.T) {
@@ -226,7 +226,7 @@ func TestRecycledAndReplaced(t *testing.T) {
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(s.metrics)
-	eventually.True(t, "two to be recycled",
+	testutil.Eventually(t, "two to be recycled",
 		func() bool { return sample(t, registry, "vectord_pool_ends_total", "recycled") == 2 })
 
 	id := m.submit(`{"do":"wait"}`)
@@ -271,7 +271,7 @@ func TestCancel(t *testing.T) {
 		id := m.submit(`{"do":"` + do + `"}`)
 		m.running(t, id)
 		m.change(func() { m.tasks[id].CancelRequested = true })
-		if task := m.result(t, id); task.Status != vectord.TaskCancelled || task.Error.Code != wantError {
+		if task := m.result(t, id); task.Status != api.TaskCancelled || task.Error.Code != wantError {
 			t.Errorf("%s: %s, %v", do, task.Status, task.Error)
 		}
 		m.result(t, m.submit(`1`))
@@ -297,7 +297,7 @@ func TestNeighbours(t *testing.T) {
 	m.change(func() { m.tasks[hung].CancelRequested = true })
 	m.result(t, hung)
 	m.await(t, "the neighbour's second agent", func() bool {
-		return m.tasks[neighbour].Status == vectord.TaskRunning && m.tasks[neighbour].LeaseID > m.tasks[hung].LeaseID+2
+		return m.tasks[neighbour].Status == api.TaskRunning && m.tasks[neighbour].LeaseID > m.tasks[hung].LeaseID+2
 	})
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -317,7 +317,7 @@ func TestLeaseLost(t *testing.T) {
 	m.result(t, m.submit(`1`)) // the process is free again
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if task := m.tasks[id]; task.Status != vectord.TaskRunning || task.LeaseID != 1000 {
+	if task := m.tasks[id]; task.Status != api.TaskRunning || task.LeaseID != 1000 {
 		t.Errorf("%s, lease %d", task.Status, task.LeaseID)
 	}
 }
@@ -338,7 +338,7 @@ func TestProgressAndLostAnswers(t *testing.T) {
 func anAgent(t *testing.T, s *Supervisor) (found *agent) {
 	t.Helper()
 	p := s.pools["p"]
-	eventually.True(t, "an agent", func() bool {
+	testutil.Eventually(t, "an agent", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		for _, a := range p.agents {
@@ -361,14 +361,14 @@ func TestDeaf(t *testing.T) {
 	first := anAgent(t, s)
 	first.ping()
 	<-first.conn.gone
-	eventually.True(t, "the death", func() bool { return sample(t, registry, "vectord_pool_deaths_total", deathHung) > 0 })
+	testutil.Eventually(t, "the death", func() bool { return sample(t, registry, "vectord_pool_deaths_total", deathHung) > 0 })
 	second := anAgent(t, s)
 	second.conn.writing.Lock()
-	second.conn.patience = time.Millisecond
+	second.conn.timeout = time.Millisecond
 	second.conn.writing.Unlock()
 	id := m.submit(`"` + strings.Repeat("x", 1<<20) + `"`)
-	eventually.True(t, "the second death", func() bool { return sample(t, registry, "vectord_pool_deaths_total", deathStuck) > 0 })
-	m.await(t, "another agent", func() bool { return m.tasks[id].Status == vectord.TaskRunning && m.tasks[id].LeaseID >= 2 })
+	testutil.Eventually(t, "the second death", func() bool { return sample(t, registry, "vectord_pool_deaths_total", deathStuck) > 0 })
+	m.await(t, "another agent", func() bool { return m.tasks[id].Status == api.TaskRunning && m.tasks[id].LeaseID >= 2 })
 	if m.tasks[id].Attempt != 1 { // the first process had not read the whole task
 		t.Errorf("attempt %d", m.tasks[id].Attempt)
 	}
@@ -380,10 +380,10 @@ func TestForgotten(t *testing.T) {
 	t.Parallel()
 	m := newMemory()
 	s := open(t, m, Options{}, helper(t, "worker", nil))
-	eventually.True(t, "a process", func() bool { return readyCount(s) == 1 })
+	testutil.Eventually(t, "a process", func() bool { return readyCount(s) == 1 })
 	m.change(func() { clear(m.agents) })
 	m.result(t, m.submit(`1`))
-	waits := m.submit(`{"do":"wait"}`) // without a poll, the loss shows in the answer to its heartbeat
+	waits := m.submit(`{"do":"wait"}`) // without a poll, the loss shows in the response to its heartbeat
 	m.running(t, waits)
 	m.change(func() { clear(m.agents) })
 	m.await(t, "the registration", func() bool { return len(m.agents) == 1 })
@@ -401,13 +401,13 @@ func TestRemove(t *testing.T) {
 		if err := s.Remove(t.Context(), "p"); err != nil {
 			t.Fatal(err)
 		}
-		if task := m.tasks[waits]; task.Status != vectord.TaskQueued || task.Attempt != 0 {
+		if task := m.tasks[waits]; task.Status != api.TaskQueued || task.Attempt != 0 {
 			t.Errorf("%s: %s after %d attempts", mode, task.Status, task.Attempt)
 		}
 		if len(s.Pools())+len(m.names())+len(m.reasons) > 0 {
 			t.Errorf("%s: left: %v, agents %q, ends of leases %q", mode, s.Pools(), m.names(), m.reasons)
 		}
-		if err := s.Remove(t.Context(), "p"); vectord.KindOf(err) != vectord.KindNotFound {
+		if err := s.Remove(t.Context(), "p"); api.KindOf(err) != api.KindNotFound {
 			t.Errorf("removing it again: %v", err)
 		}
 	}
@@ -424,10 +424,10 @@ func TestCloseInAHurry(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	s.Close(ctx)
-	if task := m.tasks[id]; task.Status != vectord.TaskQueued || task.Attempt != 0 || len(m.names()) > 0 {
+	if task := m.tasks[id]; task.Status != api.TaskQueued || task.Attempt != 0 || len(m.names()) > 0 {
 		t.Errorf("%s after %d attempts, agents %q", task.Status, task.Attempt, m.names())
 	}
-	if err := s.Put(helper(t, "stubborn", nil)); vectord.KindOf(err) != vectord.KindClosed {
+	if err := s.Put(helper(t, "stubborn", nil)); api.KindOf(err) != api.KindClosed {
 		t.Errorf("put after close: %v", err)
 	}
 }
@@ -440,22 +440,22 @@ func TestMCP(t *testing.T) {
 			m := newMemory()
 			s := open(t, m, Options{ToolText: true},
 				helper(t, mode, func(d *Definition) { d.ToolMap = map[string]string{"loud": "shout", "luck": "fail", "x": "unknown"} }))
-			f := func(kind, payload string, want vectord.TaskStatus, text string, attempts int) {
+			f := func(kind, payload string, want api.TaskStatus, text string, attempts int) {
 				t.Helper()
-				task := m.result(t, m.submitTask(vectord.NewTask{Type: kind, Payload: json.RawMessage(payload)}))
+				task := m.result(t, m.submitTask(api.NewTask{Type: kind, Payload: json.RawMessage(payload)}))
 				if said := fmt.Sprintf("%s %v", task.Result, task.Error); task.Status != want ||
 					task.Attempt != attempts || !strings.Contains(said, text) {
 					t.Errorf("%s %s: %s after %d attempts, %s", kind, payload, task.Status, task.Attempt, said)
 				}
 			}
-			f("loud", `{"text":"hello"}`, vectord.TaskCompleted,
+			f("loud", `{"text":"hello"}`, api.TaskCompleted,
 				`{"content":[{"type":"text","text":"HELLO"}],"structuredContent":{"loud":"HELLO"}}`, 1)
-			f("loud", ``, vectord.TaskCompleted, `"loud":""`, 1)
-			f("loud", `null`, vectord.TaskCompleted, `"loud":""`, 1)
-			f("luck", `{}`, vectord.TaskFailed, "tool_error out of luck", 3)
-			f("x", `{}`, vectord.TaskFailed, "unknown tool", 1)
-			f("quiet", `{}`, vectord.TaskFailed, `no tool is for tasks of type "quiet"`, 1)
-			f("loud", `[1]`, vectord.TaskFailed, "an object", 1)
+			f("loud", ``, api.TaskCompleted, `"loud":""`, 1)
+			f("loud", `null`, api.TaskCompleted, `"loud":""`, 1)
+			f("luck", `{}`, api.TaskFailed, "tool_error out of luck", 3)
+			f("x", `{}`, api.TaskFailed, "unknown tool", 1)
+			f("quiet", `{}`, api.TaskFailed, `no tool is for tasks of type "quiet"`, 1)
+			f("loud", `[1]`, api.TaskFailed, "an object", 1)
 			m.mu.Lock()
 			c := m.agents["p:1"]
 			m.mu.Unlock()
@@ -471,13 +471,13 @@ func TestMetrics(t *testing.T) {
 	t.Parallel()
 	m, registry := newMemory(), prometheus.NewRegistry()
 	s := open(t, m, Options{Metrics: registry}, helper(t, "worker", nil))
-	eventually.True(t, "a process", func() bool { return readyCount(s) == 1 })
+	testutil.Eventually(t, "a process", func() bool { return readyCount(s) == 1 })
 	m.result(t, m.submit(`1`))
-	eventually.True(t, "the process to be free again", func() bool { return readyCount(s) == 1 })
+	testutil.Eventually(t, "the process to be free again", func() bool { return readyCount(s) == 1 })
 	m.result(t, m.submit(`{"do":"crash_once"}`))
 	f := func(name, label string, want float64) {
 		t.Helper()
-		eventually.True(t, fmt.Sprintf("%s %s to be %v", name, label, want),
+		testutil.Eventually(t, fmt.Sprintf("%s %s to be %v", name, label, want),
 			func() bool { return sample(t, registry, name, label) == want })
 	}
 	f("vectord_pool_processes", "ready", 1)
@@ -515,7 +515,7 @@ func TestStderrIsLogged(t *testing.T) {
 	t.Parallel()
 	var log lockedBuffer
 	open(t, newMemory(), Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, helper(t, "worker", nil))
-	eventually.True(t, "the line", func() bool { return strings.Contains(log.String(), `pool=p agent=p:1 stderr="worker p:1"`) })
+	testutil.Eventually(t, "the line", func() bool { return strings.Contains(log.String(), `pool=p agent=p:1 stderr="worker p:1"`) })
 }
 
 func TestLogLines(t *testing.T) {
@@ -535,11 +535,11 @@ func TestRefusals(t *testing.T) {
 	m := newMemory()
 	own := helper(t, "worker", nil)
 	s := open(t, m, Options{AllowExec: []string{"/bin/sh"}, AllowEnv: []string{"LEVEL"}}, own)
-	f := func(kind vectord.Kind, text string, change func(d *Definition)) {
+	f := func(kind api.Kind, text string, change func(d *Definition)) {
 		t.Helper()
 		d := helper(t, "worker", change)
 		before := fmt.Sprint(s.Pools())
-		if err := s.Put(d); err == nil || vectord.KindOf(err) != kind || !strings.Contains(err.Error(), text) {
+		if err := s.Put(d); err == nil || api.KindOf(err) != kind || !strings.Contains(err.Error(), text) {
 			t.Errorf("error %v, want %v with %q", err, kind, text)
 		}
 		// The status may change while the pool is warming up.
@@ -547,8 +547,8 @@ func TestRefusals(t *testing.T) {
 			t.Errorf("something has changed: %s, %s", before, after)
 		}
 	}
-	eventually.True(t, "a process", func() bool { return readyCount(s) == 1 })
-	invalid, unsupported := vectord.KindInvalid, vectord.KindUnsupported
+	testutil.Eventually(t, "a process", func() bool { return readyCount(s) == 1 })
+	invalid, unsupported := api.KindInvalid, api.KindUnsupported
 	f(unsupported, "has not allowed it to start /bin/ls", func(d *Definition) { d.Command = "/bin/ls" })
 	f(unsupported, "has not allowed", func(d *Definition) { d.Args = []string{"other"} })
 	f(unsupported, "the variable LD_PRELOAD", func(d *Definition) {
@@ -571,13 +571,13 @@ func TestRefusals(t *testing.T) {
 	f(invalid, "vectors[0]", func(d *Definition) { d.Vectors = [][]float32{{}} })
 	f(invalid, "backoff", func(d *Definition) { d.Restart.Backoff.Factor = 0.5 })
 	f(invalid, "tool_map", func(d *Definition) { d.ToolMap = map[string]string{"a": "b"} })
-	if err := s.Scale("p", 5, 2); vectord.KindOf(err) != invalid {
+	if err := s.Scale("p", 5, 2); api.KindOf(err) != invalid {
 		t.Errorf("scale: %v", err)
 	}
-	if err := s.Scale("no", 1, 2); vectord.KindOf(err) != vectord.KindNotFound {
+	if err := s.Scale("no", 1, 2); api.KindOf(err) != api.KindNotFound {
 		t.Errorf("scale: %v", err)
 	}
-	if _, err := New(Options{Tasks: m, Pools: []Definition{own, own}}); vectord.KindOf(err) != invalid {
+	if _, err := New(Options{Tasks: m, Pools: []Definition{own, own}}); api.KindOf(err) != invalid {
 		t.Errorf("two pools of a name: %v", err)
 	}
 	own.Queues = []string{"r"} // a program that the operator configured may be put again

@@ -191,7 +191,7 @@ func (p *process) endsWithin(grace time.Duration, urgent <-chan struct{}) bool {
 	return false
 }
 
-// kill kills the process and its group. The parameter verdict is the reason. It is empty if the
+// kill kills the process and its group. verdict is the reason. It is empty if the
 // process had to end anyway.
 func (p *process) kill(verdict string) {
 	p.mu.Lock()

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Error codes that this package gives to failed attempts.
@@ -17,7 +17,7 @@ const (
 	errorNoTool    = "no_tool"
 	errorCancelled = "cancelled"
 	errorResult    = "result_too_large"
-	errorAnswer    = "bad_answer"
+	errorResponse  = "bad_answer"
 )
 
 // protocol defines how a process gets tasks and how it reports their results.
@@ -26,15 +26,15 @@ type protocol interface {
 	greet(ctx context.Context, c *conn, agent string) (greeting, error)
 	// request returns the request that gives a task to the process, or an error if the task cannot
 	// be sent to the process.
-	request(t *vectord.Task) (method string, params any, err error)
-	// verdict turns the answer to that request into the last call about the task.
-	verdict(r reply) vectord.TaskCall
-	// cancellation returns the notification that a task is no longer wanted. The parameter id is
+	request(t *api.Task) (method string, params any, err error)
+	// verdict turns the response to that request into the last call about the task.
+	verdict(r reply) api.TaskCall
+	// cancellation returns the notification that a task is no longer wanted. id is
 	// the id of the request that gave the task to the process.
-	cancellation(t vectord.TaskID, id int64) (method string, params any)
-	// progress decodes a notification. The result ok is false if it does not report the progress of
+	cancellation(t api.TaskID, id int64) (method string, params any)
+	// progress decodes a notification. ok is false if it does not report the progress of
 	// a task.
-	progress(method string, params json.RawMessage) (id vectord.TaskID, progress json.RawMessage, ok bool)
+	progress(method string, params json.RawMessage) (id api.TaskID, progress json.RawMessage, ok bool)
 }
 
 // greeting is how a process describes itself.
@@ -49,8 +49,8 @@ type greeting struct {
 // config returns the configuration with which the agent registers. The definition decides; the
 // greeting can only lower the capacity, add capabilities, and give vectors and texts if the
 // definition has none.
-func (g *greeting) config(d *Definition) vectord.AgentConfig {
-	c := vectord.AgentConfig{
+func (g *greeting) config(d *Definition) api.AgentConfig {
+	c := api.AgentConfig{
 		Queues:    d.Queues,
 		Vectors:   d.Vectors,
 		Texts:     d.Texts,
@@ -77,28 +77,28 @@ type workerProtocol struct{ pool string }
 
 func (w workerProtocol) greet(ctx context.Context, c *conn, agent string) (g greeting, err error) {
 	err = c.call(ctx, "initialize",
-		map[string]any{"protocol_version": 1, "pool": w.pool, "agent_id": agent, "server_version": vectord.Version}, &g)
+		map[string]any{"protocol_version": 1, "pool": w.pool, "agent_id": agent, "server_version": api.Version}, &g)
 	return g, err
 }
 
 // workerTask is the part of a task that a worker gets.
 type workerTask struct {
-	ID             vectord.TaskID    `json:"task_id"`
-	Queue          string            `json:"queue"`
-	Type           string            `json:"type,omitempty"`
-	Attempt        int               `json:"attempt"`
-	Tags           []string          `json:"tags,omitempty"`
-	Deadline       vectord.Timestamp `json:"deadline,omitempty"`
-	TimeoutSeconds int               `json:"timeout_seconds,omitempty"`
-	StateRefs      []string          `json:"state_refs,omitempty"`
-	TraceParent    string            `json:"traceparent,omitempty"`
-	Metadata       json.RawMessage   `json:"metadata,omitempty"`
-	Parents        []vectord.Parent  `json:"parents,omitempty"`
-	Text           string            `json:"text,omitempty"`
-	Payload        json.RawMessage   `json:"payload"`
+	ID             api.TaskID      `json:"task_id"`
+	Queue          string          `json:"queue"`
+	Type           string          `json:"type,omitempty"`
+	Attempt        int             `json:"attempt"`
+	Tags           []string        `json:"tags,omitempty"`
+	Deadline       api.Timestamp   `json:"deadline,omitempty"`
+	TimeoutSeconds int             `json:"timeout_seconds,omitempty"`
+	StateRefs      []string        `json:"state_refs,omitempty"`
+	TraceParent    string          `json:"traceparent,omitempty"`
+	Metadata       json.RawMessage `json:"metadata,omitempty"`
+	Parents        []api.Parent    `json:"parents,omitempty"`
+	Text           string          `json:"text,omitempty"`
+	Payload        json.RawMessage `json:"payload"`
 }
 
-func (workerProtocol) request(t *vectord.Task) (string, any, error) {
+func (workerProtocol) request(t *api.Task) (string, any, error) {
 	payload := t.Payload
 	if len(payload) == 0 {
 		payload = json.RawMessage("null")
@@ -119,9 +119,9 @@ func (workerProtocol) request(t *vectord.Task) (string, any, error) {
 		Payload:        payload}}, nil
 }
 
-func (workerProtocol) verdict(r reply) vectord.TaskCall {
+func (workerProtocol) verdict(r reply) api.TaskCall {
 	if r.err == nil {
-		return vectord.TaskCall{Kind: vectord.CallComplete, Result: r.result}
+		return api.TaskCall{Kind: api.CallComplete, Result: r.result}
 	}
 	call := failure(errorTask, r.err.Error(), false)
 	var rpc *rpcError
@@ -130,36 +130,40 @@ func (workerProtocol) verdict(r reply) vectord.TaskCall {
 			Code         string `json:"code"`
 			Final        bool   `json:"final"`
 			RetryAfterMS int64  `json:"retry_after_ms"`
+			NotForMe     bool   `json:"not_for_me"`
 		}
 		_ = json.Unmarshal(rpc.Data, &data) // data of another form is ignored
-		call.Error.Message = cut(rpc.Message, vectord.MaxErrorBytes)
+		if data.NotForMe {
+			return api.TaskCall{Kind: api.CallRelease, NotForMe: true}
+		}
+		call.Error.Message = cut(rpc.Message, api.MaxErrorBytes)
 		if data.Code != "" {
-			call.Error.Code = cut(data.Code, vectord.MaxNameBytes)
+			call.Error.Code = cut(data.Code, api.MaxNameBytes)
 		}
 		call.Final, call.RetryAfterMS = data.Final, max(data.RetryAfterMS, 0)
 	}
 	return call
 }
 
-func (workerProtocol) cancellation(t vectord.TaskID, _ int64) (string, any) {
+func (workerProtocol) cancellation(t api.TaskID, _ int64) (string, any) {
 	return "task/cancel", map[string]any{"task_id": t}
 }
 
-func (workerProtocol) progress(method string, params json.RawMessage) (vectord.TaskID, json.RawMessage, bool) {
+func (workerProtocol) progress(method string, params json.RawMessage) (api.TaskID, json.RawMessage, bool) {
 	var p struct {
-		TaskID   vectord.TaskID  `json:"task_id"`
+		TaskID   api.TaskID      `json:"task_id"`
 		Progress json.RawMessage `json:"progress"`
 	}
 	if method != "task/progress" || json.Unmarshal(params, &p) != nil {
-		return vectord.TaskID{}, nil, false
+		return api.TaskID{}, nil, false
 	}
 	return p.TaskID, p.Progress, len(p.Progress) > 0
 }
 
 // failure returns the call that reports a failed attempt.
-func failure(code, message string, final bool) vectord.TaskCall {
-	return vectord.TaskCall{Kind: vectord.CallFail,
-		Error: vectord.TaskError{Code: code, Message: cut(message, vectord.MaxErrorBytes)}, Final: final}
+func failure(code, message string, final bool) api.TaskCall {
+	return api.TaskCall{Kind: api.CallFail,
+		Error: api.TaskError{Code: code, Message: cut(message, api.MaxErrorBytes)}, Final: final}
 }
 
 // cut returns the beginning of s, at most the given number of bytes, without a partial character at

@@ -18,21 +18,21 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Tasks is the scheduler from which agents get their tasks. Its methods must be safe for concurrent
 // use.
 type Tasks interface {
-	RegisterAgent(ctx context.Context, id string, config vectord.AgentConfig) error
+	RegisterAgent(ctx context.Context, id string, config api.AgentConfig) error
 	// RemoveAgent ends the agent's leases.
 	RemoveAgent(ctx context.Context, id string) error
-	HeartbeatAgent(id string, h vectord.AgentHeartbeat) (vectord.AgentNews, error)
+	HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNews, error)
 	// Lease waits for the first task for as long as the request says. If ctx ends before, it returns
 	// no tasks and no error.
-	Lease(ctx context.Context, r vectord.LeaseRequest) ([]vectord.Task, error)
-	Call(ctx context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error)
-	// EndLeases ends all leases of an agent at once. Their attempts fail with vectord.ErrorAgentDied
+	Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error)
+	Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error)
+	// EndLeases ends all leases of an agent at once. Their attempts fail with api.ErrorAgentDied
 	// and the reason.
 	EndLeases(ctx context.Context, agentID, reason string) error
 }
@@ -63,11 +63,11 @@ type Options struct {
 
 // Supervisor runs pools. Its methods are safe for concurrent use.
 type Supervisor struct {
-	options Options
-	metrics *metrics
-	spawner *spawner
-	ctx     context.Context // done when processes must be killed without delay
-	hurry   context.CancelFunc
+	options    Options
+	metrics    *metrics
+	spawner    *spawner
+	ctx        context.Context // done when processes must be killed without delay
+	makeUrgent context.CancelFunc
 
 	mu     sync.Mutex
 	pools  map[string]*pool // guarded by mu
@@ -87,11 +87,11 @@ func New(o Options) (*Supervisor, error) {
 			return nil, err
 		}
 		if slices.ContainsFunc(own[:i], func(other Definition) bool { return other.Name == d.Name }) {
-			return nil, vectord.Errorf(vectord.KindInvalid, "there are two pools %q", d.Name)
+			return nil, api.Errorf(api.KindInvalid, "there are two pools %q", d.Name)
 		}
 	}
 	if len(own) > MaxPools {
-		return nil, vectord.Errorf(vectord.KindInvalid, "there are %d pools, expected up to %d", len(own), MaxPools)
+		return nil, api.Errorf(api.KindInvalid, "there are %d pools, expected up to %d", len(own), MaxPools)
 	}
 	if o.Dir != "" {
 		if err := killLeftovers(o.Dir, o.Logger); err != nil {
@@ -104,7 +104,7 @@ func New(o Options) (*Supervisor, error) {
 	}
 	s.options.Pools = own
 	s.spawner = newSpawner()
-	s.ctx, s.hurry = context.WithCancel(context.Background())
+	s.ctx, s.makeUrgent = context.WithCancel(context.Background())
 	for _, d := range own {
 		s.pools[d.Name] = startPool(s, d)
 	}
@@ -124,13 +124,13 @@ func (s *Supervisor) Put(d Definition) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return vectord.Errorf(vectord.KindClosed, "the server is shutting down")
+		return api.Errorf(api.KindClosed, "the server is shutting down")
 	}
 	if p := s.pools[d.Name]; p != nil {
 		return p.change(d)
 	}
 	if len(s.pools) >= MaxPools {
-		return vectord.Errorf(vectord.KindLimited,
+		return api.Errorf(api.KindLimited,
 			"pool %q: there are %d pools, which is the maximum", d.Name, MaxPools)
 	}
 	s.pools[d.Name] = startPool(s, d)
@@ -143,12 +143,12 @@ func (s *Supervisor) permit(d *Definition) error {
 		return nil
 	}
 	if !slices.Contains(s.options.AllowExec, d.Command) {
-		return vectord.Errorf(vectord.KindUnsupported,
+		return api.Errorf(api.KindUnsupported,
 			"pool %q: the operator of this server has not allowed it to start %s: see --allow-exec", d.Name, d.Command)
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.Env)) {
 		if !slices.Contains(s.options.AllowEnv, name) {
-			return vectord.Errorf(vectord.KindUnsupported,
+			return api.Errorf(api.KindUnsupported,
 				"pool %q: the operator of this server has not allowed the variable %s", d.Name, name)
 		}
 	}
@@ -192,13 +192,13 @@ func (s *Supervisor) Close(ctx context.Context) {
 	if !first {
 		return
 	}
-	defer context.AfterFunc(ctx, s.hurry)()
+	defer context.AfterFunc(ctx, s.makeUrgent)()
 	var all sync.WaitGroup
 	for _, p := range pools {
 		all.Go(func() { p.end(ctx) })
 	}
 	all.Wait()
-	s.hurry()
+	s.makeUrgent()
 	s.spawner.close()
 	s.metrics.unregister()
 }
@@ -209,7 +209,7 @@ func (s *Supervisor) pool(name string) (*pool, error) {
 	if p := s.pools[name]; p != nil {
 		return p, nil
 	}
-	return nil, vectord.Errorf(vectord.KindNotFound, "there is no pool %.80q", name)
+	return nil, api.Errorf(api.KindNotFound, "there is no pool %.80q", name)
 }
 
 // Status is the current state of a pool.

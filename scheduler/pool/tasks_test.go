@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // memory implements Tasks in memory, with a single queue. Failed attempts are repeated without a
@@ -19,10 +19,10 @@ import (
 type memory struct {
 	mu        sync.Mutex
 	changed   chan struct{} // guarded by mu; closed at the next change
-	lastLease vectord.LeaseID
-	tasks     map[vectord.TaskID]*vectord.Task
-	queue     []vectord.TaskID
-	agents    map[string]vectord.AgentConfig
+	lastLease api.LeaseID
+	tasks     map[api.TaskID]*api.Task
+	queue     []api.TaskID
+	agents    map[string]api.AgentConfig
 	reasons   []string // passed to EndLeases
 	leaseTime time.Duration
 	failCalls int            // number of calls to answer with a timeout first
@@ -30,7 +30,7 @@ type memory struct {
 }
 
 func newMemory() *memory {
-	return &memory{changed: make(chan struct{}), tasks: map[vectord.TaskID]*vectord.Task{}, agents: map[string]vectord.AgentConfig{},
+	return &memory{changed: make(chan struct{}), tasks: map[api.TaskID]*api.Task{}, agents: map[string]api.AgentConfig{},
 		leaseTime: time.Minute, worked: map[string]int{}}
 }
 
@@ -48,7 +48,7 @@ func (m *memory) await(t testing.TB, what string, done func() bool) {
 	t.Helper()
 	m.until(done, func(changed <-chan struct{}) {
 		t.Helper()
-		eventually.Receive(t, what, changed)
+		testutil.Receive(t, what, changed)
 	})
 }
 
@@ -66,26 +66,26 @@ func (m *memory) until(done func() bool, wait func(changed <-chan struct{})) {
 }
 
 // submit queues a task with the given payload.
-func (m *memory) submit(payload string) vectord.TaskID {
-	return m.submitTask(vectord.NewTask{Payload: json.RawMessage(payload)})
+func (m *memory) submit(payload string) api.TaskID {
+	return m.submitTask(api.NewTask{Payload: json.RawMessage(payload)})
 }
 
-func (m *memory) submitTask(n vectord.NewTask) (id vectord.TaskID) {
+func (m *memory) submitTask(n api.NewTask) (id api.TaskID) {
 	m.change(func() {
 		n := n
 		if n.MaxAttempts == 0 {
 			n.MaxAttempts = 3
 		}
 		id[0], id[14], id[15] = 1, byte(len(m.tasks)>>8), byte(len(m.tasks))
-		m.tasks[id] = &vectord.Task{ID: id, Queue: "q", NewTask: n, Status: vectord.TaskQueued,
-			CreatedAt: vectord.Timestamp(time.Now().UnixMilli())}
+		m.tasks[id] = &api.Task{ID: id, Queue: "q", NewTask: n, Status: api.TaskQueued,
+			CreatedAt: api.Timestamp(time.Now().UnixMilli())}
 		m.queue = append(m.queue, id)
 	})
 	return id
 }
 
 // result waits until a task has ended and returns it.
-func (m *memory) result(t testing.TB, id vectord.TaskID) vectord.Task {
+func (m *memory) result(t testing.TB, id api.TaskID) api.Task {
 	t.Helper()
 	m.await(t, fmt.Sprintf("the end of task %s", id), func() bool { return m.tasks[id].Status.Terminal() })
 	m.mu.Lock()
@@ -94,13 +94,13 @@ func (m *memory) result(t testing.TB, id vectord.TaskID) vectord.Task {
 }
 
 // running waits until an agent runs the task.
-func (m *memory) running(t testing.TB, id vectord.TaskID) {
+func (m *memory) running(t testing.TB, id api.TaskID) {
 	t.Helper()
-	m.await(t, "a task to run", func() bool { return m.tasks[id].Status == vectord.TaskRunning })
+	m.await(t, "a task to run", func() bool { return m.tasks[id].Status == api.TaskRunning })
 }
 
-func (m *memory) RegisterAgent(_ context.Context, id string, c vectord.AgentConfig) error {
-	if err := cmp.Or(vectord.CheckName("agent_id", id), c.Check()); err != nil {
+func (m *memory) RegisterAgent(_ context.Context, id string, c api.AgentConfig) error {
+	if err := cmp.Or(api.CheckName("agent_id", id), c.Check()); err != nil {
 		return err
 	}
 	m.change(func() { m.agents[id] = c })
@@ -123,8 +123,8 @@ func (m *memory) end(id, reason string, tell bool) error {
 			m.reasons = append(m.reasons, reason)
 		}
 		for _, t := range m.tasks {
-			if t.Agent == id && t.Status == vectord.TaskRunning {
-				m.fail(t, vectord.TaskError{Code: vectord.ErrorAgentDied, Message: reason}, t.CancelRequested)
+			if t.Agent == id && t.Status == api.TaskRunning {
+				m.fail(t, api.TaskError{Code: api.ErrorAgentDied, Message: reason}, t.CancelRequested)
 			}
 		}
 	})
@@ -132,47 +132,47 @@ func (m *memory) end(id, reason string, tell bool) error {
 }
 
 // fail ends an attempt. The task is retried, unless it was cancelled or this was its last attempt.
-func (m *memory) fail(t *vectord.Task, why vectord.TaskError, final bool) {
-	t.Error, t.LeaseID, t.Status = &why, 0, vectord.TaskQueued
+func (m *memory) fail(t *api.Task, why api.TaskError, final bool) {
+	t.Error, t.LeaseID, t.Status = &why, 0, api.TaskQueued
 	switch {
 	case t.CancelRequested:
-		t.Status = vectord.TaskCancelled
+		t.Status = api.TaskCancelled
 	case final || t.Attempt >= t.MaxAttempts:
-		t.Status = vectord.TaskFailed
+		t.Status = api.TaskFailed
 	default:
 		m.queue = append(m.queue, t.ID)
 	}
 }
 
-func (m *memory) HeartbeatAgent(id string, _ vectord.AgentHeartbeat) (news vectord.AgentNews, err error) {
+func (m *memory) HeartbeatAgent(id string, _ api.AgentHeartbeat) (news api.AgentNews, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, ok := m.agents[id]; !ok {
-		return news, vectord.Refuse(vectord.KindNotFound, vectord.CodeAgentNotFound, "no agent %s", id)
+		return news, api.Refuse(api.KindNotFound, api.CodeAgentNotFound, "no agent %s", id)
 	}
 	for _, t := range m.tasks {
-		if t.Agent == id && t.Status == vectord.TaskRunning && t.CancelRequested {
+		if t.Agent == id && t.Status == api.TaskRunning && t.CancelRequested {
 			news.CancelRequested = append(news.CancelRequested, t.ID)
 		}
 	}
 	return news, nil
 }
 
-func (m *memory) Lease(ctx context.Context, r vectord.LeaseRequest) (leased []vectord.Task, err error) {
+func (m *memory) Lease(ctx context.Context, r api.LeaseRequest) (leased []api.Task, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(r.WaitMS)*time.Millisecond)
 	defer cancel()
 	for {
 		m.mu.Lock()
 		if _, ok := m.agents[r.AgentID]; !ok {
-			err = vectord.Refuse(vectord.KindNotFound, vectord.CodeAgentNotFound, "no agent %s", r.AgentID)
+			err = api.Refuse(api.KindNotFound, api.CodeAgentNotFound, "no agent %s", r.AgentID)
 		}
 		for err == nil && ctx.Err() == nil && len(m.queue) > 0 && len(leased) < r.MaxTasks {
 			t := m.tasks[m.queue[0]]
 			m.queue = m.queue[1:]
 			m.lastLease++
 			t.Attempt++
-			t.UpdatedAt = vectord.Timestamp(time.Now().UnixMilli())
-			t.Status, t.Agent, t.LeaseID, t.LeaseExpiresAt = vectord.TaskRunning, r.AgentID, m.lastLease, vectord.Timestamp(time.Now().Add(m.leaseTime).UnixMilli())
+			t.UpdatedAt = api.Timestamp(time.Now().UnixMilli())
+			t.Status, t.Agent, t.LeaseID, t.LeaseExpiresAt = api.TaskRunning, r.AgentID, m.lastLease, api.Timestamp(time.Now().Add(m.leaseTime).UnixMilli())
 			m.worked[r.AgentID]++
 			leased = append(leased, *t)
 		}
@@ -191,36 +191,36 @@ func (m *memory) Lease(ctx context.Context, r vectord.LeaseRequest) (leased []ve
 	}
 }
 
-func (m *memory) Call(_ context.Context, calls []vectord.TaskCall) (outcomes []vectord.CallOutcome, err error) {
+func (m *memory) Call(_ context.Context, calls []api.TaskCall) (outcomes []api.CallOutcome, err error) {
 	m.change(func() {
 		if m.failCalls > 0 {
 			m.failCalls--
-			err = vectord.Errorf(vectord.KindTimeout, "no answer")
+			err = api.Errorf(api.KindTimeout, "no answer")
 			return
 		}
 		for _, c := range calls {
 			t := m.tasks[c.ID]
-			if t.Status != vectord.TaskRunning || t.LeaseID != c.LeaseID {
-				outcomes = append(outcomes, vectord.CallOutcome{Err: vectord.Refuse(vectord.KindConflict,
-					vectord.CodeLeaseLost, "lease lost")})
+			if t.Status != api.TaskRunning || t.LeaseID != c.LeaseID {
+				outcomes = append(outcomes, api.CallOutcome{Err: api.Refuse(api.KindConflict,
+					api.CodeLeaseLost, "lease lost")})
 				continue
 			}
 			switch c.Kind {
-			case vectord.CallComplete:
-				t.Status, t.Result = vectord.TaskCompleted, c.Result
-			case vectord.CallFail:
+			case api.CallComplete:
+				t.Status, t.Result = api.TaskCompleted, c.Result
+			case api.CallFail:
 				m.fail(t, c.Error, c.Final)
-			case vectord.CallRelease:
+			case api.CallRelease:
 				t.Attempt--
-				t.Status, t.LeaseID = vectord.TaskQueued, 0
+				t.Status, t.LeaseID = api.TaskQueued, 0
 				m.queue = append(m.queue, t.ID)
-			case vectord.CallHeartbeat:
-				t.LeaseExpiresAt = vectord.Timestamp(time.Now().Add(m.leaseTime).UnixMilli())
+			case api.CallHeartbeat:
+				t.LeaseExpiresAt = api.Timestamp(time.Now().Add(m.leaseTime).UnixMilli())
 				if c.Progress != nil {
 					t.Progress = c.Progress
 				}
 			}
-			outcomes = append(outcomes, vectord.CallOutcome{Status: t.Status, LeaseExpiresAt: t.LeaseExpiresAt,
+			outcomes = append(outcomes, api.CallOutcome{Status: t.Status, LeaseExpiresAt: t.LeaseExpiresAt,
 				CancelRequested: t.CancelRequested})
 		}
 	})

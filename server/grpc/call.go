@@ -19,9 +19,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // method is one method of a service. The function handle calls the function receive exactly once,
@@ -36,7 +36,7 @@ type method struct {
 // passed in the context.
 type call struct {
 	server *Server
-	caller access.Caller // the zero value if the method is open
+	caller auth.Caller // the zero value if the method is open
 	// collection is the collection that the message names. It can be an alias only if the caller
 	// has the same permission for all collections.
 	collection     string
@@ -49,16 +49,16 @@ type callKey struct{}
 func callOf(ctx context.Context) *call { return ctx.Value(callKey{}).(*call) }
 
 // authorize checks the caller's permission for a collection that the message names in addition to
-// c.collection. It returns the name to use from then on (see access.Authorizer.Authorize).
-func (c *call) authorize(collection string, needed access.Permission) (name string, err error) {
-	if err := vectord.CheckCollectionName(collection); err != nil {
+// c.collection. It returns the name to use from then on (see auth.Authorizer.Authorize).
+func (c *call) authorize(collection string, needed auth.Permission) (name string, err error) {
+	if err := api.CheckCollectionName(collection); err != nil {
 		return "", err
 	}
-	return c.server.authorizer.Authorize(&c.caller, needed, access.ScopeCollection, collection)
+	return c.server.authorizer.Authorize(&c.caller, needed, auth.ScopeCollection, collection)
 }
 
-// handlerOf returns the gRPC handler of a method. It processes a call from admission to the answer,
-// and records its metrics.
+// handlerOf returns the gRPC handler of a method. It processes a call from admission to the
+// response, and records its metrics.
 func (s *Server) handlerOf(m *method) grpc.StreamHandler {
 	return func(_ any, stream grpc.ServerStream) error {
 		start := time.Now()
@@ -66,8 +66,8 @@ func (s *Server) handlerOf(m *method) grpc.StreamHandler {
 		defer s.metrics.inFlight.Dec()
 		c := &call{server: s}
 		err := s.admitAndRun(m, c, stream, start)
-		answer := statusOf(err)
-		switch answer.Code() {
+		response := statusOf(err)
+		switch response.Code() {
 		case codes.Internal:
 			s.log.Error("call failed", "method", m.label, "error", err)
 		case codes.ResourceExhausted:
@@ -76,21 +76,21 @@ func (s *Server) handlerOf(m *method) grpc.StreamHandler {
 			}
 		}
 		if c.admitted != nil && m.rule.needs.Audited() {
-			c.audit(stream.Context(), m, answer.Code())
+			c.audit(stream.Context(), m, response.Code())
 		}
 		took := time.Since(start)
-		s.metrics.answered(m.label, answer.Code(), took)
+		s.metrics.answered(m.label, response.Code(), took)
 		if s.log.Enabled(stream.Context(), slog.LevelDebug) {
-			s.log.Debug("call", "method", m.label, "collection", c.collection, "code", answer.Code().String(), "took", took,
+			s.log.Debug("call", "method", m.label, "collection", c.collection, "code", response.Code().String(), "took", took,
 				"credential", c.caller.Credential(), "subject", c.caller.Subject())
 		}
-		return answer.Err()
+		return response.Err()
 	}
 }
 
-// answerFactor is how much memory an answer takes, as a multiple of the size of its records. Each
-// record is in memory three times: as a record, as a message and encoded.
-const answerFactor = 3
+// responseFactor is how much memory a response takes, as a multiple of the size of its records.
+// Each record is in memory three times: as a record, as a message and encoded.
+const responseFactor = 3
 
 // admitAndRun makes the checks that come before the message is received, in their fixed order, and
 // then calls the method. If the method panics, the client gets the code Internal. Other calls are
@@ -103,37 +103,37 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 		}
 	}()
 	ctx := stream.Context()
-	if m.rule.needs != access.Open { // health checks get an answer even if the server is full
+	if m.rule.needs != auth.Open { // health checks get a response even if the server is full
 		defer s.calls.Add(-1)
 		if s.calls.Add(1) > int64(s.options.MaxConcurrentCalls) {
-			return vectord.Errorf(vectord.KindOverloaded, "more than %d calls at the same time", s.options.MaxConcurrentCalls)
+			return api.Errorf(api.KindOverloaded, "more than %d calls at the same time", s.options.MaxConcurrentCalls)
 		}
-		if m.rule.needs == access.Write {
+		if m.rule.needs == auth.Write {
 			defer s.writes.Add(-1)
 			if most := s.options.maxWrites(); s.writes.Add(1) > int64(most) {
-				return vectord.Errorf(vectord.KindOverloaded, "more than %d calls at the same time that write", most)
+				return api.Errorf(api.KindOverloaded, "more than %d calls at the same time that write", most)
 			}
 		}
 		client := clientOf(ctx)
 		if client.Spare() {
-			return vectord.Errorf(vectord.KindOverloaded, "more than %d connections at the same time", s.options.MaxConnections)
+			return api.Errorf(api.KindOverloaded, "more than %d connections at the same time", s.options.MaxConnections)
 		}
 		if c.caller, err = s.authorizer.Authenticate(credential(ctx)); err != nil {
 			return err
 		}
-		holder := c.caller.Holder()
-		client.Trust(holder)
-		if err := s.callShares.Take(holder, 1); err != nil {
+		principal := c.caller.Principal()
+		client.Trust(principal)
+		if err := s.callShares.Take(principal, 1); err != nil {
 			return err
 		}
-		defer s.callShares.Return(holder, 1)
-		if m.rule.needs == access.Write {
-			if err := s.writeShares.Take(holder, 1); err != nil {
+		defer s.callShares.Return(principal, 1)
+		if m.rule.needs == auth.Write {
+			if err := s.writeShares.Take(principal, 1); err != nil {
 				return err
 			}
-			defer s.writeShares.Return(holder, 1)
+			defer s.writeShares.Return(principal, 1)
 		}
-		if m.rule.scope != access.ScopeCollection {
+		if m.rule.scope != auth.ScopeCollection {
 			if _, err := s.authorizer.Authorize(&c.caller, m.rule.needs, m.rule.scope, ""); err != nil {
 				return err
 			}
@@ -145,32 +145,32 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 		}
 	}
 	if c.idempotencyKey = first(ctx, "idempotency-key"); len(c.idempotencyKey) > maxIdempotencyKeyBytes {
-		return vectord.Errorf(vectord.KindInvalid, "idempotency-key: %d bytes, at most %d are accepted",
+		return api.Errorf(api.KindInvalid, "idempotency-key: %d bytes, at most %d are accepted",
 			len(c.idempotencyKey), maxIdempotencyKeyBytes)
 	}
 	var reserved atomic.Int64
-	defer func() { s.options.Memory.Return(c.caller.Holder(), int(reserved.Load())) }()
+	defer func() { s.options.Memory.Return(c.caller.Principal(), int(reserved.Load())) }()
 	reserve := func(bytes int) error {
-		err := s.options.Memory.Grow(c.caller.Holder(), int(reserved.Load()), bytes)
+		err := s.options.Memory.Grow(c.caller.Principal(), int(reserved.Load()), bytes)
 		if err == nil {
 			reserved.Add(int64(bytes))
 		}
 		return err
 	}
-	ctx = requests.WithAnswerBudget(ctx, func(bytes int) error {
-		if err := reserve(answerFactor * bytes); err != nil {
+	ctx = reqctx.WithResponseBudget(ctx, func(bytes int) error {
+		if err := reserve(responseFactor * bytes); err != nil {
 			return fmt.Errorf("%w: request fewer points, or omit vectors and payloads", err)
 		}
 		return nil
 	})
 	limited := &limitedContext{Context: context.WithValue(ctx, callKey{}, c)}
 	defer limited.release()
-	answer, err := m.handle(limited, func(message any) error {
-		if m.rule.needs == access.Open { // its message has no fields, so no stranger gets a place to send one
+	response, err := m.handle(limited, func(message any) error {
+		if m.rule.needs == auth.Open { // its message has no fields, so no unauthenticated client gets a permit to send one
 			return nil
 		}
 		receive := func() error { return s.receive(stream, message.(proto.Message), reserve) }
-		if err := s.receiving.run(ctx, c.caller.Holder(), receive); err != nil {
+		if err := s.receiving.run(ctx, c.caller.Principal(), receive); err != nil {
 			return err
 		}
 		return c.admit(m, message.(proto.Message), limited, start)
@@ -178,8 +178,8 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 	if err != nil {
 		return err
 	}
-	setTime(answer.(proto.Message), time.Since(start))
-	return s.send(stream, c.caller.Holder(), answer.(proto.Message))
+	setTime(response.(proto.Message), time.Since(start))
+	return s.send(stream, c.caller.Principal(), response.(proto.Message))
 }
 
 // limitedContext is the context of a method. When the message has been received, its timeout may
@@ -208,13 +208,13 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 	if err := c.keepUp(m, message, ctx); err != nil {
 		return err
 	}
-	if named, ok := message.(interface{ GetCollectionName() string }); ok && m.rule.scope == access.ScopeCollection {
+	if named, ok := message.(interface{ GetCollectionName() string }); ok && m.rule.scope == auth.ScopeCollection {
 		name, err := c.authorize(named.GetCollectionName(), m.rule.needs)
 		if err != nil {
 			return err
 		}
 		c.collection = name
-	} else if m.rule.scope == access.ScopeCollection {
+	} else if m.rule.scope == auth.ScopeCollection {
 		return fmt.Errorf("%s is for a collection, and its message names none", m.label)
 	}
 	c.admitted = message
@@ -229,7 +229,7 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 func (c *call) keepUp(m *method, message proto.Message, ctx *limitedContext) error {
 	level := first(ctx, "consistency")
 	if level != "" && level != "stale" {
-		return vectord.Errorf(vectord.KindInvalid, "consistency: expected stale, got %q", vectord.Excerpt(level))
+		return api.Errorf(api.KindInvalid, "consistency: expected stale, got %q", api.Excerpt(level))
 	}
 	if c.server.options.Current == nil {
 		return nil
@@ -242,9 +242,9 @@ func (c *call) keepUp(m *method, message proto.Message, ctx *limitedContext) err
 	}
 	switch {
 	case ok: // majority, quorum or all
-		ctx.Context = requests.WithLinearizable(ctx.Context)
-	case level != "" && m.rule.needs == access.Read:
-		ctx.Context = requests.WithStale(ctx.Context)
+		ctx.Context = reqctx.WithLinearizable(ctx.Context)
+	case level != "" && m.rule.needs == auth.Read:
+		ctx.Context = reqctx.WithStale(ctx.Context)
 		return nil
 	}
 	return c.server.options.Current(ctx)
@@ -252,7 +252,7 @@ func (c *call) keepUp(m *method, message proto.Message, ctx *limitedContext) err
 
 // audit logs who has called a method that deletes or reconfigures something.
 func (c *call) audit(ctx context.Context, m *method, outcome codes.Code) {
-	a := access.Action{Protocol: "grpc", Operation: m.label, Collection: c.collection, Outcome: outcome.String(),
+	a := auth.Action{Protocol: "grpc", Operation: m.label, Collection: c.collection, Outcome: outcome.String(),
 		ForwardedFor: first(ctx, "x-forwarded-for")}
 	switch message := c.admitted.(type) {
 	case *qdrant.ChangeAliases:
@@ -279,7 +279,7 @@ func (l *limitedContext) limitBy(message proto.Message, start time.Time) error {
 			return outOfRange("timeout", seconds, "1 or larger")
 		}
 		l.limit(start.Add(time.Duration(min(seconds, uint64(longTimeout/time.Second))) * time.Second))
-		l.Context = requests.WithTimeout(l.Context, int(min(seconds, math.MaxInt32)))
+		l.Context = reqctx.WithTimeout(l.Context, int(min(seconds, math.MaxInt32)))
 	}
 	return nil
 }
@@ -291,14 +291,14 @@ type shardKeyed interface {
 
 func noShardKey(m shardKeyed) error {
 	if len(m.GetShardKeySelector().GetShardKeys()) > 0 {
-		return vectord.Errorf(vectord.KindUnsupported, "shard_key_selector: not offered by this server")
+		return api.Errorf(api.KindUnsupported, "shard_key_selector: not offered by this server")
 	}
 	return nil
 }
 
-// setTime sets the field "time" of an answer, in seconds, if it has one.
-func setTime(answer proto.Message, took time.Duration) {
-	r := answer.ProtoReflect()
+// setTime sets the field "time" of a response, in seconds, if it has one.
+func setTime(response proto.Message, took time.Duration) {
+	r := response.ProtoReflect()
 	if field := r.Descriptor().Fields().ByName("time"); field != nil {
 		r.Set(field, protoreflect.ValueOfFloat64(took.Seconds()))
 	}

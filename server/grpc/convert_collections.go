@@ -7,15 +7,15 @@ import (
 
 	"github.com/qdrant/go-client/qdrant"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // configOf decodes the configuration of a new collection. Settings that are not given keep their
 // defaults.
-func configOf(m *qdrant.CreateCollection) (vectord.CollectionConfig, error) {
-	c := vectord.DefaultCollectionConfig(0, 0)
+func configOf(m *qdrant.CreateCollection) (api.CollectionConfig, error) {
+	c := api.DefaultCollectionConfig(0, 0)
 	if m.GetShardingMethod() != qdrant.ShardingMethod_Auto {
-		return c, vectord.Errorf(vectord.KindUnsupported, "sharding_method: %v is not offered by this server, only auto",
+		return c, api.Errorf(api.KindUnsupported, "sharding_method: %v is not offered by this server, only auto",
 			m.GetShardingMethod())
 	}
 	for _, n := range []struct {
@@ -30,7 +30,7 @@ func configOf(m *qdrant.CreateCollection) (vectord.CollectionConfig, error) {
 			*n.into = number(uint64(*n.given))
 		}
 	}
-	c.Params.Placed = m.ReplicationFactor != nil
+	c.Params.Distributed = m.ReplicationFactor != nil
 	if m.OnDiskPayload != nil {
 		c.Params.OnDiskPayload = *m.OnDiskPayload
 	}
@@ -66,7 +66,7 @@ func configOf(m *qdrant.CreateCollection) (vectord.CollectionConfig, error) {
 	return c, c.Validate()
 }
 
-func vectorsParamsOf(m *qdrant.VectorsConfig) (vectord.VectorsParams, error) {
+func vectorsParamsOf(m *qdrant.VectorsConfig) (api.VectorsParams, error) {
 	named := m.GetParamsMap().GetMap()
 	if one := m.GetParams(); one != nil {
 		named = map[string]*qdrant.VectorParams{"": one}
@@ -74,15 +74,15 @@ func vectorsParamsOf(m *qdrant.VectorsConfig) (vectord.VectorsParams, error) {
 	if len(named) == 0 {
 		return nil, nil
 	}
-	out := vectord.VectorsParams{}
+	out := api.VectorsParams{}
 	for name, p := range named {
-		v := vectord.VectorParams{Size: number(p.GetSize()), OnDisk: p.OnDisk}
+		v := api.VectorParams{Size: number(p.GetSize()), OnDisk: p.OnDisk}
 		if text, ok := distances.of(p.GetDistance()); ok { // otherwise Validate reports that it is missing
-			v.Distance, _ = vectord.ParseDistance(text)
+			v.Distance, _ = api.ParseDistance(text)
 		}
 		v.Datatype, _ = datatypes.of(p.GetDatatype())
 		if p.GetMultivectorConfig() != nil {
-			v.Multi = &vectord.MultiParams{Comparator: vectord.MaxSim}
+			v.Multi = &api.MultiParams{Comparator: api.MaxSim}
 		}
 		var err error
 		if v.HNSW, err = settings(p.GetHnswConfig(), nil); err != nil {
@@ -96,13 +96,13 @@ func vectorsParamsOf(m *qdrant.VectorsConfig) (vectord.VectorsParams, error) {
 	return out, nil
 }
 
-func sparseParamsOf(m *qdrant.SparseVectorConfig) (map[string]vectord.SparseParams, error) {
+func sparseParamsOf(m *qdrant.SparseVectorConfig) (map[string]api.SparseParams, error) {
 	if len(m.GetMap()) == 0 {
 		return nil, nil
 	}
-	out := map[string]vectord.SparseParams{}
+	out := map[string]api.SparseParams{}
 	for name, p := range m.GetMap() {
-		var s vectord.SparseParams
+		var s api.SparseParams
 		if p.Modifier != nil {
 			s.Modifier, _ = modifiers.of(p.GetModifier())
 		}
@@ -129,7 +129,7 @@ func strictSettings(m *qdrant.StrictModeConfig) (json.RawMessage, error) {
 }
 
 // strictMode is the inverse of strictSettings.
-func strictMode(s *vectord.StrictMode) (*qdrant.StrictModeConfig, error) {
+func strictMode(s *api.StrictMode) (*qdrant.StrictModeConfig, error) {
 	apart := values{"multivector_config": nil, "sparse_config": nil}
 	if s.Multivector != nil {
 		apart["multivector_config"] = values{"multivector_config": s.Multivector}
@@ -198,7 +198,7 @@ func quantizationOf[M quantizationFields](m M) (raw json.RawMessage, err error) 
 		}
 		raw, err = settings(b, apart)
 	} else if d, ok := any(m).(*qdrant.QuantizationConfigDiff); ok && d.GetDisabled() != nil {
-		return json.RawMessage(vectord.QuantizationDisabled), nil
+		return json.RawMessage(api.QuantizationDisabled), nil
 	} else {
 		return nil, missing("quantization_config: the kind")
 	}
@@ -208,15 +208,15 @@ func quantizationOf[M quantizationFields](m M) (raw json.RawMessage, err error) 
 	if raw, err = json.Marshal(values{kind: raw}); err != nil {
 		return nil, err
 	}
-	_, err = vectord.ParseQuantization(raw)
+	_, err = api.ParseQuantization(raw)
 	return raw, err
 }
 
 // updateOf decodes the changes to a collection.
-func updateOf(m *qdrant.UpdateCollection) (u vectord.CollectionUpdate, err error) {
+func updateOf(m *qdrant.UpdateCollection) (u api.CollectionUpdate, err error) {
 	p := m.GetParams()
 	if p.GetReplicationFactor() != 0 || p.GetWriteConsistencyFactor() != 0 || p.GetReadFanOutFactor() != 0 || p.GetReadFanOutDelayMs() != 0 {
-		return u, vectord.Errorf(vectord.KindUnsupported, "params: only on_disk_payload can change on this server")
+		return u, api.Errorf(api.KindUnsupported, "params: only on_disk_payload can change on this server")
 	}
 	if p != nil {
 		u.OnDiskPayload = p.OnDiskPayload
@@ -245,9 +245,9 @@ func updateOf(m *qdrant.UpdateCollection) (u vectord.CollectionUpdate, err error
 	}
 	for name, v := range named {
 		if u.Vectors == nil {
-			u.Vectors = map[string]vectord.VectorUpdate{}
+			u.Vectors = map[string]api.VectorUpdate{}
 		}
-		changed := vectord.VectorUpdate{OnDisk: v.OnDisk}
+		changed := api.VectorUpdate{OnDisk: v.OnDisk}
 		if changed.HNSW, err = settings(v.GetHnswConfig(), nil); err != nil {
 			return u, err
 		}
@@ -260,33 +260,33 @@ func updateOf(m *qdrant.UpdateCollection) (u vectord.CollectionUpdate, err error
 }
 
 // aliasActionsOf decodes the steps of a change of aliases.
-func aliasActionsOf(in []*qdrant.AliasOperations) ([]vectord.AliasAction, error) {
-	out := make([]vectord.AliasAction, len(in))
+func aliasActionsOf(in []*qdrant.AliasOperations) ([]api.AliasAction, error) {
+	out := make([]api.AliasAction, len(in))
 	for i, step := range in {
 		var named []string
 		switch a := step.GetAction().(type) {
 		case *qdrant.AliasOperations_CreateAlias:
-			out[i].Create = &vectord.Alias{Name: a.CreateAlias.GetAliasName(), Collection: a.CreateAlias.GetCollectionName()}
+			out[i].Create = &api.Alias{Name: a.CreateAlias.GetAliasName(), Collection: a.CreateAlias.GetCollectionName()}
 			named = []string{out[i].Create.Name, out[i].Create.Collection}
 		case *qdrant.AliasOperations_RenameAlias:
-			out[i].Rename = &vectord.AliasRename{Old: a.RenameAlias.GetOldAliasName(), New: a.RenameAlias.GetNewAliasName()}
+			out[i].Rename = &api.AliasRename{Old: a.RenameAlias.GetOldAliasName(), New: a.RenameAlias.GetNewAliasName()}
 			named = []string{out[i].Rename.Old, out[i].Rename.New}
 		case *qdrant.AliasOperations_DeleteAlias:
 			out[i].Delete = a.DeleteAlias.GetAliasName()
 			named = []string{out[i].Delete}
 		default:
-			return nil, vectord.Errorf(vectord.KindInvalid, "actions[%d]: is empty", i)
+			return nil, api.Errorf(api.KindInvalid, "actions[%d]: is empty", i)
 		}
 		for _, name := range named {
-			if err := vectord.CheckCollectionName(name); err != nil {
-				return nil, vectord.Errorf(vectord.KindOf(err), "actions[%d]: %v", i, err)
+			if err := api.CheckCollectionName(name); err != nil {
+				return nil, api.Errorf(api.KindOf(err), "actions[%d]: %v", i, err)
 			}
 		}
 	}
 	return out, nil
 }
 
-func aliasDescriptions(aliases []vectord.Alias) []*qdrant.AliasDescription {
+func aliasDescriptions(aliases []api.Alias) []*qdrant.AliasDescription {
 	out := make([]*qdrant.AliasDescription, len(aliases))
 	for i, a := range aliases {
 		out[i] = &qdrant.AliasDescription{AliasName: a.Name, CollectionName: a.Collection}
@@ -294,14 +294,14 @@ func aliasDescriptions(aliases []vectord.Alias) []*qdrant.AliasDescription {
 	return out
 }
 
-var collectionStatus = map[vectord.CollectionStatus]qdrant.CollectionStatus{
-	vectord.StatusGreen:  qdrant.CollectionStatus_Green,
-	vectord.StatusYellow: qdrant.CollectionStatus_Yellow,
-	vectord.StatusGrey:   qdrant.CollectionStatus_Grey,
-	vectord.StatusRed:    qdrant.CollectionStatus_Red,
+var collectionStatus = map[api.CollectionStatus]qdrant.CollectionStatus{
+	api.StatusGreen:  qdrant.CollectionStatus_Green,
+	api.StatusYellow: qdrant.CollectionStatus_Yellow,
+	api.StatusGrey:   qdrant.CollectionStatus_Grey,
+	api.StatusRed:    qdrant.CollectionStatus_Red,
 }
 
-func collectionInfo(info *vectord.CollectionInfo) (*qdrant.CollectionInfo, error) {
+func collectionInfo(info *api.CollectionInfo) (*qdrant.CollectionInfo, error) {
 	indexed, live := uint64(info.IndexedVectors), uint64(info.Points)
 	out := &qdrant.CollectionInfo{
 		Status:              collectionStatus[info.Status],
@@ -323,7 +323,7 @@ func collectionInfo(info *vectord.CollectionInfo) (*qdrant.CollectionInfo, error
 	return out, nil
 }
 
-func collectionConfig(c *vectord.CollectionConfig) (out *qdrant.CollectionConfig, err error) {
+func collectionConfig(c *api.CollectionConfig) (out *qdrant.CollectionConfig, err error) {
 	out = &qdrant.CollectionConfig{}
 	if out.Params, err = collectionParams(&c.Params); err != nil {
 		return nil, err
@@ -354,7 +354,7 @@ func collectionConfig(c *vectord.CollectionConfig) (out *qdrant.CollectionConfig
 	return out, err
 }
 
-func collectionParams(p *vectord.CollectionParams) (*qdrant.CollectionParams, error) {
+func collectionParams(p *api.CollectionParams) (*qdrant.CollectionParams, error) {
 	replicas, consistent := uint32(p.ReplicationFactor), uint32(p.WriteConsistencyFactor)
 	out := &qdrant.CollectionParams{ShardNumber: uint32(p.ShardNumber), OnDiskPayload: p.OnDiskPayload,
 		ReplicationFactor: &replicas, WriteConsistencyFactor: &consistent}
@@ -385,7 +385,7 @@ func collectionParams(p *vectord.CollectionParams) (*qdrant.CollectionParams, er
 	return out, nil
 }
 
-func vectorParams(v vectord.VectorParams) (out *qdrant.VectorParams, err error) {
+func vectorParams(v api.VectorParams) (out *qdrant.VectorParams, err error) {
 	out = &qdrant.VectorParams{Size: uint64(v.Size), Distance: distances[v.Distance.String()], OnDisk: v.OnDisk}
 	if datatype, ok := datatypes[v.Datatype]; ok {
 		out.Datatype = &datatype
@@ -404,7 +404,7 @@ func vectorParams(v vectord.VectorParams) (out *qdrant.VectorParams, err error) 
 	return out, err
 }
 
-func sparseParams(s vectord.SparseParams) (out *qdrant.SparseVectorParams, err error) {
+func sparseParams(s api.SparseParams) (out *qdrant.SparseVectorParams, err error) {
 	out = &qdrant.SparseVectorParams{}
 	if modifier, ok := modifiers[s.Modifier]; ok {
 		out.Modifier = &modifier
@@ -436,7 +436,7 @@ func quantizationInEffect(raw json.RawMessage) (*qdrant.QuantizationConfig, erro
 	switch {
 	case len(raw) == 0 || string(raw) == "null":
 		c.Scalar = json.RawMessage("{}")
-	case string(raw) == vectord.QuantizationDisabled:
+	case string(raw) == api.QuantizationDisabled:
 		return nil, nil
 	default:
 		if err := json.Unmarshal(raw, &c); err != nil {

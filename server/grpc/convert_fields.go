@@ -5,32 +5,32 @@ import (
 
 	"github.com/qdrant/go-client/qdrant"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // schemaOf decodes the schema of a payload index: a type with parameters, or only a type.
-func schemaOf(m *qdrant.CreateFieldIndexCollection) (vectord.FieldSchema, error) {
-	var none vectord.FieldSchema
+func schemaOf(m *qdrant.CreateFieldIndexCollection) (api.FieldSchema, error) {
+	var none api.FieldSchema
 	typed := ""
 	if m.FieldType != nil {
 		var ok bool
 		if typed, ok = fieldTypes.of(m.GetFieldType()); !ok {
-			return none, vectord.Errorf(vectord.KindInvalid, "field_type: unknown type %d", m.GetFieldType())
+			return none, api.Errorf(api.KindInvalid, "field_type: unknown type %d", m.GetFieldType())
 		}
 	}
 	if m.GetFieldIndexParams().GetIndexParams() == nil {
 		if typed == "" {
 			return none, missing("field_type")
 		}
-		return vectord.FieldSchema{Type: vectord.FieldType(typed)}, nil
+		return api.FieldSchema{Type: api.FieldType(typed)}, nil
 	}
 	raw, err := indexParamsOf(m.GetFieldIndexParams())
 	if err != nil {
 		return none, err
 	}
-	schema, err := vectord.ParseFieldSchema(raw)
+	schema, err := api.ParseFieldSchema(raw)
 	if err == nil && typed != "" && string(schema.Type) != typed {
-		err = vectord.Errorf(vectord.KindInvalid, "field_type: %s, but field_index_params are those of %s",
+		err = api.Errorf(api.KindInvalid, "field_type: %s, but field_index_params are those of %s",
 			typed, schema.Type)
 	}
 	return schema, err
@@ -38,24 +38,24 @@ func schemaOf(m *qdrant.CreateFieldIndexCollection) (vectord.FieldSchema, error)
 
 // indexParamsOf returns the parameters as JSON.
 func indexParamsOf(m *qdrant.PayloadIndexParams) (json.RawMessage, error) {
-	named := func(t vectord.FieldType) values { return values{"type": string(t)} }
+	named := func(t api.FieldType) values { return values{"type": string(t)} }
 	switch p := m.GetIndexParams().(type) {
 	case *qdrant.PayloadIndexParams_KeywordIndexParams:
-		return settings(p.KeywordIndexParams, named(vectord.FieldKeyword))
+		return settings(p.KeywordIndexParams, named(api.FieldKeyword))
 	case *qdrant.PayloadIndexParams_IntegerIndexParams:
-		return settings(p.IntegerIndexParams, named(vectord.FieldInteger))
+		return settings(p.IntegerIndexParams, named(api.FieldInteger))
 	case *qdrant.PayloadIndexParams_FloatIndexParams:
-		return settings(p.FloatIndexParams, named(vectord.FieldFloat))
+		return settings(p.FloatIndexParams, named(api.FieldFloat))
 	case *qdrant.PayloadIndexParams_GeoIndexParams:
-		return settings(p.GeoIndexParams, named(vectord.FieldGeo))
+		return settings(p.GeoIndexParams, named(api.FieldGeo))
 	case *qdrant.PayloadIndexParams_BoolIndexParams:
-		return settings(p.BoolIndexParams, named(vectord.FieldBool))
+		return settings(p.BoolIndexParams, named(api.FieldBool))
 	case *qdrant.PayloadIndexParams_DatetimeIndexParams:
-		return settings(p.DatetimeIndexParams, named(vectord.FieldDatetime))
+		return settings(p.DatetimeIndexParams, named(api.FieldDatetime))
 	case *qdrant.PayloadIndexParams_UuidIndexParams:
-		return settings(p.UuidIndexParams, named(vectord.FieldUUID))
+		return settings(p.UuidIndexParams, named(api.FieldUUID))
 	case *qdrant.PayloadIndexParams_TextIndexParams:
-		text := named(vectord.FieldText)
+		text := named(api.FieldText)
 		text["tokenizer"] = tokenizers.given(p.TextIndexParams.GetTokenizer())
 		if stemmer := p.TextIndexParams.GetStemmer(); stemmer != nil {
 			text["stemmer"] = values{"type": "snowball", "language": stemmer.GetSnowball().GetLanguage()}
@@ -66,7 +66,7 @@ func indexParamsOf(m *qdrant.PayloadIndexParams) (json.RawMessage, error) {
 }
 
 // schemaInfo describes an existing payload index.
-func schemaInfo(f *vectord.FieldInfo) (*qdrant.PayloadSchemaInfo, error) {
+func schemaInfo(f *api.FieldInfo) (*qdrant.PayloadSchemaInfo, error) {
 	have := uint64(f.Points)
 	out := &qdrant.PayloadSchemaInfo{DataType: schemaTypes[string(f.Type)], Points: &have}
 	if len(f.Params) == 0 {
@@ -77,39 +77,39 @@ func schemaInfo(f *vectord.FieldInfo) (*qdrant.PayloadSchemaInfo, error) {
 	return out, err
 }
 
-func indexParams(t vectord.FieldType, raw json.RawMessage) (*qdrant.PayloadIndexParams, error) {
+func indexParams(t api.FieldType, raw json.RawMessage) (*qdrant.PayloadIndexParams, error) {
 	out := &qdrant.PayloadIndexParams{}
 	var err error
 	switch t {
-	case vectord.FieldKeyword:
+	case api.FieldKeyword:
 		p := &qdrant.PayloadIndexParams_KeywordIndexParams{}
 		p.KeywordIndexParams, err = told[qdrant.KeywordIndexParams](raw, nil)
 		out.IndexParams = p
-	case vectord.FieldInteger:
+	case api.FieldInteger:
 		p := &qdrant.PayloadIndexParams_IntegerIndexParams{}
 		p.IntegerIndexParams, err = told[qdrant.IntegerIndexParams](raw, nil)
 		out.IndexParams = p
-	case vectord.FieldFloat:
+	case api.FieldFloat:
 		p := &qdrant.PayloadIndexParams_FloatIndexParams{}
 		p.FloatIndexParams, err = told[qdrant.FloatIndexParams](raw, nil)
 		out.IndexParams = p
-	case vectord.FieldGeo:
+	case api.FieldGeo:
 		p := &qdrant.PayloadIndexParams_GeoIndexParams{}
 		p.GeoIndexParams, err = told[qdrant.GeoIndexParams](raw, nil)
 		out.IndexParams = p
-	case vectord.FieldBool:
+	case api.FieldBool:
 		p := &qdrant.PayloadIndexParams_BoolIndexParams{}
 		p.BoolIndexParams, err = told[qdrant.BoolIndexParams](raw, nil)
 		out.IndexParams = p
-	case vectord.FieldDatetime:
+	case api.FieldDatetime:
 		p := &qdrant.PayloadIndexParams_DatetimeIndexParams{}
 		p.DatetimeIndexParams, err = told[qdrant.DatetimeIndexParams](raw, nil)
 		out.IndexParams = p
-	case vectord.FieldUUID:
+	case api.FieldUUID:
 		p := &qdrant.PayloadIndexParams_UuidIndexParams{}
 		p.UuidIndexParams, err = told[qdrant.UuidIndexParams](raw, nil)
 		out.IndexParams = p
-	case vectord.FieldText:
+	case api.FieldText:
 		p := &qdrant.PayloadIndexParams_TextIndexParams{}
 		p.TextIndexParams, err = textIndexParams(raw)
 		out.IndexParams = p

@@ -6,12 +6,12 @@ import (
 	"github.com/qdrant/go-client/qdrant"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // filterOf decodes a filter and checks its limits. It returns nil if the filter is absent or
 // selects every point.
-func filterOf(in *qdrant.Filter) (*vectord.Filter, error) {
+func filterOf(in *qdrant.Filter) (*api.Filter, error) {
 	f, err := checkedFilter(in)
 	if err != nil || f.Empty() {
 		return nil, err
@@ -19,7 +19,7 @@ func filterOf(in *qdrant.Filter) (*vectord.Filter, error) {
 	return &f, nil
 }
 
-func checkedFilter(in *qdrant.Filter) (vectord.Filter, error) {
+func checkedFilter(in *qdrant.Filter) (api.Filter, error) {
 	f, err := plainFilter(in)
 	if err == nil {
 		err = f.Check()
@@ -29,7 +29,7 @@ func checkedFilter(in *qdrant.Filter) (vectord.Filter, error) {
 
 // plainFilter decodes a filter without checking its limits. The recursion is safe, because protobuf
 // limits the depth of a message.
-func plainFilter(in *qdrant.Filter) (out vectord.Filter, err error) {
+func plainFilter(in *qdrant.Filter) (out api.Filter, err error) {
 	if out.Must, err = conditionsOf(in.GetMust()); err != nil {
 		return out, err
 	}
@@ -40,17 +40,17 @@ func plainFilter(in *qdrant.Filter) (out vectord.Filter, err error) {
 		return out, err
 	}
 	if m := in.GetMinShould(); m != nil {
-		out.MinShould = &vectord.MinShould{Count: number(m.GetMinCount())}
+		out.MinShould = &api.MinShould{Count: number(m.GetMinCount())}
 		out.MinShould.Conditions, err = conditionsOf(m.GetConditions())
 	}
 	return out, err
 }
 
-func conditionsOf(in []*qdrant.Condition) ([]vectord.Condition, error) {
+func conditionsOf(in []*qdrant.Condition) ([]api.Condition, error) {
 	if len(in) == 0 {
 		return nil, nil
 	}
-	out := make([]vectord.Condition, len(in))
+	out := make([]api.Condition, len(in))
 	for i := range in {
 		var err error
 		if out[i], err = conditionOf(in[i]); err != nil {
@@ -60,7 +60,7 @@ func conditionsOf(in []*qdrant.Condition) ([]vectord.Condition, error) {
 	return out, nil
 }
 
-func conditionOf(in *qdrant.Condition) (out vectord.Condition, err error) {
+func conditionOf(in *qdrant.Condition) (out api.Condition, err error) {
 	switch kind := in.GetConditionOneOf().(type) {
 	case *qdrant.Condition_Field:
 		out.Field, err = fieldConditionOf(kind.Field)
@@ -73,27 +73,27 @@ func conditionOf(in *qdrant.Condition) (out vectord.Condition, err error) {
 			err = emptyKey("is_null")
 		}
 	case *qdrant.Condition_HasId:
-		var ids []vectord.PointID
+		var ids []api.PointID
 		ids, err = idsOf("has_id", kind.HasId.GetHasId())
 		out.HasID = &ids
 	case *qdrant.Condition_HasVector:
 		name := kind.HasVector.GetHasVector()
 		out.HasVector = &name
 	case *qdrant.Condition_Filter:
-		var f vectord.Filter
+		var f api.Filter
 		f, err = plainFilter(kind.Filter)
 		out.Filter = &f
 	case *qdrant.Condition_Nested:
-		out.Nested = &vectord.Nested{Key: kind.Nested.GetKey()}
+		out.Nested = &api.Nested{Key: kind.Nested.GetKey()}
 		if kind.Nested.GetFilter() != nil {
-			var f vectord.Filter
+			var f api.Filter
 			f, err = plainFilter(kind.Nested.GetFilter())
 			out.Nested.Filter = &f
 		}
 	default:
 		slice, ok := unknownField(in, conditionSliceField)
 		if !ok {
-			return out, vectord.Errorf(vectord.KindInvalid,
+			return out, api.Errorf(api.KindInvalid,
 				"filter: a condition is empty, or of a kind that this server does not know")
 		}
 		out.Slice, err = sliceOf(slice)
@@ -102,11 +102,11 @@ func conditionOf(in *qdrant.Condition) (out vectord.Condition, err error) {
 }
 
 func emptyKey(of string) error {
-	return vectord.Errorf(vectord.KindUnprocessable, "filter condition: key of %s is empty", of)
+	return api.Errorf(api.KindUnprocessable, "filter condition: key of %s is empty", of)
 }
 
-func fieldConditionOf(in *qdrant.FieldCondition) (out *vectord.FieldCondition, err error) {
-	out = &vectord.FieldCondition{Key: in.GetKey(), IsEmpty: in.IsEmpty, IsNull: in.IsNull}
+func fieldConditionOf(in *qdrant.FieldCondition) (out *api.FieldCondition, err error) {
+	out = &api.FieldCondition{Key: in.GetKey(), IsEmpty: in.IsEmpty, IsNull: in.IsNull}
 	if in.GetMatch() != nil {
 		if out.Match, err = matchOf(in.GetMatch()); err != nil {
 			return nil, err
@@ -121,7 +121,7 @@ func fieldConditionOf(in *qdrant.FieldCondition) (out *vectord.FieldCondition, e
 	}
 	if r := in.GetValuesCount(); r != nil && err == nil {
 		out.ValuesCount, err = boundsOf(r.Gt, r.Gte, r.Lt, r.Lte,
-			func(n uint64) (vectord.Count, error) { return vectord.Count(n), nil })
+			func(n uint64) (api.Count, error) { return api.Count(n), nil })
 	}
 	if err != nil {
 		return nil, err
@@ -130,16 +130,16 @@ func fieldConditionOf(in *qdrant.FieldCondition) (out *vectord.FieldCondition, e
 		if box.GetTopLeft() == nil || box.GetBottomRight() == nil {
 			return nil, missing("geo_bounding_box: a corner")
 		}
-		out.GeoBox = &vectord.GeoBox{TopLeft: geoPointOf(box.GetTopLeft()), BottomRight: geoPointOf(box.GetBottomRight())}
+		out.GeoBox = &api.GeoBox{TopLeft: geoPointOf(box.GetTopLeft()), BottomRight: geoPointOf(box.GetBottomRight())}
 	}
 	if circle := in.GetGeoRadius(); circle != nil {
 		if circle.GetCenter() == nil {
 			return nil, missing("geo_radius.center")
 		}
-		out.GeoRadius = &vectord.GeoRadius{Center: geoPointOf(circle.GetCenter()), Radius: float64(circle.GetRadius())}
+		out.GeoRadius = &api.GeoRadius{Center: geoPointOf(circle.GetCenter()), Radius: float64(circle.GetRadius())}
 	}
 	if polygon := in.GetGeoPolygon(); polygon != nil {
-		out.GeoPolygon = &vectord.GeoPolygon{Exterior: ringOf(polygon.GetExterior())}
+		out.GeoPolygon = &api.GeoPolygon{Exterior: ringOf(polygon.GetExterior())}
 		for _, ring := range polygon.GetInteriors() {
 			out.GeoPolygon.Interiors = append(out.GeoPolygon.Interiors, ringOf(ring))
 		}
@@ -147,12 +147,12 @@ func fieldConditionOf(in *qdrant.FieldCondition) (out *vectord.FieldCondition, e
 	return out, nil
 }
 
-func geoPointOf(in *qdrant.GeoPoint) vectord.GeoPoint {
-	return vectord.GeoPoint{Lon: in.GetLon(), Lat: in.GetLat()}
+func geoPointOf(in *qdrant.GeoPoint) api.GeoPoint {
+	return api.GeoPoint{Lon: in.GetLon(), Lat: in.GetLat()}
 }
 
-func ringOf(in *qdrant.GeoLineString) vectord.GeoRing {
-	ring := make(vectord.GeoRing, len(in.GetPoints()))
+func ringOf(in *qdrant.GeoLineString) api.GeoRing {
+	ring := make(api.GeoRing, len(in.GetPoints()))
 	for i, p := range in.GetPoints() {
 		ring[i] = geoPointOf(p)
 	}
@@ -160,44 +160,44 @@ func ringOf(in *qdrant.GeoLineString) vectord.GeoRing {
 }
 
 // matchOf decodes a match. The kind of match determines the type of its values.
-func matchOf(in *qdrant.Match) (*vectord.Match, error) {
-	text := func(s string) vectord.Scalar { return vectord.Scalar{Kind: vectord.ScalarString, String: s} }
-	integer := func(n int64) vectord.Scalar { return vectord.Scalar{Kind: vectord.ScalarInt, Int: n} }
+func matchOf(in *qdrant.Match) (*api.Match, error) {
+	text := func(s string) api.Scalar { return api.Scalar{Kind: api.ScalarString, String: s} }
+	integer := func(n int64) api.Scalar { return api.Scalar{Kind: api.ScalarInt, Int: n} }
 	switch kind := in.GetMatchValue().(type) {
 	case *qdrant.Match_Keyword:
 		v := text(kind.Keyword)
-		return &vectord.Match{Value: &v}, nil
+		return &api.Match{Value: &v}, nil
 	case *qdrant.Match_Integer:
 		v := integer(kind.Integer)
-		return &vectord.Match{Value: &v}, nil
+		return &api.Match{Value: &v}, nil
 	case *qdrant.Match_Boolean:
-		return &vectord.Match{Value: &vectord.Scalar{Kind: vectord.ScalarBool, Bool: kind.Boolean}}, nil
+		return &api.Match{Value: &api.Scalar{Kind: api.ScalarBool, Bool: kind.Boolean}}, nil
 	case *qdrant.Match_Keywords:
-		return &vectord.Match{Any: scalars(kind.Keywords.GetStrings(), text)}, nil
+		return &api.Match{Any: scalars(kind.Keywords.GetStrings(), text)}, nil
 	case *qdrant.Match_Integers:
-		return &vectord.Match{Any: scalars(kind.Integers.GetIntegers(), integer)}, nil
+		return &api.Match{Any: scalars(kind.Integers.GetIntegers(), integer)}, nil
 	case *qdrant.Match_ExceptKeywords:
-		return &vectord.Match{Except: scalars(kind.ExceptKeywords.GetStrings(), text)}, nil
+		return &api.Match{Except: scalars(kind.ExceptKeywords.GetStrings(), text)}, nil
 	case *qdrant.Match_ExceptIntegers:
-		return &vectord.Match{Except: scalars(kind.ExceptIntegers.GetIntegers(), integer)}, nil
+		return &api.Match{Except: scalars(kind.ExceptIntegers.GetIntegers(), integer)}, nil
 	case *qdrant.Match_Text:
-		return &vectord.Match{Text: &kind.Text}, nil
+		return &api.Match{Text: &kind.Text}, nil
 	case *qdrant.Match_TextAny:
-		return &vectord.Match{TextAny: &kind.TextAny}, nil
+		return &api.Match{TextAny: &kind.TextAny}, nil
 	case *qdrant.Match_Phrase:
-		return &vectord.Match{Phrase: &kind.Phrase}, nil
+		return &api.Match{Phrase: &kind.Phrase}, nil
 	}
 	if prefix, ok := unknownField(in, matchPrefixField); ok {
-		return &vectord.Match{Prefix: new(string(prefix))}, nil
+		return &api.Match{Prefix: new(string(prefix))}, nil
 	}
 	if part, ok := unknownField(in, matchSubstringField); ok {
-		return &vectord.Match{Substring: new(string(part))}, nil
+		return &api.Match{Substring: new(string(part))}, nil
 	}
-	return nil, vectord.Errorf(vectord.KindInvalid, "match: is empty, or of a kind that this server does not know")
+	return nil, api.Errorf(api.KindInvalid, "match: is empty, or of a kind that this server does not know")
 }
 
-func scalars[T any](values []T, of func(T) vectord.Scalar) *[]vectord.Scalar {
-	out := make([]vectord.Scalar, len(values))
+func scalars[T any](values []T, of func(T) api.Scalar) *[]api.Scalar {
+	out := make([]api.Scalar, len(values))
 	for i, v := range values {
 		out[i] = of(v)
 	}
@@ -206,8 +206,8 @@ func scalars[T any](values []T, of func(T) vectord.Scalar) *[]vectord.Scalar {
 
 // boundsOf decodes the bounds of a range. A bound that is nil stays unset.
 func boundsOf[In any, Out interface{ Compare(Out) int }](gt, gte, lt, lte *In,
-	of func(In) (Out, error)) (*vectord.Bounds[Out], error) {
-	var b vectord.Bounds[Out]
+	of func(In) (Out, error)) (*api.Bounds[Out], error) {
+	var b api.Bounds[Out]
 	for _, one := range []struct {
 		in  *In
 		out **Out
@@ -224,11 +224,11 @@ func boundsOf[In any, Out interface{ Compare(Out) int }](gt, gte, lt, lte *In,
 	return &b, nil
 }
 
-func numberBound(x float64) (vectord.Number, error) {
+func numberBound(x float64) (api.Number, error) {
 	if math.IsNaN(x) || math.IsInf(x, 0) {
-		return vectord.Number{}, vectord.Errorf(vectord.KindInvalid, "range: a bound of %v, expected a finite number", x)
+		return api.Number{}, api.Errorf(api.KindInvalid, "range: a bound of %v, expected a finite number", x)
 	}
-	return vectord.FloatNumber(x), nil
+	return api.FloatNumber(x), nil
 }
 
 // presence returns a pointer to t, or nil if t is nil.
@@ -239,11 +239,11 @@ func presence(t *timestamppb.Timestamp) **timestamppb.Timestamp {
 	return &t
 }
 
-func timeBound(t *timestamppb.Timestamp) (vectord.Datetime, error) {
+func timeBound(t *timestamppb.Timestamp) (api.Datetime, error) {
 	if err := t.CheckValid(); err != nil {
-		return 0, vectord.Errorf(vectord.KindInvalid, "datetime_range: %v", err)
+		return 0, api.Errorf(api.KindInvalid, "datetime_range: %v", err)
 	}
-	return vectord.Datetime(t.AsTime().UnixMicro()), nil
+	return api.Datetime(t.AsTime().UnixMicro()), nil
 }
 
 // number converts a count to an int. A value that is too large becomes math.MaxInt32, which is

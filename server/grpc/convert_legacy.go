@@ -5,7 +5,7 @@ import (
 
 	"github.com/qdrant/go-client/qdrant"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // This file decodes search, recommend and discover, the older kinds of queries.
@@ -18,11 +18,11 @@ type searchFields interface {
 	GetVectorName() string
 }
 
-func searchOf(m searchFields, threshold *float32, limit uint64) (q vectord.Query, err error) {
+func searchOf(m searchFields, threshold *float32, limit uint64) (q api.Query, err error) {
 	if q, err = near(m, threshold); err != nil {
 		return q, err
 	}
-	q.Nearest, q.Using, q.Limit = &vectord.Example{}, m.GetVectorName(), number(limit)
+	q.Nearest, q.Using, q.Limit = &api.Example{}, m.GetVectorName(), number(limit)
 	if indices := m.GetSparseIndices(); indices != nil {
 		q.Nearest.Vector, err = sparseVector(indices.GetData(), m.GetVector())
 	} else {
@@ -32,17 +32,17 @@ func searchOf(m searchFields, threshold *float32, limit uint64) (q vectord.Query
 }
 
 // pageOf adds to q the fields that only queries without groups have.
-func pageOf(q vectord.Query, m interface {
+func pageOf(q api.Query, m interface {
 	GetOffset() uint64
 	GetWithPayload() *qdrant.WithPayloadSelector
 	GetWithVectors() *qdrant.WithVectorsSelector
-}) vectord.Query {
+}) api.Query {
 	q.Offset = number(m.GetOffset())
 	q.Select = selectionOf(m.GetWithPayload(), m.GetWithVectors(), false)
 	return q
 }
 
-func searchPageOf(m *qdrant.SearchPoints) (vectord.Query, error) {
+func searchPageOf(m *qdrant.SearchPoints) (api.Query, error) {
 	q, err := searchOf(m, m.ScoreThreshold, m.GetLimit())
 	return pageOf(q, m), err
 }
@@ -59,7 +59,7 @@ type recommendFields interface {
 	GetLookupFrom() *qdrant.LookupLocation
 }
 
-func (c *call) recommendOf(m recommendFields, threshold *float32, limit uint64) (q vectord.Query, err error) {
+func (c *call) recommendOf(m recommendFields, threshold *float32, limit uint64) (q api.Query, err error) {
 	if q, err = near(m, threshold); err != nil {
 		return q, err
 	}
@@ -67,7 +67,7 @@ func (c *call) recommendOf(m recommendFields, threshold *float32, limit uint64) 
 	if q.Lookup, err = c.lookupOf(m.GetLookupFrom()); err != nil {
 		return q, err
 	}
-	r := &vectord.Recommend{}
+	r := &api.Recommend{}
 	q.Recommend = r
 	if r.Strategy, err = strategyOf(m.GetStrategy()); err != nil {
 		return q, err
@@ -79,30 +79,30 @@ func (c *call) recommendOf(m recommendFields, threshold *float32, limit uint64) 
 	return q, err
 }
 
-func (c *call) recommendPageOf(m *qdrant.RecommendPoints) (vectord.Query, error) {
+func (c *call) recommendPageOf(m *qdrant.RecommendPoints) (api.Query, error) {
 	q, err := c.recommendOf(m, m.ScoreThreshold, m.GetLimit())
 	return pageOf(q, m), err
 }
 
-func mixedExamples(field string, ids []*qdrant.PointId, vectors []*qdrant.Vector) (out []vectord.Example, err error) {
+func mixedExamples(field string, ids []*qdrant.PointId, vectors []*qdrant.Vector) (out []api.Example, err error) {
 	for i := range ids {
 		id, err := idOf(fmt.Sprintf("%s[%d]", field, i), ids[i])
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, vectord.Example{ID: &id})
+		out = append(out, api.Example{ID: &id})
 	}
 	for i := range vectors {
 		v, err := vectorOf(vectors[i])
 		if err != nil {
 			return nil, fmt.Errorf("%s_vectors[%d]: %w", field, i, err)
 		}
-		out = append(out, vectord.Example{Vector: v})
+		out = append(out, api.Example{Vector: v})
 	}
 	return out, nil
 }
 
-func (c *call) discoverOf(m *qdrant.DiscoverPoints) (q vectord.Query, err error) {
+func (c *call) discoverOf(m *qdrant.DiscoverPoints) (q api.Query, err error) {
 	if q, err = near(m, nil); err != nil {
 		return q, err
 	}
@@ -110,7 +110,7 @@ func (c *call) discoverOf(m *qdrant.DiscoverPoints) (q vectord.Query, err error)
 	if q.Lookup, err = c.lookupOf(m.GetLookupFrom()); err != nil {
 		return q, err
 	}
-	pairs := make([]vectord.ContextPair, len(m.GetContext()))
+	pairs := make([]api.ContextPair, len(m.GetContext()))
 	for i, p := range m.GetContext() {
 		if pairs[i].Positive, err = legacyExample(fmt.Sprintf("context[%d].positive", i), p.GetPositive()); err != nil {
 			return q, err
@@ -124,15 +124,15 @@ func (c *call) discoverOf(m *qdrant.DiscoverPoints) (q vectord.Query, err error)
 		q.Context = &pairs
 		return q, nil
 	}
-	q.Discover = &vectord.Discover{Context: pairs}
+	q.Discover = &api.Discover{Context: pairs}
 	q.Discover.Target, err = legacyExample("target", m.GetTarget().GetSingle())
 	return q, err
 }
 
-func legacyExample(field string, m *qdrant.VectorExample) (out vectord.Example, err error) {
+func legacyExample(field string, m *qdrant.VectorExample) (out api.Example, err error) {
 	switch e := m.GetExample().(type) {
 	case *qdrant.VectorExample_Id:
-		var id vectord.PointID
+		var id api.PointID
 		id, err = idOf(field, e.Id)
 		out.ID = &id
 	case *qdrant.VectorExample_Vector:

@@ -5,13 +5,13 @@ import (
 
 	"github.com/qdrant/go-client/qdrant"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
-// selectionOf returns which parts of points an answer contains. If the message does not say whether
-// to include payloads, selectionOf uses the default value, which is the parameter "otherwise".
+// selectionOf returns which parts of points a response contains. If the message does not say
+// whether to include payloads, selectionOf uses the default value, which is otherwise.
 func selectionOf(payload *qdrant.WithPayloadSelector, vectors *qdrant.WithVectorsSelector,
-	otherwise bool) (s vectord.Selection) {
+	otherwise bool) (s api.Selection) {
 	switch kind := payload.GetSelectorOptions().(type) {
 	case nil:
 		s.Payload = otherwise
@@ -34,8 +34,8 @@ func selectionOf(payload *qdrant.WithPayloadSelector, vectors *qdrant.WithVector
 }
 
 // pointsOf decodes the points of an upsert.
-func pointsOf(in []*qdrant.PointStruct) ([]vectord.Point, error) {
-	out := make([]vectord.Point, len(in))
+func pointsOf(in []*qdrant.PointStruct) ([]api.Point, error) {
+	out := make([]api.Point, len(in))
 	for i, p := range in {
 		field := fmt.Sprintf("points[%d]", i)
 		var err error
@@ -52,10 +52,10 @@ func pointsOf(in []*qdrant.PointStruct) ([]vectord.Point, error) {
 	return out, nil
 }
 
-var updateModes = map[qdrant.UpdateMode]vectord.UpdateMode{
-	qdrant.UpdateMode_Upsert:     vectord.WriteAll,
-	qdrant.UpdateMode_InsertOnly: vectord.WriteNew,
-	qdrant.UpdateMode_UpdateOnly: vectord.WriteExists,
+var updateModes = map[qdrant.UpdateMode]api.UpdateMode{
+	qdrant.UpdateMode_Upsert:     api.WriteAll,
+	qdrant.UpdateMode_InsertOnly: api.WriteNew,
+	qdrant.UpdateMode_UpdateOnly: api.WriteExists,
 }
 
 // upsertFields are the fields that an upsert has both as a single call and as a step of a batch.
@@ -66,11 +66,11 @@ type upsertFields interface {
 	GetUpdateMode() qdrant.UpdateMode
 }
 
-func upsertOf(m upsertFields) (op vectord.Operation, err error) {
-	op.Kind = vectord.OpUpsert
+func upsertOf(m upsertFields) (op api.Operation, err error) {
+	op.Kind = api.OpUpsert
 	var known bool
 	if op.UpdateMode, known = updateModes[m.GetUpdateMode()]; !known {
-		return op, vectord.Errorf(vectord.KindInvalid, "update_mode: unknown mode %d", m.GetUpdateMode())
+		return op, api.Errorf(api.KindInvalid, "update_mode: unknown mode %d", m.GetUpdateMode())
 	}
 	if op.UpdateFilter, err = filterOf(m.GetUpdateFilter()); err != nil {
 		return op, err
@@ -85,12 +85,12 @@ type updateVectorsFields interface {
 	GetUpdateFilter() *qdrant.Filter
 }
 
-func updateVectorsOf(m updateVectorsFields) (op vectord.Operation, err error) {
-	op.Kind = vectord.OpUpdateVectors
+func updateVectorsOf(m updateVectorsFields) (op api.Operation, err error) {
+	op.Kind = api.OpUpdateVectors
 	if op.UpdateFilter, err = filterOf(m.GetUpdateFilter()); err != nil {
 		return op, err
 	}
-	op.Points = make([]vectord.Point, len(m.GetPoints()))
+	op.Points = make([]api.Point, len(m.GetPoints()))
 	for i, p := range m.GetPoints() {
 		field := fmt.Sprintf("points[%d]", i)
 		if op.Points[i].ID, err = idOf(field+".id", p.GetId()); err != nil {
@@ -104,13 +104,13 @@ func updateVectorsOf(m updateVectorsFields) (op vectord.Operation, err error) {
 }
 
 // selectedOf returns an operation on the selected points.
-func selectedOf(kind vectord.OperationKind, selector *qdrant.PointsSelector) (op vectord.Operation, err error) {
+func selectedOf(kind api.OperationKind, selector *qdrant.PointsSelector) (op api.Operation, err error) {
 	op.Kind = kind
 	switch chosen := selector.GetPointsSelectorOneOf().(type) {
 	case *qdrant.PointsSelector_Points:
 		op.IDs, err = idsOf("points", chosen.Points.GetIds())
 	case *qdrant.PointsSelector_Filter:
-		var f vectord.Filter
+		var f api.Filter
 		f, err = checkedFilter(chosen.Filter)
 		op.Filter = &f // an empty filter selects every point
 	default:
@@ -127,13 +127,13 @@ type payloadFields interface {
 }
 
 // payloadOperationOf returns an operation that sets or overwrites payloads.
-func payloadOperationOf(kind vectord.OperationKind, m payloadFields) (vectord.Operation, error) {
+func payloadOperationOf(kind api.OperationKind, m payloadFields) (api.Operation, error) {
 	op, err := selectedOf(kind, m.GetPointsSelector())
 	if err != nil {
 		return op, err
 	}
-	if op.Key = m.GetKey(); op.Key != "" && kind != vectord.OpSetPayload {
-		return op, vectord.Errorf(vectord.KindUnsupported, "key: not offered where the payload is replaced")
+	if op.Key = m.GetKey(); op.Key != "" && kind != api.OpSetPayload {
+		return op, api.Errorf(api.KindUnsupported, "key: not offered where the payload is replaced")
 	}
 	if op.Payload, err = payloadJSON("payload", m.GetPayload()); op.Payload == nil {
 		op.Payload = []byte("{}")
@@ -147,8 +147,8 @@ type keysFields interface {
 	GetPointsSelector() *qdrant.PointsSelector
 }
 
-func deletePayloadOf(m keysFields) (vectord.Operation, error) {
-	op, err := selectedOf(vectord.OpDeletePayload, m.GetPointsSelector())
+func deletePayloadOf(m keysFields) (api.Operation, error) {
+	op, err := selectedOf(api.OpDeletePayload, m.GetPointsSelector())
 	op.Keys = m.GetKeys()
 	return op, err
 }
@@ -159,14 +159,14 @@ type namesFields interface {
 	GetPointsSelector() *qdrant.PointsSelector
 }
 
-func deleteVectorsOf(m namesFields) (vectord.Operation, error) {
-	op, err := selectedOf(vectord.OpDeleteVectors, m.GetPointsSelector())
+func deleteVectorsOf(m namesFields) (api.Operation, error) {
+	op, err := selectedOf(api.OpDeleteVectors, m.GetPointsSelector())
 	op.Keys = m.GetVectors().GetNames()
 	return op, err
 }
 
 // operationOf decodes one step of a batch.
-func operationOf(m *qdrant.PointsUpdateOperation) (op vectord.Operation, err error) {
+func operationOf(m *qdrant.PointsUpdateOperation) (op api.Operation, err error) {
 	var keyed shardKeyed
 	//nolint:staticcheck // the deprecated forms are those of older clients
 	switch step := m.GetOperation().(type) {
@@ -175,23 +175,23 @@ func operationOf(m *qdrant.PointsUpdateOperation) (op vectord.Operation, err err
 		op, err = upsertOf(step.Upsert)
 	case *qdrant.PointsUpdateOperation_DeletePoints_:
 		keyed = step.DeletePoints
-		op, err = selectedOf(vectord.OpDelete, step.DeletePoints.GetPoints())
+		op, err = selectedOf(api.OpDelete, step.DeletePoints.GetPoints())
 	case *qdrant.PointsUpdateOperation_DeleteDeprecated:
-		return selectedOf(vectord.OpDelete, step.DeleteDeprecated)
+		return selectedOf(api.OpDelete, step.DeleteDeprecated)
 	case *qdrant.PointsUpdateOperation_SetPayload_:
 		keyed = step.SetPayload
-		op, err = payloadOperationOf(vectord.OpSetPayload, step.SetPayload)
+		op, err = payloadOperationOf(api.OpSetPayload, step.SetPayload)
 	case *qdrant.PointsUpdateOperation_OverwritePayload_:
 		keyed = step.OverwritePayload
-		op, err = payloadOperationOf(vectord.OpOverwritePayload, step.OverwritePayload)
+		op, err = payloadOperationOf(api.OpOverwritePayload, step.OverwritePayload)
 	case *qdrant.PointsUpdateOperation_DeletePayload_:
 		keyed = step.DeletePayload
 		op, err = deletePayloadOf(step.DeletePayload)
 	case *qdrant.PointsUpdateOperation_ClearPayload_:
 		keyed = step.ClearPayload
-		op, err = selectedOf(vectord.OpClearPayload, step.ClearPayload.GetPoints())
+		op, err = selectedOf(api.OpClearPayload, step.ClearPayload.GetPoints())
 	case *qdrant.PointsUpdateOperation_ClearPayloadDeprecated:
-		return selectedOf(vectord.OpClearPayload, step.ClearPayloadDeprecated)
+		return selectedOf(api.OpClearPayload, step.ClearPayloadDeprecated)
 	case *qdrant.PointsUpdateOperation_UpdateVectors_:
 		keyed = step.UpdateVectors
 		op, err = updateVectorsOf(step.UpdateVectors)
@@ -207,7 +207,7 @@ func operationOf(m *qdrant.PointsUpdateOperation) (op vectord.Operation, err err
 	return op, err
 }
 
-func updateResult(u vectord.UpdateResult, waited bool) *qdrant.UpdateResult {
+func updateResult(u api.UpdateResult, waited bool) *qdrant.UpdateResult {
 	status := qdrant.UpdateStatus_Acknowledged
 	if waited && !u.Pending {
 		status = qdrant.UpdateStatus_Completed
@@ -215,19 +215,19 @@ func updateResult(u vectord.UpdateResult, waited bool) *qdrant.UpdateResult {
 	return &qdrant.UpdateResult{OperationId: &u.OperationID, Status: status}
 }
 
-func orderValue(v *vectord.OrderValue) *qdrant.OrderValue {
+func orderValue(v *api.OrderValue) *qdrant.OrderValue {
 	switch {
 	case v == nil:
 		return nil
-	case v.Kind == vectord.OrderFloat:
+	case v.Kind == api.OrderFloat:
 		return &qdrant.OrderValue{Variant: &qdrant.OrderValue_Float{Float: v.Float}}
 	}
 	return &qdrant.OrderValue{Variant: &qdrant.OrderValue_Int{Int: v.Int}}
 }
 
 // partsOf returns the requested parts of a record: payload and vectors.
-func partsOf(r *vectord.Record,
-	s *vectord.Selection) (payload map[string]*qdrant.Value, vectors *qdrant.VectorsOutput, err error) {
+func partsOf(r *api.Record,
+	s *api.Selection) (payload map[string]*qdrant.Value, vectors *qdrant.VectorsOutput, err error) {
 	if s.Payload {
 		if payload, err = payloadValues(r.Payload); err != nil {
 			return nil, nil, fmt.Errorf("point %v: %w", r.ID, err)
@@ -239,13 +239,13 @@ func partsOf(r *vectord.Record,
 	return payload, vectors, nil
 }
 
-func retrievedPoint(r *vectord.Record, s *vectord.Selection) (*qdrant.RetrievedPoint, error) {
+func retrievedPoint(r *api.Record, s *api.Selection) (*qdrant.RetrievedPoint, error) {
 	payload, vectors, err := partsOf(r, s)
 	return &qdrant.RetrievedPoint{Id: pointID(r.ID), Payload: payload, Vectors: vectors, OrderValue: orderValue(r.Order)},
 		err
 }
 
-func retrievedPoints(records []vectord.Record, s *vectord.Selection) ([]*qdrant.RetrievedPoint, error) {
+func retrievedPoints(records []api.Record, s *api.Selection) ([]*qdrant.RetrievedPoint, error) {
 	out := make([]*qdrant.RetrievedPoint, len(records))
 	for i := range records {
 		var err error
@@ -256,7 +256,7 @@ func retrievedPoints(records []vectord.Record, s *vectord.Selection) ([]*qdrant.
 	return out, nil
 }
 
-func scoredPoints(hits []vectord.Hit, s *vectord.Selection) ([]*qdrant.ScoredPoint, error) {
+func scoredPoints(hits []api.Hit, s *api.Selection) ([]*qdrant.ScoredPoint, error) {
 	out := make([]*qdrant.ScoredPoint, len(hits))
 	for i := range hits {
 		h := &hits[i]
@@ -270,10 +270,10 @@ func scoredPoints(hits []vectord.Hit, s *vectord.Selection) ([]*qdrant.ScoredPoi
 	return out, nil
 }
 
-func batchResults(answers [][]vectord.Hit, queries []vectord.Query) ([]*qdrant.BatchResult, error) {
-	out := make([]*qdrant.BatchResult, len(answers))
-	for i := range answers {
-		points, err := scoredPoints(answers[i], &queries[i].Select)
+func batchResults(responses [][]api.Hit, queries []api.Query) ([]*qdrant.BatchResult, error) {
+	out := make([]*qdrant.BatchResult, len(responses))
+	for i := range responses {
+		points, err := scoredPoints(responses[i], &queries[i].Select)
 		if err != nil {
 			return nil, err
 		}
@@ -282,7 +282,7 @@ func batchResults(answers [][]vectord.Hit, queries []vectord.Query) ([]*qdrant.B
 	return out, nil
 }
 
-func groupsResult(groups []vectord.Group, of *vectord.Groups) (*qdrant.GroupsResult, error) {
+func groupsResult(groups []api.Group, of *api.Groups) (*qdrant.GroupsResult, error) {
 	out := make([]*qdrant.PointGroup, len(groups))
 	for i := range groups {
 		g := &groups[i]
@@ -291,7 +291,7 @@ func groupsResult(groups []vectord.Group, of *vectord.Groups) (*qdrant.GroupsRes
 			return nil, err
 		}
 		id := &qdrant.GroupId{Kind: &qdrant.GroupId_StringValue{StringValue: g.Value.String}}
-		if g.Value.Kind == vectord.ScalarInt {
+		if g.Value.Kind == api.ScalarInt {
 			id.Kind = &qdrant.GroupId_IntegerValue{IntegerValue: g.Value.Int}
 		}
 		out[i] = &qdrant.PointGroup{Id: id, Hits: hits}
@@ -304,14 +304,14 @@ func groupsResult(groups []vectord.Group, of *vectord.Groups) (*qdrant.GroupsRes
 	return &qdrant.GroupsResult{Groups: out}, nil
 }
 
-func facetHits(hits []vectord.FacetHit) []*qdrant.FacetHit {
+func facetHits(hits []api.FacetHit) []*qdrant.FacetHit {
 	out := make([]*qdrant.FacetHit, len(hits))
 	for i, h := range hits {
 		value := &qdrant.FacetValue{}
 		switch h.Value.Kind {
-		case vectord.ScalarInt:
+		case api.ScalarInt:
 			value.Variant = &qdrant.FacetValue_IntegerValue{IntegerValue: h.Value.Int}
-		case vectord.ScalarBool:
+		case api.ScalarBool:
 			value.Variant = &qdrant.FacetValue_BoolValue{BoolValue: h.Value.Bool}
 		default:
 			value.Variant = &qdrant.FacetValue_StringValue{StringValue: h.Value.String}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/qdrant/go-client/qdrant"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // Settings are converted by way of JSON. The generated messages carry the field names of Qdrant's
@@ -27,7 +27,7 @@ func settings[M any](message *M, apart values) (json.RawMessage, error) {
 	}
 	raw, err := json.Marshal(message)
 	if bad, ok := errors.AsType[*json.UnsupportedValueError](err); ok {
-		return nil, vectord.Errorf(vectord.KindInvalid, "a setting is %s, expected a finite number", bad.Str)
+		return nil, api.Errorf(api.KindInvalid, "a setting is %s, expected a finite number", bad.Str)
 	}
 	if err != nil || len(apart) == 0 {
 		return raw, err
@@ -61,7 +61,7 @@ func merge(field string, raw json.RawMessage, err error, into any) error {
 		return err
 	}
 	if err := json.Unmarshal(raw, into); err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "%s: %v", field, err)
+		return api.Errorf(api.KindInvalid, "%s: %v", field, err)
 	}
 	return nil
 }
@@ -112,13 +112,13 @@ var (
 		"Manhattan": qdrant.Distance_Manhattan,
 	}
 	datatypes = names[qdrant.Datatype]{
-		vectord.Float32: qdrant.Datatype_Float32,
-		vectord.Float16: qdrant.Datatype_Float16,
-		vectord.Uint8:   qdrant.Datatype_Uint8,
+		api.Float32: qdrant.Datatype_Float32,
+		api.Float16: qdrant.Datatype_Float16,
+		api.Uint8:   qdrant.Datatype_Uint8,
 	}
 	modifiers = names[qdrant.Modifier]{
-		"none":              qdrant.Modifier_None,
-		vectord.ModifierIDF: qdrant.Modifier_Idf,
+		"none":          qdrant.Modifier_None,
+		api.ModifierIDF: qdrant.Modifier_Idf,
 	}
 	compressions = names[qdrant.CompressionRatio]{
 		"x4":  qdrant.CompressionRatio_x4,
@@ -145,23 +145,23 @@ var (
 		"multilingual": qdrant.TokenizerType_Multilingual,
 	}
 	fieldTypes = names[qdrant.FieldType]{
-		string(vectord.FieldKeyword):  qdrant.FieldType_FieldTypeKeyword,
-		string(vectord.FieldInteger):  qdrant.FieldType_FieldTypeInteger,
-		string(vectord.FieldFloat):    qdrant.FieldType_FieldTypeFloat,
-		string(vectord.FieldGeo):      qdrant.FieldType_FieldTypeGeo,
-		string(vectord.FieldText):     qdrant.FieldType_FieldTypeText,
-		string(vectord.FieldBool):     qdrant.FieldType_FieldTypeBool,
-		string(vectord.FieldDatetime): qdrant.FieldType_FieldTypeDatetime,
-		string(vectord.FieldUUID):     qdrant.FieldType_FieldTypeUuid,
+		string(api.FieldKeyword):  qdrant.FieldType_FieldTypeKeyword,
+		string(api.FieldInteger):  qdrant.FieldType_FieldTypeInteger,
+		string(api.FieldFloat):    qdrant.FieldType_FieldTypeFloat,
+		string(api.FieldGeo):      qdrant.FieldType_FieldTypeGeo,
+		string(api.FieldText):     qdrant.FieldType_FieldTypeText,
+		string(api.FieldBool):     qdrant.FieldType_FieldTypeBool,
+		string(api.FieldDatetime): qdrant.FieldType_FieldTypeDatetime,
+		string(api.FieldUUID):     qdrant.FieldType_FieldTypeUuid,
 	}
 	schemaTypes = names[qdrant.PayloadSchemaType]{
-		string(vectord.FieldKeyword):  qdrant.PayloadSchemaType_Keyword,
-		string(vectord.FieldInteger):  qdrant.PayloadSchemaType_Integer,
-		string(vectord.FieldFloat):    qdrant.PayloadSchemaType_Float,
-		string(vectord.FieldGeo):      qdrant.PayloadSchemaType_Geo,
-		string(vectord.FieldText):     qdrant.PayloadSchemaType_Text,
-		string(vectord.FieldBool):     qdrant.PayloadSchemaType_Bool,
-		string(vectord.FieldDatetime): qdrant.PayloadSchemaType_Datetime,
-		string(vectord.FieldUUID):     qdrant.PayloadSchemaType_Uuid,
+		string(api.FieldKeyword):  qdrant.PayloadSchemaType_Keyword,
+		string(api.FieldInteger):  qdrant.PayloadSchemaType_Integer,
+		string(api.FieldFloat):    qdrant.PayloadSchemaType_Float,
+		string(api.FieldGeo):      qdrant.PayloadSchemaType_Geo,
+		string(api.FieldText):     qdrant.PayloadSchemaType_Text,
+		string(api.FieldBool):     qdrant.PayloadSchemaType_Bool,
+		string(api.FieldDatetime): qdrant.PayloadSchemaType_Datetime,
+		string(api.FieldUUID):     qdrant.PayloadSchemaType_Uuid,
 	}
 )

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"pgregory.net/rapid"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // drawValue draws a payload value with the given maximum depth.
@@ -149,7 +149,7 @@ func FuzzMessages(f *testing.F) {
 			_, _ = updateOf(m)
 		case *qdrant.CreateFieldIndexCollection:
 			if schema, err := schemaOf(m); err == nil {
-				_, _ = schemaInfo(&vectord.FieldInfo{FieldSchema: schema})
+				_, _ = schemaInfo(&api.FieldInfo{FieldSchema: schema})
 			}
 		case *qdrant.DiscoverPoints:
 			_, _ = c.discoverOf(m)
@@ -167,16 +167,16 @@ type noEngine struct{ Engine }
 func (noEngine) ResolveAlias(name string) string { return name }
 
 // drawFilter draws a filter that the messages can express.
-func drawFilter(t *rapid.T, depth int, nested bool) vectord.Filter {
-	conditions := func(name string) (list []vectord.Condition) {
+func drawFilter(t *rapid.T, depth int, nested bool) api.Filter {
+	conditions := func(name string) (list []api.Condition) {
 		for range rapid.IntRange(0, 2).Draw(t, name) {
 			list = append(list, drawCondition(t, depth, nested))
 		}
 		return list
 	}
-	f := vectord.Filter{Must: conditions("must"), Should: conditions("should"), MustNot: conditions("must_not")}
+	f := api.Filter{Must: conditions("must"), Should: conditions("should"), MustNot: conditions("must_not")}
 	if rapid.Bool().Draw(t, "min_should") {
-		f.MinShould = &vectord.MinShould{Count: rapid.IntRange(1, 5).Draw(t, "min_count"),
+		f.MinShould = &api.MinShould{Count: rapid.IntRange(1, 5).Draw(t, "min_count"),
 			Conditions: conditions("conditions")}
 	}
 	return f
@@ -184,7 +184,7 @@ func drawFilter(t *rapid.T, depth int, nested bool) vectord.Filter {
 
 var drawKey = rapid.StringMatching(`[a-z]{1,3}(\[\])?(\.[a-z])?`)
 
-func drawCondition(t *rapid.T, depth int, nested bool) (c vectord.Condition) {
+func drawCondition(t *rapid.T, depth int, nested bool) (c api.Condition) {
 	kind := rapid.IntRange(0, 6).Draw(t, "condition")
 	if kind >= 5 && depth == 0 || kind >= 3 && kind <= 4 && nested {
 		kind = 0
@@ -195,10 +195,10 @@ func drawCondition(t *rapid.T, depth int, nested bool) (c vectord.Condition) {
 	case 2:
 		c.IsNull = drawKey.Draw(t, "key")
 	case 3:
-		ids := make([]vectord.PointID, rapid.IntRange(0, 3).Draw(t, "ids"))
+		ids := make([]api.PointID, rapid.IntRange(0, 3).Draw(t, "ids"))
 		for i := range ids {
-			if ids[i] = vectord.NumberID(rapid.Uint64().Draw(t, "id")); rapid.Bool().Draw(t, "uuid") {
-				ids[i] = vectord.UUIDID([16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "uuid")))
+			if ids[i] = api.NumberID(rapid.Uint64().Draw(t, "id")); rapid.Bool().Draw(t, "uuid") {
+				ids[i] = api.UUIDID([16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "uuid")))
 			}
 		}
 		c.HasID = &ids
@@ -210,41 +210,41 @@ func drawCondition(t *rapid.T, depth int, nested bool) (c vectord.Condition) {
 		c.Filter = &f
 	case 6:
 		f := drawFilter(t, depth-1, true)
-		c.Nested = &vectord.Nested{Key: drawKey.Draw(t, "key"), Filter: &f}
+		c.Nested = &api.Nested{Key: drawKey.Draw(t, "key"), Filter: &f}
 	default:
 		c.Field = drawField(t)
 	}
 	return c
 }
 
-func drawField(t *rapid.T) *vectord.FieldCondition {
-	f := &vectord.FieldCondition{Key: drawKey.Draw(t, "key")}
-	place := func() vectord.GeoPoint {
-		return vectord.GeoPoint{Lon: rapid.Float64Range(-180, 180).Draw(t, "lon"),
+func drawField(t *rapid.T) *api.FieldCondition {
+	f := &api.FieldCondition{Key: drawKey.Draw(t, "key")}
+	place := func() api.GeoPoint {
+		return api.GeoPoint{Lon: rapid.Float64Range(-180, 180).Draw(t, "lon"),
 			Lat: rapid.Float64Range(-90, 90).Draw(t, "lat")}
 	}
-	ring := func() vectord.GeoRing {
-		r := vectord.GeoRing{place(), place(), place()}
+	ring := func() api.GeoRing {
+		r := api.GeoRing{place(), place(), place()}
 		return append(r, r[0])
 	}
 	switch rapid.IntRange(0, 8).Draw(t, "test") {
 	case 0:
-		f.Range = drawBounds(t, func() vectord.Number { return vectord.FloatNumber(rapid.Float64Range(-1e300, 1e300).Draw(t, "bound")) })
+		f.Range = drawBounds(t, func() api.Number { return api.FloatNumber(rapid.Float64Range(-1e300, 1e300).Draw(t, "bound")) })
 	case 1:
 		const year2000, year3000 = 946684800e6, 32503680000e6
-		f.Datetime = drawBounds(t, func() vectord.Datetime {
-			return vectord.Datetime(rapid.Int64Range(-year2000, year3000).Draw(t, "moment"))
+		f.Datetime = drawBounds(t, func() api.Datetime {
+			return api.Datetime(rapid.Int64Range(-year2000, year3000).Draw(t, "moment"))
 		})
 	case 2:
-		f.ValuesCount = drawBounds(t, func() vectord.Count { return vectord.Count(rapid.Uint64().Draw(t, "count")) })
+		f.ValuesCount = drawBounds(t, func() api.Count { return api.Count(rapid.Uint64().Draw(t, "count")) })
 	case 3:
-		f.GeoBox = &vectord.GeoBox{TopLeft: place(), BottomRight: place()}
+		f.GeoBox = &api.GeoBox{TopLeft: place(), BottomRight: place()}
 	case 4:
-		f.GeoRadius = &vectord.GeoRadius{Center: place(), Radius: float64(rapid.Float32Range(0, 1e7).Draw(t, "radius"))}
+		f.GeoRadius = &api.GeoRadius{Center: place(), Radius: float64(rapid.Float32Range(0, 1e7).Draw(t, "radius"))}
 	case 5:
-		f.GeoPolygon = &vectord.GeoPolygon{Exterior: ring()}
+		f.GeoPolygon = &api.GeoPolygon{Exterior: ring()}
 		if rapid.Bool().Draw(t, "interior") {
-			f.GeoPolygon.Interiors = []vectord.GeoRing{ring()}
+			f.GeoPolygon.Interiors = []api.GeoRing{ring()}
 		}
 	case 6:
 		empty := rapid.Bool().Draw(t, "is_empty")
@@ -258,8 +258,8 @@ func drawField(t *rapid.T) *vectord.FieldCondition {
 	return f
 }
 
-func drawBounds[T interface{ Compare(T) int }](t *rapid.T, draw func() T) *vectord.Bounds[T] {
-	var b vectord.Bounds[T]
+func drawBounds[T interface{ Compare(T) int }](t *rapid.T, draw func() T) *api.Bounds[T] {
+	var b api.Bounds[T]
 	for _, bound := range []**T{&b.GT, &b.GTE, &b.LT, &b.LTE} {
 		if rapid.Bool().Draw(t, "bounded") {
 			x := draw()
@@ -269,41 +269,41 @@ func drawBounds[T interface{ Compare(T) int }](t *rapid.T, draw func() T) *vecto
 	return &b
 }
 
-func drawMatch(t *rapid.T) *vectord.Match {
-	text := func() vectord.Scalar {
-		return vectord.Scalar{Kind: vectord.ScalarString, String: rapid.String().Draw(t, "text")}
+func drawMatch(t *rapid.T) *api.Match {
+	text := func() api.Scalar {
+		return api.Scalar{Kind: api.ScalarString, String: rapid.String().Draw(t, "text")}
 	}
-	integer := func() vectord.Scalar {
-		return vectord.Scalar{Kind: vectord.ScalarInt, Int: rapid.Int64().Draw(t, "int")}
+	integer := func() api.Scalar {
+		return api.Scalar{Kind: api.ScalarInt, Int: rapid.Int64().Draw(t, "int")}
 	}
-	list := func(of func() vectord.Scalar) *[]vectord.Scalar {
-		out := make([]vectord.Scalar, rapid.IntRange(0, 3).Draw(t, "values"))
+	list := func(of func() api.Scalar) *[]api.Scalar {
+		out := make([]api.Scalar, rapid.IntRange(0, 3).Draw(t, "values"))
 		for i := range out {
 			out[i] = of()
 		}
 		return &out
 	}
-	one := func(s vectord.Scalar) *vectord.Match { return &vectord.Match{Value: &s} }
+	one := func(s api.Scalar) *api.Match { return &api.Match{Value: &s} }
 	s := text().String
 	switch rapid.IntRange(0, 9).Draw(t, "match") {
 	case 0:
 		return one(integer())
 	case 1:
-		return one(vectord.Scalar{Kind: vectord.ScalarBool, Bool: rapid.Bool().Draw(t, "bool")})
+		return one(api.Scalar{Kind: api.ScalarBool, Bool: rapid.Bool().Draw(t, "bool")})
 	case 2:
-		return &vectord.Match{Any: list(text)}
+		return &api.Match{Any: list(text)}
 	case 3:
-		return &vectord.Match{Any: list(integer)}
+		return &api.Match{Any: list(integer)}
 	case 4:
-		return &vectord.Match{Except: list(text)}
+		return &api.Match{Except: list(text)}
 	case 5:
-		return &vectord.Match{Except: list(integer)}
+		return &api.Match{Except: list(integer)}
 	case 6:
-		return &vectord.Match{Text: &s}
+		return &api.Match{Text: &s}
 	case 7:
-		return &vectord.Match{TextAny: &s}
+		return &api.Match{TextAny: &s}
 	case 8:
-		return &vectord.Match{Phrase: &s}
+		return &api.Match{Phrase: &s}
 	}
 	return one(text())
 }
@@ -333,8 +333,8 @@ func TestFilterRoundTrip(t *testing.T) {
 }
 
 // messageOf is the inverse of plainFilter.
-func messageOf(f *vectord.Filter) *qdrant.Filter {
-	list := func(in []vectord.Condition) (out []*qdrant.Condition) {
+func messageOf(f *api.Filter) *qdrant.Filter {
+	list := func(in []api.Condition) (out []*qdrant.Condition) {
 		for i := range in {
 			out = append(out, conditionMessage(&in[i]))
 		}
@@ -347,7 +347,7 @@ func messageOf(f *vectord.Filter) *qdrant.Filter {
 	return m
 }
 
-func conditionMessage(c *vectord.Condition) *qdrant.Condition {
+func conditionMessage(c *api.Condition) *qdrant.Condition {
 	switch {
 	case c.Filter != nil:
 		return qdrant.NewFilterAsCondition(messageOf(c.Filter))
@@ -368,8 +368,8 @@ func conditionMessage(c *vectord.Condition) *qdrant.Condition {
 	}
 	f := c.Field
 	m := &qdrant.FieldCondition{Key: f.Key, IsEmpty: f.IsEmpty, IsNull: f.IsNull}
-	point := func(p vectord.GeoPoint) *qdrant.GeoPoint { return &qdrant.GeoPoint{Lon: p.Lon, Lat: p.Lat} }
-	line := func(r vectord.GeoRing) *qdrant.GeoLineString {
+	point := func(p api.GeoPoint) *qdrant.GeoPoint { return &qdrant.GeoPoint{Lon: p.Lon, Lat: p.Lat} }
+	line := func(r api.GeoRing) *qdrant.GeoLineString {
 		out := &qdrant.GeoLineString{}
 		for _, p := range r {
 			out.Points = append(out.Points, point(p))
@@ -377,7 +377,7 @@ func conditionMessage(c *vectord.Condition) *qdrant.Condition {
 		return out
 	}
 	if b := f.Range; b != nil {
-		of := func(n *vectord.Number) *float64 {
+		of := func(n *api.Number) *float64 {
 			if n == nil {
 				return nil
 			}
@@ -386,7 +386,7 @@ func conditionMessage(c *vectord.Condition) *qdrant.Condition {
 		m.Range = &qdrant.Range{Gt: of(b.GT), Gte: of(b.GTE), Lt: of(b.LT), Lte: of(b.LTE)}
 	}
 	if b := f.Datetime; b != nil {
-		of := func(d *vectord.Datetime) *timestamppb.Timestamp {
+		of := func(d *api.Datetime) *timestamppb.Timestamp {
 			if d == nil {
 				return nil
 			}
@@ -396,7 +396,7 @@ func conditionMessage(c *vectord.Condition) *qdrant.Condition {
 		m.DatetimeRange = &qdrant.DatetimeRange{Gt: of(b.GT), Gte: of(b.GTE), Lt: of(b.LT), Lte: of(b.LTE)}
 	}
 	if b := f.ValuesCount; b != nil {
-		of := func(n *vectord.Count) *uint64 { return (*uint64)(n) }
+		of := func(n *api.Count) *uint64 { return (*uint64)(n) }
 		m.ValuesCount = &qdrant.ValuesCount{Gt: of(b.GT), Gte: of(b.GTE), Lt: of(b.LT), Lte: of(b.LTE)}
 	}
 	if g := f.GeoBox; g != nil {
@@ -417,7 +417,7 @@ func conditionMessage(c *vectord.Condition) *qdrant.Condition {
 	return &qdrant.Condition{ConditionOneOf: &qdrant.Condition_Field{Field: m}}
 }
 
-func matchMessage(m *vectord.Match) *qdrant.Match {
+func matchMessage(m *api.Match) *qdrant.Match {
 	switch {
 	case m.Text != nil:
 		return &qdrant.Match{MatchValue: &qdrant.Match_Text{Text: *m.Text}}
@@ -425,9 +425,9 @@ func matchMessage(m *vectord.Match) *qdrant.Match {
 		return &qdrant.Match{MatchValue: &qdrant.Match_TextAny{TextAny: *m.TextAny}}
 	case m.Phrase != nil:
 		return &qdrant.Match{MatchValue: &qdrant.Match_Phrase{Phrase: *m.Phrase}}
-	case m.Value != nil && m.Value.Kind == vectord.ScalarInt:
+	case m.Value != nil && m.Value.Kind == api.ScalarInt:
 		return &qdrant.Match{MatchValue: &qdrant.Match_Integer{Integer: m.Value.Int}}
-	case m.Value != nil && m.Value.Kind == vectord.ScalarBool:
+	case m.Value != nil && m.Value.Kind == api.ScalarBool:
 		return &qdrant.Match{MatchValue: &qdrant.Match_Boolean{Boolean: m.Value.Bool}}
 	case m.Value != nil:
 		return &qdrant.Match{MatchValue: &qdrant.Match_Keyword{Keyword: m.Value.String}}
@@ -438,7 +438,7 @@ func matchMessage(m *vectord.Match) *qdrant.Match {
 	}
 	texts, integers := &qdrant.RepeatedStrings{}, &qdrant.RepeatedIntegers{}
 	for _, s := range *list {
-		if s.Kind == vectord.ScalarInt {
+		if s.Kind == api.ScalarInt {
 			integers.Integers = append(integers.Integers, s.Int)
 		} else {
 			texts.Strings = append(texts.Strings, s.String)
@@ -478,55 +478,55 @@ func TestDoubles(t *testing.T) {
 func TestFormula(t *testing.T) {
 	x := qdrant.NewExpressionVariable("x")
 	decay := &qdrant.DecayParamsExpression{X: x, Target: x, Scale: proto.Float32(2), Midpoint: proto.Float32(0.25)}
-	value := vectord.Expression{Kind: vectord.ExprValue, Key: "x"}
+	value := api.Expression{Kind: api.ExprValue, Key: "x"}
 	quarter := 0.25
-	decayed := func(kind vectord.ExpressionKind) vectord.Expression {
-		return vectord.Expression{Kind: kind, Args: []vectord.Expression{value, value}, Number: 2,
+	decayed := func(kind api.ExpressionKind) api.Expression {
+		return api.Expression{Kind: kind, Args: []api.Expression{value, value}, Number: 2,
 			HasNumber: true, Midpoint: &quarter}
 	}
-	unary := func(kind vectord.ExpressionKind) vectord.Expression {
-		return vectord.Expression{Kind: kind, Args: []vectord.Expression{value}}
+	unary := func(kind api.ExpressionKind) api.Expression {
+		return api.Expression{Kind: kind, Args: []api.Expression{value}}
 	}
-	binary := func(kind vectord.ExpressionKind) vectord.Expression {
-		return vectord.Expression{Kind: kind, Args: []vectord.Expression{value, value}}
+	binary := func(kind api.ExpressionKind) api.Expression {
+		return api.Expression{Kind: kind, Args: []api.Expression{value, value}}
 	}
-	divided := binary(vectord.ExprDiv)
+	divided := binary(api.ExprDiv)
 	divided.Number, divided.HasNumber = 0.5, true
-	f := func(m *qdrant.Expression, want vectord.Expression) {
+	f := func(m *qdrant.Expression, want api.Expression) {
 		t.Helper()
-		left := vectord.MaxExpressions
+		left := api.MaxExpressions
 		if got, err := expressionOf(m, &left); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%v: %+v, %v, want %+v", m, got, err, want)
 		}
 	}
-	f(qdrant.NewExpressionConstant(1.5), vectord.Expression{Number: 1.5})
+	f(qdrant.NewExpressionConstant(1.5), api.Expression{Number: 1.5})
 	f(x, value)
-	f(qdrant.NewExpressionVariable("$score"), vectord.Expression{Kind: vectord.ExprScore})
-	f(qdrant.NewExpressionVariable("$score[2]"), vectord.Expression{Kind: vectord.ExprScore, Score: 2})
+	f(qdrant.NewExpressionVariable("$score"), api.Expression{Kind: api.ExprScore})
+	f(qdrant.NewExpressionVariable("$score[2]"), api.Expression{Kind: api.ExprScore, Score: 2})
 	f(qdrant.NewExpressionCondition(qdrant.NewIsNull("x")),
-		vectord.Expression{Kind: vectord.ExprCondition, Condition: &vectord.Condition{IsNull: "x"}})
+		api.Expression{Kind: api.ExprCondition, Condition: &api.Condition{IsNull: "x"}})
 	f(qdrant.NewExpressionGeoDistance(&qdrant.GeoDistance{Origin: &qdrant.GeoPoint{Lon: 1, Lat: 2}, To: "x"}),
-		vectord.Expression{Kind: vectord.ExprGeoDistance, Origin: vectord.GeoPoint{Lon: 1, Lat: 2}, Key: "x"})
-	f(qdrant.NewExpressionDatetime("1970-01-01T00:00:01Z"), vectord.Expression{Kind: vectord.ExprTime, Time: 1e6})
-	f(qdrant.NewExpressionDatetimeKey("x"), vectord.Expression{Kind: vectord.ExprTimeKey, Key: "x"})
-	f(qdrant.NewExpressionMult(&qdrant.MultExpression{Mult: []*qdrant.Expression{x, x}}), binary(vectord.ExprMult))
-	f(qdrant.NewExpressionSum(&qdrant.SumExpression{Sum: []*qdrant.Expression{x, x}}), binary(vectord.ExprSum))
-	f(qdrant.NewExpressionDiv(&qdrant.DivExpression{Left: x, Right: x}), binary(vectord.ExprDiv))
+		api.Expression{Kind: api.ExprGeoDistance, Origin: api.GeoPoint{Lon: 1, Lat: 2}, Key: "x"})
+	f(qdrant.NewExpressionDatetime("1970-01-01T00:00:01Z"), api.Expression{Kind: api.ExprTime, Time: 1e6})
+	f(qdrant.NewExpressionDatetimeKey("x"), api.Expression{Kind: api.ExprTimeKey, Key: "x"})
+	f(qdrant.NewExpressionMult(&qdrant.MultExpression{Mult: []*qdrant.Expression{x, x}}), binary(api.ExprMult))
+	f(qdrant.NewExpressionSum(&qdrant.SumExpression{Sum: []*qdrant.Expression{x, x}}), binary(api.ExprSum))
+	f(qdrant.NewExpressionDiv(&qdrant.DivExpression{Left: x, Right: x}), binary(api.ExprDiv))
 	f(qdrant.NewExpressionDiv(&qdrant.DivExpression{Left: x, Right: x, ByZeroDefault: proto.Float32(0.5)}), divided)
-	f(qdrant.NewExpressionNeg(x), unary(vectord.ExprNeg))
-	f(qdrant.NewExpressionAbs(x), unary(vectord.ExprAbs))
-	f(qdrant.NewExpressionSqrt(x), unary(vectord.ExprSqrt))
-	f(qdrant.NewExpressionPow(&qdrant.PowExpression{Base: x, Exponent: x}), binary(vectord.ExprPow))
-	f(qdrant.NewExpressionExp(x), unary(vectord.ExprExp))
-	f(qdrant.NewExpressionLog10(x), unary(vectord.ExprLog10))
-	f(qdrant.NewExpressionLn(x), unary(vectord.ExprLn))
-	f(qdrant.NewExpressionExpDecay(decay), decayed(vectord.ExprExpDecay))
-	f(qdrant.NewExpressionGaussDecay(decay), decayed(vectord.ExprGaussDecay))
-	f(qdrant.NewExpressionLinDecay(decay), decayed(vectord.ExprLinDecay))
-	f(qdrant.NewExpressionLinDecay(&qdrant.DecayParamsExpression{X: x}), unary(vectord.ExprLinDecay))
+	f(qdrant.NewExpressionNeg(x), unary(api.ExprNeg))
+	f(qdrant.NewExpressionAbs(x), unary(api.ExprAbs))
+	f(qdrant.NewExpressionSqrt(x), unary(api.ExprSqrt))
+	f(qdrant.NewExpressionPow(&qdrant.PowExpression{Base: x, Exponent: x}), binary(api.ExprPow))
+	f(qdrant.NewExpressionExp(x), unary(api.ExprExp))
+	f(qdrant.NewExpressionLog10(x), unary(api.ExprLog10))
+	f(qdrant.NewExpressionLn(x), unary(api.ExprLn))
+	f(qdrant.NewExpressionExpDecay(decay), decayed(api.ExprExpDecay))
+	f(qdrant.NewExpressionGaussDecay(decay), decayed(api.ExprGaussDecay))
+	f(qdrant.NewExpressionLinDecay(decay), decayed(api.ExprLinDecay))
+	f(qdrant.NewExpressionLinDecay(&qdrant.DecayParamsExpression{X: x}), unary(api.ExprLinDecay))
 
 	left := 2
-	if _, err := expressionOf(qdrant.NewExpressionNeg(qdrant.NewExpressionNeg(x)), &left); vectord.KindOf(err) != vectord.KindUnprocessable {
+	if _, err := expressionOf(qdrant.NewExpressionNeg(qdrant.NewExpressionNeg(x)), &left); api.KindOf(err) != api.KindUnprocessable {
 		t.Errorf("too many nodes: %v", err)
 	}
 }

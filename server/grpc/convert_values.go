@@ -12,7 +12,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/qdrant/go-client/qdrant"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // payloadJSON returns a payload as a JSON object, or nil if it is empty. It sorts the keys, because
@@ -29,9 +29,9 @@ func payloadJSON(field string, payload map[string]*qdrant.Value) ([]byte, error)
 }
 
 func appendObject(dst []byte, fields map[string]*qdrant.Value, depth int) (_ []byte, err error) {
-	if depth > vectord.MaxPayloadDepth {
-		return nil, vectord.Errorf(vectord.KindUnprocessable, "nested deeper than the limit of %d",
-			vectord.MaxPayloadDepth)
+	if depth > api.MaxPayloadDepth {
+		return nil, api.Errorf(api.KindUnprocessable, "nested deeper than the limit of %d",
+			api.MaxPayloadDepth)
 	}
 	dst = append(dst, '{')
 	for i, key := range slices.Sorted(maps.Keys(fields)) {
@@ -63,9 +63,9 @@ func appendValue(dst []byte, v *qdrant.Value, depth int) (_ []byte, err error) {
 	case *qdrant.Value_StructValue:
 		return appendObject(dst, kind.StructValue.GetFields(), depth+1)
 	case *qdrant.Value_ListValue:
-		if depth++; depth > vectord.MaxPayloadDepth {
-			return nil, vectord.Errorf(vectord.KindUnprocessable, "nested deeper than the limit of %d",
-				vectord.MaxPayloadDepth)
+		if depth++; depth > api.MaxPayloadDepth {
+			return nil, api.Errorf(api.KindUnprocessable, "nested deeper than the limit of %d",
+				api.MaxPayloadDepth)
 		}
 		dst = append(dst, '[')
 		for i, element := range kind.ListValue.GetValues() {
@@ -84,7 +84,7 @@ func appendValue(dst []byte, v *qdrant.Value, depth int) (_ []byte, err error) {
 
 func appendDouble(dst []byte, x float64) ([]byte, error) {
 	if math.IsNaN(x) || math.IsInf(x, 0) {
-		return nil, vectord.Errorf(vectord.KindInvalid, "%v is no number that JSON has", x)
+		return nil, api.Errorf(api.KindInvalid, "%v is no number that JSON has", x)
 	}
 	const plainMin, plainMax = 1e-5, 1e16 // outside this range an exponent is shorter
 	if a := math.Abs(x); a != 0 && (a < plainMin || a >= plainMax) {
@@ -168,10 +168,10 @@ func readValue(d *jsontext.Decoder) (*qdrant.Value, error) {
 	}
 }
 
-func idOf(field string, id *qdrant.PointId) (out vectord.PointID, err error) {
+func idOf(field string, id *qdrant.PointId) (out api.PointID, err error) {
 	switch id := id.GetPointIdOptions().(type) {
 	case *qdrant.PointId_Num:
-		return vectord.NumberID(id.Num), nil
+		return api.NumberID(id.Num), nil
 	case *qdrant.PointId_Uuid:
 		// As in JSON, a string is always a UUID, never a number.
 		if err := out.UnmarshalJSON([]byte(`"` + id.Uuid + `"`)); err != nil {
@@ -182,8 +182,8 @@ func idOf(field string, id *qdrant.PointId) (out vectord.PointID, err error) {
 	return out, missing(field)
 }
 
-func idsOf(field string, ids []*qdrant.PointId) ([]vectord.PointID, error) {
-	out := make([]vectord.PointID, len(ids))
+func idsOf(field string, ids []*qdrant.PointId) ([]api.PointID, error) {
+	out := make([]api.PointID, len(ids))
 	for i, id := range ids {
 		var err error
 		if out[i], err = idOf(fmt.Sprintf("%s[%d]", field, i), id); err != nil {
@@ -193,7 +193,7 @@ func idsOf(field string, ids []*qdrant.PointId) ([]vectord.PointID, error) {
 	return out, nil
 }
 
-func pointID(id vectord.PointID) *qdrant.PointId {
+func pointID(id api.PointID) *qdrant.PointId {
 	if id.IsUUID() {
 		return qdrant.NewIDUUID(id.String())
 	}

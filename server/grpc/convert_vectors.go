@@ -8,12 +8,12 @@ import (
 
 	"github.com/qdrant/go-client/qdrant"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // vectorOf decodes a vector. In the older form of the message, the field data has the components of
 // every kind of vector.
-func vectorOf(v *qdrant.Vector) (vectord.Vector, error) {
+func vectorOf(v *qdrant.Vector) (api.Vector, error) {
 	switch kind := v.GetVector().(type) {
 	case *qdrant.Vector_Dense:
 		return denseVector(kind.Dense.GetData())
@@ -25,7 +25,7 @@ func vectorOf(v *qdrant.Vector) (vectord.Vector, error) {
 		return textVector(kind.Document)
 	case nil:
 	default:
-		return vectord.Vector{}, noInference()
+		return api.Vector{}, noInference()
 	}
 	//nolint:staticcheck // older clients send no other form
 	data, indices, rows := v.GetData(), v.GetIndices(), int(v.GetVectorsCount())
@@ -35,44 +35,44 @@ func vectorOf(v *qdrant.Vector) (vectord.Vector, error) {
 	case rows == 0:
 		return denseVector(data)
 	case len(data)%rows != 0:
-		return vectord.Vector{}, vectord.Errorf(vectord.KindInvalid, "vector: %d components in %d rows", len(data), rows)
+		return api.Vector{}, api.Errorf(api.KindInvalid, "vector: %d components in %d rows", len(data), rows)
 	}
-	return vectord.Vector{Kind: vectord.MultiVector, Values: data, Rows: rows}, nil
+	return api.Vector{Kind: api.MultiVector, Values: data, Rows: rows}, nil
 }
 
 func noInference() error {
-	return vectord.Errorf(vectord.KindUnsupported, "inference from images and objects is not offered by this server")
+	return api.Errorf(api.KindUnsupported, "inference from images and objects is not offered by this server")
 }
 
-func denseVector(values []float32) (vectord.Vector, error) {
+func denseVector(values []float32) (api.Vector, error) {
 	if len(values) == 0 {
-		return vectord.Vector{}, vectord.Errorf(vectord.KindUnprocessable, "the vector is empty")
+		return api.Vector{}, api.Errorf(api.KindUnprocessable, "the vector is empty")
 	}
-	return vectord.Dense(values), nil
+	return api.Dense(values), nil
 }
 
-func sparseVector(indices []uint32, values []float32) (v vectord.Vector, err error) {
+func sparseVector(indices []uint32, values []float32) (v api.Vector, err error) {
 	if len(indices) != len(values) {
-		return v, vectord.Errorf(vectord.KindUnprocessable,
+		return v, api.Errorf(api.KindUnprocessable,
 			"values: must be the same length as indices, got %d values and %d indices", len(values), len(indices))
 	}
-	v = vectord.Sparse(indices, values)
+	v = api.Sparse(indices, values)
 	for i := 1; i < len(v.Indices); i++ {
 		if v.Indices[i] == v.Indices[i-1] {
-			return v, vectord.Errorf(vectord.KindUnprocessable, "indices: must be unique, %d occurs twice", v.Indices[i])
+			return v, api.Errorf(api.KindUnprocessable, "indices: must be unique, %d occurs twice", v.Indices[i])
 		}
 	}
 	return v, nil
 }
 
-func multiVector(rows []*qdrant.DenseVector) (vectord.Vector, error) {
-	v := vectord.Vector{Kind: vectord.MultiVector, Rows: len(rows)}
+func multiVector(rows []*qdrant.DenseVector) (api.Vector, error) {
+	v := api.Vector{Kind: api.MultiVector, Rows: len(rows)}
 	for i, row := range rows {
 		switch values := row.GetData(); {
 		case len(values) == 0:
-			return v, vectord.Errorf(vectord.KindUnprocessable, "row %d of the multivector is empty", i)
+			return v, api.Errorf(api.KindUnprocessable, "row %d of the multivector is empty", i)
 		case len(values)*i != len(v.Values):
-			return v, vectord.Errorf(vectord.KindUnprocessable, "rows of a multivector must have the same length, row %d has %d, those before it %d",
+			return v, api.Errorf(api.KindUnprocessable, "rows of a multivector must have the same length, row %d has %d, those before it %d",
 				i, len(values), len(v.Values)/i)
 		default:
 			v.Values = append(v.Values, values...)
@@ -81,35 +81,35 @@ func multiVector(rows []*qdrant.DenseVector) (vectord.Vector, error) {
 	return v, nil
 }
 
-func textVector(d *qdrant.Document) (vectord.Vector, error) {
+func textVector(d *qdrant.Document) (api.Vector, error) {
 	options, err := payloadJSON("options", d.GetOptions())
 	if err != nil {
-		return vectord.Vector{}, err
+		return api.Vector{}, err
 	}
-	return vectord.Vector{Kind: vectord.TextVector,
-		Text: &vectord.Document{Text: d.GetText(), Model: d.GetModel(), Options: json.RawMessage(options)}}, nil
+	return api.Vector{Kind: api.TextVector,
+		Text: &api.Document{Text: d.GetText(), Model: d.GetModel(), Options: json.RawMessage(options)}}, nil
 }
 
 // vectorsOf decodes the vectors of a point: a single vector, which is the default one, or several
 // by name.
-func vectorsOf(v *qdrant.Vectors) (vectord.Vectors, error) {
+func vectorsOf(v *qdrant.Vectors) (api.Vectors, error) {
 	switch kind := v.GetVectorsOptions().(type) {
 	case *qdrant.Vectors_Vector:
 		one, err := vectorOf(kind.Vector)
-		return vectord.Vectors{{Vector: one}}, err
+		return api.Vectors{{Vector: one}}, err
 	case *qdrant.Vectors_Vectors:
 		named := kind.Vectors.GetVectors()
-		if len(named) > vectord.MaxVectorNames {
-			return nil, vectord.Errorf(vectord.KindUnprocessable, "%d vectors of one point, at most %d are accepted",
-				len(named), vectord.MaxVectorNames)
+		if len(named) > api.MaxVectorNames {
+			return nil, api.Errorf(api.KindUnprocessable, "%d vectors of one point, at most %d are accepted",
+				len(named), api.MaxVectorNames)
 		}
-		out := make(vectord.Vectors, 0, len(named))
+		out := make(api.Vectors, 0, len(named))
 		for _, name := range slices.Sorted(maps.Keys(named)) {
 			one, err := vectorOf(named[name])
 			if err != nil {
 				return nil, fmt.Errorf("%.60q: %w", name, err)
 			}
-			out = append(out, vectord.NamedVector{Name: name, Vector: one})
+			out = append(out, api.NamedVector{Name: name, Vector: one})
 		}
 		return out, nil
 	}
@@ -117,12 +117,12 @@ func vectorsOf(v *qdrant.Vectors) (vectord.Vectors, error) {
 }
 
 // exampleOf decodes an example of a query: a vector, or the id of a point.
-func exampleOf(field string, in *qdrant.VectorInput) (out vectord.Example, err error) {
+func exampleOf(field string, in *qdrant.VectorInput) (out api.Example, err error) {
 	switch kind := in.GetVariant().(type) {
 	case *qdrant.VectorInput_Id:
-		var id vectord.PointID
+		var id api.PointID
 		id, err = idOf(field, kind.Id)
-		return vectord.Example{ID: &id}, err
+		return api.Example{ID: &id}, err
 	case *qdrant.VectorInput_Dense:
 		out.Vector, err = denseVector(kind.Dense.GetData())
 	case *qdrant.VectorInput_Sparse:
@@ -142,8 +142,8 @@ func exampleOf(field string, in *qdrant.VectorInput) (out vectord.Example, err e
 	return out, nil
 }
 
-func examplesOf(field string, in []*qdrant.VectorInput) ([]vectord.Example, error) {
-	out := make([]vectord.Example, len(in))
+func examplesOf(field string, in []*qdrant.VectorInput) ([]api.Example, error) {
+	out := make([]api.Example, len(in))
 	for i := range in {
 		var err error
 		if out[i], err = exampleOf(fmt.Sprintf("%s[%d]", field, i), in[i]); err != nil {
@@ -155,7 +155,7 @@ func examplesOf(field string, in []*qdrant.VectorInput) ([]vectord.Example, erro
 
 // vectorsOutput returns the vectors of a point: a bare vector if it only has the default one,
 // otherwise by name.
-func vectorsOutput(vectors vectord.Vectors) *qdrant.VectorsOutput {
+func vectorsOutput(vectors api.Vectors) *qdrant.VectorsOutput {
 	if len(vectors) == 1 && vectors[0].Name == "" {
 		return &qdrant.VectorsOutput{VectorsOptions: &qdrant.VectorsOutput_Vector{Vector: vectorOutput(&vectors[0].Vector)}}
 	}
@@ -166,12 +166,12 @@ func vectorsOutput(vectors vectord.Vectors) *qdrant.VectorsOutput {
 	return &qdrant.VectorsOutput{VectorsOptions: &qdrant.VectorsOutput_Vectors{Vectors: &qdrant.NamedVectorsOutput{Vectors: named}}}
 }
 
-func vectorOutput(v *vectord.Vector) *qdrant.VectorOutput {
+func vectorOutput(v *api.Vector) *qdrant.VectorOutput {
 	switch v.Kind {
-	case vectord.SparseVector:
+	case api.SparseVector:
 		return &qdrant.VectorOutput{Vector: &qdrant.VectorOutput_Sparse{Sparse: &qdrant.SparseVector{Indices: v.Indices,
 			Values: v.Values}}}
-	case vectord.MultiVector:
+	case api.MultiVector:
 		rows := make([]*qdrant.DenseVector, v.Rows)
 		size := len(v.Values) / max(v.Rows, 1)
 		for i := range rows {

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/vectord/vectord/internal/decoded"
+	"github.com/vectord/vectord/internal/quota"
 )
 
 // The sizes of the compiled parts of a request.
@@ -17,9 +17,9 @@ const (
 )
 
 // decodedBytes estimates the memory of a decoded message, together with the request to which the
-// server converts it. It returns 0 for a small message. See package decoded.
+// server converts it. It returns 0 for a small message. See package quota.
 func decodedBytes(b []byte, message protoreflect.MessageDescriptor) int {
-	if len(b) <= decoded.SmallBytes {
+	if len(b) <= quota.SmallBodyBytes {
 		return 0
 	}
 	return len(b) + len(b)/4 + messageBytes(b, message, 0)

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 func copies[T any](n int, element T) []T { return slices.Repeat([]T{element}, n) }
@@ -98,8 +98,8 @@ func TestDecodedBytesCoverTheHeap(t *testing.T) {
 
 func TestDecodedMessagesAreBounded(t *testing.T) {
 	const budget = 1 << 20
-	counted := share.NewMemory(budget)
-	points := qdrant.NewPointsClient(door(t, model.New(), Options{Memory: counted}))
+	counted := quota.NewMemory(budget)
+	points := qdrant.NewPointsClient(serveAndDial(t, oracle.New(), Options{Memory: counted}))
 	f := func(ids int, want codes.Code, text string, retry bool) {
 		t.Helper()
 		var trailer metadata.MD
@@ -111,6 +111,6 @@ func TestDecodedMessagesAreBounded(t *testing.T) {
 	}
 	f(20_000, codes.ResourceExhausted, "when decoded, at most 2097152", false)
 	f(10_000, codes.NotFound, "", false)
-	counted.Overdraw(share.Owner, budget/2)
+	counted.Overdraw(quota.Owner, budget/2)
 	f(10_000, codes.ResourceExhausted, "would exceed", true)
 }

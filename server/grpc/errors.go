@@ -10,38 +10,38 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 )
 
 // codeOf maps each kind of error to a gRPC code.
-var codeOf = map[vectord.Kind]codes.Code{
-	vectord.KindInvalid:       codes.InvalidArgument,
-	vectord.KindUnprocessable: codes.InvalidArgument,
-	vectord.KindNotFound:      codes.NotFound,
-	vectord.KindExists:        codes.AlreadyExists,
-	vectord.KindConflict:      codes.FailedPrecondition, // the closest match; no method returns this kind yet
-	vectord.KindTooLarge:      codes.ResourceExhausted,  // gRPC itself uses this code for messages that are too large
-	vectord.KindOverloaded:    codes.ResourceExhausted,
-	vectord.KindNoMemory:      codes.ResourceExhausted,
-	vectord.KindNoSpace:       codes.ResourceExhausted,
-	vectord.KindTimeout:       codes.DeadlineExceeded,
-	vectord.KindClosed:        codes.Unavailable,
-	vectord.KindUnsupported:   codes.Unimplemented,
-	vectord.KindLimited:       codes.InvalidArgument,
+var codeOf = map[api.Kind]codes.Code{
+	api.KindInvalid:       codes.InvalidArgument,
+	api.KindUnprocessable: codes.InvalidArgument,
+	api.KindNotFound:      codes.NotFound,
+	api.KindExists:        codes.AlreadyExists,
+	api.KindConflict:      codes.FailedPrecondition, // the closest match; no method returns this kind yet
+	api.KindTooLarge:      codes.ResourceExhausted,  // gRPC itself uses this code for messages that are too large
+	api.KindOverloaded:    codes.ResourceExhausted,
+	api.KindNoMemory:      codes.ResourceExhausted,
+	api.KindNoSpace:       codes.ResourceExhausted,
+	api.KindTimeout:       codes.DeadlineExceeded,
+	api.KindClosed:        codes.Unavailable,
+	api.KindUnsupported:   codes.Unimplemented,
+	api.KindLimited:       codes.InvalidArgument,
 }
 
-// denialCodes maps the denials of package access to gRPC codes.
-var denialCodes = map[access.DenialKind]codes.Code{
-	access.NoKey:     codes.Unauthenticated,
-	access.BadToken:  codes.Unauthenticated,
-	access.Forbidden: codes.PermissionDenied,
+// denialCodes maps the denials of package auth to gRPC codes.
+var denialCodes = map[auth.DenialKind]codes.Code{
+	auth.NoKey:     codes.Unauthenticated,
+	auth.BadToken:  codes.Unauthenticated,
+	auth.Forbidden: codes.PermissionDenied,
 }
 
 // statusOf returns the gRPC status of an error, or nil for nil. The text of an internal error
 // appears only in the log.
 func statusOf(err error) *status.Status {
-	var denied *access.Denial
+	var denied *auth.Denial
 	if errors.As(err, &denied) {
 		return status.New(denialCodes[denied.Kind], denied.Text)
 	}
@@ -51,7 +51,7 @@ func statusOf(err error) *status.Status {
 	if errors.Is(err, context.Canceled) {
 		return status.New(codes.Canceled, "the client has given up")
 	}
-	if code, ok := codeOf[vectord.KindOf(err)]; ok {
+	if code, ok := codeOf[api.KindOf(err)]; ok {
 		return status.New(code, strings.ToValidUTF8(err.Error(), "\uFFFD"))
 	}
 	return status.New(codes.Internal, "internal error: the server's log has the details")
@@ -63,11 +63,11 @@ const defaultRetryAfter = time.Second
 // retryAfter returns how many seconds to wait before a retry, at least 1. The second result is
 // false if a retry would not help.
 func retryAfter(err error) (seconds string, again bool) {
-	if vectord.KindOf(err) != vectord.KindOverloaded {
+	if api.KindOf(err) != api.KindOverloaded {
 		return "", false
 	}
 	wait := defaultRetryAfter
-	var e *vectord.Error
+	var e *api.Error
 	if errors.As(err, &e) && e.RetryAfter > 0 {
 		wait = e.RetryAfter
 	}
@@ -76,10 +76,10 @@ func retryAfter(err error) (seconds string, again bool) {
 
 // outOfRange returns the error for a well-formed value that a field cannot take.
 func outOfRange(field string, value any, must string) error {
-	return vectord.Errorf(vectord.KindUnprocessable, "%s: value %v invalid, must be %s", field, value, must)
+	return api.Errorf(api.KindUnprocessable, "%s: value %v invalid, must be %s", field, value, must)
 }
 
 // missing returns the error for a required field that is absent.
 func missing(field string) error {
-	return vectord.Errorf(vectord.KindInvalid, "%s: is missing", field)
+	return api.Errorf(api.KindInvalid, "%s: is missing", field)
 }

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/vectord/vectord/internal/node"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server"
 	grpcserver "github.com/vectord/vectord/server/grpc"
 )
@@ -118,11 +118,11 @@ func (h *harness) rest(method, path, body string) string {
 	if err != nil {
 		h.Fatal(err)
 	}
-	var answer struct{ Result json.RawMessage }
-	if err := json.Unmarshal(text, &answer); err != nil || resp.StatusCode != http.StatusOK {
+	var response struct{ Result json.RawMessage }
+	if err := json.Unmarshal(text, &response); err != nil || resp.StatusCode != http.StatusOK {
 		h.Fatalf("%s %s: %d %s, %v", method, path, resp.StatusCode, text, err)
 	}
-	return string(answer.Result)
+	return string(response.Result)
 }
 
 // ok fails the test unless err is nil.

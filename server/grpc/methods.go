@@ -3,15 +3,15 @@ package grpcserver
 import (
 	"time"
 
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/auth"
 )
 
 // rule says which permission a method needs, and whether the caller needs it for the server or for
 // a collection. ScopeCollection means the collection that the message names. If the message also
 // names other collections, the method calls call.authorize for each of them.
 type rule struct {
-	needs access.Permission
-	scope access.Scope
+	needs auth.Permission
+	scope auth.Scope
 	long  bool // may take longTimeout
 }
 
@@ -21,62 +21,62 @@ const longTimeout = 6 * time.Hour
 // rules has a row for every method of the four services. A method without a rule is refused to
 // everyone.
 var rules = map[string]rule{
-	"qdrant.Qdrant/HealthCheck": {needs: access.Open, scope: access.ScopeServer},
+	"qdrant.Qdrant/HealthCheck": {needs: auth.Open, scope: auth.ScopeServer},
 
-	"qdrant.Collections/List":                         {needs: access.Read, scope: access.ScopeListed},
-	"qdrant.Collections/Get":                          {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Collections/CollectionExists":             {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Collections/Create":                       {needs: access.Manage, scope: access.ScopeCollection},
-	"qdrant.Collections/Update":                       {needs: access.Manage, scope: access.ScopeCollection},
-	"qdrant.Collections/Delete":                       {needs: access.Manage, scope: access.ScopeCollection},
-	"qdrant.Collections/ListAliases":                  {needs: access.Read, scope: access.ScopeListed},
-	"qdrant.Collections/ListCollectionAliases":        {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Collections/UpdateAliases":                {needs: access.Manage, scope: access.ScopeServer},
-	"qdrant.Collections/CollectionClusterInfo":        {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Collections/UpdateCollectionClusterSetup": {needs: access.Manage, scope: access.ScopeCollection},
-	"qdrant.Collections/CreateShardKey":               {needs: access.Manage, scope: access.ScopeCollection},
-	"qdrant.Collections/DeleteShardKey":               {needs: access.Manage, scope: access.ScopeCollection},
-	"qdrant.Collections/ListShardKeys":                {needs: access.Read, scope: access.ScopeCollection},
+	"qdrant.Collections/List":                         {needs: auth.Read, scope: auth.ScopeListed},
+	"qdrant.Collections/Get":                          {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Collections/CollectionExists":             {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Collections/Create":                       {needs: auth.Manage, scope: auth.ScopeCollection},
+	"qdrant.Collections/Update":                       {needs: auth.Manage, scope: auth.ScopeCollection},
+	"qdrant.Collections/Delete":                       {needs: auth.Manage, scope: auth.ScopeCollection},
+	"qdrant.Collections/ListAliases":                  {needs: auth.Read, scope: auth.ScopeListed},
+	"qdrant.Collections/ListCollectionAliases":        {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Collections/UpdateAliases":                {needs: auth.Manage, scope: auth.ScopeServer},
+	"qdrant.Collections/CollectionClusterInfo":        {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Collections/UpdateCollectionClusterSetup": {needs: auth.Manage, scope: auth.ScopeCollection},
+	"qdrant.Collections/CreateShardKey":               {needs: auth.Manage, scope: auth.ScopeCollection},
+	"qdrant.Collections/DeleteShardKey":               {needs: auth.Manage, scope: auth.ScopeCollection},
+	"qdrant.Collections/ListShardKeys":                {needs: auth.Read, scope: auth.ScopeCollection},
 
-	"qdrant.Points/Upsert":              {needs: access.Write, scope: access.ScopeCollection},
-	"qdrant.Points/Delete":              {needs: access.Write, scope: access.ScopeCollection},
-	"qdrant.Points/UpdateVectors":       {needs: access.Write, scope: access.ScopeCollection},
-	"qdrant.Points/DeleteVectors":       {needs: access.Write, scope: access.ScopeCollection},
-	"qdrant.Points/SetPayload":          {needs: access.Write, scope: access.ScopeCollection},
-	"qdrant.Points/OverwritePayload":    {needs: access.Write, scope: access.ScopeCollection},
-	"qdrant.Points/DeletePayload":       {needs: access.Write, scope: access.ScopeCollection},
-	"qdrant.Points/ClearPayload":        {needs: access.Write, scope: access.ScopeCollection},
-	"qdrant.Points/UpdateBatch":         {needs: access.Write, scope: access.ScopeCollection},
-	"qdrant.Points/CreateFieldIndex":    {needs: access.Maintain, scope: access.ScopeCollection},
-	"qdrant.Points/DeleteFieldIndex":    {needs: access.Maintain, scope: access.ScopeCollection},
-	"qdrant.Points/CreateVectorName":    {needs: access.Manage, scope: access.ScopeCollection},
-	"qdrant.Points/DeleteVectorName":    {needs: access.Manage, scope: access.ScopeCollection},
-	"qdrant.Points/Get":                 {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/Scroll":              {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/Count":               {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/Query":               {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/QueryBatch":          {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/QueryGroups":         {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/Search":              {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/SearchBatch":         {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/SearchGroups":        {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/Recommend":           {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/RecommendBatch":      {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/RecommendGroups":     {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/Discover":            {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/DiscoverBatch":       {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/Facet":               {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/SearchMatrixPairs":   {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Points/SearchMatrixOffsets": {needs: access.Read, scope: access.ScopeCollection},
+	"qdrant.Points/Upsert":              {needs: auth.Write, scope: auth.ScopeCollection},
+	"qdrant.Points/Delete":              {needs: auth.Write, scope: auth.ScopeCollection},
+	"qdrant.Points/UpdateVectors":       {needs: auth.Write, scope: auth.ScopeCollection},
+	"qdrant.Points/DeleteVectors":       {needs: auth.Write, scope: auth.ScopeCollection},
+	"qdrant.Points/SetPayload":          {needs: auth.Write, scope: auth.ScopeCollection},
+	"qdrant.Points/OverwritePayload":    {needs: auth.Write, scope: auth.ScopeCollection},
+	"qdrant.Points/DeletePayload":       {needs: auth.Write, scope: auth.ScopeCollection},
+	"qdrant.Points/ClearPayload":        {needs: auth.Write, scope: auth.ScopeCollection},
+	"qdrant.Points/UpdateBatch":         {needs: auth.Write, scope: auth.ScopeCollection},
+	"qdrant.Points/CreateFieldIndex":    {needs: auth.Maintain, scope: auth.ScopeCollection},
+	"qdrant.Points/DeleteFieldIndex":    {needs: auth.Maintain, scope: auth.ScopeCollection},
+	"qdrant.Points/CreateVectorName":    {needs: auth.Manage, scope: auth.ScopeCollection},
+	"qdrant.Points/DeleteVectorName":    {needs: auth.Manage, scope: auth.ScopeCollection},
+	"qdrant.Points/Get":                 {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/Scroll":              {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/Count":               {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/Query":               {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/QueryBatch":          {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/QueryGroups":         {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/Search":              {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/SearchBatch":         {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/SearchGroups":        {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/Recommend":           {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/RecommendBatch":      {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/RecommendGroups":     {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/Discover":            {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/DiscoverBatch":       {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/Facet":               {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/SearchMatrixPairs":   {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Points/SearchMatrixOffsets": {needs: auth.Read, scope: auth.ScopeCollection},
 
-	"qdrant.Snapshots/List":       {needs: access.Read, scope: access.ScopeCollection},
-	"qdrant.Snapshots/Create":     {needs: access.Maintain, scope: access.ScopeCollection, long: true},
-	"qdrant.Snapshots/Delete":     {needs: access.Maintain, scope: access.ScopeCollection},
-	"qdrant.Snapshots/ListFull":   {needs: access.Manage, scope: access.ScopeServer},
-	"qdrant.Snapshots/CreateFull": {needs: access.Manage, scope: access.ScopeServer, long: true},
-	"qdrant.Snapshots/DeleteFull": {needs: access.Manage, scope: access.ScopeServer},
+	"qdrant.Snapshots/List":       {needs: auth.Read, scope: auth.ScopeCollection},
+	"qdrant.Snapshots/Create":     {needs: auth.Maintain, scope: auth.ScopeCollection, long: true},
+	"qdrant.Snapshots/Delete":     {needs: auth.Maintain, scope: auth.ScopeCollection},
+	"qdrant.Snapshots/ListFull":   {needs: auth.Manage, scope: auth.ScopeServer},
+	"qdrant.Snapshots/CreateFull": {needs: auth.Manage, scope: auth.ScopeServer, long: true},
+	"qdrant.Snapshots/DeleteFull": {needs: auth.Manage, scope: auth.ScopeServer},
 }
 
-// noSuchMethod is the rule for unknown methods. It requires some read permission, so that strangers
-// do not learn which methods exist.
-var noSuchMethod = rule{needs: access.Read, scope: access.ScopeListed}
+// noSuchMethod is the rule for unknown methods. It requires some read permission, so that
+// unauthenticated clients do not learn which methods exist.
+var noSuchMethod = rule{needs: auth.Read, scope: auth.ScopeListed}

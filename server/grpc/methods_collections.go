@@ -6,8 +6,8 @@ import (
 
 	"github.com/qdrant/go-client/qdrant"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 )
 
 // apiLevel is the version of Qdrant whose interface this server reports. Clients warn if their own
@@ -44,7 +44,7 @@ func (c collections) List(ctx context.Context, _ *qdrant.ListCollectionsRequest)
 	caller := &callOf(ctx).caller
 	out := &qdrant.ListCollectionsResponse{}
 	for _, name := range c.s.engine.Collections() {
-		if caller.May(access.Read, name) {
+		if caller.May(auth.Read, name) {
 			out.Collections = append(out.Collections, &qdrant.CollectionDescription{Name: name})
 		}
 	}
@@ -96,7 +96,7 @@ func (c collections) UpdateAliases(ctx context.Context, m *qdrant.ChangeAliases)
 func (c collections) ListAliases(ctx context.Context, _ *qdrant.ListAliasesRequest) (*qdrant.ListAliasesResponse, error) {
 	caller := &callOf(ctx).caller
 	readable := slices.DeleteFunc(c.s.engine.Aliases(),
-		func(a vectord.Alias) bool { return !caller.May(access.Read, a.Collection) })
+		func(a api.Alias) bool { return !caller.May(auth.Read, a.Collection) })
 	return &qdrant.ListAliasesResponse{Aliases: aliasDescriptions(readable)}, nil
 }
 
@@ -105,6 +105,6 @@ func (c collections) ListCollectionAliases(ctx context.Context, _ *qdrant.ListCo
 	if _, err := c.s.engine.CollectionInfo(name); err != nil {
 		return nil, err
 	}
-	own := slices.DeleteFunc(c.s.engine.Aliases(), func(a vectord.Alias) bool { return a.Collection != name })
+	own := slices.DeleteFunc(c.s.engine.Aliases(), func(a api.Alias) bool { return a.Collection != name })
 	return &qdrant.ListAliasesResponse{Aliases: aliasDescriptions(own)}, nil
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/qdrant/go-client/qdrant"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // points implements qdrant.PointsServer.
@@ -17,11 +17,11 @@ type points struct {
 
 // write executes one operation. If err is set, the operation could not be decoded, and write
 // returns err.
-func (p points) write(ctx context.Context, wait bool, op vectord.Operation, err error) (*qdrant.PointsOperationResponse, error) {
+func (p points) write(ctx context.Context, wait bool, op api.Operation, err error) (*qdrant.PointsOperationResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	results, err := p.writeAll(ctx, []vectord.Operation{op})
+	results, err := p.writeAll(ctx, []api.Operation{op})
 	if err != nil {
 		return nil, err
 	}
@@ -29,9 +29,9 @@ func (p points) write(ctx context.Context, wait bool, op vectord.Operation, err 
 }
 
 // writeAll executes the operations and returns one result for each.
-func (p points) writeAll(ctx context.Context, ops []vectord.Operation) ([]vectord.UpdateResult, error) {
+func (p points) writeAll(ctx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
 	c := callOf(ctx)
-	results, err := p.s.engine.Write(ctx, c.collection, ops, vectord.WriteOptions{IdempotencyKey: c.idempotencyKey})
+	results, err := p.s.engine.Write(ctx, c.collection, ops, api.WriteOptions{IdempotencyKey: c.idempotencyKey})
 	if err == nil && len(results) != len(ops) {
 		return nil, fmt.Errorf("the engine answered %d operations with %d results", len(ops), len(results))
 	}
@@ -44,7 +44,7 @@ func (p points) Upsert(ctx context.Context, m *qdrant.UpsertPoints) (*qdrant.Poi
 }
 
 func (p points) Delete(ctx context.Context, m *qdrant.DeletePoints) (*qdrant.PointsOperationResponse, error) {
-	op, err := selectedOf(vectord.OpDelete, m.GetPoints())
+	op, err := selectedOf(api.OpDelete, m.GetPoints())
 	return p.write(ctx, m.GetWait(), op, err)
 }
 
@@ -59,12 +59,12 @@ func (p points) DeleteVectors(ctx context.Context, m *qdrant.DeletePointVectors)
 }
 
 func (p points) SetPayload(ctx context.Context, m *qdrant.SetPayloadPoints) (*qdrant.PointsOperationResponse, error) {
-	op, err := payloadOperationOf(vectord.OpSetPayload, m)
+	op, err := payloadOperationOf(api.OpSetPayload, m)
 	return p.write(ctx, m.GetWait(), op, err)
 }
 
 func (p points) OverwritePayload(ctx context.Context, m *qdrant.SetPayloadPoints) (*qdrant.PointsOperationResponse, error) {
-	op, err := payloadOperationOf(vectord.OpOverwritePayload, m)
+	op, err := payloadOperationOf(api.OpOverwritePayload, m)
 	return p.write(ctx, m.GetWait(), op, err)
 }
 
@@ -74,16 +74,16 @@ func (p points) DeletePayload(ctx context.Context, m *qdrant.DeletePayloadPoints
 }
 
 func (p points) ClearPayload(ctx context.Context, m *qdrant.ClearPayloadPoints) (*qdrant.PointsOperationResponse, error) {
-	op, err := selectedOf(vectord.OpClearPayload, m.GetPoints())
+	op, err := selectedOf(api.OpClearPayload, m.GetPoints())
 	return p.write(ctx, m.GetWait(), op, err)
 }
 
 func (p points) UpdateBatch(ctx context.Context, m *qdrant.UpdateBatchPoints) (*qdrant.UpdateBatchResponse, error) {
 	steps := m.GetOperations()
-	if len(steps) > vectord.MaxBatchPoints {
-		return nil, outOfRange("operations", len(steps), fmt.Sprintf("%d elements or fewer", vectord.MaxBatchPoints))
+	if len(steps) > api.MaxBatchPoints {
+		return nil, outOfRange("operations", len(steps), fmt.Sprintf("%d elements or fewer", api.MaxBatchPoints))
 	}
-	ops := make([]vectord.Operation, len(steps))
+	ops := make([]api.Operation, len(steps))
 	for i := range steps {
 		var err error
 		if ops[i], err = operationOf(steps[i]); err != nil {
@@ -102,7 +102,7 @@ func (p points) UpdateBatch(ctx context.Context, m *qdrant.UpdateBatchPoints) (*
 }
 
 func (p points) CreateFieldIndex(ctx context.Context, m *qdrant.CreateFieldIndexCollection) (*qdrant.PointsOperationResponse, error) {
-	if err := vectord.CheckFieldName(m.GetFieldName()); err != nil {
+	if err := api.CheckFieldName(m.GetFieldName()); err != nil {
 		return nil, err
 	}
 	schema, err := schemaOf(m)
@@ -114,7 +114,7 @@ func (p points) CreateFieldIndex(ctx context.Context, m *qdrant.CreateFieldIndex
 }
 
 func (p points) DeleteFieldIndex(ctx context.Context, m *qdrant.DeleteFieldIndexCollection) (*qdrant.PointsOperationResponse, error) {
-	if err := vectord.CheckFieldName(m.GetFieldName()); err != nil {
+	if err := api.CheckFieldName(m.GetFieldName()); err != nil {
 		return nil, err
 	}
 	result, err := p.s.engine.DeleteFieldIndex(ctx, callOf(ctx).collection, m.GetFieldName())
@@ -136,7 +136,7 @@ func (p points) Get(ctx context.Context, m *qdrant.GetPoints) (*qdrant.GetRespon
 }
 
 func (p points) Scroll(ctx context.Context, m *qdrant.ScrollPoints) (*qdrant.ScrollResponse, error) {
-	request := vectord.ScrollRequest{Limit: defaultLimit,
+	request := api.ScrollRequest{Limit: defaultLimit,
 		Select: selectionOf(m.GetWithPayload(), m.GetWithVectors(), true)}
 	if m.Limit != nil {
 		request.Limit = number(uint64(m.GetLimit()))

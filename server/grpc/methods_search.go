@@ -6,11 +6,11 @@ import (
 
 	"github.com/qdrant/go-client/qdrant"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // search executes a query. If err is set, the query could not be decoded, and search returns err.
-func (p points) search(ctx context.Context, q vectord.Query, err error) ([]*qdrant.ScoredPoint, error) {
+func (p points) search(ctx context.Context, q api.Query, err error) ([]*qdrant.ScoredPoint, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -29,15 +29,15 @@ type batched interface {
 
 // searchBatch executes a batch of queries for a collection. queryOf decodes each query.
 func searchBatch[M batched](ctx context.Context, p points, collection string, batch []M,
-	queryOf func(M) (vectord.Query, error)) ([]*qdrant.BatchResult, error) {
+	queryOf func(M) (api.Query, error)) ([]*qdrant.BatchResult, error) {
 	if len(batch) > maxBatchQueries {
 		return nil, outOfRange("searches", len(batch), fmt.Sprintf("%d elements or fewer", maxBatchQueries))
 	}
-	queries := make([]vectord.Query, len(batch))
+	queries := make([]api.Query, len(batch))
 	for i, m := range batch {
 		err := noShardKey(m)
 		if name := m.GetCollectionName(); err == nil && name != "" && name != collection {
-			err = vectord.Errorf(vectord.KindInvalid, "collection_name: %q, but the batch is for %q", name, collection)
+			err = api.Errorf(api.KindInvalid, "collection_name: %q, but the batch is for %q", name, collection)
 		}
 		if err == nil {
 			queries[i], err = queryOf(m)
@@ -46,16 +46,16 @@ func searchBatch[M batched](ctx context.Context, p points, collection string, ba
 			return nil, fmt.Errorf("searches[%d]: %w", i, err)
 		}
 	}
-	answers, err := p.s.engine.SearchBatch(ctx, callOf(ctx).collection, queries)
+	responses, err := p.s.engine.SearchBatch(ctx, callOf(ctx).collection, queries)
 	if err != nil {
 		return nil, err
 	}
-	return batchResults(answers, queries)
+	return batchResults(responses, queries)
 }
 
 // groups executes a group query. If err is set, the query could not be decoded, and groups returns
 // err.
-func (p points) groups(ctx context.Context, q vectord.Query, err error, m groupFields, size int) (*qdrant.GroupsResult, error) {
+func (p points) groups(ctx context.Context, q api.Query, err error, m groupFields, size int) (*qdrant.GroupsResult, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (p points) QueryBatch(ctx context.Context, m *qdrant.QueryBatchPoints) (*qd
 }
 
 func (p points) QueryGroups(ctx context.Context, m *qdrant.QueryPointGroups) (*qdrant.QueryGroupsResponse, error) {
-	left := vectord.MaxPrefetches
+	left := api.MaxPrefetches
 	q, err := callOf(ctx).tree(m, m.ScoreThreshold, m.Limit, 0, &left)
 	found, err := p.groups(ctx, q, err, m, number(m.GetGroupSize()))
 	return &qdrant.QueryGroupsResponse{Result: found}, err
@@ -141,17 +141,17 @@ func (p points) Facet(ctx context.Context, m *qdrant.FacetCounts) (*qdrant.Facet
 		return nil, err
 	}
 	hits, err := p.s.engine.Facet(ctx, callOf(ctx).collection,
-		vectord.Facet{Key: m.GetKey(), Limit: limitOf(m.Limit, defaultLimit), Filter: filter})
+		api.Facet{Key: m.GetKey(), Limit: limitOf(m.Limit, defaultLimit), Filter: filter})
 	return &qdrant.FacetResponse{Hits: facetHits(hits)}, err
 }
 
-func (p points) matrix(ctx context.Context, m *qdrant.SearchMatrixPoints) ([]vectord.MatrixRow, error) {
+func (p points) matrix(ctx context.Context, m *qdrant.SearchMatrixPoints) ([]api.MatrixRow, error) {
 	filter, err := filterOf(m.GetFilter())
 	if err != nil {
 		return nil, err
 	}
-	return p.s.engine.Matrix(ctx, callOf(ctx).collection, vectord.Matrix{Filter: filter, Using: m.GetUsing(),
-		Sample: limitOf(m.Sample, vectord.DefaultMatrixSample), Limit: limitOf(m.Limit, vectord.DefaultMatrixLimit)})
+	return p.s.engine.Matrix(ctx, callOf(ctx).collection, api.Matrix{Filter: filter, Using: m.GetUsing(),
+		Sample: limitOf(m.Sample, api.DefaultMatrixSample), Limit: limitOf(m.Limit, api.DefaultMatrixLimit)})
 }
 
 func (p points) SearchMatrixPairs(ctx context.Context, m *qdrant.SearchMatrixPoints) (*qdrant.SearchMatrixPairsResponse, error) {
@@ -171,14 +171,14 @@ func (p points) SearchMatrixOffsets(ctx context.Context, m *qdrant.SearchMatrixP
 		return nil, err
 	}
 	out := &qdrant.SearchMatrixOffsets{}
-	place := make(map[vectord.PointID]uint64, len(rows))
+	position := make(map[api.PointID]uint64, len(rows))
 	for i, row := range rows {
-		place[row.ID] = uint64(i)
+		position[row.ID] = uint64(i)
 		out.Ids = append(out.Ids, pointID(row.ID))
 	}
 	for i, row := range rows {
 		for _, n := range row.Neighbors {
-			column, ok := place[n.ID]
+			column, ok := position[n.ID]
 			if !ok {
 				return nil, fmt.Errorf("a neighbor in a matrix, %v, is not of the sample", n.ID)
 			}

@@ -6,7 +6,7 @@ import (
 	"github.com/qdrant/go-client/qdrant"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // snapshots implements qdrant.SnapshotsServer. For the engine, a snapshot of the whole node has an
@@ -16,7 +16,7 @@ type snapshots struct {
 	s *Server
 }
 
-func snapshotDescription(s *vectord.Snapshot) *qdrant.SnapshotDescription {
+func snapshotDescription(s *api.Snapshot) *qdrant.SnapshotDescription {
 	out := &qdrant.SnapshotDescription{Name: s.Name, CreationTime: timestamppb.New(s.Created), Size: s.Size}
 	if s.Checksum != "" {
 		out.Checksum = &s.Checksum
@@ -39,7 +39,7 @@ func (n snapshots) list(ctx context.Context) (*qdrant.ListSnapshotsResponse, err
 }
 
 func (n snapshots) remove(ctx context.Context, name string) (*qdrant.DeleteSnapshotResponse, error) {
-	if err := vectord.CheckSnapshotName(name); err != nil {
+	if err := api.CheckSnapshotName(name); err != nil {
 		return nil, err
 	}
 	return &qdrant.DeleteSnapshotResponse{}, n.s.engine.DeleteSnapshot(callOf(ctx).collection, name)

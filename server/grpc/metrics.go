@@ -27,7 +27,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		}, []string{"method", "code"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "vectord_grpc_request_duration_seconds",
-			Help:    "Time from a call's header to its encoded answer, by method.",
+			Help:    "Time from a call's header to its encoded response, by method.",
 			Buckets: durationBuckets,
 		}, []string{"method"}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{

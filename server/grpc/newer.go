@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // This file handles fields and methods that clients already use, but that the newest release of the
@@ -50,12 +50,12 @@ func unknownField(m proto.Message, number protowire.Number) (value []byte, ok bo
 }
 
 // sliceOf decodes a SliceCondition.
-func sliceOf(b []byte) (*vectord.Slice, error) {
+func sliceOf(b []byte) (*api.Slice, error) {
 	m := dynamicpb.NewMessage(newer.ByName("SliceCondition"))
 	if err := proto.Unmarshal(b, m); err != nil {
-		return nil, vectord.Errorf(vectord.KindInvalid, "filter.slice: %v", err)
+		return nil, api.Errorf(api.KindInvalid, "filter.slice: %v", err)
 	}
-	return &vectord.Slice{Total: uint32(valueOf(m, "total").Uint()), Index: uint32(valueOf(m, "index").Uint())}, nil
+	return &api.Slice{Total: uint32(valueOf(m, "total").Uint()), Index: uint32(valueOf(m, "index").Uint())}, nil
 }
 
 func valueOf(m protoreflect.Message, field protoreflect.Name) protoreflect.Value {
@@ -135,13 +135,13 @@ func (s *Server) newerMethods() []newerMethod {
 }
 
 // handleNewer returns the handler of a method that creates or deletes a vector name.
-func (s *Server) handleNewer(request protoreflect.Name, do func(ctx context.Context, r newerRequest) (vectord.UpdateResult, error)) func(context.Context, func(any) error) (any, error) {
+func (s *Server) handleNewer(request protoreflect.Name, do func(ctx context.Context, r newerRequest) (api.UpdateResult, error)) func(context.Context, func(any) error) (any, error) {
 	return func(ctx context.Context, receive func(any) error) (any, error) {
 		r := newerRequest{dynamicpb.NewMessage(newer.ByName(request))}
 		if err := receive(r); err != nil {
 			return nil, err
 		}
-		if err := vectord.CheckVectorName(valueOf(r, "vector_name").String()); err != nil {
+		if err := api.CheckVectorName(valueOf(r, "vector_name").String()); err != nil {
 			return nil, err
 		}
 		result, err := do(ctx, r)
@@ -149,8 +149,8 @@ func (s *Server) handleNewer(request protoreflect.Name, do func(ctx context.Cont
 	}
 }
 
-func (s *Server) createVectorName(ctx context.Context, r newerRequest) (vectord.UpdateResult, error) {
-	var v vectord.NewVectors
+func (s *Server) createVectorName(ctx context.Context, r newerRequest) (api.UpdateResult, error) {
+	var v api.NewVectors
 	has := func(field protoreflect.Name) bool { return r.Has(r.Descriptor().Fields().ByName(field)) }
 	switch {
 	case has("dense_config"):
@@ -165,21 +165,21 @@ func (s *Server) createVectorName(ctx context.Context, r newerRequest) (vectord.
 		}
 		all, err := vectorsParamsOf(&qdrant.VectorsConfig{Config: &qdrant.VectorsConfig_Params{Params: params}})
 		if err != nil {
-			return vectord.UpdateResult{}, err
+			return api.UpdateResult{}, err
 		}
 		v.Dense = new(all[""])
 	case has("sparse_config"):
 		sparse := valueOf(r, "sparse_config").Message()
-		v.Sparse = &vectord.SparseParams{}
+		v.Sparse = &api.SparseParams{}
 		if name, ok := modifiers.of(qdrant.Modifier(valueOf(sparse, "modifier").Enum())); ok {
 			v.Sparse.Modifier = name
 		}
 	default:
-		return vectord.UpdateResult{}, missing("dense_config")
+		return api.UpdateResult{}, missing("dense_config")
 	}
 	return s.engine.CreateVectorName(ctx, callOf(ctx).collection, valueOf(r, "vector_name").String(), v)
 }
 
-func (s *Server) deleteVectorName(ctx context.Context, r newerRequest) (vectord.UpdateResult, error) {
+func (s *Server) deleteVectorName(ctx context.Context, r newerRequest) (api.UpdateResult, error) {
 	return s.engine.DeleteVectorName(ctx, callOf(ctx).collection, valueOf(r, "vector_name").String())
 }

@@ -12,14 +12,14 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // TestNewerClients uses features of clients that are newer than the package qdrant: creating and
 // deleting vector names, and filters by prefix and slice.
 func TestNewerClients(t *testing.T) {
-	engine := model.New()
-	conn := door(t, engine, Options{})
+	engine := oracle.New()
+	conn := serveAndDial(t, engine, Options{})
 	ctx := t.Context()
 	if _, err := qdrant.NewCollectionsClient(conn).Create(ctx, &qdrant.CreateCollection{CollectionName: "c"}); err != nil {
 		t.Fatalf("create a collection without vectors: %v", err)

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/quota"
 )
 
 // receive receives the message of a call. It reserves the memory before it decodes the message.
@@ -51,63 +51,63 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 }
 
 // receivers limits the calls that receive their messages at the same time. grpc tells the size of a
-// message only after it has arrived, so each call needs a place for the largest message, and keeps
-// it while it waits for the client. There may be as few as two places. So a call waits for a place
-// instead of being refused, and one holder gets at most half of them.
+// message only after it has arrived, so each call needs a permit for the largest message, and keeps
+// it while it waits for the client. There may be as few as two permits. So a call waits for a
+// permit instead of being refused, and one principal gets at most half of them.
 type receivers struct {
-	all     places
-	holders places // calls of all holders except share.Owner
+	all        permits
+	principals permits // calls of all principals except quota.Owner
 
 	mu sync.Mutex // guards of, and the field calls of its values
-	of map[share.Holder]*holderPlaces
+	of map[quota.Principal]*principalPermits
 }
 
-// places has an element for each place that is taken.
-type places chan struct{}
+// permits has an element for each permit that is taken.
+type permits chan struct{}
 
-type holderPlaces struct {
-	places
-	calls int // that have one of the places or wait for one
+type principalPermits struct {
+	permits
+	calls int // that have one of the permits or wait for one
 }
 
 func newReceivers(n int) *receivers {
-	return &receivers{all: make(places, max(1, n)), holders: make(places, max(2, n*7/8)),
-		of: map[share.Holder]*holderPlaces{}}
+	return &receivers{all: make(permits, max(1, n)), principals: make(permits, max(2, n*7/8)),
+		of: map[quota.Principal]*principalPermits{}}
 }
 
-// run calls the function receive when there is a place for a call of h.
-func (r *receivers) run(ctx context.Context, h share.Holder, receive func() error) error {
-	needed := []places{r.all}
-	if h != share.Owner {
-		needed = []places{r.join(h), r.holders, r.all}
-		defer r.leave(h)
+// run calls the function receive when there is a permit for a call of who.
+func (r *receivers) run(ctx context.Context, who quota.Principal, receive func() error) error {
+	needed := []permits{r.all}
+	if who != quota.Owner {
+		needed = []permits{r.join(who), r.principals, r.all}
+		defer r.leave(who)
 	}
 	for _, p := range needed {
 		select {
 		case p <- struct{}{}:
 			defer func() { <-p }()
 		case <-ctx.Done():
-			return vectord.Errorf(vectord.KindOverloaded, "no memory to receive more than %d messages at the same time", cap(p))
+			return api.Errorf(api.KindOverloaded, "no memory to receive more than %d messages at the same time", cap(p))
 		}
 	}
 	return receive()
 }
 
-// join returns the places of h. They exist until each join is followed by a leave.
-func (r *receivers) join(h share.Holder) places {
+// join returns the permits of who. They exist until each join is followed by a leave.
+func (r *receivers) join(who quota.Principal) permits {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.of[h] == nil {
-		r.of[h] = &holderPlaces{places: make(places, max(1, cap(r.all)/2))}
+	if r.of[who] == nil {
+		r.of[who] = &principalPermits{permits: make(permits, max(1, cap(r.all)/2))}
 	}
-	r.of[h].calls++
-	return r.of[h].places
+	r.of[who].calls++
+	return r.of[who].permits
 }
 
-func (r *receivers) leave(h share.Holder) {
+func (r *receivers) leave(who quota.Principal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.of[h].calls--; r.of[h].calls == 0 {
-		delete(r.of, h)
+	if r.of[who].calls--; r.of[who].calls == 0 {
+		delete(r.of, who)
 	}
 }

@@ -11,23 +11,23 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/internal/quota"
 )
 
-// compressedBytesMax is the largest answer that is compressed for clients that compress their
+// compressedBytesMax is the largest response that is compressed for clients that compress their
 // messages. Package grpc does not tell when it has sent a compressed copy, so this copy cannot
 // count in the budget.
 const compressedBytesMax = 64 << 10
 
-// send sends an answer. SendMsg only queues it, so the answer counts in the budget until the
-// transport frees it or the connection closes. If the client does not read the answer within
-// RequestTimeout, send closes the connection: nothing else removes a queued answer.
-func (s *Server) send(stream grpc.ServerStream, h share.Holder, answer proto.Message) error {
-	size := proto.Size(answer)
+// send sends a response. SendMsg only queues it, so the response counts in the budget until the
+// transport frees it or the connection closes. If the client does not read the response within
+// RequestTimeout, send closes the connection: nothing else removes a queued response.
+func (s *Server) send(stream grpc.ServerStream, h quota.Principal, response proto.Message) error {
+	size := proto.Size(response)
 	if mem.IsBelowBufferPoolingThreshold(size) { // the transport does not report the end of these
-		return stream.SendMsg(answer)
+		return stream.SendMsg(response)
 	}
-	encoded, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(make([]byte, 0, size), answer)
+	encoded, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(make([]byte, 0, size), response)
 	if err != nil {
 		return err
 	}
@@ -43,8 +43,8 @@ func (s *Server) send(stream grpc.ServerStream, h share.Holder, answer proto.Mes
 	stop := context.AfterFunc(conn.Open(), func() { late.Stop(); release() })
 	gone := func() { late.Stop(); stop(); release() }
 	err = stream.SendMsg(mem.NewBuffer(&encoded, onFree(gone)))
-	// If the client has cancelled the call before the answer was queued, the transport drops the
-	// answer without freeing it.
+	// If the client has cancelled the call before the response was queued, the transport drops the
+	// response without freeing it.
 	if err != nil || stream.Context().Err() != nil {
 		gone()
 	}

@@ -1,7 +1,7 @@
 // Package grpcserver serves an Engine over gRPC with the public interface of Qdrant: the services
 // Qdrant, Collections, Points and Snapshots. Their messages and server interfaces come from the
 // package qdrant of Qdrant's Go client. Like package server, it decodes a message, makes one call
-// and encodes the answer.
+// and encodes the response.
 //
 // Every call passes the same steps, in this order:
 //   - the limits on connections, headers and concurrency
@@ -9,9 +9,11 @@
 //   - receiving the message
 //   - authorization: the permission that the method declares, for the collection that the message
 //     names
-//   - the call and the answer
+//   - the call and the response
 //
 // The table in methods.go has a row for each method.
+//
+// This package is not a stable API: it may change in any release.
 package grpcserver
 
 import (
@@ -35,15 +37,18 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/tap"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/conns"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/internal/quota"
 )
 
 // Engine executes the calls.
-type Engine = backend.Engine
+type Engine interface {
+	api.Collections
+	api.Points
+	api.Snapshots
+}
 
 // The defaults of Options, and limits without an option.
 const (
@@ -67,15 +72,15 @@ const (
 	// client pings every 10 s.
 	pingsApart = 5 * time.Second
 
-	// idlePing and pingAnswer limit how long a connection stays open after its client has silently
+	// idlePing and pingTimeout limit how long a connection stays open after its client has silently
 	// disappeared.
-	idlePing   = time.Minute
-	pingAnswer = 20 * time.Second
+	idlePing    = time.Minute
+	pingTimeout = 20 * time.Second
 )
 
 // Options configure a Server. The zero value serves everyone, without a key.
 type Options struct {
-	Keys access.Keys
+	Keys auth.Keys
 	// CaughtUp returns an error while this node is too far behind its cluster to answer calls. If
 	// CaughtUp is nil, the server always answers calls.
 	CaughtUp func() error
@@ -83,7 +88,7 @@ type Options struct {
 	// server is in no cluster.
 	Current func(context.Context) error
 
-	// RequestTimeout limits a call, from its first byte to the answer; 0 means
+	// RequestTimeout limits a call, from its first byte to the response; 0 means
 	// DefaultRequestTimeout.
 	RequestTimeout time.Duration
 	// MaxMessageBytes limits one message, before and after decompression; 0 means
@@ -91,12 +96,12 @@ type Options struct {
 	MaxMessageBytes int
 	// Memory limits all messages and answers in memory together. Servers of other protocols may use
 	// the same one. Its size also limits the messages that are being received. nil means that this
-	// server has its own, of share.DefaultMemoryBytes.
-	Memory             *share.Memory
+	// server has its own, of quota.DefaultMemoryBytes.
+	Memory             *quota.Memory
 	MaxConnections     int // 0 means DefaultMaxConnections
 	MaxConcurrentCalls int // served at the same time; 0 means DefaultMaxConcurrentCalls
 
-	Version string // of this build; empty means vectord.Version
+	Version string // of this build; empty means api.Version
 	Commit  string // shown if not empty
 
 	Logger  *slog.Logger         // nil means slog.Default()
@@ -106,10 +111,10 @@ type Options struct {
 func (o *Options) setDefaults() {
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, DefaultRequestTimeout)
 	o.MaxMessageBytes = cmp.Or(o.MaxMessageBytes, DefaultMaxMessageBytes)
-	o.Memory = cmp.Or(o.Memory, share.NewMemory(share.DefaultMemoryBytes))
+	o.Memory = cmp.Or(o.Memory, quota.NewMemory(quota.DefaultMemoryBytes))
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxConcurrentCalls = cmp.Or(o.MaxConcurrentCalls, DefaultMaxConcurrentCalls)
-	o.Version = cmp.Or(o.Version, vectord.Version)
+	o.Version = cmp.Or(o.Version, api.Version)
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.Metrics = cmp.Or(o.Metrics, prometheus.NewRegistry())
 }
@@ -121,7 +126,7 @@ func (o *Options) maxWrites() int { return max(1, o.MaxConcurrentCalls/4*3) }
 type Server struct {
 	engine     Engine
 	options    Options
-	authorizer *access.Authorizer
+	authorizer *auth.Authorizer
 	metrics    *metrics
 	log        *slog.Logger
 	grpc       *grpc.Server
@@ -132,7 +137,7 @@ type Server struct {
 	writes    atomic.Int64
 	receiving *receivers
 
-	callShares, writeShares *share.Limit // how much of calls and of writes each key uses
+	callShares, writeShares *quota.Limit // how much of calls and of writes each key uses
 }
 
 // New returns a server of e. It panics if another Server uses the same o.Metrics, or if tokens are
@@ -142,12 +147,12 @@ func New(e Engine, o Options) *Server {
 	s := &Server{
 		engine:      e,
 		options:     o,
-		authorizer:  access.New(o.Keys, e),
+		authorizer:  auth.New(o.Keys, e),
 		metrics:     newMetrics(o.Metrics),
 		log:         o.Logger,
 		receiving:   newReceivers(o.Memory.Bytes() / o.MaxMessageBytes),
-		callShares:  share.New(o.MaxConcurrentCalls, "calls at the same time"),
-		writeShares: share.New(o.maxWrites(), "writes at the same time"),
+		callShares:  quota.New(o.MaxConcurrentCalls, "calls at the same time"),
+		writeShares: quota.New(o.maxWrites(), "writes at the same time"),
 	}
 	s.grpc = grpc.NewServer(
 		grpc.MaxRecvMsgSize(o.MaxMessageBytes),
@@ -156,7 +161,7 @@ func New(e Engine, o Options) *Server {
 		grpc.ConnectionTimeout(connectWithin),
 		grpc.Creds(handshake{insecure.NewCredentials()}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: pingsApart, PermitWithoutStream: true}),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: idlePing, Timeout: pingAnswer}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: idlePing, Timeout: pingTimeout}),
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.InTapHandle(s.limitTime),
 		grpc.UnknownServiceHandler(s.handlerOf(&method{label: "other", rule: noSuchMethod, handle: unimplemented})),

@@ -3,13 +3,13 @@ package mcpserver
 import (
 	"context"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 func (s *Server) addAgentTools() {
-	addTool(s, toolSpec{name: "register_agent", needs: access.Write, scope: access.ScopeQueues, effect: changesOnce, required: []string{"agent_id", "queues"},
+	addTool(s, toolSpec{name: "register_agent", needs: auth.Write, scope: auth.ScopeQueues, effect: mutatingIdempotent, required: []string{"agent_id", "queues"},
 		description: "Register yourself as an agent, to lease tasks. Returns tasks that you still hold.",
 		arguments: map[string]string{
 			"queues":            "that you serve",
@@ -18,22 +18,22 @@ func (s *Server) addAgentTools() {
 			"capacity":          "tasks at the same time; default 1",
 			"lease_ttl_seconds": "how long you may be silent; default 30",
 		}}, s.registerAgent)
-	addTool(s, toolSpec{name: "list_agents", needs: access.Read, scope: access.ScopeQueues, effect: reads,
+	addTool(s, toolSpec{name: "list_agents", needs: auth.Read, scope: auth.ScopeQueues, effect: readOnly,
 		description: "List the agents with their status and load."}, s.listAgents)
 }
 
 type registerAgentIn struct {
 	AgentID string `json:"agent_id" jsonschema:"a name that you choose"`
-	vectord.AgentConfig
+	api.AgentConfig
 }
 
 type registerAgentOut struct {
-	Agent vectord.Agent `json:"agent"`
-	Tasks []*taskOut    `json:"tasks"` // tasks that the agent still holds from before a restart: complete them, or report that they failed
+	Agent api.Agent  `json:"agent"`
+	Tasks []*taskOut `json:"tasks"` // tasks that the agent still holds from before a restart: complete them, or report that they failed
 }
 
 func (s *Server) registerAgent(ctx context.Context, in registerAgentIn) (out registerAgentOut, err error) {
-	if err := vectord.CheckName("agent_id", in.AgentID); err != nil {
+	if err := api.CheckName("agent_id", in.AgentID); err != nil {
 		return out, err
 	}
 	if err := in.Check(); err != nil {
@@ -47,7 +47,7 @@ func (s *Server) registerAgent(ctx context.Context, in registerAgentIn) (out reg
 		return out, err
 	}
 	out.Agent.Vectors = nil // of no use to models
-	held, _, err := tasks.ScrollTasks(requests.WithoutAnswerBudget(ctx), vectord.HeldBy(in.AgentID))
+	held, _, err := tasks.ScrollTasks(reqctx.WithoutResponseBudget(ctx), api.HeldBy(in.AgentID))
 	out.Tasks = outsOf(held)
 	return out, err
 }
@@ -58,8 +58,8 @@ type listAgentsIn struct {
 }
 
 type listAgentsOut struct {
-	Agents []vectord.Agent `json:"agents"` // without their vectors
-	More   bool            `json:"more"`   // there are more; to list them, pass the last id as the argument "after"
+	Agents []api.Agent `json:"agents"` // without their vectors
+	More   bool        `json:"more"`   // there are more; to list them, pass the last id as the argument "after"
 }
 
 const (
@@ -72,7 +72,7 @@ func (s *Server) listAgents(ctx context.Context, in listAgentsIn) (out listAgent
 	if err != nil {
 		return out, err
 	}
-	out.Agents = []vectord.Agent{}
+	out.Agents = []api.Agent{}
 	for _, a := range s.tasksOf(ctx).Agents() {
 		if a.ID <= in.After {
 			continue

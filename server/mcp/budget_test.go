@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/server"
 )
 
@@ -13,13 +13,13 @@ import (
 // the memory for answers.
 func TestAnswersAreBounded(t *testing.T) {
 	s, m, tasks := newServer(t)
-	h := remote(t, serve(t, m, s, server.Options{Memory: share.NewMemory(100_000)}), "", sessionless, nil)
+	h := remote(t, serve(t, m, s, server.Options{Memory: quota.NewMemory(100_000)}), "", sessionless, nil)
 	value := []byte(`"` + strings.Repeat("x", 20_000) + `"`)
-	submitted, err := tasks.Submit(t.Context(), "q", []vectord.NewTask{{Payload: value}})
+	submitted, err := tasks.Submit(t.Context(), "q", []api.NewTask{{Payload: value}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tasks.PutState(t.Context(), "k", value, vectord.StateWrite{}); err != nil {
+	if _, err := tasks.PutState(t.Context(), "k", value, api.StateWrite{}); err != nil {
 		t.Fatal(err)
 	}
 	f := func(tool, arguments, want string) {

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 )
 
 const (
@@ -20,14 +20,14 @@ const (
 )
 
 func (s *Server) addCollectionTools() {
-	addTool(s, toolSpec{name: "list_collections", needs: access.Read, scope: access.ScopeListed, effect: reads,
+	addTool(s, toolSpec{name: "list_collections", needs: auth.Read, scope: auth.ScopeListed, effect: readOnly,
 		description: "List the collections that the caller may read, sorted by name."}, s.listCollections)
-	addTool(s, toolSpec{name: "create_collection", needs: access.Manage, scope: access.ScopeCollection, effect: addsOnce,
+	addTool(s, toolSpec{name: "create_collection", needs: auth.Manage, scope: auth.ScopeCollection, effect: additiveIdempotent,
 		required: []string{"collection", "size"}, description: "Create a collection of points with one dense vector each."},
 		s.createCollection)
-	addTool(s, toolSpec{name: "upsert_points", needs: access.Write, scope: access.ScopeCollection, effect: changesOnce, required: []string{"collection", "points"},
+	addTool(s, toolSpec{name: "upsert_points", needs: auth.Write, scope: auth.ScopeCollection, effect: mutatingIdempotent, required: []string{"collection", "points"},
 		description: "Store points with a vector and a payload. A point replaces the one with the same id."}, s.upsertPoints)
-	addTool(s, toolSpec{name: "search_points", needs: access.Read, scope: access.ScopeCollection, effect: reads,
+	addTool(s, toolSpec{name: "search_points", needs: auth.Read, scope: auth.ScopeCollection, effect: readOnly,
 		required: []string{"collection"}, description: "Find the points nearest to a vector or a text."}, s.searchPoints)
 }
 
@@ -49,10 +49,10 @@ type collectionOut struct {
 }
 
 type vectorOut struct {
-	Name     string                  `json:"name,omitempty"` // absent for the default vector
-	Size     int                     `json:"size"`
-	Distance vectord.Distance        `json:"distance"`
-	Model    vectord.CollectionModel `json:"model,omitzero"`
+	Name     string              `json:"name,omitempty"` // absent for the default vector
+	Size     int                 `json:"size"`
+	Distance api.Distance        `json:"distance"`
+	Model    api.CollectionModel `json:"model,omitzero"`
 }
 
 func (s *Server) listCollections(ctx context.Context, in listCollectionsIn) (out listCollectionsOut, err error) {
@@ -63,7 +63,7 @@ func (s *Server) listCollections(ctx context.Context, in listCollectionsIn) (out
 	out.Collections = []collectionOut{}
 	caller := &visitOf(ctx).caller
 	for _, name := range s.engine.Collections() {
-		if name <= in.After || !caller.May(access.Read, name) {
+		if name <= in.After || !caller.May(auth.Read, name) {
 			continue
 		}
 		if len(out.Collections) == limit {
@@ -71,7 +71,7 @@ func (s *Server) listCollections(ctx context.Context, in listCollectionsIn) (out
 			break
 		}
 		c, err := s.describeCollection(name)
-		if vectord.KindOf(err) == vectord.KindNotFound && err != nil { // deleted meanwhile
+		if api.KindOf(err) == api.KindNotFound && err != nil { // deleted meanwhile
 			continue
 		}
 		if err != nil {
@@ -96,21 +96,21 @@ func (s *Server) describeCollection(name string) (collectionOut, error) {
 }
 
 // numberWithin returns the value of an optional argument. If the value is 0, it returns the default
-// value, which is the parameter "otherwise". It refuses values above the parameter "most".
+// value, which is otherwise. It refuses values above most.
 func numberWithin(name string, value, otherwise, most int) (int, error) {
 	if value == 0 {
 		return otherwise, nil
 	}
 	if value < 1 || value > most {
-		return 0, vectord.Errorf(vectord.KindUnprocessable, "%s: value %d invalid, must be from 1 to %d", name, value, most)
+		return 0, api.Errorf(api.KindUnprocessable, "%s: value %d invalid, must be from 1 to %d", name, value, most)
 	}
 	return value, nil
 }
 
 type createCollectionIn struct {
 	collectionArgument
-	Size     int              `json:"size" jsonschema:"components of a vector; 384 for texts"`
-	Distance vectord.Distance `json:"distance,omitempty" jsonschema:"default Cosine"`
+	Size     int          `json:"size" jsonschema:"components of a vector; 384 for texts"`
+	Distance api.Distance `json:"distance,omitempty" jsonschema:"default Cosine"`
 }
 
 type createCollectionOut struct {
@@ -119,9 +119,9 @@ type createCollectionOut struct {
 
 func (s *Server) createCollection(ctx context.Context, in createCollectionIn) (createCollectionOut, error) {
 	if !in.Distance.Valid() {
-		in.Distance = vectord.Cosine
+		in.Distance = api.Cosine
 	}
-	err := s.engine.CreateCollection(ctx, in.Collection, vectord.DefaultCollectionConfig(in.Size, in.Distance))
+	err := s.engine.CreateCollection(ctx, in.Collection, api.DefaultCollectionConfig(in.Size, in.Distance))
 	return createCollectionOut{in.Collection}, err
 }
 
@@ -133,7 +133,7 @@ type upsertPointsIn struct {
 }
 
 type pointIn struct {
-	ID      *vectord.PointID     `json:"id,omitempty"`
+	ID      *api.PointID         `json:"id,omitempty"`
 	Vector  []float32            `json:"vector,omitempty"`
 	Text    string               `json:"text,omitempty"`
 	Vectors map[string][]float32 `json:"vectors,omitempty"`
@@ -141,28 +141,28 @@ type pointIn struct {
 }
 
 type upsertPointsOut struct {
-	IDs       []vectord.PointID `json:"ids"`                       // ids of the points, in the same order
-	Truncated int               `json:"truncated_texts,omitempty"` // texts that were longer than the model reads
+	IDs       []api.PointID `json:"ids"`                       // ids of the points, in the same order
+	Truncated int           `json:"truncated_texts,omitempty"` // texts that were longer than the model reads
 }
 
 func (s *Server) upsertPoints(ctx context.Context, in upsertPointsIn) (out upsertPointsOut, err error) {
 	if len(in.Points) > maxPoints {
-		return out, vectord.Errorf(vectord.KindUnprocessable, "points: %d of them, at most %d are accepted",
+		return out, api.Errorf(api.KindUnprocessable, "points: %d of them, at most %d are accepted",
 			len(in.Points), maxPoints)
 	}
-	points := make([]vectord.Point, len(in.Points))
-	out.IDs = make([]vectord.PointID, len(in.Points))
+	points := make([]api.Point, len(in.Points))
+	out.IDs = make([]api.PointID, len(in.Points))
 	for i := range in.Points {
 		if points[i], err = in.Points[i].point(in.Using, in.Model); err != nil {
-			return out, vectord.Errorf(vectord.KindOf(err), "points[%d].%v", i, err)
+			return out, api.Errorf(api.KindOf(err), "points[%d].%v", i, err)
 		}
 		out.IDs[i] = points[i].ID
 	}
 	if len(points) == 0 {
 		return out, nil
 	}
-	results, err := s.engine.Write(ctx, in.Collection, []vectord.Operation{{Kind: vectord.OpUpsert, Points: points}},
-		vectord.WriteOptions{})
+	results, err := s.engine.Write(ctx, in.Collection, []api.Operation{{Kind: api.OpUpsert, Points: points}},
+		api.WriteOptions{})
 	if err != nil {
 		return out, err
 	}
@@ -171,8 +171,8 @@ func (s *Server) upsertPoints(ctx context.Context, in upsertPointsIn) (out upser
 }
 
 // point returns the point to write.
-func (p *pointIn) point(using, model string) (vectord.Point, error) {
-	point := vectord.Point{Payload: p.Payload}
+func (p *pointIn) point(using, model string) (api.Point, error) {
+	point := api.Point{Payload: p.Payload}
 	if string(p.Payload) == "null" {
 		point.Payload = nil
 	}
@@ -188,59 +188,59 @@ func (p *pointIn) point(using, model string) (vectord.Point, error) {
 	}
 	switch {
 	case p.Vector != nil && p.Text != "":
-		return point, vectord.Errorf(vectord.KindInvalid, "vector: cannot be given together with text")
+		return point, api.Errorf(api.KindInvalid, "vector: cannot be given together with text")
 	case p.Vector != nil:
-		point.Vectors = append(point.Vectors, vectord.NamedVector{Name: using, Vector: vectord.Dense(p.Vector)})
+		point.Vectors = append(point.Vectors, api.NamedVector{Name: using, Vector: api.Dense(p.Vector)})
 	case p.Text != "":
-		point.Vectors = append(point.Vectors, vectord.NamedVector{Name: using, Vector: textVector(p.Text, model)})
+		point.Vectors = append(point.Vectors, api.NamedVector{Name: using, Vector: textVector(p.Text, model)})
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.Vectors)) {
 		if _, twice := point.Vectors.Get(name); twice {
-			return point, vectord.Errorf(vectord.KindInvalid, "vectors: %q is given twice", name)
+			return point, api.Errorf(api.KindInvalid, "vectors: %q is given twice", name)
 		}
-		point.Vectors = append(point.Vectors, vectord.NamedVector{Name: name, Vector: vectord.Dense(p.Vectors[name])})
+		point.Vectors = append(point.Vectors, api.NamedVector{Name: name, Vector: api.Dense(p.Vectors[name])})
 	}
 	return point, nil
 }
 
 func checkPayload(payload json.RawMessage) error {
-	if len(payload) > vectord.MaxPayloadBytes {
-		return vectord.Errorf(vectord.KindUnprocessable, "payload: %d bytes, at most %d are accepted",
-			len(payload), vectord.MaxPayloadBytes)
+	if len(payload) > api.MaxPayloadBytes {
+		return api.Errorf(api.KindUnprocessable, "payload: %d bytes, at most %d are accepted",
+			len(payload), api.MaxPayloadBytes)
 	}
-	if depth := vectord.JSONDepth(payload); depth > vectord.MaxPayloadDepth {
-		return vectord.Errorf(vectord.KindUnprocessable, "payload: nested %d deep, at most %d are accepted",
-			depth, vectord.MaxPayloadDepth)
+	if depth := api.JSONDepth(payload); depth > api.MaxPayloadDepth {
+		return api.Errorf(api.KindUnprocessable, "payload: nested %d deep, at most %d are accepted",
+			depth, api.MaxPayloadDepth)
 	}
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(payload, &object); err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "payload: expected an object")
+		return api.Errorf(api.KindInvalid, "payload: expected an object")
 	}
 	return nil
 }
 
-func textVector(text, model string) vectord.Vector {
-	return vectord.Vector{Kind: vectord.TextVector, Text: &vectord.Document{Text: text, Model: model}}
+func textVector(text, model string) api.Vector {
+	return api.Vector{Kind: api.TextVector, Text: &api.Document{Text: text, Model: model}}
 }
 
 // newID returns a random UUID, of version 4.
-func newID() vectord.PointID {
+func newID() api.PointID {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // never fails
 	b[6] = b[6]&0x0f | 0x40
 	b[8] = b[8]&0x3f | 0x80
-	return vectord.UUIDID(b)
+	return api.UUIDID(b)
 }
 
 type searchPointsIn struct {
 	collectionArgument
-	Vector         []float32       `json:"vector,omitempty" jsonschema:"instead of text"`
-	Text           string          `json:"text,omitempty" jsonschema:"what to search for"`
-	Model          string          `json:"model,omitempty"`
-	Using          string          `json:"using,omitempty"`
-	Filter         *vectord.Filter `json:"filter,omitempty" jsonschema:"as in Qdrant: {\"must\": [{\"key\": \"city\", \"match\": {\"value\": \"Berlin\"}}]}"`
-	Limit          int             `json:"limit,omitempty" jsonschema:"default 10"`
-	ScoreThreshold *float32        `json:"score_threshold,omitempty"`
+	Vector         []float32   `json:"vector,omitempty" jsonschema:"instead of text"`
+	Text           string      `json:"text,omitempty" jsonschema:"what to search for"`
+	Model          string      `json:"model,omitempty"`
+	Using          string      `json:"using,omitempty"`
+	Filter         *api.Filter `json:"filter,omitempty" jsonschema:"as in Qdrant: {\"must\": [{\"key\": \"city\", \"match\": {\"value\": \"Berlin\"}}]}"`
+	Limit          int         `json:"limit,omitempty" jsonschema:"default 10"`
+	ScoreThreshold *float32    `json:"score_threshold,omitempty"`
 }
 
 type searchPointsOut struct {
@@ -248,21 +248,21 @@ type searchPointsOut struct {
 }
 
 type hitOut struct {
-	ID      vectord.PointID `json:"id"`
+	ID      api.PointID     `json:"id"`
 	Score   float32         `json:"score"`
 	Payload json.RawMessage `json:"payload,omitempty"`
 }
 
 func (s *Server) searchPoints(ctx context.Context, in searchPointsIn) (out searchPointsOut, err error) {
-	q := vectord.Query{Using: in.Using, Filter: in.Filter, ScoreThreshold: in.ScoreThreshold,
-		Select: vectord.Selection{Payload: true}}
+	q := api.Query{Using: in.Using, Filter: in.Filter, ScoreThreshold: in.ScoreThreshold,
+		Select: api.Selection{Payload: true}}
 	switch {
 	case (in.Vector == nil) == (in.Text == ""):
-		return out, vectord.Errorf(vectord.KindInvalid, "vector: exactly one of vector and text must be given")
+		return out, api.Errorf(api.KindInvalid, "vector: exactly one of vector and text must be given")
 	case in.Text != "":
-		q.Nearest = &vectord.Example{Vector: textVector(in.Text, in.Model)}
+		q.Nearest = &api.Example{Vector: textVector(in.Text, in.Model)}
 	default:
-		q.Nearest = vectord.Near(in.Vector)
+		q.Nearest = api.Near(in.Vector)
 	}
 	if q.Limit, err = numberWithin("limit", in.Limit, defaultHits, maxHits); err != nil {
 		return out, err

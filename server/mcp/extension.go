@@ -9,10 +9,9 @@ import (
 	"github.com/modelcontextprotocol/go-sdk/jsonrpc"
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/answers"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // This file implements the MCP tasks extension in its revision of 2026-07-28, which the SDK leaves
@@ -46,17 +45,17 @@ func declaresTasks(p sdk.Params) bool {
 	return ok
 }
 
-// taskHandle is a placeholder in a tool's answer. resolveHandle replaces it by a task's handle or
+// taskHandle is a placeholder in a tool's response. resolveHandle replaces it by a task's handle or
 // result.
 type taskHandle struct {
-	id         vectord.TaskID
+	id         api.TaskID
 	waitMillis int64 // for clients that do not support handles; 0: as long as possible
 }
 
-// WaitFor returns an answer that stands for the result of a task. A client that supports handles
+// WaitFor returns a response that stands for the result of a task. A client that supports handles
 // gets a handle. Other clients wait for the task. If it has not ended when the request must end,
 // they get its current state.
-func WaitFor(id vectord.TaskID) *sdk.CallToolResult {
+func WaitFor(id api.TaskID) *sdk.CallToolResult {
 	return &sdk.CallToolResult{StructuredContent: &taskHandle{id: id}}
 }
 
@@ -85,7 +84,7 @@ func (s *Server) resolveHandle(ctx context.Context, res sdk.Result) (sdk.Result,
 	return state, nil
 }
 
-// endOf waits for a task and returns its result as the tool's answer.
+// endOf waits for a task and returns its result as the tool's response.
 func (s *Server) endOf(ctx context.Context, h *taskHandle) *sdk.CallToolResult {
 	t, err := s.waitForTask(ctx, h.id, h.waitMillis)
 	if err != nil {
@@ -98,11 +97,11 @@ func (s *Server) endOf(ctx context.Context, h *taskHandle) *sdk.CallToolResult {
 type taskState struct {
 	sdk.ResultBase
 	ResultType     string                     `json:"resultType"`
-	TaskID         vectord.TaskID             `json:"taskId"`
+	TaskID         api.TaskID                 `json:"taskId"`
 	Status         string                     `json:"status"`
 	StatusMessage  string                     `json:"statusMessage,omitempty"`
-	CreatedAt      vectord.Timestamp          `json:"createdAt"`
-	LastUpdatedAt  vectord.Timestamp          `json:"lastUpdatedAt"`
+	CreatedAt      api.Timestamp              `json:"createdAt"`
+	LastUpdatedAt  api.Timestamp              `json:"lastUpdatedAt"`
 	TTLMs          *int64                     `json:"ttlMs"` // since creation; nil: unlimited, until the task ends
 	PollIntervalMs int64                      `json:"pollIntervalMs"`
 	InputRequests  map[string]json.RawMessage `json:"inputRequests,omitempty"`
@@ -110,13 +109,13 @@ type taskState struct {
 	Error          *jsonrpc.Error             `json:"error,omitempty"`
 }
 
-// acknowledgement is the answer to tasks/update and tasks/cancel.
+// acknowledgement is the response to tasks/update and tasks/cancel.
 type acknowledgement struct {
 	sdk.ResultBase
 	ResultType string `json:"resultType"`
 }
 
-// acknowledge returns a new acknowledgement for each answer, because the SDK writes its own name
+// acknowledge returns a new acknowledgement for each response, because the SDK writes its own name
 // into it.
 func acknowledge() *acknowledgement { return &acknowledgement{ResultType: "complete"} }
 
@@ -139,8 +138,8 @@ func (s *Server) addTasksExtension() {
 }
 
 // taskPermissions contains the permission that each method of the extension needs.
-var taskPermissions = map[string]access.Permission{"tasks/get": access.Read, "tasks/update": access.Write,
-	"tasks/cancel": access.Write}
+var taskPermissions = map[string]auth.Permission{"tasks/get": auth.Read, "tasks/update": auth.Write,
+	"tasks/cancel": auth.Write}
 
 // checkTaskRequest refuses a request of the extension if the client did not declare the extension,
 // if header and body name different tasks, or if the caller lacks the permission.
@@ -168,9 +167,9 @@ func (s *Server) checkTaskRequest(ctx context.Context, method string, req sdk.Re
 }
 
 // task returns the task with this id, or a protocol error.
-func (s *Server) task(ctx context.Context, method, id string) (vectord.Task, error) {
-	var t vectord.Task
-	parsed, err := vectord.ParseTaskID(id)
+func (s *Server) task(ctx context.Context, method, id string) (api.Task, error) {
+	var t api.Task
+	parsed, err := api.ParseTaskID(id)
 	if err == nil {
 		t, err = s.tasksOf(ctx).Task(parsed)
 	}
@@ -185,11 +184,11 @@ func (s *Server) tasksGet(ctx context.Context, _ *sdk.ServerSession, p *taskPara
 	if err != nil {
 		return nil, err
 	}
-	if err := requests.ReserveAnswer(ctx, answers.Bytes(&t)); err != nil {
+	if err := reqctx.ReserveResponse(ctx, reqctx.TaskBytes(&t)); err != nil {
 		return nil, s.protocolError("tasks/get", err)
 	}
 	state := s.stateOf(ctx, t)
-	if t.Status == vectord.TaskInputRequired {
+	if t.Status == api.TaskInputRequired {
 		pending, err := s.inputsOfTask(ctx, t)
 		if err != nil {
 			return nil, s.protocolError("tasks/get", err)
@@ -204,7 +203,7 @@ func (s *Server) tasksCancel(ctx context.Context, _ *sdk.ServerSession, p *taskP
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.tasksOf(ctx).Cancel(ctx, t.ID); err != nil && vectord.CodeOf(err) != vectord.CodeTaskTerminal {
+	if _, err := s.tasksOf(ctx).Cancel(ctx, t.ID); err != nil && api.CodeOf(err) != api.CodeTaskTerminal {
 		return nil, s.protocolError("tasks/cancel", err)
 	}
 	return acknowledge(), nil
@@ -215,7 +214,7 @@ func (s *Server) tasksUpdate(ctx context.Context, _ *sdk.ServerSession, p *taskP
 	if err != nil {
 		return nil, err
 	}
-	if t.Status != vectord.TaskInputRequired { // the task has no open question, so ignore the answers
+	if t.Status != api.TaskInputRequired { // the task has no open question, so ignore the answers
 		return acknowledge(), nil
 	}
 	if err := s.giveInputs(ctx, t, p.InputResponses); err != nil {
@@ -226,16 +225,16 @@ func (s *Server) tasksUpdate(ctx context.Context, _ *sdk.ServerSession, p *taskP
 
 // stateOf describes a task in the form of the extension. A failed task has the error of its last
 // attempt.
-func (s *Server) stateOf(ctx context.Context, t vectord.Task) *taskState {
+func (s *Server) stateOf(ctx context.Context, t api.Task) *taskState {
 	state := &taskState{ResultType: "complete", TaskID: t.ID, Status: statusOf(t.Status), CreatedAt: t.CreatedAt,
 		LastUpdatedAt: t.UpdatedAt, PollIntervalMs: pollMillis}
 	switch t.Status {
-	case vectord.TaskCompleted:
+	case api.TaskCompleted:
 		state.Result = s.resultOf(t)
-	case vectord.TaskFailed:
+	case api.TaskFailed:
 		e := t.Error
 		if e == nil {
-			e = &vectord.TaskError{Code: "failed"}
+			e = &api.TaskError{Code: "failed"}
 		}
 		data, err := json.Marshal(e)
 		if err != nil {
@@ -254,19 +253,19 @@ func (s *Server) stateOf(ctx context.Context, t vectord.Task) *taskState {
 	return state
 }
 
-func statusOf(s vectord.TaskStatus) string {
+func statusOf(s api.TaskStatus) string {
 	switch s {
-	case vectord.TaskInputRequired, vectord.TaskCompleted, vectord.TaskFailed, vectord.TaskCancelled:
+	case api.TaskInputRequired, api.TaskCompleted, api.TaskFailed, api.TaskCancelled:
 		return s.String()
 	default:
 		return "working"
 	}
 }
 
-// resultOf returns the answer to a call of submit_task with the argument "wait". If the agent is an
-// MCP server, the task's result may itself be the result of an MCP tool. Then the client gets the
-// content of that tool result unchanged.
-func (s *Server) resultOf(t vectord.Task) *sdk.CallToolResult {
+// resultOf returns the response to a call of submit_task with the argument "wait". If the agent is
+// an MCP server, the task's result may itself be the result of an MCP tool. Then the client gets
+// the content of that tool result unchanged.
+func (s *Server) resultOf(t api.Task) *sdk.CallToolResult {
 	res := s.toolResult("submit_task", submitTaskOut{TaskID: t.ID, Status: t.Status, Durable: t.Durable, Task: outOf(t)},
 		nil)
 	var own struct {

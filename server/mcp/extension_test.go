@@ -10,8 +10,8 @@ import (
 
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/server"
 )
 
@@ -32,8 +32,8 @@ type taskState struct {
 	InputRequests map[string]json.RawMessage `json:"inputRequests"`
 	Result        *sdk.CallToolResult        `json:"result"`
 	Error         *struct {
-		Message string            `json:"message"`
-		Data    vectord.TaskError `json:"data"`
+		Message string        `json:"message"`
+		Data    api.TaskError `json:"data"`
 	} `json:"error"`
 }
 
@@ -55,7 +55,7 @@ func handle(t *testing.T, h *harness, queue string) string {
 	if res.StructuredContent != nil || res.IsError {
 		t.Fatalf("an answer instead of a handle: %+v", res)
 	}
-	var leased struct{ Tasks []vectord.Task }
+	var leased struct{ Tasks []api.Task }
 	h.ok("lease_tasks", `{"agent_id":"a","queue":"`+queue+`"}`, &leased)
 	if len(leased.Tasks) != 1 {
 		t.Fatalf("the task of the handle is not there: %+v", leased)
@@ -85,7 +85,7 @@ func TestExtension(t *testing.T) {
 		}
 		queue := fmt.Sprintf("q%d", i)
 		h.ok("register_agent", `{"agent_id":"a","queues":["`+queue+`"]}`, nil)
-		call := func(id string, c vectord.TaskCall) {
+		call := func(id string, c api.TaskCall) {
 			t.Helper()
 			do(t, tasks, id, c)
 		}
@@ -102,7 +102,7 @@ func TestExtension(t *testing.T) {
 		if state := get(id, "working"); state.TTLMs != nil {
 			t.Errorf("a task that runs is kept for %d ms", *state.TTLMs)
 		}
-		call(id, vectord.TaskCall{Kind: vectord.CallComplete, Result: json.RawMessage(`{"sum":3}`)})
+		call(id, api.TaskCall{Kind: api.CallComplete, Result: json.RawMessage(`{"sum":3}`)})
 		state := get(id, "completed")
 		var done struct {
 			TaskID string `json:"task_id"`
@@ -118,15 +118,15 @@ func TestExtension(t *testing.T) {
 		get(id, "completed")
 
 		id = handle(t, h, queue)
-		call(id, vectord.TaskCall{Kind: vectord.CallFail, Final: true,
-			Error: vectord.TaskError{Code: "broken", Message: "it fell"}})
+		call(id, api.TaskCall{Kind: api.CallFail, Final: true,
+			Error: api.TaskError{Code: "broken", Message: "it fell"}})
 		if state := get(id, "failed"); state.Error == nil || state.Error.Message != "it fell" ||
 			state.Error.Data.Code != "broken" || state.Result != nil {
 			t.Errorf("failed: %+v with %+v", state, state.Error)
 		}
 
 		id = handle(t, h, queue)
-		call(id, vectord.TaskCall{Kind: vectord.CallComplete,
+		call(id, api.TaskCall{Kind: api.CallComplete,
 			Result: json.RawMessage(`{"content":[{"type":"text","text":"hm"}],"isError":true}`)})
 		if state := get(id, "completed"); !state.Result.IsError ||
 			state.Result.Content[0].(*sdk.TextContent).Text != "hm" {
@@ -144,9 +144,9 @@ func TestExtension(t *testing.T) {
 }
 
 // do makes a call as the agent that holds a task.
-func do(t *testing.T, s *memoryScheduler, id string, c vectord.TaskCall) {
+func do(t *testing.T, s *memoryScheduler, id string, c api.TaskCall) {
 	t.Helper()
-	parsed, err := vectord.ParseTaskID(id)
+	parsed, err := api.ParseTaskID(id)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func do(t *testing.T, s *memoryScheduler, id string, c vectord.TaskCall) {
 		t.Fatal(err)
 	}
 	c.ID, c.LeaseID = parsed, task.LeaseID
-	answers, err := s.Call(t.Context(), []vectord.TaskCall{c})
+	answers, err := s.Call(t.Context(), []api.TaskCall{c})
 	if err != nil || answers[0].Err != nil {
 		t.Fatal(err, answers)
 	}
@@ -171,7 +171,7 @@ func TestInputs(t *testing.T) {
 	f := func(request, open string, responses []string, want string) {
 		t.Helper()
 		id := handle(t, h, "q")
-		do(t, tasks, id, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(request)})
+		do(t, tasks, id, api.TaskCall{Kind: api.CallRequestInput, Request: json.RawMessage(request)})
 		for i, response := range responses {
 			state := h.task("tasks/get", taskParams{TaskID: id})
 			if state.Status != "input_required" {
@@ -186,7 +186,7 @@ func TestInputs(t *testing.T) {
 			}
 			h.task("tasks/update", taskParams{TaskID: id, InputResponses: answers})
 		}
-		parsed, err := vectord.ParseTaskID(id)
+		parsed, err := api.ParseTaskID(id)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -224,10 +224,10 @@ func TestLateInput(t *testing.T) {
 			t.Fatalf("after an answer to %q: %+v, want %s", name, state, want)
 		}
 	}
-	do(t, tasks, id, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(`"Refund 20?"`)})
+	do(t, tasks, id, api.TaskCall{Kind: api.CallRequestInput, Request: json.RawMessage(`"Refund 20?"`)})
 	f("input", "working")
 	h.ok("lease_tasks", `{"agent_id":"a","queue":"q"}`, nil)
-	do(t, tasks, id, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(`{"question":"Refund 2000?"}`)})
+	do(t, tasks, id, api.TaskCall{Kind: api.CallRequestInput, Request: json.RawMessage(`{"question":"Refund 2000?"}`)})
 	f("input", "input_required")
 	if open := h.task("tasks/get", taskParams{TaskID: id}).InputRequests; !strings.Contains(string(open["input#2"]), `"Refund 2000?"`) {
 		t.Errorf("open requests: %s", open)
@@ -252,7 +252,7 @@ func TestInputsOfQueue(t *testing.T) {
 	h.ok("register_agent", `{"agent_id":"a","queues":["q"]}`, nil)
 	id := handle(t, h, "q")
 	const ask = `{"method":"elicitation/create"}`
-	do(t, tasks, id, vectord.TaskCall{Kind: vectord.CallRequestInput, Request: json.RawMessage(`{"a":` + ask + `,"b":` + ask + `}`)})
+	do(t, tasks, id, api.TaskCall{Kind: api.CallRequestInput, Request: json.RawMessage(`{"a":` + ask + `,"b":` + ask + `}`)})
 	answer := func(name string) *taskParams {
 		return &taskParams{TaskID: id, InputResponses: map[string]json.RawMessage{name: json.RawMessage(`1`)}}
 	}

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"strconv"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // An agent can send a question to the submitter of its task, in any JSON form. But the tasks
@@ -119,17 +119,17 @@ func typed(answer json.RawMessage) json.RawMessage {
 
 // inputsKey is the key of the state with the answers so far. Tokens for single queues permit no
 // states, so this state is used with allTasksOf, after a check of the permission for the task.
-func inputsKey(t *vectord.Task) string { return ofAttempt("mcp/inputs/"+t.ID.String(), t.Attempt) }
+func inputsKey(t *api.Task) string { return ofAttempt("mcp/inputs/"+t.ID.String(), t.Attempt) }
 
 // inputsOfTask returns the requests of a task that the caller may read, with the answers so far.
-func (s *Server) inputsOfTask(ctx context.Context, t vectord.Task) (*inputs, error) {
+func (s *Server) inputsOfTask(ctx context.Context, t api.Task) (*inputs, error) {
 	in := inputsOf(t.InputRequest)
 	if len(in.requests) == 1 {
 		return in, nil
 	}
 	state, err := s.allTasksOf(ctx).State(ctx, inputsKey(&t), 0)
 	switch {
-	case vectord.CodeOf(err) == vectord.CodeStateNotFound:
+	case api.CodeOf(err) == api.CodeStateNotFound:
 		return in, nil
 	case err != nil:
 		return nil, err
@@ -143,7 +143,7 @@ const inputsKeptSeconds = 7 * 24 * 3600
 
 // giveInputs stores answers. When every request is answered, it passes all answers to the agent. It
 // ignores answers to unknown requests.
-func (s *Server) giveInputs(ctx context.Context, t vectord.Task, answers map[string]json.RawMessage) error {
+func (s *Server) giveInputs(ctx context.Context, t api.Task, answers map[string]json.RawMessage) error {
 	if err := visitOf(ctx).caller.CheckSubmit(t.Queue); err != nil {
 		return err
 	}
@@ -169,15 +169,15 @@ func (s *Server) giveInputs(ctx context.Context, t vectord.Task, answers map[str
 	} else if in.sole {
 		response = all[soleInput]
 	} else if response, err = json.Marshal(all); err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "inputResponses: %v", err)
+		return api.Errorf(api.KindInvalid, "inputResponses: %v", err)
 	}
-	if len(response) > vectord.MaxTaskBytes {
-		return vectord.Errorf(vectord.KindTooLarge, "inputResponses: %d bytes, at most %d are accepted",
-			len(response), vectord.MaxTaskBytes)
+	if len(response) > api.MaxTaskBytes {
+		return api.Errorf(api.KindTooLarge, "inputResponses: %d bytes, at most %d are accepted",
+			len(response), api.MaxTaskBytes)
 	}
 	if len(all) < len(in.requests) {
 		_, err := s.allTasksOf(ctx).PutState(ctx, inputsKey(&t), response,
-			vectord.StateWrite{ContentType: jsonType, TTLSeconds: inputsKeptSeconds, IfVersion: &in.version})
+			api.StateWrite{ContentType: jsonType, TTLSeconds: inputsKeptSeconds, IfVersion: &in.version})
 		return err
 	}
 	if _, err := s.tasksOf(ctx).GiveInput(ctx, t.ID, t.Attempt, response); err != nil {

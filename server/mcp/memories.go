@@ -5,48 +5,48 @@ import (
 	"context"
 	"encoding/json"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/scope"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 )
 
 func (s *Server) addMemoryTools() {
-	addTool(s, toolSpec{name: "store_memory", needs: access.Write, scope: access.ScopeMemories, effect: changes, required: []string{"collection", "text"},
+	addTool(s, toolSpec{name: "store_memory", needs: auth.Write, scope: auth.ScopeMemories, effect: mutating, required: []string{"collection", "text"},
 		description: "Store a text that you or others should remember, unless the scope has it already. With supersedes, correct a memory."}, s.storeMemory)
-	addTool(s, toolSpec{name: "search_memories", needs: access.Read, scope: access.ScopeMemories, effect: reads, required: []string{"collection"},
-		description: "Find memories by topic. Without text, list the newest first."}, s.searchMemories)
-	addTool(s, toolSpec{name: "memory_history", needs: access.Read, scope: access.ScopeMemories, effect: reads, required: []string{"collection", "id"},
+	addTool(s, toolSpec{name: "search_memories", needs: auth.Read, scope: auth.ScopeMemories, effect: readOnly, required: []string{"collection"},
+		description: "Find memories by meaning, words and dates. Without text, list the newest first."}, s.searchMemories)
+	addTool(s, toolSpec{name: "memory_history", needs: auth.Read, scope: auth.ScopeMemories, effect: readOnly, required: []string{"collection", "id"},
 		description: "Get a memory with all that it has replaced."}, s.memoryHistory)
-	addTool(s, toolSpec{name: "delete_memories", needs: access.Write, scope: access.ScopeMemories, effect: changesOnce, required: []string{"collection"},
+	addTool(s, toolSpec{name: "delete_memories", needs: auth.Write, scope: auth.ScopeMemories, effect: mutatingIdempotent, required: []string{"collection"},
 		description: "Delete memories for good, by ids, scope or kind. To correct one, use store_memory with supersedes."}, s.deleteMemories)
 }
 
 // memoryIn is a new memory in the arguments of a tool.
 type memoryIn struct {
-	Text         string             `json:"text" jsonschema:"what to remember"`
-	Vector       []float32          `json:"vector,omitempty"`
-	Using        string             `json:"using,omitempty"`
-	Model        string             `json:"model,omitempty"`
-	Scope        scope.Selector     `json:"scope,omitzero" jsonschema:"owner: {user_id?, agent_id?, session_id?, run_id?}"`
-	Kind         vectord.MemoryKind `json:"kind,omitempty" jsonschema:"semantic (fact, default), episodic (event) or procedural (how to)"`
-	Importance   *float64           `json:"importance,omitempty" jsonschema:"0 to 1; default 0.5"`
-	TTLSeconds   int64              `json:"ttl_seconds,omitempty" jsonschema:"forget it after this time"`
-	ValidFrom    vectord.Datetime   `json:"valid_from,omitzero"`
-	ValidTo      vectord.Datetime   `json:"valid_to,omitzero"`
-	SourceTaskID string             `json:"source_task_id,omitempty"`
-	Author       string             `json:"author,omitempty"`
-	Supersedes   *vectord.PointID   `json:"supersedes,omitempty" jsonschema:"id of the memory that this text corrects; it stays readable"`
-	Pinned       bool               `json:"pinned,omitempty" jsonschema:"never forget it"`
-	Metadata     json.RawMessage    `json:"metadata,omitempty"`
+	Text         string            `json:"text" jsonschema:"what to remember"`
+	Vector       []float32         `json:"vector,omitempty"`
+	Using        string            `json:"using,omitempty"`
+	Model        string            `json:"model,omitempty"`
+	Scope        api.ScopeSelector `json:"scope,omitzero" jsonschema:"owner: {user_id?, agent_id?, session_id?, run_id?}"`
+	Kind         api.MemoryKind    `json:"kind,omitempty" jsonschema:"semantic (fact, default), episodic (event) or procedural (how to)"`
+	Importance   *float64          `json:"importance,omitempty" jsonschema:"0 to 1; default 0.5"`
+	TTLSeconds   int64             `json:"ttl_seconds,omitempty" jsonschema:"forget it after this time"`
+	CreatedAt    api.Datetime      `json:"created_at,omitzero"`
+	ValidFrom    api.Datetime      `json:"valid_from,omitzero"`
+	ValidTo      api.Datetime      `json:"valid_to,omitzero"`
+	SourceTaskID string            `json:"source_task_id,omitempty"`
+	Author       string            `json:"author,omitempty"`
+	Supersedes   *api.PointID      `json:"supersedes,omitempty" jsonschema:"id of the memory that this text corrects; it stays readable"`
+	Pinned       bool              `json:"pinned,omitempty" jsonschema:"never forget it"`
+	Metadata     json.RawMessage   `json:"metadata,omitempty"`
 }
 
 // memory returns the memory to store.
-func (in *memoryIn) memory() (m vectord.Memory, err error) {
-	m = vectord.Memory{Model: in.Model, Using: in.Using, Text: in.Text, Scope: in.Scope.Scope(), Kind: in.Kind,
-		Importance: in.Importance, ValidFrom: in.ValidFrom, ValidTo: in.ValidTo, SourceTask: in.SourceTaskID,
+func (in *memoryIn) memory() (m api.Memory, err error) {
+	m = api.Memory{Model: in.Model, Using: in.Using, Text: in.Text, Scope: in.Scope.Scope(), Kind: in.Kind,
+		Importance: in.Importance, Created: in.CreatedAt, ValidFrom: in.ValidFrom, ValidTo: in.ValidTo, SourceTask: in.SourceTaskID,
 		Author: in.Author, Supersedes: in.Supersedes, Pinned: in.Pinned, Metadata: in.Metadata}
 	if in.Vector != nil {
-		v := vectord.Dense(in.Vector)
+		v := api.Dense(in.Vector)
 		m.Vector = &v
 	}
 	m.TTL, err = millis("ttl_seconds", in.TTLSeconds)
@@ -56,30 +56,30 @@ func (in *memoryIn) memory() (m vectord.Memory, err error) {
 type storeMemoryIn struct {
 	collectionArgument
 	memoryIn
-	Dedup          vectord.DedupAction `json:"dedup,omitempty" jsonschema:"if the text exists: skip (default), refresh the old one, or off: keep both. supersede replaces the most similar memory, link refers to it"`
-	DedupThreshold float64             `json:"dedup_threshold,omitempty"`
-	IdempotencyKey string              `json:"idempotency_key,omitempty"`
+	Dedup          api.DedupAction `json:"dedup,omitempty" jsonschema:"if the text exists: skip (default), refresh the old one, or off: keep both. supersede replaces a similar memory whose words it repeats, link refers to the most similar"`
+	DedupThreshold float64         `json:"dedup_threshold,omitempty"`
+	IdempotencyKey string          `json:"idempotency_key,omitempty"`
 }
 
 // keepBoth is the value of the argument dedup that turns deduplication off.
 const keepBoth = "off"
 
-func (s *Server) storeMemory(ctx context.Context, in storeMemoryIn) (out vectord.MemoryResult, err error) {
+func (s *Server) storeMemory(ctx context.Context, in storeMemoryIn) (out api.MemoryResult, err error) {
 	m, err := in.memory()
 	if err != nil {
 		return out, err
 	}
 	m.Author = cmp.Or(m.Author, visitOf(ctx).caller.Author())
-	dedup := &vectord.MemoryDedup{Threshold: in.DedupThreshold, Action: in.Dedup}
+	dedup := &api.MemoryDedup{Threshold: in.DedupThreshold, Action: in.Dedup}
 	if in.Dedup == keepBoth {
 		dedup = nil
 	}
-	if len(in.IdempotencyKey) > vectord.MaxTaskKeyBytes {
-		return out, vectord.Errorf(vectord.KindUnprocessable, "idempotency_key: %d bytes, at most %d are accepted",
-			len(in.IdempotencyKey), vectord.MaxTaskKeyBytes)
+	if len(in.IdempotencyKey) > api.MaxTaskKeyBytes {
+		return out, api.Errorf(api.KindUnprocessable, "idempotency_key: %d bytes, at most %d are accepted",
+			len(in.IdempotencyKey), api.MaxTaskKeyBytes)
 	}
-	results, err := s.memoriesOf(ctx, in.Collection).StoreMemories(ctx, in.Collection, []vectord.Memory{m}, dedup,
-		vectord.WriteOptions{IdempotencyKey: in.IdempotencyKey})
+	results, err := s.memoriesOf(ctx, in.Collection).StoreMemories(ctx, in.Collection, []api.Memory{m}, dedup,
+		api.WriteOptions{IdempotencyKey: in.IdempotencyKey})
 	if err != nil {
 		return out, err
 	}
@@ -88,32 +88,32 @@ func (s *Server) storeMemory(ctx context.Context, in storeMemoryIn) (out vectord
 
 // millis converts an optional number of seconds to milliseconds.
 func millis(name string, seconds int64) (int64, error) {
-	if seconds < 0 || seconds > vectord.MaxMemoryMillis/1000 {
-		return 0, vectord.Errorf(vectord.KindUnprocessable, "%s: value %d invalid, must be from 1 to %d",
-			name, seconds, vectord.MaxMemoryMillis/1000)
+	if seconds < 0 || seconds > api.MaxMemoryMillis/1000 {
+		return 0, api.Errorf(api.KindUnprocessable, "%s: value %d invalid, must be from 1 to %d",
+			name, seconds, api.MaxMemoryMillis/1000)
 	}
 	return seconds * 1000, nil
 }
 
 type searchMemoriesIn struct {
 	collectionArgument
-	Text              string             `json:"text,omitempty" jsonschema:"the topic"`
-	Vector            []float32          `json:"vector,omitempty"`
-	Using             string             `json:"using,omitempty"`
-	Model             string             `json:"model,omitempty"`
-	Scope             scope.Selector     `json:"scope,omitzero" jsonschema:"owner: {user_id?, agent_id?, session_id?, run_id?}; without user_id, only what belongs to no user"`
-	AllUsers          bool               `json:"all_users,omitempty" jsonschema:"instead of a user_id"`
-	Kind              vectord.MemoryKind `json:"kind,omitempty" jsonschema:"semantic, episodic or procedural"`
-	Filter            *vectord.Filter    `json:"filter,omitempty"`
-	AsOf              vectord.Datetime   `json:"as_of,omitzero" jsonschema:"what was true at this time"`
-	IncludeSuperseded *bool              `json:"include_superseded,omitempty" jsonschema:"also replaced ones"`
-	RecencyWeight     float64            `json:"recency_weight,omitempty" jsonschema:"similarity has 1; default 0"`
-	ImportanceWeight  float64            `json:"importance_weight,omitempty" jsonschema:"default 0"`
-	HalfLifeSeconds   int64              `json:"half_life_seconds,omitempty"`
-	MinScore          *float64           `json:"min_score,omitempty"`
-	Limit             int                `json:"limit,omitempty" jsonschema:"default 10"`
-	After             string             `json:"after,omitempty" jsonschema:"without text: next_after of the page before"`
-	Touch             bool               `json:"touch,omitempty"`
+	Text              string            `json:"text,omitempty" jsonschema:"a question or topic"`
+	Vector            []float32         `json:"vector,omitempty"`
+	Using             string            `json:"using,omitempty"`
+	Model             string            `json:"model,omitempty"`
+	Scope             api.ScopeSelector `json:"scope,omitzero" jsonschema:"owner: {user_id?, agent_id?, session_id?, run_id?}; without user_id, only what belongs to no user"`
+	AllUsers          bool              `json:"all_users,omitempty" jsonschema:"instead of a user_id"`
+	Kind              api.MemoryKind    `json:"kind,omitempty" jsonschema:"semantic, episodic or procedural"`
+	Filter            *api.Filter       `json:"filter,omitempty"`
+	AsOf              api.Datetime      `json:"as_of,omitzero" jsonschema:"what was true at this time"`
+	IncludeSuperseded *bool             `json:"include_superseded,omitempty" jsonschema:"also replaced ones"`
+	RecencyWeight     float64           `json:"recency_weight,omitempty" jsonschema:"1 doubles the score of a new memory; default 0"`
+	ImportanceWeight  float64           `json:"importance_weight,omitempty" jsonschema:"default 0"`
+	HalfLifeSeconds   int64             `json:"half_life_seconds,omitempty"`
+	MinScore          *float64          `json:"min_score,omitempty"`
+	Limit             int               `json:"limit,omitempty" jsonschema:"default 10"`
+	After             string            `json:"after,omitempty" jsonschema:"without text: next_after of the page before"`
+	Touch             bool              `json:"touch,omitempty"`
 }
 
 type searchMemoriesOut struct {
@@ -122,14 +122,15 @@ type searchMemoriesOut struct {
 }
 
 type memoryOut struct {
-	ID     vectord.PointID      `json:"id"`
-	Score  float64              `json:"score,omitempty"`
-	Parts  *vectord.MemoryParts `json:"parts,omitempty"` // the components of the score
-	Memory json.RawMessage      `json:"memory"`          // its payload: text, scope, kind, importance, times
+	ID      api.PointID      `json:"id"`
+	Score   float64          `json:"score,omitempty"`
+	Parts   *api.MemoryParts `json:"parts,omitempty"`   // the components of the score
+	Passage *api.Passage     `json:"passage,omitempty"` // the part of a long text that fits best
+	Memory  json.RawMessage  `json:"memory"`            // its payload: text, scope, kind, importance, times
 }
 
 func (s *Server) searchMemories(ctx context.Context, in searchMemoriesIn) (out searchMemoriesOut, err error) {
-	limit, err := numberWithin("limit", in.Limit, defaultHits, vectord.MaxMemories)
+	limit, err := numberWithin("limit", in.Limit, defaultHits, api.MaxMemories)
 	if err != nil {
 		return out, err
 	}
@@ -137,21 +138,21 @@ func (s *Server) searchMemories(ctx context.Context, in searchMemoriesIn) (out s
 		return s.listMemories(ctx, &in, limit)
 	}
 	if in.After != "" {
-		return out, vectord.Errorf(vectord.KindInvalid, "after: only without text; to find more, increase limit")
+		return out, api.Errorf(api.KindInvalid, "after: only without text; to find more, increase limit")
 	}
-	q := vectord.MemoryQuery{Text: in.Text, Model: in.Model, Using: in.Using, Scope: in.Scope.Scope(), AllUsers: in.AllUsers, Kind: in.Kind,
+	q := api.MemoryQuery{Text: in.Text, Model: in.Model, Using: in.Using, Scope: in.Scope.Scope(), AllUsers: in.AllUsers, Kind: in.Kind,
 		Filter: in.Filter, AsOf: in.AsOf, IncludeSuperseded: in.IncludeSuperseded, Limit: limit,
-		Weights:  vectord.MemoryWeights{Similarity: 1, Recency: in.RecencyWeight, Importance: in.ImportanceWeight},
-		MinScore: in.MinScore, Touch: in.Touch, Select: vectord.Selection{Payload: true}}
+		Weights:  api.MemoryWeights{Similarity: 1, Recency: in.RecencyWeight, Importance: in.ImportanceWeight},
+		MinScore: in.MinScore, Touch: in.Touch, Select: api.Selection{Payload: true}}
 	if in.Vector != nil {
-		v := vectord.Dense(in.Vector)
+		v := api.Dense(in.Vector)
 		q.Vector = &v
 	}
 	if q.HalfLife, err = millis("half_life_seconds", in.HalfLifeSeconds); err != nil {
 		return out, err
 	}
 	if in.Touch { // touching memories is a write
-		if _, err := s.authorizeIn(ctx, access.ScopeMemories, in.Collection, access.Write); err != nil {
+		if _, err := s.authorizeIn(ctx, auth.ScopeMemories, in.Collection, auth.Write); err != nil {
 			return out, err
 		}
 	}
@@ -161,20 +162,20 @@ func (s *Server) searchMemories(ctx context.Context, in searchMemoriesIn) (out s
 	}
 	out.Memories = make([]memoryOut, len(hits))
 	for i, h := range hits {
-		out.Memories[i] = memoryOut{h.ID, h.Score, &h.Parts, h.Payload}
+		out.Memories[i] = memoryOut{h.ID, h.Score, &h.Parts, h.Passage, h.Payload}
 	}
 	return out, nil
 }
 
 // listMemories returns a page of memories for a search that names no topic.
 func (s *Server) listMemories(ctx context.Context, in *searchMemoriesIn, limit int) (out searchMemoriesOut, err error) {
-	page, err := s.memoriesOf(ctx, in.Collection).ListMemories(ctx, in.Collection, vectord.MemoryList{Scope: in.Scope.Scope(), AllUsers: in.AllUsers, Kind: in.Kind,
+	page, err := s.memoriesOf(ctx, in.Collection).ListMemories(ctx, in.Collection, api.MemoryList{Scope: in.Scope.Scope(), AllUsers: in.AllUsers, Kind: in.Kind,
 		Filter: in.Filter, AsOf: in.AsOf, IncludeSuperseded: in.IncludeSuperseded, Limit: limit, After: in.After,
-		Select: vectord.Selection{Payload: true}})
+		Select: api.Selection{Payload: true}})
 	return searchMemoriesOut{memoriesOf(page.Memories), page.Next}, err
 }
 
-func memoriesOf(records []vectord.Record) []memoryOut {
+func memoriesOf(records []api.Record) []memoryOut {
 	out := make([]memoryOut, len(records))
 	for i := range records {
 		out[i] = memoryOut{ID: records[i].ID, Memory: records[i].Payload}
@@ -184,7 +185,7 @@ func memoriesOf(records []vectord.Record) []memoryOut {
 
 type memoryHistoryIn struct {
 	collectionArgument
-	ID vectord.PointID `json:"id" jsonschema:"of the memory"`
+	ID api.PointID `json:"id" jsonschema:"of the memory"`
 }
 
 type memoryHistoryOut struct {
@@ -198,12 +199,12 @@ func (s *Server) memoryHistory(ctx context.Context, in memoryHistoryIn) (memoryH
 
 type deleteMemoriesIn struct {
 	collectionArgument
-	IDs           *[]vectord.PointID `json:"ids,omitempty" jsonschema:"of the memories"`
-	Scope         scope.Selector     `json:"scope,omitzero" jsonschema:"as in search_memories"`
-	AllUsers      bool               `json:"all_users,omitempty" jsonschema:"as in search_memories"`
-	Kind          vectord.MemoryKind `json:"kind,omitempty" jsonschema:"as in search_memories"`
-	WithHistory   bool               `json:"with_history,omitempty" jsonschema:"with ids: also what they have replaced"`
-	IncludePinned bool               `json:"include_pinned,omitempty" jsonschema:"without ids: also pinned ones"`
+	IDs           *[]api.PointID    `json:"ids,omitempty" jsonschema:"of the memories"`
+	Scope         api.ScopeSelector `json:"scope,omitzero" jsonschema:"as in search_memories"`
+	AllUsers      bool              `json:"all_users,omitempty" jsonschema:"as in search_memories"`
+	Kind          api.MemoryKind    `json:"kind,omitempty" jsonschema:"as in search_memories"`
+	WithHistory   bool              `json:"with_history,omitempty" jsonschema:"with ids: also what they have replaced"`
+	IncludePinned bool              `json:"include_pinned,omitempty" jsonschema:"without ids: also pinned ones"`
 }
 
 type deleteMemoriesOut struct {
@@ -211,7 +212,7 @@ type deleteMemoriesOut struct {
 }
 
 func (s *Server) deleteMemories(ctx context.Context, in deleteMemoriesIn) (out deleteMemoriesOut, err error) {
-	selector := vectord.MemorySelector{Scope: in.Scope.Scope(), AllUsers: in.AllUsers, Kind: in.Kind, History: in.WithHistory,
+	selector := api.MemorySelector{Scope: in.Scope.Scope(), AllUsers: in.AllUsers, Kind: in.Kind, History: in.WithHistory,
 		IncludePinned: in.IncludePinned}
 	if in.IDs != nil {
 		selector.IDs = *in.IDs

@@ -11,17 +11,17 @@ import (
 
 	"github.com/google/jsonschema-go/jsonschema"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // mismatch tells a model where a decoded JSON value differs from its schema, and names the expected
-// form. The validator's own errors describe the schema and Go's values instead. The parameter path
+// form. The validator's own errors describe the schema and Go's values instead. path
 // names the value, and is empty for the arguments themselves. mismatch returns "" if it finds no
 // difference.
 func mismatch(path string, value any, s *jsonschema.Schema) string {
 	if !fits(value, s) {
 		text, _ := json.Marshal(value) // it was JSON before
-		return fmt.Sprintf("%s: expected %s, got %s", cmp.Or(path, "arguments"), expected(s), vectord.Excerpt(text))
+		return fmt.Sprintf("%s: expected %s, got %s", cmp.Or(path, "arguments"), expected(s), api.Excerpt(text))
 	}
 	switch value := value.(type) {
 	case []any:
@@ -38,7 +38,7 @@ func mismatch(path string, value any, s *jsonschema.Schema) string {
 
 // mismatchedMember is like mismatch for the members of an object.
 func mismatchedMember(path string, object map[string]any, s *jsonschema.Schema) string {
-	pathOf := func(name string) string { return strings.TrimPrefix(path+"."+vectord.Excerpt(name), ".") }
+	pathOf := func(name string) string { return strings.TrimPrefix(path+"."+api.Excerpt(name), ".") }
 	for _, name := range slices.Sorted(maps.Keys(object)) {
 		member := s.Properties[name]
 		if member == nil && s.Properties != nil {

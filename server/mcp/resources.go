@@ -9,9 +9,9 @@ import (
 	"github.com/modelcontextprotocol/go-sdk/jsonrpc"
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 func (s *Server) addResources() {
 	s.sdk.AddResourceTemplate(&sdk.ResourceTemplate{Name: "collection", URITemplate: collectionURI + "{name}", MIMEType: jsonType,
 		Description: "A collection: its points, vectors and status"}, s.resource(func(ctx context.Context, name string) (any, error) {
-		name, err := s.authorizeCollection(ctx, name, access.Read)
+		name, err := s.authorizeCollection(ctx, name, auth.Read)
 		if err != nil {
 			return nil, err
 		}
@@ -35,19 +35,19 @@ func (s *Server) addResources() {
 	}
 	s.sdk.AddResourceTemplate(&sdk.ResourceTemplate{Name: "task", URITemplate: taskURI + "{id}", MIMEType: jsonType,
 		Description: "The current state of a task"}, s.resource(func(ctx context.Context, text string) (any, error) {
-		if err := s.authorizeTasks(ctx, access.Read); err != nil {
+		if err := s.authorizeTasks(ctx, auth.Read); err != nil {
 			return nil, err
 		}
-		id, err := vectord.ParseTaskID(text)
+		id, err := api.ParseTaskID(text)
 		if err != nil {
-			return nil, vectord.Refuse(vectord.KindNotFound, vectord.CodeTaskNotFound, "%v", err)
+			return nil, api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "%v", err)
 		}
 		t, err := s.tasksOf(ctx).Task(id)
 		return outOf(t), err
 	}))
 	s.sdk.AddResource(&sdk.Resource{Name: "agents", URI: agentsURI, MIMEType: jsonType, Description: "The first 100 agents, sorted by id, with their status and load"},
 		s.resource(func(ctx context.Context, _ string) (any, error) {
-			if err := s.authorizeTasks(ctx, access.Read); err != nil {
+			if err := s.authorizeTasks(ctx, auth.Read); err != nil {
 				return nil, err
 			}
 			return s.listAgents(ctx, listAgentsIn{})
@@ -55,8 +55,8 @@ func (s *Server) addResources() {
 }
 
 // authorizeTasks checks that the caller has a permission for queues and tasks.
-func (s *Server) authorizeTasks(ctx context.Context, needs access.Permission) error {
-	_, err := s.authorizer.Authorize(&visitOf(ctx).caller, needs, access.ScopeQueues, "")
+func (s *Server) authorizeTasks(ctx context.Context, needs auth.Permission) error {
+	_, err := s.authorizer.Authorize(&visitOf(ctx).caller, needs, auth.ScopeQueues, "")
 	return err
 }
 
@@ -70,7 +70,7 @@ func (s *Server) resource(read func(ctx context.Context, name string) (any, erro
 		}
 		value, err := read(ctx, name)
 		if err != nil {
-			if vectord.KindOf(err) == vectord.KindNotFound {
+			if api.KindOf(err) == api.KindNotFound {
 				return nil, sdk.ResourceNotFoundError(uri)
 			}
 			return nil, s.protocolError(uri, err)
@@ -79,7 +79,7 @@ func (s *Server) resource(read func(ctx context.Context, name string) (any, erro
 		if err != nil {
 			return nil, err
 		}
-		if err := requests.ReserveAnswer(ctx, len(text)); err != nil {
+		if err := reqctx.ReserveResponse(ctx, len(text)); err != nil {
 			return nil, s.protocolError(uri, err)
 		}
 		return &sdk.ReadResourceResult{Contents: []*sdk.ResourceContents{{URI: uri, MIMEType: jsonType,
@@ -101,7 +101,7 @@ func (s *Server) protocolError(what string, err error) error {
 	switch f.Code {
 	case codeInternal:
 		code = jsonrpc.CodeInternalError
-	case "bad_request", string(vectord.CodeTaskNotFound):
+	case "bad_request", string(api.CodeTaskNotFound):
 		code = jsonrpc.CodeInvalidParams
 	}
 	return &jsonrpc.Error{Code: code, Message: f.Message, Data: data}

@@ -10,37 +10,36 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/backend"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// memoryScheduler implements the methods of backend.Scheduler that package mcpserver calls. It
+// memoryScheduler implements the methods of api.Scheduler that package mcpserver calls. It
 // leases a task to the first agent that calls Lease, keeps all tasks, and never lets a lease
 // expire. Any goroutine may call its methods.
 type memoryScheduler struct {
-	backend.Scheduler // nil
+	api.Scheduler // nil
 
 	mu      sync.Mutex // guards the fields below
 	changed chan struct{}
-	tasks   map[vectord.TaskID]*vectord.Task
-	order   []vectord.TaskID // as they were submitted
-	agents  map[string]vectord.Agent
-	states  map[string]vectord.State
-	leases  vectord.LeaseID
+	tasks   map[api.TaskID]*api.Task
+	order   []api.TaskID // as they were submitted
+	agents  map[string]api.Agent
+	states  map[string]api.State
+	leases  api.LeaseID
 	version uint64
 }
 
 // newScheduler returns a scheduler without tasks.
 func newScheduler() *memoryScheduler {
-	return &memoryScheduler{changed: make(chan struct{}), tasks: map[vectord.TaskID]*vectord.Task{}, agents: map[string]vectord.Agent{}, states: map[string]vectord.State{}}
+	return &memoryScheduler{changed: make(chan struct{}), tasks: map[api.TaskID]*api.Task{}, agents: map[string]api.Agent{}, states: map[string]api.State{}}
 }
 
-func now() vectord.Timestamp { return vectord.Timestamp(time.Now().UnixMilli()) }
+func now() api.Timestamp { return api.Timestamp(time.Now().UnixMilli()) }
 
 // change updates t.UpdatedAt and wakes all goroutines that wait for a change. The caller holds
 // s.mu.
-func (s *memoryScheduler) change(t *vectord.Task) {
+func (s *memoryScheduler) change(t *api.Task) {
 	t.UpdatedAt = now()
 	close(s.changed)
 	s.changed = make(chan struct{})
@@ -64,64 +63,64 @@ func (s *memoryScheduler) await(ctx context.Context, done func() bool) {
 }
 
 // find returns a task. The caller holds s.mu.
-func (s *memoryScheduler) find(id vectord.TaskID) (*vectord.Task, error) {
+func (s *memoryScheduler) find(id api.TaskID) (*api.Task, error) {
 	if t, ok := s.tasks[id]; ok {
 		return t, nil
 	}
-	return nil, vectord.Refuse(vectord.KindNotFound, vectord.CodeTaskNotFound, "there is no task %v", id)
+	return nil, api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "there is no task %v", id)
 }
 
 // Queue returns a queue with the default configuration for every name.
-func (s *memoryScheduler) Queue(name string) (vectord.QueueInfo, error) {
-	return vectord.QueueInfo{Name: name, Config: vectord.DefaultQueueConfig()}, nil
+func (s *memoryScheduler) Queue(name string) (api.QueueInfo, error) {
+	return api.QueueInfo{Name: name, Config: api.DefaultQueueConfig()}, nil
 }
 
 // Submit accepts tasks.
-func (s *memoryScheduler) Submit(_ context.Context, queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
+func (s *memoryScheduler) Submit(_ context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	answers := make([]vectord.Submitted, len(tasks))
+	answers := make([]api.Submitted, len(tasks))
 	for i, t := range tasks {
 		answers[i] = s.submit(queue, t)
 	}
 	return answers, nil
 }
 
-func (s *memoryScheduler) submit(queue string, n vectord.NewTask) vectord.Submitted {
+func (s *memoryScheduler) submit(queue string, n api.NewTask) api.Submitted {
 	waiting := 0
 	for _, t := range s.tasks {
 		if n.IdempotencyKey != "" && t.Queue == queue && t.IdempotencyKey == n.IdempotencyKey {
-			return vectord.Submitted{TaskID: t.ID, Status: t.Status, Admission: vectord.AdmissionOK, Deduplicated: true, Durable: true}
+			return api.Submitted{TaskID: t.ID, Status: t.Status, Admission: api.AdmissionOK, Deduplicated: true, Durable: true}
 		}
-		if t.Queue == queue && t.Status == vectord.TaskQueued {
+		if t.Queue == queue && t.Status == api.TaskQueued {
 			waiting++
 		}
 	}
-	t := &vectord.Task{Queue: queue, Status: vectord.TaskQueued, NewTask: n, CreatedAt: now(), Durable: true}
+	t := &api.Task{Queue: queue, Status: api.TaskQueued, NewTask: n, CreatedAt: now(), Durable: true}
 	t.ID[6], t.ID[8] = 0x70, 0x80
 	binary.BigEndian.PutUint32(t.ID[12:], uint32(len(s.order)+1))
 	s.tasks[t.ID], s.order = t, append(s.order, t.ID)
 	s.change(t)
-	return vectord.Submitted{TaskID: t.ID, Status: t.Status, Admission: vectord.AdmissionOK, Position: waiting + 1, Durable: true}
+	return api.Submitted{TaskID: t.ID, Status: t.Status, Admission: api.AdmissionOK, Position: waiting + 1, Durable: true}
 }
 
 // Lease gives out tasks in the order in which they were submitted.
-func (s *memoryScheduler) Lease(ctx context.Context, r vectord.LeaseRequest) (leased []vectord.Task, err error) {
+func (s *memoryScheduler) Lease(ctx context.Context, r api.LeaseRequest) (leased []api.Task, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(r.WaitMS)*time.Millisecond)
 	defer cancel()
 	s.await(ctx, func() bool {
 		agent, ok := s.agents[r.AgentID]
 		if !ok {
-			err = vectord.Refuse(vectord.KindNotFound, vectord.CodeAgentNotFound, "there is no agent %q", r.AgentID)
+			err = api.Refuse(api.KindNotFound, api.CodeAgentNotFound, "there is no agent %q", r.AgentID)
 			return true
 		}
 		for _, id := range s.order {
 			t := s.tasks[id]
-			if t.Status != vectord.TaskQueued || r.Queue != "" && t.Queue != r.Queue || !slices.Contains(agent.Queues, t.Queue) || len(leased) == cmp.Or(r.MaxTasks, 1) {
+			if t.Status != api.TaskQueued || r.Queue != "" && t.Queue != r.Queue || !slices.Contains(agent.Queues, t.Queue) || len(leased) == cmp.Or(r.MaxTasks, 1) {
 				continue
 			}
 			s.leases++
-			t.Status, t.Agent, t.LeaseID, t.LeaseExpiresAt = vectord.TaskRunning, r.AgentID, s.leases, now()+60_000
+			t.Status, t.Agent, t.LeaseID, t.LeaseExpiresAt = api.TaskRunning, r.AgentID, s.leases, now()+60_000
 			t.Attempt++
 			leased = append(leased, *t)
 		}
@@ -131,30 +130,30 @@ func (s *memoryScheduler) Lease(ctx context.Context, r vectord.LeaseRequest) (le
 }
 
 // Call applies the calls of agents that hold leases.
-func (s *memoryScheduler) Call(_ context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error) {
+func (s *memoryScheduler) Call(_ context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	answers := make([]vectord.CallOutcome, len(calls))
+	answers := make([]api.CallOutcome, len(calls))
 	for i := range calls {
 		answers[i] = s.call(&calls[i])
 	}
 	return answers, nil
 }
 
-func (s *memoryScheduler) call(c *vectord.TaskCall) (out vectord.CallOutcome) {
+func (s *memoryScheduler) call(c *api.TaskCall) (out api.CallOutcome) {
 	t, err := s.find(c.ID)
 	if err != nil {
-		return vectord.CallOutcome{Err: err}
+		return api.CallOutcome{Err: err}
 	}
-	if t.Status != vectord.TaskRunning || t.LeaseID != c.LeaseID {
-		return vectord.CallOutcome{Err: vectord.Refuse(vectord.KindConflict, vectord.CodeLeaseLost, "task %v is not held by lease %v", c.ID, c.LeaseID)}
+	if t.Status != api.TaskRunning || t.LeaseID != c.LeaseID {
+		return api.CallOutcome{Err: api.Refuse(api.KindConflict, api.CodeLeaseLost, "task %v is not held by lease %v", c.ID, c.LeaseID)}
 	}
 	switch c.Kind {
-	case vectord.CallComplete:
-		t.Status, t.Result = vectord.TaskCompleted, c.Result
+	case api.CallComplete:
+		t.Status, t.Result = api.TaskCompleted, c.Result
 		if m := c.Effects.Memories; m != nil {
 			for i := range m.Memories {
-				out.Memories = append(out.Memories, vectord.MemoryResult{ID: vectord.NumberID(uint64(i)), Outcome: vectord.MemoryCreated})
+				out.Memories = append(out.Memories, api.MemoryResult{ID: api.NumberID(uint64(i)), Outcome: api.MemoryCreated})
 			}
 		}
 		for _, queue := range slices.Sorted(maps.Keys(c.Effects.Tasks)) {
@@ -162,21 +161,23 @@ func (s *memoryScheduler) call(c *vectord.TaskCall) (out vectord.CallOutcome) {
 				out.Tasks = append(out.Tasks, s.submit(queue, n).TaskID)
 			}
 		}
-	case vectord.CallHeartbeat:
-		t.LeaseExpiresAt = now() + 1000*vectord.Timestamp(c.Extend)
-		return vectord.CallOutcome{Status: t.Status, LeaseExpiresAt: t.LeaseExpiresAt, CancelRequested: t.CancelRequested}
-	case vectord.CallRelease:
-		t.Status = vectord.TaskQueued
-	case vectord.CallFail:
-		t.Error = &c.Error
-		if t.Status = vectord.TaskQueued; c.Final {
-			t.Status = vectord.TaskFailed
+	case api.CallHeartbeat:
+		t.LeaseExpiresAt = now() + 1000*api.Timestamp(c.Extend)
+		return api.CallOutcome{Status: t.Status, LeaseExpiresAt: t.LeaseExpiresAt, CancelRequested: t.CancelRequested}
+	case api.CallRelease:
+		if t.Status = api.TaskQueued; c.NotForMe {
+			t.Attempts = append(t.Attempts, api.Attempt{Outcome: api.AttemptHandedBack})
 		}
-	case vectord.CallRequestInput:
-		t.Status, t.InputRequest, t.InputResponse = vectord.TaskInputRequired, c.Request, nil
+	case api.CallFail:
+		t.Error = &c.Error
+		if t.Status = api.TaskQueued; c.Final {
+			t.Status = api.TaskFailed
+		}
+	case api.CallRequestInput:
+		t.Status, t.InputRequest, t.InputResponse = api.TaskInputRequired, c.Request, nil
 	}
-	if t.Status == vectord.TaskRunning && t.CancelRequested {
-		t.Status = vectord.TaskCancelled
+	if t.Status == api.TaskRunning && t.CancelRequested {
+		t.Status = api.TaskCancelled
 	}
 	t.LeaseID, t.LeaseExpiresAt = 0, 0
 	s.change(t)
@@ -185,49 +186,61 @@ func (s *memoryScheduler) call(c *vectord.TaskCall) (out vectord.CallOutcome) {
 }
 
 // Cancel cancels a task at once, even if an agent holds it.
-func (s *memoryScheduler) Cancel(_ context.Context, id vectord.TaskID) (vectord.Task, error) {
+func (s *memoryScheduler) Cancel(_ context.Context, id api.TaskID) (api.Task, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, err := s.find(id)
 	if err != nil {
-		return vectord.Task{}, err
+		return api.Task{}, err
 	}
 	if t.Status.Terminal() {
-		return vectord.Task{}, vectord.Refuse(vectord.KindConflict, vectord.CodeTaskTerminal, "task %v has ended", id)
+		return api.Task{}, api.Refuse(api.KindConflict, api.CodeTaskTerminal, "task %v has ended", id)
 	}
-	t.Status, t.LeaseID, t.LeaseExpiresAt = vectord.TaskCancelled, 0, 0
+	t.Status, t.LeaseID, t.LeaseExpiresAt = api.TaskCancelled, 0, 0
 	s.change(t)
 	return *t, nil
 }
 
 // GiveInput stores the answer to a task's question and queues the task again.
-func (s *memoryScheduler) GiveInput(_ context.Context, id vectord.TaskID, _ int, response []byte) (vectord.Task, error) {
+func (s *memoryScheduler) GiveInput(_ context.Context, id api.TaskID, _ int, response []byte) (api.Task, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, err := s.find(id)
 	if err != nil {
-		return vectord.Task{}, err
+		return api.Task{}, err
 	}
-	t.Status, t.InputRequest, t.InputResponse = vectord.TaskQueued, nil, slices.Clone(response)
+	t.Status, t.InputRequest, t.InputResponse = api.TaskQueued, nil, slices.Clone(response)
 	s.change(t)
 	return *t, nil
 }
 
-// Task returns a task.
-func (s *memoryScheduler) Task(id vectord.TaskID) (vectord.Task, error) {
+// Reassign names the only agent that may get a task.
+func (s *memoryScheduler) Reassign(_ context.Context, id api.TaskID, agent string) (api.Task, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, err := s.find(id)
 	if err != nil {
-		return vectord.Task{}, err
+		return api.Task{}, err
+	}
+	t.AgentID = agent
+	return *t, nil
+}
+
+// Task returns a task.
+func (s *memoryScheduler) Task(id api.TaskID) (api.Task, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t, err := s.find(id)
+	if err != nil {
+		return api.Task{}, err
 	}
 	return *t, nil
 }
 
 // TaskResult waits for the end of a task.
-func (s *memoryScheduler) TaskResult(ctx context.Context, id vectord.TaskID) (out vectord.Task, err error) {
+func (s *memoryScheduler) TaskResult(ctx context.Context, id api.TaskID) (out api.Task, err error) {
 	s.await(ctx, func() bool {
-		var t *vectord.Task
+		var t *api.Task
 		if t, err = s.find(id); err != nil {
 			return true
 		}
@@ -238,53 +251,53 @@ func (s *memoryScheduler) TaskResult(ctx context.Context, id vectord.TaskID) (ou
 }
 
 // Decisions returns one decision if the task has or had an agent, and none otherwise.
-func (s *memoryScheduler) Decisions(id vectord.TaskID) ([]vectord.Decision, error) {
+func (s *memoryScheduler) Decisions(id api.TaskID) ([]api.Decision, error) {
 	t, err := s.Task(id)
 	if err != nil || t.Agent == "" {
-		return []vectord.Decision{}, err
+		return []api.Decision{}, err
 	}
-	return []vectord.Decision{decision(t.Agent)}, nil
+	return []api.Decision{decision(t.Agent)}, nil
 }
 
-func decision(agent string) vectord.Decision {
-	return vectord.Decision{AgentID: agent, Policy: vectord.RoundRobin, Attempt: 1,
-		Candidates: []vectord.Candidate{{AgentID: agent, Eligible: true}}}
+func decision(agent string) api.Decision {
+	return api.Decision{AgentID: agent, Policy: api.RoundRobin, Attempt: 1,
+		Candidates: []api.Candidate{{AgentID: agent, Eligible: true}}}
 }
 
 // Route chooses the first agent that serves the queue.
-func (s *memoryScheduler) Route(_ context.Context, r vectord.RouteRequest) (vectord.Decision, error) {
+func (s *memoryScheduler) Route(_ context.Context, r api.RouteRequest) (api.Decision, error) {
 	for _, a := range s.Agents() {
 		if slices.Contains(a.Queues, r.Queue) {
 			return decision(a.ID), nil
 		}
 	}
-	return vectord.Decision{Policy: vectord.RoundRobin, Candidates: []vectord.Candidate{}}, nil
+	return api.Decision{Policy: api.RoundRobin, Candidates: []api.Candidate{}}, nil
 }
 
 // RegisterAgent stores an agent.
-func (s *memoryScheduler) RegisterAgent(_ context.Context, id string, config vectord.AgentConfig) error {
+func (s *memoryScheduler) RegisterAgent(_ context.Context, id string, config api.AgentConfig) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	config.Capacity, config.LeaseTTLSeconds, config.Transport = cmp.Or(config.Capacity, 1), cmp.Or(config.LeaseTTLSeconds, 30), cmp.Or(config.Transport, "pull")
-	s.agents[id] = vectord.Agent{ID: id, AgentConfig: config, Status: vectord.AgentActive, LastSeen: now()}
+	s.agents[id] = api.Agent{ID: id, AgentConfig: config, Status: api.AgentActive, LastSeen: now()}
 	return nil
 }
 
 // Agent returns an agent.
-func (s *memoryScheduler) Agent(id string) (vectord.Agent, error) {
+func (s *memoryScheduler) Agent(id string) (api.Agent, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if a, ok := s.agents[id]; ok {
 		return a, nil
 	}
-	return vectord.Agent{}, vectord.Refuse(vectord.KindNotFound, vectord.CodeAgentNotFound, "there is no agent %q", id)
+	return api.Agent{}, api.Refuse(api.KindNotFound, api.CodeAgentNotFound, "there is no agent %q", id)
 }
 
 // Agents returns all agents, sorted by id.
-func (s *memoryScheduler) Agents() []vectord.Agent {
+func (s *memoryScheduler) Agents() []api.Agent {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	agents := []vectord.Agent{}
+	agents := []api.Agent{}
 	for _, id := range slices.Sorted(maps.Keys(s.agents)) {
 		agents = append(agents, s.agents[id])
 	}
@@ -292,25 +305,25 @@ func (s *memoryScheduler) Agents() []vectord.Agent {
 }
 
 // PutState writes a state.
-func (s *memoryScheduler) PutState(_ context.Context, key string, value []byte, w vectord.StateWrite) (vectord.State, error) {
+func (s *memoryScheduler) PutState(_ context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w.IfVersion != nil && s.states[key].Version != *w.IfVersion {
-		return vectord.State{}, vectord.Refuse(vectord.KindConflict, vectord.CodeVersionConflict, "state %q has another version", key)
+		return api.State{}, api.Refuse(api.KindConflict, api.CodeVersionConflict, "state %q has another version", key)
 	}
 	s.version++
-	s.states[key] = vectord.State{Key: key, Value: slices.Clone(value), ContentType: w.ContentType, Version: s.version, UpdatedAt: now()}
+	s.states[key] = api.State{Key: key, Value: slices.Clone(value), ContentType: w.ContentType, Version: s.version, UpdatedAt: now()}
 	return s.states[key], nil
 }
 
 // State returns a state. It does not wait for a newer version.
-func (s *memoryScheduler) State(ctx context.Context, key string, _ uint64) (vectord.State, error) {
+func (s *memoryScheduler) State(ctx context.Context, key string, _ uint64) (api.State, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if state, ok := s.states[key]; ok {
-		return state, requests.ReserveAnswer(ctx, len(state.Value))
+		return state, reqctx.ReserveResponse(ctx, len(state.Value))
 	}
-	return vectord.State{}, vectord.Refuse(vectord.KindNotFound, vectord.CodeStateNotFound, "there is no state %q", key)
+	return api.State{}, api.Refuse(api.KindNotFound, api.CodeStateNotFound, "there is no state %q", key)
 }
 
 // DeleteState deletes a state, whatever its version.
@@ -323,13 +336,13 @@ func (s *memoryScheduler) DeleteState(_ context.Context, key string, _ *uint64) 
 }
 
 // WriteStates writes and deletes states, whatever their versions.
-func (s *memoryScheduler) WriteStates(ctx context.Context, changes []vectord.StateChange) (written []vectord.State, err error) {
+func (s *memoryScheduler) WriteStates(ctx context.Context, changes []api.StateChange) (written []api.State, err error) {
 	for i := range changes {
 		if c := &changes[i]; c.Delete {
 			_, err = s.DeleteState(ctx, c.Key, nil)
 		} else {
-			var state vectord.State
-			state, err = s.PutState(ctx, c.Key, c.Value, vectord.StateWrite{ContentType: c.ContentType})
+			var state api.State
+			state, err = s.PutState(ctx, c.Key, c.Value, api.StateWrite{ContentType: c.ContentType})
 			written = append(written, state)
 		}
 		if err != nil {
@@ -340,7 +353,7 @@ func (s *memoryScheduler) WriteStates(ctx context.Context, changes []vectord.Sta
 }
 
 // States returns states in ascending order.
-func (s *memoryScheduler) States(l vectord.StateList) (states []vectord.State, err error) {
+func (s *memoryScheduler) States(l api.StateList) (states []api.State, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, key := range slices.Sorted(maps.Keys(s.states)) {
@@ -352,7 +365,7 @@ func (s *memoryScheduler) States(l vectord.StateList) (states []vectord.State, e
 }
 
 // ScrollTasks returns all tasks that match the queue, the agent and the statuses in c, on one page.
-func (s *memoryScheduler) ScrollTasks(_ context.Context, c vectord.TaskScroll) (tasks []vectord.Task, next *vectord.TaskID, err error) {
+func (s *memoryScheduler) ScrollTasks(_ context.Context, c api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range slices.Backward(s.order) {

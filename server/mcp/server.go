@@ -10,6 +10,8 @@
 // Every tool declares in its toolSpec which permission a caller needs, and whether the caller needs
 // it for the server or for a collection. The context carries the caller (see visit). A call without
 // a caller is refused.
+//
+// This package is not a stable API: it may change in any release.
 package mcpserver
 
 import (
@@ -23,31 +25,34 @@ import (
 	"github.com/modelcontextprotocol/go-sdk/jsonrpc"
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 )
 
 type (
 	// Engine executes the tools for collections, points and memories.
-	Engine = backend.Engine
+	Engine interface {
+		api.Collections
+		api.Points
+		api.Memories
+	}
 	// Scheduler executes the tools for tasks, agents and states.
-	Scheduler = backend.Scheduler
+	Scheduler = api.Scheduler
 )
 
 // Options configure a Server.
 type Options struct {
 	Scheduler Scheduler         // nil: no tools for tasks and agents
 	Tools     func(*sdk.Server) // adds more tools; nil: none
-	Version   string            // of this build; empty means vectord.Version
+	Version   string            // of this build; empty means api.Version
 	Logger    *slog.Logger      // nil means slog.Default()
 }
 
 // Server answers MCP requests. Its methods may be called concurrently.
 type Server struct {
 	engine     Engine
-	tasks      Scheduler          // the default; see tasksOf
-	authorizer *access.Authorizer // checks permissions, but not keys
+	tasks      Scheduler        // the default; see tasksOf
+	authorizer *auth.Authorizer // checks permissions, but not keys
 	sdk        *sdk.Server
 	http       *sdk.StreamableHTTPHandler
 	log        *slog.Logger
@@ -58,12 +63,12 @@ To have work done, submit a task with submit_task. To work as an agent, call reg
 
 // New returns a server of e.
 func New(e Engine, o Options) *Server {
-	s := &Server{engine: e, tasks: o.Scheduler, authorizer: access.New(access.Keys{}, e), log: o.Logger}
+	s := &Server{engine: e, tasks: o.Scheduler, authorizer: auth.New(auth.Keys{}, e), log: o.Logger}
 	if s.log == nil {
 		s.log = slog.Default()
 	}
 	if o.Version == "" {
-		o.Version = vectord.Version
+		o.Version = api.Version
 	}
 	// Tools and resources do not change while the server runs, so it does not declare listChanged.
 	capabilities := &sdk.ServerCapabilities{Tools: &sdk.ToolCapabilities{}, Resources: &sdk.ResourceCapabilities{}}
@@ -95,17 +100,17 @@ func New(e Engine, o Options) *Server {
 // HandleHTTP answers a request to the endpoint of the streamable HTTP transport. If team is not
 // nil, the request uses the tasks and agents of that team, otherwise those of Options.Scheduler.
 // The caller must limit the size of the body.
-func (s *Server) HandleHTTP(w http.ResponseWriter, r *http.Request, caller access.Caller, team Scheduler) {
+func (s *Server) HandleHTTP(w http.ResponseWriter, r *http.Request, caller auth.Caller, team Scheduler) {
 	v := &visit{caller: caller, team: team, request: r.Context(), address: r.RemoteAddr}
 	s.http.ServeHTTP(w, r.WithContext(v.in(r.Context())))
 }
 
 // visit holds the caller and the context of a request.
 type visit struct {
-	caller        access.Caller
+	caller        auth.Caller
 	address       string          // of the client; empty: it uses standard input
 	team          Scheduler       // nil: the request is not for a team
-	request       context.Context // ends when the client no longer waits for the answer
+	request       context.Context // ends when the client no longer waits for the response
 	declaresTasks bool            // the client supports the tasks extension
 }
 
@@ -137,12 +142,12 @@ func (s *Server) allTasksOf(ctx context.Context) Scheduler {
 }
 
 // memoriesOf gives access to the memories of a collection, within the caller's permissions.
-func (s *Server) memoriesOf(ctx context.Context, collection string) backend.Memories {
+func (s *Server) memoriesOf(ctx context.Context, collection string) api.Memories {
 	return visitOf(ctx).caller.Memories(s.engine, collection)
 }
 
-// answerWithin is the time reserved for sending the answer after a tool stops waiting.
-const answerWithin = 500 * time.Millisecond
+// responseWithin is the time reserved for sending the response after a tool stops waiting.
+const responseWithin = 500 * time.Millisecond
 
 // notOffered contains the methods of MCP features that the server does not declare.
 var notOffered = map[string]bool{"prompts/list": true, "prompts/get": true, "completion/complete": true,
@@ -165,7 +170,7 @@ func (s *Server) receive(next sdk.MethodHandler) sdk.MethodHandler {
 		defer cancel()
 		defer context.AfterFunc(v.request, cancel)()
 		if deadline, ok := v.request.Deadline(); ok {
-			ctx, cancel = context.WithDeadline(ctx, deadline.Add(-answerWithin))
+			ctx, cancel = context.WithDeadline(ctx, deadline.Add(-responseWithin))
 			defer cancel()
 		}
 		if method == "subscriptions/listen" {
@@ -173,7 +178,7 @@ func (s *Server) receive(next sdk.MethodHandler) sdk.MethodHandler {
 			// is acknowledged.
 			cancel()
 		}
-		if notOffered[method] { // the SDK would return an empty answer
+		if notOffered[method] { // the SDK would return an empty response
 			return nil, &jsonrpc.Error{Code: jsonrpc.CodeMethodNotFound, Message: method + " is not offered"}
 		}
 		if err := s.checkTaskRequest(ctx, method, req); err != nil {
@@ -187,7 +192,7 @@ func (s *Server) receive(next sdk.MethodHandler) sdk.MethodHandler {
 	}
 }
 
-// setCacheable tells clients how long they may cache an answer. They must not cache resources,
+// setCacheable tells clients how long they may cache a response. They must not cache resources,
 // because these depend on the caller's permissions and change often. They may cache the lists of
 // tools and resources, which are the same for all callers while the server runs.
 func setCacheable(_ context.Context, req sdk.Request, c *sdk.Cacheable) {

@@ -17,11 +17,11 @@ import (
 	"github.com/modelcontextprotocol/go-sdk/jsonrpc"
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/server"
 	mcpserver "github.com/vectord/vectord/server/mcp"
 )
@@ -40,9 +40,9 @@ type harness struct {
 	tools   map[string]*sdk.Tool
 }
 
-func newServer(t *testing.T) (*mcpserver.Server, *model.Model, *memoryScheduler) {
+func newServer(t *testing.T) (*mcpserver.Server, *oracle.Model, *memoryScheduler) {
 	t.Helper()
-	m, s := model.New(), newScheduler()
+	m, s := oracle.New(), newScheduler()
 	return mcpserver.New(m, mcpserver.Options{Scheduler: s, Logger: slog.New(slog.DiscardHandler)}), m, s
 }
 
@@ -89,10 +89,10 @@ func local(t *testing.T, s *mcpserver.Server, revision string, o *sdk.ClientOpti
 }
 
 // serve starts an HTTP server and returns the URL for MCP.
-func serve(t *testing.T, m *model.Model, s *mcpserver.Server, o server.Options) string {
+func serve(t *testing.T, m *oracle.Model, s *mcpserver.Server, o server.Options) string {
 	t.Helper()
 	o.Logger = slog.New(slog.DiscardHandler)
-	o.MCP = func(w http.ResponseWriter, r *http.Request, caller access.Caller, team server.Scheduler) {
+	o.MCP = func(w http.ResponseWriter, r *http.Request, caller auth.Caller, team server.Scheduler) {
 		s.HandleHTTP(w, r, caller, team)
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -103,7 +103,7 @@ func serve(t *testing.T, m *model.Model, s *mcpserver.Server, o server.Options) 
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(ln) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), eventually.Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testutil.Timeout)
 		defer cancel()
 		if err := srv.Shutdown(ctx); err != nil {
 			t.Error(err)
@@ -177,7 +177,7 @@ func TestTools(t *testing.T) {
 	h := local(t, s, sessionless, nil)
 	want := strings.Fields("answer_task ask_question cancel_task complete_task create_collection delete_memories delete_state explain_route " +
 		"fail_task get_state get_task heartbeat_task lease_tasks list_agents list_collections list_states list_tasks memory_history put_state " +
-		"register_agent release_task search_memories search_points store_memory submit_task upsert_points")
+		"reassign_task register_agent release_task search_memories search_points store_memory submit_task upsert_points")
 	var got []string
 	for name, tool := range h.tools {
 		got = append(got, name)
@@ -240,27 +240,27 @@ func TestEveryWay(t *testing.T) {
 			if got := h.session.InitializeResult().ProtocolVersion; got != revision {
 				t.Errorf("the client speaks %s, want %s", got, revision)
 			}
-			var written struct{ IDs []vectord.PointID }
+			var written struct{ IDs []api.PointID }
 			h.ok("upsert_points", `{"collection":"`+collection+
 				`","points":[{"id":1,"vector":[1,0],"payload":{"n":9007199254740993}},{"vector":[0,1]}]}`, &written)
-			if len(written.IDs) != 2 || written.IDs[0] != vectord.NumberID(1) || !written.IDs[1].IsUUID() {
+			if len(written.IDs) != 2 || written.IDs[0] != api.NumberID(1) || !written.IDs[1].IsUUID() {
 				t.Errorf("ids %v", written.IDs)
 			}
 			var found struct {
 				Points []struct {
-					ID      vectord.PointID
+					ID      api.PointID
 					Score   float64
 					Payload json.RawMessage
 				}
 			}
 			h.ok("search_points", `{"collection":"`+collection+
 				`","vector":[2,1],"limit":1}`, &found)
-			if len(found.Points) != 1 || found.Points[0].ID != vectord.NumberID(1) || found.Points[0].Score != 2 {
+			if len(found.Points) != 1 || found.Points[0].ID != api.NumberID(1) || found.Points[0].Score != 2 {
 				t.Errorf("found %+v", found)
 			}
 			h.ok("search_points", `{"collection":"`+collection+
 				`","vector":[0,1],"filter":{"must":[{"key":"n","range":{"gt":1}}]}}`, &found)
-			if len(found.Points) != 1 || found.Points[0].ID != vectord.NumberID(1) {
+			if len(found.Points) != 1 || found.Points[0].ID != api.NumberID(1) {
 				t.Errorf("found with a filter: %+v", found)
 			}
 			var list struct{ Collections []struct{ Name string } }
@@ -328,11 +328,11 @@ func TestRights(t *testing.T) {
 	const key = "0123456789abcdef0123456789abcdef"
 	url := serve(t, m, s, server.Options{APIKey: key, ReadOnlyAPIKey: "look", JWTRBAC: true})
 	for _, name := range []string{"mine", "theirs"} {
-		if err := m.CreateCollection(t.Context(), name, vectord.DefaultCollectionConfig(1, vectord.Dot)); err != nil {
+		if err := m.CreateCollection(t.Context(), name, api.DefaultCollectionConfig(1, api.Dot)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := m.UpdateAliases(t.Context(), []vectord.AliasAction{{Create: &vectord.Alias{Name: "alias", Collection: "theirs"}}}); err != nil {
+	if err := m.UpdateAliases(t.Context(), []api.AliasAction{{Create: &api.Alias{Name: "alias", Collection: "theirs"}}}); err != nil {
 		t.Fatal(err)
 	}
 	own, err := token.Sign(key, &token.Claims{Collections: []token.Collection{{Name: "mine",
@@ -479,7 +479,7 @@ func TestLife(t *testing.T) {
 		if err != nil || !strings.Contains(read.Contents[0].Text, `"completed"`) {
 			t.Errorf("resource of a task: %+v, %v", read, err)
 		}
-		var agents struct{ Agents []vectord.Agent }
+		var agents struct{ Agents []api.Agent }
 		if h.ok("list_agents", `{}`, &agents); len(agents.Agents) != 1 || agents.Agents[0].ID != "a" {
 			t.Errorf("agents: %+v", agents)
 		}
@@ -488,6 +488,7 @@ func TestLife(t *testing.T) {
 
 // TestLongJob works on a task like a model that needs time, has a question and leaves more work.
 func TestLongJob(t *testing.T) {
+	testutil.Long(t)
 	s, _, _ := newServer(t)
 	h := local(t, s, sessionless, nil)
 	h.ok("create_collection", `{"collection":"m","size":2}`, nil)
@@ -514,12 +515,23 @@ func TestLongJob(t *testing.T) {
 		Status         string
 		LeaseExpiresAt string `json:"lease_expires_at"`
 		Tasks          []string
-		Memories       []vectord.MemoryResult
+		Memories       []api.MemoryResult
 	}
 	if h.ok("heartbeat_task", held+`,"extend_seconds":600,"progress":"half of it"}`, &out); out.Status != "running" || out.LeaseExpiresAt == "" {
 		t.Errorf("heartbeat: %+v", out)
 	}
 	h.ok("release_task", held+`}`, nil)
+	h.ok("release_task", lease("")+`,"not_for_me":true}`, nil)
+	var reassigned struct {
+		Task struct {
+			Pinned   string `json:"pinned_agent_id"`
+			Attempts []struct{ Outcome string }
+		}
+	}
+	h.ok("reassign_task", `{"task_id":"`+task.TaskID+`","agent_id":"a"}`, &reassigned)
+	if got := reassigned.Task; got.Pinned != "a" || len(got.Attempts) != 1 || got.Attempts[0].Outcome != "handed_back" {
+		t.Errorf("handed back and reassigned: %+v", got)
+	}
 	h.ok("ask_question", lease("")+`,"question":"Which colour?"}`, nil)
 	var list struct {
 		Tasks []struct {
@@ -565,7 +577,7 @@ func TestStates(t *testing.T) {
 		t.Errorf("state: %s", state.Value)
 	}
 	for value, want := range map[string]string{"a text": `"a text"`, "\xff": ""} {
-		if _, err := scheduler.PutState(t.Context(), "plan/b", []byte(value), vectord.StateWrite{}); err != nil {
+		if _, err := scheduler.PutState(t.Context(), "plan/b", []byte(value), api.StateWrite{}); err != nil {
 			t.Fatal(err)
 		}
 		state.Value = nil
@@ -592,7 +604,7 @@ func TestWait(t *testing.T) {
 	worked := make(chan struct{})
 	go func() {
 		defer close(worked)
-		var leased struct{ Tasks []vectord.Task }
+		var leased struct{ Tasks []api.Task }
 		agent.ok("lease_tasks", `{"agent_id":"a","wait_ms":30000}`, &leased)
 		if len(leased.Tasks) == 1 {
 			agent.ok("complete_task", fmt.Sprintf(`{"task_id":%q,"lease_id":%q,"result":7}`, leased.Tasks[0].ID, leased.Tasks[0].LeaseID), nil)
@@ -618,7 +630,7 @@ func TestWaitEndsWithRequest(t *testing.T) {
 	remote(t, serve(t, m, s, server.Options{}), "", sessionless, nil).ok("register_agent",
 		`{"agent_id":"a","queues":["q"]}`, nil)
 	h := remote(t, serve(t, m, s, server.Options{RequestTimeout: time.Second}), "", sessionless, nil)
-	var leased struct{ Tasks []vectord.Task }
+	var leased struct{ Tasks []api.Task }
 	if h.ok("lease_tasks", `{"agent_id":"a","wait_ms":30000}`, &leased); len(leased.Tasks) != 0 {
 		t.Errorf("leased: %+v", leased)
 	}
@@ -667,9 +679,9 @@ func TestMemories(t *testing.T) {
 	m.Clock = func() int64 { now++; return now } // so that no two memories have the same time
 	h := local(t, s, sessionless, nil)
 	h.ok("create_collection", `{"collection":"m","size":2}`, nil)
-	store := func(arguments, want string) (id vectord.PointID) {
+	store := func(arguments, want string) (id api.PointID) {
 		t.Helper()
-		var out vectord.MemoryResult
+		var out api.MemoryResult
 		if h.ok("store_memory", `{"collection":"m",`+arguments+`}`, &out); string(out.Outcome) != want {
 			t.Errorf("store_memory(%s): %+v, want %s", arguments, out, want)
 		}
@@ -684,17 +696,17 @@ func TestMemories(t *testing.T) {
 	store(`"text":"likes no tea","vector":[1,0],`+bob, "created")
 	store(`"text":"likes tea","vector":[1,0.01],"dedup":"off",`+bob, "created")
 	rain := store(`"text":"it rains","vector":[0.9,0.5],"importance":1,"valid_from":"2026-01-01","valid_to":"2100-02-01",`+alice, "created")
-	store(`"text":"no tea any more","vector":[1,0],"dedup":"supersede",`+bob, "superseded")
-	f := func(arguments string, want ...vectord.PointID) {
+	store(`"text":"likes no tea any more","vector":[1,0],"dedup":"supersede",`+bob, "superseded")
+	f := func(arguments string, want ...api.PointID) {
 		t.Helper()
 		var out struct {
 			Memories []struct {
-				ID     vectord.PointID
-				Memory vectord.Memory
+				ID     api.PointID
+				Memory api.Memory
 			}
 		}
 		h.ok("search_memories", `{"collection":"m",`+alice+`,`+arguments+`}`, &out)
-		var got []vectord.PointID
+		var got []api.PointID
 		for _, m := range out.Memories {
 			if got = append(got, m.ID); m.Memory.Scope.UserID != "alice" || m.Memory.Text == "" {
 				t.Errorf("search_memories(%s): %+v", arguments, m)
@@ -714,7 +726,7 @@ func TestMemories(t *testing.T) {
 	f(`"limit":1`, coffee) // without a topic, the newest
 	f(`"include_superseded":true,"filter":{"must_not":[{"has_id":["`+rain.String()+`"]}]}`, coffee, tea)
 	var history struct {
-		Memories []struct{ ID vectord.PointID }
+		Memories []struct{ ID api.PointID }
 	}
 	if h.ok("memory_history", `{"collection":"m","id":"`+coffee.String()+`"}`, &history); len(history.Memories) != 2 {
 		t.Errorf("history: %+v", history)

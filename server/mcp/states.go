@@ -5,47 +5,47 @@ import (
 	"encoding/json"
 	"unicode/utf8"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 func (s *Server) addStateTools() {
-	addTool(s, toolSpec{name: "get_state", needs: access.Read, scope: access.ScopeTeam, effect: reads, required: []string{"key"},
+	addTool(s, toolSpec{name: "get_state", needs: auth.Read, scope: auth.ScopeTeam, effect: readOnly, required: []string{"key"},
 		description: "Read a value that agents share."}, s.getState)
-	addTool(s, toolSpec{name: "put_state", needs: access.Write, scope: access.ScopeTeam, effect: changes, required: []string{"key", "value"},
+	addTool(s, toolSpec{name: "put_state", needs: auth.Write, scope: auth.ScopeTeam, effect: mutating, required: []string{"key", "value"},
 		description: "Write a value that agents share."}, s.putState)
-	addTool(s, toolSpec{name: "list_states", needs: access.Read, scope: access.ScopeTeam, effect: reads,
+	addTool(s, toolSpec{name: "list_states", needs: auth.Read, scope: auth.ScopeTeam, effect: readOnly,
 		description: "List the keys of shared states."}, s.listStates)
-	addTool(s, toolSpec{name: "delete_state", needs: access.Write, scope: access.ScopeTeam, effect: changesOnce, required: []string{"key"},
+	addTool(s, toolSpec{name: "delete_state", needs: auth.Write, scope: auth.ScopeTeam, effect: mutatingIdempotent, required: []string{"key"},
 		description: "Delete a shared state."}, s.deleteState)
 }
 
-// maxStateInAnswer bounds the values that models read. Larger ones are available over HTTP.
-const maxStateInAnswer = 1 << 20
+// maxStateInResponse bounds the values that models read. Larger ones are available over HTTP.
+const maxStateInResponse = 1 << 20
 
 type getStateIn struct {
 	Key string `json:"key" jsonschema:"of the state"`
 }
 
 type getStateOut struct {
-	vectord.State
+	api.State
 	Value json.RawMessage `json:"value"` // JSON as it was written, or a text
 }
 
 func (s *Server) getState(ctx context.Context, in getStateIn) (out getStateOut, err error) {
-	if err := vectord.CheckStateKey("key", in.Key); err != nil {
+	if err := api.CheckStateKey("key", in.Key); err != nil {
 		return out, err
 	}
 	unfit := func() error {
-		return vectord.Errorf(vectord.KindUnsupported,
-			"the state is no text of up to %d bytes: read it over HTTP, with GET /states/%s", maxStateInAnswer, in.Key)
+		return api.Errorf(api.KindUnsupported,
+			"the state is no text of up to %d bytes: read it over HTTP, with GET /states/%s", maxStateInResponse, in.Key)
 	}
-	limited := requests.WithAnswerBudget(ctx, func(bytes int) error { // runs before the value is loaded
-		if bytes > maxStateInAnswer {
+	limited := reqctx.WithResponseBudget(ctx, func(bytes int) error { // runs before the value is loaded
+		if bytes > maxStateInResponse {
 			return unfit()
 		}
-		return requests.ReserveAnswer(ctx, bytes)
+		return reqctx.ReserveResponse(ctx, bytes)
 	})
 	if out.State, err = s.tasksOf(ctx).State(limited, in.Key, 0); err != nil {
 		return out, err
@@ -69,13 +69,13 @@ type putStateIn struct {
 	TTLSeconds int             `json:"ttl_seconds,omitempty" jsonschema:"delete it after this time"`
 }
 
-func (s *Server) putState(ctx context.Context, in putStateIn) (vectord.State, error) {
-	w := vectord.StateWrite{ContentType: jsonType, TTLSeconds: in.TTLSeconds, IfVersion: in.IfVersion}
-	if err := vectord.CheckStateKey("key", in.Key); err != nil {
-		return vectord.State{}, err
+func (s *Server) putState(ctx context.Context, in putStateIn) (api.State, error) {
+	w := api.StateWrite{ContentType: jsonType, TTLSeconds: in.TTLSeconds, IfVersion: in.IfVersion}
+	if err := api.CheckStateKey("key", in.Key); err != nil {
+		return api.State{}, err
 	}
 	if err := w.Check(); err != nil {
-		return vectord.State{}, err
+		return api.State{}, err
 	}
 	return s.tasksOf(ctx).PutState(ctx, in.Key, in.Value, w)
 }
@@ -87,7 +87,7 @@ type listStatesIn struct {
 }
 
 type listStatesOut struct {
-	States []vectord.State `json:"states"` // without values
+	States []api.State `json:"states"` // without values
 }
 
 func (s *Server) listStates(ctx context.Context, in listStatesIn) (out listStatesOut, err error) {
@@ -95,7 +95,7 @@ func (s *Server) listStates(ctx context.Context, in listStatesIn) (out listState
 	if err != nil {
 		return out, err
 	}
-	out.States, err = s.tasksOf(ctx).States(vectord.StateList{Prefix: in.Prefix, After: in.After, Limit: limit})
+	out.States, err = s.tasksOf(ctx).States(api.StateList{Prefix: in.Prefix, After: in.After, Limit: limit})
 	return out, err
 }
 
@@ -114,7 +114,7 @@ type deleteStateOut struct {
 }
 
 func (s *Server) deleteState(ctx context.Context, in deleteStateIn) (out deleteStateOut, err error) {
-	if err := vectord.CheckStateKey("key", in.Key); err != nil {
+	if err := api.CheckStateKey("key", in.Key); err != nil {
 		return out, err
 	}
 	out.Deleted, err = s.tasksOf(ctx).DeleteState(ctx, in.Key, in.IfVersion)

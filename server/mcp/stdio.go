@@ -16,7 +16,7 @@ import (
 
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/internal/auth"
 )
 
 // MaxMessageBytes limits one message over stdin.
@@ -36,31 +36,32 @@ func (s *Server) RunStdio(ctx context.Context, in io.Reader, out io.Writer) erro
 // within is an http.RoundTripper that passes requests to a server in this process.
 type within struct {
 	server *Server
-	caller access.Caller
+	caller auth.Caller
 }
 
 // RoundTrip implements http.RoundTripper.
 func (w within) RoundTrip(r *http.Request) (*http.Response, error) {
-	answer := &answer{header: http.Header{}, status: http.StatusOK}
-	w.server.HandleHTTP(answer, r, w.caller, nil)
-	return &http.Response{StatusCode: answer.status, Status: http.StatusText(answer.status), Header: answer.header,
-		Body: io.NopCloser(&answer.body), Request: r}, nil
+	response := &recorder{header: http.Header{}, status: http.StatusOK}
+	w.server.HandleHTTP(response, r, w.caller, nil)
+	return &http.Response{StatusCode: response.status, Status: http.StatusText(response.status), Header: response.header,
+		Body: io.NopCloser(&response.body), Request: r}, nil
 }
 
-// answer is an http.ResponseWriter that stores the answer.
-type answer struct {
+// recorder is an http.ResponseWriter that stores the response.
+type recorder struct {
 	header http.Header
 	status int
 	body   bytes.Buffer
 }
 
-func (a *answer) Header() http.Header         { return a.header }
-func (a *answer) WriteHeader(status int)      { a.status = status }
-func (a *answer) Write(b []byte) (int, error) { return a.body.Write(b) }
-func (a *answer) Flush()                      {}
+func (w *recorder) Header() http.Header         { return w.header }
+func (w *recorder) WriteHeader(status int)      { w.status = status }
+func (w *recorder) Write(b []byte) (int, error) { return w.body.Write(b) }
+func (w *recorder) Flush()                      {}
 
 // Bridge forwards messages from a client's stdin to the endpoint of a running server, and the
-// answers back. Its only state is the protocol revision that a client with sessions has negotiated.
+// responses back. Its only state is the protocol revision that a client with sessions has
+// negotiated.
 type Bridge struct {
 	URL    string // base URL of the server
 	Key    string // API key; empty: none
@@ -144,8 +145,8 @@ func (m *message) name() string {
 }
 
 // take forwards one line. If the line is the first request of a session, the method waits for the
-// answer, because the following requests depend on it. For any other line, it does not wait for the
-// answer.
+// response, because the following requests depend on it. For any other line, it does not wait for
+// the response.
 func (r *bridging) take(ctx context.Context, line []byte) {
 	if len(bytes.TrimSpace(line)) == 0 {
 		return
@@ -191,7 +192,7 @@ func (r *bridging) take(ctx context.Context, line []byte) {
 	r.running.Go(pass)
 }
 
-// pass sends a message to the server and writes the answer.
+// pass sends a message to the server and writes the response.
 func (r *bridging) pass(ctx context.Context, m *message, line []byte) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimRight(r.URL, "/")+"/mcp",
 		bytes.NewReader(line))
@@ -230,25 +231,25 @@ func (r *bridging) pass(ctx context.Context, m *message, line []byte) error {
 	if err != nil {
 		return err
 	}
-	var answer struct {
+	var response struct {
 		JSONRPC string `json:"jsonrpc"`
 		Result  struct {
 			ProtocolVersion string `json:"protocolVersion"`
 		} `json:"result"`
 	}
-	isAnswer := json.Unmarshal(body, &answer) == nil && answer.JSONRPC != "" || bytes.HasPrefix(body, []byte("["))
+	isResponse := json.Unmarshal(body, &response) == nil && response.JSONRPC != "" || bytes.HasPrefix(body, []byte("["))
 	switch {
-	case isAnswer:
+	case isResponse:
 		if m.Method == "initialize" {
 			r.mu.Lock()
-			r.revision = answer.Result.ProtocolVersion
+			r.revision = response.Result.ProtocolVersion
 			r.mu.Unlock()
 		}
 		return r.write(body)
 	case resp.StatusCode/100 != 2:
 		return fmt.Errorf("the server answers %s: %s", resp.Status, bytes.TrimSpace(body))
 	case len(bytes.TrimSpace(body)) > 0:
-		return fmt.Errorf("the server's answer is not a message: %.200s", body)
+		return fmt.Errorf("the server's response is not a message: %.200s", body)
 	}
 	return nil
 }
@@ -271,7 +272,7 @@ func (r *bridging) passEvents(body io.Reader) error {
 func (r *bridging) write(text []byte) error {
 	var line bytes.Buffer
 	if err := json.Compact(&line, text); err != nil {
-		return fmt.Errorf("the server's answer is not a message: %w", err)
+		return fmt.Errorf("the server's response is not a message: %w", err)
 	}
 	line.WriteByte('\n')
 	r.mu.Lock()
@@ -299,6 +300,6 @@ func (r *bridging) fail(m *message, err error) {
 		failed = r.write(text)
 	}
 	if failed != nil {
-		r.Logger.Error("an answer was not written", "error", failed)
+		r.Logger.Error("a response was not written", "error", failed)
 	}
 }

@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 )
 
-// taskArguments describes the fields of vectord.NewTask that models need most often.
+// taskArguments describes the fields of api.NewTask that models need most often.
 var taskArguments = map[string]string{
 	"payload":         "what to do: any JSON",
 	"type":            "kind of task, a name that you choose",
@@ -24,69 +24,71 @@ var taskArguments = map[string]string{
 }
 
 func (s *Server) addTaskTools() {
-	addTool(s, toolSpec{name: "submit_task", needs: access.Write, scope: access.ScopeQueues, effect: adds, required: []string{"queue"}, arguments: taskArguments,
+	addTool(s, toolSpec{name: "submit_task", needs: auth.Write, scope: auth.ScopeQueues, effect: additive, required: []string{"queue"}, arguments: taskArguments,
 		description: "Submit a task to a queue. An agent that serves the queue does it."}, s.submitTask)
-	addTool(s, toolSpec{name: "get_task", needs: access.Read, scope: access.ScopeQueues, effect: reads, required: []string{"task_id"},
+	addTool(s, toolSpec{name: "get_task", needs: auth.Read, scope: auth.ScopeQueues, effect: readOnly, required: []string{"task_id"},
 		description: "Get a task with its status and result."}, s.getTask)
-	addTool(s, toolSpec{name: "list_tasks", needs: access.Read, scope: access.ScopeQueues, effect: reads,
+	addTool(s, toolSpec{name: "list_tasks", needs: auth.Read, scope: auth.ScopeQueues, effect: readOnly,
 		arguments: map[string]string{"queue": "default: all", "type": "default: any", "after": "next_after of the page before", "limit": "default 100",
 			"status": "such as [\"failed\"] for dead letters, or queued, running, input_required, completed"},
 		description: "List tasks, the newest first."}, s.listTasks)
-	addTool(s, toolSpec{name: "cancel_task", needs: access.Write, scope: access.ScopeQueues, effect: changesOnce, required: []string{"task_id"},
+	addTool(s, toolSpec{name: "cancel_task", needs: auth.Write, scope: auth.ScopeQueues, effect: mutatingIdempotent, required: []string{"task_id"},
 		description: "Cancel a waiting task, or ask its agent to stop."}, s.cancelTask)
-	addTool(s, toolSpec{name: "answer_task", needs: access.Write, scope: access.ScopeQueues, effect: changes, required: []string{"task_id", "response"},
+	addTool(s, toolSpec{name: "answer_task", needs: auth.Write, scope: auth.ScopeQueues, effect: mutating, required: []string{"task_id", "response"},
 		description: "Answer the input_request of a task with the status input_required."}, s.answerTask)
-	addTool(s, toolSpec{name: "explain_route", needs: access.Read, scope: access.ScopeTeam, effect: reads,
+	addTool(s, toolSpec{name: "explain_route", needs: auth.Read, scope: auth.ScopeTeam, effect: readOnly,
 		arguments:   map[string]string{"queue": "instead of task_id: where a task would go", "text": "of that task"},
 		description: "Explain why a task went to its agent, or which agent would get it."}, s.explainRoute)
+	addTool(s, toolSpec{name: "reassign_task", needs: auth.Write, scope: auth.ScopeTeam, effect: mutatingIdempotent, required: []string{"task_id", "agent_id"},
+		description: "Give a task that went to the wrong agent to the right one. The queue learns from it."}, s.reassignTask)
 	s.addWorkTools()
 }
 
 // addWorkTools adds the tools for agents.
 func (s *Server) addWorkTools() {
-	addTool(s, toolSpec{name: "lease_tasks", needs: access.Write, scope: access.ScopeQueues, effect: changes, required: []string{"agent_id"}, arguments: leaseArguments,
+	addTool(s, toolSpec{name: "lease_tasks", needs: auth.Write, scope: auth.ScopeQueues, effect: mutating, required: []string{"agent_id"}, arguments: leaseArguments,
 		description: "As an agent, get tasks to work on, each with a lease_id. Finish them or call heartbeat_task before lease_expires_at."}, s.leaseTasks)
 	held := []string{"task_id", "lease_id"}
-	addTool(s, toolSpec{name: "heartbeat_task", needs: access.Write, scope: access.ScopeQueues, effect: changesOnce, required: held,
+	addTool(s, toolSpec{name: "heartbeat_task", needs: auth.Write, scope: auth.ScopeQueues, effect: mutatingIdempotent, required: held,
 		description: "Keep a leased task for longer. If the answer has cancel_requested, release it."}, s.heartbeatTask)
-	addTool(s, toolSpec{name: "complete_task", needs: access.Write, scope: access.ScopeQueues, effect: changesOnce, required: held,
+	addTool(s, toolSpec{name: "complete_task", needs: auth.Write, scope: auth.ScopeQueues, effect: mutatingIdempotent, required: held,
 		description: "Report the result of a leased task, with follow-up tasks and memories. All take effect together."}, s.completeTask)
-	addTool(s, toolSpec{name: "fail_task", needs: access.Write, scope: access.ScopeQueues, effect: changesOnce, required: append(held[:2:2], "message"),
+	addTool(s, toolSpec{name: "fail_task", needs: auth.Write, scope: auth.ScopeQueues, effect: mutatingIdempotent, required: append(held[:2:2], "message"),
 		description: "Report that a leased task failed. It is tried again if attempts are left."}, s.failTask)
-	addTool(s, toolSpec{name: "release_task", needs: access.Write, scope: access.ScopeQueues, effect: changesOnce, required: held,
-		description: "Give a leased task back, so that another agent can do it."}, s.releaseTask)
-	addTool(s, toolSpec{name: "ask_question", needs: access.Write, scope: access.ScopeQueues, effect: changesOnce, required: append(held[:2:2], "question"),
+	addTool(s, toolSpec{name: "release_task", needs: auth.Write, scope: auth.ScopeQueues, effect: mutatingIdempotent, required: held,
+		description: "Give a leased task back. If it is not your kind of work, set not_for_me."}, s.releaseTask)
+	addTool(s, toolSpec{name: "ask_question", needs: auth.Write, scope: auth.ScopeQueues, effect: mutatingIdempotent, required: append(held[:2:2], "question"),
 		description: "Ask the submitter of a leased task, and give the task back. With the answer in input_response, it is queued again."}, s.askQuestion)
 }
 
 // newTask is a task in the arguments of a tool.
 type newTask struct {
-	vectord.NewTask
+	api.NewTask
 	OnDependencyFailure string `json:"on_dependency_failure,omitempty"`
 }
 
 // task returns the task to submit.
-func (t *newTask) task() (vectord.NewTask, error) {
+func (t *newTask) task() (api.NewTask, error) {
 	switch t.OnDependencyFailure {
 	case "run":
 		t.RunOnDependencyFailure = true
 	case "", "fail":
 	default:
-		return t.NewTask, vectord.Errorf(vectord.KindInvalid, "on_dependency_failure: expected fail or run, got %.80q",
+		return t.NewTask, api.Errorf(api.KindInvalid, "on_dependency_failure: expected fail or run, got %.80q",
 			t.OnDependencyFailure)
 	}
 	return t.NewTask, t.Check()
 }
 
-// taskOut is a task in an answer, in the form of the HTTP API.
+// taskOut is a task in a response, in the form of the HTTP API.
 type taskOut struct {
-	vectord.Task
+	api.Task
 	AgentID       string `json:"agent_id,omitempty"`        // the agent that holds the task or held it last
 	PinnedAgentID string `json:"pinned_agent_id,omitempty"` // the only agent that may get the task
 }
 
 // outOf returns a task without its vector, which is of no use to MCP clients.
-func outOf(t vectord.Task) *taskOut {
+func outOf(t api.Task) *taskOut {
 	t.Vector = nil
 	return &taskOut{t, t.Agent, t.NewTask.AgentID}
 }
@@ -99,17 +101,17 @@ type submitTaskIn struct {
 }
 
 type submitTaskOut struct {
-	TaskID       vectord.TaskID     `json:"task_id"`
-	Status       vectord.TaskStatus `json:"status"`
-	Admission    vectord.Admission  `json:"admission,omitempty"` // ok, or backpressure: accepted, but submit more slowly
-	RetryAfterMS int64              `json:"retry_after_ms,omitempty"`
-	Deduplicated bool               `json:"deduplicated,omitempty"` // the task was already submitted with this idempotency_key
-	Position     int                `json:"position,omitempty"`     // position in the queue, counted from 1
-	Durable      bool               `json:"durable"`
-	Truncated    bool               `json:"truncated,omitempty"` // the model reads only the beginning of the text
-	Task         *taskOut           `json:"task,omitempty"`      // with wait: the current state of the task
+	TaskID       api.TaskID     `json:"task_id"`
+	Status       api.TaskStatus `json:"status"`
+	Admission    api.Admission  `json:"admission,omitempty"` // ok, or backpressure: accepted, but submit more slowly
+	RetryAfterMS int64          `json:"retry_after_ms,omitempty"`
+	Deduplicated bool           `json:"deduplicated,omitempty"` // the task was already submitted with this idempotency_key
+	Position     int            `json:"position,omitempty"`     // position in the queue, counted from 1
+	Durable      bool           `json:"durable"`
+	Truncated    bool           `json:"truncated,omitempty"` // the model reads only the beginning of the text
+	Task         *taskOut       `json:"task,omitempty"`      // with wait: the current state of the task
 
-	awaited *taskHandle // replaces the whole answer if set
+	awaited *taskHandle // replaces the whole response if set
 }
 
 func (o submitTaskOut) handle() *taskHandle { return o.awaited }
@@ -122,14 +124,14 @@ func (s *Server) submitTask(ctx context.Context, in submitTaskIn) (out submitTas
 	if err := checkWait(in.WaitMS); err != nil {
 		return out, err
 	}
-	if err := vectord.CheckName("queue", in.Queue); err != nil {
+	if err := api.CheckName("queue", in.Queue); err != nil {
 		return out, err
 	}
-	answers, err := s.tasksOf(ctx).Submit(ctx, in.Queue, []vectord.NewTask{task})
+	responses, err := s.tasksOf(ctx).Submit(ctx, in.Queue, []api.NewTask{task})
 	if err != nil {
 		return out, err
 	}
-	a := answers[0]
+	a := responses[0]
 	if a.Err != nil {
 		return out, a.Err
 	}
@@ -143,25 +145,25 @@ func (s *Server) submitTask(ctx context.Context, in submitTaskIn) (out submitTas
 
 // waitForTask waits until the task ends or the time is over, and returns its current state. If
 // waitMillis is 0, it waits as long as allowed.
-func (s *Server) waitForTask(ctx context.Context, id vectord.TaskID, waitMillis int64) (vectord.Task, error) {
+func (s *Server) waitForTask(ctx context.Context, id api.TaskID, waitMillis int64) (api.Task, error) {
 	if err := checkWait(waitMillis); err != nil {
-		return vectord.Task{}, err
+		return api.Task{}, err
 	}
-	waitMillis = cmp.Or(waitMillis, vectord.MaxLeaseWaitMillis)
+	waitMillis = cmp.Or(waitMillis, api.MaxLeaseWaitMillis)
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(waitMillis)*time.Millisecond)
 	defer cancel()
 	return s.tasksOf(ctx).TaskResult(ctx, id)
 }
 
 func checkWait(millis int64) error {
-	if millis < 0 || millis > vectord.MaxLeaseWaitMillis {
-		return vectord.Errorf(vectord.KindUnprocessable, "wait_ms: value %d invalid, must be from 0 to %d",
-			millis, vectord.MaxLeaseWaitMillis)
+	if millis < 0 || millis > api.MaxLeaseWaitMillis {
+		return api.Errorf(api.KindUnprocessable, "wait_ms: value %d invalid, must be from 0 to %d",
+			millis, api.MaxLeaseWaitMillis)
 	}
 	return nil
 }
 
-// leaseArguments describes the fields of vectord.LeaseRequest.
+// leaseArguments describes the fields of api.LeaseRequest.
 var leaseArguments = map[string]string{
 	"agent_id":      "as registered",
 	"queue":         "default: all that the agent serves",
@@ -174,7 +176,7 @@ type leaseTasksOut struct {
 	Tasks []*taskOut `json:"tasks"`
 }
 
-func (s *Server) leaseTasks(ctx context.Context, r vectord.LeaseRequest) (out leaseTasksOut, err error) {
+func (s *Server) leaseTasks(ctx context.Context, r api.LeaseRequest) (out leaseTasksOut, err error) {
 	if err := r.Check(); err != nil {
 		return out, err
 	}
@@ -183,7 +185,7 @@ func (s *Server) leaseTasks(ctx context.Context, r vectord.LeaseRequest) (out le
 	return out, err
 }
 
-func outsOf(tasks []vectord.Task) []*taskOut {
+func outsOf(tasks []api.Task) []*taskOut {
 	outs := make([]*taskOut, len(tasks))
 	for i, t := range tasks {
 		outs[i] = outOf(t)
@@ -193,8 +195,8 @@ func outsOf(tasks []vectord.Task) []*taskOut {
 
 // heldTask names a task that the agent holds.
 type heldTask struct {
-	TaskID  vectord.TaskID  `json:"task_id" jsonschema:"as leased"`
-	LeaseID vectord.LeaseID `json:"lease_id" jsonschema:"as leased"`
+	TaskID  api.TaskID  `json:"task_id" jsonschema:"as leased"`
+	LeaseID api.LeaseID `json:"lease_id" jsonschema:"as leased"`
 }
 
 type completeTaskIn struct {
@@ -213,14 +215,14 @@ type newMemories struct {
 }
 
 type callOut struct {
-	TaskID          vectord.TaskID         `json:"task_id"`
-	Status          vectord.TaskStatus     `json:"status"`
-	LeaseExpiresAt  vectord.Timestamp      `json:"lease_expires_at,omitempty"`
-	CancelRequested bool                   `json:"cancel_requested,omitempty"`
-	Tasks           []vectord.TaskID       `json:"tasks,omitempty"` // submitted with the result, sorted by queue name, then in the order of the call
-	Memories        []vectord.MemoryResult `json:"memories,omitempty"`
-	PointsPending   bool                   `json:"points_pending,omitempty"` // the points are durable but not yet in their collections
-	Repeated        bool                   `json:"repeated,omitempty"`       // an earlier call has completed the task, and this one has stored nothing
+	TaskID          api.TaskID         `json:"task_id"`
+	Status          api.TaskStatus     `json:"status"`
+	LeaseExpiresAt  api.Timestamp      `json:"lease_expires_at,omitempty"`
+	CancelRequested bool               `json:"cancel_requested,omitempty"`
+	Tasks           []api.TaskID       `json:"tasks,omitempty"` // submitted with the result, sorted by queue name, then in the order of the call
+	Memories        []api.MemoryResult `json:"memories,omitempty"`
+	PointsPending   bool               `json:"points_pending,omitempty"` // the points are durable but not yet in their collections
+	Repeated        bool               `json:"repeated,omitempty"`       // an earlier call has completed the task, and this one has stored nothing
 }
 
 func (s *Server) completeTask(ctx context.Context, in completeTaskIn) (callOut, error) {
@@ -229,23 +231,23 @@ func (s *Server) completeTask(ctx context.Context, in completeTaskIn) (callOut, 
 		return callOut{}, err
 	}
 	return s.call(ctx,
-		vectord.TaskCall{Kind: vectord.CallComplete, ID: in.TaskID, LeaseID: in.LeaseID, Result: in.Result, Effects: effects})
+		api.TaskCall{Kind: api.CallComplete, ID: in.TaskID, LeaseID: in.LeaseID, Result: in.Result, Effects: effects})
 }
 
 // effectsOf returns the effects of a completion, after checking that the caller may write them.
-func (s *Server) effectsOf(ctx context.Context, in *completeTaskIn) (e vectord.Effects, err error) {
+func (s *Server) effectsOf(ctx context.Context, in *completeTaskIn) (e api.Effects, err error) {
 	for collection, points := range in.Points {
-		name, err := s.authorizeCollection(ctx, collection, access.Write)
+		name, err := s.authorizeCollection(ctx, collection, auth.Write)
 		if err != nil {
 			return e, err
 		}
 		if e.Points == nil {
-			e.Points = map[string][]vectord.Point{}
+			e.Points = map[string][]api.Point{}
 		}
 		for i := range points {
 			p, err := points[i].point("", in.Model)
 			if err != nil {
-				return e, vectord.Errorf(vectord.KindOf(err), "points.%s[%d].%v", collection, i, err)
+				return e, api.Errorf(api.KindOf(err), "points.%s[%d].%v", collection, i, err)
 			}
 			e.Points[name] = append(e.Points[name], p)
 		}
@@ -257,7 +259,7 @@ func (s *Server) effectsOf(ctx context.Context, in *completeTaskIn) (e vectord.E
 	}
 	for queue, tasks := range in.Tasks {
 		if e.Tasks == nil {
-			e.Tasks = map[string][]vectord.NewTask{}
+			e.Tasks = map[string][]api.NewTask{}
 		}
 		for i := range tasks {
 			t, err := tasks[i].task()
@@ -270,30 +272,30 @@ func (s *Server) effectsOf(ctx context.Context, in *completeTaskIn) (e vectord.E
 	return e, nil
 }
 
-func (s *Server) memoryEffects(ctx context.Context, in *newMemories) (*vectord.MemoryEffects, error) {
-	name, err := s.authorizeIn(ctx, access.ScopeMemories, in.Collection, access.Write)
+func (s *Server) memoryEffects(ctx context.Context, in *newMemories) (*api.MemoryEffects, error) {
+	name, err := s.authorizeIn(ctx, auth.ScopeMemories, in.Collection, auth.Write)
 	if err != nil {
 		return nil, err
 	}
-	e := &vectord.MemoryEffects{Collection: name, Memories: make([]vectord.Memory, len(in.Memories))}
+	e := &api.MemoryEffects{Collection: name, Memories: make([]api.Memory, len(in.Memories))}
 	for i := range in.Memories {
 		if e.Memories[i], err = in.Memories[i].memory(); err != nil {
-			return nil, vectord.Errorf(vectord.KindOf(err), "memories[%d].%v", i, err)
+			return nil, api.Errorf(api.KindOf(err), "memories[%d].%v", i, err)
 		}
 	}
 	e.Memories, err = visitOf(ctx).caller.NewMemories(ctx, s.engine, name, e.Memories)
 	return e, err
 }
 
-func (s *Server) call(ctx context.Context, c vectord.TaskCall) (callOut, error) {
+func (s *Server) call(ctx context.Context, c api.TaskCall) (callOut, error) {
 	if err := c.Check(); err != nil {
 		return callOut{}, err
 	}
-	answers, err := s.tasksOf(ctx).Call(ctx, []vectord.TaskCall{c})
+	responses, err := s.tasksOf(ctx).Call(ctx, []api.TaskCall{c})
 	if err != nil {
 		return callOut{}, err
 	}
-	a := &answers[0]
+	a := &responses[0]
 	return callOut{TaskID: c.ID, Status: a.Status, LeaseExpiresAt: a.LeaseExpiresAt, CancelRequested: a.CancelRequested,
 		Tasks: a.Tasks, Memories: a.Memories, PointsPending: a.PointsPending, Repeated: a.Repeated}, a.Err
 }
@@ -305,12 +307,27 @@ type heartbeatTaskIn struct {
 }
 
 func (s *Server) heartbeatTask(ctx context.Context, in heartbeatTaskIn) (callOut, error) {
-	return s.call(ctx, vectord.TaskCall{Kind: vectord.CallHeartbeat, ID: in.TaskID, LeaseID: in.LeaseID,
+	return s.call(ctx, api.TaskCall{Kind: api.CallHeartbeat, ID: in.TaskID, LeaseID: in.LeaseID,
 		Extend: in.ExtendSeconds, Progress: in.Progress})
 }
 
-func (s *Server) releaseTask(ctx context.Context, in heldTask) (callOut, error) {
-	return s.call(ctx, vectord.TaskCall{Kind: vectord.CallRelease, ID: in.TaskID, LeaseID: in.LeaseID})
+type releaseTaskIn struct {
+	heldTask
+	NotForMe bool `json:"not_for_me,omitempty" jsonschema:"it goes to the next best agent, and the queue learns"`
+}
+
+func (s *Server) releaseTask(ctx context.Context, in releaseTaskIn) (callOut, error) {
+	return s.call(ctx, api.TaskCall{Kind: api.CallRelease, ID: in.TaskID, LeaseID: in.LeaseID, NotForMe: in.NotForMe})
+}
+
+type reassignTaskIn struct {
+	TaskID  api.TaskID `json:"task_id" jsonschema:"of the task"`
+	AgentID string     `json:"agent_id" jsonschema:"who gets it"`
+}
+
+func (s *Server) reassignTask(ctx context.Context, in reassignTaskIn) (getTaskOut, error) {
+	t, err := s.tasksOf(ctx).Reassign(ctx, in.TaskID, in.AgentID)
+	return getTaskOut{outOf(t)}, err
 }
 
 type askQuestionIn struct {
@@ -319,7 +336,7 @@ type askQuestionIn struct {
 }
 
 func (s *Server) askQuestion(ctx context.Context, in askQuestionIn) (callOut, error) {
-	return s.call(ctx, vectord.TaskCall{Kind: vectord.CallRequestInput, ID: in.TaskID, LeaseID: in.LeaseID,
+	return s.call(ctx, api.TaskCall{Kind: api.CallRequestInput, ID: in.TaskID, LeaseID: in.LeaseID,
 		Request: in.Question})
 }
 
@@ -336,14 +353,14 @@ func (s *Server) failTask(ctx context.Context, in failTaskIn) (callOut, error) {
 		in.Code = "failed"
 	}
 	return s.call(ctx,
-		vectord.TaskCall{Kind: vectord.CallFail, ID: in.TaskID, LeaseID: in.LeaseID,
-			Error: vectord.TaskError{Code: in.Code, Message: in.Message}, Final: in.Retryable != nil && !*in.Retryable,
+		api.TaskCall{Kind: api.CallFail, ID: in.TaskID, LeaseID: in.LeaseID,
+			Error: api.TaskError{Code: in.Code, Message: in.Message}, Final: in.Retryable != nil && !*in.Retryable,
 			RetryAfterMS: in.RetryAfterMS})
 }
 
 type getTaskIn struct {
-	TaskID vectord.TaskID `json:"task_id" jsonschema:"of the task"`
-	WaitMS int64          `json:"wait_ms,omitempty" jsonschema:"wait for its end, up to 30000"`
+	TaskID api.TaskID `json:"task_id" jsonschema:"of the task"`
+	WaitMS int64      `json:"wait_ms,omitempty" jsonschema:"wait for its end, up to 30000"`
 }
 
 type getTaskOut struct {
@@ -351,7 +368,7 @@ type getTaskOut struct {
 }
 
 func (s *Server) getTask(ctx context.Context, in getTaskIn) (out getTaskOut, err error) {
-	var t vectord.Task
+	var t api.Task
 	if in.WaitMS == 0 {
 		t, err = s.tasksOf(ctx).Task(in.TaskID)
 	} else {
@@ -364,11 +381,11 @@ func (s *Server) getTask(ctx context.Context, in getTaskIn) (out getTaskOut, err
 const taskPageBytes = 1 << 20
 
 type listTasksOut struct {
-	Tasks     []*taskOut      `json:"tasks"`
-	NextAfter *vectord.TaskID `json:"next_after,omitempty"`
+	Tasks     []*taskOut  `json:"tasks"`
+	NextAfter *api.TaskID `json:"next_after,omitempty"`
 }
 
-func (s *Server) listTasks(ctx context.Context, in vectord.TaskScroll) (out listTasksOut, err error) {
+func (s *Server) listTasks(ctx context.Context, in api.TaskScroll) (out listTasksOut, err error) {
 	if err := in.Check(); err != nil {
 		return out, err
 	}
@@ -378,7 +395,7 @@ func (s *Server) listTasks(ctx context.Context, in vectord.TaskScroll) (out list
 }
 
 type answerTaskIn struct {
-	TaskID   vectord.TaskID  `json:"task_id" jsonschema:"of the task"`
+	TaskID   api.TaskID      `json:"task_id" jsonschema:"of the task"`
 	Response json.RawMessage `json:"response" jsonschema:"a text or any JSON"`
 	Attempt  int             `json:"attempt,omitempty" jsonschema:"of the task when it asked"`
 }
@@ -386,16 +403,16 @@ type answerTaskIn struct {
 // answerTask answers a whole question. Clients that support the tasks extension can answer a
 // question in parts.
 func (s *Server) answerTask(ctx context.Context, in answerTaskIn) (getTaskOut, error) {
-	if len(in.Response) > vectord.MaxTaskBytes {
-		return getTaskOut{}, vectord.Errorf(vectord.KindTooLarge, "response: %d bytes, at most %d are accepted",
-			len(in.Response), vectord.MaxTaskBytes)
+	if len(in.Response) > api.MaxTaskBytes {
+		return getTaskOut{}, api.Errorf(api.KindTooLarge, "response: %d bytes, at most %d are accepted",
+			len(in.Response), api.MaxTaskBytes)
 	}
 	t, err := s.tasksOf(ctx).GiveInput(ctx, in.TaskID, in.Attempt, in.Response)
 	return getTaskOut{outOf(t)}, err
 }
 
 type cancelTaskIn struct {
-	TaskID vectord.TaskID `json:"task_id" jsonschema:"of the task"`
+	TaskID api.TaskID `json:"task_id" jsonschema:"of the task"`
 }
 
 func (s *Server) cancelTask(ctx context.Context, in cancelTaskIn) (getTaskOut, error) {
@@ -404,27 +421,27 @@ func (s *Server) cancelTask(ctx context.Context, in cancelTaskIn) (getTaskOut, e
 }
 
 type explainRouteIn struct {
-	TaskID *vectord.TaskID `json:"task_id,omitempty" jsonschema:"of the task"`
-	vectord.RouteRequest
+	TaskID *api.TaskID `json:"task_id,omitempty" jsonschema:"of the task"`
+	api.RouteRequest
 }
 
 type explainRouteOut struct {
-	Decisions []vectord.Decision `json:"decisions"` // oldest first; only one if task_id is absent
+	Decisions []api.Decision `json:"decisions"` // oldest first; only one if task_id is absent
 }
 
 func (s *Server) explainRoute(ctx context.Context, in explainRouteIn) (out explainRouteOut, err error) {
 	switch {
 	case (in.TaskID == nil) == (in.Queue == ""):
-		return out, vectord.Errorf(vectord.KindInvalid, "task_id: exactly one of task_id and queue must be given")
+		return out, api.Errorf(api.KindInvalid, "task_id: exactly one of task_id and queue must be given")
 	case in.TaskID != nil:
 		out.Decisions, err = s.tasksOf(ctx).Decisions(*in.TaskID)
 	default:
 		if err := in.Check(); err != nil {
 			return out, err
 		}
-		var d vectord.Decision
+		var d api.Decision
 		d, err = s.tasksOf(ctx).Route(ctx, in.RouteRequest)
-		out.Decisions = []vectord.Decision{d}
+		out.Decisions = []api.Decision{d}
 	}
 	return out, err
 }

@@ -16,17 +16,17 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // toolSpec declares a tool.
 type toolSpec struct {
 	name        string
 	description string
-	needs       access.Permission
-	scope       access.Scope // ScopeCollection and ScopeMemories require arguments that embed collectionArgument
+	needs       auth.Permission
+	scope       auth.Scope // ScopeCollection and ScopeMemories require arguments that embed collectionArgument
 	effect      effect
 	required    []string // arguments that must be given
 	// arguments maps the names of arguments to their descriptions. All other arguments are
@@ -40,20 +40,20 @@ type toolSpec struct {
 type effect uint8
 
 const (
-	reads       effect = iota + 1
-	adds               // only adds; not idempotent
-	addsOnce           // only adds; idempotent
-	changes            // may change or replace existing data; not idempotent
-	changesOnce        // may change or replace existing data; idempotent
+	readOnly           effect = iota + 1
+	additive                  // only adds; not idempotent
+	additiveIdempotent        // only adds; idempotent
+	mutating                  // may change or replace existing data; not idempotent
+	mutatingIdempotent        // may change or replace existing data; idempotent
 )
 
 func (e effect) annotations() *sdk.ToolAnnotations {
-	destructive, open := e == changes || e == changesOnce, false
-	if e == reads { // the other hints are about changes
+	destructive, open := e == mutating || e == mutatingIdempotent, false
+	if e == readOnly { // the other hints are about changes
 		return &sdk.ToolAnnotations{ReadOnlyHint: true, OpenWorldHint: &open}
 	}
 	return &sdk.ToolAnnotations{DestructiveHint: &destructive, OpenWorldHint: &open,
-		IdempotentHint: e == addsOnce || e == changesOnce}
+		IdempotentHint: e == additiveIdempotent || e == mutatingIdempotent}
 }
 
 // collectionArgument is embedded in the arguments of tools that use one collection.
@@ -78,7 +78,7 @@ func addTool[In, Out any](s *Server, spec toolSpec, run func(ctx context.Context
 		var in In
 		err := decodeArguments(req.Params.Arguments, arguments, &in)
 		if err != nil {
-			err = vectord.Errorf(vectord.KindOf(err), "%v. %s takes %s", err, spec.name, usage(listed))
+			err = api.Errorf(api.KindOf(err), "%v. %s takes %s", err, spec.name, usage(listed))
 		}
 		if err == nil {
 			err = s.authorize(ctx, &spec, &in)
@@ -90,7 +90,7 @@ func addTool[In, Out any](s *Server, spec toolSpec, run func(ctx context.Context
 			s.audit(ctx, &spec, &in, err)
 		}
 		res := s.toolResult(spec.name, out, err)
-		if text, ok := res.StructuredContent.(json.RawMessage); ok && err == nil && spec.effect == reads {
+		if text, ok := res.StructuredContent.(json.RawMessage); ok && err == nil && spec.effect == readOnly {
 			if err := cover(len(text)); err != nil {
 				res = s.toolResult(spec.name, nil, err)
 			}
@@ -105,7 +105,7 @@ func (s *Server) audit(ctx context.Context, spec *toolSpec, in any, err error) {
 		return
 	}
 	v := visitOf(ctx)
-	a := access.Action{Protocol: "mcp", Operation: spec.name, Address: v.address, Outcome: "ok"}
+	a := auth.Action{Protocol: "mcp", Operation: spec.name, Address: v.address, Outcome: "ok"}
 	if err != nil {
 		a.Outcome = codeOf(err)
 	}
@@ -116,14 +116,14 @@ func (s *Server) audit(ctx context.Context, spec *toolSpec, in any, err error) {
 }
 
 // covering returns a context for a read, and a function to call with the size of the encoded
-// answer. This function reserves the memory that the read has not reserved itself.
+// response. This function reserves the memory that the read has not reserved itself.
 func covering(ctx context.Context) (_ context.Context, cover func(bytes int) error) {
 	var reserved atomic.Int64
-	counting := requests.WithAnswerBudget(ctx, func(bytes int) error {
+	counting := reqctx.WithResponseBudget(ctx, func(bytes int) error {
 		reserved.Add(int64(bytes))
-		return requests.ReserveAnswer(ctx, bytes)
+		return reqctx.ReserveResponse(ctx, bytes)
 	})
-	return counting, func(bytes int) error { return requests.ReserveAnswer(ctx, max(0, bytes-int(reserved.Load()))) }
+	return counting, func(bytes int) error { return reqctx.ReserveResponse(ctx, max(0, bytes-int(reserved.Load()))) }
 }
 
 // usage lists the arguments of a tool, first those that must be given.
@@ -144,33 +144,33 @@ func usage(arguments *jsonschema.Schema) string {
 }
 
 // maxArgumentDepth allows the deepest payload inside the lists and objects around it.
-const maxArgumentDepth = vectord.MaxPayloadDepth + 8
+const maxArgumentDepth = api.MaxPayloadDepth + 8
 
 // decodeArguments checks the arguments of a call against the schema and decodes them.
 func decodeArguments(text json.RawMessage, schema *jsonschema.Resolved, in any) error {
 	if len(bytes.TrimSpace(text)) == 0 {
 		text = json.RawMessage("{}")
 	}
-	if depth := vectord.JSONDepth(text); depth > maxArgumentDepth {
-		return vectord.Errorf(vectord.KindUnprocessable, "arguments: nested %d deep, at most %d are accepted",
+	if depth := api.JSONDepth(text); depth > maxArgumentDepth {
+		return api.Errorf(api.KindUnprocessable, "arguments: nested %d deep, at most %d are accepted",
 			depth, maxArgumentDepth)
 	}
 	text = withoutNulls(text, schema.Schema())
 	var value any
 	if err := json.Unmarshal(text, &value); err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "arguments: %v", err)
+		return api.Errorf(api.KindInvalid, "arguments: %v", err)
 	}
 	if err := schema.Validate(value); err != nil {
-		return vectord.Errorf(vectord.KindInvalid, "%s", cmp.Or(mismatch("", value, schema.Schema()), err.Error()))
+		return api.Errorf(api.KindInvalid, "%s", cmp.Or(mismatch("", value, schema.Schema()), err.Error()))
 	}
 	for _, name := range [...]string{"agent_id", "capacity", "max_tasks"} {
 		if arguments, _ := value.(map[string]any); arguments[name] == "" || arguments[name] == 0.0 {
-			return vectord.Errorf(vectord.KindUnprocessable, "%s: is empty or 0, which would not restrict anything", name)
+			return api.Errorf(api.KindUnprocessable, "%s: is empty or 0, which would not restrict anything", name)
 		}
 	}
 	if err := json.Unmarshal(text, in); err != nil {
-		if vectord.KindOf(err) == vectord.KindInternal {
-			err = vectord.Errorf(vectord.KindInvalid, "arguments: %v", err)
+		if api.KindOf(err) == api.KindInternal {
+			err = api.Errorf(api.KindInvalid, "arguments: %v", err)
 		}
 		return err
 	}
@@ -179,7 +179,7 @@ func decodeArguments(text json.RawMessage, schema *jsonschema.Resolved, in any) 
 
 // withoutNulls removes arguments that are null. Some models send all arguments of a tool, and null
 // for unneeded ones. Null stays where any JSON is a value. It also stays as the scope of memories,
-// where it is an error (see scope.Selector), and as if_version, which must not silently lose
+// where it is an error (see api.ScopeSelector), and as if_version, which must not silently lose
 // its effect.
 func withoutNulls(text json.RawMessage, schema *jsonschema.Schema) json.RawMessage {
 	var arguments map[string]json.RawMessage
@@ -204,7 +204,7 @@ func withoutNulls(text json.RawMessage, schema *jsonschema.Schema) json.RawMessa
 // authorize checks the permission that the tool declares, and replaces an alias in the arguments by
 // the name to use.
 func (s *Server) authorize(ctx context.Context, spec *toolSpec, in any) error {
-	if spec.scope != access.ScopeCollection && spec.scope != access.ScopeMemories {
+	if spec.scope != auth.ScopeCollection && spec.scope != auth.ScopeMemories {
 		_, err := s.authorizer.Authorize(&visitOf(ctx).caller, spec.needs, spec.scope, "")
 		return err
 	}
@@ -215,20 +215,20 @@ func (s *Server) authorize(ctx context.Context, spec *toolSpec, in any) error {
 }
 
 // authorizeCollection checks a permission for a collection and returns the name to use (see
-// access.Authorizer.Authorize).
-func (s *Server) authorizeCollection(ctx context.Context, name string, needs access.Permission) (string, error) {
-	return s.authorizeIn(ctx, access.ScopeCollection, name, needs)
+// auth.Authorizer.Authorize).
+func (s *Server) authorizeCollection(ctx context.Context, name string, needs auth.Permission) (string, error) {
+	return s.authorizeIn(ctx, auth.ScopeCollection, name, needs)
 }
 
 // authorizeIn is like authorizeCollection. It accepts any scope that is about a collection.
-func (s *Server) authorizeIn(ctx context.Context, in access.Scope, name string, needs access.Permission) (string, error) {
-	if err := vectord.CheckCollectionName(name); err != nil {
+func (s *Server) authorizeIn(ctx context.Context, in auth.Scope, name string, needs auth.Permission) (string, error) {
+	if err := api.CheckCollectionName(name); err != nil {
 		return "", err
 	}
 	return s.authorizer.Authorize(&visitOf(ctx).caller, needs, in, name)
 }
 
-// toolResult returns the answer to a call. The answer contains the parameter "out" or, if err is
+// toolResult returns the response to a call. The response contains out or, if err is
 // set, the error.
 func (s *Server) toolResult(name string, out any, err error) *sdk.CallToolResult {
 	if awaited, ok := out.(interface{ handle() *taskHandle }); ok && err == nil {
@@ -244,7 +244,7 @@ func (s *Server) toolResult(name string, out any, err error) *sdk.CallToolResult
 	}
 	text, err := json.Marshal(out)
 	if err != nil {
-		return s.toolResult(name, nil, fmt.Errorf("encode the answer: %w", err))
+		return s.toolResult(name, nil, fmt.Errorf("encode the response: %w", err))
 	}
 	res.StructuredContent = json.RawMessage(text)
 	res.Content = []sdk.Content{&sdk.TextContent{Text: string(text)}}
@@ -268,7 +268,7 @@ func (s *Server) failureOf(what string, err error) failure {
 	if advice := adviceOn[f.Code]; advice != "" {
 		f.Message = strings.TrimRight(f.Message, ".!") + ". " + advice
 	}
-	var own *vectord.Error
+	var own *api.Error
 	if errors.As(err, &own) {
 		f.RetryAfterMS = own.RetryAfter.Milliseconds()
 	}
@@ -279,49 +279,49 @@ const codeInternal = "internal"
 
 // adviceOn says what a model can do about an error, by its code.
 var adviceOn = map[string]string{
-	"collection_not_found":              "Call list_collections to see the collections, or create_collection",
-	"forbidden":                         "Ask the user for a key or a token with this permission",
-	"overloaded":                        "Wait a moment, then repeat the call",
-	string(vectord.CodeTaskNotFound):    "Call list_tasks to see the tasks",
-	string(vectord.CodeTaskTerminal):    "Call get_task to see how it ended",
-	string(vectord.CodeAgentNotFound):   "Call register_agent first",
-	string(vectord.CodeLeaseLost):       "Stop working on the task, and call lease_tasks to get tasks with a new lease_id",
-	string(vectord.CodeStateNotFound):   "Call list_states to see the keys, or put_state to write it",
-	string(vectord.CodeVersionConflict): "Call get_state, and repeat the change with the new value and version",
-	string(vectord.CodeQueueFull):       "Wait until agents have done some of its tasks, then repeat the call",
-	string(vectord.CodeKeyReused):       "Choose another idempotency_key",
+	"collection_not_found":          "Call list_collections to see the collections, or create_collection",
+	"forbidden":                     "Ask the user for a key or a token with this permission",
+	"overloaded":                    "Wait a moment, then repeat the call",
+	string(api.CodeTaskNotFound):    "Call list_tasks to see the tasks",
+	string(api.CodeTaskTerminal):    "Call get_task to see how it ended",
+	string(api.CodeAgentNotFound):   "Call register_agent first",
+	string(api.CodeLeaseLost):       "Stop working on the task, and call lease_tasks to get tasks with a new lease_id",
+	string(api.CodeStateNotFound):   "Call list_states to see the keys, or put_state to write it",
+	string(api.CodeVersionConflict): "Call get_state, and repeat the change with the new value and version",
+	string(api.CodeQueueFull):       "Wait until agents have done some of its tasks, then repeat the call",
+	string(api.CodeKeyReused):       "Choose another idempotency_key",
 }
 
 // codeOf returns the code that the HTTP API has for an error.
 func codeOf(err error) string {
-	var denied *access.Denial
+	var denied *auth.Denial
 	if errors.As(err, &denied) {
-		if denied.Kind == access.Forbidden {
+		if denied.Kind == auth.Forbidden {
 			return "forbidden"
 		}
 		return "unauthenticated"
 	}
-	if code := vectord.CodeOf(err); code != "" {
+	if code := api.CodeOf(err); code != "" {
 		return string(code)
 	}
-	switch vectord.KindOf(err) {
-	case vectord.KindInvalid, vectord.KindUnprocessable, vectord.KindUnsupported, vectord.KindLimited:
+	switch api.KindOf(err) {
+	case api.KindInvalid, api.KindUnprocessable, api.KindUnsupported, api.KindLimited:
 		return "bad_request"
-	case vectord.KindNotFound:
+	case api.KindNotFound:
 		return "collection_not_found"
-	case vectord.KindExists:
+	case api.KindExists:
 		return "already_exists"
-	case vectord.KindConflict:
+	case api.KindConflict:
 		return "conflict"
-	case vectord.KindTooLarge:
+	case api.KindTooLarge:
 		return "payload_too_large"
-	case vectord.KindOverloaded:
+	case api.KindOverloaded:
 		return "overloaded"
-	case vectord.KindNoMemory, vectord.KindNoSpace:
+	case api.KindNoMemory, api.KindNoSpace:
 		return "insufficient_storage"
-	case vectord.KindTimeout:
+	case api.KindTimeout:
 		return "timeout"
-	case vectord.KindClosed:
+	case api.KindClosed:
 		return "draining"
 	}
 	return codeInternal
@@ -331,16 +331,16 @@ func codeOf(err error) string {
 func schemas() map[reflect.Type]*jsonschema.Schema {
 	text := func(format string) *jsonschema.Schema { return &jsonschema.Schema{Type: "string", Format: format} }
 	return map[reflect.Type]*jsonschema.Schema{
-		reflect.TypeFor[json.RawMessage]():    {},
-		reflect.TypeFor[vectord.PointID]():    {Types: []string{"integer", "string"}},
-		reflect.TypeFor[vectord.TaskID]():     text("uuid"),
-		reflect.TypeFor[vectord.LeaseID]():    text(""),
-		reflect.TypeFor[vectord.Timestamp]():  text("date-time"),
-		reflect.TypeFor[vectord.Datetime]():   text(""),
-		reflect.TypeFor[vectord.Admission]():  text(""),
-		reflect.TypeFor[vectord.Distance]():   {Type: "string", Enum: []any{"Cosine", "Dot", "Euclid", "Manhattan"}},
-		reflect.TypeFor[vectord.TaskStatus](): text(""),
-		reflect.TypeFor[vectord.Filter]():     {Type: "object"},
+		reflect.TypeFor[json.RawMessage](): {},
+		reflect.TypeFor[api.PointID]():     {Types: []string{"integer", "string"}},
+		reflect.TypeFor[api.TaskID]():      text("uuid"),
+		reflect.TypeFor[api.LeaseID]():     text(""),
+		reflect.TypeFor[api.Timestamp]():   text("date-time"),
+		reflect.TypeFor[api.Datetime]():    text(""),
+		reflect.TypeFor[api.Admission]():   text(""),
+		reflect.TypeFor[api.Distance]():    {Type: "string", Enum: []any{"Cosine", "Dot", "Euclid", "Manhattan"}},
+		reflect.TypeFor[api.TaskStatus]():  text(""),
+		reflect.TypeFor[api.Filter]():      {Type: "object"},
 	}
 }
 

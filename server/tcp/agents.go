@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // agents tracks which agents lease tasks over which connections. When an agent's last connection
@@ -23,7 +23,7 @@ type agents struct {
 // member identifies an agent. Different teams may have agents with the same id, so it includes the
 // scheduler.
 type member struct {
-	tasks Scheduler
+	tasks api.TaskBroker
 	id    string
 }
 
@@ -63,7 +63,7 @@ func (a *agents) bind(m member) {
 	}
 }
 
-// unbind removes a connection of an agent. If the parameter keep is true, the agent keeps its
+// unbind removes a connection of an agent. If keep is true, the agent keeps its
 // leases, because the server has ended the connection.
 func (a *agents) unbind(m member, keep bool) {
 	a.mu.Lock()
@@ -90,7 +90,7 @@ func (a *agents) end(m member, b *binding) {
 	a.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), endLeasesTimeout)
 	defer cancel()
-	err := m.tasks.EndLeases(ctx, m.id, vectord.ErrorAgentDied)
+	err := m.tasks.EndLeases(ctx, m.id, api.ErrorAgentDied)
 	a.mu.Lock()
 	delete(a.bound, m)
 	close(b.ended)
@@ -98,7 +98,7 @@ func (a *agents) end(m member, b *binding) {
 	switch {
 	case err == nil:
 		a.log.Info("agent's connection is gone, its leases have ended", "agent", m.id)
-	case vectord.KindOf(err) != vectord.KindNotFound:
+	case api.KindOf(err) != api.KindNotFound:
 		a.log.Warn("end the leases of an agent whose connection is gone", "agent", m.id, "error", err)
 	}
 }

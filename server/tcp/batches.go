@@ -4,74 +4,74 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/wire"
 )
 
-// batch is a frame with several items of type T, each of which gets its own answer of type R.
+// batch is a frame with several items of type T, each of which gets its own response of type R.
 type batch[T, R any] struct {
 	frame *frame
 	queue string // queue of its tasks
 	items []T    // the valid items
-	// answers has one element per item in the frame, in order. answers[at[i]] is the answer to
+	// answers has one element per item in the frame, in order. answers[at[i]] is the response to
 	// items[i].
-	answers []R
-	at      []int
+	responses []R
+	at        []int
 }
 
 // batches says how to process one kind of frame with several items.
 type batches[T, R any] struct {
 	read  func(f *frame) (*batch[T, R], error)
 	hand  func(ctx context.Context, c *conn, queue string, items []T) ([]R, error)
-	reply func(answers []R) wire.Marshaler
+	reply func(responses []R) wire.Marshaler
 }
 
-var submitting = &batches[vectord.NewTask, wire.Submitted]{
+var submitting = &batches[api.NewTask, wire.Submitted]{
 	read: readSubmit,
-	hand: func(ctx context.Context, c *conn, queue string, tasks []vectord.NewTask) ([]wire.Submitted, error) {
+	hand: func(ctx context.Context, c *conn, queue string, tasks []api.NewTask) ([]wire.Submitted, error) {
 		results, err := c.tasks.Submit(ctx, queue, tasks)
 		if err != nil {
 			return nil, err
 		}
-		answers := make([]wire.Submitted, len(results))
+		responses := make([]wire.Submitted, len(results))
 		for i := range results {
 			c.server.logInternal(wire.FrameSubmitBatch, results[i].Err)
-			answers[i] = wire.SubmittedOf(&results[i])
+			responses[i] = wire.SubmittedOf(&results[i])
 		}
-		return answers, nil
+		return responses, nil
 	},
-	reply: func(answers []wire.Submitted) wire.Marshaler { return &wire.SubmittedBatch{Results: answers} },
+	reply: func(responses []wire.Submitted) wire.Marshaler { return &wire.SubmittedBatch{Results: responses} },
 }
 
-var calling = &batches[vectord.TaskCall, wire.Outcome]{
+var calling = &batches[api.TaskCall, wire.Outcome]{
 	read: readCalls,
-	hand: func(ctx context.Context, c *conn, _ string, calls []vectord.TaskCall) ([]wire.Outcome, error) {
+	hand: func(ctx context.Context, c *conn, _ string, calls []api.TaskCall) ([]wire.Outcome, error) {
 		outcomes, err := c.tasks.Call(ctx, calls)
 		if err != nil {
 			return nil, err
 		}
-		answers := make([]wire.Outcome, len(outcomes))
+		responses := make([]wire.Outcome, len(outcomes))
 		for i := range outcomes {
 			c.server.logInternal(wire.FrameAckBatch, outcomes[i].Err)
-			answers[i] = wire.OutcomeOf(&outcomes[i])
+			responses[i] = wire.OutcomeOf(&outcomes[i])
 		}
-		return answers, nil
+		return responses, nil
 	},
-	reply: func(answers []wire.Outcome) wire.Marshaler { return &wire.OutcomeBatch{Results: answers} },
+	reply: func(responses []wire.Outcome) wire.Marshaler { return &wire.OutcomeBatch{Results: responses} },
 }
 
-func readSubmit(f *frame) (*batch[vectord.NewTask, wire.Submitted], error) {
+func readSubmit(f *frame) (*batch[api.NewTask, wire.Submitted], error) {
 	var m wire.Submit
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return nil, wire.Malformed(f.Type, err)
 	}
-	b := newBatch[vectord.NewTask, wire.Submitted](f, len(m.Tasks))
+	b := newBatch[api.NewTask, wire.Submitted](f, len(m.Tasks))
 	b.queue = m.Queue
 	for i := range m.Tasks {
 		task, err := m.Tasks[i].NewTask()
 		if err != nil {
-			b.answers[i] = wire.SubmittedOf(&vectord.Submitted{Err: err})
+			b.responses[i] = wire.SubmittedOf(&api.Submitted{Err: err})
 			continue
 		}
 		b.add(i, task)
@@ -79,20 +79,20 @@ func readSubmit(f *frame) (*batch[vectord.NewTask, wire.Submitted], error) {
 	return b, nil
 }
 
-func readCalls(f *frame) (*batch[vectord.TaskCall, wire.Outcome], error) {
+func readCalls(f *frame) (*batch[api.TaskCall, wire.Outcome], error) {
 	var m wire.CallBatch
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return nil, wire.Malformed(f.Type, err)
 	}
-	b := newBatch[vectord.TaskCall, wire.Outcome](f, len(m.Calls))
+	b := newBatch[api.TaskCall, wire.Outcome](f, len(m.Calls))
 	left := wire.FullBudget()
 	for i := range m.Calls {
 		call, err := m.Calls[i].TaskCall(&left)
-		if err == nil && (call.Kind == vectord.CallHeartbeat) != (f.Type == wire.FrameHeartbeatBatch) {
-			err = vectord.Errorf(vectord.KindInvalid, "call: %s has no place in %s", m.Calls[i].Call, f.Type)
+		if err == nil && (call.Kind == api.CallHeartbeat) != (f.Type == wire.FrameHeartbeatBatch) {
+			err = api.Errorf(api.KindInvalid, "call: %s has no place in %s", m.Calls[i].Call, f.Type)
 		}
 		if err != nil {
-			b.answers[i] = wire.OutcomeOf(&vectord.CallOutcome{Err: err})
+			b.responses[i] = wire.OutcomeOf(&api.CallOutcome{Err: err})
 			continue
 		}
 		b.add(i, call)
@@ -101,7 +101,7 @@ func readCalls(f *frame) (*batch[vectord.TaskCall, wire.Outcome], error) {
 }
 
 func newBatch[T, R any](f *frame, n int) *batch[T, R] {
-	return &batch[T, R]{frame: f, items: make([]T, 0, n), answers: make([]R, n), at: make([]int, 0, n)}
+	return &batch[T, R]{frame: f, items: make([]T, 0, n), responses: make([]R, n), at: make([]int, 0, n)}
 }
 
 // add adds item i of the frame to the valid items.
@@ -119,7 +119,7 @@ func serveBatches[T, R any](c *conn, l lane, kind *batches[T, R]) {
 			together = append(together[:0], next)
 			next = nil
 			bytes := len(together[0].frame.body)
-			for items := len(together[0].items); next == nil && items < vectord.MaxTaskBatch; {
+			for items := len(together[0].items); next == nil && items < api.MaxTaskBatch; {
 				more, ok := takeBatch(c, l, kind)
 				if !ok {
 					break
@@ -128,7 +128,7 @@ func serveBatches[T, R any](c *conn, l lane, kind *batches[T, R]) {
 					continue
 				}
 				bytes += len(more.frame.body)
-				if more.queue != together[0].queue || items+len(more.items) > vectord.MaxTaskBatch || bytes > wire.MaxFrameBytes {
+				if more.queue != together[0].queue || items+len(more.items) > api.MaxTaskBatch || bytes > wire.MaxFrameBytes {
 					next = more
 					continue
 				}
@@ -155,7 +155,7 @@ func takeBatch[T, R any](c *conn, l lane, kind *batches[T, R]) (b *batch[T, R], 
 
 // readBatch decodes a frame. If the frame is invalid, it answers with an error and returns nil.
 func readBatch[T, R any](c *conn, f *frame, kind *batches[T, R]) *batch[T, R] {
-	if _, err := c.authorize(access.Write, access.ScopeServer, ""); err != nil {
+	if _, err := c.authorize(auth.Write, auth.ScopeServer, ""); err != nil {
 		c.finish(f, nil, err)
 		return nil
 	}
@@ -169,7 +169,7 @@ func readBatch[T, R any](c *conn, f *frame, kind *batches[T, R]) *batch[T, R] {
 		c.finish(f, nil, err)
 		return nil
 	}
-	c.server.metrics.messages.Add(float64(len(b.answers)))
+	c.server.metrics.messages.Add(float64(len(b.responses)))
 	return b
 }
 
@@ -178,20 +178,20 @@ func readBatch[T, R any](c *conn, f *frame, kind *batches[T, R]) *batch[T, R] {
 func handTogether[T, R any](c *conn, together []*batch[T, R], kind *batches[T, R]) {
 	items := together[0].items
 	if len(together) > 1 {
-		items = make([]T, 0, vectord.MaxTaskBatch)
+		items = make([]T, 0, api.MaxTaskBatch)
 		for _, b := range together {
 			items = append(items, b.items...)
 		}
 	}
-	var answers []R
+	var responses []R
 	var err error
 	if len(items) > 0 {
-		answers, err = guarded(context.Background(), c, together[0].frame, func(ctx context.Context) ([]R, error) {
-			answers, err := kind.hand(ctx, c, together[0].queue, items)
-			if err == nil && len(answers) != len(items) {
-				panic(fmt.Sprintf("the scheduler gave %d answers to %d items", len(answers), len(items)))
+		responses, err = guarded(context.Background(), c, together[0].frame, func(ctx context.Context) ([]R, error) {
+			responses, err := kind.hand(ctx, c, together[0].queue, items)
+			if err == nil && len(responses) != len(items) {
+				panic(fmt.Sprintf("the scheduler gave %d answers to %d items", len(responses), len(items)))
 			}
-			return answers, err
+			return responses, err
 		})
 	}
 	for _, b := range together {
@@ -200,9 +200,9 @@ func handTogether[T, R any](c *conn, together []*batch[T, R], kind *batches[T, R
 			continue
 		}
 		for i, at := range b.at {
-			b.answers[at] = answers[i]
+			b.responses[at] = responses[i]
 		}
-		answers = answers[len(b.at):]
-		c.finish(b.frame, kind.reply(b.answers), nil)
+		responses = responses[len(b.at):]
+		c.finish(b.frame, kind.reply(b.responses), nil)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	tcpserver "github.com/vectord/vectord/server/tcp"
 )
@@ -22,12 +22,12 @@ func BenchmarkTCP(b *testing.B) {
 				scheduler.counts = true
 				address, _ := start(b, scheduler, tcpserver.Options{})
 				c := dial(b, address, client.TCPOptions{Compress: compress})
-				task := vectord.NewTask{Type: "embed",
+				task := api.NewTask{Type: "embed",
 					Payload: []byte(`{"text":"` + string(bytes.Repeat([]byte("lorem "), (size-11)/6)) + `"}`)}
 				var failed atomic.Int64
 				var all sync.WaitGroup
 				all.Add(b.N)
-				done := func(s vectord.Submitted, err error) {
+				done := func(s api.Submitted, err error) {
 					if err != nil {
 						failed.Add(1)
 					}

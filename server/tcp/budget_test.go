@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/requests"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/internal/wire"
 	tcpserver "github.com/vectord/vectord/server/tcp"
 )
@@ -22,35 +22,35 @@ const hitBytes = 8 << 20 // more than the buffers of a socket hold
 
 // large is an engine whose searches find one large point.
 type large struct {
-	*model.Model
+	*oracle.Model
 	reserved chan error
 }
 
-func (l large) Search(ctx context.Context, _ string, _ vectord.Query) ([]vectord.Hit, error) {
-	err := requests.ReserveAnswer(ctx, hitBytes)
+func (l large) Search(ctx context.Context, _ string, _ api.Query) ([]api.Hit, error) {
+	err := reqctx.ReserveResponse(ctx, hitBytes)
 	if l.reserved <- err; err != nil {
 		return nil, err
 	}
-	return []vectord.Hit{{Record: vectord.Record{Payload: []byte(`{"a":"` + strings.Repeat("x", hitBytes) + `"}`)}}}, nil
+	return []api.Hit{{Record: api.Record{Payload: []byte(`{"a":"` + strings.Repeat("x", hitBytes) + `"}`)}}}, nil
 }
 
-// TestUnreadAnswersCount checks that an answer that its client does not read leaves less memory for
-// other answers with the same key.
-func TestUnreadAnswersCount(t *testing.T) {
+// TestUnreadResponsesCount checks that a response that its client does not read leaves less memory
+// for other responses with the same key.
+func TestUnreadResponsesCount(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	counted, engine := share.NewMemory(5*hitBytes), large{model.New(), make(chan error, 1)}
+	counted, engine := quota.NewMemory(5*hitBytes), large{oracle.New(), make(chan error, 1)}
 	server := tcpserver.New(newFake(), engine, tcpserver.Options{Memory: counted,
-		Keys: access.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"}})
+		Keys: auth.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"}})
 	go server.Serve(ln)
 	defer server.Shutdown(t.Context())
 	search := func(key string) (net.Conn, error) {
 		request := append([]byte(wire.Magic), 0, wire.Version, 0, 0)
 		request, _ = wire.AppendFrame(request, wire.FrameHello, 0, 1, &wire.Hello{APIKey: key})
 		request, _ = wire.AppendFrame(request, wire.FrameSearch, 0, 2, &wire.Search{Collection: "c", Limit: 1,
-			Vector: wire.Vectors{{Vector: vectord.Vector{Values: []float32{1}}}}})
+			Vector: wire.Vectors{{Vector: api.Vector{Values: []float32{1}}}}})
 		c, err := net.Dial("tcp", ln.Addr().String())
 		if err == nil {
 			_, err = c.Write(request)
@@ -65,9 +65,9 @@ func TestUnreadAnswersCount(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer first.Close()
-	eventually.True(t, "the answer to wait for its client", func() bool { return counted.Used()/hitBytes == 1 })
+	testutil.Eventually(t, "the answer to wait for its client", func() bool { return counted.Used()/hitBytes == 1 })
 	second, err := search("look")
-	if vectord.KindOf(err) != vectord.KindOverloaded {
+	if api.KindOf(err) != api.KindOverloaded {
 		t.Errorf("the second search: %v", err)
 	}
 	third, err := search("secret")
@@ -77,23 +77,23 @@ func TestUnreadAnswersCount(t *testing.T) {
 	first.Close()
 	second.Close()
 	third.Close()
-	eventually.True(t, "the memory to be given back", func() bool { return counted.Used() == 0 })
+	testutil.Eventually(t, "the memory to be given back", func() bool { return counted.Used() == 0 })
 }
 
 func TestDecodedFramesAreBounded(t *testing.T) {
-	counted := share.NewMemory(200_000)
+	counted := quota.NewMemory(200_000)
 	within(t, tcpserver.Options{Memory: counted}, func(t *testing.T, p *pipes, _ *fake, _ *tcpserver.Server) {
 		r := p.stranger(t)
 		defer r.Close()
 		r.send(wire.FrameHello, 0, 1, &wire.Hello{})
 		r.next()
-		one := vectord.Vector{Values: []float32{1}}
+		one := api.Vector{Values: []float32{1}}
 		r.send(wire.FrameSearch, 0, 2, &wire.Search{Collection: "c", Limit: 1, Vector: wire.Vectors{{Vector: one}},
 			Filter: wire.Raw(`{"must":[{"has_id":[` + strings.Repeat("1,", 5000) + `1]}]}`)})
 		r.refusal(2, 413)
 		var named wire.Vectors
 		for i := range 100 {
-			named = append(named, vectord.NamedVector{Name: strconv.Itoa(i), Vector: one})
+			named = append(named, api.NamedVector{Name: strconv.Itoa(i), Vector: one})
 		}
 		r.send(wire.FrameUpsert, 0, 3, &wire.Upsert{Collection: "c", Points: slices.Repeat([]wire.Point{{Vector: named}}, 50)})
 		r.refusal(3, 413)

@@ -16,23 +16,23 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/conns"
-	"github.com/vectord/vectord/internal/requests"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/wire"
 )
 
 // frame is one request that the server processes. It belongs to one goroutine at a time.
 type frame struct {
 	wire.Header
-	arrived  time.Time
-	body     []byte       // decompressed
-	holder   share.Holder // whose share has the reserved bytes
-	reserved int          // bytes reserved in the server's budget
-	answer   atomic.Int64 // bytes reserved there for the answer
-	credit   bool         // it holds one of the connection's credits
+	arrived   time.Time
+	body      []byte          // decompressed
+	principal quota.Principal // whose share has the reserved bytes
+	reserved  int             // bytes reserved in the server's budget
+	response  atomic.Int64    // bytes reserved there for the response
+	credit    bool            // it holds one of the connection's credits
 }
 
 // conn is a client's connection.
@@ -41,12 +41,12 @@ type conn struct {
 	net    net.Conn
 	in     *bufio.Reader
 
-	greeted    bool          // the first frame was accepted; until then, helloTimeout is the only deadline
-	credential string        // from the client's first frame
-	caller     access.Caller // of the credential
-	holder     share.Holder  // of the credential; share.Owner for the first frame, which is small
-	tasks      Scheduler     // scheduler of the team that the first frame names, or of the cluster if it names none
-	compress   uint8         // compression flag for answers, or 0
+	greeted    bool            // the first frame was accepted; until then, helloTimeout is the only deadline
+	credential string          // from the client's first frame
+	caller     auth.Caller     // of the credential
+	principal  quota.Principal // of the credential; quota.Owner for the first frame, which is small
+	tasks      api.TaskBroker  // scheduler of the team that the first frame names, or of the cluster if it names none
+	compress   uint8           // compression flag for responses, or 0
 
 	ctx    context.Context // ends when the server stops reading from the connection
 	cancel context.CancelFunc
@@ -124,7 +124,7 @@ func (c *conn) serve() {
 	c.changed.Broadcast()
 	c.mu.Unlock()
 	<-written
-	c.server.options.Memory.Return(c.holder, c.counted)
+	c.server.options.Memory.Return(c.principal, c.counted)
 	if c.draining.Load() {
 		c.linger()
 	}
@@ -149,7 +149,7 @@ func setKeepAlive(nc net.Conn) {
 
 // linger waits until the client has closed the connection, or for lingerTimeout. If the server
 // closed a connection on which unread requests have arrived, the client could lose the last
-// answers.
+// responses.
 func (c *conn) linger() {
 	half, ok := conns.Find[interface {
 		net.Conn
@@ -202,7 +202,7 @@ func (c *conn) read() error {
 		return fmt.Errorf("handshake: % x is none", shake)
 	}
 	if v := binary.BigEndian.Uint16(shake[len(wire.Magic):]); v != wire.Version {
-		err := vectord.Errorf(vectord.KindUnsupported, "handshake: version %d, this server has %d", v, wire.Version)
+		err := api.Errorf(api.KindUnsupported, "handshake: version %d, this server has %d", v, wire.Version)
 		c.refuse(&frame{}, err)
 		return err
 	}
@@ -246,12 +246,12 @@ func (c *conn) hello() error {
 	defer c.done(f)
 	var hello wire.Hello
 	if f.Type != wire.FrameHello {
-		err = vectord.Errorf(vectord.KindInvalid, "the first frame is %s, expected hello", f.Type)
+		err = api.Errorf(api.KindInvalid, "the first frame is %s, expected hello", f.Type)
 	} else if _, err = hello.UnmarshalMsg(f.body); err != nil {
 		err = wire.Malformed(f.Type, err)
 	} else if err = c.admit(&hello); err == nil {
-		c.answer(f, wire.FrameResult, &wire.Welcome{Server: "vectord " + c.server.options.Version, Credits: credits,
-			MaxFrameBytes: wire.MaxFrameBytes, MaxBatch: vectord.MaxTaskBatch})
+		c.respond(f, wire.FrameResult, &wire.Welcome{Server: "vectord " + c.server.options.Version, Credits: credits,
+			MaxFrameBytes: wire.MaxFrameBytes, MaxBatch: api.MaxTaskBatch})
 		return nil
 	}
 	c.refuse(f, err)
@@ -264,8 +264,8 @@ func (c *conn) admit(hello *wire.Hello) error {
 	if err != nil {
 		return err
 	}
-	c.holder = caller.Holder()
-	conns.Of(c.net).Trust(c.holder)
+	c.principal = caller.Principal()
+	conns.Of(c.net).Trust(c.principal)
 	if err := c.checkOn(); err != nil {
 		return err
 	}
@@ -278,11 +278,11 @@ func (c *conn) admit(hello *wire.Hello) error {
 	if hello.Team == "" {
 		return nil
 	}
-	if _, err := c.authorize(access.Read, access.ScopeServer, ""); err != nil {
+	if _, err := c.authorize(auth.Read, auth.ScopeServer, ""); err != nil {
 		return err // do not reveal which teams exist
 	}
 	if c.server.options.Team == nil {
-		return vectord.Errorf(vectord.KindUnsupported, "hello: teams need a cluster, but this server is standalone")
+		return api.Errorf(api.KindUnsupported, "hello: teams need a cluster, but this server is standalone")
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.options.RequestTimeout)
 	defer cancel()
@@ -296,7 +296,7 @@ func (c *conn) next(maxBytes int) (*frame, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &frame{Header: header, holder: c.holder, arrived: time.Now()}
+	f := &frame{Header: header, principal: c.principal, arrived: time.Now()}
 	if f.BodyBytes > maxBytes {
 		err := errBeforeHello(f.BodyBytes, maxBytes)
 		c.refuse(f, err)
@@ -337,7 +337,7 @@ func (c *conn) next(maxBytes int) (*frame, error) {
 
 // errBeforeHello refuses a first frame for its size. Package wire refuses later ones.
 func errBeforeHello(bytes, maxBytes int) error {
-	return vectord.Errorf(vectord.KindTooLarge, "frame: %d bytes, at most %d are accepted before hello", bytes, maxBytes)
+	return api.Errorf(api.KindTooLarge, "frame: %d bytes, at most %d are accepted before hello", bytes, maxBytes)
 }
 
 // waitHeader reads the header of a frame. It waits for IdleTimeout, and longer while polls or other
@@ -385,7 +385,7 @@ func (c *conn) decompress(f *frame, maxBytes int) error {
 func (c *conn) dispatch(f *frame) {
 	switch f.Type {
 	case wire.FramePing:
-		c.answer(f, wire.FrameResult, nil)
+		c.respond(f, wire.FrameResult, nil)
 		c.done(f)
 	case wire.FrameLease:
 		c.startPoll(f)
@@ -398,7 +398,7 @@ func (c *conn) dispatch(f *frame) {
 	case wire.FrameSearch:
 		c.enter(laneSearch, f)
 	default:
-		c.refuse(f, vectord.Errorf(vectord.KindInvalid, "frame type %d (%s) is no request", f.Type, f.Type))
+		c.refuse(f, api.Errorf(api.KindInvalid, "frame type %d (%s) is no request", f.Type, f.Type))
 		c.done(f)
 	}
 }
@@ -428,24 +428,24 @@ func (c *conn) enter(which int, f *frame) {
 // serveEach serves the frames of a lane one by one. When ctx ends, the frame being served fails.
 func (c *conn) serveEach(ctx context.Context, l lane, serve func(ctx context.Context, f *frame) (wire.Marshaler, error)) {
 	for f := range l {
-		answer, err := guarded(ctx, c, f, func(ctx context.Context) (wire.Marshaler, error) { return serve(ctx, f) })
-		c.finish(f, answer, err)
+		response, err := guarded(ctx, c, f, func(ctx context.Context) (wire.Marshaler, error) { return serve(ctx, f) })
+		c.finish(f, response, err)
 	}
 }
 
 // guarded calls a handler with the deadline of a request. If the handler panics, the client gets an
 // error. Other requests are not affected.
 func guarded[T any](ctx context.Context, c *conn, f *frame,
-	handle func(ctx context.Context) (T, error)) (answer T, err error) {
+	handle func(ctx context.Context) (T, error)) (response T, err error) {
 	ctx, cancel := context.WithDeadline(ctx, f.arrived.Add(c.server.options.RequestTimeout))
 	defer cancel()
 	defer c.catch(f.Type, &err)
 	return handle(c.withBudget(ctx, f))
 }
 
-// answerFactor is how much memory an answer takes, as a multiple of the size of its records. It
+// responseFactor is how much memory a response takes, as a multiple of the size of its records. It
 // covers the records, their encoding, and the buffers that the encoding has outgrown.
-const answerFactor = 3
+const responseFactor = 3
 
 // reserveDecoded reserves memory for the decoded form of a frame, until done.
 func (c *conn) reserveDecoded(f *frame, bytes int) error {
@@ -458,12 +458,12 @@ func (c *conn) reserveDecoded(f *frame, bytes int) error {
 	})
 }
 
-// withBudget returns a context that reserves memory for the answer to a frame, until done.
+// withBudget returns a context that reserves memory for the response to a frame, until done.
 func (c *conn) withBudget(ctx context.Context, f *frame) context.Context {
-	return requests.WithAnswerBudget(ctx, func(bytes int) error {
-		err := c.server.reserve(f, answerFactor*bytes)
+	return reqctx.WithResponseBudget(ctx, func(bytes int) error {
+		err := c.server.reserve(f, responseFactor*bytes)
 		if err == nil {
-			f.answer.Add(answerFactor * int64(bytes))
+			f.response.Add(responseFactor * int64(bytes))
 		}
 		return err
 	})
@@ -478,9 +478,9 @@ func (c *conn) catch(t wire.FrameType, err *error) {
 }
 
 // authorize checks a permission of the client. It returns the name of the collection to use (see
-// access.Authorizer.Authorize). It verifies the credential each time, because a token may have
+// auth.Authorizer.Authorize). It verifies the credential each time, because a token may have
 // expired since the client connected.
-func (c *conn) authorize(needed access.Permission, s access.Scope, collection string) (name string, err error) {
+func (c *conn) authorize(needed auth.Permission, s auth.Scope, collection string) (name string, err error) {
 	caller, err := c.server.authorizer.Authenticate(c.credential)
 	if err != nil {
 		return "", err
@@ -493,7 +493,7 @@ func (c *conn) finish(f *frame, result wire.Marshaler, err error) {
 	if err != nil {
 		c.refuse(f, err)
 	} else if f.Flags&wire.FlagNoReply == 0 {
-		c.answer(f, wire.FrameResult, result)
+		c.respond(f, wire.FrameResult, result)
 	}
 	c.done(f)
 }
@@ -501,7 +501,7 @@ func (c *conn) finish(f *frame, result wire.Marshaler, err error) {
 // done releases the resources that a frame holds.
 func (c *conn) done(f *frame) {
 	c.server.metrics.answered(f)
-	c.server.options.Memory.Return(f.holder, f.reserved+int(f.answer.Swap(0)))
+	c.server.options.Memory.Return(f.principal, f.reserved+int(f.response.Swap(0)))
 	c.server.giveBack(f.body)
 	f.body, f.reserved = nil, 0
 	c.payBack(f)
@@ -517,12 +517,12 @@ func (c *conn) payBack(f *frame) {
 func (c *conn) refuse(f *frame, err error) {
 	e := c.server.statusOf(f.Type, err)
 	c.server.metrics.errors.WithLabelValues(e.Code).Inc()
-	c.answer(f, wire.FrameError, e)
+	c.respond(f, wire.FrameError, e)
 }
 
-// answer appends an answer to the send buffer. If the buffer is full, it waits. The answer counts
-// in the server's budget until it is sent.
-func (c *conn) answer(f *frame, t wire.FrameType, message wire.Marshaler) {
+// respond appends a response to the send buffer. If the buffer is full, it waits. The response
+// counts in the server's budget until it is sent.
+func (c *conn) respond(f *frame, t wire.FrameType, message wire.Marshaler) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for len(c.unsent) > maxUnsentBytes && !c.broken {
@@ -536,12 +536,12 @@ func (c *conn) answer(f *frame, t wire.FrameType, message wire.Marshaler) {
 		// An error frame is never too large.
 		c.unsent, _ = wire.AppendFrame(c.unsent, wire.FrameError, wire.FlagLast, f.ID, c.server.statusOf(f.Type, err))
 	}
-	c.server.options.Memory.Overdraw(c.holder, len(c.unsent)-c.counted)
+	c.server.options.Memory.Overdraw(c.principal, len(c.unsent)-c.counted)
 	c.counted = len(c.unsent)
 	c.changed.Broadcast()
 }
 
-// write sends answers until the connection is closing and all are sent, or the connection breaks.
+// write sends responses until the connection is closing and all are sent, or the connection breaks.
 func (c *conn) write() {
 	var sending []byte
 	for {
@@ -560,7 +560,7 @@ func (c *conn) write() {
 		// If this fails, so does the write.
 		_ = c.net.SetWriteDeadline(time.Now().Add(c.server.options.RequestTimeout))
 		_, err := c.net.Write(sending)
-		c.server.options.Memory.Return(c.holder, counted)
+		c.server.options.Memory.Return(c.principal, counted)
 		if err != nil {
 			c.kill()
 			return

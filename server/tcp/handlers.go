@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/decoded"
-	"github.com/vectord/vectord/internal/requests"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -16,7 +16,7 @@ import (
 func (c *conn) startPoll(f *frame) {
 	if c.polling.Add(1) > maxPolls {
 		c.polling.Add(-1)
-		c.finish(f, nil, &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: overloadedFor,
+		c.finish(f, nil, &api.Error{Kind: api.KindOverloaded, RetryAfter: overloadedFor,
 			Text: fmt.Sprintf("more than %d polls for tasks over one connection", maxPolls)})
 		return
 	}
@@ -30,7 +30,7 @@ func (c *conn) poll(f *frame) {
 	tasks, err := c.lease(f)
 	switch {
 	case len(tasks) == 0 && c.draining.Load() && c.ctx.Err() != nil:
-		// The poll was cut short. An answer would say that there are no tasks. Without one, the client
+		// The poll was cut short. A response would say that there are no tasks. Without one, the client
 		// polls again when it is connected again.
 	case err != nil:
 		c.refuse(f, err)
@@ -38,7 +38,7 @@ func (c *conn) poll(f *frame) {
 		c.release(tasks)
 	default:
 		messages, beyond := split(tasks)
-		c.answer(f, wire.FrameLeased, &wire.LeasedBatch{Tasks: messages})
+		c.respond(f, wire.FrameLeased, &wire.LeasedBatch{Tasks: messages})
 		c.release(beyond)
 	}
 	c.done(f)
@@ -46,7 +46,7 @@ func (c *conn) poll(f *frame) {
 
 // lease leases tasks to an agent. From then on, the agent's leases end if its connection is gone
 // for longer than Options.ReconnectGrace.
-func (c *conn) lease(f *frame) (tasks []vectord.Task, err error) {
+func (c *conn) lease(f *frame) (tasks []api.Task, err error) {
 	defer c.catch(f.Type, &err)
 	r, err := c.readLease(f)
 	c.payBack(f)
@@ -56,18 +56,18 @@ func (c *conn) lease(f *frame) (tasks []vectord.Task, err error) {
 	if err := c.bind(r.AgentID); err != nil {
 		return nil, err
 	}
-	return c.tasks.Lease(requests.WithRecheck(c.withBudget(c.ctx, f), c.caller.Recheck), r)
+	return c.tasks.Lease(reqctx.WithRecheck(c.withBudget(c.ctx, f), c.caller.Recheck), r)
 }
 
-func (c *conn) readLease(f *frame) (r vectord.LeaseRequest, err error) {
-	if _, err := c.authorize(access.Write, access.ScopeServer, ""); err != nil {
+func (c *conn) readLease(f *frame) (r api.LeaseRequest, err error) {
+	if _, err := c.authorize(auth.Write, auth.ScopeServer, ""); err != nil {
 		return r, err
 	}
 	var m wire.Lease
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return r, wire.Malformed(f.Type, err)
 	}
-	r = vectord.LeaseRequest{Queue: m.Queue, AgentID: m.AgentID, MaxTasks: m.MaxTasks, WaitMS: m.WaitMS,
+	r = api.LeaseRequest{Queue: m.Queue, AgentID: m.AgentID, MaxTasks: m.MaxTasks, WaitMS: m.WaitMS,
 		LeaseSeconds: m.LeaseSeconds}
 	return r, r.Check()
 }
@@ -80,16 +80,16 @@ func (c *conn) bind(id string) error {
 		return nil
 	}
 	if len(c.agents) == maxAgents {
-		return vectord.Errorf(vectord.KindOverloaded, "more than %d agents over one connection", maxAgents)
+		return api.Errorf(api.KindOverloaded, "more than %d agents over one connection", maxAgents)
 	}
 	c.server.agents.bind(member{c.tasks, id})
 	c.agents[id] = true
 	return nil
 }
 
-// split converts as many tasks as fit into one answer. The second result contains the remaining
+// split converts as many tasks as fit into one response. The second result contains the remaining
 // tasks.
-func split(tasks []vectord.Task) (messages []wire.Leased, beyond []vectord.Task) {
+func split(tasks []api.Task) (messages []wire.Leased, beyond []api.Task) {
 	messages = make([]wire.Leased, 0, len(tasks))
 	size := 0
 	for i := range tasks {
@@ -103,13 +103,13 @@ func split(tasks []vectord.Task) (messages []wire.Leased, beyond []vectord.Task)
 }
 
 // release puts undelivered tasks back into their queues.
-func (c *conn) release(tasks []vectord.Task) {
+func (c *conn) release(tasks []api.Task) {
 	if len(tasks) == 0 {
 		return
 	}
-	calls := make([]vectord.TaskCall, len(tasks))
+	calls := make([]api.TaskCall, len(tasks))
 	for i := range tasks {
-		calls[i] = vectord.TaskCall{Kind: vectord.CallRelease, ID: tasks[i].ID, LeaseID: tasks[i].LeaseID}
+		calls[i] = api.TaskCall{Kind: api.CallRelease, ID: tasks[i].ID, LeaseID: tasks[i].LeaseID}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), c.server.options.RequestTimeout)
 	defer cancel()
@@ -126,20 +126,20 @@ func (c *conn) upsert(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return nil, wire.Malformed(f.Type, err)
 	}
-	name, err := c.admitCollection(ctx, access.Write, m.Collection)
+	name, err := c.admitCollection(ctx, auth.Write, m.Collection)
 	if err != nil {
 		return nil, err
 	}
-	if len(m.IdempotencyKey) > vectord.MaxTaskKeyBytes {
-		return nil, vectord.Errorf(vectord.KindInvalid, "idempotency_key: %d bytes, at most %d are accepted",
-			len(m.IdempotencyKey), vectord.MaxTaskKeyBytes)
+	if len(m.IdempotencyKey) > api.MaxTaskKeyBytes {
+		return nil, api.Errorf(api.KindInvalid, "idempotency_key: %d bytes, at most %d are accepted",
+			len(m.IdempotencyKey), api.MaxTaskKeyBytes)
 	}
 	op, err := m.Operation()
 	if err != nil {
 		return nil, err
 	}
-	results, err := c.server.engine.Write(ctx, name, []vectord.Operation{op},
-		vectord.WriteOptions{IdempotencyKey: m.IdempotencyKey})
+	results, err := c.server.engine.Write(ctx, name, []api.Operation{op},
+		api.WriteOptions{IdempotencyKey: m.IdempotencyKey})
 	if err != nil {
 		return nil, err
 	}
@@ -151,11 +151,11 @@ func (c *conn) search(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return nil, wire.Malformed(f.Type, err)
 	}
-	name, err := c.admitCollection(ctx, access.Read, m.Collection)
+	name, err := c.admitCollection(ctx, auth.Read, m.Collection)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.reserveDecoded(f, decoded.JSON(m.Filter)); err != nil {
+	if err := c.reserveDecoded(f, quota.DecodedBytes(m.Filter)); err != nil {
 		return nil, err
 	}
 	q, err := m.Query()
@@ -171,8 +171,8 @@ func (c *conn) search(ctx context.Context, f *frame) (wire.Marshaler, error) {
 
 // admitCollection waits until this node has the latest writes of its cluster, and then checks the
 // client's permission for a collection. It returns the name to use.
-func (c *conn) admitCollection(ctx context.Context, needed access.Permission, collection string) (name string, err error) {
-	if err := vectord.CheckCollectionName(collection); err != nil {
+func (c *conn) admitCollection(ctx context.Context, needed auth.Permission, collection string) (name string, err error) {
+	if err := api.CheckCollectionName(collection); err != nil {
 		return "", err
 	}
 	if current := c.server.options.Current; current != nil {
@@ -180,5 +180,5 @@ func (c *conn) admitCollection(ctx context.Context, needed access.Permission, co
 			return "", err
 		}
 	}
-	return c.authorize(needed, access.ScopeCollection, collection)
+	return c.authorize(needed, auth.ScopeCollection, collection)
 }

@@ -10,41 +10,41 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 	tcpserver "github.com/vectord/vectord/server/tcp"
 )
 
 // fake is a scheduler that keeps tasks in the order of their submission and records the calls.
 type fake struct {
-	submit func(queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error) // nil: accepts all tasks
-	lease  func() ([]vectord.Task, error)                                           // nil: returns the waiting tasks
-	counts bool                                                                     // only counts tasks
+	submit func(queue string, tasks []api.NewTask) ([]api.Submitted, error) // nil: accepts all tasks
+	lease  func() ([]api.Task, error)                                       // nil: returns the waiting tasks
+	counts bool                                                             // only counts tasks
 
 	submitted atomic.Int64
 	last      atomic.Uint64
 
 	mu      sync.Mutex
-	tasks   []vectord.Task // waiting tasks
-	batches []int          // number of tasks in each call of Submit
-	calls   []vectord.TaskCall
+	tasks   []api.Task // waiting tasks
+	batches []int      // number of tasks in each call of Submit
+	calls   []api.TaskCall
 	ended   []string // agents whose leases were ended
 	more    chan struct{}
 }
 
 func newFake() *fake { return &fake{more: make(chan struct{}, 1)} }
 
-func (f *fake) Submit(_ context.Context, queue string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
+func (f *fake) Submit(_ context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	if f.submit != nil {
 		return f.submit(queue, tasks)
 	}
-	out := make([]vectord.Submitted, len(tasks))
+	out := make([]api.Submitted, len(tasks))
 	if f.counts {
 		f.submitted.Add(int64(len(tasks)))
 		for i := range out {
-			out[i] = vectord.Submitted{TaskID: f.newID(), Status: vectord.TaskQueued, Admission: vectord.AdmissionOK}
+			out[i] = api.Submitted{TaskID: f.newID(), Status: api.TaskQueued, Admission: api.AdmissionOK}
 		}
 		return out, nil
 	}
@@ -52,9 +52,9 @@ func (f *fake) Submit(_ context.Context, queue string, tasks []vectord.NewTask) 
 	defer f.mu.Unlock()
 	f.batches = append(f.batches, len(tasks))
 	for i := range tasks {
-		t := vectord.Task{ID: f.newID(), Queue: queue, Status: vectord.TaskQueued, NewTask: tasks[i]}
+		t := api.Task{ID: f.newID(), Queue: queue, Status: api.TaskQueued, NewTask: tasks[i]}
 		f.tasks = append(f.tasks, t)
-		out[i] = vectord.Submitted{TaskID: t.ID, Status: vectord.TaskQueued, Admission: vectord.AdmissionOK,
+		out[i] = api.Submitted{TaskID: t.ID, Status: api.TaskQueued, Admission: api.AdmissionOK,
 			Position: len(f.tasks), Durable: true}
 	}
 	select {
@@ -64,7 +64,7 @@ func (f *fake) Submit(_ context.Context, queue string, tasks []vectord.NewTask) 
 	return out, nil
 }
 
-func (f *fake) newID() (id vectord.TaskID) {
+func (f *fake) newID() (id api.TaskID) {
 	n := f.last.Add(1)
 	for i := range 8 {
 		id[15-i] = byte(n >> (8 * i))
@@ -72,9 +72,9 @@ func (f *fake) newID() (id vectord.TaskID) {
 	return id
 }
 
-func (f *fake) Lease(ctx context.Context, r vectord.LeaseRequest) ([]vectord.Task, error) {
+func (f *fake) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
 	if r.AgentID == "unknown" {
-		return nil, vectord.Refuse(vectord.KindNotFound, vectord.CodeAgentNotFound,
+		return nil, api.Refuse(api.KindNotFound, api.CodeAgentNotFound,
 			"agent %q does not exist", r.AgentID)
 	}
 	if f.lease != nil {
@@ -84,11 +84,11 @@ func (f *fake) Lease(ctx context.Context, r vectord.LeaseRequest) ([]vectord.Tas
 	for {
 		f.mu.Lock()
 		n := min(len(f.tasks), max(1, r.MaxTasks))
-		tasks := append([]vectord.Task(nil), f.tasks[:n]...)
+		tasks := append([]api.Task(nil), f.tasks[:n]...)
 		f.tasks = f.tasks[n:]
 		f.mu.Unlock()
 		for i := range tasks {
-			tasks[i].Status, tasks[i].Attempt, tasks[i].LeaseID, tasks[i].LeaseExpiresAt = vectord.TaskRunning, 1, vectord.LeaseID(f.last.Add(1)), 1_700_000_000_123
+			tasks[i].Status, tasks[i].Attempt, tasks[i].LeaseID, tasks[i].LeaseExpiresAt = api.TaskRunning, 1, api.LeaseID(f.last.Add(1)), 1_700_000_000_123
 		}
 		if n > 0 {
 			return tasks, nil
@@ -103,28 +103,28 @@ func (f *fake) Lease(ctx context.Context, r vectord.LeaseRequest) ([]vectord.Tas
 	}
 }
 
-func (f *fake) Call(_ context.Context, calls []vectord.TaskCall) ([]vectord.CallOutcome, error) {
+func (f *fake) Call(_ context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := make([]vectord.CallOutcome, len(calls))
+	out := make([]api.CallOutcome, len(calls))
 	for i, c := range calls {
 		f.calls = append(f.calls, c)
 		switch c.Kind {
-		case vectord.CallHeartbeat:
-			out[i] = vectord.CallOutcome{Status: vectord.TaskRunning,
+		case api.CallHeartbeat:
+			out[i] = api.CallOutcome{Status: api.TaskRunning,
 				LeaseExpiresAt: 1_700_000_000_456, CancelRequested: true}
-		case vectord.CallComplete:
-			out[i] = vectord.CallOutcome{Status: vectord.TaskCompleted}
+		case api.CallComplete:
+			out[i] = api.CallOutcome{Status: api.TaskCompleted}
 			for _, tasks := range c.Effects.Tasks {
 				for range tasks {
 					out[i].Tasks = append(out[i].Tasks, f.newID())
 				}
 			}
 		default:
-			out[i] = vectord.CallOutcome{Status: vectord.TaskQueued}
+			out[i] = api.CallOutcome{Status: api.TaskQueued}
 		}
 		if c.LeaseID == 0 {
-			out[i] = vectord.CallOutcome{Err: vectord.Refuse(vectord.KindConflict, vectord.CodeLeaseLost,
+			out[i] = api.CallOutcome{Err: api.Refuse(api.KindConflict, api.CodeLeaseLost,
 				"call %d holds no lease", i)}
 		}
 	}
@@ -139,7 +139,7 @@ func (f *fake) EndLeases(_ context.Context, agentID, reason string) error {
 }
 
 // start starts a server with scheduler s for the duration of the test, and returns its address.
-func start(t testing.TB, s tcpserver.Scheduler, o tcpserver.Options) (string, *tcpserver.Server) {
+func start(t testing.TB, s api.TaskBroker, o tcpserver.Options) (string, *tcpserver.Server) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -148,14 +148,14 @@ func start(t testing.TB, s tcpserver.Scheduler, o tcpserver.Options) (string, *t
 	return startOn(t, ln, s, o)
 }
 
-func startOn(t testing.TB, ln net.Listener, s tcpserver.Scheduler, o tcpserver.Options) (string, *tcpserver.Server) {
+func startOn(t testing.TB, ln net.Listener, s api.TaskBroker, o tcpserver.Options) (string, *tcpserver.Server) {
 	t.Helper()
 	o.Logger = slog.New(slog.NewTextHandler(testWriter{t}, nil))
 	server := tcpserver.New(s, engineOf(t), o)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(ln) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), eventually.Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testutil.Timeout)
 		defer cancel()
 		if err := server.Shutdown(ctx); err != nil {
 			t.Error(err)
@@ -168,15 +168,15 @@ func startOn(t testing.TB, ln net.Listener, s tcpserver.Scheduler, o tcpserver.O
 }
 
 // engineOf returns the engine that all servers of a test share.
-func engineOf(t testing.TB) *model.Model {
+func engineOf(t testing.TB) *oracle.Model {
 	engines.Lock()
 	defer engines.Unlock()
 	if engines.of == nil {
-		engines.of = map[string]*model.Model{}
+		engines.of = map[string]*oracle.Model{}
 	}
 	m := engines.of[t.Name()]
 	if m == nil {
-		m = model.New()
+		m = oracle.New()
 		engines.of[t.Name()] = m
 	}
 	return m
@@ -184,7 +184,7 @@ func engineOf(t testing.TB) *model.Model {
 
 var engines struct {
 	sync.Mutex
-	of map[string]*model.Model
+	of map[string]*oracle.Model
 }
 
 type testWriter struct{ t testing.TB }

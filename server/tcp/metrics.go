@@ -32,7 +32,7 @@ func newMetrics(r *prometheus.Registry) *metrics {
 	frames := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_tcp_frames_total",
 		Help: "Frames that came over the TCP protocol, by type."}, []string{"type"})
 	duration := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "vectord_tcp_frame_duration_seconds",
-		Help: "From the arrival of a frame to its answer, by type.", Buckets: prometheus.ExponentialBuckets(0.0001, 4, 10)},
+		Help: "From the arrival of a frame to its response, by type.", Buckets: prometheus.ExponentialBuckets(0.0001, 4, 10)},
 		[]string{"type"})
 	for t := range m.frames {
 		m.frames[t] = frames.WithLabelValues(wire.FrameType(t).String())

@@ -1,15 +1,17 @@
-// Package tcpserver speaks vectord's own protocol over TCP (docs/PROTOCOL.md). Its frames contain
-// MessagePack. A frame carries a batch of new tasks, a batch of calls about tasks, a poll for
-// tasks, points to write, or a search. The server may answer them in any order.
+// Package tcpserver speaks vectord's own protocol over TCP (docs/reference/protocol.md). Its frames
+// contain MessagePack. A frame carries a batch of new tasks, a batch of calls about tasks, a poll
+// for tasks, points to write, or a search. The server may answer them in any order.
 //
 // One goroutine reads from a connection and another writes to it. Each kind of frame has a lane. A
 // lane serves its frames one after the other, so tasks are submitted in the order in which the
-// client sends them. If several frames have piled up in a lane, it passes them to the Scheduler in
+// client sends them. If several frames have piled up in a lane, it passes them to the scheduler in
 // one call. Searches run concurrently, and each poll for tasks has its own goroutine, because it
 // waits.
 //
-// The server reuses the memory of a frame, so it copies everything that it passes to the Scheduler
+// The server reuses the memory of a frame, so it copies everything that it passes to the scheduler
 // and the Engine.
+//
+// This package is not a stable API: it may change in any release.
 package tcpserver
 
 import (
@@ -25,24 +27,19 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/conns"
-	"github.com/vectord/vectord/internal/share"
+	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/wire"
 )
 
-// Scheduler manages the tasks.
-type Scheduler interface {
-	backend.TaskCaller
-	// EndLeases ends the leases of an agent that is gone, so that other agents get its tasks. The
-	// parameter "reason" is the error code of the ended attempts.
-	EndLeases(ctx context.Context, agentID string, reason string) error
+// Engine stores the points. See api.Points.
+type Engine interface {
+	auth.Engine
+	Write(ctx context.Context, collection string, ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error)
+	Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error)
 }
-
-// Engine stores the points.
-type Engine = backend.Engine
 
 // The defaults of Options, and limits without an option.
 const (
@@ -55,8 +52,8 @@ const (
 	maxPolls         = 64       // polls for tasks per connection; they take no credits
 	maxAgents        = 1_000    // agents that lease over one connection
 	searchers        = 2        // concurrent searches per connection
-	maxUnsentBytes   = 1 << 20  // unsent answers per connection; beyond it, requests wait
-	maxLeasedBytes   = 15 << 20 // tasks in one answer; the others are returned to their queues
+	maxUnsentBytes   = 1 << 20  // unsent responses per connection; beyond it, requests wait
+	maxLeasedBytes   = 15 << 20 // tasks in one response; the others are returned to their queues
 	maxHelloBytes    = 16 << 10 // size of the first frame, before authentication
 	helloTimeout     = 5 * time.Second
 	readBufferBytes  = 64 << 10
@@ -65,7 +62,7 @@ const (
 	keepAlivePeriod  = 5 * time.Second        // between probes of a silent client
 	keepAliveProbes  = 3                      // unanswered probes after which the connection ends
 	endLeasesTimeout = 30 * time.Second
-	lingerTimeout    = time.Second // for a client to close its connection after the server's last answer
+	lingerTimeout    = time.Second // for a client to close its connection after the server's last response
 )
 
 // Flags tells for which clients the protocol is switched off. Package flags implements it.
@@ -80,7 +77,7 @@ type Flags interface {
 
 // Options configure a Server. The zero value serves everyone, without a key.
 type Options struct {
-	Keys access.Keys
+	Keys auth.Keys
 	// CaughtUp returns an error while this node is too far behind its cluster to admit clients. If
 	// CaughtUp is nil, the server always admits clients.
 	CaughtUp func() error
@@ -89,14 +86,14 @@ type Options struct {
 	Current func(context.Context) error
 	// Team returns the scheduler of a team. It must return the same comparable value whenever it is
 	// called with the same name. nil: no teams.
-	Team func(ctx context.Context, name string) (Scheduler, error)
+	Team func(ctx context.Context, name string) (api.TaskBroker, error)
 	// Flags can switch the protocol off at any time, for some or all clients; nil: it is always on.
 	// The clients then find the HTTP API at HTTPPort.
 	Flags    Flags
 	HTTPPort int
 
 	// RequestTimeout limits the time for a request, except for the time that a poll waits for
-	// tasks. It also limits the time to receive a frame and the time to send answers. 0 means
+	// tasks. It also limits the time to receive a frame and the time to send responses. 0 means
 	// DefaultRequestTimeout.
 	RequestTimeout time.Duration
 	// IdleTimeout limits how long a client may be silent while it waits for nothing; 0 means
@@ -107,10 +104,10 @@ type Options struct {
 	ReconnectGrace time.Duration
 	MaxConnections int // 0 means DefaultMaxConnections
 	// Memory limits all frames and answers in memory together. Servers of other protocols may use
-	// the same one. nil means that this server has its own, of share.DefaultMemoryBytes.
-	Memory *share.Memory
+	// the same one. nil means that this server has its own, of quota.DefaultMemoryBytes.
+	Memory *quota.Memory
 
-	Version string // of this build; empty means vectord.Version
+	Version string // of this build; empty means api.Version
 
 	Logger  *slog.Logger         // nil means slog.Default()
 	Metrics *prometheus.Registry // registers the server's metrics; nil means that they are not exported
@@ -121,18 +118,18 @@ func (o *Options) setDefaults() {
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, DefaultIdleTimeout)
 	o.ReconnectGrace = cmp.Or(o.ReconnectGrace, DefaultReconnectGrace)
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
-	o.Memory = cmp.Or(o.Memory, share.NewMemory(share.DefaultMemoryBytes))
-	o.Version = cmp.Or(o.Version, vectord.Version)
+	o.Memory = cmp.Or(o.Memory, quota.NewMemory(quota.DefaultMemoryBytes))
+	o.Version = cmp.Or(o.Version, api.Version)
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.Metrics = cmp.Or(o.Metrics, prometheus.NewRegistry())
 }
 
-// Server serves a Scheduler and an Engine over TCP. Its methods may be called concurrently.
+// Server serves tasks and points over TCP. Its methods may be called concurrently.
 type Server struct {
-	scheduler  Scheduler
+	scheduler  api.TaskBroker
 	engine     Engine
 	options    Options
-	authorizer *access.Authorizer
+	authorizer *auth.Authorizer
 	metrics    *metrics
 	log        *slog.Logger
 	agents     *agents
@@ -148,9 +145,9 @@ type Server struct {
 
 // New returns a server of s and e. It panics if another Server uses the same o.Metrics, or if
 // tokens are enabled without a key to verify them.
-func New(s Scheduler, e Engine, o Options) *Server {
+func New(s api.TaskBroker, e Engine, o Options) *Server {
 	o.setDefaults()
-	return &Server{scheduler: s, engine: e, options: o, authorizer: access.New(o.Keys, e),
+	return &Server{scheduler: s, engine: e, options: o, authorizer: auth.New(o.Keys, e),
 		metrics: newMetrics(o.Metrics), log: o.Logger, agents: newAgents(o.ReconnectGrace, o.Logger),
 		listener: map[net.Listener]bool{}, conns: map[*conn]bool{}}
 }
@@ -208,7 +205,7 @@ func (s *Server) serve(ln net.Listener) error {
 func (s *Server) followFlags(stop <-chan struct{}) {
 	for {
 		_, next := s.options.Flags.Version()
-		if s.options.Flags.Has(vectord.FlagBinaryProtocol) {
+		if s.options.Flags.Has(api.FlagBinaryProtocol) {
 			s.agents.spare()
 		}
 		s.mu.Lock()
@@ -271,7 +268,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		ln.Close()
 	}
 	for c := range s.conns {
-		c.drain(vectord.Errorf(vectord.KindClosed, "the server is shutting down"))
+		c.drain(api.Errorf(api.KindClosed, "the server is shutting down"))
 	}
 	s.mu.Unlock()
 	ended := make(chan struct{})
@@ -292,10 +289,10 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return fmt.Errorf("shut down TCP: %w", ctx.Err())
 }
 
-// reserve takes n bytes from the budget for frames and answers, within the share of f's holder.
+// reserve takes n bytes from the budget for frames and answers, within the share of f's principal.
 func (s *Server) reserve(f *frame, n int) error {
-	if err := s.options.Memory.Grow(f.holder, f.reserved+int(f.answer.Load()), n); err != nil {
-		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: overloadedFor, Text: err.Error()}
+	if err := s.options.Memory.Grow(f.principal, f.reserved+int(f.response.Load()), n); err != nil {
+		return &api.Error{Kind: api.KindOverloaded, RetryAfter: overloadedFor, Text: err.Error()}
 	}
 	return nil
 }
@@ -316,16 +313,16 @@ func (s *Server) giveBack(b []byte) {
 
 // statusOf converts an error to its form for the client, and logs internal errors.
 func (s *Server) statusOf(t wire.FrameType, err error) *wire.Error {
-	var denied *access.Denial
+	var denied *auth.Denial
 	if errors.As(err, &denied) {
-		if denied.Kind == access.Forbidden {
+		if denied.Kind == auth.Forbidden {
 			return &wire.Error{Status: 403, Code: "forbidden", Text: denied.Text}
 		}
 		return &wire.Error{Status: 401, Code: "unauthenticated", Text: denied.Text}
 	}
 	s.logInternal(t, err)
 	e := wire.ErrorOf(err)
-	if vectord.CodeOf(err) == vectord.CodeBinaryOff {
+	if api.CodeOf(err) == api.CodeBinaryOff {
 		e.HTTPPort = s.options.HTTPPort
 	}
 	return e
@@ -333,7 +330,7 @@ func (s *Server) statusOf(t wire.FrameType, err error) *wire.Error {
 
 // logInternal logs an internal error. The client does not get its text.
 func (s *Server) logInternal(t wire.FrameType, err error) {
-	if err != nil && vectord.KindOf(err) == vectord.KindInternal {
+	if err != nil && api.KindOf(err) == api.KindInternal {
 		s.log.Error("request failed", "frame", t.String(), "error", err)
 	}
 }

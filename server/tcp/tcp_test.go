@@ -18,13 +18,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/access"
-	"github.com/vectord/vectord/internal/eventually"
-	"github.com/vectord/vectord/internal/model"
-	"github.com/vectord/vectord/internal/share"
-	"github.com/vectord/vectord/internal/token"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/internal/wire"
 	tcpserver "github.com/vectord/vectord/server/tcp"
 )
@@ -38,9 +38,9 @@ func TestOrder(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range n {
 		all.Add(1)
-		err := c.SubmitFunc(t.Context(), "q", &vectord.NewTask{Payload: strconv.AppendInt(nil, int64(i), 10)},
-			func(s vectord.Submitted, err error) {
-				if err != nil || s.Position != i+1 || s.Status != vectord.TaskQueued || !s.Durable {
+		err := c.SubmitFunc(t.Context(), "q", &api.NewTask{Payload: strconv.AppendInt(nil, int64(i), 10)},
+			func(s api.Submitted, err error) {
+				if err != nil || s.Position != i+1 || s.Status != api.TaskQueued || !s.Durable {
 					t.Errorf("task %d: %+v, %v", i, s, err)
 				}
 				all.Done()
@@ -54,7 +54,7 @@ func TestOrder(t *testing.T) {
 		t.Errorf("%d tasks came in %d batches", n, len(scheduler.batches))
 	}
 	for i := 0; i < n; {
-		tasks, err := c.Lease(t.Context(), vectord.LeaseRequest{AgentID: "a", MaxTasks: 700})
+		tasks, err := c.Lease(t.Context(), api.LeaseRequest{AgentID: "a", MaxTasks: 700})
 		if err != nil || len(tasks) == 0 {
 			t.Fatalf("%d tasks, %v", len(tasks), err)
 		}
@@ -73,47 +73,47 @@ func TestItemErrors(t *testing.T) {
 	scheduler := newFake()
 	address, _ := start(t, scheduler, tcpserver.Options{})
 	c := dial(t, address, client.TCPOptions{})
-	results, err := c.Submit(t.Context(), "q", vectord.NewTask{Payload: []byte("1")},
-		vectord.NewTask{Payload: []byte("{bad")}, vectord.NewTask{Payload: []byte("3")})
+	results, err := c.Submit(t.Context(), "q", api.NewTask{Payload: []byte("1")},
+		api.NewTask{Payload: []byte("{bad")}, api.NewTask{Payload: []byte("3")})
 	if err != nil || len(results) != 3 || results[0].Err != nil ||
 		client.StatusOf(results[1].Err) != 400 || results[2].Err != nil {
 		t.Fatalf("%+v, %v", results, err)
 	}
-	tasks, err := c.Lease(t.Context(), vectord.LeaseRequest{AgentID: "a", MaxTasks: 10})
+	tasks, err := c.Lease(t.Context(), api.LeaseRequest{AgentID: "a", MaxTasks: 10})
 	if err != nil || len(tasks) != 2 || string(tasks[1].Payload) != "3" {
 		t.Fatalf("%+v, %v", tasks, err)
 	}
 	outcomes, err := c.Call(t.Context(),
-		vectord.TaskCall{Kind: vectord.CallHeartbeat, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
+		api.TaskCall{Kind: api.CallHeartbeat, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
 			Progress: []byte(`0.5`)},
-		vectord.TaskCall{Kind: vectord.CallComplete, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Result: []byte(`"done"`),
-			Effects: vectord.Effects{Tasks: map[string][]vectord.NewTask{"next": {{}, {}}}}},
-		vectord.TaskCall{Kind: vectord.CallComplete, ID: tasks[1].ID},
-		vectord.TaskCall{Kind: vectord.CallFail, ID: tasks[1].ID, LeaseID: tasks[1].LeaseID,
-			Error: vectord.TaskError{Code: "c", Message: "m"}, Final: true, RetryAfterMS: 7},
-		vectord.TaskCall{Kind: vectord.CallRelease, ID: tasks[1].ID, LeaseID: tasks[1].LeaseID},
-		vectord.TaskCall{Kind: vectord.CallRequestInput, ID: tasks[1].ID, LeaseID: tasks[1].LeaseID,
+		api.TaskCall{Kind: api.CallComplete, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Result: []byte(`"done"`),
+			Effects: api.Effects{Tasks: map[string][]api.NewTask{"next": {{}, {}}}}},
+		api.TaskCall{Kind: api.CallComplete, ID: tasks[1].ID},
+		api.TaskCall{Kind: api.CallFail, ID: tasks[1].ID, LeaseID: tasks[1].LeaseID,
+			Error: api.TaskError{Code: "c", Message: "m"}, Final: true, RetryAfterMS: 7},
+		api.TaskCall{Kind: api.CallRelease, ID: tasks[1].ID, LeaseID: tasks[1].LeaseID},
+		api.TaskCall{Kind: api.CallRequestInput, ID: tasks[1].ID, LeaseID: tasks[1].LeaseID,
 			Request: []byte(`"?"`)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var refused *client.Error
 	if o := outcomes[0]; o.Err != nil || !o.CancelRequested || o.LeaseExpiresAt != 1_700_000_000_456 ||
-		o.Status != vectord.TaskRunning {
+		o.Status != api.TaskRunning {
 		t.Errorf("heartbeat: %+v", o)
 	}
-	if o := outcomes[1]; o.Err != nil || o.Status != vectord.TaskCompleted || len(o.Tasks) != 2 {
+	if o := outcomes[1]; o.Err != nil || o.Status != api.TaskCompleted || len(o.Tasks) != 2 {
 		t.Errorf("complete: %+v", o)
 	}
-	if !errors.As(outcomes[2].Err, &refused) || refused.Status != 409 || refused.Code != vectord.CodeLeaseLost {
+	if !errors.As(outcomes[2].Err, &refused) || refused.Status != 409 || refused.Code != api.CodeLeaseLost {
 		t.Errorf("without a lease: %+v", outcomes[2])
 	}
-	i := slices.IndexFunc(scheduler.calls, func(c vectord.TaskCall) bool { return c.Kind == vectord.CallFail })
+	i := slices.IndexFunc(scheduler.calls, func(c api.TaskCall) bool { return c.Kind == api.CallFail })
 	if c := scheduler.calls[i]; c.Error.Message != "m" || !c.Final || c.RetryAfterMS != 7 {
 		t.Errorf("fail came as %+v", c)
 	}
-	_, err = c.Lease(t.Context(), vectord.LeaseRequest{AgentID: "unknown"})
-	if !errors.As(err, &refused) || refused.Status != 404 || refused.Code != vectord.CodeAgentNotFound {
+	_, err = c.Lease(t.Context(), api.LeaseRequest{AgentID: "unknown"})
+	if !errors.As(err, &refused) || refused.Status != 404 || refused.Code != api.CodeAgentNotFound {
 		t.Errorf("lease of an unknown agent: %v", err)
 	}
 }
@@ -123,29 +123,29 @@ func TestItemErrors(t *testing.T) {
 func TestRefusedForTheMoment(t *testing.T) {
 	scheduler := newFake()
 	seen := map[string]int{} // only one batch is handled at a time
-	scheduler.submit = func(_ string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
-		out := make([]vectord.Submitted, len(tasks))
+	scheduler.submit = func(_ string, tasks []api.NewTask) ([]api.Submitted, error) {
+		out := make([]api.Submitted, len(tasks))
 		for i, task := range tasks {
 			seen[task.IdempotencyKey]++
 			switch {
 			case string(task.Payload) == "2":
-				out[i].Err = vectord.Refuse(vectord.KindConflict, vectord.CodeKeyReused, "no")
+				out[i].Err = api.Refuse(api.KindConflict, api.CodeKeyReused, "no")
 			case seen[task.IdempotencyKey] < 3 && string(task.Payload) != "0":
-				out[i].Err = &vectord.Error{Kind: vectord.KindOverloaded, Code: vectord.CodeQueueFull,
+				out[i].Err = &api.Error{Kind: api.KindOverloaded, Code: api.CodeQueueFull,
 					RetryAfter: time.Millisecond}
 			default:
-				out[i] = vectord.Submitted{Status: vectord.TaskQueued,
-					Admission: vectord.AdmissionBackpressure, RetryAfterMS: 5}
+				out[i] = api.Submitted{Status: api.TaskQueued,
+					Admission: api.AdmissionBackpressure, RetryAfterMS: 5}
 			}
 		}
 		return out, nil
 	}
 	address, _ := start(t, scheduler, tcpserver.Options{})
 	c := dial(t, address, client.TCPOptions{})
-	results, err := c.Submit(t.Context(), "q", vectord.NewTask{Payload: []byte("0")},
-		vectord.NewTask{Payload: []byte("1")}, vectord.NewTask{Payload: []byte("2")})
+	results, err := c.Submit(t.Context(), "q", api.NewTask{Payload: []byte("0")},
+		api.NewTask{Payload: []byte("1")}, api.NewTask{Payload: []byte("2")})
 	if err != nil || results[0].Err != nil || results[1].Err != nil ||
-		results[1].Admission != vectord.AdmissionBackpressure || client.StatusOf(results[2].Err) != 409 {
+		results[1].Admission != api.AdmissionBackpressure || client.StatusOf(results[2].Err) != 409 {
 		t.Fatalf("%+v, %v", results, err)
 	}
 	if got := slices.Sorted(func(yield func(int) bool) {
@@ -163,7 +163,7 @@ func TestClientReconnects(t *testing.T) {
 	blocked, broken := newFake(), make(chan struct{})
 	var once sync.Once
 	var keys []string
-	blocked.submit = func(_ string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
+	blocked.submit = func(_ string, tasks []api.NewTask) ([]api.Submitted, error) {
 		for _, task := range tasks {
 			keys = append(keys, task.IdempotencyKey)
 		}
@@ -175,16 +175,16 @@ func TestClientReconnects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := tcpserver.New(blocked, model.New(), tcpserver.Options{})
+	first := tcpserver.New(blocked, oracle.New(), tcpserver.Options{})
 	go first.Serve(ln)
 	c := dial(t, ln.Addr().String(), client.TCPOptions{BatchSize: 2})
-	type answer struct {
-		s   vectord.Submitted
+	type response struct {
+		s   api.Submitted
 		err error
 	}
-	answers := make(chan answer, 10)
+	responses := make(chan response, 10)
 	for i := range 10 {
-		if err := c.SubmitFunc(t.Context(), "q", &vectord.NewTask{Payload: strconv.AppendInt(nil, int64(i), 10)}, func(s vectord.Submitted, err error) { answers <- answer{s, err} }); err != nil {
+		if err := c.SubmitFunc(t.Context(), "q", &api.NewTask{Payload: strconv.AppendInt(nil, int64(i), 10)}, func(s api.Submitted, err error) { responses <- response{s, err} }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -199,7 +199,7 @@ func TestClientReconnects(t *testing.T) {
 	second := newFake()
 	startOn(t, again, second, tcpserver.Options{})
 	for range 10 {
-		if a := <-answers; a.err != nil || a.s.Status != vectord.TaskQueued {
+		if a := <-responses; a.err != nil || a.s.Status != api.TaskQueued {
 			t.Errorf("%+v", a)
 		}
 	}
@@ -209,7 +209,7 @@ func TestClientReconnects(t *testing.T) {
 		}
 	}
 	c.Close()
-	if _, err := c.Submit(t.Context(), "q", vectord.NewTask{}); !errors.Is(err, client.ErrClosed) {
+	if _, err := c.Submit(t.Context(), "q", api.NewTask{}); !errors.Is(err, client.ErrClosed) {
 		t.Errorf("after Close: %v", err)
 	}
 }
@@ -227,20 +227,20 @@ func TestClientFailsOver(t *testing.T) {
 	var leads atomic.Bool // whether the first server leads
 	leads.Store(true)
 	first, second := newFake(), newFake()
-	notLeader := vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "no")
+	notLeader := api.Refuse(api.KindClosed, api.CodeNotLeader, "no")
 	followed := make(chan struct{}, 1_000)
-	first.submit = func(_ string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
-		out := make([]vectord.Submitted, len(tasks))
+	first.submit = func(_ string, tasks []api.NewTask) ([]api.Submitted, error) {
+		out := make([]api.Submitted, len(tasks))
 		for i := range out {
-			out[i] = vectord.Submitted{Status: vectord.TaskQueued, Admission: vectord.AdmissionOK}
+			out[i] = api.Submitted{Status: api.TaskQueued, Admission: api.AdmissionOK}
 			if !leads.Load() {
-				out[i] = vectord.Submitted{Err: notLeader}
+				out[i] = api.Submitted{Err: notLeader}
 				followed <- struct{}{}
 			}
 		}
 		return out, nil
 	}
-	first.lease = func() ([]vectord.Task, error) { return nil, notLeader }
+	first.lease = func() ([]api.Task, error) { return nil, notLeader }
 	a, _ := start(t, first, tcpserver.Options{})
 	b, _ := start(t, second, tcpserver.Options{})
 
@@ -251,7 +251,7 @@ func TestClientFailsOver(t *testing.T) {
 	defer c.Close()
 	submit := func(payload string) {
 		t.Helper()
-		out, err := c.Submit(t.Context(), "q", vectord.NewTask{Payload: []byte(payload)})
+		out, err := c.Submit(t.Context(), "q", api.NewTask{Payload: []byte(payload)})
 		if err != nil || out[0].Err != nil {
 			t.Fatalf("%+v, %v", out, err)
 		}
@@ -276,7 +276,7 @@ func TestClientFailsOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c2.Close()
-	if tasks, err := c2.Lease(t.Context(), vectord.LeaseRequest{AgentID: "agent", MaxTasks: 10}); err != nil || len(tasks) != 2 {
+	if tasks, err := c2.Lease(t.Context(), api.LeaseRequest{AgentID: "agent", MaxTasks: 10}); err != nil || len(tasks) != 2 {
 		t.Errorf("leased %v, %v", tasks, err)
 	}
 
@@ -314,18 +314,18 @@ func hangingServer(t *testing.T) string {
 }
 
 func TestPoints(t *testing.T) {
-	address, _ := start(t, newFake(), tcpserver.Options{Keys: access.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"}})
+	address, _ := start(t, newFake(), tcpserver.Options{Keys: auth.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"}})
 	if _, err := client.DialTCP(t.Context(), address, client.TCPOptions{APIKey: "wrong"}); client.StatusOf(err) != 401 {
 		t.Fatalf("a wrong key: %v", err)
 	}
 	c, reader := dial(t, address, client.TCPOptions{APIKey: "secret", Compress: true}), dial(t, address,
 		client.TCPOptions{APIKey: "look"})
-	points := []vectord.Point{{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1, 0}), Payload: []byte(`{"a":"` + strings.Repeat("x", 5000) + `"}`)},
-		{ID: vectord.UUIDID([16]byte{7}), Vectors: vectord.Unnamed([]float32{0, 1})}}
+	points := []api.Point{{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1, 0}), Payload: []byte(`{"a":"` + strings.Repeat("x", 5000) + `"}`)},
+		{ID: api.UUIDID([16]byte{7}), Vectors: api.Unnamed([]float32{0, 1})}}
 	if _, err := c.Upsert(t.Context(), "c", points); client.StatusOf(err) != 404 {
 		t.Fatalf("without the collection: %v", err)
 	}
-	if err := engineOf(t).CreateCollection(t.Context(), "c", vectord.DefaultCollectionConfig(2, vectord.Dot)); err != nil {
+	if err := engineOf(t).CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot)); err != nil {
 		t.Fatal(err)
 	}
 	defer func() {
@@ -336,12 +336,12 @@ func TestPoints(t *testing.T) {
 	if _, err := c.Upsert(t.Context(), "c", points); err != nil {
 		t.Fatal(err)
 	}
-	bad := []vectord.Point{{ID: vectord.NumberID(2), Vectors: vectord.Unnamed([]float32{1, 0}), Payload: []byte(`{`)}}
+	bad := []api.Point{{ID: api.NumberID(2), Vectors: api.Unnamed([]float32{1, 0}), Payload: []byte(`{`)}}
 	if _, err := c.Upsert(t.Context(), "c", bad); client.StatusOf(err) != 400 {
 		t.Errorf("a bad payload: %v", err)
 	}
-	q := vectord.Query{Nearest: vectord.Near([]float32{1, 0.5}), Limit: 5,
-		Select: vectord.Selection{Payload: true, Vectors: true}}
+	q := api.Query{Nearest: api.Near([]float32{1, 0.5}), Limit: 5,
+		Select: api.Selection{Payload: true, Vectors: true}}
 	for _, c := range []*client.TCP{c, reader} {
 		hits, err := c.Search(t.Context(), "c", q)
 		if err != nil || len(hits) != 2 || hits[0].ID != points[0].ID || hits[1].Score != 0.5 ||
@@ -352,11 +352,11 @@ func TestPoints(t *testing.T) {
 	if _, err := reader.Upsert(t.Context(), "c", points); client.StatusOf(err) != 403 {
 		t.Errorf("a key that only reads writes: %v", err)
 	}
-	if results, err := reader.Submit(t.Context(), "q", vectord.NewTask{}); err != nil ||
+	if results, err := reader.Submit(t.Context(), "q", api.NewTask{}); err != nil ||
 		client.StatusOf(results[0].Err) != 403 {
 		t.Errorf("a key that only reads submits: %+v, %v", results, err)
 	}
-	q.Filter, _ = vectord.ParseFilter([]byte(`{"must":[{"has_id":[1]}]}`))
+	q.Filter, _ = api.ParseFilter([]byte(`{"must":[{"has_id":[1]}]}`))
 	if hits, err := c.Search(t.Context(), "c", q); err != nil || len(hits) != 1 {
 		t.Errorf("filtered: %+v, %v", hits, err)
 	}
@@ -455,7 +455,7 @@ func (p *pipes) connect(t testing.TB) raw {
 
 // within tests a server that listens on pipes, in virtual time.
 func within(t *testing.T, o tcpserver.Options, test func(t *testing.T, p *pipes, scheduler *fake, server *tcpserver.Server)) {
-	withinOf(t, model.New(), o, test)
+	withinOf(t, oracle.New(), o, test)
 }
 
 func withinOf(t *testing.T, engine tcpserver.Engine, o tcpserver.Options, test func(t *testing.T, p *pipes, scheduler *fake, server *tcpserver.Server)) {
@@ -491,10 +491,10 @@ func TestMalformed(t *testing.T) {
 		r.refusal(5, 400)
 		r.send(wire.FrameLease, 0, 6, &wire.Lease{})
 		r.refusal(6, 422)
-		r.send(wire.FrameLease, 0, 7, &wire.Lease{AgentID: "a", WaitMS: vectord.MaxLeaseWaitMillis + 1})
+		r.send(wire.FrameLease, 0, 7, &wire.Lease{AgentID: "a", WaitMS: api.MaxLeaseWaitMillis + 1})
 		r.refusal(7, 422)
 		r.send(wire.FrameSearch, 0, 8, &wire.Search{Collection: "c",
-			Vector: wire.Vectors{{Vector: vectord.Dense([]float32{1})}}, Limit: 1})
+			Vector: wire.Vectors{{Vector: api.Dense([]float32{1})}}, Limit: 1})
 		r.refusal(8, 404)
 		frame, _ := wire.AppendFrame(nil, wire.FrameSubmitBatch, 0, 9, wire.Raw("not S2"))
 		frame[5] = wire.FlagS2
@@ -549,12 +549,12 @@ func TestCredits(t *testing.T) {
 	within(t, tcpserver.Options{}, func(t *testing.T, p *pipes, scheduler *fake, _ *tcpserver.Server) {
 		release := make(chan struct{})
 		var sizes []int
-		scheduler.submit = func(_ string, tasks []vectord.NewTask) ([]vectord.Submitted, error) {
+		scheduler.submit = func(_ string, tasks []api.NewTask) ([]api.Submitted, error) {
 			<-release
 			sizes = append(sizes, len(tasks))
-			out := make([]vectord.Submitted, len(tasks))
+			out := make([]api.Submitted, len(tasks))
 			for i := range out {
-				out[i] = vectord.Submitted{Status: vectord.TaskQueued, Admission: vectord.AdmissionOK}
+				out[i] = api.Submitted{Status: api.TaskQueued, Admission: api.AdmissionOK}
 			}
 			return out, nil
 		}
@@ -634,19 +634,19 @@ func TestAgentDies(t *testing.T) {
 func TestTeam(t *testing.T) {
 	all, team := newFake(), newFake()
 	address, _ := start(t, all, tcpserver.Options{ReconnectGrace: time.Millisecond,
-		Team: func(_ context.Context, name string) (tcpserver.Scheduler, error) {
+		Team: func(_ context.Context, name string) (api.TaskBroker, error) {
 			if name != "a" {
-				return nil, vectord.Refuse(vectord.KindNotFound, vectord.CodeTeamNotFound, "there is no team %q", name)
+				return nil, api.Refuse(api.KindNotFound, api.CodeTeamNotFound, "there is no team %q", name)
 			}
 			return team, nil
 		}})
 	lease := func(of string, payload string) *client.TCP {
 		t.Helper()
 		c := dial(t, address, client.TCPOptions{Team: of})
-		if out, err := c.Submit(t.Context(), "q", vectord.NewTask{Payload: []byte(payload)}); err != nil || out[0].Err != nil {
+		if out, err := c.Submit(t.Context(), "q", api.NewTask{Payload: []byte(payload)}); err != nil || out[0].Err != nil {
 			t.Fatalf("%+v, %v", out, err)
 		}
-		tasks, err := c.Lease(t.Context(), vectord.LeaseRequest{AgentID: "agent", MaxTasks: 10})
+		tasks, err := c.Lease(t.Context(), api.LeaseRequest{AgentID: "agent", MaxTasks: 10})
 		if err != nil || len(tasks) != 1 || string(tasks[0].Payload) != payload {
 			t.Errorf("team %q: leased %v, %v", of, tasks, err)
 		}
@@ -654,7 +654,7 @@ func TestTeam(t *testing.T) {
 	}
 	lease("", "1")
 	lease("a", "2").Close()
-	eventually.True(t, "the end of the leases", func() bool {
+	testutil.Eventually(t, "the end of the leases", func() bool {
 		team.mu.Lock()
 		defer team.mu.Unlock()
 		return len(team.ended) > 0
@@ -664,7 +664,7 @@ func TestTeam(t *testing.T) {
 	if len(all.ended) > 0 {
 		t.Errorf("the leases of %v ended with those of another agent of that name", all.ended)
 	}
-	if _, err := client.DialTCP(t.Context(), address, client.TCPOptions{Team: "b"}); client.CodeOf(err) != vectord.CodeTeamNotFound {
+	if _, err := client.DialTCP(t.Context(), address, client.TCPOptions{Team: "b"}); client.CodeOf(err) != api.CodeTeamNotFound {
 		t.Errorf("a team that is not there: %v", err)
 	}
 	alone, _ := start(t, newFake(), tcpserver.Options{})
@@ -676,13 +676,13 @@ func TestTeam(t *testing.T) {
 // TestNotCaughtUp checks that a client leaves a node that has not caught up.
 func TestNotCaughtUp(t *testing.T) {
 	behind, fresh := newFake(), newFake()
-	a, _ := start(t, behind, tcpserver.Options{CaughtUp: func() error { return vectord.Refuse(vectord.KindClosed, vectord.CodeNotLeader, "behind") }})
+	a, _ := start(t, behind, tcpserver.Options{CaughtUp: func() error { return api.Refuse(api.KindClosed, api.CodeNotLeader, "behind") }})
 	b, _ := start(t, fresh, tcpserver.Options{})
-	if _, err := client.DialTCP(t.Context(), a, client.TCPOptions{}); client.CodeOf(err) != vectord.CodeNotLeader {
+	if _, err := client.DialTCP(t.Context(), a, client.TCPOptions{}); client.CodeOf(err) != api.CodeNotLeader {
 		t.Errorf("a client of the node alone: %v", err)
 	}
 	c := dial(t, a, client.TCPOptions{Servers: []string{b}})
-	if out, err := c.Submit(t.Context(), "q", vectord.NewTask{}); err != nil ||
+	if out, err := c.Submit(t.Context(), "q", api.NewTask{}); err != nil ||
 		out[0].Err != nil || len(fresh.tasks) != 1 {
 		t.Errorf("%+v, %v", out, err)
 	}
@@ -694,9 +694,9 @@ func TestPollDies(t *testing.T) {
 	within(t, tcpserver.Options{}, func(t *testing.T, p *pipes, scheduler *fake, _ *tcpserver.Server) {
 		r := p.connect(t)
 		release := make(chan struct{})
-		scheduler.lease = func() ([]vectord.Task, error) {
+		scheduler.lease = func() ([]api.Task, error) {
 			<-release
-			return []vectord.Task{{ID: vectord.TaskID{1}, LeaseID: 7}}, nil
+			return []api.Task{{ID: api.TaskID{1}, LeaseID: 7}}, nil
 		}
 		r.send(wire.FrameLease, 0, 5, &wire.Lease{AgentID: "a", WaitMS: 30_000})
 		synctest.Wait()
@@ -704,7 +704,7 @@ func TestPollDies(t *testing.T) {
 		synctest.Wait()
 		close(release)
 		synctest.Wait()
-		if len(scheduler.calls) != 1 || scheduler.calls[0].Kind != vectord.CallRelease ||
+		if len(scheduler.calls) != 1 || scheduler.calls[0].Kind != api.CallRelease ||
 			scheduler.calls[0].LeaseID != 7 {
 			t.Errorf("calls: %+v", scheduler.calls)
 		}
@@ -713,11 +713,11 @@ func TestPollDies(t *testing.T) {
 
 // slowEngine is an engine whose searches take a second.
 type slowEngine struct {
-	*model.Model
+	*oracle.Model
 	ended chan error // gets nil if the search ended normally, or the reason why it was cancelled
 }
 
-func (e *slowEngine) Search(ctx context.Context, _ string, _ vectord.Query) ([]vectord.Hit, error) {
+func (e *slowEngine) Search(ctx context.Context, _ string, _ api.Query) ([]api.Hit, error) {
 	select {
 	case <-time.After(time.Second):
 	case <-ctx.Done():
@@ -729,14 +729,14 @@ func (e *slowEngine) Search(ctx context.Context, _ string, _ vectord.Query) ([]v
 // TestSearchDies checks that a search is cancelled when its connection ends, but not when the
 // server shuts down.
 func TestSearchDies(t *testing.T) {
-	engine := &slowEngine{Model: model.New()}
+	engine := &slowEngine{Model: oracle.New()}
 	f := func(end func(r raw, s *tcpserver.Server), want error) {
 		t.Helper()
 		withinOf(t, engine, tcpserver.Options{}, func(t *testing.T, p *pipes, _ *fake, server *tcpserver.Server) {
 			engine.ended = make(chan error, 1)
 			r := p.connect(t)
 			r.send(wire.FrameSearch, 0, 5, &wire.Search{Collection: "c",
-				Vector: wire.Vectors{{Vector: vectord.Dense([]float32{1})}}, Limit: 1})
+				Vector: wire.Vectors{{Vector: api.Dense([]float32{1})}}, Limit: 1})
 			synctest.Wait()
 			end(r, server)
 			if err := <-engine.ended; !errors.Is(err, want) {
@@ -752,17 +752,17 @@ func TestSearchDies(t *testing.T) {
 	}, nil)
 }
 
-// TestLargeLease checks that tasks that do not fit into one answer are released.
+// TestLargeLease checks that tasks that do not fit into one response are released.
 func TestLargeLease(t *testing.T) {
 	scheduler := newFake()
 	address, _ := start(t, scheduler, tcpserver.Options{})
 	c := dial(t, address, client.TCPOptions{})
-	large := vectord.NewTask{Payload: []byte(`"` + strings.Repeat("x", vectord.MaxTaskBytes-2) + `"`)}
-	if results, err := c.Submit(t.Context(), "q", slices.Repeat([]vectord.NewTask{large}, 20)...); err != nil ||
+	large := api.NewTask{Payload: []byte(`"` + strings.Repeat("x", api.MaxTaskBytes-2) + `"`)}
+	if results, err := c.Submit(t.Context(), "q", slices.Repeat([]api.NewTask{large}, 20)...); err != nil ||
 		results[19].Err != nil {
 		t.Fatal(err, results[19].Err)
 	}
-	tasks, err := c.Lease(t.Context(), vectord.LeaseRequest{AgentID: "a", MaxTasks: 20})
+	tasks, err := c.Lease(t.Context(), api.LeaseRequest{AgentID: "a", MaxTasks: 20})
 	if err != nil || len(tasks) != 14 {
 		t.Fatalf("%d tasks, %v", len(tasks), err)
 	}
@@ -777,14 +777,14 @@ func TestLargeLease(t *testing.T) {
 }
 
 // TestShutdown checks that running requests are answered, that clients are told to leave, and that
-// leases stay valid. A poll that waits gets no answer, because the client would believe that there
-// are no tasks.
+// leases stay valid. A poll that waits gets no response, because the client would believe that
+// there are no tasks.
 func TestShutdown(t *testing.T) {
 	within(t, tcpserver.Options{}, func(t *testing.T, p *pipes, scheduler *fake, server *tcpserver.Server) {
 		release := make(chan struct{})
-		scheduler.submit = func(string, []vectord.NewTask) ([]vectord.Submitted, error) {
+		scheduler.submit = func(string, []api.NewTask) ([]api.Submitted, error) {
 			<-release
-			return []vectord.Submitted{{Status: vectord.TaskQueued, Admission: vectord.AdmissionOK}}, nil
+			return []api.Submitted{{Status: api.TaskQueued, Admission: api.AdmissionOK}}, nil
 		}
 		r := p.connect(t)
 		r.send(wire.FrameLease, 0, 2, &wire.Lease{AgentID: "a", WaitMS: 30_000})
@@ -820,7 +820,7 @@ func TestShutdown(t *testing.T) {
 	})
 }
 
-// TestIdle checks that an idle connection is closed, unless it waits for an answer.
+// TestIdle checks that an idle connection is closed, unless it waits for a response.
 func TestIdle(t *testing.T) {
 	within(t, tcpserver.Options{IdleTimeout: 10 * time.Second},
 		func(t *testing.T, p *pipes, _ *fake, _ *tcpserver.Server) {
@@ -839,7 +839,7 @@ func TestIdle(t *testing.T) {
 // TestFramesAreBounded checks that a frame is refused if there is no memory for it, and that the
 // connection stays open. Other connections may use up the memory as well.
 func TestFramesAreBounded(t *testing.T) {
-	memory := share.NewMemory(10_000)
+	memory := quota.NewMemory(10_000)
 	within(t, tcpserver.Options{Memory: memory},
 		func(t *testing.T, p *pipes, _ *fake, _ *tcpserver.Server) {
 			r := p.connect(t)
@@ -850,10 +850,10 @@ func TestFramesAreBounded(t *testing.T) {
 			r.refusal(3, 429)
 			small := &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{Payload: wire.Raw(`"x"`)}}}
 			const full = 10_000 + 10_000/16 // with the headroom for small frames
-			memory.Overdraw(share.Owner, full)
+			memory.Overdraw(quota.Owner, full)
 			r.send(wire.FrameSubmitBatch, 0, 4, small)
 			r.refusal(4, 429)
-			memory.Return(share.Owner, full)
+			memory.Return(quota.Owner, full)
 			r.send(wire.FrameSubmitBatch, 0, 5, small)
 			if h, _, ok := r.next(); !ok || h.ID != 5 || h.Type == wire.FrameError {
 				t.Errorf("%+v", h)
@@ -871,9 +871,9 @@ func FuzzConnection(f *testing.F) {
 		b, _ = wire.AppendFrame(b, wire.FrameAckBatch, 0, 3,
 			&wire.CallBatch{Calls: []wire.Call{{Call: "complete", LeaseID: 1, Tasks: wire.Nested{0x80}}}})
 		b, _ = wire.AppendFrame(b, wire.FrameUpsert, 0, 4,
-			&wire.Upsert{Collection: "c", Points: []wire.Point{{Vector: wire.Vectors{{Vector: vectord.Dense([]float32{1})}}}}})
+			&wire.Upsert{Collection: "c", Points: []wire.Point{{Vector: wire.Vectors{{Vector: api.Dense([]float32{1})}}}}})
 		b, _ = wire.AppendFrame(b, wire.FrameSearch, 0, 5,
-			&wire.Search{Collection: "c", Vector: wire.Vectors{{Vector: vectord.Dense([]float32{1})}}, Limit: 1})
+			&wire.Search{Collection: "c", Vector: wire.Vectors{{Vector: api.Dense([]float32{1})}}, Limit: 1})
 		b, _ = wire.AppendFrame(b, wire.FramePing, 0, 6, nil)
 		return b
 	}
@@ -881,7 +881,7 @@ func FuzzConnection(f *testing.F) {
 	f.Add(seed(wire.FlagS2))
 	f.Add(seed(wire.FlagZstd))
 	p := newPipes()
-	server := tcpserver.New(newFake(), model.New(), tcpserver.Options{ReconnectGrace: time.Nanosecond})
+	server := tcpserver.New(newFake(), oracle.New(), tcpserver.Options{ReconnectGrace: time.Nanosecond})
 	go server.Serve(p)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := p.connect(t)
@@ -898,11 +898,11 @@ func FuzzConnection(f *testing.F) {
 
 // TestTokensOfParts checks that tokens for a queue, a team and memories open nothing here.
 func TestTokensOfParts(t *testing.T) {
-	keys := access.Keys{APIKey: "secret", JWTRBAC: true}
+	keys := auth.Keys{APIKey: "secret", JWTRBAC: true}
 	address, _ := start(t, newFake(), tcpserver.Options{Keys: keys})
 	text, err := token.Sign(keys.APIKey, &token.Claims{Queues: []token.Queue{{Name: "q", Access: token.QueueAll}},
 		Teams:    []token.Team{{Name: "t", Access: token.Write}},
-		Memories: []token.Memories{{Collection: "c", Scope: vectord.MemoryScope{UserID: "u"}, Access: token.Write}}})
+		Memories: []token.Memories{{Collection: "c", Scope: api.MemoryScope{UserID: "u"}, Access: token.Write}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -916,25 +916,25 @@ func TestTokensOfParts(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	submitted, err := c.Submit(t.Context(), "q", vectord.NewTask{})
+	submitted, err := c.Submit(t.Context(), "q", api.NewTask{})
 	f("submit", cmp.Or(err, submitted[0].Err))
-	_, err = c.Lease(t.Context(), vectord.LeaseRequest{Queue: "q", AgentID: "a"})
+	_, err = c.Lease(t.Context(), api.LeaseRequest{Queue: "q", AgentID: "a"})
 	f("lease", err)
-	called, err := c.Call(t.Context(), vectord.TaskCall{Kind: vectord.CallRelease, ID: vectord.TaskID{1}, LeaseID: 1})
+	called, err := c.Call(t.Context(), api.TaskCall{Kind: api.CallRelease, ID: api.TaskID{1}, LeaseID: 1})
 	f("call", cmp.Or(err, called[0].Err))
-	_, err = c.Upsert(t.Context(), "c", []vectord.Point{{ID: vectord.NumberID(1)}})
+	_, err = c.Upsert(t.Context(), "c", []api.Point{{ID: api.NumberID(1)}})
 	f("upsert", err)
-	_, err = c.Search(t.Context(), "c", vectord.Query{Nearest: vectord.Near([]float32{1}), Limit: 1})
+	_, err = c.Search(t.Context(), "c", api.Query{Nearest: api.Near([]float32{1}), Limit: 1})
 	f("search", err)
 }
 
 // TestCurrent checks that searches and upserts wait for the latest writes of the cluster.
 func TestCurrent(t *testing.T) {
-	behind := vectord.Errorf(vectord.KindTimeout, "behind")
+	behind := api.Errorf(api.KindTimeout, "behind")
 	address, _ := start(t, newFake(), tcpserver.Options{Current: func(context.Context) error { return behind }})
 	c := dial(t, address, client.TCPOptions{})
-	_, search := c.Search(t.Context(), "c", vectord.Query{Nearest: vectord.Near([]float32{1}), Limit: 1})
-	_, upsert := c.Upsert(t.Context(), "c", []vectord.Point{{ID: vectord.NumberID(1), Vectors: vectord.Unnamed([]float32{1})}})
+	_, search := c.Search(t.Context(), "c", api.Query{Nearest: api.Near([]float32{1}), Limit: 1})
+	_, upsert := c.Upsert(t.Context(), "c", []api.Point{{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1})}})
 	for _, err := range []error{search, upsert} {
 		if err == nil || !strings.Contains(err.Error(), "behind") {
 			t.Errorf("got %v, want the error of the check", err)

@@ -1,4 +1,6 @@
 // Package storagetest provides file systems that lose power or fill up, for tests.
+//
+// This package is not stable: its API may change in any release.
 package storagetest
 
 import (

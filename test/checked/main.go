@@ -22,7 +22,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/vectord/vectord/internal/openapi"
+	"github.com/vectord/vectord/internal/testutil/apicheck"
 )
 
 const (
@@ -106,7 +106,7 @@ func serve(listener net.Listener, log io.Reader) (violations int64, err error) {
 			if err != nil {
 				return 0, err
 			}
-			proxy := &http.Server{Handler: openapi.Proxy(target, report, descriptions...)}
+			proxy := &http.Server{Handler: apicheck.Proxy(target, report, descriptions...)}
 			defer func() { _ = proxy.Close() }()
 			go func() { _ = proxy.Serve(listener) }() // ends when the listener is closed
 			line = strings.Replace(line, behind, "http://"+listener.Addr().String(), 1)
@@ -154,7 +154,7 @@ func takeAddress(args []string) (address string, rest []string) {
 }
 
 // describe returns the server's description and Qdrant's.
-func describe(server *url.URL) ([]*openapi.Description, error) {
+func describe(server *url.URL) ([]*apicheck.Description, error) {
 	answer, err := http.Get(server.JoinPath("openapi.json").String())
 	if err != nil {
 		return nil, err
@@ -167,13 +167,13 @@ func describe(server *url.URL) ([]*openapi.Description, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := openapi.Parse(own, openapi.Options{Name: "vectord's description", Closed: true})
+	d, err := apicheck.Parse(own, apicheck.Options{Name: "vectord's description", Closed: true})
 	if err != nil {
 		return nil, err
 	}
-	qdrant, err := openapi.Qdrant()
+	qdrant, err := apicheck.Qdrant()
 	if err != nil || qdrant == nil {
-		return []*openapi.Description{d}, err
+		return []*apicheck.Description{d}, err
 	}
-	return []*openapi.Description{d, qdrant}, nil
+	return []*apicheck.Description{d, qdrant}, nil
 }

@@ -11,6 +11,9 @@ import {join} from 'node:path';
 // detector.
 const binary = process.env.SERVER_BINARY ?? join(import.meta.dirname, '../../bin/vectord');
 
+/** The options of a test that sends texts to the built-in model. tools/test-clients sets the variable. */
+export const needsModel = {skip: Boolean(process.env.TEST_WITHOUT_MODEL) && 'needs the embedding model, which make model fetches'};
+
 /**
  * Starts a server on a free port with its data in a new directory. Stop it with stop(), which
  * removes the data, and fails unless the server ends cleanly.

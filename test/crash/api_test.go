@@ -9,7 +9,7 @@ import (
 	"maps"
 	"net/http"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 const (
@@ -17,21 +17,21 @@ const (
 	pageSize   = 1000 // points per page
 )
 
-// api sends requests to one server process. It is safe for concurrent use.
-type api struct {
+// httpAPI sends requests to one server process. It is safe for concurrent use.
+type httpAPI struct {
 	url    string
 	client http.Client
 }
 
-func newAPI(url string) *api {
-	return &api{url: url, client: http.Client{
-		Timeout:   eventually.Patience,
+func newAPI(url string) *httpAPI {
+	return &httpAPI{url: url, client: http.Client{
+		Timeout:   testutil.Timeout,
 		Transport: &http.Transport{MaxIdleConnsPerHost: clients},
 	}}
 }
 
 // metrics returns the server's metrics.
-func (a *api) metrics() (string, error) {
+func (a *httpAPI) metrics() (string, error) {
 	response, err := a.client.Get(a.url + "/metrics")
 	if err != nil {
 		return "", err
@@ -52,12 +52,12 @@ func (r *refusal) Error() string { return fmt.Sprintf("status %d: %s", r.status,
 
 // call sends one request and decodes the result of the answer. If body is nil, the request has
 // none. If the error is not a *refusal, the request may or may not have taken effect.
-func (a *api) call(ctx context.Context, method, path string, body, result any) error {
+func (a *httpAPI) call(ctx context.Context, method, path string, body, result any) error {
 	return a.callUnder(ctx, "", method, path, body, result)
 }
 
 // callUnder is like call, but with an idempotency key.
-func (a *api) callUnder(ctx context.Context, key, method, path string, body, result any) error {
+func (a *httpAPI) callUnder(ctx context.Context, key, method, path string, body, result any) error {
 	var sent io.Reader
 	if body != nil {
 		encoded, err := json.Marshal(body)
@@ -107,7 +107,7 @@ func (a *api) callUnder(ctx context.Context, key, method, path string, body, res
 
 // write changes the collection and waits until the change is durable. It returns the change's index
 // in the log.
-func (a *api) write(ctx context.Context, method, path string, body any) (uint64, error) {
+func (a *httpAPI) write(ctx context.Context, method, path string, body any) (uint64, error) {
 	var result struct {
 		OperationID uint64 `json:"operation_id"`
 		Status      string `json:"status"`
@@ -138,7 +138,7 @@ func collectionConfig(more object) object {
 }
 
 // indexed reports whether all points are in the graph.
-func (a *api) indexed(ctx context.Context) bool {
+func (a *httpAPI) indexed(ctx context.Context) bool {
 	var info struct {
 		Status string `json:"status"`
 	}
@@ -155,7 +155,7 @@ type record struct {
 }
 
 // scroll calls the function each for every point of the collection, in the server's order.
-func (a *api) scroll(ctx context.Context, each func(record)) error {
+func (a *httpAPI) scroll(ctx context.Context, each func(record)) error {
 	body := object{"limit": pageSize, "with_payload": true, "with_vector": true}
 	for {
 		var page struct {
@@ -176,7 +176,7 @@ func (a *api) scroll(ctx context.Context, each func(record)) error {
 }
 
 // count returns the number of points.
-func (a *api) count(ctx context.Context) (int, error) {
+func (a *httpAPI) count(ctx context.Context) (int, error) {
 	var result struct {
 		Count int `json:"count"`
 	}
@@ -185,7 +185,7 @@ func (a *api) count(ctx context.Context) (int, error) {
 }
 
 // nearest returns the points nearest to v.
-func (a *api) nearest(ctx context.Context, v []float32, limit int, exact bool) ([]record, error) {
+func (a *httpAPI) nearest(ctx context.Context, v []float32, limit int, exact bool) ([]record, error) {
 	var result struct {
 		Points []record `json:"points"`
 	}

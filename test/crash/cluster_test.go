@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 const (
@@ -37,7 +37,7 @@ type member struct {
 	flags    []string // additional flags
 	security []string // flags that protect the traffic between nodes; nil: clusterSecret
 	log      *os.File // output of all its processes
-	api      *api
+	api      *httpAPI
 	process  *process // the current process, or the last one
 	id       uint64   // id of the node in the cluster
 }
@@ -158,7 +158,7 @@ func (m *member) identify() {
 	var info struct {
 		ID uint64 `json:"peer_id"`
 	}
-	eventually.True(m.cluster.t, fmt.Sprintf("node %d to say who it is", m.number), func() bool {
+	testutil.Eventually(m.cluster.t, fmt.Sprintf("node %d to say who it is", m.number), func() bool {
 		return m.ask(http.MethodGet, "/cluster", nil, &info) == nil
 	})
 	m.id = info.ID
@@ -216,7 +216,7 @@ func (m *member) peers() (peers []peer, err error) {
 // leader waits until a running node for which want returns true says that it leads, and returns it.
 func (c *cluster) leader(want func(*member) bool) (leader *member) {
 	c.t.Helper()
-	eventually.True(c.t, "a leader", func() bool {
+	testutil.Eventually(c.t, "a leader", func() bool {
 		for _, m := range c.members {
 			if !m.running() || !want(m) {
 				continue
@@ -246,7 +246,7 @@ func (c *cluster) whole() time.Duration {
 			c.t.Log(lacking)
 		}
 	}()
-	eventually.True(c.t, "the cluster to be whole", func() bool {
+	testutil.Eventually(c.t, "the cluster to be whole", func() bool {
 		lacking = ""
 		for _, m := range c.members {
 			if !m.running() {
@@ -312,7 +312,7 @@ func (m *member) insist(method, path string, body, result any, done ...int) {
 			m.cluster.t.Logf("%s %s at node %d: %v", method, path, m.number, last)
 		}
 	}()
-	eventually.True(m.cluster.t, method+" "+path, func() bool {
+	testutil.Eventually(m.cluster.t, method+" "+path, func() bool {
 		if last = m.api.call(m.cluster.t.Context(), method, path, body, result); len(done) > 0 &&
 			isRefusal(last, done...) {
 			last = nil

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 const (
@@ -69,7 +69,7 @@ func newHistory(seed uint64, untouched int) *history {
 }
 
 // fill creates the collection and writes the untouched points.
-func (h *history) fill(ctx context.Context, a *api) error {
+func (h *history) fill(ctx context.Context, a *httpAPI) error {
 	if err := a.call(ctx, http.MethodPut, "/collections/"+collection, collectionConfig(nil), nil); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (h *history) load(t *testing.T, server *process, end func()) int64 {
 		})
 	}
 	enough := before + h.random.Int64N(writesMax)
-	eventually.True(t, "acknowledged writes", func() bool { return h.acknowledged() >= enough || t.Failed() })
+	testutil.Eventually(t, "acknowledged writes", func() bool { return h.acknowledged() >= enough || t.Failed() })
 	ending.Store(true)
 	end()
 	group.Wait()
@@ -141,7 +141,7 @@ func isRefusal(err error, statuses ...int) bool {
 }
 
 // step sends one write and records its outcome.
-func (w *writer) step(ctx context.Context, a *api, h *history) error {
+func (w *writer) step(ctx context.Context, a *httpAPI, h *history) error {
 	var (
 		method, path string
 		body         object
@@ -290,7 +290,7 @@ func (w *writer) choose(n, count int, base uint64) []uint64 {
 
 // verify reads everything from the server and returns all contradictions to the history. Afterwards
 // it takes the observed state of open writes as their outcome.
-func (h *history) verify(ctx context.Context, a *api) (problems []string, err error) {
+func (h *history) verify(ctx context.Context, a *httpAPI) (problems []string, err error) {
 	complain := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 
 	observed := map[uint64]state{}
@@ -353,7 +353,7 @@ func (h *history) known(id uint64) bool {
 
 // verifySearch compares searches with the stored points, for a sample of them. An existing point
 // must be found at distance 0. Every hit must exist, appear once, and have the stored content.
-func (h *history) verifySearch(ctx context.Context, a *api, observed map[uint64]state) (problems []string, err error) {
+func (h *history) verifySearch(ctx context.Context, a *httpAPI, observed map[uint64]state) (problems []string, err error) {
 	complain := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	for _, w := range h.writers {
 		ids := w.choose(searchSamples/2, ownedEach, ownedBase+uint64(w.number*ownedEach))
@@ -447,7 +447,7 @@ func begin(t *testing.T, dir string, points int) (*process, *history) {
 	if err := h.fill(t.Context(), a); err != nil {
 		t.Fatalf("fill the collection: %v\n%s", err, server.output)
 	}
-	eventually.True(t, "the graph to have all points", func() bool { return a.indexed(t.Context()) })
+	testutil.Eventually(t, "the graph to have all points", func() bool { return a.indexed(t.Context()) })
 	return restart(t, server, dir), h
 }
 
@@ -466,6 +466,7 @@ func restart(t *testing.T, server *process, dir string) *process {
 func TestKill(t *testing.T) { killAgain(t, 5, 500) }
 
 func TestLongKill(t *testing.T) {
+	testutil.Long(t)
 	killAgain(t, int(number(t, "CRASH_ROUNDS", 30)), int(number(t, "CRASH_POINTS", 2000)))
 }
 

@@ -18,11 +18,11 @@
 // and are skipped without it. After a failure, the nodes' logs remain in a folder that the output
 // names.
 //
-// The tests named TestLongManual… follow the procedures of docs/OPERATIONS.md and docs/CLUSTER.md
-// with the commands of vectord, while clients write to collections and teams.
+// The tests named TestLongManual… follow the procedures of docs/operations with the commands of
+// vectord, while clients write to collections and teams.
 //
 // The quick tests cause a few faults of the most important kinds. The tests named TestLong… cause
-// more faults, of all kinds. These environment variables make them even longer: CRASH_ROUNDS
+// more faults, of all kinds, if TEST_LONG=1. These variables make them even longer: CRASH_ROUNDS
 // (number of kills, default 30), CRASH_POINTS (points that stay untouched, default 2000),
 // CHAOS_TASKS, CHAOS_AGENTS, CHAOS_KILLS (kills of the server), CLUSTER_ROUNDS (faults of each
 // kind), CLUSTER_FILL (MiB that a node must fetch after it has lost its disk), and CLUSTER_SHARDS

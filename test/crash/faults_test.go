@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // clusterRounds returns the number of faults in a long test.
@@ -35,9 +35,15 @@ func TestCluster(t *testing.T) {
 	l.finish()
 }
 
-func TestLongClusterLeaderKilled(t *testing.T) { repeat(t, 2, (*clusterLoad).killLeader) }
+func TestLongClusterLeaderKilled(t *testing.T) {
+	testutil.Long(t)
+	repeat(t, 2, (*clusterLoad).killLeader)
+}
 
-func TestLongClusterKilledWhole(t *testing.T) { repeat(t, 2, (*clusterLoad).killAll) }
+func TestLongClusterKilledWhole(t *testing.T) {
+	testutil.Long(t)
+	repeat(t, 2, (*clusterLoad).killAll)
+}
 
 func repeat(t *testing.T, rounds int, fault func(*clusterLoad)) {
 	l := newCluster(t).load()
@@ -112,6 +118,7 @@ func (l *clusterLoad) wipe() {
 // process must then not act as the leader: linearizable reads must include all writes acknowledged
 // in the meantime.
 func TestLongClusterLeaderStopped(t *testing.T) {
+	testutil.Long(t)
 	c := newCluster(t)
 	l := c.load()
 	p := newProbe(l)
@@ -123,7 +130,7 @@ func TestLongClusterLeaderStopped(t *testing.T) {
 		leader.signal(syscall.SIGSTOP)
 		c.leader(func(m *member) bool { return m != leader })
 		began := time.Now()
-		eventually.Receive(t, "an answer to a request that a node had sent on to the stopped leader", ended)
+		testutil.Receive(t, "an answer to a request that a node had sent on to the stopped leader", ended)
 		t.Logf("a request that had been sent on to the stopped leader was answered %v after another one led",
 			time.Since(began).Round(time.Millisecond))
 		l.markFault()
@@ -245,6 +252,7 @@ func (p *probe) readAround(m *member, goOn func()) {
 
 // TestLongClusterNodeWiped writes CLUSTER_FILL MiB and then deletes the data of one node.
 func TestLongClusterNodeWiped(t *testing.T) {
+	testutil.Long(t)
 	l := newCluster(t).load()
 	l.fill(int(number(t, "CLUSTER_FILL", 0)))
 	for range clusterRounds(t, 1) {
@@ -284,6 +292,7 @@ func (l *clusterLoad) fill(megabytes int) {
 // TestLongClusterRollingRestart restarts one node after the other, like an upgrade does. Go clients
 // that know all nodes must not see any error.
 func TestLongClusterRollingRestart(t *testing.T) {
+	testutil.Long(t)
 	c := newCluster(t)
 	c.prepare()
 	const callers = 4
@@ -310,7 +319,7 @@ func TestLongClusterRollingRestart(t *testing.T) {
 	}
 	rest := func() {
 		enough := done.Load() + int64(restWrites+c.random.IntN(restWrites))
-		eventually.True(t, "calls of clients", func() bool { return done.Load() >= enough || t.Failed() })
+		testutil.Eventually(t, "calls of clients", func() bool { return done.Load() >= enough || t.Failed() })
 	}
 	var stops []time.Duration
 	for range clusterRounds(t, 1) {
@@ -337,29 +346,29 @@ func TestLongClusterRollingRestart(t *testing.T) {
 
 // useClient writes, reads and searches for a point, and submits and reads a task.
 func (c *cluster) useClient(cl *client.Client, id uint64) error {
-	ctx, cancel := context.WithTimeout(context.Background(), eventually.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testutil.Timeout)
 	defer cancel()
-	p := vectord.Point{ID: vectord.NumberID(id), Vectors: vectord.Unnamed(vectorOf(id, 1))}
-	u, err := cl.Upsert(ctx, collection, []vectord.Point{p}, vectord.WriteOptions{})
+	p := api.Point{ID: api.NumberID(id), Vectors: api.Unnamed(vectorOf(id, 1))}
+	u, err := cl.Upsert(ctx, collection, []api.Point{p}, api.WriteOptions{})
 	if err != nil {
 		return err
 	}
-	records, err := cl.Retrieve(ctx, collection, []vectord.PointID{p.ID}, vectord.Selection{})
+	records, err := cl.Retrieve(ctx, collection, []api.PointID{p.ID}, api.Selection{})
 	if err != nil {
 		return err
 	}
 	if len(records) != 1 {
 		return fmt.Errorf("point %d was written by operation %d and is not there", id, u.OperationID)
 	}
-	hits, err := cl.Query(ctx, collection, vectord.Query{Nearest: vectord.Near(vectorOf(id, 1)), Limit: 1,
-		Params: vectord.SearchParams{Exact: true}})
+	hits, err := cl.Query(ctx, collection, api.Query{Nearest: api.Near(vectorOf(id, 1)), Limit: 1,
+		Params: api.SearchParams{Exact: true}})
 	if err != nil {
 		return err
 	}
 	if len(hits) != 1 || hits[0].ID != p.ID || hits[0].Version != u.OperationID {
 		return fmt.Errorf("the nearest to point %d of operation %d is %+v", id, u.OperationID, hits)
 	}
-	out, err := cl.Submit(ctx, countQueue, []vectord.NewTask{{Payload: json.RawMessage(fmt.Sprint(id))}})
+	out, err := cl.Submit(ctx, countQueue, []api.NewTask{{Payload: json.RawMessage(fmt.Sprint(id))}})
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // These constants define the load of the cluster tests.
@@ -155,7 +155,7 @@ func (l *clusterLoad) acknowledged() { // the caller holds mu
 func (l *clusterLoad) mark() (acks int, longest time.Duration) {
 	l.c.t.Helper()
 	begin := time.Now()
-	eventually.True(l.c.t, "an acknowledged write", func() bool {
+	testutil.Eventually(l.c.t, "an acknowledged write", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if !l.lastAck.After(begin) {
@@ -185,7 +185,7 @@ func (l *clusterLoad) rest(least int) {
 		return l.acks
 	}
 	enough := acks() + least + l.c.random.IntN(least)
-	eventually.True(l.c.t, "acknowledged writes", func() bool { return acks() >= enough })
+	testutil.Eventually(l.c.t, "acknowledged writes", func() bool { return acks() >= enough })
 }
 
 // failed records a request that failed or whose outcome is unknown. It fails the test if the status

@@ -10,17 +10,17 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // leaseInput is a call about one task. It may name the lease of another agent.
 type leaseInput struct {
-	task  vectord.TaskID
+	task  api.TaskID
 	kind  leaseKind
 	agent int
-	lease vectord.LeaseID // unused for taskLeased and agentLeft
+	lease api.LeaseID // unused for taskLeased and agentLeft
 }
 
 type leaseKind int
@@ -36,7 +36,7 @@ const (
 // leaseOutput is the answer to a call.
 type leaseOutput struct {
 	answer leaseAnswer
-	lease  vectord.LeaseID // only for taskLeased
+	lease  api.LeaseID // only for taskLeased
 }
 
 type leaseAnswer int
@@ -51,15 +51,15 @@ const (
 // a call of the holder, or the holder's departure, ends the lease. Lease ids increase. A completed
 // task never changes. Leases last longer than the test, so none expires.
 type leaseState struct {
-	agent int             // agent that holds the task; 0: none
-	lease vectord.LeaseID // 0 if no agent was told the id
-	last  vectord.LeaseID
-	done  vectord.LeaseID // lease under which the task was completed
+	agent int         // agent that holds the task; 0: none
+	lease api.LeaseID // 0 if no agent was told the id
+	last  api.LeaseID
+	done  api.LeaseID // lease under which the task was completed
 }
 
 var leaseModel = porcupine.NondeterministicModel{
 	Partition: func(ops []porcupine.Operation) [][]porcupine.Operation {
-		byTask := map[vectord.TaskID][]porcupine.Operation{}
+		byTask := map[api.TaskID][]porcupine.Operation{}
 		for _, op := range ops {
 			task := op.Input.(leaseInput).task
 			byTask[task] = append(byTask[task], op)
@@ -100,7 +100,7 @@ var leaseModel = porcupine.NondeterministicModel{
 // leaseHistory records the calls of the agents and the answers.
 type leaseHistory struct {
 	start time.Time
-	tasks []vectord.TaskID
+	tasks []api.TaskID
 
 	mu   sync.Mutex // guards the fields below
 	ops  []porcupine.Operation
@@ -144,8 +144,8 @@ const (
 // free it. It then leaves and registers again.
 func (h *leaseHistory) act(t *testing.T, c *client.Client, agent int, random *rand.Rand) {
 	id := string(rune('a' + agent))
-	config := vectord.AgentConfig{Queues: []string{workQueue}, Capacity: leaseTasks,
-		LeaseTTLSeconds: vectord.MaxLeaseSeconds}
+	config := api.AgentConfig{Queues: []string{workQueue}, Capacity: leaseTasks,
+		LeaseTTLSeconds: api.MaxLeaseSeconds}
 	register := func() {
 		for c.RegisterAgent(t.Context(), id, config) != nil && t.Context().Err() == nil {
 			time.Sleep(clientPause)
@@ -156,7 +156,7 @@ func (h *leaseHistory) act(t *testing.T, c *client.Client, agent int, random *ra
 		call := time.Since(h.start)
 		in, ok := h.some(random)
 		if !ok || random.IntN(3) == 0 {
-			held, err := c.Lease(t.Context(), vectord.LeaseRequest{AgentID: id, MaxTasks: 1})
+			held, err := c.Lease(t.Context(), api.LeaseRequest{AgentID: id, MaxTasks: 1})
 			for i := range held {
 				h.note(agent, leaseInput{task: held[i].ID, kind: taskLeased, agent: agent},
 					leaseOutput{lease: held[i].LeaseID}, call)
@@ -183,8 +183,8 @@ func (h *leaseHistory) act(t *testing.T, c *client.Client, agent int, random *ra
 		if in.kind == taskCompleted && random.IntN(4) != 0 {
 			in.kind = taskReleased // releases instead of completing most tasks, so that they last
 		}
-		what := map[leaseKind]vectord.TaskCallKind{taskHeartbeat: vectord.CallHeartbeat, taskReleased: vectord.CallRelease, taskCompleted: vectord.CallComplete}[in.kind]
-		_, err := c.CallTask(t.Context(), vectord.TaskCall{Kind: what, ID: in.task, LeaseID: in.lease})
+		what := map[leaseKind]api.TaskCallKind{taskHeartbeat: api.CallHeartbeat, taskReleased: api.CallRelease, taskCompleted: api.CallComplete}[in.kind]
+		_, err := c.CallTask(t.Context(), api.TaskCall{Kind: what, ID: in.task, LeaseID: in.lease})
 		switch {
 		case err == nil:
 			h.note(agent, in, leaseOutput{}, call)
@@ -202,7 +202,10 @@ func (h *leaseHistory) act(t *testing.T, c *client.Client, agent int, random *ra
 // leases.
 func TestLeasesAreLinearizable(t *testing.T) { leases(t, 1) }
 
-func TestLongLeasesAreLinearizable(t *testing.T) { leases(t, 3) }
+func TestLongLeasesAreLinearizable(t *testing.T) {
+	testutil.Long(t)
+	leases(t, 3)
+}
 
 func leases(t *testing.T, kills int) {
 	t.Parallel()
@@ -214,12 +217,12 @@ func leases(t *testing.T, kills int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := vectord.DefaultQueueConfig()
-	config.LeaseSeconds, config.MaxAttempts, config.Backoff = vectord.MaxLeaseSeconds, 1000, vectord.Backoff{InitialMS: 1, Factor: 1, MaxMS: 1}
+	config := api.DefaultQueueConfig()
+	config.LeaseSeconds, config.MaxAttempts, config.Backoff = api.MaxLeaseSeconds, 1000, api.Backoff{InitialMS: 1, Factor: 1, MaxMS: 1}
 	if err := c.PutQueue(t.Context(), workQueue, config); err != nil {
 		t.Fatal(err)
 	}
-	out, err := c.Submit(t.Context(), workQueue, make([]vectord.NewTask, leaseTasks))
+	out, err := c.Submit(t.Context(), workQueue, make([]api.NewTask, leaseTasks))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -234,7 +237,7 @@ func leases(t *testing.T, kills int) {
 		}
 		if life < kills {
 			enough := h.calls() + rand.New(rand.NewPCG(seed, uint64(life))).IntN(leaseAgents*leaseCalls/2)
-			eventually.True(t, "calls of agents", func() bool { return h.calls() >= enough })
+			testutil.Eventually(t, "calls of agents", func() bool { return h.calls() >= enough })
 			server.kill()
 			server = startAt(t, dataDir, address)
 			server.waitReady(t)
@@ -274,10 +277,10 @@ func TestLeaseModel(t *testing.T) {
 			t.Errorf("%+v: allowed %t, want %t", ops, got, want)
 		}
 	}
-	lease := func(agent int, lease vectord.LeaseID) porcupine.Operation {
+	lease := func(agent int, lease api.LeaseID) porcupine.Operation {
 		return porcupine.Operation{Input: leaseInput{kind: taskLeased, agent: agent}, Output: leaseOutput{lease: lease}}
 	}
-	call := func(kind leaseKind, lease vectord.LeaseID, answer leaseAnswer) porcupine.Operation {
+	call := func(kind leaseKind, lease api.LeaseID, answer leaseAnswer) porcupine.Operation {
 		return porcupine.Operation{Input: leaseInput{kind: kind, agent: 9, lease: lease},
 			Output: leaseOutput{answer: answer}}
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // These tests create their own file systems and networks. Where that is not permitted, they are
@@ -40,6 +42,7 @@ func must(t *testing.T, command ...string) {
 // leader. The node must stop instead of continuing without its failed writes. The others must go
 // on, and the node must catch up when it has space again.
 func TestLongClusterDiskFull(t *testing.T) {
+	testutil.Long(t)
 	c := emptyCluster(t)
 	for range clusterNodes {
 		dir := t.TempDir()
@@ -162,6 +165,7 @@ func (n *lab) heal() {
 // TestLongClusterLinksCut cuts links between nodes: some or all of the leader's, in one direction
 // or both. Clients can still reach all nodes.
 func TestLongClusterLinksCut(t *testing.T) {
+	testutil.Long(t)
 	c := emptyCluster(t)
 	n := newLab(t)
 	for i := range clusterNodes {

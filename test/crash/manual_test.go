@@ -14,18 +14,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
-// A manual follows the procedures of docs/OPERATIONS.md and docs/CLUSTER.md with the commands that
-// these pages give, while clients write. procedures_test.go has the procedures.
+// A manual follows the procedures of docs/operations with
+// the commands that these pages give, while clients write. procedures_test.go has the procedures.
 type manual struct {
 	*cluster
 	dir   string // in which commands run
 	pause func() // stops the clients; nil: they do not run
+	// replaceAfter is the flag --cluster-replace-after of the nodes that are added from now on.
+	replaceAfter string
 
 	mu     sync.Mutex                 // guards the fields below
-	asked  []*api                     // of the nodes that clients use
+	asked  []*httpAPI                 // of the nodes that clients use
 	last   uint64                     // the number of the last write
 	stored map[target]map[uint64]bool // numbers of the acknowledged writes
 }
@@ -52,13 +54,13 @@ const (
 )
 
 func newManual(t *testing.T) *manual {
-	m := &manual{cluster: emptyCluster(t), dir: t.TempDir(), stored: map[target]map[uint64]bool{}}
+	m := &manual{cluster: emptyCluster(t), dir: t.TempDir(), replaceAfter: "1m", stored: map[target]map[uint64]bool{}}
 	t.Cleanup(m.stopClients)
 	return m
 }
 
-// newManualCluster starts a cluster and its clients. It has a placed collection and a team for each
-// of the given numbers of copies.
+// newManualCluster starts a cluster and its clients. It has a distributed collection and a team for
+// each of the given numbers of copies.
 func newManualCluster(t *testing.T, nodes int, copies ...int) *manual {
 	m := newManual(t)
 	m.grow(nodes)
@@ -68,7 +70,7 @@ func newManualCluster(t *testing.T, nodes int, copies ...int) *manual {
 
 // describe adds a node that is not running yet.
 func (m *manual) describe() *member {
-	n := &member{http: freeAddress(m.t), listen: freeAddress(m.t), flags: []string{"--cluster-replace-after", "1m"}}
+	n := &member{http: freeAddress(m.t), listen: freeAddress(m.t), flags: []string{"--cluster-replace-after", m.replaceAfter}}
 	m.add(n)
 	m.use(m.members)
 	return n
@@ -197,7 +199,7 @@ func (m *manual) acknowledged() map[target]map[uint64]bool {
 func (m *manual) writesWork() {
 	m.t.Helper()
 	for to, before := range m.acknowledged() {
-		eventually.True(m.t, fmt.Sprintf("writes to %+v", to), func() bool {
+		testutil.Eventually(m.t, fmt.Sprintf("writes to %+v", to), func() bool {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			return len(m.stored[to]) >= len(before)+manualWrites
@@ -283,7 +285,7 @@ func (m *manual) repeat(done func(output string, err error) bool, args ...any) {
 		if done(out, err) {
 			return
 		}
-		if time.Since(begun) > eventually.Patience {
+		if time.Since(begun) > testutil.Timeout {
 			m.t.Fatalf("vectord %v: %v\n%s", args, err, out)
 		}
 	}
@@ -326,7 +328,7 @@ func (m *manual) healthy() []groupHealth {
 			m.t.Logf("the last health was %+v", h)
 		}
 	}()
-	eventually.True(m.t, "a healthy cluster", func() bool {
+	testutil.Eventually(m.t, "a healthy cluster", func() bool {
 		h.Groups = nil
 		err := m.members[0].api.call(m.t.Context(), http.MethodGet, "/cluster/health", nil, &h)
 		return err == nil && h.Healthy && len(h.Nodes) == len(m.members)

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -37,6 +37,7 @@ const (
 // TestLongMemoryLimit sends the largest requests of all kinds at the same time and reads some
 // answers slowly. The server's memory may exceed its --memory-limit by at most a seventh.
 func TestLongMemoryLimit(t *testing.T) {
+	testutil.Long(t)
 	if _, err := os.Stat("/proc/self/status"); err != nil {
 		t.Skip("only Linux tells the memory of another process:", err)
 	}
@@ -177,7 +178,7 @@ func TestLongMemoryLimit(t *testing.T) {
 		working.Go(func() { neverRead(allKinds, overGRPC, unreadScroll()) })
 		working.Go(func() { neverRead(allKinds, overTCP, unreadSearch()) })
 	}
-	eventually.True(t, "pages and uploads to be answered",
+	testutil.Eventually(t, "pages and uploads to be answered",
 		func() bool { return !server.running() || answered() && time.Since(begin) > memoryFor })
 	cancel()
 	working.Wait()
@@ -225,7 +226,7 @@ func unreadSearch() []byte {
 	request := append([]byte(wire.Magic), 0, wire.Version, 0, 0)
 	request, _ = wire.AppendFrame(request, wire.FrameHello, 0, 1, &wire.Hello{}) // small frames cannot fail
 	request, _ = wire.AppendFrame(request, wire.FrameSearch, 0, 2, &wire.Search{Collection: "c",
-		Vector: wire.Vectors{{Vector: vectord.Vector{Values: slices.Repeat([]float32{1}, memoryDim)}}},
+		Vector: wire.Vectors{{Vector: api.Vector{Values: slices.Repeat([]float32{1}, memoryDim)}}},
 		Limit:  10_000, WithPayload: true})
 	return request
 }
@@ -257,7 +258,7 @@ func vectorText() string {
 }
 
 // exchange sends a request and reads the answer, with a pause after each part.
-func exchange(ctx context.Context, a *api, method, path string, body []byte, pause time.Duration) (status int, err error) {
+func exchange(ctx context.Context, a *httpAPI, method, path string, body []byte, pause time.Duration) (status int, err error) {
 	request, err := http.NewRequestWithContext(ctx, method, a.url+path, bytes.NewReader(body))
 	if err != nil {
 		return 0, err

@@ -21,7 +21,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // monitoringDir has the files that the documentation tells operators to use.
@@ -138,7 +138,7 @@ func (m *monitor) waitFor(expr string) {
 			m.t.Log(last)
 		}
 	}()
-	eventually.True(m.t, expr, func() bool {
+	testutil.Eventually(m.t, expr, func() bool {
 		var n int
 		n, last = m.series(expr)
 		return n > 0
@@ -153,7 +153,7 @@ func (m *monitor) waitForAlert(name string) {
 }
 
 // giveTasks submits n tasks to a queue, and leases them to an agent.
-func giveTasks(t *testing.T, a *api, queue, agent string, n int) (leased []object) {
+func giveTasks(t *testing.T, a *httpAPI, queue, agent string, n int) (leased []object) {
 	t.Helper()
 	for range n {
 		if err := a.call(t.Context(), "POST", "/queues/"+queue+"/tasks", object{"payload": object{}}, nil); err != nil {
@@ -274,6 +274,7 @@ func TestAlerts(t *testing.T) {
 // TestLongSearchAlerts gives a server more searches than it can answer, and vectors that it does
 // not index.
 func TestLongSearchAlerts(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	server := start(t, t.TempDir())
 	server.waitReady(t)
@@ -329,6 +330,7 @@ func TestLongSearchAlerts(t *testing.T) {
 // TestLongDiskErrors uses up the number of files that a disk can hold. The server still has space
 // for its log, but cannot write new tables.
 func TestLongDiskErrors(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	may(t, "mount", "-t", "tmpfs", "-o", fmt.Sprintf("size=%dm,nr_inodes=1000", smallDisk), "tmpfs", dir)
@@ -355,7 +357,7 @@ func TestLongDiskErrors(t *testing.T) {
 		write()
 	}
 	files := 0
-	eventually.True(t, "a table that cannot be written", func() bool {
+	testutil.Eventually(t, "a table that cannot be written", func() bool {
 		for ; ; files++ { // again, because the server deletes files too
 			if err := os.WriteFile(filepath.Join(dir, fmt.Sprint("filler-", files)), nil, 0o600); errors.Is(err, syscall.ENOSPC) {
 				break
@@ -375,6 +377,7 @@ func TestLongDiskErrors(t *testing.T) {
 
 // TestLongDiskAlerts fills the disk of a server.
 func TestLongDiskAlerts(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	may(t, "mount", "-t", "tmpfs", "-o", fmt.Sprintf("size=%dm", smallDisk), "tmpfs", dir)
@@ -396,7 +399,7 @@ func TestLongDiskAlerts(t *testing.T) {
 	}
 	defer filler.Close()
 	point := object{"points": []object{{"id": 1, "vector": []float32{1}}}}
-	eventually.True(t, "a write to be refused", func() bool {
+	testutil.Eventually(t, "a write to be refused", func() bool {
 		if available(t, dir) > 32<<20 { // the server needs some of the rest
 			if _, err := filler.Write(make([]byte, 16<<20)); err != nil {
 				t.Fatal(err)
@@ -423,6 +426,7 @@ func available(t *testing.T, dir string) uint64 {
 // TestLongClusterAlerts starts a node that does not join the others, changes the leader again and
 // again, and then kills all nodes one after the other.
 func TestLongClusterAlerts(t *testing.T) {
+	testutil.Long(t)
 	c := newCluster(t)
 	stray := &member{http: freeAddress(t), listen: freeAddress(t)}
 	c.add(stray)
@@ -446,7 +450,7 @@ func TestLongClusterAlerts(t *testing.T) {
 	}
 	m.waitForAlert("VectordUnstableLeader")
 	leader := c.leader(func(node *member) bool { return node != stray })
-	c.members[(leader.number+1)%clusterNodes].forgeTrail(".")
+	c.members[(leader.number+1)%clusterNodes].forgeLogHash(".")
 	m.waitForAlert("VectordReplicasDiffer")
 
 	stray.kill()
@@ -461,6 +465,7 @@ func TestLongClusterAlerts(t *testing.T) {
 
 // TestLongLedgerAlerts runs the primary of a ledger twice, and then kills two members.
 func TestLongLedgerAlerts(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	binary, err := buildServer()
 	if err != nil {
@@ -548,7 +553,7 @@ func (m *monitor) showDashboards() {
 			m.t.Errorf("%s: no result of %s", panel, query)
 		}
 	}()
-	eventually.True(m.t, "results of all panels", func() bool {
+	testutil.Eventually(m.t, "results of all panels", func() bool {
 		maps.DeleteFunc(queries, func(_, query string) bool {
 			n, err := m.series(query)
 			return err == nil && (n > 0 || quiet.MatchString(query))

@@ -8,10 +8,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/vectord/vectord/internal/testutil"
 )
 
-// The tests in this file follow the procedures of docs/OPERATIONS.md and docs/CLUSTER.md. Each call
-// of the method check names one. These procedures have tests elsewhere in this package:
+// The tests in this file follow the procedures of docs/operations. Each call of the method
+// check names one. These procedures have tests
+// elsewhere in this package:
 //
 //	upgrade, and go back        TestLongClusterFault47MixedVersions
 //	a disk is full              TestLongClusterDiskFull
@@ -20,6 +23,7 @@ import (
 // TestLongManualServer follows the procedures for a standalone server, and turns it into a cluster
 // and back.
 func TestLongManualServer(t *testing.T) {
+	testutil.Long(t)
 	m := newManual(t)
 	n := m.describe()
 	m.standalone(n)
@@ -61,6 +65,7 @@ func TestLongManualServer(t *testing.T) {
 
 // TestLongManualNodes restarts, adds, removes, moves and replaces nodes.
 func TestLongManualNodes(t *testing.T) {
+	testutil.Long(t)
 	m := newManualCluster(t, 3, 1, 2, 3)
 	m.doctor()
 	m.insist("cluster", "transfer")
@@ -104,6 +109,7 @@ func TestLongManualNodes(t *testing.T) {
 
 // TestLongManualLostNodes replaces nodes whose data are lost.
 func TestLongManualLostNodes(t *testing.T) {
+	testutil.Long(t)
 	m := newManualCluster(t, 3, 2, 3)
 	m.doctor()
 	for _, n := range m.members {
@@ -139,6 +145,7 @@ func TestLongManualLostNodes(t *testing.T) {
 
 // TestLongManualCopies moves copies and changes the number of shards.
 func TestLongManualCopies(t *testing.T) {
+	testutil.Long(t)
 	m := newManualCluster(t, 3, 2)
 	groups := m.healthy() // the cluster's own, the shards, the team
 	move := func(g groupHealth, command ...any) {
@@ -167,6 +174,7 @@ func TestLongManualCopies(t *testing.T) {
 
 // TestLongManualBackups restores a backup, and continues after the loss of the majority.
 func TestLongManualBackups(t *testing.T) {
+	testutil.Long(t)
 	m := newManualCluster(t, 3, 1, 3)
 	restore := func(file string, saved map[target]map[uint64]bool) {
 		t.Helper()
@@ -239,7 +247,11 @@ func TestLongManualBackups(t *testing.T) {
 
 // TestLongManualLostCopies recovers shards and a team that have lost two of three copies.
 func TestLongManualLostCopies(t *testing.T) {
-	m := newManualCluster(t, 3, 3)
+	testutil.Long(t)
+	m := newManual(t)
+	m.replaceAfter = "12h" // otherwise the new nodes would get their share, and fewer copies would be lost
+	m.grow(3)
+	m.create(3)
 	lost := slices.Clone(m.members[1:])
 	m.grow(5)
 	saved := m.acknowledged() // later writes may be on the lost copies only
@@ -278,6 +290,7 @@ func TestLongManualLostCopies(t *testing.T) {
 
 // TestLongManualSecrets changes the shared secret, and renews certificates and their authority.
 func TestLongManualSecrets(t *testing.T) {
+	testutil.Long(t)
 	m := newManualCluster(t, 3, 3)
 	m.stopAll()
 	for _, n := range m.members {

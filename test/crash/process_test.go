@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 const (
@@ -134,7 +134,7 @@ func serverEnv() []string {
 func (p *process) waitReady(t *testing.T) time.Duration {
 	t.Helper()
 	client := http.Client{Timeout: askLimit, Transport: &http.Transport{DisableKeepAlives: true}}
-	eventually.True(t, "a server to be ready", func() bool {
+	testutil.Eventually(t, "a server to be ready", func() bool {
 		if !p.running() {
 			t.Fatalf("the server ended before it was ready: %v\n%s", p.waitErr, p.output)
 		}
@@ -165,7 +165,7 @@ func (p *process) waitExit(t *testing.T) {
 			t.Logf("the server runs still, and said:\n%s", p.output)
 		}
 	}()
-	eventually.Receive(t, "a server to end", p.exited)
+	testutil.Receive(t, "a server to end", p.exited)
 }
 
 // kill kills the process with SIGKILL and waits until it is gone. It may be called repeatedly.

@@ -11,13 +11,14 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage"
 )
 
 // TestLongDifferenceIsReported gives one node the hash of another history, for the cluster's own
 // group or for a shard. Operators must learn of it from /readyz and from cluster doctor.
 func TestLongDifferenceIsReported(t *testing.T) {
+	testutil.Long(t)
 	f := func(name, storeFolder string) {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t)
@@ -25,17 +26,17 @@ func TestLongDifferenceIsReported(t *testing.T) {
 			c.prepare()
 			c.members[0].insist(http.MethodPut, "/collections/"+collection+"/points?wait=true",
 				object{"points": []object{{"id": 1, "vector": make([]float32, dimension)}}}, nil)
-			eventually.True(t, "the doctor to find nothing", func() bool { return strings.Contains(c.doctor(), "No problems") })
+			testutil.Eventually(t, "the doctor to find nothing", func() bool { return strings.Contains(c.doctor(), "No problems") })
 			node := c.members[1]
 			const difference = "differed from another node's"
 			if text := node.readiness(); strings.Contains(text, difference) {
 				t.Fatalf("/readyz of a healthy node: %s", text)
 			}
-			for !node.forgeTrail(storeFolder) {
+			for !node.forgeLogHash(storeFolder) {
 			}
-			eventually.True(t, "/readyz to tell of the difference",
+			testutil.Eventually(t, "/readyz to tell of the difference",
 				func() bool { return strings.Contains(node.readiness(), difference) })
-			eventually.True(t, "the doctor to tell of the difference",
+			testutil.Eventually(t, "the doctor to tell of the difference",
 				func() bool { return strings.Contains(c.doctor(), difference) })
 		})
 	}
@@ -43,10 +44,10 @@ func TestLongDifferenceIsReported(t *testing.T) {
 	f("shard", "shards/*/data")
 }
 
-// forgeTrail restarts the node, and meanwhile changes what one of its stores remembers of the log
+// forgeLogHash restarts the node, and meanwhile changes what one of its stores remembers of the log
 // entries that it has applied. The parameter folder is a pattern within the data directory.
-// forgeTrail returns false if the store has applied nothing yet.
-func (m *member) forgeTrail(folder string) bool {
+// forgeLogHash returns false if the store has applied nothing yet.
+func (m *member) forgeLogHash(folder string) bool {
 	t := m.cluster.t
 	t.Helper()
 	m.terminate()
@@ -59,17 +60,17 @@ func (m *member) forgeTrail(folder string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	index, trail, err := store.Trail()
-	if err == nil && trail.Since != 0 {
-		trail.Hash++
+	index, logHash, err := store.LogHash()
+	if err == nil && logHash.Since != 0 {
+		logHash.Hash++
 		b := store.NewBatch()
-		b.SetTrail(index, trail)
+		b.SetLogHash(index, logHash)
 		err = b.CommitUnsynced()
 	}
 	if err := errors.Join(err, store.Close()); err != nil {
 		t.Fatal(err)
 	}
-	return trail.Since != 0
+	return logHash.Since != 0
 }
 
 // readiness returns the text of the node's answer to a readiness probe, or "" if there is none.
@@ -95,6 +96,7 @@ func (c *cluster) doctor() string {
 
 // TestLongLittleIsPreallocated checks the disk space of servers with few data.
 func TestLongLittleIsPreallocated(t *testing.T) {
+	testutil.Long(t)
 	c := newCluster(t)
 	for _, m := range c.members {
 		if got := allocated(t, m.dir); got > 8e6 {
@@ -105,7 +107,7 @@ func TestLongLittleIsPreallocated(t *testing.T) {
 	first.insist(http.MethodPut, "/collections/c", object{"vectors": object{"size": memoryDim, "distance": "Cosine"},
 		"shard_number": 12, "replication_factor": clusterNodes}, nil, http.StatusConflict)
 	upload := memoryUpload(0, (1<<20)/(4*memoryDim), 0)
-	eventually.True(t, "1 MB of points to be written", func() bool {
+	testutil.Eventually(t, "1 MB of points to be written", func() bool {
 		status, _ := exchange(t.Context(), first.api, http.MethodPut, "/collections/c/points?wait=true", upload, 0)
 		return status == http.StatusOK
 	})

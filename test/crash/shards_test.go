@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // leads matches the metric for a group that a node leads. The cluster's own group has no number.
@@ -18,7 +18,7 @@ var leads = regexp.MustCompile(`(?m)^vectord_raft_leader\{shard="(\d*)"\} 1$`)
 func (c *cluster) allLed(groups int) time.Duration {
 	c.t.Helper()
 	began := time.Now()
-	eventually.True(c.t, fmt.Sprintf("leaders of %d groups", groups), func() bool {
+	testutil.Eventually(c.t, fmt.Sprintf("leaders of %d groups", groups), func() bool {
 		led := map[string]bool{}
 		for _, m := range c.members {
 			if !m.running() {
@@ -40,6 +40,7 @@ func (c *cluster) allLed(groups int) time.Duration {
 // TestLongClusterFault52ManyGroups kills a node that leads a third of many groups, under load. Each
 // group must get a new leader and lose nothing. CLUSTER_SHARDS sets the number of groups.
 func TestLongClusterFault52ManyGroups(t *testing.T) {
+	testutil.Long(t)
 	c := newCluster(t)
 	shards := int(number(t, "CLUSTER_SHARDS", 16))
 	c.placement = object{"shard_number": shards, "replication_factor": clusterNodes}
@@ -61,6 +62,7 @@ func TestLongClusterFault52ManyGroups(t *testing.T) {
 
 // TestLongClusterFault53MovedGroup moves copies of all shards between nodes under load.
 func TestLongClusterFault53MovedGroup(t *testing.T) {
+	testutil.Long(t)
 	const shards = 3
 	c := newCluster(t)
 	c.placement = object{"shard_number": shards, "replication_factor": clusterNodes - 1}
@@ -78,7 +80,7 @@ func TestLongClusterFault53MovedGroup(t *testing.T) {
 				nil, http.StatusBadRequest)
 		}
 		for shard, m := range to {
-			eventually.True(t, fmt.Sprintf("shard %d to move to node %d", shard, m.id), func() bool {
+			testutil.Eventually(t, fmt.Sprintf("shard %d to move to node %d", shard, m.id), func() bool {
 				nodes := c.keepers(shard)
 				return len(nodes) == clusterNodes-1 && slices.Contains(nodes, m.id)
 			})
@@ -93,6 +95,7 @@ func TestLongClusterFault53MovedGroup(t *testing.T) {
 // TestLongClusterFault54Resharded changes the number of shards under load, and kills a node
 // meanwhile.
 func TestLongClusterFault54Resharded(t *testing.T) {
+	testutil.Long(t)
 	c := newCluster(t)
 	c.placement = object{"shard_number": 2, "replication_factor": clusterNodes}
 	l := c.load()
@@ -108,7 +111,7 @@ func TestLongClusterFault54Resharded(t *testing.T) {
 		l.rest(restWrites)
 		killed.start(true)
 		c.whole()
-		eventually.True(t, fmt.Sprintf("%d shards", shards), func() bool {
+		testutil.Eventually(t, fmt.Sprintf("%d shards", shards), func() bool {
 			var now struct {
 				Shards     int     `json:"shard_count"`
 				Resharding *object `json:"resharding"`

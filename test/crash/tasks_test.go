@@ -20,9 +20,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // An agent is a process that runs this test binary with these variables.
@@ -59,7 +59,7 @@ func runAgent(id, url, logPath string, enough int) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	note := func(what string, task *vectord.Task) { fmt.Fprintf(log, "%s %s %s\n", what, task.ID, task.LeaseID) }
+	note := func(what string, task *api.Task) { fmt.Fprintf(log, "%s %s %s\n", what, task.ID, task.LeaseID) }
 	urls := strings.Split(url, ",")
 	c, err := client.New(urls[0], client.Options{Attempts: 1, Servers: urls[1:]})
 	if err != nil {
@@ -69,9 +69,9 @@ func runAgent(id, url, logPath string, enough int) {
 	ctx := context.Background()
 	for registered := false; ; {
 		if !registered {
-			registered = c.RegisterAgent(ctx, id, vectord.AgentConfig{Queues: []string{workQueue}, Capacity: agentSlots}) == nil
+			registered = c.RegisterAgent(ctx, id, api.AgentConfig{Queues: []string{workQueue}, Capacity: agentSlots}) == nil
 		}
-		tasks, err := c.Lease(ctx, vectord.LeaseRequest{AgentID: id, MaxTasks: agentSlots, WaitMS: 500})
+		tasks, err := c.Lease(ctx, api.LeaseRequest{AgentID: id, MaxTasks: agentSlots, WaitMS: 500})
 		if err != nil {
 			registered = false
 			time.Sleep(20 * time.Millisecond) // the server is restarting
@@ -84,18 +84,18 @@ func runAgent(id, url, logPath string, enough int) {
 				time.AfterFunc(rand.N(2*workTime), func() { syscall.Kill(os.Getpid(), syscall.SIGKILL) })
 			}
 			time.Sleep(rand.N(workTime))
-			call := vectord.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: vectord.CallComplete, Result: json.RawMessage(`"` + task.LeaseID.String() + `"`),
-				Effects: vectord.Effects{Tasks: map[string][]vectord.NewTask{effectQueue: {{Payload: json.RawMessage(`"` + task.ID.String() + `"`)}}}}}
+			call := api.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: api.CallComplete, Result: json.RawMessage(`"` + task.LeaseID.String() + `"`),
+				Effects: api.Effects{Tasks: map[string][]api.NewTask{effectQueue: {{Payload: json.RawMessage(`"` + task.ID.String() + `"`)}}}}}
 			switch n := 0; {
 			case json.Unmarshal(task.Payload, &n) != nil:
-				call = vectord.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: vectord.CallFail, Final: true,
-					Error: vectord.TaskError{Code: "no_number"}}
+				call = api.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: api.CallFail, Final: true,
+					Error: api.TaskError{Code: "no_number"}}
 			case n%poisonEach == 0:
-				call = vectord.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: vectord.CallFail, Final: true,
-					Error: vectord.TaskError{Code: "poison"}}
+				call = api.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: api.CallFail, Final: true,
+					Error: api.TaskError{Code: "poison"}}
 			case rand.IntN(20) == 0:
-				call = vectord.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: vectord.CallFail,
-					Error: vectord.TaskError{Code: "unlucky"}}
+				call = api.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: api.CallFail,
+					Error: api.TaskError{Code: "unlucky"}}
 			}
 			for try := 0; try < 10; try++ { // repeating the call is harmless
 				if _, err = c.CallTask(ctx, call); err == nil || client.StatusOf(err) == 409 ||
@@ -104,7 +104,7 @@ func runAgent(id, url, logPath string, enough int) {
 				}
 				time.Sleep(20 * time.Millisecond)
 			}
-			if err == nil && call.Kind == vectord.CallComplete {
+			if err == nil && call.Kind == api.CallComplete {
 				note("completed", task)
 			}
 		}
@@ -125,7 +125,7 @@ type chaos struct {
 	deaths atomic.Int64   // number of dead agents
 	mu     sync.Mutex     // guards acknowledged
 	// acknowledged has the tasks that the server has acknowledged, by their number.
-	acknowledged map[int]vectord.TaskID
+	acknowledged map[int]api.TaskID
 }
 
 // live runs one agent and restarts it whenever it has died, until ctx ends.
@@ -157,9 +157,9 @@ func (c *chaos) live(ctx context.Context, i int) {
 // produce submits its share of the tasks until all are acknowledged.
 func (c *chaos) produce(ctx context.Context, first, end int) {
 	for ; first < end; first += submitBatch {
-		var tasks []vectord.NewTask
+		var tasks []api.NewTask
 		for n := first; n < min(first+submitBatch, end); n++ {
-			tasks = append(tasks, vectord.NewTask{Payload: json.RawMessage(fmt.Sprint(n)),
+			tasks = append(tasks, api.NewTask{Payload: json.RawMessage(fmt.Sprint(n)),
 				IdempotencyKey: fmt.Sprint("task ", n)})
 		}
 		for ctx.Err() == nil {
@@ -195,8 +195,8 @@ func (c *chaos) taken() int {
 }
 
 // scroll calls fn for every task of a queue.
-func (c *chaos) scroll(ctx context.Context, queue string, fn func(*vectord.Task)) {
-	s := vectord.TaskScroll{Queue: queue, Limit: chaosPage}
+func (c *chaos) scroll(ctx context.Context, queue string, fn func(*api.Task)) {
+	s := api.TaskScroll{Queue: queue, Limit: chaosPage}
 	for {
 		tasks, next, err := c.sure.ScrollTasks(ctx, s)
 		if err != nil {
@@ -216,7 +216,7 @@ func (c *chaos) scroll(ctx context.Context, queue string, fn func(*vectord.Task)
 func newChaos(t *testing.T, seed uint64, urls func(i int) []string) *chaos {
 	t.Helper()
 	c := &chaos{t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), urls: urls, logs: t.TempDir(),
-		acknowledged: map[int]vectord.TaskID{}}
+		acknowledged: map[int]api.TaskID{}}
 	var err error
 	if c.client, err = client.New(urls(0)[0], client.Options{Attempts: 1, Servers: urls(0)[1:]}); err != nil {
 		t.Fatal(err)
@@ -234,6 +234,7 @@ func newChaos(t *testing.T, seed uint64, urls func(i int) []string) *chaos {
 func TestTasksSurviveChaos(t *testing.T) { serverChaos(t, 400, 3, 1) }
 
 func TestLongTasksSurviveChaos(t *testing.T) {
+	testutil.Long(t)
 	total, agents, kills := chaosSize(t, 2_000, 10, 4)
 	serverChaos(t, total, agents, kills)
 }
@@ -268,6 +269,7 @@ func serverChaos(t *testing.T, total, agents, kills int) {
 // TestLongClusterTasks is like TestTasksSurviveChaos, but kills the leader of a cluster. Agents and
 // producers know all nodes, and each starts with a different one.
 func TestLongClusterTasks(t *testing.T) {
+	testutil.Long(t)
 	cluster := newCluster(t)
 	c := newChaos(t, cluster.seed, cluster.urls)
 	total, agents, kills := chaosSize(t, 1_000, 8, 2)
@@ -284,6 +286,7 @@ func TestLongClusterTasks(t *testing.T) {
 // TestLongClusterTeam is like TestLongClusterTasks, but with a team's tasks. It kills the team's
 // leader, which usually is not the cluster's leader.
 func TestLongClusterTeam(t *testing.T) {
+	testutil.Long(t)
 	cluster := newCluster(t)
 	const team = "/teams/support"
 	cluster.members[0].insist(http.MethodPut, team, object{"replication_factor": clusterNodes}, nil)
@@ -308,7 +311,7 @@ func TestLongClusterTeam(t *testing.T) {
 // leaderOf waits until a node for which want returns true leads a team, and returns it.
 func (c *cluster) leaderOf(team string, want func(*member) bool) (leader *member) {
 	c.t.Helper()
-	eventually.True(c.t, "a leader of the team", func() bool {
+	testutil.Eventually(c.t, "a leader of the team", func() bool {
 		for _, asked := range c.members {
 			var found struct {
 				Peers []struct {
@@ -335,7 +338,7 @@ func (c *cluster) leaderOf(team string, want func(*member) bool) (leader *member
 // waitTaken waits until n tasks are acknowledged.
 func (c *chaos) waitTaken(n int) {
 	c.t.Helper()
-	eventually.True(c.t, fmt.Sprintf("%d tasks to be acknowledged", n), func() bool { return c.taken() >= n })
+	testutil.Eventually(c.t, fmt.Sprintf("%d tasks to be acknowledged", n), func() bool { return c.taken() >= n })
 }
 
 // run lets agents work on tasks, calls kill the given number of times, and checks the result.
@@ -344,9 +347,9 @@ func (c *chaos) run(total, agents, kills int, kill func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	config := vectord.DefaultQueueConfig()
+	config := api.DefaultQueueConfig()
 	config.LeaseSeconds, config.MaxAttempts, config.MaxDepth = 2, 100, workDepth/2
-	config.Backoff = vectord.Backoff{InitialMS: 20, Factor: 1, MaxMS: 20}
+	config.Backoff = api.Backoff{InitialMS: 20, Factor: 1, MaxMS: 20}
 	for queue, overflow := range map[string]int{workQueue: workDepth / 2, effectQueue: total} {
 		config.MaxOverflow = overflow
 		if err := c.sure.PutQueue(ctx, queue, config); err != nil {
@@ -375,7 +378,7 @@ func (c *chaos) run(total, agents, kills int, kill func()) {
 		c.kills.Add(1)
 	}
 	c.waitTaken(total)
-	eventually.True(t, "the end of all tasks", func() bool {
+	testutil.Eventually(t, "the end of all tasks", func() bool {
 		info, err := c.client.Queue(ctx, workQueue)
 		for status, n := range info.Counts {
 			if n > 0 && !status.Terminal() {
@@ -423,16 +426,16 @@ func (c *chaos) run(total, agents, kills int, kill func()) {
 	}
 	// Then collect what the server has.
 	effects := map[string]int{}
-	c.scroll(ctx, effectQueue, func(task *vectord.Task) {
+	c.scroll(ctx, effectQueue, func(task *api.Task) {
 		var of string
 		if err := json.Unmarshal(task.Payload, &of); err != nil {
 			t.Errorf("effect %s: %v", task.Payload, err)
 		}
 		effects[of]++
 	})
-	found := map[int]*vectord.Task{}
-	statuses := map[vectord.TaskStatus]int{}
-	c.scroll(ctx, workQueue, func(task *vectord.Task) {
+	found := map[int]*api.Task{}
+	statuses := map[api.TaskStatus]int{}
+	c.scroll(ctx, workQueue, func(task *api.Task) {
 		var number int
 		if err := json.Unmarshal(task.Payload, &number); err != nil {
 			t.Errorf("task %s has payload %s", task.ID, task.Payload)
@@ -446,13 +449,13 @@ func (c *chaos) run(total, agents, kills int, kill func()) {
 		effect := effects[task.ID.String()]
 		delete(effects, task.ID.String())
 		switch task.Status {
-		case vectord.TaskCompleted:
+		case api.TaskCompleted:
 			lease, told := completedBy[task.ID.String()]
 			if effect != 1 || told && string(task.Result) != `"`+lease+`"` {
 				t.Errorf("task %d is completed with result %s and %d effects; the holder of lease %q was told so",
 					number, task.Result, effect, lease)
 			}
-		case vectord.TaskFailed:
+		case api.TaskFailed:
 			if effect != 0 || task.Error == nil || task.Error.Code == "" || completedBy[task.ID.String()] != "" {
 				t.Errorf("task %d failed with error %+v and %d effects", number, task.Error, effect)
 			}

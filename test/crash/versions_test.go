@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // previousServer returns a server binary of an earlier version. CRASH_PREVIOUS can name one.
@@ -35,6 +35,7 @@ func previousServer(t *testing.T) string {
 // the middle, and upgrades it again. No acknowledged write may be lost. Once all nodes have the new
 // version, the old one must refuse to use the data.
 func TestLongClusterFault47MixedVersions(t *testing.T) {
+	testutil.Long(t)
 	c := emptyCluster(t)
 	previous := previousServer(t)
 	if _, err := buildServer(); err != nil { // build it before any node waits for it
@@ -45,7 +46,7 @@ func TestLongClusterFault47MixedVersions(t *testing.T) {
 	}
 	c.begin()
 	before := c.members[0].commandVersion()
-	l, p := c.load(), c.writePlaced()
+	l, p := c.load(), c.writeDistributed()
 	change := func(m *member, binary string, flags ...string) {
 		l.rest(restWrites)
 		m.terminate()
@@ -64,7 +65,7 @@ func TestLongClusterFault47MixedVersions(t *testing.T) {
 		change(m, "", raise...)
 	}
 	for _, m := range c.members {
-		eventually.True(t, fmt.Sprintf("node %d to hear that all nodes have the new version", m.number),
+		testutil.Eventually(t, fmt.Sprintf("node %d to hear that all nodes have the new version", m.number),
 			func() bool { return m.commandVersion() != before })
 	}
 	p.finish()
@@ -91,9 +92,9 @@ type placedWriter struct {
 	written int // number of written points; read it after ended
 }
 
-// writePlaced creates the collection and writes one point after the other, with a client that knows
-// all nodes.
-func (c *cluster) writePlaced() *placedWriter {
+// writeDistributed creates the collection and writes one point after the other, with a client that
+// knows all nodes.
+func (c *cluster) writeDistributed() *placedWriter {
 	c.t.Helper()
 	urls := c.urls(0)
 	cl, err := client.New(urls[0], client.Options{Servers: urls[1:]})
@@ -108,12 +109,12 @@ func (c *cluster) writePlaced() *placedWriter {
 	c.t.Cleanup(p.stop)
 	p.ended.Go(func() {
 		for id := uint64(1); ctx.Err() == nil; id++ {
-			writing, done := context.WithTimeout(context.Background(), eventually.Patience)
-			point := vectord.Point{ID: vectord.NumberID(id), Vectors: vectord.Unnamed(vectorOf(id, 1))}
-			_, err := cl.Upsert(writing, placedCollection, []vectord.Point{point}, vectord.WriteOptions{})
+			writing, done := context.WithTimeout(context.Background(), testutil.Timeout)
+			point := api.Point{ID: api.NumberID(id), Vectors: api.Unnamed(vectorOf(id, 1))}
+			_, err := cl.Upsert(writing, placedCollection, []api.Point{point}, api.WriteOptions{})
 			done()
 			if err != nil {
-				c.t.Errorf("write point %d of a placed collection: %v", id, err)
+				c.t.Errorf("write point %d of a distributed collection: %v", id, err)
 				return
 			}
 			p.written++
@@ -140,11 +141,11 @@ func (p *placedWriter) finish() {
 		m.insist(http.MethodPost, "/collections/"+placedCollection+"/points/count"+linearizableRead,
 			object{"exact": true}, &found)
 		if found.Count != p.written {
-			t.Errorf("node %d counts %d points of the %d that were written to a placed collection",
+			t.Errorf("node %d counts %d points of the %d that were written to a distributed collection",
 				m.number, found.Count, p.written)
 		}
 	}
-	t.Logf("%d points written to a placed collection without an error", p.written)
+	t.Logf("%d points written to a distributed collection without an error", p.written)
 }
 
 // commandVersion returns the node's active command version, or 1 if the node is too old to report

@@ -14,7 +14,7 @@ import {Client as SessionsClient} from '@modelcontextprotocol/sdk/client/index.j
 import {StdioClientTransport as SessionsStdio} from '@modelcontextprotocol/sdk/client/stdio.js';
 import {StreamableHTTPClientTransport as SessionsHTTP} from '@modelcontextprotocol/sdk/client/streamableHttp.js';
 
-import {startServer} from '../clients/server.js';
+import {needsModel, startServer} from '../clients/server.js';
 
 const binary = process.env.SERVER_BINARY ?? join(import.meta.dirname, '../../bin/vectord');
 const key = 'the key of these tests';
@@ -142,7 +142,7 @@ for (const [name, {create, stdio, http}] of Object.entries(clients)) {
         test('no key', async () => {
             await assert.rejects(create().connect(http(`${server.url}/mcp`, {})));
         });
-        test('memories', (t) => connected(() => http(`${server.url}/mcp`, {'api-key': key}), (client) => useMemories(client, 'memories'))(t));
+        test('memories', needsModel, (t) => connected(() => http(`${server.url}/mcp`, {'api-key': key}), (client) => useMemories(client, 'memories'))(t));
         test('tasks', (t) => connected(() => http(`${server.url}/mcp`, {'api-key': key}), (client) => useTasks(client, 'http'))(t));
         test('tasks by the bridge', (t) => connected(() => stdio([binary, 'mcp', '--url', server.url, '--api-key', key]), (client) => useTasks(client, 'bridge'))(t));
     });

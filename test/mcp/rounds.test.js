@@ -7,7 +7,7 @@ import {once} from 'node:events';
 import {join} from 'node:path';
 import {test} from 'node:test';
 
-import {randomNumbers, startServer} from '../clients/server.js';
+import {needsModel, randomNumbers, startServer} from '../clients/server.js';
 import {connect, request} from './tools.js';
 
 /** The kinds of work, each with its agents and the sentence by which they describe themselves. */
@@ -87,7 +87,7 @@ function keepAlive(...args) {
 }
 
 for (const protocol of ['HTTP', 'MCP']) {
-    test(`two rounds over ${protocol}`, async () => {
+    test(`two rounds over ${protocol}`, needsModel, async () => {
         const server = await startServer();
         let agents = [];
         try {

@@ -101,18 +101,24 @@ func prepare(ctx context.Context, r *report) error {
 	installed.Go(func() {
 		part{name: "install", command: []string{"tools/test-clients", "install"}, read: readSkipped}.run(ctx, r)
 	})
-	console := exec.CommandContext(ctx, "tools/web")
-	console.Stdout, console.Stderr = os.Stderr, os.Stderr
-	if err := console.Run(); err != nil {
-		r.say("the web console could not be built, so its tests will fail: %v", err)
+	script := func(command ...string) error {
+		cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+		cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+		return cmd.Run()
 	}
-	for _, program := range [][2]string{
-		{"bin/vectord", "./cmd/vectord"}, {".cache/checked", "./test/checked"}, {".cache/mcp-fixture", "./test/mcp/fixture"},
+	if script("tools/model") != nil {
+		r.say("the embedding model could not be fetched, so the tests that need it will be skipped")
+		if err := os.Setenv("HF_HUB_OFFLINE", "1"); err != nil { // no test waits for another attempt
+			return err
+		}
+	}
+	for _, command := range [][]string{
+		{"tools/build"},
+		{"go", "build", "-o", ".cache/checked", "./test/checked"},
+		{"go", "build", "-o", ".cache/mcp-fixture", "./test/mcp/fixture"},
 	} {
-		build := exec.CommandContext(ctx, "go", "build", "-o", program[0], program[1])
-		build.Stdout, build.Stderr = os.Stderr, os.Stderr
-		if err := build.Run(); err != nil {
-			return fmt.Errorf("build %s: %w", program[1], err)
+		if err := script(command...); err != nil {
+			return fmt.Errorf("%s: %w", strings.Join(command, " "), err)
 		}
 	}
 	return nil
@@ -146,9 +152,9 @@ var quickLanes = [][]part{
 // raceLanes has the packages whose goroutines share the data of a server. The tests of whole nodes
 // take too long with the race detector, so only fullLanes has them.
 var raceLanes = [][]part{{
-	races(sequentialTests+"|"+slowRaces, "./replication", "./replication/group", "./replication/logstore", "./replication/transport",
-		"./engine", "./engine/vectors", "./storage", "./scheduler", "./scheduler/outbox", "./schedules",
-		"./webhooks", "./internal/access", "./internal/admission", "./internal/shards", "./internal/share",
+	races(sequentialTests+"|"+slowRaces, "./replication", "./replication/raftgroup", "./replication/logstore", "./replication/transport",
+		"./engine", "./engine/internal/vectorindex", "./storage", "./scheduler", "./scheduler/internal/outbox", "./scheduler/cron",
+		"./scheduler/webhook", "./internal/auth", "./internal/admission", "./node/internal/cluster", "./internal/quota",
 		"./server", "./server/tcp"),
 }}
 
@@ -158,18 +164,19 @@ var fullLanes = [][]part{
 	},
 	{
 		{name: "arm64",
-			command: []string{"tools/test-arm64", "-json", "./index", "./index/quant", "./index/simd", "./internal/embed/bert"}, read: readGo},
+			command: []string{"tools/test-arm64", "-json", "./index", "./index/quant", "./internal/simd", "./internal/embedding/bert"}, read: readGo},
 		{name: "fuzz", command: []string{"tools/fuzz", "3s", "2", "unguided"}, read: readFuzz},
 		clients("js", "TEST_LONG=1"),
 		clients("mcp", "TEST_LONG=1"),
 		clients("web", "TEST_LONG=1"),
-		{name: "long", command: goTest("-run", longTests, slowest, "./..."), env: []string{"CRASH_ROUNDS=10"}, read: readGo},
+		{name: "long", command: goTest("-run", longTests, slowest, "./..."), env: []string{"TEST_LONG=1", "CRASH_ROUNDS=10"},
+			read: readGo},
 	},
 }
 
 // slowest is the package with the slowest tests. It starts first, so that the other packages run at
 // the same time.
-const slowest = "./internal/node"
+const slowest = "./node"
 
 // longTests matches the tests that only run with -full.
 const longTests = "^TestLong"

@@ -20,7 +20,7 @@ const module = "github.com/vectord/vectord"
 // readGo reads the output of `go test -json`. Each top-level test is one result.
 func readGo(p part, stdout io.Reader, r *report) error {
 	output := map[string]*strings.Builder{} // by package and test, or by package
-	open := map[string][]string{}           // for each package, the tests that have started but not ended
+	open := map[string][]string{}           // for each package, the tests that run: started, and not paused or ended
 	return eachLine(stdout, func(line string) error {
 		var e goEvent
 		if why, found := strings.CutPrefix(line, skippedPrefix); found {
@@ -37,9 +37,13 @@ func readGo(p part, stdout io.Reader, r *report) error {
 		switch e.Action {
 		case "output", "build-output":
 			output[key].WriteString(e.Output)
-		case "run":
+		case "run", "cont":
 			if !sub {
 				open[e.Package] = append(open[e.Package], test)
+			}
+		case "pause": // if the process ends now, this test is not the cause
+			if !sub {
+				open[e.Package] = slices.DeleteFunc(open[e.Package], func(other string) bool { return other == test })
 			}
 		case "pass", "fail", "skip":
 			if sub {
@@ -103,7 +107,7 @@ func (p part) goResult(pkg, test, action, output string) result {
 
 // repeatGo returns the command that repeats one test.
 func (p part) repeatGo(pkg, test string) string {
-	command := []string{"go", "test"}
+	command := slices.Concat(p.env, []string{"go", "test"})
 	if p.command[0] != "go" {
 		command = p.command[:1]
 	} else if slices.Contains(p.command, "-race") {

@@ -62,14 +62,14 @@ func TestBad(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Error("no") }) 
 func TestNone(t *testing.T) { t.Skip("qemu is not installed") }
 `,
 		"go 0 0 0", "go/vectord 1 1 1",
-		"failed TestBad; repeat it: go test -count=1 -run '^TestBad$' .",
+		"failed TestBad; repeat it: GOFLAGS= GOWORK=off go test -count=1 -run '^TestBad$' .",
 		"skipped TestNone: qemu is not installed",
 		"1 passed, 1 failed, 1 skipped")
 	f(`
 func TestPanic(t *testing.T) { var m map[int]int; m[0]++ }
 `,
 		"go 0 0 0", "go/vectord 0 1 0",
-		"failed TestPanic; repeat it: go test -count=1 -run '^TestPanic$' .",
+		"failed TestPanic; repeat it: GOFLAGS= GOWORK=off go test -count=1 -run '^TestPanic$' .",
 		"0 passed, 1 failed, 0 skipped")
 	f(`
 func TestTypo(t *testing.T) { t.Eror("no") }

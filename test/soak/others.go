@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 )
 
@@ -30,7 +30,7 @@ const (
 // prepare creates everything that the load needs.
 func (r *run) prepare(ctx context.Context) error {
 	for _, name := range []string{collection, memories} {
-		if err := r.client.CreateCollection(ctx, name, vectord.DefaultCollectionConfig(dimension, vectord.Cosine)); err != nil {
+		if err := r.client.CreateCollection(ctx, name, api.DefaultCollectionConfig(dimension, api.Cosine)); err != nil {
 			return err
 		}
 	}
@@ -40,10 +40,10 @@ func (r *run) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	config := vectord.DefaultQueueConfig()
-	config.LeaseSeconds, config.MaxAttempts, config.ResultTTLSeconds = leaseSeconds, vectord.MaxAttempts, resultSeconds
-	config.IdempotencyWindowSeconds, config.MaxDepth = resultSeconds, vectord.MaxQueueTasks
-	config.Backoff = vectord.Backoff{InitialMS: 100, Factor: 1, MaxMS: 100}
+	config := api.DefaultQueueConfig()
+	config.LeaseSeconds, config.MaxAttempts, config.ResultTTLSeconds = leaseSeconds, api.MaxAttempts, resultSeconds
+	config.IdempotencyWindowSeconds, config.MaxDepth = resultSeconds, api.MaxQueueTasks
+	config.Backoff = api.Backoff{InitialMS: 100, Factor: 1, MaxMS: 100}
 	for _, name := range []string{workQueue, waitingQueue, scheduledQueue} {
 		if err := r.client.PutQueue(ctx, name, config); err != nil {
 			return err
@@ -109,24 +109,24 @@ func (d *diary) text(n uint64) string {
 
 func (d *diary) step(ctx context.Context) error {
 	d.last++
-	id, scope := vectord.NumberID(d.last), vectord.MemoryScope{UserID: "ann"}
-	_, err := d.client.StoreMemories(ctx, memories, []vectord.Memory{{ID: &id, Text: d.text(d.last), Scope: scope}}, nil, vectord.WriteOptions{})
+	id, scope := api.NumberID(d.last), api.MemoryScope{UserID: "ann"}
+	_, err := d.client.StoreMemories(ctx, memories, []api.Memory{{ID: &id, Text: d.text(d.last), Scope: scope}}, nil, api.WriteOptions{})
 	if err != nil {
 		return err
 	}
 	if d.last > memoriesKept {
-		old := vectord.MemorySelector{IDs: []vectord.PointID{vectord.NumberID(d.last - memoriesKept)}}
+		old := api.MemorySelector{IDs: []api.PointID{api.NumberID(d.last - memoriesKept)}}
 		if _, err := d.client.ForgetMemories(ctx, memories, old); known(err) != nil {
 			return err
 		}
 	}
 	n := d.last - uint64(d.random.IntN(int(min(d.last, memoriesKept/2))))
-	hits, err := d.client.SearchMemories(ctx, memories, vectord.MemoryQuery{Text: d.text(n), Scope: scope, Limit: 10})
+	hits, err := d.client.SearchMemories(ctx, memories, api.MemoryQuery{Text: d.text(n), Scope: scope, Limit: 10})
 	if err != nil {
 		return err
 	}
 	for _, hit := range hits {
-		if hit.ID == vectord.NumberID(n) {
+		if hit.ID == api.NumberID(n) {
 			return nil
 		}
 	}
@@ -149,10 +149,10 @@ func (b *board) step(ctx context.Context) error {
 		return err
 	}
 	value := fmt.Sprintf("%0*d", stateBytes, b.random.Uint64())
-	state, err := b.client.PutState(ctx, key, []byte(value), vectord.StateWrite{IfVersion: &before})
+	state, err := b.client.PutState(ctx, key, []byte(value), api.StateWrite{IfVersion: &before})
 	if errors.Is(err, client.ErrOutcomeUnknown) {
 		// The first write may still take effect, but not after the second one.
-		state, err = b.client.PutState(ctx, key, []byte(value), vectord.StateWrite{})
+		state, err = b.client.PutState(ctx, key, []byte(value), api.StateWrite{})
 	}
 	if err != nil {
 		return err
@@ -175,7 +175,7 @@ func (t *timetable) name(n int) string { return fmt.Sprint("schedule-", n%(2*sch
 
 func (t *timetable) step(ctx context.Context) error {
 	t.last++
-	s := vectord.Schedule{Queue: scheduledQueue, EverySeconds: 5}
+	s := api.Schedule{Queue: scheduledQueue, EverySeconds: 5}
 	if _, err := t.client.PutSchedule(ctx, t.name(t.last), s, nil); err != nil {
 		return err
 	}
@@ -209,9 +209,9 @@ type switches struct {
 func (s *switches) step(ctx context.Context) error {
 	s.last++
 	name := fmt.Sprint("soak/", s.last%flags)
-	flag := vectord.Flag{Variants: map[string]json.RawMessage{"on": []byte("true"), "off": []byte("false")}, DefaultVariant: "off",
-		Split:  []vectord.FlagShare{{Variant: "on", Percent: 50}},
-		Guards: []vectord.FlagGuard{{Metric: "errors", Max: 2, WindowSeconds: vectord.MinFlagWindowSeconds, ReturnTo: "off"}}}
+	flag := api.Flag{Variants: map[string]json.RawMessage{"on": []byte("true"), "off": []byte("false")}, DefaultVariant: "off",
+		Split:  []api.FlagShare{{Variant: "on", Percent: 50}},
+		Guards: []api.FlagGuard{{Metric: "errors", Max: 2, WindowSeconds: api.MinFlagWindowSeconds, ReturnTo: "off"}}}
 	if _, err := s.client.PutFlag(ctx, name, flag, nil); err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (s *switches) step(ctx context.Context) error {
 	if err := s.client.Call(ctx, http.MethodPost, "/ofrep/v1/evaluate/flags/"+url.PathEscape(name), body, nil); err != nil {
 		return err
 	}
-	if err := s.client.ReportOutcomes(ctx, name, []vectord.FlagOutcome{{Variant: "on", Metric: "errors", Value: 1}}); known(err) != nil {
+	if err := s.client.ReportOutcomes(ctx, name, []api.FlagOutcome{{Variant: "on", Metric: "errors", Value: 1}}); known(err) != nil {
 		return err
 	}
 	if s.last%3 == 0 {
@@ -258,14 +258,14 @@ func (r *run) brief(ctx context.Context) error {
 	if _, err := r.client.DeleteCollection(ctx, name); known(err) != nil {
 		return err
 	}
-	if err := r.client.CreateCollection(ctx, name, vectord.DefaultCollectionConfig(dimension, vectord.Cosine)); err != nil {
+	if err := r.client.CreateCollection(ctx, name, api.DefaultCollectionConfig(dimension, api.Cosine)); err != nil {
 		return known(err) // the next step deletes it
 	}
-	batch := make([]vectord.Point, briefPoints)
+	batch := make([]api.Point, briefPoints)
 	for i := range batch {
-		batch[i] = vectord.Point{ID: vectord.NumberID(uint64(i)), Vectors: vectord.Unnamed(vectorOf(uint64(i), 0))}
+		batch[i] = api.Point{ID: api.NumberID(uint64(i)), Vectors: api.Unnamed(vectorOf(uint64(i), 0))}
 	}
-	if _, err := r.client.Load(ctx, name, batch, vectord.WriteOptions{}); err != nil {
+	if _, err := r.client.Load(ctx, name, batch, api.WriteOptions{}); err != nil {
 		return err
 	}
 	n, err := r.client.Count(ctx, name, nil)

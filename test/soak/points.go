@@ -8,7 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 )
 
@@ -57,14 +57,14 @@ func vectorOf(id, change uint64) []float32 {
 	return v
 }
 
-func (h *herd) stored(p point) vectord.Point {
-	return vectord.Point{ID: vectord.NumberID(p.id), Vectors: vectord.Unnamed(vectorOf(p.id, p.vector)),
+func (h *herd) stored(p point) api.Point {
+	return api.Point{ID: api.NumberID(p.id), Vectors: api.Unnamed(vectorOf(p.id, p.vector)),
 		Payload: fmt.Appendf(nil, `{"herd":%d,"changed":%d,"color":%d}`, h.number, p.changed, p.id%colors)}
 }
 
 // filter returns a filter for one value of a payload field.
-func filter(field string, value int) *vectord.Filter {
-	f := new(vectord.Filter)
+func filter(field string, value int) *api.Filter {
+	f := new(api.Filter)
 	if err := json.Unmarshal(fmt.Appendf(nil, `{"must":[{"key":%q,"match":{"value":%d}}]}`, field, value), f); err != nil {
 		panic(err)
 	}
@@ -79,13 +79,13 @@ func (h *herd) next() point {
 // fill writes the first n points.
 func (h *herd) fill(ctx context.Context, n int) error {
 	for len(h.live) < n {
-		var batch []vectord.Point
+		var batch []api.Point
 		for range min(fillBatch, n-len(h.live)) {
 			p := h.next()
 			h.live = append(h.live, p)
 			batch = append(batch, h.stored(p))
 		}
-		if _, err := h.client.Load(ctx, collection, batch, vectord.WriteOptions{}); err != nil {
+		if _, err := h.client.Load(ctx, collection, batch, api.WriteOptions{}); err != nil {
 			return err
 		}
 	}
@@ -158,21 +158,21 @@ func ids(points []point) string {
 // check compares some points with the server: the latest, some others, and some deleted ones. It
 // also searches for one of them.
 func (h *herd) check(ctx context.Context) error {
-	want := map[vectord.PointID]uint64{} // the last change; 0: the point was deleted
+	want := map[api.PointID]uint64{} // the last change; 0: the point was deleted
 	for i := range checked {
 		p := h.live[len(h.live)-1-i]
-		want[vectord.NumberID(p.id)] = p.changed
+		want[api.NumberID(p.id)] = p.changed
 		p = h.live[h.random.IntN(len(h.live))]
-		want[vectord.NumberID(p.id)] = p.changed
+		want[api.NumberID(p.id)] = p.changed
 		if len(h.dead) > 0 {
-			want[vectord.NumberID(h.dead[h.random.IntN(len(h.dead))])] = 0
+			want[api.NumberID(h.dead[h.random.IntN(len(h.dead))])] = 0
 		}
 	}
-	asked := make([]vectord.PointID, 0, len(want))
+	asked := make([]api.PointID, 0, len(want))
 	for id := range want {
 		asked = append(asked, id)
 	}
-	records, err := h.client.Retrieve(ctx, collection, asked, vectord.Selection{Payload: true})
+	records, err := h.client.Retrieve(ctx, collection, asked, api.Selection{Payload: true})
 	if err != nil {
 		return err
 	}
@@ -181,12 +181,12 @@ func (h *herd) check(ctx context.Context) error {
 	}
 	p := h.live[len(h.live)-1-h.random.IntN(batchSize)%len(h.live)]
 	exact := h.clock%10 == 0
-	hits, err := h.client.Query(ctx, collection, vectord.Query{Limit: 10, Params: vectord.SearchParams{Exact: exact},
-		Nearest: &vectord.Example{Vector: vectord.Dense(vectorOf(p.id, p.vector))}})
+	hits, err := h.client.Query(ctx, collection, api.Query{Limit: 10, Params: api.SearchParams{Exact: exact},
+		Nearest: &api.Example{Vector: api.Dense(vectorOf(p.id, p.vector))}})
 	if err != nil {
 		return err
 	}
-	found := len(hits) > 0 && hits[0].ID == vectord.NumberID(p.id)
+	found := len(hits) > 0 && hits[0].ID == api.NumberID(p.id)
 	if exact && !found {
 		return fmt.Errorf("an exact search for the vector of point %d does not find it", p.id)
 	}
@@ -198,7 +198,7 @@ func (h *herd) check(ctx context.Context) error {
 }
 
 // compare returns an error unless the records are exactly the wanted points.
-func compare(want map[vectord.PointID]uint64, records []vectord.Record) error {
+func compare(want map[api.PointID]uint64, records []api.Record) error {
 	for _, r := range records {
 		var payload struct {
 			Changed uint64 `json:"changed"`
@@ -226,12 +226,12 @@ func compare(want map[vectord.PointID]uint64, records []vectord.Record) error {
 
 // compareAll compares all points with the server.
 func (h *herd) compareAll(ctx context.Context) error {
-	want := map[vectord.PointID]uint64{}
+	want := map[api.PointID]uint64{}
 	for _, p := range h.live {
-		want[vectord.NumberID(p.id)] = p.changed
+		want[api.NumberID(p.id)] = p.changed
 	}
-	var records []vectord.Record
-	request := vectord.ScrollRequest{Filter: filter("herd", h.number), Limit: fillBatch, Select: vectord.Selection{Payload: true}}
+	var records []api.Record
+	request := api.ScrollRequest{Filter: filter("herd", h.number), Limit: fillBatch, Select: api.Selection{Payload: true}}
 	for {
 		page, err := h.client.Scroll(ctx, collection, request)
 		if err != nil {
@@ -255,8 +255,8 @@ func (h *herd) compareAll(ctx context.Context) error {
 // search searches for a random vector, half of the time with a filter.
 func (r *run) search(random *rand.Rand) func(context.Context) error {
 	return func(ctx context.Context) error {
-		q := vectord.Query{Limit: 10, Select: vectord.Selection{Payload: true},
-			Nearest: &vectord.Example{Vector: vectord.Dense(vectorOf(random.Uint64(), 0))}}
+		q := api.Query{Limit: 10, Select: api.Selection{Payload: true},
+			Nearest: &api.Example{Vector: api.Dense(vectorOf(random.Uint64(), 0))}}
 		color := random.IntN(2 * colors)
 		if color < colors {
 			q.Filter = filter("color", color)

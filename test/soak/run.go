@@ -163,7 +163,7 @@ func soak(ctx context.Context, o options, progress io.Writer) (report fmt.String
 	r := &run{options: o, fail: fail, over: make(chan struct{}), tasks: newLedger()}
 	r.server = &server{program: o.program, dir: o.dir, http: freeAddress(), tcp: freeAddress(),
 		memory: o.scaled(memory, 256), log: log, died: fail}
-	if r.client, err = client.New("http://"+r.server.http, client.Options{Attempts: attempts, HTTPClient: &http.Client{Transport: newPatient()}}); err != nil {
+	if r.client, err = client.New("http://"+r.server.http, client.Options{Attempts: attempts, HTTPClient: &http.Client{Transport: newRetryTransport()}}); err != nil {
 		return nil, err
 	}
 	r.server.client = r.client

@@ -17,11 +17,12 @@ import (
 	"github.com/vectord/vectord/client"
 )
 
-// patient makes the client repeat requests that took too long. A busy machine must not fail a run.
-type patient struct{ http.Transport }
+// retryTransport makes the client repeat requests that took too long. A busy machine must not fail
+// a run.
+type retryTransport struct{ http.Transport }
 
-func newPatient() *patient {
-	return &patient{http.Transport{MaxIdleConnsPerHost: connections, MaxConnsPerHost: connections,
+func newRetryTransport() *retryTransport {
+	return &retryTransport{http.Transport{MaxIdleConnsPerHost: connections, MaxConnsPerHost: connections,
 		IdleConnTimeout: 20 * time.Second, DisableCompression: true}}
 }
 
@@ -29,7 +30,7 @@ func newPatient() *patient {
 const connections = 1_000
 
 // RoundTrip implements http.RoundTripper.
-func (p *patient) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p *retryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	response, err := p.Transport.RoundTrip(r)
 	if err == nil && response.StatusCode == http.StatusRequestTimeout {
 		response.StatusCode = http.StatusServiceUnavailable // the client tries again

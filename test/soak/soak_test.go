@@ -6,11 +6,16 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestLongSoak runs a small load for 20 seconds. That is too short to find leaks, but all checks of
 // the data take place.
 func TestLongSoak(t *testing.T) {
+	testutil.Long(t)
+	minilmtest.Need(t)
 	t.Parallel()
 	o := options{program: os.Getenv("TEST_SERVER"), dir: filepath.Join(t.TempDir(), "soak"), length: 20 * time.Second, load: 0.2, seed: 1}
 	if o.program == "" {

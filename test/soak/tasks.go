@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 )
 
@@ -34,17 +34,17 @@ type ledger struct {
 	deaths atomic.Int64 // of agents
 
 	mu    sync.Mutex // guards the fields below
-	open  map[vectord.TaskID]time.Time
-	ended map[vectord.TaskID]completion // the latest ones
+	open  map[api.TaskID]time.Time
+	ended map[api.TaskID]completion // the latest ones
 }
 
 type completion struct {
 	at    time.Time
-	lease vectord.LeaseID // 0: unknown, because the answer was lost
+	lease api.LeaseID // 0: unknown, because the answer was lost
 }
 
 func newLedger() *ledger {
-	return &ledger{open: map[vectord.TaskID]time.Time{}, ended: map[vectord.TaskID]completion{}}
+	return &ledger{open: map[api.TaskID]time.Time{}, ended: map[api.TaskID]completion{}}
 }
 
 func (l *ledger) size() int {
@@ -54,7 +54,7 @@ func (l *ledger) size() int {
 }
 
 // submitted adds a task. Its completion may have been acknowledged before its submission.
-func (l *ledger) submitted(id vectord.TaskID) {
+func (l *ledger) submitted(id api.TaskID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, ended := l.ended[id]; !ended {
@@ -63,7 +63,7 @@ func (l *ledger) submitted(id vectord.TaskID) {
 }
 
 // completed notes that the server has acknowledged a completion.
-func (l *ledger) completed(id vectord.TaskID, lease vectord.LeaseID) error {
+func (l *ledger) completed(id api.TaskID, lease api.LeaseID) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before, again := l.ended[id]
@@ -83,9 +83,9 @@ func (l *ledger) settle(ctx context.Context, c *client.Client) error {
 			delete(l.ended, id)
 		}
 	}
-	var unsure []vectord.TaskID
+	var unsure []api.TaskID
 	for id, since := range l.open {
-		if time.Since(since) > unsureAfter && len(unsure) < vectord.MaxTaskBatch {
+		if time.Since(since) > unsureAfter && len(unsure) < api.MaxTaskBatch {
 			l.open[id] = time.Now()
 			unsure = append(unsure, id)
 		}
@@ -98,7 +98,7 @@ func (l *ledger) settle(ctx context.Context, c *client.Client) error {
 			return fmt.Errorf("task %s is lost", id)
 		case err != nil:
 			return err
-		case task.Status == vectord.TaskCompleted:
+		case task.Status == api.TaskCompleted:
 			if err := l.completed(id, 0); err != nil {
 				return err
 			}
@@ -111,7 +111,7 @@ func (l *ledger) settle(ctx context.Context, c *client.Client) error {
 
 // doubt makes the next call of settle ask about a task, because an agent does not know whether its
 // completion has taken effect.
-func (l *ledger) doubt(id vectord.TaskID) {
+func (l *ledger) doubt(id api.TaskID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, open := l.open[id]; open {
@@ -160,7 +160,7 @@ func (r *run) submit(ctx context.Context) error {
 	if r.tasks.size() > r.scaled(openMax*tasks, 10*taskBatch) {
 		return nil
 	}
-	batch := make([]vectord.NewTask, taskBatch)
+	batch := make([]api.NewTask, taskBatch)
 	for i := range batch {
 		batch[i].Payload = []byte(`{"text":"what the agent has to do"}`)
 	}
@@ -180,7 +180,7 @@ func (r *run) submit(ctx context.Context) error {
 // fillWaiting submits the tasks that no agent takes.
 func (r *run) fillWaiting(ctx context.Context) error {
 	for left := r.scaled(waiting, 100); left > 0; {
-		batch := make([]vectord.NewTask, min(left, vectord.MaxTaskBatch))
+		batch := make([]api.NewTask, min(left, api.MaxTaskBatch))
 		left -= len(batch)
 		submitted, err := r.client.Submit(ctx, waitingQueue, batch)
 		for i := 0; err == nil && i < len(submitted); i++ {
@@ -198,7 +198,7 @@ func (r *run) checkWaiting(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if got, want := queue.Counts[vectord.TaskQueued], r.scaled(waiting, 100); got != want {
+	if got, want := queue.Counts[api.TaskQueued], r.scaled(waiting, 100); got != want {
 		return fmt.Errorf("%d tasks wait in queue %s, and should be %d", got, waitingQueue, want)
 	}
 	return nil
@@ -214,14 +214,14 @@ type agent struct {
 
 // connection has the calls that an agent makes over HTTP or TCP.
 type connection struct {
-	lease func(context.Context, vectord.LeaseRequest) ([]vectord.Task, error)
-	call  func(context.Context, vectord.TaskCall) error
+	lease func(context.Context, api.LeaseRequest) ([]api.Task, error)
+	call  func(context.Context, api.TaskCall) error
 	close func()
 }
 
 func (a *agent) connect(ctx context.Context) (connection, error) {
 	if !a.tcp {
-		return connection{a.client.Lease, func(ctx context.Context, call vectord.TaskCall) error {
+		return connection{a.client.Lease, func(ctx context.Context, call api.TaskCall) error {
 			_, err := a.client.CallTask(ctx, call)
 			return err
 		}, func() {}}, nil
@@ -230,7 +230,7 @@ func (a *agent) connect(ctx context.Context) (connection, error) {
 	if err != nil {
 		return connection{}, err
 	}
-	return connection{c.Lease, func(ctx context.Context, call vectord.TaskCall) error {
+	return connection{c.Lease, func(ctx context.Context, call api.TaskCall) error {
 		outcomes, err := c.Call(ctx, call)
 		if err == nil {
 			err = outcomes[0].Err
@@ -241,7 +241,7 @@ func (a *agent) connect(ctx context.Context) (connection, error) {
 
 // live is one life of the agent.
 func (a *agent) live(ctx context.Context) error {
-	config := vectord.AgentConfig{Queues: []string{workQueue, scheduledQueue}, Capacity: capacity}
+	config := api.AgentConfig{Queues: []string{workQueue, scheduledQueue}, Capacity: capacity}
 	if err := a.client.RegisterAgent(ctx, a.id, config); err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func (a *agent) live(ctx context.Context) error {
 	}
 	defer c.close()
 	for range 1 + a.random.IntN(2*leasesPerLife) {
-		held, err := c.lease(ctx, vectord.LeaseRequest{AgentID: a.id, MaxTasks: capacity, WaitMS: 1_000})
+		held, err := c.lease(ctx, api.LeaseRequest{AgentID: a.id, MaxTasks: capacity, WaitMS: 1_000})
 		if err != nil {
 			return a.restarting(err)
 		}
@@ -264,7 +264,7 @@ func (a *agent) live(ctx context.Context) error {
 			return nil
 		}
 	}
-	_, err = c.lease(ctx, vectord.LeaseRequest{AgentID: a.id, MaxTasks: capacity})
+	_, err = c.lease(ctx, api.LeaseRequest{AgentID: a.id, MaxTasks: capacity})
 	a.tasks.deaths.Add(1)
 	return a.restarting(err)
 }
@@ -279,13 +279,13 @@ func (a *agent) restarting(err error) error {
 }
 
 // do completes a task, or fails once in a while so that the server tries it again.
-func (a *agent) do(ctx context.Context, c connection, task *vectord.Task) error {
-	call := vectord.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: vectord.CallComplete, Result: []byte(`"done"`)}
+func (a *agent) do(ctx context.Context, c connection, task *api.Task) error {
+	call := api.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: api.CallComplete, Result: []byte(`"done"`)}
 	if a.random.IntN(50) == 0 {
-		call = vectord.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: vectord.CallFail, Error: vectord.TaskError{Code: "unlucky"}}
+		call = api.TaskCall{ID: task.ID, LeaseID: task.LeaseID, Kind: api.CallFail, Error: api.TaskError{Code: "unlucky"}}
 	}
 	err := c.call(ctx, call)
-	if err == nil && call.Kind == vectord.CallComplete {
+	if err == nil && call.Kind == api.CallComplete {
 		return a.tasks.completed(task.ID, task.LeaseID)
 	}
 	if err != nil {

@@ -5,7 +5,7 @@ import {spawnSync} from 'node:child_process';
 import {createServer, request} from 'node:http';
 import {once} from 'node:events';
 import {test} from 'node:test';
-import {startAgain, startServer} from '../clients/server.js';
+import {needsModel, startAgain, startServer} from '../clients/server.js';
 import {both, call, devices, fill, go, open, pageOf, serve, stopAfterPages} from './browser.js';
 
 const key = 'a key that is long enough for tokens';
@@ -103,7 +103,7 @@ both('below the path of a proxy', async (t, device) => {
     }
 });
 
-test('a server that stops and comes back', async (t) => {
+test('a server that stops and comes back', needsModel, async (t) => {
     const server = await startServer();
     await fill(server);
     const {page} = await open(t, pageOf(server), devices.desk, {allow: /ERR_|Failed to load resource/});

@@ -6,7 +6,7 @@ import {accessSync, constants} from 'node:fs';
 import {delimiter, join} from 'node:path';
 import {after, test} from 'node:test';
 import {chromium} from 'playwright-core';
-import {startServer} from '../clients/server.js';
+import {needsModel, startServer} from '../clients/server.js';
 
 /** A small and a large screen, which also differ in their colors. */
 export const devices = {
@@ -14,10 +14,13 @@ export const devices = {
     phone: {viewport: {width: 390, height: 844}, colorScheme: 'dark', hasTouch: true, isMobile: true},
 };
 
-/** Registers a test for each device. The one for the phone is a long test. */
+/**
+ * Registers a test for each device. The one for the phone is a long test. Both need the embedding
+ * model, as fill and the demo do.
+ */
 export function both(name, run) {
-    test(`${name}, on a desk`, (t) => run(t, devices.desk));
-    test(`long: ${name}, on a phone`, (t) => run(t, devices.phone));
+    test(`${name}, on a desk`, needsModel, (t) => run(t, devices.desk));
+    test(`long: ${name}, on a phone`, needsModel, (t) => run(t, devices.phone));
 }
 
 const executablePath = ['chromium', 'chromium-browser', 'google-chrome']

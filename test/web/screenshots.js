@@ -4,7 +4,7 @@ import {join} from 'node:path';
 import {test} from 'node:test';
 import {devices, open, pageOf, serve} from './browser.js';
 
-const folder = join(import.meta.dirname, '../../docs');
+const folder = join(import.meta.dirname, '../../docs/images');
 const screen = {...devices.desk, viewport: {width: 1200, height: 800}};
 
 test('pictures for the docs', async (t) => {

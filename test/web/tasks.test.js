@@ -84,3 +84,33 @@ both('acting on queues and agents', async (t, device) => {
     await page.locator('.bars .chosen').getByText('ann').waitFor();
     await check();
 });
+
+both('the bottleneck, and correcting a route', async (t, device) => {
+    const server = await serve(t);
+    for (const [id, text] of [['bea', 'Answers questions about invoices and payments'], ['dev', 'Fixes bugs and crashes in software']]) {
+        await call(server, 'PUT', `/agents/${id}`, {queues: ['help'], texts: [text], lease_ttl_seconds: 3600});
+    }
+    const text = 'The invoice shows a wrong payment';
+    const {task_id: id} = await call(server, 'POST', '/queues/help/tasks', {text});
+    const {page, check} = await open(t, pageOf(server, 'queues/help'), device);
+    await page.getByText(/The bottleneck is Answers questions about invoices and payments: 1 task/).waitFor();
+    await page.getByText('2 trades').click();
+    await page.getByRole('row', {name: /Fixes bugs/}).getByText('0 of 1').waitFor();
+    await check();
+
+    await go(page, `tasks/${id}`);
+    await page.getByRole('button', {name: 'Reassign'}).click();
+    await page.getByRole('dialog').getByLabel('Agent').selectOption('dev');
+    await page.getByRole('dialog').getByRole('button', {name: 'Reassign'}).click();
+    await page.getByText('The task waits for dev.').waitFor();
+    assert.equal((await call(server, 'POST', '/route', {queue: 'help', text})).agent_id, 'dev');
+
+    await go(page, 'queues/help');
+    await page.locator('summary', {hasText: 'Learned examples'}).click();
+    const example = page.getByRole('row', {name: /reassigned/});
+    await example.getByText('Fixes bugs').waitFor();
+    await check();
+    await example.getByRole('button', {name: 'Forget'}).click();
+    await page.getByText('The queue learns when').waitFor();
+    assert.equal((await call(server, 'POST', '/route', {queue: 'help', text})).agent_id, 'bea');
+});

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Makes the table of internal/embed out of all-MiniLM-L6-v2. See README.md.
+"""Makes the table of internal/embedding out of all-MiniLM-L6-v2. See README.md.
 
-    distil.py JAR WORDNET WORK OUT
+    distil.py WORDNET WORK OUT
 
-JAR carries the model, WORDNET is the folder with data.noun and its like, WORK is a folder where what the model said is kept
-between runs, OUT is the file to write. The vectors that internal/embed is tested by are written to OUT's name with .json.
+WORDNET is the folder with data.noun and its like, WORK is a folder where what the model said is kept
+between runs, OUT is the file to write. The vectors that internal/embedding is tested by are written to OUT's name with .json.
 """
 
 import hashlib
@@ -41,8 +41,8 @@ GOLDEN = [
 ]
 
 
-def main(jar, folder, work, out):
-    teacher = MiniLM(jar)
+def main(folder, work, out):
+    teacher = MiniLM()
     os.makedirs(work, exist_ok=True)
 
     # 1. What the model says of every token by itself.

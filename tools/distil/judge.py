@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Judges the table beside its teacher and beside the average of word vectors. See README.md.
 
-    judge.py TABLE JAR WORDNET WORK [WORDS [STS...]]
+    judge.py TABLE WORDNET WORK [WORDS [STS...]]
 
 WORDNET gives two tasks over the quarter of its synsets that the table was not made from: of 29,733 definitions, find the one that a
 usage example belongs to, and the one that the synset's words belong to; recall@10 over 4,000 of each. WORDS is the package of
@@ -27,12 +27,12 @@ from minilm import MiniLM
 QUERIES = 4000
 
 
-def main(path, jar, folder, work, words="-", *sts):
-    teacher = MiniLM(jar)
+def main(path, folder, work, words="-", *sts):
+    teacher = MiniLM()
     tasks = wordnet_tasks(folder)
     pairs = similarity_pairs(sts)
 
-    tokenizer = MiniLM(jar).tokenizer
+    tokenizer = MiniLM().tokenizer
     tokenizer.no_truncation()
     print_scores("table", table.Table(path, plain(tokenizer)).embed, tasks, pairs)
 

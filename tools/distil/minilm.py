@@ -6,27 +6,27 @@ A BERT encoder of 6 layers and 384 components (Wang et al., MiniLM, NeurIPS 2020
 
 import hashlib
 import os
-import zipfile
+from pathlib import Path
 
 import numpy as np
 import onnxruntime
+from huggingface_hub import hf_hub_download
 from tokenizers import Tokenizer
 
+MODEL = "Xenova/all-MiniLM-L6-v2"  # the export to ONNX from which the table was made
 WEIGHTS_SHA256 = "759c3cd2b7fe7e93933ad23c4c9181b7396442a2ed746ec7c1d46192c469c46e"
 TOKENS_MAX = 256  # the model's own bound for a text
 BATCH_TOKENS = 768  # what a layer makes of them stays in the cache
 
 
 class MiniLM:
-    """Reads the model out of the jar of langchain4j that carries it. Uses as many threads as OMP_NUM_THREADS, or one."""
+    """Downloads the model from Hugging Face. Uses as many threads as OMP_NUM_THREADS, or one."""
 
-    def __init__(self, jar):
-        with zipfile.ZipFile(jar) as z:
-            weights = z.read("all-minilm-l6-v2.onnx")
-            tokenizer = z.read("all-minilm-l6-v2-tokenizer.json")
+    def __init__(self):
+        weights = Path(hf_hub_download(MODEL, "onnx/model.onnx")).read_bytes()
         if (found := hashlib.sha256(weights).hexdigest()) != WEIGHTS_SHA256:
-            raise SystemExit(f"{jar}: weights have SHA-256 {found}, not {WEIGHTS_SHA256}")
-        self.tokenizer = Tokenizer.from_str(tokenizer.decode())
+            raise SystemExit(f"{MODEL}: the weights have SHA-256 {found}, not {WEIGHTS_SHA256}")
+        self.tokenizer = Tokenizer.from_file(hf_hub_download(MODEL, "tokenizer.json"))
         self.tokenizer.no_padding()
         self.tokenizer.enable_truncation(TOKENS_MAX)
         ids = self.tokenizer.get_vocab()

@@ -1,4 +1,4 @@
-// The answers of the API, with the fields that the page uses. docs/API.md describes them.
+// The answers of the API, with the fields that the page uses. docs/reference describes them.
 
 /** A number that JavaScript would round, as JSON.rawJSON keeps it. */
 export type Exact = RawJSON;
@@ -164,9 +164,31 @@ export type Task = {
 export type Candidate = {
     agent_id: string;
     similarity: number;
+    fit?: number;
     load: {score: number};
     eligible: boolean;
     reason?: string;
+};
+
+export type Trade = {
+    trade_id: string;
+    description: string;
+    agent_ids: string[];
+    agents: number;
+    capacity: number;
+    in_flight: number;
+    waiting: number;
+    oldest_ms: number;
+    examples: number;
+};
+
+export type RoutingExample = {
+    task_id: string;
+    text?: string;
+    source: 'completed' | 'handed_back' | 'reassigned';
+    description?: string;
+    agent_id?: string;
+    learned_at: string;
 };
 
 export type Decision = {
@@ -200,7 +222,8 @@ export type Scope = {user_id?: string; agent_id?: string; session_id?: string; r
 export type Memory = {
     id: Id;
     score?: number;
-    parts?: {similarity: number; recency: number; importance: number};
+    parts?: Record<string, number>;
+    passage?: {text: string};
     expires_at?: string;
     payload: {
         text: string;

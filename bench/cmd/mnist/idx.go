@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // idxImages is the magic number of IDX files with three dimensions of unsigned bytes.
@@ -33,9 +33,9 @@ func newIDXReader(r io.Reader) (*idxReader, error) {
 	if header.Magic != idxImages {
 		return nil, fmt.Errorf("the magic number is %#08x, that of images is %#08x", header.Magic, idxImages)
 	}
-	if size := uint64(header.Height) * uint64(header.Width); size < 1 || size > vectord.MaxDimension {
+	if size := uint64(header.Height) * uint64(header.Width); size < 1 || size > api.MaxDimension {
 		return nil, fmt.Errorf("images of %d × %d pixels, a vector has from 1 to %d components", header.Height,
-			header.Width, vectord.MaxDimension)
+			header.Width, api.MaxDimension)
 	}
 	size := int(header.Height * header.Width)
 	return &idxReader{r: b, images: header.Images, pixels: make([]byte, size), vector: make([]float32, size)}, nil

@@ -13,7 +13,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/vectord/vectord/bench/words"
+	"github.com/vectord/vectord/bench/dataset/words"
 )
 
 func main() {

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/vectord/vectord/internal/embed"
+	"github.com/vectord/vectord/internal/embedding"
 )
 
 func main() {
@@ -35,7 +35,7 @@ func main() {
 func vectors() error {
 	lines, out := bufio.NewScanner(os.Stdin), json.NewEncoder(os.Stdout)
 	for lines.Scan() {
-		v, err := embed.MiniLM().Embed(context.Background(), []string{lines.Text()})
+		v, err := embedding.MiniLM().Embed(context.Background(), []string{lines.Text()})
 		if err != nil {
 			return err
 		}
@@ -50,12 +50,12 @@ func vectors() error {
 func measure(texts, tokens int) error {
 	text := strings.Repeat("a ", tokens-2) // the model adds two tokens
 	batch := slices.Repeat([]string{text}, texts)
-	if _, err := embed.MiniLM().Embed(context.Background(), batch); err != nil {
+	if _, err := embedding.MiniLM().Embed(context.Background(), batch); err != nil {
 		return err
 	}
 	begin, n := processorTime(), 0
 	for ; processorTime()-begin < time.Second; n++ {
-		if _, err := embed.MiniLM().Embed(context.Background(), batch); err != nil {
+		if _, err := embedding.MiniLM().Embed(context.Background(), batch); err != nil {
 			return err
 		}
 	}

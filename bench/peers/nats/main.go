@@ -81,7 +81,7 @@ func run() (err error) {
 	fmt.Printf("NATS %s · storage %s · payloads of %d bytes · batches of %d · %d producers, %d agents · %d messages under way at most · acks %s · medians of %d\n\n",
 		server.VERSION, *storage, *payload, *batch, *producers, *agents, *underWay, *ack, *rounds)
 	w := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "door\tload\ttasks/s\tmessages/s\tacknowledged ms p50\tp95\tp99\tleased ms p50\tp95\tp99\t")
+	fmt.Fprintln(w, "protocol\tload\ttasks/s\tmessages/s\tacknowledged ms p50\tp95\tp99\tleased ms p50\tp95\tp99\t")
 	for i, rows := range [][]row{peaks, halves} {
 		of := func(f func(row) float64) float64 {
 			v := make([]float64, len(rows))

@@ -1,6 +1,7 @@
 """Compares VectordSaver with LangGraph's checkpointer for SQLite, on a thread that grows.
 
-    pip install 'vectord[langgraph]' langgraph-checkpoint-sqlite && python clients/python/bench/checkpoints.py
+    pip install './clients/python[langgraph]' langgraph-checkpoint-sqlite
+    VECTORD_BINARY=bin/vectord python clients/python/bench/checkpoints.py
 
 Each step adds a message. Both databases answer after an fsync, and `durability="sync"` makes the run
 wait for them.

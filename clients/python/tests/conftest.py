@@ -25,6 +25,11 @@ GIVE_UP_SECONDS = 300  # only for a test that hangs
 
 T = TypeVar("T")
 
+# For tests that send texts to the built-in model. tools/test-clients sets the variable.
+needs_model = pytest.mark.skipif(
+    bool(os.environ.get("TEST_WITHOUT_MODEL")), reason="needs the embedding model, which make model fetches"
+)
+
 
 def eventually(what: str, holds: Callable[[], T | None]) -> T:
     """Waits until a condition holds, and returns its value."""

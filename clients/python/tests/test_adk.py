@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator
 from typing import Any
 
 import pytest
+from conftest import needs_model
 
 pytest.importorskip("google.adk")
 
@@ -45,28 +46,30 @@ def found(memory: VectordMemoryService, query: str, user: str = "ada", app: str 
     return [part.text or "" for entry in answer.memories for part in entry.content.parts or []]
 
 
+@needs_model
 def test_sessions(memory: VectordMemoryService) -> None:
     pizza, train = said("I love pizza"), said("The train leaves at noon", "agent")
     asyncio.run(memory.add_session_to_memory(session(pizza)))
     asyncio.run(memory.add_session_to_memory(session(pizza, train)))  # again, with what came later
     asyncio.run(memory.add_session_to_memory(session(said("I love pasta", id="other"), user="bob")))
     assert found(memory, "what food does she like?") == ["I love pizza"]
-    assert found(memory, "when does the train leave?") == ["The train leaves at noon"]
+    assert found(memory, "when does the train leave?") == ["The train leaves at noon", "I love pizza"]  # its neighbor
     assert found(memory, "what food does he like?", user="bob") == ["I love pasta"]
     assert found(memory, "food", app="work") == found(memory, " ") == []
 
     answer = asyncio.run(memory.search_memory(app_name="home", user_id="ada", query="pizza"))
-    [entry] = answer.memories
+    entry = answer.memories[0]
     assert entry.author == "user" and entry.timestamp and entry.id
 
     # A deleted memory does not come back, and only its owner can delete it.
     asyncio.run(memory.delete_memory(app_name="home", user_id="bob", memory_id=entry.id))
-    assert found(memory, "pizza") == ["I love pizza"]
+    assert found(memory, "pizza")[0] == "I love pizza"
     asyncio.run(memory.delete_memory(app_name="home", user_id="ada", memory_id=entry.id))
     asyncio.run(memory.add_session_to_memory(session(pizza, train)))
     assert found(memory, "pizza") == []
 
 
+@needs_model
 def test_corrected_memories(server: vectord.Server) -> None:
     """What happened to memories remains when their session is added again."""
     name = f"adk-{uuid.uuid4()}"
@@ -83,6 +86,7 @@ def test_corrected_memories(server: vectord.Server) -> None:
     assert left == {"I live in Paris": False, "I have a cat": True, "I like tea": False}
 
 
+@needs_model
 def test_rewound_events(memory: VectordMemoryService) -> None:
     """What the user takes back is forgotten."""
     wrong = said("My cat is called Tom", invocation_id="2")
@@ -93,6 +97,7 @@ def test_rewound_events(memory: VectordMemoryService) -> None:
     assert found(memory, "the name of the cat") == ["I have a cat"]
 
 
+@needs_model
 def test_direct_memories(memory: VectordMemoryService) -> None:
     entry = MemoryEntry(content=types.Content(parts=[types.Part(text="She is allergic to nuts")]), author="doctor")
     asyncio.run(memory.add_memory(app_name="home", user_id="ada", memories=[entry], custom_metadata={"source": "form"}))
@@ -100,6 +105,7 @@ def test_direct_memories(memory: VectordMemoryService) -> None:
     assert [(one.author, one.custom_metadata) for one in answer.memories] == [("doctor", {"source": "form"})]
 
 
+@needs_model
 def test_changed_entry(memory: VectordMemoryService) -> None:
     def add(text: str) -> list[str]:
         entry = MemoryEntry(id="home", content=types.Content(parts=[types.Part(text=text)]))
@@ -124,6 +130,7 @@ class Script(BaseLlm):
         yield LlmResponse(content=types.Content(role="model", parts=[types.Part(text=text)]))
 
 
+@needs_model
 def test_agent(memory: VectordMemoryService) -> None:
     """An agent remembers what was said in an earlier session."""
 

@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from conftest import eventually
+from conftest import eventually, needs_model
 
 import vectord
 
@@ -47,6 +47,7 @@ class Crew:
 
 
 @pytest.mark.usefixtures("killable")
+@needs_model
 def test_tasks_survive_chaos(tmp_path: Path) -> None:
     server = vectord.local(tmp_path)
     port = int(server.url.rsplit(":", 1)[1])

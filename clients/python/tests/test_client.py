@@ -11,7 +11,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from conftest import eventually
+from conftest import eventually, needs_model
 
 import vectord
 
@@ -83,6 +83,7 @@ def test_values_that_were_not_set(client: vectord.Client, queue: str) -> None:
     assert client.tasks.get(task).status == "queued"
 
 
+@needs_model
 def test_redrive_and_route(client: vectord.Client, queue: str) -> None:
     client.queues.set(queue, max_attempts=1)
     worker = vectord.Worker(queue, name=queue)
@@ -104,6 +105,37 @@ def test_redrive_and_route(client: vectord.Client, queue: str) -> None:
         broken.clear()
         assert client.tasks.redrive(queue) == 1
         assert client.tasks.result(task) == "fixed"
+
+
+@needs_model
+def test_hand_back_and_reassign(client: vectord.Client, queue: str) -> None:
+    client.queues.set(queue, max_attempts=1)
+    billing, developer = vectord.Worker(queue, name=f"{queue}-b"), vectord.Worker(queue, name=f"{queue}-d")
+
+    @billing.task(examples=["Answers questions about invoices, payments and refunds"])
+    def bill() -> str:
+        raise vectord.NotForMe
+
+    @developer.task(examples=["Fixes bugs, crashes and compiler errors in software"])
+    def fix() -> str:
+        return "fixed"
+
+    text = "The invoice page crashes after a payment or a refund"
+    with billing, developer:
+        assert client.agents.route(queue, text=text).agent_id == f"{queue}-b"
+        assert client.tasks.result(client.tasks.submit(queue, text=text)) == "fixed"
+        [example] = client.queues.examples(queue)
+        assert (example.text, example.source, example.agent_id) == (text, "handed_back", f"{queue}-d")
+        assert [t.trade_id for t in client.queues.trades(queue) if t.examples] == [example.trade_id]
+
+        client.queues.pause(queue)
+        task = client.tasks.submit(queue, text="I want a refund")
+        assert client.tasks.reassign(task, f"{queue}-d").pinned_agent_id == f"{queue}-d"
+        assert len(client.queues.examples(queue, trade_id=example.trade_id)) == 2
+        assert client.queues.forget_examples(queue, task_id=task) == 1
+        with pytest.raises(vectord.InvalidRequest):
+            client.queues.forget_examples(queue)
+        assert client.queues.forget_examples(queue, all=True) == 1
 
 
 def test_queues_and_agents(client: vectord.Client, queue: str) -> None:
@@ -173,6 +205,7 @@ def test_flags(client: vectord.Client) -> None:
         assert nowhere.flags.evaluate("search/boost", 1.5) == 1.5
 
 
+@needs_model
 def test_memories(client: vectord.Client) -> None:
     notes = client.memories("notes")
     notes.create()
@@ -188,6 +221,12 @@ def test_memories(client: vectord.Client) -> None:
         0.75,
     )
     assert found.score is not None and found.created_at is not None and found.created_at.tzinfo is not None
+    long = "Rain fell all day. " * 90 + "The locker has the code 4711."
+    notes.add(long, user_id="eve")
+    [found] = notes.search("4711", user_id="eve")
+    assert found.parts and found.parts["words"] == 0.5
+    assert found.passage and found.passage.start > 0 and found.passage.text == long[found.passage.start :]
+    notes.forget_all(user_id="eve")
     second = notes.correct(first.id, "Prefers night trains.")
     assert [one.id for one in notes.history(second.id)] == [second.id, first.id]
     assert notes.get(first.id).superseded_by == second.id

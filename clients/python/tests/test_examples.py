@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator
 from typing import Any
 
 import pytest
-from conftest import ROOT
+from conftest import ROOT, needs_model
 
 pytest.importorskip("langchain")
 pytest.importorskip("google.adk")
@@ -55,6 +55,7 @@ class Chat(BaseChatModel):
         return ChatResult(generations=[ChatGeneration(message=answer)])
 
 
+@needs_model
 def test_langgraph(server: vectord.Server) -> None:
     module = example("langgraph")
     user = str(uuid.uuid4())
@@ -76,6 +77,7 @@ class Llm(BaseLlm):
         yield LlmResponse(content=types.Content(role="model", parts=parts))
 
 
+@needs_model
 def test_google_adk(server: vectord.Server) -> None:
     module = example("google-adk")
     user = str(uuid.uuid4())

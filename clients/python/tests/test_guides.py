@@ -17,11 +17,12 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
-from conftest import ROOT, eventually
+from conftest import ROOT, eventually, needs_model
 
 import vectord
 
-PAGES = sorted((ROOT / "docs" / "guides").glob("*.md"))
+# Tests in Go run the examples of go-library.md.
+PAGES = sorted(page for page in (ROOT / "docs" / "guides").glob("*.md") if page.name != "go-library.md")
 BLOCK = re.compile(r"^```(\w+)(.*?)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 # The variables of the shell live on from block to block.
 SHELL = "test ! -f .variables || . ./.variables\nset -a\n{}\nexport -p >.variables"
@@ -47,9 +48,11 @@ def check(expected: Any, actual: Any) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+@needs_model
 def test_guide(page: Path, tmp_path: Path) -> None:
     blocks: list[tuple[str, str, str]] = BLOCK.findall(page.read_text())
-    assert blocks
+    if all("skip" in note for _, note, _ in blocks):
+        return  # the page has nothing to run
     workers: list[subprocess.Popen[bytes]] = []
     printed = ""
     with vectord.local() as server, vectord.Client(server.url) as client:

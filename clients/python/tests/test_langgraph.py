@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Annotated, Any, TypedDict, cast
 from urllib.parse import quote
 
+import httpx
 import pytest
-from conftest import eventually
+from conftest import eventually, needs_model
 
 graphs: Any = pytest.importorskip("langgraph.graph")  # most of LangGraph has no types
 langgraph_types: Any = pytest.importorskip("langgraph.types")
@@ -364,6 +365,7 @@ def keys(items: Any) -> list[str]:
     return [item.key for item in items]
 
 
+@needs_model
 def test_store_reads_before_it_writes(store: VectordStore) -> None:
     first = store.batch(
         [PutOp(("a",), "k", {"n": 1}), GetOp(("a",), "k"), SearchOp(("a",)), PutOp(("a",), "k", {"n": 2})]
@@ -379,6 +381,7 @@ def test_store_reads_before_it_writes(store: VectordStore) -> None:
     assert asyncio.run(store.aget(("a",), "k")) is None
 
 
+@needs_model
 def test_store_searches(store: VectordStore) -> None:
     store.put(("notes", "ada"), "1", {"text": "she likes pizza", "stars": 10})
     store.put(("notes", "ada"), "2", {"text": "she likes pizza", "stars": 9.5})  # equal texts stay
@@ -413,6 +416,25 @@ def test_store_searches(store: VectordStore) -> None:
         store.search(("notes",), filter={"stars": {"$in": [1]}})
 
 
+@needs_model
+def test_store_finds_identifiers(server: vectord.Server) -> None:
+    """Also in items that an earlier version has stored with only a vector."""
+    name = f"store-{uuid.uuid4()}"
+    store = VectordStore(collection=name, fields=["text"])
+    store.batch([PutOp(("orders",), str(n), {"text": f"Order {n} is late."}) for n in range(7304100, 7304130)])
+    store.put(("orders",), "hidden", {"text": "Order 7304117"}, index=False)
+    points = f"{server.url}/collections/{name}/points"
+    httpx.post(f"{points}/payload/delete?wait=true", json={"keys": ["kind", "text"], "filter": {}}).raise_for_status()
+    httpx.post(f"{points}/payload?wait=true", json={"payload": {"created_at": 10**15}, "filter": {}}).raise_for_status()
+
+    store = VectordStore(collection=name, fields=["text"])
+    for n in range(7304100, 7304130):
+        [found] = store.search(("orders",), query=f"Why is {n} late?", limit=1)
+        assert (found.key, found.created_at.year) == (str(n), 2001)
+    assert keys(store.search(("orders",), query="7304117", offset=29)) != ["hidden"]
+
+
+@needs_model
 def test_store_namespaces(store: VectordStore) -> None:
     for name in (("a", "b", "c"), ("a", "b", "d"), ("a", "x", "c"), ("b",)):
         store.put(name, "k", {})
@@ -421,6 +443,7 @@ def test_store_namespaces(store: VectordStore) -> None:
     assert store.list_namespaces(max_depth=2, offset=1, limit=2) == [("a", "x"), ("b",)]
 
 
+@needs_model
 def test_store_items_expire(store: VectordStore) -> None:
     """Each use gives an item its whole time again."""
     store.put(("a",), "short", {"text": "gone soon"}, ttl=0.01)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, TypedDict
 
 import pytest
-from conftest import eventually
+from conftest import eventually, needs_model
 
 import vectord
 
@@ -95,6 +95,7 @@ def test_types_of_tasks(client: vectord.Client, queue: str) -> None:
             client.tasks.result(client.tasks.submit(queue))
 
 
+@needs_model
 def test_text(client: vectord.Client, queue: str) -> None:
     worker = vectord.Worker(queue)
 
@@ -258,6 +259,7 @@ def test_stray_cancellations_count(client: vectord.Client, queue: str, processes
             assert (failure.value.code, client.tasks.get(task).attempt) == (code, 1)
 
 
+@needs_model
 def test_stored_together(client: vectord.Client, queue: str) -> None:
     notes = client.memories(queue)
     notes.create()

@@ -87,7 +87,7 @@ export class Engine {
      * Does tasks until the first signal aborts. When the second one aborts, it does not wait for
      * functions.
      */
-    async run(stop: AbortSignal, hurry: AbortSignal): Promise<void> {
+    async run(stop: AbortSignal, force: AbortSignal): Promise<void> {
         const {name, queues, functions, log} = this.options;
         stop.addEventListener('abort', () => this.settled(), {once: true});
         const timer = setInterval(() => void this.lookAfter(), tickMs);
@@ -95,7 +95,7 @@ export class Engine {
             await this.takeBack(stop);
             log.info(`${name} does ${[...functions.keys()].join(', ')} for ${queues.join(', ')} at ${this.transport.url}`);
             await this.takeTasks(stop);
-            await this.shutDown(hurry);
+            await this.shutDown(force);
         } finally {
             clearInterval(timer);
             this.end.abort();
@@ -359,10 +359,10 @@ export class Engine {
         for (const attempt of this.waiting.splice(0)) this.finish(attempt, released);
     }
 
-    private async shutDown(hurry: AbortSignal): Promise<void> {
+    private async shutDown(force: AbortSignal): Promise<void> {
         const {log, graceMs, name} = this.options;
         this.returnWaiting();
-        await this.drain(graceMs, hurry);
+        await this.drain(graceMs, force);
         if (this.held.size > 0) {
             log.warn(`stopping ${this.held.size} functions, because the worker shuts down`);
             for (const attempt of this.held.values()) attempt.abort(new Error('the worker shuts down'));

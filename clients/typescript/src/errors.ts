@@ -54,7 +54,7 @@ export class EventsLost extends VectordError {
     override name = 'EventsLost';
 }
 
-/** The server did not answer, or asked for patience until the client gave up. */
+/** The server did not answer, or was overloaded until the client gave up. */
 export class Unavailable extends VectordError {
     override name = 'Unavailable';
 }

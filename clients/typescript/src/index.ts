@@ -30,13 +30,14 @@ export type {
     Owner,
     PointId,
     SearchOptions,
+    Passage,
     StoredMemory,
 } from './memories.js';
 export type {Purge} from './purge.js';
 export type {Agents, Queues} from './queues.js';
-export {Fail, Retry, type RunningTask} from './running.js';
+export {Fail, NotForMe, Retry, type RunningTask} from './running.js';
 export type {ScheduleOptions, Schedules} from './schedules.js';
-export type {Agent, AgentLoad, Decision, Flag, FlagInfo, Parent, Queue, QueueSettings, Schedule, ScheduleInfo, State, Task, TaskError, TaskStatus} from './schema.js';
+export type {Agent, AgentLoad, Decision, Flag, FlagInfo, Parent, Queue, QueueSettings, RoutingExample, Schedule, ScheduleInfo, State, Task, TaskError, TaskStatus, Trade} from './schema.js';
 export type {SetStateOptions, States, StateValue} from './states.js';
 export type {NewTask, TaskOptions, Tasks, TaskSelection, WaitOptions} from './tasks.js';
 export type {ClientOptions} from './transport.js';

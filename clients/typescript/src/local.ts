@@ -31,7 +31,7 @@ export function binary(): string {
     try {
         return process.getBuiltinModule('node:module').createRequire(import.meta.url).resolve(`${name}/bin/vectord`);
     } catch {
-        throw new Error(`the package ${name} with the server is missing: install it, or name a program in VECTORD_BINARY`);
+        throw new Error(`the package ${name} with the server is missing: run make build, and name bin/vectord in VECTORD_BINARY`);
     }
 }
 

@@ -4,6 +4,7 @@ import {fromServer} from './json.js';
 import {newKey, pathOf, type Transport} from './transport.js';
 
 const batchMax = 1000; // memories in one request
+const batchCharactersMax = 250_000; // of their texts, unless there is only one
 const builtInModelSize = 384;
 
 /**
@@ -15,7 +16,8 @@ export type MemoryKind = 'semantic' | 'episodic' | 'procedural';
 
 /**
  * What happens if a similar memory exists: `skip` and `refresh` store no text twice,
- * `supersede` replaces the most similar memory, and `link` refers to it.
+ * `supersede` replaces a similar memory whose words the new text repeats, and `link` refers to the
+ * most similar one. To change a fact, use `correct`.
  */
 export type Dedup = 'skip' | 'refresh' | 'supersede' | 'link';
 
@@ -75,7 +77,7 @@ export interface SearchOptions extends MemorySelection {
     /** The number of memories, 10 by default. */
     limit?: number;
     minScore?: number;
-    /** Let young and important memories win over similar ones. */
+    /** Favors young and important memories. */
     weights?: {similarity?: number; recency?: number; importance?: number};
     /** The recency of a memory halves with each such time, a week by default. */
     halfLife?: Duration;
@@ -89,6 +91,10 @@ export interface Memory extends Owner {
     text: string;
     /** How well the memory fits the search that found it. */
     score?: number;
+    /** Explains the score: `meaning`, `words`, `date`, `neighbors` and others. An absent part is 0. */
+    parts?: Record<string, number>;
+    /** The part of a long text that fits the search best. */
+    passage?: Passage;
     kind: MemoryKind;
     importance: number;
     createdAt?: Date;
@@ -106,6 +112,13 @@ export interface Memory extends Owner {
     metadata?: Record<string, unknown>;
 }
 
+/** A part of a long text. `start` and `end` count the bytes of the text in UTF-8. */
+export interface Passage {
+    start: number;
+    end: number;
+    text: string;
+}
+
 /** What became of a memory that was stored. */
 export interface StoredMemory {
     /** The id under which the memory exists now. */
@@ -116,7 +129,7 @@ export interface StoredMemory {
     /** The similar memory to which it refers. */
     linkedTo?: PointId;
     similarity?: number;
-    /** The text is longer than the model reads, so searches only consider its beginning. */
+    /** The text is so long that searches find its end only by its words. */
     truncated?: boolean;
     /** The text, if a language model found it in a conversation. */
     text?: string;
@@ -130,7 +143,7 @@ export interface Message {
 }
 
 interface Page {
-    memories: {id: PointId; score?: number; expiresAt?: Date; payload: Record<string, unknown>}[];
+    memories: (Pick<Memory, 'id' | 'score' | 'parts' | 'passage' | 'expiresAt'> & {payload: Record<string, unknown>})[];
     nextAfter?: string | null;
 }
 
@@ -190,8 +203,8 @@ export class Memories {
     async addMany(memories: Iterable<NewMemory>, {dedup}: {dedup?: Dedup | undefined} = {}): Promise<StoredMemory[]> {
         const bodies = Array.from(memories, (memory) => memoryBody(memory));
         const stored: StoredMemory[] = [];
-        for (let start = 0; start < bodies.length; start += batchMax) {
-            const body = {memories: bodies.slice(start, start + batchMax), ...(dedup && {dedup: {action: dedup}})};
+        for (const batch of batches(bodies)) {
+            const body = {memories: batch, ...(dedup && {dedup: {action: dedup}})};
             stored.push(...(await this.write('PUT', body)));
         }
         return stored;
@@ -213,7 +226,7 @@ export class Memories {
         return (await this.transport.call<{memories: StoredMemory[]}>(method, this.path, {body, headers})).memories;
     }
 
-    /** Finds the memories that are most similar to a text, or to a vector. */
+    /** Finds memories by the meaning, words and dates of a text, or by a vector. */
     async search(query: string | ArrayLike<number>, {halfLife, ...options}: SearchOptions = {}): Promise<Memory[]> {
         const body = {
             ...(typeof query === 'string' ? {text: query} : {vector: Array.from(query)}),
@@ -292,8 +305,25 @@ export interface ForgetSelection extends Owner {
 }
 
 function memoriesOf({memories}: Page): Memory[] {
-    return memories.map(({id, score, expiresAt, payload}) => {
+    return memories.map(({id, score, parts, passage, expiresAt, payload}) => {
         const {scope, ...fields} = fromServer(payload) as {scope?: Owner} & Omit<Memory, 'id'>;
-        return {...fields, ...scope, id, ...(score !== undefined && {score}), ...(expiresAt && {expiresAt})};
+        const found = {...(score !== undefined && {score}), ...(parts && {parts}), ...(passage && {passage})};
+        return {...fields, ...scope, id, ...found, ...(expiresAt && {expiresAt})};
     });
+}
+
+/** Divides new memories into requests that the server embeds within seconds. */
+function* batches(bodies: Record<string, unknown>[]): Generator<Record<string, unknown>[], void, undefined> {
+    let batch: Record<string, unknown>[] = [];
+    let characters = 0;
+    for (const body of bodies) {
+        const size = String(body['text']).length;
+        if (batch.length === batchMax || (batch.length > 0 && characters + size > batchCharactersMax)) {
+            yield batch;
+            [batch, characters] = [[], 0];
+        }
+        batch.push(body);
+        characters += size;
+    }
+    if (batch.length > 0) yield batch;
 }

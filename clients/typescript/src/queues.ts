@@ -1,4 +1,4 @@
-import type {Agent, Queue, QueueSettings} from './schema.js';
+import type {Agent, Queue, QueueSettings, RoutingExample, Trade} from './schema.js';
 import {pathOf, type Transport} from './transport.js';
 
 /** The queues of the server. `client.queues` is one. */
@@ -39,6 +39,23 @@ export class Queues {
     /** Hands out the tasks of a paused queue again. */
     async resume(name: string): Promise<void> {
         await this.change(name, {paused: false});
+    }
+
+    /** Returns the agents of a queue by their descriptions. The bottleneck comes first. */
+    async trades(name: string): Promise<Trade[]> {
+        return (await this.transport.call<{trades: Trade[]}>('GET', `${pathOf('queues', name)}/trades`)).trades;
+    }
+
+    /** Returns the examples that the routing of a queue has learned, the newest first. */
+    async examples(name: string, {tradeId}: {tradeId?: string} = {}): Promise<RoutingExample[]> {
+        const path = `${pathOf('queues', name)}/examples`;
+        return (await this.transport.call<{examples: RoutingExample[]}>('GET', path, {query: {trade_id: tradeId}})).examples;
+    }
+
+    /** Removes the learned example of a task, those of a trade, or all. Returns their number. */
+    async forgetExamples(name: string, which: {taskId: string} | {tradeId: string} | {all: true}): Promise<number> {
+        const path = `${pathOf('queues', name)}/examples/forget`;
+        return (await this.transport.call<{forgotten: number}>('POST', path, {body: which, repeatable: false})).forgotten;
     }
 }
 

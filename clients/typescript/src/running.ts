@@ -35,6 +35,14 @@ export class Fail extends Error {
     }
 }
 
+/**
+ * Throw it in a worker's function to hand back a task that belongs to another kind of agent. The
+ * task goes to the next best agent without losing an attempt, and the queue learns from it.
+ */
+export class NotForMe extends Error {
+    override name = 'NotForMe';
+}
+
 /** The task that a worker's function works on: the second parameter of the function. */
 export interface RunningTask {
     readonly id: string;
@@ -107,6 +115,7 @@ export interface Outcome {
 }
 
 export const released: Outcome = {call: 'release', fields: ''};
+const handedBack: Outcome = {call: 'release', fields: ',"not_for_me":true'};
 
 export function failed(code: string, message: string, {final = false, after}: {final?: boolean; after?: Duration | undefined} = {}): Outcome {
     const error = {code: shorten(code, codeBytesMax), message: shorten(message, messageBytesMax)};
@@ -269,6 +278,7 @@ export class Attempt implements RunningTask {
         } catch (error) {
             if (this.question) return this.question;
             if (this.controller?.signal.aborted) return released;
+            if (error instanceof NotForMe) return handedBack;
             if (error instanceof Retry) return failed(error.code, error.message, {after: error.after});
             if (error instanceof Fail) return failed(error.code, error.message, {final: true});
             report(error);

@@ -1,4 +1,4 @@
-// generate.js writes this file from server/apidoc/openapi.json.
+// generate.js writes this file from server/internal/apidoc/openapi.json.
 
 export type Agent = {
     agentId: string;
@@ -41,6 +41,8 @@ export type Decision = {
         agentId: string;
         similarity: number;
         load: AgentLoad;
+        /** Score of the queue's classifier, which then ranks the agents. Absent if the queue has none. */
+        fit?: number;
         eligible: boolean;
         /** Reason why the agent does not get the task. */
         reason?: string;
@@ -162,6 +164,8 @@ export type Queue = {
     };
     agents: number;
     oldestMs: number;
+    /** Why one of the oldest tasks will wait until somebody acts. Absent if there is no such task. */
+    stalled?: string;
 };
 export type QueueSettings = {
     /** Number of waiting tasks. If there are more, clients are asked to slow down. */
@@ -205,6 +209,8 @@ export type QueueSettings = {
         policy?: "nearest_then_least_loaded" | "weighted" | "least_loaded" | "round_robin" | "nearest";
         minSimilarity?: number;
         similarityMargin?: number;
+        /** After a wait, a task may go to agents that fit less than the best trade. */
+        spillOver?: boolean;
         affinityWaitMs?: number;
         collectMs?: number;
         weight?: number;
@@ -217,6 +223,25 @@ export type QueueSettings = {
     indexFields?: string[];
     /** Feature flag whose value is one more tag for each task. */
     tagFlag?: string;
+};
+export type RoutingExample = {
+    /**
+     * Format: uuid
+     * A UUID that the server chooses.
+     */
+    taskId: string;
+    /** At most the first 1,024 bytes. Absent if the task had only a vector. */
+    text?: string;
+    source: "completed" | "handed_back" | "reassigned";
+    /** Stands for the agents with the same description, whatever their names. */
+    tradeId?: string;
+    /** Of the trade to which the task belongs. Absent while that is not known. */
+    description?: string;
+    /** The agent of that trade which got the task. */
+    agentId?: string;
+    /** Trades that have handed the task back. */
+    notFor?: string[];
+    learnedAt: Date;
 };
 export type Schedule = {
     queue: string;
@@ -325,7 +350,7 @@ export type Task = {
         agentId: string;
         startedAt: Date;
         endedAt?: Date;
-        outcome: "running" | "completed" | "failed" | "cancelled" | "released" | "input_required";
+        outcome: "running" | "completed" | "failed" | "cancelled" | "released" | "handed_back" | "reassigned" | "input_required";
         error?: TaskError;
     }[];
     durable: boolean;
@@ -335,6 +360,25 @@ export type TaskError = {
     message?: string;
 };
 export type TaskStatus = "scheduled" | "blocked" | "queued" | "running" | "input_required" | "completed" | "failed" | "cancelled";
+export type Trade = {
+    /** Stands for the agents with the same description, whatever their names. */
+    tradeId: string;
+    /** The beginning of the agents' first text. */
+    description: string;
+    /** Those at work first. */
+    agentIds: string[];
+    /** Agents that are neither gone nor draining. */
+    agents: number;
+    /** Of these agents together. */
+    capacity: number;
+    inFlight: number;
+    /** Queued tasks that fit this trade best. */
+    waiting: number;
+    /** How long the oldest of them has waited. */
+    oldestMs: number;
+    /** Examples that the queue has learned for this trade. */
+    examples: number;
+};
 
 /** Fields whose values belong to programs, so that their keys are never renamed. */
 export const free: ReadonlySet<string> = new Set([
@@ -359,6 +403,7 @@ export const dates: ReadonlySet<string> = new Set([
     'expires_at',
     'last_seen',
     'last_used_at',
+    'learned_at',
     'lease_expires_at',
     'next_run',
     'run_at',

@@ -260,6 +260,11 @@ export class Tasks {
         await this.transport.exchange('POST', `${pathOf('tasks', taskId)}/cancel`);
     }
 
+    /** Gives a task to another agent without losing an attempt. The queue learns from it. */
+    async reassign(taskId: string, agentId: string): Promise<void> {
+        await this.transport.call('POST', `${pathOf('tasks', taskId)}/reassign`, {body: {agentId}});
+    }
+
     /**
      * Answers the question of a task, which then continues. The question is in its `inputRequest`.
      *

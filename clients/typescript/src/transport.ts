@@ -20,7 +20,7 @@ export interface ClientOptions {
     /** A key or a token. The default is the environment variable `VECTORD_API_KEY`. */
     apiKey?: string;
     /**
-     * How long requests are repeated while the server does not answer, or asks for patience. The
+     * How long requests are repeated while the server does not answer, or is overloaded. The
      * default is 30 seconds. If an answer is lost, requests that could do harm the second time, such
      * as the deletion of all memories of a user, are not repeated, and reject with `Unavailable`.
      */

@@ -7,7 +7,7 @@ import {join} from 'node:path';
 import {test} from 'node:test';
 import {chromium} from 'playwright-core';
 import {local} from '../dist/index.js';
-import {atEnd} from './server.js';
+import {atEnd, needsModel} from './server.js';
 
 const executablePath = [process.env.CHROMIUM, '/usr/bin/chromium', '/usr/bin/google-chrome'].find((path) => path && existsSync(path));
 
@@ -31,7 +31,7 @@ async function drive(url) {
     return {title, event: event.queue, state: (await client.states.get('page')).value, conflict, memory: String(memory)};
 }
 
-test('the client and a worker run in a browser', {skip: !executablePath && 'there is no Chromium; Debian: apt-get install chromium'}, async (t) => {
+test('the client and a worker run in a browser', {skip: executablePath ? needsModel.skip : 'there is no Chromium; Debian: apt-get install chromium'}, async (t) => {
     const site = createServer(async (request, response) => {
         const isScript = request.url.startsWith('/dist/');
         response.setHeader('Content-Type', isScript ? 'text/javascript' : 'text/html');

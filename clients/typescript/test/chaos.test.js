@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import {test} from 'node:test';
 import {Client} from '../dist/index.js';
-import {atEnd, eventually, startMortal, startProgram} from './server.js';
+import {atEnd, eventually, needsModel, startMortal, startProgram} from './server.js';
 
 const tasksPerRound = 200;
 const workers = 6;
 const kinds = ['research', 'draft', 'review', 'translation'];
 
-test('no task is lost when workers and servers are killed', async (t) => {
+test('no task is lost when workers and servers are killed', needsModel, async (t) => {
     const mortal = await startMortal(t);
     const client = new Client(mortal.url);
     await client.queues.set('chaos', {maxAttempts: 20, leaseSeconds: 10, backoff: {initialMs: 10, maxMs: 100}});

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import {after, before, test} from 'node:test';
 import {Client, Conflict, EventsLost, Fail, InvalidRequest, NotFound, TaskCancelled, TaskFailed, Unavailable, Worker} from '../dist/index.js';
 import {parse, stringify} from '../dist/json.js';
-import {quiet, startMortal, startServer, startWorker} from './server.js';
+import {needsModel, quiet, startMortal, startServer, startWorker} from './server.js';
 
 let server;
 let client;
@@ -43,7 +43,7 @@ test('tasks are submitted, listed, changed and cancelled', async () => {
     await assert.rejects(tasks.submit('letters', 1, {priority: 10}), InvalidRequest);
 });
 
-test('results wait, and say what went wrong', async (t) => {
+test('results wait, and say what went wrong', needsModel, async (t) => {
     const worker = new Worker('sums', {url: server.url, log: quiet, concurrency: 4});
     worker.task('add', {examples: ['add two numbers']}, ({a, b}) => a + b);
     worker.task('fail', () => {
@@ -119,7 +119,7 @@ test('states keep versions and types', async () => {
     await assert.rejects(states.get('plans/c'), NotFound);
 });
 
-test('memories belong to somebody', async () => {
+test('memories belong to somebody', needsModel, async () => {
     const memories = client.memories('notes');
     await memories.create();
     await memories.create();
@@ -130,6 +130,12 @@ test('memories belong to somebody', async () => {
     assert.equal(found.id, id);
     assert.deepEqual([found.text, found.userId, found.importance, found.metadata], ['Prefers trains to flights.', 'ada', 0.75, {from_chat: true}]);
     assert.ok(found.score > 0.1 && found.createdAt instanceof Date);
+
+    const long = `${'Rain fell all day. '.repeat(90)}The locker has the code 4711.`;
+    await memories.add(long, {userId: 'eve'});
+    const [{parts, passage}] = await memories.search('4711', {userId: 'eve'});
+    assert.ok(parts.words === 0.5 && passage.start > 0 && passage.text === long.slice(passage.start));
+    await memories.forgetAll({userId: 'eve'});
 
     const corrected = await memories.correct(id, 'Prefers night trains.');
     assert.equal(corrected.superseded, id);
@@ -150,7 +156,7 @@ test('memories belong to somebody', async () => {
     assert.equal(await memories.forget([corrected.id]), 1);
 });
 
-test('ids beyond 2^53 survive', async () => {
+test('ids beyond 2^53 survive', needsModel, async () => {
     const memories = client.memories('numbers');
     await memories.create();
     const ids = [2n ** 64n - 1n, 2n ** 64n - 2n, 2n ** 53n + 1n];

@@ -10,11 +10,13 @@ import {join} from 'node:path';
 import {after, test} from 'node:test';
 import {promisify} from 'node:util';
 import {Client, local} from '../dist/index.js';
-import {atEnd, eventually} from './server.js';
+import {atEnd, eventually, needsModel} from './server.js';
 
 const run = promisify(execFile);
 const client = join(import.meta.dirname, '..');
-const pages = join(client, '../../docs/guides');
+const guides = join(client, '../../docs/guides');
+// Tests in Go run the examples of go-library.md.
+const pages = readdirSync(guides).filter((page) => page !== 'go-library.md');
 const folder = mkdtempSync(join(tmpdir(), 'vectord-guides-'));
 after(() => rmSync(folder, {recursive: true, force: true}));
 
@@ -27,8 +29,8 @@ writeFileSync(join(folder, 'package.json'), '{"type": "module"}');
  */
 function blocksOf(page) {
     const blocks = [];
-    for (const [, language, note, text] of readFileSync(join(pages, page), 'utf8').matchAll(/^```(\w+)(.*?)\n(.*?)^```$/gms)) {
-        if (!note.includes('skip') && language !== 'python') blocks.push({language, text, file: join(folder, `${page}-${blocks.length}.ts`)});
+    for (const [, language, note, text] of readFileSync(join(guides, page), 'utf8').matchAll(/^```(\w+)(.*?)\n(.*?)^```$/gms)) {
+        if (!note.includes('skip') && ['ts', 'sh', 'text', 'json'].includes(language)) blocks.push({language, text, file: join(folder, `${page}-${blocks.length}.ts`)});
     }
     return blocks;
 }
@@ -45,8 +47,8 @@ function check(expected, actual) {
     for (const [name, value] of Object.entries(fields)) check(value, actual[name]);
 }
 
-for (const page of readdirSync(pages)) {
-    test(`the examples of ${page} print what it says`, async (t) => {
+for (const page of pages) {
+    test(`the examples of ${page} print what it says`, needsModel, async (t) => {
         const server = await local();
         atEnd(t, () => server.stop());
         const options = {cwd: folder, env: {...process.env, VECTORD_URL: server.url, NODE_NO_WARNINGS: '1'}};
@@ -58,7 +60,9 @@ for (const page of readdirSync(pages)) {
             } else if (language === 'json') {
                 check(JSON.parse(text), {...JSON.parse(printed), time: 0.001});
             } else if (language === 'sh') {
-                const script = text.replaceAll('localhost:6333', new URL(server.url).host);
+                // The variables of the shell live on from block to block.
+                const commands = text.replaceAll('localhost:6333', new URL(server.url).host);
+                const script = `test ! -f ${page}.env || . ./${page}.env\nset -a\n${commands}\nexport -p >${page}.env`;
                 printed = (await run('bash', ['-ec', script], options)).stdout;
             } else if (/^\/\/ \w+\.ts\n/.test(text)) {
                 writeFileSync(file, text);
@@ -79,7 +83,7 @@ for (const page of readdirSync(pages)) {
 }
 
 test('the types of the examples fit', async () => {
-    const files = readdirSync(pages).flatMap(blocksOf).filter(({language}) => language === 'ts');
+    const files = pages.flatMap(blocksOf).filter(({language}) => language === 'ts');
     for (const {file, text} of files) writeFileSync(file, text);
     const types = ['--typeRoots', join(client, 'node_modules/@types'), '--types', 'node'];
     const options = [...types, '--noEmit', '--strict', '--noUncheckedIndexedAccess', '--target', 'es2022', '--module', 'nodenext'];

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import {execFile} from 'node:child_process';
 import {existsSync} from 'node:fs';
-import {mkdtemp, rm, writeFile} from 'node:fs/promises';
+import {mkdtemp, readFile, rm, writeFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {test} from 'node:test';
@@ -52,4 +52,15 @@ test('the package is small, and does its first task from an empty folder', async
     }
     const {stdout} = await run(join(folder, 'node_modules/.bin/vectord'), ['version'], options);
     assert.match(stdout, /^vectord \d/);
+});
+
+test('the command in README.md installs the client from a clone', async (t) => {
+    const folder = await mkdtemp(join(tmpdir(), 'vectord-project-'));
+    t.after(() => rm(folder, {recursive: true, force: true}));
+    const options = {cwd: folder, env: {...process.env, npm_config_offline: 'true', CLONE: join(client, '../..')}};
+    const [command] = (await readFile(join(client, 'README.md'), 'utf8')).match(/^npm install .*$/m);
+    await writeFile(join(folder, 'package.json'), '{}');
+    await run('bash', ['-c', command.replace('/path/to/clone', '"$CLONE"')], options);
+    await writeFile(join(folder, 'first.mjs'), first);
+    assert.equal((await run(process.execPath, ['first.mjs'], options)).stdout, 'Hello, Ada!\n');
 });

@@ -12,7 +12,7 @@ const root = join(import.meta.dirname, '../../..');
 
 process.env.VECTORD_BINARY ??= process.env.CHECKED_VECTORD ?? join(root, 'bin/vectord');
 
-export {startServer} from '../../../test/clients/server.js';
+export {needsModel, startServer} from '../../../test/clients/server.js';
 
 const cleanups = new WeakMap();
 

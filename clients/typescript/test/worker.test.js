@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import {after, before, test} from 'node:test';
-import {Client, LeaseLost, Retry, TaskCancelled, TaskFailed, Worker} from '../dist/index.js';
-import {eventually, quiet, startMortal, startProgram, startServer, startWorker} from './server.js';
+import {Client, LeaseLost, NotForMe, Retry, TaskCancelled, TaskFailed, Worker} from '../dist/index.js';
+import {eventually, needsModel, quiet, startMortal, startProgram, startServer, startWorker} from './server.js';
 
 let server;
 let client;
@@ -143,7 +143,7 @@ test('progress is stored, and a cancelled function stops', async (t) => {
     await assert.rejects(client.tasks.result(id), TaskCancelled);
 });
 
-test('follow-up tasks and memories are stored with the result', async (t) => {
+test('follow-up tasks and memories are stored with the result', needsModel, async (t) => {
     await client.memories('lessons').create();
     const worker = workerFor(['plans', 'steps'], {concurrency: 2});
     worker.task('plan', (steps, task) => {
@@ -279,4 +279,27 @@ test('a function stops when its lease is lost', async (t) => {
     await begun.opened;
     await client.agents.remove('loser');
     assert.ok((await lost.opened) instanceof LeaseLost);
+});
+
+test('a task that is handed back goes to the next best worker', needsModel, async (t) => {
+    await client.queues.set('desk', {maxAttempts: 1});
+    const [billing, developer] = [workerFor('desk', {name: 'billing'}), workerFor('desk', {name: 'developer'})];
+    billing.task('bill', {examples: ['Answers questions about invoices, payments and refunds']}, () => {
+        throw new NotForMe();
+    });
+    developer.task('fix', {examples: ['Fixes bugs, crashes and compiler errors in software']}, () => 'fixed');
+    startWorker(t, billing);
+    startWorker(t, developer);
+    await eventually(async () => (await client.queues.trades('desk')).length === 2);
+    const text = 'The invoice page crashes after a payment or a refund';
+    assert.equal(await client.tasks.result(await client.tasks.submit('desk', null, {text})), 'fixed');
+    const [example] = await client.queues.examples('desk');
+    assert.deepEqual([example.source, example.agentId, example.learnedAt instanceof Date], ['handed_back', 'developer', true]);
+
+    await client.queues.pause('desk');
+    const taskId = await client.tasks.submit('desk', null, {text: 'I want a refund'});
+    await client.tasks.reassign(taskId, 'developer');
+    assert.equal((await client.queues.examples('desk', {tradeId: example.tradeId})).length, 2);
+    assert.equal(await client.queues.forgetExamples('desk', {taskId}), 1);
+    assert.equal(await client.queues.forgetExamples('desk', {all: true}), 1);
 });

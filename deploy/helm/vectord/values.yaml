@@ -1,4 +1,4 @@
-# A cluster of vectord. docs/OPERATIONS.md says how to look after it.
+# A cluster of vectord. docs/operations/cluster.md says how to look after it.
 
 # Number of nodes, which should be odd: 3 nodes tolerate the loss of one, and 5 nodes the loss of
 # two. Before you lower the number, remove the nodes with the highest numbers from the cluster

@@ -35,11 +35,12 @@ var (
 )
 
 func main() {
-	lanesOfTail()
+	narrowTables()
 	for _, d := range []distance{dot, euclid, manhattan} {
 		pair(d)
 		list(d)
 		narrowPair(d)
+		narrowScan(d)
 	}
 	prefetch()
 	Generate()

@@ -139,7 +139,7 @@ func prefetchRows(met, n, codes, size, lines GPVirtual) {
 	JLT(LabelRef("prefetch"))
 }
 
-// admit writes the kernel that inserts keys into a pool.
+// admit writes the kernel that inserts keys into a candidate list.
 func admit() {
 	TEXT("admitAVX512", NOSPLIT, "func(keys *uint64, n int, capacity int, bound uint64, slots *uint32, distances *int32, count int, links *uint32, linkBytes int) (size int, lowest int)")
 	Pragma("noescape")
@@ -276,7 +276,7 @@ const (
 	hopSize
 	hopNext
 	hopBound
-	hopReach
+	hopStop
 	hopCount
 	hopLowest
 )
@@ -345,7 +345,7 @@ func expand(h hopFields) {
 	MOVQ(next, h.at(hopNext))
 	links := GP64()
 	MOVQ(Mem{Base: keys, Index: next, Scale: 8}, links)
-	CMPQ(links, h.at(hopReach))
+	CMPQ(links, h.at(hopStop))
 	JHI(LabelRef("expanded"))
 	ORQ(links, one)
 	MOVQ(one, Mem{Base: keys, Index: next, Scale: 8})

@@ -29,7 +29,7 @@ var (
 	Sketch    = Distance{"sketch", "dst[i] = the estimate of Sketcher.Estimates"}
 )
 
-// Adds reports whether the kernels of the distance have the parameter add.
+// Adds reports whether the kernels of the distance have a parameter called add.
 func (d Distance) Adds() bool { return d == Dot || d == Euclid }
 
 // A Level generates code that computes the sums of rows with one instruction set.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/replication/pbft"
 )
 
@@ -132,16 +132,17 @@ func (l *Log) add(c *pbft.Committed) error {
 	return l.apply(&r)
 }
 
-// apply applies those entries of a batch that the Applier lacks, and answers this member's users.
+// apply applies those entries of a batch that the Applier lacks, and responds to this member's
+// users.
 func (l *Log) apply(r *row) error {
 	operations := r.operations()
-	var entries []vectord.Entry
+	var entries []logentry.Entry
 	for i := range operations {
 		if op := &operations[i]; op.executed && !op.barrier && op.index > l.lastIndex {
-			entries = append(entries, vectord.Entry{Group: op.group, Index: op.index, Time: r.time, Command: op.command})
+			entries = append(entries, logentry.Entry{Group: op.group, Index: op.index, Time: r.time, Command: op.command})
 		}
 	}
-	var results []vectord.Result
+	var results []logentry.Result
 	if len(entries) > 0 {
 		var durable func() error
 		var err error
@@ -151,17 +152,17 @@ func (l *Log) apply(r *row) error {
 		l.lastIndex = entries[len(entries)-1].Index
 		l.syncs.put(durable)
 	}
-	l.answer(operations, results)
+	l.respond(operations, results)
 	return nil
 }
 
-// answer gives this member's proposals their results. A barrier gets the index of the last entry.
-func (l *Log) answer(operations []operation, results []vectord.Result) {
+// respond gives this member's proposals their results. A barrier gets the index of the last entry.
+func (l *Log) respond(operations []operation, results []logentry.Result) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range operations {
 		op := &operations[i]
-		var result vectord.Result
+		var result logentry.Result
 		switch {
 		case !op.executed:
 			continue

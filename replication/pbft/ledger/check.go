@@ -11,13 +11,13 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/vectord/vectord/internal/synced"
+	"github.com/vectord/vectord/internal/durable"
 	"github.com/vectord/vectord/replication/pbft"
 )
 
 // Check reads the whole log in a folder without changing it, and returns an error that describes
-// the first damage. The log must not be open. The parameter identity is the result of
-// Group.Identity, and lastIndex is as in Open.
+// the first damage. The log must not be open. Pass the result of Group.Identity as identity, and
+// lastIndex as for Open.
 //
 // Check verifies all checksums. It verifies signatures only for evidence and for the last batch,
 // which shows whether the identity is intact.
@@ -33,9 +33,9 @@ func Check(ctx context.Context, dir string, identity []byte, lastIndex uint64, l
 	if exists, err := l.exists(); !exists {
 		return err
 	}
-	l.db, err = synced.Open(dir, &pebble.Options{FS: l.o.disk, ReadOnly: true,
+	l.db, err = durable.Open(dir, &pebble.Options{FS: l.o.disk, ReadOnly: true,
 		// A read that finds damage also returns an error, so Pebble need not end the process.
-		Logger: synced.Logger{Log: logger, Name: pebbleName, Fatal: func(error) {}}})
+		Logger: durable.Logger{Log: logger, Name: pebbleName, Fatal: func(error) {}}})
 	if err != nil {
 		return err
 	}

@@ -9,18 +9,18 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/replication/pbft/ledger"
 )
 
 // approvals is a state machine that does nothing but count.
 type approvals int
 
-func (a *approvals) Apply(entries []vectord.Entry) ([]vectord.Result, func() error, error) {
-	results := make([]vectord.Result, len(entries))
+func (a *approvals) Apply(entries []logentry.Entry) ([]logentry.Result, func() error, error) {
+	results := make([]logentry.Result, len(entries))
 	for i, e := range entries {
 		*a++
-		results[i] = vectord.Result{Index: e.Index, Value: int(*a)}
+		results[i] = logentry.Result{Index: e.Index, Value: int(*a)}
 	}
 	return results, func() error { return nil }, nil
 }

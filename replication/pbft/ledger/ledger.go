@@ -2,6 +2,8 @@
 // runs a member. The members agree by Byzantine consensus (package pbft), so the log survives if
 // fewer than a third of them lie.
 //
+// This package is not stable: its API may change in any release.
+//
 // Log implements replication.Log. In addition, it can prove every entry: see Log.Proof and Verify.
 //
 // # Goroutines
@@ -26,8 +28,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/synced"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/durable"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/replication"
 	"github.com/vectord/vectord/replication/pbft"
 )
@@ -100,7 +103,7 @@ type Log struct {
 	o       Options
 	cfg     pbft.Config
 	keys    *pbft.Cache
-	db      *synced.DB
+	db      *durable.DB
 	applier replication.Applier
 	network *network
 	replica *pbft.Replica // owned by run
@@ -142,7 +145,7 @@ type proposal struct {
 }
 
 type outcome struct {
-	result vectord.Result
+	result logentry.Result
 	err    error
 }
 
@@ -157,7 +160,7 @@ type open struct {
 // Open starts a member. The Applier has applied the log up to lastIndex; Open applies the rest.
 func Open(a replication.Applier, lastIndex uint64, o Options) (*Log, error) {
 	if o.Self < 0 || o.Self >= len(o.Members) || !o.Members[o.Self].Key.Equal(o.Key.Public()) {
-		return nil, vectord.Errorf(vectord.KindInvalid, "the key does not belong to member %d of %d", o.Self, len(o.Members))
+		return nil, api.Errorf(api.KindInvalid, "the key does not belong to member %d of %d", o.Self, len(o.Members))
 	}
 	if o.disk == nil {
 		o.disk = vfs.Default
@@ -261,7 +264,7 @@ func (l *Log) carryOut(out pbft.Output) {
 }
 
 // Propose implements replication.Log.
-func (l *Log) Propose(ctx context.Context, group uint32, command []byte) (vectord.Result, error) {
+func (l *Log) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
 	return l.wait(ctx, &proposal{group: group, command: command})
 }
 
@@ -271,20 +274,20 @@ func (l *Log) Barrier(ctx context.Context) (uint64, error) {
 	return result.Index, err
 }
 
-func (l *Log) wait(ctx context.Context, p *proposal) (vectord.Result, error) {
+func (l *Log) wait(ctx context.Context, p *proposal) (logentry.Result, error) {
 	if err := ctx.Err(); err != nil {
-		return vectord.Result{}, vectord.Errorf(vectord.KindTimeout, "not accepted, and without effect: %v", err)
+		return logentry.Result{}, api.Errorf(api.KindTimeout, "not accepted, and without effect: %v", err)
 	}
 	p.outcome = make(chan outcome, 1)
 	if err := l.accept(p); err != nil {
-		return vectord.Result{}, err
+		return logentry.Result{}, err
 	}
 	l.inputs.put(l.submit)
 	select {
 	case o := <-p.outcome:
 		return o.result, o.err
 	case <-ctx.Done():
-		return vectord.Result{}, vectord.Errorf(vectord.KindTimeout,
+		return logentry.Result{}, api.Errorf(api.KindTimeout,
 			"the outcome is unknown, the write may still take effect: %v", cmp.Or(l.Writable(), ctx.Err()))
 	}
 }
@@ -298,12 +301,12 @@ func (l *Log) accept(p *proposal) error {
 	case l.failed != nil:
 		return l.failed
 	case l.closed:
-		return vectord.Errorf(vectord.KindClosed, "the ledger is closed")
+		return api.Errorf(api.KindClosed, "the ledger is closed")
 	case size > requestBytes:
-		return vectord.Errorf(vectord.KindTooLarge, "command of %d bytes, at most %d are accepted",
+		return api.Errorf(api.KindTooLarge, "command of %d bytes, at most %d are accepted",
 			len(p.command), requestBytes-overheadBytes)
 	case l.bytes+size > queueBytes:
-		return &vectord.Error{Kind: vectord.KindOverloaded, RetryAfter: time.Second,
+		return &api.Error{Kind: api.KindOverloaded, RetryAfter: time.Second,
 			Text: fmt.Sprintf("%d bytes of writes are waiting, at most %d may", l.bytes, queueBytes)}
 	}
 	l.waiting = append(l.waiting, p)
@@ -379,7 +382,7 @@ func (l *Log) abandon() {
 	}
 	err := l.failed
 	if err == nil {
-		err = vectord.Errorf(vectord.KindTimeout, "the outcome is unknown: the ledger was closed before the members agreed")
+		err = api.Errorf(api.KindTimeout, "the outcome is unknown: the ledger was closed before the members agreed")
 	}
 	for _, p := range proposals {
 		p.outcome <- outcome{err: err}

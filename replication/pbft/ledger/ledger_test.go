@@ -18,30 +18,31 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/vectord/vectord"
-	"github.com/vectord/vectord/internal/eventually"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/replication/pbft"
 )
 
 // machine remembers everything that it applies, and answers with the number of entries so far.
 type machine struct {
 	mu      sync.Mutex // guards entries
-	entries []vectord.Entry
+	entries []logentry.Entry
 }
 
-func (m *machine) Apply(entries []vectord.Entry) ([]vectord.Result, func() error, error) {
+func (m *machine) Apply(entries []logentry.Entry) ([]logentry.Result, func() error, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	results := make([]vectord.Result, len(entries))
+	results := make([]logentry.Result, len(entries))
 	for i, e := range entries {
 		e.Command = slices.Clone(e.Command)
 		m.entries = append(m.entries, e)
-		results[i] = vectord.Result{Index: e.Index, Value: len(m.entries)}
+		results[i] = logentry.Result{Index: e.Index, Value: len(m.entries)}
 	}
 	return results, func() error { return nil }, nil
 }
 
-func (m *machine) all() []vectord.Entry {
+func (m *machine) all() []logentry.Entry {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.entries)
@@ -167,9 +168,9 @@ func (p *parties) prove(id int, index uint64, command string) {
 // same waits until the given members have count equal entries.
 func (p *parties) same(count int, members ...int) {
 	p.tb.Helper()
-	var want []vectord.Entry
+	var want []logentry.Entry
 	for _, id := range members {
-		eventually.True(p.tb, fmt.Sprintf("member %d has %d entries", id, count), func() bool { return len(p.machines[id].all()) >= count })
+		testutil.Eventually(p.tb, fmt.Sprintf("member %d has %d entries", id, count), func() bool { return len(p.machines[id].all()) >= count })
 		got := p.machines[id].all()
 		if len(got) != count {
 			p.tb.Errorf("member %d has %d entries, want %d", id, len(got), count)
@@ -249,7 +250,7 @@ func TestPowerCut(t *testing.T) {
 		p.propose(3, 1, "after the cut")
 		acknowledged++
 		for id := range 4 {
-			eventually.True(t, fmt.Sprintf("member %d has %d entries", id, acknowledged), func() bool {
+			testutil.Eventually(t, fmt.Sprintf("member %d has %d entries", id, acknowledged), func() bool {
 				return p.machines[id].count(3) == acknowledged
 			})
 		}
@@ -294,7 +295,7 @@ func TestTwins(t *testing.T) {
 	}
 	p.propose(1, 10, "despite twins")
 	for id := 1; id < 4; id++ {
-		eventually.True(t, fmt.Sprintf("member %d has evidence", id), func() bool {
+		testutil.Eventually(t, fmt.Sprintf("member %d has evidence", id), func() bool {
 			return p.logs[id].Members()[0].Evidence != nil
 		})
 	}
@@ -305,7 +306,7 @@ func TestTwins(t *testing.T) {
 		view, _ := p.logs[1].replica.View()
 		views <- view
 	})
-	if view := eventually.Receive(t, "the view", views); view == 0 {
+	if view := testutil.Receive(t, "the view", views); view == 0 {
 		t.Error("the liar still leads")
 	}
 
@@ -342,7 +343,7 @@ func gauges(t *testing.T, metrics prometheus.Gatherer, name string) (values []fl
 // TestNoQuorum checks that a member without the others says why it cannot write.
 func TestNoQuorum(t *testing.T) {
 	p := start(t, nil)
-	eventually.True(t, "a quorum", func() bool { return p.logs[0].Writable() == nil })
+	testutil.Eventually(t, "a quorum", func() bool { return p.logs[0].Writable() == nil })
 	for id := range 4 {
 		p.kill(id)
 	}
@@ -356,10 +357,10 @@ func TestNoQuorum(t *testing.T) {
 		_, err := p.logs[1].Propose(ctx, 0, nil)
 		outcome <- err
 	}()
-	eventually.True(t, "a write that waits", func() bool { return gauges(t, metrics, "vectord_ledger_waiting_seconds")[0] > 0 })
+	testutil.Eventually(t, "a write that waits", func() bool { return gauges(t, metrics, "vectord_ledger_waiting_seconds")[0] > 0 })
 	cancel()
 	const want = "1 of 4 members of the ledger answer, but writes need 3"
-	if err := eventually.Receive(t, "the outcome", outcome); vectord.KindOf(err) != vectord.KindTimeout || !strings.Contains(err.Error(), want) {
+	if err := testutil.Receive(t, "the outcome", outcome); api.KindOf(err) != api.KindTimeout || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 	alive, quorum := gauges(t, metrics, "vectord_ledger_member_alive"), gauges(t, metrics, "vectord_ledger_quorum")
@@ -372,31 +373,31 @@ func TestRefusals(t *testing.T) {
 	p := start(t, nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	refuse := func(err error, kind vectord.Kind) {
+	refuse := func(err error, kind api.Kind) {
 		t.Helper()
-		if vectord.KindOf(err) != kind {
+		if api.KindOf(err) != kind {
 			t.Errorf("%v, want %v", err, kind)
 		}
 	}
 	_, err := p.logs[0].Propose(ctx, 0, nil)
-	refuse(err, vectord.KindTimeout)
+	refuse(err, api.KindTimeout)
 	_, err = p.logs[0].Propose(context.Background(), 0, make([]byte, requestBytes))
-	refuse(err, vectord.KindTooLarge)
+	refuse(err, api.KindTooLarge)
 	_, err = p.logs[0].Proof(1 << 40)
-	refuse(err, vectord.KindNotFound)
+	refuse(err, api.KindNotFound)
 	written, err := p.logs[0].Propose(context.Background(), 0, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = p.logs[0].Proof(written.Index + 1) // the batch exists
-	refuse(err, vectord.KindNotFound)
+	refuse(err, api.KindNotFound)
 	_, err = Open(&machine{}, 0, Options{Group: p.group, Self: 1, Key: p.keys[0]})
-	refuse(err, vectord.KindInvalid)
+	refuse(err, api.KindInvalid)
 	if err := errors.Join(p.logs[0].Close(), p.logs[0].Close()); err != nil { // the second call does nothing
 		t.Error(err)
 	}
 	_, err = p.logs[0].Propose(context.Background(), 0, nil)
-	refuse(err, vectord.KindClosed)
+	refuse(err, api.KindClosed)
 	p.logs[0] = nil
 	if _, err := Verify(p.group, []byte("nonsense"), 1); err == nil || errors.Is(err, pbft.ErrInvalid) {
 		t.Errorf("nonsense: %v", err)

@@ -17,7 +17,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // pemKey is the type of the PEM block in the file of a private key, which has the form of PKCS #8.
@@ -48,12 +48,12 @@ func ReadMembers(file string) (Group, error) {
 			err = g.differs(m)
 		}
 		if err != nil {
-			return Group{}, vectord.Errorf(vectord.KindInvalid, "%s, line %d: %v", file, number, err)
+			return Group{}, api.Errorf(api.KindInvalid, "%s, line %d: %v", file, number, err)
 		}
 		g.Members = append(g.Members, m)
 	}
 	if n := len(g.Members); n < 4 || n%3 != 1 {
-		return Group{}, vectord.Errorf(vectord.KindInvalid,
+		return Group{}, api.Errorf(api.KindInvalid,
 			"%s has %d members, expected 4, 7, 10 or more in steps of 3: to tolerate one liar it takes 4, and 3 more for each further one", file, n)
 	}
 	g.ID = g.idOfKeys()
@@ -103,7 +103,7 @@ func (g *Group) Identity() []byte {
 func (g *Group) Find(key ed25519.PrivateKey) (int, error) {
 	i := slices.IndexFunc(g.Members, func(m Member) bool { return m.Key.Equal(key.Public()) })
 	if i < 0 {
-		return 0, vectord.Errorf(vectord.KindInvalid, "the key belongs to none of the %d members of the ledger", len(g.Members))
+		return 0, api.Errorf(api.KindInvalid, "the key belongs to none of the %d members of the ledger", len(g.Members))
 	}
 	return i, nil
 }
@@ -120,7 +120,7 @@ func CreateKey(file string) (ed25519.PublicKey, error) {
 	}
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		return nil, vectord.Errorf(vectord.KindExists, "%s exists already, and a key is never overwritten", file)
+		return nil, api.Errorf(api.KindExists, "%s exists already, and a key is never overwritten", file)
 	} else if err != nil {
 		return nil, err
 	}
@@ -141,5 +141,5 @@ func ReadKey(file string) (ed25519.PrivateKey, error) {
 			}
 		}
 	}
-	return nil, vectord.Errorf(vectord.KindInvalid, "%s has no private key of a member, as vectord cert member writes it", file)
+	return nil, api.Errorf(api.KindInvalid, "%s has no private key of a member, as vectord cert member writes it", file)
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
 )
 
 // TestMembers checks that a list of members is read as it was written, and that wrong ones are
@@ -42,7 +42,7 @@ func TestMembers(t *testing.T) {
 	}
 	refuse := func(want string, lines ...string) {
 		t.Helper()
-		if _, err := read(lines...); vectord.KindOf(err) != vectord.KindInvalid || !strings.Contains(err.Error(), want) {
+		if _, err := read(lines...); api.KindOf(err) != api.KindInvalid || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
@@ -52,10 +52,10 @@ func TestMembers(t *testing.T) {
 	refuse("expected HOST:PORT", "10.0.0.1 x")
 	refuse("is not a public key", "10.0.0.1:1 x")
 
-	if _, err := CreateKey(filepath.Join(dir, "2")); vectord.KindOf(err) != vectord.KindExists {
+	if _, err := CreateKey(filepath.Join(dir, "2")); api.KindOf(err) != api.KindExists {
 		t.Errorf("a key is overwritten: %v", err)
 	}
-	if _, err := ReadKey(file); vectord.KindOf(err) != vectord.KindInvalid {
+	if _, err := ReadKey(file); api.KindOf(err) != api.KindInvalid {
 		t.Errorf("a list of members as a key: %v", err)
 	}
 }

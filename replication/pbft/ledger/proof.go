@@ -6,7 +6,9 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/vectord/vectord"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/replication/pbft"
 )
 
@@ -14,7 +16,7 @@ import (
 // of the members, so whoever has the list of members can check it with Verify, without a
 // connection.
 func (l *Log) Proof(index uint64) ([]byte, error) {
-	missing := vectord.Errorf(vectord.KindNotFound, "the ledger has no entry %d", index)
+	missing := api.Errorf(api.KindNotFound, "the ledger has no entry %d", index)
 	value, done, err := l.db.Get(key(batchRows, index>>placeBits))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, missing
@@ -36,7 +38,7 @@ func (l *Log) Proof(index uint64) ([]byte, error) {
 // proposed the batch. The same entry may have a later time in the log, because times in the log
 // never decrease.
 type Proved struct {
-	vectord.Entry
+	logentry.Entry
 	Sender  int   // the member that has signed the command on behalf of its user
 	Signers []int // the members whose signatures prove the agreement
 }
@@ -45,7 +47,7 @@ type Proved struct {
 // members have agreed on that entry.
 func Verify(g Group, proof []byte, index uint64) (Proved, error) {
 	refuse := func(format string, args ...any) (Proved, error) {
-		return Proved{}, vectord.Errorf(vectord.KindInvalid, "no proof of entry %d: "+format, append([]any{index}, args...)...)
+		return Proved{}, api.Errorf(api.KindInvalid, "no proof of entry %d: "+format, append([]any{index}, args...)...)
 	}
 	committed, err := checked[*pbft.Committed](g, proof)
 	if err != nil {
@@ -54,7 +56,7 @@ func Verify(g Group, proof []byte, index uint64) (Proved, error) {
 	r := row{committed: committed}
 	for _, op := range r.operations() {
 		if op.index == index && !op.barrier {
-			p := Proved{Sender: int(op.request.Client), Entry: vectord.Entry{
+			p := Proved{Sender: int(op.request.Client), Entry: logentry.Entry{
 				Group: op.group, Index: index, Time: committed.Batch.Time, Command: op.command}}
 			for _, s := range committed.Certificate.Signatures {
 				p.Signers = append(p.Signers, int(s.Signer))
@@ -65,8 +67,8 @@ func Verify(g Group, proof []byte, index uint64) (Proved, error) {
 	return refuse("it is in another batch")
 }
 
-// Contradiction says that a member has signed two different batches for one place in the ledger. An
-// honest member that has lost its disk may do this too.
+// Contradiction says that a member has signed two different batches for one position in the ledger.
+// An honest member that has lost its disk may do this too.
 type Contradiction struct {
 	Member  int
 	View    uint64
@@ -79,7 +81,7 @@ type Contradiction struct {
 func VerifyEvidence(g Group, evidence []byte) (Contradiction, error) {
 	e, err := checked[*pbft.Evidence](g, evidence)
 	if err != nil {
-		return Contradiction{}, vectord.Errorf(vectord.KindInvalid, "no valid evidence: %v", err)
+		return Contradiction{}, api.Errorf(api.KindInvalid, "no valid evidence: %v", err)
 	}
 	return Contradiction{Member: int(e.First.Signer), View: e.First.View, Batch: e.First.Seq,
 		Digests: [2]pbft.Digest{e.First.Digest, e.Second.Digest}}, nil

@@ -13,8 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	encoding "github.com/vectord/vectord/internal/binary"
-	"github.com/vectord/vectord/internal/fsync"
-	"github.com/vectord/vectord/internal/synced"
+	"github.com/vectord/vectord/internal/durable"
 	"github.com/vectord/vectord/replication/pbft"
 )
 
@@ -38,7 +37,7 @@ const pebbleName = "pebble of the ledger"
 
 // openDB opens the database. A read of a damaged table returns an error. The member goes on,
 // because most tables have old batches, which only proofs and lagging members need.
-func (l *Log) openDB() (*synced.DB, error) {
+func (l *Log) openDB() (*durable.DB, error) {
 	if _, err := l.exists(); err != nil {
 		return nil, err
 	}
@@ -46,11 +45,11 @@ func (l *Log) openDB() (*synced.DB, error) {
 	listener := &pebble.EventListener{
 		BackgroundError: func(err error) { failed("background work of the ledger failed and will be tried again", err) },
 	}
-	synced.WatchTables(listener, func(err error) { damaged("a table of the ledger is damaged: run vectord check", err) })
-	return synced.Open(l.o.Dir, &pebble.Options{
-		FS:                 fsync.Watch(l.o.disk, l.fail),
+	durable.WatchTables(listener, func(err error) { damaged("a table of the ledger is damaged: run vectord check", err) })
+	return durable.Open(l.o.Dir, &pebble.Options{
+		FS:                 durable.WatchSyncs(l.o.disk, l.fail),
 		FormatMajorVersion: pebble.FormatValueSeparation,
-		Logger:             synced.Logger{Log: l.o.Logger, Name: pebbleName, Fatal: l.fail},
+		Logger:             durable.Logger{Log: l.o.Logger, Name: pebbleName, Fatal: l.fail},
 		EventListener:      listener,
 	})
 }

@@ -112,7 +112,7 @@ export default function Memories({names: [name = '']}: {names: string[]}) {
 }
 
 function Entry({memory, path, name, words, using, done}: {memory: Memory; path: string; name: string; words: string; using?: string; done: () => void}) {
-    const {id, payload, parts, score: total, expires_at: expires} = memory;
+    const {id, payload, parts, passage, score: total, expires_at: expires} = memory;
     const [open, setOpen] = useState(false);
     const [text, setText] = useState(payload.text);
     const mayWrite = mayRemember('write', name);
@@ -121,6 +121,7 @@ function Entry({memory, path, name, words, using, done}: {memory: Memory; path: 
         <li>
             <article aria-label={payload.text.slice(0, 80)} class={replaced ? 'replaced' : ''}>
                 <Text text={payload.text} words={words} />
+                {passage && <blockquote aria-label="The passage that fits best"><Text text={passage.text} words={words} /></blockquote>}
                 {parts && (
                     <div class="parts">
                         {Object.entries(parts).map(([part, value]) => <label key={part}>{part} <meter min={0} max={1} value={value} /> {score(value)}</label>)}

@@ -5,6 +5,7 @@ import {Act, Field} from '../parts/ask';
 import {Bars} from '../parts/bars';
 import {Title} from '../parts/title';
 import {Text} from '../parts/text';
+import {Reassign} from '../parts/trades';
 import {Value} from '../parts/value';
 import {link, taskLink} from '../router';
 import type {Attempt, Decision, Json, Memory, Task} from '../types';
@@ -81,6 +82,7 @@ function Actions({task, path, done}: {task: Task; path: string; done: () => void
             {task.status === 'failed' && mayTasks('maintain', task.queue) && (
                 <Act look="main" request={{method: 'POST', path: ofTeam(`/queues/${encodeURIComponent(task.queue)}/dead_letters/redrive`), body: {task_ids: [task.task_id]}}} said="The task got new attempts." done={done}>Redrive</Act>
             )}
+            {!ended(task) && mayTasks('write') && <Reassign task={task} done={done} />}
             {!ended(task) && mayTasks('write', task.queue) && <Act request={{method: 'POST', path: `${path}/cancel`}} said="The task is cancelled, or its agent was asked to stop." done={done}>Cancel</Act>}
         </>
     );
@@ -170,7 +172,7 @@ function Timeline({task}: {task: Task}) {
                     const {from, took} = time(attempt);
                     return (
                         <li key={attempt.attempt}>
-                            <span>{attempt.agent_id} <span class={`badge ${attempt.outcome}`}>{statuses[attempt.outcome as Task['status']] ?? attempt.outcome}</span></span>
+                            <span>{attempt.agent_id} <span class={`badge ${attempt.outcome}`}>{statuses[attempt.outcome as Task['status']] ?? attempt.outcome.replace('_', ' ')}</span></span>
                             <span class="track" aria-hidden="true"><i class={attempt.outcome} style={{left: `${Math.min(99, (100 * (from - begin)) / all)}%`, width: `${(100 * took) / all}%`}} /></span>
                             <span class="number">{duration(took)}</span>
                             {attempt.error && <small>{attempt.error.message || attempt.error.code}</small>}
@@ -198,8 +200,8 @@ function Choice({decision}: {decision: Decision}) {
 }
 
 const policies: Record<string, string> = {
-    nearest_then_least_loaded: 'Among those near enough, the least busy one gets the task.',
-    nearest: 'The most similar one gets the task.',
+    nearest_then_least_loaded: 'In the trade that fits best, the least busy agent gets the task.',
+    nearest: 'The one that fits best gets the task.',
     least_loaded: 'Among those near enough, the least busy one gets the task.',
     round_robin: 'Agents that are near enough take turns.',
     weighted: 'Similarity and load count together.',

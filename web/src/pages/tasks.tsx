@@ -4,6 +4,7 @@ import {Answer, When} from '../parts/answer';
 import {Act, Ask, Field, Form} from '../parts/ask';
 import {AsCode} from '../parts/code';
 import {Title} from '../parts/title';
+import {Trades} from '../parts/trades';
 import {place, setQuery, taskLink} from '../router';
 import type {Json, Status, Task} from '../types';
 import {count, counted, duration, objectIn, taskTitle} from '../words';
@@ -17,13 +18,15 @@ export const ended = (task: Task | undefined) => !!task && ['completed', 'failed
 
 const pageSize = 100;
 const pageSizeMax = 1000;
+const queueRefreshMs = 5000; // no event says that a task has stalled
 
 type Queue = {
     name: string;
-    config: {paused?: boolean; max_in_flight: number; lease_seconds: number; max_attempts: number; max_depth: number; result_ttl_seconds: number; routing: {min_similarity: number; fallback: string}};
+    config: {paused?: boolean; max_in_flight: number; lease_seconds: number; max_attempts: number; max_depth: number; result_ttl_seconds: number; routing: {min_similarity: number; fallback: string; spill_over?: boolean}};
     counts: Partial<Record<Status, number>>;
     agents: number;
     oldest_ms: number;
+    stalled?: string;
 };
 
 /** The tasks of a queue, or of all queues, the newest first. */
@@ -39,7 +42,7 @@ export default function Tasks({names: [queue]}: {names: string[]}) {
         body: {queue, status: status ? status.split(' ') : undefined, filter: filter && {must: [filter]}, limit: size},
     };
     const tasks = useCall<{tasks: Task[]; next_after: string | null}>(request);
-    const info = useCall<Queue>(queue === undefined ? null : {method: 'GET', path: ofTeam(`/queues/${encodeURIComponent(queue)}`)});
+    const info = useCall<Queue>(queue === undefined ? null : {method: 'GET', path: ofTeam(`/queues/${encodeURIComponent(queue)}`)}, queueRefreshMs);
     const refresh = () => {
         tasks.again();
         info.again();
@@ -64,6 +67,8 @@ export default function Tasks({names: [queue]}: {names: string[]}) {
                 />
             )}
             {info.value && <QueueState queue={info.value} />}
+            {info.value?.stalled && <p class="warning">No agent takes {info.value.stalled}.</p>}
+            {info.value && mayTasks('read') && <Trades queue={info.value.name} />}
             <div class="row">
                 <select aria-label="Status" value={status} onChange={(event) => setQuery({status: event.currentTarget.value})}>
                     <option value="">every status</option>
@@ -235,7 +240,7 @@ function QueueActions({queue: {name, config, counts}, done}: {queue: Queue; done
                         done={done}
                         request={() => ({method: 'PATCH', path, body: {
                             lease_seconds: settings.lease_seconds, max_attempts: settings.max_attempts, max_depth: settings.max_depth, result_ttl_seconds: settings.result_ttl_seconds,
-                            routing: {min_similarity: settings.routing.min_similarity, fallback: settings.routing.fallback},
+                            routing: {min_similarity: settings.routing.min_similarity, fallback: settings.routing.fallback, spill_over: settings.routing.spill_over ?? false},
                         }})}
                     >
                         <div class="fields">
@@ -246,6 +251,12 @@ function QueueActions({queue: {name, config, counts}, done}: {queue: Queue; done
                         </div>
                         <Field label={`Least similarity: ${settings.routing.min_similarity}`} hint="that an agent needs to get a task">
                             <input type="range" min="0" max="1" step="0.01" value={settings.routing.min_similarity} onInput={(event) => setSettings({...settings, routing: {...settings.routing, min_similarity: Number(event.currentTarget.value)}})} />
+                        </Field>
+                        <Field label="If the agents that fit are busy">
+                            <select value={settings.routing.spill_over ? 'spill' : 'wait'} onChange={(event) => setSettings({...settings, routing: {...settings.routing, spill_over: event.currentTarget.value === 'spill'}})}>
+                                <option value="wait">the task waits for them</option>
+                                <option value="spill">it spills over to other trades</option>
+                            </select>
                         </Field>
                         <Field label="If no agent is near enough" hint="wait, any, reject, queue:NAME or agent:ID">
                             <input value={settings.routing.fallback} onInput={(event) => setSettings({...settings, routing: {...settings.routing, fallback: event.currentTarget.value}})} />

@@ -12,7 +12,7 @@ export function Bars({decision, about}: {decision: Decision; about?: Record<stri
                 <tr><th scope="col">Agent</th><th scope="col">Similarity</th><th scope="col">Load</th><th scope="col">Outcome</th></tr>
             </thead>
             <tbody>
-                {candidates.map(({agent_id, similarity, load, eligible, reason}) => {
+                {candidates.map(({agent_id, similarity, fit, load, eligible, reason}) => {
                     const chosen = agent_id === decision.agent_id;
                     return (
                         <tr key={agent_id} class={chosen ? 'chosen' : ''}>
@@ -23,6 +23,7 @@ export function Bars({decision, about}: {decision: Decision; about?: Record<stri
                                     {decision.threshold > 0 && <i style={{left: `${100 * decision.threshold}%`}} title={`needed: ${decision.threshold.toFixed(2)}`} />}
                                 </span>
                                 <b>{similarity.toFixed(2)}</b>
+                                {fit !== undefined && <small>fit {fit.toFixed(2)}</small>}
                             </td>
                             <td>{share(load.score)}</td>
                             <td>{chosen ? 'gets the task' : eligible ? 'suits too' : reason?.startsWith('similarity') ? 'not near enough' : reason}</td>

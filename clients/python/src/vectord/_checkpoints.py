@@ -1,6 +1,6 @@
 """How LangGraph's checkpoints are stored as states.
 
-docs/decisions/langgraph-on-states.md has the reasons. The keys of a thread are:
+docs/internals/decisions/server.md has the reasons. The keys of a thread are:
 
     langgraph/c/THREAD/NAMESPACE/CHECKPOINT/r           the checkpoint
     langgraph/c/THREAD/NAMESPACE/CHECKPOINT/w/CALL      what one call of put_writes stored

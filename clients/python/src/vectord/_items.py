@@ -1,11 +1,13 @@
 """How the items of a LangGraph store look as points.
 
-docs/decisions/langgraph-on-states.md has the reasons. The payload of a point is:
+docs/internals/decisions/server.md has the reasons. The payload of a point is:
 
-    {"namespace": "users.ada.", "key": "color", "value": {…}, "created_at": …, "updated_at": …, "ttl": …}
+    {"namespace": "users.ada.", "key": "color", "value": {…}, "created_at": …, "updated_at": …, "ttl": …,
+     "kind": "semantic", "text": …}
 
-Labels of a namespace contain no dots. The times are in microseconds since 1970, and the ttl is in
-minutes.
+Labels of a namespace contain no dots. The time of creation is a text, that of the last update is in
+microseconds since 1970, and the ttl is in minutes. An item that searches can find has a kind and a
+text, so it is a memory.
 """
 
 from __future__ import annotations
@@ -41,14 +43,14 @@ def now() -> int:
     return round(datetime.datetime.now(datetime.UTC).timestamp() * 1_000_000)
 
 
-def point(op: PutOp, fields: Sequence[str], created_at: int | None) -> dict[str, Any]:
+def point(op: PutOp, fields: Sequence[str], created_at: int | str | None) -> dict[str, Any]:
     """Returns the point of an item. The server makes its vector from the texts of some fields."""
     updated_at = now()
     payload: dict[str, Any] = {
         "namespace": prefix_of(op.namespace),
         "key": op.key,
         "value": op.value,
-        "created_at": created_at or updated_at,
+        "created_at": _time(created_at or updated_at).isoformat(),
         "updated_at": updated_at,
     }
     body: dict[str, Any] = {"id": point_id(op.namespace, op.key), "payload": payload, "vector": {}}
@@ -56,10 +58,20 @@ def point(op: PutOp, fields: Sequence[str], created_at: int | None) -> dict[str,
         payload["ttl"] = op.ttl
         body["expires_at"] = expiry(op.ttl)
     paths = [] if op.index is False else fields if op.index is None else op.index
-    texts = [text for path in paths for text in get_text_at_path(op.value, path)]
-    if texts:
-        body["vector"] = {"text": "\n".join(texts)}
+    if text := _text(op.value, paths):
+        body["vector"] = {"text": text}
+        payload |= {"kind": "semantic", "text": text}
     return body
+
+
+def as_memory(payload: Mapping[str, Any], fields: Sequence[str]) -> dict[str, Any]:
+    """Returns the keys that make a memory of an item which has only a vector."""
+    text = _text(payload["value"], fields) or _text(payload["value"], ["$"])
+    return {"kind": "semantic", "text": text, "created_at": _time(payload["created_at"]).isoformat()}
+
+
+def _text(value: Any, paths: Sequence[str]) -> str:
+    return "\n".join(text for path in paths for text in get_text_at_path(value, path))
 
 
 def expiry(minutes: float) -> int:
@@ -85,8 +97,11 @@ def _fields(payload: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _time(microseconds: int) -> datetime.datetime:
-    return datetime.datetime.fromtimestamp(microseconds / 1_000_000, datetime.UTC)
+def _time(time: int | str) -> datetime.datetime:
+    """Reads a text, or microseconds since 1970."""
+    if isinstance(time, str):
+        return datetime.datetime.fromisoformat(time)
+    return datetime.datetime.fromtimestamp(time / 1_000_000, datetime.UTC)
 
 
 def within(namespace: Sequence[str]) -> list[Condition]:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Literal, TypedDict
 
 import msgspec
 
 from ._json import Seconds, time_text, whole_seconds
 from .models import Memory
+
+BATCH_MAX = 1000  # memories in one request
+BATCH_CHARACTERS_MAX = 250_000  # of their texts, unless there is only one
 
 SCOPE = ("user_id", "agent_id", "session_id", "run_id")
 TIMES = ("created_at", "expires_at", "valid_from", "valid_to", "as_of")
@@ -90,15 +93,32 @@ def memory_body(memory: Mapping[str, Any]) -> dict[str, Any]:
     return body
 
 
+def batches(bodies: Iterable[dict[str, Any]]) -> Iterator[list[dict[str, Any]]]:
+    """Divides new memories into requests that the server embeds within seconds."""
+    batch: list[dict[str, Any]] = []
+    characters = 0
+    for body in bodies:
+        size = len(body.get("text") or "")
+        if batch and (len(batch) == BATCH_MAX or characters + size > BATCH_CHARACTERS_MAX):
+            yield batch
+            batch, characters = [], 0
+        batch.append(body)
+        characters += size
+    if batch:
+        yield batch
+
+
 class Record(msgspec.Struct):
     """A memory in an answer."""
 
     id: int | str
     payload: dict[str, Any]
     score: float | None = None
+    parts: dict[str, float] | None = None
+    passage: dict[str, Any] | None = None
     expires_at: str | None = None
 
     def memory(self) -> Memory:
         scope: dict[str, Any] = self.payload.pop("scope", None) or {}
         fields = {**self.payload, **scope, "id": self.id, "score": self.score, "expires_at": self.expires_at}
-        return msgspec.convert(fields, Memory)
+        return msgspec.convert(fields | {"parts": self.parts, "passage": self.passage}, Memory)

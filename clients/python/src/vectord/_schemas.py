@@ -77,6 +77,37 @@ class Schedule:
 
 
 @dataclass(frozen=True, kw_only=True)
+class RoutingExample:
+    task_id: str
+    source: Literal["completed", "handed_back", "reassigned"]
+    learned_at: datetime
+    text: str | None = None
+    """
+    At most the first 1,024 bytes. Absent if the task had only a vector.
+    """
+
+    trade_id: str | None = None
+    """
+    Stands for the agents with the same description, whatever their names.
+    """
+
+    description: str | None = None
+    """
+    Of the trade to which the task belongs. Absent while that is not known.
+    """
+
+    agent_id: str | None = None
+    """
+    The agent of that trade which got the task.
+    """
+
+    not_for: list[str] | None = None
+    """
+    Trades that have handed the task back.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
 class Backoff:
     initial_ms: int | None = None
     factor: float | None = None
@@ -123,6 +154,11 @@ class Routing:
     policy: Literal["nearest_then_least_loaded", "weighted", "least_loaded", "round_robin", "nearest"] | None = None
     min_similarity: float | None = None
     similarity_margin: float | None = None
+    spill_over: bool | None = None
+    """
+    After a wait, a task may go to agents that fit less than the best trade.
+    """
+
     affinity_wait_ms: int | None = None
     collect_ms: int | None = None
     weight: float | None = None
@@ -274,11 +310,57 @@ class Agent:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Trade:
+    trade_id: str
+    """
+    Stands for the agents with the same description, whatever their names.
+    """
+
+    description: str
+    """
+    The beginning of the agents' first text.
+    """
+
+    agent_ids: list[str]
+    """
+    Those at work first.
+    """
+
+    agents: int
+    """
+    Agents that are neither gone nor draining.
+    """
+
+    capacity: int
+    """
+    Of these agents together.
+    """
+
+    in_flight: int
+    waiting: int
+    """
+    Queued tasks that fit this trade best.
+    """
+
+    oldest_ms: int
+    """
+    How long the oldest of them has waited.
+    """
+
+    examples: int
+    """
+    Examples that the queue has learned for this trade.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
 class Attempt:
     attempt: int
     agent_id: str
     started_at: datetime
-    outcome: Literal["running", "completed", "failed", "cancelled", "released", "input_required"]
+    outcome: Literal[
+        "running", "completed", "failed", "cancelled", "released", "handed_back", "reassigned", "input_required"
+    ]
     ended_at: datetime | None = None
     error: TaskError | None = None
 
@@ -331,6 +413,10 @@ class Queue:
 
     agents: int
     oldest_ms: int
+    stalled: str | None = None
+    """
+    Why one of the oldest tasks will wait until somebody acts. Absent if there is no such task.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -367,6 +453,11 @@ class Candidate:
     similarity: float
     load: AgentLoad
     eligible: bool
+    fit: float | None = None
+    """
+    Score of the queue's classifier, which then ranks the agents. Absent if the queue has none.
+    """
+
     reason: str | None = None
     """
     Reason why the agent does not get the task.

@@ -1,6 +1,6 @@
 """Agents of Google's ADK remember earlier conversations with vectord.
 
-pip install vectord[adk]
+pip install './clients/python[adk]'
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from google.adk.sessions import Session
 from google.genai import types
 
 from ._async.client import AsyncClient
-from ._async.memories import BATCH_MAX, BUILT_IN_MODEL_SIZE
+from ._async.memories import BUILT_IN_MODEL_SIZE
 from ._loops import PerLoop
-from ._memories import NewMemory
+from ._memories import BATCH_MAX, NewMemory
 
 __all__ = ["VectordMemoryService"]
 
@@ -28,11 +28,11 @@ _IDS = uuid.UUID("5f0f8a83-8c0e-4a0b-9f0e-3f4dca0a9a57")
 
 
 class VectordMemoryService(BaseMemoryService):
-    """Keeps what was said in a collection of memories, and finds it by its meaning.
+    """Keeps what was said in a collection of memories, and finds it by meaning, words and dates.
 
         runner = Runner(agent=agent, app_name="home", session_service=…, memory_service=VectordMemoryService())
 
-    A search returns up to `limit` memories whose similarity is at least `min_score`. `size` is that of
+    A search returns up to `limit` memories whose score is at least `min_score`. `size` is that of
     the server's model for new collections. `url` and `api_key` are those of `vectord.Client`.
 
     Each text of an event becomes a memory of the user, with the app as its agent. If a session is

@@ -45,7 +45,7 @@ class EventsLost(VectordError):
 
 
 class Unavailable(VectordError):
-    """The server did not answer, or asked for patience until the client gave up."""
+    """The server did not answer, or was overloaded until the client gave up."""
 
 
 class QueueFull(Unavailable):
@@ -79,6 +79,13 @@ class Retry(Exception):
         super().__init__(message)
         self.after = after
         self.code = code
+
+
+class NotForMe(Exception):
+    """Raise it in a worker's function to hand back a task that belongs to another kind of agent.
+
+    The task goes to the next best agent without losing an attempt, and the queue learns from it.
+    """
 
 
 class Fail(Exception):

@@ -1,6 +1,6 @@
 """LangGraph keeps its checkpoints and its long-term memory in vectord.
 
-    pip install vectord[langgraph]
+    pip install './clients/python[langgraph]'
 
 `VectordSaver` is a checkpointer and `VectordStore` a store. Both work with and without asyncio.
 """
@@ -178,8 +178,8 @@ class VectordStore(BaseStore):
 
         agent = create_agent(model, tools, store=VectordStore())
 
-    Searches with a query find items by their meaning. The server makes the vectors, by default from
-    the whole item; `fields` names the parts that matter. `size` is that of the server's model for new
+    Searches with a query find items by meaning, words and dates. They look at the whole item by
+    default; `fields` names the parts that matter. `size` is that of the server's model for new
     collections. `url` and `api_key` are those of `vectord.Client`.
     """
 

@@ -16,11 +16,13 @@ from ._schemas import (
     FlagInfo,
     Parent,
     Queue,
+    RoutingExample,
     Schedule,
     ScheduleInfo,
     State,
     Task,
     TaskError,
+    Trade,
 )
 
 __all__ = [
@@ -35,6 +37,7 @@ __all__ = [
     "Purge",
     "PurgingNode",
     "Queue",
+    "RoutingExample",
     "Schedule",
     "ScheduleInfo",
     "State",
@@ -42,6 +45,7 @@ __all__ = [
     "StoredMemory",
     "Task",
     "TaskError",
+    "Trade",
 ]
 
 
@@ -100,9 +104,17 @@ class StoredMemory(msgspec.Struct, kw_only=True, frozen=True):
     """The similar memory to which it refers."""
     similarity: float | None = None
     truncated: bool = False
-    """The text is longer than the model reads, so searches only consider its beginning."""
+    """The text is so long that searches find its end only by its words."""
     text: str | None = None
     """The text, if a language model found it in a conversation."""
+
+
+class Passage(msgspec.Struct, frozen=True):
+    """A part of a long text. `start` and `end` count the bytes of the text in UTF-8."""
+
+    start: int
+    end: int
+    text: str
 
 
 class Memory(msgspec.Struct, kw_only=True, frozen=True):
@@ -112,6 +124,10 @@ class Memory(msgspec.Struct, kw_only=True, frozen=True):
     text: str
     score: float | None = None
     """How well the memory fits the search that found it."""
+    parts: Mapping[str, float] | None = None
+    """Explains the score: `meaning`, `words`, `date`, `neighbors` and others. An absent part is 0."""
+    passage: Passage | None = None
+    """The part of a long text that fits the search best."""
     kind: Literal["semantic", "episodic", "procedural"] = "semantic"
     importance: float = 0.5
     user_id: str | None = None

@@ -36,7 +36,7 @@ def binary() -> str:
             return str(path)
     if path := shutil.which("vectord"):
         return path
-    raise FileNotFoundError("this package has no server for your platform: build one, and name it in VECTORD_BINARY")
+    raise FileNotFoundError("this package has no server: run make build, and name bin/vectord in VECTORD_BINARY")
 
 
 class Server:

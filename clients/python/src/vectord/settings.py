@@ -100,6 +100,11 @@ class Routing(TypedDict):
     policy: NotRequired[Literal["nearest_then_least_loaded", "weighted", "least_loaded", "round_robin", "nearest"]]
     min_similarity: NotRequired[float]
     similarity_margin: NotRequired[float]
+    spill_over: NotRequired[bool]
+    """
+    After a wait, a task may go to agents that fit less than the best trade.
+    """
+
     affinity_wait_ms: NotRequired[int]
     collect_ms: NotRequired[int]
     weight: NotRequired[float]

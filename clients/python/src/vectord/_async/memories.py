@@ -9,10 +9,9 @@ import msgspec
 
 from .. import _json, _requests, errors, models
 from .._json import Seconds
-from .._memories import SCOPE, Dedup, MemoryOptions, NewMemory, Owner, Record, Selection, memory_body
+from .._memories import SCOPE, Dedup, MemoryOptions, NewMemory, Owner, Record, Selection, batches, memory_body
 from .transport import AsyncTransport
 
-BATCH_MAX = 1000  # memories in one request
 BUILT_IN_MODEL_SIZE = 384
 
 # Inside of the class below, the name list is a method.
@@ -69,8 +68,8 @@ class AsyncMemories:
         """Stores a memory.
 
         `dedup` compares it with the memories of exactly the same owner: "skip" and "refresh" store
-        no second memory with the same text, "supersede" replaces the most similar one, and "link"
-        refers to it.
+        no second memory with the same text, "supersede" replaces a similar one whose words the new
+        text repeats, and "link" refers to the most similar one. To change a fact, use `correct`.
         """
         return (await self.add_many([NewMemory(text=text, **options)], dedup=dedup))[0]
 
@@ -78,8 +77,8 @@ class AsyncMemories:
         """Stores many memories."""
         bodies = [memory_body(memory) for memory in memories]
         stored: list[models.StoredMemory] = []
-        for start in range(0, len(bodies), BATCH_MAX):
-            body: dict[str, Any] = {"memories": bodies[start : start + BATCH_MAX]}
+        for batch in batches(bodies):
+            body: dict[str, Any] = {"memories": batch}
             if dedup is not None:
                 body["dedup"] = {"action": dedup}
             stored += (await self._write("PUT", body)).memories
@@ -113,9 +112,9 @@ class AsyncMemories:
         touch: bool = False,
         **selection: Unpack[Selection],
     ) -> Found:
-        """Finds the memories that are most similar to a text, or to a vector.
+        """Finds memories by the meaning, words and dates of a text, or by a vector.
 
-        `weights` also lets young and important memories win. The recency of a memory halves with
+        `weights` favors young and important ones. The recency of a memory halves with
         each `half_life`, a week by default. `touch` counts the search as a use of what it finds.
         """
         fields = {"text": text, "vector": vector, "min_score": min_score, "weights": weights}

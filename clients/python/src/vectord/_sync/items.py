@@ -13,7 +13,9 @@ from .memories import Memories
 from .transport import Transport
 
 NAMESPACES_MAX = 1_000_000
-INDEXES = {"namespace": "keyword", "updated_at": "integer"}
+HITS_MAX = 1000  # of a search of memories
+UPGRADED_MAX = 200  # items in one request
+INDEXES = {"namespace": "keyword", "kind": "keyword", "updated_at": "integer"}
 
 
 class _Point(msgspec.Struct):
@@ -25,6 +27,10 @@ class _Point(msgspec.Struct):
 
 class _Page(msgspec.Struct):
     points: list[_Point]
+
+
+class _Hits(msgspec.Struct):
+    memories: list[_Point]
 
 
 class _Value(msgspec.Struct):
@@ -53,6 +59,7 @@ class Items:
             validate_op_namespace(op)
         if not self._ready:
             self._create()
+            self._upgrade()
             self._ready = True
         results: list[Result] = [None] * len(ops)
         gets = {i: op for i, op in enumerate(ops) if isinstance(op, GetOp)}
@@ -83,29 +90,40 @@ class Items:
             body = {"field_name": field, "field_schema": kind}
             self._transport.call("PUT", self._path + "/index", dict[str, Any], body, query={"wait": "true"})
 
+    def _upgrade(self) -> None:
+        """Makes memories of the items that an earlier version has stored with only a vector."""
+        older = [{"is_empty": {"key": "kind"}}, {"has_vector": ""}, {"key": "updated_at", "range": {"gte": 0}}]
+        body = {"filter": {"must": older}, "limit": UPGRADED_MAX, "with_payload": True}
+        while points := (self._transport.call("POST", self._path + "/points/scroll", _Page, body)).points:
+            operations: list[Mapping[str, Any]] = []
+            for point in points:
+                same = {"must": [{"has_id": [point.id]}, *older]}  # unless it was just written again
+                keys = _items.as_memory(point.payload, self._fields)
+                operations.append({"set_payload": {"payload": keys, "filter": same}})
+            self._write(operations)
+
     def _get(self, ids: Iterable[str], with_payload: bool | list[str]) -> dict[str, _Point]:
         body = {"ids": list(ids), "with_payload": with_payload}
         points = self._transport.call("POST", self._path + "/points", list[_Point], body)
         return {point.id: point for point in points}
 
     def _search(self, op: SearchOp) -> list[_Point]:
-        """Finds items by their meaning, or returns the latest ones."""
-        must = _items.within(op.namespace_prefix)
-        must += _items.conditions("value", op.filter or {})
-        order = {"order_by": {"key": "updated_at", "direction": "desc"}}
-        body = {
-            "query": {"text": op.query} if op.query else order,
-            "filter": {"must": must},
-            "limit": op.limit,
-            "offset": op.offset,
-            "with_payload": True,
-        }
+        """Finds items as memories are found, or returns the latest ones."""
         if op.limit < 1:
             return []
+        among = {"must": _items.within(op.namespace_prefix) + _items.conditions("value", op.filter or {})}
+        if op.query:
+            if op.offset + op.limit > HITS_MAX:
+                raise ValueError(f"offset and limit are {op.offset + op.limit} together, at most {HITS_MAX} are accepted")
+            # Items are never superseded, so the server need not check that.
+            search = {"text": op.query, "filter": among, "limit": op.offset + op.limit, "include_superseded": True}
+            hits = self._transport.call("POST", self._path + "/memories/search", _Hits, search)
+            return hits.memories[op.offset :]
+        order = {"order_by": {"key": "updated_at", "direction": "desc"}}
+        body = {"query": order, "filter": among, "limit": op.limit, "offset": op.offset, "with_payload": True}
         points = (self._transport.call("POST", self._path + "/points/query", _Page, body)).points
-        if not op.query:
-            for point in points:
-                point.score = None
+        for point in points:
+            point.score = None
         return points
 
     def _namespaces(self, op: ListNamespacesOp) -> list[tuple[str, ...]]:

@@ -16,6 +16,18 @@ class _Queues(msgspec.Struct):
     queues: list[models.Queue]
 
 
+class _Trades(msgspec.Struct):
+    trades: list[models.Trade]
+
+
+class _Examples(msgspec.Struct):
+    examples: list[models.RoutingExample]
+
+
+class _Forgotten(msgspec.Struct):
+    forgotten: int
+
+
 class _Agents(msgspec.Struct):
     agents: list[models.Agent]
 
@@ -54,6 +66,24 @@ class Queues:
     def resume(self, name: str) -> None:
         """Hands out the tasks of a paused queue again."""
         self.change(name, paused=False)
+
+    def trades(self, name: str) -> Sequence[models.Trade]:
+        """Returns the agents of a queue by their descriptions. The bottleneck comes first."""
+        return (self._transport.call("GET", _requests.path("queues", name, "trades"), _Trades)).trades
+
+    def examples(self, name: str, *, trade_id: str | None = None) -> Sequence[models.RoutingExample]:
+        """Returns the examples that the routing of a queue has learned, the newest first."""
+        path, query = _requests.path("queues", name, "examples"), None if trade_id is None else {"trade_id": trade_id}
+        return (self._transport.call("GET", path, _Examples, query=query)).examples
+
+    def forget_examples(
+        self, name: str, *, task_id: str | None = None, trade_id: str | None = None, all: bool = False
+    ) -> int:
+        """Removes the learned example of a task, those of a trade, or all. Returns their number."""
+        fields: dict[str, Any] = {"task_id": task_id, "trade_id": trade_id, "all": all}
+        body = {field: value for field, value in fields.items() if value is not None}
+        path = _requests.path("queues", name, "examples", "forget")
+        return (self._transport.call("POST", path, _Forgotten, body, repeatable=False)).forgotten
 
 
 class Agents:

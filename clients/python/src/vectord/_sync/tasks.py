@@ -15,7 +15,7 @@ from .transport import Transport
 
 BATCH_MAX = 1000  # tasks in one request
 ALL: Sequence[str] = []  # this very list is the default of task_ids; other empty lists mean none
-BACKPRESSURE_PAUSE_MAX = 1.0  # seconds between two batches for a queue that asks for patience
+BACKPRESSURE_PAUSE_MAX = 1.0  # seconds between two batches for a queue that is full
 
 # Inside of the class below, the name list is a method.
 Ids = list[str]
@@ -219,6 +219,11 @@ class Tasks:
     def cancel(self, task_id: str) -> models.Task:
         """Cancels a task. If it is running, its worker is asked to stop."""
         return self._transport.call("POST", _requests.path("tasks", task_id, "cancel"), models.Task)
+
+    def reassign(self, task_id: str, agent_id: str) -> models.Task:
+        """Gives a task to another agent without losing an attempt. The queue learns from it."""
+        path = _requests.path("tasks", task_id, "reassign")
+        return self._transport.call("POST", path, models.Task, {"agent_id": agent_id})
 
     def answer(self, task_id: str, answer: object, *, attempt: int | None = None) -> models.Task:
         """Answers the question of a task, which then continues. The question is its

@@ -155,14 +155,14 @@ class Engine:
         self._registered = self._capacity
         body = {**self._config, "capacity": self._capacity}
         path = _requests.path("agents", self._name.text)
-        patience: float | None = 0  # so that the first failure is reported at once
+        retry_seconds: float | None = 0  # so that the first failure is reported at once
         while True:
             try:
-                answer = await self._transport.call("PUT", path, _Tasks, body, retry_seconds=patience)
+                answer = await self._transport.call("PUT", path, _Tasks, body, retry_seconds=retry_seconds)
                 return [leased for leased in answer.tasks if leased.lease_id not in self._held]
             except errors.Unavailable as e:
                 logger.warning("the server does not answer, trying again: %s", e)
-                patience = None
+                retry_seconds = None
 
     async def _register_again(self) -> None:
         """Registers the worker, and gives back the tasks of an answer that was lost."""

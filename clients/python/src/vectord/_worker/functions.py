@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from .. import _json
-from ..errors import Fail, Retry, Stopped
+from ..errors import Fail, NotForMe, Retry, Stopped
 from .running import Leased, Outcome, RunningTask, failed, released
 
 logger = logging.getLogger("vectord")
@@ -87,6 +87,8 @@ def outcome_of(error: BaseException, task: RunningTask, leased: Leased) -> Outco
         # Libraries let CancelledError escape, too. The attempt is free only if the worker ended it.
         case Stopped() | asyncio.CancelledError() if task.cancelled.is_set():
             return released(leased)
+        case NotForMe():
+            return released(leased, not_for_me=True)
         case Retry():
             return failed(leased, error.code, str(error), after=error.after)
         case Fail():

@@ -82,9 +82,10 @@ class Question(msgspec.Struct):
     request: Request
 
 
-class Release(msgspec.Struct):
+class Release(msgspec.Struct, omit_defaults=True):
     task_id: str
     lease_id: str
+    not_for_me: bool = False
 
 
 MESSAGE_BYTES_MAX = 4096  # of an error
@@ -101,9 +102,10 @@ def failed(
     return Outcome("fail", leased.task_id, leased.lease_id, _json.encode(body))
 
 
-def released(leased: Leased) -> Outcome:
+def released(leased: Leased, *, not_for_me: bool = False) -> Outcome:
     """Returns the outcome of a task that is given back without counting the attempt."""
-    return Outcome("release", leased.task_id, leased.lease_id, _json.encode(Release(leased.task_id, leased.lease_id)))
+    body = Release(leased.task_id, leased.lease_id, not_for_me)
+    return Outcome("release", leased.task_id, leased.lease_id, _json.encode(body))
 
 
 class Asked(BaseException):

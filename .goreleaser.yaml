@@ -1,0 +1,36 @@
+# Builds the archives of a release. To try it without publishing: goreleaser release --snapshot --clean
+version: 2
+project_name: vectord
+dist: bin/release
+
+before:
+  hooks:
+    - sh -c 'tools/web && test -f web/dist/index.html' # without npm, tools/web builds nothing
+    - tools/model
+
+builds:
+  - main: ./cmd/vectord
+    env: [CGO_ENABLED=0]
+    flags: [-trimpath]
+    tags: [minilm]
+    ldflags: [-s -w]
+    mod_timestamp: '{{ .CommitTimestamp }}'
+    targets: [linux_amd64_v1, linux_arm64, darwin_arm64]
+
+archives:
+  - formats: [tar.gz]
+    files:
+      - LICENSE
+      - README.md
+      - CHANGELOG.md
+      - src: internal/embedding/minilm/NOTICE
+        strip_parent: true
+
+checksum:
+  name_template: checksums.txt
+
+changelog:
+  disable: true # CHANGELOG.md is written by hand
+
+release:
+  draft: true

@@ -1,0 +1,155 @@
+package api
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+)
+
+// UpdateConfig returns a copy of c with the changes of u, or an error if the result is invalid.
+func UpdateConfig(c CollectionConfig, u CollectionUpdate) (CollectionConfig, error) {
+	for _, merge := range []struct {
+		field string
+		raw   json.RawMessage
+		into  any
+	}{{"hnsw_config", u.HNSW, &c.HNSW}, {"optimizers_config", u.Optimizer, &c.Optimizer}} {
+		if len(merge.raw) == 0 {
+			continue
+		}
+		if err := json.Unmarshal(merge.raw, merge.into); err != nil {
+			return c, Errorf(KindInvalid, "%s: %v", merge.field, err)
+		}
+	}
+	if len(u.StrictMode) > 0 {
+		strict := StrictMode{}
+		if c.StrictMode != nil {
+			strict = *c.StrictMode
+			// Decoding adds to these maps, and the old configuration must not change.
+			strict.Multivector, strict.Sparse = maps.Clone(strict.Multivector), maps.Clone(strict.Sparse)
+		}
+		if err := json.Unmarshal(u.StrictMode, &strict); err != nil {
+			return c, Errorf(KindInvalid, "strict_mode_config: %v", err)
+		}
+		c.StrictMode = &strict
+	}
+	if u.OnDiskPayload != nil {
+		c.Params.OnDiskPayload = *u.OnDiskPayload
+	}
+	if len(u.Quantization) > 0 {
+		c.Quantization = u.Quantization
+	}
+	c.Params.Vectors = maps.Clone(c.Params.Vectors)
+	for _, name := range slices.Sorted(maps.Keys(u.Vectors)) {
+		v, ok := c.Params.Vectors[name]
+		if !ok {
+			return c, NoVectorName(name)
+		}
+		var err error
+		if c.Params.Vectors[name], err = updateVectors(v, name, u.Vectors[name]); err != nil {
+			return c, err
+		}
+	}
+	c.Params.SparseVectors = maps.Clone(c.Params.SparseVectors)
+	for _, name := range slices.Sorted(maps.Keys(u.SparseVectors)) {
+		if _, ok := c.Params.SparseVectors[name]; !ok {
+			return c, NoVectorName(name)
+		}
+		c.Params.SparseVectors[name] = u.SparseVectors[name]
+	}
+	var err error
+	if c.Metadata, err = mergeObject(c.Metadata, u.Metadata); err != nil {
+		return c, Errorf(KindInvalid, "metadata: %v", err)
+	}
+	return c, c.Validate()
+}
+
+func updateVectors(v VectorParams, name string, u VectorUpdate) (VectorParams, error) {
+	var err error
+	if v.HNSW, err = mergeObject(v.HNSW, u.HNSW); err != nil {
+		return v, Errorf(KindInvalid, "vectors.%s.hnsw_config: %v", name, err)
+	}
+	if string(u.HNSW) == "{}" {
+		v.HNSW = nil
+	}
+	if len(u.Quantization) > 0 {
+		v.Quantization = u.Quantization
+	}
+	if u.OnDisk != nil {
+		v.OnDisk = u.OnDisk
+	}
+	return v, nil
+}
+
+// mergeObject returns a copy of the JSON object old, with the changes in the object update. Members
+// that are null in update are removed, and all others are set.
+func mergeObject(old, update json.RawMessage) (json.RawMessage, error) {
+	if len(update) == 0 {
+		return old, nil
+	}
+	var merged, changes map[string]json.RawMessage
+	if len(old) > 0 {
+		if err := json.Unmarshal(old, &merged); err != nil {
+			return nil, err
+		}
+	}
+	if err := json.Unmarshal(update, &changes); err != nil {
+		return nil, err
+	}
+	if merged == nil {
+		merged = map[string]json.RawMessage{}
+	}
+	for key, value := range changes {
+		if string(value) == "null" {
+			delete(merged, key)
+		} else {
+			merged[key] = value
+		}
+	}
+	return json.Marshal(merged)
+}
+
+// AddVectors returns a copy of c that also has the vectors v under the given name. If the same
+// vectors exist already, it returns c unchanged. If different vectors have this name, it returns an
+// error of KindExists.
+func AddVectors(c CollectionConfig, name string, v NewVectors) (CollectionConfig, error) {
+	if (v.Dense == nil) == (v.Sparse == nil) {
+		return c, Errorf(KindInvalid, "vector name %q: expected one of dense and sparse", name)
+	}
+	dense, hasDense := c.Params.Vectors[name]
+	sparse, hasSparse := c.Params.SparseVectors[name]
+	if hasDense || hasSparse {
+		same := hasDense && v.Dense != nil && sameSpace(dense, *v.Dense) ||
+			hasSparse && v.Sparse != nil && sparse.Modifier == v.Sparse.Modifier
+		if !same {
+			return c, Errorf(KindExists, "vector name %q exists already, with other settings", name)
+		}
+		return c, nil
+	}
+	if v.Dense != nil {
+		c.Params.Vectors = maps.Clone(c.Params.Vectors)
+		if c.Params.Vectors == nil {
+			c.Params.Vectors = VectorsParams{}
+		}
+		c.Params.Vectors[name] = *v.Dense
+	} else {
+		c.Params.SparseVectors = maps.Clone(c.Params.SparseVectors)
+		if c.Params.SparseVectors == nil {
+			c.Params.SparseVectors = map[string]SparseParams{}
+		}
+		c.Params.SparseVectors[name] = *v.Sparse
+	}
+	return c, c.Validate()
+}
+
+// sameSpace reports whether vectors of a and b have the same form and are compared in the same way.
+func sameSpace(a, b VectorParams) bool {
+	return a.Size == b.Size && a.Distance == b.Distance && a.Datatype == b.Datatype && (a.Multi == nil) == (b.Multi == nil)
+}
+
+// RemoveVectors returns a copy of c without the vectors that have the given name.
+func RemoveVectors(c CollectionConfig, name string) CollectionConfig {
+	c.Params.Vectors, c.Params.SparseVectors = maps.Clone(c.Params.Vectors), maps.Clone(c.Params.SparseVectors)
+	delete(c.Params.Vectors, name)
+	delete(c.Params.SparseVectors, name)
+	return c
+}

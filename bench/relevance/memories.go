@@ -1,0 +1,131 @@
+package relevance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vectord/vectord/api"
+)
+
+var memorySetNames = []string{"locomo", "locomo-facts", "locomo-long", "identifiers"}
+
+var memorySets = family{
+	usual:   memorySetNames,
+	names:   strings.Join(memorySetNames, ", "),
+	has:     func(set string) bool { return slices.Contains(memorySetNames, set) },
+	measure: (*Bench).measureMemories,
+}
+
+// A user has memories, and asks questions about them.
+type user struct {
+	memories  []note
+	questions []question
+}
+
+// A note is a memory, with the names of the facts that it holds.
+type note struct {
+	text, session string
+	created       time.Time
+	holds         []string
+}
+
+// A question needs some facts, each of which is in a note of its user.
+type question struct {
+	text  string
+	needs []string
+}
+
+// memoryBatch is how many memories are stored at once.
+const memoryBatch = 100
+
+func (b *Bench) measureMemories(ctx context.Context, set string) (row Row, err error) {
+	users, hits := identifierUsers(), 1
+	if set != "identifiers" {
+		if users, hits, err = readLoCoMo(b.Data, set); err != nil {
+			return row, err
+		}
+	}
+	size := 0
+	for _, m := range b.Engine.TextModels() { // the last one is the model for texts of tasks, too
+		size = cmp.Or(m.Size, size)
+	}
+	if err := b.Engine.CreateCollection(ctx, set, api.DefaultCollectionConfig(size, api.Cosine)); err != nil {
+		return row, err
+	}
+	defer func() {
+		_, deleted := b.Engine.DeleteCollection(context.WithoutCancel(ctx), set)
+		err = errors.Join(err, deleted)
+	}()
+	var stored []note // by id
+	for i, u := range users {
+		for some := range slices.Chunk(u.memories, memoryBatch) {
+			memories := make([]api.Memory, len(some))
+			for j, n := range some {
+				memories[j] = api.Memory{ID: new(api.NumberID(uint64(len(stored)))), Text: n.text,
+					Created: api.Datetime(n.created.UnixMicro()), Scope: api.MemoryScope{UserID: fmt.Sprint(i), SessionID: n.session}}
+				stored = append(stored, n)
+			}
+			if _, err := b.Engine.StoreMemories(ctx, set, memories, nil, api.WriteOptions{}); err != nil {
+				return row, err
+			}
+		}
+	}
+	found := 0.0
+	for i, u := range users {
+		for _, q := range u.questions {
+			best, err := b.Engine.SearchMemories(ctx, set, api.MemoryQuery{Text: q.text, Limit: hits,
+				Scope: api.MemoryScope{UserID: fmt.Sprint(i)}})
+			if err != nil {
+				return row, err
+			}
+			row.Cases++
+			for _, fact := range q.needs {
+				if slices.ContainsFunc(best, func(h api.MemoryHit) bool { return slices.Contains(stored[h.ID.Number()].holds, fact) }) {
+					found += 1 / float64(len(q.needs))
+				}
+			}
+		}
+	}
+	row.Measure, row.Percent = fmt.Sprint("recall@", hits), 100*found/float64(max(row.Cases, 1))
+	row.Note = fmt.Sprint(len(stored), " memories")
+	return row, nil
+}
+
+// identifierUsers generates users whose notes differ mainly by an identifier. A question names one.
+func identifierUsers() (users []user) {
+	const notes = 200
+	rng := rand.New(rand.NewPCG(1, 0))
+	pick := func(all string) string { return strings.Split(all, ",")[rng.IntN(strings.Count(all, ",")+1)] }
+	first := strings.Fields("Ali Bea Chen Dara Eli Femi Gita Hugo Ines Jon Kira Luis Mira Nils Olga")
+	last := strings.Fields("Abbott Bauer Costa Diallo Engel Ferrari Gupta Horvat Ito Jovic Keller Larsen Mendez Nagy Olsen")
+	for _, kind := range []struct {
+		note, question string
+		identifier     func(n int) string // differs for each n below 225
+	}{
+		{"Ticket %s: the %s.", "What is ticket %s about?", func(n int) string { return fmt.Sprint("OPS-", 4000+4*n) }},
+		{"Error %s means that the %s.", "What does error %s mean?", func(n int) string { return fmt.Sprint("E", 1000+9*n) }},
+		{"Order %s is late because the %s.", "Why is order %s late?", func(n int) string { return fmt.Sprint(7304000 + 7*n) }},
+		{"Since commit %s the %s.", "What did commit %s break?", func(n int) string { return fmt.Sprintf("%05x%02x", rng.IntN(1<<20), n) }},
+		{"%s reported that the %s.", "What did %s report?", func(n int) string { return first[n/15] + " " + last[n%15] }},
+	} {
+		var u user
+		for i, n := range rng.Perm(len(first) * len(last))[:notes] {
+			name := kind.identifier(n)
+			trouble := pick("payment form,backup,report,start page,scanner,mail server") + " " +
+				pick("hangs,shows old prices,fills the disk,fails at night,is slow")
+			u.memories = append(u.memories, note{fmt.Sprintf(kind.note, name, trouble), "notes",
+				time.Date(2026, 1, 1, 0, i, 0, 0, time.UTC), []string{name}})
+			if i%2 == 0 {
+				u.questions = append(u.questions, question{fmt.Sprintf(kind.question, name), []string{name}})
+			}
+		}
+		users = append(users, u)
+	}
+	return users
+}

@@ -1,0 +1,80 @@
+package scale
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// usageOf returns the usage of a process, or an error if the process has ended.
+func usageOf(process int) (u usage, err error) {
+	// The clock of a process counts nanoseconds, and /proc only hundredths of a second. The id is
+	// computed as in clock_getcpuclockid(3).
+	var cpu unix.Timespec
+	if err := unix.ClockGettime(int32(^process<<3|2), &cpu); err != nil {
+		return u, fmt.Errorf("processor time of the server: %w", err)
+	}
+	u.cpu = time.Duration(cpu.Nano())
+	var text []byte
+	for _, name := range []string{"status", "io"} {
+		more, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", process, name))
+		if err != nil {
+			return u, fmt.Errorf("the server has ended, or cannot be measured: %w", err)
+		}
+		text = append(text, more...)
+	}
+	for name, value := range map[string]*int64{
+		"RssAnon": &u.anonymous, "VmRSS": &u.resident, "read_bytes": &u.read, "write_bytes": &u.written,
+	} {
+		_, rest, _ := strings.Cut(string(text), "\n"+name+":")
+		if _, err := fmt.Sscan(rest, value); err != nil {
+			return u, fmt.Errorf("the server has ended: /proc/%d has no %s", process, name)
+		}
+	}
+	u.anonymous, u.resident = u.anonymous<<10, u.resident<<10
+	return u, nil
+}
+
+// diskBytes returns the space that the files below dir take.
+func diskBytes(dir string) (bytes int64, err error) {
+	const blockBytes = 512
+	err = eachFile(dir, func(_ string, entry fs.DirEntry) error {
+		info, err := entry.Info()
+		if err == nil {
+			bytes += info.Sys().(*syscall.Stat_t).Blocks * blockBytes
+		}
+		return err
+	})
+	return bytes, err
+}
+
+// evict drops the files below dir from the page cache, except for pages that a process has mapped.
+func evict(dir string) error {
+	return eachFile(dir, func(path string, _ fs.DirEntry) error {
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		return errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close())
+	})
+}
+
+// eachFile calls fn for each file below dir. It ignores files that the server removes meanwhile.
+func eachFile(dir string, fn func(path string, entry fs.DirEntry) error) error {
+	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() {
+			err = fn(path, entry)
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return err
+	})
+}

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/vectord/vectord/bench/relevance"
+	"github.com/vectord/vectord/node"
+)
+
+type benchRelevanceCmd struct {
+	Data      string         `help:"Folder with the public data sets." placeholder:"DIR" xor:"input" required:""`
+	Sets      []string       `help:"Data sets to measure; default: the usual ones." placeholder:"SET" xor:"sets"`
+	CSV       string         `help:"Your own requests instead, with the columns text and agent." name:"csv" placeholder:"FILE" xor:"input,sets" required:""`
+	Examples  int            `help:"With --csv: how many requests of each agent describe it." default:"10"`
+	RunTime   time.Duration  `help:"Mean run time of a task in the sets with load." default:"300ms"`
+	DataDir   string         `help:"Directory for the node's temporary data; default: the system's temporary directory." placeholder:"DIR"`
+	Embedding embeddingFlags `embed:""`
+	JSON      bool           `help:"Print one line of JSON instead of a table." name:"json"`
+}
+
+// Help is shown by bench relevance --help.
+func (benchRelevanceCmd) Help() string {
+	return `Examples:
+
+    vectord bench relevance --csv requests.csv
+    vectord bench relevance --data data --sets clinc-10,banking-sentence-learn
+
+The first line of the CSV file names the columns text and agent. The first requests of each agent describe it, and the others
+test it. To choose them yourself, add a column use with the values describe and test. A request without an agent should reach
+nobody. The report lists the agents that are confused most.
+
+The sets for memories are locomo, locomo-facts, locomo-long and identifiers. The first three read locomo10.json.
+
+The name of a set for routing has two or three parts. The agents: clinc (150), banking (77) or teams (10). Their description:
+sentence, or 5 or 10 examples. The situation: warm (the agents have different run times), load50 (they are busy for half of the
+time), nobody (some requests fit no agent) or learn (they have handed back or completed 20 tasks each).
+
+docs/concepts/routing.md and docs/concepts/memories.md say where to get the data sets, and which figures to expect.`
+}
+
+// Run runs the benchmark.
+func (c *benchRelevanceCmd) Run(s *session) error {
+	embedder, err := c.Embedding.embedder(slog.New(slog.NewTextHandler(s.Stderr, nil)))
+	if err != nil {
+		return err
+	}
+	return withConfiguredNode(s, c.DataDir, node.Config{Embedder: embedder}, func(n *benchNode) error {
+		b := relevance.Bench{Engine: n.Engine(), Tasks: n.Tasks(), Data: c.Data, Sets: c.Sets, CSV: c.CSV, Examples: c.Examples,
+			RunTime: c.RunTime}
+		return printRun(s, c.JSON, b.Run)
+	})
+}

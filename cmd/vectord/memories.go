@@ -1,0 +1,182 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+)
+
+// memoriesCmd has the commands for memories.
+type memoriesCmd struct {
+	List   memoriesListCmd   `cmd:"" help:"List memories, the newest first."`
+	Search memoriesSearchCmd `cmd:"" help:"Find memories by their meaning."`
+	Show   memoriesShowCmd   `cmd:"" help:"Show a memory and all memories that it has replaced."`
+	Forget memoriesForgetCmd `cmd:"" help:"Delete memories."`
+}
+
+// scopeFlags select the memories of a user, an agent, a session or a run.
+type scopeFlags struct {
+	Collection string   `arg:"" help:"Collection with the memories."`
+	User       selector `help:"Only memories of this user." placeholder:"ID"`
+	Agent      selector `help:"Only memories of this agent." placeholder:"ID"`
+	Session    selector `help:"Only memories of this session." placeholder:"ID"`
+	RunID      selector `help:"Only memories of this run." placeholder:"ID" name:"run"`
+	Limit      int      `help:"Maximum number of memories." default:"20"`
+	listFlags  `embed:""`
+}
+
+func (f *scopeFlags) scope() api.MemoryScope {
+	return api.MemoryScope{UserID: string(f.User), AgentID: string(f.Agent), SessionID: string(f.Session), RunID: string(f.RunID)}
+}
+
+// payloadOnly requests no vectors.
+var payloadOnly = api.Selection{Payload: true}
+
+// memoryLine is a memory as the commands print it in JSON.
+type memoryLine struct {
+	ID      api.PointID     `json:"id"`
+	Score   *float64        `json:"score,omitempty"`
+	Payload json.RawMessage `json:"payload"`
+}
+
+// remembered has the parts of a memory's payload that a table shows.
+type remembered struct {
+	Text         string          `json:"text"`
+	Scope        api.MemoryScope `json:"scope"`
+	CreatedAt    time.Time       `json:"created_at"`
+	SupersededBy json.RawMessage `json:"superseded_by"`
+	Pinned       bool            `json:"pinned"`
+}
+
+func (l *listing) addMemory(r *api.Record, score *float64) error {
+	var m remembered
+	if err := json.Unmarshal(r.Payload, &m); err != nil {
+		return fmt.Errorf("memory %s: %w", r.ID, err)
+	}
+	state := ""
+	if m.Pinned {
+		state = "pinned"
+	}
+	if len(m.SupersededBy) > 0 {
+		state = "replaced by " + string(m.SupersededBy)
+	}
+	cells := []any{r.ID, m.Text, age(api.Timestamp(m.CreatedAt.UnixMilli())), m.Scope.UserID, m.Scope.AgentID, state}
+	if score != nil {
+		cells = slices.Insert(cells, 1, any(fmt.Sprintf("%.2f", *score)))
+	}
+	return l.add(memoryLine{r.ID, score, r.Payload}, cells...)
+}
+
+type memoriesListCmd struct {
+	scopeFlags  `embed:""`
+	All         bool `help:"List replaced memories too."`
+	serverFlags `embed:""`
+}
+
+// Run prints the memories.
+func (c *memoriesListCmd) Run(s *session, server *client.Client) error {
+	list, after := c.listing(s, "MEMORY", "TEXT", "AGE", "USER", "AGENT", "STATE"), ""
+	for left := c.Limit; left > 0; {
+		page, err := server.ListMemories(s.Ctx, c.Collection, api.MemoryList{Scope: c.scope(), AllUsers: c.User == "", IncludeSuperseded: &c.All,
+			Limit: min(left, api.MaxMemories), After: after, Select: payloadOnly})
+		if err != nil {
+			return err
+		}
+		for i := range page.Memories {
+			if err := list.addMemory(&page.Memories[i], nil); err != nil {
+				return err
+			}
+		}
+		if after = page.Next; after == "" {
+			break
+		}
+		left -= len(page.Memories)
+	}
+	return list.end("no memories")
+}
+
+type memoriesSearchCmd struct {
+	scopeFlags  `embed:""`
+	Text        string `arg:"" help:"What to look for."`
+	serverFlags `embed:""`
+}
+
+// Run prints the nearest memories.
+func (c *memoriesSearchCmd) Run(s *session, server *client.Client) error {
+	hits, err := server.SearchMemories(s.Ctx, c.Collection, api.MemoryQuery{Text: c.Text, Scope: c.scope(), AllUsers: c.User == "", Limit: c.Limit,
+		Select: payloadOnly})
+	if err != nil {
+		return err
+	}
+	list := c.listing(s, "MEMORY", "SCORE", "TEXT", "AGE", "USER", "AGENT", "STATE")
+	for i := range hits {
+		if err := list.addMemory(&hits[i].Record, &hits[i].Score); err != nil {
+			return err
+		}
+	}
+	return list.end("no memories")
+}
+
+type memoriesShowCmd struct {
+	Collection  string `arg:"" help:"Collection with the memory."`
+	ID          string `arg:"" help:"Id of the memory."`
+	listFlags   `embed:""`
+	serverFlags `embed:""`
+}
+
+// Run prints the memory, and then those that it has replaced.
+func (c *memoriesShowCmd) Run(s *session, server *client.Client) error {
+	id, err := api.ParsePointID(c.ID)
+	if err != nil {
+		return err
+	}
+	records, err := server.MemoryHistory(s.Ctx, c.Collection, id)
+	if err != nil {
+		return err
+	}
+	for i, r := range records {
+		line := memoryLine{ID: r.ID, Payload: r.Payload}
+		if c.JSON {
+			if err := c.listing(s).add(line); err != nil {
+				return err
+			}
+			continue
+		}
+		if i > 0 {
+			fmt.Fprintln(s.Stdout, "\nIt replaced:")
+		}
+		fmt.Fprintln(s.Stdout, r.ID)
+		if err := fieldsOf(s, line.Payload); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+type memoriesForgetCmd struct {
+	Collection  string   `arg:"" help:"Collection with the memories."`
+	IDs         []string `arg:"" help:"Ids of the memories." name:"id"`
+	History     bool     `help:"Delete what they have replaced too."`
+	serverFlags `embed:""`
+}
+
+// Run deletes the memories.
+func (c *memoriesForgetCmd) Run(s *session, server *client.Client) error {
+	ids := make([]api.PointID, len(c.IDs))
+	for i := range ids {
+		var err error
+		if ids[i], err = api.ParsePointID(c.IDs[i]); err != nil {
+			return err
+		}
+	}
+	n, err := server.ForgetMemories(s.Ctx, c.Collection, api.MemorySelector{IDs: ids, History: c.History})
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(s.Stdout, "forgotten %d\n", n)
+	return err
+}

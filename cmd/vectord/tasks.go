@@ -1,0 +1,450 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+)
+
+// tasksCmd has the commands for tasks.
+type tasksCmd struct {
+	List    tasksListCmd    `cmd:"" help:"List tasks, the newest first."`
+	Show    tasksShowCmd    `cmd:"" help:"Show a task, and why its agent got it."`
+	Follow  tasksFollowCmd  `cmd:"" help:"Print what happens to a task, or to the tasks of a queue."`
+	Submit  tasksSubmitCmd  `cmd:"" help:"Submit tasks."`
+	Cancel  tasksCancelCmd  `cmd:"" help:"Cancel tasks."`
+	Redrive tasksRedriveCmd `cmd:"" help:"Queue failed tasks again."`
+	Answer  tasksAnswerCmd  `cmd:"" help:"Answer the question of a task that waits for input."`
+}
+
+// selector is the value of a flag that selects by a name. The usual cause of an empty one is a
+// variable in a script that was not set, and that must not select everything.
+type selector string
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *selector) UnmarshalText(text []byte) error {
+	if len(text) == 0 {
+		return errors.New("is empty, which selects nothing; leave the flag out to select all")
+	}
+	*s = selector(text)
+	return nil
+}
+
+// taskSelection selects tasks by their properties.
+type taskSelection struct {
+	Queue  selector `help:"Tasks of this queue." placeholder:"NAME"`
+	Status []string `help:"Tasks with one of these statuses: scheduled, blocked, queued, running, input_required, completed, failed or cancelled." placeholder:"STATUS"`
+	Type   selector `help:"Tasks of this type." placeholder:"NAME"`
+	Agent  selector `help:"Tasks that this agent holds or held last." placeholder:"ID"`
+	Tag    []string `help:"Tasks with this tag; repeatable." sep:"none"`
+	Where  []string `help:"Tasks with this value, such as payload.user=7; repeatable." sep:"none" placeholder:"PATH=VALUE"`
+}
+
+func (f *taskSelection) scroll() (api.TaskScroll, error) {
+	s := api.TaskScroll{Queue: string(f.Queue), Type: string(f.Type), Agent: string(f.Agent), Tags: f.Tag}
+	for _, name := range f.Status {
+		var status api.TaskStatus
+		if err := status.UnmarshalText([]byte(name)); err != nil {
+			return s, fmt.Errorf("--status: %w", err)
+		}
+		s.Status = append(s.Status, status)
+	}
+	var conditions []string
+	for _, pair := range f.Where {
+		path, value, ok := strings.Cut(pair, "=")
+		if !ok {
+			return s, fmt.Errorf("--where: expected PATH=VALUE, got %q", pair)
+		}
+		key, err := json.Marshal(path)
+		if err != nil {
+			return s, err
+		}
+		conditions = append(conditions, fmt.Sprintf(`{"key": %s, "match": {"value": %s}}`, key, jsonValue(value)))
+	}
+	if len(conditions) > 0 {
+		var err error
+		if s.Filter, err = api.ParseFilter([]byte(`{"must": [` + strings.Join(conditions, ",") + "]}")); err != nil {
+			return s, fmt.Errorf("--where: %w", err)
+		}
+	}
+	return s, nil
+}
+
+type tasksListCmd struct {
+	taskSelection `embed:""`
+	Limit         int `help:"Maximum number of tasks; 0 means all." default:"50"`
+	listFlags     `embed:""`
+	serverFlags   `embed:""`
+}
+
+// Help is shown by tasks list --help.
+func (tasksListCmd) Help() string {
+	return `Examples:
+
+    vectord tasks list --queue mail --status failed
+    vectord tasks list --where payload.user=7 --limit 0 --json | jq .result`
+}
+
+// Run prints the tasks.
+func (c *tasksListCmd) Run(s *session, server *client.Client) error {
+	if c.Limit < 0 {
+		return fmt.Errorf("--limit: %d is negative", c.Limit)
+	}
+	selected, err := c.scroll()
+	if err != nil {
+		return err
+	}
+	list := c.listing(s, "TASK", "STATUS", "QUEUE", "TYPE", "AGE", "ATTEMPT", "AGENT", "NOTE")
+	for left := c.Limit; ; {
+		selected.Limit = api.MaxTaskBatch
+		if c.Limit > 0 {
+			selected.Limit = min(left, api.MaxTaskBatch)
+		}
+		tasks, next, err := server.ScrollTasks(s.Ctx, selected)
+		if err != nil {
+			return err
+		}
+		for i := range tasks {
+			t := &tasks[i]
+			if err := list.add(t, t.ID, t.Status, t.Queue, t.Type, age(t.CreatedAt), t.Attempt, t.Agent, remark(t)); err != nil {
+				return err
+			}
+		}
+		if left -= len(tasks); next == nil || c.Limit > 0 && left <= 0 {
+			return list.end("no tasks")
+		}
+		selected.After = *next
+	}
+}
+
+// remark returns what matters most about a task in its present status.
+func remark(t *api.Task) string {
+	switch {
+	case t.Status == api.TaskInputRequired:
+		return string(t.InputRequest)
+	case t.Error != nil && t.Status != api.TaskCompleted:
+		return t.Error.Code + ": " + t.Error.Message
+	case t.WaitingReason != "":
+		return t.WaitingReason
+	case t.Text != "":
+		return t.Text
+	}
+	return string(t.Payload)
+}
+
+type tasksShowCmd struct {
+	Task        api.TaskID `arg:"" help:"Id of the task."`
+	listFlags   `embed:""`
+	serverFlags `embed:""`
+}
+
+// Run prints the task and the decisions that chose its agents.
+func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
+	task, err := server.Task(s.Ctx, c.Task)
+	if err != nil {
+		return err
+	}
+	if c.JSON {
+		return c.listing(s).add(task)
+	}
+	if err := fieldsOf(s, task); err != nil {
+		return err
+	}
+	decisions, err := server.Decisions(s.Ctx, c.Task)
+	if err != nil || len(decisions) == 0 {
+		return err
+	}
+	fmt.Fprintln(s.Stdout, "\nWhy this agent:")
+	list := c.listing(s, "ATTEMPT", "AGENT", "SIMILARITY", "LOAD", "RESULT")
+	for _, d := range decisions {
+		for _, a := range d.Candidates {
+			why := a.Reason
+			if a.AgentID == d.AgentID {
+				why = "got the task"
+			}
+			if err := list.add(nil, d.Attempt, a.AgentID, fmt.Sprintf("%.2f", a.Similarity), fmt.Sprintf("%.2f", a.Load.Score), why); err != nil {
+				return err
+			}
+		}
+	}
+	return list.end("")
+}
+
+type tasksFollowCmd struct {
+	Task        api.TaskID `arg:"" optional:"" help:"Id of the task; without it, all tasks."`
+	Queue       selector   `help:"Follow the tasks of this queue." placeholder:"NAME"`
+	listFlags   `embed:""`
+	serverFlags `embed:""`
+}
+
+// Help is shown by tasks follow --help.
+func (tasksFollowCmd) Help() string {
+	return `With a task, the command ends with it, and the exit code is 3 if the task has failed or was cancelled. Otherwise it ends with
+Ctrl+C.`
+}
+
+// Run prints events until the task ends.
+func (c *tasksFollowCmd) Run(s *session, server *client.Client) error {
+	var last api.TaskStatus
+	show := func(e api.TaskEvent) error {
+		last = e.Status
+		if c.JSON {
+			return c.listing(s).add(e)
+		}
+		remark := string(e.Progress)
+		if e.Error != nil {
+			remark = e.Error.Code + ": " + e.Error.Message
+		}
+		_, err := fmt.Fprintln(s.Stdout, strings.TrimRight(fmt.Sprintf("%s  %s  %-14s %s  %s  %s",
+			e.Time.Time().Local().Format(time.TimeOnly), e.TaskID, e.Type, e.Queue, e.AgentID, shorten(remark)), " "))
+		return err
+	}
+	if err := server.Events(s.Ctx, client.EventSource{Task: c.Task, Queue: string(c.Queue)}, show); err != nil {
+		return err
+	}
+	if !last.Terminal() { // the task ended while no events arrived
+		task, err := server.Task(s.Ctx, c.Task)
+		if err != nil {
+			return err
+		}
+		return endOf(&task)
+	}
+	return endOf(&api.Task{ID: c.Task, Status: last})
+}
+
+// taskFailedError is the error of a command that waited for a task. It has an exit code of its own.
+type taskFailedError struct{ text string }
+
+func (e *taskFailedError) Error() string { return e.text }
+
+// endOf returns an error unless the task is completed.
+func endOf(t *api.Task) error {
+	if t.Status == api.TaskCompleted {
+		return nil
+	}
+	text := fmt.Sprintf("task %s: %s", t.ID, t.Status)
+	if t.Error != nil {
+		text += fmt.Sprintf(", %s: %s", t.Error.Code, t.Error.Message)
+	}
+	return &taskFailedError{text}
+}
+
+type tasksSubmitCmd struct {
+	Queue    string        `arg:"" help:"Queue of the tasks."`
+	Payload  string        `arg:"" optional:"" help:"JSON for the agent; - reads a payload from each line of the standard input."`
+	Text     string        `help:"What the task is about; finds the agent that fits best." placeholder:"TEXT"`
+	Type     string        `help:"Type of the task." placeholder:"NAME"`
+	Tag      []string      `help:"Tag that the agent must have; repeatable." sep:"none"`
+	Priority int           `help:"From 0 to 9; the highest goes first." default:"-1" placeholder:"N"`
+	Delay    time.Duration `help:"Wait this long before an agent gets the task." placeholder:"TIME"`
+	Key      string        `help:"Idempotency key: a second submission with the same key returns the first task." placeholder:"KEY"`
+	Wait     bool          `help:"Wait until the tasks have ended, and print their results."`
+
+	serverFlags `embed:""`
+}
+
+// Help is shown by tasks submit --help.
+func (tasksSubmitCmd) Help() string {
+	return `Examples:
+
+    vectord tasks submit mail '{"to": "ada@example.com"}' --text "answer a question about an invoice"
+    vectord tasks submit texts '{"text": "three small words"}' --wait
+    vectord tasks submit texts - < payloads.jsonl
+
+Prints the ids of the tasks. With --wait, it prints their results instead, in the order of submission, and the exit code is 3 if
+a task has failed or was cancelled.`
+}
+
+// payloadBytesMax limits a line of the standard input.
+const payloadBytesMax = 2 << 20
+
+// Run submits the tasks.
+func (c *tasksSubmitCmd) Run(s *session, server *client.Client) error {
+	task := api.NewTask{Text: c.Text, Type: c.Type, Tags: c.Tag, IdempotencyKey: c.Key}
+	if c.Priority != -1 {
+		task.Priority = &c.Priority
+	}
+	if c.Delay > 0 {
+		task.RunAt = api.Timestamp(time.Now().Add(c.Delay).UnixMilli())
+	}
+	if c.Payload != "-" {
+		if c.Payload != "" && !json.Valid([]byte(c.Payload)) {
+			return fmt.Errorf("the payload %.80q is not JSON; a text needs quotes: '\"…\"'", c.Payload)
+		}
+		task.Payload = json.RawMessage(c.Payload)
+		return c.submit(s, server, []api.NewTask{task})
+	}
+	if c.Key != "" {
+		return errors.New("--key is for a single task, not for the lines of the standard input")
+	}
+	lines := bufio.NewScanner(s.Stdin)
+	lines.Buffer(nil, payloadBytesMax)
+	var tasks []api.NewTask
+	for n := 1; lines.Scan(); n++ {
+		if !json.Valid(lines.Bytes()) {
+			return fmt.Errorf("line %d of the standard input is not JSON: %.80q", n, lines.Text())
+		}
+		task.Payload = json.RawMessage(lines.Text())
+		if tasks = append(tasks, task); len(tasks) == api.MaxTaskBatch {
+			if err := c.submit(s, server, tasks); err != nil {
+				return err
+			}
+			tasks = nil
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return fmt.Errorf("standard input: %w", err)
+	}
+	if len(tasks) == 0 {
+		return nil
+	}
+	return c.submit(s, server, tasks)
+}
+
+func (c *tasksSubmitCmd) submit(s *session, server *client.Client, tasks []api.NewTask) error {
+	submitted, err := server.Submit(s.Ctx, c.Queue, tasks)
+	if err != nil {
+		return err
+	}
+	var ids []api.TaskID
+	var refused error
+	for i := range submitted {
+		if err := submitted[i].Err; err != nil {
+			refused = errors.Join(refused, fmt.Errorf("task %d: %w", i+1, err))
+			continue
+		}
+		ids = append(ids, submitted[i].TaskID)
+		if !c.Wait {
+			fmt.Fprintln(s.Stdout, submitted[i].TaskID)
+		}
+	}
+	if !c.Wait {
+		return refused
+	}
+	return errors.Join(refused, printResults(s.Ctx, s.Stdout, server, ids))
+}
+
+// printResults waits until each task has ended, and prints its result.
+func printResults(ctx context.Context, out io.Writer, server *client.Client, ids []api.TaskID) error {
+	var failed error
+	for _, id := range ids {
+		var task api.Task
+		for !task.Status.Terminal() {
+			var err error
+			if task, err = server.TaskResult(ctx, id, api.MaxLeaseWaitMillis*time.Millisecond); err != nil {
+				return err
+			}
+		}
+		if err := endOf(&task); err != nil {
+			failed = errors.Join(failed, err)
+			continue
+		}
+		if _, err := fmt.Fprintf(out, "%s\n", task.Result); err != nil {
+			return err
+		}
+	}
+	return failed
+}
+
+// changeFlags name tasks, or select them.
+type changeFlags struct {
+	Tasks         []api.TaskID `arg:"" optional:"" help:"Ids of the tasks. Without ids, the flags select the tasks."`
+	taskSelection `embed:""`
+	serverFlags   `embed:""`
+}
+
+// run changes the tasks, and prints how many it has changed.
+func (c *changeFlags) run(s *session, server *client.Client, action api.TaskAction, done string, one func(api.TaskID) error) error {
+	selected, err := c.scroll()
+	if err != nil {
+		return err
+	}
+	none := len(selected.Status)+len(selected.Tags) == 0 && selected.Filter == nil && selected.Queue+selected.Type+selected.Agent == ""
+	if none == (len(c.Tasks) == 0) {
+		return errors.New("give either the ids of tasks or flags that select them, such as --queue")
+	}
+	changed := len(c.Tasks)
+	for _, id := range c.Tasks {
+		if err := one(id); err != nil {
+			return err
+		}
+	}
+	if !none {
+		if changed, err = server.ChangeTasks(s.Ctx, api.TaskChange{Select: selected, Action: action,
+			AllQueues: selected.Queue == ""}); err != nil {
+			return fmt.Errorf("%s %d tasks, and then: %w", done, changed, err)
+		}
+	}
+	_, err = fmt.Fprintf(s.Stdout, "%s %d\n", done, changed)
+	return err
+}
+
+type tasksCancelCmd struct {
+	changeFlags `embed:""`
+}
+
+// Run cancels the tasks.
+func (c *tasksCancelCmd) Run(s *session, server *client.Client) error {
+	return c.run(s, server, api.CancelTasks, "cancelled", func(id api.TaskID) error {
+		_, err := server.CancelTask(s.Ctx, id)
+		return err
+	})
+}
+
+type tasksRedriveCmd struct {
+	changeFlags `embed:""`
+}
+
+// Run queues the tasks again.
+func (c *tasksRedriveCmd) Run(s *session, server *client.Client) error {
+	return c.run(s, server, api.RedriveTasks, "redriven", func(id api.TaskID) error {
+		task, err := server.Task(s.Ctx, id)
+		if err != nil {
+			return err
+		}
+		redriven, err := server.Redrive(s.Ctx, task.Queue, []api.TaskID{id})
+		if err == nil && redriven == 0 {
+			err = fmt.Errorf("task %s is %s, only failed tasks can be redriven", id, task.Status)
+		}
+		return err
+	})
+}
+
+type tasksAnswerCmd struct {
+	Task        api.TaskID `arg:"" help:"Id of the task."`
+	Answer      string     `arg:"" help:"JSON for the agent; a text needs no quotes."`
+	Attempt     int        `help:"Refuse the answer unless the question is from this attempt, as tasks list shows it." placeholder:"N"`
+	serverFlags `embed:""`
+}
+
+// Help is shown by tasks answer --help.
+func (tasksAnswerCmd) Help() string {
+	return `Examples:
+
+    vectord tasks list --status input_required
+    vectord tasks answer 01a20edb-0459-718d-898d-8548cd753421 '{"approved": true}' --attempt 1
+
+Afterwards an agent continues the task. Without --attempt, the answer is for the question that is open now, which may have
+replaced the one that you have read.`
+}
+
+// Run answers the question.
+func (c *tasksAnswerCmd) Run(s *session, server *client.Client) error {
+	answer := json.RawMessage(c.Answer)
+	if !json.Valid(answer) {
+		answer = jsonValue(c.Answer)
+	}
+	task, err := server.GiveInput(s.Ctx, c.Task, c.Attempt, answer)
+	if err == nil {
+		_, err = fmt.Fprintf(s.Stdout, "%s %s\n", task.ID, task.Status)
+	}
+	return err
+}

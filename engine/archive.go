@@ -1,0 +1,213 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/engine/internal/snapshot"
+	"github.com/vectord/vectord/storage"
+)
+
+// Archive returns a snapshot of all collections as a stream. The caller closes it.
+func (db *DB) Archive(ctx context.Context) (io.ReadCloser, error) {
+	ctx, end, err := db.archives.enter(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r, w := io.Pipe()
+	// CloseWithError never fails.
+	giveUp := context.AfterFunc(ctx, func() { _ = w.CloseWithError(context.Cause(ctx)) })
+	go func() {
+		defer end()
+		err := writeArchive(ctx, db.reader, w, "")
+		giveUp()
+		_ = w.CloseWithError(err)
+	}()
+	return r, nil
+}
+
+// writeArchive writes a snapshot of the collection called only to w. If that name is empty, the
+// snapshot contains all collections and aliases.
+func writeArchive(ctx context.Context, r *query.Reader, w io.Writer, only string) (err error) {
+	state := r.Store.NewSnapshot()
+	defer func() { err = errors.Join(err, state.Close()) }()
+	// The frozen state may not be durable yet. Sync it, because a snapshot must not contain
+	// anything that a power cut could undo.
+	if err := r.Store.Sync(); err != nil {
+		return err
+	}
+	return archiver{state.Reader, func(ctx context.Context, p api.ShardPlacement, v snapshot.Visitor) error {
+		shard, err := r.ShardClient(p)
+		if err != nil {
+			return err
+		}
+		return visitShard(ctx, shard, v)
+	}}.write(ctx, w, only)
+}
+
+// visitShard passes the collection and the rows of a distributed shard to v.
+func visitShard(ctx context.Context, shard ShardClient, v snapshot.Visitor) error {
+	rows, err := shard.Archive(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = snapshot.Read(ctx, rows, v)
+	// KindInvalid means that the client has sent a damaged snapshot. But here the client creates a
+	// snapshot, so return another kind.
+	if api.KindOf(err) == api.KindInvalid {
+		err = api.Refuse(api.KindClosed, api.CodeShardUnavailable, "its rows ended early: %v", err)
+	}
+	return errors.Join(err, rows.Close())
+}
+
+// archiver writes snapshots of the data of a running DB, or of a backup.
+type archiver struct {
+	state storage.Reader
+	// visitDistributed passes the collection and the rows of a distributed shard to the visitor.
+	visitDistributed func(context.Context, api.ShardPlacement, snapshot.Visitor) error
+}
+
+// write writes a snapshot of one collection to w, or of all if the name is empty.
+func (r archiver) write(ctx context.Context, w io.Writer, only string) error {
+	last, err := r.state.LastApplied()
+	if err != nil {
+		return err
+	}
+	head := snapshot.Head{Node: only == "", Index: last.Index, Time: last.Time, Distributed: []string{}}
+	var metas [][]byte
+	err = r.state.ScanMeta(func(key string, value []byte) error {
+		switch {
+		case strings.HasPrefix(key, catalog.MetaCollectionPrefix):
+			var m struct {
+				Name      string          `json:"name"`
+				Placement json.RawMessage `json:"placement"`
+			}
+			if err := json.Unmarshal(value, &m); err != nil {
+				return fmt.Errorf("catalog entry %q: %w", key, err)
+			}
+			if only == "" && !catalog.IsStaged(m.Name) || m.Name == only {
+				metas = append(metas, bytes.Clone(value))
+				if m.Placement != nil {
+					head.Distributed = append(head.Distributed, m.Name)
+				}
+			}
+		case strings.HasPrefix(key, catalog.MetaAliasPrefix) && only == "":
+			var m catalog.AliasMeta
+			if err := json.Unmarshal(value, &m); err != nil {
+				return fmt.Errorf("catalog entry %q: %w", key, err)
+			}
+			head.Aliases = append(head.Aliases, api.Alias{Name: strings.TrimPrefix(key, catalog.MetaAliasPrefix),
+				Collection: m.Collection})
+		case key == catalog.MetaVersion:
+			return json.Unmarshal(value, &head.Version)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if only != "" && len(metas) == 0 {
+		return catalog.NoCollection(only) // just deleted
+	}
+	head.Collections = len(metas)
+	a, err := snapshot.NewWriter(w, head)
+	if err != nil {
+		return err
+	}
+	for _, meta := range metas {
+		if err := r.writeCollection(ctx, a, meta); err != nil {
+			return err
+		}
+	}
+	return a.End()
+}
+
+func (r archiver) writeCollection(ctx context.Context, a *snapshot.Writer, meta []byte) error {
+	var m catalog.Meta
+	if err := json.Unmarshal(meta, &m); err != nil {
+		return fmt.Errorf("catalog entry of a collection: %w", err)
+	}
+	if m.Placement != nil {
+		return r.writeDistributed(ctx, a, m)
+	}
+	if m.Resharding != nil && m.Resharding.Copies > 0 { // the snapshot has nothing of the new shards
+		m.Resharding, m.Revision = nil, 0
+		var err error
+		if meta, err = json.Marshal(m); err != nil {
+			return err
+		}
+	}
+	if err := a.Collection(meta); err != nil {
+		return err
+	}
+	for i, s := range m.Shards {
+		err := r.state.ExportShard(ctx, s.ID, func(key, value []byte) error { return a.Row(uint32(i), key, value) })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeDistributed writes a distributed collection in the form of an ordinary collection, whose
+// shards are all on one node. Each shard is copied as of a different moment. The payload indexes
+// are built again after a recovery, because each shard's DB numbers them differently.
+func (r archiver) writeDistributed(ctx context.Context, a *snapshot.Writer, m catalog.Meta) error {
+	placement := m.Placement
+	m.Placement, m.Resharding, m.Earlier = nil, nil, nil
+	m.Revision, m.Shards = 0, make([]catalog.ShardMeta, len(placement))
+	for i := range m.Fields {
+		m.Fields[i].Ready = false
+	}
+	meta, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	if err := a.Collection(meta); err != nil {
+		return err
+	}
+	for i, p := range placement {
+		if err := r.visitDistributed(ctx, p, distributedRows(a, m, i)); err != nil {
+			return fmt.Errorf("shard %d of collection `%s`: %w", i, m.Name, err)
+		}
+	}
+	return nil
+}
+
+// distributedRows returns a visitor that writes the rows of a distributed shard as shard i of a
+// collection.
+func distributedRows(a *snapshot.Writer, m catalog.Meta, i int) snapshot.Visitor {
+	return visitor(func(of catalog.Meta) error {
+		if !maps.Equal(of.Numbers, m.Numbers) {
+			return api.Errorf(api.KindConflict, "the names of its vectors have changed since the snapshot was begun")
+		}
+		return nil
+	}, func(_ int, key, value []byte) error {
+		if _, ok := storage.PostingField(key); ok {
+			return nil
+		}
+		return a.Row(uint32(i), key, value)
+	})
+}
+
+// visitor returns a snapshot.Visitor that decodes the catalog entries of collections.
+func visitor(collection func(catalog.Meta) error, row func(shard int, key, value []byte) error) snapshot.Visitor {
+	read := 0
+	return snapshot.Visitor{Row: row, Collection: func(meta []byte) (shards int, err error) {
+		read++
+		var m catalog.Meta
+		if err := json.Unmarshal(meta, &m); err != nil {
+			return 0, snapshot.Damaged("collection %d: %v", read, err)
+		}
+		return len(m.Shards), collection(m)
+	}}
+}

@@ -1,0 +1,101 @@
+package engine
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/internal/monitor"
+)
+
+// CoordinatorOptions configure NewCoordinator.
+type CoordinatorOptions struct {
+	// Shards gives access to the shards of distributed collections. nil: the node is not in a cluster.
+	Shards Shards
+	// SnapshotDir is the folder for snapshots. The first snapshot creates it. Empty: snapshots are
+	// disabled.
+	SnapshotDir string
+	// FetchSnapshot downloads a snapshot from the http: or https: URL that a request names. nil:
+	// such requests are refused.
+	FetchSnapshot func(ctx context.Context, location, apiKey string) (io.ReadCloser, error)
+	// Backups lets the node recover a collection from a backup. nil: only from snapshots.
+	Backups Backups
+	// AwaitDelivered waits until the tasks of the main DB's log have delivered the outbox messages
+	// that they have for this same log. nil: the log has no tasks.
+	AwaitDelivered func(context.Context) error
+}
+
+// Coordinator serves the requests of a node's clients. It validates them, enforces strict mode,
+// sends them to the DBs that have the shards, and merges the results. If a resharding replaces
+// these shards meanwhile, it tries again. It also records the slowest searches.
+//
+// A node has one Coordinator, which has no replicated state. Any goroutine may call its methods.
+type Coordinator struct {
+	db      *DB              // the main DB, which every node keeps
+	catalog *catalog.Catalog // of db
+	fanout  *fanout
+	*snapshotter
+
+	slow      monitor.SlowLog
+	latencies struct{ searches, writes monitor.Latencies }
+}
+
+var _ api.Engine = (*Coordinator)(nil)
+
+// NewCoordinator returns the Coordinator of the node whose main DB is db. It removes the temporary
+// files of interrupted snapshots.
+func NewCoordinator(db *DB, o CoordinatorOptions) (*Coordinator, error) {
+	f := newFanout(db, o.Shards)
+	f.delivered = o.AwaitDelivered
+	snapshots, err := newSnapshotter(db, f, o)
+	if err != nil {
+		return nil, err
+	}
+	return &Coordinator{db: db, catalog: db.catalog, fanout: f, snapshotter: snapshots}, nil
+}
+
+// Ready returns nil if the node can serve requests.
+func (co *Coordinator) Ready() error {
+	if !co.db.started.Load() || co.db.stop.Err() != nil {
+		return api.Errorf(api.KindClosed, "the server is starting or stopping")
+	}
+	return nil
+}
+
+// Close cancels the running operations on snapshots, and waits for them. The DB stays open.
+func (co *Coordinator) Close() { co.snapshotter.close() }
+
+// searched records how long a search took. If it is one of the slowest, it calls
+// describe. Searches that fail are not recorded, unless they ran out of time.
+func (co *Coordinator) searched(began time.Time, err error, describe func() api.SlowSearch) {
+	late := err != nil && api.KindOf(err) == api.KindTimeout
+	if err != nil && !late {
+		return
+	}
+	ended := time.Now()
+	co.latencies.searches.Note(ended.Sub(began))
+	co.slow.Note(began, ended, func() api.SlowSearch {
+		s := describe()
+		s.TimedOut = late
+		return s
+	})
+}
+
+func (co *Coordinator) describe(name string, kind api.SearchKind, q *api.Query, hits int) api.SlowSearch {
+	s := monitor.DescribeSearch(co.catalog.ResolveAlias(name), kind, q)
+	s.Hits = hits
+	return s
+}
+
+// SlowSearches returns the slowest searches of the last hour, the slowest first.
+func (co *Coordinator) SlowSearches() []api.SlowSearch { return co.slow.Slowest(time.Now()) }
+
+// Measures returns how many searches and writes the node serves, and how long they take.
+func (co *Coordinator) Measures() []monitor.SeriesGroup {
+	return []monitor.SeriesGroup{co.latencies.searches.Group("search", "searches"), co.latencies.writes.Group("write", "writes")}
+}
+
+// ForgetSlowSearches clears the list of slow searches, whose filters may contain deleted data.
+func (co *Coordinator) ForgetSlowSearches() { co.slow.Clear() }

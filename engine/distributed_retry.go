@@ -1,0 +1,181 @@
+package engine
+
+import (
+	"context"
+	"sync"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/engine/internal/reshard"
+	"github.com/vectord/vectord/internal/logentry"
+)
+
+// This file finds out which parts of a request were applied by shards that have been replaced
+// since. A client may have sent the request before that, and repeats it now with the same
+// idempotency key. The present shards have the idempotency records of the replaced ones for a day.
+
+// earlierRecords are the idempotency records of a request in the shards of one earlier layout.
+type earlierRecords struct {
+	catalog.Layout
+	found map[recordID]logentry.IdempotencyRecord
+}
+
+// recordID says which idempotency record is meant.
+type recordID struct {
+	operation  int // position in the request; -1: the idempotency record of the whole request
+	shardIndex int // of the shard that stored it
+}
+
+// left returns the points for which each operation must still be applied. It reports whether the
+// whole request was completed before. If the key belongs to another request, or a shard has refused
+// its part, left returns an error.
+func (w *distributedWrite) left(ctx context.Context, ops []api.Operation) (left []reshard.Portion, done bool, err error) {
+	left = make([]reshard.Portion, len(ops))
+	if w.key == "" {
+		return left, false, nil
+	}
+	var layouts []earlierRecords
+	err = w.retryOnReshard(ctx, func() (err error) {
+		layouts, err = w.earlier(ctx, ops)
+		return err
+	})
+	if err != nil {
+		return nil, false, err
+	}
+	for _, l := range layouts {
+		if l.Ordinary {
+			if done, err := w.leftByOrdinary(l, ops, left); done || err != nil {
+				return nil, done, err
+			}
+			continue
+		}
+		if record, ok := l.found[recordID{-1, w.home(len(l.Shards))}]; ok {
+			err := w.outcome(record, w.noted())
+			if err != nil && l.Whole {
+				err = w.outcome(record, ops) // the only shard has recorded the operations themselves
+			}
+			return nil, true, err
+		}
+		of := &catalog.Collection{Placement: make([]api.ShardPlacement, len(l.Shards))}
+		for i := range ops {
+			if left[i].None() {
+				continue
+			}
+			var missing []int
+			for shardIndex, part := range w.parts(of, &ops[i], left[i]) {
+				if record, ok := l.found[recordID{i, shardIndex}]; !ok {
+					missing = append(missing, shardIndex)
+				} else if err := w.outcome(record, part); err != nil {
+					return nil, false, err
+				}
+			}
+			if len(missing) < len(l.Shards) {
+				left[i] = left[i].And(len(l.Shards), missing)
+			}
+		}
+	}
+	return left, false, nil
+}
+
+// leftByOrdinary does the work of left for the shards that a collection had before it was spread.
+// Each of them has recorded the whole request, when it applied its part of the last operation.
+func (w *distributedWrite) leftByOrdinary(l earlierRecords, ops []api.Operation, left []reshard.Portion) (done bool, err error) {
+	for shardIndex := range l.Shards {
+		if record, ok := l.found[recordID{-1, shardIndex}]; ok {
+			if w.result, err = commands.Outcome(record.Fingerprint, record.Result, w.fingerprint); err != nil {
+				return false, err
+			}
+		}
+	}
+	if len(l.found) == 0 || len(ops) == 0 {
+		return len(l.found) > 0, nil
+	}
+	last, of := len(ops)-1, &catalog.Collection{Placement: make([]api.ShardPlacement, len(l.Shards))}
+	var missing []int
+	for shardIndex, part := range w.parts(of, &ops[last], nil) {
+		if _, ok := l.found[recordID{-1, shardIndex}]; !ok && part != nil {
+			missing = append(missing, shardIndex)
+		}
+	}
+	for i := range last {
+		left[i] = left[i].And(len(l.Shards), nil)
+	}
+	left[last] = left[last].And(len(l.Shards), missing)
+	return len(missing) == 0, nil
+}
+
+// outcome returns the error that a shard has recorded, or an error if the idempotency record is for
+// other operations. It sets w.result to the recorded result.
+func (w *distributedWrite) outcome(r logentry.IdempotencyRecord, ops []api.Operation) error {
+	hash, err := commands.Fingerprint(ops)
+	if err == nil {
+		w.result, err = commands.Outcome(r.Fingerprint, r.Result, hash)
+	}
+	return err
+}
+
+// earlier reads the idempotency records of the request in the layouts whose idempotency records
+// have not expired.
+func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (layouts []earlierRecords, err error) {
+	type wanted struct {
+		layout int
+		recordID
+	}
+	present := len(w.collection.Placement)
+	keys, of := make([][][16]byte, present), make([][]wanted, present)
+	for i, l := range w.collection.Earlier {
+		if l.Until < w.fanout.reader.Now()-commands.RecordLifetime.Milliseconds() {
+			continue
+		}
+		n := len(layouts)
+		layouts = append(layouts, earlierRecords{l, map[recordID]logentry.IdempotencyRecord{}})
+		collection := uint32(soleNumber)
+		if l.Ordinary {
+			collection = w.collection.ID
+		}
+		want := func(key string, operation, shardIndex int) {
+			moved, now := reshard.Locate(w.collection.Earlier[i:], shardIndex, commands.RecordKey(collection, key), present)
+			keys[now], of[now] = append(keys[now], moved), append(of[now], wanted{n, recordID{operation, shardIndex}})
+		}
+		if l.Ordinary {
+			for shardIndex := range l.Shards {
+				want(w.key, -1, shardIndex)
+			}
+			continue
+		}
+		want(w.key, -1, w.home(len(l.Shards)))
+		division := &catalog.Collection{Placement: make([]api.ShardPlacement, len(l.Shards))}
+		for operation := range ops {
+			for shardIndex, part := range w.parts(division, &ops[operation], nil) {
+				if part != nil {
+					want(partKey(operation, w.key), operation, shardIndex)
+				}
+			}
+		}
+	}
+	if len(layouts) == 0 {
+		return nil, nil
+	}
+	var mu sync.Mutex // guards the maps in layouts
+	_, err = query.Ask(w.fanout.reader.Of(w.collection), func(shardIndex int, _ query.Shard) (struct{}, error) {
+		if len(keys[shardIndex]) == 0 {
+			return struct{}{}, nil
+		}
+		shard, err := w.fanout.reader.ShardClient(w.collection.Placement[shardIndex])
+		if err != nil {
+			return struct{}{}, err
+		}
+		records, err := shard.IdempotencyRecords(ctx, w.collection.Name, keys[shardIndex])
+		mu.Lock()
+		defer mu.Unlock()
+		for i, r := range records {
+			if r.Time != 0 {
+				layouts[of[shardIndex][i].layout].found[of[shardIndex][i].recordID] = r
+			}
+		}
+		return struct{}{}, err
+	})
+	return layouts, err
+}

@@ -1,0 +1,436 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/zeebo/xxh3"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/engine/internal/reshard"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/reqctx"
+)
+
+// distributedWrite is a running write to a collection whose shards have DBs of their own.
+//
+// It splits each operation by shard and sends the parts to all shards concurrently. The next
+// operation follows when all shards have answered. The DBs of the shards embed the texts of points.
+// The texts of memories are already embedded.
+//
+// If the request has an idempotency key, each shard records every part that it has applied. So a
+// repeated request only applies the missing parts. When all parts are applied, the whole request is
+// recorded in the shard that the hash of the key selects. After that, a repeated request is
+// answered without reading the points, which may have changed. A different request with the same
+// key is refused.
+//
+// A shard answers a write by filter as soon as it has accepted it. The request waits for the end of
+// such writes only after all shards have all its operations.
+//
+// The shards may be replaced meanwhile. Each of them then either applies its part or refuses it.
+// The refused parts go to the new shards, which divide the points differently. So a reshard.Portion
+// says which points are left. If a client repeats a request later, the idempotency records of the
+// replaced shards give the same portion (see distributed_retry.go).
+type distributedWrite struct {
+	fanout      *fanout
+	collection  *catalog.Collection
+	key         string // idempotency key; may be empty
+	fingerprint uint64 // hash of the request, if it has a key
+	// result, if not nil, is recorded with the key. For a repeated request, it is the result that the
+	// first attempt has recorded.
+	result []byte
+
+	mu      sync.Mutex // guards pending
+	pending []pendingPart
+}
+
+// Run applies checked operations in order.
+func (w *distributedWrite) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
+	sending := ctx
+	if commands.Filtered(ops) { // all shards must accept such a write, or it would never finish
+		var cancel context.CancelFunc
+		sending, cancel = reqctx.Linger(ctx)
+		defer cancel()
+	}
+	results, err := w.run(sending, ctx, ops)
+	if err == nil {
+		err = w.await(ctx)
+	}
+	return results, err
+}
+
+// run sends the operations to the shards. It waits for pending writes only until waitCtx ends.
+func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation) (results []api.UpdateResult, err error) {
+	// A shard that was always the only one gets all operations at once if they are in one command.
+	// With several commands, the shard could be sealed in between. All operations would then be sent
+	// again, and the first ones would undo what later ones have done.
+	together := len(ops) == 1 || !slices.ContainsFunc(ops, commands.Separate)
+	whole := false
+	err = w.retryOnReshard(ctx, func() (err error) {
+		if whole = together && w.sole(); whole {
+			results, err = w.send(ctx, 0, cloned(ops), w.key)
+		}
+		return err
+	})
+	if whole || err != nil {
+		return results, err
+	}
+	results = make([]api.UpdateResult, len(ops))
+	if done, err := w.repeated(ctx); done || err != nil {
+		if commands.Filtered(ops) {
+			w.expectAll()
+		}
+		return results, err
+	}
+	left, done, err := w.left(ctx, ops)
+	if done || err != nil {
+		return results, err
+	}
+	for i := range ops {
+		if left[i].None() {
+			continue
+		}
+		key := ""
+		if w.key != "" {
+			key = partKey(i, w.key)
+		}
+		if len(commands.MustExist(&ops[i])) > 0 { // an earlier operation may be deleting these points
+			if err := w.await(waitCtx); err != nil && api.CodeOf(err) != api.CodeWritePending {
+				return nil, err
+			}
+		}
+		err := w.retryOnReshard(ctx, func() error { return checkExistence(ctx, w.fanout.reader.Of(w.collection), &ops[i]) })
+		if err == nil {
+			results[i], err = w.apply(ctx, &ops[i], key, left[i])
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return results, w.note(ctx)
+}
+
+// sole reports whether the collection has always had a single shard.
+func (w *distributedWrite) sole() bool {
+	return len(w.collection.Placement) == 1 && w.collection.Earlier == nil
+}
+
+// partKey returns the key under which shards record their parts of the operation i of a request.
+func partKey(i int, key string) string { return fmt.Sprintf("%d %s", i, key) }
+
+// retryOnReshard calls fn. If the shards are being replaced, it waits for the new ones and calls fn
+// again.
+func (w *distributedWrite) retryOnReshard(ctx context.Context, fn func() error) error {
+	return w.fanout.retryOnReshard(ctx, func() error {
+		if w.collection = w.fanout.reader.Catalog.Get(w.collection.ID); w.collection == nil {
+			return api.Errorf(api.KindNotFound, "the collection was deleted while the write waited")
+		}
+		return fn()
+	})
+}
+
+// repeated reports whether this request was already completed under its key. It returns an error if
+// the key belongs to another request.
+func (w *distributedWrite) repeated(ctx context.Context) (done bool, err error) {
+	if w.key == "" {
+		return false, nil
+	}
+	// A write without operations does not record the key, but it is refused if the key is already
+	// recorded. In that case, w.note checks whether the same request was recorded.
+	err = w.retryOnReshard(ctx, func() error {
+		_, err := w.send(ctx, w.home(len(w.collection.Placement)), nil, w.key)
+		return err
+	})
+	if api.KindOf(err) == api.KindUnprocessable {
+		return true, w.note(ctx)
+	}
+	return false, err
+}
+
+// home returns the index of the shard that records the key of the whole request, among so many
+// shards.
+func (w *distributedWrite) home(shards int) int { return int(xxh3.HashString(w.key) % uint64(shards)) }
+
+// note records the request in the key's home shard. It returns an error if another request is
+// recorded there with this key.
+func (w *distributedWrite) note(ctx context.Context) error {
+	if w.key == "" {
+		return nil
+	}
+	return w.retryOnReshard(ctx, func() error {
+		home := w.home(len(w.collection.Placement))
+		if w.result == nil {
+			_, err := w.send(ctx, home, w.noted(), w.key)
+			return err
+		}
+		hash, err := commands.Fingerprint(w.noted())
+		if err == nil {
+			_, err = w.sendPrepared(ctx, home, PreparedWrite{Key: w.key, Fingerprint: hash, Result: w.result})
+		}
+		return err
+	})
+}
+
+// noted returns the operation that the home shard records. It changes no points, and contains the
+// hash of the request.
+func (w *distributedWrite) noted() []api.Operation {
+	return []api.Operation{{Kind: api.OpDeletePayload, Keys: []string{fmt.Sprintf("%016x", w.fingerprint)}}}
+}
+
+// send sends operations to the shard at the given position in the collection. The shard applies
+// them.
+func (w *distributedWrite) send(ctx context.Context, shardIndex int, ops []api.Operation,
+	key string) ([]api.UpdateResult, error) {
+	shard, err := w.fanout.reader.ShardClient(w.collection.Placement[shardIndex])
+	if err != nil {
+		return nil, err
+	}
+	results, err := shard.Write(ctx, w.collection.Name, ops, api.WriteOptions{IdempotencyKey: key, NoWait: true})
+	w.expect(shardIndex, results)
+	return results, w.named(shardIndex, err)
+}
+
+// sendPrepared is like send for prepared operations. It returns how many points they have deleted.
+func (w *distributedWrite) sendPrepared(ctx context.Context, shardIndex int, p PreparedWrite) (deleted int, err error) {
+	shard, err := w.fanout.reader.ShardClient(w.collection.Placement[shardIndex])
+	if err != nil {
+		return 0, err
+	}
+	deleted, err = shard.WritePrepared(ctx, w.collection.Name, p)
+	return deleted, w.named(shardIndex, err)
+}
+
+// named adds the name of a shard to an error which says that it does not answer.
+func (w *distributedWrite) named(shardIndex int, err error) error {
+	if kind := api.KindOf(err); kind == api.KindClosed || kind == api.KindTimeout {
+		return fmt.Errorf("shard %d of collection `%s`: %w", shardIndex, w.collection.Name, err)
+	}
+	return err
+}
+
+// cloned copies operations with their vectors. A shard on this node turns texts into vectors and
+// normalizes these in place. If it then refuses the operations, another shard needs the originals.
+func cloned(ops []api.Operation) []api.Operation {
+	ops = slices.Clone(ops)
+	for i := range ops {
+		ops[i].Points = slices.Clone(ops[i].Points)
+		for j := range ops[i].Points {
+			p := &ops[i].Points[j]
+			p.Vectors = slices.Clone(p.Vectors)
+			for k := range p.Vectors {
+				p.Vectors[k].Vector = p.Vectors[k].Vector.Clone()
+			}
+		}
+	}
+	return ops
+}
+
+// each calls a function for every shard, all at the same time. Shards that are being replaced
+// refuse the call. For these, each waits until there are new shards, and makes calls for the points
+// that are left. Before the first call, and again for new shards, the function prepare gets the
+// portion of the points and returns the function to call.
+func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
+	prepare func(of reshard.Portion) func(shardIndex int) error) error {
+	var layout uint32 // number of the first shard when prepare was called last
+	var call func(shardIndex int) error
+	var waiting []int // indexes of the shards that have not accepted their call yet
+	total := 0
+	return w.retryOnReshard(ctx, func() error {
+		if placement := w.collection.Placement; layout != placement[0].Shard {
+			// If all shards have refused their calls, all points are left. A filter for the indexes
+			// of all shards would then change the fingerprint of the operation, and a repetition of
+			// the request would look like another one (see left).
+			if len(waiting) < total {
+				of = of.And(total, waiting)
+			}
+			layout, total, waiting = placement[0].Shard, len(placement), nil
+			for shardIndex := range placement {
+				waiting = append(waiting, shardIndex)
+			}
+			call = prepare(of)
+		}
+		refused := make([]bool, total)
+		_, err := query.Ask(w.fanout.reader.Of(w.collection), func(shardIndex int, _ query.Shard) (struct{}, error) {
+			if !slices.Contains(waiting, shardIndex) {
+				return struct{}{}, nil
+			}
+			err := call(shardIndex)
+			if refused[shardIndex] = api.CodeOf(err) == api.CodeShardReplaced; refused[shardIndex] {
+				err = nil
+			}
+			return struct{}{}, err
+		})
+		waiting = slices.DeleteFunc(waiting, func(shardIndex int) bool { return !refused[shardIndex] })
+		if err == nil && len(waiting) > 0 {
+			err = catalog.ErrReplaced()
+		}
+		return err
+	})
+}
+
+// apply sends each shard its part of an operation, as far as it concerns the given points. An
+// operation with a filter goes to all shards. The OperationID of the result is the highest log
+// index that a shard returned.
+func (w *distributedWrite) apply(ctx context.Context, op *api.Operation, key string,
+	of reshard.Portion) (result api.UpdateResult, err error) {
+	var mu sync.Mutex // guards result
+	return result, w.each(ctx, of, func(of reshard.Portion) func(int) error {
+		parts := w.parts(w.collection, op, of)
+		return func(shardIndex int) error {
+			if parts[shardIndex] == nil {
+				return nil
+			}
+			results, err := w.send(ctx, shardIndex, cloned(parts[shardIndex]), key)
+			mu.Lock()
+			defer mu.Unlock()
+			for _, r := range results {
+				result.OperationID = max(result.OperationID, r.OperationID)
+			}
+			return err
+		}
+	})
+}
+
+// applyPrepared sends each shard its part of prepared operations, which all name their points. It
+// returns how many points they have deleted. keyOf returns the idempotency key of a part; nil: the
+// parts have none.
+func (w *distributedWrite) applyPrepared(ctx context.Context, ops []api.Operation,
+	keyOf func(part []api.Operation) string) (int, error) {
+	var deleted atomic.Int64
+	err := w.each(ctx, nil, func(of reshard.Portion) func(int) error {
+		left := slices.Clone(ops)
+		for i := range left {
+			left[i].IDs, left[i].Points = of.IDs(left[i].IDs), of.Points(left[i].Points)
+		}
+		parts := w.collection.Divided(left)
+		return func(shardIndex int) error {
+			p := PreparedWrite{Operations: parts[shardIndex]}
+			if len(p.Operations) == 0 {
+				return nil
+			}
+			if keyOf != nil {
+				p.Key, p.Fingerprint = keyOf(p.Operations), w.fingerprint
+			}
+			n, err := w.sendPrepared(ctx, shardIndex, p)
+			deleted.Add(int64(n))
+			return err
+		}
+	})
+	return int(deleted.Load()), err
+}
+
+// parts returns the part of an operation for each shard of a collection, as far as it concerns the
+// given points. The part of a shard without such points is nil.
+func (w *distributedWrite) parts(c *catalog.Collection, op *api.Operation, of reshard.Portion) [][]api.Operation {
+	left := *op
+	if op.Filter != nil {
+		left.Filter = schema.Both(op.Filter, of.Filter())
+	}
+	left.IDs, left.Points = of.IDs(op.IDs), of.Points(op.Points)
+	parts := make([][]api.Operation, c.Width())
+	for shardIndex, part := range c.Parts(&left) {
+		if op.Filter != nil || len(part.Points)+len(part.IDs) > 0 {
+			parts[shardIndex] = []api.Operation{part}
+		}
+	}
+	return parts
+}
+
+// AwaitField creates a payload index in all shards, and reports whether one of them is still
+// building it. If wait is set, it first waits until all are ready or ctx ends.
+func (w *distributedWrite) AwaitField(ctx context.Context, field string, schema api.FieldSchema,
+	wait bool) (pending bool, err error) {
+	n, err := w.sum(ctx, func(reshard.Portion) func(int, ShardClient) (int, error) {
+		return func(_ int, shard ShardClient) (int, error) {
+			result, err := shard.CreateFieldIndex(ctx, w.collection.Name, field, schema, wait)
+			if result.Pending {
+				return 1, err
+			}
+			return 0, err
+		}
+	})
+	return n > 0, err
+}
+
+// sum calls a function for each shard, like the method each, and returns the sum of the results.
+func (w *distributedWrite) sum(ctx context.Context,
+	prepare func(reshard.Portion) func(shardIndex int, shard ShardClient) (int, error)) (int, error) {
+	var sum atomic.Int64
+	err := w.each(ctx, nil, func(of reshard.Portion) func(int) error {
+		call := prepare(of)
+		return func(shardIndex int) error {
+			return w.fanout.reader.Of(w.collection).AskDistributed(reqctx.RequireShards(ctx), shardIndex, func(shard ShardClient) error {
+				n, err := call(shardIndex, shard)
+				sum.Add(int64(n))
+				return err
+			})
+		}
+	})
+	return int(sum.Load()), err
+}
+
+// pendingPart is a write by filter that one shard has accepted and continues in the background.
+type pendingPart struct {
+	shard uint32 // its number in the cluster
+	id    uint64 // 0: all pending writes of the shard
+}
+
+// expect notes the pending writes among the results of a shard, and clears their mark.
+func (w *distributedWrite) expect(shardIndex int, results []api.UpdateResult) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i := range results {
+		if r := &results[i]; r.Pending {
+			r.Pending = false
+			w.pending = append(w.pending, pendingPart{w.collection.Placement[shardIndex].Shard, r.OperationID})
+		}
+	}
+}
+
+// expectAll notes that any shard may have pending writes of the request.
+func (w *distributedWrite) expectAll() {
+	if !w.fanout.db.limited() {
+		return
+	}
+	for shardIndex := range w.collection.Placement {
+		w.expect(shardIndex, []api.UpdateResult{{Pending: true}})
+	}
+}
+
+// Await waits until all shards have finished the writes that are pending now. Only shards have ids
+// for their writes, so it ignores the id.
+func (w *distributedWrite) Await(ctx context.Context, _ uint64) error {
+	w.expectAll()
+	return w.await(ctx)
+}
+
+// await waits for the pending writes that were noted. No call of send may be running.
+func (w *distributedWrite) await(ctx context.Context) error {
+	for ; len(w.pending) > 0; w.pending = w.pending[1:] {
+		part := w.pending[0]
+		err := w.retryOnReshard(ctx, func() error {
+			shardIndex := slices.IndexFunc(w.collection.Placement, func(p api.ShardPlacement) bool { return p.Shard == part.shard })
+			if shardIndex < 0 {
+				return nil // a shard is replaced only after its pending writes have ended
+			}
+			shard, err := w.fanout.reader.ShardClient(w.collection.Placement[shardIndex])
+			if err != nil {
+				return err
+			}
+			return shard.AwaitWrites(ctx, w.collection.Name, part.id)
+		})
+		if kind := api.KindOf(err); kind == api.KindTimeout || kind == api.KindClosed {
+			return errPending()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

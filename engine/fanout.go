@@ -1,0 +1,125 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/query"
+)
+
+// Shards gives access to the shards of distributed collections.
+type Shards interface {
+	// Place chooses different nodes for the copies of each new shard of a collection.
+	Place(collection string, shards, copies int) ([][]uint64, error)
+	// PlaceTeam chooses different nodes for the copies of a new team.
+	PlaceTeam(team string, copies int) ([]uint64, error)
+	// Condition returns the status that follows from the copies of a collection's shards, and the
+	// problem if it is red. shards is nil for a collection that every node keeps.
+	Condition(shards []api.ShardPlacement) (status api.CollectionStatus, problem string)
+	query.Cluster
+}
+
+// fanout is the part of a Coordinator that knows where the shards of a collection are: in the main
+// DB, or in DBs of their own. It is the only part of the engine that calls other DBs.
+type fanout struct {
+	db       *DB
+	shards   Shards             // nil: the node is not in a cluster
+	reader   *query.Reader      // of all shards, wherever they are
+	memories *memories.Memories // likewise
+	// delivered is CoordinatorOptions.AwaitDelivered.
+	delivered func(context.Context) error
+}
+
+func newFanout(db *DB, shards Shards) *fanout {
+	reader := db.reader.WithCluster(shards)
+	return &fanout{db: db, shards: shards, reader: reader, memories: db.memories.WithReader(reader)}
+}
+
+// writeTo begins a write. The key is the idempotency key of the request, which may be empty. The
+// hash is the fingerprint of a request with a key.
+func (f *fanout) writeTo(c *catalog.Collection, key string, hash uint64) collectionWrite {
+	if c.Placement != nil {
+		return &distributedWrite{fanout: f, collection: c, key: key, fingerprint: hash}
+	}
+	return &proposal{db: f.db, fanout: f, collection: c, key: key, fingerprint: hash}
+}
+
+// retryOnReshard calls fn, which sends requests to shards. If these shards are being replaced,
+// it waits for their successors and calls fn again. An error with CodeShardReplaced must
+// mean that the call has changed nothing, or that the next call continues where this one ended.
+func (f *fanout) retryOnReshard(ctx context.Context, fn func() error) error {
+	err := fn()
+	if err == nil {
+		return nil
+	}
+	for begun := time.Now(); api.CodeOf(err) == api.CodeShardReplaced; err = fn() {
+		if time.Since(begun) > replacedWaitMax {
+			return api.Refuse(api.KindClosed, api.CodeShardUnavailable,
+				"the number of shards is changing, and the new shards have not taken over for %s", replacedWaitMax)
+		}
+		select {
+		case <-f.db.placements.next():
+		case <-time.After(replacedPollInterval): // the catalog may have changed before
+		case <-ctx.Done():
+			return api.Errorf(api.KindTimeout,
+				"the number of shards is changing, and the request has ended before the new shards took over: %v", ctx.Err())
+		}
+	}
+	return err
+}
+
+// retryOnReshard is fanout.retryOnReshard for functions with a result.
+func retryOnReshard[T any](ctx context.Context, f *fanout, fn func() (T, error)) (result T, err error) {
+	err = f.retryOnReshard(ctx, func() (err error) {
+		result, err = fn()
+		return err
+	})
+	return result, err
+}
+
+// proposeCollection creates a collection. If the collection is distributed, it chooses the nodes
+// first.
+func (f *fanout) proposeCollection(ctx context.Context, name string, config api.CollectionConfig) error {
+	c := createCollection{Name: name, Config: config}
+	if config.Params.Distributed && f.shards != nil {
+		var err error
+		if c.Nodes, err = f.shards.Place(name, config.Params.ShardNumber, config.Params.ReplicationFactor); err != nil {
+			return err
+		}
+	}
+	return f.db.log.proposeCatalog(ctx, commands.KindCreateCollection, c)
+}
+
+// settle waits until all shards of a distributed collection follow its current definition. For
+// other collections it does nothing.
+func (f *fanout) settle(ctx context.Context, name string) error {
+	return f.retryOnReshard(ctx, func() error { return f.settleOnce(ctx, name) })
+}
+
+func (f *fanout) settleOnce(ctx context.Context, name string) error {
+	col, err := f.db.catalog.Resolve(name)
+	if err != nil || col.Placement == nil {
+		return nil // not distributed, or just dropped
+	}
+	d, err := f.db.definition(col, col.Resharding)
+	if err != nil {
+		return err
+	}
+	errs, _ := query.Ask(f.reader.Of(col), func(i int, _ query.Shard) (error, error) {
+		shard, err := f.reader.ShardClient(col.Placement[i])
+		if err == nil {
+			err = shard.Follow(ctx, d)
+		}
+		if err != nil {
+			err = fmt.Errorf("the cluster has applied the change, but shard %d of the collection has not yet: %w", i, err)
+		}
+		return err, nil
+	})
+	return errors.Join(errs...)
+}

@@ -1,0 +1,304 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/reqctx"
+)
+
+type (
+	createField = commands.CreateField
+	deleteField = commands.DeleteField
+)
+
+// fillField is the command that adds existing points to an index. It starts at slot From and adds
+// as many points as fit in one command.
+type fillField struct {
+	Collection uint32 `json:"collection"`
+	Shard      uint32 `json:"shard"`
+	Number     uint16 `json:"number"`
+	From       uint32 `json:"from"`
+}
+
+// filled is the result of a fillField: whether there are more points, and the slot to continue
+// from.
+type filled struct {
+	next uint32
+	more bool
+}
+
+// fieldReady marks an index as complete.
+type fieldReady struct {
+	Collection uint32 `json:"collection"`
+	Number     uint16 `json:"number"`
+}
+
+// fieldsMax is how many indexes a collection can have over its lifetime. The number of an index is
+// never reused, so the rows of a dropped index cannot be mistaken for rows of a later index.
+const fieldsMax = 1 << 16
+
+// CreateFieldIndex creates a payload index. If the field already has an index with another schema,
+// the new index replaces it. From then on, writes maintain the new index. Existing points are added
+// in the background. If wait is set, CreateFieldIndex returns when all points are in the index. If
+// ctx ends before that, it returns a pending result.
+func (co *Coordinator) CreateFieldIndex(ctx context.Context, name, fieldName string, schema api.FieldSchema,
+	wait bool) (api.UpdateResult, error) {
+	col, err := co.catalog.Resolve(name)
+	if err != nil {
+		return api.UpdateResult{}, err
+	}
+	if err := checkField(fieldName, schema); err != nil {
+		return api.UpdateResult{}, err
+	}
+	if err := cmp.Or(col.Strict().NewIndex(fieldName), co.db.budget.Admit()); err != nil {
+		return api.UpdateResult{}, err
+	}
+	c := createField{Collection: col.Name, Name: fieldName, Schema: schema}
+	result, err := co.proposeField(ctx, col, commands.KindCreateField, c)
+	if err != nil {
+		return api.UpdateResult{}, err
+	}
+	ctx, col = reqctx.RequireShards(ctx), cmp.Or(co.catalog.Get(col.ID), col) // it may have been spread meanwhile
+	result.Pending, err = co.fanout.writeTo(col, "", 0).AwaitField(ctx, fieldName, schema, wait)
+	return result, err
+}
+
+// checkField returns an error if an index cannot have this name or this schema.
+func checkField(name string, schema api.FieldSchema) error {
+	if err := api.CheckFieldName(name); err != nil {
+		return err
+	}
+	if !schema.Type.Valid() {
+		return api.Errorf(api.KindInvalid, "field_schema: unknown type %q", schema.Type)
+	}
+	_, err := payloadindex.NewSpec(payloadindex.Meta{Name: name, Schema: schema})
+	return err
+}
+
+// DeleteFieldIndex removes the payload index on a field, if it exists.
+func (co *Coordinator) DeleteFieldIndex(ctx context.Context, name, fieldName string) (api.UpdateResult, error) {
+	col, err := co.catalog.Resolve(name)
+	if err != nil {
+		return api.UpdateResult{}, err
+	}
+	if err := api.CheckFieldName(fieldName); err != nil {
+		return api.UpdateResult{}, err
+	}
+	return co.proposeField(ctx, col, commands.KindDeleteField, deleteField{Collection: col.Name, Name: fieldName})
+}
+
+// proposeField proposes a command that changes the payload indexes or the vector names of a
+// collection, and waits until all shards have the change.
+func (co *Coordinator) proposeField(ctx context.Context, col *catalog.Collection, kind commands.Kind,
+	body any) (api.UpdateResult, error) {
+	r, err := retryOnReshard(ctx, co.fanout, func() (logentry.Result, error) {
+		return co.db.log.proposeJSON(ctx, catalog.MetaGroup, kind, body)
+	})
+	if err == nil {
+		err = co.fanout.settle(ctx, col.Name)
+	}
+	return api.UpdateResult{OperationID: r.Index}, err
+}
+
+// createField applies the createField command.
+func (a *Applier) createField(c createField) (value any, refusal, err error) {
+	col := a.db.catalog.Collections[c.Collection]
+	if col == nil {
+		return nil, catalog.NoCollection(c.Collection), nil
+	}
+	if refusal := changeable(col, false); refusal != nil {
+		return nil, refusal, nil
+	}
+	def, refusal := payloadindex.NewSpec(payloadindex.Meta{Name: c.Name, Schema: c.Schema})
+	if refusal != nil {
+		return nil, refusal, nil
+	}
+	var replaced *payloadindex.Spec
+	changed := *col
+	changed.Fields = nil
+	for _, d := range col.Fields {
+		switch {
+		case d.Name == def.Name && d.Schema.Equal(def.Schema):
+			return nil, nil, nil
+		case d.Name == def.Name:
+			replaced = d
+		case d.Key == def.Key:
+			return nil, api.Errorf(api.KindInvalid,
+				"field_name: %q is the path of the index on %q in another spelling", c.Name, d.Name), nil
+		default:
+			changed.Fields = append(changed.Fields, d)
+		}
+	}
+	switch {
+	case len(changed.Fields) >= api.MaxFieldIndexes:
+		refusal = api.Errorf(api.KindInvalid,
+			"the collection has %d payload indexes, which is the most", len(changed.Fields))
+	case changed.NextField >= fieldsMax:
+		refusal = api.Errorf(api.KindInvalid,
+			"the collection has had %d payload indexes, which is the most", fieldsMax)
+	}
+	if refusal != nil {
+		return nil, refusal, nil
+	}
+	before := a.batch.Savepoint()
+	if replaced != nil {
+		a.dropPostings(col, replaced)
+	}
+	def.Number = uint16(changed.NextField)
+	changed.NextField++
+	changed.Fields = append(changed.Fields, def)
+	if a.db.untrusted {
+		def.Ready = true
+		if refusal, err := a.fillAll(&changed, def); refusal != nil || err != nil {
+			a.batch.Rollback(before)
+			return nil, refusal, err
+		}
+	}
+	return nil, nil, a.putFields(&changed)
+}
+
+// fillAll adds all points to a new index at once, while other writes wait. It is for logs with
+// malicious members: one of them could otherwise report too early that the index is complete.
+func (a *Applier) fillAll(col *catalog.Collection, def *payloadindex.Spec) (refusal, err error) {
+	var writers []*shard.Writer
+	for _, s := range col.Shards {
+		w := a.writer(col, s)
+		writers = append(writers, w)
+		for from, more := uint32(0), true; more; {
+			if from, more, refusal, err = w.FillField(def, from); refusal != nil || err != nil {
+				shard.Undo(writers...)
+				return refusal, err
+			}
+		}
+	}
+	return nil, nil
+}
+
+func (a *Applier) dropPostings(col *catalog.Collection, d *payloadindex.Spec) {
+	for _, s := range col.Shards {
+		a.batch.DropPostings(s.ID, d.Number)
+	}
+}
+
+// putFields updates the catalog after the payload indexes of a collection have changed.
+func (a *Applier) putFields(changed *catalog.Collection) error {
+	if err := a.putCollection(changed); err != nil {
+		return err
+	}
+	a.db.catalog.Put(changed)
+	a.reindexed = append(a.reindexed, changed.ID)
+	return nil
+}
+
+func (a *Applier) deleteField(c deleteField) (value any, refusal, err error) {
+	col := a.db.catalog.Collections[c.Collection]
+	if col == nil {
+		return nil, catalog.NoCollection(c.Collection), nil
+	}
+	if refusal := changeable(col, false); refusal != nil {
+		return nil, refusal, nil
+	}
+	changed := *col
+	changed.Fields = nil
+	for _, d := range col.Fields {
+		if d.Name == c.Name {
+			a.dropPostings(col, d)
+			continue
+		}
+		changed.Fields = append(changed.Fields, d)
+	}
+	if len(changed.Fields) == len(col.Fields) {
+		return nil, nil, nil
+	}
+	return nil, nil, a.putFields(&changed)
+}
+
+// fillField adds points to an index. If the index or the shard was dropped, there is nothing to do.
+func (a *Applier) fillField(c fillField) (value any, refusal, err error) {
+	col := a.db.catalog.Get(c.Collection)
+	if col == nil {
+		return filled{}, nil, nil
+	}
+	def, s := col.Fields.ByNumber(c.Number), col.Shard(c.Shard)
+	if def == nil || s == nil {
+		return filled{}, nil, nil
+	}
+	w := a.writer(col, s)
+	next, more, refusal, err := w.FillField(def, c.From)
+	if refusal != nil {
+		shard.Undo(w)
+	}
+	if errors.Is(refusal, payloadindex.ErrTooManyTerms) { // another attempt would fail in the same way
+		failed := *def
+		failed.Problem = fmt.Sprintf("the payload index on %q cannot be built, delete it: %v", def.Name, refusal)
+		err = a.replaceField(col, &failed)
+	}
+	return filled{next, more}, refusal, err
+}
+
+func (a *Applier) fieldReady(c fieldReady) (refusal, err error) {
+	col := a.db.catalog.Get(c.Collection)
+	if col == nil {
+		return nil, nil
+	}
+	old := col.Fields.ByNumber(c.Number)
+	if old == nil || old.Ready {
+		return nil, nil
+	}
+	ready := *old
+	ready.Ready, ready.Problem = true, ""
+	return nil, a.replaceField(col, &ready)
+}
+
+// replaceField replaces the payload index that has the same number as def.
+func (a *Applier) replaceField(col *catalog.Collection, def *payloadindex.Spec) error {
+	changed := *col
+	changed.Fields = slices.Clone(col.Fields)
+	changed.Fields[slices.Index(col.Fields, col.Fields.ByNumber(def.Number))] = def
+	return a.putFields(&changed)
+}
+
+// followFields creates and drops the same payload indexes in memory that the batch creates and
+// drops in storage. It runs before the batch becomes visible.
+func (a *Applier) followFields() {
+	for _, id := range a.reindexed {
+		if col := a.db.catalog.Get(id); col != nil {
+			for _, s := range col.Shards {
+				s.Fields.Follow(col.Fields)
+			}
+		}
+	}
+}
+
+// releaseFields allows filters to use the payload indexes that are ready. It runs after the indexes
+// in memory got all changes of the batch.
+func (a *Applier) releaseFields() {
+	if len(a.reindexed) == 0 {
+		return
+	}
+	for _, id := range a.reindexed {
+		if col := a.db.catalog.Get(id); col != nil {
+			for _, s := range col.Shards {
+				s.Fields.Release()
+			}
+		}
+	}
+	a.db.fields.changes.send()
+}
+
+// decodeInto decodes the JSON body of a command.
+func decodeInto[T any](body []byte) (c T, err error) {
+	err = json.Unmarshal(body, &c)
+	return c, err
+}

@@ -1,0 +1,55 @@
+package commands
+
+import "github.com/vectord/vectord/api"
+
+// These are the bodies of the catalog commands that a ledger accepts. Describe decodes them as
+// Apply does.
+
+// CreateCollection is the body of KindCreateCollection.
+type CreateCollection struct {
+	Name   string               `json:"name"`
+	Config api.CollectionConfig `json:"config"`
+	Nodes  [][]uint64           `json:"nodes,omitempty"` // the nodes of each shard, if the collection is distributed
+}
+
+// UpdateCollection is the body of KindUpdateCollection.
+type UpdateCollection struct {
+	Name   string               `json:"name"`
+	Update api.CollectionUpdate `json:"update"`
+}
+
+// DeleteCollection is the body of KindDeleteCollection.
+type DeleteCollection struct {
+	Name string `json:"name"`
+}
+
+// UpdateAliases is the body of KindUpdateAliases.
+type UpdateAliases struct {
+	Actions []api.AliasAction `json:"actions"`
+}
+
+// CreateField is the body of KindCreateField.
+type CreateField struct {
+	Collection string          `json:"collection"`
+	Name       string          `json:"name"`
+	Schema     api.FieldSchema `json:"schema"`
+}
+
+// DeleteField is the body of KindDeleteField.
+type DeleteField struct {
+	Collection string `json:"collection"`
+	Name       string `json:"name"`
+}
+
+// CreateVectorName is the body of KindCreateVectorName.
+type CreateVectorName struct {
+	Collection string         `json:"collection"`
+	Name       string         `json:"name"`
+	Vectors    api.NewVectors `json:"vectors"`
+}
+
+// DeleteVectorName is the body of KindDeleteVectorName.
+type DeleteVectorName struct {
+	Collection string `json:"collection"`
+	Name       string `json:"name"`
+}

@@ -1,0 +1,184 @@
+package memories
+
+import (
+	"context"
+	"strconv"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/query"
+)
+
+// CreatedPath is the payload path of a memory's creation time. Lists of memories are ordered by
+// this time.
+const CreatedPath = "created_at"
+
+// earliest is not later than any time in a payload.
+var earliest, _ = api.ParseDatetime("0000-01-01")
+
+// List implements Coordinator.ListMemories.
+//
+// Memories are ordered by creation time, newest first, and then by id. A write of many memories
+// gives all of them the same time, so a page can end between two memories with equal times. For the
+// next page, List therefore first reads the remaining memories with this time, ordered by id.
+func (m *Memories) List(ctx context.Context, name string, l api.MemoryList) (page api.MemoryPage, err error) {
+	if err := l.Check(); err != nil {
+		return page, err
+	}
+	after, err := parsePosition(l.After)
+	if err != nil {
+		return page, err
+	}
+	filter, err := m.filterOf(ctx, name, &api.MemoryQuery{Scope: l.Scope, AllUsers: l.AllUsers, Kind: l.Kind,
+		Filter: l.Filter, AsOf: l.AsOf, IncludeSuperseded: l.IncludeSuperseded})
+	if err != nil {
+		return page, err
+	}
+	r := listing{reader: m.reader, collection: name, missing: l.Limit + 1, selection: l.Select, filter: filter}
+	if indexed, err := r.indexed(ctx); err != nil || !indexed {
+		return page, err
+	}
+	if after == nil || after.created != nil {
+		if err := r.dated(ctx, after); err != nil {
+			return page, err
+		}
+		after = nil
+	}
+	if err := r.sameTime(ctx, nil, after); err != nil {
+		return page, err
+	}
+	page.Memories = r.found
+	if len(r.found) > l.Limit {
+		page.Memories = r.found[:l.Limit]
+		page.Next = positionOf(&page.Memories[l.Limit-1]).String()
+	}
+	for i := range page.Memories {
+		page.Memories[i].Order = nil
+		hidePassages(&page.Memories[i])
+	}
+	return page, nil
+}
+
+// listing collects a page of memories and the first memory of the next page.
+type listing struct {
+	reader     *query.Reader
+	collection string
+	filter     *api.Filter
+	selection  api.Selection
+	missing    int // how many memories are still wanted
+	found      []api.Record
+}
+
+// indexed reports whether there is an index to list memories by. It returns an error if the
+// collection has memories but no such index.
+func (r *listing) indexed(ctx context.Context) (bool, error) {
+	col, err := r.reader.Catalog.Resolve(r.collection)
+	if err != nil {
+		return false, err
+	}
+	if d, err := col.Fields.On(CreatedPath, api.FieldDatetime); err != nil || d != nil {
+		return d != nil, err
+	}
+	if n, err := r.reader.Count(ctx, r.collection, AnyMemory()); err != nil || n == 0 {
+		return false, err
+	}
+	return false, api.Errorf(api.KindInvalid, "memories are listed by a payload index of type datetime on `%s`, "+
+		"and `%s` has none: create it, or store another memory, which creates it", CreatedPath, r.collection)
+}
+
+// dated adds memories that have a creation time. If a position is given, dated skips all memories
+// up to it.
+func (r *listing) dated(ctx context.Context, after *position) error {
+	order := &api.OrderBy{Key: CreatedPath, Descending: true}
+	if after != nil {
+		if err := r.sameTime(ctx, after.created, after); err != nil {
+			return err
+		}
+		order.StartFrom = &api.OrderValue{Kind: api.OrderTime, Int: int64(*after.created) - 1}
+	}
+	return r.scroll(ctx, api.ScrollRequest{Filter: r.filter, OrderBy: order})
+}
+
+// sameTime adds the memories with the given creation time, ordered by id. If created is nil, it
+// adds the memories without a creation time. If a position is given, sameTime skips all memories up
+// to it.
+func (r *listing) sameTime(ctx context.Context, created *api.Datetime, after *position) error {
+	f := *r.filter
+	if created != nil {
+		f.Must = append(f.Must[:len(f.Must):len(f.Must)],
+			OnField(CreatedPath, api.FieldCondition{Datetime: &api.DatetimeRange{GTE: created, LTE: created}}))
+	} else {
+		f.MustNot = append(f.MustNot[:len(f.MustNot):len(f.MustNot)],
+			OnField(CreatedPath, api.FieldCondition{Datetime: &api.DatetimeRange{GTE: new(earliest)}}))
+	}
+	request := api.ScrollRequest{Filter: &f}
+	if after != nil {
+		// The offset is inclusive, so exclude the memory at the position itself.
+		f.MustNot = append(f.MustNot, api.Condition{HasID: &[]api.PointID{after.id}})
+		request.Offset = &after.id
+	}
+	first := len(r.found)
+	err := r.scroll(ctx, request)
+	if created != nil {
+		for i := range r.found[first:] {
+			r.found[first+i].Order = &api.OrderValue{Kind: api.OrderTime, Int: int64(*created)}
+		}
+	}
+	return err
+}
+
+// scroll adds up to r.missing memories, in the order of the request.
+func (r *listing) scroll(ctx context.Context, request api.ScrollRequest) error {
+	if r.missing == 0 {
+		return nil
+	}
+	request.Limit, request.Select = r.missing, r.selection
+	page, err := r.reader.Scroll(ctx, r.collection, request)
+	r.found = append(r.found, page.Points...)
+	r.missing -= len(page.Points)
+	return err
+}
+
+// position is the place of a memory in a list. Clients get it as a text and return it unchanged.
+type position struct {
+	created *api.Datetime // nil: the memory has no creation time
+	id      api.PointID
+}
+
+func positionOf(r *api.Record) position {
+	p := position{id: r.ID}
+	if r.Order != nil {
+		p.created = new(api.Datetime(r.Order.Int))
+	}
+	return p
+}
+
+// String returns the time in microseconds and the id.
+func (p position) String() string {
+	if p.created == nil {
+		return "/" + p.id.String()
+	}
+	return strconv.FormatInt(int64(*p.created), 10) + "/" + p.id.String()
+}
+
+func parsePosition(s string) (*position, error) {
+	if s == "" {
+		return nil, nil
+	}
+	var p position
+	created, id, _ := strings.Cut(s, "/")
+	micros, err := strconv.ParseInt(created, 10, 64)
+	if created == "" {
+		err = nil
+	} else {
+		p.created = new(api.Datetime(micros))
+	}
+	if err == nil {
+		p.id, err = api.ParsePointID(id)
+	}
+	if err != nil {
+		return nil, api.Errorf(api.KindUnprocessable,
+			"after: got %.80q, expected the next_after of the page before", s)
+	}
+	return &p, nil
+}

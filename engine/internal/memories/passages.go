@@ -1,0 +1,90 @@
+package memories
+
+import (
+	"bytes"
+	"context"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/relevance"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/text"
+)
+
+// withPassages is the payload of a memory.
+type withPassages struct {
+	*api.Memory
+	Passages *relevance.Passages `json:"_passages,omitempty"` // see relevance.PassagesKey
+}
+
+// EmbedPassages makes the vectors of the passages of long texts. It skips memories whose vector
+// comes from the client, because the server may not have their model.
+func (w *Write) EmbedPassages(ctx context.Context) error {
+	for i := range w.items {
+		item := &w.items[i]
+		m := &item.memory
+		spec, err := w.Collection.Spec(m.Using)
+		if err != nil {
+			return err
+		}
+		if m.Vector != nil || spec.Kind != api.DenseVector {
+			continue
+		}
+		e, err := w.of.reader.Models.For(&api.Document{Text: m.Text, Model: m.Model}, spec)
+		if err != nil {
+			return err
+		}
+		ends := text.Split(m.Text, func(passage string) bool { return !e.Truncates(passage, false) })
+		if len(ends) == 1 {
+			continue
+		}
+		item.truncated = len(ends) > api.MaxMemoryPassages
+		if item.passages, err = embedPassages(ctx, e, spec, m.Text, ends[:min(len(ends), api.MaxMemoryPassages)]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func embedPassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, s string, ends []int) (*relevance.Passages, error) {
+	if err := reqctx.ReserveWork(ctx, 2*spec.Dim*len(ends)); err != nil { // the codes, and their JSON
+		return nil, err
+	}
+	made := make([][]float32, len(ends))
+	embed := func(from, to int) error {
+		var batch schema.TextBatch
+		for i := from; i < to; i++ {
+			start := 0
+			if i > 0 {
+				start = ends[i-1]
+			}
+			batch.Add(e, s[start:ends[i]], func(v []float32) { made[i] = compared(spec, v) })
+		}
+		return batch.Embed(ctx)
+	}
+	err := embed(0, len(ends))
+	if api.KindOf(err) == api.KindUnprocessable { // a passage has no word, so it gets no vector
+		for i := range ends {
+			if err = embed(i, i+1); err != nil && api.KindOf(err) != api.KindUnprocessable {
+				return nil, err
+			}
+		}
+	} else if err != nil {
+		return nil, err
+	}
+	return relevance.NewPassages(e.Name(), s, ends, made, spec.Dim), nil
+}
+
+var passagesPath, _ = payload.ParsePaths([]string{relevance.PassagesKey})
+
+// hidePassages removes the vectors of passages from a payload, because they are of no use to
+// clients.
+func hidePassages(r *api.Record) {
+	if bytes.Contains(r.Payload, []byte(relevance.PassagesKey)) {
+		if object, err := payload.DeleteKeys(r.Payload, passagesPath); err == nil {
+			r.Payload = object
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package memories
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/engine/internal/relevance"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+)
+
+const (
+	// candidatesMin is the least number of candidates that a shard finds by each part of the
+	// relevance. Searches with smaller limits all return the beginning of the same list.
+	candidatesMin = 20
+	// If recency or importance count, a search finds weightedFactor times as many candidates.
+	weightedFactor = 5
+)
+
+// searchText ranks memories by their relevance to a text, whose vector r.search has.
+func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Document) ([]api.MemoryHit, error) {
+	s, q := r.search, r.query
+	scale, err := m.scaleOf(ctx, d, s.Spec)
+	if err != nil {
+		return nil, err
+	}
+	ctx, leave, err := s.Enter(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	ask := func(round relevance.Round) ([]relevance.Findings, error) {
+		return query.Ask(s.Shards, func(_ int, of query.Shard) (relevance.Findings, error) {
+			return of.Evidence(ctx, &s.Search, round)
+		})
+	}
+	question := relevance.NewQuestion(d.Text, cmp.Or(q.AsOf, api.Datetime(s.Now*1000)), d.Model, scale)
+	wanted := max(q.Limit, candidatesMin)
+	if weighted(q) {
+		wanted *= weightedFactor
+	}
+	found, err := ask(relevance.Round{Question: question, Wanted: wanted})
+	if err != nil {
+		return nil, err
+	}
+	ranking := relevance.NewRanking(question, found)
+	var around []relevance.Findings
+	if round, ok := ranking.SecondRound(); ok {
+		if around, err = ask(round); err != nil {
+			return nil, err
+		}
+	}
+	scored := ranking.Finish(around)
+	relevant := make([]rankedMemory, min(len(scored), 2*wanted)) // some may be deleted before they are read
+	for i := range relevant {
+		of := &scored[i]
+		of.Parts.Similarity = shard.Similarity(s.Order, shard.ScoreOf(s.Order, of.Distance))
+		relevant[i] = rankedMemory{id: of.ID, score: of.Relevance(), parts: of.Parts, start: of.Start, end: of.End}
+	}
+	if err := r.addAll(ctx, relevant); err != nil {
+		return nil, err
+	}
+	r.searches.WithLabelValues("text").Inc()
+	return r.hits(ctx)
+}
+
+type scaleKey struct {
+	model    string
+	distance api.Distance
+}
+
+// scaleOf returns the scale of the model that embeds a text. The first call for a model measures
+// it.
+func (m *Memories) scaleOf(ctx context.Context, d *api.Document, spec *vectorindex.Spec) (s relevance.Scale, err error) {
+	key := scaleKey{d.Model, spec.Distance}
+	if known, ok := m.scales.Load(key); ok {
+		return known.(relevance.Scale), nil
+	}
+	e, err := m.reader.Models.For(d, spec)
+	if err != nil {
+		return s, err
+	}
+	var made [2][][]float32 // as questions, and as stored texts
+	for i := range made {
+		batch := schema.TextBatch{Queries: i == 0}
+		for _, text := range relevance.ScaleTexts {
+			batch.Add(e, text, func(v []float32) { made[i] = append(made[i], compared(spec, v)) })
+		}
+		if err := batch.Embed(ctx); err != nil {
+			return s, fmt.Errorf("measure the similarity of unrelated texts: %w", err)
+		}
+	}
+	s = relevance.NewScale(made[0], made[1], spec.Compare(), spec.Distance == api.Manhattan)
+	m.scales.Store(key, s)
+	return s, nil
+}
+
+// compared returns a copy of a model's vector, scaled as the distance needs it.
+func compared(spec *vectorindex.Spec, v []float32) []float32 {
+	if v = slices.Clone(v); spec.Distance == api.Cosine {
+		spec.Normalize(v)
+	}
+	return v
+}

@@ -1,0 +1,207 @@
+package query
+
+import (
+	"context"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/reqctx"
+)
+
+// Queries compare points with examples. An example is a vector, a text, or the id of a point whose
+// vector is used. All points that are examples are read before the query starts.
+
+// exampleID identifies a point that is an example of a query.
+type exampleID struct {
+	collection uint32
+	point      api.PointID
+}
+
+// wantedExamples are the examples to fetch from one collection.
+type wantedExamples struct {
+	collection *catalog.Collection
+	ids        []api.PointID
+	names      []string // of the vectors to fetch
+}
+
+// fetchExamples returns the vectors of the points that are examples of a query or its prefetches.
+func (db *Reader) fetchExamples(ctx context.Context, col *catalog.Collection,
+	q *api.Query) (map[exampleID]api.Vectors, error) {
+	all, err := db.wantExamples(nil, col, q)
+	if err != nil || len(all) == 0 {
+		return nil, err
+	}
+	fetched := map[exampleID]api.Vectors{}
+	for _, w := range all {
+		slices.SortFunc(w.ids, api.PointID.Compare)
+		slices.Sort(w.names)
+		of := db.Of(w.collection)
+		r := of.Request(nil)
+		r.Selection.Selection = api.Selection{Vectors: true, VectorNames: slices.Compact(w.names)}
+		err := of.Each(reqctx.RequireShards(ctx), r, slices.Compact(w.ids), r.Selection.Selection, func(p shard.Point) error {
+			record, err := p.Selected(ctx, r)
+			fetched[exampleID{w.collection.ID, p.ID}] = record.Vectors
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return fetched, nil
+}
+
+// wantExamples collects the examples that a query and its prefetches give by id. It appends them to
+// the given slice.
+func (db *Reader) wantExamples(all []wantedExamples, col *catalog.Collection, q *api.Query) ([]wantedExamples, error) {
+	in, err := db.lookedUp(col, q)
+	if err != nil {
+		return nil, err
+	}
+	eachExample(q, func(e *api.Example) {
+		if e.ID == nil {
+			return
+		}
+		i := slices.IndexFunc(all, func(w wantedExamples) bool { return w.collection.ID == in.ID })
+		if i < 0 {
+			i, all = len(all), append(all, wantedExamples{collection: in})
+		}
+		all[i].ids, all[i].names = append(all[i].ids, *e.ID), append(all[i].names, lookupName(q))
+	})
+	for i := range q.Prefetch {
+		if all, err = db.wantExamples(all, col, &q.Prefetch[i]); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// vectorOf returns the vector of an example that is given by id.
+func (s *Search) vectorOf(col *catalog.Collection, spec *vectorindex.Spec, id api.PointID) (api.Vector, error) {
+	all, ok := s.fetched[exampleID{col.ID, id}]
+	if !ok {
+		return api.Vector{}, shard.NoPoint(id)
+	}
+	v, ok := shard.VectorNamed(all, spec.Name)
+	if !ok {
+		return v, noVector(id, spec)
+	}
+	return v, nil
+}
+
+func noVector(id api.PointID, spec *vectorindex.Spec) error {
+	return api.Errorf(api.KindNotFound, "Point with id %s has no vector with name %q", id, spec.Name)
+}
+
+// lookupName returns the name of the vector to take from examples that are given by id.
+func lookupName(q *api.Query) string {
+	if q.Lookup != nil && q.Lookup.Vector != nil {
+		return *q.Lookup.Vector
+	}
+	return q.Using
+}
+
+// lookedUp returns the collection that contains the examples given by id.
+func (db *Reader) lookedUp(col *catalog.Collection, q *api.Query) (*catalog.Collection, error) {
+	if q.Lookup == nil {
+		return col, nil
+	}
+	return db.Catalog.Resolve(q.Lookup.Collection)
+}
+
+// eachExample calls fn for each example of a query, but not for those of its prefetches.
+func eachExample(q *api.Query, fn func(*api.Example)) {
+	pairs := func(pairs []api.ContextPair) {
+		for i := range pairs {
+			fn(&pairs[i].Positive)
+			fn(&pairs[i].Negative)
+		}
+	}
+	if q.Nearest != nil {
+		fn(q.Nearest)
+	}
+	if r := q.Recommend; r != nil {
+		for i := range r.Positive {
+			fn(&r.Positive[i])
+		}
+		for i := range r.Negative {
+			fn(&r.Negative[i])
+		}
+	}
+	if d := q.Discover; d != nil {
+		fn(&d.Target)
+		pairs(d.Context)
+	}
+	if q.Context != nil {
+		pairs(*q.Context)
+	}
+}
+
+// embedQuery embeds the texts that a query and its prefetches compare with dense vectors.
+func (db *Reader) embedQuery(ctx context.Context, col *catalog.Collection,
+	q *api.Query) (map[*api.Document][]float32, error) {
+	batch := schema.TextBatch{Queries: true}
+	made := map[*api.Document][]float32{}
+	if err := db.queryTexts(col, q, &batch, made); err != nil {
+		return nil, err
+	}
+	return made, batch.Embed(ctx)
+}
+
+// queryTexts adds the texts of a query to a batch. When the batch has embedded a text, it stores
+// the text's vector in the given map.
+func (db *Reader) queryTexts(col *catalog.Collection, q *api.Query, batch *schema.TextBatch,
+	made map[*api.Document][]float32) (err error) {
+	eachExample(q, func(x *api.Example) {
+		if err != nil || x.ID != nil || x.Vector.Kind != api.TextVector {
+			return
+		}
+		var spec *vectorindex.Spec
+		if spec, err = col.Spec(q.Using); err != nil || spec.Kind != api.DenseVector {
+			return
+		}
+		var e schema.Embedder
+		if e, err = db.Models.For(x.Vector.Text, spec); err == nil {
+			batch.Add(e, x.Vector.Text.Text, func(v []float32) { made[x.Vector.Text] = v })
+		}
+	})
+	for i := range q.Prefetch {
+		if err == nil {
+			err = db.queryTexts(col, &q.Prefetch[i], batch, made)
+		}
+	}
+	return err
+}
+
+// excludeExamples excludes the points of the collection that are examples of the query or of its
+// prefetches.
+func (s *Search) excludeExamples(q *api.Query) error {
+	lookup, err := s.db.lookedUp(s.Collection, q)
+	if err != nil {
+		return err
+	}
+	if lookup.ID == s.Collection.ID {
+		eachExample(q, func(e *api.Example) {
+			if e.ID != nil {
+				s.leaveOut(*e.ID)
+			}
+		})
+	}
+	for i := range q.Prefetch {
+		if err := s.excludeExamples(&q.Prefetch[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// leaveOut excludes a point from the hits.
+func (s *Search) leaveOut(id api.PointID) {
+	if s.Exclude == nil {
+		s.Exclude = map[api.PointID]struct{}{}
+	}
+	s.Exclude[id] = struct{}{}
+}

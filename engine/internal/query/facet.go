@@ -1,0 +1,84 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/internal/admission"
+)
+
+// Facet counts the matching points by their values at a payload path. The values with the most
+// points come first, and values with equal counts are in ascending order. Counts are exact. A point
+// with several values counts once for each value.
+func (db *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.FacetHit, error) {
+	col, err := db.Readable(ctx, name, 1)
+	if err != nil {
+		return nil, err
+	}
+	if f.Limit < 1 || f.Limit > api.MaxLimit {
+		return nil, api.Errorf(api.KindUnprocessable,
+			"limit: value %d invalid, must be from 1 to %d", f.Limit, api.MaxLimit)
+	}
+	if err := cmp.Or(col.Strict().Limit(f.Limit), col.Strict().ReadFilter(f.Filter)); err != nil {
+		return nil, err
+	}
+	filter, err := col.CompileFilter(f.Filter)
+	if err != nil {
+		return nil, err
+	}
+	def, err := col.Fields.On(f.Key, api.FieldKeyword, api.FieldUUID, api.FieldInteger, api.FieldBool)
+	if err != nil {
+		return nil, err
+	}
+	if def == nil {
+		return nil, api.Errorf(api.KindInvalid,
+			"No appropriate index for faceting: `%s`. Create one of type keyword, uuid, integer or bool on this field", f.Key)
+	}
+	if err := db.awaitIndex(ctx, col, def); err != nil {
+		return nil, err
+	}
+	ctx, leave, err := db.enter(ctx, col, admission.Light)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	of := db.Of(col)
+	r := of.Request(filter)
+	most := f.Limit
+	if col.Width() > 1 { // a value may be rare in each shard, and frequent in all
+		most = api.MaxLimit
+	}
+	found, err := Ask(of, func(_ int, s Shard) ([]api.FacetHit, error) { return s.Facet(ctx, r, def, most) })
+	if api.KindOf(err) == api.KindOverloaded && most > f.Limit {
+		err = fmt.Errorf("count each value of `%s` in several shards (a filter leaves fewer values): %w", f.Key, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	counts := found[0]
+	if len(found) > 1 {
+		counts = summed(slices.Concat(found...))
+		slices.SortFunc(counts, payloadindex.MostFirst)
+	}
+	hits := make([]api.FacetHit, min(len(counts), f.Limit))
+	copy(hits, counts)
+	return hits, nil
+}
+
+// summed adds up the counts of equal values.
+func summed(counts []api.FacetHit) []api.FacetHit {
+	slices.SortFunc(counts, func(a, b api.FacetHit) int { return payloadindex.CompareValues(a.Value, b.Value) })
+	kept := counts[:0]
+	for _, c := range counts {
+		if n := len(kept); n > 0 && kept[n-1].Value == c.Value {
+			kept[n-1].Count += c.Count
+		} else {
+			kept = append(kept, c)
+		}
+	}
+	return kept
+}

@@ -1,0 +1,224 @@
+package query
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/ranking"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/shard"
+)
+
+// This file evaluates the tree of a query: the prefetches find points, and each query above them
+// ranks these points.
+
+// part prepares one query of the tree. The receiver is the root of the tree. outer is the combined
+// filter of all queries above this one.
+func (s *Search) part(ctx context.Context, q *api.Query, outer *api.Filter) (*Search, error) {
+	p := &Search{Shards: s.Shards, texts: s.texts, fetched: s.fetched,
+		Search: shard.Search{Request: shard.Request{Schema: s.Schema, Now: s.Now}, Query: q, Exclude: s.Exclude, Explain: s.Explain, Without: s.Without,
+			Wanted: q.Limit + q.Offset}}
+	filter := schema.Both(outer, q.Filter)
+	var err error
+	if p.Filter, err = s.Collection.CompileFilter(filter); err != nil {
+		return nil, err
+	}
+	switch {
+	case q.OrderBy != nil:
+		p.ordering, err = s.Collection.CompileOrder(q.OrderBy)
+	case q.Formula != nil:
+		p.formula, err = ranking.NewFormula(q.Formula, s.Collection.Fields.Rules, s.Collection.Numbers)
+	case p.compares():
+		err = p.prepareVectors(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for i := range q.Prefetch {
+		prefetch, err := s.part(ctx, &q.Prefetch[i], filter)
+		if err != nil {
+			return nil, err
+		}
+		p.prefetch = append(p.prefetch, prefetch)
+	}
+	return p, nil
+}
+
+// rank returns hits with only ids and scores, best first. It returns at least s.Wanted hits, if
+// there are that many, and each point only once.
+func (s *Search) rank(ctx context.Context) ([]api.Hit, error) {
+	switch {
+	case s.Query.OrderBy != nil:
+		hits, err := s.ordered(ctx)
+		return onceEach(hits), err
+	case len(s.prefetch) > 0:
+		return s.rankPrefetched(ctx)
+	case s.Query.MMR != nil:
+		near := *s
+		near.Wanted, near.Selection = s.considered(), schema.Selection{}
+		hits, err := near.AllShards(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return s.diversify(ctx, hits)
+	case s.Query.Sample:
+		return s.sample(ctx)
+	case s.compares():
+		return s.AllShards(ctx)
+	}
+	return s.list(ctx)
+}
+
+// rankPrefetched ranks the points that the prefetches find.
+func (s *Search) rankPrefetched(ctx context.Context) ([]api.Hit, error) {
+	lists, err := s.prefetched(ctx)
+	if err != nil {
+		return nil, err
+	}
+	q := s.Query
+	if q.Fusion != nil {
+		return s.atThreshold(ranking.Fuse(q.Fusion, lists, s.ascending)), nil
+	}
+	ids := IdsIn(lists)
+	switch {
+	case q.Sample:
+		rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+		hits := make([]api.Hit, len(ids))
+		for i, id := range ids {
+			hits[i] = api.Hit{Record: api.Record{ID: id}, Score: unranked}
+		}
+		return hits, nil
+	case q.Formula != nil:
+		hits, err := s.compute(ctx, ids, lists)
+		return s.atThreshold(hits), err
+	}
+	hits, err := s.among(ctx, ids)
+	if err == nil && q.MMR != nil {
+		return s.diversify(ctx, hits[:min(len(hits), s.considered())])
+	}
+	return hits, err
+}
+
+// IdsIn returns the ids of all hits in the lists, in ascending order and without duplicates.
+func IdsIn(lists [][]api.Hit) []api.PointID {
+	ids := []api.PointID{}
+	for _, list := range lists {
+		for i := range list {
+			ids = append(ids, list[i].ID)
+		}
+	}
+	slices.SortFunc(ids, api.PointID.Compare)
+	return slices.Compact(ids)
+}
+
+// prefetched runs all prefetches concurrently. Each returns at most as many hits as its limit.
+func (s *Search) prefetched(ctx context.Context) ([][]api.Hit, error) {
+	lists := make([][]api.Hit, len(s.prefetch))
+	errs := make([]error, len(s.prefetch))
+	var wg sync.WaitGroup
+	for i, p := range s.prefetch {
+		wg.Go(func() {
+			hits, err := p.rank(ctx)
+			hits = hits[min(p.Query.Offset, len(hits)):]
+			lists[i], errs[i] = hits[:min(len(hits), p.Query.Limit)], err
+		})
+	}
+	wg.Wait()
+	for i, p := range s.prefetch {
+		s.more = s.more || p.more || len(lists[i]) == p.Query.Limit
+	}
+	return lists, errors.Join(errs...)
+}
+
+// atThreshold drops the hits whose score is below the threshold. The hits must be in descending
+// order.
+func (s *Search) atThreshold(hits []api.Hit) []api.Hit {
+	if limit := s.Query.ScoreThreshold; limit != nil {
+		for i := range hits {
+			if hits[i].Score < *limit {
+				return hits[:i]
+			}
+		}
+	}
+	return hits
+}
+
+// among ranks the given points by comparing their vectors exactly.
+func (s *Search) among(ctx context.Context, ids []api.PointID) ([]api.Hit, error) {
+	hits := make([]api.Hit, 0, len(ids))
+	err := s.Each(ctx, &s.Search.Request, ids, s.comparedVectors(), func(p shard.Point) error {
+		if _, ok := s.Exclude[p.ID]; ok {
+			return nil
+		}
+		v, ok, err := p.HotVector(&s.Search)
+		if err != nil || !ok {
+			return err
+		}
+		distance, ok := s.DistanceTo(&v)
+		if !ok {
+			return nil
+		}
+		score := shard.ScoreOf(s.Order, distance)
+		if limit := s.Query.ScoreThreshold; limit == nil || s.Order.Nearer(score, *limit) {
+			hits = append(hits, api.Hit{Record: api.Record{ID: p.ID}, Score: score})
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.Explain.Compared(len(ids))
+	s.db.Metrics.Candidates.Add(float64(len(ids)))
+	s.sort(hits)
+	return hits, nil
+}
+
+// comparedVectors selects the vectors that the query compares.
+func (s *Search) comparedVectors() api.Selection {
+	return api.Selection{Vectors: true, VectorNames: []string{s.Spec.Name}}
+}
+
+// Complete returns the requested page of the ranked hits. Each hit has the payload and vectors that
+// the request selects. For the hits of earlier pages, Complete only checks whether their points
+// still exist and match.
+func (s *Search) Complete(ctx context.Context, ranked []api.Hit) ([]api.Hit, error) {
+	snapshot := s.db.Store.NewSnapshot()
+	defer snapshot.Close()
+	hits := make([]api.Hit, 0, min(s.Query.Limit, len(ranked)))
+	skip := s.Query.Offset
+	for len(ranked) > 0 && len(hits) < s.Query.Limit {
+		selected, n := s.Selection.Selection, s.Query.Limit-len(hits)
+		if skip > 0 {
+			selected, n = api.Selection{}, skip
+		}
+		some := ranked[:min(n, len(ranked))]
+		ranked = ranked[len(some):]
+		ids := make([]api.PointID, len(some))
+		for i := range some {
+			ids[i] = some[i].ID
+		}
+		err := s.eachIn(ctx, &s.Search.Request, snapshot.Reader, ids, selected, func(p shard.Point) error {
+			if skip > 0 {
+				skip--
+				return nil
+			}
+			for some[0].ID != p.ID {
+				some = some[1:]
+			}
+			record, err := p.Selected(ctx, &s.Search.Request)
+			if err == nil {
+				record.Version, err = p.Version()
+			}
+			hits = append(hits, api.Hit{Record: record, Score: some[0].Score})
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return hits, nil
+}

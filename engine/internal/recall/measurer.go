@@ -1,0 +1,234 @@
+package recall
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/yield"
+)
+
+// Measurer measures one subject after the other, in one goroutine.
+type Measurer struct {
+	// Next chooses among the subjects that are due (see Estimate.Due). It returns the first one in
+	// the order of Subject.Before.
+	Next func(now time.Time) (s Subject, ok bool)
+	// Searching is the number of running searches. Measurements pause for them.
+	Searching    *atomic.Int64
+	Stop         context.Context // ends Run
+	Log          *slog.Logger
+	Measurements prometheus.Counter // successful ones
+	Seconds      prometheus.Counter // spent measuring
+
+	pass   *pass     // the running measurement, or nil
+	looked time.Time // when the method makesWay last called Next
+}
+
+// Subject is the target of a measurement: the dense vectors of one name in one shard.
+type Subject struct {
+	Collection string // its name, for logs
+	Spec       *vectorindex.Spec
+	Index      *vectorindex.Index
+	Estimate   *Estimate
+	Shard      Shard
+	Shards     int // number of shards that the collection's points are divided among
+}
+
+// Before reports whether s should be measured before another subject. An awaited subject comes
+// first. Otherwise, the subject with the older measurement comes first.
+func (s *Subject) Before(other *Subject) bool {
+	if s.awaited() != other.awaited() {
+		return s.awaited()
+	}
+	return s.Estimate.Last.Ended.Before(other.Estimate.Last.Ended)
+}
+
+// awaited reports whether the recall is unknown because the graph is new or has grown. Replaced
+// vectors do not count, because a busy collection could then keep all others from being measured.
+func (s *Subject) awaited() bool {
+	grown, _ := s.Estimate.changed(s.Index, &s.Spec.HNSW)
+	return grown
+}
+
+// Shard has the points of a Subject. They may change during a measurement.
+type Shard interface {
+	// ID returns the number of the shard.
+	ID() uint32
+	// Through returns the log index up to which the points reflect all changes.
+	Through() uint64
+	// SlotsEnd returns a number that is higher than every slot in use.
+	SlotsEnd() uint32
+	// Point returns the point in a slot. ok is false if the slot is empty.
+	Point(slot uint32) (p Point, ok bool)
+	// Search searches as for a client. ok is false if points moved during the search. If ef is
+	// EfOfScan, the search compares all codes instead of walking a graph. Walks do not pass the slot
+	// avoid, unless it is nil.
+	Search(ctx context.Context, spec *vectorindex.Spec, query []float32, avoid *uint32,
+		wanted, ef int) (hits []api.Hit, ok bool, err error)
+}
+
+// Point identifies one version of a point. Version is the log index at which it was written.
+type Point struct {
+	ID      api.PointID
+	Version uint64
+}
+
+// idleInterval is the time between two looks for something to measure.
+const idleInterval = time.Second
+
+// Between two rests, a measurement does steps for sliceTime. One search is a step and often takes
+// 50 µs, but the shortest rest takes a millisecond. sliceSteps ends a slice if the clock stands
+// still.
+const (
+	sliceTime  = time.Millisecond
+	sliceSteps = 64
+)
+
+// Run measures until Stop ends.
+func (m *Measurer) Run() {
+	timer := time.NewTimer(idleInterval)
+	defer timer.Stop()
+	wait := func(d time.Duration) bool {
+		timer.Reset(d)
+		select {
+		case <-timer.C:
+			return true
+		case <-m.Stop.Done():
+			return false
+		}
+	}
+	for pause, yieldTimeout := idleInterval, recallYieldMax; wait(pause); {
+		for yielded := time.Duration(0); m.Searching.Load() > 0 && yielded < yieldTimeout; yielded += recallYieldPoll {
+			if !wait(recallYieldPoll) {
+				return
+			}
+		}
+		start := time.Now()
+		var pace yield.Pace
+		pace.Next()
+		if !m.Step(start) {
+			pause = idleInterval
+			continue
+		}
+		worked := time.Since(start)
+		for steps := 1; steps < sliceSteps && m.pass != nil && worked < sliceTime; steps++ {
+			pace.Next()
+			began := time.Now()
+			m.Step(start)
+			worked += time.Since(began)
+		}
+		m.Seconds.Add(worked.Seconds())
+		pause, yieldTimeout = (recallShare-1)*worked, recallYieldMax
+		if m.Progress().Urgent {
+			pause, yieldTimeout = (urgentShare-1)*worked, recallYieldPoll
+		}
+	}
+}
+
+// Progress describes the running measurement.
+type Progress struct {
+	Running  bool
+	Urgent   bool   // searches may miss too much until it ends
+	Compared uint32 // slots that were compared with the queries
+	Queries  int    // searches with the present ef
+}
+
+// Progress returns the progress of the running measurement. Only the measuring goroutine calls it.
+func (m *Measurer) Progress() Progress {
+	p := m.pass
+	if p == nil {
+		return Progress{}
+	}
+	return Progress{Running: true, Urgent: p.urgent(), Compared: p.next, Queries: p.at}
+}
+
+// Step does one small step of measuring. It returns false if there was nothing to do. Only one
+// goroutine calls it.
+func (m *Measurer) Step(now time.Time) bool {
+	if m.pass == nil {
+		found, ok := m.Next(now)
+		if !ok {
+			return false
+		}
+		pass, err := m.newPass(found, now)
+		if err != nil {
+			m.end(pass, now, err)
+			return true
+		}
+		m.pass = pass
+		return true
+	}
+	p := m.pass
+	done, err := p.step()
+	switch {
+	// The collection was dropped, the node is closing, or a new pass is more useful.
+	case p.Index.Stopped(), p.overtaken(now), !done && m.makesWay(now):
+		m.pass = nil
+	case done || err != nil:
+		m.pass = nil
+		m.end(p, now, err)
+	}
+	return true
+}
+
+// makesWay reports whether the running measurement is a routine, and clients wait for another one.
+// A routine may take minutes.
+func (m *Measurer) makesWay(now time.Time) bool {
+	if now.Sub(m.looked) < idleInterval || m.pass.pressing() || m.pass.awaited() {
+		return false
+	}
+	m.looked = now
+	next, ok := m.Next(now)
+	return ok && next.awaited()
+}
+
+// end evaluates a measurement, which may have failed.
+func (m *Measurer) end(p *pass, now time.Time, err error) {
+	last := &p.Estimate.Last
+	last.Ended, last.took, last.Failed, last.dropped = now, now.Sub(p.began), err != nil, false
+	covered := cmp.Or(p.Estimate.covered.Load(), new(State))
+	switch {
+	case err != nil: // clients must not wait for a measurement that may never succeed
+		covered = new(stateOf(p.Index))
+	case p.state.settled():
+		covered = new(p.state)
+	}
+	defer p.Estimate.covered.Store(covered) // when searches use the result
+	if err != nil {
+		m.Log.Warn("could not measure the recall of searches, they keep their settings", "collection", p.Collection,
+			"of", p.Index.VectorSet(), "error", err)
+		return
+	}
+	last.Count++
+	last.State, last.config, last.remedies, last.settled = p.state, p.config, p.remedies, p.quiet()
+	m.Measurements.Inc()
+	if p.Estimate.blurred.Swap(0) >= blurredMax {
+		p.apply(vectorindex.FinerCodes, "many searches had to be exact because the codes are too coarse")
+	}
+	x := p.Index
+	before := x.Ef()
+	ef := p.choose(before)
+	if in := cmp.Or(before, api.UncalibratedEf); p.config.EfSearch == 0 && !last.settled && ef < in {
+		last.moved = true // the points were not at rest, so the result is no reason to lower ef
+		return
+	}
+	last.moved = p.outdated || ef != before
+	t := p.tallies[ef]
+	p.Estimate.measured.Store(&measurement{ef: ef, ratio: t.recall(), queries: t.n()})
+	if p.config.EfSearch == 0 && !p.reachable() {
+		p.remedy()
+	}
+	if p.config.EfSearch > 0 || before == ef && p.growth == x.Growth() {
+		return
+	}
+	m.Log.Info("changed the number of candidates that searches use",
+		"collection", p.Collection, "of", x.VectorSet(),
+		"ef", ef, "before", before, "recall", t.recall(), "target", p.config.RecallTarget, "growth", p.growth)
+	x.SetEf(ef, p.growth)
+}

@@ -1,0 +1,224 @@
+package shard
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/yield"
+	"github.com/vectord/vectord/storage"
+)
+
+// This file and point.go answer reads from a shard in this DB. They contain the methods with which
+// *Shard implements query.Shard.
+
+// Scroll returns the first matching points ordered by id.
+func (s *Shard) Scroll(ctx context.Context, r *Request, p api.ScrollRequest) (page api.ScrollPage, err error) {
+	var pace yield.Pace
+	bytes := 0
+	err = s.EachMatching(ctx, r.Now, p.Offset, p.Limit+1, r.Filter,
+		func(snapshot *storage.Snapshot, id api.PointID, row storage.PointRow) (bool, error) {
+			pace.Next()
+			if len(page.Points) == p.Limit {
+				page.Next = new(id)
+				return false, nil
+			}
+			record, err := s.record(ctx, r, snapshot.Reader, id, row)
+			if err != nil {
+				return false, err
+			}
+			if bytes += record.Bytes(); p.MaxBytes > 0 && bytes >= p.MaxBytes && len(page.Points) > 0 {
+				page.Next = new(id)
+				return false, nil
+			}
+			page.Points = append(page.Points, record)
+			return true, nil
+		})
+	return page, err
+}
+
+// ScrollOrdered returns up to limit matching points, ordered by their values of o.Field and then by
+// id.
+func (s *Shard) ScrollOrdered(ctx context.Context, r *Request, o *schema.Order, limit int) ([]api.Record, error) {
+	var found []schema.OrderedPoint
+	var snapshot *storage.Snapshot
+	err := s.settled(ctx, r.Filter, r.Now, func(m *payloadindex.Matches) error {
+		snapshot = s.Store.NewSnapshot()
+		slots, err := s.Fields.InOrder(o.Field, m.AsFilter(), o.By.Descending, o.From, limit)
+		for _, slot := range slots {
+			if p, ok := s.slots.get(slot.Slot); ok {
+				found = append(found, schema.OrderedPoint{Value: slot.Value, ID: p.id})
+			}
+		}
+		return err
+	})
+	if snapshot != nil {
+		defer snapshot.Close()
+	}
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(found, o.Compare)
+	found = found[:min(len(found), limit)]
+	records := make([]api.Record, len(found))
+	var read admission.Steps
+	for i, p := range found {
+		if err := read.Next(ctx); err != nil {
+			return nil, err
+		}
+		row, ok, err := snapshot.Point(s.ID, p.ID)
+		if err == nil && !ok {
+			err = fmt.Errorf("point %s has a slot and no row", p.ID)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if records[i], err = s.record(ctx, r, snapshot.Reader, p.ID, row); err != nil {
+			return nil, err
+		}
+		records[i].Order = o.ValueOf(p.Value)
+	}
+	return records, nil
+}
+
+// live returns the number of points that have not expired yet, and the slots of the expired ones.
+func (s *Shard) live(now int64) (points int, expired []uint32) {
+	s.applying.RLock() // so that both numbers are of the same moment
+	defer s.applying.RUnlock()
+	expired = s.expiry.expired(now, math.MaxInt)
+	return int(s.Points.Load()) - len(expired), expired
+}
+
+// Count returns the number of matching points.
+func (s *Shard) Count(ctx context.Context, r *Request) (int, error) {
+	points, expired := s.live(r.Now)
+	if r.Filter == nil {
+		return points, nil
+	}
+	found, err := s.matches(ctx, r.Filter, false)
+	if err != nil {
+		return 0, err
+	}
+	if len(expired) > 0 {
+		found = s.without(found, expired)
+	}
+	return found.Count, nil
+}
+
+// Facet counts the matching points by the values of a field. The values are in the order of
+// payloadindex.MostFirst, and most limits their number.
+func (s *Shard) Facet(ctx context.Context, r *Request, d *payloadindex.Spec, most int) (counts []api.FacetHit, err error) {
+	err = s.settled(ctx, r.Filter, r.Now, func(found *payloadindex.Matches) error {
+		counts, err = s.Fields.Counts(d, found.AsFilter(), most,
+			func(bytes int) error { return reqctx.ReserveWork(ctx, bytes) },
+			func(slot uint32) ([]byte, error) { return s.payloadIn(slot) })
+		return err
+	})
+	return counts, err
+}
+
+// Frequencies tells how rare some components of sparse vectors are.
+type Frequencies struct {
+	Vectors int   // number of sparse vectors with the vector name
+	Having  []int // for each component, how many of these vectors have it
+}
+
+// Frequencies counts the sparse vectors of a name, and how many of them have each component.
+func (s *Shard) Frequencies(_ context.Context, spec *vectorindex.Spec, components []uint32) (Frequencies, error) {
+	f := Frequencies{Having: make([]int, len(components))}
+	if v := s.VectorsOf(spec.Number); v != nil && v.sparse != nil {
+		f.Vectors = v.sparse.Len()
+		for i, component := range components {
+			f.Having[i] = v.sparse.DF(component)
+		}
+	}
+	return f, nil
+}
+
+// Slice returns the ids of the matching points in a slice of the shard, in any order.
+func (s *Shard) Slice(ctx context.Context, r *Request, part api.Slice) (ids []api.PointID, err error) {
+	err = s.eachID(ctx, r, func(id api.PointID) {
+		if id.Hash()%uint64(part.Total) == uint64(part.Index) {
+			ids = append(ids, id)
+		}
+	})
+	return ids, err
+}
+
+// Sample returns up to n random matching points.
+func (s *Shard) Sample(ctx context.Context, r *Request, n int) (Sample, error) {
+	sample := Sample{most: n}
+	err := s.eachID(ctx, r, sample.offer)
+	return sample, err
+}
+
+// eachID calls fn for the id of each matching point.
+func (s *Shard) eachID(ctx context.Context, r *Request, fn func(api.PointID)) error {
+	return s.settled(ctx, r.Filter, r.Now, func(found *payloadindex.Matches) error {
+		allow := found.AsFilter().Allow()
+		for slot := range s.slots.limit() {
+			if allow != nil && !allow(slot) {
+				continue
+			}
+			if p, ok := s.slots.get(slot); ok {
+				fn(p.id)
+			}
+		}
+		return nil
+	})
+}
+
+// Info returns the numbers and the status of the shard.
+func (s *Shard) Info(_ context.Context, r *Request) (api.CollectionInfo, error) {
+	points, expired := s.live(r.Now)
+	info := api.CollectionInfo{Status: api.StatusGreen, Points: points,
+		PayloadBytes: max(s.payload.Load(), 0), Fields: map[string]api.FieldInfo{},
+		Recall: map[string]api.RecallState{}, IndexBytes: map[string]int64{}}
+	for _, d := range r.Schema.Fields {
+		info.Fields[d.Name] = api.FieldInfo{Points: s.Fields.Points(d.Number, expired)}
+	}
+	for _, spec := range r.Schema.Specs {
+		if bytes, ok := s.indexBytes(spec.Number); ok {
+			info.IndexBytes[spec.Name] = bytes
+		}
+		if spec.Kind != api.DenseVector {
+			continue
+		}
+		info.Recall[spec.Name] = s.RecallState(spec)
+		if v := s.VectorsOf(spec.Number); v != nil && v.Recall.Unknown(v.Dense, &spec.HNSW) {
+			info.Status = api.StatusYellow
+		}
+	}
+	for _, v := range *s.vectors.Load() {
+		info.VectorBytes += v.bytes(r.Schema)
+		if v.sparse != nil {
+			info.IndexedVectors += v.sparse.Len()
+			continue
+		}
+		info.IndexedVectors += v.Dense.Indexed()
+		work := v.Dense.Status()
+		switch {
+		case work.Err != nil:
+			info.Status, info.Problem = api.StatusRed, work.Err.Error()
+		case !work.Busy || info.Status == api.StatusRed:
+		case s.Indexing.Budget.IndexingPaused():
+			info.Status = api.StatusGrey
+		default:
+			info.Status = api.StatusYellow
+		}
+	}
+	return info, nil
+}
+
+// Memories returns the memories that the given function finds in this shard.
+func (s *Shard) Memories(_ context.Context, _ *api.MemoryQuery,
+	rank func(*Shard) ([]api.MemoryHit, error)) ([]api.MemoryHit, error) {
+	return rank(s)
+}

@@ -1,0 +1,242 @@
+package shard
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/RoaringBitmap/roaring/v2"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/engine/internal/relevance"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/tracing"
+)
+
+// texts keeps the relevance.Index of a shard current.
+//
+// Analyzing a text takes longer than applying its point, and most collections have no memories. So
+// Apply only notes which slots have changed. A search first indexes those among its matches, and
+// IndexTexts does the same for all slots in the background. After a start, all slots are stale.
+type texts struct {
+	index    relevance.Index
+	searched atomic.Bool // the shard was searched by a text since the start
+	indexing sync.Mutex  // held for one step of indexing; taken after Shard.applying
+
+	mu    sync.Mutex     // guards stale
+	stale roaring.Bitmap // the slots whose entries may be out of date
+}
+
+// One step of indexing holds up the writers of the shard. It ends after so many slots or bytes of
+// payloads, which take about a millisecond.
+const (
+	stepSlotsMax = 32
+	stepBytesMax = 16 << 10
+)
+
+// texts returns the texts of the shard. They are allocated on first use, so that empty collections
+// stay small.
+func (s *Shard) texts() *texts {
+	if s.textsOrNil.Load() == nil {
+		s.textsOrNil.CompareAndSwap(nil, new(texts))
+	}
+	return s.textsOrNil.Load()
+}
+
+// memoryBytes returns the size of the index. t may be nil.
+func (t *texts) memoryBytes() int64 {
+	if t == nil {
+		return 0
+	}
+	return t.index.MemoryBytes()
+}
+
+// changed notes that the points in some slots have changed.
+func (t *texts) changed(slots ...uint32) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.stale.AddMany(slots)
+}
+
+// staleAmong returns the stale slots in a set; nil: in the whole shard.
+func (t *texts) staleAmong(set *index.Filter) []uint32 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if set == nil || t.stale.IsEmpty() {
+		return t.stale.ToArray()
+	}
+	return roaring.And(&t.stale, roaring.FromDense(set.Slots, false)).ToArray()
+}
+
+func (t *texts) isStale(slot uint32) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.stale.Contains(slot)
+}
+
+func (t *texts) indexed(slot uint32) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.stale.Remove(slot)
+}
+
+// SearchedByText reports whether Evidence was called since the start.
+func (s *Shard) SearchedByText() bool {
+	t := s.textsOrNil.Load()
+	return t != nil && t.searched.Load()
+}
+
+// IndexTexts indexes the memories that have changed, so that searches need not do it. It calls next
+// before each step, and stops if that returns an error.
+func (s *Shard) IndexTexts(next func() error) error { return s.indexTexts(nil, false, next) }
+
+// indexTexts indexes the stale slots in a set. If settled is true, the caller holds s.applying.
+func (s *Shard) indexTexts(set *index.Filter, settled bool, next func() error) (err error) {
+	for slots := s.texts().staleAmong(set); len(slots) > 0 && err == nil; {
+		if err = next(); err == nil {
+			slots, err = s.indexStep(slots, settled)
+		}
+	}
+	return err
+}
+
+// indexStep indexes the first of some slots, and returns the others.
+func (s *Shard) indexStep(slots []uint32, settled bool) (rest []uint32, err error) {
+	if !settled {
+		s.applying.RLock() // so that no slot changes between the read and the end of its mark
+		defer s.applying.RUnlock()
+	}
+	t := s.texts()
+	t.indexing.Lock()
+	defer t.indexing.Unlock()
+	for read, bytes := 0, 0; len(slots) > 0 && read < stepSlotsMax && bytes < stepBytesMax; read, slots = read+1, slots[1:] {
+		slot := slots[0]
+		if !t.isStale(slot) {
+			continue // another goroutine was faster
+		}
+		object, err := s.payloadIn(slot)
+		if err != nil {
+			return nil, err
+		}
+		p, _ := s.slots.get(slot)
+		t.index.Set(slot, t.index.Read(slot, p.id, object))
+		t.indexed(slot)
+		bytes += len(object)
+	}
+	return slots, nil
+}
+
+// Evidence answers one round of a search by text; see package relevance. The search q has the
+// question's dense vector and the filter.
+func (s *Shard) Evidence(ctx context.Context, q *Search, r relevance.Round) (relevance.Findings, error) {
+	ctx, end := tracing.Start(ctx, "search the shard", s.ID)
+	defer end()
+	s.texts().searched.Store(true)
+	return retrySettled(ctx, s, func(ctx context.Context, settled bool) (relevance.Findings, error) {
+		return s.evidence(ctx, *q, r, settled)
+	})
+}
+
+// evidence makes one attempt, like Search.attempt.
+func (s *Shard) evidence(ctx context.Context, q Search, r relevance.Round, settled bool) (f relevance.Findings, err error) {
+	a := &attempt{search: &q, shard: s, vectors: s.VectorsOf(q.Spec.Number), settled: settled,
+		nearest: vectorindex.Query{Vector: q.Vector.Values}, rescoring: rescorings.Get().(*rescoring)}
+	defer a.release()
+	if a.vectors == nil {
+		return f, api.NoVectorName(q.Spec.Name) // the name was just dropped
+	}
+	// A round compares about a hundred vectors. If they are not cached, reading them takes longer
+	// than all the rest, and the error of fine codes is far below that of the weights.
+	query := *q.Query
+	query.Params.Quantization.ByCodes = a.vectors.Dense.HasFineCodes()
+	q.Query = &query
+	a.removals = s.removals(a.vectors, true)
+	if a.matches, err = s.matches(ctx, q.Filter, settled); err != nil {
+		return f, err
+	}
+	if expired := s.expiry.expired(q.Now, math.MaxInt); len(expired) > 0 || a.matches == nil {
+		a.matches = s.without(a.matches, expired)
+	}
+	scope := a.matches.AsFilter()
+	var steps admission.Steps
+	if err := s.indexTexts(scope, settled, func() error { return steps.Next(ctx) }); err != nil {
+		return f, err
+	}
+	p := &relevance.Probe{Round: r, Index: &s.texts().index, Scope: scope, Vector: q.Vector.Values, Distance: q.Distance}
+	a.candidates = a.candidates[:0]
+	var slots []uint32
+	if len(r.Around) > 0 {
+		slots = p.Neighbors()
+	} else {
+		slots, f.Counts = p.Candidates()
+		q.Wanted = r.Wanted
+		if err := errors.Join(a.addNearest(ctx, p.Scope), a.addNearest(ctx, p.Dated())); err != nil {
+			return f, err
+		}
+	}
+	if err := a.addSlots(ctx, slots); err != nil {
+		return f, err
+	}
+	for _, c := range a.candidates {
+		if c.distance != c.distance {
+			break // the rest has no vector of this name
+		}
+		e := p.Evidence(c.slot, c.distance)
+		e.ID = c.held.id()
+		f.Evidence = append(f.Evidence, e)
+		// The filter and the index may know an earlier point in this slot, or a later one.
+		if now, _ := s.slots.words(c.slot); !settled && (now != c.held || c.held.version() > a.matches.AsOf) {
+			return f, errChanged
+		}
+	}
+	if !settled && (a.matches.Ahead || a.vectors.removals() != a.removals) {
+		return f, errChanged
+	}
+	return f, nil
+}
+
+// addNearest adds the candidates of a search by vector among some slots; nil: none.
+func (a *attempt) addNearest(ctx context.Context, among *index.Filter) error {
+	if among == nil {
+		return nil
+	}
+	q := *a.search
+	q.among = payloadindex.MatchesOf(among.Slots, a.matches.AsOf)
+	near, err := q.begin(ctx, a.shard, a.settled)
+	if near == nil || err != nil {
+		return err
+	}
+	defer near.release()
+	if err := near.complete(ctx); err != nil {
+		return err
+	}
+	near.tell()
+	a.candidates = append(a.candidates, near.candidates...)
+	return nil
+}
+
+// addSlots compares the vectors of some slots, unless they are candidates already, and sorts all
+// candidates.
+func (a *attempt) addSlots(ctx context.Context, slots []uint32) error {
+	known := make(map[uint32]bool, len(a.candidates)+len(slots))
+	for i := range a.candidates {
+		known[a.candidates[i].slot] = true
+	}
+	slots = slices.DeleteFunc(slots, func(slot uint32) (seen bool) {
+		seen, known[slot] = known[slot], true
+		return seen
+	})
+	if a.found = a.found[:0]; a.search.Query.Params.Quantization.ByCodes {
+		a.found = a.vectors.Dense.Estimate(a.found, a.nearest.Vector, slots)
+	}
+	for _, slot := range slots { // compareFound prefers an estimate, which comes first
+		a.found = append(a.found, index.Neighbor{Slot: slot, Distance: vectorindex.Unmeasured})
+	}
+	return a.compareFound(ctx)
+}

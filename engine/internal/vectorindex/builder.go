@@ -1,0 +1,616 @@
+package vectorindex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/index/hnsw"
+	"github.com/vectord/vectord/index/quant"
+	"github.com/vectord/vectord/internal/yield"
+)
+
+const (
+	loadVectorsMax = 65_536   // most vectors to read into b.buffer at once; if there are more, all go to b.cold
+	loadBytesMax   = 64 << 10 // without a graph, a start leaves more than this in b.cold until it is used
+	moveBatch      = 1024     // vectors moved to the graph at a time
+	arriveBatch    = 32       // vectors removed from b.buffer at a time, because searches wait meanwhile
+	trainSampleMax = 20_000   // vectors that the quantizer is trained on, at most
+
+	// Scanning a row costs at least one cache line of codes, so vectors with fewer dimensions count
+	// as if they had scanDim dimensions.
+	scanDim = 64
+
+	// An indexing goroutine yields to searches and writes after each 1 + waiting/yieldBacklog
+	// vectors, where waiting is the number of vectors that wait for the graph. So a busy server
+	// indexes slowly at first. It indexes faster when more vectors wait, because every search has
+	// to scan them. But while searches wait for a processor, it yields as often as other work.
+	yieldBacklog = 256
+
+	// One pass over all links unlinks any number of deleted nodes. To keep the cost per delete
+	// constant, a pass waits until 1/unlinkShare of the nodes are deleted. Until then, new vectors
+	// that need the slots of deleted nodes wait too, and every search scans them. Therefore a pass
+	// also starts when unlinkBlockedMax such vectors wait, or unlinkInterval after the last pass.
+	unlinkMin        = 256
+	unlinkShare      = 50
+	unlinkBlockedMax = 1024
+	unlinkInterval   = time.Second
+
+	// A checkpoint takes time in proportion to all nodes, and saves the next start from repeating
+	// the changed ones. So it is due after checkpointAgeMin if all nodes have changed, and later in
+	// inverse proportion if fewer have, but after checkpointAgeMax at the latest. Writing
+	// checkpointNodesFree nodes costs next to nothing, so they count as changed.
+	checkpointAgeMin    = 30 * time.Second
+	checkpointAgeMax    = time.Hour
+	checkpointNodesFree = 1000
+	// feedEntriesMax is how many log entries the change feed keeps while there is no graph.
+	feedEntriesMax = 10_000
+)
+
+// builder does the background work of an Index. It moves vectors into the graph, unlinks deleted
+// nodes, replaces the graph (rebuild.go), writes checkpoints (checkpoint.go) and pages codes out
+// and in (paging.go). One goroutine does all this: kick starts it, and it ends when nothing is left
+// to do.
+type builder struct {
+	*tiers
+	*tuning
+	shared *Resources
+	files  files
+	codes  *codeStore
+	paging paging
+
+	// Only the goroutine uses these two fields.
+	toCopy     []uint32  // the slots that the next graph may still lack
+	unlinkedAt time.Time // time of the last unlinking
+
+	rebuilds     atomic.Int64 // how often a new graph has replaced the old one since the start
+	rebuildAfter atomic.Int64 // no rebuild begins before this time; nanoseconds since the Unix epoch
+	trainedSince atomic.Int64 // vectors added since the codes were trained, or since the start
+	trainedOn    atomic.Int64 // how many vectors there were when the codes were trained, or at the start
+	savedAt      atomic.Int64 // of the last attempt to write a checkpoint; milliseconds since the Unix epoch
+	// trimmed is the log index up to which the change feed was trimmed while there was no graph.
+	trimmed atomic.Uint64
+	// These count the calls of awaitPurge, and the calls that the goroutine has served.
+	purgesWanted, purgesDone atomic.Uint64
+	failed                   atomic.Pointer[error] // why the work last failed; nil if it did not
+
+	wait    sync.WaitGroup  // for the goroutine
+	runMu   sync.Mutex      // guards changes of the fields below
+	stop    context.Context // ends the work; equals shared.Stop before the first run
+	cancel  context.CancelFunc
+	halted  bool // no new work may begin
+	running bool
+}
+
+func newBuilder(r *Resources, of *tiers, t *tuning) *builder {
+	b := &builder{tiers: of, tuning: t, shared: r, files: r.Store, codes: &codeStore{files: r.Store, set: of.set},
+		stop: r.Stop}
+	b.savedAt.Store(time.Now().UnixMilli())
+	b.trimmed.Store(of.shard.Through.Load())
+	return b
+}
+
+// kick starts the goroutine if there is work and it is not running.
+func (b *builder) kick() {
+	if !b.hasWork() {
+		return
+	}
+	b.runMu.Lock()
+	defer b.runMu.Unlock()
+	if b.running || b.halted || b.shared.Stop.Err() != nil {
+		return
+	}
+	if b.cancel == nil {
+		b.stop, b.cancel = context.WithCancel(b.shared.Stop)
+	}
+	b.running = true
+	b.wait.Go(func() {
+		b.failed.Store(nil)
+		if err := b.work(); err != nil && b.stop.Err() == nil {
+			b.failed.Store(&err)
+			b.shared.Log.Error("background indexing stopped, searches scan the vectors outside the graph",
+				"of", b.set, "error", err)
+		}
+		b.runMu.Lock()
+		defer b.runMu.Unlock()
+		b.running = false
+	})
+}
+
+func (b *builder) settle() {
+	b.wait.Wait()
+	for b.busy() {
+		b.unlinkedAt = time.Time{}
+		b.kick()
+		b.wait.Wait()
+	}
+}
+
+// halt ends the background work for good and waits until it has stopped.
+func (b *builder) halt() {
+	b.cancelWork()
+	b.wait.Wait()
+}
+
+func (b *builder) cancelWork() {
+	b.runMu.Lock()
+	defer b.runMu.Unlock()
+	b.halted = true // from now on kick starts no goroutine
+	if b.cancel != nil {
+		b.cancel()
+	}
+}
+
+func (b *builder) stopped() bool {
+	b.runMu.Lock()
+	defer b.runMu.Unlock()
+	return b.halted || b.shared.Stop.Err() != nil
+}
+
+// buildThreshold returns how many vectors make a graph worth its memory; negative means never.
+func (b *builder) buildThreshold() int {
+	kib := b.spec.Load().thresholdKiB
+	if kib == 0 {
+		return -1
+	}
+	return max(1, kib*1024/(4*max(b.dim, scanDim)))
+}
+
+func (b *builder) hasWork() bool {
+	g := b.graph.Load()
+	if g == nil {
+		return b.buildDue() || b.trimDue() || b.paging.step.Load() != nil
+	}
+	return b.unwanted() || b.mayIndex() && (b.Waiting() > 0 || b.rebuildDue(g)) || b.next.Load() != nil ||
+		b.unlinkDue(g) || b.checkpointDue() || b.purgeDue() || b.paging.step.Load() != nil
+}
+
+// busy reports whether vectors wait for the graph, or the graph waits to be replaced or dropped.
+func (b *builder) busy() bool {
+	threshold := b.buildThreshold()
+	waiting := b.Waiting()
+	g := b.graph.Load()
+	return threshold >= 0 && waiting > 0 && (g != nil || waiting >= threshold) ||
+		g != nil && (b.unwanted() || threshold >= 0 && !b.asConfigured(g)) || b.next.Load() != nil
+}
+
+// unwanted reports whether the collection is configured to have no graph, with M = 0.
+func (b *builder) unwanted() bool { return b.spec.Load().HNSW.M == 0 }
+
+// mayIndex reports whether vectors may move into an existing graph.
+func (b *builder) mayIndex() bool {
+	return b.buildThreshold() >= 0 && !b.shared.Budget.IndexingPaused()
+}
+
+// buildDue reports whether there are enough vectors for a first graph.
+func (b *builder) buildDue() bool {
+	threshold := b.buildThreshold()
+	return threshold >= 0 && b.Waiting() >= threshold
+}
+
+// trimDue reports whether the change feed has grown although no checkpoint needs it.
+func (b *builder) trimDue() bool { return b.shard.Through.Load() > b.trimmed.Load()+feedEntriesMax }
+
+// unlinkDue reports whether enough deleted nodes wait in the graph to be unlinked.
+func (b *builder) unlinkDue(g *hnsw.Graph) bool { return g.Deleted() > unlinkBatch(g) }
+
+// unlinkBatch returns how many deleted nodes are worth a pass over all links.
+func unlinkBatch(g *hnsw.Graph) int { return max(unlinkMin, g.Len()/unlinkShare) }
+
+func (b *builder) checkpointDue() bool {
+	unsaved := b.unsaved.Load()
+	g := b.graph.Load()
+	if unsaved == 0 || g == nil {
+		return false
+	}
+	return time.Since(time.UnixMilli(b.savedAt.Load())) >= checkpointAge(g.Len(), unsaved)
+}
+
+// checkpointAge returns how long after the previous checkpoint the next one is due.
+func checkpointAge(nodes int, changed int64) time.Duration {
+	age := float64(checkpointAgeMin) * max(float64(nodes)/float64(changed+checkpointNodesFree), 1)
+	return time.Duration(min(age, float64(checkpointAgeMax)))
+}
+
+// work does everything that is due and returns when nothing is left.
+func (b *builder) work() error {
+	for b.stop.Err() == nil && b.hasWork() {
+		b.page()
+		if b.graph.Load() == nil {
+			if err := b.begin(); err != nil {
+				return err
+			}
+			continue
+		}
+		if b.unwanted() {
+			if err := b.dropGraph(); err != nil {
+				return err
+			}
+			continue
+		}
+		if b.purgeDue() {
+			if err := b.purge(); err != nil {
+				return err
+			}
+		}
+		moved, blocked, err := b.moveSome()
+		if err != nil {
+			return err
+		}
+		if err := b.rebuildSome(); err != nil {
+			return err
+		}
+		g := b.graph.Load()
+		// The waiting vectors need slots that deleted nodes still occupy.
+		stuck := moved == 0 && blocked > 0
+		deferUnlink := stuck && blocked < min(unlinkBatch(g), unlinkBlockedMax) && time.Since(b.unlinkedAt) < unlinkInterval
+		if stuck && !deferUnlink || b.unlinkDue(g) {
+			if err := b.unlink(); err != nil {
+				return err
+			}
+			deferUnlink = false
+		}
+		if b.checkpointDue() {
+			if err := b.checkpoint(); err != nil {
+				b.shared.Log.Error("could not write the graph's checkpoint, will try again; "+
+					"without it a restart rebuilds the graph", "of", b.set, "error", err)
+			}
+		}
+		if deferUnlink && b.next.Load() == nil {
+			return nil // until the next Kick
+		}
+	}
+	return nil
+}
+
+// begin does the background work of an index without a graph: it creates the graph or trims the
+// change feed.
+func (b *builder) begin() error {
+	if b.buildDue() {
+		return b.create()
+	}
+	if !b.trimDue() {
+		return nil
+	}
+	through := b.shard.Through.Load()
+	if err := b.files.SyncAndTrim(b.set.Shard, b.shard.Feed.spare(through)); err != nil {
+		return fmt.Errorf("trim the change feed: %w", err)
+	}
+	b.trimmed.Store(through)
+	return nil
+}
+
+// create trains the quantizer on the waiting vectors and creates an empty graph.
+func (b *builder) create() error {
+	slots := b.appendOutside(nil)
+	waiting := len(slots)
+	sample, err := b.stored(b.thinned(slots))
+	if err != nil {
+		return err
+	}
+	if len(sample) == 0 {
+		return nil // everything was deleted meanwhile
+	}
+	g, err := b.newGraph(sample)
+	if err != nil {
+		return err
+	}
+	b.trainedOn.Store(int64(waiting))
+	// From here on, the feed must keep all changes, because the next start needs the changes that
+	// the first checkpoint does not contain.
+	b.shard.Feed.set(b.set.Number, b.shard.Through.Load())
+	b.graph.Store(g)
+	return nil
+}
+
+// dropGraph removes the graph and frees its memory. Its vectors move to b.buffer if all of them fit
+// there, and otherwise to b.cold.
+func (b *builder) dropGraph() error {
+	b.dropNext()
+	g := b.graph.Load()
+	var moves []move
+	if slots := g.AppendLive(nil); len(slots) <= loadVectorsMax && b.fitsBuffer(b.buffer.Len()+len(slots)) {
+		err := b.vectors.Vectors(b.set, slots, func(slot uint32, v []float32) error {
+			moves = append(moves, move{slot, slices.Clone(v)})
+			return b.stop.Err()
+		})
+		if err != nil {
+			return fmt.Errorf("read vectors: %w", err)
+		}
+	}
+	b.takeBack(g, moves)
+	g.Close()
+	b.unsaved.Store(0)
+	// A start without the file reads the vectors from storage, so the feed is not needed any more.
+	if err := b.removeCheckpoint(); err != nil {
+		return err
+	}
+	b.shard.Feed.drop(b.set.Number)
+	b.shared.Log.Info("the graph was dropped, searches compare with all vectors", "of", b.set)
+	return nil
+}
+
+// thinned returns at most trainSampleMax of the slots, evenly spread.
+func (b *builder) thinned(slots []uint32) []uint32 {
+	step := max(1, (len(slots)+trainSampleMax-1)/trainSampleMax)
+	few := slots[:0]
+	for i := 0; i < len(slots); i += step {
+		few = append(few, slots[i])
+	}
+	return few
+}
+
+// stored reads the vectors of the slots from storage. It skips slots without a vector.
+func (b *builder) stored(slots []uint32) (vectors [][]float32, err error) {
+	err = b.vectors.Vectors(b.set, slots, func(_ uint32, v []float32) error {
+		vectors = append(vectors, slices.Clone(v))
+		return b.stop.Err()
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read a sample of vectors: %w", err)
+	}
+	return vectors, nil
+}
+
+// newGraph returns an empty graph with the configured codec, trained on the sample.
+func (b *builder) newGraph(sample [][]float32) (*hnsw.Graph, error) {
+	codec, err := b.train(sample)
+	if err != nil {
+		return nil, fmt.Errorf("train the quantizer: %w", err)
+	}
+	m, efConstruct := b.linksWanted()
+	g, err := hnsw.New(codec, hnsw.Config{M: m, EfConstruction: efConstruct, MaxLayers: b.spec.Load().HNSW.MaxLayers})
+	if err != nil {
+		return nil, fmt.Errorf("create the graph: %w", err)
+	}
+	return g, nil
+}
+
+func (b *builder) train(sample [][]float32) (quant.Codec, error) {
+	switch q := b.spec.Load().quantization; b.codecWanted() {
+	case api.CodecFloat32:
+		return quant.NewFloat32(b.distance, b.dim)
+	case api.CodecBinary:
+		return quant.TrainBinary(b.distance, b.dim, sample)
+	case api.CodecProduct:
+		return quant.TrainProduct(b.distance, b.dim, sample, q.Compression)
+	default:
+		codec, err := quant.TrainWithin(b.distance, b.dim, sample, q.Quantile)
+		if err != nil || codec.Suits(sample) {
+			return codec, err
+		}
+		b.shared.Log.Warn("int8 codes would lose neighbors of these vectors, so their graph uses float32", "of", b.set)
+		b.AddRemedy(FinerCodes)
+		return quant.NewFloat32(b.distance, b.dim)
+	}
+}
+
+// moveSome moves up to moveBatch vectors into the graph. It returns how many it has moved, and how
+// many must wait because deleted nodes still occupy their slots.
+func (b *builder) moveSome() (moved, blocked int, err error) {
+	g := b.graph.Load()
+	if g == nil || !b.mayIndex() {
+		return 0, 0, nil
+	}
+	next := b.next.Load() // only this goroutine changes it
+	occupied := func(slot uint32) bool { return g.Occupied(slot) || next != nil && next.Occupied(slot) }
+	var moves []move
+	slots := b.buffer.AppendSlots(nil, moveBatch+b.outlierCount())
+	b.mu.Lock()
+	for _, slot := range slots {
+		if b.outliers[slot] {
+			continue
+		}
+		if occupied(slot) {
+			blocked++
+			continue
+		}
+		// Slots in b.buffer only change while b.mu is held, so v is still the slot's vector when
+		// b.moving[slot] is set.
+		v, ok := b.buffer.Vector(slot, nil)
+		switch {
+		case !ok:
+		case b.isOutlier(g, v):
+			b.outliers[slot] = true
+			moved++
+		default:
+			moves = append(moves, move{slot, v})
+			b.markMoving(slot)
+		}
+	}
+	b.mu.Unlock()
+	if len(moves) == 0 && moved == 0 {
+		cold := b.coldSlots(moveBatch)
+		b.mu.Lock()
+		cold = slices.DeleteFunc(cold, func(slot uint32) bool {
+			if occupied(slot) {
+				blocked++
+				return true
+			}
+			if !b.cold.Contains(slot) {
+				return true
+			}
+			b.markMoving(slot)
+			return false
+		})
+		b.mu.Unlock()
+		// If Apply changes one of the slots from here on, it marks the slot in b.moving. Then
+		// b.arrived discards the vector that is read here.
+		err := b.vectors.Vectors(b.set, cold, func(slot uint32, v []float32) error {
+			moves = append(moves, move{slot, slices.Clone(v)})
+			return nil
+		})
+		if err != nil {
+			return 0, blocked, fmt.Errorf("read vectors: %w", err)
+		}
+		read := len(moves)
+		moves = b.keepOutliers(g, moves)
+		moved = read - len(moves)
+	}
+	var nextFailed atomic.Pointer[error]
+	err = b.insertAll(moves, func(m move) error {
+		if next != nil && nextFailed.Load() == nil {
+			if err := next.Insert(m.slot, m.vector); err != nil {
+				nextFailed.Store(&err)
+			}
+		}
+		if err := g.Insert(m.slot, m.vector); err != nil {
+			return err
+		}
+		return nil
+	}, func(slots []uint32) { b.arrived(g, slots) })
+	if failed := nextFailed.Load(); failed != nil {
+		b.abandon(*failed)
+	}
+	if err != nil {
+		return 0, blocked, err
+	}
+	b.trainedSince.Add(int64(moved + len(moves)))
+	b.shared.Metrics.indexed.Add(float64(len(moves)))
+	return moved + len(moves), blocked, b.stop.Err()
+}
+
+// insertAll calls the function insert for each of the moves until a call fails, and arrived for the
+// slots that were inserted, some at a time. It uses as many goroutines as there are free workers.
+// Afterwards it clears b.moving.
+func (b *builder) insertAll(moves []move, insert func(m move) error, arrived func(slots []uint32)) error {
+	var failed atomic.Pointer[error]
+	var next atomic.Int64
+	burst := 1 + b.Waiting()/yieldBacklog
+	b.shared.Workers.run(b.stop, func() {
+		pace := yield.Pace{Priority: yield.Urgent} // every search scans the vectors that wait
+		inserted := make([]uint32, 0, arriveBatch)
+		defer func() { arrived(inserted) }()
+		for done := 1; failed.Load() == nil && b.stop.Err() == nil; done++ {
+			i := int(next.Add(1)) - 1
+			if i >= len(moves) {
+				return
+			}
+			if err := insert(moves[i]); err != nil {
+				err = fmt.Errorf("insert slot %d: %w", moves[i].slot, err)
+				failed.Store(&err)
+				return
+			}
+			if inserted = append(inserted, moves[i].slot); len(inserted) == arriveBatch {
+				arrived(inserted)
+				inserted = inserted[:0]
+			}
+			// Without this, the goroutine would keep its processor for 10 ms, until the runtime
+			// preempts it. A write needs several goroutines in turn and would wait that long for
+			// each.
+			if done%burst == 0 {
+				pace.Yield()
+			}
+		}
+	})
+	b.clearMoving()
+	if err := failed.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// move is a vector that is being put into a graph.
+type move struct {
+	slot   uint32
+	vector []float32
+}
+
+// Workers limits how many goroutines build graphs at the same time. Each of them has an element in
+// the channel, whose capacity is the limit.
+type Workers chan struct{}
+
+// run calls fn on as many goroutines as the channel has room for, at least one, and returns when
+// all have returned.
+func (w Workers) run(ctx context.Context, fn func()) {
+	var wg sync.WaitGroup
+	for i := range cap(w) {
+		if i == 0 {
+			select {
+			case w <- struct{}{}:
+			case <-ctx.Done():
+				return
+			}
+		} else {
+			select {
+			case w <- struct{}{}:
+			default:
+				continue
+			}
+		}
+		wg.Go(func() {
+			defer func() { <-w }()
+			fn()
+		})
+	}
+	wg.Wait()
+}
+
+func (b *builder) follow(spec *Spec) {
+	old := b.spec.Swap(spec)
+	if old.quantization != spec.quantization || old.HNSW.M != spec.HNSW.M {
+		b.remedies.Store(0) // they were for the old graph settings
+		b.saveTuning()
+		b.rebuildAfter.Store(0)
+	}
+	if g := b.graph.Load(); g != nil {
+		_, ef := b.linksWanted()
+		g.SetEfConstruction(ef)
+	}
+}
+
+func (b *builder) status() Status {
+	s := Status{Busy: b.busy(), Rebuilding: b.next.Load() != nil, Outliers: b.outlierCount(),
+		CodesOnDisk: b.codesOnDisk()}
+	if err := b.failed.Load(); err != nil {
+		s.Err = *err
+	}
+	return s
+}
+
+func (b *builder) save() error {
+	b.halt()
+	if b.unsaved.Load() == 0 {
+		return nil
+	}
+	return b.checkpoint()
+}
+
+func (b *builder) close() {
+	b.halt()
+	b.dropNext()
+	if g := b.graph.Load(); g != nil {
+		g.Close()
+	}
+}
+
+func (b *builder) drop() {
+	b.close()
+	b.shard.Feed.drop(b.set.Number) // the background work that could set it again has ended
+	if err := errors.Join(b.removeCheckpoint(), b.files.RemoveFile(tuningName(b.set))); err != nil {
+		b.shared.Log.Error("remove the files of dropped vectors", "of", b.set, "error", err)
+	}
+}
+
+// codecWanted returns the name of the codec that the graph should have.
+func (b *builder) codecWanted() string {
+	codec := b.spec.Load().quantization.Codec
+	if codec == api.CodecInt8 && (b.has(FinerCodes) || quant.Float32AsSmall(b.distance, b.dim)) {
+		return api.CodecFloat32
+	}
+	return codec
+}
+
+// linksWanted returns the M and the EfConstruct that the graph should have.
+func (b *builder) linksWanted() (m, efConstruct int) {
+	h := &b.spec.Load().HNSW
+	if b.has(MoreLinks) {
+		return 2 * h.M, 2 * h.EfConstruct
+	}
+	return h.M, h.EfConstruct
+}

@@ -1,0 +1,221 @@
+package vectorindex
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/RoaringBitmap/roaring/v2"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/index/hnsw"
+	"github.com/vectord/vectord/storage"
+)
+
+// tiers holds the vectors of an index. It is all that an Index and its builder share, besides the
+// tuning. A vector is in one of three tiers:
+//
+//   - buffer: the write buffer has full vectors in memory, which searches scan exactly. Apply puts
+//     new vectors here, so searches find them as soon as their write is acknowledged.
+//   - cold: only the number of the slot. Every search reads the vector from storage. Vectors wait
+//     here when the buffer is full or paged out, and after a start without the graph's checkpoint.
+//     This is slow, but exact and bounded in memory.
+//   - graph: codes in an HNSW graph.
+//
+// A vector is in the graph before it leaves the other tiers, and searches visit the graph last. So
+// a search may see a slot twice but never misses one. Outliers are vectors that the codes of the
+// graph cannot represent. They stay in the buffer, or move there from cold.
+type tiers struct {
+	shard          Shard
+	set            storage.VectorSet
+	vectors        source
+	distance       api.Distance
+	dim            int
+	spec           atomic.Pointer[Spec]
+	bufferBytesMax int64
+
+	buffer *index.Flat
+	graph  atomic.Pointer[hnsw.Graph]
+	// next is the graph that will replace the present one, or nil (see rebuild.go). Only the builder
+	// sets it.
+	next atomic.Pointer[hnsw.Graph]
+
+	removals atomic.Uint64 // see Index.Removals
+	unsaved  atomic.Int64  // nodes that entered or left the graph since the last checkpoint
+
+	mu      sync.Mutex     // guards the fields below, and changes of the buffer and the graphs by Apply
+	cold    roaring.Bitmap // slots whose vectors are only in storage
+	coldLen atomic.Int64   // size of cold; searches read it without holding mu
+	// The slots of the outliers. All values are true.
+	outliers map[uint32]bool
+	// The slots whose vectors are being put into the graph. A value is false if Apply has changed
+	// the slot in the meantime. The map is nil before the first move.
+	moving map[uint32]bool
+}
+
+// init prepares empty tiers.
+func (t *tiers) init(r *Resources, shard Shard, spec *Spec) {
+	t.shard, t.set = shard, storage.VectorSet{Shard: shard.ID, Number: spec.Number}
+	t.distance, t.dim, t.bufferBytesMax = spec.Distance, spec.Dim, r.BufferBytesMax
+	t.buffer = index.NewFlat(spec.Distance, spec.Dim)
+	t.spec.Store(spec)
+	if t.vectors = r.Store; spec.keepsLength() {
+		t.vectors = normalizedVectors{r.Store, spec}
+	}
+}
+
+// fitsBuffer reports whether t.buffer may hold more than n vectors. All vectors in t.buffer must
+// have the same length, so multivectors never fit.
+func (t *tiers) fitsBuffer(n int) bool {
+	return t.spec.Load().Kind == api.DenseVector && int64(n)*int64(4*t.dim) < t.bufferBytesMax
+}
+
+// BacklogBytesMax is how many bytes of vectors wait for an existing graph in memory. More of them
+// only wait during a bulk load, for which reading them from storage again costs little.
+const BacklogBytesMax = 32 << 20
+
+// waitsInBuffer reports whether a new vector goes to t.buffer, which has n vectors, or else to
+// t.cold. The builder empties t.buffer first. So while many vectors are in t.cold, new ones follow
+// them there. Then they enter the graph in the order of their slots, and each code file is written
+// once.
+func (t *tiers) waitsInBuffer(n int) bool {
+	behind := n*4*t.dim >= BacklogBytesMax || t.coldLen.Load() > waitingMin
+	return t.fitsBuffer(n) && (!behind || t.graph.Load() == nil || t.spec.Load().thresholdKiB == 0)
+}
+
+// Waiting returns how many vectors wait to be moved into the graph.
+func (t *tiers) Waiting() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.buffer.Len() - len(t.outliers) + int(t.cold.GetCardinality())
+}
+
+// Indexed returns how many vectors are in the graph. The number includes the vectors that stay in
+// t.buffer because the codes of the graph cannot represent them.
+func (t *tiers) Indexed() int {
+	if g := t.graph.Load(); g != nil {
+		return g.Len() + t.outlierCount()
+	}
+	return 0
+}
+
+// outlierCount returns how many vectors stay out of the graph because its codes cannot represent
+// them.
+func (t *tiers) outlierCount() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.outliers)
+}
+
+// appendOutside appends the slots of all vectors outside the graph, and sorts all slots.
+func (t *tiers) appendOutside(slots []uint32) []uint32 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	slots = t.buffer.AppendSlots(slots, t.buffer.Len())
+	slots = append(slots, t.cold.ToArray()...)
+	slices.Sort(slots)
+	return slots
+}
+
+func (t *tiers) coldSlots(limit int) []uint32 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	slots := make([]uint32, 0, min(limit, int(t.cold.GetCardinality())))
+	for it := t.cold.Iterator(); it.HasNext() && len(slots) < limit; {
+		slots = append(slots, it.Next())
+	}
+	return slots
+}
+
+// markMoving records that a slot's vector is being put into a graph. The caller holds t.mu.
+func (t *tiers) markMoving(slot uint32) {
+	if t.moving == nil {
+		t.moving = map[uint32]bool{}
+	}
+	t.moving[slot] = true
+}
+
+// clearMoving ends all moves.
+func (t *tiers) clearMoving() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.moving)
+}
+
+// arrived removes slots from t.buffer and t.cold once their vectors are in the graph. But if Apply
+// changed a slot in the meantime, arrived deletes the outdated copy from the graph.
+func (t *tiers) arrived(g *hnsw.Graph, slots []uint32) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	buffer := make([]index.Change, 0, len(slots))
+	for _, slot := range slots {
+		if !t.moving[slot] {
+			g.Delete(slot)
+			if next := t.next.Load(); next != nil {
+				next.Delete(slot)
+			}
+			continue
+		}
+		buffer = append(buffer, index.Change{Slot: slot})
+		t.cold.Remove(slot)
+	}
+	t.buffer.Apply(buffer)
+	t.coldLen.Store(int64(t.cold.GetCardinality()))
+	t.unsaved.Add(int64(len(buffer)))
+}
+
+// keepOutliers moves vectors that the codes of the graph cannot represent from t.cold to t.buffer,
+// as long as t.buffer has room. It returns the other vectors, which go into the graph.
+func (t *tiers) keepOutliers(g *hnsw.Graph, moves []move) (others []move) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var outliers []index.Change
+	others = slices.DeleteFunc(moves, func(m move) bool {
+		if !t.moving[m.slot] || !t.fitsBuffer(t.buffer.Len()+len(outliers)) || !t.isOutlier(g, m.vector) {
+			return false
+		}
+		t.outliers[m.slot] = true
+		outliers = append(outliers, index.Change{Slot: m.slot, Vector: m.vector})
+		return true
+	})
+	t.buffer.Apply(outliers) // before the slots leave t.cold, see Outside
+	for _, c := range outliers {
+		t.cold.Remove(c.Slot)
+	}
+	t.coldLen.Store(int64(t.cold.GetCardinality()))
+	return others
+}
+
+// isOutlier reports whether a vector must stay in t.buffer, where it is compared exactly, because
+// the codes of the graph cannot represent it. It returns false when too many vectors stay apart
+// already. The caller holds t.mu.
+func (t *tiers) isOutlier(g *hnsw.Graph, v []float32) bool {
+	if t.outliers == nil {
+		t.outliers = map[uint32]bool{}
+	}
+	most := max(outliersMin, outlierBytesMax/(4*t.dim)) + moveBatch
+	return len(t.outliers) < most && !g.Codec().Fits(v)
+}
+
+// takeBack moves the slots of the graph back to t.buffer and t.cold, where searches find them
+// without the graph. A search that has already scanned these two notices that the count of removals
+// has changed, and starts again. If a search has locked writers out, takeBack waits until that
+// search has ended.
+func (t *tiers) takeBack(g *hnsw.Graph, moves []move) {
+	t.shard.Applying.Lock()
+	defer t.shard.Applying.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cold.AddMany(g.AppendLive(nil))
+	for _, m := range moves {
+		if g.Live(m.slot) { // still the point whose vector was read
+			t.buffer.Add(m.slot, m.vector)
+			t.cold.Remove(m.slot)
+		}
+	}
+	t.coldLen.Store(int64(t.cold.GetCardinality()))
+	clear(t.outliers)
+	t.removals.Add(1) // when t.buffer and t.cold are complete, and before the graph is hidden
+	t.graph.Store(nil)
+}

@@ -1,0 +1,213 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/engine/internal/relevance"
+)
+
+// ShardClient calls the DB of a shard, on this node or another one.
+type ShardClient = query.ShardClient
+
+// A DB implements ShardClient with the methods in this file, and with Follow, Receive, Take,
+// IdempotencyRecords and Archive. They concern only local shards. The calling Coordinator has
+// enforced strict mode, and tries again if they return ErrShardReplaced.
+var _ ShardClient = (*DB)(nil)
+
+// beginWrite begins a write to a collection whose shards are in this DB.
+func (db *DB) beginWrite(name string) (*proposal, error) {
+	col, err := db.catalog.Resolve(name)
+	if err != nil {
+		return nil, err
+	}
+	return &proposal{db: db, collection: col}, col.Undivided("write")
+}
+
+// Write is like Coordinator.Write.
+func (db *DB) Write(ctx context.Context, name string, ops []api.Operation,
+	o api.WriteOptions) ([]api.UpdateResult, error) {
+	p, err := db.beginWrite(name)
+	if err != nil {
+		return nil, err
+	}
+	p.key = o.IdempotencyKey
+	if p.fingerprint, err = fingerprint(ops, o); err != nil {
+		return nil, err
+	}
+	if err := checkOperations(db.models, p.collection, ops); err != nil {
+		return nil, err
+	}
+	if err := db.admitWrite(ctx, p.collection, ops); err != nil {
+		return nil, err
+	}
+	return runWrite(ctx, p, db.models, p.collection, ops, o)
+}
+
+// PreparedWrite is the argument of WritePrepared.
+type PreparedWrite = query.PreparedWrite
+
+// WritePrepared applies operations that a Coordinator has checked and prepared. It returns how many
+// points they have deleted.
+func (db *DB) WritePrepared(ctx context.Context, name string, w PreparedWrite) (deleted int, err error) {
+	p, err := db.beginWrite(name)
+	if err != nil {
+		return 0, err
+	}
+	if w.Key != "" {
+		p.key, p.recordKey, p.noting = w.Key, commands.RecordKey(p.collection.ID, w.Key), p.collection.Shards
+		p.fingerprint, p.result = w.Fingerprint, w.Result
+		if done, err := p.repeated(ctx); done || err != nil {
+			return 0, err
+		}
+	}
+	if err := db.admitWrite(ctx, p.collection, w.Operations); err != nil {
+		return 0, err
+	}
+	_, err = p.propose(ctx, w.Operations, true)
+	return p.deleted, err
+}
+
+// AwaitWrites is like Coordinator.AwaitWrites.
+func (db *DB) AwaitWrites(ctx context.Context, name string, id uint64) error {
+	col, err := db.catalog.Resolve(name)
+	if err != nil || !db.limited() {
+		return err
+	}
+	if db.replicated { // another node may have proposed the write
+		if _, err := db.log.Barrier(ctx); err != nil {
+			return err
+		}
+	}
+	_, err = db.awaitPending(ctx, col.ID, id)
+	return err
+}
+
+// CreateFieldIndex is like Coordinator.CreateFieldIndex.
+func (db *DB) CreateFieldIndex(ctx context.Context, name, field string, schema api.FieldSchema,
+	wait bool) (result api.UpdateResult, err error) {
+	col, err := db.catalog.Resolve(name)
+	if err != nil {
+		return result, err
+	}
+	if err := checkField(field, schema); err != nil {
+		return result, err
+	}
+	if err := db.budget.Admit(); err != nil {
+		return result, err
+	}
+	r, err := db.log.proposeJSON(ctx, catalog.MetaGroup, commands.KindCreateField,
+		createField{Collection: col.Name, Name: field, Schema: schema})
+	if err != nil {
+		return result, err
+	}
+	result.OperationID = r.Index
+	result.Pending, err = db.fields.await(ctx, col.ID, field, wait)
+	return result, err
+}
+
+// TouchMemories is like Coordinator.TouchMemories.
+func (db *DB) TouchMemories(ctx context.Context, name string, ids []api.PointID) (int, error) {
+	p, err := db.beginWrite(name)
+	if err != nil {
+		return 0, err
+	}
+	if ids, err = distinctIDs(ids); err != nil {
+		return 0, err
+	}
+	return p.Touch(ctx, ids)
+}
+
+// ForgetMemories is like Coordinator.ForgetMemories, but ignores s.History.
+func (db *DB) ForgetMemories(ctx context.Context, name string, s api.MemorySelector) (int, error) {
+	p, err := db.beginWrite(name)
+	if err != nil {
+		return 0, err
+	}
+	if err := s.Check(); err != nil {
+		return 0, err
+	}
+	f, err := forgetFilter(p.collection, s)
+	if err != nil {
+		return 0, err
+	}
+	return p.Forget(ctx, s, f)
+}
+
+// CollectionInfo is like Coordinator.CollectionInfo.
+func (db *DB) CollectionInfo(name string) (api.CollectionInfo, error) {
+	col, err := db.catalog.Resolve(name)
+	if err != nil {
+		return api.CollectionInfo{}, err
+	}
+	info := api.CollectionInfo{Status: api.StatusGreen}
+	db.describeCollection(col, &info)
+	err = db.reader.Of(col).AddInfo(context.Background(), &info)
+	return info, err
+}
+
+// Retrieve is like Coordinator.Retrieve.
+func (db *DB) Retrieve(ctx context.Context, name string, ids []api.PointID, s api.Selection) ([]api.Record, error) {
+	return db.reader.Retrieve(ctx, name, ids, s)
+}
+
+// Scroll is like Coordinator.Scroll.
+func (db *DB) Scroll(ctx context.Context, name string, r api.ScrollRequest) (api.ScrollPage, error) {
+	return db.reader.Scroll(ctx, name, r)
+}
+
+// Count is like Coordinator.Count.
+func (db *DB) Count(ctx context.Context, name string, f *api.Filter) (int, error) {
+	return db.reader.Count(ctx, name, f)
+}
+
+// Search is like Coordinator.Search.
+func (db *DB) Search(ctx context.Context, name string, q api.Query) ([]api.Hit, error) {
+	return db.reader.Search(ctx, name, q)
+}
+
+// SearchBatch is like Coordinator.SearchBatch.
+func (db *DB) SearchBatch(ctx context.Context, name string, queries []api.Query) ([][]api.Hit, error) {
+	return db.reader.SearchBatch(ctx, name, queries)
+}
+
+// Facet is like Coordinator.Facet.
+func (db *DB) Facet(ctx context.Context, name string, f api.Facet) ([]api.FacetHit, error) {
+	return db.reader.Facet(ctx, name, f)
+}
+
+// SearchMemories is like Coordinator.SearchMemories, but ignores q.Touch.
+func (db *DB) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+	return db.memories.Search(ctx, name, q)
+}
+
+// Frequencies returns the number n of sparse vectors with the given vector name. For each of the
+// given components, df is the number of these vectors that contain it.
+func (db *DB) Frequencies(ctx context.Context, name, vectors string, components []uint32) (n int, df []int, err error) {
+	return db.reader.Frequencies(ctx, name, vectors, components)
+}
+
+// EvidenceRequest is the argument of Evidence.
+type EvidenceRequest = query.EvidenceRequest
+
+// Findings are the result of Evidence.
+type Findings = relevance.Findings
+
+// Evidence answers one round of a search of memories by text, in the DB of a distributed shard.
+func (db *DB) Evidence(ctx context.Context, name string, r EvidenceRequest) (Findings, error) {
+	return db.reader.Evidence(ctx, name, r)
+}
+
+// DuplicatesRequest is the argument of Duplicates.
+type DuplicatesRequest = query.DuplicatesRequest
+
+// Duplicate is a part of the result of Duplicates.
+type Duplicate = query.Duplicate
+
+// Duplicates returns the stored duplicates of each of some new memories.
+func (db *DB) Duplicates(ctx context.Context, name string, r DuplicatesRequest) ([][]Duplicate, error) {
+	return db.memories.Duplicates(ctx, name, r)
+}

@@ -1,0 +1,168 @@
+package engine
+
+import (
+	"context"
+	"errors"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+)
+
+// Spreading turns an ordinary collection into a distributed one. It is a resharding (see
+// resharding.go) whose present shards are in the main DB, so the leader of the cluster copies them.
+// The collection keeps its id. These things differ:
+//
+//   - Reads never wait. The command that lets the new shards take over is in the same log as the
+//     points, so a node that is up to date cannot read the old shards by mistake.
+//   - A write may have some of its commands applied when the new shards take over. Its proposal
+//     sends them exactly the rest (see continueElsewhere).
+//   - A client may repeat a write. The new shards have the idempotency records of the old ones (see
+//     distributed_retry.go).
+//   - A completion whose points were prepared for the old shards is refused, and the scheduler
+//     prepares it again. The outbox messages of teams cannot be refused, so they are passed on (see
+//     passOn).
+
+// spreadCollection is the command that begins to spread an ordinary collection.
+type spreadCollection struct {
+	Collection string     `json:"collection"`
+	Nodes      [][]uint64 `json:"nodes"` // the nodes of each new shard
+}
+
+// Spread begins to turn an ordinary collection into a distributed one with so many shards, and so
+// many copies of each. Reads and writes continue. If the collection is distributed with this number
+// of copies already, Spread does the same as Reshard.
+func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies int) error {
+	col, err := co.catalog.Resolve(name)
+	if err != nil {
+		return err
+	}
+	config := col.Config
+	config.Params.ShardNumber, config.Params.ReplicationFactor = shards, copies
+	if err := checkShardNumber(shards); err != nil {
+		return err
+	}
+	if err := config.Validate(); err != nil {
+		return err
+	}
+	switch present := col.Config.Params.ReplicationFactor; {
+	case co.fanout.shards == nil:
+		return api.Errorf(api.KindUnsupported, "reshard: this server is not in a cluster, there is no other node to spread `%s` to", col.Name)
+	case col.Placement != nil && copies == present:
+		return co.Reshard(ctx, name, shards)
+	case col.Placement != nil:
+		return api.Errorf(api.KindUnsupported,
+			"reshard.replication_factor: `%s` is distributed with a factor of %d, which cannot change: add or drop copies of single shards",
+			col.Name, present)
+	}
+	nodes, err := co.fanout.shards.Place(col.Name, shards, copies)
+	if err != nil {
+		return err
+	}
+	return co.db.log.proposeCatalog(ctx, commands.KindSpread, spreadCollection{Collection: col.Name, Nodes: nodes})
+}
+
+// spread applies a spreadCollection command.
+func (a *Applier) spread(c spreadCollection) (refusal, err error) {
+	switch col := a.db.catalog.Collections[c.Collection]; {
+	case col == nil || catalog.IsStaged(col.Name):
+		return catalog.NoCollection(c.Collection), nil
+	case col.Placement != nil:
+		return api.Errorf(api.KindConflict, "`%s` is distributed already", col.Name), nil
+	case len(c.Nodes) == 0 || len(c.Nodes[0]) == 0:
+		return api.Errorf(api.KindUnprocessable, "reshard: a collection needs at least one shard with a copy"), nil
+	default:
+		return a.beginResharding(col, c.Nodes, len(c.Nodes[0]))
+	}
+}
+
+// AbortSpreadingAlone lets the collections stay ordinary that were being spread when their data
+// were copied from a cluster. It is for a node whose log no other node applies, before the log
+// starts.
+func (db *DB) AbortSpreadingAlone() error {
+	for _, col := range db.catalog.AllDistributed() {
+		if !col.Spreading() {
+			continue
+		}
+		a := &Applier{db: db, batch: db.store.NewBatch()}
+		refusal, err := a.stepResharding(stepResharding{Collection: col.Name, Action: AbortCopies})
+		if err := errors.Join(refusal, err); err != nil {
+			return errors.Join(err, a.batch.Close())
+		}
+		durable, err := a.batch.Commit()
+		if err == nil {
+			err = durable()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// spread reports whether distributed shards have taken over since the proposal has begun.
+func (p *proposal) spread() bool {
+	col := p.db.catalog.Get(p.collection.ID)
+	return col != nil && col.Placement != nil
+}
+
+// whileOrdinary calls propose, which proposes one command. While the shards are sealed, it waits,
+// and calls propose again if they are opened. It returns catalog.ErrReplaced once distributed
+// shards have taken over.
+func (p *proposal) whileOrdinary(ctx context.Context, propose func() error) error {
+	if p.fanout == nil {
+		return propose()
+	}
+	spread := false
+	err := p.fanout.retryOnReshard(ctx, func() error {
+		switch col := p.db.catalog.Get(p.collection.ID); {
+		case col == nil || !moved(col):
+			return propose()
+		case col.Sealed():
+			return catalog.ErrReplaced()
+		}
+		spread = true
+		return nil
+	})
+	if spread {
+		return catalog.ErrReplaced()
+	}
+	return err
+}
+
+// interrupted reports whether err says that distributed shards have taken over, and the request
+// cannot begin again because some of its commands were applied.
+func (p *proposal) interrupted(err error) bool {
+	return p.fanout != nil && p.begun && api.CodeOf(err) == api.CodeShardReplaced
+}
+
+// continueElsewhere lets the function write send the next part of an interrupted request to the
+// distributed shards. If that is the last part, it records the request there.
+//
+// The parts have no idempotency keys of their own. A repetition of the request could not know where
+// this attempt was interrupted. It would apply the first operations again and skip the last ones.
+func (p *proposal) continueElsewhere(ctx context.Context, last bool, write func(*distributedWrite) error) error {
+	p.continued = true
+	w := &distributedWrite{fanout: p.fanout, collection: p.collection}
+	if err := w.retryOnReshard(ctx, func() error { return nil }); err != nil { // finds the new shards
+		return err
+	}
+	if err := write(w); err != nil || !last {
+		return err
+	}
+	w.key, w.fingerprint, w.result = p.key, p.fingerprint, p.result
+	return w.note(ctx)
+}
+
+// proposeElsewhere is propose for the rest of an interrupted request.
+func (p *proposal) proposeElsewhere(ctx context.Context, ops []api.Operation, last bool) error {
+	return p.continueElsewhere(ctx, last, func(w *distributedWrite) error {
+		for i := range ops {
+			deleted, err := w.applyPrepared(ctx, ops[i:i+1], nil)
+			if p.deleted += deleted; err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

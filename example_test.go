@@ -1,0 +1,132 @@
+package vectord_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+
+	"github.com/vectord/vectord"
+	"github.com/vectord/vectord/api"
+)
+
+// check stands for the error handling of a real program.
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+// This example stores points, and finds the nearest points that match a filter.
+func Example_points() {
+	ctx := context.Background()
+	dir, err := os.MkdirTemp("", "vectord")
+	check(err)
+	defer os.RemoveAll(dir)
+	db, err := vectord.Open(dir, nil)
+	check(err)
+	defer db.Close()
+
+	err = db.Collections().CreateCollection(ctx, "colors", api.CollectionConfig{
+		Params: api.CollectionParams{Vectors: api.VectorsParams{"": {Size: 3, Distance: api.Cosine}}},
+	})
+	check(err)
+
+	_, err = db.Points().Write(ctx, "colors", []api.Operation{{Kind: api.OpUpsert, Points: []api.Point{
+		{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1, 0, 0}), Payload: []byte(`{"name":"red","stock":0}`)},
+		{ID: api.NumberID(2), Vectors: api.Unnamed([]float32{1, 0.5, 0}), Payload: []byte(`{"name":"orange","stock":7}`)},
+		{ID: api.NumberID(3), Vectors: api.Unnamed([]float32{0, 0, 1}), Payload: []byte(`{"name":"blue","stock":2}`)},
+	}}}, api.WriteOptions{})
+	check(err)
+
+	inStock, err := api.ParseFilter([]byte(`{"must": [{"key": "stock", "range": {"gt": 0}}]}`))
+	check(err)
+	hits, err := db.Points().Search(ctx, "colors", api.Query{
+		Nearest: api.Near([]float32{1, 0.1, 0.1}),
+		Filter:  inStock,
+		Select:  api.Selection{Payload: true},
+	})
+	check(err)
+	for _, hit := range hits {
+		fmt.Printf("%s %.2f %s\n", hit.ID, hit.Score, hit.Payload)
+	}
+	// Output:
+	// 2 0.93 {"name":"orange","stock":7}
+	// 3 0.10 {"name":"blue","stock":2}
+}
+
+// This example stores memories of two users, and recalls one of them by its meaning.
+func Example_memories() {
+	ctx := context.Background()
+	dir, err := os.MkdirTemp("", "vectord")
+	check(err)
+	defer os.RemoveAll(dir)
+	db, err := vectord.Open(dir, nil)
+	check(err)
+	defer db.Close()
+
+	// The size of the vectors chooses the model: 256 is the small built-in one.
+	check(db.Collections().CreateCollection(ctx, "memories", api.DefaultCollectionConfig(256, api.Cosine)))
+
+	ada, bob := api.MemoryScope{UserID: "ada"}, api.MemoryScope{UserID: "bob"}
+	_, err = db.Memories().StoreMemories(ctx, "memories", []api.Memory{
+		{Scope: ada, Text: "Drinks green tea every morning"},
+		{Scope: ada, Text: "Has a dog called Pixel"},
+		{Scope: bob, Text: "Has a cat called Byte"},
+	}, nil, api.WriteOptions{})
+	check(err)
+
+	hits, err := db.Memories().SearchMemories(ctx, "memories", api.MemoryQuery{Scope: ada, Text: "pets", Limit: 1})
+	check(err)
+	for _, hit := range hits {
+		memory, err := api.ParseMemory(hit.Payload)
+		check(err)
+		fmt.Println(memory.Text)
+	}
+	// Output: Has a dog called Pixel
+}
+
+// This example submits a task, and waits until a worker in another goroutine has completed it.
+func Example_tasks() {
+	ctx := context.Background()
+	dir, err := os.MkdirTemp("", "vectord")
+	check(err)
+	defer os.RemoveAll(dir)
+	db, err := vectord.Open(dir, nil)
+	check(err)
+	defer db.Close()
+
+	check(db.Agents().RegisterAgent(ctx, "adder", api.AgentConfig{Queues: []string{"sums"}}))
+	go func() {
+		for {
+			tasks, err := db.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "adder", WaitMS: 10_000})
+			if err != nil {
+				return // vectord.ErrClosed, once the DB closes
+			}
+			for _, task := range tasks {
+				if _, err := db.Tasks().Call(ctx, []api.TaskCall{add(task)}); err != nil {
+					return
+				}
+			}
+		}
+	}()
+
+	submitted, err := db.Tasks().Submit(ctx, "sums", []api.NewTask{{Payload: []byte(`{"a": 2, "b": 3}`)}})
+	check(err)
+	check(submitted[0].Err)
+	task, err := db.Tasks().TaskResult(ctx, submitted[0].TaskID)
+	check(err)
+	fmt.Println(task.Status, string(task.Result))
+	// Output: completed 5
+}
+
+// add does a task, and returns the call that reports its outcome.
+func add(task api.Task) api.TaskCall {
+	var sum struct{ A, B int }
+	if err := json.Unmarshal(task.Payload, &sum); err != nil {
+		return api.TaskCall{Kind: api.CallFail, ID: task.ID, LeaseID: task.LeaseID, Final: true,
+			Error: api.TaskError{Code: "bad_payload", Message: err.Error()}}
+	}
+	return api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
+		Result: fmt.Append(nil, sum.A+sum.B)}
+}

@@ -1,0 +1,182 @@
+package auth
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/quota"
+)
+
+// The kinds of credentials, as they appear in the log.
+const (
+	credentialNone        = "none" // the server requires none
+	credentialKey         = "api-key"
+	credentialAlternative = "alt-api-key"
+	credentialReadOnly    = "read-only-api-key"
+	credentialToken       = "token"
+)
+
+// Authorizer checks credentials and permissions. Its methods may be called from any goroutine.
+type Authorizer struct {
+	keys    []key
+	signers []string // the keys with which tokens may be signed; empty: tokens are not accepted
+	now     func() time.Time
+	exists  *existsChecks
+	engine  Engine
+}
+
+// key is one of the server's keys. It holds a digest, so that a comparison takes the same time for
+// keys of any length.
+type key struct {
+	name   string
+	digest [sha256.Size]byte
+	grants Permission
+}
+
+// Engine answers the questions of an Authorizer about collections.
+type Engine interface {
+	// ResolveAlias returns the collection that an alias stands for, and any other name unchanged.
+	ResolveAlias(name string) string
+	// HasMatch reports whether any point matches. The collection's limits for clients do not apply.
+	HasMatch(ctx context.Context, collection string, f *api.Filter) (bool, error)
+}
+
+// Keys are the keys of a server. If all keys are empty, clients need no key.
+type Keys struct {
+	APIKey         string // permits everything
+	AltAPIKey      string // permits everything, too, so that keys can be replaced one after the other
+	ReadOnlyAPIKey string // permits reading
+	JWTRBAC        bool   // accept tokens (see package token); they are signed with APIKey, which must not be empty, or AltAPIKey
+
+	Now func() time.Time // by which tokens expire; nil: time.Now
+}
+
+// New returns an Authorizer for keys. The Authorizer uses e to resolve aliases, and to look up
+// points that tokens depend on. New panics if JWTRBAC is set without an APIKey, because everybody
+// could then sign tokens.
+func New(keys Keys, e Engine) *Authorizer {
+	a := &Authorizer{engine: e, now: keys.Now}
+	if a.now == nil {
+		a.now = time.Now
+	}
+	for _, k := range []struct {
+		name, text string
+		grants     Permission
+	}{
+		{credentialKey, keys.APIKey, Manage},
+		{credentialAlternative, keys.AltAPIKey, Manage},
+		{credentialReadOnly, keys.ReadOnlyAPIKey, Read},
+	} {
+		if k.text != "" {
+			a.keys = append(a.keys, key{k.name, sha256.Sum256([]byte(k.text)), k.grants})
+		}
+	}
+	if keys.JWTRBAC {
+		if keys.APIKey == "" {
+			panic("access: JWTRBAC without an APIKey")
+		}
+		a.signers, a.exists = []string{keys.APIKey}, newExistsChecks(e)
+		if keys.AltAPIKey != "" {
+			a.signers = append(a.signers, keys.AltAPIKey)
+		}
+	}
+	return a
+}
+
+// Authenticate returns the caller that a credential belongs to. An empty credential means that the
+// client has sent none. The error is a *Denial, or an error of the engine if a token depends on a
+// point that could not be looked up.
+func (a *Authorizer) Authenticate(credential string) (Caller, error) {
+	if len(a.keys) == 0 {
+		return Caller{credential: credentialNone, everywhere: Manage}, nil
+	}
+	if credential == "" {
+		return Caller{}, &Denial{NoKey, "Must provide an API key or an Authorization bearer token"}
+	}
+	digest := sha256.Sum256([]byte(credential))
+	var found *key
+	for i := range a.keys { // compare all of them, so that the time reveals nothing
+		if subtle.ConstantTimeCompare(digest[:], a.keys[i].digest[:]) == 1 {
+			found = &a.keys[i]
+		}
+	}
+	principal := quota.Principal(binary.BigEndian.Uint64(digest[:]) | 1) // never quota.Owner
+	switch {
+	case found != nil:
+		return Caller{credential: found.name, principal: principal, everywhere: found.grants}, nil
+	case len(a.signers) > 0 && strings.Count(credential, ".") == 2: // tokens have two dots
+		return a.readToken(credential, principal)
+	}
+	return Caller{}, &Denial{NoKey, "Invalid API key or token"}
+}
+
+func (a *Authorizer) readToken(text string, principal quota.Principal) (Caller, error) {
+	claims, valid, err := a.parse(text, func(signer string) string { return signer })
+	if err != nil {
+		return Caller{}, err
+	}
+	c := Caller{credential: credentialToken, subject: claims.Subject, principal: principal, everywhere: permissionOf[claims.Access],
+		only: claims.Collections, memories: claims.Memories, allTeams: claims.Teams, allQueues: claims.Queues, valid: valid}
+	if len(c.only) == 0 && len(c.memories)+len(c.allTeams)+len(c.allQueues) > 0 {
+		c.everywhere = 0 // the token permits only the parts that it lists, and no operation with ScopeListed
+	}
+	return c, nil
+}
+
+// parse checks a token or a ticket. The function keyOf returns the key of its signature.
+func (a *Authorizer) parse(text string, keyOf func(signer string) string) (*token.Claims, *validity, error) {
+	for _, signer := range a.signers {
+		claims, err := token.ParseAt(keyOf(signer), text, a.now())
+		if errors.Is(err, token.ErrSignature) {
+			continue
+		}
+		if err != nil {
+			return nil, nil, &Denial{BadToken, err.Error()}
+		}
+		valid := &validity{authorizer: a, signer: signer, expires: claims.Expires, exists: claims.Exists}
+		_, err = valid.check(false)
+		return claims, valid, err
+	}
+	return nil, nil, &Denial{BadToken, token.ErrSignature.Error()}
+}
+
+// Authorize returns an error if the caller does not have the permission that an operation needs.
+// Otherwise it returns the name of the collection that the operation must use. If the caller may
+// use only single collections, Authorize replaces an alias by the collection's own name, because
+// somebody could change the alias before the operation uses it. collection matters
+// only with ScopeCollection and ScopeMemories.
+func (a *Authorizer) Authorize(c *Caller, needed Permission, s Scope, collection string) (name string, err error) {
+	who, what := "key", needed.String()
+	if c.credential == credentialToken {
+		who = "token"
+	}
+	declared := needed >= Open && s >= ScopeServer
+	switch {
+	case declared && c.everywhere >= needed:
+		return collection, nil
+	case !declared:
+	case s == ScopeListed && needed == Read && c.everywhere >= Open:
+		return collection, nil
+	case (s == ScopeTeam || s == ScopeQueues) && c.team >= needed,
+		s == ScopeQueues && len(c.queues) > 0,
+		s == ScopeChecked && c.credential != "":
+		return collection, nil
+	case s == ScopeCollection, s == ScopeMemories:
+		name = a.engine.ResolveAlias(collection)
+		if c.May(needed, name) || s == ScopeMemories && c.memoriesOf(name).may(needed) {
+			return name, nil
+		}
+		if c.everywhere < Read { // otherwise the permission is missing for all collections
+			what += fmt.Sprintf(" collection `%s`", collection)
+		}
+	}
+	return "", &Denial{Forbidden, fmt.Sprintf("the %s does not permit to %s", who, what)}
+}

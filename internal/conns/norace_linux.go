@@ -1,0 +1,5 @@
+//go:build !race
+
+package conns
+
+func orderAfterWrite(int) {}

@@ -1,0 +1,251 @@
+// Package bert runs sentence encoders of the BERT family (Devlin et al., NAACL 2019) with int8
+// weights, on one core and without any library.
+//
+// Its input consists of token ids. Package embedding has the tokenizers that split texts into
+// tokens.
+package bert
+
+import (
+	"context"
+	"math"
+	"runtime"
+	"sync"
+
+	"github.com/viterin/vek/vek32"
+)
+
+// Config describes an encoder. The tags are the names of the fields in Hugging Face's config.json.
+type Config struct {
+	Tokens    int     `json:"vocab_size"`
+	Positions int     `json:"max_position_embeddings"`
+	Size      int     `json:"hidden_size"` // components of a vector
+	Layers    int     `json:"num_hidden_layers"`
+	Heads     int     `json:"num_attention_heads"`
+	Inner     int     `json:"intermediate_size"`
+	Epsilon   float32 `json:"layer_norm_eps"`
+	// If First is true, the vector of a text is the vector of its first token. Otherwise it is the
+	// mean of the vectors of all tokens.
+	First bool `json:"-"`
+	// FirstPosition is the row of a text's first token in the table of positions. Models of the
+	// type xlm-roberta do not use the rows before it.
+	FirstPosition int `json:"-"`
+}
+
+// Longest returns the maximum number of tokens of a text.
+func (c *Config) Longest() int { return c.Positions - c.FirstPosition }
+
+// Model is an encoder. Any number of goroutines may use it.
+type Model struct {
+	config    Config
+	words     table
+	positions table
+	norm      norm
+	layers    []layer
+	spaces    sync.Pool // of *space
+}
+
+// A layer first combines the vectors of all tokens of a text (attention), and then transforms the
+// vector of each token separately.
+type layer struct {
+	attention matrix // computes queries, keys and values
+	mixed     matrix
+	mixedNorm norm
+	grow      matrix
+	shrink    matrix
+	norm      norm
+}
+
+// norm scales and shifts normalized vectors.
+type norm struct{ factors, shifts []float32 }
+
+// rowsMax is the maximum number of tokens that are encoded at the same time, unless a single text
+// has more. With more tokens, the weights would be loaded less often, but the vectors of the tokens
+// would no longer fit into the processor's cache.
+const rowsMax = 256
+
+// Embed returns the normalized vector of each text. A text is a list of tokens, at least one and at
+// most Config.Longest, and each token is below Config.Tokens. Embed uses all processors, and
+// stops with ctx's error when ctx ends.
+func (m *Model) Embed(ctx context.Context, texts [][]uint32) ([][]float32, error) {
+	vectors := make([][]float32, len(texts))
+	var mu sync.Mutex // guards start
+	start := 0
+	take := func() (first, end int) { // the next texts that are encoded at the same time
+		mu.Lock()
+		defer mu.Unlock()
+		first = start
+		for rows := 0; start < len(texts) && (start == first || rows+len(texts[start]) <= rowsMax); start++ {
+			rows += len(texts[start])
+		}
+		return first, start
+	}
+	work := func() {
+		s, _ := m.spaces.Get().(*space)
+		if s == nil {
+			s = &space{}
+		}
+		defer m.spaces.Put(s)
+		for first, end := take(); first < end && ctx.Err() == nil; first, end = take() {
+			m.encode(s, texts[first:end])
+			m.pool(vectors[first:end], s, texts[first:end])
+		}
+	}
+	var workers sync.WaitGroup
+	for range min(runtime.GOMAXPROCS(0), len(texts)) - 1 {
+		workers.Go(work)
+	}
+	work()
+	workers.Wait()
+	return vectors, ctx.Err()
+}
+
+// encode computes the last layer's output for all tokens of the texts, and writes it to s.x.
+func (m *Model) encode(s *space, texts [][]uint32) {
+	m.begin(s, texts)
+	for i := range m.layers {
+		m.layers[i].attend(s, texts, &m.config)
+		m.layers[i].transform(s, &m.config)
+	}
+}
+
+// begin writes the first layer's input for all tokens of the texts to s.x.
+func (m *Model) begin(s *space, texts [][]uint32) {
+	rows := 0
+	for _, text := range texts {
+		rows += len(text)
+	}
+	s.reset(&m.config, rows)
+	row := 0
+	for _, text := range texts {
+		for at, token := range text {
+			x := s.row(s.x, row)
+			m.words.read(x, int(token))
+			m.positions.read(s.row(s.sum, row), m.config.FirstPosition+at)
+			m.norm.apply(x, s.row(s.sum, row), m.config.Epsilon)
+			row++
+		}
+	}
+}
+
+// attend is the first half of a layer.
+func (l *layer) attend(s *space, texts [][]uint32, c *Config) {
+	l.attention.multiply(s.parts, s.x, s.rows, &s.codes)
+	start := 0
+	for _, text := range texts {
+		s.attend(c, start, len(text))
+		start += len(text)
+	}
+	l.mixed.multiply(s.sum, s.mixed, s.rows, &s.codes)
+	for row := range s.rows {
+		l.mixedNorm.apply(s.row(s.x, row), s.row(s.sum, row), c.Epsilon)
+	}
+}
+
+// transform is the second half of a layer.
+func (l *layer) transform(s *space, c *Config) {
+	l.grow.multiply(s.inner, s.x, s.rows, &s.codes)
+	gelu(s.inner[:s.rows*c.Inner])
+	l.shrink.multiply(s.sum, s.inner, s.rows, &s.codes)
+	for row := range s.rows {
+		l.norm.apply(s.row(s.x, row), s.row(s.sum, row), c.Epsilon)
+	}
+}
+
+// apply adds the vector called add to x, and then normalizes x.
+func (n *norm) apply(x, add []float32, epsilon float32) {
+	normalize(x, add, n.factors, n.shifts, epsilon)
+}
+
+// pool computes the vector of each text from the vectors of its tokens.
+func (m *Model) pool(vectors [][]float32, s *space, texts [][]uint32) {
+	row := 0
+	for i, text := range texts {
+		v := append([]float32(nil), s.row(s.x, row)...)
+		if !m.config.First {
+			for i := 1; i < len(text); i++ {
+				vek32.Add_Inplace(v, s.row(s.x, row+i))
+			}
+		}
+		if length := math.Sqrt(float64(vek32.Dot(v, v))); length > 0 {
+			vek32.DivNumber_Inplace(v, float32(length))
+		}
+		vectors[i] = v
+		row += len(text)
+	}
+}
+
+// space is the memory for the tokens that are encoded at the same time. Each slice has room for
+// more rows than are in use, because the kernels process groups of rows.
+type space struct {
+	rows  int // tokens
+	size  int // components of a token's vector
+	x     []float32
+	sum   []float32
+	parts []float32 // queries, keys and values
+	mixed []float32
+	inner []float32
+	// The next three fields are for one head and one text. The keys and values are copied from the
+	// field parts, because the rows there are so far apart that they would evict each other from
+	// the processor's cache.
+	keys   []float32 // a row for each component
+	values []float32 // a row for each token
+	scores []float32 // a row for each query
+	codes  codes
+}
+
+func (s *space) reset(c *Config, rows int) {
+	s.rows, s.size = rows, c.Size
+	room := roundUp(rows, group) + group
+	grow(&s.x, room*c.Size)
+	grow(&s.sum, room*c.Size)
+	grow(&s.mixed, room*c.Size)
+	grow(&s.parts, room*3*c.Size)
+	grow(&s.inner, room*c.Inner)
+	grow(&s.codes.numbers, room*max(c.Size, c.Inner))
+	grow(&s.codes.ranges, room*2)
+}
+
+func grow[T any](s *[]T, n int) {
+	if n > len(*s) {
+		*s = make([]T, n)
+	}
+}
+
+func roundUp(n, multiple int) int { return (n + multiple - 1) / multiple * multiple }
+
+func (s *space) row(of []float32, i int) []float32 { return of[i*s.size:][:s.size] }
+
+// attend computes the attention between the n tokens of one text, head by head. start is the row of
+// the text's first token.
+func (s *space) attend(c *Config, start, n int) {
+	head, stride := c.Size/c.Heads, 3*s.size
+	width := roundUp(n, tileColumns)
+	grow(&s.keys, head*width)
+	grow(&s.values, n*head)
+	grow(&s.scores, roundUp(n, group)*width)
+	factor := float32(math.Log2E / math.Sqrt(float64(head)))
+	for h := range c.Heads {
+		queries := s.parts[start*stride+h*head:]
+		keys, values := queries[s.size:], queries[2*s.size:]
+		for i := range n {
+			for j, x := range keys[i*stride:][:head] {
+				s.keys[j*width+i] = x
+			}
+			copy(s.values[i*head:][:head], values[i*stride:])
+		}
+		product{dst: s.scores, dstStride: width, a: queries, aStride: stride, b: s.keys, bStride: width,
+			rows: n, inputs: head, columns: width}.compute()
+		for i := range n {
+			scores := s.scores[i*width:][:width]
+			for j := n; j < width; j++ {
+				scores[j] = ignored
+			}
+			softmax(scores, factor)
+		}
+		product{dst: s.mixed[start*s.size+h*head:], dstStride: s.size, a: s.scores, aStride: width, b: s.values,
+			bStride: head, rows: n, inputs: n, columns: head}.compute()
+	}
+}
+
+// ignored is a score so low that softmax makes it 0, or almost.
+const ignored = -1e30

@@ -1,0 +1,70 @@
+package embedding
+
+import (
+	"context"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+)
+
+// Prefixed adds prefixes to the texts of a model. Some models were trained with a prefix before
+// each text, for example "query: " before queries, and "passage: " before the passages that answer
+// them. Without these prefixes, searches find less.
+type Prefixed struct {
+	Embedder
+	Query, Passage string // "": none
+	Limit          Limit  // nil: the model reads whole texts, or its limit is unknown
+}
+
+// Limit describes a model that reads only the first tokens of a text.
+type Limit interface {
+	TokensMax() int
+	Truncates(text string) bool // whether the text has more tokens
+}
+
+// TokensMax returns how many tokens of a text the model reads, or 0 if there is no Limit.
+func (p Prefixed) TokensMax() int {
+	if p.Limit == nil {
+		return 0
+	}
+	return p.Limit.TokensMax()
+}
+
+// Truncates reports whether the model reads only the beginning of a passage or a query.
+func (p Prefixed) Truncates(text string, query bool) bool {
+	prefix := p.Passage
+	if query {
+		prefix = p.Query
+	}
+	return p.Limit != nil && p.Limit.Truncates(prefix+text)
+}
+
+// Embed returns the vectors of passages, the texts that queries search for.
+func (p Prefixed) Embed(ctx context.Context, passages []string) ([][]float32, error) {
+	return p.embed(ctx, p.Passage, passages)
+}
+
+// EmbedQueries returns the vectors of queries.
+func (p Prefixed) EmbedQueries(ctx context.Context, queries []string) ([][]float32, error) {
+	return p.embed(ctx, p.Query, queries)
+}
+
+func (p Prefixed) embed(ctx context.Context, prefix string, texts []string) ([][]float32, error) {
+	if prefix == "" {
+		return p.Embedder.Embed(ctx, texts)
+	}
+	if err := checkTexts(texts); err != nil {
+		return nil, err
+	}
+	with := make([]string, len(texts))
+	for i, text := range texts {
+		if strings.TrimSpace(text) == "" {
+			return nil, nothingToEmbed(i)
+		}
+		with[i] = prefix + text
+		if len(with[i]) > api.MaxDocumentBytes { // no model reads that far
+			with[i] = strings.ToValidUTF8(with[i][:api.MaxDocumentBytes], "")
+		}
+	}
+	return p.Embedder.Embed(ctx, with)
+}

@@ -1,0 +1,169 @@
+package guard
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/vectord/vectord/api"
+)
+
+// check refuses a part of an argument that no server would pass on, because its protocol cannot
+// express it or its decoder refuses it. The engine and the scheduler check everything else. Some of
+// these values would otherwise reach the log, where a command that cannot be applied is fatal.
+func check(part any) error {
+	switch p := part.(type) {
+	case *api.Vector:
+		if p.Kind == api.TextVector && p.Text == nil {
+			return invalid("a vector of kind TextVector needs Text")
+		}
+	case *api.Point:
+		return cmp.Or(checkUTF8(p.Payload), checkExpiry(p.Expires))
+	case *api.Memory:
+		return checkExpiry(p.Expires)
+	case *api.Operation:
+		return checkOperation(p)
+	case *api.WriteOptions:
+		return api.CheckText("IdempotencyKey", p.IdempotencyKey, api.MaxTaskKeyBytes)
+	case *api.Scalar:
+		if p.Kind < api.ScalarString || p.Kind > api.ScalarBool {
+			return invalid("Kind must be ScalarString, ScalarInt or ScalarBool")
+		}
+	case *api.Query:
+		if p.Shard != nil {
+			return invalid("Shard is for the nodes of a cluster, and must be nil")
+		}
+	case *api.MemorySelector:
+		return checkLoggedFilter(p.Filter)
+	case *api.AliasAction:
+		return checkAliasAction(p)
+	case *api.FieldSchema:
+		return checkFieldSchema(p)
+	case *api.CollectionUpdate:
+		return checkGraphUpdate(p.HNSW)
+	case *api.VectorUpdate:
+		return checkGraphUpdate(p.HNSW)
+	case *api.NewTask:
+		return checkObject("Metadata", p.Metadata)
+	case *api.TaskChange:
+		return checkObject("Metadata", p.Metadata)
+	case *api.TaskCall:
+		if p.Kind < api.CallComplete || p.Kind > api.CallRequestInput {
+			return invalid("Kind %d is no kind of call", p.Kind)
+		}
+	case *api.TaskScroll:
+		unknown := func(s api.TaskStatus) bool { return s < api.TaskScheduled || s > api.TaskCancelled }
+		if slices.ContainsFunc(p.Status, unknown) {
+			return invalid("Status contains a value that is no status")
+		}
+	case *api.AgentHeartbeat:
+		return p.Check()
+	}
+	return nil
+}
+
+func invalid(format string, args ...any) error { return api.Errorf(api.KindInvalid, format, args...) }
+
+// checkJSON accepts one JSON value, or nothing.
+func checkJSON(b []byte) error {
+	if len(b) == 0 {
+		return nil
+	}
+	if depth := api.JSONDepth(b); depth > api.MaxPayloadDepth {
+		return api.Errorf(api.KindUnprocessable, "nested %d deep, at most %d are accepted", depth, api.MaxPayloadDepth)
+	}
+	if !json.Valid(b) {
+		return invalid("%q is not valid JSON", api.Excerpt(b))
+	}
+	return checkUTF8(b)
+}
+
+func checkUTF8(b []byte) error {
+	if !utf8.Valid(b) {
+		return invalid("%q is not valid UTF-8", api.Excerpt(b))
+	}
+	return nil
+}
+
+// checkObject accepts valid JSON if it is an object, or nothing.
+func checkObject(field string, b []byte) error {
+	if len(b) > 0 && !bytes.HasPrefix(bytes.TrimSpace(b), []byte("{")) {
+		return invalid("%s: expected an object, got %s", field, api.Excerpt(b))
+	}
+	return nil
+}
+
+func checkExpiry(millis int64) error {
+	if millis < 0 || api.Timestamp(millis) > api.MaxTimestamp {
+		return invalid("Expires: %d is not a time in milliseconds since 1970", millis)
+	}
+	return nil
+}
+
+func checkOperation(op *api.Operation) error {
+	if op.Kind == 0 {
+		return invalid("Kind is missing")
+	}
+	if op.Kind != api.OpUpsert && op.Kind != api.OpUpdateVectors && op.IDs == nil && op.Filter == nil {
+		return invalid("an operation of kind %s needs IDs or Filter", op.Kind)
+	}
+	if (op.Kind == api.OpSetPayload || op.Kind == api.OpOverwritePayload) && len(op.Payload) == 0 {
+		return invalid("an operation of kind %s needs Payload", op.Kind)
+	}
+	return cmp.Or(checkUTF8(op.Payload), checkExpiry(op.Expires), checkLoggedFilter(op.Filter),
+		checkLoggedFilter(op.UpdateFilter))
+}
+
+// checkLoggedFilter makes sure that a filter can be read back from the log, which has it as JSON.
+func checkLoggedFilter(f *api.Filter) error {
+	if f == nil {
+		return nil
+	}
+	if err := f.Check(); err != nil {
+		return err
+	}
+	encoded, err := json.Marshal(f)
+	if err != nil {
+		return invalid("filter: %v", err)
+	}
+	_, err = api.ParseFilter(encoded)
+	return err
+}
+
+func checkAliasAction(a *api.AliasAction) error {
+	given := slices.DeleteFunc([]bool{a.Create != nil, a.Delete != "", a.Rename != nil}, func(set bool) bool { return !set })
+	if len(given) != 1 {
+		return invalid("exactly one of Create, Delete and Rename must be set")
+	}
+	return nil
+}
+
+// checkFieldSchema checks the parameters of a payload index, and brings them into the form by which
+// two schemas are compared.
+func checkFieldSchema(s *api.FieldSchema) error {
+	if len(s.Params) == 0 {
+		return nil
+	}
+	parsed, err := api.ParseFieldSchema(s.Params)
+	if err != nil {
+		return err
+	}
+	if parsed.Type != s.Type {
+		return invalid("Params name the type %q, but Type is %q", parsed.Type, s.Type)
+	}
+	*s = parsed
+	return nil
+}
+
+func checkGraphUpdate(settings json.RawMessage) error {
+	var changed struct {
+		MaxLayers *int `json:"max_layers"`
+	}
+	// The engine reports settings that it cannot decode.
+	if json.Unmarshal(settings, &changed) == nil && changed.MaxLayers != nil {
+		return api.Errorf(api.KindUnsupported, "HNSW: max_layers of an existing collection cannot change")
+	}
+	return nil
+}

@@ -1,0 +1,120 @@
+package guard
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"unicode/utf8"
+
+	"github.com/vectord/vectord/api"
+)
+
+// The engine normalizes vectors in place, and the scheduler keeps the payloads of tasks and shares
+// them between readers. So arguments and results are copied. The copies use reflection, so that
+// they also cover the fields that package api will get.
+
+// depthMax limits how deep pointers, slices and structs may nest in an argument. It is far more
+// than the deepest valid filter needs, and stops a filter that contains itself.
+const depthMax = 1_000
+
+// clone returns a copy of v that shares no changeable memory with it.
+func clone[T any](v T) T {
+	_ = detach(reflect.ValueOf(&v).Elem(), 0, nil) // only an argument can be nested too deep
+	return v
+}
+
+// accept replaces the value to which arg points by a copy, which it checks and completes.
+func accept(arg any) error { return detach(reflect.ValueOf(arg).Elem(), 0, acceptPart) }
+
+func acceptPart(v reflect.Value) error {
+	switch {
+	case v.Kind() == reflect.String && !utf8.ValidString(v.String()):
+		return api.Errorf(api.KindInvalid, "%q is not valid UTF-8", api.Excerpt(v.String()))
+	case v.Type() == reflect.TypeFor[json.RawMessage]():
+		return checkJSON(v.Bytes())
+	case v.Kind() == reflect.Struct:
+		setDefaults(v.Addr().Interface())
+		return check(v.Addr().Interface())
+	}
+	return nil
+}
+
+// detach replaces all memory to which v refers by copies. Unless visit is nil, detach calls it for
+// each copied part, the inner parts first. It keeps nil and empty apart, and leaves unexported
+// fields and interfaces as they are.
+func detach(v reflect.Value, depth int, visit func(reflect.Value) error) (err error) {
+	if depth++; depth > depthMax {
+		return api.Errorf(api.KindInvalid, "an argument is nested too deep, or contains itself")
+	}
+	switch v.Kind() {
+	case reflect.Pointer:
+		err = detachPointer(v, depth, visit)
+	case reflect.Slice:
+		err = detachSlice(v, depth, visit)
+	case reflect.Map:
+		err = detachMap(v, depth, visit)
+	case reflect.Struct:
+		err = detachFields(v, depth, visit)
+	}
+	if err != nil || visit == nil {
+		return err
+	}
+	return visit(v)
+}
+
+func detachPointer(v reflect.Value, depth int, visit func(reflect.Value) error) error {
+	if v.IsNil() || v.Type() == reflect.TypeFor[*api.Explanation]() { // the search fills it in for the caller
+		return nil
+	}
+	own := reflect.New(v.Type().Elem())
+	own.Elem().Set(v.Elem())
+	v.Set(own)
+	return detach(own.Elem(), depth, visit)
+}
+
+func detachSlice(v reflect.Value, depth int, visit func(reflect.Value) error) error {
+	if v.IsNil() {
+		return nil
+	}
+	own := reflect.MakeSlice(v.Type(), v.Len(), v.Len())
+	reflect.Copy(own, v)
+	v.Set(own)
+	if v.Type().Elem().Kind() <= reflect.Complex128 { // the kinds up to this one are numbers and bool
+		return nil
+	}
+	for i := range own.Len() {
+		if err := detach(own.Index(i), depth, visit); err != nil {
+			return fmt.Errorf("[%d]: %w", i, err)
+		}
+	}
+	return nil
+}
+
+func detachMap(v reflect.Value, depth int, visit func(reflect.Value) error) error {
+	if v.IsNil() {
+		return nil
+	}
+	own := reflect.MakeMapWithSize(v.Type(), v.Len())
+	for key, value := range v.Seq2() {
+		element := reflect.New(value.Type()).Elem()
+		element.Set(value)
+		if err := detach(element, depth, visit); err != nil {
+			return fmt.Errorf("[%#v]: %w", key, err)
+		}
+		own.SetMapIndex(key, element)
+	}
+	v.Set(own)
+	return nil
+}
+
+func detachFields(v reflect.Value, depth int, visit func(reflect.Value) error) error {
+	for i := range v.NumField() {
+		if !v.Field(i).CanSet() {
+			continue
+		}
+		if err := detach(v.Field(i), depth, visit); err != nil {
+			return fmt.Errorf("%s: %w", v.Type().Field(i).Name, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,139 @@
+// Package guard stands between a Go program and a database in the same process.
+//
+// The engine and the scheduler rely on the servers in front of them. A server decodes each request
+// into memory of its own, refuses what its protocol cannot express, fills in defaults, encodes the
+// result, and ends all requests before the database closes. This package does the same for direct
+// calls. Each wrapper implements one interface of package api, and passes every call through a
+// Guard.
+package guard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/vectord/vectord/api"
+)
+
+// The reasons why a Guard refuses calls.
+var (
+	ErrClosed = api.Errorf(api.KindClosed, "the database is closed")
+	ErrFailed = errors.New("the database has failed and must be opened again")
+)
+
+// Guard admits calls until the database closes or fails. Its methods may be called concurrently.
+type Guard struct {
+	stop   context.Context // ends the running calls
+	cancel context.CancelFunc
+
+	mu    sync.Mutex // guards err, and is held while a call is added to calls
+	err   error      // why calls are refused; nil: they are admitted
+	calls sync.WaitGroup
+}
+
+// New returns a Guard that admits calls.
+func New() *Guard {
+	g := &Guard{}
+	g.stop, g.cancel = context.WithCancel(context.Background())
+	return g
+}
+
+// Err returns nil while the Guard admits calls. Afterwards it returns ErrClosed, or an error that
+// wraps ErrFailed.
+func (g *Guard) Err() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.err
+}
+
+// Fail refuses further calls and interrupts the running ones. It does not wait for them, so any
+// goroutine of the database may call it.
+func (g *Guard) Fail(cause error) {
+	g.mu.Lock()
+	if g.err == nil {
+		g.err = fmt.Errorf("%w: %w", ErrFailed, cause)
+	}
+	g.mu.Unlock()
+	g.cancel()
+}
+
+// Close refuses further calls, interrupts the running ones, and waits until they have returned.
+// Call it once. It returns the earlier failure, if there was one.
+func (g *Guard) Close() (failure error) {
+	g.mu.Lock()
+	failure, g.err = g.err, ErrClosed
+	g.mu.Unlock()
+	g.cancel()
+	g.calls.Wait()
+	return failure
+}
+
+// Do calls fn unless the Guard refuses. The context of fn also ends when the database closes or
+// fails.
+//
+// The args point to the variables that fn passes to the database. Do first replaces their values by
+// copies, which it checks and completes with defaults.
+func (g *Guard) Do(ctx context.Context, fn func(context.Context) error, args ...any) error {
+	if err := g.enter(); err != nil {
+		return err
+	}
+	defer g.calls.Done()
+	for _, arg := range args {
+		if err := accept(arg); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(g.stop, cancel)()
+	err := fn(ctx)
+	// A call that succeeds during Close keeps its result. After a failure, even a successful read may
+	// have seen a write that is not on the disk.
+	if stopped := g.Err(); stopped != nil && (err != nil || errors.Is(stopped, ErrFailed)) {
+		return stopped
+	}
+	return err
+}
+
+func (g *Guard) enter() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.err == nil {
+		g.calls.Add(1)
+	}
+	return g.err
+}
+
+// call is Guard.Do for a function with a result. It returns a copy of the result, because the
+// original may share memory with the database.
+func call[T any](ctx context.Context, g *Guard, fn func(context.Context) (T, error), args ...any) (result T, err error) {
+	err = g.Do(ctx, func(ctx context.Context) (err error) {
+		result, err = fn(ctx)
+		result = clone(result)
+		return err
+	}, args...)
+	return result, err
+}
+
+// read is call for a method without a context.
+func read[T any](g *Guard, fn func() (T, error), args ...any) (T, error) {
+	return call(context.Background(), g, func(context.Context) (T, error) { return fn() }, args...)
+}
+
+// peek is read for a method that cannot return an error. If the Guard refuses, peek returns the
+// zero value.
+func peek[T any](g *Guard, fn func() T) T {
+	result, _ := read(g, func() (T, error) { return fn(), nil })
+	return result
+}
+
+// await is call for a method that returns without an error when its context ends. If the Guard has
+// ended the wait, await returns the reason.
+func await[T any](ctx context.Context, g *Guard, fn func(context.Context) (T, error), args ...any) (T, error) {
+	result, err := call(ctx, g, fn, args...)
+	if err == nil {
+		err = g.Err()
+	}
+	return result, err
+}

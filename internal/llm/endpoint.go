@@ -1,0 +1,215 @@
+// Package llm calls HTTP endpoints of models, such as those with OpenAI's API. A Finder uses
+// one to extract facts from conversations, so that they can be stored as memories.
+package llm
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	jsonv2 "github.com/go-json-experiment/json"
+
+	"github.com/vectord/vectord/api"
+)
+
+// EndpointOptions configure an endpoint. Only the operator sets them: no request can choose where
+// texts are sent. The usual environment variables select a proxy.
+type EndpointOptions struct {
+	What     string        // the kind of endpoint in messages, such as "embedding endpoint"
+	URL      string        // full URL
+	Model    string        // the model's name in messages
+	Key      string        // sent as a bearer token; empty: none
+	Timeout  time.Duration // for one attempt; 0: 30 s
+	Attempts int           // maximum number of attempts per request, including the first; 0: 4
+	Logger   *slog.Logger  // gets the reasons of failures, with host names; nil: slog.Default()
+}
+
+// Limits of calls to an endpoint.
+const (
+	attemptsMax      = 10               // for one request
+	timeoutMax       = 10 * time.Minute // for one attempt
+	firstBackoff     = 250 * time.Millisecond
+	waitMax          = 30 * time.Second // between attempts; if the endpoint asks for a longer wait, the request fails
+	redirectsMax     = 3
+	errorBytes       = 4 << 10 // for the body of an error response
+	errorShown       = 200     // characters of an error message to show
+	idleConnsPerHost = 16
+)
+
+// Endpoint sends requests to one URL. Its methods may be called concurrently.
+type Endpoint struct {
+	options EndpointOptions
+	Client  *http.Client // sends the requests
+}
+
+// NewEndpoint checks the options. It does not call the endpoint.
+func NewEndpoint(o EndpointOptions) (*Endpoint, error) {
+	o.Timeout, o.Attempts = cmp.Or(o.Timeout, 30*time.Second), cmp.Or(o.Attempts, 4)
+	o.Logger = cmp.Or(o.Logger, slog.Default())
+	invalid := func(format string, args ...any) (*Endpoint, error) {
+		return nil, api.Errorf(api.KindInvalid, o.What+": "+format, args...)
+	}
+	switch u, err := url.Parse(o.URL); {
+	case err != nil:
+		return invalid("%v", err)
+	case u.Scheme != "http" && u.Scheme != "https" || u.Host == "":
+		return invalid("%q is no http or https URL", u.Redacted())
+	case u.User != nil:
+		return invalid("%q: a key belongs in its own setting", u.Redacted())
+	case o.Model == "":
+		return invalid("no model is named")
+	case o.Timeout < 0 || o.Timeout > timeoutMax:
+		return invalid("a timeout of %v is not between 0 and %v", o.Timeout, timeoutMax)
+	case o.Attempts < 1 || o.Attempts > attemptsMax:
+		return invalid("%d attempts are not between 1 and %d", o.Attempts, attemptsMax)
+	}
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.MaxIdleConnsPerHost = idleConnsPerHost
+	return &Endpoint{o, &http.Client{Transport: transport, CheckRedirect: checkRedirect, Timeout: o.Timeout}}, nil
+}
+
+// errRedirect is returned if the endpoint redirects to a place that the operator has not
+// configured.
+var errRedirect = errors.New("a redirect is refused")
+
+func checkRedirect(next *http.Request, via []*http.Request) error {
+	first := via[0]
+	switch {
+	case next.URL.Host != first.URL.Host || next.URL.Scheme != first.URL.Scheme:
+		return fmt.Errorf("%w: to another host, %s", errRedirect, next.URL.Host)
+	case next.Method != first.Method:
+		return fmt.Errorf("%w: it turns %s into %s", errRedirect, first.Method, next.Method)
+	case len(via) > redirectsMax:
+		return fmt.Errorf("%w: more than %d in a row", errRedirect, redirectsMax)
+	}
+	return nil
+}
+
+// Post sends a JSON body and returns the response, which may have up to responseBytesMax bytes. It
+// retries after status 429 or 5xx and after connection errors. If all attempts fail, the error has
+// KindOverloaded and says when to try again. If the endpoint is misconfigured, the error has
+// KindInternal.
+func (e *Endpoint) Post(ctx context.Context, body []byte, responseBytesMax int) ([]byte, error) {
+	for attempt := 1; ; attempt++ {
+		content, err := e.attempt(ctx, body, responseBytesMax)
+		var failed *attemptError
+		if !errors.As(err, &failed) {
+			return content, err
+		}
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		e.options.Logger.Warn("a request to the "+e.options.What+" failed", "model", e.options.Model, "attempt", attempt,
+			"error", failed.cause)
+		wait := max(failed.retryAfter, backoff(attempt))
+		deadline, bounded := ctx.Deadline()
+		if attempt == e.options.Attempts || wait > waitMax || bounded && time.Until(deadline) < wait {
+			return nil, &api.Error{Kind: api.KindOverloaded, RetryAfter: wait,
+				Text: fmt.Sprintf("model %q: %s, after attempt %d", e.options.Model, failed.shown, attempt)}
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// Errorf returns an error that names the model.
+func (e *Endpoint) Errorf(kind api.Kind, format string, args ...any) error {
+	return api.Errorf(kind, "model %q: the %s"+format, append([]any{e.options.Model, e.options.What}, args...)...)
+}
+
+// backoff returns a delay that doubles with each attempt, minus a random part of up to half. So
+// requests that failed together are not all retried at the same time.
+func backoff(attempt int) time.Duration {
+	full := min(firstBackoff<<(attempt-1), waitMax)
+	return full - rand.N(full/2)
+}
+
+// attemptError is a temporary failure. The request may be retried.
+type attemptError struct {
+	shown      string // message for clients
+	cause      error  // details for the operator
+	retryAfter time.Duration
+}
+
+func (e *attemptError) Error() string { return e.shown }
+
+// attempt sends a request once.
+func (e *Endpoint) attempt(ctx context.Context, body []byte, responseBytesMax int) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.options.URL, bytes.NewReader(body))
+	if err != nil {
+		return nil, e.Errorf(api.KindInternal, ": %v", err)
+	}
+	request.Header.Set("Content-Type", "application/json")
+	request.Header.Set("Accept", "application/json")
+	if e.options.Key != "" {
+		request.Header.Set("Authorization", "Bearer "+e.options.Key)
+	}
+	response, err := e.Client.Do(request)
+	switch {
+	case errors.Is(err, errRedirect):
+		return nil, e.Errorf(api.KindInternal, ": %v", errors.Unwrap(err))
+	case err != nil:
+		return nil, &attemptError{shown: "the " + e.options.What + " cannot be reached", cause: err}
+	}
+	defer response.Body.Close()
+	switch status := response.StatusCode; {
+	case status == http.StatusTooManyRequests || status >= 500:
+		err := errors.New("the " + e.options.What + " answers " + response.Status)
+		return nil, &attemptError{shown: err.Error(), cause: err, retryAfter: retryAfter(response.Header.Get("Retry-After"))}
+	case status == http.StatusBadRequest || status == http.StatusRequestEntityTooLarge || status == http.StatusUnprocessableEntity:
+		// These errors may concern the text, so the client gets the endpoint's message. All others
+		// concern keys and configuration.
+		return nil, e.Errorf(api.KindUnprocessable, " answers %s: %s", response.Status, errorMessage(response.Body))
+	case status != http.StatusOK:
+		return nil, e.Errorf(api.KindInternal, " answers %s", response.Status)
+	}
+	content, err := io.ReadAll(io.LimitReader(response.Body, int64(responseBytesMax)+1))
+	switch {
+	case err != nil:
+		return nil, &attemptError{shown: "the " + e.options.What + " broke off its answer", cause: err}
+	case len(content) > responseBytesMax:
+		return nil, e.Errorf(api.KindInternal, "'s answer is longer than %d bytes", responseBytesMax)
+	}
+	return content, nil
+}
+
+// retryAfter parses a Retry-After header, which has seconds or a date. It returns 0 if the header
+// is missing or invalid.
+func retryAfter(header string) time.Duration {
+	if seconds, err := strconv.ParseUint(header, 10, 31); err == nil {
+		return time.Duration(seconds) * time.Second
+	}
+	if at, err := http.ParseTime(header); err == nil {
+		return max(0, time.Until(at))
+	}
+	return 0
+}
+
+// errorMessage returns the message of an error response, shortened.
+func errorMessage(body io.Reader) string {
+	text, _ := io.ReadAll(io.LimitReader(body, errorBytes)) // part of a message is better than none
+	var parsed struct {
+		Error struct {
+			Message string `json:"message"`
+		} `json:"error"`
+	}
+	if err := jsonv2.Unmarshal(text, &parsed); err != nil || parsed.Error.Message == "" {
+		return "no reason is given"
+	}
+	if runes := []rune(parsed.Error.Message); len(runes) > errorShown {
+		return string(runes[:errorShown]) + "…"
+	}
+	return parsed.Error.Message
+}

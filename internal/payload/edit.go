@@ -1,0 +1,160 @@
+package payload
+
+import (
+	"encoding/json"
+	"strconv"
+
+	"github.com/valyala/fastjson"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/escapes"
+)
+
+// Check returns an error unless a payload is empty or a JSON object that Parse accepts. The first
+// parameter describes the payload in error messages.
+func Check(what string, object []byte) error {
+	if len(object) == 0 {
+		return nil
+	}
+	if len(object) > api.MaxPayloadBytes {
+		return api.Errorf(api.KindTooLarge, "%s: %d bytes, at most %d are accepted",
+			what, len(object), api.MaxPayloadBytes)
+	}
+	if depth := api.JSONDepth(object); depth > api.MaxPayloadDepth {
+		return api.Errorf(api.KindUnprocessable, "%s: nested %d deep, at most %d are accepted",
+			what, depth, api.MaxPayloadDepth)
+	}
+	return CheckStored(what, object)
+}
+
+// CheckStored does the same as Check without the limits on size and depth. The payload of a stored
+// point can exceed them, because earlier versions did not check the result of Merge.
+func CheckStored(what string, object []byte) error {
+	if len(object) == 0 {
+		return nil
+	}
+	// Parse also accepts some invalid JSON, but clients could not read it.
+	if !json.Valid(object) {
+		return api.Errorf(api.KindInvalid, "%s: not valid JSON", what)
+	}
+	d, err := Parse(object)
+	if err != nil {
+		return api.Errorf(api.KindInvalid, "%s: %v", what, err)
+	}
+	defer d.Close()
+	if !d.Root.isObject() {
+		return api.Errorf(api.KindInvalid, "%s: expected an object, got %s", what, d.Root.Type())
+	}
+	return nil
+}
+
+// Valid returns the result of Merge or Remove as valid JSON.
+func Valid(object []byte) []byte { return escapes.Correct(object) }
+
+// Merge returns a payload after copying all keys of another JSON object into it. The path leads to
+// the objects in the payload that get these keys. Merge creates missing objects and arrays along
+// the path. A null value removes its key.
+//
+// The strings of the result may contain escape sequences of Go. Valid corrects them.
+func Merge(object, given []byte, at Path) ([]byte, error) {
+	d, err := parseAll(object)
+	if err != nil {
+		return nil, err
+	}
+	defer d.Close()
+	from, err := parseAll(given)
+	if err != nil {
+		return nil, err
+	}
+	defer from.Close()
+	d.arena.Reset()
+	at.merge(&d.arena, d.Root.json, from.Root.json)
+	return d.Root.json.MarshalTo(nil), nil
+}
+
+// Remove returns a payload without the values that the paths lead to. It does not remove single
+// array elements, because a client that repeats the request would then remove another element. The
+// result may contain such escape sequences, too.
+func Remove(object []byte, paths []Path) ([]byte, error) {
+	d, err := parseAll(object)
+	if err != nil {
+		return nil, err
+	}
+	defer d.Close()
+	for _, at := range paths {
+		at.remove(d.Root)
+	}
+	return d.Root.json.MarshalTo(nil), nil
+}
+
+func (p Path) remove(v Value) {
+	last := p[len(p)-1]
+	p[:len(p)-1].any(v, func(parent Value) bool {
+		switch {
+		case last.kind == keySegment && parent.isObject():
+			parent.json.GetObject().Del(last.key)
+		case last.kind == eachSegment && parent.IsArray():
+			for i := len(parent.json.GetArray()) - 1; i >= 0; i-- {
+				parent.json.Del(strconv.Itoa(i))
+			}
+		}
+		return false
+	})
+}
+
+// merge copies all keys of its last argument into each object in v that the path leads to. It
+// creates missing objects and arrays along the path, and replaces values of the wrong type. It does
+// not create array elements.
+func (p Path) merge(a *fastjson.Arena, v, from *fastjson.Value) {
+	if len(p) == 0 {
+		mergeObject(v, from)
+		return
+	}
+	next := func(child *fastjson.Value) *fastjson.Value {
+		wantArray := len(p) > 1 && p[1].kind != keySegment
+		switch {
+		case child != nil && wantArray == (child.Type() == fastjson.TypeArray) &&
+			wantArray == (child.Type() != fastjson.TypeObject):
+			return child
+		case wantArray:
+			return a.NewArray()
+		default:
+			return a.NewObject()
+		}
+	}
+	switch s := p[0]; s.kind {
+	case keySegment:
+		object := v.GetObject()
+		if object == nil {
+			return
+		}
+		child := next(object.Get(s.key))
+		object.Set(s.key, child)
+		p[1:].merge(a, child, from)
+	case indexSegment, eachSegment:
+		array := v.GetArray()
+		for i, element := range array {
+			if s.kind == eachSegment || i == s.index {
+				child := next(element)
+				array[i] = child
+				p[1:].merge(a, child, from)
+			}
+		}
+	}
+}
+
+// mergeObject copies all keys of its last argument into the object v. A null value removes the key
+// from v.
+func mergeObject(v, from *fastjson.Value) {
+	object := v.GetObject()
+	if object == nil {
+		return
+	}
+	from.GetObject().Visit(func(key []byte, value *fastjson.Value) {
+		if value.Type() == fastjson.TypeNull {
+			object.Del(string(key))
+			return
+		}
+		object.Set(string(key), value)
+	})
+}

@@ -1,0 +1,353 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/replication/raftgroup"
+	"github.com/vectord/vectord/replication/transport"
+)
+
+const (
+	// askBackoff is the time between attempts to find a node that can answer.
+	askBackoff = 20 * time.Millisecond
+	// infoTimeout is the timeout of CollectionInfo, which gets no context from its caller.
+	infoTimeout = 5 * time.Second
+	// leaderLookupTimeout is how long nodes may take to say whether they lead a shard, and how long
+	// the method lately reuses the result.
+	leaderLookupTimeout = time.Second
+)
+
+// shardClient is an engine.ShardClient that calls the leader of the shard's group. The leader has
+// everything that was acknowledged. For reads, it uses this node's copy of the shard if the copy is
+// recent enough (see useCopy).
+type shardClient struct {
+	manager   *Manager
+	placement api.ShardPlacement
+}
+
+var _ engine.ShardClient = shardClient{}
+
+// ask calls the method m of the DB on this node if this node may answer. Otherwise it sends the
+// call to another node.
+func ask[Q, A any](ctx context.Context, r shardClient, m method[Q, A], question Q) (response A, err error) {
+	c := call{shard: r.placement.Shard, method: m.number}
+	switch {
+	case m.effect != readOnly:
+	case reqctx.Linearizable(ctx):
+		c.freshness = confirmed
+	case reqctx.Stale(ctx):
+		c.freshness = stale
+	}
+	here := func(s engine.ShardClient) (err error) {
+		response, err = m.do(admission.OneRequest(ctx), s, question)
+		return err
+	}
+	may, err := r.manager.use(ctx, c.shard, c.freshness, here)
+	if may && (!retriable(err, m.effect) || r.manager.stop.Err() != nil) {
+		return response, err
+	}
+	if !may && m.effect == readOnly {
+		if complete, err := r.manager.useCopy(ctx, r.placement, here); complete {
+			return response, err
+		}
+	}
+	body, err := encode(c.append(nil), question)
+	if err != nil {
+		return response, err
+	}
+	reply, err := r.send(ctx, c, body, m.effect)
+	if err == nil && m.effect == readOnly {
+		err = reqctx.ReserveResponse(ctx, len(reply))
+	}
+	var decoded A // answer may have an outdated result of useCopy
+	if err == nil {
+		err = decode(reply, &decoded)
+	}
+	return decoded, err
+}
+
+// retriable reports whether a call that failed with err may be sent to another node. The reason for
+// the failure must be that a replica was closed. A node that closes its replica does not report
+// whether a change took effect, so changes that must not run twice are not sent again.
+func retriable(err error, e effect) bool {
+	return e != mutating && api.KindOf(err) == api.KindClosed
+}
+
+// send sends a call to a node that can answer it. If there is no such node, the method waits for
+// one. A call that may have had an effect is sent again only if it may run twice.
+func (r shardClient) send(ctx context.Context, c call, body []byte, e effect) ([]byte, error) {
+	attempts := c.attempts(e)
+	for deadline := time.Now().Add(r.manager.o.LeaderWait); ; {
+		var last error
+		for _, c.freshness = range attempts {
+			body[callHeadBytes-1] = byte(c.freshness)
+			reply, again, err := r.askEach(ctx, c, body, e)
+			if !again {
+				return reply, err
+			}
+			last = err
+		}
+		if err := r.replaced(); err != nil && c.method != requestNumber {
+			return nil, err
+		}
+		if ctx.Err() != nil || time.Now().After(deadline) {
+			return nil, api.Refuse(api.KindClosed, api.CodeShardUnavailable,
+				"no node leads the shard and answers: %v", last)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(askBackoff):
+		}
+	}
+}
+
+// attempts returns the freshness of each attempt to get a response. If the leader does not answer a
+// read, another copy may. The description of a collection helps to diagnose failures, so it
+// may even be outdated.
+func (c call) attempts(e effect) []freshness {
+	switch {
+	case e != readOnly || c.freshness == stale:
+		return []freshness{c.freshness}
+	case c.method == collectionInfo.number:
+		return []freshness{c.freshness, detour, stale}
+	}
+	return []freshness{c.freshness, detour}
+}
+
+// askEach sends a call to one node after the other, until one answers or refuses it for good. The
+// result again says that none did.
+func (r shardClient) askEach(ctx context.Context, c call, body []byte, e effect) (reply []byte, again bool, err error) {
+	for _, node := range r.nodes() {
+		if e == readOnly {
+			reply, err = r.manager.readFrom(ctx, node, body)
+		} else {
+			reply, err = raftgroup.WhileLeading(ctx, func() bool {
+				leader, ok := r.lately()
+				return ok && leader != node
+			}, func(ctx context.Context) ([]byte, error) { return r.manager.callNode(ctx, node, body) })
+		}
+		if err == nil && (c.freshness == leading || c.freshness == confirmed) {
+			r.manager.led.Store(c.shard, node)
+		}
+		elsewhere := api.CodeOf(err) == api.CodeNotLeader || errors.Is(err, transport.ErrUnreachable) ||
+			retriable(err, e)
+		if err == nil || !elsewhere && (e == mutating || !errors.Is(err, transport.ErrUnknown)) {
+			return reply, false, err
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return nil, true, err
+}
+
+// leaderLookup is the result of the last search for a shard's leader.
+type leaderLookup struct {
+	// turn guards the fields below, and has a value during a search. It is no mutex, because a search
+	// waits for other nodes, and tests in virtual time would stand still.
+	turn  chan struct{}
+	at    time.Time
+	node  uint64
+	found bool
+}
+
+// lately returns the shard's leader, like the method leader, but searches for it again only after
+// leaderLookupTimeout has passed. All calls to other nodes share the result, because thousands of
+// calls may be waiting for tasks.
+func (r shardClient) lately() (uint64, bool) {
+	last, _ := r.manager.looks.LoadOrStore(r.placement.Shard, &leaderLookup{turn: make(chan struct{}, 1)})
+	l := last.(*leaderLookup)
+	l.turn <- struct{}{}
+	defer func() { <-l.turn }()
+	if time.Since(l.at) >= leaderLookupTimeout {
+		l.node, l.found = r.leader(r.manager.stop)
+		l.at = time.Now()
+	}
+	return l.node, l.found
+}
+
+// leader returns the node that says that it leads the shard's group, or false if no node says so
+// within leaderLookupTimeout.
+func (r shardClient) leader(ctx context.Context) (uint64, bool) {
+	ctx, cancel := context.WithTimeout(ctx, leaderLookupTimeout)
+	defer cancel()
+	nodes := r.nodes()
+	leads := make(chan uint64, len(nodes))
+	var asked sync.WaitGroup
+	for _, node := range nodes {
+		asked.Go(func() {
+			if _, err := r.manager.members(ctx, node, r.placement.Shard); err == nil {
+				leads <- node
+			}
+		})
+	}
+	go func() {
+		asked.Wait()
+		close(leads)
+	}()
+	node, ok := <-leads
+	return node, ok
+}
+
+// nodes returns the nodes that may keep the shard. The last known leader comes first, and nodes
+// that kept the shard earlier come last. The placement may have changed since the request began, so
+// this method reads the latest placement.
+func (r shardClient) nodes() []uint64 {
+	p := r.placement
+	if now, ok := r.manager.placement(p.Shard); ok {
+		p = now.ShardPlacement
+	}
+	nodes := slices.Concat(p.Nodes, p.Former)
+	if led, ok := r.manager.led.Load(p.Shard); ok {
+		if i := slices.Index(nodes, led.(uint64)); i > 0 {
+			nodes = slices.Insert(slices.Delete(nodes, i, i+1), 0, led.(uint64))
+		}
+	}
+	return nodes
+}
+
+// Follow implements engine.ShardClient.
+func (r shardClient) Follow(ctx context.Context, definition []byte) error {
+	_, err := ask(ctx, r, follow, definition)
+	return err
+}
+
+// CreateFieldIndex implements engine.ShardClient.
+func (r shardClient) CreateFieldIndex(ctx context.Context, collection, field string, schema api.FieldSchema,
+	wait bool) (api.UpdateResult, error) {
+	return ask(ctx, r, createFieldIndex, fieldCall{collection, field, schema, wait})
+}
+
+// CollectionInfo implements engine.ShardClient.
+func (r shardClient) CollectionInfo(name string) (api.CollectionInfo, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), infoTimeout)
+	defer cancel()
+	return ask(ctx, r, collectionInfo, name)
+}
+
+// Write implements engine.ShardClient.
+func (r shardClient) Write(ctx context.Context, collection string, ops []api.Operation,
+	o api.WriteOptions) ([]api.UpdateResult, error) {
+	m := write
+	if o.IdempotencyKey != "" {
+		m.effect = idempotent
+	}
+	return ask(ctx, r, m, writeCall{collection, ops, o})
+}
+
+// WritePrepared implements engine.ShardClient.
+func (r shardClient) WritePrepared(ctx context.Context, collection string, w engine.PreparedWrite) (int, error) {
+	m := writePrepared
+	if w.Key != "" {
+		m.effect = idempotent
+	}
+	return ask(ctx, r, m, askCall[engine.PreparedWrite]{collection, w})
+}
+
+// AwaitWrites implements engine.ShardClient.
+func (r shardClient) AwaitWrites(ctx context.Context, collection string, id uint64) error {
+	_, err := ask(ctx, r, awaitWrites, askCall[uint64]{collection, id})
+	return err
+}
+
+// Retrieve implements engine.ShardClient.
+func (r shardClient) Retrieve(ctx context.Context, collection string, ids []api.PointID,
+	sel api.Selection) ([]api.Record, error) {
+	return ask(ctx, r, retrieve, retrieveCall{collection, ids, sel})
+}
+
+// Scroll implements engine.ShardClient.
+func (r shardClient) Scroll(ctx context.Context, collection string, q api.ScrollRequest) (api.ScrollPage, error) {
+	return ask(ctx, r, scroll, askCall[api.ScrollRequest]{collection, q})
+}
+
+// Count implements engine.ShardClient.
+func (r shardClient) Count(ctx context.Context, collection string, f *api.Filter) (int, error) {
+	return ask(ctx, r, count, askCall[*api.Filter]{collection, f})
+}
+
+// Search implements engine.ShardClient.
+func (r shardClient) Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error) {
+	a, err := ask(ctx, r, search, askCall[api.Query]{collection, q})
+	a.tell(&q)
+	return a.Hits, err
+}
+
+// SearchBatch implements engine.ShardClient.
+func (r shardClient) SearchBatch(ctx context.Context, collection string, queries []api.Query) ([][]api.Hit, error) {
+	responses, err := ask(ctx, r, searchBatch, askCall[[]api.Query]{collection, queries})
+	found := make([][]api.Hit, len(responses))
+	for i := range responses {
+		responses[i].tell(&queries[i])
+		found[i] = responses[i].Hits
+	}
+	return found, err
+}
+
+// tell sets *q.Explain to the response's explanation.
+func (a *searchResponse) tell(q *api.Query) {
+	if q.Explain != nil && a.Explain != nil {
+		*q.Explain = *a.Explain
+	}
+}
+
+// Facet implements engine.ShardClient.
+func (r shardClient) Facet(ctx context.Context, collection string, f api.Facet) ([]api.FacetHit, error) {
+	return ask(ctx, r, facet, askCall[api.Facet]{collection, f})
+}
+
+// SearchMemories implements engine.ShardClient.
+func (r shardClient) SearchMemories(ctx context.Context, collection string,
+	q api.MemoryQuery) ([]api.MemoryHit, error) {
+	return ask(ctx, r, searchMemories, askCall[api.MemoryQuery]{collection, q})
+}
+
+// Evidence implements engine.ShardClient.
+func (r shardClient) Evidence(ctx context.Context, collection string, q engine.EvidenceRequest) (engine.Findings, error) {
+	return ask(ctx, r, evidence, askCall[engine.EvidenceRequest]{collection, q})
+}
+
+// Duplicates implements engine.ShardClient.
+func (r shardClient) Duplicates(ctx context.Context, collection string, q engine.DuplicatesRequest) ([][]engine.Duplicate, error) {
+	return ask(ctx, r, duplicates, askCall[engine.DuplicatesRequest]{collection, q})
+}
+
+// TouchMemories implements engine.ShardClient.
+func (r shardClient) TouchMemories(ctx context.Context, collection string, ids []api.PointID) (int, error) {
+	return ask(ctx, r, touchMemories, askCall[[]api.PointID]{collection, ids})
+}
+
+// ForgetMemories implements engine.ShardClient.
+func (r shardClient) ForgetMemories(ctx context.Context, collection string, s api.MemorySelector) (int, error) {
+	return ask(ctx, r, forgetMemories, askCall[api.MemorySelector]{collection, s})
+}
+
+// Frequencies implements engine.ShardClient.
+func (r shardClient) Frequencies(ctx context.Context, collection, vectors string, components []uint32) (int, []int, error) {
+	a, err := ask(ctx, r, frequencies, frequenciesCall{collection, vectors, components})
+	return a.Vectors, a.Each, err
+}
+
+// Receive implements engine.ShardClient.
+func (r shardClient) Receive(ctx context.Context, d logentry.Delivery) (logentry.Delivered, error) {
+	return ask(ctx, r, receive, d)
+}
+
+// Take implements engine.ShardClient.
+func (r shardClient) Take(ctx context.Context, p logentry.MigrationBatch) (logentry.Copied, error) {
+	return ask(ctx, r, take, migrationCall{p, p.Operations})
+}
+
+// IdempotencyRecords implements engine.ShardClient.
+func (r shardClient) IdempotencyRecords(ctx context.Context, collection string, keys [][16]byte) ([]logentry.IdempotencyRecord, error) {
+	return ask(ctx, r, receipts, askCall[[][16]byte]{collection, keys})
+}

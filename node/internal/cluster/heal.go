@@ -1,0 +1,188 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/health"
+)
+
+const (
+	// movesMax is how many copies the cluster makes at the same time by itself. Each of them takes a
+	// share of the disks and the network.
+	movesMax = 16
+	// steadyShare is the part of Config.ReplaceAfter for which no node must have come or gone before
+	// restored data spread, or new nodes get their share. More nodes may be about to join.
+	steadyShare = 20
+)
+
+// healer moves copies away from nodes that leave, that have been away for too long, or that are not
+// members of the cluster any more. It also moves copies to new nodes. The leader of the cluster
+// runs it.
+type healer struct {
+	*Manager
+	away     map[uint64]time.Time // node -> since when it has not been current
+	eligible []uint64             // at the last survey
+	steady   time.Time            // since when the same nodes have been eligible
+	warned   map[uint32]bool      // shards of which the log has said that they lack a copy
+}
+
+// heal acts on the result of each survey while this node leads the cluster.
+func (s *Manager) heal() {
+	var l *healer
+	var seen *health.Cluster
+	for ; s.stop.Err() == nil; s.sleep(surveyInterval) {
+		h := s.LastHealth()
+		switch {
+		case !s.cluster.Leading():
+			l = nil
+			continue
+		case h == nil || h == seen || h.Own().Leader != s.o.Node:
+			continue
+		case l == nil:
+			l = &healer{Manager: s, away: map[uint64]time.Time{}, warned: map[uint32]bool{}}
+		}
+		seen = h
+		l.observe(h)
+		l.replaceAll(h)
+		if time.Since(l.steady) >= s.o.ReplaceAfter/steadyShare {
+			if err := s.spread(h); err != nil {
+				s.o.Logger.Warn("some shards or teams are not yet on as many nodes as they should be", "err", err)
+			}
+			if err := l.share(h); err != nil && s.stop.Err() == nil {
+				s.o.Logger.Warn("a new node does not have its share of the shards yet", "err", err)
+			}
+		}
+	}
+}
+
+// observe notes which nodes are away, and since when.
+func (l *healer) observe(h *health.Cluster) {
+	maps.DeleteFunc(l.away, func(node uint64, _ time.Time) bool {
+		n := h.Node(node)
+		return n == nil || n.State == health.Current
+	})
+	for _, n := range h.Nodes {
+		if n.State != health.Current && l.away[n.ID].IsZero() {
+			l.away[n.ID] = time.Now()
+		}
+	}
+	if now := h.Eligible(); !slices.Equal(now, l.eligible) {
+		l.eligible, l.steady = now, time.Now()
+	}
+}
+
+// spread makes the missing copies of teams and shards after a backup was restored, or a node was
+// removed with a loss. Each gets as many of them as there are nodes.
+func (s *Manager) spread(h *health.Cluster) (err error) {
+	up := h.Eligible()
+	for _, p := range *s.entries.Load() {
+		copies := min(p.Wanted, len(up))
+		all := copies == p.Wanted && len(up) > 1
+		some := copies > len(p.Nodes) && s.catalog.Version() >= engine.WantedVersion
+		// Until the group has started, other nodes could not join it.
+		if g := h.Group(p.Shard); p.Wanted == 0 || !all && !some || g == nil || g.Leader == 0 {
+			continue
+		}
+		if p.team != "" {
+			err = errors.Join(err, s.assign(s.stop, p, s.placeTeam(p.team, copies, up)))
+		} else {
+			err = errors.Join(err, s.assign(s.stop, p, place(p.collection, p.shards, copies, up, nil)[p.number]))
+		}
+	}
+	return err
+}
+
+// replaceAll begins the next moves. A group without a leader stays where it is, because it cannot
+// add members.
+func (l *healer) replaceAll(h *health.Cluster) {
+	placements, _, err := l.placements()
+	if err != nil {
+		return // the method readCatalog logs it
+	}
+	leaving := l.catalog.Leaving()
+	load, moves := map[uint64]int{}, 0
+	for _, p := range placements {
+		for _, node := range p.Nodes {
+			load[node]++
+		}
+		if g := h.Group(p.Shard); g != nil && g.Leader != 0 && slices.ContainsFunc(g.Copies, func(c health.Copy) bool {
+			return c.Planned && !c.Voter && (c.State == health.Joining || c.State == health.Opening)
+		}) {
+			moves++
+		}
+	}
+	for _, g := range h.Distributed() {
+		p, ok := placements[g.Number]
+		if !ok || g.Leader == 0 || moves >= movesMax {
+			continue
+		}
+		nodes := l.replace(h, p, leaving, load)
+		if len(nodes) == 0 || slices.Equal(nodes, p.Nodes) {
+			continue
+		}
+		moves++
+		l.logger(p.Shard).Info("a node leaves or is away, and gives up its copy", "before", p.Nodes, "now", nodes)
+		if err := l.assign(l.stop, p, nodes); err != nil && l.stop.Err() == nil {
+			l.logger(p.Shard).Warn("a copy could not be moved yet", "err", err)
+		}
+	}
+}
+
+// replace returns the nodes that should keep a shard. load counts the copies of each
+// node, and the method adds the planned copies.
+func (l *healer) replace(h *health.Cluster, p catalogEntry, leaving map[uint64][]uint32, load map[uint64]int) []uint64 {
+	nodes := slices.Clone(p.Nodes)
+	lacking := false
+	for i, node := range nodes {
+		_, leaves := leaving[node]
+		since, away := l.away[node]
+		if !leaves && l.isMember(node) && (!away || time.Since(since) < l.o.ReplaceAfter && !abandoned(h, p, node)) {
+			continue
+		}
+		others := slices.DeleteFunc(slices.Clone(l.eligible), func(other uint64) bool { return slices.Contains(nodes, other) })
+		if len(others) == 0 {
+			lacking = true
+			continue
+		}
+		nodes[i] = slices.MinFunc(others, func(a, b uint64) int {
+			return cmp.Or(cmp.Compare(load[a], load[b]),
+				cmp.Compare(rank(p.collection, int(p.Shard), b), rank(p.collection, int(p.Shard), a)))
+		})
+		load[nodes[i]]++
+	}
+	if lacking && !l.warned[p.Shard] {
+		l.logger(p.Shard).Warn("a node leaves or is away, and no other node can take its copy")
+	}
+	if l.warned[p.Shard] = true; !lacking {
+		delete(l.warned, p.Shard)
+	}
+	// If the operator has accepted one copy less, the group must drop a running node before that node
+	// leaves, or it could lose its majority. The place of a node that does not answer stays open for
+	// the next node that joins.
+	dropped := func(node uint64) bool {
+		n := h.Node(node)
+		return n != nil && n.State.Answers() && slices.Contains(leaving[node], p.Shard)
+	}
+	if slices.ContainsFunc(nodes, dropped) {
+		return slices.DeleteFunc(nodes, func(node uint64) bool { return dropped(node) || !l.isMember(node) })
+	}
+	return nodes
+}
+
+// abandoned reports whether a recovery has left behind the copy of a node that does not answer.
+// That node would need a whole new copy, so the shard does not wait for it.
+func abandoned(h *health.Cluster, p catalogEntry, node uint64) bool {
+	n, c := h.Node(node), h.Group(p.Shard).Copy(node)
+	return p.Group != 0 && n != nil && !n.State.Answers() && (c == nil || !c.Voter)
+}
+
+// isMember reports whether a node is a member of the cluster.
+func (s *Manager) isMember(node uint64) bool {
+	_, err := s.address(node)
+	return err == nil
+}

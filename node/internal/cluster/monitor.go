@@ -1,0 +1,192 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/health"
+	"github.com/vectord/vectord/replication/logstore"
+)
+
+const (
+	// surveyInterval is the time between two surveys. A starting node uses the shorter interval, so
+	// that it is ready soon.
+	surveyInterval         = time.Second
+	surveyIntervalStarting = 100 * time.Millisecond
+	// cutOffAfter is how long a node may find no leader before it counts as cut off. An election may
+	// take that long.
+	cutOffAfter = 3 * time.Second
+)
+
+// monitor keeps the results of the last surveys, so that probes and metrics need not wait for other
+// nodes.
+type monitor struct {
+	mu           sync.Mutex      // guards the fields below
+	last, before *health.Cluster // nil: there was no such survey yet
+	begun        time.Time       // of the last survey
+	complete     bool            // this node has had all its copies since it started
+	awaited      error           // what it waits for until then; nil: nothing at present
+	connected    bool            // it has found the cluster's leader lately
+}
+
+func (m *monitor) note(h *health.Cluster, begun time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !begun.Before(m.begun) {
+		m.last, m.before, m.begun = h, m.last, begun
+	}
+}
+
+// watch surveys the cluster until the manager closes.
+func (s *Manager) watch() {
+	var alone time.Time // when the first survey began that found no leader; zero: the last found one
+	for s.stop.Err() == nil {
+		begun, interval := time.Now(), surveyInterval
+		if h, err := s.Health(s.stop); err == nil {
+			leader, _ := s.cluster.Leader()
+			found := leader != "" && h.Own().Leader != 0
+			if found {
+				alone = time.Time{}
+			} else if alone.IsZero() {
+				alone = begun
+			}
+			s.monitor.mu.Lock()
+			s.monitor.connected = found || s.monitor.connected && begun.Sub(alone) < cutOffAfter
+			complete := s.monitor.complete
+			s.monitor.mu.Unlock()
+			if !complete && !s.checkComplete(h) && time.Since(s.since) < cutOffAfter {
+				interval = surveyIntervalStarting
+			}
+		}
+		s.sleep(interval)
+	}
+}
+
+// keyNew is set, among the values of the cluster's group, from a node's start with an empty disk
+// until it has its copies. The node may restart in between.
+var keyNew = []byte("vectord-new-node")
+
+// markNew notes that the node joins a cluster with an empty disk. logs is the log of the
+// cluster's group.
+func markNew(logs *logstore.Group) error { return logs.SetUint64(keyNew, 1) }
+
+// checkComplete finds out whether this starting node has its copies.
+func (s *Manager) checkComplete(h *health.Cluster) bool {
+	var isNew uint64
+	logs, err := s.o.Logs.Group(groupOf(0))
+	if err == nil {
+		isNew, err = logs.GetUint64(keyNew)
+	}
+	if g := h.Awaited(s.o.Node, isNew != 0); g != nil {
+		err = fmt.Errorf("this node waits for its copies: %s %s", g.Name, g.Problem)
+	}
+	// Without a leader, the node cannot know which copies it should have.
+	own := h.Node(s.o.Node)
+	complete := err == nil && own != nil && own.State == health.Current
+	if complete && isNew != 0 {
+		err = logs.SetUint64(keyNew, 0)
+		complete = err == nil
+	}
+	s.monitor.mu.Lock()
+	defer s.monitor.mu.Unlock()
+	s.monitor.complete, s.monitor.awaited = complete, err
+	return complete
+}
+
+// Complete returns nil once this node has had its copies since it started; see
+// health.Cluster.Awaited. It also returns nil while the cluster has no leader and no copy is
+// loading, because the other nodes may then be waiting for this one.
+func (s *Manager) Complete() error {
+	leader, _ := s.cluster.Leader()
+	m := &s.monitor
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.complete && m.awaited == nil && (leader != "" || m.last == nil) {
+		return errors.New("this node has not compared its copies with the others yet")
+	}
+	return m.awaited
+}
+
+// Connected reports whether this node has lately reached a leader of the cluster, and heard from
+// it.
+func (s *Manager) Connected() bool {
+	s.monitor.mu.Lock()
+	defer s.monitor.mu.Unlock()
+	return s.monitor.connected
+}
+
+// LastHealth returns the result of the last survey, which is a few seconds old at most. It returns
+// nil before the first one has ended.
+func (s *Manager) LastHealth() *health.Cluster {
+	s.monitor.mu.Lock()
+	defer s.monitor.mu.Unlock()
+	return s.monitor.last
+}
+
+// Condition implements engine.Shards. It ignores a problem that only the last survey has seen, such
+// as a change of the leader.
+func (s *Manager) Condition(shards []api.ShardPlacement) (status api.CollectionStatus, problem string) {
+	s.monitor.mu.Lock()
+	last, before := s.monitor.last, s.monitor.before
+	s.monitor.mu.Unlock()
+	status = api.StatusGreen
+	if before == nil {
+		return status, ""
+	}
+	if shards == nil {
+		shards = []api.ShardPlacement{{}} // the cluster's own group has the collection
+	}
+	fine := []health.Status{health.Healthy, health.Moving}
+	for _, p := range shards {
+		switch now, then := last.Group(p.Shard), before.Group(p.Shard); {
+		case now == nil || then == nil || slices.Contains(fine, now.Status) || slices.Contains(fine, then.Status):
+		case now.Stuck() && then.Stuck():
+			return api.StatusRed, now.Name + " " + now.Problem
+		default:
+			status = api.StatusYellow
+		}
+	}
+	return status, ""
+}
+
+var (
+	currentCopies = prometheus.NewDesc("vectord_group_current_copies",
+		"Current copies of a Raft group, as this node sees them. 0 if it has no leader.", []string{"group"}, nil)
+	wantedCopies = prometheus.NewDesc("vectord_group_wanted_copies",
+		"Copies that a Raft group should have.", []string{"group"}, nil)
+	mayStop = prometheus.NewDesc("vectord_cluster_may_stop",
+		"1 if every group keeps a majority of current copies without this node.", nil, nil)
+)
+
+// healthMetrics exports the result of the last survey.
+type healthMetrics struct{ s *Manager }
+
+// Describe implements prometheus.Collector.
+func (healthMetrics) Describe(to chan<- *prometheus.Desc) {
+	to <- currentCopies
+	to <- wantedCopies
+	to <- mayStop
+}
+
+// Collect implements prometheus.Collector.
+func (m healthMetrics) Collect(to chan<- prometheus.Metric) {
+	h := m.s.LastHealth()
+	if h == nil {
+		return
+	}
+	for _, g := range h.Groups {
+		to <- prometheus.MustNewConstMetric(currentCopies, prometheus.GaugeValue, float64(g.Current), g.Name)
+		to <- prometheus.MustNewConstMetric(wantedCopies, prometheus.GaugeValue, float64(g.Wanted), g.Name)
+	}
+	may := 0.0
+	if own := h.Node(m.s.o.Node); own == nil || own.MayStop {
+		may = 1
+	}
+	to <- prometheus.MustNewConstMetric(mayStop, prometheus.GaugeValue, may)
+}

@@ -1,0 +1,263 @@
+package cluster
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/vectord/vectord/replication/transport"
+)
+
+// A question asks another node where its logs of some shards end. It consists of the number of the
+// asking node (8 bytes), the count of shards (4) and their numbers (4 each). The response has 8
+// bytes for each shard, see raftgroup.Group.LogEnd. All numbers are big-endian.
+//
+// Questions have connections of their own, on which the goroutines of the reads write and read. A
+// call of the transport passes six goroutines, and waking them is expensive.
+
+const (
+	// questionsGroup is the number of the transport's group that carries questions.
+	questionsGroup = math.MaxUint32 - 3
+
+	questionHeadBytes = 8 + 4
+	// questionShardsMax is far more than the number of shards that a node can keep.
+	questionShardsMax = 1 << 16
+
+	// quorumReadTimeout is how long a node may take to answer a question.
+	quorumReadTimeout = 500 * time.Millisecond
+	// quorumDialBackoff is the time between attempts to connect to a quorum-read peer.
+	quorumDialBackoff = time.Second
+)
+
+// quorumPeer is another node, to which this node sends questions. While one question is under way,
+// new reads gather for the next. They cannot use the present one, because its response may lack a
+// write that was acknowledged before they began.
+type quorumPeer struct {
+	asker   uint64 // this node's number
+	connect func() (net.Conn, error)
+	// turn has a value while a goroutine receives a response. It is no mutex, because the other
+	// goroutines wait for the response and their contexts too.
+	turn chan struct{}
+
+	mu         sync.Mutex // guards the fields below
+	conn       net.Conn   // nil: not connected, and there are no questions
+	connecting bool
+	failed     time.Time // when the last connection or attempt to connect failed
+	sent       *question // nil: no question is under way
+	next       *question // nil: no read waits for the next question. Invariant: nil if sent is nil
+}
+
+// question is a question to a quorum-read peer, which several reads may share.
+type question struct {
+	to       *quorumPeer
+	shards   []uint32      // grows until the question is sent
+	done     chan struct{} // closed when the next field is set
+	response []byte        // nil: the quorum-read peer has not answered
+}
+
+// quorumPeer returns the node that has the given ID in groups.
+func (s *Manager) quorumPeer(member string) *quorumPeer {
+	w, ok := s.quorumPeers.Load(member)
+	if !ok {
+		w, _ = s.quorumPeers.LoadOrStore(member, newQuorumPeer(s.o.Node, func() (net.Conn, error) {
+			node, err := strconv.ParseUint(member, 10, 64)
+			if err != nil {
+				return nil, err
+			}
+			address, err := s.address(node)
+			if err != nil {
+				return nil, err
+			}
+			return s.questions.Connect(transport.At(member, address))
+		}))
+	}
+	return w.(*quorumPeer)
+}
+
+func newQuorumPeer(asker uint64, connect func() (net.Conn, error)) *quorumPeer {
+	return &quorumPeer{asker: asker, connect: connect, turn: make(chan struct{}, 1)}
+}
+
+// connected reports whether the quorum-read peer can be asked. If not, it connects in the
+// background, so that reads never wait for a node that is known to be down.
+func (w *quorumPeer) connected() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.conn == nil && !w.connecting && time.Since(w.failed) >= quorumDialBackoff {
+		w.connecting = true
+		go func() {
+			conn, err := w.connect()
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.connecting = false
+			if err != nil {
+				w.failed = time.Now()
+				return
+			}
+			w.conn = conn
+		}()
+	}
+	return w.conn != nil
+}
+
+// ask returns a question about the given shards, which is sent during this call or later.
+func (w *quorumPeer) ask(shards []uint32) *question {
+	w.mu.Lock()
+	if w.next == nil {
+		w.next = &question{to: w, done: make(chan struct{})}
+	}
+	q := w.next
+	for _, shard := range shards {
+		if !slices.Contains(q.shards, shard) {
+			q.shards = append(q.shards, shard)
+		}
+	}
+	w.sendAndUnlock()
+	return q
+}
+
+// sendAndUnlock sends the next question, unless there is none or another one is under way. The
+// caller holds w.mu, and this method unlocks it.
+func (w *quorumPeer) sendAndUnlock() {
+	q, conn := w.next, w.conn
+	if q == nil || w.sent != nil {
+		w.mu.Unlock()
+		return
+	}
+	if w.next = nil; conn == nil {
+		w.mu.Unlock()
+		close(q.done)
+		return
+	}
+	w.sent = q
+	w.mu.Unlock()
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, questionHeadBytes+4*len(q.shards)), w.asker)
+	b = binary.BigEndian.AppendUint32(b, uint32(len(q.shards)))
+	for _, shard := range q.shards {
+		b = binary.BigEndian.AppendUint32(b, shard)
+	}
+	// If the question cannot be sent, no response comes, and the method receive handles that.
+	_ = conn.SetWriteDeadline(time.Now().Add(quorumReadTimeout))
+	_, _ = conn.Write(b)
+}
+
+// logEnd waits for the response, and returns where the quorum-read peer's log of a shard ends. It
+// returns 0 if the quorum-read peer does not say so, or if ctx ends. It may notice the end of ctx
+// quorumReadTimeout late.
+func (q *question) logEnd(ctx context.Context, shard uint32) uint64 {
+	for !q.ended() {
+		if ctx.Err() != nil {
+			return 0
+		}
+		select {
+		case <-q.done:
+		case <-ctx.Done():
+		case q.to.turn <- struct{}{}:
+			if !q.ended() {
+				q.to.receive()
+			}
+			<-q.to.turn
+		}
+	}
+	if q.response == nil {
+		return 0
+	}
+	return binary.BigEndian.Uint64(q.response[8*slices.Index(q.shards, shard):])
+}
+
+func (q *question) ended() bool {
+	select {
+	case <-q.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// receive ends the question that is under way, if any, and sends the next one. The caller has the
+// turn.
+func (w *quorumPeer) receive() {
+	w.mu.Lock()
+	q, conn := w.sent, w.conn
+	w.mu.Unlock()
+	if q == nil {
+		return
+	}
+	response := make([]byte, 8*len(q.shards))
+	err := conn.SetReadDeadline(time.Now().Add(quorumReadTimeout))
+	if err == nil {
+		_, err = io.ReadFull(conn, response)
+	}
+	w.mu.Lock()
+	if err == nil {
+		q.response = response
+	} else {
+		// A late answer must not count for a later question. Closing may take seconds.
+		go func() { _ = conn.Close() }()
+		w.conn, w.failed = nil, time.Now()
+	}
+	close(q.done)
+	w.sent = nil
+	w.sendAndUnlock()
+}
+
+// serveQuestions answers the questions of other nodes.
+func (s *Manager) serveQuestions() {
+	for {
+		conn, err := s.questions.Accept()
+		if err != nil {
+			if !errors.Is(err, net.ErrClosed) {
+				s.o.Logger.Error("questions of other nodes are not answered any more", "err", err)
+			}
+			return
+		}
+		s.work.Go(func() {
+			err := errors.Join(answerQuestions(conn, s.logEnd), conn.Close())
+			s.o.Logger.Debug("a connection for questions has ended", "err", err)
+		})
+	}
+}
+
+// logEnd returns what this node tells another one about its log of a shard.
+func (s *Manager) logEnd(asker uint64, shard uint32) uint64 {
+	if g := s.group(shard); g != nil {
+		return g.LogEnd(id(asker))
+	}
+	return 0
+}
+
+// answerQuestions answers questions until the connection ends, and returns the reason.
+func answerQuestions(conn io.ReadWriter, logEnd func(asker uint64, shard uint32) uint64) error {
+	r := bufio.NewReader(conn)
+	var head [questionHeadBytes]byte
+	var shards, response []byte
+	for {
+		if _, err := io.ReadFull(r, head[:]); err != nil {
+			return err
+		}
+		asker, count := binary.BigEndian.Uint64(head[:]), binary.BigEndian.Uint32(head[8:])
+		if count > questionShardsMax {
+			return fmt.Errorf("a question about %d shards, at most %d are allowed", count, questionShardsMax)
+		}
+		shards = slices.Grow(shards[:0], 4*int(count))[:4*count]
+		if _, err := io.ReadFull(r, shards); err != nil {
+			return err
+		}
+		response = response[:0]
+		for shard := range slices.Chunk(shards, 4) {
+			response = binary.BigEndian.AppendUint64(response, logEnd(asker, binary.BigEndian.Uint32(shard)))
+		}
+		if _, err := conn.Write(response); err != nil {
+			return err
+		}
+	}
+}

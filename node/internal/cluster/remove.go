@@ -1,0 +1,231 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/health"
+)
+
+// A node leaves in three steps. RemovePeer checks that its copies can move, and marks it in the
+// catalog. The leader of the cluster moves the copies (see heal.go). When no group
+// counts on the node any more, the leader ends its membership. Only the first step needs the
+// caller.
+
+const (
+	// leaveInterval is the time between two checks whether a leaving node has gone, or may go.
+	leaveInterval = 250 * time.Millisecond
+	// obstacleSurveys is how many surveys, obstacleInterval apart, must find an obstacle before
+	// RemovePeer believes it. A group that was just created has no majority for a moment.
+	obstacleSurveys  = 3
+	obstacleInterval = 500 * time.Millisecond
+)
+
+// RemovePeer moves a node's copies of shards and teams to other nodes, and then ends its
+// membership. If some copies cannot move, it changes nothing and returns an error of KindConflict
+// that names them, unless acceptLoss is true. A majority of the remaining voters must answer in any
+// case. If ctx ends while copies move, the error has KindTimeout, and the cluster continues.
+func (m *Member) RemovePeer(ctx context.Context, id uint64, acceptLoss bool) error {
+	m.recoverWithout(ctx, id)
+	h, obstacles, err := m.obstacles(ctx, id)
+	if err != nil {
+		return err
+	}
+	var numbers []uint32
+	var losses []string
+	for _, o := range obstacles {
+		if !slices.Contains(m.db.Leaving()[id], o.Group.Number) { // an earlier request has accepted these
+			losses = append(losses, o.Loss)
+		}
+		numbers = append(numbers, o.Group.Number)
+	}
+	if len(losses) > 0 && !acceptLoss {
+		return api.Errorf(api.KindConflict,
+			"node %d cannot leave without a loss: %s. Start or add nodes, or accept the loss (--accept-loss, force=true)",
+			id, health.List(losses, "; "))
+	}
+	if _, marked := m.db.Leaving()[id]; !marked || len(losses) > 0 {
+		err = m.db.MarkLeaving(ctx, id, numbers)
+	}
+	// The oldest supported version has no marks. A node that is gone for good must not block the
+	// upgrade from that version, and its groups replace it afterwards.
+	n := h.Node(id)
+	unmarked := api.CodeOf(err) == api.CodeUpgrade && (n.Copies == 0 || !n.State.Answers())
+	if err != nil && !unmarked {
+		return err
+	}
+	for _, loss := range losses {
+		m.logger.Warn("a node is removed with a loss that the operator has accepted", "member", id, "loss", loss)
+	}
+	if unmarked {
+		return m.remove(ctx, memberRequest{ID: strconv.FormatUint(id, 10)})
+	}
+	return m.AwaitRemoval(ctx, id)
+}
+
+// recoverWithout recovers the groups that have no majority because a node does not answer, as far
+// as that loses nothing. Their copies on this node can then be replaced like any others.
+func (m *Member) recoverWithout(ctx context.Context, id uint64) {
+	h, err := m.shards.Health(ctx)
+	if err != nil || h.Node(id) == nil || h.Node(id).State.Answers() || mayLeave(h, id) != nil {
+		return
+	}
+	var all sync.WaitGroup
+	for _, g := range h.Distributed() {
+		if g.Stuck() && g.Copy(id) != nil {
+			all.Go(func() { _ = m.shards.Recover(ctx, g.Number, false) }) // otherwise it stays an obstacle
+		}
+	}
+	all.Wait()
+}
+
+// obstacles returns the cluster's health and the groups whose copy on a node cannot move. It
+// returns an error if the cluster itself cannot do without the node.
+func (m *Member) obstacles(ctx context.Context, id uint64) (*health.Cluster, []health.Obstacle, error) {
+	for looks := 1; ; looks++ {
+		h, err := m.shards.Health(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		if h.Node(id) == nil {
+			return nil, nil, api.Errorf(api.KindNotFound, "no member %d", id)
+		}
+		obstacles, err := h.Obstacles(id), mayLeave(h, id)
+		if len(obstacles) == 0 && err == nil || looks == obstacleSurveys {
+			return h, obstacles, err
+		}
+		select {
+		case <-time.After(obstacleInterval):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// mayLeave returns an error unless a majority of the voters that stay answers.
+func mayLeave(h *health.Cluster, id uint64) error {
+	voters, alive := 0, 0
+	for _, c := range h.Own().Copies {
+		if c.Voter && c.Node != id && !h.Node(c.Node).Leaving {
+			if voters++; c.State.Answers() {
+				alive++
+			}
+		}
+	}
+	if alive < health.Majority(voters) {
+		return api.Errorf(api.KindConflict,
+			"only %d of the %d remaining voters answer, which is no majority", alive, voters)
+	}
+	return nil
+}
+
+// AwaitRemoval waits until a marked node is no longer a member.
+func (m *Member) AwaitRemoval(ctx context.Context, id uint64) error {
+	for {
+		// A removed node may not get the last entry of its log, but the leader reports the members.
+		h := m.shards.LastHealth()
+		if h.Node(id) == nil {
+			return nil
+		}
+		if _, ok := m.db.Leaving()[id]; !ok {
+			return api.Errorf(api.KindConflict, "node %d stays: its removal was aborted, or it has joined again", id)
+		}
+		select {
+		case <-time.After(leaveInterval):
+		case <-m.stop.Done():
+			return api.Errorf(api.KindClosed, "the server is shutting down, and the removal continues")
+		case <-ctx.Done():
+			return api.Errorf(api.KindTimeout,
+				"node %d is still a member, with %d copies: the removal continues, so do not stop the node yet",
+				id, h.Node(id).Copies)
+		}
+	}
+}
+
+// AbortRemoval lets a leaving node stay. Copies that have begun to move do not return.
+func (m *Member) AbortRemoval(ctx context.Context, id uint64) error {
+	if err := m.group.Synced(ctx); err != nil {
+		return err
+	}
+	h, err := m.shards.Health(ctx)
+	if err != nil {
+		return err
+	}
+	if n := h.Node(id); n == nil || !n.Leaving {
+		return api.Errorf(api.KindNotFound, "no member %d that is leaving", id)
+	}
+	return m.db.UnmarkLeaving(ctx, id)
+}
+
+// removeLeaving is the goroutine in which the leader removes leaving nodes as soon as they may go.
+func (m *Member) removeLeaving() {
+	tick := time.NewTicker(leaveInterval)
+	defer tick.Stop()
+	var seen *health.Cluster
+	for {
+		select {
+		case <-tick.C:
+		case <-m.stop.Done():
+			return
+		}
+		h := m.shards.LastHealth()
+		if h == seen || !m.group.Leading() {
+			continue
+		}
+		seen = h
+		for _, n := range h.Nodes {
+			if !n.Leaving || keeps(h, n.ID, m.db.Leaving()[n.ID]) != nil {
+				continue
+			}
+			switch err := m.removeUnused(n.ID, true); {
+			case err == nil:
+				m.logger.Info("a node has left the cluster", "member", n.ID, "address", n.Address)
+			case api.CodeOf(err) != api.CodeNotLeader && m.stop.Err() == nil:
+				m.logger.Warn("a leaving node could not be removed yet", "member", n.ID, "err", err)
+			}
+		}
+	}
+}
+
+// removeUnused ends the membership of a node, unless a new survey finds a group that counts on it.
+// If leaving is true, the node must still have its mark.
+func (m *Member) removeUnused(id uint64, leaving bool) error {
+	ctx, cancel := context.WithTimeout(m.stop, 2*callTimeout)
+	defer cancel()
+	h, err := m.shards.Health(ctx)
+	if err != nil {
+		return err
+	}
+	losses, marked := m.db.Leaving()[id]
+	if leaving && !marked {
+		return fmt.Errorf("the removal of node %d was aborted", id)
+	}
+	if g := keeps(h, id, losses); g != nil {
+		return fmt.Errorf("it has a copy of %s", g.Name)
+	}
+	if err := m.group.Remove(ctx, strconv.FormatUint(id, 10)); err != nil {
+		return err
+	}
+	_, _ = m.shards.Health(ctx) // lets AwaitRemoval return at once; otherwise the next survey does
+	return nil
+}
+
+// keeps returns a group that must drop its copy on a node before the node goes, or nil. An accepted
+// loss only counts if the group really cannot do that.
+func keeps(h *health.Cluster, id uint64, losses []uint32) *health.Group {
+	lost := map[uint32]bool{}
+	for _, o := range h.Obstacles(id) {
+		lost[o.Group.Number] = slices.Contains(losses, o.Group.Number) &&
+			(o.Group.Stuck() || !o.Group.Copy(id).State.Answers())
+	}
+	for i, g := range h.Distributed() {
+		if g.Copy(id) != nil && !lost[g.Number] {
+			return &h.Distributed()[i]
+		}
+	}
+	return nil
+}

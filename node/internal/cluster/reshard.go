@@ -1,0 +1,261 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/replication/raftgroup"
+)
+
+// When the number of shards of a collection changes, the leader of each present shard copies it to
+// the new shards. The leader of the cluster decides when the new shards take over (see
+// engine/resharding.go for the steps). If one of these leaders fails, the next one continues. All
+// that it needs to know is in the catalog and in the new shards. When an ordinary collection is
+// spread, the leader of the cluster also copies its shards.
+
+const (
+	// reshardInterval is the time between two looks at the copies.
+	reshardInterval = 100 * time.Millisecond
+	// sealedMax is how long the present shards may refuse requests. If the copies are not complete by
+	// then, for example because a node has failed, the shards are opened again.
+	sealedMax = 2 * time.Second
+	// sealedInterval is the time between two looks at the copies while the shards refuse requests.
+	sealedInterval = 2 * time.Millisecond
+	// resealBackoff is how long the shards stay open before they are sealed again.
+	resealBackoff = 5 * time.Second
+	// copyBackoff is the time between two attempts to copy a shard.
+	copyBackoff = 200 * time.Millisecond
+)
+
+// copier is this node's part in copying one shard.
+type copier struct {
+	running atomic.Bool
+	status  atomic.Pointer[engine.CopyStatus] // nil: it has not begun
+}
+
+// progress returns how far the copier is.
+func (c *copier) progress() engine.CopyStatus { return *cmp.Or(c.status.Load(), &engine.CopyStatus{}) }
+
+// copySource is this node's replica of a shard that others will replace.
+type copySource struct {
+	db     *engine.DB
+	group  *raftgroup.Group
+	shard  uint32
+	change func() *engine.Resharding // returns the running change, or nil
+}
+
+// copyOut starts a goroutine that copies a shard to the shards that will replace it, if this node
+// leads the shard and the copier does not run yet. The goroutine ends when copying is no longer
+// necessary, or when this node does not lead the shard any more.
+func (s *Manager) copyOut(ctx context.Context, work *sync.WaitGroup, c *copier, from copySource) {
+	if !from.group.Leading() || !c.running.CompareAndSwap(false, true) {
+		return
+	}
+	work.Go(func() {
+		defer c.running.Store(false)
+		defer c.status.Store(nil)
+		for said := ""; ctx.Err() == nil && from.group.Leading(); {
+			change := from.change()
+			if change == nil {
+				return
+			}
+			if err := s.copyWhileLeading(ctx, c, from, change); err != nil && err.Error() != said {
+				said = err.Error()
+				s.logger(from.shard).Warn("a shard is not copied completely yet to those that will replace it", "err", err)
+			}
+			select {
+			case <-ctx.Done():
+			case <-time.After(copyBackoff):
+			}
+		}
+	})
+}
+
+// copyWhileLeading makes one attempt of copyOut.
+func (s *Manager) copyWhileLeading(ctx context.Context, c *copier, from copySource, change *engine.Resharding) error {
+	targets := make([]engine.CopyTarget, len(change.Shards))
+	for i, to := range change.Shards {
+		targets[i] = shardClient{s, to}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	err := from.db.CopyTo(ctx, from.shard, change.ID(), targets, func(status engine.CopyStatus) {
+		if c.status.Store(&status); !from.group.Leading() {
+			cancel()
+		}
+	})
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// copyLocal starts the copiers for the shards of an ordinary collection that is being spread.
+func (s *Manager) copyLocal(c *engine.DistributedCollection) {
+	for _, shard := range c.Local {
+		if s.local[shard] == nil {
+			s.local[shard] = &copier{}
+		}
+		s.copyOut(s.stop, &s.work, s.local[shard], copySource{s.catalog, s.cluster, shard, func() *engine.Resharding {
+			if now, _ := s.resharding(c.Name); now != nil && slices.Contains(now.Local, shard) { // readCatalog logs errors
+				return now.Resharding
+			}
+			return nil
+		}})
+	}
+}
+
+// ownCopies returns how far this node has copied a shard, if the node leads the shard's group.
+func (s *Manager) ownCopies(shard uint32) ([]byte, error) {
+	k := s.runner(shard)
+	if g := s.group(shard); k == nil || g == nil || !g.Leading() {
+		return nil, errElsewhere()
+	}
+	return encode(nil, k.copier.progress())
+}
+
+// reshard takes the next steps for all collections whose number of shards changes, while this node
+// leads the cluster.
+func (s *Manager) reshard() {
+	opened := map[string]time.Time{} // by collection: when its shards were opened again
+	for s.stop.Err() == nil {
+		collections, changed, err := s.catalog.DistributedCollections()
+		collections = slices.DeleteFunc(collections, func(c engine.DistributedCollection) bool { return c.Resharding == nil })
+		if err != nil || len(collections) == 0 {
+			clear(opened)
+			maps.DeleteFunc(s.local, func(_ uint32, c *copier) bool { return !c.running.Load() })
+			select {
+			case <-changed:
+			case <-s.stop.Done():
+			}
+			continue
+		}
+		for _, c := range collections {
+			s.copyLocal(&c)
+			if s.cluster.Leading() && time.Since(opened[c.Name]) > resealBackoff {
+				again, err := s.advance(&c)
+				if err != nil && s.stop.Err() == nil {
+					s.o.Logger.Warn("the number of shards cannot change yet", "collection", c.Name, "err", err)
+				}
+				if again {
+					opened[c.Name] = time.Now()
+				}
+			}
+		}
+		s.sleep(reshardInterval)
+	}
+}
+
+// advance lets the new shards of a collection take over, if their copies are nearly complete. If
+// the copies do not become complete in time, it opens the present shards and returns true.
+func (s *Manager) advance(c *engine.DistributedCollection) (opened bool, err error) {
+	near := func(status engine.CopyStatus) bool { return status.Near }
+	if !c.Resharding.Sealed {
+		if !s.copiesAre(c, near) {
+			return false, nil
+		}
+		if err := s.catalog.StepResharding(s.stop, c.Name, c.Resharding, engine.SealShards); err != nil {
+			return false, err
+		}
+		if c, err = s.resharding(c.Name); c == nil || !c.Resharding.Sealed {
+			return false, err
+		}
+	}
+	begun := time.Now()
+	ctx, cancel := context.WithTimeout(s.stop, sealedMax)
+	defer cancel()
+	// Every node does this by itself when it learns of the change, but here it is faster.
+	s.followAll(ctx, c.Shards, c.Definition)
+	s.followAll(ctx, c.Resharding.Shards, c.NewDefinition)
+	complete := func(status engine.CopyStatus) bool { return status.Complete && status.Step == c.Resharding.Step }
+	for !s.copiesAre(c, complete) {
+		if ctx.Err() != nil {
+			return true, s.catalog.StepResharding(s.stop, c.Name, c.Resharding, engine.OpenShards)
+		}
+		s.sleep(sealedInterval)
+	}
+	if err := s.catalog.StepResharding(s.stop, c.Name, c.Resharding, engine.ReplaceShards); err != nil {
+		return false, err
+	}
+	s.o.Logger.Info("the number of shards has changed", "collection", c.Name, "before", len(c.Shards)+len(c.Local),
+		"now", len(c.Resharding.Shards), "requests_waited", time.Since(begun).String())
+	return false, nil
+}
+
+// resharding returns a collection whose number of shards changes, or nil if it does not.
+func (s *Manager) resharding(name string) (*engine.DistributedCollection, error) {
+	collections, _, err := s.catalog.DistributedCollections()
+	for i := range collections {
+		if collections[i].Name == name && collections[i].Resharding != nil {
+			return &collections[i], err
+		}
+	}
+	return nil, err
+}
+
+// followAll sends a definition to several shards. Shards that do not answer get it later.
+func (s *Manager) followAll(ctx context.Context, shards []api.ShardPlacement, definition []byte) {
+	var sent sync.WaitGroup
+	for _, p := range shards {
+		sent.Go(func() {
+			if err := (shardClient{s, p}).Follow(ctx, definition); err != nil {
+				s.logger(p.Shard).Debug("a shard does not follow its collection yet", "err", err)
+			}
+		})
+	}
+	sent.Wait()
+}
+
+// copiesAre reports whether a condition holds for the copies of all present shards of a collection.
+func (s *Manager) copiesAre(c *engine.DistributedCollection, holds func(engine.CopyStatus) bool) bool {
+	// The status of an earlier change would replace the shards by new ones that are still empty.
+	counts := func(status engine.CopyStatus) bool { return status.Change == c.Resharding.ID() && holds(status) }
+	if slices.ContainsFunc(c.Local, func(shard uint32) bool { return s.local[shard] == nil || !counts(s.local[shard].progress()) }) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(s.stop, leaderLookupTimeout)
+	defer cancel()
+	hold := make([]bool, len(c.Shards))
+	var asked sync.WaitGroup
+	for i, p := range c.Shards {
+		asked.Go(func() {
+			reply, err := shardClient{s, p}.fromLeader(ctx, call{shard: p.Shard, method: copiesNumber}.append(nil))
+			var status engine.CopyStatus
+			hold[i] = err == nil && decode(reply, &status) == nil && counts(status)
+		})
+	}
+	asked.Wait()
+	return !slices.Contains(hold, false)
+}
+
+// fromLeader sends a call to the nodes of a shard, one after the other, until its leader has
+// answered.
+func (r shardClient) fromLeader(ctx context.Context, body []byte) (reply []byte, err error) {
+	for _, node := range r.nodes() {
+		if reply, err = r.manager.callNode(ctx, node, body); err == nil {
+			r.manager.led.Store(r.placement.Shard, node)
+			return reply, nil
+		}
+	}
+	return nil, err
+}
+
+// replaced returns an error if other shards have replaced the shard, or its collection was deleted.
+// This node may learn that later than the nodes that kept the shard.
+func (r shardClient) replaced() error {
+	if _, ok := r.manager.placement(r.placement.Shard); ok {
+		return nil
+	}
+	r.manager.readCatalog() // the shard may also be new
+	if _, ok := r.manager.placement(r.placement.Shard); ok {
+		return nil
+	}
+	return engine.ErrShardReplaced()
+}

@@ -1,0 +1,202 @@
+package cluster
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/health"
+	"github.com/vectord/vectord/replication/raftgroup"
+	"github.com/vectord/vectord/replication/transport"
+)
+
+const (
+	// reportTimeout is how long a node may take to answer before it counts as unreachable. Making a
+	// connection may take that long.
+	reportTimeout = 2 * time.Second
+	// catchUpTimeout is how long a copy may take to apply what its leader has applied, before it
+	// counts as behind. The survey asks again after catchUpBackoff, and doubles that backoff each
+	// time.
+	catchUpTimeout = time.Second
+	catchUpBackoff = 50 * time.Millisecond
+)
+
+// Health asks all nodes about their replicas, and returns the health of the cluster. It needs no
+// leader, and takes at most reportTimeout and catchUpTimeout together.
+func (s *Manager) Health(ctx context.Context) (*health.Cluster, error) {
+	begun := time.Now()
+	members, err := s.cluster.Members()
+	if err != nil {
+		return nil, err
+	}
+	survey := health.Survey{Members: healthMembers(members, true), Reports: map[uint64]health.Report{}}
+	first, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	s.collect(first, &survey, func(uint64) bool { return true })
+	survey.Begin()
+	again, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	for backoff := catchUpBackoff; again.Err() == nil; backoff *= 2 {
+		lagging := survey.Lagging()
+		if len(lagging) == 0 {
+			break
+		}
+		select {
+		case <-time.After(backoff):
+			s.collect(again, &survey, func(node uint64) bool { return slices.Contains(lagging, node) })
+		case <-again.Done():
+		}
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, api.Errorf(api.KindTimeout, "not all nodes have reported their copies: %v", err)
+	}
+	// Read the catalog last. If this node's copy of it is current, no group is missing then.
+	survey.Leaving = slices.Collect(maps.Keys(s.catalog.Leaving()))
+	placements, _, err := s.placements()
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range placements {
+		survey.Placements = append(survey.Placements, health.Placement{ShardPlacement: p.ShardPlacement,
+			Collection: p.collection, Index: p.number, New: p.hidden, Team: p.team})
+	}
+	h := survey.Health()
+	s.monitor.note(h, begun)
+	return h, nil
+}
+
+// collect adds the reports of the wanted members to a survey.
+func (s *Manager) collect(ctx context.Context, survey *health.Survey, wanted func(node uint64) bool) {
+	var mu sync.Mutex // guards survey.Reports
+	var asked sync.WaitGroup
+	for _, m := range survey.Members {
+		if !wanted(m.Node) {
+			continue
+		}
+		asked.Go(func() {
+			if report, err := s.reportOf(ctx, m); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				survey.Reports[m.Node] = report
+			}
+		})
+	}
+	asked.Wait()
+}
+
+func (s *Manager) reportOf(ctx context.Context, m health.Member) (report health.Report, err error) {
+	if m.Node == s.o.Node {
+		return s.report(), nil
+	}
+	reply, err := s.o.Transport.Call(ctx, transport.At(id(m.Node), m.Address), methodReport, nil)
+	if api.KindOf(err) == api.KindUnsupported {
+		return s.reportOfOlder(ctx, m)
+	}
+	if err == nil {
+		err = decode(reply, &report)
+	}
+	return report, err
+}
+
+func (s *Manager) handleReport(context.Context, string, []byte) ([]byte, error) {
+	if !s.started.Load() {
+		return nil, errStarting()
+	}
+	return encode(nil, s.report())
+}
+
+// report describes this node's replicas. It skips a replica that could not be opened.
+func (s *Manager) report() health.Report {
+	report := health.Report{0: describe(s.cluster, true)}
+	s.mu.RLock()
+	runners := slices.Collect(maps.Values(s.runners))
+	s.mu.RUnlock()
+	for _, k := range runners {
+		if r := k.replica(); r != nil {
+			described := describe(r.Group, false)
+			described.Unsettled = described.Votes && k.unsettled(r.Group)
+			report[k.shard] = described
+		} else if k.failure.Load() == nil && k.outdated.Load() == nil {
+			report[k.shard] = health.Replica{Opening: true}
+		}
+	}
+	return report
+}
+
+func describe(g *raftgroup.Group, withAddresses bool) health.Replica {
+	status := g.Status()
+	leader, _ := g.Leader()
+	r := health.Replica{Votes: g.Votes(), Leading: status.Leading, Leaderless: leader == "", Term: status.Term,
+		Applied: status.Applied}
+	if r.Leading || r.Leaderless {
+		members, err := g.Members()
+		if err != nil {
+			return health.Replica{Leaderless: true} // it is closing
+		}
+		r.Members = healthMembers(members, withAddresses)
+	}
+	return r
+}
+
+func healthMembers(members []raftgroup.Member, withAddresses bool) []health.Member {
+	all := make([]health.Member, len(members))
+	for i, m := range members {
+		all[i].Node, _ = strconv.ParseUint(m.ID, 10, 64) // every node's ID is a number
+		if all[i].Voter = m.Voter; withAddresses {
+			all[i].Address = m.Address
+		}
+	}
+	return all
+}
+
+// reportOfOlder makes the report of a node of the oldest supported version, which does not know
+// methodReport. Otherwise an upgraded node would not see the leaders on the other nodes, and would
+// never get ready.
+func (s *Manager) reportOfOlder(ctx context.Context, m health.Member) (health.Report, error) {
+	address := transport.At(id(m.Node), m.Address)
+	own, err := olderReplica(func(method byte) ([]byte, error) { return s.o.Transport.Call(ctx, address, method, nil) })
+	if err != nil {
+		return nil, err
+	}
+	if leader, _ := s.cluster.Leader(); leader == id(m.Node) {
+		members, err := s.cluster.Members()
+		if err != nil {
+			return nil, err
+		}
+		own.Leading, own.Members = true, healthMembers(members, true)
+	}
+	report := health.Report{0: own}
+	for shard, p := range *s.entries.Load() {
+		if !slices.Contains(p.Nodes, m.Node) && !slices.Contains(p.Former, m.Node) {
+			continue
+		}
+		r, err := olderReplica(func(method byte) ([]byte, error) {
+			return s.o.Transport.Call(ctx, address, methodGroup, call{shard: shard, method: method}.append(nil))
+		})
+		if err != nil {
+			continue
+		}
+		if members, err := s.members(ctx, m.Node, shard); err == nil {
+			r.Leading, r.Members = true, healthMembers(members, false)
+		}
+		report[shard] = r
+	}
+	return report, ctx.Err()
+}
+
+// olderReplica asks a replica's group for its term and its position.
+func olderReplica(ask func(method byte) ([]byte, error)) (r health.Replica, err error) {
+	term, termErr := ask(raftgroup.MethodTerm)
+	applied, err := ask(raftgroup.MethodApplied)
+	var n int
+	r.Term, n = binary.Uvarint(term)
+	r.Applied, _ = binary.Uvarint(applied)
+	r.Votes = n == len(term) && r.Applied > 0 // a further byte means that it has lost data
+	return r, errors.Join(termErr, err)
+}

@@ -1,0 +1,163 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"math"
+	"net"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/node/internal/replica"
+	"github.com/vectord/vectord/replication/transport"
+	"github.com/vectord/vectord/scheduler"
+)
+
+// The nodes keep a team in the same way as a shard. The team's replicas have a scheduler, but no
+// collections. The scheduler's commands are in the log of the team's group. The leader of the group
+// answers all requests about the team's tasks. Other nodes forward these requests unchanged to the
+// leader.
+
+// eventsGroup is the number of the transport's group that carries streams of events.
+const eventsGroup = math.MaxUint32 - 2
+
+// tasks returns the options of the scheduler that keeps a team's tasks.
+func (s *Manager) tasks(shard uint32, team string) *scheduler.Options {
+	o := s.o.Tasks
+	o.Points, o.Logger = points{s, shard}, s.o.Logger.With("team", team)
+	o.Upgraded = func() bool { return s.catalog.Version() >= engine.TaskRulesVersion }
+	o.Metrics = replica.WithLabel(s.o.Metrics, scheduler.TeamLabel, team)
+	return &o
+}
+
+// points delivers the points that a team's completed tasks write to collections. The collections do
+// not share the team's log.
+type points struct {
+	manager *Manager
+	team    uint32
+}
+
+// PrepareWrites implements scheduler.Points.
+func (p points) PrepareWrites(ctx context.Context, e *api.Effects) (logentry.EffectWrites, error) {
+	// Another node may have changed a collection or an alias a moment ago.
+	if err := p.manager.cluster.Current(ctx); err != nil {
+		return logentry.EffectWrites{}, err
+	}
+	return p.manager.coordinator.PrepareWrites(ctx, e, true)
+}
+
+// Deliver implements scheduler.Points.
+func (p points) Deliver(ctx context.Context, to uint32, d logentry.Delivery) (logentry.Delivered, error) {
+	d.From = uint64(p.team)
+	return p.manager.coordinator.Deliver(ctx, to, d)
+}
+
+// Tasks returns the scheduler of a team, or nil if this node does not lead the team. The scheduler
+// stays open until the caller calls the function done.
+func (s *Manager) Tasks(ctx context.Context, t api.Team) (tasks *scheduler.Scheduler, done func(), err error) {
+	fresh := leading
+	if reqctx.Linearizable(ctx) {
+		fresh = confirmed
+	}
+	r, done, err := s.hold(ctx, t.Shard, fresh)
+	if r == nil {
+		return nil, nil, err
+	}
+	return r.Tasks, done, nil
+}
+
+// Forward sends a request to the leader of a team and returns the response. Request and response
+// have the format of HTTP/1.1. If there is no leader, the method waits for one.
+func (s *Manager) Forward(ctx context.Context, t api.Team, request []byte) ([]byte, error) {
+	c := call{shard: t.Shard, method: requestNumber}
+	response, err := shardClient{s, t.ShardPlacement}.send(ctx, c,
+		append(c.append(make([]byte, 0, callHeadBytes+len(request))), request...), mutating)
+	if api.CodeOf(err) == api.CodeShardUnavailable {
+		return nil, errLeaderless(t)
+	}
+	return response, err
+}
+
+func errLeaderless(t api.Team) error {
+	return api.Refuse(api.KindClosed, api.CodeNotLeader,
+		"team %q has no leader that answers at present", t.Name)
+}
+
+// serveRequest answers a request that another node has forwarded, if this node leads the team.
+func (s *Manager) serveRequest(ctx context.Context, shard uint32, request []byte) ([]byte, error) {
+	if g := s.group(shard); g == nil || !g.Leading() || s.mayBeOutdated(shard) {
+		return nil, errElsewhere()
+	}
+	return s.o.ServeRequest(ctx, request)
+}
+
+// Connect returns a connection to the HTTP server of the node that leads a team. If there is no
+// leader, the method waits for one.
+func (s *Manager) Connect(ctx context.Context, t api.Team) (net.Conn, error) {
+	for deadline := time.Now().Add(s.o.LeaderWait); ctx.Err() == nil && time.Now().Before(deadline); {
+		if node, ok := (shardClient{s, t.ShardPlacement}).leader(ctx); ok {
+			address, err := s.address(node)
+			if err != nil {
+				return nil, err
+			}
+			if conn, err := s.events.Connect(transport.At(id(node), address)); err == nil {
+				return conn, nil
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(askBackoff):
+		}
+	}
+	return nil, errLeaderless(t)
+}
+
+// serveEvents passes connections from other nodes to the HTTP server.
+func (s *Manager) serveEvents() {
+	for {
+		conn, err := s.events.Accept()
+		if err != nil {
+			if !errors.Is(err, net.ErrClosed) {
+				s.o.Logger.Error("streams of events of other nodes are not served any more", "err", err)
+			}
+			return
+		}
+		s.work.Go(func() {
+			if err := s.o.ServeConn(conn); err != nil {
+				s.o.Logger.Debug("a stream of events for another node has ended", "err", err)
+			}
+		})
+	}
+}
+
+// PlaceTeam implements engine.Shards.
+func (s *Manager) PlaceTeam(team string, copies int) ([]uint64, error) {
+	nodes, err := s.enough(copies, "the team")
+	if err != nil {
+		return nil, err
+	}
+	return s.placeTeam(team, copies, nodes), nil
+}
+
+// placeTeam chooses the nodes for a team. It spreads both the teams and their leaders evenly over
+// the nodes.
+func (s *Manager) placeTeam(team string, copies int, nodes []uint64) []uint64 {
+	var others []api.ShardPlacement
+	for _, t := range s.catalog.Teams() {
+		if t.Name != team {
+			others = append(others, t.ShardPlacement)
+		}
+	}
+	return place(team, 1, copies, nodes, others)[0]
+}
+
+// assign places a shard or a team on the given nodes.
+func (s *Manager) assign(ctx context.Context, p catalogEntry, nodes []uint64) error {
+	if p.team != "" {
+		return s.catalog.PlaceTeam(ctx, p.team, p.Version, nodes)
+	}
+	return s.catalog.PlaceShard(ctx, p.collection, p.Shard, p.Version, nodes)
+}

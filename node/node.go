@@ -1,0 +1,287 @@
+// Package node assembles a vectord node: its replica of the data, what it needs as a member of a
+// cluster, and its pools of agents. The server, the root package, benchmarks and tests all build
+// their nodes here.
+//
+// The package is not a stable API. To run a database inside a program, use the root package.
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/clock"
+	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/internal/flags"
+	"github.com/vectord/vectord/internal/simd"
+	"github.com/vectord/vectord/node/internal/cluster"
+	"github.com/vectord/vectord/node/internal/replica"
+	"github.com/vectord/vectord/replication/pbft/ledger"
+	"github.com/vectord/vectord/scheduler"
+	"github.com/vectord/vectord/scheduler/cron"
+	"github.com/vectord/vectord/scheduler/pool"
+	"github.com/vectord/vectord/scheduler/webhook"
+	"github.com/vectord/vectord/storage"
+)
+
+// Config says where a node keeps its data and what it may use. Only DataDir is required.
+type Config struct {
+	DataDir     string
+	FS          storage.FS // nil: the operating system's
+	MemoryLimit int64      // bytes; 0: none
+	// SetHeapLimit is called with the part of MemoryLimit that the Go heap may use, whenever that
+	// part changes. A program that runs nothing but a node passes debug.SetMemoryLimit. nil: no
+	// call.
+	SetHeapLimit func(bytes int64)
+	Logger       *slog.Logger         // nil: slog.Default()
+	Metrics      *prometheus.Registry // nil: none
+	Tracer       trace.Tracer         // continues the traces of calls from other nodes; nil: none
+	// SnapshotDir is the folder for snapshots of collections. Empty means the folder snapshots in
+	// DataDir. If FS is set and SnapshotDir is empty, there are no snapshots, because they are
+	// files of the operating system.
+	SnapshotDir string
+	// SnapshotURLs are the URLs from which the node may download snapshots if a request asks for
+	// it. Each also allows all URLs below it.
+	SnapshotURLs []string
+	// WebhookURLs are the URLs to which webhooks may send messages. Each also allows all URLs below
+	// it. If there are none, queues cannot have webhooks.
+	WebhookURLs []string
+	// Embedder is a model that turns texts into vectors, in addition to the built-in models; zero:
+	// there are only the built-in models.
+	Embedder embedding.Prefixed
+	// Pools are pools of agents that the node starts itself. Requests may also start the programs
+	// whose absolute paths are in AllowExec. If both are empty, the node starts no programs.
+	Pools     []pool.Definition
+	AllowExec []string
+	// Cluster makes the node a member of a cluster; nil: the node is on its own. With Cluster, FS
+	// must be nil.
+	Cluster *Cluster
+	// Ledger makes the node a member of a ledger, whose members do not trust each other; nil: the
+	// node is in no ledger. With Ledger, FS and Cluster must be nil, and the node starts no pools.
+	Ledger *Ledger
+	// Fatal is called with the first error after which the node cannot continue safely. nil: the
+	// node logs the error and exits with status 1.
+	Fatal func(error)
+
+	recover      bool             // set by Recover
+	machineClock func() time.Time // for tests; nil: time.Now
+	commandBytes int              // for tests, see engine.Process.CommandBytes; 0: the usual limit
+}
+
+// Node is a running node.
+type Node struct {
+	dir       string           // data directory; empty: not in files of the operating system
+	replica   *replica.Replica // of everything but distributed shards and teams
+	pools     *pool.Supervisor // nil: the node may not start programs
+	process   *engine.Process
+	gate      *admission.Gate
+	flags     *flags.Manager
+	schedules *cron.Manager // nil for a member of a ledger, like the next two fields
+	webhooks  *webhook.Manager
+	purger    *Purger
+	// endChecks stops the goroutines that advance rollouts, submit scheduled tasks and send the
+	// messages of webhooks; nil: they have not started.
+	endChecks func()
+	// cluster holds the parts that only members of a cluster have; nil: the node is on its own.
+	cluster *cluster.Member
+}
+
+// Open opens the data directory, or creates it, and returns when the node can serve.
+func Open(c Config) (*Node, error) {
+	if c.Logger == nil {
+		c.Logger = slog.Default()
+	}
+	if err := simd.Err(); err != nil {
+		c.Logger.Warn("the requested distance kernel is not available", "error", err, "kernel", simd.Chosen)
+	}
+	for _, err := range simd.Faults() {
+		c.Logger.Warn("a kernel computes wrong results on this machine, so slower ones are in use",
+			"error", err, "kernel", simd.Chosen)
+	}
+	if c.SnapshotDir == "" && c.FS == nil {
+		c.SnapshotDir = filepath.Join(c.DataDir, snapshotDir)
+	}
+	n := &Node{}
+	if err := n.open(&c); err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	return n, nil
+}
+
+// open opens the parts one after another. If it fails, the caller must call Close, which closes the
+// parts that are open.
+func (n *Node) open(c *Config) (err error) {
+	var metrics prometheus.Registerer // stays a nil interface without a registry
+	if c.Metrics != nil {
+		metrics = c.Metrics
+	}
+	n.gate = admission.New(runtime.GOMAXPROCS(0), metrics)
+	models, err := embedders(c.Embedder, c.Logger, metrics)
+	if err != nil {
+		return err
+	}
+	n.process = engine.NewProcess(c.MemoryLimit, metrics)
+	n.process.CommandBytes = cmp.Or(c.commandBytes, n.process.CommandBytes)
+	set := flags.NewSet(c.Logger, c.Metrics)
+	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
+	tasks := scheduler.Options{Embedder: routingModels(models), Flags: tagFlags{set}, Logger: c.Logger,
+		MemoryLimit: c.MemoryLimit}
+	member, err := openLedger(c)
+	if err != nil {
+		return err
+	}
+	if n.cluster, err = openCluster(c, db, tasks, metrics); err != nil {
+		return err
+	}
+	if err := n.openReplica(c, db, tasks, set, member, metrics); err != nil {
+		return err
+	}
+	if metrics != nil {
+		metrics.MustRegister(storageCollector{n.replica.Store})
+	}
+	if c.FS == nil {
+		n.dir = c.DataDir
+		// Remove the files of a backup that was interrupted.
+		if err := os.RemoveAll(filepath.Join(c.DataDir, backupDir)); err != nil {
+			return fmt.Errorf("open data directory %q: %w", c.DataDir, err)
+		}
+	}
+	if n.cluster != nil {
+		n.cluster.ServePurgeProgress(n.purger.encodedProgress)
+		if err := n.cluster.Start(n.replica, n.flags, metrics); err != nil {
+			return err
+		}
+	}
+	n.startChecks()
+	if n.replica.Tasks == nil {
+		return nil
+	}
+	return n.startPools(c, metrics)
+}
+
+// openReplica opens the node's main replica. db and tasks hold the options that all
+// replicas share. If member is not nil, the replica is a member of a ledger and has no tasks.
+func (n *Node) openReplica(c *Config, db engine.Options, tasks scheduler.Options, set *flags.Set,
+	member *ledger.Options, metrics prometheus.Registerer) (err error) {
+	db.SetHeapLimit = c.SetHeapLimit
+	coordinator := &engine.CoordinatorOptions{SnapshotDir: c.SnapshotDir, Backups: backups{}}
+	if len(c.SnapshotURLs) > 0 {
+		f, err := newFetcher(c.SnapshotURLs)
+		if err != nil {
+			return err
+		}
+		coordinator.FetchSnapshot = f.fetch
+	}
+	o := replica.Options{Dir: c.DataDir, FS: c.FS, Logger: c.Logger, Fatal: c.Fatal, Engine: db, Ledger: member,
+		Coordinator: coordinator, Clock: clock.Alone(c.machineClock), LogMetrics: metrics}
+	if member != nil {
+		n.flags = flags.NewOwnManager(set, openFlagFile(filepath.Join(c.DataDir, ledgerDir, flagsFile), set, c.Logger))
+		n.replica, err = replica.Open(o)
+		return err
+	}
+	tasks.Metrics = replica.WithLabel(metrics, scheduler.TeamLabel, "")
+	n.schedules = cron.NewManager(c.Logger)
+	hooks := webhook.Options{Logger: c.Logger, Metrics: metrics}
+	if len(c.WebhookURLs) > 0 {
+		urls, err := parseAllowed("webhook", c.WebhookURLs)
+		if err != nil {
+			return err
+		}
+		hooks.Allowed = urls.allow
+	}
+	hooks.Doubtful = func() bool { return n.replica.Clock.Doubtful() }
+	n.webhooks = webhook.NewManager(hooks)
+	n.purger = newPurger(n, c.Logger)
+	tasks.Observer = taskObserver{set, n.schedules, n.webhooks, n.purger}
+	o.Tasks = &tasks
+	if n.cluster != nil {
+		coordinator.Shards, o.Group, o.Clock = n.cluster.Shards(), n.cluster.Membership(), n.cluster.Clock()
+		o.LogMetrics = replica.WithLabel(metrics, cluster.ShardLabel, "")
+	}
+	if n.replica, err = replica.Open(o); err != nil {
+		return err
+	}
+	n.flags = flags.NewManager(set, n.replica.Tasks)
+	n.schedules.Start(n.replica.Tasks, n.replica.Tasks, n.replica.Clock)
+	n.webhooks.Start(n.replica.Tasks, n.replica.Tasks)
+	return nil
+}
+
+// startChecks starts the goroutines that advance rollouts, submit scheduled tasks and send the
+// messages of webhooks. They work only while this node leads. It also starts the purger.
+func (n *Node) startChecks() {
+	o := flags.RunOptions{Leading: func() bool { return true }}
+	if n.cluster != nil {
+		o.Leading, o.ToLeader = n.cluster.Group().Leading, n.cluster.SendFlagMetrics
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { n.flags.Run(ctx, o) })
+	if n.replica.Tasks != nil {
+		running.Go(func() { n.schedules.WatchZones(ctx) })
+		running.Go(func() { n.replica.Tasks.WhileLeading(ctx, n.schedules.Run) })
+		running.Go(func() { n.replica.Tasks.WhileLeading(ctx, n.webhooks.Run) })
+		running.Go(func() { n.purger.watch(ctx, o.Leading) })
+		running.Go(func() { n.purger.work(ctx) })
+	}
+	n.endChecks = func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// Engine returns the engine, which keeps and searches points.
+func (n *Node) Engine() *engine.Coordinator { return n.replica.Coordinator }
+
+// Gate returns the gate that limits how many requests compute at the same time.
+func (n *Node) Gate() *admission.Gate { return n.gate }
+
+// Tasks returns the scheduler, which keeps tasks, queues, agents and states. The scheduler is nil
+// for a member of a ledger, like the results of Schedules and Webhooks.
+func (n *Node) Tasks() *scheduler.Scheduler { return n.replica.Tasks }
+
+// Flags returns the feature flags. A member of a ledger has only its server's own ones.
+func (n *Node) Flags() *flags.Manager { return n.flags }
+
+// Schedules returns the schedules, which submit tasks again and again.
+func (n *Node) Schedules() *cron.Manager { return n.schedules }
+
+// Webhooks returns the webhooks of queues.
+func (n *Node) Webhooks() *webhook.Manager { return n.webhooks }
+
+// Close finishes accepted writes, saves what makes the next start fast, and releases the data
+// directory. All requests must have ended.
+func (n *Node) Close() error {
+	n.stopPools()
+	if n.endChecks != nil {
+		n.endChecks()
+	}
+	var errs []error
+	if n.replica != nil && n.replica.Tasks != nil {
+		n.replica.Tasks.Interrupt() // requests of other nodes may wait for tasks
+	}
+	if n.cluster != nil {
+		errs = append(errs, n.cluster.Close(n.replica))
+	}
+	if n.replica != nil {
+		errs = append(errs, n.replica.Close())
+	}
+	return errors.Join(errs...)
+}
+
+// Reopen returns a channel that is closed when the node must be closed and opened again, for
+// example because a Raft snapshot from another node is ahead of the node's data. The channel is nil
+// unless the node is a member of a cluster.
+func (n *Node) Reopen() <-chan struct{} { return n.replica.Reopen() }

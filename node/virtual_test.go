@@ -1,0 +1,368 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// virtual runs a test of a cluster in virtual time. Elections then take no real time, and the
+// result does not depend on the speed of the machine. The nodes are connected by a memoryNetwork.
+func virtual(t *testing.T, f func(t *testing.T)) {
+	t.Helper()
+	t.Parallel()
+	defer func() {
+		// When hashicorp/raft shuts down, it does not answer the requests in its channels. The
+		// goroutines that wait for the answers stay in the bubble.
+		if left := recover(); left != nil && !strings.HasSuffix(fmt.Sprint(left), "blocked goroutines remain") {
+			panic(left)
+		}
+	}()
+	synctest.Test(t, func(t *testing.T) {
+		networks.Store(t, newMemoryNetwork(rand.New(rand.NewPCG(rand.Uint64(), 0))))
+		t.Cleanup(func() { networks.Delete(t) })
+		f(t)
+	})
+}
+
+// seeded runs a test in virtual time several times with different seeds. Set VECTORD_SEED to repeat
+// one of them. Long tests look for new faults, so they draw new seeds. Quick tests decide whether a
+// change broke something, so they always begin with the same seed.
+func seeded(t *testing.T, runs int, f func(t *testing.T, rng *rand.Rand)) {
+	first := uint64(1)
+	if strings.HasPrefix(t.Name(), "TestLong") {
+		first = rand.Uint64() >> 32
+	}
+	if s := os.Getenv("VECTORD_SEED"); s != "" {
+		var err error
+		if first, err = strconv.ParseUint(s, 10, 64); err != nil {
+			t.Fatal(err)
+		}
+		runs = 1
+	}
+	for seed := first; seed < first+uint64(runs); seed++ {
+		t.Run(fmt.Sprint("VECTORD_SEED=", seed), func(t *testing.T) {
+			virtual(t, func(t *testing.T) { f(t, rand.New(rand.NewPCG(seed, 0))) })
+		})
+	}
+}
+
+// tempDir returns a temporary folder for a test. In virtual time it is in memory if possible,
+// because a slow disk would only make the test take longer.
+func tempDir(t testing.TB) string {
+	const memory = "/dev/shm"
+	if _, err := os.Stat(memory); networkOf(t) == nil || err != nil {
+		return t.TempDir()
+	}
+	dir, err := os.MkdirTemp(memory, "vectord-test-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return dir
+}
+
+// networks has the networks of tests in virtual time, by their testing.TB.
+var networks sync.Map
+
+// networkOf returns the network of a test, or nil if the test runs in real time.
+func networkOf(t testing.TB) *memoryNetwork {
+	n, _ := networks.Load(t)
+	network, _ := n.(*memoryNetwork)
+	return network
+}
+
+// A memoryNetwork connects the nodes of a test. Each message takes a random time.
+type memoryNetwork struct {
+	mu        sync.Mutex // guards the fields below
+	rng       *rand.Rand
+	latest    time.Duration // longest time that a message may take
+	lastPort  int
+	listeners map[string]*memoryListener // by address
+	severed   sync.Map                   // [2]*station -> whether their broken link drops messages silently (bool)
+}
+
+// latencyMax is the longest time that a message may take, unless setLatency changes it.
+const latencyMax = 2 * time.Millisecond
+
+func newMemoryNetwork(rng *rand.Rand) *memoryNetwork {
+	return &memoryNetwork{rng: rng, latest: latencyMax, lastPort: 10_000, listeners: map[string]*memoryListener{}}
+}
+
+// A station is the network connection of one process. It can be cut when the process is killed.
+type station struct {
+	net   *memoryNetwork
+	mu    sync.Mutex // guards the fields below
+	gone  bool       // killed or cut
+	conns []*memoryConn
+}
+
+// station returns a station for a new process.
+func (n *memoryNetwork) station() *station { return &station{net: n} }
+
+func (n *memoryNetwork) latency() time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return time.Duration(n.rng.Int64N(int64(n.latest)))
+}
+
+func (n *memoryNetwork) setLatency(most time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.latest = max(most, 1)
+}
+
+// sever breaks the link between two processes for good. It then refuses connections, or drops all
+// messages silently.
+func (n *memoryNetwork) sever(a, b *station, silently bool) {
+	n.severed.Store([2]*station{a, b}, silently)
+	n.severed.Store([2]*station{b, a}, silently)
+}
+
+// cut closes all connections of the process, and prevents new ones until mend.
+func (s *station) cut() {
+	s.mu.Lock()
+	conns := s.conns
+	s.gone, s.conns = true, nil
+	s.mu.Unlock()
+	for _, c := range conns {
+		_ = c.Close()
+	}
+}
+
+func (s *station) mend() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.gone = false
+}
+
+// kill closes all connections and listeners of the process, and prevents new connections.
+func (s *station) kill() {
+	s.cut()
+	s.net.mu.Lock()
+	for _, l := range s.net.listeners {
+		if l.station == s {
+			l.close()
+		}
+	}
+	s.net.mu.Unlock()
+}
+
+// add registers a connection. It returns false if the process was killed or its network is cut.
+func (s *station) add(c *memoryConn) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.gone {
+		s.conns = append(s.conns, c)
+	}
+	return !s.gone
+}
+
+var errRefused = errors.New("connection refused")
+
+// listen implements Cluster.listen.
+func (s *station) listen(address string) (net.Listener, error) {
+	tcp, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	s.net.mu.Lock()
+	defer s.net.mu.Unlock()
+	if tcp.Port == 0 {
+		s.net.lastPort++
+		tcp.Port = s.net.lastPort
+	}
+	if s.net.listeners[tcp.String()] != nil {
+		return nil, fmt.Errorf("%s is in use", tcp)
+	}
+	l := &memoryListener{station: s, address: tcp, dialed: make(chan *memoryConn), closed: make(chan struct{})}
+	s.net.listeners[tcp.String()] = l
+	return l, nil
+}
+
+// dial implements Cluster.dial.
+func (s *station) dial(ctx context.Context, address string) (net.Conn, error) {
+	s.net.mu.Lock()
+	l := s.net.listeners[address]
+	s.net.mu.Unlock()
+	if l == nil {
+		return nil, errRefused
+	}
+	link := [2]*station{s, l.station}
+	if silently, severed := s.net.severed.Load(link); severed {
+		if silently.(bool) {
+			<-ctx.Done()
+		}
+		return nil, errRefused
+	}
+	there, back := newStream(s.net), newStream(s.net)
+	there.link, back.link = link, link
+	client := &memoryConn{in: back, out: there, local: &net.TCPAddr{IP: l.address.IP}, remote: l.address}
+	server := &memoryConn{in: there, out: back, local: l.address, remote: client.local}
+	if !s.add(client) || !l.station.add(server) {
+		return nil, errRefused
+	}
+	select {
+	case l.dialed <- server:
+		return client, nil
+	case <-l.closed:
+		return nil, errRefused
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// memoryListener implements net.Listener.
+type memoryListener struct {
+	station *station
+	address *net.TCPAddr
+	dialed  chan *memoryConn
+	closed  chan struct{}
+}
+
+func (l *memoryListener) Addr() net.Addr { return l.address }
+func (l *memoryListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.dialed:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+func (l *memoryListener) Close() error {
+	l.station.net.mu.Lock()
+	defer l.station.net.mu.Unlock()
+	l.close()
+	return nil
+}
+
+// close closes the listener. The caller holds the network's mutex.
+func (l *memoryListener) close() {
+	if l.station.net.listeners[l.address.String()] == l {
+		delete(l.station.net.listeners, l.address.String())
+		close(l.closed)
+	}
+}
+
+// memoryConn implements net.Conn.
+type memoryConn struct {
+	in, out       *stream
+	local, remote net.Addr
+}
+
+func (c *memoryConn) Read(b []byte) (int, error)         { return c.in.read(b) }
+func (c *memoryConn) Write(b []byte) (int, error)        { return c.out.write(b) }
+func (c *memoryConn) LocalAddr() net.Addr                { return c.local }
+func (c *memoryConn) RemoteAddr() net.Addr               { return c.remote }
+func (c *memoryConn) SetReadDeadline(t time.Time) error  { c.in.expire(t); return nil }
+func (c *memoryConn) SetWriteDeadline(t time.Time) error { return nil } // writes never block
+func (c *memoryConn) SetDeadline(t time.Time) error      { return c.SetReadDeadline(t) }
+func (c *memoryConn) Close() error {
+	c.in.close()
+	c.out.close()
+	return nil
+}
+
+// A stream is one direction of a connection. Writes never block, so no goroutine holds a lock while
+// virtual time passes.
+type stream struct {
+	link     [2]*station
+	net      *memoryNetwork
+	mu       sync.Mutex // guards the fields below
+	parts    []part
+	deadline time.Time // for reads
+	closed   bool
+	changed  chan struct{} // closed and replaced after each change of the fields above
+}
+
+// part is the data of one write that have not been read yet.
+type part struct {
+	at      time.Time // time of arrival
+	content []byte
+}
+
+func newStream(n *memoryNetwork) *stream { return &stream{net: n, changed: make(chan struct{})} }
+
+func (s *stream) change(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f()
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+func (s *stream) close()             { s.change(func() { s.closed = true }) }
+func (s *stream) expire(t time.Time) { s.change(func() { s.deadline = t }) }
+
+func (s *stream) write(b []byte) (n int, err error) {
+	if silently, severed := s.net.severed.Load(s.link); severed && silently.(bool) {
+		return len(b), nil
+	} else if severed {
+		s.close()
+	}
+	at := time.Now().Add(s.net.latency())
+	s.change(func() {
+		if s.closed {
+			err = net.ErrClosed
+			return
+		}
+		if last := len(s.parts) - 1; last >= 0 && s.parts[last].at.After(at) {
+			at = s.parts[last].at // not before earlier data
+		}
+		s.parts = append(s.parts, part{at, append([]byte(nil), b...)})
+		n = len(b)
+	})
+	return n, err
+}
+
+func (s *stream) read(b []byte) (int, error) {
+	for {
+		s.mu.Lock()
+		now, until := time.Now(), s.deadline
+		if !until.IsZero() && !now.Before(until) {
+			s.mu.Unlock()
+			return 0, os.ErrDeadlineExceeded
+		}
+		if len(s.parts) > 0 {
+			first := &s.parts[0]
+			if !now.Before(first.at) {
+				n := copy(b, first.content)
+				if first.content = first.content[n:]; len(first.content) == 0 {
+					s.parts = s.parts[1:]
+				}
+				s.mu.Unlock()
+				return n, nil
+			}
+			if until.IsZero() || first.at.Before(until) {
+				until = first.at
+			}
+		} else if s.closed {
+			s.mu.Unlock()
+			return 0, io.EOF
+		}
+		changed := s.changed
+		s.mu.Unlock()
+		var timer <-chan time.Time
+		if !until.IsZero() {
+			timer = time.After(until.Sub(now))
+		}
+		select {
+		case <-changed:
+		case <-timer:
+		}
+	}
+}

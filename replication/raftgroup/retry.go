@@ -1,0 +1,73 @@
+package raftgroup
+
+import (
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// retryTransport is a transport that delays some errors. If it cannot reach a follower, it returns
+// the error to Raft only after a heartbeat has reached the follower again. The reason is that
+// hashicorp/raft backs off after each error before it sends the follower more of the log. The
+// backoff doubles each time, up to ten seconds. So without the delay, a restarted node would get
+// nothing for about as long as it was away. Heartbeats continue meanwhile, at least twice a second.
+type retryTransport struct {
+	Transport
+	follows      func(id raft.ServerID, term uint64) bool // whether this node leads in the term and id is a member
+	pollInterval time.Duration                            // time between two calls of the function follows
+	closing      <-chan struct{}
+	heard        sync.Map // raft.ServerID of a follower -> time.Time of its last response to a heartbeat
+}
+
+// AppendEntries implements raft.Transport.
+func (t *retryTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) error {
+	err := t.Transport.AppendEntries(id, target, args, resp)
+	isHeartbeat := len(args.Entries) == 0 && args.PrevLogEntry == 0 && args.LeaderCommitIndex == 0
+	switch {
+	case err != nil && !isHeartbeat:
+		t.wait(id, args.Term)
+	case err == nil && isHeartbeat:
+		t.heard.Store(id, time.Now())
+	}
+	return err
+}
+
+// InstallSnapshot implements raft.Transport.
+func (t *retryTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	err := t.Transport.InstallSnapshot(id, target, args, resp, data)
+	if err != nil {
+		t.wait(id, args.Term)
+	}
+	return err
+}
+
+// wait blocks until a follower answers a heartbeat, or until it no longer follows this node.
+func (t *retryTransport) wait(id raft.ServerID, term uint64) {
+	begun := time.Now()
+	poll := time.NewTicker(t.pollInterval)
+	defer poll.Stop()
+	for t.follows(id, term) {
+		if at, ok := t.heard.Load(id); ok && at.(time.Time).After(begun) {
+			return
+		}
+		select {
+		case <-poll.C:
+		case <-t.closing:
+			return
+		}
+	}
+}
+
+// follows reports whether this node leads in a term and id is a member.
+func (g *Group) follows(id raft.ServerID, term uint64) bool {
+	if g.leader.leading() != term {
+		return false
+	}
+	servers, err := g.servers()
+	return err == nil && slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id })
+}

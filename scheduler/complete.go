@@ -1,0 +1,403 @@
+package scheduler
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+)
+
+// This file has the calls that agents make about their tasks: complete, fail, release and
+// heartbeat.
+
+var preparedCalls commands.Pool[commands.Call]
+
+// Call implements api.TaskCaller.
+func (s *Scheduler) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
+	out, err := s.callOnce(ctx, calls)
+	for i := range out {
+		// The points were prepared for a collection that is just being spread. The next preparation
+		// waits for its new shards.
+		for out[i].Err != nil && api.CodeOf(out[i].Err) == api.CodeShardReplaced {
+			again, err := s.callOnce(ctx, calls[i:i+1])
+			if err != nil {
+				return nil, err
+			}
+			out[i] = again[0]
+		}
+	}
+	return out, err
+}
+
+func (s *Scheduler) callOnce(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
+	if len(calls) < 1 || len(calls) > api.MaxTaskBatch {
+		return nil, api.Errorf(api.KindUnprocessable,
+			"calls: %d of them, must be from 1 to %d", len(calls), api.MaxTaskBatch)
+	}
+	if _, err := s.lead(); err != nil {
+		return nil, err
+	}
+	out := make([]api.CallOutcome, len(calls))
+	var durable, volatile []commands.Call
+	var indexes, volatileIndexes []int
+	numbered := numbersMax
+	for i := range calls {
+		if out[i].Err = calls[i].Check(); out[i].Err != nil {
+			continue
+		}
+		if calls[i].NotForMe {
+			if out[i].Err = s.follows(ctx, learnRules); out[i].Err != nil {
+				continue
+			}
+		}
+		c, err := s.prepareCall(ctx, &calls[i])
+		followUps := len(c.Writes.Outbox) // like follow-up tasks, outbox messages take numbers of the command
+		for j := range c.Submits {
+			followUps += len(c.Submits[j].Tasks)
+		}
+		if err == nil && followUps > numbered {
+			err = api.Errorf(api.KindTooLarge,
+				"tasks: the completions of one request submit more than %d of them", numbersMax)
+			if c.Writes.Release != nil {
+				c.Writes.Release()
+			}
+		}
+		if err != nil {
+			out[i].Err = err
+			continue
+		}
+		numbered -= followUps
+		// Apply the call right away: preparing the next call may wait for the scopes that this call
+		// has locked.
+		if c.Writes.Release != nil {
+			if out[i], err = s.callAlone(ctx, c); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		if calls[i].LeaseID >= volatileNumbers {
+			if volatile == nil {
+				volatile, volatileIndexes = preparedCalls.Get(len(calls)-i), make([]int, 0, len(calls)-i)
+			}
+			volatile, volatileIndexes = append(volatile, c), append(volatileIndexes, i)
+		} else {
+			if durable == nil {
+				durable, indexes = preparedCalls.Get(len(calls)-i), make([]int, 0, len(calls)-i)
+			}
+			durable, indexes = append(durable, c), append(indexes, i)
+		}
+	}
+	if len(volatile) > 0 {
+		var results []api.CallOutcome
+		var err error
+		s.inMemory(func(x *tx) { results, err = x.calls(volatile) })
+		if err != nil {
+			return nil, err
+		}
+		for i, at := range volatileIndexes {
+			out[at] = results[i]
+			commands.AsRequested(volatile[i].Submits, out[at].Tasks)
+		}
+	}
+	if len(durable) > 0 {
+		results, err := proposeEach(ctx, s, durable, func(calls []commands.Call) []byte { return commands.AppendCalls(nil, calls) },
+			func(err error) api.CallOutcome { return api.CallOutcome{Err: err} })
+		if err != nil {
+			return nil, err
+		}
+		for i, at := range indexes {
+			out[at] = results[i]
+			commands.AsRequested(durable[i].Submits, out[at].Tasks)
+		}
+	}
+	preparedCalls.Put(volatile)
+	preparedCalls.Put(durable)
+	s.state.outbox.Await(ctx, calls, out)
+	return out, nil
+}
+
+// AwaitDelivered waits until the outbox messages that wait for a log now are delivered.
+func (s *Scheduler) AwaitDelivered(ctx context.Context, log uint32) error {
+	return s.state.outbox.AwaitLog(ctx, log)
+}
+
+// callAlone applies a call with memories. Their scopes stay locked until the outcome is known, even
+// if the client stops waiting.
+func (s *Scheduler) callAlone(ctx context.Context, c commands.Call) (api.CallOutcome, error) {
+	type outcome struct {
+		value any
+		err   error
+	}
+	known := make(chan outcome, 1)
+	s.background.Go(func() {
+		defer c.Writes.Release()
+		value, err := s.propose(context.WithoutCancel(ctx), commands.AppendCalls(nil, []commands.Call{c}))
+		known <- outcome{value, err}
+	})
+	select {
+	case o := <-known:
+		if o.err != nil {
+			return api.CallOutcome{}, o.err
+		}
+		result := o.value.([]api.CallOutcome)[0]
+		commands.AsRequested(c.Submits, result.Tasks)
+		if result.Err == nil && !result.Repeated {
+			result.Memories = c.Writes.Memories
+		}
+		return result, nil
+	case <-ctx.Done():
+		return api.CallOutcome{}, api.Errorf(api.KindTimeout,
+			"the outcome is unknown, the call may still take effect: %v", ctx.Err())
+	}
+}
+
+// prepareCall converts the effects of a completion to the form in which they are applied. If the
+// task is completed already, because the client repeats the call, the effects are left out: they
+// would be decided anew, and perhaps refused, although the first call has stored them.
+func (s *Scheduler) prepareCall(ctx context.Context, c *api.TaskCall) (commands.Call, error) {
+	plain := commands.Call{TaskCall: *c}
+	if c.Kind != api.CallComplete || c.Effects.Empty() || s.completed(c) {
+		return plain, nil
+	}
+	p, err := s.prepareEffects(ctx, c)
+	if err != nil && s.completed(c) { // by a call that was on its way
+		return plain, nil
+	}
+	return p, err
+}
+
+// completed reports whether a task was completed under the lease of the call.
+func (s *Scheduler) completed(c *api.TaskCall) bool {
+	s.state.Lock()
+	defer s.state.Unlock()
+	t, err := s.state.find(c.ID, s.now())
+	return err == nil && t != nil && t.Status == api.TaskCompleted && t.Lease == c.LeaseID
+}
+
+func (s *Scheduler) prepareEffects(ctx context.Context, c *api.TaskCall) (p commands.Call, err error) {
+	p.TaskCall = *c
+	if len(c.Effects.Points) > 0 || c.Effects.Memories != nil {
+		if s.o.Points == nil {
+			return p, api.Errorf(api.KindUnsupported,
+				"completions cannot write points or memories here, as there are no collections")
+		}
+		if c.LeaseID >= volatileNumbers {
+			return p, api.Errorf(api.KindInvalid,
+				"points cannot come with the completion of a task that is in memory only")
+		}
+	}
+	tasks, describe := c.Effects.FollowUps()
+	if p.Submits, err = s.prepareGraph(ctx, "", tasks, describe); err != nil {
+		return p, err
+	}
+	if len(c.Effects.Points) > 0 || c.Effects.Memories != nil { // last, because it may lock memory scopes
+		p.Writes, err = s.o.Points.PrepareWrites(ctx, s.sourced(&c.Effects, c.ID))
+	}
+	return p, err
+}
+
+// sourced fills in missing fields of the memories in e. A memory without a source gets the task as
+// its source. A memory without an author gets the task's agent as its author.
+func (s *Scheduler) sourced(e *api.Effects, id api.TaskID) *api.Effects {
+	if e.Memories == nil {
+		return e
+	}
+	agent := ""
+	if t, err := s.Task(id); err == nil { // otherwise the completion is refused later
+		agent = t.Agent
+	}
+	return e.From(id, agent)
+}
+
+// calls applies the calls that agents make about their tasks. A refused call does not affect the
+// others. If the budget is used up, the last calls get no outcome.
+func (x *tx) calls(calls []commands.Call) ([]api.CallOutcome, error) {
+	out := make([]api.CallOutcome, len(calls))
+	for i := range calls {
+		if x.exhausted() {
+			return out[:i], nil
+		}
+		var err error
+		if out[i], err = x.call(&calls[i]); err != nil {
+			return nil, err
+		}
+	}
+	return out, nil
+}
+
+func (x *tx) call(c *commands.Call) (api.CallOutcome, error) {
+	t := x.s.tasks[c.ID]
+	if t == nil {
+		return x.lateCall(c)
+	}
+	if t.Status != api.TaskRunning || t.Lease != c.LeaseID {
+		return api.CallOutcome{Err: errLeaseLost(c.ID)}, nil
+	}
+	if a := x.s.agents[t.Agent]; a != nil {
+		a.calledAt.Store(x.now)
+	}
+	switch c.Kind {
+	case api.CallComplete:
+		return x.complete(t, c)
+	case api.CallFail:
+		backoff := int64(-1)
+		if c.RetryAfterMS > 0 {
+			backoff = c.RetryAfterMS
+		}
+		err := x.fail(t, c.Error, c.Final, backoff)
+		return api.CallOutcome{Status: t.Status}, err
+	case api.CallRelease:
+		err := x.giveBack(t, c.NotForMe)
+		return api.CallOutcome{Status: t.Status}, err
+	case api.CallHeartbeat:
+		extend := c.Extend
+		if extend == 0 {
+			extend = t.LeaseSeconds
+		}
+		t.LeaseExpires = x.now + int64(extend)*1000
+		t.Updated = x.now
+		if len(c.Progress) > 0 {
+			t.Progress = bytes.Clone(c.Progress)
+			x.event(t, "progress")
+		}
+		x.save(t)
+		return api.CallOutcome{Status: t.Status, LeaseExpiresAt: api.Timestamp(t.LeaseExpires),
+			CancelRequested: t.CancelBy != 0}, nil
+	case api.CallRequestInput:
+		err := x.ask(t, c.Request)
+		return api.CallOutcome{Status: t.Status}, err
+	}
+	return api.CallOutcome{Status: t.Status}, nil
+}
+
+// complete completes a task together with all effects of the completion. If one effect is refused,
+// the completion is refused.
+func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
+	if refusal, err := x.checkFollowUps(t, c); refusal != nil || err != nil {
+		return api.CallOutcome{Err: refusal}, err
+	}
+	if refusal := x.s.outbox.Admit(c.Writes.Outbox); refusal != nil {
+		return api.CallOutcome{Err: refusal}, nil
+	}
+	if len(c.Writes.Own) > 0 {
+		if refusal, err := x.write(c.Writes.Own); refusal != nil || err != nil {
+			return api.CallOutcome{Err: refusal}, err
+		}
+	}
+	x.s.outbox.Add(x.batch, t.id, c.Writes.Outbox, x.now, x.number)
+	if err := x.learnFromCompletion(t); err != nil {
+		return api.CallOutcome{}, err
+	}
+	t.Result = bytes.Clone(c.Result)
+	t.Fingerprint = commands.FingerprintOfResult(c.Result)
+	t.Failure = nil
+	// Count references to the states of the follow-up tasks until these tasks are submitted.
+	// Otherwise the states may expire when the completed task ends, if it holds the last
+	// references.
+	for i := range c.Submits {
+		for j := range c.Submits[i].Tasks {
+			refs := c.Submits[i].Tasks[j].New.StateRefs
+			x.s.shared.Refer(refs, t.queue.durable())
+			defer x.s.shared.Release(refs, t.queue.durable())
+		}
+	}
+	if err := x.end(t, api.TaskCompleted, nil); err != nil {
+		return api.CallOutcome{}, err
+	}
+	out := api.CallOutcome{Status: t.Status}
+	for i := range c.Submits {
+		followUps, refusal, err := x.submitChecked(&c.Submits[i])
+		if err != nil {
+			return out, err
+		}
+		if refusal != nil {
+			out.Err = fmt.Errorf("task %s is completed, but lacks a follow-up task: %w", t.id, refusal)
+		}
+		for j := range followUps {
+			out.Tasks = append(out.Tasks, followUps[j].TaskID)
+		}
+	}
+	return out, nil
+}
+
+// checkFollowUps returns the refusal for a completion of t whose follow-up tasks cannot all be
+// submitted.
+func (x *tx) checkFollowUps(t *task, c *commands.Call) (refusal, err error) {
+	if len(c.Submits) == 0 {
+		return nil, nil
+	}
+	x.ending = t.id
+	refusal, err = x.checkSubmits(c)
+	x.ending = api.TaskID{}
+	return refusal, err
+}
+
+func (x *tx) checkSubmits(c *commands.Call) (refusal, err error) {
+	earlier := newChecked()
+	for i := range c.Submits {
+		config, refusal, err := x.configFor(&c.Submits[i])
+		switch {
+		case err != nil:
+			return nil, err
+		case api.KindOf(refusal) == api.KindConflict:
+			return api.Errorf(api.KindInvalid,
+				"tasks: the durability of queue %q is %q, unlike that of the completed task's queue", c.Submits[i].Queue, config.Durability), nil
+		case refusal != nil:
+			return refusal, nil
+		}
+		if _, refusal, err := x.checkTasks(&c.Submits[i], config, true, earlier); refusal != nil || err != nil {
+			return refusal, err
+		}
+	}
+	return nil, nil
+}
+
+// giveBack queues a task that its agent has released. The attempt counts only if the task was
+// released too often, so that no agent can repeat a task without end.
+func (x *tx) giveBack(t *task, notForMe bool) error {
+	if t.Releases >= api.MaxReleases && t.CancelBy == 0 {
+		return x.fail(t, api.TaskError{Code: api.ErrorTooManyReleases,
+			Message: fmt.Sprintf("agents gave the task back more than %d times", api.MaxReleases)}, false, -1)
+	}
+	t.Series--
+	if t.CancelBy != 0 {
+		return x.end(t, api.TaskCancelled, nil)
+	}
+	if x.s.rules >= repeatRules {
+		t.Releases++
+	}
+	outcome := api.AttemptReleased
+	if notForMe {
+		if err := x.handBack(t); err != nil {
+			return err
+		}
+		outcome = api.AttemptHandedBack
+	}
+	x.attemptEnded(t, outcome, nil)
+	x.event(t, string(outcome))
+	x.queue(t)
+	return nil
+}
+
+// lateCall answers a call for a task that is terminal or does not exist.
+func (x *tx) lateCall(c *commands.Call) (api.CallOutcome, error) {
+	h, err := x.terminal(c.ID)
+	switch {
+	case err != nil:
+		return api.CallOutcome{}, err
+	case h == nil:
+		return api.CallOutcome{Err: errNoTask(c.ID)}, nil
+	case c.Kind == api.CallComplete && h.Status == api.TaskCompleted && h.Lease == c.LeaseID:
+		if h.Fingerprint == commands.FingerprintOfResult(c.Result) || commands.SameValue(h.Result, c.Result) {
+			return api.CallOutcome{Status: h.Status, Repeated: true}, nil
+		}
+		return api.CallOutcome{Err: api.Refuse(api.KindConflict, api.CodeTaskTerminal,
+			"task %s was completed under this lease with another result", c.ID)}, nil
+	case h.Lease != c.LeaseID:
+		return api.CallOutcome{Err: errLeaseLost(c.ID)}, nil
+	}
+	return api.CallOutcome{Err: api.Refuse(api.KindConflict, api.CodeTaskTerminal,
+		"task %s is %s", c.ID, h.Status)}, nil
+}

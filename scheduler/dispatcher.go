@@ -1,0 +1,291 @@
+package scheduler
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/affinity"
+	"github.com/vectord/vectord/scheduler/internal/ready"
+)
+
+const (
+	// scanMax is the maximum number of tasks that one walk visits. A walk finds tasks for one poll,
+	// or for all waiting polls together.
+	scanMax = 16_384
+	// looksMax bounds the tasks that widen checks while it holds the lock. The
+	// dispatcher checks the remaining tasks after lookPause.
+	looksMax  = 128
+	lookPause = time.Millisecond
+	// routeBatch is how many tasks are compared with the agents before the lock is taken again.
+	routeBatch = 64
+	// With up to smallRegistry agents, it is cheap to compare a task with all of them under the
+	// lock. With more agents, a poll compares at most comparedMax tasks and leaves further tasks to
+	// the next poll or to the dispatcher.
+	smallRegistry = 256
+	comparedMax   = 8
+	// A poll passes up to passedMax tasks that are too far from its agent without comparing them with
+	// the other agents. But it compares the first aheadMax of them, so that later polls pass fewer.
+	passedMax = 1024
+	aheadMax  = 8
+	// rematchEvery is how often the dispatcher checks the queues even if nothing wakes it. Some
+	// tasks can be leased just because time has passed: a rate limit allows the next one, or a task
+	// has waited long enough for the agents near it.
+	rematchEvery = 25 * time.Millisecond
+)
+
+// dispatcher chooses which agent gets which task. It exists only while this node leads, and all
+// that it knows follows from the state. It changes no task itself: it reserves tasks for a poll,
+// and the caller then proposes a grant.
+//
+// The state's lock guards it. The caller of a method holds the lock, unless the method says
+// otherwise. A method that releases the lock meanwhile must then check closed.
+type dispatcher struct {
+	dispatcherOptions
+	state   *state
+	wake    chan struct{} // makes Run check fresh tasks and freed agents
+	trainer chan struct{} // full while a goroutine trains a classifier
+
+	closed      bool                // queues, agents and tasks may belong to the next dispatcher
+	registry    *registry           // see registered
+	fresh       map[*queue]struct{} // queues with tasks to offer to waiting polls
+	freedAgents map[*agent]struct{} // agents with waiting polls that may have room for more tasks since the last dispatch
+	fallbacks   map[string][]*queue // queues by their fallback: "queue:NAME" or "agent:ID"
+	turns       uint64              // number of tasks chosen so far
+	flagsDue    int64               // when followFlags looks at the flags again
+}
+
+// dispatcherOptions configure newDispatcher.
+type dispatcherOptions struct {
+	stop       context.Context // ends waiting polls and training
+	background *sync.WaitGroup // counts training, which may outlast the dispatcher
+	now        func() int64
+	embed      affinity.Embed // nil: there is no model
+	flags      Flags          // nil: there are no flags
+	logger     *slog.Logger
+}
+
+// The dispatcher keeps its data about a queue, an agent or a task inside that object, because a map
+// would cost a lookup for each task that a poll visits. The state never touches these fields, and
+// close clears them.
+type (
+	queueDispatch struct {
+		ready   *ready.Queue[*task]
+		pollers map[*agent]struct{} // agents with polls that wait for tasks of this queue
+		// fresh holds the tasks that match must offer to waiting polls. Some may not be ready any more.
+		fresh     []*task
+		anew      bool   // match must offer all ready tasks, not only the fresh ones
+		rematches uint64 // counts the calls of rematch and the new classifiers, so that compareAll notices them
+		limits    limits
+		reserved  int // tasks that are chosen for polls and not granted yet
+		training  training
+		flagged   flagged
+	}
+
+	agentDispatch struct {
+		reserved int     // tasks chosen for it that are not granted yet
+		polls    []*poll // polls that wait, the longest-waiting first
+		idleAt   int64   // when it was last given a task
+		turn     uint64  // dispatcher.turns when it was last given a task
+		askedAt  int64   // when it last began or ended a poll, or was registered
+		// firstQueue is the index of the queue that the previous poll started with. Each poll starts
+		// with the next queue. firstQueue cannot be derived from turn, which counts tasks: an agent
+		// with two queues that takes two tasks at a time would always start with the same queue.
+		firstQueue int
+	}
+
+	taskDispatch struct {
+		ready.Item[*task] // its position in queue.ready
+		comparison
+		routed   bool  // whether comparison is set
+		avoiding bool  // whether comparison leaves out the agents that release the task again and again
+		fresh    bool  // whether it is in queue.fresh
+		chosenBy *poll // last poll that chose it; only this poll may make it ready again
+		steps    int   // how often its similarity margin was widened
+		widenAt  int64
+		waiting  string // why it waits, as shown to clients
+	}
+)
+
+// newDispatcher makes the queued tasks of a state ready, and becomes its listener.
+func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
+	d := &dispatcher{dispatcherOptions: o, state: s, wake: make(chan struct{}, 1), trainer: make(chan struct{}, 1),
+		fresh: map[*queue]struct{}{}, freedAgents: map[*agent]struct{}{}}
+	now := d.now()
+	for _, a := range s.agents {
+		a.asks(now) // it may have talked to the previous leader
+	}
+	for _, q := range s.queues {
+		q.beginDispatch()
+	}
+	d.relateFallbacks()
+	d.followFlags(now)
+	for _, q := range s.queues {
+		for p := range q.queued {
+			for t := range q.queued[p].Values() {
+				d.enqueue(t)
+			}
+		}
+	}
+	for _, t := range s.tasks {
+		if t.Status == api.TaskRunning {
+			t.queue.limits.hold(t.new.FairnessKey)
+		}
+	}
+	s.listener = d
+	return d
+}
+
+func (q *queue) beginDispatch() {
+	q.queueDispatch = &queueDispatch{ready: ready.New[*task](), pollers: map[*agent]struct{}{}, limits: newLimits(),
+		flagged: flagged{configured: q.config.TagFlag != ""}}
+	q.setLimits()
+}
+
+// close stops listening, and drops all data about dispatching, including the reservations. Run must
+// have returned.
+func (d *dispatcher) close() {
+	d.closed, d.state.listener = true, noListener{}
+	for _, q := range d.state.queues {
+		q.queueDispatch = nil
+	}
+	for _, a := range d.state.agents {
+		a.agentDispatch = agentDispatch{}
+		a.waiting.Store(0)
+	}
+	for _, t := range d.state.tasks {
+		t.taskDispatch = taskDispatch{}
+	}
+}
+
+func (d *dispatcher) statusChanged(t *task, before api.TaskStatus) {
+	switch before {
+	case api.TaskQueued:
+		d.dequeue(t)
+	case api.TaskRunning:
+		t.queue.limits.letGo(t.new.FairnessKey)
+	}
+	switch t.Status {
+	case api.TaskQueued:
+		d.enqueue(t)
+	case api.TaskRunning:
+		t.queue.limits.hold(t.new.FairnessKey)
+	}
+}
+
+func (d *dispatcher) queueChanged(q *queue) {
+	if q.queueDispatch == nil {
+		q.beginDispatch()
+	}
+	q.setLimits()
+	d.reclassify(q)
+	d.relateFallbacks()
+	d.rematch(q)
+}
+
+func (d *dispatcher) queueRemoved(q *queue) {
+	delete(d.fresh, q)
+	d.relateFallbacks()
+	clear(q.pollers)
+}
+
+func (d *dispatcher) agentChanged(a *agent, served []string) {
+	a.askedAt = d.now()
+	for _, name := range served {
+		if q := d.state.queues[name]; q != nil && !slices.Contains(a.config.Queues, name) {
+			d.rematch(q)
+		}
+	}
+	if len(a.polls) > 0 {
+		d.relatePolls()
+		d.agentFreed(a) // its polls may also get tasks of queues whose fallback is one of its queues
+	}
+	d.rematchFor(a)
+}
+
+// agentFreed makes the dispatcher choose tasks for the waiting polls of an agent, because the agent
+// may have room for more tasks.
+func (d *dispatcher) agentFreed(a *agent) {
+	if len(a.polls) > 0 {
+		d.freedAgents[a] = struct{}{}
+	}
+}
+
+func (d *dispatcher) agentRemoved(a *agent) {
+	for _, q := range d.state.queues {
+		delete(q.pollers, a)
+	}
+	for _, p := range a.polls {
+		p.end()
+	}
+	a.polls = nil
+	a.waiting.Store(0)
+}
+
+// timeChanged corrects the dispatcher's times after the log's time has jumped or gone back.
+func (d *dispatcher) timeChanged(now int64) {
+	d.flagsDue = 0
+	for _, a := range d.state.agents {
+		a.idleAt = min(a.idleAt, now)
+	}
+}
+
+// enqueue adds a queued task to the tasks that wait for an agent.
+func (d *dispatcher) enqueue(t *task) {
+	t.Item.Seq = t.Seq
+	t.Since, t.routed, t.steps, t.widenAt, t.comparison = t.Updated, false, 0, 0, comparison{}
+	if t.constrained() {
+		t.waiting = "no suitable agent has asked"
+	}
+	d.push(t, t.Updated)
+}
+
+// push makes a task ready. A new poll scans all ready tasks itself, so push marks the task only for
+// polls that already wait.
+func (d *dispatcher) push(t *task, now int64) {
+	t.queue.flagged.set(t, t.queue.flagged.choose(t))
+	t.queue.makeReady(t, now)
+	if len(t.queue.pollers) > 0 {
+		d.markFresh(t)
+	}
+}
+
+// dequeue removes a task that is no longer queued.
+func (d *dispatcher) dequeue(t *task) {
+	t.queue.unready(t)
+	t.comparison, t.waiting = comparison{}, ""
+}
+
+// makeReady adds a task to q.ready, from which agents get their tasks.
+func (q *queue) makeReady(t *task, now int64) {
+	q.ready.Push(t, &t.Item, ready.Class{Priority: t.priority(), Key: t.new.FairnessKey, Weight: t.new.FairnessWeight,
+		Constrained: t.constrained()})
+	t.settle(now)
+}
+
+// unready undoes makeReady, if the task is ready.
+func (q *queue) unready(t *task) {
+	delete(q.flagged.tags, t)
+	q.ready.Remove(&t.Item)
+}
+
+func (q *queue) order(now int64, open bool) ready.Order {
+	return ready.Order{Now: now, AgingMillis: int64(q.config.AgingSeconds) * 1000, Limit: scanMax, Open: open}
+}
+
+// setLimits sets the queue's limits from its configuration.
+func (q *queue) setLimits() {
+	inFlight := q.config.MaxInFlight
+	if q.config.Paused {
+		inFlight = 0
+	}
+	q.limits.set(inFlight, q.config.RateLimit, q.config.Fairness)
+}
+
+// limited reports whether a limit keeps a task from being leased; see limits.check.
+func (q *queue) limited(t *task, now int64) (all, this bool) {
+	return q.limits.check(t.new.FairnessKey, q.counts[api.TaskRunning]+q.reserved, now)
+}

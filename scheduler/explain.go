@@ -1,0 +1,187 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/affinity"
+)
+
+// This file tells clients why a task goes to an agent, or why it waits.
+
+// Route implements api.Router.
+func (s *Scheduler) Route(ctx context.Context, r api.RouteRequest) (api.Decision, error) {
+	if err := r.Check(); err != nil {
+		return api.Decision{}, err
+	}
+	began := time.Now()
+	n := api.NewTask{Vector: r.Vector, Text: r.Text, Tags: r.Tags, AgentID: r.AgentID}
+	if r.Text != "" {
+		if s.o.Embedder == nil {
+			return api.Decision{}, api.Errorf(api.KindInvalid, "text: there is no model that makes a vector of it")
+		}
+		vectors, err := s.o.Embedder.Embed(ctx, []string{r.Text}, s.sizeIn(r.Queue), true)
+		if err != nil {
+			return api.Decision{}, err
+		}
+		n.Vector = vectors[0]
+	}
+	if len(n.Vector) > 0 {
+		var ok bool
+		if n.Vector, ok = affinity.Normalize(n.Vector); !ok {
+			return api.Decision{}, api.Errorf(api.KindUnprocessable, "vector: has no direction")
+		}
+	}
+	s.state.Lock()
+	defer s.state.Unlock()
+	q := s.state.queues[r.Queue]
+	if q == nil {
+		return api.Decision{}, errNoQueue(r.Queue)
+	}
+	d, err := s.dispatcher()
+	if err != nil {
+		return api.Decision{}, err
+	}
+	return d.dryRun(ctx, q, n, began, cmp.Or(r.Limit, candidatesMax))
+}
+
+// dryRun returns which agent would get a task now. The decision lists at most limit agents.
+func (d *dispatcher) dryRun(ctx context.Context, q *queue, n api.NewTask, began time.Time, limit int) (api.Decision, error) {
+	if len(n.Vector) > 0 {
+		d.awaitTraining(ctx, q, withExamples)
+	}
+	if d.closed {
+		return api.Decision{}, errNotLeader()
+	}
+	now := d.now()
+	t := &task{queue: q, new: n}
+	t.route(d.query(t, now).run(), now)
+	var chosen similar
+	for _, a := range d.registered().of(q.name).List {
+		if a.free() <= 0 || a.status(now) != api.AgentActive {
+			continue
+		}
+		if near, ok := d.may(t, a, now); ok && (chosen.Agent == nil || t.better(similar{Agent: a, Similarity: near}, chosen)) {
+			chosen = similar{Agent: a, Similarity: near}
+		}
+	}
+	return *d.explain(t, chosen.Agent, began, limit), nil
+}
+
+// explain returns why a task goes to the chosen agent, or why no agent gets it now if chosen is
+// nil. The state's lock must be held.
+func (d *dispatcher) explain(t *task, chosen *agent, began time.Time, limit int) *api.Decision {
+	now := d.now()
+	q := t.queue
+	decision := &api.Decision{Policy: q.config.Routing.Policy, Attempt: t.Attempt + 1}
+	threshold, far := t.threshold()
+	if len(t.new.Vector) > 0 {
+		decision.Threshold = threshold
+	}
+	if far && len(t.new.Vector) > 0 && t.new.AgentID == "" && (chosen == nil || q.config.Routing.Fallback != "wait") {
+		decision.Fallback = q.config.Routing.Fallback
+	}
+	considered := t.Similars
+	if len(t.new.Vector) == 0 {
+		for _, a := range d.registered().of(q.name).List {
+			if considered = append(considered, similar{Agent: a, Similarity: 1}); len(considered) == affinity.SimilarsKept {
+				break
+			}
+		}
+	}
+	if chosen != nil {
+		decision.AgentID = chosen.id
+		if !slices.ContainsFunc(considered, func(c similar) bool { return c.Agent == chosen }) {
+			considered = append(slices.Clip(considered), similar{Agent: chosen, Similarity: affinity.Similarity(t.new.Vector, chosen.config.Vectors)})
+		}
+	}
+	reference := q.reference()
+	decision.Candidates = make([]api.Candidate, 0, min(len(considered), limit))
+	for i, c := range considered {
+		tooFar := t.byVector() && c.Similarity < threshold && decision.Fallback == ""
+		if tooFar && c.Agent != chosen && i >= limit && c.Below(considered[limit-1]) {
+			continue // the limit would cut it off
+		}
+		candidate := api.Candidate{AgentID: c.Agent.id, Similarity: c.Similarity, Fit: float64(c.Fit), Load: c.Agent.load(reference)}
+		candidate.Reason = c.Agent.unsuited(t.tags(), t.new.AgentID, now)
+		if candidate.Reason == "" && tooFar {
+			candidate.Reason = "similarity " + formatSimilarity(c.Similarity) + " < " + formatSimilarity(threshold)
+		}
+		if candidate.Reason == "" && t.declines(c.Agent) {
+			candidate.Reason = "it has handed the task back"
+		}
+		if candidate.Reason == "" && t.byVector() && decision.Fallback != "any" && !t.admits(c) {
+			candidate.Reason = "another trade fits better"
+			if far {
+				candidate.Reason = "the task fits no agent"
+			}
+		}
+		if candidate.Reason == "" && d.prefersOther(t, c.Agent, now) {
+			candidate.Reason = "the task prefers another agent"
+		}
+		if candidate.Reason == "" && c.Agent.free() <= 0 && c.Agent != chosen {
+			candidate.Reason = c.Agent.busy()
+		}
+		candidate.Eligible = candidate.Reason == "" || c.Agent == chosen
+		if c.Agent == chosen {
+			candidate.Reason = ""
+			decision.Candidates = slices.Insert(decision.Candidates, 0, candidate) // first, so that the limit cannot cut it off
+			continue
+		}
+		decision.Candidates = append(decision.Candidates, candidate)
+	}
+	slices.SortStableFunc(decision.Candidates, func(a, b api.Candidate) int {
+		first := func(c api.Candidate) int {
+			switch {
+			case chosen != nil && c.AgentID == chosen.id:
+				return 0
+			case c.Eligible:
+				return 1
+			}
+			return 2
+		}
+		return cmp.Or(cmp.Compare(first(a), first(b)), cmp.Compare(b.Fit, a.Fit), cmp.Compare(b.Similarity, a.Similarity),
+			cmp.Compare(a.Load.Score, b.Load.Score))
+	})
+	if len(decision.Candidates) > limit {
+		decision.Candidates = slices.Clone(decision.Candidates[:limit]) // a task may keep the decision for long
+	}
+	decision.TookUS = time.Since(began).Microseconds()
+	return decision
+}
+
+func (a *agent) busy() string {
+	return fmt.Sprintf("at capacity %d/%d", a.config.Capacity-a.free(), a.config.Capacity)
+}
+
+func formatSimilarity(s float64) string { return strconv.FormatFloat(s, 'f', 2, 64) }
+
+// explainWait returns why a task waits, for a client that reads the task.
+func (d *dispatcher) explainWait(t *task) string {
+	if reason := d.stalled(t, d.now()); reason != "" {
+		return reason
+	}
+	reason := t.waitingReason()
+	if _, far := t.threshold(); strings.HasPrefix(reason, "no suitable agent") && t.routed && !far && !t.Incomparable() &&
+		t.First.Agent.free() <= 0 {
+		return "it fits agent " + t.First.Agent.id + ", which is busy"
+	}
+	return reason
+}
+
+// waitingReason returns what the dispatcher has last noted about why a task waits.
+func (t *task) waitingReason() string {
+	switch {
+	case t.Status != api.TaskQueued:
+		return ""
+	case t.Queued() && t.queue.ready.Held(&t.Item):
+		return "limit of the fairness key"
+	}
+	return t.waiting
+}

@@ -1,0 +1,82 @@
+package scheduler
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+)
+
+// ask makes a task wait for the answer to a question.
+func (x *tx) ask(t *task, question []byte) error {
+	switch {
+	case t.CancelBy != 0:
+		return x.end(t, api.TaskCancelled, nil)
+	case t.Questions >= api.MaxQuestions:
+		return x.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorTooManyQuestions,
+			Message: fmt.Sprintf("the task asked more than %d questions", api.MaxQuestions)})
+	case x.s.rules >= repeatRules:
+		t.Questions++
+	}
+	x.attemptEnded(t, api.AttemptInputRequired, nil)
+	t.Series-- // the attempt will continue after the input
+	t.InputRequest, t.InputAnswer = bytes.Clone(question), nil
+	t.Preferred = t.Agent
+	x.set(t, api.TaskInputRequired)
+	x.save(t)
+	x.event(t, "input_required")
+	return nil
+}
+
+// GiveInput implements api.Tasks.
+func (s *Scheduler) GiveInput(ctx context.Context, id api.TaskID, attempt int, response []byte) (api.Task, error) {
+	if len(response) > api.MaxMetadataBytes {
+		return api.Task{}, api.Errorf(api.KindUnprocessable,
+			"response: %d bytes, at most %d are accepted", len(response), api.MaxMetadataBytes)
+	}
+	if !json.Valid(response) {
+		return api.Task{}, api.Errorf(api.KindInvalid, "response: is not valid JSON")
+	}
+	if attempt < 0 {
+		return api.Task{}, api.Errorf(api.KindUnprocessable, "attempt: %d is negative", attempt)
+	}
+	c := commands.GiveInput{ID: id, Response: response, Attempt: attempt}
+	var refusal error
+	s.state.Lock()
+	if s.state.rules < repeatRules { // older replicas would ignore the attempt, so only this node checks it
+		if t := s.state.tasks[id]; t != nil && t.asksAnother(attempt) {
+			refusal = errQuestionReplaced(id, attempt, t.Attempt)
+		}
+		c.Attempt = 0
+	}
+	s.state.Unlock()
+	if refusal != nil {
+		return api.Task{}, refusal
+	}
+	return s.change(ctx, id, commands.EncodeJSON(commands.CommandGiveInput, c))
+}
+
+func (x *tx) giveInput(c commands.GiveInput) (value any, refusal, err error) {
+	t := x.s.tasks[c.ID]
+	switch {
+	case t == nil:
+		return nil, x.absent(c.ID), nil
+	case t.Status != api.TaskInputRequired:
+		return nil, api.Errorf(api.KindConflict, "task %s is %s and waits for no input", c.ID, t.Status), nil
+	case t.asksAnother(c.Attempt):
+		return nil, errQuestionReplaced(c.ID, c.Attempt, t.Attempt), nil
+	}
+	t.InputAnswer = c.Response
+	x.event(t, "input_given")
+	x.queue(t)
+	return nil, nil, nil
+}
+
+// asksAnother reports whether the task has an open question that the given attempt did not
+// ask. Attempt 0 stands for any.
+func (t *task) asksAnother(attempt int) bool {
+	return t.Status == api.TaskInputRequired && attempt != 0 && attempt != t.Attempt
+}

@@ -1,0 +1,338 @@
+// Package affinity finds the agents that fit a task best.
+//
+// The similarity of an agent compares its description with the task. If the agents of a queue have
+// several texts each, or the queue has learned examples, a Model ranks them instead.
+package affinity
+
+import (
+	"math"
+	"math/bits"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/index"
+)
+
+const (
+	// SimilarsKept is the number of nearest agents that are kept with a task. In queues with many
+	// agents, it is only similarsOfMany. There, all similarities are first estimated with quantized
+	// vectors (codes), and each agent that is kept costs exact comparisons.
+	SimilarsKept   = 64
+	similarsOfMany = 16
+)
+
+// Agent is an agent of the scheduler.
+type Agent interface {
+	comparable
+	// The result suits is true if the agent has all the tags, and pin is the agent's
+	// id or empty. active is true if such an agent is active now.
+	Suits(tags []string, pin string, now int64) (suits, active bool)
+}
+
+// Agents are the agents of a queue, in the order in which they were added. After Finish, any
+// goroutine may read the Agents.
+type Agents[A Agent] struct {
+	List         []A
+	Tolerance    Tolerance
+	descriptions []*Description // by index in List
+	duplicates   []int          // by index in List: the first agent with the same vectors
+	codes        *codes         // nil: there are few agents
+	size         int            // of the queue's vectors
+
+	trades       []*Description // one for each trade with vectors of this size
+	known        map[api.TradeID]struct{}
+	bySummary    map[string]api.TradeID // 0 if several trades have the summary
+	severalTexts bool                   // whether any trade has them
+	signature    Signature
+}
+
+// Signature is equal for Agents for which Train returns the same Model. It does not depend on the
+// names of agents, or on how many a trade has.
+type Signature struct {
+	trades api.TradeID // their sum
+	size   int
+	margin float64
+}
+
+// Signature returns the signature of the agents.
+func (of *Agents[A]) Signature() Signature { return of.signature }
+
+// Add adds an agent.
+func (of *Agents[A]) Add(agent A, d *Description) {
+	of.List, of.descriptions = append(of.List, agent), append(of.descriptions, d)
+}
+
+// Finish prepares comparisons for a queue with the given size of vectors and similarity margin. The
+// parameter quantize makes Nearest faster. It is worthwhile with hundreds of agents.
+func (of *Agents[A]) Finish(size int, margin float64, quantize bool) {
+	of.size, of.signature = size, Signature{size: size, margin: margin}
+	of.duplicates, of.known, of.bySummary = make([]int, len(of.List)), map[api.TradeID]struct{}{}, map[string]api.TradeID{}
+	firsts := map[uint64]int{}
+	for i, d := range of.descriptions {
+		if _, ok := firsts[d.hash]; !ok {
+			firsts[d.hash] = i
+		}
+		of.duplicates[i] = firsts[d.hash]
+		if _, ok := of.known[d.Trade]; ok || d.Trade == 0 || SizeOf(d.exact) != size {
+			continue
+		}
+		of.known[d.Trade], of.trades = struct{}{}, append(of.trades, d)
+		of.severalTexts = of.severalTexts || len(d.texts) > 1
+		of.signature.trades += d.Trade
+		if _, ok := of.bySummary[d.Summary]; ok || d.Summary == "" {
+			of.bySummary[d.Summary] = 0
+		} else {
+			of.bySummary[d.Summary] = d.Trade
+		}
+	}
+	if of.Tolerance = toleranceOf(of.trades, margin); quantize && size > 0 {
+		of.codes = newCodes(of.descriptions, size)
+	}
+}
+
+// Request is a task for which Nearest looks for agents.
+type Request[A Agent] struct {
+	Vector        []float32
+	Text          string
+	Tags          []string
+	Pin           string
+	Skip          func(A) bool // reports whether an agent must be left out; nil: none
+	MinSimilarity float64
+	Model         *Model // nil: agents are ranked by their similarity
+	Now           int64
+}
+
+// Similar is an agent with its similarity to a task, from 0 to 1.
+type Similar[A Agent] struct {
+	Agent      A
+	Similarity float64
+	Fit        float32 // the score of the Model; 0: there is none
+}
+
+// Below reports whether s ranks lower than another agent.
+func (s Similar[A]) Below(other Similar[A]) bool {
+	return s.Fit < other.Fit || s.Fit == other.Fit && s.Similarity < other.Similarity
+}
+
+// Comparison is the result of comparing a task with the agents of its queue.
+type Comparison[A Agent] struct {
+	// Similars are agents that may get the task, the best first, at most SimilarsKept. Agents that
+	// do not reach the minimum similarity come last.
+	Similars []Similar[A]
+	More     bool    // whether agents that are not in Similars may get the task, too
+	Rest     float64 // with More: none of these agents has a higher similarity
+	// First is the best active agent, which may be missing in Similars. It is zero if there is none.
+	First Similar[A]
+	// Reached says that the description of First, or an example that its trade has learned, has
+	// the minimum similarity.
+	Reached bool
+	// Unfit says that the task is less like the examples of any trade than nearly all of these are
+	// like each other.
+	Unfit     bool
+	Tolerance Tolerance
+	// Around contains all agents within the queue's similarity margin. It is nil if Similars
+	// already contains them, in queues with few agents, and with a Model.
+	Around *Around[A]
+}
+
+// Incomparable reports whether no agent has a vector to compare with the task's. Then similarity
+// says nothing, and any agent may get the task.
+func (c *Comparison[A]) Incomparable() bool {
+	return len(c.Similars) > 0 && c.Similars[0].Similarity == 0
+}
+
+// Around is a set of agents near a task. It contains every agent with a similarity of at least the
+// field From, and maybe some others. It is a bitmap, because thousands of agents may be equally
+// near to each of many waiting tasks.
+type Around[A Agent] struct {
+	agents []A
+	bits   index.Bitset // by index in agents
+	From   float64      // least similarity for which the set is complete
+}
+
+// All yields the agents of the set.
+func (r *Around[A]) All(yield func(A) bool) {
+	for i, word := range r.bits {
+		for ; word != 0; word &= word - 1 {
+			if !yield(r.agents[64*i+bits.TrailingZeros64(word)]) {
+				return
+			}
+		}
+	}
+}
+
+// dotDistance is minus the dot product. For vectors of length 1, this is minus their cosine.
+var dotDistance = index.DistanceFunc(api.Dot)
+
+// opposite is the similarity of vectors with opposite directions. It is greater than 0, because 0
+// says that the agent cannot be compared with the task.
+const opposite = 1e-9
+
+// Similarity returns (1 + cosine) / 2 for a task's vector and the nearest of an agent's vectors.
+// The result is 0 if the agent has no vector of the task's size.
+func Similarity(vector []float32, vectors [][]float32) float64 {
+	best := math.Inf(1)
+	for _, v := range vectors {
+		if len(v) == len(vector) {
+			best = min(best, float64(dotDistance(vector, v)))
+		}
+	}
+	if math.IsInf(best, 1) {
+		return 0
+	}
+	return min(max((1-best)/2, opposite), 1)
+}
+
+// Nearest finds the agents that fit a task best. In a queue with many agents and without a Model,
+// the result contains every agent that is less similar than c.First by at most the margin.
+// These agents are either in c.Similars or in c.Around.
+func (of *Agents[A]) Nearest(r *Request[A]) (c Comparison[A]) {
+	if c.Tolerance = of.Tolerance; r.Model != nil && r.Model.size == len(r.Vector) {
+		of.rank(&c, r)
+		return c
+	}
+	nearest, first := ranking{keep: SimilarsKept}, -1
+	consider := func(i int) {
+		suits, active := r.suits(of.List[i])
+		if !suits {
+			return
+		}
+		similarity := Similarity(r.Vector, of.descriptions[i].exact)
+		if active && (first < 0 || similarity > c.First.Similarity || similarity == c.First.Similarity && i < first) {
+			first, c.First = i, Similar[A]{Agent: of.List[i], Similarity: similarity}
+		}
+		c.More = c.More || nearest.full()
+		nearest.add(i, similarity)
+	}
+	if of.codes == nil || of.codes.codec.Dim() != len(r.Vector) {
+		for i := range of.List {
+			consider(i)
+		}
+	} else {
+		nearest.keep = similarsOfMany
+		b := of.codes.bounds(r.Vector)
+		defer b.release()
+		// An agent only matters if it may become one of the nearest, or the nearest active one.
+		b.visit(func(i int) (enough float32) {
+			if consider(i); !nearest.full() {
+				return -1
+			}
+			return cosineOf(min(c.First.Similarity, nearest.least()))
+		})
+		c.More = nearest.full()
+		if from := c.First.Similarity - of.Tolerance.Margin; nearest.full() && nearest.least() >= from {
+			c.Around = &Around[A]{agents: of.List, bits: b.reaching(cosineOf(from)), From: from}
+		}
+	}
+	if c.Reached = first >= 0 && c.First.Similarity >= r.MinSimilarity; c.More {
+		c.Rest = nearest.least()
+	}
+	c.Similars = slices.Grow(c.Similars, nearest.count)
+	for _, r := range nearest.all() {
+		c.Similars = append(c.Similars, Similar[A]{Agent: of.List[r.index], Similarity: r.value})
+	}
+	return c
+}
+
+func (r *Request[A]) suits(a A) (suits, active bool) {
+	if r.Skip != nil && r.Skip(a) {
+		return false, false
+	}
+	return a.Suits(r.Tags, r.Pin, r.Now)
+}
+
+// unreached is added to the rank of an agent that does not reach the minimum similarity. It is
+// lower than any fit.
+const unreached = -1e6
+
+// rank is Nearest with a Model.
+func (of *Agents[A]) rank(c *Comparison[A], r *Request[A]) {
+	v := r.Model.judge(r.Vector, r.Text)
+	best, first, firstRank := ranking{keep: SimilarsKept}, -1, 0.0
+	all, suited := make([]Similar[A], len(of.List)), make([]bool, len(of.List))
+	for i, a := range of.List {
+		s, d := &all[i], of.descriptions[i]
+		if s.Agent, s.Similarity = a, all[of.duplicates[i]].Similarity; of.duplicates[i] == i {
+			s.Similarity = Similarity(r.Vector, d.exact)
+		}
+		suits, active := r.suits(a)
+		if suited[i] = suits; !suits {
+			continue
+		}
+		rank, learned := v.fit(d.Trade, s.Similarity)
+		s.Fit = float32(rank)
+		reached := max(s.Similarity, learned) >= r.MinSimilarity
+		if !reached || s.Similarity == 0 {
+			rank = unreached + s.Similarity
+		}
+		if active && (first < 0 || rank > firstRank) {
+			first, firstRank, c.First, c.Reached, c.Unfit = i, rank, *s, reached, v.unfit(d.Trade)
+		}
+		best.add(i, rank)
+	}
+	c.Similars = make([]Similar[A], best.count)
+	for at, r := range best.all() {
+		c.Similars[at], suited[r.index] = all[r.index], false
+	}
+	for i, left := range suited {
+		if left {
+			c.More, c.Rest = true, max(c.Rest, all[i].Similarity)
+		}
+	}
+}
+
+func cosineOf(similarity float64) float32 { return float32(2*similarity - 1) }
+
+// ranking keeps the indexes with the highest values, the highest first. If values are equal, the
+// lower index comes first.
+type ranking struct {
+	keep, count int
+	list        [SimilarsKept + 1]ranked
+}
+
+type ranked struct {
+	index int
+	value float64
+}
+
+func (r *ranking) add(index int, value float64) {
+	at := r.count
+	for ; at > 0; at-- {
+		before := r.list[at-1]
+		if before.value > value || before.value == value && before.index < index {
+			break
+		}
+		r.list[at] = before
+	}
+	r.list[at], r.count = ranked{index, value}, min(r.count+1, r.keep)
+}
+
+func (r *ranking) all() []ranked  { return r.list[:r.count] }
+func (r *ranking) full() bool     { return r.count == r.keep }
+func (r *ranking) least() float64 { return r.list[r.count-1].value }
+
+// SizeOf returns the number of components of an agent's vectors, or 0 if the agent has no vectors.
+// All vectors of an agent have the same size.
+func SizeOf(vectors [][]float32) int {
+	if len(vectors) == 0 {
+		return 0
+	}
+	return len(vectors[0])
+}
+
+// Normalize returns v scaled to length 1, or false if v has no direction.
+func Normalize(v []float32) ([]float32, bool) {
+	sum := 0.0
+	for _, x := range v {
+		sum += float64(x) * float64(x)
+	}
+	if sum == 0 || math.IsNaN(sum) || math.IsInf(sum, 0) {
+		return nil, false
+	}
+	out := make([]float32, len(v))
+	scale := 1 / math.Sqrt(sum)
+	for i, x := range v {
+		out[i] = float32(float64(x) * scale)
+	}
+	return out, true
+}

@@ -1,0 +1,100 @@
+package affinity
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/classify"
+)
+
+// described returns the description of an agent with these vectors, which need not have length 1.
+func described(texts []string, vectors ...[]float32) *Description {
+	for i := range vectors {
+		vectors[i], _ = Normalize(vectors[i])
+	}
+	return Describe(&api.AgentConfig{Texts: texts, Vectors: vectors})
+}
+
+func agentsOf(descriptions ...*Description) *Agents[*testAgent] {
+	of := &Agents[*testAgent]{}
+	for i, d := range descriptions {
+		of.Add(&testAgent{id: i, active: true}, d)
+	}
+	of.Finish(SizeOf(descriptions[0].exact), 0.05, false)
+	return of
+}
+
+func TestAlike(t *testing.T) {
+	type v = []float32
+	// f compares the first two agents, for a task in the direction of the first axis.
+	f := func(want bool, agents ...*Description) {
+		t.Helper()
+		if got := agentsOf(agents...).Tolerance.Alike(agents[0], agents[1], v{1, 0, 0, 0}); got != want {
+			t.Errorf("alike: %t, want %t", got, want)
+		}
+	}
+	own := func(vectors ...v) *Description { return described(nil, vectors...) }
+	f(true, own(v{1, 0, 0, 0}), own(v{1, 0.4, 0, 0}), own(v{0, 0, 1, 0}))
+	f(true, own(v{1, 0, 0, 0}), own(v{1, 0.4, 0, 0})) // nothing shows that they are different trades
+	f(false, own(v{1, 0, 0, 0}), own(v{1, 0.6, 0, 0}), own(v{0, 0, 1, 0}))
+	f(false, own(v{1, 0, 0, 0}), own(v{1, 0.4, 0, 0}), own(v{1, 0, 0.6, 0})) // to this model, all is similar
+	f(true, own(v{1, 0, 0, 0}, v{0, 1, 0, 0}), own(v{1, 0, 0, 0}, v{0, 0, 1, 0}))
+	f(false, own(v{1, 1, 0, 0}, v{0, 0, 0, 1}), own(v{1, 0, 1, 0}, v{0, 0, 0, 1}))
+}
+
+func TestTradeOutlivesItsAgents(t *testing.T) {
+	x, y := []float32{1, 0}, []float32{0, 1}
+	before := described([]string{"bills", "refunds"}, x)
+	e := &api.RoutingExample{TradeID: before.Trade, Description: before.Summary}
+	f := func(want int, agents ...*Description) {
+		t.Helper()
+		if got := agentsOf(agents...).Heir(e); want < 0 && got != 0 || want >= 0 && got != agents[want].Trade {
+			t.Errorf("the example counts for trade %v, want that of agent %d", got, want)
+		}
+	}
+	other, extended := described([]string{"bugs"}, y), described([]string{"bills", "refunds", "taxes"}, x)
+	f(1, extended, described([]string{"refunds", "bills"}, y))
+	f(1, other, extended)
+	f(-1, other)
+	f(-1, extended, described([]string{"bills"}, x))
+	if want := "01f058e196346023"; before.Trade.String() != want { // stored examples depend on it
+		t.Errorf("the id of the trade is %v, want %s", before.Trade, want)
+	}
+}
+
+// TestTrainingIsBounded has more texts than a classifier takes. Each trade must get its share.
+func TestTrainingIsBounded(t *testing.T) {
+	lists := make([][]candidate, 3)
+	for class, n := range []int{2 * classify.ExamplesMax, 1, 100} {
+		for range n {
+			lists[class] = append(lists[class], candidate{Example: classify.Example{Class: class}})
+		}
+	}
+	var counts [3]int
+	for _, c := range takeTurns(lists, classify.ExamplesMax) {
+		counts[c.Class]++
+	}
+	if want := [3]int{classify.ExamplesMax - 101, 1, 100}; counts != want {
+		t.Errorf("the classes have %v examples, want %v", counts, want)
+	}
+}
+
+func TestTrainEmbedsEachTextOnce(t *testing.T) {
+	of := agentsOf(described([]string{"a", "b, c, d, e"}, []float32{1, 0}), described([]string{"a", "f, g"}, []float32{0, 1}))
+	var embedded []string
+	embed := func(_ context.Context, texts []string, _ int, _ bool) (vectors [][]float32, err error) {
+		for _, text := range texts {
+			embedded, vectors = append(embedded, text), append(vectors, []float32{1, float32(len(embedded))})
+		}
+		return vectors, nil
+	}
+	first, err := of.Train(t.Context(), nil, embed, nil)
+	if err == nil {
+		_, err = of.Train(t.Context(), nil, embed, first)
+	}
+	if got, want := fmt.Sprintf("%q", embedded), `["a" "b, c, d, e" "f, g" "b" "c" "d" "e"]`; got != want || err != nil {
+		t.Errorf("embedded %s (%v), want %s", got, err, want)
+	}
+}

@@ -1,0 +1,301 @@
+// Package ready keeps the queued tasks of a queue in the order in which agents should get them.
+package ready
+
+import (
+	"iter"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/sorted"
+)
+
+// Queue holds the queued tasks of a queue that are not reserved for an agent yet. An open task may
+// go to every agent of the queue, a constrained task only to certain agents.
+//
+// A level holds the tasks of one priority. Tasks of the level with the highest effective priority
+// go first. The effective priority is the level's priority plus one for every aging interval that
+// the level has waited. A level has waited as long as the oldest of the tasks that are next in its
+// lanes (see below). Tasks that were offered to agents and skipped do not count.
+//
+// Within a level, the fairness keys share the leases by their weights (start-time fair queueing:
+// Goyal, Vin and Cheng, 1996). Each key has a lane with a number called its pass. The lane with the
+// lowest pass goes next, and each task that it gives away raises its pass by 1/weight. An empty
+// lane does not save up turns: when it gets a task, its pass is raised to the pass of the lane that
+// was served last. Within a lane, tasks go in the order in which they were submitted.
+//
+// Walk offers tasks in this order. It can leave out tasks, which then do not influence
+// the order. An agent is offered all open tasks, but only those constrained tasks that it may get.
+// Buckets (bucket.go) hold the constrained tasks.
+//
+// A Queue is not safe for concurrent use.
+type Queue[T any] struct {
+	levels  [api.MaxPriority + 1]level[T]
+	count   int
+	buckets buckets[T]
+	looks   sorted.List[*Item[T]] // tasks that more agents may get as time passes, by lookAt
+	held    map[*lane[T]]struct{} // see Hold
+}
+
+// Item is the place of a task in a Queue. A task embeds it.
+type Item[T any] struct {
+	Seq   uint64 // tasks are sorted by it: the order of submission
+	Since int64  // since when the task has waited for an agent, in milliseconds
+
+	task        T
+	lane        *lane[T] // nil: the task is not in a Queue
+	constrained bool
+	weight      float64
+	lookAt      int64 // its key in Queue.looks; 0: it is not there
+	buckets     []Bucket
+}
+
+// Class says which tasks compete with each other.
+type Class struct {
+	Priority    int
+	Key         string  // fairness key
+	Weight      float64 // how many turns Key gets, compared with others; 0: 1
+	Constrained bool    // whether only certain agents may get the task
+}
+
+type level[T any] struct {
+	priority int
+	lanes    map[string]*lane[T] // by fairness key
+	pass     float64             // pass of the lane that was served last
+	// Two heaps of the lanes with open tasks. A running walk takes the lanes that it visits out of
+	// both until it ends. The heap turns is ordered by whose turn is next, and the heap ages by how
+	// long the first open task has waited.
+	turns, ages laneHeap[T]
+}
+
+// lane holds the tasks of one fairness key and priority.
+type lane[T any] struct {
+	key   string
+	level *level[T]
+	pass  float64
+	open  row[T]   // tasks that every agent of the queue may get
+	front *Item[T] // the first open task, nil if there is none
+	rest  row[T]   // constrained tasks, which are also in buckets
+
+	at     [2]int // index in the level's turns and ages; -1: in neither
+	opened bool   // a running walk has taken it out of the heaps
+	head   int    // index in levelWalk.heads while Walk collects the heads
+}
+
+// row holds tasks by Seq.
+type row[T any] = sorted.List[*Item[T]]
+
+// idleLanesMax is how many lanes a level has before it forgets empty ones. Until then a key keeps
+// its pass, so that a pause does not give it an advantage.
+const idleLanesMax = 1_024
+
+// New returns an empty Queue.
+func New[T any]() *Queue[T] {
+	q := &Queue[T]{held: map[*lane[T]]struct{}{}}
+	q.buckets.init()
+	for i := range q.levels {
+		l := &q.levels[i]
+		l.priority = i
+		l.turns.before = func(a, b *lane[T]) bool { return before(a, a.front, b, b.front) }
+		l.ages.before = func(a, b *lane[T]) bool { return a.front.Since < b.front.Since }
+		l.ages.which = 1
+	}
+	return q
+}
+
+// Len returns the number of tasks.
+func (q *Queue[T]) Len() int { return q.count }
+
+// Queued reports whether the task is in a Queue.
+func (it *Item[T]) Queued() bool { return it.lane != nil }
+
+// Key sorts tasks in the order of submission.
+func (it *Item[T]) Key() sorted.Key { return sorted.Key{Seq: it.Seq} }
+
+// Push adds a task. it is the Item that the task embeds. A task that was removed
+// earlier gets its old position again. Agents are offered a constrained task only after a call of
+// Settle.
+func (q *Queue[T]) Push(task T, it *Item[T], c Class) {
+	l := &q.levels[c.Priority]
+	ln := l.lanes[c.Key]
+	if ln == nil {
+		if l.lanes == nil {
+			l.lanes = map[string]*lane[T]{}
+		}
+		if len(l.lanes) >= idleLanesMax {
+			l.forgetIdle()
+		}
+		ln = &lane[T]{key: c.Key, level: l, at: [2]int{-1, -1}}
+		l.lanes[c.Key] = ln
+	}
+	if ln.empty() {
+		ln.pass = max(ln.pass, l.pass)
+	}
+	it.task, it.lane, it.constrained, it.weight = task, ln, c.Constrained, c.Weight
+	q.count++
+	ln.rowOf(it).Set(it.Key(), it)
+	if !it.constrained && (ln.front == nil || it.Seq < ln.front.Seq) {
+		ln.front = it
+		ln.moved()
+	}
+}
+
+// moved must be called when the lane's front or pass has changed.
+func (ln *lane[T]) moved() {
+	if !ln.opened {
+		ln.level.turns.set(ln)
+		ln.level.ages.set(ln)
+	}
+}
+
+func (ln *lane[T]) rowOf(it *Item[T]) *row[T] {
+	if it.constrained {
+		return &ln.rest
+	}
+	return &ln.open
+}
+
+func (ln *lane[T]) empty() bool { return ln.open.Len() == 0 && ln.rest.Len() == 0 }
+
+// Settle puts a constrained task in the buckets of the agents that may get it now.
+// tags has the tags that an agent must have. lookAt is the time from which other
+// agents may get the task just because time has passed; 0: never.
+func (q *Queue[T]) Settle(it *Item[T], on []Bucket, tags []string, lookAt int64) {
+	q.buckets.place(it, on, tags)
+	q.lookAt(it, lookAt)
+}
+
+func (q *Queue[T]) lookAt(it *Item[T], at int64) {
+	q.looks.Move(it, it.Seq, it.lookAt, at)
+	it.lookAt = at
+}
+
+// NextLook returns the task with the earliest lookAt of Settle, and that time. The time is 0 if
+// there is no such task.
+func (q *Queue[T]) NextLook() (task T, at int64) {
+	if it, _ := q.looks.First(); it != nil {
+		return it.task, it.lookAt
+	}
+	return task, 0
+}
+
+// Hold notes that the limit of a task's fairness key holds back the task and those behind it. The
+// method Fresh returns these tasks again each time, because the Queue does not know when the limit
+// allows them.
+func (q *Queue[T]) Hold(it *Item[T]) { q.held[it.lane] = struct{}{} }
+
+// Release undoes Hold.
+func (q *Queue[T]) Release(it *Item[T]) { delete(q.held, it.lane) }
+
+// Held reports whether Hold was called for the task or for another one with its fairness key and
+// priority.
+func (q *Queue[T]) Held(it *Item[T]) bool {
+	_, held := q.held[it.lane]
+	return held
+}
+
+// forgetIdle drops the empty lanes whose pass does not matter any more: a new lane of the same key
+// would start with the same pass.
+func (l *level[T]) forgetIdle() {
+	for key, ln := range l.lanes {
+		if ln.empty() && ln.pass <= l.pass {
+			delete(l.lanes, key)
+		}
+	}
+}
+
+// Remove removes a task, if it is in the Queue.
+func (q *Queue[T]) Remove(it *Item[T]) {
+	ln := it.lane
+	if ln == nil {
+		return
+	}
+	q.buckets.remove(it)
+	q.lookAt(it, 0)
+	ln.rowOf(it).Delete(it.Key())
+	it.lane = nil
+	q.count--
+	if ln.front == it {
+		ln.front, _ = ln.open.First()
+		ln.moved()
+	}
+	if !ln.empty() {
+		return
+	}
+	delete(q.held, ln)
+	if len(ln.level.lanes) > idleLanesMax && ln.pass <= ln.level.pass {
+		delete(ln.level.lanes, ln.key)
+	}
+}
+
+// Oldest compares the first tasks of all lanes. It returns the time since which the oldest of them
+// has waited, or false if there is no task.
+func (q *Queue[T]) Oldest() (since int64, ok bool) {
+	for i := range q.levels {
+		for _, ln := range q.levels[i].lanes {
+			first := ln.front
+			if it := after(&ln.rest, 0); first == nil || it != nil && it.Seq < first.Seq {
+				first = it
+			}
+			if first != nil && (!ok || first.Since < since) {
+				since, ok = first.Since, true
+			}
+		}
+	}
+	return since, ok
+}
+
+// after looks in a row for tasks with a Seq above the given one. It returns the first of
+// them, or nil if there is none.
+func after[T any](r *row[T], seq uint64) *Item[T] { return r.From(sorted.Key{Seq: seq + 1}) }
+
+// Rows are some of the tasks of a Queue, for Walk. They are valid until the Queue changes.
+type Rows[T any] iter.Seq2[*lane[T], *row[T]]
+
+// All returns all tasks.
+func (q *Queue[T]) All() Rows[T] {
+	return func(yield func(*lane[T], *row[T]) bool) {
+		for i := range q.levels {
+			for _, ln := range q.levels[i].lanes {
+				if !yield(ln, &ln.open) || !yield(ln, &ln.rest) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Suiting returns the constrained tasks that an agent may get, and some others that it may not get,
+// or not yet. So the caller must check each task.
+func (q *Queue[T]) Suiting(a Agent) Rows[T] {
+	return func(yield func(*lane[T], *row[T]) bool) {
+		for b := range q.buckets.suiting(&a) {
+			for ln, tasks := range b.rows {
+				if !yield(ln, tasks) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Fresh returns the given tasks that are in the Queue, and all tasks of lanes for which Hold was
+// called.
+func (q *Queue[T]) Fresh(tasks iter.Seq[*Item[T]]) Rows[T] {
+	b := bucket[T]{rows: map[*lane[T]]*row[T]{}}
+	for it := range tasks {
+		if it.lane != nil {
+			b.put(it)
+		}
+	}
+	return func(yield func(*lane[T], *row[T]) bool) {
+		for ln := range q.held {
+			if !yield(ln, &ln.open) || !yield(ln, &ln.rest) {
+				return
+			}
+		}
+		for ln, tasks := range b.rows {
+			if !yield(ln, tasks) {
+				return
+			}
+		}
+	}
+}

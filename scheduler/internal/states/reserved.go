@@ -1,0 +1,64 @@
+package states
+
+import (
+	"context"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+)
+
+// Reserved states belong to the server itself, such as its feature flags. They are replicated and
+// stored, and they expire, like all other states. Clients cannot reach them: their keys begin with
+// a zero byte, which api.CheckStateKey refuses. docs/internals/decisions/scheduler.md has
+// the reasons.
+
+const (
+	reservedPrefix = "\x00"
+	afterReserved  = "\x01" // follows all reserved keys
+)
+
+// Follower is called once for each reserved state when States.Follow starts, and then for each
+// change of a reserved state. value is nil if the state was removed. The function
+// must not keep the value, and must not call a method of States. It must return soon, because the
+// log waits for it.
+type Follower func(key string, version uint64, value []byte)
+
+// Follow calls f for all reserved states. Later, f is also called for each change of one. No
+// command may be applied before Follow has returned.
+func (x *States) Follow(f Follower) error {
+	var keys []string
+	x.mu.Lock()
+	x.byKey.Scan(func(key string, _ *state) bool {
+		if strings.HasPrefix(key, reservedPrefix) {
+			keys = append(keys, key)
+		}
+		return key < afterReserved
+	})
+	x.mu.Unlock()
+	for _, key := range keys {
+		st, err := x.Get(context.Background(), key, 0)
+		if api.CodeOf(err) == api.CodeStateNotFound { // it has expired, but is not removed yet
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		f(key, st.Version, st.Value)
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, key := range keys {
+		if st, ok := x.byKey.Get(key); ok {
+			x.drop(st) // the follower has it now
+		}
+	}
+	x.follow = f
+	return nil
+}
+
+// tell tells the follower about a change, if the state is reserved.
+func (x *States) tell(key string, version uint64, value []byte) {
+	if x.follow != nil && strings.HasPrefix(key, reservedPrefix) {
+		x.follow(key, version, value)
+	}
+}

@@ -1,0 +1,195 @@
+package scheduler
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/internal/clock"
+	"github.com/vectord/vectord/scheduler/internal/affinity"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/storage"
+)
+
+// openState loads everything that is not terminal. now is the time of the log, and jump is the last
+// jump of that time.
+func openState(o stateOptions, now int64, jump clock.Jump) (*state, error) {
+	s := &state{
+		stateOptions: o,
+		bounds:       defaultBounds,
+		listener:     noListener{},
+		queues:       map[string]*queue{},
+		queueByID:    map[uint32]*queue{},
+		deleted:      map[uint32]*queue{},
+		nextQueue:    1,
+		agents:       map[string]*agent{},
+		tasks:        map[api.TaskID]*task{},
+		dependents:   map[api.TaskID][]*task{},
+		needed:       map[api.TaskID]children{},
+		ending:       map[api.TaskID]*task{},
+		unlisted:     map[api.TaskID]bool{},
+	}
+	s.events = newEventLog(&s.Mutex)
+	s.volatile.init(now)
+	s.timers.jump, s.volatile.timers.jump = jump, jump
+	for _, table := range []struct {
+		name byte
+		load func(key, row []byte) (more bool, err error)
+	}{
+		{commands.TableCounter, s.loadCounter},
+		{commands.TableQueue, s.loadQueue},
+		{commands.TableAgent, s.loadAgent},
+		{commands.TableExample, s.loadExample},
+	} {
+		if err := s.store.ScanRows(table.name, nil, table.load); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.checkRules(); err != nil {
+		return nil, err
+	}
+	for _, a := range s.agents {
+		a.seen(now) // it could not send heartbeats while the server was down
+	}
+	return s, s.loadTasks()
+}
+
+// Counters have rows, so that the number of a deleted queue or agent is not reused after a restart.
+const (
+	counterQueues = "queues"
+	counterAgents = "agents"
+	counterRules  = "rules"
+	counterRenew  = "renew"
+)
+
+func saveCounter(b *storage.Batch, name string, last uint64) {
+	b.PutRow(commands.TableCounter, []byte(name), binary.AppendUvarint(nil, last))
+}
+
+func (s *state) loadCounter(key, row []byte) (bool, error) {
+	r := binary.Reader{Rest: row}
+	switch last := r.Uvarint(); string(key) {
+	case counterQueues:
+		s.nextQueue = max(s.nextQueue, uint32(last)+1)
+	case counterAgents:
+		s.nextAgent = max(s.nextAgent, last)
+	case counterRules:
+		s.rules = last
+	case counterRenew:
+		s.renewFrom = last
+	}
+	return true, r.End()
+}
+
+func (s *state) loadQueue(key, row []byte) (bool, error) {
+	var r commands.QueueRow
+	if err := json.Unmarshal(row, &r); err != nil {
+		return false, fmt.Errorf("queue %x: %w", key, err)
+	}
+	q := &queue{id: r.ID, name: r.Name, config: r.Config, size: r.Size, unindexed: r.Unindexed, deleting: r.Deleting}
+	if s.addQueue(q); q.deleting {
+		s.deleting = q
+	}
+	return true, nil
+}
+
+func (s *state) loadAgent(key, row []byte) (bool, error) {
+	var r commands.AgentRow
+	if err := json.Unmarshal(row, &r); err != nil {
+		return false, fmt.Errorf("agent %q: %w", key, err)
+	}
+	last := max(s.nextAgent, r.Number)
+	a := s.newAgent(string(key))
+	a.draining.Store(r.Draining)
+	a.number = r.Number
+	s.nextAgent = last
+	s.configure(a, r.Config)
+	return true, nil
+}
+
+func (s *state) loadExample(key, row []byte) (bool, error) {
+	e, vector, err := commands.DecodeExample(row)
+	if err != nil || len(key) != len(commands.ExampleKey(0, e.TaskID)) {
+		return false, fmt.Errorf("example %x: %w", key, cmp.Or(err, binary.ErrMalformed))
+	}
+	if q := s.queueByID[commands.QueueOf(key)]; q != nil { // a salvaged store may have lost the queue
+		q.examples.Restore(&affinity.Learned{RoutingExample: e, Vector: vector})
+	}
+	return true, nil
+}
+
+// loadTasks loads every task that is not terminal, in the order of submission. It only counts the
+// terminal tasks.
+func (s *state) loadTasks() error {
+	var tasks []*task
+	err := s.store.ScanRows(commands.TableHeader, nil, func(key, row []byte) (bool, error) {
+		id, err := commands.ParseTaskKey(key)
+		if err != nil {
+			return false, err
+		}
+		if number, status, err := commands.PeekHeader(row); err == nil && status.Terminal() {
+			s.queueOrStandIn(number).counts[status]++
+			return true, nil
+		}
+		number, seq, h, err := commands.DecodeHeader(append([]byte(nil), row...))
+		if err != nil {
+			return false, fmt.Errorf("task %s: %w", id, err)
+		}
+		q := s.queueByID[number]
+		if q == nil {
+			return false, fmt.Errorf("task %s: queue %d is not there", id, number)
+		}
+		tasks = append(tasks, &task{id: id, queue: q, Seq: seq, Header: h})
+		return true, nil
+	})
+	if err != nil {
+		return err
+	}
+	sortTasks(tasks)
+	for _, t := range tasks {
+		s.tasks[t.id] = t
+	}
+	for _, t := range tasks { // one body at a time, because adopt drops the large ones
+		body, ok, err := s.store.Row(commands.TableBody, t.id[:])
+		if err != nil || !ok {
+			return fmt.Errorf("task %s: body (found: %t): %w", t.id, ok, err)
+		}
+		if t.new, err = commands.DecodeBody(body); err != nil {
+			return fmt.Errorf("task %s: %w", t.id, err)
+		}
+		t.size = len(body)
+		s.adopt(t)
+	}
+	return s.loadCauses(tasks)
+}
+
+// adopt puts a loaded task into the lists that its status calls for.
+func (s *state) adopt(t *task) {
+	q := t.queue
+	q.counts[t.Status]++
+	s.refer(t)
+	if t.Status != api.TaskRunning {
+		q.waiting++
+	}
+	if t.spills() {
+		t.spill()
+	}
+	switch t.Status {
+	case api.TaskQueued:
+		q.queued[t.priority()].Set(t.key(), t)
+	case api.TaskBlocked:
+		for _, parent := range t.new.DependsOn {
+			if s.tasks[parent] != nil {
+				t.openDependencies++
+				s.dependents[parent] = append(s.dependents[parent], t)
+			}
+		}
+	case api.TaskRunning:
+		if a := s.agents[t.Agent]; a != nil {
+			a.hold(t)
+		}
+	}
+	s.timers.set(t)
+}

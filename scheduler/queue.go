@@ -1,0 +1,312 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/examples"
+	"github.com/vectord/vectord/scheduler/internal/sorted"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
+)
+
+// queue is a queue of tasks. The state's lock guards it.
+type queue struct {
+	id        uint32
+	name      string
+	config    api.QueueConfig
+	size      int     // components of its tasks' vectors; 0: not known yet
+	unindexed []byte  // see commands.QueueRow
+	deleting  bool    // see commands.QueueRow
+	indexedAt uint64  // readers see all rows that indexSome has written once state.commits reaches it
+	stale     []*task // includes all tasks in memory whose terms are stale
+
+	waiting int    // tasks that are neither running nor terminal
+	counts  counts // includes expired tasks until they are purged
+	byTerm  taskindex.Counts
+	queued  [api.MaxPriority + 1]sorted.List[*task] // queued tasks by priority and seq
+
+	examples examples.Set
+	runTimes movingMedian // milliseconds that the tasks took on this node
+
+	*queueDispatch // nil unless this node leads
+}
+
+// counts are numbers of tasks by status.
+type counts = [api.TaskCancelled + 1]int
+
+func (q *queue) endedTasks() int {
+	return q.counts[api.TaskCompleted] + q.counts[api.TaskFailed] + q.counts[api.TaskCancelled]
+}
+
+func (q *queue) durable() bool { return q.config.Durability != api.InMemory }
+
+// depth returns how many waiting tasks count against the queue's limit for a new task. Delayed
+// tasks have their own count, so that they never take up the room of tasks that are due.
+func (q *queue) depth(delayed bool) int {
+	if delayed {
+		return q.counts[api.TaskScheduled]
+	}
+	return q.waiting - q.counts[api.TaskScheduled]
+}
+
+// reference returns the run time, in milliseconds, with which the load score compares the run times
+// of agents. It is 0 if the queue configures no such run time and none of its tasks has completed
+// yet.
+func (q *queue) reference() float64 {
+	if ms := q.config.Routing.LatencyReferenceMS; ms > 0 {
+		return float64(ms)
+	}
+	return q.runTimes.value
+}
+
+// PutQueue implements api.Queues.
+func (s *Scheduler) PutQueue(ctx context.Context, name string, config api.QueueConfig) error {
+	if err := api.CheckName("queue", name); err != nil {
+		return err
+	}
+	if err := config.Check(); err != nil {
+		return err
+	}
+	if config.Routing.SpillOver {
+		if err := s.follows(ctx, learnRules); err != nil {
+			return err
+		}
+	}
+	if len(config.IndexFields) > 0 {
+		if err := taskindex.CheckFields(config.IndexFields); err != nil {
+			return err
+		}
+	}
+	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandPutQueue, commands.PutQueue{Name: name, Config: config}))
+	return err
+}
+
+func (x *tx) putQueue(c commands.PutQueue) (value any, refusal, err error) {
+	q := x.s.queues[c.Name]
+	if q == nil {
+		if len(x.s.queues) >= api.MaxQueues {
+			return nil, api.Errorf(api.KindInvalid, "there are %d queues, which is the maximum", len(x.s.queues)), nil
+		}
+		_, err := x.newQueue(c.Name, c.Config)
+		return nil, nil, err
+	}
+	if q.config.Durability != c.Config.Durability {
+		return nil, api.Errorf(api.KindConflict,
+			"durability: queue %q is %q, which cannot be changed", c.Name, q.config.Durability), nil
+	}
+	if size := c.Config.Routing.VectorSize; size != 0 && size != q.size {
+		if q.durable() && q.size != 0 && q.waiting+q.counts[api.TaskRunning] > 0 {
+			return nil, api.Errorf(api.KindConflict,
+				"routing.vector_size: the queue has tasks with vectors of %d components", q.size), nil
+		}
+		q.size = size
+	}
+	fields := q.config.IndexFields
+	q.config = c.Config
+	x.s.changes++
+	x.s.listener.queueChanged(q)
+	if !slices.Equal(fields, c.Config.IndexFields) {
+		if err := x.reindex(q); err != nil {
+			return nil, nil, err
+		}
+	}
+	return nil, nil, x.saveQueue(q)
+}
+
+func (x *tx) newQueue(name string, config api.QueueConfig) (*queue, error) {
+	q := &queue{id: x.s.nextQueue, name: name, config: config, size: config.Routing.VectorSize}
+	x.s.addQueue(q)
+	saveCounter(x.batch, counterQueues, uint64(q.id))
+	return q, x.saveQueue(q)
+}
+
+func (s *state) addQueue(q *queue) {
+	s.queues[q.name], s.queueByID[q.id] = q, q
+	s.nextQueue = max(s.nextQueue, q.id+1)
+	s.changes++
+	s.listener.queueChanged(q)
+}
+
+// sizeQueue stores the size of a queue's vectors, unless the queue already has one.
+func (x *tx) sizeQueue(q *queue, size int) error {
+	if q.size != 0 || size == 0 {
+		return nil
+	}
+	q.size = size
+	x.s.changes++
+	return x.saveQueue(q)
+}
+
+func (x *tx) saveQueue(q *queue) error {
+	size := q.size
+	if !q.durable() {
+		size = q.config.Routing.VectorSize // q.size may come from tasks that only this node has
+	}
+	row, err := json.Marshal(commands.QueueRow{ID: q.id, Name: q.name, Size: size, Config: q.config, Unindexed: q.unindexed,
+		Deleting: q.deleting})
+	if err == nil && x.batch != nil {
+		x.batch.PutRow(commands.TableQueue, commands.QueueKey(q.id), row)
+	}
+	return err
+}
+
+// sizeIn returns the vector size of the first of the queues whose vector size is known, or 0.
+func (s *Scheduler) sizeIn(queues ...string) int {
+	s.state.Lock()
+	defer s.state.Unlock()
+	for _, name := range queues {
+		if q := s.state.queues[name]; q != nil && q.size > 0 {
+			return q.size
+		}
+	}
+	return 0
+}
+
+// DeleteQueue implements api.Queues.
+func (s *Scheduler) DeleteQueue(ctx context.Context, name string, force bool) error {
+	s.state.Lock()
+	live := 0
+	if q := s.state.queues[name]; q != nil {
+		live = q.waiting + q.counts[api.TaskRunning]
+	}
+	s.state.Unlock()
+	if live > 0 && !force {
+		return errNotEmpty(name, live)
+	}
+	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandDeleteQueue, commands.DeleteQueue{Name: name, Force: force}))
+	return err
+}
+
+// deleteQueue deletes a queue. Its tasks fail, and are kept for deletedKeptSeconds.
+func (x *tx) deleteQueue(c commands.DeleteQueue) (value any, refusal, err error) {
+	q := x.s.queues[c.Name]
+	if q == nil {
+		return nil, errNoQueue(c.Name), nil
+	}
+	live := q.waiting + q.counts[api.TaskRunning]
+	// Check only durable tasks here, because other replicas do not have the tasks that are kept in
+	// memory alone. DeleteQueue has already checked those.
+	if live > 0 && !c.Force && q.durable() {
+		return nil, errNotEmpty(c.Name, live), nil
+	}
+	if live > 0 && q.durable() && x.s.rules >= boundRules {
+		return nil, nil, x.beginDeletion(q)
+	}
+	ends := x
+	if !q.durable() { // its tasks have no rows, and use volatile.timers
+		ends = &tx{s: x.s, now: x.now}
+	}
+	for _, t := range x.s.ordered(func(t *task) bool { return t.queue == q }) {
+		if t.Status.Terminal() { // it failed together with an earlier task on which it depends
+			continue
+		}
+		if err := ends.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorQueueDeleted}); err != nil {
+			return nil, nil, err
+		}
+	}
+	x.removeQueue(q)
+	return nil, nil, nil
+}
+
+// beginDeletion adds the tasks of a queue to the backlog.
+func (x *tx) beginDeletion(q *queue) error {
+	q.deleting, x.s.deleting = true, q
+	for _, t := range x.s.tasks {
+		if t.queue == q {
+			x.s.timers.set(t)
+		}
+	}
+	if err := cmp.Or(x.cascade(), x.saveQueue(q)); err != nil {
+		return err
+	}
+	x.finishDeletion()
+	return nil
+}
+
+// finishDeletion removes the queue that is being deleted if all of its tasks have ended.
+func (x *tx) finishDeletion() {
+	if q := x.s.deleting; q != nil && q.waiting+q.counts[api.TaskRunning] == 0 {
+		x.s.deleting = nil
+		x.removeQueue(q)
+	}
+}
+
+func (x *tx) removeQueue(q *queue) {
+	x.forget(q, api.ExampleSelector{})
+	delete(x.s.queues, q.name)
+	delete(x.s.queueByID, q.id)
+	if q.durable() && q.endedTasks() > 0 {
+		x.s.queueOrStandIn(q.id).counts = q.counts
+		taskindex.ForgetTerms(x.batch, q.id)
+	}
+	x.s.changes++
+	x.s.listener.queueRemoved(q)
+	if x.batch != nil {
+		x.batch.DeleteRow(commands.TableQueue, commands.QueueKey(q.id))
+	}
+}
+
+// Queue implements api.Queues.
+func (s *Scheduler) Queue(name string) (api.QueueInfo, error) {
+	byQueue, err := s.count(&api.TaskScroll{Queue: name})
+	s.state.Lock()
+	defer s.state.Unlock()
+	if q := s.state.queues[name]; q != nil && err == nil {
+		return s.queueInfo(q, byQueue[q], s.state.activeAgents(s.now())[name]), nil
+	}
+	return api.QueueInfo{}, cmp.Or(err, errNoQueue(name))
+}
+
+// Queues implements api.Queues.
+func (s *Scheduler) Queues() []api.QueueInfo {
+	byQueue, err := s.count(&api.TaskScroll{})
+	if err != nil {
+		s.o.Logger.Warn("cannot leave expired tasks out of the counts of queues", "error", err)
+	}
+	s.state.Lock()
+	defer s.state.Unlock()
+	active := s.state.activeAgents(s.now())
+	list := make([]api.QueueInfo, 0, len(s.state.queues))
+	for _, q := range s.state.queues {
+		list = append(list, s.queueInfo(q, byQueue[q], active[q.name]))
+	}
+	slices.SortFunc(list, func(a, b api.QueueInfo) int { return cmp.Compare(a.Name, b.Name) })
+	return list
+}
+
+// queueInfo describes a queue that has so many active agents. If kept is nil, the counts include
+// expired tasks.
+func (s *Scheduler) queueInfo(q *queue, kept *counts, agents int) api.QueueInfo {
+	info := api.QueueInfo{Name: q.name, Config: q.config, Agents: agents, Counts: map[api.TaskStatus]int{}}
+	info.Config.Routing.VectorSize = q.size
+	for status := api.TaskScheduled; status <= api.TaskCancelled; status++ {
+		info.Counts[status] = cmp.Or(kept, &q.counts)[status]
+	}
+	now := s.now()
+	info.OldestMS = s.oldestMillis(q, now)
+	if l := s.leads.Load(); l != nil {
+		info.Stalled = l.dispatcher.stalledIn(q, now)
+	}
+	return info
+}
+
+// oldestMillis returns how long the oldest queued task has waited for an agent, or 0 if there is
+// none. Without a dispatcher, it looks only at the first task of each priority.
+func (s *Scheduler) oldestMillis(q *queue, now int64) (waited int64) {
+	if s.leads.Load() != nil {
+		if since, ok := q.ready.Oldest(); ok {
+			waited = max(now-since, 0)
+		}
+		return waited
+	}
+	for p := range q.queued {
+		if t, _ := q.queued[p].First(); t != nil {
+			waited = max(waited, now-t.Updated)
+		}
+	}
+	return waited
+}

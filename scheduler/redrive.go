@@ -1,0 +1,220 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+)
+
+// Redrive implements api.Tasks. If ids is nil, it redrives all failed tasks. If ids is
+// an empty list, it redrives none.
+func (s *Scheduler) Redrive(ctx context.Context, queue string, ids []api.TaskID) (n int, err error) {
+	if len(ids) > api.MaxTaskBatch {
+		return 0, api.Errorf(api.KindUnprocessable,
+			"task_ids: %d of them, at most %d are accepted", len(ids), api.MaxTaskBatch)
+	}
+	if ids == nil {
+		return s.redriveSelected(ctx, &api.TaskScroll{Queue: queue, Status: []api.TaskStatus{api.TaskFailed}})
+	}
+	var tasks []ordinalTask
+	for _, id := range ids {
+		s.state.Lock()
+		t, err := s.state.find(id, s.now())
+		if t != nil { // it may have expired
+			tasks = append(tasks, ordinalTask{id, t.Seq})
+		}
+		s.state.Unlock()
+		if err != nil {
+			return 0, err
+		}
+	}
+	return s.redriveAll(ctx, queue, tasks)
+}
+
+// ordinalTask is a task with its position in the order of submission.
+type ordinalTask struct {
+	id  api.TaskID
+	seq uint64
+}
+
+// redriveSelected redrives the selected tasks of one queue.
+func (s *Scheduler) redriveSelected(ctx context.Context, c *api.TaskScroll) (int, error) {
+	var tasks []ordinalTask
+	_, err := s.scroll(c, math.MaxInt, func(t *task) bool {
+		tasks = append(tasks, ordinalTask{t.id, t.Seq})
+		return true
+	})
+	if err != nil {
+		return 0, err
+	}
+	return s.redriveAll(ctx, c.Queue, tasks)
+}
+
+// redriveAll redrives tasks until the queue is full, even if ctx ends. It skips tasks that were
+// deleted or redriven since the caller listed them.
+func (s *Scheduler) redriveAll(ctx context.Context, queue string, tasks []ordinalTask) (n int, err error) {
+	slices.SortFunc(tasks, func(a, b ordinalTask) int { return cmp.Compare(a.seq, b.seq) }) // dependencies first
+	for some := range slices.Chunk(tasks, api.MaxTaskBatch) {
+		var r redriven
+		for _, t := range some {
+			r.rest = append(r.rest, t.id)
+		}
+		for len(r.rest) > 0 {
+			r, err = s.redrive(context.WithoutCancel(ctx), queue, r.rest)
+			// Agents may have made room since. But the tasks that are left come first, because later
+			// ones may depend on them.
+			if n += r.tasks; err != nil || r.full {
+				return n, err
+			}
+		}
+	}
+	return n, nil
+}
+
+func (s *Scheduler) redrive(ctx context.Context, queue string, ids []api.TaskID) (r redriven, err error) {
+	if _, err := s.lead(); err != nil {
+		return r, err
+	}
+	s.state.Lock()
+	q := s.state.queues[queue]
+	durable := q != nil && q.durable()
+	s.state.Unlock()
+	if q == nil {
+		return r, errNoQueue(queue)
+	}
+	var value any
+	if durable {
+		value, err = s.propose(ctx, commands.EncodeJSON(commands.CommandRedrive, commands.Redrive{Queue: queue, IDs: ids}))
+	} else {
+		s.inMemory(func(x *tx) { value, _, err = x.redrive(commands.Redrive{Queue: queue, IDs: ids}) })
+	}
+	r, _ = value.(redriven)
+	return r, err
+}
+
+// redriven is the result of a redrive.
+type redriven struct {
+	tasks int
+	full  bool         // the queue had no room for the other tasks
+	rest  []api.TaskID // for which the budget was not enough
+}
+
+// redrive queues failed tasks again, with as many attempts as new tasks have. It skips tasks that
+// have not failed, and stops when the queue is full. A task waits again for all dependencies that
+// have not ended. It stays failed if one of them has failed and is not redriven too (see doomed).
+func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
+	q := x.s.queues[c.Queue]
+	if q == nil {
+		return nil, errNoQueue(c.Queue), nil
+	}
+	var tasks []*task
+	var rest []api.TaskID
+	for i, id := range c.IDs {
+		if x.exhausted() {
+			rest = c.IDs[i:]
+			break
+		}
+		t, err := x.failed(q, id)
+		if err != nil {
+			return nil, nil, err
+		}
+		if t != nil {
+			tasks = append(tasks, t)
+		}
+	}
+	sortTasks(tasks) // dependencies first
+	again, full := map[api.TaskID]bool{}, false
+	x.budget(0)
+	for i, t := range tasks {
+		if x.exhausted() {
+			rest = append(idsOf(tasks[i:]), rest...)
+			break
+		}
+		if full = q.depth(false) >= q.config.MaxDepth+q.config.MaxOverflow; full {
+			break
+		}
+		if doomed, err := x.doomed(t); err != nil {
+			return nil, nil, err
+		} else if !doomed && !again[t.id] {
+			again[t.id] = true
+			x.redriveOne(t)
+		}
+	}
+	// A task with a failed dependency may still wait for its other dependencies, if it was redriven
+	// or has RunOnDependencyFailure. If the failed dependency is queued again here, the task must
+	// wait for it again, as it would after a restart.
+	for _, t := range x.s.ordered(func(t *task) bool {
+		return len(again) > 0 && t.Status == api.TaskBlocked && !again[t.id]
+	}) {
+		for _, parent := range t.new.DependsOn {
+			if again[parent] {
+				t.openDependencies++
+				x.s.dependents[parent] = append(x.s.dependents[parent], t)
+			}
+		}
+	}
+	return redriven{len(again), full, rest}, nil, nil
+}
+
+// doomed reports whether a task must not run because a task on which it depends has failed or was
+// cancelled. Dependencies that are no longer kept do not count.
+func (x *tx) doomed(t *task) (bool, error) {
+	if t.new.RunOnDependencyFailure {
+		return false, nil
+	}
+	for _, id := range t.new.DependsOn {
+		if x.s.tasks[id] != nil {
+			continue
+		}
+		if status, err := x.outcome(id); err != nil || status > api.TaskCompleted {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
+func (x *tx) redriveOne(t *task) {
+	if last, ok := t.LastAttempt(); ok {
+		t.KeepAttempt(last)
+	}
+	t.Series, t.Releases, t.Questions, t.Status, t.CancelBy, t.Declined = 0, 0, 0, 0, 0, nil
+	if x.s.rules >= repeatRules && t.Failure != nil && t.Failure.Code == api.ErrorUnstableQuestion {
+		t.InputRequest, t.InputAnswer = nil, nil // the worker's count of changes is in the request
+	}
+	t.new.Deadline = 0 // the old deadline may have passed
+	if x.batch != nil {
+		t.queue.counts[api.TaskFailed]--
+		body := commands.AppendBody(nil, &t.new)
+		t.size = len(body)
+		x.batch.PutRow(commands.TableBody, t.id[:], body)
+		x.unlist(t.queue, t.id, api.TaskFailed, &t.new)
+	} else {
+		x.s.volatile.forget(t)
+	}
+	x.s.tasks[t.id] = t
+	x.s.refer(t)
+	x.event(t, "redriven")
+	x.begin(t, slices.DeleteFunc(slices.Clone(t.new.DependsOn), func(id api.TaskID) bool { return x.s.tasks[id] == nil }))
+	x.s.spillSoon(t)
+}
+
+// failed returns a failed task of a queue, or nil if the queue has no failed task with this id.
+func (x *tx) failed(q *queue, id api.TaskID) (*task, error) {
+	if x.batch == nil {
+		t := x.s.volatile.done[id]
+		if t == nil || t.queue != q || t.Status != api.TaskFailed {
+			return nil, nil
+		}
+		// A new task, because the tasks on which it depends may still refer to t.
+		return &task{id: id, Seq: t.Seq, queue: q, new: t.new, size: t.size, Header: t.Header, keptAt: t.keptAt}, nil
+	}
+	t, err := x.s.storedTask(x.batch.Reader, id)
+	if err != nil || t == nil || t.queue != q || t.Status != api.TaskFailed || x.s.tasks[id] != nil {
+		return nil, err
+	}
+	return t, nil
+}

@@ -1,0 +1,176 @@
+package scheduler
+
+import (
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
+	"github.com/vectord/vectord/storage"
+)
+
+// This file selects and counts tasks by the counters and indexes, without reading the tasks.
+
+// search is a selection of tasks, with the plans for finding them.
+type search struct {
+	*api.TaskScroll
+	s      *state
+	now    int64
+	queues []*queue // the selected ones, including stand-ins
+	plans  map[*queue]taskindex.Plan
+}
+
+// search begins a search. The state's lock must be held for it, and for the methods of the
+// result.
+func (s *state) search(c *api.TaskScroll, now int64) (*search, error) {
+	f := &search{TaskScroll: c, s: s, now: now, plans: map[*queue]taskindex.Plan{}}
+	if c.Queue != "" {
+		if f.queues = []*queue{s.queues[c.Queue]}; f.queues[0] == nil {
+			return nil, errNoQueue(c.Queue)
+		}
+		return f, nil
+	}
+	for _, queues := range [...]map[uint32]*queue{s.queueByID, s.deleted} {
+		for _, q := range queues {
+			f.queues = append(f.queues, q)
+		}
+	}
+	return f, nil
+}
+
+func (f *search) plan(q *queue) taskindex.Plan {
+	p, ok := f.plans[q]
+	if !ok {
+		p = taskindex.NewPlan(f.TaskScroll, q.config.IndexFields, !q.indexing() && q.indexedAt <= f.s.commits)
+		f.plans[q] = p
+	}
+	return p
+}
+
+// admits reports whether a task in memory may be selected. It does not test the filter.
+func (f *search) admits(t *task) bool {
+	return t.selectedBy(f.TaskScroll) && (f.Filter.Empty() || f.plan(t.queue).Admits(t.terms))
+}
+
+// stored is a list of ended tasks that a search reads.
+type stored struct {
+	taskindex.Part
+	queue *queue
+	learn func(rows int) // see taskindex.Counts.Follow
+}
+
+// lists returns lists that together contain all selected tasks that are durable and have ended.
+func (f *search) lists() (lists []stored) {
+	for _, q := range f.queues {
+		for status := api.TaskCompleted; status <= api.TaskCancelled; status++ {
+			if !q.durable() || q.counts[status] == 0 || !f.SelectsStatus(status) {
+				continue
+			}
+			for _, l := range f.plan(q).Lists(taskindex.List{Queue: q.id, Status: status}) {
+				part := taskindex.Part{List: l, Plan: f.plan(q), ExpiredBy: q.expiredBy(f.now), Counted: l.Term == taskindex.Term{}}
+				lists = append(lists, stored{Part: part, queue: q})
+			}
+		}
+	}
+	return lists
+}
+
+// gone reports whether a task of a list has expired. It takes the state's lock.
+func (s *state) gone(l *stored, e taskindex.Entry) bool {
+	if e.Ended > l.ExpiredBy {
+		return false
+	}
+	s.Lock()
+	defer s.Unlock()
+	return s.needed[e.ID].all == 0
+}
+
+// tally is a count in progress.
+type tally struct {
+	byQueue map[*queue]*counts
+	lists   []stored
+	rows    *storage.Snapshot
+	skip    map[api.TaskID]bool // tasks for which memory is ahead of the rows
+}
+
+// count counts the selected tasks from counters and indexes, or returns taskindex.ErrInexact.
+func (s *Scheduler) count(c *api.TaskScroll) (_ map[*queue]*counts, err error) {
+	n, err := s.state.countInMemory(c, s.now())
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, n.rows.Close()) }()
+	for _, l := range n.lists {
+		change, rows, err := l.Count(n.rows.Reader, n.skip, func(e taskindex.Entry) bool { return s.state.gone(&l, e) })
+		if err != nil {
+			return nil, err
+		}
+		if n.byQueue[l.queue][l.Status] += change; l.learn != nil {
+			s.state.Lock()
+			l.learn(rows)
+			s.state.Unlock()
+		}
+	}
+	return n.byQueue, nil
+}
+
+// countInMemory begins a count. It takes the state's lock.
+func (s *state) countInMemory(c *api.TaskScroll, now int64) (*tally, error) {
+	s.Lock()
+	defer s.Unlock()
+	f, err := s.search(c, now)
+	if err != nil {
+		return nil, err
+	}
+	n := &tally{byQueue: map[*queue]*counts{}, lists: f.lists(), skip: maps.Clone(s.unlisted)}
+	byTerm := c.Type != "" || !c.Filter.Empty()
+	for _, q := range f.queues {
+		known, exact := q.counts, true
+		if byTerm {
+			known, exact = q.byTerm.Unfinished(f.plan(q), c.SelectsStatus)
+		}
+		if n.byQueue[q] = &known; !exact || !f.plan(q).Exact && q.counts != (counts{}) {
+			return nil, taskindex.ErrInexact
+		}
+		if !q.durable() {
+			clear(n.byQueue[q][api.TaskCompleted:])
+		}
+	}
+	var inMemory []map[api.TaskID]*task
+	if c.Queue == "" || !f.queues[0].durable() {
+		inMemory = append(inMemory, s.volatile.done)
+	}
+	if byTerm {
+		inMemory = append(inMemory, s.ending)
+	}
+	for _, tasks := range inMemory {
+		for _, t := range tasks {
+			if !f.admits(t) || s.expired(t, f.now) || s.tasks[t.id] != nil { // redriven
+				continue
+			}
+			if p := f.plan(t.queue); !p.Exact || slices.Contains(t.terms, p.Many) {
+				return nil, taskindex.ErrInexact
+			}
+			if n.byQueue[t.queue] == nil { // the queue was deleted
+				n.byQueue[t.queue] = new(counts)
+			}
+			n.byQueue[t.queue][t.Status]++
+		}
+	}
+	for i := range n.lists {
+		if l := &n.lists[i]; byTerm && l.Term == l.Plan.Term {
+			var tasks int
+			if tasks, l.Counted = l.queue.byTerm.Ended(l.List); l.Counted {
+				n.byQueue[l.queue][l.Status] = tasks
+			} else if len(s.ended)+len(s.unlisted) == 0 { // the snapshot has all changes of the lists
+				l.learn = l.queue.byTerm.Follow(l.List)
+			}
+		}
+	}
+	for id := range s.ending {
+		n.skip[id] = true
+	}
+	n.rows = s.store.NewSnapshot()
+	return n, nil
+}

@@ -1,0 +1,220 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+)
+
+// This file moves a task from one status to the next. All commands use these steps.
+
+// save writes the header of a task that is not terminal and sets its timer.
+func (x *tx) save(t *task) {
+	if t.queue.durable() {
+		x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, t.queue.id, t.Seq, &t.Header))
+	}
+	x.s.timersOf(t).set(t)
+}
+
+// set changes the status of a task. The caller saves the task.
+func (x *tx) set(t *task, status api.TaskStatus) {
+	q, before := t.queue, t.Status
+	if before == api.TaskRunning {
+		if a := x.s.agents[t.Agent]; a != nil {
+			a.letGo(t)
+			x.s.listener.agentFreed(a)
+		}
+		t.LeaseExpires, t.CancelBy, t.RunAt = 0, 0, 0
+	}
+	if before == api.TaskQueued {
+		q.queued[t.priority()].Delete(t.key())
+	}
+	if before != 0 {
+		q.counts[before]--
+		if before != api.TaskRunning {
+			q.waiting--
+		}
+	}
+	t.count(-1)
+	t.Status, t.Updated, t.woken, t.doom = status, x.now, false, nil
+	t.count(1)
+	q.counts[status]++
+	if status != api.TaskRunning && !status.Terminal() {
+		q.waiting++
+	}
+	if status == api.TaskQueued {
+		q.queued[t.priority()].Set(t.key(), t)
+	}
+	x.s.listener.statusChanged(t, before)
+}
+
+// queue makes a task wait for an agent.
+func (x *tx) queue(t *task) {
+	x.set(t, api.TaskQueued)
+	t.RunAt = 0
+	x.save(t)
+	x.event(t, "queued")
+}
+
+// end makes a task terminal. If a task fails after a client has cancelled it, its status becomes
+// cancelled.
+func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
+	s, q := x.s, t.queue
+	if status == api.TaskFailed && t.CancelBy != 0 {
+		status = api.TaskCancelled
+	}
+	if failure != nil {
+		t.Failure = failure
+	}
+	if t.Status == api.TaskRunning {
+		if a := s.agents[t.Agent]; a != nil {
+			a.meter.count(status, x.now-t.Started)
+			s.listener.attemptEnded(t, a, status, x.now-t.Started)
+		}
+		if status == api.TaskCompleted {
+			q.runTimes.add(x.now - t.Started)
+		}
+	}
+	x.set(t, status)
+	t.RunAt = 0
+	if q.durable() {
+		x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, q.id, t.Seq, &t.Header))
+		if err := x.list(t); err != nil {
+			return err
+		}
+		s.timers.remove(t)
+		s.ended = append(s.ended, t)
+		s.ending[t.id] = t
+	} else {
+		s.volatile.timers.remove(t)
+		s.volatile.keep(s, t)
+		s.volatile.ended = append(s.volatile.ended, t)
+	}
+	delete(s.tasks, t.id)
+	s.release(t)
+	x.event(t, status.String())
+	s.metrics.ended(status, t.Failure)
+
+	children := s.dependents[t.id]
+	delete(s.dependents, t.id)
+	if s.rules >= boundRules {
+		return x.wakeChildren(cause{t.id, status}, children)
+	}
+	for _, child := range children {
+		if child.Status != api.TaskBlocked {
+			continue
+		}
+		if err := x.parentEnded(child, t.id, status); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// parentEnded updates a blocked task after a task on which it depends has ended. It is for the
+// rules before boundRules.
+func (x *tx) parentEnded(t *task, parent api.TaskID, status api.TaskStatus) error {
+	if status != api.TaskCompleted && !t.new.RunOnDependencyFailure {
+		return x.end(t, api.TaskFailed, dependencyFailed(parent, status))
+	}
+	if t.openDependencies--; t.openDependencies == 0 {
+		x.unblock(t)
+	}
+	return nil
+}
+
+func dependencyFailed(parent api.TaskID, status api.TaskStatus) *api.TaskError {
+	return &api.TaskError{Code: api.ErrorDependencyFailed,
+		Message: fmt.Sprintf("task %s, on which this one depends, was %s", parent, status)}
+}
+
+// begin makes a task wait: for the tasks in the list open, or if the list is empty, for its time or
+// an agent.
+func (x *tx) begin(t *task, open []api.TaskID) {
+	if len(open) == 0 {
+		x.unblock(t)
+		return
+	}
+	t.openDependencies = len(open)
+	for _, parent := range open {
+		children := append(x.s.dependents[parent], t)
+		if n := len(children); n > 1 && children[n-2].Seq > t.Seq { // t was redriven
+			sortTasks(children)
+		}
+		x.s.dependents[parent] = children
+	}
+	x.set(t, api.TaskBlocked)
+	x.save(t)
+}
+
+// unblock makes a task wait for its run_at, if that is in the future, or else for an agent.
+func (x *tx) unblock(t *task) {
+	if int64(t.new.RunAt) > x.now {
+		x.set(t, api.TaskScheduled)
+		t.RunAt = int64(t.new.RunAt)
+		x.save(t)
+		x.event(t, "scheduled")
+		return
+	}
+	x.queue(t)
+}
+
+// fail ends an attempt. The task fails if final is set or if it has no attempts left.
+// Otherwise it is tried again after the given backoff in milliseconds. A negative value stands for
+// the queue's backoff.
+func (x *tx) fail(t *task, failure api.TaskError, final bool, backoff int64) error {
+	if final || t.Series >= t.limit() {
+		return x.end(t, api.TaskFailed, &failure)
+	}
+	if t.CancelBy != 0 {
+		return x.end(t, api.TaskCancelled, &failure)
+	}
+	if a := x.s.agents[t.Agent]; a != nil {
+		a.meter.count(api.TaskFailed, x.now-t.Started)
+		x.s.listener.attemptEnded(t, a, api.TaskFailed, x.now-t.Started)
+	}
+	x.attemptEnded(t, api.AttemptFailed, &failure)
+	t.Failure = &failure
+	t.failedBy = append(t.failedBy, t.Agent)
+	if backoff < 0 {
+		backoff = commands.Backoff(t.queue.config.Backoff, t.id, t.Attempt, t.Series)
+	}
+	x.event(t, "attempt_failed")
+	if backoff == 0 {
+		x.queue(t)
+		return nil
+	}
+	x.set(t, api.TaskScheduled)
+	t.RunAt = x.now + backoff
+	x.save(t)
+	x.event(t, "scheduled")
+	return nil
+}
+
+// attemptEnded adds the current attempt to the earlier ones. It is only called if the task does not
+// end with the attempt. The caller saves the task.
+func (x *tx) attemptEnded(t *task, outcome api.AttemptOutcome, failure *api.TaskError) {
+	t.KeepAttempt(api.Attempt{Number: t.Attempt, AgentID: t.Agent, StartedAt: api.Timestamp(t.Started),
+		EndedAt: api.Timestamp(x.now), Outcome: outcome, Error: failure})
+}
+
+// terminal returns the header of a terminal task, or nil if no terminal task has this id.
+func (x *tx) terminal(id api.TaskID) (*commands.Header, error) {
+	if x.batch == nil {
+		if t := cmp.Or(x.s.ending[id], x.s.volatile.done[id]); t != nil {
+			return &t.Header, nil
+		}
+		return x.s.storedHeader(x.s.store.Reader, id)
+	}
+	return x.s.storedHeader(x.batch.Reader, id)
+}
+
+// absent returns the error for a task that is terminal or does not exist.
+func (x *tx) absent(id api.TaskID) error {
+	if h, err := x.terminal(id); err == nil && h != nil {
+		return api.Refuse(api.KindConflict, api.CodeTaskTerminal, "task %s is %s", id, h.Status)
+	}
+	return errNoTask(id)
+}

@@ -1,0 +1,169 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
+)
+
+const (
+	// sweepEvery is how often the sweeper looks for expired rows. One command deletes at most
+	// sweepBatch of them.
+	sweepEvery = 10 * time.Second
+	sweepBatch = 1_000
+	// sweepKeysEvery is how often the sweeper reads all idempotency keys. Expired keys have no effect,
+	// and only take space.
+	sweepKeysEvery = 10 * time.Minute
+	// agentKept is how long an agent may be offline and without tasks before it is removed.
+	agentKept = 24 * time.Hour
+)
+
+// sweeper is the leader's service that deletes expired tasks, idempotency keys, shared states and
+// agents. It also completes the indexes of queues. Its methods take the state's lock.
+type sweeper struct {
+	state   *state
+	propose func(ctx context.Context, command []byte) (any, error)
+	now     func() int64
+	logger  *slog.Logger
+	busyAt  map[*agent]int64 // when sweepAgents last saw each agent with a task
+}
+
+// Run sweeps until ctx ends.
+func (s *sweeper) Run(ctx context.Context) {
+	tick := time.NewTicker(sweepEvery)
+	defer tick.Stop()
+	for keysSwept := (time.Time{}); ; {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		now, err := s.now(), s.completeIndexes(ctx)
+		if !s.holds() {
+			err = errors.Join(err, s.sweepStates(ctx, now), s.sweepTasks(ctx), s.sweepAgents(ctx, now))
+			if err == nil && time.Since(keysSwept) >= sweepKeysEvery {
+				if err = s.sweepKeys(ctx, now); err == nil {
+					keysSwept = time.Now()
+				}
+			}
+		}
+		if err != nil && ctx.Err() == nil {
+			s.logger.Warn("cannot delete expired tasks, states or agents yet", "error", err)
+		}
+	}
+}
+
+// holds reports whether the hold after a jump lasts.
+func (s *sweeper) holds() bool {
+	s.state.Lock()
+	defer s.state.Unlock()
+	return s.state.timers.jump.Holds(s.now())
+}
+
+func (s *sweeper) sweepStates(ctx context.Context, now int64) error {
+	return s.purge(ctx, &commands.Purge{States: s.state.shared.Expired(now, sweepBatch)}, 1)
+}
+
+// purge proposes p and empties it, if it has at least the given number of items.
+func (s *sweeper) purge(ctx context.Context, p *commands.Purge, atLeast int) error {
+	for ; len(p.Tasks)+len(p.Keys)+len(p.States)+len(p.Agents) >= atLeast; atLeast = 1 {
+		rest, err := s.propose(ctx, commands.EncodeJSON(commands.CommandPurge, p))
+		if *p, _ = rest.(commands.Purge); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *sweeper) sweepTasks(ctx context.Context) error {
+	s.state.Lock()
+	f, _ := s.state.search(&api.TaskScroll{}, s.now()) // cannot fail without a queue
+	lists := f.lists()
+	for _, t := range s.state.volatile.done {
+		if s.state.expired(t, f.now) {
+			s.state.volatile.forget(t)
+		}
+	}
+	s.state.Unlock()
+	var p commands.Purge
+	for _, l := range lists {
+		err := l.Scan(s.state.store.Reader, taskindex.SubmittedBy(l.ExpiredBy), func(e taskindex.Entry) (bool, error) {
+			if s.state.gone(&l, e) {
+				p.Tasks = append(p.Tasks, e.ID)
+			}
+			return true, cmp.Or(ctx.Err(), s.purge(ctx, &p, sweepBatch))
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return s.purge(ctx, &p, 1)
+}
+
+func (s *sweeper) sweepKeys(ctx context.Context, now int64) error {
+	var p commands.Purge
+	err := s.state.store.ScanRows(commands.TableKey, nil, func(key, row []byte) (bool, error) {
+		e, err := commands.DecodeSubmitted(row)
+		if err != nil {
+			return false, err
+		}
+		s.state.Lock()
+		expired := s.state.keyExpired(key, e, now)
+		s.state.Unlock()
+		if expired {
+			p.Keys = append(p.Keys, append([]byte(nil), key...))
+		}
+		return true, s.purge(ctx, &p, sweepBatch)
+	})
+	return cmp.Or(err, s.purge(ctx, &p, 1))
+}
+
+// sweepAgents removes agents that have been offline and without tasks for agentKept. An agent that
+// works on a long task may send only the heartbeats of this task, and so count as offline.
+func (s *sweeper) sweepAgents(ctx context.Context, now int64) error {
+	var p commands.Purge
+	busyAt := map[*agent]int64{}
+	s.state.Lock()
+	for _, a := range s.state.agents {
+		if len(a.held) > 0 {
+			busyAt[a] = now
+		} else if at, ok := s.busyAt[a]; ok {
+			busyAt[a] = min(at, now) // the time may have gone back
+		}
+		since := now - agentKept.Milliseconds()
+		if busyAt[a] < since && a.status(since) == api.AgentOffline && len(p.Agents) < sweepBatch {
+			p.Agents = append(p.Agents, a.id)
+		}
+	}
+	s.state.Unlock()
+	s.busyAt = busyAt
+	return s.purge(ctx, &p, 1)
+}
+
+// completeIndexes indexes the tasks that a queue had before it got its index_fields.
+func (s *sweeper) completeIndexes(ctx context.Context) error {
+	var names []string
+	s.state.Lock()
+	for _, q := range s.state.queues {
+		if q.indexing() {
+			names = append(names, q.name)
+		}
+	}
+	s.state.Unlock()
+	for len(names) > 0 {
+		more, err := s.propose(ctx, commands.EncodeJSON(commands.CommandIndex, commands.Index{Queue: names[0]}))
+		if err != nil {
+			return err
+		}
+		if more != true {
+			names = names[1:]
+		}
+	}
+	return nil
+}

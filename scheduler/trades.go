@@ -1,0 +1,214 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+)
+
+// This file tells clients for whom the tasks of a queue wait.
+
+const (
+	// Trades counts at most tradeTasksMax waiting tasks. It compares at most tradeComparedMax of them
+	// with the agents, and leaves the others to the next call.
+	tradeTasksMax    = 10_000
+	tradeComparedMax = 1_000
+	// stalledLooks is how many of the oldest tasks of each priority are checked for QueueInfo.Stalled.
+	stalledLooks = 32
+)
+
+// Trades implements api.Router.
+func (s *Scheduler) Trades(ctx context.Context, queue string) ([]api.Trade, error) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	q := s.state.queues[queue]
+	if q == nil {
+		return nil, errNoQueue(queue)
+	}
+	d, err := s.dispatcher()
+	if err != nil {
+		return nil, err
+	}
+	return d.trades(ctx, q)
+}
+
+// trades lists the trades of a queue, with the tasks that wait for each.
+func (d *dispatcher) trades(ctx context.Context, q *queue) ([]api.Trade, error) {
+	// While all agents are busy, none asks, so no task has been compared with them.
+	var uncompared []*task
+	for t := range q.oldest(tradeTasksMax) {
+		if !t.routed && t.byVector() && len(uncompared) < tradeComparedMax {
+			uncompared = append(uncompared, t)
+		}
+	}
+	if len(uncompared) > 0 {
+		d.awaitTraining(ctx, q, withAgents)
+	}
+	for tasks := range slices.Chunk(uncompared, routeBatch) {
+		if !d.closed {
+			d.compareAll(q, tasks)
+		}
+	}
+	if d.closed {
+		return nil, errNotLeader()
+	}
+	return d.countTrades(q), nil
+}
+
+func (d *dispatcher) countTrades(q *queue) []api.Trade {
+	now, of := d.now(), d.registered().of(q.name)
+	list, indexes := []api.Trade{}, map[api.TradeID]int{}
+	for _, present := range []bool{true, false} {
+		for _, a := range of.List {
+			if a.present(now) != present {
+				continue
+			}
+			description := a.description()
+			if _, ok := indexes[description.Trade]; !ok {
+				indexes[description.Trade], list = len(list), append(list, api.Trade{ID: description.Trade, Description: description.Summary})
+			}
+			trade := &list[indexes[description.Trade]]
+			if trade.InFlight += len(a.held); len(trade.AgentIDs) < api.MaxTradeAgentsShown {
+				trade.AgentIDs = append(trade.AgentIDs, a.id)
+			}
+			if present {
+				trade.Agents, trade.Capacity = trade.Agents+1, trade.Capacity+a.config.Capacity
+			}
+		}
+	}
+	for t := range q.oldest(tradeTasksMax) {
+		a := d.state.agents[t.new.AgentID]
+		if _, far := t.threshold(); t.routed && !far && !t.Incomparable() && t.byVector() {
+			a = t.First.Agent
+		}
+		if a == nil {
+			continue
+		}
+		if i, ok := indexes[a.description().Trade]; ok {
+			list[i].Waiting, list[i].OldestMS = list[i].Waiting+1, max(list[i].OldestMS, now-t.Since)
+		}
+	}
+	for _, e := range q.examples.All() {
+		if trade := of.Heir(&e.RoutingExample); trade != 0 {
+			list[indexes[trade]].Examples++
+		}
+	}
+	slices.SortStableFunc(list, func(a, b api.Trade) int {
+		return cmp.Or(cmp.Compare(b.OldestMS, a.OldestMS), cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(a.Description, b.Description))
+	})
+	return list
+}
+
+// oldest yields at most limit ready tasks: the highest priority first, and within it the oldest.
+func (q *queue) oldest(limit int) iter.Seq[*task] {
+	return func(yield func(*task) bool) {
+		for p := len(q.queued) - 1; p >= 0; p-- {
+			for t := range q.queued[p].Values() {
+				if limit--; limit < 0 || t.Queued() && !yield(t) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// stalledIn returns QueueInfo.Stalled.
+func (d *dispatcher) stalledIn(q *queue, now int64) string {
+	for p := len(q.queued) - 1; p >= 0; p-- {
+		looks := 0
+		for t := range q.queued[p].Values() {
+			if reason := d.stalled(t, now); reason != "" {
+				return fmt.Sprintf("task %s: %s", t.id, reason)
+			}
+			if looks++; looks == stalledLooks {
+				break
+			}
+		}
+	}
+	return ""
+}
+
+// stalled returns why a task will wait until somebody acts. It returns "" if the task only waits
+// for its turn, or has not waited for the queue's collect_ms yet.
+func (d *dispatcher) stalled(t *task, now int64) string {
+	q := t.queue
+	if !t.Queued() || !t.constrained() || now-t.Since < q.config.Routing.CollectMS || q.config.Halted() {
+		return ""
+	}
+	if t.new.AgentID != "" {
+		return d.stalledAt(t, t.new.AgentID, now)
+	}
+	_, far := t.threshold()
+	kind, name := q.fallback()
+	switch far = far && t.routed; {
+	case far && kind == "agent":
+		return d.stalledAt(t, name, now)
+	case far && kind == "queue":
+		return d.stalledAmong(t, name, now)
+	case far && q.waitsIfFar() && len(t.Declined) > 0:
+		return handedBackByAll
+	case far && q.waitsIfFar():
+		return "no suitable agent"
+	case far || !t.routed || t.Incomparable() || !q.ranksByFit():
+		return d.stalledAmong(t, q.name, now)
+	}
+	if slices.ContainsFunc(t.Similars, func(c similar) bool { return c.Agent.present(now) && !c.Agent.overdue(q, now) && t.admits(c) }) ||
+		!t.First.Agent.overdue(q, now) {
+		return ""
+	}
+	if t.First.Agent.status(now) == api.AgentOffline {
+		return "it fits agent " + t.First.Agent.id + ", which is offline"
+	}
+	return "it fits agent " + t.First.Agent.id + ", which does not ask for tasks"
+}
+
+const handedBackByAll = "all agents that suit it have handed it back"
+
+// stalledAt is stalled for a task that only one agent may get.
+func (d *dispatcher) stalledAt(t *task, id string, now int64) string {
+	var which string
+	switch a := d.state.agents[id]; {
+	case a == nil:
+		which = "is not registered"
+	case t.declines(a):
+		which = "has handed it back"
+	case !a.present(now):
+		which = "is " + string(a.status(now))
+	case a.overdue(t.queue, now):
+		which = "does not ask for tasks"
+	default:
+		return ""
+	}
+	return "it is for agent " + id + ", which " + which
+}
+
+// stalledAmong is stalled for a task that any agent of a queue may get, if it has the tags.
+func (d *dispatcher) stalledAmong(t *task, queue string, now int64) string {
+	reason := "no suitable agent"
+	if len(t.Declined) > 0 {
+		reason = handedBackByAll
+	}
+	for _, a := range d.registered().of(queue).List {
+		if !a.present(now) || a.missing(t.tags()) != "" || t.declines(a) {
+			continue
+		}
+		if !a.overdue(t.queue, now) {
+			return ""
+		}
+		reason = "no suitable agent has asked"
+	}
+	return reason
+}
+
+// overdue reports whether the agent is idle, but has not asked for tasks for the queue's
+// collect_ms. An agent that holds tasks is overdue if it is offline, and silent about them too.
+func (a *agent) overdue(q *queue, now int64) bool {
+	if a.status(now) == api.AgentOffline && now-a.calledAt.Load() > max(a.traits.Load().leaseTTL, q.config.Routing.CollectMS) {
+		return true
+	}
+	return len(a.held)+a.reserved+len(a.polls) == 0 && now-max(a.askedAt, a.calledAt.Load()) >= q.config.Routing.CollectMS
+}

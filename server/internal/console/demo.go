@@ -1,0 +1,314 @@
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/zeebo/xxh3"
+
+	"github.com/vectord/vectord/api"
+)
+
+// The names of what the demo creates.
+const (
+	Collection = "manual"
+	Queue      = "demo"
+
+	// wordVectors is the name of the sparse vectors in Collection.
+	wordVectors = "bm25"
+)
+
+// madeBy marks the collection and the agents of the demo, so that a later call can tell them from
+// those of the user. Queues have no place for a mark. The queue is the demo's own if one of the
+// others exists, because the collection is created before it and deleted after it.
+const (
+	madeByKey = "made_by"
+	madeBy    = "vectord's demo"
+)
+
+// fileKey is the payload path of a passage's file.
+const fileKey = "file"
+
+// metadata is the metadata of the collection.
+type metadata struct {
+	MadeBy  string `json:"made_by"`
+	Content string `json:"content"` // hash of all passages; "": they are not complete
+}
+
+// agents are the agents of the demo. Their texts say what they do in the words of the tasks.
+var agents = []Agent{
+	{ID: "mechanic", Text: "repair cars, motorcycles and bicycles, change tires, brakes and oil"},
+	{ID: "translator", Text: "translate letters, contracts and other texts into French, German or Spanish"},
+	{ID: "cook", Text: "cook dinner, bake bread and cakes, write recipes and plan menus"},
+}
+
+// tasks are suggestions of tasks, each with the agent that suits it.
+var tasks = []Task{
+	{Text: "put this letter into French", AgentID: "translator"},
+	{Text: "my car makes a strange noise when I brake", AgentID: "mechanic"},
+	{Text: "I need a dessert for eight guests", AgentID: "cook"},
+}
+
+// questions are questions that the manual answers, with the titles of the sections that do. A test
+// checks that one of the first three hits is from there.
+var questions = []struct{ text, title string }{
+	{"How do I make a backup?", "Backups"},
+	{"Can I run a task every night?", "Schedules"},
+	{"How do I replace a node of a cluster?", "Add, remove and move nodes"},
+	{"How do I roll out a feature in steps?", "Roll out in steps"},
+	{"How do I move my data from Qdrant?", "Moving from Qdrant"},
+	{"How do I connect an AI assistant?", "Using vectord from an AI assistant (MCP)"},
+}
+
+// Content is the response to POST /demo: what the demo has created, and what to try with it.
+type Content struct {
+	Collection string   `json:"collection"`
+	Points     int      `json:"points"`
+	Queue      string   `json:"queue"`
+	Agents     []Agent  `json:"agents"`
+	Questions  []string `json:"questions"` // that the collection answers
+	Tasks      []Task   `json:"tasks"`
+}
+
+// Agent is an agent of the demo.
+type Agent struct {
+	ID   string `json:"agent_id"`
+	Text string `json:"text"` // what it does
+}
+
+// Task is a task to try.
+type Task struct {
+	Text    string `json:"text"`
+	AgentID string `json:"agent_id"` // the agent that suits it
+}
+
+// Demo is the example in one server.
+type Demo struct {
+	Engine interface {
+		api.Collections
+		api.Points
+	}
+	Tasks api.Scheduler
+}
+
+// Load loads the manual and registers the agents. If the demo exists already, Load adds what is
+// missing. It returns an error and changes nothing if there is a collection, a queue or an agent
+// with one of the names that the demo has not made.
+func (d Demo) Load(ctx context.Context) (Content, error) {
+	own, err := d.look()
+	if err != nil {
+		return Content{}, err
+	}
+	points, err := d.loadManual(ctx, own.collection)
+	if err != nil {
+		return Content{}, err
+	}
+	if err := d.loadAgents(ctx); err != nil {
+		return Content{}, err
+	}
+	c := Content{Collection: Collection, Points: points, Queue: Queue, Agents: agents, Tasks: tasks}
+	for _, q := range questions {
+		c.Questions = append(c.Questions, q.text)
+	}
+	return c, nil
+}
+
+// existing says which parts of the demo exist.
+type existing struct {
+	collection *metadata // nil: none
+	queue      bool
+	agents     []string
+}
+
+// look returns the parts of the demo that exist. It returns an error if one of them is not the
+// demo's own.
+func (d Demo) look() (own existing, err error) {
+	taken := func(what, name string) error {
+		return api.Errorf(api.KindConflict,
+			"there is a %s %q that the demo has not made: rename or delete it first", what, name)
+	}
+	info, err := d.Engine.CollectionInfo(Collection)
+	switch {
+	case err == nil:
+		own.collection = &metadata{}
+		if json.Unmarshal(info.Config.Metadata, own.collection) != nil || own.collection.MadeBy != madeBy ||
+			d.Engine.ResolveAlias(Collection) != Collection {
+			return own, taken("collection", Collection)
+		}
+	case api.KindOf(err) != api.KindNotFound:
+		return own, err
+	}
+	for i := range agents {
+		a, err := d.Tasks.Agent(agents[i].ID)
+		switch {
+		case api.CodeOf(err) == api.CodeAgentNotFound:
+			continue
+		case err != nil:
+			return own, err
+		case a.Labels[madeByKey] != madeBy:
+			return own, taken("agent", agents[i].ID)
+		}
+		own.agents = append(own.agents, a.ID)
+	}
+	_, err = d.Tasks.Queue(Queue)
+	if api.CodeOf(err) == api.CodeQueueNotFound {
+		return own, nil
+	}
+	if err == nil && own.collection == nil && own.agents == nil {
+		return own, taken("queue", Queue)
+	}
+	own.queue = true
+	return own, err
+}
+
+// batch is how many points one write has. A write is refused as a whole if the request ends, so
+// smaller ones lose less.
+const batch = 64
+
+// loadManual writes a point for each passage, unless all of them are there. own is
+// the metadata of the collection, or nil if it does not exist. The result is the number of
+// passages.
+func (d Demo) loadManual(ctx context.Context, own *metadata) (int, error) {
+	all, err := passages()
+	if err != nil {
+		return 0, err
+	}
+	points, hash := make([]api.Point, len(all)), xxh3.New()
+	ids := make([]api.PointID, len(all))
+	for i := range all {
+		payload, err := json.Marshal(all[i])
+		if err != nil {
+			return 0, err
+		}
+		_, _ = hash.Write(payload) // never fails
+		ids[i] = api.NumberID(uint64(i + 1))
+		points[i] = api.Point{ID: ids[i], Payload: payload, Vectors: api.Vectors{
+			{Vector: textVector(all[i].prose())}, {Name: wordVectors, Vector: textVector(all[i].Title + "\n" + all[i].Text)}}}
+	}
+	content := strconv.FormatUint(hash.Sum64(), 16)
+	stored := api.Filter{MustNot: []api.Condition{{IsEmpty: fileKey}}} // without the memories of agents
+	if own == nil {
+		if err := d.createCollection(ctx); err != nil {
+			return 0, err
+		}
+	} else if n, err := d.Engine.Count(ctx, Collection, &stored); err != nil || own.Content == content && n == len(all) {
+		return len(all), err
+	}
+	for some := range slices.Chunk(points, batch) {
+		if err := d.write(ctx, api.Operation{Kind: api.OpUpsert, Points: some}); err != nil {
+			return 0, err
+		}
+	}
+	stored.MustNot = append(stored.MustNot, api.Condition{HasID: &ids}) // of an earlier version of the manual
+	if err := d.write(ctx, api.Operation{Kind: api.OpDelete, Filter: &stored}); err != nil {
+		return 0, err
+	}
+	complete, err := json.Marshal(metadata{madeBy, content})
+	if err != nil {
+		return 0, err
+	}
+	return len(all), d.Engine.UpdateCollection(ctx, Collection, api.CollectionUpdate{Metadata: complete})
+}
+
+func textVector(text string) api.Vector {
+	return api.Vector{Kind: api.TextVector, Text: &api.Document{Text: text}}
+}
+
+func (d Demo) write(ctx context.Context, o api.Operation) error {
+	_, err := d.Engine.Write(ctx, Collection, []api.Operation{o}, api.WriteOptions{})
+	return err
+}
+
+// vectorSize is the number of components of the vectors. The built-in sentence encoder makes such
+// vectors.
+const vectorSize = 384
+
+func (d Demo) createCollection(ctx context.Context) error {
+	config := api.DefaultCollectionConfig(vectorSize, api.Cosine)
+	config.Params.SparseVectors = map[string]api.SparseParams{wordVectors: {Modifier: api.ModifierIDF}}
+	var err error
+	if config.Metadata, err = json.Marshal(metadata{MadeBy: madeBy}); err != nil {
+		return err
+	}
+	if err := d.Engine.CreateCollection(ctx, Collection, config); err != nil {
+		return err
+	}
+	// The index lets the console offer the files as filters.
+	_, err = d.Engine.CreateFieldIndex(ctx, Collection, fileKey, api.FieldSchema{Type: api.FieldKeyword}, true)
+	return err
+}
+
+// loadAgents registers the agents. This also creates the queue. Nobody sends heartbeats for them,
+// so they stay active for as long as possible.
+func (d Demo) loadAgents(ctx context.Context) error {
+	for _, a := range agents {
+		err := d.Tasks.RegisterAgent(ctx, a.ID, api.AgentConfig{Queues: []string{Queue}, Texts: []string{a.Text},
+			LeaseTTLSeconds: api.MaxLeaseSeconds, Labels: map[string]string{madeByKey: madeBy}})
+		if err != nil {
+			return fmt.Errorf("agent %s: %w", a.ID, err)
+		}
+	}
+	return nil
+}
+
+// Remove removes what Load has created, with the tasks of the queue and the memories in the
+// collection. It reports whether anything was there. It returns an error and changes nothing if
+// Load would do so, too.
+func (d Demo) Remove(ctx context.Context) (existed bool, err error) {
+	own, err := d.look()
+	if err != nil {
+		return false, err
+	}
+	if own.queue {
+		if err := d.removeTasks(ctx); err != nil {
+			return false, err
+		}
+		if err := d.Tasks.DeleteQueue(ctx, Queue, true); err != nil {
+			return false, err
+		}
+	}
+	for _, id := range own.agents {
+		if err := d.Tasks.RemoveAgent(ctx, id); err != nil {
+			return false, err
+		}
+	}
+	// The collection comes last, because its mark also tells whose the queue is.
+	if own.collection != nil {
+		if _, err := d.Engine.DeleteCollection(ctx, Collection); err != nil {
+			return false, err
+		}
+	}
+	return own.collection != nil || own.queue || own.agents != nil, nil
+}
+
+// removeTasks ends and deletes all tasks of the queue. If only the queue were deleted, its tasks
+// would still be listed for a day.
+func (d Demo) removeTasks(ctx context.Context) error {
+	held, _, err := d.Tasks.ScrollTasks(ctx, api.TaskScroll{Queue: Queue, Status: []api.TaskStatus{api.TaskRunning},
+		Limit: api.MaxTaskBatch})
+	if err != nil {
+		return err
+	}
+	calls := make([]api.TaskCall, len(held))
+	for i := range held {
+		calls[i] = api.TaskCall{Kind: api.CallFail, ID: held[i].ID, LeaseID: held[i].LeaseID, Final: true,
+			Error: api.TaskError{Code: api.ErrorQueueDeleted}}
+	}
+	if len(calls) > 0 {
+		if _, err := d.Tasks.Call(ctx, calls); err != nil {
+			return err
+		}
+	}
+	for _, action := range []api.TaskAction{api.CancelTasks, api.DeleteTasks} {
+		for next := new(api.TaskID); next != nil; {
+			change := api.TaskChange{Action: action, Select: api.TaskScroll{Queue: Queue, After: *next}}
+			if _, next, err = d.Tasks.ChangeTasks(ctx, change); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,158 @@
+package console_test
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
+	"github.com/vectord/vectord/node"
+	"github.com/vectord/vectord/server/internal/console"
+)
+
+// open returns the demo of an empty node.
+func open(t *testing.T) console.Demo {
+	t.Helper()
+	n, err := node.Open(node.Config{DataDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return console.Demo{Engine: n.Engine(), Tasks: n.Tasks()}
+}
+
+// TestDemo loads the demo, tries everything that it suggests, and removes it.
+func TestDemo(t *testing.T) {
+	minilmtest.Need(t)
+	d := open(t)
+	ctx := t.Context()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	write := func(o api.Operation) error {
+		_, err := d.Engine.Write(ctx, console.Collection, []api.Operation{o}, api.WriteOptions{})
+		return err
+	}
+	began := time.Now()
+	content, err := d.Load(ctx)
+	must(err)
+	t.Logf("loaded %d passages in %v", content.Points, time.Since(began))
+
+	for i, question := range content.Questions {
+		hits, err := d.Engine.Search(ctx, console.Collection, api.Query{Limit: 3, Select: api.Selection{Payload: true},
+			Nearest: &api.Example{Vector: api.Vector{Kind: api.TextVector, Text: &api.Document{Text: question}}}})
+		must(err)
+		var titles []string
+		for _, hit := range hits {
+			var p console.Passage
+			must(json.Unmarshal(hit.Payload, &p))
+			titles = append(titles, p.Title)
+		}
+		if !slices.Contains(titles, console.Answers[i]) {
+			t.Errorf("%s: found %q, want %q", question, titles, console.Answers[i])
+		}
+	}
+
+	for _, task := range content.Tasks {
+		decision, err := d.Tasks.Route(ctx, api.RouteRequest{Queue: console.Queue, Text: task.Text})
+		must(err)
+		if decision.AgentID != task.AgentID {
+			t.Errorf("%q is for %q, want %q", task.Text, decision.AgentID, task.AgentID)
+		}
+	}
+	// Play an agent that remembers something, and leave other tasks in several states.
+	_, err = d.Tasks.Submit(ctx, console.Queue, []api.NewTask{{Text: content.Tasks[0].Text}, {Text: content.Tasks[0].Text}, {Text: content.Tasks[1].Text}})
+	must(err)
+	held, err := d.Tasks.Lease(ctx, api.LeaseRequest{AgentID: content.Tasks[0].AgentID, MaxTasks: 1, WaitMS: api.MaxLeaseWaitMillis})
+	must(err)
+	if len(held) != 1 {
+		t.Fatalf("leased %d tasks", len(held))
+	}
+	outcomes, err := d.Tasks.Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: held[0].ID, LeaseID: held[0].LeaseID,
+		Effects: api.Effects{Memories: &api.MemoryEffects{Collection: console.Collection, Memories: []api.Memory{{Text: "The letter is in French."}}}}}})
+	must(err)
+	must(outcomes[0].Err)
+	if _, err = d.Tasks.Lease(ctx, api.LeaseRequest{AgentID: content.Tasks[1].AgentID, WaitMS: api.MaxLeaseWaitMillis}); err != nil {
+		t.Fatal(err)
+	}
+
+	// A second call repairs the demo and keeps the memory.
+	ids := []api.PointID{api.NumberID(1), api.NumberID(2)}
+	must(write(api.Operation{Kind: api.OpDelete, IDs: ids}))
+	stale, err := json.Marshal(console.Passage{File: "docs/OLD.md", Text: "from an earlier version"})
+	must(err)
+	must(write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{{ID: api.NumberID(1_000_000), Payload: stale}}}))
+	must(d.Tasks.RemoveAgent(ctx, "cook"))
+	_, err = d.Load(ctx)
+	must(err)
+	if n, err := d.Engine.Count(ctx, console.Collection, nil); n != content.Points+1 || err != nil {
+		t.Errorf("%d points after the repair (%v), want %d and a memory", n, err, content.Points)
+	}
+	if _, err := d.Tasks.Agent("cook"); err != nil {
+		t.Error(err)
+	}
+
+	if existed, err := d.Remove(ctx); !existed || err != nil {
+		t.Errorf("removed %v, %v", existed, err)
+	}
+	left, _, err := d.Tasks.ScrollTasks(t.Context(), api.TaskScroll{})
+	must(err)
+	if n := len(d.Engine.Collections()) + len(d.Tasks.Queues()) + len(d.Tasks.Agents()) + len(left); n != 0 {
+		t.Errorf("left: %v, %v, %v, %v", d.Engine.Collections(), d.Tasks.Queues(), d.Tasks.Agents(), left)
+	}
+	if existed, err := d.Remove(ctx); existed || err != nil {
+		t.Errorf("removed again: %v, %v", existed, err)
+	}
+}
+
+// TestForeign checks that neither loading nor removing the demo touches anything that the demo has
+// not made.
+func TestForeign(t *testing.T) {
+	f := func(name string, create func(context.Context, console.Demo) error) {
+		t.Run(name, func(t *testing.T) {
+			d := open(t)
+			if err := create(t.Context(), d); err != nil {
+				t.Fatal(err)
+			}
+			collections, queues, agents := d.Engine.Collections(), d.Tasks.Queues(), d.Tasks.Agents()
+			_, err := d.Load(t.Context())
+			if api.KindOf(err) != api.KindConflict || !strings.Contains(err.Error(), name) {
+				t.Errorf("loaded: %v", err)
+			}
+			if existed, err := d.Remove(t.Context()); api.KindOf(err) != api.KindConflict || existed {
+				t.Errorf("removed: %v, %v", existed, err)
+			}
+			if !slices.Equal(d.Engine.Collections(), collections) || len(d.Tasks.Queues()) != len(queues) || len(d.Tasks.Agents()) != len(agents) {
+				t.Errorf("there are now %v, %v and %v", d.Engine.Collections(), d.Tasks.Queues(), d.Tasks.Agents())
+			}
+		})
+	}
+	config := api.DefaultCollectionConfig(2, api.Dot)
+	f(console.Collection, func(ctx context.Context, d console.Demo) error {
+		return d.Engine.CreateCollection(ctx, console.Collection, config)
+	})
+	f(console.Queue, func(ctx context.Context, d console.Demo) error {
+		return d.Tasks.PutQueue(ctx, console.Queue, api.DefaultQueueConfig())
+	})
+	f("cook", func(ctx context.Context, d console.Demo) error {
+		return d.Tasks.RegisterAgent(ctx, "cook", api.AgentConfig{Queues: []string{"kitchen"}})
+	})
+	f("collection", func(ctx context.Context, d console.Demo) error { // an alias with the collection's name
+		if err := d.Engine.CreateCollection(ctx, "own", config); err != nil {
+			return err
+		}
+		return d.Engine.UpdateAliases(ctx, []api.AliasAction{{Create: &api.Alias{Name: console.Collection, Collection: "own"}}})
+	})
+}

@@ -1,0 +1,140 @@
+package server
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/wire"
+)
+
+// pointsAPI serves the routes that write, read and search points.
+type pointsAPI struct {
+	engine     api.Points
+	flags      wire.Flags       // may switch binary upserts off; nil: they are always on
+	authorizer *auth.Authorizer // for the other collections that a query names
+	log        *slog.Logger
+}
+
+func (a *pointsAPI) routes() []route {
+	return []route{
+		{"PUT", "/collections/{name}/points", permissionWrite, scopeCollection, a.upsert},
+		{"PUT", "/collections/{name}/points/vectors", permissionWrite, scopeCollection, a.writing(api.OpUpdateVectors)},
+		{"POST", "/collections/{name}/points/vectors/delete", permissionWrite, scopeCollection, a.writing(api.OpDeleteVectors)},
+		{"POST", "/collections/{name}/points/delete", permissionWrite, scopeCollection, a.writing(api.OpDelete)},
+		{"POST", "/collections/{name}/points/payload", permissionWrite, scopeCollection, a.writing(api.OpSetPayload)},
+		{"PUT", "/collections/{name}/points/payload", permissionWrite, scopeCollection, a.writing(api.OpOverwritePayload)},
+		{"POST", "/collections/{name}/points/payload/delete", permissionWrite, scopeCollection, a.writing(api.OpDeletePayload)},
+		{"POST", "/collections/{name}/points/payload/clear", permissionWrite, scopeCollection, a.writing(api.OpClearPayload)},
+		{"POST", "/collections/{name}/points/batch", permissionWrite, scopeCollection, takes(rest.ReadOperations, a.writeBatch)},
+		{"POST", "/collections/{name}/points", permissionRead, scopeCollection, takes(rest.ReadRetrieve, a.retrieve)},
+		{"GET", "/collections/{name}/points/{id}", permissionRead, scopeCollection, a.getPoint},
+		{"POST", "/collections/{name}/points/scroll", permissionRead, scopeCollection, takes(rest.ReadScroll, a.scroll)},
+		{"POST", "/collections/{name}/points/count", permissionRead, scopeCollection, takes(rest.ReadCount, a.count)},
+		{"POST", "/collections/{name}/points/query", permissionRead, scopeCollection, takes(rest.ReadQuery, a.query)},
+		{"POST", "/collections/{name}/points/query/batch", permissionRead, scopeCollection, takes(rest.ReadQueryBatch, a.batch(rest.AppendQueryResponse))},
+		{"POST", "/collections/{name}/points/search", permissionRead, scopeCollection, takes(rest.ReadSearch, a.bareHits)},
+		{"POST", "/collections/{name}/points/search/batch", permissionRead, scopeCollection, takes(rest.ReadSearchBatch, a.batch(appendBare))},
+		{"POST", "/collections/{name}/points/query/groups", permissionRead, scopeCollection, takes(rest.ReadQueryGroups, a.groups)},
+		{"POST", "/collections/{name}/points/search/groups", permissionRead, scopeCollection, takes(rest.ReadSearchGroups, a.groups)},
+		{"POST", "/collections/{name}/points/recommend", permissionRead, scopeCollection, takes(rest.ReadRecommend, a.bareHits)},
+		{"POST", "/collections/{name}/points/recommend/batch", permissionRead, scopeCollection, takes(rest.ReadRecommendBatch, a.batch(appendBare))},
+		{"POST", "/collections/{name}/points/recommend/groups", permissionRead, scopeCollection, takes(rest.ReadRecommendGroups, a.groups)},
+		{"POST", "/collections/{name}/points/discover", permissionRead, scopeCollection, takes(rest.ReadDiscover, a.bareHits)},
+		{"POST", "/collections/{name}/points/discover/batch", permissionRead, scopeCollection, takes(rest.ReadDiscoverBatch, a.batch(appendBare))},
+		{"POST", "/collections/{name}/points/search/matrix/pairs", permissionRead, scopeCollection, takes(rest.ReadMatrix, a.matrix(rest.AppendMatrixPairs))},
+		{"POST", "/collections/{name}/points/search/matrix/offsets", permissionRead, scopeCollection, takes(rest.ReadMatrix, a.matrix(rest.AppendMatrixOffsets))},
+		{"POST", "/collections/{name}/map", permissionRead, scopeCollection, takes(optional(rest.ReadMap), a.pointMap)},
+		{"POST", "/collections/{name}/facet", permissionRead, scopeCollection, takes(rest.ReadFacet, a.facet)},
+	}
+}
+
+// writing returns the handler of a route that performs one operation of the given kind.
+func (a *pointsAPI) writing(kind api.OperationKind) handler {
+	return takes(func(body []byte) (api.Operation, error) { return rest.ReadOperation(kind, body) }, a.writeOne)
+}
+
+func (a *pointsAPI) writeOne(r *request, op api.Operation) error {
+	results, err := a.write(r, []api.Operation{op})
+	if err != nil {
+		return err
+	}
+	return replyUpdated(r, results[0], nil)
+}
+
+// upsert writes points. A client can send them as JSON or, for more speed, as the binary message of
+// the TCP protocol. A flag can switch the binary message off.
+func (a *pointsAPI) upsert(r *request) error {
+	read := readUpsert
+	if mediaType(r.http.Request.Header.ContentType()) == wire.UpsertType {
+		if err := wire.CheckOn(a.flags, conns.Of(r.http.Conn()).From()); err != nil {
+			return err
+		}
+		read = rest.ReadUpsertMessage
+	}
+	op, err := decodeBody(r, read)
+	if err != nil {
+		return err
+	}
+	return a.writeOne(r, op)
+}
+
+func readUpsert(body []byte) (api.Operation, error) { return rest.ReadOperation(api.OpUpsert, body) }
+
+// mediaType returns a content type without its parameters.
+func mediaType(contentType []byte) string {
+	media, _, _ := strings.Cut(string(contentType), ";")
+	return strings.TrimSpace(media)
+}
+
+func (a *pointsAPI) writeBatch(r *request, ops []api.Operation) error {
+	results, err := a.write(r, ops)
+	if err != nil {
+		return err
+	}
+	r.out = rest.AppendArray(r.out, len(results),
+		func(dst []byte, i int) []byte { return rest.AppendUpdateResult(dst, results[i], r.params.wait) })
+	return nil
+}
+
+// write executes the operations and returns one result for each.
+func (a *pointsAPI) write(r *request, ops []api.Operation) ([]api.UpdateResult, error) {
+	results, err := a.engine.Write(r.ctx, r.collection, ops, api.WriteOptions{IdempotencyKey: r.params.idempotencyKey})
+	if err != nil {
+		return nil, err
+	}
+	if len(results) != len(ops) {
+		return nil, fmt.Errorf("the engine answered %d operations with %d results", len(ops), len(results))
+	}
+	return results, nil
+}
+
+func (a *pointsAPI) getPoint(r *request) error {
+	text, err := r.params.segment("id")
+	if err != nil {
+		return rest.InPath(err)
+	}
+	id, err := api.ParsePointID(text)
+	if err != nil {
+		return rest.InPath(err)
+	}
+	everything := rest.Everything()
+	records, err := a.engine.Retrieve(r.ctx, r.collection, []api.PointID{id}, everything.Selection)
+	if err != nil {
+		return err
+	}
+	if len(records) == 0 {
+		return api.Errorf(api.KindNotFound, "No point with id %s found", id)
+	}
+	r.out = rest.AppendRecord(r.out, &records[0], &everything)
+	return nil
+}
+
+func (a *pointsAPI) count(r *request, filter *api.Filter) error {
+	n, err := a.engine.Count(r.ctx, r.collection, filter)
+	return r.reply(map[string]int{"count": n}, err)
+}

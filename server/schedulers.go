@@ -1,0 +1,162 @@
+package server
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/vectord/vectord/api"
+)
+
+// schedulers finds the scheduler that a request is for: the team's if the path names a team,
+// and otherwise the cluster's. Only its leader can use a scheduler, so other nodes forward the
+// request.
+type schedulers struct {
+	own     Scheduler    // nil: the server has no tasks outside of teams
+	teams   Teams        // nil: it has no teams
+	cluster Forwarder    // nil: standalone
+	streams *streamLimit // counts the events that come from other nodes
+}
+
+// scheduled returns the handler of a task route. It sets request.scheduler, limited to what the
+// caller may use, and calls h on the node that leads this scheduler.
+func (s *schedulers) scheduled(h handler) handler {
+	return s.choose(byLeader(s.cluster, h), h, s.passRequest)
+}
+
+// streamed does the same as scheduled for an event stream. It does not forward requests for the
+// events of the cluster's own tasks, because every node has these events.
+func (s *schedulers) streamed(h handler) handler { return s.choose(h, h, s.passEvents) }
+
+// choose returns a handler that calls ofTeam or passOn (see byTeam) if the path names a team, and
+// own otherwise.
+func (s *schedulers) choose(own, ofTeam handler, passOn func(*request, api.Team) error) handler {
+	permitted := func(r *request) error {
+		r.scheduler = r.caller.Tasks(r.scheduler)
+		return ofTeam(r)
+	}
+	return func(r *request) error {
+		if r.params.hasTeam() {
+			return s.byTeam(r, permitted, passOn)
+		}
+		if s.own == nil {
+			return api.Errorf(api.KindUnsupported, "queues, tasks, agents and states are not offered by this server")
+		}
+		r.scheduler = r.caller.Tasks(s.own)
+		return own(r)
+	}
+}
+
+// byTeam handles a request for the team in the path. If this node leads the team, it calls h.
+// Otherwise it calls passOn, which forwards the request to the leader.
+func (s *schedulers) byTeam(r *request, h handler, passOn func(*request, api.Team) error) error {
+	if s.teams == nil {
+		return api.Errorf(api.KindUnsupported, noTeams)
+	}
+	t, err := s.teams.Get(r.ctx, r.team)
+	if err != nil {
+		return err
+	}
+	if r.scheduler, r.schedulerDone, err = s.teams.Tasks(r.ctx, t); err != nil {
+		return err
+	}
+	if r.scheduler == nil {
+		return passOn(r, t)
+	}
+	defer func() {
+		if r.schedulerDone != nil {
+			r.schedulerDone()
+		}
+	}()
+	return h(r)
+}
+
+// passRequest forwards the request to the team's leader.
+func (s *schedulers) passRequest(r *request, t api.Team) error {
+	_, err := forward(r, func(ctx context.Context, request []byte) ([]byte, error) {
+		return s.teams.Forward(ctx, t, request)
+	})
+	return err
+}
+
+// passEvents gets events from the team's leader and streams them to the client.
+func (s *schedulers) passEvents(r *request, t api.Team) error {
+	raw, err := encodeForwarded(r)
+	if err != nil {
+		return err
+	}
+	wait, done, err := r.waitFor(r.timeout)
+	if err != nil {
+		return err
+	}
+	defer done()
+	release, err := s.streams.acquire(r.caller.Principal())
+	if err != nil {
+		return err
+	}
+	conn, err := s.teams.Connect(wait, t)
+	if err != nil {
+		release()
+		return err
+	}
+	// When the server shuts down, closing the connection ends the stream.
+	e := &passedEvents{timeout: r.timeout, http: r.http, release: release, conn: conn,
+		stop: context.AfterFunc(r.serving, func() { _ = conn.Close() })}
+	if err := e.begin(raw); err != nil {
+		_ = e.Close() // the error of begin is more useful
+		return api.Refuse(api.KindClosed, api.CodeNotLeader, "the node that leads team %q has not answered: %v",
+			t.Name, err)
+	}
+	done()
+	r.http.Response.SetStatusCode(e.response.StatusCode)
+	r.http.Response.Header.SetContentType(e.response.Header.Get(fasthttp.HeaderContentType))
+	sendEvents(r, e, func() { _ = conn.Close() })
+	return nil
+}
+
+// passedEvents streams events from another node to a client. fasthttp reads and closes it.
+type passedEvents struct {
+	timeout  time.Duration // of each read and write
+	http     *fasthttp.RequestCtx
+	release  func() // stops counting the stream
+	conn     net.Conn
+	stop     func() bool // after this call, a shutdown of the server no longer closes conn
+	response *http.Response
+}
+
+// begin sends the request and reads the header of the response.
+func (e *passedEvents) begin(request []byte) (err error) {
+	if err := e.conn.SetDeadline(time.Now().Add(e.timeout)); err != nil {
+		return err
+	}
+	if _, err := e.conn.Write(request); err != nil {
+		return fmt.Errorf("send the request: %w", err)
+	}
+	e.response, err = http.ReadResponse(bufio.NewReader(e.conn), nil)
+	return err
+}
+
+// Read implements io.Reader. The other node sends at least a comment every keepAlive.
+func (e *passedEvents) Read(p []byte) (int, error) {
+	if err := e.conn.SetReadDeadline(time.Now().Add(2 * keepAlive)); err != nil {
+		return 0, err
+	}
+	n, err := e.response.Body.Read(p)
+	if err != nil {
+		return n, io.EOF // after any error the client resumes after its last event
+	}
+	return n, e.http.SetWriteDeadline(time.Now().Add(e.timeout))
+}
+
+// Close implements io.Closer.
+func (e *passedEvents) Close() error {
+	e.stop()
+	e.release()
+	return e.conn.Close()
+}

@@ -1,0 +1,359 @@
+package vectord
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"reflect"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/goleak"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/node"
+	"github.com/vectord/vectord/storage/storagetest"
+)
+
+// TestMain fails if any test leaves a goroutine behind.
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// errOf drops the result of a call.
+func errOf[T any](_ T, err error) error { return err }
+
+// openWithCollection opens a DB that has the collection "c", with vectors of two components.
+func openWithCollection(t *testing.T, dir string, o *Options) *DB {
+	t.Helper()
+	db, err := Open(dir, o)
+	must(t, err)
+	t.Cleanup(func() { _ = db.Close() }) // the tests that care check the error
+	if !db.Collections().CollectionExists("c") {
+		must(t, db.Collections().CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Cosine)))
+	}
+	return db
+}
+
+func write(ctx context.Context, db *DB, op api.Operation) error {
+	return errOf(db.Points().Write(ctx, "c", []api.Operation{op}, api.WriteOptions{}))
+}
+
+func upsert(id uint64, vector ...float32) api.Operation {
+	return api.Operation{Kind: api.OpUpsert, Points: []api.Point{{ID: api.NumberID(id), Vectors: api.Unnamed(vector)}}}
+}
+
+func wantPoints(t *testing.T, db *DB, want int) {
+	t.Helper()
+	if got, err := db.Points().Count(t.Context(), "c", nil); err != nil || got != want {
+		t.Errorf("got %d points and error %v, want %d points", got, err, want)
+	}
+}
+
+func TestTwoDBsKeepTheirOwnData(t *testing.T) {
+	dir := t.TempDir()
+	first, second := openWithCollection(t, dir, nil), openWithCollection(t, t.TempDir(), nil)
+	must(t, write(t.Context(), first, upsert(1, 1, 0)))
+	must(t, first.Close())
+	wantPoints(t, second, 0)
+	wantPoints(t, openWithCollection(t, dir, nil), 1)
+}
+
+func TestOpenDirectoryIsLockedUnderAllItsNames(t *testing.T) {
+	parent := t.TempDir()
+	t.Chdir(parent)
+	must(t, os.Symlink(parent, "link"))
+	db := openWithCollection(t, "link/data", nil)
+	for _, name := range []string{"link/data", "data", filepath.Join(parent, "data")} {
+		if _, err := Open(name, nil); !errors.Is(err, ErrLocked) {
+			t.Errorf("Open(%q): got %v, want ErrLocked", name, err)
+		}
+	}
+	must(t, write(t.Context(), db, upsert(1, 1, 0)))
+}
+
+func TestEveryMethodRefusesAfterClose(t *testing.T) {
+	db := openWithCollection(t, t.TempDir(), nil)
+	must(t, db.Close())
+	must(t, db.Close())
+	for _, part := range []any{db.Collections(), db.Points(), db.Memories(), db.Snapshots(), db.Queues(), db.Tasks(),
+		db.Agents(), db.Router(), db.States()} {
+		for method, fn := range reflect.ValueOf(part).Methods() {
+			var args []reflect.Value
+			for in := range fn.Type().Ins() {
+				args = append(args, reflect.Zero(in))
+			}
+			results := fn.Call(args)
+			last := results[len(results)-1]
+			if last.Type() != reflect.TypeFor[error]() {
+				if !last.IsZero() {
+					t.Errorf("%s: got %v, want nothing", method.Name, last)
+				}
+			} else if err, _ := last.Interface().(error); !errors.Is(err, ErrClosed) || api.KindOf(err) != api.KindClosed {
+				t.Errorf("%s: got %v, want ErrClosed", method.Name, err)
+			}
+		}
+	}
+}
+
+func TestCloseInterruptsWaitingCalls(t *testing.T) {
+	ctx, db := t.Context(), openWithCollection(t, t.TempDir(), nil)
+	must(t, db.Agents().RegisterAgent(ctx, "idle", api.AgentConfig{Queues: []string{"empty"}}))
+	submitted, err := db.Tasks().Submit(ctx, "unserved", []api.NewTask{{}})
+	must(t, err)
+	state, err := db.States().PutState(ctx, "key", nil, api.StateWrite{})
+	must(t, err)
+	calls := []func() error{
+		func() error {
+			return errOf(db.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "idle", WaitMS: api.MaxLeaseWaitMillis}))
+		},
+		func() error { return errOf(db.Tasks().TaskResult(ctx, submitted[0].TaskID)) },
+		func() error { return errOf(db.States().State(ctx, "key", state.Version)) },
+		func() error {
+			return db.Tasks().Events(ctx, "", api.TaskID{}, 0, func(api.TaskEvent) error { return nil })
+		},
+	}
+	ended := make(chan error)
+	for _, call := range calls {
+		go func() { ended <- call() }()
+	}
+	must(t, write(ctx, db, upsert(1, 1, 0))) // the calls usually begin to wait meanwhile
+	must(t, db.Close())
+	for range calls {
+		if err := <-ended; !errors.Is(err, ErrClosed) {
+			t.Errorf("got %v, want ErrClosed", err)
+		}
+	}
+}
+
+func TestFailedDiskMakesCallsFail(t *testing.T) {
+	var broken atomic.Bool
+	disk, dir := storagetest.Failing(func() error {
+		if broken.Load() {
+			return syscall.EIO
+		}
+		return nil
+	}), t.TempDir()
+	ctx, db := t.Context(), openWithCollection(t, dir, &Options{fs: disk})
+	must(t, write(ctx, db, upsert(1, 1, 0)))
+	broken.Store(true)
+	for i, err := range []error{
+		write(ctx, db, upsert(2, 0, 1)),
+		errOf(db.Points().Count(ctx, "c", nil)),
+		errOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{}})),
+		db.Err(),
+		db.Close(),
+	} {
+		if !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EIO) {
+			t.Errorf("call %d: got %v, want ErrFailed with its cause", i, err)
+		}
+	}
+	broken.Store(false)
+	wantPoints(t, openWithCollection(t, dir, &Options{fs: disk}), 1)
+}
+
+func TestProcessKeepsItsSettings(t *testing.T) {
+	var logged bytes.Buffer
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&logged, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	limit := debug.SetMemoryLimit(-1)
+	db := openWithCollection(t, t.TempDir(), &Options{MemoryLimit: memoryLimitMin})
+	must(t, write(t.Context(), db, upsert(1, 1, 0)))
+	must(t, errOf(db.Snapshots().CreateSnapshot(t.Context(), "c")))
+	if hasMetrics(t, prometheus.DefaultGatherer) {
+		t.Error("the default registry has metrics of the DB")
+	}
+	must(t, db.Close())
+	if got := debug.SetMemoryLimit(-1); got != limit {
+		t.Errorf("the memory limit has changed from %d to %d", limit, got)
+	}
+	if logged.Len() > 0 {
+		t.Errorf("the default logger got %s", &logged)
+	}
+}
+
+func hasMetrics(t *testing.T, g prometheus.Gatherer) bool {
+	t.Helper()
+	families, err := g.Gather()
+	must(t, err)
+	for _, family := range families {
+		if strings.HasPrefix(family.GetName(), "vectord_") {
+			return true
+		}
+	}
+	return false
+}
+
+func TestDBsShareARegistryByLabels(t *testing.T) {
+	registry := prometheus.NewRegistry()
+	labeled := func(name string) *Options {
+		return &Options{Metrics: prometheus.WrapRegistererWith(prometheus.Labels{"db": name}, registry)}
+	}
+	a, b := openWithCollection(t, t.TempDir(), labeled("a")), openWithCollection(t, t.TempDir(), labeled("b"))
+	if _, err := Open(t.TempDir(), labeled("a")); err == nil {
+		t.Error("a second DB got the same label")
+	}
+	if !hasMetrics(t, registry) {
+		t.Error("open DBs have no metrics")
+	}
+	must(t, errors.Join(a.Close(), b.Close()))
+	if hasMetrics(t, registry) {
+		t.Error("closed DBs have metrics")
+	}
+	openWithCollection(t, t.TempDir(), labeled("a"))
+}
+
+func TestZeroFieldsGetDefaults(t *testing.T) {
+	ctx, db := t.Context(), openWithCollection(t, t.TempDir(), nil)
+	complete, err := db.Collections().CollectionInfo("c")
+	must(t, err)
+	want := complete.Config
+	want.HNSW.M = 32
+	must(t, db.Collections().CreateCollection(ctx, "short", api.CollectionConfig{HNSW: api.HNSWConfig{M: 32},
+		Params: api.CollectionParams{Vectors: want.Params.Vectors}}))
+	if info, err := db.Collections().CollectionInfo("short"); err != nil || !reflect.DeepEqual(info.Config, want) {
+		t.Errorf("got %+v and error %v, want %+v", info.Config, err, want)
+	}
+
+	queue := func(given, want api.QueueConfig) {
+		t.Helper()
+		must(t, db.Queues().PutQueue(ctx, "q", given))
+		if info, err := db.Queues().Queue("q"); err != nil || !reflect.DeepEqual(info.Config, want) {
+			t.Errorf("got %+v and error %v, want %+v", info.Config, err, want)
+		}
+	}
+	config := api.DefaultQueueConfig()
+	queue(api.QueueConfig{}, config)
+	config.Backoff.Factor = 3
+	queue(api.QueueConfig{Backoff: api.Backoff{Factor: 3}}, config)
+	config.MaxInFlight = 0
+	queue(config, config)
+
+	near := api.Query{Nearest: api.Near([]float32{1, 0})}
+	must(t, errOf(db.Collections().CreateFieldIndex(ctx, "c", "tag", api.FieldSchema{Type: api.FieldKeyword}, true)))
+	must(t, errors.Join(
+		errOf(db.Points().Search(ctx, "c", api.Query{Prefetch: []api.Query{near}, Fusion: &api.Fusion{}})),
+		errOf(db.Points().SearchGroups(ctx, "c", api.Groups{Query: near, By: "tag"})),
+		errOf(db.Points().Scroll(ctx, "c", api.ScrollRequest{})),
+		errOf(db.Points().Facet(ctx, "c", api.Facet{Key: "tag"})),
+		errOf(db.Points().Matrix(ctx, "c", api.Matrix{})),
+		errOf(db.Points().Map(ctx, "c", api.MapRequest{})),
+		errOf(db.Memories().SearchMemories(ctx, "c", api.MemoryQuery{Vector: &near.Nearest.Vector})),
+		errOf(db.Memories().ListMemories(ctx, "c", api.MemoryList{})),
+		errOf(db.Router().Route(ctx, api.RouteRequest{Queue: "q"})),
+		errOf(db.States().States(api.StateList{})),
+	))
+}
+
+func TestCallerAndDBShareNoMemory(t *testing.T) {
+	ctx, db := t.Context(), openWithCollection(t, t.TempDir(), nil)
+	vector, explanation := []float32{3, 4}, api.Explanation{}
+	must(t, write(ctx, db, upsert(1, vector...)))
+	must(t, errOf(db.Points().Search(ctx, "c", api.Query{Nearest: api.Near(vector), Explain: &explanation})))
+	if !slices.Equal(vector, []float32{3, 4}) || explanation.Matching != 1 {
+		t.Errorf("the vector is now %v, and the explanation %+v", vector, explanation)
+	}
+
+	must(t, db.Queues().PutQueue(ctx, "q", api.QueueConfig{Durability: api.InMemory}))
+	buffer := []byte(`"mine"`)
+	submitted, err := db.Tasks().Submit(ctx, "q", []api.NewTask{{Payload: buffer}})
+	must(t, err)
+	must(t, errOf(db.States().PutState(ctx, "key", buffer, api.StateWrite{})))
+	clear(buffer)
+	for range 2 {
+		task, err := db.Tasks().Task(submitted[0].TaskID)
+		must(t, err)
+		state, err := db.States().State(ctx, "key", 0)
+		must(t, err)
+		if string(task.Payload) != `"mine"` || string(state.Value) != `"mine"` {
+			t.Fatalf("the task has %q, and the state %q", task.Payload, state.Value)
+		}
+		clear(task.Payload)
+		clear(state.Value)
+	}
+}
+
+func TestArgumentsThatNoServerPassesOnAreRefused(t *testing.T) {
+	ctx, db := t.Context(), openWithCollection(t, t.TempDir(), nil)
+	f := func(err error, want string) {
+		t.Helper()
+		if api.KindOf(err) == api.KindInternal || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want a refusal with %q", err, want)
+		}
+	}
+	field := func(c api.FieldCondition) *api.Filter { return &api.Filter{Must: []api.Condition{{Field: &c}}} }
+	endless := &api.Filter{}
+	endless.Must = []api.Condition{{Filter: endless}}
+	f(write(ctx, db, api.Operation{}), "Kind is missing")
+	f(write(ctx, db, api.Operation{Kind: api.OpDelete}), "needs IDs or Filter")
+	f(write(ctx, db, api.Operation{Kind: api.OpSetExpiry, IDs: []api.PointID{{}}, Expires: -1}), "Expires")
+	f(write(ctx, db, upsert(1, 1, float32(math.NaN()))), "finite")
+	f(write(ctx, db, api.Operation{Kind: api.OpDelete,
+		Filter: field(api.FieldCondition{Key: "a", Match: &api.Match{Value: &api.Scalar{}}})}), "Kind must be")
+	f(errOf(db.Points().Count(ctx, "c", endless)), "contains itself")
+	f(errOf(db.Points().Search(ctx, "c", api.Query{Nearest: &api.Example{Vector: api.Vector{Kind: api.TextVector}}})),
+		"needs Text")
+	f(errOf(db.Points().Search(ctx, "c", api.Query{Shard: &api.ShardQuery{}})), "Shard")
+	f(errOf(db.Memories().StoreMemories(ctx, "c", []api.Memory{{Text: "\xff"}}, nil, api.WriteOptions{})), "UTF-8")
+	f(db.Collections().UpdateAliases(ctx, []api.AliasAction{{}}), "exactly one")
+	f(db.Collections().UpdateCollection(ctx, "c", api.CollectionUpdate{HNSW: []byte(`{"max_layers":2}`)}), "max_layers")
+	f(errOf(db.Collections().CreateFieldIndex(ctx, "c", "a",
+		api.FieldSchema{Type: api.FieldBool, Params: []byte(`{"type":"text"}`)}, false)), "Params")
+	f(errOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{}, {Payload: []byte("{")}})), "[1]: Payload")
+	f(errOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{Metadata: []byte("1")}})), "expected an object")
+	f(errOf(db.Tasks().Call(ctx, []api.TaskCall{{ID: api.TaskID{1}, LeaseID: 1}})), "no kind of call")
+	f(errOf(db.Tasks().CountTasks(api.TaskScroll{Status: []api.TaskStatus{99}})), "no status")
+	must(t, write(ctx, db, upsert(1, 1, 0)))
+}
+
+// lengthModel embeds a text as its length and a 1. For the text "broken", it omits the 1.
+type lengthModel struct{}
+
+func (lengthModel) Name() string { return "length" }
+func (lengthModel) Dim() int     { return 2 }
+
+func (lengthModel) Embed(_ context.Context, texts []string) (vectors [][]float32, _ error) {
+	for _, text := range texts {
+		vector := []float32{float32(len(text)), 1}
+		if text == "broken" {
+			vector = vector[:1]
+		}
+		vectors = append(vectors, vector)
+	}
+	return vectors, nil
+}
+
+func TestOwnEmbedderIsUsedAndChecked(t *testing.T) {
+	db := openWithCollection(t, t.TempDir(), &Options{Embedder: lengthModel{}})
+	store := func(text string) error {
+		return errOf(db.Memories().StoreMemories(t.Context(), "c", []api.Memory{{Text: text}}, nil, api.WriteOptions{}))
+	}
+	if err := store("broken"); err == nil {
+		t.Error("a vector of the wrong size was accepted")
+	}
+	must(t, store("sound"))
+	wantPoints(t, db, 1)
+}
+
+func TestBackupCanBeRestored(t *testing.T) {
+	db, dir := openWithCollection(t, t.TempDir(), nil), t.TempDir()
+	must(t, write(t.Context(), db, upsert(1, 1, 0)))
+	var backup bytes.Buffer
+	must(t, db.Backup(t.Context(), &backup))
+	must(t, node.Restore(dir, &backup))
+	wantPoints(t, openWithCollection(t, dir, nil), 1)
+}
