@@ -501,10 +501,16 @@ func (c *conn) finish(f *frame, result wire.Marshaler, err error) {
 // done releases the resources that a frame holds.
 func (c *conn) done(f *frame) {
 	c.server.metrics.answered(f)
-	c.server.options.Memory.Return(f.principal, f.reserved+int(f.response.Swap(0)))
+	c.unreserve(f)
 	c.server.giveBack(f.body)
-	f.body, f.reserved = nil, 0
+	f.body = nil
 	c.payBack(f)
+}
+
+// unreserve returns the memory that a frame has reserved to the server's budget.
+func (c *conn) unreserve(f *frame) {
+	c.server.options.Memory.Return(f.principal, f.reserved+int(f.response.Swap(0)))
+	f.reserved = 0
 }
 
 func (c *conn) payBack(f *frame) {
@@ -521,7 +527,8 @@ func (c *conn) refuse(f *frame, err error) {
 }
 
 // respond appends a response to the send buffer. If the buffer is full, it waits. The response
-// counts in the server's budget until it is sent.
+// replaces its request in the server's budget, and counts until it is sent. So a request that was
+// answered never takes the room of the client's next one.
 func (c *conn) respond(f *frame, t wire.FrameType, message wire.Marshaler) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -538,6 +545,7 @@ func (c *conn) respond(f *frame, t wire.FrameType, message wire.Marshaler) {
 	}
 	c.server.options.Memory.Overdraw(c.principal, len(c.unsent)-c.counted)
 	c.counted = len(c.unsent)
+	c.unreserve(f)
 	c.changed.Broadcast()
 }
 
