@@ -32,7 +32,8 @@ const (
 // atomically. Its code and its sketch are written only before that.
 type arena struct {
 	memory []byte
-	slots  uint32 // capacity
+	slots  uint32      // capacity
+	paged  atomic.Bool // code files are mapped over some of the memory
 
 	rowSize    int // bytes of one code
 	sketchSize int // bytes of one sketch; 0 if the graph has none
@@ -47,11 +48,12 @@ type arena struct {
 	duplicates    []uint64 // [slots/64] one bit for each duplicate
 	nextDuplicate []uint32 // [slots] 1 + the slot of the next duplicate in the node's list; 0 ends the list
 	losses        []uint32 // [slots] quantization errors of the codes as float32 bits, see quant.Bounded
+	sums          []uint32 // [slots] checksums of the codes and sketches, see damage.go
 	upper         []uint32 // [][m] links of layers 1 and up; the rows of one node are adjacent
 }
 
 // slotWords is the number of 32-bit words that a slot takes besides its code and links.
-const slotWords = 4
+const slotWords = 5
 
 // arenaAlign starts each array on a page of its own, so that codes and link rows span as few cache
 // lines as possible.
@@ -69,6 +71,7 @@ func newArena(slots uint32, rowSize, sketchSize, m int, towers uint64) (*arena, 
 		n * 4,
 		(n + 63) / 64 * 8,
 		(n + 63) / 64 * 8,
+		n * 4,
 		n * 4,
 		n * 4,
 		towers * uint64(m) * 4,
@@ -100,7 +103,8 @@ func newArena(slots uint32, rowSize, sketchSize, m int, towers uint64) (*arena, 
 	a.duplicates = view[uint64](cut(6))
 	a.nextDuplicate = view[uint32](cut(7))
 	a.losses = view[uint32](cut(8))
-	a.upper = view[uint32](cut(9))
+	a.sums = view[uint32](cut(9))
+	a.upper = view[uint32](cut(10))
 	return a, nil
 }
 
@@ -129,23 +133,21 @@ func view[T uint32 | uint64](b []byte) []T {
 	return unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(b))), len(b)/int(unsafe.Sizeof(T(0))))
 }
 
-// copyNodes copies the slots below high and the rows of upper links from another arena, without the
-// arrays that Delete changes. towers is the number of these rows. No other writer may run.
+// copyNodes copies the slots below high and the rows of upper links from another arena, without
+// codes, sketches and the arrays that Delete changes. towers is the number of these rows. No other
+// writer may run.
 func (a *arena) copyNodes(old *arena, high uint32, towers uint64) {
 	n := int(high)
-	adviseSequential(old.codes)
-	adviseSequential(old.sketches)
-	copyPaced(a.codes, old.codes[:n*a.rowSize])
-	copyPaced(a.sketches, old.sketches[:n*a.sketchSize])
 	copyPaced(a.base, old.base[:n*2*a.m])
 	copyPaced(a.towers, old.towers[:n])
 	copyPaced(a.duplicates, old.duplicates[:(n+63)/64])
 	copyPaced(a.nextDuplicate, old.nextDuplicate[:n])
 	copyPaced(a.losses, old.losses[:n])
+	copyPaced(a.sums, old.sums[:n])
 	copyPaced(a.upper, old.upper[:int(towers)*a.m])
 }
 
-// copyStates copies what copyNodes leaves out. No Delete may run.
+// copyStates copies the arrays that Delete changes. No Delete may run.
 func (a *arena) copyStates(old *arena, high uint32) {
 	copy(a.states, old.states[:high])
 	copy(a.dead, old.dead[:(high+63)/64])

@@ -86,6 +86,8 @@ func (g *Graph) SaveWith(w io.Writer, store CodeStore) error {
 		filed := store != nil && g.filed(g.high.Load())
 		if filed {
 			err = g.saveRanges(store, a)
+		} else {
+			err = g.verifyNodes(a, 0, g.high.Load())
 		}
 		if err == nil {
 			err = g.save(&frameWriter{w: w, filed: filed})
@@ -277,7 +279,7 @@ func (f *frameReader) graph(limits Limits) (*Graph, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := f.body(g, high, entry); err != nil {
+	if err := g.guard(func() error { return f.body(g, high, entry) }); err != nil {
 		g.Close()
 		return nil, err
 	}
@@ -485,6 +487,7 @@ func (f *frameReader) nodes(g *Graph, frame []byte, first, high uint32) (uint32,
 			links = links[copy(a.code(slot), links):]
 			links = links[copy(a.sketch(slot), links):]
 		}
+		a.sums[slot] = a.sum(slot)
 		a.losses[slot] = binary.LittleEndian.Uint32(links)
 		links = links[lossBytes:]
 		if loss := math.Float32frombits(a.losses[slot]); !(loss >= 0) {

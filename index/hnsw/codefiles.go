@@ -95,7 +95,7 @@ func (c *codeRanges) update(i int, change func(r *codeRange)) {
 	change(&c.all[i])
 }
 
-// get returns a copy of a range. The caller must not use its field copied.
+// get returns a copy of a range. Its field copied is valid only while no Insert runs.
 func (c *codeRanges) get(i int) (found codeRange) {
 	c.update(i, func(r *codeRange) { found = *r })
 	return found
@@ -128,12 +128,14 @@ func (c *codeRanges) noteFree(slot uint32) {
 	c.update(int(slot/c.slots), func(r *codeRange) { r.stale = true })
 }
 
-// noteUnmapped records that the graph has moved to a new arena.
-func (c *codeRanges) noteUnmapped() {
+// keepMapped records that only the given ranges are still mapped.
+func (c *codeRanges) keepMapped(mapped index.Bitset) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, r := range c.all {
-		c.all[i] = codeRange{file: r.file, stale: r.stale}
+		if !mapped.Contains(uint32(i)) {
+			c.all[i] = codeRange{file: r.file, stale: r.stale}
+		}
 	}
 }
 
@@ -213,7 +215,8 @@ func (g *Graph) rangesToPageOut(share float64) (found []int) {
 // of which less than the given share, from 0 to 1, is in memory.
 //
 // Insert and Unlink wait until PageOut returns. The error wraps errors.ErrUnsupported if the
-// store's files cannot be mapped. After any error the graph is as good as before.
+// store's files cannot be mapped. After an error the graph is as good as before, unless Err says
+// otherwise.
 func (g *Graph) PageOut(store CodeStore, share float64) error {
 	return g.alone(func(a *arena) error {
 		for _, i := range g.rangesToPageOut(share) {
@@ -240,11 +243,48 @@ func (g *Graph) PageIn() error {
 		if g.PagedBytes() == 0 {
 			return nil
 		}
-		if err := g.moveArena(a, uint64(g.high.Load())); err != nil {
+		if err := g.moveArena(a, uint64(g.high.Load()), false); err != nil {
 			return fmt.Errorf("hnsw: page in: %w", err)
 		}
 		return nil
 	})
+}
+
+// moveCodes gives a new arena the codes and sketches of the old one. If paged is true, it maps the
+// same files and copies only the pages that inserts have written, so the move takes little memory.
+func (g *Graph) moveCodes(a, old *arena, paged bool) error {
+	var mapped index.Bitset
+	high := g.high.Load()
+	for i := range g.rangeCount(high) {
+		first, slots := g.rangeExtent(i, high)
+		r, to, from := g.ranges.get(i), a.sections(first, slots), old.sections(first, slots)
+		if paged && r.mapped && a.mapFile(*g.store.Load(), first, r.file) == nil {
+			mapped = mapped.Set(uint32(i))
+			r.copyWritten(to, from, g.ranges.slots)
+			continue
+		}
+		if err := g.verifyNodes(old, first, slots); err != nil {
+			return err
+		}
+		for j, s := range from {
+			copyPaced(to[j].memory, s.memory[:int(slots)*s.rowSize])
+		}
+	}
+	g.ranges.keepMapped(mapped)
+	return nil
+}
+
+// copyWritten copies the pages in r.copied. A whole range has the given number of slots.
+func (r *codeRange) copyWritten(to, from []section, slots uint32) {
+	size, offset := os.Getpagesize(), 0
+	for i, s := range from {
+		for at := 0; at < len(s.memory); at += size {
+			if r.copied.Contains(uint32((offset + at) / size)) {
+				copy(to[i].memory[at:], s.memory[at:at+size])
+			}
+		}
+		offset += int(slots) * s.rowSize
+	}
 }
 
 // SaveCodes writes new code files for the ranges that have changed. Afterwards, no file in
@@ -262,7 +302,7 @@ func (g *Graph) alone(f func(a *arena) error) error {
 	if g.closed.Load() {
 		return errClosed
 	}
-	return f(g.arena.Load())
+	return g.guard(func() error { return f(g.arena.Load()) })
 }
 
 // saveRanges gives each range a current file, if the graph is large enough.
@@ -316,6 +356,9 @@ func (g *Graph) saveRange(store CodeStore, a *arena, i int) error {
 	if r := g.ranges.get(i); r.file.slots == slots && !r.stale {
 		return nil
 	}
+	if err := g.verifyNodes(a, first, slots); err != nil {
+		return err
+	}
 	file := codeFile{id: rand.Uint64() | 1, slots: slots}
 	err := store.WriteCodes(file.id, func(w io.Writer) error {
 		sum := crc32.New(castagnoli)
@@ -356,7 +399,6 @@ func alignFile(bytes uint64) uint64 { return (bytes + fileAlign - 1) &^ (fileAli
 
 // writeSection writes the rows of a section, with zeros for free slots and for the padding.
 func (a *arena) writeSection(w io.Writer, s section, first, slots uint32) error {
-	adviseSequential(s.memory)
 	buffer := make([]byte, 0, fileAlign+s.rowSize)
 	for row := range slots {
 		if atomic.LoadUint32(&a.states[first+row]) != 0 {
@@ -376,34 +418,41 @@ func (a *arena) writeSection(w io.Writer, s section, first, slots uint32) error 
 }
 
 // mapRange maps the file of a range, which must be current.
-func (g *Graph) mapRange(store CodeStore, a *arena, i int) (err error) {
+func (g *Graph) mapRange(store CodeStore, a *arena, i int) error {
 	file := g.ranges.get(i).file
+	g.store.Store(&store)
+	if err := a.mapFile(store, uint32(i)*g.ranges.slots, file); err != nil {
+		return err
+	}
+	g.ranges.update(i, func(r *codeRange) { *r = codeRange{file: file, mapped: true} })
+	return nil
+}
+
+// mapFile maps a code file over the slots from first on.
+func (a *arena) mapFile(store CodeStore, first uint32, file codeFile) (err error) {
 	f, err := store.OpenCodes(file.id)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	offset := int64(0)
-	for _, s := range a.sections(uint32(i)*g.ranges.slots, file.slots) {
+	for _, s := range a.sections(first, file.slots) {
 		if err := mapOver(s.memory, f, offset); err != nil {
 			return fmt.Errorf("map code file %016x: %w", file.id, err)
 		}
+		a.paged.Store(true)
 		offset += int64(len(s.memory))
 	}
-	g.ranges.update(i, func(r *codeRange) { *r = codeRange{file: file, mapped: true} })
 	return nil
 }
 
-// loadRange verifies the file of a range and maps it. If it cannot be mapped, loadRange reads it
+// loadRange maps the file of a range and verifies it. If it cannot be mapped, loadRange reads it
 // into the arena.
 func (g *Graph) loadRange(store CodeStore, a *arena, i int, file codeFile) error {
 	sections := a.sections(uint32(i)*g.ranges.slots, file.slots)
-	if err := verifyCodeFile(store, file, sections); err != nil {
-		return err
-	}
 	g.ranges.update(i, func(r *codeRange) { r.file = file })
 	if g.mapRange(store, a, i) == nil {
-		return nil
+		return verifyCodeFile(store, file, sections)
 	}
 	return readCodeFile(store, file, sections, func(memory []byte) []byte { return memory })
 }
@@ -443,24 +492,24 @@ const (
 	readAheadBytes = 2 << 20
 )
 
-// readAhead asks the system for paged codes before a scan reaches them. Otherwise the scan would
+// readAhead asks the system for paged rows before a scan reaches them. Otherwise the scan would
 // wait for the disk at every page. The zero value does nothing.
 type readAhead struct {
-	codes   []byte
+	rows    []byte
 	rowSize int
 	asked   int // bytes
 }
 
 func (s *searcher) readAhead() readAhead {
-	if readAheadShare*s.matches < s.graph.Len() || s.graph.PagedBytes() == 0 {
+	if readAheadShare*s.matches < s.graph.Len() || !s.arena.paged.Load() {
 		return readAhead{}
 	}
-	return readAhead{codes: s.arena.codes[:int(s.limit)*s.arena.rowSize], rowSize: s.arena.rowSize}
+	return readAhead{rows: s.arena.codes[:int(s.limit)*s.arena.rowSize], rowSize: s.arena.rowSize}
 }
 
 // reach tells that the scan has reached a slot.
 func (r *readAhead) reach(slot int) {
-	for ; r.asked < min(slot*r.rowSize+readAheadBytes, len(r.codes)); r.asked += readAheadStep {
-		adviseNeeded(r.codes[r.asked:min(r.asked+readAheadStep, len(r.codes))])
+	for ; r.asked < min(slot*r.rowSize+readAheadBytes, len(r.rows)); r.asked += readAheadStep {
+		adviseNeeded(r.rows[r.asked:min(r.asked+readAheadStep, len(r.rows))])
 	}
 }

@@ -105,15 +105,24 @@ func reloaded(t *testing.T, g *Graph, store CodeStore) *Graph {
 	return loaded
 }
 
+// moveToLargerArena lets a graph grow as if its arena were full.
+func moveToLargerArena(t *testing.T, g *Graph) {
+	t.Helper()
+	g.arena.Load().slots = g.high.Load()
+	must(t, g.grow(g.high.Load()))
+}
+
 // TestPagingChangesNoGraph gives the same inserts and deletes to two graphs. One of them is paged
-// out, paged in, saved and loaded at random.
+// out, paged in, moved, saved and loaded at random.
 func TestPagingChangesNoGraph(t *testing.T) {
 	plain, _ := filedWorld(t)
 	paged, store := filedWorld(t)
 	seed := rand.Uint64()
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for step := range 30 {
-		switch g := paged.graph; rng.IntN(6) {
+		switch g := paged.graph; rng.IntN(7) {
+		case 5:
+			moveToLargerArena(t, g)
 		case 0, 1:
 			must(t, g.PageOut(store, []float64{0, 0.1, 0.5}[rng.IntN(3)]))
 		case 2:
@@ -169,6 +178,12 @@ func TestPageOutFreesMemory(t *testing.T) {
 	f("after an insert", codes-4*int64(os.Getpagesize()), codes-g.codeBytes())
 	if g.CanPageOut(0.5) || !g.CanPageOut(0) {
 		t.Error("one changed node is worth a new file only with a share of 0")
+	}
+	want, paged := w.found(g), g.PagedBytes()
+	moveToLargerArena(t, g)
+	f("in a larger arena", paged, paged)
+	if !slices.Equal(w.found(g), want) {
+		t.Error("searches differ in a larger arena")
 	}
 	must(t, g.PageIn())
 	f("after PageIn", 0, 0)
@@ -244,6 +259,45 @@ func TestPageOutReplacesDamagedFile(t *testing.T) {
 	if !bytes.Equal(w.graph.arena.Load().code(0), want) {
 		t.Error("the graph uses the damaged code")
 	}
+}
+
+func TestDamageOfMappedFileIsFound(t *testing.T) {
+	needMapping(t)
+	w, store := filedWorld(t)
+	var saved bytes.Buffer
+	must(t, w.graph.SaveWith(&saved, store))
+	id := w.graph.CodeFiles()[0]
+	good, err := os.ReadFile(store.path(id))
+	must(t, err)
+	flip := func() { store.flipBit(t, id) } // in the code of slot 0
+	cut := func() { must(t, os.Truncate(store.path(id), 0)) }
+	f := func(name string, refuses func(g *Graph) bool, damages ...func()) {
+		t.Helper()
+		for i, damage := range damages {
+			must(t, os.WriteFile(store.path(id), good, 0o600))
+			g, err := LoadWith(bytes.NewReader(saved.Bytes()), store, Limits{})
+			must(t, err)
+			damage()
+			if refused := refuses(g); !refused || !errors.Is(g.Err(), ErrDamaged) {
+				t.Errorf("%s, damage %d: refused: %v, the graph's error: %v", name, i, refused, g.Err())
+			}
+			g.Close() // waits for locks and readers that were left behind
+		}
+	}
+	f("Search", func(g *Graph) bool { return len(g.Search(nil, w.vectors[0], Params{K: 10, Scan: true})) == 0 }, flip, cut)
+	f("walk", func(g *Graph) bool { return len(g.Search(nil, w.vectors[9], Params{K: 1})) == 0 }, cut)
+	f("Within", func(g *Graph) bool {
+		_, proven := g.Within(t.Context(), nil, w.vectors[9], -0.99, nil, filedNodes)
+		return !proven
+	}, flip, cut)
+	f("PageIn", func(g *Graph) bool { return g.PageIn() != nil }, flip, cut)
+	f("Save", func(g *Graph) bool { return g.Save(io.Discard) != nil }, flip, cut)
+	f("Insert", func(g *Graph) bool { return g.Insert(filedNodes, w.vectors[filedNodes]) != nil }, cut)
+	f("Unlink and SaveCodes", func(g *Graph) bool {
+		g.Delete(7)
+		_, err := g.Unlink(t.Context())
+		return errors.Join(err, g.SaveCodes(store)) != nil
+	}, flip, cut)
 }
 
 func TestFailedPageOutKeepsTheGraph(t *testing.T) {

@@ -146,6 +146,8 @@ type Graph struct {
 	landmarks landmarks
 	codes     codeTable
 	ranges    codeRanges
+	store     atomic.Pointer[CodeStore] // of the mapped files; nil before the first one
+	damage    atomic.Pointer[error]     // see Err
 
 	// arenaSlots is the function arenaSlots, unless a test replaces it.
 	arenaSlots func(least, most uint64, slotBytes int) uint64
@@ -303,6 +305,7 @@ func (g *Graph) Close() {
 	g.live.Store(0)
 	g.deleted.Store(0)
 	g.replaceArena(nil)
+	g.ranges.keepMapped(nil)
 }
 
 // replaceArena installs next as the arena, and frees the old one when no reader uses it any more.
@@ -310,7 +313,6 @@ func (g *Graph) Close() {
 // no lock.
 func (g *Graph) replaceArena(next *arena) {
 	old := g.arena.Swap(next)
-	g.ranges.noteUnmapped()
 	if old == nil {
 		return
 	}
@@ -326,24 +328,28 @@ func (g *Graph) grow(slot uint32) error {
 	if g.closed.Load() || old != nil && slot < old.slots {
 		return nil // the caller checks again
 	}
-	if err := g.moveArena(old, uint64(slot)+1); err != nil {
+	if err := g.moveArena(old, uint64(slot)+1, old != nil && old.paged.Load()); err != nil {
 		return fmt.Errorf("hnsw: make room for slot %d: %w", slot, err)
 	}
 	return nil
 }
 
 // moveArena copies the present arena, which may be nil, to a new one with at least the given number
-// of slots. The caller must hold g.writers.
-func (g *Graph) moveArena(old *arena, least uint64) error {
+// of slots. If paged is true, mapped code files stay mapped. The caller must hold g.writers.
+func (g *Graph) moveArena(old *arena, least uint64, paged bool) error {
 	a, err := g.newArena(least)
 	if err != nil {
 		return err
 	}
 	high := g.high.Load()
 	if high >= a.hugeSlots() {
-		a.adviseHuge(0, true)
+		a.adviseHuge(0, !paged)
 	}
 	if old != nil {
+		if err := g.guard(func() error { return g.moveCodes(a, old, paged) }); err != nil {
+			release(a.memory)
+			return err
+		}
 		a.copyNodes(old, high, g.towers)
 	}
 	g.growing.Lock()

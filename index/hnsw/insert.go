@@ -12,7 +12,7 @@ import (
 // Insert adds a node with vector v to the graph. Searches that begin after it returns find the
 // node; searches that run meanwhile may find it. Insert returns an error and changes nothing if v
 // does not have the codec's dimension, if slot is not below MaxSlots or is occupied (see Occupied),
-// if memory is short, or if the graph is closed.
+// if memory is short, or if the graph is closed. See also Err.
 //
 // Any number of inserts may run at once. Inserting the same vectors into the same slots one after
 // the other always makes the same graph.
@@ -29,7 +29,11 @@ func (g *Graph) Insert(slot uint32, v []float32) error {
 		return err
 	}
 	defer g.writers.RUnlock()
+	return g.guard(func() error { return g.add(a, slot, v) })
+}
 
+// add claims a slot, writes its code and links its node. The caller has read-locked g.writers.
+func (g *Graph) add(a *arena, slot uint32, v []float32) error {
 	level := g.level(slot)
 	if err := g.takeTower(a, slot, level); err != nil {
 		return err
@@ -46,6 +50,7 @@ func (g *Graph) Insert(slot uint32, v []float32) error {
 	defer s.release()
 	s.begin(g)
 	s.writeSketch(slot)
+	a.sums[slot] = a.sum(slot)
 	s.insert(slot, level, true)
 	s.survey(slot)
 	if old := atomic.OrUint32(&a.states[slot], linked); old&dead == 0 {
@@ -64,7 +69,7 @@ func (g *Graph) raiseHigh(a *arena, to uint32) {
 		}
 		if g.high.CompareAndSwap(high, to) {
 			if enough := a.hugeSlots(); high < enough && enough <= to {
-				a.adviseHuge(to, g.PagedBytes() == 0)
+				a.adviseHuge(to, !a.paged.Load())
 			}
 			return
 		}

@@ -45,6 +45,4 @@ const canMap = false
 
 func mapOver([]byte, any, int64) error { return errors.ErrUnsupported }
 
-func adviseSequential([]byte) {}
-
 func adviseNeeded([]byte) {}

@@ -78,8 +78,5 @@ func mapOver(memory []byte, file any, offset int64) error {
 	return err
 }
 
-// adviseSequential announces that b will be read from front to back. A refusal only costs time.
-func adviseSequential(b []byte) { _ = unix.Madvise(b, unix.MADV_SEQUENTIAL) }
-
 // adviseNeeded begins to read the pages of b from their file. A refusal only costs time.
 func adviseNeeded(b []byte) { _ = unix.Madvise(b, unix.MADV_WILLNEED) }

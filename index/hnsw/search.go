@@ -91,7 +91,7 @@ func (p Plan) String() string { return [...]string{"none", "walk", "filtered", "
 //
 // Search finds Depth nodes if that many are visible: if a walk might miss some, it compares all
 // matching nodes. It may or may not find a node that is being inserted. It panics unless q has the
-// codec's dimension.
+// codec's dimension. It finds nothing in a damaged graph, see Err.
 func (g *Graph) Search(dst []index.Neighbor, q []float32, p Params) []index.Neighbor {
 	if p.Work != nil {
 		*p.Work = Work{}
@@ -104,6 +104,21 @@ func (g *Graph) Search(dst []index.Neighbor, q []float32, p Params) []index.Neig
 	if !s.prepare(g, q, p) {
 		return dst
 	}
+	_ = g.guard(func() error { // the caller learns of damage from Err
+		found := s.find(dst, q, p)
+		for _, n := range found[len(dst):] {
+			if err := s.verifyCode(n.Slot); err != nil {
+				return err
+			}
+		}
+		dst = found
+		return nil
+	})
+	return dst
+}
+
+// find appends the results of a prepared search.
+func (s *searcher) find(dst []index.Neighbor, q []float32, p Params) []index.Neighbor {
 	s.search(q)
 	dense := p.WidenDense && s.dense()
 	if dense {

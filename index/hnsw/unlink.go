@@ -174,8 +174,10 @@ func (g *Graph) write(s *searcher, f func()) error {
 	}
 	s.begin(g)
 	defer s.end()
-	f()
-	return nil
+	return g.guard(func() error {
+		f()
+		return nil
+	})
 }
 
 // bypass replaces a node's links to victims, on all its layers.
@@ -296,7 +298,20 @@ func (s *searcher) adopt(slot uint32, reached index.Bitset) {
 	if !a.isLive(slot) || !s.plan(slot, 0) {
 		return
 	}
+	s.addChosen(slot)
+	s.linkBack(slot, 0)
+	parent := uint32(s.entry)
+	if i := slices.IndexFunc(s.chosen[0], func(k uint64) bool { return reached.Contains(keySlot(k)) }); i >= 0 {
+		parent = keySlot(s.chosen[0][i])
+	}
+	s.insist(parent, slot)
+}
+
+// addChosen adds the links that the method plan has chosen to a node's row on layer 0.
+func (s *searcher) addChosen(slot uint32) {
+	a := s.arena
 	a.lock(slot)
+	defer a.unlock(slot)
 	row := a.links(slot, 0)
 	s.links = appendLinks(s.links[:0], row)
 	kept := len(s.links)
@@ -306,13 +321,6 @@ func (s *searcher) adopt(slot uint32, reached index.Bitset) {
 		}
 	}
 	s.rewrite(slot, row, kept)
-	a.unlock(slot)
-	s.linkBack(slot, 0)
-	parent := uint32(s.entry)
-	if i := slices.IndexFunc(s.chosen[0], func(k uint64) bool { return reached.Contains(keySlot(k)) }); i >= 0 {
-		parent = keySlot(s.chosen[0][i])
-	}
-	s.insist(parent, slot)
 }
 
 // insist makes a node link to slot on layer 0. If the row is full, the link replaces the last one.

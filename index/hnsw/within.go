@@ -30,8 +30,9 @@ func (g *Graph) raiseLoss(loss uint32) {
 // none that are near enough, because the codec's error bound is proven (see quant.Bounded). Within
 // compares all matching codes.
 //
-// It returns false if the codec has no proven bound, if ctx ends, or if it finds more than `most`
-// nodes. The appended slots are then useless. It panics unless q has the codec's dimension.
+// It returns false if the codec has no proven bound, if ctx ends, if the graph is damaged, or if it
+// finds more than `most` nodes. The appended slots are then useless. It panics unless q has the
+// codec's dimension.
 func (g *Graph) Within(ctx context.Context, dst []uint32, q []float32, distance float32, filter *index.Filter, most int) ([]uint32, bool) {
 	codec, ok := g.codec.(quant.Bounded)
 	if !ok {
@@ -48,13 +49,13 @@ func (g *Graph) Within(ctx context.Context, dst []uint32, q []float32, distance 
 	var pace yield.Pace
 	collect := func() {
 		pace.Next()
-		if len(dst) > most || ctx.Err() != nil {
+		if len(dst) > most || ctx.Err() != nil || g.Err() != nil {
 			s.slots = s.slots[:0]
 			return
 		}
 		s.scoreLive()
 		for i, d := range s.scores {
-			if d > furthest {
+			if s.verifyCode(s.batch[i]) != nil || d > furthest {
 				continue
 			}
 			if slot := s.batch[i]; reach.Covers(d, math.Float32frombits(losses[slot])) {
@@ -64,7 +65,10 @@ func (g *Graph) Within(ctx context.Context, dst []uint32, q []float32, distance 
 		s.slots = s.slots[:0]
 	}
 	s.slots = s.slots[:0]
-	s.eachBatch(&s.see, collect)
-	collect()
-	return dst, len(dst) <= most && ctx.Err() == nil
+	err := g.guard(func() error {
+		s.eachBatch(&s.see, collect)
+		collect()
+		return g.Err()
+	})
+	return dst, err == nil && len(dst) <= most && ctx.Err() == nil
 }

@@ -71,6 +71,7 @@ type unlimited struct{}
 
 func (unlimited) IndexingPaused() bool { return false }
 func (unlimited) HasRoom(int64) bool   { return true }
+func (unlimited) NoDisk() error        { return nil }
 
 // write applies operations in one commit.
 func (b *bench) write(ops ...api.Operation) {

@@ -166,7 +166,7 @@ func (b *builder) hasWork() bool {
 	if g == nil {
 		return b.buildDue() || b.trimDue() || b.paging.step.Load() != nil
 	}
-	return b.unwanted() || b.mayIndex() && (b.Waiting() > 0 || b.rebuildDue(g)) || b.next.Load() != nil ||
+	return b.unwanted(g) || b.mayIndex() && (b.Waiting() > 0 || b.rebuildDue(g)) || b.next.Load() != nil ||
 		b.unlinkDue(g) || b.checkpointDue() || b.purgeDue() || b.paging.step.Load() != nil
 }
 
@@ -176,11 +176,12 @@ func (b *builder) busy() bool {
 	waiting := b.Waiting()
 	g := b.graph.Load()
 	return threshold >= 0 && waiting > 0 && (g != nil || waiting >= threshold) ||
-		g != nil && (b.unwanted() || threshold >= 0 && !b.asConfigured(g)) || b.next.Load() != nil
+		g != nil && (b.unwanted(g) || threshold >= 0 && !b.asConfigured(g)) || b.next.Load() != nil
 }
 
-// unwanted reports whether the collection is configured to have no graph, with M = 0.
-func (b *builder) unwanted() bool { return b.spec.Load().HNSW.M == 0 }
+// unwanted reports whether the graph must be dropped, because it is damaged or the collection is
+// configured to have none.
+func (b *builder) unwanted(g *hnsw.Graph) bool { return g.Err() != nil || b.spec.Load().HNSW.M == 0 }
 
 // mayIndex reports whether vectors may move into an existing graph.
 func (b *builder) mayIndex() bool {
@@ -227,11 +228,14 @@ func (b *builder) work() error {
 			}
 			continue
 		}
-		if b.unwanted() {
+		if b.unwanted(b.graph.Load()) {
 			if err := b.dropGraph(); err != nil {
 				return err
 			}
 			continue
+		}
+		if next := b.next.Load(); next != nil && next.Err() != nil {
+			b.abandon(next.Err())
 		}
 		if b.purgeDue() {
 			if err := b.purge(); err != nil {
@@ -331,6 +335,11 @@ func (b *builder) dropGraph() error {
 		return err
 	}
 	b.shard.Feed.drop(b.set.Number)
+	if err := g.Err(); err != nil {
+		b.shared.Metrics.rebuilds.Inc()
+		b.shared.Log.Warn("the graph is built again, searches scan meanwhile", "of", b.set, "error", err)
+		return nil
+	}
 	b.shared.Log.Info("the graph was dropped, searches compare with all vectors", "of", b.set)
 	return nil
 }
@@ -578,7 +587,10 @@ func (b *builder) save() error {
 	if b.unsaved.Load() == 0 {
 		return nil
 	}
-	return b.checkpoint()
+	if err := b.checkpoint(); !errors.Is(err, hnsw.ErrDamaged) {
+		return err
+	}
+	return nil // the next start verifies the previous checkpoint
 }
 
 func (b *builder) close() {

@@ -61,12 +61,14 @@ type Resources struct {
 	newest atomic.Uint32 // id of the newest index
 }
 
-// Budget limits the memory of graphs.
+// Budget limits the memory and the disk space of graphs.
 type Budget interface {
 	// IndexingPaused reports whether graphs must not grow at present.
 	IndexingPaused() bool
 	// HasRoom reports whether the indexes could still grow after this many more bytes are used.
 	HasRoom(bytes int64) bool
+	// NoDisk returns an error if only the reserve of the disk is left.
+	NoDisk() error
 }
 
 // Shard contains the data that an index needs about its shard. The indexes of all vector names

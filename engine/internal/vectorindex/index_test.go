@@ -36,6 +36,7 @@ type unlimited struct{}
 
 func (unlimited) IndexingPaused() bool { return false }
 func (unlimited) HasRoom(int64) bool   { return true }
+func (unlimited) NoDisk() error        { return nil }
 
 // benchBufferBytes is so small that some vectors wait in x.cold even in small tests.
 const benchBufferBytes = 16 << 10

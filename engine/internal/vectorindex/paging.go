@@ -3,6 +3,7 @@ package vectorindex
 import (
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -182,10 +183,24 @@ func (b *builder) take(step *pagingStep) (err error) {
 		if step.in {
 			err = errors.Join(err, g.PageIn())
 		} else {
-			err = errors.Join(err, g.PageOut(b.codes, step.share))
+			err = errors.Join(err, g.PageOut(sparingStore{b.codes, b.shared.Budget}, step.share))
 		}
 	}
 	return errors.Join(err, b.removeUnusedCodes())
+}
+
+// sparingStore begins no code file on a full disk, because deletes need the reserve.
+type sparingStore struct {
+	*codeStore
+	budget Budget
+}
+
+// WriteCodes implements hnsw.CodeStore.
+func (s sparingStore) WriteCodes(id uint64, write func(io.Writer) error) error {
+	if err := s.budget.NoDisk(); err != nil {
+		return err
+	}
+	return s.codeStore.WriteCodes(id, write)
 }
 
 // coldThatFit returns how many vectors of t.cold would fit into t.buffer.

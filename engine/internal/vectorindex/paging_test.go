@@ -238,6 +238,39 @@ func TestDamagedCodeFileIsBuiltAgain(t *testing.T) {
 	}
 }
 
+func TestGraphIsBuiltAgainIfItsMappedFileFails(t *testing.T) {
+	b, dir := pagedBench(t)
+	want := b.nearest()[0].Slot
+	b.restart()
+	if err := os.Truncate(filepath.Join(dir, b.codeFiles()[0]), 0); err != nil {
+		t.Fatal(err)
+	}
+	if got := b.nearest(); len(got) != 10 || got[0].Slot != want {
+		t.Errorf("with the damaged graph, a search finds %v", got)
+	}
+	b.Settle()
+	if err := b.graph.Load().Err(); err != nil || b.Indexed() != pagedVectors || b.nearest()[0].Slot != want {
+		t.Errorf("the new graph has %d vectors and the error %v, and finds %v", b.Indexed(), err, b.nearest())
+	}
+}
+
+// noDisk is a budget whose disk is full.
+type noDisk struct{ Budget }
+
+func (noDisk) NoDisk() error { return syscall.ENOSPC }
+
+func TestPagingLeavesTheDiskReserve(t *testing.T) {
+	b, _ := pagedBench(t)
+	b.restart()
+	b.fill(pagedVectors, 1)
+	b.builder.shared.Budget = noDisk{b.builder.shared.Budget}
+	want := b.codeFiles()
+	b.balance(time.Now(), PressureCritical, false)
+	if got := b.codeFiles(); !slices.Equal(got, want) {
+		t.Errorf("the code files are %q, want %q", got, want)
+	}
+}
+
 func TestCheckpointsFollowTheChanges(t *testing.T) {
 	f := func(nodes int, changed int64, want time.Duration) {
 		t.Helper()

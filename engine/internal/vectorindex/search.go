@@ -85,6 +85,7 @@ func (x *Index) Candidates(ctx context.Context, dst []index.Neighbor, q Query) (
 	if q.Filter != nil && q.Filter.Count <= q.K && !q.Indexed {
 		return appendUnmeasured(dst, q.Filter.AppendSlots(nil)), PlanList, nil
 	}
+	given := len(dst)
 	// The graph comes last. In the other order, a search could miss a vector that moves into the
 	// graph at the same time.
 	if !q.Indexed {
@@ -93,8 +94,15 @@ func (x *Index) Candidates(ctx context.Context, dst []index.Neighbor, q Query) (
 			return nil, PlanIndex, err
 		}
 	}
-	before := len(dst)
-	x.onGraph(func(g *hnsw.Graph) { dst = g.Search(dst[:before], q.Vector, q.walk()) })
+	before, damaged := len(dst), false
+	x.onGraph(func(g *hnsw.Graph) {
+		dst = g.Search(dst[:before], q.Vector, q.walk())
+		damaged = g.Err() != nil
+	})
+	if damaged { // the builder will drop the graph
+		dst, err := x.Scan(ctx, dst[:given], q, nil)
+		return dst, PlanExact, err
+	}
 	return dst, PlanIndex, nil
 }
 

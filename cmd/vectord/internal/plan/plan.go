@@ -117,9 +117,9 @@ const (
 	rowAlign = 64 // codes take a multiple of this
 
 	// nodeBytes is the average size of a node in the graph, without its code. A node has 32 links
-	// on the lowest layer, 16 links on each higher layer, and four 32-bit numbers. All higher
+	// on the lowest layer, 16 links on each higher layer, and five 32-bit numbers. All higher
 	// layers together have a fifteenth as many nodes as the lowest layer.
-	nodeBytes = 32*4 + 16*4/15 + 4*4
+	nodeBytes = 32*4 + 16*4/15 + 5*4
 	// savedNodeBytes is the average size of a node without its code in the graph's file.
 	savedNodeBytes = 137
 	slotBytes      = 24 // an entry in the slot table

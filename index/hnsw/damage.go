@@ -1,0 +1,95 @@
+package hnsw
+
+import (
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"runtime/debug"
+	"sync/atomic"
+)
+
+// A code file is verified before it is mapped, but the system reads its pages again whenever it has
+// evicted them. By then the disk may return other bytes, or none.
+//
+// Against other bytes, each node keeps a checksum in memory. Verifying every comparison would
+// double the time of a walk, which may miss a node anyway. So the graph verifies a code where a
+// wrong one would do lasting harm or break a promise: before a search returns its distance, before
+// Within rules it out, and before it is copied to a new file or back into memory.
+//
+// An unreadable page is a memory fault. Every method that reads codes recovers from it.
+
+// ErrDamaged is wrapped by the error of Graph.Err.
+var ErrDamaged = errors.New("damaged code file")
+
+// Err returns an error once the graph has found that a mapped code file is damaged or unreadable.
+// The results of searches are then incomplete, and methods that write or page return this error.
+// The caller should build a new graph; Delete, Live and AppendLive still work. A graph without a
+// CodeStore never has an error.
+func (g *Graph) Err() error {
+	if err := g.damage.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// damaged records damage, and returns the result of Err.
+func (g *Graph) damaged(format string, args ...any) error {
+	g.damage.CompareAndSwap(nil, new(fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))))
+	return g.Err()
+}
+
+// guard calls f unless the graph is damaged. If f touches an unreadable page of a code file, it ends
+// there and guard returns an error. So f must defer all its unlocks.
+func (g *Graph) guard(f func() error) (err error) {
+	if err := g.Err(); err != nil {
+		return err
+	}
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		p := recover()
+		if _, fault := p.(interface{ Addr() uintptr }); fault && g.store.Load() != nil {
+			err = g.damaged("a page cannot be read")
+		} else if p != nil {
+			panic(p)
+		}
+	}()
+	return f()
+}
+
+// A node's checksum has sketchSumMask for its sketch, and the other bits for its code. So a search
+// can verify a code without reading the sketch from the disk.
+const sketchSumMask = 0xff
+
+func (a *arena) codeSum(slot uint32) uint32 {
+	return crc32.Checksum(a.code(slot), castagnoli) &^ sketchSumMask
+}
+
+func (a *arena) sum(slot uint32) uint32 {
+	return a.codeSum(slot) | crc32.Checksum(a.sketch(slot), castagnoli)&sketchSumMask
+}
+
+// verifyCode returns an error if a node's code may come from a file and has changed.
+func (s *searcher) verifyCode(slot uint32) error {
+	if a := s.arena; a.paged.Load() && a.codeSum(slot) != a.sums[slot]&^sketchSumMask {
+		return s.graph.damaged("the code of slot %d has changed", slot)
+	}
+	return nil
+}
+
+// verifyNodes returns an error if the code or the sketch of a node in some consecutive slots may
+// come from a file and has changed. The caller holds g.writers.
+func (g *Graph) verifyNodes(a *arena, first, slots uint32) error {
+	if slots == 0 || !a.paged.Load() {
+		return nil
+	}
+	codes := readAhead{rows: a.codes[int(first)*a.rowSize:][:int(slots)*a.rowSize], rowSize: a.rowSize}
+	sketches := readAhead{rows: a.sketches[int(first)*a.sketchSize:][:int(slots)*a.sketchSize], rowSize: a.sketchSize}
+	for row := range pacedSlots(slots) {
+		codes.reach(int(row))
+		sketches.reach(int(row))
+		if slot := first + row; atomic.LoadUint32(&a.states[slot]) != 0 && a.sum(slot) != a.sums[slot] {
+			return g.damaged("the code or the sketch of slot %d has changed", slot)
+		}
+	}
+	return nil
+}
