@@ -2,6 +2,7 @@ package hnsw
 
 import (
 	"math"
+	"math/bits"
 	"slices"
 )
 
@@ -103,18 +104,19 @@ func (c *candidateList) settle() {
 }
 
 // search returns the number of keys that are less than k. It is a binary search. Each comparison
-// only decides whether i grows, which needs no branch that the processor could mispredict.
+// only decides whether i grows, which needs no branch that the processor could mispredict. For an if
+// statement, the compiler would still emit a branch, because the next load depends on i.
 func (c *candidateList) search(k uint64) int {
 	i, n := 0, len(c.keys)
 	for n > 1 {
 		half := n / 2
-		if c.keys[i+half-1] < k {
-			i += half
-		}
+		_, less := bits.Sub64(c.keys[i+half-1], k, 0)
+		i += half & -int(less)
 		n -= half
 	}
-	if n == 1 && c.keys[i] < k {
-		i++
+	if n == 1 {
+		_, less := bits.Sub64(c.keys[i], k, 0)
+		i += int(less)
 	}
 	return i
 }

@@ -325,6 +325,9 @@ func (s *searcher) publish(slot uint32, level int) {
 // to the node.
 func (s *searcher) linkBack(slot uint32, layer int) {
 	for _, k := range s.chosen[layer] {
+		prefetchLinks(s.arena.links(keySlot(k), layer))
+	}
+	for _, k := range s.chosen[layer] {
 		s.link(keySlot(k), layer, slot)
 	}
 }

@@ -31,6 +31,9 @@ func visitVisible(row []uint32, words, allow []uint64, limit uint32, met []uint3
 	return visitVisibleAMD64(&row[0], len(row), &words[0], &allow[0], uint64(limit), &met[0], &f.codes[0], f.size, f.lines)
 }
 
+// prefetchLinks begins to load the first 32 links of a row.
+func prefetchLinks(row []uint32) { prefetchLinksAMD64(&row[0]) }
+
 // admit inserts the slots that are near enough into the candidate list. It also prefetches the
 // links of these slots. The slice links holds all links of layer 0; if it is nil, admit prefetches
 // nothing. It returns the lowest position at which it inserted a key, or a number beyond all

@@ -123,6 +123,14 @@ prefetchMore:
 	MOVQ R8, ret+72(FP)
 	RET
 
+// func prefetchLinksAMD64(links *uint32)
+// Requires: MMX+
+TEXT ·prefetchLinksAMD64(SB), NOSPLIT, $0-8
+	MOVQ       links+0(FP), AX
+	PREFETCHT0 (AX)
+	PREFETCHT0 64(AX)
+	RET
+
 // func admitAVX512(keys *uint64, n int, capacity int, bound uint64, slots *uint32, distances *int32, count int, links *uint32, linkBytes int) (size int, lowest int)
 // Requires: AVX, AVX512DQ, AVX512F, BMI, BMI2, CMOV, MMX+, POPCNT
 TEXT ·admitAVX512(SB), NOSPLIT, $0-88

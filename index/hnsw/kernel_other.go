@@ -20,3 +20,5 @@ func visitVisible(row []uint32, words, allow []uint64, limit uint32, met []uint3
 func (c *candidateList) admit(slots []uint32, distances []int32, _ []uint32, _ int) int {
 	return c.admitPortable(slots, distances)
 }
+
+func prefetchLinks([]uint32) {}

@@ -14,6 +14,11 @@ func visitAMD64(links *uint32, width int, words *uint64, limit uint64, met *uint
 //go:noescape
 func visitVisibleAMD64(links *uint32, width int, words *uint64, allow *uint64, limit uint64, met *uint32, rows *byte, rowSize int, lines int) int
 
+// prefetchLinksAMD64 prefetches two cache lines.
+//
+//go:noescape
+func prefetchLinksAMD64(links *uint32)
+
 // admitAVX512 makes a key for each slot, and inserts the keys below bound into the sorted array
 // keys. There are count slots, and n keys in the array. If the array has capacity keys, its last key
 // is dropped. It prefetches the links of each inserted slot. It returns the new number of keys, and

@@ -383,6 +383,9 @@ func (s *searcher) expand(layer int) bool {
 		return false
 	}
 	s.candidates.expand()
+	if next, ok := s.candidates.peek(); ok && layer == 0 {
+		prefetchLinks(s.arena.links(keySlot(next), 0)) // most often, the next step expands this node
+	}
 	s.batch = s.visited.addLinks(s.arena.links(keySlot(k), layer), s.limit, s.fetch)
 	return true
 }

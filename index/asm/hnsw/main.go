@@ -16,6 +16,7 @@ const line = 64
 func main() {
 	visit()
 	visitVisible()
+	prefetchLinks()
 	admit()
 	for _, d := range []rows.Distance{rows.Dot, rows.Euclid} {
 		hop(d, rows.NewVNNI(d))
@@ -115,6 +116,17 @@ func visitVisible() {
 	Label("visited")
 	prefetchRows(met, n, param("rows"), param("rowSize"), param("lines"))
 	Store(n, ReturnIndex(0))
+	RET()
+}
+
+// prefetchLinks writes the kernel that prefetches a row of links of the default width.
+func prefetchLinks() {
+	TEXT("prefetchLinksAMD64", NOSPLIT, "func(links *uint32)")
+	Pragma("noescape")
+	Doc("prefetchLinksAMD64 prefetches two cache lines.")
+	links := param("links")
+	PREFETCHT0(Mem{Base: links})
+	PREFETCHT0(Mem{Base: links, Disp: line})
 	RET()
 }
 
