@@ -8,7 +8,7 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-func TestAllNewSeesEveryPointInTheRange(t *testing.T) {
+func TestAllNewSeesEveryPoint(t *testing.T) {
 	s := open(t, storage.Options{Dir: t.TempDir()})
 	defer closeStore(t, s)
 	const shard = 1
@@ -42,6 +42,10 @@ func TestAllNewSeesEveryPointInTheRange(t *testing.T) {
 		f("one is in the batch", from(290), false)
 		f("an id twice", slices.Insert(from(0), 3, api.Point{ID: api.NumberID(3)}), false)
 		f("out of order", slices.Insert(from(0), 3, api.Point{ID: api.NumberID(100)}), false)
+		f("new ones out of order", slices.Insert(from(0), 3, api.Point{ID: api.NumberID(500)}), true)
+		f("new ones around a point", append(from(80), from(101)...), true)
+		f("an id twice, apart", append(from(0), api.Point{ID: api.NumberID(3)}), false)
+		f("out of order in the batch", slices.Insert(from(0), 3, api.Point{ID: api.NumberID(300)}), false)
 		f("a UUID exists", append(from(400), api.Point{ID: api.UUIDID([16]byte{1})}), false)
 
 		before := b.Size()
