@@ -115,30 +115,38 @@ func (r Reader) Vectors(set VectorSet, slots []uint32, fn func(slot uint32, v []
 	defer func() { err = closeIter(it, err) }()
 	v := vectorBuffers.Get().(*[]float32)
 	defer vectorBuffers.Put(v)
-	prefix := set.prefix()
-	for _, slot := range slots {
-		// Without bounds around the key, Pebble would try to reach it by stepping from the previous
+	lower, upper := set.prefix(), set.prefix()
+	for len(slots) > 0 && it.Error() == nil {
+		run := 1 // consecutive slots, which share one seek
+		for run < len(slots) && int64(slots[run])-int64(slots[0]) == int64(run) {
+			run++
+		}
+		// Without bounds around the keys, Pebble would try to reach them by stepping from the previous
 		// one, and read up to four blocks in vain.
-		end := append(binary.BigEndian.AppendUint32(prefix, slot), 0)
-		key := end[:len(end)-1]
-		it.SetBounds(key, end)
-		// Bloom filters contain whole keys, so the key is its own prefix.
-		if !it.SeekPrefixGE(key) {
-			if it.Error() != nil {
-				break
+		first := binary.BigEndian.AppendUint32(lower, slots[0])
+		it.SetBounds(first, append(binary.BigEndian.AppendUint32(upper, slots[run-1]), 0))
+		seek := it.SeekGE
+		if run == 1 {
+			seek = it.SeekPrefixGE // Bloom filters contain whole keys, so the key is its own prefix
+		}
+		for valid := seek(first); valid; valid = it.Next() {
+			value, err := it.ValueAndErr()
+			if err == nil {
+				*v, err = decodeVector((*v)[:0], value)
 			}
-			continue
+			if err != nil {
+				return fmt.Errorf("read %s: %w", keyText(it.Key()), err)
+			}
+			key := it.Key()
+			slot := binary.BigEndian.Uint32(key[len(key)-4:])
+			if err := fn(slot, *v); err != nil {
+				return err
+			}
+			if slot == slots[run-1] {
+				break // Next would read another block
+			}
 		}
-		value, err := it.ValueAndErr()
-		if err != nil {
-			return fmt.Errorf("read %s: %w", keyText(key), err)
-		}
-		if *v, err = decodeVector((*v)[:0], value); err != nil {
-			return fmt.Errorf("read %s: %w", keyText(key), err)
-		}
-		if err := fn(slot, *v); err != nil {
-			return err
-		}
+		slots = slots[run:]
 	}
 	return nil
 }
