@@ -18,9 +18,12 @@ import (
 const (
 	// A step of the scan does recallChunkWork multiplications, which take about a millisecond, but
 	// compares at least recallRowsMin rows. It looks at no more than recallSlotsMax slots.
-	recallChunkWork = 8 << 20
+	recallChunkWork = 24 << 20
 	recallRowsMin   = 16
 	recallSlotsMax  = 1 << 16
+	// Each query is compared with blockRows vectors at once. They stay in the processor's first
+	// cache, which the queries do not fit into.
+	blockRows = 8
 
 	// A query counts as a stored vector if their squared distance is at most resemblance times its
 	// squared length. If 1/storedShare of the clients' queries are stored vectors, they say too little
@@ -70,6 +73,10 @@ type pass struct {
 	next     uint32   // slot at which the scan continues
 	slots    []uint32 // slots of the current step; kept to reuse its memory
 	scanned  bool
+
+	// The points that wait for compareBlock, and their vectors.
+	block        []truePoint
+	blockVectors []float32
 
 	tallies map[int]*tally     // finished results by ef, for recallK hits
 	many    map[trial]*tally   // finished results for more hits
@@ -364,23 +371,41 @@ func (p *pass) scan() error {
 		if !ok {
 			return nil
 		}
-		for i := range p.queries[:p.ranked] {
-			q := &p.queries[i]
-			if q.id == nil && !q.stored && q.resembles(v) {
-				q.stored = true
-				p.stored++
-			}
-			if q.id == nil || *q.id != point.ID {
-				q.top.Offer(index.Neighbor{Slot: slot, Distance: p.distance(q.vector, v)})
-			}
+		p.block, p.blockVectors = append(p.block, truePoint{slot: slot, id: point.ID}), append(p.blockVectors, v...)
+		if len(p.block) == blockRows {
+			p.compareBlock()
 		}
 		return nil
 	})
+	p.compareBlock()
 	if err == nil && p.next >= limit {
 		p.scanned = true
 		p.rank()
 	}
 	return err
+}
+
+// compareBlock compares the queries with the points in p.block, and empties it.
+func (p *pass) compareBlock() {
+	var distances [blockRows]float32
+	for i := range p.queries[:p.ranked] {
+		q := &p.queries[i]
+		index.Scan(p.Spec.Distance, distances[:], q.vector, p.blockVectors)
+		worst := q.top.Worst().Distance
+		for row := range p.block {
+			point, v := &p.block[row], p.blockVectors[row*p.Spec.Dim:][:p.Spec.Dim]
+			if q.id == nil && !q.stored && q.resembles(v) {
+				q.stored = true
+				p.stored++
+			}
+			// Scan may round differently than a search does, or overflow. So it only preselects.
+			far := distances[row] > worst && distances[row] < math.MaxFloat32
+			if !far && (q.id == nil || *q.id != point.id) {
+				q.top.Offer(index.Neighbor{Slot: point.slot, Distance: p.distance(q.vector, v)})
+			}
+		}
+	}
+	p.block, p.blockVectors = p.block[:0], p.blockVectors[:0]
 }
 
 // rank stores the nearest points of each query.
