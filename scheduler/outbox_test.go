@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/logentry"
@@ -220,4 +222,52 @@ func TestFullOutboxRefusesCompletions(t *testing.T) {
 		t.Errorf("a completion beyond what may wait: %v", err)
 	}
 	h.wantStatus(id, api.TaskRunning)
+}
+
+// deliverAll delivers the messages for a log, until one of them must wait for another log. It needs
+// the clock of synctest, which advances only during such a wait.
+func (h *harness) deliverAll(to uint32) {
+	ctx, cancel := context.WithTimeout(background, time.Second)
+	defer cancel()
+	for more := true; more && ctx.Err() == nil; {
+		more, _ = h.s.state.outbox.Deliver(ctx, to) // otherLogs fails at random
+	}
+}
+
+// withMessages returns a scheduler with one completion for each list of target logs. The ids of
+// their messages count from 1.
+func withMessages(t *testing.T, targets ...[]uint32) (*harness, *otherLogs) {
+	h := newHarness(t)
+	others := &otherLogs{rng: rand.New(rand.NewPCG(1, 1)), last: map[uint32]logentry.MessageID{},
+		got: map[uint32][]logentry.MessageID{}}
+	h.s.o.Points = others
+	h.queue("q", nil)
+	h.agent("a", 1, "q")
+	for i, logs := range targets {
+		others.prepare = nil
+		for _, to := range logs {
+			others.prepare = append(others.prepare, logentry.OutboxMessage{ID: logentry.MessageID{byte(i + 1)}, To: to})
+		}
+		_, err := h.completeWith(api.Effects{Points: map[string][]api.Point{"c": nil}})
+		h.must(err)
+	}
+	return h, others
+}
+
+// TestAwaitDeliveredIgnoresOtherLogs delivers only one of the two messages of a completion.
+func TestAwaitDeliveredIgnoresOtherLogs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := withMessages(t, []uint32{1, 2})
+		defer h.close()
+		result := make(chan error, 1)
+		go func() { result <- h.s.AwaitDelivered(t.Context(), 1) }()
+		synctest.Wait()
+		h.deliverAll(1)
+		if err := <-result; err != nil {
+			t.Errorf("the log that has its message: %v", err)
+		}
+		if err := h.s.AwaitDelivered(t.Context(), 2); api.CodeOf(err) != api.CodeShardUnavailable {
+			t.Errorf("the log that lacks its message: %v", err)
+		}
+	})
 }

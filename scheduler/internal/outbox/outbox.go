@@ -97,6 +97,7 @@ type waitingMessage struct {
 	bytes   int // bytes of the row
 	created int64
 	of      *openDelivery
+	removed chan struct{} // closed when the message leaves the backlog
 }
 
 // openDelivery is a completion with messages that are not delivered yet.
@@ -161,7 +162,7 @@ func (x *Outbox) add(log uint32, number uint64, task api.TaskID, w waitingMessag
 		x.open[task] = of
 	}
 	of.left++
-	w.of, w.number = of, number
+	w.of, w.number, w.removed = of, number, make(chan struct{})
 	b := x.backlog(log)
 	b.waiting = append(b.waiting, w)
 	x.count++
@@ -210,6 +211,7 @@ func (x *Outbox) Remove(batch *storage.Batch, d commands.Delivered) {
 		batch.DeleteRow(commands.TableOutbox, commands.MessageKey(d.To, w.number))
 		x.count--
 		x.bytes -= w.bytes
+		close(w.removed)
 		if w.of.left--; w.of.left == 0 {
 			delete(x.open, w.of.task)
 			close(w.of.done)
@@ -396,19 +398,19 @@ func (x *Outbox) Await(ctx context.Context, calls []api.TaskCall, out []api.Call
 // AwaitLog waits until the messages that wait for a log now are delivered, for at most
 // deliveryTimeout.
 func (x *Outbox) AwaitLog(ctx context.Context, log uint32) error {
-	var done chan struct{}
+	var removed chan struct{}
 	x.mu.Lock()
 	if b := x.backlogs[log]; b != nil && len(b.waiting) > 0 {
-		done = b.waiting[len(b.waiting)-1].of.done
+		removed = b.waiting[len(b.waiting)-1].removed
 	}
 	x.mu.Unlock()
-	if done == nil {
+	if removed == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
 	defer cancel()
 	select {
-	case <-done:
+	case <-removed:
 		return nil
 	case <-ctx.Done():
 	case <-x.o.Stop.Done():
