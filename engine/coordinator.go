@@ -23,8 +23,8 @@ type CoordinatorOptions struct {
 	// Backups lets the node recover a collection from a backup. nil: only from snapshots.
 	Backups Backups
 	// AwaitDelivered waits until the tasks of the main DB's log have delivered the outbox messages
-	// that they have for this same log. nil: the log has no tasks.
-	AwaitDelivered func(context.Context) error
+	// that they have for the given log. nil: the main DB's log has no tasks.
+	AwaitDelivered func(ctx context.Context, log uint32) error
 }
 
 // Coordinator serves the requests of a node's clients. It validates them, enforces strict mode,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/reshard"
@@ -29,7 +30,7 @@ func (f *fanout) lockMemories(ctx context.Context, m *memories.Write) (release f
 	if release, err = m.Lock(ctx); err != nil || m.Collection.Placement == nil {
 		return release, err
 	}
-	if err := f.awaitDelivered(ctx); err != nil {
+	if err := f.awaitDelivered(ctx, m.Collection); err != nil {
 		release()
 		return nil, err
 	}
@@ -39,11 +40,11 @@ func (f *fanout) lockMemories(ctx context.Context, m *memories.Write) (release f
 // awaitDelivered waits for the memories of completed tasks. A completion frees its locks when its
 // decisions are in the outbox, so the next holder of the locks must wait until the shards have
 // them.
-func (f *fanout) awaitDelivered(ctx context.Context) error {
+func (f *fanout) awaitDelivered(ctx context.Context, col *catalog.Collection) error {
 	if f.delivered == nil {
 		return nil
 	}
-	return f.delivered(ctx)
+	return f.delivered(ctx, memoryLog(col))
 }
 
 // Store implements collectionWrite. If the request has an idempotency key, the ids of the memories
@@ -169,7 +170,7 @@ func (w *distributedWrite) Pin(ctx context.Context, ids []api.PointID, pinned bo
 // change calls fn, which changes existing memories, while their scopes are locked.
 func (w *distributedWrite) change(ctx context.Context, ids []api.PointID, fn func(context.Context) (int, error)) (int, error) {
 	return withScopesOf(deciding(ctx), w.fanout.memories, w.collection, ids, func(ctx context.Context) (int, error) {
-		if err := w.fanout.awaitDelivered(ctx); err != nil {
+		if err := w.fanout.awaitDelivered(ctx, w.collection); err != nil {
 			return 0, err
 		}
 		return fn(ctx)

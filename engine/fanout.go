@@ -33,7 +33,7 @@ type fanout struct {
 	reader   *query.Reader      // of all shards, wherever they are
 	memories *memories.Memories // likewise
 	// delivered is CoordinatorOptions.AwaitDelivered.
-	delivered func(context.Context) error
+	delivered func(ctx context.Context, log uint32) error
 }
 
 func newFanout(db *DB, shards Shards) *fanout {

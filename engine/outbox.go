@@ -112,7 +112,7 @@ func (e elsewhere) addInOrder(col *catalog.Collection, ops []api.Operation) erro
 		return nil
 	}
 	command, err := (&commands.Write{Collection: col.ID, Shard: col.Placement[0].Shard, Operations: ops}).Append(nil)
-	e[logentry.ClusterLog] = &outboxWrites{commands: binary.AppendBytes(nil, command)}
+	e[memoryLog(col)] = &outboxWrites{commands: binary.AppendBytes(nil, command)}
 	return err
 }
 
@@ -136,6 +136,9 @@ func (e elsewhere) messages() ([]logentry.OutboxMessage, error) {
 // Deliver sends messages to the log that they are for. After an error it is unknown whether they
 // arrived.
 func (co *Coordinator) Deliver(ctx context.Context, to uint32, d logentry.Delivery) (logentry.Delivered, error) {
+	if to&memoryLogBit != 0 { // the main DB counts the messages of each collection separately
+		to, d.From = logentry.ClusterLog, reshard.Forwarded(d.From, to)
+	}
 	if to == logentry.ClusterLog {
 		return retryOnReshard(ctx, co.fanout, func() (logentry.Delivered, error) { return co.deliverToMain(ctx, d) })
 	}

@@ -26,6 +26,14 @@ import (
 // passedOn takes the place of the shard in a write that was passed on. No shard has this number.
 const passedOn = 0
 
+// memoryLogBit distinguishes the results of memoryLog from the numbers of shards and teams.
+const memoryLogBit = 1 << 31
+
+// memoryLog returns the target of the messages that addInOrder makes for a collection. These go to
+// the main DB. But the outbox treats each target as a separate log, so a dead shard holds up only
+// the memories of its own collection.
+func memoryLog(col *catalog.Collection) uint32 { return memoryLogBit | col.ID }
+
 // errOtherDeliverer makes the outbox ask the main DB again which message comes next.
 var errOtherDeliverer = api.Errorf(api.KindConflict, "another node delivers the same writes of completed tasks")
 

@@ -149,7 +149,7 @@ func (r *Replica) open(o *Options) (err error) {
 	if o.Coordinator != nil {
 		coordinator := *o.Coordinator
 		if r.Tasks != nil {
-			coordinator.AwaitDelivered = func(ctx context.Context) error { return r.Tasks.AwaitDelivered(ctx, logentry.ClusterLog) }
+			coordinator.AwaitDelivered = r.Tasks.AwaitDelivered
 		}
 		if r.Coordinator, err = engine.NewCoordinator(r.DB, coordinator); err != nil {
 			return fmt.Errorf("open data directory %q: %w", o.Dir, err)

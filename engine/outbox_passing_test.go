@@ -1,0 +1,49 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logentry"
+)
+
+// dedupMessage returns the outbox message of a completion that stores memories with dedup.
+func (c *cluster) dedupMessage(t *testing.T, collection string) logentry.OutboxMessage {
+	t.Helper()
+	effects := api.Effects{Memories: &api.MemoryEffects{Collection: collection, Memories: sixUsers(0), Dedup: supersede}}
+	w, err := c.base.engine.PrepareWrites(t.Context(), &effects, false)
+	if err != nil || len(w.Outbox) != 1 {
+		t.Fatalf("%+v, %v", w, err)
+	}
+	w.Release()
+	return w.Outbox[0]
+}
+
+// TestStuckMemoriesBlockOneCollection leaves the memories of a completion in the outbox, as a dead
+// shard does. Only writes to their own collection may wait for them.
+func TestStuckMemoriesBlockOneCollection(t *testing.T) {
+	t.Parallel()
+	c, co := threeShards(t)
+	config := c.base.collection().Config
+	config.Params.Distributed = true
+	if err := co.CreateCollection(t.Context(), "d", config); err != nil {
+		t.Fatal(err)
+	}
+	stuck := c.dedupMessage(t, "c")
+	co.fanout.delivered = func(_ context.Context, log uint32) error {
+		if log == stuck.To {
+			return errDead
+		}
+		return nil
+	}
+	for name, want := range map[string]error{"c": errDead, "d": nil} {
+		if _, err := co.StoreMemories(t.Context(), name, sixUsers(1), supersede, api.WriteOptions{}); !errors.Is(err, want) {
+			t.Errorf("a write to %s: %v, want %v", name, err, want)
+		}
+	}
+	if other := c.dedupMessage(t, "d"); other.To == stuck.To {
+		t.Errorf("the messages of both collections wait in the backlog of log %d", stuck.To)
+	}
+}
