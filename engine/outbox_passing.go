@@ -22,6 +22,9 @@ import (
 // it makes sure that the main DB still waits for the present message. If so, no shard had a later
 // one at the time of the question. A shard accepts the message only if its last one is still the
 // same. So the message has its effect once, even if two nodes deliver it.
+//
+// After a restore, a shard may have later messages nevertheless, because a backup copies the shards
+// after the main DB. So the node skips each shard whose last message still waits in the outbox.
 
 // passedOn takes the place of the shard in a write that was passed on. No shard has this number.
 const passedOn = 0
@@ -82,7 +85,7 @@ func (co *Coordinator) passOn(ctx context.Context, d logentry.Delivery, r receiv
 		return errOtherDeliverer
 	}
 	for _, p := range parts {
-		if p.After == id {
+		if inBacklog(d, p.After) {
 			continue
 		}
 		if got, err := co.Deliver(ctx, p.to, p.Delivery); err != nil {
@@ -92,6 +95,12 @@ func (co *Coordinator) passOn(ctx context.Context, d logentry.Delivery, r receiv
 		}
 	}
 	return nil
+}
+
+// inBacklog reports whether id belongs to the first message of d, or to a later one.
+func inBacklog(d logentry.Delivery, id logentry.MessageID) bool {
+	return slices.ContainsFunc(d.Messages, func(m logentry.OutboxMessage) bool { return m.ID == id }) ||
+		slices.Contains(d.Later, id)
 }
 
 // passings divides the moved writes of a held message among the shards. All upserts come first.

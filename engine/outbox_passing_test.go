@@ -47,3 +47,30 @@ func TestStuckMemoriesBlockOneCollection(t *testing.T) {
 		t.Errorf("the messages of both collections wait in the backlog of log %d", stuck.To)
 	}
 }
+
+// TestPassedOnOnceAfterRestore delivers messages again, as after the restore of a backup whose
+// shards were copied later than its main DB.
+func TestPassedOnOnceAfterRestore(t *testing.T) {
+	t.Parallel()
+	c, co := unspread(t, 1, 0)
+	var all []logentry.OutboxMessage
+	for i := range uint64(4) {
+		w, err := co.PrepareWrites(t.Context(), effectsOn("c", `{}`, i), true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, w.Outbox...)
+	}
+	c.reshard(1, func() {})
+	deliver := func(d logentry.Delivery) []uint64 {
+		t.Helper()
+		if r, err := co.Deliver(t.Context(), logentry.ClusterLog, d); err != nil || r.Last != d.Messages[len(d.Messages)-1].ID {
+			t.Fatalf("%+v, %v", r, err)
+		}
+		return c.takeAll(t)
+	}
+	before := deliver(logentry.Delivery{From: 7, Messages: all[:3]})
+	delete(c.base.db.sources, 7) // the copy of the main DB has got no message
+	first := deliver(logentry.Delivery{From: 7, Messages: all[:1], Later: []logentry.MessageID{all[1].ID, all[2].ID, all[3].ID}})
+	eachOnce(t, 4, before, first, deliver(logentry.Delivery{From: 7, After: all[0].ID, Messages: all[1:]}))
+}

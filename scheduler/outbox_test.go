@@ -271,3 +271,18 @@ func TestAwaitDeliveredIgnoresOtherLogs(t *testing.T) {
 		}
 	})
 }
+
+// TestDeliveryNamesLaterMessages checks that a delivery names the messages that it has no room for.
+func TestDeliveryNamesLaterMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, others := withMessages(t, []uint32{1})
+		defer h.close()
+		others.prepare = []logentry.OutboxMessage{{ID: logentry.MessageID{2}, To: 1, Writes: make([]byte, outbox.DeliveryBytes)}}
+		_, err := h.completeWith(api.Effects{Points: map[string][]api.Point{"c": nil}})
+		h.must(err)
+		h.deliverAll(1)
+		if later := others.sent[0].d.Later; !slices.Equal(later, []logentry.MessageID{{2}}) {
+			t.Errorf("the first delivery names %x", later)
+		}
+	})
+}

@@ -360,6 +360,9 @@ func (x *Outbox) delivery(log uint32, last logentry.MessageID, waiting []waiting
 		}
 		d.Messages = append(d.Messages, logentry.OutboxMessage{ID: w.id, Writes: writes})
 	}
+	for _, w := range waiting[len(d.Messages):] {
+		d.Later = append(d.Later, w.id)
+	}
 	return d, nil
 }
 
