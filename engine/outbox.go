@@ -162,6 +162,38 @@ func (co *Coordinator) Deliver(ctx context.Context, to uint32, d logentry.Delive
 	return shard.Receive(ctx, d)
 }
 
+// Overlapping returns the other logs whose earlier messages may write the same points as a message
+// for the given log. The outbox must deliver those messages first.
+func (co *Coordinator) Overlapping(ctx context.Context, to uint32) ([]uint32, error) {
+	if to == logentry.ClusterLog { // an ordinary collection has never had another log
+		return nil, nil
+	}
+	if logs := co.overlapping(to); logs != nil {
+		return logs, nil
+	}
+	// The collection was deleted, or this node does not know its new shards yet.
+	_, err := co.db.log.Barrier(ctx)
+	return co.overlapping(to), err
+}
+
+// overlapping is Overlapping by this node's catalog. It returns nil if no collection has the log.
+func (co *Coordinator) overlapping(to uint32) []uint32 {
+	for _, col := range co.catalog.AllDistributed() {
+		// The logs of each route divide all points of the collection among themselves.
+		routes := [][]uint32{catalog.ShardNumbers(col.Placement), {memoryLog(col)}}
+		for _, l := range col.Earlier {
+			if l.Ordinary {
+				l.Shards = []uint32{logentry.ClusterLog}
+			}
+			routes = append(routes, l.Shards)
+		}
+		if i := slices.IndexFunc(routes, func(logs []uint32) bool { return slices.Contains(logs, to) }); i >= 0 {
+			return slices.Concat(slices.Delete(routes, i, i+1)...)
+		}
+	}
+	return nil
+}
+
 // forward delivers messages to the shards that have replaced the one for which they are meant.
 //
 // Each new shard remembers the last of these messages for itself, beginning with the last one that

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -73,4 +74,38 @@ func TestPassedOnOnceAfterRestore(t *testing.T) {
 	delete(c.base.db.sources, 7) // the copy of the main DB has got no message
 	first := deliver(logentry.Delivery{From: 7, Messages: all[:1], Later: []logentry.MessageID{all[1].ID, all[2].ID, all[3].ID}})
 	eachOnce(t, 4, before, first, deliver(logentry.Delivery{From: 7, After: all[0].ID, Messages: all[1:]}))
+}
+
+// TestOverlappingLogs completes tasks while the shards of their collection change. Each message
+// must wait for all earlier ones, but not for the other shards of its own layout.
+func TestOverlappingLogs(t *testing.T) {
+	t.Parallel()
+	c, co := unspread(t, 1, 0)
+	var earlier []uint32
+	f := func(messages ...logentry.OutboxMessage) {
+		t.Helper()
+		for _, m := range messages {
+			got, err := co.Overlapping(t.Context(), m.To)
+			if err != nil || slices.ContainsFunc(earlier, func(log uint32) bool { return !slices.Contains(got, log) }) ||
+				slices.ContainsFunc(messages, func(other logentry.OutboxMessage) bool { return slices.Contains(got, other.To) }) {
+				t.Errorf("log %d waits for %v, and earlier messages are for %v: %v", m.To, got, earlier, err)
+			}
+		}
+		for _, m := range messages {
+			earlier = append(earlier, m.To)
+		}
+	}
+	points := func() []logentry.OutboxMessage {
+		w, err := co.PrepareWrites(t.Context(), effectsOn("c", `{}`, 1, 2, 3, 4, 5, 6), true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return w.Outbox
+	}
+	f(points()...)
+	c.reshard(2, func() {})
+	f(points()...)
+	c.reshard(3, func() {})
+	f(c.dedupMessage(t, "c"))
+	f(points()...)
 }

@@ -18,11 +18,12 @@ import (
 // otherLogs are the logs that messages are sent to. They follow the rules of engine.DB.Receive.
 // Some of their responses are lost, and deliveries can arrive again at any later time.
 type otherLogs struct {
-	rng     *rand.Rand
-	last    map[uint32]logentry.MessageID
-	got     map[uint32][]logentry.MessageID
-	sent    []sentDelivery
-	prepare []logentry.OutboxMessage // written by the next completion
+	rng         *rand.Rand
+	last        map[uint32]logentry.MessageID
+	got         map[uint32][]logentry.MessageID
+	sent        []sentDelivery
+	prepare     []logentry.OutboxMessage // written by the next completion
+	overlapping map[uint32][]uint32
 }
 
 type sentDelivery struct {
@@ -32,6 +33,10 @@ type sentDelivery struct {
 
 func (o *otherLogs) PrepareWrites(context.Context, *api.Effects) (logentry.EffectWrites, error) {
 	return logentry.EffectWrites{Outbox: o.prepare}, nil
+}
+
+func (o *otherLogs) Overlapping(_ context.Context, to uint32) ([]uint32, error) {
+	return o.overlapping[to], nil
 }
 
 func (o *otherLogs) receive(to uint32, d logentry.Delivery) logentry.MessageID {
@@ -284,5 +289,26 @@ func TestDeliveryNamesLaterMessages(t *testing.T) {
 		if later := others.sent[0].d.Later; !slices.Equal(later, []logentry.MessageID{{2}}) {
 			t.Errorf("the first delivery names %x", later)
 		}
+	})
+}
+
+// TestNoMessageOvertakes delivers to the logs 1 and 2, which lead to the same points. Log 3 is
+// dead, and must not hold them up.
+func TestNoMessageOvertakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, others := withMessages(t, []uint32{3}, []uint32{1}, []uint32{2}, []uint32{1, 2}, []uint32{2})
+		defer h.close()
+		others.overlapping = map[uint32][]uint32{1: {2}, 2: {1}}
+		f := func(to uint32, want int) {
+			t.Helper()
+			if h.deliverAll(to); len(others.got[to]) != want {
+				t.Fatalf("log %d got %x, want %d messages", to, others.got[to], want)
+			}
+		}
+		f(2, 0)
+		f(1, 1)
+		f(2, 2) // the messages of one completion do not wait for each other
+		f(1, 2)
+		f(2, 3)
 	})
 }

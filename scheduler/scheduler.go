@@ -62,6 +62,9 @@ type Points interface {
 	// accepts the outbox messages only if d.After is the last outbox message that it got from this
 	// Scheduler. If Deliver returns an error, the outbox messages may have been accepted nevertheless.
 	Deliver(ctx context.Context, to uint32, d logentry.Delivery) (logentry.Delivered, error)
+	// Overlapping returns the other logs whose earlier outbox messages may write the same points as a
+	// message for the given log.
+	Overlapping(ctx context.Context, to uint32) ([]uint32, error)
 }
 
 // WritePoints applies EffectWrites.Own within the commit of the command that carries it: all of the
@@ -181,6 +184,7 @@ func (s *Scheduler) load(store *storage.Store) (err error) {
 		Deliver: func(ctx context.Context, to uint32, d logentry.Delivery) (logentry.Delivered, error) {
 			return s.o.Points.Deliver(ctx, to, d)
 		},
+		Overlapping: func(ctx context.Context, to uint32) ([]uint32, error) { return s.o.Points.Overlapping(ctx, to) },
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := s.propose(ctx, command)
 			return err

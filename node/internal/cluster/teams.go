@@ -55,6 +55,11 @@ func (p points) Deliver(ctx context.Context, to uint32, d logentry.Delivery) (lo
 	return p.manager.coordinator.Deliver(ctx, to, d)
 }
 
+// Overlapping implements scheduler.Points.
+func (p points) Overlapping(ctx context.Context, to uint32) ([]uint32, error) {
+	return p.manager.coordinator.Overlapping(ctx, to)
+}
+
 // Tasks returns the scheduler of a team, or nil if this node does not lead the team. The scheduler
 // stays open until the caller calls the function done.
 func (s *Manager) Tasks(ctx context.Context, t api.Team) (tasks *scheduler.Scheduler, done func(), err error) {

@@ -131,6 +131,11 @@ func (p ownPoints) Deliver(ctx context.Context, to uint32, d logentry.Delivery) 
 	return p.r.Coordinator.Deliver(ctx, to, d)
 }
 
+// Overlapping implements scheduler.Points.
+func (p ownPoints) Overlapping(ctx context.Context, to uint32) ([]uint32, error) {
+	return p.r.Coordinator.Overlapping(ctx, to)
+}
+
 // LastApplied implements raftgroup.State. The time is the entry's stamp, see clock.State.Offset.
 func (r *Replica) LastApplied() (index uint64, timeMillis int64, err error) {
 	index, timeMillis, err = r.DB.LastApplied()

@@ -24,12 +24,19 @@
 // This protocol does not depend on time, on who leads, or on how long a log was unreachable. If the
 // task's log was restored from a backup, the last delivered message may belong to a completion that
 // the backup lacks. That completion never comes back, so the sender delivers the whole backlog.
+//
+// # Order among logs
+//
+// Messages for different logs may write the same points, for example before and after a collection
+// was spread. So a message waits until the messages of earlier completions have left the backlogs
+// of such logs. The oldest message never waits, so there is no deadlock.
 package outbox
 
 import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -60,6 +67,8 @@ type Options struct {
 	// Deliver sends messages to another log. to is the number of that log. See
 	// scheduler.Points.
 	Deliver func(ctx context.Context, to uint32, d logentry.Delivery) (logentry.Delivered, error)
+	// Overlapping returns the logs whose earlier messages must arrive before a message for a log.
+	Overlapping func(ctx context.Context, to uint32) ([]uint32, error)
 	// Propose proposes a command to the log of the tasks, and waits until it is applied here.
 	Propose func(ctx context.Context, command []byte) error
 	// Ended counts messages that were delivered, or lost with their collection.
@@ -313,7 +322,11 @@ func (x *Outbox) Deliver(ctx context.Context, log uint32) (more bool, err error)
 		err := x.o.Propose(ctx, commands.EncodeJSON(commands.CommandDelivered, commands.Delivered{To: log, Through: waiting[i].number}))
 		return true, err
 	}
-	d, err := x.delivery(log, last, waiting)
+	due, err := x.awaitTurn(ctx, log, waiting)
+	if err != nil || due == 0 {
+		return true, err
+	}
+	d, err := x.delivery(log, last, waiting, due)
 	if err != nil || len(d.Messages) == 0 { // they were removed meanwhile
 		return true, err
 	}
@@ -342,11 +355,51 @@ func (x *Outbox) Deliver(ctx context.Context, log uint32) (more bool, err error)
 	return true, nil
 }
 
-// delivery reads the first messages that wait for a log, as many as one delivery carries.
-func (x *Outbox) delivery(log uint32, last logentry.MessageID, waiting []waitingMessage) (logentry.Delivery, error) {
+// awaitTurn returns how many of the messages that wait for a log overtake no message for an
+// overlapping log. If there are none, it waits until a message in their way is removed, and
+// returns 0.
+func (x *Outbox) awaitTurn(ctx context.Context, log uint32, waiting []waitingMessage) (due int, err error) {
+	attempt, cancel := context.WithTimeout(ctx, deliveryTimeout)
+	defer cancel()
+	others, err := x.o.Overlapping(attempt, log)
+	if err != nil {
+		return 0, err
+	}
+	oldest := x.oldest(others)
+	for due < len(waiting) && (waiting[due].number < oldest.number || waiting[due].of == oldest.of) {
+		due++
+	}
+	if due > 0 {
+		return due, nil
+	}
+	select {
+	case <-oldest.removed:
+		return 0, nil
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+}
+
+// oldest returns the first message that waits for any of some logs. If there is none, the result
+// has the highest possible number.
+func (x *Outbox) oldest(logs []uint32) waitingMessage {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	oldest := waitingMessage{number: math.MaxUint64}
+	for _, log := range logs {
+		if b := x.backlogs[log]; b != nil && len(b.waiting) > 0 && b.waiting[0].number < oldest.number {
+			oldest = b.waiting[0]
+		}
+	}
+	return oldest
+}
+
+// delivery reads the first messages that wait for a log: as many as one delivery carries, and at
+// most due.
+func (x *Outbox) delivery(log uint32, last logentry.MessageID, waiting []waitingMessage, due int) (logentry.Delivery, error) {
 	d := logentry.Delivery{After: last}
 	bytes := 0
-	for _, w := range waiting {
+	for _, w := range waiting[:due] {
 		if bytes += w.bytes; len(d.Messages) > 0 && bytes > DeliveryBytes {
 			break
 		}
