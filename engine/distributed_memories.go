@@ -153,17 +153,14 @@ func (w *distributedWrite) Touch(ctx context.Context, ids []api.PointID) (int, e
 // Pin implements collectionWrite.
 func (w *distributedWrite) Pin(ctx context.Context, ids []api.PointID, pinned bool) (int, error) {
 	return w.change(ctx, ids, func(ctx context.Context) (int, error) {
-		found, err := w.fanout.memories.Read(ctx, w.collection, ids)
-		if err != nil || len(found) == 0 {
-			return 0, err
-		}
-		ops := memories.Pins(found, pinned)
-		for i := range ops {
-			if _, err := w.apply(ctx, &ops[i], "", nil); err != nil {
-				return 0, err
+		return withExisting(ctx, w.fanout.memories, w.collection, ids, func(found []api.Memory) error {
+			for _, op := range memories.Pins(found, pinned) {
+				if _, err := w.apply(ctx, &op, "", nil); err != nil {
+					return err
+				}
 			}
-		}
-		return len(found), nil
+			return nil
+		})
 	})
 }
 

@@ -106,16 +106,24 @@ func (p *proposal) Pin(ctx context.Context, ids []api.PointID, pinned bool) (int
 func (p *proposal) change(ctx context.Context, ids []api.PointID,
 	operations func(found []api.Memory) ([]api.Operation, error)) (int, error) {
 	return withScopesOf(ctx, p.db.memories, p.collection, ids, func(ctx context.Context) (int, error) {
-		found, err := p.db.memories.Read(ctx, p.collection, ids)
-		if err != nil || len(found) == 0 {
-			return 0, err
-		}
-		ops, err := operations(found)
-		if err == nil {
-			_, err = p.propose(ctx, ops, true)
-		}
-		return len(found), err
+		return withExisting(ctx, p.db.memories, p.collection, ids, func(found []api.Memory) error {
+			ops, err := operations(found)
+			if err == nil {
+				_, err = p.propose(ctx, ops, true)
+			}
+			return err
+		})
 	})
+}
+
+// withExisting reads some memories, calls change if any of them exist, and returns how many do.
+func withExisting(ctx context.Context, of *memories.Memories, col *catalog.Collection, ids []api.PointID,
+	change func(found []api.Memory) error) (int, error) {
+	found, err := of.Read(ctx, col, ids)
+	if err != nil || len(found) == 0 {
+		return 0, err
+	}
+	return len(found), change(found)
 }
 
 // withScopesOf calls change while it holds the locks of the scopes of some memories, because a
