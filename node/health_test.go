@@ -276,7 +276,17 @@ func TestProbes(t *testing.T) {
 // does not wait for it.
 func TestTwoCopiesLoseOne(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		nodes := newTestCluster(t, 3)
+		var nodes []*clusterNode
+		var join []string
+		for range 3 {
+			c := describeNode(t, join...)
+			c.cluster.RecoverAfter = time.Hour // the shard stays lost
+			nodes = append(nodes, c.run())
+			join = []string{nodes[0].address()}
+		}
+		for _, c := range nodes {
+			votes(t, c, 3)
+		}
 		p := filled(t, nodes[0], 1, 2)[0]
 		lost, other := numbered(t, nodes, p.Nodes[1]), without(nodes, p)[0]
 		lost.shut()
@@ -284,8 +294,7 @@ func TestTwoCopiesLoseOne(t *testing.T) {
 		lost.start()
 		awaitReady(t, lost)
 		g := healthAt(t, other).Group(p.Shard)
-		healing := placementOf(t, other)[0].Version > p.Version // the remaining copy may be quicker than this test
-		if !healing && (g.Status != health.Lost || g.Current != 0) {
+		if g.Status != health.Lost || g.Current != 0 {
 			t.Errorf("the shard: %+v", g)
 		}
 	})

@@ -85,6 +85,7 @@ type managerOptions struct {
 	// ReplaceAfter is how long a node may be away before its shards are moved to other nodes; 0:
 	// DefaultReplaceAfter.
 	ReplaceAfter time.Duration
+	RecoverAfter time.Duration // see Config
 	LeaderWait   time.Duration // how long requests wait for a shard to have a leader; 0: raftgroup.DefaultLeaderWait
 	Recover      bool          // this node becomes the only member of the groups of its shards, see raftgroup.Recover
 	Logger       *slog.Logger

@@ -82,6 +82,9 @@ type Config struct {
 	// ReplaceAfter is how long a node may be away before its teams and its shards of distributed
 	// collections are moved to other nodes; 0: DefaultReplaceAfter.
 	ReplaceAfter time.Duration
+	// RecoverAfter is how long a shard or team must have no leader before it is recovered
+	// automatically; 0: five seconds. Only tests set it.
+	RecoverAfter time.Duration
 
 	// LeaderWait is how long requests wait for a leader; 0: raftgroup.DefaultLeaderWait.
 	LeaderWait time.Duration
@@ -204,7 +207,8 @@ func Open(config Config, c Options) (*Member, error) {
 	m.shards = newManager(managerOptions{Node: m.id, Dir: filepath.Join(c.DataDir, ShardsDir),
 		CopyDir: c.CopyDir, Transport: m.transport, Logs: m.store, Engine: c.Engine, Tasks: c.Tasks,
 		Clock: m.clock, Metrics: c.Metrics, Tracer: c.Tracer, ServeRequest: m.forwarded, ServeConn: m.serveConn,
-		Recover: m.recovering, ReplaceAfter: m.config.ReplaceAfter, LeaderWait: m.config.LeaderWait,
+		Recover: m.recovering, RecoverAfter: cmp.Or(m.config.RecoverAfter, recoverAfter),
+		ReplaceAfter: m.config.ReplaceAfter, LeaderWait: m.config.LeaderWait,
 		WithoutReports: m.config.WithoutReports, Logger: c.Logger, Fatal: c.Fatal})
 	return m, nil
 }

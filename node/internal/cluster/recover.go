@@ -41,7 +41,7 @@ import (
 const (
 	// censusAfter is how long a replica may have no leader before it asks the other copies why.
 	censusAfter = 2 * time.Second
-	// recoverAfter is how long a group must have no leader before it is recovered automatically.
+	// recoverAfter is the default of Config.RecoverAfter.
 	recoverAfter = 5 * time.Second
 	// censusTimeout is how long a node may take to describe its copy.
 	censusTimeout = 2 * time.Second
@@ -230,7 +230,7 @@ func (k *replicaRunner) rescue(ctx context.Context, r *replica.Replica, p catalo
 	if own == nil || v.alive() {
 		return nil
 	}
-	if own == v.best && headless >= recoverAfter {
+	if own == v.best && headless >= k.manager.o.RecoverAfter {
 		recovered, err := k.recoverByItself(ctx, &v, headless)
 		if recovered {
 			return nil
