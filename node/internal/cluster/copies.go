@@ -73,6 +73,9 @@ const (
 // cluster, then distributed collections. A backup that contains the completion therefore also
 // contains the write or its outbox message. A restored cluster delivers the message.
 //
+// A message for a replaced shard goes to all new shards in their order, and counts as delivered when
+// the last one has it. So the last shard of each collection is copied before the others.
+//
 // The cluster's DB says which shards a collection has, so the copies of the shards must fit the
 // copy of that DB. If the number of shards has changed in between, the method makes all copies
 // again.
@@ -139,7 +142,8 @@ func (s *Manager) copyAll(ctx context.Context,
 	if err != nil {
 		return nil, nil, errors.Join(err, raftgroup.CloseParts(slices.Collect(maps.Values(copies))))
 	}
-	failed := s.copyEach(ctx, copies, func(catalogEntry) bool { return true })
+	failed := s.copyEach(ctx, copies, func(p catalogEntry) bool { return p.number == p.shards-1 })
+	maps.Copy(failed, s.copyEach(ctx, copies, func(p catalogEntry) bool { return failed[p.Shard] == nil }))
 	var replaced error
 	for shard, cause := range failed {
 		p, there := s.placement(shard)
