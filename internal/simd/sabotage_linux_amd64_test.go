@@ -45,7 +45,7 @@ func TestEveryBrokenKernelIsSwitchedOff(t *testing.T) {
 	for _, kernel := range kernelNames(t) {
 		level := levelOf(kernel)
 		at := slices.Index(available, level)
-		if at < 0 || strings.HasSuffix(kernel, ".prefetch") || // which computes nothing
+		if at < 0 || strings.Contains(kernel, ".prefetch") || // which computes nothing
 			strings.HasSuffix(kernel, ".planesAVX512") && !cpu.X86.HasAVX512VPOPCNTDQ {
 			continue
 		}
