@@ -117,6 +117,37 @@ func TestRequestedCompactionDoesNotWait(t *testing.T) {
 	})
 }
 
+func TestNewRandomIDsCostNoBlocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoader(t, 16<<20)
+		l.write(30, 1)
+		if err := l.Compact(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		allNew := func(first uint32) bool {
+			points := make([]api.Point, 100)
+			for i := range points {
+				points[i].ID = api.UUIDID(md5.Sum(fmt.Append(nil, first+uint32(i))))
+			}
+			found, err := l.AllNew(1, points)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return found
+		}
+		before := l.db.Metrics().Filter.Hits
+		if !allNew(l.next) {
+			t.Error("new ids exist")
+		}
+		if got := l.db.Metrics().Filter.Hits - before; got < 90 {
+			t.Errorf("Bloom filters have ruled out %d of 100 ids", got)
+		}
+		if allNew(l.next - 1) {
+			t.Error("a stored id is new")
+		}
+	})
+}
+
 func TestScatteredVectorsCostOneBlockEach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLoader(t, 16<<20)
