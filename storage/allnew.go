@@ -15,10 +15,10 @@ const allNewMin = 16
 // AllNew reports whether the points certainly have different ids, none of which exists. That costs
 // much less than a lookup for each point:
 //
-//   - If the ids ascend, as counters and UUIDs of version 7 do, one seek usually shows that the shard
-//     has no id between the first and the last.
-//   - Other ids are looked up in the Bloom filters. Pebble's Get skips the filters of the last level,
-//     so it would read a block from the disk for each new id.
+//   - If the ids ascend, as counters and UUIDs of version 7 do, one seek usually shows that the
+//     shard has no id between the first and the last.
+//   - Other ids are looked up in the Bloom filters. Pebble's Get skips the filters of the last
+//     level, so it would read a block from the disk for each new id.
 //
 // These reads do not count in the Size of a batch. Call SkipPoint instead of each lookup.
 func (r Reader) AllNew(shard uint32, points []api.Point) (allNew bool, err error) {

@@ -19,7 +19,7 @@ import (
 // stream that gets many writes. Other streams share their tables, because thousands of small
 // collections must not turn each flush into thousands of files.
 //
-// Points with random ids have to be merged. While writes keep coming, the store defers compactions,
+// Pebble must merge points with random ids. While writes keep coming, the store defers compactions,
 // so that one of them merges several flushes.
 
 const (

@@ -104,8 +104,8 @@ func (c *candidateList) settle() {
 }
 
 // search returns the number of keys that are less than k. It is a binary search. Each comparison
-// only decides whether i grows, which needs no branch that the processor could mispredict. For an if
-// statement, the compiler would still emit a branch, because the next load depends on i.
+// only decides whether i grows, which needs no branch that the processor could mispredict. For an
+// if statement, the compiler would still emit a branch, because the next load depends on i.
 func (c *candidateList) search(k uint64) int {
 	i, n := 0, len(c.keys)
 	for n > 1 {

@@ -62,8 +62,8 @@ type codeRange struct {
 	file   codeFile
 	stale  bool // nodes were inserted or unlinked since the file was written
 	mapped bool // a file is mapped over the range
-	// copied has the pages that inserts have written since the file was mapped: first those of
-	// the codes, and then those of the sketches.
+	// copied has the pages that inserts have written since the file was mapped: first the pages
+	// of codes, and then the pages of sketches.
 	copied      index.Bitset
 	copiedBytes int64
 }
@@ -211,7 +211,7 @@ func (g *Graph) rangesToPageOut(share float64) (found []int) {
 // necessary. Searches find the same nodes as before, but may wait for the disk. Graphs with less
 // than 1 MiB of codes stay in memory.
 //
-// To free even one page, the file of a whole range may have to be written. So PageOut skips ranges
+// To free even one page, PageOut may write the file of a whole range. So it skips ranges
 // of which less than the given share, from 0 to 1, is in memory.
 //
 // Insert and Unlink wait until PageOut returns. The error wraps errors.ErrUnsupported if the

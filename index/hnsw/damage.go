@@ -38,8 +38,8 @@ func (g *Graph) damaged(format string, args ...any) error {
 	return g.Err()
 }
 
-// guard calls f unless the graph is damaged. If f touches an unreadable page of a code file, it ends
-// there and guard returns an error. So f must defer all its unlocks.
+// guard calls f unless the graph is damaged. If f touches an unreadable page of a code file, it
+// ends there and guard returns an error. So f must defer all its unlocks.
 func (g *Graph) guard(f func() error) (err error) {
 	if err := g.Err(); err != nil {
 		return err

@@ -73,8 +73,8 @@ const (
 // cluster, then distributed collections. A backup that contains the completion therefore also
 // contains the write or its outbox message. A restored cluster delivers the message.
 //
-// A message for a replaced shard goes to all new shards in their order, and counts as delivered when
-// the last one has it. So the last shard of each collection is copied before the others.
+// A message for a replaced shard goes to all new shards in their order, and counts as delivered
+// when the last one has it. So the last shard of each collection is copied before the others.
 //
 // The cluster's DB says which shards a collection has, so the copies of the shards must fit the
 // copy of that DB. If the number of shards has changed in between, the method makes all copies
