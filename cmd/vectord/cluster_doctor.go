@@ -94,6 +94,7 @@ func (c *clusterDoctorCmd) Run(s *session) error {
 	if unseen != "" {
 		fmt.Fprintf(s.Stdout, "%s\n", unseen)
 	}
+	found = slices.DeleteFunc(found, func(f finding) bool { return f.remedy == evenRemedy })
 	switch {
 	case len(found) == 1:
 		return errors.New("found 1 problem")

@@ -54,11 +54,15 @@ func diagnoseMajority(own *health.Group, add func(remedy, wrong string, args ...
 		add(remedy, "No other voter may fail: %d of %d voters are current, and a majority needs %d.", own.Current, all, needed)
 	}
 	if all%2 == 0 {
-		add("Add a node, or remove one.",
+		add(evenRemedy,
 			"The number of voters is even: %d tolerate the failure of %d, as %d would, and need one more for each write.", all,
 			all-needed, all-1)
 	}
 }
+
+// evenRemedy belongs to the only finding that is no problem. Scripts wait until doctor finds no
+// problem, and that must also work with four nodes.
+const evenRemedy = "This does no harm, but consider adding a node or removing one."
 
 const electionRemedy = "An election takes up to three seconds, so check again. " +
 	"If there is still no leader, the nodes do not reach each other's cluster ports."

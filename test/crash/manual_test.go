@@ -315,7 +315,7 @@ type groupHealth struct {
 }
 
 // healthy waits until all groups have their copies on the present nodes, and returns the groups.
-// Unlike cluster doctor, it accepts any number of nodes.
+// Unlike cluster doctor, it also accepts two nodes.
 func (m *manual) healthy() []groupHealth {
 	m.t.Helper()
 	var h struct {

@@ -77,6 +77,7 @@ func TestLongManualNodes(t *testing.T) {
 	m.check("restart one node after the other")
 
 	m.grow(4)
+	m.doctor()
 	m.check("add a node")
 
 	leaving := m.members[1]
