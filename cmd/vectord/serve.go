@@ -22,6 +22,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/scheduler/pool"
@@ -44,7 +45,7 @@ const (
 	// memoryShare is the default memory limit, as a share of the machine's or container's memory.
 	memoryShare = 0.75
 
-	// memoryLimitMin is the smallest memory limit with which a server works.
+	// memoryLimitMin is the smallest memory limit with which a server starts.
 	memoryLimitMin = 32 << 20
 )
 
@@ -273,6 +274,10 @@ func (c *serveCmd) run(s *session, open opener, exit func(code int)) error {
 	}
 	if options.memoryLimit, err = c.memoryLimit(); err != nil {
 		return err
+	}
+	if least := engine.MemoryLimitFor(0); options.memoryLimit < least {
+		logger.Warn("--memory-limit leaves little or no room for points, so writes may be refused",
+			"limit", byteSize(options.memoryLimit), "recommended", byteSize(least))
 	}
 	if options.certificate, err = c.certificate(logger); err != nil {
 		return err
