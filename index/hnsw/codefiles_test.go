@@ -14,7 +14,9 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/bench/zoo"
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // folder is a CodeStore in a directory.
@@ -154,6 +156,26 @@ func TestPagingChangesNoGraph(t *testing.T) {
 	}
 }
 
+// TestLongZooIsTheSameWhenPaged shows that the recall of the zoo also holds with paged codes.
+func TestLongZooIsTheSameWhenPaged(t *testing.T) {
+	testutil.Long(t)
+	needMapping(t)
+	distances := []api.Distance{api.Euclid, api.Cosine, api.Dot, api.Manhattan}
+	for i, kind := range zoo.Kinds() {
+		t.Run(kind.Name, func(t *testing.T) {
+			n := filedBytesMin/max(kind.Dim, cacheLine) + 1
+			base, asked := kind.Vectors(1, n, 20)
+			vectors := slices.Collect(slices.Chunk(slices.Concat(base.Data, asked.Data), kind.Dim))
+			w := newWorld(t, distances[i%len(distances)], vectors, n, Config{EfConstruction: 32})
+			g, want := w.graph, w.found(w.graph)
+			must(t, g.PageOut(&folder{dir: t.TempDir()}, 0))
+			if got := w.found(g); g.PagedBytes() == 0 || !slices.Equal(got, want) {
+				t.Errorf("with %d paged bytes, searches find %v, want %v", g.PagedBytes(), got, want)
+			}
+		})
+	}
+}
+
 func TestPageOutFreesMemory(t *testing.T) {
 	needMapping(t)
 	w, store := filedWorld(t)
@@ -284,7 +306,11 @@ func TestDamageOfMappedFileIsFound(t *testing.T) {
 			g.Close() // waits for locks and readers that were left behind
 		}
 	}
-	f("Search", func(g *Graph) bool { return len(g.Search(nil, w.vectors[0], Params{K: 10, Scan: true})) == 0 }, flip, cut)
+	f("scan", func(g *Graph) bool { return len(g.Search(nil, w.vectors[9], Params{K: 1, Scan: true})) == 0 }, flip, cut)
+	f("Verify", func(g *Graph) bool {
+		_, err := g.Verify(0, 1<<20)
+		return err != nil
+	}, flip, cut)
 	f("walk", func(g *Graph) bool { return len(g.Search(nil, w.vectors[9], Params{K: 1})) == 0 }, cut)
 	f("Within", func(g *Graph) bool {
 		_, proven := g.Within(t.Context(), nil, w.vectors[9], -0.99, nil, filedNodes)

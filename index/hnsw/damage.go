@@ -1,11 +1,11 @@
 package hnsw
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"runtime/debug"
-	"sync/atomic"
 )
 
 // A code file is verified before it is mapped, but the system reads its pages again whenever it has
@@ -14,7 +14,8 @@ import (
 // Against other bytes, each node keeps a checksum in memory. Verifying every comparison would
 // double the time of a walk, which may miss a node anyway. So the graph verifies a code where a
 // wrong one would do lasting harm or break a promise: before a search returns its distance, before
-// Within rules it out, and before it is copied to a new file or back into memory.
+// a scan rules it out, and before it is copied to a new file or back into memory. The owner of the
+// graph finds other damage by calling Verify now and then.
 //
 // An unreadable page is a memory fault. Every method that reads codes recovers from it.
 
@@ -30,6 +31,24 @@ func (g *Graph) Err() error {
 		return *err
 	}
 	return nil
+}
+
+// Verify checks about the given number of bytes of paged codes and sketches, from the slot first
+// on. It returns the slot with which to continue, which is 0 after the last one, and the result of
+// Err. It holds up neither searches nor inserts.
+func (g *Graph) Verify(first uint32, bytes int) (next uint32, err error) {
+	defer g.epochs.enter(first).exit()
+	a := g.arena.Load()
+	if a == nil || !a.paged.Load() {
+		return 0, g.Err()
+	}
+	high := min(g.high.Load(), a.slots)
+	first = min(first, high)
+	slots := uint32(min(max(int64(bytes)/g.codeBytes(), 1), int64(high-first)))
+	if first+slots < high {
+		next = first + slots
+	}
+	return next, g.guard(func() error { return g.verifyNodes(a, first, slots) })
 }
 
 // damaged records damage, and returns the result of Err.
@@ -53,7 +72,7 @@ func (g *Graph) guard(f func() error) (err error) {
 			panic(p)
 		}
 	}()
-	return f()
+	return cmp.Or(f(), g.Err())
 }
 
 // A node's checksum has sketchSumMask for its sketch, and the other bits for its code. So a search
@@ -68,16 +87,15 @@ func (a *arena) sum(slot uint32) uint32 {
 	return a.codeSum(slot) | crc32.Checksum(a.sketch(slot), castagnoli)&sketchSumMask
 }
 
-// verifyCode returns an error if a node's code may come from a file and has changed.
-func (s *searcher) verifyCode(slot uint32) error {
+// verifyCode records damage if a node's code may come from a file and has changed.
+func (s *searcher) verifyCode(slot uint32) {
 	if a := s.arena; a.paged.Load() && a.codeSum(slot) != a.sums[slot]&^sketchSumMask {
-		return s.graph.damaged("the code of slot %d has changed", slot)
+		_ = s.graph.damaged("the code of slot %d has changed", slot) // guard returns it
 	}
-	return nil
 }
 
-// verifyNodes returns an error if the code or the sketch of a node in some consecutive slots may
-// come from a file and has changed. The caller holds g.writers.
+// verifyNodes returns an error if the code or the sketch of a live node in some consecutive slots
+// may come from a file and has changed.
 func (g *Graph) verifyNodes(a *arena, first, slots uint32) error {
 	if slots == 0 || !a.paged.Load() {
 		return nil
@@ -87,7 +105,7 @@ func (g *Graph) verifyNodes(a *arena, first, slots uint32) error {
 	for row := range pacedSlots(slots) {
 		codes.reach(int(row))
 		sketches.reach(int(row))
-		if slot := first + row; atomic.LoadUint32(&a.states[slot]) != 0 && a.sum(slot) != a.sums[slot] {
+		if slot := first + row; a.isLive(slot) && a.sum(slot) != a.sums[slot] {
 			return g.damaged("the code or the sketch of slot %d has changed", slot)
 		}
 	}

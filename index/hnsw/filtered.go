@@ -427,6 +427,11 @@ func (s *searcher) scoreLive() {
 	}
 	s.batch = s.slots[:n]
 	s.score()
+	if s.arena.paged.Load() {
+		for _, slot := range s.batch {
+			s.verifyCode(slot)
+		}
+	}
 }
 
 // baseBytes returns the links of layer 0 as bytes, for prefetching.

@@ -110,7 +110,9 @@ func (h *hop) step(run func(*byte), c *candidateList, v *visited, stop uint64) b
 	n := len(v.met)
 	v.met = slices.Grow(v.met, h.width)
 	h.met, h.size, h.next, h.bound, h.stop = &v.met[:n+1][n], len(c.keys), c.next, c.bound, stop
+	v.unlisted = true
 	run((*byte)(unsafe.Pointer(h)))
+	v.unlisted = false
 	if h.count < 0 && h.waiting == 0 {
 		return false
 	}

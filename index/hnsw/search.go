@@ -104,16 +104,17 @@ func (g *Graph) Search(dst []index.Neighbor, q []float32, p Params) []index.Neig
 	if !s.prepare(g, q, p) {
 		return dst
 	}
-	_ = g.guard(func() error { // the caller learns of damage from Err
-		found := s.find(dst, q, p)
-		for _, n := range found[len(dst):] {
-			if err := s.verifyCode(n.Slot); err != nil {
-				return err
-			}
+	given := len(dst)
+	err := g.guard(func() error {
+		dst = s.find(dst, q, p)
+		for _, n := range dst[given:] {
+			s.verifyCode(n.Slot)
 		}
-		dst = found
 		return nil
 	})
+	if err != nil {
+		return dst[:given]
+	}
 	return dst
 }
 

@@ -8,6 +8,9 @@ import "slices"
 type visited struct {
 	words []uint64
 	met   []uint32
+	// unlisted means that words may have slots that met lacks. It stays set if a memory fault ends a
+	// walk inside a kernel (see Graph.guard).
+	unlisted bool
 }
 
 // clearRatio is how many words Go's function clear can erase in the time that reset needs to erase
@@ -16,14 +19,14 @@ const clearRatio = 8
 
 // reset empties the set and makes room for the slots below limit.
 func (v *visited) reset(limit uint32) {
-	if clearRatio*len(v.met) < len(v.words) {
+	if clearRatio*len(v.met) < len(v.words) && !v.unlisted {
 		for _, slot := range v.met {
 			v.words[slot/64] = 0
 		}
 	} else {
 		clear(v.words)
 	}
-	v.met = v.met[:0]
+	v.met, v.unlisted = v.met[:0], false
 	n := (int(limit) + 63) / 64
 	if n > cap(v.words) {
 		v.words = make([]uint64, n+n/8) // extra room, so that searches in a growing graph do not all allocate

@@ -55,7 +55,7 @@ func (g *Graph) Within(ctx context.Context, dst []uint32, q []float32, distance 
 		}
 		s.scoreLive()
 		for i, d := range s.scores {
-			if s.verifyCode(s.batch[i]) != nil || d > furthest {
+			if d > furthest {
 				continue
 			}
 			if slot := s.batch[i]; reach.Covers(d, math.Float32frombits(losses[slot])) {
@@ -68,7 +68,7 @@ func (g *Graph) Within(ctx context.Context, dst []uint32, q []float32, distance 
 	err := g.guard(func() error {
 		s.eachBatch(&s.see, collect)
 		collect()
-		return g.Err()
+		return nil
 	})
 	return dst, err == nil && len(dst) <= most && ctx.Err() == nil
 }

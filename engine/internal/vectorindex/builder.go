@@ -111,7 +111,8 @@ func (b *builder) kick() {
 	b.running = true
 	b.wait.Go(func() {
 		b.failed.Store(nil)
-		if err := b.work(); err != nil && b.stop.Err() == nil {
+		// After damage, the next run drops the graph.
+		if err := b.work(); err != nil && b.stop.Err() == nil && !errors.Is(err, hnsw.ErrDamaged) {
 			b.failed.Store(&err)
 			b.shared.Log.Error("background indexing stopped, searches scan the vectors outside the graph",
 				"of", b.set, "error", err)
@@ -167,7 +168,7 @@ func (b *builder) hasWork() bool {
 		return b.buildDue() || b.trimDue() || b.paging.step.Load() != nil
 	}
 	return b.unwanted(g) || b.mayIndex() && (b.Waiting() > 0 || b.rebuildDue(g)) || b.next.Load() != nil ||
-		b.unlinkDue(g) || b.checkpointDue() || b.purgeDue() || b.paging.step.Load() != nil
+		b.unlinkDue(g) || b.checkpointDue() || b.purgeDue() || b.paging.step.Load() != nil || b.paging.scrubDue.Load()
 }
 
 // busy reports whether vectors wait for the graph, or the graph waits to be replaced or dropped.
@@ -221,6 +222,7 @@ func checkpointAge(nodes int, changed int64) time.Duration {
 // work does everything that is due and returns when nothing is left.
 func (b *builder) work() error {
 	for b.stop.Err() == nil && b.hasWork() {
+		b.scrub()
 		b.page()
 		if b.graph.Load() == nil {
 			if err := b.begin(); err != nil {
@@ -336,6 +338,7 @@ func (b *builder) dropGraph() error {
 	}
 	b.shard.Feed.drop(b.set.Number)
 	if err := g.Err(); err != nil {
+		b.rebuilds.Add(1) // so that no measurement of recall counts the damaged graph's misses
 		b.shared.Metrics.rebuilds.Inc()
 		b.shared.Log.Warn("the graph is built again, searches scan meanwhile", "of", b.set, "error", err)
 		return nil

@@ -1,6 +1,8 @@
 package vectorindex
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -49,12 +51,18 @@ const (
 	quietAfter = time.Minute
 	// pagingBackoff is the time between a failure to page and the next attempt.
 	pagingBackoff = 10 * time.Second
+	// scrubBytes of paged codes are verified in each second in which an index is used. A walk passes
+	// damaged codes without noticing, and misses their points.
+	scrubBytes = 2 << 20
 )
 
 // paging is the state of this decision. Balance makes it, and the builder carries it out.
 type paging struct {
 	used   atomic.Bool // there was a search or a write since the last call of Balance
 	usedAt time.Time   // only for Balance
+
+	scrubDue atomic.Bool
+	scrubAt  uint32 // the next slot to verify; only for the builder
 
 	step   atomic.Pointer[pagingStep] // for the builder; nil: nothing to do
 	reason atomic.Pointer[string]     // see Status.CodesOnDisk
@@ -87,6 +95,7 @@ func (x *Index) Balance(now time.Time, pressure Pressure, claim Claim) {
 	p := &b.paging
 	if p.used.Swap(false) || b.busy() {
 		p.usedAt = now
+		p.scrubDue.Store(x.PagedBytes() > 0)
 	}
 	if p.step.Load() != nil || now.UnixNano() < p.retryAt.Load() {
 		return
@@ -149,6 +158,22 @@ func (b *builder) codesOnDisk() string {
 		return reason
 	}
 	return ""
+}
+
+// scrub verifies some paged codes if that is due. If they are damaged, the graph becomes unwanted.
+func (b *builder) scrub() {
+	if g := b.graph.Load(); g != nil && b.paging.scrubDue.Swap(false) {
+		b.paging.scrubAt, _ = g.Verify(b.paging.scrubAt, scrubBytes)
+	}
+}
+
+// Verify reads all paged codes of the graph. It returns an error if they are damaged or ctx ends.
+func (x *Index) Verify(ctx context.Context) (err error) {
+	g := x.graph.Load()
+	for slot, more := uint32(0), g != nil; more && ctx.Err() == nil; more = slot > 0 && err == nil {
+		slot, err = g.Verify(slot, scrubBytes)
+	}
+	return cmp.Or(err, ctx.Err())
 }
 
 // page carries out the step that Balance has chosen. A failure does not stop the other work.

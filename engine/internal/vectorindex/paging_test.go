@@ -254,6 +254,34 @@ func TestGraphIsBuiltAgainIfItsMappedFileFails(t *testing.T) {
 	}
 }
 
+func TestUnnoticedDamageIsFound(t *testing.T) {
+	f := func(what string, find func(b *bench)) {
+		t.Helper()
+		b, dir := pagedBench(t)
+		b.restart()
+		file, err := os.OpenFile(filepath.Join(dir, b.codeFiles()[0]), os.O_WRONLY, 0)
+		if err == nil {
+			_, err = file.WriteAt(make([]byte, pagedDim), (pagedVectors-1)*pagedDim)
+		}
+		if err := errors.Join(err, file.Close()); err != nil {
+			t.Fatal(err)
+		}
+		find(b)
+		if b.Settle(); b.Rebuilds() != 1 || b.Indexed() != pagedVectors {
+			t.Errorf("%s: after %d rebuilds, the graph has %d vectors", what, b.Rebuilds(), b.Indexed())
+		}
+	}
+	f("while the index is used", func(b *bench) {
+		b.builder.paging.use()
+		b.balance(time.Now(), PressureLow, false)
+	})
+	f("on request", func(b *bench) {
+		if b.Verify(t.Context()) == nil {
+			t.Error("Verify has found nothing")
+		}
+	})
+}
+
 // noDisk is a budget whose disk is full.
 type noDisk struct{ Budget }
 
@@ -302,6 +330,17 @@ func TestHotSetIsNotFilledByVectorsUsedOnce(t *testing.T) {
 // TestPowerCutKeepsOneCheckpoint cuts the power after each file operation of a checkpoint that
 // replaces a code file.
 func TestPowerCutKeepsOneCheckpoint(t *testing.T) {
+	t.Run("stop", func(t *testing.T) { cutCheckpoint(t, (*bench).Save) })
+	t.Run("purge after paging", func(t *testing.T) {
+		cutCheckpoint(t, func(b *bench) error {
+			b.balance(time.Now(), PressureCritical, false) // writes a file, though this disk cannot map it
+			defer b.builder.halt()
+			return b.Purge(t.Context())
+		})
+	})
+}
+
+func cutCheckpoint(t *testing.T, checkpoint func(*bench) error) {
 	var disk *storagetest.CrashFS
 	var cuts []*storagetest.CrashFS
 	var cutting atomic.Bool
@@ -316,7 +355,7 @@ func TestPowerCutKeepsOneCheckpoint(t *testing.T) {
 	b.restart()
 	b.fill(pagedVectors, 10)
 	cutting.Store(true)
-	if err := b.Save(); err != nil {
+	if err := checkpoint(b); err != nil {
 		t.Fatal(err)
 	}
 	cutting.Store(false)
