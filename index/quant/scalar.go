@@ -186,6 +186,11 @@ func (s *Scalar) Quantile() float32 { return s.quantile }
 // those of nearly all vectors in the sample. It panics unless v has the Scalar's dimension.
 func (s *Scalar) Fits(v []float32) bool { return s.excess(v) <= s.tolerance }
 
+// NearlyFits reports whether v exceeds the trained range at most four times as far as Fits allows.
+// One in a thousand vectors does not fit even if it comes from the same source as the sample, but
+// such a vector nearly fits. It panics unless v has the Scalar's dimension.
+func (s *Scalar) NearlyFits(v []float32) bool { return s.excess(v) <= 4*4*s.tolerance }
+
 // excess returns the squared length of the part of v that is outside the range, in code steps.
 func (s *Scalar) excess(v []float32) float32 {
 	if len(v) != s.dim {

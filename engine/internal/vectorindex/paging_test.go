@@ -376,3 +376,28 @@ func cutCheckpoint(t *testing.T, checkpoint func(*bench) error) {
 		t.Errorf("%d cuts leave graphs of the sizes %v, want the old and the new one", len(cuts), sizes)
 	}
 }
+
+func TestUsualShareOfOutliersEntersTheGraph(t *testing.T) {
+	b := newBench(t, pagedDim, api.Dot)
+	b.follow(func(*api.CollectionConfig) {})
+	b.fill(0, pagedVectors)
+	b.bufferBytesMax = outlierBytesMax
+	next := uint32(pagedVectors)
+	f := func(what string, n int, peak float32, want int) {
+		t.Helper()
+		var slots []uint32
+		for ; len(slots) < n; next++ {
+			slots = append(slots, next)
+		}
+		b.put(slots, func(slot uint32) []float32 {
+			return append([]float32{peak}, b.vectors[slot-pagedVectors][1:]...) // the range ends at 0.5
+		})
+		if b.Settle(); b.Status().Outliers != want {
+			t.Errorf("%s: %d outliers, want %d", what, b.Status().Outliers, want)
+		}
+	}
+	f("the first ones", outliersMin, 0.8, outliersMin)
+	f("far outside", 1, 5, outliersMin+1)
+	f("the usual share", pagedVectors/toleratedShare, 0.8, outliersMin+1)
+	f("more than that", 10, 0.8, outliersMin+11)
+}

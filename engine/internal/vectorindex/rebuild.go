@@ -218,6 +218,7 @@ func (b *builder) swap(g, next *hnsw.Graph) {
 	b.graph.Store(next)
 	b.next.Store(nil)
 	clear(b.outliers) // vectors that fit the new codes will move into the graph
+	b.tolerated = 0
 	b.mu.Unlock()
 	b.rebuilds.Add(1)
 	b.trainedSince.Store(0)

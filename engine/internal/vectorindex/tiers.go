@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/hnsw"
+	"github.com/vectord/vectord/index/quant"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -49,6 +50,8 @@ type tiers struct {
 	coldLen atomic.Int64   // size of cold; searches read it without holding mu
 	// The slots of the outliers. All values are true.
 	outliers map[uint32]bool
+	// How many vectors the method tolerate has let into the graph since the start.
+	tolerated int
 	// The slots whose vectors are being put into the graph. A value is false if Apply has changed
 	// the slot in the meantime. The map is nil before the first move.
 	moving map[uint32]bool
@@ -195,7 +198,23 @@ func (t *tiers) isOutlier(g *hnsw.Graph, v []float32) bool {
 		t.outliers = map[uint32]bool{}
 	}
 	most := max(outliersMin, outlierBytesMax/(4*t.dim)) + moveBatch
-	return len(t.outliers) < most && !g.Codec().Fits(v)
+	return len(t.outliers) < most && !g.Codec().Fits(v) && !t.tolerate(g, v)
+}
+
+// Up to 1/toleratedShare of a graph's vectors may enter it although they only nearly fit its codes.
+const toleratedShare = 200
+
+// tolerate reports whether a vector that does not fit the codes may enter the graph, and counts it
+// if so. Any training leaves a small share of such vectors. If all stayed outside, a large
+// collection would exceed outlierBytesMax with every million vectors, and build its graph again in
+// vain. A larger share means that the data have changed. The caller holds t.mu.
+func (t *tiers) tolerate(g *hnsw.Graph, v []float32) bool {
+	codec, ok := g.Codec().(*quant.Scalar)
+	if !ok || len(t.outliers) < outliersMin || t.tolerated >= g.Len()/toleratedShare || !codec.NearlyFits(v) {
+		return false
+	}
+	t.tolerated++
+	return true
 }
 
 // takeBack moves the slots of the graph back to t.buffer and t.cold, where searches find them
@@ -216,6 +235,7 @@ func (t *tiers) takeBack(g *hnsw.Graph, moves []move) {
 	}
 	t.coldLen.Store(int64(t.cold.GetCardinality()))
 	clear(t.outliers)
+	t.tolerated = 0
 	t.removals.Add(1) // when t.buffer and t.cold are complete, and before the graph is hidden
 	t.graph.Store(nil)
 }
