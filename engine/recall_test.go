@@ -681,23 +681,32 @@ func TestMeasurementIsOvertaken(t *testing.T) {
 	}
 }
 
-// TestMeasurementAfterSlowLoad checks the same for a load with which indexing keeps up. If such
-// loads come again and again, a measurement must end all the same.
+// TestMeasurementAfterSlowLoad checks the same for a load with which indexing keeps up. If small
+// loads come again and again, a measurement must end all the same, and hurry between them.
 func TestMeasurementAfterSlowLoad(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
-	b.upsert(0, 1500, b.hard)
-	for round, wantDropped := range []bool{true, false} {
+	points := 1500
+	b.upsert(0, points, b.hard)
+	f := func(added int, wantDropped bool) {
+		t.Helper()
 		b.db.recall.Step(b.now)
-		b.upsert(1500+100*round, 100, b.hard)
-		if b.db.recall.Step(b.now); !b.db.recall.Progress().Running {
-			t.Fatalf("load %d: no measurement during the load", round)
+		b.upsert(points, added, b.hard)
+		points += added
+		b.db.recall.Step(b.now)
+		if during := b.db.recall.Progress(); !during.Running || during.Urgent {
+			t.Fatalf("during the load to %d points: measurement %+v, want one that is not urgent", points, during)
 		}
 		b.now = b.now.Add(time.Second)
-		if b.db.recall.Step(b.now); b.db.recall.Progress().Running == wantDropped {
-			t.Fatalf("load %d: the measurement was dropped after it: %v, want %v", round, !wantDropped, wantDropped)
+		b.db.recall.Step(b.now)
+		if after := b.db.recall.Progress(); after.Running == wantDropped || after.Running != after.Urgent {
+			t.Fatalf("after the load to %d points: measurement %+v, want it dropped (%v) or else urgent",
+				points, after, wantDropped)
 		}
 	}
+	f(100, true)
+	f(100, false)
+	f(1000, true) // the graph has outgrown the measurement
 }
 
 // TestRecallIsMeasuredWhileItMatters checks under which conditions a measurement is due.

@@ -167,7 +167,8 @@ func (m *Measurer) Step(now time.Time) bool {
 	p := m.pass
 	done, err := p.step()
 	switch {
-	case done && p.Index.Verify(m.Stop) != nil: // misses must not lead to a remedy if damage has caused them
+	// Misses must not lead to a remedy if damage has caused them.
+	case done && !p.reachable() && p.Index.Verify(m.Stop) != nil:
 		m.pass = nil
 	// The collection was dropped, the node is closing, or a new pass is more useful.
 	case p.Index.Stopped(), p.overtaken(now), !done && m.makesWay(now):

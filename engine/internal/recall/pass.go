@@ -58,6 +58,7 @@ type pass struct {
 	state    State     // at the beginning
 	seen     State     // after the last step
 	seenAt   time.Time // when it has last changed
+	resting  bool      // it has not changed for restTime, and only few vectors wait for the graph
 	through  uint64    // log index at the beginning
 	remedies vectorindex.Remedies
 	retarget bool // the target has changed since the last pass
@@ -258,7 +259,7 @@ func (p *pass) ownQueries(seed uint64) error {
 
 // urgent reports whether the pass may take more time than usual. A pass is never urgent while
 // points are still changing, because other work is more important then.
-func (p *pass) urgent() bool { return p.pressing() && p.quiet() }
+func (p *pass) urgent() bool { return p.pressing() && (p.resting || p.quiet()) }
 
 // pressing reports whether searches may miss too much until the pass ends. That is so if the points
 // were never measured at rest, or if since the last measurement they have changed a lot, a remedy
@@ -288,23 +289,24 @@ const restTime = time.Second
 
 // overtaken reports whether the pass should be dropped, because the next one would be due at once
 // and more useful. That is so if another graph has replaced the measured one, or if the pass began
-// during a load that has ended since. Such a pass is not urgent, so it would take ten times as
-// long.
+// during a load that has ended since.
 func (p *pass) overtaken(at time.Time) bool {
 	now := stateOf(p.Index)
 	if now != p.seen {
 		p.seen, p.seenAt = now, at
 	}
+	p.resting = now.settled() && at.Sub(p.seenAt) >= restTime
 	if now.rebuilds != p.state.rebuilds || !p.state.settled() && now.settled() {
 		return true
 	}
-	// If loads come in bursts, every pass could be dropped. So note it, and never drop two in a row.
+	// If loads come in bursts, every pass could be dropped. So drop a second one in a row only if the
+	// graph has outgrown it, which cannot happen often.
 	last := &p.Estimate.Last
-	if last.dropped || !now.settled() || at.Sub(p.seenAt) < restTime {
+	if !p.resting || !p.pressing() || p.quiet() || last.dropped && !now.outgrew(&p.state) {
 		return false
 	}
-	last.dropped = p.pressing() && !p.quiet()
-	return last.dropped
+	last.dropped = true
+	return true
 }
 
 // step does one step of the pass and reports whether the pass is complete.

@@ -152,6 +152,11 @@ func stateOf(x *vectorindex.Index) State {
 // added returns how many vectors were added so far, even if they were removed again.
 func (s *State) added() int64 { return (s.Changes + s.Points) / 2 }
 
+// outgrew reports whether the graph has grown by 1/renewedShare since an earlier state.
+func (s *State) outgrew(earlier *State) bool {
+	return s.Indexed >= earlier.Indexed+earlier.Indexed/renewedShare
+}
+
 // settled reports whether only few vectors wait for the graph.
 func (s *State) settled() bool { return s.Waiting*settledWaitShare <= s.Indexed }
 
@@ -262,8 +267,7 @@ func (l *Last) retargeted(now *api.HNSWConfig) bool {
 // outdated reports whether the points have changed a lot since the last measurement. That is so if
 // at least 1/renewedShare of them were added or removed, or if the graph has grown by that share.
 func (l *Last) outdated(now *State) bool {
-	return now.Changes-l.State.Changes >= max(now.Points/renewedShare, 1) ||
-		now.Indexed >= l.State.Indexed+l.State.Indexed/renewedShare
+	return now.Changes-l.State.Changes >= max(now.Points/renewedShare, 1) || now.outgrew(&l.State)
 }
 
 // queriesNeeded returns how many queries of clients are enough for a measurement.
