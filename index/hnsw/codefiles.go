@@ -497,14 +497,19 @@ const (
 type readAhead struct {
 	rows    []byte
 	rowSize int
-	asked   int // bytes
+	asked   int // bytes; a multiple of fileAlign, because the system refuses to begin within a page
+}
+
+// newReadAhead returns a readAhead for a scan of the slots in [first, end).
+func newReadAhead(rows []byte, rowSize int, first, end uint32) readAhead {
+	return readAhead{rows: rows[:int(end)*rowSize], rowSize: rowSize, asked: int(first) * rowSize &^ (fileAlign - 1)}
 }
 
 func (s *searcher) readAhead() readAhead {
 	if readAheadShare*s.matches < s.graph.Len() || !s.arena.paged.Load() {
 		return readAhead{}
 	}
-	return readAhead{rows: s.arena.codes[:int(s.limit)*s.arena.rowSize], rowSize: s.arena.rowSize}
+	return newReadAhead(s.arena.codes, s.arena.rowSize, 0, s.limit)
 }
 
 // reach tells that the scan has reached a slot.

@@ -100,12 +100,13 @@ func (g *Graph) verifyNodes(a *arena, first, slots uint32) error {
 	if slots == 0 || !a.paged.Load() {
 		return nil
 	}
-	codes := readAhead{rows: a.codes[int(first)*a.rowSize:][:int(slots)*a.rowSize], rowSize: a.rowSize}
-	sketches := readAhead{rows: a.sketches[int(first)*a.sketchSize:][:int(slots)*a.sketchSize], rowSize: a.sketchSize}
+	codes := newReadAhead(a.codes, a.rowSize, first, first+slots)
+	sketches := newReadAhead(a.sketches, a.sketchSize, first, first+slots)
 	for row := range pacedSlots(slots) {
-		codes.reach(int(row))
-		sketches.reach(int(row))
-		if slot := first + row; a.isLive(slot) && a.sum(slot) != a.sums[slot] {
+		slot := first + row
+		codes.reach(int(slot))
+		sketches.reach(int(slot))
+		if a.isLive(slot) && a.sum(slot) != a.sums[slot] {
 			return g.damaged("the code or the sketch of slot %d has changed", slot)
 		}
 	}
