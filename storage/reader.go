@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -102,54 +101,40 @@ func (r Reader) ScanSparse(set VectorSet, fn func(slot uint32, indices []uint32,
 	})
 }
 
-// Vectors calls fn for each of the given slots that has a vector, in the given order. Ascending
-// slots are fastest. v is valid during fn. All vectors come from the same state of the store.
+// Vectors calls fn for each of the given slots that has a vector, in the given order. Consecutive
+// slots are fastest. v is valid during fn. A Store may read each vector from another state.
 func (r Reader) Vectors(set VectorSet, slots []uint32, fn func(slot uint32, v []float32) error) (err error) {
-	if len(slots) == 0 {
-		return nil
-	}
-	it, err := r.r.NewIter(nil)
-	if err != nil {
-		return fmt.Errorf("read %s: %w", set, err)
-	}
-	defer func() { err = closeIter(it, err) }()
 	v := vectorBuffers.Get().(*[]float32)
 	defer vectorBuffers.Put(v)
-	lower, upper := set.prefix(), set.prefix()
-	for len(slots) > 0 && it.Error() == nil {
-		run := 1 // consecutive slots, which share one seek
+	for len(slots) > 0 && err == nil {
+		run := 1
 		for run < len(slots) && int64(slots[run])-int64(slots[0]) == int64(run) {
 			run++
 		}
-		// Without bounds around the keys, Pebble would try to reach them by stepping from the previous
-		// one, and read up to four blocks in vain.
-		first := binary.BigEndian.AppendUint32(lower, slots[0])
-		it.SetBounds(first, append(binary.BigEndian.AppendUint32(upper, slots[run-1]), 0))
-		seek := it.SeekGE
-		if run == 1 {
-			seek = it.SeekPrefixGE // Bloom filters contain whole keys, so the key is its own prefix
+		if run < scannedRunMin {
+			var ok bool
+			if *v, ok, err = r.Vector(set, slots[0], *v); ok {
+				err = fn(slots[0], *v)
+			}
+			slots = slots[1:]
+			continue
 		}
-		for valid := seek(first); valid; valid = it.Next() {
-			value, err := it.ValueAndErr()
-			if err == nil {
-				*v, err = decodeVector((*v)[:0], value)
-			}
-			if err != nil {
-				return fmt.Errorf("read %s: %w", keyText(it.Key()), err)
-			}
-			key := it.Key()
-			slot := binary.BigEndian.Uint32(key[len(key)-4:])
-			if err := fn(slot, *v); err != nil {
-				return err
-			}
-			if slot == slots[run-1] {
-				break // Next would read another block
-			}
-		}
+		last := slots[run-1]
+		err = r.scan(vectorKey(set, slots[0]), append(vectorKey(set, last), 0),
+			func(k parsedKey, value []byte) (_ bool, err error) {
+				if *v, err = decodeVector((*v)[:0], value); err != nil {
+					return false, damaged(k, err)
+				}
+				return k.slot < last, fn(k.slot, *v) // a step beyond the last one would read another block
+			})
 		slots = slots[run:]
 	}
-	return nil
+	return err
 }
+
+// scannedRunMin is the number of consecutive slots from which a scan is cheaper than their lookups.
+// A scan seeks in all levels, and a lookup ends at the first one that has the row.
+const scannedRunMin = 4
 
 var vectorBuffers = sync.Pool{New: func() any { return new([]float32) }}
 
