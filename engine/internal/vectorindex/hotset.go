@@ -33,6 +33,7 @@ import (
 type HotSet struct {
 	stripes       [1 << hotStripeBits]hotStripe
 	capacityBytes atomic.Int64
+	offered       atomic.Pointer[hotOffers] // nil before the first call of offeredBefore
 
 	hits     atomic.Uint64
 	misses   atomic.Uint64
@@ -55,6 +56,20 @@ const (
 	// work of adding a vector.
 	hotFruitlessMax = 8
 )
+
+// hotOffers has the tags of vectors that were lately offered to a HotSet. Each tag has one place,
+// and overwrites the one that is there.
+type hotOffers [1 << 16]atomic.Uint32
+
+// offeredBefore notes that a search has read a vector, and reports whether another one did so
+// lately. It is the doorkeeper of TinyLFU (Einziger, Friedman and Manes, 2017).
+func (h *HotSet) offeredBefore(k hotKey) bool {
+	if h.offered.Load() == nil {
+		h.offered.CompareAndSwap(nil, new(hotOffers))
+	}
+	offers, hash := h.offered.Load(), k.hash()
+	return offers[hotTag(hash)%uint32(len(offers))].Swap(hotTag(hash)) == hotTag(hash)
+}
 
 // hotKey identifies a slot of an index.
 type hotKey struct{ index, slot uint32 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -45,6 +46,28 @@ func TestHotSetForgetsOldVersions(t *testing.T) {
 	if h.add(hotKey{1, 2}, 6, v); h.vectors() != 0 {
 		t.Error("a set of 0 bytes keeps a vector")
 	}
+}
+
+// TestLargeGraphCachesOnSecondRead checks that vectors which are read once cost no copies, unless
+// the hot set has room for all.
+func TestLargeGraphCachesOnSecondRead(t *testing.T) {
+	const vectors, dim = 1000, 512
+	b := newBench(t, dim, api.Euclid)
+	vector := near(rand.New(rand.NewPCG(1, 1)), dim, 0)
+	b.put(upTo(0, vectors), vector)
+	b.Settle()
+	f := func(capacity int64, slot uint32, want bool) {
+		t.Helper()
+		b.hot.SetCapacity(capacity)
+		b.Cache(slot, 1, vector(slot))
+		if _, ok := b.Cached(slot, 1); ok != want {
+			t.Errorf("slot %d in a set of %d bytes: cached %v, want %v", slot, capacity, ok, want)
+		}
+	}
+	f(4*dim*vectors, 1, true)
+	f(2*dim*vectors, 2, false)
+	f(2*dim*vectors, 3, false)
+	f(2*dim*vectors, 2, true)
 }
 
 // checkHotSet recomputes all counters of the set and checks each row with want.

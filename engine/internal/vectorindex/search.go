@@ -294,9 +294,14 @@ func (x *Index) Cached(slot uint32, version uint64) ([]float32, bool) {
 	return x.hot.get(hotKey{x.id, slot}, version)
 }
 
-// Cache puts a copy of a slot's full vector into the hot set.
+// Cache offers a copy of a slot's full vector to the hot set. If the graph has more vectors than
+// the set can hold, most of them would be evicted before their next use. So they enter only when
+// they are offered again.
 func (x *Index) Cache(slot uint32, version uint64, v []float32) {
-	x.hot.add(hotKey{x.id, slot}, version, v)
+	k := hotKey{x.id, slot}
+	if int64(x.Indexed())*int64(4*x.dim) <= x.hot.capacityBytes.Load() || x.hot.offeredBefore(k) {
+		x.hot.add(k, version, v)
+	}
 }
 
 // EachBuffered calls fn for each of the slots with its full vector, or with nil if the vector does
