@@ -3,6 +3,7 @@ package scale
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -63,6 +64,26 @@ func evict(dir string) error {
 			return err
 		}
 		return errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close())
+	})
+}
+
+// preload reads the files below dir into the page cache, unless they would fill more than half of
+// the machine's memory. Some systems drop pages after a minute without use, even if memory is free.
+func preload(dir string) error {
+	var machine unix.Sysinfo_t
+	if err := unix.Sysinfo(&machine); err != nil {
+		return fmt.Errorf("size of the memory: %w", err)
+	}
+	if size, err := diskBytes(dir); err != nil || 2*uint64(size) > machine.Totalram*uint64(machine.Unit) {
+		return err
+	}
+	return eachFile(dir, func(path string, _ fs.DirEntry) error {
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(io.Discard, f)
+		return errors.Join(err, f.Close())
 	})
 }
 

@@ -11,3 +11,5 @@ func usageOf(int) (usage, error) { return usage{}, errNeedsLinux }
 func diskBytes(string) (int64, error) { return 0, errNeedsLinux }
 
 func evict(string) error { return errNeedsLinux }
+
+func preload(string) error { return errNeedsLinux }

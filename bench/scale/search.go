@@ -92,7 +92,7 @@ func (r *runner) search(ctx context.Context, k kind) {
 		s := &Searches{Count: max(1, r.Searches/k.rarity)}
 		if k.cold {
 			err = evict(r.Dir)
-		} else {
+		} else if err = preload(r.Dir); err == nil {
 			s.Recall, err = r.recall(ctx, &k)
 		}
 		if err == nil {
