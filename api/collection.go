@@ -329,6 +329,10 @@ type CollectionUpdate struct {
 	Quantization  json.RawMessage         `json:"quantization,omitempty"` // empty: unchanged; else see ParseQuantization
 	StrictMode    json.RawMessage         `json:"strict_mode,omitempty"`  // only the settings of StrictMode that change
 	Metadata      json.RawMessage         `json:"metadata,omitempty"`     // merged key by key; null removes a key
+
+	// ReplicationFactor begins to spread a collection that all nodes of a cluster keep, so that each
+	// of its shards has this many copies. The log has its own command for that.
+	ReplicationFactor *int `json:"-"`
 }
 
 // VectorUpdate changes the settings of the vectors of one name.

@@ -49,6 +49,11 @@ func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.
 			return err
 		}
 	}
+	if u.ReplicationFactor != nil {
+		if err := co.spreadByUpdate(ctx, name, u); err != nil {
+			return err
+		}
+	}
 	err := co.fanout.retryOnReshard(ctx, func() error {
 		return co.db.log.proposeCatalog(ctx, commands.KindUpdateCollection, updateCollection{Name: name, Update: u})
 	})

@@ -47,12 +47,13 @@ func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies i
 	}
 	switch present := col.Config.Params.ReplicationFactor; {
 	case co.fanout.shards == nil:
-		return api.Errorf(api.KindUnsupported, "reshard: this server is not in a cluster, there is no other node to spread `%s` to", col.Name)
+		return api.Errorf(api.KindUnsupported, 
+			"replication_factor: this server is not in a cluster, there is no other node to spread `%s` to", col.Name)
 	case col.Placement != nil && copies == present:
 		return co.Reshard(ctx, name, shards)
 	case col.Placement != nil:
 		return api.Errorf(api.KindUnsupported,
-			"reshard.replication_factor: `%s` is distributed with a factor of %d, which cannot change: add or drop copies of single shards",
+			"replication_factor: `%s` is distributed with a factor of %d, which cannot change: add or drop copies of single shards",
 			col.Name, present)
 	}
 	nodes, err := co.fanout.shards.Place(col.Name, shards, copies)
@@ -60,6 +61,30 @@ func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies i
 		return err
 	}
 	return co.db.log.proposeCatalog(ctx, commands.KindSpread, spreadCollection{Collection: col.Name, Nodes: nodes})
+}
+
+// spreadByUpdate begins to spread a collection whose update has a replication factor. It keeps the
+// number of shards. It does nothing if the collection has this factor or is getting it, so clients
+// may repeat the update.
+func (co *Coordinator) spreadByUpdate(ctx context.Context, name string, u api.CollectionUpdate) error {
+	col, err := co.catalog.Resolve(name)
+	if err != nil {
+		return err
+	}
+	if _, err := api.UpdateConfig(col.Config, u); err != nil { // an invalid update must change nothing
+		return err
+	}
+	params, copies := &col.Config.Params, *u.ReplicationFactor
+	everywhere := co.fanout.shards != nil && col.Placement == nil
+	switch {
+	case col.Spreading() && copies == col.Resharding.Copies, !everywhere && copies == params.ReplicationFactor:
+		return nil
+	case everywhere && copies == 1:
+		// The info of such a collection shows 1, so a client may only be sending its settings back.
+		return api.Errorf(api.KindUnsupported, "replication_factor: every node keeps all of `%s`, and with 1 "+
+			"a lost node would lose points: leave the field out, or ask for single copies by reshard", col.Name)
+	}
+	return co.Spread(ctx, name, params.ShardNumber, copies)
 }
 
 // spread applies a spreadCollection command.

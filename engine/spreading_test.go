@@ -556,3 +556,28 @@ func (l *refusingLog) Propose(ctx context.Context, group uint32, command []byte)
 	}
 	return l.Log.Propose(ctx, group, command)
 }
+
+// TestUpdateSpreads gives an ordinary collection a replication factor, as Qdrant's clients do.
+func TestUpdateSpreads(t *testing.T) {
+	c, co := unspread(t, 4, 0)
+	f := func(copies int, graph string, want api.Kind, wantSpreading bool) {
+		t.Helper()
+		err := co.UpdateCollection(t.Context(), "c", api.CollectionUpdate{ReplicationFactor: &copies, HNSW: []byte(graph)})
+		col := c.base.db.catalog.Collections["c"]
+		if err != nil && api.KindOf(err) != want || (err == nil) != (want == 0) || col.Spreading() != wantSpreading {
+			t.Fatalf("update to %d copies: %v, spreading %v; want %v, %v", copies, err, col.Spreading(), want, wantSpreading)
+		}
+		if changed := col.Config.HNSW.EfConstruct == 77; changed != wantSpreading {
+			t.Fatalf("after the update to %d copies, ef_construct is %d", copies, col.Config.HNSW.EfConstruct)
+		}
+		if wantSpreading && len(col.Resharding.Shards) != 4 {
+			t.Fatalf("%d new shards, want 4", len(col.Resharding.Shards))
+		}
+	}
+	f(0, `{"ef_construct":77}`, api.KindUnprocessable, false)
+	f(1, `{"ef_construct":77}`, api.KindUnsupported, false)
+	f(2, `{"ef_construct":-1}`, api.KindUnprocessable, false)
+	f(2, `{"ef_construct":77}`, 0, true)
+	f(2, `{}`, 0, true)
+	f(3, `{"ef_construct":78}`, api.KindConflict, true)
+}

@@ -214,7 +214,7 @@ func ReadCollectionUpdate(body []byte) (u api.CollectionUpdate, err error) {
 		Metadata      jsontext.Value  `json:"metadata"`
 		Params        struct {
 			OnDiskPayload          *bool      `json:"on_disk_payload"`
-			ReplicationFactor      notOffered `json:"replication_factor"`
+			ReplicationFactor      *countJSON `json:"replication_factor"`
 			WriteConsistencyFactor notOffered `json:"write_consistency_factor"`
 		} `json:"params"`
 	}
@@ -242,6 +242,9 @@ func ReadCollectionUpdate(body []byte) (u api.CollectionUpdate, err error) {
 	u.Quantization, errs[4] = quantizationOf(b.Quantization)
 	u.Metadata, errs[5] = metadataOf(b.Metadata)
 	u.OnDiskPayload = b.Params.OnDiskPayload
+	if copies := b.Params.ReplicationFactor; copies != nil {
+		u.ReplicationFactor = new(int(*copies))
+	}
 	return u, cmp.Or(errs[:]...)
 }
 

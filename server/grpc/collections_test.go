@@ -213,7 +213,7 @@ func TestCollections(t *testing.T) {
 		func(m *qdrant.CreateCollection) { m.QuantizationConfig = &qdrant.QuantizationConfig{} })
 	h.refused(h.c.UpdateCollection(ctx, &qdrant.UpdateCollection{CollectionName: "no"}), codes.NotFound, "no")
 	h.refused(h.c.UpdateCollection(ctx, &qdrant.UpdateCollection{CollectionName: "a",
-		Params: &qdrant.CollectionParamsDiff{ReplicationFactor: p(uint32(2))}}), codes.Unimplemented, "params")
+		Params: &qdrant.CollectionParamsDiff{ReplicationFactor: p(uint32(2))}}), codes.Unimplemented, "not in a cluster")
 	h.refused(h.c.UpdateAliases(ctx, []*qdrant.AliasOperations{{}}), codes.InvalidArgument, "actions[0]")
 	h.refused(h.c.CreateShardKey(ctx, "a", &qdrant.CreateShardKey{ShardKey: qdrant.NewShardKey("k")}),
 		codes.Unimplemented, "CreateShardKey")

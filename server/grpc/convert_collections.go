@@ -215,11 +215,14 @@ func quantizationOf[M quantizationFields](m M) (raw json.RawMessage, err error) 
 // updateOf decodes the changes to a collection.
 func updateOf(m *qdrant.UpdateCollection) (u api.CollectionUpdate, err error) {
 	p := m.GetParams()
-	if p.GetReplicationFactor() != 0 || p.GetWriteConsistencyFactor() != 0 || p.GetReadFanOutFactor() != 0 || p.GetReadFanOutDelayMs() != 0 {
-		return u, api.Errorf(api.KindUnsupported, "params: only on_disk_payload can change on this server")
+	if p.GetWriteConsistencyFactor() != 0 || p.GetReadFanOutFactor() != 0 || p.GetReadFanOutDelayMs() != 0 {
+		return u, api.Errorf(api.KindUnsupported, "params: only on_disk_payload and replication_factor can change on this server")
 	}
 	if p != nil {
 		u.OnDiskPayload = p.OnDiskPayload
+		if p.ReplicationFactor != nil {
+			u.ReplicationFactor = new(int(*p.ReplicationFactor))
+		}
 	}
 	if u.HNSW, err = settings(m.GetHnswConfig(), nil); err != nil {
 		return u, err
