@@ -709,6 +709,29 @@ func TestMeasurementAfterSlowLoad(t *testing.T) {
 	f(1000, true) // the graph has outgrown the measurement
 }
 
+// TestLoadOvertakesRoutine loads points during a routine measurement, which is slow. The collection
+// must not stay yellow until that has ended.
+func TestLoadOvertakesRoutine(t *testing.T) {
+	t.Parallel()
+	b := newRecallBench(t)
+	b.upsert(0, 1500, b.hard)
+	b.measure(0)
+	b.ask(400, 0, b.hard)
+	b.now = b.now.Add(time.Hour)
+	b.db.recall.Step(b.now)
+	if began := b.db.recall.Progress(); !began.Running || began.Urgent {
+		t.Fatalf("measurement %+v, want a routine", began)
+	}
+	b.upsert(1500, 1500, b.hard)
+	for range 3 { // it notices the load, ends, and the next one begins
+		b.db.recall.Step(b.now)
+		b.now = b.now.Add(time.Second)
+	}
+	if next := b.db.recall.Progress(); !next.Urgent || next.Compared > 0 {
+		t.Errorf("after the load: measurement %+v, want a new and urgent one", next)
+	}
+}
+
 // TestRecallIsMeasuredWhileItMatters checks under which conditions a measurement is due.
 func TestRecallIsMeasuredWhileItMatters(t *testing.T) {
 	t.Parallel()

@@ -266,7 +266,8 @@ func (p *pass) urgent() bool { return p.pressing() && (p.resting || p.quiet()) }
 // was added (see pass.remedy), or another graph has replaced theirs.
 func (p *pass) pressing() bool {
 	last := &p.Estimate.Last
-	return !last.settled || last.remedies != p.remedies || last.State.rebuilds != p.state.rebuilds || p.outdated
+	return !last.settled || last.remedies != p.remedies || last.State.rebuilds != p.state.rebuilds ||
+		p.outdated || last.outdated(&p.seen)
 }
 
 // movingShare decides whether the points were at rest during a measurement: at most 1/movingShare
