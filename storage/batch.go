@@ -106,7 +106,7 @@ func (b *Batch) Commit() (durable func() error, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := b.store.db.ApplyNoSyncWait(batch, pebble.Sync); err != nil {
+	if err := b.store.direct.commit(batch, b.store.db.ApplyNoSyncWait, pebble.Sync); err != nil {
 		return nil, errors.Join(fmt.Errorf("commit: %w", err), batch.Close())
 	}
 	// If Pebble cannot write its log, it calls Store.fail, which ends a server. A program
@@ -133,7 +133,7 @@ func (b *Batch) CommitUnsynced() error {
 	if err != nil {
 		return err
 	}
-	err = b.store.db.Apply(batch, pebble.NoSync)
+	err = b.store.direct.commit(batch, b.store.db.Apply, pebble.NoSync)
 	if err == nil {
 		err = b.store.failure()
 	}

@@ -24,6 +24,7 @@ type Metrics struct {
 	CacheBytes          int64
 	CacheHits           int64
 	CacheMisses         int64
+	DirectReads         uint64 // rows that were read without the cache
 	WriteStalls         uint64 // how often writes had to wait for flushes or compactions
 	WriteStallTime      time.Duration
 	BackgroundErrors    uint64 // failed flushes and compactions; Pebble retries them
@@ -34,7 +35,7 @@ func (s *Store) Metrics() Metrics {
 	m := s.db.Metrics()
 	stalls, stalled := s.stalls.read()
 	free, capacity := s.Disk()
-	return Metrics{
+	metrics := Metrics{
 		DiskBytes:           m.DiskSpaceUsage(),
 		DiskFreeBytes:       free,
 		DiskCapacityBytes:   capacity,
@@ -49,6 +50,11 @@ func (s *Store) Metrics() Metrics {
 		WriteStallTime:      stalled,
 		BackgroundErrors:    s.backgroundErrors.Load(),
 	}
+	if d := s.direct; d != nil {
+		metrics.CacheBytes += d.indexBytes.Load()
+		metrics.DirectReads = d.reads.Load()
+	}
+	return metrics
 }
 
 // MallocBytes returns about how much memory the store uses outside the Go heap. In a program that

@@ -20,8 +20,9 @@ import (
 // may read, but must not change a Batch that they scan.
 type Reader struct {
 	r        pebble.Reader
-	asStored bool  // see AsStored
-	counted  *Size // of the batch; nil for other readers
+	direct   *directReader // only the reader of a Store that can be written has one
+	asStored bool          // see AsStored
+	counted  *Size         // of the batch; nil for other readers
 }
 
 // count notes that a row was read.
@@ -350,18 +351,26 @@ func unsealed(fn func(key, row []byte) (more bool, err error)) func(k parsedKey,
 // get calls decode with the value of a key, and reports whether there is one. The value is valid
 // during decode.
 func (r Reader) get(key []byte, decode func(value []byte) error) (bool, error) {
+	found, err := r.direct.get(key, decode)
+	if !found {
+		found, err = r.getFromPebble(key, decode)
+	}
+	if err != nil {
+		return false, fmt.Errorf("read %s: %w", keyText(key), err)
+	}
+	return found, nil
+}
+
+func (r Reader) getFromPebble(key []byte, decode func(value []byte) error) (bool, error) {
 	value, closer, err := r.r.Get(key)
 	r.count(key, value)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return false, nil
 	}
-	if err == nil {
-		err = errors.Join(decode(value), closer.Close())
-	}
 	if err != nil {
-		return false, fmt.Errorf("read %s: %w", keyText(key), err)
+		return false, err
 	}
-	return true, nil
+	return true, errors.Join(decode(value), closer.Close())
 }
 
 // scan calls fn for the keys in [start, end) until fn returns false. The value is valid during fn.

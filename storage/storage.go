@@ -143,6 +143,12 @@ func Open(o Options) (*Store, error) {
 	if o.Dir == "" {
 		return nil, errors.New("storage: no data directory given")
 	}
+	if o.CacheBytes <= 0 {
+		o.CacheBytes = DefaultCacheBytes
+	}
+	if o.MemTableBytes <= 0 {
+		o.MemTableBytes = DefaultMemTableBytes
+	}
 	s := &Store{fs: o.FS, dir: o.Dir, readOnly: o.ReadOnly, logger: o.Logger, fatal: o.Fatal, damaged: o.TableDamaged}
 	if s.fs == nil {
 		s.fs = vfs.Default
@@ -199,6 +205,12 @@ func (s *Store) open(o Options) (err error) {
 	po.ErrorIfNotExists = exists
 	po.EnsureDefaults() // Pebble would set the defaults only in its own copy
 	s.options = po
+	var direct *directReader
+	if !s.readOnly {
+		po.Cache = pebble.NewCache(po.CacheSize)
+		defer po.Cache.Unref() // the database has its own reference
+		direct = newDirectReader(po, s.fs, s.path(pebbleDir), o.CacheBytes)
+	}
 	if s.readOnly && o.Damaged {
 		s.db, s.damages, err = durable.OpenDamaged(s.path(pebbleDir), o.Scratch, po)
 	} else {
@@ -213,10 +225,11 @@ func (s *Store) open(o Options) (err error) {
 	if err != nil {
 		return fmt.Errorf("open database in data directory %q: %w", s.dir, err)
 	}
-	s.Reader = Reader{r: s.db}
+	s.Reader = Reader{r: s.db, direct: direct}
 	if s.readOnly {
 		return nil
 	}
+	direct.db = s.db.DB // Pebble has flushed what it found in its log
 	s.garbage.open(s.DiskAvailable())
 	if !exists {
 		err = s.writeFormat()
@@ -239,12 +252,6 @@ func IsDamage(err error) bool {
 }
 
 func (s *Store) pebbleOptions(o Options) *pebble.Options {
-	if o.CacheBytes <= 0 {
-		o.CacheBytes = DefaultCacheBytes
-	}
-	if o.MemTableBytes <= 0 {
-		o.MemTableBytes = DefaultMemTableBytes
-	}
 	po := &pebble.Options{
 		FS:                 s.fs,
 		ReadOnly:           s.readOnly,
@@ -288,6 +295,7 @@ func (s *Store) pebbleOptions(o Options) *pebble.Options {
 // Close closes the directory. All batches and snapshots must have been closed before. Close makes
 // all commits durable.
 func (s *Store) Close() error {
+	s.direct.close()
 	err := s.db.Close()
 	if lockErr := s.lock.Close(); err == nil {
 		err = lockErr
