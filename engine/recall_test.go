@@ -855,6 +855,9 @@ func TestRecallAfterAStart(t *testing.T) {
 	if b.ef() != ef || b.collection().RecallState(b.collection().Specs[0]).Ratio != nil {
 		t.Errorf("after a restart %+v, before it was ef %d", b.collection().RecallState(b.collection().Specs[0]), ef)
 	}
+	if b.db.recall.Step(b.now); b.db.recall.Progress().Urgent {
+		t.Error("the measurement after the restart is urgent, and competes with the first searches")
+	}
 	if n := b.measure(0); n != 1 || b.collection().RecallState(b.collection().Specs[0]).Ratio == nil {
 		t.Errorf("%d measurements after the restart", n)
 	}
