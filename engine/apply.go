@@ -376,21 +376,26 @@ func (a *Applier) putCollection(col *catalog.Collection) error {
 	return a.putMeta(catalog.CollectionKey(col.ID), col.Meta())
 }
 
+// updatedConfig returns the configuration that an update gives a collection, or why it is refused.
+func updatedConfig(col *catalog.Collection, u api.CollectionUpdate, limited bool) (config api.CollectionConfig, refusal error) {
+	if refusal = changeable(col, false); refusal == nil {
+		config, refusal = api.UpdateConfig(col.Config, u)
+	}
+	if size := len(config.Metadata); refusal == nil && limited && size > max(api.MaxPayloadBytes, len(col.Config.Metadata)) {
+		refusal = api.Errorf(api.KindTooLarge, "metadata: %d bytes with the new values, at most %d are accepted",
+			size, api.MaxPayloadBytes)
+	}
+	return config, refusal
+}
+
 func (a *Applier) updateCollection(c updateCollection) (value any, refusal, err error) {
 	col := a.db.catalog.Collections[c.Name]
 	if col == nil {
 		return nil, catalog.NoCollection(c.Name), nil
 	}
-	if refusal := changeable(col, false); refusal != nil {
-		return nil, refusal, nil
-	}
-	config, refusal := api.UpdateConfig(col.Config, c.Update)
+	config, refusal := updatedConfig(col, c.Update, a.db.limited())
 	if refusal != nil {
 		return nil, refusal, nil
-	}
-	if size := len(config.Metadata); size > max(api.MaxPayloadBytes, len(col.Config.Metadata)) && a.db.limited() {
-		return nil, api.Errorf(api.KindTooLarge, "metadata: %d bytes with the new values, at most %d are accepted",
-			size, api.MaxPayloadBytes), nil
 	}
 	a.dropNewerSettings(&config)
 	changed := *col

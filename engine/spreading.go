@@ -47,7 +47,7 @@ func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies i
 	}
 	switch present := col.Config.Params.ReplicationFactor; {
 	case co.fanout.shards == nil:
-		return api.Errorf(api.KindUnsupported, 
+		return api.Errorf(api.KindUnsupported,
 			"replication_factor: this server is not in a cluster, there is no other node to spread `%s` to", col.Name)
 	case col.Placement != nil && copies == present:
 		return co.Reshard(ctx, name, shards)
@@ -67,11 +67,12 @@ func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies i
 // number of shards. It does nothing if the collection has this factor or is getting it, so clients
 // may repeat the update.
 func (co *Coordinator) spreadByUpdate(ctx context.Context, name string, u api.CollectionUpdate) error {
+	// An update that Apply will refuse must change nothing.
 	col, err := co.catalog.Resolve(name)
-	if err != nil {
-		return err
+	if err != nil || col.Name != name { // updates take no alias
+		return catalog.NoCollection(name)
 	}
-	if _, err := api.UpdateConfig(col.Config, u); err != nil { // an invalid update must change nothing
+	if _, err := updatedConfig(col, u, true); err != nil {
 		return err
 	}
 	params, copies := &col.Config.Params, *u.ReplicationFactor
