@@ -843,6 +843,24 @@ func TestRecallOfADroppedCollection(t *testing.T) {
 	}
 }
 
+// TestStaleEfAfterAStart restarts after a change, before its measurement has ended.
+func TestStaleEfAfterAStart(t *testing.T) {
+	t.Parallel()
+	b := newRecallBench(t)
+	b.upsert(0, 1200, b.easy)
+	f := func(what string, change func()) {
+		t.Helper()
+		b.measure(0)
+		change()
+		b.restart()
+		if b.db.recall.Step(b.now); !b.db.recall.Progress().Urgent {
+			t.Errorf("the measurement after %s and a restart is not urgent", what)
+		}
+	}
+	f("a load", func() { b.upsert(1200, 600, b.easy) })
+	f("a new target", func() { b.update(api.CollectionUpdate{HNSW: []byte(`{"recall_target":0.99}`)}) })
+}
+
 // TestRecallAfterAStart checks that the tuned ef survives a restart, and that a damaged file does
 // no harm.
 func TestRecallAfterAStart(t *testing.T) {

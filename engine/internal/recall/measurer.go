@@ -168,7 +168,7 @@ func (m *Measurer) Step(now time.Time) bool {
 	done, err := p.step()
 	switch {
 	// Misses must not lead to a remedy if damage has caused them.
-	case done && !p.reachable() && p.Index.Verify(m.Stop) != nil:
+	case done && (!p.reachable() || p.Estimate.blurred.Load() >= blurredMax) && p.Index.Verify(m.Stop) != nil:
 		m.pass = nil
 	// The collection was dropped, the node is closing, or a new pass is more useful.
 	case p.Index.Stopped(), p.overtaken(now), !done && m.makesWay(now):
@@ -226,6 +226,9 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 	p.Estimate.measured.Store(&measurement{ef: ef, ratio: t.recall(), queries: t.n()})
 	if p.config.EfSearch == 0 && !p.reachable() {
 		p.remedy()
+	}
+	if last.settled && p.remedies == x.Remedies() && x.Configured() {
+		defer x.SetMeasured(p.state.Indexed) // when the ef is saved
 	}
 	if p.config.EfSearch > 0 || before == ef && p.growth == x.Growth() {
 		return

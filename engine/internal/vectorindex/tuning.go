@@ -29,6 +29,7 @@ type tuning struct {
 	ef       atomic.Int32  // number of candidates; 0: not measured yet
 	growth   atomic.Uint32 // see Growth; 0: not measured yet
 	remedies atomic.Uint32 // see Remedies
+	measured atomic.Uint32 // see Measured
 	saving   sync.Mutex    // held while the file is written
 }
 
@@ -46,6 +47,17 @@ func (t *tuning) SetEf(ef int, g Growth) {
 	t.ef.Store(int32(ef))
 	t.growth.Store(uint32(g))
 	t.saveTuning()
+}
+
+// Measured returns the size of the graph at which Ef was last found to be right, perhaps before the
+// last start. It returns 0 if a remedy or the settings have changed since then.
+func (t *tuning) Measured() int { return int(t.measured.Load()) }
+
+// SetMeasured sets the result of Measured.
+func (t *tuning) SetMeasured(nodes int) {
+	if t.measured.Swap(uint32(nodes)) != uint32(nodes) {
+		t.saveTuning()
+	}
 }
 
 // MeasuredHits is the number of hits for which the number of candidates is measured.
@@ -119,6 +131,7 @@ func (t *tuning) has(one Remedies) bool { return t.Remedies()&one != 0 }
 // AddRemedy applies a remedy from now on. Some remedies only take effect with the next graph.
 func (t *tuning) AddRemedy(one Remedies) {
 	t.remedies.Or(uint32(one))
+	t.measured.Store(0)
 	t.saveTuning()
 }
 
@@ -132,50 +145,66 @@ const (
 
 // Format of the file with a tuning:
 //
-//	"vdrecal" · format u8 = 3 · shard u32 · number of the vector name u16 · ef u16 ·
-//	growth u16 · remedies u32 · CRC32C of the 22 bytes before u32
+//	"vdrecal" · format u8 = 4 · shard u32 · number of the vector name u16 · ef u16 ·
+//	growth u16 · remedies u32 · measured nodes u32 · CRC32C of the 26 bytes before u32
+//
+// Format 3 lacks the measured nodes.
 const (
-	tuningMagic    = "vdrecal\x03"
-	tuningFileSize = len(tuningMagic) + 4 + 2 + 2 + 2 + 4 + 4
-	tuningSuffix   = ".recall"
+	tuningMagic     = "vdrecal\x04"
+	tuningFileSize  = len(tuningMagic) + 4 + 2 + 2 + 2 + 4 + 4 + 4
+	tuningMagic3    = "vdrecal\x03"
+	tuningFileSize3 = tuningFileSize - 4
+	tuningSuffix    = ".recall"
 )
+
+// savedTuning is the content of that file.
+type savedTuning struct {
+	of       storage.VectorSet
+	ef       int
+	growth   Growth
+	remedies Remedies
+	measured uint32
+}
 
 func tuningName(set storage.VectorSet) string { return derivedName(set, tuningSuffix) }
 
-func encodeTuning(set storage.VectorSet, ef int, r Remedies, g Growth) []byte {
+func (s savedTuning) encode() []byte {
 	b := append(make([]byte, 0, tuningFileSize), tuningMagic...)
-	b = binary.LittleEndian.AppendUint32(b, set.Shard)
-	b = binary.LittleEndian.AppendUint16(b, set.Number)
-	b = binary.LittleEndian.AppendUint16(b, uint16(ef))
-	b = binary.LittleEndian.AppendUint16(b, uint16(g))
-	b = binary.LittleEndian.AppendUint32(b, uint32(r))
+	b = binary.LittleEndian.AppendUint32(b, s.of.Shard)
+	b = binary.LittleEndian.AppendUint16(b, s.of.Number)
+	b = binary.LittleEndian.AppendUint16(b, uint16(s.ef))
+	b = binary.LittleEndian.AppendUint16(b, uint16(s.growth))
+	b = binary.LittleEndian.AppendUint32(b, uint32(s.remedies))
+	b = binary.LittleEndian.AppendUint32(b, s.measured)
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-func decodeTuning(b []byte, set storage.VectorSet) (ef int, r Remedies, g Growth, err error) {
-	if len(b) != tuningFileSize {
-		return 0, 0, 0, fmt.Errorf("%d bytes, want %d", len(b), tuningFileSize)
+func decodeTuning(b []byte, set storage.VectorSet) (s savedTuning, err error) {
+	is := func(magic string, size int) bool { return len(b) == size && strings.HasPrefix(string(b), magic) }
+	if !is(tuningMagic, tuningFileSize) && !is(tuningMagic3, tuningFileSize3) {
+		return s, errors.New("the size or the header is not one of this format")
 	}
-	body, fields := b[:tuningFileSize-4], b[len(tuningMagic):]
-	of := storage.VectorSet{Shard: binary.LittleEndian.Uint32(fields), Number: binary.LittleEndian.Uint16(fields[4:])}
-	n := binary.LittleEndian.Uint16(fields[6:])
-	g = Growth(binary.LittleEndian.Uint16(fields[8:]))
-	r = Remedies(binary.LittleEndian.Uint32(fields[10:]))
+	body, fields := b[:len(b)-4], b[len(tuningMagic):]
+	s.of = storage.VectorSet{Shard: binary.LittleEndian.Uint32(fields), Number: binary.LittleEndian.Uint16(fields[4:])}
+	s.ef = int(binary.LittleEndian.Uint16(fields[6:]))
+	s.growth = Growth(binary.LittleEndian.Uint16(fields[8:]))
+	s.remedies = Remedies(binary.LittleEndian.Uint32(fields[10:]))
+	if len(b) == tuningFileSize {
+		s.measured = binary.LittleEndian.Uint32(fields[14:])
+	}
 	switch {
-	case !strings.HasPrefix(string(b), tuningMagic):
-		return 0, 0, 0, fmt.Errorf("header % x is not one of this format", b[:len(tuningMagic)])
 	case crc32.Checksum(body, castagnoli) != binary.LittleEndian.Uint32(b[len(body):]):
-		return 0, 0, 0, errors.New("the checksum does not match")
-	case of != set:
-		return 0, 0, 0, fmt.Errorf("written for %s", of)
-	case n != 0 && (n < EfMin || n > EfMax):
-		return 0, 0, 0, fmt.Errorf("ef %d is not from %d to %d", n, EfMin, EfMax)
-	case g != 0 && (g < GrowthMin || g > GrowthMax):
-		return 0, 0, 0, fmt.Errorf("growth %d is not from %d to %d", g, GrowthMin, GrowthMax)
-	case r >= remediesEnd:
-		return 0, 0, 0, fmt.Errorf("remedies %#x are unknown", uint32(r))
+		err = errors.New("the checksum does not match")
+	case s.of != set:
+		err = fmt.Errorf("written for %s", s.of)
+	case s.ef != 0 && (s.ef < EfMin || s.ef > EfMax):
+		err = fmt.Errorf("ef %d is not from %d to %d", s.ef, EfMin, EfMax)
+	case s.growth != 0 && (s.growth < GrowthMin || s.growth > GrowthMax):
+		err = fmt.Errorf("growth %d is not from %d to %d", s.growth, GrowthMin, GrowthMax)
+	case s.remedies >= remediesEnd:
+		err = fmt.Errorf("remedies %#x are unknown", uint32(s.remedies))
 	}
-	return int(n), r, g, nil
+	return s, err
 }
 
 // saveTuning writes the file. It only logs errors, because the next start can measure again.
@@ -183,7 +212,7 @@ func (t *tuning) saveTuning() {
 	t.saving.Lock()
 	defer t.saving.Unlock()
 	err := t.store.WriteFile(tuningName(t.of), func(w io.Writer) error {
-		_, err := w.Write(encodeTuning(t.of, t.Ef(), t.Remedies(), Growth(t.growth.Load())))
+		_, err := w.Write(savedTuning{t.of, t.Ef(), Growth(t.growth.Load()), t.Remedies(), t.measured.Load()}.encode())
 		return err
 	})
 	if err != nil {
@@ -194,7 +223,7 @@ func (t *tuning) saveTuning() {
 
 // loadTuning reads the file if it exists.
 func (t *tuning) loadTuning() (err error) {
-	f, size, err := t.store.OpenFile(tuningName(t.of))
+	f, _, err := t.store.OpenFile(tuningName(t.of))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -202,18 +231,16 @@ func (t *tuning) loadTuning() (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	if size != int64(tuningFileSize) {
-		return fmt.Errorf("%d bytes, want %d", size, tuningFileSize)
-	}
-	b, err := io.ReadAll(f)
+	b, err := io.ReadAll(io.LimitReader(f, int64(tuningFileSize)+1))
 	if err != nil {
 		return err
 	}
-	ef, r, g, err := decodeTuning(b, t.of)
+	s, err := decodeTuning(b, t.of)
 	if err == nil {
-		t.growth.Store(uint32(g))
-		t.ef.Store(int32(ef))
-		t.remedies.Store(uint32(r))
+		t.growth.Store(uint32(s.growth))
+		t.ef.Store(int32(s.ef))
+		t.remedies.Store(uint32(s.remedies))
+		t.measured.Store(s.measured)
 	}
 	return err
 }

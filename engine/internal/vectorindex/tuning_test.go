@@ -2,6 +2,8 @@ package vectorindex
 
 import (
 	"bytes"
+	"encoding/binary"
+	"hash/crc32"
 	"io"
 	"testing"
 
@@ -21,10 +23,10 @@ func TestTuningAfterAStart(t *testing.T) {
 	}
 	set := b.VectorSet()
 	for _, damage := range [][]byte{nil, []byte("vdrecal\x01"), bytes.Repeat([]byte{0xff}, tuningFileSize),
-		encodeTuning(storage.VectorSet{Shard: 2}, 64, 0, GrowthMin),
-		encodeTuning(storage.VectorSet{Shard: 1, Number: 1}, 64, 0, GrowthMin),
-		encodeTuning(set, EfMax+1, 0, GrowthMin), encodeTuning(set, 64, remediesEnd, GrowthMin),
-		encodeTuning(set, 64, 0, GrowthMax+1)} {
+		savedTuning{of: storage.VectorSet{Shard: 2}, ef: 64}.encode(),
+		savedTuning{of: storage.VectorSet{Shard: 1, Number: 1}, ef: 64}.encode(),
+		savedTuning{of: set, ef: EfMax + 1}.encode(), savedTuning{of: set, ef: 64, remedies: remediesEnd}.encode(),
+		savedTuning{of: set, ef: 64, growth: GrowthMax + 1}.encode(), append(savedTuning{of: set, ef: 64}.encode(), 0)} {
 		err := b.store.WriteFile(tuningName(set), func(w io.Writer) error {
 			_, err := w.Write(damage)
 			return err
@@ -39,14 +41,22 @@ func TestTuningAfterAStart(t *testing.T) {
 	}
 }
 
+func TestTuningOfFormat3(t *testing.T) {
+	b := []byte("vdrecal\x03\x01\x00\x00\x00\x02\x00\x40\x00\x46\x00\x02\x00\x00\x00")
+	b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+	want := savedTuning{of: storage.VectorSet{Shard: 1, Number: 2}, ef: 64, growth: GrowthMin, remedies: MoreLinks}
+	if got, err := decodeTuning(b, want.of); got != want || err != nil {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+}
+
 func FuzzDecodeTuning(f *testing.F) {
 	set := storage.VectorSet{Shard: 1, Number: 2}
-	f.Add(encodeTuning(set, 64, MoreLinks, GrowthMax))
+	f.Add(savedTuning{set, 64, GrowthMax, MoreLinks, 1000}.encode())
 	f.Add([]byte(tuningMagic))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		ef, r, g, err := decodeTuning(b, set)
-		if err == nil && !bytes.Equal(encodeTuning(set, ef, r, g), b) {
-			t.Errorf("% x reads as %d, %v and %d, which is written as % x", b, ef, r.Names(), g, encodeTuning(set, ef, r, g))
+		if s, err := decodeTuning(b, set); err == nil && len(b) == tuningFileSize && !bytes.Equal(s.encode(), b) {
+			t.Errorf("% x reads as %+v, which is written as % x", b, s, s.encode())
 		}
 	})
 }
