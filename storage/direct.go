@@ -198,12 +198,7 @@ func (d *directReader) listTables() *tableView {
 	for depth, level := range levels {
 		tables := make([]*directTable, len(level))
 		for i := range level {
-			known, ok := d.tables.Load(level[i].FileNum)
-			if !ok {
-				known = newDirectTable(&level[i], depth == len(levels)-1)
-				d.tables.Store(level[i].FileNum, known)
-			}
-			tables[i], live[level[i].FileNum] = known.(*directTable), true
+			tables[i], live[level[i].FileNum] = d.tableOf(&level[i], depth == len(levels)-1), true
 		}
 		if depth == 0 {
 			slices.Reverse(tables)
@@ -218,6 +213,17 @@ func (d *directReader) listTables() *tableView {
 		}
 	}
 	return view
+}
+
+// tableOf returns the table that info describes. The caller holds d.listing.
+func (d *directReader) tableOf(info *pebble.SSTableInfo, last bool) *directTable {
+	if known, ok := d.tables.Load(info.FileNum); ok && known.(*directTable).last == last {
+		return known.(*directTable)
+	}
+	d.forget(info.FileNum) // it may have moved to the last level
+	table := newDirectTable(info, last)
+	d.tables.Store(info.FileNum, table)
+	return table
 }
 
 // forget closes a table. Reads that still need it give up.
@@ -237,16 +243,24 @@ func (d *directReader) close() {
 	}
 }
 
+// A table of the last level must leave 1/upperShare of the room to other tables. These are few, but
+// without one of them, reads give up for all keys within its bounds.
+const upperShare = 8
+
 var errNoRoomForTable = errors.New("too many tables are open for direct reads")
 
 // reserve takes room for the index of a table from the block cache, until release is called.
-func (d *directReader) reserve(bytes int64) (release func(), err error) {
+func (d *directReader) reserve(bytes int64, last bool) (release func(), err error) {
+	bytesMax, tablesMax := d.bytesMax, int64(openTablesMax)
+	if last {
+		bytesMax, tablesMax = bytesMax-bytesMax/upperShare, tablesMax-tablesMax/upperShare
+	}
 	total, tables := d.indexBytes.Add(bytes), d.openTables.Add(1)
 	uncount := func() {
 		d.indexBytes.Add(-bytes)
 		d.openTables.Add(-1)
 	}
-	if total > d.bytesMax || tables > openTablesMax {
+	if total > bytesMax || tables > tablesMax {
 		uncount()
 		return nil, errNoRoomForTable
 	}

@@ -64,8 +64,9 @@ const (
 
 const (
 	// A table is opened at the tableReadsMin-th read, because that reads its whole index. Many tables
-	// are compacted before.
+	// are compacted before. If that fails, the next attempt follows about retryReads reads later.
 	tableReadsMin = 8
+	retryReads    = 2000
 	// If more than tiedBlocksMax blocks may have a key, Pebble's index is better. That happens in
 	// tables with several kinds of rows.
 	tiedBlocksMax = 2
@@ -86,8 +87,8 @@ func (t *directTable) endsBefore(key []byte) bool {
 
 // get looks for a key within the table's bounds. The value is in buffer.
 func (t *directTable) get(d *directReader, key []byte, buffer *blockBuffer) ([]byte, lookup) {
-	if t.asked.Load() < tableReadsMin && t.asked.Add(1) == tableReadsMin {
-		t.open(d, buffer)
+	if t.asked.Load() < tableReadsMin && t.asked.Add(1) == tableReadsMin && t.open(d, buffer) != nil {
+		t.asked.Store(-retryReads)
 	}
 	if !t.mu.TryRLock() { // the table is being opened or closed
 		return nil, rowUnknown
@@ -138,16 +139,16 @@ func (x *tableIndex) shorten(key []byte) uint32 {
 	return binary.BigEndian.Uint32(short[:])
 }
 
-// open reads the index of the table. After an error, direct reads leave the table to Pebble.
-func (t *directTable) open(d *directReader, buffer *blockBuffer) {
+// open reads the index of the table, unless the table is closed.
+func (t *directTable) open(d *directReader, buffer *blockBuffer) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed || d.indexBytes.Load() >= d.bytesMax {
-		return
+	if t.closed || t.index != nil {
+		return nil
 	}
 	file, err := d.fs.Open(d.fs.PathJoin(d.dir, t.number.String()+durable.TableSuffix), vfs.RandomReadsOption)
 	if err != nil {
-		return
+		return err
 	}
 	shared := 0
 	for shared < min(len(t.smallest), len(t.largest)) && t.smallest[shared] == t.largest[shared] {
@@ -155,13 +156,13 @@ func (t *directTable) open(d *directReader, buffer *blockBuffer) {
 	}
 	x := &tableIndex{file: file, prefix: t.smallest[:shared]}
 	if err = x.read(d.options, !t.last, buffer); err == nil {
-		x.release, err = d.reserve(x.bytes())
+		x.release, err = d.reserve(x.bytes(), t.last)
 	}
 	if err != nil {
-		_ = file.Close() // it was only read
-		return
+		return errors.Join(err, file.Close())
 	}
 	t.index = x
+	return nil
 }
 
 func (t *directTable) close() {

@@ -2,13 +2,13 @@ package storage
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -18,7 +18,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/durable"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -85,6 +84,27 @@ func (b *directBench) reopen() {
 	b.Store = s
 }
 
+// unreliableFS makes a few reads fail or return a wrong byte.
+type unreliableFS struct{ vfs.FS }
+
+func (fs unreliableFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
+	f, err := fs.FS.Open(name, options...)
+	return unreliableFile{f}, err
+}
+
+type unreliableFile struct{ vfs.File }
+
+func (f unreliableFile) ReadAt(b []byte, offset int64) (int, error) {
+	n, err := f.File.ReadAt(b, offset)
+	switch chance := rand.IntN(1000); {
+	case chance == 0 && n > 0:
+		b[rand.IntN(n)] ^= 1
+	case chance < 5:
+		return 0, errors.New("the disk has failed")
+	}
+	return n, err
+}
+
 func (b *directBench) write(fill func(*Batch)) {
 	batch := b.NewBatch()
 	fill(batch)
@@ -107,25 +127,30 @@ func (b *directBench) fill(shard, n uint32) {
 	})
 }
 
-// read returns an error if a read fails, and fails the test if it returns anything but the row.
-func (b *directBench) read(r directRow) error {
-	b.t.Helper()
-	want, exists := b.rows[r]
-	row, ok, err := b.Point(r.shard, r.id())
-	if err != nil {
-		return err
-	}
-	if ok != exists || !bytes.Equal(row.Payload, want) {
-		b.t.Fatalf("point %v: got %.40s, want %.40s", r, row.Payload, want)
-	}
-	v, ok, err := b.Vector(r.set(), r.n, nil)
-	if err == nil && (ok != exists || ok && !slices.Equal(v, vectorOf(want))) {
-		b.t.Fatalf("vector %v: got %d components, want those of %.40s", r, len(v), want)
-	}
-	return err
+// reimport replaces a shard by an import of its earlier rows.
+func (b *directBench) reimport(shard, rows uint32) {
+	earlier, imported := maps.Clone(b.rows), b.NewImport(0)
+	b.must(b.ExportShard(b.t.Context(), shard, func(key, value []byte) error { return imported.Add(shard, key, value) }))
+	b.fill(shard, rows)
+	b.must(b.db.Flush())
+	b.write(func(batch *Batch) { batch.DropShard(shard) })
+	b.must(errors.Join(imported.Commit(), imported.Close()))
+	b.rows = earlier
 }
 
-// TestDirectReads compares reads with a map during random histories.
+// check reads a point and its vector, and compares them with b.rows.
+func (b *directBench) check(r directRow) {
+	b.t.Helper()
+	want, exists := b.rows[r]
+	if row, ok, err := b.Point(r.shard, r.id()); err != nil || ok != exists || !bytes.Equal(row.Payload, want) {
+		b.t.Fatalf("point %v: got %.40s, %v; want %.40s", r, row.Payload, err, want)
+	}
+	if v, ok, err := b.Vector(r.set(), r.n, nil); err != nil || ok != exists || ok && !slices.Equal(v, vectorOf(want)) {
+		b.t.Fatalf("vector %v: got %d components, %v; want those of %.40s", r, len(v), err, want)
+	}
+}
+
+// TestDirectReads compares reads with a map during random histories. Some direct reads meet damage.
 func TestDirectReads(t *testing.T) { testDirectReads(t, 3) }
 
 func TestLongDirectReads(t *testing.T) {
@@ -153,19 +178,25 @@ func directHistory(b *directBench) {
 	defer closeSnapshot()
 	direct := uint64(0)
 	for range steps {
+		b.direct.fs = unreliableFS{b.fs} // Pebble still reads the right bytes
 		switch n := b.rng.IntN(40); {
 		case n < 6:
 			b.fill(some().shard, rows) // too large for a memtable
 		case n < 14:
 			b.must(b.db.Flush())
-		case n < 16:
+		case n < 15:
 			b.must(b.Compact(b.t.Context()))
-		case n < 18:
+		case n < 16:
+			closeSnapshot()
+			b.must(b.Purge(b.t.Context(), func(context.Context) error { return nil }))
+		case n < 17:
 			shard := some().shard
 			b.write(func(batch *Batch) { batch.DropShard(shard) })
 			for n := range uint32(rows) {
 				delete(b.rows, directRow{shard, n})
 			}
+		case n < 18:
+			b.reimport(some().shard, rows)
 		case n < 20 && snapshot == nil:
 			snapshot = b.NewSnapshot()
 		case n < 24:
@@ -188,7 +219,7 @@ func directHistory(b *directBench) {
 			})
 		}
 		for range reads {
-			b.must(b.read(some()))
+			b.check(some())
 		}
 	}
 	if direct += b.Metrics().DirectReads; direct < steps*reads/20 {
@@ -236,34 +267,6 @@ func TestDirectReadsNeverGoBack(t *testing.T) {
 	}
 }
 
-// TestDirectReadsOfDamagedTable damages the table with the newest rows. Reads must fail, and not
-// return the rows of an older table.
-func TestDirectReadsOfDamagedTable(t *testing.T) {
-	const rows = 20
-	dir := t.TempDir()
-	b := newDirectBench(t, nil, dir, 1)
-	b.fill(1, rows)
-	b.must(b.Compact(t.Context()))
-	b.fill(1, rows)
-	b.must(b.db.Flush())
-	for range tableReadsMin { // opens the table, and caches none of its first rows
-		_, _, err := b.Vector(VectorSet{Shard: 1}, rows-1, nil)
-		b.must(err)
-	}
-	tables, err := filepath.Glob(filepath.Join(dir, pebbleDir, "*"+durable.TableSuffix))
-	b.must(err)
-	f, err := os.OpenFile(slices.Max(tables), os.O_WRONLY, 0)
-	b.must(err)
-	_, err = f.WriteAt([]byte("damage"), 100)
-	b.must(errors.Join(err, f.Close()))
-	for n := range uint32(rows) {
-		if err := b.read(directRow{1, n}); IsDamage(err) {
-			return
-		}
-	}
-	t.Error("no read has failed")
-}
-
 // TestDirectReadsKeepTheirLimits checks that indexes stay within their memory, and that no deleted
 // table stays open.
 func TestDirectReadsKeepTheirLimits(t *testing.T) {
@@ -277,7 +280,7 @@ func TestDirectReadsKeepTheirLimits(t *testing.T) {
 		testutil.Eventually(t, "the old tables are closed", func() bool { return b.direct.openTables.Load() == 0 })
 		before := b.Metrics().DirectReads
 		for n := range uint32(rows) {
-			b.must(b.read(directRow{1, n}))
+			b.check(directRow{1, n})
 		}
 		if direct := b.Metrics().DirectReads - before; direct > 0 != wantDirect || b.direct.indexBytes.Load() > bytesMax {
 			t.Errorf("within %d bytes: %d direct reads with %d bytes", bytesMax, direct, b.direct.indexBytes.Load())
@@ -285,6 +288,14 @@ func TestDirectReadsKeepTheirLimits(t *testing.T) {
 	}
 	f(1<<20, true)
 	f(100, false)
+
+	b.direct.bytesMax = 1 << 20
+	for n := range uint32(2 * retryReads) {
+		b.check(directRow{1, n % rows})
+	}
+	if b.direct.openTables.Load() == 0 {
+		t.Error("no table was opened when there was room again")
+	}
 }
 
 // BenchmarkScatteredReads reads random rows of a store that is much larger than its cache.

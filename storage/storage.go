@@ -207,9 +207,9 @@ func (s *Store) open(o Options) (err error) {
 	s.options = po
 	var direct *directReader
 	if !s.readOnly {
-		po.Cache = pebble.NewCache(po.CacheSize)
-		defer po.Cache.Unref() // the database has its own reference
 		direct = newDirectReader(po, s.fs, s.path(pebbleDir), o.CacheBytes)
+		po.Cache = pebble.NewCache(po.CacheSize - 8*int64(len(direct.written)))
+		defer po.Cache.Unref() // the database has its own reference
 	}
 	if s.readOnly && o.Damaged {
 		s.db, s.damages, err = durable.OpenDamaged(s.path(pebbleDir), o.Scratch, po)
