@@ -55,9 +55,14 @@ func writePlan(out io.Writer, n plan.Needs) error {
 		fmt.Fprintf(t, "%s\t%s\t%s\n", what, value, fmt.Sprintf(why, args...))
 	}
 	size := func(bytes int64) string { return byteSize(bytes).String() }
-	row("Servers", strconv.Itoa(n.Servers), "each with %d points", n.Points)
+	fewer := ""
+	if n.ServersMin < n.Servers {
+		fewer = fmt.Sprintf("; %d would do with the codes on disk", n.ServersMin)
+	}
+	row("Servers", strconv.Itoa(n.Servers), "each with %d points%s", n.Points, fewer)
 	row("Memory", size(n.Memory), "with --memory-limit %d MiB; the index takes %s", n.MemoryLimit>>20, size(n.Index))
-	row("At least", size(n.MemoryLimitMin), "as --memory-limit; then the codes are on disk, and searches may be slower")
+	row("At least", size(n.MemoryMin), "with --memory-limit %d MiB; then %s of codes are on disk, and searches wait for it",
+		n.MemoryLimitMin>>20, size(n.Codes))
 	row("Disk", size(n.Disk), "points take %s and saved graphs %s; the rest is for logs and a second copy", size(n.Data),
 		size(n.SavedGraph))
 	row("Cores", strconv.Itoa(n.Cores), "more make the index grow faster")

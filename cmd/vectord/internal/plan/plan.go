@@ -28,15 +28,19 @@ type Workload struct {
 type Needs struct {
 	Servers     int   `json:"servers"`
 	Points      int64 `json:"points"`
-	Index       int64 `json:"index_bytes"`  // graph and slot table in memory
-	MemoryLimit int64 `json:"memory_limit"` // for --memory-limit
-	// MemoryLimitMin is the smallest limit that works. The codes of the graph are then on disk.
-	MemoryLimitMin int64 `json:"memory_limit_min"`
-	Memory         int64 `json:"memory"`            // of the machine
-	Data           int64 `json:"data_bytes"`        // points on disk
-	SavedGraph     int64 `json:"saved_graph_bytes"` // on disk
-	Disk           int64 `json:"disk"`              // size of the disk
-	Cores          int   `json:"cores"`
+	Index       int64 `json:"index_bytes"`       // graph and slot table in memory
+	MemoryLimit int64 `json:"memory_limit"`      // for --memory-limit
+	Memory      int64 `json:"memory"`            // of the machine
+	Data        int64 `json:"data_bytes"`        // points on disk
+	SavedGraph  int64 `json:"saved_graph_bytes"` // on disk
+	Disk        int64 `json:"disk"`              // size of the disk
+	Cores       int   `json:"cores"`
+
+	// These are the smallest values that work. The codes of the graph are then on disk.
+	ServersMin     int   `json:"servers_min"`
+	MemoryLimitMin int64 `json:"memory_limit_min"` // for the points of one of Servers
+	MemoryMin      int64 `json:"memory_min"`       // of such a machine
+	Codes          int64 `json:"codes_bytes"`      // the part of Index that is then on disk
 }
 
 const (
@@ -81,9 +85,14 @@ func Compute(w Workload) (Needs, error) {
 	if err := w.check(); err != nil {
 		return Needs{}, err
 	}
-	for servers := w.Replicas; servers <= ServersMax; servers++ {
+	fits := func(memory int64) bool { return w.ServerMemory <= 0 || memory <= w.ServerMemory }
+	for servers, fewest := w.Replicas, 0; servers <= ServersMax; servers++ {
 		n := w.with(servers)
-		if w.ServerMemory <= 0 || n.Memory <= w.ServerMemory {
+		if fewest == 0 && fits(n.MemoryMin) {
+			fewest = servers
+		}
+		if fits(n.Memory) {
+			n.ServersMin = fewest
 			return n, nil
 		}
 	}
@@ -100,6 +109,8 @@ func (w *Workload) with(servers int) Needs {
 	n.MemoryLimit = engine.MemoryLimitFor(n.Index)
 	n.MemoryLimitMin = engine.MemoryLimitFor(indexBytes(points, 0))
 	n.Memory = int64(float64(n.MemoryLimit) / memoryShare)
+	n.MemoryMin = int64(float64(n.MemoryLimitMin) / memoryShare)
+	n.Codes = n.Index - indexBytes(points, 0)
 	n.Data = points * int64(w.pointBytes())
 	n.SavedGraph = points * int64(w.codeBytes()+savedNodeBytes)
 	// The disk has room for a second copy of the data. A node receives one after a long absence,
