@@ -137,11 +137,18 @@ func (r *Run) last() []Step {
 	return r.Steps[first:]
 }
 
+const legend = `The tables show the largest size, and scale.json has all sizes. "CPU" is the server's processor time,
+and "read" and "written" are its bytes from and to the disk. Searches are given per search, and
+other steps as a whole. "Memory" is resident memory without mapped files.
+
+`
+
 // WriteMarkdown writes a table for each run, with the results at its largest size. If an earlier
 // run had the same memory limit and size, each cost is followed by its ratio to the cost in that
 // run.
 func (r *Report) WriteMarkdown(w io.Writer) error {
 	var b bytes.Buffer
+	b.WriteString(legend)
 	for _, run := range r.Runs {
 		steps := run.last()
 		if len(steps) == 0 {
