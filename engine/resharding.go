@@ -151,7 +151,7 @@ func (a *Applier) beginResharding(col *catalog.Collection, placement [][]uint64,
 		return api.Errorf(api.KindUnprocessable, "reshard: a collection needs at least one shard"), nil
 	case col.Resharding != nil:
 		return api.Errorf(api.KindConflict,
-			"the number of shards of `%s` is changing to %d already: wait, or abort this change", col.Name,
+			"`%s` is being copied to new shards (%d) already: wait, or abort this change", col.Name,
 			len(col.Resharding.Shards)), nil
 	}
 	if refusal := a.refuseLeaving(nil, placement...); refusal != nil {

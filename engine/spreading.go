@@ -53,7 +53,8 @@ func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies i
 		return co.Reshard(ctx, name, shards)
 	case col.Placement != nil:
 		return api.Errorf(api.KindUnsupported,
-			"replication_factor: `%s` is distributed with a factor of %d, which cannot change: add or drop copies of single shards",
+			"replication_factor: `%s` is distributed with a factor of %d, which cannot change: "+
+				"add or drop copies of single shards by replicate_shard and drop_replica",
 			col.Name, present)
 	}
 	nodes, err := co.fanout.shards.Place(col.Name, shards, copies)

@@ -63,7 +63,7 @@ func (c *clusterShardsCmd) Run(s *session, server *client.Client) error {
 	if err := t.Flush(); err != nil || of.Resharding == nil {
 		return err
 	}
-	_, err := fmt.Fprintf(s.Stdout, "the number of shards changes to %d: the new shards have %d points\n",
+	_, err := fmt.Fprintf(s.Stdout, "the points are being copied to new shards (%d), which have %d so far\n",
 		of.Resharding.Shards, of.Resharding.Points)
 	return err
 }

@@ -20,7 +20,7 @@ var codeOf = map[api.Kind]codes.Code{
 	api.KindUnprocessable: codes.InvalidArgument,
 	api.KindNotFound:      codes.NotFound,
 	api.KindExists:        codes.AlreadyExists,
-	api.KindConflict:      codes.FailedPrecondition, // the closest match; no method returns this kind yet
+	api.KindConflict:      codes.FailedPrecondition, // the closest match
 	api.KindTooLarge:      codes.ResourceExhausted,  // gRPC itself uses this code for messages that are too large
 	api.KindOverloaded:    codes.ResourceExhausted,
 	api.KindNoMemory:      codes.ResourceExhausted,
