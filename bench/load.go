@@ -52,7 +52,7 @@ type Load struct {
 	Skip        uint64 // number of points at the start of the data set that were already written
 
 	// Patience is how long a batch is sent again while the server refuses it for lack of memory,
-	// disk or time. This is in addition to the retries of Client.
+	// disk or time, or lets it time out. This is in addition to the retries of Client.
 	Patience time.Duration
 
 	// Acknowledged, if not nil, is called with the number of points from the start of the data set
@@ -121,7 +121,8 @@ func (l *Load) write(ctx context.Context, points []api.Point, refused *atomic.In
 	for end := time.Now().Add(l.Patience); ; refused.Add(1) {
 		_, err := l.Client.Load(ctx, l.Collection, points, api.WriteOptions{})
 		switch client.StatusOf(err) {
-		case http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusInsufficientStorage:
+		case http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusInsufficientStorage,
+			http.StatusRequestTimeout:
 			if time.Now().Before(end) && SleepUntil(ctx, time.Now().Add(refusedPause)) {
 				continue
 			}
