@@ -22,9 +22,8 @@ import (
 // (see directTable), and decodes it in a reused buffer.
 //
 // A direct read returns the same value as Pebble's Get, or gives up. Then the caller asks Pebble.
-// So Pebble alone reports missing rows and damage. The newest version of a row is the first one
-// that a search of the tables finds, from the newest level to the oldest, unless a memtable has a
-// newer one. Therefore a read gives up
+// So Pebble alone reports missing rows and damage. A read goes from the newest level to the oldest,
+// so it meets the newest version of a row first, unless a memtable has the row. So it gives up
 //
 //   - during a commit,
 //   - if its key was written since the last flush, or a range of shards' rows was deleted.
@@ -85,7 +84,7 @@ func newDirectReader(po *pebble.Options, fs vfs.FS, dir string, cacheBytes int64
 			d.changes.Add(1)
 		},
 		TableIngested: func(pebble.TableIngestInfo) { d.changes.Add(1) },
-		TableDeleted: func(info pebble.TableDeleteInfo) { // until then, the inputs of a compaction are good
+		TableDeleted: func(info pebble.TableDeleteInfo) { // until then, the inputs of a compaction are right
 			d.changes.Add(1)
 			d.forget(pebble.TableNum(info.FileNum)) // an open file would keep its rows on the disk
 		},
@@ -123,7 +122,7 @@ func (d *directReader) get(key []byte, decode func(value []byte) error) (done bo
 	return false, nil
 }
 
-// isDirectKey reports whether the key is that of a point or a vector.
+// isDirectKey reports whether the key belongs to a point or a vector.
 func isDirectKey(key []byte) bool {
 	const subAt = 1 + 4 // after the kind and the shard
 	return len(key) > subAt && key[0] == kindShard && (key[subAt] == subPoint || key[subAt] == subVector)

@@ -134,7 +134,7 @@ func (r Reader) Vectors(set VectorSet, slots []uint32, fn func(slot uint32, v []
 }
 
 // scannedRunMin is the number of consecutive slots from which a scan is cheaper than their lookups.
-// A scan seeks in all levels, and a lookup ends at the first one that has the row.
+// A scan seeks in all levels, and a lookup ends at the first level that has the row.
 const scannedRunMin = 4
 
 var vectorBuffers = sync.Pool{New: func() any { return new([]float32) }}

@@ -58,7 +58,7 @@ const (
 )
 
 // hotOffers has the tags of vectors that were lately offered to a HotSet. Each tag has one place,
-// and overwrites the one that is there.
+// and overwrites the earlier tag there.
 type hotOffers [1 << 16]atomic.Uint32
 
 // offeredBefore notes that a search has read a vector, and reports whether another one did so
