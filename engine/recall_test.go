@@ -859,6 +859,10 @@ func TestStaleEfAfterAStart(t *testing.T) {
 	}
 	f("a load", func() { b.upsert(1200, 600, b.easy) })
 	f("a new target", func() { b.update(api.CollectionUpdate{HNSW: []byte(`{"recall_target":0.99}`)}) })
+	f("a large load", func() { b.upsert(1800, 1800, b.easy) })
+	if !b.vectors().Recall.Unknown(b.vectors().Dense, &b.collection().Specs[0].HNSW) {
+		t.Error("the recall counts as known, although the graph has doubled since its measurement")
+	}
 }
 
 // TestRecallAfterAStart checks that the tuned ef survives a restart, and that a damaged file does

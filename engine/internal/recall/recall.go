@@ -198,10 +198,16 @@ func (e *Estimate) changed(x *vectorindex.Index, config *api.HNSWConfig) (grown,
 	}
 	covered := e.covered.Load()
 	if covered == nil {
-		return x.Ef() == 0, false // otherwise it was measured before the last start
+		return !measuredBeforeStart(x), false
 	}
 	return state.Indexed >= 2*covered.Indexed,
 		2*(state.added()-covered.added()) >= state.Points || state.rebuilds != covered.rebuilds && x.Configured()
+}
+
+// measuredBeforeStart reports whether an index has a saved ef, and has not doubled since then as far
+// as its file says.
+func measuredBeforeStart(x *vectorindex.Index) bool {
+	return x.Ef() > 0 && (x.Measured() == 0 || x.Indexed() < 2*x.Measured())
 }
 
 // Merge merges the states of the shards of a collection.
