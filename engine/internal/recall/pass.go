@@ -133,6 +133,7 @@ type truePoint struct {
 type tally struct {
 	asked, own   recallSum
 	selves, lost int // searches for a point by its own vector, and how many did not find it
+	nodes        int // of the graph
 }
 
 func (t *tally) n() int { return t.asked.n + t.own.n }
@@ -150,14 +151,19 @@ func (t *tally) hasRecall(target float64) bool {
 }
 
 // findsSelves reports whether hardly any points are lost: at most one in a thousand at the usual
-// target.
+// target, and up to one in a hundred in a very large graph.
 func (t *tally) findsSelves(target float64) bool {
-	return float64(t.lost) <= float64(t.selves)*(1-target)/lostShare
+	slack := min(max(float64(t.nodes)/lostNodes, 1), lostSlackMax)
+	return float64(t.lost) <= slack*float64(t.selves)*(1-target)/lostShare
 }
 
 // A point is lost if a search for its own vector does not find it. The share of lost points may be
 // at most 1/lostShare of the share of neighbors that searches may miss.
-const lostShare = 50
+//
+// Beyond lostNodes, that share grows with the graph, up to lostSlackMax times. In so large a graph,
+// no ef may find the last few points, and the remedies would cost far more than these are worth.
+// Searches of clients find them all the same, because they also start at the query's own code.
+const lostShare, lostNodes, lostSlackMax = 50, 1_000_000, 10
 
 // recallSum accumulates the recall of queries.
 type recallSum struct {
@@ -322,7 +328,7 @@ func (p *pass) step() (done bool, err error) {
 				return true, nil
 			}
 		}
-		p.current, p.at, p.shares = tally{}, 0, sharesOf(p.Shards, p.hits)
+		p.current, p.at, p.shares = tally{nodes: p.state.Indexed}, 0, sharesOf(p.Shards, p.hits)
 	}
 	step, end := 1, len(p.queries)
 	if p.hits > recallK {

@@ -218,3 +218,16 @@ func BenchmarkOffer(b *testing.B) {
 		}
 	})
 }
+
+func TestLargeGraphsMayLoseMore(t *testing.T) {
+	f := func(nodes, lost int, want bool) {
+		t.Helper()
+		if got := (&tally{nodes: nodes, selves: 2000, lost: lost}).findsSelves(0.95); got != want {
+			t.Errorf("%d of 2000 lost among %d nodes: enough %v, want %v", lost, nodes, got, want)
+		}
+	}
+	f(1_000_000, 2, true)
+	f(1_000_000, 3, false)
+	f(10_000_000, 20, true)
+	f(100_000_000, 21, false)
+}
