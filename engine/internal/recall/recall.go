@@ -204,8 +204,8 @@ func (e *Estimate) changed(x *vectorindex.Index, config *api.HNSWConfig) (grown,
 		2*(state.added()-covered.added()) >= state.Points || state.rebuilds != covered.rebuilds && x.Configured()
 }
 
-// measuredBeforeStart reports whether an index has a saved ef, and has not doubled since then as far
-// as its file says.
+// measuredBeforeStart reports whether an index has a saved ef, and has not doubled since then as
+// far as its file says.
 func measuredBeforeStart(x *vectorindex.Index) bool {
 	return x.Ef() > 0 && (x.Measured() == 0 || x.Indexed() < 2*x.Measured())
 }
