@@ -42,7 +42,7 @@ type directReader struct {
 	committing atomic.Int32 // number of running commits
 	// These are sequence numbers of Pebble. Many keys share each element of written, which has the
 	// last write to one of them.
-	written      []atomic.Uint64
+	written      func() []atomic.Uint64 // allocates at the first call
 	seed         maphash.Seed
 	rangeDeleted atomic.Uint64
 	flushed      atomic.Uint64 // the tables contain all writes up to this one
@@ -68,11 +68,14 @@ type tableView struct {
 // points with 768 components, one in sixteen reads gives up in vain.
 const memTableBytesPerMark = 128
 
+func markCount(po *pebble.Options) int64 { return int64(po.MemTableSize/memTableBytesPerMark + 1) }
+
 // newDirectReader returns a reader for the database that will be opened with po, and adds itself to
 // the listener of po. The caller must set the field db.
 func newDirectReader(po *pebble.Options, fs vfs.FS, dir string, cacheBytes int64) *directReader {
 	d := &directReader{options: po, fs: fs, dir: dir, bytesMax: cacheBytes / 8 * 7, tableBytesMin: uint64(cacheBytes),
-		written: make([]atomic.Uint64, po.MemTableSize/memTableBytesPerMark+1), seed: maphash.MakeSeed()}
+		written: sync.OnceValue(func() []atomic.Uint64 { return make([]atomic.Uint64, markCount(po)) }),
+		seed:    maphash.MakeSeed()}
 	// Pebble calls these functions after its readers can see the change.
 	listener := pebble.TeeEventListener(*po.EventListener, pebble.EventListener{
 		FlushEnd: func(info pebble.FlushInfo) {
@@ -129,7 +132,8 @@ func isDirectKey(key []byte) bool {
 }
 
 func (d *directReader) mark(key []byte) *atomic.Uint64 {
-	return &d.written[maphash.Bytes(d.seed, key)%uint64(len(d.written))]
+	written := d.written()
+	return &written[maphash.Bytes(d.seed, key)%uint64(len(written))]
 }
 
 // commit calls apply, which must commit the batch, and marks the keys that the batch has written.

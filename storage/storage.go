@@ -208,7 +208,7 @@ func (s *Store) open(o Options) (err error) {
 	var direct *directReader
 	if !s.readOnly {
 		direct = newDirectReader(po, s.fs, s.path(pebbleDir), o.CacheBytes)
-		po.Cache = pebble.NewCache(po.CacheSize - 8*int64(len(direct.written)))
+		po.Cache = pebble.NewCache(po.CacheSize - 8*markCount(po))
 		defer po.Cache.Unref() // the database has its own reference
 	}
 	if s.readOnly && o.Damaged {
