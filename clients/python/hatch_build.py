@@ -2,7 +2,7 @@
 
 The variable VECTORD_WHEEL_BINARY names the program, and VECTORD_WHEEL_PLATFORM the platform for
 which it was built, such as manylinux_2_17_x86_64. Without them, the wheel has only the client and
-fits every platform.
+fits every platform. A program without the web console is refused.
 """
 
 import os
@@ -14,6 +14,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from hatchling.metadata.plugin.interface import MetadataHookInterface
 
 VERSION = re.compile(r'^const Version = "(.+)"$', re.MULTILINE)
+CONSOLE = b"dist/index.html"  # a program that embeds the console's page contains its name
 
 
 class Metadata(MetadataHookInterface):
@@ -29,6 +30,8 @@ class Build(BuildHookInterface):
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         if binary := os.environ.get("VECTORD_WHEEL_BINARY"):
+            if CONSOLE not in Path(binary).read_bytes():
+                raise RuntimeError(f"{binary} has no web console: install npm, run make web, and build it again")
             build_data["pure_python"] = False
             build_data["tag"] = "py3-none-" + os.environ["VECTORD_WHEEL_PLATFORM"]
             build_data["shared_scripts"][binary] = "vectord"

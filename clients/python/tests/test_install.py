@@ -1,4 +1,4 @@
-"""Runs the command with which README.md installs the client."""
+"""Installs the client as README.md says, and from a wheel."""
 
 from __future__ import annotations
 
@@ -7,10 +7,14 @@ import re
 import shlex
 import subprocess
 import sys
+import zipfile
 from pathlib import Path
 
+import httpx
 import pytest
 from conftest import ROOT
+
+import vectord
 
 pytest.importorskip("hatchling")
 
@@ -25,3 +29,33 @@ def test_readme_installs_the_client(tmp_path: Path) -> None:
     environment = {**os.environ, "PYTHONPATH": str(tmp_path)}
     printed = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True)
     assert printed == f"{tmp_path / 'vectord' / '__init__.py'} 0\n"
+
+
+def build_wheel(binary: str | Path, folder: Path) -> subprocess.CompletedProcess[str]:
+    """Does the last step of tools/wheel."""
+    command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(folder)]
+    environment = {**os.environ, "VECTORD_WHEEL_BINARY": str(binary), "VECTORD_WHEEL_PLATFORM": "linux_x86_64"}
+    return subprocess.run(command, cwd=ROOT / "clients/python", env=environment, capture_output=True, text=True)
+
+
+def test_wheel_without_the_console_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "vectord").write_bytes(b"a program with only dist/missing.html")
+    built = build_wheel(tmp_path / "vectord", tmp_path)
+    assert built.returncode != 0 and "has no web console" in built.stderr
+
+
+@pytest.mark.skipif(not (ROOT / "web/dist/index.html").exists(), reason="needs the console, which make web builds")
+@pytest.mark.usefixtures("killable")
+def test_wheel_contains_the_console(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    built = build_wheel(os.environ["VECTORD_BINARY"], tmp_path)
+    assert built.returncode == 0, built.stderr
+    [wheel] = tmp_path.glob("*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        [name] = [name for name in archive.namelist() if name.endswith("/scripts/vectord")]
+        binary = Path(archive.extract(name, tmp_path))
+    binary.chmod(0o755)
+    monkeypatch.setenv("VECTORD_BINARY", str(binary))
+    with vectord.local() as server:
+        page = httpx.get(server.url + "/dashboard/", follow_redirects=True)
+        [script] = re.findall(r'<script[^>]* src="([^"]+)"', page.text)
+        assert "javascript" in httpx.get(page.url.join(script)).headers["Content-Type"]
