@@ -434,6 +434,32 @@ def test_store_finds_identifiers(server: vectord.Server) -> None:
     assert keys(store.search(("orders",), query="7304117", offset=29)) != ["hidden"]
 
 
+def test_store_with_an_index(server: vectord.Server) -> None:
+    embedded: list[str] = []
+
+    def embed(texts: Any) -> list[list[float]]:
+        embedded.extend(texts)
+        return [[text.count("a"), text.count("b"), 0.01] for text in texts]
+
+    store = VectordStore(collection=f"store-{uuid.uuid4()}", index={"dims": 3, "embed": embed, "fields": ["text"]})
+    store.put(("n",), "a", {"text": "aaa", "other": "bbbbbbbbb"})
+    asyncio.run(store.aput(("n",), "b", {"text": "bb"}))
+    store.put(("n",), "hidden", {"text": "a"}, index=False)
+    assert embedded == ["aaa", "bb"]
+    found = store.search(("n",), query="a")
+    assert keys(found) == ["a", "b"]
+    assert found[0].score is not None and found[0].score > 0.99
+    assert keys(asyncio.run(store.asearch(("n",), query="b", limit=1))) == ["b"]
+
+    def f(problem: str, **options: Any) -> None:
+        with pytest.raises(ValueError, match=problem):
+            VectordStore(**options)
+
+    f("needs dims", index={"embed": embed})
+    f("not in both", index={"fields": ["a"]}, fields=["b"])
+    f("distance_type", index={"distance_type": "l2"})
+
+
 @needs_model
 def test_store_namespaces(store: VectordStore) -> None:
     for name in (("a", "b", "c"), ("a", "b", "d"), ("a", "x", "c"), ("b",)):

@@ -12,18 +12,30 @@ text, so it is a memory.
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import json
 import uuid
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
+from langchain_core.embeddings import Embeddings
 from langgraph.store.base import Item, MatchCondition, PutOp, SearchItem, get_text_at_path
 
 Condition = dict[str, Any]
 
 _IDS = uuid.UUID("8f1f7c0e-53c5-4a3c-9a52-0c1b8f6c2d11")
 _RANGES = {"$gt": "gt", "$gte": "gte", "$lt": "lt", "$lte": "lte"}
+
+
+@dataclasses.dataclass(frozen=True)
+class Index:
+    """How the items of a store get their vectors."""
+
+    size: int
+    fields: Sequence[str]
+    embeddings: Embeddings | None
+    """None: the server's model makes them."""
 
 
 def prefix_of(namespace: Sequence[str]) -> str:

@@ -21,7 +21,7 @@ from langgraph.checkpoint.base import (
     DeltaChannelHistory,
 )
 from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.store.base import BaseStore, Op, Result, TTLConfig
+from langgraph.store.base import BaseStore, IndexConfig, Op, Result, TTLConfig, ensure_embeddings
 
 from ._async.checkpoints import AsyncCheckpoints
 from ._async.client import AsyncClient
@@ -29,6 +29,7 @@ from ._async.items import AsyncItems
 from ._async.memories import BUILT_IN_MODEL_SIZE
 from ._async.transport import AsyncTransport
 from ._checkpoints import Recent
+from ._items import Index
 from ._loops import PerLoop
 from ._requests import RETRY_SECONDS
 from ._sync.checkpoints import Checkpoints
@@ -181,6 +182,9 @@ class VectordStore(BaseStore):
     Searches with a query find items by meaning, words and dates. They look at the whole item by
     default; `fields` names the parts that matter. `size` is that of the server's model for new
     collections. `url` and `api_key` are those of `vectord.Client`.
+
+    `index` is LangGraph's usual way to say the same: `{"dims": 1536, "embed": model, "fields": […]}`.
+    With `embed`, that model makes the vectors in this process, and searches go by meaning alone.
     """
 
     supports_ttl = True
@@ -191,18 +195,32 @@ class VectordStore(BaseStore):
         api_key: str | None = None,
         *,
         collection: str = "langgraph",
-        size: int = BUILT_IN_MODEL_SIZE,
-        fields: Sequence[str] = ("$",),
+        size: int | None = None,
+        fields: Sequence[str] | None = None,
+        index: IndexConfig | None = None,
         ttl: TTLConfig | None = None,
     ) -> None:
         self.ttl_config = ttl
-        self._threads = Items(Transport(url, api_key, RETRY_SECONDS, None), collection, size, fields)
-        self._loops = PerLoop(
-            lambda: AsyncItems(AsyncTransport(url, api_key, RETRY_SECONDS, None), collection, size, fields)
-        )
+        self.index_config = index
+        chosen = _index(index or {}, size, fields)
+        self._threads = Items(Transport(url, api_key, RETRY_SECONDS, None), collection, chosen)
+        self._loops = PerLoop(lambda: AsyncItems(AsyncTransport(url, api_key, RETRY_SECONDS, None), collection, chosen))
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:
         return self._threads.batch(ops)
 
     async def abatch(self, ops: Iterable[Op]) -> list[Result]:
         return await self._loops.here().batch(ops)
+
+
+def _index(config: IndexConfig, size: int | None, fields: Sequence[str] | None) -> Index:
+    if unknown := set(config) - {"dims", "embed", "fields"}:
+        raise ValueError(f"index has {', '.join(sorted(unknown))}, expected only dims, embed and fields")
+    if (size is not None and "dims" in config) or (fields is not None and "fields" in config):
+        raise ValueError("give the size and the fields either in index or beside it, not in both")
+    size, embed = config.get("dims", size), config.get("embed")
+    if embed is not None and size is None:
+        raise ValueError("index has embed, so it also needs dims: the size of that model's vectors")
+    fields = config.get("fields", fields)
+    paths = ["$"] if fields is None else [fields] if isinstance(fields, str) else fields
+    return Index(size or BUILT_IN_MODEL_SIZE, paths, None if embed is None else ensure_embeddings(embed))

@@ -44,12 +44,11 @@ class _Values(msgspec.Struct):
 class Items:
     """Does the work of the class VectordStore."""
 
-    def __init__(self, transport: Transport, collection: str, size: int, fields: Sequence[str]) -> None:
+    def __init__(self, transport: Transport, collection: str, index: _items.Index) -> None:
         self._transport = transport
         self._collection = collection
         self._path = _requests.path("collections", collection)
-        self._size = size
-        self._fields = fields
+        self._index = index
         self._ready = False
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:
@@ -85,7 +84,7 @@ class Items:
 
     def _create(self) -> None:
         """Creates the collection and its indexes, unless they exist."""
-        Memories(self._transport, self._collection).create(self._size)
+        Memories(self._transport, self._collection).create(self._index.size)
         for field, kind in INDEXES.items():
             body = {"field_name": field, "field_schema": kind}
             self._transport.call("PUT", self._path + "/index", dict[str, Any], body, query={"wait": "true"})
@@ -98,7 +97,7 @@ class Items:
             operations: list[Mapping[str, Any]] = []
             for point in points:
                 same = {"must": [{"has_id": [point.id]}, *older]}  # unless it was just written again
-                keys = _items.as_memory(point.payload, self._fields)
+                keys = _items.as_memory(point.payload, self._index.fields)
                 operations.append({"set_payload": {"payload": keys, "filter": same}})
             self._write(operations)
 
@@ -116,7 +115,11 @@ class Items:
             if op.offset + op.limit > HITS_MAX:
                 raise ValueError(f"offset and limit are {op.offset + op.limit} together, at most {HITS_MAX} are accepted")
             # Items are never superseded, so the server need not check that.
-            search = {"text": op.query, "filter": among, "limit": op.offset + op.limit, "include_superseded": True}
+            search: dict[str, Any] = {"filter": among, "limit": op.offset + op.limit, "include_superseded": True}
+            if self._index.embeddings is None:
+                search["text"] = op.query
+            else:
+                search["vector"] = _floats(self._index.embeddings.embed_query(op.query))
             hits = self._transport.call("POST", self._path + "/memories/search", _Hits, search)
             return hits.memories[op.offset :]
         order = {"order_by": {"key": "updated_at", "direction": "desc"}}
@@ -144,12 +147,20 @@ class Items:
             points: list[dict[str, Any]] = []
             for op in puts:
                 old = before.get(_items.point_id(op.namespace, op.key))
-                points.append(_items.point(op, self._fields, old.payload["created_at"] if old else None))
+                points.append(_items.point(op, self._index.fields, old.payload["created_at"] if old else None))
+            self._embed([point for point in points if point["vector"]])
             operations.append({"upsert": {"points": points}})
         deleted = [_items.point_id(op.namespace, op.key) for op in ops if op.value is None]
         if deleted:
             operations.append({"delete": {"points": deleted}})
         self._write(operations)
+
+    def _embed(self, points: Sequence[dict[str, Any]]) -> None:
+        """Replaces the texts from which the server would make vectors, if the store has a model."""
+        if self._index.embeddings is not None and points:
+            vectors = self._index.embeddings.embed_documents([point["vector"]["text"] for point in points])
+            for point, vector in zip(points, vectors, strict=True):
+                point["vector"] = _floats(vector)
 
     def _write(self, operations: Sequence[Mapping[str, Any]]) -> None:
         headers = {"Idempotency-Key": _requests.new_key()}
@@ -172,3 +183,8 @@ class Items:
             )
         if operations:
             self._write(operations)
+
+
+def _floats(vector: Iterable[float]) -> list[float]:
+    """Returns a vector as JSON can hold it. Models often return NumPy arrays."""
+    return [float(number) for number in vector]
