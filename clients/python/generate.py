@@ -100,12 +100,12 @@ def generate(schemas: dict[str, Any], target: Path, about: str, *options: str) -
 
 
 def write_sync() -> None:
-    names = {f"Async{name}": name for name in ("Client", "Transport", "Checkpoints", "Items")}
+    names = {f"Async{name}": name for name in ("Client", "Transport", "Checkpoints", "Items", "Runs")}
     names |= {
         f"Async{name}": name for name in ("Tasks", "Queues", "Agents", "States", "Schedules", "Flags", "Memories")
     }
-    names |= {"async_while_alive": "while_alive"}
-    names |= {"asyncio": "time", "aclose": "close", "aread": "read", "aiter_lines": "iter_lines"}
+    names |= {"async_while_alive": "while_alive", "aembed_query": "embed_query", "aembed_documents": "embed_documents"}
+    names |= {"asyncio": "time", "aclose": "close", "aread": "read", "aiter_bytes": "iter_bytes"}
     rule = unasync.Rule(str(PACKAGE / "_async"), str(PACKAGE / "_sync"), additional_replacements=names)
     unasync.unasync_files([str(path) for path in sorted((PACKAGE / "_async").glob("*.py"))], [rule])
     for path in (PACKAGE / "_sync").glob("*.py"):

@@ -86,13 +86,22 @@ def test_types_of_tasks(client: vectord.Client, queue: str) -> None:
     worker.task(type="one")(lambda: 1)
     with worker:
         assert client.tasks.result(client.tasks.submit(queue)) == 1
-        with pytest.raises(vectord.TaskFailed, match="no function 'two', only one"):
-            client.tasks.result(client.tasks.submit(queue, type="two"))
+        early = client.tasks.submit(queue, type="two")
+        assert client.tasks.result(client.tasks.submit(queue, type="one")) == 1
+        assert client.tasks.get(early).attempt == 0
     worker.task(type="two")(lambda: 2)
     with worker:
-        assert client.tasks.result(client.tasks.submit(queue, type="two")) == 2
-        with pytest.raises(vectord.TaskFailed, match="no type, and this worker has several: one, two"):
-            client.tasks.result(client.tasks.submit(queue))
+        assert client.tasks.result(early) == 2
+
+
+@needs_model
+def test_text_chooses_the_function(client: vectord.Client, queue: str) -> None:
+    worker = vectord.Worker(queue)
+    worker.task(type="reply", description="answers a customer")(lambda: "reply")
+    worker.task(type="clean", examples=["remove junk from the inbox"])(lambda: "clean")
+    with worker:
+        ids = client.tasks.submit_many(queue, [{"text": "delete the spam"}, {"text": "respond to this client"}])
+        assert client.tasks.results(ids) == ["clean", "reply"]
 
 
 @needs_model
@@ -209,8 +218,6 @@ def test_a_question_that_always_changes(client: vectord.Client, queue: str) -> N
         with pytest.raises(vectord.TaskFailed) as failure:
             client.tasks.result(task)
         assert failure.value.code == "unstable_question"
-        client.tasks.redrive(queue)
-        assert question_of(client, task) == (8, 8)
 
 
 def raises_cancelled() -> None:

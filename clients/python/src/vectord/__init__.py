@@ -7,11 +7,12 @@ with your functions. `local` starts a private server for tests and notebooks.
 from ._async.client import AsyncClient
 from ._async.memories import AsyncMemories
 from ._memories import MemoryOptions, NewMemory, Owner, Selection
-from ._options import NewTask, TaskOptions
+from ._options import ChildOptions, NewTask, TaskOptions
 from ._sync.client import Client
 from ._sync.memories import Memories
-from ._worker.running import RunningTask
+from ._worker.running import AsyncRunningTask, Child, RunningTask
 from .errors import (
+    ChildFailed,
     Conflict,
     EventsLost,
     Fail,
@@ -35,16 +36,21 @@ from .models import (
     Event,
     Flag,
     FlagInfo,
+    LogLine,
+    Logs,
     Memory,
     Passage,
     Parent,
     Queue,
     RoutingExample,
+    Run,
     Schedule,
     ScheduleInfo,
     State,
     StateValue,
+    Step,
     StoredMemory,
+    StreamEvent,
     Task,
     TaskError,
     Trade,
@@ -58,6 +64,10 @@ __all__ = [
     "AgentLoad",
     "AsyncClient",
     "AsyncMemories",
+    "AsyncRunningTask",
+    "Child",
+    "ChildFailed",
+    "ChildOptions",
     "Client",
     "Conflict",
     "Decision",
@@ -70,6 +80,8 @@ __all__ = [
     "Forbidden",
     "InvalidRequest",
     "LeaseLost",
+    "LogLine",
+    "Logs",
     "Memories",
     "Memory",
     "MemoryOptions",
@@ -78,13 +90,14 @@ __all__ = [
     "NotForMe",
     "NotFound",
     "Owner",
-    "Passage",
     "Parent",
+    "Passage",
     "Queue",
     "QueueFull",
     "QueueSettings",
     "Retry",
     "RoutingExample",
+    "Run",
     "RunningTask",
     "Schedule",
     "ScheduleInfo",
@@ -92,8 +105,10 @@ __all__ = [
     "Server",
     "State",
     "StateValue",
+    "Step",
     "Stopped",
     "StoredMemory",
+    "StreamEvent",
     "Task",
     "TaskCancelled",
     "TaskError",

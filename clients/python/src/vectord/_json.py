@@ -20,7 +20,7 @@ def _encode_other(value: Any) -> Any:
 
 
 encode = msgspec.json.Encoder(enc_hook=_encode_other).encode
-ENCODE_ERRORS = (TypeError, ValueError, OverflowError, msgspec.MsgspecError)
+ENCODE_ERRORS = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 
 
 @functools.cache

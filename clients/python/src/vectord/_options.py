@@ -9,13 +9,11 @@ from typing import Any, Literal, TypedDict
 from ._json import Seconds, milliseconds, time_text, whole_seconds
 
 
-class TaskOptions(TypedDict, total=False):
-    """What you can say about a new task besides its queue and its payload."""
+class _Options(TypedDict, total=False):
+    """The options of all new tasks."""
 
-    type: str
-    """The kind of task: the name of the worker's function."""
     text: str
-    """What the task is about, so that it finds the worker with the most similar examples."""
+    """What the task is about, so that it finds the function with the most similar examples."""
     vector: Sequence[float]
     """Instead of a text, the vector of one."""
     tags: Sequence[str]
@@ -38,19 +36,33 @@ class TaskOptions(TypedDict, total=False):
     """The longest time that one attempt may take."""
     max_attempts: int
     """How often the task is tried, instead of what its queue says."""
+    state_refs: Sequence[str]
+    """Keys of states that do not expire before the task has ended."""
+    metadata: Mapping[str, Any]
+    """Your own data about the task."""
+    traceparent: str
+    """A W3C trace context."""
+
+
+class TaskOptions(_Options, total=False):
+    """What you can say about a new task besides its queue and its payload."""
+
+    type: str
+    """The kind of task: the name of the worker's function."""
     depends_on: Sequence[str]
     """Ids of tasks that must end first, or refs of tasks that are submitted together with this
     one."""
     on_dependency_failure: Literal["fail", "run"]
     """What happens if one of these tasks fails. The default is "fail"."""
-    state_refs: Sequence[str]
-    """Keys of states that do not expire before the task has ended."""
-    metadata: Mapping[str, Any]
-    """Your own data about the task."""
     idempotency_key: str
     """A second task with the same key is not stored, and you get the id of the first one."""
-    traceparent: str
-    """A W3C trace context."""
+
+
+class ChildOptions(_Options, total=False):
+    """What a function can say about a child besides its type and its payload."""
+
+    queue: str
+    """Another queue than that of the parent."""
 
 
 class NewTask(TaskOptions, total=False):

@@ -161,7 +161,9 @@ class Session:
         self.text: str | None = None
 
     def learn(self, response: httpx.Response) -> None:
-        text = response.headers.get(SESSION_HEADER)
+        self.advance(response.headers.get(SESSION_HEADER))
+
+    def advance(self, text: str | None) -> None:
         if text is not None and (self.text is None or _later(text, self.text)):
             self.text = text
 

@@ -12,6 +12,12 @@ from typing import Any, Literal
 @dataclass(frozen=True, kw_only=True)
 class TaskError:
     code: str
+    step: str | None = None
+    """
+    The step that has failed.
+    """
+
+    traceback: str | None = None
     message: str | None = None
 
 
@@ -291,22 +297,10 @@ class AgentLoad:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Agent:
-    agent_id: str
-    queues: list[str]
-    capacity: int
-    lease_ttl_seconds: int
-    transport: str
-    status: Literal["active", "draining", "offline"]
-    in_flight: int
-    load: AgentLoad
-    completed: int
-    failed: int
-    last_seen: datetime
-    vectors: list[list[float]] | None = None
-    texts: list[str] | None = None
-    capabilities: list[str] | None = None
-    labels: dict[str, str] | None = None
+class AgentFunction:
+    name: str
+    description: str | None = None
+    examples: list[str] | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -359,7 +353,16 @@ class Attempt:
     agent_id: str
     started_at: datetime
     outcome: Literal[
-        "running", "completed", "failed", "cancelled", "released", "handed_back", "reassigned", "input_required"
+        "running",
+        "completed",
+        "failed",
+        "cancelled",
+        "released",
+        "handed_back",
+        "reassigned",
+        "input_required",
+        "waiting",
+        "delayed",
     ]
     ended_at: datetime | None = None
     error: TaskError | None = None
@@ -413,6 +416,11 @@ class Queue:
 
     agents: int
     oldest_ms: int
+    delayed_until: datetime | None = None
+    """
+    An agent has asked that no task is leased before this time.
+    """
+
     stalled: str | None = None
     """
     Why one of the oldest tasks will wait until somebody acts. Absent if there is no such task.
@@ -453,6 +461,7 @@ class Candidate:
     similarity: float
     load: AgentLoad
     eligible: bool
+    function: str | None = None
     fit: float | None = None
     """
     Score of the queue's classifier, which then ranks the agents. Absent if the queue has none.
@@ -481,6 +490,26 @@ class Decision:
     """
     When the agent got the task. Absent if the request only asks who would get it.
     """
+
+
+@dataclass(frozen=True, kw_only=True)
+class Agent:
+    agent_id: str
+    queues: list[str]
+    capacity: int
+    lease_ttl_seconds: int
+    transport: str
+    status: Literal["active", "draining", "offline"]
+    in_flight: int
+    load: AgentLoad
+    completed: int
+    failed: int
+    last_seen: datetime
+    vectors: list[list[float]] | None = None
+    texts: list[str] | None = None
+    functions: list[AgentFunction] | None = None
+    capabilities: list[str] | None = None
+    labels: dict[str, str] | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -521,6 +550,18 @@ class Task:
     state_refs: list[str] | None = None
     metadata: dict[str, Any] | None = None
     traceparent: str | None = None
+    function: str | None = None
+    """
+    The function that the server has chosen for a task without a type.
+    """
+
+    parent_id: str | None = None
+    run_id: str | None = None
+    steps: int | None = None
+    """
+    The number of stored steps.
+    """
+
     lease_id: str | None = None
     """
     Identifies a lease: the assignment of a task to an agent for a limited time. Later leases have higher IDs.

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import datetime
+
+from ._schemas import TaskError
+
 
 class VectordError(Exception):
     """An error of the server, or of the connection to it.
@@ -70,14 +74,25 @@ class TaskCancelled(VectordError):
 
 
 class Retry(Exception):
-    """Raise it in a worker's function to try the task again, `after` some seconds.
+    """Raise it in a worker's function to try the task again.
 
-    Any other exception does the same with the queue's own pauses. Both count as an attempt.
+    With `after`, the task waits at least that long and loses no attempt, which suits a provider's
+    429. `after` is a number of seconds, a timedelta, a time, or the text of a Retry-After header.
+    `whole_queue` holds back the other tasks of the queue, too. Delays end at the task's deadline,
+    or without one after a day. Without `after`, the attempt has failed, as with any exception.
     """
 
-    def __init__(self, message: str = "", *, after: float | None = None, code: str = "retry") -> None:
+    def __init__(
+        self,
+        message: str = "",
+        *,
+        after: float | str | datetime.timedelta | datetime.datetime | None = None,
+        whole_queue: bool = False,
+        code: str = "retry",
+    ) -> None:
         super().__init__(message)
         self.after = after
+        self.whole_queue = whole_queue
         self.code = code
 
 
@@ -96,9 +111,26 @@ class Fail(Exception):
         self.code = code
 
 
+class ChildFailed(Fail):
+    """Raised by `task.call` and `task.gather` if a child has failed or was cancelled.
+
+    Unless the function catches it, its task fails for good. Redriving that task also redrives the
+    child.
+    """
+
+    def __init__(self, step: str, task_id: str, error: TaskError) -> None:
+        reason = f"{error.code}: {error.message}" if error.message else error.code
+        super().__init__(f"the child {step!r} has failed: {reason}", code="child_failed")
+        self.step = step
+        self.task_id = task_id
+        """The id of the child."""
+        self.error = error
+        """The error of the child. The code of a cancelled child is "cancelled"."""
+
+
 class Stopped(BaseException):
     """Raised inside a worker's function whose result nobody wants any more.
 
-    The task was cancelled, or belongs to another worker by now, or the worker shuts down. It is no
-    Exception, so that `except Exception` does not hide it. Clean up in `finally`.
+    The task was cancelled, has passed its timeout or belongs to another worker, or the worker shuts
+    down. It is no Exception, so that `except Exception` does not hide it. Clean up in `finally`.
     """

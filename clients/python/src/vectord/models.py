@@ -32,17 +32,22 @@ __all__ = [
     "Event",
     "Flag",
     "FlagInfo",
+    "LogLine",
+    "Logs",
     "Memory",
     "Parent",
     "Purge",
     "PurgingNode",
     "Queue",
     "RoutingExample",
+    "Run",
     "Schedule",
     "ScheduleInfo",
     "State",
     "StateValue",
+    "Step",
     "StoredMemory",
+    "StreamEvent",
     "Task",
     "TaskError",
     "Trade",
@@ -63,6 +68,74 @@ class Event(msgspec.Struct, kw_only=True, frozen=True):
     agent_id: str | None = None
     progress: Any = None
     error: TaskError | None = None
+
+
+class Step(msgspec.Struct, kw_only=True, frozen=True):
+    """A step of a task: the call of a function, a sleep, a child or a question."""
+
+    number: int
+    name: str
+    kind: Literal["function", "sleep", "task", "question"]
+    status: Literal["waiting", "completed", "failed"]
+    attempt: int
+    started_at: datetime.datetime
+    ended_at: datetime.datetime | None = None
+    result: Any = None
+    """What the function or the child has returned, or the answer to the question."""
+    result_bytes: int = 0
+    error: TaskError | None = None
+    task_id: str | None = None
+    """The id of the child."""
+    until: datetime.datetime | None = None
+    """The end of the sleep."""
+    question: Any = None
+
+
+class StreamEvent(msgspec.Struct, kw_only=True, frozen=True):
+    """A part of a task's stream."""
+
+    id: int
+    """To continue after an event, pass its id as `after`."""
+    type: Literal["chunk", "attempt", "truncated", "end"]
+    """After "attempt", drop the earlier chunks with the same `step`, because they come again.
+    "truncated" says that the oldest chunks are gone. "end" is the last event."""
+    attempt: int = 0
+    step: str | None = None
+    time: datetime.datetime | None = None
+    chunk: Any = None
+    status: str | None = None
+    """How the task has ended."""
+
+
+class LogLine(msgspec.Struct, kw_only=True, frozen=True):
+    """A line that a task's function has logged."""
+
+    time: datetime.datetime
+    attempt: int
+    level: Literal["debug", "info", "warning", "error"]
+    step: str | None = None
+    log: str = ""
+
+
+class Logs(msgspec.Struct, kw_only=True, frozen=True):
+    """The newest log lines of a task, oldest first."""
+
+    logs: list[LogLine]
+    truncated: bool = False
+    """Older lines are gone."""
+
+
+class Run(msgspec.Struct, kw_only=True, frozen=True):
+    """A task together with all its descendants."""
+
+    run_id: str
+    status: Literal["running", "completed", "failed", "cancelled"]
+    unfinished: int
+    """How many of its tasks have not ended."""
+    tasks: list[Task]
+    """Parents come before their children. Payloads, metadata and results are left out."""
+    truncated: bool = False
+    """The run has more tasks than the list holds."""
 
 
 class StateValue(msgspec.Struct, kw_only=True, frozen=True):

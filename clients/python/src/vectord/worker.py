@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
+import contextlib
 import logging
 import signal
 import threading
@@ -10,17 +12,15 @@ from collections.abc import Callable, Coroutine, Sequence
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
-from . import _requests
+from . import _forks, _requests
 from ._async.transport import AsyncTransport
-from ._worker import names, process
+from ._worker import logs, names, process, signals
 from ._worker.engine import Engine
 from ._worker.functions import Function
+from ._worker.logs import logger
+from ._worker.sender import Sender
 
 F = TypeVar("F", bound=Callable[..., Any])
-
-TEXTS_MAX = 16  # of an agent
-
-logger = logging.getLogger("vectord")
 
 
 class Worker:
@@ -36,14 +36,17 @@ class Worker:
 
     What a function returns is the result of its task. If it raises an exception, the task is tried
     again later, as often as its queue allows. If the worker crashes, another one does its tasks, so
-    a function may run more than once for a task.
+    a function may run more than once for a task. `task.step` keeps what it has done so far.
+
+    A function is interrupted if its task is cancelled or passes its timeout. If it has not ended
+    five seconds later, the worker gives its place to the next task. A thread cannot be killed, so
+    the worker ends with an error if too many of them hang.
 
     `url` and `api_key` are those of `vectord.Client`. `concurrency` is how many functions run at
     the same time, each in a thread; async functions share an event loop instead. With `processes`,
     so many functions run in processes of their own, which helps if they compute. `tags` are
-    capabilities that tasks may ask for, and `texts` describe the worker in addition to the examples
-    of its functions. `grace` is how many seconds functions have to finish when the worker is told
-    to stop.
+    capabilities that tasks may ask for, and `texts` describe the worker as a whole. `grace` is how
+    many seconds functions have to finish when the worker is told to stop.
 
     A worker needs no `name`: it takes the first one that is free on its machine, and after a crash
     it gives back at once what it held. If machines share their temporary folder or their host name,
@@ -82,24 +85,36 @@ class Worker:
     def task(self, function: F, /) -> F: ...
 
     @overload
-    def task(self, /, *, type: str | None = None, examples: Sequence[str] = ()) -> Callable[[F], F]: ...
+    def task(
+        self, /, *, type: str | None = None, description: str = "", examples: Sequence[str] = ()
+    ) -> Callable[[F], F]: ...
 
     def task(
-        self, function: F | None = None, /, *, type: str | None = None, examples: Sequence[str] = ()
+        self,
+        function: F | None = None,
+        /,
+        *,
+        type: str | None = None,
+        description: str = "",
+        examples: Sequence[str] = (),
     ) -> F | Callable[[F], F]:
         """Makes a function do the tasks of one type, which is its name unless you give another.
 
         The type of its parameter says what the payload must look like: a dataclass, a TypedDict, a
-        pydantic model or a simple type. A second parameter of the type `vectord.RunningTask` gets
-        the task itself. `examples` are requests that fit the function. Tasks with a similar text go
-        to this worker.
+        pydantic model or a simple type. A second parameter of the type `vectord.RunningTask`, or
+        `vectord.AsyncRunningTask` for an async function, gets the task itself.
+
+        `description` says what the function does, and `examples` are requests that fit it. A task
+        with a text and no type goes to the function that fits best.
         """
 
         def add(function: F) -> F:
             name = type or function.__name__
             if name in self._functions:
                 raise ValueError(f"this worker already has a function for tasks of the type {name!r}")
-            self._functions[name] = Function(function, name, examples)
+            if self._background is not None:
+                raise RuntimeError(f"the worker has told the server its functions: add {name}() before it starts")
+            self._functions[name] = Function(function, name, description, examples)
             return function
 
         return add if function is None else add(function)
@@ -112,52 +127,70 @@ class Worker:
         """
         if process.is_child():
             return  # this process has imported the program only for its functions
-        if not logger.hasHandlers():  # a program without logging should still see what its worker does
+        if not logs.is_configured(logger.name):  # a program without logging should still see what its worker does
             logging.basicConfig(format="%(asctime)s %(message)s", datefmt="%H:%M:%S")
             logger.setLevel(logging.INFO)
-        if threading.current_thread() is not threading.main_thread():  # only the main thread gets signals
-            asyncio.run(self._serve(lambda engine: None, lambda: None))
+        with contextlib.ExitStack() as stack:
+
+            def started(engine: Engine) -> None:
+                def stop(number: signal.Signals) -> None:
+                    logger.info("stopping after %s", number.name)
+                    engine.stop()
+
+                if threading.current_thread() is threading.main_thread():  # no other thread gets signals
+                    stack.enter_context(signals.handled(stop))
+
+            asyncio.run(self._serve(started, lambda: None))
+
+    def start(self) -> None:
+        """Starts the worker in the background, and returns when the server knows it.
+
+        This is for programs that do something else too, such as web servers. It leaves signals
+        alone. The worker does not follow a fork, so under gunicorn call this in `post_worker_init`,
+        and `stop` in `worker_exit`.
+        """
+        if process.is_child():
             return
-        before = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)}
-        try:
-            asyncio.run(self._serve(_handle_signals, lambda: None))
-        finally:
-            for number, handler in before.items():
-                signal.signal(number, handler)
+        if self._background is not None and self._background.is_here():
+            raise RuntimeError("the worker is already running")
+        background = _Background(self._serve)
+        background.start()
+        self._background = background
+        atexit.register(self.stop)
+
+    def stop(self) -> None:
+        """Stops a worker that `start` has started in this process. Functions have `grace` seconds
+        to finish."""
+        background, self._background = self._background, None
+        atexit.unregister(self.stop)
+        if background is not None and background.is_here():
+            background.stop()
 
     async def _serve(self, started: Callable[[Engine], None], ready: Callable[[], None]) -> None:
         if not self._functions:
             raise ValueError("the worker has no function: decorate one with @worker.task")
-        texts = [*self._texts, *(text for function in self._functions.values() for text in function.examples)]
-        if len(texts) > TEXTS_MAX:
-            raise ValueError(
-                f"the worker has {len(texts)} texts and examples together, at most {TEXTS_MAX} are possible"
-            )
+        functions = dict(self._functions)
+        setup = None
         if self._processes:
-            process.check(self._functions)
+            calls = {name: function.call for name, function in functions.items()}
+            setup = process.Setup(calls, _requests.servers(self._url), self._api_key, logging.root.level)
         transport = AsyncTransport(self._url, self._api_key, _requests.RETRY_SECONDS, None)
-        places = self._processes or 2 * self._concurrency  # threads and the event loop
-        name = names.take(transport.url, self._queues, self._name, places)
+        places = self._processes or self._concurrency
+        name = names.take(transport.url, self._queues, self._name, 2 * places)  # threads and the event loop
         try:
+            sender = Sender(self._url, self._api_key)
             engine = Engine(
-                transport,
-                name,
-                self._queues,
-                self._functions,
-                texts,
-                self._tags,
-                self._concurrency,
-                self._processes,
-                self._grace,
+                transport, sender, name, self._queues, functions, self._texts, self._tags, places, setup, self._grace
             )
             started(engine)
 
             def tell() -> None:
-                functions, queues = ", ".join(self._functions), ", ".join(self._queues)
-                logger.info("%s does %s for %s at %s", name.text, functions, queues, transport.url)
+                queues = ", ".join(self._queues)
+                logger.info("%s does %s for %s at %s", name.text, ", ".join(functions), queues, transport.url)
                 ready()
 
-            await engine.serve(tell)
+            with logs.collecting():
+                await engine.serve(tell)
         finally:
             name.free()
             await transport.aclose()
@@ -165,26 +198,13 @@ class Worker:
     def __enter__(self) -> Self:
         """Starts the worker in the background, for tests and notebooks. It stops at the end of the
         block."""
-        if not process.is_child():
-            self._background = _Background(self._serve)
-            self._background.start()
+        self.start()
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if self._background is not None:
-            self._background.stop()
-            self._background = None
-
-
-def _handle_signals(engine: Engine) -> None:
-    def stop(number: int, _: object) -> None:
-        logger.info("stopping after %s", signal.Signals(number).name)
-        engine.stop()
-
-    signal.signal(signal.SIGTERM, stop)
-    signal.signal(signal.SIGINT, stop)
+        self.stop()
 
 
 Serve = Callable[[Callable[[Engine], None], Callable[[], None]], Coroutine[Any, Any, None]]
@@ -195,10 +215,15 @@ class _Background:
 
     def __init__(self, serve: Serve) -> None:
         self._serve = serve
+        self._process = _forks.process()
         self._ready = threading.Event()
         self._engine: Engine | None = None
         self._error: BaseException | None = None
         self._thread = threading.Thread(target=self._run, name="vectord-worker", daemon=True)
+
+    def is_here(self) -> bool:
+        """Reports whether the thread runs in this process. A fork does not copy it."""
+        return self._process == _forks.process()
 
     def _run(self) -> None:
         try:

@@ -13,6 +13,7 @@ from . import events
 from .flags import AsyncFlags
 from .memories import AsyncMemories
 from .queues import AsyncAgents, AsyncQueues
+from .runs import AsyncRuns
 from .schedules import AsyncSchedules
 from .states import AsyncStates
 from .tasks import AsyncTasks
@@ -46,6 +47,7 @@ class AsyncClient:
     ) -> None:
         self._transport = AsyncTransport(url, api_key, retry_seconds, http)
         self.tasks = AsyncTasks(self._transport)
+        self.runs = AsyncRuns(self._transport)
         self.queues = AsyncQueues(self._transport)
         self.agents = AsyncAgents(self._transport)
         self.states = AsyncStates(self._transport)

@@ -9,8 +9,9 @@ from typing import Any, Literal, Unpack
 
 import msgspec
 
-from .. import _json, _requests, errors, models
+from .. import _json, _requests, _scope, errors, models
 from .._options import NewTask, TaskOptions, TaskSelection, selection_body, task_body
+from . import events
 from .transport import AsyncTransport
 
 BATCH_MAX = 1000  # tasks in one request
@@ -20,6 +21,7 @@ BACKPRESSURE_PAUSE_MAX = 1.0  # seconds between two batches for a queue that is 
 # Inside of the class below, the name list is a method.
 Ids = list[str]
 Results = list[Any]
+Steps = list[models.Step]
 
 
 class _Submitted(msgspec.Struct):
@@ -64,6 +66,11 @@ class _Redriven(msgspec.Struct):
 
 class _Decisions(msgspec.Struct):
     decisions: list[models.Decision]
+
+
+class _Steps(msgspec.Struct):
+    steps: list[models.Step]
+    next_after: int | None = None
 
 
 class AsyncTasks:
@@ -139,6 +146,8 @@ class AsyncTasks:
 
         Raises TaskFailed or TaskCancelled if there is none, and TimeoutError if the task has not
         ended after `timeout` seconds. The task goes on in this case.
+
+        A worker's function must not wait like this, and gets an error that names `task.call`.
         """
         return (await self.results([task_id], timeout=timeout))[0]
 
@@ -154,14 +163,17 @@ class AsyncTasks:
         end = None if timeout is None else time.monotonic() + timeout
         ended: dict[str, Any] = {}
         missing = list(dict.fromkeys(ids))
+        in_function = _scope.in_function()
         while missing:
             left = _requests.WAIT_SECONDS if end is None else max(0.0, end - time.monotonic())
-            wait = min(left, _requests.WAIT_SECONDS)
+            wait = 0 if in_function else min(left, _requests.WAIT_SECONDS)
             body = {"task_ids": missing[:BATCH_MAX], "wait_ms": int(wait * 1000)}
             answer = await self._transport.call("POST", "/tasks/results", _Results, body, wait=wait)
             for task in answer.tasks:
                 value = _value(task)
                 if value is _running:
+                    if in_function and timeout != 0:
+                        raise _scope.blocking_wait("client.tasks.result")
                     continue
                 if isinstance(value, errors.VectordError) and not return_exceptions:
                     raise value
@@ -170,6 +182,29 @@ class AsyncTasks:
             if missing and end is not None and time.monotonic() >= end:
                 raise TimeoutError(f"{len(missing)} of {len(ids)} tasks have not ended after {timeout} seconds")
         return [ended[one] for one in ids]
+
+    def stream(self, task_id: str, *, after: int = 0) -> AsyncIterator[models.StreamEvent]:
+        """Iterates over what a task streams, in order and without gaps, until the task has ended.
+
+        It begins with the first chunk, or after the event with the id `after`, and continues there
+        when the connection breaks. If the server no longer has the next chunk, it raises EventsLost.
+        """
+        return events.stream(self._transport, task_id, after)
+
+    async def steps(self, task_id: str, *, with_result: bool = True) -> Steps:
+        """Returns the steps of a task, the oldest first."""
+        path = _requests.path("tasks", task_id, "steps")
+        steps: Steps = []
+        after: int | None = 0
+        while after is not None:
+            page = await self._transport.call("GET", path, _Steps, query={"after": after, "with_result": with_result})
+            steps += page.steps
+            after = page.next_after
+        return steps
+
+    async def logs(self, task_id: str) -> models.Logs:
+        """Returns the newest log lines of a task."""
+        return await self._transport.call("GET", _requests.path("tasks", task_id, "logs"), models.Logs)
 
     async def list(self, **selection: Unpack[TaskSelection]) -> AsyncIterator[models.Task]:
         """Iterates over all matching tasks, the newest first."""
@@ -217,7 +252,7 @@ class AsyncTasks:
             select["after"] = answer.next_after
 
     async def cancel(self, task_id: str) -> models.Task:
-        """Cancels a task. If it is running, its worker is asked to stop."""
+        """Cancels a task and the children that it has called. Running functions are stopped."""
         return await self._transport.call("POST", _requests.path("tasks", task_id, "cancel"), models.Task)
 
     async def reassign(self, task_id: str, agent_id: str) -> models.Task:
@@ -239,9 +274,10 @@ class AsyncTasks:
 
     async def redrive(self, queue: str, task_ids: Sequence[str] = ALL) -> int:
         """Gives failed tasks of a queue new attempts, by default all of them, and returns their
-        number."""
+        number. They keep their stored steps, so they continue at the step that has failed."""
         path = _requests.path("queues", queue, "dead_letters", "redrive")
-        if task_ids is None:  # never redrive everything because a variable was not set
+        # Never redrive everything because a variable was not set.
+        if task_ids is None:  # pyright: ignore[reportUnnecessaryComparison]
             raise ValueError("task_ids is None: give ids, or leave it out for all failed tasks")
         body = {} if task_ids is ALL else {"task_ids": task_ids}
         return (await self._transport.call("POST", path, _Redriven, body, repeatable=False)).redriven

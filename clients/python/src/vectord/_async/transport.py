@@ -26,7 +26,7 @@ class AsyncTransport:
         self._current = 0
         self._headers = _requests.headers(api_key)
         self._retry_seconds = retry_seconds
-        self._session = _requests.Session()
+        self.session = _requests.Session()
         if http is not None:
             self._http = self._asking = PerProcess(lambda: without_connections(http), http)
             return
@@ -102,7 +102,7 @@ class AsyncTransport:
                 error: errors.VectordError = errors.Unavailable(f"{self._servers[at]}: {e or type(e).__name__}")
                 error.__cause__ = e
             else:
-                self._session.learn(response)
+                self.session.learn(response)
                 if response.status_code < 400:
                     return response
                 error = _requests.error_of(response)
@@ -133,8 +133,8 @@ class AsyncTransport:
     def headers(self, more: Mapping[str, str] | None = None) -> dict[str, str]:
         """Returns the headers of a request."""
         headers = {**self._headers, **(more or {})}
-        if self._session.text is not None:
-            headers[_requests.SESSION_HEADER] = self._session.text
+        if self.session.text is not None:
+            headers[_requests.SESSION_HEADER] = self.session.text
         return headers
 
     def stream(self, path: str, query: Mapping[str, Any], headers: Mapping[str, str]) -> Any:

@@ -13,6 +13,7 @@ from . import events
 from .flags import Flags
 from .memories import Memories
 from .queues import Agents, Queues
+from .runs import Runs
 from .schedules import Schedules
 from .states import States
 from .tasks import Tasks
@@ -46,6 +47,7 @@ class Client:
     ) -> None:
         self._transport = Transport(url, api_key, retry_seconds, http)
         self.tasks = Tasks(self._transport)
+        self.runs = Runs(self._transport)
         self.queues = Queues(self._transport)
         self.agents = Agents(self._transport)
         self.states = States(self._transport)

@@ -1,9 +1,10 @@
-"""Follows what happens to tasks."""
+"""Follows what happens to tasks, and what they stream."""
 
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import TypeVar
 
 import httpx
 import msgspec
@@ -11,7 +12,10 @@ import msgspec
 from .. import _forks, _requests, models
 from .transport import Transport
 
-DATA = "data: "
+E = TypeVar("E", models.Event, models.StreamEvent)
+
+DATA = b"data: "
+AWAY = (429, 502, 503, 504)  # another connection may succeed
 ENDED = ("completed", "failed", "cancelled")
 
 
@@ -32,36 +36,66 @@ def follow(
     query = {} if queue is None or task_id is not None else {"queue": queue}
     failures = 0
     while True:
-        headers = {} if after is None else {"Last-Event-ID": str(after)}
         process = _forks.process()
-        try:
-            with transport.stream(path, query, headers) as response:
-                if response.status_code >= 400:
-                    response.read()
-                    if response.status_code not in (429, 503):
-                        raise _requests.error_of(response)
-                    transport.leave()
-                refused = False
-                for line in response.iter_lines():
-                    if line.startswith("event: "):
-                        refused = line == "event: error"
-                    elif line.startswith(DATA):
-                        data = line[len(DATA) :]
-                        if refused:
-                            refusal = msgspec.json.decode(data, type=_Refusal)
-                            raise _requests.refusal(0, refusal.error, refusal.code, None)
-                        event = msgspec.json.decode(data, type=models.Event)
-                        after, failures = event.id, 0
-                        yield event
-                        if _forks.process() != process:  # the connection belongs to the parent
-                            break
-        except httpx.TransportError:
-            transport.leave()
+        for event in _connect(transport, path, query, after, models.Event):
+            after, failures = event.id, 0
+            yield event
         if _forks.process() != process:
             continue
         if task_id is not None:  # its stream ends with the task, but also when the server stops
             task = transport.call("GET", _requests.path("tasks", task_id), _Status)
             if task.status in ENDED:
                 return
-        failures = min(failures + 1, 10)
-        transport.pause(random.uniform(0, min(_requests.PAUSE_MAX, _requests.PAUSE_FIRST * 2**failures)))
+        failures += 1
+        _pause(transport, failures)
+
+
+def stream(transport: Transport, task_id: str, after: int) -> Iterator[models.StreamEvent]:
+    """Yields a task's stream up to its end, and continues when the connection breaks."""
+    path = _requests.path("tasks", task_id, "stream")
+    failures = 0
+    while True:
+        ended = False
+        for event in _connect(transport, path, {}, after or None, models.StreamEvent):
+            after, failures, ended = max(after, event.id), 0, event.type == "end"
+            yield event
+        if ended:
+            return
+        failures += 1
+        _pause(transport, failures)
+
+
+def _connect(
+    transport: Transport, path: str, query: Mapping[str, str], after: int | None, wanted: type[E]
+) -> Iterator[E]:
+    """Yields the server-sent events of one connection."""
+    headers = {} if after is None else {"Last-Event-ID": str(after)}
+    process = _forks.process()
+    try:
+        with transport.stream(path, query, headers) as response:
+            if response.status_code >= 400:
+                response.read()
+                if response.status_code not in AWAY:
+                    raise _requests.error_of(response)
+                transport.leave()
+                return
+            refused, rest = False, b""
+            # The lines of httpx also end at characters such as U+2028, which JSON texts may contain.
+            for data in response.iter_bytes():
+                *lines, rest = (rest + data).split(b"\n")
+                for line in lines:
+                    if line.startswith(b"event: "):
+                        refused = line.rstrip() == b"event: error"
+                    elif line.startswith(DATA) and refused:
+                        refusal = msgspec.json.decode(line[len(DATA) :], type=_Refusal)
+                        raise _requests.refusal(0, refusal.error, refusal.code, None)
+                    elif line.startswith(DATA):
+                        yield msgspec.json.decode(line[len(DATA) :], type=wanted)
+                        if _forks.process() != process:  # the connection belongs to the parent
+                            return
+    except httpx.TransportError:
+        transport.leave()
+
+
+def _pause(transport: Transport, failures: int) -> None:
+    transport.pause(random.uniform(0, min(_requests.PAUSE_MAX, _requests.PAUSE_FIRST * 2 ** min(failures, 10))))

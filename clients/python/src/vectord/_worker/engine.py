@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import collections
 import datetime
-import logging
 import math
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -15,12 +14,13 @@ import msgspec
 
 from .. import _json, _requests, errors
 from .._async.transport import AsyncTransport
-from .functions import Function
+from .functions import Function, Functions
+from .logs import logger
 from .names import Name
+from .outcomes import Leased, Outcome, failed, refused, released
+from .process import Setup
 from .runners import Runners
-from .running import Leased, Outcome, failed, released
-
-logger = logging.getLogger("vectord")
+from .sender import JSON_HEADERS, LOST, OUTAGE, Sender
 
 TICK = 0.5
 """How often the worker looks after tasks that take longer than half of this."""
@@ -34,7 +34,13 @@ AHEAD_TASKS_MAX = 500
 BATCH_TASKS_MAX = 1000  # in one request
 REPORTS_AT_ONCE = 8
 BATCH_BYTES_MAX = 8 << 20
-JSON_HEADERS = {"Content-Type": "application/json"}
+ABANDON_SECONDS = 5.0
+"""How long an interrupted function may clean up. Then its process is killed, or its thread or
+coroutine is left behind."""
+
+ABANDONED_MAX = 32
+"""How many functions may be left behind before the worker ends. Each keeps its memory."""
+
 LAST_WORDS_SECONDS = 5.0
 """How long a worker that shuts down tries to reach the server."""
 
@@ -71,6 +77,8 @@ class _Held(msgspec.Struct):
     since: float
     renew_at: float = 0.0  # 0: not computed yet
     progress: bytes | None = None  # not sent yet
+    stopped_at: float | None = None  # when the function was interrupted
+    timed_out: bool = False
 
 
 class Engine:
@@ -79,22 +87,24 @@ class Engine:
     def __init__(
         self,
         transport: AsyncTransport,
+        sender: Sender,
         name: Name,
         queues: Sequence[str],
         functions: Mapping[str, Function],
         texts: Sequence[str],
         tags: Sequence[str],
-        concurrency: int,
-        processes: int,
+        places: int,
+        setup: Setup | None,
         grace: float,
     ) -> None:
         self._transport = transport
         self._name = name
         self._config: dict[str, Any] = {"queues": queues, "texts": texts, "capabilities": tags}
-        self._places = processes or concurrency
+        self._config["functions"] = [function.registration() for function in functions.values()]
+        self._places = places
         self._capacity = self._places
         self._grace = grace
-        self._runners = Runners(functions, concurrency, processes, name, self._finished, self._progressed)
+        self._runners = Runners(Functions(functions, sender, self._progressed), places, setup, name, self._finished)
         self._held: dict[str, _Held] = {}  # by lease
         self._freed = asyncio.Event()
         self._stopping = asyncio.Event()
@@ -107,10 +117,11 @@ class Engine:
         self._reporting = asyncio.Semaphore(REPORTS_AT_ONCE)
         self._seconds, self._measured = 0.0, 0  # run time of functions, and their number
         self._registered = 0  # the capacity that the server knows
+        self._problem: RuntimeError | None = None  # why the worker stops by itself
 
     def stop(self) -> None:
         """Makes `serve` shut down. A second call does not wait for functions."""
-        self._loop.call_soon_threadsafe(self._stop)
+        self._call_soon(self._stop)
 
     def _stop(self) -> None:
         if self._stopping.is_set():
@@ -120,12 +131,19 @@ class Engine:
 
     async def serve(self, ready: Callable[[], None]) -> None:
         """Does tasks until `stop` is called."""
+        try:
+            await self._serve(ready)
+        finally:
+            self._runners.close()
+        if self._problem is not None:
+            raise self._problem
+
+    async def _serve(self, ready: Callable[[], None]) -> None:
         stopping = self._loop.create_task(self._stopping.wait())
         registering = self._loop.create_task(self._register())
         await asyncio.wait([registering, stopping], return_when=asyncio.FIRST_COMPLETED)
         if not registering.done():  # told to stop before the server has answered
             registering.cancel()
-            self._runners.close()
             return
         crashed = self._name.crashed
         for leased in registering.result():
@@ -136,7 +154,7 @@ class Engine:
                 self._finished(released(leased))
         ready()
         fetching = self._loop.create_task(self._fetch())
-        others = [self._loop.create_task(self._send()), self._loop.create_task(self._look_after())]
+        others = [self._loop.create_task(work) for work in (self._send(), self._look_after(), self._watch())]
         try:
             await asyncio.wait([fetching, stopping, *others], return_when=asyncio.FIRST_COMPLETED)
             for task in (fetching, *others):
@@ -147,7 +165,6 @@ class Engine:
         finally:
             for task in (fetching, stopping, *others, *self._reports):
                 task.cancel()
-            self._runners.close()
 
     async def _register(self) -> list[Leased]:
         """Registers the worker, and returns the tasks that the server gave it and that it does not
@@ -201,6 +218,7 @@ class Engine:
             failures = 0
             now = time.monotonic()
             for leased in answer.tasks:
+                leased.session = self._transport.session.text
                 self._held[leased.lease_id] = _Held(leased, now)
                 self._runners.begin(leased)
 
@@ -239,6 +257,9 @@ class Engine:
             size = 0
             for _ in range(min(len(self._outcomes), BATCH_TASKS_MAX)):
                 outcome = self._outcomes.popleft()
+                if (held := self._held.get(outcome.lease_id)) and held.timed_out and outcome.call == "release":
+                    message = f"the attempt took longer than {held.leased.timeout_seconds} s"
+                    outcome = failed(outcome, "attempt_timeout", message)
                 self._seconds += outcome.seconds
                 self._measured += outcome.seconds > 0  # others did not run
                 if outcome.call in batches:
@@ -285,17 +306,17 @@ class Engine:
         try:
             async with self._reporting:
                 await self._transport.send("POST", path, body, headers=JSON_HEADERS, retry_seconds=math.inf)
-        except errors.Unavailable:
-            await asyncio.sleep(_requests.PAUSE_MAX)
-            self._report_soon(outcome)
-            return
         except errors.VectordError as e:
-            if isinstance(e, errors.LeaseLost) or e.code == "task_not_found":
-                logger.info("task %s belongs to another worker by now, or has ended: %s", outcome.task_id, e)
+            if isinstance(e, errors.Unavailable) or e.status in OUTAGE:
+                await asyncio.sleep(_requests.PAUSE_MAX)
+                self._report_soon(outcome)
+                return
+            if e.code in LOST:
+                logger.info("task %s belongs to another worker, or has ended: %s", outcome.task_id, e)
             else:
                 logger.warning("the server refused what task %s returned: %s", outcome.task_id, e)
-                if outcome.call in ("complete", "input"):
-                    self._report_soon(failed(outcome, e.code or "refused", e.message))
+                if outcome.call != "fail":
+                    self._report_soon(refused(outcome, e))
                     return
         self._settle(outcome)
 
@@ -311,6 +332,33 @@ class Engine:
         if (held := self._held.get(leased.lease_id)) is not None:
             held.progress = progress
 
+    async def _watch(self) -> None:
+        """Ends functions that take too long. It needs no server, so an outage does not delay it."""
+        while True:
+            await asyncio.sleep(TICK)
+            now = time.monotonic()
+            for held in list(self._held.values()):
+                if held.stopped_at is None and 0 < held.leased.timeout_seconds < now - held.since:
+                    held.timed_out = True
+                    self._interrupt(held)
+                elif held.stopped_at is not None and now - held.stopped_at > ABANDON_SECONDS:
+                    self._abandon(held.leased)
+
+    def _interrupt(self, held: _Held) -> None:
+        if held.stopped_at is None:
+            held.stopped_at = time.monotonic()
+        self._runners.stop(held.leased.lease_id)
+
+    def _abandon(self, leased: Leased) -> None:
+        if not self._runners.abandon(leased.lease_id):
+            return
+        logger.warning("abandoning the function of task %s, which did not stop when it was interrupted", leased.task_id)
+        if self._runners.abandoned() > max(ABANDONED_MAX, self._places) and self._problem is None:
+            count = self._runners.abandoned()
+            self._problem = RuntimeError(f"{count} functions hang: give their calls timeouts, or use processes=")
+            logger.error("stopping, because %s", self._problem)
+            self._stopping.set()
+
     async def _look_after(self) -> None:
         asked_at = 0.0
         while True:
@@ -322,7 +370,9 @@ class Engine:
                 # They have waited behind slow functions, and other workers may have time.
                 self._capacity, self._seconds, self._measured = self._places, 0.0, 0
             try:
-                await self._extend([held for held in slow if held.renew_at <= now or held.progress is not None])
+                due = [held for held in slow if held.renew_at <= now or held.progress is not None]
+                for start in range(0, len(due), BATCH_TASKS_MAX):
+                    await self._extend(due[start : start + BATCH_TASKS_MAX])
                 if slow and now - asked_at > 2 * TICK:
                     asked_at = now
                     await self._stop_cancelled()
@@ -331,24 +381,28 @@ class Engine:
 
     async def _extend(self, tasks: Sequence[_Held]) -> None:
         """Extends leases, and sends the progress of their tasks."""
-        for start in range(0, len(tasks), BATCH_TASKS_MAX):
-            batch = [(held, held.progress) for held in tasks[start : start + BATCH_TASKS_MAX]]
-            beats = [
-                _Beat(
-                    held.leased.task_id,
-                    held.leased.lease_id,
-                    msgspec.UNSET if progress is None else msgspec.Raw(progress),
-                )
-                for held, progress in batch
-            ]
-            begin = time.monotonic()
+        sent = [held.progress for held in tasks]
+        beats = [
+            _Beat(held.leased.task_id, held.leased.lease_id, msgspec.UNSET if data is None else msgspec.Raw(data))
+            for held, data in zip(tasks, sent, strict=True)
+        ]
+        begin = time.monotonic()
+        try:
             answer = await self._transport.call("POST", "/tasks/heartbeat", _Answers, {"tasks": beats}, retry_seconds=0)
-            for (held, progress), outcome in zip(batch, answer.tasks, strict=True):
-                if held.progress is progress:  # there is no newer one
-                    held.progress = None
-                held.renew_at = begin + _lease_seconds(held.leased) / 3
-                if outcome.cancel_requested or outcome.error:
-                    self._runners.stop(held.leased.lease_id)
+        except errors.InvalidRequest as e:
+            if len(tasks) > 1:  # one progress spoils the others
+                for held in tasks:
+                    await self._extend([held])
+            elif sent[0] is not None:
+                logger.warning("the server refused the progress of task %s: %s", tasks[0].leased.task_id, e)
+                tasks[0].progress = None
+            return
+        for held, progress, outcome in zip(tasks, sent, answer.tasks, strict=True):
+            if held.progress is progress:  # there is no newer one
+                held.progress = None
+            held.renew_at = begin + _lease_seconds(held.leased) / 3
+            if outcome.cancel_requested or outcome.error:
+                self._interrupt(held)
 
     async def _stop_cancelled(self) -> None:
         """Interrupts the functions whose tasks were cancelled."""
@@ -356,7 +410,7 @@ class Engine:
         cancelled = (await self._transport.call("POST", path, _News, {}, retry_seconds=0)).cancel_requested
         for held in list(self._held.values()) if cancelled else ():
             if held.leased.task_id in cancelled:
-                self._runners.stop(held.leased.lease_id)
+                self._interrupt(held)
 
     # The end.
 
@@ -367,8 +421,8 @@ class Engine:
         await self._drained(lambda: begin + self._grace)
         if self._held:
             logger.warning("interrupting %d functions, because the worker shuts down", len(self._held))
-            for lease_id in list(self._held):
-                self._runners.stop(lease_id)
+            for held in list(self._held.values()):
+                self._interrupt(held)
             end = time.monotonic() + LAST_WORDS_SECONDS
             await self._drained(lambda: end)
         try:
@@ -389,6 +443,8 @@ class Engine:
                 pass
 
     async def _unregister(self) -> None:
+        for lease_id in list(self._held):
+            self._runners.abandon(lease_id)
         self._held.clear()  # so that tasks whose functions do not stop are given back, too
         for leased in await self._register():
             self._held[leased.lease_id] = _Held(leased, 0)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import contextvars
+import functools
 import inspect
-import logging
+import threading
 import time
 import typing
 from collections.abc import Callable, Mapping, Sequence
@@ -12,30 +15,43 @@ from typing import Any
 
 import msgspec
 
-from .. import _json
-from ..errors import Fail, NotForMe, Retry, Stopped
-from .running import Leased, Outcome, RunningTask, failed, released
-
-logger = logging.getLogger("vectord")
+from .. import _scope, errors
+from . import outcomes
+from .decoders import decoder
+from .interrupter import Interrupter
+from .journal import Journal, Suspended
+from .logs import logger
+from .outcomes import Leased, Outcome, failed, released
+from .running import AsyncRunningTask, BaseTask, Report, RunningTask
+from .sender import Sender, Signal, wake
 
 
 class Function:
     """A function that does the tasks of one type."""
 
-    def __init__(self, call: Callable[..., Any], name: str, examples: Sequence[str]) -> None:
+    def __init__(
+        self, call: Callable[..., Any], name: str, description: str = "", examples: Sequence[str] = ()
+    ) -> None:
+        if isinstance(examples, str):
+            raise TypeError(f"the examples of {name}() are one text, expected a list of texts")
         self.call = call
         self.name = name
+        self.description = description
         self.examples = tuple(examples)
         self.is_async = inspect.iscoroutinefunction(call)
+        self.task_class: type[BaseTask] = BaseTask
         self._task_parameter: str | None = None
         input_type: Any = None
+        self._input_parameter: str | None = None  # set if the input cannot be the first argument
         takes_input = False
         hints = typing.get_type_hints(call)
         for parameter in inspect.signature(call).parameters.values():
-            if hints.get(parameter.name) is RunningTask:
-                self._task_parameter = parameter.name
+            if hints.get(parameter.name) in (RunningTask, AsyncRunningTask):
+                self._task_parameter, self.task_class = parameter.name, hints[parameter.name]
             elif not takes_input:
                 takes_input, input_type = True, hints.get(parameter.name, Any)
+                if self._task_parameter is not None or parameter.kind is parameter.KEYWORD_ONLY:
+                    self._input_parameter = parameter.name
             elif parameter.default is parameter.empty and parameter.kind not in (
                 parameter.VAR_POSITIONAL,
                 parameter.VAR_KEYWORD,
@@ -44,103 +60,229 @@ class Function:
                     f"{name}() has the parameter {parameter.name!r}, but a task has only one input: "
                     "take a dataclass, and vectord.RunningTask if you need the task itself"
                 )
-        self._decode = _reader(input_type) if takes_input else None
+        if self.task_class is AsyncRunningTask and not self.is_async:
+            raise TypeError(f"{name}() takes a vectord.AsyncRunningTask, so define it with async def")
+        self._decode = decoder(input_type) if takes_input else None
 
-    def arguments(self, task: RunningTask, payload: msgspec.Raw) -> tuple[list[Any], dict[str, Any]]:
-        """Returns the arguments for the task. Raises an error if the payload does not fit."""
-        positional = [] if self._decode is None else [self._decode(payload)]
-        return positional, {} if self._task_parameter is None else {self._task_parameter: task}
+    def registration(self) -> dict[str, Any]:
+        """Returns the function in the form of the API."""
+        fields = {"name": self.name, "description": self.description, "examples": self.examples}
+        return {name: value for name, value in fields.items() if value}
 
-
-def _reader(wanted: Any) -> Callable[[msgspec.Raw], Any]:
-    validate = getattr(wanted, "model_validate_json", None)  # pydantic
-    if validate is not None:
-        return lambda payload: validate(bytes(payload))
-    return msgspec.json.Decoder(wanted).decode
-
-
-Functions = Mapping[str, Function]
-
-
-def _find(functions: Functions, leased: Leased) -> Function | Outcome:
-    if leased.type in functions:
-        return functions[leased.type]
-    if not leased.type and len(functions) == 1:
-        return next(iter(functions.values()))
-    known = ", ".join(sorted(functions))
-    if not leased.type:
-        return _rejected(leased, "unknown_type", f"the task has no type, and this worker has several: {known}")
-    # Another worker of the queue may have the function, so the task is tried again.
-    return _rejected(leased, "unknown_type", f"this worker has no function {leased.type!r}, only {known}", final=False)
+    def bind(self, task: BaseTask, payload: msgspec.Raw) -> Callable[[], Any]:
+        """Returns the call that does the task. Raises Fail if the payload does not fit."""
+        named: dict[str, Any] = {} if self._task_parameter is None else {self._task_parameter: task}
+        if self._decode is None:
+            return functools.partial(self.call, **named)
+        try:
+            value = self._decode(payload)
+        except (ValueError, msgspec.MsgspecError) as e:
+            raise errors.Fail(f"the payload does not fit: {e}", code="invalid_payload") from None
+        if self._input_parameter is None:
+            return functools.partial(self.call, value, **named)
+        return functools.partial(self.call, **named, **{self._input_parameter: value})
 
 
-def _rejected(leased: Leased, code: str, message: str, *, final: bool = True) -> Outcome:
-    logger.warning("task %s cannot be done: %s", leased.task_id, message)
-    return failed(leased, code, message, final=final)
+class Functions:
+    """The functions of a worker, and what they need to reach the server."""
+
+    def __init__(self, by_name: Mapping[str, Function], sender: Sender, report: Report) -> None:
+        self.by_name = by_name
+        self.sender = sender
+        self.report = report
+        self._only = next(iter(by_name)) if len(by_name) == 1 else ""
+
+    def find(self, leased: Leased) -> Function | None:
+        return self.by_name.get(leased.function or leased.type or self._only)
 
 
-def outcome_of(error: BaseException, task: RunningTask, leased: Leased) -> Outcome:
-    """Returns what an exception of a function means for its task."""
-    if task.question is not None:
-        return task.question
-    match error:
-        # Libraries let CancelledError escape, too. The attempt is free only if the worker ended it.
-        case Stopped() | asyncio.CancelledError() if task.cancelled.is_set():
+class Call:
+    """One run of a function for one lease. `stop` and `abandon` may be called from any thread."""
+
+    def __init__(self, functions: Functions, leased: Leased) -> None:
+        self.leased = leased
+        self._functions = functions
+        self._function = functions.find(leased)
+        self._journal = Journal(leased, functions.sender, self._interrupt)
+        self._interrupter = Interrupter()
+        self._work: asyncio.Task[Any] | None = None  # set while an async function runs
+        self._task: BaseTask | None = None
+
+    def stop(self) -> None:
+        """Interrupts the function. It can still store its last log lines."""
+        self._journal.stop()
+
+    def abandon(self) -> None:
+        """Makes sure that the function stores nothing more, whether it ends or not."""
+        self._journal.stop()
+        self._journal.close()
+
+    def _interrupt(self) -> None:
+        self._interrupter.interrupt()
+        if (work := self._work) is not None:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                work.get_loop().call_soon_threadsafe(work.cancel)
+
+    def run(self) -> Outcome:
+        """Does the task in this thread. Raises nothing."""
+        if self._function is not None and self._function.is_async:
+            return _run_in_own_loop(self)
+        return contextvars.copy_context().run(self._run)  # so that no function sees the variables of the last one
+
+    def _run(self) -> Outcome:
+        begin = time.perf_counter()
+        result, error = None, None
+        try:
+            if self._journal.is_incomplete():
+                self._load()
+            result = self._interrupter.run(self._bind())
+            if inspect.iscoroutine(result):  # a decorator hides that the function is async
+                result.close()
+                raise errors.Fail(
+                    "the function has returned a coroutine: define it with async def", code="invalid_result"
+                )
+        except BaseException as e:
+            error = e
+        while (signal := self._journal.settling(None)) is not None:
+            signal.wait()
+        return self._finish(result, error, begin)
+
+    async def run_async(self) -> Outcome:
+        """Does the task in this asyncio task. Raises nothing."""
+        begin = time.perf_counter()
+        result, error = None, None
+        try:
+            self._work = asyncio.current_task()
+            if self._journal.is_incomplete():
+                await _in_thread(self._load)
+            if self._journal.cancelled.is_set():
+                raise errors.Stopped
+            result = await self._bind()()
+            await asyncio.sleep(0)  # a cancellation that is still pending belongs to the function
+        except BaseException as e:
+            error = e
+        self._work = None
+        if self._task is not None:
+            self._task.function_ended(error)
+        while (signal := self._journal.settling(asyncio.get_running_loop())) is not None:
+            with contextlib.suppress(asyncio.CancelledError):  # only `abandon` ends this wait
+                await signal.wait_async()
+        return self._finish(result, error, begin)
+
+    def _load(self) -> None:
+        try:
+            self._journal.load()
+        except errors.Unavailable as e:
+            raise errors.Retry(f"the task's steps cannot be read: {e}", after=1, code="unavailable") from e
+
+    def _bind(self) -> Callable[[], Any]:
+        if self._function is None:  # another worker may have it, so the task is tried again
+            wanted, known = self.leased.function or self.leased.type, ", ".join(sorted(self._functions.by_name))
+            raise errors.Retry(f"this worker has no function {wanted!r}, only {known}", code="unknown_type")
+        self._task = self._function.task_class(self._journal, self._functions.report)
+        _scope.current.set(_scope.Scope(self._journal, None))
+        return self._function.bind(self._task, self.leased.payload)
+
+    def _finish(self, result: object, error: BaseException | None, begin: float) -> Outcome:
+        try:
+            outcome = self._outcome(result, error)
+        except BaseException as e:  # from a method of the user's result or exception
+            described = outcomes.describe(e if error is None else error)
+            outcome = failed(self.leased, described.code, described.message)
+        self._journal.close()
+        outcome.seconds = time.perf_counter() - begin
+        return outcome
+
+    def _outcome(self, result: object, error: BaseException | None) -> Outcome:
+        journal, leased = self._journal, self.leased
+        if (refusal := journal.outbox.refusal) is not None:
+            logger.warning("the server refused a step or the output of task %s: %s", leased.task_id, refusal)
+            return outcomes.refused(leased, refusal)
+        if journal.outbox.closed:
             return released(leased)
-        case NotForMe():
-            return released(leased, not_for_me=True)
-        case Retry():
-            return failed(leased, error.code, str(error), after=error.after)
-        case Fail():
-            return failed(leased, error.code, str(error), final=True)
-        case _:
-            logger.warning("task %s (%s) failed", leased.task_id, leased.type or leased.queue, exc_info=error)
-            return failed(leased, type(error).__name__, str(error))
+        if journal.mistake is not None:
+            return self._raised(journal.mistake)
+        if journal.suspended:
+            return journal.waiting()
+        if error is None:
+            assert self._task is not None
+            try:
+                return self._task.completed(result)
+            except errors.Fail as e:
+                return self._raised(e)
+        # Libraries let CancelledError escape, too. The attempt is free only if the worker ended it.
+        if journal.cancelled.is_set() and isinstance(
+            outcomes.decisive(error), (errors.Stopped, asyncio.CancelledError)
+        ):
+            return released(leased)
+        return self._raised(error)
+
+    def _raised(self, error: BaseException) -> Outcome:
+        leased = self.leased
+        outcome = outcomes.raised(leased, error)
+        if outcome.call == "fail":
+            expected = isinstance(error, (errors.Fail, errors.Retry))
+            name = leased.function or leased.type or leased.queue
+            message = outcomes.describe(error).message
+            logger.warning("task %s (%s) failed: %s", leased.task_id, name, message, exc_info=not expected and error)
+        return outcome
 
 
-def _completed(task: RunningTask, leased: Leased, result: object) -> Outcome:
-    try:
-        return task.question or task.completed(result)
-    except _json.ENCODE_ERRORS as e:
-        logger.warning("the result of task %s is no JSON: %s", leased.task_id, e)
-        return failed(leased, "invalid_result", str(e), final=True)
+def new_loop() -> asyncio.AbstractEventLoop:
+    """Returns an event loop for functions."""
+
+    def report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        # A function that was suspended or stopped leaves behind asyncio tasks that nobody awaits.
+        if not isinstance(context.get("exception"), (Suspended, errors.Stopped)):
+            loop.default_exception_handler(context)
+
+    loop = asyncio.new_event_loop()
+    loop.set_exception_handler(report)
+    return loop
 
 
-def _prepare(functions: Functions, leased: Leased, task: RunningTask) -> Callable[[], Any] | Outcome:
-    """Returns the call that does the task, or an outcome if there can be none."""
-    function = _find(functions, leased)
-    if isinstance(function, Outcome):
-        return function
-    try:
-        positional, named = function.arguments(task, leased.payload)
-    except (ValueError, msgspec.MsgspecError) as e:
-        return _rejected(leased, "invalid_payload", f"the payload does not fit: {e}")
-    return lambda: function.call(*positional, **named)
+_loops = threading.local()
 
 
-def run(functions: Functions, leased: Leased, task: RunningTask, invoke: Callable[[Callable[[], Any]], Any]) -> Outcome:
-    """Does a task whose function is not async. `invoke` calls it."""
-    call = _prepare(functions, leased, task)
-    if isinstance(call, Outcome):
-        return call
-    begin = time.perf_counter()
-    try:
-        outcome = _completed(task, leased, invoke(call))
-    except BaseException as e:
-        outcome = outcome_of(e, task, leased)
-    outcome.seconds = time.perf_counter() - begin
-    return outcome
+def _run_in_own_loop(call: Call) -> Outcome:
+    """Runs an async function in this thread's own loop. The loop stays, because clients that
+    functions share belong to the loop in which they were first used."""
+    if not hasattr(_loops, "loop"):
+        _loops.loop = new_loop()
+    loop: asyncio.AbstractEventLoop = _loops.loop
+    work = loop.create_task(call.run_async())
+    work.add_done_callback(lambda _: loop.stop())
+    while not work.done():
+        run_until_stopped(loop)
+    return outcome_of(call, work)
 
 
-async def run_async(functions: Functions, leased: Leased, task: RunningTask) -> Outcome:
-    """Does a task whose function is async."""
-    call = _prepare(functions, leased, task)
-    if isinstance(call, Outcome):
-        return call
-    begin = time.perf_counter()
-    try:
-        outcome = _completed(task, leased, await call())
-    except BaseException as e:
-        outcome = outcome_of(e, task, leased)
-    outcome.seconds = time.perf_counter() - begin
-    return outcome
+def run_until_stopped(loop: asyncio.AbstractEventLoop) -> None:
+    """Runs a loop. An asyncio task that raises SystemExit or KeyboardInterrupt ends this early, and
+    the function that awaits that task gets the error, too."""
+    with contextlib.suppress(SystemExit, KeyboardInterrupt):
+        loop.run_forever()
+
+
+def outcome_of(call: Call, work: asyncio.Task[Outcome]) -> Outcome:
+    """Returns the outcome of a finished `run_async`, which may be cancelled before its first line."""
+    return released(call.leased) if work.cancelled() else work.result()
+
+
+async def _in_thread(function: Callable[[], None]) -> None:
+    """Calls a function in a thread of its own. Functions may occupy all threads of the loop's
+    executor."""
+    signal = Signal(asyncio.get_running_loop())
+    raised: list[Exception] = []
+
+    def run() -> None:
+        try:
+            function()
+        except Exception as e:
+            raised.append(e)
+        wake([signal])
+
+    threading.Thread(target=run, name="vectord-load", daemon=True).start()
+    await signal.wait_async()
+    if raised:
+        raise raised[0]

@@ -19,7 +19,10 @@ import secrets
 import socket
 import tempfile
 import uuid
+import weakref
 from pathlib import Path
+
+from .. import _forks
 
 try:
     import fcntl
@@ -43,6 +46,7 @@ class Name:
         self._marks: mmap.mmap | None = None
         if file is None:
             return
+        _names.add(self)
         content = file.read_bytes()
         if content:
             marks = {content[i : i + LEASE_BYTES] for i in range(0, len(content), LEASE_BYTES)} - {NOBODY}
@@ -55,18 +59,28 @@ class Name:
 
     def mark(self, place: int, lease_id: str | None) -> None:
         """Notes the lease whose function runs in one of the places, or that there is none."""
-        if self._marks is not None:
+        if (marks := self._marks) is not None:
             mark = NOBODY if lease_id is None else lease_id.encode()
-            self._marks[place * LEASE_BYTES : (place + 1) * LEASE_BYTES] = mark
+            marks[place * LEASE_BYTES : (place + 1) * LEASE_BYTES] = mark
 
     def free(self) -> None:
         """Lets the next worker have the name."""
-        marks, self._marks = self._marks, None
-        if marks is not None:
-            marks.close()
+        self._marks = None  # it closes when no thread writes to it any more
         if self._lock is not None:
             os.close(self._lock)
             self._lock = None
+
+
+_names: weakref.WeakSet[Name] = weakref.WeakSet()
+
+
+def _disown() -> None:
+    """Closes a forked child's copies of the locks, which would keep the names after a crash."""
+    for name in _names:
+        name.free()
+
+
+_forks.in_every_child(_disown)
 
 
 def _take(url: str, text: str, places: int) -> Name | None:

@@ -3,208 +3,266 @@
 from __future__ import annotations
 
 import asyncio
+import collections
 import contextlib
 import queue
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Protocol
 
-from .functions import Functions, outcome_of, run_async
+from .functions import Call, Functions, new_loop, outcome_of, run_until_stopped
 from .names import Name
-from .process import Child
-from .running import Leased, Outcome, RunningTask, released
-from .thread import Here
+from .outcomes import Leased, Outcome, describe, failed, released
+from .process import Process, Setup
 
 CLOSE_SECONDS = 1.0  # for functions that ignore that they were cancelled
 
 Done = Callable[[Outcome], None]
-Report = Callable[[Leased, bytes], None]
 
 
-class Runner(Protocol):
-    """Runs functions. All methods may be called from any thread, and return at once."""
+class Job(Protocol):
+    """A task whose function runs in a thread or a process."""
+
+    def run(self) -> Outcome: ...
+
+    def stop(self) -> None:
+        """Interrupts the function."""
+
+    def abandon(self) -> None:
+        """Makes sure that the function stores nothing more."""
+
+
+class Runner:
+    """Runs functions in numbered places. All methods return at once.
+
+    Whoever removes a task from `_waiting` or `_running` owns it, and reports its outcome. That is
+    one atomic step in Python.
+    """
+
+    def __init__(self, name: Name, done: Done) -> None:
+        self._name = name
+        self._done = done
+        self._waiting: dict[str, Leased] = {}  # by lease
+        self._running: dict[str, tuple[int, Leased, Job]] = {}  # by lease, with its place
+        self.abandoned: set[str] = set()
+        """The leases whose functions were abandoned and have not ended."""
 
     def begin(self, leased: Leased) -> None:
         """Does a task as soon as there is room."""
-        ...
-
-    def stop(self, lease_id: str) -> None:
-        """Interrupts the function of a lease, or gives the task back if the function has not
-        begun."""
-        ...
+        raise NotImplementedError
 
     def give_back(self, lease_id: str) -> bool:
         """Gives a task back if its function has not begun, and returns whether it did."""
-        ...
-
-    def close(self) -> None:
-        """Ends the threads and processes. Running functions must have ended."""
-        ...
-
-
-class Waiting:
-    """Tasks whose functions have not begun.
-
-    Whoever takes a task from here owns it: the thread that runs it, or the engine that gives it
-    back.
-    """
-
-    def __init__(self, done: Done) -> None:
-        self._tasks: dict[str, Leased] = {}
-        self._done = done
-
-    def put(self, leased: Leased) -> None:
-        self._tasks[leased.lease_id] = leased
-
-    def take(self, lease_id: str) -> Leased | None:
-        return self._tasks.pop(lease_id, None)  # one atomic step in Python
-
-    def give_back(self, lease_id: str) -> bool:
-        leased = self.take(lease_id)
+        leased = self._waiting.pop(lease_id, None)
         if leased is not None:
             self._done(released(leased))
         return leased is not None
 
-
-class Threads:
-    """Runs functions in threads, or in processes that each belong to a thread."""
-
-    def __init__(self, places: Sequence[Here | Child], name: Name, done: Done) -> None:
-        self._places = places
-        self._name = name
-        self._done = done
-        self._waiting = Waiting(done)
-        self._queue: queue.SimpleQueue[str | None] = queue.SimpleQueue()
-        self._running: dict[str, Here | Child] = {}  # by lease
-        for i, place in enumerate(places):
-            threading.Thread(target=self._work, args=(i, place), name=f"vectord-{i + 1}", daemon=True).start()
-
-    def begin(self, leased: Leased) -> None:
-        self._waiting.put(leased)
-        self._queue.put(leased.lease_id)
-
     def stop(self, lease_id: str) -> None:
-        if not self._waiting.give_back(lease_id) and (place := self._running.get(lease_id)):
-            place.interrupt(lease_id)
+        """Interrupts the function of a lease, or gives the task back if the function has not
+        begun."""
+        if not self.give_back(lease_id) and (running := self._running.get(lease_id)):
+            running[2].stop()
 
-    def give_back(self, lease_id: str) -> bool:
-        return self._waiting.give_back(lease_id)
+    def abandon(self, lease_id: str) -> bool:
+        """Gives up a function that does not stop and frees its place. Returns whether it ran."""
+        self.abandoned.add(lease_id)
+        running = self._running.pop(lease_id, None)
+        if running is None:
+            self.abandoned.discard(lease_id)
+            return False
+        place, leased, job = running
+        job.abandon()
+        self._name.mark(place, None)
+        self._done(released(leased))
+        self._replace(place)
+        return True
 
     def close(self) -> None:
-        for place in self._places:
-            self._queue.put(None)
-            place.close()
+        """Ends the threads and processes, and gives up the functions that still run."""
+        for _, _, job in list(self._running.values()):
+            job.abandon()
 
-    def _work(self, number: int, place: Here | Child) -> None:
+    def _replace(self, place: int) -> None:
+        """Makes the place of an abandoned function work again."""
+        raise NotImplementedError
+
+    def _began(self, place: int, leased: Leased, job: Job) -> None:
+        self._name.mark(place, leased.lease_id)
+        self._running[leased.lease_id] = place, leased, job
+
+    def _ended(self, outcome: Outcome) -> bool:
+        """Reports an outcome, and returns False if its function was abandoned."""
+        running = self._running.pop(outcome.lease_id, None)
+        if running is None:
+            self.abandoned.discard(outcome.lease_id)
+            return False
+        self._name.mark(running[0], None)
+        self._done(outcome)
+        return True
+
+
+class Threads(Runner):
+    """Runs functions in threads. With a `setup`, each thread passes them to a process of its own."""
+
+    def __init__(self, functions: Functions, count: int, setup: Setup | None, name: Name, done: Done) -> None:
+        super().__init__(name, done)
+        self._functions = functions
+        self._count = count
+        self._setup = setup
+        self._queue: queue.SimpleQueue[str | None] = queue.SimpleQueue()
+        self._processes: dict[int, Process] = {}  # by place
+        for place in range(count):
+            self._replace(place)
+
+    def begin(self, leased: Leased) -> None:
+        self._waiting[leased.lease_id] = leased
+        self._queue.put(leased.lease_id)
+
+    def close(self) -> None:
+        super().close()
+        for _ in range(self._count):
+            self._queue.put(None)
+        for process in self._processes.values():
+            process.kill()
+
+    def _replace(self, place: int) -> None:
+        process = None
+        if self._setup is not None:
+            process = self._processes[place] = Process(self._setup, self._functions.report)
+        threading.Thread(target=self._work, args=(place, process), name=f"vectord-{place + 1}", daemon=True).start()
+
+    def _work(self, place: int, process: Process | None) -> None:
         while (lease_id := self._queue.get()) is not None:
-            leased = self._waiting.take(lease_id)
+            leased = self._waiting.pop(lease_id, None)
             if leased is None:
                 continue
-            self._running[lease_id] = place
-            self._name.mark(number, lease_id)
-            outcome = place.run(leased)
-            self._name.mark(number, None)
-            del self._running[lease_id]
-            self._done(outcome)
+            job = Call(self._functions, leased) if process is None else process.job(leased)
+            self._began(place, leased, job)
+            try:
+                outcome = job.run()
+            except BaseException as e:  # a lease must never outlive its thread
+                error = describe(e)
+                outcome = failed(leased, error.code, error.message)
+            if not self._ended(outcome):
+                return  # another thread has this place
 
 
-class Loop:
+class Loop(Runner):
     """Runs async functions in an event loop of its own, so that one that blocks does not end all
     leases."""
 
-    def __init__(self, functions: Functions, count: int, name: Name, first: int, done: Done, report: Report) -> None:
+    def __init__(self, functions: Functions, places: range, name: Name, done: Done) -> None:
+        super().__init__(name, done)
         self._functions = functions
-        self._name = name
-        self._done = done
-        self._report = report
-        self._waiting = Waiting(done)
-        self._running: dict[str, tuple[RunningTask, asyncio.Task[Outcome]]] = {}
-        self._queue: asyncio.Queue[str] = asyncio.Queue()
-        self._closing = self._closed = False
-        self._loop = asyncio.new_event_loop()
-        self._places = [self._loop.create_task(self._work(first + i)) for i in range(count)]
-        threading.Thread(target=self._run, name="vectord-loop", daemon=True).start()
+        self._lock = threading.Lock()  # guards the fields below
+        self._free = list(places)
+        self._queue: collections.deque[str] = collections.deque()
+        self._loop = self._start()
+        self._works: set[asyncio.Task[Outcome]] = set()  # the loop has only weak references to them
+        self._unanswered: set[str] = set()  # the leases whose `stop` the loop has not seen
 
-    def _run(self) -> None:
-        while not self._closed:
-            # If any asyncio task raises one of these, it ends run_forever. The function that awaits
-            # the task gets the error, too.
-            with contextlib.suppress(SystemExit, KeyboardInterrupt):
-                self._loop.run_forever()
-        self._loop.close()
+    def _start(self) -> asyncio.AbstractEventLoop:
+        loop = self._loop = new_loop()
+
+        def run() -> None:
+            while self._loop is loop and not self._closed:
+                run_until_stopped(loop)
+            _close(loop)
+
+        self._closed = False
+        threading.Thread(target=run, name="vectord-loop", daemon=True).start()
+        return loop
 
     def begin(self, leased: Leased) -> None:
-        self._waiting.put(leased)
-        self._loop.call_soon_threadsafe(self._queue.put_nowait, leased.lease_id)
+        self._waiting[leased.lease_id] = leased
+        self._queue.append(leased.lease_id)
+        self._loop.call_soon_threadsafe(self._dispatch)
 
     def stop(self, lease_id: str) -> None:
-        if not self._waiting.give_back(lease_id):
-            self._loop.call_soon_threadsafe(self._cancel, lease_id)
+        if lease_id in self._running:
+            self._unanswered.add(lease_id)
+            self._loop.call_soon_threadsafe(self._unanswered.discard, lease_id)
+        super().stop(lease_id)
 
-    def give_back(self, lease_id: str) -> bool:
-        return self._waiting.give_back(lease_id)
+    def abandon(self, lease_id: str) -> bool:
+        if lease_id not in self._unanswered or lease_id not in self._running:
+            return super().abandon(lease_id)
+        # A function blocks the whole loop. Its neighbours start again in a new one, and lose no
+        # attempt.
+        with self._lock:
+            blocked, leases = self._loop, list(self._running)
+            self._unanswered.clear()
+            self._start()
+        for lease in leases:
+            super().abandon(lease)
+        self.abandoned -= set(leases) - {lease_id}  # they occupy only one thread together
+        _stop(blocked)
+        return True
 
     def close(self) -> None:
-        self._loop.call_soon_threadsafe(lambda: self._loop.create_task(self._end()))
-
-    async def _end(self) -> None:
-        self._closing = True
-        for task, _ in self._running.values():
-            task.cancelled.set()
-        for place in self._places:
-            place.cancel()
-        await asyncio.wait(self._places, timeout=CLOSE_SECONDS)
+        super().close()
         self._closed = True
-        self._loop.stop()
+        _stop(self._loop)
 
-    def _cancel(self, lease_id: str) -> None:
-        if lease_id in self._running:
-            task, work = self._running[lease_id]
-            if not task.cancelled.is_set():
-                task.cancelled.set()
-                work.cancel()
+    def _replace(self, place: int) -> None:
+        self._free.append(place)
+        self._loop.call_soon_threadsafe(self._dispatch)
 
-    async def _work(self, place: int) -> None:
-        while not self._closing:
-            try:
-                leased = self._waiting.take(await self._queue.get())
-            except asyncio.CancelledError:  # by _end, or by a function that cancels all asyncio tasks
-                continue
-            if leased is None:
-                continue
-            task = RunningTask(leased, self._report)
-            work = self._loop.create_task(run_async(self._functions, leased, task))
-            self._running[leased.lease_id] = task, work
-            self._name.mark(place, leased.lease_id)
-            try:
-                outcome = await work
-            except asyncio.CancelledError as e:  # before the function began, or after its last await
-                outcome = outcome_of(e, task, leased)
-            self._name.mark(place, None)
-            del self._running[leased.lease_id]
-            self._done(outcome)
+    def _dispatch(self) -> None:
+        """Starts waiting tasks in the free places."""
+        loop = asyncio.get_running_loop()
+        with self._lock:
+            while self._free and self._queue and loop is self._loop and not self._closed:
+                if (leased := self._waiting.pop(self._queue.popleft(), None)) is not None:
+                    self._launch(loop, self._free.pop(), Call(self._functions, leased))
+
+    def _launch(self, loop: asyncio.AbstractEventLoop, place: int, call: Call) -> None:
+        def ended(work: asyncio.Task[Outcome]) -> None:
+            self._works.discard(work)
+            if self._ended(outcome_of(call, work)):
+                self._free.append(place)
+                self._dispatch()
+
+        self._began(place, call.leased, call)
+        work = loop.create_task(call.run_async())
+        self._works.add(work)
+        work.add_done_callback(ended)
+
+
+def _stop(loop: asyncio.AbstractEventLoop) -> None:
+    with contextlib.suppress(RuntimeError):  # it is closed already
+        loop.call_soon_threadsafe(loop.stop)
+
+
+def _close(loop: asyncio.AbstractEventLoop) -> None:
+    """Lets the asyncio tasks of a loop clean up, and closes it."""
+    tasks = asyncio.all_tasks(loop)
+    for task in tasks:
+        task.cancel()
+    if tasks:
+        with contextlib.suppress(BaseException):
+            loop.run_until_complete(asyncio.wait(tasks, timeout=CLOSE_SECONDS))
+    loop.close()
 
 
 class Runners:
     """Gives each task to the runner of its function."""
 
-    def __init__(
-        self, functions: Functions, concurrency: int, processes: int, name: Name, done: Done, report: Report
-    ) -> None:
-        self._async = {function.name for function in functions.values() if function.is_async and not processes}
-        self._only = next(iter(functions)) if len(functions) == 1 else ""
+    def __init__(self, functions: Functions, places: int, setup: Setup | None, name: Name, done: Done) -> None:
+        self._functions = functions
+        in_loop = [function.is_async and setup is None for function in functions.by_name.values()]
         self._all: list[Runner] = []
-        if processes:
-            self._all.append(Threads([Child(functions, report) for _ in range(processes)], name, done))
-        elif len(self._async) < len(functions):
-            self._all.append(Threads([Here(functions, report) for _ in range(concurrency)], name, done))
-        if self._async:
-            self._all.append(Loop(functions, concurrency, name, concurrency, done, report))
+        if not all(in_loop):
+            self._all.append(Threads(functions, places, setup, name, done))
+        if any(in_loop):
+            self._all.append(Loop(functions, range(places, 2 * places), name, done))
 
     def begin(self, leased: Leased) -> None:
         # If there are two runners, the last one is for async functions. Any can say that a type is
         # unknown.
-        self._all[-1 if (leased.type or self._only) in self._async else 0].begin(leased)
+        function = self._functions.find(leased)
+        self._all[-1 if function is not None and function.is_async else 0].begin(leased)
 
     def stop(self, lease_id: str) -> None:
         for runner in self._all:
@@ -213,6 +271,14 @@ class Runners:
     def give_back(self, lease_id: str) -> bool:
         return any(runner.give_back(lease_id) for runner in self._all)
 
+    def abandon(self, lease_id: str) -> bool:
+        return any(runner.abandon(lease_id) for runner in self._all)
+
+    def abandoned(self) -> int:
+        """Returns how many abandoned functions have not ended."""
+        return sum(len(runner.abandoned) for runner in self._all)
+
     def close(self) -> None:
         for runner in self._all:
             runner.close()
+        self._functions.sender.close()

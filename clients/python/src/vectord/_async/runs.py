@@ -1,0 +1,44 @@
+"""Runs: a task together with its children, their children, and so on."""
+
+from __future__ import annotations
+
+import time
+
+from .. import _requests, _scope, models
+from .transport import AsyncTransport
+
+
+class AsyncRuns:
+    """The runs of all queues. `client.runs` is one. The id of any of its tasks names a run."""
+
+    def __init__(self, transport: AsyncTransport) -> None:
+        self._transport = transport
+
+    async def get(self, task_id: str) -> models.Run:
+        """Returns the current state of a run."""
+        return await self._get(task_id, 0)
+
+    async def wait(self, task_id: str, *, timeout: float | None = None) -> models.Run:
+        """Waits until all tasks of a run have ended, and returns it, whether it has failed or not.
+
+        Raises TimeoutError if it has not ended after `timeout` seconds. The run goes on in this case.
+        """
+        end = None if timeout is None else time.monotonic() + timeout
+        in_function = _scope.in_function()
+        while True:
+            left = _requests.WAIT_SECONDS if end is None else max(0.0, end - time.monotonic())
+            run = await self._get(task_id, 0 if in_function else min(left, _requests.WAIT_SECONDS))
+            if not run.unfinished:
+                return run
+            if in_function and timeout != 0:
+                raise _scope.blocking_wait("client.runs.wait")
+            if end is not None and time.monotonic() >= end:
+                raise TimeoutError(f"{run.unfinished} tasks of the run have not ended after {timeout} seconds")
+
+    async def _get(self, task_id: str, wait: float) -> models.Run:
+        path = _requests.path("tasks", task_id, "run")
+        return await self._transport.call("GET", path, models.Run, query={"wait_ms": int(wait * 1000)}, wait=wait)
+
+    async def cancel(self, task_id: str) -> models.Run:
+        """Cancels all tasks of a run that have not ended."""
+        return await self._transport.call("POST", _requests.path("tasks", task_id, "run", "cancel"), models.Run)

@@ -1,0 +1,219 @@
+"""A leased task, and the calls that end its lease."""
+
+from __future__ import annotations
+
+import datetime
+import email.utils
+import math
+import traceback
+from collections.abc import Iterator, Sequence
+from typing import Any, Literal, cast
+
+import msgspec
+
+from .. import _json, models
+from ..errors import Fail, NotForMe, Retry, VectordError
+
+CODE_BYTES_MAX = 128
+MESSAGE_BYTES_MAX = 4096
+TRACEBACK_BYTES_MAX = 16 << 10
+RESULT_BYTES_MAX = 16 << 20  # of a task or a step
+
+_STEP = "_vectord_step"  # the attribute in which an exception names the step that raised it
+
+
+class Leased(msgspec.Struct):
+    """A task as the server hands it out. The payload stays JSON until the type of the function is
+    known."""
+
+    task_id: str
+    lease_id: str
+    queue: str
+    attempt: int
+    type: str = ""
+    function: str = ""
+    text: str = ""
+    payload: msgspec.Raw = msgspec.Raw(b"null")
+    metadata: dict[str, Any] | None = None
+    parents: list[models.Parent] | None = None
+    parent_id: str | None = None
+    run_id: str | None = None
+    steps: int = 0
+    timeout_seconds: int = 0
+    updated_at: str = ""
+    lease_expires_at: str = ""
+    session: str | None = None
+    """Set by the engine: the position in the cluster's log at which it got the task."""
+
+
+class Outcome(msgspec.Struct):
+    """The last call about a lease, with its body as JSON."""
+
+    call: Literal["complete", "fail", "release", "input"]
+    task_id: str
+    lease_id: str
+    body: bytes
+    seconds: float = 0.0
+    """How long the function ran."""
+
+
+class Error(msgspec.Struct, omit_defaults=True):
+    code: str
+    message: str
+    step: str = ""
+    traceback: str = ""
+
+
+class _Completion(msgspec.Struct, omit_defaults=True):
+    task_id: str
+    lease_id: str
+    result: msgspec.Raw
+    tasks: dict[str, list[dict[str, Any]]] | None = None
+    memories: dict[str, Any] | None = None
+
+
+class _Failure(msgspec.Struct, omit_defaults=True):
+    lease_id: str
+    error: Error
+    retryable: bool = True
+
+
+class _Release(msgspec.Struct, omit_defaults=True):
+    task_id: str
+    lease_id: str
+    not_for_me: bool = False
+    wait_for: Sequence[str] | None = None
+    delay_ms: int = 0
+    whole_queue: bool = False
+    error: Error | None = None
+
+
+def completed(
+    leased: Leased, result: object, tasks: dict[str, list[dict[str, Any]]], memories: dict[str, Any] | None
+) -> Outcome:
+    """Returns the outcome with a result and everything that is stored with it."""
+    try:
+        raw = msgspec.Raw(encode_within(result, RESULT_BYTES_MAX, "the result"))
+        body = _json.encode(_Completion(leased.task_id, leased.lease_id, raw, tasks or None, memories))
+    except _json.ENCODE_ERRORS as e:
+        raise Fail(f"the result cannot be stored: {e}", code="invalid_result") from e
+    return Outcome("complete", leased.task_id, leased.lease_id, body)
+
+
+def failed(leased: Leased | Outcome, code: str, message: str, *, final: bool = False) -> Outcome:
+    """Returns the outcome of a failed attempt."""
+    return _failure(leased, Error(cut(code, CODE_BYTES_MAX), cut(message, MESSAGE_BYTES_MAX)), final)
+
+
+def refused(leased: Leased | Outcome, error: VectordError) -> Outcome:
+    """Returns the outcome of a task whose request the server has refused. That would repeat, so it
+    is final, unless the server itself had a problem."""
+    return failed(leased, error.code or "refused", error.message, final=(error.status or 500) < 500)
+
+
+def _failure(leased: Leased | Outcome, error: Error, final: bool) -> Outcome:
+    return Outcome("fail", leased.task_id, leased.lease_id, _json.encode(_Failure(leased.lease_id, error, not final)))
+
+
+def released(leased: Leased, **fields: Any) -> Outcome:
+    """Returns the outcome of a task that is given back without counting the attempt."""
+    body = _Release(leased.task_id, leased.lease_id, **fields)
+    return Outcome("release", leased.task_id, leased.lease_id, _json.encode(body))
+
+
+def asked(leased: Leased, step: str, question: bytes) -> Outcome:
+    """Returns the outcome of a task that waits for an answer."""
+    body = {"lease_id": leased.lease_id, "step": step, "request": {"question": msgspec.Raw(question)}}
+    return Outcome("input", leased.task_id, leased.lease_id, _json.encode(body))
+
+
+def raised(leased: Leased, whole: BaseException) -> Outcome:
+    """Returns what an exception of a function means for its task."""
+    error = decisive(whole)
+    if isinstance(error, NotForMe):
+        return released(leased, not_for_me=True)
+    described = describe(error)
+    described.step = next((step for one in chain(error) if (step := vars(one).get(_STEP))), "")
+    if isinstance(error, Retry) and (error.after is not None or error.whole_queue):
+        delay = _delay_milliseconds(error.after)
+        if delay is not None:
+            return released(leased, delay_ms=delay, whole_queue=bool(error.whole_queue), error=described)
+        problem = f"Retry got after={error.after!r}, expected seconds or an HTTP date: {described.message}"
+        described.message = cut(problem, MESSAGE_BYTES_MAX)
+    described.traceback = _traceback(whole)
+    return _failure(leased, described, isinstance(error, Fail))
+
+
+def decisive(error: BaseException) -> BaseException:
+    """Returns the error itself, or the most serious member of an exception group."""
+    if not isinstance(error, BaseExceptionGroup):
+        return error
+    members = [decisive(member) for member in cast(BaseExceptionGroup[BaseException], error).exceptions]
+    return min(members, key=lambda e: (not isinstance(e, Fail), not isinstance(e, Exception), isinstance(e, Retry)))
+
+
+def chain(error: BaseException) -> Iterator[BaseException]:
+    """Yields an error, its members, and the errors that led to them."""
+    seen: set[int] = set()
+    errors: list[BaseException | None] = [error]
+    while errors:
+        one = errors.pop()
+        if one is not None and id(one) not in seen:
+            seen.add(id(one))
+            yield one
+            errors += [one.__context__, one.__cause__]
+            if isinstance(one, BaseExceptionGroup):
+                errors += cast(BaseExceptionGroup[BaseException], one).exceptions
+
+
+def blame(error: BaseException, step: str) -> None:
+    """Notes the step from which an error comes."""
+    vars(error)[_STEP] = step
+
+
+def describe(error: BaseException) -> Error:
+    """Returns the code and the message of an error, even if its methods raise errors."""
+    code = type(error).__name__
+    try:
+        if isinstance(error, (Fail, Retry)):
+            code = str(error.code) or code
+        message = str(error)
+    except BaseException:
+        message = f"the message of this {type(error).__name__} cannot be read"
+    return Error(cut(code, CODE_BYTES_MAX), cut(message, MESSAGE_BYTES_MAX))
+
+
+def _traceback(error: BaseException) -> str:
+    try:
+        lines = traceback.format_exception(error)
+    except BaseException:
+        lines = traceback.format_tb(error.__traceback__)
+    text = "".join(cut(line, MESSAGE_BYTES_MAX) for line in lines)  # a long message must not displace the frames
+    return text.encode()[-TRACEBACK_BYTES_MAX:].decode("utf-8", "ignore")
+
+
+def _delay_milliseconds(after: Any) -> int | None:
+    """Reads a duration, a time, or a Retry-After header. Returns None for anything else."""
+    try:
+        if isinstance(after, str) and ":" in after:
+            after = email.utils.parsedate_to_datetime(after)
+            after = after.replace(tzinfo=after.tzinfo or datetime.UTC)
+        if isinstance(after, datetime.datetime):
+            return max(1, math.ceil((after.timestamp() - datetime.datetime.now().timestamp()) * 1000))
+        seconds = after.total_seconds() if isinstance(after, datetime.timedelta) else float(after)
+        return max(1, math.ceil(seconds * 1000)) if seconds >= 0 else None
+    except (TypeError, ValueError, OverflowError):
+        return None
+
+
+def cut(text: str, size: int) -> str:
+    """Returns the beginning of a text, as valid UTF-8 of at most `size` bytes."""
+    return text[:size].encode("utf-8", "replace")[:size].decode("utf-8", "ignore")
+
+
+def encode_within(value: object, size: int, what: str) -> bytes:
+    """Returns a value as JSON. Raises ValueError if that is longer than `size` bytes."""
+    data = _json.encode(value)
+    if len(data) > size:
+        raise ValueError(f"{what} has {len(data):,} bytes as JSON, at most {size:,} are possible")
+    return data
