@@ -18,14 +18,17 @@ const wanted = {
     Decision: 'Decision',
     Flag: 'Flag',
     FlagInfo: 'FlagInfo',
+    Logs: 'Logs',
     NewTask: 'WireTask',
     Parent: 'Parent',
     Queue: 'Queue',
     QueueConfig: 'QueueSettings',
     RoutingExample: 'RoutingExample',
+    Run: 'Run',
     Schedule: 'Schedule',
     ScheduleInfo: 'ScheduleInfo',
     State: 'State',
+    Step: 'Step',
     Task: 'Task',
     TaskError: 'TaskError',
     TaskStatus: 'TaskStatus',
@@ -33,7 +36,7 @@ const wanted = {
 };
 
 const {schemas} = JSON.parse(await readFile(description, 'utf8')).components;
-const free = new Set();
+const free = new Set(['chunk']); // of streams, whose events have a type of their own
 const dates = new Set(['last_used_at', 'time', 'valid_from', 'valid_to']); // of memories and events, which have no schema
 
 const camel = (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());

@@ -3,10 +3,12 @@ import {Flags} from './flags.js';
 import {Memories} from './memories.js';
 import {type Purge, purge, purgeStatus} from './purge.js';
 import {Agents, Queues} from './queues.js';
+import {Runs} from './runs.js';
 import {Schedules} from './schedules.js';
 import {States} from './states.js';
 import {Tasks} from './tasks.js';
 import {type ClientOptions, Transport} from './transport.js';
+import type {AnyTasks, TaskTypes} from './types.js';
 
 /**
  * Calls a vectord server.
@@ -18,19 +20,23 @@ import {type ClientOptions, Transport} from './transport.js';
  * The default URL is the environment variable `VECTORD_URL`, or else `http://localhost:6333`. Give
  * several URLs for the servers of a cluster. For the tasks of a team, end the URL with `/teams/`
  * and its name.
+ *
+ * With `TaskTypes`, as in `new Client<Mail>()`, the compiler checks payloads and results.
  */
-export class Client {
-    readonly tasks: Tasks;
+export class Client<T extends TaskTypes<T> = AnyTasks> {
+    readonly tasks: Tasks<T>;
+    readonly runs: Runs;
     readonly queues: Queues;
     readonly agents: Agents;
     readonly states: States;
-    readonly schedules: Schedules;
+    readonly schedules: Schedules<T>;
     readonly flags: Flags;
     private readonly transport: Transport;
 
     constructor(url?: string | readonly string[], options: ClientOptions = {}) {
         this.transport = new Transport(url, options);
         this.tasks = new Tasks(this.transport);
+        this.runs = new Runs(this.transport);
         this.queues = new Queues(this.transport);
         this.agents = new Agents(this.transport);
         this.states = new States(this.transport);

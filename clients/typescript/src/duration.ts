@@ -31,3 +31,11 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
         else signal?.addEventListener('abort', abort, {once: true});
     });
 }
+
+/** Resolves when the functions and answers that are ready have run. */
+export function soon(): Promise<void> {
+    return new Promise((resolve) => {
+        if ('setImmediate' in globalThis) setImmediate(resolve);
+        else setTimeout(resolve); // in browsers
+    });
+}

@@ -1,7 +1,11 @@
-import {sleep} from './duration.js';
-import {LeaseLost, NotFound, TaskCancelled, Unavailable, VectordError} from './errors.js';
+import {allowManyListeners, Attempt, type Host, type Leased, type TaskFunction} from './attempt.js';
+import {sleep, soon} from './duration.js';
+import {isOutage, NotFound, TaskCancelled, VectordError} from './errors.js';
+import type {Guard} from './guard.js';
+import {type CallResult, deliver, Heartbeats, isLost, wouldRepeat} from './heartbeats.js';
 import {stringify} from './json.js';
-import {Attempt, failed, type Leased, type Outcome, released, type TaskFunction} from './running.js';
+import {batchMax} from './limits.js';
+import {failed, messageOf, type Outcome, released} from './outcomes.js';
 import {backoff, pathOf, type Transport, waitMaxMs} from './transport.js';
 
 /** How often the worker looks after the tasks that take longer than this. */
@@ -15,10 +19,10 @@ const aheadMs = 100;
 
 const measuredMin = 16; // after so many tasks, their run time is known well enough
 const aheadMax = 4000; // tasks
-const batchMax = 1000; // tasks in one request
 const batchCharactersMax = 8 << 20;
 const batchesAtOnce = 2;
 const callsAtOnce = 16; // about single tasks
+const abandonedSpare = 32; // a worker ends with so many more abandoned functions than places
 const patienceMs = 10_000; // how long a worker says nothing about a server that does not answer
 const lastWordsMs = 5_000; // how long a worker that shuts down tries to reach the server
 
@@ -37,14 +41,9 @@ export interface EngineOptions {
     graceMs: number;
     functions: ReadonlyMap<string, TaskFunction>;
     log: Logger;
-    /** Is called at least every second, unless a function keeps the thread busy. */
-    showLife: () => void;
-}
-
-interface CallResult {
-    cancel_requested?: boolean;
-    error?: string;
-    code?: string;
+    guard: Guard;
+    /** Aborts when the worker must take no more tasks. The engine may abort it, too. */
+    stopping: AbortController;
 }
 
 /**
@@ -68,10 +67,13 @@ export class Engine {
     private readonly others: Attempt[] = []; // whose outcomes are sent alone
     private calls = 0; // about single tasks, which are being sent
 
-    private looking = false; // after the tasks that take longer
+    private looking = false; // for cancelled tasks
     private settled = () => {}; // tells those who wait that there is one task less
     private readonly end = new AbortController(); // nothing is sent any more
     private readonly agent: string;
+    private readonly host: Host;
+    private abandoned = 0; // functions that still run
+    private fault: Error | undefined; // why the worker ends by itself
 
     constructor(
         private readonly transport: Transport,
@@ -79,23 +81,29 @@ export class Engine {
     ) {
         this.capacity = options.concurrency;
         this.agent = pathOf('agents', options.name);
-        // Node warns of more than 10 listeners, but so many requests may run at the same time.
-        globalThis.process?.getBuiltinModule?.('node:events').setMaxListeners(0, this.end.signal);
+        allowManyListeners(this.end.signal);
+        allowManyListeners(options.stopping.signal);
+        this.host = {
+            transport,
+            heartbeats: new Heartbeats(transport, this.end.signal),
+            functions: options.functions,
+            stopping: options.stopping.signal,
+            warn: options.log.warn,
+            abandoned: (ended) => this.countAbandoned(ended),
+        };
     }
 
-    /**
-     * Does tasks until the first signal aborts. When the second one aborts, it does not wait for
-     * functions.
-     */
-    async run(stop: AbortSignal, force: AbortSignal): Promise<void> {
-        const {name, queues, functions, log} = this.options;
+    /** Does tasks until the worker must stop. When the signal aborts, it does not wait for functions. */
+    async run(force: AbortSignal): Promise<void> {
+        const {name, queues, functions, log, stopping: {signal: stop}} = this.options;
         stop.addEventListener('abort', () => this.settled(), {once: true});
         const timer = setInterval(() => void this.lookAfter(), tickMs);
         try {
             await this.takeBack(stop);
             log.info(`${name} does ${[...functions.keys()].join(', ')} for ${queues.join(', ')} at ${this.transport.url}`);
-            await this.takeTasks(stop);
+            await this.takeTasks(stop).catch((error: Error) => (this.fault ??= error));
             await this.shutDown(force);
+            if (this.fault) throw this.fault;
         } finally {
             clearInterval(timer);
             this.end.abort();
@@ -109,14 +117,16 @@ export class Engine {
     private async register(signal: AbortSignal): Promise<Attempt[]> {
         const {queues, texts, tags, log} = this.options;
         this.registered = this.capacity;
-        const content = stringify({queues, texts, capabilities: tags, capacity: this.capacity});
-        for (;;) {
+        const functions = [...this.options.functions].map(([name, {description, examples}]) => ({name, description, examples}));
+        const content = stringify({queues, texts, functions, capabilities: tags, capacity: this.capacity});
+        for (let failures = 1; ; failures++) {
             try {
                 const {tasks} = await this.transport.exchange<{tasks: Leased[]}>('PUT', this.agent, {content, retryForMs: patienceMs, signal});
                 return tasks.filter((task) => !this.held.has(task.lease_id)).map((task) => this.hold(task));
             } catch (error) {
-                if (!(error instanceof Unavailable)) throw error;
+                if (!isOutage(error)) throw error;
                 log.warn(`trying again: ${error.message}`);
+                await sleep(backoff(failures), signal);
             }
         }
     }
@@ -136,7 +146,7 @@ export class Engine {
     }
 
     private hold(task: Leased): Attempt {
-        const attempt = new Attempt(task);
+        const attempt = new Attempt(task, this.host);
         this.held.set(task.lease_id, attempt);
         return attempt;
     }
@@ -162,7 +172,7 @@ export class Engine {
                 this.start();
             } catch (error) {
                 if (stop.aborted) return;
-                if (!(error instanceof Unavailable || error instanceof NotFound)) throw error;
+                if (!(error instanceof VectordError) || (wouldRepeat(error) && !(error instanceof NotFound))) throw error;
                 if (failures++ === 0) log.warn(`no tasks at the moment: ${error.message}`);
                 this.registered = 0; // the answer may have had tasks, or the server may not know this worker any more
                 await sleep(backoff(failures), stop).catch(() => undefined);
@@ -197,17 +207,24 @@ export class Engine {
 
     /** Does one task after the other while there are some. */
     private async work(): Promise<void> {
-        const {functions, log} = this.options;
         this.running++;
         for (let attempt = this.waiting.shift(); attempt; attempt = this.waiting.shift()) {
-            const {id, type, queue} = attempt;
+            if (attempt.timeoutAt < Infinity) this.options.guard.watchTimeouts();
             const begin = performance.now();
-            const outcome = await attempt.run(functions, (error) => log.warn(`task ${id} (${type || queue}) failed:`, error));
+            const outcome = await attempt.run();
             this.runMs += performance.now() - begin;
             this.runs++;
             this.finish(attempt, outcome);
         }
         this.running--;
+    }
+
+    /** Stops the worker if abandoned functions pile up, because they hold memory and connections. */
+    private countAbandoned(ended: Promise<void>): void {
+        void ended.then(() => this.abandoned--);
+        if (++this.abandoned < this.options.concurrency + abandonedSpare) return;
+        this.fault ??= new Error(`the worker has stopped, because ${this.abandoned} abandoned functions still run`);
+        this.options.stopping.abort();
     }
 
     // Outcomes go out.
@@ -276,19 +293,18 @@ export class Engine {
         const {id, leaseId, outcome = released} = attempt;
         const {log} = this.options;
         try {
-            const content = `{"lease_id":"${leaseId}"${outcome.fields}}`;
-            await this.transport.exchange('POST', `${pathOf('tasks', id)}/${outcome.call}`, {content, retryForMs: Infinity, signal: this.end.signal});
+            await deliver(this.transport, 'POST', `${pathOf('tasks', id)}/${outcome.call}`, `{"lease_id":"${leaseId}"${outcome.fields}}`, this.end.signal);
         } catch (error) {
             if (this.end.signal.aborted) return;
-            if (!(error instanceof VectordError)) throw error;
-            if (error instanceof LeaseLost || error.code === 'task_not_found') {
-                if (outcome !== released) log.info(`task ${id} belongs to another worker now, or has ended: ${error.message}`);
-            } else if (outcome.call === 'complete' || outcome.call === 'input') {
-                log.warn(`the server refused the result of task ${id}: ${error.message}`);
-                this.finish(attempt, failed(error.code ?? 'refused', error.message));
-                return;
+            if (error instanceof VectordError && isLost(error)) {
+                if (!attempt.interrupted) log.info(`task ${id} belongs to another worker now, or has ended: ${error.message}`);
             } else {
-                log.warn(`the server refused the end of task ${id}: ${error.message}`);
+                log.warn(`the server refused the end of task ${id}: ${messageOf(error)}`);
+                // If the server refuses a failure or a plain release, the lease runs out instead.
+                if (error instanceof VectordError && outcome.call !== 'fail' && outcome !== released) {
+                    this.finish(attempt, failed(error.code ?? 'refused', error.message, {final: wouldRepeat(error)}));
+                    return;
+                }
             }
         }
         this.settle(attempt);
@@ -302,44 +318,27 @@ export class Engine {
     // Tasks that take longer.
 
     private async lookAfter(): Promise<void> {
-        this.options.showLife();
+        this.options.guard.showLife();
         const now = performance.now();
         const slow = [...this.held.values()].filter((attempt) => now - attempt.since > tickMs);
-        if (slow.length === 0 || this.looking) return;
+        if (slow.length === 0) return;
         if (this.waiting.length > 0) {
             // Another worker may have time for what waits behind slow functions.
             this.capacity = this.options.concurrency;
             this.runMs = this.runs = 0;
             this.returnWaiting();
         }
+        for (const attempt of slow) {
+            attempt.checkTimeout();
+            attempt.renewAt ??= attempt.since + attempt.leaseMs / 3;
+            if (attempt.renewAt > now && attempt.outbox.progress === undefined) continue;
+            attempt.renewAt = now + attempt.leaseMs / 3;
+            attempt.outbox.send();
+        }
+        if (this.looking) return;
         this.looking = true;
-        try {
-            for (const attempt of slow) attempt.renewAt ??= attempt.since + attempt.leaseMs / 3;
-            await this.extend(slow.filter(({renewAt = 0, newProgress}) => renewAt <= now || newProgress !== undefined));
-            await this.stopCancelled();
-        } catch {
-            // The next look repeats it. Leases last for three heartbeats.
-        }
+        await this.stopCancelled().catch(() => undefined); // the next look repeats it
         this.looking = false;
-    }
-
-    /** Extends leases, and sends the progress of their tasks. */
-    private async extend(attempts: readonly Attempt[]): Promise<void> {
-        for (let start = 0; start < attempts.length; start += batchMax) {
-            const batch = attempts.slice(start, start + batchMax);
-            const progress = batch.map(({newProgress}) => newProgress);
-            const beats = batch.map(({id, leaseId}, i) => `{"task_id":"${id}","lease_id":"${leaseId}"${progress[i] ? `,"progress":${progress[i]}` : ''}}`);
-            const now = performance.now();
-            const options = {content: `{"tasks":[${beats.join()}]}`, retryForMs: 0, signal: this.end.signal};
-            const {tasks} = await this.transport.exchange<{tasks: CallResult[]}>('POST', '/tasks/heartbeat', options);
-            for (const [i, attempt] of batch.entries()) {
-                const {cancel_requested: cancelled, error, code} = tasks[i] ?? {};
-                attempt.renewAt = now + attempt.leaseMs / 3;
-                if (attempt.newProgress === progress[i]) attempt.newProgress = undefined;
-                if (cancelled) attempt.abort(new TaskCancelled(attempt.id));
-                else if (error !== undefined && !attempt.outcome) attempt.abort(new LeaseLost(error, {code}));
-            }
-        }
     }
 
     /** Stops the functions whose tasks were cancelled. */
@@ -349,7 +348,7 @@ export class Engine {
         if (news.cancel_requested.length === 0) return;
         const cancelled = new Set(news.cancel_requested);
         for (const attempt of this.held.values()) {
-            if (cancelled.has(attempt.id)) attempt.abort(new TaskCancelled(attempt.id));
+            if (cancelled.has(attempt.id)) attempt.revoke(new TaskCancelled(attempt.id));
         }
     }
 
@@ -365,7 +364,7 @@ export class Engine {
         await this.drain(graceMs, force);
         if (this.held.size > 0) {
             log.warn(`stopping ${this.held.size} functions, because the worker shuts down`);
-            for (const attempt of this.held.values()) attempt.abort(new Error('the worker shuts down'));
+            for (const attempt of this.held.values()) attempt.revoke(new Error('the worker shuts down'));
             await this.drain(lastWordsMs);
         }
         const timer = setTimeout(() => this.end.abort(new Error('the server does not answer')), lastWordsMs);
@@ -376,7 +375,7 @@ export class Engine {
             await this.transport.exchange('DELETE', this.agent, {signal: this.end.signal});
             log.info(`${name} has stopped`);
         } catch (error) {
-            log.warn(`${name} has stopped, but the server does not know it yet: ${(error as Error).message}`);
+            log.warn(`${name} has stopped, but the server does not know it yet: ${messageOf(error)}`);
         }
         clearTimeout(timer);
     }
@@ -392,12 +391,4 @@ export class Engine {
         while (this.held.size > 0 && !late && !signal?.aborted) await this.change();
         clearTimeout(timer);
     }
-}
-
-/** Resolves when the functions and answers that are ready have run. */
-function soon(): Promise<void> {
-    return new Promise((resolve) => {
-        if ('setImmediate' in globalThis) setImmediate(resolve);
-        else setTimeout(resolve); // in browsers
-    });
 }

@@ -116,3 +116,8 @@ export function refusal(message: string, details: ErrorDetails): VectordError {
     const Kind = byCode[details.code ?? ''] ?? byStatus[details.status ?? 0] ?? VectordError;
     return new Kind(message, details);
 }
+
+/** Reports whether an error means that the server is away, also behind a proxy. */
+export function isOutage(error: unknown): error is VectordError {
+    return error instanceof Unavailable || (error instanceof VectordError && (error.status === 502 || error.status === 504));
+}

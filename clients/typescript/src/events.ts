@@ -1,5 +1,5 @@
 import {sleep} from './duration.js';
-import {refusal, Unavailable} from './errors.js';
+import {isOutage, refusal, Unavailable} from './errors.js';
 import {fromServer, parse} from './json.js';
 import type {Task, TaskError, TaskStatus} from './schema.js';
 import {backoff, pathOf, type Transport} from './transport.js';
@@ -42,19 +42,14 @@ export async function* follow(transport: Transport, options: EventOptions): Asyn
     for (let failures = 1; !signal?.aborted; failures++) {
         try {
             const headers = after === undefined ? undefined : {'Last-Event-ID': String(after)};
-            for await (const {name, data} of messages(transport, path, {query: {queue}, ...(headers && {headers})}, signal)) {
-                if (name === 'error') {
-                    const {error, ...details} = fromServer(parse(data)) as {error: string; code?: string};
-                    throw refusal(error, details);
-                }
-                const event = fromServer(parse(data)) as TaskEvent;
+            for await (const event of messages<TaskEvent>(transport, path, {query: {queue}, ...(headers && {headers})}, signal)) {
                 after = event.id;
                 failures = 1;
                 yield event;
             }
         } catch (error) {
             if (signal?.aborted) return;
-            if (!(error instanceof Unavailable)) throw error;
+            if (!isOutage(error)) throw error;
             transport.leave();
         }
         // The stream of a task ends with the task, but also when the server stops.
@@ -65,22 +60,60 @@ export async function* follow(transport: Transport, options: EventOptions): Asyn
 
 const isOver = ({status}: Task) => ['completed', 'failed', 'cancelled'].includes(status);
 
+/** An event in the output of a task. To continue after it, pass its `id` as `after`. */
+export type StreamEvent<Chunk = unknown> = {id: number; time: Date; attempt: number; step?: string} & (
+    | {type: 'chunk'; chunk: Chunk}
+    /** A new attempt starts over: drop the earlier chunks that have the same `step`. */
+    | {type: 'attempt'}
+    /** The server no longer has the oldest chunks. */
+    | {type: 'truncated'}
+    | {type: 'end'; status: TaskStatus}
+);
+
+export interface StreamOptions {
+    /** Begins after the event with this id, instead of with the first one. */
+    after?: number;
+    /** Ends the iteration. */
+    signal?: AbortSignal;
+}
+
+/** Yields the output of a task up to its `end`, and continues when the connection breaks. */
+export async function* readOutput<Chunk>(transport: Transport, taskId: string, {after, signal}: StreamOptions): AsyncGenerator<StreamEvent<Chunk>, void, undefined> {
+    const path = `${pathOf('tasks', taskId)}/stream`;
+    for (let failures = 1; !signal?.aborted; failures++) {
+        try {
+            for await (const event of messages<StreamEvent<Chunk>>(transport, path, {query: {after}}, signal)) {
+                after = event.id;
+                failures = 1;
+                yield event;
+                if (event.type === 'end') return;
+            }
+        } catch (error) {
+            if (signal?.aborted) return;
+            if (!isOutage(error)) throw error;
+        }
+        transport.leave();
+        await sleep(backoff(failures), signal).catch(() => undefined);
+    }
+}
+
 /** Yields the messages of a stream of server-sent events, until the connection ends. */
-async function* messages(
+async function* messages<Message>(
     transport: Transport,
     path: string,
     options: Parameters<Transport['stream']>[1],
     signal: AbortSignal | undefined,
-): AsyncGenerator<{name: string; data: string}, void, undefined> {
+): AsyncGenerator<Message, void, undefined> {
     const controller = new AbortController();
     const abort = () => controller.abort(signal?.reason);
     signal?.addEventListener('abort', abort, {once: true});
-    let silence: ReturnType<typeof setTimeout> | undefined;
+    let silence = setTimeout(abort, silenceMaxMs);
     try {
         const reader = (await transport.stream(path, options, controller.signal)).getReader();
         const decoder = new TextDecoder();
         let rest = '';
         for (;;) {
+            clearTimeout(silence);
             silence = setTimeout(abort, silenceMaxMs);
             const {done, value} = await reader.read().catch((cause: unknown) => {
                 throw new Unavailable('the connection broke', {cause});
@@ -92,7 +125,13 @@ async function* messages(
             for (const part of parts) {
                 const fields = new Map(part.split('\n').map((line) => line.split(/: (.*)/s, 2) as [string, string]));
                 const data = fields.get('data');
-                if (data !== undefined) yield {name: fields.get('event') ?? '', data};
+                if (signal?.aborted) return;
+                if (data === undefined) continue;
+                if (fields.get('event') === 'error') {
+                    const {error, ...details} = fromServer(parse(data)) as {error: string; code?: string};
+                    throw refusal(error, details);
+                }
+                yield fromServer(parse(data)) as Message;
             }
         }
     } finally {

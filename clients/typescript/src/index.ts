@@ -14,7 +14,7 @@ export {
     Unavailable,
     VectordError,
 } from './errors.js';
-export type {EventOptions, TaskEvent} from './events.js';
+export type {EventOptions, StreamEvent, StreamOptions, TaskEvent} from './events.js';
 export type {Flags} from './flags.js';
 export {local, type LocalOptions, type LocalServer} from './local.js';
 export type {
@@ -33,12 +33,16 @@ export type {
     Passage,
     StoredMemory,
 } from './memories.js';
+export {ChildFailed, Fail, NotForMe, Retry, type RetryOptions, Suspended} from './outcomes.js';
 export type {Purge} from './purge.js';
 export type {Agents, Queues} from './queues.js';
-export {Fail, NotForMe, Retry, type RunningTask} from './running.js';
+export type {Child, ChildOptions, LogLevel, RunningTask, StepContext} from './running.js';
+export type {Runs} from './runs.js';
 export type {ScheduleOptions, Schedules} from './schedules.js';
-export type {Agent, AgentLoad, Decision, Flag, FlagInfo, Parent, Queue, QueueSettings, RoutingExample, Schedule, ScheduleInfo, State, Task, TaskError, TaskStatus, Trade} from './schema.js';
+export type {Agent, AgentLoad, Decision, Flag, FlagInfo, Logs, Parent, Queue, QueueSettings, RoutingExample, Run, Schedule, ScheduleInfo, State, Step, Task, TaskError, TaskStatus, Trade} from './schema.js';
 export type {SetStateOptions, States, StateValue} from './states.js';
-export type {NewTask, TaskOptions, Tasks, TaskSelection, WaitOptions} from './tasks.js';
+export type {NewTask, NewTaskOf, TaskOptions, Tasks, TaskSelection} from './tasks.js';
 export type {ClientOptions} from './transport.js';
+export type {AnyTasks, PayloadOf, ResultOf, Stored, TaskId, TaskTypes} from './types.js';
+export type {WaitOptions} from './waiting.js';
 export {type FunctionOptions, Worker, type WorkerOptions} from './worker.js';

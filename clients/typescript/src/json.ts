@@ -36,12 +36,15 @@ export function stringify(value: unknown): string {
     }
 }
 
-/** Compares two results of `parse`. The order of an object's fields does not matter. */
-export function sameJson(a: unknown, b: unknown): boolean {
-    if (a === null || b === null || typeof a !== 'object' || typeof b !== 'object') return a === b;
-    const [fields, others] = [Object.entries(a), new Map(Object.entries(b))];
-    if (Array.isArray(a) !== Array.isArray(b) || fields.length !== others.size) return false;
-    return fields.every(([name, field]) => sameJson(field, others.get(name)));
+/** Returns JSON that is the same for equal values: the fields of objects are sorted. */
+export function canonical(value: unknown): string {
+    const write = (one: unknown): string => {
+        if (one === null || typeof one !== 'object') return stringify(one);
+        if (Array.isArray(one)) return `[${one.map(write).join()}]`;
+        const fields = Object.entries(one).sort(([a], [b]) => (a < b ? -1 : 1));
+        return `{${fields.map(([name, field]) => `${stringify(name)}:${write(field)}`).join()}}`;
+    };
+    return write(parse(stringify(value)));
 }
 
 /** Remembers the other form of each name, because there are few names and many objects. */

@@ -29,7 +29,8 @@ export function binary(): string {
     if (env.VECTORD_BINARY) return env.VECTORD_BINARY;
     const name = `@vectord/${platform}-${arch}`;
     try {
-        return process.getBuiltinModule('node:module').createRequire(import.meta.url).resolve(`${name}/bin/vectord`);
+        const here = import.meta.url ?? process.argv[1]; // a CommonJS bundle has no URL
+        return process.getBuiltinModule('node:module').createRequire(here).resolve(`${name}/bin/vectord`);
     } catch {
         throw new Error(`the package ${name} with the server is missing: run make build, and name bin/vectord in VECTORD_BINARY`);
     }

@@ -32,7 +32,7 @@ export function takeName(url: string, queues: readonly string[], wanted?: string
 }
 
 function firstFree(builtin: typeof process.getBuiltinModule, url: string, base: string): Name {
-    const {mkdirSync, readdirSync, readlinkSync, symlinkSync, unlinkSync} = builtin('node:fs');
+    const {lstatSync, mkdirSync, readdirSync, readlinkSync, rmSync, symlinkSync, unlinkSync} = builtin('node:fs');
     const {hostname, tmpdir, userInfo} = builtin('node:os');
     const {createHash} = builtin('node:crypto');
     const folder = `${tmpdir()}/vectord-names-${userInfo().uid}`;
@@ -44,18 +44,12 @@ function firstFree(builtin: typeof process.getBuiltinModule, url: string, base: 
         const generations = links.filter((link) => link.startsWith(file)).map((link) => Number(link.split('.')[1]));
         const last = Math.max(0, ...generations);
         try {
-            if (last > 0 && isAlive(Number(readlinkSync(`${folder}/${file}.${last}`)), `${folder}/${file}.${last}`)) continue;
+            const lastLink = `${folder}/${file}.${last}`;
+            if (last > 0 && isAlive(Number(readlinkSync(lastLink)), lstatSync(lastLink).mtimeMs)) continue;
             const link = `${folder}/${file}.${last + 1}`;
             symlinkSync(String(process.pid), link);
-            mine.add(link);
             for (const old of generations) unlinkSync(`${folder}/${file}.${old}`);
-            return {
-                text,
-                free: () => {
-                    mine.delete(link);
-                    unlinkSync(link);
-                },
-            };
+            return {text, free: () => rmSync(link, {force: true})};
         } catch (error) {
             if (!['EEXIST', 'ENOENT'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error;
             // Another worker was faster, so the name is taken.
@@ -64,11 +58,10 @@ function firstFree(builtin: typeof process.getBuiltinModule, url: string, base: 
     throw new Error(`${namesMax} workers already run on this machine`);
 }
 
-/** The links of this process. In containers, the next process often has the same number. */
-const mine = new Set<string>();
-
-function isAlive(pid: number, link: string): boolean {
-    if (pid === process.pid) return mine.has(link);
+function isAlive(pid: number, linkedAt: number): boolean {
+    // In containers, the next process often has the same number. A link that is younger than this
+    // process belongs to one of its threads.
+    if (pid === process.pid) return linkedAt >= Date.now() - process.uptime() * 1000;
     try {
         process.kill(pid, 0);
         return true;

@@ -2,9 +2,10 @@ import {type Duration, toSeconds} from './duration.js';
 import type {ScheduleInfo} from './schema.js';
 import {type TaskOptions, taskBody} from './tasks.js';
 import {pathOf, type Transport} from './transport.js';
+import type {AnyTasks, PayloadOf, TypeName} from './types.js';
 
 /** When a schedule submits its task. It needs either `cron` or `every`. */
-export interface ScheduleOptions extends TaskOptions {
+export interface ScheduleOptions<Type extends string = string> extends TaskOptions<Type> {
     /** Minute, hour, day of month, month and day of week: `0 9 * * MON-FRI`. */
     cron?: string;
     /** The time zone whose clock `cron` follows, such as `Europe/Berlin`. The default is UTC. */
@@ -23,12 +24,12 @@ export interface ScheduleOptions extends TaskOptions {
 }
 
 /** Schedules submit the same task again and again. `client.schedules` has them. */
-export class Schedules {
+export class Schedules<T = AnyTasks> {
     /** @internal */
     constructor(private readonly transport: Transport) {}
 
     /** Creates or replaces a schedule. */
-    set(name: string, queue: string, payload: unknown, options: ScheduleOptions): Promise<ScheduleInfo> {
+    set<Type extends TypeName<T>>(name: string, queue: string, payload: PayloadOf<T, Type>, options: ScheduleOptions<Type>): Promise<ScheduleInfo> {
         const {cron, timeZone, every, start, missed, skipIfRunning, paused, ...task} = options;
         const everySeconds = every === undefined ? undefined : toSeconds(every);
         const body = {queue, cron, timeZone, everySeconds, start, missed, skipIfRunning, paused, task: taskBody({...task, payload})};

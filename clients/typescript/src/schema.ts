@@ -5,6 +5,11 @@ export type Agent = {
     queues: string[];
     vectors?: number[][];
     texts?: string[];
+    functions?: {
+        name: string;
+        description?: string;
+        examples?: string[];
+    }[];
     capabilities?: string[];
     capacity: number;
     leaseTtlSeconds: number;
@@ -39,6 +44,7 @@ export type Decision = {
     at?: Date;
     candidates: {
         agentId: string;
+        function?: string;
         similarity: number;
         load: AgentLoad;
         /** Score of the queue's classifier, which then ranks the agents. Absent if the queue has none. */
@@ -106,6 +112,16 @@ export type FlagInfo = {
     /** The variant that a guard has given to all subjects. */
     returnedTo?: string;
 };
+export type Logs = {
+    logs: {
+        time: Date;
+        attempt: number;
+        level: "debug" | "info" | "warning" | "error";
+        step?: string;
+        log: string;
+    }[];
+    truncated: boolean;
+};
 export type WireTask = {
     /** Any JSON up to 1 MiB. Only the agents use it. */
     payload?: unknown;
@@ -163,6 +179,10 @@ export type Queue = {
         [key: string]: number;
     };
     agents: number;
+    /**
+     * An agent has asked that no task is leased before this time.
+     */
+    delayedUntil?: Date;
     oldestMs: number;
     /** Why one of the oldest tasks will wait until somebody acts. Absent if there is no such task. */
     stalled?: string;
@@ -243,6 +263,17 @@ export type RoutingExample = {
     notFor?: string[];
     learnedAt: Date;
 };
+export type Run = {
+    /**
+     * Format: uuid
+     * A UUID that the server chooses.
+     */
+    runId: string;
+    status: "running" | "completed" | "failed" | "cancelled";
+    unfinished: number;
+    tasks: Task[];
+    truncated?: boolean;
+};
 export type Schedule = {
     queue: string;
     task: WireTask;
@@ -295,6 +326,25 @@ export type State = {
     expiresAt?: Date;
     refs: number;
 };
+export type Step = {
+    number: number;
+    name: string;
+    kind: "function" | "sleep" | "task" | "question";
+    status: "waiting" | "completed" | "failed";
+    attempt: number;
+    startedAt: Date;
+    endedAt?: Date;
+    result?: unknown;
+    resultBytes?: number;
+    error?: TaskError;
+    /**
+     * Format: uuid
+     * A UUID that the server chooses.
+     */
+    taskId?: string;
+    until?: Date;
+    question?: unknown;
+};
 export type Task = {
     /**
      * Format: uuid
@@ -329,6 +379,20 @@ export type Task = {
         [key: string]: unknown;
     };
     traceparent?: string;
+    /** The function that the server has chosen for a task without a type. */
+    function?: string;
+    /**
+     * Format: uuid
+     * A UUID that the server chooses.
+     */
+    parentId?: string;
+    /**
+     * Format: uuid
+     * A UUID that the server chooses.
+     */
+    runId?: string;
+    /** The number of stored steps. */
+    steps?: number;
     createdAt: Date;
     updatedAt: Date;
     attempt: number;
@@ -350,13 +414,16 @@ export type Task = {
         agentId: string;
         startedAt: Date;
         endedAt?: Date;
-        outcome: "running" | "completed" | "failed" | "cancelled" | "released" | "handed_back" | "reassigned" | "input_required";
+        outcome: "running" | "completed" | "failed" | "cancelled" | "released" | "handed_back" | "reassigned" | "input_required" | "waiting" | "delayed";
         error?: TaskError;
     }[];
     durable: boolean;
 };
 export type TaskError = {
     code: string;
+    /** The step that has failed. */
+    step?: string;
+    traceback?: string;
     message?: string;
 };
 export type TaskStatus = "scheduled" | "blocked" | "queued" | "running" | "input_required" | "completed" | "failed" | "cancelled";
@@ -382,6 +449,7 @@ export type Trade = {
 
 /** Fields whose values belong to programs, so that their keys are never renamed. */
 export const free: ReadonlySet<string> = new Set([
+    'chunk',
     'counts',
     'filter',
     'input_request',
@@ -390,6 +458,7 @@ export const free: ReadonlySet<string> = new Set([
     'metadata',
     'payload',
     'progress',
+    'question',
     'result',
     'variants',
 ]);
@@ -399,6 +468,7 @@ export const dates: ReadonlySet<string> = new Set([
     'at',
     'created_at',
     'deadline',
+    'delayed_until',
     'ended_at',
     'expires_at',
     'last_seen',
@@ -411,6 +481,7 @@ export const dates: ReadonlySet<string> = new Set([
     'started_at',
     'step_since',
     'time',
+    'until',
     'updated_at',
     'valid_from',
     'valid_to',

@@ -1,17 +1,20 @@
 import {type Duration, sleep, toMilliseconds, toSeconds} from './duration.js';
 import {refusal, TaskCancelled, TaskFailed, Unavailable} from './errors.js';
+import {readOutput, type StreamEvent, type StreamOptions} from './events.js';
 import {stringify} from './json.js';
-import type {Decision, Task, TaskError, TaskStatus, WireTask} from './schema.js';
-import {backoff, newKey, pathOf, type Transport, waitMaxMs} from './transport.js';
+import {batchMax} from './limits.js';
+import type {Decision, Logs, Step, Task, TaskError, TaskStatus, WireTask} from './schema.js';
+import {backoff, newKey, pathOf, type Transport} from './transport.js';
+import type {AnyTasks, IdOf, PayloadAnd, PayloadOf, ResultOf, TaskId, TypeName} from './types.js';
+import {blockingWait, endOfWait, insideFunction, notEnded, waitMsUntil, type WaitOptions} from './waiting.js';
 
-const batchMax = 1000; // tasks in one request
 const submitForMs = 30_000; // how long a full queue is asked again
 const slowDownMaxMs = 1000;
 
 /** What you can say about a new task besides its queue and its payload. */
-export interface TaskOptions {
+export interface TaskOptions<Type extends string = string> {
     /** The kind of task: the name under which a worker has its function. */
-    type?: string;
+    type?: Type;
     /** What the task is about, so that it finds the worker with the most similar examples. */
     text?: string;
     /** Instead of a text, the vector of one. */
@@ -62,6 +65,13 @@ export interface NewTask extends TaskOptions {
     queue?: string;
 }
 
+/** A new task whose payload fits its type. */
+export type NewTaskOf<T> = string extends keyof T
+    ? NewTask
+    : {[Type in TypeName<T>]: NewTask & {type?: Type} & PayloadField<PayloadOf<T, Type>>}[TypeName<T>];
+
+type PayloadField<Payload> = undefined extends Payload ? {payload?: Payload} : {payload: Payload};
+
 /** Which tasks to list, count or change. A task must match all fields. */
 export interface TaskSelection {
     queue?: string;
@@ -75,12 +85,6 @@ export interface TaskSelection {
      * names them: `{must: [{key: 'payload.user', match: {value: 'ada'}}]}`.
      */
     filter?: Record<string, unknown>;
-}
-
-export interface WaitOptions {
-    /** After this time, the call rejects with a `TimeoutError`, and the task goes on. */
-    timeout?: Duration;
-    signal?: AbortSignal;
 }
 
 interface Outcome {
@@ -116,7 +120,7 @@ export function taskBody({delay, timeout, vector, ...task}: NewTask): Partial<Wi
 }
 
 /** The tasks of all queues. `client.tasks` is one. */
-export class Tasks {
+export class Tasks<T = AnyTasks> {
     /** @internal */
     constructor(private readonly transport: Transport) {}
 
@@ -125,10 +129,24 @@ export class Tasks {
      *
      * If the queue is full, the client waits and tries again, and finally rejects with `QueueFull`.
      */
+    submit<Type extends TypeName<T>>(queue: string, payload: PayloadOf<T, Type>, options?: TaskOptions<Type>): Promise<IdOf<T, Type>>;
+    submit(queue: string, ...payload: PayloadAnd<PayloadOf<T, keyof T>, never>): Promise<IdOf<T, keyof T>>;
     async submit(queue: string, payload?: unknown, options: TaskOptions = {}): Promise<string> {
-        const body = {idempotencyKey: newKey(), ...taskBody({...options, payload})}; // the key makes it safe to repeat the request
+        return this.submitOne(queue, {...options, payload});
+    }
+
+    private async submitOne(queue: string, task: NewTask): Promise<string> {
+        const body = {idempotencyKey: newKey(), ...taskBody(task)}; // the key makes it safe to repeat the request
         const {taskId} = await this.transport.call<Submitted>('POST', `${pathOf('queues', queue)}/tasks`, {body});
         return taskId;
+    }
+
+    /** Submits a task, and waits for its result: `submit` and `result` in one call. */
+    run<Type extends TypeName<T>>(queue: string, payload: PayloadOf<T, Type>, options?: TaskOptions<Type>, wait?: WaitOptions): Promise<ResultOf<T, Type>>;
+    run(queue: string, ...payload: PayloadAnd<PayloadOf<T, keyof T>, never>): Promise<ResultOf<T, keyof T>>;
+    async run(queue: string, payload?: unknown, options?: TaskOptions, wait?: WaitOptions): Promise<unknown> {
+        if (insideFunction()) throw blockingWait();
+        return this.result(await this.submitOne(queue, {...options, payload}), wait);
     }
 
     /**
@@ -138,8 +156,8 @@ export class Tasks {
      * Then there may be at most 1,000 tasks, and the server accepts all of them or none. With an
      * `idempotencyKey`, a second call with the same tasks submits nothing and returns the same ids.
      */
-    async submitMany(queue: string, tasks: Iterable<NewTask>, {idempotencyKey = newKey()} = {}): Promise<string[]> {
-        const bodies = Array.from(tasks, (task, i) => ({idempotencyKey: `${idempotencyKey}/${i}`, ...taskBody(task)}));
+    async submitMany(queue: string, tasks: Iterable<NewTaskOf<T>>, {idempotencyKey = newKey()} = {}): Promise<string[]> {
+        const bodies = Array.from(tasks, (task, i) => ({idempotencyKey: `${idempotencyKey}/${i}`, ...taskBody(task as NewTask)}));
         const size = bodies.some(({ref, queue}) => (ref ?? queue) !== undefined) ? bodies.length : batchMax;
         const ids: string[] = [];
         for (let start = 0; start < bodies.length; start += size) {
@@ -181,19 +199,20 @@ export class Tasks {
     /**
      * Waits until a task has ended, and returns its result.
      *
-     * Rejects with `TaskFailed` or `TaskCancelled` if there is none.
+     * Rejects with `TaskFailed` or `TaskCancelled` if there is none. Inside a worker's function, it
+     * does not wait but fails the task: use `task.call` there.
      */
-    async result<T = unknown>(taskId: string, options?: WaitOptions): Promise<T> {
-        const [result] = await this.results<T>([taskId], options);
-        return result as T;
+    async result<Result = unknown>(taskId: TaskId<Result>, options?: WaitOptions): Promise<Result> {
+        const [result] = await this.results<Result>([taskId], options);
+        return result as Result;
     }
 
     /**
      * Waits until all tasks have ended, and returns their results. Rejects if one of them has none,
      * like `Promise.all`.
      */
-    async results<T = unknown>(taskIds: Iterable<string>, options?: WaitOptions): Promise<T[]> {
-        return (await this.settled<T>(taskIds, options)).map((outcome) => {
+    async results<Result = unknown>(taskIds: Iterable<TaskId<Result>>, options?: WaitOptions): Promise<Result[]> {
+        return (await this.settled<Result>(taskIds, options)).map((outcome) => {
             if (outcome.status === 'rejected') throw outcome.reason;
             return outcome.value;
         });
@@ -202,22 +221,51 @@ export class Tasks {
     /**
      * Waits until all tasks have ended, and returns the outcome of each, like `Promise.allSettled`.
      */
-    async settled<T = unknown>(taskIds: Iterable<string>, {timeout, signal}: WaitOptions = {}): Promise<PromiseSettledResult<T>[]> {
+    async settled<Result = unknown>(taskIds: Iterable<TaskId<Result>>, {timeout, signal}: WaitOptions = {}): Promise<PromiseSettledResult<Result>[]> {
         const ids = [...taskIds];
-        const end = timeout === undefined ? Infinity : performance.now() + toMilliseconds(timeout);
-        const ended = new Map<string, PromiseSettledResult<T>>();
-        for (let late = false; ; late = performance.now() >= end) {
+        const end = endOfWait(timeout);
+        const ended = new Map<string, PromiseSettledResult<Result>>();
+        for (let late = false; ; ) {
             const missing = [...new Set(ids)].filter((id) => !ended.has(id));
-            if (missing.length === 0) return ids.map((id) => ended.get(id) as PromiseSettledResult<T>);
-            if (late) throw new DOMException(`${missing.length} of ${ids.length} tasks have not ended in time`, 'TimeoutError');
-            const waitMs = Math.ceil(Math.min(waitMaxMs, Math.max(0, end - performance.now())));
+            if (missing.length === 0) return ids.map((id) => ended.get(id) as PromiseSettledResult<Result>);
+            if (late) throw notEnded(`${missing.length} of ${ids.length} tasks have not ended in time`);
+            const waitMs = waitMsUntil(end);
             const body = {taskIds: missing.slice(0, batchMax), waitMs};
             const {tasks} = await this.transport.call<{tasks: Outcome[]}>('POST', '/tasks/results', {body, waitMs, signal});
+            const before = ended.size;
             for (const task of tasks) {
-                const outcome = outcomeOf<T>(task);
+                const outcome = outcomeOf<Result>(task);
                 if (outcome) ended.set(task.taskId, outcome);
             }
+            late = performance.now() >= end && ended.size === before; // large results need several answers
         }
+    }
+
+    /**
+     * Iterates over the output of a task from its first chunk, until the event `end`.
+     *
+     * It continues without gaps when the connection breaks, also in browsers. If the server no
+     * longer has the next chunk, it rejects with `EventsLost`.
+     */
+    stream<Chunk = unknown>(taskId: string, options: StreamOptions = {}): AsyncGenerator<StreamEvent<Chunk>, void, undefined> {
+        return readOutput(this.transport, taskId, options);
+    }
+
+    /** Returns the steps of a task, in the order of their creation. */
+    async steps(taskId: string, {withResult = true} = {}): Promise<Step[]> {
+        const steps: Step[] = [];
+        for (let after: number | null = 0; after !== null; ) {
+            const query = {after, with_result: withResult};
+            const page: {steps: Step[]; nextAfter: number | null} = await this.transport.call('GET', `${pathOf('tasks', taskId)}/steps`, {query});
+            steps.push(...page.steps);
+            after = page.nextAfter ?? null;
+        }
+        return steps;
+    }
+
+    /** Returns the newest log lines of a task. */
+    logs(taskId: string): Promise<Logs> {
+        return this.transport.call('GET', `${pathOf('tasks', taskId)}/logs`);
     }
 
     /** Iterates over all matching tasks, the newest first. */
@@ -255,7 +303,7 @@ export class Tasks {
         return changed;
     }
 
-    /** Cancels a task. If it is running, its worker is asked to stop. */
+    /** Cancels a task and the children that it has called. Their workers are asked to stop. */
     async cancel(taskId: string): Promise<void> {
         await this.transport.exchange('POST', `${pathOf('tasks', taskId)}/cancel`);
     }

@@ -60,8 +60,8 @@ export interface Answer {
  * no harm.
  */
 export class Transport {
-    private readonly servers: string[];
-    private readonly headers: Record<string, string>;
+    readonly servers: string[];
+    readonly headers: Record<string, string>;
     private readonly retryForMs: number;
     private readonly fetch: typeof fetch;
     private current = 0;

@@ -1,11 +1,17 @@
+import type {TaskFunction} from './attempt.js';
+import {catchStrayErrors, within} from './context.js';
 import {type Duration, toMilliseconds} from './duration.js';
 import {Engine, type Logger} from './engine.js';
+import {startGuard} from './guard.js';
 import {takeName} from './names.js';
-import type {GuardData} from './guard.js';
-import type {RunningTask, TaskFunction} from './running.js';
+import type {RunningTask} from './running.js';
+import {onSignal} from './signals.js';
 import {type ClientOptions, Transport} from './transport.js';
+import type {AnyTasks, PayloadOf, ReturnOf, TaskTypes, TypeName} from './types.js';
 
-const textsMax = 16; // of an agent
+const textsMax = 16; // of a worker, and of each of its functions
+const functionsMax = 256;
+const functionTextsMax = 512; // of all functions together
 const graceDefault = '30s';
 
 export interface WorkerOptions extends ClientOptions {
@@ -13,7 +19,7 @@ export interface WorkerOptions extends ClientOptions {
     url?: string | readonly string[];
     /** How many functions run at the same time. The default is 1. */
     concurrency?: number;
-    /** What the worker can do, in addition to the examples of its functions. */
+    /** What the worker as a whole can do, in addition to what its functions say. */
     texts?: readonly string[];
     /** Capabilities that tasks may ask for. */
     tags?: readonly string[];
@@ -32,7 +38,9 @@ export interface WorkerOptions extends ClientOptions {
 }
 
 export interface FunctionOptions<Input> {
-    /** Requests that fit the function. Tasks with a similar text go to this worker. */
+    /** What the function does. Tasks with a similar text and no type go to this function. */
+    description?: string;
+    /** Requests that fit the function. They attract tasks in the same way. */
     examples?: readonly string[];
     /**
      * Checks and converts the payload, such as `(payload) => Mail.parse(payload)` with a schema of
@@ -41,7 +49,10 @@ export interface FunctionOptions<Input> {
     parse?: (payload: unknown) => Input | Promise<Input>;
 }
 
-type Run<Input> = (input: Input, task: RunningTask) => unknown;
+/** With `TaskTypes`, they say what a function takes. Without them, the function says it. */
+type InputOf<T, Type extends keyof T, Declared> = string extends keyof T ? Declared : PayloadOf<T, Type>;
+
+type Run<T, Type extends keyof T, Input> = (input: InputOf<T, Type, Input>, task: RunningTask<T>) => ReturnOf<T, Type> | PromiseLike<ReturnOf<T, Type>>;
 
 /**
  * Does the tasks of some queues with your functions.
@@ -52,12 +63,13 @@ type Run<Input> = (input: Input, task: RunningTask) => unknown;
  *
  * What a function returns is the result of its task. If it throws, the task is tried again later,
  * as often as its queue allows. If the worker crashes, another one does its tasks, so a function
- * may run more than once for a task.
+ * may run more than once for a task. `task.step` keeps it from repeating what it has done.
+ *
+ * With `TaskTypes`, as in `new Worker<Mail>('mail')`, the compiler checks the functions.
  */
-export class Worker {
+export class Worker<T extends TaskTypes<T> = AnyTasks> {
     private readonly queues: readonly string[];
     private readonly functions = new Map<string, TaskFunction>();
-    private readonly texts: string[];
     private readonly stopping = new AbortController();
     private readonly hurrying = new AbortController();
     private running: Promise<void> | undefined;
@@ -68,22 +80,28 @@ export class Worker {
     ) {
         const {concurrency = 1, texts = []} = options;
         if (!Number.isInteger(concurrency) || concurrency < 1) throw new TypeError(`concurrency is ${concurrency}, and must be an integer from 1`);
+        if (texts.length > textsMax) throw new TypeError(`the worker has ${texts.length} texts, at most ${textsMax} are possible`);
         this.queues = [queues].flat();
-        this.texts = [...texts];
     }
 
     /**
      * Lets a function do the tasks of one type. Its first parameter is the payload, and its second
-     * one the task itself. A task without a type goes to the only function.
+     * one the task itself. A task without a type goes to the function that fits its text best, or
+     * to the only function.
      */
-    task<Input>(type: string, run: Run<Input>): this;
-    task<Input>(type: string, options: FunctionOptions<Input>, run: Run<Input>): this;
-    task<Input>(type: string, ...rest: [Run<Input>] | [FunctionOptions<Input>, Run<Input>]): this {
-        const [{examples = [], parse}, run] = rest.length === 1 ? [{}, rest[0]] : rest;
+    task<Type extends TypeName<T>, Input>(type: Type, run: Run<T, Type, Input>): this;
+    task<Type extends TypeName<T>, Input>(type: Type, options: FunctionOptions<InputOf<T, Type, Input>>, run: Run<T, Type, Input>): this;
+    task(type: string, ...rest: [unknown] | [FunctionOptions<unknown>, unknown]): this {
+        const [{description, examples = [], parse}, run] = rest.length === 1 ? [{}, rest[0]] : rest;
+        if (typeof run !== 'function') throw new TypeError(`the last parameter of worker.task must be the function for ${type}`);
+        if (this.running) throw new TypeError(`the worker already runs: add the function ${type} before worker.run`);
         if (this.functions.has(type)) throw new TypeError(`this worker already has a function for tasks of the type ${type}`);
-        this.functions.set(type, {run, parse});
-        this.texts.push(...examples);
-        if (this.texts.length > textsMax) throw new TypeError(`the worker has ${this.texts.length} texts and examples together, at most ${textsMax} are possible`);
+        if (this.functions.size === functionsMax) throw new TypeError(`a worker has at most ${functionsMax} functions`);
+        const added = {run: run as TaskFunction['run'], parse, description, examples};
+        if (textsOf(added) > textsMax) throw new TypeError(`${type} has ${textsOf(added)} texts in its description and examples, at most ${textsMax} are possible`);
+        const texts = [added, ...this.functions.values()].reduce((sum, one) => sum + textsOf(one), 0);
+        if (texts > functionTextsMax) throw new TypeError(`the functions have ${texts} descriptions and examples, at most ${functionTextsMax} are possible`);
+        this.functions.set(type, added);
         return this;
     }
 
@@ -91,10 +109,10 @@ export class Worker {
      * Does tasks until `stop` is called, or the process gets SIGTERM or SIGINT (Ctrl+C).
      *
      * The worker then takes no new tasks, and lets functions finish. A second signal ends the
-     * process.
+     * process. It rejects if the server refuses the worker, or if too many functions hang.
      */
     run(): Promise<void> {
-        return (this.running ??= this.serve());
+        return (this.running ??= within(undefined, () => this.serve()));
     }
 
     /**
@@ -108,24 +126,18 @@ export class Worker {
 
     private async serve(): Promise<void> {
         if (this.functions.size === 0) throw new TypeError('the worker has no function: add one with worker.task');
-        const {url, concurrency = 1, tags = [], grace = graceDefault, log = standardError, ...options} = this.options;
+        const {url, concurrency = 1, texts = [], tags = [], grace = graceDefault, log: logger = standardError, ...options} = this.options;
+        const graceMs = toMilliseconds(grace);
+        const log = harmless(logger);
         const transport = new Transport(url, options);
         const name = takeName(transport.url, this.queues, options.name);
-        const guard = startGuard({url, apiKey: options.apiKey, name: name.text}, log);
-        const engine = new Engine(transport, {
-            name: name.text,
-            queues: this.queues,
-            texts: this.texts,
-            tags,
-            concurrency,
-            graceMs: toMilliseconds(grace),
-            functions: this.functions,
-            log,
-            showLife: guard.showLife,
-        });
-        const ignoreSignals = onSignal(() => this.stopping.abort());
+        const guard = startGuard(transport, name.text, log.warn);
+        const {queues, functions, stopping} = this;
+        const engine = new Engine(transport, {name: name.text, queues, texts, tags, concurrency, graceMs, functions, log, guard, stopping});
+        catchStrayErrors();
+        const ignoreSignals = onSignal(() => stopping.abort());
         try {
-            await engine.run(this.stopping.signal, this.hurrying.signal);
+            await engine.run(this.hurrying.signal);
         } finally {
             ignoreSignals();
             guard.stop();
@@ -134,39 +146,19 @@ export class Worker {
     }
 }
 
+const textsOf = ({description, examples}: TaskFunction) => examples.length + (description ? 1 : 0);
+
 /** Results of programs go to the standard output, so messages must not. */
 const standardError: Logger = {
     info: (message) => console.error(message),
     warn: (message, ...error) => console.error(message, ...error),
 };
 
-/**
- * Lets another thread extend the leases while functions keep this one busy. Browsers have no such
- * threads.
- */
-function startGuard(data: Omit<GuardData, 'signs'>, log: Logger): {showLife: () => void; stop: () => void} {
-    const {Worker: Thread} = globalThis.process?.getBuiltinModule?.('node:worker_threads') ?? {};
-    if (!Thread) return {showLife: () => {}, stop: () => {}};
-    const signs = new Int32Array(new SharedArrayBuffer(4));
-    const thread = new Thread(new URL('./guard.js', import.meta.url), {workerData: {...data, signs}});
-    thread.on('error', (error) => log.warn(`functions that compute for longer than their lease lose their tasks: ${error.message}`));
-    thread.unref();
-    return {showLife: () => Atomics.add(signs, 0, 1), stop: () => void thread.terminate()};
-}
-
-/**
- * Calls a function at the first SIGTERM or SIGINT. The second one has its usual effect. Browsers
- * have no signals.
- */
-function onSignal(act: () => void): () => void {
-    const signals = ['SIGTERM', 'SIGINT'] as const;
-    const ignore = () => {
-        for (const signal of signals) globalThis.process?.off?.(signal, handle);
+/** Returns a logger that never throws or rejects, because that would stop the worker. */
+function harmless(logger: Logger): Logger {
+    const ignoreErrors = (write: () => unknown) => void (async () => write())().catch(() => undefined);
+    return {
+        info: (message) => ignoreErrors(() => logger.info(message)),
+        warn: (message, ...error) => ignoreErrors(() => logger.warn(message, ...error)),
     };
-    const handle = () => {
-        ignore();
-        act();
-    };
-    for (const signal of signals) globalThis.process?.on?.(signal, handle);
-    return ignore;
 }

@@ -6,8 +6,8 @@ import {once} from 'node:events';
 import {join} from 'node:path';
 import {test} from 'node:test';
 import {chromium} from 'playwright-core';
-import {local} from '../dist/index.js';
-import {atEnd, needsModel} from './server.js';
+import {Client, local, Worker} from '../dist/index.js';
+import {atEnd, gate, needsModel, quiet, startMortal, startWorker} from './server.js';
 
 const executablePath = [process.env.CHROMIUM, '/usr/bin/chromium', '/usr/bin/google-chrome'].find((path) => path && existsSync(path));
 
@@ -16,7 +16,7 @@ async function drive(url) {
     const {Client, Conflict, Worker} = await import('/dist/index.js');
     const client = new Client(url);
     const worker = new Worker('pages', {url, log: {info() {}, warn() {}}});
-    worker.task('title', (_, task) => `${document.title} ${task.attempt}`);
+    worker.task('title', (_, task) => task.step('read', () => `${document.title} ${task.attempt}`));
     void worker.run();
     const events = client.events({queue: 'pages'});
     const id = await client.tasks.submit('pages', null, {delay: 300});
@@ -31,6 +31,17 @@ async function drive(url) {
     return {title, event: event.queue, state: (await client.states.get('page')).value, conflict, memory: String(memory)};
 }
 
+/** Runs in the page, and tells the test about each chunk. */
+async function read([url, id]) {
+    const {Client} = await import('/dist/index.js');
+    const seen = [];
+    for await (const event of new Client(url).tasks.stream(id)) {
+        seen.push(event.chunk ?? event.status);
+        await globalThis.gotEvent();
+    }
+    return seen;
+}
+
 test('the client and a worker run in a browser', {skip: executablePath ? needsModel.skip : 'there is no Chromium; Debian: apt-get install chromium'}, async (t) => {
     const site = createServer(async (request, response) => {
         const isScript = request.url.startsWith('/dist/');
@@ -40,8 +51,7 @@ test('the client and a worker run in a browser', {skip: executablePath ? needsMo
     await once(site, 'listening');
     atEnd(t, () => site.closeAllConnections() ?? site.close());
     const origin = `http://127.0.0.1:${site.address().port}`;
-    const server = await local({options: ['--cors', origin]});
-    atEnd(t, () => server.stop());
+    const server = await startMortal(t, '--cors', origin);
     const browser = await chromium.launch({executablePath, args: ['--no-sandbox']});
     atEnd(t, () => browser.close());
     const page = await browser.newPage();
@@ -49,6 +59,21 @@ test('the client and a worker run in a browser', {skip: executablePath ? needsMo
     assert.deepEqual(await page.evaluate(drive, server.url), {
         title: 'Hello 1', event: 'pages', state: {open: true}, conflict: true, memory: String(2n ** 64n - 1n),
     });
+
+    // The page reads a stream, and the server dies in the middle of it.
+    const [begun, restarted] = [gate(), gate()];
+    await page.exposeFunction('gotEvent', () => begun.open());
+    startWorker(t, new Worker('tokens', {url: server.url, log: quiet}).task('talk', async (_, task) => {
+        await task.stream('before');
+        await restarted.opened;
+        await task.stream('after');
+    }));
+    const reading = page.evaluate(read, [server.url, await new Client(server.url).tasks.submit('tokens')]);
+    await begun.opened;
+    await server.kill();
+    await server.start();
+    restarted.open();
+    assert.deepEqual(await reading, ['before', 'after', 'completed']);
 
     const closed = await local();
     atEnd(t, () => closed.stop());

@@ -6,11 +6,11 @@ import {execFile, spawn} from 'node:child_process';
 import {once} from 'node:events';
 import {mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
-import {join} from 'node:path';
+import {basename, join} from 'node:path';
 import {after, test} from 'node:test';
 import {promisify} from 'node:util';
 import {Client, local} from '../dist/index.js';
-import {atEnd, eventually, needsModel} from './server.js';
+import {atEnd, eventually, needsModel, startGroup} from './server.js';
 
 const run = promisify(execFile);
 const client = join(import.meta.dirname, '..');
@@ -30,7 +30,7 @@ writeFileSync(join(folder, 'package.json'), '{"type": "module"}');
 function blocksOf(page) {
     const blocks = [];
     for (const [, language, note, text] of readFileSync(join(guides, page), 'utf8').matchAll(/^```(\w+)(.*?)\n(.*?)^```$/gms)) {
-        if (!note.includes('skip') && ['ts', 'sh', 'text', 'json'].includes(language)) blocks.push({language, text, file: join(folder, `${page}-${blocks.length}.ts`)});
+        if (!note.includes('skip') && ['ts', 'sh', 'text', 'json'].includes(language)) blocks.push({language, text, file: join(folder, `${basename(page)}-${blocks.length}.ts`)});
     }
     return blocks;
 }
@@ -82,8 +82,36 @@ for (const page of pages) {
     });
 }
 
+test('the first guide works in an empty folder, with its own commands', needsModel, async (t) => {
+    const server = await local();
+    atEnd(t, () => server.stop());
+    const cwd = mkdtempSync(join(tmpdir(), 'vectord-empty-'));
+    atEnd(t, () => rmSync(cwd, {recursive: true, force: true}));
+    const options = {cwd, env: {...process.env, VECTORD_URL: server.url, npm_config_offline: 'true', CLONE: join(client, '../..')}};
+    const page = readFileSync(join(guides, 'first-worker.md'), 'utf8');
+    const [, setup] = page.match(/^```sh skip\n(.*?)^```$/ms);
+    // The test must not need a registry, so it installs our own copy of tsx.
+    await run('bash', ['-ec', setup.replace('/path/to/clone', '"$CLONE"').replace(/ tsx$/m, ' "$CLONE/clients/typescript/node_modules/tsx"')], options);
+    const {agents} = new Client(server.url);
+    const printed = [];
+    let worker;
+    for (const [, file, text] of page.matchAll(/`npx tsx (\S+)`.*?^```ts\n(.*?)^```$/gms)) {
+        writeFileSync(join(cwd, file), text);
+        if (file === 'worker.ts') {
+            worker = startGroup(t, ['npx', 'tsx', file], options);
+            await eventually(() => worker.printed.includes(' does ') || assert.doesNotMatch(worker.printed, /error/i));
+        } else {
+            printed.push((await run('npx', ['tsx', file], options)).stdout);
+        }
+    }
+    assert.deepEqual(printed, ['Hello, Ada!\n', 'Dear Ada, thank you for your 4 words.\n', 'true\n']);
+    worker.signal('SIGINT');
+    await worker.ended;
+    assert.deepEqual(await agents.list(), [], `the worker stops in good order at Ctrl+C: ${worker.printed}`);
+});
+
 test('the types of the examples fit', async () => {
-    const files = pages.flatMap(blocksOf).filter(({language}) => language === 'ts');
+    const files = [...pages, '../../clients/typescript/README.md'].flatMap(blocksOf).filter(({language}) => language === 'ts');
     for (const {file, text} of files) writeFileSync(file, text);
     const types = ['--typeRoots', join(client, 'node_modules/@types'), '--types', 'node'];
     const options = [...types, '--noEmit', '--strict', '--noUncheckedIndexedAccess', '--target', 'es2022', '--module', 'nodenext'];

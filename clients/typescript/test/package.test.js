@@ -11,16 +11,16 @@ import './server.js'; // says where the server's program is
 const run = promisify(execFile);
 const client = join(import.meta.dirname, '..');
 const modules = join(client, '../../test/clients/node_modules');
-const bytesMax = 200_000;
+const bytesMax = 300_000;
 
 const first = `
 import {Client, Worker, local} from 'vectord';
 const server = await local();
 const worker = new Worker('mail', {url: server.url});
-worker.task('greet', (name) => \`Hello, \${name}!\`);
+worker.task('greet', (name, task) => task.step('greet', () => \`Hello, \${name}!\`));
 worker.run();
 const client = new Client(server.url);
-console.log(await client.tasks.result(await client.tasks.submit('mail', 'Ada')));
+console.log(await client.tasks.result(await client.tasks.submit('mail', 'Ada', {timeout: '1m'})));
 await worker.stop();
 await server.stop();
 `;
@@ -47,7 +47,8 @@ test('the package is small, and does its first task from an empty folder', async
             t.diagnostic(`${name} is not installed`);
             continue;
         }
-        const {stdout} = await run(program, [...args, 'first.mjs'], options);
+        const {stdout, stderr} = await run(program, [...args, 'first.mjs'], options);
+        assert.doesNotMatch(stderr, /lose their tasks|warning/i, name);
         assert.equal(stdout, 'Hello, Ada!\n', name);
     }
     const {stdout} = await run(join(folder, 'node_modules/.bin/vectord'), ['version'], options);

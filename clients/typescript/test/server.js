@@ -58,6 +58,13 @@ export async function eventually(condition) {
     }
 }
 
+/** Returns a promise with the function that resolves it. */
+export function gate() {
+    let open;
+    const opened = new Promise((resolve) => (open = resolve));
+    return {opened, open};
+}
+
 /** A logger for workers whose messages do not matter. */
 export const quiet = {info() {}, warn() {}};
 
@@ -73,4 +80,23 @@ export function startWorker(t, worker) {
 export function startProgram(name, ...args) {
     const child = spawn(process.execPath, [join(import.meta.dirname, 'fixtures', name), ...args], {stdio: ['ignore', 'pipe', 'inherit']});
     return Object.assign(child, {ended: once(child, 'close')});
+}
+
+/**
+ * Starts a program in a process group of its own, as a shell does, and kills the group at the end
+ * of the test. `printed` has both of its outputs.
+ */
+export function startGroup(t, [program, ...args], options = {}) {
+    const child = spawn(program, args, {...options, detached: true, stdio: ['ignore', 'pipe', 'pipe']});
+    const group = {ended: once(child, 'close'), printed: '', signal: (name) => process.kill(-child.pid, name)};
+    for (const pipe of [child.stdout, child.stderr]) pipe.on('data', (text) => (group.printed += text));
+    atEnd(t, async () => {
+        try {
+            group.signal('SIGKILL');
+        } catch (error) {
+            if (error.code !== 'ESRCH') throw error;
+        }
+        await group.ended;
+    });
+    return group;
 }

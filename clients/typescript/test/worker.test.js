@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import {after, before, test} from 'node:test';
 import {Client, LeaseLost, NotForMe, Retry, TaskCancelled, TaskFailed, Worker} from '../dist/index.js';
-import {eventually, needsModel, quiet, startMortal, startProgram, startServer, startWorker} from './server.js';
+import {eventually, gate, needsModel, quiet, startMortal, startProgram, startServer, startWorker} from './server.js';
 
 let server;
 let client;
@@ -13,13 +13,6 @@ before(async () => {
 after(() => server?.stop()); // no server if all tests are skipped
 
 const workerFor = (queue, options) => new Worker(queue, {url: server.url, log: quiet, ...options});
-
-/** Returns a promise with the function that resolves it. */
-function gate() {
-    let open;
-    const opened = new Promise((resolve) => (open = resolve));
-    return {opened, open};
-}
 
 test('a function gets typed input', async (t) => {
     const worker = workerFor('typed');
@@ -33,16 +26,15 @@ test('a function gets typed input', async (t) => {
     const wrong = await tasks.submit('typed', 'x', {type: 'double'});
     await assert.rejects(tasks.result(wrong), {code: 'invalid_payload', message: 'expected a number'});
     assert.equal((await tasks.get(wrong)).attempt, 1);
-    const unknown = await tasks.submit('typed', 1, {type: 'halve', maxAttempts: 1});
-    await assert.rejects(tasks.result(unknown), {code: 'unknown_type', message: 'this worker has no function halve, only double'});
-    assert.throws(() => worker.task('double', () => {}), /already has a function/);
+    assert.throws(() => worker.task('halve', () => {}), /already runs/);
+    assert.throws(() => workerFor('typed').task('double', () => {}).task('double', () => {}), /already has a function/);
     await assert.rejects(new Worker('typed').run(), /no function/);
 });
 
 test('a failed task is tried again', async (t) => {
     const worker = workerFor('shaky');
     worker.task('shake', (_, task) => {
-        if (task.attempt === 1) throw new Retry('not yet', {after: 1});
+        if (task.attempt === 1) throw new Retry('not yet');
         if (task.attempt === 2) throw new RangeError('x'.repeat(5000) + 'é');
         return task.attempt;
     });
@@ -70,13 +62,13 @@ test('a function asks people', async (t) => {
     startWorker(t, worker);
     const id = await client.tasks.submit('refunds', 250);
     const asked = () => client.tasks.get(id).then((task) => task.status === 'input_required' && task.inputRequest);
-    assert.deepEqual(await eventually(asked), {question: 'Refund 250?', answered: []});
+    assert.deepEqual(await eventually(asked), {question: 'Refund 250?'});
     await client.tasks.answer(id, {my_answer: 'yes'});
     const second = await eventually(async () => {
         const request = await asked();
-        return request?.answered?.length === 1 && request;
+        return request?.question?.question && request;
     });
-    assert.deepEqual(second, {question: {question: 'Why?'}, answered: [{question: 'Refund 250?', answer: {my_answer: 'yes'}}]});
+    assert.deepEqual(second, {question: {question: 'Why?'}});
     await client.tasks.answer(id, 'broken');
     assert.deepEqual(await client.tasks.result(id), {sure: {my_answer: 'yes'}, why: 'broken'});
     assert.equal(runs.length, 3);
@@ -166,8 +158,9 @@ test('follow-up tasks and memories are stored with the result', needsModel, asyn
     assert.deepEqual([memory.text, memory.sourceTaskId], ['The plan had 2 steps.', id]);
 
     // A result that the server does not accept must not block the worker, or spoil other results.
-    const refused = await client.tasks.submit('plans', 1, {type: 'forgetful', maxAttempts: 1});
+    const refused = await client.tasks.submit('plans', 1, {type: 'forgetful'});
     await assert.rejects(client.tasks.result(refused), /missing/);
+    assert.equal((await client.tasks.get(refused)).attempt, 1, 'a refusal that would repeat is final');
 });
 
 test('fast functions take tasks ahead, and slow ones return them', async (t) => {
@@ -232,15 +225,6 @@ test('the next worker returns at once what a crashed one held', async (t) => {
     assert.equal(await client.tasks.result(id), 2);
 });
 
-test('a function that computes keeps its lease', async () => {
-    await client.queues.set('sums', {leaseSeconds: 4});
-    const id = await client.tasks.submit('sums', 6000, {maxAttempts: 1});
-    const child = startProgram('busy.js', server.url, 'sums');
-    assert.equal(await client.tasks.result(id), 1);
-    child.kill('SIGTERM');
-    assert.deepEqual(await child.ended, [0, null]);
-});
-
 test('a worker goes on after the server was killed', async (t) => {
     const mortal = await startMortal(t);
     const {tasks} = new Client(mortal.url);
@@ -302,4 +286,24 @@ test('a task that is handed back goes to the next best worker', needsModel, asyn
     assert.equal((await client.queues.examples('desk', {tradeId: example.tradeId})).length, 2);
     assert.equal(await client.queues.forgetExamples('desk', {taskId}), 1);
     assert.equal(await client.queues.forgetExamples('desk', {all: true}), 1);
+});
+
+test('a task goes only to a worker that has its function', async (t) => {
+    startWorker(t, workerFor('rolling', {name: 'old'}).task('old', () => 'old'));
+    await eventually(() => client.agents.get('old').catch(() => false));
+    const id = await client.tasks.submit('rolling', null, {type: 'new'});
+    assert.equal(await client.tasks.run('rolling', null, {type: 'old'}), 'old');
+    startWorker(t, workerFor('rolling').task('new', (_, task) => task.attempt));
+    assert.equal(await client.tasks.result(id), 1);
+});
+
+test('a text chooses the function', needsModel, async (t) => {
+    const worker = workerFor('inbox', {name: 'inbox'});
+    worker.task('reply', {description: 'answer a customer'}, (_, task) => task.type);
+    worker.task('clean', {examples: ['remove junk from the inbox']}, (_, task) => task.type);
+    assert.throws(() => worker.task('many', {description: 'x', examples: Array(16).fill('x')}, () => {}), /at most 16/);
+    startWorker(t, worker);
+    assert.equal(await client.tasks.run('inbox', null, {text: 'delete the spam'}), 'clean');
+    assert.equal(await client.tasks.run('inbox', null, {text: 'answer this client'}), 'reply');
+    assert.deepEqual((await client.agents.get('inbox')).functions.map(({name}) => name).sort(), ['clean', 'reply']);
 });

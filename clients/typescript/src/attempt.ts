@@ -1,0 +1,434 @@
+import {currentScope, within} from './context.js';
+import {type Duration, sleep} from './duration.js';
+import {VectordError} from './errors.js';
+import {deliver, type Heartbeats, Outbox, wouldRepeat} from './heartbeats.js';
+import {fromServer, stringify, toServer} from './json.js';
+import {chunkBytesMax, encode, logBytesMax, memoryResultBytesMax, progressBytesMax, resultBytesMax, shorten} from './limits.js';
+import {type Dedup, memoryBody, type MemoryOptions} from './memories.js';
+import {causesOf, Fail, failed, messageOf, NotForMe, orElse, type Outcome, outcomeOf, released, Retry, Suspended} from './outcomes.js';
+import {type Child, type ChildOptions, type LogLevel, logLevels, type StepContext} from './running.js';
+import type {Parent} from './schema.js';
+import {Steps} from './steps.js';
+import {taskBody, type TaskOptions} from './tasks.js';
+import {pathOf, type Transport} from './transport.js';
+
+/** How long a function may go on after its signal has aborted. Then the worker abandons it. */
+export const abandonAfterMs = 3000;
+
+const signalSpreadMs = 200; // a signal to all processes of a service may reach a child first
+const parentsAtOnce = 8; // requests for results that a lease has left out
+
+/** A task as the server hands it out, with the names of the API. */
+export interface Leased {
+    readonly task_id: string;
+    readonly lease_id: string;
+    readonly queue: string;
+    readonly attempt: number;
+    readonly type?: string;
+    readonly function?: string;
+    readonly text?: string;
+    readonly payload?: unknown;
+    readonly metadata?: Record<string, unknown>;
+    readonly parents?: {task_id: string; result?: unknown; result_omitted?: boolean}[];
+    readonly parent_id?: string;
+    readonly run_id?: string;
+    readonly steps?: number;
+    readonly timeout_seconds?: number;
+    readonly durable?: boolean;
+    readonly updated_at: string;
+    readonly lease_expires_at: string;
+}
+
+/** A function of a worker, with what it needs to know about its tasks. */
+export interface TaskFunction {
+    readonly run: (input: unknown, task: unknown) => unknown;
+    readonly parse: ((payload: unknown) => unknown) | undefined;
+    readonly description: string | undefined;
+    readonly examples: readonly string[];
+}
+
+/** The parts of a worker that its attempts use. */
+export interface Host {
+    readonly transport: Transport;
+    readonly heartbeats: Heartbeats;
+    readonly functions: ReadonlyMap<string, TaskFunction>;
+    /** Aborts when the worker begins to shut down. */
+    readonly stopping: AbortSignal;
+    warn(message: string, ...error: [unknown?]): void;
+    /** Takes a function that the worker no longer waits for. The promise resolves at its end. */
+    abandoned(ended: Promise<void>): void;
+}
+
+/**
+ * One attempt at a task: it runs the function, and turns what comes of it into an outcome. The
+ * function sees it as a `RunningTask`.
+ *
+ * An attempt ends in stages. First it is closed: no step starts any more. Running steps finish and
+ * are stored. Then the signal aborts, unless the task has completed; an interruption aborts it at
+ * once. A function that still runs after `abandonAfterMs` is abandoned, and stores nothing more.
+ */
+export class Attempt {
+    /** When the server handed out the task, by `performance.now()`. */
+    readonly since = performance.now();
+    /** When the task's timeout passes, by `Date.now()`. */
+    readonly timeoutAt: number;
+    /** When to extend the lease; undefined: not computed yet. */
+    renewAt: number | undefined;
+    /** The outcome that is being sent to the server. */
+    outcome: Outcome | undefined;
+    /** The function or one of its steps runs. */
+    active = false;
+    /** Why no step starts any more. */
+    closed: Error | undefined;
+    /** The signal has aborted. */
+    interrupted = false;
+
+    private verdict: Outcome | undefined; // once it is set, the function's result does not count
+    private over = false; // the function has ended or was abandoned, and can store nothing
+    private giveUp = () => {}; // makes `run` stop waiting for the function
+    private abandonTimer: ReturnType<typeof setTimeout> | undefined;
+
+    // Most functions need none of these, so they are made on demand.
+    private controller: AbortController | undefined;
+    private abortion: Promise<never> | undefined;
+    private ownOutbox: Outbox | undefined;
+    private ownSteps: Steps | undefined;
+    private ownParents: Parent[] | undefined;
+    private followUps: Record<string, unknown[]> | undefined;
+    private memories: {collection: string; memories: unknown[]; dedup?: {action: Dedup}} | undefined;
+
+    constructor(
+        private readonly leased: Leased,
+        private readonly host: Host,
+    ) {
+        this.timeoutAt = leased.timeout_seconds ? Date.now() + leased.timeout_seconds * 1000 : Infinity;
+    }
+
+    /** Runs the function, and returns what to tell the server. It never rejects. */
+    async run(): Promise<Outcome> {
+        if (this.verdict) return this.verdict; // it was cancelled before its turn
+        this.active = true;
+        const ended = within({task: this}, () => this.execute());
+        await new Promise<void>((resolve) => {
+            this.giveUp = resolve;
+            void ended.then(resolve);
+        });
+        clearTimeout(this.abandonTimer);
+        if (this.active) {
+            const message = `the function was abandoned, because it went on after this: ${messageOf(this.signal.reason)}`;
+            this.log(message, 'warning');
+            this.host.warn(`${this.title}: ${message}; pass task.signal to the calls that it waits for`);
+            this.host.abandoned(ended);
+        }
+        this.over = true;
+        if (this.ownOutbox) await this.ownOutbox.flush({withProgress: this.verdict!.call !== 'complete'});
+        return this.verdict!;
+    }
+
+    private async execute(): Promise<void> {
+        let result: unknown;
+        try {
+            result = await this.invoke();
+        } catch (error) {
+            if (!this.verdict && wasSignalled(error) && (await this.workerStops())) this.verdict ??= released;
+            this.verdict ??= this.failure(error);
+        }
+        this.closed ??= functionEnded;
+        if (this.ownSteps) await this.ownSteps.idle();
+        this.verdict ??= this.completed(result);
+        this.active = false;
+        if (this.verdict.call !== 'complete') this.abort(this.closed); // stops what it left behind
+    }
+
+    private async invoke(): Promise<unknown> {
+        const {functions} = this.host;
+        const found = functions.get(this.leased.function ?? this.type) ?? (this.type === '' && functions.size === 1 ? [...functions.values()][0] : undefined);
+        if (!found) {
+            const known = [...functions.keys()].join(', ');
+            throw new Retry(this.type ? `this worker has no function ${this.type}, only ${known}` : `the task needs a type: ${known}`, {code: 'unknown_type'});
+        }
+        // The guard learns whose code runs when a callback begins, so this one begins with `await`.
+        if (this.leased.parents || this.timeoutAt < Infinity) await this.fetchParents();
+        let input = this.leased.payload;
+        if (found.parse) {
+            try {
+                input = await found.parse(input);
+            } catch (cause) {
+                throw new Fail(messageOf(cause), {code: 'invalid_payload', cause});
+            }
+        }
+        return found.run(input, this);
+    }
+
+    /** Fetches the results that were too large for the lease. */
+    private async fetchParents(): Promise<void> {
+        const omitted = this.leased.parents?.filter((parent) => parent.result_omitted) ?? [];
+        while (omitted.length > 0) {
+            await Promise.all(omitted.splice(0, parentsAtOnce).map(async (parent) => {
+                parent.result = (await this.fetch<{result?: unknown}>(`${pathOf('tasks', parent.task_id)}/result?wait_ms=0`)).result;
+                delete parent.result_omitted;
+            }));
+        }
+    }
+
+    private async workerStops(): Promise<boolean> {
+        await sleep(signalSpreadMs, this.host.stopping).catch(() => undefined);
+        return this.host.stopping.aborted;
+    }
+
+    private failure(error: unknown): Outcome {
+        const isExpected = orElse(() => error instanceof Retry || error instanceof NotForMe, false);
+        if (!isExpected) this.host.warn(`${this.title} failed:`, error);
+        return outcomeOf(error, this.ownSteps?.stepOf(error));
+    }
+
+    private completed(result: unknown): Outcome {
+        try {
+            let fields = `,"result":${this.encodeResult('the result', result)}`;
+            if (this.followUps) fields += `,"tasks":${stringify(this.followUps)}`;
+            if (this.memories) fields += `,"memories":${stringify(this.memories)}`;
+            return {call: 'complete', fields};
+        } catch (error) {
+            return this.failure(error instanceof Fail ? error : new Fail(messageOf(error), {code: 'invalid_result'}));
+        }
+    }
+
+    // Ends that the function has not chosen.
+
+    /** Ends the attempt at once. An earlier verdict stays. */
+    interrupt(verdict: Outcome, reason: Error): void {
+        this.verdict ??= verdict;
+        this.closed ??= reason;
+        if (!this.over) this.abort(reason);
+    }
+
+    revoke(reason: Error): void {
+        this.interrupt(released, reason);
+    }
+
+    suspend(wait: Outcome): void {
+        this.interrupt(wait, this.closed ?? new Suspended('the function ends here, and runs again when its wait is over'));
+    }
+
+    checkTimeout(): void {
+        if (Date.now() < this.timeoutAt || this.interrupted) return;
+        const message = `the attempt took longer than its timeout of ${this.leased.timeout_seconds} s`;
+        this.interrupt(failed('attempt_timeout', message), new DOMException(message, 'TimeoutError'));
+    }
+
+    refused(error: VectordError, step: string | undefined): void {
+        this.host.warn(`the server refused data of ${this.title}: ${error.message}`);
+        const verdict = failed(error.code ?? 'refused', error.message, {final: wouldRepeat(error), step});
+        if (this.verdict?.call !== 'fail') this.verdict = verdict; // also after the function's end
+        this.failAfterSteps(verdict, error);
+    }
+
+    stray(error: unknown): void {
+        if (this.active && !this.verdict) {
+            const reason = new Error(`nobody handled an error of the function: ${messageOf(error)}`, {cause: error});
+            this.failAfterSteps(this.failure(error), reason);
+        } else if (!causesOf(error).some((one) => one === this.closed || one === this.controller?.signal.reason)) {
+            this.host.warn(`${this.title} has ended, and left an error that nobody handled:`, error);
+        }
+    }
+
+    private failAfterSteps(verdict: Outcome, reason: Error): void {
+        this.verdict ??= verdict;
+        this.closed ??= reason;
+        void this.steps.idle().then(() => this.interrupt(verdict, reason));
+    }
+
+    private abort(reason: Error): void {
+        if (this.interrupted) return;
+        this.interrupted = true;
+        if (this.active) this.abandonTimer = setTimeout(() => this.giveUp(), abandonAfterMs);
+        // In the task's scope, so that a listener that throws harms no other task.
+        within({task: this}, () => (this.controller ??= new AbortController()).abort(reason));
+    }
+
+    // For the engine and the steps.
+
+    get title(): string {
+        return `task ${this.id} (${this.type || this.queue})`;
+    }
+
+    /** How long the server gave the task to this worker. Both times are from the server's clock. */
+    get leaseMs(): number {
+        return Date.parse(this.leased.lease_expires_at) - Date.parse(this.leased.updated_at);
+    }
+
+    get hasSteps(): boolean {
+        return Boolean(this.leased.steps);
+    }
+
+    get outbox(): Outbox {
+        return (this.ownOutbox ??= new Outbox(this, this.host.heartbeats));
+    }
+
+    private get steps(): Steps {
+        return (this.ownSteps ??= new Steps(this));
+    }
+
+    /** The name of the step whose function is running here. */
+    private get currentStep(): string | undefined {
+        const scope = currentScope();
+        return scope?.task === this && scope.step?.active ? scope.step.name : undefined;
+    }
+
+    /** Throws inside a step, because a later run skips the step with everything in it. */
+    refuseInStep(what: string): void {
+        const step = this.currentStep;
+        if (step !== undefined) throw new Fail(`${what} cannot be inside the step ${step}: move it out`, {code: 'nested_step'});
+    }
+
+    /** Rejects with the reason why the attempt is closed. */
+    async refuse(): Promise<never> {
+        await sleep(1); // a loop that catches the error and tries again must not block the thread
+        throw this.closed;
+    }
+
+    /** Rejects when the signal aborts. */
+    aborted(): Promise<never> {
+        return (this.abortion ??= new Promise((_, reject) => {
+            this.signal.throwIfAborted();
+            this.signal.addEventListener('abort', () => reject(this.signal.reason as Error));
+        }));
+    }
+
+    store(name: string, json: string, isChild = false): Promise<string | undefined> {
+        return this.over ? this.refuse() : this.outbox.store(name, json, isChild);
+    }
+
+    /** Reads something that the function cannot do without. If that fails, so does the attempt. */
+    async fetch<T>(path: string): Promise<T> {
+        try {
+            return await deliver<T>(this.host.transport, 'GET', path, undefined, this.signal);
+        } catch (error) {
+            if (error instanceof VectordError) this.refused(error, undefined);
+            throw error;
+        }
+    }
+
+    encodeResult(what: string, result: unknown): string {
+        try {
+            return encode(what, result, this.leased.durable === false ? memoryResultBytesMax : resultBytesMax);
+        } catch (error) {
+            throw new Fail(messageOf(error), {code: 'invalid_result'});
+        }
+    }
+
+    // For the function. `RunningTask` describes these.
+
+    get id() {
+        return this.leased.task_id;
+    }
+    get queue() {
+        return this.leased.queue;
+    }
+    get type() {
+        return this.leased.type || this.leased.function || '';
+    }
+    get text() {
+        return this.leased.text ?? '';
+    }
+    get attempt() {
+        return this.leased.attempt;
+    }
+    get leaseId() {
+        return this.leased.lease_id;
+    }
+    get parentId() {
+        return this.leased.parent_id;
+    }
+    get runId() {
+        return this.leased.run_id ?? this.id;
+    }
+    get metadata() {
+        return this.leased.metadata ?? {};
+    }
+    get parents() {
+        return (this.ownParents ??= fromServer(this.leased.parents ?? []) as Parent[]);
+    }
+    get signal() {
+        if (!this.controller) {
+            this.controller = new AbortController();
+            allowManyListeners(this.controller.signal);
+        }
+        return this.controller.signal;
+    }
+
+    step(name: string, run: (context: StepContext) => unknown): Promise<unknown> {
+        return this.steps.step(name, run);
+    }
+
+    spawn(name: string, type: string, payload?: unknown, options?: ChildOptions): Promise<Child> {
+        return this.steps.spawn(name, {...options, type, payload});
+    }
+
+    gather(children: readonly Child[]): Promise<unknown[]> {
+        return this.steps.gather(children);
+    }
+
+    settled(children: readonly Child[]): Promise<PromiseSettledResult<unknown>[]> {
+        return this.steps.settled(children);
+    }
+
+    call(name: string, type: string, payload?: unknown, options?: ChildOptions): Promise<unknown> {
+        return this.steps.call(name, {...options, type, payload});
+    }
+
+    sleep(name: string, duration: Duration): Promise<void> {
+        return this.steps.sleep(name, duration);
+    }
+
+    ask(question: unknown): Promise<unknown> {
+        return this.steps.ask(question);
+    }
+
+    async stream(chunk: unknown): Promise<void> {
+        const step = this.currentStep;
+        // A step that runs to its end in a closed attempt is stored, so its output must be whole.
+        if (this.over || (this.closed && (step === undefined || this.interrupted))) return this.refuse();
+        const json = encode('the chunk', chunk, chunkBytesMax);
+        await this.outbox.stream(`{"chunk":${json}${step === undefined ? '' : `,"step":${stringify(step)}`}}`);
+    }
+
+    log(text: string, level: LogLevel = 'info'): void {
+        if (!logLevels.includes(level)) throw new TypeError(`${stringify(level)} is no log level, expected one of ${logLevels.join(', ')}`);
+        if (!this.over) this.outbox.log(stringify({log: shorten(String(text), logBytesMax) || ' ', level, step: this.currentStep}));
+    }
+
+    progress(value: unknown): void {
+        const json = encode('the progress', value, progressBytesMax);
+        if (!this.over) this.outbox.progress = json;
+    }
+
+    submit(queue: string, payload?: unknown, options: TaskOptions & {ref?: string} = {}): void {
+        this.refuseInStep('task.submit');
+        this.followUps ??= {};
+        (this.followUps[queue] ??= []).push(toServer(taskBody({...options, payload})));
+    }
+
+    remember(text: string, {collection, dedup, ...options}: MemoryOptions & {collection: string; dedup?: Dedup}): void {
+        this.refuseInStep('task.remember');
+        const memory = toServer(memoryBody({...options, text} as MemoryOptions));
+        this.memories ??= {collection, memories: [], ...(dedup && {dedup: {action: dedup}})};
+        if (this.memories.collection !== collection) {
+            throw new TypeError(`this task already remembers something in ${JSON.stringify(this.memories.collection)}`);
+        }
+        this.memories.memories.push(memory);
+    }
+}
+
+/** All attempts share this error, because making one takes longer than a fast task. */
+const functionEnded = new Error('the function of the task has ended');
+
+/** Reports whether an error says that a child process died of a signal that also stops workers. */
+function wasSignalled(error: unknown): boolean {
+    return causesOf(error).some((one) => orElse(() => ['SIGTERM', 'SIGINT'].includes((one as {signal: string}).signal), false));
+}
+
+/** Node warns of more than 10 listeners, but many requests may share a signal. */
+export function allowManyListeners(signal: AbortSignal): void {
+    globalThis.process?.getBuiltinModule?.('node:events').setMaxListeners(0, signal);
+}
