@@ -154,7 +154,7 @@ export class Outbox {
     refused(beat: Beat, error: VectordError): void {
         if (beat.count + (beat.progress === undefined ? 0 : 1) > 1) {
             this.suspects = beat.count; // the other steps were paid for, so they must be stored
-        } else {
+        } else if (beat.count > 0 || wouldRepeat(error)) { // otherwise the next heartbeat repeats it
             const [item] = this.remove(beat);
             this.sender.refused(error, item?.step?.name);
             item?.step?.reject(error);

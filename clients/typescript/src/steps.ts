@@ -80,7 +80,7 @@ export class Steps {
     }
 
     sleep(name: string, duration: Duration): Promise<void> {
-        return this.perform(`the sleep ${name}`, async () => {
+        return this.wait(`the sleep ${name}`, async () => {
             const sleepMs = Math.max(1, Math.ceil(toMilliseconds(duration)));
             const stored = await this.claim(name, 'sleep');
             if (stored?.status === 'completed') return undefined;
@@ -95,21 +95,21 @@ export class Steps {
     }
 
     call(name: string, task: NewTask): Promise<unknown> {
-        return this.perform(`the child ${name}`, async () => {
+        return this.wait(`the child ${name}`, async () => {
             const outcomes = await this.outcomesOf([await this.submit(name, task)]);
             return outcomes === mustWait ? mustWait : valuesOf(outcomes)[0];
         });
     }
 
     gather(children: Iterable<Child>): Promise<unknown[]> {
-        return this.perform('gather', async () => {
+        return this.wait('gather', async () => {
             const outcomes = await this.outcomesOf([...children]);
             return outcomes === mustWait ? mustWait : valuesOf(outcomes);
         });
     }
 
     settled(children: Iterable<Child>): Promise<PromiseSettledResult<unknown>[]> {
-        return this.perform('settled', () => this.outcomesOf([...children]));
+        return this.wait('settled', () => this.outcomesOf([...children]));
     }
 
     private async submit(name: string, task: NewTask): Promise<Child> {
@@ -137,7 +137,7 @@ export class Steps {
     }
 
     ask(question: unknown): Promise<unknown> {
-        return this.perform('a question', async () => {
+        return this.wait('a question', async () => {
             // The name depends on the questions before: "Are you sure?" means the previous one.
             const json = canonical(question);
             const name = await (this.lastQuestion = this.lastQuestion.then(async (previous) => `ask ${await digest(previous + json)}`));
@@ -163,6 +163,13 @@ export class Steps {
             this.idleListeners.push(resolve);
             void this.checkIdle();
         });
+    }
+
+    private wait<T>(what: string, work: () => Promise<T | typeof mustWait>): Promise<T> {
+        const result = new Wait<T>((resolve) => resolve(this.perform(what, work)));
+        result.catch(() => {}); // as in perform
+        result.checkCaller = () => this.attempt.refuseInStep(what);
+        return result;
     }
 
     private perform<T>(what: string, work: () => Promise<T | typeof mustWait>): Promise<T> {
@@ -215,6 +222,23 @@ export class Steps {
             }
             return all;
         })());
+    }
+}
+
+/**
+ * The promise of a wait, which checks who awaits it. A wait stays pending while a step runs, so a
+ * step that awaited it would never end. `await` calls `then` only for subclasses of Promise.
+ */
+class Wait<T> extends Promise<T> {
+    checkCaller = () => {};
+
+    override then<A = T, B = never>(fulfilled?: ((value: T) => A | PromiseLike<A>) | null, rejected?: ((reason: unknown) => B | PromiseLike<B>) | null): Promise<A | B> {
+        try {
+            this.checkCaller();
+        } catch (error) {
+            return Promise.reject(error as Error).then(fulfilled, rejected);
+        }
+        return super.then(fulfilled, rejected);
     }
 }
 

@@ -77,8 +77,8 @@ describe('a worker as a program', {concurrency: true}, () => {
     test('a second signal ends the process, unless it is an echo of the first', async (t) => {
         const {program} = await start(t, 'twice');
         const begin = performance.now();
-        const timer = setInterval(() => program.signal('SIGINT'), 20);
-        const ended = await program.ended.finally(() => clearInterval(timer));
+        await eventually(() => !program.signal('SIGINT'));
+        const ended = await program.ended;
         assert.deepEqual([ended, performance.now() - begin > 900], [[null, 'SIGINT'], true]);
     });
 

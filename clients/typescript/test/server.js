@@ -88,15 +88,20 @@ export function startProgram(name, ...args) {
  */
 export function startGroup(t, [program, ...args], options = {}) {
     const child = spawn(program, args, {...options, detached: true, stdio: ['ignore', 'pipe', 'pipe']});
-    const group = {ended: once(child, 'close'), printed: '', signal: (name) => process.kill(-child.pid, name)};
-    for (const pipe of [child.stdout, child.stderr]) pipe.on('data', (text) => (group.printed += text));
-    atEnd(t, async () => {
+    /** Returns false if the group has ended. */
+    const signal = (name) => {
         try {
-            group.signal('SIGKILL');
+            return process.kill(-child.pid, name);
         } catch (error) {
             if (error.code !== 'ESRCH') throw error;
+            return false;
         }
-        await group.ended;
+    };
+    const group = {ended: once(child, 'close'), printed: '', signal};
+    for (const pipe of [child.stdout, child.stderr]) pipe.on('data', (text) => (group.printed += text));
+    atEnd(t, () => {
+        signal('SIGKILL');
+        return group.ended;
     });
     return group;
 }

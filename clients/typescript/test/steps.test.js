@@ -90,6 +90,10 @@ test('misuse is final', async (t) => {
     await f('duplicate_step', (_, task) => Promise.all([task.step('a', () => 1), task.step('a', () => 2)]));
     await f('step_conflict', (_, task) => (task.attempt === 1 ? task.sleep('a', 1) : task.step('a', () => 1)));
     await f('nested_step', (_, task) => task.step('a', () => sleep(1).then(() => task.sleep('b', 1))));
+    await f('nested_step', (_, task) => {
+        const page = task.call('page', 'child');
+        return task.step('a', async () => await page);
+    });
     await f('nested_step', (_, task) => task.step('a', () => task.step('b', () => 1)));
     await f('nested_step', (_, task) => task.step('a', () => task.submit('lost')));
     await f('invalid_step', (_, task) => task.step('a\n', () => 1));
