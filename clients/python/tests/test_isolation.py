@@ -22,13 +22,14 @@ import pytest
 from conftest import GIVE_UP_SECONDS, eventually
 
 import vectord
-from vectord._worker import engine
+from vectord._worker import engine, runners
 
 
 @pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine, "ABANDON_SECONDS", 0.2)
     monkeypatch.setattr(engine, "TICK", 0.1)
+    monkeypatch.setattr(runners, "BLOCKED_SECONDS", 1.0)
 
 
 def healthy() -> str:
@@ -248,11 +249,11 @@ def test_processes_end_with_a_killed_worker(client: vectord.Client, queue: str) 
 
 
 HOOKS = """
-def post_worker_init(_):
+def post_worker_init(worker):
     import web
     web.worker.start()
 
-def worker_exit(*_):
+def worker_exit(server, worker):
     import web
     web.worker.stop()
 """
@@ -273,6 +274,7 @@ def test_gunicorn(client: vectord.Client, queue: str, tmp_path: Path, preload: b
         environment = {**os.environ, "QUEUE": queue, "PROCESSES": str(processes), "HOME": str(tmp_path)}
         with running(*arguments, "web:application", env=environment, pass_fds=[listener.fileno()]) as gunicorn:
             eventually("both workers", lambda: len(agents()) == 2 or gunicorn.poll() is not None)
+            assert gunicorn.poll() is None
             url = f"http://127.0.0.1:{listener.getsockname()[1]}"
             paths = [f"/{n}" for n in range(40)]
             with httpx.Client(base_url=url, timeout=GIVE_UP_SECONDS) as http:

@@ -338,11 +338,12 @@ class Engine:
             await asyncio.sleep(TICK)
             now = time.monotonic()
             for held in list(self._held.values()):
-                if held.stopped_at is None and 0 < held.leased.timeout_seconds < now - held.since:
-                    held.timed_out = True
-                    self._interrupt(held)
-                elif held.stopped_at is not None and now - held.stopped_at > ABANDON_SECONDS:
+                if held.stopped_at is None:
+                    held.timed_out = 0 < held.leased.timeout_seconds < now - held.since
+                elif now - held.stopped_at > ABANDON_SECONDS:
                     self._abandon(held.leased)
+                if held.timed_out or held.stopped_at is not None:
+                    self._interrupt(held)  # again each time, which also shows whether an event loop is blocked
 
     def _interrupt(self, held: _Held) -> None:
         if held.stopped_at is None:
@@ -353,8 +354,8 @@ class Engine:
         if not self._runners.abandon(leased.lease_id):
             return
         logger.warning("abandoning the function of task %s, which did not stop when it was interrupted", leased.task_id)
-        if self._runners.abandoned() > max(ABANDONED_MAX, self._places) and self._problem is None:
-            count = self._runners.abandoned()
+        count = self._runners.abandoned()
+        if count > max(ABANDONED_MAX, self._places) and self._problem is None:
             self._problem = RuntimeError(f"{count} functions hang: give their calls timeouts, or use processes=")
             logger.error("stopping, because %s", self._problem)
             self._stopping.set()

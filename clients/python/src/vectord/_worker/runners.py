@@ -7,6 +7,7 @@ import collections
 import contextlib
 import queue
 import threading
+import time
 from collections.abc import Callable
 from typing import Protocol
 
@@ -16,6 +17,7 @@ from .outcomes import Leased, Outcome, describe, failed, released
 from .process import Process, Setup
 
 CLOSE_SECONDS = 1.0  # for functions that ignore that they were cancelled
+BLOCKED_SECONDS = 4.0  # an event loop that does nothing for so long counts as blocked
 
 Done = Callable[[Outcome], None]
 
@@ -158,9 +160,10 @@ class Loop(Runner):
         self._lock = threading.Lock()  # guards the fields below
         self._free = list(places)
         self._queue: collections.deque[str] = collections.deque()
+        self._closed = False
         self._loop = self._start()
         self._works: set[asyncio.Task[Outcome]] = set()  # the loop has only weak references to them
-        self._unanswered: set[str] = set()  # the leases whose `stop` the loop has not seen
+        self._probed_at: float | None = None  # since when the loop has not reacted to a `stop`
 
     def _start(self) -> asyncio.AbstractEventLoop:
         loop = self._loop = new_loop()
@@ -170,7 +173,6 @@ class Loop(Runner):
                 run_until_stopped(loop)
             _close(loop)
 
-        self._closed = False
         threading.Thread(target=run, name="vectord-loop", daemon=True).start()
         return loop
 
@@ -180,20 +182,27 @@ class Loop(Runner):
         self._loop.call_soon_threadsafe(self._dispatch)
 
     def stop(self, lease_id: str) -> None:
-        if lease_id in self._running:
-            self._unanswered.add(lease_id)
-            self._loop.call_soon_threadsafe(self._unanswered.discard, lease_id)
+        if lease_id in self._running and self._probed_at is None:
+            self._probed_at = time.monotonic()
+            self._loop.call_soon_threadsafe(self._react)
         super().stop(lease_id)
 
+    def _react(self) -> None:
+        if asyncio.get_running_loop() is self._loop:
+            self._probed_at = None
+
     def abandon(self, lease_id: str) -> bool:
-        if lease_id not in self._unanswered or lease_id not in self._running:
+        probed_at = self._probed_at
+        if probed_at is None or lease_id not in self._running:
             return super().abandon(lease_id)
+        if time.monotonic() - probed_at < BLOCKED_SECONDS:
+            return False  # the loop may only be busy, and the engine asks again
         # A function blocks the whole loop. Its neighbours start again in a new one, and lose no
         # attempt.
         with self._lock:
             blocked, leases = self._loop, list(self._running)
-            self._unanswered.clear()
             self._start()
+            self._probed_at = None
         for lease in leases:
             super().abandon(lease)
         self.abandoned -= set(leases) - {lease_id}  # they occupy only one thread together
