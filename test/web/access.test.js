@@ -9,7 +9,7 @@ import {needsModel, startAgain, startServer} from '../clients/server.js';
 import {both, call, devices, fill, go, open, pageOf, serve, stopAfterPages} from './browser.js';
 
 const key = 'a key that is long enough for tokens';
-const all = ['', 'start', 'collections/notes', 'collections/notes/memories', 'collections/notes/visualize', 'collections/notes/settings', 'tasks', 'queues/desk', 'agents', 'metrics', 'console', 'cluster'];
+const all = ['', 'start', 'collections/notes', 'collections/notes/memories', 'collections/notes/visualize', 'collections/notes/settings', 'tasks', 'queues/desk', 'agents', 'schedules', 'schedules/report', 'flags', 'flags/ranking', 'metrics', 'console', 'cluster'];
 
 both('keys', async (t, device) => {
     const server = await serve(t, '--api-key', key, '--read-only-api-key', 'only reading', '--jwt-rbac');
@@ -29,7 +29,7 @@ both('keys', async (t, device) => {
         await go(page, path);
         await page.getByRole('heading', {level: 1}).waitFor();
         await page.waitForFunction(() => !document.querySelector('.loading'));
-        const forbidden = page.getByRole('button', {name: /^(Submit a task|Add a point|Edit|Delete|Drain|Pause|Redrive|Remember something|Take a snapshot|New collection|Change|Load the manual)$/});
+        const forbidden = page.getByRole('button', {name: /^(Submit a task|Add a point|Edit|Delete|Drain|Pause|Redrive|Remember something|Take a snapshot|New collection|Change|Load the manual|New schedule|Run now|New flag|Disable|Give to all)$/});
         assert.equal(await forbidden.count(), 0, `a button at ${path} that a key for reading may not use`);
     }
     await check();

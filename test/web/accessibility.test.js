@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict';
 import axe from 'axe-core';
 import {both, call, fill, go, open, pageOf, serve} from './browser.js';
+import {failedResearch} from './research.js';
 
 both('no violation of accessibility', async (t, device) => {
     const server = await serve(t);
@@ -11,6 +12,7 @@ both('no violation of accessibility', async (t, device) => {
     const failed = await submit('the compiler reports an error');
     await end(await lease('ann'), 'fail', {error: {code: 'no_access', message: 'the branch is private'}, retryable: false});
     const waiting = await submit('translate this');
+    const {root} = await failedResearch(server);
     const {page} = await open(t, pageOf(server), device, {bypassCSP: true});
     await page.evaluate(axe.source);
     const found = [];
@@ -22,7 +24,8 @@ both('no violation of accessibility', async (t, device) => {
     const pages = {
         '': 'Searches per second', 'start': 'Load the manual', 'collections/notes?text=food': 'How was this found?', 'collections/notes/memories?text=trains': 'importance',
         'collections/notes/visualize?color=city': 'Near points', 'collections/notes/settings': 'Searches', 'tasks': 'translate this', 'queues/desk': 'translate this',
-        [`tasks/${failed}`]: 'the branch is private', [`tasks/${waiting}`]: 'Why does it wait?', 'agents': 'Who would get a task?', 'metrics': 'The slowest searches',
+        [`tasks/${failed}?routing`]: 'gets the task', [`tasks/${waiting}`]: 'Why does it wait?', 'agents': 'Who would get a task?', 'metrics': 'The slowest searches',
+        [`tasks/${root}`]: 'Answer: yes', 'schedules': 'Europe/Berlin', 'schedules/report': 'Next run', 'flags': 'rolling out', 'flags/ranking': '1: saved',
         'console': 'The answer appears here', 'cluster': 'This server works alone', 'nowhere': 'There is no such page',
     };
     for (const [path, text] of Object.entries(pages)) {
@@ -31,7 +34,8 @@ both('no violation of accessibility', async (t, device) => {
         await check(path);
     }
     for (const [path, name] of [['', 'New collection'], ['collections/notes', 'Add a point'], ['collections/notes', 'Edit'], ['collections/notes/memories', 'Remember something'],
-        ['collections/notes/settings', 'Change'], ['tasks', 'Submit a task'], ['queues/desk', 'Settings'], ['collections/notes', 'As code']]) {
+        ['collections/notes/settings', 'Change'], ['tasks', 'Submit a task'], ['queues/desk', 'Settings'], ['collections/notes', 'As code'],
+        ['schedules', 'New schedule'], ['flags/ranking', 'Give to all'], ['flags', 'New flag']]) {
         await go(page, path);
         await page.getByRole('button', {name}).first().click();
         await page.getByRole('dialog').waitFor();

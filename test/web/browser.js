@@ -123,7 +123,13 @@ export async function go(page, path) {
     await page.evaluate((hash) => (location.hash = hash), `#/${path}`);
 }
 
-/** Fills a server with a collection of notes, a queue with tasks of all kinds, and agents. */
+/** A flag with all its parts. It is a text because 1.0 must stay a float. */
+export const ranking = `{"description": "How hits are ranked", "variants": {"old_way": 1.0, "new_way": 2.5}, "default_variant": "old_way",
+    "rules": [{"filter": {"must": [{"key": "plan_name", "match": {"value": "pro"}}]}, "variant": "new_way"}],
+    "rollout": {"variant": "new_way", "steps": [{"percent": 10, "duration_seconds": 3600}, {"percent": 100}]},
+    "guards": [{"metric": "errors", "max": 0.02, "window_seconds": 5, "min_outcomes": 3, "return_to": "old_way"}]}`;
+
+/** Fills a server with a collection of notes, agents, a schedule and a flag. */
 export async function fill(server, key) {
     const send = (...request) => call(server, ...request, key);
     await send('PUT', '/collections/notes', {vectors: {size: 256, distance: 'Cosine'}, sparse_vectors: {bm25: {modifier: 'idf'}}});
@@ -140,6 +146,8 @@ export async function fill(server, key) {
     ]});
     await send('PUT', '/agents/ann', {queues: ['desk'], texts: ['fix programs that crash or do not compile'], capacity: 4, lease_ttl_seconds: 3600});
     await send('PUT', '/agents/bob', {queues: ['desk'], texts: ['translate letters into French'], capacity: 4, lease_ttl_seconds: 3600});
+    await send('PUT', '/schedules/report', {queue: 'reports', cron: '0 9 1 1 *', time_zone: 'Europe/Berlin', task: {type: 'sales', payload: {top_n: 3}, timeout_seconds: 60}});
+    await send('PUT', '/flags/ranking', ranking);
     return {
         submit: async (text, more = {}) => (await send('POST', '/queues/desk/tasks', {text, ...more})).task_id,
         lease: async (agent) => (await send('POST', '/queues/desk/tasks/lease', {agent_id: agent, wait_ms: 20_000})).tasks[0],

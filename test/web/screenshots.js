@@ -3,6 +3,7 @@
 import {join} from 'node:path';
 import {test} from 'node:test';
 import {devices, open, pageOf, serve} from './browser.js';
+import {failedResearch} from './research.js';
 
 const folder = join(import.meta.dirname, '../../docs/images');
 const screen = {...devices.desk, viewport: {width: 1200, height: 800}};
@@ -21,6 +22,10 @@ test('pictures for the docs', async (t) => {
     await page.getByRole('link', {name: 'Why this agent?'}).click();
     await page.locator('.bars .chosen').waitFor();
     await shoot('task');
+    const {root} = await failedResearch(server);
+    await page.goto(pageOf(server, `tasks/${root}`));
+    await page.getByText('Answer: yes').waitFor();
+    await page.screenshot({path: join(folder, 'console-run.png'), animations: 'disabled', fullPage: true});
     await page.goto(`${pageOf(server, 'collections/manual')}?text=how+do+I+back+up+the+server`);
     await page.locator('.hits > li').nth(2).waitFor();
     await shoot('search');

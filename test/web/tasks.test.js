@@ -29,6 +29,7 @@ both('tasks', async (t, device) => {
     await page.getByText('the compiler needs a tag').waitFor();
 
     // The bars say the same as the API.
+    await page.getByText('Why this agent?').click();
     const {decisions} = await call(server, 'GET', `/tasks/${ids[0]}/route`);
     for (const {agent_id: agent, similarity} of decisions.at(-1).candidates) {
         assert.ok((await page.locator('.bars').first().getByRole('row', {name: agent}).textContent()).includes(similarity.toFixed(2)), agent);

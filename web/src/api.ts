@@ -2,13 +2,16 @@
 
 import {batch, computed, signal} from '@preact/signals';
 import {useEffect, useRef, useState} from 'preact/hooks';
-import type {Access, Id, Json, Overview, Permission} from './types';
+import type {Access, Id, Json, Overview, Permission, StreamEvent, Version} from './types';
 
 /** The address of the API. The page is one level below it, also behind a proxy with a path of its own. */
 export const server = new URL('..', document.baseURI);
 
-/** A request to the API. The path begins with a slash. */
-export type Request = {method: string; path: string; body?: unknown};
+/**
+ * A request to the API. The path begins with a slash. With a version, the server refuses a write if
+ * the object has another version by now; 0 means that it must not exist.
+ */
+export type Request = {method: string; path: string; body?: unknown; version?: Version | (() => Promise<Version>)};
 
 /** A request that failed. The status is 0 if there was no answer. */
 export class Problem extends Error {
@@ -84,6 +87,8 @@ export const team = signal('');
 /** Returns the path of a route for tasks, for the team that the page shows. */
 export const ofTeam = (path: string) => (team.value ? `/teams/${encodeURIComponent(team.value)}${path}` : path);
 
+export const taskPath = (id: string) => ofTeam(`/tasks/${encodeURIComponent(id)}`);
+
 /** True if the key has a permission for the tasks of a queue or, without a name, of all queues. */
 export function mayTasks(needed: Permission, queue?: string) {
     const all = access.value;
@@ -106,13 +111,17 @@ export const lastHits = signal<{collection: string; ids: Id[]}>({collection: '',
 const retryMs = 2000;
 
 /** Sends a request and returns the answer, whatever its status is. */
-export async function send({method, path, body}: Request, aborted?: AbortSignal) {
+export async function send({method, path, body, version}: Request, aborted?: AbortSignal) {
     const headers = new Headers();
     if (key.value) {
         headers.set('api-key', key.value);
     }
     if (body !== undefined) {
         headers.set('content-type', 'application/json');
+    }
+    if (version !== undefined) {
+        const expected = typeof version === 'function' ? await version() : version;
+        expected === 0 ? headers.set('if-none-match', '*') : headers.set('if-match', `"${JSON.stringify(expected)}"`);
     }
     const text = typeof body === 'string' || body === undefined ? body : JSON.stringify(body);
     try {
@@ -129,7 +138,8 @@ export async function call<T = Json>(request: Request, aborted?: AbortSignal): P
     if (!response.ok) {
         throw await problemOf(response);
     }
-    return (parse(await response.text()) as {result: T}).result;
+    const answer = parse(await response.text());
+    return request.path.startsWith('/ofrep/') ? (answer as T) : (answer as {result: T}).result; // OpenFeature has no envelope
 }
 
 export async function problemOf(response: Response) {
@@ -166,9 +176,10 @@ export type Call<T> = {
 
 /**
  * Makes a call when a component appears, and whenever the request changes. It repeats the call every so
- * many milliseconds, if given, and also after errors that pass. It pauses while nobody sees the page.
+ * many milliseconds, which may depend on the value, and also after errors that pass. It pauses while
+ * nobody sees the page.
  */
-export function useCall<T>(request: Request | null, everyMs = 0): Call<T> {
+export function useCall<T>(request: Request | null, everyMs: number | ((value: T) => number) = 0): Call<T> {
     const [state, setState] = useState<Omit<Call<T>, 'again'>>({});
     const run = useRef(() => {});
     const identity = request && JSON.stringify(request);
@@ -184,9 +195,10 @@ export function useCall<T>(request: Request | null, everyMs = 0): Call<T> {
             clearTimeout(timer);
             running.abort();
             const mine = (running = new AbortController());
-            let next = everyMs;
+            let next = 0;
             try {
                 const value = await call<T>(request, mine.signal);
+                next = typeof everyMs === 'number' ? everyMs : everyMs(value);
                 if (!mine.signal.aborted) {
                     setState({value, at: Date.now()});
                 }
@@ -212,9 +224,18 @@ export function useCall<T>(request: Request | null, everyMs = 0): Call<T> {
     return {...state, again: () => run.current()};
 }
 
+/** Calls changed whenever one of the values changes, but not when the component appears. */
+export function useChange(values: unknown[], changed: () => void) {
+    const appeared = useRef(false);
+    useEffect(() => {
+        appeared.current && changed();
+        appeared.current = true;
+    }, values);
+}
+
 /**
  * Calls changed soon after each event of a stream, and after a connection that may have missed some. A
- * browser has few connections to a server, so a page should follow only one stream.
+ * browser has few connections to a server, so a page should follow only one stream of events.
  */
 export function useEvents(path: string | null, changed: () => void) {
     const latest = useRef(changed);
@@ -260,6 +281,63 @@ export function useEvents(path: string | null, changed: () => void) {
 }
 
 const gatherMs = 200;
+
+/**
+ * Reads the stream of a task from its first chunk to its end, and resumes after the last event when
+ * the connection breaks. With fromStart, the events replace all that were received before.
+ */
+export function useStream(path: string, receive: (events: StreamEvent[], fromStart: boolean) => void) {
+    const [status, setStatus] = useState<{state: 'connecting' | 'live' | 'ended'; error?: Problem}>({state: 'connecting'});
+    const [round, setRound] = useState(0);
+    useEffect(() => {
+        let after = 0;
+        let finished = false;
+        let running = new AbortController();
+        const read = async (aborted: AbortSignal) => {
+            const response = await send({method: 'GET', path: after ? `${path}?after=${after}` : path}, aborted);
+            if (!response.ok) {
+                throw await problemOf(response);
+            }
+            setStatus({state: 'live'});
+            let rest = '';
+            for await (const text of response.body!.pipeThrough(new TextDecoderStream())) {
+                const lines = (rest + text).split('\n');
+                rest = lines.pop()!;
+                const events = lines.filter((line) => line.startsWith('data:')).map((line) => parse(line.slice(5)) as StreamEvent);
+                if (events.length > 0) {
+                    receive(events, after === 0);
+                    after = events.at(-1)!.id;
+                    finished = events.at(-1)!.type === 'end';
+                }
+            }
+        };
+        const follow = async () => {
+            const {signal: aborted} = (running = new AbortController());
+            while (!finished && !aborted.aborted) {
+                let error: Problem | undefined;
+                try {
+                    await read(aborted);
+                } catch (thrown) {
+                    if (thrown instanceof Problem && thrown.code === 'events_compacted') {
+                        after = 0; // the next chunk is gone, so begin with the oldest that is kept
+                    } else if (thrown instanceof Problem && !thrown.passes) {
+                        [finished, error] = [true, thrown];
+                    }
+                }
+                if (!aborted.aborted) {
+                    setStatus({state: finished ? 'ended' : 'connecting', error});
+                    await new Promise((resolve) => setTimeout(resolve, retryMs));
+                }
+            }
+        };
+        const stop = whenSeen(follow, () => running.abort());
+        return () => {
+            stop();
+            running.abort();
+        };
+    }, [path, key.value, round]);
+    return {...status, again: () => setRound(round + 1)};
+}
 
 /** Calls start now, or when somebody looks at the page again, and pause when it is hidden. */
 function whenSeen(start: () => void, pause: () => void) {

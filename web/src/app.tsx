@@ -51,6 +51,8 @@ function opens([first = '', name = '']: string[]) {
         case 'queues':
         case 'agents':
             return seesTasks.value;
+        case 'schedules':
+        case 'flags':
         case 'metrics':
         case 'cluster':
             return may('read');
@@ -143,6 +145,8 @@ function Frame() {
                     <Item to="#/">Home</Item>
                     {seesTasks.value && <Item to={taskLink('tasks')}>Tasks</Item>}
                     {seesTasks.value && <Item to={taskLink('agents')}>Agents</Item>}
+                    {may('read') && <Item to="#/schedules">Schedules</Item>}
+                    {may('read') && <Item to="#/flags">Flags</Item>}
                     {may('read') && <Item to="#/metrics">Metrics</Item>}
                     {may('read') && <Item to="#/cluster">Cluster</Item>}
                     <Item to="#/console">Requests</Item>

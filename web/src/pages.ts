@@ -3,10 +3,12 @@
 import type {ComponentType} from 'preact';
 import * as agents from './pages/agents';
 import * as cluster from './pages/cluster';
+import * as flags from './pages/flags';
 import * as map from './pages/map';
 import * as memories from './pages/memories';
 import * as metrics from './pages/metrics';
 import * as requests from './pages/requests';
+import * as schedules from './pages/schedules';
 import * as search from './pages/search';
 import * as settings from './pages/settings';
 import * as start from './pages/start';
@@ -26,6 +28,10 @@ export const pages: Record<string, {default: ComponentType<{names: string[]}>}> 
     'queues/*': tasks,
     'tasks/*': task,
     'agents': agents,
+    'schedules': schedules,
+    'schedules/*': schedules,
+    'flags': flags,
+    'flags/*': flags,
     'metrics': metrics,
     'console': requests,
     'cluster': cluster,

@@ -90,6 +90,7 @@ export type Collection = {
         quantization_config: Json;
     };
     payload_schema: Record<string, {data_type: string; points: number}>;
+    models?: Record<string, {name: string}>;
     recall?: {ef: number; ratio: number | null; queries: number; remedies?: string[]};
     warnings?: {message: string}[];
 };
@@ -121,7 +122,7 @@ export type SlowSearch = Explain & {
     fields: string[];
 };
 
-export type TaskError = {code: string; message?: string};
+export type TaskError = {code: string; message?: string; step?: string; traceback?: string};
 
 export type Attempt = {
     attempt: number;
@@ -137,6 +138,9 @@ export type Task = {
     queue: string;
     status: Status;
     type?: string;
+    function?: string;
+    parent_id?: string;
+    steps?: number;
     text?: string;
     payload?: Json;
     priority?: number;
@@ -161,8 +165,94 @@ export type Task = {
     durable: boolean;
 };
 
+export type Run = {
+    run_id: string;
+    status: 'running' | 'completed' | 'failed' | 'cancelled';
+    unfinished: number;
+    truncated?: boolean;
+    tasks: Task[];
+};
+
+export type Step = {
+    number: number;
+    name: string;
+    kind: 'function' | 'sleep' | 'task' | 'question';
+    status: 'waiting' | 'completed' | 'failed';
+    attempt: number;
+    started_at: string;
+    ended_at?: string;
+    result?: Json;
+    result_bytes?: number;
+    error?: TaskError;
+    task_id?: string;
+    until?: string;
+    question?: Json;
+};
+
+export type StreamEvent = {id: number; type: 'chunk' | 'attempt' | 'truncated' | 'end'; attempt: number; step?: string; chunk?: Json};
+
+export type Logs = {
+    logs: {time: string; attempt: number; level: string; step?: string; log: string}[];
+    truncated: boolean;
+};
+
+/** Counts the changes of a schedule or a flag. */
+export type Version = number | Exact;
+
+export type Schedule = {
+    queue: string;
+    task: {type?: string; text?: string; payload?: Json};
+    cron?: string;
+    time_zone?: string;
+    every_seconds?: number;
+    missed?: 'last' | 'all' | 'none';
+    skip_if_running?: boolean;
+    paused?: boolean;
+};
+
+export type ScheduleInfo = {
+    name: string;
+    version: Version;
+    schedule: Schedule;
+    next_run?: string;
+    last_run?: {at: string; task_id?: string; skipped?: string};
+    error?: string;
+};
+
+export type Flag = {
+    description?: string;
+    disabled?: boolean;
+    variants: Payload;
+    default_variant: string;
+    rules?: {filter: Json; variant: string}[];
+    split?: {variant: string; percent: number}[];
+    rollout?: {variant: string; steps: {percent: number; duration_seconds?: number}[]};
+    guards?: {metric: string; max: number; window_seconds?: number; min_outcomes?: number; baseline?: string; return_to: string}[];
+    round?: number;
+};
+
+export type FlagInfo = {
+    name: string;
+    revision: number;
+    updated_at: string;
+    flag: Flag;
+    step: number;
+    step_since: string;
+    returned_to?: string;
+};
+
+export type FlagChange = {
+    revision: number;
+    at: string;
+    by: string;
+    action: 'put' | 'deleted' | 'advanced' | 'rolled_back';
+    reason?: string;
+    flag?: Flag;
+};
+
 export type Candidate = {
     agent_id: string;
+    function?: string;
     similarity: number;
     fit?: number;
     load: {score: number};
@@ -205,6 +295,7 @@ export type Agent = {
     agent_id: string;
     queues: string[];
     texts?: string[];
+    functions?: {name: string; description?: string; examples?: string[]}[];
     capabilities?: string[];
     capacity: number;
     lease_ttl_seconds: number;

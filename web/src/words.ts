@@ -1,7 +1,7 @@
 // Values as people read them.
 
 import {parse} from './api';
-import type {Explain, Id, Json, Payload, Task} from './types';
+import type {Explain, Id, Json, Payload, Status, Task, TaskError} from './types';
 
 const grouped = new Intl.NumberFormat('en');
 const short = new Intl.NumberFormat('en', {maximumSignificantDigits: 3});
@@ -64,9 +64,23 @@ export function pretty(value: Json | undefined, indent = ''): string {
         }
         return `[\n${value.map((part) => inner + pretty(part, inner)).join(',\n')}\n${indent}]`;
     }
-    const lines = Object.entries(value).map(([name, part]) => `${inner}${JSON.stringify(name)}: ${pretty(part, inner)}`);
+    const lines = Object.entries(value)
+        .filter(([, part]) => part !== undefined) // requests have such fields, and JSON has not
+        .map(([name, part]) => `${inner}${JSON.stringify(name)}: ${pretty(part, inner)}`);
     return `{\n${lines.join(',\n')}\n${indent}}`;
 }
+
+export const statuses: Record<Status, string> = {
+    queued: 'queued', scheduled: 'scheduled', blocked: 'blocked', input_required: 'has a question',
+    running: 'running', failed: 'failed', completed: 'completed', cancelled: 'cancelled',
+};
+
+export const ended = (task: Task | undefined) => !!task && ['completed', 'failed', 'cancelled'].includes(task.status);
+
+export const errorText = ({message, code}: TaskError) => (message ? `${code}: ${message}` : code);
+
+/** Returns the question in a request for input. The libraries send {"question": …}, others anything. */
+export const questionIn = (request: Json | undefined) => (request as {question?: Json} | null | undefined)?.question ?? request;
 
 /** Returns the first line about a task: its text, or else its payload. */
 export function taskTitle(task: Task) {
@@ -74,7 +88,7 @@ export function taskTitle(task: Task) {
     const readable = payload && typeof payload === 'object' && !Array.isArray(payload) && !isExact(payload)
         ? ['title', 'text', 'subject', 'name', 'question', 'message'].map((name) => payload[name]).find((value) => typeof value === 'string')
         : undefined;
-    return (task.text || plain(readable ?? payload) || task.type || 'no payload').slice(0, 300);
+    return (task.text || plain(readable ?? payload ?? undefined) || task.type || 'no payload').slice(0, 300);
 }
 
 /** Explains in sentences how a search found its hits. */
@@ -96,14 +110,22 @@ export function explained({plans, candidates, visited, exact}: Explain) {
     ];
 }
 
-/** Returns the JSON object in a text, or a sentence that says why it is none. */
-export function objectIn(text: string): Payload | string {
+/** Returns the JSON in a text, undefined for an empty text, or an error that says why it is none. */
+export function jsonIn(text: string): Json | undefined | Error {
     try {
-        const value = parse(text || '{}');
-        return typeof value === 'object' && value !== null && !Array.isArray(value) ? (value as Payload) : 'The payload must be a JSON object.';
+        return text.trim() ? parse(text) : undefined;
     } catch (error) {
-        return `This is not valid JSON: ${(error as Error).message}`;
+        return new Error(`This is not valid JSON: ${(error as Error).message}`);
     }
+}
+
+/** Returns the JSON object in a text, or a sentence that says why it is none. */
+export function objectIn(text: string, subject = 'The payload'): Payload | string {
+    const value = jsonIn(text.trim() || '{}');
+    if (value instanceof Error) {
+        return value.message;
+    }
+    return typeof value === 'object' && value !== null && !Array.isArray(value) && !isExact(value) ? value : `${subject} must be a JSON object.`;
 }
 
 /** Returns a random UUID. crypto.randomUUID exists only over TLS and on this machine. */

@@ -1,9 +1,10 @@
 import {useState} from 'preact/hooks';
 import {may, mayTasks, ofTeam, overview, team, useCall} from '../api';
+import {asWorker} from '../code/programs';
 import {Answer, When} from '../parts/answer';
 import {Act, Ask, Field} from '../parts/ask';
 import {Bars} from '../parts/bars';
-import {AsCode, Code} from '../parts/code';
+import {AsCode, Program} from '../parts/code';
 import {Title} from '../parts/title';
 import {place, taskLink} from '../router';
 import type {Agent, Decision} from '../types';
@@ -13,11 +14,12 @@ type Pool = {name: string; command: string; queues: string[]; min_size?: number;
 
 /** Who does what, and how busy they are. */
 export default function Agents() {
-    const agents = useCall<{agents: Agent[]}>({method: 'GET', path: ofTeam('/agents')}, 3000);
+    const request = {method: 'GET', path: ofTeam('/agents')};
+    const agents = useCall<{agents: Agent[]}>(request, 3000);
     const named = place.value.query.get('agent');
     return (
         <>
-            <Title text="Agents" />
+            <Title text="Agents"><AsCode request={request} /></Title>
             <Answer call={agents}>
                 {({agents: list}) => list.length === 0 ? <First /> : (
                     <>
@@ -41,20 +43,23 @@ function First() {
     return (
         <section class="empty">
             <h2>No agent is registered</h2>
-            <p>An agent is a program that takes tasks. This request registers one for an hour. Then it can ask for tasks.</p>
-            <Code request={{method: 'PUT', path: ofTeam('/agents/ann'), body: {queues: [queue], texts: ['fix programs that crash or do not compile'], lease_ttl_seconds: 3600}}} />
+            <p>An agent is a program that takes tasks. In Python and TypeScript, this is a whole one. With curl, it registers for an hour, and can then ask for tasks.</p>
+            <Program write={(language) => asWorker(language, queue)} />
         </section>
     );
 }
 
 function Row({agent, named, done}: {agent: Agent; named: boolean; done: () => void}) {
-    const {agent_id: id, status, queues, texts, capabilities, in_flight: tasks, capacity, load, completed, failed} = agent;
+    const {agent_id: id, status, queues, texts, functions = [], capabilities, in_flight: tasks, capacity, load, completed, failed} = agent;
     const path = ofTeam(`/agents/${encodeURIComponent(id)}`);
     return (
         <tr class={named ? 'named' : ''}>
             <th scope="row">
                 {id}
                 {texts?.map((text) => <small key={text}>{text}</small>)}
+                {functions.length > functionsShown
+                    ? <details><summary>{count(functions.length)} functions</summary><Functions of={agent} /></details>
+                    : <Functions of={agent} />}
                 <small>{queues.map((queue) => <a key={queue} href={taskLink('queues', queue)}>{queue}</a>)} {capabilities?.join(', ')}</small>
             </th>
             <td><span class={`badge ${status}`}>{status}</span></td>
@@ -70,6 +75,21 @@ function Row({agent, named, done}: {agent: Agent; named: boolean; done: () => vo
             </td>
         </tr>
     );
+}
+
+const functionsShown = 5; // more are folded
+
+function Functions({of: {agent_id: id, functions}}: {of: Agent}) {
+    return functions?.length ? (
+        <ul class="functions" aria-label={`Functions of ${id}`}>
+            {functions.map(({name, description, examples}) => (
+                <li key={name}>
+                    <code>{name}</code> {description}
+                    {!!examples?.length && <small>such as {examples.map((example) => `“${example}”`).join(', ')}</small>}
+                </li>
+            ))}
+        </ul>
+    ) : null;
 }
 
 /** Shows where a task would go. */

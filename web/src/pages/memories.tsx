@@ -27,7 +27,7 @@ export default function Memories({names: [name = '']}: {names: string[]}) {
     const [size, setSize] = useState(pageSize);
     const [weights, setWeights] = useState({similarity: 1, recency: 0, importance: 0});
     const [step, setStep] = useState(steps);
-    const using = vectors?.find((vector) => vector.kind === 'dense' && vector.text);
+    const using = vectors?.find((vector) => vector.kind === 'dense' && vector.model);
     const searchable = !vectors || using;
 
     const hasTimes = !!info.value?.payload_schema.created_at?.points;

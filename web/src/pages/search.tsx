@@ -3,7 +3,7 @@ import {call, lastHits, may, parse, useCall, type Problem, type Request} from '.
 import {Answer} from '../parts/answer';
 import {Act, Ask, Field, Form, say} from '../parts/ask';
 import {AsCode, Choice, Code} from '../parts/code';
-import {bm25, CollectionTitle, useCollection, type Vector} from '../parts/collection';
+import {CollectionTitle, useCollection, type Vector} from '../parts/collection';
 import {Facets, type Condition} from '../parts/facets';
 import {Text} from '../parts/text';
 import {Fields, readable, Value} from '../parts/value';
@@ -41,8 +41,8 @@ export default function Search({names: [name = '']}: {names: string[]}) {
 /** Shows how to write the first point, with the names and sizes of this collection. */
 function First({name, vectors}: {name: string; vectors: Vector[]}) {
     const example = (vector: Vector): Json => {
-        if (vector.text) {
-            return vector.kind === 'sparse' ? {text: 'the build broke', model: bm25} : {text: 'the build broke'};
+        if (vector.model) {
+            return {text: 'the build broke', model: vector.model};
         }
         const numbers = Array.from({length: vector.size ?? 0}, (_, i) => Math.round(100 * Math.sin(i + 1)) / 100);
         return vector.kind === 'multi' ? [numbers] : numbers;
@@ -64,7 +64,7 @@ function Points({name, collection, vectors}: {name: string; collection: Collecti
     const {query} = place.value;
     const [text, like] = [query.get('text') ?? '', query.get('like')];
     const conditions = useMemo(() => (parse(query.get('filter') ?? '[]') as Condition[]), [query.get('filter')]);
-    const dense = vectors.find(({kind, text: fromText}) => kind === 'dense' && fromText);
+    const dense = vectors.find(({kind, model}) => kind === 'dense' && model);
     const sparse = vectors.find(({kind}) => kind === 'sparse');
     const chosen = ways.includes(query.get('by') as Way) ? (query.get('by') as Way) : 'meaning';
     const way = dense && sparse ? chosen : dense ? 'meaning' : sparse ? 'words' : undefined;
@@ -78,8 +78,8 @@ function Points({name, collection, vectors}: {name: string; collection: Collecti
         if (!searches) {
             return {method: 'POST', path: `${pathOf(name)}/points/scroll`, body: all};
         }
-        const byMeaning = {query: like !== null ? parse(like) : way ? {text} : example, using: (dense ?? vectors[0])?.name || undefined};
-        const byWords = {query: {text, model: bm25}, using: sparse?.name};
+        const byMeaning = {query: like !== null ? parse(like) : way ? {text, model: dense?.model} : example, using: (dense ?? vectors[0])?.name || undefined};
+        const byWords = {query: {text, model: sparse?.model}, using: sparse?.name};
         const ranked = like !== null || way === 'meaning' || !way ? byMeaning : way === 'words' ? byWords : {
             prefetch: [byMeaning, byWords].map((one) => ({...one, limit: candidates})),
             query: {fusion: 'rrf'},
@@ -300,7 +300,7 @@ function Edit({name, point, close, done}: {name: string; point: Point; close: ()
 }
 
 function Write({name, vectors, done}: {name: string; vectors: Vector[]; done: () => void}) {
-    const fromText = vectors.filter((vector) => vector.text);
+    const fromText = vectors.filter((vector) => vector.model);
     const [text, setText] = useState('');
     const [numbers, setNumbers] = useState('');
     const [rest, setRest] = useState('');
@@ -321,7 +321,7 @@ function Write({name, vectors, done}: {name: string; vectors: Vector[]; done: ()
                     return payload;
                 }
                 if (fromText.length) {
-                    const vector = Object.fromEntries(fromText.map(({name: using, kind}) => [using, kind === 'sparse' ? {text, model: bm25} : {text}]));
+                    const vector = Object.fromEntries(fromText.map(({name: using, model}) => [using, {text, model}]));
                     return text ? {method: 'PUT', path: `${pathOf(name)}/points`, body: {points: [{id, vector, payload: {text, ...payload}}]}} : 'Type a text.';
                 }
                 const vector = exampleOf(numbers);

@@ -113,11 +113,11 @@ function Vectors({vectors}: {vectors: Vector[]}) {
             <table>
                 <thead><tr><th scope="col">Name</th><th scope="col">Kind</th><th scope="col" class="number">Size</th><th scope="col">Distance</th><th scope="col" class="wide">Texts</th></tr></thead>
                 <tbody>
-                    {vectors.map(({name, kind, size, distance, text}) => (
+                    {vectors.map(({name, kind, size, distance, model}) => (
                         <tr key={name}>
                             <th scope="row">{name || <span class="quiet">without a name</span>}</th>
                             <td>{kind}</td><td class="number">{size ? count(size) : '–'}</td><td>{distance ?? '–'}</td>
-                            <td class="wide">{text ? 'the server makes them from texts' : 'no model has this size'}</td>
+                            <td class="wide">{model ? 'the server makes them from texts' : 'no model has this size'}</td>
                         </tr>
                     ))}
                 </tbody>

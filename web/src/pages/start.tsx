@@ -4,6 +4,7 @@ import {Answer, Trouble} from '../parts/answer';
 import {Ask, say} from '../parts/ask';
 import {Bars} from '../parts/bars';
 import {AsCode} from '../parts/code';
+import {useCollection} from '../parts/collection';
 import {Text} from '../parts/text';
 import {Title} from '../parts/title';
 import {link} from '../router';
@@ -113,10 +114,11 @@ export function Tour({state}: {state: Overview}) {
 
 function Questions({demo}: {demo: Demo}) {
     const [question, setQuestion] = useState('');
+    const {vectors} = useCollection(demo.collection);
     const request = {
         method: 'POST',
         path: `/collections/${demo.collection}/points/query`,
-        body: {query: {text: question}, limit: 3, with_payload: true},
+        body: {query: {text: question, model: vectors?.[0]?.model}, limit: 3, with_payload: true},
     };
     const answer = useCall<{points: Point[]}>(question.trim() ? request : null);
     return (
@@ -225,7 +227,7 @@ function Router({demo}: {demo: Demo}) {
                         <p class="well">The {played.agent} got the task, completed it, and remembers it:</p>
                         <blockquote>{played.memory.payload.text}</blockquote>
                         <p class="row">
-                            <a href={link('tasks', played.task)}>Why this agent?</a>
+                            <a href={`${link('tasks', played.task)}?routing`}>Why this agent?</a>
                             <a href={link('collections', demo.collection, 'memories')}>Where is the memory?</a>
                         </p>
                     </>

@@ -1,28 +1,38 @@
 import {useState} from 'preact/hooks';
-import {mayRemember, mayTasks, ofTeam, overview, parse, useCall, useEvents} from '../api';
+import {mayRemember, mayTasks, ofTeam, overview, taskPath, useCall, useChange, useEvents} from '../api';
 import {Answer, When} from '../parts/answer';
-import {Act, Field} from '../parts/ask';
+import {Act, Ask, Field} from '../parts/ask';
 import {Bars} from '../parts/bars';
+import {AsCode} from '../parts/code';
+import {Log, Stream, Tail} from '../parts/output';
+import {RunTree, runSummary, useSteps} from '../parts/run';
 import {Title} from '../parts/title';
 import {Text} from '../parts/text';
 import {Reassign} from '../parts/trades';
 import {Value} from '../parts/value';
-import {link, taskLink} from '../router';
-import type {Attempt, Decision, Json, Memory, Task} from '../types';
-import {duration, plain, taskTitle} from '../words';
-import {ended, statuses} from './tasks';
+import {link, place, taskLink} from '../router';
+import type {Decision, Json, Memory, Run, Task, TaskError} from '../types';
+import {counted, ended, errorText, jsonIn, plain, questionIn, statuses, taskTitle} from '../words';
 
-/** One task: what happened to it, why, and what came of it. */
+const questionsShown = 5; // of a run; the tree has all
+
+/** No event announces a step, so the page asks again: rarely if the run is large or has ended. */
+const runRefreshMs = ({tasks, unfinished}: Run) => Math.max(unfinished > 0 ? 1000 : 10_000, 5 * tasks.length);
+
+/** One task and its run. What needs somebody's attention comes first: an error, or a question. */
 export default function TaskPage({names: [id = '']}: {names: string[]}) {
-    const path = ofTeam(`/tasks/${encodeURIComponent(id)}`);
+    const path = taskPath(id);
     const task = useCall<Task>({method: 'GET', path});
-    const mayRoute = mayTasks('read');
-    const decisions = useCall<{decisions: Decision[]}>(task.value && mayRoute ? {method: 'GET', path: `${path}/route`} : null);
+    const runRequest = {method: 'GET', path: `${path}/run`};
+    const run = useCall<Run>(task.value ? runRequest : null, runRefreshMs);
     const refresh = () => {
         task.again();
-        decisions.again();
+        run.again();
     };
     useEvents(task.value && !ended(task.value) ? `${path}/events` : null, refresh);
+    const tasks = run.value?.tasks ?? [];
+    const changed = tasks.find(({task_id}) => task_id === id)?.updated_at;
+    useChange([changed], () => changed !== task.value?.updated_at && task.again()); // somebody else may retry an ended task
     if (task.error?.status === 404) {
         return (
             <>
@@ -36,27 +46,27 @@ export default function TaskPage({names: [id = '']}: {names: string[]}) {
         <Answer call={task}>
             {(value) => (
                 <>
-                    <Title text={taskTitle(value)}><Actions task={value} path={path} done={refresh} /></Title>
-                    <p class="lead">
-                        <span class={`badge ${value.status}`}>{statuses[value.status]}</span>
-                        submitted <When time={value.created_at} /> to {value.queue ? <a href={taskLink('queues', value.queue)}>{value.queue}</a> : 'a queue that was deleted'}
-                        {value.agent_id && <>, {ended(value) ? 'done by' : 'with'} <a href={`${taskLink('agents')}?agent=${encodeURIComponent(value.agent_id)}`}>{value.agent_id}</a></>}
-                        {!value.durable && ', only in memory'}
-                    </p>
+                    <Title text={taskTitle(value)}>
+                        <AsCode request={{method: 'GET', path}} />
+                        <Actions task={value} run={run.value} done={refresh} />
+                    </Title>
+                    <Summary task={value} />
                     {value.cancel_requested && !ended(value) && <p class="warning">The agent was asked to stop.</p>}
-                    <Waiting task={value} />
-                    {value.status === 'input_required' && <Question key={value.attempt} task={value} path={path} done={refresh} />}
-                    <Timeline task={value} />
-                    <section>
-                        <h2>Why this agent?</h2>
-                        {!mayRoute ? <p>Your key does not open the decisions.</p> : (
-                            <Answer call={decisions}>
-                                {({decisions: list}) => list.length === 0 ? <p>{value.attempt ? 'The server had no choice to make: only one agent could have the task, or none had a description.' : 'No agent has had the task yet.'}</p> : (
-                                    <>{[...list].reverse().map((decision) => <Choice key={decision.attempt} decision={decision} />)}</>
-                                )}
-                            </Answer>
-                        )}
+                    {value.error && value.status !== 'completed' && <Failure task={value} error={value.error} tasks={tasks} />}
+                    {value.status === 'failed' && <Log task={value} />}
+                    {[value, ...tasks.filter(({task_id}) => task_id !== id)].filter(({status}) => status === 'input_required').slice(0, questionsShown).map((asking) => (
+                        <Question key={`${asking.task_id} ${asking.attempt}`} task={asking} isOther={asking !== value} done={refresh} />
+                    ))}
+                    <Waiting task={value} tasks={tasks} />
+                    <Stream task={value} />
+                    <section aria-label="The run">
+                        <div class="row between">
+                            <h2>The run {run.value && tasks.length > 1 && <small>{runSummary(run.value)}</small>}</h2>
+                            <AsCode request={runRequest} />
+                        </div>
+                        <Answer call={run}>{(whole) => <RunTree run={whole} current={id} />}</Answer>
                     </section>
+                    {value.status !== 'failed' && <Log task={value} />}
                     <Outcome task={value} />
                     <section>
                         <h2>The task itself</h2>
@@ -64,9 +74,65 @@ export default function TaskPage({names: [id = '']}: {names: string[]}) {
                         {value.payload !== undefined && <Value label="Payload" value={value.payload} />}
                         <details><summary>All fields</summary><Value label="The whole task" value={value as unknown as Json} /></details>
                     </section>
+                    {mayTasks('read') && <Routing task={value} />}
                 </>
             )}
         </Answer>
+    );
+}
+
+function Summary({task}: {task: Task}) {
+    const name = task.function ?? task.type;
+    return (
+        <p class="lead">
+            <span class={`badge ${task.status}`}>{statuses[task.status]}</span>
+            {name && <><code>{name}</code>, </>}
+            submitted <When time={task.created_at} /> to {task.queue ? <a href={taskLink('queues', task.queue)}>{task.queue}</a> : 'a queue that was deleted'}
+            {task.parent_id && <> by <a href={taskLink('tasks', task.parent_id)}>its parent</a></>}
+            {task.agent_id && <>, {task.status === 'running' ? 'with' : task.status === 'completed' ? 'done by' : 'last with'} <a href={`${taskLink('agents')}?agent=${encodeURIComponent(task.agent_id)}`}>{task.agent_id}</a></>}
+            {!task.durable && ', only in memory'}
+        </p>
+    );
+}
+
+/** The error of a task. If it has failed because a child did, the child's error follows. */
+function Failure({task, error, tasks}: {task: Task; error: TaskError; tasks: Task[]}) {
+    const isFinal = task.status === 'failed';
+    const parent = tasks.find(({task_id}) => task_id === task.parent_id);
+    const isChilds = error.code === 'child_failed';
+    return (
+        <section class={isFinal ? 'failure' : 'failure past'} aria-label="Error">
+            {!isFinal && <p class="quiet">{ended(task) ? 'Its last error:' : 'The task goes on after this error:'}</p>}
+            <h2>{errorText(error)}</h2>
+            {error.step && <p>in the step <strong>{error.step}</strong></p>}
+            {error.traceback && (isFinal && !isChilds
+                ? <Traceback label="Traceback" text={error.traceback} />
+                : <details><summary>Traceback</summary><Traceback label="Traceback" text={error.traceback} /></details>)}
+            {isFinal && isChilds && <Cause task={task} />}
+            {isFinal && parent?.status === 'failed' && parent.error?.code === 'child_failed' && (
+                <p><a href={taskLink('tasks', parent.task_id)}>Its parent</a> has failed, too. Retry the parent to continue both.</p>
+            )}
+        </section>
+    );
+}
+
+/** Shows the place of the error first: Python names it last, and other languages first. */
+function Traceback({label, text}: {label: string; text: string}) {
+    return /^ +File "/m.test(text) ? <Tail label={label}>{text}</Tail> : <pre class="tail" tabIndex={0} aria-label={label}>{text}</pre>;
+}
+
+/** Follows the failed steps of a task down to the child whose error is its own. */
+function Cause({task}: {task: Task}) {
+    const step = useSteps(task).steps.find(({name}) => name === task.error?.step);
+    const {value: child} = useCall<Task>(step?.task_id ? {method: 'GET', path: taskPath(step.task_id)} : null); // a run has no tracebacks
+    if (!step || child?.status !== 'failed' || !child.error) {
+        return null;
+    }
+    return child.error.code === 'child_failed' ? <Cause task={child} /> : (
+        <>
+            <h3>It began in the child <a href={taskLink('tasks', child.task_id)}>{step.name}</a>: {errorText(child.error)}</h3>
+            {child.error.traceback && <Traceback label="Traceback of the child" text={child.error.traceback} />}
+        </>
     );
 }
 
@@ -76,111 +142,100 @@ function submitted(id: string) {
     return /^[0-9a-f-]{36}$/.test(id) && time < Date.now() ? `It was submitted on ${new Date(time).toLocaleString('en')}. ` : '';
 }
 
-function Actions({task, path, done}: {task: Task; path: string; done: () => void}) {
+function Actions({task, run, done}: {task: Task; run?: Run; done: () => void}) {
+    const path = taskPath(task.task_id);
+    const redrive = {method: 'POST', path: ofTeam(`/queues/${encodeURIComponent(task.queue)}/dead_letters/redrive`), body: {task_ids: [task.task_id]}};
     return (
         <>
             {task.status === 'failed' && mayTasks('maintain', task.queue) && (
-                <Act look="main" request={{method: 'POST', path: ofTeam(`/queues/${encodeURIComponent(task.queue)}/dead_letters/redrive`), body: {task_ids: [task.task_id]}}} said="The task got new attempts." done={done}>Redrive</Act>
+                <Act look="main" request={redrive} said={task.steps ? 'The task goes on. Its completed steps do not run again.' : 'The task got new attempts.'} done={done}>
+                    {task.error?.step ? 'Retry from the failed step' : 'Retry'}
+                </Act>
             )}
             {!ended(task) && mayTasks('write') && <Reassign task={task} done={done} />}
             {!ended(task) && mayTasks('write', task.queue) && <Act request={{method: 'POST', path: `${path}/cancel`}} said="The task is cancelled, or its agent was asked to stop." done={done}>Cancel</Act>}
+            {run && run.tasks.length > 1 && run.unfinished > 0 && mayTasks('write', task.queue) && (
+                <Ask label="Cancel the run" title="Cancel the whole run?" send="Cancel the run" danger said="The run is cancelled. Agents that work on it were asked to stop." request={() => ({method: 'POST', path: `${path}/run/cancel`})} done={done}>
+                    <p>This ends {counted(run.unfinished, 'unfinished task')}. A cancelled task cannot be retried.</p>
+                </Ask>
+            )}
         </>
     );
 }
 
-/** Explains why a task has no agent yet. */
-function Waiting({task}: {task: Task}) {
+/** Explains why a task has no agent. */
+function Waiting({task, tasks}: {task: Task; tasks: Task[]}) {
     const asks = task.status === 'queued' && task.text && mayTasks('read');
     const route = useCall<Decision>(asks ? {method: 'POST', path: ofTeam('/route'), body: {queue: task.queue, text: task.text, tags: task.tags, agent_id: task.pinned_agent_id}} : null, 5000);
     if (!['queued', 'scheduled', 'blocked'].includes(task.status)) {
         return null;
     }
+    const hasBegun = task.attempt > 0;
+    const children = tasks.filter((other) => other.parent_id === task.task_id && !ended(other)).length;
     return (
         <section>
             <h2>Why does it wait?</h2>
-            {task.status === 'blocked' ? (
+            {task.status === 'blocked' && task.steps ? (
+                <p>It continues when its children have ended{children > 0 && `: ${counted(children, 'task')} to go`}. It holds no agent meanwhile.</p>
+            ) : task.status === 'blocked' ? (
                 <>
                     <p>It begins when these tasks have ended:</p>
-                    <ul>{task.depends_on?.map((id) => <li key={id}><Other id={id} /></li>)}</ul>
+                    <ul>{task.depends_on?.map((id) => <li key={id}><TaskName id={id} /></li>)}</ul>
                 </>
             ) : task.status === 'scheduled' ? (
-                <p>It begins {task.run_at ? <When time={task.run_at} /> : 'later'}{task.error && ', because the last attempt failed'}.</p>
+                <p>It {hasBegun ? 'continues' : 'begins'} {task.run_at ? <When time={task.run_at} /> : 'later'}.</p>
             ) : <p>{task.waiting_reason ? `The server says: ${task.waiting_reason}.` : 'No agent has asked for it yet.'}</p>}
             {route.value && route.value.candidates.length > 0 && <Bars decision={route.value} />}
         </section>
     );
 }
 
-function Other({id}: {id: string}) {
-    const other = useCall<Task>({method: 'GET', path: ofTeam(`/tasks/${id}`)});
+/** A link to a task, with its title and its status. */
+export function TaskName({id, everyMs = 0}: {id: string; everyMs?: number}) {
+    const {value: task} = useCall<Task>({method: 'GET', path: taskPath(id)}, everyMs);
     return (
-        <a href={taskLink('tasks', id)}>
-            {other.value ? <>{taskTitle(other.value)} <span class={`badge ${other.value.status}`}>{statuses[other.value.status]}</span></> : id}
-        </a>
+        <>
+            <a href={taskLink('tasks', id)}>{task ? taskTitle(task) : id}</a>
+            {task && <span class={`badge ${task.status}`}>{statuses[task.status]}</span>}
+        </>
     );
 }
 
 /**
- * The question of the agent, with a field for the answer. Like `vectord tasks answer`, it sends
+ * The question of an agent, with a field for the answer. Like `vectord tasks answer`, it sends
  * valid JSON as it is, and anything else as a text.
  */
-function Question({task, path, done}: {task: Task; path: string; done: () => void}) {
+function Question({task, isOther, done}: {task: Task; isOther: boolean; done: () => void}) {
     const [answer, setAnswer] = useState('');
-    const asked = task.input_request as {question?: Json} | undefined;
-    let response: Json = answer;
-    try {
-        response = parse(answer);
-    } catch {
-        // It is a text.
-    }
+    const json = jsonIn(answer);
+    const response = json === undefined || json instanceof Error ? answer : json;
     return (
         <section class="question">
-            <h2>The agent asks</h2>
-            <blockquote>{plain(asked?.question ?? task.input_request)}</blockquote>
+            <h2>{isOther ? <><a href={taskLink('tasks', task.task_id)}>{task.function ?? task.type ?? 'Another task'}</a> of this run asks</> : 'The agent asks'}</h2>
+            <blockquote>{plain(questionIn(task.input_request))}</blockquote>
             {mayTasks('write', task.queue) && (
                 <>
                     <Field label="Your answer" hint="A text, or JSON"><textarea rows={2} value={answer} onInput={(event) => setAnswer(event.currentTarget.value)} /></Field>
-                    <Act look="main" request={{method: 'POST', path: `${path}/input`, body: {response, attempt: task.attempt}}} said="The agent gets your answer." done={done}>Answer</Act>
+                    <Act look="main" request={{method: 'POST', path: `${taskPath(task.task_id)}/input`, body: {response, attempt: task.attempt}}} said="The agent gets your answer." done={done}>Answer</Act>
                 </>
             )}
         </section>
     );
 }
 
-/** When the task waited, and when which agent had it. */
-function Timeline({task}: {task: Task}) {
-    const [attempts, begin] = [task.attempts ?? [], new Date(task.created_at).getTime()];
-    const end = ended(task) ? new Date(task.updated_at).getTime() : Date.now();
-    const all = Math.max(1, end - begin);
-    const time = (attempt: Attempt) => {
-        const from = new Date(attempt.started_at).getTime();
-        return {from, took: (attempt.ended_at ? new Date(attempt.ended_at).getTime() : end) - from};
-    };
-    if (!attempts.length) {
-        return null;
-    }
+/** Why each attempt went to its agent. It is folded, unless the address asks for it. */
+function Routing({task}: {task: Task}) {
+    const [open, setOpen] = useState(place.value.query.has('routing'));
+    const decisions = useCall<{decisions: Decision[]}>(open ? {method: 'GET', path: `${taskPath(task.task_id)}/route`} : null);
+    useChange([task.attempt], decisions.again);
+    const none = task.attempt ? 'The server had no choice to make: only one agent could have the task, or none had a description.' : 'No agent has had the task yet.';
     return (
-        <section>
-            <h2>What happened</h2>
-            <ol class="timeline">
-                <li>
-                    <span>waited for an agent</span>
-                    <span class="track" aria-hidden="true"><i style={{left: '0%', width: `${(100 * Math.max(0, time(attempts[0]!).from - begin)) / all}%`}} /></span>
-                    <span class="number">{duration(Math.max(0, time(attempts[0]!).from - begin))}</span>
-                </li>
-                {attempts.map((attempt) => {
-                    const {from, took} = time(attempt);
-                    return (
-                        <li key={attempt.attempt}>
-                            <span>{attempt.agent_id} <span class={`badge ${attempt.outcome}`}>{statuses[attempt.outcome as Task['status']] ?? attempt.outcome.replace('_', ' ')}</span></span>
-                            <span class="track" aria-hidden="true"><i class={attempt.outcome} style={{left: `${Math.min(99, (100 * (from - begin)) / all)}%`, width: `${(100 * took) / all}%`}} /></span>
-                            <span class="number">{duration(took)}</span>
-                            {attempt.error && <small>{attempt.error.message || attempt.error.code}</small>}
-                        </li>
-                    );
-                })}
-            </ol>
-        </section>
+        <details class="routing" open={open} onToggle={(event) => setOpen(event.currentTarget.open)}>
+            <summary><h2>Why this agent?</h2></summary>
+            <Answer call={decisions}>
+                {({decisions: list}) => list.length === 0 ? <p>{none}</p> : list.toReversed().map((decision) => <Choice key={decision.attempt} decision={decision} />)}
+            </Answer>
+        </details>
     );
 }
 
@@ -214,12 +269,10 @@ function Outcome({task}: {task: Task}) {
     const collections = overview.value.value?.collections.filter(({name}) => mayRemember('read', name)) ?? [];
     const following = useCall<{tasks: Task[]}>({method: 'POST', path: ofTeam('/tasks/scroll'), body: {filter: {must: [{key: 'depends_on[]', match: {value: task.task_id}}]}, limit: 20}});
     return (
-        <section>
+        <section class="outcome">
             <h2>What came of it</h2>
-            {task.error && task.status !== 'completed' && <p class="trouble">{task.error.message || task.error.code} <code>{task.error.code}</code></p>}
             {task.result !== undefined && <Value label="Result" value={task.result} />}
             {task.progress !== undefined && !ended(task) && <Value label="Progress" value={task.progress} />}
-            {!ended(task) && task.result === undefined && <p>Nothing yet.</p>}
             {ended(task) && collections.map(({name, points}) => points <= smallCollection
                 ? <Remembered key={name} collection={name} task={task.task_id} />
                 : <p key={name}><a href={`${link('collections', name, 'memories')}?task=${task.task_id}`}>Look for its memories in {name}</a></p>)}

@@ -7,14 +7,7 @@ import {Title} from '../parts/title';
 import {Trades} from '../parts/trades';
 import {place, setQuery, taskLink} from '../router';
 import type {Json, Status, Task} from '../types';
-import {count, counted, duration, objectIn, taskTitle} from '../words';
-
-export const statuses: Record<Status, string> = {
-    queued: 'queued', scheduled: 'scheduled', blocked: 'blocked', input_required: 'has a question',
-    running: 'running', failed: 'failed', completed: 'completed', cancelled: 'cancelled',
-};
-
-export const ended = (task: Task | undefined) => !!task && ['completed', 'failed', 'cancelled'].includes(task.status);
+import {count, counted, duration, ended, errorText, objectIn, statuses, taskTitle} from '../words';
 
 const pageSize = 100;
 const pageSizeMax = 1000;
@@ -27,6 +20,7 @@ type Queue = {
     agents: number;
     oldest_ms: number;
     stalled?: string;
+    delayed_until?: string;
 };
 
 /** The tasks of a queue, or of all queues, the newest first. */
@@ -67,6 +61,9 @@ export default function Tasks({names: [queue]}: {names: string[]}) {
                 />
             )}
             {info.value && <QueueState queue={info.value} />}
+            {info.value?.delayed_until && (
+                <p class="warning">A worker has delayed the whole queue, as after a provider's rate limit. It continues <When time={info.value.delayed_until} />.</p>
+            )}
             {info.value?.stalled && <p class="warning">No agent takes {info.value.stalled}.</p>}
             {info.value && mayTasks('read') && <Trades queue={info.value.name} />}
             <div class="row">
@@ -124,7 +121,8 @@ export default function Tasks({names: [queue]}: {names: string[]}) {
                                         )}
                                         <th scope="row">
                                             <a href={taskLink('tasks', task.task_id)}>{taskTitle(task)}</a>
-                                            {task.error && task.status !== 'completed' && <small>{task.error.message || task.error.code}</small>}
+                                            {(task.function ?? task.type) && taskTitle(task) !== task.type && <small><code>{task.function ?? task.type}</code></small>}
+                                            {task.error && task.status !== 'completed' && <small>{errorText(task.error)}</small>}
                                             {task.waiting_reason && <small>{task.waiting_reason}</small>}
                                         </th>
                                         <td><span class={`badge ${task.status}`}>{statuses[task.status]}</span>{task.attempt > 1 && <small>attempt {task.attempt}</small>}</td>

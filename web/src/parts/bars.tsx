@@ -12,11 +12,11 @@ export function Bars({decision, about}: {decision: Decision; about?: Record<stri
                 <tr><th scope="col">Agent</th><th scope="col">Similarity</th><th scope="col">Load</th><th scope="col">Outcome</th></tr>
             </thead>
             <tbody>
-                {candidates.map(({agent_id, similarity, fit, load, eligible, reason}) => {
+                {candidates.map(({agent_id, function: name, similarity, fit, load, eligible, reason}) => {
                     const chosen = agent_id === decision.agent_id;
                     return (
                         <tr key={agent_id} class={chosen ? 'chosen' : ''}>
-                            <th scope="row">{agent_id}{about?.[agent_id] && <small>{about[agent_id]}</small>}</th>
+                            <th scope="row">{agent_id}{name && <small><code>{name}</code></small>}{about?.[agent_id] && <small>{about[agent_id]}</small>}</th>
                             <td>
                                 <span class="bar">
                                     <span style={{width: `${100 * Math.max(0, Math.min(1, similarity))}%`}} />

@@ -1,15 +1,18 @@
 import {useState} from 'preact/hooks';
 import type {Request} from '../api';
-import {asCode, languages, type Language} from '../code';
+import {asCode, languages, type Language} from '../code/programs';
 import {Dialog} from './ask';
 
 let chosen: Language = 'curl'; // stays for the next request
 
 /** A request in three languages. */
-export function Code({request}: {request: Request}) {
+export const Code = ({request}: {request: Request}) => <Program write={(language) => asCode(language, request)} />;
+
+/** Code in the language that somebody chooses. */
+export function Program({write}: {write: (language: Language) => string}) {
     const [language, setLanguage] = useState(chosen);
     const [copied, setCopied] = useState(false);
-    const text = asCode(language, request);
+    const text = write(language);
     const copy = async () => {
         try {
             await navigator.clipboard.writeText(text);

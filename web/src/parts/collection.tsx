@@ -30,21 +30,21 @@ export type Vector = {
     kind: 'dense' | 'sparse' | 'multi';
     size?: number;
     distance?: string;
-    text: boolean; // the server can make them from texts
+    model?: string; // with which the server can make them from texts
 };
 
-export const bm25 = 'Qdrant/bm25';
+const bm25 = 'Qdrant/bm25';
 
 /** Returns the vectors that a collection has, those without a name first. */
-function vectorsOf({config: {params}}: Collection, models: Model[]): Vector[] {
+function vectorsOf({config: {params}, models: kept}: Collection, models: Model[]): Vector[] {
     const {vectors = {}, sparse_vectors: sparse = {}} = params;
     const named = 'size' in vectors ? {'': vectors as VectorConfig} : vectors as Record<string, VectorConfig>;
     return [
         ...Object.entries(named).map(([name, {size, distance, multivector_config: multi}]): Vector => ({
             name, size, distance, kind: multi ? 'multi' : 'dense',
-            text: !multi && models.some((model) => model.kind === 'dense' && model.size === size),
+            model: multi ? undefined : kept?.[name]?.name ?? models.find((model) => model.default && model.size === size)?.name,
         })),
-        ...Object.keys(sparse).map((name): Vector => ({name, kind: 'sparse', text: true})),
+        ...Object.keys(sparse).map((name): Vector => ({name, kind: 'sparse', model: bm25})),
     ].sort((a, b) => Number(a.name !== '') - Number(b.name !== ''));
 }
 

@@ -1,7 +1,7 @@
 import {useState} from 'preact/hooks';
 import {key, may, ofTeam, overview, seesTasks, setKey, useCall} from '../api';
 import {link, taskLink} from '../router';
-import type {Agent} from '../types';
+import type {Agent, FlagInfo, ScheduleInfo} from '../types';
 import {Dialog} from './ask';
 
 type Item = {name: string; kind: string; to: string | (() => void)};
@@ -9,15 +9,18 @@ type Item = {name: string; kind: string; to: string | (() => void)};
 const shown = 12;
 const uuid = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 
-/** Finds a page, a collection, a queue, an agent or a task by a part of its name. */
+/** Finds a page, a collection, a queue, an agent, a schedule, a flag or a task by a part of its name. */
 export function Goto({close}: {close: () => void}) {
     const [text, setText] = useState('');
     const [at, setAt] = useState(0);
     const agents = useCall<{agents: Agent[]}>(seesTasks.value ? {method: 'GET', path: ofTeam('/agents')} : null);
+    const schedules = useCall<{schedules: ScheduleInfo[]}>(may('read') ? {method: 'GET', path: '/schedules'} : null);
+    const flags = useCall<{flags: FlagInfo[]}>(may('read') ? {method: 'GET', path: '/flags'} : null);
     const {collections = [], queues = []} = overview.value.value ?? {};
     const items: Item[] = [
         {name: 'Home', kind: 'page', to: '#/'},
         ...(seesTasks.value ? [{name: 'Tasks', kind: 'page', to: taskLink('tasks')}, {name: 'Agents', kind: 'page', to: taskLink('agents')}, {name: 'Submit a task', kind: 'action', to: `${taskLink('tasks')}?submit=yes`}] : []),
+        ...(may('read') ? [{name: 'Schedules', kind: 'page', to: '#/schedules'}, {name: 'Flags', kind: 'page', to: '#/flags'}] : []),
         ...(may('read') ? [{name: 'Metrics', kind: 'page', to: '#/metrics'}, {name: 'Cluster', kind: 'page', to: '#/cluster'}, {name: 'The first minute', kind: 'page', to: '#/start'}] : []),
         {name: 'Requests', kind: 'page', to: '#/console'},
         ...collections.flatMap(({name}) => [
@@ -28,6 +31,8 @@ export function Goto({close}: {close: () => void}) {
         ]),
         ...queues.map(({name}) => ({name, kind: 'queue', to: taskLink('queues', name)})),
         ...(agents.value?.agents.map(({agent_id: name}) => ({name, kind: 'agent', to: `${taskLink('agents')}?agent=${encodeURIComponent(name)}`})) ?? []),
+        ...(schedules.value?.schedules.map(({name}) => ({name, kind: 'schedule', to: link('schedules', name)})) ?? []),
+        ...(flags.value?.flags.map(({name}) => ({name, kind: 'flag', to: link('flags', name)})) ?? []),
         ...(key.value ? [{name: 'Forget key', kind: 'action', to: () => void setKey('')}] : []),
     ];
     const wanted = text.trim().toLowerCase();
@@ -57,7 +62,7 @@ export function Goto({close}: {close: () => void}) {
         <Dialog title="Go to" close={close}>
             <input
                 role="combobox"
-                aria-label="A page, a collection, a queue, an agent or the id of a task"
+                aria-label="A page, a collection, a queue, an agent, a schedule, a flag or the id of a task"
                 aria-expanded="true"
                 aria-controls="goto"
                 aria-activedescendant={found[at] && `goto-${at}`}

@@ -1,10 +1,21 @@
 import type {ComponentChildren} from 'preact';
+import {useMemo} from 'preact/hooks';
 import type {Json, Payload} from '../types';
-import {isExact, plain, pretty} from '../words';
+import {count, isExact, plain, pretty} from '../words';
 import {Out} from './text';
 
+const lettersMax = 200_000; // a result may have 16 MiB, which a browser lays out only slowly
+
 /** JSON, readable. */
-export const Value = ({value, label}: {value: Json; label: string}) => <pre tabIndex={0} aria-label={label}>{pretty(value)}</pre>;
+export function Value({value, label}: {value: Json; label: string}) {
+    const text = useMemo(() => pretty(value), [value]);
+    return (
+        <>
+            <pre tabIndex={0} aria-label={label}>{text.slice(0, lettersMax)}</pre>
+            {text.length > lettersMax && <p class="quiet">These are the first {count(lettersMax)} of {count(text.length)} characters.</p>}
+        </>
+    );
+}
 
 const simple = (value: Json) => typeof value !== 'object' || value === null || isExact(value);
 

@@ -1,0 +1,136 @@
+// What a task says while it works: its stream and its log.
+
+import type {ComponentChildren} from 'preact';
+import {useLayoutEffect, useRef, useState} from 'preact/hooks';
+import {taskPath, useCall, useChange, useStream} from '../api';
+import type {Logs, StreamEvent, Task} from '../types';
+import {ended} from '../words';
+import {Trouble} from './answer';
+import {AsCode} from './code';
+
+const lettersMax = 200_000; // of one passage; a browser lays out more only slowly
+const passagesMax = 100;
+const logRefreshMs = 2000;
+
+/** The chunks of one step, or those outside of steps, until an attempt starts them over. */
+type Passage = {id: number; step?: string; attempt: number; text: string; replacedBy?: number};
+
+type Streamed = {passages: Passage[]; cut: boolean};
+
+const nothing: Streamed = {passages: [], cut: false};
+
+/** Adds events to what has arrived. Texts are joined; any other chunk gets a line. */
+function withEvents(before: Streamed, events: StreamEvent[]): Streamed {
+    const passages = before.passages.map((passage) => ({...passage}));
+    let cut = before.cut;
+    for (const {id, type, step, attempt, chunk = null} of events) {
+        let passage = passages.findLast((one) => one.step === step && !one.replacedBy);
+        if (type === 'truncated') {
+            cut = true;
+        } else if (type === 'attempt' && passage) {
+            passage.replacedBy = attempt;
+        } else if (type === 'chunk') {
+            if (!passage) {
+                passages.push((passage = {id, step, attempt, text: ''}));
+            }
+            passage.text += typeof chunk === 'string' ? chunk : `${JSON.stringify(chunk)}\n`;
+        }
+    }
+    return {
+        passages: passages.slice(-passagesMax).map((passage) => ({...passage, text: passage.text.slice(-lettersMax)})),
+        cut: cut || passages.length > passagesMax || passages.some(({text}) => text.length > lettersMax),
+    };
+}
+
+/** The stream of a task, live. It shows nothing if the task streams nothing. */
+export function Stream({task}: {task: Task}) {
+    const path = `${taskPath(task.task_id)}/stream`;
+    const [{passages, cut}, setStreamed] = useState(nothing);
+    const stream = useStream(path, (events, fromStart) => setStreamed((before) => withEvents(fromStart ? nothing : before, events)));
+    useChange([task.attempt, ended(task)], () => stream.state === 'ended' && stream.again()); // after a retry
+    if (!passages.length && !stream.error) {
+        return null;
+    }
+    return (
+        <section aria-label="Output">
+            <div class="row between">
+                <h2>Output</h2>
+                <span>
+                    <span role="status">
+                        {stream.state === 'live' && <span class="badge running">live</span>}
+                        {stream.state === 'connecting' && <span class="badge yellow">reconnecting …</span>}
+                    </span>
+                    <AsCode request={{method: 'GET', path}} />
+                </span>
+            </div>
+            {stream.error && <Trouble error={stream.error} />}
+            {cut && <p class="quiet">This is only the end of the output.</p>}
+            {passages.map(({id, step, attempt, text, replacedBy}) => {
+                const name = `${step === undefined ? 'Attempt' : `Step “${step}”, attempt`} ${attempt}`;
+                return replacedBy ? (
+                    <details key={id}>
+                        <summary>{name}: attempt {replacedBy} started it over</summary>
+                        <Tail label={name}>{text}</Tail>
+                    </details>
+                ) : (
+                    <div key={id} class="passage">
+                        <h3>{name}</h3>
+                        <Tail label={name}>{text}</Tail>
+                    </div>
+                );
+            })}
+        </section>
+    );
+}
+
+/** The log lines of a task. Only a failed task says that it has none. */
+export function Log({task}: {task: Task}) {
+    const request = {method: 'GET', path: `${taskPath(task.task_id)}/logs`};
+    const log = useCall<Logs>(request, task.status === 'running' ? logRefreshMs : 0);
+    useChange([task.status, task.attempt], log.again);
+    const lines = log.value?.logs ?? [];
+    if (!lines.length && !log.error && !(log.value && task.status === 'failed')) {
+        return null;
+    }
+    return (
+        <section aria-label="Log">
+            <div class="row between"><h2>Log</h2><AsCode request={request} /></div>
+            {log.error && <Trouble error={log.error} />}
+            {log.value?.truncated && <p class="quiet">Older lines are not kept.</p>}
+            {!lines.length ? log.value && <p class="quiet">The task has logged nothing.</p> : (
+                <Tail label="Log lines">
+                    {lines.map(({time, attempt, level, step, log: text}, i) => (
+                        <span key={i} class={`logged ${level}-level`}>
+                            {task.attempt > 1 && attempt !== lines[i - 1]?.attempt && <b>Attempt {attempt}{'\n'}</b>}
+                            <span class="quiet">{clock.format(new Date(time))}</span> {level.padEnd(7)} {step !== undefined && `[${step}] `}{text}{'\n'}
+                        </span>
+                    ))}
+                </Tail>
+            )}
+        </section>
+    );
+}
+
+const clock = new Intl.DateTimeFormat('en', {hourCycle: 'h23', hour: '2-digit', minute: '2-digit', second: '2-digit', fractionalSecondDigits: 3});
+
+/** A text whose end matters most. It stays at its end while it grows, unless somebody has scrolled up. */
+export function Tail({label, children}: {label: string; children: ComponentChildren}) {
+    const element = useRef<HTMLPreElement>(null);
+    const atEnd = useRef(true);
+    useLayoutEffect(() => {
+        if (atEnd.current) {
+            element.current!.scrollTop = element.current!.scrollHeight;
+        }
+    });
+    return (
+        <pre
+            ref={element}
+            class="tail"
+            tabIndex={0}
+            aria-label={label}
+            onScroll={({currentTarget: {scrollTop, scrollHeight, clientHeight}}) => (atEnd.current = scrollHeight - scrollTop - clientHeight < 8)}
+        >
+            {children}
+        </pre>
+    );
+}
