@@ -118,6 +118,11 @@ test-race: ## Run the quick tests of the concurrent packages with the race detec
 test-full: ## Run what make test leaves out: the race detector on all packages, long tests, arm64, whole conformance suites, fuzzing
 	$(MAKE) data-multilingual || echo "The multilingual model could not be downloaded. Its tests will be skipped."
 	$(GO) run ./test/run -full
+	$(MAKE) test-research
+
+.PHONY: test-research
+test-research: ## Do 200 runs of examples/research on three nodes, and kill workers and the leader meanwhile
+	TEST_LONG=1 PYTEST_ADDOPTS='-rP --show-capture=stdout' tools/test-clients python clients/python/tests/test_research.py test_runs_survive_kills
 
 .PHONY: cover
 cover: ## Run the quick Go tests of PKG, and fail if they cover less than COVERMIN percent of the statements
@@ -279,6 +284,16 @@ bench-bullmq: build ## Measure a worker of the TypeScript client beside one of B
 	cd clients/typescript && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && npx --no-install tsc
 	cd clients/typescript/bench && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
 	VECTORD_BINARY=$(CURDIR)/$(BIN) node clients/typescript/bench/peers.js
+
+DBOS_VERSION := 3.9.0
+# Options of clients/python/bench/steps.py, such as --rounds 5 --dir /mnt/disk
+DBOSFLAGS ?=
+
+.PHONY: bench-dbos
+bench-dbos: build ## Measure the durable steps of a Python worker beside those of DBOS; needs PostgreSQL 15
+	python3 -m venv $(CACHE)/dbos
+	$(CACHE)/dbos/bin/pip install --quiet --disable-pip-version-check dbos==$(DBOS_VERSION) httpx msgspec sniffio
+	VECTORD_BINARY=$(CURDIR)/$(BIN) PYTHONPATH=clients/python/src $(CACHE)/dbos/bin/python -B clients/python/bench/steps.py $(DBOSFLAGS)
 
 .PHONY: data
 data: data-words data-wordnet data-fashion-mnist ## Fetch real vectors of words and of images, and a dictionary, and convert them into .cache
