@@ -345,7 +345,7 @@ def test_purge(client: vectord.Client) -> None:
 
 
 def test_purge_with_a_node_away() -> None:
-    running = {"status": "running", "requested_at": "2030-01-01T00:00:00.000Z", "pending": []}
+    running: dict[str, object] = {"status": "running", "requested_at": "2030-01-01T00:00:00.000Z", "pending": []}
     answers = iter([running, {**running, "status": "blocked", "pending": [{"node": 7, "error": "it is away"}]}])
     http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200, json={"result": next(answers)})))
     with pytest.raises(vectord.Conflict, match="node 7: it is away") as raised:

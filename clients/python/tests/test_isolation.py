@@ -199,9 +199,9 @@ def waits_for(path: str, task: vectord.RunningTask) -> str:
 
 
 @contextlib.contextmanager
-def running(*arguments: str, **options: Any) -> Generator[subprocess.Popen[bytes]]:
+def running(*arguments: str, **options: Any) -> Generator[subprocess.Popen[Any]]:
     """Runs Python in the folder of the tests."""
-    process: subprocess.Popen[bytes] = subprocess.Popen(
+    process = subprocess.Popen(
         [sys.executable, "-B", *arguments], cwd=Path(__file__).parent, start_new_session=True, **options
     )
     try:

@@ -234,6 +234,25 @@ def test_refused_step_spares_the_others(client: vectord.Client, queue: str) -> N
     ]
 
 
+def test_concurrent_steps_keep_their_order(client: vectord.Client, queue: str) -> None:
+    """Phases in which a task sends alone alternate with those in which requests are shared."""
+
+    def busy(task: RunningTask) -> None:
+        def count(thread: int) -> None:
+            for n in range(30):
+                task.step(f"{thread} {n}", task.stream if n % 5 == 0 else len, [thread, n])
+
+        count(0)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            list(pool.map(count, (1, 2, 3)))
+
+    with worker_of(queue, busy, concurrency=2):
+        for task in client.tasks.submit_many(queue, [{"max_attempts": 1} for _ in range(3)]):
+            chunks = [event.chunk for event in client.tasks.stream(task) if event.type == "chunk"]
+            assert sorted(chunks, key=lambda chunk: chunk[0]) == [[t, n] for t in range(4) for n in range(0, 30, 5)]
+            assert list(steps_of(client, task).values()) == 120 * ["completed"]
+
+
 def test_failed_child(client: vectord.Client, queue: str) -> None:
     def tolerant(task: RunningTask) -> list[Any]:
         good, bad = task.gather([task.spawn("a", "double", 1), task.spawn("b", "double", -1)], return_exceptions=True)
@@ -381,6 +400,9 @@ def test_delays(client: vectord.Client, queue: str) -> None:
         for after in ("soon", -1, float("nan"), object()):
             error = end_of(client, submit(after)).error
             assert error and "expected seconds or an HTTP date" in (error.message or "")
+        monthly = submit(30 * 24 * 3600)
+        eventually("the delay", lambda: client.tasks.get(monthly).status not in ("queued", "running"))
+        assert client.tasks.get(monthly).status == "scheduled"
         submit(3600)
         eventually("the delay of the queue", lambda: client.queues.get(queue).delayed_until)
 

@@ -147,7 +147,10 @@ class Journal:
         milliseconds = (time.perf_counter() - step.began) * 1000
         data = b'{"name":%b,"duration_ms":%d,%b}' % (_json.encode(step.name), milliseconds, field)
         entry = Entry("step", data, signal)
-        self.outbox.add(entry)
+        if signal.future is None:
+            self.outbox.add_blocking(entry)
+        else:
+            self.outbox.add(entry)
         return entry
 
     def end(self, step: Step, *, delivered: bool) -> None:

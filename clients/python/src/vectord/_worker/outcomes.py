@@ -18,6 +18,7 @@ CODE_BYTES_MAX = 128
 MESSAGE_BYTES_MAX = 4096
 TRACEBACK_BYTES_MAX = 16 << 10
 RESULT_BYTES_MAX = 16 << 20  # of a task or a step
+DELAY_MILLISECONDS_MAX = 7 * 24 * 3600 * 1000  # the server refuses a longer one
 
 _STEP = "_vectord_step"  # the attribute in which an exception names the step that raised it
 
@@ -137,6 +138,7 @@ def raised(leased: Leased, whole: BaseException) -> Outcome:
     if isinstance(error, Retry) and (error.after is not None or error.whole_queue):
         delay = _delay_milliseconds(error.after)
         if delay is not None:
+            delay = min(delay, DELAY_MILLISECONDS_MAX)
             return released(leased, delay_ms=delay, whole_queue=bool(error.whole_queue), error=described)
         problem = f"Retry got after={error.after!r}, expected seconds or an HTTP date: {described.message}"
         described.message = cut(problem, MESSAGE_BYTES_MAX)

@@ -2,7 +2,10 @@
 
 Each lease has an outbox. One thread sends what all outboxes hold in one heartbeat request, at once
 if no request is in flight. Entries that arrive meanwhile share the next request, and so its fsync.
-Functions never touch the connection, so interrupting one cannot damage the request of another.
+
+A task that makes steps alone has nobody to share with, and would only pay for two changes of
+threads. So its thread sends its steps itself, over a second connection. That request never carries
+the entries of another task, because the function may be interrupted in the middle of it.
 """
 
 from __future__ import annotations
@@ -111,7 +114,7 @@ class Outbox:
 
     def __init__(self, sender: Sender, leased: Leased, stop: Callable[[], None]) -> None:
         self._sender = sender
-        self._leased = leased
+        self.leased = leased
         self.stop = stop
         """Interrupts the function."""
         self.refusal: errors.VectordError | None = None
@@ -120,6 +123,7 @@ class Outbox:
         self._entries: collections.deque[Entry] = collections.deque()
         self._offset = 0  # how many items of output the server has
         self._announced = False  # the sender will look at this outbox
+        self._sending_here = False  # a function's thread has a heartbeat in flight
         self.unsent_bytes = 0
         self.closed = False
 
@@ -127,6 +131,21 @@ class Outbox:
         """Sends an entry soon. Raises Stopped if the lease can no longer store anything."""
         if not self.offer(entry):
             raise errors.Stopped
+
+    def add_blocking(self, entry: Entry) -> None:
+        """Like `add`, but may send the entry in this thread."""
+        with self._lock:
+            alone = self._sender.lone_lease == self.leased.lease_id and len(entry.data) < REQUEST_BYTES
+            if not alone or self._entries or self._sending_here or self.closed:
+                return self.add(entry)
+            self._sending_here = self._announced = True
+            self.add(entry)
+        try:
+            self._sender.send_here(self._beat([entry]))
+        finally:
+            with self._lock:
+                self._sending_here = False
+                self._announce_rest()
 
     def offer(self, entry: Entry) -> bool:
         """Sends an entry soon, and reports whether the lease can still store it."""
@@ -163,13 +182,18 @@ class Outbox:
         """Returns a heartbeat with the oldest entries, which stop at `room` bytes."""
         entries: list[Entry] = []
         with self._lock:
+            if self._sending_here:
+                return None
             while room > 0 and len(entries) < min(len(self._entries), ENTRIES_MAX):
                 entries.append(self._entries[len(entries)])
                 room -= len(entries[-1].data)
             if not entries:
                 self._announced = False
                 return None
-        body = b'{"task_id":"%b","lease_id":"%b"' % (self._leased.task_id.encode(), self._leased.lease_id.encode())
+        return self._beat(entries)
+
+    def _beat(self, entries: list[Entry]) -> _Beat:
+        body = b'{"task_id":"%b","lease_id":"%b"' % (self.leased.task_id.encode(), self.leased.lease_id.encode())
         if steps := [entry.data for entry in entries if entry.kind != "output"]:
             body += b',"steps":[%b]' % b",".join(steps)
         if output := [entry.data for entry in entries if entry.kind == "output"]:
@@ -192,11 +216,13 @@ class Outbox:
                     entry.child_id = next(children, "")
                 entry.stored = True
                 signals += entry.signals
-            if self._entries:
-                self._sender.announce(self)
-            else:
-                self._announced = False
+            self._announce_rest()
         return signals
+
+    def _announce_rest(self) -> None:
+        self._announced = bool(self._entries)
+        if self._announced:
+            self._sender.announce(self)
 
     def refuse(self, error: errors.VectordError) -> None:
         """Ends the function, because the server has refused its heartbeat."""
@@ -217,17 +243,39 @@ class Sender:
         self.announce: Callable[[Outbox], None] = self._ready.put
         """Tells the sender that an outbox has entries."""
         self._failures = 0  # since the last response
+        self._spare: list[Connection] = []  # for `send_here`, which removes it while it is in use
+        self.lone_lease = ""
+        """The lease that had this thread's last request to itself."""
         threading.Thread(target=self._run, name="vectord-sender", daemon=True).start()
 
     def close(self) -> None:
         """Ends the thread after its current request."""
         self._ready.put(None)
 
+    def send_here(self, beat: _Beat) -> None:
+        """Tries a heartbeat in the calling thread. After anything but a plain success, the entries
+        stay in their outbox, and the sender's thread repeats them."""
+        url = self.transport.url + PATH
+        try:
+            connection = self._spare.pop()
+        except IndexError:
+            connection = Connection(url, self._headers)
+        content = connection.post(b'{"tasks":[%b]}' % beat.body) if connection.url == url else None
+        if content is None:
+            connection.close()
+            return
+        self._spare.append(connection)
+        with contextlib.suppress(ValueError, msgspec.MsgspecError):
+            [answer] = _json.decode_result(content, _Answers).tasks
+            if not answer.error and not answer.cancel_requested:
+                wake(beat.outbox.confirm(beat.entries, answer.tasks or ()))
+
     def _run(self) -> None:
         while (beats := self._collect()) is not None:
             if beats:
                 self._send(beats)
-        self._connection.close()
+        for connection in (self._connection, *self._spare):
+            connection.close()
         self.transport.close()
 
     def _collect(self) -> list[_Beat] | None:
@@ -265,7 +313,10 @@ class Sender:
         if self._connection.url != url:  # the transport has moved on to another server
             self._connection.close()
             self._connection = Connection(url, self._headers)
+        self.lone_lease = ""
         content = self._connection.post(body) if len(body) < REQUEST_BYTES and not self._failures else None
+        if content is not None and len(beats) == 1:
+            self.lone_lease = beats[0].outbox.leased.lease_id
         if content is None:
             content = self.transport.send("POST", PATH, body, headers=JSON_HEADERS, retry_seconds=0).content
         return _json.decode_result(content, _Answers).tasks
