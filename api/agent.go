@@ -11,8 +11,10 @@ type AgentConfig struct {
 	Queues []string `json:"queues"`
 	// Vectors describe what the agent can do. The vector that is nearest to a task determines the
 	// agent's similarity to the task.
-	Vectors         [][]float32       `json:"vectors,omitempty"`
-	Texts           []string          `json:"texts,omitempty"` // the server's model turns them into further vectors
+	Vectors [][]float32 `json:"vectors,omitempty"`
+	Texts   []string    `json:"texts,omitempty"` // the server's model turns them into further vectors
+	// Functions limit the agent to the tasks that one of them can do; none: it takes any task.
+	Functions       []Function        `json:"functions,omitempty"`
 	Capabilities    []string          `json:"capabilities,omitempty"`
 	Capacity        int               `json:"capacity,omitzero"` // tasks that it can hold at a time; 0: 1
 	LeaseTTLSeconds int               `json:"lease_ttl_seconds"` // the agent is offline after so many seconds without a heartbeat; 0: 30
@@ -32,6 +34,9 @@ func (c *AgentConfig) Check() error {
 		}
 	}
 	if err := c.checkVectors(); err != nil {
+		return err
+	}
+	if err := c.checkFunctions(); err != nil {
 		return err
 	}
 	if err := checkLabels("capabilities", c.Capabilities, MaxAgentCapabilities); err != nil {
@@ -67,9 +72,13 @@ func (c *AgentConfig) checkVectors() error {
 			return Errorf(KindUnprocessable, "vectors[%d]: %d components, the first has %d", i, len(v), len(c.Vectors[0]))
 		}
 	}
-	for i, text := range c.Texts {
+	return checkTexts("texts", c.Texts)
+}
+
+func checkTexts(field string, texts []string) error {
+	for i, text := range texts {
 		if text == "" || len(text) > MaxTaskTextBytes {
-			return Errorf(KindUnprocessable, "texts[%d]: %d bytes, must be from 1 to %d", i, len(text), MaxTaskTextBytes)
+			return Errorf(KindUnprocessable, "%s[%d]: %d bytes, must be from 1 to %d", field, i, len(text), MaxTaskTextBytes)
 		}
 	}
 	return nil
@@ -163,6 +172,7 @@ type Decision struct {
 // Candidate is an agent that was considered for a task.
 type Candidate struct {
 	AgentID    string    `json:"agent_id"`
+	Function   string    `json:"function,omitempty"` // of the agent, which would do the task
 	Similarity float64   `json:"similarity"`
 	Fit        float64   `json:"fit,omitzero"` // the score of the queue's classifier, which then ranks the agents; 0: there is none
 	Load       AgentLoad `json:"load"`

@@ -7,7 +7,7 @@ type Attempt struct {
 	StartedAt Timestamp      `json:"started_at"`
 	EndedAt   Timestamp      `json:"ended_at,omitempty"` // 0: it is running
 	Outcome   AttemptOutcome `json:"outcome"`
-	Error     *TaskError     `json:"error,omitempty"` // of a failed attempt
+	Error     *TaskError     `json:"error,omitempty"` // of a failed or delayed attempt
 }
 
 // AttemptOutcome says how an attempt has ended.
@@ -23,6 +23,8 @@ const (
 	AttemptHandedBack    AttemptOutcome = "handed_back"    // the agent said that the task is not for it
 	AttemptReassigned    AttemptOutcome = "reassigned"     // a client took the task from the agent
 	AttemptInputRequired AttemptOutcome = "input_required" // the agent asked a question
+	AttemptWaiting       AttemptOutcome = "waiting"        // the task sleeps, or waits for its children
+	AttemptDelayed       AttemptOutcome = "delayed"        // the agent asked to be called later
 )
 
 // MaxAttemptsShown is how many attempts a Task lists. If there were more, the first ones are

@@ -71,6 +71,8 @@ const (
 	CodeEventsCompacted   Code = "events_compacted"
 	CodeQueueNotEmpty     Code = "queue_not_empty"
 	CodeQuestionReplaced  Code = "question_replaced" // the answer is for an earlier question of the task
+	CodeStepConflict      Code = "step_conflict"     // the name belongs to a step of another kind, or to none
+	CodeTooManySteps      Code = "too_many_steps"    // or too many bytes in their results
 	CodeTeamNotFound      Code = "team_not_found"
 )
 

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"io"
+	"time"
 )
 
 // The servers of all protocols, and Go programs that embed vectord, call the interfaces in this
@@ -158,7 +159,9 @@ type Queues interface {
 // Tasks submits, leases, changes and reads tasks.
 type Tasks interface {
 	TaskCaller
-	// Cancel cancels a waiting task. If the task is running, Cancel asks its agent to stop.
+	Runs
+	// Cancel cancels a waiting task. If the task is running, Cancel asks its agent to stop. It does
+	// the same with the children that the task has called, and with theirs.
 	Cancel(ctx context.Context, id TaskID) (Task, error)
 	// GiveInput answers the question that an agent asked with CallRequestInput. Unless attempt is
 	// 0, it refuses the answer if the open question is from another attempt.
@@ -192,6 +195,24 @@ type Tasks interface {
 	// error. If after is 0, it skips the events that happened before the call. It fails with
 	// CodeEventsCompacted if some of the requested events are no longer stored.
 	Events(ctx context.Context, queue string, task TaskID, after uint64, fn func(TaskEvent) error) error
+}
+
+// Runs shows what tasks do while they run: their steps, their output and their children.
+type Runs interface {
+	// Steps returns a page of the steps of a task, in the order in which they were first stored. The
+	// result next is StepList.After for the next page, or 0 on the last page.
+	Steps(ctx context.Context, id TaskID, l StepList) (steps []Step, next int, err error)
+	// Stream calls fn for the events of a task's stream whose ids are larger than after, in order and
+	// without gaps. It returns after StreamEnd, or when ctx ends or fn returns an error. If after is
+	// not 0 and the next event is no longer kept, it fails with CodeEventsCompacted.
+	Stream(ctx context.Context, id TaskID, after uint64, fn func(StreamEvent) error) error
+	// Logs returns the log of a task.
+	Logs(ctx context.Context, id TaskID) (Logs, error)
+	// Run returns the run to which a task belongs. It first waits for the end of all its tasks, but
+	// at most for the given time.
+	Run(ctx context.Context, id TaskID, wait time.Duration) (Run, error)
+	// CancelRun cancels all unfinished tasks of the run to which a task belongs.
+	CancelRun(ctx context.Context, id TaskID) (Run, error)
 }
 
 // Agents manages the agents that receive tasks.

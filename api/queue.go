@@ -245,6 +245,8 @@ type QueueInfo struct {
 	Counts   map[TaskStatus]int `json:"counts"`    // tasks by status; terminal ones as long as they are kept
 	Agents   int                `json:"agents"`    // active agents that serve the queue
 	OldestMS int64              `json:"oldest_ms"` // how long the oldest waiting task has waited
+	// DelayedUntil is the end of a delay that an agent has asked for. No task is leased before it.
+	DelayedUntil Timestamp `json:"delayed_until,omitzero"`
 	// Stalled says why one of the oldest tasks waits, if it will wait until somebody acts. For
 	// example, its agent may be gone. Empty: there is no such task.
 	Stalled string `json:"stalled,omitempty"`

@@ -17,7 +17,8 @@ import (
 
 // Limits of tasks, queues, agents and routing decisions.
 const (
-	MaxTaskBytes         = 1 << 20      // of a task's payload, and of its result
+	MaxTaskBytes         = 1 << 20      // of a task's payload, and of a result in a queue that is only in memory
+	MaxResultBytes       = 16 << 20     // of the result of a task or a step
 	MaxTaskBatch         = 1_000        // tasks or calls per request
 	MaxTaskDependencies  = MaxTaskBatch // so that one task can wait for all others of a request
 	MaxTaskStateRefs     = 64
@@ -27,8 +28,11 @@ const (
 	MaxTaskKeyBytes      = 255 // of an idempotency key
 	MaxMetadataBytes     = 16 << 10
 	MaxErrorBytes        = 4 << 10 // of the message of a task's error
+	MaxTracebackBytes    = 16 << 10
 	MaxPriority          = 9
 	MaxAgentVectors      = 16 // that an agent registers, including its texts
+	MaxAgentFunctions    = 256
+	MaxFunctionTexts     = 512 // of all functions of an agent
 	MaxAgentCapacity     = 10_000
 	MaxAgents            = 100_000
 	MaxQueues            = 10_000
@@ -179,8 +183,8 @@ type TaskStatus uint8
 
 // The statuses of tasks. Only a redrive takes a task out of a terminal status.
 const (
-	TaskScheduled     TaskStatus = iota + 1 // waits until run_at, or for the end of the backoff before a retry
-	TaskBlocked                             // waits for the tasks on which it depends
+	TaskScheduled     TaskStatus = iota + 1 // waits until run_at, or for the end of a backoff, a delay or a sleep
+	TaskBlocked                             // waits for the tasks on which it depends, or for its children
 	TaskQueued                              // waits for an agent
 	TaskRunning                             // leased by an agent
 	TaskInputRequired                       // waits for input that its agent has requested
@@ -445,8 +449,32 @@ type Submitted struct {
 
 // TaskError says why an attempt or a task failed.
 type TaskError struct {
-	Code    string `json:"code"`
-	Message string `json:"message,omitempty"`
+	Code      string `json:"code"`
+	Message   string `json:"message,omitempty"`
+	Step      string `json:"step,omitempty"`      // name of the step that has failed
+	Traceback string `json:"traceback,omitempty"` // kept only for the last error of a task
+}
+
+// Brief returns the error without its traceback, or nil for nil.
+func (e *TaskError) Brief() *TaskError {
+	if e == nil || e.Traceback == "" {
+		return e
+	}
+	return &TaskError{Code: e.Code, Message: e.Message, Step: e.Step}
+}
+
+func (e *TaskError) check() error {
+	switch {
+	case len(e.Message) > MaxErrorBytes:
+		return Errorf(KindUnprocessable, "error.message: %d bytes, at most %d are accepted", len(e.Message), MaxErrorBytes)
+	case len(e.Traceback) > MaxTracebackBytes:
+		return Errorf(KindUnprocessable, "error.traceback: %d bytes, at most %d are accepted", len(e.Traceback), MaxTracebackBytes)
+	case !utf8.ValidString(e.Message):
+		return Errorf(KindUnprocessable, "error.message: is not valid UTF-8")
+	case !utf8.ValidString(e.Traceback):
+		return Errorf(KindUnprocessable, "error.traceback: is not valid UTF-8")
+	}
+	return cmp.Or(CheckLabel("error.code", e.Code), CheckText("error.step", e.Step, MaxNameBytes))
 }
 
 // Error codes that the server itself gives to failed attempts and tasks.
@@ -460,11 +488,22 @@ const (
 	ErrorQueueDeleted     = "queue_deleted"
 	ErrorTooManyReleases  = "too_many_releases"
 	ErrorTooManyQuestions = "too_many_questions"
+	ErrorDelayed          = "delayed"    // of a delay for which the agent has given no reason
+	ErrorCancelled        = "cancelled"  // of a step whose child was cancelled
+	ErrorChildLost        = "child_lost" // of a step whose child a repair of the store has removed
 )
 
-// ErrorUnstableQuestion is the code with which workers fail a task that asks something else after
-// each answer.
-const ErrorUnstableQuestion = "unstable_question"
+// Error codes that workers give, and that the server acts on.
+const (
+	// ErrorUnstableQuestion fails a task that asks something else after each answer.
+	ErrorUnstableQuestion = "unstable_question"
+	// ErrorChildFailed fails a task because of its child. A redrive of the task includes its failed
+	// children.
+	ErrorChildFailed = "child_failed"
+	// ErrorWorkerCrashed ends an attempt during which the worker's process has died. Tasks that were
+	// present at repeated crashes are tried apart from each other.
+	ErrorWorkerCrashed = "worker_crashed"
+)
 
 // Task is the current state of a task.
 type Task struct {
@@ -486,7 +525,11 @@ type Task struct {
 	Result          json.RawMessage `json:"result,omitempty"`
 	Error           *TaskError      `json:"error,omitempty"` // reason for the last failed attempt
 	Durable         bool            `json:"durable"`
-	Parents         []Parent        `json:"parents,omitempty"`  // only when the task is leased
+	Function        string          `json:"function,omitempty"` // that the server has chosen for a task without a type
+	ParentID        TaskID          `json:"parent_id,omitzero"` // the task that has called this one, or submitted it with its completion
+	RunID           TaskID          `json:"run_id,omitzero"`    // the first task of its run; zero: this is the first task
+	Steps           int             `json:"steps,omitzero"`     // number of stored steps
+	Parents         []Parent        `json:"parents,omitempty"`  // the tasks on which it depends; only when it is leased
 	Attempts        []Attempt       `json:"attempts,omitempty"` // the oldest first; not when the task is leased
 }
 
@@ -535,13 +578,27 @@ type TaskCall struct {
 
 	Result       json.RawMessage // CallComplete
 	Effects      Effects         // CallComplete
-	Error        TaskError       // CallFail
+	Error        TaskError       // CallFail; CallRelease: the reason for DelayMS
 	Final        bool            // CallFail: do not retry
 	RetryAfterMS int64           // CallFail: delay before a retry; 0: the queue's backoff
 	NotForMe     bool            // CallRelease: the task belongs to another trade, and the queue learns that
 	Extend       int             // CallHeartbeat: new lease time in seconds, from now; 0: the original lease time
 	Progress     json.RawMessage // CallHeartbeat
 	Request      json.RawMessage // CallRequestInput
+	Step         string          // CallRequestInput: name of the step that gets the answer; empty: the server names it
+
+	// CallHeartbeat stores the output and then the steps, all of them or none. OutputOffset is how
+	// many items earlier calls under this lease have sent, so that a repeated call adds nothing.
+	Steps        []NewStep
+	Output       []Output
+	OutputOffset int
+
+	// CallRelease can make the task wait, without using an attempt. WaitFor names steps: the task
+	// waits for all children among them, or if none is unfinished, for the earliest sleep. DelayMS is
+	// for a provider that is busy. With WholeQueue, no task of the queue is leased meanwhile.
+	WaitFor    []string
+	DelayMS    int64
+	WholeQueue bool
 }
 
 // Check returns an error unless the call is valid for its kind. The error names the field and the
@@ -555,31 +612,24 @@ func (c *TaskCall) Check() error {
 	}
 	switch c.Kind {
 	case CallComplete:
-		if len(c.Result) > MaxTaskBytes {
-			return Errorf(KindTooLarge, "result: %d bytes, at most %d are accepted", len(c.Result), MaxTaskBytes)
+		if len(c.Result) > MaxResultBytes {
+			return Errorf(KindTooLarge, "result: %d bytes, at most %d are accepted", len(c.Result), MaxResultBytes)
 		}
 		return c.Effects.Check()
 	case CallFail:
-		if err := CheckLabel("error.code", c.Error.Code); err != nil {
-			return err
-		}
-		switch {
-		case len(c.Error.Message) > MaxErrorBytes:
-			return Errorf(KindUnprocessable,
-				"error.message: %d bytes, at most %d are accepted", len(c.Error.Message), MaxErrorBytes)
-		case !utf8.ValidString(c.Error.Message):
-			return Errorf(KindUnprocessable, "error.message: is not valid UTF-8")
-		}
-		return checkMillis("retry_after_ms", c.RetryAfterMS)
+		return cmp.Or(c.Error.check(), checkMillis("retry_after_ms", c.RetryAfterMS))
+	case CallRelease:
+		return c.checkWait()
 	case CallHeartbeat:
 		if len(c.Progress) > MaxMetadataBytes {
 			return Errorf(KindUnprocessable, "progress: %d bytes, at most %d are accepted", len(c.Progress), MaxMetadataBytes)
 		}
-		return checkRanges("", rangeCheck{"extend_seconds", c.Extend, 0, MaxLeaseSeconds})
+		return cmp.Or(checkRanges("", rangeCheck{"extend_seconds", c.Extend, 0, MaxLeaseSeconds}), c.checkReport())
 	case CallRequestInput:
 		if len(c.Request) > MaxMetadataBytes {
 			return Errorf(KindUnprocessable, "request: %d bytes, at most %d are accepted", len(c.Request), MaxMetadataBytes)
 		}
+		return CheckText("step", c.Step, MaxNameBytes)
 	}
 	return nil
 }
@@ -685,10 +735,12 @@ func (e *Effects) Empty() bool { return len(e.Points)+len(e.Tasks) == 0 && e.Mem
 // CallOutcome is the result of one TaskCall.
 type CallOutcome struct {
 	Status          TaskStatus
-	LeaseExpiresAt  Timestamp      // CallHeartbeat
-	CancelRequested bool           // CallHeartbeat
-	Tasks           []TaskID       // CallComplete: the submitted tasks, sorted by queue name, and for each queue in the order of the request
-	Memories        []MemoryResult // CallComplete
+	LeaseExpiresAt  Timestamp // CallHeartbeat
+	CancelRequested bool      // CallHeartbeat
+	// Tasks are the tasks that CallComplete has submitted, sorted by queue name, and for each queue in
+	// the order of the request. For CallHeartbeat, they are the children of its steps.
+	Tasks    []TaskID
+	Memories []MemoryResult // CallComplete
 	// PointsPending says that the completion took effect, but some of its points or memories could not
 	// be delivered to their collections yet. They are durable and will be delivered without any
 	// further call.

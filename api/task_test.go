@@ -120,7 +120,7 @@ func TestTaskCallCheck(t *testing.T) {
 	}
 	refused(t, (&TaskCall{}).Check(), KindInvalid, "task_id: ")
 	refused(t, (&TaskCall{ID: TaskID{1}}).Check(), KindInvalid, "lease_id: ")
-	f(TaskCall{Kind: CallComplete, Result: make([]byte, MaxTaskBytes+1)}, KindTooLarge, "result: ")
+	f(TaskCall{Kind: CallComplete, Result: make([]byte, MaxResultBytes+1)}, KindTooLarge, "result: ")
 	f(TaskCall{Kind: CallComplete, Effects: Effects{Tasks: map[string][]NewTask{"q": {{}, {AgentID: "/"}}}}},
 		KindUnprocessable, "tasks.q[1].agent_id: ")
 	f(TaskCall{Kind: CallComplete, Effects: Effects{Tasks: map[string][]NewTask{"q": make([]NewTask, MaxTaskBatch+1)}}},
@@ -128,9 +128,9 @@ func TestTaskCallCheck(t *testing.T) {
 	f(TaskCall{Kind: CallComplete, Effects: Effects{Points: map[string][]Point{"/": nil}}}, KindUnprocessable,
 		"points: collection_name: ")
 	f(TaskCall{Kind: CallFail}, KindUnprocessable, "error.code: is empty")
-	f(TaskCall{Kind: CallFail, Error: TaskError{"x", strings.Repeat("x", MaxErrorBytes+1)}}, KindUnprocessable,
+	f(TaskCall{Kind: CallFail, Error: TaskError{Code: "x", Message: strings.Repeat("x", MaxErrorBytes+1)}}, KindUnprocessable,
 		"error.message: 4097 bytes")
-	f(TaskCall{Kind: CallFail, Error: TaskError{"x", ""}, RetryAfterMS: -1}, KindUnprocessable,
+	f(TaskCall{Kind: CallFail, Error: TaskError{Code: "x", Message: ""}, RetryAfterMS: -1}, KindUnprocessable,
 		"retry_after_ms: value -1")
 	f(TaskCall{Kind: CallHeartbeat, Extend: -1}, KindUnprocessable, "extend_seconds: value -1")
 	f(TaskCall{Kind: CallHeartbeat, Progress: make([]byte, MaxMetadataBytes+1)}, KindUnprocessable, "progress: ")

@@ -42,22 +42,39 @@ const eventBytesMax = 4 << 20
 //
 // If the server no longer has the next event, the error has the code api.CodeEventsCompacted.
 func (c *Client) Events(ctx context.Context, s EventSource, f func(api.TaskEvent) error) error {
-	var stop error          // result of the last call of f
 	var last api.TaskStatus // in the last event
+	return follow(ctx, c, s.path(), s.After, func(event api.TaskEvent) (uint64, error) {
+		last = event.Status
+		return event.ID, f(event)
+	}, func() (bool, error) { // the stream ends with its task, but also if the server stops
+		if s.Task == (api.TaskID{}) || last.Terminal() {
+			return s.Task != api.TaskID{}, nil
+		}
+		task, err := c.Task(ctx, s.Task)
+		return task.Status.Terminal(), err
+	})
+}
+
+// follow passes the server-sent events of a path to f, which returns the id of each. Whenever the
+// server ends the response, complete says whether that is the end. Otherwise follow connects again.
+func follow[E any](ctx context.Context, c *Client, path string, after uint64, f func(E) (uint64, error),
+	complete func() (bool, error)) error {
+
+	var stop error // result of the last call of f
 	for attempt := 1; ; attempt++ {
-		at, before := c.servers.at(), s.After
+		at, before := c.servers.at(), after
 		err := c.whileAlive(ctx, c.servers.list[at], func(alive context.Context) error {
-			return c.follow(alive, c.servers.list[at], &s, func(event api.TaskEvent) error {
-				last, stop = event.Status, f(event)
+			return c.readEvents(alive, c.servers.list[at], path, after, func(kind string, data []byte) error {
+				event, err := readEvent[E](kind, data)
+				if err != nil {
+					return err
+				}
+				after, stop = f(event)
 				return stop
 			})
 		})
-		if err == nil && s.Task != (api.TaskID{}) { // the stream ends with its task, but also if the server stops
-			if last.Terminal() {
-				return nil
-			}
-			task, err := c.Task(ctx, s.Task)
-			if err != nil || task.Status.Terminal() {
+		if err == nil {
+			if done, err := complete(); done || err != nil {
 				return err
 			}
 		}
@@ -69,11 +86,11 @@ func (c *Client) Events(ctx context.Context, s EventSource, f func(api.TaskEvent
 		case err == nil:
 			err = io.ErrUnexpectedEOF // the server is stopping
 		}
-		if s.After != before { // the attempt has succeeded for a while
+		if after != before { // the attempt has succeeded for a while
 			attempt = 1
 		}
 		if !c.servers.retryable(err) || attempt == c.attempts {
-			return fmt.Errorf("GET %s: %w", s.path(), err)
+			return fmt.Errorf("GET %s: %w", path, err)
 		}
 		if err := wait(ctx, c.servers.next(at, attempt, err)); err != nil {
 			return err
@@ -81,11 +98,11 @@ func (c *Client) Events(ctx context.Context, s EventSource, f func(api.TaskEvent
 	}
 }
 
-// follow reads one stream of events until it ends, and keeps s.After up to date.
-func (c *Client) follow(ctx context.Context, to *node, s *EventSource, f func(api.TaskEvent) error) error {
-	r := request{method: http.MethodGet, path: s.path(), header: http.Header{}}
-	if s.After > 0 {
-		r.header.Set("Last-Event-ID", strconv.FormatUint(s.After, 10))
+// readEvents reads one response with events until it ends.
+func (c *Client) readEvents(ctx context.Context, to *node, path string, after uint64, f func(kind string, data []byte) error) error {
+	r := request{method: http.MethodGet, path: path, header: http.Header{}}
+	if after > 0 {
+		r.header.Set("Last-Event-ID", strconv.FormatUint(after, 10))
 	}
 	resp, err := c.open(ctx, to, r)
 	if err != nil {
@@ -105,20 +122,16 @@ func (c *Client) follow(ctx context.Context, to *node, s *EventSource, f func(ap
 		if len(lines.Bytes()) > 0 || len(data) == 0 {
 			continue
 		}
-		event, err := readEvent(kind, data)
-		if err != nil {
+		if err := f(kind, data); err != nil {
 			return err
 		}
-		s.After, data = event.ID, data[:0]
-		if err := f(event); err != nil {
-			return err
-		}
+		data = data[:0]
 	}
 	return lines.Err()
 }
 
 // readEvent decodes the data of an event. It returns an error if the server reports one.
-func readEvent(kind string, data []byte) (event api.TaskEvent, err error) {
+func readEvent[E any](kind string, data []byte) (event E, err error) {
 	var r rest.Refusal
 	if kind == "error" {
 		err = json.Unmarshal(data, &r)

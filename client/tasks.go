@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -149,6 +150,31 @@ func (c *Client) CallTask(ctx context.Context, t api.TaskCall) (api.CallOutcome,
 	return outcomeOf(&result), err
 }
 
+// CallTasks does the same as api.TaskCaller.Call. It sends up to api.MaxTaskBatch heartbeats, completions or
+// releases in one request, and calls of other or mixed kinds one after the other.
+func (c *Client) CallTasks(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
+	if len(calls) > 0 && !slices.ContainsFunc(calls, func(t api.TaskCall) bool { return t.Kind != calls[0].Kind }) {
+		switch calls[0].Kind {
+		case api.CallHeartbeat:
+			return c.HeartbeatTasks(ctx, calls)
+		case api.CallComplete:
+			return c.CompleteTasks(ctx, calls)
+		case api.CallRelease:
+			return c.ReleaseTasks(ctx, calls)
+		}
+	}
+	outcomes := make([]api.CallOutcome, len(calls))
+	for i := range calls {
+		var err error
+		outcomes[i], err = c.CallTask(ctx, calls[i])
+		if status := StatusOf(err); err != nil && (status < http.StatusBadRequest || status >= http.StatusTooManyRequests) {
+			return nil, err
+		}
+		outcomes[i].Err = err
+	}
+	return outcomes, nil
+}
+
 // HeartbeatTasks extends the leases of up to api.MaxTaskBatch tasks and returns the outcome of
 // each call. It ignores the Kind of the calls.
 func (c *Client) HeartbeatTasks(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
@@ -210,7 +236,11 @@ func (c *Client) Task(ctx context.Context, id api.TaskID) (task api.Task, err er
 // TaskResult waits until the task is terminal, for up to api.MaxLeaseWaitMillis. The returned
 // task has only its id, status, attempt, progress, input request, result and error.
 func (c *Client) TaskResult(ctx context.Context, id api.TaskID, wait time.Duration) (task api.Task, err error) {
+	wait, refused := reqctx.Wait(ctx, wait)
 	err = c.get(ctx, taskPath(id, "/result?wait_ms="+millis(wait)), &task)
+	if err == nil && !task.Status.Terminal() {
+		err = refused
+	}
 	return task, err
 }
 
@@ -218,6 +248,7 @@ func (c *Client) TaskResult(ctx context.Context, id api.TaskID, wait time.Durati
 // waits until at least one of the tasks is terminal. Otherwise it waits until all tasks are
 // terminal.
 func (c *Client) TaskResults(ctx context.Context, ids []api.TaskID, one bool, wait time.Duration) ([]api.Task, error) {
+	wait, refused := reqctx.Wait(ctx, wait)
 	a := rest.AwaitTasks{TaskIDs: ids, WaitMS: wait.Milliseconds()}
 	if one {
 		a.Until = rest.UntilAny
@@ -230,7 +261,10 @@ func (c *Client) TaskResults(ctx context.Context, ids []api.TaskID, one bool, wa
 		}
 		tasks = append(tasks, result.Tasks...)
 		if len(tasks) >= len(ids) || len(result.Tasks) == 0 {
-			return tasks, nil
+			if reqctx.Ended(tasks, one) {
+				return tasks, nil
+			}
+			return tasks, refused
 		}
 		a.TaskIDs, a.WaitMS = ids[len(tasks):], 0 // the remaining tasks did not fit into the response
 	}

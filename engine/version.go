@@ -36,7 +36,7 @@ const WantedVersion = 9
 
 // TaskRulesVersion is the first version with the newest rules of the scheduler. When it is active,
 // all nodes support these rules.
-const TaskRulesVersion = 10
+const TaskRulesVersion = 12
 
 // From keptSlotsVersion on, a point keeps its slot if a write does not change its vectors.
 const keptSlotsVersion = 11

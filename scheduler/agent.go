@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/vectord/vectord/api"
@@ -14,10 +15,11 @@ import (
 
 // agent is a registered agent. The state's lock guards it, except for the atomic fields.
 type agent struct {
-	id     string
-	number uint64 // agents are sorted by it
-	config api.AgentConfig
-	held   map[uint64]*task // tasks that it has leased, by Seq
+	id              string
+	number          uint64 // agents are sorted by it
+	config          api.AgentConfig
+	functionVectors commands.FunctionVectors
+	held            map[uint64]*task // tasks that it has leased, by Seq
 	// heldDurable is how many of the held tasks are durable. It is the same on every replica.
 	heldDurable int
 
@@ -38,12 +40,13 @@ type agent struct {
 
 // traits are the settings of an agent that decide whether it suits a task.
 type traits struct {
-	capabilities []string
-	leaseTTL     int64 // milliseconds
-	description  *affinity.Description
+	tags         []string                // see tagsOf
+	wildcard     string                  // it also has all tags that begin with this; empty: none
+	leaseTTL     int64                   // milliseconds
+	descriptions []*affinity.Description // at least one
 }
 
-func (a *agent) description() *affinity.Description { return a.traits.Load().description }
+func (a *agent) descriptions() []*affinity.Description { return a.traits.Load().descriptions }
 
 func (a *agent) seen(now int64) { a.lastSeen.Store(now) }
 
@@ -92,8 +95,9 @@ func (a *agent) Suits(tags []string, pin string, now int64) (suits, active bool)
 
 // missing returns one of the tags that the agent lacks, or "" if it has them all.
 func (a *agent) missing(tags []string) string {
+	own := a.traits.Load()
 	for _, tag := range tags {
-		if !slices.Contains(a.traits.Load().capabilities, tag) {
+		if !slices.Contains(own.tags, tag) && (own.wildcard == "" || !strings.HasPrefix(tag, own.wildcard)) {
 			return tag
 		}
 	}
@@ -138,10 +142,20 @@ func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config api.Age
 	config.LeaseTTLSeconds = cmp.Or(config.LeaseTTLSeconds, defaultLeaseTTL)
 	config.Transport = cmp.Or(config.Transport, "pull")
 	size := cmp.Or(affinity.SizeOf(config.Vectors), s.sizeIn(config.Queues...))
+	c := commands.PutAgent{ID: id, Queue: api.DefaultQueueConfig()}
+	if len(config.Functions) > 0 {
+		if err := s.follows(ctx, workRules); err != nil {
+			return err
+		}
+		if c.FunctionVectors, err = affinity.FunctionVectors(ctx, &config, size, embedFunc(s.o.Embedder)); err != nil {
+			return err
+		}
+	}
 	if config.Vectors, err = affinity.VectorsOf(ctx, &config, size, embedFunc(s.o.Embedder)); err != nil {
 		return err
 	}
-	_, err = s.propose(ctx, commands.EncodeJSON(commands.CommandPutAgent, commands.PutAgent{ID: id, Config: config, Queue: api.DefaultQueueConfig()}))
+	c.Config = config
+	_, err = s.propose(ctx, commands.EncodeJSON(commands.CommandPutAgent, c))
 	return err
 }
 
@@ -158,7 +172,11 @@ func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 		return nil, api.Errorf(api.KindInvalid,
 			"there are %d queues, and may be %d", len(s.queues), api.MaxQueues), nil
 	}
-	if refusal := s.checkSize(&c.Config); refusal != nil {
+	size := affinity.SizeOf(c.Config.Vectors)
+	for _, vectors := range c.FunctionVectors {
+		size = max(size, affinity.SizeOf(vectors))
+	}
+	if refusal := s.checkSize(c.Config.Queues, size); refusal != nil {
 		return nil, refusal, nil
 	}
 	for _, name := range missing {
@@ -167,7 +185,7 @@ func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 		}
 	}
 	for _, name := range c.Config.Queues {
-		if err := x.sizeQueue(s.queues[name], affinity.SizeOf(c.Config.Vectors)); err != nil {
+		if err := x.sizeQueue(s.queues[name], size); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -179,23 +197,23 @@ func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 		saveCounter(x.batch, counterAgents, a.number)
 	}
 	a.draining.Store(false)
-	s.configure(a, c.Config)
+	s.configure(a, c.Config, c.FunctionVectors)
 	a.seen(x.now)
 	return nil, nil, x.saveAgent(a)
 }
 
 // checkSize refuses an agent whose vectors have another size than the vectors of one of its queues.
-func (s *state) checkSize(c *api.AgentConfig) error {
-	for _, name := range c.Queues {
+func (s *state) checkSize(queues []string, got int) error {
+	for _, name := range queues {
 		q := s.queues[name]
-		if q == nil || len(c.Vectors) == 0 {
+		if q == nil || got == 0 {
 			continue
 		}
 		size := q.size
 		if !q.durable() {
 			size = q.config.Routing.VectorSize // q.size may come from tasks that only this node has
 		}
-		if got := affinity.SizeOf(c.Vectors); size > 0 && got != size {
+		if size > 0 && got != size {
 			return api.Refuse(api.KindInvalid, api.CodeDimensionMismatch,
 				"vectors of %d components, those of queue %q have %d", got, name, size)
 		}
@@ -210,16 +228,21 @@ func (s *state) newAgent(id string) *agent {
 	return a
 }
 
-func (s *state) configure(a *agent, c api.AgentConfig) {
+func (s *state) configure(a *agent, c api.AgentConfig, functions commands.FunctionVectors) {
 	served := a.config.Queues
-	a.config = c
-	a.traits.Store(&traits{c.Capabilities, int64(c.LeaseTTLSeconds) * 1000, affinity.Describe(&c)})
+	a.config, a.functionVectors = c, functions
+	own := &traits{tags: tagsOf(&c), leaseTTL: int64(c.LeaseTTLSeconds) * 1000, descriptions: affinity.DescribeAll(&c, functions)}
+	if len(c.Functions) == 0 {
+		own.wildcard = functionTag
+	}
+	a.traits.Store(own)
 	s.changes++
 	s.listener.agentChanged(a, served)
 }
 
 func (x *tx) saveAgent(a *agent) error {
-	row, err := json.Marshal(commands.AgentRow{Config: a.config, Draining: a.draining.Load(), Number: a.number})
+	row, err := json.Marshal(commands.AgentRow{Config: a.config, FunctionVectors: a.functionVectors,
+		Draining: a.draining.Load(), Number: a.number})
 	if err == nil {
 		x.batch.PutRow(commands.TableAgent, []byte(a.id), row)
 	}

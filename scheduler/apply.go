@@ -90,8 +90,11 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		if err = r.End(); err == nil {
 			value, refusal, err = x.submitAll(g)
 		}
-	case commands.CommandGrant:
+	case commands.CommandGrant, commands.CommandGrantFunctions:
 		g := commands.ReadGrant(r)
+		if kind == commands.CommandGrantFunctions {
+			g.ReadFunctions(r)
+		}
 		if err = r.End(); err == nil {
 			value = x.grant(make([]api.Task, 0, len(g.Leases)), &g)
 		}
@@ -102,6 +105,8 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		}
 	case commands.CommandCancel:
 		value, refusal, err = decoded(body, x.cancel)
+	case commands.CommandCancelRun:
+		value, refusal, err = decoded(body, x.cancelRun)
 	case commands.CommandGiveInput:
 		value, refusal, err = decoded(body, x.giveInput)
 	case commands.CommandRedrive:

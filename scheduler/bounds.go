@@ -178,7 +178,7 @@ func (s *state) loadCauses(tasks []*task) error {
 	}
 	for _, t := range tasks {
 		for _, parent := range t.new.DependsOn {
-			if status, ok := causes[parent]; ok && t.Status == api.TaskBlocked && t.wake(cause{parent, status}) {
+			if status, ok := causes[parent]; ok && t.Status == api.TaskBlocked && !t.awaitsChildren() && t.wake(cause{parent, status}) {
 				s.timers.set(t)
 			}
 		}
@@ -194,7 +194,7 @@ const (
 )
 
 // outcome returns the status of a task that is not in state.tasks, or 0 if there is no such
-// task. The status is in the header, but so is a result of up to a megabyte, and a command may ask
+// task. The status is in the header, but so is a result of up to 16 MiB, and a command may ask
 // a million times. So outcome remembers its results, and avoids large headers.
 func (x *tx) outcome(id api.TaskID) (status api.TaskStatus, err error) {
 	if status = x.outcomes[id]; status != 0 {

@@ -118,8 +118,7 @@ func (x *tx) changeTasks(c commands.ChangeTasks) (value any, refusal, err error)
 func (x *tx) changeTask(c *commands.ChangeTasks, t *task) error {
 	switch c.Action {
 	case api.CancelTasks:
-		_, _, err := x.cancel(commands.TaskCommand{ID: t.id}) // a refusal would mean that the task has ended
-		return err
+		return x.cancelOne(t)
 	case api.UpdateTasks:
 		return x.update(t, c)
 	}

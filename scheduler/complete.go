@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 
@@ -42,15 +43,16 @@ func (s *Scheduler) callOnce(ctx context.Context, calls []api.TaskCall) ([]api.C
 	out := make([]api.CallOutcome, len(calls))
 	var durable, volatile []commands.Call
 	var indexes, volatileIndexes []int
-	numbered := numbersMax
+	numbered, followed := numbersMax, uint64(0)
 	for i := range calls {
 		if out[i].Err = calls[i].Check(); out[i].Err != nil {
 			continue
 		}
-		if calls[i].NotForMe {
-			if out[i].Err = s.follows(ctx, learnRules); out[i].Err != nil {
+		if rules := rulesFor(&calls[i]); rules > followed {
+			if out[i].Err = s.follows(ctx, rules); out[i].Err != nil {
 				continue
 			}
+			followed = rules
 		}
 		c, err := s.prepareCall(ctx, &calls[i])
 		followUps := len(c.Writes.Outbox) // like follow-up tasks, outbox messages take numbers of the command
@@ -118,6 +120,17 @@ func (s *Scheduler) callOnce(ctx context.Context, calls []api.TaskCall) ([]api.C
 	return out, nil
 }
 
+// rulesFor returns the rules that a call needs, or 0 if all know it.
+func rulesFor(c *api.TaskCall) uint64 {
+	switch {
+	case commands.Detailed(c):
+		return workRules
+	case c.NotForMe:
+		return learnRules
+	}
+	return 0
+}
+
 // AwaitDelivered waits until the outbox messages that wait for a log now are delivered.
 func (s *Scheduler) AwaitDelivered(ctx context.Context, log uint32) error {
 	return s.state.outbox.AwaitLog(ctx, log)
@@ -156,8 +169,12 @@ func (s *Scheduler) callAlone(ctx context.Context, c commands.Call) (api.CallOut
 // prepareCall converts the effects of a completion to the form in which they are applied. If the
 // task is completed already, because the client repeats the call, the effects are left out: they
 // would be decided anew, and perhaps refused, although the first call has stored them.
-func (s *Scheduler) prepareCall(ctx context.Context, c *api.TaskCall) (commands.Call, error) {
+func (s *Scheduler) prepareCall(ctx context.Context, c *api.TaskCall) (_ commands.Call, err error) {
 	plain := commands.Call{TaskCall: *c}
+	if c.Kind == api.CallHeartbeat {
+		plain.Submits, err = s.prepareChildren(ctx, c)
+		return plain, err
+	}
 	if c.Kind != api.CallComplete || c.Effects.Empty() || s.completed(c) {
 		return plain, nil
 	}
@@ -249,32 +266,47 @@ func (x *tx) call(c *commands.Call) (api.CallOutcome, error) {
 		err := x.fail(t, c.Error, c.Final, backoff)
 		return api.CallOutcome{Status: t.Status}, err
 	case api.CallRelease:
-		err := x.giveBack(t, c.NotForMe)
-		return api.CallOutcome{Status: t.Status}, err
+		return t.outcome(x.release(t, c))
 	case api.CallHeartbeat:
-		extend := c.Extend
-		if extend == 0 {
-			extend = t.LeaseSeconds
-		}
-		t.LeaseExpires = x.now + int64(extend)*1000
-		t.Updated = x.now
-		if len(c.Progress) > 0 {
-			t.Progress = bytes.Clone(c.Progress)
-			x.event(t, "progress")
-		}
-		x.save(t)
-		return api.CallOutcome{Status: t.Status, LeaseExpiresAt: api.Timestamp(t.LeaseExpires),
-			CancelRequested: t.CancelBy != 0}, nil
+		return x.heartbeat(t, c)
 	case api.CallRequestInput:
-		err := x.ask(t, c.Request)
-		return api.CallOutcome{Status: t.Status}, err
+		return t.outcome(x.ask(t, c.Request, c.Step))
 	}
 	return api.CallOutcome{Status: t.Status}, nil
+}
+
+// outcome returns the response to a call that has changed the status of the task, or was refused.
+func (t *task) outcome(refusal, err error) (api.CallOutcome, error) {
+	if refusal != nil {
+		return api.CallOutcome{Err: refusal}, err
+	}
+	return api.CallOutcome{Status: t.Status}, err
+}
+
+// heartbeat extends a lease, and stores what the agent reports.
+func (x *tx) heartbeat(t *task, c *commands.Call) (out api.CallOutcome, err error) {
+	if commands.Detailed(&c.TaskCall) {
+		if out.Tasks, out.Err, err = x.record(t, c); out.Err != nil || err != nil {
+			return out, err
+		}
+	}
+	t.LeaseExpires = x.now + int64(cmp.Or(c.Extend, t.LeaseSeconds))*1000
+	t.Updated = x.now
+	if len(c.Progress) > 0 {
+		t.Progress = bytes.Clone(c.Progress)
+		x.event(t, "progress")
+	}
+	x.save(t)
+	out.Status, out.LeaseExpiresAt, out.CancelRequested = t.Status, api.Timestamp(t.LeaseExpires), t.CancelBy != 0
+	return out, nil
 }
 
 // complete completes a task together with all effects of the completion. If one effect is refused,
 // the completion is refused.
 func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
+	if refusal := t.checkResult(c.Result); refusal != nil {
+		return api.CallOutcome{Err: refusal}, nil
+	}
 	if refusal, err := x.checkFollowUps(t, c); refusal != nil || err != nil {
 		return api.CallOutcome{Err: refusal}, err
 	}
@@ -301,6 +333,9 @@ func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
 			refs := c.Submits[i].Tasks[j].New.StateRefs
 			x.s.shared.Refer(refs, t.queue.durable())
 			defer x.s.shared.Release(refs, t.queue.durable())
+			if x.s.rules >= workRules {
+				adoptChild(t, x.journal(t), &c.Submits[i].Tasks[j], 0)
+			}
 		}
 	}
 	if err := x.end(t, api.TaskCompleted, nil); err != nil {
@@ -319,7 +354,20 @@ func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
 			out.Tasks = append(out.Tasks, followUps[j].TaskID)
 		}
 	}
+	if t.Worked().RunCancelled {
+		return out, x.cancelFollowUps(t, out.Tasks)
+	}
 	return out, nil
+}
+
+// cancelFollowUps cancels the tasks that a task has submitted after its run was cancelled.
+func (x *tx) cancelFollowUps(t *task, ids []api.TaskID) (err error) {
+	for i := len(ids) - 1; i >= 0 && err == nil; i-- {
+		if next := x.s.tasks[ids[i]]; next != nil && next.run() == t.run() { // an idempotency key may name another
+			err = x.cancelOne(next)
+		}
+	}
+	return err
 }
 
 // checkFollowUps returns the refusal for a completion of t whose follow-up tasks cannot all be
@@ -343,7 +391,7 @@ func (x *tx) checkSubmits(c *commands.Call) (refusal, err error) {
 			return nil, err
 		case api.KindOf(refusal) == api.KindConflict:
 			return api.Errorf(api.KindInvalid,
-				"tasks: the durability of queue %q is %q, unlike that of the completed task's queue", c.Submits[i].Queue, config.Durability), nil
+				"tasks: the durability of queue %q is %q, unlike that of the task's own queue", c.Submits[i].Queue, config.Durability), nil
 		case refusal != nil:
 			return refusal, nil
 		}

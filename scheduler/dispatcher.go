@@ -76,13 +76,14 @@ type (
 		ready   *ready.Queue[*task]
 		pollers map[*agent]struct{} // agents with polls that wait for tasks of this queue
 		// fresh holds the tasks that match must offer to waiting polls. Some may not be ready any more.
-		fresh     []*task
-		anew      bool   // match must offer all ready tasks, not only the fresh ones
-		rematches uint64 // counts the calls of rematch and the new classifiers, so that compareAll notices them
-		limits    limits
-		reserved  int // tasks that are chosen for polls and not granted yet
-		training  training
-		flagged   flagged
+		fresh      []*task
+		anew       bool   // match must offer all ready tasks, not only the fresh ones
+		rematches  uint64 // counts the calls of rematch and the new classifiers, so that compareAll notices them
+		limits     limits
+		reserved   int // tasks that are chosen for polls and not granted yet
+		training   training
+		flagged    flagged
+		byFunction bool // whether an agent that lists its functions serves the queue, or did
 	}
 
 	agentDispatch struct {
@@ -91,6 +92,7 @@ type (
 		idleAt   int64   // when it was last given a task
 		turn     uint64  // dispatcher.turns when it was last given a task
 		askedAt  int64   // when it last began or ended a poll, or was registered
+		suspect  *task   // the last one that it was given; see crashes.go
 		// firstQueue is the index of the queue that the previous poll started with. Each poll starts
 		// with the next queue. firstQueue cannot be derived from turn, which counts tasks: an agent
 		// with two queues that takes two tasks at a time would always start with the same queue.
@@ -100,11 +102,12 @@ type (
 	taskDispatch struct {
 		ready.Item[*task] // its position in queue.ready
 		comparison
-		routed   bool  // whether comparison is set
-		avoiding bool  // whether comparison leaves out the agents that release the task again and again
-		fresh    bool  // whether it is in queue.fresh
-		chosenBy *poll // last poll that chose it; only this poll may make it ready again
-		steps    int   // how often its similarity margin was widened
+		required []string // all tags that an agent needs, while it is ready; nil: only its own
+		routed   bool     // whether comparison is set
+		avoiding bool     // whether comparison leaves out the agents that release the task again and again
+		fresh    bool     // whether it is in queue.fresh
+		chosenBy *poll    // last poll that chose it; only this poll may make it ready again
+		steps    int      // how often its similarity margin was widened
 		widenAt  int64
 		waiting  string // why it waits, as shown to clients
 	}
@@ -121,6 +124,11 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 	for _, q := range s.queues {
 		q.beginDispatch()
 	}
+	for _, a := range s.agents {
+		for q := range s.queuesOf(a) {
+			q.byFunction = q.byFunction || len(a.config.Functions) > 0
+		}
+	}
 	d.relateFallbacks()
 	d.followFlags(now)
 	for _, q := range s.queues {
@@ -133,6 +141,9 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 	for _, t := range s.tasks {
 		if t.Status == api.TaskRunning {
 			t.queue.limits.hold(t.new.FairnessKey)
+			if a := s.agents[t.Agent]; a != nil && t.suspect() {
+				a.suspect = t
+			}
 		}
 	}
 	s.listener = d
@@ -181,7 +192,7 @@ func (d *dispatcher) queueChanged(q *queue) {
 		q.beginDispatch()
 	}
 	q.setLimits()
-	d.reclassify(q)
+	d.reclassify(q, q.byFunction || d.state.offersFunctions(q))
 	d.relateFallbacks()
 	d.rematch(q)
 }
@@ -194,6 +205,9 @@ func (d *dispatcher) queueRemoved(q *queue) {
 
 func (d *dispatcher) agentChanged(a *agent, served []string) {
 	a.askedAt = d.now()
+	for q := range d.state.queuesOf(a) {
+		d.reclassify(q, q.byFunction || len(a.config.Functions) > 0)
+	}
 	for _, name := range served {
 		if q := d.state.queues[name]; q != nil && !slices.Contains(a.config.Queues, name) {
 			d.rematch(q)
@@ -237,7 +251,7 @@ func (d *dispatcher) timeChanged(now int64) {
 func (d *dispatcher) enqueue(t *task) {
 	t.Item.Seq = t.Seq
 	t.Since, t.routed, t.steps, t.widenAt, t.comparison = t.Updated, false, 0, 0, comparison{}
-	if t.constrained() {
+	if t.choosy() {
 		t.waiting = "no suitable agent has asked"
 	}
 	d.push(t, t.Updated)
@@ -246,7 +260,6 @@ func (d *dispatcher) enqueue(t *task) {
 // push makes a task ready. A new poll scans all ready tasks itself, so push marks the task only for
 // polls that already wait.
 func (d *dispatcher) push(t *task, now int64) {
-	t.queue.flagged.set(t, t.queue.flagged.choose(t))
 	t.queue.makeReady(t, now)
 	if len(t.queue.pollers) > 0 {
 		d.markFresh(t)
@@ -261,6 +274,7 @@ func (d *dispatcher) dequeue(t *task) {
 
 // makeReady adds a task to q.ready, from which agents get their tasks.
 func (q *queue) makeReady(t *task, now int64) {
+	t.required = t.requires()
 	q.ready.Push(t, &t.Item, ready.Class{Priority: t.priority(), Key: t.new.FairnessKey, Weight: t.new.FairnessWeight,
 		Constrained: t.constrained()})
 	t.settle(now)
@@ -268,7 +282,7 @@ func (q *queue) makeReady(t *task, now int64) {
 
 // unready undoes makeReady, if the task is ready.
 func (q *queue) unready(t *task) {
-	delete(q.flagged.tags, t)
+	t.required = nil
 	q.ready.Remove(&t.Item)
 }
 
@@ -287,5 +301,8 @@ func (q *queue) setLimits() {
 
 // limited reports whether a limit keeps a task from being leased; see limits.check.
 func (q *queue) limited(t *task, now int64) (all, this bool) {
+	if now < q.delayedUntil {
+		return true, true
+	}
 	return q.limits.check(t.new.FairnessKey, q.counts[api.TaskRunning]+q.reserved, now)
 }

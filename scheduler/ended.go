@@ -33,13 +33,18 @@ func (s *state) release(t *task) {
 
 func (s *state) need(t *task, change int32) {
 	for _, parent := range t.new.DependsOn {
-		n := s.needed[parent]
-		if n.all += change; t.queue.durable() {
-			n.durable += change
-		}
-		if s.needed[parent] = n; n.all == 0 {
-			delete(s.needed, parent)
-		}
+		s.needOne(parent, t, change)
+	}
+	s.joinRun(t, change)
+}
+
+func (s *state) needOne(id api.TaskID, by *task, change int32) {
+	n := s.needed[id]
+	if n.all += change; by.queue.durable() {
+		n.durable += change
+	}
+	if s.needed[id] = n; n.all == 0 {
+		delete(s.needed, id)
 	}
 }
 

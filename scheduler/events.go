@@ -17,10 +17,10 @@ func (x *tx) event(t *task, what string) {
 		event.Status = api.TaskQueued // the task has no status yet; its next event says which one it gets
 	case "progress":
 		event.AgentID, event.Progress = t.Agent, t.Progress
-	case "leased", "released", "cancel_requested", "completed":
+	case "leased", "released", "waiting", "cancel_requested", "completed":
 		event.AgentID = t.Agent
-	case "failed", "attempt_failed":
-		event.AgentID, event.Error = t.Agent, t.Failure
+	case "failed", "attempt_failed", "delayed":
+		event.AgentID, event.Error = t.Agent, t.Failure.Brief()
 	}
 	x.s.events.add(event)
 }

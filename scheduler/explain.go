@@ -63,12 +63,12 @@ func (d *dispatcher) dryRun(ctx context.Context, q *queue, n api.NewTask, began 
 	t := &task{queue: q, new: n}
 	t.route(d.query(t, now).run(), now)
 	var chosen similar
-	for _, a := range d.registered().of(q.name).List {
+	for a := range d.agentsOf(q) {
 		if a.free() <= 0 || a.status(now) != api.AgentActive {
 			continue
 		}
-		if near, ok := d.may(t, a, now); ok && (chosen.Agent == nil || t.better(similar{Agent: a, Similarity: near}, chosen)) {
-			chosen = similar{Agent: a, Similarity: near}
+		if offer, ok := d.may(t, a, now); ok && (chosen.Agent == nil || t.better(offer, chosen)) {
+			chosen = offer
 		}
 	}
 	return *d.explain(t, chosen.Agent, began, limit), nil
@@ -89,7 +89,7 @@ func (d *dispatcher) explain(t *task, chosen *agent, began time.Time, limit int)
 	}
 	considered := t.Similars
 	if len(t.new.Vector) == 0 {
-		for _, a := range d.registered().of(q.name).List {
+		for a := range d.agentsOf(q) {
 			if considered = append(considered, similar{Agent: a, Similarity: 1}); len(considered) == affinity.SimilarsKept {
 				break
 			}
@@ -97,8 +97,12 @@ func (d *dispatcher) explain(t *task, chosen *agent, began time.Time, limit int)
 	}
 	if chosen != nil {
 		decision.AgentID = chosen.id
+		offer := t.offer(chosen)
+		considered = slices.DeleteFunc(slices.Clone(considered), func(c similar) bool { // its other functions
+			return c.Agent == chosen && c.Description != nil && c.Description != offer.Description
+		})
 		if !slices.ContainsFunc(considered, func(c similar) bool { return c.Agent == chosen }) {
-			considered = append(slices.Clip(considered), similar{Agent: chosen, Similarity: affinity.Similarity(t.new.Vector, chosen.config.Vectors)})
+			considered = append(considered, offer)
 		}
 	}
 	reference := q.reference()
@@ -109,6 +113,9 @@ func (d *dispatcher) explain(t *task, chosen *agent, began time.Time, limit int)
 			continue // the limit would cut it off
 		}
 		candidate := api.Candidate{AgentID: c.Agent.id, Similarity: c.Similarity, Fit: float64(c.Fit), Load: c.Agent.load(reference)}
+		if c.Description != nil {
+			candidate.Function = c.Description.Function
+		}
 		candidate.Reason = c.Agent.unsuited(t.tags(), t.new.AgentID, now)
 		if candidate.Reason == "" && tooFar {
 			candidate.Reason = "similarity " + formatSimilarity(c.Similarity) + " < " + formatSimilarity(threshold)
@@ -124,6 +131,9 @@ func (d *dispatcher) explain(t *task, chosen *agent, began time.Time, limit int)
 		}
 		if candidate.Reason == "" && d.prefersOther(t, c.Agent, now) {
 			candidate.Reason = "the task prefers another agent"
+		}
+		if candidate.Reason == "" && c.Agent.endangers(t) {
+			candidate.Reason = "it holds a task that may crash it"
 		}
 		if candidate.Reason == "" && c.Agent.free() <= 0 && c.Agent != chosen {
 			candidate.Reason = c.Agent.busy()

@@ -21,62 +21,49 @@ type TagFlag interface {
 // agents have its tags now.
 const flagInterval = time.Second
 
-// flagged holds a queue's flag and the tags that the flag has chosen.
+// flagged holds a queue's flag.
 type flagged struct {
 	configured bool    // whether the queue named a flag when its tasks became ready
 	flag       TagFlag // nil: there is none
 	// offered are the tags of the flag that at least one active agent of the queue has. Other tags
 	// of the flag are ignored, because tasks with them could wait forever.
 	offered []string
-	// tags has all tags of the ready tasks for which the flag has chosen one.
-	tags map[*task][]string
 }
 
-// choose returns all tags that an agent needs to get a task. The result is nil if the flag adds no
-// tag.
-func (f *flagged) choose(t *task) []string {
-	if f.flag == nil {
-		return nil
+// requires returns all tags that an agent needs to get a task: its own, one that the queue's flag
+// chooses, and that of its function. The result is nil if it needs only its own.
+func (t *task) requires() (tags []string) {
+	q := t.queue
+	if q.flagged.flag != nil {
+		if tag := q.flagged.flag.Tag(t.id, t.new.Type); slices.Contains(q.flagged.offered, tag) {
+			tags = append(tags, tag)
+		}
 	}
-	tag := f.flag.Tag(t.id, t.new.Type)
-	if !slices.Contains(f.offered, tag) {
-		return nil
-	}
-	return append(slices.Clip(t.new.Tags), tag)
-}
-
-// set notes the tags of a ready task, and reports whether they have changed.
-func (f *flagged) set(t *task, tags []string) (changed bool) {
-	if slices.Equal(f.tags[t], tags) {
-		return false
+	if function := t.function(); q.byFunction && (function != "" || len(t.new.Vector) == 0) {
+		tags = append(tags, functionTag+function)
 	}
 	if tags == nil {
-		delete(f.tags, t)
-		return true
+		return nil
 	}
-	if f.tags == nil {
-		f.tags = map[*task][]string{}
-	}
-	f.tags[t] = tags
-	return true
+	return append(slices.Clip(t.new.Tags), tags...)
 }
 
 // tags returns the tags that an agent needs to get the task now.
 func (t *task) tags() []string {
-	if tags := t.queue.flagged.tags[t]; tags != nil {
-		return tags
+	if t.required != nil {
+		return t.required
 	}
 	return t.new.Tags
 }
 
-// reclassify makes the ready tasks of a queue ready anew if the queue has got or lost its TagFlag.
-// With a flag, all tasks are constrained.
-func (d *dispatcher) reclassify(q *queue) {
+// reclassify makes the ready tasks of a queue ready anew if the queue has got or lost its TagFlag,
+// or has got an agent with functions. With either, all tasks are constrained.
+func (d *dispatcher) reclassify(q *queue, byFunction bool) {
 	configured := q.config.TagFlag != ""
-	if q.flagged.configured == configured {
+	if q.flagged.configured == configured && q.byFunction == byFunction {
 		return
 	}
-	q.flagged.configured = configured
+	q.flagged.configured, q.byFunction = configured, byFunction
 	moved, now := d.state.ordered(func(t *task) bool { return t.queue == q && t.Queued() }), d.now()
 	for _, t := range moved {
 		q.unready(t)
@@ -125,8 +112,8 @@ func (d *dispatcher) offered(q *queue, flag TagFlag, now int64) (tags []string) 
 func (d *dispatcher) retag(q *queue, now int64) {
 	for p := range q.queued {
 		for t := range q.queued[p].Values() {
-			if t.Queued() && q.flagged.set(t, q.flagged.choose(t)) {
-				t.routed = false
+			if tags := t.requires(); t.Queued() && !slices.Equal(tags, t.required) {
+				t.required, t.routed = tags, false
 				t.settle(now)
 			}
 		}

@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,15 +11,21 @@ import (
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
-// ask makes a task wait for the answer to a question.
-func (x *tx) ask(t *task, question []byte) error {
+// ask makes a task wait for the answer to a question, which becomes the result of the named step.
+func (x *tx) ask(t *task, question []byte, step string) (refusal, err error) {
 	switch {
 	case t.CancelBy != 0:
-		return x.end(t, api.TaskCancelled, nil)
+		return nil, x.end(t, api.TaskCancelled, nil)
 	case t.Questions >= api.MaxQuestions:
-		return x.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorTooManyQuestions,
+		return nil, x.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorTooManyQuestions,
 			Message: fmt.Sprintf("the task asked more than %d questions", api.MaxQuestions)})
-	case x.s.rules >= repeatRules:
+	case x.s.rules >= workRules:
+		refusal, err = x.storeQuestion(t, question, cmp.Or(step, fmt.Sprintf("question of attempt %d", t.Attempt)))
+		if refusal != nil || err != nil {
+			return refusal, err
+		}
+	}
+	if x.s.rules >= repeatRules {
 		t.Questions++
 	}
 	x.attemptEnded(t, api.AttemptInputRequired, nil)
@@ -28,7 +35,23 @@ func (x *tx) ask(t *task, question []byte) error {
 	x.set(t, api.TaskInputRequired)
 	x.save(t)
 	x.event(t, "input_required")
-	return nil
+	return nil, nil
+}
+
+// storeQuestion stores the step of a question. It replaces an earlier question with this name.
+func (x *tx) storeQuestion(t *task, question []byte, name string) (refusal, err error) {
+	j := x.journal(t)
+	old, err := j.Named(name)
+	if refusal = checkKind(old, api.StepQuestion); old == nil {
+		refusal = t.checkSteps(t.Worked().Steps+1, 0)
+	}
+	if refusal != nil || err != nil {
+		return refusal, err
+	}
+	step := x.newStep(t, j, name, api.StepQuestion, old)
+	step.Question, t.Work.Asking = question, step.Number
+	j.Put(step)
+	return nil, nil
 }
 
 // GiveInput implements api.Tasks.
@@ -68,6 +91,16 @@ func (x *tx) giveInput(c commands.GiveInput) (value any, refusal, err error) {
 		return nil, api.Errorf(api.KindConflict, "task %s is %s and waits for no input", c.ID, t.Status), nil
 	case t.asksAnother(c.Attempt):
 		return nil, errQuestionReplaced(c.ID, c.Attempt, t.Attempt), nil
+	}
+	if number := t.Worked().Asking; number != 0 {
+		j := x.journal(t)
+		step, err := j.Step(number)
+		if err != nil {
+			return nil, nil, err
+		}
+		if step != nil { // a salvaged store may lack it
+			j.End(step, x.now, c.Response, nil)
+		}
 	}
 	t.InputAnswer = c.Response
 	x.event(t, "input_given")

@@ -68,9 +68,10 @@ func (x *tx) handBack(t *task) error {
 	}
 	d := commands.Decline{Agent: t.Agent}
 	if a := x.s.agents[t.Agent]; a != nil {
-		d.Trade = a.description().Trade
+		d.Trade = a.descriptionFor(t).Trade
 	}
 	t.Declined = append(slices.Clip(t.Declined), d)
+	t.unbind()
 	if d.Trade == 0 {
 		return nil
 	}
@@ -89,6 +90,8 @@ func (x *tx) reassign(c commands.Reassign) (value any, refusal, err error) {
 		return nil, api.Errorf(api.KindUnprocessable, "agent_id: agent %q does not serve queue %q", a.id, t.queue.name), nil
 	case a.missing(t.new.Tags) != "":
 		return nil, api.Errorf(api.KindUnprocessable, "agent_id: agent %q lacks the task's tag %q", a.id, a.missing(t.new.Tags)), nil
+	case t.new.Type != "" && a.missing([]string{functionTag + t.new.Type}) != "":
+		return nil, api.Errorf(api.KindUnprocessable, "agent_id: agent %q has no function %q", a.id, t.new.Type), nil
 	case t.CancelBy != 0:
 		return nil, api.Errorf(api.KindConflict, "task %s is being cancelled", t.id), nil
 	}
@@ -108,6 +111,9 @@ func (x *tx) reassign(c commands.Reassign) (value any, refusal, err error) {
 		x.set(t, api.TaskBlocked) // the listener must see it leave the queue before it changes
 	}
 	t.new.AgentID, t.Preferred, t.Declined, t.failedBy = a.id, "", nil, nil
+	if a.missing([]string{functionTag + t.function()}) != "" {
+		t.unbind()
+	}
 	if taken || status == api.TaskQueued {
 		x.queue(t)
 	} else {
@@ -144,7 +150,7 @@ func (x *tx) learnFromCompletion(t *task) error {
 	if a == nil || !slices.Contains(a.config.Queues, t.queue.name) {
 		return nil
 	}
-	switch chooses := t.queue.examples.HandsBack(a.description().Trade); {
+	switch chooses := t.queue.examples.HandsBack(a.descriptionFor(t).Trade); {
 	case len(t.Declined) == 1 || len(t.Declined) > 1 && chooses:
 		return x.learn(t, a, api.ExampleHandedBack)
 	case chooses:
@@ -156,14 +162,14 @@ func (x *tx) learnFromCompletion(t *task) error {
 // learn adds a task to the examples of its queue. right is the agent for which the
 // task is, or nil if that is not known yet.
 func (x *tx) learn(t *task, right *agent, source api.ExampleSource) error {
-	if len(t.new.Vector) == 0 || right != nil && right.description().Trade == 0 {
+	if len(t.new.Vector) == 0 || right != nil && right.descriptionFor(t).Trade == 0 {
 		return nil
 	}
 	text := t.new.Text[:min(len(t.new.Text), api.MaxExampleTextBytes)]
 	e := &affinity.Learned{Vector: t.new.Vector, RoutingExample: api.RoutingExample{TaskID: t.id, Source: source,
 		Text: strings.Clone(strings.ToValidUTF8(text, "")), LearnedAt: api.Timestamp(x.now)}}
 	if right != nil {
-		e.TradeID, e.Description, e.AgentID = right.description().Trade, right.description().Summary, right.id
+		e.TradeID, e.Description, e.AgentID = right.descriptionFor(t).Trade, right.descriptionFor(t).Summary, right.id
 	}
 	for _, d := range t.Declined {
 		if d.Trade != 0 && d.Trade != e.TradeID && !slices.Contains(e.NotFor, d.Trade) {
@@ -172,7 +178,7 @@ func (x *tx) learn(t *task, right *agent, source api.ExampleSource) error {
 	}
 	q := t.queue
 	added, removed := q.examples.Learn(e)
-	if added && right != nil && x.s.sharesSummary(q, right) {
+	if added && right != nil && x.s.sharesSummary(q, right.descriptionFor(t)) {
 		e.Description += " …" // so that the other trade does not inherit the example, see Heir
 	}
 	if !added || !q.durable() {
@@ -186,11 +192,11 @@ func (x *tx) learn(t *task, right *agent, source api.ExampleSource) error {
 	return err
 }
 
-// sharesSummary reports whether another trade of a queue has the same first text as an agent.
-func (s *state) sharesSummary(q *queue, a *agent) bool {
+// sharesSummary reports whether another trade of a queue has the same first text as a description.
+func (s *state) sharesSummary(q *queue, own *affinity.Description) bool {
+	shares := func(d *affinity.Description) bool { return d.Trade != own.Trade && d.Summary == own.Summary }
 	for _, other := range s.agents {
-		if d, own := other.description(), a.description(); d.Trade != own.Trade && d.Summary == own.Summary &&
-			slices.Contains(other.config.Queues, q.name) {
+		if slices.ContainsFunc(other.descriptions(), shares) && slices.Contains(other.config.Queues, q.name) {
 			return true
 		}
 	}

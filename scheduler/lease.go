@@ -63,7 +63,7 @@ func (s *Scheduler) putBack(d *dispatcher, p *poll, n int) {
 func (s *Scheduler) grantAll(ctx context.Context, d *dispatcher, p *poll, leaseSeconds int) (out []api.Task, err error) {
 	durable, volatile := commands.Grant{Agent: p.agent.id}, commands.Grant{Agent: p.agent.id}
 	for _, c := range p.chosen {
-		l, g := commands.Granted{ID: c.task.id, LeaseSeconds: cmp.Or(leaseSeconds, c.leaseSeconds)}, &durable
+		l, g := commands.Granted{ID: c.task.id, Function: c.function, LeaseSeconds: cmp.Or(leaseSeconds, c.leaseSeconds)}, &durable
 		if !c.durable {
 			l.Explained, g = c.decision, &volatile
 		} else if c.decision != nil {
@@ -106,7 +106,7 @@ func (s *Scheduler) parent(id api.TaskID) (p api.Parent, err error) {
 	defer s.state.Unlock()
 	t, err := s.state.find(id, s.now())
 	if t != nil {
-		p = api.Parent{TaskID: id, Type: t.new.Type, Status: t.Status, Result: t.Result, Error: t.Failure}
+		p = api.Parent{TaskID: id, Type: t.new.Type, Status: t.Status, Result: t.Result, Error: t.Failure.Brief()}
 	}
 	return p, err
 }
@@ -149,6 +149,10 @@ func (x *tx) lease(t *task, a *agent, l commands.Granted) {
 	t.Lease, t.LeaseSeconds = api.LeaseID(x.number()), l.LeaseSeconds
 	t.LeaseExpires = x.now + int64(l.LeaseSeconds)*1000
 	t.Preferred, t.Progress = "", nil
+	if t.Work != nil {
+		t.Work.Sent = 0
+	}
+	x.bind(t, l.Function)
 	a.hold(t)
 	x.save(t)
 	switch {

@@ -28,6 +28,8 @@ func openState(o stateOptions, now int64, jump clock.Jump) (*state, error) {
 		tasks:        map[api.TaskID]*task{},
 		dependents:   map[api.TaskID][]*task{},
 		needed:       map[api.TaskID]children{},
+		runs:         map[api.TaskID]map[*task]struct{}{},
+		readers:      map[api.TaskID]chan struct{}{},
 		ending:       map[api.TaskID]*task{},
 		unlisted:     map[api.TaskID]bool{},
 	}
@@ -88,7 +90,8 @@ func (s *state) loadQueue(key, row []byte) (bool, error) {
 	if err := json.Unmarshal(row, &r); err != nil {
 		return false, fmt.Errorf("queue %x: %w", key, err)
 	}
-	q := &queue{id: r.ID, name: r.Name, config: r.Config, size: r.Size, unindexed: r.Unindexed, deleting: r.Deleting}
+	q := &queue{id: r.ID, name: r.Name, config: r.Config, size: r.Size, unindexed: r.Unindexed, deleting: r.Deleting,
+		delayedUntil: r.DelayedUntil}
 	if s.addQueue(q); q.deleting {
 		s.deleting = q
 	}
@@ -105,7 +108,7 @@ func (s *state) loadAgent(key, row []byte) (bool, error) {
 	a.draining.Store(r.Draining)
 	a.number = r.Number
 	s.nextAgent = last
-	s.configure(a, r.Config)
+	s.configure(a, r.Config, r.FunctionVectors)
 	return true, nil
 }
 
@@ -170,6 +173,7 @@ func (s *state) adopt(t *task) {
 	q := t.queue
 	q.counts[t.Status]++
 	s.refer(t)
+	t.shown = t.Worked().Stream.Last
 	if t.Status != api.TaskRunning {
 		q.waiting++
 	}
@@ -181,7 +185,7 @@ func (s *state) adopt(t *task) {
 		q.queued[t.priority()].Set(t.key(), t)
 	case api.TaskBlocked:
 		for _, parent := range t.new.DependsOn {
-			if s.tasks[parent] != nil {
+			if s.tasks[parent] != nil && !t.awaitsChildren() {
 				t.openDependencies++
 				s.dependents[parent] = append(s.dependents[parent], t)
 			}

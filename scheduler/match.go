@@ -286,6 +286,8 @@ func (q *queue) heldBack(t *task, now int64) (v ready.Verdict, held bool) {
 		t.waiting, q.anew = "limit of the queue", true
 		if q.limits.paused() {
 			t.waiting = "the queue is paused"
+		} else if now < q.delayedUntil {
+			t.waiting = "an agent has delayed the queue"
 		}
 		return ready.Stop, true
 	case this:
@@ -345,8 +347,8 @@ func (d *dispatcher) choose(t *task, now int64) (best similar) {
 		if a.free() <= 0 || a.open(q) == nil || a.draining.Load() {
 			return
 		}
-		if near, ok := d.may(t, a, now); ok && (best.Agent == nil || t.better(similar{Agent: a, Similarity: near}, best)) {
-			best = similar{Agent: a, Similarity: near}
+		if offer, ok := d.may(t, a, now); ok && (best.Agent == nil || t.better(offer, best)) {
+			best = offer
 		}
 	}
 	var room [addressedMax]similar

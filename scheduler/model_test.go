@@ -34,6 +34,7 @@ type modelTask struct {
 	status   api.TaskStatus
 	attempt  int
 	series   int
+	crashes  int // in a row
 	agent    string
 	lease    api.LeaseID
 	expires  int64
@@ -150,6 +151,9 @@ func (m *schedulerModel) fail(t *modelTask, final bool, pause int64) {
 	case t.cancelBy != 0:
 		m.end(t, api.TaskCancelled)
 		return
+	}
+	if t.crashes++; pause != 0 { // only crashes have no backoff
+		t.crashes = 0
 	}
 	if pause < 0 {
 		pause = int64(min(modelBackoff<<(t.series-1), modelBackoffMost))
@@ -298,6 +302,15 @@ func (m *schedulerModel) leaseSome(t *rapid.T) {
 		}
 	}
 	slices.SortStableFunc(queued, func(a, b *modelTask) int { return cmp.Compare(b.priority, a.priority) })
+	guarded := slices.ContainsFunc(m.tasks, func(c *modelTask) bool {
+		return c.status == api.TaskRunning && c.agent == agent && (c.crashes > 1 || c.crashes == 1 && c.series == modelAttempts)
+	})
+	queued = slices.DeleteFunc(queued, func(c *modelTask) (skipped bool) {
+		last := c.series+1 >= modelAttempts
+		suspect := c.crashes > 1 || c.crashes == 1 && last
+		skipped, guarded = guarded && (suspect || last), guarded || suspect
+		return skipped
+	})
 	queued = queued[:min(len(queued), want, m.capacity[agent]-m.held(agent))]
 	got := m.lease(agent, want)
 	for i := 1; i < len(queued) && len(got) < len(queued) && m.bounds != defaultBounds; i++ { // the budget ends a grant early
@@ -356,7 +369,9 @@ func (m *schedulerModel) callSome(t *rapid.T) {
 		}
 	case api.CallRelease, api.CallRequestInput:
 		if holds {
-			c.series--
+			if c.series--; call.Kind == api.CallRequestInput && c.cancelBy == 0 {
+				c.crashes = 0
+			}
 			switch {
 			case c.cancelBy != 0:
 				m.end(c, api.TaskCancelled)

@@ -28,6 +28,7 @@ type poll struct {
 type choice struct {
 	task         *task
 	decision     *api.Decision // nil if every agent of the queue could get the task
+	function     string        // see chosenFunction
 	durable      bool
 	leaseSeconds int // unless the request says otherwise
 	size         int
@@ -176,6 +177,9 @@ func (d *dispatcher) pass(done *effort, t *task, a *agent, many bool) bool {
 // reserve chooses a task for a poll. The task stays reserved until unreserve.
 func (d *dispatcher) reserve(p *poll, t *task, decision *api.Decision, now int64) {
 	q := t.queue
+	if t.suspect() {
+		p.agent.suspect = t
+	}
 	q.unready(t)
 	q.reserved++
 	q.limits.hold(t.new.FairnessKey)
@@ -186,7 +190,8 @@ func (d *dispatcher) reserve(p *poll, t *task, decision *api.Decision, now int64
 	if p.chosen == nil {
 		p.chosen = make([]choice, 0, min(p.want, q.ready.Len()+1))
 	}
-	p.chosen, t.chosenBy = append(p.chosen, choice{t, decision, q.durable(), q.config.LeaseSeconds, t.size, t.new.DependsOn}), p
+	t.chosenBy = p
+	p.chosen = append(p.chosen, choice{t, decision, t.chosenFunction(p.agent), q.durable(), q.config.LeaseSeconds, t.size, t.new.DependsOn})
 	p.bytes += t.size
 	d.state.metrics.assigned(now - t.Since)
 }
@@ -234,7 +239,7 @@ func (d *dispatcher) putBack(p *poll, n int) {
 // If any agent of the queue may get the task, decide records nothing. Then began returns zero and
 // saves reading the clock.
 func (t *task) began() (now time.Time) {
-	if t.constrained() {
+	if t.choosy() {
 		now = time.Now()
 	}
 	return now
@@ -242,7 +247,7 @@ func (t *task) began() (now time.Time) {
 
 // decide returns the reasons why an agent gets a task, or nil if any agent of the queue may get it.
 func (d *dispatcher) decide(t *task, a *agent, began time.Time) *api.Decision {
-	if !t.constrained() {
+	if !t.choosy() {
 		return nil
 	}
 	decision := d.explain(t, a, began, candidatesMax)
@@ -346,7 +351,8 @@ func (a *agent) open(q *queue) *poll {
 
 // at returns the properties of the agent that decide which tasks of a queue it may get.
 func (a *agent) at(q *queue) ready.Agent {
-	return ready.Agent{ID: a.id, Queues: a.config.Queues, Tags: a.config.Capabilities,
+	own := a.traits.Load()
+	return ready.Agent{ID: a.id, Queues: a.config.Queues, Tags: own.tags, Wildcard: own.wildcard,
 		Serves: slices.Contains(a.config.Queues, q.name)}
 }
 

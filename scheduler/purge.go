@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/journal"
 	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
 
@@ -132,7 +133,10 @@ func (x *tx) deleteTask(id api.TaskID, number uint32, h *commands.Header) error 
 	for attempt := 1; attempt <= h.Attempt; attempt++ {
 		x.batch.DeleteRow(commands.TableDecision, commands.DecisionKey(id, attempt))
 	}
-	return nil
+	if h.Work == nil {
+		return nil
+	}
+	return journal.Delete(x.batch, id)
 }
 
 // keyExpired reports whether the time for which an idempotency key is kept has passed.

@@ -15,14 +15,15 @@ import (
 
 // queue is a queue of tasks. The state's lock guards it.
 type queue struct {
-	id        uint32
-	name      string
-	config    api.QueueConfig
-	size      int     // components of its tasks' vectors; 0: not known yet
-	unindexed []byte  // see commands.QueueRow
-	deleting  bool    // see commands.QueueRow
-	indexedAt uint64  // readers see all rows that indexSome has written once state.commits reaches it
-	stale     []*task // includes all tasks in memory whose terms are stale
+	id           uint32
+	name         string
+	config       api.QueueConfig
+	size         int     // components of its tasks' vectors; 0: not known yet
+	unindexed    []byte  // see commands.QueueRow
+	deleting     bool    // see commands.QueueRow
+	delayedUntil int64   // see commands.QueueRow
+	indexedAt    uint64  // readers see all rows that indexSome has written once state.commits reaches it
+	stale        []*task // includes all tasks in memory whose terms are stale
 
 	waiting int    // tasks that are neither running nor terminal
 	counts  counts // includes expired tasks until they are purged
@@ -106,7 +107,7 @@ func (x *tx) putQueue(c commands.PutQueue) (value any, refusal, err error) {
 		q.size = size
 	}
 	fields := q.config.IndexFields
-	q.config = c.Config
+	q.config, q.delayedUntil = c.Config, 0
 	x.s.changes++
 	x.s.listener.queueChanged(q)
 	if !slices.Equal(fields, c.Config.IndexFields) {
@@ -142,12 +143,12 @@ func (x *tx) sizeQueue(q *queue, size int) error {
 }
 
 func (x *tx) saveQueue(q *queue) error {
-	size := q.size
-	if !q.durable() {
-		size = q.config.Routing.VectorSize // q.size may come from tasks that only this node has
+	size, delayedUntil := q.size, q.delayedUntil
+	if !q.durable() { // both may come from tasks that only this node has
+		size, delayedUntil = q.config.Routing.VectorSize, 0
 	}
 	row, err := json.Marshal(commands.QueueRow{ID: q.id, Name: q.name, Size: size, Config: q.config, Unindexed: q.unindexed,
-		Deleting: q.deleting})
+		Deleting: q.deleting, DelayedUntil: delayedUntil})
 	if err == nil && x.batch != nil {
 		x.batch.PutRow(commands.TableQueue, commands.QueueKey(q.id), row)
 	}
@@ -287,7 +288,9 @@ func (s *Scheduler) queueInfo(q *queue, kept *counts, agents int) api.QueueInfo 
 		info.Counts[status] = cmp.Or(kept, &q.counts)[status]
 	}
 	now := s.now()
-	info.OldestMS = s.oldestMillis(q, now)
+	if info.OldestMS = s.oldestMillis(q, now); q.delayedUntil > now {
+		info.DelayedUntil = api.Timestamp(q.delayedUntil)
+	}
 	if l := s.leads.Load(); l != nil {
 		info.Stalled = l.dispatcher.stalledIn(q, now)
 	}

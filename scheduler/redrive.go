@@ -25,7 +25,7 @@ func (s *Scheduler) Redrive(ctx context.Context, queue string, ids []api.TaskID)
 		s.state.Lock()
 		t, err := s.state.find(id, s.now())
 		if t != nil { // it may have expired
-			tasks = append(tasks, ordinalTask{id, t.Seq})
+			tasks = append(tasks, ordinalOf(t))
 		}
 		s.state.Unlock()
 		if err != nil {
@@ -39,13 +39,23 @@ func (s *Scheduler) Redrive(ctx context.Context, queue string, ids []api.TaskID)
 type ordinalTask struct {
 	id  api.TaskID
 	seq uint64
+	// byChild is the task's queue if it has failed because of a child, and otherwise empty.
+	byChild string
+}
+
+func ordinalOf(t *task) ordinalTask {
+	o := ordinalTask{id: t.id, seq: t.Seq}
+	if failedByChild(t.Failure) {
+		o.byChild = t.queue.name
+	}
+	return o
 }
 
 // redriveSelected redrives the selected tasks of one queue.
 func (s *Scheduler) redriveSelected(ctx context.Context, c *api.TaskScroll) (int, error) {
 	var tasks []ordinalTask
 	_, err := s.scroll(c, math.MaxInt, func(t *task) bool {
-		tasks = append(tasks, ordinalTask{t.id, t.Seq})
+		tasks = append(tasks, ordinalOf(t))
 		return true
 	})
 	if err != nil {
@@ -61,7 +71,12 @@ func (s *Scheduler) redriveAll(ctx context.Context, queue string, tasks []ordina
 	for some := range slices.Chunk(tasks, api.MaxTaskBatch) {
 		var r redriven
 		for _, t := range some {
-			r.rest = append(r.rest, t.id)
+			if r.rest = append(r.rest, t.id); t.byChild != queue {
+				continue
+			}
+			if err := s.redriveChildren(context.WithoutCancel(ctx), t.id); err != nil {
+				return n, err
+			}
 		}
 		for len(r.rest) > 0 {
 			r, err = s.redrive(context.WithoutCancel(ctx), queue, r.rest)
@@ -141,6 +156,9 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			return nil, nil, err
 		} else if !doomed && !again[t.id] {
 			again[t.id] = true
+			if err := x.restartSteps(t); err != nil {
+				return nil, nil, err
+			}
 			x.redriveOne(t)
 		}
 	}
@@ -148,7 +166,7 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 	// or has RunOnDependencyFailure. If the failed dependency is queued again here, the task must
 	// wait for it again, as it would after a restart.
 	for _, t := range x.s.ordered(func(t *task) bool {
-		return len(again) > 0 && t.Status == api.TaskBlocked && !again[t.id]
+		return len(again) > 0 && t.Status == api.TaskBlocked && !again[t.id] && !t.awaitsChildren()
 	}) {
 		for _, parent := range t.new.DependsOn {
 			if again[parent] {
@@ -210,7 +228,7 @@ func (x *tx) failed(q *queue, id api.TaskID) (*task, error) {
 			return nil, nil
 		}
 		// A new task, because the tasks on which it depends may still refer to t.
-		return &task{id: id, Seq: t.Seq, queue: q, new: t.new, size: t.size, Header: t.Header, keptAt: t.keptAt}, nil
+		return &task{id: id, Seq: t.Seq, queue: q, new: t.new, size: t.size, Header: t.Header, keptAt: t.keptAt, rows: t.rows}, nil
 	}
 	t, err := x.s.storedTask(x.batch.Reader, id)
 	if err != nil || t == nil || t.queue != q || t.Status != api.TaskFailed || x.s.tasks[id] != nil {

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"context"
+	"iter"
 	"math"
 	"slices"
 	"strings"
@@ -58,7 +59,9 @@ func (d *dispatcher) registered() *registry {
 			if r.byQueue[q.name] == nil {
 				r.byQueue[q.name] = &roster{}
 			}
-			r.byQueue[q.name].Add(a, a.description())
+			for _, description := range a.descriptions() {
+				r.byQueue[q.name].Add(a, description)
+			}
 		}
 	}
 	for name, of := range r.byQueue {
@@ -69,8 +72,24 @@ func (d *dispatcher) registered() *registry {
 	return r
 }
 
+// agentsOf yields each agent of a queue once.
+func (d *dispatcher) agentsOf(q *queue) iter.Seq[*agent] {
+	return func(yield func(*agent) bool) {
+		list := d.registered().of(q.name).List
+		for i, a := range list {
+			if (i == 0 || a != list[i-1]) && !yield(a) {
+				return
+			}
+		}
+	}
+}
+
 // constrained reports whether the task may only go to certain agents.
-func (t *task) constrained() bool {
+func (t *task) constrained() bool { return t.queue.byFunction || t.choosy() }
+
+// choosy reports whether more than its function decides which agents may get the task. Only then is
+// the decision worth a row.
+func (t *task) choosy() bool {
 	return len(t.new.Vector) > 0 || len(t.new.Tags) > 0 || t.new.AgentID != "" || t.queue.config.TagFlag != "" || t.prefers() ||
 		len(t.Declined) > 0
 }
@@ -99,21 +118,33 @@ func (d *dispatcher) query(t *task, now int64) query {
 	q := t.queue
 	return query{of: d.registered().of(q.name), declined: t.Declined, avoided: t.avoided(),
 		request: affinity.Request[*agent]{Vector: t.new.Vector, Text: t.new.Text, Tags: t.tags(), Pin: t.new.AgentID,
-			MinSimilarity: q.config.Routing.MinSimilarity, Model: q.training.model, Now: now}}
+			Function: t.function(), MinSimilarity: q.config.Routing.MinSimilarity, Model: q.training.model, Now: now}}
 }
 
 func (q query) run() ranking {
 	declined, avoided := q.declined, q.avoided
 	if len(avoided) > 0 {
-		q.request.Skip = func(a *agent) bool { return declines(declined, a, true) || slices.Contains(avoided, a.id) }
-		if c := q.of.Nearest(&q.request); c.Reached {
+		q.request.Skip = func(a *agent, d *affinity.Description) bool {
+			return declines(declined, a, d, true) || slices.Contains(avoided, a.id)
+		}
+		if c := q.nearest(); c.Reached {
 			return ranking{c, true}
 		}
 	}
 	if q.request.Skip = nil; len(declined) > 0 {
-		q.request.Skip = func(a *agent) bool { return declines(declined, a, true) }
+		q.request.Skip = func(a *agent, d *affinity.Description) bool { return declines(declined, a, d, true) }
 	}
-	return ranking{comparison: q.of.Nearest(&q.request)}
+	return ranking{comparison: q.nearest()}
+}
+
+// nearest compares the task with the agents. A task that names a function fits it whatever its text
+// says. The text then only chooses among the agents with that function.
+func (q *query) nearest() comparison {
+	c := q.of.Nearest(&q.request)
+	if d := c.First.Description; d != nil && d.Function != "" && d.Function == q.request.Function {
+		c.Reached, c.Unfit = true, false
+	}
+	return c
 }
 
 // avoided returns the agents that have released the task releasesTolerated times.
@@ -133,13 +164,18 @@ func (t *task) avoided() (agents []string) {
 }
 
 // declines reports whether an agent must not get the task because it was handed back.
-func (t *task) declines(a *agent) bool { return declines(t.Declined, a, t.byVector()) }
+func (t *task) declines(a *agent) bool {
+	return len(t.Declined) > 0 && t.offer(a).Description == nil
+}
 
-// declines reports whether the list has the agent. If trades is true, another agent
-// of its trade counts, too.
-func declines(list []commands.Decline, a *agent, trades bool) bool {
+// declines reports whether the list has the agent with this description. If trades is true, another
+// agent of the same trade counts, too, and the agent's other functions do not.
+func declines(list []commands.Decline, a *agent, of *affinity.Description, trades bool) bool {
 	return slices.ContainsFunc(list, func(d commands.Decline) bool {
-		return d.Agent == a.id || trades && d.Trade != 0 && d.Trade == a.description().Trade
+		if trades && d.Trade != 0 {
+			return d.Trade == of.Trade || d.Agent == a.id && len(a.descriptions()) == 1
+		}
+		return d.Agent == a.id
 	})
 }
 
@@ -230,56 +266,57 @@ func (t *task) admits(c similar) bool {
 
 // fits reports whether an agent is the best one for a routed task, or as good.
 func (t *task) fits(c similar) bool {
-	return t.First.Agent != nil && c.Similarity >= t.forAlike() &&
-		t.Tolerance.Alike(t.First.Agent.description(), c.Agent.description(), t.new.Vector)
+	if t.First.Agent == nil || c.Similarity < t.forAlike() {
+		return false
+	}
+	best, other := t.First.Description, c.Description
+	if best.Function != other.Function && best.Function != "" && other.Function != "" {
+		return best.Trade == other.Trade // create_user is not as good as delete_user, however alike they sound
+	}
+	return t.Tolerance.Alike(best, other, t.new.Vector)
 }
 
 // beyond reports whether an agent is too far from a task to ever get it, whatever the other agents
 // are. This takes much less time than a comparison with all agents. If beyond returns false, the
 // agent may still be too far.
 func (t *task) beyond(a *agent) bool {
-	if !t.queue.waitsIfFar() || t.queue.examples.Len() > 0 {
+	if !t.queue.waitsIfFar() || t.queue.examples.Len() > 0 || len(a.config.Functions) > 0 {
 		return false
 	}
 	near := affinity.Similarity(t.new.Vector, a.config.Vectors)
 	return near > 0 && near < t.queue.config.Routing.MinSimilarity // 0: if no agent is comparable, all may get the task
 }
 
-// may reports whether an agent may get a queued task now. It also returns the similarity of
-// the two.
-func (d *dispatcher) may(t *task, a *agent, now int64) (near float64, ok bool) {
+// may reports whether an agent may get a queued task now. It also returns how well they fit.
+func (d *dispatcher) may(t *task, a *agent, now int64) (offer similar, ok bool) {
 	serves := slices.Contains(a.config.Queues, t.queue.name)
+	if a.endangers(t) {
+		return offer, false
+	}
 	if !t.constrained() {
-		return 1, serves
+		return similar{Agent: a, Similarity: 1}, serves
 	}
-	if a.unsuited(t.tags(), t.new.AgentID, now) != "" {
-		return 0, false
+	if a.unsuited(t.tags(), t.new.AgentID, now) != "" || d.prefersOther(t, a, now) {
+		return offer, false
 	}
-	if d.prefersOther(t, a, now) || t.declines(a) {
-		return 0, false
+	if t.byVector() && (!t.routed || t.avoiding && slices.Contains(t.avoided(), a.id)) {
+		return offer, false
 	}
-	if len(t.new.Vector) == 0 {
-		return 1, serves
+	if offer = t.offer(a); offer.Description == nil || !t.byVector() {
+		return offer, serves && offer.Description != nil
 	}
-	if t.new.AgentID != "" {
-		return affinity.Similarity(t.new.Vector, a.config.Vectors), serves // the similarity does not matter
-	}
-	if !t.routed || t.avoiding && slices.Contains(t.avoided(), a.id) {
-		return 0, false
-	}
-	near = affinity.Similarity(t.new.Vector, a.config.Vectors)
 	if _, far := t.threshold(); !far {
-		return near, serves && t.admits(similar{Agent: a, Similarity: near})
+		return offer, serves && t.admits(offer)
 	}
 	switch kind, name := t.queue.fallback(); kind {
 	case "any":
-		return near, serves
+		return offer, serves
 	case "queue":
-		return near, slices.Contains(a.config.Queues, name)
+		return offer, slices.Contains(a.config.Queues, name)
 	case "agent":
-		return near, a.id == name
+		return offer, a.id == name
 	}
-	return near, false
+	return offer, false
 }
 
 // unsuited returns why the agent cannot get a task now, or "" if it can. It ignores the similarity
@@ -289,7 +326,7 @@ func (a *agent) unsuited(tags []string, pin string, now int64) string {
 		return "the task is for agent " + pin
 	}
 	if tag := a.missing(tags); tag != "" {
-		return "missing tag " + tag
+		return describeMissing(tag)
 	}
 	if status := a.status(now); status != api.AgentActive {
 		return string(status)
@@ -331,7 +368,9 @@ func (t *task) buckets(dst []ready.Bucket) []ready.Bucket {
 	var room [addressedMax]similar
 	if candidates, all := t.candidates(room[:0]); all && len(candidates) <= addressedMax {
 		for _, c := range candidates {
-			dst = append(dst, ready.Bucket{Eligibility: ready.ByAgent, Name: c.Agent.id})
+			if b := (ready.Bucket{Eligibility: ready.ByAgent, Name: c.Agent.id}); !slices.Contains(dst, b) {
+				dst = append(dst, b)
+			}
 		}
 		return dst
 	}

@@ -32,8 +32,12 @@ const (
 	// CommandForgetExamples. Queues learn examples, and know Routing.SpillOver.
 	learnRules = 6
 
+	// From workRules on, tasks have steps, output and children, and can wait or be delayed. Agents
+	// list their functions, and crashes are counted.
+	workRules = 7
+
 	// newestRules are the rules that a leader sets once all nodes know them.
-	newestRules = 6
+	newestRules = 7
 )
 
 // follows returns an error unless all replicas follow the given rules.

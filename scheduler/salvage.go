@@ -90,6 +90,11 @@ func (r *repair) task(key, row []byte) error {
 	}
 	r.open[id] = true
 	if status == api.TaskBlocked {
+		if _, seq, h, err := commands.DecodeHeader(row); err == nil && h.Worked().Awaiting > 0 {
+			h.Status, h.Work.Awaiting = api.TaskQueued, 0 // its next wait finds out which children are left
+			r.batch.PutRow(commands.TableHeader, id[:], commands.AppendHeader(nil, queue, seq, &h))
+			return nil
+		}
 		n, err := commands.DecodeBody(body)
 		if err != nil {
 			return fmt.Errorf("task %s: %w", id, err)
@@ -113,6 +118,7 @@ func (r *repair) drop(id api.TaskID, reason string) {
 	delete(r.blocked, id)
 	r.batch.DeleteRow(commands.TableHeader, id[:])
 	r.batch.DeleteRow(commands.TableBody, id[:])
+	r.batch.DropRows(commands.TableJournal, id[:])
 }
 
 // dropDependents drops the tasks that depend on dropped ones. It also drops tasks that would wait

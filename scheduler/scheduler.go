@@ -231,12 +231,14 @@ func (s *Scheduler) Apply(b *storage.Batch, e logentry.Entry, command []byte, wr
 // The caller calls the returned function once these entries are durable.
 func (s *Scheduler) Committed() (durable func()) {
 	s.state.Lock()
-	ended := s.state.committed()
+	ended, streamed := s.state.committed(), s.state.streamed
+	s.state.streamed = nil
 	s.unlockAndWake()
 	s.state.outbox.Committed()
 	return func() {
 		s.state.Lock()
 		defer s.state.Unlock()
+		s.state.showStreams(streamed...)
 		s.announce(ended)
 	}
 }

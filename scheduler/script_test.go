@@ -127,12 +127,15 @@ func (s *script) set(settings map[string]any, key string, values []string) {
 			}
 			v = id.String()
 		}
+		if key == "functions" {
+			v = fmt.Sprintf(`{"name":%q}`, v)
+		}
 		if list[i] = v; json.Valid([]byte(v)) {
 			list[i] = json.RawMessage(v)
 		}
 	}
 	switch key {
-	case "queues", "capabilities", "tags", "depends_on", "vector", "submit":
+	case "queues", "capabilities", "tags", "depends_on", "vector", "submit", "functions":
 		settings[key] = list
 	default:
 		settings[key] = list[0]

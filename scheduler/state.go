@@ -32,11 +32,13 @@ type state struct {
 	nextQueue  uint32
 	agents     map[string]*agent
 	nextAgent  uint64
-	changes    uint64                  // counts the changes of queues and agents, for those who cache them
-	tasks      map[api.TaskID]*task    // without the terminal ones
-	dependents map[api.TaskID][]*task  // blocked tasks by the task that they wait for, in the order of submission
-	needed     map[api.TaskID]children // tasks on which unfinished tasks depend; they do not expire
-	timers     timers                  // of durable tasks
+	changes    uint64                            // counts the changes of queues and agents, for those who cache them
+	tasks      map[api.TaskID]*task              // without the terminal ones
+	dependents map[api.TaskID][]*task            // blocked tasks by the task that they wait for, in the order of submission
+	needed     map[api.TaskID]children           // tasks on which unfinished tasks depend; they do not expire
+	runs       map[api.TaskID]map[*task]struct{} // unfinished tasks by the first task of their run, which they need
+	readers    map[api.TaskID]chan struct{}      // closed when the stream of a task grows or ends
+	timers     timers                            // of durable tasks
 	volatile   volatile
 	events     *eventLog
 	lastTime   int64  // time of the last log entry
@@ -47,6 +49,7 @@ type state struct {
 	ended    []*task              // durable tasks that have ended since the last commit
 	ending   map[api.TaskID]*task // terminal tasks whose committed rows may still show an earlier status
 	unlisted map[api.TaskID]bool  // tasks that have left the lists of ended tasks since the last commit
+	streamed []streamEnd          // of durable tasks, since the last commit
 	spilling []*task              // see spillSoon
 
 	// The backlog, see bounds.go. Its tasks are in timers.
@@ -119,6 +122,7 @@ func (s *state) synced(ended []*task) {
 		if s.ending[t.id] == t {
 			delete(s.ending, t.id)
 		}
+		s.wakeReaders(t.id)
 	}
 	s.events.announce()
 }

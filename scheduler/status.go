@@ -28,6 +28,9 @@ func (x *tx) set(t *task, status api.TaskStatus) {
 		}
 		t.LeaseExpires, t.CancelBy, t.RunAt = 0, 0, 0
 	}
+	if t.Work != nil && status != api.TaskBlocked {
+		t.Work.Awaiting = 0
+	}
 	if before == api.TaskQueued {
 		q.queued[t.priority()].Delete(t.key())
 	}
@@ -56,6 +59,18 @@ func (x *tx) queue(t *task) {
 	t.RunAt = 0
 	x.save(t)
 	x.event(t, "queued")
+}
+
+// schedule makes a task wait until a time, or for an agent if that time has come.
+func (x *tx) schedule(t *task, at int64) {
+	if at <= x.now {
+		x.queue(t)
+		return
+	}
+	x.set(t, api.TaskScheduled)
+	t.RunAt = at
+	x.save(t)
+	x.event(t, "scheduled")
 }
 
 // end makes a task terminal. If a task fails after a client has cancelled it, its status becomes
@@ -96,6 +111,9 @@ func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 	s.release(t)
 	x.event(t, status.String())
 	s.metrics.ended(status, t.Failure)
+	if err := x.childEnded(t); err != nil {
+		return err
+	}
 
 	children := s.dependents[t.id]
 	delete(s.dependents, t.id)
@@ -150,16 +168,7 @@ func (x *tx) begin(t *task, open []api.TaskID) {
 }
 
 // unblock makes a task wait for its run_at, if that is in the future, or else for an agent.
-func (x *tx) unblock(t *task) {
-	if int64(t.new.RunAt) > x.now {
-		x.set(t, api.TaskScheduled)
-		t.RunAt = int64(t.new.RunAt)
-		x.save(t)
-		x.event(t, "scheduled")
-		return
-	}
-	x.queue(t)
-}
+func (x *tx) unblock(t *task) { x.schedule(t, int64(t.new.RunAt)) }
 
 // fail ends an attempt. The task fails if final is set or if it has no attempts left.
 // Otherwise it is tried again after the given backoff in milliseconds. A negative value stands for
@@ -182,14 +191,7 @@ func (x *tx) fail(t *task, failure api.TaskError, final bool, backoff int64) err
 		backoff = commands.Backoff(t.queue.config.Backoff, t.id, t.Attempt, t.Series)
 	}
 	x.event(t, "attempt_failed")
-	if backoff == 0 {
-		x.queue(t)
-		return nil
-	}
-	x.set(t, api.TaskScheduled)
-	t.RunAt = x.now + backoff
-	x.save(t)
-	x.event(t, "scheduled")
+	x.schedule(t, x.now+backoff)
 	return nil
 }
 
@@ -198,6 +200,12 @@ func (x *tx) fail(t *task, failure api.TaskError, final bool, backoff int64) err
 func (x *tx) attemptEnded(t *task, outcome api.AttemptOutcome, failure *api.TaskError) {
 	t.KeepAttempt(api.Attempt{Number: t.Attempt, AgentID: t.Agent, StartedAt: api.Timestamp(t.Started),
 		EndedAt: api.Timestamp(x.now), Outcome: outcome, Error: failure})
+	switch {
+	case x.s.rules >= workRules && outcome == api.AttemptFailed && crashed(failure):
+		t.NeedWork().Crashes++
+	case t.Work != nil && outcome != api.AttemptReleased: // a released task may not have begun
+		t.Work.Crashes = 0
+	}
 }
 
 // terminal returns the header of a terminal task, or nil if no terminal task has this id.

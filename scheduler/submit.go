@@ -378,7 +378,7 @@ func (x *tx) submitOne(q *queue, c *commands.Submission, followUp bool) (api.Sub
 	t := x.newTask()
 	t.id, t.queue, t.size = c.ID, q, max(len(c.Body), len(c.New.Payload)) // tasks in memory have no Body
 	t.Seq, t.Created = x.number(), x.now
-	t.new = c.New
+	t.new, t.Work = c.New, c.Work
 	x.s.tasks[t.id] = t
 	x.s.refer(t)
 	x.remember(q, c)

@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/journal"
 	"github.com/vectord/vectord/scheduler/internal/sorted"
 	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
@@ -22,9 +23,11 @@ type task struct {
 	new   api.NewTask
 	size  int // bytes of the body
 	commands.Header
+	rows *journal.Memory // its journal, if the task is only in memory and has one
 
 	// Derived from the fields above.
 	terms            []taskindex.Term // of the fields that its queue indexes
+	shown            uint64           // the last item of its stream that is durable
 	openDependencies int
 	woken            bool     // it is blocked, but can fail or go on now; see wake
 	doom             *cause   // why it must fail, if it is woken

@@ -73,6 +73,14 @@ func (s *Scheduler) timeChanged(now int64) {
 
 func (s *state) rewind(b *storage.Batch, e logentry.Entry, from int64, j clock.Jump) {
 	s.resume(b, e, from, j)
+	for _, q := range s.queues {
+		if q.delayedUntil > e.Time {
+			q.delayedUntil = 0
+			if q.durable() {
+				_ = (&tx{s: s, batch: b}).saveQueue(q) // cannot fail: the queue was saved before
+			}
+		}
+	}
 	x := &tx{s: s, now: e.Time}
 	for _, t := range s.ordered(func(t *task) bool { return !t.queue.durable() && t.fromFuture(x.now) }) {
 		_ = x.mend(t, from-e.Time) // only durable tasks are read from the store
@@ -123,12 +131,7 @@ func (t *task) deadline(j clock.Jump) int64 {
 }
 
 // park keeps a queued task from agents until the hold ends.
-func (x *tx) park(t *task) {
-	x.set(t, api.TaskScheduled)
-	t.RunAt = x.s.timers.jump.Until
-	x.save(t)
-	x.event(t, "scheduled")
-}
+func (x *tx) park(t *task) { x.schedule(t, x.s.timers.jump.Until) }
 
 func (s *state) mend(b *storage.Batch, e logentry.Entry, rewound int64) (more bool, err error) {
 	s.lastTime = max(s.lastTime, e.Time)

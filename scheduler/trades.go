@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/affinity"
 )
 
 // This file tells clients for whom the tasks of a queue wait.
@@ -63,32 +64,24 @@ func (d *dispatcher) countTrades(q *queue) []api.Trade {
 	now, of := d.now(), d.registered().of(q.name)
 	list, indexes := []api.Trade{}, map[api.TradeID]int{}
 	for _, present := range []bool{true, false} {
-		for _, a := range of.List {
-			if a.present(now) != present {
-				continue
-			}
-			description := a.description()
-			if _, ok := indexes[description.Trade]; !ok {
-				indexes[description.Trade], list = len(list), append(list, api.Trade{ID: description.Trade, Description: description.Summary})
-			}
-			trade := &list[indexes[description.Trade]]
-			if trade.InFlight += len(a.held); len(trade.AgentIDs) < api.MaxTradeAgentsShown {
-				trade.AgentIDs = append(trade.AgentIDs, a.id)
-			}
-			if present {
-				trade.Agents, trade.Capacity = trade.Agents+1, trade.Capacity+a.config.Capacity
+		for a := range d.agentsOf(q) {
+			if a.present(now) == present {
+				list = addToTrades(list, indexes, a, present)
 			}
 		}
 	}
 	for t := range q.oldest(tradeTasksMax) {
-		a := d.state.agents[t.new.AgentID]
-		if _, far := t.threshold(); t.routed && !far && !t.Incomparable() && t.byVector() {
-			a = t.First.Agent
+		var description *affinity.Description
+		if a := d.state.agents[t.new.AgentID]; a != nil {
+			description = t.offer(a).Description
 		}
-		if a == nil {
+		if _, far := t.threshold(); t.routed && !far && !t.Incomparable() && t.byVector() {
+			description = t.First.Description
+		}
+		if description == nil {
 			continue
 		}
-		if i, ok := indexes[a.description().Trade]; ok {
+		if i, ok := indexes[description.Trade]; ok {
 			list[i].Waiting, list[i].OldestMS = list[i].Waiting+1, max(list[i].OldestMS, now-t.Since)
 		}
 	}
@@ -100,6 +93,28 @@ func (d *dispatcher) countTrades(q *queue) []api.Trade {
 	slices.SortStableFunc(list, func(a, b api.Trade) int {
 		return cmp.Or(cmp.Compare(b.OldestMS, a.OldestMS), cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(a.Description, b.Description))
 	})
+	return list
+}
+
+// addToTrades counts an agent once in each of its trades. indexes has their places in the list.
+func addToTrades(list []api.Trade, indexes map[api.TradeID]int, a *agent, present bool) []api.Trade {
+	counted := map[api.TradeID]bool{}
+	for _, description := range a.descriptions() {
+		if counted[description.Trade] {
+			continue
+		}
+		counted[description.Trade] = true
+		if _, ok := indexes[description.Trade]; !ok {
+			indexes[description.Trade], list = len(list), append(list, api.Trade{ID: description.Trade, Description: description.Summary})
+		}
+		trade := &list[indexes[description.Trade]]
+		if trade.InFlight += len(a.held); len(trade.AgentIDs) < api.MaxTradeAgentsShown {
+			trade.AgentIDs = append(trade.AgentIDs, a.id)
+		}
+		if present {
+			trade.Agents, trade.Capacity = trade.Agents+1, trade.Capacity+a.config.Capacity
+		}
+	}
 	return list
 }
 
@@ -136,7 +151,7 @@ func (d *dispatcher) stalledIn(q *queue, now int64) string {
 // for its turn, or has not waited for the queue's collect_ms yet.
 func (d *dispatcher) stalled(t *task, now int64) string {
 	q := t.queue
-	if !t.Queued() || !t.constrained() || now-t.Since < q.config.Routing.CollectMS || q.config.Halted() {
+	if !t.Queued() || !t.constrained() || now-t.Since < q.config.Routing.CollectMS || q.config.Halted() || now < q.delayedUntil {
 		return ""
 	}
 	if t.new.AgentID != "" {
@@ -144,7 +159,11 @@ func (d *dispatcher) stalled(t *task, now int64) string {
 	}
 	_, far := t.threshold()
 	kind, name := q.fallback()
-	switch far = far && t.routed; {
+	far = far && t.routed
+	if reason := d.lacksFunction(t, now); reason != "" && (!far || q.waitsIfFar()) {
+		return reason
+	}
+	switch {
 	case far && kind == "agent":
 		return d.stalledAt(t, name, now)
 	case far && kind == "queue":
@@ -176,6 +195,8 @@ func (d *dispatcher) stalledAt(t *task, id string, now int64) string {
 		which = "is not registered"
 	case t.declines(a):
 		which = "has handed it back"
+	case a.missing(t.tags()) != "" && t.queue.byFunction:
+		which = "cannot take it: " + describeMissing(a.missing(t.tags()))
 	case !a.present(now):
 		which = "is " + string(a.status(now))
 	case a.overdue(t.queue, now):

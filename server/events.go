@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -19,7 +20,7 @@ import (
 	"github.com/vectord/vectord/internal/rest"
 )
 
-// This file streams task events as server-sent events.
+// This file sends the events of tasks, and their streams, as server-sent events.
 
 const (
 	eventContentType = "text/event-stream"
@@ -48,6 +49,7 @@ type eventsAPI struct {
 // eventSource has the events of tasks. See api.Tasks and api.Queues.
 type eventSource interface {
 	Events(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error
+	Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error
 	Task(id api.TaskID) (api.Task, error)
 	Queue(name string) (api.QueueInfo, error)
 }
@@ -56,6 +58,7 @@ func (a *eventsAPI) routes() []route {
 	streamed := a.schedulers.streamed
 	return []route{
 		{"GET", "/tasks/{task}/events", permissionRead, scopeQueues, streamed(ofTask(a.taskEvents))},
+		{"GET", "/tasks/{task}/stream", permissionRead, scopeQueues, streamed(ofTask(a.taskStream))},
 		{"GET", "/events", permissionRead, scopeQueues, streamed(a.events)},
 	}
 }
@@ -63,11 +66,60 @@ func (a *eventsAPI) routes() []route {
 // of returns the part of the request's scheduler that these routes use.
 func (*eventsAPI) of(r *request) eventSource { return r.scheduler }
 
+// feed is the source of a response with events.
+type feed struct {
+	// follow passes the events with ids larger than after to send, until ctx ends or send fails.
+	follow func(ctx context.Context, after uint64, send func(sentEvent) error) error
+	// exhausted reports whether no more events will come; nil: only follow knows.
+	exhausted func() bool
+}
+
+// sentEvent is an event on its way to a client.
+type sentEvent struct {
+	id   uint64
+	kind string
+	data any
+	last bool
+}
+
+// eventsOf returns the events of a queue, of a task, or of all tasks.
+func eventsOf(tasks eventSource, queue string, task api.TaskID) feed {
+	one := task != api.TaskID{}
+	f := feed{follow: func(ctx context.Context, after uint64, send func(sentEvent) error) error {
+		return tasks.Events(ctx, queue, task, after, func(e api.TaskEvent) error {
+			return send(sentEvent{e.ID, e.Type, e, one && e.Status.Terminal()})
+		})
+	}}
+	if one { // the client may have received the task's last event on an earlier connection
+		f.exhausted = func() bool {
+			t, err := tasks.Task(task)
+			return err != nil || t.Status.Terminal()
+		}
+	}
+	return f
+}
+
 func (a *eventsAPI) taskEvents(r *request, id api.TaskID) error {
 	if _, err := a.of(r).Task(id); err != nil {
 		return err
 	}
-	return a.streamEvents(r, "", id)
+	return a.streamEvents(r, eventsOf(a.of(r), "", id), 0)
+}
+
+func (a *eventsAPI) taskStream(r *request, id api.TaskID) error {
+	after, err := r.params.integer("after", 0, math.MaxInt64, 0)
+	if err != nil {
+		return err
+	}
+	tasks := a.of(r)
+	if _, err := tasks.Task(id); err != nil {
+		return err
+	}
+	return a.streamEvents(r, feed{follow: func(ctx context.Context, after uint64, send func(sentEvent) error) error {
+		return tasks.Stream(ctx, id, after, func(e api.StreamEvent) error {
+			return send(sentEvent{e.ID, string(e.Type), e, e.Type == api.StreamEnd})
+		})
+	}}, uint64(after))
 }
 
 func (a *eventsAPI) events(r *request) error {
@@ -81,13 +133,12 @@ func (a *eventsAPI) events(r *request) error {
 			return err
 		}
 	}
-	return a.streamEvents(r, queue, api.TaskID{})
+	return a.streamEvents(r, eventsOf(a.of(r), queue, api.TaskID{}), 0)
 }
 
-// streamEvents streams the events of a queue, of a task, or of all tasks, beginning after the last
-// event that the client has received.
-func (a *eventsAPI) streamEvents(r *request, queue string, task api.TaskID) error {
-	var after uint64
+// streamEvents answers with the events that follow the last one that the client has received. If its
+// header does not name one, after does.
+func (a *eventsAPI) streamEvents(r *request, f feed, after uint64) error {
 	if v := r.http.Request.Header.Peek("Last-Event-ID"); len(v) > 0 {
 		var err error
 		if after, err = strconv.ParseUint(string(v), 10, 64); err != nil {
@@ -103,7 +154,7 @@ func (a *eventsAPI) streamEvents(r *request, queue string, task api.TaskID) erro
 	if err != nil {
 		return err
 	}
-	stream := a.newEventStream(r, queue, task, after, release)
+	stream := a.newEventStream(r, f, after, release)
 	if err := stream.refused(wait); err != nil {
 		stream.stop()
 		return err
@@ -131,9 +182,8 @@ type eventStream struct {
 	timeout time.Duration // of each write
 	http    *fasthttp.RequestCtx
 	release func() // stops counting the stream
-	tasks   eventSource
-	done    func()     // releases the scheduler in tasks; nil if not needed
-	task    api.TaskID // the stream ends with this task; the zero value means all tasks
+	feed    feed
+	done    func() // releases the scheduler of feed; nil if not needed
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -141,7 +191,7 @@ type eventStream struct {
 	denied  atomic.Pointer[error] // why the token has ended
 	stopped sync.Once
 	sending sync.WaitGroup // the goroutine that fills events
-	events  chan api.TaskEvent
+	events  chan sentEvent
 	ended   chan error // receives one value when the scheduler sends no more events
 
 	pending []byte // bytes for the next Read
@@ -149,10 +199,10 @@ type eventStream struct {
 	timer   *time.Timer
 }
 
-func (a *eventsAPI) newEventStream(r *request, queue string, task api.TaskID, after uint64, release func()) *eventStream {
+func (a *eventsAPI) newEventStream(r *request, f feed, after uint64, release func()) *eventStream {
 	e := &eventStream{log: a.log, timeout: r.timeout, http: r.http, release: release,
-		tasks: a.of(r), done: r.schedulerDone, task: task,
-		events: make(chan api.TaskEvent, eventsAhead), ended: make(chan error, 1), timer: time.NewTimer(keepAlive)}
+		feed: f, done: r.schedulerDone,
+		events: make(chan sentEvent, eventsAhead), ended: make(chan error, 1), timer: time.NewTimer(keepAlive)}
 	r.schedulerDone = nil // the stream now owns it
 	e.ctx, e.cancel = context.WithCancel(r.serving)
 	e.unwatch = r.caller.Watch(func(err error) {
@@ -160,7 +210,7 @@ func (a *eventsAPI) newEventStream(r *request, queue string, task api.TaskID, af
 		e.cancel()
 	})
 	e.sending.Go(func() {
-		e.ended <- e.tasks.Events(e.ctx, queue, task, after, func(event api.TaskEvent) error {
+		e.ended <- f.follow(e.ctx, after, func(event sentEvent) error {
 			select {
 			case e.events <- event:
 				return nil
@@ -232,26 +282,16 @@ func (e *eventStream) await() {
 	}
 }
 
-// hasEnded reports whether the stream's task is terminal. Such a stream may get no more events,
-// because the client may have received the task's last event on an earlier connection.
-func (e *eventStream) hasEnded() bool {
-	if e.task == (api.TaskID{}) {
-		return false
-	}
-	t, err := e.tasks.Task(e.task)
-	return err != nil || t.Status.Terminal()
-}
+func (e *eventStream) hasEnded() bool { return e.feed.exhausted != nil && e.feed.exhausted() }
 
-func (e *eventStream) append(event api.TaskEvent) {
-	data, err := json.Marshal(event)
+func (e *eventStream) append(event sentEvent) {
+	data, err := json.Marshal(event.data)
 	if err != nil {
-		e.end(fmt.Errorf("encode event %d: %w", event.ID, err))
+		e.end(fmt.Errorf("encode event %d: %w", event.id, err))
 		return
 	}
-	e.pending = fmt.Appendf(e.pending, "id: %d\nevent: %s\ndata: %s\n\n", event.ID, event.Type, data)
-	if e.task != (api.TaskID{}) && event.Status.Terminal() {
-		e.over = true
-	}
+	e.pending = fmt.Appendf(e.pending, "id: %d\nevent: %s\ndata: %s\n\n", event.id, event.kind, data)
+	e.over = e.over || event.last
 }
 
 // end ends the stream after the bytes in e.pending. It reports err to the client unless the stream

@@ -16,6 +16,8 @@ import (
 
 // fakeScheduler keeps queues, agents and states in maps. Tests define what it does with tasks.
 type fakeScheduler struct {
+	api.Runs // nil: the tests of package node use these routes
+
 	submit func(queue string, tasks []api.NewTask) ([]api.Submitted, error)
 	lease  func(ctx context.Context, r api.LeaseRequest) ([]api.Task, error)
 	call   func(calls []api.TaskCall) []api.CallOutcome

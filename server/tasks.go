@@ -51,6 +51,10 @@ func (a *tasksAPI) routes() []route {
 		{"POST", "/tasks/{task}/release", permissionWrite, scopeQueues, scheduled(ofTask(a.taskCall(rest.ReadCall[rest.Release])))},
 		{"POST", "/tasks/{task}/input", permissionWrite, scopeQueues, scheduled(ofTask(alsoTakes(rest.ReadOwn[rest.Input], a.giveInput)))},
 		{"POST", "/tasks/{task}/cancel", permissionWrite, scopeQueues, scheduled(ofTask(a.cancelTask))},
+		{"GET", "/tasks/{task}/steps", permissionRead, scopeQueues, scheduled(ofTask(a.getSteps))},
+		{"GET", "/tasks/{task}/logs", permissionRead, scopeQueues, scheduled(ofTask(a.getLogs))},
+		{"GET", "/tasks/{task}/run", permissionRead, scopeQueues, scheduled(ofTask(a.getRun))},
+		{"POST", "/tasks/{task}/run/cancel", permissionWrite, scopeQueues, scheduled(ofTask(a.cancelRun))},
 		{"GET", "/tasks/{task}/result", permissionRead, scopeQueues, scheduled(ofTask(a.getTaskResult))},
 	}
 }
@@ -286,6 +290,43 @@ func (a *tasksAPI) getTaskResult(r *request, id api.TaskID) error {
 	defer done()
 	task, err := a.of(r).TaskResult(ctx, id)
 	return r.reply(rest.TaskResultOf(&task), err)
+}
+
+func (a *tasksAPI) getSteps(r *request, id api.TaskID) error {
+	after, err := r.params.integer("after", 0, api.MaxSteps, 0)
+	if err != nil {
+		return err
+	}
+	withResult, err := r.params.boolean("with_result")
+	if err != nil {
+		return err
+	}
+	l := api.StepList{After: int(after), WithoutResults: !withResult && r.http.QueryArgs().Has("with_result")}
+	steps, next, err := a.of(r).Steps(r.ctx, id, l)
+	page := rest.Steps{Steps: steps}
+	if next != 0 {
+		page.NextAfter = &next
+	}
+	return r.reply(page, err)
+}
+
+func (a *tasksAPI) getLogs(r *request, id api.TaskID) error { return r.reply(a.of(r).Logs(r.ctx, id)) }
+
+func (a *tasksAPI) getRun(r *request, id api.TaskID) error {
+	wait, err := r.params.waitMillis()
+	if err != nil {
+		return err
+	}
+	ctx, done, err := r.waitFor(wait)
+	if err != nil {
+		return err
+	}
+	defer done()
+	return r.reply(a.of(r).Run(ctx, id, wait))
+}
+
+func (a *tasksAPI) cancelRun(r *request, id api.TaskID) error {
+	return r.reply(a.of(r).CancelRun(r.ctx, id))
 }
 
 // getTaskResults waits for several tasks. The response may lack the last ones.

@@ -614,7 +614,7 @@ func TestKeepAlive(t *testing.T) {
 		}
 		id := api.TaskID{1}
 		f.addTask(api.Task{ID: id, Status: api.TaskRunning})
-		e := new(eventsAPI).newEventStream(&request{scheduler: f, serving: t.Context()}, "", id, 0, func() {})
+		e := new(eventsAPI).newEventStream(&request{scheduler: f, serving: t.Context()}, eventsOf(f, "", id), 0, func() {})
 		defer e.stop()
 		begun := time.Now()
 		for i := range 3 {

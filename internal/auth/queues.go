@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth/token"
@@ -174,8 +175,16 @@ func (o *ownQueues) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallO
 }
 
 func (o *ownQueues) checkCall(c *api.TaskCall) error {
-	if _, err := o.task(token.QueueWork, c.ID); err != nil {
+	t, err := o.task(token.QueueWork, c.ID)
+	if err != nil {
 		return err
+	}
+	for i := range c.Steps {
+		if child := c.Steps[i].Task; child != nil {
+			if err := o.checkNew(cmp.Or(child.OtherQueue, t.Queue), []api.NewTask{*child}); err != nil {
+				return err
+			}
+		}
 	}
 	for queue, tasks := range c.Effects.Tasks {
 		if err := o.checkNew(queue, tasks); err != nil {
@@ -215,6 +224,52 @@ func (o *ownQueues) TaskResults(ctx context.Context, ids []api.TaskID, one bool)
 		}
 	}
 	return o.all.TaskResults(ctx, ids, one)
+}
+
+func (o *ownQueues) Steps(ctx context.Context, id api.TaskID, l api.StepList) ([]api.Step, int, error) {
+	if _, err := o.task(token.QueueRead, id); err != nil {
+		return nil, 0, err
+	}
+	return o.all.Steps(ctx, id, l)
+}
+
+func (o *ownQueues) Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
+	if _, err := o.task(token.QueueRead, id); err != nil {
+		return err
+	}
+	return o.all.Stream(ctx, id, after, fn)
+}
+
+func (o *ownQueues) Logs(ctx context.Context, id api.TaskID) (api.Logs, error) {
+	if _, err := o.task(token.QueueRead, id); err != nil {
+		return api.Logs{}, err
+	}
+	return o.all.Logs(ctx, id)
+}
+
+func (o *ownQueues) Run(ctx context.Context, id api.TaskID, wait time.Duration) (api.Run, error) {
+	if _, err := o.task(token.QueueRead, id); err != nil {
+		return api.Run{}, err
+	}
+	return o.readable(o.all.Run(ctx, id, wait))
+}
+
+// CancelRun needs the permission to cancel the first task of the run, too.
+func (o *ownQueues) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error) {
+	t, err := o.task(token.QueueSubmit, id)
+	if err == nil && t.RunID != (api.TaskID{}) {
+		_, err = o.task(token.QueueSubmit, t.RunID)
+	}
+	if err != nil {
+		return api.Run{}, err
+	}
+	return o.readable(o.all.CancelRun(ctx, id))
+}
+
+// readable removes the tasks of other queues from a run.
+func (o *ownQueues) readable(run api.Run, err error) (api.Run, error) {
+	run.Tasks = slices.DeleteFunc(run.Tasks, func(t api.Task) bool { return !o.may(token.QueueRead, t.Queue) })
+	return run, err
 }
 
 // each calls f for the queue that a request selects. If the request selects no queue, f is called

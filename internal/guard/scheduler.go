@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // Queues returns a guarded api.Queues.
@@ -71,13 +73,38 @@ func (x tasks) Task(id api.TaskID) (api.Task, error) {
 }
 
 func (x tasks) TaskResult(ctx context.Context, id api.TaskID) (api.Task, error) {
+	if err := x.checkWait(ctx, []api.TaskID{id}, false); err != nil {
+		return api.Task{}, err
+	}
 	return await(ctx, x.g, func(ctx context.Context) (api.Task, error) { return x.next.TaskResult(ctx, id) })
 }
 
 func (x tasks) TaskResults(ctx context.Context, ids []api.TaskID, one bool) ([]api.Task, error) {
+	if err := x.checkWait(ctx, ids, one); err != nil {
+		return nil, err
+	}
 	return await(ctx, x.g, func(ctx context.Context) ([]api.Task, error) {
 		return x.next.TaskResults(ctx, ids, one)
 	}, &ids)
+}
+
+// checkWait returns an error if a worker's function would have to wait for tasks.
+func (x tasks) checkWait(ctx context.Context, ids []api.TaskID, one bool) error {
+	if reqctx.MayWait(ctx) {
+		return nil
+	}
+	tasks := make([]api.Task, len(ids))
+	for i, id := range ids {
+		task, err := x.Task(id)
+		if err != nil {
+			return err
+		}
+		tasks[i].Status = task.Status
+	}
+	if !reqctx.Ended(tasks, one) {
+		return reqctx.ErrWaitInFunction
+	}
+	return nil
 }
 
 func (x tasks) ScrollTasks(ctx context.Context, s api.TaskScroll) (page []api.Task, next *api.TaskID, err error) {
@@ -114,6 +141,38 @@ func (x tasks) Events(ctx context.Context, queue string, task api.TaskID, after 
 		return x.next.Events(ctx, queue, task, after, func(e api.TaskEvent) error { return fn(clone(e)) })
 	})
 	return cmp.Or(err, x.g.Err())
+}
+
+func (x tasks) Steps(ctx context.Context, id api.TaskID, l api.StepList) (page []api.Step, next int, err error) {
+	page, err = call(ctx, x.g, func(ctx context.Context) (page []api.Step, err error) {
+		page, next, err = x.next.Steps(ctx, id, l)
+		return page, err
+	})
+	return page, next, err
+}
+
+func (x tasks) Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
+	err := x.g.Do(ctx, func(ctx context.Context) error {
+		return x.next.Stream(ctx, id, after, func(e api.StreamEvent) error { return fn(clone(e)) })
+	})
+	return cmp.Or(err, x.g.Err())
+}
+
+func (x tasks) Logs(ctx context.Context, id api.TaskID) (api.Logs, error) {
+	return call(ctx, x.g, func(ctx context.Context) (api.Logs, error) { return x.next.Logs(ctx, id) })
+}
+
+func (x tasks) Run(ctx context.Context, id api.TaskID, wait time.Duration) (api.Run, error) {
+	wait, refused := reqctx.Wait(ctx, wait)
+	run, err := await(ctx, x.g, func(ctx context.Context) (api.Run, error) { return x.next.Run(ctx, id, wait) })
+	if err == nil && !run.Status.Terminal() {
+		err = refused
+	}
+	return run, err
+}
+
+func (x tasks) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error) {
+	return call(ctx, x.g, func(ctx context.Context) (api.Run, error) { return x.next.CancelRun(ctx, id) })
 }
 
 // Agents returns a guarded api.Agents.

@@ -115,10 +115,16 @@ func TaskBytes(t *api.Task) int {
 	return n + errorBytes(t.Error)
 }
 
+// StepBytes returns the approximate memory that a step takes without its result.
+func StepBytes(s *api.Step) int {
+	const fixedBytes = 256
+	return fixedBytes + len(s.Name) + len(s.Question) + errorBytes(s.Error)
+}
+
 // errorBytes returns the size of an error's texts, or 0 for nil.
 func errorBytes(e *api.TaskError) int {
 	if e == nil {
 		return 0
 	}
-	return len(e.Code) + len(e.Message)
+	return len(e.Code) + len(e.Message) + len(e.Traceback)
 }

@@ -42,7 +42,7 @@ func CompletionsOf(calls []api.TaskCall) Several[Complete] {
 func ReleasesOf(calls []api.TaskCall) Several[Release] {
 	tasks := make([]Named[Release], len(calls))
 	for i := range calls {
-		tasks[i] = Named[Release]{calls[i].ID, Release{calls[i].LeaseID, calls[i].NotForMe}}
+		tasks[i] = Named[Release]{calls[i].ID, releaseOf(&calls[i])}
 	}
 	return Several[Release]{&tasks}
 }
@@ -64,17 +64,24 @@ type Fail struct {
 
 // Release is the body of POST /tasks/{task}/release.
 type Release struct {
-	LeaseID  api.LeaseID `json:"lease_id"`
-	NotForMe bool        `json:"not_for_me,omitzero"`
+	LeaseID    api.LeaseID   `json:"lease_id"`
+	NotForMe   bool          `json:"not_for_me,omitzero"`
+	WaitFor    []string      `json:"wait_for,omitempty"`
+	DelayMS    int64         `json:"delay_ms,omitzero"`
+	WholeQueue bool          `json:"whole_queue,omitzero"`
+	Error      api.TaskError `json:"error,omitzero"`
 }
 
 // Heartbeat is the body of POST /tasks/{task}/heartbeat. It reports that an agent is still working
 // on a task.
 type Heartbeat struct {
-	TaskID   api.TaskID      `json:"task_id"` // only in POST /tasks/heartbeat; otherwise the path has it
-	LeaseID  api.LeaseID     `json:"lease_id"`
-	Extend   int             `json:"extend_seconds,omitempty"`
-	Progress json.RawMessage `json:"progress,omitempty"`
+	TaskID       api.TaskID      `json:"task_id"` // only in POST /tasks/heartbeat; otherwise the path has it
+	LeaseID      api.LeaseID     `json:"lease_id"`
+	Extend       int             `json:"extend_seconds,omitempty"`
+	Progress     json.RawMessage `json:"progress,omitempty"`
+	Steps        []api.NewStep   `json:"steps,omitempty"`
+	Output       []api.Output    `json:"output,omitempty"`
+	OutputOffset int             `json:"output_offset,omitzero"`
 }
 
 // Heartbeats is the body of POST /tasks/heartbeat.
@@ -87,6 +94,7 @@ type Heartbeats struct {
 type Input struct {
 	LeaseID  api.LeaseID     `json:"lease_id,omitempty"`
 	Request  json.RawMessage `json:"request,omitempty"`
+	Step     string          `json:"step,omitempty"` // that gets the response to Request
 	Response json.RawMessage `json:"response,omitempty"`
 	Attempt  int             `json:"attempt,omitempty"` // whose question Response answers; 0: any
 }
@@ -100,11 +108,15 @@ func callOf(c api.TaskCall) any {
 		retryable := !c.Final
 		return Fail{c.LeaseID, &c.Error, &retryable, c.RetryAfterMS}
 	case api.CallHeartbeat:
-		return Heartbeat{c.ID, c.LeaseID, c.Extend, c.Progress}
+		return Heartbeat{c.ID, c.LeaseID, c.Extend, c.Progress, c.Steps, c.Output, c.OutputOffset}
 	case api.CallRequestInput:
-		return Input{LeaseID: c.LeaseID, Request: c.Request}
+		return Input{LeaseID: c.LeaseID, Request: c.Request, Step: c.Step}
 	}
-	return Release{c.LeaseID, c.NotForMe}
+	return releaseOf(&c)
+}
+
+func releaseOf(c *api.TaskCall) Release {
+	return Release{c.LeaseID, c.NotForMe, c.WaitFor, c.DelayMS, c.WholeQueue, c.Error}
 }
 
 func completeOf(c *api.TaskCall) Complete {
@@ -160,12 +172,13 @@ func (b *Fail) call() (c api.TaskCall, err error) {
 }
 
 func (b *Release) call() (api.TaskCall, error) {
-	return api.TaskCall{Kind: api.CallRelease, LeaseID: b.LeaseID, NotForMe: b.NotForMe}, nil
+	return api.TaskCall{Kind: api.CallRelease, LeaseID: b.LeaseID, NotForMe: b.NotForMe, WaitFor: b.WaitFor,
+		DelayMS: b.DelayMS, WholeQueue: b.WholeQueue, Error: b.Error}, nil
 }
 
 func (b *Heartbeat) call() (api.TaskCall, error) {
 	return api.TaskCall{Kind: api.CallHeartbeat, ID: b.TaskID, LeaseID: b.LeaseID, Extend: b.Extend,
-		Progress: b.Progress}, nil
+		Progress: b.Progress, Steps: b.Steps, Output: b.Output, OutputOffset: b.OutputOffset}, nil
 }
 
 // ReadHeartbeats reads the body of POST /tasks/heartbeat.
@@ -244,6 +257,9 @@ func (b *Input) Check() error {
 	if b.Attempt != 0 && b.Response == nil {
 		return InBody(api.Errorf(api.KindInvalid, "attempt: belongs to a response, not to a request"))
 	}
+	if b.Step != "" && b.Request == nil {
+		return InBody(api.Errorf(api.KindInvalid, "step: belongs to a request, not to a response"))
+	}
 	if len(b.Response) > api.MaxMetadataBytes {
 		return api.Errorf(api.KindUnprocessable, "response: %d bytes, at most %d are accepted",
 			len(b.Response), api.MaxMetadataBytes)
@@ -253,7 +269,7 @@ func (b *Input) Check() error {
 
 // Call returns the question as a call.
 func (b *Input) Call(id api.TaskID) (api.TaskCall, error) {
-	return checkCall(id, api.TaskCall{Kind: api.CallRequestInput, LeaseID: b.LeaseID, Request: b.Request})
+	return checkCall(id, api.TaskCall{Kind: api.CallRequestInput, LeaseID: b.LeaseID, Request: b.Request, Step: b.Step})
 }
 
 // Outcome is the response to a call.

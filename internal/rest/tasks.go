@@ -486,6 +486,11 @@ type (
 	Decisions struct {
 		Decisions []api.Decision `json:"decisions"`
 	}
+	// Steps is a page of the steps of a task.
+	Steps struct {
+		NextAfter *int       `json:"next_after"` // nil on the last page
+		Steps     []api.Step `json:"steps"`
+	}
 	// States is a page of states.
 	States struct {
 		NextAfter *string     `json:"next_after"` // nil on the last page

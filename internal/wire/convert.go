@@ -165,11 +165,11 @@ func LeasedOf(t *api.Task) Leased {
 		TraceParent:    t.TraceParent,
 		InputRequest:   Raw(t.InputRequest),
 		InputResponse:  Raw(t.InputResponse),
-		Error:          (*TaskError)(t.Error)}
+		Error:          errorOf(t.Error)}
 	for i := range t.Parents {
 		p := &t.Parents[i]
 		out.Parents = append(out.Parents, Parent{TaskID(p.TaskID), p.Type, p.Status.String(), Raw(p.Result),
-			p.ResultOmitted, (*TaskError)(p.Error)})
+			p.ResultOmitted, errorOf(p.Error)})
 	}
 	return out
 }
@@ -199,11 +199,11 @@ func (l *Leased) Task() api.Task {
 		StateRefs:      l.StateRefs,
 		Metadata:       bytes.Clone(l.Metadata),
 		TraceParent:    l.TraceParent}
-	t.Error = (*api.TaskError)(l.Error)
+	t.Error = l.Error.public()
 	for i := range l.Parents {
 		p := &l.Parents[i]
 		parent := api.Parent{TaskID: api.TaskID(p.TaskID), Type: p.Type, Result: bytes.Clone(p.Result),
-			ResultOmitted: p.ResultOmitted, Error: (*api.TaskError)(p.Error)}
+			ResultOmitted: p.ResultOmitted, Error: p.Error.public()}
 		_ = parent.Status.UnmarshalText([]byte(p.Status)) // stays 0 if a newer server sends an unknown status
 		t.Parents = append(t.Parents, parent)
 	}
@@ -249,7 +249,7 @@ func (c *Call) TaskCall(left *Budget) (out api.TaskCall, err error) {
 		out.Error = api.TaskError{Code: c.Error.Code, Message: c.Error.Message}
 	}
 	var result, progress, request []byte
-	if result, err = c.Result.text("result", api.MaxTaskBytes); err != nil {
+	if result, err = c.Result.text("result", api.MaxResultBytes); err != nil {
 		return out, err
 	}
 	if progress, err = c.Progress.text("progress", api.MaxMetadataBytes); err != nil {
@@ -468,4 +468,18 @@ func (h *Hits) Hits() []api.Hit {
 			Expires: int64(p.ExpiresAt)}}
 	}
 	return out
+}
+
+func errorOf(e *api.TaskError) *TaskError {
+	if e == nil {
+		return nil
+	}
+	return &TaskError{Code: e.Code, Message: e.Message}
+}
+
+func (e *TaskError) public() *api.TaskError {
+	if e == nil {
+		return nil
+	}
+	return &api.TaskError{Code: e.Code, Message: e.Message}
 }

@@ -619,9 +619,9 @@ func (a *agent) extend(t *api.Task, progress json.RawMessage) (mine, wanted bool
 
 // settle makes the last call about a task.
 func (a *agent) settle(t *api.Task, call api.TaskCall) {
-	if len(call.Result) > api.MaxTaskBytes {
+	if len(call.Result) > api.MaxResultBytes {
 		call = failure(errorResult,
-			fmt.Sprintf("the result has %d bytes, at most %d are kept", len(call.Result), api.MaxTaskBytes), true)
+			fmt.Sprintf("the result has %d bytes, at most %d are kept", len(call.Result), api.MaxResultBytes), true)
 	}
 	call.ID, call.LeaseID = t.ID, t.LeaseID
 	err := a.persist(a.pool.urgent, "report the outcome of a task", func(ctx context.Context) error {

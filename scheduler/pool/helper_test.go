@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/vectord/vectord/api"
 )
 
 // helperVariable is an environment variable that turns the test binary into a pool process or into
@@ -159,12 +161,12 @@ func work(m message, waiting map[string]json.RawMessage) {
 		hang()
 	case "long_line":
 		chunk := strings.Repeat("x", 1<<20)
-		for range 5 {
+		for range lineBytesMax>>20 + 1 {
 			fmt.Print(chunk)
 		}
 		hang()
 	case "large":
-		respond(m.ID, `"`+strings.Repeat("x", 2<<20)+`"`)
+		respond(m.ID, `"`+strings.Repeat("x", api.MaxResultBytes)+`"`)
 	case "error":
 		refuse(m.ID, 7, payload.Text, `{"code":"no_luck","final":true}`)
 	case "progress":

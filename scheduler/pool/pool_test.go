@@ -87,7 +87,7 @@ func TestWorker(t *testing.T) {
 	f(``, `null`, "")
 	f(`{"text":"<&>\u2028 \"é"}`, `{"text":"<&>\u2028 \"é"}`, "")
 	f(`{"do":"noise"}`, `"after noise"`, "")
-	f(`{"do":"error","text":"bad luck"}`, "", "{no_luck bad luck}")
+	f(`{"do":"error","text":"bad luck"}`, "", "{no_luck bad luck ")
 	f(`{"do":"large"}`, "", errorResult)
 	f(`{"do":"crash_once"}`, `"second"`, "")
 	if m.reasons[0] != "the process ended by exit" || len(m.reasons) != 1 {

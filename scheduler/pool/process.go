@@ -15,15 +15,17 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/vectord/vectord/api"
 )
 
 // Bounds of what a process writes, and names.
 const (
-	lineBytesMax       = 4 << 20         // of a message; enough for a result of 1 MiB however JSON escapes it
-	stderrBytesMax     = 4 << 10         // of a line on stderr; the rest of the line is dropped
-	stderrLinesMax     = 50              // a second; further lines are counted and dropped
-	drainWithin        = time.Second     // for reading the rest of the output after the process has ended
-	silentWithin       = 5 * time.Second // until a process that has closed its stdout or stdin must have ended
+	lineBytesMax       = 2 * api.MaxResultBytes // of a message; MCP tools send their result twice
+	stderrBytesMax     = 4 << 10                // of a line on stderr; the rest of the line is dropped
+	stderrLinesMax     = 50                     // a second; further lines are counted and dropped
+	drainWithin        = time.Second            // for reading the rest of the output after the process has ended
+	silentWithin       = 5 * time.Second        // until a process that has closed its stdout or stdin must have ended
 	processFileMode    = 0o600
 	processFolderMode  = 0o700
 	bytesPerMegabyte   = 1 << 20

@@ -3,4 +3,4 @@
 package commands
 
 // Newest is the highest version of commands that this program supports.
-const Newest = 11
+const Newest = 12

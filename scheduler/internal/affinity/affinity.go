@@ -32,7 +32,7 @@ type Agent interface {
 // Agents are the agents of a queue, in the order in which they were added. After Finish, any
 // goroutine may read the Agents.
 type Agents[A Agent] struct {
-	List         []A
+	List         []A // has an agent once for each of its descriptions
 	Tolerance    Tolerance
 	descriptions []*Description // by index in List
 	duplicates   []int          // by index in List: the first agent with the same vectors
@@ -57,7 +57,7 @@ type Signature struct {
 // Signature returns the signature of the agents.
 func (of *Agents[A]) Signature() Signature { return of.signature }
 
-// Add adds an agent.
+// Add adds an agent with one of its descriptions.
 func (of *Agents[A]) Add(agent A, d *Description) {
 	of.List, of.descriptions = append(of.List, agent), append(of.descriptions, d)
 }
@@ -96,7 +96,8 @@ type Request[A Agent] struct {
 	Text          string
 	Tags          []string
 	Pin           string
-	Skip          func(A) bool // reports whether an agent must be left out; nil: none
+	Function      string                     // see Description.Takes
+	Skip          func(A, *Description) bool // reports whether an agent must be left out; nil: none
 	MinSimilarity float64
 	Model         *Model // nil: agents are ranked by their similarity
 	Now           int64
@@ -104,9 +105,10 @@ type Request[A Agent] struct {
 
 // Similar is an agent with its similarity to a task, from 0 to 1.
 type Similar[A Agent] struct {
-	Agent      A
-	Similarity float64
-	Fit        float32 // the score of the Model; 0: there is none
+	Agent       A
+	Description *Description
+	Similarity  float64
+	Fit         float32 // the score of the Model; 0: there is none
 }
 
 // Below reports whether s ranks lower than another agent.
@@ -193,13 +195,13 @@ func (of *Agents[A]) Nearest(r *Request[A]) (c Comparison[A]) {
 	}
 	nearest, first := ranking{keep: SimilarsKept}, -1
 	consider := func(i int) {
-		suits, active := r.suits(of.List[i])
+		suits, active := r.suits(of.List[i], of.descriptions[i])
 		if !suits {
 			return
 		}
 		similarity := Similarity(r.Vector, of.descriptions[i].exact)
 		if active && (first < 0 || similarity > c.First.Similarity || similarity == c.First.Similarity && i < first) {
-			first, c.First = i, Similar[A]{Agent: of.List[i], Similarity: similarity}
+			first, c.First = i, Similar[A]{Agent: of.List[i], Description: of.descriptions[i], Similarity: similarity}
 		}
 		c.More = c.More || nearest.full()
 		nearest.add(i, similarity)
@@ -229,13 +231,13 @@ func (of *Agents[A]) Nearest(r *Request[A]) (c Comparison[A]) {
 	}
 	c.Similars = slices.Grow(c.Similars, nearest.count)
 	for _, r := range nearest.all() {
-		c.Similars = append(c.Similars, Similar[A]{Agent: of.List[r.index], Similarity: r.value})
+		c.Similars = append(c.Similars, Similar[A]{Agent: of.List[r.index], Description: of.descriptions[r.index], Similarity: r.value})
 	}
 	return c
 }
 
-func (r *Request[A]) suits(a A) (suits, active bool) {
-	if r.Skip != nil && r.Skip(a) {
+func (r *Request[A]) suits(a A, d *Description) (suits, active bool) {
+	if !d.Takes(r.Function) || r.Skip != nil && r.Skip(a, d) {
 		return false, false
 	}
 	return a.Suits(r.Tags, r.Pin, r.Now)
@@ -252,10 +254,10 @@ func (of *Agents[A]) rank(c *Comparison[A], r *Request[A]) {
 	all, suited := make([]Similar[A], len(of.List)), make([]bool, len(of.List))
 	for i, a := range of.List {
 		s, d := &all[i], of.descriptions[i]
-		if s.Agent, s.Similarity = a, all[of.duplicates[i]].Similarity; of.duplicates[i] == i {
+		if s.Agent, s.Description, s.Similarity = a, d, all[of.duplicates[i]].Similarity; of.duplicates[i] == i {
 			s.Similarity = Similarity(r.Vector, d.exact)
 		}
-		suits, active := r.suits(a)
+		suits, active := r.suits(a, d)
 		if suited[i] = suits; !suits {
 			continue
 		}

@@ -15,11 +15,13 @@ import (
 // summaryBytesMax is how much of an agent's first text stands for its trade.
 const summaryBytesMax = 200
 
-// Description is what an agent says about its work. It is immutable.
+// Description is what an agent says about its work, or about one of its functions. It is immutable.
 type Description struct {
-	Trade   api.TradeID
-	Summary string // the beginning of the first text
+	Trade    api.TradeID
+	Summary  string // the beginning of the first text
+	Function string // empty: the agent lists no functions
 
+	byName bool // only tasks that name the function may get it
 	texts  []string
 	exact  [][]float32 // of length 1
 	codes  []code
@@ -52,6 +54,54 @@ func Describe(config *api.AgentConfig) *Description {
 	}
 	d.Trade = api.TradeID(max(trade, 1))
 	return d
+}
+
+// DescribeAll returns a description for each function of an agent, or one for an agent without
+// functions. functions comes from FunctionVectors.
+func DescribeAll(config *api.AgentConfig, functions map[string][][]float32) []*Description {
+	own := Describe(config)
+	if len(config.Functions) == 0 {
+		return []*Description{own}
+	}
+	all := make([]*Description, len(config.Functions))
+	for i := range config.Functions {
+		f := &config.Functions[i]
+		if vectors, ok := functions[f.Name]; ok {
+			all[i] = Describe(&api.AgentConfig{Texts: slices.Concat(f.Texts(), config.Texts), Vectors: vectors})
+		} else {
+			all[i] = new(*own)
+			all[i].byName = len(all) > 1 // nothing tells it from the others
+		}
+		all[i].Function = f.Name
+	}
+	return all
+}
+
+// Takes reports whether a task may get this description. function is the name of the function that
+// the task needs, or empty if its vector chooses one.
+func (d *Description) Takes(function string) bool {
+	return d.Function == "" || d.Function == function || function == "" && !d.byName
+}
+
+// Similarity returns the similarity of the description to a task's vector.
+func (d *Description) Similarity(task []float32) float64 { return Similarity(task, d.exact) }
+
+// FunctionVectors returns the vectors of the functions that have texts, by their names. The agent's
+// own texts and vectors describe each of its functions, too.
+func FunctionVectors(ctx context.Context, config *api.AgentConfig, size int, embed Embed) (map[string][][]float32, error) {
+	all := map[string][][]float32{}
+	for i := range config.Functions {
+		f := &config.Functions[i]
+		if len(f.Texts()) == 0 {
+			continue
+		}
+		vectors, err := VectorsOf(ctx, &api.AgentConfig{Texts: slices.Concat(f.Texts(), config.Texts), Vectors: config.Vectors}, size, embed)
+		if err != nil {
+			return nil, err
+		}
+		all[f.Name] = vectors
+	}
+	return all, nil
 }
 
 // Embed makes vectors with size components. queries is true for requests,

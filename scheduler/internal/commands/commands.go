@@ -48,6 +48,9 @@ const (
 
 	CommandReassign       Kind = 25 // first kind of rules 6
 	CommandForgetExamples Kind = 26
+
+	CommandGrantFunctions Kind = 27 // first kind of rules 7
+	CommandCancelRun      Kind = 28
 )
 
 // completeWithOutbox replaces CallComplete in a command if the completion has outbox messages.
@@ -63,6 +66,7 @@ type Submission struct {
 	Fingerprint uint64   // hash of the task, to notice that a key is reused for another task
 	Body        []byte   // encoded form of New; only set when read from a command
 	New         api.NewTask
+	Work        *Work // of a child; not part of the encoded command
 }
 
 // Submit is a batch of tasks for one queue. If the queue does not exist, it is created with the
@@ -153,18 +157,26 @@ type Granted struct {
 	ID           api.TaskID
 	LeaseSeconds int
 	Decision     []byte // JSON; empty if every agent of the queue could get the task
+	Function     string // of the agent, for a task without a type; only in CommandGrantFunctions
 	// Explained replaces Decision for a task that is only in memory. It is not part of a command.
 	Explained *api.Decision
 }
 
 // Append appends the command.
 func (g *Grant) Append(dst []byte) []byte {
-	dst = binary.AppendBytes(append(dst, byte(CommandGrant)), g.Agent)
+	kind := CommandGrant
+	if slices.ContainsFunc(g.Leases, func(l Granted) bool { return l.Function != "" }) {
+		kind = CommandGrantFunctions
+	}
+	dst = binary.AppendBytes(append(dst, byte(kind)), g.Agent)
 	dst = binary.AppendUvarint(dst, len(g.Leases))
 	for i := range g.Leases {
 		l := &g.Leases[i]
 		dst = binary.AppendUvarint(append(dst, l.ID[:]...), l.LeaseSeconds)
 		dst = binary.AppendBytes(dst, l.Decision)
+	}
+	for i := 0; i < len(g.Leases) && kind == CommandGrantFunctions; i++ {
+		dst = binary.AppendBytes(dst, g.Leases[i].Function)
 	}
 	return dst
 }
@@ -179,11 +191,18 @@ func ReadGrant(r *binary.Reader) (g Grant) {
 	return g
 }
 
+// ReadFunctions reads the rest of a CommandGrantFunctions, after ReadGrant.
+func (g *Grant) ReadFunctions(r *binary.Reader) {
+	for i := range g.Leases {
+		g.Leases[i].Function = r.String()
+	}
+}
+
 // Call is a api.TaskCall with its effects in the form in which they are applied.
 type Call struct {
 	api.TaskCall
 	Writes  logentry.EffectWrites // without Memories and Release, which stay with the proposer
-	Submits Graph                 // follow-up tasks
+	Submits Graph                 // follow-up tasks; for a heartbeat, one Submit for each child among its steps
 }
 
 // AppendCalls appends a command with the calls.
@@ -198,6 +217,9 @@ func AppendCalls(dst []byte, calls []Call) []byte {
 		} else if kind == api.CallRelease && c.NotForMe {
 			kind = handBack
 		}
+		if Detailed(&c.TaskCall) {
+			dst = append(dst, byte(detailed))
+		}
 		dst = append(append(dst, byte(kind)), c.ID[:]...)
 		dst = binary.AppendUvarint(dst, c.LeaseID)
 		switch c.Kind {
@@ -208,16 +230,15 @@ func AppendCalls(dst []byte, calls []Call) []byte {
 				dst = appendOutbox(dst, c.Writes.Outbox)
 			}
 		case api.CallFail:
-			final := byte(0)
-			if c.Final {
-				final = 1
-			}
-			dst = binary.AppendUvarint(append(dst, final), c.RetryAfterMS)
+			dst = binary.AppendUvarint(append(dst, byteOf(c.Final)), c.RetryAfterMS)
 			dst = binary.AppendBytes(binary.AppendBytes(dst, c.Error.Code), c.Error.Message)
 		case api.CallHeartbeat:
 			dst = binary.AppendBytes(binary.AppendUvarint(dst, c.Extend), c.Progress)
 		case api.CallRequestInput:
 			dst = binary.AppendBytes(dst, c.Request)
+		}
+		if Detailed(&c.TaskCall) {
+			dst = c.appendDetails(dst)
 		}
 	}
 	return dst
@@ -228,7 +249,12 @@ func ReadCalls(r *binary.Reader) []Call {
 	calls := make([]Call, r.Count(18))
 	for i := range calls {
 		c := &calls[i]
-		c.Kind, c.ID, c.LeaseID = api.TaskCallKind(r.Byte()), r.Bytes16(), api.LeaseID(r.Uvarint())
+		c.Kind = api.TaskCallKind(r.Byte())
+		hasDetails := c.Kind == detailed
+		if hasDetails {
+			c.Kind = api.TaskCallKind(r.Byte())
+		}
+		c.ID, c.LeaseID = r.Bytes16(), api.LeaseID(r.Uvarint())
 		switch c.Kind {
 		case api.CallComplete, completeWithOutbox:
 			c.Result, c.Writes.Own = r.Bytes(), r.Bytes()
@@ -248,6 +274,9 @@ func ReadCalls(r *binary.Reader) []Call {
 		case api.CallRelease:
 		default:
 			r.Fail(fmt.Errorf("call of unknown kind %d", c.Kind))
+		}
+		if hasDetails {
+			c.readDetails(r)
 		}
 		if r.Err != nil {
 			return nil
@@ -359,9 +388,10 @@ type (
 	}
 	// PutAgent registers an agent.
 	PutAgent struct {
-		ID     string          `json:"id"`
-		Config api.AgentConfig `json:"config"`
-		Queue  api.QueueConfig `json:"queue"` // configuration of the queues that do not exist yet
+		ID              string          `json:"id"`
+		Config          api.AgentConfig `json:"config"`
+		FunctionVectors FunctionVectors `json:"function_vectors,omitempty"`
+		Queue           api.QueueConfig `json:"queue"` // configuration of the queues that do not exist yet
 	}
 	// AgentCommand removes an agent, drains it or ends its leases, depending on its kind.
 	AgentCommand struct {

@@ -25,11 +25,15 @@ const (
 	TableCounter  = 'n' // name of a counter → the last number given out
 	TableOutbox   = 'i' // log, number → what a completion writes to that log
 	TableExample  = 'x' // queue, task → what the queue has learned from the task
+	TableJournal  = 'j' // task, kind, number or name → a step, a child or output; see package journal
 	TableCause    = 'w' // task → how it ended, while blocked tasks that this has woken wait for their turn
 )
 
 // RowVersion is the first byte of binary rows.
 const RowVersion = 1
+
+// workVersion replaces RowVersion in a header that has a Work.
+const workVersion = 2
 
 // Header is the part of a task that changes. Its times are in milliseconds since the Unix epoch.
 type Header struct {
@@ -61,6 +65,7 @@ type Header struct {
 	// Declined has the agents that have handed the task back since its submission, its last redrive
 	// or its last reassignment. Invariant: it is not longer than Releases.
 	Declined []Decline
+	Work     *Work // nil: all zero
 }
 
 // DefaultPriority is the priority of tasks that do not set one.
@@ -132,7 +137,11 @@ const earlierBytesMin = 6
 // AppendHeader appends the encoded header of a task, the id of the task's queue and the task's
 // sequence number.
 func AppendHeader(dst []byte, queue uint32, seq uint64, h *Header) []byte {
-	dst = append(dst, RowVersion, byte(h.Status))
+	version := byte(RowVersion)
+	if h.Work != nil {
+		version = workVersion
+	}
+	dst = append(dst, version, byte(h.Status))
 	dst = binary.AppendUvarint(dst, queue)
 	dst = binary.AppendUvarint(dst, seq)
 	for _, n := range [...]int64{h.Created, h.Updated, h.RunAt, int64(h.Attempt), int64(h.Series), h.Started, int64(h.Lease),
@@ -143,14 +152,16 @@ func AppendHeader(dst []byte, queue uint32, seq uint64, h *Header) []byte {
 	for _, b := range [...][]byte{h.Progress, h.InputRequest, h.InputAnswer, h.Result} {
 		dst = binary.AppendBytes(dst, b)
 	}
-	dst = appendFailure(dst, h.Failure)
+	if dst = AppendFailure(dst, h.Failure); h.Work != nil {
+		dst = h.Work.append(dst)
+	}
 	if len(h.Earlier) == 0 { // most tasks
 		return dst
 	}
 	dst = binary.AppendUvarint(dst, len(h.Earlier))
 	for _, a := range h.Earlier {
 		dst = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, a.Number), a.StartedAt), a.EndedAt)
-		dst = appendFailure(binary.AppendBytes(binary.AppendBytes(dst, a.AgentID), a.Outcome), a.Error)
+		dst = AppendFailure(binary.AppendBytes(binary.AppendBytes(dst, a.AgentID), a.Outcome), a.Error)
 	}
 	if h.Releases != 0 || h.Questions != 0 {
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, h.Releases), h.Questions)
@@ -164,25 +175,44 @@ func AppendHeader(dst []byte, queue uint32, seq uint64, h *Header) []byte {
 	return dst
 }
 
-func appendFailure(dst []byte, e *api.TaskError) []byte {
-	if e == nil {
-		return append(dst, 0)
+// These bytes begin an encoded error.
+const (
+	noFailure       = 0
+	plainFailure    = 1
+	detailedFailure = 2 // from rules 7 on
+)
+
+func hasDetails(e *api.TaskError) bool { return e.Step != "" || e.Traceback != "" }
+
+// AppendFailure appends an error, which may be nil.
+func AppendFailure(dst []byte, e *api.TaskError) []byte {
+	switch {
+	case e == nil:
+		return append(dst, noFailure)
+	case !hasDetails(e):
+		return binary.AppendBytes(binary.AppendBytes(append(dst, plainFailure), e.Code), e.Message)
 	}
-	return binary.AppendBytes(binary.AppendBytes(append(dst, 1), e.Code), e.Message)
+	dst = binary.AppendBytes(binary.AppendBytes(append(dst, detailedFailure), e.Code), e.Message)
+	return binary.AppendBytes(binary.AppendBytes(dst, e.Step), e.Traceback)
 }
 
-func readFailure(r *binary.Reader) *api.TaskError {
-	if r.Byte() != 1 {
-		return nil
+// ReadFailure reads what AppendFailure has encoded.
+func ReadFailure(r *binary.Reader) *api.TaskError {
+	switch r.Byte() {
+	case plainFailure:
+		return &api.TaskError{Code: r.String(), Message: r.String()}
+	case detailedFailure:
+		return &api.TaskError{Code: r.String(), Message: r.String(), Step: r.String(), Traceback: r.String()}
 	}
-	return &api.TaskError{Code: r.String(), Message: r.String()}
+	return nil
 }
 
 // DecodeHeader decodes what AppendHeader has encoded. The returned header shares memory with b.
 func DecodeHeader(b []byte) (queue uint32, seq uint64, h Header, err error) {
 	r := binary.Reader{Rest: b}
-	if v := r.Byte(); v != RowVersion {
-		return 0, 0, h, fmt.Errorf("task of version %d, this program reads version %d", v, RowVersion)
+	version := r.Byte()
+	if version != RowVersion && version != workVersion {
+		return 0, 0, h, fmt.Errorf("task of version %d, this program reads up to version %d", version, workVersion)
 	}
 	h.Status = api.TaskStatus(r.Byte())
 	queue, seq = r.Uvarint32(), r.Uvarint()
@@ -192,12 +222,14 @@ func DecodeHeader(b []byte) (queue uint32, seq uint64, h Header, err error) {
 	h.CancelBy, h.Fingerprint = r.Int64(), r.Uvarint()
 	h.Agent, h.Preferred = r.String(), r.String()
 	h.Progress, h.InputRequest, h.InputAnswer, h.Result = r.Bytes(), r.Bytes(), r.Bytes(), r.Bytes()
-	h.Failure = readFailure(&r)
+	if h.Failure = ReadFailure(&r); version == workVersion {
+		h.Work = readWork(&r)
+	}
 	if len(r.Rest) > 0 {
 		for range r.Count(earlierBytesMin) {
 			a := api.Attempt{Number: r.Int(), StartedAt: api.Timestamp(r.Int64()), EndedAt: api.Timestamp(r.Int64()),
 				AgentID: r.String(), Outcome: api.AttemptOutcome(r.String())}
-			a.Error = readFailure(&r)
+			a.Error = ReadFailure(&r)
 			h.Earlier = append(h.Earlier, a)
 		}
 	}
@@ -234,14 +266,20 @@ type QueueRow struct {
 	Unindexed []byte `json:"unindexed,omitempty"`
 	// Deleting says that the queue is removed as soon as all of its tasks have failed.
 	Deleting bool `json:"deleting,omitempty"`
+	// DelayedUntil is the time before which no task is leased, because an agent has asked for that.
+	DelayedUntil int64 `json:"delayed_until,omitempty"`
 }
 
 // AgentRow is the row of an agent, as JSON.
 type AgentRow struct {
-	Config   api.AgentConfig `json:"config"`
-	Draining bool            `json:"draining,omitempty"`
-	Number   uint64          `json:"number"`
+	Config          api.AgentConfig `json:"config"`
+	FunctionVectors FunctionVectors `json:"function_vectors,omitempty"`
+	Draining        bool            `json:"draining,omitempty"`
+	Number          uint64          `json:"number"`
 }
+
+// FunctionVectors has the vectors of those functions of an agent that have texts, by their names.
+type FunctionVectors = map[string][][]float32
 
 // SubmittedEarlier is the record of a submission with an idempotency key.
 type SubmittedEarlier struct {

@@ -18,6 +18,9 @@ func (h *Header) Public(p *api.Task) {
 	p.Status, p.CreatedAt, p.UpdatedAt = h.Status, api.Timestamp(h.Created), api.Timestamp(h.Updated)
 	p.Attempt, p.Agent, p.Progress, p.CancelRequested = h.Attempt, h.Agent, h.Progress, h.CancelBy != 0
 	p.InputRequest, p.InputResponse, p.Result, p.Error = h.InputRequest, h.InputAnswer, h.Result, h.Failure
+	if w := h.Work; w != nil {
+		p.Function, p.ParentID, p.RunID, p.Steps = w.Function, w.Parent, w.Run, w.Steps
+	}
 	if h.Status == api.TaskRunning {
 		p.LeaseID, p.LeaseExpiresAt = h.Lease, api.Timestamp(h.LeaseExpires)
 	}
@@ -49,7 +52,7 @@ func (h *Header) LastAttempt() (api.Attempt, bool) {
 	case api.TaskCompleted:
 		a.Outcome = api.AttemptCompleted
 	case api.TaskFailed:
-		a.Outcome, a.Error = api.AttemptFailed, h.Failure
+		a.Outcome, a.Error = api.AttemptFailed, h.Failure.Brief()
 	case api.TaskCancelled:
 		a.Outcome = api.AttemptCancelled
 	}
@@ -62,8 +65,9 @@ const AttemptErrorBytes = 200
 
 // KeepAttempt adds an attempt to the earlier ones.
 func (h *Header) KeepAttempt(a api.Attempt) {
-	if a.Error != nil && len(a.Error.Message) > AttemptErrorBytes {
-		a.Error = &api.TaskError{Code: a.Error.Code, Message: strings.ToValidUTF8(a.Error.Message[:AttemptErrorBytes], "") + "…"}
+	if a.Error = a.Error.Brief(); a.Error != nil && len(a.Error.Message) > AttemptErrorBytes {
+		a.Error = &api.TaskError{Code: a.Error.Code, Step: a.Error.Step,
+			Message: strings.ToValidUTF8(a.Error.Message[:AttemptErrorBytes], "") + "…"}
 	}
 	earlier := h.Earlier[max(0, len(h.Earlier)+2-api.MaxAttemptsShown):] // leaves room for this attempt and the next one
 	h.Earlier = append(slices.Clip(earlier), a)                          // a new slice, because callers may have the old one

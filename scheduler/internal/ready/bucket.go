@@ -3,6 +3,7 @@ package ready
 import (
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/vectord/vectord/internal/binary"
 )
@@ -40,15 +41,16 @@ func ForTags(a Eligibility, tags []string) Bucket {
 
 // Agent decides which buckets an agent sees.
 type Agent struct {
-	ID     string
-	Queues []string // that it serves
-	Tags   []string
-	Serves bool // whether it serves the queue of the tasks
+	ID       string
+	Queues   []string // that it serves
+	Tags     []string
+	Wildcard string // it also has all tags that begin with this; empty: none
+	Serves   bool   // whether it serves the queue of the tasks
 }
 
 func (a *Agent) has(tags []string) bool {
 	for _, tag := range tags {
-		if !slices.Contains(a.Tags, tag) {
+		if !slices.Contains(a.Tags, tag) && (a.Wildcard == "" || !strings.HasPrefix(tag, a.Wildcard)) {
 			return false
 		}
 	}

@@ -1,0 +1,50 @@
+package journal
+
+import (
+	"bytes"
+	"maps"
+	"strings"
+	"sync"
+)
+
+// Memory is a Batch for the journal of a task that is only in memory. The zero value is empty. It
+// is safe for concurrent use.
+type Memory struct {
+	mu   sync.Mutex // guards rows
+	rows map[string][]byte
+}
+
+// Row implements Rows. A nil Memory is empty.
+func (m *Memory) Row(_ byte, key []byte) (row []byte, ok bool, err error) {
+	if m == nil {
+		return nil, false, nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	row, ok = m.rows[string(key)]
+	return bytes.Clone(row), ok, nil
+}
+
+// PutRow implements Batch.
+func (m *Memory) PutRow(_ byte, key, value []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.rows == nil {
+		m.rows = map[string][]byte{}
+	}
+	m.rows[string(key)] = bytes.Clone(value)
+}
+
+// DeleteRow implements Batch.
+func (m *Memory) DeleteRow(_ byte, key []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.rows, string(key))
+}
+
+// DropRows implements Batch.
+func (m *Memory) DropRows(_ byte, prefix []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.rows, func(key string, _ []byte) bool { return strings.HasPrefix(key, string(prefix)) })
+}

@@ -1,0 +1,130 @@
+package journal
+
+import (
+	"cmp"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+)
+
+// Item is an item of a stream or a log.
+type Item struct {
+	Time    int64
+	Attempt int
+	Step    string
+	Level   string // only in a log
+	Data    []byte // a chunk or a line; empty in a stream: the output of Step begins again
+}
+
+// itemBytes is what an item counts against the limit of its list, besides its step and its data.
+const itemBytes = 32
+
+func (it *Item) size() int { return itemBytes + len(it.Step) + len(it.Data) }
+
+// list is a stream or a log, with its limits.
+type list struct {
+	kind     byte
+	bytesMax int
+}
+
+var (
+	stream = list{kindChunk, api.MaxStreamBytes}
+	log    = list{kindLine, api.MaxLogBytes}
+)
+
+// Chunk returns an item of the stream, or nil if it is not kept.
+func (r Reader) Chunk(number uint64) (*Item, error) { return r.item(stream, number) }
+
+// Line returns an item of the log, or nil if it is not kept.
+func (r Reader) Line(number uint64) (*Item, error) { return r.item(log, number) }
+
+func (r Reader) item(l list, number uint64) (it *Item, err error) {
+	_, err = r.read(r.numbered(l.kind, number), func(in *binary.Reader) {
+		it = &Item{in.Int64(), in.Int(), in.String(), in.String(), in.Bytes()}
+	})
+	return it, err
+}
+
+// Append adds output of an attempt. It then drops the oldest items beyond the limits, and those
+// from before the time keptFrom.
+func (w Writer) Append(work *commands.Work, output []api.Output, attempt int, now, keptFrom int64) error {
+	begun := map[string]bool{}
+	for i := range output {
+		o := &output[i]
+		it := Item{Time: now, Attempt: attempt, Step: o.Step}
+		if len(o.Chunk) == 0 {
+			it.Level, it.Data = cmp.Or(o.Level, "info"), []byte(o.Log)
+			w.push(log, &work.Log, &it)
+			continue
+		}
+		if !begun[o.Step] {
+			if err := w.begin(work, &it); err != nil {
+				return err
+			}
+			begun[o.Step] = true
+		}
+		it.Data = o.Chunk
+		w.push(stream, &work.Stream, &it)
+	}
+	if err := w.trim(stream, &work.Stream, keptFrom); err != nil {
+		return err
+	}
+	return w.trim(log, &work.Log, keptFrom)
+}
+
+// begin adds the marker to the stream if an earlier execution of its step has streamed.
+func (w Writer) begin(work *commands.Work, marker *Item) error {
+	key, writer := w.named(kindWriter, marker.Step), 0
+	streamed, err := w.read(key, func(in *binary.Reader) { writer = in.Int() })
+	if err != nil || writer == marker.Attempt {
+		return err
+	}
+	if streamed {
+		w.push(stream, &work.Stream, marker)
+	}
+	w.put(key, binary.AppendUvarint(nil, marker.Attempt))
+	return nil
+}
+
+// Failed notes that a step has failed, so that its output begins again even in the same attempt.
+func (w Writer) Failed(step string) error {
+	key := w.named(kindWriter, step)
+	streamed, err := w.read(key, func(in *binary.Reader) { in.Int() })
+	if streamed {
+		w.put(key, []byte{0})
+	}
+	return err
+}
+
+func (w Writer) push(l list, t *commands.Tail, it *Item) {
+	if t.Last == t.Dropped {
+		t.OldestAt = it.Time
+	}
+	t.Last++
+	t.Bytes += it.size()
+	row := binary.AppendUvarint(binary.AppendUvarint(nil, it.Time), it.Attempt)
+	w.put(w.numbered(l.kind, t.Last), binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(row, it.Step), it.Level), it.Data))
+}
+
+func (w Writer) trim(l list, t *commands.Tail, keptFrom int64) error {
+	full := func() bool { return t.Bytes > l.bytesMax || t.Last-t.Dropped > api.MaxStreamChunks }
+	for t.Dropped < t.Last && (full() || t.OldestAt < keptFrom) {
+		oldest, err := w.item(l, t.Dropped+1)
+		if err != nil {
+			return err
+		}
+		if oldest != nil { // a salvaged store may lack it
+			if t.OldestAt = oldest.Time; !full() && oldest.Time >= keptFrom {
+				return nil
+			}
+			t.Bytes -= oldest.size()
+		}
+		t.Dropped++
+		w.batch.DeleteRow(commands.TableJournal, w.numbered(l.kind, t.Dropped))
+	}
+	if t.Dropped == t.Last {
+		t.Bytes = 0
+	}
+	return nil
+}

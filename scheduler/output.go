@@ -1,0 +1,154 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/journal"
+)
+
+// This file has the output of tasks: the chunks of their streams, and their log lines. Unlike
+// events, output is in rows, so a reader can continue on any node and after any restart.
+
+// addOutput stores the output of a heartbeat, except for the items that have arrived before.
+func (x *tx) addOutput(t *task, j journal.Writer, c *commands.Call) error {
+	repeated := t.Worked().Sent - c.OutputOffset
+	if len(c.Output) == 0 || repeated >= len(c.Output) {
+		return nil
+	}
+	w := t.NeedWork()
+	w.Sent = c.OutputOffset + len(c.Output)
+	before := w.Stream.Last
+	if err := j.Append(w, c.Output[repeated:], t.Attempt, x.now, t.queue.expiredBy(x.now)); err != nil || w.Stream.Last == before {
+		return err
+	}
+	if end := (streamEnd{t, w.Stream.Last}); t.queue.durable() {
+		x.s.streamed = append(x.s.streamed, end)
+	} else {
+		x.s.showStreams(end)
+	}
+	return nil
+}
+
+// streamEnd is the last item that a command has added to the stream of a task.
+type streamEnd struct {
+	task *task
+	last uint64
+}
+
+// showStreams lets readers see items that are durable. If they saw them earlier, a crash could give
+// the same numbers to other items.
+func (s *state) showStreams(ends ...streamEnd) {
+	for _, end := range ends {
+		end.task.shown = max(end.task.shown, end.last)
+		s.wakeReaders(end.task.id)
+	}
+}
+
+func (s *state) wakeReaders(id api.TaskID) {
+	if changed, ok := s.readers[id]; ok {
+		close(changed)
+		delete(s.readers, id)
+	}
+}
+
+// streamView is the part of a stream that a reader may see now.
+type streamView struct {
+	recorded
+	end     api.StreamEvent
+	changed chan struct{} // closed when there is more; nil: the task has ended
+}
+
+func (s *Scheduler) viewStream(id api.TaskID) (v streamView, err error) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	t, err := s.state.find(id, s.now())
+	if t == nil {
+		return v, cmp.Or(err, errNoTask(id))
+	}
+	v.recorded = s.state.recorded(t)
+	v.end = api.StreamEvent{ID: v.Stream.Last, Type: api.StreamEnd, Attempt: t.Attempt, Time: api.Timestamp(t.Updated), Status: t.Status}
+	if s.state.present(id) != nil {
+		if s.state.readers[id] == nil {
+			s.state.readers[id] = make(chan struct{})
+		}
+		v.Stream.Last, v.changed = t.shown, s.state.readers[id]
+	}
+	return v, nil
+}
+
+// Stream implements api.Runs.
+func (s *Scheduler) Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
+	for {
+		v, err := s.viewStream(id)
+		if err != nil {
+			return err
+		}
+		if after, err = v.send(ctx, after, fn); err != nil || ctx.Err() != nil {
+			return err
+		}
+		if v.changed == nil {
+			return fn(v.end)
+		}
+		select {
+		case <-v.changed:
+		case <-ctx.Done():
+			return nil
+		case <-s.stop.Done():
+			return nil
+		}
+	}
+}
+
+// send passes the items that follow after to fn, and returns the number of the last one.
+func (v *streamView) send(ctx context.Context, after uint64, fn func(api.StreamEvent) error) (uint64, error) {
+	next := after + 1
+	if after == 0 {
+		next = v.Stream.Dropped + 1
+	}
+	for ; next != 0 && next <= v.Stream.Last && ctx.Err() == nil; next++ {
+		it, err := v.Chunk(next)
+		switch {
+		case err != nil:
+			return after, err
+		case it == nil && after == 0: // dropped just now
+			continue
+		case it == nil:
+			return after, api.Refuse(api.KindConflict, api.CodeEventsCompacted,
+				"the stream of task %s no longer has the events after %d: read it from its beginning", v.Task, after)
+		}
+		event := api.StreamEvent{ID: next, Type: api.StreamChunk, Attempt: it.Attempt, Step: it.Step, Time: api.Timestamp(it.Time), Chunk: it.Data}
+		if len(it.Data) == 0 {
+			event.Type = api.StreamAttempt
+		}
+		if after == 0 && next > 1 {
+			err = fn(api.StreamEvent{ID: next - 1, Type: api.StreamTruncated, Attempt: event.Attempt, Time: event.Time})
+		}
+		if err == nil {
+			err = fn(event)
+		}
+		if after = next; err != nil {
+			return after, err
+		}
+	}
+	if after == 0 && v.Stream.Last > 0 && ctx.Err() == nil { // all items have expired
+		return v.Stream.Last, fn(api.StreamEvent{ID: v.Stream.Last, Type: api.StreamTruncated, Attempt: v.end.Attempt, Time: v.end.Time})
+	}
+	return after, nil
+}
+
+// Logs implements api.Runs.
+func (s *Scheduler) Logs(_ context.Context, id api.TaskID) (api.Logs, error) {
+	j, err := s.recorded(id)
+	logs := api.Logs{Lines: []api.LogLine{}, Truncated: j.Log.Dropped > 0}
+	for n := j.Log.Dropped + 1; n <= j.Log.Last && err == nil; n++ {
+		var it *journal.Item
+		if it, err = j.Line(n); it != nil {
+			logs.Lines = append(logs.Lines,
+				api.LogLine{Time: api.Timestamp(it.Time), Attempt: it.Attempt, Level: it.Level, Step: it.Step, Log: string(it.Data)})
+		}
+	}
+	return logs, err
+}

@@ -1,0 +1,263 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/journal"
+)
+
+// This file has runs. A run has no row of its own: each task names its parent and the first task of
+// its run, and the journal of each task lists its children. All tasks of a run have the same
+// durability.
+
+// run returns the id of the first task of the task's run.
+func (t *task) run() api.TaskID {
+	if t.Work == nil {
+		return t.id
+	}
+	return cmp.Or(t.Work.Run, t.id)
+}
+
+// joinRun adds an unfinished task to state.runs if change is 1, and removes it if change is -1.
+func (s *state) joinRun(t *task, change int32) {
+	run := t.run()
+	if run == t.id {
+		return
+	}
+	s.needOne(run, t, change)
+	if change < 0 {
+		if delete(s.runs[run], t); len(s.runs[run]) == 0 {
+			delete(s.runs, run)
+		}
+		return
+	}
+	if s.runs[run] == nil {
+		s.runs[run] = map[*task]struct{}{}
+	}
+	s.runs[run][t] = struct{}{}
+}
+
+// unfinished returns the unfinished tasks of a run, in the order of submission.
+func (s *state) unfinished(run api.TaskID) []*task {
+	tasks := slices.Collect(maps.Keys(s.runs[run]))
+	if first := s.tasks[run]; first != nil {
+		tasks = append(tasks, first)
+	}
+	sortTasks(tasks)
+	return tasks
+}
+
+// adoptChild makes a submission the child of a task. step is the number of the step that waits for
+// it, or 0 for a follow-up task.
+func adoptChild(parent *task, j journal.Writer, child *commands.Submission, step int) {
+	child.Work = &commands.Work{Parent: parent.id, Run: parent.run(), ParentStep: step}
+	j.AddChild(parent.NeedWork(), child.ID)
+}
+
+// submitChild submits the one task of c for a step.
+func (x *tx) submitChild(parent *task, j journal.Writer, c *commands.Submit, step int) error {
+	adoptChild(parent, j, &c.Tasks[0], step)
+	if _, _, err := x.submitChecked(c); err != nil || parent.CancelBy == 0 {
+		return err
+	}
+	return x.cancelOne(x.s.tasks[c.Tasks[0].ID])
+}
+
+// Run implements api.Runs.
+func (s *Scheduler) Run(ctx context.Context, id api.TaskID, wait time.Duration) (api.Run, error) {
+	j, err := s.recorded(id)
+	if err != nil {
+		return api.Run{}, err
+	}
+	run := cmp.Or(j.Run, id)
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	for waiting.Err() == nil && s.stop.Err() == nil {
+		ids := s.unannounced(run)
+		if len(ids) == 0 {
+			break
+		}
+		s.awaitEnd(waiting, ids, false)
+	}
+	return s.readRun(ctx, run)
+}
+
+// unannounced returns the tasks of a run that have not ended, or whose end is not durable yet.
+func (s *Scheduler) unannounced(run api.TaskID) []api.TaskID {
+	s.state.Lock()
+	defer s.state.Unlock()
+	ids := idsOf(s.state.unfinished(run))
+	for id, t := range s.state.ending {
+		if t.run() == run && s.state.tasks[id] == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// readRun visits the tasks of a run, from the first task to its children. It takes the lock for one
+// task at a time.
+func (s *Scheduler) readRun(ctx context.Context, id api.TaskID) (api.Run, error) {
+	// If there are none, no task is added during the visit. Their parents may have expired.
+	unfinished := s.unannounced(id)
+	run := api.Run{ID: id, Status: api.TaskCompleted, Unfinished: len(unfinished), Tasks: []api.Task{}}
+	seen := map[api.TaskID]bool{}
+	for next := []api.TaskID{id}; len(next)+len(unfinished) > 0 && len(seen) < pageLooks; next = next[1:] {
+		if len(next) == 0 {
+			next, unfinished = unfinished, nil
+		}
+		if seen[next[0]] {
+			continue
+		}
+		seen[next[0]] = true
+		t, j, err := s.summary(next[0])
+		for n := 1; n <= j.Children && err == nil; n++ {
+			var child api.TaskID
+			child, err = j.Child(n)
+			next = append(next, child)
+		}
+		if err == nil && t.Status != 0 {
+			err = addToRun(ctx, &run, &t, j.ParentStep != 0)
+		}
+		if err != nil {
+			return api.Run{}, err
+		}
+	}
+	if run.Unfinished > 0 {
+		run.Status = api.TaskRunning
+	}
+	return run, nil
+}
+
+func addToRun(ctx context.Context, run *api.Run, t *api.Task, called bool) error {
+	switch {
+	case !t.Status.Terminal(): // it may have been redriven just now
+		run.Unfinished = max(run.Unfinished, 1)
+	case !called && run.Status != api.TaskFailed && t.Status != api.TaskCompleted:
+		run.Status = t.Status
+	}
+	if len(run.Tasks) == api.MaxRunTasks {
+		run.Truncated = true
+		return nil
+	}
+	run.Tasks = append(run.Tasks, *t)
+	return reqctx.ReserveResponse(ctx, reqctx.TaskBytes(t))
+}
+
+// summary returns a task without its large fields. It has no status if it is no longer kept.
+func (s *Scheduler) summary(id api.TaskID) (p api.Task, j recorded, err error) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	t, err := s.state.find(id, s.now())
+	if t == nil {
+		return p, j, err
+	}
+	p = s.shown(t)
+	// These share memory with the task's rows, which may be large.
+	p.Progress, p.InputRequest, p.InputResponse = slices.Clone(p.Progress), slices.Clone(p.InputRequest), slices.Clone(p.InputResponse)
+	p.Payload, p.Metadata, p.Result, p.Vector, p.Error = nil, nil, nil, nil, p.Error.Brief()
+	return p, s.state.recorded(t), nil
+}
+
+// CancelRun implements api.Runs.
+func (s *Scheduler) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error) {
+	if err := s.follows(ctx, workRules); err != nil {
+		return api.Run{}, err
+	}
+	j, err := s.recorded(id)
+	if err != nil {
+		return api.Run{}, err
+	}
+	run := cmp.Or(j.Run, id)
+	if _, err := s.change(ctx, id, commands.EncodeJSON(commands.CommandCancelRun, commands.TaskCommand{ID: run})); err != nil {
+		return api.Run{}, err
+	}
+	return s.readRun(ctx, run)
+}
+
+func (x *tx) cancelRun(c commands.TaskCommand) (value any, refusal, err error) {
+	tasks := slices.DeleteFunc(x.s.unfinished(c.ID), func(t *task) bool { return t.queue.durable() != (x.batch != nil) })
+	value, err = x.cancelAll(tasks, true)
+	return value, nil, err
+}
+
+// withCalled returns a task, the unfinished children that it has called, and theirs, in the order of
+// submission.
+func (s *state) withCalled(t *task) []*task {
+	tasks := []*task{t}
+	if t.Worked().Children == 0 {
+		return tasks
+	}
+	callers := map[api.TaskID]bool{t.id: true}
+	for _, other := range s.unfinished(t.run()) {
+		if w := other.Worked(); w.ParentStep != 0 && callers[w.Parent] {
+			tasks, callers[other.id] = append(tasks, other), true
+		}
+	}
+	return tasks
+}
+
+// redriveChildren redrives the failed children of a task that has failed because of a child, and
+// theirs before them.
+func (s *Scheduler) redriveChildren(ctx context.Context, id api.TaskID) error {
+	var failed []api.Task
+	for next := []api.TaskID{id}; len(next) > 0; next = next[1:] {
+		t, j, err := s.summary(next[0])
+		if t.Status == api.TaskFailed {
+			failed = append(failed, t)
+		}
+		for n := 1; n <= j.Steps && err == nil && t.Status == api.TaskFailed && failedByChild(t.Error); n++ {
+			var step *journal.Step
+			if step, err = j.Step(n); step != nil && step.Kind == api.StepTask && step.Status == api.StepFailed {
+				next = append(next, step.TaskID)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for i := len(failed) - 1; i > 0; i-- {
+		if _, err := s.redrive(ctx, failed[i].Queue, []api.TaskID{failed[i].ID}); err != nil && api.CodeOf(err) != api.CodeQueueNotFound {
+			return err
+		}
+	}
+	return nil
+}
+
+func failedByChild(e *api.TaskError) bool { return e != nil && e.Code == api.ErrorChildFailed }
+
+// restartSteps prepares the steps for a redrive of a task. The step that has called it waits again.
+// If the task has failed because of a child, it calls the children anew that could not be redriven.
+func (x *tx) restartSteps(t *task) error {
+	if t.Work == nil {
+		return nil
+	}
+	t.Work.Waits, t.Work.DelayedSince, t.Work.RunCancelled, t.shown = 0, 0, false, t.Work.Stream.Last
+	j, step, err := x.parentStep(t)
+	if step != nil {
+		step.Status, step.EndedAt, step.Error = api.StepWaiting, 0, nil
+		j.Put(step)
+	}
+	if t.Failure == nil {
+		return err
+	}
+	unstable := t.Failure.Code == api.ErrorUnstableQuestion // workers count the answers that they did not use
+	j = x.journal(t)
+	for n := 1; n <= t.Work.Steps && err == nil && (unstable || failedByChild(t.Failure)); n++ {
+		if step, err = j.Step(n); step == nil {
+			continue
+		}
+		if unstable && step.Kind == api.StepQuestion || !unstable && step.Kind == api.StepTask && step.Status == api.StepFailed {
+			step.Void = true
+			j.Put(step)
+		}
+	}
+	return err
+}

@@ -1,0 +1,422 @@
+package scheduler
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+)
+
+// withEachDurability runs a test with the queue q and the agent a, which has room for 10 tasks.
+func withEachDurability(t *testing.T, test func(t *testing.T, h *harness, durable bool)) {
+	for _, durability := range []api.Durability{api.Replicated, api.InMemory} {
+		t.Run(string(durability), func(t *testing.T) {
+			h := newHarness(t)
+			defer h.close()
+			h.queue("q", func(c *api.QueueConfig) { c.Durability = durability })
+			h.agent("a", 10, "q")
+			test(t, h, durability == api.Replicated)
+		})
+	}
+}
+
+// start submits a task to q, and leases it.
+func (h *harness) start(n api.NewTask) api.Task {
+	h.accepted("q", n)
+	return h.next()
+}
+
+func (h *harness) next() api.Task {
+	h.t.Helper()
+	tasks := h.lease("a", 1)
+	if len(tasks) != 1 {
+		h.t.Fatalf("got %d tasks, want 1", len(tasks))
+	}
+	return tasks[0]
+}
+
+func (h *harness) under(task api.Task, c api.TaskCall) api.CallOutcome {
+	c.ID, c.LeaseID = task.ID, task.LeaseID
+	return h.call(c)
+}
+
+func (h *harness) record(task api.Task, steps ...api.NewStep) []api.TaskID {
+	h.t.Helper()
+	out := h.under(task, api.TaskCall{Kind: api.CallHeartbeat, Steps: steps})
+	h.must(out.Err)
+	return out.Tasks
+}
+
+func (h *harness) waitFor(task api.Task, names ...string) {
+	h.t.Helper()
+	h.must(h.under(task, api.TaskCall{Kind: api.CallRelease, WaitFor: names}).Err)
+}
+
+func (h *harness) failWith(task api.Task, code string, final bool) {
+	h.t.Helper()
+	h.must(h.under(task, api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: code}, Final: final, RetryAfterMS: 1}).Err)
+	h.pass(1)
+}
+
+func (h *harness) wantSteps(id api.TaskID, want string) {
+	h.t.Helper()
+	steps, _, err := h.s.Steps(background, id, api.StepList{})
+	h.must(err)
+	var got []string
+	for _, s := range steps {
+		got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", s.Name, s.Status, s.Result)))
+	}
+	if strings.Join(got, ", ") != want {
+		h.t.Fatalf("got the steps %q, want %q", got, want)
+	}
+}
+
+func returned(name, result string) api.NewStep {
+	return api.NewStep{Name: name, Result: []byte(result)}
+}
+
+func child(name string) api.NewStep { return api.NewStep{Name: name, Task: &api.NewTask{Type: name}} }
+
+func TestSteps(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		first := h.start(api.NewTask{})
+		h.record(first, returned("a", "1"), api.NewStep{Name: "b", Error: &api.TaskError{Code: "x"}})
+		h.failWith(first, "x", false)
+		if out := h.under(first, api.TaskCall{Kind: api.CallHeartbeat, Steps: []api.NewStep{returned("late", "0")}}); api.CodeOf(out.Err) != api.CodeLeaseLost {
+			t.Fatalf("a step under an old lease: %v", out.Err)
+		}
+		if durable {
+			h.reopen()
+		}
+		second := h.next()
+		h.record(second, returned("a", "9"), returned("b", "2"))
+		out := h.under(second, api.TaskCall{Kind: api.CallHeartbeat, Steps: []api.NewStep{returned("c", "3"), child("a")}})
+		if api.CodeOf(out.Err) != api.CodeStepConflict || second.Steps != 2 {
+			t.Fatalf("%d steps, and another kind of step: %v", second.Steps, out.Err)
+		}
+		h.wantSteps(first.ID, "a completed 1, b completed 2")
+	})
+}
+
+func TestWaitingIsFree(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		parent := h.start(api.NewTask{MaxAttempts: 1})
+		steps := []api.NewStep{child("x"), child("y"), {Name: "nap", SleepMS: 5000}}
+		if ids := h.record(parent, steps...); len(ids) != 2 || !slices.Equal(ids, h.record(parent, steps...)) {
+			t.Fatalf("a repeated call must name the same children as %v", ids)
+		}
+		h.waitFor(parent, "x", "y", "nap")
+		x, y := h.next(), h.next()
+		h.must(h.under(x, api.TaskCall{Kind: api.CallComplete, Result: []byte("7")}).Err)
+		if durable {
+			h.reopen()
+		}
+		h.wantStatus(parent.ID, api.TaskBlocked)
+		h.failWith(y, "x", true)
+		h.wantSteps(parent.ID, "x completed 7, y failed, nap waiting")
+		h.waitFor(h.next(), "nap")
+		h.pass(4998)
+		h.wantStatus(parent.ID, api.TaskScheduled)
+		h.pass(1)
+		h.must(h.under(h.next(), api.TaskCall{Kind: api.CallRequestInput, Step: "ok?", Request: []byte("1")}).Err)
+		_, err := h.s.GiveInput(background, parent.ID, 0, []byte("true"))
+		h.must(err)
+		h.complete(h.next())
+		h.wantSteps(parent.ID, "x completed 7, y failed, nap completed, ok? completed true")
+		if run, err := h.s.Run(background, y.ID, 0); run.ID != parent.ID || run.Status != api.TaskCompleted || len(run.Tasks) != 3 || y.ParentID != parent.ID {
+			t.Fatalf("got %+v, %v", run, err)
+		}
+	})
+}
+
+func TestWaitsAreBounded(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{MaxAttempts: 1})
+		h.record(task, api.NewStep{Name: "nap", SleepMS: 1})
+		for range api.MaxReleases + 1 {
+			h.waitFor(task, "nap")
+			h.pass(1)
+			task = h.next()
+		}
+		h.waitFor(task, "nap")
+		h.wantStatus(task.ID, api.TaskFailed)
+	})
+}
+
+func TestDelay(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		task := h.start(api.NewTask{MaxAttempts: 1})
+		other := h.accepted("q", api.NewTask{})
+		h.must(h.under(task, api.TaskCall{Kind: api.CallRelease, DelayMS: 1000, WholeQueue: true}).Err)
+		if durable {
+			h.reopen()
+		}
+		if h.pass(999); len(h.lease("a", 1)) > 0 {
+			t.Fatal("the delayed queue has leased a task")
+		}
+		h.pass(1)
+		_, err := h.s.Cancel(background, other)
+		h.must(err)
+		for range 24 {
+			h.must(h.under(h.next(), api.TaskCall{Kind: api.CallRelease, DelayMS: time.Hour.Milliseconds()}).Err)
+			h.pass(time.Hour.Milliseconds())
+		}
+		h.must(h.under(h.next(), api.TaskCall{Kind: api.CallRelease, DelayMS: 1, Error: api.TaskError{Code: "busy"}}).Err)
+		if got := h.task(task.ID); got.Status != api.TaskFailed || got.Error.Code != "busy" {
+			t.Fatalf("after a day of delays: %+v", got)
+		}
+	})
+}
+
+// streamOf returns the events of an ended task's stream as text.
+func (h *harness) streamOf(id api.TaskID, after uint64) (events []string, err error) {
+	err = h.s.Stream(background, id, after, func(e api.StreamEvent) error {
+		events = append(events, fmt.Sprintf("%d %s %s%.4s", e.ID, e.Type, e.Step, e.Chunk))
+		return nil
+	})
+	return events, err
+}
+
+func (h *harness) write(task api.Task, offset int, output ...api.Output) error {
+	return h.under(task, api.TaskCall{Kind: api.CallHeartbeat, OutputOffset: offset, Output: output}).Err
+}
+
+func TestStream(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		chunk := func(step, text string) api.Output { return api.Output{Step: step, Chunk: []byte(text)} }
+		task := h.start(api.NewTask{})
+		h.must(h.write(task, 0, chunk("s", "1"), api.Output{Log: "hello"}))
+		h.must(h.write(task, 1, api.Output{Log: "hello"}, chunk("s", "2"))) // after a lost response
+		if err := h.write(task, 4, chunk("s", "9")); err == nil {
+			t.Fatal("a gap was accepted")
+		}
+		h.failWith(task, "x", false)
+		task = h.next()
+		h.must(h.write(task, 0, chunk("t", "3"), chunk("s", "4")))
+		h.complete(task)
+		want := []string{"1 chunk s1", "2 chunk s2", "3 chunk t3", "4 attempt s", "5 chunk s4", "5 end "}
+		for after := range 6 {
+			if got, err := h.streamOf(task.ID, uint64(after)); !slices.Equal(got, want[after:]) || err != nil {
+				t.Fatalf("after %d: got %q, %v", after, got, err)
+			}
+		}
+		if logs, err := h.s.Logs(background, task.ID); len(logs.Lines) != 1 || logs.Lines[0].Log != "hello" {
+			t.Fatalf("got %+v, %v", logs, err)
+		}
+	})
+}
+
+func TestStreamLimits(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		h.queue("q", func(c *api.QueueConfig) {
+			c.ResultTTLSeconds, c.Durability = 10, h.s.state.queues["q"].config.Durability
+		})
+		large, old := h.start(api.NewTask{}), h.start(api.NewTask{})
+		h.must(h.write(old, 0, api.Output{Chunk: []byte("1")}))
+		h.pass(10_001)
+		h.must(h.write(old, 1, api.Output{Chunk: []byte("2")}))
+		h.must(h.write(large, 0, slices.Repeat([]api.Output{{Chunk: []byte(strings.Repeat("1", api.MaxChunkBytes))}}, 130)...))
+		h.complete(large)
+		h.complete(old)
+		if got, _ := h.streamOf(old.ID, 0); !slices.Equal(got, []string{"1 truncated ", "2 chunk 2", "2 end "}) {
+			t.Fatalf("got %q", got)
+		}
+		if got, _ := h.streamOf(large.ID, 0); len(got) != 129 || got[0] != "3 truncated " {
+			t.Fatalf("got %d events from %q on", len(got), got[0])
+		}
+		if _, err := h.streamOf(large.ID, 2); api.CodeOf(err) != api.CodeEventsCompacted {
+			t.Fatalf("a reader that is left behind got %v", err)
+		}
+	})
+}
+
+func TestStreamFollows(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task, events := h.start(api.NewTask{}), make(chan api.StreamEvent)
+		ctx, cancel := context.WithCancel(background)
+		defer cancel()
+		go h.s.Stream(ctx, task.ID, 0, func(e api.StreamEvent) error { events <- e; return nil }) //nolint:errcheck // the events tell
+		for i := range 3 {
+			if h.must(h.write(task, i, api.Output{Chunk: []byte("1")})); (<-events).ID != uint64(i+1) {
+				t.Fatalf("chunk %d is missing", i+1)
+			}
+		}
+		if h.complete(task); (<-events).Status != api.TaskCompleted {
+			t.Fatal("the end is missing")
+		}
+	})
+}
+
+func TestCancelChildrenAndRuns(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		root := h.start(api.NewTask{})
+		h.record(root, child("x"), child("y"))
+		x, y := h.next(), h.next()
+		grandchild := h.record(x, child("z"))[0]
+		h.waitFor(x, "z")
+		_, err := h.s.Cancel(background, x.ID)
+		h.must(err)
+		h.wantStatus(grandchild, api.TaskCancelled)
+		h.wantStatus(root.ID, api.TaskRunning)
+		h.waitFor(root, "x", "y")
+		if run, err := h.s.CancelRun(background, x.ID); run.Status != api.TaskRunning || run.Unfinished != 1 {
+			t.Fatalf("got %+v, %v", run, err)
+		}
+		// The last task does not notice, and tries to go on.
+		late := h.record(y, child("late"))[0]
+		followUp := h.under(y, api.TaskCall{Kind: api.CallComplete, Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": {{}}}}}).Tasks[0]
+		h.wantStatus(late, api.TaskCancelled)
+		h.wantStatus(followUp, api.TaskCancelled)
+		if run, err := h.s.Run(background, root.ID, time.Hour); run.Status != api.TaskCancelled || len(run.Tasks) != 6 {
+			t.Fatalf("got %+v, %v", run, err)
+		}
+	})
+}
+
+func TestRedriveFromFailedChild(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		root := h.start(api.NewTask{})
+		cancelled := h.record(root, returned("plan", "1"), child("x"), child("y"))[1]
+		h.waitFor(root, "x", "y")
+		x := h.next()
+		h.record(x, returned("paid", "2"))
+		h.failWith(x, "x", true)
+		_, err := h.s.Cancel(background, cancelled)
+		h.must(err)
+		h.failWith(h.next(), api.ErrorChildFailed, true)
+		_, err = h.s.Redrive(background, "q", []api.TaskID{root.ID})
+		h.must(err)
+		h.wantSteps(root.ID, "plan completed 1, x waiting")
+		h.wantSteps(x.ID, "paid completed 2")
+		if ids := h.record(h.next(), child("x"), child("y")); ids[0] != x.ID || ids[1] == cancelled {
+			t.Fatalf("got the children %v", ids)
+		}
+	})
+}
+
+func TestSuspectsRunApart(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		for range 3 {
+			h.accepted("q", api.NewTask{})
+		}
+		for crash, want := range []int{3, 3, 1} {
+			if got := len(h.lease("a", 10)); got != want {
+				t.Fatalf("after %d crashes, the agent got %d tasks, want %d", crash, got, want)
+			}
+			h.must(h.s.EndLeases(background, "a", "died"))
+		}
+		h.accepted("q", api.NewTask{MaxAttempts: 1})
+		healthy := h.accepted("q", api.NewTask{})
+		got := h.lease("a", 10)
+		if len(got) != 2 || got[1].ID != healthy {
+			t.Fatalf("got %+v", got)
+		}
+		if h.record(got[0], returned("a", "1")); len(h.lease("a", 10)) != 1 {
+			t.Fatal("a task that has stored a step is still a suspect")
+		}
+	})
+}
+
+func TestEarlierRulesRefuseSteps(t *testing.T) {
+	h := newHarnessWithRules(t, workRules-1)
+	defer h.close()
+	h.agent("a", 1, "q")
+	task := h.start(api.NewTask{})
+	_, err := h.s.CancelRun(background, task.ID)
+	for _, err := range []error{err, h.write(task, 0, api.Output{Log: "x"}),
+		h.under(task, api.TaskCall{Kind: api.CallRelease, DelayMS: 1}).Err,
+		h.s.RegisterAgent(background, "b", api.AgentConfig{Queues: []string{"q"}, Functions: []api.Function{{Name: "f"}}})} {
+		if api.CodeOf(err) != api.CodeUpgrade {
+			t.Errorf("got %v", err)
+		}
+	}
+}
+
+// TestRandomRuns lets runs of a recursive function meet crashes, restarts and cancellations. Every run
+// must end, no stored step may run again, a replica must have the same rows, and none may be left.
+func TestRandomRuns(t *testing.T) {
+	for seed := range uint64(10) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			h, r := newHarness(t), rand.New(rand.NewPCG(seed, 0))
+			defer h.close()
+			h.limit(2000)
+			h.queue("q", func(c *api.QueueConfig) { c.MaxAttempts = 100 })
+			h.agent("a", 4, "q")
+			var roots []api.TaskID
+			for range 4 {
+				roots = append(roots, h.accepted("q", api.NewTask{Payload: []byte("2")}))
+			}
+			paid := map[api.TaskID]int{}
+			for round := 0; len(h.s.state.tasks) > 0; round++ {
+				if round == 2000 {
+					t.Fatal("the runs do not end")
+				}
+				for _, task := range h.lease("a", 4) {
+					h.recurse(task, r, paid)
+				}
+				h.must(h.s.EndLeases(background, "a", "died"))
+				switch h.pass(50); r.IntN(20) {
+				case 0, 1:
+					h.reopen()
+				case 2:
+					_, err := h.s.CancelRun(background, roots[0])
+					h.must(err)
+				}
+			}
+			for _, root := range roots[1:] {
+				if got := h.task(root); string(got.Result) != "7" {
+					t.Fatalf("got %+v", got)
+				}
+			}
+			replica := h.replay()
+			defer replica.close()
+			sameRows(t, replica.rows(), h.rows())
+			h.pass(2 * 24 * time.Hour.Milliseconds())
+			h.must(h.sweeper.sweepTasks(background))
+			h.must(h.s.state.store.ScanRows(commands.TableJournal, nil, func(key, _ []byte) (bool, error) {
+				return false, fmt.Errorf("row %q is left", key)
+			}))
+		})
+	}
+}
+
+// recurse does a part of a task that counts the tasks of its tree. It may crash at any point.
+func (h *harness) recurse(task api.Task, r *rand.Rand, paid map[api.TaskID]int) {
+	steps, _, err := h.s.Steps(background, task.ID, api.StepList{})
+	h.must(err)
+	var depth int
+	h.must(json.Unmarshal(task.Payload, &depth))
+	if len(steps) == 0 {
+		if paid[task.ID]++; paid[task.ID] > 1 {
+			h.t.Fatalf("the step of task %s runs again", task.ID)
+		}
+		h.must(h.write(task, 0, api.Output{Chunk: []byte("1")}, api.Output{Log: "paying"}))
+		h.record(task, returned("pay", "1"))
+	}
+	names, sum := []string{"nap"}, 0
+	h.record(task, api.NewStep{Name: "nap", SleepMS: 1 + r.Int64N(200)})
+	for i := 0; i < 2 && depth > 0; i++ {
+		if names = append(names, fmt.Sprint(i)); r.IntN(6) == 0 {
+			return
+		}
+		h.record(task, api.NewStep{Name: fmt.Sprint(i), Task: &api.NewTask{Payload: fmt.Append(nil, depth-1)}})
+	}
+	for _, s := range steps {
+		if n := 0; s.Status == api.StepCompleted {
+			_ = json.Unmarshal(s.Result, &n) // a sleep has no result
+			names, sum = slices.DeleteFunc(names, func(name string) bool { return name == s.Name }), sum+n
+		}
+	}
+	if len(names) > 0 {
+		h.waitFor(task, names...)
+	} else {
+		h.must(h.under(task, api.TaskCall{Kind: api.CallComplete, Result: fmt.Append(nil, sum)}).Err)
+	}
+}
