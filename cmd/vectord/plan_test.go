@@ -14,7 +14,7 @@ func TestPlan(t *testing.T) {
 		}
 	}
 	f("--points 10M --dim 768 --replicas 3", "Servers   3          each with 10000000 points")
-	f("--points 10M --dim 768", "At least  3.52 GiB   with --memory-limit 27")
+	f("--points 10M --dim 768", "At least  3.52 GiB   with --memory-limit 2702 MiB")
 	f("--points 10M --dim 768 --server-memory 4GiB", "each with 2000000 points; 1 would do with the codes on disk")
 	f("--points 10M --dim 768 --replicas 3 --json", `"servers":3,"points":10000000,`)
 	// A server with 32 GiB has room for about 15 million of these vectors, and there are 80 million.
