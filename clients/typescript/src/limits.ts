@@ -13,6 +13,7 @@ export const messageBytesMax = 4 << 10; // of an error
 export const tracebackBytesMax = 16 << 10;
 export const codeBytesMax = 128;
 export const stepNameBytesMax = 128;
+export const delayMaxMs = 7 * 86_400_000; // of a Retry
 export const batchMax = 1000; // tasks in a request; also the steps or the output in a heartbeat
 
 export function byteLength(text: string): number {

@@ -1,15 +1,15 @@
 import {type Duration, toMilliseconds} from './duration.js';
 import {stringify} from './json.js';
-import {codeBytesMax, messageBytesMax, shorten, tracebackBytesMax} from './limits.js';
+import {codeBytesMax, delayMaxMs, messageBytesMax, shorten, tracebackBytesMax} from './limits.js';
 
 const causesMax = 8; // of an error; they can form a circle
-const delayMaxMs = 365 * 86_400_000; // anything longer is a mistake
 const httpDate = /^[A-Z][a-z]+,? .+ \d\d:\d\d:\d\d (GMT|\d{4})$/;
 
 export interface RetryOptions {
     /**
      * How long the task waits at least: a `Duration`, a `Date`, or the value of a Retry-After
-     * header, which is seconds such as `'2'`, or a date. With it, the task uses no attempt.
+     * header, which is seconds such as `'2'`, or a date. With it, the task uses no attempt. Longer
+     * times than 7 days count as 7 days.
      */
     after?: Duration | Date | (string & {}) | null | undefined;
     /** No other task of the queue starts during that time either. It needs `after`. */
@@ -129,10 +129,10 @@ function retried({after, wholeQueue, code, message}: Retry, details: Failure): O
         return failed(code, wholeQueue ? `${message} (wholeQueue needs after)` : message, details);
     }
     const delayMs = orElse(() => delayOf(after), NaN);
-    if (!(delayMs <= delayMaxMs)) {
+    if (!Number.isFinite(delayMs)) {
         return failed(code, `${message} (after is ${String(after)}, expected a time such as '30s', or a Retry-After header)`, details);
     }
-    return outcome('release', {delay_ms: Math.max(1, Math.ceil(delayMs)), error: errorBody(code, message), whole_queue: wholeQueue || undefined});
+    return outcome('release', {delay_ms: Math.min(delayMaxMs, Math.max(1, Math.ceil(delayMs))), error: errorBody(code, message), whole_queue: wholeQueue || undefined});
 }
 
 function delayOf(after: number | string | Date): number {

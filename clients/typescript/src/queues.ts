@@ -1,4 +1,5 @@
-import type {Agent, Queue, QueueSettings, RoutingExample, Trade} from './schema.js';
+import type {Agent, Decision, Queue, QueueSettings, RoutingExample, Trade} from './schema.js';
+import type {TaskOptions} from './tasks.js';
 import {pathOf, type Transport} from './transport.js';
 
 /** The queues of the server. `client.queues` is one. */
@@ -72,6 +73,11 @@ export class Agents {
     /** Returns an agent with its load. */
     get(agentId: string): Promise<Agent> {
         return this.transport.call('GET', pathOf('agents', agentId));
+    }
+
+    /** Returns the agent that a task would go to now, and why. It submits nothing. */
+    route(queue: string, {text, vector, tags}: Pick<TaskOptions, 'text' | 'vector' | 'tags'> = {}): Promise<Decision> {
+        return this.transport.call('POST', '/route', {body: {queue, text, vector: vector && Array.from(vector), tags}});
     }
 
     /** Gives an agent no new tasks. It finishes those that it has. */

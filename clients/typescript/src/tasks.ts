@@ -342,7 +342,7 @@ export class Tasks<T = AnyTasks> {
 }
 
 /** Returns the outcome of a task that has ended. */
-function outcomeOf<T>({taskId, status, result, error}: Outcome): PromiseSettledResult<T> | undefined {
+function outcomeOf<T>({taskId, status, result = null, error}: Outcome): PromiseSettledResult<T> | undefined {
     switch (status) {
         case 'completed':
             return {status: 'fulfilled', value: result as T};

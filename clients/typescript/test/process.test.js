@@ -53,7 +53,7 @@ describe('a worker as a program', {concurrency: true}, () => {
         await assert.rejects(run('reject'), {code: 'RangeError', message: 'nobody handles this'});
         await assert.rejects(run('throw'), /ENOENT/);
         await run('listener');
-        await run('late');
+        assert.equal(await run('late'), null);
         await prints(program, /left an error that nobody handled: Error: after the end/);
         await run('release');
         assert.equal(await tasks.result(neighbour), 'released');

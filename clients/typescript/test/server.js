@@ -8,6 +8,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {local} from '../dist/index.js';
 
+const patienceMs = 120_000;
 const root = join(import.meta.dirname, '../../..');
 
 process.env.VECTORD_BINARY ??= process.env.CHECKED_VECTORD ?? join(root, 'bin/vectord');
@@ -51,9 +52,10 @@ export async function startMortal(t, ...options) {
 
 /** Waits until a condition holds, and returns its value. */
 export async function eventually(condition) {
-    for (;;) {
+    for (const end = performance.now() + patienceMs; ; ) {
         const found = await condition();
         if (found) return found;
+        if (performance.now() > end) throw new Error(`waited in vain for ${condition}`);
         await new Promise((resolve) => setTimeout(resolve, 20));
     }
 }

@@ -236,7 +236,7 @@ test('a delay uses no attempt, and nonsense is a failed attempt', async (t) => {
     for (const after of ['soon', 'next 1', -1, NaN, Infinity, {}]) await assert.rejects(f(after), {code: 'retry', message: /^429 \(after is/});
     await assert.rejects(f(null), {code: 'retry', message: '429'});
 
-    const id = await start(t, {main: () => Promise.reject(new Retry('429', {after: '3600', wholeQueue: true}))});
+    const id = await start(t, {main: () => Promise.reject(new Retry('429', {after: '9'.repeat(12), wholeQueue: true}))});
     await reaches(id, 'scheduled');
     const {delayedUntil} = await client.queues.get((await client.tasks.get(id)).queue);
     assert.ok(delayedUntil.getTime() > Date.now() + 3_000_000);

@@ -305,5 +305,6 @@ test('a text chooses the function', needsModel, async (t) => {
     startWorker(t, worker);
     assert.equal(await client.tasks.run('inbox', null, {text: 'delete the spam'}), 'clean');
     assert.equal(await client.tasks.run('inbox', null, {text: 'answer this client'}), 'reply');
+    assert.equal((await client.agents.route('inbox', {text: 'delete the spam'})).candidates[0].function, 'clean');
     assert.deepEqual((await client.agents.get('inbox')).functions.map(({name}) => name).sort(), ['clean', 'reply']);
 });
