@@ -2,12 +2,13 @@ package vectord_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
+	"sync"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/worker"
 )
 
 // check stands for the error handling of a real program.
@@ -96,37 +97,23 @@ func Example_tasks() {
 	check(err)
 	defer db.Close()
 
-	check(db.Agents().RegisterAgent(ctx, "adder", api.AgentConfig{Queues: []string{"sums"}}))
-	go func() {
-		for {
-			tasks, err := db.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "adder", WaitMS: 10_000})
-			if err != nil {
-				return // vectord.ErrClosed, once the DB closes
-			}
-			for _, task := range tasks {
-				if _, err := db.Tasks().Call(ctx, []api.TaskCall{add(task)}); err != nil {
-					return
-				}
-			}
-		}
-	}()
+	type Sum struct{ A, B int }
 
-	submitted, err := db.Tasks().Submit(ctx, "sums", []api.NewTask{{Payload: []byte(`{"a": 2, "b": 3}`)}})
+	w := worker.New(db.Backend(), worker.Options{Queues: []string{"sums"}, Concurrency: 4})
+	worker.Register(w, api.Function{Name: "add"}, func(_ context.Context, s Sum) (int, error) {
+		return s.A + s.B, nil
+	})
+	ctx, stop := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { check(w.Run(ctx)) })
+	defer running.Wait()
+	defer stop()
+
+	submitted, err := db.Tasks().Submit(ctx, "sums", []api.NewTask{{Type: "add", Payload: []byte(`{"a": 2, "b": 3}`)}})
 	check(err)
 	check(submitted[0].Err)
 	task, err := db.Tasks().TaskResult(ctx, submitted[0].TaskID)
 	check(err)
 	fmt.Println(task.Status, string(task.Result))
 	// Output: completed 5
-}
-
-// add does a task, and returns the call that reports its outcome.
-func add(task api.Task) api.TaskCall {
-	var sum struct{ A, B int }
-	if err := json.Unmarshal(task.Payload, &sum); err != nil {
-		return api.TaskCall{Kind: api.CallFail, ID: task.ID, LeaseID: task.LeaseID, Final: true,
-			Error: api.TaskError{Code: "bad_payload", Message: err.Error()}}
-	}
-	return api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
-		Result: fmt.Append(nil, sum.A+sum.B)}
 }

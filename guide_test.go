@@ -80,10 +80,10 @@ func TestProgramOfAnotherModule(t *testing.T) {
 
 func TestGuideQuotesTheExamples(t *testing.T) {
 	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
-	examples := words(readFile(t, "example_test.go"))
+	examples := words(readFile(t, "example_test.go") + readFile(t, "worker/example_test.go"))
 	for _, block := range guideBlocks(t, "go")[1:] {
 		if !strings.Contains(examples, words(block)) {
-			t.Errorf("example_test.go lacks this code of the guide:\n%s", block)
+			t.Errorf("the examples lack this code of the guide:\n%s", block)
 		}
 	}
 }

@@ -1,0 +1,221 @@
+package worker
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
+)
+
+// Errors that callers can test for with errors.Is.
+var (
+	// ErrSuspended says that the task must wait. The function should return it. The task also waits if
+	// the function returns anything else, and no further step, child or sleep starts in this run.
+	ErrSuspended = errors.New("the task must wait, and its function will run again")
+	// ErrNotForMe is for functions to return. It hands a task back that belongs to another kind of
+	// agent. The task goes to the next best agent without losing an attempt, and the queue learns.
+	ErrNotForMe = errors.New("the task belongs to another kind of agent")
+	// ErrNoTask is returned for a context that is not from a worker's function.
+	ErrNoTask = errors.New("the context belongs to no task")
+	// ErrTooManyAbandoned ends Run if more than 100 abandoned functions still run. Only a restart of
+	// the process frees what they hold.
+	ErrTooManyAbandoned = errors.New("too many functions ignore the end of their context")
+	// ErrClosed ends Run if the backend returns it, as that of a closed or failed vectord.DB does.
+	ErrClosed = errors.New("the backend no longer works")
+)
+
+// Why a function is interrupted. context.Cause returns these.
+var (
+	errTimeout   = errors.New("the attempt has taken longer than the task's timeout")
+	errCancelled = errors.New("the task was cancelled")
+	errShutdown  = errors.New("the worker shuts down")
+	errEnded     = errors.New("the attempt has ended")
+)
+
+// The codes of failures that this package chooses.
+const (
+	codeError           = "error"
+	codePanic           = "panic"
+	codeRetry           = "retry"
+	codeFailed          = "failed"
+	codeRefused         = "refused"
+	codeUnknownType     = "unknown_type"
+	codeInvalidPayload  = "invalid_payload"
+	codeInvalidResult   = "invalid_result"
+	codeInvalidQuestion = "invalid_question"
+	codeInvalidStep     = "invalid_step"
+	codeDuplicateStep   = "duplicate_step"
+	codeNestedStep      = "nested_step"
+)
+
+// Retry is an error that makes the task run again later. With a delay, as after a provider's 429,
+// the task uses no attempt. Without one, Retry is a failed attempt like any other error.
+type Retry struct {
+	Err   error
+	Code  string        // for programs that read the task's error; empty: "retry"
+	After time.Duration // the shortest delay; the server waits longer if the delays go on
+	// AfterHeader is used if After is 0. It is the value of a Retry-After header: seconds or a date.
+	AfterHeader string
+	WholeQueue  bool // no task of the queue starts during the delay
+}
+
+// Error returns the text of e.Err.
+func (e *Retry) Error() string { return textOf(e.Err, "the task must be tried again") }
+
+// Unwrap returns e.Err.
+func (e *Retry) Unwrap() error { return e.Err }
+
+// delay returns how long the task must wait, or 0 for an ordinary failed attempt.
+func (e *Retry) delay() (time.Duration, error) {
+	d, header := e.After, strings.TrimSpace(e.AfterHeader)
+	switch {
+	case d < 0:
+		return 0, fmt.Errorf("Retry.After %v is negative", d)
+	case d > 0:
+	case header != "":
+		if seconds, err := strconv.ParseFloat(header, 64); err == nil && seconds >= 0 {
+			d = time.Duration(min(seconds*1000, api.MaxBackoffMillis)) * time.Millisecond
+		} else if at, err := http.ParseTime(header); err == nil {
+			d = time.Until(at)
+		} else {
+			return 0, fmt.Errorf("Retry-After %.80q is neither seconds nor a date", header)
+		}
+	case e.WholeQueue:
+		return 0, errors.New("Retry.WholeQueue needs a delay")
+	default:
+		return 0, nil
+	}
+	return min(max(d, time.Millisecond), api.MaxBackoffMillis*time.Millisecond), nil
+}
+
+// Fail is an error that fails the task for good, without further attempts.
+type Fail struct {
+	Err  error
+	Code string // for programs that read the task's error; empty: "failed"
+}
+
+// Error returns the text of e.Err.
+func (e *Fail) Error() string { return textOf(e.Err, "the task has failed") }
+
+// Unwrap returns e.Err.
+func (e *Fail) Unwrap() error { return e.Err }
+
+func failf(code, format string, args ...any) error {
+	return &Fail{Code: code, Err: fmt.Errorf(format, args...)}
+}
+
+func textOf(err error, otherwise string) string {
+	if err == nil {
+		return otherwise
+	}
+	return err.Error()
+}
+
+// ChildFailed is the error of a child that has failed or was cancelled. If the parent returns it,
+// the parent fails for good. A redrive of the parent then also retries the child.
+type ChildFailed struct {
+	Child  Child
+	Reason api.TaskError
+}
+
+// Error names the child and the reason.
+func (e *ChildFailed) Error() string {
+	return fmt.Sprintf("child %q has failed with %s: %s", e.Child.Name, e.Reason.Code, e.Reason.Message)
+}
+
+// stepError says in which step an error has happened.
+type stepError struct {
+	step string
+	err  error
+}
+
+func (e *stepError) Error() string { return fmt.Sprintf("step %q: %v", e.step, e.err) }
+func (e *stepError) Unwrap() error { return e.err }
+
+// panicError is a recovered panic.
+type panicError struct {
+	text  string
+	stack []byte
+}
+
+func (e *panicError) Error() string { return e.text }
+
+// protect calls fn, and turns a panic into an error.
+func protect(fn func() error) (err error) {
+	defer func() {
+		if value := recover(); value != nil {
+			err = &panicError{"panic: " + fmt.Sprint(value), debug.Stack()} // Sprint survives broken methods
+		}
+	}()
+	return fn()
+}
+
+// callFor returns the call that reports an error of a function. It lacks the ids.
+func callFor(err error) (call api.TaskCall) {
+	// The methods of an error are user code, too.
+	if broken := protect(func() error { call = interpret(err); return nil }); broken != nil {
+		call = interpret(fmt.Errorf("an error of the type %T cannot be read: %w", err, broken))
+	}
+	return call
+}
+
+func interpret(err error) api.TaskCall {
+	if errors.Is(err, ErrNotForMe) {
+		return api.TaskCall{Kind: api.CallRelease, NotForMe: true}
+	}
+	call := api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: codeError, Message: err.Error()}}
+	e := &call.Error
+	if step, ok := errors.AsType[*stepError](err); ok {
+		e.Step = step.step
+	}
+	if p, ok := errors.AsType[*panicError](err); ok {
+		e.Code, e.Traceback = codePanic, string(p.stack)
+	} else if details := fmt.Sprintf("%+v", err); details != e.Message { // some libraries record stacks
+		e.Traceback = details
+	}
+	if fail, ok := errors.AsType[*Fail](err); ok {
+		e.Code, call.Final = cmp.Or(fail.Code, codeFailed), true
+	} else if retry, ok := errors.AsType[*Retry](err); ok {
+		e.Code = cmp.Or(retry.Code, codeRetry)
+		if delay, err := retry.delay(); err != nil {
+			e.Message = fmt.Sprintf("%v, so the attempt counts: %s", err, e.Message)
+		} else if delay > 0 {
+			call.Kind, call.DelayMS, call.WholeQueue = api.CallRelease, millis(delay), retry.WholeQueue
+		}
+	} else if child, ok := errors.AsType[*ChildFailed](err); ok {
+		e.Code, e.Step, call.Final = api.ErrorChildFailed, child.Child.Name, true
+	} else if errors.Is(err, reqctx.ErrWaitInFunction) {
+		e.Code, call.Final = string(api.CodeOf(reqctx.ErrWaitInFunction)), true
+	}
+	if api.CheckLabel("code", e.Code) != nil {
+		e.Code, e.Message = codeError, fmt.Sprintf("invalid code %.200q: %s", e.Code, e.Message)
+	}
+	// A Go stack has its useful end first.
+	e.Message, e.Traceback = clip(e.Message, api.MaxErrorBytes), clip(e.Traceback, api.MaxTracebackBytes)
+	return call
+}
+
+// refusal returns the final error for a call that the server has refused, and would refuse again.
+func refusal(err error) error { return &Fail{Code: cmp.Or(string(codeOf(err)), codeRefused), Err: err} }
+
+// clip returns the beginning of text as valid UTF-8 of at most bytesMax bytes.
+func clip(text string, bytesMax int) string {
+	text = strings.ToValidUTF8(text, "\uFFFD")
+	return strings.ToValidUTF8(text[:min(len(text), bytesMax)], "")
+}
+
+// millis rounds up, so that no wait is shorter than requested.
+func millis(d time.Duration) int64 {
+	ms := d.Milliseconds()
+	if d%time.Millisecond > 0 {
+		ms++
+	}
+	return ms
+}

@@ -1,0 +1,8 @@
+package worker
+
+import "time"
+
+// Impatient makes w abandon functions at once, and tolerate only so many of them.
+func (w *Worker) Impatient(abandonedMax int64) {
+	w.interruptGrace, w.abandonedMax = time.Millisecond, abandonedMax
+}

@@ -1,0 +1,393 @@
+package worker
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
+)
+
+// renewalsPerLease is how often a lease is extended within its duration, so that it survives a
+// late request.
+const renewalsPerLease = 3
+
+// task is one run of a function: it lasts from a lease until the server knows the outcome.
+type task struct {
+	w    *Worker
+	info api.Task
+
+	// lease ends when nothing can be stored any more. It limits the requests of the task.
+	lease    context.Context
+	endLease context.CancelCauseFunc
+	// ctx ends when the function should stop, and at the latest with lease. If its cause is a *Fail,
+	// that is the outcome.
+	ctx       context.Context
+	interrupt context.CancelCauseFunc
+
+	outbox outbox
+	stored map[string]api.Step // from earlier runs; does not change once the function has started
+	steps  sync.WaitGroup      // steps that have started and are not stored yet
+
+	mu           sync.Mutex      // guards the fields below
+	ended        bool            // the function has returned or was abandoned, so no step starts
+	used         map[string]bool // names of the steps of this run, unless they have failed
+	waitFor      map[string]bool // names of the sleeps and children for which the task must wait
+	question     *api.TaskCall   // the first question without an answer
+	lastQuestion string          // name of the step of the last answered question
+	effects      api.Effects
+}
+
+func newTask(life context.Context, w *Worker, info api.Task) *task {
+	t := &task{w: w, info: info, stored: map[string]api.Step{}, used: map[string]bool{}, waitFor: map[string]bool{}}
+	t.lease, t.endLease = context.WithCancelCause(life)
+	t.ctx, t.interrupt = context.WithCancelCause(t.lease)
+	t.outbox.send = t.store
+	return t
+}
+
+// do runs the function and reports its outcome.
+func (t *task) do() {
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	defer t.endLease(errEnded)
+	renewing.Go(t.renew)
+	if t.info.TimeoutSeconds > 0 {
+		timeout := time.Duration(t.info.TimeoutSeconds) * time.Second
+		defer time.AfterFunc(timeout, func() { t.interrupt(errTimeout) }).Stop()
+	}
+	call := t.await()
+	err := t.report(call)
+	if err != nil && !leaseLost(err) && t.lease.Err() == nil && !errors.Is(err, ErrClosed) {
+		err = t.report(callFor(refusal(err)))
+	}
+	if err != nil {
+		t.log(slog.LevelInfo, "the outcome of a task was not stored", "error", err)
+	}
+}
+
+// await starts the function and returns its outcome. If the function outlasts its interruption,
+// await abandons it.
+func (t *task) await() api.TaskCall {
+	done := make(chan api.TaskCall, 1)
+	go func() {
+		call := callFor(errors.New("the function has called runtime.Goexit"))
+		defer func() { done <- t.finish(call) }()
+		call = t.run()
+	}()
+	select {
+	case call := <-done:
+		return call
+	case <-t.ctx.Done():
+	}
+	select {
+	case call := <-done:
+		return call
+	case <-time.After(t.w.interruptGrace):
+	}
+	t.end()
+	t.outbox.close(errEnded)
+	t.log(slog.LevelWarn, "abandoning a function that ignores the end of its context", "reason", context.Cause(t.ctx))
+	if t.w.abandoned.Add(1) > t.w.abandonedMax {
+		t.w.stop(ErrTooManyAbandoned)
+	}
+	go func() {
+		<-done
+		t.w.abandoned.Add(-1)
+	}()
+	return t.interrupted()
+}
+
+// run calls the function, and returns the call that reports what it has returned.
+func (t *task) run() api.TaskCall {
+	name := cmp.Or(t.info.Function, t.info.Type)
+	if name == "" && len(t.w.described) == 1 {
+		name = t.w.described[0].Name
+	}
+	fn := t.w.functions[name]
+	if fn == nil { // the task was assigned before this worker replaced one with other functions
+		return callFor(&Retry{Code: codeUnknownType, Err: fmt.Errorf("this worker has no function %q", name)})
+	}
+	if err := t.load(); err != nil {
+		return callFor(err)
+	}
+	var result json.RawMessage
+	err := protect(func() (err error) {
+		result, err = fn(reqctx.InFunction(context.WithValue(t.ctx, scopeKey{}, scope{task: t})), t.info.Payload)
+		return err
+	})
+	if err != nil {
+		return callFor(err)
+	}
+	return api.TaskCall{Kind: api.CallComplete, Result: result}
+}
+
+// load fetches what the lease has left out: the stored steps, and large results of parents.
+func (t *task) load() error {
+	for i := range t.info.Parents {
+		p := &t.info.Parents[i]
+		if !p.ResultOmitted {
+			continue
+		}
+		err := t.w.retry(t.ctx, func(ctx context.Context) error {
+			parent, err := t.w.backend.Task(ctx, p.TaskID)
+			p.Result, p.ResultOmitted = parent.Result, false
+			return err
+		})
+		if err != nil {
+			return refusal(fmt.Errorf("read the result of the parent %s: %w", p.TaskID, err))
+		}
+	}
+	for more, after := t.info.Steps > 0, 0; more; more = after > 0 {
+		err := t.w.retry(t.ctx, func(ctx context.Context) error {
+			page, next, err := t.w.backend.Steps(ctx, t.info.ID, api.StepList{After: after})
+			if err != nil {
+				return err
+			}
+			for _, step := range page {
+				t.stored[step.Name] = step
+			}
+			after = next
+			return nil
+		})
+		if err != nil {
+			return refusal(fmt.Errorf("read the stored steps: %w", err))
+		}
+	}
+	return nil
+}
+
+// finish waits until running steps and all output are stored, and returns the outcome of the task.
+// call is what the function itself has returned.
+func (t *task) finish(call api.TaskCall) api.TaskCall {
+	t.end()
+	t.steps.Wait()
+	t.outbox.flush()
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, refused := errors.AsType[*Fail](context.Cause(t.ctx))
+	switch {
+	case refused:
+		return t.interrupted()
+	case t.question != nil:
+		return *t.question
+	case len(t.waitFor) > 0:
+		return api.TaskCall{Kind: api.CallRelease, WaitFor: slices.Sorted(maps.Keys(t.waitFor))}
+	case call.Kind == api.CallComplete:
+		call.Effects = t.effects
+	case t.ctx.Err() != nil: // the error is probably a result of the interruption
+		return t.interrupted()
+	case call.Kind == api.CallFail:
+		t.log(slog.LevelWarn, "a task has failed", "code", call.Error.Code, "error", call.Error.Message)
+	}
+	return call
+}
+
+// end keeps further steps from starting.
+func (t *task) end() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ended = true
+}
+
+// interrupted returns the outcome of a function that was told to stop.
+func (t *task) interrupted() api.TaskCall {
+	cause := context.Cause(t.ctx)
+	if errors.Is(cause, errTimeout) {
+		return callFor(&Retry{Code: api.ErrorTimeout, Err: cause})
+	}
+	if _, refused := errors.AsType[*Fail](cause); refused {
+		return callFor(cause)
+	}
+	return api.TaskCall{Kind: api.CallRelease} // the server ends the task if it was cancelled
+}
+
+// report sends the last call of the lease.
+func (t *task) report(call api.TaskCall) error {
+	if t.lease.Err() != nil {
+		return context.Cause(t.lease)
+	}
+	call.ID, call.LeaseID = t.info.ID, t.info.LeaseID
+	return t.w.retry(t.lease, func(ctx context.Context) (err error) {
+		if call.Kind == api.CallComplete && call.Effects.Empty() {
+			_, err = t.w.completion.call(ctx, call, len(call.Result))
+		} else {
+			_, err = callAlone(ctx, t.w.backend, call)
+		}
+		return err
+	})
+}
+
+// renew extends the lease until it ends. These heartbeats carry nothing and have their own
+// requests, so no large or refused write costs a task its lease.
+func (t *task) renew() {
+	duration := max(t.info.LeaseExpiresAt.Time().Sub(t.info.UpdatedAt.Time()), time.Second) // by the server's clock
+	for sleep(t.lease, duration/renewalsPerLease) == nil {
+		_, _ = t.heartbeat(t.w.renewals, api.TaskCall{}, 0) // it deals with the errors that matter
+	}
+}
+
+// store sends steps and output, and returns the ids of the children among the steps.
+func (t *task) store(call api.TaskCall, bytes int) ([]api.TaskID, error) {
+	outcome, err := t.heartbeat(t.w.writes, call, bytes)
+	if err != nil && t.lease.Err() == nil {
+		err = refusal(err)
+		t.interrupt(err)
+	}
+	return outcome.Tasks, err
+}
+
+// heartbeat sends a heartbeat, and interrupts the function if nobody wants its result any more.
+func (t *task) heartbeat(b *batcher, call api.TaskCall, bytes int) (outcome api.CallOutcome, err error) {
+	if t.lease.Err() != nil {
+		return outcome, context.Cause(t.lease)
+	}
+	call.Kind, call.ID, call.LeaseID = api.CallHeartbeat, t.info.ID, t.info.LeaseID
+	err = t.w.retry(t.lease, func(ctx context.Context) (err error) {
+		outcome, err = b.call(ctx, call, bytes)
+		return err
+	})
+	if leaseLost(err) || errors.Is(err, ErrClosed) {
+		t.endLease(err)
+	} else if outcome.CancelRequested {
+		t.interrupt(errCancelled)
+	}
+	return outcome, err
+}
+
+func (t *task) log(level slog.Level, message string, args ...any) {
+	t.w.log(level, message, append([]any{"task", t.info.ID}, args...)...)
+}
+
+// scope is what the context of a function carries.
+type scope struct {
+	*task
+	step string // whose function has got the context; empty: none
+}
+
+type scopeKey struct{}
+
+func scopeOf(ctx context.Context) (scope, error) {
+	s, ok := ctx.Value(scopeKey{}).(scope)
+	if !ok {
+		return s, ErrNoTask
+	}
+	return s, nil
+}
+
+// Task returns the task that the function works on, as it was leased, with the complete results of
+// its Parents. Do not change its slices. Outside of a function, Task returns the zero value.
+func Task(ctx context.Context) api.Task {
+	s, err := scopeOf(ctx)
+	if err != nil {
+		return api.Task{}
+	}
+	return s.info
+}
+
+// Submit adds a follow-up task that is stored together with the result of this one: both, or
+// neither. It takes the same arguments as [Spawn]. DependsOnRefs can name other follow-up tasks.
+func Submit(ctx context.Context, function string, payload any, o *api.NewTask) error {
+	next, _, err := newChild(function, payload, o)
+	if err != nil {
+		return err
+	}
+	return addEffect(ctx, func(t *task) error {
+		queue := cmp.Or(next.OtherQueue, t.info.Queue)
+		next.OtherQueue = ""
+		if t.effects.Tasks == nil {
+			t.effects.Tasks = map[string][]api.NewTask{}
+		}
+		t.effects.Tasks[queue] = append(t.effects.Tasks[queue], next)
+		return nil
+	})
+}
+
+// Remember adds memories that are stored together with the result of the task: all, or none. All
+// memories of a task go to the same collection, with the same dedup, which may be nil.
+func Remember(ctx context.Context, collection string, dedup *api.MemoryDedup, memories ...api.Memory) error {
+	if _, err := encode(memories); err != nil {
+		return failf(codeInvalidResult, "memories: %w", err)
+	}
+	return addEffect(ctx, func(t *task) error {
+		m := cmp.Or(t.effects.Memories, &api.MemoryEffects{Collection: collection, Dedup: dedup})
+		if m.Collection != collection || !reflect.DeepEqual(m.Dedup, dedup) {
+			return failf(codeInvalidResult, "the task already remembers something in %q, and cannot use "+
+				"another collection or dedup", m.Collection)
+		}
+		m.Memories, t.effects.Memories = append(m.Memories, memories...), m
+		return nil
+	})
+}
+
+// addEffect calls add, which changes the effects of the task's completion.
+func addEffect(ctx context.Context, add func(*task) error) error {
+	s, err := scopeOf(ctx)
+	if err != nil {
+		return err
+	}
+	if s.step != "" {
+		return failf(codeNestedStep, "Submit or Remember inside the step %q would be lost when a later run skips it", s.step)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ended {
+		return errEnded
+	}
+	return add(s.task)
+}
+
+// encode returns v as JSON that the server accepts.
+func encode(v any) (json.RawMessage, error) {
+	var b bytes.Buffer
+	encoder := json.NewEncoder(&b)
+	encoder.SetEscapeHTML(false) // a web page would grow by a multiple
+	if err := encoder.Encode(v); err != nil {
+		return nil, err
+	}
+	if !jsontext.Value(b.Bytes()).IsValid() { // a json.RawMessage or a MarshalJSON method can cause this
+		return nil, errors.New("the JSON has invalid UTF-8, or an object with the same name twice")
+	}
+	return bytes.TrimSpace(b.Bytes()), nil
+}
+
+// encodeAtMost is like encode, but refuses more than bytesMax bytes. Errors begin with what.
+func encodeAtMost(what string, v any, bytesMax int) (json.RawMessage, error) {
+	data, err := encode(v)
+	if err != nil {
+		return nil, api.Errorf(api.KindInvalid, "%s: %v", what, err)
+	}
+	if len(data) > bytesMax {
+		return nil, api.Errorf(api.KindTooLarge, "%s: %d bytes, at most %d are accepted", what, len(data), bytesMax)
+	}
+	return data, nil
+}
+
+func encodeResult(v any) (json.RawMessage, error) {
+	data, err := encodeAtMost("result", v, api.MaxResultBytes)
+	if err != nil {
+		return nil, &Fail{Code: codeInvalidResult, Err: err}
+	}
+	return data, nil
+}
+
+// decode returns the value of JSON. No bytes stand for null.
+func decode[T any](data json.RawMessage) (value T, err error) {
+	if len(data) > 0 {
+		err = json.Unmarshal(data, &value)
+	}
+	return value, err
+}
