@@ -155,7 +155,7 @@ var raceLanes = [][]part{{
 	races(sequentialTests+"|"+slowRaces, "./replication", "./replication/raftgroup", "./replication/logstore", "./replication/transport",
 		"./engine", "./engine/internal/vectorindex", "./storage", "./scheduler", "./scheduler/internal/outbox", "./scheduler/cron",
 		"./scheduler/webhook", "./internal/auth", "./internal/admission", "./node/internal/cluster", "./internal/quota",
-		"./server", "./server/tcp"),
+		"./server", "./server/tcp", "./worker"),
 }}
 
 var fullLanes = [][]part{
@@ -188,7 +188,7 @@ const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestSta
 	"TestTasksSurvivePowerCuts|TestFilteredRecall|TestEqualSets|TestSampleIsFair|TestProductCodes|" +
 	"TestANN|TestLargeLimits|TestPlot|TestChurn|TestProductRanking|TestBenchFiles|TestZoo|" +
 	"TestDirectReads$|TestLateDenseGroup|TestBlurred|TestJSONCoversTheHeap|TestDecodedBytesCoverTheHeap|" +
-	"TestSchedules$|TestMistakes$|TestSilentReplica$|TestAlerts$|TestRules$|TestAgainstServers$|" +
+	"TestSchedules$|TestMistakes$|TestSilentReplica$|TestAlerts$|TestRules$|TestAgainstServers$|TestScenariosIn(Python|TypeScript)$|" +
 	"TestCluster$|TestKill$|TestTerminate$|TestSecondProcess$|TestTasksSurviveChaos$|TestLeasesAreLinearizable$)"
 
 // slowRaces matches tests that compute for a quarter of a minute or more with the race detector.

@@ -1,0 +1,48 @@
+// Package workers runs the same scenarios against the worker libraries for Go, Python and
+// TypeScript, with a real server and with processes that are really killed.
+//
+// Each file in scenarios/ is one scenario: commands for the test, each followed by "----" and its
+// expected output. The output is the same for all libraries. scene_test.go has the commands.
+//
+//	go test ./test/workers -run 'InPython/crash'   # one scenario with one library
+//
+// # Scripts
+//
+// The workers are worker_test.go, worker.py and worker.mts. All their functions run the payload of
+// a task as a script. A JSON array is an operation with arguments, and any other value stands for
+// itself. A gate is a file in the scenario's folder, so it outlasts a worker. X is a script.
+//
+//	["do" X...]              the value of the last script
+//	["list" X...]            the values of all scripts
+//	["parallel" X...]        the same, but they run concurrently
+//	["catch" X]              the value of X, or "caught" after an error or a suspension
+//	["if" GATE X X]          the first script if the gate is open, else the second
+//	["once" GATE X]          opens the gate and runs X, unless the gate is open
+//	["open" GATE]            opens a gate
+//	["await" GATE]           blocks until the gate is open, or the function is interrupted
+//	["pause" MS]             blocks for a time, or until the function is interrupted
+//	["note" X]               records a text, like a paid call, and returns it
+//	["text" N]               a text of N bytes
+//	["no json"]              a value that has no JSON
+//	["hang"]                 blocks forever, and ignores interruptions
+//	["crash"]                kills the process
+//	["explode" MESSAGE]      throws or panics, in a function called explode
+//	["retry" AFTER WHOLE]    raises Retry with a Retry-After header, perhaps for the whole queue
+//	["fail" CODE]            raises Fail
+//
+//	["step" NAME X...]       runs the scripts as a durable step
+//	["sleep" NAME MS]        sleeps without holding the worker
+//	["ask" X]                asks a question
+//	["call" NAME X]          calls a child with the script X
+//	["gather" X...]          spawns the children "child 1" and so on, and gathers their results
+//	["client wait" X]        spawns a child, and waits for it through a client
+//	["submit" X]             adds a follow-up task
+//	["remember" COLLECTION]  adds a memory
+//	["stream" FIRST LAST]    streams these numbers
+//	["progress" X]           reports progress
+//	["log" TEXT]             writes to the task's log
+//	["key"]                  the idempotency key of the step
+//	["attempt"]              the number of the attempt
+//	["function"]             the name of the function
+//	["parents"]              the total length of the texts that the task's parents have returned
+package workers

@@ -1,0 +1,110 @@
+// The worker for TypeScript. It runs the scripts that doc.go describes.
+import {appendFileSync, existsSync} from 'node:fs';
+import {join} from 'node:path';
+import {setTimeout as pause} from 'node:timers/promises';
+import {Client, Fail, Retry, type RunningTask, Worker} from '../../clients/typescript/src/index.js';
+
+const config = JSON.parse(process.env.SCENARIO_WORKER ?? '');
+const isOpen = (gate: string) => existsSync(join(config.dir, gate));
+const append = (name: string, text: string) => appendFileSync(join(config.dir, name), text);
+
+function explode(message: string): never {
+    throw new Error(message);
+}
+
+async function interpret(script: unknown, task: RunningTask, name: string): Promise<unknown> {
+    if (!Array.isArray(script)) return script;
+    const [operation, ...args] = script;
+    const run = async (one: unknown) => (await interpret(one, task, name)) ?? null;
+    const all = async (scripts: unknown[]) => {
+        const values = [];
+        for (const one of scripts) values.push(await run(one));
+        return values;
+    };
+    switch (operation) {
+        case 'do':
+            return (await all(args)).at(-1);
+        case 'list':
+            return all(args);
+        case 'parallel':
+            return Promise.all(args.map(run));
+        case 'catch':
+            return run(args[0]).catch(() => 'caught');
+        case 'if':
+            return run(isOpen(args[0]) ? args[1] : args[2]);
+        case 'once':
+            return run(['if', args[0], null, ['do', ['open', args[0]], args[1]]]);
+        case 'open':
+            return append(args[0], '');
+        case 'await':
+            while (!isOpen(args[0])) await run(['pause', 10]);
+            return;
+        case 'pause':
+            return pause(args[0], null, {signal: task.signal});
+        case 'note': {
+            const note = await run(args[0]);
+            append('notes', `${note}\n`);
+            return note;
+        }
+        case 'text':
+            return 'x'.repeat(args[0]);
+        case 'no json': {
+            const cycle: unknown[] = [];
+            cycle.push(cycle);
+            return cycle;
+        }
+        case 'hang':
+            return new Promise(() => {});
+        case 'crash':
+            return process.kill(process.pid, 'SIGKILL');
+        case 'explode':
+            return explode(args[0]);
+        case 'retry':
+            throw new Retry('busy', {after: args[0], wholeQueue: args[1]});
+        case 'fail':
+            throw new Fail('the task has failed', {code: args[0]});
+
+        case 'step':
+            return task.step(args[0], ({idempotencyKey}) => run(['do', ...args.slice(1).map((one) => withKey(one, idempotencyKey))]));
+        case 'sleep':
+            return task.sleep(args[0], `${Number(args[1])}ms`);
+        case 'ask':
+            return task.ask(await run(args[0]));
+        case 'call':
+            return task.call(args[0], name, args[1]);
+        case 'gather':
+            return task.gather(await Promise.all(args.map((one, i) => task.spawn(`child ${i + 1}`, name, one))));
+        case 'client wait':
+            return new Client(config.url).tasks.result((await task.spawn('child', name, args[0])).id);
+        case 'submit':
+            return task.submit(task.queue, args[0], {type: name});
+        case 'remember':
+            return task.remember('a fact', {collection: args[0]});
+        case 'stream':
+            for (let number = args[0]; number <= args[1]; number++) await task.stream(number);
+            return;
+        case 'progress':
+            return task.progress(await run(args[0]));
+        case 'log':
+            return task.log(args[0]);
+        case 'attempt':
+            return task.attempt;
+        case 'function':
+            return name;
+        case 'parents':
+            return task.parents.reduce((total, parent) => total + String(parent.result).length, 0);
+    }
+    throw new Fail(`unknown operation ${operation}`);
+}
+
+/** Replaces the operation "key" in a script, because a step gets its key as an argument. */
+function withKey(script: unknown, key: string): unknown {
+    if (!Array.isArray(script)) return script;
+    return script[0] === 'key' ? key : script.map((part) => withKey(part, key));
+}
+
+const worker = new Worker(config.queue, {url: config.url, name: config.name, concurrency: config.places});
+for (const {name, ...texts} of config.functions) {
+    worker.task(name, texts, (script: unknown, task: RunningTask) => interpret(script, task, name));
+}
+await worker.run();

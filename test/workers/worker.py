@@ -1,0 +1,125 @@
+"""The worker for Python. It runs the scripts that doc.go describes."""
+
+import json
+import os
+import signal
+import socket
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import vectord
+
+config = json.loads(os.environ["SCENARIO_WORKER"])
+folder = Path(config["dir"])
+
+
+def explode(message: str) -> None:
+    raise RuntimeError(message)
+
+
+def pause(ms: int) -> None:
+    end = time.monotonic() + ms / 1000
+    while time.monotonic() < end:
+        time.sleep(0.01)  # an interruption arrives between two calls
+
+
+def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
+    def run(script: Any) -> Any:
+        match script:
+            case ["do", *scripts]:
+                return [run(one) for one in scripts][-1]
+            case ["list", *scripts]:
+                return [run(one) for one in scripts]
+            case ["parallel", *scripts]:
+                with ThreadPoolExecutor(len(scripts)) as pool:
+                    return list(pool.map(run, scripts))
+            case ["catch", one]:
+                try:
+                    return run(one)
+                except BaseException:
+                    return "caught"
+            case ["if", gate, opened, closed]:
+                return run(opened if (folder / gate).exists() else closed)
+            case ["once", gate, one]:
+                return run(["if", gate, None, ["do", ["open", gate], one]])
+            case ["open", gate]:
+                (folder / gate).touch()
+            case ["await", gate]:
+                while not (folder / gate).exists():
+                    pause(10)
+            case ["pause", ms]:
+                pause(ms)
+            case ["note", one]:
+                note = run(one)
+                with (folder / "notes").open("a") as notes:
+                    notes.write(f"{note}\n")
+                return note
+            case ["text", size]:
+                return "x" * size
+            case ["no json"]:
+                return object()
+            case ["hang"]:
+                ours, _theirs = socket.socketpair()
+                ours.recv(1)
+            case ["crash"]:
+                os.kill(os.getpid(), signal.SIGKILL)
+            case ["explode", message]:
+                explode(message)
+            case ["retry", after, whole_queue]:
+                raise vectord.Retry("busy", after=after, whole_queue=whole_queue)
+            case ["fail", code]:
+                raise vectord.Fail("the task has failed", code=code)
+
+            case ["step", name, *scripts]:
+                return task.step(name, run, ["do", *scripts])
+            case ["sleep", name, ms]:
+                task.sleep(name, ms / 1000)
+            case ["ask", question]:
+                return task.ask(run(question))
+            case ["call", name, one]:
+                return task.call(name, function, one)
+            case ["gather", *scripts]:
+                return task.gather([task.spawn(f"child {i}", function, one) for i, one in enumerate(scripts, 1)])
+            case ["client wait", one]:
+                with vectord.Client(config["url"]) as client:
+                    return client.tasks.result(task.spawn("child", function, one).id)
+            case ["submit", one]:
+                task.submit(task.queue, one, type=function)
+            case ["remember", collection]:
+                task.remember("a fact", collection=collection)
+            case ["stream", first, last]:
+                for number in range(first, last + 1):
+                    task.stream(number)
+            case ["progress", one]:
+                task.progress(run(one))
+            case ["log", text]:
+                task.log(text)
+            case ["key"]:
+                return task.idempotency_key
+            case ["attempt"]:
+                return task.attempt
+            case ["function"]:
+                return function
+            case ["parents"]:
+                return sum(len(parent.result) for parent in task.parents)
+            case [operation, *_]:
+                raise vectord.Fail(f"unknown operation {operation!r}")
+            case _:
+                return script
+        return None
+
+    return run(payload)
+
+
+def register(name: str, **texts: Any) -> None:
+    @worker.task(type=name, **texts)
+    def function(payload: Any, task: vectord.RunningTask) -> Any:
+        return interpret(payload, task, name)
+
+
+worker = vectord.Worker(config["queue"], url=config["url"], name=config["name"], concurrency=config["places"])
+for described in config["functions"]:
+    register(**described)
+worker.run()

@@ -1,0 +1,223 @@
+package workers
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/worker"
+)
+
+// configVariable gives a worker its workerConfig as JSON. It turns the test binary into the worker
+// for Go.
+const configVariable = "SCENARIO_WORKER"
+
+type workerConfig struct {
+	URL       string         `json:"url"`
+	Queue     string         `json:"queue"`
+	Name      string         `json:"name"`
+	Dir       string         `json:"dir"` // for gates and notes
+	Places    int            `json:"places"`
+	Functions []api.Function `json:"functions"`
+}
+
+func runWorker(configJSON string) error {
+	var config workerConfig
+	if err := json.Unmarshal([]byte(configJSON), &config); err != nil {
+		return err
+	}
+	c, err := client.New(config.URL, client.Options{})
+	if err != nil {
+		return err
+	}
+	w := worker.New(c, worker.Options{Queues: []string{config.Queue}, Name: config.Name, Concurrency: config.Places})
+	for _, f := range config.Functions {
+		worker.Register(w, f, interpreter{c, config.Dir, f.Name}.run)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	return w.Run(ctx)
+}
+
+// interpreter runs the scripts that doc.go describes.
+type interpreter struct {
+	client   *client.Client
+	dir      string
+	function string
+}
+
+func (in interpreter) run(ctx context.Context, script any) (any, error) {
+	list, ok := script.([]any)
+	if !ok {
+		return script, nil
+	}
+	op, args := list[0], list[1:]
+	text := func(i int) string { return args[i].(string) }
+	number := func(i int) int { return int(args[i].(float64)) }
+	with := func(use func(value any) (any, error)) (any, error) {
+		value, err := in.run(ctx, args[0])
+		if err != nil {
+			return nil, err
+		}
+		return use(value)
+	}
+	switch op {
+	case "do":
+		return in.last(ctx, args)
+	case "list":
+		return in.all(ctx, args)
+	case "parallel":
+		values := make([]any, len(args))
+		group, ctx := errgroup.WithContext(ctx)
+		for i, arg := range args {
+			group.Go(func() (err error) {
+				values[i], err = in.run(ctx, arg)
+				return err
+			})
+		}
+		return values, group.Wait()
+	case "catch":
+		if value, err := in.run(ctx, args[0]); err == nil {
+			return value, nil
+		}
+		return "caught", nil
+	case "if":
+		if in.isOpen(text(0)) {
+			return in.run(ctx, args[1])
+		}
+		return in.run(ctx, args[2])
+	case "once":
+		return in.run(ctx, []any{"if", args[0], nil, []any{"do", []any{"open", args[0]}, args[1]}})
+	case "open":
+		return nil, in.append(text(0), "")
+	case "await":
+		for !in.isOpen(text(0)) {
+			if err := pause(ctx, 10); err != nil {
+				return nil, err
+			}
+		}
+		return nil, nil
+	case "pause":
+		return nil, pause(ctx, number(0))
+	case "note":
+		return with(func(note any) (any, error) { return note, in.append("notes", fmt.Sprintln(note)) })
+	case "text":
+		return strings.Repeat("x", number(0)), nil
+	case "no json":
+		return make(chan int), nil
+	case "hang":
+		select {}
+	case "crash":
+		return nil, syscall.Kill(os.Getpid(), syscall.SIGKILL)
+	case "explode":
+		return explode(text(0))
+	case "retry":
+		return nil, &worker.Retry{Err: errors.New("busy"), AfterHeader: text(0), WholeQueue: args[1].(bool)}
+	case "fail":
+		return nil, &worker.Fail{Code: text(0)}
+
+	case "step":
+		return worker.Step(ctx, text(0), func(ctx context.Context) (any, error) { return in.last(ctx, args[1:]) })
+	case "sleep":
+		return nil, worker.Sleep(ctx, text(0), time.Duration(number(1))*time.Millisecond)
+	case "ask":
+		return with(func(question any) (any, error) { return worker.Ask[any](ctx, question) })
+	case "call":
+		return worker.Call[any](ctx, text(0), in.function, args[1], nil)
+	case "gather":
+		var children []worker.Child
+		for i, arg := range args {
+			child, err := worker.Spawn(ctx, fmt.Sprint("child ", i+1), in.function, arg, nil)
+			if err != nil {
+				return nil, err
+			}
+			children = append(children, child)
+		}
+		return worker.Gather[any](ctx, children...)
+	case "client wait":
+		child, err := worker.Spawn(ctx, "child", in.function, args[0], nil)
+		if err != nil {
+			return nil, err
+		}
+		task, err := in.client.TaskResult(ctx, child.ID, 30*time.Second)
+		return task.Result, err
+	case "submit":
+		return nil, worker.Submit(ctx, in.function, args[0], nil)
+	case "remember":
+		return nil, worker.Remember(ctx, text(0), nil, api.Memory{Text: "a fact"})
+	case "stream":
+		for n := number(0); n <= number(1); n++ {
+			if err := worker.Stream(ctx, n); err != nil {
+				return nil, err
+			}
+		}
+		return nil, nil
+	case "progress":
+		return with(func(value any) (any, error) { return nil, worker.Progress(ctx, value) })
+	case "log":
+		worker.Logger(ctx).Info(text(0))
+		return nil, nil
+	case "key":
+		return worker.IdempotencyKey(ctx), nil
+	case "attempt":
+		return worker.Task(ctx).Attempt, nil
+	case "function":
+		return in.function, nil
+	case "parents":
+		total := 0
+		for _, parent := range worker.Task(ctx).Parents {
+			total += len(strings.Trim(string(parent.Result), `"`))
+		}
+		return total, nil
+	}
+	return nil, &worker.Fail{Err: fmt.Errorf("unknown operation %q", op)}
+}
+
+func (in interpreter) all(ctx context.Context, scripts []any) (values []any, err error) {
+	values = make([]any, len(scripts))
+	for i := 0; i < len(scripts) && err == nil; i++ {
+		values[i], err = in.run(ctx, scripts[i])
+	}
+	return values, err
+}
+
+func (in interpreter) last(ctx context.Context, scripts []any) (any, error) {
+	values, err := in.all(ctx, scripts)
+	return values[len(values)-1], err
+}
+
+func (in interpreter) isOpen(gate string) bool {
+	_, err := os.Stat(filepath.Join(in.dir, gate))
+	return err == nil
+}
+
+func (in interpreter) append(name, text string) error {
+	file, err := os.OpenFile(filepath.Join(in.dir, name), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteString(text)
+	return errors.Join(err, file.Close())
+}
+
+func pause(ctx context.Context, ms int) error {
+	select {
+	case <-time.After(time.Duration(ms) * time.Millisecond):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func explode(message string) (any, error) { panic(message) }

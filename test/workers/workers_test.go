@@ -1,0 +1,215 @@
+package workers
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/cockroachdb/datadriven"
+
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+const (
+	root            = "../.."
+	scenariosAtOnce = 8 // of one library; they mostly wait
+	install         = "run tools/test-clients install"
+)
+
+// buildDir is the folder for the server's binary. It exists while the tests run.
+var buildDir string
+
+func TestMain(m *testing.M) {
+	if config := os.Getenv(configVariable); config != "" {
+		if err := runWorker(config); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+	var err error
+	if buildDir, err = os.MkdirTemp("", "vectord-workers-"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	defer os.RemoveAll(buildDir)
+	m.Run()
+}
+
+func TestScenariosInGo(t *testing.T) {
+	self, err := os.Executable()
+	check(t, err)
+	runScenarios(t, self)
+}
+
+func TestScenariosInPython(t *testing.T) {
+	python := filepath.Join(root, ".cache/clients-python/bin/python")
+	if _, err := os.Stat(python); err != nil {
+		t.Skipf("Python's packages are not installed; %s, which needs python3 and python3-venv", install)
+	}
+	sources := filepath.Join(root, "clients/python/src")
+	dependOn(t, sources, "worker.py")
+	// With a cache for compiled modules, only the first process has to compile the library.
+	args := []string{"PYTHONPATH=" + sources, "PYTHONDONTWRITEBYTECODE=", "PYTHONPYCACHEPREFIX=" + t.TempDir(), python}
+	if output, err := exec.Command("env", append(args, "-c", "import vectord")...).CombinedOutput(); err != nil {
+		t.Fatalf("import vectord: %v\n%s", err, output)
+	}
+	runScenarios(t, slices.Concat([]string{"env"}, args, []string{"worker.py"})...)
+}
+
+func TestScenariosInTypeScript(t *testing.T) {
+	library := filepath.Join(root, "clients/typescript")
+	tsc := filepath.Join(library, "node_modules/.bin/tsc")
+	if _, err := os.Stat(tsc); err != nil {
+		t.Skipf("TypeScript is not installed; %s, which needs npm", install)
+	}
+	dependOn(t, filepath.Join(library, "src"), "worker.mts", "tsconfig.json")
+	// The library is compiled into a folder of its own, because other tests write its dist.
+	out := t.TempDir()
+	if output, err := exec.Command(tsc, "--outDir", out).CombinedOutput(); err != nil {
+		t.Fatalf("tsc: %v\n%s", err, output)
+	}
+	check(t, os.WriteFile(filepath.Join(out, "package.json"), []byte(`{"type": "module"}`), 0o600))
+	runScenarios(t, "node", filepath.Join(out, "test/workers/worker.mjs"))
+}
+
+// runScenarios runs all scenarios with the worker that a command starts.
+func runScenarios(t *testing.T, command ...string) {
+	t.Parallel()
+	url, c := startServer(t)
+	files, err := filepath.Glob("scenarios/*")
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no scenarios: %v", err)
+	}
+	// t.Parallel would run only as many as there are processors.
+	var running sync.WaitGroup
+	permits := make(chan struct{}, scenariosAtOnce)
+	for _, file := range files {
+		permits <- struct{}{}
+		running.Go(func() {
+			defer func() { <-permits }()
+			t.Run(filepath.Base(file), func(t *testing.T) {
+				datadriven.RunTest(t, file, newScene(t, filepath.Base(file), url, c, command).do)
+			})
+		})
+	}
+	running.Wait()
+}
+
+// buildServer returns the path of the server to test. It builds the server from this tree once,
+// unless TEST_SERVER names an existing binary.
+var buildServer = sync.OnceValues(func() (string, error) {
+	if path := os.Getenv("TEST_SERVER"); path != "" {
+		return path, nil
+	}
+	path := filepath.Join(buildDir, "vectord")
+	build := exec.Command("go", "build", "-o", path, "github.com/vectord/vectord/cmd/vectord")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0") // like make build
+	if out, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build the server: %w\n%s", err, out)
+	}
+	return path, nil
+})
+
+// startServer starts a server that runs until the end of the test.
+func startServer(t *testing.T) (url string, c *client.Client) {
+	binary, err := buildServer()
+	check(t, err)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	address := listener.Addr().String()
+	listener.Close()
+
+	dir := t.TempDir()
+	server := start(t, filepath.Join(dir, "server.log"), nil,
+		binary, "serve", "--data-dir", filepath.Join(dir, "data"), "--http", address, "--grpc", "", "--tcp", "")
+	t.Cleanup(func() {
+		server.kill()
+		showAfterFailure(t, filepath.Join(dir, "server.log"))
+	})
+	url = "http://" + address
+	c, err = client.New(url, client.Options{})
+	check(t, err)
+	testutil.Eventually(t, "the server", func() bool {
+		if server.ended() {
+			t.Fatal("the server has ended")
+		}
+		_, err := c.Queues(context.Background())
+		return err == nil
+	})
+	return url, c
+}
+
+// process is a server or a worker.
+type process struct {
+	cmd    *exec.Cmd
+	exited chan struct{}
+}
+
+// start starts a process with further variables, and appends its output to the file log. The
+// process does not see the VECTORD_ variables that a developer may have set.
+func start(t *testing.T, log string, env []string, command ...string) *process {
+	output, err := os.OpenFile(log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	check(t, err)
+	defer output.Close()
+	p := &process{exec.Command(command[0], command[1:]...), make(chan struct{})}
+	p.cmd.Env = append(slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "VECTORD_") }), env...)
+	p.cmd.Stdout, p.cmd.Stderr = output, output
+	check(t, p.cmd.Start())
+	go func() {
+		p.cmd.Wait()
+		close(p.exited)
+	}()
+	return p
+}
+
+func (p *process) kill() {
+	p.cmd.Process.Kill()
+	<-p.exited
+}
+
+func (p *process) ended() bool {
+	select {
+	case <-p.exited:
+		return true
+	default:
+		return false
+	}
+}
+
+func showAfterFailure(t *testing.T, log string) {
+	const bytesMax = 8 << 10
+	if output, _ := os.ReadFile(log); t.Failed() {
+		t.Logf("%s:\n%s", filepath.Base(log), output[max(0, len(output)-bytesMax):])
+	}
+}
+
+// dependOn looks at files that only other processes read. Otherwise go test would return a cached
+// result after they have changed.
+func dependOn(t *testing.T, paths ...string) {
+	for _, path := range paths {
+		check(t, filepath.WalkDir(path, func(path string, entry fs.DirEntry, err error) error {
+			if err == nil && entry.Name() == "__pycache__" {
+				return fs.SkipDir
+			}
+			os.Stat(path)
+			return err
+		}))
+	}
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
