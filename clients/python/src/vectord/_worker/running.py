@@ -310,7 +310,7 @@ class RunningTask(BaseTask):
         return self.gather([Child("", name, returns)])[0]
 
     def sleep(self, name: str, duration: _json.Seconds) -> None:
-        """Waits for some seconds, at most 7 days, counted from the first run that gets here."""
+        """Waits for some seconds, counted from the first run that gets here."""
         self._refuse_in_loop("sleep")
         if not self._journal.sleep(name, duration):
             self._suspend()
