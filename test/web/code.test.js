@@ -99,9 +99,9 @@ async function runCode(t, actions) {
     const put = (path, body) => async () => void (await send('PUT', path, body));
     const post = (path, body) => async () => void (await send('POST', path, body));
     const remove = (path) => async () => void (await fetch(server.url + path, {method: 'DELETE', headers: {'api-key': key}}));
-    const text = async (path) => (await fetch(server.url + path, {headers: {'api-key': key}})).text();
-    const has = (path, pattern) => async (id) => assert.match(await text(path.replace('ID', id)), pattern);
-    const lacks = (path, pattern) => async (id) => assert.doesNotMatch(await text(path.replace('ID', id)), pattern);
+    const read = async (path) => (await fetch(server.url + path, {headers: {'api-key': key}})).text();
+    const has = (path, pattern) => async (id) => assert.match(await read(path.replace('ID', id)), pattern);
+    const lacks = (path, pattern) => async (id) => assert.doesNotMatch(await read(path.replace('ID', id)), pattern);
 
     await f('', 'a new collection', 'qdrant', form('New collection', {Name: 'fresh'}), {before: remove('/collections/fresh'), after: has('/collections/fresh', /"bm25":\{[^}]*idf/)});
     await f('collections/fresh', 'the first point', 'qdrant', async () => page.locator('.empty'), {
@@ -215,7 +215,8 @@ async function runCode(t, actions) {
 
     // Requests prints any request. These are the other calls that the clients have.
     const typed = (request, library, checks) => f('console', request.split('\n')[0].replace(root, 'ID'), library, async () => {
-        await page.locator('.cm-content').fill(request);
+        await page.evaluate((text) => sessionStorage.setItem('requests', JSON.stringify(text)), request); // the editor's text
+        await page.reload();
         return shown()();
     }, {before: async () => undefined, ...checks});
     await typed('POST /tasks/count\n{"queue": "research", "type": "read", "status": "completed"}', 'vectord', {prints: '2'});
@@ -238,7 +239,7 @@ async function runCode(t, actions) {
         await remove('/collections/old')();
         await send('PUT', '/collections/old', {vectors: {size: 2, distance: 'Dot'}});
     }, after: lacks('/collections', /"old"/)});
-    await typed('POST /tasks/scroll\n{"queue": "research", "order": "asc"}', 'http', {prints: root}); // no client has the order
+    await typed('POST /collections/notes/points/scroll\n{"with_vector": true}', 'http', {prints: '"indices"'}); // no field gets lost
     await checkTypes();
 }
 

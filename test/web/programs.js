@@ -19,7 +19,8 @@ const tsc = join(import.meta.dirname, 'node_modules/.bin/tsc');
 /** Why the programs cannot run here, or false. */
 export const missing = ![python, qdrant, nodeTypes].every(existsSync) && 'needs the clients, which tools/test-clients install fetches';
 
-// Importing Qdrant's client takes seconds, so one process runs all programs, each with its own names.
+// Importing Qdrant's client takes seconds, so one process runs all programs, each with its own
+// names.
 const interpreter = `
 import contextlib, io, json, sys, traceback
 for line in sys.stdin:

@@ -36,7 +36,9 @@ export async function researcher(server, key) {
 
 export const reading = (source) => ({name: `read ${source}`, task: {type: 'read', payload: source}});
 
-/** Makes a run that plans, reads two sources, sleeps, asks, and fails while it streams its answer. */
+/**
+ * Makes a run that plans, reads two sources, sleeps, asks, and fails while it streams its answer.
+ */
 export async function failedResearch(server, key) {
     const worker = await researcher(server, key);
     const root = await worker.submit();

@@ -131,7 +131,8 @@ test('the stream goes on without gaps after its connection breaks', needsModel, 
     assert.equal(await output.locator('pre').textContent(), 'one twö three {"tool":"search"}\n');
     await output.getByText('live').waitFor();
 
-    // If the server drops chunks before the page has read them, the page says so and shows the newest.
+    // If the server drops chunks before the page has read them, the page says so and shows the
+    // newest.
     await page.route(/stream/, (route) => route.abort());
     streams.forEach((stream) => stream.destroy());
     await output.getByText('reconnecting').waitFor();

@@ -21,11 +21,14 @@ test('pictures for the docs', async (t) => {
     await page.getByRole('button', {name: 'Submit the task'}).click();
     await page.getByRole('link', {name: 'Why this agent?'}).click();
     await page.locator('.bars .chosen').waitFor();
+    await page.setViewportSize({...screen.viewport, height: 940});
     await shoot('task');
     const {root} = await failedResearch(server);
     await page.goto(pageOf(server, `tasks/${root}`));
     await page.getByText('Answer: yes').waitFor();
-    await page.screenshot({path: join(folder, 'console-run.png'), animations: 'disabled', fullPage: true});
+    await page.setViewportSize({...screen.viewport, height: 1380});
+    await shoot('run');
+    await page.setViewportSize(screen.viewport);
     await page.goto(`${pageOf(server, 'collections/manual')}?text=how+do+I+back+up+the+server`);
     await page.locator('.hits > li').nth(2).waitFor();
     await shoot('search');

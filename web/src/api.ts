@@ -176,8 +176,8 @@ export type Call<T> = {
 
 /**
  * Makes a call when a component appears, and whenever the request changes. It repeats the call every so
- * many milliseconds, which may depend on the value, and also after errors that pass. It pauses while
- * nobody sees the page.
+ * many milliseconds, which may depend on the value, and also after errors that pass. It pauses
+ * while nobody sees the page.
  */
 export function useCall<T>(request: Request | null, everyMs: number | ((value: T) => number) = 0): Call<T> {
     const [state, setState] = useState<Omit<Call<T>, 'again'>>({});

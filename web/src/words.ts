@@ -79,7 +79,9 @@ export const ended = (task: Task | undefined) => !!task && ['completed', 'failed
 
 export const errorText = ({message, code}: TaskError) => (message ? `${code}: ${message}` : code);
 
-/** Returns the question in a request for input. The libraries send {"question": …}, others anything. */
+/**
+ * Returns the question in a request for input. The libraries send {"question": …}, others anything.
+ */
 export const questionIn = (request: Json | undefined) => (request as {question?: Json} | null | undefined)?.question ?? request;
 
 /** Returns the first line about a task: its text, or else its payload. */
@@ -110,7 +112,9 @@ export function explained({plans, candidates, visited, exact}: Explain) {
     ];
 }
 
-/** Returns the JSON in a text, undefined for an empty text, or an error that says why it is none. */
+/**
+ * Returns the JSON in a text, undefined for an empty text, or an error that says why it is none.
+ */
 export function jsonIn(text: string): Json | undefined | Error {
     try {
         return text.trim() ? parse(text) : undefined;

@@ -54,7 +54,10 @@ function camelCased(value: unknown): unknown {
         : value;
 }
 
-/** A call of vectord's clients. Python's keywords are TypeScript's last argument, unless typeScriptArgs differ. */
+/**
+ * A call of vectord's clients. Python's keywords are TypeScript's last argument, unless
+ * typeScriptArgs differ.
+ */
 function ours(method: string, args: unknown[] = [], keywords: Fields = {}, typeScriptArgs?: unknown[]): ClientCall {
     const options = present(keywords).length > 0 ? [camelCased(keywords)] : [];
     return {library: 'vectord', method, args, keywords, typeScript: {method: camel(method), args: typeScriptArgs ?? [...args, ...options]}};
@@ -83,7 +86,10 @@ function qdrant(method: string, typeScriptMethod: string, collection: string, ke
 
 const filterModel = (filter?: Fields) => filter && new Model('Filter', filter);
 
-/** Returns a vector, a text or named ones for Qdrant's Python client, which needs the model of each text. */
+/**
+ * Returns a vector, a text or named ones for Qdrant's Python client, which needs the model of each
+ * text.
+ */
 function vectorModel(vector: unknown): unknown {
     if (!isFields(vector)) {
         return vector;
@@ -181,7 +187,8 @@ const routes: [route: string, fields: string, translate: Translate][] = [
         const {filter, ...same} = body;
         return qdrant('scroll', 'scroll', name, {scroll_filter: filterModel(filter), ...same}, body);
     }],
-    // Qdrant's clients cannot read the explanation that the console asks for. The hits are the same.
+    // Qdrant's clients cannot read the explanation that the console asks for. The hits are the
+    // same.
     ['POST /collections/*/points/query', 'query prefetch using filter limit with_payload params', ({params = {}, ...body}, name) => {
         const {query, prefetch, filter, ...same} = body;
         return hasOnly(params, 'explain') ? qdrant('query_points', 'query', name, {

@@ -16,7 +16,10 @@ const keyIfNeeded = () => access.value?.key_required
 
 const urlOf = (path: string) => new URL(path.slice(1), server).href.replace(/\/$/, '');
 
-/** Returns code that sends the request: with a client library if that has the call, or else by plain HTTP. */
+/**
+ * Returns code that sends the request: with a client library if that has the call, or else by plain
+ * HTTP.
+ */
 export function asCode(language: Language, request: Request) {
     if (language === 'curl') {
         return curl(request);
@@ -69,7 +72,10 @@ function curl({method, path, body}: Request) {
     return parts.join(' \\\n  ');
 }
 
-/** Qdrant's clients take the path of a proxy apart from the URL, and assume port 6333 unless they get one. */
+/**
+ * Qdrant's clients take the path of a proxy apart from the URL, and assume port 6333 unless they
+ * get one.
+ */
 const qdrantAddress = () => ({
     url: server.origin,
     port: server.port ? undefined : server.protocol === 'https:' ? 443 : 80,

@@ -16,7 +16,7 @@ const pathOf = (name: string) => `/schedules/${encodeURIComponent(name)}`;
 
 /**
  * Returns the version that a write must expect, so that it undoes nobody's change. Each run makes a
- * new version, so the newest one is right as long as the settings are those that the page has shown.
+ * new version, so the newest one is right as long as the page has shown the current settings.
  */
 const versionOf = (seen: ScheduleInfo) => async () => {
     const now = await call<ScheduleInfo>({method: 'GET', path: pathOf(seen.name)});

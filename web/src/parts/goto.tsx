@@ -9,7 +9,10 @@ type Item = {name: string; kind: string; to: string | (() => void)};
 const shown = 12;
 const uuid = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 
-/** Finds a page, a collection, a queue, an agent, a schedule, a flag or a task by a part of its name. */
+/**
+ * Finds a page, a collection, a queue, an agent, a schedule, a flag or a task by a part of its
+ * name.
+ */
 export function Goto({close}: {close: () => void}) {
     const [text, setText] = useState('');
     const [at, setAt] = useState(0);

@@ -113,7 +113,10 @@ export function Log({task}: {task: Task}) {
 
 const clock = new Intl.DateTimeFormat('en', {hourCycle: 'h23', hour: '2-digit', minute: '2-digit', second: '2-digit', fractionalSecondDigits: 3});
 
-/** A text whose end matters most. It stays at its end while it grows, unless somebody has scrolled up. */
+/**
+ * A text whose end matters most. It stays at its end while it grows, unless somebody has scrolled
+ * up.
+ */
 export function Tail({label, children}: {label: string; children: ComponentChildren}) {
     const element = useRef<HTMLPreElement>(null);
     const atEnd = useRef(true);

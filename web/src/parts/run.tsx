@@ -74,7 +74,10 @@ const indented = (depth: number) => ({'--depth': Math.min(depth, indentsMax)});
 
 type Span = {from: number; to: number; look: string};
 
-/** A name, bars on the time axis and a duration. The first span is the whole; others lie on top of it. */
+/**
+ * A name, bars on the time axis and a duration. The first span is the whole; others lie on top of
+ * it.
+ */
 function Line({tree, depth, name, spans, current, children}: {
     tree: Tree;
     depth: number;
