@@ -51,7 +51,9 @@ func TestManyEmptyCollections(t *testing.T) {
 		after, _ := measured()
 		testutil.Eventually(t, fmt.Sprintf("a node that holds at most %d bytes and %d goroutines", bytesMax, goroutinesMax), func() bool {
 			now, goroutines := measured()
-			return int(now.HeapAlloc)-int(before.HeapAlloc) <= bytesMax && goroutines-goroutinesBefore <= goroutinesMax
+			// The memtable doubles with each flush, so its size depends on what the start had to write.
+			memtable := int(n.replica.Store.Metrics().MemTableBytes)
+			return int(now.HeapAlloc)-int(before.HeapAlloc)-memtable <= bytesMax && goroutines-goroutinesBefore <= goroutinesMax
 		})
 		return n, int(after.Mallocs - before.Mallocs)
 	}
