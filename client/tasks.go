@@ -150,8 +150,8 @@ func (c *Client) CallTask(ctx context.Context, t api.TaskCall) (api.CallOutcome,
 	return outcomeOf(&result), err
 }
 
-// CallTasks does the same as api.TaskCaller.Call. It sends up to api.MaxTaskBatch heartbeats, completions or
-// releases in one request, and calls of other or mixed kinds one after the other.
+// CallTasks does the same as api.TaskCaller.Call. It sends up to api.MaxTaskBatch heartbeats,
+// completions or releases in one request, and calls of other or mixed kinds one after the other.
 func (c *Client) CallTasks(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	if len(calls) > 0 && !slices.ContainsFunc(calls, func(t api.TaskCall) bool { return t.Kind != calls[0].Kind }) {
 		switch calls[0].Kind {

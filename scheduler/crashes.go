@@ -10,7 +10,8 @@ import "github.com/vectord/vectord/api"
 // one attempt left. So only the guilty task keeps crashing. The agent still gets other tasks,
 // because a suspect may take hours.
 
-// crashesTolerated is how many crashes in a row make no task a suspect, if it has attempts to spare.
+// crashesTolerated is how many crashes in a row make no task a suspect, if it has attempts to
+// spare.
 const crashesTolerated = 1
 
 // crashed reports whether an attempt has failed because its agent is gone.

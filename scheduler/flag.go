@@ -30,8 +30,8 @@ type flagged struct {
 	offered []string
 }
 
-// requires returns all tags that an agent needs to get a task: its own, one that the queue's flag
-// chooses, and that of its function. The result is nil if it needs only its own.
+// requires returns all tags that an agent needs to get a task: the task's own, the flag's tag and
+// the function's tag. The result is nil if it needs only its own.
 func (t *task) requires() (tags []string) {
 	q := t.queue
 	if q.flagged.flag != nil {

@@ -188,8 +188,8 @@ func (x *tx) cancelRun(c commands.TaskCommand) (value any, refusal, err error) {
 	return value, nil, err
 }
 
-// withCalled returns a task, the unfinished children that it has called, and theirs, in the order of
-// submission.
+// withCalled returns a task, the unfinished children that it has called, and theirs, in the order
+// of submission.
 func (s *state) withCalled(t *task) []*task {
 	tasks := []*task{t}
 	if t.Worked().Children == 0 {

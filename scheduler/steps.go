@@ -120,8 +120,8 @@ func (s *Scheduler) prepareChildren(ctx context.Context, c *api.TaskCall) (comma
 	return children, err
 }
 
-// record stores the output and the steps of a heartbeat: all of them, or none. It returns the ids of
-// the children. The caller saves the task.
+// record stores the output and the steps of a heartbeat: all of them, or none. It returns the ids
+// of the children. The caller saves the task.
 func (x *tx) record(t *task, c *commands.Call) (children []api.TaskID, refusal, err error) {
 	j := x.journal(t)
 	stored, refusal, err := x.checkRecord(t, j, c)

@@ -339,8 +339,9 @@ func TestEarlierRulesRefuseSteps(t *testing.T) {
 	}
 }
 
-// TestRandomRuns lets runs of a recursive function meet crashes, restarts and cancellations. Every run
-// must end, no stored step may run again, a replica must have the same rows, and none may be left.
+// TestRandomRuns lets runs of a recursive function meet crashes, restarts and cancellations. Every
+// run must end, no stored step may run again, a replica must have the same rows, and none may be
+// left.
 func TestRandomRuns(t *testing.T) {
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -136,8 +136,8 @@ func (a *eventsAPI) events(r *request) error {
 	return a.streamEvents(r, eventsOf(a.of(r), queue, api.TaskID{}), 0)
 }
 
-// streamEvents answers with the events that follow the last one that the client has received. If its
-// header does not name one, after does.
+// streamEvents answers with the events that follow the id in the header Last-Event-ID, or without
+// that header, the id after.
 func (a *eventsAPI) streamEvents(r *request, f feed, after uint64) error {
 	if v := r.http.Request.Header.Peek("Last-Event-ID"); len(v) > 0 {
 		var err error

@@ -189,7 +189,7 @@ var operations = map[string]operation{
 	"GET /tasks/{task}/result":      {tag: tagTasks, summary: "Result of a task; can wait for it", params: "wait_ms", result: "TaskResult"},
 	"GET /tasks/{task}/events":      {tag: tagTasks, summary: "Stream the events of a task until it ends", params: "last_event_id", bare: eventContentType},
 	"GET /tasks/{task}/steps":       {tag: tagTasks, summary: "A page of the steps of a task", params: "after_step with_result", result: "Steps"},
-	"GET /tasks/{task}/stream":      {tag: tagTasks, summary: "The chunks that a task streams, from the first one until the task ends", params: "after_chunk last_event_id", bare: eventContentType},
+	"GET /tasks/{task}/stream":      {tag: tagTasks, summary: "The chunks that a task streams, from the first one until the task ends", params: "after_chunk last_event_id", result: "StreamEvent", bare: eventContentType},
 	"GET /tasks/{task}/logs":        {tag: tagTasks, summary: "The newest log lines of a task", result: "Logs"},
 	"GET /tasks/{task}/run":         {tag: tagTasks, summary: "The run to which a task belongs; can wait for its end", params: "wait_ms", result: "Run"},
 	"POST /tasks/{task}/run/cancel": {tag: tagTasks, summary: "Cancel all tasks of the run to which a task belongs", params: settingParams, result: "Run"},
