@@ -93,7 +93,7 @@ export class Engine {
         };
     }
 
-    /** Does tasks until the worker must stop. When the signal aborts, it does not wait for functions. */
+    /** Does tasks until the worker must stop. After `force`, it does not wait for functions. */
     async run(force: AbortSignal): Promise<void> {
         const {name, queues, functions, log, stopping: {signal: stop}} = this.options;
         stop.addEventListener('abort', () => this.settled(), {once: true});
@@ -219,7 +219,7 @@ export class Engine {
         this.running--;
     }
 
-    /** Stops the worker if abandoned functions pile up, because they hold memory and connections. */
+    /** Stops the worker if abandoned functions pile up, since they hold memory and sockets. */
     private countAbandoned(ended: Promise<void>): void {
         void ended.then(() => this.abandoned--);
         if (++this.abandoned < this.options.concurrency + abandonedSpare) return;

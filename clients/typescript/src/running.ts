@@ -54,7 +54,7 @@ export interface RunningTask<T = AnyTasks> {
      * one of them has none.
      */
     gather<const Children extends readonly Child[]>(children: Children): Promise<{-readonly [I in keyof Children]: ResultIn<Children[I]>}>;
-    /** Waits until all children have ended, and returns their outcomes like `Promise.allSettled`. */
+    /** Waits for all children, and returns their outcomes like `Promise.allSettled`. */
     settled<const Children extends readonly Child[]>(children: Children): Promise<{-readonly [I in keyof Children]: PromiseSettledResult<ResultIn<Children[I]>>}>;
     /** Submits a child, and waits for its result: `spawn` and `gather` in one call. */
     call<Type extends TypeName<T>>(name: string, type: Type, ...rest: PayloadAnd<PayloadOf<T, Type>, ChildOptions>): Promise<ResultOf<T, Type>>;

@@ -15,7 +15,7 @@ export class Runs {
         return this.transport.call('GET', `${pathOf('tasks', taskId)}/run`);
     }
 
-    /** Waits until all tasks of a run have ended, and returns it. Its `status` says how it ended. */
+    /** Waits for all tasks of a run, and returns the run. Its `status` says how it ended. */
     async wait(taskId: string, {timeout, signal}: WaitOptions = {}): Promise<Run> {
         const end = endOfWait(timeout);
         for (;;) {
