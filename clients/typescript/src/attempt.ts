@@ -357,35 +357,43 @@ export class Attempt {
         return this.controller.signal;
     }
 
-    step(name: string, run: (context: StepContext) => unknown): Promise<unknown> {
+    step(name: string, run: (context: StepContext) => unknown, ...extra: unknown[]): Promise<unknown> {
+        refuseExtra('task.step(name, () => …)', extra);
         return this.steps.step(name, run);
     }
 
-    spawn(name: string, type: string, payload?: unknown, options?: ChildOptions): Promise<Child> {
+    spawn(name: string, type: string, payload?: unknown, options?: ChildOptions, ...extra: unknown[]): Promise<Child> {
+        refuseExtra('task.spawn(name, type, payload, options)', extra);
         return this.steps.spawn(name, {...options, type, payload});
     }
 
-    gather(children: readonly Child[]): Promise<unknown[]> {
+    gather(children: readonly Child[], ...extra: unknown[]): Promise<unknown[]> {
+        refuseExtra('task.gather([…children])', extra);
         return this.steps.gather(children);
     }
 
-    settled(children: readonly Child[]): Promise<PromiseSettledResult<unknown>[]> {
+    settled(children: readonly Child[], ...extra: unknown[]): Promise<PromiseSettledResult<unknown>[]> {
+        refuseExtra('task.settled([…children])', extra);
         return this.steps.settled(children);
     }
 
-    call(name: string, type: string, payload?: unknown, options?: ChildOptions): Promise<unknown> {
+    call(name: string, type: string, payload?: unknown, options?: ChildOptions, ...extra: unknown[]): Promise<unknown> {
+        refuseExtra('task.call(name, type, payload, options)', extra);
         return this.steps.call(name, {...options, type, payload});
     }
 
-    sleep(name: string, duration: Duration): Promise<void> {
+    sleep(name: string, duration: Duration, ...extra: unknown[]): Promise<void> {
+        refuseExtra('task.sleep(name, duration)', extra);
         return this.steps.sleep(name, duration);
     }
 
-    ask(question: unknown): Promise<unknown> {
+    ask(question: unknown, ...extra: unknown[]): Promise<unknown> {
+        refuseExtra('task.ask(question)', extra);
         return this.steps.ask(question);
     }
 
-    async stream(chunk: unknown): Promise<void> {
+    async stream(chunk: unknown, ...extra: unknown[]): Promise<void> {
+        refuseExtra('task.stream(chunk)', extra);
         const step = this.currentStep;
         // A step that runs to its end in a closed attempt is stored, so its output must be whole.
         if (this.over || (this.closed && (step === undefined || this.interrupted))) return this.refuse();
@@ -393,23 +401,27 @@ export class Attempt {
         await this.outbox.stream(`{"chunk":${json}${step === undefined ? '' : `,"step":${stringify(step)}`}}`);
     }
 
-    log(text: string, level: LogLevel = 'info'): void {
+    log(text: string, level: LogLevel = 'info', ...extra: unknown[]): void {
+        refuseExtra('task.log(text, level)', extra);
         if (!logLevels.includes(level)) throw new TypeError(`${stringify(level)} is no log level, expected one of ${logLevels.join(', ')}`);
         if (!this.over) this.outbox.log(stringify({log: shorten(String(text), logBytesMax) || ' ', level, step: this.currentStep}));
     }
 
-    progress(value: unknown): void {
+    progress(value: unknown, ...extra: unknown[]): void {
+        refuseExtra('task.progress(value)', extra);
         const json = encode('the progress', value, progressBytesMax);
         if (!this.over) this.outbox.progress = json;
     }
 
-    submit(queue: string, payload?: unknown, options: TaskOptions & {ref?: string} = {}): void {
+    submit(queue: string, payload?: unknown, options: TaskOptions & {ref?: string} = {}, ...extra: unknown[]): void {
+        refuseExtra('task.submit(queue, payload, options)', extra);
         this.refuseInStep('task.submit');
         this.followUps ??= {};
         (this.followUps[queue] ??= []).push(toServer(taskBody({...options, payload})));
     }
 
-    remember(text: string, {collection, dedup, ...options}: MemoryOptions & {collection: string; dedup?: Dedup}): void {
+    remember(text: string, {collection, dedup, ...options}: MemoryOptions & {collection: string; dedup?: Dedup}, ...extra: unknown[]): void {
+        refuseExtra('task.remember(text, options)', extra);
         this.refuseInStep('task.remember');
         const memory = toServer(memoryBody({...options, text} as MemoryOptions));
         this.memories ??= {collection, memories: [], ...(dedup && {dedup: {action: dedup}})};
@@ -422,6 +434,11 @@ export class Attempt {
 
 /** All attempts share this error, because making one takes longer than a fast task. */
 const functionEnded = new Error('the function of the task has ended');
+
+/** Throws for arguments that nobody would read, because JavaScript has no compiler to do so. */
+function refuseExtra(usage: string, extra: readonly unknown[]): void {
+    if (extra.length > 0) throw new Fail(`too many arguments, expected ${usage}`, {code: 'invalid_arguments'});
+}
 
 /** Reports whether an error says that a child process died of a signal that also stops workers. */
 function wasSignalled(error: unknown): boolean {

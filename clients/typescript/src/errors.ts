@@ -1,3 +1,5 @@
+import type {TaskError} from './schema.js';
+
 /** What an error of the server says besides its message. */
 export interface ErrorDetails {
     status?: number | undefined;
@@ -39,12 +41,15 @@ export class NotFound extends VectordError {
     override name = 'NotFound';
 }
 
-/** Something has changed in the meantime, for example the version of a state. */
+/**
+ * Something has changed in the meantime, for example the version of a state. The code is
+ * `task_terminal` if you answer or cancel a task that has ended.
+ */
 export class Conflict extends VectordError {
     override name = 'Conflict';
 }
 
-/** The task belongs to another worker now, or has ended. */
+/** A worker no longer holds its task: it belongs to another worker now, or has ended. */
 export class LeaseLost extends Conflict {
     override name = 'LeaseLost';
 }
@@ -69,13 +74,18 @@ export class QueueFull extends Unavailable {
  */
 export class TaskFailed extends VectordError {
     override name = 'TaskFailed';
+    /** The step in which the task has failed, if any. */
+    readonly step: string | undefined;
+    /** The stack trace from the worker, if it has sent one. */
+    readonly traceback: string | undefined;
 
     constructor(
         readonly taskId: string,
-        message: string,
-        code?: string,
+        {code, message, step, traceback}: Partial<TaskError> = {},
     ) {
-        super(message, {code});
+        super(message || code || 'failed', {code});
+        this.step = step;
+        this.traceback = traceback;
     }
 }
 
@@ -92,7 +102,6 @@ type Kind = new (message: string, details: ErrorDetails) => VectordError;
 
 const byCode: Record<string, Kind> = {
     lease_lost: LeaseLost,
-    task_terminal: LeaseLost,
     queue_full: QueueFull,
     events_compacted: EventsLost,
 };

@@ -7,9 +7,9 @@ const httpDate = /^[A-Z][a-z]+,? .+ \d\d:\d\d:\d\d (GMT|\d{4})$/;
 
 export interface RetryOptions {
     /**
-     * How long the task waits at least: a `Duration`, a `Date`, or the value of a Retry-After
-     * header, which is seconds such as `'2'`, or a date. With it, the task uses no attempt. Longer
-     * times than 7 days count as 7 days.
+     * How long the task waits at least: a text such as `'30s'`, a `Date`, or the value of a
+     * Retry-After header. As in that header, `2` and `'2'` are seconds, not milliseconds. With it,
+     * the task uses no attempt. Longer times than 7 days count as 7 days.
      */
     after?: Duration | Date | (string & {}) | null | undefined;
     /** No other task of the queue starts during that time either. It needs `after`. */
@@ -137,7 +137,7 @@ function retried({after, wholeQueue, code, message}: Retry, details: Failure): O
 
 function delayOf(after: number | string | Date): number {
     if (after instanceof Date) return after.getTime() - Date.now();
-    if (typeof after === 'number') return toMilliseconds(after);
+    if (typeof after === 'number') return after >= 0 ? after * 1000 : NaN;
     const text = after.trim();
     if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1000;
     if (httpDate.test(text)) return Date.parse(text.endsWith('GMT') ? text : `${text} GMT`) - Date.now();
@@ -151,7 +151,13 @@ export function codeOf(error: unknown): string {
 }
 
 export function messageOf(error: unknown): string {
-    return orElse(() => String((error as Error | undefined)?.message ?? error), 'the error has no readable message');
+    return orElse(() => textOf((error as Error | undefined)?.message ?? error), 'the error has no readable message');
+}
+
+/** Returns JSON for objects that have no text of their own, such as `{status: 500}`. */
+function textOf(value: unknown): string {
+    const text = orElse(() => String(value), undefined);
+    return text === undefined || text.startsWith('[object Object]') ? stringify(value) : text;
 }
 
 /** Returns an error, followed by its causes. */

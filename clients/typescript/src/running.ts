@@ -44,7 +44,8 @@ export interface RunningTask<T = AnyTasks> {
      * without running the function. If it throws, the step can be tried again.
      *
      * Each step of a task needs a name of its own. Steps may run concurrently, but a step cannot
-     * contain other steps, or wait.
+     * contain other steps, or wait. It fails the task instead of starting if nothing awaits an
+     * earlier wait: to run both at once, put them into one `Promise.all`.
      */
     step<Result>(name: string, run: (context: StepContext) => Result): Promise<Stored<Awaited<Result>>>;
     /** Submits a child once, as a step with this name. `gather` waits for its result. */

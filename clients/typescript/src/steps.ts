@@ -40,6 +40,7 @@ export class Steps {
     private busy = 0; // operations that run a function or talk to the server
     private idleListeners: (() => void)[] = [];
     private readonly waitFor = new Set<string>();
+    private readonly unawaited = new Set<{what: string}>(); // waits whose promises nobody has used
     private question: Outcome | undefined; // the first one without an answer
 
     constructor(private readonly attempt: Attempt) {}
@@ -47,8 +48,10 @@ export class Steps {
     step(name: string, run: (context: StepContext) => unknown): Promise<unknown> {
         return this.perform(`the step ${name}`, async () => {
             if (typeof run !== 'function') throw new Fail(`the step ${name} needs a function, such as () => fetch(url)`, {code: 'invalid_step'});
+            const earlierWaits = [...this.unawaited];
             const stored = await this.claim(name, 'function');
             if (stored?.status === 'completed') return stored.result ?? null;
+            if (earlierWaits.length > 0) await this.refuseUnawaited(name, earlierWaits);
             const idempotencyKey = `${this.attempt.id}-${await digest(name)}`;
             const begin = performance.now();
             const fields = () => `"name":${stringify(name)},"duration_ms":${Math.round(performance.now() - begin)}`;
@@ -66,6 +69,15 @@ export class Steps {
             await this.attempt.store(name, `{${fields()},"result":${json}}`);
             return parse(json);
         });
+    }
+
+    /** Keeps `if (task.ask('Pay?')) await task.step('pay', …)` from paying without an answer. */
+    private async refuseUnawaited(name: string, waits: readonly {what: string}[]): Promise<void> {
+        await soon(); // `await` and `Promise.all` call `then` a little later
+        const forgotten = waits.find((wait) => this.unawaited.has(wait));
+        if (!forgotten) return;
+        const message = `the step ${name} cannot start, because ${forgotten.what} was not awaited: add await, or put both into one Promise.all`;
+        throw new Fail(message, {code: 'missing_await'});
     }
 
     private async runFunction(name: string, run: (context: StepContext) => unknown, idempotencyKey: string): Promise<unknown> {
@@ -168,7 +180,12 @@ export class Steps {
     private wait<T>(what: string, work: () => Promise<T | typeof mustWait>): Promise<T> {
         const result = new Wait<T>((resolve) => resolve(this.perform(what, work)));
         result.catch(() => {}); // as in perform
-        result.checkCaller = () => this.attempt.refuseInStep(what);
+        const wait = {what};
+        this.unawaited.add(wait);
+        result.checkCaller = () => {
+            this.unawaited.delete(wait);
+            this.attempt.refuseInStep(what);
+        };
         return result;
     }
 

@@ -10,6 +10,7 @@ import {blockingWait, endOfWait, insideFunction, notEnded, waitMsUntil, type Wai
 
 const submitForMs = 30_000; // how long a full queue is asked again
 const slowDownMaxMs = 1000;
+const describeForMs = 2000; // how long a wait that has timed out asks for the reason
 
 /** What you can say about a new task besides its queue and its payload. */
 export interface TaskOptions<Type extends string = string> {
@@ -228,7 +229,10 @@ export class Tasks<T = AnyTasks> {
         for (let late = false; ; ) {
             const missing = [...new Set(ids)].filter((id) => !ended.has(id));
             if (missing.length === 0) return ids.map((id) => ended.get(id) as PromiseSettledResult<Result>);
-            if (late) throw notEnded(`${missing.length} of ${ids.length} tasks have not ended in time`);
+            if (late) {
+                const example = await this.describe(missing[0] as string);
+                throw notEnded(`${missing.length} of ${ids.length} tasks have not ended in time${example}`);
+            }
             const waitMs = waitMsUntil(end);
             const body = {taskIds: missing.slice(0, batchMax), waitMs};
             const {tasks} = await this.transport.call<{tasks: Outcome[]}>('POST', '/tasks/results', {body, waitMs, signal});
@@ -238,6 +242,17 @@ export class Tasks<T = AnyTasks> {
                 if (outcome) ended.set(task.taskId, outcome);
             }
             late = performance.now() >= end && ended.size === before; // large results need several answers
+        }
+    }
+
+    /** Says what a task waits for, as the end of a message. It is empty if the server is away. */
+    private async describe(taskId: string): Promise<string> {
+        const signal = AbortSignal.timeout(describeForMs);
+        try {
+            const {status, waitingReason} = await this.transport.call<Task>('GET', pathOf('tasks', taskId), {retryForMs: 0, signal});
+            return `: task ${taskId} has the status ${status}${waitingReason ? ` (${waitingReason})` : ''}`;
+        } catch {
+            return '';
         }
     }
 
@@ -347,7 +362,7 @@ function outcomeOf<T>({taskId, status, result = null, error}: Outcome): PromiseS
         case 'completed':
             return {status: 'fulfilled', value: result as T};
         case 'failed':
-            return {status: 'rejected', reason: new TaskFailed(taskId, error?.message || error?.code || 'failed', error?.code)};
+            return {status: 'rejected', reason: new TaskFailed(taskId, error)};
         case 'cancelled':
             return {status: 'rejected', reason: new TaskCancelled(taskId)};
         default:

@@ -14,6 +14,9 @@ const functionsMax = 256;
 const functionTextsMax = 512; // of all functions together
 const graceDefault = '30s';
 
+const workerOptions: (keyof WorkerOptions)[] = ['url', 'concurrency', 'texts', 'tags', 'name', 'grace', 'log', 'apiKey', 'retryFor', 'fetch'];
+const functionOptions: (keyof FunctionOptions<unknown>)[] = ['description', 'examples', 'parse'];
+
 export interface WorkerOptions extends ClientOptions {
     /** The server, or several of a cluster. The default is that of `Client`. */
     url?: string | readonly string[];
@@ -78,6 +81,7 @@ export class Worker<T extends TaskTypes<T> = AnyTasks> {
         queues: string | readonly string[],
         private readonly options: WorkerOptions = {},
     ) {
+        refuseUnknown('a worker', options, workerOptions);
         const {concurrency = 1, texts = []} = options;
         if (!Number.isInteger(concurrency) || concurrency < 1) throw new TypeError(`concurrency is ${concurrency}, and must be an integer from 1`);
         if (texts.length > textsMax) throw new TypeError(`the worker has ${texts.length} texts, at most ${textsMax} are possible`);
@@ -92,8 +96,10 @@ export class Worker<T extends TaskTypes<T> = AnyTasks> {
     task<Type extends TypeName<T>, Input>(type: Type, run: Run<T, Type, Input>): this;
     task<Type extends TypeName<T>, Input>(type: Type, options: FunctionOptions<InputOf<T, Type, Input>>, run: Run<T, Type, Input>): this;
     task(type: string, ...rest: [unknown] | [FunctionOptions<unknown>, unknown]): this {
-        const [{description, examples = [], parse}, run] = rest.length === 1 ? [{}, rest[0]] : rest;
+        const [options, run] = rest.length === 1 ? [{}, rest[0]] : rest;
         if (typeof run !== 'function') throw new TypeError(`the last parameter of worker.task must be the function for ${type}`);
+        refuseUnknown(`the function ${type}`, options, functionOptions);
+        const {description, examples = [], parse} = options;
         if (this.running) throw new TypeError(`the worker already runs: add the function ${type} before worker.run`);
         if (this.functions.has(type)) throw new TypeError(`this worker already has a function for tasks of the type ${type}`);
         if (this.functions.size === functionsMax) throw new TypeError(`a worker has at most ${functionsMax} functions`);
@@ -144,6 +150,12 @@ export class Worker<T extends TaskTypes<T> = AnyTasks> {
             name.free();
         }
     }
+}
+
+/** Throws for an option that nobody would read, such as a misspelled one. */
+function refuseUnknown(owner: string, options: object, known: readonly string[]): void {
+    const unknown = Object.keys(options).find((name) => !known.includes(name));
+    if (unknown !== undefined) throw new TypeError(`${owner} has no option ${JSON.stringify(unknown)}, only ${known.join(', ')}`);
 }
 
 const textsOf = ({description, examples}: TaskFunction) => examples.length + (description ? 1 : 0);

@@ -92,7 +92,7 @@ test('misuse is final', async (t) => {
     await f('nested_step', (_, task) => task.step('a', () => sleep(1).then(() => task.sleep('b', 1))));
     await f('nested_step', (_, task) => {
         const page = task.call('page', 'child');
-        return task.step('a', async () => await page);
+        return Promise.all([page, task.step('a', async () => await page)]);
     });
     await f('nested_step', (_, task) => task.step('a', () => task.step('b', () => 1)));
     await f('nested_step', (_, task) => task.step('a', () => task.submit('lost')));
@@ -101,6 +101,8 @@ test('misuse is final', async (t) => {
     await f('invalid_step', (_, task) => task.gather([task.spawn('a', 'child')]));
     await f('invalid_result', (_, task) => task.step('a', () => ({pages: new Map([[1, 2]])})));
     await f('invalid_result', (_, task) => task.step('a', () => 'é'.repeat(8 << 20)));
+    await f('invalid_arguments', (_, task) => task.ask('approve', 'Refund 250?'));
+    await f('invalid_arguments', (_, task) => task.step('a', (text) => text, 'hello'));
     await f('invalid_result', () => 'x'.repeat(16 << 20));
     await f('blocking_wait', (_, task) => client.tasks.run(task.queue, null, {type: 'child'}));
     await f('blocking_wait', async (_, task) => client.tasks.result(await client.tasks.submit(task.queue, null, {type: 'child'})));
@@ -198,6 +200,44 @@ test('a suspension holds when the function catches it', async (t) => {
 
 test('a wait holds without await', async (t) => {
     assert.equal(await resultOf(t, {main: (_, task) => void task.sleep('nap', 200) ?? task.attempt}), 2);
+});
+
+test('no step starts after a wait whose await was forgotten', async (t) => {
+    let paid = 0;
+    const pay = (task) => task.step('pay', () => ++paid);
+    const {error, attempt} = await failureOf(await start(t, {main: (_, task) => task.ask('Pay?') && pay(task)}));
+    assert.deepEqual([error.code, attempt, paid], ['missing_await', 1, 0]);
+    assert.deepEqual(await resultOf(t, {main: (_, task) => Promise.all([task.sleep('nap', 1), pay(task)])}), [null, 1]);
+});
+
+test('misspelled options are refused', () => {
+    assert.throws(() => new Worker('a', {concurency: 2}), {name: 'TypeError', message: /"concurency".*concurrency/});
+    assert.throws(() => new Worker('a').task('a', {example: []}, () => {}), {name: 'TypeError', message: /"example"/});
+});
+
+test('the caller learns where and why a task has failed', async (t) => {
+    const f = (thrown) => resultOf(t, {main: (_, task) => task.step('pay', () => Promise.reject(thrown))}, {task: {maxAttempts: 1}});
+    await assert.rejects(f(new RangeError('no credit')), {name: 'TaskFailed', step: 'pay', traceback: /^RangeError: no credit/});
+    await assert.rejects(f({status: 500}), {message: '{"status":500}'});
+});
+
+test('a timeout says what a task waits for, and an ended task is a conflict', async (t) => {
+    const first = await start(t, {main() {}});
+    await client.tasks.result(first); // the worker is there, so the reason does not change
+    const id = await client.tasks.submit((await client.tasks.get(first)).queue, null, {type: 'other'});
+    const waitingReason = await eventually(async () => (await client.tasks.get(id)).waitingReason);
+    const message = `1 of 1 tasks have not ended in time: task ${id} has the status queued (${waitingReason})`;
+    await assert.rejects(client.tasks.result(id, {timeout: 1}), {name: 'TimeoutError', message});
+    await client.tasks.cancel(id);
+    await assert.rejects(client.tasks.answer(id, 'yes'), {name: 'Conflict', code: 'task_terminal'});
+    await assert.rejects(client.tasks.cancel(first), {name: 'Conflict', code: 'task_terminal'});
+});
+
+test('a number in after is seconds', async (t) => {
+    const id = await start(t, {main: () => Promise.reject(new Retry('429', {after: 3600, wholeQueue: true}))});
+    await reaches(id, 'scheduled');
+    const {delayedUntil} = await client.queues.get((await client.tasks.get(id)).queue);
+    assert.ok(delayedUntil.getTime() > Date.now() + 3_000_000);
 });
 
 test('a failed child fails its parent, unless that handles it', async (t) => {
