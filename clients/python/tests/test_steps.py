@@ -211,6 +211,72 @@ def test_mistakes_are_final(client: vectord.Client, queue: str) -> None:
         f("blocking_wait", lambda task: client.runs.wait(task.id))
 
 
+def test_mistakes_with_await(client: vectord.Client, queue: str) -> None:
+    paid: list[str] = []
+
+    async def forgetful(mistake: str, task: AsyncRunningTask) -> None:
+        loose: Any = task
+        match mistake:
+            case "coroutine":
+                await loose.step("a", asyncio.sleep(0))
+            case "value":
+                await loose.step("a", "text")
+            case "truth":
+                if loose.ask("Pay?"):
+                    paid.append(mistake)
+            case "comparison":
+                if loose.ask("Pay?") != "no":
+                    paid.append(mistake)
+            case "dropped":
+                loose.sleep("nap", 60)
+                await task.step("pay", paid.append, mistake)
+            case "spawns":
+                await task.gather([loose.spawn("a", "double", 1)])
+            case _:
+                kept.append(task.stream("last"))
+
+    def f(mistake: str, code: str) -> None:
+        task = end_of(client, client.tasks.submit(queue, mistake))
+        assert (task.error and task.error.code, task.attempt, paid) == (code, 1, [])
+
+    kept: list[object] = []
+    with worker_of(queue, forgetful):
+        f("coroutine", "invalid_step")
+        f("value", "invalid_step")
+        for mistake in ("truth", "comparison", "dropped", "spawns", "kept"):
+            f(mistake, "not_awaited")
+    kept.clear()
+
+
+def test_errors_explain_themselves(client: vectord.Client, queue: str) -> None:
+    loose: Any = client
+    with pytest.raises(TypeError, match="expected a datetime"):
+        loose.tasks.submit(queue, deadline=60)
+    with pytest.raises(TypeError, match="no duration"):
+        loose.tasks.submit(queue, delay="1s")
+    task = client.tasks.submit(queue, type="parent")
+    with worker_of(queue, double):
+        reason = eventually("a reason", lambda: client.tasks.get(task).waiting_reason)
+        with pytest.raises(TimeoutError) as waiting:
+            client.tasks.result(task, timeout=0)
+    assert f"is queued ({reason})" in str(waiting.value)
+    worker = vectord.Worker(queue)
+
+    @worker.task(type="twice")
+    def child(number: int) -> int:
+        return double(number)
+
+    @worker.task
+    def parent(task: RunningTask) -> None:
+        task.step("negate", double, -task.call("child", child, 1))
+
+    with worker, pytest.raises(vectord.TaskFailed) as failure:
+        client.tasks.result(task)
+    assert failure.value.step == "negate" and "in double" in (failure.value.traceback or "")
+    with pytest.raises(vectord.TaskEnded):
+        client.tasks.answer(task, "late")
+
+
 def test_blocking_call_in_the_loop(client: vectord.Client, queue: str) -> None:
     async def blocks(task: RunningTask) -> None:
         task.step("a", int)

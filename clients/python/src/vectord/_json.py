@@ -46,6 +46,8 @@ Seconds = float | datetime.timedelta
 
 def milliseconds(duration: Seconds) -> int:
     """Returns a duration in milliseconds."""
+    if isinstance(duration, str):
+        raise TypeError(f"{duration!r} is no duration, expected a number of seconds or a timedelta")
     if isinstance(duration, datetime.timedelta):
         duration = duration.total_seconds()
     return round(duration * 1000)

@@ -102,8 +102,11 @@ def task_body(task: Mapping[str, Any]) -> dict[str, Any]:
     """Returns a new task in the form of the API."""
     body = {name: value for name, value in task.items() if value is not None}
     for name in ("run_at", "deadline"):
-        if isinstance(body.get(name), datetime.datetime):
-            body[name] = time_text(body[name])
+        time = body.get(name)
+        if isinstance(time, datetime.datetime):
+            body[name] = time_text(time)
+        elif isinstance(time, (int, float, datetime.timedelta)):  # the server would count from 1970
+            raise TypeError(f"{name} is {time!r}, expected a datetime such as datetime.now() + timedelta(seconds=60)")
     if "delay" in body:
         body["delay_ms"] = milliseconds(body.pop("delay"))
     if "timeout" in body:

@@ -44,6 +44,10 @@ class LeaseLost(Conflict):
     """The task belongs to another worker by now, or has ended."""
 
 
+class TaskEnded(LeaseLost):
+    """The task has already ended, so it can no longer be answered, cancelled or changed."""
+
+
 class EventsLost(VectordError):
     """The server no longer has the requested events. Read the tasks, and follow new events."""
 
@@ -60,9 +64,21 @@ class TaskFailed(VectordError):
     """The task whose result was asked for has failed. `code` and `message` come from its last
     attempt."""
 
-    def __init__(self, message: str, *, code: str | None = None, task_id: str = "") -> None:
+    def __init__(
+        self,
+        message: str,
+        *,
+        code: str | None = None,
+        task_id: str = "",
+        step: str | None = None,
+        traceback: str | None = None,
+    ) -> None:
         super().__init__(message, code=code)
         self.task_id = task_id
+        self.step = step
+        """The step that has failed."""
+        self.traceback = traceback
+        """The traceback in the worker, as text."""
 
 
 class TaskCancelled(VectordError):

@@ -18,6 +18,7 @@ from ._worker import logs, names, process, signals
 from ._worker.engine import Engine
 from ._worker.functions import Function
 from ._worker.logs import logger
+from ._worker.running import TYPE_ATTRIBUTE
 from ._worker.sender import Sender
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -115,6 +116,8 @@ class Worker:
             if self._background is not None:
                 raise RuntimeError(f"the worker has told the server its functions: add {name}() before it starts")
             self._functions[name] = Function(function, name, description, examples)
+            with contextlib.suppress(AttributeError):  # a bound method takes no attributes
+                setattr(function, TYPE_ATTRIBUTE, name)
             return function
 
         return add if function is None else add(function)

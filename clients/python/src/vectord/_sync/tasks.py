@@ -180,8 +180,17 @@ class Tasks:
                 ended[task.task_id] = value
             missing = [one for one in missing if one not in ended]
             if missing and end is not None and time.monotonic() >= end:
-                raise TimeoutError(f"{len(missing)} of {len(ids)} tasks have not ended after {timeout} seconds")
+                message = f"{len(missing)} of {len(ids)} tasks have not ended after {timeout} seconds"
+                raise TimeoutError(message + self._explain(missing[0]))
         return [ended[one] for one in ids]
+
+    def _explain(self, task_id: str) -> str:
+        """Says what a task waits for, or nothing if the server does not tell at once."""
+        try:
+            task = self._transport.call("GET", _requests.path("tasks", task_id), models.Task, retry_seconds=0)
+        except errors.VectordError:
+            return ""
+        return f": task {task_id} is {task.status}" + (f" ({task.waiting_reason})" if task.waiting_reason else "")
 
     def stream(self, task_id: str, *, after: int = 0) -> Iterator[models.StreamEvent]:
         """Iterates over what a task streams, in order and without gaps, until the task has ended.
@@ -297,7 +306,13 @@ def _value(task: _Result) -> Any:
             return task.result
         case "failed":
             error = task.error or models.TaskError(code="failed")
-            return errors.TaskFailed(error.message or error.code, code=error.code, task_id=task.task_id)
+            return errors.TaskFailed(
+                error.message or error.code,
+                code=error.code,
+                task_id=task.task_id,
+                step=error.step,
+                traceback=error.traceback,
+            )
         case "cancelled":
             return errors.TaskCancelled(f"task {task.task_id} was cancelled", task_id=task.task_id)
         case _:

@@ -19,6 +19,7 @@ from .. import _json, _scope, errors, models
 from .._memories import Dedup, MemoryOptions, memory_body
 from .._options import ChildOptions, TaskOptions, task_body
 from . import outcomes
+from .awaiting import Calls, Pending
 from .decoders import Decode, decoder, result_decoder
 from .interrupter import Interrupter
 from .journal import Journal, Step, Stored, digest
@@ -27,11 +28,14 @@ from .outcomes import Leased, Outcome
 from .sender import Entry, Signal
 
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
 
 PROGRESS_BYTES_MAX = 16 << 10
 LINGER_SECONDS = 0.05
 """How long a wait in a function's helper thread or asyncio task lets the other helpers reach their
 own steps and waits, before it suspends them all."""
+
+TYPE_ATTRIBUTE = "_vectord_type"  # in which `Worker.task` notes the type of a function's tasks
 
 Report = Callable[[Leased, bytes], None]
 
@@ -176,13 +180,28 @@ class BaseTask:
     def function_ended(self, error: BaseException | None) -> None:
         """For the worker: the function has returned, or raised this error."""
 
+    def _decoder(self, name: str, function: object, returns: Any) -> Decode:
+        """Checks the function of a step, and returns the decoder for its result."""
+        if not callable(function):
+            got = function.__class__.__name__
+            if inspect.iscoroutine(function):
+                function.close()
+            message = f"the step {name!r} got a {got}, expected a function: write task.step({name!r}, f, x), not f(x)"
+            self._journal.reject("invalid_step", message)
+        return result_decoder(function, returns)
+
     def _spawn(
-        self, name: str, kind: str | None, payload: object, options: Mapping[str, Any], signal: Signal | None
+        self, name: str, kind: object, payload: object, options: Mapping[str, Any], signal: Signal | None
     ) -> Stored | Entry:
+        if callable(kind):
+            kind = getattr(kind, TYPE_ATTRIBUTE, None) or kind.__name__
         return self._journal.spawn(name, task_body({"type": kind, "payload": payload, **options}), signal)
 
     def _results(self, children: Sequence[Child], return_exceptions: bool) -> list[Any] | None:
         """Returns the results of children, or None if one of them has not ended."""
+        for child in children:
+            if isinstance(child, Pending):
+                child.reject()
         steps = self._journal.children([child.name for child in children])
         if steps is None:
             return None
@@ -229,7 +248,7 @@ class RunningTask(BaseTask):
         """
         self._refuse_in_loop("step")
         journal = self._journal
-        decode = result_decoder(function, returns)
+        decode = self._decoder(name, function, returns)
         step = journal.begin(name)
         if isinstance(step, Stored):
             return journal.decode(name, step.result, decode)
@@ -267,7 +286,7 @@ class RunningTask(BaseTask):
     def spawn(
         self,
         name: str,
-        type: str | None = None,
+        type: str | Callable[..., Any] | None = None,
         payload: object = None,
         *,
         returns: Any = None,
@@ -275,8 +294,9 @@ class RunningTask(BaseTask):
     ) -> Child:
         """Submits a child task, once for each name, and returns without waiting for it.
 
-        The child goes to this task's queue unless you give another `queue`. `returns` is the type
-        of its result. Cancelling this task also cancels the child.
+        `type` is the child's function or its name. The child goes to this task's queue unless you
+        give another `queue`. `returns` is the type of its result. Cancelling this task also cancels
+        the child.
         """
         self._refuse_in_loop("spawn")
         signal = Signal()
@@ -298,7 +318,7 @@ class RunningTask(BaseTask):
     def call(
         self,
         name: str,
-        type: str | None = None,
+        type: str | Callable[..., Any] | None = None,
         payload: object = None,
         *,
         returns: Any = None,
@@ -357,8 +377,21 @@ class _Orphan:
             self.step.interrupt()
 
 
+def _awaited(method: F) -> F:
+    """Makes it a final error not to await an async method."""
+
+    @functools.wraps(method)
+    def call(task: AsyncRunningTask, /, *args: Any, **kwargs: Any) -> Pending:
+        task.calls.check()
+        return Pending(task.calls, method.__name__, method(task, *args, **kwargs))
+
+    return typing.cast(F, call)
+
+
 class AsyncRunningTask(BaseTask):
     """The task that an async function works on. It has the methods of RunningTask.
+
+    Await `step`, `spawn`, `gather`, `call`, `sleep`, `ask` and `stream`, or else the task fails.
 
     Steps and waits may run concurrently, with `asyncio.gather` or a `TaskGroup`. If one member
     waits or fails, the running steps of the others still finish and are stored. A step whose caller
@@ -370,6 +403,8 @@ class AsyncRunningTask(BaseTask):
         super().__init__(journal, report)
         self._works: set[asyncio.Task[Any]] = set()  # the loop has only weak references to them
         self._orphans: dict[Step, _Orphan] = {}
+        self.calls = Calls(journal)
+        """For the worker: the calls that the function still has to await."""
 
     @overload
     async def step(
@@ -391,13 +426,14 @@ class AsyncRunningTask(BaseTask):
         self, name: str, function: Callable[..., Any], /, *args: Any, returns: Any, **kwargs: Any
     ) -> Any: ...
 
+    @_awaited
     async def step(
         self, name: str, function: Callable[..., Any], /, *args: Any, returns: Any = None, **kwargs: Any
     ) -> Any:
         """Like `RunningTask.step`. The function runs in the event loop, so pass one that blocks to
         `asyncio.to_thread`: `await task.step("read", asyncio.to_thread, read, path)`."""
         journal = self._journal
-        decode = result_decoder(function, returns)
+        decode = self._decoder(name, function, returns)
         if self._orphans:
             await self._cancel_orphans()
         step = journal.begin(name)
@@ -450,6 +486,10 @@ class AsyncRunningTask(BaseTask):
             orphan.cancel()
         await asyncio.wait([orphan.work for orphan in orphans])
 
+    def completed(self, result: object) -> Outcome:
+        self.calls.check(at_end=True)
+        return super().completed(result)
+
     def function_ended(self, error: BaseException | None) -> None:
         if not self._orphans:
             return
@@ -462,10 +502,11 @@ class AsyncRunningTask(BaseTask):
             if not by_group or self._journal.suspended or any(cause is orphan.cancellation for cause in timeouts):
                 orphan.cancel()
 
+    @_awaited
     async def spawn(
         self,
         name: str,
-        type: str | None = None,
+        type: str | Callable[..., Any] | None = None,
         payload: object = None,
         *,
         returns: Any = None,
@@ -478,15 +519,17 @@ class AsyncRunningTask(BaseTask):
             await signal.wait_async()
         return _child(name, spawned, returns)
 
+    @_awaited
     async def gather(self, children: Iterable[Child], *, return_exceptions: bool = False) -> list[Any]:
         """Like `RunningTask.gather`."""
         results = self._results(list(children), return_exceptions)
         return await self._suspend() if results is None else results
 
+    @_awaited
     async def call(
         self,
         name: str,
-        type: str | None = None,
+        type: str | Callable[..., Any] | None = None,
         payload: object = None,
         *,
         returns: Any = None,
@@ -496,16 +539,19 @@ class AsyncRunningTask(BaseTask):
         self._spawn(name, type, payload, options, None)
         return (await self.gather([Child("", name, returns)]))[0]
 
+    @_awaited
     async def sleep(self, name: str, duration: _json.Seconds) -> None:
         """Like `RunningTask.sleep`."""
         if not self._journal.sleep(name, duration):
             await self._suspend()
 
+    @_awaited
     async def ask(self, question: object) -> Any:
         """Like `RunningTask.ask`."""
         answered = self._journal.ask(question)
         return await self._suspend() if answered is None else msgspec.json.decode(answered.result)
 
+    @_awaited
     async def stream(self, chunk: object) -> None:
         """Like `RunningTask.stream`."""
         if (signal := self._journal.stream(chunk, asyncio.get_running_loop())) is not None:
