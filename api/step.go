@@ -122,9 +122,12 @@ type Step struct {
 	Result      json.RawMessage `json:"result,omitempty"`
 	ResultBytes int             `json:"result_bytes,omitzero"`
 	Error       *TaskError      `json:"error,omitempty"`
-	TaskID      TaskID          `json:"task_id,omitzero"`   // StepTask
-	Until       Timestamp       `json:"until,omitzero"`     // StepSleep
-	Question    json.RawMessage `json:"question,omitempty"` // StepQuestion
+	// Handled says that the function has caught the step's Error and gone on. Workers raise the error
+	// again instead of repeating the step, so that the function takes the same branch.
+	Handled  bool            `json:"handled,omitzero"`
+	TaskID   TaskID          `json:"task_id,omitzero"`   // StepTask
+	Until    Timestamp       `json:"until,omitzero"`     // StepSleep
+	Question json.RawMessage `json:"question,omitempty"` // StepQuestion
 }
 
 // StepList selects a page of steps.

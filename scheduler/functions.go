@@ -52,13 +52,18 @@ func (t *task) function() string {
 	return t.new.Type
 }
 
+func (t *task) need() affinity.Need {
+	function := t.function()
+	return affinity.Need{Function: function, Bound: function != t.new.Type}
+}
+
 // bind notes which function of its agent a lease has chosen for a task without a type.
 func (x *tx) bind(t *task, function string) {
 	if function == "" && t.Work == nil {
 		return
 	}
 	w := t.NeedWork()
-	if function != w.Function && w.Function != "" && w.Steps > 0 { // their names may mean something else now
+	if function != w.Function && w.Unbound && w.Steps > 0 { // their names may mean something else now
 		x.journal(t).ForgetSteps(w)
 	}
 	w.Function, w.Unbound = function, false
@@ -74,9 +79,9 @@ func (t *task) unbind() {
 // offer returns the description by which an agent competes for a task. The result has no
 // Description if the agent has no function for the task.
 func (t *task) offer(a *agent) (best similar) {
-	function := t.function()
+	need := t.need()
 	for _, d := range a.descriptions() {
-		if !d.Takes(function) || declines(t.Declined, a, d, t.byVector()) {
+		if !d.Takes(need) || declines(t.Declined, a, d, t.byVector()) {
 			continue
 		}
 		s := similar{Agent: a, Description: d, Similarity: 1}
@@ -129,11 +134,11 @@ func (s *state) offersFunctions(q *queue) bool {
 // lacksFunction returns why a ready task waits if no agent that is present has a function for it.
 func (d *dispatcher) lacksFunction(t *task, now int64) string {
 	function := t.function()
-	if !t.queue.byFunction || slices.ContainsFunc(d.registered().of(t.queue.name).List, func(a *agent) bool {
+	if !t.queue.byFunction && !t.need().Bound || slices.ContainsFunc(d.registered().of(t.queue.name).List, func(a *agent) bool {
 		if function == "" && len(t.new.Vector) == 0 {
 			return len(a.config.Functions) <= 1 && a.present(now)
 		}
-		return a.present(now) && slices.ContainsFunc(a.descriptions(), func(d *affinity.Description) bool { return d.Takes(function) })
+		return a.present(now) && slices.ContainsFunc(a.descriptions(), func(d *affinity.Description) bool { return d.Takes(t.need()) })
 	}) {
 		return ""
 	}

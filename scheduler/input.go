@@ -50,6 +50,7 @@ func (x *tx) storeQuestion(t *task, question []byte, name string) (refusal, err 
 	}
 	step := x.newStep(t, j, name, api.StepQuestion, old)
 	step.Question, t.Work.Asking = question, step.Number
+	t.Work.BegunAt, t.Work.BegunBy = x.now, t.Attempt
 	j.Put(step)
 	return nil, nil
 }

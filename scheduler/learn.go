@@ -111,7 +111,7 @@ func (x *tx) reassign(c commands.Reassign) (value any, refusal, err error) {
 		x.set(t, api.TaskBlocked) // the listener must see it leave the queue before it changes
 	}
 	t.new.AgentID, t.Preferred, t.Declined, t.failedBy = a.id, "", nil, nil
-	if a.missing([]string{functionTag + t.function()}) != "" {
+	if !slices.ContainsFunc(a.descriptions(), func(d *affinity.Description) bool { return d.Takes(t.need()) }) {
 		t.unbind()
 	}
 	if taken || status == api.TaskQueued {

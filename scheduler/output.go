@@ -20,8 +20,14 @@ func (x *tx) addOutput(t *task, j journal.Writer, c *commands.Call) error {
 	}
 	w := t.NeedWork()
 	w.Sent = c.OutputOffset + len(c.Output)
+	return x.toStream(t, func() error { return j.Append(w, c.Output[repeated:], t.Attempt, x.now, t.queue.expiredBy(x.now)) })
+}
+
+// toStream calls write, and tells readers if it has added to the stream of a task.
+func (x *tx) toStream(t *task, write func() error) error {
+	w := t.Work
 	before := w.Stream.Last
-	if err := j.Append(w, c.Output[repeated:], t.Attempt, x.now, t.queue.expiredBy(x.now)); err != nil || w.Stream.Last == before {
+	if err := write(); err != nil || w.Stream.Last == before {
 		return err
 	}
 	if end := (streamEnd{t, w.Stream.Last}); t.queue.durable() {

@@ -79,7 +79,7 @@ func (s *Scheduler) redriveAll(ctx context.Context, queue string, tasks []ordina
 			}
 		}
 		for len(r.rest) > 0 {
-			r, err = s.redrive(context.WithoutCancel(ctx), queue, r.rest)
+			r, err = s.redrive(context.WithoutCancel(ctx), commands.Redrive{Queue: queue, IDs: r.rest})
 			// Agents may have made room since. But the tasks that are left come first, because later
 			// ones may depend on them.
 			if n += r.tasks; err != nil || r.full {
@@ -90,22 +90,22 @@ func (s *Scheduler) redriveAll(ctx context.Context, queue string, tasks []ordina
 	return n, nil
 }
 
-func (s *Scheduler) redrive(ctx context.Context, queue string, ids []api.TaskID) (r redriven, err error) {
+func (s *Scheduler) redrive(ctx context.Context, c commands.Redrive) (r redriven, err error) {
 	if _, err := s.lead(); err != nil {
 		return r, err
 	}
 	s.state.Lock()
-	q := s.state.queues[queue]
+	q := s.state.queues[c.Queue]
 	durable := q != nil && q.durable()
 	s.state.Unlock()
 	if q == nil {
-		return r, errNoQueue(queue)
+		return r, errNoQueue(c.Queue)
 	}
 	var value any
 	if durable {
-		value, err = s.propose(ctx, commands.EncodeJSON(commands.CommandRedrive, commands.Redrive{Queue: queue, IDs: ids}))
+		value, err = s.propose(ctx, commands.EncodeJSON(commands.CommandRedrive, c))
 	} else {
-		s.inMemory(func(x *tx) { value, _, err = x.redrive(commands.Redrive{Queue: queue, IDs: ids}) })
+		s.inMemory(func(x *tx) { value, _, err = x.redrive(c) })
 	}
 	r, _ = value.(redriven)
 	return r, err
@@ -149,7 +149,8 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			rest = append(idsOf(tasks[i:]), rest...)
 			break
 		}
-		if full = q.depth(false) >= q.config.MaxDepth+q.config.MaxOverflow; full {
+		ofRun := c.Children || t.Work != nil && failedByChild(t.Failure) // a run goes on as a whole
+		if full = !ofRun && q.depth(false) >= q.config.MaxDepth+q.config.MaxOverflow; full {
 			break
 		}
 		if doomed, err := x.doomed(t); err != nil {

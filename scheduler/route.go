@@ -85,7 +85,7 @@ func (d *dispatcher) agentsOf(q *queue) iter.Seq[*agent] {
 }
 
 // constrained reports whether the task may only go to certain agents.
-func (t *task) constrained() bool { return t.queue.byFunction || t.choosy() }
+func (t *task) constrained() bool { return t.queue.byFunction || t.need().Bound || t.choosy() }
 
 // choosy reports whether more than its function decides which agents may get the task. Only then is
 // the decision worth a row.
@@ -118,7 +118,7 @@ func (d *dispatcher) query(t *task, now int64) query {
 	q := t.queue
 	return query{of: d.registered().of(q.name), declined: t.Declined, avoided: t.avoided(),
 		request: affinity.Request[*agent]{Vector: t.new.Vector, Text: t.new.Text, Tags: t.tags(), Pin: t.new.AgentID,
-			Function: t.function(), MinSimilarity: q.config.Routing.MinSimilarity, Model: q.training.model, Now: now}}
+			Need: t.need(), MinSimilarity: q.config.Routing.MinSimilarity, Model: q.training.model, Now: now}}
 }
 
 func (q query) run() ranking {

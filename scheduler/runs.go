@@ -213,9 +213,10 @@ func (s *Scheduler) redriveChildren(ctx context.Context, id api.TaskID) error {
 		if t.Status == api.TaskFailed {
 			failed = append(failed, t)
 		}
-		for n := 1; n <= j.Steps && err == nil && t.Status == api.TaskFailed && failedByChild(t.Error); n++ {
-			var step *journal.Step
-			if step, err = j.Step(n); step != nil && step.Kind == api.StepTask && step.Status == api.StepFailed {
+		if t.Status == api.TaskFailed && failedByChild(t.Error) {
+			var steps []*journal.Step
+			steps, err = j.fatalChildren()
+			for _, step := range steps {
 				next = append(next, step.TaskID)
 			}
 		}
@@ -224,7 +225,8 @@ func (s *Scheduler) redriveChildren(ctx context.Context, id api.TaskID) error {
 		}
 	}
 	for i := len(failed) - 1; i > 0; i-- {
-		if _, err := s.redrive(ctx, failed[i].Queue, []api.TaskID{failed[i].ID}); err != nil && api.CodeOf(err) != api.CodeQueueNotFound {
+		c := commands.Redrive{Queue: failed[i].Queue, IDs: []api.TaskID{failed[i].ID}, Children: true}
+		if _, err := s.redrive(ctx, c); err != nil && api.CodeOf(err) != api.CodeQueueNotFound {
 			return err
 		}
 	}
@@ -233,31 +235,69 @@ func (s *Scheduler) redriveChildren(ctx context.Context, id api.TaskID) error {
 
 func failedByChild(e *api.TaskError) bool { return e != nil && e.Code == api.ErrorChildFailed }
 
-// restartSteps prepares the steps for a redrive of a task. The step that has called it waits again.
-// If the task has failed because of a child, it calls the children anew that could not be redriven.
+// fatalChildren returns the steps of the failed children that a task has not dealt with. These
+// include all that were called together with the one that its error names.
+func (r *recorded) fatalChildren() (steps []*journal.Step, err error) {
+	named, err := r.Named(r.failedStep)
+	for n := 1; n <= r.Steps && err == nil; n++ {
+		var step *journal.Step
+		if step, err = r.Step(n); step != nil && step.Kind == api.StepTask && step.Status == api.StepFailed &&
+			(!r.handled(step) || named != nil && step.Attempt >= named.Attempt) {
+			steps = append(steps, step)
+		}
+	}
+	return steps, err
+}
+
+// restartSteps prepares the steps for a redrive of a task.
 func (x *tx) restartSteps(t *task) error {
 	if t.Work == nil {
 		return nil
 	}
 	t.Work.Waits, t.Work.DelayedSince, t.Work.RunCancelled, t.shown = 0, 0, false, t.Work.Stream.Last
-	j, step, err := x.parentStep(t)
-	if step != nil {
-		step.Status, step.EndedAt, step.Error = api.StepWaiting, 0, nil
-		j.Put(step)
-	}
-	if t.Failure == nil {
+	if err := x.reopenParentStep(t); err != nil {
 		return err
 	}
-	unstable := t.Failure.Code == api.ErrorUnstableQuestion // workers count the answers that they did not use
-	j = x.journal(t)
-	for n := 1; n <= t.Work.Steps && err == nil && (unstable || failedByChild(t.Failure)); n++ {
-		if step, err = j.Step(n); step == nil {
-			continue
+	j, r := x.journal(t), x.s.recorded(t)
+	r.Reader = j.Reader
+	if failedByChild(t.Failure) { // the task calls those children anew that could not be redriven
+		steps, err := r.fatalChildren()
+		if err != nil {
+			return err
 		}
-		if unstable && step.Kind == api.StepQuestion || !unstable && step.Kind == api.StepTask && step.Status == api.StepFailed {
+		for _, step := range steps {
 			step.Void = true
 			j.Put(step)
 		}
 	}
-	return err
+	unstable := t.Failure != nil && t.Failure.Code == api.ErrorUnstableQuestion // workers count the answers that they did not use
+	for n := 1; n <= t.Work.Steps; n++ {
+		step, err := j.Step(n)
+		switch {
+		case err != nil:
+			return err
+		case step == nil:
+		case step.Kind == api.StepQuestion && unstable:
+			step.Void = true
+			j.Put(step)
+		case step.Kind == api.StepSleep && int64(step.Until) > x.now: // the task has failed during this sleep
+			step.Status, step.EndedAt = api.StepWaiting, 0
+			j.Put(step)
+		}
+	}
+	return nil
+}
+
+// reopenParentStep makes the step that has called a task wait again, unless the parent has seen the
+// failure and is going on.
+func (x *tx) reopenParentStep(t *task) error {
+	j, step, err := x.parentStep(t)
+	if step == nil {
+		return err
+	}
+	if parent := x.s.tasks[t.Work.Parent]; parent == nil || !wentOnAfter(parent.Work, step) {
+		step.Status, step.EndedAt, step.Error, step.Void = api.StepWaiting, 0, nil, false
+		j.Put(step)
+	}
+	return nil
 }

@@ -30,13 +30,30 @@ func (x *tx) journal(t *task) journal.Writer {
 type recorded struct {
 	journal.Reader
 	commands.Work
+	failedStep string // that the task's last error names
+}
+
+// handled reports whether the function has gone on after a step failed. It has if a step began
+// later, unless the step's error has failed the task's last attempt.
+func (r *recorded) handled(s *journal.Step) bool {
+	return s.Status == api.StepFailed && wentOnAfter(&r.Work, s) && s.Name != r.failedStep
+}
+
+// wentOnAfter reports whether a task has begun a step after it could see how s ended. It sees the
+// end of a child only in a later attempt.
+func wentOnAfter(w *commands.Work, s *journal.Step) bool {
+	return int64(s.EndedAt) <= w.BegunAt && (s.Kind != api.StepTask || s.Attempt < w.BegunBy)
 }
 
 func (s *state) recorded(t *task) recorded {
+	r := recorded{Reader: journal.Reader{Task: t.id, Rows: t.rows}, Work: t.Worked()}
 	if t.queue.durable() {
-		return recorded{journal.Reader{Task: t.id, Rows: s.store.Reader}, t.Worked()}
+		r.Rows = s.store.Reader
 	}
-	return recorded{journal.Reader{Task: t.id, Rows: t.rows}, t.Worked()}
+	if t.Failure != nil {
+		r.failedStep = t.Failure.Step
+	}
+	return r
 }
 
 // recorded takes the state's lock.
@@ -71,6 +88,7 @@ func (s *Scheduler) Steps(ctx context.Context, id api.TaskID, l api.StepList) (s
 		if step == nil || step.Void {
 			continue
 		}
+		step.Handled = step.Kind == api.StepFunction && j.handled(step)
 		size := reqctx.StepBytes(&step.Step)
 		if !l.WithoutResults {
 			size += step.ResultBytes
@@ -229,6 +247,7 @@ func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, old *journal.S
 	step := x.newStep(t, j, n.Name, n.Kind(), old)
 	if n.Error == nil {
 		x.progressed(t)
+		t.Work.BegunAt, t.Work.BegunBy = max(t.Work.BegunAt, x.now-max(n.DurationMS-1, 0)), t.Attempt // the duration is rounded
 	}
 	switch step.Kind {
 	case api.StepSleep:
@@ -244,6 +263,7 @@ func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, old *journal.S
 		if j.End(step, x.now, n.Result, n.Error); n.Error != nil {
 			return step, j.Failed(n.Name)
 		}
+		return step, x.toStream(t, func() error { return j.Completed(t.Work, n.Name, t.Attempt, x.now) })
 	}
 	return step, nil
 }

@@ -199,9 +199,11 @@ func TestStream(t *testing.T) {
 		}
 		h.failWith(task, "x", false)
 		task = h.next()
-		h.must(h.write(task, 0, chunk("t", "3"), chunk("s", "4")))
+		h.must(h.write(task, 0, chunk("t", "3")))
+		h.record(task, returned("s", "0")) // without streaming this time
+		h.must(h.write(task, 1, chunk("t", "4")))
 		h.complete(task)
-		want := []string{"1 chunk s1", "2 chunk s2", "3 chunk t3", "4 attempt s", "5 chunk s4", "5 end "}
+		want := []string{"1 chunk s1", "2 chunk s2", "3 chunk t3", "4 attempt s", "5 chunk t4", "5 end "}
 		for after := range 6 {
 			if got, err := h.streamOf(task.ID, uint64(after)); !slices.Equal(got, want[after:]) || err != nil {
 				t.Fatalf("after %d: got %q, %v", after, got, err)
@@ -299,6 +301,79 @@ func TestRedriveFromFailedChild(t *testing.T) {
 			t.Fatalf("got the children %v", ids)
 		}
 	})
+}
+
+func TestHandledFailures(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{})
+		f := func(want bool) {
+			t.Helper()
+			if steps, _, err := h.s.Steps(background, task.ID, api.StepList{}); err != nil || steps[0].Handled != want {
+				t.Fatalf("got %+v, %v", steps, err)
+			}
+		}
+		h.pass(10)
+		h.record(task, api.NewStep{Name: "primary", Error: &api.TaskError{Code: "x"}})
+		h.pass(1)
+		h.record(task, api.NewStep{Name: "concurrent", DurationMS: 5})
+		f(false)
+		h.record(task, returned("fallback", "1"))
+		f(true)
+		h.must(h.under(task, api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: "x", Step: "primary"}}).Err)
+		f(false)
+	})
+}
+
+// TestRedriveKeepsDecisions redrives a parent that has dealt with one failed child, and not with
+// others, whose queue is full.
+func TestRedriveKeepsDecisions(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.agent("a", 10, "q")
+	root := h.start(api.NewTask{})
+	card := h.record(root, child("card"))[0]
+	h.waitFor(root, "card")
+	h.failWith(h.next(), "x", true)
+	root = h.next()
+	h.record(root, returned("invoice", "1"), child("ship 1"), child("ship 2"), api.NewStep{Name: "nap", SleepMS: 1000})
+	h.pass(1)
+	h.waitFor(root, "ship 1", "ship 2")
+	h.failWith(h.next(), "x", true)
+	h.failWith(h.next(), "x", true)
+	h.must(h.under(h.next(), api.TaskCall{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: api.ErrorChildFailed, Step: "ship 1"}}).Err)
+	h.queue("q", func(c *api.QueueConfig) { c.MaxDepth, c.MaxOverflow = 1, 0 })
+	_, err := h.s.Redrive(background, "q", []api.TaskID{root.ID})
+	h.must(err)
+	h.wantStatus(card, api.TaskFailed)
+	h.wantStatus(root.ID, api.TaskQueued)
+	h.wantSteps(root.ID, "card failed, invoice completed 1, ship 1 waiting, ship 2 waiting, nap waiting")
+}
+
+func TestRedriveDuringSleep(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{Deadline: api.Timestamp(h.now + 10)})
+		h.record(task, api.NewStep{Name: "embargo", SleepMS: 1000})
+		h.waitFor(task, "embargo")
+		h.pass(10)
+		_, err := h.s.Redrive(background, "q", nil)
+		h.must(err)
+		h.wantSteps(task.ID, "embargo waiting")
+	})
+}
+
+func TestJournalsInMemoryAreBounded(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("q", func(c *api.QueueConfig) { c.Durability = api.InMemory })
+	h.agent("a", 1, "q")
+	for range 70 {
+		task := h.start(api.NewTask{})
+		h.record(task, returned("large", strings.Repeat("1", api.MaxTaskBytes)))
+		h.complete(task)
+	}
+	if kept := len(h.s.state.volatile.done); kept != 63 {
+		t.Fatalf("%d tasks are kept", kept)
+	}
 }
 
 func TestSuspectsRunApart(t *testing.T) {

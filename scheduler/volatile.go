@@ -9,6 +9,9 @@ import (
 // results.
 const volatileDoneMax = 10_000
 
+// volatileJournalBytesMax limits the journals of these tasks together.
+const volatileJournalBytesMax = 64 << 20
+
 // volatileKeysMax is how many idempotency keys are kept for tasks that are only in memory. If there
 // are more, old ones are dropped.
 const volatileKeysMax = 100_000
@@ -23,6 +26,7 @@ type volatile struct {
 	done      map[api.TaskID]*task // terminal tasks
 	order     []endedTask          // the tasks in done in the order of their end, as a ring buffer with gaps
 	at        int                  // index in order for the next task
+	journals  int                  // bytes of the journals of the tasks in done
 	decisions map[api.TaskID][]*api.Decision
 	keys      map[volatileKey]commands.SubmittedEarlier
 	last      uint64  // last number given out
@@ -33,9 +37,10 @@ type volatile struct {
 // endedTask lets drop remove a terminal task without reading the task, which has long left the
 // processor's caches. The zero value is a gap.
 type endedTask struct {
-	id     api.TaskID
-	queue  *queue
-	status api.TaskStatus
+	id      api.TaskID
+	queue   *queue
+	status  api.TaskStatus
+	journal int32 // bytes
 }
 
 type volatileKey struct {
@@ -60,7 +65,14 @@ func (v *volatile) keep(s *state, t *task) {
 		v.order = append(v.order, endedTask{})
 	}
 	v.drop(v.at)
-	v.done[t.id], v.order[v.at], t.keptAt = t, endedTask{t.id, t.queue, t.Status}, int32(v.at)
+	size := min(t.rows.Bytes(), volatileJournalBytesMax)
+	v.journals += size
+	for i := 1; v.journals > volatileJournalBytesMax; i++ {
+		if at := (v.at + i) % len(v.order); v.order[at].journal > 0 {
+			v.drop(at)
+		}
+	}
+	v.done[t.id], v.order[v.at], t.keptAt = t, endedTask{t.id, t.queue, t.Status, int32(size)}, int32(v.at)
 	v.at = (v.at + 1) % volatileDoneMax
 	if len(v.keys) > volatileKeysMax {
 		for k, e := range v.keys {
@@ -77,6 +89,7 @@ func (v *volatile) forget(t *task) { v.drop(int(t.keptAt)) }
 func (v *volatile) drop(at int) {
 	if e := v.order[at]; e.queue != nil {
 		e.queue.counts[e.status]--
+		v.journals -= int(e.journal)
 		delete(v.done, e.id)
 		delete(v.decisions, e.id)
 		v.order[at] = endedTask{}

@@ -96,6 +96,7 @@ func (x *tx) delay(t *task, c *commands.Call) error {
 	reason.Code = cmp.Or(reason.Code, api.ErrorDelayed)
 	w := t.NeedWork()
 	w.DelayedSince = min(cmp.Or(w.DelayedSince, x.now), x.now)
+	w.BegunAt = min(w.BegunAt, t.Started-1) // any step that has failed in this attempt may have met the same limit
 	delayed := x.now - w.DelayedSince
 	if t.new.Deadline == 0 && delayed >= api.MaxDelayedMillis {
 		return x.fail(t, reason, false, c.DelayMS)
@@ -134,7 +135,7 @@ func (x *tx) parentStep(child *task) (j journal.Writer, step *journal.Step, err 
 // keeps it however long it lives. It queues the parent if that has waited for no other child.
 func (x *tx) childEnded(child *task) error {
 	j, step, err := x.parentStep(child)
-	if step == nil {
+	if step == nil || step.Status != api.StepWaiting {
 		return err
 	}
 	parent := x.s.tasks[child.Work.Parent]

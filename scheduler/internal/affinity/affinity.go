@@ -92,11 +92,11 @@ func (of *Agents[A]) Finish(size int, margin float64, quantize bool) {
 
 // Request is a task for which Nearest looks for agents.
 type Request[A Agent] struct {
-	Vector        []float32
-	Text          string
-	Tags          []string
-	Pin           string
-	Function      string                     // see Description.Takes
+	Vector []float32
+	Text   string
+	Tags   []string
+	Pin    string
+	Need
 	Skip          func(A, *Description) bool // reports whether an agent must be left out; nil: none
 	MinSimilarity float64
 	Model         *Model // nil: agents are ranked by their similarity
@@ -237,7 +237,7 @@ func (of *Agents[A]) Nearest(r *Request[A]) (c Comparison[A]) {
 }
 
 func (r *Request[A]) suits(a A, d *Description) (suits, active bool) {
-	if !d.Takes(r.Function) || r.Skip != nil && r.Skip(a, d) {
+	if !d.Takes(r.Need) || r.Skip != nil && r.Skip(a, d) {
 		return false, false
 	}
 	return a.Suits(r.Tags, r.Pin, r.Now)

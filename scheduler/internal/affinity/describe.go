@@ -77,10 +77,15 @@ func DescribeAll(config *api.AgentConfig, functions map[string][][]float32) []*D
 	return all
 }
 
-// Takes reports whether a task may get this description. function is the name of the function that
-// the task needs, or empty if its vector chooses one.
-func (d *Description) Takes(function string) bool {
-	return d.Function == "" || d.Function == function || function == "" && !d.byName
+// Need says which function a task needs.
+type Need struct {
+	Function string // empty: its vector chooses one
+	Bound    bool   // an agent that lists no functions will not do
+}
+
+// Takes reports whether a task may get this description.
+func (d *Description) Takes(n Need) bool {
+	return d.Function == n.Function || d.Function == "" && !n.Bound || n.Function == "" && !d.byName
 }
 
 // Similarity returns the similarity of the description to a task's vector.

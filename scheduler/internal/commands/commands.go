@@ -401,8 +401,9 @@ type (
 	}
 	// Redrive queues failed tasks again.
 	Redrive struct {
-		Queue string       `json:"queue"`
-		IDs   []api.TaskID `json:"ids"`
+		Queue    string       `json:"queue"`
+		IDs      []api.TaskID `json:"ids"`
+		Children bool         `json:"children,omitempty"` // they get in even if the queue is full. From rules 7 on
 	}
 	// ChangeTasks cancels, updates or deletes the tasks in IDs that have one of the statuses.
 	ChangeTasks struct {

@@ -24,6 +24,8 @@ type Work struct {
 	Awaiting     int   // children for which it is blocked
 	Waits        int   // releases with wait_for, since the submission or the last redrive
 	Crashes      int   // attempts in a row whose agents have died without storing a step
+	BegunAt      int64 // the latest start of a step that has not failed
+	BegunBy      int   // the last attempt that has stored such a step
 	DelayedSince int64 // when the current series of delays began; 0: there is none
 }
 
@@ -51,8 +53,9 @@ func (h *Header) NeedWork() *Work {
 	return h.Work
 }
 
-func (w *Work) numbers() [9]*int {
-	return [...]*int{&w.ParentStep, &w.Steps, &w.StepBytes, &w.Children, &w.Sent, &w.Asking, &w.Awaiting, &w.Waits, &w.Crashes}
+func (w *Work) numbers() [10]*int {
+	return [...]*int{&w.ParentStep, &w.Steps, &w.StepBytes, &w.Children, &w.Sent, &w.Asking, &w.Awaiting, &w.Waits, &w.Crashes,
+		&w.BegunBy}
 }
 
 func (w *Work) append(dst []byte) []byte {
@@ -65,7 +68,7 @@ func (w *Work) append(dst []byte) []byte {
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, t.Dropped), t.Last)
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, t.Bytes), t.OldestAt)
 	}
-	return binary.AppendUvarint(dst, w.DelayedSince)
+	return binary.AppendUvarint(binary.AppendUvarint(dst, w.BegunAt), w.DelayedSince)
 }
 
 func readWork(r *binary.Reader) *Work {
@@ -76,7 +79,7 @@ func readWork(r *binary.Reader) *Work {
 	for _, t := range [...]*Tail{&w.Stream, &w.Log} {
 		*t = Tail{r.Uvarint(), r.Uvarint(), r.Int(), r.Int64()}
 	}
-	w.DelayedSince = r.Int64()
+	w.BegunAt, w.DelayedSince = r.Int64(), r.Int64()
 	return w
 }
 

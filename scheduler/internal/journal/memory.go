@@ -25,6 +25,19 @@ func (m *Memory) Row(_ byte, key []byte) (row []byte, ok bool, err error) {
 	return bytes.Clone(row), ok, nil
 }
 
+// Bytes returns about how much memory the rows take. A nil Memory is empty.
+func (m *Memory) Bytes() (n int) {
+	if m == nil {
+		return 0
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for key, row := range m.rows {
+		n += len(key) + len(row) + itemBytes
+	}
+	return n
+}
+
 // PutRow implements Batch.
 func (m *Memory) PutRow(_ byte, key, value []byte) {
 	m.mu.Lock()
