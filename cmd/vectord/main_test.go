@@ -122,7 +122,7 @@ func TestPrecedence(t *testing.T) {
 	f(nil, nil, defaults)
 	f([]string{"VECTORD_HTTP=from-env", "HTTP=x"}, nil, with(func(c *serveCmd) { c.HTTP = "from-env" }))
 	f([]string{"VECTORD_KERNEL=go"}, nil, defaults) // neither a setting nor an error
-	f([]string{"VECTORD_MINILM_DIR=models"}, nil, defaults)
+	f([]string{"VECTORD_MINILM_DIR=models", "VECTORD_BINARY=bin/vectord"}, nil, defaults)
 	f([]string{"VECTORD_GRPC=from-env"}, nil, with(func(c *serveCmd) { c.GRPC = "from-env" }))
 	f([]string{"VECTORD_GRPC=from-env"}, []string{"--grpc="}, with(func(c *serveCmd) { c.GRPC = "" }))
 	f([]string{"VECTORD_HTTP=from-env"}, []string{"--http", "from-flag"},

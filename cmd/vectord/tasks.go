@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"io"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
@@ -146,7 +148,7 @@ type tasksShowCmd struct {
 	serverFlags `embed:""`
 }
 
-// Run prints the task and the decisions that chose its agents.
+// Run prints the task, its traceback, steps and log, and the decisions that chose its agents.
 func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 	task, err := server.Task(s.Ctx, c.Task)
 	if err != nil {
@@ -155,7 +157,15 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 	if c.JSON {
 		return c.listing(s).add(task)
 	}
-	if err := fieldsOf(s, task); err != nil {
+	brief := task
+	brief.Error = task.Error.Brief()
+	if err := fieldsOf(s, brief); err != nil {
+		return err
+	}
+	if brief.Error != task.Error {
+		fmt.Fprintf(s.Stdout, "\nTraceback:\n%s\n", printable(task.Error.Traceback))
+	}
+	if err := cmp.Or(c.showSteps(s, server, &task), c.showLog(s, server)); err != nil {
 		return err
 	}
 	decisions, err := server.Decisions(s.Ctx, c.Task)
@@ -176,6 +186,54 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 		}
 	}
 	return list.end("")
+}
+
+// printable keeps a worker's text from sending commands to the terminal.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+			return unicode.ReplacementChar
+		}
+		return r
+	}, strings.TrimRight(text, "\n"))
+}
+
+func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Task) error {
+	if task.Steps == 0 {
+		return nil
+	}
+	fmt.Fprintln(s.Stdout, "\nSteps:")
+	list := c.listing(s, "STEP", "KIND", "STATUS", "ATTEMPT", "CHILD", "ERROR")
+	for page := (api.StepList{WithoutResults: true}); ; {
+		steps, next, err := server.Steps(s.Ctx, task.ID, page)
+		for i := 0; i < len(steps) && err == nil; i++ {
+			step, child, failure := &steps[i], "", ""
+			if step.Kind == api.StepTask {
+				child = step.TaskID.String()
+			}
+			if step.Error != nil {
+				failure = step.Error.Code
+			}
+			err = list.add(nil, step.Name, step.Kind, step.Status, step.Attempt, child, failure)
+		}
+		if err != nil {
+			return err
+		}
+		if page.After = next; next == 0 {
+			return list.end("")
+		}
+	}
+}
+
+func (c *tasksShowCmd) showLog(s *session, server *client.Client) error {
+	logs, err := server.Logs(s.Ctx, c.Task)
+	if len(logs.Lines) > 0 {
+		fmt.Fprintln(s.Stdout, "\nLog:")
+	}
+	for _, line := range logs.Lines {
+		fmt.Fprintf(s.Stdout, "%s  %-7s  %s\n", line.Time, line.Level, printable(line.Log))
+	}
+	return err
 }
 
 type tasksFollowCmd struct {

@@ -59,10 +59,14 @@ func TestOperators(t *testing.T) {
 	f(exitOK, "ann +active +1 +2", "agents", "list")
 	f(exitOK, "capacity +2\n.*Its tasks:.*"+one, "agents", "show", "ann")
 	f(exitOK, "desk +1 +1 +0", "queues", "list")
-	_, err = c.CallTask(ctx, api.TaskCall{Kind: api.CallFail, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Final: true,
-		Error: api.TaskError{Code: "no_stamps", Message: "none left"}})
+	_, err = c.CallTask(ctx, api.TaskCall{Kind: api.CallHeartbeat, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
+		Steps: []api.NewStep{{Name: "write"}}, Output: []api.Output{{Log: "looking for stamps"}}})
 	must(err)
-	f(exitOK, `status +failed\n.*payload +{"user":7,"to":"ada"}`, "tasks", "show", one)
+	_, err = c.CallTask(ctx, api.TaskCall{Kind: api.CallFail, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Final: true,
+		Error: api.TaskError{Code: "no_stamps", Message: "none left", Traceback: "in send\nin main"}})
+	must(err)
+	f(exitOK, `status +failed\n.*payload +{"user":7,"to":"ada"}.*in send\nin main\n.*write +function +completed.*info +looking`,
+		"tasks", "show", one)
 	f(exitTaskFailed, "failed", "tasks", "follow", one)
 	f(exitOK, one+" +failed.*no_stamps: none left", "tasks", "list", "--status", "failed,cancelled")
 	f(exitOK, "^redriven 1\n$", "tasks", "redrive", one)

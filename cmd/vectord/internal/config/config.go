@@ -62,7 +62,7 @@ func Load(path string, environ, names []string) (Settings, error) {
 			continue
 		}
 		name, ok := byVariable[variable]
-		if !ok && serviceLink(variable, value) {
+		if !ok && (serviceLink(variable, value) || variable == binaryVariable) {
 			continue
 		}
 		if !ok {
@@ -74,6 +74,9 @@ func Load(path string, environ, names []string) (Settings, error) {
 	}
 	return settings, nil
 }
+
+// binaryVariable tells the client libraries which program to start. It is no setting.
+const binaryVariable = "VECTORD_BINARY"
 
 // serviceLinkName matches the variables that Kubernetes sets in every pod if there is a service
 // named vectord.
