@@ -130,6 +130,18 @@ func (e *ChildFailed) Error() string {
 	return fmt.Sprintf("child %q has failed with %s: %s", e.Child.Name, e.Reason.Code, e.Reason.Message)
 }
 
+// StepFailed stands for the error of a step in an earlier run, after which the function went on.
+// [Step] returns it so that the function takes the same branch again. If the function returns it,
+// the attempt fails as with any error, and the next attempt runs the step.
+type StepFailed struct {
+	Step    string
+	Code    string // of the original error
+	Message string
+}
+
+// Error returns the text of the original error.
+func (e *StepFailed) Error() string { return e.Message }
+
 // stepError says in which step an error has happened.
 type stepError struct {
 	step string
@@ -191,6 +203,8 @@ func interpret(err error) api.TaskCall {
 		}
 	} else if child, ok := errors.AsType[*ChildFailed](err); ok {
 		e.Code, e.Step, call.Final = api.ErrorChildFailed, child.Child.Name, true
+	} else if step, ok := errors.AsType[*StepFailed](err); ok {
+		e.Code, e.Step = step.Code, step.Step
 	} else if errors.Is(err, reqctx.ErrWaitInFunction) {
 		e.Code, call.Final = string(api.CodeOf(reqctx.ErrWaitInFunction)), true
 	}

@@ -20,6 +20,8 @@ const skippedAnswersMax = 5
 // Step calls fn and stores its result. A later run of the function gets the stored result without
 // calling fn. Step returns once the result is durable, and always as it is decoded from its JSON.
 // If fn fails or panics, Step records that and returns the error; the step may then be tried again.
+// If the function goes on after the error, the first use of the name in a later run returns a
+// [*StepFailed] without calling fn.
 //
 // The name identifies the step, so use each name once in a run. Steps may run concurrently, but not
 // inside each other. If the worker crashes before the result is stored, fn runs again;
@@ -278,6 +280,10 @@ func begin(ctx context.Context, name string, kind api.StepKind) (t *task, stored
 	case found && (kind != api.StepFunction || step.Status == api.StepCompleted):
 		t.used[name] = true
 		return t, &step, nil
+	case step.Handled && !t.replayed[name]:
+		t.replayed[name] = true // the name stays free, and its next use calls the function
+		reason := cmp.Or(step.Error, &api.TaskError{Code: codeError})
+		return nil, nil, &stepError{name, &StepFailed{name, reason.Code, reason.Message}}
 	case t.suspended(): // the caller may have mistaken the suspension for a failure, or ignored it
 		return nil, nil, ErrSuspended
 	case t.ended:

@@ -44,6 +44,7 @@ type task struct {
 	mu           sync.Mutex      // guards the fields below
 	ended        bool            // the function has returned or was abandoned, so no step starts
 	used         map[string]bool // names of the steps of this run, unless they have failed
+	replayed     map[string]bool // names of the steps that have returned StepFailed in this run
 	waitFor      map[string]bool // names of the sleeps and children for which the task must wait
 	question     *api.TaskCall   // the first question without an answer
 	lastQuestion string          // name of the step of the last answered question
@@ -51,7 +52,8 @@ type task struct {
 }
 
 func newTask(life context.Context, w *Worker, info api.Task) *task {
-	t := &task{w: w, info: info, stored: map[string]api.Step{}, used: map[string]bool{}, waitFor: map[string]bool{}}
+	t := &task{w: w, info: info, stored: map[string]api.Step{}}
+	t.used, t.replayed, t.waitFor = map[string]bool{}, map[string]bool{}, map[string]bool{}
 	t.lease, t.endLease = context.WithCancelCause(life)
 	t.ctx, t.interrupt = context.WithCancelCause(t.lease)
 	t.outbox.send = t.store
