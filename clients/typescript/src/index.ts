@@ -33,7 +33,7 @@ export type {
     Passage,
     StoredMemory,
 } from './memories.js';
-export {ChildFailed, Fail, NotForMe, Retry, type RetryOptions, Suspended} from './outcomes.js';
+export {ChildFailed, Fail, NotForMe, Retry, type RetryOptions, StepFailed, Suspended} from './outcomes.js';
 export type {Purge} from './purge.js';
 export type {Agents, Queues} from './queues.js';
 export type {Child, ChildOptions, LogLevel, RunningTask, StepContext} from './running.js';

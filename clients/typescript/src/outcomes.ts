@@ -73,6 +73,25 @@ export class ChildFailed extends Fail {
 }
 
 /**
+ * A step has failed in an earlier run, and the function caught the error and went on. The step
+ * throws this instead of running, so that the function takes the same branch again. Uncaught, it
+ * fails the attempt as any error does, and the next attempt runs the step.
+ */
+export class StepFailed extends Error {
+    override name = 'StepFailed';
+    /** The code of the original error, or else its name, such as `TypeError`. */
+    readonly code: string;
+
+    constructor(
+        readonly step: string,
+        {code, message}: {code: string; message?: string},
+    ) {
+        super(message);
+        this.code = code;
+    }
+}
+
+/**
  * Ends a function that must wait for a child, a time or an answer. The function runs again later.
  * Catching this error changes nothing: the task waits, and no further step starts.
  */
@@ -147,7 +166,7 @@ function delayOf(after: number | string | Date): number {
 // Programs can throw anything, also objects whose getters throw.
 
 export function codeOf(error: unknown): string {
-    return orElse(() => String(error instanceof Retry || error instanceof Fail ? error.code : error instanceof Error ? error.name : 'Error'), 'Error');
+    return orElse(() => String(error instanceof Retry || error instanceof Fail || error instanceof StepFailed ? error.code : error instanceof Error ? error.name : 'Error'), 'Error');
 }
 
 export function messageOf(error: unknown): string {

@@ -337,6 +337,8 @@ export type Step = {
     result?: unknown;
     resultBytes?: number;
     error?: TaskError;
+    /** The function has caught the step's error and gone on. */
+    handled?: boolean;
     /**
      * Format: uuid
      * A UUID that the server chooses.

@@ -3,7 +3,7 @@ import {within} from './context.js';
 import {type Duration, soon, toMilliseconds} from './duration.js';
 import {canonical, parse, stringify, toServer} from './json.js';
 import {byteLength, encode, resultBytesMax, stepNameBytesMax} from './limits.js';
-import {causesOf, ChildFailed, codeOf, errorBody, Fail, messageOf, type Outcome, outcome} from './outcomes.js';
+import {causesOf, ChildFailed, codeOf, errorBody, Fail, messageOf, type Outcome, outcome, StepFailed} from './outcomes.js';
 import type {Child, StepContext} from './running.js';
 import {type NewTask, taskBody} from './tasks.js';
 import {pathOf} from './transport.js';
@@ -16,6 +16,7 @@ interface StoredStep {
     status: 'waiting' | 'completed' | 'failed';
     result?: unknown;
     error?: {code: string; message?: string};
+    handled?: boolean; // the function has caught the error, and gone on
     task_id?: string;
 }
 
@@ -40,7 +41,7 @@ export class Steps {
     private busy = 0; // operations that run a function or talk to the server
     private idleListeners: (() => void)[] = [];
     private readonly waitFor = new Set<string>();
-    private readonly unawaited = new Set<{what: string}>(); // waits whose promises nobody has used
+    private readonly unawaited = new Set<{what: string}>(); // questions and sleeps with unused promises
     private question: Outcome | undefined; // the first one without an answer
 
     constructor(private readonly attempt: Attempt) {}
@@ -51,7 +52,14 @@ export class Steps {
             const earlierWaits = [...this.unawaited];
             const stored = await this.claim(name, 'function');
             if (stored?.status === 'completed') return stored.result ?? null;
-            if (earlierWaits.length > 0) await this.refuseUnawaited(name, earlierWaits);
+            if (stored?.handled) {
+                stored.handled = false; // a second use of the name runs the function
+                this.used.delete(name);
+                const error = new StepFailed(name, stored.error ?? {code: 'failed'});
+                this.failures.set(error, name);
+                throw error;
+            }
+            if (earlierWaits.length > 0) await this.refuseUnawaited(`the step ${name}`, earlierWaits);
             const idempotencyKey = `${this.attempt.id}-${await digest(name)}`;
             const begin = performance.now();
             const fields = () => `"name":${stringify(name)},"duration_ms":${Math.round(performance.now() - begin)}`;
@@ -72,11 +80,11 @@ export class Steps {
     }
 
     /** Keeps `if (task.ask('Pay?')) await task.step('pay', …)` from paying without an answer. */
-    private async refuseUnawaited(name: string, waits: readonly {what: string}[]): Promise<void> {
+    private async refuseUnawaited(what: string, waits: readonly {what: string}[]): Promise<void> {
         await soon(); // `await` and `Promise.all` call `then` a little later
         const forgotten = waits.find((wait) => this.unawaited.has(wait));
         if (!forgotten) return;
-        const message = `the step ${name} cannot start, because ${forgotten.what} was not awaited: add await, or put both into one Promise.all`;
+        const message = `${what} cannot start, because ${forgotten.what} was not awaited: add await, or put both into one Promise.all`;
         throw new Fail(message, {code: 'missing_await'});
     }
 
@@ -92,7 +100,7 @@ export class Steps {
     }
 
     sleep(name: string, duration: Duration): Promise<void> {
-        return this.wait(`the sleep ${name}`, async () => {
+        return this.guardedWait(`the sleep ${name}`, async () => {
             const sleepMs = Math.max(1, Math.ceil(toMilliseconds(duration)));
             const stored = await this.claim(name, 'sleep');
             if (stored?.status === 'completed') return undefined;
@@ -126,8 +134,10 @@ export class Steps {
 
     private async submit(name: string, task: NewTask): Promise<Child> {
         const json = encode(`the child ${name}`, {name, task: toServer(taskBody(task))}, resultBytesMax);
+        const earlierWaits = [...this.unawaited];
         let stored = await this.claim(name, 'task');
         if (!stored) {
+            if (earlierWaits.length > 0) await this.refuseUnawaited(`the child ${name}`, earlierWaits);
             stored = {kind: 'task', status: 'waiting', task_id: (await this.attempt.store(name, json, true)) as string};
             (await this.load()).set(name, stored);
         }
@@ -149,7 +159,7 @@ export class Steps {
     }
 
     ask(question: unknown): Promise<unknown> {
-        return this.wait('a question', async () => {
+        return this.guardedWait('a question', async () => {
             // The name depends on the questions before: "Are you sure?" means the previous one.
             const json = canonical(question);
             const name = await (this.lastQuestion = this.lastQuestion.then(async (previous) => `ask ${await digest(previous + json)}`));
@@ -177,13 +187,18 @@ export class Steps {
         });
     }
 
-    private wait<T>(what: string, work: () => Promise<T | typeof mustWait>): Promise<T> {
-        const result = new Wait<T>((resolve) => resolve(this.perform(what, work)));
-        result.catch(() => {}); // as in perform
+    /** A wait that must be awaited before a new step or child starts. */
+    private guardedWait<T>(what: string, work: () => Promise<T | typeof mustWait>): Promise<T> {
         const wait = {what};
         this.unawaited.add(wait);
+        return this.wait(what, work, () => this.unawaited.delete(wait));
+    }
+
+    private wait<T>(what: string, work: () => Promise<T | typeof mustWait>, onAwait?: () => void): Promise<T> {
+        const result = new Wait<T>((resolve) => resolve(this.perform(what, work)));
+        result.catch(() => {}); // as in perform
         result.checkCaller = () => {
-            this.unawaited.delete(wait);
+            onAwait?.();
             this.attempt.refuseInStep(what);
         };
         return result;

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import {createHash} from 'node:crypto';
 import {after, before, test} from 'node:test';
 import {setTimeout as sleep} from 'node:timers/promises';
-import {ChildFailed, Client, Fail, local, Retry, Suspended, TaskCancelled, Worker} from '../dist/index.js';
+import {ChildFailed, Client, Fail, local, Retry, StepFailed, Suspended, TaskCancelled, Worker} from '../dist/index.js';
 import {eventually, gate, quiet, startMortal, startWorker} from './server.js';
 
 let server;
@@ -208,6 +208,39 @@ test('no step starts after a wait whose await was forgotten', async (t) => {
     const {error, attempt} = await failureOf(await start(t, {main: (_, task) => task.ask('Pay?') && pay(task)}));
     assert.deepEqual([error.code, attempt, paid], ['missing_await', 1, 0]);
     assert.deepEqual(await resultOf(t, {main: (_, task) => Promise.all([task.sleep('nap', 1), pay(task)])}), [null, 1]);
+});
+
+test('no child starts after a question or a sleep whose await was forgotten', async (t) => {
+    for (const wait of [(task) => task.ask('Pay?'), (task) => task.sleep('nap', '1h')]) {
+        for (const method of ['spawn', 'call']) {
+            const id = await start(t, {main: (_, task) => wait(task) && task[method]('pay', 'child'), child() {}});
+            assert.equal((await failureOf(id)).error.code, 'missing_await');
+            assert.equal((await client.runs.get(id)).tasks.length, 1);
+        }
+    }
+    const main = (_, task) => Promise.all([task.sleep('nap', 1), task.call('pay', 'child')]);
+    assert.deepEqual(await resultOf(t, {main, child: () => 'paid'}), [null, 'paid']);
+});
+
+test('a call may be awaited after a later step', async (t) => {
+    async function main(_, task) {
+        const called = task.call('first', 'child');
+        return [await task.step('second', () => 2), await called];
+    }
+    assert.deepEqual(await resultOf(t, {main, child: () => 1}), [2, 1]);
+});
+
+test('a caught error of a step is replayed as StepFailed', async (t) => {
+    const caught = [];
+    await resultOf(t, {
+        async main(_, task) {
+            await task.step('primary', () => Promise.reject(new RangeError('down'))).catch((error) => caught.push(error));
+            await task.sleep('nap', 1);
+        },
+    });
+    const {step, code, message} = caught[1];
+    assert.ok(caught[1] instanceof StepFailed);
+    assert.deepEqual([step, code, message], ['primary', 'RangeError', 'down']);
 });
 
 test('misspelled options are refused', () => {
