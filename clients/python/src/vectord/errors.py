@@ -144,6 +144,21 @@ class ChildFailed(Fail):
         """The error of the child. The code of a cancelled child is "cancelled"."""
 
 
+class StepFailed(Exception):
+    """Raised by `task.step` instead of calling the function, if an earlier run has caught an error
+    of this step and gone on. So the function takes the same branch again.
+
+    Uncaught, it fails the attempt as any error does, and the next attempt runs the step.
+    """
+
+    def __init__(self, step: str, code: str, message: str) -> None:
+        super().__init__(message)
+        self.step = step
+        self.code = code
+        """The code of the original error, or else the name of its class."""
+        self.message = message
+
+
 class Stopped(BaseException):
     """Raised inside a worker's function whose result nobody wants any more.
 

@@ -84,6 +84,8 @@ class Step(msgspec.Struct, kw_only=True, frozen=True):
     """What the function or the child has returned, or the answer to the question."""
     result_bytes: int = 0
     error: TaskError | None = None
+    handled: bool = False
+    """The function has caught the error, and gone on."""
     task_id: str | None = None
     """The id of the child."""
     until: datetime.datetime | None = None

@@ -50,6 +50,7 @@ class Stored(msgspec.Struct):
     status: str
     result: msgspec.Raw = _NULL
     error: models.TaskError | None = None
+    handled: bool = False
     task_id: str = ""
 
 
@@ -120,11 +121,19 @@ class Journal:
     # Steps.
 
     def begin(self, name: str) -> Stored | Step:
-        """Returns the completed step of this name, or else a new one, which needs an `end`."""
+        """Returns the completed step of this name, or else a new one, which needs an `end`.
+        Raises StepFailed, once, if an earlier run has caught the error of the step."""
         with self._lock:
             stored = self._claim(name, "function")
             if stored is not None and stored.status == "completed":
                 return stored
+            if stored is not None and stored.handled:
+                stored.handled = False  # a second use of the name calls the function
+                self._used.discard(name)
+                reason = stored.error or models.TaskError(code="failed")
+                error = errors.StepFailed(name, reason.code, reason.message or "")
+                outcomes.blame(error, name)
+                raise error
             step = self._running[name] = Step(name)
             return step
 

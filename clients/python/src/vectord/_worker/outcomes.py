@@ -12,7 +12,7 @@ from typing import Any, Literal, cast
 import msgspec
 
 from .. import _json, models
-from ..errors import Fail, NotForMe, Retry, VectordError
+from ..errors import Fail, NotForMe, Retry, StepFailed, VectordError
 
 CODE_BYTES_MAX = 128
 MESSAGE_BYTES_MAX = 4096
@@ -177,7 +177,7 @@ def describe(error: BaseException) -> Error:
     """Returns the code and the message of an error, even if its methods raise errors."""
     code = type(error).__name__
     try:
-        if isinstance(error, (Fail, Retry)):
+        if isinstance(error, (Fail, Retry, StepFailed)):
             code = str(error.code) or code
         message = str(error)
     except BaseException:

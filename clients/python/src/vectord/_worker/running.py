@@ -245,6 +245,7 @@ class RunningTask(BaseTask):
         The name identifies the step, so use it once in a task. The result is any JSON up to 16 MiB.
         Each run gets it as decoded from that JSON, with the type `returns`, or else that of the
         function's return annotation. If the function raises an error, the step may be tried again.
+        If the caller goes on instead, the first use of the name in a later run raises StepFailed.
         """
         self._refuse_in_loop("step")
         journal = self._journal
