@@ -244,7 +244,7 @@ def test_mistakes_with_await(client: vectord.Client, queue: str) -> None:
         f("coroutine", "invalid_step")
         f("value", "invalid_step")
         for mistake in ("truth", "comparison", "dropped", "spawns", "kept"):
-            f(mistake, "not_awaited")
+            f(mistake, "missing_await")
     kept.clear()
 
 

@@ -26,7 +26,7 @@ class Calls:
             self.reject(name)
 
     def reject(self, name: str) -> NoReturn:
-        self._journal.reject("not_awaited", f"task.{name} was not awaited: write await task.{name}(…)")
+        self._journal.reject("missing_await", f"task.{name} was not awaited: write await task.{name}(…)")
 
 
 class Pending(Coroutine[Any, Any, Any]):
