@@ -97,7 +97,7 @@ func (s *Scheduler) Steps(ctx context.Context, id api.TaskID, l api.StepList) (s
 			return nil, 0, err
 		}
 		if !l.WithoutResults {
-			kept := false
+			var kept bool
 			if step.Result, kept, err = j.Result(step); !kept { // null would be a wrong result
 				return nil, 0, cmp.Or(err, api.Errorf(api.KindConflict, "the result of step %q of task %s is gone", step.Name, id))
 			}

@@ -244,7 +244,7 @@ func TestStreamFollows(t *testing.T) {
 		task, events := h.start(api.NewTask{}), make(chan api.StreamEvent)
 		ctx, cancel := context.WithCancel(background)
 		defer cancel()
-		go h.s.Stream(ctx, task.ID, 0, func(e api.StreamEvent) error { events <- e; return nil }) //nolint:errcheck // the events tell
+		go h.s.Stream(ctx, task.ID, 0, func(e api.StreamEvent) error { events <- e; return nil })
 		for i := range 3 {
 			if h.must(h.write(task, i, api.Output{Chunk: []byte("1")})); (<-events).ID != uint64(i+1) {
 				t.Fatalf("chunk %d is missing", i+1)

@@ -90,8 +90,8 @@ func (x tasks) TaskResults(ctx context.Context, ids []api.TaskID, one bool) ([]a
 
 // checkWait returns an error if a worker's function would have to wait for tasks.
 func (x tasks) checkWait(ctx context.Context, ids []api.TaskID, one bool) error {
-	if reqctx.MayWait(ctx) {
-		return nil
+	if err := x.g.Err(); err != nil || reqctx.MayWait(ctx) {
+		return err
 	}
 	tasks := make([]api.Task, len(ids))
 	for i, id := range ids {
