@@ -163,8 +163,11 @@ func (x tasks) Logs(ctx context.Context, id api.TaskID) (api.Logs, error) {
 }
 
 func (x tasks) Run(ctx context.Context, id api.TaskID, wait time.Duration) (api.Run, error) {
-	wait, refused := reqctx.Wait(ctx, wait)
-	run, err := await(ctx, x.g, func(ctx context.Context) (api.Run, error) { return x.next.Run(ctx, id, wait) })
+	var refused error
+	run, err := await(ctx, x.g, func(ctx context.Context) (api.Run, error) {
+		wait, refused = reqctx.Wait(ctx, wait)
+		return x.next.Run(ctx, id, wait)
+	})
 	if err == nil && !run.Status.Terminal() {
 		err = refused
 	}
