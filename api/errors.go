@@ -93,9 +93,21 @@ const CodeShardReplaced Code = "shard_replaced"
 // needs, and could not download them in time.
 const CodeModelUnavailable Code = "model_unavailable"
 
+// CodeModelMismatch means that a text was refused, because the server's model computes other
+// vectors than the model that has embedded the texts of the collection.
+const CodeModelMismatch Code = "model_mismatch"
+
 // CodeWritePending means that a write by filter was accepted, but has not ended in time for the
 // response. It continues in the background.
 const CodeWritePending Code = "write_pending"
+
+// CodeDocumentsIncomplete means that time ran out before all passages of some documents were
+// embedded. No document has changed, and the same request continues the work.
+const CodeDocumentsIncomplete Code = "documents_incomplete"
+
+// CodeNothingToEmbed means that a model makes no vector of a text, because it knows none of its
+// words.
+const CodeNothingToEmbed Code = "nothing_to_embed"
 
 // CodeUpgrade means that all nodes of the cluster must be upgraded before this can be done.
 const CodeUpgrade Code = "upgrade_first"

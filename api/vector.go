@@ -117,6 +117,9 @@ type VectorParams struct {
 	// server made vectors of this size.
 	Model     string `json:"model,omitempty"`
 	TokensMax int    `json:"max_tokens,omitempty"` // of Model at that time, see TextModel
+	// Fingerprint identifies Model. The server sets it before it stores the first text, and does not
+	// show it. nil: the model is known only by its name.
+	Fingerprint ModelFingerprint `json:"fingerprint,omitempty"`
 }
 
 // MultiParams describe how multivectors are compared.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 
 	"github.com/vectord/vectord/api"
@@ -262,6 +263,8 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		return decoded(body, a.createVectorName)
 	case commands.KindDeleteVectorName:
 		return decoded(body, a.deleteVectorName)
+	case commands.KindRecordModel:
+		return decoded(body, refusing(a.recordModel))
 	case commands.KindPlaceShard:
 		return decoded(body, refusing(a.placeShard))
 	case commands.KindRecoverGroup:
@@ -343,6 +346,13 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 func (a *Applier) dropNewerSettings(config *api.CollectionConfig) {
 	if a.db.Version() < payloadMVersion {
 		config.HNSW.PayloadM = 0
+	}
+	if a.db.Version() < modelVersion {
+		config.Params.Vectors = maps.Clone(config.Params.Vectors)
+		for name, v := range config.Params.Vectors {
+			v.Fingerprint = nil
+			config.Params.Vectors[name] = v
+		}
 	}
 }
 

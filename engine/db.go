@@ -110,6 +110,7 @@ type DB struct {
 	reader   *query.Reader // of the local shards
 	memories *memories.Memories
 	recall   *recall.Measurer
+	checker  *modelChecker
 	archives *snapshotGate // see Archive
 	handover handover
 
@@ -191,6 +192,7 @@ func newDB(store *storage.Store, o Options) *DB {
 	db.recall = &recall.Measurer{Next: db.vectorsToMeasure, Searching: db.reader.Searching, Stop: db.stop,
 		Log: o.Logger, Measurements: m.recallMeasurements, Seconds: m.recallSeconds}
 
+	db.checker = &modelChecker{catalog: db.catalog, models: db.models, logger: o.Logger}
 	db.expirer = &expirer{catalog: db.catalog, log: db.log, logger: o.Logger, expiredBy: o.ExpiredBy, removed: m.expired}
 	db.driver = &pendingDriver{writes: &db.pending, reader: db.reader, log: db.log, budget: db.budget,
 		logger: o.Logger, turn: make(chan struct{}, 1)}
@@ -230,6 +232,9 @@ func (db *DB) Lead(leading bool) {
 // Start starts serving and background work. The given log must apply its entries to this DB.
 func (db *DB) Start(log Log) {
 	db.log.Log = log
+	if len(db.models) > 0 && db.shardNumber == nil { // the main DB also has the collections of shards
+		db.background.Go(db.checker.start(db.stop))
+	}
 	db.started.Store(true)
 	db.background.Go(db.maintain)
 	db.background.Go(db.recall.Run)

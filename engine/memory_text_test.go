@@ -38,6 +38,14 @@ func (toyModel) Dim() int                        { return toyDim }
 func (toyModel) TokensMax() int                  { return toyTokens }
 func (toyModel) Truncates(s string, _ bool) bool { return len(toyWords(s)) > toyTokens }
 
+func (m toyModel) Fingerprint(context.Context, bool) (api.ModelFingerprint, error) {
+	return m.LastFingerprint(), nil
+}
+
+func (m toyModel) LastFingerprint() api.ModelFingerprint {
+	return api.NewModelFingerprint([][]float32{{1, m.offset}})
+}
+
 func (m toyModel) EmbedQueries(ctx context.Context, all []string) ([][]float32, error) {
 	return m.Embed(ctx, all)
 }
@@ -46,7 +54,7 @@ func (m toyModel) Embed(_ context.Context, all []string) (made [][]float32, err 
 	for _, s := range all {
 		v, words := make([]float32, toyDim), toyWords(s)
 		if len(words) == 0 {
-			return nil, api.Errorf(api.KindUnprocessable, "has nothing to embed")
+			return nil, api.Refuse(api.KindUnprocessable, api.CodeNothingToEmbed, "has nothing to embed")
 		}
 		for _, word := range words[:min(len(words), toyTokens)] {
 			if synonym, ok := toySynonyms[word]; ok {

@@ -83,6 +83,7 @@ func (a *Applier) createVectorName(c createVectorName) (value any, refusal, err 
 		return nil, api.Errorf(api.KindInvalid, "the collection has had %d vector names, the maximum",
 			math.MaxUint16), nil
 	}
+	a.dropNewerSettings(&config)
 	changed := *col
 	numbers := maps.Clone(col.Numbers)
 	if numbers == nil {

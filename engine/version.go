@@ -48,6 +48,9 @@ const payloadMVersion = 11
 // have all features of memories, and new nodes get a share of the shards.
 const SpreadVersion = 11
 
+// From modelVersion on, a collection keeps the fingerprints of its models.
+const modelVersion = 12
+
 type setVersion struct {
 	Version uint32 `json:"version"`
 }

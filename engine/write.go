@@ -40,6 +40,9 @@ func (co *Coordinator) Write(ctx context.Context, name string, ops []api.Operati
 		if err := co.db.admitWrite(ctx, col, ops); err != nil {
 			return nil, err
 		}
+		if col, err = co.recordModels(ctx, col, ops); err != nil {
+			return nil, err
+		}
 		return runWrite(ctx, co.fanout.writeTo(col, o.IdempotencyKey, hash), co.db.models, col, ops, o)
 	})
 	if err == nil {
@@ -83,6 +86,7 @@ func (co *Coordinator) prepareUpsert(ctx context.Context, col *catalog.Collectio
 		func() error { return co.checkStrictWrite(ctx, col, ops) },
 		co.db.budget.Admit,
 		func() error { return waitForIndex(ctx, col, ops) },
+		func() (err error) { col, err = co.recordModels(ctx, col, ops); return err },
 		func() error { return embedPoints(ctx, co.db.models, col, ops) },
 	} {
 		if err := step(); err != nil {

@@ -66,12 +66,11 @@ func embedders(own embedding.Prefixed, logger *slog.Logger, metrics prometheus.R
 	var caches []*embedding.Cache
 	var models []engine.Embedder
 	for _, e := range behind {
-		c, err := embedding.NewCache(e.Embedder, embedding.CacheOptions{})
+		m, err := embedding.Identify(e, logger)
 		if err != nil {
 			return nil, err
 		}
-		e.Embedder = c // texts in the cache include their prefixes, so queries and passages stay apart
-		caches, models = append(caches, c), append(models, e)
+		caches, models = append(caches, m.Cache), append(models, m)
 	}
 	if metrics != nil {
 		metrics.MustRegister(embeddingCollector(caches))

@@ -67,12 +67,15 @@ const (
 	KindContinueWrite   Kind = 32
 	KindSpread          Kind = 33 // first kind of version 11
 	KindMarkJoining     Kind = 34
+	KindRecordModel     Kind = 35 // first kind of version 12
 )
 
 // Version returns the version of commands that introduced the kind. Nodes that support this version
 // can apply commands of this kind.
 func (k Kind) Version() byte {
 	switch {
+	case k >= KindRecordModel:
+		return 12
 	case k >= KindSpread:
 		return 11
 	case k >= KindMarkLeaving:

@@ -74,7 +74,7 @@ func embedPassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spe
 	} else if err != nil {
 		return nil, err
 	}
-	return relevance.NewPassages(e.Name(), s, ends, made, spec.Dim), nil
+	return relevance.NewPassages(spec.PassageModel(e.Name()), s, ends, made, spec.Dim), nil
 }
 
 var passagesPath, _ = payload.ParsePaths([]string{relevance.PassagesKey})

@@ -39,7 +39,7 @@ func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Docum
 			return of.Evidence(ctx, &s.Search, round)
 		})
 	}
-	question := relevance.NewQuestion(d.Text, cmp.Or(q.AsOf, api.Datetime(s.Now*1000)), d.Model, scale)
+	question := relevance.NewQuestion(d.Text, cmp.Or(q.AsOf, api.Datetime(s.Now*1000)), s.Spec.PassageModel(d.Model), scale)
 	wanted := max(q.Limit, candidatesMin)
 	if weighted(q) {
 		wanted *= weightedFactor
@@ -70,14 +70,15 @@ func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Docum
 }
 
 type scaleKey struct {
-	model    string
-	distance api.Distance
+	model       string
+	fingerprint string
+	distance    api.Distance
 }
 
 // scaleOf returns the scale of the model that embeds a text. The first call for a model measures
 // it.
 func (m *Memories) scaleOf(ctx context.Context, d *api.Document, spec *vectorindex.Spec) (s relevance.Scale, err error) {
-	key := scaleKey{d.Model, spec.Distance}
+	key := scaleKey{d.Model, string(spec.Fingerprint), spec.Distance}
 	if known, ok := m.scales.Load(key); ok {
 		return known.(relevance.Scale), nil
 	}

@@ -29,6 +29,10 @@ type Embedder interface {
 	TokensMax() int
 	// Truncates reports whether Embed, or EmbedQueries, reads only the beginning of a text.
 	Truncates(text string, query bool) bool
+	// Fingerprint tells what the model computes. With recheck, a model that can change looks again.
+	Fingerprint(ctx context.Context, recheck bool) (api.ModelFingerprint, error)
+	// LastFingerprint does not wait for the model. It returns nil if the fingerprint is not known yet.
+	LastFingerprint() api.ModelFingerprint
 }
 
 // bm25Model is the name of the model that makes sparse vectors of texts. The case of the name does
@@ -92,7 +96,7 @@ func (m Models) Default(size int) string {
 // Choose sets the model of new vectors: the default one for their size. It also sets the model's
 // limit.
 func (m Models) Choose(v *api.VectorParams) {
-	v.Model, v.TokensMax = m.Default(v.Size), 0
+	v.Model, v.TokensMax, v.Fingerprint = m.Default(v.Size), 0, nil
 	if at := m.index(v.Model); at >= 0 {
 		v.TokensMax = m[at].TokensMax()
 	}
@@ -151,7 +155,18 @@ func (m Models) Truncated(points []api.Point, specOf func(name string) (*vectori
 // For chooses the model for a text: the model that the Document names, or else the model of the
 // spec, or else the default model for the spec's dimension. It returns an error if the model's
 // vectors have another dimension, or if the model of the spec now has another limit.
+//
+// If the spec has a fingerprint, the result embeds texts only with a model that matches it. For the
+// model of the spec, that may be one with another name.
 func (m Models) For(d *api.Document, spec *vectorindex.Spec) (Embedder, error) {
+	if spec.Fingerprint == nil {
+		return m.named(d, spec)
+	}
+	return m.verified(d, spec)
+}
+
+// named is For without regard to fingerprints.
+func (m Models) named(d *api.Document, spec *vectorindex.Spec) (Embedder, error) {
 	name := cmp.Or(d.Model, spec.Model, m.Default(spec.Dim))
 	at := m.index(name)
 	switch {
@@ -202,7 +217,13 @@ func (m Models) names() string {
 type TextBatch struct {
 	Queries bool // the texts are compared with stored ones
 
-	byModel map[string]*modelTexts
+	byModel map[modelKey]*modelTexts
+}
+
+// modelKey keeps models apart that have the same name in two specs.
+type modelKey struct {
+	name string
+	spec *vectorindex.Spec // nil: the name is enough
 }
 
 type modelTexts struct {
@@ -214,12 +235,16 @@ type modelTexts struct {
 // Add adds a text for a model. Embed later passes the text's vector to the given callback.
 func (t *TextBatch) Add(e Embedder, text string, into func(vector []float32)) {
 	if t.byModel == nil {
-		t.byModel = map[string]*modelTexts{}
+		t.byModel = map[modelKey]*modelTexts{}
 	}
-	b := t.byModel[e.Name()]
+	key := modelKey{name: e.Name()}
+	if v, ok := e.(*verified); ok {
+		key.spec = v.spec
+	}
+	b := t.byModel[key]
 	if b == nil {
 		b = &modelTexts{embedder: e}
-		t.byModel[e.Name()] = b
+		t.byModel[key] = b
 	}
 	b.texts, b.into = append(b.texts, text), append(b.into, into)
 }

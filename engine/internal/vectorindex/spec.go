@@ -21,8 +21,9 @@ type Spec struct {
 	CodesOnDisk bool         // page the codes of the graph out, even if there is room for them
 	IDF         bool         // weight sparse queries by inverse document frequency
 	HNSW        api.HNSWConfig
-	Model       string // embeds the texts that name no other model; "": see schema.Models
-	TokensMax   int    // of Model when the vector name was created; 0: none, or unknown
+	Model       string               // embeds the texts that name no other model; "": see schema.Models
+	TokensMax   int                  // of Model when the vector name was created; 0: none, or unknown
+	Fingerprint api.ModelFingerprint // of Model; nil: no text was stored yet
 
 	datatype     string
 	quantization api.Quantization
@@ -38,7 +39,7 @@ func Specs(config *api.CollectionConfig, numbers map[string]uint16) ([]*Spec, er
 			s.Kind, s.Distance, s.IDF = api.SparseVector, api.Dot, sparse.Modifier == api.ModifierIDF
 		} else if v, ok := config.Params.Vectors[name]; ok {
 			s.Dim, s.Distance, s.datatype, s.OnDisk = v.Size, v.Distance, v.Datatype, v.OnDisk != nil && *v.OnDisk
-			s.Model, s.TokensMax = v.Model, v.TokensMax
+			s.Model, s.TokensMax, s.Fingerprint = v.Model, v.TokensMax, v.Fingerprint
 			if v.Multi != nil {
 				s.Kind = api.MultiVector
 			}
@@ -62,6 +63,15 @@ func Specs(config *api.CollectionConfig, numbers map[string]uint16) ([]*Spec, er
 	}
 	slices.SortFunc(specs, func(a, b *Spec) int { return int(a.Number) - int(b.Number) })
 	return specs, nil
+}
+
+// PassageModel returns the name under which the passages of memories are stored and compared, if
+// the model with the given name embeds them. All models that match a fingerprint share one name.
+func (s *Spec) PassageModel(name string) string {
+	if s.Fingerprint == nil {
+		return name
+	}
+	return s.Model
 }
 
 // Compare returns the function that compares a query with stored vectors. The distances are always

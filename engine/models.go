@@ -1,0 +1,178 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+)
+
+// A collection knows its model by a fingerprint, which it gets before it stores its first text. It
+// does not get one when it is created, because most collections never see a text, and measuring a
+// model may have to download it. Each node compares its own models with the fingerprint, see
+// schema.Models.For.
+
+// recordModel is the command that gives a vector name its fingerprint.
+type recordModel struct {
+	Collection  uint32               `json:"collection"`
+	Number      uint16               `json:"number"`
+	Model       string               `json:"model"`
+	Fingerprint api.ModelFingerprint `json:"fingerprint"`
+}
+
+// recordModels records the models that will embed the texts of checked operations, if the
+// collection does not know them yet. It returns the collection with these fingerprints.
+func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection, ops []api.Operation) (*catalog.Collection, error) {
+	if co.db.Version() < modelVersion {
+		return col, nil
+	}
+	for _, spec := range col.Specs {
+		if spec.Fingerprint != nil || spec.Kind != api.DenseVector {
+			continue
+		}
+		d := firstText(ops, spec.Name)
+		if d == nil {
+			continue
+		}
+		e, err := co.db.models.For(d, spec)
+		if err != nil {
+			return nil, err
+		}
+		if !strings.EqualFold(e.Name(), cmp.Or(spec.Model, e.Name())) {
+			continue // the text names another model than the collection's
+		}
+		c := recordModel{Collection: col.ID, Number: spec.Number, Model: e.Name()}
+		if c.Fingerprint, err = e.Fingerprint(ctx, true); api.KindOf(err) == api.KindUnprocessable {
+			continue // the model knows no word of the fixed texts
+		} else if err != nil {
+			return nil, fmt.Errorf("model %q: %w", e.Name(), err)
+		}
+		if err := co.db.log.proposeCatalog(ctx, commands.KindRecordModel, c); err != nil {
+			return nil, err
+		}
+		col = cmp.Or(co.catalog.Get(col.ID), col)
+	}
+	return col, nil
+}
+
+// firstText returns the first text that the operations have for a vector name, or nil.
+func firstText(ops []api.Operation, name string) *api.Document {
+	for i := range ops {
+		for j := range ops[i].Points {
+			if v, ok := ops[i].Points[j].Vectors.Get(name); ok && v.Kind == api.TextVector {
+				return v.Text
+			}
+		}
+	}
+	return nil
+}
+
+// recordModel applies a recordModel command. The first fingerprint stays.
+func (a *Applier) recordModel(c recordModel) (refusal, err error) {
+	col := a.db.catalog.Get(c.Collection)
+	if col == nil {
+		return errCollectionGone, nil
+	}
+	spec := col.SpecOf(c.Number)
+	if spec == nil || spec.Kind != api.DenseVector || spec.Fingerprint != nil {
+		return nil, nil
+	}
+	if refusal := changeable(col, false); refusal != nil {
+		return refusal, nil
+	}
+	v := col.Config.Params.Vectors[spec.Name]
+	v.Model, v.Fingerprint = c.Model, c.Fingerprint
+	changed := *col
+	return nil, a.setVectorParams(&changed, spec.Name, v)
+}
+
+// setVectorParams gives a changed collection new parameters for one vector name, and stores it.
+func (a *Applier) setVectorParams(changed *catalog.Collection, name string, v api.VectorParams) error {
+	config := changed.Config
+	config.Params.Vectors = maps.Clone(config.Params.Vectors)
+	config.Params.Vectors[name] = v
+	if err := a.reshape(changed, config, changed.Numbers); err != nil {
+		return err
+	}
+	a.db.catalog.Put(changed)
+	return nil
+}
+
+const (
+	// modelCheckInterval is the time between two runs of a modelChecker.
+	modelCheckInterval = 30 * time.Second
+	// firstCheckWaitMax is how long the status of a collection waits for the first run.
+	firstCheckWaitMax = 2 * time.Second
+)
+
+// modelChecker compares the models of this node with the fingerprints of all collections, so that
+// the status and the log show a difference before a text is refused.
+type modelChecker struct {
+	catalog *catalog.Catalog
+	models  schema.Models
+	logger  *slog.Logger
+	first   context.Context // ends with the first run, or after firstCheckWaitMax; nil: Run was not started
+}
+
+// start returns the function that checks the collections until ctx ends.
+func (c *modelChecker) start(ctx context.Context) (run func()) {
+	var checked context.CancelFunc
+	c.first, checked = context.WithTimeout(ctx, firstCheckWaitMax)
+	return func() {
+		var logged map[uint32]string
+		for {
+			logged = c.check(ctx, logged)
+			checked()
+			select {
+			case <-time.After(modelCheckInterval):
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// check returns the problems of all collections by their ids, and logs those that are new.
+func (c *modelChecker) check(ctx context.Context, logged map[uint32]string) map[uint32]string {
+	problems, measured := map[uint32]string{}, map[*vectorindex.Spec]bool{} // collections share specs
+	for _, col := range c.catalog.All() {
+		for _, spec := range col.Specs {
+			if spec.Fingerprint == nil {
+				continue
+			}
+			if !measured[spec] {
+				measured[spec] = true
+				c.models.Measure(ctx, spec)
+			}
+			if err := c.models.Problem(spec); err != nil {
+				problems[col.ID] = err.Error()
+			}
+		}
+		if problem := problems[col.ID]; problem != "" && problem != logged[col.ID] {
+			c.logger.Error("this node lacks a model of a collection, and refuses its texts", "collection", col.Name, "error", problem)
+		}
+	}
+	return problems
+}
+
+// describe makes the status red if this node lacks a model of the collection.
+func (c *modelChecker) describe(col *catalog.Collection, info *api.CollectionInfo) {
+	for _, spec := range col.Specs {
+		if spec.Fingerprint == nil || c.first == nil {
+			continue
+		}
+		<-c.first.Done()
+		if err := c.models.Problem(spec); err != nil {
+			info.Status, info.Problem = api.StatusRed, err.Error()
+		}
+	}
+}
