@@ -75,7 +75,7 @@ func (h *HTTP) Dim() int { return h.options.Dim }
 
 // Embed sends the texts to the endpoint in requests of limited size, one after the other. It
 // returns the vectors unchanged; whether they have length 1 depends on the model. It returns the
-// errors of llm.Post.
+// errors of llm.Endpoint.Post.
 func (h *HTTP) Embed(ctx context.Context, texts []string) ([][]float32, error) {
 	if err := checkTexts(texts); err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func (h *HTTP) Embed(ctx context.Context, texts []string) ([][]float32, error) {
 	vectors := make([][]float32, 0, len(texts))
 	for len(vectors) < len(texts) {
 		batch := texts[len(vectors):min(len(vectors)+h.options.Texts, len(texts))]
-		embedded, err := h.request(ctx, batch)
+		embedded, err := h.embedBatch(ctx, batch, len(vectors))
 		if err != nil {
 			return nil, err
 		}
@@ -97,7 +97,29 @@ func (h *HTTP) Embed(ctx context.Context, texts []string) ([][]float32, error) {
 	return vectors, nil
 }
 
-// request embeds one batch.
+// embedBatch embeds texts of a call, beginning with its text number first. If the endpoint refuses
+// them, embedBatch sends each half on its own. That either finds the text that the endpoint does
+// not accept, or ends with batches that are small enough for it.
+func (h *HTTP) embedBatch(ctx context.Context, texts []string, first int) ([][]float32, error) {
+	vectors, err := h.request(ctx, texts)
+	if err == nil || api.KindOf(err) != api.KindUnprocessable {
+		return vectors, err
+	}
+	if len(texts) == 1 {
+		return nil, &TextError{first, api.Errorf(api.KindUnprocessable, "is refused: %v", err)}
+	}
+	half := len(texts) / 2
+	if vectors, err = h.embedBatch(ctx, texts[:half], first); err != nil {
+		return nil, err
+	}
+	rest, err := h.embedBatch(ctx, texts[half:], first+half)
+	if err != nil {
+		return nil, err
+	}
+	return append(vectors, rest...), nil
+}
+
+// request sends one request.
 func (h *HTTP) request(ctx context.Context, texts []string) ([][]float32, error) {
 	body, err := jsonv2.Marshal(struct {
 		Model  string   `json:"model"`

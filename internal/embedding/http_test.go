@@ -169,7 +169,9 @@ func TestHTTPRetries(t *testing.T) {
 		50*time.Second, 50*time.Second)
 	f("key", script{status(401, "")}, api.KindInternal, 0, 0)
 	f("text", script{status(400, "")}, api.KindUnprocessable, 0, 0)
-	f("not found", script{status(404, "")}, api.KindInternal, 0, 0)
+	f("not found", script{status(404, "")}, api.KindUnsupported, 0, 0)
+	f("not implemented", script{status(501, "")}, api.KindUnsupported, 0, 0)
+	f("crash", script{status(500, ""), status(200, "")}, ok, 125*ms, 250*ms)
 }
 
 func TestHTTPEndsWithItsContext(t *testing.T) {
@@ -249,26 +251,54 @@ func (s *spaces) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// TestHTTPShowsLittle checks that clients only see errors about their text, but no keys and host
+// TestHTTPPassesReasonsOn checks that clients get the endpoint's reason, but no keys and host
 // names.
-func TestHTTPShowsLittle(t *testing.T) {
-	f := func(status int, want string) {
+func TestHTTPPassesReasonsOn(t *testing.T) {
+	f := func(status int, body string, kind api.Kind, want string) {
 		t.Helper()
-		h := open(t, HTTPOptions{URL: "http://inner.example/", Attempts: 1})
+		h := open(t, HTTPOptions{URL: "http://inner.example/", Key: "sk-1", Attempts: 1})
 		h.endpoint.Client.Transport = roundTripFunc(func(*http.Request) (*http.Response, error) {
 			if status == 0 {
 				return nil, errors.New("dial tcp 10.0.0.1:80: refused")
 			}
-			return response(status, `{"error":{"message":"key sk-1: `+strings.Repeat("x", 500)+`"}}`), nil
+			return response(status, body), nil
 		})
-		if _, err := h.Embed(context.Background(), []string{"a"}); fmt.Sprint(err) != want {
-			t.Errorf("%v, want %s", err, want)
+		if _, err := h.Embed(t.Context(), []string{"a"}); api.KindOf(err) != kind || !strings.HasSuffix(fmt.Sprint(err), want) {
+			t.Errorf("%v (kind %d), want %s (kind %d)", err, api.KindOf(err), want, kind)
 		}
 	}
-	f(401, `model "m": the embedding endpoint answers 401 Unauthorized`)
-	f(500, `model "m": the embedding endpoint answers 500 Internal Server Error, after attempt 1`)
-	f(400, `model "m": the embedding endpoint answers 400 Bad Request: key sk-1: `+strings.Repeat("x", 190)+"…")
-	f(0, `model "m": the embedding endpoint cannot be reached, after attempt 1`)
+	f(0, "", api.KindOverloaded, `model "m": the embedding endpoint cannot be reached, after attempt 1`)
+	f(401, `{"error":{"message":"wrong key sk-***1"}}`, api.KindInternal, "answers 401 Unauthorized")
+	f(400, `{"message":"`+strings.Repeat("x", 500)+`"}`, api.KindUnprocessable, ": "+strings.Repeat("x", 300)+"…")
+	f(404, `{"error":"pull the model first"}`, api.KindUnsupported, "404 Not Found: pull the model first")
+	f(422, `{"detail":"bad input"}`, api.KindUnprocessable, ": bad input")
+	f(429, `{"error":{"message":"pay","code":"insufficient_quota"}}`, api.KindUnsupported, ": pay")
+	f(429, `{"error":{"message":"Request too large for m"}}`, api.KindUnprocessable, "too large for m")
+	f(500, `{"error":{"message":"input (602 tokens) is too large to process"}}`, api.KindUnprocessable, "to process")
+	f(500, "sk-1 failed\nat inner.example", api.KindOverloaded, ": [key] failed at [host], after attempt 1")
+	f(504, "the request took too long", api.KindOverloaded, "too long, after attempt 1")
+	f(502, "<html>Bad gateway</html>", api.KindOverloaded, "no reason is given, after attempt 1")
+}
+
+func TestHTTPSplitsRefusedBatches(t *testing.T) {
+	h := open(t, HTTPOptions{URL: standIn(t, nil).URL, Texts: 5})
+	h.endpoint.Client.Transport = roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		body, _ := io.ReadAll(r.Body)
+		var request struct{ Input []string }
+		if err := json.Unmarshal(body, &request); err != nil || len(request.Input) > 2 || slices.Contains(request.Input, "long") {
+			return response(413, "too much"), nil
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		return http.DefaultTransport.RoundTrip(r)
+	})
+	got, err := h.Embed(t.Context(), strings.Fields("1 2 3 4 5"))
+	if fmt.Sprint(got) != "[[1 0] [2 1] [3 0] [4 0] [5 1]]" {
+		t.Errorf("got %v, %v", got, err)
+	}
+	_, err = h.Embed(t.Context(), strings.Fields("1 2 3 4 5 6 7 long 9"))
+	if about, ok := errors.AsType[*TextError](err); !ok || about.Index != 7 {
+		t.Errorf("got %v, want an error about text 7", err)
+	}
 }
 
 func TestHTTPRedirects(t *testing.T) {

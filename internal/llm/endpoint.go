@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -15,8 +16,6 @@ import (
 	"net/url"
 	"strconv"
 	"time"
-
-	jsonv2 "github.com/go-json-experiment/json"
 
 	"github.com/vectord/vectord/api"
 )
@@ -41,7 +40,7 @@ const (
 	waitMax          = 30 * time.Second // between attempts; if the endpoint asks for a longer wait, the request fails
 	redirectsMax     = 3
 	errorBytes       = 4 << 10 // for the body of an error response
-	errorShown       = 200     // characters of an error message to show
+	errorShown       = 300     // characters of an error message to show
 	idleConnsPerHost = 16
 )
 
@@ -95,9 +94,13 @@ func checkRedirect(next *http.Request, via []*http.Request) error {
 }
 
 // Post sends a JSON body and returns the response, which may have up to responseBytesMax bytes. It
-// retries after status 429 or 5xx and after connection errors. If all attempts fail, the error has
-// KindOverloaded and says when to try again. If the endpoint is misconfigured, the error has
-// KindInternal.
+// retries only failures that may pass, such as overload and lost connections. An error contains the
+// endpoint's reason, and has one of these kinds:
+//
+//   - KindOverloaded: all attempts failed; the error says when to try again.
+//   - KindUnprocessable: the endpoint refuses this body, for example because a text is too long.
+//   - KindUnsupported: the endpoint does not offer what was asked, for example the model.
+//   - KindInternal: the key, the certificate or a redirect is wrong. Only the log has the reason.
 func (e *Endpoint) Post(ctx context.Context, body []byte, responseBytesMax int) ([]byte, error) {
 	for attempt := 1; ; attempt++ {
 		content, err := e.attempt(ctx, body, responseBytesMax)
@@ -158,22 +161,14 @@ func (e *Endpoint) attempt(ctx context.Context, body []byte, responseBytesMax in
 	}
 	response, err := e.Client.Do(request)
 	switch {
-	case errors.Is(err, errRedirect):
+	case errors.Is(err, errRedirect), errors.As(err, new(*tls.CertificateVerificationError)), errors.Is(err, http.ErrSchemeMismatch):
 		return nil, e.Errorf(api.KindInternal, ": %v", errors.Unwrap(err))
 	case err != nil:
 		return nil, &attemptError{shown: "the " + e.options.What + " cannot be reached", cause: err}
 	}
 	defer response.Body.Close()
-	switch status := response.StatusCode; {
-	case status == http.StatusTooManyRequests || status >= 500:
-		err := errors.New("the " + e.options.What + " answers " + response.Status)
-		return nil, &attemptError{shown: err.Error(), cause: err, retryAfter: retryAfter(response.Header.Get("Retry-After"))}
-	case status == http.StatusBadRequest || status == http.StatusRequestEntityTooLarge || status == http.StatusUnprocessableEntity:
-		// These errors may concern the text, so the client gets the endpoint's message. All others
-		// concern keys and configuration.
-		return nil, e.Errorf(api.KindUnprocessable, " answers %s: %s", response.Status, errorMessage(response.Body))
-	case status != http.StatusOK:
-		return nil, e.Errorf(api.KindInternal, " answers %s", response.Status)
+	if response.StatusCode != http.StatusOK {
+		return nil, e.refusal(response)
 	}
 	content, err := io.ReadAll(io.LimitReader(response.Body, int64(responseBytesMax)+1))
 	switch {
@@ -195,21 +190,4 @@ func retryAfter(header string) time.Duration {
 		return max(0, time.Until(at))
 	}
 	return 0
-}
-
-// errorMessage returns the message of an error response, shortened.
-func errorMessage(body io.Reader) string {
-	text, _ := io.ReadAll(io.LimitReader(body, errorBytes)) // part of a message is better than none
-	var parsed struct {
-		Error struct {
-			Message string `json:"message"`
-		} `json:"error"`
-	}
-	if err := jsonv2.Unmarshal(text, &parsed); err != nil || parsed.Error.Message == "" {
-		return "no reason is given"
-	}
-	if runes := []rune(parsed.Error.Message); len(runes) > errorShown {
-		return string(runes[:errorShown]) + "…"
-	}
-	return parsed.Error.Message
 }

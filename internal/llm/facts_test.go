@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -48,4 +49,61 @@ func TestFacts(t *testing.T) {
 	f("```json\n{\"facts\": [{\"text\": \"x\", \"replaces\": 3}]}\n```", api.Fact{Text: "x", Replaces: -1})
 	f("I found nothing.")
 	f(`{"facts": "none"}`)
+}
+
+// ask returns the facts that an endpoint finds, which answers each request's body with reply.
+func ask(t *testing.T, reply func(request string) (status int, body string)) ([]api.Fact, error) {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		request, _ := io.ReadAll(r.Body)
+		status, body := reply(string(request))
+		w.WriteHeader(status)
+		io.WriteString(w, body)
+	}))
+	defer server.Close()
+	finder, err := NewFinder(FinderOptions{URL: server.URL, Model: "m", Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return finder.Facts(t.Context(), []api.Message{{Role: "user", Content: "Hello."}}, nil)
+}
+
+const noFacts = `{"message": {"content": "{\"facts\": []}"}, "finish_reason": "stop"}`
+
+func TestOnlyAnEmptyListMeansNoFacts(t *testing.T) {
+	f := func(choice, want string) {
+		t.Helper()
+		_, err := ask(t, func(string) (int, string) { return 200, `{"choices": [` + choice + `]}` })
+		if (err == nil) != (want == "") || err != nil && (api.KindOf(err) != api.KindUnsupported || !strings.Contains(err.Error(), want)) {
+			t.Errorf("%s: %v, want %q", choice, err, want)
+		}
+	}
+	f(noFacts, "")
+	f("", "no choices")
+	f(strings.Replace(noFacts, "stop", "length", 1), "cut off")
+	f(strings.Replace(noFacts, "stop", "content_filter", 1), "content_filter")
+	f(strings.Replace(noFacts, "facts", "known", 1), `no list of "facts"`)
+	f(strings.Replace(noFacts, "[]", "null", 1), `no list of "facts"`)
+	f(strings.Replace(noFacts, "[]", `[{\"fact\": \"x\"}]`, 1), `has a "text"`)
+	f(`{"message": {"content": null, "refusal": "I cannot."}}`, "I cannot.")
+}
+
+func TestRefusedOptionsAreReplaced(t *testing.T) {
+	f := func(option, reason string, succeeds bool) {
+		t.Helper()
+		var requests atomic.Int32
+		_, err := ask(t, func(request string) (int, string) {
+			if requests.Add(1); strings.Contains(request, option) {
+				return 400, reason
+			}
+			return 200, `{"choices": [` + noFacts + `]}`
+		})
+		if (err == nil) != succeeds || requests.Load() != 2 {
+			t.Errorf("%s: %v after %d requests", option, err, requests.Load())
+		}
+	}
+	f(`"json_schema"`, "This response_format type is unavailable", true)
+	f(`"max_tokens":4096`, "Use 'max_completion_tokens' instead.", true)
+	f(`"temperature":0`, "'temperature' does not support 0 with this model", true)
+	f(`"response_format"`, "response_format is unknown", false)
 }

@@ -13,3 +13,14 @@ func Long(t testing.TB) {
 		t.Skip("a long test: set TEST_LONG=1 to run it")
 	}
 }
+
+// ModelPeers returns the folder into which tools/model-peers has installed sentence-transformers
+// and llama.cpp. It skips the test if they are missing.
+func ModelPeers(t testing.TB) string {
+	t.Helper()
+	dir := os.Getenv("MODEL_PEERS")
+	if _, err := os.Stat(dir + "/complete"); err != nil {
+		t.Skipf("make model-peers installs what this test needs into MODEL_PEERS: %v", err)
+	}
+	return dir
+}
