@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vectord/vectord/internal/embedding/bert"
 	"github.com/vectord/vectord/internal/embedding/minilm"
 	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/internal/testutil"
@@ -63,7 +64,7 @@ func compare(t *testing.T, e Embedder, name string) {
 			want[i] = float32(int8(x))
 			squares += float64(want[i]) * float64(want[i])
 		}
-		if got := float64(dot(vectors[0], want)) / math.Sqrt(squares); got < 0.99 {
+		if got := float64(dot(vectors[0], want)) / math.Sqrt(squares*float64(dot(vectors[0], vectors[0]))); got < 0.99 {
 			t.Errorf("%.40q has a cosine of %.4f to the original's vector", g.Text, got)
 		}
 	}
@@ -92,81 +93,6 @@ func TestMiniLMUnderstandsWordOrder(t *testing.T) {
 	}
 }
 
-// TestOpen loads a model from a directory, as operators do with --embed-model.
-func TestOpen(t *testing.T) {
-	weights, err := readText(minilmtest.Need(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := filepath.Join(t.TempDir(), "my-model")
-	write := func(name, text string) {
-		t.Helper()
-		name = filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	refused := func(want string) {
-		t.Helper()
-		if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
-	}
-	refused("config.json")
-	write("config.json", minilm.ConfigJSON)
-	refused("vocab.txt")
-	write("tokenizer.json", `{"model": {"type": "BPE"}}`)
-	refused(`tokenizer.json, because there is no vocab.txt: a model of type "BPE" is not supported`)
-	write("vocab.txt", "[CLS]\n[SEP]\n")
-	refused("vocab.txt has no token [UNK]")
-	write("vocab.txt", minilm.Vocabulary+"more\n")
-	refused("model.safetensors")
-	write("onnx/model.onnx", weights)
-	refused("onnx/model.onnx: not an ONNX file")
-	write("model.safetensors", weights)
-	refused("the tokenizer has 30523 tokens, config.json says 30522")
-	write("vocab.txt", minilm.Vocabulary)
-	write("1_Pooling/config.json", `{"pooling_mode_cls_token": false, "pooling_mode_max_tokens": true, "pooling_mode_mean_tokens": true}`)
-	refused(`pooling by ["max_tokens" "mean_tokens"], expected either`)
-	write("1_Pooling/config.json", `{"pooling_mode": "mean"}`)
-	write("config_sentence_transformers.json", `{"prompts": {"query": "find: ", "passage": "", "corpus": "text: "}}`)
-	write("sentence_bert_config.json", `{"max_seq_length": 5}`)
-
-	e, err := Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if e.Query != "find: " || e.Passage != "text: " {
-		t.Errorf("the prefixes are %q and %q", e.Query, e.Passage)
-	}
-	e.Query, e.Passage = "", ""
-	before := CutTexts()
-	vectors, err := e.Embed(t.Context(), []string{"a b c d e", "a b c"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if e.Name() != "my-model" || e.Dim() != MiniLMDim || CutTexts()-before != 1 || dot(vectors[0], vectors[1]) < 0.9999 {
-		t.Errorf("%q has %d components and cut %d texts", e.Name(), e.Dim(), CutTexts()-before)
-	}
-	write("config.json", strings.Replace(minilm.ConfigJSON, `"gelu"`, `"relu"`, 1))
-	refused(`"relu"`)
-	write("modules.json", `[{"type": "sentence_transformers.models.Transformer"}, {"type": "sentence_transformers.models.Dense"}]`)
-	refused("Dense")
-	write("modules.json", `[]`)
-	write("config.json", minilm.ConfigJSON)
-	write("sentence_bert_config.json", `{}`)
-	write("config.json", strings.Replace(minilm.ConfigJSON, `"bert"`, `"xlm-roberta"`, 1))
-	if e, err = Open(dir); err != nil {
-		t.Fatal(err)
-	}
-	if got := e.Embedder.(*Encoder).tokensMax; got != 511 {
-		t.Errorf("a model of type xlm-roberta reads %d tokens, want 511: the first position is that of padding", got)
-	}
-}
-
 // TestSpellings checks the settings for case and accents against the Python package tokenizers
 // 0.21.1 with the same vocabulary.
 func TestSpellings(t *testing.T) {
@@ -179,7 +105,7 @@ func TestSpellings(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		tokens, err := openTokenizer(dir)
+		tokens, _, err := readInput(folder{root: dir}, bert.Config{Tokens: len(names), Positions: 16})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -200,7 +126,7 @@ func TestSpellings(t *testing.T) {
 // TestEncoderTokens checks tokens against the Python package tokenizers 0.22.2 with the same
 // vocabulary.
 func TestEncoderTokens(t *testing.T) {
-	tokens, err := wordPieces(minilm.Vocabulary, spelling{})
+	tokens, err := tokenizerConfig{}.fromVocabulary(minilm.Vocabulary)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,12 +23,13 @@ const MiniLMTokens = 256
 // MiniLM returns the built-in sentence encoder. Only its method Embed needs the weights. The first
 // call of Embed loads them, from the program itself or from the user's cache, or else fetches them.
 var MiniLM = sync.OnceValue(func() *Encoder {
-	tokens, err := wordPieces(minilm.Vocabulary, spelling{})
+	tokens, err := tokenizerConfig{}.fromVocabulary(minilm.Vocabulary)
 	if err != nil {
 		panic(err) // the program file is damaged, so nothing in it can be trusted
 	}
 	model := &lazyModel{open: openMiniLM, fetch: fetchMiniLM}
-	return &Encoder{name: MiniLMModel, dim: MiniLMDim, tokens: tokens, tokensMax: MiniLMTokens, model: model}
+	return &Encoder{name: MiniLMModel, dim: MiniLMDim, tokens: tokens, tokensMax: MiniLMTokens, model: model,
+		modules: []func([]float32) []float32{normalize}}
 })
 
 // openMiniLM returns nil if neither the program nor the cache has the weights.
@@ -78,7 +79,7 @@ type lazyModel struct {
 }
 
 // Embed implements network.
-func (l *lazyModel) Embed(ctx context.Context, texts [][]uint32) ([][]float32, error) {
+func (l *lazyModel) Embed(ctx context.Context, texts []bert.Text) ([][]float32, error) {
 	for {
 		model, fetching, err := l.load()
 		if err != nil {

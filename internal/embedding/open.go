@@ -2,204 +2,215 @@ package embedding
 
 import (
 	"cmp"
-	"encoding/json"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/vectord/vectord/internal/embedding/bert"
-	"github.com/vectord/vectord/internal/embedding/unigram"
+	"github.com/vectord/vectord/internal/embedding/hub"
 )
-
-// modulesKnown are the classes of sentence-transformers' modules that Encoder supports.
-var modulesKnown = []string{"Transformer", "Pooling", "Normalize"}
 
 // Open loads a sentence encoder from a directory with its usual files:
 //
 //   - config.json describes the model;
 //   - model.safetensors, onnx/model.onnx or model.onnx has its weights;
-//   - vocab.txt has a vocabulary of word pieces, or tokenizer.json has one of type Unigram;
-//   - modules.json, sentence_bert_config.json, 1_Pooling/config.json and
+//   - tokenizer.json or vocab.txt has its vocabulary, and tokenizer_config.json says how to use it;
+//   - modules.json, the modules' folders, sentence_bert_config.json and
 //     config_sentence_transformers.json have settings of sentence-transformers. They may be missing.
 //
-// The encoder gets the name of the directory.
+// Open either obeys a setting that changes vectors, or returns an error that names it. The encoder
+// gets the name of the directory.
 func Open(dir string) (Prefixed, error) {
-	p, err := openDir(dir)
+	absolute, err := filepath.Abs(dir)
+	if err != nil {
+		return Prefixed{}, err
+	}
+	p, err := load(filepath.Base(absolute), folder{root: dir})
 	if err != nil {
 		return Prefixed{}, fmt.Errorf("load the model in %q: %w", dir, err)
 	}
 	return p, nil
 }
 
-func openDir(dir string) (p Prefixed, err error) {
-	var config struct {
-		bert.Config
-		Type       string `json:"model_type"`
-		Activation string `json:"hidden_act"`
-		Padding    int    `json:"pad_token_id"`
+// Download is like Open for a model of Hugging Face with the name owner/model. It downloads the
+// model unless the cache has it. The encoder gets that name.
+func Download(ctx context.Context, from hub.Client, name string) (p Prefixed, err error) {
+	if strings.EqualFold(name, MiniLMModel) {
+		return Prefixed{Embedder: MiniLM(), Limit: MiniLM()}, nil
 	}
-	var limits struct {
-		Tokens int `json:"max_seq_length"`
-	}
-	var modules []struct {
-		Type string `json:"type"`
-	}
-	var settings struct {
-		Prompts map[string]string `json:"prompts"`
-	}
-	err = errors.Join(readJSON(dir, "config.json", &config), optional(readJSON(dir, "modules.json", &modules)),
-		optional(readJSON(dir, "sentence_bert_config.json", &limits)),
-		optional(readJSON(dir, "config_sentence_transformers.json", &settings)))
+	err = from.Load(ctx, name, func(dir string, need func(string) error) (err error) {
+		p, err = load(name, folder{root: dir, need: need})
+		return err
+	})
 	if err != nil {
-		return p, err
+		return Prefixed{}, fmt.Errorf("load the model %q: %w", name, err)
 	}
-	for _, m := range modules {
-		if class := m.Type[strings.LastIndexByte(m.Type, '.')+1:]; !slices.Contains(modulesKnown, class) {
-			return p, fmt.Errorf("modules.json: module %q is not supported, expected one of %q", m.Type, modulesKnown)
-		}
-	}
-	if config.Type != "bert" && config.Type != "xlm-roberta" || config.Activation != "gelu" {
-		return p, fmt.Errorf("config.json: a model of type %q with %q, expected \"bert\" or \"xlm-roberta\" with \"gelu\"",
-			config.Type, config.Activation)
-	}
-	if config.Type == "xlm-roberta" {
-		config.FirstPosition = config.Padding + 1
-	}
-	if config.First, err = poolsFirst(dir); err != nil {
-		return p, err
-	}
-	tokens, err := openTokenizer(dir)
-	if err != nil {
-		return p, err
-	}
-	model, err := openWeights(dir, config.Config)
-	if err != nil {
-		return p, err
-	}
-	absolute, err := filepath.Abs(dir)
-	if err != nil {
-		return p, err
-	}
-	e, err := newEncoder(filepath.Base(absolute), config.Config, model, tokens, cmp.Or(limits.Tokens, config.Positions))
-	if err != nil {
-		return p, err
-	}
-	// sentence-transformers looks for the prompts under these names too.
-	prompts := settings.Prompts
-	return Prefixed{Embedder: e, Limit: e, Query: prompts["query"],
-		Passage: cmp.Or(prompts["document"], prompts["passage"], prompts["corpus"])}, nil
+	return p, nil
 }
 
-// poolsFirst reports whether the vector of a text is the vector of its first token. Otherwise it is
-// the mean of the vectors of all tokens.
-func poolsFirst(dir string) (bool, error) {
-	const name = "1_Pooling/config.json"
-	pooling := map[string]any{}
-	if err := optional(readJSON(dir, name, &pooling)); err != nil || len(pooling) == 0 {
-		return false, err
+// load reads the encoder's weights last, so that a model that it refuses is not downloaded.
+func load(name string, f folder) (p Prefixed, err error) {
+	usage, err := readUsage(f)
+	if err != nil {
+		return p, err
 	}
-	var modes []string
-	for key, value := range pooling {
-		if mode, isMode := strings.CutPrefix(key, "pooling_mode_"); isMode && value == true {
-			modes = append(modes, mode)
+	modules, err := readModules(f)
+	if err != nil {
+		return p, err
+	}
+	transformer := f.in(modules.transformer)
+	config, err := readConfig(transformer, modules.listed)
+	if err != nil {
+		return p, err
+	}
+	pooling, err := readPooling(f.in(modules.pooling), modules.listed)
+	if err != nil {
+		return p, err
+	}
+	config.First = pooling.first
+	e := &Encoder{name: name, dim: config.Size, skipsPrompt: !pooling.prompt}
+	for _, m := range modules.after {
+		if err := e.addModule(f.in(m.Path), m.class()); err != nil {
+			return p, err
 		}
 	}
-	if mode, isText := pooling["pooling_mode"].(string); isText { // in files of newer versions
-		modes = append(modes, mode)
+	if usage.dim > 0 {
+		e.dim = min(e.dim, usage.dim)
 	}
+	if e.tokens, e.tokensMax, err = readInput(transformer, config); err != nil {
+		return p, err
+	}
+	if e.model, err = readWeights(transformer, config); err != nil {
+		return p, err
+	}
+	return Prefixed{Embedder: e, Limit: e, Query: usage.query, Passage: usage.passage, marksPrompt: e.skipsPrompt}, nil
+}
+
+// usage has the settings of config_sentence_transformers.json.
+type usage struct {
+	query, passage string // prompts
+	dim            int    // components to keep; 0: all
+}
+
+func readUsage(f folder) (u usage, err error) {
+	var prompts map[string]string
+	var kind, defaultPrompt string
+	s := f.settings("config_sentence_transformers.json")
+	if s.take("model_type", &kind); kind == "CrossEncoder" {
+		return u, fmt.Errorf("%s: %w", s.file, errCrossEncoder)
+	} else if kind != "" && kind != "SentenceTransformer" {
+		return u, fmt.Errorf("%s: a model of type %s is not supported, expected SentenceTransformer", s.file, kind)
+	}
+	s.take("prompts", &prompts)
+	s.take("default_prompt_name", &defaultPrompt)
+	s.take("truncate_dim", &u.dim)
+	s.ignore("__version__", "similarity_fn_name")
+	// The library saves empty prompts for query and document if the model has none, so an empty
+	// prompt counts as missing.
+	u.query, u.passage = prompts["query"], cmp.Or(prompts["document"], prompts["passage"], prompts["corpus"])
+	if u.query == "" && u.passage == "" {
+		u.query, u.passage = prompts[defaultPrompt], prompts[defaultPrompt]
+	}
+	return u, s.finish()
+}
+
+var errCrossEncoder = errors.New("the model is a cross-encoder (reranker) or a classifier, which makes no useful vectors; " +
+	"use a sentence encoder")
+
+// readConfig reads the shape of the encoder. pools says whether modules.json names a pooling.
+func readConfig(f folder, pools bool) (bert.Config, error) {
+	c := bert.Config{Epsilon: 1e-12}
+	if err := f.readJSON("config.json", &c); err != nil {
+		return c, err
+	}
+	var kind string
+	var architectures []string
+	var code map[string]any
+	padding := 1
+	s := f.settings("config.json") // most of its other settings concern training
+	s.take("model_type", &kind)
+	s.take("architectures", &architectures)
+	s.take("pad_token_id", &padding)
+	s.take("auto_map", &code)
+	classifies := slices.ContainsFunc(architectures, func(a string) bool { return strings.HasSuffix(a, "ForSequenceClassification") })
 	switch {
-	case len(modes) == 1 && (modes[0] == "cls_token" || modes[0] == "cls"):
-		return true, nil
-	case len(modes) == 1 && (modes[0] == "mean_tokens" || modes[0] == "mean"):
-		return false, nil
+	case s.err != nil:
+		return c, s.err
+	case classifies && !pools:
+		return c, fmt.Errorf("%s: %w", s.file, errCrossEncoder)
+	case len(code) > 0:
+		return c, fmt.Errorf("%s: auto_map names Python code of the model's own, which is not supported", s.file)
+	case kind == "xlm-roberta":
+		c.FirstPosition = padding + 1
+	case kind == "mpnet":
+		c.MPNet, c.FirstPosition = true, 2 // whatever pad_token_id says
+	case kind != "bert":
+		return c, fmt.Errorf("%s: a model of type %q is not supported, expected bert, mpnet or xlm-roberta", s.file, kind)
 	}
-	slices.Sort(modes)
-	return false, fmt.Errorf("%s: pooling by %q, expected either cls_token or mean_tokens", name, modes)
+	s.require("hidden_act", "gelu")
+	s.require("position_embedding_type", "absolute")
+	s.require("is_decoder", false)
+	s.require("is_causal", false)
+	if _, err := f.path("adapter_config.json"); err == nil {
+		return c, errors.New("adapter_config.json: adapters are not supported; merge the adapter into the weights")
+	} else if optional(err) != nil {
+		return c, err
+	}
+	return c, s.err
 }
 
-func openTokenizer(dir string) (tokenizer, error) {
-	vocabulary, err := readText(filepath.Join(dir, "vocab.txt"))
-	if err == nil {
-		settings := struct {
-			Lower bool  `json:"do_lower_case"`
-			Strip *bool `json:"strip_accents"` // null means the same as Lower
-		}{Lower: true}
-		if err := optional(readJSON(dir, "tokenizer_config.json", &settings)); err != nil {
-			return tokenizer{}, err
-		}
-		return wordPieces(vocabulary, spelling{cased: !settings.Lower, accents: !*cmp.Or(settings.Strip, &settings.Lower)})
+// readInput returns the tokenizer, and how many tokens of a text the model reads.
+func readInput(f folder, c bert.Config) (t tokenizer, tokensMax int, err error) {
+	var lower bool
+	s := f.settings("sentence_bert_config.json")
+	s.take("max_seq_length", &tokensMax)
+	s.take("do_lower_case", &lower)
+	s.require("transformer_task", "feature-extraction")
+	s.require("module_output_name", "token_embeddings")
+	s.require("modality_config",
+		map[string]any{"text": map[string]any{"method": "forward", "method_output_name": "last_hidden_state"}})
+	s.ignore("unpad_inputs")
+	if err := s.finish(); err != nil {
+		return t, 0, err
 	}
-	file, missing := os.ReadFile(filepath.Join(dir, "tokenizer.json"))
-	if missing != nil {
-		return tokenizer{}, errors.Join(err, missing)
-	}
-	t, err := unigram.Parse(file)
+	config, err := readTokenizerConfig(f, c.MPNet)
 	if err != nil {
-		return tokenizer{}, fmt.Errorf("tokenizer.json, because there is no vocab.txt: %w", err)
+		return t, 0, err
 	}
-	return tokenizer{first: t.First, last: t.Last, rows: t.Rows(), appendRows: t.Append}, nil
+	config.lowerFirst = lower
+	if t, err = config.open(f); err != nil {
+		return t, 0, err
+	}
+	// Since version 6, the library saves the limit only with the tokenizer. The tokenizer's other
+	// limits, max_length and truncation, are left over from earlier calls.
+	tokensMax = min(cmp.Or(tokensMax, int(min(config.tokensMax, float64(c.Longest())))), c.Longest())
+	if around := len(t.first) + len(t.last); tokensMax <= around {
+		return t, 0, fmt.Errorf("texts may have %d tokens, expected at least %d", tokensMax, around+1)
+	}
+	if t.rows > c.Tokens {
+		return t, 0, fmt.Errorf("the tokenizer has %d tokens, config.json says %d", t.rows, c.Tokens)
+	}
+	return t, tokensMax, nil
 }
 
-func openWeights(dir string, c bert.Config) (*bert.Model, error) {
-	var missing []error
-	var m *bert.Model
-	for _, name := range []string{"model.safetensors", "onnx/model.onnx", "model.onnx"} {
+func readWeights(f folder, c bert.Config) (m *bert.Model, err error) {
+	names := []string{"model.safetensors", "onnx/model.onnx", "model.onnx"}
+	for _, name := range names {
 		open := bert.Open
 		if strings.HasSuffix(name, ".onnx") {
 			open = bert.OpenONNX
 		}
-		err := mapped(filepath.Join(dir, name), func(weights string) (err error) {
+		err := f.mapped(name, func(weights string) (err error) {
 			m, err = open(c, weights)
 			return err
 		})
-		if errors.Is(err, fs.ErrNotExist) {
-			missing = append(missing, err)
-			continue
+		if !errors.Is(err, fs.ErrNotExist) {
+			return m, err
 		}
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
-		}
-		return m, nil
 	}
-	return nil, errors.Join(missing...)
-}
-
-func readJSON(dir, name string, into any) error {
-	b, err := os.ReadFile(filepath.Join(dir, name))
-	if err != nil {
-		return err
-	}
-	if err := json.Unmarshal(b, into); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	return nil
-}
-
-// optional returns nil if err says that a file is missing, and err otherwise.
-func optional(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
-}
-
-// readText returns a file as a string, without a second copy in memory.
-func readText(name string) (string, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return "", err
-	}
-	var b strings.Builder
-	b.Grow(int(info.Size()) + 1)
-	_, err = f.WriteTo(&b)
-	return b.String(), err
+	return nil, fmt.Errorf("the weights must be in one of %s: %w", strings.Join(names, ", "), fs.ErrNotExist)
 }

@@ -14,6 +14,23 @@ type Prefixed struct {
 	Embedder
 	Query, Passage string // "": none
 	Limit          Limit  // nil: the model reads whole texts, or its limit is unknown
+
+	marksPrompt bool // the Embedder needs promptEnd after the prefix
+}
+
+// promptEnd tells an Encoder where the prefix of a text ends. It is a part of the text, so that a
+// Cache in between keeps a query apart from a passage that begins with the same words.
+const promptEnd = "\x00"
+
+func (p Prefixed) prefix(query bool) string {
+	prefix := p.Passage
+	if query {
+		prefix = p.Query
+	}
+	if p.marksPrompt {
+		prefix += promptEnd
+	}
+	return prefix
 }
 
 // Limit describes a model that reads only the first tokens of a text.
@@ -32,21 +49,17 @@ func (p Prefixed) TokensMax() int {
 
 // Truncates reports whether the model reads only the beginning of a passage or a query.
 func (p Prefixed) Truncates(text string, query bool) bool {
-	prefix := p.Passage
-	if query {
-		prefix = p.Query
-	}
-	return p.Limit != nil && p.Limit.Truncates(prefix+text)
+	return p.Limit != nil && p.Limit.Truncates(p.prefix(query)+text)
 }
 
 // Embed returns the vectors of passages, the texts that queries search for.
 func (p Prefixed) Embed(ctx context.Context, passages []string) ([][]float32, error) {
-	return p.embed(ctx, p.Passage, passages)
+	return p.embed(ctx, p.prefix(false), passages)
 }
 
 // EmbedQueries returns the vectors of queries.
 func (p Prefixed) EmbedQueries(ctx context.Context, queries []string) ([][]float32, error) {
-	return p.embed(ctx, p.Query, queries)
+	return p.embed(ctx, p.prefix(true), queries)
 }
 
 func (p Prefixed) embed(ctx context.Context, prefix string, texts []string) ([][]float32, error) {

@@ -109,6 +109,32 @@ func (w *wordPiece) appendRows(dst []uint32, text string, most int) (rows []uint
 	return dst, unknown
 }
 
+// normalize returns a text as BERT's normalizer leaves it. appendRows gives the same tokens for
+// both.
+func (w *wordPiece) normalize(text string) string {
+	if !w.accents && !isASCII(text) {
+		text = norm.NFD.String(text)
+	}
+	var b strings.Builder
+	b.Grow(len(text))
+	for _, r := range text {
+		switch kind := kindOf(r); {
+		case kind == dropped, kind == accent && !w.accents:
+		case kind == space:
+			b.WriteByte(' ')
+		case isIdeograph(r):
+			b.WriteString(" " + string(r) + " ")
+		case w.cased:
+			b.WriteRune(r)
+		case r == 'İ':
+			b.WriteString("i\u0307")
+		default:
+			b.WriteRune(unicode.ToLower(r))
+		}
+	}
+	return b.String()
+}
+
 // cover appends the rows of the pieces that make up one word, or nothing if the vocabulary cannot
 // cover it.
 func (w *wordPiece) cover(dst []uint32, word []byte, runes int) []uint32 {

@@ -27,12 +27,23 @@ type Config struct {
 	// mean of the vectors of all tokens.
 	First bool `json:"-"`
 	// FirstPosition is the row of a text's first token in the table of positions. Models of the
-	// type xlm-roberta do not use the rows before it.
+	// types xlm-roberta and mpnet do not use the rows before it.
 	FirstPosition int `json:"-"`
+	// MPNet is true for models of that type. Their attention depends on the distance between tokens,
+	// and their tensors have other names.
+	MPNet bool `json:"-"`
 }
 
 // Longest returns the maximum number of tokens of a text.
 func (c *Config) Longest() int { return c.Positions - c.FirstPosition }
+
+// Text is the input of an encoder.
+type Text struct {
+	Tokens []uint32 // at least one and at most Config.Longest; each is below Config.Tokens
+	// Prompt is the number of leading tokens that the encoder reads, but leaves out when it combines
+	// the vectors of the tokens. It is less than len(Tokens).
+	Prompt int
+}
 
 // Model is an encoder. Any number of goroutines may use it.
 type Model struct {
@@ -48,6 +59,7 @@ type Model struct {
 // vector of each token separately.
 type layer struct {
 	attention matrix // computes queries, keys and values
+	biases    biases // the same for all layers; nil unless Config.MPNet
 	mixed     matrix
 	mixedNorm norm
 	grow      matrix
@@ -63,10 +75,9 @@ type norm struct{ factors, shifts []float32 }
 // would no longer fit into the processor's cache.
 const rowsMax = 256
 
-// Embed returns the normalized vector of each text. A text is a list of tokens, at least one and at
-// most Config.Longest, and each token is below Config.Tokens. Embed uses all processors, and
+// Embed returns the vector of each text, which is not normalized. Embed uses all processors, and
 // stops with ctx's error when ctx ends.
-func (m *Model) Embed(ctx context.Context, texts [][]uint32) ([][]float32, error) {
+func (m *Model) Embed(ctx context.Context, texts []Text) ([][]float32, error) {
 	vectors := make([][]float32, len(texts))
 	var mu sync.Mutex // guards start
 	start := 0
@@ -74,8 +85,8 @@ func (m *Model) Embed(ctx context.Context, texts [][]uint32) ([][]float32, error
 		mu.Lock()
 		defer mu.Unlock()
 		first = start
-		for rows := 0; start < len(texts) && (start == first || rows+len(texts[start]) <= rowsMax); start++ {
-			rows += len(texts[start])
+		for rows := 0; start < len(texts) && (start == first || rows+len(texts[start].Tokens) <= rowsMax); start++ {
+			rows += len(texts[start].Tokens)
 		}
 		return first, start
 	}
@@ -100,7 +111,7 @@ func (m *Model) Embed(ctx context.Context, texts [][]uint32) ([][]float32, error
 }
 
 // encode computes the last layer's output for all tokens of the texts, and writes it to s.x.
-func (m *Model) encode(s *space, texts [][]uint32) {
+func (m *Model) encode(s *space, texts []Text) {
 	m.begin(s, texts)
 	for i := range m.layers {
 		m.layers[i].attend(s, texts, &m.config)
@@ -109,15 +120,15 @@ func (m *Model) encode(s *space, texts [][]uint32) {
 }
 
 // begin writes the first layer's input for all tokens of the texts to s.x.
-func (m *Model) begin(s *space, texts [][]uint32) {
+func (m *Model) begin(s *space, texts []Text) {
 	rows := 0
 	for _, text := range texts {
-		rows += len(text)
+		rows += len(text.Tokens)
 	}
 	s.reset(&m.config, rows)
 	row := 0
 	for _, text := range texts {
-		for at, token := range text {
+		for at, token := range text.Tokens {
 			x := s.row(s.x, row)
 			m.words.read(x, int(token))
 			m.positions.read(s.row(s.sum, row), m.config.FirstPosition+at)
@@ -128,12 +139,12 @@ func (m *Model) begin(s *space, texts [][]uint32) {
 }
 
 // attend is the first half of a layer.
-func (l *layer) attend(s *space, texts [][]uint32, c *Config) {
+func (l *layer) attend(s *space, texts []Text, c *Config) {
 	l.attention.multiply(s.parts, s.x, s.rows, &s.codes)
 	start := 0
 	for _, text := range texts {
-		s.attend(c, start, len(text))
-		start += len(text)
+		s.attend(c, l.biases, start, len(text.Tokens))
+		start += len(text.Tokens)
 	}
 	l.mixed.multiply(s.sum, s.mixed, s.rows, &s.codes)
 	for row := range s.rows {
@@ -157,20 +168,18 @@ func (n *norm) apply(x, add []float32, epsilon float32) {
 }
 
 // pool computes the vector of each text from the vectors of its tokens.
-func (m *Model) pool(vectors [][]float32, s *space, texts [][]uint32) {
+func (m *Model) pool(vectors [][]float32, s *space, texts []Text) {
 	row := 0
 	for i, text := range texts {
-		v := append([]float32(nil), s.row(s.x, row)...)
+		v := append([]float32(nil), s.row(s.x, row+text.Prompt)...)
 		if !m.config.First {
-			for i := 1; i < len(text); i++ {
+			for i := text.Prompt + 1; i < len(text.Tokens); i++ {
 				vek32.Add_Inplace(v, s.row(s.x, row+i))
 			}
-		}
-		if length := math.Sqrt(float64(vek32.Dot(v, v))); length > 0 {
-			vek32.DivNumber_Inplace(v, float32(length))
+			vek32.DivNumber_Inplace(v, float32(len(text.Tokens)-text.Prompt))
 		}
 		vectors[i] = v
-		row += len(text)
+		row += len(text.Tokens)
 	}
 }
 
@@ -217,7 +226,7 @@ func (s *space) row(of []float32, i int) []float32 { return of[i*s.size:][:s.siz
 
 // attend computes the attention between the n tokens of one text, head by head. start is the row of
 // the text's first token.
-func (s *space) attend(c *Config, start, n int) {
+func (s *space) attend(c *Config, b biases, start, n int) {
 	head, stride := c.Size/c.Heads, 3*s.size
 	width := roundUp(n, tileColumns)
 	grow(&s.keys, head*width)
@@ -237,6 +246,9 @@ func (s *space) attend(c *Config, start, n int) {
 			rows: n, inputs: head, columns: width}.compute()
 		for i := range n {
 			scores := s.scores[i*width:][:width]
+			if b != nil {
+				vek32.Add_Inplace(scores[:n], b.of(h, i, n))
+			}
 			for j := n; j < width; j++ {
 				scores[j] = ignored
 			}

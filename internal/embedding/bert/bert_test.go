@@ -59,7 +59,7 @@ func weightsOf(t testing.TB, c Config) string {
 }
 
 // plain computes the vector of a text with the original weights, in the plainest way.
-func plain(t *testing.T, c Config, file string, text []uint32) []float32 {
+func plain(t *testing.T, c Config, file string, text []uint32, prompt int) []float32 {
 	t.Helper()
 	tensors, err := parse(file)
 	if err != nil {
@@ -111,12 +111,13 @@ func plain(t *testing.T, c Config, file string, text []uint32) []float32 {
 		geluGo(inner)
 		norm(x, dense(inner, at+"output.dense"), at+"output.LayerNorm")
 	}
+	x = x[prompt*c.Size:]
 	if c.First {
 		return x[:c.Size]
 	}
 	mean := make([]float32, c.Size)
 	for i, value := range x {
-		mean[i%c.Size] += value / float32(len(text))
+		mean[i%c.Size] += value / float32(len(text)-prompt)
 	}
 	return mean
 }
@@ -140,32 +141,68 @@ func TestEmbed(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var texts [][]uint32
+			var texts []Text
 			for n := 1; n <= c.Longest(); n += 3 {
 				text := make([]uint32, n)
 				for i := range text {
 					text[i] = uint32(i*n) % uint32(c.Tokens)
 				}
-				texts = append(texts, text)
+				texts = append(texts, Text{Tokens: text, Prompt: n / 8})
 			}
 			vectors, err := m.Embed(t.Context(), texts)
 			if err != nil {
 				t.Fatal(err)
 			}
 			for i, text := range texts {
-				if got := cosine(vectors[i], plain(t, c, file, text)); got < 0.995 {
-					t.Errorf("a text of %d tokens has a vector with a cosine of %.4f to the right one", len(text), got)
+				if got := cosine(vectors[i], plain(t, c, file, text.Tokens, text.Prompt)); got < 0.995 {
+					t.Errorf("a text of %d tokens has a vector with a cosine of %.4f to the right one", len(text.Tokens), got)
 				}
-				alone, err := m.Embed(t.Context(), [][]uint32{text})
+				alone, err := m.Embed(t.Context(), []Text{text})
 				if err != nil {
 					t.Fatal(err)
 				}
 				if !slices.Equal(alone[0], vectors[i]) {
-					t.Errorf("a text of %d tokens has another vector if it is embedded alone", len(text))
+					t.Errorf("a text of %d tokens has another vector if it is embedded alone", len(text.Tokens))
 				}
 			}
 		}
 	})
+}
+
+func TestPreciseMatrixKeepsSmallInputs(t *testing.T) {
+	eachLevel(t, func(t *testing.T) {
+		const n, rows = 64, 5
+		weights, bias, x := random(n*n), random(n), random(rows*n)
+		for i := range n {
+			weights[i*n] = 0
+		}
+		for row := range rows {
+			x[row*n] = 200 // it has no weight, but it takes up the range of the codes
+		}
+		packed, units := quantizeRows(weights, n, quantizeWeights)
+		m, err := newMatrix(packed, units, slices.Repeat([]float32{2}, n), bias)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m.precise = range []bool{false, true} {
+			s := &space{}
+			s.reset(&small, rows)
+			m.multiply(s.sum, x, rows, &s.codes)
+			if got := cosine(s.sum[:rows*n], linear(x, weights, bias)); (got > 0.995) != m.precise {
+				t.Errorf("precise is %v, and the cosine is %.4f", m.precise, got)
+			}
+		}
+	})
+}
+
+// TestBuckets compares with relative_position_bucket of the Python package transformers.
+func TestBuckets(t *testing.T) {
+	for distance, want := range map[int]int{0: 0, -1: 1, 1: 17, -7: 7, -8: 8, -11: 8, -12: 9, -15: 9, -16: 10, 22: 26, 23: 27,
+		-31: 11, -32: 12, -63: 13, -64: 14, -90: 14, -91: 15, -511: 15, 511: 31} {
+		if got := bucketOf(distance); got != want {
+			t.Errorf("the distance %d has the bucket %d, want %d", distance, got, want)
+		}
+	}
 }
 
 // TestManyTexts embeds more tokens than fit into one pass.
@@ -174,9 +211,9 @@ func TestManyTexts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	texts := make([][]uint32, 60)
+	texts := make([]Text, 60)
 	for i := range texts {
-		texts[i] = slices.Repeat([]uint32{uint32(i % 7)}, 1+i%small.Positions)
+		texts[i].Tokens = slices.Repeat([]uint32{uint32(i % 7)}, 1+i%small.Positions)
 	}
 	vectors, err := m.Embed(t.Context(), texts)
 	if err != nil || len(vectors) != len(texts) {
@@ -209,7 +246,7 @@ func TestPack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if vectors[i], err = m.Embed(t.Context(), [][]uint32{{1, 2, 3}}); err != nil {
+		if vectors[i], err = m.Embed(t.Context(), []Text{{Tokens: []uint32{1, 2, 3}}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -296,10 +333,10 @@ func BenchmarkEmbed(b *testing.B) {
 		b.Fatal(err)
 	}
 	for _, n := range [][2]int{{1, 16}, {1, 128}, {32, 16}, {32, 128}} {
-		texts := make([][]uint32, n[0])
+		texts := make([]Text, n[0])
 		for i := range texts {
 			for j := range n[1] {
-				texts[i] = append(texts[i], uint32(i*j)%1000)
+				texts[i].Tokens = append(texts[i].Tokens, uint32(i*j)%1000)
 			}
 		}
 		b.Run(fmt.Sprintf("texts=%d/tokens=%d", n[0], n[1]), func(b *testing.B) {

@@ -3,6 +3,8 @@ package bert
 import (
 	"fmt"
 	"math"
+
+	"github.com/viterin/vek/vek32"
 )
 
 // A matrix has the weights of a linear layer as int8, and multiplies them with quantized rows.
@@ -19,6 +21,10 @@ type matrix struct {
 	// then their biases.
 	columns []float32
 	factors []float32 // by which inputs are multiplied before they are quantized
+	bias    []float32
+	// If precise is true, multiply also multiplies the error of rounding the inputs, which takes
+	// twice as long.
+	precise bool
 }
 
 const (
@@ -83,7 +89,7 @@ func absolute(x float32) float32 { return float32(math.Abs(float64(x))) }
 func newMatrix(codes string, units, factors, bias []float32) (*matrix, error) {
 	inputs := len(factors)
 	m := &matrix{inputs: inputs, outputs: len(units), width: panelWidth(), weights: make([]int8, len(codes)),
-		columns: make([]float32, 3*len(units)), factors: factors}
+		columns: make([]float32, 3*len(units)), factors: factors, bias: bias}
 	if inputs%blockInputs != 0 || m.outputs%panelColumns != 0 {
 		return nil, fmt.Errorf("a layer has %d inputs and %d outputs; they must be multiples of %d and %d",
 			inputs, m.outputs, blockInputs, panelColumns)
@@ -123,6 +129,28 @@ func newMatrix(codes string, units, factors, bias []float32) (*matrix, error) {
 func (m *matrix) multiply(dst, x []float32, rows int, c *codes) {
 	c.set(x, rows, m.factors)
 	m.multiplyCodes(dst, c)
+	if m.precise {
+		m.addRoundingError(dst, x, c)
+	}
+}
+
+// addRoundingError adds to dst what its outputs have lost because c has only the rounded rows of x.
+func (m *matrix) addRoundingError(dst, x []float32, c *codes) {
+	grow(&c.lostInputs, c.rows*m.inputs)
+	grow(&c.lostOutputs, (c.rows+group)*m.outputs)
+	for row := range c.rows {
+		at, a, b := row*m.inputs, c.ranges[2*row], c.ranges[2*row+1]
+		for i, factor := range m.factors {
+			c.lostInputs[at+i] = x[at+i] - (a*float32(c.numbers[at+i])+b)/factor
+		}
+	}
+	c.set(c.lostInputs, c.rows, m.factors)
+	m.multiplyCodes(c.lostOutputs, c)
+	for row := range c.rows {
+		lost := c.lostOutputs[row*m.outputs:][:m.outputs]
+		vek32.Sub_Inplace(lost, m.bias) // dst has the bias already
+		vek32.Add_Inplace(dst[row*m.outputs:][:m.outputs], lost)
+	}
 }
 
 // multiplyCodes does the same as multiply for rows that are already quantized.
@@ -146,6 +174,8 @@ type codes struct {
 	rows    int
 	numbers []byte
 	ranges  []float32 // a and b of each row
+
+	lostInputs, lostOutputs []float32 // memory for addRoundingError
 }
 
 // set quantizes the rows of x for a multiplication with a matrix. factors is the

@@ -48,7 +48,7 @@ func onnxOf(t testing.TB, file string) string {
 func TestOpenONNX(t *testing.T) {
 	file := weightsOf(t, small)
 	exported := onnxOf(t, file)
-	texts := [][]uint32{{1, 2, 3}, {49}}
+	texts := []Text{{Tokens: []uint32{1, 2, 3}}, {Tokens: []uint32{49}}}
 	var vectors [2][][]float32
 	for i, open := range []func() (*Model, error){
 		func() (*Model, error) { return Open(small, file) },

@@ -73,28 +73,40 @@ func (r *reader) model(c Config) (*Model, error) {
 		return nil, err
 	}
 	m := &Model{config: c, layers: make([]layer, c.Layers)}
-	m.words, m.positions = r.table(words, c.Tokens, c.Size), r.table(positions, c.Positions, c.Size)
+	m.words, m.positions = r.table(words, c.Tokens, c.Size, false), r.table(positions, c.Positions, c.Size, !c.MPNet)
 	m.norm = r.norm("embeddings.LayerNorm", c.Size)
 	// While a model is converted to int8, a sample runs through the layers that are complete.
-	s, sample := &space{size: c.Size}, [][]uint32{make([]uint32, min(c.Tokens, c.Longest(), sampleTokens))}
+	s, sample := &space{size: c.Size}, []Text{{Tokens: make([]uint32, min(c.Tokens, c.Longest(), sampleTokens))}}
 	converts := !r.isPacked(words)
 	if converts && r.err == nil {
-		for i := range sample[0] {
-			sample[0][i] = uint32(i)
+		for i := range sample[0].Tokens {
+			sample[0].Tokens[i] = uint32(i)
 		}
 		m.begin(s, sample)
+	}
+	names, distances := bertNames, biases(nil)
+	if c.MPNet {
+		names, distances = mpnetNames, r.biases(&c)
 	}
 	before := m.norm
 	for i := range m.layers {
 		l, at := &m.layers[i], fmt.Sprintf("encoder.layer.%d.", i)
-		l.attention = r.matrix(c.Size, c.Size, s.largest(before), at+"attention.self.query", at+"attention.self.key", at+"attention.self.value")
-		l.mixed = r.matrix(c.Size, c.Size, nil, at+"attention.output.dense")
-		l.mixedNorm = r.norm(at+"attention.output.LayerNorm", c.Size)
+		l.attention = r.matrix(c.Size, c.Size, s.largest(before), at+names.query, at+names.key, at+names.value)
+		l.biases = distances
+		l.mixed = r.matrix(c.Size, c.Size, nil, at+names.mixed)
+		l.mixedNorm = r.norm(at+names.norm, c.Size)
 		if converts && r.err == nil {
 			l.attend(s, sample, &c)
 		}
 		l.grow = r.matrix(c.Size, c.Inner, s.largest(l.mixedNorm), at+"intermediate.dense")
-		l.shrink = r.matrix(c.Inner, c.Size, nil, at+"output.dense")
+		var inner []float32
+		if c.MPNet && converts && r.err == nil {
+			inner = s.largestInner(l, &c)
+		}
+		l.shrink = r.matrix(c.Inner, c.Size, inner, at+"output.dense")
+		// A few inputs of these two are huge in MPNet. Without this step and largestInner, some texts
+		// have a cosine of 0.985 with the original model's vectors, instead of 0.998.
+		l.attention.precise, l.shrink.precise = c.MPNet, c.MPNet
 		l.norm = r.norm(at+"output.LayerNorm", c.Size)
 		if converts && r.err == nil {
 			l.transform(s, &c)
@@ -103,6 +115,16 @@ func (r *reader) model(c Config) (*Model, error) {
 	}
 	return m, r.err
 }
+
+// attentionNames are the names of the tensors in the first half of a layer.
+type attentionNames struct{ query, key, value, mixed, norm string }
+
+var (
+	bertNames = attentionNames{"attention.self.query", "attention.self.key", "attention.self.value",
+		"attention.output.dense", "attention.output.LayerNorm"}
+	mpnetNames = attentionNames{"attention.attn.q", "attention.attn.k", "attention.attn.v",
+		"attention.attn.o", "attention.LayerNorm"}
+)
 
 // sampleTokens is the maximum number of tokens of the sample. Their choice hardly matters: the
 // largest inputs are those of the first token, whatever it is.
@@ -117,6 +139,17 @@ func (s *space) largest(before norm) []float32 {
 		for row := range s.rows {
 			largest[i] = max(largest[i], absolute(s.row(s.x, row)[i]))
 		}
+	}
+	return largest
+}
+
+// largestInner returns how large each input of l.shrink gets for the sample in s.x.
+func (s *space) largestInner(l *layer, c *Config) []float32 {
+	const ordinary = 2 // other texts give inputs of this size, even where the sample gives 0
+	largest := slices.Repeat([]float32{ordinary}, c.Inner)
+	l.grow.multiply(s.inner, s.x, s.rows, &s.codes)
+	for i, x := range s.inner[:s.rows*c.Inner] { // GELU hardly changes numbers above ordinary
+		largest[i%c.Inner] = max(largest[i%c.Inner], x)
 	}
 	return largest
 }
@@ -236,7 +269,8 @@ func (r *reader) packedRows(name string, rows, size int) (codes string, units []
 // Multilingual vocabularies have 250,000 rows, which would take 400 MB as float32.
 const blockRows = 4096
 
-func (r *reader) table(name string, rows, size int) (t table) {
+// table reads a table. If addKind is true, it adds the first row of kinds to every row.
+func (r *reader) table(name string, rows, size int, addKind bool) (t table) {
 	t.size = size
 	if r.isPacked(name) {
 		t.codes, t.units = r.packedRows(name, rows, size)
@@ -247,7 +281,7 @@ func (r *reader) table(name string, rows, size int) (t table) {
 		return t
 	}
 	var added []float32 // to every row
-	if name == positions {
+	if addKind {
 		kindRows := 1
 		if shape := r.tensors[kinds].Shape; len(shape) > 0 {
 			kindRows = max(shape[0], kindRows)

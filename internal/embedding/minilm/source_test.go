@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/vectord/vectord/internal/embedding/hub"
 )
 
 const original, converted = "weights", "WEIGHTS"
@@ -20,10 +22,10 @@ const original, converted = "weights", "WEIGHTS"
 func sumOf(s string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(s))) }
 
 // newSource returns a source of tiny weights with an empty cache and a hub of its own.
-func newSource(t *testing.T, hub http.HandlerFunc) Source {
-	server := httptest.NewServer(hub)
+func newSource(t *testing.T, handler http.HandlerFunc) Source {
+	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
-	return Source{Endpoint: server.URL + "/", Timeout: time.Hour, CacheDir: filepath.Join(t.TempDir(), "cache"),
+	return Source{Client: hub.Client{Endpoint: server.URL + "/", Timeout: time.Hour, CacheDir: filepath.Join(t.TempDir(), "cache")},
 		release: &release{revision: "abc", size: int64(len(original)), originalSum: sumOf(original),
 			convertedSum: sumOf(converted),
 			convert: func(w io.Writer, original string) error {
@@ -71,7 +73,7 @@ func TestWeightsAreDownloadedOnce(t *testing.T) {
 		serve("abc", original)(w, r)
 	})
 	var progress []int64
-	s.Progress = func(done, total int64) { progress = append(progress, 100*done/total) }
+	s.Progress = func(_ string, done, total int64) { progress = append(progress, 100*done/total) }
 	wantFetched(t, s)
 	wantFetched(t, s)
 	if requests.Load() != 1 || len(progress) < 2 || progress[0] != 0 || progress[len(progress)-1] != 100 {
@@ -108,15 +110,15 @@ func TestMirrorMayHaveOnlyTheMainBranch(t *testing.T) {
 }
 
 func TestFailedDownloadCachesNothing(t *testing.T) {
-	f := func(hub http.HandlerFunc, want string) {
+	f := func(handler http.HandlerFunc, want string) {
 		t.Helper()
-		wantRefused(t, newSource(t, hub), want)
+		wantRefused(t, newSource(t, handler), want)
 	}
 	f(serve("abc", "changed"), "expected "+sumOf(original))
 	f(serve("abc", original[:3]), "SHA-256")
 	f(http.NotFound, "404")
 	f(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }, "403")
-	f(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, "download the weights from 127.0.0.1")
+	f(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, "download model.safetensors from 127.0.0.1")
 }
 
 func TestStalledDownloadTimesOut(t *testing.T) {

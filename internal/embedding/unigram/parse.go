@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+
+	"github.com/vectord/vectord/internal/embedding/added"
 )
 
 // An unknown character is less probable than the least probable piece. unknownPenalty is the
@@ -16,20 +18,6 @@ const unknownPenalty = 10
 // rowsMax is the maximum number of tokens. The largest known vocabularies have a quarter as many
 // tokens.
 const rowsMax = 1 << 20
-
-// template is a post-processor in tokenizer.json. It defines the tokens that are added before and
-// after a text.
-type template struct {
-	Type   string `json:"type"`
-	Single []struct {
-		Special *struct {
-			ID string `json:"id"`
-		} `json:"SpecialToken"`
-	} `json:"single"`
-	Tokens map[string]struct {
-		Rows []uint32 `json:"ids"`
-	} `json:"special_tokens"`
-}
 
 // preTokenizer is a pre-tokenizer in tokenizer.json.
 type preTokenizer struct {
@@ -44,17 +32,10 @@ type preTokenizer struct {
 // Parse reads a tokenizer.json with a model of type Unigram.
 func Parse(file []byte) (*Tokenizer, error) {
 	var config struct {
-		Added []struct {
-			Row        uint32 `json:"id"`
-			Text       string `json:"content"`
-			Word       bool   `json:"single_word"`
-			Left       bool   `json:"lstrip"`
-			Right      bool   `json:"rstrip"`
-			Normalized bool   `json:"normalized"`
-		} `json:"added_tokens"`
+		Added      []added.Token   `json:"added_tokens"`
 		Normalizer *normalizer     `json:"normalizer"`
 		Spaces     preTokenizer    `json:"pre_tokenizer"`
-		Around     *template       `json:"post_processor"`
+		Around     *added.Around   `json:"post_processor"`
 		Model      json.RawMessage `json:"model"`
 	}
 	if err := json.Unmarshal(file, &config); err != nil {
@@ -64,37 +45,29 @@ func Parse(file []byte) (*Tokenizer, error) {
 	if err := t.parseModel(config.Model); err != nil {
 		return nil, err
 	}
+	var steps []func(string) string
+	var err error
 	if config.Normalizer != nil {
-		var err error
-		if t.normalize, err = config.Normalizer.appendTo(nil); err != nil {
+		if steps, err = config.Normalizer.appendTo(nil); err != nil {
 			return nil, err
 		}
 	}
-	for _, a := range config.Added {
-		if a.Word || a.Text == "" || a.Row >= rowsMax {
-			return nil, fmt.Errorf("the added token %q with id %d is not supported: it must not be empty or a single_word", a.Text,
-				a.Row)
+	t.added, err = added.NewSplitter(config.Added, func(text string) string {
+		for _, change := range steps {
+			text = change(text)
 		}
-		token := addedToken{text: a.Text, row: a.Row, left: a.Left, right: a.Right}
-		t.rows = max(t.rows, int(a.Row)+1)
-		if !a.Normalized {
-			t.added = append(t.added, token)
-			continue
-		}
-		for _, change := range t.normalize {
-			token.text = change(token.text)
-		}
-		if token.text != "" {
-			t.addedNext = append(t.addedNext, token)
-		}
+		return text
+	})
+	if err != nil {
+		return nil, err
 	}
-	sortAdded(t.added)
-	sortAdded(t.addedNext)
-	var err error
-	if t.spaces, err = config.Spaces.spaces(); err != nil || config.Around == nil {
-		return t, err
+	if t.rows = max(t.rows, t.added.Rows()); t.rows > rowsMax {
+		return nil, fmt.Errorf("an added token has the id %d, at most %d tokens are supported", t.rows-1, rowsMax)
 	}
-	t.First, t.Last, err = config.Around.tokens(t.rows)
+	if t.spaces, err = config.Spaces.spaces(); err != nil {
+		return nil, err
+	}
+	t.First, t.Last, err = config.Around.Rows(t.rows)
 	return t, err
 }
 
@@ -168,25 +141,4 @@ func (p *preTokenizer) spaces() (spaces, error) {
 		return spaces{}, fmt.Errorf("pre_tokenizer: Metaspace with the replacement %q and the prepend_scheme %q", s.mark, s.prefix)
 	}
 	return s, nil
-}
-
-// tokens returns the rows of the tokens before and after a text.
-func (t *template) tokens(rows int) (first, last []uint32, err error) {
-	if t.Type != "TemplateProcessing" {
-		return nil, nil, fmt.Errorf("post_processor %q is not supported, expected TemplateProcessing", t.Type)
-	}
-	into := &first
-	for _, part := range t.Single {
-		if part.Special == nil { // the text
-			into = &last
-			continue
-		}
-		*into = append(*into, t.Tokens[part.Special.ID].Rows...)
-	}
-	for _, row := range slices.Concat(first, last) {
-		if int(row) >= rows {
-			return nil, nil, fmt.Errorf("post_processor: there is no token %d", row)
-		}
-	}
-	return first, last, nil
 }

@@ -7,11 +7,12 @@
 package unigram
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/vectord/vectord/internal/embedding/added"
 )
 
 // Tokenizer splits texts into tokens. Any number of goroutines may use it.
@@ -26,23 +27,14 @@ type Tokenizer struct {
 	unknown      uint32  // the row of characters that are in no piece
 	unknownScore float64 // their logarithmic probability
 
-	added     []addedToken // to be found in the original text
-	addedNext []addedToken // to be found in the normalized text
-	normalize []func(string) string
-	spaces    spaces
+	added  *added.Splitter
+	spaces spaces
 }
 
 // piece is a token of the vocabulary.
 type piece struct {
 	score float64 // logarithm of its probability
 	row   uint32
-}
-
-// addedToken is a token that is looked for before the text is split, such as "<mask>".
-type addedToken struct {
-	text        string
-	row         uint32
-	left, right bool // the token includes the spaces to its left or right
 }
 
 // spaces says how a text is cut into parts. A part begins with a mark instead of a space.
@@ -60,54 +52,9 @@ func (t *Tokenizer) Rows() int { return t.rows }
 // the length of dst exceeds most.
 func (t *Tokenizer) Append(dst []uint32, text string, most int) []uint32 {
 	text = strings.ToValidUTF8(text, string(utf8.RuneError))
-	eachPart(text, t.added, func(raw string, at int, token *addedToken) bool {
-		if token != nil {
-			dst = append(dst, token.row)
-			return len(dst) <= most
-		}
-		for _, change := range t.normalize {
-			raw = change(raw)
-		}
-		eachPart(raw, t.addedNext, func(part string, within int, token *addedToken) bool {
-			if token != nil {
-				dst = append(dst, token.row)
-			} else {
-				dst = t.appendPart(dst, part, at+within == 0, most)
-			}
-			return len(dst) <= most
-		})
-		return len(dst) <= most
+	return t.added.Append(dst, text, most, func(dst []uint32, part string, first bool) []uint32 {
+		return t.appendPart(dst, part, first, most)
 	})
-	return dst
-}
-
-// eachPart calls fn for each part of a text. A part is either one of the tokens, or a non-empty
-// piece of text without such tokens. eachPart stops when fn returns false.
-func eachPart(text string, tokens []addedToken, fn func(part string, at int, token *addedToken) bool) {
-	start := 0 // where the text after the previous token begins
-	for at := 0; at < len(text) && len(tokens) > 0; {
-		// The tokens are sorted, the longest first. So the first token that matches is the longest
-		// match.
-		i := slices.IndexFunc(tokens, func(a addedToken) bool { return strings.HasPrefix(text[at:], a.text) })
-		if i < 0 {
-			at++
-			continue
-		}
-		from, to := at, at+len(tokens[i].text)
-		if tokens[i].left {
-			from = start + len(strings.TrimRightFunc(text[start:at], unicode.IsSpace))
-		}
-		if tokens[i].right {
-			to = len(text) - len(strings.TrimLeftFunc(text[to:], unicode.IsSpace))
-		}
-		if from > start && !fn(text[start:from], start, nil) || !fn(text[from:to], from, &tokens[i]) {
-			return
-		}
-		start, at = to, to
-	}
-	if start < len(text) {
-		fn(text[start:], start, nil)
-	}
 }
 
 // appendPart appends the rows of text, which is normalized and contains no added tokens. The
@@ -223,10 +170,4 @@ func (t *Tokenizer) joinUnknown(dst []uint32, from int, before bool) (joined []u
 		before = row == t.unknown
 	}
 	return joined, before
-}
-
-func sortAdded(tokens []addedToken) {
-	slices.SortFunc(tokens, func(a, b addedToken) int {
-		return cmp.Or(cmp.Compare(len(b.text), len(a.text)), strings.Compare(a.text, b.text))
-	})
 }

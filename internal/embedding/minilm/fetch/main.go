@@ -13,11 +13,11 @@ import (
 func main() {
 	source := minilm.SourceFromEnv()
 	shown := int64(-1) // in tenths
-	source.Progress = func(done, total int64) {
+	source.Progress = func(_ string, done, total int64) {
 		if done == 0 {
 			fmt.Fprintf(os.Stderr, "downloading %s\n", minilm.Name)
 		}
-		if tenths := 10 * done / total; tenths > shown {
+		if tenths := 10 * done / max(total, 1); total > 0 && tenths > shown {
 			shown = tenths
 			fmt.Fprintf(os.Stderr, "  %d of %d MB\n", done/1e6, total/1e6)
 		}
