@@ -26,6 +26,8 @@ var layers = []string{"cmd", "test", "bench", "deploy", "examples", ".", "node",
 var owners = map[string][]string{
 	"github.com/alecthomas/kong":        {"cmd/vectord", "bench/lab"},
 	"github.com/blevesearch":            {"internal/text"},
+	"github.com/klippa-app/go-pdfium":   {"cmd/vectord/internal/folder"},
+	"github.com/tetratelabs/wazero":     {"cmd/vectord/internal/folder"},
 	"github.com/boltdb/bolt":            {"replication"},
 	"github.com/clipperhouse/uax29":     {"internal/embedding/unigram", "internal/text"},
 	"github.com/cockroachdb/datadriven": nil, // tests only
@@ -48,6 +50,7 @@ var owners = map[string][]string{
 	"github.com/tinylib/msgp":          {"internal/wire"},
 	"github.com/valyala/fasthttp":      {"server"},
 	"github.com/valyala/fastjson":      {"internal/payload"},
+	"github.com/yuin/goldmark":         {"internal/passages"},
 	"go.etcd.io/bbolt":                 {"replication"},
 	"go.etcd.io/raft":                  {"replication"},
 	"github.com/open-feature":          nil, // tests only

@@ -186,7 +186,7 @@ const longTests = "^TestLong"
 // in other processes. Two of them measure allocations, which the detector makes larger.
 const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestStartLoadsTheGraph|TestPowerCuts|" +
 	"TestTasksSurvivePowerCuts|TestFilteredRecall|TestEqualSets|TestSampleIsFair|TestProductCodes|" +
-	"TestANN|TestLargeLimits|TestPlot|TestChurn|TestProductRanking|TestBenchFiles|TestZoo|" +
+	"TestANN|TestLargeLimits|TestPlot|TestChurn|TestProductRanking|TestBenchFiles|TestZoo|TestTextsAndPDFs$|" +
 	"TestDirectReads$|TestLateDenseGroup|TestBlurred|TestJSONCoversTheHeap|TestDecodedBytesCoverTheHeap|" +
 	"TestSchedules$|TestMistakes$|TestSilentReplica$|TestAlerts$|TestRules$|TestAgainstServers$|TestScenariosIn(Python|TypeScript)$|" +
 	"TestCluster$|TestKill$|TestTerminate$|TestSecondProcess$|TestTasksSurviveChaos$|TestLeasesAreLinearizable$)"

@@ -1,0 +1,137 @@
+// Package folder finds the documents in a folder and reads their texts.
+package folder
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// File is a file or folder that List has met.
+type File struct {
+	Path  string // for opening it
+	Name  string // of its document, with slashes
+	Bytes int64
+	Skip  Reason // why it is no document; "" if it is one
+	Err   error  // why it could not be examined
+}
+
+// Reason says why a file or folder is no document.
+type Reason string
+
+// The reasons fit after a number, as in "3 hidden".
+const (
+	Hidden    Reason = "hidden"
+	Ignored   Reason = "ignored"
+	Binary    Reason = "binary"
+	Data      Reason = "with data"
+	Generated Reason = "generated"
+	Key       Reason = "with keys"
+	Empty     Reason = "empty"
+	Special   Reason = "linked or special"
+)
+
+// endings lists the files that are skipped because of their names.
+var endings = map[Reason][]string{
+	Data: {".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".parquet", ".arrow", ".feather", ".npy", ".npz",
+		".fvecs", ".ivecs", ".bvecs", ".fbin", ".u8bin", ".h5", ".hdf5", ".vectord-import"},
+	Generated: {".lock", "-lock.yaml", "go.sum", ".min.js", ".min.css", ".js.map", ".css.map", ".svg"},
+	Key:       {".pem", ".key", "id_rsa", "id_ecdsa", "id_ed25519"},
+}
+
+// toolFolders are ignored even if no .gitignore names them.
+var toolFolders = []string{"node_modules", "__pycache__", "site-packages"}
+
+// List returns the files below root in a fixed order. Their names begin with prefix and a slash. A
+// folder appears only if it is skipped or cannot be read. With all, List also looks at hidden and
+// ignored files, but never into .git. It follows no links except root, because a link can lead to
+// files that the user did not mean to share.
+func List(root, prefix string, all bool) []File {
+	w := walker{all: all}
+	w.walk(File{Path: root, Name: prefix}, nil)
+	return w.files
+}
+
+type walker struct {
+	all   bool
+	files []File
+}
+
+// walk adds the files below dir. rules are those of the folders above it.
+func (w *walker) walk(dir File, rules ignoreRules) {
+	entries, err := os.ReadDir(dir.Path)
+	if err == nil && !w.all {
+		rules, err = rules.extended(dir)
+	}
+	if err != nil {
+		dir.Err = err
+		w.files = append(w.files, dir)
+		return
+	}
+	for _, entry := range entries {
+		name := entry.Name()
+		f := File{Path: filepath.Join(dir.Path, name), Name: path.Join(dir.Name, name)}
+		switch {
+		case name == ".git" || !w.all && strings.HasPrefix(name, "."):
+			f.Skip = Hidden
+		case !w.all && (slices.Contains(toolFolders, name) || rules.ignore(f.Name, entry.IsDir())):
+			f.Skip = Ignored
+		case entry.IsDir():
+			w.walk(f, rules)
+			continue
+		case !entry.Type().IsRegular():
+			f.Skip = Special
+		default:
+			f = Examine(f.Path, f.Name)
+		}
+		w.files = append(w.files, f)
+	}
+}
+
+// Examine decides by its name and its first bytes whether a file is a document.
+func Examine(file, name string) File {
+	f := File{Path: file, Name: name}
+	info, err := os.Stat(file)
+	if err != nil {
+		f.Err = err
+		return f
+	}
+	f.Bytes, f.Skip = info.Size(), reasonInName(file)
+	switch {
+	case f.Skip != "":
+	case !info.Mode().IsRegular():
+		f.Skip = Special
+	case f.Bytes == 0:
+		f.Skip = Empty
+	case !isPDF(file):
+		var binary bool
+		if binary, f.Err = isBinary(file); binary {
+			f.Skip = Binary
+		}
+	}
+	return f
+}
+
+func reasonInName(file string) Reason {
+	name := strings.TrimSuffix(strings.ToLower(file), ".gz")
+	for reason, list := range endings {
+		if slices.ContainsFunc(list, func(ending string) bool { return strings.HasSuffix(name, ending) }) {
+			return reason
+		}
+	}
+	return ""
+}
+
+func isPDF(file string) bool { return strings.EqualFold(filepath.Ext(file), ".pdf") }
+
+// Cause returns err without the path of a file, for messages that begin with that path.
+func Cause(err error) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok && filepath.Base(e.Path) != ignoreFile {
+		return e.Err
+	}
+	return err
+}

@@ -1,0 +1,124 @@
+package folder
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// write creates files from pairs of a name and a content, and returns their folder.
+func write(t *testing.T, pairs ...string) string {
+	t.Helper()
+	root := t.TempDir()
+	for pair := range slices.Chunk(pairs, 2) {
+		file := filepath.Join(root, pair[0])
+		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, []byte(pair[1]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return root
+}
+
+func TestList(t *testing.T) {
+	root := write(t, ".env", "x", ".git/config", "x", ".gitignore", "*.log", "a.log", "x", "a.md", "x", "b.png", "x\x00",
+		"c.CSV", "x", "d.txt", "", "node_modules/e.js", "x", "sub/.gitignore", "!b.log", "sub/b.log", "x", "sub/c.log", "x",
+		"tls.key", "x", "yarn.lock", "x")
+	if err := os.Symlink("a.md", filepath.Join(root, "link.md")); err != nil {
+		t.Fatal(err)
+	}
+	f := func(all bool, want string) {
+		t.Helper()
+		var got []string
+		for _, file := range List(root, "p", all) {
+			if file.Err != nil {
+				t.Error(file.Err)
+			}
+			got = append(got, strings.TrimSpace(file.Name+" "+string(file.Skip)))
+		}
+		if got := strings.Join(got, ", "); got != want {
+			t.Errorf("all: %t\ngot  %s\nwant %s", all, got, want)
+		}
+	}
+	f(false, "p/.env hidden, p/.git hidden, p/.gitignore hidden, p/a.log ignored, p/a.md, p/b.png binary, p/c.CSV with data, "+
+		"p/d.txt empty, p/link.md linked or special, p/node_modules ignored, p/sub/.gitignore hidden, p/sub/b.log, "+
+		"p/sub/c.log ignored, p/tls.key with keys, p/yarn.lock generated")
+	f(true, "p/.env, p/.git hidden, p/.gitignore, p/a.log, p/a.md, p/b.png binary, p/c.CSV with data, "+
+		"p/d.txt empty, p/link.md linked or special, p/node_modules/e.js, p/sub/.gitignore, p/sub/b.log, "+
+		"p/sub/c.log, p/tls.key with keys, p/yarn.lock generated")
+}
+
+func TestIgnore(t *testing.T) {
+	f := func(lines, file string, want bool) {
+		t.Helper()
+		files := List(write(t, ".gitignore", lines, file, "x"), "p", false)
+		if got := slices.ContainsFunc(files, func(f File) bool { return f.Skip == Ignored }); got != want {
+			t.Errorf("%q ignores %s: %t, want %t", lines, file, got, want)
+		}
+	}
+	f("build", "a/build/b", true)
+	f("/build", "a/build/b", false)
+	f("/build\r\n", "build/b", true)
+	f("build/", "build", false)
+	f("build/", "a/build/b", true)
+	f("a/*.md", "a/b/c.md", false)
+	f("a/**/*.md", "a/b/c.md", true)
+	f("a/**\n!a/keep", "a/keep", false)
+	f("a/**\n!a/keep", "a/other", true)
+	f("a/\n!a/keep", "a/keep", true)
+	f("*.{md,txt}", "a.md", false)
+	f("#a", "#a", false)
+	f(`\#a`, "#a", true)
+	f("[", "a", false)
+}
+
+func TestTextsAndPDFs(t *testing.T) {
+	var r Reader
+	defer r.Close()
+	f := func(name, content, want string) {
+		t.Helper()
+		file := List(write(t, name, content), "p", false)[0]
+		c, err := r.Read(t.Context(), file)
+		got := c.Text + strings.Join(c.Pages, "|")
+		if err != nil {
+			got = "error: " + err.Error()
+		}
+		if file.Skip != "" || got != want {
+			t.Errorf("%s: skipped as %q, read as %q, want %q", name, file.Skip, got, want)
+		}
+	}
+	f("a.txt", "\ufeffcafé", "café")
+	f("little.txt", "\xff\xfeh\x00\xe9\x00", "hé")
+	f("big.txt", "\xfe\xff\x00h\x00\xe9", "hé")
+	f("latin.txt", "caf\xe9", "error: is not in UTF-8; convert it, for example with iconv")
+	f("damaged.pdf", "%PDF-1.4 oops", "error: is damaged or no PDF (PDFium's error 3: incorrect format)")
+	f("scan.pdf", pdfOf(""), "error: has no text; if it is a scan, run it through OCR first")
+	f("a.PDF", pdfOf("(First) ' (page) '", "", "(Third) '"), "First\npage||Third")
+	f("hyphen.pdf", pdfOf("(Ask for a re-) ' (fund today) '"), "Ask for a refund today")
+	f("tex.pdf", pdfOf("[(gaps)-333(without)-333(spaces)] TJ"), "gaps without spaces")
+}
+
+// pdfOf returns a PDF whose pages have the given text operators.
+func pdfOf(pages ...string) string {
+	objects, kids := []string{"<</Type/Catalog/Pages 2 0 R>>", "", "<</Type/Font/Subtype/Type1/BaseFont/Helvetica>>"}, ""
+	for _, page := range pages {
+		stream := "BT /F 12 Tf 14 TL 72 720 Td " + page + " ET"
+		objects = append(objects, fmt.Sprintf("<</Length %d>>\nstream\n%s\nendstream", len(stream), stream))
+		objects = append(objects, fmt.Sprintf(
+			"<</Type/Page/Parent 2 0 R/MediaBox[0 0 612 792]/Resources<</Font<</F 3 0 R>>>>/Contents %d 0 R>>", len(objects)))
+		kids += fmt.Sprintf("%d 0 R ", len(objects))
+	}
+	objects[1] = fmt.Sprintf("<</Type/Pages/Kids[%s]/Count %d>>", kids, len(pages))
+	file, table := "%PDF-1.4\n", "0000000000 65535 f \n"
+	for i, object := range objects {
+		table += fmt.Sprintf("%010d 00000 n \n", len(file))
+		file += fmt.Sprintf("%d 0 obj\n%s\nendobj\n", i+1, object)
+	}
+	return fmt.Sprintf("%sxref\n0 %d\n%strailer\n<</Size %[2]d/Root 1 0 R>>\nstartxref\n%[4]d\n%%%%EOF\n",
+		file, len(objects)+1, table, len(file))
+}

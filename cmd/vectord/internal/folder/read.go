@@ -1,0 +1,83 @@
+package folder
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"unicode/utf8"
+
+	"github.com/klippa-app/go-pdfium"
+	"golang.org/x/text/encoding/unicode"
+)
+
+const (
+	// sniffBytes is how much of a file must have no zero byte for it to count as text, as in Git.
+	sniffBytes = 8000
+
+	// fileBytesMax limits the files that a Reader loads. The server has a lower limit for texts.
+	fileBytesMax = 256 << 20
+)
+
+// Content is the text of a document: Pages for a PDF, and otherwise Text.
+type Content struct {
+	Text  string
+	Pages []string
+}
+
+// Reader reads documents, one at a time. Its zero value is ready to use.
+type Reader struct {
+	// CacheDir keeps PDFium's machine code, which takes seconds to compile. "": compile each time.
+	CacheDir string
+
+	pdfium pdfium.Pool // nil until the first PDF
+}
+
+// Read returns the content of a file that List or Examine has accepted.
+func (r *Reader) Read(ctx context.Context, f File) (Content, error) {
+	if f.Bytes > fileBytesMax {
+		return Content{}, fmt.Errorf("is larger than %d MiB", fileBytesMax>>20)
+	}
+	data, err := os.ReadFile(f.Path)
+	if err != nil {
+		return Content{}, err
+	}
+	if isPDF(f.Path) {
+		pages, err := r.readPDF(ctx, data)
+		return Content{Pages: pages}, err
+	}
+	if isUTF16(data) {
+		if data, err = unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Bytes(data); err != nil {
+			return Content{}, err
+		}
+	}
+	if !utf8.Valid(data) {
+		return Content{}, errors.New("is not in UTF-8; convert it, for example with iconv")
+	}
+	return Content{Text: string(bytes.TrimPrefix(data, []byte("\ufeff")))}, nil
+}
+
+// Close frees the memory of PDFium.
+func (r *Reader) Close() error {
+	if r.pdfium == nil {
+		return nil
+	}
+	return r.pdfium.Close()
+}
+
+func isBinary(file string) (bool, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	head, err := io.ReadAll(io.LimitReader(f, sniffBytes))
+	return !isUTF16(head) && bytes.IndexByte(head, 0) >= 0, err
+}
+
+// isUTF16 reports whether data begins with a byte order mark of UTF-16.
+func isUTF16(data []byte) bool {
+	return bytes.HasPrefix(data, []byte{0xff, 0xfe}) || bytes.HasPrefix(data, []byte{0xfe, 0xff})
+}
