@@ -351,3 +351,31 @@ def test_purge_with_a_node_away() -> None:
     with pytest.raises(vectord.Conflict, match="node 7: it is away") as raised:
         vectord.Client(http=http).purge()
     assert raised.value.code == "purge_blocked"
+
+
+@needs_model
+def test_documents(client: vectord.Client) -> None:
+    documents = client.documents("handbook")
+    documents.create()
+    text = "# Refunds\n\nReturn the parcel within 30 days, and we pay you back."
+    assert documents.add("refunds.md", text, metadata={"team": "shop"}).status == "created"
+    again = documents.add("refunds.md", text, metadata={"team": "shop"})
+    assert (again.status, again.passages, again.embedded) == ("unchanged", 1, 0)
+    documents.add("office.pdf", pages=["Bicycles stand in the yard.", "The canteen serves soup."])
+    with pytest.raises(TypeError, match="neither text nor pages"):
+        documents.add("refunds.md")
+
+    [hit] = documents.search("how do I get my money?", limit=1)
+    assert (hit.document, hit.heading, hit.page, hit.metadata) == ("refunds.md", "Refunds", None, {"team": "shop"})
+    assert documents.search("where can I eat?")[0].page == 2
+    assert {hit.document for hit in documents.search("money", prefix="office")} == {"office.pdf"}
+    ours = {"must": [{"key": "metadata.team", "match": {"value": "shop"}}]}
+    assert [hit.document for hit in documents.search("soup", filter=ours)] == ["refunds.md"]
+    assert documents.search("soup", min_score=100) == []
+
+    names = [f"notes/{n:03}" for n in range(101)]  # more than a page
+    documents.add_many({"name": name, "text": "note"} for name in names)
+    assert [document.name for document in documents.list(prefix="notes/")] == names
+    assert documents.delete() == 0
+    assert documents.delete("absent", *names) == len(names)
+    assert [document.name for document in documents.list()] == ["office.pdf", "refunds.md"]

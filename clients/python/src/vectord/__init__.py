@@ -5,10 +5,13 @@ with your functions. `local` starts a private server for tests and notebooks.
 """
 
 from ._async.client import AsyncClient
+from ._async.documents import AsyncDocuments
 from ._async.memories import AsyncMemories
+from ._documents import DocumentOptions, NewDocument
 from ._memories import MemoryOptions, NewMemory, Owner, Selection
 from ._options import ChildOptions, NewTask, TaskOptions
 from ._sync.client import Client
+from ._sync.documents import Documents
 from ._sync.memories import Memories
 from ._worker.running import AsyncRunningTask, Child, RunningTask
 from .errors import (
@@ -35,6 +38,8 @@ from .models import (
     Agent,
     AgentLoad,
     Decision,
+    Document,
+    DocumentPassage,
     Event,
     Flag,
     FlagInfo,
@@ -51,6 +56,7 @@ from .models import (
     State,
     StateValue,
     Step,
+    StoredDocument,
     StoredMemory,
     StreamEvent,
     Task,
@@ -65,6 +71,7 @@ __all__ = [
     "Agent",
     "AgentLoad",
     "AsyncClient",
+    "AsyncDocuments",
     "AsyncMemories",
     "AsyncRunningTask",
     "Child",
@@ -73,6 +80,10 @@ __all__ = [
     "Client",
     "Conflict",
     "Decision",
+    "Document",
+    "DocumentOptions",
+    "DocumentPassage",
+    "Documents",
     "Event",
     "EventsLost",
     "Fail",
@@ -87,6 +98,7 @@ __all__ = [
     "Memories",
     "Memory",
     "MemoryOptions",
+    "NewDocument",
     "NewMemory",
     "NewTask",
     "NotForMe",
@@ -110,6 +122,7 @@ __all__ = [
     "Step",
     "StepFailed",
     "Stopped",
+    "StoredDocument",
     "StoredMemory",
     "StreamEvent",
     "Task",

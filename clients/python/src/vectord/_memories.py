@@ -11,7 +11,7 @@ import msgspec
 from ._json import Seconds, time_text, whole_seconds
 from .models import Memory
 
-BATCH_MAX = 1000  # memories in one request
+BATCH_MAX = 1000  # memories or documents in one request
 BATCH_CHARACTERS_MAX = 250_000  # of their texts, unless there is only one
 
 SCOPE = ("user_id", "agent_id", "session_id", "run_id")
@@ -94,11 +94,11 @@ def memory_body(memory: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def batches(bodies: Iterable[dict[str, Any]]) -> Iterator[list[dict[str, Any]]]:
-    """Divides new memories into requests that the server embeds within seconds."""
+    """Divides new memories or documents into requests that the server embeds within seconds."""
     batch: list[dict[str, Any]] = []
     characters = 0
     for body in bodies:
-        size = len(body.get("text") or "")
+        size = len(body.get("text") or "") + sum(map(len, body.get("pages") or ()))
         if batch and (len(batch) == BATCH_MAX or characters + size > BATCH_CHARACTERS_MAX):
             yield batch
             batch, characters = [], 0

@@ -29,6 +29,8 @@ __all__ = [
     "Agent",
     "AgentLoad",
     "Decision",
+    "Document",
+    "DocumentPassage",
     "Event",
     "Flag",
     "FlagInfo",
@@ -46,6 +48,7 @@ __all__ = [
     "State",
     "StateValue",
     "Step",
+    "StoredDocument",
     "StoredMemory",
     "StreamEvent",
     "Task",
@@ -222,3 +225,42 @@ class Memory(msgspec.Struct, kw_only=True, frozen=True):
     source_task_id: str | None = None
     author: str | None = None
     metadata: Mapping[str, Any] = msgspec.field(default_factory=dict[str, Any])
+
+
+class StoredDocument(msgspec.Struct, kw_only=True, frozen=True):
+    """What became of a document that was stored."""
+
+    name: str
+    status: Literal["created", "updated", "unchanged"]
+    passages: int
+    embedded: int
+    """The number of passages whose text the document did not have before."""
+    unsearchable: int = 0
+    """The number of passages that no search finds, because the model makes no vector of them."""
+
+
+class Document(msgspec.Struct, kw_only=True, frozen=True):
+    """A document in a list."""
+
+    name: str
+    format: str
+    bytes: int
+    """The size of its text or pages in UTF-8."""
+    passages: int
+    updated_at: datetime.datetime
+    metadata: Mapping[str, Any] | None = None
+
+
+class DocumentPassage(msgspec.Struct, kw_only=True, frozen=True):
+    """A passage that a search has found."""
+
+    document: str
+    """The name of its document."""
+    text: str
+    score: float
+    heading: str | None = None
+    """The headings above it, with " > " between them."""
+    line: int | None = None
+    """Where it begins, from 1. In a document with pages, it has a page instead."""
+    page: int | None = None
+    metadata: Mapping[str, Any] | None = None

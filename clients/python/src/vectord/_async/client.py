@@ -10,6 +10,7 @@ import httpx
 
 from .. import _requests, errors, models
 from . import events
+from .documents import AsyncDocuments
 from .flags import AsyncFlags
 from .memories import AsyncMemories
 from .queues import AsyncAgents, AsyncQueues
@@ -57,6 +58,10 @@ class AsyncClient:
     def memories(self, collection: str) -> AsyncMemories:
         """Returns the memories of a collection."""
         return AsyncMemories(self._transport, collection)
+
+    def documents(self, collection: str) -> AsyncDocuments:
+        """Returns the documents of a collection."""
+        return AsyncDocuments(self._transport, collection)
 
     def events(
         self, *, queue: str | None = None, task_id: str | None = None, after: int | None = None

@@ -44,6 +44,17 @@ class _Deleted(msgspec.Struct):
     deleted: int
 
 
+async def create_collection(transport: AsyncTransport, path: str, size: int) -> None:
+    """Creates the collection at a path for texts, unless it exists."""
+    if (await transport.call("GET", path + "/exists", _Exists)).exists:
+        return
+    body = {"vectors": {"size": size, "distance": "Cosine"}}
+    try:
+        await transport.call("PUT", path, bool, body)
+    except errors.Conflict:
+        pass  # another client was faster
+
+
 class AsyncMemories:
     """The memories of one collection. `client.memories(collection)` returns it."""
 
@@ -54,13 +65,7 @@ class AsyncMemories:
 
     async def create(self, size: int = BUILT_IN_MODEL_SIZE) -> None:
         """Creates the collection, unless it exists. `size` is that of the model's vectors."""
-        if (await self._transport.call("GET", self._collection + "/exists", _Exists)).exists:
-            return
-        body = {"vectors": {"size": size, "distance": "Cosine"}}
-        try:
-            await self._transport.call("PUT", self._collection, bool, body)
-        except errors.Conflict:
-            pass  # another client was faster
+        await create_collection(self._transport, self._collection, size)
 
     async def add(
         self, text: str, *, dedup: Dedup | None = None, **options: Unpack[MemoryOptions]

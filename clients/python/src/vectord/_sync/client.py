@@ -10,6 +10,7 @@ import httpx
 
 from .. import _requests, errors, models
 from . import events
+from .documents import Documents
 from .flags import Flags
 from .memories import Memories
 from .queues import Agents, Queues
@@ -57,6 +58,10 @@ class Client:
     def memories(self, collection: str) -> Memories:
         """Returns the memories of a collection."""
         return Memories(self._transport, collection)
+
+    def documents(self, collection: str) -> Documents:
+        """Returns the documents of a collection."""
+        return Documents(self._transport, collection)
 
     def events(
         self, *, queue: str | None = None, task_id: str | None = None, after: int | None = None

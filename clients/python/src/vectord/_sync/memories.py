@@ -44,6 +44,17 @@ class _Deleted(msgspec.Struct):
     deleted: int
 
 
+def create_collection(transport: Transport, path: str, size: int) -> None:
+    """Creates the collection at a path for texts, unless it exists."""
+    if (transport.call("GET", path + "/exists", _Exists)).exists:
+        return
+    body = {"vectors": {"size": size, "distance": "Cosine"}}
+    try:
+        transport.call("PUT", path, bool, body)
+    except errors.Conflict:
+        pass  # another client was faster
+
+
 class Memories:
     """The memories of one collection. `client.memories(collection)` returns it."""
 
@@ -54,13 +65,7 @@ class Memories:
 
     def create(self, size: int = BUILT_IN_MODEL_SIZE) -> None:
         """Creates the collection, unless it exists. `size` is that of the model's vectors."""
-        if (self._transport.call("GET", self._collection + "/exists", _Exists)).exists:
-            return
-        body = {"vectors": {"size": size, "distance": "Cosine"}}
-        try:
-            self._transport.call("PUT", self._collection, bool, body)
-        except errors.Conflict:
-            pass  # another client was faster
+        create_collection(self._transport, self._collection, size)
 
     def add(
         self, text: str, *, dedup: Dedup | None = None, **options: Unpack[MemoryOptions]

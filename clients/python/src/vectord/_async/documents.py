@@ -1,0 +1,116 @@
+"""Documents: long texts whose passages are found by their meaning."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from typing import Any, Unpack
+
+import msgspec
+
+from .. import _requests, errors, models
+from .._documents import DocumentOptions, NewDocument
+from .._memories import BATCH_MAX, batches
+from .memories import BUILT_IN_MODEL_SIZE, create_collection
+from .transport import AsyncTransport
+
+# Inside of the class below, the name list is a method.
+Found = list[models.DocumentPassage]
+Stored = list[models.StoredDocument]
+
+
+class _Stored(msgspec.Struct):
+    documents: Stored
+
+
+class _Found(msgspec.Struct):
+    passages: Found
+
+
+class _Page(msgspec.Struct):
+    documents: list[models.Document]
+    next_after: str | None = None
+
+
+class _Deleted(msgspec.Struct):
+    deleted: int
+
+
+class AsyncDocuments:
+    """The documents of one collection. `client.documents(collection)` returns it."""
+
+    def __init__(self, transport: AsyncTransport, collection: str) -> None:
+        self._transport = transport
+        self._collection = _requests.path("collections", collection)
+        self._path = self._collection + "/documents"
+
+    async def create(self, size: int = BUILT_IN_MODEL_SIZE) -> None:
+        """Creates the collection, unless it exists. `size` is that of the model's vectors."""
+        await create_collection(self._transport, self._collection, size)
+
+    async def add(
+        self, name: str, text: str | None = None, **options: Unpack[DocumentOptions]
+    ) -> models.StoredDocument:
+        """Stores a text or `pages` under a name, and replaces the document that had this name.
+
+        The server splits the text into passages, and embeds only those that are new.
+        """
+        document = NewDocument(name=name, **options)
+        if text is not None:
+            document["text"] = text
+        return (await self.add_many([document]))[0]
+
+    async def add_many(self, documents: Iterable[NewDocument]) -> Stored:
+        """Stores many documents."""
+        bodies = [dict(document) for document in documents]
+        for body in bodies:
+            if body.get("text") is None and body.get("pages") is None:  # never empty a document by mistake
+                raise TypeError(f"document {body.get('name')!r} has neither text nor pages")
+        stored: Stored = []
+        for batch in batches(bodies):
+            stored += await self._store(batch)
+        return stored
+
+    async def _store(self, batch: Sequence[Mapping[str, Any]]) -> Stored:
+        while True:
+            try:
+                return (await self._transport.call("PUT", self._path, _Stored, {"documents": batch})).documents
+            except errors.VectordError as error:
+                if error.code != "documents_incomplete":  # otherwise the next request continues the work
+                    raise
+
+    async def search(
+        self,
+        text: str,
+        *,
+        limit: int = 10,
+        prefix: str | None = None,
+        filter: Mapping[str, Any] | None = None,
+        min_score: float | None = None,
+    ) -> Found:
+        """Finds passages by the meaning and the words of a text, the best first.
+
+        `prefix` selects documents by the beginning of their names. `filter` has conditions as for
+        points; your own data is below `metadata`.
+        """
+        fields = {"text": text, "limit": limit, "prefix": prefix, "filter": filter, "min_score": min_score}
+        body = {name: value for name, value in fields.items() if value is not None}
+        return (await self._transport.call("POST", self._path + "/search", _Found, body)).passages
+
+    async def list(self, *, prefix: str = "") -> AsyncIterator[models.Document]:
+        """Iterates over the documents whose names begin with `prefix`, sorted by name."""
+        body = {"prefix": prefix}
+        while True:
+            page = await self._transport.call("POST", self._path + "/list", _Page, body)
+            for document in page.documents:
+                yield document
+            if page.next_after is None:
+                return
+            body["after"] = page.next_after
+
+    async def delete(self, *names: str) -> int:
+        """Deletes documents with their passages, and returns how many of them existed."""
+        deleted = 0
+        for start in range(0, len(names), BATCH_MAX):
+            body = {"names": names[start : start + BATCH_MAX]}
+            deleted += (await self._transport.call("POST", self._path + "/delete", _Deleted, body)).deleted
+        return deleted

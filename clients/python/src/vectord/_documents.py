@@ -1,0 +1,24 @@
+"""The fields of new documents."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Literal, Required, TypedDict
+
+
+class DocumentOptions(TypedDict, total=False):
+    """What you can say about a document besides its name and text."""
+
+    pages: Sequence[str]
+    """The text of each page, instead of one text. Passages then have a page, not a line."""
+    format: Literal["text", "markdown", "html", "code"]
+    """How the text is split. By default, the extension of the name decides."""
+    metadata: Mapping[str, Any]
+    """Your own data."""
+
+
+class NewDocument(DocumentOptions, total=False):
+    """A document that is stored together with others."""
+
+    name: Required[str]
+    text: str
