@@ -1,3 +1,4 @@
+import {Documents} from './documents.js';
 import {type EventOptions, follow, type TaskEvent} from './events.js';
 import {Flags} from './flags.js';
 import {Memories} from './memories.js';
@@ -47,6 +48,11 @@ export class Client<T extends TaskTypes<T> = AnyTasks> {
     /** Returns the memories of a collection. */
     memories(collection: string): Memories {
         return new Memories(this.transport, collection);
+    }
+
+    /** Returns the documents of a collection. */
+    documents(collection: string): Documents {
+        return new Documents(this.transport, collection);
     }
 
     /**

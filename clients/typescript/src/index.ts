@@ -1,4 +1,5 @@
 export {Client} from './client.js';
+export type {DocumentFormat, DocumentInfo, DocumentOptions, DocumentPassage, Documents, DocumentSearchOptions, NewDocument, StoredDocument} from './documents.js';
 export type {Duration} from './duration.js';
 export type {Logger} from './engine.js';
 export {

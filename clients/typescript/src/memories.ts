@@ -3,9 +3,9 @@ import {Conflict, NotFound} from './errors.js';
 import {fromServer} from './json.js';
 import {newKey, pathOf, type Transport} from './transport.js';
 
-const batchMax = 1000; // memories in one request
+export const batchMax = 1000; // memories or documents in one request
 const batchCharactersMax = 250_000; // of their texts, unless there is only one
-const builtInModelSize = 384;
+export const builtInModelSize = 384;
 
 /**
  * The id of a memory, which is a point: a UUID, or an integer. Integers beyond 2^53 are a bigint.
@@ -184,13 +184,8 @@ export class Memories {
     }
 
     /** Creates the collection, unless it exists. `size` is that of the model's vectors. */
-    async create({size = builtInModelSize} = {}): Promise<void> {
-        if ((await this.transport.call<{exists: boolean}>('GET', `${this.collection}/exists`)).exists) return;
-        try {
-            await this.transport.call('PUT', this.collection, {body: {vectors: {size, distance: 'Cosine'}}});
-        } catch (error) {
-            if (!(error instanceof Conflict)) throw error; // otherwise another client was faster
-        }
+    create({size = builtInModelSize} = {}): Promise<void> {
+        return createCollection(this.transport, this.collection, size);
     }
 
     /** Stores a memory. */
@@ -312,12 +307,22 @@ function memoriesOf({memories}: Page): Memory[] {
     });
 }
 
-/** Divides new memories into requests that the server embeds within seconds. */
-function* batches(bodies: Record<string, unknown>[]): Generator<Record<string, unknown>[], void, undefined> {
+/** Creates the collection at a path for texts, unless it exists. */
+export async function createCollection(transport: Transport, path: string, size: number): Promise<void> {
+    if ((await transport.call<{exists: boolean}>('GET', `${path}/exists`)).exists) return;
+    try {
+        await transport.call('PUT', path, {body: {vectors: {size, distance: 'Cosine'}}});
+    } catch (error) {
+        if (!(error instanceof Conflict)) throw error; // otherwise another client was faster
+    }
+}
+
+/** Divides new memories or documents into requests that the server embeds within seconds. */
+export function* batches(bodies: Record<string, unknown>[]): Generator<Record<string, unknown>[], void, undefined> {
     let batch: Record<string, unknown>[] = [];
     let characters = 0;
     for (const body of bodies) {
-        const size = String(body['text']).length;
+        const size = String(body['text'] ?? body['pages']).length;
         if (batch.length === batchMax || (batch.length > 0 && characters + size > batchCharactersMax)) {
             yield batch;
             [batch, characters] = [[], 0];

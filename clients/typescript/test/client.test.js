@@ -156,6 +156,31 @@ test('memories belong to somebody', needsModel, async () => {
     assert.equal(await memories.forget([corrected.id]), 1);
 });
 
+test('documents are stored, searched, listed and deleted', needsModel, async () => {
+    const documents = client.documents('handbook');
+    await documents.create();
+    const refunds = ['refunds.md', '# Refunds\n\nReturn the parcel within 30 days, and we pay you back.', {metadata: {my_team: 'shop'}}];
+    assert.equal((await documents.add(...refunds)).status, 'created');
+    assert.deepEqual(await documents.add(...refunds), {name: 'refunds.md', status: 'unchanged', passages: 1, embedded: 0});
+    await documents.add('office.pdf', ['Bicycles stand in the yard.', 'The canteen serves soup.']);
+    await assert.rejects(documents.add('refunds.md', undefined), /neither text nor pages/);
+
+    const [hit] = await documents.search('how do I get my money?');
+    assert.deepEqual([hit.document, hit.heading, hit.metadata], ['refunds.md', 'Refunds', {my_team: 'shop'}]);
+    assert.equal((await documents.search('where can I eat?', {prefix: 'office'}))[0].page, 2);
+    assert.deepEqual(await documents.search('soup', {minScore: 100}), []);
+
+    const names = Array.from({length: 101}, (_, n) => `notes/${100 + n}`); // more than a page
+    await documents.addMany(names.map((name) => ({name, text: 'note'})));
+    const listed = [];
+    for await (const document of documents.list({prefix: 'notes/'})) listed.push(document);
+    assert.deepEqual(listed.map(({name}) => name), names);
+    assert.ok(listed[0].updatedAt instanceof Date);
+    assert.equal(await documents.delete([]), 0);
+    assert.equal(await documents.delete([...names, 'absent']), names.length);
+    assert.equal(await documents.delete('office.pdf'), 1);
+});
+
 test('ids beyond 2^53 survive', needsModel, async () => {
     const memories = client.memories('numbers');
     await memories.create();

@@ -1,0 +1,146 @@
+import {VectordError} from './errors.js';
+import {batches, batchMax, builtInModelSize, createCollection} from './memories.js';
+import {pathOf, type Transport} from './transport.js';
+
+export type DocumentFormat = 'text' | 'markdown' | 'html' | 'code';
+
+/** What you can say about a document besides its name and text. */
+export interface DocumentOptions {
+    /** How the text is split. By default, the extension of the name decides. */
+    format?: DocumentFormat;
+    /** Your own data. */
+    metadata?: Record<string, unknown>;
+}
+
+/** A document that is stored together with others. It has one text, or the text of each page. */
+export type NewDocument = DocumentOptions & {name: string} & ({text: string} | {pages: readonly string[]});
+
+/** What became of a document that was stored. */
+export interface StoredDocument {
+    name: string;
+    status: 'created' | 'updated' | 'unchanged';
+    passages: number;
+    /** The number of passages whose text the document did not have before. */
+    embedded: number;
+    /** The number of passages that no search finds, because the model makes no vector of them. */
+    unsearchable?: number;
+}
+
+/** A document in a list. */
+export interface DocumentInfo {
+    name: string;
+    format: DocumentFormat;
+    /** The size of its text or pages in UTF-8. */
+    bytes: number;
+    passages: number;
+    updatedAt: Date;
+    metadata?: Record<string, unknown>;
+}
+
+export interface DocumentSearchOptions {
+    /** The number of passages, 10 by default. */
+    limit?: number;
+    /** Only documents whose names begin with it. */
+    prefix?: string;
+    /** Conditions as for points. Your own data is below `metadata`. */
+    filter?: Record<string, unknown>;
+    minScore?: number;
+}
+
+/** A passage that a search has found. */
+export interface DocumentPassage {
+    /** The name of its document. */
+    document: string;
+    text: string;
+    score: number;
+    /** The headings above it, with ` > ` between them. */
+    heading?: string;
+    /** Where it begins, from 1. In a document with pages, it has a page instead. */
+    line?: number;
+    page?: number;
+    metadata?: Record<string, unknown>;
+}
+
+interface Page {
+    documents: DocumentInfo[];
+    nextAfter?: string | null;
+}
+
+/**
+ * The documents of one collection: long texts whose passages are found by their meaning.
+ * `client.documents(name)` returns it.
+ */
+export class Documents {
+    private readonly collection: string;
+    private readonly path: string;
+
+    /** @internal */
+    constructor(
+        private readonly transport: Transport,
+        collection: string,
+    ) {
+        this.collection = pathOf('collections', collection);
+        this.path = `${this.collection}/documents`;
+    }
+
+    /** Creates the collection, unless it exists. `size` is that of the model's vectors. */
+    create({size = builtInModelSize} = {}): Promise<void> {
+        return createCollection(this.transport, this.collection, size);
+    }
+
+    /**
+     * Stores a text, or the text of each page, and replaces the document that had this name. The
+     * server splits it into passages, and embeds only those that are new.
+     */
+    async add(name: string, content: string | readonly string[], options: DocumentOptions = {}): Promise<StoredDocument> {
+        const [stored] = await this.addMany([{...options, name, ...(typeof content === 'string' ? {text: content} : {pages: content})}]);
+        return stored as StoredDocument;
+    }
+
+    /** Stores many documents. */
+    async addMany(documents: Iterable<NewDocument>): Promise<StoredDocument[]> {
+        const bodies = Array.from(documents, (document): Record<string, unknown> => ({...document}));
+        // Never empty a document because a variable was not set.
+        const blank = bodies.find((body) => (body['text'] ?? body['pages'] ?? null) === null);
+        if (blank) throw new TypeError(`document ${JSON.stringify(blank['name'])} has neither text nor pages`);
+        const stored: StoredDocument[] = [];
+        for (const batch of batches(bodies)) stored.push(...(await this.store(batch)));
+        return stored;
+    }
+
+    private async store(documents: unknown[]): Promise<StoredDocument[]> {
+        for (;;) {
+            try {
+                return (await this.transport.call<{documents: StoredDocument[]}>('PUT', this.path, {body: {documents}})).documents;
+            } catch (error) {
+                // With this code, the next request continues the work.
+                if (!(error instanceof VectordError && error.code === 'documents_incomplete')) throw error;
+            }
+        }
+    }
+
+    /** Finds passages by the meaning and the words of a text, the best first. */
+    async search(text: string, options: DocumentSearchOptions = {}): Promise<DocumentPassage[]> {
+        return (await this.transport.call<{passages: DocumentPassage[]}>('POST', `${this.path}/search`, {body: {...options, text}})).passages;
+    }
+
+    /** Iterates over the documents whose names begin with `prefix`, sorted by name. */
+    async *list({prefix}: {prefix?: string} = {}): AsyncGenerator<DocumentInfo, void, undefined> {
+        for (let after: string | undefined, more = true; more; more = after !== undefined) {
+            const page = await this.transport.call<Page>('POST', `${this.path}/list`, {body: {prefix, after}});
+            yield* page.documents;
+            after = page.nextAfter ?? undefined;
+        }
+    }
+
+    /** Deletes documents with their passages, and returns how many of them existed. */
+    async delete(names: string | readonly string[]): Promise<number> {
+        const all = [names].flat();
+        let deleted = 0;
+        for (let start = 0; start < all.length; start += batchMax) {
+            const body = {names: all.slice(start, start + batchMax)};
+            deleted += (await this.transport.call<{deleted: number}>('POST', `${this.path}/delete`, {body})).deleted;
+        }
+        return deleted;
+    }
+}
