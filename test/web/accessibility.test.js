@@ -23,6 +23,7 @@ both('no violation of accessibility', async (t, device) => {
     };
     const pages = {
         '': 'Searches per second', 'start': 'Load the manual', 'collections/notes?text=food': 'How was this found?', 'collections/notes/memories?text=trains': 'importance',
+        'collections/notes/documents': 'There are no documents here',
         'collections/notes/visualize?color=city': 'Near points', 'collections/notes/settings': 'Searches', 'tasks': 'translate this', 'queues/desk': 'translate this',
         [`tasks/${failed}?routing`]: 'gets the task', [`tasks/${waiting}`]: 'Why does it wait?', 'agents': 'Who would get a task?', 'metrics': 'The slowest searches',
         [`tasks/${root}`]: 'Answer: yes', 'schedules': 'Europe/Berlin', 'schedules/report': 'Next run', 'flags': 'rolling out', 'flags/ranking': '1: saved',
@@ -35,7 +36,7 @@ both('no violation of accessibility', async (t, device) => {
     }
     for (const [path, name] of [['', 'New collection'], ['collections/notes', 'Add a point'], ['collections/notes', 'Edit'], ['collections/notes/memories', 'Remember something'],
         ['collections/notes/settings', 'Change'], ['tasks', 'Submit a task'], ['queues/desk', 'Settings'], ['collections/notes', 'As code'],
-        ['schedules', 'New schedule'], ['flags/ranking', 'Give to all'], ['flags', 'New flag']]) {
+        ['collections/notes/documents', 'Upload documents'], ['schedules', 'New schedule'], ['flags/ranking', 'Give to all'], ['flags', 'New flag']]) {
         await go(page, path);
         await page.getByRole('button', {name}).first().click();
         await page.getByRole('dialog').waitFor();

@@ -140,6 +140,12 @@ async function runCode(t, actions) {
     await f(eve, 'pinning', 'vectord', done('Pin'), {before: remember, after: remembers('Eve likes tea. pinned')});
     await f(eve, 'forgetting', 'vectord', form('Forget'), {before: remember, after: remembers()});
 
+    const storeDocument = async () => void (await send('PUT', '/collections/notes/documents', {documents: [{name: 'tea.md', text: 'Tea is at five.'}]}));
+    await f('collections/notes/documents?text=tea', 'passages', 'vectord', shown(), {before: storeDocument, prints: 'Tea is at five'});
+    await f('collections/notes/documents', 'deleting a document', 'vectord', form('Delete'), {
+        before: storeDocument, after: async () => assert.deepEqual((await send('POST', '/collections/notes/documents/list', {})).documents, []),
+    });
+
     await f(`tasks/${root}`, 'the task', 'vectord', shown(), {prints: 'night trains'});
     await f(`tasks/${root}`, 'its log', 'vectord', shown(region('Log')), {prints: 'planning with 2 sources'});
     await f(`tasks/${root}`, 'its stream', 'vectord', shown(region('Output')), {prints: 'are back because'});

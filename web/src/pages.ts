@@ -3,6 +3,7 @@
 import type {ComponentType} from 'preact';
 import * as agents from './pages/agents';
 import * as cluster from './pages/cluster';
+import * as documents from './pages/documents';
 import * as flags from './pages/flags';
 import * as map from './pages/map';
 import * as memories from './pages/memories';
@@ -21,6 +22,7 @@ export {Goto} from './parts/goto';
 export const pages: Record<string, {default: ComponentType<{names: string[]}>}> = {
     'start': start,
     'collections/*': search,
+    'collections/*/documents': documents,
     'collections/*/memories': memories,
     'collections/*/visualize': map,
     'collections/*/settings': settings,

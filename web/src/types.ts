@@ -65,6 +65,10 @@ export type Overview = {
     warnings: {level: 'error' | 'warning'; text: string; path: string}[];
 };
 
+export type DocumentInfo = {name: string; bytes: number; passages: number; updated_at: string};
+
+export type DocumentPassage = {document: string; text: string; score: number; heading?: string; line?: number; page?: number};
+
 export type Model = {name: string; kind: 'dense' | 'sparse'; size?: number; default: boolean};
 
 export type VectorConfig = {

@@ -11,7 +11,7 @@ export type ClientCall = {
     args: unknown[];
     keywords?: Fields;
     typeScript: {method: string; args: unknown[]};
-    memories?: string; // the collection, if the method is one of client.memories(collection)
+    of?: {kind: 'memories' | 'documents'; collection: string}; // for a method of client.memories(collection), or the like
     returns?: 'nothing' | 'iterator';
 };
 
@@ -65,7 +65,8 @@ function ours(method: string, args: unknown[] = [], keywords: Fields = {}, typeS
 
 const silent = (call: ClientCall): ClientCall => ({...call, returns: 'nothing'});
 const iterated = (call: ClientCall): ClientCall => ({...call, returns: 'iterator'});
-const ofMemories = (memories: string, call: ClientCall): ClientCall => ({...call, memories});
+const ofMemories = (collection: string, call: ClientCall): ClientCall => ({...call, of: {kind: 'memories', collection}});
+const ofDocuments = (collection: string, call: ClientCall): ClientCall => ({...call, of: {kind: 'documents', collection}});
 
 const taskFields = 'payload type text vector tags agent_id priority fairness_key fairness_weight delay_ms run_at deadline ' +
     'timeout_seconds max_attempts depends_on on_dependency_failure state_refs metadata idempotency_key traceparent';
@@ -166,6 +167,8 @@ const routes: [route: string, fields: string, translate: Translate][] = [
         return areKeywords ? ours('flags.evaluate', args, attributes, names.length ? [name, null, args[2], attributes] : args) : undefined;
     }],
 
+    ['POST /collections/*/documents/search', 'text limit prefix filter min_score', ({text, ...body}, name) => ofDocuments(name, ours('search', [text], body))],
+    ['POST /collections/*/documents/delete', 'names', ({names}, name) => ofDocuments(name, ours('delete', names, {}, [names]))],
     ['POST /collections/*/memories/list', memorySelectionFields, ({limit: _, ...body}, name) => ofMemories(name, iterated(ours('list', [], memoryOptions(body))))],
     ['POST /collections/*/memories/search', `${memorySelectionFields} text weights`, ({text, ...body}, name) => ofMemories(name, ours('search', [text], memoryOptions(body)))],
     ['PUT /collections/*/memories', 'text scope kind importance metadata', ({text, ...body}, name) => ofMemories(name, ours('add', [text], memoryOptions(body)))],

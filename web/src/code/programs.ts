@@ -82,9 +82,9 @@ const qdrantAddress = () => ({
     prefix: server.pathname.replace(/\/$/, '') || undefined,
 });
 
-function pythonClient({library, method, args, keywords, memories, returns}: ClientCall, url: string) {
+function pythonClient({library, method, args, keywords, of, returns}: ClientCall, url: string) {
     const python = new Python();
-    const call = python.call(`client.${memories === undefined ? '' : `${python.call('memories', [memories])}.`}${method}`, args, keywords);
+    const call = python.call(`client.${of ? `${python.call(of.kind, [of.collection])}.` : ''}${method}`, args, keywords);
     const client = library === 'vectord'
         ? python.call('vectord.Client', [url])
         : python.call('QdrantClient', [], {...qdrantAddress(), api_key: keyIfNeeded(), cloud_inference: call.includes('models.Document(') || undefined});
@@ -99,9 +99,9 @@ function pythonClient({library, method, args, keywords, memories, returns}: Clie
     ].join('\n');
 }
 
-function typeScriptClient({library, typeScript: {method, args}, memories, returns}: ClientCall, url: string) {
+function typeScriptClient({library, typeScript: {method, args}, of, returns}: ClientCall, url: string) {
     const typeScript = new TypeScript(true);
-    const call = typeScript.call(`client.${memories === undefined ? '' : `${typeScript.call('memories', [memories])}.`}${method}`, args);
+    const call = typeScript.call(`client.${of ? `${typeScript.call(of.kind, [of.collection])}.` : ''}${method}`, args);
     const print = (name: string) => `console.dir(${name}, {depth: null});`;
     return [
         library === 'vectord' ? 'import {Client} from "vectord";' : 'import {QdrantClient} from "@qdrant/js-client-rest";',

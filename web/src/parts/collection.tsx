@@ -5,10 +5,11 @@ import type {Collection, Model, VectorConfig} from '../types';
 import {Title} from './title';
 
 /** The heading and the tabs of the pages about a collection. */
-export function CollectionTitle({name, page, children}: {name: string; page: '' | 'memories' | 'visualize' | 'settings'; children?: ComponentChildren}) {
+export function CollectionTitle({name, page, children}: {name: string; page: '' | 'documents' | 'memories' | 'visualize' | 'settings'; children?: ComponentChildren}) {
     const tabs = [
         ['', 'Search', may('read', name)],
         ['visualize', 'Map', may('read', name)],
+        ['documents', 'Documents', may('read', name)],
         ['memories', 'Memories', mayRemember('read', name)],
         ['settings', 'Settings', may('read', name)],
     ] as const;

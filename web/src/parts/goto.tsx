@@ -29,6 +29,7 @@ export function Goto({close}: {close: () => void}) {
         ...collections.flatMap(({name}) => [
             {name, kind: 'collection', to: link('collections', name)},
             {name: `${name}: map`, kind: 'collection', to: link('collections', name, 'visualize')},
+            {name: `${name}: documents`, kind: 'collection', to: link('collections', name, 'documents')},
             {name: `${name}: memories`, kind: 'collection', to: link('collections', name, 'memories')},
             {name: `${name}: settings`, kind: 'collection', to: link('collections', name, 'settings')},
         ]),

@@ -1,0 +1,171 @@
+import {useState} from 'preact/hooks';
+import {call, may, Problem, useCall, type Call, type Request} from '../api';
+import {Answer, When} from '../parts/answer';
+import {Ask, Dialog, Field, say} from '../parts/ask';
+import {AsCode} from '../parts/code';
+import {CollectionTitle} from '../parts/collection';
+import {Text} from '../parts/text';
+import {place, setQuery} from '../router';
+import type {DocumentInfo, DocumentPassage} from '../types';
+import {bytes, count, counted, score} from '../words';
+
+const pageSize = 100;
+const textBytesMax = 8 << 20; // the server's limit for a document
+
+type Page = {documents: DocumentInfo[]; next_after: string | null};
+
+/** The documents of a collection, and the passages that answer a question. */
+export default function Documents({names: [name = '']}: {names: string[]}) {
+    const path = `/collections/${encodeURIComponent(name)}/documents`;
+    const {query} = place.value;
+    const [text, after] = [query.get('text') ?? '', query.get('after') ?? ''];
+    const search: Request | null = text.trim() ? {method: 'POST', path: `${path}/search`, body: {text}} : null;
+    const found = useCall<{passages: DocumentPassage[]}>(search);
+    const page = useCall<Page>(search ? null : {method: 'POST', path: `${path}/list`, body: {after: after || undefined, limit: pageSize}});
+    const [uploading, setUploading] = useState(false);
+    const mayWrite = may('write', name);
+    return (
+        <>
+            <CollectionTitle name={name} page="documents">
+                {mayWrite && <button type="button" onClick={() => setUploading(true)}>Upload documents</button>}
+            </CollectionTitle>
+            {uploading && <Upload path={path} close={() => setUploading(false)} done={search ? found.again : page.again} />}
+            <div class="search">
+                <section class="asking" aria-label="Search">
+                    <div class="row">
+                        <input type="search" aria-label="Ask the documents" placeholder="Ask the documents" value={text} onInput={(event) => setQuery({text: event.currentTarget.value})} />
+                    </div>
+                </section>
+                <section class="found" aria-label={search ? 'Passages' : 'Documents'}>
+                    {search ? (
+                        <Answer call={found}>
+                            {({passages}) => passages.length === 0 ? <p class="empty">No passage is like this.</p> : (
+                                <>
+                                    <ol class="hits">{passages.map((passage, i) => <Hit key={i} passage={passage} words={text} />)}</ol>
+                                    <div class="row"><AsCode request={search} /></div>
+                                </>
+                            )}
+                        </Answer>
+                    ) : <List page={page} path={path} isFirst={!after} mayWrite={mayWrite} />}
+                </section>
+            </div>
+        </>
+    );
+}
+
+function Hit({passage: {document, text, heading, line, page, score: total}, words}: {passage: DocumentPassage; words: string}) {
+    const source = `${document}${page ? `, page ${page}` : line ? `, line ${line}` : ''}`;
+    return (
+        <li>
+            <article aria-label={source}>
+                <p class="quiet source"><b>{score(total)}</b> {source}{heading && `: ${heading}`}</p>
+                <Text text={text} words={words} />
+            </article>
+        </li>
+    );
+}
+
+function List({page, path, isFirst, mayWrite}: {page: Call<Page>; path: string; isFirst: boolean; mayWrite: boolean}) {
+    return (
+        <Answer call={page}>
+            {({documents, next_after: next}) => (
+                <>
+                    {documents.length === 0 ? <p class="empty">There are no {isFirst ? '' : 'more '}documents here.</p> : (
+                        <table>
+                            <thead>
+                                <tr><th scope="col">Name</th><th scope="col" class="number">Passages</th><th scope="col" class="number wide">Size</th><th scope="col" class="wide">Changed</th>{mayWrite && <td />}</tr>
+                            </thead>
+                            <tbody>
+                                {documents.map(({name, passages, bytes: size, updated_at: changed}) => (
+                                    <tr key={name}>
+                                        <th scope="row" class="source">{name}</th>
+                                        <td class="number">{count(passages)}</td>
+                                        <td class="number wide">{bytes(size)}</td>
+                                        <td class="wide"><When time={changed} /></td>
+                                        {mayWrite && (
+                                            <td>
+                                                <Ask label="Delete" look="plain" title="Delete this document?" send="Delete" danger said="The document is deleted." done={page.again} request={() => ({method: 'POST', path: `${path}/delete`, body: {names: [name]}})}>
+                                                    <p class="source">{name}</p>
+                                                </Ask>
+                                            </td>
+                                        )}
+                                    </tr>
+                                ))}
+                            </tbody>
+                        </table>
+                    )}
+                    <div class="row">
+                        {!isFirst && <button type="button" onClick={() => setQuery({after: ''})}>First page</button>}
+                        {next && <button type="button" onClick={() => setQuery({after: next})}>Next page</button>}
+                    </div>
+                </>
+            )}
+        </Answer>
+    );
+}
+
+/** Stores the chosen files one by one. A file that fails is listed, and the others go on. */
+function Upload({path, close, done}: {path: string; close: () => void; done: () => void}) {
+    const [progress, setProgress] = useState('');
+    const [failures, setFailures] = useState<string[]>([]);
+    const upload = async (input: HTMLInputElement) => {
+        const files = [...input.files ?? []];
+        const failed: string[] = [];
+        setFailures([]);
+        for (const [i, file] of files.entries()) {
+            setProgress(`Storing ${file.name} (${i + 1} of ${files.length}) …`);
+            try {
+                await store(path, file.name, await textOf(file));
+            } catch (error) {
+                failed.push(`${file.name}: ${(error as Error).message}`);
+                setFailures([...failed]);
+            }
+        }
+        input.value = ''; // so that the same file can be chosen again
+        setProgress('');
+        say(`Stored ${counted(files.length - failed.length, 'document')}${failed.length ? `; ${count(failed.length)} failed` : ''}.`);
+        done();
+        failed.length || close();
+    };
+    return (
+        <Dialog title="Upload documents" close={close}>
+            <Field label="Files" hint={<>Text, Markdown, HTML or source code. A file replaces the document of the same name. For PDF and whole folders, use <code>vectord import</code>.</>}>
+                <input type="file" multiple disabled={!!progress} onChange={(event) => upload(event.currentTarget)} />
+            </Field>
+            <p class="source" role="status">{progress}</p>
+            {failures.length > 0 && <div class="trouble source" role="alert">{failures.map((text) => <p key={text}>{text}</p>)}</div>}
+        </Dialog>
+    );
+}
+
+async function textOf(file: File) {
+    if (/\.pdf$/i.test(file.name)) {
+        throw new Error('only vectord import reads PDF.');
+    }
+    if (file.size > textBytesMax) {
+        throw new Error(`it is larger than ${bytes(textBytesMax)}.`);
+    }
+    const content = await file.arrayBuffer();
+    try {
+        const text = new TextDecoder('utf-8', {fatal: true}).decode(content);
+        if (!text.includes('\0')) {
+            return text;
+        }
+    } catch {
+        // It is binary, or has another encoding.
+    }
+    throw new Error('it is no text in UTF-8.');
+}
+
+/** Stores a document. A long one takes several requests, each of which continues the one before. */
+async function store(path: string, name: string, text: string) {
+    for (;;) {
+        try {
+            return await call({method: 'PUT', path, body: {documents: [{name, text}]}});
+        } catch (error) {
+            if (!(error instanceof Problem && error.code === 'documents_incomplete')) {
+                throw error;
+            }
+        }
+    }
+}
