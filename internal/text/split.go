@@ -11,7 +11,7 @@ import (
 const PassageBytesMax = 1200
 
 // passageEnds are the places where a passage may end, the best kind first.
-var passageEnds = [][]string{{"\n\n"}, {"\n"}, {". ", "! ", "? ", "。", "！", "？", "।"}, {"; ", ", ", "，", "、"}, {" ", "\t"}}
+var passageEnds = [][]string{{"\n\n", "\n\r\n"}, {"\n"}, {". ", "! ", "? ", "。", "！", "？", "।"}, {"; ", ", ", "，", "、"}, {" ", "\t"}}
 
 // Split cuts s into passages, and returns the byte offset at which each one ends. The passages
 // follow each other without gaps, so the last offset is len(s). If possible, a passage ends with a

@@ -25,6 +25,7 @@ var layers = []string{"cmd", "test", "bench", "deploy", "examples", ".", "node",
 // are not listed.
 var owners = map[string][]string{
 	"github.com/alecthomas/kong":        {"cmd/vectord", "bench/lab"},
+	"github.com/apache/arrow-go":        {"bench/dataset"},
 	"github.com/blevesearch":            {"internal/text"},
 	"github.com/klippa-app/go-pdfium":   {"cmd/vectord/internal/folder"},
 	"github.com/tetratelabs/wazero":     {"cmd/vectord/internal/folder"},
@@ -45,6 +46,7 @@ var owners = map[string][]string{
 	"github.com/hashicorp/raft-boltdb": {"replication"},
 	"github.com/minio/minio-go":        {"cmd/vectord"},
 	"github.com/modelcontextprotocol":  {"server/mcp", "test/mcp"},
+	"github.com/parquet-go":            {"bench/dataset"},
 	"github.com/santhosh-tekuri":       {"internal/testutil/apicheck"},
 	"github.com/standard-webhooks":     {"node", "scheduler/webhook"},
 	"github.com/tinylib/msgp":          {"internal/wire"},

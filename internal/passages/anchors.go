@@ -1,0 +1,99 @@
+package passages
+
+import (
+	"strings"
+
+	"github.com/zeebo/xxh3"
+
+	"github.com/vectord/vectord/internal/text"
+)
+
+// If each passage simply began where the one before it ends, one new sentence could move all later
+// boundaries, and the model would have to embed the rest of the document again. So a long section
+// is first cut at anchors. Each place where a passage could begin gets a rank that depends only on
+// the text at that place, and an anchor is a place with a better rank than all others near it.
+// Bjørner, Blass and Gurevich describe this in "Content-dependent chunking for differential
+// compression, the local maximum approach" (2010).
+
+const (
+	// anchorDistance is the least number of bytes between two anchors.
+	anchorDistance = 2 * text.PassageBytesMax
+	// rankedBytes is how much of the text after a place decides its rank.
+	rankedBytes = 64
+)
+
+// The kinds of places, the best first. In source code, a paragraph that is not indented usually
+// begins a definition or its comment.
+const (
+	beforeParagraph uint64 = iota
+	beforeIndentedParagraph
+	beforeSentence
+	beforeLine
+)
+
+// place is an offset at which a passage could begin.
+type place struct {
+	offset int
+	rank   uint64 // the kind in the highest byte, then a hash; lower is better
+}
+
+// pieces cuts a section at its anchors.
+func pieces(section string, code bool) (all []string) {
+	if len(section) <= anchorDistance {
+		return []string{section}
+	}
+	start, places := 0, placesIn(section, code)
+	for i, p := range places {
+		inside := p.offset >= text.PassageBytesMax/2 && len(section)-p.offset >= text.PassageBytesMax/2
+		if inside && bestAround(places, i) {
+			all, start = append(all, section[start:p.offset]), p.offset
+		}
+	}
+	return append(all, section[start:])
+}
+
+func placesIn(s string, code bool) (places []place) {
+	add := func(offset int, kind uint64) {
+		places = append(places, place{offset, kind<<56 | xxh3.HashString(s[offset:min(offset+rankedBytes, len(s))])>>8})
+	}
+	offset, afterEmpty := 0, false
+	for line := range strings.Lines(s) {
+		empty := strings.TrimSpace(line) == ""
+		switch {
+		case empty:
+		case !afterEmpty:
+			add(offset, beforeLine)
+		case line[0] == ' ' || line[0] == '\t':
+			add(offset, beforeIndentedParagraph)
+		default:
+			add(offset, beforeParagraph)
+		}
+		for at := 0; !code; {
+			sentence, _, more := strings.Cut(line[at:], ". ")
+			if !more {
+				break
+			}
+			at += len(sentence) + len(". ")
+			add(offset+at, beforeSentence)
+		}
+		offset, afterEmpty = offset+len(line), empty
+	}
+	return places
+}
+
+// bestAround reports whether a place has a better rank than all others within anchorDistance.
+func bestAround(places []place, i int) bool {
+	p := places[i]
+	for step, near := 1, true; near; step++ {
+		near = false
+		for _, j := range [2]int{i - step, i + step} {
+			if j < 0 || j >= len(places) || max(places[j].offset-p.offset, p.offset-places[j].offset) > anchorDistance {
+				continue
+			}
+			if near = true; places[j].rank <= p.rank {
+				return false
+			}
+		}
+	}
+	return true
+}

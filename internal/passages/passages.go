@@ -1,0 +1,195 @@
+// Package passages splits plain text, Markdown, HTML and source code into the passages that a model
+// embeds.
+//
+// It works in three steps. Headings divide a text into sections. Anchors divide a long section into
+// pieces, at places that an edit elsewhere does not move. At last text.Split cuts each piece so
+// that the model reads all tokens of each passage.
+package passages
+
+import (
+	"cmp"
+	"context"
+	"path"
+	"slices"
+	"sort"
+	"strings"
+	"unicode"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
+)
+
+// Passage is a range of a document's text. For HTML, it is a range of the visible text.
+type Passage struct {
+	Text    string
+	Heading string // as in api.DocumentHit
+	Line    int    // from 1; 0 if the document has pages
+	Page    int    // from 1; 0 if the document has none
+}
+
+// Split returns the passages of a document, in order. It leaves out the space between passages, and
+// passages without a letter or a digit. The function fits is as in text.Split. Split returns an
+// error if there are more than limit passages.
+func Split(ctx context.Context, d *api.NewDocument, fits func(string) bool, limit int) ([]Passage, error) {
+	s := splitter{format: FormatOf(d), fits: fits, limit: limit}
+	if err := s.add(ctx, d.Text, 0); err != nil {
+		return nil, err
+	}
+	for i, page := range d.Pages {
+		if err := s.add(ctx, page, i+1); err != nil {
+			return nil, err
+		}
+	}
+	return s.passages, nil
+}
+
+// FormatOf returns the format of a document. If it names none, its extension decides.
+func FormatOf(d *api.NewDocument) api.DocumentFormat {
+	extension := strings.ToLower(strings.TrimPrefix(path.Ext(d.Name), "."))
+	switch {
+	case d.Format != "":
+		return d.Format
+	case slices.Contains([]string{"md", "markdown", "mdx"}, extension):
+		return api.FormatMarkdown
+	case slices.Contains([]string{"html", "htm", "xhtml"}, extension):
+		return api.FormatHTML
+	case slices.Contains(codeExtensions, extension):
+		return api.FormatCode
+	}
+	return api.FormatText
+}
+
+var codeExtensions = strings.Fields(`bash c cc cjs clj cpp cs css dart erl ex exs go h hpp hs java jl js json jsx kt
+	lua m mjs php pl proto ps1 py r rb rs scala scss sh sql svelte swift tf toml ts tsx vue xml yaml yml zig`)
+
+// outline is a text with its headings.
+type outline struct {
+	text     string
+	headings []heading // in the order of the text
+	// marks, if not nil, say from which lines of the source the text comes.
+	marks []mark
+}
+
+type heading struct {
+	start, end int // the bytes of outline.text, with the markup
+	level      int // 1 is the outermost
+	title      string
+}
+
+// mark says that the text from an offset on comes from a line.
+type mark struct{ offset, line int }
+
+// section is the range of a text below a heading, with the heading itself.
+type section struct {
+	start, end int
+	heading    string
+}
+
+// titleBytesMax bounds one heading in Passage.Heading, which all passages of its section repeat.
+const titleBytesMax = 200
+
+// sections divides the whole text. A heading without a text joins the section that follows it.
+func (o *outline) sections() (all []section) {
+	var above []heading
+	open, body := section{}, 0 // the text of the open section begins at body
+	for _, h := range o.headings {
+		if hasWords(o.text[body:h.start]) {
+			open.end = h.start
+			all, open.start = append(all, open), h.start
+		}
+		h.title = strings.Join(strings.Fields(h.title), " ")
+		h.title = strings.ToValidUTF8(h.title[:min(len(h.title), titleBytesMax)], "")
+		above = append(slices.DeleteFunc(above, func(a heading) bool { return a.level >= h.level }), h)
+		var titles []string
+		for _, a := range above {
+			if a.title != "" {
+				titles = append(titles, a.title)
+			}
+		}
+		open.heading, body = strings.Join(titles, " > "), h.end
+	}
+	open.end = len(o.text)
+	return append(all, open)
+}
+
+func hasWords(s string) bool {
+	return strings.ContainsFunc(s, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsNumber(r) })
+}
+
+// lines returns a function that returns the line of an offset. The offsets must ascend.
+func (o *outline) lines() func(offset int) int {
+	if o.marks != nil {
+		return func(offset int) int {
+			after := sort.Search(len(o.marks), func(i int) bool { return o.marks[i].offset > offset })
+			return o.marks[max(after-1, 0)].line
+		}
+	}
+	last := mark{line: 1}
+	return func(offset int) int {
+		last = mark{offset, last.line + strings.Count(o.text[last.offset:offset], "\n")}
+		return last.line
+	}
+}
+
+// splitter collects the passages of one document.
+type splitter struct {
+	format   api.DocumentFormat
+	fits     func(string) bool
+	limit    int
+	passages []Passage
+}
+
+// add appends the passages of a page, or of the whole text if page is 0.
+func (s *splitter) add(ctx context.Context, source string, page int) (err error) {
+	o := outline{text: strings.TrimPrefix(source, "\ufeff")}
+	switch s.format {
+	case api.FormatMarkdown:
+		o.headings, err = markdownHeadings(o.text)
+	case api.FormatHTML:
+		o = visibleText(o.text)
+	}
+	if err != nil {
+		return err
+	}
+	lineOf := o.lines()
+	// After the end of ctx everything fits, so that a long piece without anchors ends quickly.
+	fits := func(passage string) bool { return s.fits == nil || ctx.Err() != nil || s.fits(passage) }
+	for _, section := range o.sections() {
+		start := section.start
+		for _, piece := range pieces(o.text[section.start:section.end], s.format == api.FormatCode) {
+			from := 0
+			for _, end := range text.Split(piece, fits) {
+				if skipped, passage := trim(piece[from:end]); hasWords(passage) {
+					p := Passage{Text: passage, Heading: section.heading, Page: page}
+					if page == 0 {
+						p.Line = lineOf(start + from + skipped)
+					}
+					s.passages = append(s.passages, p)
+				}
+				from = end
+			}
+			if err := cmp.Or(ctx.Err(), s.checkLimit()); err != nil {
+				return err
+			}
+			start += len(piece)
+		}
+	}
+	return nil
+}
+
+func (s *splitter) checkLimit() error {
+	if len(s.passages) <= s.limit {
+		return nil
+	}
+	return api.Errorf(api.KindTooLarge, "text: one request may have at most %d passages: send fewer or smaller documents",
+		api.MaxDocumentPassages)
+}
+
+// trim removes the empty lines before a passage and the space after it. It keeps the indentation of
+// the first line, and returns how many bytes it has removed before that line.
+func trim(passage string) (skipped int, trimmed string) {
+	passage = strings.TrimRightFunc(passage, unicode.IsSpace)
+	space := len(passage) - len(strings.TrimLeftFunc(passage, unicode.IsSpace))
+	skipped = strings.LastIndexByte(passage[:space], '\n') + 1
+	return skipped, passage[skipped:]
+}

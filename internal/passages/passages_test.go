@@ -1,0 +1,154 @@
+package passages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
+)
+
+func split(t *testing.T, d api.NewDocument, fits func(string) bool) []Passage {
+	t.Helper()
+	all, err := Split(t.Context(), &d, fits, api.MaxDocumentPassages)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+func TestSplit(t *testing.T) {
+	f := func(name, source string, want ...string) {
+		t.Helper()
+		var got []string
+		for _, p := range split(t, api.NewDocument{Name: name, Text: source}, nil) {
+			got = append(got, fmt.Sprintf("%d|%s|%s", p.Line, p.Heading, p.Text))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%q:\n got %q\nwant %q", source, got, want)
+		}
+	}
+	f("a.txt", "")
+	f("a.txt", " \n---\n")
+	f("a.txt", "\ufeff\n\n  # One\nTwo\n\n", "3||  # One\nTwo")
+
+	f("a.md", "Intro\n# A\na\n## B\nb\n## C ##\nc\n# D\nd",
+		"1||Intro", "2|A|# A\na", "4|A > B|## B\nb", "6|A > C|## C ##\nc", "8|D|# D\nd")
+	f("A.MD", "# A\r\n\r\n## B\r\nb\r\n", "1|A > B|# A\r\n\r\n## B\r\nb")
+	f("a.md", "a\n\nLong\ntitle\n===\nb", "1||a", "3|Long title|Long\ntitle\n===\nb")
+	f("a.md", "# A\n```sh\n# no\n```\n> # no\n1. ```\n   # no\n   ```\n# B",
+		"1|A|# A\n```sh\n# no\n```\n> # no\n1. ```\n   # no\n   ```", "9|B|# B")
+	f("a.md", "---\ntitle: T\n---\n# A\na", "1||---\ntitle: T\n---", "4|A|# A\na")
+
+	f("a.html", "<title>T</title><style>p{}</style>\n<h1>A &amp; <i>B</i></h1>\n<p>one\n  t<b>wo</b><br>three"+
+		"<script>if (a<b) x()\n</script>\n<h2>C</h2><table><tr><td>1<td>2<tr><td>3</table><pre>a\n  b</pre>",
+		"1|A & B|T\n\nA & B\n\none two\nthree", "6|A & B > C|C\n\n1 2\n3\n\na\n  b")
+	f("a.html", "<!-- no\n--><svg><title>no</title></svg><script src=x />\n<h2>A<h2>B</h2>b", "3|B|A\n\nB\n\nb")
+}
+
+func TestPagesAndFormats(t *testing.T) {
+	got := split(t, api.NewDocument{Name: "a.html", Format: api.FormatText, Pages: []string{"<b>one", "", "\nthree"}}, nil)
+	if want := []Passage{{Text: "<b>one", Page: 1}, {Text: "three", Page: 3}}; !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+// sentences returns different sentences of equal length.
+func sentences(n int) []string {
+	rng, all := rand.New(rand.NewPCG(1, 2)), make([]string, n)
+	for i := range all {
+		for range 12 {
+			all[i] += fmt.Sprintf("w%04d ", rng.IntN(10_000))
+		}
+		all[i] += "end."
+	}
+	return all
+}
+
+// TestEditChangesFewPassages inserts a sentence near the start. The sentences have equal lengths, so
+// without anchors all later boundaries would move.
+func TestEditChangesFewPassages(t *testing.T) {
+	all := sentences(2_001)
+	for _, between := range []string{"\n\n", "\r\n\r\n", "\n", " "} {
+		known := map[string]bool{}
+		for _, p := range split(t, api.NewDocument{Text: strings.Join(all[1:], between)}, nil) {
+			known[p.Text] = true
+		}
+		after := split(t, api.NewDocument{Text: strings.Join(all, between)}, nil)
+		changed := len(slices.DeleteFunc(slices.Clone(after), func(p Passage) bool { return known[p.Text] }))
+		if changed > 10 || len(after) < 130 || len(after) > 180 {
+			t.Errorf("with %q: %d of %d passages have changed", between, changed, len(after))
+		}
+	}
+}
+
+func TestCodeIsDividedBetweenDefinitions(t *testing.T) {
+	var source strings.Builder
+	for i, s := range sentences(300) {
+		fmt.Fprintf(&source, "def f%d():\n    a = %q\n\n    return a\n\n", i, s)
+	}
+	all := pieces(source.String(), true)
+	if len(all) < 4 || slices.ContainsFunc(all, func(piece string) bool { return !strings.HasPrefix(piece, "def ") }) {
+		t.Errorf("%d pieces: %.10q", len(all), all)
+	}
+}
+
+func TestLimits(t *testing.T) {
+	f := func(ctx context.Context, source string, want api.Kind) {
+		t.Helper()
+		_, err := Split(ctx, &api.NewDocument{Name: "a.md", Text: source}, nil, 3)
+		if _, typed := errors.AsType[*api.Error](err); api.KindOf(err) != want || !typed && ctx.Err() == nil {
+			t.Errorf("%.20q: got %v, want an error of kind %s", source, err, want)
+		}
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	f(ended, "a", api.KindTimeout)
+	f(t.Context(), strings.Repeat("# a\nb\n", 4), api.KindTooLarge)
+	f(t.Context(), strings.Repeat("\n", markdownLinesMax+1), api.KindTooLarge)
+	for _, container := range []string{">", "- ", "> 1. "} { // without a limit, these take minutes
+		got := split(t, api.NewDocument{Name: "a.md", Text: strings.Repeat(container, 200_000) + "a\n\n# B\nb"}, nil)
+		if last := got[len(got)-1]; last.Heading != "B" {
+			t.Errorf("after many %q: %+v", container, last)
+		}
+	}
+}
+
+// FuzzSplit checks that passages fit, and that they are the ranges of the text that have words.
+func FuzzSplit(f *testing.F) {
+	f.Add("# A\n- b\n  > c\n\nD\n---\n<h1>é</h1>\n\n<pre>\r\n x</pre>")
+	f.Add(strings.Join(sentences(80), "\n"))
+	f.Add(strings.Repeat("語", 2_000))
+	f.Fuzz(func(t *testing.T, source string) {
+		if !utf8.ValidString(source) {
+			return
+		}
+		fits := func(s string) bool { return len(strings.Fields(s)) <= 30 }
+		for _, format := range []api.DocumentFormat{api.FormatText, api.FormatMarkdown, api.FormatCode, api.FormatHTML} {
+			end := 0
+			for _, p := range split(t, api.NewDocument{Format: format, Text: source}, fits) {
+				if !fits(p.Text) || len(p.Text) > text.PassageBytesMax || !utf8.ValidString(p.Text+p.Heading) ||
+					p.Line < 1 || p.Line > 1+strings.Count(source, "\n") {
+					t.Fatalf("%s: %+v", format, p)
+				}
+				if format == api.FormatHTML {
+					continue
+				}
+				gap, _, found := strings.Cut(source[end:], p.Text)
+				if end += len(gap); !found || hasWords(gap) || p.Line != 1+strings.Count(source[:end], "\n") {
+					t.Fatalf("%s: %+v after %q", format, p, gap)
+				}
+				end += len(p.Text)
+			}
+			if format != api.FormatHTML && hasWords(source[end:]) {
+				t.Fatalf("%s: lost %q", format, source[end:])
+			}
+		}
+	})
+}
