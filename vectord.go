@@ -185,6 +185,9 @@ func (db *DB) Points() api.Points { return db.guard.Points(db.node.Engine()) }
 // Memories stores and searches memories. They are points, so create their collection first.
 func (db *DB) Memories() api.Memories { return db.guard.Memories(db.node.Engine()) }
 
+// Documents stores long texts and searches their passages. Create their collection first.
+func (db *DB) Documents() api.Documents { return db.guard.Documents(db.node.Engine()) }
+
 // Snapshots manages snapshots of collections. Their files are in the folder "snapshots" of the data
 // directory.
 func (db *DB) Snapshots() api.Snapshots { return db.guard.Snapshots(db.node.Engine()) }

@@ -90,8 +90,8 @@ func TestEveryMethodRefusesAfterClose(t *testing.T) {
 	db := openWithCollection(t, t.TempDir(), nil)
 	must(t, db.Close())
 	must(t, db.Close())
-	for _, part := range []any{db.Collections(), db.Points(), db.Memories(), db.Snapshots(), db.Queues(), db.Tasks(),
-		db.Agents(), db.Router(), db.States()} {
+	for _, part := range []any{db.Collections(), db.Points(), db.Memories(), db.Documents(), db.Snapshots(), db.Queues(),
+		db.Tasks(), db.Agents(), db.Router(), db.States()} {
 		for method, fn := range reflect.ValueOf(part).Methods() {
 			var args []reflect.Value
 			for in := range fn.Type().Ins() {

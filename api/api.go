@@ -3,8 +3,9 @@
 //
 // A collection ([CollectionConfig]) holds points. A [Point] has a [PointID], vectors and a JSON
 // payload. An [Operation] changes points, a [Query] ranks them, and a [Filter] selects them by
-// their payloads. A [Memory] is a point with a text that an agent should remember. The interfaces
-// are [Collections], [Points], [Memories] and [Snapshots]; an [Engine] has all four.
+// their payloads. A [Memory] is a point with a text that an agent should remember. A
+// [NewDocument] is a long text whose passages become points. The interfaces are [Collections],
+// [Points], [Memories], [Documents] and [Snapshots]; an [Engine] has all five.
 //
 // A queue ([QueueConfig]) holds tasks. A client submits a [NewTask]. An agent ([AgentConfig])
 // leases it with a [LeaseRequest], and completes it with a [TaskCall]. The interfaces are [Queues],

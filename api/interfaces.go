@@ -16,6 +16,7 @@ type Engine interface {
 	Collections
 	Points
 	Memories
+	Documents
 	Snapshots
 	// SlowSearches returns the slowest searches of the last hour, the slowest first.
 	SlowSearches() []SlowSearch
@@ -61,6 +62,12 @@ type Collections interface {
 	CreateVectorName(ctx context.Context, collection, name string, v NewVectors) (UpdateResult, error)
 	// DeleteVectorName removes the vectors of one name from a collection.
 	DeleteVectorName(ctx context.Context, collection, name string) (UpdateResult, error)
+	// ChangeModel begins to embed the texts of a collection again. The collection switches to the new
+	// model when all points are done. CollectionInfo shows the progress.
+	ChangeModel(ctx context.Context, collection string, c ModelChange) error
+	// CancelModelChange keeps the present model. It reports whether a change was waiting for its
+	// switch.
+	CancelModelChange(ctx context.Context, collection string) (canceled bool, err error)
 }
 
 // Points writes, reads and searches the points of collections.

@@ -127,7 +127,7 @@ func (m *Memory) Check() error {
 	if err := checkMemoryKind(m.Kind); err != nil {
 		return err
 	}
-	if err := m.checkMetadata(); err != nil {
+	if err := checkMetadata(m.Metadata); err != nil {
 		return err
 	}
 	return m.Scope.Check()
@@ -145,19 +145,19 @@ func (m *Memory) Covers(other *Memory, now int64) bool {
 		(m.ValidTo == 0 || other.ValidTo != 0 && other.ValidTo <= m.ValidTo)
 }
 
-func (m *Memory) checkMetadata() error {
-	if len(m.Metadata) == 0 {
+func checkMetadata(metadata json.RawMessage) error {
+	if len(metadata) == 0 {
 		return nil
 	}
-	if len(m.Metadata) > MaxPayloadBytes {
-		return Errorf(KindTooLarge, "metadata: %d bytes, at most %d are accepted", len(m.Metadata), MaxPayloadBytes)
+	if len(metadata) > MaxPayloadBytes {
+		return Errorf(KindTooLarge, "metadata: %d bytes, at most %d are accepted", len(metadata), MaxPayloadBytes)
 	}
-	if depth := JSONDepth(m.Metadata); depth >= MaxPayloadDepth { // the payload around it adds a level
+	if depth := JSONDepth(metadata); depth >= MaxPayloadDepth { // the payload around it adds a level
 		return Errorf(KindUnprocessable, "metadata: nested %d deep, at most %d are accepted", depth, MaxPayloadDepth-1)
 	}
 	var object map[string]json.RawMessage
-	if err := json.Unmarshal(m.Metadata, &object); err != nil || object == nil {
-		return Errorf(KindInvalid, "metadata: expected an object, got %s", Excerpt(m.Metadata))
+	if err := json.Unmarshal(metadata, &object); err != nil || object == nil {
+		return Errorf(KindInvalid, "metadata: expected an object, got %s", Excerpt(metadata))
 	}
 	return nil
 }

@@ -21,8 +21,9 @@ type SearchKind string
 
 // The kinds of searches.
 const (
-	SearchedPoints   SearchKind = "query"
-	SearchedBatch    SearchKind = "batch"
-	SearchedGroups   SearchKind = "groups"
-	SearchedMemories SearchKind = "memories"
+	SearchedPoints    SearchKind = "query"
+	SearchedBatch     SearchKind = "batch"
+	SearchedGroups    SearchKind = "groups"
+	SearchedMemories  SearchKind = "memories"
+	SearchedDocuments SearchKind = "documents"
 )

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/documents"
 	"github.com/vectord/vectord/internal/monitor"
 )
 
@@ -37,6 +38,7 @@ type Coordinator struct {
 	catalog *catalog.Catalog // of db
 	fanout  *fanout
 	*snapshotter
+	documentLocks documents.Locks
 
 	slow      monitor.SlowLog
 	latencies struct{ searches, writes monitor.Latencies }

@@ -41,7 +41,7 @@ func (e *TextError) Error() string { return fmt.Sprintf("text %d %v", e.Index, e
 func (e *TextError) Unwrap() error { return e.Err }
 
 func nothingToEmbed(index int) error {
-	return &TextError{index, api.Errorf(api.KindUnprocessable, "has nothing to embed")}
+	return &TextError{index, api.Refuse(api.KindUnprocessable, api.CodeNothingToEmbed, "has nothing to embed")}
 }
 
 func checkTexts(texts []string) error {

@@ -30,11 +30,12 @@ import (
 )
 
 type (
-	// Engine executes the tools for collections, points and memories.
+	// Engine executes the tools for collections, points, memories and documents.
 	Engine interface {
 		api.Collections
 		api.Points
 		api.Memories
+		api.Documents
 	}
 	// Scheduler executes the tools for tasks, agents and states.
 	Scheduler = api.Scheduler
@@ -80,6 +81,7 @@ func New(e Engine, o Options) *Server {
 	s.sdk.AddReceivingMiddleware(s.receive)
 	s.addCollectionTools()
 	s.addMemoryTools()
+	s.addDocumentTools()
 	s.addResources()
 	if s.tasks != nil {
 		s.addTaskTools()

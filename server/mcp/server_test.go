@@ -172,12 +172,12 @@ func (h *harness) ok(name, arguments string, out any) {
 // TestTools checks what a model learns about the tools. Every conversation contains it, so it must
 // be short.
 func TestTools(t *testing.T) {
-	const listMax = 16 << 10
+	const listMax = 17 << 10
 	s, _, _ := newServer(t)
 	h := local(t, s, sessionless, nil)
-	want := strings.Fields("answer_task ask_question cancel_task complete_task create_collection delete_memories delete_state explain_route " +
+	want := strings.Fields("add_document answer_task ask_question cancel_task complete_task create_collection delete_memories delete_state explain_route " +
 		"fail_task get_state get_task heartbeat_task lease_tasks list_agents list_collections list_states list_tasks memory_history put_state " +
-		"reassign_task register_agent release_task search_memories search_points store_memory submit_task upsert_points")
+		"reassign_task register_agent release_task search_documents search_memories search_points store_memory submit_task upsert_points")
 	var got []string
 	for name, tool := range h.tools {
 		got = append(got, name)

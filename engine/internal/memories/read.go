@@ -24,6 +24,20 @@ import (
 
 // Search implements Coordinator.SearchMemories, but does not count the uses of the memories.
 func (m *Memories) Search(ctx context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+	return m.search(ctx, name, q, func() (*api.Filter, error) { return m.filterOf(ctx, name, &q) }, new(atomic.Bool))
+}
+
+// SearchTexts is like Search for all points that match q.Filter. They need the payload keys "text"
+// and "kind", but need not be memories. whole is false if some of the best points were deleted
+// after they were ranked, so that worse ones have taken their places.
+func (m *Memories) SearchTexts(ctx context.Context, name string, q api.MemoryQuery) (hits []api.MemoryHit, whole bool, err error) {
+	var lost atomic.Bool
+	hits, err = m.search(ctx, name, q, func() (*api.Filter, error) { return q.Filter, nil }, &lost)
+	return hits, !lost.Load(), err
+}
+
+func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
+	filterOf func() (*api.Filter, error), lost *atomic.Bool) ([]api.MemoryHit, error) {
 	col, err := m.reader.Readable(ctx, name, 1)
 	if err != nil {
 		return nil, err
@@ -48,7 +62,7 @@ func (m *Memories) Search(ctx context.Context, name string, q api.MemoryQuery) (
 	if err != nil {
 		return nil, err
 	}
-	filter, err := m.filterOf(ctx, name, &q)
+	filter, err := filterOf()
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +80,8 @@ func (m *Memories) Search(ctx context.Context, name string, q api.MemoryQuery) (
 	}
 	m.reader.Searching.Add(1)
 	defer m.reader.Searching.Add(-1)
-	r := memoryRanking{search: s, query: &q, selection: selection, scored: new(atomic.Int64), searches: m.metrics.searches}
+	r := memoryRanking{search: s, query: &q, selection: selection, scored: new(atomic.Int64), lost: lost,
+		searches: m.metrics.searches}
 	if byText {
 		hits, err := m.searchText(ctx, r, v.Text)
 		if api.KindOf(err) != api.KindUnsupported { // otherwise the node of a shard is not upgraded yet
@@ -87,6 +102,7 @@ type memoryRanking struct {
 	query     *api.MemoryQuery
 	selection schema.Selection
 	scored    *atomic.Int64 // number of memories scored so far in all local shards
+	lost      *atomic.Bool  // one of the best memories was deleted before it was read
 	ranked    []rankedMemory
 	searches  *prometheus.CounterVec
 }
@@ -257,6 +273,9 @@ func (r *memoryRanking) hits(ctx context.Context) ([]api.MemoryHit, error) {
 		return nil, err
 	}
 	found, err := best.Complete(ctx, ranked)
+	if !slices.EqualFunc(found, ranked[:min(len(ranked), r.query.Limit)], func(a, b api.Hit) bool { return a.ID == b.ID }) {
+		r.lost.Store(true)
+	}
 	hits := make([]api.MemoryHit, len(found))
 	for i := 0; i < len(found) && err == nil; i++ {
 		hits[i], err = r.hit(of[found[i].ID], found[i].Record)

@@ -37,6 +37,7 @@ const (
 	tagPoints      = "Points"
 	tagSearch      = "Search"
 	tagMemories    = "Memories"
+	tagDocuments   = "Documents"
 	tagSnapshots   = "Snapshots"
 	tagCluster     = "Cluster"
 	tagQueues      = "Queues"
@@ -50,7 +51,7 @@ const (
 )
 
 // ownTags are the tags of operations that only vectord has.
-var ownTags = []string{tagMemories, tagQueues, tagTasks, tagAgents, tagStates, tagTeams, tagFlags, tagSchedules}
+var ownTags = []string{tagMemories, tagDocuments, tagQueues, tagTasks, tagAgents, tagStates, tagTeams, tagFlags, tagSchedules}
 
 // operations describes every route, by method and path.
 var operations = map[string]operation{
@@ -107,6 +108,8 @@ var operations = map[string]operation{
 	"DELETE /collections/{name}/index/{field}": {tag: tagIndexes, summary: "Delete a payload index", params: "wait ordering timeout", result: "UpdateResult"},
 
 	"PUT /collections/{name}/vectors/{vector}":    {tag: tagCollections, summary: "Add a named vector to the collection", params: "wait ordering timeout", body: "NewVectors", result: "UpdateResult"},
+	"PUT /collections/{name}/model":               {tag: tagCollections, own: true, summary: "Begin to embed all texts again with another model", params: settingParams, body: "ModelChange", result: "Bool"},
+	"DELETE /collections/{name}/model":            {tag: tagCollections, own: true, summary: "Cancel the change of the model", params: settingParams, result: "Bool"},
 	"DELETE /collections/{name}/vectors/{vector}": {tag: tagCollections, summary: "Delete a named vector from all points", params: "wait ordering timeout", result: "UpdateResult"},
 
 	"PUT /collections/{name}/points":                        {tag: tagPoints, summary: "Insert or replace points", params: writeParams, body: "Upsert", result: "UpdateResult"},
@@ -146,6 +149,11 @@ var operations = map[string]operation{
 	"POST /collections/{name}/memories/pin":     {tag: tagMemories, summary: "Pin memories, so that they never age, expire or are forgotten with others", params: "wait ordering timeout", body: "PinMemories", result: "ChangedMemories"},
 	"POST /collections/{name}/memories/touch":   {tag: tagMemories, summary: "Record that memories were used", params: "wait ordering timeout", body: "TouchMemories", result: "TouchedMemories"},
 	"POST /collections/{name}/memories/delete":  {tag: tagMemories, summary: "Delete memories; the log records it", params: "wait ordering timeout", body: "ForgetMemories", result: "ForgottenMemories"},
+
+	"PUT /collections/{name}/documents":         {tag: tagDocuments, summary: "Create or replace documents; after documents_incomplete, send the request again", params: "wait ordering timeout", body: "StoreDocuments", result: "StoredDocuments"},
+	"POST /collections/{name}/documents/search": {tag: tagDocuments, summary: "Search the passages of documents by meaning and words", params: readParams, body: "SearchDocuments", result: "FoundPassages"},
+	"POST /collections/{name}/documents/list":   {tag: tagDocuments, summary: "List documents by name", params: readParams, body: "ListDocuments", result: "DocumentPage"},
+	"POST /collections/{name}/documents/delete": {tag: tagDocuments, summary: "Delete documents with their passages", params: "wait ordering timeout", body: "DeleteDocuments", result: "DeletedDocuments"},
 
 	"GET /collections/{name}/snapshots":               {tag: tagSnapshots, summary: "Snapshots of a collection", result: "[]Snapshot"},
 	"POST /collections/{name}/snapshots":              {tag: tagSnapshots, summary: "Create a snapshot of a collection", params: "wait", result: "Snapshot"},

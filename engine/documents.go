@@ -1,0 +1,171 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/documents"
+	"github.com/vectord/vectord/engine/internal/schema"
+)
+
+// StoreDocuments creates or replaces documents. Package documents explains how the passages of a
+// document change together. In a cluster, only the leader may call it.
+func (co *Coordinator) StoreDocuments(ctx context.Context, name string, all []api.NewDocument) ([]api.DocumentResult, error) {
+	began := time.Now()
+	results, err := co.storeDocuments(ctx, name, all, began)
+	if api.CodeOf(err) == api.CodeModelChanged {
+		return co.storeDocuments(ctx, name, all, began)
+	}
+	return results, err
+}
+
+func (co *Coordinator) storeDocuments(ctx context.Context, name string, all []api.NewDocument, began time.Time) ([]api.DocumentResult, error) {
+	s, err := co.documentsOf(name)
+	if err != nil {
+		return nil, err
+	}
+	if err := api.CheckDocuments(all); err != nil {
+		return nil, err
+	}
+	model, err := co.documentModel(s.Collection)
+	if err != nil {
+		return nil, err
+	}
+	w, err := s.NewWrite(ctx, model, all)
+	if err != nil {
+		return nil, err
+	}
+	if err := co.indexDocuments(ctx, s.Collection); err != nil {
+		return nil, err
+	}
+	var results []api.DocumentResult
+	err = co.changeDocuments(ctx, s, w.Names, func(ctx context.Context) (ops []api.Operation, err error) {
+		if err = w.Stage(withModelsOf(ctx, s.Collection), began); api.CodeOf(err) == api.CodeModelChanged {
+			// The next attempt splits the texts for the new model, and copies only its vectors.
+			return nil, api.Refuse(api.KindTimeout, api.CodeDocumentsIncomplete,
+				"the collection has switched to another model, and no document has changed yet: send the same request again")
+		} else if err != nil {
+			return nil, err
+		}
+		ops, results, err = w.Finish(ctx, api.Datetime(co.db.now()*1000))
+		return ops, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return results, nil
+}
+
+// DeleteDocuments deletes documents, and returns how many of them existed. In a cluster, only the
+// leader may call it.
+func (co *Coordinator) DeleteDocuments(ctx context.Context, name string, names []string) (deleted int, err error) {
+	s, err := co.documentsOf(name)
+	if err != nil {
+		return 0, err
+	}
+	if err := api.CheckDocumentNames(names); err != nil {
+		return 0, err
+	}
+	err = co.changeDocuments(ctx, s, names, func(ctx context.Context) (ops []api.Operation, err error) {
+		ops, deleted, err = s.Delete(ctx, names)
+		return ops, err
+	})
+	if err != nil {
+		return 0, err
+	}
+	return deleted, nil
+}
+
+// changeDocuments locks documents, and commits the operations that prepare returns.
+func (co *Coordinator) changeDocuments(ctx context.Context, s documents.Store, names []string,
+	prepare func(context.Context) ([]api.Operation, error)) error {
+	release, err := co.documentLocks.Lock(ctx, s.Collection.ID, names)
+	if err != nil {
+		return err
+	}
+	ctx = deciding(ctx)
+	ops, err := prepare(ctx)
+	if err == nil && co.catalog.Get(s.Collection.ID) == nil {
+		err = api.Errorf(api.KindConflict, "collection `%s` was deleted or replaced during the write", s.Collection.Name)
+	}
+	if err != nil {
+		release()
+		return err
+	}
+	return holding(ctx, release, func(ctx context.Context) error { return s.Commit(ctx, ops) })
+}
+
+// SearchDocuments returns the passages that fit a text best. It ranks them like memories.
+func (co *Coordinator) SearchDocuments(ctx context.Context, name string, q api.DocumentQuery) ([]api.DocumentHit, error) {
+	began := time.Now()
+	s, err := co.documentsOf(name)
+	if err != nil {
+		return nil, err
+	}
+	if err := q.Check(); err != nil {
+		return nil, err
+	}
+	if _, err := co.documentModel(s.Collection); err != nil {
+		return nil, err
+	}
+	hits, err := s.Search(ctx, func(ctx context.Context, q api.MemoryQuery) (hits []api.MemoryHit, whole bool, err error) {
+		err = co.fanout.retryOnReshard(ctx, func() (err error) {
+			hits, whole, err = co.fanout.memories.SearchTexts(ctx, s.Collection.Name, q)
+			return err
+		})
+		return hits, whole, err
+	}, q)
+	co.searched(began, err, func() api.SlowSearch {
+		return co.describe(name, api.SearchedDocuments, &api.Query{Filter: q.Filter, Limit: q.Limit}, len(hits))
+	})
+	return hits, err
+}
+
+// ListDocuments returns a page of documents, sorted by name.
+func (co *Coordinator) ListDocuments(ctx context.Context, name string, l api.DocumentList) (page api.DocumentPage, err error) {
+	s, err := co.documentsOf(name)
+	if err != nil {
+		return page, err
+	}
+	if err := l.Check(); err != nil {
+		return page, err
+	}
+	return s.List(ctx, l)
+}
+
+// documentsOf resolves an alias once, so that all steps of a request use the same collection.
+func (co *Coordinator) documentsOf(name string) (documents.Store, error) {
+	col, err := co.catalog.Resolve(name)
+	return documents.Store{Points: co, Collection: col}, err
+}
+
+// documentModel returns the model that embeds the passages of a collection.
+func (co *Coordinator) documentModel(col *catalog.Collection) (schema.Embedder, error) {
+	spec, err := col.Spec("")
+	if err != nil || spec.Kind != api.DenseVector {
+		return nil, api.Errorf(api.KindInvalid,
+			"collection `%s` cannot have documents, because it has no dense vector without a name", col.Name)
+	}
+	return co.db.models.For(&api.Document{}, spec)
+}
+
+// indexDocuments creates the missing payload indexes of documents, under the same conditions as
+// indexMemories.
+func (co *Coordinator) indexDocuments(ctx context.Context, col *catalog.Collection) error {
+	keys := []string{documents.KindKey, documents.NameKey, documents.RevisionKey}
+	if col.Strict().Mode() != nil || len(col.Fields)+len(keys) > api.MaxFieldIndexes {
+		return nil
+	}
+	for _, key := range keys {
+		if col.Fields.ByName(key) != nil {
+			continue
+		}
+		if _, err := co.CreateFieldIndex(ctx, col.Name, key, api.FieldSchema{Type: api.FieldKeyword}, false); err != nil {
+			return fmt.Errorf("payload index on %s: %w", key, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,240 @@
+// Package documents keeps named texts as the points of a collection.
+//
+// A document is one point without a vector, its head, and one point for each passage. The passages
+// belong to a revision, which is a hash of all that they contain. The head names the current
+// revision, and passages of other revisions do not count.
+//
+// A large document fits neither in one command nor in one shard. So a write has three steps: it
+// stores the passages of the new revision, replaces the head, and deletes all other passages. Only
+// the second step changes what searches find, and it changes a single point. If a write is
+// interrupted, it leaves passages that do not count. The next write of the document uses or deletes
+// them. Store.Search explains how searches avoid such passages.
+//
+// Invariant: while a head exists, all passages of its revision exist. This needs one writer for
+// each document at a time, so the leader does all writes and locks their names.
+package documents
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/internal/reqctx"
+)
+
+// Points reads and writes the points of collections.
+type Points interface {
+	Write(ctx context.Context, collection string, ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error)
+	Retrieve(ctx context.Context, collection string, ids []api.PointID, s api.Selection) ([]api.Record, error)
+	Scroll(ctx context.Context, collection string, r api.ScrollRequest) (api.ScrollPage, error)
+}
+
+// Store has the documents of one collection, for one request.
+type Store struct {
+	Points     Points
+	Collection *catalog.Collection
+}
+
+// The payload keys by which filters select heads and passages. They need keyword indexes.
+const (
+	KindKey     = "kind"
+	NameKey     = "document"
+	RevisionKey = "revision"
+)
+
+// The values of KindKey.
+const (
+	kindHead    = "document"
+	kindPassage = "passage"
+)
+
+// head is the payload of the point that stands for a document. Its JSON is a storage format.
+type head struct {
+	Kind     string `json:"kind"`
+	Document string `json:"document"`
+	Revision string `json:"revision"`
+	// Write is a random text. With it, a search notices that a revision has gone and come back.
+	Write    string             `json:"write"`
+	Format   api.DocumentFormat `json:"format"`
+	Bytes    int                `json:"bytes"`
+	Passages int                `json:"passages"`
+	Updated  api.Datetime       `json:"updated_at"`
+	Metadata json.RawMessage    `json:"metadata,omitempty"`
+}
+
+// passage is the payload of a passage. Its JSON is a storage format. The default vector of the
+// point is that of Text.
+type passage struct {
+	Kind     string          `json:"kind"`
+	Document string          `json:"document"`
+	Revision string          `json:"revision"`
+	Text     string          `json:"text"`
+	Heading  string          `json:"heading,omitempty"`
+	Line     int             `json:"line,omitempty"`
+	Page     int             `json:"page,omitempty"`
+	Metadata json.RawMessage `json:"metadata,omitempty"`
+}
+
+func headID(name string) api.PointID { return hashedID("document " + name) }
+
+func passageID(revision string, i int) api.PointID {
+	return hashedID(fmt.Sprintf("passage %s %d", revision, i))
+}
+
+// hashedID returns a UUID of version 8.
+func hashedID(s string) api.PointID {
+	hash := sha256.Sum256([]byte(s))
+	hash[6], hash[8] = hash[6]&0x0f|0x80, hash[8]&0x3f|0x80
+	return api.UUIDID([16]byte(hash[:]))
+}
+
+// decode reads a payload. Clients can change it through the points API.
+func decode[T head | passage](r *api.Record) (v T, err error) {
+	if err := json.Unmarshal(r.Payload, &v); err != nil {
+		return v, api.Errorf(api.KindConflict, "point %s of a document has an unexpected payload, delete it: %v", r.ID, err)
+	}
+	return v, nil
+}
+
+// heads returns the heads of those documents that exist. If keys are given, it reads only these.
+func (s Store) heads(ctx context.Context, names []string, keys ...string) (map[string]head, error) {
+	found := make(map[string]head, len(names))
+	if len(names) == 0 {
+		return found, nil
+	}
+	ids := make([]api.PointID, len(names))
+	for i, name := range names {
+		ids[i] = headID(name)
+	}
+	records, err := s.Points.Retrieve(ctx, s.Collection.Name, ids, api.Selection{Payload: true, Include: keys})
+	for i := 0; i < len(records) && err == nil; i++ {
+		var h head
+		h, err = decode[head](&records[i])
+		found[h.Document] = h
+	}
+	return found, err
+}
+
+// pageSize is how many points a scan reads at a time.
+const pageSize = 1_000
+
+// scan calls fn for the points that match a filter, with some keys of their payloads.
+func scan[T head | passage](ctx context.Context, s Store, f *api.Filter, keys []string, fn func(api.PointID, T)) error {
+	ctx = reqctx.WithoutResponseBudget(ctx) // only one page is in memory
+	r := api.ScrollRequest{Limit: s.within(pageSize), Filter: f, Select: api.Selection{Payload: true, Include: keys}}
+	for {
+		page, err := s.Points.Scroll(ctx, s.Collection.Name, r)
+		if err != nil {
+			return err
+		}
+		for i := range page.Points {
+			v, err := decode[T](&page.Points[i])
+			if err != nil {
+				return err
+			}
+			fn(page.Points[i].ID, v)
+		}
+		if r.Offset = page.Next; r.Offset == nil {
+			return nil
+		}
+	}
+}
+
+// within returns the limit of a read, lowered to the maximum of the collection's strict mode.
+func (s Store) within(limit int) int {
+	if m := s.Collection.Strict().Mode(); m != nil && m.MaxQueryLimit != nil {
+		return min(limit, *m.MaxQueryLimit)
+	}
+	return limit
+}
+
+// selected returns a filter for the heads or the passages of the documents with a prefix.
+func selected(kind, prefix string) *api.Filter {
+	f := &api.Filter{Must: []api.Condition{memories.Equals(KindKey, kind)}}
+	if prefix != "" {
+		f.Must = append(f.Must, memories.OnField(NameKey, api.FieldCondition{Match: &api.Match{Prefix: &prefix}}))
+	}
+	return f
+}
+
+// passagesOf returns a filter for the passages of all revisions of some documents.
+func passagesOf(names []string) *api.Filter {
+	f := selected(kindPassage, "")
+	f.Must = append(f.Must, oneOf(NameKey, names))
+	return f
+}
+
+func oneOf(key string, values []string) api.Condition {
+	scalars := make([]api.Scalar, len(values))
+	for i, v := range values {
+		scalars[i] = api.Scalar{Kind: api.ScalarString, String: v}
+	}
+	return memories.OnField(key, api.FieldCondition{Match: &api.Match{Any: &scalars}})
+}
+
+// List returns a page of documents. Payload indexes do not sort by keywords, so it reads the names
+// of all documents with the prefix.
+func (s Store) List(ctx context.Context, l api.DocumentList) (page api.DocumentPage, err error) {
+	limit := cmp.Or(l.Limit, api.DefaultDocumentList)
+	var names []string
+	keepFirst := func() {
+		slices.Sort(names)
+		names = names[:min(len(names), limit+1)] // one more shows that there is another page
+	}
+	err = scan(ctx, s, selected(kindHead, l.Prefix), []string{NameKey}, func(id api.PointID, h head) {
+		if h.Document > l.After && id == headID(h.Document) {
+			if names = append(names, h.Document); len(names) > 2*limit {
+				keepFirst()
+			}
+		}
+	})
+	if err != nil {
+		return page, err
+	}
+	if keepFirst(); len(names) > limit {
+		names, page.Next = names[:limit], names[limit-1]
+	}
+	heads, err := s.heads(ctx, names)
+	page.Documents = make([]api.DocumentInfo, 0, len(heads))
+	for _, name := range slices.Sorted(maps.Keys(heads)) {
+		h := heads[name]
+		page.Documents = append(page.Documents, api.DocumentInfo{Name: name, Format: h.Format, Bytes: h.Bytes,
+			Passages: h.Passages, Updated: h.Updated, Metadata: h.Metadata})
+	}
+	return page, err
+}
+
+// Delete returns the operations that delete documents, and how many of them exist. The caller locks
+// the names, and passes the operations to Commit.
+func (s Store) Delete(ctx context.Context, names []string) (ops []api.Operation, existing int, err error) {
+	heads, err := s.heads(ctx, names, NameKey)
+	if err != nil {
+		return nil, 0, err
+	}
+	ops = []api.Operation{{Kind: api.OpDelete}, {Kind: api.OpDelete}}
+	for name := range heads {
+		ops[0].IDs = append(ops[0].IDs, headID(name))
+	}
+	err = scan(ctx, s, passagesOf(names), []string{NameKey}, func(id api.PointID, _ passage) {
+		ops[1].IDs = append(ops[1].IDs, id)
+	})
+	return ops, len(heads), err
+}
+
+// Commit applies the operations of Delete or Write.Finish, which first change heads and then delete
+// passages. An operation begins only when all shards have applied the one before it.
+func (s Store) Commit(ctx context.Context, ops []api.Operation) error {
+	ops = slices.DeleteFunc(ops, func(op api.Operation) bool { return len(op.Points)+len(op.IDs) == 0 })
+	if len(ops) == 0 {
+		return nil
+	}
+	_, err := s.Points.Write(ctx, s.Collection.Name, ops, api.WriteOptions{})
+	return err
+}

@@ -1,0 +1,49 @@
+package server
+
+import (
+	"log/slog"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/rest"
+)
+
+// documentsAPI serves the routes for documents.
+type documentsAPI struct {
+	documents api.Documents
+	cluster   Forwarder // nil: standalone
+	log       *slog.Logger
+}
+
+func (a *documentsAPI) routes() []route {
+	return []route{
+		{"PUT", "/collections/{name}/documents", permissionWrite, scopeCollection, byLeader(a.cluster, takes(rest.ReadOwn[rest.Documents], a.storeDocuments))},
+		{"POST", "/collections/{name}/documents/search", permissionRead, scopeCollection, takes(rest.ReadOwn[api.DocumentQuery], a.searchDocuments)},
+		{"POST", "/collections/{name}/documents/list", permissionRead, scopeCollection, takes(rest.ReadOwn[api.DocumentList], a.listDocuments)},
+		{"POST", "/collections/{name}/documents/delete", permissionWrite, scopeCollection, byLeader(a.cluster, takes(rest.ReadOwn[rest.DocumentNames], a.deleteDocuments))},
+	}
+}
+
+func (a *documentsAPI) storeDocuments(r *request, body rest.Documents) error {
+	results, err := a.documents.StoreDocuments(r.ctx, r.collection, body.Documents)
+	return r.reply(map[string]any{"documents": results}, err)
+}
+
+func (a *documentsAPI) searchDocuments(r *request, q api.DocumentQuery) error {
+	hits, err := a.documents.SearchDocuments(r.ctx, r.collection, q)
+	return r.reply(map[string]any{"passages": hits}, err)
+}
+
+func (a *documentsAPI) listDocuments(r *request, l api.DocumentList) error {
+	page, err := a.documents.ListDocuments(r.ctx, r.collection, l)
+	return r.reply(rest.DocumentPageOf(page), err)
+}
+
+// deleteDocuments deletes documents, and logs who has deleted how many.
+func (a *documentsAPI) deleteDocuments(r *request, body rest.DocumentNames) error {
+	deleted, err := a.documents.DeleteDocuments(r.ctx, r.collection, body.Names)
+	if deleted > 0 {
+		a.log.Info("documents deleted", "collection", r.collection, "credential", r.caller.Credential(),
+			"subject", r.caller.Subject(), "deleted", deleted)
+	}
+	return r.reply(map[string]int{"deleted": deleted}, err)
+}
