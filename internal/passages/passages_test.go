@@ -71,8 +71,8 @@ func sentences(n int) []string {
 	return all
 }
 
-// TestEditChangesFewPassages inserts a sentence near the start. The sentences have equal lengths, so
-// without anchors all later boundaries would move.
+// TestEditChangesFewPassages inserts a sentence near the start. The sentences have equal lengths,
+// so without anchors all later boundaries would move.
 func TestEditChangesFewPassages(t *testing.T) {
 	all := sentences(2_001)
 	for _, between := range []string{"\n\n", "\r\n\r\n", "\n", " "} {

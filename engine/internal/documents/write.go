@@ -84,9 +84,9 @@ const (
 	batchTime = time.Second
 )
 
-// Stage stores the passages of the new revisions. It stops with api.CodeDocumentsIncomplete when two
-// thirds of the time between began and the deadline have passed. The rest is for the running batch
-// and the commit.
+// Stage stores the passages of the new revisions. It stops with api.CodeDocumentsIncomplete when
+// two thirds of the time between began and the deadline have passed. The rest is for the running
+// batch and the commit.
 func (w *Write) Stage(ctx context.Context, began time.Time) error {
 	ctx = reqctx.WithoutResponseBudget(ctx) // only one batch is in memory
 	left, total, err := w.compare(ctx)
