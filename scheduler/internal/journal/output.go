@@ -87,8 +87,8 @@ func (w Writer) begin(work *commands.Work, marker *Item) error {
 	return nil
 }
 
-// Completed notes that an attempt has completed a step. If only an earlier execution of the step has
-// streamed, the marker tells readers to drop its chunks.
+// Completed notes that an attempt has completed a step. If only an earlier execution of the step
+// has streamed, the marker tells readers to drop its chunks.
 func (w Writer) Completed(work *commands.Work, step string, attempt int, now int64) error {
 	if work.Stream.Last == 0 {
 		return nil
