@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 // memoriesCmd has the commands for memories.
 type memoriesCmd struct {
+	Add    memoriesAddCmd    `cmd:"" help:"Store a memory, and print its id."`
 	List   memoriesListCmd   `cmd:"" help:"List memories, the newest first."`
 	Search memoriesSearchCmd `cmd:"" help:"Find memories by their meaning."`
 	Show   memoriesShowCmd   `cmd:"" help:"Show a memory and all memories that it has replaced."`
@@ -69,6 +71,37 @@ func (l *listing) addMemory(r *api.Record, score *float64) error {
 		cells = slices.Insert(cells, 1, any(fmt.Sprintf("%.2f", *score)))
 	}
 	return l.add(memoryLine{r.ID, score, r.Payload}, cells...)
+}
+
+type memoriesAddCmd struct {
+	Collection  string   `arg:"" help:"Collection for the memory. It is created if it does not exist."`
+	Text        string   `arg:"" help:"What to remember."`
+	User        selector `help:"The user to whom it belongs." placeholder:"ID"`
+	Agent       selector `help:"The agent to which it belongs." placeholder:"ID"`
+	Session     selector `help:"The session to which it belongs." placeholder:"ID"`
+	RunID       selector `help:"The run to which it belongs." placeholder:"ID" name:"run"`
+	Kind        string   `help:"A fact (semantic), an event (episodic), or how to do something (procedural)." enum:"semantic,episodic,procedural" default:"semantic"`
+	Importance  *float64 `help:"From 0 to 1; default: 0.5." placeholder:"N"`
+	Pinned      bool     `help:"The memory never ages or expires."`
+	serverFlags `embed:""`
+}
+
+// Run stores the memory.
+func (c *memoriesAddCmd) Run(s *session, server *client.Client) error {
+	memories := []api.Memory{{Text: c.Text, Kind: api.MemoryKind(c.Kind), Importance: c.Importance, Pinned: c.Pinned,
+		Scope: api.MemoryScope{UserID: string(c.User), AgentID: string(c.Agent), SessionID: string(c.Session), RunID: string(c.RunID)}}}
+	// Store first, because a token for memories may not look at their collection.
+	results, err := server.StoreMemories(s.Ctx, c.Collection, memories, nil, api.WriteOptions{})
+	if client.StatusOf(err) == http.StatusNotFound {
+		if err = ensureTextCollection(s, server, c.Collection); err == nil {
+			results, err = server.StoreMemories(s.Ctx, c.Collection, memories, nil, api.WriteOptions{})
+		}
+	}
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(s.Stdout, results[0].ID)
+	return err
 }
 
 type memoriesListCmd struct {

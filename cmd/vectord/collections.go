@@ -1,0 +1,167 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/rest"
+)
+
+// collectionsCmd has the commands for collections.
+type collectionsCmd struct {
+	List   collectionsListCmd   `cmd:"" help:"List the collections."`
+	Show   collectionsShowCmd   `cmd:"" help:"Show the size, vectors and indexes of a collection."`
+	Delete collectionsDeleteCmd `cmd:"" help:"Delete a collection with all its points, documents and memories."`
+}
+
+// collectionSummary is a collection as the commands print it.
+type collectionSummary struct {
+	Name    string               `json:"name"`
+	Status  api.CollectionStatus `json:"status"`
+	Problem string               `json:"problem,omitempty"`
+	Points  int                  `json:"points"`
+	Shards  int                  `json:"shards"`
+	Vectors string               `json:"vectors"`
+	Indexes string               `json:"indexes,omitempty"`
+}
+
+func summarizeCollection(name string, info *api.CollectionInfo) collectionSummary {
+	params := &info.Config.Params
+	var vectors []string
+	for _, name := range slices.Sorted(maps.Keys(params.Vectors)) {
+		v := params.Vectors[name]
+		text := strings.TrimSpace(fmt.Sprintf("%d %v %s", v.Size, v.Distance, info.Models[name].Name))
+		if name != "" {
+			text = name + ": " + text
+		}
+		vectors = append(vectors, text)
+	}
+	for _, name := range slices.Sorted(maps.Keys(params.SparseVectors)) {
+		vectors = append(vectors, name+": sparse")
+	}
+	return collectionSummary{Name: name, Status: info.Status, Problem: info.Problem, Points: info.Points,
+		Shards: int(params.ShardNumber), Vectors: strings.Join(vectors, ", "),
+		Indexes: strings.Join(slices.Sorted(maps.Keys(info.Fields)), ", ")}
+}
+
+type collectionsListCmd struct {
+	listFlags   `embed:""`
+	serverFlags `embed:""`
+}
+
+// Run prints the collections.
+func (c *collectionsListCmd) Run(s *session, server *client.Client) error {
+	var all struct {
+		Collections []struct {
+			Name string `json:"name"`
+		} `json:"collections"`
+	}
+	if err := server.Call(s.Ctx, http.MethodGet, "/collections", nil, &all); err != nil {
+		return err
+	}
+	list := c.listing(s, "COLLECTION", "STATUS", "POINTS", "VECTORS")
+	var problems []error
+	for _, one := range all.Collections {
+		info, err := server.Collection(s.Ctx, one.Name)
+		if client.StatusOf(err) == http.StatusNotFound { // deleted meanwhile
+			continue
+		}
+		if err != nil {
+			problems = append(problems, fmt.Errorf("collection %q: %w", one.Name, err))
+			continue
+		}
+		line := summarizeCollection(one.Name, &info)
+		if err := list.add(line, line.Name, line.Status, line.Points, line.Vectors); err != nil {
+			return err
+		}
+	}
+	return errors.Join(append(problems, list.end("no collections"))...)
+}
+
+type collectionsShowCmd struct {
+	Collection  string `arg:"" help:"Name of the collection, or an alias."`
+	JSON        bool   `help:"Print the server's whole description, with all settings, as JSON." name:"json"`
+	serverFlags `embed:""`
+}
+
+// Run prints the collection.
+func (c *collectionsShowCmd) Run(s *session, server *client.Client) error {
+	if c.JSON {
+		var whole json.RawMessage
+		if err := server.Call(s.Ctx, http.MethodGet, "/collections/"+url.PathEscape(c.Collection), nil, &whole); err != nil {
+			return err
+		}
+		_, err := fmt.Fprintf(s.Stdout, "%s\n", whole)
+		return err
+	}
+	info, err := server.Collection(s.Ctx, c.Collection)
+	if err != nil {
+		return err
+	}
+	return fieldsOf(s, summarizeCollection(c.Collection, &info))
+}
+
+type collectionsDeleteCmd struct {
+	Collection  string `arg:"" help:"Name of the collection."`
+	Yes         bool   `help:"Confirm that its points are lost for good. An empty collection needs no confirmation."`
+	serverFlags `embed:""`
+}
+
+// Run deletes the collection.
+func (c *collectionsDeleteCmd) Run(s *session, server *client.Client) error {
+	if !c.Yes {
+		info, err := server.Collection(s.Ctx, c.Collection)
+		if err != nil {
+			return err
+		}
+		if info.Points > 0 {
+			return fmt.Errorf("collection %q has %s; add --yes to delete it for good", c.Collection, counted(info.Points, "point"))
+		}
+	}
+	deleted, err := server.DeleteCollection(s.Ctx, c.Collection)
+	if err != nil {
+		return err
+	}
+	if !deleted {
+		return fmt.Errorf("there is no collection %q", c.Collection)
+	}
+	_, err = fmt.Fprintln(s.Stdout, "deleted")
+	return err
+}
+
+// ensureTextCollection creates a collection for texts, unless it exists. It takes the last of the
+// default models: the server lists them from the simplest built-in one to the operator's own.
+func ensureTextCollection(s *session, server *client.Client, name string) error {
+	if _, err := server.Collection(s.Ctx, name); client.StatusOf(err) != http.StatusNotFound {
+		return err
+	}
+	var all rest.TextModels
+	if err := server.Call(s.Ctx, http.MethodGet, "/models", nil, &all); err != nil {
+		return err
+	}
+	var model rest.TextModel
+	for _, m := range all.Models {
+		if m.Default && m.Size > 0 {
+			model = m
+		}
+	}
+	if model.Size == 0 {
+		return fmt.Errorf("create collection %q: the server has no model for texts; start it with --embed-model", name)
+	}
+	err := server.CreateCollection(s.Ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
+	if client.StatusOf(err) == http.StatusConflict { // another client was faster
+		return nil
+	}
+	if err == nil {
+		fmt.Fprintf(s.Stderr, "created collection %q for the model %s\n", name, model.Name)
+	}
+	return err
+}

@@ -1,0 +1,385 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/cmd/vectord/internal/folder"
+)
+
+const (
+	// A request has at most this many documents and bytes of text, unless one document is larger.
+	// The built-in model embeds that within seconds, so the progress bar keeps moving.
+	documentBatchMax      = 64
+	documentBatchBytesMax = 32 << 10
+
+	// skippedShownMax is how many files import names for each reason to skip them.
+	skippedShownMax = 3
+)
+
+// documentsHelp is the part of import --help about documents.
+const documentsHelp = `A folder, or a file with text, Markdown, HTML, source code or PDF, becomes documents that vectord search finds. Their
+collection is created if necessary. Hidden, ignored and binary files and tables are skipped. If a file cannot be read, the others
+are still imported, and the exit code is 1. Importing again embeds only what has changed. --dry-run only
+prints the names of the documents.`
+
+// documentFlags are the flags of import for documents.
+type documentFlags struct {
+	Prefix string `help:"Documents: begin their names with this instead of the folder's name." placeholder:"NAME"`
+	Prune  bool   `help:"Documents: delete those of the folder whose files are gone or are now skipped."`
+	All    bool   `help:"Documents: also read hidden files, and those that .gitignore names."`
+}
+
+// readsDocuments reports whether the arguments are documents, rather than files with points.
+func (c *importCmd) readsDocuments() bool {
+	return c.documentFlags != documentFlags{} || slices.ContainsFunc(c.Files, func(file string) bool {
+		f := folder.Examine(file, "")
+		return isFolder(file) || f.Skip == "" && f.Err == nil
+	})
+}
+
+// flagsForDocuments are all flags of import that fit documents.
+var flagsForDocuments = []string{"collection", "create", "dry-run", "prefix", "prune", "all",
+	"url", "api-key", "api-key-file", "config"}
+
+// AfterApply refuses the flags that an import of documents would ignore. kong calls it.
+func (c *importCmd) AfterApply(line *kong.Context) error {
+	if !c.readsDocuments() {
+		return nil
+	}
+	for _, given := range line.Path {
+		if given.Flag != nil && !given.Resolved && !slices.Contains(flagsForDocuments, given.Flag.Name) {
+			return fmt.Errorf("--%s does not fit folders and documents, nor the flags for them", given.Flag.Name)
+		}
+	}
+	return nil
+}
+
+func isFolder(file string) bool {
+	info, err := os.Stat(file)
+	return err == nil && info.IsDir()
+}
+
+// importDocuments stores files and folders as documents. It continues after a file that it cannot
+// import, and returns an error at the end.
+func (c *importCmd) importDocuments(s *session) error {
+	if err := api.CheckCollectionName(c.Collection); err != nil {
+		return err
+	}
+	files, prefixes, err := c.listDocuments()
+	if err != nil {
+		return err
+	}
+	im := &documentImport{session: s, collection: c.Collection, bar: newProgress(s.Stderr), stored: map[api.DocumentStatus]int{}}
+	documents := im.sortOut(files)
+	if len(documents) == 0 { // not even with --prune: the folder may be a drive that is not mounted
+		return errors.New("found no documents; to import tables or vectors, name their files")
+	}
+	if c.DryRun {
+		for _, f := range documents {
+			fmt.Fprintln(s.Stdout, printable(f.Name))
+		}
+		return im.outcome()
+	}
+	if im.server, err = c.Client(importAttempts); err != nil {
+		return err
+	}
+	if err := ensureTextCollection(s, im.server, c.Collection); err != nil {
+		return err
+	}
+	begin := time.Now()
+	if err := im.storeAll(documents); err != nil {
+		return fmt.Errorf("%w (after %s; run the same command to continue)", err, counted(im.total(), "document"))
+	}
+	fmt.Fprintf(s.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged; embedded %d of %s in %.1f s\n",
+		counted(im.total(), "document"), c.Collection, im.stored[api.DocumentCreated], im.stored[api.DocumentUpdated],
+		im.stored[api.DocumentUnchanged], im.embedded, counted(im.passages, "passage"), time.Since(begin).Seconds())
+	if err := im.prune(files, prefixes, c.Prune); err != nil {
+		return err
+	}
+	return im.outcome()
+}
+
+// listDocuments returns all files that the arguments name, and the prefixes of the names in their
+// folders. A name does not depend on the current directory.
+func (c *importCmd) listDocuments() (files []folder.File, prefixes []string, err error) {
+	for _, arg := range c.Files {
+		absolute, err := filepath.Abs(arg)
+		if err != nil {
+			return nil, nil, err
+		}
+		if isFolder(arg) {
+			prefix := path.Clean(cmp.Or(c.Prefix, filepath.Base(absolute)))
+			if prefix == "." || prefix == "/" {
+				return nil, nil, fmt.Errorf("%s: give --prefix a name for its documents", arg)
+			}
+			files, prefixes = append(files, folder.List(arg, prefix, c.All)...), append(prefixes, prefix+"/")
+			continue
+		}
+		f := folder.Examine(arg, path.Join(c.Prefix, filepath.Base(absolute)))
+		switch {
+		case errors.Is(f.Err, os.ErrNotExist):
+			return nil, nil, f.Err
+		case f.Skip == folder.Data:
+			return nil, nil, fmt.Errorf("%s has a table or vectors: import it without documents and their flags", arg)
+		}
+		files = append(files, f)
+	}
+	if c.Prune && len(prefixes) == 0 {
+		return nil, nil, errors.New("--prune needs a folder")
+	}
+	paths := map[string]string{}
+	for _, f := range files {
+		if other, taken := paths[f.Name]; taken && f.Skip == "" {
+			return nil, nil, fmt.Errorf("%s and %s would both be named %q: import them separately, each with its own --prefix",
+				other, f.Path, f.Name)
+		}
+		paths[f.Name] = f.Path
+	}
+	slices.Sort(prefixes)
+	return files, slices.Compact(prefixes), nil
+}
+
+// documentImport is a running import of documents.
+type documentImport struct {
+	*session
+	server     *client.Client
+	collection string
+	bar        *progress
+
+	stored                     map[api.DocumentStatus]int
+	passages, embedded, failed int
+}
+
+func (im *documentImport) total() int {
+	return im.stored[api.DocumentCreated] + im.stored[api.DocumentUpdated] + im.stored[api.DocumentUnchanged]
+}
+
+// outcome returns an error if any file has failed.
+func (im *documentImport) outcome() error {
+	if im.failed > 0 {
+		return fmt.Errorf("%s could not be imported", counted(im.failed, "file"))
+	}
+	return nil
+}
+
+// fail reports a file that cannot be imported.
+func (im *documentImport) fail(file string, err error) {
+	im.failed++
+	im.bar.clear()
+	fmt.Fprintf(im.Stderr, "%s: %v\n", printable(file), folder.Cause(err))
+}
+
+// sortOut returns the documents among files, and reports the others.
+func (im *documentImport) sortOut(files []folder.File) (documents []folder.File) {
+	skipped := map[folder.Reason][]string{}
+	for _, f := range files {
+		switch {
+		case f.Err != nil:
+			im.fail(f.Path, f.Err)
+		case f.Skip != "":
+			skipped[f.Skip] = append(skipped[f.Skip], printable(f.Path))
+		default:
+			documents = append(documents, f)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(skipped)) {
+		paths := skipped[reason]
+		shown := strings.Join(paths[:min(len(paths), skippedShownMax)], ", ")
+		if len(paths) > skippedShownMax {
+			shown += ", …"
+		}
+		fmt.Fprintf(im.Stderr, "skipped %d %s: %s\n", len(paths), reason, shown)
+	}
+	return documents
+}
+
+// storeAll reads the files and stores them in batches.
+func (im *documentImport) storeAll(files []folder.File) error {
+	var reader folder.Reader
+	if cache, err := os.UserCacheDir(); err == nil {
+		reader.CacheDir = filepath.Join(cache, "vectord", "pdfium")
+	}
+	defer reader.Close()
+	defer im.bar.clear()
+
+	left := newWorkLeft(files)
+	for len(files) > 0 {
+		im.bar.show(left.String())
+		var (
+			batch []api.NewDocument
+			paths []string
+		)
+		taken := files[:batchLength(files)]
+		for _, f := range taken {
+			content, err := reader.Read(im.Ctx, f)
+			d := api.NewDocument{Name: f.Name, Text: content.Text, Pages: content.Pages}
+			if im.Ctx.Err() != nil {
+				return im.Ctx.Err()
+			}
+			if err = cmp.Or(err, d.Check()); err != nil {
+				im.fail(f.Path, err)
+				continue
+			}
+			batch, paths = append(batch, d), append(paths, f.Path)
+		}
+		if err := im.store(batch, paths); err != nil {
+			return err
+		}
+		left.finish(taken)
+		files = files[len(taken):]
+	}
+	return nil
+}
+
+// batchLength returns how many of the files go into the next request.
+func batchLength(files []folder.File) int {
+	n, bytes := 1, files[0].Bytes
+	for ; n < min(len(files), documentBatchMax); n++ {
+		if bytes += files[n].Bytes; bytes > documentBatchBytesMax {
+			break
+		}
+	}
+	return n
+}
+
+// store sends a batch, which was read from paths. If the server refuses its content, store sends
+// each document alone, so that only the guilty one fails.
+func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	results, err := im.server.StoreDocuments(im.Ctx, im.collection, batch)
+	status := client.StatusOf(err)
+	refused := status == http.StatusRequestEntityTooLarge || status == http.StatusUnprocessableEntity ||
+		api.KindOf(err) == api.KindTooLarge
+	switch {
+	case refused && len(batch) == 1:
+		im.fail(paths[0], err)
+		return nil
+	case refused:
+		for i := range batch {
+			if err := im.store(batch[i:i+1], paths[i:i+1]); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for i, r := range results {
+		im.stored[r.Status]++
+		im.passages, im.embedded = im.passages+r.Passages, im.embedded+r.Embedded
+		if r.Unsearchable > 0 {
+			im.bar.clear()
+			fmt.Fprintf(im.Stderr, "%s: no search finds %s, because the model makes no vector of them\n",
+				printable(paths[i]), counted(r.Unsearchable, "passage"))
+		}
+	}
+	return err
+}
+
+// prune finds the documents below prefixes that no longer have a file. It deletes them if remove is
+// set, and otherwise mentions them. A file or folder that could not be read is not gone.
+func (im *documentImport) prune(files []folder.File, prefixes []string, remove bool) error {
+	present, unreadable := map[string]bool{}, []string(nil)
+	for _, f := range files {
+		if f.Skip == "" {
+			present[f.Name] = true
+		}
+		if f.Err != nil {
+			unreadable = append(unreadable, f.Name+"/")
+		}
+	}
+	var gone []string
+	for _, prefix := range prefixes {
+		names, err := documentNames(im.Ctx, im.server, im.collection, prefix)
+		if err != nil {
+			return err
+		}
+		gone = append(gone, slices.DeleteFunc(names, func(name string) bool {
+			return present[name] || slices.ContainsFunc(unreadable, func(dir string) bool { return strings.HasPrefix(name, dir) })
+		})...)
+	}
+	if len(gone) > 0 && !remove {
+		fmt.Fprintf(im.Stdout, "kept %s without a file, such as %s; --prune deletes them\n", counted(len(gone), "document"), gone[0])
+		return nil
+	}
+	for names := range slices.Chunk(gone, api.MaxDocuments) {
+		if _, err := im.server.DeleteDocuments(im.Ctx, im.collection, names); err != nil {
+			return err
+		}
+		for _, name := range names {
+			fmt.Fprintln(im.Stdout, "deleted", name)
+		}
+	}
+	return nil
+}
+
+// documentNames returns the names of all documents that begin with prefix.
+func documentNames(ctx context.Context, server *client.Client, collection, prefix string) (names []string, err error) {
+	for list := (api.DocumentList{Prefix: prefix, Limit: api.MaxDocumentList}); ; {
+		page, err := server.ListDocuments(ctx, collection, list)
+		if err != nil {
+			return nil, err
+		}
+		for _, d := range page.Documents {
+			names = append(names, d.Name)
+		}
+		if list.After = page.Next; page.Next == "" {
+			return names, nil
+		}
+	}
+}
+
+// workLeft estimates the remaining time of an import from the sizes of its files.
+type workLeft struct {
+	begin            time.Time
+	files, filesDone int
+	bytes, bytesDone int64
+}
+
+func newWorkLeft(files []folder.File) *workLeft {
+	w := &workLeft{begin: time.Now(), files: len(files)}
+	for _, f := range files {
+		w.bytes += f.Bytes
+	}
+	return w
+}
+
+func (w *workLeft) finish(files []folder.File) {
+	w.filesDone += len(files)
+	for _, f := range files {
+		w.bytesDone += f.Bytes
+	}
+}
+
+// String returns the line for the progress bar.
+func (w *workLeft) String() string {
+	share := float64(w.bytesDone) / float64(w.bytes)
+	line := fmt.Sprintf("%s %d of %d files", progressBar(share), w.filesDone, w.files)
+	if share == 0 {
+		return line
+	}
+	return fmt.Sprintf("%s, about %s left", line, inOneUnit(time.Duration(float64(time.Since(w.begin))*(1-share)/share)))
+}
+
+// counted returns a number with a noun, such as "1 file" or "2 files".
+func counted(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprintf("%d %s", n, noun)
+}

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/cmd/vectord/internal/folder"
+	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
+)
+
+// TestImportDocuments imports a folder, searches it, and follows its changes.
+func TestImportDocuments(t *testing.T) {
+	minilmtest.Need(t)
+	url := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "").url()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	f := func(wantCode int, want string, args ...string) {
+		t.Helper()
+		code, stdout, stderr := invoke(t, []string{"VECTORD_URL=" + url}, args...)
+		if code != wantCode || !regexp.MustCompile("(?s)"+want).MatchString(stderr+stdout) {
+			t.Errorf("vectord %q: exit code %d, want %d; output does not match %q:\n%s%s", args, code, wantCode, want, stderr, stdout)
+		}
+	}
+	root := t.TempDir()
+	at := func(name string) string { return filepath.Join(root, name) }
+	write := func(name, text string) {
+		t.Helper()
+		must(os.MkdirAll(filepath.Dir(at(name)), 0o700))
+		must(os.WriteFile(at(name), []byte(text), 0o600))
+	}
+	load := func(wantCode int, want string, args ...string) {
+		t.Helper()
+		f(wantCode, want, append([]string{"import", "--collection", "c"}, args...)...)
+	}
+	const refunds = "# Refunds\n\nReturn the parcel, and we pay you back.\n\n# Shipping\n\nParcels leave on "
+	write("book/shop/rules.md", refunds+"Mondays.\n")
+	write("book/lunch.html", "<h1>Canteen</h1><p>We serve soup at noon.</p>")
+	write("book/bikes.txt", "Bicycles stand in the yard.\x1b[2J")
+	write("book/logo.png", "\x89PNG\x00")
+	write("book/.env", "KEY=secret")
+	write("book2/bikes.txt", "Helmets hang by the door.")
+	write("other/book/bikes.txt", "Locks are free.")
+	write("tables/a.csv", "a,b")
+
+	f(exitOK, "^no collections\n$", "collections", "list")
+	load(exitError, "found no documents", at("tables"))
+	load(exitError, "has a table or vectors", at("book"), at("tables/a.csv"))
+	load(exitError, "no such file", at("book"), at("absent.md"))
+	load(exitError, `would both be named "book/bikes.txt"`, at("book"), at("other/book"))
+	load(exitUsage, "--batch does not fit", at("book"), "--batch", "1")
+	load(exitError, "--prune needs a folder", at("book/bikes.txt"), "--prune")
+	load(exitOK, "env\nbook/bikes.txt\nbook/lunch.html\nbook/shop/rules.md\n$", at("book"), "--dry-run")
+	load(exitOK, `skipped 1 binary: \S+logo.png\nskipped 1 hidden: \S+\.env\ncreated collection "c" for the model \S+MiniLM.*`+
+		"3 new, 0 changed, 0 unchanged; embedded 4 of 4", at("book"))
+	load(exitOK, "1 new", at("book2"))
+	f(exitOK, `^0\.\d\d  book/shop/rules.md:1  Refunds\n      # Refunds\n      Return the parcel, and we pay you back.\n$`,
+		"search", "c", "how do I get my money?", "--limit", "1")
+	f(exitOK, "yard.\ufffd", "search", "c", "where", "to", "park")
+	f(exitOK, `^{"document":"book/lunch.html",[^\n]*"heading":"Canteen"[^\n]*\n$`, "search", "c", "money", "--prefix", "book/l", "--json")
+	f(exitOK, "^no passages\n$", "search", "c", "money", "--min-score", "9")
+
+	// A file that fails neither stops the import nor loses its document.
+	write("book/shop/rules.md", refunds+"Fridays.\n")
+	write("book/bikes.txt", "v\xe9lo")
+	write("book/long.md", strings.Repeat("\n", 500_000)+"The server refuses so many lines.")
+	must(os.Remove(at("book/lunch.html")))
+	load(exitError, "bikes.txt: is not in UTF-8.*long.md: .*2 files could not be imported.*1 changed, 0 unchanged; embedded 1 of 2.*"+
+		"kept 1 document without a file, such as book/lunch.html", at("book"))
+	load(exitError, " 1 unchanged; embedded 0 [^\n]*\ndeleted book/lunch.html\n$", at("book"), "--prune")
+	load(exitOK, "1 new", at("other/book/bikes.txt"), "--prefix", "more")
+
+	// Neither does a folder that cannot be read.
+	server, err := client.New(url, client.Options{})
+	must(err)
+	im := documentImport{session: &session{Ctx: t.Context(), Stdout: io.Discard}, server: server, collection: "c"}
+	must(im.prune([]folder.File{{Name: "book/bikes.txt"}, {Name: "book/shop", Err: errors.New("denied")}}, []string{"book/"}, true))
+	names, err := documentNames(t.Context(), server, "c", "")
+	if got, want := strings.Join(names, " "), "book/bikes.txt book/shop/rules.md book2/bikes.txt more/bikes.txt"; got != want {
+		t.Errorf("documents: %s (%v), want %s", got, err, want)
+	}
+
+	f(exitOK, "\n[0-9a-f-]+\n$", "memories", "add", "notes", "likes trains", "--user", "ada", "--pinned")
+	f(exitOK, "likes trains.*ada +pinned", "memories", "list", "notes", "--user", "ada")
+	f(exitOK, "\nc +[a-z]+ +9 +384 Cosine .*\nnotes +[a-z]+ +1 ", "collections", "list")
+	f(exitOK, "points +9\n.*indexes +document", "collections", "show", "c")
+	f(exitOK, `"hnsw_config"`, "collections", "show", "c", "--json")
+	f(exitError, "has 9 points; add --yes", "collections", "delete", "c")
+	f(exitOK, "^deleted\n$", "collections", "delete", "c", "--yes")
+	f(exitError, `no collection "c"`, "collections", "delete", "c", "--yes")
+}
+
+func TestWorkLeft(t *testing.T) {
+	files := []folder.File{{Bytes: 100}, {Bytes: 300}}
+	w := newWorkLeft(files)
+	if got := w.String(); !strings.HasSuffix(got, " 0% 0 of 2 files") {
+		t.Errorf("at the start: %s", got)
+	}
+	w.begin = w.begin.Add(-time.Hour)
+	w.finish(files[:1])
+	if got := w.String(); !strings.HasSuffix(got, " 25% 1 of 2 files, about 3h left") {
+		t.Errorf("after a quarter: %s", got)
+	}
+}
