@@ -41,7 +41,7 @@ docs/concepts/routing.md and docs/concepts/memories.md say where to get the data
 
 // Run runs the benchmark.
 func (c *benchRelevanceCmd) Run(s *session) error {
-	embedder, err := c.Embedding.embedder(slog.New(slog.NewTextHandler(s.Stderr, nil)))
+	embedder, err := c.Embedding.embedder(s.Ctx, slog.New(slog.NewTextHandler(s.Stderr, nil)))
 	if err != nil {
 		return err
 	}

@@ -2,13 +2,34 @@ package main
 
 import (
 	"log/slog"
+	"os"
+	"strings"
 	"testing"
 )
 
 func TestEmbeddingPrefixes(t *testing.T) {
 	f := embeddingFlags{URL: "http://127.0.0.1:1/v1/embeddings", Model: "m", Dim: 2, Query: "query: ", Passage: "passage: "}
-	e, err := f.embedder(slog.New(slog.DiscardHandler))
+	e, err := f.embedder(t.Context(), slog.New(slog.DiscardHandler))
 	if err != nil || e.Name() != "m" || e.Query != f.Query || e.Passage != f.Passage {
 		t.Errorf("got %+v, %v", e, err)
 	}
+}
+
+func TestEmbeddingModelIsADirectoryOrAName(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	t.Setenv("HF_HUB_OFFLINE", "1")
+	if err := os.MkdirAll("models/mine", 0o755); err != nil {
+		t.Fatal(err)
+	}
+	f := func(model, want string) {
+		t.Helper()
+		if _, err := openModel(t.Context(), model, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", model, err, want)
+		}
+	}
+	f("models/mine", `load the model in "models/mine": config.json`)
+	f("models/other", "HF_HUB_OFFLINE")
+	f("./models/other", "needs a directory")
 }

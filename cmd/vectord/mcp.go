@@ -50,7 +50,7 @@ func (c *mcpCmd) serve(s *session, logger *slog.Logger) (err error) {
 		b := &mcpserver.Bridge{URL: c.URL, Key: key, Client: http.DefaultClient, Logger: logger}
 		return b.Run(s.Ctx, s.Stdin, s.Stdout)
 	}
-	embedder, err := c.Embedding.embedder(logger)
+	embedder, err := c.Embedding.embedder(s.Ctx, logger)
 	if err != nil {
 		return err
 	}

@@ -250,7 +250,7 @@ func (c *serveCmd) run(s *session, open opener, exit func(code int)) error {
 			return fmt.Errorf("--allow-exec: %q is not an absolute path", path)
 		}
 	}
-	if options.embedder, err = c.Embedding.embedder(logger); err != nil {
+	if options.embedder, err = c.Embedding.embedder(s.Ctx, logger); err != nil {
 		return err
 	}
 	if options.facts, err = c.LLM.finder(logger); err != nil {
