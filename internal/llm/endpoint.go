@@ -99,7 +99,7 @@ func checkRedirect(next *http.Request, via []*http.Request) error {
 //
 //   - KindOverloaded: all attempts failed; the error says when to try again.
 //   - KindUnprocessable: the endpoint refuses this body, for example because a text is too long.
-//   - KindUnsupported: the endpoint does not offer what was asked, for example the model.
+//   - KindUnsupported: the endpoint lacks the model or a feature, or wants payment.
 //   - KindInternal: the key, the certificate or a redirect is wrong. Only the log has the reason.
 func (e *Endpoint) Post(ctx context.Context, body []byte, responseBytesMax int) ([]byte, error) {
 	for attempt := 1; ; attempt++ {

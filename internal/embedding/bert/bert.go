@@ -32,6 +32,9 @@ type Config struct {
 	// MPNet is true for models of that type. Their attention depends on the distance between tokens,
 	// and their tensors have other names.
 	MPNet bool `json:"-"`
+	// Texts with up to PreciseTokens tokens get a second pass in the two matrices of a layer that
+	// suffer most from rounded inputs. These texts take about half as long again.
+	PreciseTokens int `json:"-"`
 }
 
 // Longest returns the maximum number of tokens of a text.
@@ -115,7 +118,7 @@ func (m *Model) encode(s *space, texts []Text) {
 	m.begin(s, texts)
 	for i := range m.layers {
 		m.layers[i].attend(s, texts, &m.config)
-		m.layers[i].transform(s, &m.config)
+		m.layers[i].transform(s, texts, &m.config)
 	}
 }
 
@@ -141,6 +144,7 @@ func (m *Model) begin(s *space, texts []Text) {
 // attend is the first half of a layer.
 func (l *layer) attend(s *space, texts []Text, c *Config) {
 	l.attention.multiply(s.parts, s.x, s.rows, &s.codes)
+	s.refine(&l.attention, s.parts, s.x, texts, c)
 	start := 0
 	for _, text := range texts {
 		s.attend(c, l.biases, start, len(text.Tokens))
@@ -153,12 +157,24 @@ func (l *layer) attend(s *space, texts []Text, c *Config) {
 }
 
 // transform is the second half of a layer.
-func (l *layer) transform(s *space, c *Config) {
+func (l *layer) transform(s *space, texts []Text, c *Config) {
 	l.grow.multiply(s.inner, s.x, s.rows, &s.codes)
 	gelu(s.inner[:s.rows*c.Inner])
 	l.shrink.multiply(s.sum, s.inner, s.rows, &s.codes)
+	s.refine(&l.shrink, s.sum, s.inner, texts, c)
 	for row := range s.rows {
 		l.norm.apply(s.row(s.x, row), s.row(s.sum, row), c.Epsilon)
+	}
+}
+
+// refine corrects the product of m and x in dst, for the texts that Config.PreciseTokens selects.
+func (s *space) refine(m *matrix, dst, x []float32, texts []Text, c *Config) {
+	row := 0
+	for _, text := range texts {
+		if len(text.Tokens) <= c.PreciseTokens {
+			m.addRoundingError(dst[row*m.outputs:], x[row*m.inputs:], len(text.Tokens), &s.codes)
+		}
+		row += len(text.Tokens)
 	}
 }
 

@@ -134,7 +134,7 @@ func cosine(a, b []float32) float64 {
 func TestEmbed(t *testing.T) {
 	eachLevel(t, func(t *testing.T) {
 		pooled, shifted := small, small
-		pooled.First, shifted.FirstPosition = true, 2
+		pooled.First, shifted.FirstPosition, shifted.PreciseTokens = true, 2, 10
 		for _, c := range []Config{small, pooled, shifted} {
 			file := weightsOf(t, c)
 			m, err := Open(c, file)
@@ -169,7 +169,7 @@ func TestEmbed(t *testing.T) {
 	})
 }
 
-func TestPreciseMatrixKeepsSmallInputs(t *testing.T) {
+func TestSecondPassKeepsSmallInputs(t *testing.T) {
 	eachLevel(t, func(t *testing.T) {
 		const n, rows = 64, 5
 		weights, bias, x := random(n*n), random(n), random(rows*n)
@@ -184,12 +184,15 @@ func TestPreciseMatrixKeepsSmallInputs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m.precise = range []bool{false, true} {
+		for _, precise := range []bool{false, true} {
 			s := &space{}
 			s.reset(&small, rows)
 			m.multiply(s.sum, x, rows, &s.codes)
-			if got := cosine(s.sum[:rows*n], linear(x, weights, bias)); (got > 0.995) != m.precise {
-				t.Errorf("precise is %v, and the cosine is %.4f", m.precise, got)
+			if precise {
+				m.addRoundingError(s.sum, x, rows, &s.codes)
+			}
+			if got := cosine(s.sum[:rows*n], linear(x, weights, bias)); (got > 0.995) != precise {
+				t.Errorf("precise is %v, and the cosine is %.4f", precise, got)
 			}
 		}
 	})

@@ -22,9 +22,6 @@ type matrix struct {
 	columns []float32
 	factors []float32 // by which inputs are multiplied before they are quantized
 	bias    []float32
-	// If precise is true, multiply also multiplies the error of rounding the inputs, which takes
-	// twice as long.
-	precise bool
 }
 
 const (
@@ -129,13 +126,12 @@ func newMatrix(codes string, units, factors, bias []float32) (*matrix, error) {
 func (m *matrix) multiply(dst, x []float32, rows int, c *codes) {
 	c.set(x, rows, m.factors)
 	m.multiplyCodes(dst, c)
-	if m.precise {
-		m.addRoundingError(dst, x, c)
-	}
 }
 
-// addRoundingError adds to dst what its outputs have lost because c has only the rounded rows of x.
-func (m *matrix) addRoundingError(dst, x []float32, c *codes) {
+// addRoundingError corrects a result of multiply. It multiplies the error of rounding the rows of
+// x, and adds the product to dst. That takes as long as multiply.
+func (m *matrix) addRoundingError(dst, x []float32, rows int, c *codes) {
+	c.set(x, rows, m.factors)
 	grow(&c.lostInputs, c.rows*m.inputs)
 	grow(&c.lostOutputs, (c.rows+group)*m.outputs)
 	for row := range c.rows {

@@ -104,12 +104,9 @@ func (r *reader) model(c Config) (*Model, error) {
 			inner = s.largestInner(l, &c)
 		}
 		l.shrink = r.matrix(c.Inner, c.Size, inner, at+"output.dense")
-		// A few inputs of these two are huge in MPNet. Without this step and largestInner, some texts
-		// have a cosine of 0.985 with the original model's vectors, instead of 0.998.
-		l.attention.precise, l.shrink.precise = c.MPNet, c.MPNet
 		l.norm = r.norm(at+"output.LayerNorm", c.Size)
 		if converts && r.err == nil {
-			l.transform(s, &c)
+			l.transform(s, sample, &c)
 		}
 		before = l.norm
 	}
@@ -143,7 +140,8 @@ func (s *space) largest(before norm) []float32 {
 	return largest
 }
 
-// largestInner returns how large each input of l.shrink gets for the sample in s.x.
+// largestInner returns how large each input of l.shrink gets for the sample in s.x. In MPNet, a few
+// of them are huge.
 func (s *space) largestInner(l *layer, c *Config) []float32 {
 	const ordinary = 2 // other texts give inputs of this size, even where the sample gives 0
 	largest := slices.Repeat([]float32{ordinary}, c.Inner)
