@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"io"
 	"math"
@@ -33,6 +34,20 @@ func readAll(r Reader) (points []api.Point, err error) {
 	}
 }
 
+// openBytes opens a file with this name and content.
+func openBytes(t testing.TB, name string, content []byte, o Options) (*Table, error) {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(path, content, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	table, err := Open([]string{path}, o)
+	if err == nil {
+		t.Cleanup(table.Close)
+	}
+	return table, err
+}
+
 func numbered(vectors ...[]float32) (points []api.Point) {
 	for i, v := range vectors {
 		points = append(points, api.Point{ID: api.NumberID(uint64(i)), Vectors: api.Unnamed(v)})
@@ -45,7 +60,7 @@ func TestRoundTrips(t *testing.T) {
 	points := numbered(vectors...)
 	f := func(name string, file []byte, want []api.Point) {
 		t.Helper()
-		r, err := NewReader(name, bytes.NewReader(file), Options{})
+		r, err := openBytes(t, name, file, Options{})
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
@@ -68,7 +83,7 @@ func TestRoundTrips(t *testing.T) {
 		lines = AppendJSONLine(lines, withPayload[i])
 	}
 	f("a.fvecs", fvecs, points)
-	f("a.FVECS", nil, nil)
+	f("a.FVECS", fvecs, points)
 	f("a.npy", npy, points)
 	f("a.jsonl", lines, withPayload)
 	f("a.ndjson", append([]byte("\n \r\n"), bytes.TrimSpace(lines)...), withPayload)
@@ -105,7 +120,7 @@ func TestNPYTypes(t *testing.T) {
 	f := func(descr string, values []byte, want ...float32) {
 		t.Helper()
 		for major := byte(1); major <= 3; major++ {
-			r, err := NewNPYReader(bytes.NewReader(npyFile(major, npyHeaderText(descr), values...)))
+			r, err := openBytes(t, "a.npy", npyFile(major, npyHeaderText(descr), values...), Options{})
 			if err != nil {
 				t.Errorf("%s: %v", descr, err)
 				return
@@ -140,7 +155,7 @@ func TestNPYTypes(t *testing.T) {
 func TestRefused(t *testing.T) {
 	f := func(name string, file []byte, want string) {
 		t.Helper()
-		r, err := NewReader(name, bytes.NewReader(file), Options{})
+		r, err := openBytes(t, name, file, Options{})
 		if err == nil {
 			_, err = readAll(r)
 		}
@@ -148,7 +163,8 @@ func TestRefused(t *testing.T) {
 			t.Errorf("%s %.60q: error %v, want %q in it", name, file, err, want)
 		}
 	}
-	f("a.csv", nil, `unknown data format ".csv"`)
+	f("a.xls", nil, `unknown data format ".xls"`)
+	f("a.hdf5", nil, `numpy.save("train.npy", h5py.File(`)
 
 	row := AppendFVec(nil, []float32{1, 2})
 	f("a.fvecs", row[:len(row)-1], "row 0: the data ends inside the row")
@@ -158,8 +174,8 @@ func TestRefused(t *testing.T) {
 	f("a.fvecs", []byte{0, 0, 0, 0}, "row 0: dimension 0 invalid")
 	f("a.fvecs", []byte{255, 255, 255, 255}, "row 0: dimension -1 invalid")
 	f("a.fvecs", []byte{1, 0, 1, 0}, "row 0: dimension 65537 invalid")
-	f("a.fvecs", AppendFVec(bytes.Clone(row), []float32{1, float32(math.NaN())}), "row 1: component 1 is NaN")
-	f("a.fvecs", AppendFVec(nil, []float32{float32(math.Inf(-1))}), "row 0: component 0 is -Inf")
+	f("a.fvecs", AppendFVec(bytes.Clone(row), []float32{1, float32(math.NaN())}), `row 1, column "vector": component 1 is NaN`)
+	f("a.fvecs", AppendFVec(nil, []float32{float32(math.Inf(-1))}), `row 0, column "vector": component 0 is -Inf`)
 
 	good := npyHeaderText("<f4")
 	f("a.npy", nil, "too short")
@@ -173,10 +189,10 @@ func TestRefused(t *testing.T) {
 	f("a.npy", npyFile(1, npyHeaderText("f4")), `type "f4" cannot be read`)
 	f("a.npy", npyFile(1, npyHeaderText("<f8"), 0, 0, 0, 0, 0, 0, 0xf0, 0x7f, 0, 0, 0, 0, 0, 0, 0, 0), "component 0 is +Inf")
 	header := func(text, want string) { t.Helper(); f("a.npy", npyFile(1, text), want) }
-	header("{'descr': '<f4', 'fortran_order': True, 'shape': (1, 2)}", "Fortran order")
-	header("{'descr': '<f4', 'fortran_order': False, 'shape': (2,)}", "has 1 dimensions")
+	header("{'descr': '<f4', 'fortran_order': True, 'shape': (1, 2)}", "1 rows of 8 bytes, but 0 bytes follow")
+	header("{'descr': '<f4', 'fortran_order': False, 'shape': (2,)}", "has 1 dimension")
 	header("{'descr': '<f4', 'fortran_order': False, 'shape': ()}", "has 0 dimensions")
-	header("{'descr': '<f4', 'fortran_order': False, 'shape': (1, 2, 3)}", "has 3 dimensions")
+	header("{'descr': '<f4', 'fortran_order': False, 'shape': (1, 2, 3, 4)}", "has 4 dimensions")
 	header("{'descr': '<f4', 'fortran_order': False, 'shape': (1, 0)}", "dimension 0 invalid")
 	header("{'descr': '<f4', 'fortran_order': False, 'shape': (1, 9223372036854775807)}",
 		"dimension 9223372036854775807 invalid")
@@ -193,63 +209,34 @@ func TestRefused(t *testing.T) {
 	header("", `expected "{"`)
 	header(strings.TrimSpace(good)+"x", "follows the dictionary")
 
-	f("a.jsonl", []byte("{\"id\":1,\"vector\":[1]}\n{\"id\":2}"), "line 2: vector: missing or empty")
-	f("a.jsonl", []byte(`{"id":1,"vector":[]}`), "line 1: vector: missing or empty")
-	f("a.jsonl", []byte(`{"id":1,"vector":null}`), "line 1: vector: missing or empty")
-	f("a.jsonl", []byte(`{"id":1,"vector":{"a":null}}`), "line 1: vector:")
-	f("a.jsonl", []byte(`{"id":1,"vector":[1],"expires_at":true}`), "line 1: expires_at:")
-	f("a.jsonl", []byte(`{"vector":[1]}`), "line 1: id: missing")
-	f("a.jsonl", []byte(`{"id":"doc-1","vector":[1]}`), `line 1: id: value "doc-1" is not a valid point ID`)
-	f("a.jsonl", []byte(`{"id":-1,"vector":[1]}`), "not a valid point ID")
-	f("a.jsonl", []byte(`{"id":1,"vector":[1,null]}`), "line 1: vector: expected a number at index 1")
-	f("a.jsonl", []byte(`{"id":1,"vector":[1e39]}`), "value 1e39 at index 0 is out of the range")
-	f("a.jsonl", []byte(`{"id":1,"vector":"x"}`), "expected an array")
-	f("a.jsonl", []byte(`{"id":1,"vectr":[1]}`), "vectr: unknown field")
-	f("a.jsonl", []byte(`{"id":1,"vector":[1],"payload":[1]}`), "payload: expected an object")
-	f("a.jsonl", []byte(`{"id":1,`), "line 1: unexpected end")
-	f("a.jsonl", []byte("null"), "line 1: id: missing")
+	f("a.jsonl", []byte(`{"id":1,"vector":{"a":null}}`), `line 1, column "vector":`)
+	f("a.jsonl", []byte(`{"id":1,"vector":[1],"expires_at":true}`), `line 1, column "expires_at":`)
+	f("a.jsonl", []byte(`{"id":1,"vector":[1,null]}`), "component 1 is NaN or null")
+	f("a.jsonl", []byte(`{"id":1,"vector":[1e39]}`), "too large for float32")
+	f("a.jsonl", []byte(`{"id":1,"vector":"x"}`), `component 0 is "x", expected a number`)
+	f("a.jsonl", []byte(`{"id":1,`), "unexpected EOF")
+	f("a.jsonl", []byte("null"), "line 1: expected a JSON object")
 	f("a.jsonl", bytes.Repeat([]byte(" "), LineBytesMax+2), "line 1: longer than the limit")
-}
-
-func TestJSONLIDs(t *testing.T) {
-	f := func(file string, o Options, want ...api.PointID) {
-		t.Helper()
-		points, err := readAll(NewJSONLReader(strings.NewReader(file), o))
-		if err != nil {
-			t.Errorf("%s: %v", file, err)
-		}
-		var got []api.PointID
-		for _, p := range points {
-			got = append(got, p.ID)
-		}
-		if !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: ids %v, want %v", file, got, want)
-		}
-	}
-	f(`{"id":18446744073709551615,"vector":[1],"payload":null}`, Options{}, api.NumberID(math.MaxUint64))
-	f(`{"key":5,"vector":[1]}`, Options{IDField: "key"}, api.NumberID(5))
-	f("{\"vector\":[1]}\n\n{\"id\":\"doc-1\",\"vector\":[1]}", Options{NumberRows: true},
-		api.NumberID(0), api.NumberID(1))
 }
 
 // TestJSONLForms reads points in all forms that the API accepts or returns.
 func TestJSONLForms(t *testing.T) {
 	f := func(line string, want api.Point) {
 		t.Helper()
-		got, err := NewJSONLReader(strings.NewReader(line), Options{}).Next()
+		got, err := NewJSONLReader(strings.NewReader(line)).Next()
 		want.ID = api.NumberID(1)
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, %v, want %+v", line, got, err, want)
 		}
 	}
 	rows := api.Vector{Kind: api.MultiVector, Values: []float32{1, 2, 3, 4}, Rows: 2}
-	f(`{"id":1,"vector":[1],"version":7,"score":0.5,"order_value":3,"shard_key":null}`, api.Point{Vectors: api.Unnamed([]float32{1})})
-	f(`{"id":1,"vector":{}}`, api.Point{Vectors: api.Vectors{}})
+	f(`{"id":1,"vector":[1],"payload":null,"version":7,"score":0.5,"order_value":3,"shard_key":null}`, api.Point{Vectors: api.Unnamed([]float32{1})})
+	f(`{"id":1,"vector":{}}`, api.Point{})
 	f(`{"id":1,"vector": [ [1,2], [3,4]]}`, api.Point{Vectors: api.Vectors{{Vector: rows}}})
 	f(`{"id":1,"vector":{"b":[[1,2],[3,4]],"a":{"indices":[9,3],"values":[1,2]}}}`, api.Point{Vectors: api.Vectors{
 		{Name: "a", Vector: api.Sparse([]uint32{3, 9}, []float32{2, 1})}, {Name: "b", Vector: rows}}})
-	f(`{"id":1,"vector":{},"expires_at":"2100-01-01T00:00:00.5Z"}`, api.Point{Vectors: api.Vectors{}, Expires: 4102444800500})
-	f(`{"id":1,"vector":{},"expires_at":4102444800500}`, api.Point{Vectors: api.Vectors{}, Expires: 4102444800500})
+	f(`{"id":1,"vector":{},"expires_at":"2100-01-01T00:00:00.5Z"}`, api.Point{Expires: 4102444800500})
+	f(`{"id":1,"vector":{},"expires_at":4102444800500}`, api.Point{Expires: 4102444800500})
 }
 
 // BenchmarkJSONL reads plain vectors.
@@ -263,7 +250,7 @@ func BenchmarkJSONL(b *testing.B) {
 	b.SetBytes(int64(len(file)))
 	b.ReportAllocs()
 	for b.Loop() {
-		r := NewJSONLReader(bytes.NewReader(file), Options{})
+		r := NewJSONLReader(bytes.NewReader(file))
 		for {
 			if _, err := r.Next(); err == io.EOF {
 				break
@@ -282,7 +269,7 @@ func TestHostileHeaderAllocatesLittle(t *testing.T) {
 		t.Helper()
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		r, err := NewReader(name, bytes.NewReader(file), Options{})
+		r, err := openBytes(t, name, file, Options{})
 		if err == nil {
 			_, err = ReadVectors(r, math.MaxInt)
 		}
@@ -319,13 +306,13 @@ func TestOpen(t *testing.T) {
 		if err != nil || v.Len() != 2 || !reflect.DeepEqual(v.At(1), []float32{3, 4}) {
 			t.Errorf("%s: %v, %v", path, v, err)
 		}
-		f, err := Open(path, Options{})
+		f, err := Open([]string{path}, Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		readAll(f)
-		if read, size := f.Position(); read != size || size == 0 {
-			t.Errorf("%s: at %d of %d after the last point", path, read, size)
+		if f.Share() != 1 {
+			t.Errorf("%s: at %v after the last point", path, f.Share())
 		}
 		f.Close()
 	}
@@ -350,7 +337,7 @@ func TestOpen(t *testing.T) {
 // return valid points.
 func fuzzReader(f *testing.F, name string) {
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r, err := NewReader(name, bytes.NewReader(b), Options{})
+		r, err := openBytes(t, name, b, Options{})
 		if err != nil {
 			return
 		}
@@ -359,8 +346,8 @@ func fuzzReader(f *testing.F, name string) {
 			if err != nil {
 				return
 			}
-			if len(p.Vectors.Unnamed()) == 0 || len(p.Vectors.Unnamed()) > api.MaxDimension {
-				t.Fatalf("a vector of %d components", len(p.Vectors.Unnamed()))
+			if p.Payload != nil && !json.Valid(p.Payload) {
+				t.Fatalf("the payload %s", p.Payload)
 			}
 			if err := checkFinite(p.Vectors.Unnamed()); err != nil {
 				t.Fatal(err)
@@ -389,6 +376,12 @@ func FuzzJSONL(f *testing.F) {
 	f.Add([]byte(`{"id":1,"vector":[1,2.5],"payload":{"a":1}}`))
 	f.Add([]byte("\n\n{\"vector\":[1],\"id\":\"00000000-0000-0000-0000-000000000001\"}\n"))
 	fuzzReader(f, "a.jsonl")
+}
+
+func FuzzCSV(f *testing.F) {
+	f.Add([]byte("id,v,note\n1,\"[1, 2]\",a\nb,\"[[1 2]\n [3 4]]\",\n"))
+	f.Add([]byte("vector;payload\n{1:2}/3;{}\n"))
+	fuzzReader(f, "a.csv")
 }
 
 func FuzzIVecs(f *testing.F) {

@@ -1,307 +1,334 @@
 package dataset
 
 import (
+	"archive/zip"
 	"bufio"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/vectord/vectord/api"
-
 	"github.com/x448/float16"
+
+	"github.com/vectord/vectord/api"
 )
 
 const (
-	npyMagic = "\x93NUMPY"
+	// arrayRowBytesMax limits the size of one row of an array.
+	arrayRowBytesMax = 2 * api.MaxMultiVectorBytes
 
-	// npyHeaderBytesMax limits the size of the header text. NumPy writes less than 128 bytes for a
-	// matrix.
-	npyHeaderBytesMax = 64 << 10
+	// fortranBlockBytes is how much of an array in Fortran order is turned into rows at a time.
+	fortranBlockBytes = 8 << 20
 )
 
-// NPYReader reads a matrix in NumPy's npy format, versions 1 to 3. Each row is a vector. The matrix
-// must be in C order. Integers and floating-point numbers of all sizes and byte orders are
-// converted to float32.
-type NPYReader struct {
-	r      *bufio.Reader
-	rows   uint64
-	dim    int
-	row    uint64
-	size   int // bytes per component
-	decode func(b []byte) float32
-	buf    []byte
-	vector []float32
+// arraySource reads arrays with the same number of rows, each as one column: the one array of an
+// npy, fbin or u8bin file, or all arrays of an npz file.
+type arraySource struct {
+	arrays []*npyArray
+	cells  []cell
+	row    uint64 // the next one
 }
 
-// NewNPYReader reads the header from r and returns a reader of the rows.
-func NewNPYReader(r io.Reader) (*NPYReader, error) {
-	n := &NPYReader{r: bufio.NewReaderSize(r, bufferBytes)}
-	header, err := readNPYHeader(n.r)
-	if err != nil {
-		return nil, fmt.Errorf("npy header: %w", err)
-	}
-	h, err := parseNPYHeader(header)
-	if err != nil {
-		return nil, fmt.Errorf("npy header %q: %w", shorten(header), err)
-	}
-	if h.fortranOrder {
-		return nil, errors.New("npy header: the matrix is in Fortran order, save it in C order (numpy.ascontiguousarray)")
-	}
-	if len(h.shape) != 2 {
-		return nil, fmt.Errorf("npy header: the array has %d dimensions, expected a matrix of rows × components",
-			len(h.shape))
-	}
-	if err := checkDim(int64(h.shape[1])); err != nil {
-		return nil, fmt.Errorf("npy header: %w", err)
-	}
-	n.rows, n.dim = h.shape[0], int(h.shape[1])
-	if n.size, n.decode, err = npyDecoder(h.descr); err != nil {
-		return nil, fmt.Errorf("npy header: %w", err)
-	}
-	n.buf = make([]byte, n.dim*n.size)
-	return n, nil
+func newArraySource(arrays ...*npyArray) *arraySource {
+	return &arraySource{arrays: arrays, cells: make([]cell, len(arrays))}
 }
 
-// Next implements Reader. It returns an error if there is more data after the last row, because
-// then the header is wrong.
-func (n *NPYReader) Next() (api.Point, error) {
-	if n.row == n.rows {
-		if _, err := n.r.ReadByte(); err != io.EOF {
-			return api.Point{}, fmt.Errorf("there is more data after the %d rows of the npy header", n.rows)
-		}
-		return api.Point{}, io.EOF
-	}
-	if err := readRow(n.r, n.buf, true); err != nil {
-		return api.Point{}, fmt.Errorf("row %d of %d: %w", n.row, n.rows, err)
-	}
-	n.vector = n.vector[:0]
-	for b := n.buf; len(b) > 0; b = b[n.size:] {
-		n.vector = append(n.vector, n.decode(b))
-	}
-	if err := checkFinite(n.vector); err != nil {
-		return api.Point{}, fmt.Errorf("row %d: %w", n.row, err)
-	}
-	n.row++
-	return api.Point{ID: api.NumberID(n.row - 1), Vectors: api.Unnamed(n.vector)}, nil
-}
-
-// readNPYHeader reads the whole header and returns its text.
-func readNPYHeader(r *bufio.Reader) (string, error) {
-	start := make([]byte, len(npyMagic)+2)
-	if _, err := io.ReadFull(r, start); err != nil {
-		return "", errors.New("the file is too short")
-	}
-	if string(start[:len(npyMagic)]) != npyMagic {
-		return "", fmt.Errorf("the file starts with %q, but an npy file starts with other bytes", start[:len(npyMagic)])
-	}
-	major, minor := start[len(npyMagic)], start[len(npyMagic)+1]
-	var length uint32
-	var err error
-	switch major {
-	case 1:
-		var b [2]byte
-		_, err = io.ReadFull(r, b[:])
-		length = uint32(binary.LittleEndian.Uint16(b[:]))
-	case 2, 3:
-		var b [4]byte
-		_, err = io.ReadFull(r, b[:])
-		length = binary.LittleEndian.Uint32(b[:])
-	default:
-		return "", fmt.Errorf("version %d.%d is unknown, expected 1 to 3", major, minor)
-	}
-	if err != nil {
-		return "", errors.New("the file is too short")
-	}
-	if length > npyHeaderBytesMax {
-		return "", fmt.Errorf("length %d is above the limit of %d bytes", length, npyHeaderBytesMax)
-	}
-	text := make([]byte, length)
-	if _, err := io.ReadFull(r, text); err != nil {
-		return "", errors.New("the file is too short")
-	}
-	return string(text), nil
-}
-
-type npyHeader struct {
-	descr        string
-	fortranOrder bool
-	shape        []uint64
-}
-
-// npyShapeMax limits the number of dimensions in a header.
-const npyShapeMax = 32
-
-// parseNPYHeader parses the Python dictionary in the header. It must contain exactly the keys
-// descr, fortran_order and shape.
-func parseNPYHeader(text string) (h npyHeader, err error) {
-	p := npyParser{rest: text}
-	if err := p.expect("{"); err != nil {
-		return h, err
-	}
-	seen := map[string]bool{}
-	for !p.accept("}") {
-		key, err := p.quoted()
-		if err != nil {
-			return h, err
-		}
-		if seen[key] {
-			return h, fmt.Errorf("the key %q occurs twice", key)
-		}
-		seen[key] = true
-		if err := p.expect(":"); err != nil {
-			return h, err
-		}
-		switch key {
-		case "descr":
-			h.descr, err = p.quoted()
-		case "fortran_order":
-			h.fortranOrder, err = p.boolean()
-		case "shape":
-			h.shape, err = p.tuple()
-		default:
-			err = fmt.Errorf("the key %q is unknown", key)
-		}
-		if err != nil {
-			return h, err
-		}
-		if !p.accept(",") {
-			if err := p.expect("}"); err != nil {
-				return h, err
+// next returns an error if there is more data after the last row, because then the header is wrong.
+func (s *arraySource) next() ([]cell, error) {
+	rows := s.arrays[0].shape[0]
+	if s.row == rows {
+		for _, a := range s.arrays {
+			if _, err := a.r.ReadByte(); err == nil {
+				return nil, fmt.Errorf("there is more data after the %d rows of the header", rows)
+			} else if err != io.EOF {
+				return nil, err
 			}
-			break
 		}
+		return nil, io.EOF
 	}
-	if p.skip(); p.rest != "" {
-		return h, fmt.Errorf("%q follows the dictionary", shorten(p.rest))
+	for i, a := range s.arrays {
+		if err := readRow(a.r, a.row, true); err != nil {
+			return nil, fmt.Errorf("row %d of %d: %w", s.row, rows, err)
+		}
+		a.decode(&s.cells[i])
 	}
-	if len(seen) != 3 {
-		return h, errors.New("descr, fortran_order and shape are required")
-	}
-	return h, nil
+	s.row++
+	return s.cells, nil
 }
 
-// npyParser parses the few kinds of Python literals that headers contain.
-type npyParser struct{ rest string }
+func (s *arraySource) place() string { return fmt.Sprintf("row %d", s.row-1) }
 
-func (p *npyParser) skip() { p.rest = strings.TrimLeft(p.rest, " \t\r\n") }
-
-func (p *npyParser) accept(token string) bool {
-	p.skip()
-	rest, ok := strings.CutPrefix(p.rest, token)
-	p.rest = rest
-	return ok
+// npyArray is an array with one axis (a value for each row), two (a list) or three (a matrix).
+type npyArray struct {
+	name   string
+	r      *bufio.Reader // returns the rows in C order
+	shape  []uint64
+	kind   byte // NumPy's letter for the type
+	size   int  // bytes per element
+	order  binary.ByteOrder
+	tensor *tensor
+	row    []byte
 }
 
-func (p *npyParser) expect(token string) error {
-	if !p.accept(token) {
-		return fmt.Errorf("expected %q before %q", token, shorten(p.rest))
+// openNPY reads the header of an array in NumPy's npy format, versions 1 to 3.
+func (f *file) openNPY(name string, from io.Reader) (*npyArray, error) {
+	r := bufio.NewReaderSize(from, bufferBytes)
+	text, err := readNPYHeader(r)
+	if err != nil {
+		return nil, fmt.Errorf("npy header: %w", err)
+	}
+	h, err := parseNPYHeader(text)
+	if err != nil {
+		return nil, fmt.Errorf("npy header %q: %w", shorten(text), err)
+	}
+	a, err := newArray(name, r, h)
+	if err != nil {
+		return nil, fmt.Errorf("npy header: %w", err)
+	}
+	if !h.fortranOrder || len(h.shape) == 1 {
+		return a, nil
+	}
+	data, err := f.rest(from, r)
+	if err != nil {
+		return nil, err
+	}
+	if rowBytes := int64(len(a.row)); data.Size()%rowBytes != 0 || uint64(data.Size()/rowBytes) != h.shape[0] {
+		return nil, fmt.Errorf("the header announces %d rows of %d bytes, but %d bytes follow", h.shape[0], rowBytes, data.Size())
+	}
+	if a.tensor != nil { // the axes within a row are reversed too
+		a.tensor = &tensor{Shape: []int{int(h.shape[2]), int(h.shape[1])}, Permutation: []int{1, 0}}
+	}
+	a.r = bufio.NewReader(&fortranReader{data: data, rows: int64(h.shape[0]), rowBytes: len(a.row), size: a.size})
+	return a, nil
+}
+
+// openBin reads the header of fbin, u8bin or i8bin: the numbers of rows and of components.
+func openBin(from io.Reader, descr string) (source, error) {
+	r := bufio.NewReaderSize(from, bufferBytes)
+	var shape [2]uint32
+	if err := binary.Read(r, binary.LittleEndian, &shape); err != nil {
+		return nil, errors.New("the file is too short")
+	}
+	a, err := newArray(vectorColumn, r, npyHeader{descr: descr, shape: []uint64{uint64(shape[0]), uint64(shape[1])}})
+	return newArraySource(a), err
+}
+
+// openNPZ opens the arrays of an npz file, except the ignored ones.
+func (f *file) openNPZ(o *Options) (source, error) {
+	data, err := f.rest(f.r, nil)
+	if err != nil {
+		return nil, err
+	}
+	archive, err := zip.NewReader(data, data.Size())
+	if err != nil {
+		return nil, err
+	}
+	var arrays []*npyArray
+	var shapes []string
+	for _, member := range archive.File {
+		name := strings.TrimSuffix(member.Name, ".npy")
+		if slices.Contains(o.Ignore, name) {
+			f.ignored = append(f.ignored, name)
+			continue
+		}
+		r, err := member.Open()
+		if err != nil {
+			return nil, err
+		}
+		f.closers = append(f.closers, r.Close)
+		a, err := f.openNPY(name, r)
+		if err != nil {
+			return nil, fmt.Errorf("array %q (--ignore leaves it out): %w", name, err)
+		}
+		arrays, shapes = append(arrays, a), append(shapes, fmt.Sprintf("%q %v", name, a.shape))
+	}
+	if len(arrays) == 0 {
+		return nil, errEmpty
+	}
+	if slices.ContainsFunc(arrays, func(a *npyArray) bool { return a.shape[0] != arrays[0].shape[0] }) {
+		return nil, fmt.Errorf("the arrays have different numbers of rows: %s; leave some out with --ignore NAME",
+			strings.Join(shapes, ", "))
+	}
+	return newArraySource(arrays...), nil
+}
+
+func newArray(name string, r *bufio.Reader, h npyHeader) (*npyArray, error) {
+	if len(h.shape) < 1 || len(h.shape) > 3 {
+		return nil, fmt.Errorf("the array has %d dimensions, expected a matrix of rows × components", len(h.shape))
+	}
+	a := &npyArray{name: name, r: r, shape: h.shape}
+	if err := a.setType(h.descr); err != nil {
+		return nil, err
+	}
+	rowBytes := int64(a.size)
+	for _, length := range h.shape[1:] {
+		if err := checkDim(int64(length)); err != nil {
+			return nil, err
+		}
+		rowBytes *= int64(length)
+	}
+	if rowBytes > arrayRowBytesMax {
+		return nil, fmt.Errorf("a row has %d bytes, at most %d are accepted", rowBytes, arrayRowBytesMax)
+	}
+	if len(h.shape) == 3 {
+		a.tensor = &tensor{Shape: []int{int(h.shape[1]), int(h.shape[2])}}
+	}
+	a.row = make([]byte, rowBytes)
+	return a, nil
+}
+
+// setType parses a type such as '<f4': the byte order, the kind and the size.
+func (a *npyArray) setType(descr string) error {
+	if descr == "|O" {
+		return errors.New("it holds Python objects; save it after astype(str) or numpy.stack")
+	}
+	unknown := fmt.Errorf("components of type %q cannot be read, expected a float of 2, 4 or 8 bytes or an integer, as in '<f4'",
+		descr)
+	if len(descr) < 3 || !strings.Contains("<|>", descr[:1]) {
+		return unknown
+	}
+	size, err := strconv.ParseUint(descr[2:], 10, 20)
+	if err != nil || size == 0 {
+		return unknown
+	}
+	a.kind, a.size, a.order = descr[1], int(size), binary.LittleEndian
+	if descr[0] == '>' {
+		a.order = binary.BigEndian
+	}
+	switch {
+	case slices.Contains(strings.Fields("f2 f4 f8 i1 i2 i4 i8 u1 u2 u4 u8 b1 V2"), descr[1:]):
+	case a.kind == 'S' && len(a.shape) == 1:
+	case a.kind == 'U' && len(a.shape) == 1:
+		a.size *= 4 // UTF-32
+	default:
+		return unknown
 	}
 	return nil
 }
 
-// quoted reads a string. It does not support escape sequences, because headers do not need them.
-func (p *npyParser) quoted() (string, error) {
-	p.skip()
-	if p.rest == "" || p.rest[0] != '\'' && p.rest[0] != '"' {
-		return "", fmt.Errorf("expected a string before %q", shorten(p.rest))
-	}
-	end := strings.IndexByte(p.rest[1:], p.rest[0])
-	if end < 0 {
-		return "", fmt.Errorf("the string %s is not terminated", shorten(p.rest))
-	}
-	s := p.rest[1 : 1+end]
-	p.rest = p.rest[end+2:]
-	return s, nil
-}
-
-func (p *npyParser) boolean() (bool, error) {
+// decode turns the current row into c.
+func (a *npyArray) decode(c *cell) {
+	c.reset(a.name)
+	c.tensor = a.tensor
 	switch {
-	case p.accept("True"):
-		return true, nil
-	case p.accept("False"):
-		return false, nil
-	}
-	return false, fmt.Errorf("expected True or False before %q", shorten(p.rest))
-}
-
-func (p *npyParser) tuple() (out []uint64, err error) {
-	if err := p.expect("("); err != nil {
-		return nil, err
-	}
-	for !p.accept(")") {
-		p.skip()
-		digits := 0
-		for digits < len(p.rest) && '0' <= p.rest[digits] && p.rest[digits] <= '9' {
-			digits++
+	case a.kind == 'V': // the header does not say what the bytes mean; NumPy saves bfloat16 like this
+		c.form, c.data = formBytes, append(c.data, a.row...)
+	case len(a.shape) == 1:
+		c.data, c.err = a.appendElement(c.data, a.row)
+	case a.kind == 'f' && a.size == 8:
+		c.form = formDoubles
+		for b := a.row; len(b) > 0; b = b[a.size:] {
+			c.doubles = append(c.doubles, a.float(b))
 		}
-		n, err := strconv.ParseUint(p.rest[:digits], 10, 63)
-		if err != nil {
-			return nil, fmt.Errorf("expected a length before %q", shorten(p.rest))
+	case a.kind == 'f' || a.size <= 2: // float32 holds these exactly
+		c.form = formFloats
+		for b := a.row; len(b) > 0; b = b[a.size:] {
+			c.floats = append(c.floats, float32(a.float(b)))
 		}
-		if len(out) == npyShapeMax {
-			return nil, fmt.Errorf("the shape lists more than %d lengths", npyShapeMax)
-		}
-		out = append(out, n)
-		p.rest = p.rest[digits:]
-		if !p.accept(",") {
-			return out, p.expect(")")
-		}
-	}
-	return out, nil
-}
-
-// npyDecoder returns the size of a component in bytes, and a function that decodes it. descr is the
-// type in the header.
-func npyDecoder(descr string) (size int, decode func([]byte) float32, err error) {
-	unknown := fmt.Errorf("components of type %q cannot be read, expected a float of 2, 4 or 8 bytes or an integer, as in '<f4'",
-		descr)
-	if len(descr) != 3 {
-		return 0, nil, unknown
-	}
-	var order binary.ByteOrder = binary.LittleEndian
-	switch descr[0] {
-	case '<', '|': // | is for types of one byte, which have no byte order
-	case '>':
-		order = binary.BigEndian
 	default:
-		return 0, nil, unknown
+		c.data = append(c.data, '[')
+		for b := a.row; len(b) > 0; b = b[a.size:] {
+			c.data, _ = a.appendElement(separate(c.data), b) // only texts can fail
+		}
+		c.data = append(c.data, ']')
 	}
-	switch descr[1:] {
-	case "f2":
-		return 2, func(b []byte) float32 { return float16.Frombits(order.Uint16(b)).Float32() }, nil
-	case "f4":
-		return 4, func(b []byte) float32 { return math.Float32frombits(order.Uint32(b)) }, nil
-	case "f8":
-		return 8, func(b []byte) float32 { return float32(math.Float64frombits(order.Uint64(b))) }, nil
-	case "i1":
-		return 1, func(b []byte) float32 { return float32(int8(b[0])) }, nil
-	case "u1", "b1":
-		return 1, func(b []byte) float32 { return float32(b[0]) }, nil
-	case "i2":
-		return 2, func(b []byte) float32 { return float32(int16(order.Uint16(b))) }, nil
-	case "u2":
-		return 2, func(b []byte) float32 { return float32(order.Uint16(b)) }, nil
-	case "i4":
-		return 4, func(b []byte) float32 { return float32(int32(order.Uint32(b))) }, nil
-	case "u4":
-		return 4, func(b []byte) float32 { return float32(order.Uint32(b)) }, nil
-	case "i8":
-		return 8, func(b []byte) float32 { return float32(int64(order.Uint64(b))) }, nil
-	case "u8":
-		return 8, func(b []byte) float32 { return float32(order.Uint64(b)) }, nil
-	}
-	return 0, nil, unknown
 }
 
-// shorten shortens s for an error message.
-func shorten(s string) string {
-	const charsMax = 80
-	if len(s) > charsMax {
-		return s[:charsMax] + "…"
+// appendElement appends the element at the start of b as JSON.
+func (a *npyArray) appendElement(dst, b []byte) ([]byte, error) {
+	switch a.kind {
+	case 'f':
+		return appendNumber(dst, a.float(b), max(8*a.size, 32)), nil
+	case 'i':
+		return strconv.AppendInt(dst, a.signed(b), 10), nil
+	case 'u':
+		return strconv.AppendUint(dst, a.bits(b), 10), nil
+	case 'b':
+		return strconv.AppendBool(dst, b[0] != 0), nil
+	case 'S':
+		return appendText(dst, bytes.TrimRight(b, "\x00"))
 	}
-	return s
+	var text []rune
+	for ; len(b) > 0; b = b[4:] {
+		text = append(text, rune(a.order.Uint32(b)))
+	}
+	return appendText(dst, strings.TrimRight(string(text), "\x00"))
+}
+
+func (a *npyArray) float(b []byte) float64 {
+	switch {
+	case a.kind == 'i':
+		return float64(a.signed(b))
+	case a.kind != 'f':
+		return float64(a.bits(b))
+	case a.size == 2:
+		return float64(float16.Frombits(a.order.Uint16(b)).Float32())
+	case a.size == 4:
+		return float64(math.Float32frombits(a.order.Uint32(b)))
+	}
+	return math.Float64frombits(a.order.Uint64(b))
+}
+
+func (a *npyArray) signed(b []byte) int64 {
+	unused := 64 - 8*a.size
+	return int64(a.bits(b)<<unused) >> unused
+}
+
+func (a *npyArray) bits(b []byte) uint64 {
+	switch a.size {
+	case 1:
+		return uint64(b[0])
+	case 2:
+		return uint64(a.order.Uint16(b))
+	case 4:
+		return uint64(a.order.Uint32(b))
+	}
+	return a.order.Uint64(b)
+}
+
+// fortranReader returns the rows of an array that is stored column by column.
+type fortranReader struct {
+	data           io.ReaderAt
+	rows, next     int64
+	rowBytes, size int // of a row and of an element
+	block, column  []byte
+	unread         []byte // the end of block
+}
+
+// Read implements io.Reader.
+func (f *fortranReader) Read(p []byte) (int, error) {
+	if len(f.unread) == 0 {
+		if err := f.fill(); err != nil {
+			return 0, err
+		}
+	}
+	n := copy(p, f.unread)
+	f.unread = f.unread[n:]
+	return n, nil
+}
+
+func (f *fortranReader) fill() error {
+	rows := int(min(f.rows-f.next, int64(fortranBlockBytes/f.rowBytes)))
+	if rows == 0 {
+		return io.EOF
+	}
+	if f.block == nil { // the first block is the largest
+		f.block, f.column = make([]byte, rows*f.rowBytes), make([]byte, rows*f.size)
+	}
+	for at := 0; at < f.rowBytes; at += f.size {
+		if _, err := f.data.ReadAt(f.column[:rows*f.size], int64(at)*f.rows+f.next*int64(f.size)); err != nil {
+			return err
+		}
+		for row := range rows {
+			copy(f.block[row*f.rowBytes+at:], f.column[row*f.size:][:f.size])
+		}
+	}
+	f.next += int64(rows)
+	f.unread = f.block[:rows*f.rowBytes]
+	return nil
 }

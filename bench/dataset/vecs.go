@@ -8,8 +8,6 @@ import (
 	"io"
 	"math"
 	"os"
-
-	"github.com/vectord/vectord/api"
 )
 
 // In the vecs formats, a row consists of a little-endian int32, which is the number of values, and
@@ -55,32 +53,34 @@ func (v *vecsReader) errorf(err error) error {
 	return fmt.Errorf("row %d: %w", v.row, err)
 }
 
-// FVecsReader reads fvecs.
-type FVecsReader struct {
-	rows   vecsReader
-	vector []float32
+// fvecsSource reads fvecs.
+type fvecsSource struct {
+	rows  vecsReader
+	cells [1]cell
 }
 
-// NewFVecsReader returns a reader of r.
-func NewFVecsReader(r io.Reader) *FVecsReader {
-	return &FVecsReader{rows: vecsReader{r: bufio.NewReaderSize(r, bufferBytes)}}
+func newFVecsSource(r io.Reader) *fvecsSource {
+	return &fvecsSource{rows: vecsReader{r: bufio.NewReaderSize(r, bufferBytes)}}
 }
 
-// Next implements Reader.
-func (f *FVecsReader) Next() (api.Point, error) {
+func (f *fvecsSource) next() ([]cell, error) {
 	b, err := f.rows.next()
 	if err != nil {
-		return api.Point{}, err
+		return nil, err
 	}
-	f.vector = f.vector[:0]
-	for ; len(b) > 0; b = b[4:] {
-		f.vector = append(f.vector, math.Float32frombits(binary.LittleEndian.Uint32(b)))
+	c := &f.cells[0]
+	*c = cell{name: vectorColumn, form: formFloats, floats: appendFloat32s(c.floats[:0], b)}
+	return f.cells[:], nil
+}
+
+func (f *fvecsSource) place() string { return fmt.Sprintf("row %d", f.rows.row-1) }
+
+// appendFloat32s appends the little-endian numbers in b.
+func appendFloat32s(dst []float32, b []byte) []float32 {
+	for ; len(b) >= 4; b = b[4:] {
+		dst = append(dst, math.Float32frombits(binary.LittleEndian.Uint32(b)))
 	}
-	row := f.rows.row - 1
-	if err := checkFinite(f.vector); err != nil {
-		return api.Point{}, fmt.Errorf("row %d: %w", row, err)
-	}
-	return api.Point{ID: api.NumberID(row), Vectors: api.Unnamed(f.vector)}, nil
+	return dst
 }
 
 // ReadIVecs reads at most limit rows of ivecs, for example the true neighbors of queries.
@@ -102,7 +102,7 @@ func ReadIVecs(r io.Reader, limit int) ([][]int32, error) {
 		out = append(out, row)
 	}
 	if len(out) == 0 {
-		return nil, errors.New("the data set is empty")
+		return nil, errEmpty
 	}
 	return out, nil
 }

@@ -293,7 +293,7 @@ func (c *benchIngestCmd) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	base, err := dataset.Open(c.Base, dataset.Options{NumberRows: true})
+	base, err := dataset.Open([]string{c.Base}, dataset.Options{NumberRows: true})
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -40,11 +41,9 @@ func (k *fakeCollection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch {
-	case r.Method == "GET" && k.config == nil:
-		w.WriteHeader(404)
-		io.WriteString(w, `{"status":{"error":"Not found: Collection doesn't exist!"}}`)
 	case r.Method == "GET":
-		json.NewEncoder(w).Encode(map[string]any{"result": map[string]any{"config": map[string]any{"params": map[string]any{"vectors": k.config}}}})
+		json.NewEncoder(w).Encode(map[string]any{"result": map[string]any{"points_count": len(k.points),
+			"config": map[string]any{"params": map[string]any{"vectors": k.config}}}})
 	case strings.HasSuffix(r.URL.Path, "/points"):
 		var upsert wire.Upsert
 		if _, err := upsert.UnmarshalMsg(body); err != nil || r.Header.Get("Content-Type") != wire.UpsertType {
@@ -62,11 +61,6 @@ func (k *fakeCollection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			k.points[p.ID.PointID] = string(p.Payload)
 		}
 		io.WriteString(w, `{"result":{"operation_id":1}}`)
-	default:
-		var create struct{ Vectors api.VectorParams }
-		json.Unmarshal(body, &create)
-		k.config = &create.Vectors
-		io.WriteString(w, `{"result":true}`)
 	}
 }
 
@@ -83,63 +77,124 @@ func writeRows(t *testing.T, path string, n int) string {
 	return path
 }
 
-func TestImport(t *testing.T) {
-	dir := t.TempDir()
-	k, url := newFakeCollection(t)
-	one, two := writeRows(t, filepath.Join(dir, "one.fvecs"), 10), writeRows(t, filepath.Join(dir, "two.fvecs"), 5)
-	lines := filepath.Join(dir, "lines.txt")
-	if err := os.WriteFile(lines, []byte(strings.Repeat("a \"word\"\n", 15)), 0o600); err != nil {
+// importTest runs commands against a real server, in a directory of its own.
+type importTest struct {
+	*testing.T
+	url, dir string
+}
+
+func newImportTest(t *testing.T) *importTest {
+	server := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "")
+	return &importTest{t, server.url(), t.TempDir()}
+}
+
+func (t *importTest) file(name, content string) string {
+	t.Helper()
+	path := filepath.Join(t.dir, name)
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	code, stdout, stderr := invoke(t, nil, "import", one, two, "--url", url, "--collection", "c", "--create", "--distance", "euclid", "--batch", "4",
-		"--first-id", "100", "--lines", lines, "--lines-field", "word")
-	if code != exitOK || !strings.Contains(stdout, "15 points in collection") {
-		t.Fatalf("exit code %d: %s%s", code, stdout, stderr)
+	return path
+}
+
+// expect runs a command, and checks its exit code and a part of its output.
+func (t *importTest) expect(code int, want string, args ...string) {
+	t.Helper()
+	got, stdout, stderr := invoke(t.T, nil, append(args, "--url", t.url)...)
+	if got != code || !strings.Contains(stdout+stderr, want) {
+		t.Errorf("%q: exit code %d, want %d and %q in:\n%s%s", args, got, code, want, stdout, stderr)
 	}
-	if k.config.Size != 2 || k.config.Distance != api.Euclid || len(k.points) != 15 {
-		t.Errorf("created %+v with %d points", k.config, len(k.points))
+}
+
+// points returns all points of a collection as the API does, one on each line.
+func (t *importTest) points(collection string) (lines string) {
+	t.Helper()
+	var page struct{ Points []json.RawMessage }
+	response := ask(t.T, "POST", t.url+"/collections/"+collection+"/points/scroll", `{"limit":500,"with_payload":true,"with_vector":true}`)
+	if err := json.Unmarshal([]byte(response), &page); err != nil {
+		t.Fatal(err)
 	}
-	for i := range uint64(15) {
-		if payload, ok := k.points[api.NumberID(100+i)]; !ok || payload != `{"word":"a \"word\""}` {
-			t.Errorf("point %d: %t, payload %s", 100+i, ok, payload)
+	for _, p := range page.Points {
+		lines += string(p) + "\n"
+	}
+	return lines
+}
+
+func TestImport(test *testing.T) {
+	t := newImportTest(test)
+	ok := func(want string, args ...string) {
+		t.Helper()
+		t.expect(exitOK, want, append([]string{"import", "--collection", "c"}, args...)...)
+	}
+	refused := func(want string, args ...string) {
+		t.Helper()
+		before := t.points("c")
+		t.expect(exitError, want, append([]string{"import", "--collection", "c"}, args...)...)
+		if t.points("c") != before {
+			t.Errorf("%q was refused, but has changed points", args)
 		}
+	}
+	one, two := writeRows(test, filepath.Join(t.dir, "one.fvecs"), 10), writeRows(test, filepath.Join(t.dir, "two.fvecs"), 5)
+	lines := t.file("lines.txt", strings.Repeat("a \"word\"\n", 14)+"last")
+	ok(`the dense vector "": 2 components, Cosine`, one, "--dry-run", "--create")
+	t.expect(exitError, "--create creates it", "import", one, "--collection", "c")
+	ok("15 points in collection", one, two, "--create", "--distance", "euclid", "--batch", "4", "--first-id", "100",
+		"--lines", lines, "--lines-field", "word")
+	if got := t.points("c"); !regexp.MustCompile(`"id":114,.*"word":"last".*\[4,1\]`).MatchString(got) {
+		t.Errorf("the last line is not at the last row:\n%s", got)
 	}
 	if _, err := os.Stat(one + importStateSuffix); err == nil {
 		t.Error("a complete import left its progress behind")
 	}
 
-	short := filepath.Join(dir, "short.txt")
-	long := filepath.Join(dir, "long.txt")
-	os.WriteFile(short, []byte("a\nb\n"), 0o600)
-	os.WriteFile(long, []byte(strings.Repeat("x\n", 11)), 0o600)
-	points := filepath.Join(dir, "points.jsonl")
-	os.WriteFile(points, []byte(`{"id":1,"vector":[1,2],"payload":{"a":1}}`), 0o600)
-	wide := filepath.Join(dir, "wide.jsonl")
-	os.WriteFile(wide, []byte(`{"id":1,"vector":[1,2,3]}`), 0o600)
-	empty := writeRows(t, filepath.Join(dir, "empty.fvecs"), 0)
-	f := func(want string, args ...string) {
-		t.Helper()
-		code, _, stderr := invoke(t, nil, append([]string{"import", "--url", url, "--collection", "c"}, args...)...)
-		if code == exitOK || !strings.Contains(stderr, want) {
-			t.Errorf("import %q: exit code %d, output lacks %q: %s", args, code, want, stderr)
-		}
+	refused("--first-id 115 adds the rows", two)
+	ok("18 points in collection \"c\"; 5 written", two, "--first-id", "113")
+	ok("5 rows replaced a point", two, "--first-id", "113")
+	refused("has 15 lines, but the data set has 10 rows", one, "--lines", lines, "--batch", "1", "--first-id", "0")
+	refused("has 2 lines, but the data set has 10 rows", one, "--lines", t.file("short.txt", "a\nb\n"), "--batch", "1")
+	refused("no such file", filepath.Join(t.dir, "absent.npy"))
+	refused("the data set is empty", t.file("empty.fvecs", ""))
+	refused("--distance is Cosine, collection \"c\" has Euclid", one, "--distance", "cosine")
+	refused("batch: 0 invalid", one, "--batch", "0", "--first-id", "0")
+	refused("was interrupted", two, "--resume")
+	refused("forbidden character", one, "--collection", "a/b")
+
+	table := t.file("table.csv", "id,v\n1,[1 2 3]\n2,[0 0]\n3,\n")
+	bad := filepath.Join(t.dir, "bad.jsonl")
+	refused(`table.csv: line 2, column "v": the vector has 3 components, those of the collection have 2`, table)
+	refused("3 rows, 1 of them bad", table, "--dry-run")
+	refused("the rows have ids", table, "--first-id", "5")
+	refused("exists", table, "--skip-bad-rows", table, "--resume")
+	ok("1 row without a vector: filters find such points, searches by vector do not\n"+
+		"1 row with a vector of only zeros\n1 bad row skipped", table, "--skip-bad-rows", bad)
+	if got, _ := os.ReadFile(bad); !strings.HasSuffix(string(got), `"row":{"id":1,"v":"[1 2 3]"}}`+"\n") {
+		t.Errorf("the file of bad rows has %s", got)
 	}
-	f("no such file", filepath.Join(dir, "absent.npy"))
-	f(`unknown data format ".txt"`, lines)
-	f("the data set is empty", empty)
-	f("the vectors have 3 components, those of collection \"c\" have 2", wide)
-	f("--distance is Cosine, collection \"c\" has Euclid", one, "--distance", "cosine")
-	f("has no line for point 2", one, "--lines", short)
-	f("has more lines than there are points", one, "--lines", long)
-	f("has a payload of its own", points, "--lines", short)
-	f("batch: 0 invalid", one, "--batch", "0")
-	f("was interrupted", two, "--resume")
-	f("forbidden character", one, "--collection", "a/b")
-	k.config = nil
-	f("--create creates it", one)
-	named := filepath.Join(dir, "named.jsonl")
-	os.WriteFile(named, []byte(`{"id":1,"vector":{"a":[1,2]}}`), 0o600)
-	f(`create collection "c" first`, named, "--create")
+	ok("4 rows", t.file("more.csv", "v\n[1 2]\n[1 2]\n[1 2]\n[1 2]"), "--dry-run", "--first-id", "0")
+
+	// The import stops in the middle, and its advice works.
+	late := t.file("late.csv", "v\n"+strings.Repeat("[1 2]\n", 9)+"[1 x]\n[3 4]\n")
+	args := []string{late, "--first-id", "200", "--batch", "1", "--concurrency", "1"}
+	t.expect(exitError, "add --skip-bad-rows FILE --resume", append([]string{"import", "--collection", "c"}, args...)...)
+	ok("30 points in collection", append(args, "--skip-bad-rows", bad, "--resume")...)
+}
+
+func TestImportOfTexts(test *testing.T) {
+	t := newImportTest(test)
+	if !strings.Contains(ask(test, "GET", t.url+"/models", ""), "MiniLM") {
+		t.Skip("the server has no model for texts")
+	}
+	faq := t.file("faq.csv", "id,text,team\n7,We refund your money within a week.,billing\n8,Dogs are welcome.,office\n9,,none\n")
+	t.expect(exitError, `line 4, column "text": there is no text`, "import", faq, "--collection", "faq")
+	t.expect(exitOK, "2 documents", "import", faq, "--collection", "faq", "--skip-bad-rows", filepath.Join(t.dir, "1"))
+	t.expect(exitOK, "2 unchanged", "import", faq, "--collection", "faq", "--skip-bad-rows", filepath.Join(t.dir, "2"))
+	t.expect(exitOK, "faq.csv#8", "search", "faq", "may I bring a pet?", "--limit", "1")
+
+	// Documents survive an export.
+	file := filepath.Join(t.dir, "faq.parquet")
+	t.expect(exitOK, "", "export", file, "--collection", "faq")
+	t.expect(exitOK, "", "import", file, "--collection", "copy", "--create")
+	t.expect(exitOK, `"team":"office"`, "search", "copy", "may I bring a pet?", "--limit", "1", "--json")
 }
 
 // TestImportResumes kills a real import and resumes it. Every point must arrive, and only few of
@@ -209,49 +264,60 @@ func TestImportResumes(t *testing.T) {
 	}
 }
 
-// TestImportOfExport exports collections as the console does, and imports the files into new
-// collections. All points must be equal.
-func TestImportOfExport(t *testing.T) {
-	url := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "", "--memory-limit", "256MiB").url()
-	export := func(name, order string) (lines string) {
-		t.Helper()
-		var page struct{ Points []json.RawMessage }
-		response := ask(t, "POST", url+"/collections/"+name+"/points/scroll", `{"limit":500,"with_payload":true,"with_vector":true`+order+`}`)
-		if err := json.Unmarshal([]byte(response), &page); err != nil {
-			t.Fatal(err)
+// TestImportOfExport exports collections to both formats and as the console does, and imports the
+// files into new collections. All points and settings must be equal.
+func TestImportOfExport(test *testing.T) {
+	t := newImportTest(test)
+	put := func(path, body string) { t.Helper(); ask(test, "PUT", t.url+"/collections/"+path, body) }
+	settings := func(name string) string {
+		var info struct {
+			Config json.RawMessage
+			Schema map[string]api.FieldSchema `json:"payload_schema"`
 		}
-		for _, p := range page.Points {
-			lines += string(p) + "\n"
-		}
-		return lines
+		json.Unmarshal([]byte(ask(test, "GET", t.url+"/collections/"+name, "")), &info)
+		text, _ := json.Marshal(info)
+		return string(text)
 	}
-	f := func(name, settings, points, order string) {
+	f := func(name, config, route, items string) {
 		t.Helper()
-		ask(t, "PUT", url+"/collections/"+name, settings)
-		ask(t, "PUT", url+"/collections/"+name+"/points?wait=true", `{"points":[`+points+`]}`)
-		ask(t, "PUT", url+"/collections/"+name+"/index?wait=true", `{"field_name":"n","field_schema":"integer"}`)
-		path := filepath.Join(t.TempDir(), name+".jsonl")
-		if err := os.WriteFile(path, []byte(export(name, order)), 0o600); err != nil {
-			t.Fatal(err)
+		put(name, config)
+		put(name+"/"+route+"?wait=true", `{"`+route+`":[`+items+`]}`)
+		put(name+"/index?wait=true", `{"field_name":"n","field_schema":{"type":"integer","range":false}}`)
+		want := t.points(name)
+		if strings.Count(want, "\n") != strings.Count(items, `"id"`) {
+			t.Fatalf("%s has\n%s", name, want)
 		}
-		ask(t, "PUT", url+"/collections/"+name+"-copy", settings)
-		if code, stdout, stderr := invoke(t, nil, "import", path, "--url", url, "--collection", name+"-copy"); code != exitOK {
-			t.Errorf("%s: exit code %d: %s%s", name, code, stdout, stderr)
+		for _, copied := range []string{name + ".parquet", name + ".jsonl"} {
+			file := filepath.Join(t.dir, copied)
+			t.expect(exitOK, "written to", "export", file, "--collection", name)
+			t.expect(exitError, "--force replaces it", "export", file, "--collection", name)
+			t.expect(exitOK, "", "import", file, "--collection", copied, "--create")
+			if got := t.points(copied) + settings(copied); got != want+settings(name) {
+				t.Errorf("%s: imported\n%s, want\n%s", copied, got, want+settings(name))
+			}
 		}
-		if got, want := export(name+"-copy", ""), export(name, ""); got != want || strings.Count(got, "\n") != strings.Count(points, `"id"`) {
-			t.Errorf("%s: imported\n%s, want\n%s", name, got, want)
+		put(name+"-console", config)
+		t.expect(exitOK, "", "import", t.file("console.jsonl", want), "--collection", name+"-console")
+		if got := t.points(name + "-console"); got != want {
+			t.Errorf("%s from the console: imported\n%s, want\n%s", name, got, want)
 		}
 	}
-	f("plain", `{"vectors":{"size":2,"distance":"Dot"}}`, `
-		{"id":1,"vector":{},"payload":{"n":1}},
-		{"id":2,"vector":[0.1,-3e-7],"payload":{"n":18446744073709551615,"text":"a\n\"b\""}},
-		{"id":"5c56c793-69f3-4fbf-87e6-c4bf54c28c26","vector":[1,2],"expires_at":"2100-01-02T03:04:05.678Z"}`, "")
-	f("named", `{"vectors":{"text":{"size":3,"distance":"Euclid"},"rows":{"size":2,"distance":"Dot","multivector_config":{"comparator":"max_sim"}}},
-		"sparse_vectors":{"words":{}}}`, `
-		{"id":1,"vector":{"text":[1,2,3],"rows":[[1,2],[3,4]],"words":{"indices":[7,4000000000],"values":[0.5,2]}},"payload":{"n":1}},
-		{"id":2,"vector":{"words":{"indices":[1],"values":[1]}},"payload":{"n":2}},
-		{"id":3,"vector":{},"payload":{"n":3}}`, `,"order_by":{"key":"n","direction":"desc"}`)
-	f("multi", `{"vectors":{"size":2,"distance":"Dot","multivector_config":{"comparator":"max_sim"}}}`, `
-		{"id":1,"vector":[[1,2],[3,4],[5,6]]},
-		{"id":2,"vector":[[1,2]]}`, "")
+	f("plain", `{"vectors":{"size":2,"distance":"Dot"},"hnsw_config":{"m":8},"metadata":{"a":1}}`, "points", `
+		{"id":1,"vector":{},"payload":{"n":1, "score":1.0,"version":null}},
+		{"id":18446744073709551615,"vector":[0.1,-3e-7],"payload":{"n":18446744073709551615,"text":"a\n\"b\""}},
+		{"id":"5c56c793-69f3-4fbf-87e6-c4bf54c28c26","vector":[1,2],"expires_at":"2100-01-02T03:04:05.678Z"}`)
+	f("named", `{"vectors":{"text":{"size":3,"distance":"Euclid","datatype":"float16"},"":{"size":1,"distance":"Dot","datatype":"uint8"},
+		"rows":{"size":2,"distance":"Dot","multivector_config":{"comparator":"max_sim"}}},"sparse_vectors":{"words":{"modifier":"idf"}}}`, "points", `
+		{"id":1,"vector":{"":[255],"text":[1,2,0.1],"rows":[[1,2],[3,4]],"words":{"indices":[7,4000000000],"values":[0.5,2]}},"payload":{"n":1}},
+		{"id":2,"vector":{"words":{"indices":[],"values":[]}},"payload":{"n":2}},
+		{"id":3,"vector":{},"payload":{"n":3}}`)
+	many := `{"id":0,"vector":[[1,2],[3,4],[5,6]]}`
+	for id := range 2 * exportPageFirst {
+		many += fmt.Sprintf(`,{"id":%d,"vector":[[1,%[1]d]]}`, id+1)
+	}
+	f("multi", `{"vectors":{"size":2,"distance":"Dot","multivector_config":{"comparator":"max_sim"}}}`, "points", many)
+	f("notes", `{"vectors":{"size":2,"distance":"Cosine"}}`, "memories", `
+		{"id":1,"text":"Prefers trains.","vector":[1,0],"scope":{"user_id":"ada"},"pinned":true,"metadata":{"a":[1]}},
+		{"id":2,"text":"Is in Oslo.","vector":[0,1],"scope":{"user_id":"ada"},"ttl_seconds":86400}`)
+	t.expect(exitOK, "pinned", "memories", "list", "notes.parquet", "--user", "ada")
 }

@@ -21,5 +21,5 @@ func Sample() (dataset.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	return dataset.NewJSONLReader(z, dataset.Options{}), nil
+	return dataset.NewJSONLReader(z), nil
 }
