@@ -211,6 +211,11 @@ func (c *CollectionConfig) checkVector(name string) error {
 	if err := checkRanges(field+".", rangeCheck{"size", v.Size, 1, MaxDimension}); err != nil {
 		return err
 	}
+	if v.Next != nil {
+		if err := checkRanges(field+".next.", rangeCheck{"size", v.Next.Size, 1, MaxDimension}); err != nil {
+			return err
+		}
+	}
 	switch v.Datatype {
 	case "", Float32, Float16, Uint8:
 	default:
@@ -275,9 +280,10 @@ type CollectionInfo struct {
 	Placement      []ShardPlacement // only for a distributed collection: the nodes of these shards
 	Resharding     *ReshardingProgress
 	PendingWrites  []PendingWrite
-	IndexedVectors int   // vectors of all names in graphs and inverted indexes
-	VectorBytes    int64 // approximate size of all vectors
-	PayloadBytes   int64 // approximate size of all payloads
+	ModelChange    *ModelChangeProgress // nil: none is running
+	IndexedVectors int                  // vectors of all names in graphs and inverted indexes
+	VectorBytes    int64                // approximate size of all vectors
+	PayloadBytes   int64                // approximate size of all payloads
 	Config         CollectionConfig
 	Models         map[string]CollectionModel // by name of the dense vectors that have one; may be nil
 	Recall         map[string]RecallState     // by name of the dense vectors

@@ -97,6 +97,10 @@ const CodeModelUnavailable Code = "model_unavailable"
 // vectors than the model that has embedded the texts of the collection.
 const CodeModelMismatch Code = "model_mismatch"
 
+// CodeModelChanged means that a collection has switched to another model while a write with vectors
+// of the former one was on its way.
+const CodeModelChanged Code = "model_changed"
+
 // CodeWritePending means that a write by filter was accepted, but has not ended in time for the
 // response. It continues in the background.
 const CodeWritePending Code = "write_pending"

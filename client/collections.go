@@ -28,6 +28,25 @@ func (c *Client) Collection(ctx context.Context, name string) (info api.Collecti
 	return info, err
 }
 
+// ChangeModel begins to embed the texts of a collection again with another model. The collection's
+// info shows the progress.
+func (c *Client) ChangeModel(ctx context.Context, name string, change api.ModelChange) error {
+	body, err := rest.Marshal(change)
+	if err != nil {
+		return err
+	}
+	var begun bool
+	return c.call(ctx, writeOnce(http.MethodPut, collectionPath(name, "/model"), body), &begun)
+}
+
+// CancelModelChange keeps the present model of a collection. It reports whether a change was
+// waiting for its switch.
+func (c *Client) CancelModelChange(ctx context.Context, name string) (bool, error) {
+	var canceled bool
+	err := c.call(ctx, writeOnce(http.MethodDelete, collectionPath(name, "/model"), nil), &canceled)
+	return canceled, err
+}
+
 // DeleteCollection deletes a collection and reports whether it existed.
 func (c *Client) DeleteCollection(ctx context.Context, name string) (bool, error) {
 	var deleted bool

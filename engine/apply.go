@@ -143,6 +143,9 @@ func (a *Applier) Commit() (durable func() error, err error) {
 			s.FollowConfig(&c.Schema)
 		}
 	}
+	if len(a.changed) > 0 {
+		db.changer.changes.send()
+	}
 	for _, c := range a.dropped {
 		db.release(c)
 	}
@@ -200,6 +203,12 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		return a.write(e, w)
 	case commands.KindWriteWithResult:
 		w, err := commands.DecodeWriteWithResult(body)
+		if err != nil {
+			return nil, nil, err
+		}
+		return a.write(e, w)
+	case commands.KindSwitchedWrite:
+		w, err := commands.DecodeSwitchedWrite(body)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -265,6 +274,12 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		return decoded(body, a.deleteVectorName)
 	case commands.KindRecordModel:
 		return decoded(body, refusing(a.recordModel))
+	case commands.KindBeginModelChange:
+		return decoded(body, refusing(a.beginModelChange))
+	case commands.KindStepModelChange:
+		return decoded(body, refusing(a.stepModelChange))
+	case commands.KindEmbedded:
+		return decoded(body, a.storeEmbedded)
 	case commands.KindPlaceShard:
 		return decoded(body, refusing(a.placeShard))
 	case commands.KindRecoverGroup:
@@ -334,6 +349,10 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 		return nil, refusal, nil
 	}
 	a.dropNewerSettings(&c.Config)
+	for name, v := range c.Config.Params.Vectors {
+		v.Next = nil // a cluster recovers a snapshot without its unfinished change of the model
+		c.Config.Params.Vectors[name] = v
+	}
 	numbers := numberNames(&c.Config)
 	shape, err := a.db.shapes.Of(c.Config, numbers)
 	if err != nil {
@@ -350,7 +369,7 @@ func (a *Applier) dropNewerSettings(config *api.CollectionConfig) {
 	if a.db.Version() < modelVersion {
 		config.Params.Vectors = maps.Clone(config.Params.Vectors)
 		for name, v := range config.Params.Vectors {
-			v.Fingerprint = nil
+			v.Fingerprint, v.Label, v.Next = nil, "", nil
 			config.Params.Vectors[name] = v
 		}
 	}
@@ -490,6 +509,11 @@ func (a *Applier) write(e logentry.Entry, w *commands.Write) (value any, refusal
 	col, repeated, refusal, err := a.target(w)
 	if repeated || refusal != nil || err != nil {
 		return written{repeated: repeated}, refusal, err
+	}
+	if fits, err := a.adaptToModels(w, w.Operations); err != nil {
+		return nil, nil, err
+	} else if !fits {
+		return written{}, errModelChanged, nil // not recorded, so that the request can be repeated
 	}
 	pw := a.writer(col, col.Shard(w.Shard))
 	done, refusal, err := applyOperations(pw, w.Operations)

@@ -158,6 +158,7 @@ func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInf
 func (db *DB) describeCollection(c *catalog.Collection, info *api.CollectionInfo) {
 	info.Config = c.Config
 	db.models.Describe(info)
+	describeModelChange(c, info)
 	db.checker.describe(c, info)
 	if len(c.Fields) > 0 {
 		info.Fields = make(map[string]api.FieldInfo, len(c.Fields))

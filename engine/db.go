@@ -119,6 +119,7 @@ type DB struct {
 	expirer *expirer
 	driver  *pendingDriver
 	janitor *stagingJanitor
+	changer *modelChanger
 
 	leadMu sync.Mutex         // guards resign
 	resign context.CancelFunc // stops the leader's services; nil: they do not run
@@ -196,6 +197,8 @@ func newDB(store *storage.Store, o Options) *DB {
 	db.expirer = &expirer{catalog: db.catalog, log: db.log, logger: o.Logger, expiredBy: o.ExpiredBy, removed: m.expired}
 	db.driver = &pendingDriver{writes: &db.pending, reader: db.reader, log: db.log, budget: db.budget,
 		logger: o.Logger, turn: make(chan struct{}, 1)}
+	db.changer = &modelChanger{catalog: db.catalog, store: store, models: db.models, log: db.log, logger: o.Logger,
+		admit: db.admitWrite, now: now}
 	db.janitor = &stagingJanitor{catalog: db.catalog, log: db.log, logger: o.Logger}
 	return db
 }
@@ -208,8 +211,8 @@ func (db *DB) LastApplied() (index uint64, timeMillis int64, err error) {
 }
 
 // Lead starts or stops the services that only the leader runs. They propose the commands that build
-// payload indexes, remove expired points, continue pending writes and drop abandoned recoveries. An
-// unreplicated DB always leads.
+// payload indexes, remove expired points, continue pending writes, drop abandoned recoveries and
+// change models. An unreplicated DB always leads.
 //
 // Lead does not wait for the services to end. A last command of theirs does no harm, as it may
 // always reach the log after another node has taken over.
@@ -220,7 +223,7 @@ func (db *DB) Lead(leading bool) {
 	case leading && db.resign == nil && db.stop.Err() == nil:
 		var term context.Context
 		term, db.resign = context.WithCancel(db.stop)
-		for _, run := range []func(context.Context){db.fields.Run, db.expirer.Run, db.driver.Run, db.janitor.Run} {
+		for _, run := range []func(context.Context){db.fields.Run, db.expirer.Run, db.driver.Run, db.janitor.Run, db.changer.Run} {
 			db.background.Go(func() { run(term) })
 		}
 	case !leading && db.resign != nil:

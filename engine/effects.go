@@ -147,7 +147,7 @@ func appendWrites(writes []byte, col *catalog.Collection, ops []api.Operation) (
 		if len(parts) == 0 {
 			continue
 		}
-		w := commands.Write{Collection: col.ID, Shard: col.Shards[i].ID, Operations: parts}
+		w := commands.Write{Collection: col.ID, Shard: col.Shards[i].ID, Operations: parts, Switches: len(col.Switches.Names)}
 		command, err := w.Append(nil)
 		if err != nil {
 			return nil, err
@@ -175,6 +175,11 @@ func (a *Applier) Write(b []byte) (refusal, err error) {
 		return catalog.ErrReplaced(), nil
 	}
 	for _, p := range parts {
+		if fits, err := a.adaptToModels(p.Write, p.Operations); err != nil {
+			return nil, err
+		} else if !fits {
+			return errModelChanged, nil
+		}
 		for i := range p.Operations {
 			for j := range p.Operations[i].Points {
 				if refusal := p.collection.CheckVectors(p.Operations[i].Points[j].Vectors); refusal != nil {
@@ -247,10 +252,13 @@ func (w locatedWrite) moved() bool { return w.collection != nil && moved(w.colle
 func (a *Applier) located(b []byte) (parts []locatedWrite, gone bool, err error) {
 	for r := (binary.Reader{Rest: b}); len(r.Rest) > 0; {
 		kind, body, err := commands.Split(r.Bytes())
-		if err != nil || kind != commands.KindWrite {
+		decode := commands.DecodeWrite
+		if kind == commands.KindSwitchedWrite {
+			decode = commands.DecodeSwitchedWrite
+		} else if err != nil || kind != commands.KindWrite {
 			return nil, false, fmt.Errorf("command of kind %d among writes: %w", kind, err)
 		}
-		w, err := commands.DecodeWrite(body)
+		w, err := decode(body)
 		if err != nil {
 			return nil, false, err
 		}
@@ -281,6 +289,11 @@ func (a *Applier) writeSome(parts []locatedWrite, done int) (_ int, more bool, e
 		if p.collection == nil {
 			done = max(done, first)
 			continue
+		}
+		if fits, err := a.adaptToModels(p.Write, ops); err != nil {
+			return 0, false, err
+		} else if !fits {
+			a.db.logger.Warn("stored points of a completed task without their vectors of a former model", "collection", p.collection.Name)
 		}
 		dropUnknownVectors(p.collection, ops)
 		w := a.writer(p.collection, p.shard)

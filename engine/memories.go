@@ -146,7 +146,12 @@ func (co *Coordinator) StoreMemories(ctx context.Context, name string, memories 
 		if err != nil {
 			return nil, err
 		}
-		return co.fanout.writeTo(w.Collection, o.IdempotencyKey, w.Fingerprint).Store(ctx, w)
+		results, err := co.fanout.writeTo(w.Collection, o.IdempotencyKey, w.Fingerprint).Store(ctx, w)
+		if api.CodeOf(err) == api.CodeModelChanged && len(w.Collection.Shards) == 1 &&
+			!slices.ContainsFunc(memories, func(m api.Memory) bool { return m.Vector != nil }) {
+			err = catalog.ErrReplaced() // nothing has changed, so the texts can be embedded again
+		}
+		return results, err
 	})
 }
 

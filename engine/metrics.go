@@ -155,7 +155,7 @@ func (c recallCollector) Collect(values chan<- prometheus.Metric) {
 		func(a, b *sized) int { return cmp.Or(cmp.Compare(b.points, a.points), cmp.Compare(a.Name, b.Name)) })
 	for _, col := range all[:min(len(all), recallSeriesMax)] {
 		for _, spec := range col.Specs {
-			if spec.Kind == api.DenseVector {
+			if spec.Kind == api.DenseVector && !spec.Hidden {
 				collectRecall(&col.Collection, values, spec)
 			}
 		}

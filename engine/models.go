@@ -59,7 +59,9 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 		if err := co.db.log.proposeCatalog(ctx, commands.KindRecordModel, c); err != nil {
 			return nil, err
 		}
-		col = cmp.Or(co.catalog.Get(col.ID), col)
+		if now := co.catalog.Get(col.ID); now != nil && len(now.Switches.Names) == len(col.Switches.Names) {
+			col = now
+		}
 	}
 	return col, nil
 }

@@ -242,7 +242,7 @@ func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) 
 
 // command returns the command for operations on a shard.
 func (p *proposal) command(s *shard.Shard, ops []api.Operation, last bool) commands.Write {
-	w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops}
+	w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops, Switches: len(p.collection.Switches.Names)}
 	if last {
 		w.RecordKey, w.Fingerprint, w.Result = p.recordKey, p.fingerprint, p.result
 	}

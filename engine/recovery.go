@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/snapshot"
 	"github.com/vectord/vectord/internal/payload"
@@ -158,6 +159,9 @@ func (r *recovery) check(ctx context.Context, checksum string) error {
 func checkRecovered(m catalog.Meta) error {
 	if err := errors.Join(api.CheckCollectionName(m.Name), m.Config.Validate(),
 		payload.Check("metadata", m.Config.Metadata)); err != nil {
+		return damagedCollection(m.Name, err)
+	}
+	if _, err := schema.NewShapes().Of(m.Config, m.Numbers); err != nil {
 		return damagedCollection(m.Name, err)
 	}
 	if m.Placement != nil || m.Resharding != nil {

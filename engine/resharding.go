@@ -149,6 +149,8 @@ func (a *Applier) beginResharding(col *catalog.Collection, placement [][]uint64,
 	switch {
 	case len(placement) == 0:
 		return api.Errorf(api.KindUnprocessable, "reshard: a collection needs at least one shard"), nil
+	case col.ChangingModel():
+		return errChangingModel(col), nil
 	case col.Resharding != nil:
 		return api.Errorf(api.KindConflict,
 			"`%s` is being copied to new shards (%d) already: wait, or abort this change", col.Name,

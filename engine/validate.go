@@ -120,6 +120,9 @@ func takeTexts(models schema.Models, c *catalog.Collection, vectors api.Vectors)
 		if i > 0 && slices.ContainsFunc(vectors[:i], func(v api.NamedVector) bool { return v.Name == vectors[i].Name }) {
 			return api.Errorf(api.KindInvalid, "vector name %q is given twice", vectors[i].Name)
 		}
+		if c.Change != nil && vectors[i].Name == c.Change.To.Name {
+			return api.NoVectorName(vectors[i].Name)
+		}
 		v := &vectors[i].Vector
 		if v.Kind != api.TextVector {
 			continue
@@ -169,8 +172,17 @@ func checkExistence(ctx context.Context, of query.Shards, op *api.Operation) err
 // become a vector of several kilobytes, so the limit on the request is not enough.
 const embeddedBytesMax = 64 << 20
 
-// embedPoints replaces the texts in checked operations by vectors.
+// embedPoints replaces the texts in checked operations by vectors. While the model changes, it also
+// adds the vectors of the next one.
 func embedPoints(ctx context.Context, models schema.Models, col *catalog.Collection, ops []api.Operation) error {
+	next := textsForNextModel(col, ops)
+	if err := embedTexts(ctx, models, col, ops); err != nil {
+		return err
+	}
+	return addNextVectors(ctx, models, col, next)
+}
+
+func embedTexts(ctx context.Context, models schema.Models, col *catalog.Collection, ops []api.Operation) error {
 	var batch schema.TextBatch
 	bytes := 0
 	for _, op := range ops {

@@ -115,6 +115,9 @@ func (a *Applier) deleteVectorName(c deleteVectorName) (value any, refusal, err 
 	if !ok {
 		return nil, api.NoVectorName(c.Name), nil
 	}
+	if col.Change != nil && col.Change.From.Number == number {
+		return nil, errChangingModel(col), nil
+	}
 	changed := *col
 	numbers := maps.Clone(col.Numbers)
 	delete(numbers, c.Name)

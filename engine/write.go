@@ -26,10 +26,30 @@ func (co *Coordinator) Write(ctx context.Context, name string, ops []api.Operati
 	if err != nil {
 		return nil, err
 	}
-	results, err := retryOnReshard(ctx, co.fanout, func() ([]api.UpdateResult, error) {
+	var texts []api.Operation // a copy for a second attempt, because a write replaces its texts
+	if onlyTexts(ops) {
+		texts = cloned(ops)
+	}
+	results, err := co.write(ctx, name, ops, o, hash)
+	if texts != nil && api.CodeOf(err) == api.CodeModelChanged {
+		results, err = co.write(ctx, name, texts, o, hash)
+	}
+	if err == nil {
+		co.latencies.writes.Note(time.Since(began))
+	}
+	return results, err
+}
+
+// write is one attempt of Write.
+func (co *Coordinator) write(ctx context.Context, name string, ops []api.Operation, o api.WriteOptions,
+	hash uint64) ([]api.UpdateResult, error) {
+	return retryOnReshard(ctx, co.fanout, func() ([]api.UpdateResult, error) {
 		col, err := co.catalog.Resolve(name)
 		if err != nil {
 			return nil, err
+		}
+		if switchedSince(ctx, col) {
+			return nil, errModelChanged
 		}
 		if err := checkOperations(co.db.models, col, ops); err != nil {
 			return nil, err
@@ -45,10 +65,6 @@ func (co *Coordinator) Write(ctx context.Context, name string, ops []api.Operati
 		}
 		return runWrite(ctx, co.fanout.writeTo(col, o.IdempotencyKey, hash), co.db.models, col, ops, o)
 	})
-	if err == nil {
-		co.latencies.writes.Note(time.Since(began))
-	}
-	return results, err
 }
 
 // fingerprint returns the hash of a request with an idempotency key, and 0 for other requests. Call

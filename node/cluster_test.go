@@ -39,6 +39,8 @@ type clusterNode struct {
 	tail    sync.WaitGroup // counts killed processes that have not ended yet
 	// commandBytes replaces api.MaxCommandBytes unless it is 0.
 	commandBytes int
+	// configure changes the configuration of each process unless it is nil.
+	configure func(*Config)
 
 	mu  sync.Mutex // guards the next field
 	now *process   // nil while the node is down
@@ -179,6 +181,9 @@ func (p *process) open() (err error) {
 		}
 	}}
 	config.commandBytes = c.commandBytes
+	if c.configure != nil {
+		c.configure(&config)
+	}
 	p.node, err = Open(config)
 	if err != nil {
 		logger.Error("the node does not start", "err", err)

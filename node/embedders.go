@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -52,13 +53,23 @@ func builtInModels(logger *slog.Logger) []embedding.Prefixed {
 }
 
 // embedders returns the models of a node, each with a cache. These are the built-in models, and the
-// operator's model if there is one.
-func embedders(own embedding.Prefixed, logger *slog.Logger, metrics prometheus.Registerer) ([]engine.Embedder, error) {
+// operator's present and old models if there are any.
+func embedders(own, old embedding.Prefixed, logger *slog.Logger, metrics prometheus.Registerer) ([]engine.Embedder, error) {
 	var behind []embedding.Prefixed
+	sameName := func(a, b embedding.Prefixed) bool { return b.Embedder != nil && strings.EqualFold(a.Name(), b.Name()) }
+	if old.Embedder != nil && sameName(old, own) {
+		return nil, fmt.Errorf("the old and the present embedding model are both called %q: rename one of them", old.Name())
+	}
 	for _, e := range builtInModels(logger) {
-		if own.Embedder == nil || !strings.EqualFold(e.Name(), own.Name()) {
+		if sameName(e, old) {
+			e, old = old, embedding.Prefixed{}
+		}
+		if !sameName(e, own) {
 			behind = append(behind, e)
 		}
+	}
+	if old.Embedder != nil {
+		behind = slices.Insert(behind, 0, old) // the last model of a size is its default
 	}
 	if own.Embedder != nil {
 		behind = append(behind, own)

@@ -9,11 +9,11 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/storage/storagetest"
 )
 
 // seededVector is the vector of a text by the model with the given weights.
@@ -48,7 +48,7 @@ func seededEndpoint(t *testing.T, name string, weights *atomic.Uint64) embedding
 func TestCollectionKnowsItsModel(t *testing.T) {
 	var weights atomic.Uint64
 	var n *Node
-	disk := vfs.NewMem()
+	disk := storagetest.NewCrashFS(nil)
 	restart := func(name, queryPrefix, passagePrefix string) {
 		if n != nil {
 			must(n.Close())

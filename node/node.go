@@ -61,6 +61,9 @@ type Config struct {
 	// Embedder is a model that turns texts into vectors, in addition to the built-in models; zero:
 	// there are only the built-in models.
 	Embedder embedding.Prefixed
+	// OldEmbedder is a further model, for collections that have yet to change to another one; zero:
+	// there is none.
+	OldEmbedder embedding.Prefixed
 	// Pools are pools of agents that the node starts itself. Requests may also start the programs
 	// whose absolute paths are in AllowExec. If both are empty, the node starts no programs.
 	Pools     []pool.Definition
@@ -128,7 +131,7 @@ func (n *Node) open(c *Config) (err error) {
 		metrics = c.Metrics
 	}
 	n.gate = admission.New(runtime.GOMAXPROCS(0), metrics)
-	models, err := embedders(c.Embedder, c.Logger, metrics)
+	models, err := embedders(c.Embedder, c.OldEmbedder, c.Logger, metrics)
 	if err != nil {
 		return err
 	}

@@ -28,6 +28,8 @@ func (a *collectionsAPI) routes() []route {
 		{"DELETE", "/collections/{name}/index/{field}", permissionMaintain, scopeCollection, ofField(a.deleteFieldIndex)},
 		{"PUT", "/collections/{name}/vectors/{vector}", permissionManage, scopeCollection, ofVector(alsoTakes(rest.ReadNewVectors, a.createVectorName))},
 		{"DELETE", "/collections/{name}/vectors/{vector}", permissionManage, scopeCollection, ofVector(a.deleteVectorName)},
+		{"PUT", "/collections/{name}/model", permissionManage, scopeCollection, takes(rest.ReadOwn[api.ModelChange], a.changeModel)},
+		{"DELETE", "/collections/{name}/model", permissionManage, scopeCollection, a.cancelModelChange},
 	}
 }
 
@@ -119,6 +121,14 @@ func (a *collectionsAPI) createVectorName(r *request, name string, v api.NewVect
 func (a *collectionsAPI) deleteVectorName(r *request, name string) error {
 	result, err := a.engine.DeleteVectorName(r.ctx, r.collection, name)
 	return replyUpdated(r, result, err)
+}
+
+func (a *collectionsAPI) changeModel(r *request, c api.ModelChange) error {
+	return r.reply(true, a.engine.ChangeModel(r.ctx, r.collection, c))
+}
+
+func (a *collectionsAPI) cancelModelChange(r *request) error {
+	return r.reply(a.engine.CancelModelChange(r.ctx, r.collection))
 }
 
 // replyUpdated answers with the result of an update, unless err is set.

@@ -33,6 +33,8 @@ const description = `A vector database in one binary, with durable points, appro
 
     vectord serve                        # start a server on 127.0.0.1:6333 with its data in ./data
     vectord demo                         # load 5,000 English words and find the nearest to "king"
+    vectord import ./handbook --collection handbook
+    vectord search handbook "how do I get a refund?"
     vectord import vectors.npy --collection mine --create
 
 Every flag of serve can also be set by an environment variable (VECTORD_DATA_DIR for --data-dir) or by a line in the YAML
@@ -56,20 +58,25 @@ type commands struct {
 
 	Serve  serveCmd  `cmd:"" group:"start" help:"Start a server."`
 	Demo   demoCmd   `cmd:"" group:"start" help:"Load a sample of word vectors and find nearest words."`
-	Import importCmd `cmd:"" group:"start" help:"Load points from files into a collection."`
+	Import importCmd `cmd:"" group:"start" help:"Load documents, tables or vectors from files into a collection."`
+	Export exportCmd `cmd:"" group:"start" help:"Write a collection to a Parquet or JSON lines file."`
+	Search searchCmd `cmd:"" group:"start" help:"Find the passages of documents that answer a question."`
 	MCP    mcpCmd    `cmd:"" group:"start" name:"mcp" help:"Speak the Model Context Protocol over stdin and stdout."`
 
 	Tasks    tasksCmd    `cmd:"" group:"work" help:"List, follow, submit, cancel and redrive tasks."`
 	Queues   queuesCmd   `cmd:"" group:"work" help:"List, pause and resume queues."`
 	Agents   agentsCmd   `cmd:"" group:"work" help:"List and drain agents."`
-	Memories memoriesCmd `cmd:"" group:"work" help:"List, find and delete what agents remember."`
+	Memories memoriesCmd `cmd:"" group:"work" help:"Add, list, find and delete what agents remember."`
 
-	Backup  backupCmd  `cmd:"" group:"operate" help:"Back up the whole state of a running server to a file or an S3 bucket."`
-	Restore restoreCmd `cmd:"" group:"operate" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`
-	Token   tokenCmd   `cmd:"" group:"operate" help:"Create a token with fewer permissions than the API key."`
-	Cluster clusterCmd `cmd:"" group:"operate" help:"Manage the servers of a cluster."`
-	Cert    certCmd    `cmd:"" group:"operate" help:"Create certificates for the servers of a cluster."`
-	Plan    planCmd    `cmd:"" group:"operate" help:"Compute the memory, disk and servers that points need."`
+	Collections collectionsCmd `cmd:"" group:"operate" help:"List, show and delete collections."`
+
+	Backup      backupCmd      `cmd:"" group:"operate" help:"Back up the whole state of a running server to a file or an S3 bucket."`
+	Restore     restoreCmd     `cmd:"" group:"operate" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`
+	Token       tokenCmd       `cmd:"" group:"operate" help:"Create a token with fewer permissions than the API key."`
+	Cluster     clusterCmd     `cmd:"" group:"operate" help:"Manage the servers of a cluster."`
+	ChangeModel changeModelCmd `cmd:"" group:"operate" help:"Embed the texts of a collection again with another model."`
+	Cert        certCmd        `cmd:"" group:"operate" help:"Create certificates for the servers of a cluster."`
+	Plan        planCmd        `cmd:"" group:"operate" help:"Compute the memory, disk and servers that points need."`
 
 	Check  checkCmd  `cmd:"" group:"repair" help:"Verify a data directory that no server has open."`
 	Clock  clockCmd  `cmd:"" group:"repair" help:"Repair or confirm the time of a server or cluster."`

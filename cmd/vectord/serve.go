@@ -50,39 +50,40 @@ const (
 )
 
 type serveCmd struct {
-	DataDir            string         `help:"Directory of the data, created if missing." default:"./data" setting:""`
-	HTTP               string         `help:"Address to listen on." default:"127.0.0.1:6333" name:"http" setting:""`
-	GRPC               string         `help:"Address to listen on for gRPC; empty for no gRPC." default:"127.0.0.1:6334" name:"grpc" setting:""`
-	TCP                string         `help:"Address to listen on for vectord's own protocol; empty for none." default:"127.0.0.1:6335" name:"tcp" setting:""`
-	APIKey             string         `help:"Key that every request must carry." name:"api-key" setting:"" placeholder:"KEY"`
-	APIKeyFile         string         `help:"File with that key in its first line." name:"api-key-file" setting:"" placeholder:"FILE"`
-	AltAPIKey          string         `help:"Second key that permits and signs the same, so that clients can change keys and tokens one by one." name:"alt-api-key" setting:"" placeholder:"KEY"`
-	AltAPIKeyFile      string         `help:"File with that key in its first line." name:"alt-api-key-file" setting:"" placeholder:"FILE"`
-	ReadOnlyAPIKey     string         `help:"Key that permits reading only." name:"read-only-api-key" setting:"" placeholder:"KEY"`
-	ReadOnlyAPIKeyFile string         `help:"File with that key in its first line." name:"read-only-api-key-file" setting:"" placeholder:"FILE"`
-	JWTRBAC            bool           `help:"Accept tokens signed with --api-key; see vectord token." name:"jwt-rbac" setting:""`
-	TLSCert            string         `help:"PEM file with the certificate; reloaded when it changes." name:"tls-cert" setting:"" placeholder:"FILE"`
-	TLSKey             string         `help:"PEM file with the certificate's key." name:"tls-key" setting:"" placeholder:"FILE"`
-	MemoryLimit        byteSize       `help:"Memory to use, such as 2GiB; default: three quarters of the available memory." setting:"" placeholder:"SIZE"`
-	SnapshotDir        string         `help:"Directory of snapshots; default: snapshots in the data directory." setting:"" placeholder:"DIR"`
-	SnapshotURLs       string         `help:"Comma-separated URLs; requests may recover snapshots from these and from paths below them." name:"snapshot-urls" setting:"" placeholder:"URLS"`
-	WebhookURLs        string         `help:"Comma-separated URLs; webhooks of queues may send messages to these and to paths below them." name:"webhook-urls" setting:"" placeholder:"URLS"`
-	Embedding          embeddingFlags `embed:""`
-	LLM                llmFlags       `embed:""`
-	Cluster            clusterFlags   `embed:"" prefix:"cluster-"`
-	Ledger             ledgerFlags    `embed:""`
-	Pools              string         `help:"JSON file with pools of agents that the server starts itself; see docs/guides/pools.md." name:"pools" setting:"" placeholder:"FILE"`
-	AllowExec          string         `help:"Comma-separated absolute paths of programs that requests may start as pools." name:"allow-exec" setting:"" placeholder:"PATHS"`
-	CORS               string         `help:"Comma-separated origins whose pages may send requests from a browser, such as https://app.example.com; * for all." name:"cors" setting:"" placeholder:"ORIGINS"`
-	Hosts              string         `help:"Comma-separated host names that a server without a key accepts, besides IP addresses and names that public DNS does not resolve." name:"hosts" setting:"" placeholder:"NAMES"`
-	Dashboard          bool           `help:"Serve the web console at /dashboard." default:"true" setting:""`
-	DashboardDir       string         `help:"Directory of the console's files, for those who develop it; default: the files in the program." setting:"" placeholder:"DIR"`
-	TraceURL           string         `help:"Collector that gets traces by OTLP over HTTP, such as http://localhost:4318/v1/traces; default: none." name:"trace-url" setting:"" placeholder:"URL"`
-	TraceShare         float64        `help:"Share of requests to trace if their clients do not decide it, from 0 to 1." name:"trace-share" setting:"" placeholder:"SHARE"`
-	LogFormat          string         `help:"text or json." enum:"text,json" default:"text" setting:""`
-	LogLevel           string         `help:"debug, info, warn or error." enum:"debug,info,warn,error" default:"info" setting:""`
-	Insecure           bool           `help:"Allow other machines to connect without a key." setting:""`
-	StopWithStdin      bool           `help:"Stop when standard input closes, so that a private server ends with the program that started it."`
+	DataDir            string            `help:"Directory of the data, created if missing." default:"./data" setting:""`
+	HTTP               string            `help:"Address to listen on." default:"127.0.0.1:6333" name:"http" setting:""`
+	GRPC               string            `help:"Address to listen on for gRPC; empty for no gRPC." default:"127.0.0.1:6334" name:"grpc" setting:""`
+	TCP                string            `help:"Address to listen on for vectord's own protocol; empty for none." default:"127.0.0.1:6335" name:"tcp" setting:""`
+	APIKey             string            `help:"Key that every request must carry." name:"api-key" setting:"" placeholder:"KEY"`
+	APIKeyFile         string            `help:"File with that key in its first line." name:"api-key-file" setting:"" placeholder:"FILE"`
+	AltAPIKey          string            `help:"Second key that permits and signs the same, so that clients can change keys and tokens one by one." name:"alt-api-key" setting:"" placeholder:"KEY"`
+	AltAPIKeyFile      string            `help:"File with that key in its first line." name:"alt-api-key-file" setting:"" placeholder:"FILE"`
+	ReadOnlyAPIKey     string            `help:"Key that permits reading only." name:"read-only-api-key" setting:"" placeholder:"KEY"`
+	ReadOnlyAPIKeyFile string            `help:"File with that key in its first line." name:"read-only-api-key-file" setting:"" placeholder:"FILE"`
+	JWTRBAC            bool              `help:"Accept tokens signed with --api-key; see vectord token." name:"jwt-rbac" setting:""`
+	TLSCert            string            `help:"PEM file with the certificate; reloaded when it changes." name:"tls-cert" setting:"" placeholder:"FILE"`
+	TLSKey             string            `help:"PEM file with the certificate's key." name:"tls-key" setting:"" placeholder:"FILE"`
+	MemoryLimit        byteSize          `help:"Memory to use, such as 2GiB; default: three quarters of the available memory." setting:"" placeholder:"SIZE"`
+	SnapshotDir        string            `help:"Directory of snapshots; default: snapshots in the data directory." setting:"" placeholder:"DIR"`
+	SnapshotURLs       string            `help:"Comma-separated URLs; requests may recover snapshots from these and from paths below them." name:"snapshot-urls" setting:"" placeholder:"URLS"`
+	WebhookURLs        string            `help:"Comma-separated URLs; webhooks of queues may send messages to these and to paths below them." name:"webhook-urls" setting:"" placeholder:"URLS"`
+	Embedding          embeddingFlags    `embed:""`
+	OldEmbedding       oldEmbeddingFlags `embed:""`
+	LLM                llmFlags          `embed:""`
+	Cluster            clusterFlags      `embed:"" prefix:"cluster-"`
+	Ledger             ledgerFlags       `embed:""`
+	Pools              string            `help:"JSON file with pools of agents that the server starts itself; see docs/guides/pools.md." name:"pools" setting:"" placeholder:"FILE"`
+	AllowExec          string            `help:"Comma-separated absolute paths of programs that requests may start as pools." name:"allow-exec" setting:"" placeholder:"PATHS"`
+	CORS               string            `help:"Comma-separated origins whose pages may send requests from a browser, such as https://app.example.com; * for all." name:"cors" setting:"" placeholder:"ORIGINS"`
+	Hosts              string            `help:"Comma-separated host names that a server without a key accepts, besides IP addresses and names that public DNS does not resolve." name:"hosts" setting:"" placeholder:"NAMES"`
+	Dashboard          bool              `help:"Serve the web console at /dashboard." default:"true" setting:""`
+	DashboardDir       string            `help:"Directory of the console's files, for those who develop it; default: the files in the program." setting:"" placeholder:"DIR"`
+	TraceURL           string            `help:"Collector that gets traces by OTLP over HTTP, such as http://localhost:4318/v1/traces; default: none." name:"trace-url" setting:"" placeholder:"URL"`
+	TraceShare         float64           `help:"Share of requests to trace if their clients do not decide it, from 0 to 1." name:"trace-share" setting:"" placeholder:"SHARE"`
+	LogFormat          string            `help:"text or json." enum:"text,json" default:"text" setting:""`
+	LogLevel           string            `help:"debug, info, warn or error." enum:"debug,info,warn,error" default:"info" setting:""`
+	Insecure           bool              `help:"Allow other machines to connect without a key." setting:""`
+	StopWithStdin      bool              `help:"Stop when standard input closes, so that a private server ends with the program that started it."`
 }
 
 // Help is shown by serve --help.
@@ -195,6 +196,7 @@ type serviceOptions struct {
 	corsOrigins       []string
 	hosts             []string
 	embedder          embedding.Prefixed
+	oldEmbedder       embedding.Prefixed
 	facts             server.FactFinder // nil: none
 	pools             []pool.Definition
 	allowExec         []string
@@ -251,6 +253,9 @@ func (c *serveCmd) run(s *session, open opener, exit func(code int)) error {
 		}
 	}
 	if options.embedder, err = c.Embedding.embedder(s.Ctx, logger); err != nil {
+		return err
+	}
+	if options.oldEmbedder, err = c.OldEmbedding.embedder(s.Ctx, logger); err != nil {
 		return err
 	}
 	if options.facts, err = c.LLM.finder(logger); err != nil {

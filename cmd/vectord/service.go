@@ -33,7 +33,8 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 		o.certificate.register(metrics)
 	}
 	n, err := node.Open(node.Config{DataDir: o.dataDir, MemoryLimit: o.memoryLimit, Logger: o.logger, Metrics: metrics,
-		Tracer: o.tracer, SnapshotDir: o.snapshotDir, SnapshotURLs: o.snapshotURLs, WebhookURLs: o.webhookURLs, Embedder: o.embedder, Pools: o.pools,
+		Tracer: o.tracer, SnapshotDir: o.snapshotDir, SnapshotURLs: o.snapshotURLs, WebhookURLs: o.webhookURLs, Embedder: o.embedder,
+		OldEmbedder: o.oldEmbedder, Pools: o.pools,
 		AllowExec: o.allowExec, Cluster: o.cluster, Ledger: o.ledger, SetHeapLimit: func(bytes int64) { debug.SetMemoryLimit(bytes) }})
 	if err != nil {
 		return services{}, nil, err

@@ -93,6 +93,17 @@ func (x collections) DeleteVectorName(ctx context.Context, collection, name stri
 	})
 }
 
+func (x collections) ChangeModel(ctx context.Context, collection string, c api.ModelChange) error {
+	_, err := call(ctx, x.g, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, x.next.ChangeModel(ctx, collection, c)
+	})
+	return err
+}
+
+func (x collections) CancelModelChange(ctx context.Context, collection string) (bool, error) {
+	return call(ctx, x.g, func(ctx context.Context) (bool, error) { return x.next.CancelModelChange(ctx, collection) })
+}
+
 // Points returns a guarded api.Points.
 func (g *Guard) Points(next api.Points) api.Points { return points{g, next} }
 

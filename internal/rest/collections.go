@@ -457,6 +457,7 @@ type infoJSON struct {
 	Recall          recallJSON                     `json:"recall,omitempty"`         // not in Qdrant's API
 	Models          map[string]api.CollectionModel `json:"models,omitempty"`         // not in Qdrant's API
 	PendingWrites   []api.PendingWrite             `json:"pending_writes,omitempty"` // not in Qdrant's API
+	ModelChange     *api.ModelChangeProgress       `json:"model_change,omitempty"`   // not in Qdrant's API
 }
 
 type warningJSON struct {
@@ -466,7 +467,7 @@ type warningJSON struct {
 func infoOf(info api.CollectionInfo) infoJSON {
 	out := infoJSON{Status: info.Status, OptimizerStatus: OptimizerStatus(info.Problem), Points: info.Points, Indexed: info.IndexedVectors,
 		Segments: info.Config.Params.ShardNumber, Config: info.Config, Fields: info.Fields, Recall: info.Recall,
-		Models: info.Models, PendingWrites: info.PendingWrites}
+		Models: info.Models, PendingWrites: info.PendingWrites, ModelChange: info.ModelChange}
 	out.Config.Quantization = QuantizationInEffect(info.Config.Quantization)
 	for _, text := range Warnings(&info) {
 		out.Warnings = append(out.Warnings, warningJSON{text})
@@ -476,7 +477,7 @@ func infoOf(info api.CollectionInfo) infoJSON {
 
 func (i *infoJSON) info() (api.CollectionInfo, error) {
 	out := api.CollectionInfo{Status: i.Status, Points: i.Points, IndexedVectors: i.Indexed, Config: i.Config,
-		Fields: i.Fields, Recall: i.Recall, Models: i.Models, PendingWrites: i.PendingWrites}
+		Fields: i.Fields, Recall: i.Recall, Models: i.Models, PendingWrites: i.PendingWrites, ModelChange: i.ModelChange}
 	if status, ok := i.OptimizerStatus.(map[string]any); ok {
 		out.Problem, _ = status["error"].(string)
 	}

@@ -30,6 +30,7 @@ type Catalog struct {
 	// other collections, which may be many, need no maintenance and add nothing to metrics.
 	used        map[uint32]*Collection
 	unready     map[uint32]*Collection // collections with payload indexes that are still being built
+	changing    map[uint32]*Collection // see ChangingModels
 	distributed map[uint32]*Collection // see AllDistributed
 	staged      map[uint32]string      // names of the staged collections, see StagedName
 	teams       map[string]api.ShardPlacement
@@ -77,7 +78,7 @@ func AliasKey(name string) string { return MetaAliasPrefix + name }
 func New() *Catalog {
 	return &Catalog{Collections: map[string]*Collection{}, byID: map[uint32]*Collection{}, Aliases: map[string]string{},
 		used: map[uint32]*Collection{}, unready: map[uint32]*Collection{}, distributed: map[uint32]*Collection{},
-		staged: map[uint32]string{}, teams: map[string]api.ShardPlacement{}, Next: Counters{Collection: 1, Shard: 1}}
+		changing: map[uint32]*Collection{}, staged: map[uint32]string{}, teams: map[string]api.ShardPlacement{}, Next: Counters{Collection: 1, Shard: 1}}
 }
 
 // Resolve returns the collection with this name or alias. It returns ErrReplaced in the DB of a
@@ -154,6 +155,9 @@ func (c *Catalog) set(col *Collection) {
 	} else {
 		delete(c.unready, col.ID)
 	}
+	if delete(c.changing, col.ID); col.ChangingModel() {
+		c.changing[col.ID] = col
+	}
 }
 
 // Use marks a collection as used, which means that it has had points. It does nothing if the
@@ -171,6 +175,7 @@ func (c *Catalog) forget(id uint32) {
 	delete(c.byID, id)
 	delete(c.used, id)
 	delete(c.unready, id)
+	delete(c.changing, id)
 	delete(c.staged, id)
 	c.forgetDistributed(id)
 }
@@ -212,6 +217,13 @@ func (c *Catalog) Building() []*Collection {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return slices.Collect(maps.Values(c.unready))
+}
+
+// ChangingModels returns the ids of the collections whose model is changing, in ascending order.
+func (c *Catalog) ChangingModels() []uint32 {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return slices.Sorted(maps.Keys(c.changing))
 }
 
 // StagedName returns a name for a collection that a recovery fills, and that gets its final name

@@ -189,7 +189,28 @@ type Collection struct {
 	// Revision increases with each change of a collection that is distributed or being spread. In the
 	// DB of a shard, it is the revision that this DB applied last (see Follow).
 	Revision uint64
+	// Switches has the state of changes of the model that is not part of the configuration.
+	Switches ModelSwitches
 }
+
+// ModelSwitches records how the models of a collection have changed.
+type ModelSwitches struct {
+	// Names has one vector name for each switch so far, the oldest first.
+	Names []string `json:"names,omitempty"`
+	// StaleAt is the index of the last entry after which passages of memories may have vectors of a
+	// former model. 0: all were embedded again.
+	StaleAt uint64 `json:"stale_at,omitempty"`
+	ModelTrouble
+}
+
+// ModelTrouble says why a change of the model cannot go on.
+type ModelTrouble struct {
+	Problem     string `json:"problem,omitempty"`
+	WithoutText int    `json:"without_text,omitempty"` // points; 0: the problem is another one
+}
+
+// ChangingModel reports whether a change of a model has work left.
+func (c *Collection) ChangingModel() bool { return c.Change != nil || c.Switches.StaleAt != 0 }
 
 // ShardOf returns the shard that keeps the point.
 func (c *Collection) ShardOf(id api.PointID) *shard.Shard { return c.Shards[c.ShardIndex(id)] }
@@ -212,6 +233,8 @@ type Meta struct {
 	Resharding *Resharding          `json:"resharding,omitempty"`
 	Earlier    []Layout             `json:"earlier,omitempty"`
 	Revision   uint64               `json:"revision,omitempty"`
+
+	Switches ModelSwitches `json:"model_switches,omitzero"`
 }
 
 // ShardMeta is the stored form of a shard.
@@ -224,7 +247,7 @@ type ShardMeta struct {
 func (c *Collection) Meta() Meta {
 	m := Meta{ID: c.ID, Name: c.Name, Config: c.Config, Numbers: c.Numbers,
 		NextNumber: c.NextNumber, NextField: c.NextField, Placement: c.Placement, Resharding: c.Resharding,
-		Earlier: c.Earlier, Revision: c.Revision}
+		Earlier: c.Earlier, Revision: c.Revision, Switches: c.Switches}
 	for _, d := range c.Fields {
 		m.Fields = append(m.Fields, d.Meta)
 	}
@@ -239,7 +262,7 @@ func (c *Collection) Meta() Meta {
 func (m *Meta) Collection(shape *schema.Shape) (*Collection, error) {
 	c := &Collection{ID: m.ID, Name: m.Name,
 		Schema: schema.Schema{Shape: shape, NextNumber: m.NextNumber, NextField: m.NextField}, Placement: m.Placement,
-		Resharding: m.Resharding, Earlier: m.Earlier, Revision: m.Revision}
+		Resharding: m.Resharding, Earlier: m.Earlier, Revision: m.Revision, Switches: m.Switches}
 	for _, fm := range m.Fields {
 		d, err := payloadindex.NewSpec(fm)
 		if err != nil {

@@ -48,26 +48,30 @@ const (
 	KindCreateVectorName   Kind = 13
 	KindDeleteVectorName   Kind = 14
 	// 15 is the kind of all commands for the scheduler, see engine.OtherGroup.
-	KindWriteWithResult Kind = 16
-	KindSetVersion      Kind = 17 // first kind of version 2
-	KindPlaceShard      Kind = 18
-	KindFollow          Kind = 19
-	KindPutTeam         Kind = 20 // first kind of version 3
-	KindDeleteTeam      Kind = 21
-	KindDeliver         Kind = 22
-	KindReshard         Kind = 23 // first kind of version 6
-	KindStepReshard     Kind = 24
-	KindMigrationBatch  Kind = 25
-	KindForward         Kind = 26 // like KindDeliver, for outbox messages that were meant for a replaced shard
-	KindMarkLeaving     Kind = 27 // first kind of version 9
-	KindStepStaged      Kind = 28
-	KindRecoverGroup    Kind = 29
-	KindSetTime         Kind = 30
-	KindFilteredWrite   Kind = 31
-	KindContinueWrite   Kind = 32
-	KindSpread          Kind = 33 // first kind of version 11
-	KindMarkJoining     Kind = 34
-	KindRecordModel     Kind = 35 // first kind of version 12
+	KindWriteWithResult  Kind = 16
+	KindSetVersion       Kind = 17 // first kind of version 2
+	KindPlaceShard       Kind = 18
+	KindFollow           Kind = 19
+	KindPutTeam          Kind = 20 // first kind of version 3
+	KindDeleteTeam       Kind = 21
+	KindDeliver          Kind = 22
+	KindReshard          Kind = 23 // first kind of version 6
+	KindStepReshard      Kind = 24
+	KindMigrationBatch   Kind = 25
+	KindForward          Kind = 26 // like KindDeliver, for outbox messages that were meant for a replaced shard
+	KindMarkLeaving      Kind = 27 // first kind of version 9
+	KindStepStaged       Kind = 28
+	KindRecoverGroup     Kind = 29
+	KindSetTime          Kind = 30
+	KindFilteredWrite    Kind = 31
+	KindContinueWrite    Kind = 32
+	KindSpread           Kind = 33 // first kind of version 11
+	KindMarkJoining      Kind = 34
+	KindRecordModel      Kind = 35 // first kind of version 12
+	KindBeginModelChange Kind = 36
+	KindStepModelChange  Kind = 37
+	KindEmbedded         Kind = 38
+	KindSwitchedWrite    Kind = 39 // KindWrite or KindWriteWithResult, for a collection whose model has changed
 )
 
 // Version returns the version of commands that introduced the kind. Nodes that support this version
@@ -102,6 +106,8 @@ type Write struct {
 	// Result, if not empty, is stored with the idempotency record. If a client repeats the request,
 	// the client gets the same result again. Apply does not interpret the result.
 	Result []byte
+	// Switches is how often the collection had switched a model when the write was prepared.
+	Switches int
 }
 
 // Separate reports whether an operation needs commands of its own. All consecutive operations of a
@@ -143,7 +149,10 @@ func Split(b []byte) (Kind, []byte, error) {
 
 // Append encodes the command.
 func (w *Write) Append(dst []byte) ([]byte, error) {
-	if len(w.Result) > 0 {
+	if w.Switches > 0 {
+		dst = binary.AppendUvarint(appendKind(dst, KindSwitchedWrite), w.Switches)
+		dst = binary.AppendBytes(dst, w.Result)
+	} else if len(w.Result) > 0 {
 		dst = binary.AppendBytes(appendKind(dst, KindWriteWithResult), w.Result)
 	} else {
 		dst = appendKind(dst, KindWrite)
@@ -251,6 +260,17 @@ func DecodeWriteWithResult(b []byte) (*Write, error) {
 		r.Fail(errors.New("there is no answer"))
 	}
 	return readWrite(&r, result)
+}
+
+// DecodeSwitchedWrite reads the body of a write with a number of switches.
+func DecodeSwitchedWrite(b []byte) (*Write, error) {
+	r := binary.Reader{Rest: b}
+	switches := r.Int()
+	w, err := readWrite(&r, bytes.Clone(r.Bytes()))
+	if err == nil {
+		w.Switches = switches
+	}
+	return w, err
 }
 
 func readWrite(r *binary.Reader, result []byte) (*Write, error) {

@@ -150,6 +150,29 @@ func FuzzDecodeDelivery(f *testing.F) {
 	})
 }
 
+func FuzzDecodeSwitchedWrite(f *testing.F) {
+	for _, result := range []string{"", "r"} {
+		b, err := (&Write{Collection: 1, Shard: 2, Switches: 3, Result: []byte(result)}).Append(nil)
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(b[2:])
+	}
+	f.Fuzz(func(t *testing.T, body []byte) {
+		w, err := DecodeSwitchedWrite(body)
+		if err != nil || w.Switches == 0 {
+			return
+		}
+		again, err := w.Append(nil)
+		if err != nil {
+			return
+		}
+		if w2, err := DecodeSwitchedWrite(again[2:]); err != nil || w2.Switches != w.Switches || !bytes.Equal(w2.Result, w.Result) {
+			t.Fatalf("%x was decoded, its encoding was not: %v", body, err)
+		}
+	})
+}
+
 func FuzzDecodeMigrationBatch(f *testing.F) {
 	b, err := AppendMigrationBatch(nil, &logentry.MigrationBatch{From: 1, After: logentry.BatchID{2},
 		Copied:     logentry.Copied{Last: logentry.BatchID{3}, Step: 4, Complete: true, Rows: []byte("r"), Changes: []byte("c")},

@@ -36,16 +36,46 @@ func (w *Write) EmbedPassages(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		ends := text.Split(m.Text, func(passage string) bool { return !e.Truncates(passage, false) })
-		if len(ends) == 1 {
-			continue
-		}
-		item.truncated = len(ends) > api.MaxMemoryPassages
-		if item.passages, err = embedPassages(ctx, e, spec, m.Text, ends[:min(len(ends), api.MaxMemoryPassages)]); err != nil {
+		if item.passages, item.truncated, err = PassagesOf(ctx, e, spec, m.Text); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// PassagesOf splits a text and embeds its passages. It returns nil if the model reads the whole
+// text at once. truncated says that the text has more passages than a memory may have.
+func PassagesOf(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, s string) (_ *relevance.Passages, truncated bool, err error) {
+	ends := split(e, s)
+	if len(ends) == 1 {
+		return nil, false, nil
+	}
+	p, err := embedPassages(ctx, e, spec, s, ends[:min(len(ends), api.MaxMemoryPassages)])
+	return p, len(ends) > api.MaxMemoryPassages, err
+}
+
+// IsLong reports whether a text has several passages for a model.
+func IsLong(e schema.Embedder, s string) bool { return len(split(e, s)) > 1 }
+
+func split(e schema.Embedder, s string) (ends []int) {
+	return text.Split(s, func(passage string) bool { return !e.Truncates(passage, false) })
+}
+
+// OutdatedText returns the text of a memory, unless its passages come from the model of the spec.
+// It returns "" for other points. hasPassages says that it has those of another model.
+func OutdatedText(object []byte, spec *vectorindex.Spec) (_ string, hasPassages bool) {
+	parsed, err := payload.Parse(object)
+	if err != nil {
+		return "", false
+	}
+	defer parsed.Close()
+	s, _ := parsed.Root.Get("text").Text()
+	_, isMemory := parsed.Root.Get("kind").Text()
+	model, hasPassages := parsed.Root.Get(relevance.PassagesKey, "model").Text()
+	if !isMemory || hasPassages && string(model) == spec.PassageModel(spec.Model) {
+		return "", false
+	}
+	return string(s), hasPassages
 }
 
 func embedPassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, s string, ends []int) (*relevance.Passages, error) {

@@ -185,6 +185,21 @@ func (f *Indexes) Remove(slot uint32, vectors ...uint16) {
 	}
 }
 
+// Lacking returns the slots that have a vector with one number and none with another. It also
+// returns how many slots have the first.
+func (f *Indexes) Lacking(has, lacks uint16) (slots *roaring.Bitmap, having int) {
+	f.RLock()
+	defer f.RUnlock()
+	if f.having[has] == nil {
+		return roaring.New(), 0
+	}
+	slots = f.having[has].Clone()
+	if f.having[lacks] != nil {
+		slots.AndNot(f.having[lacks])
+	}
+	return slots, int(f.having[has].GetCardinality())
+}
+
 // Apply applies the steps of a batch that was committed. The caller holds the lock.
 func (f *Indexes) Apply(steps []Step) {
 	for i := range steps {

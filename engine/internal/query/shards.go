@@ -285,6 +285,9 @@ func (s Shards) AddInfo(ctx context.Context, info *api.CollectionInfo) error {
 	}
 	info.IndexBytes = map[string]int64{}
 	for _, spec := range s.Collection.Specs {
+		if spec.Hidden {
+			continue
+		}
 		if bytes, ok := indexBytes(infos, spec.Name); ok {
 			info.IndexBytes[spec.Name] = bytes
 		}

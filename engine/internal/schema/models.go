@@ -97,6 +97,7 @@ func (m Models) Default(size int) string {
 // limit.
 func (m Models) Choose(v *api.VectorParams) {
 	v.Model, v.TokensMax, v.Fingerprint = m.Default(v.Size), 0, nil
+	v.Label, v.Next = "", nil
 	if at := m.index(v.Model); at >= 0 {
 		v.TokensMax = m[at].TokensMax()
 	}
@@ -127,6 +128,18 @@ func (m Models) Describe(info *api.CollectionInfo) {
 		info.Models[name] = api.CollectionModel{Name: v.Model, TokensMax: v.TokensMax}
 	}
 	info.Config = Models(nil).ChooseAll(info.Config)
+}
+
+// Named returns the model with a name.
+func (m Models) Named(name string) (Embedder, error) {
+	if at := m.index(name); at >= 0 {
+		return m[at], nil
+	}
+	return nil, m.unknown(name)
+}
+
+func (m Models) unknown(name string) error {
+	return api.Errorf(api.KindUnsupported, "model %q makes no dense vectors here, expected one of %s", name, m.names())
 }
 
 func (m Models) index(name string) int {
@@ -179,8 +192,7 @@ func (m Models) named(d *api.Document, spec *vectorindex.Spec) (Embedder, error)
 			"text: model %q embeds the texts of this collection, and the server was started without it; its models are %s",
 			name, m.names())
 	case at < 0:
-		return nil, api.Errorf(api.KindUnsupported, "model %q makes no dense vectors here, expected one of %s",
-			name, m.names())
+		return nil, m.unknown(name)
 	case m[at].Dim() != spec.Dim:
 		return nil, api.Errorf(api.KindInvalid,
 			"Vector dimension error: expected dim: %d, got %d, which model %q makes", spec.Dim, m[at].Dim(), name)

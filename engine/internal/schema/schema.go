@@ -48,12 +48,16 @@ type Shape struct {
 	Config  api.CollectionConfig
 	Numbers map[string]uint16   // vector names to the numbers that stand for them in storage
 	Specs   []*vectorindex.Spec // by ascending number
+	Change  *Change             // nil: no vectors are being embedded again
 }
 
 func newShape(config api.CollectionConfig, numbers map[string]uint16) (*Shape, error) {
 	s := &Shape{Config: config, Numbers: numbers}
 	var err error
-	s.Specs, err = vectorindex.Specs(&s.Config, numbers)
+	if s.Specs, err = vectorindex.Specs(&s.Config, numbers); err != nil {
+		return nil, err
+	}
+	s.Change, err = newChange(s)
 	return s, err
 }
 

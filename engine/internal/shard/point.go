@@ -54,13 +54,15 @@ func (s *Shard) Lookup(_ context.Context, r *Request, rows storage.Reader, _ []a
 // Vector returns the point's vector for the vector name of spec, in the form in which it is
 // compared. ok is false if the point has no such vector.
 func (p *Point) Vector(spec *vectorindex.Spec) (v api.Vector, ok bool, err error) {
-	if !slices.Contains(p.Vectors, spec.Number) {
-		return v, false, nil
-	}
-	if p.Record == nil {
+	switch {
+	case !slices.Contains(p.Vectors, spec.Number):
+	case p.Record == nil:
 		v, ok, err = spec.Read(p.rows, p.shard.ID, p.row.Slot)
-	} else {
+	default:
 		v, ok = VectorNamed(p.Record.Vectors, spec.Name)
+	}
+	if !ok && err == nil && p.Record == nil && p.shard.wasReplaced(spec) {
+		return v, false, errReplaced
 	}
 	v.Values = spec.Compared(v.Values)
 	return v, ok, err
@@ -145,7 +147,7 @@ func (s *Shard) readVectors(q *Request, rows storage.Reader, row storage.PointRo
 	vectors := api.Vectors{}
 	for _, number := range row.Vectors {
 		spec := q.Schema.SpecOf(number)
-		if spec == nil || !q.Selection.WantsVector(spec.Name) {
+		if spec == nil || spec.Hidden || !q.Selection.WantsVector(spec.Name) {
 			continue
 		}
 		v, ok, err := spec.Read(rows, s.ID, row.Slot)
@@ -159,6 +161,9 @@ func (s *Shard) readVectors(q *Request, rows storage.Reader, row storage.PointRo
 			return nil, err
 		}
 		vectors = append(vectors, api.NamedVector{Name: spec.Name, Vector: v})
+	}
+	if s.replaced.Load() != 0 && slices.ContainsFunc(q.Schema.Specs, s.wasReplaced) {
+		return nil, errReplaced
 	}
 	slices.SortFunc(vectors, func(a, b api.NamedVector) int { return strings.Compare(a.Name, b.Name) })
 	return vectors, nil

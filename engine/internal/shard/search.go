@@ -129,7 +129,7 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 	}
 	v := shard.VectorsOf(s.Spec.Number)
 	if v == nil {
-		return nil, api.NoVectorName(s.Spec.Name) // the name was just dropped
+		return nil, shard.dropped(s.Spec)
 	}
 	removals := shard.removals(v, s.Filter != nil)
 	var err error

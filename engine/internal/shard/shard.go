@@ -38,13 +38,14 @@ type Shard struct {
 	expiry    expiry
 	// vectors is ordered by number. Apply replaces the slice when a vector name is added or
 	// dropped.
-	vectors atomic.Pointer[[]*Vectors]
-	feed    vectorindex.Feed
-	filters payloadindex.Cache
-	Fields  payloadindex.Indexes
-	Points  atomic.Int64
-	payload atomic.Int64 // approximate bytes of all payloads, see Info
-	used    bool         // had points at some time since the start; only Apply uses it
+	vectors  atomic.Pointer[[]*Vectors]
+	replaced atomic.Uint32 // one more than the number in the last call of ReplaceName
+	feed     vectorindex.Feed
+	filters  payloadindex.Cache
+	Fields   payloadindex.Indexes
+	Points   atomic.Int64
+	payload  atomic.Int64 // approximate bytes of all payloads, see Info
+	used     bool         // had points at some time since the start; only Apply uses it
 	// through is a log index. The state in memory reflects all changes up to this index.
 	through atomic.Uint64
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/RoaringBitmap/roaring/v2"
 
-	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
@@ -149,7 +148,7 @@ func (s *Shard) evidence(ctx context.Context, q Search, r relevance.Round, settl
 		nearest: vectorindex.Query{Vector: q.Vector.Values}, rescoring: rescorings.Get().(*rescoring)}
 	defer a.release()
 	if a.vectors == nil {
-		return f, api.NoVectorName(q.Spec.Name) // the name was just dropped
+		return f, s.dropped(q.Spec)
 	}
 	// A round compares about a hundred vectors. If they are not cached, reading them takes longer
 	// than all the rest, and the error of fine codes is far below that of the weights.

@@ -503,7 +503,10 @@ func (w *Writer) setPayload(id api.PointID, row storage.PointRow, payload []byte
 	w.batch.PutPoint(s.ID, id, row)
 	w.batch.PutSlot(s.ID, row.Slot, storage.SlotRow{ID: id, Version: w.index, Expires: row.Expires, Vectors: row.Vectors})
 	w.step(slotStep{kind: slotKept, slot: row.Slot, point: slotPoint{id, w.index}})
-	return w.reindex(&old, &row)
+	if err := w.reindex(&old, &row); err != nil {
+		return err
+	}
+	return w.dropOutdated(id, row, old.Payload)
 }
 
 // setExpiry changes when a point expires; 0 means never.
@@ -539,7 +542,7 @@ func (w *Writer) deleteVectors(id api.PointID, row storage.PointRow, numbers []u
 }
 
 // move puts the point into a new slot. The point gets the given vectors, and keeps its own vectors
-// for which keep returns true.
+// for which keep returns true. A hidden vector goes with the vector that it was to replace.
 //
 // The row may list a vector that does not exist, because earlier releases could give the number of
 // a dropped name to another one after a backup was restored. An error would stop every replica,
@@ -548,7 +551,7 @@ func (w *Writer) move(id api.PointID, row storage.PointRow, vectors api.Vectors,
 	keep func(number uint16) bool) error {
 	for _, number := range row.Vectors {
 		spec := w.schema.SpecOf(number)
-		if spec == nil || !keep(number) {
+		if spec == nil || !keep(number) || spec.Hidden && !keep(w.schema.Change.From.Number) {
 			continue
 		}
 		v, ok, err := spec.Read(w.batch.Reader, w.changes.shard.ID, row.Slot)

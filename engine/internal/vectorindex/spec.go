@@ -1,9 +1,12 @@
 package vectorindex
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
@@ -25,6 +28,10 @@ type Spec struct {
 	TokensMax   int                  // of Model when the vector name was created; 0: none, or unknown
 	Fingerprint api.ModelFingerprint // of Model; nil: no text was stored yet
 
+	// Hidden is true for the vectors that will replace others when their model has changed.
+	Hidden bool
+
+	label        string // see api.VectorParams.Label
 	datatype     string
 	quantization api.Quantization
 	thresholdKiB int // no graph is built for fewer KiB of vectors; 0: never
@@ -40,6 +47,7 @@ func Specs(config *api.CollectionConfig, numbers map[string]uint16) ([]*Spec, er
 		} else if v, ok := config.Params.Vectors[name]; ok {
 			s.Dim, s.Distance, s.datatype, s.OnDisk = v.Size, v.Distance, v.Datatype, v.OnDisk != nil && *v.OnDisk
 			s.Model, s.TokensMax, s.Fingerprint = v.Model, v.TokensMax, v.Fingerprint
+			s.label = v.Label
 			if v.Multi != nil {
 				s.Kind = api.MultiVector
 			}
@@ -60,6 +68,12 @@ func Specs(config *api.CollectionConfig, numbers map[string]uint16) ([]*Spec, er
 			return nil, fmt.Errorf("the vector name %q has the number %d and no settings", name, s.Number)
 		}
 		specs = append(specs, s)
+		if next := config.Params.Vectors[name].Next; next != nil {
+			hidden := *s
+			hidden.Name, hidden.Number, hidden.Hidden, hidden.Dim = hiddenName(name, next.Number), next.Number, true, next.Size
+			hidden.Model, hidden.TokensMax, hidden.Fingerprint = next.Model, next.TokensMax, next.Fingerprint
+			specs = append(specs, &hidden)
+		}
 	}
 	slices.SortFunc(specs, func(a, b *Spec) int { return int(a.Number) - int(b.Number) })
 	return specs, nil
@@ -71,7 +85,20 @@ func (s *Spec) PassageModel(name string) string {
 	if s.Fingerprint == nil {
 		return name
 	}
-	return s.Model
+	return cmp.Or(s.label, s.Model)
+}
+
+// hiddenName returns the name of hidden vectors. The names of clients have no slash.
+func hiddenName(name string, number uint16) string { return fmt.Sprintf("%s/%d", name, number) }
+
+// CutHiddenName returns the parts of the name of hidden vectors. ok is false for other names.
+func CutHiddenName(hidden string) (name string, number uint16, ok bool) {
+	name, digits, ok := strings.Cut(hidden, "/")
+	if !ok {
+		return "", 0, false
+	}
+	n, err := strconv.ParseUint(digits, 10, 16)
+	return name, uint16(n), err == nil
 }
 
 // Compare returns the function that compares a query with stored vectors. The distances are always

@@ -285,6 +285,14 @@ func (m *Model) CreateVectorName(_ context.Context, collection, name string, v a
 	return api.UpdateResult{OperationID: m.operations}, nil
 }
 
+// ChangeModel refuses, because a Model embeds no texts.
+func (m *Model) ChangeModel(context.Context, string, api.ModelChange) error {
+	return api.Errorf(api.KindUnsupported, "there are no models")
+}
+
+// CancelModelChange finds nothing to cancel.
+func (m *Model) CancelModelChange(context.Context, string) (bool, error) { return false, nil }
+
 // DeleteVectorName removes a named vector from the configuration and from all points.
 func (m *Model) DeleteVectorName(_ context.Context, collection, name string) (api.UpdateResult, error) {
 	m.mu.Lock()

@@ -1,0 +1,146 @@
+package shard
+
+import (
+	"encoding/json"
+	"slices"
+
+	"github.com/zeebo/xxh3"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/relevance"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/storage"
+)
+
+// This file has the part of a shard in a change of the model, see engine/modelchange.go.
+
+// Embedded is what a new model has made of the text of a point. Its JSON form is part of the log's
+// format.
+type Embedded struct {
+	ID   api.PointID `json:"id"`
+	Text uint64      `json:"text,string"` // XXH3 of the text
+	// Vector is the hidden vector, as binary.AppendFloat32s encodes it. Without it, Passages replaces
+	// the passages of a memory. If that is missing too, the memory needs none any more.
+	Vector   []byte          `json:"vector,omitempty"`
+	Passages json.RawMessage `json:"passages,omitempty"`
+}
+
+var (
+	memoryTextPath, _ = payload.ParsePath("text")
+	passagesPaths, _  = payload.ParsePaths([]string{relevance.PassagesKey})
+)
+
+// StoreEmbedded stores the results of the model of a spec. It skips points that were deleted or
+// have another text now. It returns how many of the results fit in the command.
+func (w *Writer) StoreEmbedded(spec *vectorindex.Spec, all []Embedded) (done int, refusal, err error) {
+	for i := range all {
+		if i > 0 && w.exceeds(w.all.begun, w.Limit) {
+			return i, nil, nil
+		}
+		e := &all[i]
+		row, ok, _, err := w.point(e.ID)
+		switch {
+		case err != nil || !ok:
+		case spec.Hidden:
+			refusal, err = w.storeHidden(e, row)
+		case slices.Contains(row.Vectors, spec.Number):
+			err = w.storePassages(e, row)
+		}
+		if refusal == nil {
+			refusal, err = w.outcome(e.ID, err)
+		}
+		if refusal != nil || err != nil {
+			return 0, refusal, err
+		}
+	}
+	return len(all), nil, nil
+}
+
+func (w *Writer) storeHidden(e *Embedded, row storage.PointRow) (refusal, err error) {
+	c := w.schema.Change
+	if !slices.Contains(row.Vectors, c.From.Number) || slices.Contains(row.Vectors, c.To.Number) ||
+		xxh3.HashString(schema.TextAt(row.Payload, c.Field)) != e.Text {
+		return nil, nil
+	}
+	r := binary.Reader{Rest: e.Vector}
+	vectors := api.Vectors{{Name: c.To.Name, Vector: api.Dense(r.Float32s())}}
+	if refusal := w.schema.CheckVectors(vectors); refusal != nil {
+		return refusal, nil
+	}
+	return nil, w.setVectors(e.ID, row, vectors)
+}
+
+// storePassages replaces the passages of a memory. If the payload has no room for the new ones, the
+// memory is left without any.
+func (w *Writer) storePassages(e *Embedded, row storage.PointRow) error {
+	if xxh3.HashString(schema.TextAt(row.Payload, memoryTextPath)) != e.Text {
+		return nil
+	}
+	object, err := payload.DeleteKeys(row.Payload, passagesPaths)
+	if err != nil {
+		return err
+	}
+	if len(e.Passages) > 0 {
+		given := slices.Concat([]byte(`{"`+relevance.PassagesKey+`":`), e.Passages, []byte("}"))
+		if with, fits, err := payload.SetKeys(object, given, nil, api.MaxPayloadBytes); err != nil {
+			return err
+		} else if fits {
+			object = with
+		}
+	}
+	return w.setPayload(e.ID, row, payload.Valid(object))
+}
+
+// dropOutdated deletes the hidden vector of a point whose payload has just got another text.
+func (w *Writer) dropOutdated(id api.PointID, row storage.PointRow, oldPayload []byte) error {
+	c := w.schema.Change
+	if c == nil || !slices.Contains(row.Vectors, c.To.Number) {
+		return nil
+	}
+	if text := schema.TextAt(row.Payload, c.Field); text == "" || text == schema.TextAt(oldPayload, c.Field) {
+		return nil
+	}
+	return w.deleteVectors(id, row, []uint16{c.To.Number})
+}
+
+// AllEmbedded reports whether no point of a shard lacks its hidden vector. It includes the changes
+// that are not committed yet, because replicas end their commits at different entries.
+func (c *Changes) AllEmbedded(s *Shard, change *schema.Change) bool {
+	from, to := change.From.Number, change.To.Number
+	lacking, _ := s.Fields.Lacking(from, to)
+	if of := c.byShard[s.ID]; of != nil {
+		for _, step := range of.steps {
+			if step.kind == slotFreed {
+				lacking.Remove(step.slot)
+			} else if step.kind == slotFilled && slices.Contains(step.numbers, from) && !slices.Contains(step.numbers, to) {
+				lacking.Add(step.slot)
+			}
+		}
+	}
+	return lacking.IsEmpty()
+}
+
+// ReplaceName is DropName for vectors that others replace under the same name. Reads that still
+// use the old ones are repeated.
+func (s *Shard) ReplaceName(number uint16) (release func()) {
+	s.replaced.Store(uint32(number) + 1)
+	return s.DropName(number)
+}
+
+// errReplaced makes the Coordinator repeat a read with the latest schema.
+var errReplaced = api.Refuse(api.KindConflict, api.CodeShardReplaced, "the collection has switched to another model")
+
+func (s *Shard) wasReplaced(spec *vectorindex.Spec) bool {
+	return s.replaced.Load() == uint32(spec.Number)+1
+}
+
+// dropped returns the error for a read of vectors that were just dropped.
+func (s *Shard) dropped(spec *vectorindex.Spec) error {
+	if s.wasReplaced(spec) {
+		return errReplaced
+	}
+	return api.NoVectorName(spec.Name)
+}

@@ -1,0 +1,268 @@
+package engine
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/zeebo/xxh3"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/storage"
+)
+
+const (
+	// embeddedPerCommand is how many points the modelChanger reads and embeds at a time.
+	embeddedPerCommand = 32
+	// scannedPerStep is how many points it reads with one iterator when it looks for passages.
+	scannedPerStep = 1024
+	// changerPauseMax bounds the pause after a round that has achieved nothing.
+	changerPauseMax = 30 * time.Second
+)
+
+// modelChanger does the leader's part of a change of the model, see modelchange.go. It works on one
+// collection at a time.
+type modelChanger struct {
+	catalog *catalog.Catalog
+	store   *storage.Store
+	models  schema.Models
+	log     *proposer
+	logger  *slog.Logger
+	admit   func(context.Context, *catalog.Collection, []api.Operation) error // see DB.admitWrite
+	now     func() int64
+	changes broadcast // sent when a configuration has changed
+}
+
+// Run continues all changes until ctx ends. Only the leader runs it.
+func (m *modelChanger) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed, began, progress := m.changes.next(), time.Now(), false
+		for _, id := range m.catalog.ChangingModels() {
+			progress = m.advance(ctx, id) || progress
+		}
+		if progress {
+			continue
+		}
+		select {
+		case <-changed:
+		case <-time.After(min(maintenanceInterval+4*time.Since(began), changerPauseMax)):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// changePass is one pass of a modelChanger over a collection.
+type changePass struct {
+	*modelChanger
+	col      *catalog.Collection
+	reported catalog.ModelTrouble
+	progress bool // the pass has changed something
+	// The points that have no text for the new model: their number, and the first of them.
+	withoutText int
+	example     api.PointID
+}
+
+// advance makes one pass over a collection, and reports whether it has achieved something.
+func (m *modelChanger) advance(ctx context.Context, id uint32) bool {
+	// Apply changes the catalog before it commits the points, so read the catalog first.
+	col := m.catalog.Get(id)
+	if _, err := m.log.Barrier(ctx); err != nil || col == nil || !col.ChangingModel() {
+		return false
+	}
+	p := &changePass{modelChanger: m, col: col, reported: col.Switches.ModelTrouble}
+	run := p.embedPassages
+	if col.Change != nil {
+		run = p.embedVectors
+	}
+	if err := run(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, errOvertaken) {
+		// If the report fails too, the next pass repeats it.
+		_ = p.report(ctx, catalog.ModelTrouble{Problem: "the change of the model pauses: " + err.Error()})
+		return false
+	}
+	return p.progress
+}
+
+// report stores why the change cannot go on, so that all nodes show it.
+func (p *changePass) report(ctx context.Context, t catalog.ModelTrouble) error {
+	if t == p.reported {
+		return nil
+	}
+	if p.reported = t; t.Problem != "" {
+		p.logger.Warn("the change of a model cannot go on", "collection", p.col.Name, "error", t.Problem)
+	}
+	return p.step(ctx, stepModelChange{Step: stepReport, ModelTrouble: t})
+}
+
+func (p *changePass) step(ctx context.Context, c stepModelChange) error {
+	c.Collection, c.Number = p.col.ID, hiddenNumber(p.col)
+	return p.log.proposeCatalog(ctx, commands.KindStepModelChange, c)
+}
+
+// embedVectors embeds the points that lack a hidden vector, and then tries to switch.
+func (p *changePass) embedVectors(ctx context.Context) error {
+	c := p.col.Change
+	e, err := p.models.For(&api.Document{}, c.To)
+	if err != nil {
+		return err
+	}
+	for _, s := range p.col.Shards {
+		lacking, _ := s.Fields.Lacking(c.From.Number, c.To.Number)
+		for slots := range slices.Chunk(lacking.ToArray(), embeddedPerCommand) {
+			if err := p.embedPoints(ctx, e, s, s.IDsIn(slots)); err != nil {
+				return err
+			}
+		}
+	}
+	if p.withoutText > 0 {
+		return p.report(ctx, catalog.ModelTrouble{WithoutText: p.withoutText, Problem: fmt.Sprintf(
+			"the change of the model waits for %d points, such as %s, that have no text to embed in the payload key %s: "+
+				"give them one, delete them or their vectors, or cancel the change", p.withoutText, p.example, c.Field)})
+	}
+	if err := p.report(ctx, catalog.ModelTrouble{}); err != nil {
+		return err
+	}
+	if err := p.step(ctx, stepModelChange{Step: stepSwitch}); err != nil {
+		return err
+	}
+	p.logger.Info("a collection has switched to another model", "collection", p.col.Name, "model", c.To.Model)
+	p.progress = true
+	return nil
+}
+
+// embedPoints gives some points of a shard their hidden vectors.
+func (p *changePass) embedPoints(ctx context.Context, e schema.Embedder, s *shard.Shard, ids []api.PointID) error {
+	c := p.col.Change
+	var found []api.PointID
+	var texts []string
+	for _, id := range ids {
+		row, ok, err := p.store.Point(s.ID, id)
+		if err != nil {
+			return err
+		}
+		if !ok || shard.Gone(row, p.now()) || !slices.Contains(row.Vectors, c.From.Number) || slices.Contains(row.Vectors, c.To.Number) {
+			continue
+		}
+		if text := schema.TextAt(row.Payload, c.Field); text != "" {
+			found, texts = append(found, id), append(texts, text)
+		} else {
+			p.noText(id)
+		}
+	}
+	if len(texts) == 0 {
+		return ctx.Err()
+	}
+	vectors, err := e.Embed(ctx, texts)
+	if err != nil && api.KindOf(err) == api.KindUnprocessable {
+		if len(found) == 1 {
+			p.noText(found[0])
+			return nil
+		}
+		if err := p.embedPoints(ctx, e, s, found[:len(found)/2]); err != nil {
+			return err
+		}
+		return p.embedPoints(ctx, e, s, found[len(found)/2:])
+	} else if err != nil {
+		return fmt.Errorf("model %q: %w", e.Name(), err)
+	}
+	results := make([]shard.Embedded, len(found))
+	for i, id := range found {
+		v := api.Dense(slices.Clone(vectors[i]))
+		c.To.Prepare(&v)
+		results[i] = shard.Embedded{ID: id, Text: xxh3.HashString(texts[i]), Vector: binary.AppendFloat32s(nil, v.Values)}
+	}
+	return p.propose(ctx, s, c.To, results)
+}
+
+func (p *changePass) noText(id api.PointID) {
+	if p.withoutText++; p.withoutText == 1 {
+		p.example = id
+	}
+}
+
+// propose stores results of the model of a spec.
+func (p *changePass) propose(ctx context.Context, s *shard.Shard, spec *vectorindex.Spec, results []shard.Embedded) error {
+	for len(results) > 0 {
+		if err := p.admit(ctx, p.col, []api.Operation{{Kind: api.OpUpsert, Points: make([]api.Point, len(results))}}); err != nil {
+			return err
+		}
+		r, err := p.log.proposeJSON(ctx, s.Group, commands.KindEmbedded, storeEmbedded{p.col.ID, s.ID, spec.Number, results})
+		if err != nil {
+			return err
+		}
+		results, p.progress = results[r.Value.(int):], true
+	}
+	if p.progress && p.reported.WithoutText == 0 { // an earlier failure is over
+		return p.report(ctx, catalog.ModelTrouble{})
+	}
+	return nil
+}
+
+// embedPassages replaces the passages of former models, and then ends the change.
+func (p *changePass) embedPassages(ctx context.Context) error {
+	for _, spec := range switchedSpecs(p.col) {
+		e, err := p.models.For(&api.Document{}, spec)
+		if err != nil {
+			return err
+		}
+		for _, s := range p.col.Shards {
+			for from, more := (*api.PointID)(nil), true; more; more = from != nil {
+				if from, err = p.embedSomePassages(ctx, e, spec, s, from); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return p.step(ctx, stepModelChange{Step: stepFinish, StaleAt: p.col.Switches.StaleAt})
+}
+
+// embedSomePassages works on the points from an id on. It returns the id at which to continue, or
+// nil at the end of the shard.
+func (p *changePass) embedSomePassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, s *shard.Shard,
+	from *api.PointID) (next *api.PointID, err error) {
+	if now := p.catalog.Get(p.col.ID); now == nil || now.Change != nil {
+		return nil, errOvertaken
+	}
+	var ids []api.PointID
+	var texts []string
+	scanned := 0
+	err = p.store.ScanPoints(s.ID, from, func(id api.PointID, row storage.PointRow) (bool, error) {
+		if scanned++; scanned > scannedPerStep || len(ids) == embeddedPerCommand {
+			next = &id
+			return false, nil
+		}
+		if slices.Contains(row.Vectors, spec.Number) {
+			if text, had := memories.OutdatedText(row.Payload, spec); text != "" && (had || memories.IsLong(e, text)) {
+				ids, texts = append(ids, id), append(texts, text)
+			}
+		}
+		return true, ctx.Err()
+	})
+	if err != nil {
+		return nil, err
+	}
+	for i, id := range ids { // one command each, because passages are large
+		result := shard.Embedded{ID: id, Text: xxh3.HashString(texts[i])}
+		passages, _, err := memories.PassagesOf(ctx, e, spec, texts[i])
+		if err == nil && passages != nil {
+			result.Passages, err = json.Marshal(passages)
+		}
+		if err == nil {
+			err = p.propose(ctx, s, spec, []shard.Embedded{result})
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return next, nil
+}
