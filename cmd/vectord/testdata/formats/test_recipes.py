@@ -103,7 +103,7 @@ client.close()
             moved = self.follow("pgvector", distance, {int(n): float(d) for n, d in (row.split("|") for row in found.split())})
             self.assertEqual(moved[3]["payload"], {"n": 3, "note": 'a \\ "b",\nc', "meta": {"k": [1]}})
 
-        others = "SELECT '[1,0.5]'::halfvec AS h, '{1:1,3:2}/5'::sparsevec AS s, '{}/5'::sparsevec AS e, B'0101' AS b"
+        others = "SELECT '[1,0.5]'::halfvec AS h, '{1:1,3:2}/5'::sparsevec AS s, '{}/5'::sparsevec AS e, '0101'::bit(4) AS b"
         sql(f"\\copy ({others}) TO 'others.csv' CSV HEADER")
         (point,) = self.load("others.csv", "--vector", "h", "--vector", "s", "--vector", "e", "--vector", "b:bits")
         self.assertEqual([point["vector"][name] for name in "hsb"], [[1, 0.5], {"indices": [0, 2], "values": [1, 2]}, [0, 1, 0, 1]])
