@@ -385,7 +385,7 @@ func TestServeRefuses(t *testing.T) {
 	f("TLS certificate", "--tls-cert", key, "--tls-key", key)
 	f("--memory-limit: 1.0 MiB is too little", "--memory-limit", "1MiB")
 	f("--embed-query-prefix and --embed-passage-prefix require --embed-model", "--embed-query-prefix", "query: ")
-	f("config.json: no such file", "--embed-model", dir)
+	f("config.json: file does not exist", "--embed-model", dir)
 	f("--trace-share requires --trace-url", "--trace-share", "0.1")
 	f("must be from 0 to 1", "--trace-share", "2", "--trace-url", "http://localhost:4318/v1/traces")
 	f("is not the URL of a collector", "--trace-url", "localhost:4318")
