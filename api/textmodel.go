@@ -1,5 +1,11 @@
 package api
 
+import (
+	"encoding/base64"
+	"maps"
+	"slices"
+)
+
 // TextModel is a model that turns texts into vectors.
 type TextModel struct {
 	Name      string
@@ -13,4 +19,53 @@ type TextModel struct {
 type CollectionModel struct {
 	Name      string `json:"name"`
 	TokensMax int    `json:"max_tokens,omitempty"` // as in TextModel
+	// Fingerprint and Label are those of VectorParams, the first in base64. With them, a copy of the
+	// collection knows the same model. Over HTTP they are shown only on request.
+	Fingerprint string `json:"fingerprint,omitempty"`
+	Label       string `json:"label,omitempty"`
+}
+
+// Models returns the models that a configuration names, by the names of its dense vectors, or nil
+// if it names none.
+func (c *CollectionConfig) Models() (models map[string]CollectionModel) {
+	for name, v := range c.Params.Vectors {
+		if v.Model == "" {
+			continue
+		}
+		if models == nil {
+			models = map[string]CollectionModel{}
+		}
+		models[name] = CollectionModel{v.Model, v.TokensMax, base64.StdEncoding.EncodeToString(v.Fingerprint), v.Label}
+	}
+	return models
+}
+
+// SetModels is the reverse of Models. A new collection keeps these models, even if the server lacks
+// them, and gets the default model for its other vectors.
+func (c *CollectionConfig) SetModels(models map[string]CollectionModel) error {
+	const nameBytesMax, fingerprintBytesMax = 1 << 10, 16 * fingerprintRowBytes
+	vectors := maps.Clone(c.Params.Vectors)
+	for name, v := range vectors {
+		v.Model, v.TokensMax, v.Fingerprint, v.Label, v.Next = "", 0, nil, "", nil
+		vectors[name] = v
+	}
+	for _, name := range slices.Sorted(maps.Keys(models)) {
+		m := models[name]
+		v, ok := vectors[name]
+		fingerprint, err := base64.StdEncoding.DecodeString(m.Fingerprint)
+		switch {
+		case !ok:
+			return Errorf(KindUnprocessable, "models: there are no dense vectors with the name %.80q", name)
+		case m.Name == "" || max(len(m.Name), len(m.Label)) > nameBytesMax || m.TokensMax < 0:
+			return Errorf(KindUnprocessable, "models: %q needs a name of at most %d bytes, and no negative max_tokens", name, nameBytesMax)
+		case err != nil || len(fingerprint)%fingerprintRowBytes != 0 || len(fingerprint) > fingerprintBytesMax:
+			return Errorf(KindUnprocessable, "models: the fingerprint of %q is not from a collection's info", name)
+		case len(fingerprint) > 0:
+			v.Fingerprint = fingerprint
+		}
+		v.Model, v.TokensMax, v.Label = m.Name, m.TokensMax, m.Label
+		vectors[name] = v
+	}
+	c.Params.Vectors = vectors
+	return nil
 }

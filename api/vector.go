@@ -112,8 +112,8 @@ type VectorParams struct {
 	Multi        *MultiParams    `json:"multivector_config,omitempty"`  // nil: each point has one vector
 	HNSW         json.RawMessage `json:"hnsw_config,omitempty"`         // settings that differ from the collection's
 	Quantization json.RawMessage `json:"quantization_config,omitempty"` // see ParseQuantization
-	// Model embeds the texts that name no other model. The server chooses it when the vector name
-	// is created, and shows it only in CollectionInfo.Models. "": at that time, no model of the
+	// Model embeds the texts that name no other model. Unless a new collection names it, the server
+	// chooses it when the vector name is created. It shows it only in CollectionInfo.Models. "": at that time, no model of the
 	// server made vectors of this size.
 	Model     string `json:"model,omitempty"`
 	TokensMax int    `json:"max_tokens,omitempty"` // of Model at that time, see TextModel

@@ -28,6 +28,14 @@ func (c *Client) Collection(ctx context.Context, name string) (info api.Collecti
 	return info, err
 }
 
+// CollectionModels returns the models of a collection with their fingerprints, for
+// api.CollectionConfig.SetModels.
+func (c *Client) CollectionModels(ctx context.Context, name string) (map[string]api.CollectionModel, error) {
+	var info api.CollectionInfo
+	err := c.get(ctx, collectionPath(name, "?with_fingerprints=true"), &info)
+	return info.Models, err
+}
+
 // ChangeModel begins to embed the texts of a collection again with another model. The collection's
 // info shows the progress.
 func (c *Client) ChangeModel(ctx context.Context, name string, change api.ModelChange) error {

@@ -17,6 +17,15 @@ func (co *Coordinator) CreateCollection(ctx context.Context, name string, config
 	if err := checkCollection(name, &config); err != nil {
 		return err
 	}
+	models := config.Models()
+	if err := config.SetModels(models); err != nil {
+		return err
+	}
+	for _, m := range models {
+		if err := co.db.version.require(modelVersion); err != nil && m.Fingerprint+m.Label != "" {
+			return err
+		}
+	}
 	if co.db.Version() < payloadMVersion { // the same graph, in a form that all replicas know
 		config.HNSW.M, config.HNSW.PayloadM = config.HNSW.Links(), 0
 	}

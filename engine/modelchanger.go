@@ -71,6 +71,7 @@ type changePass struct {
 	// The points that have no text for the new model: their number, and the first of them.
 	withoutText int
 	example     api.PointID
+	refusal     error // of the model for example; nil: it has no text at all
 }
 
 // advance makes one pass over a collection, and reports whether it has achieved something.
@@ -124,6 +125,11 @@ func (p *changePass) embedVectors(ctx context.Context) error {
 			}
 		}
 	}
+	if p.refusal != nil {
+		return p.report(ctx, catalog.ModelTrouble{WithoutText: p.withoutText, Problem: fmt.Sprintf(
+			"the change of the model waits for %d points, such as %s, whose text the new model refuses: %v; "+
+				"let the model accept such texts, shorten them, or cancel the change", p.withoutText, p.example, p.refusal)})
+	}
 	if p.withoutText > 0 {
 		return p.report(ctx, catalog.ModelTrouble{WithoutText: p.withoutText, Problem: fmt.Sprintf(
 			"the change of the model waits for %d points, such as %s, that have no text to embed in the payload key %s: "+
@@ -156,7 +162,7 @@ func (p *changePass) embedPoints(ctx context.Context, e schema.Embedder, s *shar
 		if text := schema.TextAt(row.Payload, c.Field); text != "" {
 			found, texts = append(found, id), append(texts, text)
 		} else {
-			p.noText(id)
+			p.noText(id, nil)
 		}
 	}
 	if len(texts) == 0 {
@@ -165,7 +171,7 @@ func (p *changePass) embedPoints(ctx context.Context, e schema.Embedder, s *shar
 	vectors, err := e.Embed(ctx, texts)
 	if err != nil && api.KindOf(err) == api.KindUnprocessable {
 		if len(found) == 1 {
-			p.noText(found[0])
+			p.noText(found[0], err)
 			return nil
 		}
 		if err := p.embedPoints(ctx, e, s, found[:len(found)/2]); err != nil {
@@ -184,9 +190,9 @@ func (p *changePass) embedPoints(ctx context.Context, e schema.Embedder, s *shar
 	return p.propose(ctx, s, c.To, results)
 }
 
-func (p *changePass) noText(id api.PointID) {
+func (p *changePass) noText(id api.PointID, refusal error) {
 	if p.withoutText++; p.withoutText == 1 {
-		p.example = id
+		p.example, p.refusal = id, refusal
 	}
 }
 

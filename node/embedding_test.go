@@ -248,6 +248,7 @@ func TestPrefixes(t *testing.T) {
 	write := []api.Operation{{Kind: api.OpUpsert, Points: []api.Point{{ID: api.NumberID(1),
 		Vectors: api.Vectors{{Vector: document("point", "")}}}}}}
 	_, err = n.Engine().Write(t.Context(), "c", write, api.WriteOptions{})
+	l.texts = l.texts[max(len(l.texts)-1, 0):] // the first write of a text also takes the model's fingerprint
 	f("P point", err)
 	_, err = n.Engine().Search(t.Context(), "c", api.Query{Nearest: &api.Example{Vector: document("search", "")}, Limit: 1})
 	f("Q search", err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 
@@ -80,6 +81,7 @@ func TestCollectionKnowsItsModel(t *testing.T) {
 	defer func() { must(n.Close()) }()
 	must(n.Engine().CreateCollection(background, "c", api.DefaultCollectionConfig(32, api.Cosine)))
 	expect("at first", "", api.StatusGreen)
+	recreate(t, n, "c") // a copy must know the model, too
 	weights.Store(1)
 	expect("other weights while the server runs", api.CodeModelMismatch, api.StatusRed)
 	restart("mine", "", "")
@@ -93,6 +95,21 @@ func TestCollectionKnowsItsModel(t *testing.T) {
 	expect("a prefix of queries", api.CodeModelMismatch, api.StatusRed)
 	restart("mine", "", "passage: ")
 	expect("a prefix of passages", api.CodeModelMismatch, api.StatusRed)
+}
+
+// recreate replaces a collection by an empty one with the models of its info, as an import does.
+func recreate(t *testing.T, n *Node, name string) {
+	t.Helper()
+	info, err := n.Engine().CollectionInfo(name)
+	must(err)
+	must(info.Config.SetModels(info.Models))
+	body, err := rest.MarshalCollection(&info.Config)
+	must(err)
+	config, err := rest.ReadCollection(body)
+	must(err)
+	_, err = n.Engine().DeleteCollection(background, name)
+	must(err)
+	must(n.Engine().CreateCollection(background, name, config))
 }
 
 func must(err error) {

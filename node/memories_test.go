@@ -126,7 +126,8 @@ func TestLongTextsAreReported(t *testing.T) {
 	n = open(9)
 	defer n.Close()
 	info, err := n.Engine().CollectionInfo("c")
-	if want := (api.CollectionModel{Name: embedding.StaticModel, TokensMax: 3}); err != nil || info.Models[""] != want {
+	if want := (api.CollectionModel{Name: embedding.StaticModel, TokensMax: 3}); err != nil || info.Models[""].Name != want.Name ||
+		info.Models[""].TokensMax != want.TokensMax {
 		t.Errorf("the collection has the models %+v (%v), want %+v", info.Models, err, want)
 	}
 	if _, err := store(n); api.KindOf(err) != api.KindUnsupported {

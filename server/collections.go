@@ -52,7 +52,17 @@ func (a *collectionsAPI) listCollections(r *request) error {
 }
 
 func (a *collectionsAPI) getCollection(r *request) error {
-	return r.reply(a.engine.CollectionInfo(r.collection))
+	withFingerprints, err := r.params.boolean("with_fingerprints")
+	if err != nil {
+		return err
+	}
+	info, err := a.engine.CollectionInfo(r.collection)
+	for name, m := range info.Models {
+		if !withFingerprints {
+			info.Models[name] = api.CollectionModel{Name: m.Name, TokensMax: m.TokensMax}
+		}
+	}
+	return r.reply(info, err)
 }
 
 func (a *collectionsAPI) collectionExists(r *request) error {

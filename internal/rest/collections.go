@@ -20,14 +20,15 @@ type collectionJSON struct {
 	Vectors       vectorsParamsJSON `json:"vectors"`
 	SparseVectors sparseJSON        `json:"sparse_vectors,omitempty"`
 	collectionParamsJSON
-	ShardingMethod *string         `json:"sharding_method,omitempty"`
-	HNSW           *hnswJSON       `json:"hnsw_config,omitempty"`
-	Optimizers     *optimizersJSON `json:"optimizers_config,omitempty"`
-	Quantization   jsontext.Value  `json:"quantization_config,omitempty"`
-	StrictMode     *api.StrictMode `json:"strict_mode_config,omitempty"`
-	Metadata       jsontext.Value  `json:"metadata,omitempty"`
-	InitFrom       notOffered      `json:"init_from,omitzero"`
-	WAL            *walJSON        `json:"wal_config,omitempty"`
+	ShardingMethod *string                        `json:"sharding_method,omitempty"`
+	HNSW           *hnswJSON                      `json:"hnsw_config,omitempty"`
+	Optimizers     *optimizersJSON                `json:"optimizers_config,omitempty"`
+	Quantization   jsontext.Value                 `json:"quantization_config,omitempty"`
+	StrictMode     *api.StrictMode                `json:"strict_mode_config,omitempty"`
+	Metadata       jsontext.Value                 `json:"metadata,omitempty"`
+	InitFrom       notOffered                     `json:"init_from,omitzero"`
+	WAL            *walJSON                       `json:"wal_config,omitempty"`
+	Models         map[string]api.CollectionModel `json:"models,omitempty"` // not in Qdrant's API
 }
 
 // The fields of these types are pointers, so that the function replace can tell which settings were
@@ -161,6 +162,9 @@ func (b *collectionJSON) config() (c api.CollectionConfig, err error) {
 		replace(&c.Optimizer, b.Optimizers), replace(&c.WAL, b.WAL)); err != nil {
 		return c, err
 	}
+	if err := c.SetModels(b.Models); err != nil {
+		return c, err
+	}
 	c.Params.Distributed = b.ReplicationFactor != nil
 	if c.Quantization, err = quantizationOf(b.Quantization); err != nil {
 		return c, err
@@ -173,8 +177,11 @@ func (b *collectionJSON) config() (c api.CollectionConfig, err error) {
 // creates a distributed collection. So MarshalCollection includes the factor only if c is
 // distributed or has more than one replica.
 func MarshalCollection(c *api.CollectionConfig) ([]byte, error) {
+	plain := *c
+	_ = plain.SetModels(nil) // cannot fail without models
 	b := collectionJSON{
-		Vectors:      vectorsParamsJSON{c.Params.Vectors},
+		Vectors:      vectorsParamsJSON{plain.Params.Vectors},
+		Models:       c.Models(),
 		Quantization: jsontext.Value(c.Quantization),
 		StrictMode:   c.StrictMode,
 		Metadata:     jsontext.Value(c.Metadata)}

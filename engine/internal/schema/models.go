@@ -103,11 +103,14 @@ func (m Models) Choose(v *api.VectorParams) {
 	}
 }
 
-// ChooseAll returns the configuration after Choose was called for each name of dense vectors.
+// ChooseAll returns the configuration after Choose was called for each name of dense vectors
+// that has no model yet.
 func (m Models) ChooseAll(c api.CollectionConfig) api.CollectionConfig {
 	c.Params.Vectors = maps.Clone(c.Params.Vectors)
 	for name, v := range c.Params.Vectors {
-		m.Choose(&v)
+		if v.Model == "" {
+			m.Choose(&v)
+		}
 		c.Params.Vectors[name] = v
 	}
 	return c
@@ -115,19 +118,14 @@ func (m Models) ChooseAll(c api.CollectionConfig) api.CollectionConfig {
 
 // Describe moves the models from info.Config, which has the form of Qdrant's API, to info.Models.
 func (m Models) Describe(info *api.CollectionInfo) {
-	for name, v := range info.Config.Params.Vectors {
-		if v.Model == "" {
-			continue
+	info.Models = info.Config.Models()
+	for name, model := range info.Models {
+		if at := m.index(model.Name); at >= 0 { // a collection of a ledger may have stored no limit
+			model.TokensMax = cmp.Or(model.TokensMax, m[at].TokensMax())
+			info.Models[name] = model
 		}
-		if at := m.index(v.Model); at >= 0 { // a collection of a ledger may have stored no limit
-			v.TokensMax = cmp.Or(v.TokensMax, m[at].TokensMax())
-		}
-		if info.Models == nil {
-			info.Models = map[string]api.CollectionModel{}
-		}
-		info.Models[name] = api.CollectionModel{Name: v.Model, TokensMax: v.TokensMax}
 	}
-	info.Config = Models(nil).ChooseAll(info.Config)
+	_ = info.Config.SetModels(nil) // cannot fail without models
 }
 
 // Named returns the model with a name.

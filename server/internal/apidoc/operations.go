@@ -94,7 +94,7 @@ var operations = map[string]operation{
 	"POST /clock/confirm":                 {tag: tagCluster, own: true, summary: "Confirm a jump of the time, so that expired data is deleted now", result: "ChangedLogs"},
 
 	"GET /collections":               {tag: tagCollections, summary: "Names of collections", result: "Collections"},
-	"GET /collections/{name}":        {tag: tagCollections, summary: "Settings and state", result: "CollectionInfo"},
+	"GET /collections/{name}":        {tag: tagCollections, summary: "Settings and state", params: "with_fingerprints", result: "CollectionInfo"},
 	"GET /collections/{name}/exists": {tag: tagCollections, summary: "Whether a collection or alias exists", result: "Exists"},
 	"PUT /collections/{name}":        {tag: tagCollections, summary: "Create a collection", params: settingParams, body: "CreateCollection", result: "True"},
 	"PATCH /collections/{name}":      {tag: tagCollections, summary: "Change settings", params: settingParams, body: "UpdateCollection", result: "True"},
