@@ -35,7 +35,7 @@ func (f *file) openArrow() (source, error) {
 		if err != nil {
 			return nil, err
 		}
-		return newArrowSource(stream.Schema(), stream.Read), nil
+		return f.newArrowSource(stream.Schema(), stream.Read), nil
 	}
 	data, err := f.rest(f.r, r)
 	if err != nil {
@@ -45,10 +45,12 @@ func (f *file) openArrow() (source, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newArrowSource(batches.Schema(), batches.Read), nil
+	return f.newArrowSource(batches.Schema(), batches.Read), nil
 }
 
-func newArrowSource(schema *arrow.Schema, read func() (arrow.RecordBatch, error)) *arrowSource {
+func (f *file) newArrowSource(schema *arrow.Schema, read func() (arrow.RecordBatch, error)) *arrowSource {
+	pandas, _ := schema.Metadata().GetValue(pandasKey)
+	f.index = rangeIndexOf(pandas, schema.HasField)
 	s := &arrowSource{read: read, fields: schema.Fields(), cells: make([]cell, schema.NumFields())}
 	for i := range s.fields {
 		s.tensors = append(s.tensors, tensorOf(&s.fields[i]))

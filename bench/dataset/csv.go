@@ -40,6 +40,9 @@ func openCSV(from io.Reader) (source, error) {
 		return nil, err
 	}
 	for i, name := range names {
+		if printedList.MatchString(name) {
+			return nil, fmt.Errorf("the first line must name the columns, but has the numbers %q: add a line with names", shorten(name))
+		}
 		if slices.Contains(names[:i], name) {
 			return nil, fmt.Errorf("the first line must name the columns, but has %q twice", shorten(name))
 		}

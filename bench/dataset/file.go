@@ -64,15 +64,29 @@ type file struct {
 	source
 	path     string
 	disk     *io.SectionReader
-	r        io.Reader // disk, or its decompressed bytes
-	settings []byte    // see Settings; nil if the file does not contain them
-	rows     uint64    // how many the table has read
-	ignored  []string  // columns that the source has left out itself
+	r        io.Reader   // disk, or its decompressed bytes
+	settings []byte      // see Settings; nil if the file does not contain them
+	rows     uint64      // how many the table has read
+	ignored  []string    // columns that the source has left out itself
+	index    *rangeIndex // nil unless pandas has left a column out
 	closers  []func() error
 }
 
 // openFile adds the number of bytes that are read from the disk to read.
-func openFile(path string, o *Options, read *atomic.Int64) (_ *file, err error) {
+func openFile(path string, o *Options, read *atomic.Int64) (*file, error) {
+	f, err := openStored(path, o, read)
+	if err != nil || f.index == nil {
+		return f, err
+	}
+	if err := f.addIndex(o); err != nil {
+		f.close()
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return f, nil
+}
+
+// openStored is like openFile, but the file has only the columns that are stored in it.
+func openStored(path string, o *Options, read *atomic.Int64) (_ *file, err error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, err // contains the path
@@ -108,6 +122,25 @@ func openFile(path string, o *Options, read *atomic.Int64) (_ *file, err error) 
 	}
 	f.source, err = formats[extension](f, o)
 	return f, err
+}
+
+// countRows returns the number of rows. Only Parquet states it, other files are read once more.
+func (f *file) countRows(o *Options) (rows int64, err error) {
+	if p, ok := f.source.(*parquetSource); ok {
+		return p.rows, nil
+	}
+	again, err := openStored(f.path, o, new(atomic.Int64))
+	if err != nil {
+		return 0, err
+	}
+	defer again.close()
+	for ; ; rows++ {
+		if _, err := again.read(); err == io.EOF {
+			return rows, nil
+		} else if err != nil {
+			return 0, err
+		}
+	}
 }
 
 // read is like source.next.

@@ -368,8 +368,12 @@ func (m *mapping) readID(r *Row, c *cell) (keep bool, err error) {
 	if !isText {
 		text = bytes.Trim(value, `"`) // bytes are in base64
 	}
-	r.Key = string(text)
 	quoted := value[0] == '"'
+	if whole, fraction, ok := bytes.Cut(value, []byte(".")); ok && !quoted && len(bytes.Trim(fraction, "0")) == 0 &&
+		!slices.Contains(m.strings, c.name) {
+		value, text = whole, whole // pandas writes 15.0 if the column holds floats
+	}
+	r.Key = string(text)
 	switch {
 	case c.isNull() || r.Key == "":
 		return false, errNoID
@@ -384,6 +388,13 @@ func (m *mapping) readID(r *Row, c *cell) (keep bool, err error) {
 	}
 	r.ID = id
 	return id.String() != r.Key || m.text != "", nil
+}
+
+// sizeError says that a dense vector has another size than those of the collection.
+type sizeError struct{ got, want int }
+
+func (e *sizeError) Error() string {
+	return fmt.Sprintf("the vector has %d components, those of the collection have %d", e.got, e.want)
 }
 
 func checkVectors(vectors api.Vectors, params *api.CollectionParams) error {
@@ -404,10 +415,15 @@ func checkVectors(vectors api.Vectors, params *api.CollectionParams) error {
 		case dense.Multi != nil:
 			kind = api.MultiVector
 		case v.Kind == api.DenseVector && len(v.Values) != dense.Size:
-			return fmt.Errorf("the vector has %d components, those of the collection have %d", len(v.Values), dense.Size)
+			return &sizeError{len(v.Values), dense.Size}
 		}
 		if err := v.Check(v.Name, kind, dense.Size); err != nil {
 			return err
+		}
+		if dense.Datatype == api.Uint8 { // the server would round and clamp
+			if at := slices.IndexFunc(v.Values, func(x float32) bool { return x < 0 || x > 255 || x != float32(uint8(x)) }); at >= 0 {
+				return fmt.Errorf("component %d is %v, but the collection stores uint8: whole numbers from 0 to 255", at, v.Values[at])
+			}
 		}
 	}
 	return nil

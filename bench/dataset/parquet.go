@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/google/uuid"
 	"github.com/parquet-go/parquet-go"
 	"github.com/parquet-go/parquet-go/format"
@@ -20,7 +21,7 @@ import (
 
 const (
 	// arrowSchemaKey is the key of a Parquet file's metadata under which Arrow's writers store what
-	// Parquet cannot express: the size of a list and the shape of a tensor.
+	// Parquet cannot express: the size of a list, the shape of a tensor and the unit of a duration.
 	arrowSchemaKey = "ARROW:schema"
 
 	// parquetValuesMax is how many values of a leaf are decoded at a time.
@@ -46,6 +47,7 @@ type parquetColumn struct {
 	node   *parquetNode
 	floats *floatList // reads the column instead of node, if it is a list of floats
 	tensor *tensor
+	unit   string // of a duration
 }
 
 func (f *file) openParquet() (source, error) {
@@ -60,7 +62,9 @@ func (f *file) openParquet() (source, error) {
 	if settings, ok := p.Lookup(settingsKey); ok {
 		f.settings = []byte(settings)
 	}
-	tensors := map[string]*tensor{}
+	pandas, _ := p.Lookup(pandasKey)
+	f.index = rangeIndexOf(pandas, func(name string) bool { return p.Root().Column(name) != nil })
+	tensors, units := map[string]*tensor{}, map[string]string{}
 	if encoded, ok := p.Lookup(arrowSchemaKey); ok {
 		schema, err := readArrowSchema(base64.NewDecoder(base64.StdEncoding, strings.NewReader(encoded)))
 		if err != nil {
@@ -68,6 +72,9 @@ func (f *file) openParquet() (source, error) {
 		}
 		for _, field := range schema.Fields() {
 			tensors[field.Name] = tensorOf(&field)
+			if duration, ok := field.Type.(*arrow.DurationType); ok {
+				units[field.Name] = duration.Unit.String()
+			}
 		}
 	}
 	s := &parquetSource{rows: p.NumRows(), cells: make([]cell, len(p.Root().Columns()))}
@@ -79,7 +86,7 @@ func (f *file) openParquet() (source, error) {
 		if len(node.leaves) == 0 {
 			return nil, fmt.Errorf("column %q has no values", column.Name())
 		}
-		s.columns = append(s.columns, parquetColumn{node, newFloatList(node), tensors[column.Name()]})
+		s.columns = append(s.columns, parquetColumn{node, newFloatList(node), tensors[column.Name()], units[column.Name()]})
 	}
 	return s, nil
 }
@@ -115,6 +122,9 @@ func (p *parquetColumn) read(c *cell) error {
 		return nil
 	}
 	n.appendField(c)
+	if p.unit != "" && !c.isNull() { // as in Arrow's own files
+		c.data, c.err = appendText(c.data[:0], string(c.data)+p.unit)
+	}
 	for _, leaf := range n.leaves {
 		if leaf.err != nil {
 			return leaf.err

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"slices"
 	"strconv"
@@ -86,6 +87,8 @@ type RowError struct {
 	Column string          `json:"column,omitempty"` // "": the whole row
 	Reason string          `json:"error"`
 	Values json.RawMessage `json:"row"` // an object of the row's cells, or its text if it has none
+
+	WrongSize bool `json:"-"` // a vector does not have the size in Table.Params
 }
 
 func (e *RowError) Error() string {
@@ -118,7 +121,11 @@ func Open(paths []string, o Options) (*Table, error) {
 	case len(s.columns) == 0 && s.unreadable != nil:
 		return nil, s.unreadable
 	case len(s.columns) == 0:
-		return nil, fmt.Errorf("%s: %w", paths[0], errEmpty)
+		if settings, err := t.Settings(); settings == nil {
+			return nil, cmp.Or(err, fmt.Errorf("%s: %w", paths[0], errEmpty))
+		}
+		t.mapping = pointsMapping()
+		return t, nil
 	}
 	for _, name := range o.Ignore {
 		if !s.ignored[name] { // after a typing mistake, the column would be imported
@@ -230,6 +237,21 @@ func (t *Table) Close() {
 	}
 	if t.linesFile != nil {
 		t.linesFile.Close()
+	}
+}
+
+// Empty reports whether the table is the export of a collection without points. Open refuses other
+// tables without rows.
+func (t *Table) Empty() bool { return len(t.mapping.columns) == 0 }
+
+// VectorColumns yields each column with vectors, and the name of these vectors.
+func (t *Table) VectorColumns() iter.Seq2[string, string] {
+	return func(yield func(column, name string) bool) {
+		for _, v := range t.mapping.vectors {
+			if !yield(v.column, v.name) {
+				return
+			}
+		}
 	}
 }
 
@@ -371,6 +393,7 @@ func (t *Table) nextCells() (cells []cell, err error) {
 
 func (f *file) rowError(cells []cell, column string, err error) *RowError {
 	e := &RowError{File: f.path, Place: f.place(), Column: column, Reason: err.Error()}
+	_, e.WrongSize = errors.AsType[*sizeError](err)
 	if unreadable, ok := errors.AsType[*unreadableRow](err); ok {
 		e.Values, _ = appendText(nil, unreadable.text) // replaces invalid UTF-8
 		return e

@@ -3,12 +3,17 @@ package dataset
 import (
 	"archive/zip"
 	"bytes"
+	"encoding/base64"
 	"encoding/binary"
 	"fmt"
 	"io"
 	"strings"
 	"testing"
 
+	"github.com/apache/arrow-go/v18/arrow"
+	"github.com/apache/arrow-go/v18/arrow/array"
+	"github.com/apache/arrow-go/v18/arrow/ipc"
+	"github.com/apache/arrow-go/v18/arrow/memory"
 	"github.com/parquet-go/parquet-go"
 
 	"github.com/vectord/vectord/api"
@@ -117,6 +122,61 @@ func TestCSV(t *testing.T) {
 	f("text,v\na,[0.1 0.2 ... 0.3]", "has left out most of its numbers")
 	f("a,v\n1,[1 2],3\n2,[1 2]", "bad: line 2, : 3 fields, but the first line has 2", `{"id":1,`)
 	f("a,a\n1,2", `has "a" twice`)
+	f("1,[1 2]\n2,[3 4]", "add a line with names")
+	f("id,v\n15.0,[1 2]", `{"id":15,"vector":[1,2]}`)
+	f("id,v\n15.0,[1 2]\nb,[1 2]", `"payload":{"id":"15.0"}`, `"payload":{"id":"b"}`)
+	expectRows(t, "a.csv", []byte("n\n0.5\nnan\n[7]"), Options{Vectors: []string{"n"}},
+		"expected a list of numbers, got 0.5", `"vector":{}`, `"vector":[7]`)
+}
+
+func TestParquetDuration(t *testing.T) {
+	type row struct {
+		V string `parquet:"v"`
+		D *int64 `parquet:"d"`
+	}
+	var schema, file bytes.Buffer
+	ipc.NewWriter(&schema, ipc.WithSchema(arrow.NewSchema([]arrow.Field{{Name: "d", Type: arrow.FixedWidthTypes.Duration_ms}}, nil))).Close()
+	parquet.Write(&file, []row{{"[1,2]", new(int64(1500))}, {"[1,2]", nil}},
+		parquet.KeyValueMetadata(arrowSchemaKey, base64.StdEncoding.EncodeToString(schema.Bytes())))
+	expectRows(t, "a.parquet", file.Bytes(), Options{}, `{"d":"1500ms"}`, `{"d":null}`)
+}
+
+// TestPandasIndex reads two rows whose index is only in the metadata.
+func TestPandasIndex(t *testing.T) {
+	f := func(index string, o Options, want ...string) {
+		t.Helper()
+		metadata := `{"index_columns":[` + index + `]}`
+		type row struct {
+			V string `parquet:"v"`
+		}
+		var file, stream bytes.Buffer
+		parquet.Write(&file, []row{{"[1,2]"}, {"[3,4]"}}, parquet.KeyValueMetadata(pandasKey, metadata))
+		expectRows(t, "a.parquet", file.Bytes(), o, want...)
+
+		schema := arrow.NewSchema([]arrow.Field{{Name: "v", Type: arrow.BinaryTypes.String}},
+			new(arrow.MetadataFrom(map[string]string{pandasKey: metadata})))
+		batch, _, err := array.RecordFromJSON(memory.DefaultAllocator, schema, strings.NewReader(`[{"v":"[1,2]"},{"v":"[3,4]"}]`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := ipc.NewWriter(&stream, ipc.WithSchema(schema))
+		w.Write(batch)
+		w.Close()
+		expectRows(t, "a.arrow", stream.Bytes(), o, want...)
+	}
+	span := func(name string, start, stop, step int) string {
+		return fmt.Sprintf(`{"kind":"range","name":%s,"start":%d,"stop":%d,"step":%d}`, name, start, stop, step)
+	}
+	numbered := []string{`{"id":0,"vector":[1,2]}`, `{"id":1,"vector":[3,4]}`}
+	f(span(`"id"`, 101, 103, 1), Options{}, `{"id":101,"vector":[1,2]}`, `{"id":102,"vector":[3,4]}`)
+	f(span(`"key"`, 9, 3, -5), Options{IDField: "key"}, `{"id":9,`, `{"id":4,`)
+	f(span(null, 10, 13, 2), Options{}, `{"__index_level_0__":10}`, `{"__index_level_0__":12}`)
+	f(span(`"id"`, 101, 104, 1), Options{}, "has 3 values, but the file has 2 rows")
+	f(span(`"id"`, 101, 104, 1), Options{Ignore: []string{"id"}}, numbered...)
+	f(span(null, 101, 104, 1), Options{}, numbered...)
+	f(span(null, 0, 2, 1), Options{}, numbered...)
+	f(span(`"v"`, 5, 7, 1), Options{}, numbered...)
+	f(`"v"`, Options{}, numbered...)
 }
 
 func TestArrays(t *testing.T) {

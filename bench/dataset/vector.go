@@ -149,10 +149,15 @@ func (v *vectorColumnMap) read(c *cell) (api.Vector, error) {
 		if values, err := rest.ParseFloats(text); err == nil { // the usual form, and much faster
 			return api.Dense(values), nil
 		}
-	case !isText:
+	case !isText, isOneNumber(text):
 		return api.Vector{}, fmt.Errorf("expected a list of numbers, got %s", api.Excerpt(text))
 	}
 	return parseNumbers(string(text))
+}
+
+func isOneNumber(text []byte) bool {
+	x, err := strconv.ParseFloat(string(text), 64)
+	return err == nil && !math.IsNaN(x)
 }
 
 func isBitString(text []byte) bool { return len(bytes.Trim(text, "01")) == 0 }

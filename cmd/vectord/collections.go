@@ -143,12 +143,12 @@ func ensureTextCollection(s *session, server *client.Client, name string) error 
 	if _, err := server.Collection(s.Ctx, name); client.StatusOf(err) != http.StatusNotFound {
 		return err
 	}
-	var all rest.TextModels
-	if err := server.Call(s.Ctx, http.MethodGet, "/models", nil, &all); err != nil {
+	models, err := serverModels(s.Ctx, server)
+	if err != nil {
 		return err
 	}
 	var model rest.TextModel
-	for _, m := range all.Models {
+	for _, m := range models {
 		if m.Default && m.Size > 0 {
 			model = m
 		}
@@ -156,7 +156,7 @@ func ensureTextCollection(s *session, server *client.Client, name string) error 
 	if model.Size == 0 {
 		return fmt.Errorf("create collection %q: the server has no model for texts; start it with --embed-model", name)
 	}
-	err := server.CreateCollection(s.Ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
+	err = server.CreateCollection(s.Ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
 	if client.StatusOf(err) == http.StatusConflict { // another client was faster
 		return nil
 	}

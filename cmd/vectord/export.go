@@ -40,7 +40,7 @@ func (exportCmd) Help() string {
     vectord import papers.parquet --collection copy --create
 
 The file is a table that pyarrow, polars and DuckDB read. Its columns are id, vector (vector_NAME for named vectors), payload as
-JSON text, and expires_at. Memories and documents are points too, so they are included. The collection's settings and payload
+JSON text, and expires_at. Memories and documents are points too, so they are included. The collection's settings, model and payload
 indexes go into the Parquet file, or beside the JSON lines into FILE.collection.json. import --create uses them.
 
 An export is no snapshot: it may miss points that are written meanwhile. For that, use vectord backup.`
@@ -63,12 +63,16 @@ func (c *exportCmd) Run(s *session) error {
 	if err != nil {
 		return err
 	}
+	models, err := server.CollectionModels(s.Ctx, c.Collection)
+	if err != nil {
+		return err
+	}
 	beyondInt64, err := firstIDFrom(s.Ctx, server, c.Collection, math.MaxInt64+1)
 	if err != nil {
 		return err
 	}
 	layout := &dataset.Layout{TextIDs: beyondInt64 != nil,
-		Settings: dataset.Settings{Config: info.Config, Models: info.Models, Indexes: map[string]api.FieldSchema{}}}
+		Settings: dataset.Settings{Config: info.Config, Models: models, Indexes: map[string]api.FieldSchema{}}}
 	for field, index := range info.Fields {
 		layout.Indexes[field] = index.FieldSchema
 	}

@@ -24,14 +24,17 @@ type importCmd struct {
 	Collection     string `help:"Collection to load into; with --from-qdrant the collection to copy, default: all."`
 	Create         bool   `help:"Create the collection if it does not exist."`
 	Distance       string `help:"With --create: cosine (the default), euclid, dot or manhattan." placeholder:"NAME"`
-	Batch          int    `help:"Points per request." default:"256"`
-	Concurrency    int    `help:"Concurrent requests when loading files." default:"4"`
+	Batch          int    `help:"Points per request. Not for texts." default:"256"`
+	Concurrency    int    `help:"Concurrent requests when loading files. Not for texts." default:"4"`
 	Resume         bool   `help:"Continue an interrupted import of the same files or server."`
 	DryRun         bool   `help:"Show what becomes of each column and check all rows, but write nothing."`
 	SkipBadRows    string `help:"Write bad rows to this file as JSON lines, instead of stopping at the first." placeholder:"FILE"`
+	IgnoreModel    bool   `help:"Disregard the model that made the vectors of an export."`
 
 	columnFlags   `embed:""`
 	documentFlags `embed:""`
+
+	given []string // the names of the flags on the command line
 }
 
 // columnFlags say how the columns of a table become points. See dataset.Options.
@@ -83,7 +86,7 @@ HOST_PORT.vectord-import. --url and --api-key belong to the target, a vectord se
 
 // Validate refuses flags that cannot be combined. kong calls it.
 func (c *importCmd) Validate() error {
-	fromFiles := len(c.Files) > 0 || c.Create || c.Distance != "" || c.DryRun || c.SkipBadRows != "" ||
+	fromFiles := len(c.Files) > 0 || c.Create || c.Distance != "" || c.DryRun || c.SkipBadRows != "" || c.IgnoreModel || c.documentFlags != documentFlags{} ||
 		!reflect.DeepEqual(c.columnFlags, columnFlags{LinesField: c.LinesField})
 	switch {
 	case c.FromQdrant != "" && fromFiles:

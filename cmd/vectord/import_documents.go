@@ -35,18 +35,18 @@ const (
 const documentsHelp = `A folder, or a file with text, Markdown, HTML, source code or PDF, becomes documents that vectord search finds. Their
 collection is created if necessary. Hidden, ignored and binary files and tables are skipped. If a file cannot be read, the others
 are still imported, and the exit code is 1. Importing again embeds only what has changed. --dry-run only
-prints the names of the documents.`
+prints the names of the documents, and of those that --prune would delete.`
 
 // documentFlags are the flags of import for documents.
 type documentFlags struct {
-	Prefix string `help:"Documents: begin their names with this instead of the folder's name." placeholder:"NAME"`
-	Prune  bool   `help:"Documents: delete those of the folder whose files are gone or are now skipped."`
+	Prefix string `help:"Documents: begin their names with this instead of the folder's name, or before the name of a file or table of texts." placeholder:"NAME"`
+	Prune  bool   `help:"Documents: delete those of the folder or table of texts whose files or rows are gone or are now skipped."`
 	All    bool   `help:"Documents: also read hidden files, and those that .gitignore names."`
 }
 
 // readsDocuments reports whether the arguments are documents, rather than files with points.
 func (c *importCmd) readsDocuments() bool {
-	return c.documentFlags != documentFlags{} || slices.ContainsFunc(c.Files, func(file string) bool {
+	return c.All || slices.ContainsFunc(c.Files, func(file string) bool {
 		f := folder.Examine(file, "")
 		return isFolder(file) || f.Skip == "" && f.Err == nil
 	})
@@ -56,15 +56,21 @@ func (c *importCmd) readsDocuments() bool {
 var flagsForDocuments = []string{"collection", "create", "dry-run", "prefix", "prune", "all",
 	"url", "api-key", "api-key-file", "config"}
 
-// AfterApply refuses the flags that an import of documents would ignore. kong calls it.
+// AfterApply refuses the flags that an import would ignore. kong calls it.
 func (c *importCmd) AfterApply(line *kong.Context) error {
-	if !c.readsDocuments() {
-		return nil
-	}
-	for _, given := range line.Path {
-		if given.Flag != nil && !given.Resolved && !slices.Contains(flagsForDocuments, given.Flag.Name) {
-			return fmt.Errorf("--%s does not fit folders and documents, nor the flags for them", given.Flag.Name)
+	documents := c.readsDocuments()
+	for _, step := range line.Path {
+		if step.Flag == nil || step.Resolved {
+			continue
 		}
+		name := step.Flag.Name
+		if documents && !slices.Contains(flagsForDocuments, name) {
+			return fmt.Errorf("--%s does not fit folders and documents, nor the flags for them", name)
+		}
+		if name == "text" && slices.Contains(c.given, name) {
+			return errors.New("--text takes one column: to embed several, join them in the table first")
+		}
+		c.given = append(c.given, name)
 	}
 	return nil
 }
@@ -84,7 +90,8 @@ func (c *importCmd) importDocuments(s *session) error {
 	if err != nil {
 		return err
 	}
-	im := &documentImport{session: s, collection: c.Collection, bar: newProgress(s.Stderr), stored: map[api.DocumentStatus]int{}}
+	im := &documentImport{session: s, collection: c.Collection, dryRun: c.DryRun, bar: newProgress(s.Stderr),
+		stored: map[api.DocumentStatus]int{}}
 	documents := im.sortOut(files)
 	if len(documents) == 0 { // not even with --prune: the folder may be a drive that is not mounted
 		return errors.New("found no documents; to import tables or vectors, name their files")
@@ -93,7 +100,13 @@ func (c *importCmd) importDocuments(s *session) error {
 		for _, f := range documents {
 			fmt.Fprintln(s.Stdout, printable(f.Name))
 		}
-		return im.outcome()
+		if !c.Prune {
+			return im.outcome()
+		}
+		if im.server, err = c.Client(1); err != nil {
+			return err
+		}
+		return cmp.Or(im.pruneFiles(files, prefixes, true), im.outcome())
 	}
 	if im.server, err = c.Client(importAttempts); err != nil {
 		return err
@@ -108,7 +121,7 @@ func (c *importCmd) importDocuments(s *session) error {
 	fmt.Fprintf(s.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged; embedded %d of %s in %.1f s\n",
 		counted(im.total(), "document"), c.Collection, im.stored[api.DocumentCreated], im.stored[api.DocumentUpdated],
 		im.stored[api.DocumentUnchanged], im.embedded, counted(im.passages, "passage"), time.Since(begin).Seconds())
-	if err := im.prune(files, prefixes, c.Prune); err != nil {
+	if err := im.pruneFiles(files, prefixes, c.Prune); err != nil {
 		return err
 	}
 	return im.outcome()
@@ -140,7 +153,7 @@ func (c *importCmd) listDocuments() (files []folder.File, prefixes []string, err
 		files = append(files, f)
 	}
 	if c.Prune && len(prefixes) == 0 {
-		return nil, nil, errors.New("--prune needs a folder")
+		return nil, nil, errors.New("--prune needs a folder, or a table of texts")
 	}
 	paths := map[string]string{}
 	for _, f := range files {
@@ -159,6 +172,7 @@ type documentImport struct {
 	*session
 	server     *client.Client
 	collection string
+	dryRun     bool
 	bar        *progress
 
 	stored                     map[api.DocumentStatus]int
@@ -291,9 +305,9 @@ func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 	return err
 }
 
-// prune finds the documents below prefixes that no longer have a file. It deletes them if remove is
-// set, and otherwise mentions them. A file or folder that could not be read is not gone.
-func (im *documentImport) prune(files []folder.File, prefixes []string, remove bool) error {
+// pruneFiles prunes the documents that no longer have a file. A file or folder that could not be
+// read is not gone.
+func (im *documentImport) pruneFiles(files []folder.File, prefixes []string, remove bool) error {
 	present, unreadable := map[string]bool{}, []string(nil)
 	for _, f := range files {
 		if f.Skip == "" {
@@ -303,18 +317,34 @@ func (im *documentImport) prune(files []folder.File, prefixes []string, remove b
 			unreadable = append(unreadable, f.Name+"/")
 		}
 	}
+	return im.prune(prefixes, "file", remove, func(name string) bool {
+		return present[name] || slices.ContainsFunc(unreadable, func(dir string) bool { return strings.HasPrefix(name, dir) })
+	})
+}
+
+// prune finds the documents below prefixes whose source, a "file" or a "row", is not present. It
+// deletes them if remove is set, and otherwise mentions them.
+func (im *documentImport) prune(prefixes []string, source string, remove bool, present func(name string) bool) error {
 	var gone []string
 	for _, prefix := range prefixes {
 		names, err := documentNames(im.Ctx, im.server, im.collection, prefix)
+		if im.dryRun && client.StatusOf(err) == http.StatusNotFound { // the import would create the collection
+			return nil
+		}
 		if err != nil {
 			return err
 		}
-		gone = append(gone, slices.DeleteFunc(names, func(name string) bool {
-			return present[name] || slices.ContainsFunc(unreadable, func(dir string) bool { return strings.HasPrefix(name, dir) })
-		})...)
+		gone = append(gone, slices.DeleteFunc(names, present)...)
 	}
 	if len(gone) > 0 && !remove {
-		fmt.Fprintf(im.Stdout, "kept %s without a file, such as %s; --prune deletes them\n", counted(len(gone), "document"), gone[0])
+		fmt.Fprintf(im.Stdout, "kept %s without a %s, such as %s; --prune deletes them\n", counted(len(gone), "document"),
+			source, printable(gone[0]))
+		return nil
+	}
+	if im.dryRun {
+		for _, name := range gone {
+			fmt.Fprintln(im.Stdout, "would delete", printable(name))
+		}
 		return nil
 	}
 	for names := range slices.Chunk(gone, api.MaxDocuments) {
@@ -322,7 +352,7 @@ func (im *documentImport) prune(files []folder.File, prefixes []string, remove b
 			return err
 		}
 		for _, name := range names {
-			fmt.Fprintln(im.Stdout, "deleted", name)
+			fmt.Fprintln(im.Stdout, "deleted", printable(name))
 		}
 	}
 	return nil

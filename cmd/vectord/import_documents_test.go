@@ -69,6 +69,7 @@ func TestImportDocuments(t *testing.T) {
 	f(exitOK, "yard.\ufffd", "search", "c", "where", "to", "park")
 	f(exitOK, `^{"document":"book/lunch.html",[^\n]*"heading":"Canteen"[^\n]*\n$`, "search", "c", "money", "--prefix", "book/l", "--json")
 	f(exitOK, "^no passages\n$", "search", "c", "money", "--min-score", "9")
+	f(exitOK, `begins with "shop/"; the first one is "book`, "search", "c", "money", "--prefix", "shop/")
 
 	// A file that fails neither stops the import nor loses its document.
 	write("book/shop/rules.md", refunds+"Fridays.\n")
@@ -77,6 +78,8 @@ func TestImportDocuments(t *testing.T) {
 	must(os.Remove(at("book/lunch.html")))
 	load(exitError, "bikes.txt: is not in UTF-8.*long.md: .*2 files could not be imported.*1 changed, 0 unchanged; embedded 1 of 2.*"+
 		"kept 1 document without a file, such as book/lunch.html", at("book"))
+	load(exitOK, "rules.md\nwould delete book/lunch.html\n$", at("book"), "--prune", "--dry-run")
+	load(exitOK, "rules.md\n$", at("book"), "--prune", "--dry-run", "--collection", "absent")
 	load(exitError, " 1 unchanged; embedded 0 [^\n]*\ndeleted book/lunch.html\n$", at("book"), "--prune")
 	load(exitOK, "1 new", at("other/book/bikes.txt"), "--prefix", "more")
 
@@ -84,13 +87,14 @@ func TestImportDocuments(t *testing.T) {
 	server, err := client.New(url, client.Options{})
 	must(err)
 	im := documentImport{session: &session{Ctx: t.Context(), Stdout: io.Discard}, server: server, collection: "c"}
-	must(im.prune([]folder.File{{Name: "book/bikes.txt"}, {Name: "book/shop", Err: errors.New("denied")}}, []string{"book/"}, true))
+	must(im.pruneFiles([]folder.File{{Name: "book/bikes.txt"}, {Name: "book/shop", Err: errors.New("denied")}}, []string{"book/"}, true))
 	names, err := documentNames(t.Context(), server, "c", "")
 	if got, want := strings.Join(names, " "), "book/bikes.txt book/shop/rules.md book2/bikes.txt more/bikes.txt"; got != want {
 		t.Errorf("documents: %s (%v), want %s", got, err, want)
 	}
 
 	f(exitOK, "\n[0-9a-f-]+\n$", "memories", "add", "notes", "likes trains", "--user", "ada", "--pinned")
+	f(exitOK, "has no documents.*memories search", "search", "notes", "trains")
 	f(exitOK, "likes trains.*ada +pinned", "memories", "list", "notes", "--user", "ada")
 	f(exitOK, "\nc +[a-z]+ +9 +384 Cosine .*\nnotes +[a-z]+ +1 ", "collections", "list")
 	f(exitOK, "points +9\n.*indexes +document", "collections", "show", "c")

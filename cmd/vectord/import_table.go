@@ -8,10 +8,12 @@ import (
 	"io"
 	"maps"
 	"math"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"text/tabwriter"
 	"time"
 
@@ -30,6 +32,10 @@ type tableImport struct {
 	*session
 	server *client.Client
 	table  *dataset.Table
+
+	// Only a table of texts has these two.
+	sources map[string]string // by path, see sourceOf
+	names   map[string]bool   // the documents of the good rows so far
 }
 
 // target is the collection of an import, before anything is written.
@@ -89,22 +95,44 @@ func (im *tableImport) checkFlags() error {
 		if im.FirstID != nil && !im.table.Numbered() {
 			return errors.New("--first-id: the rows have ids; --number-rows numbers them instead")
 		}
+		if im.Prune {
+			return errors.New("--prune needs a folder, or a table of texts; this table has vectors")
+		}
+		if im.Prefix != "" {
+			return errors.New("--prefix names documents, but this table has vectors")
+		}
 		return nil
 	}
 	if im.Resume || im.FirstID != nil || im.Distance != "" {
 		return errors.New("the table has texts and no vectors, so --resume, --first-id and --distance do not apply; " +
 			"importing it again embeds only what is missing")
 	}
+	for _, flag := range []string{"batch", "concurrency", "ignore-model"} {
+		if slices.Contains(im.given, flag) {
+			return fmt.Errorf("the table has texts and no vectors, so --%s does not apply", flag)
+		}
+	}
 	paths := map[string]string{}
+	im.sources = map[string]string{}
 	for _, path := range im.Files {
 		if other, taken := paths[filepath.Base(path)]; taken {
 			return fmt.Errorf("the rows of %s and %s would get the same names: rename one of the files", other, path)
 		}
 		paths[filepath.Base(path)] = path
+		source, err := sourceOf(path)
+		if err != nil {
+			return err
+		}
+		im.sources[path] = source
 	}
+	im.names = map[string]bool{}
 	im.table.Check = func(r dataset.Row) error {
-		d := documentOf(r)
-		return d.Check()
+		d := im.documentOf(r)
+		if err := d.Check(); err != nil {
+			return err
+		}
+		im.names[d.Name] = true
+		return nil
 	}
 	return nil
 }
@@ -112,12 +140,17 @@ func (im *tableImport) checkFlags() error {
 // findTarget returns the collection, or the settings with which --create creates it.
 func (im *tableImport) findTarget() (*target, error) {
 	info, err := im.server.Collection(im.Ctx, im.Collection)
+	reached := true
 	switch {
 	case err == nil:
 		t := &target{Settings: dataset.Settings{Config: info.Config}, exists: true, points: info.Points}
-		return t, im.checkDistance(t)
+		if err := im.checkDistance(t); err != nil {
+			return nil, err
+		}
+		return t, im.checkModels(t)
 	case client.StatusOf(err) == 0 && im.DryRun && im.Ctx.Err() == nil:
 		fmt.Fprintf(im.Stderr, "the rows are not compared with the collection: %v\n", err)
+		reached = false
 	case client.StatusOf(err) != http.StatusNotFound:
 		return nil, err
 	case !im.Create && !im.DryRun:
@@ -130,8 +163,16 @@ func (im *tableImport) findTarget() (*target, error) {
 	if exported != nil {
 		// The target may be a single server. Its operator decides how many copies there are.
 		exported.Config.Params.ReplicationFactor, exported.Config.Params.WriteConsistencyFactor = 1, 1
+		if !im.IgnoreModel {
+			if err := exported.Config.SetModels(exported.Models); err != nil {
+				return nil, fmt.Errorf("the settings of %s: %w", im.Files[0], err)
+			}
+		}
 		t := &target{Settings: *exported}
-		return t, im.checkDistance(t)
+		if err := im.checkDistance(t); err != nil || !reached {
+			return t, err
+		}
+		return t, im.noteAbsentModels(t)
 	}
 	distance, err := im.distance()
 	if err != nil {
@@ -253,9 +294,14 @@ func (im *tableImport) storePoints() error {
 			return err
 		}
 	}
+	if im.table.Empty() {
+		fmt.Fprintf(im.Stdout, "%s in collection %q; the export has none\n", counted(t.points, "point"), im.Collection)
+		return nil
+	}
 	im.table.Params = &t.Config.Params
+	im.describeVectors()
 	skipped := state.Points
-	report, err := im.load(state)
+	report, err := im.load(t, state)
 	if err != nil {
 		return err
 	}
@@ -270,26 +316,25 @@ func (im *tableImport) storePoints() error {
 		fmt.Fprintf(im.Stdout, "%s replaced a point with the same id, or had expired\n", counted(missing, "row"))
 	}
 	im.reportRows()
-	return im.compareModels(info.Models)
-}
-
-// compareModels warns if texts are embedded differently here than where the points were exported.
-func (im *tableImport) compareModels(models map[string]api.CollectionModel) error {
-	exported, err := im.table.Settings()
-	if exported == nil {
-		return err
-	}
-	for _, name := range slices.Sorted(maps.Keys(exported.Models)) {
-		if before, now := exported.Models[name].Name, models[name].Name; before != now {
-			fmt.Fprintf(im.Stderr, "warning: vector %q had the model %q, and has %q here; searches by text need the same model\n",
-				name, before, now)
-		}
-	}
 	return nil
 }
 
+// describeVectors says which columns become vectors, because any list of numbers may pass for one.
+func (im *tableImport) describeVectors() {
+	for column, name := range im.table.VectorColumns() {
+		line := fmt.Sprintf("column %q is the vector", column)
+		if name != "" {
+			line += fmt.Sprintf(" %q", name)
+		}
+		if v, ok := im.table.Params.Vectors[name]; ok {
+			line += ", of size " + strconv.Itoa(v.Size)
+		}
+		fmt.Fprintln(im.Stderr, line)
+	}
+}
+
 // load writes the points, and keeps the progress in state.
-func (im *tableImport) load(state *importState) (bench.LoadReport, error) {
+func (im *tableImport) load(t *target, state *importState) (bench.LoadReport, error) {
 	if state.Points > 0 {
 		fmt.Fprintf(im.Stderr, "continuing after %d points\n", state.Points)
 	}
@@ -315,6 +360,10 @@ func (im *tableImport) load(state *importState) (bench.LoadReport, error) {
 	}
 	if rows.points == 0 && rows.err == nil && im.table.Counts.Bad > 0 {
 		return report, fmt.Errorf("all rows are bad; %s says why", im.SkipBadRows)
+	}
+	// Then the file probably belongs to another collection, and skipping rows would skip all of them.
+	if bad, ok := errors.AsType[*dataset.RowError](rows.err); ok && bad.WrongSize && t.exists && im.table.Counts.Rows == 1 {
+		return report, fmt.Errorf("%w; nothing was written: for vectors of this size, name a new collection and add --create", err)
 	}
 	return report, explainStop(err, state, rows.err)
 }
@@ -394,6 +443,10 @@ func (im *tableImport) dryRun() error {
 		}
 		im.table.Params = &t.Config.Params
 		im.describe(t)
+	} else if err := im.checkSources(); im.unreachable(err) {
+		fmt.Fprintf(im.Stderr, "the rows are not compared with the collection: %v\n", err)
+	} else if err != nil {
+		return err
 	}
 	im.table.Skip = func(e *dataset.RowError) error {
 		if im.table.Counts.Bad <= dryRunErrorsMax {
@@ -411,10 +464,17 @@ func (im *tableImport) dryRun() error {
 	counts := im.table.Counts
 	fmt.Fprintf(im.Stdout, "%s, %d of them bad; nothing was written\n", counted(int(counts.Rows), "row"), counts.Bad)
 	im.reportRows()
-	if counts.Bad > 0 && im.SkipBadRows == "" {
+	switch {
+	case im.Ctx.Err() != nil:
+		return im.Ctx.Err()
+	case counts.Bad > 0 && counts.Bad == counts.Rows:
+		return errors.New("all rows are bad")
+	case counts.Bad > 0 && im.SkipBadRows == "":
 		return errors.New("the import would stop at the first bad row; --skip-bad-rows FILE skips such rows")
+	case im.Prune:
+		return im.pruneRows(im.documents())
 	}
-	return im.Ctx.Err()
+	return nil
 }
 
 func (im *tableImport) describe(t *target) {
@@ -436,62 +496,10 @@ func (im *tableImport) describe(t *target) {
 	}
 }
 
-// documentOf returns the document for a row of a table of texts.
-func documentOf(r dataset.Row) api.NewDocument {
-	return api.NewDocument{Name: filepath.Base(r.File) + "#" + r.Key, Text: r.Text, Format: api.FormatText,
-		Metadata: slices.Clone(r.Payload)}
-}
-
-// storeTexts stores each row as a document, with the other columns as its metadata.
-func (im *tableImport) storeTexts() error {
-	if err := ensureTextCollection(im.session, im.server, im.Collection); err != nil {
-		return err
-	}
-	documents := &documentImport{session: im.session, server: im.server, collection: im.Collection,
-		bar: newProgress(im.Stderr), stored: map[api.DocumentStatus]int{}}
-	begin := time.Now()
-	err := im.storeRows(documents)
-	documents.bar.clear()
-	if _, bad := errors.AsType[*dataset.RowError](err); bad {
-		err = fmt.Errorf("%w; --skip-bad-rows FILE skips such rows", err)
-	}
-	if err != nil {
-		return fmt.Errorf("%w (after %s, which will not be embedded again)", err, counted(documents.total(), "row"))
-	}
-	fmt.Fprintf(im.Stdout, "the table has no vectors, so column %q was embedded in %.1f s\n", im.table.TextColumn(),
-		time.Since(begin).Seconds())
-	fmt.Fprintf(im.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged\n", counted(documents.total(), "document"),
-		im.Collection, documents.stored[api.DocumentCreated], documents.stored[api.DocumentUpdated],
-		documents.stored[api.DocumentUnchanged])
-	im.reportRows()
-	if documents.failed > 0 {
-		return fmt.Errorf("%s could not be imported", counted(documents.failed, "row"))
-	}
-	return nil
-}
-
-func (im *tableImport) storeRows(documents *documentImport) error {
-	var batch []api.NewDocument
-	var names []string
-	bytes := 0
-	for {
-		r, err := im.table.NextRow()
-		if errors.Is(err, io.EOF) {
-			return documents.store(batch, names)
-		}
-		if err != nil {
-			return err
-		}
-		d := documentOf(r)
-		if len(batch) == documentBatchMax || bytes+len(d.Text) > documentBatchBytesMax || slices.Contains(names, d.Name) {
-			if err := documents.store(batch, names); err != nil {
-				return err
-			}
-			batch, names, bytes = nil, nil, 0
-			documents.bar.show(fmt.Sprintf("%s %d rows", progressBar(im.table.Share()), documents.total()))
-		}
-		batch, names, bytes = append(batch, d), append(names, d.Name), bytes+len(d.Text)
-	}
+// unreachable reports whether err says that the server did not answer.
+func (im *tableImport) unreachable(err error) bool {
+	_, failed := errors.AsType[*net.OpError](err)
+	return failed && im.Ctx.Err() == nil
 }
 
 // skippedRows is the file of --skip-bad-rows. The first bad row creates it. A resumed import reads

@@ -161,7 +161,8 @@ func TestImport(test *testing.T) {
 
 	table := t.file("table.csv", "id,v\n1,[1 2 3]\n2,[0 0]\n3,\n")
 	bad := filepath.Join(t.dir, "bad.jsonl")
-	refused(`table.csv: line 2, column "v": the vector has 3 components, those of the collection have 2`, table)
+	refused(`table.csv: line 2, column "v": the vector has 3 components, those of the collection have 2; nothing was`, table)
+	refused("this table has vectors", table, "--prune")
 	refused("3 rows, 1 of them bad", table, "--dry-run")
 	refused("the rows have ids", table, "--first-id", "5")
 	refused("exists", table, "--skip-bad-rows", table, "--resume")
@@ -171,6 +172,16 @@ func TestImport(test *testing.T) {
 		t.Errorf("the file of bad rows has %s", got)
 	}
 	ok("4 rows", t.file("more.csv", "v\n[1 2]\n[1 2]\n[1 2]\n[1 2]"), "--dry-run", "--first-id", "0")
+
+	ok(`column "v" is the vector, of size 2`, t.file("more.csv", "id,v\n2,[1 2]"))
+	ask(test, "PUT", t.url+"/collections/bytes", `{"vectors":{"size":2,"distance":"Dot","datatype":"uint8"}}`)
+	t.expect(exitError, "component 1 is 0.5, but", "import", t.file("floats.csv", "v\n[255 0.5]"), "--collection", "bytes")
+	for _, name := range []string{"none.parquet", "none.jsonl"} {
+		t.expect(exitOK, "0 points", "export", filepath.Join(t.dir, name), "--collection", "bytes")
+		t.expect(exitOK, "0 rows", "import", filepath.Join(t.dir, name), "--collection", name, "--dry-run")
+		t.expect(exitOK, "0 points", "import", filepath.Join(t.dir, name), "--collection", name, "--create")
+		t.expect(exitOK, "uint8", "collections", "show", name, "--json")
+	}
 
 	// The import stops in the middle, and its advice works.
 	late := t.file("late.csv", "v\n"+strings.Repeat("[1 2]\n", 9)+"[1 x]\n[3 4]\n")
@@ -195,6 +206,86 @@ func TestImportOfTexts(test *testing.T) {
 	t.expect(exitOK, "", "export", file, "--collection", "faq")
 	t.expect(exitOK, "", "import", file, "--collection", "copy", "--create")
 	t.expect(exitOK, `"team":"office"`, "search", "copy", "may I bring a pet?", "--limit", "1", "--json")
+
+	// A row is gone, and another one is there twice.
+	faq = t.file("faq.csv", "id,text\n8,Dogs are welcome.\n8,Cats are welcome.\n")
+	again := func(code int, want string, args ...string) {
+		t.Helper()
+		t.expect(code, want, append([]string{"import", faq, "--collection", "faq"}, args...)...)
+	}
+	again(exitError, "--batch does not apply", "--batch", "256")
+	again(exitUsage, "--text takes one column", "--text", "id", "--text", "text")
+	again(exitOK, "nothing was written\nwould delete faq.csv#7\n", "--prune", "--dry-run")
+	again(exitOK, "1 row replaced an earlier row with the same id\n"+
+		"kept 1 document without a row, such as faq.csv#7; --prune deletes them\n2 documents in")
+	again(exitOK, "deleted faq.csv#7\n1 document in", "--prune")
+	t.file("faq.csv", "id,text\n8,\n")
+	again(exitError, "all rows are bad", "--text", "text", "--prune", "--skip-bad-rows", filepath.Join(t.dir, "3"))
+	t.expect(exitOK, "faq.csv#8", "search", "faq", "cats")
+
+	// Another table has the same file name.
+	t.dir = t.TempDir()
+	faq = t.file("faq.csv", "id,text\n8,Birds are welcome.\n")
+	again(exitError, "from another folder", "--dry-run")
+	again(exitError, "from another folder")
+	again(exitOK, "1 new, 0 changed, 0 unchanged\n2 documents in", "--prefix", "new", "--prune")
+	again(exitOK, "1 changed", "--prefix", ".")
+	again(exitOK, "1 unchanged")
+}
+
+// TestImportKeepsTheModel imports exports into a server that has two models of their size.
+func TestImportKeepsTheModel(test *testing.T) {
+	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var request struct{ Input []string }
+		json.NewDecoder(r.Body).Decode(&request)
+		var data []any
+		for i := range request.Input {
+			data = append(data, map[string]any{"index": i, "embedding": []int{1, 2}})
+		}
+		json.NewEncoder(w).Encode(map[string]any{"data": data})
+	}))
+	defer endpoint.Close()
+	server := start(test, "serve", "--data-dir", test.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "",
+		"--embed-url", endpoint.URL, "--embed-model", "new", "--embed-dim", "2",
+		"--old-embed-url", endpoint.URL, "--old-embed-model", "old", "--old-embed-dim", "2")
+	t := &importTest{test, server.url(), test.TempDir()}
+	f := func(model, collection string, code int, want string, args ...string) {
+		t.Helper()
+		settings, _ := json.Marshal(dataset.Settings{Config: api.DefaultCollectionConfig(2, api.Cosine),
+			Models: map[string]api.CollectionModel{"": {Name: model}}})
+		t.file("a.jsonl"+dataset.SettingsSuffix, string(settings))
+		file := t.file("a.jsonl", `{"id":1,"vector":[1,0],"payload":{"model":"`+model+`"}}`)
+		t.expect(code, want, append([]string{"import", file, "--collection", collection, "--create"}, args...)...)
+	}
+	f("gone", "lacking", exitOK, "restart it with that model", "--dry-run")
+	f("gone", "lacking", exitOK, "restart it with that model")
+	t.expect(exitOK, `uses the model "gone"`, "change-model", "lacking")
+	f("old", "c", exitOK, "1 point in")
+	t.expect(exitOK, `c uses the model "old"`, "change-model", "c")
+	f("new", "c", exitError, `collection "c" has "old"`, "--dry-run")
+	f("new", "c", exitError, `collection "c" has "old"`)
+	if got := t.points("c"); !strings.Contains(got, `"old"`) {
+		t.Errorf("a refused import has written %s", got)
+	}
+	f("gone", "c", exitOK, "1 row replaced", "--ignore-model")
+
+	// Once both collections have seen a text, fingerprints decide. The two names are the same model.
+	file := filepath.Join(t.dir, "c.parquet")
+	t.expect(exitOK, "", "import", t.file("a.txt", "Hello"), "--collection", "c")
+	t.expect(exitOK, "", "export", file, "--collection", "c")
+	f("new", "d", exitOK, "1 point in")
+	t.expect(exitError, `collection "d" has "new"`, "import", file, "--collection", "d")
+	t.expect(exitOK, "", "import", t.file("a.txt", "Hello"), "--collection", "d")
+	t.expect(exitOK, "written", "import", file, "--collection", "d")
+
+	t.expect(exitError, "restart the server with --embed-model gone", "change-model", "c", "gone")
+	t.expect(exitOK, "", "import", t.file("b.csv", "v\n[1 2 3]"), "--collection", "own", "--create")
+	t.expect(exitError, "--text-field KEY", "change-model", "own", "new")
+	t.expect(exitOK, "cancelled the change\nown has no model for texts\n", "change-model", "own", "--cancel")
+
+	endpoint.Close()
+	t.url = endpoint.URL
+	t.expect(exitError, `Start one with "vectord serve"`, "change-model", "c")
 }
 
 // TestImportResumes kills a real import and resumes it. Every point must arrive, and only few of

@@ -7,10 +7,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"os/signal"
 	"runtime"
 	"runtime/debug"
+	"strings"
 	"syscall"
 
 	"github.com/alecthomas/kong"
@@ -128,6 +130,9 @@ func run(s *session, args, environ []string) int {
 		err = errors.New("interrupted")
 	}
 	fmt.Fprintf(s.Stderr, "vectord: %v\n", err)
+	if serverIsAbsent(command, err) {
+		fmt.Fprintln(s.Stderr, `No server listens there. Start one with "vectord serve", or name another with --url.`)
+	}
 	if interrupted {
 		return exitInterrupted
 	}
@@ -135,6 +140,18 @@ func run(s *session, args, environ []string) int {
 		return exitTaskFailed
 	}
 	return exitError
+}
+
+// serverIsAbsent reports whether the address in --url has refused the connection. Some commands
+// also connect to other addresses.
+func serverIsAbsent(command *kong.Context, err error) bool {
+	for _, flag := range command.Flags() {
+		if flag.Name == "url" && errors.Is(err, syscall.ECONNREFUSED) {
+			server, parseErr := url.Parse(flag.Target.String())
+			return parseErr == nil && strings.Contains(err.Error(), server.Host)
+		}
+	}
+	return false
 }
 
 // newParser returns a parser that fills in c, and calls exit instead of ending the process.

@@ -5,11 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/internal/rest"
 )
 
 // oldEmbeddingFlags are embeddingFlags for a second model, which serves collections until they have
@@ -33,6 +37,13 @@ func (f *oldEmbeddingFlags) embedder(ctx context.Context, logger *slog.Logger) (
 	return e, err
 }
 
+// serverModels returns the models that the server has loaded.
+func serverModels(ctx context.Context, server *client.Client) ([]rest.TextModel, error) {
+	var all rest.TextModels
+	err := server.Call(ctx, http.MethodGet, "/models", nil, &all)
+	return all.Models, err
+}
+
 type changeModelCmd struct {
 	Collection string `arg:"" help:"Name of the collection."`
 	Model      string `arg:"" optional:"" help:"Name of one of the server's models."`
@@ -44,7 +55,16 @@ type changeModelCmd struct {
 
 // Help is shown by change-model --help.
 func (changeModelCmd) Help() string {
-	return `The server embeds all texts again while the collection stays in use, and then switches to the new model. The command
+	return `Examples:
+
+    vectord serve --embed-model sentence-transformers/all-mpnet-base-v2
+    vectord change-model notes sentence-transformers/all-mpnet-base-v2
+    vectord change-model products sentence-transformers/all-mpnet-base-v2 --text-field description
+    vectord change-model notes --cancel
+
+The server must have loaded the new model: restart it with --embed-model first, unless the model is built in.
+
+The server embeds all texts again while the collection stays in use, and then switches to the new model. The command
 shows the progress. If you interrupt it, the server goes on. Without a model, it follows the running change.`
 }
 
@@ -64,12 +84,37 @@ func (c *changeModelCmd) Run(s *session, server *client.Client) error {
 		if !canceled {
 			return errors.New("there is nothing to cancel: no change has begun, or the collection has switched")
 		}
+		fmt.Fprintln(s.Stdout, "cancelled the change")
 	case c.Model != "":
 		if err := server.ChangeModel(s.Ctx, c.Collection, api.ModelChange{Model: c.Model, Using: c.Using, TextField: c.TextField}); err != nil {
-			return err
+			return c.explain(s, server, err)
 		}
 	}
 	return c.follow(s, server)
+}
+
+// explain adds the remedy to a refusal if the server lacks the model.
+func (c *changeModelCmd) explain(s *session, server *client.Client, refusal error) error {
+	models, err := serverModels(s.Ctx, server)
+	if err != nil || hasModel(models, c.Model) {
+		return refusal
+	}
+	return fmt.Errorf("%w; to load it, restart the server with --embed-model %s, and with --old-embed-model for the "+
+		"present model unless that is built in", refusal, c.Model)
+}
+
+// printModels prints the model of each vector name.
+func (c *changeModelCmd) printModels(s *session, models map[string]api.CollectionModel) {
+	if len(models) == 0 {
+		fmt.Fprintf(s.Stdout, "%s has no model for texts\n", c.Collection)
+	}
+	for _, name := range slices.Sorted(maps.Keys(models)) {
+		line := fmt.Sprintf("%s uses the model %q", c.Collection, models[name].Name)
+		if name != "" {
+			line += fmt.Sprintf(" for the vector %q", name)
+		}
+		fmt.Fprintln(s.Stdout, line)
+	}
 }
 
 // follow prints the progress until the change has ended.
@@ -81,18 +126,18 @@ func (c *changeModelCmd) follow(s *session, server *client.Client) error {
 		}
 		p := info.ModelChange
 		if p == nil {
-			_, err := fmt.Fprintf(s.Stdout, "%s uses the model %q\n", c.Collection, info.Models[c.Using].Name)
-			return err
+			c.printModels(s, info.Models)
+			return nil
 		}
 		line := fmt.Sprintf("%d%% of the points are embedded", 100*p.Embedded/max(p.Points, 1))
-		if c.Using = p.Using; p.Switched {
+		if p.Switched {
 			line = "switched, and embedding the passages of long memories"
 		}
 		if info.Problem != "" {
 			line += "; " + info.Problem
 		}
 		if p.WithoutText > 0 {
-			return errors.New(info.Problem)
+			return fmt.Errorf("%s; to read the texts from another key, use --cancel and begin again with --text-field KEY", info.Problem)
 		}
 		if line != said {
 			said = line

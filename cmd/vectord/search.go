@@ -40,7 +40,10 @@ func (c *searchCmd) Run(s *session, server *client.Client) error {
 	}
 	list := c.listing(s, "PASSAGE")
 	if len(hits) == 0 {
-		return list.end("no passages")
+		if err := list.end("no passages"); err != nil {
+			return err
+		}
+		return c.explainNone(s, server)
 	}
 	for i, hit := range hits {
 		if c.JSON {
@@ -56,6 +59,25 @@ func (c *searchCmd) Run(s *session, server *client.Client) error {
 		}
 	}
 	return nil
+}
+
+// explainNone says so if there were no documents to search.
+func (c *searchCmd) explainNone(s *session, server *client.Client) error {
+	page, err := server.ListDocuments(s.Ctx, c.Collection, api.DocumentList{Limit: 1})
+	if err != nil {
+		return err
+	}
+	if len(page.Documents) == 0 {
+		fmt.Fprintf(s.Stderr, "collection %q has no documents: vectord import adds them, and vectord memories search finds memories\n",
+			c.Collection)
+		return nil
+	}
+	example := page.Documents[0].Name
+	page, err = server.ListDocuments(s.Ctx, c.Collection, api.DocumentList{Prefix: c.Prefix, Limit: 1})
+	if err == nil && len(page.Documents) == 0 {
+		fmt.Fprintf(s.Stderr, "no document has a name that begins with %q; the first one is %q\n", c.Prefix, example)
+	}
+	return err
 }
 
 // describeHit returns a line that says where a passage is, and below it the indented passage.

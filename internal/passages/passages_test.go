@@ -49,6 +49,7 @@ func TestSplit(t *testing.T) {
 	f("a.html", "<title>T</title><style>p{}</style>\n<h1>A &amp; <i>B</i></h1>\n<p>one\n  t<b>wo</b><br>three"+
 		"<script>if (a<b) x()\n</script>\n<h2>C</h2><table><tr><td>1<td>2<tr><td>3</table><pre>a\n  b</pre>",
 		"1|A & B|T\n\nA & B\n\none two\nthree", "6|A & B > C|C\n\n1 2\n3\n\na\n  b")
+	f("a.html", "<ul><li><a>Home</a></li><li><a>About</a></li></ul><a>in</a><a>line</a>", "1||Home\nAbout\n\ninline")
 	f("a.html", "<!-- no\n--><svg><title>no</title></svg><script src=x />\n<h2>A<h2>B</h2>b", "3|B|A\n\nB\n\nb")
 }
 

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/rest"
+)
+
+// checkModels refuses an export if the existing collection embeds texts with another model than the
+// one that made the exported vectors.
+func (im *tableImport) checkModels(t *target) error {
+	exported, err := im.table.Settings()
+	if exported == nil || len(exported.Models) == 0 || im.IgnoreModel {
+		return err
+	}
+	models, err := im.server.CollectionModels(im.Ctx, im.Collection)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(exported.Models)) {
+		want := exported.Models[name]
+		have, ok := models[name]
+		if !ok || sameModel(have, want, t.Config.Params.Vectors[name].Distance) {
+			continue
+		}
+		other := fmt.Sprintf("%q", have.Name)
+		if strings.EqualFold(have.Name, want.Name) {
+			other = "other weights or prefixes under that name"
+		}
+		return fmt.Errorf("the vectors were exported with the model %q, but collection %q has %s, so searches by text would "+
+			"go wrong: name a new collection and add --create, or run vectord change-model first; --ignore-model imports anyway",
+			want.Name, im.Collection, other)
+	}
+	return nil
+}
+
+// sameModel compares the fingerprints if both models have one, and otherwise the names.
+func sameModel(a, b api.CollectionModel, distance api.Distance) bool {
+	if a.Fingerprint == "" || b.Fingerprint == "" {
+		return strings.EqualFold(a.Name, b.Name)
+	}
+	first, errA := base64.StdEncoding.DecodeString(a.Fingerprint)
+	second, errB := base64.StdEncoding.DecodeString(b.Fingerprint)
+	return errA == nil && errB == nil && api.ModelFingerprint(first).Matches(second, distance)
+}
+
+// noteAbsentModels mentions the models of a new collection that the server has not loaded.
+func (im *tableImport) noteAbsentModels(t *target) error {
+	kept := t.Config.Models()
+	if len(kept) == 0 {
+		return nil
+	}
+	loaded, err := serverModels(im.Ctx, im.server)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(kept)) {
+		if model := kept[name].Name; !hasModel(loaded, model) {
+			fmt.Fprintf(im.Stderr, "note: the collection keeps the exported model %q, and the server has none of that name. "+
+				"Vectors work; for texts, restart it with that model as --embed-model, or run vectord change-model\n", model)
+		}
+	}
+	return nil
+}
+
+func hasModel(models []rest.TextModel, name string) bool {
+	return slices.ContainsFunc(models, func(m rest.TextModel) bool { return strings.EqualFold(m.Name, name) })
+}
