@@ -113,8 +113,8 @@ type VectorParams struct {
 	HNSW         json.RawMessage `json:"hnsw_config,omitempty"`         // settings that differ from the collection's
 	Quantization json.RawMessage `json:"quantization_config,omitempty"` // see ParseQuantization
 	// Model embeds the texts that name no other model. Unless a new collection names it, the server
-	// chooses it when the vector name is created. It shows it only in CollectionInfo.Models. "": at that time, no model of the
-	// server made vectors of this size.
+	// chooses it when the vector name is created. It shows it only in CollectionInfo.Models. "": at
+	// that time, no model of the server made vectors of this size.
 	Model     string `json:"model,omitempty"`
 	TokensMax int    `json:"max_tokens,omitempty"` // of Model at that time, see TextModel
 	// Fingerprint identifies Model. The server sets it before it stores the first text, and does not
