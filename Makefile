@@ -120,7 +120,6 @@ test-full: ## Run what make test leaves out: the race detector on all packages, 
 	$(MAKE) data-multilingual || echo "The multilingual model could not be downloaded. Its tests will be skipped."
 	$(MAKE) model-peers || echo "sentence-transformers and llama.cpp could not be installed. Their tests will be skipped."
 	$(GO) run ./test/run -full
-	$(MAKE) test-research
 
 .PHONY: test-research
 test-research: ## Do 200 runs of examples/research on three nodes, and kill workers and the leader meanwhile

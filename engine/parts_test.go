@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/storage"
@@ -126,7 +127,7 @@ func TestFieldBuilderFillsAllShardsFirst(t *testing.T) {
 func TestJanitorDropsOnlyUnrenewedCollections(t *testing.T) {
 	log, name, now := &recordingLog{}, catalog.StagedName("c", "x"), time.Now()
 	j := &stagingJanitor{catalog: catalog.New(), log: log.proposer(), logger: quiet}
-	j.catalog.Put(&catalog.Collection{ID: 1, Name: name})
+	j.catalog.Put(&catalog.Collection{ID: 1, Name: name, Schema: schema.Schema{Shape: &schema.Shape{}}})
 	j.dropAbandoned(t.Context(), now)
 	j.renewed(name)
 	if j.dropAbandoned(t.Context(), now.Add(abandonedAfter)); log.kinds != nil {

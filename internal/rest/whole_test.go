@@ -103,7 +103,7 @@ func TestEveryField(t *testing.T) {
 	quantization := json.RawMessage(`{"scalar":{"type":"int8"}}`)
 	config := api.CollectionConfig{Quantization: quantization, Params: api.CollectionParams{
 		Vectors: api.VectorsParams{"v": {Distance: api.Dot, Datatype: api.Float16, Quantization: quantization,
-			Multi: &api.MultiParams{Comparator: api.MaxSim}}},
+			Fingerprint: api.NewModelFingerprint([][]float32{{1}}), Multi: &api.MultiParams{Comparator: api.MaxSim}}},
 		SparseVectors: map[string]api.SparseParams{"s": {Modifier: api.ModifierIDF}}}}
 	fill(reflect.ValueOf(&config).Elem())
 	body, err := MarshalCollection(&config)
@@ -111,8 +111,7 @@ func TestEveryField(t *testing.T) {
 		t.Fatal(err)
 	}
 	read, err := ReadCollection(body)
-	same(read, config, err, "CollectionConfig.Params.Vectors.v.Model", // the server chooses these
-		"CollectionConfig.Params.Vectors.v.TokensMax")
+	same(read, config, err, "CollectionConfig.Params.Vectors.v.Next") // only a change of the model sets it
 
 	info := api.CollectionInfo{Config: config}
 	fill(reflect.ValueOf(&info).Elem())

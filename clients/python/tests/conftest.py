@@ -31,6 +31,10 @@ needs_model = pytest.mark.skipif(
 )
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "long: only make test-full runs it")
+
+
 def eventually(what: str, holds: Callable[[], T | None]) -> T:
     """Waits until a condition holds, and returns its value."""
     end = time.monotonic() + GIVE_UP_SECONDS

@@ -48,6 +48,7 @@ class Crew:
 
 @pytest.mark.usefixtures("killable")
 @needs_model
+@pytest.mark.long
 def test_tasks_survive_chaos(tmp_path: Path) -> None:
     server = vectord.local(tmp_path)
     port = int(server.url.rsplit(":", 1)[1])

@@ -338,6 +338,7 @@ def test_server_does_not_start(tmp_path: Path) -> None:
         vectord.local(tmp_path, options=["--not-an-option"])
 
 
+@pytest.mark.long
 def test_purge(client: vectord.Client) -> None:
     client.purge()
     state = client.purge_status()

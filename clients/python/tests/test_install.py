@@ -46,6 +46,7 @@ def test_wheel_without_the_console_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(not (ROOT / "web/dist/index.html").exists(), reason="needs the console, which make web builds")
 @pytest.mark.usefixtures("killable")
+@pytest.mark.long
 def test_wheel_contains_the_console(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     built = build_wheel(os.environ["VECTORD_BINARY"], tmp_path)
     assert built.returncode == 0, built.stderr

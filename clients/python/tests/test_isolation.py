@@ -260,6 +260,7 @@ def worker_exit(server, worker):
 
 
 @pytest.mark.parametrize(("preload", "processes"), [(False, 0), (True, 0), (True, 1)])
+@pytest.mark.long
 def test_gunicorn(client: vectord.Client, queue: str, tmp_path: Path, preload: bool, processes: int) -> None:
     """Each process has a client and a worker. Each request gets its own answer."""
     pytest.importorskip("gunicorn")

@@ -84,6 +84,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
 
 
 @needs_model
+@pytest.mark.long
 def test_without_a_model(server: vectord.Server, environment: dict[str, str]) -> None:
     environment["VECTORD_URL"] = server.url
 
@@ -110,6 +111,7 @@ def test_without_a_model(server: vectord.Server, environment: dict[str, str]) ->
 
 @pytest.mark.usefixtures("killable")
 @needs_model
+@pytest.mark.long
 def test_runs_survive_kills(tmp_path: Path, environment: dict[str, str]) -> None:
     seed = int(os.environ.get("RESEARCH_SEED") or random.randrange(2**32))
     print(f"RESEARCH_SEED={seed}", flush=True)

@@ -82,7 +82,7 @@ for (const page of pages) {
     });
 }
 
-test('the first guide works in an empty folder, with its own commands', needsModel, async (t) => {
+test('long: the first guide works in an empty folder, with its own commands', needsModel, async (t) => {
     const server = await local();
     atEnd(t, () => server.stop());
     const cwd = mkdtempSync(join(tmpdir(), 'vectord-empty-'));
