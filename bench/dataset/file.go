@@ -135,7 +135,7 @@ func (f *file) countRows(o *Options) (rows int64, err error) {
 	}
 	defer again.close()
 	for ; ; rows++ {
-		if _, err := again.read(); err == io.EOF {
+		if _, err := again.read(); err == io.EOF { //nolint:errorlint // a wrapped EOF means a truncated file
 			return rows, nil
 		} else if err != nil {
 			return 0, err

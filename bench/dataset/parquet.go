@@ -327,7 +327,7 @@ func (l *parquetLeaf) nextPage() bool {
 		parquet.Release(l.page)
 	}
 	var err error
-	if l.page, err = l.pages.ReadPage(); err != nil && err != io.EOF {
+	if l.page, err = l.pages.ReadPage(); err != nil && err != io.EOF { //nolint:errorlint // a wrapped EOF means a truncated file
 		l.err = err
 	}
 	l.ended = err != nil
@@ -350,7 +350,7 @@ func (l *parquetLeaf) peek() (v parquet.Value, ok bool) {
 		if l.unread = l.buffer[:n]; err != nil {
 			l.values = nil
 		}
-		if err != nil && err != io.EOF {
+		if err != nil && err != io.EOF { //nolint:errorlint // a wrapped EOF means a truncated file
 			l.err, l.ended = err, true
 		}
 	}

@@ -165,7 +165,7 @@ func (s *survey) sample(f *file) error {
 			s.unreadable = cmp.Or(s.unreadable, error(f.rowError(nil, "", bad)))
 			continue
 		}
-		if err == io.EOF {
+		if err == io.EOF { //nolint:errorlint // a wrapped EOF means a truncated file
 			return nil
 		}
 		if err != nil {
@@ -214,7 +214,7 @@ func (t *Table) openLines() (err error) {
 	all := t.again()
 	defer all.Close()
 	for ; ; rows++ {
-		if _, err := all.nextCells(); err == io.EOF {
+		if _, err := all.nextCells(); err == io.EOF { //nolint:errorlint // a wrapped EOF means a truncated file
 			break
 		} else if _, bad := errors.AsType[*unreadableRow](err); err != nil && !bad {
 			return err
@@ -383,7 +383,7 @@ func (t *Table) nextCells() (cells []cell, err error) {
 		}
 		if cells, err = t.current.read(); err == nil {
 			return cells, nil
-		} else if err != io.EOF {
+		} else if err != io.EOF { //nolint:errorlint // a wrapped EOF means a truncated file
 			return nil, fmt.Errorf("%s: %w", t.current.path, err)
 		}
 		t.current.close()
@@ -459,7 +459,7 @@ func (t *Table) shapes() (map[string]vectorShape, error) {
 	shapes, counts := map[string]vectorShape{}, map[namedShape]int{}
 	for rows.Counts.Rows < sampleRows || len(shapes) < len(t.mapping.vectors) {
 		p, err := rows.Next()
-		if err == io.EOF {
+		if err == io.EOF { //nolint:errorlint // a wrapped EOF means a truncated file
 			break
 		}
 		if err != nil {

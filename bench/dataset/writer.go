@@ -198,7 +198,7 @@ func appendComponents(dst []byte, values []float32) []byte {
 }
 
 type parquetWriter struct {
-	out     *parquet.Writer
+	out     *parquet.GenericWriter[any]
 	layout  *Layout
 	vectors []vectorLayout
 	row     parquet.Row
@@ -258,7 +258,7 @@ func NewParquetWriter(out io.Writer, l *Layout) (Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	w.out = parquet.NewWriter(out, parquet.NewSchema("points", orderedGroup{group, schema}),
+	w.out = parquet.NewGenericWriter[any](out, parquet.NewSchema("points", orderedGroup{group, schema}),
 		parquet.Compression(&parquet.Zstd), parquet.MaxRowsPerRowGroup(rowGroupRowsMax),
 		parquet.SkipPageBounds(payloadColumn), parquet.SkipPageStatistics(payloadColumn),
 		parquet.KeyValueMetadata(arrowSchemaKey, base64.StdEncoding.EncodeToString(stream.Bytes())),

@@ -48,7 +48,7 @@ func summarizeCollection(name string, info *api.CollectionInfo) collectionSummar
 		vectors = append(vectors, name+": sparse")
 	}
 	return collectionSummary{Name: name, Status: info.Status, Problem: info.Problem, Points: info.Points,
-		Shards: int(params.ShardNumber), Vectors: strings.Join(vectors, ", "),
+		Shards: params.ShardNumber, Vectors: strings.Join(vectors, ", "),
 		Indexes: strings.Join(slices.Sorted(maps.Keys(info.Fields)), ", ")}
 }
 

@@ -228,7 +228,7 @@ func (im *documentImport) storeAll(files []folder.File) error {
 	if cache, err := os.UserCacheDir(); err == nil {
 		reader.CacheDir = filepath.Join(cache, "vectord", "pdfium")
 	}
-	defer reader.Close()
+	defer reader.Close() //nolint:errcheck // it has only read
 	defer im.bar.clear()
 
 	left := newWorkLeft(files)

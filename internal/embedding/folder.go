@@ -135,20 +135,3 @@ func (s *settings) finish() error {
 	}
 	return s.err
 }
-
-// readText returns a file as a string, without a second copy in memory.
-func readText(name string) (string, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return "", err
-	}
-	var b strings.Builder
-	b.Grow(int(info.Size()) + 1)
-	_, err = f.WriteTo(&b)
-	return b.String(), err
-}

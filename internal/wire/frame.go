@@ -159,7 +159,7 @@ func compress(dst []byte, from int, flags uint8) (_ []byte, smaller bool) {
 	}
 	defer scratch.Put(kept)
 	if flags&FlagS2 != 0 {
-		*kept = s2.Encode((*kept)[:cap(*kept)], body)
+		*kept = s2.Encode((*kept)[:cap(*kept)], body) //nolint:staticcheck // S2 is part of the protocol
 	} else {
 		*kept = zstdEncoder().EncodeAll(body, (*kept)[:0])
 	}
