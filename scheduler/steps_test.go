@@ -107,7 +107,7 @@ func TestSteps(t *testing.T) {
 
 func TestWaitingIsFree(t *testing.T) {
 	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
-		parent := h.start(api.NewTask{MaxAttempts: 1})
+		parent := h.start(api.NewTask{MaxAttempts: 2})
 		steps := []api.NewStep{child("x"), child("y"), {Name: "nap", SleepMS: 5000}}
 		if ids := h.record(parent, steps...); len(ids) != 2 || !slices.Equal(ids, h.record(parent, steps...)) {
 			t.Fatalf("a repeated call must name the same children as %v", ids)
@@ -128,6 +128,7 @@ func TestWaitingIsFree(t *testing.T) {
 		h.must(h.under(h.next(), api.TaskCall{Kind: api.CallRequestInput, Step: "ok?", Request: []byte("1")}).Err)
 		_, err := h.s.GiveInput(background, parent.ID, 0, []byte("true"))
 		h.must(err)
+		h.failWith(h.next(), "x", false) // the first attempt that counts
 		h.complete(h.next())
 		h.wantSteps(parent.ID, "x completed 7, y failed, nap completed, ok? completed true")
 		if run, err := h.s.Run(background, y.ID, 0); run.ID != parent.ID || run.Status != api.TaskCompleted || len(run.Tasks) != 3 || y.ParentID != parent.ID {
