@@ -115,6 +115,25 @@ func sparseParamsOf(m *qdrant.SparseVectorConfig) (map[string]api.SparseParams, 
 	return out, nil
 }
 
+// newVectorsOf decodes the parameters of a new vector name.
+func newVectorsOf(m *qdrant.CreateVectorNameRequest) (api.NewVectors, error) {
+	if d := m.GetDenseConfig(); d != nil {
+		all, err := vectorsParamsOf(qdrant.NewVectorsConfig(&qdrant.VectorParams{Size: d.GetSize(),
+			Distance: d.GetDistance(), MultivectorConfig: d.GetMultivectorConfig(), Datatype: d.Datatype}))
+		return api.NewVectors{Dense: new(all[""])}, err
+	}
+	s := m.GetSparseConfig()
+	if s == nil {
+		return api.NewVectors{}, missing("dense_config")
+	}
+	params := &qdrant.SparseVectorParams{Modifier: s.Modifier}
+	if s.Datatype != nil {
+		params.Index = &qdrant.SparseIndexConfig{Datatype: s.Datatype}
+	}
+	all, err := sparseParamsOf(qdrant.NewSparseVectorsConfig(map[string]*qdrant.SparseVectorParams{"": params}))
+	return api.NewVectors{Sparse: new(all[""])}, err
+}
+
 // strictSettings returns the strict mode's limits as JSON. In the message, the limits by vector
 // name are nested one level deeper than in the JSON.
 func strictSettings(m *qdrant.StrictModeConfig) (json.RawMessage, error) {

@@ -90,13 +90,10 @@ func conditionOf(in *qdrant.Condition) (out api.Condition, err error) {
 			f, err = plainFilter(kind.Nested.GetFilter())
 			out.Nested.Filter = &f
 		}
+	case *qdrant.Condition_Slice:
+		out.Slice = &api.Slice{Total: kind.Slice.GetTotal(), Index: kind.Slice.GetIndex()}
 	default:
-		slice, ok := unknownField(in, conditionSliceField)
-		if !ok {
-			return out, api.Errorf(api.KindInvalid,
-				"filter: a condition is empty, or of a kind that this server does not know")
-		}
-		out.Slice, err = sliceOf(slice)
+		err = api.Errorf(api.KindInvalid, "filter: a condition is empty")
 	}
 	return out, err
 }
@@ -186,14 +183,14 @@ func matchOf(in *qdrant.Match) (*api.Match, error) {
 		return &api.Match{TextAny: &kind.TextAny}, nil
 	case *qdrant.Match_Phrase:
 		return &api.Match{Phrase: &kind.Phrase}, nil
+	case *qdrant.Match_Prefix:
+		return &api.Match{Prefix: &kind.Prefix}, nil
 	}
-	if prefix, ok := unknownField(in, matchPrefixField); ok {
-		return &api.Match{Prefix: new(string(prefix))}, nil
+	more, err := newer[newerMatch](in)
+	if err == nil && more.Substring == nil {
+		err = api.Errorf(api.KindInvalid, "match: is empty")
 	}
-	if part, ok := unknownField(in, matchSubstringField); ok {
-		return &api.Match{Substring: new(string(part))}, nil
-	}
-	return nil, api.Errorf(api.KindInvalid, "match: is empty, or of a kind that this server does not know")
+	return &api.Match{Substring: more.Substring}, err
 }
 
 func scalars[T any](values []T, of func(T) api.Scalar) *[]api.Scalar {

@@ -4,8 +4,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/qdrant/go-client/qdrant"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/vectord/vectord/api"
 )
@@ -29,10 +32,36 @@ func settings[M any](message *M, apart values) (json.RawMessage, error) {
 	if bad, ok := errors.AsType[*json.UnsupportedValueError](err); ok {
 		return nil, api.Errorf(api.KindInvalid, "a setting is %s, expected a finite number", bad.Str)
 	}
+	if err == nil {
+		raw, err = withNewer(raw, any(message).(proto.Message))
+	}
 	if err != nil || len(apart) == 0 {
 		return raw, err
 	}
 	return object(raw, apart)
+}
+
+// withNewer adds the newer fields of a message to its JSON object.
+func withNewer(raw json.RawMessage, m proto.Message) (json.RawMessage, error) {
+	fields := extensionOf(m)
+	if fields == nil {
+		return raw, nil
+	}
+	if err := readNewer(m, fields); err != nil {
+		return nil, err
+	}
+	encoded, err := json.Marshal(fields)
+	if bad, ok := errors.AsType[*json.MarshalerError](err); ok {
+		return nil, bad.Unwrap()
+	}
+	var members values
+	if err == nil {
+		err = json.Unmarshal(encoded, &members)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return object(raw, members)
 }
 
 // object returns the JSON object raw with the changes in apart: a value replaces the member with
@@ -75,12 +104,24 @@ func told[M any](config any, apart values) (*M, error) {
 	}
 	message := new(M)
 	if err == nil {
-		err = json.Unmarshal(raw, message)
+		err = fill(any(message).(proto.Message), raw)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%T of %s: %w", message, raw, err)
 	}
 	return message, nil
+}
+
+// fill sets the fields of a message, including the newer ones, to the members of a JSON object.
+func fill(m proto.Message, raw json.RawMessage) error {
+	fields := extensionOf(m)
+	if err := json.Unmarshal(raw, m); err != nil || fields == nil {
+		return err
+	}
+	if err := json.Unmarshal(raw, fields); err != nil {
+		return err
+	}
+	return setNewer(m, fields)
 }
 
 // names maps JSON names to the values of an enum.
@@ -101,6 +142,24 @@ func (n names[E]) given(value E) any {
 	if name, ok := n.of(value); ok {
 		return name
 	}
+	return nil
+}
+
+func (n names[E]) marshal(value E) ([]byte, error) {
+	name, ok := n.of(value)
+	if !ok {
+		return nil, api.Errorf(api.KindInvalid, "a setting has the unknown value %v, expected one of %q",
+			value, slices.Sorted(maps.Keys(n)))
+	}
+	return []byte(name), nil
+}
+
+func (n names[E]) unmarshal(name []byte, into *E) error {
+	value, ok := n[string(name)]
+	if !ok {
+		return fmt.Errorf("%T has no value %q", value, name)
+	}
+	*into = value
 	return nil
 }
 

@@ -2,6 +2,7 @@ package grpcserver
 
 import (
 	"bytes"
+	"iter"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -26,22 +27,17 @@ func decodedBytes(b []byte, message protoreflect.MessageDescriptor) int {
 }
 
 func messageBytes(b []byte, message protoreflect.MessageDescriptor, depth int) int {
-	total, fields := structBytes(message), message.Fields()
-	for len(b) > 0 && depth <= protowire.DefaultRecursionLimit {
-		number, kind, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			break
+	total := structBytes(message)
+	if depth > protowire.DefaultRecursionLimit {
+		return total
+	}
+	for number, value := range encodedFields(b) {
+		field := message.Fields().ByNumber(number)
+		if field == nil { // a newer field, whose bytes the message keeps
+			field = fieldOf(message, number)
+			total += len(value)
 		}
-		size := protowire.ConsumeFieldValue(number, kind, b[n:])
-		if size < 0 {
-			break
-		}
-		value := b[n : n+size]
-		b = b[n+size:]
-		if kind == protowire.BytesType {
-			value, _ = protowire.ConsumeBytes(value)
-		}
-		switch field := fields.ByNumber(number); {
+		switch {
 		case field == nil:
 		case field.Kind() == protoreflect.MessageKind:
 			total += messageBytes(value, field.Message(), depth+1)
@@ -60,6 +56,31 @@ func messageBytes(b []byte, message protoreflect.MessageDescriptor, depth int) i
 		}
 	}
 	return total
+}
+
+// encodedFields yields the numbers and values of the fields in an encoded message. It removes the
+// length from a length-delimited value, and stops at malformed bytes.
+func encodedFields(b []byte) iter.Seq2[protowire.Number, []byte] {
+	return func(yield func(protowire.Number, []byte) bool) {
+		for len(b) > 0 {
+			number, kind, n := protowire.ConsumeTag(b)
+			if n < 0 {
+				return
+			}
+			size := protowire.ConsumeFieldValue(number, kind, b[n:])
+			if size < 0 {
+				return
+			}
+			value := b[n : n+size]
+			b = b[n+size:]
+			if kind == protowire.BytesType {
+				value, _ = protowire.ConsumeBytes(value)
+			}
+			if !yield(number, value) {
+				return
+			}
+		}
+	}
 }
 
 // structBytes returns the bytes of a message, not counting the contents of its fields.

@@ -11,8 +11,7 @@ import (
 )
 
 // apiLevel is the version of Qdrant whose interface this server reports. Clients warn if their own
-// version differs by more than one minor version. The messages in this package are from version
-// 1.17, and the newest clients have version 1.19, so 1.18 is accepted by both.
+// version differs by more than one minor version.
 const apiLevel = "1.18.0"
 
 // health implements qdrant.QdrantServer.

@@ -121,6 +121,26 @@ func (p points) DeleteFieldIndex(ctx context.Context, m *qdrant.DeleteFieldIndex
 	return &qdrant.PointsOperationResponse{Result: updateResult(result, m.GetWait())}, err
 }
 
+func (p points) CreateVectorName(ctx context.Context, m *qdrant.CreateVectorNameRequest) (*qdrant.PointsOperationResponse, error) {
+	if err := api.CheckVectorName(m.GetVectorName()); err != nil {
+		return nil, err
+	}
+	vectors, err := newVectorsOf(m)
+	if err != nil {
+		return nil, err
+	}
+	result, err := p.s.engine.CreateVectorName(ctx, callOf(ctx).collection, m.GetVectorName(), vectors)
+	return &qdrant.PointsOperationResponse{Result: updateResult(result, m.GetWait())}, err
+}
+
+func (p points) DeleteVectorName(ctx context.Context, m *qdrant.DeleteVectorNameRequest) (*qdrant.PointsOperationResponse, error) {
+	if err := api.CheckVectorName(m.GetVectorName()); err != nil {
+		return nil, err
+	}
+	result, err := p.s.engine.DeleteVectorName(ctx, callOf(ctx).collection, m.GetVectorName())
+	return &qdrant.PointsOperationResponse{Result: updateResult(result, m.GetWait())}, err
+}
+
 func (p points) Get(ctx context.Context, m *qdrant.GetPoints) (*qdrant.GetResponse, error) {
 	ids, err := idsOf("ids", m.GetIds())
 	if err != nil {

@@ -24,8 +24,38 @@ func snapshotDescription(s *api.Snapshot) *qdrant.SnapshotDescription {
 	return out
 }
 
-func (n snapshots) create(ctx context.Context) (*qdrant.CreateSnapshotResponse, error) {
-	made, err := n.s.engine.CreateSnapshot(ctx, callOf(ctx).collection)
+// run runs work and returns its error. If wait is false, run starts work in the background, and an
+// error appears only in the log.
+func (n snapshots) run(ctx context.Context, wait *bool, what string, work func(context.Context) error) error {
+	if wait == nil || *wait {
+		return work(ctx)
+	}
+	log := n.s.log.With("collection", callOf(ctx).collection)
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), longTimeout)
+		defer cancel()
+		if err := work(ctx); err != nil {
+			log.Error("could not "+what, "error", err)
+		}
+	}()
+	return nil
+}
+
+func (n snapshots) create(ctx context.Context, wait *bool) (*qdrant.CreateSnapshotResponse, error) {
+	collection := callOf(ctx).collection
+	if collection != "" { // check this even if the client does not wait
+		if _, err := n.s.engine.CollectionInfo(collection); err != nil {
+			return nil, err
+		}
+	}
+	var made api.Snapshot
+	err := n.run(ctx, wait, "make a snapshot", func(ctx context.Context) (err error) {
+		made, err = n.s.engine.CreateSnapshot(ctx, collection)
+		return err
+	})
+	if wait != nil && !*wait {
+		return &qdrant.CreateSnapshotResponse{}, err
+	}
 	return &qdrant.CreateSnapshotResponse{SnapshotDescription: snapshotDescription(&made)}, err
 }
 
@@ -38,15 +68,21 @@ func (n snapshots) list(ctx context.Context) (*qdrant.ListSnapshotsResponse, err
 	return out, err
 }
 
-func (n snapshots) remove(ctx context.Context, name string) (*qdrant.DeleteSnapshotResponse, error) {
+func (n snapshots) remove(ctx context.Context, name string, wait *bool) (*qdrant.DeleteSnapshotResponse, error) {
 	if err := api.CheckSnapshotName(name); err != nil {
 		return nil, err
 	}
-	return &qdrant.DeleteSnapshotResponse{}, n.s.engine.DeleteSnapshot(callOf(ctx).collection, name)
+	collection := callOf(ctx).collection
+	return &qdrant.DeleteSnapshotResponse{}, n.run(ctx, wait, "delete a snapshot",
+		func(context.Context) error { return n.s.engine.DeleteSnapshot(collection, name) })
 }
 
-func (n snapshots) Create(ctx context.Context, _ *qdrant.CreateSnapshotRequest) (*qdrant.CreateSnapshotResponse, error) {
-	return n.create(ctx)
+func (n snapshots) Create(ctx context.Context, m *qdrant.CreateSnapshotRequest) (*qdrant.CreateSnapshotResponse, error) {
+	more, err := newer[newerCreateSnapshotRequest](m)
+	if err != nil {
+		return nil, err
+	}
+	return n.create(ctx, more.Wait)
 }
 
 func (n snapshots) List(ctx context.Context, _ *qdrant.ListSnapshotsRequest) (*qdrant.ListSnapshotsResponse, error) {
@@ -54,11 +90,19 @@ func (n snapshots) List(ctx context.Context, _ *qdrant.ListSnapshotsRequest) (*q
 }
 
 func (n snapshots) Delete(ctx context.Context, m *qdrant.DeleteSnapshotRequest) (*qdrant.DeleteSnapshotResponse, error) {
-	return n.remove(ctx, m.GetSnapshotName())
+	more, err := newer[newerDeleteSnapshotRequest](m)
+	if err != nil {
+		return nil, err
+	}
+	return n.remove(ctx, m.GetSnapshotName(), more.Wait)
 }
 
-func (n snapshots) CreateFull(ctx context.Context, _ *qdrant.CreateFullSnapshotRequest) (*qdrant.CreateSnapshotResponse, error) {
-	return n.create(ctx)
+func (n snapshots) CreateFull(ctx context.Context, m *qdrant.CreateFullSnapshotRequest) (*qdrant.CreateSnapshotResponse, error) {
+	more, err := newer[newerCreateFullSnapshotRequest](m)
+	if err != nil {
+		return nil, err
+	}
+	return n.create(ctx, more.Wait)
 }
 
 func (n snapshots) ListFull(ctx context.Context, _ *qdrant.ListFullSnapshotsRequest) (*qdrant.ListSnapshotsResponse, error) {
@@ -66,5 +110,9 @@ func (n snapshots) ListFull(ctx context.Context, _ *qdrant.ListFullSnapshotsRequ
 }
 
 func (n snapshots) DeleteFull(ctx context.Context, m *qdrant.DeleteFullSnapshotRequest) (*qdrant.DeleteSnapshotResponse, error) {
-	return n.remove(ctx, m.GetSnapshotName())
+	more, err := newer[newerDeleteFullSnapshotRequest](m)
+	if err != nil {
+		return nil, err
+	}
+	return n.remove(ctx, m.GetSnapshotName(), more.Wait)
 }

@@ -1,7 +1,9 @@
 package grpcserver
 
 import (
+	"encoding/json"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/qdrant/go-client/qdrant"
@@ -9,61 +11,114 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/protoadapt"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
-// TestNewerClients uses features of clients that are newer than the package qdrant: creating and
-// deleting vector names, and filters by prefix and slice.
-func TestNewerClients(t *testing.T) {
+// extended sets the newer fields of m and returns m.
+func extended[M proto.Message](t testing.TB, m M, fields extension) M {
+	t.Helper()
+	if err := setNewer(m, fields); err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+// TestExtensions checks that each extension belongs to a message that lacks its fields.
+func TestExtensions(t *testing.T) {
+	for name, fields := range extensions {
+		message, err := protoregistry.GlobalTypes.FindMessageByName(name)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		declared := protoadapt.MessageV2Of(fields).ProtoReflect().Descriptor().Fields()
+		for i := range declared.Len() {
+			if known := message.Descriptor().Fields().ByNumber(declared.Get(i).Number()); known != nil {
+				t.Errorf("the package qdrant has %s: delete it from %T", known.FullName(), fields)
+			}
+		}
+	}
+}
+
+func TestNewerFieldsRoundTrip(t *testing.T) {
+	point := extended(t, &qdrant.ScoredPoint{}, &newerScoredPoint{Prefetch: []*prefetchMessage{
+		{}, {Score: new(float32(0)), Prefetch: []*prefetchMessage{{Unscored: &emptypb.Empty{}}}}}})
+	got, err := newer[newerScoredPoint](point)
+	if err != nil || len(got.Prefetch) != 2 || got.Prefetch[0].Score != nil || got.Prefetch[1].Score == nil ||
+		got.Prefetch[1].Prefetch[0].Unscored == nil {
+		t.Errorf("%+v, %v", got, err)
+	}
+	if got, err := newer[newerQuery]((*qdrant.Query)(nil)); err != nil || got != (newerQuery{}) {
+		t.Errorf("of no message: %+v, %v", got, err)
+	}
+	const hnsw = `{"indexing_effort":"xhigh","m":8}`
+	message, err := told[qdrant.HnswConfigDiff](json.RawMessage(hnsw), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if raw, err := settings(message, nil); string(raw) != hnsw {
+		t.Errorf("%s, %v", raw, err)
+	}
+	extended(t, message, &newerHnswConfigDiff{Effort: new(indexingEffort(9))})
+	if _, err := settings(message, nil); api.KindOf(err) != api.KindInvalid {
+		t.Errorf("an unknown effort: %v", err)
+	}
+}
+
+func TestUnknownFieldsAreRefused(t *testing.T) {
+	points := qdrant.NewPointsClient(serveAndDial(t, oracle.New(), Options{}))
+	f := func(query *qdrant.Query, code codes.Code, text string) {
+		t.Helper()
+		_, err := points.Query(t.Context(), &qdrant.QueryPoints{CollectionName: "c", Prefetch: []*qdrant.PrefetchQuery{{Query: query}}})
+		if status.Code(err) != code || !strings.Contains(err.Error(), text) {
+			t.Errorf("%v, want %v with %q", err, code, text)
+		}
+	}
+	formula := func(e *qdrant.Expression) *qdrant.Query {
+		return qdrant.NewQueryFormula(&qdrant.Formula{Expression: e})
+	}
+	future := qdrant.NewExpressionConstant(1)
+	future.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 99, protowire.VarintType), 1))
+	f(formula(future), codes.Unimplemented, "Expression: field 99")
+	f(formula(extended(t, &qdrant.Expression{}, &newerExpression{Max: &operandsMessage{Operands: []*qdrant.Expression{future}}})),
+		codes.Unimplemented, "Expression: field 99")
+	f(qdrant.NewQuerySample(7), codes.InvalidArgument, "sample: unknown value 7")
+}
+
+// TestVectorNamesAndNewerFilters creates and deletes vector names, and filters by prefix, substring
+// and slice.
+func TestVectorNamesAndNewerFilters(t *testing.T) {
 	engine := oracle.New()
 	conn := serveAndDial(t, engine, Options{})
 	ctx := t.Context()
 	if _, err := qdrant.NewCollectionsClient(conn).Create(ctx, &qdrant.CreateCollection{CollectionName: "c"}); err != nil {
 		t.Fatalf("create a collection without vectors: %v", err)
 	}
-	call := func(method string, message protoreflect.Name, fill func(m protoreflect.Message, set func(m protoreflect.Message, field protoreflect.Name, value any))) error {
-		m := dynamicpb.NewMessage(newer.ByName(message))
-		set := func(m protoreflect.Message, field protoreflect.Name, value any) {
-			m.Set(m.Descriptor().Fields().ByName(field), protoreflect.ValueOf(value))
-		}
-		set(m, "collection_name", "c")
-		fill(m, set)
-		return conn.Invoke(ctx, "/qdrant.Points/"+method, m, &qdrant.PointsOperationResponse{})
+	points := qdrant.NewPointsClient(conn)
+	dense := func(c *qdrant.DenseVectorCreationConfig) *qdrant.CreateVectorNameRequest {
+		return &qdrant.CreateVectorNameRequest{VectorConfig: &qdrant.CreateVectorNameRequest_DenseConfig{DenseConfig: c}}
 	}
-	inner := func(m protoreflect.Message, field protoreflect.Name) protoreflect.Message {
-		return m.Mutable(m.Descriptor().Fields().ByName(field)).Message()
+	sparse := func(c *qdrant.SparseVectorCreationConfig) *qdrant.CreateVectorNameRequest {
+		return &qdrant.CreateVectorNameRequest{VectorConfig: &qdrant.CreateVectorNameRequest_SparseConfig{SparseConfig: c}}
 	}
-	type setter = func(m protoreflect.Message, field protoreflect.Name, value any)
-	for name, fill := range map[string]func(m protoreflect.Message, set setter){
-		"dense": func(m protoreflect.Message, set setter) {
-			set(inner(m, "dense_config"), "size", uint64(2))
-			set(inner(m, "dense_config"), "distance", qdrant.Distance_Dot.Number())
-		},
-		"rows": func(m protoreflect.Message, set setter) {
-			set(inner(m, "dense_config"), "size", uint64(2))
-			set(inner(m, "dense_config"), "distance", qdrant.Distance_Euclid.Number())
-			inner(inner(m, "dense_config"), "multivector_config")
-		},
-		"sparse": func(m protoreflect.Message, set setter) {
-			set(inner(m, "sparse_config"), "modifier", qdrant.Modifier_Idf.Number())
-		},
-		"gone": func(m protoreflect.Message, set setter) { inner(m, "sparse_config") },
-	} {
-		err := call("CreateVectorName", "CreateVectorNameRequest", func(m protoreflect.Message, set setter) {
-			set(m, "vector_name", name)
-			fill(m, set)
-		})
-		if err != nil {
+	create := func(name string, m *qdrant.CreateVectorNameRequest, want codes.Code) {
+		t.Helper()
+		m.CollectionName, m.VectorName = "c", name
+		if _, err := points.CreateVectorName(ctx, m); status.Code(err) != want {
 			t.Errorf("create %q: %v", name, err)
 		}
 	}
-	if err := call("CreateVectorName", "CreateVectorNameRequest", func(m protoreflect.Message, set setter) { set(m, "vector_name", "none") }); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("create a name of no kind: %v", err)
-	}
-	if err := call("DeleteVectorName", "DeleteVectorNameRequest", func(m protoreflect.Message, set setter) { set(m, "vector_name", "gone") }); err != nil {
+	create("dense", dense(&qdrant.DenseVectorCreationConfig{Size: 2, Distance: qdrant.Distance_Dot}), codes.OK)
+	create("rows", dense(&qdrant.DenseVectorCreationConfig{Size: 2, Distance: qdrant.Distance_Euclid,
+		MultivectorConfig: &qdrant.MultiVectorConfig{}}), codes.OK)
+	create("sparse", sparse(&qdrant.SparseVectorCreationConfig{Modifier: qdrant.Modifier_Idf.Enum()}), codes.OK)
+	create("gone", sparse(&qdrant.SparseVectorCreationConfig{}), codes.OK)
+	create("none", &qdrant.CreateVectorNameRequest{}, codes.InvalidArgument)
+	if _, err := points.DeleteVectorName(ctx, &qdrant.DeleteVectorNameRequest{CollectionName: "c", VectorName: "gone"}); err != nil {
 		t.Error(err)
 	}
 	info, err := engine.CollectionInfo("c")
@@ -75,7 +130,6 @@ func TestNewerClients(t *testing.T) {
 		t.Errorf("the collection has %+v and %+v", p.Vectors, p.SparseVectors)
 	}
 
-	points := qdrant.NewPointsClient(conn)
 	upsert := &qdrant.UpsertPoints{CollectionName: "c"}
 	for i, text := range []string{"apple", "apricot", "pear"} {
 		upsert.Points = append(upsert.Points, &qdrant.PointStruct{Id: qdrant.NewIDNum(uint64(i)), Payload: qdrant.NewValueMap(map[string]any{"t": text}),
@@ -96,25 +150,17 @@ func TestNewerClients(t *testing.T) {
 		}
 		return ids
 	}
-	withField := func(m proto.Message, number protowire.Number, value []byte) {
-		m.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, number, protowire.BytesType), value))
-	}
-	match := &qdrant.Match{}
-	withField(match, matchPrefixField, []byte("ap"))
+	match := &qdrant.Match{MatchValue: &qdrant.Match_Prefix{Prefix: "ap"}}
 	if ids := find(&qdrant.Condition{ConditionOneOf: &qdrant.Condition_Field{Field: &qdrant.FieldCondition{Key: "t", Match: match}}}); !slices.Equal(ids, []uint64{0, 1}) {
 		t.Errorf("by prefix: %v", ids)
 	}
-	match = &qdrant.Match{}
-	withField(match, matchSubstringField, []byte("ri"))
+	match = extended(t, &qdrant.Match{}, &newerMatch{Substring: new("ri")})
 	if ids := find(&qdrant.Condition{ConditionOneOf: &qdrant.Condition_Field{Field: &qdrant.FieldCondition{Key: "t", Match: match}}}); !slices.Equal(ids, []uint64{1}) {
 		t.Errorf("by substring: %v", ids)
 	}
 	var sliced []uint64
-	for index := range uint64(2) {
-		b := protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 2)
-		b = protowire.AppendVarint(protowire.AppendTag(b, 2, protowire.VarintType), index)
-		condition := &qdrant.Condition{}
-		withField(condition, conditionSliceField, b)
+	for index := range uint32(2) {
+		condition := &qdrant.Condition{ConditionOneOf: &qdrant.Condition_Slice{Slice: &qdrant.SliceCondition{Total: 2, Index: index}}}
 		sliced = append(sliced, find(condition)...)
 	}
 	slices.Sort(sliced)

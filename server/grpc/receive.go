@@ -35,7 +35,7 @@ func (s *Server) receive(stream grpc.ServerStream, message proto.Message, reserv
 	if err := proto.Unmarshal(b, message); err != nil { // grpc itself would answer with this code
 		return status.Errorf(codes.Internal, "the message is malformed: %v", err)
 	}
-	return nil
+	return checkKnown(b, message.ProtoReflect().Descriptor(), 0)
 }
 
 // Unmarshal implements encoding.CodecV2. If v points to a buffer, it gets the encoded message.

@@ -168,7 +168,7 @@ func New(e Engine, o Options) *Server {
 	)
 	s.register(&qdrant.Qdrant_ServiceDesc, health{s: s})
 	s.register(&qdrant.Collections_ServiceDesc, collections{s: s})
-	s.register(&qdrant.Points_ServiceDesc, points{s: s}, s.newerMethods()...)
+	s.register(&qdrant.Points_ServiceDesc, points{s: s})
 	s.register(&qdrant.Snapshots_ServiceDesc, snapshots{s: s})
 	return s
 }
@@ -176,17 +176,15 @@ func New(e Engine, o Options) *Server {
 // register registers the methods of a service as streams and wraps each with handlerOf. If they
 // were registered as unary methods, grpc would receive the message before our code runs, even from
 // unauthenticated clients.
-func (s *Server) register(desc *grpc.ServiceDesc, service any, more ...newerMethod) {
+func (s *Server) register(desc *grpc.ServiceDesc, service any) {
 	streams := grpc.ServiceDesc{ServiceName: desc.ServiceName, HandlerType: desc.HandlerType, Metadata: desc.Metadata}
 	for _, m := range desc.Methods {
-		more = append(more, newerMethod{m.MethodName, func(ctx context.Context, receive func(any) error) (any, error) {
+		label := desc.ServiceName + "/" + m.MethodName
+		handle := func(ctx context.Context, receive func(any) error) (any, error) {
 			return m.Handler(service, ctx, receive, nil)
-		}})
-	}
-	for _, m := range more {
-		label := desc.ServiceName + "/" + m.name
-		handler := s.handlerOf(&method{label: label, rule: rules[label], handle: m.handle})
-		streams.Streams = append(streams.Streams, grpc.StreamDesc{StreamName: m.name, Handler: handler})
+		}
+		handler := s.handlerOf(&method{label: label, rule: rules[label], handle: handle})
+		streams.Streams = append(streams.Streams, grpc.StreamDesc{StreamName: m.MethodName, Handler: handler})
 	}
 	s.grpc.RegisterService(&streams, service)
 }

@@ -88,8 +88,8 @@ func TestEveryMethodDeclares(t *testing.T) {
 		}
 		f(!m.IsStreamingClient() && !m.IsStreamingServer(), "is a stream, which the server does not know")
 	})
-	if newer := len(new(Server).newerMethods()); lines+newer != len(rules) {
-		t.Errorf("%d of %d lines are of methods that exist", lines+newer, len(rules))
+	if lines != len(rules) {
+		t.Errorf("%d of %d lines are of methods that exist", lines, len(rules))
 	}
 }
 
