@@ -166,7 +166,7 @@ func withPoints(t *testing.T, o Options) *harness {
 func TestRoutesOfCollections(t *testing.T) {
 	h := start(t, oracle.New(), Options{Commit: "abc"})
 	status, response, _ := h.send("GET", "/", nil)
-	if want := `{"title":"vectord","version":"1.19.0","vectord":"` + api.Version + `","commit":"abc"}`; status != 200 || response != want {
+	if want := `{"title":"vectord","version":"1.21.0","vectord":"` + api.Version + `","commit":"abc"}`; status != 200 || response != want {
 		t.Errorf("GET /: %d %s, want %s", status, response, want)
 	}
 	for path, want := range map[string]string{"/healthz": "healthz check passed", "/livez": "healthz check passed", "/readyz": "all shards are ready"} {

@@ -10,13 +10,10 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/apilevel"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/rest"
 )
-
-// apiLevel is the version of Qdrant whose REST API this server follows. Clients compare it with
-// their own version.
-const apiLevel = "1.19.0"
 
 // serviceAPI serves the routes that clients and probes call before they do anything else: what the
 // server is, whether it is ready, and what a key permits.
@@ -55,7 +52,8 @@ func (a *serviceAPI) routes() []route {
 
 func (a *serviceAPI) getRoot(r *request) error {
 	r.text(jsonContentType)
-	r.out = append(r.out, `{"title":"vectord","version":"`+apiLevel+`","vectord":`...)
+	level := apilevel.For(string(r.http.UserAgent()))
+	r.out = append(r.out, `{"title":"vectord","version":"`+level+`","vectord":`...)
 	r.out = rest.AppendString(r.out, a.process.version)
 	if a.process.commit != "" {
 		r.out = append(r.out, `,"commit":`...)

@@ -7,12 +7,9 @@ import (
 	"github.com/qdrant/go-client/qdrant"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/apilevel"
 	"github.com/vectord/vectord/internal/auth"
 )
-
-// apiLevel is the version of Qdrant whose interface this server reports. Clients warn if their own
-// version differs by more than one minor version.
-const apiLevel = "1.18.0"
 
 // health implements qdrant.QdrantServer.
 type health struct {
@@ -20,8 +17,8 @@ type health struct {
 	s *Server
 }
 
-func (h health) HealthCheck(context.Context, *qdrant.HealthCheckRequest) (*qdrant.HealthCheckReply, error) {
-	reply := &qdrant.HealthCheckReply{Title: "vectord", Version: apiLevel}
+func (h health) HealthCheck(ctx context.Context, _ *qdrant.HealthCheckRequest) (*qdrant.HealthCheckReply, error) {
+	reply := &qdrant.HealthCheckReply{Title: "vectord", Version: apilevel.For(first(ctx, "user-agent"))}
 	if commit := h.s.options.Commit; commit != "" {
 		reply.Commit = &commit
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/apilevel"
 )
 
 // Qdrant's API level is ahead of the package qdrant. A message of that package keeps the fields
@@ -91,7 +92,7 @@ func checkKnown(b []byte, message protoreflect.MessageDescriptor, depth int) err
 		switch field := fieldOf(message, number); {
 		case field == nil:
 			return api.Errorf(api.KindUnsupported, "%s: field %d is not part of API level %s",
-				message.Name(), number, apiLevel)
+				message.Name(), number, apilevel.Newest)
 		case field.Kind() == protoreflect.MessageKind:
 			if err := checkKnown(value, field.Message(), depth+1); err != nil {
 				return err

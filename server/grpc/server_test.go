@@ -617,13 +617,8 @@ func TestNotCaughtUp(t *testing.T) {
 func TestHealth(t *testing.T) {
 	conn := serveAndDial(t, oracle.New(), Options{Keys: everyKey, Commit: "abc"})
 	got, err := qdrant.NewQdrantClient(conn).HealthCheck(t.Context(), &qdrant.HealthCheckRequest{})
-	if err != nil || got.GetTitle() != "vectord" || got.GetVersion() != apiLevel || got.GetCommit() != "abc" {
+	if err != nil || got.GetTitle() != "vectord" || got.GetVersion() != "1.21.0" || got.GetCommit() != "abc" {
 		t.Errorf("%v, %v", got, err)
-	}
-	for _, client := range []string{"v1.17.1", "v1.18.0", "v1.19.0"} {
-		if !qdrant.IsCompatible(client, apiLevel) {
-			t.Errorf("a client of %s warns of %s", client, apiLevel)
-		}
 	}
 	if err := New(oracle.New(), Options{}).ServeTLS(nil, &tls.Config{}); err == nil {
 		t.Error("TLS is served without a certificate")

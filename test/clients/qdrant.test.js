@@ -69,7 +69,7 @@ describe('@qdrant/js-client-rest', () => {
         const warnings = t.mock.method(console, 'warn', () => {});
         const fresh = new QdrantClient({url: server.url});
         const info = await fresh.versionInfo();
-        assert.match(info.version, /^1\.\d+\.\d+/);
+        assert.equal(info.version, '1.21.0');
         assert.ok(info.title);
         await fresh.getCollections(); // the check at construction has been answered by now, or is by the next turn
         await new Promise((resolve) => setImmediate(resolve));
