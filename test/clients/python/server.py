@@ -23,9 +23,10 @@ WORDS_SIZE = 128
 class Server:
     """A server on a free port with its data in a new directory."""
 
-    def __init__(self, *options, program=None):
+    def __init__(self, *options, program=None, grpc=False):
         self.directory = tempfile.mkdtemp(prefix="vectord-clients-")
-        arguments = ["--data-dir", os.path.join(self.directory, "data"), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", ""]
+        arguments = ["--data-dir", os.path.join(self.directory, "data"), "--http", "127.0.0.1:0", "--tcp", ""]
+        arguments += ["--grpc", "127.0.0.1:0" if grpc else ""]
         self._process = subprocess.Popen(
             [program or BINARY, "serve", *arguments, "--log-format", "json", *options],
             env={name: value for name, value in os.environ.items() if not name.startswith("VECTORD_")},
@@ -35,11 +36,14 @@ class Server:
             text=True,
         )
         self._log = collections.deque(maxlen=LOG_LINES_KEPT)
-        self.url = None
+        self.url = self.grpc_port = None
         for line in self._process.stderr:
             self._log.append(line)
             if found := re.search(r"listening.*(http://[\d.:]+)", line):
                 self.url = found[1]
+            if found := re.search(r"listening.*grpc://[\d.]+:(\d+)", line):
+                self.grpc_port = int(found[1])
+            if self.url and (self.grpc_port or not grpc):
                 break
         self._reader = threading.Thread(target=self._log.extend, args=(self._process.stderr,))
         self._reader.start()
@@ -63,11 +67,12 @@ class ServerTest(unittest.TestCase):
 
     OPTIONS = ()
     PROGRAM = None  # instead of BINARY
+    GRPC = False
 
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.server = Server(*cls.OPTIONS, program=cls.PROGRAM)
+        cls.server = Server(*cls.OPTIONS, program=cls.PROGRAM, grpc=cls.GRPC)
         cls.addClassCleanup(cls.server.stop)
 
 
