@@ -129,6 +129,44 @@ func (l *list) find(slot uint32) (i, j int) {
 	return i, sort.Search(len(blocks), func(j int) bool { return blocks[j].last >= slot })
 }
 
+// countIn returns how many of some slots have a posting. The function among reports whether a slot
+// is one of them.
+func (l *list) countIn(slots []uint32, among func(slot uint32) bool) (n int) {
+	if len(slots)*seekPostings < l.n {
+		for _, slot := range slots {
+			if l.has(slot) {
+				n++
+			}
+		}
+		return n
+	}
+	count := func(b *block) {
+		for _, p := range b.postings {
+			if among(p.slot) {
+				n++
+			}
+		}
+	}
+	for _, page := range l.pages {
+		for i := range page.blocks {
+			count(&page.blocks[i])
+		}
+	}
+	count(&l.tail)
+	return n
+}
+
+// has reports whether a slot has a posting.
+func (l *list) has(slot uint32) bool {
+	postings := l.tail.postings
+	if len(l.pages) > 0 && slot <= l.pages[len(l.pages)-1].last {
+		i, j := l.find(slot)
+		postings = l.pages[i].blocks[j].postings
+	}
+	at := sort.Search(len(postings), func(i int) bool { return postings[i].slot >= slot })
+	return at < len(postings) && postings[at].slot == slot
+}
+
 // appendBlock adds a block after the last one of the pages.
 func (l *list) appendBlock(b block) {
 	if last := len(l.pages) - 1; last >= 0 {

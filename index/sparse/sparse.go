@@ -24,7 +24,10 @@ package sparse
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"sync"
+
+	"github.com/vectord/vectord/index"
 )
 
 // Vector is a sparse vector: Values[i] is its component in dimension Indices[i]. All other
@@ -166,6 +169,24 @@ func (x *Index) DF(dim uint32) int {
 		return l.n
 	}
 	return 0
+}
+
+// CountIn returns how many of the slots that a filter allows have a vector, and how many of these
+// vectors have each of the given dimensions. f must not be nil. Add and Remove wait for it.
+func (x *Index) CountIn(f *index.Filter, dims []uint32) (n int, df []int) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	slots := slices.DeleteFunc(f.AppendSlots(nil), func(slot uint32) bool {
+		return int(slot) >= len(x.dims) || x.dims[slot] == ""
+	})
+	df = make([]int, len(dims))
+	allow := f.Allow()
+	for i, dim := range dims {
+		if l := x.lists[dim]; l != nil {
+			df[i] = l.countIn(slots, allow)
+		}
+	}
+	return len(slots), df
 }
 
 // Sizes that MemoryBytes assumes: for a posting, including its share of the block and the block's

@@ -556,3 +556,31 @@ func FuzzIndex(f *testing.F) {
 		checkLists(t, x)
 	})
 }
+
+// TestCountIn uses a few slots, which CountIn looks up, and many, for which it reads whole lists.
+func TestCountIn(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	x, all := New(), oracle{}
+	for slot := range uint32(3000) {
+		if r.IntN(5) > 0 {
+			all[slot] = randomVector(r, 5, 8)
+			x.Add(slot, all[slot])
+		}
+	}
+	for _, share := range []int{300, 2} {
+		var f index.Filter
+		some := oracle{}
+		for slot := range uint32(3500) {
+			if r.IntN(share) == 0 || slot == 2999 {
+				f.Slots, f.Count = f.Slots.Set(slot), f.Count+1
+				if v, ok := all[slot]; ok {
+					some[slot] = v
+				}
+			}
+		}
+		n, df := x.CountIn(&f, []uint32{0, 7, 9})
+		if want := []int{some.df(0), some.df(7), 0}; n != len(some) || !slices.Equal(df, want) {
+			t.Errorf("one slot in %d: %d vectors and %v, want %d and %v", share, n, df, len(some), want)
+		}
+	}
+}
