@@ -16,8 +16,10 @@ import (
 // part of the data directory's format.
 const (
 	tagArray   = 'A' // the field has an array that contains null
+	tagLength  = 'L' // the number of tokens in the field, u32 big-endian
 	tagNull    = 'N' // the field is null or has an array that contains null
 	tagOther   = 'O' // the field has a value that is not null and has no term of its own
+	tagRepeats = 'R' // a token, encoded like a string, and how often the field has it, u32 big-endian
 	tagSeveral = 'S' // the field has several values; null counts as one
 
 	tagBool   = 'b' // 0 or 1
@@ -243,6 +245,26 @@ func String(s string) string { return stringTerm(tagString, s) }
 
 // Token returns the term of a word of a text.
 func Token(s string) string { return stringTerm(tagToken, s) }
+
+// Length returns the term of a text with n tokens.
+func Length(n uint32) string { return string(binary.BigEndian.AppendUint32([]byte{tagLength}, n)) }
+
+// IsLength reports whether the function Length has made the term.
+func IsLength(term string) bool { return term[0] == tagLength }
+
+// Repeats returns the term of a token that a text has n times.
+func Repeats(token string, n uint32) string {
+	return string(binary.BigEndian.AppendUint32([]byte(stringTerm(tagRepeats, token)), n))
+}
+
+// RepeatsOf returns the range of all terms that Repeats makes for a token.
+func RepeatsOf(token string) Range {
+	prefix := stringTerm(tagRepeats, token)
+	return Range{prefix, after(prefix)}
+}
+
+// CountOf returns the number in a term that Length or Repeats has made.
+func CountOf(term string) uint32 { return binary.BigEndian.Uint32([]byte(term[len(term)-4:])) }
 
 // StringPrefix returns the range of terms of all strings that begin with s. If s is longer than
 // StringBytesMax, the range also contains other strings.
