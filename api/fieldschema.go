@@ -35,7 +35,7 @@ var fieldParams = map[FieldType][]string{
 	FieldUUID:     {"is_tenant"},
 	FieldGeo:      nil,
 	FieldText: {"tokenizer", "min_token_len", "max_token_len", "lowercase", "ascii_folding", "phrase_matching", "stopwords",
-		"stemmer"},
+		"stemmer", "scoring"},
 }
 
 // Valid reports whether t is one of the types above.

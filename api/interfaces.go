@@ -87,7 +87,8 @@ type Points interface {
 	HasMatch(ctx context.Context, collection string, f *Filter) (bool, error)
 	// Search returns the hits of a query, the best first.
 	Search(ctx context.Context, collection string, q Query) ([]Hit, error)
-	// SearchBatch returns the hits of several queries. Its error names the query that failed.
+	// SearchBatch returns the hits of several queries. Its error names the query that failed. A
+	// query with a Failure may fail alone, and then has no hits.
 	SearchBatch(ctx context.Context, collection string, queries []Query) ([][]Hit, error)
 	// SearchGroups returns the best groups with their best hits.
 	SearchGroups(ctx context.Context, collection string, g Groups) ([]Group, error)

@@ -417,8 +417,6 @@ type MemoryPage struct {
 	Next     string
 }
 
-func finite(x float64) bool { return x-x == 0 }
-
 // MemoryHit is a memory found by a query, with its score and the parts of the score.
 type MemoryHit struct {
 	Record

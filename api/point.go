@@ -26,6 +26,15 @@ type Record struct {
 type Hit struct {
 	Record
 	Score float32
+	// Prefetch has an element for each prefetch of a query that sets PrefetchScores. The element is
+	// nil if that prefetch has not found the point.
+	Prefetch []*PrefetchScore
+}
+
+// PrefetchScore says how a prefetch has found a point.
+type PrefetchScore struct {
+	Score    *float32         `json:"score"`              // nil if the prefetch computes no scores
+	Prefetch []*PrefetchScore `json:"prefetch,omitempty"` // as in Hit, for its own prefetches
 }
 
 // Selection says which parts of a point a response contains.
@@ -48,8 +57,29 @@ type SearchParams struct {
 
 	Quantization QuantizationParams
 
+	// IDF says among which points the rarity of terms is measured; nil: among all. It is only valid
+	// for sparse vectors with ModifierIDF, and for text queries.
+	IDF *IDFParams
+	// MaxSparseDims makes the search for a sparse vector faster and approximate. The search keeps only
+	// so many components of the vector, those with the largest absolute weights; 0: all.
+	MaxSparseDims int
+
 	// Flag names a feature flag that chooses settings for the search; see SearchTuning. "": none.
 	Flag string
+}
+
+// IDFParams choose the points from which inverse document frequencies are computed. The query's
+// filter has no effect on them.
+type IDFParams struct {
+	Corpus *Filter // nil: all points
+}
+
+// Corpus returns the filter in p.IDF, or nil.
+func (p *SearchParams) Corpus() *Filter {
+	if p.IDF == nil {
+		return nil
+	}
+	return p.IDF.Corpus
 }
 
 // QuantizationParams say how a query uses the codes of the graph.

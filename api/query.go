@@ -2,9 +2,10 @@ package api
 
 import "encoding/json"
 
-// Query asks for points. At most one of Nearest, Recommend, Discover, Context, OrderBy, Fusion,
-// Formula and Sample is set, and decides how the points are ranked. If none is set, the points are
-// listed in ascending order of their ids. A hit has the score 1 if its vector was not compared.
+// Query asks for points. At most one of Nearest, Recommend, Discover, Context, Feedback, Text,
+// OrderBy, Fusion, Formula and Sample is set, and decides how the points are ranked. If none is set,
+// the points are listed in ascending order of their ids. If a query computes no scores, its hits
+// have the score 1.
 //
 // If Prefetch is set, only the points that the prefetched queries find are ranked. Prefetched
 // queries may prefetch in turn. Fusion and Formula need Prefetch. Filter also applies to the
@@ -18,12 +19,14 @@ type Query struct {
 	Recommend *Recommend     // similar to some examples and different from others
 	Discover  *Discover      // similar to a target, within a context
 	Context   *[]ContextPair // on the right side of pairs of examples
+	Feedback  *Feedback      // near a target, and similar to the examples that were rated best
+	Text      *TextQuery     // by the words at the payload path in Using
 	OrderBy   *OrderBy       // in the order of a payload value
 	Fusion    *Fusion        // by their ranks in the prefetched lists
 	Formula   *Formula       // by a computed score
 	Sample    bool           // a random sample
 
-	Prefetch []Query // their Select is ignored
+	Prefetch []Query // their Select, PrefetchScores, Explain and Failure are ignored
 	Using    string  // name of the vectors to compare; "" is the default one
 	Lookup   *Lookup // where to look up examples that are given by id; nil: in this collection
 
@@ -33,17 +36,32 @@ type Query struct {
 	ScoreThreshold *float32 // only hits that are strictly nearer than this; fusion and formula also allow an equal score
 	Params         SearchParams
 	Select         Selection
+	PrefetchScores bool         // fill in Hit.Prefetch
 	Explain        *Explanation // if not nil, it is filled in
+	// Failure is for the queries of a batch. If it is not nil, a mistake in this query is stored
+	// there, and the other queries still run.
+	Failure *QueryFailure
 
 	Shard *ShardQuery // nil: the query comes from a client
+}
+
+// Scores reports whether the query computes a score for each hit.
+func (q *Query) Scores() bool {
+	return q.Compares() || q.Text != nil || q.Fusion != nil || q.Formula != nil
+}
+
+// Compares reports whether the query ranks points by comparing vectors.
+func (q *Query) Compares() bool {
+	return q.Nearest != nil || q.Recommend != nil || q.Discover != nil || q.Context != nil || q.Feedback != nil
 }
 
 // ShardQuery marks a query to one shard of a distributed collection. The caller merges the results
 // of all shards and then skips Offset hits, so the result of a shard still contains these hits. The
 // vectors of the examples are already in the form in which the collection compares them.
 type ShardQuery struct {
-	Exclude []PointID // points to leave out
-	Blend   bool      // the vector to search for combines several examples
+	Exclude []PointID       // points to leave out
+	Blend   bool            // the vector to search for combines several examples
+	Tokens  *WeightedTokens // with Query.Text: the text, weighted by the statistics of all shards
 }
 
 // MaxPrefetchDepth is how deep prefetches may nest. MaxPrefetches is how many a query may have in
@@ -140,6 +158,24 @@ type ContextPair struct {
 // the positive example.
 const ContextMargin = 0x1p-23
 
+// Feedback improves a search for Target with ratings of some examples, such as the scores that a
+// more expensive model has given to the first hits.
+//
+// The score of a point begins as A times its similarity to Target. Each pair of examples whose
+// ratings differ by d > 0 adds C * d^B * (better - worse), where better and worse are the point's
+// similarities to the two examples. Similarities are as for RecommendStrategy.
+type Feedback struct {
+	Target   Example
+	Examples []RatedExample // from 1 to MaxExamples
+	A, B, C  float32        // B must not be negative
+}
+
+// RatedExample is an example with its rating. Higher is more relevant.
+type RatedExample struct {
+	Example
+	Rating float32
+}
+
 // OrderBy orders points by the number or the time at a payload path. The path needs an index that
 // supports ranges. A point with several values occurs once for each of them. A point without a
 // value is left out.
@@ -170,7 +206,7 @@ const (
 type Fusion struct {
 	Method  FusionMethod
 	K       int       // only for ReciprocalRank; 0: DefaultRankConstant
-	Weights []float32 // only for ReciprocalRank: one for each list; nil: all 1
+	Weights []float32 // one for each list; nil: all 1
 }
 
 // FusionMethod is a method to merge lists.
@@ -184,7 +220,7 @@ const (
 	// DistributionScore adds up normalized scores. In each list, the score three standard deviations
 	// below the mean becomes 0, and the score three standard deviations above it becomes 1. If all
 	// scores of a list are equal, they become 0.5. Scores for which smaller is nearer are negated
-	// first.
+	// first. Each normalized score is multiplied by the weight of its list.
 	DistributionScore
 )
 
@@ -254,6 +290,9 @@ const (
 	ExprLinDecay
 	ExprExpDecay
 	ExprGaussDecay
+	ExprMax
+	ExprMin
+	ExprAcosh
 )
 
 // Groups asks for the best hits of the best groups. The points with the same value at a payload

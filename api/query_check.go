@@ -49,6 +49,11 @@ func (q *Query) checkNumbers(at string) error {
 		return Errorf(KindUnprocessable,
 			"%sparams.quantization.oversampling: value %v invalid, must be from 1 to %d", at, o, MaxOversampling)
 	}
+	if dims := q.Params.MaxSparseDims; dims < 0 {
+		return Errorf(KindUnprocessable, "%sparams.max_sparse_dims: value %d invalid, must be 1 or larger", at, dims)
+	} else if dims > 0 && q.Params.Exact {
+		return Errorf(KindUnprocessable, "%sparams.max_sparse_dims: cannot be given together with exact", at)
+	}
 	return nil
 }
 
@@ -56,7 +61,7 @@ func (q *Query) checkNumbers(at string) error {
 func (q *Query) checkForm(at string) error {
 	forms := 0
 	for _, given := range []bool{q.Nearest != nil, q.Recommend != nil, q.Discover != nil, q.Context != nil, q.OrderBy != nil,
-		q.Fusion != nil, q.Formula != nil, q.Sample} {
+		q.Feedback != nil, q.Text != nil, q.Fusion != nil, q.Formula != nil, q.Sample} {
 		if given {
 			forms++
 		}
@@ -83,6 +88,10 @@ func (q *Query) checkForm(at string) error {
 		return tooMany(at+"query.context", len(*q.Context), MaxExamples)
 	case q.Context != nil && len(*q.Context) == 0:
 		return Errorf(KindInvalid, "%squery.context: at least one pair is required", at)
+	case q.Feedback != nil:
+		return q.Feedback.check(at)
+	case q.Text != nil:
+		return q.Text.check(at, q.Using)
 	case q.Fusion != nil:
 		return q.checkFusion(at)
 	case q.Formula != nil && len(q.Prefetch) == 0:
@@ -113,8 +122,33 @@ func (r *Recommend) check(at string) error {
 	return nil
 }
 
+func (f *Feedback) check(at string) error {
+	at += "query.relevance_feedback"
+	switch {
+	case len(f.Examples) == 0:
+		return Errorf(KindUnprocessable, "%s.feedback: feedback elements must be non-empty", at)
+	case len(f.Examples) > MaxExamples:
+		return tooMany(at+".feedback", len(f.Examples), MaxExamples)
+	case !finite(f.A) || !finite(f.B) || !finite(f.C):
+		return Errorf(KindUnprocessable, "%s.strategy.naive: a, b and c must be finite numbers", at)
+	case f.B < 0:
+		return Errorf(KindUnprocessable, "%s.strategy.naive.b: value %v invalid, must be 0.0 or larger", at, f.B)
+	}
+	for i := range f.Examples {
+		if rating := f.Examples[i].Rating; !finite(rating) {
+			return Errorf(KindUnprocessable, "%s.feedback[%d].score: value %v invalid, must be a finite number", at, i, rating)
+		}
+	}
+	return nil
+}
+
+func finite[T float32 | float64](x T) bool { return x-x == 0 }
+
 func (q *Query) checkFusion(at string) error {
-	f := q.Fusion
+	f, name := q.Fusion, "rrf"
+	if f.Method == DistributionScore {
+		name = "dbsf"
+	}
 	switch {
 	case len(q.Prefetch) == 0:
 		return Errorf(KindInvalid, "%squery.fusion: needs prefetch", at)
@@ -125,12 +159,12 @@ func (q *Query) checkFusion(at string) error {
 	case f.K < 0 || f.K > MaxRankConstant:
 		return Errorf(KindUnprocessable, "%squery.rrf.k: value %d invalid, must be from 1 to %d", at, f.K, MaxRankConstant)
 	case f.Weights != nil && len(f.Weights) != len(q.Prefetch):
-		return Errorf(KindInvalid, "%squery.rrf.weights: %d weights for %d prefetches", at, len(f.Weights), len(q.Prefetch))
+		return Errorf(KindInvalid, "%squery.%s.weights: %d weights for %d prefetches", at, name, len(f.Weights), len(q.Prefetch))
 	}
 	for i, w := range f.Weights {
 		if !(w >= 0 && w <= math.MaxFloat32) {
 			return Errorf(KindUnprocessable,
-				"%squery.rrf.weights[%d]: value %v invalid, must be a finite number from 0", at, i, w)
+				"%squery.%s.weights[%d]: value %v invalid, must be a finite number from 0", at, name, i, w)
 		}
 	}
 	return nil
@@ -139,8 +173,9 @@ func (q *Query) checkFusion(at string) error {
 // expressionArgs has the least and the greatest number of operands of each kind.
 var expressionArgs = map[ExpressionKind]struct{ least, most int }{
 	ExprSum: {0, MaxExpressions}, ExprMult: {0, MaxExpressions},
+	ExprMax: {1, MaxExpressions}, ExprMin: {1, MaxExpressions},
 	ExprNeg: {1, 1}, ExprAbs: {1, 1}, ExprDiv: {2, 2}, ExprSqrt: {1, 1}, ExprPow: {2, 2},
-	ExprExp: {1, 1}, ExprLog10: {1, 1}, ExprLn: {1, 1},
+	ExprExp: {1, 1}, ExprLog10: {1, 1}, ExprLn: {1, 1}, ExprAcosh: {1, 1},
 	ExprLinDecay: {1, 2}, ExprExpDecay: {1, 2}, ExprGaussDecay: {1, 2},
 }
 
@@ -154,10 +189,12 @@ func (e *Expression) check(at string, prefetches int, nodes *int) error {
 	if *nodes++; *nodes > MaxExpressions {
 		return Errorf(KindUnprocessable, "%squery.formula: more than %d expressions", at, MaxExpressions)
 	}
-	if least, most := e.Kind.Operands(); e.Kind > ExprGaussDecay || len(e.Args) < least || len(e.Args) > most {
+	if (e.Kind == ExprMax || e.Kind == ExprMin) && len(e.Args) == 0 {
+		return Errorf(KindInvalid, "%squery.formula: `max` or `min` needs at least one operand", at)
+	}
+	if least, most := e.Kind.Operands(); e.Kind > ExprAcosh || len(e.Args) < least || len(e.Args) > most {
 		return Errorf(KindInvalid, "%squery.formula: an expression of kind %d with %d operands", at, e.Kind, len(e.Args))
 	}
-	finite := func(x float64) bool { return x-x == 0 }
 	switch e.Kind {
 	case ExprNumber, ExprDiv:
 		if !finite(e.Number) {

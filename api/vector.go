@@ -31,7 +31,7 @@ func (k VectorKind) String() string {
 type Vector struct {
 	Kind    VectorKind
 	Values  []float32 // dense: the components; sparse: the components at Indices; multi: all rows, one after the other
-	Indices []uint32  // sparse: ascending, without duplicates
+	Indices []uint32  // sparse: ascending, without duplicates; multi: usually nil, see Check
 	Rows    int       // multi: number of rows, at least 1
 	Text    *Document // text: the text
 }
@@ -219,9 +219,19 @@ func CheckVectorName(name string) error {
 // Check returns an error unless a collection can store the vector or use it in a query. The
 // collection defines the kind and the size for the vector name. If the kind is MultiVector, Check
 // turns a dense vector into a multivector with one row.
+//
+// A sparse vector may be written as a pair of lists, the indices and the values. Only the collection
+// can tell this from a multivector. So if the kind is SparseVector, Check converts a multivector
+// with two rows. An index above MaxExactIndex does not fit into a float32, so such a multivector has
+// its first row in Indices too.
 func (v *Vector) Check(name string, kind VectorKind, size int) error {
-	if v.Kind == DenseVector && kind == MultiVector && len(v.Values) > 0 {
+	switch {
+	case v.Kind == DenseVector && kind == MultiVector && len(v.Values) > 0:
 		*v = Vector{Kind: MultiVector, Values: v.Values, Rows: 1}
+	case v.Kind == MultiVector && kind == SparseVector && v.Rows == 2:
+		v.fromPair()
+	case v.Kind == MultiVector && v.Indices != nil:
+		v.Indices = nil
 	}
 	if v.Kind != kind {
 		return Errorf(KindInvalid, "Wrong vector kind: %s expected for vector name %q, got a %s", kind, name, v.Kind)
@@ -249,6 +259,25 @@ func (v *Vector) Check(name string, kind VectorKind, size int) error {
 		return v.checkSparse()
 	}
 	return nil
+}
+
+// MaxExactIndex is the greatest whole number to which no other whole number rounds as a float32.
+const MaxExactIndex = 1<<24 - 1
+
+// fromPair turns a multivector with two rows into a sparse vector, if its first row has indices.
+func (v *Vector) fromPair() {
+	n, indices := len(v.Values)/2, slices.Clone(v.Indices)
+	if indices == nil {
+		for _, x := range v.Values[:n] {
+			if !(x >= 0 && x <= MaxExactIndex) || x != float32(uint32(x)) {
+				return
+			}
+			indices = append(indices, uint32(x))
+		}
+	}
+	if values := v.Values[n:]; len(values) == len(indices) {
+		*v = Sparse(indices, slices.Clone(values))
+	}
 }
 
 func (v *Vector) checkSparse() error {

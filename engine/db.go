@@ -188,6 +188,7 @@ func newDB(store *storage.Store, o Options) *DB {
 
 	db.reader = &query.Reader{Store: store, Catalog: db.catalog, Gate: o.Gate, Models: db.models, Metrics: m.searches,
 		Now: now, AwaitField: db.fields.await, Flags: o.Flags, Searching: new(atomic.Int64),
+		Upgraded:   func() error { return db.version.require(queriesVersion) },
 		Background: func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
 	db.memories = memories.New(db.reader, m.memories, db.pending.of)
 	db.recall = &recall.Measurer{Next: db.vectorsToMeasure, Searching: db.reader.Searching, Stop: db.stop,

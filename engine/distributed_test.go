@@ -141,8 +141,8 @@ func (deadShard) SearchBatch(context.Context, string, []api.Query) ([][]api.Hit,
 func (deadShard) SearchGroups(context.Context, string, api.Groups) ([]api.Group, error) {
 	return nil, errDead
 }
-func (deadShard) Frequencies(context.Context, string, string, []uint32) (int, []int, error) {
-	return 0, nil, errDead
+func (deadShard) Frequencies(context.Context, string, FrequenciesRequest) (Frequencies, error) {
+	return Frequencies{}, errDead
 }
 func (deadShard) SearchMemories(context.Context, string, api.MemoryQuery) ([]api.MemoryHit, error) {
 	return nil, errDead
@@ -279,6 +279,13 @@ func (w *twins) vector(name string) api.Vector {
 	return api.Dense([]float32{w.number(), w.number(), w.number()})
 }
 
+func (w *twins) text() (text string) {
+	for range w.rng.IntN(6) {
+		text += fmt.Sprint(" w", w.rng.IntN(6))
+	}
+	return text
+}
+
 func (w *twins) point() api.Point {
 	p := api.Point{ID: w.id()}
 	for _, name := range []string{"", "multi", "sparse", "rare"} {
@@ -286,8 +293,8 @@ func (w *twins) point() api.Point {
 			p.Vectors = append(p.Vectors, api.NamedVector{Name: name, Vector: w.vector(name)})
 		}
 	}
-	p.Payload = fmt.Appendf(nil, `{"n":%d,"k":["%c","%c"],"x":%v,"r":"%c"}`, w.rng.IntN(8), 'a'+w.rng.IntN(5),
-		'a'+w.rng.IntN(5), w.number(), 'a'+w.rng.IntN(5))
+	p.Payload = fmt.Appendf(nil, `{"n":%d,"k":["%c","%c"],"x":%v,"r":"%c","t":%q}`, w.rng.IntN(8), 'a'+w.rng.IntN(5),
+		'a'+w.rng.IntN(5), w.number(), 'a'+w.rng.IntN(5), w.text())
 	return p
 }
 
@@ -382,7 +389,7 @@ func (w *twins) query(depth int) api.Query {
 		q.Offset = w.rng.IntN(8)
 	}
 	if depth == 0 {
-		q.Select = w.selection()
+		q.Select, q.PrefetchScores = w.selection(), w.rng.IntN(2) == 0
 	}
 	example := func() api.Example {
 		if w.rng.IntN(6) == 0 {
@@ -404,9 +411,9 @@ func (w *twins) query(depth int) api.Query {
 			q.Prefetch = append(q.Prefetch, w.query(depth+1))
 		}
 	}
-	form := w.rng.IntN(8)
+	form := w.rng.IntN(10)
 	if len(q.Prefetch) > 0 && w.rng.IntN(2) == 0 {
-		form = 8 + w.rng.IntN(2)
+		form = 10 + w.rng.IntN(2)
 	}
 	switch form {
 	case 0, 1:
@@ -429,12 +436,23 @@ func (w *twins) query(depth int) api.Query {
 			q.Nearest = new(example())
 		}
 	case 8:
-		q.Fusion, q.Using, q.Lookup = &api.Fusion{Method: api.FusionMethod(w.rng.IntN(2))}, "", nil
+		q.Feedback = &api.Feedback{Target: example(), A: w.number(), B: 1, C: w.number(),
+			Examples: []api.RatedExample{{Example: example(), Rating: 1}, {Example: example(), Rating: w.number()}}}
 	case 9:
+		q.Text, q.Using = &api.TextQuery{Text: w.text(), B: new(w.rng.Float32())}, "t"
+	case 10:
+		q.Fusion, q.Using, q.Lookup = &api.Fusion{Method: api.FusionMethod(w.rng.IntN(2))}, "", nil
+	case 11:
 		name := "sparse"
 		q.Formula = &api.Formula{Expression: api.Expression{Kind: api.ExprSum, Args: []api.Expression{{Kind: api.ExprScore}, {Kind: api.ExprValue, Key: "n"},
 			{Kind: api.ExprCondition, Condition: &api.Condition{HasVector: &name}}}},
 			Defaults: map[string]json.RawMessage{"n": json.RawMessage("3")}}
+	}
+	if (q.Using == "rare" || q.Text != nil) && w.rng.IntN(2) == 0 {
+		q.Params.IDF = &api.IDFParams{Corpus: w.filter()}
+	}
+	if (q.Using == "rare" || q.Using == "sparse") && w.rng.IntN(2) == 0 {
+		q.Params.Exact, q.Params.MaxSparseDims = false, 2
 	}
 	// With the Manhattan distance, all points between the two rows of an example have the same
 	// total distance to them.

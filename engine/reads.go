@@ -84,7 +84,7 @@ func (co *Coordinator) Search(ctx context.Context, name string, q api.Query) ([]
 }
 
 // SearchBatch answers several queries, each like Search. If a query fails, its error is returned
-// for the whole batch and names the query.
+// for the whole batch and names the query, unless its Failure catches the error.
 func (co *Coordinator) SearchBatch(ctx context.Context, name string, queries []api.Query) ([][]api.Hit, error) {
 	began := time.Now()
 	results, err := retryOnReshard(ctx, co.fanout, func() ([][]api.Hit, error) {

@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/relevance"
+	"github.com/vectord/vectord/engine/internal/shard"
 )
 
 // ShardClient calls the DB of a shard, on this node or another one.
@@ -184,10 +185,15 @@ func (db *DB) SearchMemories(ctx context.Context, name string, q api.MemoryQuery
 	return db.memories.Search(ctx, name, q)
 }
 
-// Frequencies returns the number n of sparse vectors with the given vector name. For each of the
-// given components, df is the number of these vectors that contain it.
-func (db *DB) Frequencies(ctx context.Context, name, vectors string, components []uint32) (n int, df []int, err error) {
-	return db.reader.Frequencies(ctx, name, vectors, components)
+// FrequenciesRequest is the argument of the method Frequencies.
+type FrequenciesRequest = query.FrequenciesRequest
+
+// Frequencies are the result of the method Frequencies.
+type Frequencies = shard.Frequencies
+
+// Frequencies counts sparse vectors or texts, and how many of them have each term.
+func (db *DB) Frequencies(ctx context.Context, name string, r FrequenciesRequest) (Frequencies, error) {
+	return db.reader.Frequencies(ctx, name, r)
 }
 
 // EvidenceRequest is the argument of Evidence.

@@ -51,6 +51,10 @@ const SpreadVersion = 11
 // From modelVersion on, a collection keeps the fingerprints of its models.
 const modelVersion = 12
 
+// From queriesVersion on, text indexes may have scoring, and the shards of distributed collections
+// know relevance feedback and the corpus of IDF.
+const queriesVersion = 12
+
 type setVersion struct {
 	Version uint32 `json:"version"`
 }

@@ -78,6 +78,7 @@ func testModel(t *testing.T, histories int) {
 			"indexed":     m.countIndexed,
 			"search":      m.search,
 			"search more": m.search,
+			"texts":       func(t *rapid.T) { m.searchTexts(t, targets.Draw(t, "name")) },
 			"facet":       m.facet,
 			"order":       m.order,
 			"groups":      m.groups,
@@ -123,6 +124,7 @@ func testModelOfQueries(t *testing.T, collections int) {
 				}
 			}
 		}
+		m.searchTexts(t, "a")
 		for range 60 {
 			m.searchIn(t, "a")
 		}
@@ -196,6 +198,7 @@ var (
 	payloads = rapid.SampledFrom([]string{``, `{}`, `{"color":"red","n":1}`, `{"color":"blue","n":2.5}`, `{"color":["red","green"],"n":null}`,
 		`{"n":9007199254740993}`, `{"deep":{"list":[{"v":1},{"v":"x"}],"flag":true}}`,
 		`{"deep":{"list":[]},"color":null}`,
+		`{"color":["red red house","a green red","greener"]}`, `{"color":"blue, blue house"}`,
 		`{"a.b":1,"color":""}`, `{"n":[1,2,3],"flag":false}`,
 		`{"n":9007199254740992.0,"color":"a red house"}`, `{"n":[-9223372036854775808,18446744073709551616,0.1]}`,
 		`{"place":{"lon":1.5,"lat":2},"at":"2026-08-04T12:30:00+02:00"}`,
@@ -313,6 +316,35 @@ func (m *modelMachine) create(t *rapid.T) {
 var fieldTypes = rapid.SampledFrom([]api.FieldType{api.FieldKeyword, api.FieldInteger, api.FieldFloat, api.FieldBool,
 	api.FieldDatetime, api.FieldUUID, api.FieldGeo, api.FieldText, api.FieldText})
 
+var scoredText = json.RawMessage(`{"scoring":true,"type":"text"}`)
+
+// searchTexts makes sure that a path has an index with scoring, and ranks points by it.
+func (m *modelMachine) searchTexts(t *rapid.T, name string) {
+	if info, _ := m.model.CollectionInfo(name); len(scoredPaths(&info)) == 0 {
+		schema := api.FieldSchema{Type: api.FieldText, Params: scoredText}
+		_, err := m.node.Engine().CreateFieldIndex(background, name, "color", schema, true)
+		_, wantErr := m.model.CreateFieldIndex(background, name, "color", schema, true)
+		same(t, "index with scoring", err, wantErr)
+	}
+	d := queryDraw{T: t}
+	d.pick, _ = m.model.CollectionInfo(name)
+	q := api.Query{Filter: filters.Draw(t, "filter"), Limit: rapid.IntRange(1, 15).Draw(t, "limit"), Select: selection(t)}
+	d.form(&q, "text")
+	d.rarity(&q)
+	got, err := m.node.Engine().Search(background, name, q)
+	want, wantErr := m.model.Search(background, name, q)
+	if same(t, "text query", err, wantErr) {
+		m.sameHits(t, name, q, got, want)
+	}
+}
+
+func scoredPaths(info *api.CollectionInfo) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(info.Fields)), func(path string) bool {
+		scoring, _ := info.Fields[path].Scoring()
+		return !scoring
+	})
+}
+
 // createIndex creates some payload indexes. They must not change any answer.
 func (m *modelMachine) createIndex(t *rapid.T) {
 	name := targets.Draw(t, "name")
@@ -321,7 +353,8 @@ func (m *modelMachine) createIndex(t *rapid.T) {
 		schema := api.FieldSchema{Type: fieldTypes.Draw(t, "type")}
 		if schema.Type == api.FieldText {
 			schema.Params = rapid.SampledFrom([]json.RawMessage{nil, json.RawMessage(`{"tokenizer":"prefix","type":"text"}`),
-				json.RawMessage(`{"lowercase":false,"min_token_len":2,"type":"text"}`)}).Draw(t, "params")
+				json.RawMessage(`{"lowercase":false,"min_token_len":2,"type":"text"}`), scoredText,
+				json.RawMessage(`{"scoring":{"type":"bm25"},"tokenizer":"prefix","type":"text"}`)}).Draw(t, "params")
 		}
 		wait := rapid.IntRange(0, 5).Draw(t, "wait") > 0
 		m.building = m.building || !wait
@@ -732,8 +765,14 @@ func (m *modelMachine) searchIn(t *rapid.T, name string) {
 	for i := range queries {
 		queries[i] = m.query(t, name)
 	}
+	modelQueries := slices.Clone(queries)
+	if rapid.Bool().Draw(t, "each fails alone") {
+		for i := range queries {
+			queries[i].Failure, modelQueries[i].Failure = new(api.QueryFailure), new(api.QueryFailure)
+		}
+	}
 	got, err := m.node.Engine().SearchBatch(background, name, queries)
-	want, wantErr := m.model.SearchBatch(background, name, queries)
+	want, wantErr := m.model.SearchBatch(background, name, modelQueries)
 	if err != nil && wantErr != nil {
 		// Both fail, perhaps for different queries: errors in formulas are only found after all
 		// queries were validated.
@@ -741,7 +780,13 @@ func (m *modelMachine) searchIn(t *rapid.T, name string) {
 	}
 	if len(queries) > 0 && same(t, "batch", err, wantErr) {
 		for i, q := range queries {
-			m.sameHits(t, name, q, got[i], want[i])
+			switch f, wantF := q.Failure, modelQueries[i].Failure; {
+			case !f.Failed() && !wantF.Failed():
+				m.sameHits(t, name, q, got[i], want[i])
+			case f.Failed() != wantF.Failed() || len(got[i]) > 0,
+				!severalExamples(&q) && (f.Code != wantF.Code || !reflect.DeepEqual(f.Point, wantF.Point)):
+				t.Fatalf("batch: query %d has %d hits and the failure %+v, the model's is %+v", i, len(got[i]), f, wantF)
+			}
 		}
 	}
 }
@@ -749,7 +794,7 @@ func (m *modelMachine) searchIn(t *rapid.T, name string) {
 // severalExamples reports whether a query can have several examples. If two of them are wrong, the
 // node may name one and the model the other.
 func severalExamples(q *api.Query) bool {
-	return q.Recommend != nil || q.Discover != nil || q.Context != nil || len(q.Prefetch) > 0
+	return q.Recommend != nil || q.Discover != nil || q.Context != nil || q.Feedback != nil || len(q.Prefetch) > 0
 }
 
 // query draws a query for a collection.
@@ -758,6 +803,7 @@ func (m *modelMachine) query(t *rapid.T, name string) api.Query {
 	d.pick, _ = m.node.Engine().CollectionInfo(name) // zero if the collection does not exist
 	q := d.query(2)
 	q.Offset, q.Select = rapid.IntRange(0, 3).Draw(t, "offset"), selection(t)
+	q.PrefetchScores = rapid.Bool().Draw(t, "with prefetch scores")
 	return q
 }
 
@@ -784,7 +830,8 @@ func (d *queryDraw) query(depth int) api.Query {
 			q.Prefetch = append(q.Prefetch, d.prefetch(depth-1))
 		}
 	}
-	forms := []string{"nearest", "recommend", "context", "mmr", "id", "discover", "sample", "list", "order", "wrong"}
+	forms := []string{"nearest", "recommend", "context", "mmr", "id", "discover", "feedback", "text", "sample", "list",
+		"order", "wrong"}
 	if q.Prefetch != nil {
 		forms = append([]string{"fusion", "formula"}, forms...)
 	}
@@ -798,6 +845,7 @@ func (d *queryDraw) query(depth int) api.Query {
 		q.ScoreThreshold = &score
 	}
 	q.Params.Exact = rapid.Bool().Draw(t, "exact")
+	d.rarity(&q)
 	q.Params.HNSWEf = rapid.SampledFrom([]int{0, 64, 500}).Draw(t, "ef")
 	if string(d.pick.Config.Quantization) == `{"binary":{}}` {
 		// Bits of four components carry almost no information. So the walk has to visit all points,
@@ -807,6 +855,17 @@ func (d *queryDraw) query(depth int) api.Query {
 		q.Params.Quantization.Oversampling = 50
 	}
 	return q
+}
+
+// rarity draws the parameters for the terms of sparse vectors and texts.
+func (d *queryDraw) rarity(q *api.Query) {
+	t := d.T
+	if (q.Using == "idf" || q.Text != nil) && rapid.Bool().Draw(t, "with corpus") || rapid.IntRange(0, 30).Draw(t, "wrong corpus") == 7 {
+		q.Params.IDF = &api.IDFParams{Corpus: filters.Draw(t, "corpus")}
+	}
+	if !q.Params.Exact {
+		q.Params.MaxSparseDims = rapid.IntRange(0, 3).Draw(t, "sparse dims")
+	}
 }
 
 // form draws what a query ranks by.
@@ -838,6 +897,18 @@ func (d *queryDraw) form(q *api.Query, form string) {
 		if d.exact(q.Using) {
 			q.Discover = &api.Discover{Target: d.example(q), Context: d.pairs(q)}
 		}
+	case "feedback":
+		factors := rapid.SampledFrom([]float32{1, 0.5, 0, -1})
+		q.Feedback = &api.Feedback{Target: d.example(q), A: factors.Draw(t, "a"), C: factors.Draw(t, "c"),
+			B: rapid.SampledFrom([]float32{0, 1, 2}).Draw(t, "b")}
+		for _, e := range d.examples(q, 4) {
+			q.Feedback.Examples = append(q.Feedback.Examples, api.RatedExample{Example: e, Rating: factors.Draw(t, "rating")})
+		}
+	case "text":
+		q.Using = rapid.SampledFrom(append(scoredPaths(&d.pick), "color")).Draw(t, "path")
+		q.Text = &api.TextQuery{Text: rapid.SampledFrom([]string{"red", "Red house red", "gre blue a", ""}).Draw(t, "text"),
+			K: rapid.Ptr(rapid.SampledFrom([]float32{0, 3}), true).Draw(t, "k"),
+			B: rapid.Ptr(rapid.SampledFrom([]float32{0, 1}), true).Draw(t, "b")}
 	case "sample":
 		q.Sample = true
 	case "order":
@@ -859,10 +930,9 @@ func (d *queryDraw) prefetch(depth int) api.Query {
 	if q.Formula != nil || q.Sample { // these rank almost equal scores or choose at random
 		q.Formula, q.Sample, q.ScoreThreshold, q.Prefetch = nil, false, nil, nil
 	}
-	inexact := q.Context != nil || q.Recommend != nil && q.Recommend.Strategy == api.AverageVector ||
+	inexact := q.Context != nil || q.Text != nil || q.Recommend != nil && q.Recommend.Strategy == api.AverageVector ||
 		q.Fusion != nil && q.Fusion.Method == api.DistributionScore
-	if compares := q.Nearest != nil || q.Recommend != nil || q.Discover != nil || q.Context != nil; inexact ||
-		compares && !d.exact(q.Using) {
+	if inexact || q.Compares() && !d.exact(q.Using) {
 		q.Limit = 50
 	}
 	return q
@@ -967,7 +1037,7 @@ func (d *queryDraw) expression(depth, prefetches int) api.Expression {
 		api.ExprTime, api.ExprTimeKey}
 	if depth > 0 {
 		kinds = append([]api.ExpressionKind{api.ExprSum, api.ExprSum, api.ExprMult, api.ExprMult, api.ExprNeg, api.ExprAbs, api.ExprDiv,
-			api.ExprSqrt, api.ExprPow, api.ExprExp, api.ExprLog10, api.ExprLn}, kinds...)
+			api.ExprSqrt, api.ExprPow, api.ExprExp, api.ExprLog10, api.ExprLn, api.ExprMax, api.ExprMin, api.ExprAcosh}, kinds...)
 	}
 	e := api.Expression{Kind: rapid.SampledFrom(kinds).Draw(t, "expression")}
 	switch e.Kind {
@@ -987,7 +1057,7 @@ func (d *queryDraw) expression(depth, prefetches int) api.Expression {
 		e.Time = 1_785_000_000_500_000
 	case api.ExprTimeKey:
 		e.Key = "at"
-	case api.ExprSum, api.ExprMult:
+	case api.ExprSum, api.ExprMult, api.ExprMax, api.ExprMin:
 		e.Args = args(rapid.IntRange(0, 3).Draw(t, "operands"))
 	case api.ExprDiv:
 		e.Args, e.Number, e.HasNumber = args(2), 7, rapid.Bool().Draw(t, "by zero")
@@ -1009,6 +1079,7 @@ func (m *modelMachine) sameHits(t *rapid.T, name string, q api.Query, got, want 
 	if q.OrderBy != nil { // the order is fully determined
 		for i := range got {
 			sameRecord(t, "search", got[i].Record, want[i].Record)
+			samePrefetchScores(t, got[i].Prefetch, want[i].Prefetch)
 		}
 		return
 	}
@@ -1016,7 +1087,7 @@ func (m *modelMachine) sameHits(t *rapid.T, name string, q api.Query, got, want 
 	all.Limit, all.Offset = api.MaxLimit, 0
 	if all.MMR != nil {
 		all = api.Query{Nearest: q.Nearest, Using: q.Using, Lookup: q.Lookup,
-			Limit: api.MaxLimit, Select: q.Select}
+			Limit: api.MaxLimit, Select: q.Select, Params: q.Params}
 	}
 	ranking, err := m.model.Search(background, name, all)
 	if err != nil {
@@ -1037,6 +1108,28 @@ func (m *modelMachine) sameHits(t *rapid.T, name string, q api.Query, got, want 
 				h.Score, want[i].Score, other.Score)
 		}
 		sameRecord(t, "search", h.Record, other.Record)
+		if q.MMR == nil {
+			samePrefetchScores(t, h.Prefetch, other.Prefetch)
+		} else if h.ID == want[i].ID {
+			samePrefetchScores(t, h.Prefetch, want[i].Prefetch)
+		}
+	}
+}
+
+func samePrefetchScores(t *rapid.T, got, want []*api.PrefetchScore) {
+	if len(got) != len(want) {
+		t.Fatalf("search: scores of %d prefetches, the model has %d", len(got), len(want))
+	}
+	for i, g := range got {
+		switch w := want[i]; {
+		case g == nil && w == nil:
+		case g == nil || w == nil || (g.Score == nil) != (w.Score == nil) || g.Score != nil && !near(*g.Score, *w.Score):
+			gotJSON, _ := json.Marshal(got)
+			wantJSON, _ := json.Marshal(want)
+			t.Fatalf("search: the scores of prefetches are %s, the model has %s", gotJSON, wantJSON)
+		default:
+			samePrefetchScores(t, g.Prefetch, w.Prefetch)
+		}
 	}
 }
 

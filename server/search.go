@@ -34,7 +34,7 @@ func (a *pointsAPI) hits(r *request, q *rest.Query, begin string, end func(dst [
 	}
 	return a.recordsInPieces(r, ids, firstRecords, &q.Response, func(dst []byte, i int, record *api.Record) []byte {
 		record.Order = hits[i].Order
-		return rest.AppendHit(dst, &api.Hit{Record: *record, Score: hits[i].Score}, &q.Response)
+		return rest.AppendHit(dst, &api.Hit{Record: *record, Score: hits[i].Score, Prefetch: hits[i].Prefetch}, &q.Response)
 	}, func(dst []byte) []byte { return end(append(dst, ']')) })
 }
 

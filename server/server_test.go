@@ -487,7 +487,7 @@ func TestErrors(t *testing.T) {
 	f(400, "POST", c+"/query", `{"query":[1,2],"with_vector":["image"]}`,
 		"Wrong input: Not existing vector name error: image")
 	f(400, "POST", c+"/query", `{"query":{"relevance_feedback":{}}}`,
-		"Bad request: query: relevance_feedback is not offered by this server")
+		"Format error in JSON body: query: missing field `relevance_feedback.target`")
 	q := func(status int, query, want string) {
 		t.Helper()
 		f(status, "POST", c+"/query", `{"query":`+query+`}`, want)

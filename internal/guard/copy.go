@@ -63,7 +63,8 @@ func detach(v reflect.Value, depth int, visit func(reflect.Value) error) (err er
 }
 
 func detachPointer(v reflect.Value, depth int, visit func(reflect.Value) error) error {
-	if v.IsNil() || v.Type() == reflect.TypeFor[*api.Explanation]() { // the search fills it in for the caller
+	// A search fills in these two types for the caller.
+	if v.IsNil() || v.Type() == reflect.TypeFor[*api.Explanation]() || v.Type() == reflect.TypeFor[*api.QueryFailure]() {
 		return nil
 	}
 	own := reflect.New(v.Type().Elem())

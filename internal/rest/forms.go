@@ -31,9 +31,11 @@ var forms = []struct {
 	{"order_by", newForm[orderByForm]},
 	{"fusion", newForm[fusionForm]},
 	{"rrf", newForm[rrfForm]},
+	{"dbsf", newForm[dbsfForm]},
 	{"formula", newForm[formulaForm]},
 	{"sample", newForm[sampleForm]},
-	{"relevance_feedback", nil}, // the only one that vectord lacks
+	{"relevance_feedback", newForm[feedbackForm]},
+	{"text", newForm[textForm]},
 }
 
 func newForm[F any, P interface {
@@ -76,12 +78,10 @@ func (f *formJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 		}
 	}
 	switch {
-	case len(names) == 0:
+	case len(names) == 0, len(names) == 1 && names[0] == "text" && object["text"].Kind() != '{':
 		return f.parseExample(raw)
 	case len(names) > 1:
 		return api.Errorf(api.KindInvalid, "expected one form, got %s", strings.Join(names, ", "))
-	case create == nil:
-		return api.Errorf(api.KindUnsupported, "%s is not offered by this server", names[0])
 	case object[names[0]].Kind() == 'n':
 		return api.Errorf(api.KindInvalid, "%s: missing", names[0])
 	}
@@ -103,9 +103,6 @@ func (f *formJSON) parseExample(raw jsontext.Value) error {
 func formOf(q *api.Query) (any, error) {
 	var found []form
 	for _, f := range forms {
-		if f.new == nil {
-			continue
-		}
 		form := f.new()
 		ok, err := form.write(q)
 		if err != nil {

@@ -27,7 +27,7 @@ func (f *fusionForm) write(q *api.Query) (bool, error) {
 	f.Fusion = "rrf"
 	if q.Fusion != nil && q.Fusion.Method == api.DistributionScore {
 		f.Fusion = "dbsf"
-		return true, nil
+		return q.Fusion.Weights == nil, nil
 	}
 	return q.Fusion != nil && q.Fusion.K == 0 && q.Fusion.Weights == nil, nil
 }
@@ -56,5 +56,25 @@ func (f *rrfForm) write(q *api.Query) (bool, error) {
 		return false, nil
 	}
 	f.RRF.K, f.RRF.Weights = unlessZero(q.Fusion.K), q.Fusion.Weights
+	return true, nil
+}
+
+// dbsfForm merges the prefetched lists by their normalized scores, with weights.
+type dbsfForm struct {
+	DBSF struct {
+		Weights list[float32] `json:"weights"`
+	} `json:"dbsf"`
+}
+
+func (f *dbsfForm) read(q *api.Query) error {
+	q.Fusion = &api.Fusion{Method: api.DistributionScore, Weights: f.DBSF.Weights}
+	return nil
+}
+
+func (f *dbsfForm) write(q *api.Query) (bool, error) {
+	if q.Fusion == nil || q.Fusion.Method != api.DistributionScore || q.Fusion.Weights == nil {
+		return false, nil
+	}
+	f.DBSF.Weights = q.Fusion.Weights
 	return true, nil
 }

@@ -22,6 +22,11 @@ type recordJSON struct {
 func (r *recordJSON) record() (api.Record, error) {
 	out := api.Record{ID: r.ID, Version: r.Version, Vectors: r.Vector.vectors, Payload: r.Payload,
 		Expires: int64(r.Expires)}
+	for i := range out.Vectors {
+		if v := &out.Vectors[i]; v.Kind == api.MultiVector {
+			v.Indices = nil // responses have no sparse vectors as pairs of lists
+		}
+	}
 	if r.Order != nil {
 		out.Order = &r.Order.OrderValue
 	}
@@ -31,12 +36,13 @@ func (r *recordJSON) record() (api.Record, error) {
 // hitJSON is a point in the response to a query.
 type hitJSON struct {
 	recordJSON
-	Score float32 `json:"score"`
+	Score    float32              `json:"score"`
+	Prefetch []*api.PrefetchScore `json:"prefetch"`
 }
 
 func (h *hitJSON) hit() (api.Hit, error) {
 	r, err := h.record()
-	return api.Hit{Record: r, Score: h.Score}, err
+	return api.Hit{Record: r, Score: h.Score, Prefetch: h.Prefetch}, err
 }
 
 // appendParts appends the payload and the vectors of a point, if they are requested. Then it closes

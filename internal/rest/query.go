@@ -31,7 +31,8 @@ type queryJSON struct {
 	Using      string       `json:"using,omitempty"`
 	LookupFrom *lookupJSON  `json:"lookup_from,omitempty"`
 	nearJSON
-	GroupBy *string `json:"group_by,omitempty"` // only for group queries
+	PrefetchScores bool    `json:"with_prefetch_scores,omitempty"`
+	GroupBy        *string `json:"group_by,omitempty"` // only for group queries
 }
 
 // prefetchJSON is one prefetch query or a list of them. The decoder streams through it, so decoding
@@ -105,13 +106,49 @@ func unlessZero(n int) *uint64 {
 // paramsJSON holds the parameters of a search. Qdrant's parameter acorn is ignored, because it only
 // chooses the algorithm.
 type paramsJSON struct {
-	Explain      bool              `json:"explain,omitempty"` // not in Qdrant's API
-	HNSWEf       *uint64           `json:"hnsw_ef,omitempty"`
-	Exact        bool              `json:"exact,omitempty"`
-	IndexedOnly  bool              `json:"indexed_only,omitempty"`
-	IDF          notOffered        `json:"idf,omitzero"`
-	Quantization *quantizationJSON `json:"quantization,omitempty"`
-	Flag         string            `json:"flag,omitempty"` // not in Qdrant's API
+	Explain       bool              `json:"explain,omitempty"` // not in Qdrant's API
+	HNSWEf        *uint64           `json:"hnsw_ef,omitempty"`
+	Exact         bool              `json:"exact,omitempty"`
+	IndexedOnly   bool              `json:"indexed_only,omitempty"`
+	IDF           *idfJSON          `json:"idf,omitempty"`
+	MaxSparseDims *uint64           `json:"max_sparse_dims,omitempty"`
+	Quantization  *quantizationJSON `json:"quantization,omitempty"`
+	Flag          string            `json:"flag,omitempty"` // not in Qdrant's API
+}
+
+// idfJSON is "global", or {"corpus": filter}.
+type idfJSON struct{ api.IDFParams }
+
+type corpusJSON struct {
+	Corpus *filterJSON `json:"corpus"`
+}
+
+func (j *idfJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	*j = idfJSON{}
+	if d.PeekKind() == '{' {
+		var object corpusJSON
+		if err := jsonv2.UnmarshalDecode(d, &object); err != nil {
+			return err
+		}
+		if object.Corpus == nil {
+			return missing("corpus")
+		}
+		j.Corpus = object.Corpus.filter()
+		return nil
+	}
+	raw, err := d.ReadValue()
+	var scope string
+	if err == nil && (decodeInner(raw, &scope) != nil || scope != "global") {
+		err = api.Errorf(api.KindInvalid, `expected "global" or an object with a corpus, got %s`, api.Excerpt(raw))
+	}
+	return err
+}
+
+func (j idfJSON) MarshalJSON() ([]byte, error) {
+	if j.Corpus.Empty() {
+		return Marshal("global")
+	}
+	return Marshal(corpusJSON{filterOf(j.Corpus)})
 }
 
 // quantizationJSON says how a search uses quantized vectors, see api.QuantizationParams.
@@ -136,6 +173,12 @@ func (p *paramsJSON) params(field string) (out api.SearchParams, err error) {
 			return out, err
 		}
 	}
+	if out.MaxSparseDims, err = limitOf(p.MaxSparseDims, 0, field+"params.max_sparse_dims"); err != nil {
+		return out, err
+	}
+	if p.IDF != nil {
+		out.IDF = &p.IDF.IDFParams
+	}
 	out.Exact, out.IndexedOnly, out.Flag = p.Exact, p.IndexedOnly, p.Flag
 	if q := p.Quantization; q != nil {
 		if o := q.Oversampling; o != nil {
@@ -154,7 +197,11 @@ func paramsOf(p *api.SearchParams) *paramsJSON {
 	if *p == (api.SearchParams{}) {
 		return nil
 	}
-	out := &paramsJSON{HNSWEf: unlessZero(p.HNSWEf), Exact: p.Exact, IndexedOnly: p.IndexedOnly, Flag: p.Flag}
+	out := &paramsJSON{HNSWEf: unlessZero(p.HNSWEf), Exact: p.Exact, IndexedOnly: p.IndexedOnly, Flag: p.Flag,
+		MaxSparseDims: unlessZero(p.MaxSparseDims)}
+	if p.IDF != nil {
+		out.IDF = &idfJSON{*p.IDF}
+	}
 	if q := &p.Quantization; *q != (api.QuantizationParams{}) {
 		out.Quantization = &quantizationJSON{Ignore: q.Ignore}
 		if q.ByCodes {
@@ -231,13 +278,13 @@ func (l *lookupJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	return nil
 }
 
-// MarshalQuery returns the body of POST points/query. It ignores q.Explain.
+// MarshalQuery returns the body of POST points/query. It ignores q.Explain and q.Failure.
 func MarshalQuery(q *api.Query) ([]byte, error) {
 	body, err := queryOf(q)
 	if err != nil {
 		return nil, err
 	}
-	body.selectionJSON = selectionOf(&q.Select)
+	body.selectionJSON, body.PrefetchScores = selectionOf(&q.Select), q.PrefetchScores
 	return Marshal(&body)
 }
 
@@ -337,6 +384,15 @@ func ReadQuery(body []byte) (Query, error) {
 
 // query returns the query with all its prefetch queries. field is its path prefix in the body.
 func (q *queryJSON) query(field string) (Query, error) {
+	out, err := q.unchecked(field)
+	if err != nil {
+		return out, err
+	}
+	return out, checkQuery(&out, field)
+}
+
+// unchecked does the same as query, but does not call api.Query.Check.
+func (q *queryJSON) unchecked(field string) (Query, error) {
 	if q.GroupBy != nil {
 		return Query{}, api.Errorf(api.KindInvalid, "%sgroup_by: belongs to points/query/groups", field)
 	}
@@ -347,7 +403,8 @@ func (q *queryJSON) query(field string) (Query, error) {
 	if q.Params != nil && q.Params.Explain {
 		out.Explain = new(api.Explanation)
 	}
-	return out, checkQuery(&out, field)
+	out.PrefetchScores = q.PrefetchScores
+	return out, nil
 }
 
 func checkQuery(q *Query, field string) error {
@@ -392,22 +449,26 @@ func readQuery[B any, P queryBody[B]](body []byte) (Query, error) {
 
 func readBatch[B any, P queryBody[B]](body []byte) ([]Query, error) {
 	var b struct {
-		Searches *list[B] `json:"searches"`
+		Searches list[B] `json:"searches"`
 	}
 	if err := decode(body, &b); err != nil {
 		return nil, err
 	}
-	if b.Searches == nil {
+	return queriesOf(b.Searches, func(b *B, field string) (Query, error) { return P(b).query(field) })
+}
+
+// queriesOf converts the member "searches" of a batch.
+func queriesOf[B any](searches list[B], query func(b *B, field string) (Query, error)) ([]Query, error) {
+	if searches == nil {
 		return nil, missing("searches")
 	}
-	searches := *b.Searches
 	if len(searches) > maxBatchQueries {
 		return nil, OutOfRange("searches", len(searches), fmt.Sprintf("%d elements or fewer", maxBatchQueries))
 	}
 	out := make([]Query, len(searches))
 	for i := range out {
 		var err error
-		if out[i], err = P(&searches[i]).query(fmt.Sprintf("searches[%d].", i)); err != nil {
+		if out[i], err = query(&searches[i], fmt.Sprintf("searches[%d].", i)); err != nil {
 			return nil, err
 		}
 	}
@@ -415,11 +476,34 @@ func readBatch[B any, P queryBody[B]](body []byte) ([]Query, error) {
 }
 
 // ReadQueryBatch reads the body of POST points/query/batch.
-func ReadQueryBatch(body []byte) ([]Query, error) { return readBatch[queryJSON](body) }
+func ReadQueryBatch(body []byte) ([]Query, error) {
+	var b struct {
+		Searches list[queryJSON] `json:"searches"`
+		OnError  *string         `json:"on_error"`
+	}
+	if err := decode(body, &b); err != nil {
+		return nil, err
+	}
+	switch {
+	case b.OnError == nil || *b.OnError == "fail_batch":
+		return queriesOf(b.Searches, (*queryJSON).query)
+	case *b.OnError == "fail_query":
+		return queriesOf(b.Searches, func(q *queryJSON, field string) (Query, error) {
+			out, err := q.unchecked(field) // the engine checks it, and records its failure
+			out.Failure = new(api.QueryFailure)
+			return out, err
+		})
+	}
+	return nil, InBody(api.Errorf(api.KindInvalid, "on_error: expected fail_batch or fail_query, got %s", api.Excerpt(*b.OnError)))
+}
 
-// AppendQueryResponse appends the response to a query, with the explanation if the query asks for
-// it.
+// AppendQueryResponse appends the response to a query of a batch. It has the query's failure, or
+// its hits and the explanation if the query asks for it.
 func AppendQueryResponse(dst []byte, hits []api.Hit, q *Query) []byte {
+	if q.Failure.Failed() {
+		failure, _ := Marshal(q.Failure) // cannot fail: it consists of texts and an id
+		return append(append(append(dst, `{"points":[],"error":`...), failure...), '}')
+	}
 	return AppendExplanation(AppendHits(append(dst, `{"points":`...), hits, &q.Response), q)
 }
 
@@ -442,5 +526,23 @@ func AppendHit(dst []byte, h *api.Hit, s *Selection) []byte {
 	dst = h.ID.AppendJSON(append(dst, `{"id":`...))
 	dst = strconv.AppendUint(append(dst, `,"version":`...), h.Version, 10)
 	dst = AppendFloat(append(dst, `,"score":`...), h.Score)
-	return appendParts(dst, &h.Record, s)
+	return appendParts(appendPrefetchScores(dst, h.Prefetch), &h.Record, s)
+}
+
+// appendPrefetchScores appends the member "prefetch" to an open object, unless there are no scores.
+func appendPrefetchScores(dst []byte, scores []*api.PrefetchScore) []byte {
+	if len(scores) == 0 {
+		return dst
+	}
+	return AppendArray(append(dst, `,"prefetch":`...), len(scores), func(dst []byte, i int) []byte {
+		switch s := scores[i]; {
+		case s == nil:
+			return append(dst, "null"...)
+		case s.Score == nil:
+			dst = append(dst, `{"score":null`...)
+		default:
+			dst = AppendFloat(append(dst, `{"score":`...), *s.Score)
+		}
+		return append(appendPrefetchScores(dst, scores[i].Prefetch), '}')
+	})
 }

@@ -11,7 +11,8 @@ import (
 )
 
 // vectorJSON is one vector: an array of numbers, an array of such arrays, {"indices": […],
-// "values": […]}, or a text for an embedding model.
+// "values": […]}, or a text for an embedding model. Two arrays may also be the indices and the values
+// of a sparse vector; see api.Vector.Check.
 type vectorJSON struct {
 	api.Vector
 	given bool
@@ -63,6 +64,10 @@ func (v *vectorJSON) parseRows(raw jsontext.Value) error {
 	if err := decodeInner(raw, &rows); err != nil {
 		return err
 	}
+	if len(rows) == 2 && isEmptyArray(rows[0]) && isEmptyArray(rows[1]) { // no multivector has empty rows
+		v.Vector = api.Sparse([]uint32{}, []float32{})
+		return nil
+	}
 	v.Kind, v.Rows = api.MultiVector, len(rows)
 	for i, row := range rows {
 		values, err := ParseFloats(row)
@@ -77,8 +82,16 @@ func (v *vectorJSON) parseRows(raw jsontext.Value) error {
 		}
 		v.Values = append(v.Values, values...)
 	}
+	if len(rows) == 2 && slices.Max(v.Values[:len(v.Values)/2]) > api.MaxExactIndex {
+		var indices longList[uint32]
+		if decodeInner(rows[0], &indices) == nil {
+			v.Indices = indices
+		}
+	}
 	return nil
 }
+
+func isEmptyArray(raw jsontext.Value) bool { return raw.Kind() == '[' && trimSpace(raw[1:])[0] == ']' }
 
 // vector returns the vector, or nil if it is absent.
 func (v *vectorJSON) vector() *api.Vector {
@@ -237,18 +250,16 @@ func (f *floatsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) (err error) {
 func appendVector(dst []byte, v *api.Vector, appendFloats func([]byte, []float32) []byte) []byte {
 	switch v.Kind {
 	case api.SparseVector:
-		dst = append(dst, `{"indices":[`...)
-		for i, index := range v.Indices {
-			if i > 0 {
-				dst = append(dst, ',')
-			}
-			dst = strconv.AppendUint(dst, uint64(index), 10)
-		}
-		return append(appendFloats(append(dst, `],"values":`...), v.Values), '}')
+		dst = appendIndices(append(dst, `{"indices":`...), v.Indices)
+		return append(appendFloats(append(dst, `,"values":`...), v.Values), '}')
 	case api.MultiVector:
 		size := len(v.Values) / max(v.Rows, 1)
-		return AppendArray(dst, v.Rows,
-			func(dst []byte, row int) []byte { return appendFloats(dst, v.Values[row*size:(row+1)*size]) })
+		return AppendArray(dst, v.Rows, func(dst []byte, row int) []byte {
+			if row == 0 && v.Indices != nil {
+				return appendIndices(dst, v.Indices)
+			}
+			return appendFloats(dst, v.Values[row*size:(row+1)*size])
+		})
 	case api.TextVector:
 		dst = AppendString(append(dst, `{"text":`...), v.Text.Text)
 		if v.Text.Model != "" {
@@ -260,6 +271,10 @@ func appendVector(dst []byte, v *api.Vector, appendFloats func([]byte, []float32
 		return append(dst, '}')
 	}
 	return appendFloats(dst, v.Values)
+}
+
+func appendIndices(dst []byte, indices []uint32) []byte {
+	return AppendArray(dst, len(indices), func(dst []byte, i int) []byte { return strconv.AppendUint(dst, uint64(indices[i]), 10) })
 }
 
 // appendVectors appends the vectors of a point: a bare vector if it only has the default one,

@@ -126,6 +126,7 @@ func TestEveryField(t *testing.T) {
 	hit := api.Hit{Record: api.Record{ID: api.NumberID(1), Payload: []byte(`{"a":1}`),
 		Vectors: api.Unnamed([]float32{1}), Order: &api.OrderValue{Int: 5}}, Score: 0.5}
 	hit.Version, hit.Expires = 2, 3000
+	hit.Prefetch = []*api.PrefetchScore{nil, {}, {Score: new(float32(2)), Prefetch: []*api.PrefetchScore{{Score: new(float32(0))}, nil}}}
 	all := Everything()
 	var readHit api.Hit
 	err = Unmarshal(AppendHit(nil, &hit, &all), &readHit)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/qdrant/go-client/qdrant"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/vectord/vectord/api"
 )
@@ -266,8 +267,44 @@ func scoredPoints(hits []api.Hit, s *api.Selection) ([]*qdrant.ScoredPoint, erro
 		}
 		out[i] = &qdrant.ScoredPoint{Id: pointID(h.ID), Payload: payload, Score: h.Score, Version: h.Version,
 			Vectors: vectors, OrderValue: orderValue(h.Order)}
+		if h.Prefetch != nil {
+			if err := setNewer(out[i], &newerScoredPoint{Prefetch: prefetchResults(h.Prefetch)}); err != nil {
+				return nil, err
+			}
+		}
 	}
 	return out, nil
+}
+
+// prefetchResults encodes the scores of prefetches. An empty message means that the prefetch has not
+// found the point.
+func prefetchResults(scores []*api.PrefetchScore) []*prefetchMessage {
+	out := make([]*prefetchMessage, len(scores))
+	for i, s := range scores {
+		switch {
+		case s == nil:
+			out[i] = &prefetchMessage{}
+		case s.Score == nil:
+			out[i] = &prefetchMessage{Unscored: &emptypb.Empty{}, Prefetch: prefetchResults(s.Prefetch)}
+		default:
+			out[i] = &prefetchMessage{Score: s.Score, Prefetch: prefetchResults(s.Prefetch)}
+		}
+	}
+	return out
+}
+
+var batchErrorCodes = map[api.FailureCode]batchErrorCode{
+	api.FailurePointNotFound: batchPointNotFound,
+	api.FailureNotFound:      batchNotFound,
+	api.FailureBadRequest:    batchBadRequest,
+}
+
+func batchError(f *api.QueryFailure) *batchErrorMessage {
+	m := &batchErrorMessage{Code: new(batchErrorCodes[f.Code]), Message: &f.Message}
+	if f.Point != nil {
+		m.PointID = pointID(*f.Point)
+	}
+	return m
 }
 
 func batchResults(responses [][]api.Hit, queries []api.Query) ([]*qdrant.BatchResult, error) {
@@ -278,6 +315,11 @@ func batchResults(responses [][]api.Hit, queries []api.Query) ([]*qdrant.BatchRe
 			return nil, err
 		}
 		out[i] = &qdrant.BatchResult{Result: points}
+		if f := queries[i].Failure; f.Failed() {
+			if err := setNewer(out[i], &newerBatchResult{Error: batchError(f)}); err != nil {
+				return nil, err
+			}
+		}
 	}
 	return out, nil
 }

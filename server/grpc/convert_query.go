@@ -6,6 +6,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/qdrant/go-client/qdrant"
 
@@ -48,7 +49,19 @@ func paramsOf(m *qdrant.SearchParams) (out api.SearchParams, err error) {
 		out.Quantization = api.QuantizationParams{Ignore: q.GetIgnore(), ByCodes: q.Rescore != nil && !*q.Rescore,
 			Oversampling: q.GetOversampling()}
 	}
-	return out, nil
+	if idf := m.GetIdf(); idf != nil {
+		out.IDF = &api.IDFParams{}
+		if out.IDF.Corpus, err = filterOf(idf.GetCorpus()); err != nil {
+			return out, fmt.Errorf("params.idf.corpus: %w", err)
+		}
+	}
+	more, err := newer[newerSearchParams](m)
+	if dims := more.MaxSparseDims; dims != nil {
+		if out.MaxSparseDims = number(*dims); out.MaxSparseDims < 1 {
+			return out, outOfRange("params.max_sparse_dims", 0, "1 or larger")
+		}
+	}
+	return out, err
 }
 
 // nearFields are the fields that all queries share.
@@ -127,13 +140,18 @@ func (c *call) queryOf(m *qdrant.QueryPoints) (q api.Query, err error) {
 	}
 	q.Offset = number(m.GetOffset())
 	q.Select = selectionOf(m.GetWithPayload(), m.GetWithVectors(), false)
-	return q, nil
+	more, err := newer[newerQueryPoints](m)
+	if with := more.WithPrefetchScores; with != nil && with.Enable != nil {
+		q.PrefetchScores = *with.Enable
+	}
+	return q, err
 }
 
 // setForm decodes the query's form, which says how it ranks points.
 func setForm(q *api.Query, m *qdrant.Query) (err error) {
 	switch form := m.GetVariant().(type) {
 	case nil:
+		err = setNewerForm(q, m)
 	case *qdrant.Query_Nearest:
 		err = setNearest(q, form.Nearest)
 	case *qdrant.Query_NearestWithMmr:
@@ -162,6 +180,8 @@ func setForm(q *api.Query, m *qdrant.Query) (err error) {
 		var pairs []api.ContextPair
 		pairs, err = pairsOf(form.Context)
 		q.Context = &pairs
+	case *qdrant.Query_RelevanceFeedback:
+		q.Feedback, err = feedbackOf(form.RelevanceFeedback)
 	case *qdrant.Query_OrderBy:
 		q.OrderBy, err = orderByOf(form.OrderBy)
 	case *qdrant.Query_Fusion:
@@ -188,6 +208,46 @@ func setForm(q *api.Query, m *qdrant.Query) (err error) {
 		err = api.Errorf(api.KindUnsupported, "query: %T is not offered by this server", form)
 	}
 	return err
+}
+
+// setNewerForm decodes the forms of newerQuery. The query may also have no form at all.
+func setNewerForm(q *api.Query, m *qdrant.Query) error {
+	form, err := newer[newerQuery](m)
+	if form.DBSF != nil {
+		q.Fusion = &api.Fusion{Method: api.DistributionScore, Weights: form.DBSF.Weights}
+	}
+	if text := form.Text; text != nil {
+		q.Text = &api.TextQuery{}
+		if text.Query != nil {
+			q.Text.Text = *text.Query
+		}
+		if text.BM25 != nil {
+			q.Text.K, q.Text.B = text.BM25.K, text.BM25.B
+		}
+		if !utf8.ValidString(q.Text.Text) {
+			return api.Errorf(api.KindInvalid, "text.query: is not valid UTF-8")
+		}
+	}
+	return err
+}
+
+func feedbackOf(m *qdrant.RelevanceFeedbackInput) (_ *api.Feedback, err error) {
+	naive := m.GetStrategy().GetNaive()
+	if naive == nil {
+		return nil, missing("relevance_feedback.strategy")
+	}
+	f := &api.Feedback{A: naive.GetA(), B: naive.GetB(), C: naive.GetC()}
+	if f.Target, err = exampleOf("relevance_feedback.target", m.GetTarget()); err != nil {
+		return nil, err
+	}
+	for i, item := range m.GetFeedback() {
+		example, err := exampleOf(fmt.Sprintf("relevance_feedback.feedback[%d].example", i), item.GetExample())
+		if err != nil {
+			return nil, err
+		}
+		f.Examples = append(f.Examples, api.RatedExample{Example: example, Rating: item.GetScore()})
+	}
+	return f, nil
 }
 
 func setNearest(q *api.Query, in *qdrant.VectorInput) error {
@@ -357,10 +417,28 @@ func expressionOf(m *qdrant.Expression, left *int) (e api.Expression, err error)
 	case *qdrant.Expression_GaussDecay:
 		decay(api.ExprGaussDecay, node.GaussDecay)
 	default:
-		err = api.Errorf(api.KindInvalid,
-			"formula: an expression is empty, or of a kind that this server does not know")
+		kind, operands, err := newerOperation(m)
+		if err != nil {
+			return e, err
+		}
+		args(kind, operands...)
 	}
 	return e, err
+}
+
+// newerOperation returns the kind and the operands of an expression that newerExpression declares.
+func newerOperation(m *qdrant.Expression) (api.ExpressionKind, []*qdrant.Expression, error) {
+	switch node, err := newer[newerExpression](m); {
+	case err != nil:
+		return 0, nil, err
+	case node.Acosh != nil:
+		return api.ExprAcosh, []*qdrant.Expression{node.Acosh}, nil
+	case node.Max != nil:
+		return api.ExprMax, node.Max.Operands, nil
+	case node.Min != nil:
+		return api.ExprMin, node.Min.Operands, nil
+	}
+	return 0, nil, api.Errorf(api.KindInvalid, "formula: an expression is empty")
 }
 
 // setVariable decodes a variable of a formula: $score, $score[i] or a payload path.

@@ -1,6 +1,7 @@
 package grpcserver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -78,7 +79,21 @@ func (p points) Query(ctx context.Context, m *qdrant.QueryPoints) (*qdrant.Query
 }
 
 func (p points) QueryBatch(ctx context.Context, m *qdrant.QueryBatchPoints) (*qdrant.QueryBatchResponse, error) {
-	found, err := searchBatch(ctx, p, m.GetCollectionName(), m.GetQueryPoints(), callOf(ctx).queryOf)
+	more, err := newer[newerQueryBatchPoints](m)
+	if err != nil {
+		return nil, err
+	}
+	mode := *cmp.Or(more.OnError, new(failBatch))
+	if mode != failBatch && mode != failQuery {
+		return nil, api.Errorf(api.KindInvalid, "on_error: unknown mode %d", mode)
+	}
+	found, err := searchBatch(ctx, p, m.GetCollectionName(), m.GetQueryPoints(), func(m *qdrant.QueryPoints) (api.Query, error) {
+		q, err := callOf(ctx).queryOf(m)
+		if mode == failQuery {
+			q.Failure = new(api.QueryFailure)
+		}
+		return q, err
+	})
 	return &qdrant.QueryBatchResponse{Result: found}, err
 }
 

@@ -486,7 +486,7 @@ func TestQueries(t *testing.T) {
 	refuse(codes.InvalidArgument, "rrf.k", &qdrant.QueryPoints{Prefetch: lists,
 		Query: qdrant.NewQueryRRF(&qdrant.Rrf{K: p(uint32(0))})})
 	refuse(codes.InvalidArgument, "strategy", &qdrant.QueryPoints{Query: recommend(9)})
-	refuse(codes.Unimplemented, "not offered",
+	refuse(codes.InvalidArgument, "relevance_feedback.strategy",
 		&qdrant.QueryPoints{Query: qdrant.NewQueryRelevanceFeedback(&qdrant.RelevanceFeedbackInput{})})
 	refuse(codes.InvalidArgument, "no variable", &qdrant.QueryPoints{Prefetch: lists,
 		Query: qdrant.NewQueryFormula(&qdrant.Formula{Expression: qdrant.NewExpressionVariable("$score[x]")})})

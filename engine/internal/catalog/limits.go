@@ -83,6 +83,7 @@ func (l Limits) Query(q *api.Query) error {
 		Exceeded(p.HNSWEf, m.SearchMaxHNSWEf, "hnsw_ef", "search_max_hnsw_ef"),
 		Exceeded(p.Quantization.Oversampling, m.SearchMaxOversampling, "oversampling", "search_max_oversampling"),
 		l.checkFilter(q.Filter, m.UnindexedFilteringRetrieve, "unindexed_filtering_retrieve"))
+	err = cmp.Or(err, l.ReadFilter(p.Corpus()))
 	if q.Formula != nil {
 		err = cmp.Or(err, l.checkExpression(&q.Formula.Expression))
 	}

@@ -44,6 +44,7 @@ type fieldIndex struct {
 	spec     *Spec
 	postings *postings.Postings
 	present  *roaring.Bitmap // slots with a value that is not null
+	lengths  lengths         // empty without Spec.Scoring
 	ready    bool            // filters may use it
 }
 
@@ -98,6 +99,9 @@ func (f *Indexes) Load(store *storage.Store, shard uint32, specs Specs) error {
 		}
 		err := store.ScanPostings(shard, s.Number, func(term []byte, slot uint32) error {
 			loader.Add(term, slot)
+			if s.Scoring {
+				x.lengths.add(string(term), slot)
+			}
 			if postings.IsValue(string(term)) {
 				if present = append(present, slot); len(present) == loadedSlots {
 					flush()
@@ -126,7 +130,7 @@ func (f *Indexes) measure() {
 		bytes += int64(slots.GetSizeInBytes())
 	}
 	for _, x := range f.indexes {
-		bytes += x.postings.MemoryBytes() + int64(x.present.GetSizeInBytes())
+		bytes += x.postings.MemoryBytes() + int64(x.present.GetSizeInBytes()) + x.lengths.memoryBytes()
 	}
 	f.bytes.Store(bytes)
 }
@@ -215,9 +219,11 @@ func (f *Indexes) step(s *Step) {
 	}
 	for _, term := range s.removed {
 		x.postings.Remove(term, s.slot)
+		x.lengths.remove(term, s.slot)
 	}
 	for _, term := range s.added {
 		x.postings.Add(term, s.slot)
+		x.lengths.add(term, s.slot)
 	}
 	if s.present {
 		x.present.Add(s.slot)

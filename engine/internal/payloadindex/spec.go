@@ -25,9 +25,11 @@ type Meta struct {
 // Spec contains the settings of one payload index. It is immutable.
 type Spec struct {
 	Meta
-	Key  string // the path in the normal form of Path.String
-	path payload.Path
-	text *text.Analyzer // nil unless the index has type text
+	Key string // the path in the normal form of Path.String
+	// Scoring says that the index also keeps the counts that text queries need; see scoring.go.
+	Scoring bool
+	path    payload.Path
+	text    *text.Analyzer // nil unless the index has type text
 }
 
 // NewSpec parses the path and the parameters of a payload index.
@@ -47,6 +49,9 @@ func NewSpec(m Meta) (*Spec, error) {
 		}
 		if s.text, err = text.New(params); err != nil {
 			return nil, fmt.Errorf("field_schema: %w", err)
+		}
+		if s.Scoring, err = m.Schema.Scoring(); err != nil {
+			return nil, err
 		}
 	}
 	return s, nil
@@ -176,6 +181,10 @@ func (t *termSet) sorted() []string {
 // there are more than most, the result has more than most too, but perhaps not all.
 func (s *Spec) terms(root payload.Value, most int) []string {
 	var set termSet
+	var counts tokenCounts
+	if s.Scoring {
+		counts = tokenCounts{}
+	}
 	values := 0
 	s.path.Each(root, func(e payload.Value, inArray bool) {
 		values++
@@ -183,7 +192,9 @@ func (s *Spec) terms(root payload.Value, most int) []string {
 		if s.text != nil {
 			if text, ok := e.Text(); ok {
 				s.text.EachToken(string(text), func(token string) bool {
-					tokens = true
+					if tokens = true; counts != nil {
+						counts[token]++
+					}
 					return set.add(postings.Token(token), most)
 				})
 			}
@@ -198,6 +209,7 @@ func (s *Spec) terms(root payload.Value, most int) []string {
 	if values > 1 {
 		set.add(postings.Several, most)
 	}
+	set.terms = counts.appendTerms(set.terms)
 	return set.sorted()
 }
 

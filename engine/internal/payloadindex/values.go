@@ -80,10 +80,7 @@ func (f *frequent) trim() {
 // countTerms adds the values that have a term of their own to counts. It returns the slots with a
 // string that is too long for a term.
 func (f *Indexes) countTerms(s *Spec, found *index.Filter, counts *frequent) (long []uint32, err error) {
-	var among *roaring.Bitmap
-	if found != nil {
-		among = roaring.FromDense(found.Slots, true)
-	}
+	among := bitmapOf(found)
 	f.RLock()
 	defer f.RUnlock()
 	x := f.byNumber(s.Number)

@@ -29,6 +29,10 @@ const (
 	// read vectors takes longer than estimated, and changes to the class admission.Heavy when it
 	// has taken too many steps.
 	rowCodes = 100 * 128
+
+	// rowTexts is how many texts can be scored with the work of one row. A text query may have to
+	// score all texts.
+	rowTexts = 200
 )
 
 // Enter waits until the payload indexes that the search needs are ready, and then until the gate
@@ -84,6 +88,9 @@ func (s *Search) work() (walks, rows int) {
 	walks, rows = 1, rowsOf(s.Collection, s.Wanted, &s.Selection)
 	if s.compares() && s.Query.Params.Exact {
 		rows += s.Collection.Points() * s.Spec.Dim / rowCodes
+	}
+	if s.Tokens != nil {
+		rows += s.Collection.Points() / rowTexts
 	}
 	for _, p := range s.prefetch {
 		w, r := p.work()

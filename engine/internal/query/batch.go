@@ -5,11 +5,13 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/shard"
 )
 
 // SearchBatch answers several queries, each like Search. It asks each shard only once. If a query
-// fails, SearchBatch returns no hits for any query, and an error that names the failed query.
+// fails, SearchBatch returns no hits for any query, and an error that names the failed query. But if
+// the query's Failure catches the error, only this query has no hits.
 func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Query) ([][]api.Hit, error) {
 	col, err := db.Readable(ctx, name, len(queries))
 	if err != nil {
@@ -21,21 +23,17 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 	searches, trials := make([]*Search, len(queries)), make([]trial, len(queries))
 	queries = slices.Clone(queries) // do not modify the caller's queries
 	for i := range queries {
-		if err = col.Strict().Query(&queries[i]); err == nil {
-			trials[i] = db.try(col, &queries[i])
-			searches[i], err = db.NewSearch(ctx, col, &queries[i])
-		}
-		if err != nil {
-			trials[i].failed(err)
+		if searches[i], err = db.prepareBatched(ctx, col, &queries[i], &trials[i]); err != nil {
 			return nil, shard.OfQuery(i, err)
 		}
 	}
-	for _, s := range searches {
+	valid := slices.DeleteFunc(slices.Clone(searches), func(s *Search) bool { return s == nil })
+	for _, s := range valid {
 		if err := s.awaitIndexes(ctx); err != nil {
 			return nil, err
 		}
 	}
-	ctx, leave, err := db.enter(ctx, col, class(searches...))
+	ctx, leave, err := db.enter(ctx, col, class(valid...))
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +42,7 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 	defer db.Searching.Add(-1)
 	direct := make([]*shard.Search, len(searches)) // nil for searches that are not direct
 	for i, s := range searches {
-		if s.direct() {
+		if s != nil && s.direct() {
 			direct[i] = &s.Search
 		}
 	}
@@ -59,21 +57,47 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 	}
 	results := make([][]api.Hit, len(searches))
 	for i, s := range searches {
-		if !s.direct() {
+		switch {
+		case s == nil:
+		case s.direct():
+			hits := make([][]api.Hit, len(found))
+			for place := range found {
+				hits[place] = found[place][i]
+			}
+			results[i] = s.page(s.merge(hits))
+		default:
 			if results[i], err = s.execute(ctx); err != nil {
 				trials[i].failed(err)
+				results[i], searches[i] = nil, nil
+			}
+			if err := queries[i].Failure.Catch(err); err != nil {
 				return nil, shard.OfQuery(i, err)
 			}
-			continue
 		}
-		hits := make([][]api.Hit, len(found))
-		for place := range found {
-			hits[place] = found[place][i]
-		}
-		results[i] = s.page(s.merge(hits))
 	}
-	for i := range trials {
-		trials[i].done(searches[i], results[i], len(queries))
+	for i, s := range searches {
+		if s != nil {
+			trials[i].done(s, results[i], len(queries))
+		}
 	}
 	return results, nil
+}
+
+// prepareBatched prepares one query of a batch, and begins its trial. If the query's Failure catches
+// an error, both results are nil.
+func (db *Reader) prepareBatched(ctx context.Context, col *catalog.Collection, q *api.Query, t *trial) (*Search, error) {
+	if q.Failure != nil {
+		*q.Failure = api.QueryFailure{} // an earlier attempt may have set it
+	}
+	if err := col.Strict().Query(q); err != nil {
+		return nil, err
+	}
+	readTexts(col, q)
+	*t = db.try(col, q)
+	s, err := db.NewSearch(ctx, col, q)
+	if err != nil {
+		t.failed(err)
+		*t = trial{} // it has ended
+	}
+	return s, q.Failure.Catch(err)
 }

@@ -83,7 +83,7 @@ func (db *Reader) wantExamples(all []wantedExamples, col *catalog.Collection, q 
 func (s *Search) vectorOf(col *catalog.Collection, spec *vectorindex.Spec, id api.PointID) (api.Vector, error) {
 	all, ok := s.fetched[exampleID{col.ID, id}]
 	if !ok {
-		return api.Vector{}, shard.NoPoint(id)
+		return api.Vector{}, &api.MissingExampleError{ID: id}
 	}
 	v, ok := shard.VectorNamed(all, spec.Name)
 	if !ok {
@@ -137,6 +137,12 @@ func eachExample(q *api.Query, fn func(*api.Example)) {
 	}
 	if q.Context != nil {
 		pairs(*q.Context)
+	}
+	if f := q.Feedback; f != nil {
+		fn(&f.Target)
+		for i := range f.Examples {
+			fn(&f.Examples[i].Example)
+		}
 	}
 }
 

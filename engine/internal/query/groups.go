@@ -17,6 +17,7 @@ func (db *Reader) SearchGroups(ctx context.Context, name string, of api.Groups) 
 	if err != nil {
 		return nil, err
 	}
+	readTexts(col, &of.Query)
 	// Only failures are recorded, because groups take longer than other searches, and have other hits.
 	t := db.try(col, &of.Query)
 	groups, err := db.searchGroups(ctx, col, of)
@@ -109,7 +110,7 @@ func orderOf(c *catalog.Collection, q *api.Query) (func(a, b *api.Hit) int, erro
 			return nil, err
 		}
 		return byScore(spec.Distance.Nearer), nil
-	case q.Recommend != nil, q.Discover != nil, q.Context != nil, q.Formula != nil:
+	case q.Scores():
 		return byScore(func(a, b float32) bool { return a > b }), nil
 	}
 	return byID, nil

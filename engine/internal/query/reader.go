@@ -31,6 +31,9 @@ type Reader struct {
 	// AwaitField reports whether a payload index is still being built. If wait is true, it first
 	// waits until the index is ready or ctx ends.
 	AwaitField func(ctx context.Context, collection uint32, name string, wait bool) (pending bool, err error)
+	// Upgraded returns an error unless all nodes know api.Feedback and FrequenciesRequest.Corpus. An
+	// older node would ignore these fields, and answer another query.
+	Upgraded func() error
 
 	// Flags chooses settings for searches; nil: there are no flags.
 	Flags Flags
@@ -46,6 +49,6 @@ type Reader struct {
 // WithCluster returns a Reader of the same DB that also reads the shards in a cluster.
 func (db *Reader) WithCluster(c Cluster) *Reader {
 	return &Reader{Store: db.Store, Catalog: db.Catalog, Gate: db.Gate, Models: db.Models, Metrics: db.Metrics,
-		Now: db.Now, Cluster: c, AwaitField: db.AwaitField, Flags: db.Flags, Background: db.Background,
+		Now: db.Now, Cluster: c, AwaitField: db.AwaitField, Upgraded: db.Upgraded, Flags: db.Flags, Background: db.Background,
 		Searching: db.Searching}
 }

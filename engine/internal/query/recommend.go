@@ -93,6 +93,9 @@ func (s *Search) mean(r *api.Recommend) (api.Vector, error) {
 // newScorer returns the scorer for a query with several examples.
 func (s *Search) newScorer(ctx context.Context) (*shard.Scorer, error) {
 	q := s.Query
+	if q.Feedback != nil {
+		return s.feedbackScorer(ctx)
+	}
 	var target, likes, unlikes []api.Example
 	if q.Recommend != nil {
 		likes, unlikes = q.Recommend.Positive, q.Recommend.Negative
@@ -105,16 +108,8 @@ func (s *Search) newScorer(ctx context.Context) (*shard.Scorer, error) {
 			likes, unlikes = append(likes, pair.Positive), append(unlikes, pair.Negative)
 		}
 	}
-	examples := slices.Concat(target, likes, unlikes)
-	vectors, weighed := make([]api.Vector, len(examples)), make([]*api.Vector, len(examples))
-	for i := range examples {
-		var err error
-		if vectors[i], err = s.example(&examples[i]); err != nil {
-			return nil, err
-		}
-		weighed[i] = &vectors[i]
-	}
-	if err := s.weigh(ctx, weighed...); err != nil {
+	vectors, err := s.examples(ctx, slices.Concat(target, likes, unlikes))
+	if err != nil {
 		return nil, err
 	}
 	n, m := len(target), len(target)+len(likes)
@@ -143,6 +138,19 @@ func (s *Search) newScorer(ctx context.Context) (*shard.Scorer, error) {
 		}
 	}
 	return c, nil
+}
+
+// examples returns the weighted vectors of examples, in the form in which they are compared.
+func (s *Search) examples(ctx context.Context, examples []api.Example) (vectors []api.Vector, err error) {
+	vectors = make([]api.Vector, len(examples))
+	weighed := make([]*api.Vector, len(examples))
+	for i := range examples {
+		if vectors[i], err = s.example(&examples[i]); err != nil {
+			return nil, err
+		}
+		weighed[i] = &vectors[i]
+	}
+	return vectors, s.weigh(ctx, weighed...)
 }
 
 // combined returns a vector that is near the positive vectors and far from the negative ones.

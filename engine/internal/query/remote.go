@@ -12,7 +12,6 @@ import (
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
-	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -152,19 +151,6 @@ func (s remoteShard) Facet(ctx context.Context, r *shard.Request, d *payloadinde
 	return counts, err
 }
 
-func (s remoteShard) Frequencies(ctx context.Context, spec *vectorindex.Spec,
-	components []uint32) (shard.Frequencies, error) {
-	f := shard.Frequencies{Having: make([]int, len(components))}
-	err := s.ask(ctx, func(db ShardClient) error {
-		n, having, err := db.Frequencies(ctx, s.collection.Name, spec.Name, components)
-		if err == nil {
-			f = shard.Frequencies{Vectors: n, Having: having}
-		}
-		return err
-	})
-	return f, err
-}
-
 func (s remoteShard) Slice(ctx context.Context, r *shard.Request, part api.Slice) (ids []api.PointID, err error) {
 	filter := schema.Both(&api.Filter{Must: []api.Condition{{Slice: &part}}}, r.Filter.Source())
 	err = s.ask(ctx, func(shard ShardClient) error {
@@ -255,13 +241,16 @@ func (s remoteShard) SearchBatch(ctx context.Context, searches []*shard.Search) 
 // hits may be in one shard.
 func forShard(s *shard.Search) api.Query {
 	q := api.Query{Using: s.Query.Using, Params: s.Query.Params, ScoreThreshold: s.Query.ScoreThreshold,
-		Filter: s.Filter.Source(), Select: s.Selection.Selection, Shard: &api.ShardQuery{Blend: s.Blend}}
+		Filter: s.Filter.Source(), Select: s.Selection.Selection, Shard: &api.ShardQuery{Blend: s.Blend, Tokens: s.Tokens}}
+	q.Params.IDF, q.Params.MaxSparseDims = nil, 0 // they have taken effect in the vectors and tokens
 	q.Limit = min(s.Wanted, api.MaxLimit)
 	q.Offset = s.Wanted - q.Limit
 	for id := range s.Exclude {
 		q.Shard.Exclude = append(q.Shard.Exclude, id)
 	}
 	switch c, of := s.Scorer, s.Query; {
+	case of.Text != nil:
+		q.Text = &api.TextQuery{K: of.Text.K, B: of.Text.B}
 	case c == nil:
 		q.Nearest = &api.Example{Vector: s.Vector}
 	case of.Recommend != nil:
@@ -269,6 +258,8 @@ func forShard(s *shard.Search) api.Query {
 			Negative: examplesOf(c.Negative)}
 	case of.Discover != nil:
 		q.Discover = &api.Discover{Target: api.Example{Vector: c.Target[0]}, Context: pairsOf(c)}
+	case of.Feedback != nil:
+		q.Feedback = feedbackOf(*of.Feedback, c)
 	default:
 		q.Context = new(pairsOf(c))
 	}
@@ -281,6 +272,15 @@ func examplesOf(vectors []api.Vector) []api.Example {
 		examples[i].Vector = vectors[i]
 	}
 	return examples
+}
+
+// feedbackOf returns f with the scorer's vectors as its examples.
+func feedbackOf(f api.Feedback, c *shard.Scorer) *api.Feedback {
+	f.Target, f.Examples = api.Example{Vector: c.Target[0]}, slices.Clone(f.Examples)
+	for i := range f.Examples {
+		f.Examples[i].Example = api.Example{Vector: c.Positive[i]}
+	}
+	return &f
 }
 
 func pairsOf(c *shard.Scorer) []api.ContextPair {
@@ -414,9 +414,8 @@ type ShardClient interface {
 	Duplicates(ctx context.Context, collection string, r DuplicatesRequest) ([][]Duplicate, error)
 	TouchMemories(ctx context.Context, collection string, ids []api.PointID) (int, error)
 	ForgetMemories(ctx context.Context, collection string, s api.MemorySelector) (int, error)
-	// Frequencies returns how many sparse vectors of a name there are, and how many of them have
-	// each of the given components.
-	Frequencies(ctx context.Context, collection, vectors string, components []uint32) (n int, df []int, err error)
+	// Frequencies counts sparse vectors or texts, and how many of them have each term.
+	Frequencies(ctx context.Context, collection string, r FrequenciesRequest) (shard.Frequencies, error)
 	// Receive applies writes of completed tasks. It accepts them only if d.After is the last outbox
 	// message that the shard received.
 	Receive(ctx context.Context, d logentry.Delivery) (logentry.Delivered, error)

@@ -10,7 +10,6 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
-	"github.com/vectord/vectord/index/sparse"
 )
 
 // Search is a query in progress, or one of its prefetches.
@@ -28,6 +27,7 @@ type Search struct {
 	shard.Search
 	prefetch []*Search
 	more     bool             // a prefetch has reached its limit, so with a higher one it might find more points
+	listed   []api.Hit        // of a prefetch: the hits that it has passed to the query above it
 	inRounds bool             // the page must continue the earlier ones; see pages.go
 	formula  *ranking.Formula // nil if the query has none
 	ordering *schema.Order    // nil unless the query orders by a payload value
@@ -47,6 +47,7 @@ func (db *Reader) Search(ctx context.Context, name string, q api.Query) ([]api.H
 	if err := col.Strict().Query(&q); err != nil {
 		return nil, err
 	}
+	readTexts(col, &q)
 	t := db.try(col, &q)
 	s, err := db.NewSearch(ctx, col, &q)
 	var hits []api.Hit
@@ -130,6 +131,10 @@ func (s *Search) prepareVectors(ctx context.Context) (err error) {
 	if s.Spec, err = s.Collection.Spec(q.Using); err != nil {
 		return err
 	}
+	if q.Params.IDF != nil && !s.Spec.IDF {
+		return api.Errorf(api.KindInvalid,
+			"search param `idf` requires a sparse vector with the `idf` modifier, and vector %q has none", q.Using)
+	}
 	s.Order, s.Distance = s.Spec.Distance, s.Spec.Compare()
 	switch {
 	case q.Nearest != nil:
@@ -156,6 +161,9 @@ func (s *Search) prepareVectors(ctx context.Context) (err error) {
 	}
 	if err == nil {
 		err = s.weigh(ctx, &s.Vector)
+	}
+	if most := q.Params.MaxSparseDims; most > 0 && len(s.Vector.Indices) > most {
+		s.Vector = heaviest(&s.Vector, most)
 	}
 	return err
 }
@@ -209,48 +217,19 @@ func checkedVector(spec *vectorindex.Spec, v api.Vector) (api.Vector, error) {
 			return v, err
 		}
 	}
-	return v, v.Check(spec.Name, spec.Kind, spec.Dim)
-}
-
-// weigh multiplies the components of query vectors by their inverse document frequency (IDF), if
-// the vector name uses it. It changes copies of the values, not the client's values.
-func (s *Search) weigh(ctx context.Context, queries ...*api.Vector) error {
-	if !s.Spec.IDF || s.Query.Shard != nil || len(queries) == 0 {
-		return nil
-	}
-	components := queries[0].Indices
-	if len(queries) > 1 {
-		components = nil
-		for _, q := range queries {
-			components = append(components, q.Indices...)
-		}
-		slices.Sort(components)
-		components = slices.Compact(components)
-	}
-	f, err := s.frequencies(ctx, s.Spec, components)
-	if err != nil {
-		return err
-	}
-	for _, q := range queries {
-		*q = q.Clone()
-		for i, component := range q.Indices {
-			at, _ := slices.BinarySearch(components, component)
-			// f.Vectors is counted before f.Having, and vectors may be added in between.
-			q.Values[i] *= sparse.IDF(max(f.Vectors, f.Having[at]), f.Having[at])
-		}
-	}
-	return nil
+	err := v.Check(spec.Name, spec.Kind, spec.Dim) // may convert v
+	return v, err
 }
 
 // compares reports whether the query ranks points by comparing vectors.
-func (s *Search) compares() bool {
-	q := s.Query
-	return q.Nearest != nil || q.Recommend != nil || q.Discover != nil || q.Context != nil
-}
+func (s *Search) compares() bool { return s.Query.Compares() }
+
+// indexed reports whether the shards can rank points for the query by an index.
+func (s *Search) indexed() bool { return s.compares() || s.Query.Text != nil }
 
 // direct reports whether a search in the indexes of the shards is enough to answer the query.
 func (s *Search) direct() bool {
-	return s.compares() && s.Query.MMR == nil && len(s.prefetch) == 0 && !s.inRounds
+	return s.indexed() && s.Query.MMR == nil && len(s.prefetch) == 0 && !s.inRounds
 }
 
 // execute returns the requested page of hits.
@@ -259,6 +238,15 @@ func (s *Search) execute(ctx context.Context) ([]api.Hit, error) {
 		hits, err := s.AllShards(ctx)
 		return s.page(hits), err
 	}
+	hits, err := s.executeTree(ctx)
+	if err == nil && s.Query.PrefetchScores && len(s.prefetch) > 0 {
+		err = s.addPrefetchScores(ctx, hits)
+	}
+	return hits, err
+}
+
+// executeTree answers a query that is not direct.
+func (s *Search) executeTree(ctx context.Context) ([]api.Hit, error) {
 	if s.inRounds {
 		return s.laterPage(ctx)
 	}

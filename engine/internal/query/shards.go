@@ -14,7 +14,6 @@ import (
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
-	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/storage"
 )
@@ -44,8 +43,8 @@ type Shard interface {
 	Sample(ctx context.Context, r *shard.Request, n int) (shard.Sample, error)
 	// Info returns the numbers and the status of the shard.
 	Info(ctx context.Context, r *shard.Request) (api.CollectionInfo, error)
-	// Frequencies counts the sparse vectors of a name, and how many of them have each component.
-	Frequencies(ctx context.Context, spec *vectorindex.Spec, components []uint32) (shard.Frequencies, error)
+	// Frequencies counts the matching sparse vectors or texts, and how many of them have each term.
+	Frequencies(ctx context.Context, r *shard.Request, t *shard.Terms) (shard.Frequencies, error)
 
 	// SearchBatch returns the best hits for each of several queries. A nil query gets no hits.
 	SearchBatch(ctx context.Context, queries []*shard.Search) ([][]api.Hit, error)
@@ -222,38 +221,6 @@ func (s Shards) Count(ctx context.Context, r *shard.Request) (sum int, err error
 		sum += n
 	}
 	return sum, err
-}
-
-func (s Shards) frequencies(ctx context.Context, spec *vectorindex.Spec, components []uint32) (shard.Frequencies, error) {
-	if only := s.only(); only != nil {
-		return only.Frequencies(ctx, spec, components)
-	}
-	sum := shard.Frequencies{Having: make([]int, len(components))}
-	found, err := Ask(s, func(_ int, shard Shard) (shard.Frequencies, error) {
-		return shard.Frequencies(ctx, spec, components)
-	})
-	for _, f := range found {
-		sum.Vectors += f.Vectors
-		for i, n := range f.Having {
-			sum.Having[i] += n
-		}
-	}
-	return sum, err
-}
-
-// Frequencies returns how many sparse vectors of a name there are, and how many of them have each
-// of the given components.
-func (db *Reader) Frequencies(ctx context.Context, name, vectors string, components []uint32) (n int, df []int, err error) {
-	col, err := db.Catalog.Resolve(name)
-	if err != nil {
-		return 0, nil, err
-	}
-	spec, err := col.Spec(vectors)
-	if err != nil {
-		return 0, nil, err
-	}
-	f, err := db.Of(col).frequencies(ctx, spec, components)
-	return f.Vectors, f.Having, err
 }
 
 // AddInfo adds the numbers of all shards to info, and sets the worst status of all shards.

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/ranking"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // This file evaluates the tree of a query: the prefetches find points, and each query above them
@@ -32,6 +33,8 @@ func (s *Search) part(ctx context.Context, q *api.Query, outer *api.Filter) (*Se
 		p.ordering, err = s.Collection.CompileOrder(q.OrderBy)
 	case q.Formula != nil:
 		p.formula, err = ranking.NewFormula(q.Formula, s.Collection.Fields.Rules, s.Collection.Numbers)
+	case q.Text != nil:
+		err = p.prepareText(ctx)
 	case p.compares():
 		err = p.prepareVectors(ctx)
 	}
@@ -67,7 +70,7 @@ func (s *Search) rank(ctx context.Context) ([]api.Hit, error) {
 		return s.diversify(ctx, hits)
 	case s.Query.Sample:
 		return s.sample(ctx)
-	case s.compares():
+	case s.indexed():
 		return s.AllShards(ctx)
 	}
 	return s.list(ctx)
@@ -95,6 +98,8 @@ func (s *Search) rankPrefetched(ctx context.Context) ([]api.Hit, error) {
 	case q.Formula != nil:
 		hits, err := s.compute(ctx, ids, lists)
 		return s.atThreshold(hits), err
+	case q.Text != nil:
+		return s.textsAmong(ctx, ids)
 	}
 	hits, err := s.among(ctx, ids)
 	if err == nil && q.MMR != nil {
@@ -129,9 +134,44 @@ func (s *Search) prefetched(ctx context.Context) ([][]api.Hit, error) {
 	}
 	wg.Wait()
 	for i, p := range s.prefetch {
+		p.listed = lists[i]
 		s.more = s.more || p.more || len(lists[i]) == p.Query.Limit
 	}
 	return lists, errors.Join(errs...)
+}
+
+// prefetchScoreBytes is the approximate memory of an api.PrefetchScore and its JSON.
+const prefetchScoreBytes = 64
+
+// addPrefetchScores says for each hit how the prefetches have found its point. They must have run.
+func (s *Search) addPrefetchScores(ctx context.Context, hits []api.Hit) error {
+	if len(s.prefetch) == 0 {
+		return nil
+	}
+	if err := reqctx.ReserveResponse(ctx, len(hits)*len(s.prefetch)*prefetchScoreBytes); err != nil {
+		return err
+	}
+	scores := make(map[api.PointID][]*api.PrefetchScore, len(hits))
+	for i := range hits {
+		scores[hits[i].ID] = make([]*api.PrefetchScore, len(s.prefetch))
+	}
+	for i, p := range s.prefetch {
+		kept := slices.DeleteFunc(p.listed, func(h api.Hit) bool { return scores[h.ID] == nil })
+		if err := p.addPrefetchScores(ctx, kept); err != nil {
+			return err
+		}
+		for _, h := range kept {
+			found := &api.PrefetchScore{Prefetch: h.Prefetch}
+			if p.Query.Scores() {
+				found.Score = new(h.Score)
+			}
+			scores[h.ID][i] = found
+		}
+	}
+	for i := range hits {
+		hits[i].Prefetch = scores[hits[i].ID]
+	}
+	return nil
 }
 
 // atThreshold drops the hits whose score is below the threshold. The hits must be in descending

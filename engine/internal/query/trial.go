@@ -112,7 +112,7 @@ func (t *trial) choose(q *api.Query) {
 		if tuning.HNSWEf >= 1 && tuning.HNSWEf <= api.MaxEf {
 			q.Params.HNSWEf = tuning.HNSWEf
 		}
-		if tuning.Using != nil {
+		if tuning.Using != nil && q.Text == nil {
 			if _, err := t.col.Spec(*tuning.Using); err == nil {
 				q.Using = *tuning.Using
 			}
@@ -157,7 +157,7 @@ func subjectOf(q *api.Query) uint64 {
 // because the caller may reuse that memory.
 func exactly(q *api.Query) *api.Query {
 	if q.Nearest == nil || q.MMR != nil || q.Filter != nil || q.Offset > 0 || q.ScoreThreshold != nil || q.Lookup != nil ||
-		len(q.Prefetch) > 0 || q.Shard != nil {
+		len(q.Prefetch) > 0 || q.Shard != nil || q.Params.IDF != nil {
 		return nil
 	}
 	example := api.Example{Vector: q.Nearest.Vector.Clone()}

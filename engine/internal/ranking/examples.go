@@ -75,3 +75,39 @@ func Context(positive, negative []api.Vector) Score {
 		return sum
 	}
 }
+
+// FeedbackWeights returns the weight of the target, and then those of the examples. The score of a
+// point is the weighted sum of its similarities to them. So a point costs one comparison for each
+// example, and not two for each pair. The weights of the examples add up to 0.
+func FeedbackWeights(f *api.Feedback) ([]float64, error) {
+	weights := make([]float64, 1+len(f.Examples))
+	weights[0] = float64(f.A)
+	for i := range f.Examples {
+		for j := range f.Examples {
+			lead := f.Examples[i].Rating - f.Examples[j].Rating
+			if lead <= 0 {
+				continue
+			}
+			weight := float64(f.C) * math.Pow(float64(lead), float64(f.B))
+			if !isFinite(float64(float32(weight))) {
+				return nil, api.Errorf(api.KindInvalid, "relevance_feedback: examples %d and %d get the weight %v", i, j, weight)
+			}
+			weights[1+i] += weight
+			weights[1+j] -= weight
+		}
+	}
+	return weights, nil
+}
+
+// WeightedSum scores points by their similarities to the examples, each multiplied by its weight.
+func WeightedSum(examples []api.Vector, weights []float64) Score {
+	return func(similarity func(*api.Vector) float32) float32 {
+		sum := 0.0
+		for i, weight := range weights {
+			if weight != 0 {
+				sum += weight * float64(similarity(&examples[i]))
+			}
+		}
+		return api.Finite(sum)
+	}
+}

@@ -136,6 +136,10 @@ func (c *formulaCompiler) expression(e *api.Expression) (evaluate, error) {
 		return sum(args), nil
 	case api.ExprMult:
 		return product(args), nil
+	case api.ExprMax:
+		return extreme(args, 1), nil
+	case api.ExprMin:
+		return extreme(args, -1), nil
 	case api.ExprDiv:
 		return quotient(args[0], args[1], e), nil
 	case api.ExprPow:
@@ -168,6 +172,7 @@ var functions = map[api.ExpressionKind]struct {
 	api.ExprExp:   {"exp", math.Exp},
 	api.ExprLog10: {"log10", math.Log10},
 	api.ExprLn:    {"ln", math.Log},
+	api.ExprAcosh: {"acosh", math.Acosh},
 }
 
 // seconds returns the seconds since the Unix epoch.
@@ -261,6 +266,23 @@ func product(args []evaluate) evaluate {
 			total *= x
 		}
 		return total, nil
+	}
+}
+
+// extreme is the greatest operand if sign is 1, and the least if it is -1. It skips NaN.
+func extreme(args []evaluate, sign float64) evaluate {
+	return func(p *scored) (float64, error) {
+		most := math.Inf(-1)
+		for _, arg := range args {
+			x, err := arg(p)
+			if err != nil {
+				return 0, err
+			}
+			if sign*x > most {
+				most = sign * x
+			}
+		}
+		return sign * most, nil
 	}
 }
 

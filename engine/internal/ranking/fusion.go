@@ -14,13 +14,13 @@ import (
 func Fuse(f *api.Fusion, lists [][]api.Hit, ascending func(list int) bool) []api.Hit {
 	sums := map[api.PointID]float64{}
 	for i, list := range lists {
-		if f.Method == api.DistributionScore {
-			addNormalized(sums, list, ascending(i))
-			continue
-		}
 		weight := 1.0
 		if f.Weights != nil {
 			weight = float64(f.Weights[i])
+		}
+		if f.Method == api.DistributionScore {
+			addNormalized(sums, list, ascending(i), weight)
+			continue
 		}
 		k := float64(cmp.Or(f.K, api.DefaultRankConstant))
 		for place := range list {
@@ -36,8 +36,8 @@ func Fuse(f *api.Fusion, lists [][]api.Hit, ascending func(list int) bool) []api
 	return hits
 }
 
-// addNormalized adds the scores of one list to sums, normalized to a common scale.
-func addNormalized(sums map[api.PointID]float64, list []api.Hit, ascending bool) {
+// addNormalized adds the scores of one list to sums, normalized to a common scale and weighted.
+func addNormalized(sums map[api.PointID]float64, list []api.Hit, ascending bool, weight float64) {
 	sign := 1.0
 	if ascending {
 		sign = -1
@@ -57,7 +57,7 @@ func addNormalized(sums map[api.PointID]float64, list []api.Hit, ascending bool)
 		if !equal {
 			share = (sign*float64(list[i].Score) - mean + reach) / (2 * reach)
 		}
-		sums[list[i].ID] += share
+		sums[list[i].ID] += weight * share
 	}
 }
 

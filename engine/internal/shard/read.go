@@ -124,22 +124,45 @@ func (s *Shard) Facet(ctx context.Context, r *Request, d *payloadindex.Spec, mos
 	return counts, err
 }
 
-// Frequencies tells how rare some components of sparse vectors are.
-type Frequencies struct {
-	Vectors int   // number of sparse vectors with the vector name
-	Having  []int // for each component, how many of these vectors have it
+// Frequencies tells how rare some terms are.
+type Frequencies = payloadindex.Frequencies
+
+// Terms are components of the sparse vectors of one name, or tokens of one text index with scoring.
+type Terms struct {
+	Vectors    *vectorindex.Spec // nil for tokens
+	Components []uint32
+	Field      *payloadindex.Spec // nil for components
+	Tokens     []string
 }
 
-// Frequencies counts the sparse vectors of a name, and how many of them have each component.
-func (s *Shard) Frequencies(_ context.Context, spec *vectorindex.Spec, components []uint32) (Frequencies, error) {
-	f := Frequencies{Having: make([]int, len(components))}
-	if v := s.VectorsOf(spec.Number); v != nil && v.sparse != nil {
-		f.Vectors = v.sparse.Len()
-		for i, component := range components {
+// Len returns the number of terms.
+func (t *Terms) Len() int { return len(t.Components) + len(t.Tokens) }
+
+// Frequencies counts the matching points that have a sparse vector or a text, and how many of them
+// have each term. Without a filter, it also counts the vectors of expired points.
+func (s *Shard) Frequencies(ctx context.Context, r *Request, t *Terms) (f Frequencies, err error) {
+	if t.Field != nil {
+		err = s.settled(ctx, r.Filter, r.Now, func(found *payloadindex.Matches) error {
+			f, err = s.Fields.Frequencies(t.Field, t.Tokens, found.AsFilter())
+			return err
+		})
+		return f, err
+	}
+	switch v := s.VectorsOf(t.Vectors.Number); {
+	case v == nil || v.sparse == nil:
+		f.Having = make([]int, len(t.Components))
+	case r.Filter == nil:
+		f.Documents, f.Having = v.sparse.Len(), make([]int, len(t.Components))
+		for i, component := range t.Components {
 			f.Having[i] = v.sparse.DF(component)
 		}
+	default:
+		err = s.settled(ctx, r.Filter, r.Now, func(found *payloadindex.Matches) error {
+			f.Documents, f.Having = v.sparse.CountIn(found.AsFilter(), t.Components)
+			return nil
+		})
 	}
-	return f, nil
+	return f, err
 }
 
 // Slice returns the ids of the matching points in a slice of the shard, in any order.

@@ -28,7 +28,7 @@ func ScoreOf(d api.Distance, distance float32) float32 {
 	return api.Finite(float64(index.Score(d, distance)))
 }
 
-// Search is a query that compares vectors, in the form in which each shard gets it.
+// Search is a query that compares vectors or a text, in the form in which each shard gets it.
 type Search struct {
 	Request
 	Query *api.Query
@@ -39,6 +39,9 @@ type Search struct {
 	Vector   api.Vector   // the query's vector, in the form in which the collection keeps vectors
 	Blend    bool         // Vector combines several examples
 	Scorer   *Scorer      // if not nil, its scores replace the distance to Vector
+
+	Field  *payloadindex.Spec  // the index that answers Query.Text; nil if the query compares vectors
+	Tokens *api.WeightedTokens // of Query.Text
 
 	Exclude map[api.PointID]struct{}
 	Explain *Explainer

@@ -42,6 +42,9 @@ func (*errTooFew) Error() string { return "too few candidates have passed the fi
 
 // search searches the shard, in as many rounds as sifting needs.
 func (s *Shard) search(ctx context.Context, q *Search) ([]api.Hit, error) {
+	if q.Field != nil {
+		return s.searchText(ctx, q)
+	}
 	// A search that compares all vectors would do so in each round.
 	if q.Filter != nil && q.Scorer == nil && !q.Query.Params.Exact {
 		sifting := *q

@@ -44,7 +44,7 @@ func (c *collection) memories() (out []remembered) {
 // value means that the vectors are nearer.
 func (c *collection) like(using string, a, b *api.Vector) (float64, bool) {
 	d := c.distance(using)
-	value, ok := c.similarity(using, a, b)
+	value, ok := c.similarity(using, new(c.weighed(using, *a, nil)), b)
 	if score := shown(d, value); d == api.Euclid || d == api.Manhattan {
 		value = 1 / (1 + score)
 	}

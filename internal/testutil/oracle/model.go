@@ -242,6 +242,9 @@ func (m *Model) CreateFieldIndex(_ context.Context, collection, field string, sc
 				return api.UpdateResult{}, err
 			}
 		}
+		if _, err := schema.Scoring(); err != nil {
+			return api.UpdateResult{}, err
+		}
 		if c.texts[field], err = text.New(params); err != nil {
 			return api.UpdateResult{}, err
 		}
@@ -796,7 +799,12 @@ func (m *Model) SearchBatch(ctx context.Context, name string, queries []api.Quer
 	results := make([][]api.Hit, len(queries))
 	for i, q := range queries {
 		var err error
-		if results[i], err = m.Search(ctx, name, q); err != nil {
+		results[i], err = m.Search(ctx, name, q)
+		if q.Failure != nil && m.CollectionExists(name) {
+			*q.Failure = api.QueryFailure{}
+			err = q.Failure.Catch(err)
+		}
+		if err != nil {
 			return nil, fmt.Errorf("searches[%d]: %w", i, err)
 		}
 	}
@@ -809,7 +817,7 @@ func (c *collection) similarity(name string, query, stored *api.Vector) (value f
 	distance, size := c.distance(name), c.config.Params.Vectors[name].Size
 	switch query.Kind {
 	case api.SparseVector:
-		return c.sparseScore(name, query, stored)
+		return sparseScore(query, stored)
 	case api.MultiVector:
 		for row := range slices.Chunk(query.Values, size) {
 			best := math.Inf(-1)
@@ -834,28 +842,12 @@ func shown(d api.Distance, similarity float64) float64 {
 	return similarity
 }
 
-func (c *collection) sparseScore(name string, a, b *api.Vector) (sum float64, overlap bool) {
-	idf := c.config.Params.SparseVectors[name].Modifier == api.ModifierIDF
+// sparseScore returns the dot product of two sparse vectors.
+func sparseScore(a, b *api.Vector) (sum float64, overlap bool) {
 	for i, index := range a.Indices {
-		j := slices.Index(b.Indices, index)
-		if j < 0 {
-			continue
+		if j := slices.Index(b.Indices, index); j >= 0 {
+			sum, overlap = sum+float64(a.Values[i])*float64(b.Values[j]), true
 		}
-		overlap = true
-		weight := float64(a.Values[i])
-		if idf {
-			n, df := 0.0, 0.0
-			for _, p := range c.points {
-				if v, ok := p.vectors[name]; ok {
-					n++
-					if slices.Contains(v.Indices, index) {
-						df++
-					}
-				}
-			}
-			weight *= math.Log((n-df+0.5)/(df+0.5) + 1)
-		}
-		sum += weight * float64(b.Values[j])
 	}
 	return sum, overlap
 }

@@ -39,6 +39,9 @@ func (m *Model) Search(_ context.Context, name string, q api.Query) ([]api.Hit, 
 	for _, r := range cut(found, q.Offset, q.Limit) {
 		hit := api.Hit{Record: pick(r.id, c.points[r.id]), Score: r.score}
 		hit.Order = r.order
+		if q.PrefetchScores {
+			hit.Prefetch = r.prefetch
+		}
 		hits = append(hits, hit)
 	}
 	return hits, nil
@@ -79,6 +82,8 @@ type ranked struct {
 	id    api.PointID
 	score float32
 	order *api.OrderValue // set if the query orders by a payload value
+
+	prefetch []*api.PrefetchScore
 }
 
 func cut(list []ranked, offset, limit int) []ranked {
@@ -94,6 +99,12 @@ func examplesOf(q *api.Query) (near, far []api.Example) {
 	}
 	if q.Recommend != nil {
 		near, far = append(near, q.Recommend.Positive...), append(far, q.Recommend.Negative...)
+	}
+	if q.Feedback != nil {
+		near = append(near, q.Feedback.Target)
+		for _, e := range q.Feedback.Examples {
+			near = append(near, e.Example)
+		}
 	}
 	var pairs []api.ContextPair
 	if q.Discover != nil {
@@ -135,7 +146,7 @@ func (a *question) noteExamples(q *api.Query) error {
 
 // rank returns all points that a query finds, the best first. outer has the filters of the
 // enclosing queries.
-func (a *question) rank(q *api.Query, outer []*api.Filter) ([]ranked, error) {
+func (a *question) rank(q *api.Query, outer []*api.Filter) (found []ranked, err error) {
 	if err := checkPaths(q.Filter); err != nil {
 		return nil, err
 	}
@@ -160,6 +171,7 @@ func (a *question) rank(q *api.Query, outer []*api.Filter) ([]ranked, error) {
 		}
 		lists = append(lists, cut(list, q.Prefetch[i].Offset, q.Prefetch[i].Limit))
 	}
+	defer func() { notePrefetches(found, q, lists) }()
 	ids := a.collection.matching(nil)
 	for _, f := range filters {
 		matching := a.collection.matching(f)
@@ -179,7 +191,6 @@ func (a *question) rank(q *api.Query, outer []*api.Filter) ([]ranked, error) {
 	if err != nil {
 		return nil, err
 	}
-	var found []ranked
 	for _, id := range ids {
 		value, ok, err := score(id)
 		if err != nil {
@@ -209,19 +220,45 @@ func (a *question) rank(q *api.Query, outer []*api.Filter) ([]ranked, error) {
 	return found, nil
 }
 
+// notePrefetches says for each point how it was found by the prefetches of q, which have these lists.
+func notePrefetches(found []ranked, q *api.Query, lists [][]ranked) {
+	for i := range found {
+		for j, list := range lists {
+			var score *api.PrefetchScore
+			if place := placeOf(found[i].id, list); place >= 0 {
+				score = &api.PrefetchScore{Prefetch: list[place].prefetch}
+				if q.Prefetch[j].Scores() {
+					score.Score = &list[place].score
+				}
+			}
+			found[i].prefetch = append(found[i].prefetch, score)
+		}
+	}
+}
+
 func placeOf(id api.PointID, list []ranked) int {
 	return slices.IndexFunc(list, func(r ranked) bool { return r.id == id })
 }
 
 // scoring returns the function that scores a point by comparing it with the vectors in the query.
-// If the query has no vectors, the score is 1.
+// If the query has neither vectors nor a text, the score is 1.
 func (a *question) scoring(q *api.Query) (score func(api.PointID) (float64, bool, error), larger bool, err error) {
 	c := a.collection
 	near, far := examplesOf(q)
+	if q.Text != nil {
+		score, err = a.bm25(q)
+		return score, true, cmp.Or(err, checkPaths(q.Params.Corpus()))
+	}
 	if near == nil && far == nil && q.Discover == nil {
 		return func(api.PointID) (float64, bool, error) { return 1, true, nil }, true, nil
 	}
 	if _, err := c.kind(q.Using); err != nil {
+		return nil, false, err
+	}
+	if q.Params.IDF != nil && c.config.Params.SparseVectors[q.Using].Modifier != api.ModifierIDF {
+		return nil, false, wrong("vector %q has no IDF", q.Using)
+	}
+	if err := checkPaths(q.Params.Corpus()); err != nil {
 		return nil, false, err
 	}
 	average := q.Recommend != nil && q.Recommend.Strategy == api.AverageVector
@@ -237,6 +274,7 @@ func (a *question) scoring(q *api.Query) (score func(api.PointID) (float64, bool
 	// The function with returns a function that scores a point by comparing it with the single
 	// vector v.
 	with := func(v api.Vector) func(api.PointID) (float64, bool, error) {
+		v = shortened(v, q)
 		return func(id api.PointID) (float64, bool, error) {
 			stored, ok := c.points[id].vectors[q.Using]
 			if !ok || a.examples[id] {
@@ -251,7 +289,7 @@ func (a *question) scoring(q *api.Query) (score func(api.PointID) (float64, bool
 	}
 	if average {
 		mean, err := a.mean(q, near, far)
-		return with(mean), distance.LargerIsNearer(), err
+		return with(c.weighed(q.Using, mean, q.Params.Corpus())), distance.LargerIsNearer(), err
 	}
 	var target []api.Vector
 	if q.Discover != nil {
@@ -280,6 +318,16 @@ func byExamples(q *api.Query, target, near, far []float64) (total float64) {
 	bounded := func(x float64) float64 { return x / (1 + math.Abs(x)) }
 	share := func(x float64) float64 { return (bounded(x) + 1) / 2 }
 	switch {
+	case q.Feedback != nil:
+		f := q.Feedback
+		total = float64(f.A) * near[0]
+		for i, better := range f.Examples {
+			for j, worse := range f.Examples {
+				if lead := float64(better.Rating - worse.Rating); lead > 0 {
+					total += float64(f.C) * math.Pow(lead, float64(f.B)) * (near[1+i] - near[1+j])
+				}
+			}
+		}
 	case q.Recommend != nil && q.Recommend.Strategy == api.SumScores:
 		for _, x := range near {
 			total += x
@@ -309,7 +357,7 @@ func byExamples(q *api.Query, target, near, far []float64) (total float64) {
 	return total
 }
 
-// vectorsOf returns the vectors of examples in the form in which the collection stores vectors.
+// vectorsOf returns the vectors of examples in the form in which they are compared.
 func (a *question) vectorsOf(q *api.Query, examples []api.Example) (vectors []api.Vector, err error) {
 	for _, e := range examples {
 		v, err := a.given(q, e)
@@ -319,7 +367,7 @@ func (a *question) vectorsOf(q *api.Query, examples []api.Example) (vectors []ap
 		if v, err = a.collection.vector(q.Using, v); err != nil {
 			return nil, err
 		}
-		vectors = append(vectors, v)
+		vectors = append(vectors, a.collection.weighed(q.Using, v, q.Params.Corpus()))
 	}
 	return vectors, nil
 }
@@ -345,7 +393,7 @@ func (a *question) given(q *api.Query, e api.Example) (api.Vector, error) {
 	}
 	p, ok := c.points[*e.ID]
 	if !ok {
-		return api.Vector{}, noPoint(*e.ID)
+		return api.Vector{}, &api.MissingExampleError{ID: *e.ID}
 	}
 	v, ok := p.vectors[name]
 	if !ok {
@@ -422,6 +470,7 @@ func (a *question) diverse(q *api.Query, near []ranked) []ranked {
 	left := slices.Clone(cut(near, 0, candidates))
 	slices.SortFunc(left, func(a, b ranked) int { return a.id.Compare(b.id) })
 	vectors, _ := a.vectorsOf(q, []api.Example{*q.Nearest}) // cannot fail: it succeeded before
+	vectors[0] = shortened(vectors[0], q)
 	relevance := func(r ranked) float64 {
 		stored := c.points[r.id].vectors[q.Using]
 		value, _ := c.similarity(q.Using, &vectors[0], &stored)
@@ -429,7 +478,8 @@ func (a *question) diverse(q *api.Query, near []ranked) []ranked {
 	}
 	likeness := func(r, other ranked) float64 {
 		v, w := c.points[other.id].vectors[q.Using], c.points[r.id].vectors[q.Using]
-		return c.plainSimilarity(q.Using, &v, &w)
+		value, _ := c.similarity(q.Using, &v, &w)
+		return value
 	}
 	var placed []ranked
 	for len(left) > 0 {
@@ -458,20 +508,6 @@ func (c *collection) distance(name string) api.Distance {
 	return api.Dot
 }
 
-// plainSimilarity does the same as similarity, but without the IDF weights of sparse vectors.
-func (c *collection) plainSimilarity(name string, a, b *api.Vector) (sum float64) {
-	if a.Kind != api.SparseVector {
-		sum, _ = c.similarity(name, a, b)
-		return sum
-	}
-	for i, index := range a.Indices {
-		if j := slices.Index(b.Indices, index); j >= 0 {
-			sum += float64(a.Values[i]) * float64(b.Values[j])
-		}
-	}
-	return sum
-}
-
 // fusion scores points by their places in the prefetched lists.
 func (a *question) fusion(q *api.Query, lists [][]ranked) func(api.PointID) (float64, bool, error) {
 	return func(id api.PointID) (total float64, _ bool, _ error) {
@@ -480,13 +516,14 @@ func (a *question) fusion(q *api.Query, lists [][]ranked) func(api.PointID) (flo
 			if place < 0 {
 				continue
 			}
+			weight := 1.0
+			if q.Fusion.Weights != nil {
+				weight = float64(q.Fusion.Weights[i])
+			}
 			if q.Fusion.Method == api.ReciprocalRank {
-				k, weight := 2.0, 1.0
+				k := 2.0
 				if q.Fusion.K > 0 {
 					k = float64(q.Fusion.K)
-				}
-				if q.Fusion.Weights != nil {
-					weight = float64(q.Fusion.Weights[i])
 				}
 				total += 1 / (float64(place+1)/weight + k - 1)
 				continue
@@ -504,11 +541,11 @@ func (a *question) fusion(q *api.Query, lists [][]ranked) func(api.PointID) (flo
 				variance += (x - mean) * (x - mean) / float64(len(list)-1)
 			}
 			if slices.Min(scores) == slices.Max(scores) {
-				total += 0.5
+				total += weight / 2
 				continue
 			}
 			low, high := mean-3*math.Sqrt(variance), mean+3*math.Sqrt(variance)
-			total += (scores[place] - low) / (high - low)
+			total += weight * (scores[place] - low) / (high - low)
 		}
 		return total, true, nil
 	}
@@ -585,11 +622,14 @@ func (e *evaluation) of(x *api.Expression) (float64, error) {
 		args = append(args, arg)
 	}
 	value := operate(x, args)
-	if (math.IsNaN(value) || math.IsInf(value, 0)) && x.Kind != api.ExprSum && x.Kind != api.ExprMult {
+	if (math.IsNaN(value) || math.IsInf(value, 0)) && !slices.Contains(unchecked, x.Kind) {
 		return 0, wrong("kind %d of %v is %v", x.Kind, args, value)
 	}
 	return value, nil
 }
+
+// unchecked are the kinds of expressions whose values need not be finite.
+var unchecked = []api.ExpressionKind{api.ExprSum, api.ExprMult, api.ExprMax, api.ExprMin}
 
 func operate(x *api.Expression, args []float64) (value float64) {
 	switch x.Kind {
@@ -604,6 +644,12 @@ func operate(x *api.Expression, args []float64) (value float64) {
 			value *= arg
 		}
 		return value
+	case api.ExprMax:
+		return slices.Max(append(slices.DeleteFunc(args, math.IsNaN), math.Inf(-1)))
+	case api.ExprMin:
+		return slices.Min(append(slices.DeleteFunc(args, math.IsNaN), math.Inf(1)))
+	case api.ExprAcosh:
+		return math.Acosh(args[0])
 	case api.ExprNeg:
 		return -args[0]
 	case api.ExprAbs:

@@ -74,12 +74,12 @@ type (
 	}
 	frequenciesCall struct {
 		Collection string
-		Vectors    string
-		Components []uint32
+		engine.FrequenciesRequest
 	}
 	frequenciesResponse struct {
 		Vectors int
 		Each    []int
+		Tokens  int
 	}
 	// askCall holds the arguments of a method that needs a collection and one value of type T.
 	askCall[T any] struct {
@@ -153,8 +153,8 @@ var (
 		return s.ForgetMemories(ctx, c.Collection, c.Ask)
 	})
 	frequencies = declare(15, readOnly, func(ctx context.Context, s engine.ShardClient, c frequenciesCall) (frequenciesResponse, error) {
-		n, each, err := s.Frequencies(ctx, c.Collection, c.Vectors, c.Components)
-		return frequenciesResponse{n, each}, err
+		f, err := s.Frequencies(ctx, c.Collection, c.FrequenciesRequest)
+		return frequenciesResponse{f.Documents, f.Having, f.Tokens}, err
 	})
 	receive = declare(16, idempotent, func(ctx context.Context, s engine.ShardClient, d logentry.Delivery) (logentry.Delivered, error) {
 		return s.Receive(ctx, d)

@@ -332,9 +332,9 @@ func (r shardClient) ForgetMemories(ctx context.Context, collection string, s ap
 }
 
 // Frequencies implements engine.ShardClient.
-func (r shardClient) Frequencies(ctx context.Context, collection, vectors string, components []uint32) (int, []int, error) {
-	a, err := ask(ctx, r, frequencies, frequenciesCall{collection, vectors, components})
-	return a.Vectors, a.Each, err
+func (r shardClient) Frequencies(ctx context.Context, collection string, q engine.FrequenciesRequest) (engine.Frequencies, error) {
+	a, err := ask(ctx, r, frequencies, frequenciesCall{collection, q})
+	return engine.Frequencies{Documents: a.Vectors, Having: a.Each, Tokens: a.Tokens}, err
 }
 
 // Receive implements engine.ShardClient.
