@@ -29,6 +29,10 @@ type CollectionParams struct {
 	WriteConsistencyFactor int                     `json:"write_consistency_factor"`
 	OnDiskPayload          bool                    `json:"on_disk_payload"`
 
+	// ShardingMethod is ShardingCustom for a collection with shard keys, and otherwise empty. With
+	// keys, ShardNumber and ReplicationFactor are the defaults for each key.
+	ShardingMethod string `json:"sharding_method,omitempty"`
+
 	// Distributed makes a cluster keep each shard on only ReplicationFactor of its nodes. Otherwise
 	// every node keeps all shards. The servers set it if a request names a replication factor.
 	Distributed bool `json:"-"`
@@ -123,6 +127,9 @@ func (c *CollectionConfig) Validate() error {
 	)
 	if err != nil {
 		return err
+	}
+	if m := c.Params.ShardingMethod; m != "" && m != ShardingCustom {
+		return Errorf(KindInvalid, "sharding_method: expected auto or custom, got %q", Excerpt(m))
 	}
 	if err := c.HNSW.check("hnsw_config"); err != nil {
 		return err
@@ -277,6 +284,7 @@ type CollectionInfo struct {
 	Problem        string           // the failure, if the status is red
 	Points         int              // without deleted and expired points
 	ShardPoints    []int            // points of each shard, in the order of the shards' numbers
+	ShardKeys      []ShardKey       // only with shard keys: the key of each of these shards
 	Placement      []ShardPlacement // only for a distributed collection: the nodes of these shards
 	Resharding     *ReshardingProgress
 	PendingWrites  []PendingWrite

@@ -13,9 +13,10 @@ import (
 // PointID identifies a point within its collection. It is an unsigned 64-bit number or a UUID. Ids
 // can be compared with ==. The zero value is the number 0.
 type PointID struct {
-	uuid   [16]byte
-	number uint64
-	isUUID bool
+	uuid      [16]byte
+	number    uint64
+	partition uint32 // see InPartition
+	isUUID    bool
 }
 
 // hyphenatedBytes is the length of a UUID in its usual form, with four hyphens.
@@ -62,6 +63,17 @@ func (id PointID) Number() uint64 { return id.number }
 // UUID returns the bytes of a UUID id.
 func (id PointID) UUID() [16]byte { return id.uuid }
 
+// InPartition returns the id with another partition. The engine uses partitions while it reads
+// several shard keys, to tell equal ids of different keys apart. Partitions are neither stored nor
+// sent, and all ids in requests and results have the partition 0.
+func (id PointID) InPartition(partition uint32) PointID {
+	id.partition = partition
+	return id
+}
+
+// Partition returns the partition of the id; see InPartition.
+func (id PointID) Partition() uint32 { return id.partition }
+
 // Compare orders ids. Numbers come before UUIDs. Numbers are ordered by value, UUIDs by their
 // bytes.
 func (id PointID) Compare(other PointID) int {
@@ -71,10 +83,14 @@ func (id PointID) Compare(other PointID) int {
 		}
 		return 1
 	}
+	order := cmp.Compare(id.number, other.number)
 	if id.isUUID {
-		return bytes.Compare(id.uuid[:], other.uuid[:])
+		order = bytes.Compare(id.uuid[:], other.uuid[:])
 	}
-	return cmp.Compare(id.number, other.number)
+	if order != 0 {
+		return order
+	}
+	return cmp.Compare(id.partition, other.partition)
 }
 
 // Tags of the binary form. They make numbers sort before UUIDs.

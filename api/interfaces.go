@@ -62,6 +62,13 @@ type Collections interface {
 	CreateVectorName(ctx context.Context, collection, name string, v NewVectors) (UpdateResult, error)
 	// DeleteVectorName removes the vectors of one name from a collection.
 	DeleteVectorName(ctx context.Context, collection, name string) (UpdateResult, error)
+	// ShardKeys returns the shard keys of a collection, the oldest first. The result is nil unless the
+	// collection has ShardingCustom.
+	ShardKeys(collection string) ([]ShardKey, error)
+	// CreateShardKey adds a key with empty shards to a collection that has ShardingCustom.
+	CreateShardKey(ctx context.Context, collection string, k NewShardKey) error
+	// DeleteShardKey deletes a key with all its points.
+	DeleteShardKey(ctx context.Context, collection string, key ShardKey) error
 	// ChangeModel begins to embed the texts of a collection again. The collection switches to the new
 	// model when all points are done. CollectionInfo shows the progress.
 	ChangeModel(ctx context.Context, collection string, c ModelChange) error
@@ -70,13 +77,15 @@ type Collections interface {
 	CancelModelChange(ctx context.Context, collection string) (canceled bool, err error)
 }
 
-// Points writes, reads and searches the points of collections.
+// Points writes, reads and searches the points of collections. WithShardKeys limits its methods to
+// some shard keys.
 type Points interface {
 	// Write applies the operations in order, and returns one result for each. It returns when they are
 	// applied and durable.
 	Write(ctx context.Context, collection string, ops []Operation,
 		o WriteOptions) ([]UpdateResult, error)
-	// Retrieve returns the points with the given ids. It skips ids that do not exist.
+	// Retrieve returns the points with the given ids. It skips ids that do not exist. An id that
+	// several shard keys have gives one record for each of them.
 	Retrieve(ctx context.Context, collection string, ids []PointID, s Selection) ([]Record, error)
 	// Scroll returns a page of points.
 	Scroll(ctx context.Context, collection string, r ScrollRequest) (ScrollPage, error)

@@ -41,6 +41,8 @@ type Operation struct {
 	// for operations with Points.
 	UpdateFilter *Filter
 	UpdateMode   UpdateMode // only with OpUpsert
+	// ShardKeys selects the keys in each of which the operation is applied; nil: see WithShardKeys.
+	ShardKeys *ShardSelector
 }
 
 // UpdateMode says which points an upsert writes. The numbers are part of the log's format.

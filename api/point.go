@@ -20,6 +20,8 @@ type Record struct {
 	Payload []byte
 	Expires int64       // as in Point
 	Order   *OrderValue // the value that it is ordered by, if the request orders by a payload value
+	// ShardKey is nil unless the collection has shard keys. It must not be changed.
+	ShardKey *ShardKey
 }
 
 // Hit is a record found by a query, with its score. The query decides what a score means.
@@ -111,7 +113,8 @@ type ScrollRequest struct {
 }
 
 // ScrollPage is one page of a scroll. Next is the id at which the next page starts, or nil if there
-// is none.
+// is none. Points with the same id and different shard keys are on the same page, even if the page
+// then exceeds its limit.
 type ScrollPage struct {
 	Points []Record
 	Next   *PointID

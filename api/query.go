@@ -42,6 +42,9 @@ type Query struct {
 	// there, and the other queries still run.
 	Failure *QueryFailure
 
+	// ShardKeys selects the keys to search; nil: see WithShardKeys. Prefetches cannot have their own.
+	ShardKeys *ShardSelector
+
 	Shard *ShardQuery // nil: the query comes from a client
 }
 
@@ -87,7 +90,8 @@ func NearPoint(id PointID) *Example { return &Example{ID: &id} }
 // Lookup says where to find the vectors of examples that are given by id.
 type Lookup struct {
 	Collection string
-	Vector     *string // name of the vectors; nil: the query's Using
+	Vector     *string        // name of the vectors; nil: the query's Using
+	ShardKeys  *ShardSelector // nil: all
 }
 
 // MMR reorders the nearest points by maximal marginal relevance (Carbonell, Goldstein: SIGIR 1998).
@@ -309,6 +313,7 @@ type Groups struct {
 type GroupLookup struct {
 	Collection string
 	Select     Selection
+	ShardKeys  *ShardSelector // nil: all
 }
 
 // DefaultGroupSize is the default number of hits per group.

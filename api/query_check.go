@@ -20,6 +20,9 @@ func (q *Query) check(at string, depth int, prefetches *int) error {
 	if *prefetches += len(q.Prefetch); *prefetches > MaxPrefetches {
 		return Errorf(KindUnprocessable, "%sprefetch: more than %d prefetches", at, MaxPrefetches)
 	}
+	if depth > 0 && q.ShardKeys != nil {
+		return Errorf(KindInvalid, "%sshard_key: belongs to the whole query, not to a prefetch", at)
+	}
 	if err := q.checkNumbers(at); err != nil {
 		return err
 	}

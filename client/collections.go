@@ -55,6 +55,25 @@ func (c *Client) CancelModelChange(ctx context.Context, name string) (bool, erro
 	return canceled, err
 }
 
+// ShardKeys returns the shard keys of a collection, the oldest first. api.WithShardKeys selects the
+// keys for the methods that read and write points.
+func (c *Client) ShardKeys(ctx context.Context, collection string) ([]api.ShardKey, error) {
+	var list rest.ShardKeys
+	err := c.call(ctx, request{method: http.MethodGet, path: collectionPath(collection, "/shards")}, &list)
+	return list.Keys(), err
+}
+
+// CreateShardKey adds a key to a collection that was created with api.ShardingCustom.
+func (c *Client) CreateShardKey(ctx context.Context, collection string, k api.NewShardKey) error {
+	return c.call(ctx, writeOnce(http.MethodPut, collectionPath(collection, "/shards"), rest.MarshalShardKey(k)), nil)
+}
+
+// DeleteShardKey deletes a key with all its points.
+func (c *Client) DeleteShardKey(ctx context.Context, collection string, key api.ShardKey) error {
+	body := rest.MarshalShardKey(api.NewShardKey{Key: key})
+	return c.call(ctx, writeOnce(http.MethodPost, collectionPath(collection, "/shards/delete"), body), nil)
+}
+
 // DeleteCollection deletes a collection and reports whether it existed.
 func (c *Client) DeleteCollection(ctx context.Context, name string) (bool, error) {
 	var deleted bool

@@ -39,9 +39,12 @@ func (c *Client) Upsert(ctx context.Context, collection string, points []api.Poi
 // Load is like Upsert, but faster for many points. It sends them in the binary form of the TCP
 // protocol, which takes the client and the server a fraction of the time of JSON. If a point has a
 // text instead of a vector, Load sends all points as JSON, because texts have no binary form. It
-// does the same if the server has switched the binary form off. Other servers with Qdrant's API do
-// not understand the binary form.
+// does the same for a shard key, and if the server has switched the binary form off. Other servers
+// with Qdrant's API do not understand the binary form.
 func (c *Client) Load(ctx context.Context, collection string, points []api.Point, o api.WriteOptions) (api.UpdateResult, error) {
+	if api.ShardKeysOf(ctx) != nil {
+		return c.Upsert(ctx, collection, points, o)
+	}
 	m := wire.Upsert{Points: make([]wire.Point, len(points))}
 	for i := range points {
 		if slices.ContainsFunc(points[i].Vectors, func(v api.NamedVector) bool { return v.Vector.Kind == api.TextVector }) {
@@ -89,13 +92,19 @@ func (c *Client) update(ctx context.Context, r request) (api.UpdateResult, error
 		OperationID uint64 `json:"operation_id"`
 		Truncated   int    `json:"truncated_texts"`
 	}
-	err := c.call(ctx, r, &result)
+	var err error
+	if r.body, err = rest.WithShardKeys(r.body, api.ShardKeysOf(ctx)); err == nil {
+		err = c.call(ctx, r, &result)
+	}
 	return api.UpdateResult{OperationID: result.OperationID, Truncated: result.Truncated}, err
 }
 
 // read sends a body to a route that only reads points, and decodes the result. err is
 // the error from encoding the body. If it is set, the method returns it.
 func (c *Client) read(ctx context.Context, collection, route string, body []byte, err error, result any) error {
+	if err == nil {
+		body, err = rest.WithShardKeys(body, api.ShardKeysOf(ctx))
+	}
 	if err != nil {
 		return err
 	}
@@ -106,6 +115,9 @@ func (c *Client) read(ctx context.Context, collection, route string, body []byte
 func (c *Client) Query(ctx context.Context, collection string, q api.Query) ([]api.Hit, error) {
 	var result struct {
 		Points []api.Hit `json:"points"`
+	}
+	if q.ShardKeys != nil {
+		ctx = api.WithShardKeys(ctx, nil)
 	}
 	body, err := rest.MarshalQuery(&q)
 	err = c.read(ctx, collection, "/points/query", body, err, &result)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -280,6 +281,10 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		return decoded(body, refusing(a.stepModelChange))
 	case commands.KindEmbedded:
 		return decoded(body, a.storeEmbedded)
+	case commands.KindCreateShardKey:
+		return decoded(body, refusing(a.createShardKey))
+	case commands.KindDeleteShardKey:
+		return decoded(body, refusing(a.deleteShardKey))
 	case commands.KindPlaceShard:
 		return decoded(body, refusing(a.placeShard))
 	case commands.KindRecoverGroup:
@@ -358,13 +363,18 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 	if err != nil {
 		return nil, nil, err
 	}
-	return nil, nil, a.addCollection(&catalog.Collection{Name: c.Name, Schema: schema.Schema{Shape: shape, NextNumber: uint16(len(numbers))}}, c.Nodes)
+	col := &catalog.Collection{Name: c.Name, Schema: schema.Schema{Shape: shape, NextNumber: uint16(len(numbers))}}
+	col.DistributesKeys = c.DistributesKeys && col.Keyed()
+	return nil, nil, a.addCollection(col, c.Nodes)
 }
 
 // dropNewerSettings removes the settings that replicas of the active version would not store.
 func (a *Applier) dropNewerSettings(config *api.CollectionConfig) {
 	if a.db.Version() < payloadMVersion {
 		config.HNSW.PayloadM = 0
+	}
+	if a.db.Version() < shardKeyVersion {
+		config.Params.ShardingMethod = ""
 	}
 	if a.db.Version() < modelVersion {
 		config.Params.Vectors = maps.Clone(config.Params.Vectors)
@@ -381,20 +391,30 @@ func (a *Applier) addCollection(col *catalog.Collection, nodes [][]uint64) error
 	cat := a.db.catalog
 	col.ID = cat.Next.Collection
 	cat.Next.Collection++
-	for i := range col.Config.Params.ShardNumber {
-		id := cat.Next.Shard
-		cat.Next.Shard++
-		if nodes != nil {
-			col.Placement = append(col.Placement, api.ShardPlacement{Shard: id, Version: 1, Nodes: nodes[i]})
-			continue
-		}
-		col.Shards = append(col.Shards, shard.New(a.db.resources, id, id, &col.Schema, a.entry.Index))
+	if !col.Keyed() {
+		a.addShards(col, col.Config.Params.ShardNumber, nodes)
 	}
 	if err := errors.Join(a.putCollection(col), a.putMeta(catalog.MetaCounters, cat.Next)); err != nil {
 		return err
 	}
 	cat.Put(col)
 	return nil
+}
+
+// addShards appends n new shards to a collection. nodes is as for addCollection. The caller must
+// store the counters of the catalog.
+func (a *Applier) addShards(col *catalog.Collection, n int, nodes [][]uint64) {
+	next := &a.db.catalog.Next
+	col.Shards, col.Placement = slices.Clip(col.Shards), slices.Clip(col.Placement)
+	for i := range n {
+		id := next.Shard
+		next.Shard++
+		if nodes != nil {
+			col.Placement = append(col.Placement, api.ShardPlacement{Shard: id, Version: 1, Nodes: nodes[i]})
+			continue
+		}
+		col.Shards = append(col.Shards, shard.New(a.db.resources, id, id, &col.Schema, a.entry.Index))
+	}
 }
 
 // putCollection writes the catalog entry of a new or changed collection.
@@ -455,12 +475,16 @@ func (a *Applier) deleteCollection(c deleteCollection) (existed any, refusal, er
 	return true, nil, nil
 }
 
-// dropGroups drops the replication groups of a collection, and with them its idempotency records,
-// its pending writes and its recorded changes.
+// dropGroups drops the replication groups of a collection or a view, and with them its idempotency
+// records, its pending writes and its recorded changes.
 func (a *Applier) dropGroups(col *catalog.Collection) {
 	a.dropJournals(col)
 	for _, p := range pendingOf(a.db.pending.applied, col.ID) {
-		a.endPending(p.Index, errCollectionGone)
+		if p.Shards == nil {
+			a.endPending(p.Index, errCollectionGone)
+		} else if col.Shard(p.Shards[0]) != nil {
+			a.endPending(p.Index, errShardKeyGone)
+		}
 	}
 	for _, s := range col.Shards {
 		a.batch.DropGroup(s.Group)
@@ -544,11 +568,14 @@ func applyOperations(w *shard.Writer, ops []api.Operation) (done int, refusal, e
 	return done, refusal, err
 }
 
-// target returns the collection of a write, and reports whether its idempotency key was used
-// before.
+// target returns the collection of a write, or the view of its shard key. It also reports whether
+// the write's idempotency key was used before.
 func (a *Applier) target(w *commands.Write) (col *catalog.Collection, repeated bool, refusal, err error) {
 	if col = a.db.catalog.Get(w.Collection); col == nil {
 		return nil, false, errCollectionGone, nil
+	}
+	if col = col.Around(w.Shard); col == nil {
+		return nil, false, errShardKeyGone, nil
 	}
 	if moved(col) {
 		return nil, false, catalog.ErrReplaced(), nil

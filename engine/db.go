@@ -331,11 +331,11 @@ func (db *DB) release(c *catalog.Collection) {
 // several are due, it returns the first in the order of recall.Subject.Before.
 func (db *DB) vectorsToMeasure(now time.Time) (found recall.Subject, ok bool) {
 	for _, col := range db.catalog.InUse() {
-		for _, s := range col.Shards {
+		for i, s := range col.Shards {
 			due, is := s.MostUrgent(col.Name, &col.Schema, now)
 			if is && (!ok || due.Before(&found)) {
 				found, ok = due, true
-				found.Shards = len(col.Shards)
+				found.Shards = catalog.Siblings(col.Keys, i, len(col.Shards))
 			}
 		}
 	}

@@ -128,10 +128,11 @@ func partKey(i int, key string) string { return fmt.Sprintf("%d %s", i, key) }
 // again.
 func (w *distributedWrite) retryOnReshard(ctx context.Context, fn func() error) error {
 	return w.fanout.retryOnReshard(ctx, func() error {
-		if w.collection = w.fanout.reader.Catalog.Get(w.collection.ID); w.collection == nil {
-			return api.Errorf(api.KindNotFound, "the collection was deleted while the write waited")
+		if now := w.fanout.reader.Catalog.Current(w.collection); now != nil {
+			w.collection = now
+			return fn()
 		}
-		return fn()
+		return api.Errorf(api.KindNotFound, "the collection or its shard key was deleted while the write waited")
 	})
 }
 

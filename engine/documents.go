@@ -138,7 +138,7 @@ func (co *Coordinator) ListDocuments(ctx context.Context, name string, l api.Doc
 
 // documentsOf resolves an alias once, so that all steps of a request use the same collection.
 func (co *Coordinator) documentsOf(name string) (documents.Store, error) {
-	col, err := co.catalog.Resolve(name)
+	col, err := co.resolveUnkeyed(name, "documents")
 	return documents.Store{Points: co, Collection: col}, err
 }
 

@@ -134,7 +134,7 @@ func (p *preparation) fillOutbox() (err error) {
 func (co *Coordinator) prepareWrite(ctx context.Context, name string,
 	points []api.Point) (*catalog.Collection, []api.Operation, error) {
 	ops := []api.Operation{{Kind: api.OpUpsert, Points: points}}
-	col, err := co.catalog.Resolve(name)
+	col, err := co.resolveUnkeyed(name, "the points of a completion")
 	if err != nil {
 		return nil, nil, err
 	}

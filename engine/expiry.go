@@ -76,8 +76,8 @@ func (a *Applier) expirePoints(x *commands.Expire) (done int, err error) {
 		return len(x.IDs), nil
 	}
 	col := a.db.catalog.Get(x.Collection)
-	if col == nil || moved(col) {
-		return 0, nil // the points were dropped with the collection, or have other shards now
+	if col == nil || moved(col) || col.Around(x.Shard) == nil {
+		return 0, nil // the points were dropped with their collection or key, or have other shards now
 	}
 	s, err := a.entryShard(col, x.Shard)
 	if err != nil {

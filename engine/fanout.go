@@ -87,7 +87,13 @@ func retryOnReshard[T any](ctx context.Context, f *fanout, fn func() (T, error))
 // first.
 func (f *fanout) proposeCollection(ctx context.Context, name string, config api.CollectionConfig) error {
 	c := createCollection{Name: name, Config: config}
-	if config.Params.Distributed && f.shards != nil {
+	distributed := config.Params.Distributed && f.shards != nil
+	if config.Params.ShardingMethod == api.ShardingCustom {
+		if err := f.db.version.require(shardKeyVersion); err != nil {
+			return err
+		}
+		c.DistributesKeys = distributed
+	} else if distributed {
 		var err error
 		if c.Nodes, err = f.shards.Place(name, config.Params.ShardNumber, config.Params.ReplicationFactor); err != nil {
 			return err
@@ -104,8 +110,16 @@ func (f *fanout) settle(ctx context.Context, name string) error {
 
 func (f *fanout) settleOnce(ctx context.Context, name string) error {
 	col, err := f.db.catalog.Resolve(name)
-	if err != nil || col.Placement == nil {
-		return nil // not distributed, or just dropped
+	if err != nil {
+		return nil // just dropped
+	}
+	return f.settleShards(ctx, col)
+}
+
+// settleShards is one attempt of settle, for a collection or a view.
+func (f *fanout) settleShards(ctx context.Context, col *catalog.Collection) error {
+	if col.Placement == nil {
+		return nil
 	}
 	d, err := f.db.definition(col, col.Resharding)
 	if err != nil {

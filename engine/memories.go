@@ -66,7 +66,7 @@ func (co *Coordinator) changeMemories(ctx context.Context, name string, ids []ap
 
 func (co *Coordinator) changeMemoriesOnce(ctx context.Context, name string, ids []api.PointID,
 	change func(w collectionWrite, ctx context.Context, ids []api.PointID) (int, error)) (int, error) {
-	col, err := co.catalog.Resolve(name)
+	col, err := co.resolveUnkeyed(name, "memories")
 	if err != nil {
 		return 0, err
 	}
@@ -96,7 +96,7 @@ func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.Me
 }
 
 func (co *Coordinator) forgetMemories(ctx context.Context, name string, s api.MemorySelector) (int, error) {
-	col, err := co.catalog.Resolve(name)
+	col, err := co.resolveUnkeyed(name, "memories")
 	if err != nil {
 		return 0, err
 	}
@@ -185,7 +185,7 @@ func (co *Coordinator) prepareMemories(ctx context.Context, name string, memorie
 // newMemoryWrite checks the memories and embeds their texts. It changes no memories.
 func (co *Coordinator) newMemoryWrite(ctx context.Context, name string, memories []api.Memory,
 	dedup *api.MemoryDedup, key string) (*memories.Write, error) {
-	col, err := co.catalog.Resolve(name)
+	col, err := co.resolveUnkeyed(name, "memories")
 	if err != nil {
 		return nil, err
 	}

@@ -274,7 +274,7 @@ func (a *Applier) switchModel(changed *catalog.Collection) (refusal, err error) 
 // storeEmbedded applies a storeEmbedded command, and returns how many of its points have fitted.
 func (a *Applier) storeEmbedded(c storeEmbedded) (done any, refusal, err error) {
 	col := a.db.catalog.Get(c.Collection)
-	if col == nil || !col.ChangingModel() {
+	if col == nil || !col.ChangingModel() || col.Around(c.Shard) == nil {
 		return nil, errOvertaken, nil
 	}
 	// Vectors from a former leader may arrive after the switch.

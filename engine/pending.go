@@ -65,8 +65,19 @@ type progress struct {
 type storedWrite struct {
 	Index      uint64       `json:"index"`
 	Time       int64        `json:"time"`
-	Collection catalog.Meta `json:"collection"` // as it was then, without metadata
+	Collection catalog.Meta `json:"collection"` // as it was then, without metadata and other shard keys
 	Command    []byte       `json:"command"`    // a FilteredWrite
+}
+
+// shards returns the value of shard.Pending.Shards.
+func (w *storedWrite) shards() (numbers []uint32) {
+	if len(w.Collection.Keys) == 0 {
+		return nil
+	}
+	for _, s := range w.Collection.Shards {
+		numbers = append(numbers, s.ID)
+	}
+	return numbers
 }
 
 type endedWrite struct {
@@ -248,6 +259,7 @@ func (a *Applier) beginPending(col *catalog.Collection, w commands.FilteredWrite
 	if refusal != nil {
 		return refusal, nil
 	}
+	pending.Shards = stored.shards()
 	a.db.pending.applied = append(all, pendingWrite{pending, progress{Left: -1}, col.ID, len(stored.Command)})
 	a.progressed = true
 	return nil, a.putMeta(pendingKey(stored.Index), stored)
@@ -279,8 +291,12 @@ func (db *DB) loadPending(key string, value []byte) error {
 		return err
 	}
 	pending, err := shard.NewPending(&w.Operations[0], &then.Schema, stored.Index, stored.Time)
+	if err != nil {
+		return err
+	}
+	pending.Shards = stored.shards()
 	db.pending.applied = append(all, pendingWrite{pending, progress{Left: -1}, then.ID, len(stored.Command)})
-	return err
+	return nil
 }
 
 // continueWrite applies a part of a pending write. It returns how many of the ids need no further

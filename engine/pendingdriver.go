@@ -90,6 +90,9 @@ func (d *pendingDriver) drive(ctx context.Context, collection uint32, w *shard.P
 // last is set, the last command ends the write.
 func (d *pendingDriver) pass(ctx context.Context, collection uint32, w *shard.Pending, last bool) error {
 	col := d.reader.Catalog.Get(collection)
+	if col != nil && w.Shards != nil {
+		col = col.Around(w.Shards[0])
+	}
 	if col == nil || col.Placement != nil { // another leader may have ended the write and spread the collection
 		return errCollectionGone
 	}

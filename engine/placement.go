@@ -47,7 +47,7 @@ type placeShard struct {
 func (db *DB) definition(c *catalog.Collection, r *catalog.Resharding) ([]byte, error) {
 	d := definition{Name: catalog.FinalName(c.Name), Version: db.Version(), Revision: c.Revision, Config: c.Config, Numbers: c.Numbers,
 		NextNumber: c.NextNumber}
-	d.Config.Params.ShardNumber = 1
+	d.Config.Params.ShardNumber, d.Config.Params.ShardingMethod = 1, ""
 	d.Config.StrictMode = nil // the limits are checked before requests go to the shards
 	d.Config.Metadata = nil   // a shard would write it again for each payload index
 	for _, f := range c.Fields {
@@ -61,6 +61,7 @@ func (db *DB) definition(c *catalog.Collection, r *catalog.Resharding) ([]byte, 
 type DistributedCollection struct {
 	Name   string
 	Shards []api.ShardPlacement // in the order of their numbers
+	Keys   []catalog.Key        // nil: it has no shard keys
 	// Local has the numbers of the shards in the main DB while an ordinary collection is spread.
 	// Shards is empty then.
 	Local []uint32
@@ -73,6 +74,12 @@ type DistributedCollection struct {
 	NewDefinition []byte
 }
 
+// Siblings returns the number of shards of the key that has the shard at an index, or the number of
+// all shards if there are no keys.
+func (c *DistributedCollection) Siblings(shardIndex int) int {
+	return catalog.Siblings(c.Keys, shardIndex, len(c.Shards))
+}
+
 // DistributedCollections returns the collections that are distributed or being spread,
 // ordered by name. The channel is closed when a distributed collection or a team is created,
 // changed or dropped after this call. The channel is also valid if there was an error.
@@ -81,7 +88,7 @@ func (db *DB) DistributedCollections() ([]DistributedCollection, <-chan struct{}
 	cols := db.catalog.AllDistributed()
 	distributed := make([]DistributedCollection, len(cols))
 	for i, c := range cols {
-		p := DistributedCollection{Name: c.Name, Shards: c.Placement, Local: c.LocalShards(), Resharding: c.Resharding}
+		p := DistributedCollection{Name: c.Name, Shards: c.Placement, Keys: c.Keys, Local: c.LocalShards(), Resharding: c.Resharding}
 		var err error
 		if p.Definition, err = db.definition(c, c.Resharding); err == nil && c.Resharding != nil {
 			p.NewDefinition, err = db.definition(c, nil)

@@ -167,9 +167,8 @@ func checkRecovered(m catalog.Meta) error {
 	if m.Placement != nil || m.Resharding != nil {
 		return snapshot.Damaged("collection `%s` has its shards elsewhere", m.Name)
 	}
-	if len(m.Shards) != m.Config.Params.ShardNumber {
-		return snapshot.Damaged("collection `%s` has %d shards and is configured to have %d",
-			m.Name, len(m.Shards), m.Config.Params.ShardNumber)
+	if err := m.CheckKeys(); err != nil {
+		return damagedCollection(m.Name, err)
 	}
 	return nil
 }
@@ -192,7 +191,7 @@ func (r *recovery) reserve(ctx context.Context) error {
 	next := first
 	for i := range r.wanted {
 		m := &r.wanted[i]
-		m.ID = 0
+		m.ID, m.DistributesKeys = 0, false
 		for j := range m.Shards {
 			m.Shards[j] = catalog.ShardMeta{ID: next, Group: next}
 			next++
@@ -249,9 +248,8 @@ func (r *recovery) load(ctx context.Context) error {
 			return damagedCollection(m.Name, err)
 		}
 		r.shards = append(r.shards, c.Shards...)
-		for _, s := range c.Shards {
-			belongs := func(id api.PointID) bool { return c.ShardOf(id) == s }
-			if err := shard.Verify(ctx, r.db.store, s.ID, &c.Schema, belongs); err != nil {
+		for shardIndex, s := range c.Shards {
+			if err := shard.Verify(ctx, r.db.store, s.ID, &c.Schema, m.Belongs(shardIndex)); err != nil {
 				return err
 			}
 			if err := s.Load(&c.Schema, nil); err != nil {

@@ -68,7 +68,7 @@ const (
 // Reshard begins to change the number of shards of a distributed collection. Reads and writes
 // continue.
 func (co *Coordinator) Reshard(ctx context.Context, name string, shards int) error {
-	col, err := co.catalog.Resolve(name)
+	col, err := co.resolveUnkeyed(name, "reshard")
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (co *Coordinator) reshardingProgress(c *catalog.Collection) (*api.Reshardin
 // reshard applies a reshardCollection command.
 func (a *Applier) reshard(c reshardCollection) (refusal, err error) {
 	col := a.db.catalog.Collections[c.Collection]
-	if col == nil || col.Placement == nil {
+	if col == nil || col.Placement == nil || col.Keyed() {
 		return catalog.NoCollection(c.Collection), nil
 	}
 	return a.beginResharding(col, c.Nodes, 0)

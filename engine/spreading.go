@@ -33,7 +33,7 @@ type spreadCollection struct {
 // many copies of each. Reads and writes continue. If the collection is distributed with this number
 // of copies already, Spread does the same as Reshard.
 func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies int) error {
-	col, err := co.catalog.Resolve(name)
+	col, err := co.resolveUnkeyed(name, "a change of replication_factor")
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (co *Coordinator) spreadByUpdate(ctx context.Context, name string, u api.Co
 		return err
 	}
 	params, copies := &col.Config.Params, *u.ReplicationFactor
-	everywhere := co.fanout.shards != nil && col.Placement == nil
+	everywhere := co.fanout.shards != nil && col.Placement == nil && !col.DistributesKeys
 	switch {
 	case col.Spreading() && copies == col.Resharding.Copies, !everywhere && copies == params.ReplicationFactor:
 		return nil
@@ -96,6 +96,8 @@ func (a *Applier) spread(c spreadCollection) (refusal, err error) {
 		return catalog.NoCollection(c.Collection), nil
 	case col.Placement != nil:
 		return api.Errorf(api.KindConflict, "`%s` is distributed already", col.Name), nil
+	case col.Keyed(): // it has replaced the collection that the request has seen
+		return col.Unkeyed("reshard"), nil
 	case len(c.Nodes) == 0 || len(c.Nodes[0]) == 0:
 		return api.Errorf(api.KindUnprocessable, "reshard: a collection needs at least one shard with a copy"), nil
 	default:

@@ -88,8 +88,7 @@ func (r *recovery) unpack(ctx context.Context, store *storage.Store) ([]reshard.
 	sources := make([]reshard.Source, r.count)
 	for i := range sources {
 		sources[i] = reshard.Source{Reader: store.Reader, Schema: &col.Schema, Shard: uint32(i)}
-		belongs := func(id api.PointID) bool { return id.Hash()%uint64(r.count) == uint64(i) }
-		if err := shard.Verify(ctx, store, uint32(i), &col.Schema, belongs); err != nil {
+		if err := shard.Verify(ctx, store, uint32(i), &col.Schema, r.wanted[0].Belongs(i)); err != nil {
 			return nil, err
 		}
 	}
@@ -106,10 +105,10 @@ func (r *recovery) config() api.CollectionConfig {
 	case err != nil && r.head.Distributed == nil:
 		p.Distributed = p.ReplicationFactor > 1
 	case err != nil:
-		p.Distributed = slices.Contains(r.head.Distributed, r.original)
+		p.Distributed = slices.Contains(r.head.Distributed, r.original) || r.wanted[0].DistributesKeys
 	default:
 		of := &old.Config.Params
-		p.Distributed, p.ShardNumber = old.Placement != nil, of.ShardNumber
+		p.Distributed, p.ShardNumber = old.Placement != nil || old.DistributesKeys, of.ShardNumber
 		p.ReplicationFactor, p.WriteConsistencyFactor = of.ReplicationFactor, of.WriteConsistencyFactor
 	}
 	return config
@@ -120,7 +119,7 @@ type staging struct {
 	db         *DB
 	fanout     *fanout
 	name       string              // of the staged collection
-	collection *catalog.Collection // nil until it is created
+	collection *catalog.Collection // nil until it is created; may be the view of a shard key
 	batches    []logentry.Copied   // the last one that each distributed shard has got; Step counts them
 	points     int64               // written so far
 	publishing bool                // the command that publishes the collection may be in the log
@@ -137,13 +136,8 @@ func (s *staging) run(ctx context.Context, config api.CollectionConfig, m *catal
 		return err
 	}
 	renewing.Go(func() { cancel(s.renew(ctx)) })
-	if err := s.persist(ctx, func() error { return s.fanout.settle(ctx, s.name) }); err != nil {
-		return err
-	}
-	for i := range sources {
-		if err := s.copy(ctx, &sources[i]); err != nil {
-			return cmp.Or(context.Cause(ctx), err)
-		}
+	if err := s.fill(ctx, m.Keys, sources); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	s.publishing = true
 	return s.db.log.proposeCatalog(ctx, commands.KindStepStaged, stepStaged{Name: s.name, Publish: true})
@@ -160,10 +154,40 @@ func (s *staging) create(ctx context.Context, config api.CollectionConfig, m *ca
 			return err
 		}
 	}
-	if s.collection, err = s.db.catalog.Resolve(s.name); err == nil {
-		s.batches = make([]logentry.Copied, len(s.collection.Placement))
-	}
+	s.collection, err = s.db.catalog.Resolve(s.name)
 	return err
+}
+
+// fill creates the shard keys, if there are any, and copies all sources.
+func (s *staging) fill(ctx context.Context, keys []catalog.Key, sources []reshard.Source) error {
+	if !s.collection.Keyed() {
+		return s.copyAll(ctx, s.collection, sources)
+	}
+	for _, k := range keys {
+		view, err := s.fanout.proposeKey(ctx, s.collection.Whole(),
+			api.NewShardKey{Key: k.Value, Shards: k.Width(), ReplicationFactor: k.Copies})
+		if err == nil {
+			err = s.copyAll(ctx, view, sources[k.First:k.End])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyAll writes the points of sources to the collection, or to the view of one of its shard keys.
+func (s *staging) copyAll(ctx context.Context, to *catalog.Collection, sources []reshard.Source) error {
+	s.collection, s.batches = to, make([]logentry.Copied, len(to.Placement))
+	if err := s.persist(ctx, func() error { return s.fanout.settleShards(ctx, to) }); err != nil {
+		return err
+	}
+	for i := range sources {
+		if err := s.copy(ctx, &sources[i]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // renew renews the collection until ctx ends, or the leader must have given it up.

@@ -50,7 +50,7 @@ func (co *Coordinator) checkStrictWrite(ctx context.Context, c *catalog.Collecti
 func (co *Coordinator) checkPointsCount(ctx context.Context, c *catalog.Collection, points []api.Point, limit int64) error {
 	ctx = reqctx.RequireShards(ctx)
 	of := co.fanout.reader.Of(c)
-	count, err := of.Count(ctx, of.Request(nil))
+	count, err := co.fanout.reader.Of(c.Whole()).Count(ctx, of.Request(nil))
 	if count += len(points); err != nil || int64(count) <= limit {
 		return err
 	}
@@ -79,7 +79,7 @@ func (co *Coordinator) checkSizes(ctx context.Context, c *catalog.Collection, m 
 			what, *limit, size, setting)
 	}
 	var info api.CollectionInfo
-	if err := co.fanout.reader.Of(c).AddInfo(reqctx.RequireShards(ctx), &info); err != nil {
+	if err := co.fanout.reader.Of(c.Whole()).AddInfo(reqctx.RequireShards(ctx), &info); err != nil {
 		return err
 	}
 	return cmp.Or(reached(info.VectorBytes, m.MaxVectorSizeBytes, "vector", "max_collection_vector_size_bytes"),

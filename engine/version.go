@@ -55,6 +55,9 @@ const modelVersion = 12
 // know relevance feedback and the corpus of IDF.
 const queriesVersion = 12
 
+// From shardKeyVersion on, collections can have shard keys.
+const shardKeyVersion = 12
+
 type setVersion struct {
 	Version uint32 `json:"version"`
 }

@@ -15,7 +15,7 @@ import (
 // visible to every later read. An operation that fits in one command is atomic within a shard. If
 // an operation is refused, the earlier ones stay applied and the later ones are not tried.
 // Everything that can be checked without reading points is checked for all operations before
-// anything changes.
+// anything changes. An operation for several shard keys is applied to one key after the other.
 //
 // An operation with a filter changes the points that match when it is accepted. If ctx ends after
 // that, the error has CodeWritePending, and the operation continues (see pending.go).
@@ -51,6 +51,10 @@ func (co *Coordinator) write(ctx context.Context, name string, ops []api.Operati
 		if switchedSince(ctx, col) {
 			return nil, errModelChanged
 		}
+		col, parts, err := byShardKey(ctx, col, ops)
+		if err != nil {
+			return nil, err
+		}
 		if err := checkOperations(co.db.models, col, ops); err != nil {
 			return nil, err
 		}
@@ -62,6 +66,9 @@ func (co *Coordinator) write(ctx context.Context, name string, ops []api.Operati
 		}
 		if col, err = co.recordModels(ctx, col, ops); err != nil {
 			return nil, err
+		}
+		if col.Keyed() {
+			return co.writeParts(ctx, col, parts, ops, o, hash)
 		}
 		return runWrite(ctx, co.fanout.writeTo(col, o.IdempotencyKey, hash), co.db.models, col, ops, o)
 	})

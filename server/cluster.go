@@ -82,6 +82,8 @@ type placements interface {
 	ReachableInfo(name string) (api.CollectionInfo, error)
 	Placement(name string) ([]api.ShardPlacement, error)
 	ResolveAlias(name string) string
+	CreateShardKey(ctx context.Context, collection string, k api.NewShardKey) error
+	DeleteShardKey(ctx context.Context, collection string, key api.ShardKey) error
 }
 
 func (a *clusterAPI) routes() []route {
@@ -128,7 +130,7 @@ func (a *clusterAPI) getCollectionCluster(r *request) error {
 			return err
 		}
 	}
-	response := rest.NewCollectionCluster(self, len(info.ShardPoints))
+	response := rest.NewCollectionCluster(self, &info)
 	for i, points := range info.ShardPoints {
 		if info.Placement == nil {
 			response.AddShared(i, points, h.Nodes)
@@ -143,21 +145,25 @@ func (a *clusterAPI) getCollectionCluster(r *request) error {
 }
 
 // updateCollectionCluster moves, adds or drops a replica of a shard, recovers a shard, changes the
-// number of shards, or spreads a collection.
+// number of shards, spreads a collection, or creates or deletes a shard key.
 func (a *clusterAPI) updateCollectionCluster(r *request) error {
 	placement, err := a.engine.Placement(r.collection)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	change, err := decodeBody(r, rest.ReadShardsChange)
+	switch {
 	case a.inLedger:
 		return a.errNoCluster()
+	case err != nil && (a.cluster != nil || change.CreateKey != nil || change.DeleteKey != nil):
+		return err
+	case change.CreateKey != nil:
+		return r.done(a.engine.CreateShardKey(r.ctx, r.collection, *change.CreateKey))
+	case change.DeleteKey != nil:
+		return r.done(a.engine.DeleteShardKey(r.ctx, r.collection, *change.DeleteKey))
 	case a.cluster == nil:
 		return api.Errorf(api.KindUnsupported,
 			"this server runs in standalone mode, there is no other node to move shards to")
-	}
-	change, err := decodeBody(r, rest.ReadShardsChange)
-	if err != nil {
-		return err
 	}
 	name := a.engine.ResolveAlias(r.collection)
 	switch {

@@ -28,6 +28,9 @@ func (a *collectionsAPI) routes() []route {
 		{"DELETE", "/collections/{name}/index/{field}", permissionMaintain, scopeCollection, ofField(a.deleteFieldIndex)},
 		{"PUT", "/collections/{name}/vectors/{vector}", permissionManage, scopeCollection, ofVector(alsoTakes(rest.ReadNewVectors, a.createVectorName))},
 		{"DELETE", "/collections/{name}/vectors/{vector}", permissionManage, scopeCollection, ofVector(a.deleteVectorName)},
+		{"GET", "/collections/{name}/shards", permissionRead, scopeCollection, a.listShardKeys},
+		{"PUT", "/collections/{name}/shards", permissionManage, scopeCollection, takes(rest.ReadNewShardKey, a.createShardKey)},
+		{"POST", "/collections/{name}/shards/delete", permissionManage, scopeCollection, takes(rest.ReadShardKey, a.deleteShardKey)},
 		{"PUT", "/collections/{name}/model", permissionManage, scopeCollection, takes(rest.ReadOwn[api.ModelChange], a.changeModel)},
 		{"DELETE", "/collections/{name}/model", permissionManage, scopeCollection, a.cancelModelChange},
 	}
@@ -131,6 +134,19 @@ func (a *collectionsAPI) createVectorName(r *request, name string, v api.NewVect
 func (a *collectionsAPI) deleteVectorName(r *request, name string) error {
 	result, err := a.engine.DeleteVectorName(r.ctx, r.collection, name)
 	return replyUpdated(r, result, err)
+}
+
+func (a *collectionsAPI) listShardKeys(r *request) error {
+	keys, err := a.engine.ShardKeys(r.collection)
+	return r.reply(rest.ShardKeysOf(keys), err)
+}
+
+func (a *collectionsAPI) createShardKey(r *request, k api.NewShardKey) error {
+	return r.done(a.engine.CreateShardKey(r.ctx, r.collection, k))
+}
+
+func (a *collectionsAPI) deleteShardKey(r *request, key api.ShardKey) error {
+	return r.done(a.engine.DeleteShardKey(r.ctx, r.collection, key))
 }
 
 func (a *collectionsAPI) changeModel(r *request, c api.ModelChange) error {

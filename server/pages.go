@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -162,6 +163,7 @@ func (p *page) Close() error {
 
 // scroll answers with a page of points.
 func (a *pointsAPI) scroll(r *request, request rest.Scroll) error {
+	r.ctx = api.WithShardKeys(r.ctx, request.ShardKeys)
 	if request.OrderBy != nil {
 		return a.scrollOrdered(r, &request)
 	}
@@ -205,11 +207,11 @@ func (a *pointsAPI) scrollOrdered(r *request, request *rest.Scroll) error {
 		r.out = append(rest.AppendRecords(r.out, page.Points, &request.Response, true), end...)
 		return nil
 	}
-	ids := make([]api.PointID, len(page.Points))
+	found := pointList{}
 	for i := range page.Points {
-		ids[i] = page.Points[i].ID
+		found.add(&page.Points[i])
 	}
-	return a.recordsInPieces(r, ids, firstRecords, &request.Response, func(dst []byte, i int, record *api.Record) []byte {
+	return a.recordsInPieces(r, found, firstRecords, &request.Response, func(dst []byte, i int, record *api.Record) []byte {
 		record.Order = page.Points[i].Order
 		return rest.AppendRecord(dst, record, &request.Response)
 	}, func(dst []byte) []byte { return append(dst, end...) })
@@ -217,12 +219,13 @@ func (a *pointsAPI) scrollOrdered(r *request, request *rest.Scroll) error {
 
 // retrieve answers with the points that have the requested ids.
 func (a *pointsAPI) retrieve(r *request, request rest.Retrieve) error {
+	r.ctx = api.WithShardKeys(r.ctx, request.ShardKeys)
 	n := len(request.IDs)
 	if acceptsPieces(r) && n <= api.MaxLimit { // the engine refuses more
 		n = min(n, firstRecords)
 	}
 	r.out = append(r.out, '[')
-	return a.recordsInPieces(r, request.IDs, n, &request.Response, func(dst []byte, _ int, record *api.Record) []byte {
+	return a.recordsInPieces(r, pointList{ids: request.IDs}, n, &request.Response, func(dst []byte, _ int, record *api.Record) []byte {
 		return rest.AppendRecord(dst, record, &request.Response)
 	}, func(dst []byte) []byte { return append(dst, ']') })
 }
@@ -230,22 +233,47 @@ func (a *pointsAPI) retrieve(r *request, request rest.Retrieve) error {
 // firstRecords is how many records are read first, to learn their size.
 const firstRecords = 32
 
-// recordsInPieces answers with the points that have the ids. It first reads n points and adapts n
-// to their size. The function add appends a record, given its index in ids. The function end
-// appends the text after the records.
-func (a *pointsAPI) recordsInPieces(r *request, ids []api.PointID, n int, selected *rest.Selection, add func(dst []byte, i int, record *api.Record) []byte,
+// pointList names the points of a response.
+type pointList struct {
+	ids  []api.PointID
+	keys []api.ShardKey // one for each id; nil: the request selects the shard keys
+}
+
+func (l *pointList) add(r *api.Record) {
+	if l.ids = append(l.ids, r.ID); r.ShardKey != nil {
+		l.keys = append(l.keys, *r.ShardKey)
+	}
+}
+
+// part returns at most n ids from an index on, and the context in which to retrieve them.
+func (l *pointList) part(ctx context.Context, from, n int) (context.Context, []api.PointID) {
+	end := min(from+n, len(l.ids))
+	if l.keys == nil {
+		return ctx, l.ids[from:end]
+	}
+	if other := slices.IndexFunc(l.keys[from:end], func(k api.ShardKey) bool { return k != l.keys[from] }); other >= 0 {
+		end = from + other
+	}
+	return api.WithShardKeys(ctx, &api.ShardSelector{Keys: l.keys[from : from+1]}), l.ids[from:end]
+}
+
+// recordsInPieces answers with the listed points. It first reads n points and adapts n to their
+// size. The function add appends a record, given its index in the list. The function end appends
+// the text after the records.
+func (a *pointsAPI) recordsInPieces(r *request, list pointList, n int, selected *rest.Selection, add func(dst []byte, i int, record *api.Record) []byte,
 	end func(dst []byte) []byte) error {
 	next, first := 0, true
 	return a.respondInPieces(r, func(ctx context.Context, dst []byte) ([]byte, bool, error) {
 		for {
-			some := ids[next:][:min(n, len(ids)-next)]
+			ctx, some := list.part(ctx, next, n)
 			records, err := a.engine.Retrieve(ctx, r.collection, some, selected.Selection)
 			if err != nil {
 				return dst, false, err
 			}
 			bytes := 1
-			for i := 0; len(records) > 0; i++ {
-				if records[0].ID != some[i] { // this point does not exist
+			for i := 0; len(records) > 0; {
+				if records[0].ID != some[i] { // this point does not exist, or all its records were added
+					i++
 					continue
 				}
 				if !first {
@@ -254,12 +282,14 @@ func (a *pointsAPI) recordsInPieces(r *request, ids []api.PointID, n int, select
 				first = false
 				bytes += records[0].Bytes()
 				dst = add(dst, next+i, &records[0])
-				records = records[1:]
+				if records = records[1:]; i+1 < len(some) && some[i+1] == some[i] {
+					i++ // a list that is ordered by a payload value can have a point twice
+				}
 			}
-			if next += len(some); next == len(ids) {
+			if next += len(some); next == len(list.ids) {
 				return end(dst), false, nil
 			}
-			n = max(1, min(2*n, n*pieceBytes/bytes))
+			n = max(1, min(2*len(some), len(some)*pieceBytes/bytes))
 			if len(dst) >= pieceBytes {
 				return dst, true, nil
 			}

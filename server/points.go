@@ -134,7 +134,7 @@ func (a *pointsAPI) getPoint(r *request) error {
 	return nil
 }
 
-func (a *pointsAPI) count(r *request, filter *api.Filter) error {
-	n, err := a.engine.Count(r.ctx, r.collection, filter)
+func (a *pointsAPI) count(r *request, c rest.Count) error {
+	n, err := a.engine.Count(api.WithShardKeys(r.ctx, c.ShardKeys), r.collection, c.Filter)
 	return r.reply(map[string]int{"count": n}, err)
 }

@@ -28,11 +28,11 @@ func (a *pointsAPI) hits(r *request, q *rest.Query, begin string, end func(dst [
 		return nil
 	}
 	r.out = append(r.out, '[')
-	ids := make([]api.PointID, len(hits))
+	found := pointList{}
 	for i := range hits {
-		ids[i] = hits[i].ID
+		found.add(&hits[i].Record)
 	}
-	return a.recordsInPieces(r, ids, firstRecords, &q.Response, func(dst []byte, i int, record *api.Record) []byte {
+	return a.recordsInPieces(r, found, firstRecords, &q.Response, func(dst []byte, i int, record *api.Record) []byte {
 		record.Order = hits[i].Order
 		return rest.AppendHit(dst, &api.Hit{Record: *record, Score: hits[i].Score, Prefetch: hits[i].Prefetch}, &q.Response)
 	}, func(dst []byte) []byte { return end(append(dst, ']')) })
@@ -103,8 +103,8 @@ func (a *pointsAPI) groups(r *request, g rest.Groups) (err error) {
 	return err
 }
 
-func (a *pointsAPI) facet(r *request, f api.Facet) error {
-	hits, err := a.engine.Facet(r.ctx, r.collection, f)
+func (a *pointsAPI) facet(r *request, f rest.Facet) error {
+	hits, err := a.engine.Facet(api.WithShardKeys(r.ctx, f.ShardKeys), r.collection, f.Facet)
 	r.out = rest.AppendFacet(r.out, hits)
 	return err
 }
@@ -116,9 +116,9 @@ func (a *pointsAPI) pointMap(r *request, m api.MapRequest) error {
 }
 
 // matrix returns a handler that answers with a matrix in the form that appendRows writes.
-func (a *pointsAPI) matrix(appendRows func(dst []byte, rows []api.MatrixRow) []byte) func(*request, api.Matrix) error {
-	return func(r *request, m api.Matrix) error {
-		rows, err := a.engine.Matrix(r.ctx, r.collection, m)
+func (a *pointsAPI) matrix(appendRows func(dst []byte, rows []api.MatrixRow) []byte) func(*request, rest.Matrix) error {
+	return func(r *request, m rest.Matrix) error {
+		rows, err := a.engine.Matrix(api.WithShardKeys(r.ctx, m.ShardKeys), r.collection, m.Matrix)
 		r.out = appendRows(r.out, rows)
 		return err
 	}

@@ -97,6 +97,9 @@ func (c *exportCmd) Run(s *session) error {
 	}
 	fmt.Fprintf(s.Stdout, "%s of collection %q written to %s in %.1f s\n", counted(points, "point"), c.Collection, c.File,
 		time.Since(begin).Seconds())
+	if info.Config.Params.ShardingMethod != "" {
+		fmt.Fprintln(s.Stderr, "warning: the file lacks the shard keys of the points, and may have an id several times; a snapshot keeps them")
+	}
 	if points != info.Points {
 		fmt.Fprintf(s.Stderr, "warning: the collection had %d points when the export began; it has changed meanwhile\n", info.Points)
 	}

@@ -143,8 +143,9 @@ func (m *migration) warn(format string, args ...any) {
 
 // migratedCollection is the progress of one collection.
 type migratedCollection struct {
-	Begun  bool              `json:"begun"` // this migration created or adopted the target's collection
-	Next   json.RawMessage   `json:"next"`  // id of the next point to read; null: begin with the first
+	Begun  bool              `json:"begun"`                // this migration created or adopted the target's collection
+	Keys   int               `json:"shard_keys,omitempty"` // how many are copied; Next belongs to the following one
+	Next   json.RawMessage   `json:"next"`                 // id of the next point to read; null: begin with the first
 	Points uint64            `json:"points"`
 	Copied bool              `json:"copied"` // all points are copied
 	Done   bool              `json:"done"`   // all points are copied, and the sample is compared
@@ -193,8 +194,14 @@ func (m *migration) collection(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+	keys := []*api.ShardKey{nil}
+	if string(source.Config.Params["sharding_method"]) == `"custom"` {
+		if keys, err = m.createShardKeys(ctx, name); err != nil {
+			return fmt.Errorf("shard keys: %w", err)
+		}
+	}
 	if !progress.Copied {
-		if err := m.copy(ctx, name, limit, progress); err != nil {
+		if err := m.copyAll(ctx, name, keys, limit, progress); err != nil {
 			return err
 		}
 	}
@@ -260,9 +267,6 @@ func (m *migration) create(ctx context.Context, name string, source *sourceColle
 			return err
 		}
 	}
-	if string(source.Config.Params["sharding_method"]) == `"custom"` {
-		m.warn("collection %q: its points have shard keys, which are not copied", name)
-	}
 	for _, field := range slices.Sorted(maps.Keys(source.Fields)) {
 		schema := source.Fields[field].Type
 		if given(source.Fields[field].Params) {
@@ -285,6 +289,37 @@ func (m *migration) create(ctx context.Context, name string, source *sourceColle
 	return nil
 }
 
+// createShardKeys gives the target the shard keys of the source, and returns them in a fixed order.
+// It reads them from the list of shards, which older versions of Qdrant have too.
+func (m *migration) createShardKeys(ctx context.Context, name string) (keys []*api.ShardKey, err error) {
+	type shard struct {
+		ID  int          `json:"shard_id"`
+		Key api.ShardKey `json:"shard_key"`
+	}
+	var cluster struct {
+		Local  []shard `json:"local_shards"`
+		Remote []shard `json:"remote_shards"`
+	}
+	if err := m.source.Call(ctx, http.MethodGet, collectionPath(name, "/cluster"), nil, &cluster); err != nil {
+		return nil, err
+	}
+	shards := slices.Concat(cluster.Local, cluster.Remote)
+	slices.SortFunc(shards, func(a, b shard) int { return a.ID - b.ID })
+	widths := map[api.ShardKey]int{}
+	for _, s := range slices.Compact(shards) {
+		if widths[s.Key]++; widths[s.Key] == 1 {
+			keys = append(keys, &s.Key)
+		}
+	}
+	existing, err := m.target.ShardKeys(ctx, name)
+	for i := 0; i < len(keys) && err == nil; i++ {
+		if key := *keys[i]; !slices.Contains(existing, key) {
+			err = m.target.CreateShardKey(ctx, name, api.NewShardKey{Key: key, Shards: min(widths[key], api.MaxShards)})
+		}
+	}
+	return keys, err
+}
+
 // createLike creates a collection with the source's settings. If the target refuses them, it uses
 // the default settings.
 func (m *migration) createLike(ctx context.Context, name string, source *sourceCollection) error {
@@ -305,7 +340,8 @@ func (m *migration) createLike(ctx context.Context, name string, source *sourceC
 		vectors[name] = api.VectorParams{Size: v.Size, Distance: v.Distance, Datatype: v.Datatype, Multi: v.Multi}
 	}
 	return m.send(ctx, http.MethodPut, collectionPath(name, ""),
-		map[string]any{"vectors": vectors, "sparse_vectors": source.Config.Params["sparse_vectors"]}, nil)
+		map[string]any{"vectors": vectors, "sparse_vectors": source.Config.Params["sparse_vectors"],
+			"sharding_method": source.Config.Params["sharding_method"]}, nil)
 }
 
 // adapt replaces each setting that vectord does not support by the most similar supported one. It
@@ -382,7 +418,7 @@ func settingsOf(source *sourceCollection) map[string]any {
 			body[name] = value
 		}
 	}
-	for _, name := range []string{"vectors", "sparse_vectors", "shard_number", "on_disk_payload"} {
+	for _, name := range []string{"vectors", "sparse_vectors", "shard_number", "sharding_method", "on_disk_payload"} {
 		set(name, c.Params[name])
 	}
 	if len(c.HNSW) > 0 {
@@ -416,6 +452,15 @@ type sourcePoint struct {
 	Vector  json.RawMessage `json:"vector,omitempty"`
 	Payload json.RawMessage `json:"payload,omitempty"`
 	Expires json.RawMessage `json:"expires_at,omitempty"`
+	Key     *api.ShardKey   `json:"shard_key,omitempty"`
+}
+
+// name identifies the point in its collection.
+func (p *sourcePoint) name() string {
+	if p.Key == nil {
+		return string(p.ID)
+	}
+	return fmt.Sprintf("%s of shard key %s", p.ID, p.Key)
 }
 
 func (p *sourcePoint) size() int {
@@ -427,31 +472,43 @@ type sourcePage struct {
 	Next   json.RawMessage `json:"next_page_offset"`
 }
 
-// copy copies the points that are not copied yet. It reads the next page while it writes the
-// current one, and keeps only these two in memory.
-func (m *migration) copy(ctx context.Context, name string, limit int, progress *migratedCollection) error {
+// copyAll copies the points that are not copied yet, one shard key after the other, because Qdrant
+// returns an id only once for several keys. The key is nil if the collection has none.
+func (m *migration) copyAll(ctx context.Context, name string, keys []*api.ShardKey, limit int, progress *migratedCollection) error {
 	total, err := m.source.Count(ctx, name, nil)
+	for err == nil && progress.Keys < len(keys) {
+		err = m.copy(ctx, name, keys[progress.Keys], limit, total, progress)
+	}
 	if err != nil {
 		return err
 	}
+	progress.Copied = true
+	return m.state.save()
+}
+
+// copy copies the points of one key. It reads the next page while it writes the current one, and
+// keeps only these two in memory.
+func (m *migration) copy(ctx context.Context, name string, key *api.ShardKey, limit, total int, progress *migratedCollection) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	pages := make(chan sourcePage)
-	failed := make(chan error, 1)
+	failed, next := make(chan error, 1), progress.Next
 	go func() {
 		defer close(pages)
-		failed <- m.read(ctx, name, limit, progress.Next, pages)
+		failed <- m.read(ctx, name, key, limit, next, pages)
 	}()
 	begin, before := time.Now(), progress.Points
 	saved := begin
 	for page := range pages {
-		if err := m.write(ctx, name, page.Points); err != nil {
+		if err := m.write(ctx, name, key, page.Points); err != nil {
 			return err
 		}
 		for i := range page.Points {
 			progress.add(page.Points[i].ID)
 		}
-		progress.Next = page.Next
+		if progress.Next = page.Next; !given(page.Next) {
+			progress.Keys++
+		}
 		if now := time.Now(); now.Sub(saved) >= importSaveEvery {
 			saved = now
 			if err := m.state.save(); err != nil {
@@ -462,11 +519,7 @@ func (m *migration) copy(ctx context.Context, name string, limit int, progress *
 			progressBar(float64(progress.Points)/float64(max(total, 1))), name, progress.Points, total,
 			float64(progress.Points-before)/time.Since(begin).Seconds()))
 	}
-	if err := <-failed; err != nil {
-		return err
-	}
-	progress.Copied = true
-	return m.state.save()
+	return <-failed
 }
 
 // add counts a point and may add it to the sample (reservoir sampling; Vitter, 1985).
@@ -481,9 +534,10 @@ func (p *migratedCollection) add(id json.RawMessage) {
 
 // read reads the source's points in pages of at most limit points, and sends them to the channel
 // pages. It begins with the point whose id is next.
-func (m *migration) read(ctx context.Context, name string, limit int, next json.RawMessage, pages chan<- sourcePage) error {
+func (m *migration) read(ctx context.Context, name string, key *api.ShardKey, limit int, next json.RawMessage, pages chan<- sourcePage) error {
 	for {
-		body, err := json.Marshal(map[string]any{"limit": limit, "offset": next, "with_payload": true, "with_vector": true})
+		body, err := json.Marshal(map[string]any{"limit": limit, "offset": next, "shard_key": key,
+			"with_payload": true, "with_vector": true})
 		if err != nil {
 			return err
 		}
@@ -511,17 +565,19 @@ func (m *migration) read(ctx context.Context, name string, limit int, next json.
 }
 
 // write writes the points in pieces that fit into a request.
-func (m *migration) write(ctx context.Context, name string, points []sourcePoint) error {
+func (m *migration) write(ctx context.Context, name string, key *api.ShardKey, points []sourcePoint) error {
 	for len(points) > 0 {
 		n, size := 0, 0
 		for n < len(points) && (n == 0 || size+points[n].size() <= migrationPageBytes) {
 			if !given(points[n].Vector) {
 				points[n].Vector = json.RawMessage("{}") // a point without vectors
 			}
+			points[n].Key = nil // the request names it once
 			size += points[n].size()
 			n++
 		}
-		if err := m.send(ctx, http.MethodPut, collectionPath(name, "/points?wait=true"), map[string]any{"points": points[:n]}, nil); err != nil {
+		body := map[string]any{"points": points[:n], "shard_key": key}
+		if err := m.send(ctx, http.MethodPut, collectionPath(name, "/points?wait=true"), body, nil); err != nil {
 			return fmt.Errorf("write to the target: %w", err)
 		}
 		points = points[n:]
@@ -583,7 +639,7 @@ func (m *migration) compare(ctx context.Context, name string, limit int, progres
 			}
 			sides[i] = make(map[string]sourcePoint, len(points))
 			for _, p := range points {
-				sides[i][string(p.ID)] = p
+				sides[i][p.name()] = p
 			}
 		}
 		for id, want := range sides[0] {

@@ -294,16 +294,24 @@ const qdrantInfo = `{"status":"green","optimizer_status":"ok","indexed_vectors_c
 // TestMigrationFromQdrant imports from a server that answers like Qdrant and has one collection.
 func TestMigrationFromQdrant(t *testing.T) {
 	t.Chdir(t.TempDir())
-	const points = `{"id":1,"payload":null,"shard_key":"a","vector":{"image":[0.6,0.8]}},{"id":2,"payload":{"tag":"x"},"shard_key":"b","vector":{}},
+	const ofA = `{"id":1,"payload":null,"shard_key":"a","vector":{"image":[0.6,0.8]}},
 		{"id":"550e8400-e29b-41d4-a716-446655440000","payload":{"tag":["y"],"at":"2026-08-04T00:00:00Z"},"shard_key":"a",
 			"vector":{"words":{"indices":[3,9],"values":[0.5,2.0]},"image":[1.0,0.0]}}`
+	const of7 = `{"id":1,"payload":{"tag":"x"},"shard_key":7,"vector":{}}`
 	qdrant := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var body struct {
+			Key json.RawMessage `json:"shard_key"`
+		}
+		_ = json.NewDecoder(r.Body).Decode(&body) // not all requests have one
+		points := map[string]string{`"a"`: ofA, "7": of7, "": ofA + "," + of7}[string(body.Key)]
 		result := map[string]string{
 			"GET /collections": `{"collections":[{"name":"shop"}]}`, "GET /collections/shop": qdrantInfo,
 			"GET /aliases":                         `{"aliases":[]}`,
 			"POST /collections/shop/points/scroll": `{"points":[` + points + `],"next_page_offset":null}`,
 			"POST /collections/shop/points":        `[` + points + `]`,
-			"POST /collections/shop/points/count":  `{"count":3}`,
+			"GET /collections/shop/cluster": `{"local_shards":[{"shard_id":1,"shard_key":"a"},{"shard_id":3,"shard_key":7}],
+				"remote_shards":[{"shard_id":1,"shard_key":"a"},{"shard_id":2,"shard_key":"a"}]}`,
+			"POST /collections/shop/points/count": `{"count":3}`,
 		}[r.Method+" "+r.URL.Path]
 		if result == "" || r.Header.Get("api-key") != "old" {
 			t.Errorf("asked for %s %s with key %q", r.Method, r.URL, r.Header.Get("api-key"))
@@ -316,12 +324,12 @@ func TestMigrationFromQdrant(t *testing.T) {
 	to := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "", "--memory-limit", "256MiB").url()
 	code, stdout, stderr := invoke(t, []string{"VECTORD_FROM_API_KEY=old"}, "import", "--from-qdrant",
 		qdrant.URL, "--url", to)
-	if want := `collection "shop": 3 points copied, counts agree, 3 of them compared`; code != exitOK || !strings.Contains(stdout, want) ||
-		!strings.Contains(stderr, "shard keys, which are not copied") {
+	if want := `collection "shop": 3 points copied, counts agree, 3 of them compared`; code != exitOK || !strings.Contains(stdout, want) {
 		t.Fatalf("exit code %d: %s%s", code, stdout, stderr)
 	}
-	info := ask(t, "GET", to+"/collections/shop", "")
-	for _, want := range []string{`"image":{"size":2,"distance":"Cosine","on_disk":true,"hnsw_config":{"m":32,"payload_m":16}}`, `"modifier":"idf"`, `"shard_number":2`, `"m":12,"ef_construct":64`,
+	info := ask(t, "GET", to+"/collections/shop", "") + ask(t, "GET", to+"/collections/shop/cluster", "")
+	for _, want := range []string{`"shard_count":3`, `"shard_id":2,"points_count":1,"state":"Active","shard_key":7`,
+		`"image":{"size":2,"distance":"Cosine","on_disk":true,"hnsw_config":{"m":32,"payload_m":16}}`, `"modifier":"idf"`, `"shard_number":2`, `"m":12,"ef_construct":64`,
 		`"recall_target":0.95`, `"indexing_threshold":20000`, `"quantization_config":{"scalar":{"type":"int8"}}`,
 		`"upsert_max_batchsize":1`, `"at":{"data_type":"datetime","points":1}`,
 		`"is_tenant":true`} {

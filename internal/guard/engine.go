@@ -93,6 +93,18 @@ func (x collections) DeleteVectorName(ctx context.Context, collection, name stri
 	})
 }
 
+func (x collections) ShardKeys(collection string) ([]api.ShardKey, error) {
+	return read(x.g, func() ([]api.ShardKey, error) { return x.next.ShardKeys(collection) })
+}
+
+func (x collections) CreateShardKey(ctx context.Context, collection string, k api.NewShardKey) error {
+	return x.g.Do(ctx, func(ctx context.Context) error { return x.next.CreateShardKey(ctx, collection, k) }, &k)
+}
+
+func (x collections) DeleteShardKey(ctx context.Context, collection string, key api.ShardKey) error {
+	return x.g.Do(ctx, func(ctx context.Context) error { return x.next.DeleteShardKey(ctx, collection, key) }, &key)
+}
+
 func (x collections) ChangeModel(ctx context.Context, collection string, c api.ModelChange) error {
 	_, err := call(ctx, x.g, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, x.next.ChangeModel(ctx, collection, c)

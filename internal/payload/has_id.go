@@ -12,7 +12,7 @@ func hasID(_ *compiler, of *api.Condition) test {
 		ids[id] = struct{}{}
 	}
 	return func(p View, _ Value) bool {
-		_, ok := ids[p.ID]
+		_, ok := ids[p.ID.InPartition(0)]
 		return ok
 	}
 }

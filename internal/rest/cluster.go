@@ -64,6 +64,8 @@ type CollectionCluster struct {
 	Transfers []shardTransfer `json:"shard_transfers"`
 	// Resharding is set while the number of shards changes.
 	Resharding *Resharding `json:"resharding,omitempty"`
+
+	keys []api.ShardKey // of each shard; nil: there are none
 }
 
 // Resharding says how far a change of the number of shards is.
@@ -73,15 +75,17 @@ type Resharding struct {
 }
 
 type localShard struct {
-	ID     int    `json:"shard_id"`
-	Points int    `json:"points_count"`
-	State  string `json:"state"`
+	ID     int           `json:"shard_id"`
+	Points int           `json:"points_count"`
+	State  string        `json:"state"`
+	Key    *api.ShardKey `json:"shard_key,omitempty"`
 }
 
 type remoteShard struct {
-	ID    int    `json:"shard_id"`
-	Peer  uint64 `json:"peer_id"`
-	State string `json:"state"`
+	ID    int           `json:"shard_id"`
+	Peer  uint64        `json:"peer_id"`
+	State string        `json:"state"`
+	Key   *api.ShardKey `json:"shard_key,omitempty"`
 }
 
 // shardTransfer is a replica that is being copied to a node.
@@ -92,19 +96,26 @@ type shardTransfer struct {
 	Sync bool   `json:"sync"` // an additional replica, not a move
 }
 
-// NewCollectionCluster returns the response of the node self, for a collection with the given
-// number of shards. The caller must then add the shards by calling AddShared or AddDistributed.
-func NewCollectionCluster(self uint64, shards int) *CollectionCluster {
-	return &CollectionCluster{Peer: self, Shards: shards, Local: []localShard{}, Remote: []remoteShard{},
-		Transfers: []shardTransfer{}}
+// NewCollectionCluster returns the response of the node self. The caller must then add the shards
+// by calling AddShared or AddDistributed.
+func NewCollectionCluster(self uint64, info *api.CollectionInfo) *CollectionCluster {
+	return &CollectionCluster{Peer: self, Shards: len(info.ShardPoints), Local: []localShard{}, Remote: []remoteShard{},
+		Transfers: []shardTransfer{}, keys: info.ShardKeys}
+}
+
+func (a *CollectionCluster) keyOf(shard int) *api.ShardKey {
+	if a.keys == nil {
+		return nil
+	}
+	return &a.keys[shard]
 }
 
 // AddShared adds a shard that every node keeps.
 func (a *CollectionCluster) AddShared(shard, points int, nodes []health.Node) {
-	a.Local = append(a.Local, localShard{shard, points, "Active"})
+	a.Local = append(a.Local, localShard{shard, points, "Active", a.keyOf(shard)})
 	for _, n := range nodes {
 		if n.ID != a.Peer {
-			a.Remote = append(a.Remote, remoteShard{shard, n.ID, replicaState(n.State)})
+			a.Remote = append(a.Remote, remoteShard{shard, n.ID, replicaState(n.State), a.keyOf(shard)})
 		}
 	}
 }
@@ -114,9 +125,9 @@ func (a *CollectionCluster) AddDistributed(shard, points int, g *health.Group) {
 	moves := slices.ContainsFunc(g.Copies, func(c health.Copy) bool { return !c.Planned })
 	for _, c := range g.Copies {
 		if c.Node == a.Peer {
-			a.Local = append(a.Local, localShard{shard, points, replicaState(c.State)})
+			a.Local = append(a.Local, localShard{shard, points, replicaState(c.State), a.keyOf(shard)})
 		} else {
-			a.Remote = append(a.Remote, remoteShard{shard, c.Node, replicaState(c.State)})
+			a.Remote = append(a.Remote, remoteShard{shard, c.Node, replicaState(c.State), a.keyOf(shard)})
 		}
 		if !c.Voter && g.Leader != 0 {
 			a.Transfers = append(a.Transfers, shardTransfer{shard, g.Leader, c.Node, !moves})
@@ -160,10 +171,12 @@ type ShardMove struct {
 // ShardsChange is the body of POST /collections/{name}/cluster. If its pointers are nil, it is a
 // Move.
 type ShardsChange struct {
-	Move    ShardMove
-	Recover *ShardRecovery
-	Reshard *Reshard
-	Abort   *struct{} // ends a change of the number of shards
+	Move      ShardMove
+	Recover   *ShardRecovery
+	Reshard   *Reshard
+	Abort     *struct{} // ends a change of the number of shards
+	CreateKey *api.NewShardKey
+	DeleteKey *api.ShardKey
 }
 
 // Recovery makes a shard or a team that has lost its majority continue with its best copy.
@@ -186,12 +199,14 @@ type Reshard struct {
 // ReadShardsChange reads the body of POST /collections/{name}/cluster.
 func ReadShardsChange(body []byte) (c ShardsChange, err error) {
 	var b struct {
-		Move      *ShardMove     `json:"move_shard"`
-		Replicate *ShardMove     `json:"replicate_shard"`
-		Drop      *ShardMove     `json:"drop_replica"`
-		Recover   *ShardRecovery `json:"recover_shard"`
-		Reshard   *Reshard       `json:"reshard"`
-		Abort     *struct{}      `json:"abort_resharding"`
+		Move      *ShardMove       `json:"move_shard"`
+		Replicate *ShardMove       `json:"replicate_shard"`
+		Drop      *ShardMove       `json:"drop_replica"`
+		Recover   *ShardRecovery   `json:"recover_shard"`
+		Reshard   *Reshard         `json:"reshard"`
+		Abort     *struct{}        `json:"abort_resharding"`
+		CreateKey *newShardKeyJSON `json:"create_sharding_key"`
+		DeleteKey *shardKeyJSON    `json:"drop_sharding_key"`
 	}
 	if err := decode(body, &b); err != nil {
 		return c, err
@@ -227,12 +242,21 @@ func ReadShardsChange(body []byte) (c ShardsChange, err error) {
 			return c, missing("reshard.shard_number")
 		}
 		return c, nil
+	case b.CreateKey != nil:
+		key, err := b.CreateKey.newKey()
+		c.CreateKey = &key
+		return c, err
+	case b.DeleteKey != nil:
+		key, err := b.DeleteKey.key()
+		c.DeleteKey = &key
+		return c, err
 	case b.Abort != nil:
 		c.Abort = b.Abort
 		return c, nil
 	}
 	return c, api.Errorf(api.KindUnsupported,
-		"expected one of move_shard, replicate_shard, drop_replica, recover_shard, reshard and abort_resharding: this server offers no other operation")
+		"expected one of move_shard, replicate_shard, drop_replica, recover_shard, reshard, abort_resharding, "+
+			"create_sharding_key and drop_sharding_key: this server offers no other operation")
 }
 
 // Of returns the placement of the shard after the move. placement has the current

@@ -20,7 +20,7 @@ type collectionJSON struct {
 	Vectors       vectorsParamsJSON `json:"vectors"`
 	SparseVectors sparseJSON        `json:"sparse_vectors,omitempty"`
 	collectionParamsJSON
-	ShardingMethod *string                        `json:"sharding_method,omitempty"`
+	ShardingMethod string                         `json:"sharding_method,omitempty"`
 	HNSW           *hnswJSON                      `json:"hnsw_config,omitempty"`
 	Optimizers     *optimizersJSON                `json:"optimizers_config,omitempty"`
 	Quantization   jsontext.Value                 `json:"quantization_config,omitempty"`
@@ -149,11 +149,10 @@ func ReadCollection(body []byte) (api.CollectionConfig, error) {
 }
 
 func (b *collectionJSON) config() (c api.CollectionConfig, err error) {
-	if m := b.ShardingMethod; m != nil && *m != "auto" {
-		return c, api.Errorf(api.KindUnsupported, "sharding_method: %s is not offered by this server, only auto",
-			api.Excerpt(*m))
-	}
 	c = api.DefaultCollectionConfig(0, 0)
+	if b.ShardingMethod != "auto" {
+		c.Params.ShardingMethod = b.ShardingMethod
+	}
 	c.Params.Vectors, c.StrictMode = b.Vectors.params, b.StrictMode
 	if c.Params.SparseVectors, err = b.SparseVectors.params(); err != nil {
 		return c, err
@@ -180,11 +179,12 @@ func MarshalCollection(c *api.CollectionConfig) ([]byte, error) {
 	plain := *c
 	_ = plain.SetModels(nil) // cannot fail without models
 	b := collectionJSON{
-		Vectors:      vectorsParamsJSON{plain.Params.Vectors},
-		Models:       c.Models(),
-		Quantization: jsontext.Value(c.Quantization),
-		StrictMode:   c.StrictMode,
-		Metadata:     jsontext.Value(c.Metadata)}
+		Vectors:        vectorsParamsJSON{plain.Params.Vectors},
+		Models:         c.Models(),
+		ShardingMethod: c.Params.ShardingMethod,
+		Quantization:   jsontext.Value(c.Quantization),
+		StrictMode:     c.StrictMode,
+		Metadata:       jsontext.Value(c.Metadata)}
 	if err := errors.Join(convert(&b.SparseVectors, c.Params.SparseVectors), convert(&b.collectionParamsJSON, c.Params),
 		convert(&b.HNSW, c.HNSW), convert(&b.Optimizers, c.Optimizer), convert(&b.WAL, c.WAL)); err != nil {
 		return nil, err

@@ -7,14 +7,20 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
+// Facet asks for the counts of a field's values.
+type Facet struct {
+	api.Facet
+	ShardKeys *api.ShardSelector
+}
+
 // ReadFacet reads the body of POST facet. It ignores "exact": counts are always exact.
-func ReadFacet(body []byte) (out api.Facet, err error) {
+func ReadFacet(body []byte) (out Facet, err error) {
 	var f struct {
-		Key      *string     `json:"key"`
-		Limit    *uint64     `json:"limit"`
-		Filter   *filterJSON `json:"filter"`
-		Exact    *bool       `json:"exact"`
-		ShardKey notOffered  `json:"shard_key"`
+		Key      *string            `json:"key"`
+		Limit    *uint64            `json:"limit"`
+		Filter   *filterJSON        `json:"filter"`
+		Exact    *bool              `json:"exact"`
+		ShardKey *api.ShardSelector `json:"shard_key"`
 	}
 	if err := decode(body, &f); err != nil {
 		return out, err
@@ -22,7 +28,7 @@ func ReadFacet(body []byte) (out api.Facet, err error) {
 	if f.Key == nil {
 		return out, missing("key")
 	}
-	out.Key, out.Filter = *f.Key, f.Filter.filter()
+	out.Key, out.Filter, out.ShardKeys = *f.Key, f.Filter.filter(), f.ShardKey
 	out.Limit, err = limitOf(f.Limit, defaultLimit, "limit")
 	return out, err
 }
@@ -39,19 +45,25 @@ func appendCounts(dst []byte, hits []api.FacetHit) []byte {
 	})
 }
 
+// Matrix asks for the neighbors within a sample.
+type Matrix struct {
+	api.Matrix
+	ShardKeys *api.ShardSelector
+}
+
 // ReadMatrix reads the body of POST points/search/matrix/pairs and offsets.
-func ReadMatrix(body []byte) (out api.Matrix, err error) {
+func ReadMatrix(body []byte) (out Matrix, err error) {
 	var m struct {
-		Sample   *uint64     `json:"sample"`
-		Limit    *uint64     `json:"limit"`
-		Filter   *filterJSON `json:"filter"`
-		Using    string      `json:"using"`
-		ShardKey notOffered  `json:"shard_key"`
+		Sample   *uint64            `json:"sample"`
+		Limit    *uint64            `json:"limit"`
+		Filter   *filterJSON        `json:"filter"`
+		Using    string             `json:"using"`
+		ShardKey *api.ShardSelector `json:"shard_key"`
 	}
 	if err := decode(body, &m); err != nil {
 		return out, err
 	}
-	out = api.Matrix{Sample: api.DefaultMatrixSample, Filter: m.Filter.filter(), Using: m.Using}
+	out = Matrix{api.Matrix{Sample: api.DefaultMatrixSample, Filter: m.Filter.filter(), Using: m.Using}, m.ShardKey}
 	if s := m.Sample; s != nil {
 		if *s < 2 || *s > api.MaxMatrixSample {
 			return out, OutOfRange("sample", *s, fmt.Sprintf("from 2 to %d", api.MaxMatrixSample))

@@ -27,12 +27,14 @@ type groupsJSON struct {
 type withLookup struct {
 	collection string
 	response   Selection
+	shardKeys  *api.ShardSelector
 }
 
 func (w *withLookup) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	var object struct {
 		selectionJSON
-		Collection *string `json:"collection"`
+		Collection *string            `json:"collection"`
+		ShardKey   *api.ShardSelector `json:"shard_key"` // not in Qdrant's API
 	}
 	if d.PeekKind() == '"' {
 		if err := jsonv2.UnmarshalDecode(d, &object.Collection); err != nil {
@@ -44,7 +46,7 @@ func (w *withLookup) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	if object.Collection == nil {
 		return missing("collection")
 	}
-	w.collection, w.response = *object.Collection, object.selection(true)
+	w.collection, w.response, w.shardKeys = *object.Collection, object.selection(true), object.ShardKey
 	return nil
 }
 
@@ -65,7 +67,7 @@ func (g *groupsJSON) groups(q Query, by *string) (out Groups, err error) {
 	}
 	if w := g.WithLookup; w != nil {
 		out.Lookup = w.response
-		out.WithPoint = &api.GroupLookup{Collection: w.collection, Select: w.response.Selection}
+		out.WithPoint = &api.GroupLookup{Collection: w.collection, Select: w.response.Selection, ShardKeys: w.shardKeys}
 	}
 	return out, nil
 }

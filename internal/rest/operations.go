@@ -109,12 +109,13 @@ func (o *operationJSON) fill(op *api.Operation, field string) (err error) {
 
 // selectorJSON selects the points of an operation, by id or by filter.
 type selectorJSON struct {
-	Points   *idsJSON    `json:"points,omitempty"`
-	Filter   *filterJSON `json:"filter,omitempty"`
-	ShardKey notOffered  `json:"shard_key,omitzero"`
+	Points   *idsJSON           `json:"points,omitempty"`
+	Filter   *filterJSON        `json:"filter,omitempty"`
+	ShardKey *api.ShardSelector `json:"shard_key,omitzero"`
 }
 
 func (s *selectorJSON) fill(op *api.Operation, field string) error {
+	op.ShardKeys = s.ShardKey
 	switch {
 	case s.Points != nil && s.Filter != nil:
 		return api.Errorf(api.KindUnprocessable, "%spoints: cannot be given together with filter", field)
@@ -139,15 +140,15 @@ func MarshalDelete(ids []api.PointID, f *api.Filter) ([]byte, error) {
 
 // upsertJSON is the body of an upsert in both its forms: a list of points, or columns.
 type upsertJSON struct {
-	Points       *pointsJSON `json:"points"`
-	Batch        *batchJSON  `json:"batch"`
-	ShardKey     notOffered  `json:"shard_key"`
-	UpdateFilter *filterJSON `json:"update_filter"`
-	UpdateMode   *string     `json:"update_mode"`
+	Points       *pointsJSON        `json:"points"`
+	Batch        *batchJSON         `json:"batch"`
+	ShardKey     *api.ShardSelector `json:"shard_key"`
+	UpdateFilter *filterJSON        `json:"update_filter"`
+	UpdateMode   *string            `json:"update_mode"`
 }
 
 func (u *upsertJSON) fill(op *api.Operation, field string) (err error) {
-	op.UpdateFilter = u.UpdateFilter.filter()
+	op.UpdateFilter, op.ShardKeys = u.UpdateFilter.filter(), u.ShardKey
 	if u.UpdateMode != nil {
 		switch *u.UpdateMode {
 		case "upsert":
@@ -337,16 +338,16 @@ func (v *batchVectorsJSON) add(name string, column longList[vectorJSON]) error {
 
 // updateVectorsJSON is the body of PUT points/vectors.
 type updateVectorsJSON struct {
-	Points       *pointsJSON `json:"points"`
-	ShardKey     notOffered  `json:"shard_key"`
-	UpdateFilter *filterJSON `json:"update_filter"`
+	Points       *pointsJSON        `json:"points"`
+	ShardKey     *api.ShardSelector `json:"shard_key"`
+	UpdateFilter *filterJSON        `json:"update_filter"`
 }
 
 func (u *updateVectorsJSON) fill(op *api.Operation, field string) error {
 	if u.Points == nil {
 		return missing(field + "points")
 	}
-	op.Points, op.UpdateFilter = *u.Points, u.UpdateFilter.filter()
+	op.Points, op.UpdateFilter, op.ShardKeys = *u.Points, u.UpdateFilter.filter(), u.ShardKey
 	return nil
 }
 

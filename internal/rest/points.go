@@ -11,17 +11,18 @@ import (
 // recordJSON is a point in a response. It is only used for reading; appendParts writes the same
 // JSON.
 type recordJSON struct {
-	ID      api.PointID     `json:"id"`
-	Version uint64          `json:"version"`
-	Vector  vectorsJSON     `json:"vector"`
-	Payload payloadJSON     `json:"payload"`
-	Expires timeJSON        `json:"expires_at"`
-	Order   *orderValueJSON `json:"order_value"`
+	ID       api.PointID     `json:"id"`
+	Version  uint64          `json:"version"`
+	Vector   vectorsJSON     `json:"vector"`
+	Payload  payloadJSON     `json:"payload"`
+	Expires  timeJSON        `json:"expires_at"`
+	Order    *orderValueJSON `json:"order_value"`
+	ShardKey *api.ShardKey   `json:"shard_key"`
 }
 
 func (r *recordJSON) record() (api.Record, error) {
 	out := api.Record{ID: r.ID, Version: r.Version, Vectors: r.Vector.vectors, Payload: r.Payload,
-		Expires: int64(r.Expires)}
+		Expires: int64(r.Expires), ShardKey: r.ShardKey}
 	for i := range out.Vectors {
 		if v := &out.Vectors[i]; v.Kind == api.MultiVector {
 			v.Indices = nil // responses have no sparse vectors as pairs of lists
@@ -63,6 +64,9 @@ func appendParts(dst []byte, r *api.Record, s *Selection) []byte {
 		dst = append(dst, `,"expires_at":"`...)
 		dst = time.UnixMilli(r.Expires).UTC().AppendFormat(dst, time.RFC3339Nano)
 		dst = append(dst, '"')
+	}
+	if r.ShardKey != nil {
+		dst = appendShardKey(append(dst, `,"shard_key":`...), *r.ShardKey)
 	}
 	if r.Order != nil {
 		dst = appendOrderValue(append(dst, `,"order_value":`...), r.Order)

@@ -55,13 +55,13 @@ type nearJSON struct {
 	Params         *paramsJSON `json:"params,omitempty"`
 	ScoreThreshold *float64    `json:"score_threshold,omitempty"`
 	selectionJSON
-	ShardKey notOffered `json:"shard_key,omitzero"`
+	ShardKey *api.ShardSelector `json:"shard_key,omitzero"`
 }
 
 // complete checks the fields and copies them into out. field is the path prefix of
 // these fields in the body.
 func (n *nearJSON) complete(out *Query, w *windowJSON, field string) (err error) {
-	out.Filter = n.Filter.filter()
+	out.Filter, out.ShardKeys = n.Filter.filter(), n.ShardKey
 	if out.Limit, err = limitOf(w.Limit, defaultLimit, field+"limit"); err != nil {
 		return err
 	}
@@ -254,9 +254,9 @@ func filterOf(f *api.Filter) *filterJSON {
 
 // lookupJSON names the collection and the vector from which the vectors of examples are read.
 type lookupJSON struct {
-	Collection *string    `json:"collection"`
-	Vector     *string    `json:"vector,omitempty"`
-	ShardKey   notOffered `json:"shard_key,omitzero"`
+	Collection *string            `json:"collection"`
+	Vector     *string            `json:"vector,omitempty"`
+	ShardKey   *api.ShardSelector `json:"shard_key,omitzero"`
 }
 
 // lookup returns the lookup, or nil if l is nil.
@@ -264,7 +264,7 @@ func (l *lookupJSON) lookup() *api.Lookup {
 	if l == nil {
 		return nil
 	}
-	return &api.Lookup{Collection: *l.Collection, Vector: l.Vector}
+	return &api.Lookup{Collection: *l.Collection, Vector: l.Vector, ShardKeys: l.ShardKey}
 }
 
 func (l *lookupJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
@@ -299,8 +299,9 @@ func queryOf(q *api.Query) (out queryJSON, err error) {
 		out.ScoreThreshold = &threshold
 	}
 	if q.Lookup != nil {
-		out.LookupFrom = &lookupJSON{Collection: &q.Lookup.Collection, Vector: q.Lookup.Vector}
+		out.LookupFrom = &lookupJSON{Collection: &q.Lookup.Collection, Vector: q.Lookup.Vector, ShardKey: q.Lookup.ShardKeys}
 	}
+	out.ShardKey = q.ShardKeys
 	out.Prefetch = make(prefetchJSON, len(q.Prefetch))
 	for i := range q.Prefetch {
 		if out.Prefetch[i], err = queryOf(&q.Prefetch[i]); err != nil {

@@ -6,14 +6,15 @@ import "github.com/vectord/vectord/api"
 
 // Retrieve asks for points by their ids.
 type Retrieve struct {
-	IDs      []api.PointID
-	Response Selection
+	IDs       []api.PointID
+	Response  Selection
+	ShardKeys *api.ShardSelector
 }
 
 type retrieveJSON struct {
 	IDs *idsJSON `json:"ids"`
 	selectionJSON
-	ShardKey notOffered `json:"shard_key,omitzero"`
+	ShardKey *api.ShardSelector `json:"shard_key,omitzero"`
 }
 
 // ReadRetrieve reads the body of POST points.
@@ -25,7 +26,7 @@ func ReadRetrieve(body []byte) (out Retrieve, err error) {
 	if r.IDs == nil {
 		return out, missing("ids")
 	}
-	return Retrieve{*r.IDs, r.selection(true)}, nil
+	return Retrieve{*r.IDs, r.selection(true), r.ShardKey}, nil
 }
 
 // MarshalRetrieve is the reverse of ReadRetrieve.
@@ -36,7 +37,8 @@ func MarshalRetrieve(ids []api.PointID, s *api.Selection) ([]byte, error) {
 // Scroll asks for a page of points.
 type Scroll struct {
 	api.ScrollRequest
-	Response Selection
+	Response  Selection
+	ShardKeys *api.ShardSelector
 }
 
 type scrollJSON struct {
@@ -44,8 +46,8 @@ type scrollJSON struct {
 	Offset *api.PointID `json:"offset,omitempty"`
 	Filter *filterJSON  `json:"filter,omitempty"`
 	selectionJSON
-	OrderBy  *orderByJSON `json:"order_by,omitempty"`
-	ShardKey notOffered   `json:"shard_key,omitzero"`
+	OrderBy  *orderByJSON       `json:"order_by,omitempty"`
+	ShardKey *api.ShardSelector `json:"shard_key,omitzero"`
 }
 
 // ReadScroll reads the body of POST points/scroll.
@@ -55,7 +57,7 @@ func ReadScroll(body []byte) (out Scroll, err error) {
 		return out, err
 	}
 	out.Offset, out.Filter, out.OrderBy = r.Offset, r.Filter.filter(), r.OrderBy.orderBy()
-	out.Response = r.selection(true)
+	out.Response, out.ShardKeys = r.selection(true), r.ShardKey
 	out.Select = out.Response.Selection
 	out.Limit, err = limitOf(r.Limit, defaultLimit, "limit")
 	return out, err
@@ -72,16 +74,22 @@ func MarshalScroll(r *api.ScrollRequest) ([]byte, error) {
 }
 
 type countBodyJSON struct {
-	Exact    *bool       `json:"exact,omitempty"` // no difference: counts are always exact
-	Filter   *filterJSON `json:"filter,omitempty"`
-	ShardKey notOffered  `json:"shard_key,omitzero"`
+	Exact    *bool              `json:"exact,omitempty"` // no difference: counts are always exact
+	Filter   *filterJSON        `json:"filter,omitempty"`
+	ShardKey *api.ShardSelector `json:"shard_key,omitzero"`
+}
+
+// Count asks for the number of points that match a filter.
+type Count struct {
+	Filter    *api.Filter
+	ShardKeys *api.ShardSelector
 }
 
 // ReadCount reads the body of POST points/count.
-func ReadCount(body []byte) (*api.Filter, error) {
+func ReadCount(body []byte) (Count, error) {
 	var c countBodyJSON
 	err := decode(body, &c)
-	return c.Filter.filter(), err
+	return Count{c.Filter.filter(), c.ShardKey}, err
 }
 
 // MarshalCount is the reverse of ReadCount.

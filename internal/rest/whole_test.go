@@ -101,7 +101,7 @@ func TestEveryField(t *testing.T) {
 		}
 	}
 	quantization := json.RawMessage(`{"scalar":{"type":"int8"}}`)
-	config := api.CollectionConfig{Quantization: quantization, Params: api.CollectionParams{
+	config := api.CollectionConfig{Quantization: quantization, Params: api.CollectionParams{ShardingMethod: api.ShardingCustom,
 		Vectors: api.VectorsParams{"v": {Distance: api.Dot, Datatype: api.Float16, Quantization: quantization,
 			Fingerprint: api.NewModelFingerprint([][]float32{{1}}), Multi: &api.MultiParams{Comparator: api.MaxSim}}},
 		SparseVectors: map[string]api.SparseParams{"s": {Modifier: api.ModifierIDF}}}}
@@ -120,12 +120,12 @@ func TestEveryField(t *testing.T) {
 	}
 	var readInfo api.CollectionInfo
 	err = Unmarshal(body, &readInfo)
-	same(readInfo, info, err, "CollectionInfo.ShardPoints", "CollectionInfo.Placement", "CollectionInfo.Resharding", "CollectionInfo.VectorBytes",
+	same(readInfo, info, err, "CollectionInfo.ShardPoints", "CollectionInfo.ShardKeys", "CollectionInfo.Placement", "CollectionInfo.Resharding", "CollectionInfo.VectorBytes",
 		"CollectionInfo.PayloadBytes", "CollectionInfo.Config.Params.Distributed", "CollectionInfo.IndexBytes")
 
 	hit := api.Hit{Record: api.Record{ID: api.NumberID(1), Payload: []byte(`{"a":1}`),
 		Vectors: api.Unnamed([]float32{1}), Order: &api.OrderValue{Int: 5}}, Score: 0.5}
-	hit.Version, hit.Expires = 2, 3000
+	hit.Version, hit.Expires, hit.ShardKey = 2, 3000, &api.ShardKey{Number: 7}
 	hit.Prefetch = []*api.PrefetchScore{nil, {}, {Score: new(float32(2)), Prefetch: []*api.PrefetchScore{{Score: new(float32(0))}, nil}}}
 	all := Everything()
 	var readHit api.Hit

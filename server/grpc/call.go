@@ -219,7 +219,9 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 	}
 	c.admitted = message
 	if keyed, ok := message.(shardKeyed); ok {
-		return noShardKey(keyed)
+		selector, err := selectorOf(keyed)
+		ctx.Context = api.WithShardKeys(ctx.Context, selector)
+		return err
 	}
 	return nil
 }
@@ -280,18 +282,6 @@ func (l *limitedContext) limitBy(message proto.Message, start time.Time) error {
 		}
 		l.limit(start.Add(time.Duration(min(seconds, uint64(longTimeout/time.Second))) * time.Second))
 		l.Context = reqctx.WithTimeout(l.Context, int(min(seconds, math.MaxInt32)))
-	}
-	return nil
-}
-
-// shardKeyed is a message that can select shards by key.
-type shardKeyed interface {
-	GetShardKeySelector() *qdrant.ShardKeySelector
-}
-
-func noShardKey(m shardKeyed) error {
-	if len(m.GetShardKeySelector().GetShardKeys()) > 0 {
-		return api.Errorf(api.KindUnsupported, "shard_key_selector: not offered by this server")
 	}
 	return nil
 }

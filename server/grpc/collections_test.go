@@ -207,16 +207,14 @@ func TestCollections(t *testing.T) {
 	refuse(codes.InvalidArgument, "max_optimization_threads", func(m *qdrant.CreateCollection) {
 		m.OptimizersConfig = &qdrant.OptimizersConfigDiff{MaxOptimizationThreads: qdrant.NewMaxOptimizationThreads(5000)}
 	})
-	refuse(codes.Unimplemented, "sharding_method",
-		func(m *qdrant.CreateCollection) { m.ShardingMethod = p(qdrant.ShardingMethod_Custom) })
 	refuse(codes.InvalidArgument, "the kind",
 		func(m *qdrant.CreateCollection) { m.QuantizationConfig = &qdrant.QuantizationConfig{} })
 	h.refused(h.c.UpdateCollection(ctx, &qdrant.UpdateCollection{CollectionName: "no"}), codes.NotFound, "no")
 	h.refused(h.c.UpdateCollection(ctx, &qdrant.UpdateCollection{CollectionName: "a",
 		Params: &qdrant.CollectionParamsDiff{ReplicationFactor: p(uint32(2))}}), codes.Unimplemented, "not in a cluster")
 	h.refused(h.c.UpdateAliases(ctx, []*qdrant.AliasOperations{{}}), codes.InvalidArgument, "actions[0]")
-	h.refused(h.c.CreateShardKey(ctx, "a", &qdrant.CreateShardKey{ShardKey: qdrant.NewShardKey("k")}),
-		codes.Unimplemented, "CreateShardKey")
+	h.refused(h.c.CreateShardKey(ctx, "a", &qdrant.CreateShardKey{ShardKey: qdrant.NewShardKey("k"), Placement: []uint64{1}}),
+		codes.Unimplemented, "placement")
 	_, err = h.c.GetCollectionInfo(ctx, "no")
 	h.refused(err, codes.NotFound, "no")
 	_, err = h.c.ListCollectionAliases(ctx, "no")

@@ -14,9 +14,8 @@ import (
 // defaults.
 func configOf(m *qdrant.CreateCollection) (api.CollectionConfig, error) {
 	c := api.DefaultCollectionConfig(0, 0)
-	if m.GetShardingMethod() != qdrant.ShardingMethod_Auto {
-		return c, api.Errorf(api.KindUnsupported, "sharding_method: %v is not offered by this server, only auto",
-			m.GetShardingMethod())
+	if m.GetShardingMethod() == qdrant.ShardingMethod_Custom {
+		c.Params.ShardingMethod = api.ShardingCustom
 	}
 	for _, n := range []struct {
 		given *uint32
@@ -380,6 +379,9 @@ func collectionParams(p *api.CollectionParams) (*qdrant.CollectionParams, error)
 	replicas, consistent := uint32(p.ReplicationFactor), uint32(p.WriteConsistencyFactor)
 	out := &qdrant.CollectionParams{ShardNumber: uint32(p.ShardNumber), OnDiskPayload: p.OnDiskPayload,
 		ReplicationFactor: &replicas, WriteConsistencyFactor: &consistent}
+	if p.ShardingMethod == api.ShardingCustom {
+		out.ShardingMethod = qdrant.ShardingMethod_Custom.Enum()
+	}
 	named := map[string]*qdrant.VectorParams{}
 	for _, name := range slices.Sorted(maps.Keys(p.Vectors)) {
 		var err error

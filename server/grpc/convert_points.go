@@ -203,7 +203,7 @@ func operationOf(m *qdrant.PointsUpdateOperation) (op api.Operation, err error) 
 		return op, missing("operation")
 	}
 	if err == nil {
-		err = noShardKey(keyed)
+		op.ShardKeys, err = selectorOf(keyed)
 	}
 	return op, err
 }
@@ -242,8 +242,8 @@ func partsOf(r *api.Record,
 
 func retrievedPoint(r *api.Record, s *api.Selection) (*qdrant.RetrievedPoint, error) {
 	payload, vectors, err := partsOf(r, s)
-	return &qdrant.RetrievedPoint{Id: pointID(r.ID), Payload: payload, Vectors: vectors, OrderValue: orderValue(r.Order)},
-		err
+	return &qdrant.RetrievedPoint{Id: pointID(r.ID), Payload: payload, Vectors: vectors, OrderValue: orderValue(r.Order),
+		ShardKey: shardKey(r.ShardKey)}, err
 }
 
 func retrievedPoints(records []api.Record, s *api.Selection) ([]*qdrant.RetrievedPoint, error) {
@@ -266,7 +266,7 @@ func scoredPoints(hits []api.Hit, s *api.Selection) ([]*qdrant.ScoredPoint, erro
 			return nil, err
 		}
 		out[i] = &qdrant.ScoredPoint{Id: pointID(h.ID), Payload: payload, Score: h.Score, Version: h.Version,
-			Vectors: vectors, OrderValue: orderValue(h.Order)}
+			Vectors: vectors, OrderValue: orderValue(h.Order), ShardKey: shardKey(h.ShardKey)}
 		if h.Prefetch != nil {
 			if err := setNewer(out[i], &newerScoredPoint{Prefetch: prefetchResults(h.Prefetch)}); err != nil {
 				return nil, err

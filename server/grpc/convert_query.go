@@ -85,14 +85,15 @@ func (c *call) lookupOf(m *qdrant.LookupLocation) (*api.Lookup, error) {
 	if m == nil {
 		return nil, nil
 	}
-	if err := noShardKey(m); err != nil {
+	keys, err := selectorOf(m)
+	if err != nil {
 		return nil, err
 	}
 	name, err := c.authorize(m.GetCollectionName(), auth.Read)
 	if err != nil {
 		return nil, fmt.Errorf("lookup_from: %w", err)
 	}
-	return &api.Lookup{Collection: name, Vector: m.VectorName}, nil
+	return &api.Lookup{Collection: name, Vector: m.VectorName, ShardKeys: keys}, nil
 }
 
 // queryFields are the fields that queries, group queries and prefetch queries share.

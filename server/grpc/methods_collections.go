@@ -25,8 +25,7 @@ func (h health) HealthCheck(ctx context.Context, _ *qdrant.HealthCheckRequest) (
 	return reply, nil
 }
 
-// collections implements qdrant.CollectionsServer, except for the methods about cluster setup and
-// shard keys.
+// collections implements qdrant.CollectionsServer, except for the methods about cluster setup.
 type collections struct {
 	qdrant.UnimplementedCollectionsServer
 	s *Server

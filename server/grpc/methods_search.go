@@ -36,7 +36,7 @@ func searchBatch[M batched](ctx context.Context, p points, collection string, ba
 	}
 	queries := make([]api.Query, len(batch))
 	for i, m := range batch {
-		err := noShardKey(m)
+		keys, err := selectorOf(m)
 		if name := m.GetCollectionName(); err == nil && name != "" && name != collection {
 			err = api.Errorf(api.KindInvalid, "collection_name: %q, but the batch is for %q", name, collection)
 		}
@@ -46,6 +46,7 @@ func searchBatch[M batched](ctx context.Context, p points, collection string, ba
 		if err != nil {
 			return nil, fmt.Errorf("searches[%d]: %w", i, err)
 		}
+		queries[i].ShardKeys = keys
 	}
 	responses, err := p.s.engine.SearchBatch(ctx, callOf(ctx).collection, queries)
 	if err != nil {

@@ -320,14 +320,6 @@ func TestWrites(t *testing.T) {
 	h.refused(err, codes.Unimplemented, "key")
 	_, err = h.c.Upsert(ctx, &qdrant.UpsertPoints{CollectionName: "c", UpdateMode: qdrant.UpdateMode(9).Enum()})
 	h.refused(err, codes.InvalidArgument, "update_mode")
-	keys := &qdrant.ShardKeySelector{ShardKeys: []*qdrant.ShardKey{qdrant.NewShardKey("k")}}
-	_, err = h.c.Upsert(ctx, &qdrant.UpsertPoints{CollectionName: "c", ShardKeySelector: keys})
-	h.refused(err, codes.Unimplemented, "shard_key_selector")
-	_, err = h.c.UpdateBatch(ctx, &qdrant.UpdateBatchPoints{CollectionName: "c",
-		Operations: []*qdrant.PointsUpdateOperation{
-			qdrant.NewPointsUpdateDeletePoints(&qdrant.PointsUpdateOperation_DeletePoints{Points: some(10),
-				ShardKeySelector: keys})}})
-	h.refused(err, codes.Unimplemented, "operations[0]: shard_key_selector")
 	_, err = h.c.UpdateBatch(ctx, &qdrant.UpdateBatchPoints{CollectionName: "c",
 		Operations: []*qdrant.PointsUpdateOperation{{}}})
 	h.refused(err, codes.InvalidArgument, "operations[0]")

@@ -86,7 +86,7 @@ func (c *Collection) RecallState(spec *vectorindex.Spec) api.RecallState {
 // Undivided returns an error if the collection is distributed. The argument is the name of a
 // feature that distributed collections do not support.
 func (c *Collection) Undivided(what string) error {
-	if c.Placement == nil {
+	if c.Placement == nil && !c.DistributesKeys {
 		return nil
 	}
 	return api.Errorf(api.KindUnsupported,
@@ -138,24 +138,28 @@ func (c *Collection) AllReady(number uint16) bool {
 // Width returns the number of shards.
 func (c *Collection) Width() int { return max(len(c.Shards), len(c.Placement)) }
 
-// ShardIndex returns the index of a point's shard in c.Shards or c.Placement.
+// ShardIndex returns the index of a point's shard in c.Shards or c.Placement. If the collection
+// has several shard keys, the id needs a partition.
 func (c *Collection) ShardIndex(id api.PointID) int {
+	if len(c.Keys) > 1 {
+		return c.keyOf(id).ShardIndex(id)
+	}
 	if n := c.Width(); n > 1 {
 		return int(id.Hash() % uint64(n))
 	}
 	return 0
 }
 
-// ByShard splits ids by shard and keeps their order.
+// ByShard splits ids by shard, keeps their order, and removes their partitions.
 func (c *Collection) ByShard(ids []api.PointID) [][]api.PointID {
 	of := make([][]api.PointID, c.Width())
 	if len(of) == 1 {
 		of[0] = ids
 		return of
 	}
-	for _, id := range ids {
+	for id := range c.Meanings(ids) {
 		i := c.ShardIndex(id)
-		of[i] = append(of[i], id)
+		of[i] = append(of[i], id.InPartition(0))
 	}
 	return of
 }
@@ -191,6 +195,13 @@ type Collection struct {
 	Revision uint64
 	// Switches has the state of changes of the model that is not part of the configuration.
 	Switches ModelSwitches
+
+	// Keys has the shard keys in the order of their shards; see keys.go.
+	Keys []Key
+	// DistributesKeys says that new keys get distributed shards. Placement cannot tell, because it is
+	// nil while there is no key.
+	DistributesKeys bool
+	whole           *Collection // nil unless this is a view
 }
 
 // ModelSwitches records how the models of a collection have changed.
@@ -235,6 +246,9 @@ type Meta struct {
 	Revision   uint64               `json:"revision,omitempty"`
 
 	Switches ModelSwitches `json:"model_switches,omitzero"`
+
+	Keys            []Key `json:"shard_keys,omitempty"`
+	DistributesKeys bool  `json:"distributes_keys,omitempty"`
 }
 
 // ShardMeta is the stored form of a shard.
@@ -247,7 +261,7 @@ type ShardMeta struct {
 func (c *Collection) Meta() Meta {
 	m := Meta{ID: c.ID, Name: c.Name, Config: c.Config, Numbers: c.Numbers,
 		NextNumber: c.NextNumber, NextField: c.NextField, Placement: c.Placement, Resharding: c.Resharding,
-		Earlier: c.Earlier, Revision: c.Revision, Switches: c.Switches}
+		Earlier: c.Earlier, Revision: c.Revision, Switches: c.Switches, Keys: c.Keys, DistributesKeys: c.DistributesKeys}
 	for _, d := range c.Fields {
 		m.Fields = append(m.Fields, d.Meta)
 	}
@@ -262,7 +276,8 @@ func (c *Collection) Meta() Meta {
 func (m *Meta) Collection(shape *schema.Shape) (*Collection, error) {
 	c := &Collection{ID: m.ID, Name: m.Name,
 		Schema: schema.Schema{Shape: shape, NextNumber: m.NextNumber, NextField: m.NextField}, Placement: m.Placement,
-		Resharding: m.Resharding, Earlier: m.Earlier, Revision: m.Revision, Switches: m.Switches}
+		Resharding: m.Resharding, Earlier: m.Earlier, Revision: m.Revision, Switches: m.Switches,
+		Keys: m.Keys, DistributesKeys: m.DistributesKeys}
 	for _, fm := range m.Fields {
 		d, err := payloadindex.NewSpec(fm)
 		if err != nil {

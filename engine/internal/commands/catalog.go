@@ -10,6 +10,8 @@ type CreateCollection struct {
 	Name   string               `json:"name"`
 	Config api.CollectionConfig `json:"config"`
 	Nodes  [][]uint64           `json:"nodes,omitempty"` // the nodes of each shard, if the collection is distributed
+	// DistributesKeys replaces Nodes for a collection with shard keys, which has no shards at first.
+	DistributesKeys bool `json:"distributes_keys,omitempty"`
 }
 
 // UpdateCollection is the body of KindUpdateCollection.

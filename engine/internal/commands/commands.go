@@ -72,6 +72,8 @@ const (
 	KindStepModelChange  Kind = 37
 	KindEmbedded         Kind = 38
 	KindSwitchedWrite    Kind = 39 // KindWrite or KindWriteWithResult, for a collection whose model has changed
+	KindCreateShardKey   Kind = 40
+	KindDeleteShardKey   Kind = 41
 )
 
 // Version returns the version of commands that introduced the kind. Nodes that support this version

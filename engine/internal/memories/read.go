@@ -42,7 +42,7 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
 	if err != nil {
 		return nil, err
 	}
-	if err := q.Check(); err != nil {
+	if err := cmp.Or(col.Unkeyed("memories"), q.Check()); err != nil {
 		return nil, err
 	}
 	if q.Weights == (api.MemoryWeights{}) {

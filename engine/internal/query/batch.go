@@ -40,9 +40,9 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 	defer leave()
 	db.Searching.Add(1)
 	defer db.Searching.Add(-1)
-	direct := make([]*shard.Search, len(searches)) // nil for searches that are not direct
+	direct := make([]*shard.Search, len(searches)) // nil for searches that run on their own
 	for i, s := range searches {
-		if s != nil && s.direct() {
+		if s != nil && s.direct() && s.Collection == col {
 			direct[i] = &s.Search
 		}
 	}
@@ -59,7 +59,7 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 	for i, s := range searches {
 		switch {
 		case s == nil:
-		case s.direct():
+		case direct[i] != nil:
 			hits := make([][]api.Hit, len(found))
 			for place := range found {
 				hits[place] = found[place][i]
@@ -78,6 +78,7 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 	for i, s := range searches {
 		if s != nil {
 			trials[i].done(s, results[i], len(queries))
+			s.Collection.LabelHits(results[i])
 		}
 	}
 	return results, nil
@@ -91,6 +92,10 @@ func (db *Reader) prepareBatched(ctx context.Context, col *catalog.Collection, q
 	}
 	if err := col.Strict().Query(q); err != nil {
 		return nil, err
+	}
+	col, err := col.Select(q.ShardKeys)
+	if err != nil {
+		return nil, q.Failure.Catch(err)
 	}
 	readTexts(col, q)
 	*t = db.try(col, q)

@@ -17,12 +17,13 @@ import (
 
 // exampleID identifies a point that is an example of a query.
 type exampleID struct {
-	collection uint32
-	point      api.PointID
+	lookup *api.Lookup // nil: it is in the searched collection
+	point  api.PointID
 }
 
-// wantedExamples are the examples to fetch from one collection.
+// wantedExamples are the examples to fetch from one place.
 type wantedExamples struct {
+	lookup     *api.Lookup
 	collection *catalog.Collection
 	ids        []api.PointID
 	names      []string // of the vectors to fetch
@@ -43,8 +44,13 @@ func (db *Reader) fetchExamples(ctx context.Context, col *catalog.Collection,
 		r := of.Request(nil)
 		r.Selection.Selection = api.Selection{Vectors: true, VectorNames: slices.Compact(w.names)}
 		err := of.Each(reqctx.RequireShards(ctx), r, slices.Compact(w.ids), r.Selection.Selection, func(p shard.Point) error {
+			id := exampleID{w.lookup, p.ID.InPartition(0)}
+			if _, twice := fetched[id]; twice {
+				return api.Errorf(api.KindInvalid,
+					"several shard keys have a point with id %s: name the key of this example in lookup_from", p.ID)
+			}
 			record, err := p.Selected(ctx, r)
-			fetched[exampleID{w.collection.ID, p.ID}] = record.Vectors
+			fetched[id] = record.Vectors
 			return err
 		})
 		if err != nil {
@@ -65,9 +71,9 @@ func (db *Reader) wantExamples(all []wantedExamples, col *catalog.Collection, q 
 		if e.ID == nil {
 			return
 		}
-		i := slices.IndexFunc(all, func(w wantedExamples) bool { return w.collection.ID == in.ID })
+		i := slices.IndexFunc(all, func(w wantedExamples) bool { return w.lookup == q.Lookup })
 		if i < 0 {
-			i, all = len(all), append(all, wantedExamples{collection: in})
+			i, all = len(all), append(all, wantedExamples{lookup: q.Lookup, collection: in})
 		}
 		all[i].ids, all[i].names = append(all[i].ids, *e.ID), append(all[i].names, lookupName(q))
 	})
@@ -80,8 +86,8 @@ func (db *Reader) wantExamples(all []wantedExamples, col *catalog.Collection, q 
 }
 
 // vectorOf returns the vector of an example that is given by id.
-func (s *Search) vectorOf(col *catalog.Collection, spec *vectorindex.Spec, id api.PointID) (api.Vector, error) {
-	all, ok := s.fetched[exampleID{col.ID, id}]
+func (s *Search) vectorOf(spec *vectorindex.Spec, id api.PointID) (api.Vector, error) {
+	all, ok := s.fetched[exampleID{s.Query.Lookup, id}]
 	if !ok {
 		return api.Vector{}, &api.MissingExampleError{ID: id}
 	}
@@ -109,7 +115,11 @@ func (db *Reader) lookedUp(col *catalog.Collection, q *api.Query) (*catalog.Coll
 	if q.Lookup == nil {
 		return col, nil
 	}
-	return db.Catalog.Resolve(q.Lookup.Collection)
+	col, err := db.Catalog.Resolve(q.Lookup.Collection)
+	if err != nil {
+		return nil, err
+	}
+	return col.Select(q.Lookup.ShardKeys)
 }
 
 // eachExample calls fn for each example of a query, but not for those of its prefetches.
@@ -189,7 +199,9 @@ func (s *Search) excludeExamples(q *api.Query) error {
 	if err != nil {
 		return err
 	}
-	if lookup.ID == s.Collection.ID {
+	// An example from a shard key that is not searched is another point than one with the same id.
+	searched := func(k catalog.Key) bool { return s.Collection.KeyIndex(k.Value) >= 0 }
+	if lookup.ID == s.Collection.ID && (!lookup.Keyed() || slices.ContainsFunc(lookup.Keys, searched)) {
 		eachExample(q, func(e *api.Example) {
 			if e.ID != nil {
 				s.leaveOut(*e.ID)

@@ -59,9 +59,9 @@ func (db *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.Fa
 	if err != nil {
 		return nil, err
 	}
-	counts := found[0]
+	counts := slices.Concat(found...)
 	if len(found) > 1 {
-		counts = summed(slices.Concat(found...))
+		counts = summed(counts)
 		slices.SortFunc(counts, payloadindex.MostFirst)
 	}
 	hits := make([]api.FacetHit, min(len(counts), f.Limit))

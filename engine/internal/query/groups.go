@@ -13,7 +13,7 @@ import (
 // SearchGroups returns the best groups, ordered by their best hits, and the best hits of each
 // group. With mmr, it ranks at least as many candidates as the groups can hold.
 func (db *Reader) SearchGroups(ctx context.Context, name string, of api.Groups) ([]api.Group, error) {
-	col, err := db.Readable(ctx, name, 1)
+	col, err := db.Readable(keysOf(ctx, &of.Query), name, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -22,6 +22,9 @@ func (db *Reader) SearchGroups(ctx context.Context, name string, of api.Groups) 
 	t := db.try(col, &of.Query)
 	groups, err := db.searchGroups(ctx, col, of)
 	t.ended(err)
+	for i := range groups {
+		col.LabelHits(groups[i].Hits)
+	}
 	return groups, err
 }
 
@@ -124,12 +127,16 @@ func (db *Reader) addPoints(ctx context.Context, groups []api.Group, lookup *api
 			ids = append(ids, id)
 		}
 	}
-	records, err := db.Retrieve(ctx, lookup.Collection, ids, lookup.Select)
+	records, err := db.Retrieve(api.WithShardKeys(ctx, lookup.ShardKeys), lookup.Collection, ids, lookup.Select)
 	if err != nil {
 		return err
 	}
 	byID := map[api.PointID]*api.Record{}
 	for i := range records {
+		if byID[records[i].ID] != nil {
+			return api.Errorf(api.KindInvalid,
+				"several shard keys have a point with id %s: name its key in with_lookup", records[i].ID)
+		}
 		byID[records[i].ID] = &records[i]
 	}
 	for i := range groups {

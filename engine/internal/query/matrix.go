@@ -134,7 +134,7 @@ func (s *Search) sampleVectors(ctx context.Context, f *api.Filter, n int) ([]sam
 			return api.Errorf(api.KindTooLarge,
 				"sample: the vectors of %d points have more than %d components together", n, matrixFloatsMax)
 		}
-		sample = append(sample, sampledVector{p.ID, v})
+		sample = append(sample, sampledVector{p.ID.InPartition(0), v})
 		return reqctx.ReserveWork(ctx, 4*len(v.Values))
 	})
 	return sample, err

@@ -18,11 +18,7 @@ func (s *Search) ordered(ctx context.Context) ([]api.Hit, error) {
 		}
 		ids = IdsIn(lists)
 	}
-	r := s.Search.Request
-	if ids != nil {
-		r.Filter = r.Filter.Among(ids)
-	}
-	records, err := s.scrollOrdered(ctx, &r, s.ordering, s.Wanted)
+	records, err := s.scrollOrdered(ctx, &s.Search.Request, ids, s.ordering, s.Wanted)
 	hits := make([]api.Hit, len(records))
 	for i := range records {
 		hits[i] = api.Hit{Record: records[i], Score: unranked}

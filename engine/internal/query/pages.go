@@ -49,23 +49,17 @@ func (s *Search) laterPage(ctx context.Context) ([]api.Hit, error) {
 		return s.Complete(ctx, ranked)
 	}
 	ids := IdsIn([][]api.Hit{s.page(ranked[:min(len(ranked), s.Wanted)])})
-	hits := make([]api.Hit, 0, len(ids))
 	// A search among the points of the page reads each score together with its payload and vectors.
-	among := *s
-	among.Explain = nil
-	for some := range slices.Chunk(ids, api.MaxFilterListLength) {
-		among.Filter, among.Wanted = s.Filter.Among(some), len(some)
-		found, err := among.AllShards(ctx)
-		if err != nil {
-			return nil, err
-		}
-		hits = append(hits, found...)
+	unexplained := *s
+	unexplained.Explain = nil
+	hits, err := unexplained.searchAmong(ctx, ids)
+	if err != nil {
+		return nil, err
 	}
 	if len(hits) < len(ids) { // points have changed meanwhile, and a short page would look like the last
 		hits, err = s.AllShards(ctx)
 		return s.page(hits), err
 	}
-	s.sort(hits)
 	return hits, nil
 }
 

@@ -183,7 +183,7 @@ func (m *mappedPoints) add(ctx context.Context, p *shard.Point, spec *vectorinde
 		v.Values = slices.Clone(v.Values)
 		api.Normalize(v.Values)
 	}
-	m.ids = append(m.ids, p.ID)
+	m.ids = append(m.ids, p.ID.InPartition(0))
 	m.vectors = appendShort(m.vectors, v.Values, m.dim)
 	if by == nil {
 		return nil

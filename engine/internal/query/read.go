@@ -42,6 +42,7 @@ func (db *Reader) Retrieve(ctx context.Context, name string, ids []api.PointID,
 	if err != nil {
 		return nil, err
 	}
+	col.LabelAll(records)
 	return records, nil
 }
 
@@ -86,9 +87,11 @@ func (db *Reader) Scroll(ctx context.Context, name string, p api.ScrollRequest) 
 	defer leave()
 	r.Now = db.Now()
 	if o == nil {
-		return of.scroll(ctx, r, p)
+		page, err = of.scroll(ctx, r, p)
+	} else {
+		page.Points, err = of.scrollOrdered(ctx, r, nil, o, p.Limit)
 	}
-	page.Points, err = of.scrollOrdered(ctx, r, o, p.Limit)
+	col.LabelAll(page.Points)
 	return page, err
 }
 
@@ -171,10 +174,16 @@ func (db *Reader) count(ctx context.Context, col *catalog.Collection, f *api.Fil
 
 // Readable returns a collection for a request that reads it, or an error if the request exceeds the
 // collection's limits. For the rate limit, the request counts as the given number of operations.
+// If ctx selects shard keys, the result is their view.
 func (db *Reader) Readable(ctx context.Context, name string, operations int) (*catalog.Collection, error) {
 	col, err := db.Catalog.Resolve(name)
 	if err != nil {
 		return nil, err
+	}
+	if db.ofClients {
+		if col, err = col.Select(api.ShardKeysOf(ctx)); err != nil {
+			return nil, err
+		}
 	}
 	limits := col.Strict()
 	if err := limits.Timeout(ctx); err != nil {

@@ -78,6 +78,9 @@ func (s remoteShard) outcome(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+	if _, exists := s.db.Catalog.PlacementOf(s.collection.Placement[s.shardIndex].Shard); !exists && s.collection.Keyed() {
+		return catalog.ErrReplaced() // its key was deleted, so the request must select its shards again
+	}
 	if reqctx.NoteMissingShard(ctx, s.shardIndex) {
 		return nil
 	}

@@ -40,7 +40,7 @@ type Search struct {
 // Search returns the points that match the query, best first. Equal scores are ordered by id.
 // Scores are exact.
 func (db *Reader) Search(ctx context.Context, name string, q api.Query) ([]api.Hit, error) {
-	col, err := db.Readable(ctx, name, 1)
+	col, err := db.Readable(keysOf(ctx, &q), name, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +59,16 @@ func (db *Reader) Search(ctx context.Context, name string, q api.Query) ([]api.H
 	} else {
 		t.done(s, hits, 1)
 	}
+	col.LabelHits(hits)
 	return hits, err
+}
+
+// keysOf returns the context that selects the shard keys of a query.
+func keysOf(ctx context.Context, q *api.Query) context.Context {
+	if q.ShardKeys == nil {
+		return ctx
+	}
+	return api.WithShardKeys(ctx, q.ShardKeys)
 }
 
 // searchIn does the same as Search, but does not apply the collection's limits.
@@ -191,7 +200,7 @@ func (s *Search) ExampleAsGiven(e *api.Example) (api.Vector, error) {
 		return checkedVector(s.Spec, e.Vector)
 	}
 	if s.Query.Lookup == nil {
-		return s.vectorOf(s.Collection, s.Spec, *e.ID)
+		return s.vectorOf(s.Spec, *e.ID)
 	}
 	col, err := s.db.lookedUp(s.Collection, s.Query)
 	if err != nil {
@@ -201,7 +210,7 @@ func (s *Search) ExampleAsGiven(e *api.Example) (api.Vector, error) {
 	if err != nil {
 		return api.Vector{}, err
 	}
-	v, err := s.vectorOf(col, spec, *e.ID)
+	v, err := s.vectorOf(spec, *e.ID)
 	if err != nil {
 		return v, err
 	}
@@ -283,10 +292,39 @@ func (s *Search) AllShards(ctx context.Context) ([]api.Hit, error) {
 	return s.merge(found), err
 }
 
+// searchAmong lets the shards rank the points with these ids, and returns the hits, best first.
+func (s *Search) searchAmong(ctx context.Context, ids []api.PointID) ([]api.Hit, error) {
+	byKey := map[uint32][]api.PointID{} // a filter cannot tell equal ids of several keys apart
+	for _, id := range ids {
+		byKey[id.Partition()] = append(byKey[id.Partition()], id.InPartition(0))
+	}
+	hits := make([]api.Hit, 0, len(ids))
+	for partition, ids := range byKey {
+		among := *s
+		if partition != 0 {
+			among.Collection = s.Collection.View(int(partition) - 1)
+		}
+		for some := range slices.Chunk(ids, api.MaxFilterListLength) {
+			among.Filter, among.Wanted = s.Filter.Among(some), len(some)
+			found, err := among.AllShards(ctx)
+			if err != nil {
+				return nil, err
+			}
+			markHits(found, partition)
+			hits = append(hits, found...)
+		}
+	}
+	s.sort(hits)
+	return hits, nil
+}
+
 // merge returns the best hits of all shards.
 func (s *Search) merge(found [][]api.Hit) []api.Hit {
 	if len(found) == 1 {
 		return found[0]
+	}
+	for i := range found {
+		markHits(found[i], s.Collection.Partition(i))
 	}
 	hits := slices.Concat(found...)
 	s.sort(hits)

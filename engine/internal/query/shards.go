@@ -72,11 +72,16 @@ func (s Shards) Request(filter *schema.Filter) *shard.Request {
 }
 
 // shardAt returns the shard at a position.
-func (db *Reader) shardAt(c *catalog.Collection, shardIndex int) Shard {
+func (db *Reader) shardAt(c *catalog.Collection, shardIndex int) (s Shard) {
 	if c.Placement != nil {
-		return remoteShard{db, c, shardIndex}
+		s = remoteShard{db, c, shardIndex}
+	} else {
+		s = c.Shards[shardIndex]
 	}
-	return c.Shards[shardIndex]
+	if partition := c.Partition(shardIndex); partition != 0 {
+		return partitioned{s, partition}
+	}
+	return s
 }
 
 // enter waits until the gate admits a read of the local shards (see package admission). Remote
@@ -106,6 +111,9 @@ func Ask[T any](of Shards, ask func(shardIndex int, s Shard) (T, error)) ([]T, e
 		result, err := ask(0, s)
 		return []T{result}, err
 	}
+	if of.Collection.Width() == 0 { // it has no shard key yet
+		return nil, nil
+	}
 	results, errs := make([]T, of.Collection.Width()), make([]error, of.Collection.Width())
 	var wg sync.WaitGroup
 	for i := range results[1:] {
@@ -133,12 +141,16 @@ func (s Shards) Each(ctx context.Context, r *shard.Request, ids []api.PointID, n
 func (s Shards) eachIn(ctx context.Context, r *shard.Request, rows storage.Reader, ids []api.PointID, needed api.Selection,
 	fn func(shard.Point) error) error {
 	var read admission.Steps
-	for some := range slices.Chunk(ids, lookedUpMax) {
+	atOnce := lookedUpMax
+	if keys := len(s.Collection.Keys); keys > 1 && len(ids) > 0 && ids[0].Partition() == 0 {
+		atOnce = max(atOnce/keys, 1) // each key is asked for each id
+	}
+	for some := range slices.Chunk(ids, atOnce) {
 		lookup, err := s.lookup(ctx, r, rows, some, needed)
 		if err != nil {
 			return err
 		}
-		for _, id := range some {
+		for id := range s.Collection.Meanings(some) {
 			if err := read.Next(ctx); err != nil {
 				return err
 			}
@@ -193,9 +205,11 @@ func (s Shards) scroll(ctx context.Context, r *shard.Request, p api.ScrollReques
 	if all.Next != nil {
 		all.Points = slices.DeleteFunc(all.Points, func(p api.Record) bool { return p.ID.Compare(*all.Next) >= 0 })
 	}
-	if len(all.Points) > p.Limit {
-		goOn(all.Points[p.Limit].ID)
-		all.Points = all.Points[:p.Limit]
+	for end := p.Limit; end < len(all.Points); end++ { // equal ids of several keys stay together
+		if next := all.Points[end].ID.InPartition(0); next != all.Points[end-1].ID.InPartition(0) {
+			goOn(next)
+			all.Points = all.Points[:end]
+		}
 	}
 	return all, nil
 }
@@ -203,9 +217,19 @@ func (s Shards) scroll(ctx context.Context, r *shard.Request, p api.ScrollReques
 func byID(a, b api.Record) int { return a.ID.Compare(b.ID) }
 
 // scrollOrdered returns at most the given number of matching points, ordered by their values and
-// then by id.
-func (s Shards) scrollOrdered(ctx context.Context, r *shard.Request, o *schema.Order, limit int) ([]api.Record, error) {
-	found, err := Ask(s, func(_ int, shard Shard) ([]api.Record, error) { return shard.ScrollOrdered(ctx, r, o, limit) })
+// then by id. Unless among is nil, only the points with these ids match.
+func (s Shards) scrollOrdered(ctx context.Context, r *shard.Request, among []api.PointID, o *schema.Order, limit int) ([]api.Record, error) {
+	ids := s.Collection.ByShard(among)
+	found, err := Ask(s, func(i int, shard Shard) ([]api.Record, error) {
+		own := *r
+		if among != nil {
+			if len(ids[i]) == 0 {
+				return nil, nil
+			}
+			own.Filter = r.Filter.Among(ids[i])
+		}
+		return shard.ScrollOrdered(ctx, &own, o, limit)
+	})
 	if err != nil || len(found) == 1 {
 		return found[0], err
 	}
@@ -235,6 +259,9 @@ func (s Shards) AddInfo(ctx context.Context, info *api.CollectionInfo) error {
 		of := &infos[i]
 		info.Points += of.Points
 		info.ShardPoints = append(info.ShardPoints, of.Points)
+		if keys := s.Collection.Keys; keys != nil {
+			info.ShardKeys = append(info.ShardKeys, keys[catalog.KeyAt(keys, i)].Value)
+		}
 		info.IndexedVectors += of.IndexedVectors
 		info.VectorBytes += of.VectorBytes
 		info.PayloadBytes += of.PayloadBytes

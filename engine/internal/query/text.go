@@ -75,17 +75,8 @@ func (s *Search) prepareText(ctx context.Context) (err error) {
 }
 
 // textsAmong ranks the given points by a text query.
-func (s *Search) textsAmong(ctx context.Context, ids []api.PointID) (hits []api.Hit, err error) {
-	among := *s
-	among.Selection = schema.Selection{}
-	for some := range slices.Chunk(ids, api.MaxFilterListLength) {
-		among.Filter, among.Wanted = s.Filter.Among(some), len(some)
-		found, err := among.AllShards(ctx)
-		if err != nil {
-			return nil, err
-		}
-		hits = append(hits, found...)
-	}
-	s.sort(hits)
-	return hits, nil
+func (s *Search) textsAmong(ctx context.Context, ids []api.PointID) ([]api.Hit, error) {
+	bare := *s
+	bare.Selection = schema.Selection{}
+	return bare.searchAmong(ctx, ids)
 }

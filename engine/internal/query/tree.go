@@ -191,7 +191,7 @@ func (s *Search) atThreshold(hits []api.Hit) []api.Hit {
 func (s *Search) among(ctx context.Context, ids []api.PointID) ([]api.Hit, error) {
 	hits := make([]api.Hit, 0, len(ids))
 	err := s.Each(ctx, &s.Search.Request, ids, s.comparedVectors(), func(p shard.Point) error {
-		if _, ok := s.Exclude[p.ID]; ok {
+		if _, ok := s.Exclude[p.ID.InPartition(0)]; ok {
 			return nil
 		}
 		v, ok, err := p.HotVector(&s.Search)

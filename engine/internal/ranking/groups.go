@@ -244,7 +244,8 @@ func (g *Groups) add(hits []api.Hit, narrowed bool) error {
 		if err != nil {
 			return err
 		}
-		if len(values) == 0 && narrowed && len(g.without) < api.MaxFilterListLength {
+		// A filter cannot tell equal ids of several shard keys apart.
+		if len(values) == 0 && narrowed && len(g.without) < api.MaxFilterListLength && hits[i].ID.Partition() == 0 {
 			g.without = append(g.without, hits[i].ID)
 		}
 		for _, value := range values {

@@ -18,6 +18,8 @@ import (
 type Pending struct {
 	Index uint64 // of the entry that accepted the write
 	Time  int64  // of this entry
+	// Shards has the shards of the write's shard key; nil: it is for all shards of its collection.
+	Shards []uint32
 	edit
 }
 
@@ -40,6 +42,9 @@ func NewPending(op *api.Operation, of *schema.Schema, index uint64, time int64) 
 // Kind returns the kind of the write's operation.
 func (p *Pending) Kind() api.OperationKind { return p.op.Kind }
 
+// reaches reports whether the write is for the points of a shard.
+func (p *Pending) reaches(s *Shard) bool { return p.Shards == nil || slices.Contains(p.Shards, s.ID) }
+
 // selects reports whether the write has yet to change a point with this row and version.
 func (p *Pending) selects(id api.PointID, row storage.PointRow, version uint64) (bool, error) {
 	if version > p.Index || Gone(row, LiveAt(p.Kind(), p.Time)) {
@@ -57,6 +62,9 @@ func (w *Writer) catchUp(id api.PointID, row storage.PointRow) (_ storage.PointR
 		return row, false, err
 	}
 	for _, p := range w.Pending {
+		if !p.reaches(s) {
+			continue
+		}
 		if selected, err := p.selects(id, row, slot.Version); err != nil {
 			return row, false, err
 		} else if !selected {

@@ -296,6 +296,17 @@ func (m *Model) ChangeModel(context.Context, string, api.ModelChange) error {
 // CancelModelChange finds nothing to cancel.
 func (m *Model) CancelModelChange(context.Context, string) (bool, error) { return false, nil }
 
+// ShardKeys finds no keys. Tests model each key as a collection of its own.
+func (m *Model) ShardKeys(string) ([]api.ShardKey, error) { return nil, nil }
+
+// CreateShardKey refuses every key.
+func (m *Model) CreateShardKey(context.Context, string, api.NewShardKey) error { return errNoShardKeys }
+
+// DeleteShardKey refuses every key.
+func (m *Model) DeleteShardKey(context.Context, string, api.ShardKey) error { return errNoShardKeys }
+
+var errNoShardKeys = api.Errorf(api.KindInvalid, "the model has no shard keys")
+
 // DeleteVectorName removes a named vector from the configuration and from all points.
 func (m *Model) DeleteVectorName(_ context.Context, collection, name string) (api.UpdateResult, error) {
 	m.mu.Lock()

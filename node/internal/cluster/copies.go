@@ -102,7 +102,10 @@ func (s *Manager) Copies(ctx context.Context,
 }
 
 // division identifies the shards of a collection, and the step of the change of their number.
-type division struct{ first, step uint32 }
+type division struct {
+	first, last, step uint32
+	shards            int // changes with the shard keys
+}
 
 // divisions returns the present division of each distributed collection. It returns false while
 // shards refuse requests because others are about to replace them.
@@ -112,7 +115,7 @@ func (s *Manager) divisions() (of map[string]division, ready bool) {
 	for _, c := range collections {
 		var d division // first stays 0 until an ordinary collection is spread
 		if len(c.Shards) > 0 {
-			d.first = c.Shards[0].Shard
+			d.first, d.last, d.shards = c.Shards[0].Shard, c.Shards[len(c.Shards)-1].Shard, len(c.Shards)
 		}
 		if c.Resharding != nil {
 			if d.step = c.Resharding.Step; c.Resharding.Sealed {

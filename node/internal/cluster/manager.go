@@ -323,7 +323,7 @@ func (s *Manager) placements() (now map[uint32]catalogEntry, changed <-chan stru
 	now = map[uint32]catalogEntry{}
 	for _, c := range collections {
 		for i, p := range c.Shards {
-			now[p.Shard] = catalogEntry{ShardPlacement: p, number: i, collection: c.Name, definition: c.Definition, shards: len(c.Shards),
+			now[p.Shard] = catalogEntry{ShardPlacement: p, number: i, collection: c.Name, definition: c.Definition, shards: c.Siblings(i),
 				resharding: c.Resharding}
 		}
 		if c.Resharding != nil {

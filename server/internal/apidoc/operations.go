@@ -112,6 +112,10 @@ var operations = map[string]operation{
 	"DELETE /collections/{name}/model":            {tag: tagCollections, own: true, summary: "Cancel the change of the model", params: settingParams, result: "Bool"},
 	"DELETE /collections/{name}/vectors/{vector}": {tag: tagCollections, summary: "Delete a named vector from all points", params: "wait ordering timeout", result: "UpdateResult"},
 
+	"GET /collections/{name}/shards":         {tag: tagCollections, summary: "List the shard keys", result: "ShardKeys"},
+	"PUT /collections/{name}/shards":         {tag: tagCollections, summary: "Create a shard key", params: settingParams, body: "CreateShardKey", result: "Bool"},
+	"POST /collections/{name}/shards/delete": {tag: tagCollections, summary: "Delete a shard key with its points", params: settingParams, body: "DeleteShardKey", result: "Bool"},
+
 	"PUT /collections/{name}/points":                        {tag: tagPoints, summary: "Insert or replace points", params: writeParams, body: "Upsert", result: "UpdateResult"},
 	"PUT /collections/{name}/points/vectors":                {tag: tagPoints, summary: "Write some vectors of points and keep the others", params: writeParams, body: "UpdateVectors", result: "UpdateResult"},
 	"POST /collections/{name}/points/vectors/delete":        {tag: tagPoints, summary: "Delete vectors by name", params: writeParams, body: "DeleteVectors", result: "UpdateResult"},

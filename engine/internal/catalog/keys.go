@@ -1,0 +1,255 @@
+package catalog
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+)
+
+// A collection with shard keys has no shards at first. Each key adds some, and the hash of an id
+// chooses among the shards of its key.
+//
+// Requests use a view: a copy of the Collection that has only the selected keys and their shards.
+// The view of one key behaves like a collection without keys, so writes need nothing more. In a
+// view of several keys, an id may occur once for each key. Reads tell these points apart by the
+// partition of the id, which is the position of the key in the view, counted from 1.
+
+// Key is a shard key of a collection. Its JSON form is part of the catalog.
+type Key struct {
+	Value api.ShardKey `json:"key"`
+	// The key has the shards from the index First to End-1 in Collection.Shards or
+	// Collection.Placement. Invariant: First is the End of the previous key, or 0.
+	First  int `json:"first"`
+	End    int `json:"end"`
+	Copies int `json:"copies,omitempty"` // its replication factor; 0: that of the collection
+}
+
+// Width returns the number of the key's shards.
+func (k *Key) Width() int { return k.End - k.First }
+
+// ShardIndex returns the index of the shard that keeps a point of the key.
+func (k *Key) ShardIndex(id api.PointID) int { return k.First + int(id.Hash()%uint64(k.Width())) }
+
+// Keyed reports whether the collection was created for shard keys. It may have none yet.
+func (c *Collection) Keyed() bool { return c.Config.Params.ShardingMethod == api.ShardingCustom }
+
+// Unkeyed returns an error if the collection is for shard keys. The argument is the name of a
+// feature that such collections do not support.
+func (c *Collection) Unkeyed(what string) error {
+	if !c.Keyed() {
+		return nil
+	}
+	return api.Errorf(api.KindUnsupported,
+		"%s: needs a collection without shard keys, but `%s` has the sharding_method custom", what, c.Name)
+}
+
+// NeedsKeyed returns an error unless the collection is for shard keys.
+func (c *Collection) NeedsKeyed() error {
+	if c.Keyed() {
+		return nil
+	}
+	return api.Errorf(api.KindInvalid,
+		"Shard key cannot be used with Auto sharding method: `%s` was not created with the sharding_method custom", c.Name)
+}
+
+// Whole returns the collection of a view, and any other collection unchanged.
+func (c *Collection) Whole() *Collection {
+	if c.whole != nil {
+		return c.whole
+	}
+	return c
+}
+
+// KeyIndex returns the position of a key in c.Keys, or -1.
+func (c *Collection) KeyIndex(key api.ShardKey) int {
+	return slices.IndexFunc(c.Keys, func(k Key) bool { return k.Value == key })
+}
+
+// Select returns the view of the selected keys. If c is a view, it selects from the whole
+// collection. If s is nil, it returns c.
+func (c *Collection) Select(s *api.ShardSelector) (*Collection, error) {
+	if s == nil {
+		return c, nil
+	}
+	if c = c.Whole(); !c.Keyed() {
+		return nil, c.NeedsKeyed()
+	}
+	if err := s.Check(); err != nil {
+		return nil, err
+	}
+	positions := make([]int, len(s.Keys))
+	for i, key := range s.Keys {
+		if positions[i] = c.KeyIndex(key); positions[i] >= 0 {
+			continue
+		}
+		if s.Fallback == nil {
+			return nil, NoKey(key)
+		}
+		if positions[i] = c.KeyIndex(*s.Fallback); positions[i] < 0 {
+			return nil, api.Errorf(api.KindNotFound, "Neither target shard key %s nor fallback shard key %s exist", key, s.Fallback)
+		}
+	}
+	slices.Sort(positions)
+	return c.View(slices.Compact(positions)...), nil
+}
+
+// NoKey returns the error for a shard key that a collection does not have.
+func NoKey(key api.ShardKey) error {
+	return api.Errorf(api.KindNotFound, "Shard key %s not found", api.Excerpt(key.String()))
+}
+
+// View returns the view of the keys at these positions of c.Keys.
+func (c *Collection) View(positions ...int) *Collection {
+	view := *c
+	view.whole, view.Keys, view.Shards, view.Placement = c.Whole(), nil, nil, nil
+	for _, i := range positions {
+		key := c.Keys[i]
+		if c.Placement != nil {
+			view.Placement = append(view.Placement, c.Placement[key.First:key.End]...)
+		} else {
+			view.Shards = append(view.Shards, c.Shards[key.First:key.End]...)
+		}
+		key.First, key.End = view.Width()-key.Width(), view.Width()
+		view.Keys = append(view.Keys, key)
+	}
+	return &view
+}
+
+// WithoutKey returns the collection that remains when the key at a position is deleted.
+func (c *Collection) WithoutKey(position int) *Collection {
+	var others []int
+	for i := range c.Keys {
+		if i != position {
+			others = append(others, i)
+		}
+	}
+	rest := c.View(others...)
+	rest.whole = nil
+	return rest
+}
+
+// KeyAt returns the position of the key that has the shard at an index.
+func KeyAt(keys []Key, shardIndex int) int {
+	i, _ := slices.BinarySearchFunc(keys, shardIndex+1, func(k Key, end int) int { return k.End - end })
+	return i
+}
+
+// Around returns the view of the key that has the shard with this number, or nil if that key was
+// deleted. It returns a collection without shard keys unchanged.
+func (c *Collection) Around(shard uint32) *Collection {
+	if !c.Keyed() {
+		return c
+	}
+	i := max(slices.Index(c.LocalShards(), shard), slices.Index(ShardNumbers(c.Placement), shard))
+	if i < 0 {
+		return nil
+	}
+	return c.View(KeyAt(c.Keys, i))
+}
+
+// Current returns the present state of a distributed collection or of the view of one of its keys.
+// It returns nil if the collection or the key was deleted.
+func (c *Catalog) Current(col *Collection) *Collection {
+	now := c.Get(col.ID)
+	switch {
+	case now == nil || now.Keyed() && now.Placement == nil:
+		return nil
+	case col.whole != nil:
+		return now.Around(col.Placement[0].Shard)
+	}
+	return now
+}
+
+// Siblings returns the number of shards of the key that has the shard at an index. Without keys, it
+// returns width, which is the number of all shards.
+func Siblings(keys []Key, shardIndex, width int) int {
+	if len(keys) == 0 {
+		return width
+	}
+	return keys[KeyAt(keys, shardIndex)].Width()
+}
+
+// Partition returns the partition for the ids of the shard at an index. It is 0 unless the
+// collection has several keys.
+func (c *Collection) Partition(shardIndex int) uint32 {
+	if len(c.Keys) < 2 {
+		return 0
+	}
+	return uint32(KeyAt(c.Keys, shardIndex)) + 1
+}
+
+// Meanings yields the points that ids may stand for. An id without a partition stands for one point
+// of each key.
+func (c *Collection) Meanings(ids []api.PointID) iter.Seq[api.PointID] {
+	return func(yield func(api.PointID) bool) {
+		if c.Width() == 0 {
+			return
+		}
+		for _, id := range ids {
+			first, last := id.Partition(), id.Partition()
+			if first == 0 && len(c.Keys) > 1 {
+				first, last = 1, uint32(len(c.Keys))
+			}
+			for partition := first; partition <= last; partition++ {
+				if !yield(id.InPartition(partition)) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Label gives a record its shard key, and removes the partition from its id. A record needs this
+// before a client gets it.
+func (c *Collection) Label(r *api.Record) {
+	if len(c.Keys) > 0 {
+		r.ShardKey, r.ID = &c.keyOf(r.ID).Value, r.ID.InPartition(0)
+	}
+}
+
+// LabelHits calls Label for all hits.
+func (c *Collection) LabelHits(hits []api.Hit) {
+	for i := range hits {
+		c.Label(&hits[i].Record)
+	}
+}
+
+// LabelAll calls Label for all records.
+func (c *Collection) LabelAll(records []api.Record) {
+	for i := range records {
+		c.Label(&records[i])
+	}
+}
+
+func (c *Collection) keyOf(id api.PointID) *Key { return &c.Keys[max(id.Partition(), 1)-1] }
+
+// CheckKeys returns an error unless the keys of a stored collection fit its shards.
+func (m *Meta) CheckKeys() error {
+	end, seen := 0, map[api.ShardKey]bool{}
+	for _, k := range m.Keys {
+		if k.First != end || k.Width() < 1 || k.Width() > api.MaxShards || k.Copies < 0 || seen[k.Value] {
+			return api.Errorf(api.KindInvalid, "shard key %s occurs twice, or has invalid shards", k.Value)
+		}
+		end, seen[k.Value] = k.End, true
+	}
+	if m.Config.Params.ShardingMethod != api.ShardingCustom {
+		if len(m.Keys) > 0 || m.DistributesKeys {
+			return api.Errorf(api.KindInvalid, "it has shard keys, but not the sharding_method custom")
+		}
+		end = m.Config.Params.ShardNumber
+	}
+	if len(m.Shards) != end || end > api.MaxKeyedShards {
+		return api.Errorf(api.KindInvalid, "it has %d shards and is configured to have %d", len(m.Shards), end)
+	}
+	return nil
+}
+
+// Belongs returns a function that reports whether a point belongs in the shard at an index.
+func (m *Meta) Belongs(shardIndex int) func(api.PointID) bool {
+	key := Key{End: len(m.Shards)}
+	if len(m.Keys) > 0 {
+		key = m.Keys[KeyAt(m.Keys, shardIndex)]
+	}
+	return func(id api.PointID) bool { return key.ShardIndex(id) == shardIndex }
+}

@@ -1,0 +1,247 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+)
+
+// This file creates and deletes shard keys, and divides writes among them. The file keys.go of
+// package catalog explains how requests use the shards of a key.
+
+// createShardKey is the command that adds a key with new shards to a collection.
+type createShardKey struct {
+	Collection uint32       `json:"collection"`
+	Key        api.ShardKey `json:"key"`
+	Shards     int          `json:"shards"`
+	Copies     int          `json:"copies,omitempty"` // as in catalog.Key
+	Nodes      [][]uint64   `json:"nodes,omitempty"`  // of each shard, if the collection is distributed
+}
+
+// deleteShardKey is the command that deletes a key with its points.
+type deleteShardKey struct {
+	Collection uint32       `json:"collection"`
+	Key        api.ShardKey `json:"key"`
+}
+
+var errShardKeyGone = api.Errorf(api.KindNotFound, "the shard key was deleted while the write waited")
+
+// ShardKeys returns the shard keys of a collection, the oldest first.
+func (co *Coordinator) ShardKeys(name string) ([]api.ShardKey, error) {
+	col, err := co.catalog.Resolve(name)
+	if err != nil || !col.Keyed() {
+		return nil, err
+	}
+	keys := make([]api.ShardKey, len(col.Keys))
+	for i := range keys {
+		keys[i] = col.Keys[i].Value
+	}
+	return keys, nil
+}
+
+// CreateShardKey adds a key with empty shards to a collection.
+func (co *Coordinator) CreateShardKey(ctx context.Context, name string, k api.NewShardKey) error {
+	col, err := co.catalog.Resolve(name)
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(col.NeedsKeyed(), checkNewKey(col, k), co.db.budget.Admit()); err != nil {
+		return err
+	}
+	added, err := co.fanout.proposeKey(ctx, col, k)
+	if err != nil {
+		return err
+	}
+	return co.fanout.settleShards(ctx, added)
+}
+
+// checkNewKey returns an error if a collection cannot get a key with these settings.
+func checkNewKey(col *catalog.Collection, k api.NewShardKey) error {
+	if k.Key.Name != "" {
+		if plain, err := api.NamedShardKey(k.Key.Name); err != nil || plain != k.Key {
+			return cmp.Or(err, api.Errorf(api.KindInvalid, "shard_key: has both a name and a number"))
+		}
+	}
+	config := col.Config
+	p := &config.Params
+	p.ShardNumber, p.ReplicationFactor = cmp.Or(k.Shards, p.ShardNumber), cmp.Or(k.ReplicationFactor, p.ReplicationFactor)
+	if err := config.Validate(); err != nil {
+		return err
+	}
+	if !col.DistributesKeys && p.ReplicationFactor != col.Config.Params.ReplicationFactor {
+		return api.Errorf(api.KindUnsupported, "replication_factor: every node keeps all of `%s`: "+
+			"a shard key can have its own factor only in a cluster, if its collection was created with one", col.Name)
+	}
+	return nil
+}
+
+// proposeKey creates a key and returns its view. For a distributed collection, it chooses the nodes
+// first.
+func (f *fanout) proposeKey(ctx context.Context, col *catalog.Collection, k api.NewShardKey) (*catalog.Collection, error) {
+	p := &col.Config.Params
+	c := createShardKey{Collection: col.ID, Key: k.Key, Shards: cmp.Or(k.Shards, p.ShardNumber)}
+	if col.DistributesKeys {
+		if f.shards == nil { // the data come from the backup of a cluster
+			return nil, api.Errorf(api.KindUnsupported, "`%s` is distributed, and this server is not in a cluster", col.Name)
+		}
+		var err error
+		c.Copies = k.ReplicationFactor
+		if c.Nodes, err = f.shards.Place(col.Name+"/"+k.Key.String(), c.Shards, cmp.Or(c.Copies, p.ReplicationFactor)); err != nil {
+			return nil, err
+		}
+	}
+	if err := f.db.log.proposeCatalog(ctx, commands.KindCreateShardKey, c); err != nil {
+		return nil, err
+	}
+	if col = f.db.catalog.Get(col.ID); col == nil {
+		return nil, errCollectionGone
+	}
+	return col.Select(&api.ShardSelector{Keys: []api.ShardKey{k.Key}})
+}
+
+// DeleteShardKey deletes a key with all its points.
+func (co *Coordinator) DeleteShardKey(ctx context.Context, name string, key api.ShardKey) error {
+	col, err := co.catalog.Resolve(name)
+	if err != nil {
+		return err
+	}
+	if err := col.NeedsKeyed(); err != nil {
+		return err
+	}
+	return co.db.log.proposeCatalog(ctx, commands.KindDeleteShardKey, deleteShardKey{col.ID, key})
+}
+
+// createShardKey applies a createShardKey command.
+func (a *Applier) createShardKey(c createShardKey) (refusal, err error) {
+	col := a.db.catalog.Get(c.Collection)
+	if col == nil {
+		return errCollectionGone, nil
+	}
+	limit := api.MaxKeyedShards
+	if col.DistributesKeys {
+		limit = api.MaxDistributedKeyedShards
+	}
+	switch {
+	case col.KeyIndex(c.Key) >= 0:
+		refusal = api.Errorf(api.KindInvalid, "Sharding key %s already exists for collection %s", c.Key, col.Name)
+	case col.Width()+c.Shards > limit:
+		refusal = api.Errorf(api.KindInvalid, "the shard keys of `%s` would have %d shards, at most %d are accepted: "+
+			"let small tenants share a key, and tell them apart by a filter", col.Name, col.Width()+c.Shards, limit)
+	default:
+		refusal = a.refuseLeaving(nil, c.Nodes...)
+	}
+	if refusal != nil {
+		return refusal, nil
+	}
+	changed := *col
+	a.addShards(&changed, c.Shards, c.Nodes)
+	changed.Keys = append(slices.Clip(col.Keys), catalog.Key{Value: c.Key, First: col.Width(), End: changed.Width(), Copies: c.Copies})
+	for _, s := range changed.Shards[len(col.Shards):] {
+		s.Fields.Follow(changed.Fields)
+		s.Fields.Release()
+	}
+	return nil, errors.Join(a.putFields(&changed), a.putMeta(catalog.MetaCounters, a.db.catalog.Next))
+}
+
+// deleteShardKey applies a deleteShardKey command. The rows stay for retiredFor, because running
+// reads of all keys may still use them.
+func (a *Applier) deleteShardKey(c deleteShardKey) (refusal, err error) {
+	col := a.db.catalog.Get(c.Collection)
+	if col == nil {
+		return errCollectionGone, nil
+	}
+	position := col.KeyIndex(c.Key)
+	if position < 0 {
+		return api.Errorf(api.KindInvalid, "Sharding key %s does not exist for collection %s", api.Excerpt(c.Key.String()), col.Name), nil
+	}
+	deleted := col.View(position)
+	a.dropGroups(deleted)
+	a.retired = append(a.retired, deleted)
+	return nil, a.putFields(col.WithoutKey(position))
+}
+
+// keyedPart is a part of a write to a collection with shard keys: consecutive operations for one
+// key.
+type keyedPart struct {
+	key        api.ShardKey
+	first, end int  // the operations from first to end-1
+	shared     bool // other parts have the same operation
+}
+
+// byShardKey divides a write by its shard keys, and returns the view of all these keys. There are
+// no parts if the collection has no shard keys.
+func byShardKey(ctx context.Context, col *catalog.Collection, ops []api.Operation) (view *catalog.Collection, parts []keyedPart, err error) {
+	var keys []api.ShardKey
+	for i := range ops {
+		selector := cmp.Or(ops[i].ShardKeys, api.ShardKeysOf(ctx))
+		if selector == nil {
+			if col.Keyed() {
+				return nil, nil, api.Errorf(api.KindInvalid, "Shard key not specified: every write to `%s` needs a shard_key", col.Name)
+			}
+			continue
+		}
+		if view, err = col.Select(selector); err != nil {
+			return nil, nil, err
+		}
+		for _, k := range view.Keys {
+			shared := len(view.Keys) > 1
+			if last := len(parts) - 1; last >= 0 && parts[last].key == k.Value && !parts[last].shared && !shared {
+				parts[last].end++
+				continue
+			}
+			if parts = append(parts, keyedPart{k.Value, i, i + 1, shared}); len(parts) > api.MaxKeyedShards {
+				return nil, nil, api.Errorf(api.KindUnprocessable,
+					"shard_key: one request may change from key to key at most %d times", api.MaxKeyedShards)
+			}
+			keys = append(keys, k.Value)
+		}
+	}
+	if len(parts) == 0 {
+		return col, nil, nil
+	}
+	view, err = col.Select(&api.ShardSelector{Keys: keys})
+	return view, parts, err
+}
+
+// writeParts applies the parts of a checked write one after the other.
+func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, parts []keyedPart, ops []api.Operation,
+	o api.WriteOptions, hash uint64) ([]api.UpdateResult, error) {
+	results := make([]api.UpdateResult, len(ops))
+	for i, part := range parts {
+		view, err := col.Select(&api.ShardSelector{Keys: []api.ShardKey{part.key}})
+		if err != nil {
+			return nil, err
+		}
+		own := slices.Clone(ops[part.first:part.end])
+		if part.shared { // a write changes vectors in place
+			own = cloned(own)
+		}
+		for j := range own {
+			own[j].ShardKeys = nil // the DB of a distributed shard knows no keys
+		}
+		key := o.IdempotencyKey
+		if key != "" && i > 0 { // a shard may get several parts
+			key = "part " + partKey(i, key)
+		}
+		applied, err := runWrite(ctx, co.fanout.writeTo(view, key, hash), co.db.models, view, own, o)
+		if err != nil {
+			return nil, err
+		}
+		copy(results[part.first:], applied)
+	}
+	return results, nil
+}
+
+// resolveUnkeyed returns a collection for a feature that cannot use shard keys.
+func (co *Coordinator) resolveUnkeyed(name, feature string) (*catalog.Collection, error) {
+	col, err := co.catalog.Resolve(name)
+	if err != nil {
+		return nil, err
+	}
+	return col, col.Unkeyed(feature)
+}

@@ -1,0 +1,345 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+)
+
+var tenantKeys = []api.ShardKey{{Name: "a"}, {Number: 7}, {Name: "7"}}
+
+func only(keys ...api.ShardKey) *api.ShardSelector { return &api.ShardSelector{Keys: keys} }
+
+// tenants compares a collection with shard keys to one without. Each point of the latter has the
+// position of its key in the last byte of its id, so both sort their points in the same way.
+type tenants struct{ *twins }
+
+func newTenants(t *testing.T, seed uint64, distributed bool) tenants {
+	c := newCluster(t)
+	w := tenants{&twins{t: t, rng: rand.New(rand.NewPCG(seed, 1)), seed: seed, distributed: c.base.engine, ordinary: c.bench().engine}}
+	w.distance = []api.Distance{api.Cosine, api.Euclid, api.Dot}[w.rng.IntN(3)]
+	scored, err := api.ParseFieldSchema([]byte(`{"type":"text","scoring":{"type":"bm25"}}`))
+	c.base.must(err)
+	c.base.must(w.ordinary.db.RaiseVersion(t.Context(), CommandVersion))
+	keyed := spreadConfig(w.distance, 1)
+	keyed.Params.ShardingMethod, keyed.Params.Distributed = api.ShardingCustom, distributed
+	for co, config := range map[*Coordinator]api.CollectionConfig{w.distributed: keyed, w.ordinary: spreadConfig(w.distance, 1)} {
+		c.base.must(co.CreateCollection(t.Context(), "c", config))
+		c.base.must(second(co.CreateFieldIndex(t.Context(), "c", "n", api.FieldSchema{Type: api.FieldInteger}, true)))
+		c.base.must(second(co.CreateFieldIndex(t.Context(), "c", "t", scored, true)))
+	}
+	w.compareReads(nil) // without any key
+	for i, key := range tenantKeys {
+		c.base.must(w.distributed.CreateShardKey(t.Context(), "c", api.NewShardKey{Key: key, Shards: i}))
+	}
+	return w
+}
+
+func plainID(id api.PointID, key api.ShardKey) api.PointID {
+	b := [16]byte{byte(id.Number()), 15: byte(slices.Index(tenantKeys, key))}
+	if id.IsUUID() {
+		b[0] = twinPoints + id.UUID()[0]
+	}
+	return api.UUIDID(b)
+}
+
+// plainIDs returns the ids that stand for the given ones in some keys.
+func plainIDs(ids []api.PointID, keys []api.ShardKey) (plain []api.PointID) {
+	for _, id := range ids {
+		for _, key := range keys {
+			plain = append(plain, plainID(id, key))
+		}
+	}
+	return plain
+}
+
+// plainFilter returns the filter for the points of some keys that match f.
+func plainFilter(f *api.Filter, keys []api.ShardKey) *api.Filter {
+	var ids []api.PointID
+	for i := range twinPoints {
+		ids = append(ids, idAt(i))
+	}
+	plain := api.Filter{}
+	if f != nil && len(f.Must) > 0 && f.Must[0].HasID != nil {
+		ids = *f.Must[0].HasID
+	} else if f != nil {
+		plain = *f
+	}
+	plain.Must = append(slices.Clip(plain.Must), api.Condition{HasID: new(append([]api.PointID{}, plainIDs(ids, keys)...))})
+	return &plain
+}
+
+// plainRecord returns a record as the collection without keys has it.
+func plainRecord(r api.Record) api.Record {
+	if r.ShardKey != nil {
+		r.ID, r.ShardKey = plainID(r.ID, *r.ShardKey), nil
+	}
+	r.Version = 0
+	return r
+}
+
+func plainRecords(records []api.Record) (plain []api.Record) {
+	for _, r := range records {
+		plain = append(plain, plainRecord(r))
+	}
+	return plain
+}
+
+func plainHits(hits []api.Hit) (plain []api.Hit) {
+	for _, h := range hits {
+		h.Record = plainRecord(h.Record)
+		plain = append(plain, h)
+	}
+	return plain
+}
+
+func (w tenants) someKeys() []api.ShardKey {
+	first := w.rng.IntN(len(tenantKeys))
+	return tenantKeys[first : first+1+w.rng.IntN(len(tenantKeys)-first)]
+}
+
+// writeTo applies an operation to a key on both sides.
+func (w tenants) writeTo(key api.ShardKey, op api.Operation) {
+	plain, keys := cloned([]api.Operation{op})[0], []api.ShardKey{key}
+	for i := range plain.Points {
+		plain.Points[i].ID = plainID(plain.Points[i].ID, key)
+	}
+	if plain.IDs = plainIDs(op.IDs, keys); op.Filter != nil {
+		plain.Filter = plainFilter(op.Filter, keys)
+	}
+	if op.UpdateFilter != nil {
+		plain.UpdateFilter = plainFilter(op.UpdateFilter, keys)
+	}
+	op.ShardKeys = only(key)
+	_, gotErr := w.distributed.Write(w.t.Context(), "c", []api.Operation{op}, api.WriteOptions{})
+	_, wantErr := w.ordinary.Write(w.t.Context(), "c", []api.Operation{plain}, api.WriteOptions{})
+	w.same(op, nil, nil, gotErr, wantErr)
+}
+
+// queries returns a random query without examples by id, and its form for the other side.
+func (w tenants) queries(keys []api.ShardKey) (q, plain api.Query) {
+	var convert func(q api.Query) api.Query
+	convert = func(q api.Query) api.Query {
+		q.Filter, q.Prefetch = plainFilter(q.Filter, keys), slices.Clone(q.Prefetch)
+		if q.Using == "rare" || q.Text != nil { // only the selected keys count for IDF
+			q.Params.IDF = &api.IDFParams{Corpus: plainFilter(nil, keys)}
+		}
+		for i := range q.Prefetch {
+			q.Prefetch[i] = convert(q.Prefetch[i])
+		}
+		return q
+	}
+	for {
+		q = w.query(0)
+		text := strings.Join(strings.Fields(asJSON(q)), "")
+		if strings.Count(text, `"ID":`) == strings.Count(text, `"ID":null`) && !strings.Contains(text, `"Collection"`) &&
+			!strings.Contains(text, `"Corpus":{`) {
+			return q, convert(q)
+		}
+	}
+}
+
+// compareReads compares all kinds of reads of some keys.
+func (w tenants) compareReads(keys []api.ShardKey) {
+	plain, ctx := w.t.Context(), w.t.Context()
+	if len(keys) > 0 && len(keys) < len(tenantKeys) {
+		ctx = api.WithShardKeys(ctx, only(keys...))
+	}
+	for range 12 {
+		q, as := w.queries(keys)
+		got, gotErr := w.distributed.Search(ctx, "c", q)
+		want, wantErr := w.ordinary.Search(plain, "c", as)
+		w.same(q, plainHits(got), plainHits(want), gotErr, wantErr)
+		q.ShardKeys = api.ShardKeysOf(ctx)
+		if batch, err := w.distributed.SearchBatch(plain, "c", []api.Query{q}); wantErr == nil {
+			w.same(q, plainHits(slices.Concat(batch...)), plainHits(want), err, nil)
+		}
+	}
+	f, s := w.filter(), w.selection()
+	count, gotErr := w.distributed.Count(ctx, "c", f)
+	matching, wantErr := w.ordinary.Count(plain, "c", plainFilter(f, keys))
+	w.same(f, count, matching, gotErr, wantErr)
+	sample, err := w.distributed.Search(ctx, "c", api.Query{Sample: true, Filter: f, Limit: 1000})
+	w.same(f, len(sample), matching, err, nil)
+	facets, gotErr := w.distributed.Facet(ctx, "c", api.Facet{Key: "n", Limit: 3, Filter: f})
+	counted, wantErr := w.ordinary.Facet(plain, "c", api.Facet{Key: "n", Limit: 3, Filter: plainFilter(f, keys)})
+	w.same(f, facets, counted, gotErr, wantErr)
+
+	ids := []api.PointID{w.id(), w.id(), w.id()}
+	found, gotErr := w.distributed.Retrieve(ctx, "c", ids, s)
+	wanted, wantErr := w.ordinary.Retrieve(plain, "c", plainIDs(ids, keys), s)
+	w.same(ids, plainRecords(found), plainRecords(wanted), gotErr, wantErr)
+
+	all, wantErr := w.ordinary.Scroll(plain, "c", api.ScrollRequest{Limit: 1000, Filter: plainFilter(f, keys), Select: s})
+	found = nil
+	for r := (api.ScrollRequest{Limit: 1 + w.rng.IntN(9), Filter: f, Select: s}); ; {
+		page, err := w.distributed.Scroll(ctx, "c", r)
+		if found, r.Offset = append(found, page.Points...), page.Next; page.Next == nil {
+			w.same(r, plainRecords(found), plainRecords(all.Points), err, wantErr)
+			break
+		}
+	}
+
+	g := api.Groups{By: "k", Size: 3, Query: api.Query{Nearest: &api.Example{Vector: w.vector("")}, Limit: 3, Filter: f}}
+	groups, gotErr := w.distributed.SearchGroups(ctx, "c", g)
+	g.Filter = plainFilter(f, keys)
+	grouped, wantErr := w.ordinary.SearchGroups(plain, "c", g)
+	for _, side := range [][]api.Group{groups, grouped} {
+		for i := range side {
+			side[i].Hits = plainHits(side[i].Hits)
+		}
+	}
+	w.same(g, groups, grouped, gotErr, wantErr)
+}
+
+// TestShardKeysKeepPointsApart gives several keys the same ids, and compares random writes and
+// reads with a collection in which all points have different ids.
+func TestShardKeysKeepPointsApart(t *testing.T) {
+	t.Parallel()
+	for _, distributed := range []bool{false, true} {
+		w := newTenants(t, rand.Uint64(), distributed)
+		for range 6 {
+			for range 10 {
+				w.writeTo(w.someKeys()[0], w.operation())
+			}
+			w.compareReads(w.someKeys())
+			w.compareReads(tenantKeys)
+		}
+	}
+}
+
+// newKeyedBench returns a collection "c" whose keys have two shards each. Writes by filter of many
+// points become pending.
+func newKeyedBench(t *testing.T) *fieldBench {
+	b := newLimitedBench(t, 1, 1000)
+	b.must(second(b.engine.DeleteCollection(t.Context(), "c")))
+	config := api.DefaultCollectionConfig(2, api.Euclid)
+	config.Params.ShardingMethod, config.Params.ShardNumber = api.ShardingCustom, 2
+	b.must(b.engine.CreateCollection(t.Context(), "c", config))
+	for _, key := range tenantKeys {
+		b.must(b.engine.CreateShardKey(t.Context(), "c", api.NewShardKey{Key: key}))
+	}
+	b.write(in(upsertFirst(50, `{"n":1}`), tenantKeys...))
+	return b
+}
+
+func in(op api.Operation, keys ...api.ShardKey) api.Operation {
+	op.ShardKeys = only(keys...)
+	return op
+}
+
+// sizes fails unless the keys have these numbers of matching points.
+func (b *fieldBench) sizes(filter, want string) {
+	b.t.Helper()
+	keys, err := b.engine.ShardKeys("c")
+	b.must(err)
+	got := ""
+	for _, key := range keys {
+		n, err := b.engine.Count(api.WithShardKeys(b.t.Context(), only(key)), "c", filterFrom(b.t, filter))
+		b.must(err)
+		got += fmt.Sprintf("%s:%d ", key, n)
+	}
+	if got = strings.TrimSpace(got); got != want {
+		b.t.Errorf("%s matches %s, expected %s", filter, got, want)
+	}
+}
+
+func TestPendingWritesStayInTheirKey(t *testing.T) {
+	t.Parallel()
+	b := newKeyedBench(t)
+	b.db.Lead(false)
+	b.must(b.accept(in(api.Operation{Kind: api.OpDelete, Filter: &api.Filter{}}, tenantKeys[:2]...)))
+	if n := len(b.db.pending.committed()); n != 2 {
+		t.Fatalf("%d pending writes", n)
+	}
+	touch := in(api.Operation{Kind: api.OpSetPayload, IDs: firstIDs(3), Payload: []byte(`{"m":1}`)}, tenantKeys[2])
+	b.write(touch) // would first apply a pending write that reached these points
+	b.must(b.engine.DeleteShardKey(t.Context(), "c", tenantKeys[0]))
+	b.cut(0, 1)
+	b.write(touch)
+	b.must(b.engine.AwaitWrites(t.Context(), "c", 0))
+	b.sizes(`{}`, `7:0 "7":50`)
+}
+
+func TestLifeOfShardKeys(t *testing.T) {
+	t.Parallel()
+	b, ctx, a := newKeyedBench(t), t.Context(), tenantKeys[0]
+	b.index("n", api.FieldSchema{Type: api.FieldInteger}, true)
+	late := &proposal{db: b.db, collection: b.collection().View(0)}
+	b.must(b.engine.DeleteShardKey(ctx, "c", a))
+	b.must(b.engine.CreateShardKey(ctx, "c", api.NewShardKey{Key: a}))
+	if _, err := late.Run(ctx, []api.Operation{upsertFirst(5, `{}`)}); api.KindOf(err) != api.KindNotFound {
+		t.Errorf("a write to the former shards of a key: %v", err)
+	}
+	fallback := upsertFirst(60, `{"n":2}`)
+	fallback.ShardKeys = &api.ShardSelector{Keys: []api.ShardKey{{Name: "small"}}, Fallback: &tenantKeys[1]}
+	b.write(in(upsertFirst(4, `{"n":2}`), a), fallback)
+	b.sizes(keyIs("n", 2), `7:60 "7":0 "a":4`)
+
+	batch := []api.Operation{in(upsertFirst(9, `{"n":3}`), a), in(upsertFirst(8, `{"n":3}`), tenantKeys[1]),
+		in(api.Operation{Kind: api.OpDelete, IDs: firstIDs(2)}, a)}
+	for range 2 { // the repetition changes nothing
+		b.must(second(b.engine.Write(ctx, "c", cloned(batch), api.WriteOptions{IdempotencyKey: "k"})))
+		b.write(in(upsertFirst(1, `{"n":4}`), a))
+		b.sizes(keyIs("n", 3), `7:8 "7":0 "a":7`)
+	}
+
+	var snapshot bytes.Buffer
+	b.must(writeArchive(ctx, b.db.reader, &snapshot, "c"))
+	b.must(second(b.engine.DeleteCollection(ctx, "c")))
+	b.must(b.engine.recoverFile(ctx, "c", bytes.NewReader(snapshot.Bytes()), int64(snapshot.Len()), ""))
+	b.restart()
+	b.sizes(`{}`, `7:60 "7":50 "a":8`)
+}
+
+func TestExamplesOfShardKeys(t *testing.T) {
+	t.Parallel()
+	b := newKeyedBench(t)
+	f := func(searched *api.ShardSelector, lookup *api.Lookup, want string) {
+		t.Helper()
+		hits, err := b.engine.Search(t.Context(), "c", api.Query{Nearest: api.NearPoint(api.NumberID(1)), Limit: 1000, ShardKeys: searched, Lookup: lookup})
+		if got := fmt.Sprint(len(hits), " ", err); !strings.HasPrefix(got, want) {
+			t.Errorf("got %s, expected %s", got, want)
+		}
+	}
+	f(only(tenantKeys[0]), nil, "49 <nil>")
+	f(only(tenantKeys[0]), &api.Lookup{Collection: "c", ShardKeys: only(tenantKeys[1])}, "50 <nil>")
+	f(nil, nil, "0 several shard keys have a point with id 1")
+}
+
+func TestShardKeysRefuse(t *testing.T) {
+	t.Parallel()
+	b, ctx := newKeyedBench(t), t.Context()
+	co, unknown := b.engine, api.ShardKey{Name: "x"}
+	b.must(co.CreateCollection(ctx, "plain", api.DefaultCollectionConfig(2, api.Euclid)))
+	f := func(err error, kind api.Kind, want string) {
+		t.Helper()
+		if api.KindOf(err) != kind || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, expected %q", err, want)
+		}
+	}
+	write := func(ctx context.Context, name string, ops ...api.Operation) error {
+		return second(co.Write(ctx, name, ops, api.WriteOptions{}))
+	}
+	deleteAll := api.Operation{Kind: api.OpDelete, Filter: &api.Filter{}}
+	f(write(ctx, "c", deleteAll), api.KindInvalid, "Shard key not specified")
+	f(write(ctx, "c", in(deleteAll)), api.KindInvalid, "Empty shard keys selection")
+	f(write(ctx, "c", in(deleteAll, tenantKeys[0]), in(deleteAll, unknown)), api.KindNotFound, `Shard key "x" not found`)
+	f(write(api.WithShardKeys(ctx, only(unknown)), "plain", deleteAll), api.KindInvalid, "Auto sharding method")
+	f(second(co.Count(api.WithShardKeys(ctx, only()), "c", nil)), api.KindInvalid, "Empty shard keys selection")
+	f(second(co.Count(api.WithShardKeys(ctx, only(unknown)), "plain", nil)), api.KindInvalid, "Auto sharding method")
+	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: tenantKeys[0]}), api.KindInvalid, "already exists")
+	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: unknown, Shards: 65}), api.KindUnprocessable, "shard_number")
+	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: unknown, ReplicationFactor: 2}), api.KindUnsupported, "replication_factor")
+	f(co.CreateShardKey(ctx, "plain", api.NewShardKey{Key: unknown}), api.KindInvalid, "Auto sharding method")
+	f(co.DeleteShardKey(ctx, "c", unknown), api.KindInvalid, "does not exist")
+	f(second(co.StoreMemories(ctx, "c", []api.Memory{aMemory(1, "u", 1, 2)}, nil, api.WriteOptions{})), api.KindUnsupported, "memories")
+	f(co.Reshard(ctx, "c", 2), api.KindUnsupported, "without shard keys")
+	b.sizes(`{}`, `"a":50 7:50 "7":50`)
+}

@@ -1,0 +1,136 @@
+package node
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/server"
+)
+
+// describeKeys returns the shards of the collection c with their keys and copies, and its points.
+func describeKeys(t *testing.T, db *engine.Coordinator) (shards, points string) {
+	t.Helper()
+	info, err := db.CollectionInfo("c")
+	succeed(t, err)
+	shards = fmt.Sprint(info.ShardKeys, info.ShardPoints)
+	for _, p := range info.Placement {
+		shards += fmt.Sprint(" ", p.Copies())
+	}
+	page, err := db.Scroll(t.Context(), "c", api.ScrollRequest{Limit: 100, Select: api.Selection{Payload: true}})
+	succeed(t, err)
+	for _, p := range page.Points {
+		points += fmt.Sprintln(p.ID, p.ShardKey, string(p.Payload))
+	}
+	return shards, points
+}
+
+// TestShardKeysInCluster creates and deletes keys in a cluster, and recovers them from a snapshot
+// and from a backup.
+func TestShardKeysInCluster(t *testing.T) {
+	f := func(name string, config api.CollectionConfig) {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				nodes, ctx := newTestCluster(t, 3), t.Context()
+				db := nodes[1].get().Engine()
+				config.Params.ShardingMethod = api.ShardingCustom
+				succeed(t, db.CreateCollection(ctx, "c", config))
+				keys := []api.NewShardKey{{Key: api.ShardKey{Name: "gone"}}, {Key: api.ShardKey{Name: "a"}, Shards: 2}, {Key: api.ShardKey{Number: 7}}}
+				if config.Params.Distributed {
+					keys[2].ReplicationFactor = 3
+				}
+				for i, k := range keys {
+					succeed(t, db.CreateShardKey(ctx, "c", k))
+					op := api.Operation{Kind: api.OpUpsert, ShardKeys: &api.ShardSelector{Keys: []api.ShardKey{k.Key}}}
+					for id := range uint64(10) {
+						op.Points = append(op.Points, api.Point{ID: api.NumberID(id), Payload: numberedPayload(uint64(i))})
+					}
+					writeOne(t, db, "c", op)
+				}
+				succeed(t, db.DeleteShardKey(ctx, "c", keys[0].Key))
+				shards, points := describeKeys(t, db)
+				if n, err := db.Count(ctx, "c", nil); n != 20 {
+					t.Fatalf("%d points in %s: %v", n, shards, err)
+				}
+				snapshot := contentOf(t, db, "c", snapshotOf(t, db, "c"))
+				backup, _, err := backUp(ctx, t, nodes[1])
+				succeed(t, err)
+				for _, file := range [][]byte{snapshot, backup} {
+					succeed(t, second(db.DeleteCollection(ctx, "c")))
+					succeed(t, upload(db, "c", file, ""))
+					nodes[2].shut()
+					nodes[2].start()
+					for _, c := range nodes {
+						succeed(t, c.get().Membership().Synced(ctx))
+						if gotShards, got := describeKeys(t, c.get().Engine()); gotShards != shards || got != points {
+							t.Fatalf("recovered %s\n%s\nexpected %s\n%s", gotShards, got, shards, points)
+						}
+					}
+				}
+
+				alone, err := Open(Config{DataDir: tempDir(t), Logger: quiet})
+				succeed(t, err)
+				defer closeNode(t, alone)
+				succeed(t, upload(alone.Engine(), "c", snapshot, ""))
+				succeed(t, alone.Engine().CreateShardKey(ctx, "c", keys[0]))
+				if _, got := describeKeys(t, alone.Engine()); got != points {
+					t.Errorf("a standalone server has\n%s\nexpected\n%s", got, points)
+				}
+			})
+		})
+	}
+	f("ordinary", api.DefaultCollectionConfig(2, api.Euclid))
+	f("distributed", placedConfig(1, 2))
+}
+
+// TestShardKeysOverHTTP uses keys through the Go client. The hits are so large that the server
+// sends them in pieces, for which it reads each point again.
+func TestShardKeysOverHTTP(t *testing.T) {
+	t.Parallel()
+	n, err := Open(Config{DataDir: tempDir(t), Logger: quiet})
+	succeed(t, err)
+	t.Cleanup(func() { closeNode(t, n) })
+	c, err := client.New("http://"+listen(t, server.New(n.Engine(), server.Options{Logger: quiet})), client.Options{})
+	succeed(t, err)
+	ctx, config := t.Context(), api.DefaultCollectionConfig(1, api.Dot)
+	config.Params.ShardingMethod = api.ShardingCustom
+	succeed(t, c.CreateCollection(ctx, "c", config))
+	keys, ids := []api.ShardKey{{Name: "a"}, {Number: 7}}, []api.PointID{}
+	for i, key := range keys {
+		succeed(t, c.CreateShardKey(ctx, "c", api.NewShardKey{Key: key}))
+		points := make([]api.Point, 40)
+		for id := range points {
+			points[id] = api.Point{ID: api.NumberID(uint64(id)), Vectors: api.Unnamed([]float32{float32(2*id + i)}),
+				Payload: fmt.Appendf(nil, `{"of":%s,"pad":"%0*d"}`, key, 64<<10, 0)}
+			ids = append(ids, points[id].ID)
+		}
+		succeed(t, second(c.Load(api.WithShardKeys(ctx, &api.ShardSelector{Keys: keys[i : i+1]}), "c", points, api.WriteOptions{})))
+	}
+	all := api.Selection{Payload: true}
+	hits, err := c.Query(ctx, "c", api.Query{Nearest: api.Near([]float32{1}), Limit: 100, Select: all})
+	succeed(t, err)
+	records, err := c.Retrieve(ctx, "c", ids[:40], all)
+	succeed(t, err)
+	page, err := c.Scroll(ctx, "c", api.ScrollRequest{Limit: 100, Select: all})
+	succeed(t, err)
+	if len(hits) != 80 || len(records) != 80 || len(page.Points) != 80 {
+		t.Fatalf("%d hits, %d points by id, %d on a page", len(hits), len(records), len(page.Points))
+	}
+	for i := range 80 {
+		for _, r := range []api.Record{hits[79-i].Record, records[i], page.Points[i]} {
+			if key := keys[i%2]; r.ID != ids[i/2] || *r.ShardKey != key || !bytes.HasPrefix(r.Payload, fmt.Appendf(nil, `{"of":%s,`, key)) {
+				t.Fatalf("point %d is %s of %s with %.20s", i, r.ID, r.ShardKey, r.Payload)
+			}
+		}
+	}
+	succeed(t, c.DeleteShardKey(ctx, "c", keys[0]))
+	if left, err := c.ShardKeys(ctx, "c"); !slices.Equal(left, keys[1:]) {
+		t.Errorf("keys %v: %v", left, err)
+	}
+}
+
+func second[T any](_ T, err error) error { return err }
