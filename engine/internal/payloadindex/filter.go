@@ -184,18 +184,21 @@ func (e *evaluation) atLeast(n int, conditions []api.Condition) bounds {
 	if n > len(conditions) {
 		return exactly(e.none)
 	}
-	held := make([]bounds, n+1) // held[i]: at least i of the conditions so far hold
-	held[0] = exactly(e.live)
-	for i := 1; i <= n; i++ {
-		held[i] = exactly(e.none)
-	}
+	sure := newCounter(n, e.live)
+	var maybe *counter // nil while it would equal sure
 	for i := range conditions {
 		b := e.condition(&conditions[i])
-		for k := min(i+1, n); k >= 1; k-- {
-			held[k] = or(held[k], and(held[k-1], b))
+		if maybe == nil && !b.exact() {
+			maybe = sure.clone()
+		}
+		if sure.add(b.sure); maybe != nil {
+			maybe.add(b.maybe)
 		}
 	}
-	return held[n]
+	if maybe == nil {
+		return exactly(sure.reached)
+	}
+	return bounds{sure.reached, maybe.reached}
 }
 
 func (e *evaluation) condition(c *api.Condition) bounds {
