@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/valyala/fasthttp"
+
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/rest"
@@ -216,7 +218,7 @@ func (a *clusterAPI) getClusterHealth(r *request) error {
 // peerID returns the node that the path names, or an error if there is no cluster.
 func (a *clusterAPI) peerID(r *request) (uint64, error) {
 	if a.cluster == nil {
-		return 0, a.errNoCluster()
+		return 0, &refusal{status: fasthttp.StatusMethodNotAllowed, text: "Bad request: " + a.errNoCluster().Error()}
 	}
 	text, err := r.params.segment("peer")
 	if err != nil {

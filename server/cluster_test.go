@@ -275,7 +275,7 @@ func TestWithoutCluster(t *testing.T) {
 	h.ok("GET", "/cluster", "", `{"status":"disabled"}`)
 	const want = "Bad request: this server runs in standalone mode, there is no cluster"
 	h.refused(400, "GET", "/cluster/peers", "", want)
-	h.refused(400, "DELETE", "/cluster/peer/3", "", want)
+	h.refused(405, "DELETE", "/cluster/peer/3", "", want)
 	h.refused(400, "POST", "/cluster/leader", `{}`, want)
 }
 

@@ -130,7 +130,7 @@ var (
 	ofTeam     = withName("team", api.CheckName)
 	ofPool     = withName("pool", api.CheckName)
 	ofTask     = with(func(r *request) (api.TaskID, error) { return r.params.taskID() })
-	ofSnapshot = withLabeledName("snapshot", "snapshot_name", api.CheckSnapshotName)
+	ofSnapshot = withLabeledName("snapshot", "snapshot_name", checkSnapshotName)
 	ofField    = withLabeledName("field", "field_name", api.CheckFieldName)
 	ofVector   = withLabeledName("vector", "vector_name", api.CheckVectorName)
 )

@@ -151,6 +151,14 @@ func (a *snapshotsAPI) getBackup(r *request) error {
 	})
 }
 
+// checkSnapshotName reports an invalid name as a snapshot that does not exist.
+func checkSnapshotName(name string) error {
+	if err := api.CheckSnapshotName(name); err != nil {
+		return api.Errorf(api.KindNotFound, "%v", err)
+	}
+	return nil
+}
+
 // leftOutHeader contains one name from api.Backup.LeftOut, percent-encoded. The response has one
 // such header for each name.
 const leftOutHeader = "Vectord-Left-Out"

@@ -126,8 +126,8 @@ func TestSnapshotRefusals(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"%2e%2e", "..%2fc.snapshot", "a%00.snapshot", "a.snapshot%2f", "%7ea.snapshot", "a"} {
-		f(422, "GET", "/collections/c/snapshots/"+name, "", "Validation error in path parameters: [snapshot_name: ")
-		f(422, "DELETE", "/snapshots/"+name, "", "Validation error in path parameters: [snapshot_name: ")
+		f(404, "GET", "/collections/c/snapshots/"+name, "", "Not found: snapshot_name: ")
+		f(404, "DELETE", "/snapshots/"+name, "", "Not found: snapshot_name: ")
 	}
 	const route = "/collections/c/snapshots/recover"
 	f(400, "PUT", route, `{}`, "Format error in JSON body: missing field `location`")

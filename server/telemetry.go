@@ -49,7 +49,9 @@ func (all *metrics) responses() responsesTelemetry {
 	for _, m := range all.routes {
 		m.byStatus.Range(func(status, counted any) bool {
 			a := counted.(*statusCounts)
-			key, n := m.route.method+" "+m.route.path, a.count.Load()
+			// Programs look routes up by the paths of Qdrant's API description.
+			path := strings.Replace(m.route.path, "/collections/{name}", "/collections/{collection_name}", 1)
+			key, n := m.route.method+" "+path, a.count.Load()
 			if out.Responses[key] == nil {
 				out.Responses[key] = map[string]statusTelemetry{}
 			}

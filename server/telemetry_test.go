@@ -37,7 +37,8 @@ func TestTelemetry(t *testing.T) {
 	same("collections of level 0", keys(least["collections"]), "number_of_collections")
 	same("app of level 0", keys(least["app"]), "jwt_rbac name startup version")
 	rest := least["requests"].(map[string]any)["rest"].(map[string]any)["responses"].(map[string]any)
-	for route, status := range map[string]string{"PUT /collections/{name}/points": "200", "GET /collections/{name}": "404"} {
+	for route, status := range map[string]string{"PUT /collections/{collection_name}/points": "200",
+		"GET /collections/{collection_name}": "404"} {
 		same("answers of "+route, keys(rest[route]), status)
 		counted := rest[route].(map[string]any)[status].(map[string]any)
 		if counted["count"] != 1.0 || !strings.HasPrefix(counted["last_responded"].(string), "20") {
