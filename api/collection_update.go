@@ -23,9 +23,14 @@ func UpdateConfig(c CollectionConfig, u CollectionUpdate) (CollectionConfig, err
 	if len(u.StrictMode) > 0 {
 		strict := StrictMode{}
 		if c.StrictMode != nil {
-			strict = *c.StrictMode
-			// Decoding adds to these maps, and the old configuration must not change.
-			strict.Multivector, strict.Sparse = maps.Clone(strict.Multivector), maps.Clone(strict.Sparse)
+			// Decoding writes through pointers and into maps, and the old configuration must not change.
+			old, err := json.Marshal(c.StrictMode)
+			if err == nil {
+				err = json.Unmarshal(old, &strict)
+			}
+			if err != nil {
+				return c, err
+			}
 		}
 		if err := json.Unmarshal(u.StrictMode, &strict); err != nil {
 			return c, Errorf(KindInvalid, "strict_mode_config: %v", err)
