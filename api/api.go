@@ -24,18 +24,19 @@ const Version = "0.1.0"
 // Limits that hold for every request, over every protocol. They are checked before anything is
 // changed.
 const (
-	MaxDimension          = 65536  // components of one vector
-	MaxCollectionNameSize = 255    // characters
-	MaxBatchPoints        = 10_000 // points changed in one commit; longer operations are applied in parts
-	MaxEf                 = 10_000 // candidates that a search keeps at a time
-	MaxOversampling       = 1_000  // candidates per hit that are compared again at full precision
+	MaxDimension          = 65536   // components of one vector
+	MaxCollectionNameSize = 255     // characters
+	MaxBatchPoints        = 10_000  // points changed in one commit; longer operations are applied in parts
+	MaxBatchQueries       = 10_000  // queries in one batch
+	MaxEf                 = 100_000 // candidates that a search keeps at a time
+	MaxOversampling       = 100_000 // candidates per hit that are compared again at full precision
 	MaxPayloadBytes       = 16 << 20
 	MaxPayloadDepth       = 128 // nested brackets in one payload
-	MaxFilterDepth        = 32
-	MaxFilterConditions   = 1_000    // in the whole filter; members of has_id and match lists are not counted
-	MaxFilterListLength   = 100_000  // members of one has_id, any or except
+	MaxFilterDepth        = 64
+	MaxFilterConditions   = 10_000   // in the whole filter; members of has_id and match lists are not counted
+	MaxFilterListLength   = 1 << 20  // members of one has_id, any or except
 	MaxMatchTextBytes     = 16 << 10 // of one text, text_any, phrase or prefix
-	MaxPolygonPoints      = 10_000   // of all rings of one polygon
+	MaxPolygonPoints      = 100_000  // of all rings of one polygon
 	MaxShards             = 64       // of one collection
 
 	// DiskReserve is how many bytes writes leave free on the disk, so that deletes, flushes and

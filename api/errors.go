@@ -113,6 +113,13 @@ const CodeDocumentsIncomplete Code = "documents_incomplete"
 // words.
 const CodeNothingToEmbed Code = "nothing_to_embed"
 
+// CodeRateLimited means that earlier requests have used up a rate limit of the collection.
+const CodeRateLimited Code = "rate_limited"
+
+// CodeLargerThanRate means that a single request costs more than a rate limit of the collection
+// allows in a minute. Repeating it does not help.
+const CodeLargerThanRate Code = "larger_than_rate"
+
 // CodeUpgrade means that all nodes of the cluster must be upgraded before this can be done.
 const CodeUpgrade Code = "upgrade_first"
 

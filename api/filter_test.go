@@ -117,8 +117,8 @@ func TestFilterRefuses(t *testing.T) {
 		`{"slice":{"total":4294967296,"index":0}}`, `{"min_should":{"conditions":[]}}`,
 		`{"min_should":{"min_count":1}}`, `{"min_should":{"min_count":1,"conditions":[],"max":2}}`,
 		many(`{}`, MaxFilterConditions+1),
-		strings.Repeat(`{"must":[`, 40) + strings.Repeat(`]}`, 40),
-		strings.Repeat(`{"nested":{"key":"a","filter":{"must":[`, 32) + strings.Repeat(`]}}}`, 32),
+		strings.Repeat(`{"must":[`, MaxFilterDepth) + strings.Repeat(`]}`, MaxFilterDepth),
+		strings.Repeat(`{"nested":{"key":"a","filter":{"must":[`, MaxFilterDepth) + strings.Repeat(`]}}}`, MaxFilterDepth),
 	} {
 		f(condition, KindInvalid)
 	}
@@ -396,12 +396,12 @@ func ExampleParseFilter() {
 // TestFilterListMemory checks that a list that is too long is refused before its values are
 // allocated.
 func TestFilterListMemory(t *testing.T) {
-	ids := []byte(`{"must":[{"has_id":[` + strings.Repeat("1,", 500_000) + `1]}]}`)
+	ids := []byte(`{"must":[{"has_id":[` + strings.Repeat("1,", MaxFilterListLength) + `1]}]}`)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	_, err := ParseFilter(ids)
 	runtime.ReadMemStats(&after)
-	if err == nil || !strings.Contains(err.Error(), "has_id: 500001 values, at most 100000") {
+	if err == nil || !strings.Contains(err.Error(), "has_id: 1048577 values, at most 1048576") {
 		t.Errorf("error %v", err)
 	}
 	// The text is read through buffers that double in size, and is kept once.

@@ -70,8 +70,8 @@ type ShardQuery struct {
 // MaxPrefetchDepth is how deep prefetches may nest. MaxPrefetches is how many a query may have in
 // total.
 const (
-	MaxPrefetchDepth = 8
-	MaxPrefetches    = 64
+	MaxPrefetchDepth = 64
+	MaxPrefetches    = 1_000
 )
 
 // Example is a vector to compare with: either the vector of a point, or the given one.
@@ -117,7 +117,7 @@ type Recommend struct {
 }
 
 // MaxExamples is the maximum number of examples in one query, and of pairs in one context.
-const MaxExamples = 1_000
+const MaxExamples = 10_000
 
 // RecommendStrategy says how the similarities to the examples make up a score. AverageVector uses
 // the collection's score. For the other strategies, the similarity is the dot product, the negated
@@ -170,9 +170,13 @@ const ContextMargin = 0x1p-23
 // similarities to the two examples. Similarities are as for RecommendStrategy.
 type Feedback struct {
 	Target   Example
-	Examples []RatedExample // from 1 to MaxExamples
+	Examples []RatedExample // from 1 to MaxRatedExamples
 	A, B, C  float32        // B must not be negative
 }
+
+// MaxRatedExamples is the maximum number of examples in a Feedback. It is lower than MaxExamples,
+// because every pair of them counts.
+const MaxRatedExamples = 1_000
 
 // RatedExample is an example with its rating. Higher is more relevant.
 type RatedExample struct {
@@ -232,7 +236,7 @@ const (
 // largest.
 const (
 	DefaultRankConstant = 2
-	MaxRankConstant     = 1_000_000
+	MaxRankConstant     = MaxLimit
 )
 
 // Formula scores points by an expression. Defaults has JSON values for payload paths and scores
@@ -267,7 +271,7 @@ const (
 )
 
 // MaxExpressions is the maximum number of nodes in a formula. A condition counts as one.
-const MaxExpressions = 1_000
+const MaxExpressions = 10_000
 
 // ExpressionKind says what a node of a formula computes.
 type ExpressionKind uint8
@@ -352,7 +356,7 @@ type Matrix struct {
 const (
 	DefaultMatrixSample = 10
 	DefaultMatrixLimit  = 3
-	MaxMatrixSample     = 1_000
+	MaxMatrixSample     = 10_000
 )
 
 // MatrixRow has the neighbors of one point, the nearest first. Their Records have only an id.

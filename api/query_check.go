@@ -130,8 +130,8 @@ func (f *Feedback) check(at string) error {
 	switch {
 	case len(f.Examples) == 0:
 		return Errorf(KindUnprocessable, "%s.feedback: feedback elements must be non-empty", at)
-	case len(f.Examples) > MaxExamples:
-		return tooMany(at+".feedback", len(f.Examples), MaxExamples)
+	case len(f.Examples) > MaxRatedExamples:
+		return tooMany(at+".feedback", len(f.Examples), MaxRatedExamples)
 	case !finite(f.A) || !finite(f.B) || !finite(f.C):
 		return Errorf(KindUnprocessable, "%s.strategy.naive: a, b and c must be finite numbers", at)
 	case f.B < 0:

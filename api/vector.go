@@ -199,9 +199,9 @@ func (v *VectorsParams) UnmarshalJSON(b []byte) error {
 const (
 	MaxVectorNames      = 256     // dense and sparse together
 	MaxVectorNameSize   = 200     // bytes
-	MaxMultiVectorRows  = 4096    // rows of one multivector
-	MaxMultiVectorBytes = 1 << 20 // bytes of all rows of one multivector, as float32
-	MaxSparseComponents = 65536   // of one sparse vector
+	MaxMultiVectorRows  = 8192    // rows of one multivector
+	MaxMultiVectorBytes = 4 << 20 // bytes of all rows of one multivector, as float32
+	MaxSparseComponents = 1 << 20 // of one sparse vector
 	MaxDocumentBytes    = 1 << 20
 )
 

@@ -257,7 +257,7 @@ func retryable(err error) bool {
 	case 0:
 		return !errors.Is(err, errResponse)
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
-		return true
+		return CodeOf(err) != api.CodeLargerThanRate
 	}
 	return false
 }

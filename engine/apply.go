@@ -376,6 +376,11 @@ func (a *Applier) dropNewerSettings(config *api.CollectionConfig) {
 	if a.db.Version() < shardKeyVersion {
 		config.Params.ShardingMethod = ""
 	}
+	if config.StrictMode != nil && a.db.Version() < tenantVersion {
+		strict := *config.StrictMode
+		strict.RequireTenantFilter, strict.MaxResidentMemoryPercent = nil, nil
+		config.StrictMode = &strict
+	}
 	if a.db.Version() < modelVersion {
 		config.Params.Vectors = maps.Clone(config.Params.Vectors)
 		for name, v := range config.Params.Vectors {

@@ -17,6 +17,9 @@ func (co *Coordinator) CreateCollection(ctx context.Context, name string, config
 	if err := checkCollection(name, &config); err != nil {
 		return err
 	}
+	if err := co.db.version.requireStrictMode(config.StrictMode); err != nil {
+		return err
+	}
 	models := config.Models()
 	if err := config.SetModels(models); err != nil {
 		return err
@@ -55,6 +58,12 @@ func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.
 	var graph api.HNSWConfig
 	if json.Unmarshal(u.HNSW, &graph) == nil && graph.PayloadM > 0 { // Apply refuses invalid JSON
 		if err := co.db.version.require(payloadMVersion); err != nil {
+			return err
+		}
+	}
+	var strict api.StrictMode
+	if json.Unmarshal(u.StrictMode, &strict) == nil {
+		if err := co.db.version.requireStrictMode(&strict); err != nil {
 			return err
 		}
 	}

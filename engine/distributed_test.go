@@ -1053,7 +1053,7 @@ func TestDistributedLimits(t *testing.T) {
 		_, err := co.Write(ctx, "c", []api.Operation{pointsTo(n)}, api.WriteOptions{})
 		return err
 	}
-	limit(`{"enabled":true,"max_points_count":32,"max_query_limit":3,"read_rate_limit":2}`)
+	limit(`{"enabled":true,"max_points_count":32,"max_query_limit":3,"read_rate_limit":4}`)
 	if err := upsert(32); err != nil {
 		t.Errorf("as many points as there may be: %v", err)
 	}
@@ -1069,7 +1069,7 @@ func TestDistributedLimits(t *testing.T) {
 	if _, err := co.Search(ctx, "c", q); api.KindOf(err) != api.KindOverloaded {
 		t.Errorf("the third request in a minute: %v", err)
 	}
-	limit(`{"max_collection_payload_size_bytes":10}`)
+	limit(`{"max_points_count":99,"max_collection_payload_size_bytes":10}`)
 	if err := upsert(1); api.KindOf(err) != api.KindLimited {
 		t.Errorf("a write to a collection that is full: %v", err)
 	}

@@ -113,7 +113,11 @@ func (co *Coordinator) forgetMemories(ctx context.Context, name string, s api.Me
 	if err != nil {
 		return 0, err
 	}
-	if err := co.checkStrictWrite(ctx, col, []api.Operation{{Kind: api.OpDelete, Filter: f}}); err != nil {
+	op := api.Operation{Kind: api.OpDelete, Filter: f, IDs: s.IDs}
+	if err := co.db.version.requireSizes(op); err != nil {
+		return 0, err
+	}
+	if err := co.checkStrictWrite(ctx, col, []api.Operation{op}); err != nil {
 		return 0, err
 	}
 	return co.fanout.writeTo(col, "", 0).Forget(ctx, s, f)

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/machine"
 )
 
 // Process is what the DBs of one process share: the memory limit and the metrics. A member of a
@@ -20,9 +21,10 @@ type Process struct {
 	// be the same for all replicas.
 	CommandBytes int
 
-	memoryLimit int64 // bytes; 0: none
-	metrics     *metrics
-	indexes     *vectorindex.Metrics
+	memoryLimit   int64                 // bytes; 0: none
+	machineMemory func() (int64, error) // machine.Memory, except in tests
+	metrics       *metrics
+	indexes       *vectorindex.Metrics
 
 	mu sync.RWMutex // guards dbs, and is held while a method uses the DBs
 	// dbs are the open DBs. The node's main DB comes first, because it opens first and closes last.
@@ -35,7 +37,8 @@ type Process struct {
 // NewProcess returns a process without DBs. memoryLimit is in bytes; 0 means no limit. The metrics
 // are registered with registry, unless it is nil.
 func NewProcess(memoryLimit int64, registry prometheus.Registerer) *Process {
-	p := &Process{CommandBytes: api.MaxCommandBytes, memoryLimit: memoryLimit, past: vectorindex.NewHotSet(0)}
+	p := &Process{CommandBytes: api.MaxCommandBytes, memoryLimit: memoryLimit, machineMemory: machine.Memory,
+		past: vectorindex.NewHotSet(0)}
 	p.metrics = newMetrics(p, registry)
 	p.indexes = vectorindex.NewMetrics(registry, p.eachHotSet, p.eachIndex)
 	return p

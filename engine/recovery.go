@@ -131,6 +131,11 @@ func (r *recovery) check(ctx context.Context, checksum string) error {
 	if head.Version < UntrustedVersion { // the snapshots of a ledger have the lowest supported version
 		return api.Errorf(api.KindUnsupported, "snapshot: %v", errTooOld(max(head.Version, 1)))
 	}
+	if r.db.replicated { // all nodes must be able to read the points and the settings
+		if err := r.db.version.require(head.Version); err != nil {
+			return err
+		}
+	}
 	if r.name == "" && !head.Node {
 		return api.Errorf(api.KindInvalid,
 			"the snapshot contains a single collection, expected the snapshot of a node")

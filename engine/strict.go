@@ -3,85 +3,143 @@ package engine
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
-	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/reqctx"
 )
+
+// From tenantVersion on, strict mode keeps RequireTenantFilter and MaxResidentMemoryPercent.
+const tenantVersion = 12
+
+// requireStrictMode returns an error unless all nodes know the settings in m, which may be nil.
+func (g *versionGate) requireStrictMode(m *api.StrictMode) error {
+	if m == nil || m.RequireTenantFilter == nil && m.MaxResidentMemoryPercent == nil {
+		return nil
+	}
+	return g.require(tenantVersion)
+}
 
 // checkStrictWrite checks the operations of a write against the collection's strict limits, if it
 // has any.
 func (co *Coordinator) checkStrictWrite(ctx context.Context, c *catalog.Collection, ops []api.Operation) error {
 	limits := c.Strict()
-	m := limits.Mode()
-	if m == nil {
+	if limits.Mode() == nil {
 		return nil
 	}
 	if err := limits.Timeout(ctx); err != nil {
 		return err
 	}
-	grows, written := false, 0
 	for i := range ops {
-		op := &ops[i]
-		err := limits.Operation(op)
-		if err == nil && op.Kind == api.OpUpsert && m.MaxPointsCount != nil {
-			err = co.checkPointsCount(ctx, c, op.Points, *m.MaxPointsCount)
-		}
-		if err != nil {
-			return err
-		}
-		written += max(len(op.Points), len(op.IDs), 1)
-		switch op.Kind {
-		case api.OpUpsert, api.OpUpdateVectors, api.OpSetPayload, api.OpOverwritePayload:
-			grows = true
-		}
-	}
-	if grows {
-		if err := co.checkSizes(ctx, c, m); err != nil {
+		if err := limits.Operation(&ops[i]); err != nil {
 			return err
 		}
 	}
-	return co.catalog.Rates.Write(c.ID, limits, written)
-}
-
-// checkPointsCount checks the limit on the number of points. At first it assumes that all given
-// points are new. If that exceeds the limit, it looks up which of them already exist.
-func (co *Coordinator) checkPointsCount(ctx context.Context, c *catalog.Collection, points []api.Point, limit int64) error {
 	ctx = reqctx.RequireShards(ctx)
-	of := co.fanout.reader.Of(c)
-	count, err := co.fanout.reader.Of(c.Whole()).Count(ctx, of.Request(nil))
-	if count += len(points); err != nil || int64(count) <= limit {
+	if err := co.checkGrowth(ctx, c, ops); err != nil {
 		return err
 	}
-	ids := make([]api.PointID, len(points))
-	for i := range points {
-		ids[i] = points[i].ID
-	}
-	err = of.Each(ctx, of.Request(nil), ids, api.Selection{}, func(shard.Point) error {
-		count--
-		return nil
-	})
-	return cmp.Or(err, catalog.Exceeded(int64(count), &limit, "points", "max_points_count"))
+	return co.chargeWrite(ctx, c, ops)
 }
 
-// checkSizes returns an error if the collection has reached one of its size limits.
-func (co *Coordinator) checkSizes(ctx context.Context, c *catalog.Collection, m *api.StrictMode) error {
-	if m.MaxVectorSizeBytes == nil && m.MaxPayloadSizeBytes == nil {
+// withoutRateCode removes CodeLargerThanRate from an error, so that its status is not 429. Agents
+// repeat every request with that status, and this request can never succeed.
+func withoutRateCode(err error) error {
+	if api.CodeOf(err) == api.CodeLargerThanRate {
+		return api.Errorf(api.KindLimited, "%v", err)
+	}
+	return err
+}
+
+// checkGrowth returns an error if the operations add data although a limit on sizes is reached. The
+// write that reaches a limit may exceed it.
+func (co *Coordinator) checkGrowth(ctx context.Context, c *catalog.Collection, ops []api.Operation) error {
+	has := func(kinds ...api.OperationKind) bool {
+		return slices.ContainsFunc(ops, func(op api.Operation) bool { return slices.Contains(kinds, op.Kind) })
+	}
+	m := c.Strict().Mode()
+	var points, vectors *int64
+	if has(api.OpUpsert, api.OpUpdateVectors) {
+		points, vectors = m.MaxPointsCount, m.MaxVectorSizeBytes
+	} else if !has(api.OpSetPayload, api.OpOverwritePayload) {
 		return nil
+	}
+	if err := co.checkMemory(c); err != nil || cmp.Or(points, vectors, m.MaxPayloadSizeBytes) == nil {
+		return err
+	}
+	var info api.CollectionInfo
+	if err := co.fanout.reader.Of(c.Whole()).AddInfo(ctx, &info); err != nil {
+		return err
 	}
 	reached := func(size int64, limit *int64, what, setting string) error {
 		if limit == nil || size < *limit {
 			return nil
 		}
-		return api.Errorf(api.KindLimited,
-			"Max %s storage size limit of %d bytes reached, there are %d: the collection's %s forbids more",
+		return api.Errorf(api.KindLimited, "Max %s limit of %d reached! The collection has %d, and its %s forbids more",
 			what, *limit, size, setting)
 	}
-	var info api.CollectionInfo
-	if err := co.fanout.reader.Of(c.Whole()).AddInfo(reqctx.RequireShards(ctx), &info); err != nil {
+	return cmp.Or(reached(info.VectorBytes, vectors, "vector storage size", "max_collection_vector_size_bytes"),
+		reached(info.PayloadBytes, m.MaxPayloadSizeBytes, "payload storage size", "max_collection_payload_size_bytes"),
+		reached(int64(info.Points), points, "points count", "max_points_count"))
+}
+
+// checkMemory returns an error if this process uses too much memory for the collection to grow.
+func (co *Coordinator) checkMemory(c *catalog.Collection) error {
+	m := c.Strict().Mode()
+	if m == nil || m.MaxResidentMemoryPercent == nil {
+		return nil
+	}
+	total, err := co.db.process.machineMemory()
+	if err != nil {
+		return api.Errorf(api.KindUnsupported,
+			"the collection has max_resident_memory_percent, but the size of the machine's memory is unknown: %v", err)
+	}
+	used := int(100 * co.db.process.Memory() / total)
+	if used < *m.MaxResidentMemoryPercent {
+		return nil
+	}
+	return api.Errorf(api.KindLimited,
+		"Resident memory usage is at %d%%, and the collection's max_resident_memory_percent is %d: delete data, or raise it",
+		used, *m.MaxResidentMemoryPercent)
+}
+
+// chargeWrite takes a token of the rate limit for each point that the operations write. A client
+// cannot split a write by filter, so its matches never cost more than the tokens of a minute.
+func (co *Coordinator) chargeWrite(ctx context.Context, c *catalog.Collection, ops []api.Operation) error {
+	perMinute := c.Strict().Mode().WriteRateLimit
+	if perMinute == nil {
+		return nil
+	}
+	known := 0
+	for i := range ops {
+		if op := &ops[i]; op.Filter == nil {
+			known += max(len(op.Points), len(op.IDs), 1)
+		} else {
+			known++
+		}
+	}
+	if err := co.catalog.Rates.Write(c, known, 0); err != nil { // first, because counting is work
 		return err
 	}
-	return cmp.Or(reached(info.VectorBytes, m.MaxVectorSizeBytes, "vector", "max_collection_vector_size_bytes"),
-		reached(info.PayloadBytes, m.MaxPayloadSizeBytes, "payload", "max_collection_payload_size_bytes"))
+	total := known
+	for i := range ops {
+		matches, err := co.matches(ctx, c, &ops[i])
+		if err != nil {
+			return err
+		}
+		total += max(matches-1, 0)
+	}
+	return co.catalog.Rates.Write(c, min(total, *perMinute), known)
+}
+
+// matches returns how many points the filter of an operation selects, or 0 if it has none.
+func (co *Coordinator) matches(ctx context.Context, c *catalog.Collection, op *api.Operation) (int, error) {
+	switch {
+	case op.Filter == nil:
+		return 0, nil
+	case len(op.IDs) > 0:
+		return len(op.IDs), nil
+	}
+	return co.fanout.reader.CountIn(ctx, c, op.Filter)
 }

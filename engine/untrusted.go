@@ -122,6 +122,9 @@ func (a *Applier) checkShard(collection, shard uint32, ids []api.PointID) error 
 }
 
 func (a *Applier) checkWrite(w *commands.Write) error {
+	if err := a.db.version.requireSizes(w.Operations...); err != nil {
+		return err
+	}
 	col := a.db.catalog.Get(w.Collection)
 	for i := range w.Operations {
 		op := &w.Operations[i]

@@ -87,8 +87,7 @@ func checkPoints(models schema.Models, c *catalog.Collection, op *api.Operation)
 	latest := make(map[api.PointID]int, len(op.Points)) // position of the last point with this id
 	for i, p := range op.Points {
 		if op.Kind == api.OpUpdateVectors && len(p.Vectors) == 0 {
-			return api.Errorf(api.KindUnprocessable,
-				"points[%d].vector: must specify vectors to update for point %s", i, p.ID)
+			return api.Errorf(api.KindUnprocessable, "points[%d].vector: must specify vectors to update for point", i)
 		}
 		latest[p.ID] = i
 		if err := takeTexts(models, c, p.Vectors); err != nil {

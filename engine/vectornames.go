@@ -45,6 +45,9 @@ func (co *Coordinator) CreateVectorName(ctx context.Context, name, vectorName st
 	if _, err := api.AddVectors(col.Config, vectorName, v); err != nil {
 		return api.UpdateResult{}, err
 	}
+	if err := co.checkMemory(col); err != nil {
+		return api.UpdateResult{}, err
+	}
 	if v.Dense != nil {
 		dense := *v.Dense
 		co.db.models.Choose(&dense)

@@ -58,6 +58,9 @@ func (co *Coordinator) write(ctx context.Context, name string, ops []api.Operati
 		if err := checkOperations(co.db.models, col, ops); err != nil {
 			return nil, err
 		}
+		if err := co.db.version.requireSizes(ops...); err != nil {
+			return nil, err
+		}
 		if err := co.checkStrictWrite(ctx, col, ops); err != nil {
 			return nil, err
 		}
@@ -106,7 +109,8 @@ func runWrite(ctx context.Context, w collectionWrite, models schema.Models, col 
 func (co *Coordinator) prepareUpsert(ctx context.Context, col *catalog.Collection, ops []api.Operation) error {
 	for _, step := range []func() error{
 		func() error { return checkOperation(co.db.models, col, &ops[0]) },
-		func() error { return co.checkStrictWrite(ctx, col, ops) },
+		func() error { return co.db.version.requireSizes(ops...) },
+		func() error { return withoutRateCode(co.checkStrictWrite(ctx, col, ops)) },
 		co.db.budget.Admit,
 		func() error { return waitForIndex(ctx, col, ops) },
 		func() (err error) { col, err = co.recordModels(ctx, col, ops); return err },

@@ -226,7 +226,7 @@ func TestQueries(t *testing.T) {
 	q.Lookup.Vector = &sparse
 	f(q, `Wrong vector kind: dense vector expected for vector name "", got a sparse vector`)
 	q.Lookup.Collection = "missing"
-	f(q, "Collection `missing` doesn't exist!")
+	f(q, "Collection missing not found")
 
 	f(api.Query{Limit: 2, Offset: 1}, "2:1 3:1")
 	q = fuse(api.Fusion{}, api.Query{Offset: 3})

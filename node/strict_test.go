@@ -179,7 +179,8 @@ func TestStrictMode(t *testing.T) {
 		return func() error { return write(points(first, n, payload)) }
 	}
 	check(`{"upsert_max_batchsize":3}`, upserted(0, 3, ``), upserted(0, 4, ``), "4 > 3", "upsert")
-	check(`{"max_points_count":6}`, upserted(0, 6, ``), upserted(1, 6, ``), "7 > 6", "max_points_count")
+	check(`{"max_points_count":6}`, upserted(0, 6, ``), upserted(0, 1, ``), "Max points count limit of 6 reached!",
+		"max_points_count")
 	batch := func(n int) func() error {
 		return func() error {
 			queries := make([]api.Query, n)
@@ -214,7 +215,7 @@ func TestStrictMode(t *testing.T) {
 			_, err = db.DeleteFieldIndex(background, "c", "q")
 		}
 		return err
-	}, "4 > 3", "max_payload_index_count")
+	}, "payload indices (3)", "max_payload_index_count")
 	vectors := func(name string, v api.Vector) func() error {
 		return func() error {
 			return write(api.Operation{Kind: api.OpUpdateVectors,
@@ -226,9 +227,9 @@ func TestStrictMode(t *testing.T) {
 		return api.Vector{Kind: api.MultiVector, Rows: rows, Values: make([]float32, 2*rows)}
 	}
 	check(`{"multivector_config":{"multi":{"max_vectors":2}}}`, vectors("multi", multi(2)),
-		vectors("multi", multi(3)), "3 > 2", "max_vectors")
+		vectors("multi", multi(3)), "limit of 2 vectors, but 3", "max_vectors")
 	check(`{"sparse_config":{"sparse":{"max_length":2}}}`, vectors("sparse", api.Sparse([]uint32{1, 2}, []float32{1, 1})),
-		vectors("sparse", api.Sparse([]uint32{1, 2, 3}, []float32{1, 1, 1})), "3 > 2", "max_length")
+		vectors("sparse", api.Sparse([]uint32{1, 2, 3}, []float32{1, 1, 1})), "limit of 2 indices, but 3", "max_length")
 	// Five points have 40 bytes of vectors and 75 bytes of payloads.
 	check(`{"max_collection_vector_size_bytes":41}`, upserted(5, 1, ``), upserted(6, 1, ``), "41", "48",
 		"max_collection_vector_size_bytes")
@@ -238,14 +239,14 @@ func TestStrictMode(t *testing.T) {
 		_, err := db.Write(background, "c", []api.Operation{points(0, 1, ``), points(1, 1, ``),
 			points(2, 1, ``)}, api.WriteOptions{})
 		return err
-	}, "3 operations", "write_rate_limit", "2")
+	}, "3 tokens", "write_rate_limit", "2")
 	check(`{"write_rate_limit":7}`, upserted(1, 2, ``), upserted(0, 8, ``),
-		"8 operations or points", "write_rate_limit")
+		"8 tokens", "write_rate_limit")
 	check(`{"read_rate_limit":2}`, query(api.Query{}), func() error {
 		_, err := db.Retrieve(background, "c", []api.PointID{api.NumberID(1), api.NumberID(2),
 			api.NumberID(3)}, api.Selection{})
 		return err
-	}, "3 operations or points", "read_rate_limit")
+	}, "3 tokens", "read_rate_limit")
 
 	// A request that is refused only because of earlier ones may be repeated later.
 	for _, limit := range []string{"read", "write"} {

@@ -46,6 +46,8 @@ func statusOf(err error) (status int, text string) {
 		return fasthttp.StatusGone, text
 	case api.CodeQueueFull:
 		return fasthttp.StatusTooManyRequests, "Too many requests: " + text
+	case api.CodeRateLimited, api.CodeLargerThanRate:
+		return fasthttp.StatusTooManyRequests, "Rate limiting exceeded: " + text
 	}
 	switch api.KindOf(err) {
 	case api.KindInvalid:
@@ -142,7 +144,9 @@ func (s *Server) writeError(r *request, err error) {
 		s.log.Error("request failed", "method", string(r.http.Method()), "path", string(r.http.Path()), "error", err)
 	case fasthttp.StatusTooManyRequests:
 		s.metrics.rejected.WithLabelValues(reasonOverloaded).Inc()
-		response.Header.Set(fasthttp.HeaderRetryAfter, retryAfter(err))
+		if api.CodeOf(err) != api.CodeLargerThanRate { // clients repeat a request if it has this header
+			response.Header.Set(fasthttp.HeaderRetryAfter, retryAfter(err))
+		}
 	case fasthttp.StatusServiceUnavailable:
 		response.Header.Set(fasthttp.HeaderRetryAfter, retryAfter(err))
 	case fasthttp.StatusRequestEntityTooLarge:

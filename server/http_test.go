@@ -69,6 +69,8 @@ func TestStatusOfEveryKind(t *testing.T) {
 	f(api.Errorf(api.KindExists, "a"), 409, "Wrong input: a")
 	f(api.Errorf(api.KindTooLarge, "a"), 413, "Bad request: a")
 	f(api.Errorf(api.KindOverloaded, "a"), 429, "Too many requests: a")
+	f(api.Refuse(api.KindOverloaded, api.CodeRateLimited, "a"), 429, "Rate limiting exceeded: a")
+	f(api.Refuse(api.KindLimited, api.CodeLargerThanRate, "a"), 429, "Rate limiting exceeded: a")
 	f(api.Errorf(api.KindNoMemory, "a"), 507, "Insufficient memory: a")
 	f(api.Errorf(api.KindNoSpace, "a"), 507, "Insufficient storage: a")
 	f(api.Errorf(api.KindTimeout, "a"), 408, "Timeout: a")

@@ -81,7 +81,7 @@ func TestGroups(t *testing.T) {
 	f(400, "POST", c+"/query/groups", `{"query":[1,0],"group_by":"doc","with_lookup":{}}`,
 		"Format error in JSON body: with_lookup: missing field `collection`")
 	f(404, "POST", c+"/query/groups", `{"query":[1,0],"group_by":"none","with_lookup":"nowhere"}`,
-		"Not found: Collection `nowhere` doesn't exist!")
+		"Not found: Collection nowhere not found")
 	f(422, "POST", c+"/query/groups", `{"query":[1,0],"group_by":""}`,
 		"Validation error in JSON body: [group_by: is empty]")
 	f(422, "POST", c+"/query/groups", `{"query":[1,0],"group_by":"doc","group_size":0}`,
@@ -123,7 +123,7 @@ func TestLegacyRoutes(t *testing.T) {
 	f(400, "POST", c+"/recommend", `{"negative":[1],"limit":1}`,
 		"Wrong input: query.recommend.positive: At least one positive vector ID required with this strategy")
 	f(404, "POST", c+"/recommend", `{"positive":[1],"limit":1,"lookup_from":{"collection":"nowhere"}}`,
-		"Not found: Collection `nowhere` doesn't exist!")
+		"Not found: Collection nowhere not found")
 }
 
 func TestFacet(t *testing.T) {
@@ -200,7 +200,7 @@ func TestMatrix(t *testing.T) {
 	h.ok("POST", c+"/pairs", `{"filter":{"must":{"has_id":[]}}}`, `{"pairs":[]}`)
 	f := h.refused
 	f(422, "POST", c+"/pairs", `{"sample":1}`,
-		"Validation error in JSON body: [sample: value 1 invalid, must be from 2 to 1000]")
+		"Validation error in JSON body: [sample: value 1 invalid, must be from 2 to 10000]")
 	f(422, "POST", c+"/offsets", `{"limit":0}`,
 		"Validation error in JSON body: [limit: value 0 invalid, must be 1 or larger]")
 	f(400, "POST", c+"/pairs", `{"using":"other"}`, "Wrong input: "+api.NoVectorName("other").Error())

@@ -369,7 +369,7 @@ func TestErrors(t *testing.T) {
 		"Format error in JSON body: points[0].vector: expected an array of numbers, got 7")
 	f(400, "PUT", c, `{"points":[{"id":2}]}`, "Format error in JSON body: missing field `points[0].vector`")
 	f(422, "PUT", c, `{"points":[{"id":2,"vector":[]}]}`,
-		"Validation error in JSON body: [points[0].vector: the vector is empty]")
+		"Validation error in JSON body: [points[0].vector: dense vector must not be empty]")
 	f(422, "PUT", c, `{"points":[{"id":2,"vector":[`+strings.Repeat("0,", 65536)+`0]}]}`,
 		"Validation error in JSON body: [points[0].vector: 65537 components, at most 65536 are accepted]")
 	f(400, "PUT", c, `{"points":[{"id":2,"vector":{"a":[1,2]}}]}`, "Wrong input: Not existing vector name error: a")
@@ -378,7 +378,7 @@ func TestErrors(t *testing.T) {
 	f(400, "PUT", c, `{"points":[{"id":2,"vector":[[1,2]]}]}`,
 		`Wrong input: Wrong vector kind: dense vector expected for vector name "", got a multivector`)
 	f(422, "PUT", c, `{"points":[{"id":2,"vector":[[1,2],[1]]}]}`,
-		`Validation error in JSON body: [points[0].vector: rows of a multivector must have the same length, row 1 has 1, those before it 2]`)
+		`Validation error in JSON body: [points[0].vector: all vectors must have the same dimension, but row 1 of the multivector has 1 and those before it 2]`)
 	f(400, "PUT", c, `{"points":[{"id":2,"vector":{"indices":[1],"values":[1]}}]}`,
 		`Wrong input: Wrong vector kind: dense vector expected for vector name "", got a sparse vector`)
 	f(422, "PUT", c, `{"points":[{"id":2,"vector":{"s":{"indices":[1,2],"values":[1]}}}]}`,
@@ -400,7 +400,7 @@ func TestErrors(t *testing.T) {
 
 	// Ids.
 	f(422, "PUT", c+"/vectors", `{"points":[{"id":1,"vector":{}}]}`,
-		"Validation error in JSON body: [points[0].vector: must specify vectors to update for point 1]")
+		"Validation error in JSON body: [points[0].vector: must specify vectors to update for point]")
 	f(400, "PUT", c, `{"points":[{"vector":[1,2]}]}`, "Format error in JSON body: missing field `points[0].id`")
 	for _, id := range []string{"18446744073709551616", "-1", "1.5", "1e3", `"123"`, `"550e8400"`} {
 		shown := strings.Trim(id, `"`)
@@ -476,11 +476,11 @@ func TestErrors(t *testing.T) {
 	f(400, "POST", c+"/query", `{"query":[1,2],"limit":"x"}`,
 		"Format error in JSON body: limit: expected a non-negative integer, got a string")
 	f(422, "POST", c+"/query", `{"query":[1,2],"params":{"quantization":{"oversampling":0.5}}}`,
-		"Validation error in JSON body: [params.quantization.oversampling: value 0.5 invalid, must be from 1 to 1000]")
-	f(422, "POST", c+"/query", `{"query":[1,2],"params":{"quantization":{"oversampling":1001}}}`,
-		"Validation error in JSON body: [params.quantization.oversampling: value 1001 invalid, must be from 1 to 1000]")
+		"Validation error in JSON body: [params.quantization.oversampling: value 0.5 invalid, must be from 1 to 100000]")
+	f(422, "POST", c+"/query", `{"query":[1,2],"params":{"quantization":{"oversampling":100001}}}`,
+		"Validation error in JSON body: [params.quantization.oversampling: value 100001 invalid, must be from 1 to 100000]")
 	f(422, "POST", c+"/query", `{"query":[1,2],"params":{"hnsw_ef":0}}`,
-		"Validation error in JSON body: [params.hnsw_ef: value 0 invalid, must be from 1 to 10000]")
+		"Validation error in JSON body: [params.hnsw_ef: value 0 invalid, must be from 1 to 100000]")
 	f(400, "POST", c+"/query", `{"query":[1,2],"params":{"exact":1}}`,
 		"Format error in JSON body: params.exact: expected true or false, got a number")
 	f(400, "POST", c+"/query", `{"query":[1,2],"using":"image"}`, "Wrong input: Not existing vector name error: image")
@@ -510,8 +510,8 @@ func TestErrors(t *testing.T) {
 	q(400, `{"recommend":{"positive":[1],"strategy":"worst"}}`,
 		"Format error in JSON body: query: recommend.strategy: expected average_vector, best_score or sum_scores, got worst")
 	q(404, `{"recommend":{"positive":[77]}}`, "Not found: No point with id 77 found")
-	q(422, `{"recommend":{"positive":[`+strings.Repeat("1,", 1000)+`1]}}`,
-		"Validation error in JSON body: [query.recommend: 1001 elements, at most 1000 are accepted]")
+	q(422, `{"recommend":{"positive":[`+strings.Repeat("1,", 9999)+`1],"negative":[1]}}`,
+		"Validation error in JSON body: [query.recommend: 10001 elements, at most 10000 are accepted]")
 	q(400, `{"discover":{"context":[]}}`, "Format error in JSON body: query: missing field `discover.target`")
 	q(400, `{"discover":{"target":1,"context":{"positive":1}}}`,
 		"Format error in JSON body: query: missing field `discover.context[0].negative`")
@@ -522,7 +522,7 @@ func TestErrors(t *testing.T) {
 	q(400, `{"fusion":"rrf"}`, "Wrong input: query.fusion: needs prefetch")
 	q(400, `{"fusion":"sum"},"prefetch":{}`, "Format error in JSON body: query: fusion: expected rrf or dbsf, got sum")
 	q(400, `{"fusion":"dbsf"},"prefetch":{},"using":"x"`, `Wrong input: using: "x" cannot be given with a fusion`)
-	q(422, `{"rrf":{"k":0}},"prefetch":{}`, "Validation error in JSON body: [query: rrf.k: value 0 invalid, must be from 1 to 1000000]")
+	q(422, `{"rrf":{"k":0}},"prefetch":{}`, "Validation error in JSON body: [query: rrf.k: value 0 invalid, must be from 1 to 2147483647]")
 	q(400, `{"rrf":{"weights":[1,2]}},"prefetch":{}`, "Wrong input: query.rrf.weights: 2 weights for 1 prefetches")
 	q(422, `{"rrf":{"weights":[-1]}},"prefetch":{}`,
 		"Validation error in JSON body: [query.rrf.weights[0]: value -1 invalid, must be a finite number from 0]")
@@ -552,20 +552,20 @@ func TestErrors(t *testing.T) {
 	formula(400, `{"sum":[1],"mult":[2]}`, "Format error in JSON body: query: formula: expected one operation, got {\"sum\":[1],\"mult\":[2]}")
 	formula(422, strings.Repeat(`{"neg":`, 200)+`1`+strings.Repeat(`}`, 200),
 		"Validation error in JSON body: [query: formula: nested 200 deep, at most 128 are accepted]")
-	formula(422, `{"sum":[`+strings.Repeat(`{"neg":1},`, 500)+`1]}`,
-		"Validation error in JSON body: [query.formula: more than 1000 expressions]")
+	formula(422, `{"sum":[`+strings.Repeat(`{"neg":1},`, 5000)+`1]}`,
+		"Validation error in JSON body: [query.formula: more than 10000 expressions]")
 	f(400, "POST", c+"/query", `{"prefetch":{"query":[1,2]}}`, "Wrong input: query: needed to rank what was prefetched")
 	f(400, "POST", c+"/query", `{"query":[1,2],"prefetch":[{"prefetch":[{}]}]}`,
 		"Wrong input: prefetch[0].query: needed to rank what was prefetched")
 	f(422, "POST", c+"/query", `{"query":[1,2],"prefetch":[{},{"limit":0}]}`,
 		"Validation error in JSON body: [prefetch[1].limit: value 0 invalid, must be 1 or larger]")
-	f(422, "POST", c+"/query", `{"query":1,"prefetch":[`+strings.Repeat("{},", 64)+`{}]}`,
-		"Validation error in JSON body: [prefetch: more than 64 prefetches]")
-	deep := strings.Repeat(`{"query":1,"prefetch":`, 9) + `{}` + strings.Repeat(`}`, 9)
-	f(422, "POST", c+"/query", deep, "Validation error in JSON body: ["+strings.Repeat("prefetch[0].", 9)+
-		"prefetch: nested 9 deep, at most 8 are accepted]")
+	f(422, "POST", c+"/query", `{"query":1,"prefetch":[`+strings.Repeat("{},", 1000)+`{}]}`,
+		"Validation error in JSON body: [prefetch: more than 1000 prefetches]")
+	deep := strings.Repeat(`{"query":1,"prefetch":`, 65) + `{}` + strings.Repeat(`}`, 65)
+	f(422, "POST", c+"/query", deep, "Validation error in JSON body: ["+strings.Repeat("prefetch[0].", 65)+
+		"prefetch: nested 65 deep, at most 64 are accepted]")
 	f(404, "POST", c+"/query", `{"query":1,"lookup_from":{"collection":"missing"}}`,
-		"Not found: Collection `missing` doesn't exist!")
+		"Not found: Collection missing not found")
 	f(400, "POST", c+"/query", `{"query":1,"lookup_from":{"vector":"a"}}`,
 		"Format error in JSON body: lookup_from: missing field `collection`")
 	f(400, "POST", c+"/query", `{"score_threshold":0.5}`, "Wrong input: score_threshold: there is no query to score by")

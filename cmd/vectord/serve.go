@@ -18,12 +18,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/internal/machine"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/scheduler/pool"
 	"github.com/vectord/vectord/server"
@@ -473,12 +473,9 @@ func (c *serveCmd) checkExposure(o serviceOptions) error {
 func (c *serveCmd) memoryLimit() (int64, error) {
 	limit := int64(c.MemoryLimit)
 	if limit == 0 {
-		system, err := memlimit.FromSystem()
+		system, err := machine.Memory()
 		if err != nil {
 			return 0, fmt.Errorf("--memory-limit: cannot determine the machine's memory, give a size: %w", err)
-		}
-		if group, err := memlimit.FromCgroup(); err == nil {
-			system = min(system, group)
 		}
 		limit = int64(float64(system) * memoryShare)
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/payload"
 )
 
 // definition is a flag that somebody wants to store.
@@ -96,6 +97,9 @@ func (f definition) checkRules() error {
 		}
 		if err := rule.Filter.Check(); err != nil {
 			return fmt.Errorf("%s.%w", field, err)
+		}
+		if payload.SizeOf(rule.Filter).Large() {
+			return api.Errorf(api.KindUnprocessable, "%s.filter: has too many conditions or levels for a flag", field)
 		}
 		if testsPoint(rule.Filter) {
 			return api.Errorf(api.KindUnprocessable, "%s.filter: has_id, has_vector and slice test points, not attributes", field)

@@ -16,15 +16,16 @@ import (
 // Parse allocates memory only for the result.
 //
 // Most bytes that the server parses are vectors, so they have a parser of their own.
-func ParseFloats(b []byte) ([]float32, error) {
+func ParseFloats(b []byte) ([]float32, error) { return parseFloats(b, api.MaxDimension) }
+
+func parseFloats(b []byte, most int) ([]float32, error) {
 	i := skipSpace(b, 0)
 	if i == len(b) || b[i] != '[' {
 		return nil, api.Errorf(api.KindInvalid, "expected an array of numbers, got %s", api.Excerpt(b))
 	}
 	n := bytes.Count(b, []byte{','}) + 1
-	if n > api.MaxDimension {
-		return nil, api.Errorf(api.KindUnprocessable, "%d components, at most %d are accepted",
-			n, api.MaxDimension)
+	if n > most {
+		return nil, api.Errorf(api.KindUnprocessable, "%d components, at most %d are accepted", n, most)
 	}
 	out := make([]float32, 0, n)
 	if i = skipSpace(b, i+1); i < len(b) && b[i] == ']' {

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -146,6 +147,9 @@ func (e *exampleJSON) parse(raw jsontext.Value) error {
 	}
 	var v vectorJSON
 	err := v.parse(raw)
+	if errors.Is(err, errEmptyVector) { // an example of any other wrong size has this kind too
+		return api.Errorf(api.KindInvalid, "%v", err)
+	}
 	e.Vector = v.Vector
 	return err
 }

@@ -11,11 +11,7 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-const (
-	defaultLimit    = 10      // of queries, scrolls and facets
-	maxBatchQueries = 1_000   // in one query/batch or search/batch
-	maxFilterBytes  = 4 << 20 // of one filter's JSON; enough for 100,000 UUIDs
-)
+const defaultLimit = 10 // of queries, scrolls and facets
 
 // Query is a decoded query. Response selects the parts of points that the client receives.
 type Query struct {
@@ -221,9 +217,6 @@ func (f *filterJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	raw, err := d.ReadValue()
 	if err != nil {
 		return err
-	}
-	if len(raw) > maxFilterBytes {
-		return api.Errorf(api.KindUnprocessable, "%d bytes, at most %d are accepted", len(raw), maxFilterBytes)
 	}
 	parsed, err := api.ParseFilter(raw)
 	if err != nil {
@@ -463,8 +456,8 @@ func queriesOf[B any](searches list[B], query func(b *B, field string) (Query, e
 	if searches == nil {
 		return nil, missing("searches")
 	}
-	if len(searches) > maxBatchQueries {
-		return nil, OutOfRange("searches", len(searches), fmt.Sprintf("%d elements or fewer", maxBatchQueries))
+	if len(searches) > api.MaxBatchQueries {
+		return nil, OutOfRange("searches", len(searches), fmt.Sprintf("%d elements or fewer", api.MaxBatchQueries))
 	}
 	out := make([]Query, len(searches))
 	for i := range out {

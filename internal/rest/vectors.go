@@ -45,7 +45,7 @@ func (v *vectorJSON) parse(raw jsontext.Value) (err error) {
 		}
 		v.Values, err = ParseFloats(raw)
 		if err == nil && len(v.Values) == 0 {
-			err = api.Errorf(api.KindUnprocessable, "the vector is empty")
+			err = errEmptyVector
 		}
 		return err
 	case '{':
@@ -58,9 +58,11 @@ func (v *vectorJSON) parse(raw jsontext.Value) (err error) {
 	return api.Errorf(api.KindInvalid, "expected an array of numbers, got %s", api.Excerpt(raw))
 }
 
+var errEmptyVector = api.Errorf(api.KindUnprocessable, "dense vector must not be empty")
+
 // parseRows reads a multivector.
 func (v *vectorJSON) parseRows(raw jsontext.Value) error {
-	var rows list[jsontext.Value]
+	var rows longList[jsontext.Value]
 	if err := decodeInner(raw, &rows); err != nil {
 		return err
 	}
@@ -75,9 +77,10 @@ func (v *vectorJSON) parseRows(raw jsontext.Value) error {
 		case err != nil:
 			return err
 		case len(values) == 0:
-			return api.Errorf(api.KindUnprocessable, "row %d of the multivector is empty", i)
+			return api.Errorf(api.KindUnprocessable, "all vectors must be non-empty, but row %d of the multivector is empty", i)
 		case i > 0 && len(values)*i != len(v.Values):
-			return api.Errorf(api.KindUnprocessable, "rows of a multivector must have the same length, row %d has %d, those before it %d",
+			return api.Errorf(api.KindUnprocessable,
+				"all vectors must have the same dimension, but row %d of the multivector has %d and those before it %d",
 				i, len(values), len(v.Values)/i)
 		}
 		v.Values = append(v.Values, values...)
@@ -139,7 +142,7 @@ func (v *vectorJSON) parseObject(object map[string]jsontext.Value) (err error) {
 	if err := decodeInner(object["indices"], (*longList[uint32])(&indices)); err != nil {
 		return api.Errorf(api.KindOf(err), "indices: %v", err)
 	}
-	values, err := ParseFloats(object["values"])
+	values, err := parseFloats(object["values"], api.MaxSparseComponents)
 	if err != nil {
 		return err
 	}

@@ -14,12 +14,8 @@ import (
 	"github.com/vectord/vectord/internal/auth"
 )
 
-// The default limit of queries and scrolls, and the largest batch.
-const (
-	defaultLimit = 10
-
-	maxBatchQueries = 1_000 // queries in one batch
-)
+// defaultLimit is the default limit of queries and scrolls.
+const defaultLimit = 10
 
 // limitOf returns the given limit. If it is nil, limitOf returns the default value, which is
 // otherwise.

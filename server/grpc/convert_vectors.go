@@ -46,7 +46,7 @@ func noInference() error {
 
 func denseVector(values []float32) (api.Vector, error) {
 	if len(values) == 0 {
-		return api.Vector{}, api.Errorf(api.KindUnprocessable, "the vector is empty")
+		return api.Vector{}, api.Errorf(api.KindUnprocessable, "dense vector must not be empty")
 	}
 	return api.Dense(values), nil
 }
@@ -70,9 +70,10 @@ func multiVector(rows []*qdrant.DenseVector) (api.Vector, error) {
 	for i, row := range rows {
 		switch values := row.GetData(); {
 		case len(values) == 0:
-			return v, api.Errorf(api.KindUnprocessable, "row %d of the multivector is empty", i)
+			return v, api.Errorf(api.KindUnprocessable, "all vectors must be non-empty, but row %d of the multivector is empty", i)
 		case len(values)*i != len(v.Values):
-			return v, api.Errorf(api.KindUnprocessable, "rows of a multivector must have the same length, row %d has %d, those before it %d",
+			return v, api.Errorf(api.KindUnprocessable,
+				"all vectors must have the same dimension, but row %d of the multivector has %d and those before it %d",
 				i, len(values), len(v.Values)/i)
 		default:
 			v.Values = append(v.Values, values...)

@@ -31,6 +31,16 @@ var codeOf = map[api.Kind]codes.Code{
 	api.KindLimited:       codes.InvalidArgument,
 }
 
+// phraseOf has the beginnings of the texts by which programs for Qdrant tell errors apart.
+var phraseOf = map[api.Kind]string{
+	api.KindInvalid:       "Wrong input: ",
+	api.KindUnprocessable: "Validation error in body: ",
+	api.KindNotFound:      "Not found: ",
+	api.KindExists:        "Wrong input: ",
+	api.KindLimited:       "Bad request: ",
+	api.KindTimeout:       "Timeout: ",
+}
+
 // denialCodes maps the denials of package auth to gRPC codes.
 var denialCodes = map[auth.DenialKind]codes.Code{
 	auth.NoKey:     codes.Unauthenticated,
@@ -51,8 +61,12 @@ func statusOf(err error) *status.Status {
 	if errors.Is(err, context.Canceled) {
 		return status.New(codes.Canceled, "the client has given up")
 	}
+	text := strings.ToValidUTF8(err.Error(), "\uFFFD")
+	if code := api.CodeOf(err); code == api.CodeRateLimited || code == api.CodeLargerThanRate {
+		return status.New(codes.ResourceExhausted, "Rate limiting exceeded: "+text)
+	}
 	if code, ok := codeOf[api.KindOf(err)]; ok {
-		return status.New(code, strings.ToValidUTF8(err.Error(), "\uFFFD"))
+		return status.New(code, phraseOf[api.KindOf(err)]+text)
 	}
 	return status.New(codes.Internal, "internal error: the server's log has the details")
 }

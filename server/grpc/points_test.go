@@ -190,7 +190,7 @@ func TestVectors(t *testing.T) {
 	refuse("Not existing vector name", "absent", qdrant.NewVector(1))
 	refuse("same length", "terms", qdrant.NewVectorSparse([]uint32{1, 2}, []float32{1}))
 	refuse("unique", "terms", qdrant.NewVectorSparse([]uint32{2, 2}, []float32{1, 1}))
-	refuse("row 1 has 1", "words", qdrant.NewVectorMulti([][]float32{{1, 2}, {1}}))
+	refuse("row 1 of the multivector has 1", "words", qdrant.NewVectorMulti([][]float32{{1, 2}, {1}}))
 	refuse("row 0 of the multivector is empty", "words", qdrant.NewVectorMulti([][]float32{{}}))
 	refuse("3 components in 2 rows", "words", &qdrant.Vector{Data: []float32{1, 2, 3}, VectorsCount: p(uint32(2))}) //nolint:staticcheck // what older clients send
 	refuse("empty", "image", &qdrant.Vector{})

@@ -12,6 +12,8 @@ import (
 	"github.com/qdrant/go-client/qdrant"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/vectord/vectord/api"
 )
 
 // TestFilters uses every condition that the client offers, and compares the result with the
@@ -133,7 +135,7 @@ func TestFilters(t *testing.T) {
 	refuse("has_id[0]", must(qdrant.NewHasID(&qdrant.PointId{})))
 	refuse("filter is missing", must(&qdrant.Condition{ConditionOneOf: &qdrant.Condition_Nested{Nested: &qdrant.NestedCondition{Key: "a"}}}))
 	deep := must(qdrant.NewIsNull("a"))
-	for range 40 {
+	for range api.MaxFilterDepth {
 		deep = must(qdrant.NewFilterAsCondition(deep))
 	}
 	refuse("nested deeper than", deep)
@@ -498,7 +500,7 @@ func TestQueries(t *testing.T) {
 	refuse(codes.NotFound, "absent", &qdrant.QueryPoints{Query: qdrant.NewQueryID(qdrant.NewIDNum(1)),
 		LookupFrom: &qdrant.LookupLocation{CollectionName: "absent"}})
 	deep := &qdrant.PrefetchQuery{Query: qdrant.NewQueryDense(v)}
-	for range 10 {
+	for range api.MaxPrefetchDepth {
 		deep = &qdrant.PrefetchQuery{Query: qdrant.NewQueryDense(v), Prefetch: []*qdrant.PrefetchQuery{deep}}
 	}
 	refuse(codes.InvalidArgument, "nested deeper",

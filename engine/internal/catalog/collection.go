@@ -72,7 +72,7 @@ func (c *Collection) Shard(id uint32) *shard.Shard {
 }
 
 // Strict returns the limits of the collection.
-func (c *Collection) Strict() Limits { return limitsOf(c.Config.StrictMode, c.Fields) }
+func (c *Collection) Strict() Limits { return limitsOf(&c.Config, c.Fields) }
 
 // RecallState returns the recall of the local shards for one vector name.
 func (c *Collection) RecallState(spec *vectorindex.Spec) api.RecallState {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
@@ -18,28 +17,40 @@ import (
 // in the log is applied, even if the limits have changed since. So all replicas stay equal.
 type Limits struct {
 	mode   *api.StrictMode // nil: off
+	config *api.CollectionConfig
 	fields payloadindex.Specs
 }
 
 // limitsOf returns the limits of a collection with these payload indexes.
-func limitsOf(mode *api.StrictMode, indexes payloadindex.Specs) Limits {
-	if mode == nil || mode.Enabled == nil || !*mode.Enabled {
+func limitsOf(config *api.CollectionConfig, indexes payloadindex.Specs) Limits {
+	if config.StrictMode == nil || !enabled(config.StrictMode.Enabled) {
 		return Limits{}
 	}
-	return Limits{mode, indexes}
+	return Limits{config.StrictMode, config, indexes}
 }
+
+func enabled(setting *bool) bool  { return setting != nil && *setting }
+func disabled(setting *bool) bool { return setting != nil && !*setting }
 
 // Mode returns the settings, or nil if strict mode is off.
 func (l Limits) Mode() *api.StrictMode { return l.mode }
 
-// Exceeded returns an error if a value is above a limit. name describes the value, and setting is
+// exceeded returns an error if a value is above a limit. name describes the value, and setting is
 // the client's name for the limit. The error message contains both.
-func Exceeded[T int | int64 | float64](value T, limit *T, name, setting string) error {
+func exceeded[T int | float64](value T, limit *T, name, setting string) error {
 	if limit == nil || value <= *limit {
 		return nil
 	}
-	return api.Errorf(api.KindLimited, `Limit exceeded %v > %v for "%s": the collection's %s forbids it`,
-		value, *limit, name, setting)
+	return forbidden(setting, "Limit exceeded %v > %v for %q", value, *limit, name)
+}
+
+// above reports whether there is a limit and the value exceeds it.
+func above(value int, limit *int) bool { return limit != nil && value > *limit }
+
+// forbidden returns the error for a request that a setting forbids. The format begins with the
+// phrase by which programs for Qdrant recognize the error.
+func forbidden(setting, format string, args ...any) error {
+	return api.Errorf(api.KindLimited, "%s: the collection's %s forbids it", fmt.Sprintf(format, args...), setting)
 }
 
 // Timeout checks the timeout that a request sets.
@@ -48,7 +59,7 @@ func (l Limits) Timeout(ctx context.Context) error {
 		return nil
 	}
 	if seconds, ok := reqctx.Timeout(ctx); ok {
-		return Exceeded(seconds, l.mode.MaxTimeout, "timeout", "max_timeout")
+		return exceeded(seconds, l.mode.MaxTimeout, "timeout", "max_timeout")
 	}
 	return nil
 }
@@ -58,7 +69,7 @@ func (l Limits) Limit(limit int) error {
 	if l.mode == nil {
 		return nil
 	}
-	return Exceeded(limit, l.mode.MaxQueryLimit, "limit", "max_query_limit")
+	return exceeded(limit, l.mode.MaxQueryLimit, "limit", "max_query_limit")
 }
 
 // Batch checks the number of queries in one request.
@@ -66,192 +77,76 @@ func (l Limits) Batch(queries int) error {
 	if l.mode == nil {
 		return nil
 	}
-	return Exceeded(queries, l.mode.SearchMaxBatchSize, "search batch", "search_max_batchsize")
+	return exceeded(queries, l.mode.SearchMaxBatchSize, "search batch size", "search_max_batchsize")
 }
 
 // Query checks a query and its prefetches.
 func (l Limits) Query(q *api.Query) error {
-	m := l.mode
-	if m == nil {
+	if l.mode == nil {
 		return nil
 	}
-	p := &q.Params
-	if p.Exact && m.SearchAllowExact != nil && !*m.SearchAllowExact {
-		return api.Errorf(api.KindLimited, `"exact": true is forbidden by the collection's search_allow_exact, false`)
+	return cmp.Or(l.checkTenant(q.Filter), l.checkQuery(q, false))
+}
+
+// checkQuery checks one query of a tree. ofTenant says that the filter of a query above it tests a
+// tenant.
+func (l Limits) checkQuery(q *api.Query, ofTenant bool) error {
+	m, p := l.mode, &q.Params
+	if p.Exact && disabled(m.SearchAllowExact) {
+		return forbidden("search_allow_exact", "Exact search disabled")
 	}
-	err := cmp.Or(Exceeded(q.Limit, m.MaxQueryLimit, "limit", "max_query_limit"),
-		Exceeded(p.HNSWEf, m.SearchMaxHNSWEf, "hnsw_ef", "search_max_hnsw_ef"),
-		Exceeded(p.Quantization.Oversampling, m.SearchMaxOversampling, "oversampling", "search_max_oversampling"),
-		l.checkFilter(q.Filter, m.UnindexedFilteringRetrieve, "unindexed_filtering_retrieve"))
-	err = cmp.Or(err, l.ReadFilter(p.Corpus()))
+	ofTenant = ofTenant || l.testsTenant(q.Filter)
+	err := cmp.Or(l.Limit(q.Limit),
+		exceeded(p.HNSWEf, m.SearchMaxHNSWEf, "hnsw_ef", "search_max_hnsw_ef"),
+		exceeded(p.Quantization.Oversampling, m.SearchMaxOversampling, "oversampling", "search_max_oversampling"),
+		l.checkScan(q, ofTenant), l.checkFilter(q.Filter, l.reading()), l.checkFilter(p.Corpus(), l.reading()))
 	if q.Formula != nil {
 		err = cmp.Or(err, l.checkExpression(&q.Formula.Expression))
 	}
 	for i := range q.Prefetch {
-		err = cmp.Or(err, l.Query(&q.Prefetch[i]))
+		err = cmp.Or(err, l.checkQuery(&q.Prefetch[i], ofTenant))
 	}
 	return err
 }
 
-// checkExpression checks the payload paths that an expression reads.
-func (l Limits) checkExpression(e *api.Expression) (err error) {
-	if e.Key != "" {
-		err = l.ReadPath(e.Key)
-	}
-	if e.Condition != nil {
-		err = cmp.Or(err, l.ReadFilter(&api.Filter{Must: []api.Condition{*e.Condition}}))
-	}
-	for i := range e.Args {
-		err = cmp.Or(err, l.checkExpression(&e.Args[i]))
-	}
-	return err
-}
-
-// ReadPath checks a payload path that a request reads outside of filters.
-func (l Limits) ReadPath(path string) error {
-	m := l.mode
-	if m == nil || m.UnindexedFilteringRetrieve == nil || *m.UnindexedFilteringRetrieve {
+// checkScan refuses a search that is exact in effect, because the settings ask for no graph. With
+// payload_m, they ask for one only for the searches of tenants.
+func (l Limits) checkScan(q *api.Query, ofTenant bool) error {
+	_, dense := l.config.Params.Vectors[q.Using]
+	if !disabled(l.mode.SearchAllowExact) || !dense || len(q.Prefetch) > 0 || !q.Compares() {
 		return nil
 	}
-	w := filterWalk{Limits: l, unindexed: "unindexed_filtering_retrieve"}
-	return w.indexed(path)
-}
-
-// ReadFilter checks the filter of a request that reads.
-func (l Limits) ReadFilter(f *api.Filter) error {
-	m := l.mode
-	if m == nil {
-		return nil
-	}
-	return l.checkFilter(f, m.UnindexedFilteringRetrieve, "unindexed_filtering_retrieve")
-}
-
-// checkFilter checks a filter. If unindexed points to false, every path in the filter needs a
-// payload index. setting is the name of the setting that has this value.
-func (l Limits) checkFilter(f *api.Filter, unindexed *bool, setting string) error {
-	if f.Empty() {
-		return nil
-	}
-	m := l.mode
-	w := filterWalk{Limits: l}
-	if unindexed != nil && !*unindexed {
-		w.unindexed = setting
-	}
-	if err := w.filter(f, ""); err != nil {
+	graph, err := l.config.HNSWOf(q.Using)
+	if err != nil || graph.M > 0 || ofTenant && graph.PayloadM > 0 {
 		return err
 	}
-	return Exceeded(w.conditions, m.FilterMaxConditions, "filter conditions", "filter_max_conditions")
+	on := ""
+	if q.Using != "" {
+		on = " on '" + q.Using + "'"
+	}
+	return forbidden("search_allow_exact",
+		"Request is forbidden%s because hnsw_config.m is 0, so a search needs payload_m and a filter on a tenant", on)
 }
 
-// filterWalk visits all conditions of a filter.
-type filterWalk struct {
-	Limits
-	unindexed  string // name of the setting that requires payload indexes; "" if none does
-	conditions int    // counted so far
-}
-
-func (w *filterWalk) filter(f *api.Filter, scope string) error {
-	lists := [][]api.Condition{f.Must, f.Should, f.MustNot}
-	if f.MinShould != nil {
-		lists = append(lists, f.MinShould.Conditions)
-	}
-	for _, list := range lists {
-		for i := range list {
-			if err := w.condition(&list[i], scope); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-func (w *filterWalk) condition(c *api.Condition, scope string) error {
-	switch {
-	case c.Filter != nil:
-		return w.filter(c.Filter, scope)
-	case c.Nested != nil:
-		return w.filter(c.Nested.Filter, scope+strings.TrimSuffix(c.Nested.Key, "[]")+"[].")
-	}
-	w.conditions++
-	switch {
-	case c.HasID != nil:
-		return w.size(len(*c.HasID))
-	case c.IsEmpty != "":
-		return w.indexed(scope + c.IsEmpty)
-	case c.IsNull != "":
-		return w.indexed(scope + c.IsNull)
-	case c.Field == nil:
-		return nil
-	}
-	return cmp.Or(w.size(sizeOf(c.Field)), w.indexed(scope+c.Field.Key, payloadindex.Suitable(c.Field)...))
-}
-
-func (w *filterWalk) size(n int) error {
-	return Exceeded(n, w.mode.ConditionMaxSize, "condition size", "condition_max_size")
-}
-
-// sizeOf returns the number of elements in a condition: values of its lists and points of its
-// polygon.
-func sizeOf(f *api.FieldCondition) (n int) {
-	if m := f.Match; m != nil {
-		for _, list := range []*[]api.Scalar{m.Any, m.Except} {
-			if list != nil {
-				n += len(*list)
-			}
-		}
-	}
-	if p := f.GeoPolygon; p != nil {
-		n += len(p.Exterior)
-		for _, interior := range p.Interiors {
-			n += len(interior)
-		}
-	}
-	return n
-}
-
-// indexed returns an error if the path needs a payload index and has none. If types are given, the
-// index must have one of these types.
-func (w *filterWalk) indexed(name string, types ...api.FieldType) error {
-	if w.unindexed == "" {
-		return nil
-	}
-	found, err := w.fields.On(name, types...)
-	if found != nil || err != nil {
-		return err
-	}
-	of := ""
-	if len(types) > 0 {
-		of = fmt.Sprintf(" of one of the following types: %v", types)
-	}
-	return api.Errorf(api.KindLimited, "Index required but not found for %q%s: the collection's %s is false",
-		name, of, w.unindexed)
-}
-
-// Operation checks one operation of a write. It does not check how large the collection becomes.
+// Operation checks one operation of a write. It does not check how large the collection becomes. An
+// UpdateFilter is not limited, because it only tests the points of the operation.
 func (l Limits) Operation(op *api.Operation) error {
 	m := l.mode
 	if m == nil {
 		return nil
 	}
-	return cmp.Or(l.checkFilter(op.Filter, m.UnindexedFilteringUpdate, "unindexed_filtering_update"),
-		l.checkFilter(op.UpdateFilter, m.UnindexedFilteringUpdate, "unindexed_filtering_update"),
-		Exceeded(len(op.Points), m.UpsertMaxBatchSize, "upsert limit", "upsert_max_batchsize"),
-		l.checkVectors(op.Points))
+	name := "upsert limit"
+	if op.Kind == api.OpUpdateVectors {
+		name = "update limit"
+	}
+	return cmp.Or(l.checkFilter(op.Filter, l.writing()),
+		exceeded(len(op.Points), m.UpsertMaxBatchSize, name, "upsert_max_batchsize"), l.checkVectors(op.Points))
 }
 
 func (l Limits) checkVectors(points []api.Point) error {
-	m := l.mode
 	for i := range points {
 		for j := range points[i].Vectors {
-			v := &points[i].Vectors[j]
-			var err error
-			switch v.Kind {
-			case api.MultiVector:
-				err = Exceeded(v.Rows, m.Multivector[v.Name].MaxVectors, "multivector", "multivector_config.max_vectors")
-			case api.SparseVector:
-				err = Exceeded(len(v.Indices), m.Sparse[v.Name].MaxLength, "sparse vector", "sparse_config.max_length")
-			}
-			if err != nil {
+			if err := l.checkVector(&points[i].Vectors[j]); err != nil {
 				return fmt.Errorf("%w (points[%d], id %s)", err, i, points[i].ID)
 			}
 		}
@@ -259,10 +154,24 @@ func (l Limits) checkVectors(points []api.Point) error {
 	return nil
 }
 
+func (l Limits) checkVector(v *api.NamedVector) error {
+	const format = "%s '%s' has a limit of %d %s, but %d were provided! The collection's %s sets it"
+	if limit := l.mode.Multivector[v.Name].MaxVectors; above(v.Rows, limit) {
+		return api.Errorf(api.KindLimited, format, "Multivector", v.Name, *limit, "vectors", v.Rows,
+			"multivector_config.max_vectors")
+	}
+	if limit := l.mode.Sparse[v.Name].MaxLength; above(len(v.Indices), limit) {
+		return api.Errorf(api.KindLimited, format, "Sparse vector", v.Name, *limit, "indices", len(v.Indices),
+			"sparse_config.max_length")
+	}
+	return nil
+}
+
 // NewIndex checks whether the collection may get another payload index.
 func (l Limits) NewIndex(name string) error {
-	if l.mode == nil || l.fields.ByName(name) != nil {
+	if l.mode == nil || l.fields.ByName(name) != nil || !above(len(l.fields)+1, l.mode.MaxPayloadIndexCount) {
 		return nil
 	}
-	return Exceeded(len(l.fields)+1, l.mode.MaxPayloadIndexCount, "payload indexes", "max_payload_index_count")
+	return forbidden("max_payload_index_count", "%q would exceed the maximum number of payload indices (%d)",
+		name, *l.mode.MaxPayloadIndexCount)
 }

@@ -21,29 +21,50 @@ type limiterKey struct {
 	write      bool
 }
 
-// Read returns an error if a request that reads exceeds the rate limit. The request counts as the
-// given number of operations.
-func (l *RateLimits) Read(collection uint32, of Limits, operations int) error {
-	if of.mode == nil || of.mode.ReadRateLimit == nil {
-		return nil
+// Read takes the tokens that a read costs, or returns an error. A request that learns its cost in
+// steps calls Read again with its whole cost, and with the tokens that it has paid so far.
+func (l *RateLimits) Read(c *Collection, cost, paid int) error {
+	if m := c.Strict().mode; m != nil && m.ReadRateLimit != nil {
+		return l.take(limiterKey{c.ID, false}, *m.ReadRateLimit, cost, paid)
 	}
-	return l.take(limiterKey{collection, false}, *of.mode.ReadRateLimit, operations, time.Now())
+	return nil
 }
 
-// Write returns an error if a request that writes the given number of points exceeds the rate
-// limit.
-func (l *RateLimits) Write(collection uint32, of Limits, points int) error {
-	if of.mode == nil || of.mode.WriteRateLimit == nil {
-		return nil
+// Write is like Read, for a write.
+func (l *RateLimits) Write(c *Collection, cost, paid int) error {
+	if m := c.Strict().mode; m != nil && m.WriteRateLimit != nil {
+		return l.take(limiterKey{c.ID, true}, *m.WriteRateLimit, cost, paid)
 	}
-	return l.take(limiterKey{collection, true}, *of.mode.WriteRateLimit, points, time.Now())
+	return nil
 }
 
-// take admits a number of operations, or returns an error that says when to retry. The operations
-// of a whole minute may come at once.
-func (l *RateLimits) take(key limiterKey, perMinute, operations int, now time.Time) error {
+// take takes tokens, or returns an error that says when the whole request may be repeated. The
+// tokens of a whole minute may be taken at once.
+func (l *RateLimits) take(key limiterKey, perMinute, cost, paid int) error {
+	kind, setting := "Read", "read_rate_limit"
+	if key.write {
+		kind, setting = "Write", "write_rate_limit"
+	}
+	if cost > perMinute {
+		return api.Refuse(api.KindLimited, api.CodeLargerThanRate,
+			"%s rate limit exceeded, request larger than rate limiter capacity: it costs %d tokens, "+
+				"and the collection's %s is %d a minute: split the request", kind, cost, setting, perMinute)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	limiter, now := l.limiter(key, perMinute), time.Now()
+	if limiter.AllowN(now, cost-paid) {
+		return nil
+	}
+	left := limiter.TokensAt(now)
+	return &api.Error{Kind: api.KindOverloaded, Code: api.CodeRateLimited,
+		RetryAfter: time.Duration((float64(cost) - left) / float64(perMinute) * float64(time.Minute)),
+		Text: fmt.Sprintf("%s rate limit exceeded: Operation requires %d tokens but only %.1f are left, "+
+			"and the collection's %s is %d a minute", kind, cost, left+float64(paid), setting, perMinute)}
+}
+
+// limiter returns the limiter for a key. The caller holds l.mu.
+func (l *RateLimits) limiter(key limiterKey, perMinute int) *rate.Limiter {
 	limiter := l.all[key]
 	if limiter == nil || limiter.Burst() != perMinute {
 		limiter = rate.NewLimiter(rate.Limit(float64(perMinute)/time.Minute.Seconds()), perMinute)
@@ -52,23 +73,7 @@ func (l *RateLimits) take(key limiterKey, perMinute, operations int, now time.Ti
 		}
 		l.all[key] = limiter
 	}
-	what := "read"
-	if key.write {
-		what = "write"
-	}
-	r := limiter.ReserveN(now, operations)
-	if !r.OK() {
-		return api.Errorf(api.KindLimited,
-			"%d operations or points in one request, the collection's %s_rate_limit is %d a minute: split the request",
-			operations, what, perMinute)
-	}
-	if wait := r.DelayFrom(now); wait > 0 {
-		r.CancelAt(now)
-		return &api.Error{Kind: api.KindOverloaded, RetryAfter: wait,
-			Text: fmt.Sprintf("Rate limiting exceeded: the collection's %s_rate_limit is %d operations a minute, retry later",
-				what, perMinute)}
-	}
-	return nil
+	return limiter
 }
 
 // Drop removes the limits of a dropped collection.

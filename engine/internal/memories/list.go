@@ -79,7 +79,7 @@ func (r *listing) indexed(ctx context.Context) (bool, error) {
 	if d, err := col.Fields.On(CreatedPath, api.FieldDatetime); err != nil || d != nil {
 		return d != nil, err
 	}
-	if n, err := r.reader.Count(ctx, r.collection, AnyMemory()); err != nil || n == 0 {
+	if some, err := r.reader.HasMatch(ctx, r.collection, AnyMemory()); err != nil || !some {
 		return false, err
 	}
 	return false, api.Errorf(api.KindInvalid, "memories are listed by a payload index of type datetime on `%s`, "+

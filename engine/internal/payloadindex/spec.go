@@ -30,11 +30,12 @@ type Spec struct {
 	Scoring bool
 	path    payload.Path
 	text    *text.Analyzer // nil unless the index has type text
+	options []Option
 }
 
 // NewSpec parses the path and the parameters of a payload index.
 func NewSpec(m Meta) (*Spec, error) {
-	s := &Spec{Meta: m}
+	s := &Spec{Meta: m, options: optionsOf(m.Schema)}
 	var err error
 	if s.path, err = payload.ParsePath(m.Name); err != nil {
 		return nil, err

@@ -20,6 +20,10 @@ const (
 	// searchRows is the estimate for a search through an index.
 	searchRows = 128
 
+	// rowCandidates is how many candidates of hnsw_ef count as one row. It is so large that only an
+	// unusual hnsw_ef changes the class of a search.
+	rowCandidates = 16
+
 	// rowBytes is how many bytes of a result can be read and encoded with the work of one row.
 	// Every payload is assumed to have this size.
 	rowBytes = 512
@@ -86,6 +90,7 @@ func classOf(rows int) admission.Class {
 // work estimates the work of a search: its walks through indexes, and the rows besides.
 func (s *Search) work() (walks, rows int) {
 	walks, rows = 1, rowsOf(s.Collection, s.Wanted, &s.Selection)
+	rows += s.Query.Params.HNSWEf / rowCandidates
 	if s.compares() && s.Query.Params.Exact {
 		rows += s.Collection.Points() * s.Spec.Dim / rowCodes
 	}

@@ -13,7 +13,11 @@ import (
 // fails, SearchBatch returns no hits for any query, and an error that names the failed query. But if
 // the query's Failure catches the error, only this query has no hits.
 func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Query) ([][]api.Hit, error) {
-	col, err := db.Readable(ctx, name, len(queries))
+	cost := 0
+	for i := range queries {
+		cost += queryCost(&queries[i], 0)
+	}
+	col, err := db.Readable(ctx, name, cost)
 	if err != nil {
 		return nil, err
 	}

@@ -115,11 +115,21 @@ func (db *Reader) lookedUp(col *catalog.Collection, q *api.Query) (*catalog.Coll
 	if q.Lookup == nil {
 		return col, nil
 	}
-	col, err := db.Catalog.Resolve(q.Lookup.Collection)
+	col, err := db.resolveLookup(q.Lookup.Collection)
 	if err != nil {
 		return nil, err
 	}
 	return col.Select(q.Lookup.ShardKeys)
+}
+
+// resolveLookup returns a collection in which a query looks up points. Its error differs from the
+// one for the query's own collection, so that programs can tell them apart.
+func (db *Reader) resolveLookup(name string) (*catalog.Collection, error) {
+	col, err := db.Catalog.Resolve(name)
+	if api.KindOf(err) == api.KindNotFound {
+		return nil, api.Errorf(api.KindNotFound, "Collection %s not found", name)
+	}
+	return col, err
 }
 
 // eachExample calls fn for each example of a query, but not for those of its prefetches.

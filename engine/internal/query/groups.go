@@ -13,7 +13,7 @@ import (
 // SearchGroups returns the best groups, ordered by their best hits, and the best hits of each
 // group. With mmr, it ranks at least as many candidates as the groups can hold.
 func (db *Reader) SearchGroups(ctx context.Context, name string, of api.Groups) ([]api.Group, error) {
-	col, err := db.Readable(keysOf(ctx, &of.Query), name, 1)
+	col, err := db.Readable(keysOf(ctx, &of.Query), name, queryCost(&of.Query, 0))
 	if err != nil {
 		return nil, err
 	}
@@ -50,11 +50,11 @@ func (db *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of 
 	}
 	limited := of.Query
 	limited.Limit = of.Limit * of.Size
-	if err := cmp.Or(col.Strict().Query(&limited), col.Strict().ReadPath(of.By)); err != nil {
+	if err := cmp.Or(col.Strict().Query(&limited), col.Strict().GroupBy(of.By)); err != nil {
 		return nil, err
 	}
 	if of.WithPoint != nil {
-		other, err := db.Catalog.Resolve(of.WithPoint.Collection)
+		other, err := db.resolveLookup(of.WithPoint.Collection)
 		if err != nil {
 			return nil, err
 		}

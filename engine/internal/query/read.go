@@ -48,7 +48,7 @@ func (db *Reader) Retrieve(ctx context.Context, name string, ids []api.PointID,
 
 // Scroll returns a page of the matching points, ordered by id or by a payload value.
 func (db *Reader) Scroll(ctx context.Context, name string, p api.ScrollRequest) (page api.ScrollPage, err error) {
-	col, err := db.Readable(ctx, name, 1)
+	col, err := db.Readable(ctx, name, filterCost(p.Filter))
 	if err != nil {
 		return page, err
 	}
@@ -137,14 +137,14 @@ func (db *Reader) Selected(ctx context.Context, col *catalog.Collection, p *shar
 
 // Count returns the exact number of matching points.
 func (db *Reader) Count(ctx context.Context, name string, f *api.Filter) (int, error) {
-	col, err := db.Readable(ctx, name, 1)
+	col, err := db.Readable(ctx, name, filterCost(f))
 	if err != nil {
 		return 0, err
 	}
 	if err := col.Strict().ReadFilter(f); err != nil {
 		return 0, err
 	}
-	return db.count(ctx, col, f)
+	return db.CountIn(ctx, col, f)
 }
 
 // HasMatch reports whether any point matches. The server calls it for its own checks, so the limits
@@ -154,11 +154,12 @@ func (db *Reader) HasMatch(ctx context.Context, name string, f *api.Filter) (boo
 	if err != nil {
 		return false, err
 	}
-	n, err := db.count(ctx, col, f)
+	n, err := db.CountIn(ctx, col, f)
 	return n > 0, err
 }
 
-func (db *Reader) count(ctx context.Context, col *catalog.Collection, f *api.Filter) (int, error) {
+// CountIn is like Count, but does not apply the limits of the collection.
+func (db *Reader) CountIn(ctx context.Context, col *catalog.Collection, f *api.Filter) (int, error) {
 	filter, err := col.CompileFilter(f)
 	if err != nil {
 		return 0, err
@@ -173,9 +174,9 @@ func (db *Reader) count(ctx context.Context, col *catalog.Collection, f *api.Fil
 }
 
 // Readable returns a collection for a request that reads it, or an error if the request exceeds the
-// collection's limits. For the rate limit, the request counts as the given number of operations.
+// collection's limits. cost is the number of tokens that the request takes from the rate limit.
 // If ctx selects shard keys, the result is their view.
-func (db *Reader) Readable(ctx context.Context, name string, operations int) (*catalog.Collection, error) {
+func (db *Reader) Readable(ctx context.Context, name string, cost int) (*catalog.Collection, error) {
 	col, err := db.Catalog.Resolve(name)
 	if err != nil {
 		return nil, err
@@ -185,11 +186,10 @@ func (db *Reader) Readable(ctx context.Context, name string, operations int) (*c
 			return nil, err
 		}
 	}
-	limits := col.Strict()
-	if err := limits.Timeout(ctx); err != nil {
+	if err := col.Strict().Timeout(ctx); err != nil {
 		return nil, err
 	}
-	return col, db.Catalog.Rates.Read(col.ID, limits, operations)
+	return col, db.Catalog.Rates.Read(col, cost, 0)
 }
 
 // awaitIndex waits until a payload index is ready.

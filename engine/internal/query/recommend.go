@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/ranking"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // union returns all rows of the positive examples and the negated rows of the negative ones. It
@@ -146,6 +147,10 @@ func (s *Search) examples(ctx context.Context, examples []api.Example) (vectors 
 	weighed := make([]*api.Vector, len(examples))
 	for i := range examples {
 		if vectors[i], err = s.example(&examples[i]); err != nil {
+			return nil, err
+		}
+		// A short list of ids can name the same large vector very often.
+		if err := reqctx.ReserveWork(ctx, 4*(len(vectors[i].Values)+len(vectors[i].Indices))); err != nil {
 			return nil, err
 		}
 		weighed[i] = &vectors[i]

@@ -40,7 +40,7 @@ type Search struct {
 // Search returns the points that match the query, best first. Equal scores are ordered by id.
 // Scores are exact.
 func (db *Reader) Search(ctx context.Context, name string, q api.Query) ([]api.Hit, error) {
-	col, err := db.Readable(keysOf(ctx, &q), name, 1)
+	col, err := db.Readable(keysOf(ctx, &q), name, queryCost(&q, 0))
 	if err != nil {
 		return nil, err
 	}
@@ -121,6 +121,9 @@ func (db *Reader) NewSearch(ctx context.Context, col *catalog.Collection, q *api
 		return nil, err
 	}
 	if root.fetched, err = db.fetchExamples(ctx, col, q); err != nil {
+		return nil, err
+	}
+	if err := db.chargeFetched(col, q, root.fetched); err != nil {
 		return nil, err
 	}
 	if root.texts, err = db.embedQuery(ctx, col, q); err != nil {
@@ -205,6 +208,9 @@ func (s *Search) ExampleAsGiven(e *api.Example) (api.Vector, error) {
 	col, err := s.db.lookedUp(s.Collection, s.Query)
 	if err != nil {
 		return api.Vector{}, err
+	}
+	if _, ok := s.fetched[exampleID{s.Query.Lookup, *e.ID}]; !ok { // reported before a wrong vector name
+		return api.Vector{}, &api.MissingExampleError{ID: *e.ID}
 	}
 	spec, err := col.Spec(lookupName(s.Query))
 	if err != nil {
@@ -292,6 +298,9 @@ func (s *Search) AllShards(ctx context.Context) ([]api.Hit, error) {
 	return s.merge(found), err
 }
 
+// amongMax bounds the ids in the filter of one search. Older nodes accept no more.
+const amongMax = 100_000
+
 // searchAmong lets the shards rank the points with these ids, and returns the hits, best first.
 func (s *Search) searchAmong(ctx context.Context, ids []api.PointID) ([]api.Hit, error) {
 	byKey := map[uint32][]api.PointID{} // a filter cannot tell equal ids of several keys apart
@@ -304,7 +313,7 @@ func (s *Search) searchAmong(ctx context.Context, ids []api.PointID) ([]api.Hit,
 		if partition != 0 {
 			among.Collection = s.Collection.View(int(partition) - 1)
 		}
-		for some := range slices.Chunk(ids, api.MaxFilterListLength) {
+		for some := range slices.Chunk(ids, amongMax) {
 			among.Filter, among.Wanted = s.Filter.Among(some), len(some)
 			found, err := among.AllShards(ctx)
 			if err != nil {

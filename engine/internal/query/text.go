@@ -16,7 +16,9 @@ import (
 func readTexts(col *catalog.Collection, q *api.Query) (changed bool) {
 	for i := range q.Prefetch {
 		if p := q.Prefetch[i]; readTexts(col, &p) {
-			q.Prefetch, changed = slices.Clone(q.Prefetch), true
+			if !changed {
+				q.Prefetch, changed = slices.Clone(q.Prefetch), true
+			}
 			q.Prefetch[i] = p
 		}
 	}

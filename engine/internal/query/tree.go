@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/ranking"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -24,7 +25,10 @@ func (s *Search) part(ctx context.Context, q *api.Query, outer *api.Filter) (*Se
 		Search: shard.Search{Request: shard.Request{Schema: s.Schema, Now: s.Now}, Query: q, Exclude: s.Exclude, Explain: s.Explain, Without: s.Without,
 			Wanted: q.Limit + q.Offset}}
 	filter := schema.Both(outer, q.Filter)
-	var err error
+	err := reqctx.ReserveWork(ctx, payload.SizeOf(outer).Bytes()) // each prefetch compiles it again
+	if err != nil {
+		return nil, err
+	}
 	if p.Filter, err = s.Collection.CompileFilter(filter); err != nil {
 		return nil, err
 	}

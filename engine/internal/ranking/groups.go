@@ -20,6 +20,8 @@ const (
 	// groupHitsMax bounds the number of hits that a later round requests, unless the first round
 	// already requests more.
 	groupHitsMax = 10_000
+	// skippedMax bounds the points without a group that later rounds exclude by their ids.
+	skippedMax = 100_000
 )
 
 // Groups sorts the hits of a query into groups. The points of a group have the same value at a
@@ -32,7 +34,7 @@ const (
 // when a round requests the maximum number of hits and makes no progress. A round makes progress if
 // it finds a new group, fills a group, or finds points without a value that can form a group.
 //
-// The next round skips up to MaxFilterListLength of the points without such a value. So there are
+// The next round skips up to skippedMax of the points without such a value. So there are
 // at most about as many rounds as groups, plus the few rounds in which the number of requested hits
 // grows to the maximum.
 //
@@ -245,7 +247,7 @@ func (g *Groups) add(hits []api.Hit, narrowed bool) error {
 			return err
 		}
 		// A filter cannot tell equal ids of several shard keys apart.
-		if len(values) == 0 && narrowed && len(g.without) < api.MaxFilterListLength && hits[i].ID.Partition() == 0 {
+		if len(values) == 0 && narrowed && len(g.without) < skippedMax && hits[i].ID.Partition() == 0 {
 			g.without = append(g.without, hits[i].ID)
 		}
 		for _, value := range values {

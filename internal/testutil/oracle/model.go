@@ -100,6 +100,19 @@ func (m *Model) find(name string) (*collection, error) {
 	return c, nil
 }
 
+// findLookup is like find, for a collection in which a query looks up points.
+func (m *Model) findLookup(name string) (*collection, error) {
+	c, err := m.find(name)
+	if err != nil {
+		return nil, noLookup(name)
+	}
+	return c, nil
+}
+
+func noLookup(name string) error {
+	return api.Errorf(api.KindNotFound, "Collection %s not found", name)
+}
+
 // CreateCollection creates an empty collection.
 func (m *Model) CreateCollection(_ context.Context, name string, config api.CollectionConfig) error {
 	if err := api.CheckCollectionName(name); err != nil {
@@ -454,8 +467,7 @@ func (c *collection) check(op *api.Operation) error {
 	}
 	for i, p := range op.Points {
 		if op.Kind == api.OpUpdateVectors && len(p.Vectors) == 0 {
-			return api.Errorf(api.KindUnprocessable,
-				"points[%d].vector: must specify vectors to update for point %s", i, p.ID)
+			return api.Errorf(api.KindUnprocessable, "points[%d].vector: must specify vectors to update for point", i)
 		}
 		if _, err := c.vectors(p.Vectors); err != nil {
 			return err

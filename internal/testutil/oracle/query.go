@@ -123,7 +123,7 @@ func (a *question) noteExamples(q *api.Query) error {
 	at := a.collection
 	if q.Lookup != nil {
 		var err error
-		if at, err = a.model.find(q.Lookup.Collection); err != nil {
+		if at, err = a.model.findLookup(q.Lookup.Collection); err != nil {
 			return err
 		}
 	}
@@ -381,19 +381,19 @@ func (a *question) given(q *api.Query, e api.Example) (api.Vector, error) {
 	c, name := a.collection, q.Using
 	if q.Lookup != nil {
 		var err error
-		if c, err = a.model.find(q.Lookup.Collection); err != nil {
+		if c, err = a.model.findLookup(q.Lookup.Collection); err != nil {
 			return api.Vector{}, err
 		}
 		if q.Lookup.Vector != nil {
 			name = *q.Lookup.Vector
 		}
-		if _, err := c.kind(name); err != nil {
-			return api.Vector{}, err
-		}
 	}
 	p, ok := c.points[*e.ID]
 	if !ok {
 		return api.Vector{}, &api.MissingExampleError{ID: *e.ID}
+	}
+	if _, err := c.kind(name); err != nil {
+		return api.Vector{}, err
 	}
 	v, ok := p.vectors[name]
 	if !ok {

@@ -191,6 +191,9 @@ func (m *Model) SearchGroups(ctx context.Context, name string, g api.Groups) ([]
 	if err != nil || g.WithPoint == nil {
 		return groups, err
 	}
+	if !m.CollectionExists(g.WithPoint.Collection) {
+		return nil, noLookup(g.WithPoint.Collection)
+	}
 	if _, err := m.Retrieve(ctx, g.WithPoint.Collection, nil, g.WithPoint.Select); err != nil {
 		return nil, err
 	}
