@@ -62,7 +62,7 @@ func tenantCorpus(tenant string) api.SearchParams {
 		Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarString, String: tenant}}}}}}}}
 }
 
-// TestKnownScores compares scores with those of Qdrant's engine for the same points.
+// TestKnownScores expects the scores that Qdrant's engine gives to the same points.
 func TestKnownScores(t *testing.T) {
 	t.Parallel()
 	co := scoredBench(t)
@@ -90,7 +90,7 @@ func TestKnownScores(t *testing.T) {
 	f(api.Query{Text: &api.TextQuery{Text: "red pear", K: new(float32(0))}, Using: "x"}, "0:1.05 2:0.6931 1:0.3567 4:0.3567")
 	f(api.Query{Text: &api.TextQuery{Text: " "}, Using: "x"}, "")
 
-	// A text without a model is a text query, unless the name is only that of vectors.
+	// A text without a model is a text query, unless only vectors have the name.
 	short := func(model string) *api.Example {
 		return &api.Example{Vector: api.Vector{Kind: api.TextVector, Text: &api.Document{Text: text.Text, Model: model}}}
 	}
@@ -102,6 +102,9 @@ func TestKnownScores(t *testing.T) {
 	if prefetch[0].Text != nil {
 		t.Error("a search has changed its caller's prefetch")
 	}
+
+	// An example takes no place in a prefetch that only lists points.
+	f(api.Query{Nearest: api.NearPoint(api.NumberID(0)), Prefetch: []api.Query{{Limit: 2}}}, "1:1 2:2")
 
 	f(api.Query{Nearest: &api.Example{Vector: ones(2)}, Using: "s", Params: tenantCorpus("a")}, "2:2.079")
 	f(api.Query{Nearest: &api.Example{Vector: ones(0, 1, 2)}, Using: "s", Params: api.SearchParams{MaxSparseDims: 1}}, "2:1.386")

@@ -3,6 +3,7 @@ package query
 import (
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -29,7 +30,12 @@ func (s *Search) part(ctx context.Context, q *api.Query, outer *api.Filter) (*Se
 	if err != nil {
 		return nil, err
 	}
-	if p.Filter, err = s.Collection.CompileFilter(filter); err != nil {
+	own := filter
+	if len(s.Exclude) > 0 && !q.Scores() && len(q.Prefetch) == 0 { // only searches in indexes read Exclude
+		ids := slices.SortedFunc(maps.Keys(s.Exclude), api.PointID.Compare)
+		own = schema.Both(filter, &api.Filter{MustNot: []api.Condition{{HasID: &ids}}})
+	}
+	if p.Filter, err = s.Collection.CompileFilter(own); err != nil {
 		return nil, err
 	}
 	switch {

@@ -172,7 +172,7 @@ func (a *question) rank(q *api.Query, outer []*api.Filter) (found []ranked, err 
 		lists = append(lists, cut(list, q.Prefetch[i].Offset, q.Prefetch[i].Limit))
 	}
 	defer func() { notePrefetches(found, q, lists) }()
-	ids := a.collection.matching(nil)
+	ids := slices.DeleteFunc(a.collection.matching(nil), func(id api.PointID) bool { return a.examples[id] })
 	for _, f := range filters {
 		matching := a.collection.matching(f)
 		ids = slices.DeleteFunc(ids, func(id api.PointID) bool { return !slices.Contains(matching, id) })
@@ -220,7 +220,8 @@ func (a *question) rank(q *api.Query, outer []*api.Filter) (found []ranked, err 
 	return found, nil
 }
 
-// notePrefetches says for each point how it was found by the prefetches of q, which have these lists.
+// notePrefetches says for each point how it was found by the prefetches of q, which have these
+// lists.
 func notePrefetches(found []ranked, q *api.Query, lists [][]ranked) {
 	for i := range found {
 		for j, list := range lists {
@@ -277,7 +278,7 @@ func (a *question) scoring(q *api.Query) (score func(api.PointID) (float64, bool
 		v = shortened(v, q)
 		return func(id api.PointID) (float64, bool, error) {
 			stored, ok := c.points[id].vectors[q.Using]
-			if !ok || a.examples[id] {
+			if !ok {
 				return 0, false, nil
 			}
 			value, overlap := c.similarity(q.Using, &v, &stored)
@@ -299,7 +300,7 @@ func (a *question) scoring(q *api.Query) (score func(api.PointID) (float64, bool
 	}
 	return func(id api.PointID) (float64, bool, error) {
 		stored, ok := c.points[id].vectors[q.Using]
-		if !ok || a.examples[id] {
+		if !ok {
 			return 0, false, nil
 		}
 		similar := func(examples []api.Vector) (all []float64) {

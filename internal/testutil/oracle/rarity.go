@@ -90,6 +90,6 @@ func (a *question) bm25(q *api.Query) (func(api.PointID) (float64, bool, error),
 				score += rarity(term, documents) * n * (k + 1) / (n + k*(1-b+b*relative))
 			}
 		}
-		return score, score > 0 && !a.examples[id], nil
+		return score, score > 0, nil
 	}, nil
 }
