@@ -3,9 +3,9 @@ package api
 import "encoding/json"
 
 // Query asks for points. At most one of Nearest, Recommend, Discover, Context, Feedback, Text,
-// OrderBy, Fusion, Formula and Sample is set, and decides how the points are ranked. If none is set,
-// the points are listed in ascending order of their ids. If a query computes no scores, its hits
-// have the score 1.
+// OrderBy, Fusion, Formula and Sample is set, and decides how the points are ranked. If none is
+// set, the points are listed in ascending order of their ids. If a query computes no scores, its
+// hits have the score 1.
 //
 // If Prefetch is set, only the points that the prefetched queries find are ranked. Prefetched
 // queries may prefetch in turn. Fusion and Formula need Prefetch. Filter also applies to the

@@ -220,10 +220,10 @@ func CheckVectorName(name string) error {
 // collection defines the kind and the size for the vector name. If the kind is MultiVector, Check
 // turns a dense vector into a multivector with one row.
 //
-// A sparse vector may be written as a pair of lists, the indices and the values. Only the collection
-// can tell this from a multivector. So if the kind is SparseVector, Check converts a multivector
-// with two rows. An index above MaxExactIndex does not fit into a float32, so such a multivector has
-// its first row in Indices too.
+// A sparse vector may be written as a pair of lists, the indices and the values. Only the
+// collection can tell this from a multivector. So if the kind is SparseVector, Check converts a
+// multivector with two rows. An index above MaxExactIndex does not fit into a float32, so such a
+// multivector has its first row in Indices too.
 func (v *Vector) Check(name string, kind VectorKind, size int) error {
 	switch {
 	case v.Kind == DenseVector && kind == MultiVector && len(v.Values) > 0:

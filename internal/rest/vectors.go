@@ -11,8 +11,8 @@ import (
 )
 
 // vectorJSON is one vector: an array of numbers, an array of such arrays, {"indices": […],
-// "values": […]}, or a text for an embedding model. Two arrays may also be the indices and the values
-// of a sparse vector; see api.Vector.Check.
+// "values": […]}, or a text for an embedding model. Two arrays may also be the indices and the
+// values of a sparse vector; see api.Vector.Check.
 type vectorJSON struct {
 	api.Vector
 	given bool

@@ -276,8 +276,8 @@ func scoredPoints(hits []api.Hit, s *api.Selection) ([]*qdrant.ScoredPoint, erro
 	return out, nil
 }
 
-// prefetchResults encodes the scores of prefetches. An empty message means that the prefetch has not
-// found the point.
+// prefetchResults encodes the scores of prefetches. An empty message means that the prefetch has
+// not found the point.
 func prefetchResults(scores []*api.PrefetchScore) []*prefetchMessage {
 	out := make([]*prefetchMessage, len(scores))
 	for i, s := range scores {

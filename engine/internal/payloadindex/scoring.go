@@ -219,7 +219,7 @@ func (w *scoring) add(token string, weight float64) {
 	}
 }
 
-// matching returns those of the slots that the query may find. The next call overwrites them.
+// matching returns the given slots that the query may find. The next call overwrites them.
 func (w *scoring) matching(slots postings.Slots) []uint32 {
 	if w.among != nil {
 		return slots.In(w.among)

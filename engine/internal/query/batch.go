@@ -10,8 +10,8 @@ import (
 )
 
 // SearchBatch answers several queries, each like Search. It asks each shard only once. If a query
-// fails, SearchBatch returns no hits for any query, and an error that names the failed query. But if
-// the query's Failure catches the error, only this query has no hits.
+// fails, SearchBatch returns no hits for any query, and an error that names the failed query. But
+// if the query's Failure catches the error, only this query has no hits.
 func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Query) ([][]api.Hit, error) {
 	cost := 0
 	for i := range queries {
@@ -88,8 +88,8 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 	return results, nil
 }
 
-// prepareBatched prepares one query of a batch, and begins its trial. If the query's Failure catches
-// an error, both results are nil.
+// prepareBatched prepares one query of a batch, and begins its trial. If the query's Failure
+// catches an error, both results are nil.
 func (db *Reader) prepareBatched(ctx context.Context, col *catalog.Collection, q *api.Query, t *trial) (*Search, error) {
 	if q.Failure != nil {
 		*q.Failure = api.QueryFailure{} // an earlier attempt may have set it

@@ -14,7 +14,8 @@ import (
 
 // Rare terms count more, in text queries and for sparse vectors with api.ModifierIDF. Their weight
 // is their inverse document frequency (IDF). A query first counts its terms in all shards, and then
-// sends the weights with the search. So scores do not depend on how points are divided among shards.
+// sends the weights with the search. So scores do not depend on how points are divided among
+// shards.
 
 // weigh multiplies the components of query vectors by their IDF, if the vector name uses it. It
 // changes copies of the values, not the client's values.

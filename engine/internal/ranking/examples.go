@@ -76,7 +76,7 @@ func Context(positive, negative []api.Vector) Score {
 	}
 }
 
-// FeedbackWeights returns the weight of the target, and then those of the examples. The score of a
+// FeedbackWeights returns the weight of the target, and then of each example. The score of a
 // point is the weighted sum of its similarities to them. So a point costs one comparison for each
 // example, and not two for each pair. The weights of the examples add up to 0.
 func FeedbackWeights(f *api.Feedback) ([]float64, error) {
