@@ -2,6 +2,7 @@ package query
 
 import (
 	"context"
+	"math"
 
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/schema"
@@ -34,9 +35,8 @@ const (
 	// has taken too many steps.
 	rowCodes = 100 * 128
 
-	// rowTexts is how many texts can be scored with the work of one row. A text query may have to
-	// score all texts.
-	rowTexts = 200
+	// rowPostings is how many postings a text query scores with the work of one row.
+	rowPostings = 32
 )
 
 // Enter waits until the payload indexes that the search needs are ready, and then until the gate
@@ -95,7 +95,9 @@ func (s *Search) work() (walks, rows int) {
 		rows += s.Collection.Points() * s.Spec.Dim / rowCodes
 	}
 	if s.Tokens != nil {
-		rows += s.Collection.Points() / rowTexts
+		for _, weight := range s.Tokens.Weights { // about minus the logarithm of the share of texts with the token
+			rows += int(math.Exp(-float64(weight))*float64(s.Collection.Points())) / rowPostings
+		}
 	}
 	for _, p := range s.prefetch {
 		w, r := p.work()
