@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine"
 )
 
 // TestCodec checks that values of every kind survive the way to another node.
@@ -33,6 +34,10 @@ func TestCodec(t *testing.T) {
 		Explain: &api.Explanation{Plans: []string{"walk"}},
 		Shard:   &api.ShardQuery{Exclude: []api.PointID{id}, Blend: true}}})
 	f(api.Query{Context: &[]api.ContextPair{}, Using: "v"})
+	f(api.Query{Feedback: &api.Feedback{A: 1, Examples: []api.RatedExample{{Example: *api.Near([]float32{1}), Rating: -1}}}})
+	f(api.Query{Text: &api.TextQuery{K: &zero},
+		Shard: &api.ShardQuery{Tokens: &api.WeightedTokens{Tokens: []string{"ä"}, Weights: []float32{2}, MeanLength: 1.5}}})
+	f(frequenciesCall{"c", engine.FrequenciesRequest{Field: "x", Tokens: []string{"ä"}, Corpus: filter}})
 	f(api.Query{OrderBy: &api.OrderBy{Key: "k",
 		StartFrom: &api.OrderValue{Kind: api.OrderTime, Int: math.MinInt64}}})
 	f(writeCall{"c", []api.Operation{{Kind: api.OpUpsert, UpdateFilter: filter, Points: []api.Point{{ID: api.UUIDID([16]byte{1, 15: 2}), Payload: []byte(`{"a": 1.0}`), Expires: 5,
