@@ -135,6 +135,8 @@ func (a *Analyzer) words(s string) func(yield func(string) bool) {
 		return strings.FieldsSeq(s)
 	case Multilingual:
 		return multilingualWords(s)
+	case Code:
+		return codeWords(s)
 	}
 	return strings.FieldsFuncSeq(s, func(r rune) bool { return !alphanumeric(r) })
 }

@@ -19,9 +19,10 @@ const (
 	Whitespace   Tokenizer = "whitespace"   // runs of characters other than white space
 	Prefix       Tokenizer = "prefix"       // all prefixes of words
 	Multilingual Tokenizer = "multilingual" // Unicode words without accents; each ideograph is a word
+	Code         Tokenizer = "code"         // the words in identifiers such as getUserName and max_size
 )
 
-var tokenizers = []string{string(Word), string(Whitespace), string(Prefix), string(Multilingual)}
+var tokenizers = []string{string(Word), string(Whitespace), string(Prefix), string(Multilingual), string(Code)}
 
 // Params describe how texts become tokens. The zero value selects the Word tokenizer and converts
 // to lower case. The JSON form is the part of the API's TextIndexParams that concerns the analysis.
