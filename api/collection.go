@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -18,7 +19,12 @@ type CollectionConfig struct {
 	Quantization json.RawMessage  `json:"quantization_config"` // as the client gave it, see ParseQuantization; nil is null
 	StrictMode   *StrictMode      `json:"strict_mode_config,omitempty"`
 	Metadata     json.RawMessage  `json:"metadata,omitempty"` // an object with the user's own data
+
+	RescoringStrategy string `json:"rescoring_strategy,omitempty"` // no effect; "" is RescoringAuto
 }
+
+// RescoringAuto is the default of CollectionConfig.RescoringStrategy.
+const RescoringAuto = "auto"
 
 // CollectionParams are the settings that are chosen when a collection is created.
 type CollectionParams struct {
@@ -28,6 +34,7 @@ type CollectionParams struct {
 	ReplicationFactor      int                     `json:"replication_factor"`
 	WriteConsistencyFactor int                     `json:"write_consistency_factor"`
 	OnDiskPayload          bool                    `json:"on_disk_payload"`
+	ParamsHints
 
 	// ShardingMethod is ShardingCustom for a collection with shard keys, and otherwise empty. With
 	// keys, ShardNumber and ReplicationFactor are the defaults for each key.
@@ -36,6 +43,19 @@ type CollectionParams struct {
 	// Distributed makes a cluster keep each shard on only ReplicationFactor of its nodes. Otherwise
 	// every node keeps all shards. The servers set it if a request names a replication factor.
 	Distributed bool `json:"-"`
+}
+
+// ParamsHints have no effect. They are only stored, for clients that read them back.
+type ParamsHints struct {
+	ReadFanOutFactor      *uint32       `json:"read_fan_out_factor,omitempty"`
+	ReadFanOutDelayMillis *uint64       `json:"read_fan_out_delay_ms,omitempty"`
+	Payload               StorageParams `json:"payload,omitzero"`
+	IDTracker             StorageParams `json:"id_tracker,omitzero"`
+}
+
+// StorageParams say where payloads or ids are kept.
+type StorageParams struct {
+	Memory Residency `json:"memory,omitempty"`
 }
 
 // HNSWConfig has the parameters of the graph (Malkov and Yashunin, 2016). Each node has up to M
@@ -49,15 +69,19 @@ type CollectionParams struct {
 // Qdrant builds a graph with PayloadM links for each value of an indexed field. Here one graph
 // serves all filters, so PayloadM only has an effect if M is 0; see Links.
 type HNSWConfig struct {
-	M                  int     `json:"m"`
-	PayloadM           int     `json:"payload_m,omitempty"`
-	EfConstruct        int     `json:"ef_construct"`
-	EfSearch           int     `json:"ef_search"`
-	RecallTarget       float64 `json:"recall_target"`
-	MaxLayers          int     `json:"max_layers"`
-	FullScanThreshold  int     `json:"full_scan_threshold"` // KiB of vectors; below this, a scan is preferred to the graph
-	MaxIndexingThreads int     `json:"max_indexing_threads"`
-	OnDisk             bool    `json:"on_disk"`
+	M                  int       `json:"m"`
+	PayloadM           int       `json:"payload_m,omitempty"`
+	EfConstruct        int       `json:"ef_construct"`
+	EfSearch           int       `json:"ef_search"`
+	RecallTarget       float64   `json:"recall_target"`
+	MaxLayers          int       `json:"max_layers"`
+	FullScanThreshold  int       `json:"full_scan_threshold"`          // no effect
+	MaxIndexingThreads int       `json:"max_indexing_threads"`         // no effect
+	OnDisk             bool      `json:"on_disk"`                      // keep the codes out of memory
+	Memory             Residency `json:"memory,omitempty"`             // overrides OnDisk
+	InlineStorage      *bool     `json:"inline_storage,omitempty"`     // no effect
+	IndexingAlgorithm  string    `json:"indexing_algorithm,omitempty"` // no effect
+	IndexingEffort     string    `json:"indexing_effort,omitempty"`    // no effect
 }
 
 // The range of HNSWConfig.M for a graph.
@@ -96,13 +120,15 @@ type OptimizerConfig struct {
 	MemmapThreshold        *int    `json:"memmap_threshold"`
 	IndexingThreshold      int     `json:"indexing_threshold"`
 	FlushIntervalSec       int     `json:"flush_interval_sec"`
-	MaxOptimizationThreads *int    `json:"max_optimization_threads"`
+	MaxOptimizationThreads *int    `json:"max_optimization_threads"` // nil is "auto"
+	PreventUnoptimized     *bool   `json:"prevent_unoptimized,omitempty"`
 }
 
 // WALConfig has no effect. It is only stored, for clients that read it back.
 type WALConfig struct {
-	CapacityMB    int `json:"wal_capacity_mb"`
-	SegmentsAhead int `json:"wal_segments_ahead"`
+	CapacityMB    int  `json:"wal_capacity_mb"`
+	SegmentsAhead int  `json:"wal_segments_ahead"`
+	RetainClosed  *int `json:"wal_retain_closed,omitempty"`
 }
 
 // DefaultCollectionConfig returns the configuration of a collection if the client gives only the
@@ -226,11 +252,8 @@ func (c *CollectionConfig) checkVector(name string) error {
 			return err
 		}
 	}
-	switch v.Datatype {
-	case "", Float32, Float16, Uint8:
-	default:
-		return Errorf(KindUnsupported,
-			"%s.datatype: expected float32, float16 or uint8, got %q", field, Excerpt(v.Datatype))
+	if err := checkEnum(field+".datatype", cmp.Or(v.Datatype, Float32), datatypes); err != nil {
+		return err
 	}
 	if v.Multi != nil && v.Multi.Comparator != MaxSim {
 		return Errorf(KindInvalid,
@@ -243,30 +266,28 @@ func (c *CollectionConfig) checkVector(name string) error {
 	if err := h.check(field + ".hnsw_config"); err != nil {
 		return err
 	}
-	q, err := c.QuantizationOf(name)
-	if err != nil {
-		return err
-	}
-	return q.fits(v.Distance)
+	_, err = c.QuantizationOf(name)
+	return err
 }
 
 // HNSWOf returns the graph settings for the vectors called name.
 func (c *CollectionConfig) HNSWOf(name string) (HNSWConfig, error) {
-	h := c.HNSW
-	if own := c.Params.Vectors[name].HNSW; len(own) > 0 {
-		if err := json.Unmarshal(own, &h); err != nil {
-			return h, Errorf(KindInvalid, "vectors.%s.hnsw_config: %v", name, err)
-		}
+	h, err := withChanges(c.HNSW, c.Params.Vectors[name].HNSW)
+	if err != nil {
+		return h, Errorf(KindInvalid, "vectors.%s.hnsw_config: %v", name, err)
 	}
 	return h, nil
 }
 
 // QuantizationOf returns the quantization of the graph for the vectors called name.
 func (c *CollectionConfig) QuantizationOf(name string) (Quantization, error) {
-	if own := c.Params.Vectors[name].Quantization; len(own) > 0 {
-		return ParseQuantization(own)
+	v := c.Params.Vectors[name]
+	raw := v.Quantization
+	if len(raw) == 0 {
+		raw = c.Quantization
 	}
-	return ParseQuantization(c.Quantization)
+	q, err := ParseQuantization(raw)
+	return q.comparing(v.Distance), err
 }
 
 // CollectionStatus describes the state of a collection's background work. In a cluster, it is also
@@ -295,6 +316,7 @@ type CollectionInfo struct {
 	IndexedVectors int                  // vectors of all names in graphs and inverted indexes
 	VectorBytes    int64                // approximate size of all vectors
 	PayloadBytes   int64                // approximate size of all payloads
+	Created        Timestamp            // 0: an earlier version created the collection
 	Config         CollectionConfig
 	Models         map[string]CollectionModel // by name of the dense vectors that have one; may be nil
 	Recall         map[string]RecallState     // by name of the dense vectors
@@ -320,7 +342,8 @@ type RecallState struct {
 	Queries int      `json:"queries"` // number of queries in that measurement
 
 	// Remedies lists measures that were taken because no Ef was enough with the usual graph:
-	// "finer_codes" (float32 codes instead of int8), "more_links", or "scan" (compare all vectors).
+	// "int8_codes" (instead of a coarser substitute, see Quantization.Replaces), "finer_codes"
+	// (float32 codes instead of int8), "more_links", or "scan" (compare all vectors).
 	Remedies []string `json:"remedies,omitempty"`
 
 	// CodesOnDisk says why the codes of the graph are on disk: OnDiskForMemory, OnDiskBySetting or
@@ -341,11 +364,15 @@ type CollectionUpdate struct {
 	HNSW          json.RawMessage         `json:"hnsw,omitempty"`      // only the settings of HNSWConfig that change
 	Optimizer     json.RawMessage         `json:"optimizer,omitempty"` // only the settings of OptimizerConfig that change
 	Vectors       map[string]VectorUpdate `json:"vectors,omitempty"`
-	SparseVectors map[string]SparseParams `json:"sparse_vectors,omitempty"` // by name; each replaces the old value
+	SparseVectors map[string]SparseParams `json:"sparse_vectors,omitempty"` // by name; only the settings that change
 	OnDiskPayload *bool                   `json:"on_disk_payload,omitempty"`
 	Quantization  json.RawMessage         `json:"quantization,omitempty"` // empty: unchanged; else see ParseQuantization
 	StrictMode    json.RawMessage         `json:"strict_mode,omitempty"`  // only the settings of StrictMode that change
 	Metadata      json.RawMessage         `json:"metadata,omitempty"`     // merged key by key; null removes a key
+
+	WriteConsistencyFactor *int        `json:"write_consistency_factor,omitempty"`
+	ParamsHints            ParamsHints `json:"params_hints,omitzero"`
+	RescoringStrategy      string      `json:"rescoring_strategy,omitempty"`
 
 	// ReplicationFactor begins to spread a collection that all nodes of a cluster keep, so that each
 	// of its shards has this many copies. The log has its own command for that.
@@ -357,6 +384,7 @@ type VectorUpdate struct {
 	HNSW         json.RawMessage `json:"hnsw,omitempty"` // only the settings that change; {} restores the settings of the collection
 	Quantization json.RawMessage `json:"quantization,omitempty"`
 	OnDisk       *bool           `json:"on_disk,omitempty"`
+	Memory       Residency       `json:"memory,omitempty"`
 }
 
 // NoVectorName returns the error for a vector name that a collection does not have.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -8,37 +9,23 @@ import (
 
 // UpdateConfig returns a copy of c with the changes of u, or an error if the result is invalid.
 func UpdateConfig(c CollectionConfig, u CollectionUpdate) (CollectionConfig, error) {
-	for _, merge := range []struct {
-		field string
-		raw   json.RawMessage
-		into  any
-	}{{"hnsw_config", u.HNSW, &c.HNSW}, {"optimizers_config", u.Optimizer, &c.Optimizer}} {
-		if len(merge.raw) == 0 {
-			continue
-		}
-		if err := json.Unmarshal(merge.raw, merge.into); err != nil {
-			return c, Errorf(KindInvalid, "%s: %v", merge.field, err)
-		}
+	var err error
+	if c.HNSW, err = withChanges(c.HNSW, u.HNSW); err != nil {
+		return c, Errorf(KindInvalid, "hnsw_config: %v", err)
+	}
+	if c.Optimizer, err = withChanges(c.Optimizer, u.Optimizer); err != nil {
+		return c, Errorf(KindInvalid, "optimizers_config: %v", err)
 	}
 	if len(u.StrictMode) > 0 {
-		strict := StrictMode{}
-		if c.StrictMode != nil {
-			// Decoding writes through pointers and into maps, and the old configuration must not change.
-			old, err := json.Marshal(c.StrictMode)
-			if err == nil {
-				err = json.Unmarshal(old, &strict)
-			}
-			if err != nil {
-				return c, err
-			}
-		}
-		if err := json.Unmarshal(u.StrictMode, &strict); err != nil {
+		strict, err := withChanges(*cmp.Or(c.StrictMode, &StrictMode{}), u.StrictMode)
+		if err != nil {
 			return c, Errorf(KindInvalid, "strict_mode_config: %v", err)
 		}
 		c.StrictMode = &strict
 	}
-	if u.OnDiskPayload != nil {
-		c.Params.OnDiskPayload = *u.OnDiskPayload
+	updateParams(&c.Params, &u)
+	if c.RescoringStrategy = cmp.Or(u.RescoringStrategy, c.RescoringStrategy); c.RescoringStrategy == RescoringAuto {
+		c.RescoringStrategy = ""
 	}
 	if len(u.Quantization) > 0 {
 		c.Quantization = u.Quantization
@@ -49,23 +36,48 @@ func UpdateConfig(c CollectionConfig, u CollectionUpdate) (CollectionConfig, err
 		if !ok {
 			return c, NoVectorName(name)
 		}
-		var err error
 		if c.Params.Vectors[name], err = updateVectors(v, name, u.Vectors[name]); err != nil {
 			return c, err
 		}
 	}
 	c.Params.SparseVectors = maps.Clone(c.Params.SparseVectors)
 	for _, name := range slices.Sorted(maps.Keys(u.SparseVectors)) {
-		if _, ok := c.Params.SparseVectors[name]; !ok {
+		s, ok := c.Params.SparseVectors[name]
+		if !ok {
 			return c, NoVectorName(name)
 		}
-		c.Params.SparseVectors[name] = u.SparseVectors[name]
+		s.Modifier = cmp.Or(u.SparseVectors[name].Modifier, s.Modifier)
+		if s.Index, err = mergeObject(s.Index, u.SparseVectors[name].Index); err != nil {
+			return c, Errorf(KindInvalid, "sparse_vectors.%s.index: %v", name, err)
+		}
+		c.Params.SparseVectors[name] = s
 	}
-	var err error
 	if c.Metadata, err = mergeObject(c.Metadata, u.Metadata); err != nil {
 		return c, Errorf(KindInvalid, "metadata: %v", err)
 	}
 	return c, c.Validate()
+}
+
+// withChanges returns settings with the changes in a JSON object. It decodes into a deep copy,
+// because decoding writes through pointers and into maps, and collections share configurations.
+func withChanges[T any](settings T, changes json.RawMessage) (changed T, err error) {
+	if len(changes) == 0 {
+		return settings, nil
+	}
+	old, err := json.Marshal(settings)
+	if err == nil {
+		err = cmp.Or(json.Unmarshal(old, &changed), json.Unmarshal(changes, &changed))
+	}
+	return changed, err
+}
+
+func updateParams(p *CollectionParams, u *CollectionUpdate) {
+	p.OnDiskPayload = *cmp.Or(u.OnDiskPayload, &p.OnDiskPayload)
+	p.WriteConsistencyFactor = *cmp.Or(u.WriteConsistencyFactor, &p.WriteConsistencyFactor)
+	p.ReadFanOutFactor = cmp.Or(u.ParamsHints.ReadFanOutFactor, p.ReadFanOutFactor)
+	p.ReadFanOutDelayMillis = cmp.Or(u.ParamsHints.ReadFanOutDelayMillis, p.ReadFanOutDelayMillis)
+	p.Payload = cmp.Or(u.ParamsHints.Payload, p.Payload)
+	p.IDTracker = cmp.Or(u.ParamsHints.IDTracker, p.IDTracker)
 }
 
 func updateVectors(v VectorParams, name string, u VectorUpdate) (VectorParams, error) {
@@ -79,9 +91,7 @@ func updateVectors(v VectorParams, name string, u VectorUpdate) (VectorParams, e
 	if len(u.Quantization) > 0 {
 		v.Quantization = u.Quantization
 	}
-	if u.OnDisk != nil {
-		v.OnDisk = u.OnDisk
-	}
+	v.OnDisk, v.Memory = cmp.Or(u.OnDisk, v.OnDisk), cmp.Or(u.Memory, v.Memory)
 	return v, nil
 }
 

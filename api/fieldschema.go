@@ -24,8 +24,8 @@ const (
 )
 
 // fieldParams lists the parameters of each type. Only the parameters of text affect which points a
-// filter finds. All others are only stored, for clients that read them back: every index is in
-// memory and supports lookups, ranges and prefixes.
+// filter finds. The others are hints (see settings.go): every index is in memory and supports
+// lookups, ranges and prefixes.
 var fieldParams = map[FieldType][]string{
 	FieldKeyword:  {"is_tenant", "prefix"},
 	FieldInteger:  {"lookup", "range", "is_principal"},
@@ -96,7 +96,8 @@ func ParseFieldSchema(b []byte) (FieldSchema, error) {
 		}
 	}
 	if string(params["lookup"]) == "false" && string(params["range"]) == "false" {
-		return s, Errorf(KindUnprocessable, "field_schema: the 'lookup' and 'range' capabilities can't be both disabled")
+		return s, Errorf(KindUnprocessable,
+			"field_schema: Validation error: the 'lookup' and 'range' capabilities can't be both disabled")
 	}
 	if len(params) == 1 {
 		return s, nil
@@ -122,11 +123,10 @@ func (t FieldType) checkParam(name string, value json.RawMessage) error {
 	case "type":
 		return nil
 	case "memory":
-		switch string(value) {
-		case `"cold"`, `"cached"`, `"pinned"`:
-			return nil
-		}
-		return Errorf(KindInvalid, "field_schema: memory is %s, expected one of cold, cached, pinned", Excerpt(value))
+		return checkEnum("field_schema.memory", strings.Trim(string(value), `"`), memories)
+	case "nested":
+		return Errorf(KindUnsupported, "field_schema: nested is not offered by this server: "+
+			"create the index without it, and use a nested condition to test single elements")
 	case "on_disk", "enable_hnsw":
 	default:
 		if !slices.Contains(fieldParams[t], name) {

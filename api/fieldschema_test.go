@@ -49,7 +49,7 @@ func TestParseFieldSchema(t *testing.T) {
 		`an index of type keyword has no parameter "tokenizer", only is_tenant, prefix, on_disk, memory, enable_hnsw`)
 	refuse(`{"type":"keyword","prefix":"yes"}`, `prefix is "yes", expected true or false`)
 	refuse(`{"type":"integer","lookup":false,"range":false}`, "can't be both disabled")
-	refuse(`{"type":"bool","memory":"warm"}`, `memory is "warm", expected one of cold, cached, pinned`)
+	refuse(`{"type":"bool","memory":"warm"}`, `memory: expected one of cold, cached, pinned, got warm`)
 	refuse(`{"type":"text","stopwords":"`+strings.Repeat("x", maxFieldParamsBytes)+`"}`, "bytes, at most")
 }
 

@@ -14,21 +14,27 @@ func TestParseQuantization(t *testing.T) {
 			t.Errorf("%s is %+v, error %v; want %+v", raw, got, err, want)
 		}
 	}
-	f(``, Quantization{CodecInt8, 1, 0, false})
-	f(`null`, Quantization{CodecInt8, 1, 0, false})
-	f(`"Disabled"`, Quantization{CodecFloat32, 1, 0, false})
-	f(`{"scalar":{"type":"int8"}}`, Quantization{CodecInt8, 1, 0, false})
-	f(` {"scalar": {"type": "int8", "quantile": 0.5, "always_ram": true, "new": 1}} `, Quantization{CodecInt8, 0.5, 0, true})
-	f(`{"scalar":{"type":"int8","quantile":null}}`, Quantization{CodecInt8, 1, 0, false})
-	f(`{"binary":{}}`, Quantization{CodecBinary, 1, 0, false})
-	f(`{"product":{"compression":"x4"}}`, Quantization{CodecProduct, 1, 4, false})
-	f(`{"product":{"compression":"x8","always_ram":true}}`, Quantization{CodecProduct, 1, 8, true})
-	f(`{"product":{"compression":"x16"},"scalar":null}`, Quantization{CodecProduct, 1, 16, false})
-	f(`{"product":{"compression":"x32"}}`, Quantization{CodecProduct, 1, 32, false})
-	f(`{"product":{"compression":"x64"}}`, Quantization{CodecProduct, 1, 64, false})
+	f(``, Quantization{CodecInt8, 1, 0, "", ""})
+	f(`null`, Quantization{CodecInt8, 1, 0, "", ""})
+	f(`"Disabled"`, Quantization{CodecFloat32, 1, 0, "", ""})
+	f(`{"scalar":{"type":"int8"}}`, Quantization{CodecInt8, 1, 0, "", ""})
+	f(` {"scalar": {"type": "int8", "quantile": 0.5, "always_ram": true, "new": 1}} `, Quantization{CodecInt8, 0.5, 0, ResidencyPinned, ""})
+	f(`{"scalar":{"type":"int8","quantile":null}}`, Quantization{CodecInt8, 1, 0, "", ""})
+	f(`{"binary":{}}`, Quantization{CodecBinary, 1, 0, "", ""})
+	f(`{"product":{"compression":"x4"}}`, Quantization{CodecProduct, 1, 4, "", ""})
+	f(`{"product":{"compression":"x8","always_ram":true}}`, Quantization{CodecProduct, 1, 8, ResidencyPinned, ""})
+	f(`{"product":{"compression":"x16"},"scalar":null}`, Quantization{CodecProduct, 1, 16, "", ""})
+	f(`{"product":{"compression":"x32"}}`, Quantization{CodecProduct, 1, 32, "", ""})
+	f(`{"product":{"compression":"x64"}}`, Quantization{CodecProduct, 1, 64, "", ""})
 	f(`{"binary":{"always_ram":false,"encoding":"one_bit","query_encoding":"default"}}`,
-		Quantization{CodecBinary, 1, 0, false})
-	f(`{"binary":{"query_encoding":"scalar4bits"},"scalar":null}`, Quantization{CodecBinary, 1, 0, false})
+		Quantization{CodecBinary, 1, 0, "", ""})
+	f(`{"binary":{"query_encoding":"scalar4bits"},"scalar":null}`, Quantization{CodecBinary, 1, 0, "", ""})
+	f(`{"binary":{"always_ram":true,"memory":"cold"},"turbo":{}}`, Quantization{CodecBinary, 1, 0, ResidencyCold, ""})
+	f(`{"binary":{"query_encoding":"binary"}}`, Quantization{CodecBinary, 1, 0, "", "binary with the query_encoding binary"})
+	f(`{"binary":{"encoding":"two_bits"}}`, Quantization{CodecProduct, 1, 16, "", "binary with the encoding two_bits"})
+	f(`{"turbo":{"bits":"bits1_5"}}`, Quantization{CodecBinary, 1, 0, "", "turbo with bits1_5"})
+	f(`{"turbo":{"memory":"cached"}}`, Quantization{CodecProduct, 1, 8, ResidencyCached, "turbo with bits4"})
+	f(`{"turbo":{"bits":"bits8"}}`, Quantization{CodecInt8, 1, 0, "", "turbo with bits8"})
 
 	refused := func(raw string, kind Kind, want string) {
 		t.Helper()
@@ -41,8 +47,8 @@ func TestParseQuantization(t *testing.T) {
 	refused(`"disabled"`, KindInvalid, "expected an object")
 	refused(`7`, KindInvalid, "expected an object")
 	refused(`{"scalar":7}`, KindInvalid, "scalar")
-	refused(`{}`, KindUnsupported, "only scalar, binary and product")
-	refused(`{"turbo":{}}`, KindUnsupported, "turbo")
+	refused(`{}`, KindUnsupported, "only scalar, binary, product and turbo")
+	refused(`{"turbo":{"bits":"bits3"}}`, KindInvalid, "turbo.bits")
 	refused(`{"product":{}}`, KindInvalid, "product.compression: expected one of x4, x8, x16, x32, x64, got none")
 	refused(`{"product":{"compression":"x128"}}`, KindInvalid, "x128")
 	refused(`{"product":{"compression":16}}`, KindInvalid, "compression")
@@ -52,19 +58,16 @@ func TestParseQuantization(t *testing.T) {
 	refused(`{"scalar":{"type":"int8","quantile":0.49}}`, KindUnprocessable, "0.49")
 	refused(`{"scalar":{"type":"int8","quantile":1.01}}`, KindUnprocessable, "1.01")
 	refused(`{"scalar":{"type":"int8"},"binary":{}}`, KindInvalid, "scalar and binary")
-	refused(`{"binary":{"encoding":"two_bits"}}`, KindUnsupported, "two_bits")
-	refused(`{"binary":{"query_encoding":"scalar8bits"}}`, KindUnsupported, "scalar8bits")
+	refused(`{"binary":{"encoding":"six_bits"}}`, KindInvalid, "six_bits")
+	refused(`{"binary":{"query_encoding":"scalar9bits"}}`, KindInvalid, "scalar9bits")
 }
 
-func TestValidateQuantization(t *testing.T) {
-	for d, ok := range map[Distance]bool{Cosine: true, Dot: true, Euclid: true, Manhattan: false} {
+func TestBinaryCodesByDistance(t *testing.T) {
+	for d, want := range map[Distance]string{Cosine: CodecBinary, Dot: CodecBinary, Euclid: CodecBinary, Manhattan: CodecProduct} {
 		c := DefaultCollectionConfig(4, d)
 		c.Quantization = json.RawMessage(`{"binary":{}}`)
-		err := c.Validate()
-		var e *Error
-		if ok && err != nil || !ok && (!errors.As(err, &e) || e.Kind != KindInvalid ||
-			!strings.Contains(e.Text, "Manhattan")) {
-			t.Errorf("binary codes with %s: error %v", d, err)
+		if q, err := c.QuantizationOf(""); err != nil || q.Codec != want || c.HasSubstitutes() != (d == Manhattan) {
+			t.Errorf("binary codes with %s: %+v, %v", d, q, err)
 		}
 	}
 }

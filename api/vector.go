@@ -108,6 +108,7 @@ type VectorParams struct {
 	Size         int             `json:"size"`
 	Distance     Distance        `json:"distance"`
 	OnDisk       *bool           `json:"on_disk,omitempty"` // keep neither full vectors nor codes in memory
+	Memory       Residency       `json:"memory,omitempty"`  // overrides OnDisk
 	Datatype     string          `json:"datatype,omitempty"`
 	Multi        *MultiParams    `json:"multivector_config,omitempty"`  // nil: each point has one vector
 	HNSW         json.RawMessage `json:"hnsw_config,omitempty"`         // settings that differ from the collection's
@@ -127,6 +128,12 @@ type VectorParams struct {
 	Next  *NextModel `json:"next,omitempty"`
 }
 
+// Cold reports whether the full vectors are kept out of memory.
+func (v *VectorParams) Cold() bool { return v.Memory.Cold(v.OnDisk != nil && *v.OnDisk) }
+
+// Turbo reports whether the datatype is one of TurboQuant.
+func (v *VectorParams) Turbo() bool { return slices.Contains(turboDatatypes, v.Datatype) }
+
 // MultiParams describe how multivectors are compared.
 type MultiParams struct {
 	Comparator string `json:"comparator"`
@@ -137,11 +144,20 @@ type MultiParams struct {
 const MaxSim = "max_sim"
 
 // The datatypes of components. Components are always kept as float32, but rounded to what the
-// datatype can hold.
+// datatype can hold. vectord does not have the codes of TurboQuant, so these datatypes round
+// nothing.
 const (
 	Float32 = "float32"
 	Float16 = "float16"
 	Uint8   = "uint8"
+	Turbo4  = "turbo4"
+	Turbo8  = "turbo8"
+	Turbo16 = "turbo16"
+)
+
+var (
+	turboDatatypes = []string{Turbo4, Turbo8, Turbo16}
+	datatypes      = append([]string{Float32, Float16, Uint8}, turboDatatypes...)
 )
 
 // SparseParams describe the sparse vectors of one name.

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -353,6 +354,9 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 	if refusal := a.refuseLeaving(nil, c.Nodes...); refusal != nil {
 		return nil, refusal, nil
 	}
+	if refusal := a.db.version.requireSubstitutes(&c.Config); refusal != nil {
+		return nil, refusal, nil
+	}
 	a.dropNewerSettings(&c.Config)
 	for name, v := range c.Config.Params.Vectors {
 		v.Next = nil // a cluster recovers a snapshot without its unfinished change of the model
@@ -365,6 +369,9 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 	}
 	col := &catalog.Collection{Name: c.Name, Schema: schema.Schema{Shape: shape, NextNumber: uint16(len(numbers))}}
 	col.DistributesKeys = c.DistributesKeys && col.Keyed()
+	if a.db.Version() >= settingsVersion {
+		col.Created = api.Timestamp(a.entry.Time)
+	}
 	return nil, nil, a.addCollection(col, c.Nodes)
 }
 
@@ -380,6 +387,9 @@ func (a *Applier) dropNewerSettings(config *api.CollectionConfig) {
 		strict := *config.StrictMode
 		strict.RequireTenantFilter, strict.MaxResidentMemoryPercent = nil, nil
 		config.StrictMode = &strict
+	}
+	if a.db.Version() < settingsVersion {
+		*config = withOlderSettings(*config)
 	}
 	if a.db.Version() < modelVersion {
 		config.Params.Vectors = maps.Clone(config.Params.Vectors)
@@ -447,9 +457,16 @@ func (a *Applier) updateCollection(c updateCollection) (value any, refusal, err 
 	if col == nil {
 		return nil, catalog.NoCollection(c.Name), nil
 	}
+	older := a.db.Version() < settingsVersion
+	if older {
+		c.Update.WriteConsistencyFactor = nil
+	}
 	config, refusal := updatedConfig(col, c.Update, a.db.limited())
-	if refusal != nil {
+	if refusal = cmp.Or(refusal, a.db.version.requireSubstitutes(&config)); refusal != nil {
 		return nil, refusal, nil
+	}
+	if older { // an update replaces all settings of sparse vectors
+		maps.Copy(config.Params.SparseVectors, c.Update.SparseVectors)
 	}
 	a.dropNewerSettings(&config)
 	changed := *col

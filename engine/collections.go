@@ -20,6 +20,12 @@ func (co *Coordinator) CreateCollection(ctx context.Context, name string, config
 	if err := co.db.version.requireStrictMode(config.StrictMode); err != nil {
 		return err
 	}
+	if err := config.CheckChoices(nil); err != nil {
+		return err
+	}
+	if config.RescoringStrategy == api.RescoringAuto {
+		config.RescoringStrategy = ""
+	}
 	models := config.Models()
 	if err := config.SetModels(models); err != nil {
 		return err
@@ -53,6 +59,9 @@ func checkCollection(name string, config *api.CollectionConfig) error {
 // UpdateCollection changes settings of a collection while searches and writes continue.
 func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.CollectionUpdate) error {
 	if err := payload.Check("metadata", u.Metadata); err != nil {
+		return err
+	}
+	if err := co.checkUpdate(name, u); err != nil {
 		return err
 	}
 	var graph api.HNSWConfig
@@ -174,7 +183,7 @@ func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInf
 
 // describeCollection adds everything to info that is known without asking the shards.
 func (db *DB) describeCollection(c *catalog.Collection, info *api.CollectionInfo) {
-	info.Config = c.Config
+	info.Config, info.Created = c.Config, c.Created
 	db.models.Describe(info)
 	describeModelChange(c, info)
 	db.checker.describe(c, info)

@@ -116,7 +116,7 @@ var (
 	recallTarget = prometheus.NewDesc("vectord_recall_target_ratio",
 		"The recall that the collection aims for; absent if it sets ef_search.", []string{"collection", "vector"}, nil)
 	recallRemedy = prometheus.NewDesc("vectord_recall_remedy",
-		"1 for each active remedy against low recall: finer_codes, more_links or scan.",
+		"1 for each active remedy against low recall: int8_codes, finer_codes, more_links or scan.",
 		[]string{"collection", "vector", "remedy"}, nil)
 	recallEf = prometheus.NewDesc("vectord_search_ef",
 		"Candidates of a search that does not set hnsw_ef.", []string{"collection", "vector"}, nil)

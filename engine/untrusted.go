@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -85,7 +86,9 @@ func (a *Applier) checkKind(kind commands.Kind, body []byte) error {
 	case commands.KindUpdateAliases:
 		return checkBody(body, func(c updateAliases) error { return checkAliases(c.Actions) })
 	case commands.KindCreateField:
-		return checkBody(body, func(c createField) error { return checkField(c.Name, c.Schema) })
+		return checkBody(body, func(c createField) error {
+			return cmp.Or(checkField(c.Name, c.Schema), a.db.version.requireField(c.Schema))
+		})
 	case commands.KindDeleteField:
 		return checkBody(body, func(deleteField) error { return nil })
 	case commands.KindCreateVectorName:

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"math"
@@ -42,7 +43,11 @@ func (co *Coordinator) CreateVectorName(ctx context.Context, name, vectorName st
 	if err != nil {
 		return api.UpdateResult{}, err
 	}
-	if _, err := api.AddVectors(col.Config, vectorName, v); err != nil {
+	config, err := api.AddVectors(col.Config, vectorName, v)
+	if err == nil {
+		err = co.checkChange(&col.Config, &config)
+	}
+	if err != nil {
 		return api.UpdateResult{}, err
 	}
 	if err := co.checkMemory(col); err != nil {
@@ -76,7 +81,7 @@ func (a *Applier) createVectorName(c createVectorName) (value any, refusal, err 
 		return nil, refusal, nil
 	}
 	config, refusal := api.AddVectors(col.Config, c.Name, c.Vectors)
-	if refusal != nil {
+	if refusal = cmp.Or(refusal, a.db.version.requireSubstitutes(&config)); refusal != nil {
 		return nil, refusal, nil
 	}
 	if _, ok := col.Numbers[c.Name]; ok {

@@ -58,6 +58,10 @@ const queriesVersion = 12
 // From shardKeyVersion on, collections can have shard keys.
 const shardKeyVersion = 12
 
+// From settingsVersion on, a collection keeps the time of its creation and the settings that
+// Qdrant added up to version 1.21. See settings.go.
+const settingsVersion = 12
+
 type setVersion struct {
 	Version uint32 `json:"version"`
 }

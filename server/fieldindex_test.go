@@ -30,7 +30,7 @@ func TestFieldIndexes(t *testing.T) {
 	schema := func(want string) {
 		t.Helper()
 		_, response, _ := h.send("GET", "/collections/c", nil)
-		if !strings.Contains(response, `"payload_schema":`+want+`}`) {
+		if !strings.Contains(response, `"payload_schema":`+want+`,`) {
 			t.Errorf("got %s, want the schema %s", response, want)
 		}
 	}

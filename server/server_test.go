@@ -195,7 +195,8 @@ func TestRoutesOfCollections(t *testing.T) {
 		`"max_segment_size":9,"memmap_threshold":null,"indexing_threshold":5,"flush_interval_sec":5,"max_optimization_threads":2},`+
 		`"wal_config":{"wal_capacity_mb":64,"wal_segments_ahead":0},"quantization_config":{"scalar":{"type":"int8","quantile":0.99}},`+
 		`"strict_mode_config":{"enabled":false},"metadata":{"owner":"me"}},"payload_schema":{},`+
-		`"warnings":[{"message":"on_disk_payload: false has no effect: payloads are on disk, and blocks of them in the cache of storage"}]}`)
+		`"warnings":[{"message":"these settings are stored but have no effect in vectord: optimizer_config.max_optimization_threads, `+
+		`optimizer_config.max_segment_size, params.on_disk_payload, wal_config.wal_capacity_mb"}],"update_queue":{"length":0}}`)
 	h.ok("PATCH", "/collections/b", `{"vectors":{"":{"hnsw_config":{"m":32}}},"hnsw_config":{"ef_construct":99,"recall_target":0.75},
 		"optimizers_config":{"indexing_threshold":7,"max_optimization_threads":"auto"},"strict_mode_config":{"enabled":true,"max_query_limit":5},
 		"params":{"on_disk_payload":true},"quantization_config":"Disabled","metadata":{"owner":null,"x":1}}`, "true")
@@ -609,12 +610,12 @@ func TestErrors(t *testing.T) {
 		"Format error in JSON body: vectors: missing field `vectors.a.distance`")
 	f(400, "PUT", "/collections/d", `{"vectors":{"a":{"size":4,"distance":"Dot"}},"sparse_vectors":{"a":{"modifier":"idf"}}}`,
 		`Wrong input: sparse_vectors: the name "a" is one of vectors too`)
-	f(400, "PUT", "/collections/d", `{"vectors":{"size":4,"distance":"Dot","datatype":"turbo4"}}`,
-		`Bad request: vectors.datatype: expected float32, float16 or uint8, got "turbo4"`)
-	f(400, "PUT", "/collections/d", `{"vectors":{"size":4,"distance":"Dot"},"quantization_config":{"turbo":{}}}`,
-		`Bad request: quantization_config: only scalar, binary and product are offered by this server, got "{\"turbo\":{}}"`)
-	f(400, "PUT", "/collections/d", `{"vectors":{"size":4,"distance":"Manhattan"},"quantization_config":{"binary":{}}}`,
-		"Wrong input: quantization_config: binary codes do not estimate the distance Manhattan, use scalar or product")
+	f(400, "PUT", "/collections/d", `{"vectors":{"size":4,"distance":"Dot","datatype":"int4"}}`,
+		`Wrong input: vectors.datatype: expected one of float32, float16, uint8, turbo4, turbo8, turbo16, got int4`)
+	f(400, "PUT", "/collections/d", `{"vectors":{"size":4,"distance":"Dot"},"quantization_config":{"lattice":{}}}`,
+		`Bad request: quantization_config: only scalar, binary, product and turbo are offered by this server, got "{\"lattice\":{}}"`)
+	f(400, "PUT", "/collections/c/index", `{"field_name":"a[].b","field_schema":{"type":"text","nested":"a"}}`,
+		"Bad request: field_schema: nested is not offered by this server: create the index without it, and use a nested condition to test single elements")
 	f(422, "PUT", "/collections/d", `{"vectors":{"size":4,"distance":"Dot"},"hnsw_config":{"m":1}}`,
 		"Validation error in JSON body: [hnsw_config.m: value 1 invalid, must be 0 for no graph, or from 2 to 64]")
 	f(422, "PUT", "/collections/d", `{"vectors":{"size":4,"distance":"Dot"},"shard_number":18446744073709551615}`,

@@ -218,9 +218,7 @@ func describeCollection(level uint64, name string, info *api.CollectionInfo) any
 	if level < detailSettings {
 		return collectionSummary{info.IndexedVectors, rest.OptimizerStatus(info.Problem), info.Config.Params}
 	}
-	config := info.Config
-	config.Quantization = rest.QuantizationInEffect(config.Quantization)
-	c := collectionTelemetry{ID: name, Config: config}
+	c := collectionTelemetry{ID: name, Config: rest.ShownConfig(info.Config)}
 	if level < detailShards {
 		return c
 	}

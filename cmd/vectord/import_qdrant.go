@@ -323,14 +323,10 @@ func (m *migration) createShardKeys(ctx context.Context, name string) (keys []*a
 // createLike creates a collection with the source's settings. If the target refuses them, it uses
 // the default settings.
 func (m *migration) createLike(ctx context.Context, name string, source *sourceCollection) error {
-	changes, err := source.adapt()
-	if err != nil {
+	if err := source.decodeVectors(); err != nil {
 		return err
 	}
-	for _, change := range changes {
-		m.warn("collection %q: %s", name, change)
-	}
-	err = m.send(ctx, http.MethodPut, collectionPath(name, ""), settingsOf(source), nil)
+	err := m.send(ctx, http.MethodPut, collectionPath(name, ""), settingsOf(source), nil)
 	if err == nil || !ofCollection(err) {
 		return err
 	}
@@ -344,72 +340,32 @@ func (m *migration) createLike(ctx context.Context, name string, source *sourceC
 			"sharding_method": source.Config.Params["sharding_method"]}, nil)
 }
 
-// adapt replaces each setting that vectord does not support by the most similar supported one. It
-// returns a sentence about each change.
-func (c *sourceCollection) adapt() (changes []string, err error) {
+// decodeVectors decodes the settings of the dense vectors.
+func (c *sourceCollection) decodeVectors() (err error) {
 	config := &c.Config
-	if raw := config.Params["vectors"]; given(raw) {
-		if err := json.Unmarshal(raw, &config.vectors); err != nil {
-			return nil, fmt.Errorf("vectors: %w", err)
+	if !given(config.Params["vectors"]) {
+		return nil
+	}
+	if err := json.Unmarshal(config.Params["vectors"], &config.vectors); err != nil {
+		return fmt.Errorf("vectors: %w", err)
+	}
+	for name, v := range config.vectors {
+		if c.ofVectord() && string(v.Quantization) == "null" {
+			v.Quantization = json.RawMessage(api.QuantizationDisabled)
+			config.vectors[name] = v
 		}
 	}
-	own := config.Quantization
-	config.Quantization = nearestCodes(own, api.Dot)
-	if string(config.Quantization) != string(own) {
-		changes = append(changes, fmt.Sprintf("vectord has no quantization %s and uses %s", own, config.Quantization))
-	}
-	for _, name := range slices.Sorted(maps.Keys(config.vectors)) {
-		v := config.vectors[name]
-		switch v.Datatype {
-		case "", api.Float32, api.Float16, api.Uint8:
-		default:
-			changes = append(changes,
-				fmt.Sprintf("vectord has no datatype %s and keeps the vectors %q as float32", v.Datatype, name))
-			v.Datatype = ""
-		}
-		codes := v.Quantization
-		if !given(codes) {
-			codes = config.Quantization
-		}
-		if nearest := nearestCodes(codes, v.Distance); string(nearest) != string(codes) {
-			changes = append(changes,
-				fmt.Sprintf("vectord has no quantization %s of the vectors %q and uses %s", codes, name, nearest))
-			v.Quantization = nearest
-		}
-		config.vectors[name] = v
-	}
-	if config.vectors != nil {
-		config.Params["vectors"], err = json.Marshal(config.vectors)
-	}
-	return changes, err
+	config.Params["vectors"], err = json.Marshal(config.vectors)
+	return err
 }
 
-// nearestCodes returns a quantization_config for vectors compared by d: the given one if vectord
-// supports it, otherwise one with codes of about the same size.
-func nearestCodes(raw json.RawMessage, d api.Distance) json.RawMessage {
-	const int8Codes, binaryCodes = `{"scalar":{"type":"int8"}}`, `{"binary":{}}`
-	q, err := api.ParseQuantization(raw)
-	if err != nil {
-		var kind struct {
-			Binary json.RawMessage `json:"binary"`
-			Turbo  struct {
-				Bits string `json:"bits"`
-			} `json:"turbo"`
-		}
-		_ = json.Unmarshal(raw, &kind) // unreadable settings are none of these kinds
-		raw = json.RawMessage(int8Codes)
-		if kind.Binary != nil || slices.Contains([]string{"bits1", "bits1_5", "bits2"}, kind.Turbo.Bits) {
-			raw, q.Codec = json.RawMessage(binaryCodes), api.CodecBinary
-		}
-	}
-	if q.Codec == api.CodecBinary && d == api.Manhattan {
-		return json.RawMessage(int8Codes)
-	}
-	return raw
+// ofVectord reports whether the source is a vectord server. It shows disabled quantization as null.
+func (c *sourceCollection) ofVectord() bool {
+	_, ok := c.Config.HNSW["recall_target"]
+	return ok
 }
 
-// settingsOf returns the body that creates a collection like the source's. vectord ignores most
-// settings that it does not support, but refuses those that would change the results of searches.
+// settingsOf returns the body that creates a collection like the source's.
 func settingsOf(source *sourceCollection) map[string]any {
 	c := &source.Config
 	body := map[string]any{}
@@ -418,7 +374,8 @@ func settingsOf(source *sourceCollection) map[string]any {
 			body[name] = value
 		}
 	}
-	for _, name := range []string{"vectors", "sparse_vectors", "shard_number", "sharding_method", "on_disk_payload"} {
+	for _, name := range []string{"vectors", "sparse_vectors", "shard_number", "sharding_method", "on_disk_payload",
+		"payload", "id_tracker"} {
 		set(name, c.Params[name])
 	}
 	if len(c.HNSW) > 0 {
@@ -428,8 +385,7 @@ func settingsOf(source *sourceCollection) map[string]any {
 	set("wal_config", c.WAL)
 	set("quantization_config", c.Quantization)
 	set("metadata", c.Metadata)
-	if _, own := c.HNSW["recall_target"]; own && !given(c.Quantization) {
-		// A vectord source shows disabled quantization as null.
+	if source.ofVectord() && !given(c.Quantization) {
 		body["quantization_config"] = json.RawMessage(api.QuantizationDisabled)
 	}
 	return body

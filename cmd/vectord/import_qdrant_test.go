@@ -344,16 +344,8 @@ func TestMigrationFromQdrant(t *testing.T) {
 func TestMigrationCopiesAll(t *testing.T) {
 	t.Chdir(t.TempDir())
 	collections := map[string]struct{ vectors, quantization, schema, want string }{
-		"turbo": {`{"size":2,"distance":"Dot"}`, `{"turbo":{"always_ram":true}}`, `{}`,
-			`"quantization_config":{"scalar":{"type":"int8"}}`},
-		"turbo2": {`{"size":2,"distance":"Dot"}`, `{"turbo":{"bits":"bits2"}}`, `{}`,
-			`"quantization_config":{"binary":{}}`},
-		"bits": {`{"size":2,"distance":"Cosine"}`, `{"binary":{"encoding":"two_bits"}}`, `{}`,
-			`"quantization_config":{"binary":{}}`},
-		"sum": {`{"size":2,"distance":"Manhattan"}`, `{"binary":{}}`, `{}`,
-			`"distance":"Manhattan","quantization_config":{"scalar":{"type":"int8"}}`},
-		"named": {`{"a":{"size":2,"distance":"Dot","quantization_config":{"binary":{"query_encoding":"scalar8bits"}}},"b":{"size":2,"distance":"Dot","datatype":"turbo4"}}`,
-			`null`, `{}`, `"a":{"size":2,"distance":"Dot","quantization_config":{"binary":{}}},"b":{"size":2,"distance":"Dot"}`},
+		"turbo": {`{"size":2,"distance":"Dot","datatype":"turbo4"}`, `{"turbo":{"bits":"bits2"}}`, `{}`,
+			`"quantization_config":{"turbo":{"bits":"bits2"}}`},
 		"far": {`{"size":2,"distance":"Dot","hnsw_config":{"m":1000}}`, `null`, `{}`,
 			`"vectors":{"size":2,"distance":"Dot"}`},
 		"index": {`{"size":2,"distance":"Dot"}`, `null`,
@@ -385,12 +377,12 @@ func TestMigrationCopiesAll(t *testing.T) {
 	t.Cleanup(qdrant.Close)
 	to := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "", "--memory-limit", "256MiB").url()
 	code, stdout, stderr := invoke(t, nil, "import", "--from-qdrant", qdrant.URL, "--url", to)
-	if code != exitError || !strings.Contains(stderr, "1 of 8 collections were not copied: big") {
+	if code != exitError || !strings.Contains(stderr, "1 of 4 collections were not copied: big") {
 		t.Errorf("exit code %d: %s%s", code, stdout, stderr)
 	}
 	for name, c := range collections {
-		if !strings.Contains(stderr, fmt.Sprintf("collection %q: ", name)) {
-			t.Errorf("%s: no warning: %s", name, stderr)
+		if warned := strings.Contains(stderr, fmt.Sprintf("collection %q: ", name)); warned != (name != "turbo") {
+			t.Errorf("%s: wrong warnings: %s", name, stderr)
 		}
 		if c.want == "" {
 			continue

@@ -29,6 +29,11 @@ type collectionJSON struct {
 	InitFrom       notOffered                     `json:"init_from,omitzero"`
 	WAL            *walJSON                       `json:"wal_config,omitempty"`
 	Models         map[string]api.CollectionModel `json:"models,omitempty"` // not in Qdrant's API
+
+	RescoringStrategy string `json:"rescoring_strategy,omitempty"`
+	// Qdrant also accepts these names.
+	OptimizersAlias   *optimizersJSON `json:"optimizer_config,omitempty"`
+	QuantizationAlias jsontext.Value  `json:"quantization,omitempty"`
 }
 
 // The fields of these types are pointers, so that the function replace can tell which settings were
@@ -40,20 +45,25 @@ type collectionParamsJSON struct {
 	ReplicationFactor      *countJSON `json:"replication_factor,omitempty"`
 	WriteConsistencyFactor *countJSON `json:"write_consistency_factor,omitempty"`
 	OnDiskPayload          *bool      `json:"on_disk_payload,omitempty"`
+	api.ParamsHints
 }
 
 // hnswJSON holds the settings of the HNSW graph. ef_search, recall_target and max_layers are not in
 // Qdrant's API.
 type hnswJSON struct {
-	M                  *countJSON `json:"m"`
-	PayloadM           *countJSON `json:"payload_m,omitempty"`
-	EfConstruct        *countJSON `json:"ef_construct"`
-	EfSearch           *countJSON `json:"ef_search"`
-	RecallTarget       *float64   `json:"recall_target"`
-	MaxLayers          *countJSON `json:"max_layers"`
-	FullScanThreshold  *countJSON `json:"full_scan_threshold"`
-	MaxIndexingThreads *countJSON `json:"max_indexing_threads"`
-	OnDisk             *bool      `json:"on_disk"`
+	M                  *countJSON    `json:"m"`
+	PayloadM           *countJSON    `json:"payload_m,omitempty"`
+	EfConstruct        *countJSON    `json:"ef_construct"`
+	EfSearch           *countJSON    `json:"ef_search"`
+	RecallTarget       *float64      `json:"recall_target"`
+	MaxLayers          *countJSON    `json:"max_layers"`
+	FullScanThreshold  *countJSON    `json:"full_scan_threshold"`
+	MaxIndexingThreads *countJSON    `json:"max_indexing_threads"`
+	OnDisk             *bool         `json:"on_disk"`
+	Memory             api.Residency `json:"memory,omitempty"`
+	InlineStorage      *bool         `json:"inline_storage,omitempty"`
+	IndexingAlgorithm  string        `json:"indexing_algorithm,omitempty"`
+	IndexingEffort     string        `json:"indexing_effort,omitempty"`
 }
 
 // optimizersJSON holds the settings of background work.
@@ -66,11 +76,13 @@ type optimizersJSON struct {
 	IndexingThreshold      *countJSON  `json:"indexing_threshold,omitempty"`
 	FlushIntervalSec       *countJSON  `json:"flush_interval_sec,omitempty"`
 	MaxOptimizationThreads threadsJSON `json:"max_optimization_threads,omitzero"`
+	PreventUnoptimized     *bool       `json:"prevent_unoptimized,omitempty"`
 }
 
 type walJSON struct {
 	CapacityMB    *countJSON `json:"wal_capacity_mb"`
 	SegmentsAhead *countJSON `json:"wal_segments_ahead"`
+	RetainClosed  *countJSON `json:"wal_retain_closed,omitempty"`
 }
 
 // settings returns the given settings as JSON, or nil for a nil argument.
@@ -101,6 +113,14 @@ func (c *countJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	return err
 }
 
+// number returns the integer, or nil if it is not given.
+func (c *countJSON) number() *int {
+	if c == nil {
+		return nil
+	}
+	return new(int(*c))
+}
+
 // shareJSON is a number from 0 to 1.
 type shareJSON float64
 
@@ -112,14 +132,18 @@ func (s *shareJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	return err
 }
 
-// threadsJSON is a number of threads as text. It is empty for "auto".
+// threadsJSON is a number of threads as JSON. "auto" becomes null, which removes an earlier number.
 type threadsJSON string
 
 func (t *threadsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	*t = ""
 	var given any
-	if err := jsonv2.UnmarshalDecode(d, &given); err != nil || given == nil || given == "auto" {
+	if err := jsonv2.UnmarshalDecode(d, &given); err != nil || given == nil {
 		return err
+	}
+	if given == "auto" {
+		*t = "null"
+		return nil
 	}
 	n, ok := given.(float64)
 	switch {
@@ -158,13 +182,17 @@ func (b *collectionJSON) config() (c api.CollectionConfig, err error) {
 		return c, err
 	}
 	if err := errors.Join(replace(&c.Params, &b.collectionParamsJSON), replace(&c.HNSW, b.HNSW),
-		replace(&c.Optimizer, b.Optimizers), replace(&c.WAL, b.WAL)); err != nil {
+		replace(&c.Optimizer, cmp.Or(b.Optimizers, b.OptimizersAlias)), replace(&c.WAL, b.WAL)); err != nil {
 		return c, err
 	}
 	if err := c.SetModels(b.Models); err != nil {
 		return c, err
 	}
 	c.Params.Distributed = b.ReplicationFactor != nil
+	c.RescoringStrategy = b.RescoringStrategy
+	if !given(b.Quantization) {
+		b.Quantization = b.QuantizationAlias
+	}
 	if c.Quantization, err = quantizationOf(b.Quantization); err != nil {
 		return c, err
 	}
@@ -179,12 +207,13 @@ func MarshalCollection(c *api.CollectionConfig) ([]byte, error) {
 	plain := *c
 	_ = plain.SetModels(nil) // cannot fail without models
 	b := collectionJSON{
-		Vectors:        vectorsParamsJSON{plain.Params.Vectors},
-		Models:         c.Models(),
-		ShardingMethod: c.Params.ShardingMethod,
-		Quantization:   jsontext.Value(c.Quantization),
-		StrictMode:     c.StrictMode,
-		Metadata:       jsontext.Value(c.Metadata)}
+		Vectors:           vectorsParamsJSON{plain.Params.Vectors},
+		Models:            c.Models(),
+		ShardingMethod:    c.Params.ShardingMethod,
+		Quantization:      jsontext.Value(c.Quantization),
+		StrictMode:        c.StrictMode,
+		RescoringStrategy: c.RescoringStrategy,
+		Metadata:          jsontext.Value(c.Metadata)}
 	if err := errors.Join(convert(&b.SparseVectors, c.Params.SparseVectors), convert(&b.collectionParamsJSON, c.Params),
 		convert(&b.HNSW, c.HNSW), convert(&b.Optimizers, c.Optimizer), convert(&b.WAL, c.WAL)); err != nil {
 		return nil, err
@@ -212,28 +241,31 @@ func ReadCollectionUpdate(body []byte) (u api.CollectionUpdate, err error) {
 			HNSW         *hnswJSON      `json:"hnsw_config"`
 			Quantization jsontext.Value `json:"quantization_config"`
 			OnDisk       *bool          `json:"on_disk"`
+			Memory       api.Residency  `json:"memory"`
 		} `json:"vectors"`
-		SparseVectors sparseJSON      `json:"sparse_vectors"`
-		HNSW          *hnswJSON       `json:"hnsw_config"`
-		Optimizers    *optimizersJSON `json:"optimizers_config"`
-		Quantization  jsontext.Value  `json:"quantization_config"`
-		StrictMode    *api.StrictMode `json:"strict_mode_config"`
-		Metadata      jsontext.Value  `json:"metadata"`
-		Params        struct {
-			OnDiskPayload          *bool      `json:"on_disk_payload"`
-			ReplicationFactor      *countJSON `json:"replication_factor"`
-			WriteConsistencyFactor notOffered `json:"write_consistency_factor"`
-		} `json:"params"`
+		SparseVectors sparseJSON           `json:"sparse_vectors"`
+		HNSW          *hnswJSON            `json:"hnsw_config"`
+		Optimizers    *optimizersJSON      `json:"optimizers_config"`
+		Quantization  jsontext.Value       `json:"quantization_config"`
+		StrictMode    *api.StrictMode      `json:"strict_mode_config"`
+		Metadata      jsontext.Value       `json:"metadata"`
+		Params        collectionParamsJSON `json:"params"`
+
+		RescoringStrategy string          `json:"rescoring_strategy"`
+		OptimizersAlias   *optimizersJSON `json:"optimizer_config"`
 	}
 	if err := decode(body, &b); err != nil {
 		return u, err
+	}
+	if b.Params.ShardNumber != nil {
+		return u, api.Errorf(api.KindUnsupported, "params.shard_number: only resharding changes it")
 	}
 	for name, v := range b.Vectors {
 		if u.Vectors == nil {
 			u.Vectors = map[string]api.VectorUpdate{}
 		}
 		var errs [2]error
-		changed := api.VectorUpdate{OnDisk: v.OnDisk}
+		changed := api.VectorUpdate{OnDisk: v.OnDisk, Memory: v.Memory}
 		changed.HNSW, errs[0] = v.HNSW.update(vectorField(name) + ".hnsw_config")
 		changed.Quantization, errs[1] = quantizationOf(v.Quantization)
 		if err := cmp.Or(errs[:]...); err != nil {
@@ -244,14 +276,12 @@ func ReadCollectionUpdate(body []byte) (u api.CollectionUpdate, err error) {
 	var errs [6]error
 	u.HNSW, errs[0] = b.HNSW.update("hnsw_config")
 	u.SparseVectors, errs[1] = b.SparseVectors.params()
-	u.Optimizer, errs[2] = settings(b.Optimizers)
+	u.Optimizer, errs[2] = settings(cmp.Or(b.Optimizers, b.OptimizersAlias))
 	u.StrictMode, errs[3] = settings(b.StrictMode)
 	u.Quantization, errs[4] = quantizationOf(b.Quantization)
 	u.Metadata, errs[5] = metadataOf(b.Metadata)
-	u.OnDiskPayload = b.Params.OnDiskPayload
-	if copies := b.Params.ReplicationFactor; copies != nil {
-		u.ReplicationFactor = new(int(*copies))
-	}
+	u.OnDiskPayload, u.ParamsHints, u.RescoringStrategy = b.Params.OnDiskPayload, b.Params.ParamsHints, b.RescoringStrategy
+	u.ReplicationFactor, u.WriteConsistencyFactor = b.Params.ReplicationFactor.number(), b.Params.WriteConsistencyFactor.number()
 	return u, cmp.Or(errs[:]...)
 }
 
@@ -340,6 +370,7 @@ func vectorParams(raw jsontext.Value, field string) (out api.VectorParams, err e
 		Size         *countJSON       `json:"size"`
 		Distance     *api.Distance    `json:"distance"`
 		OnDisk       *bool            `json:"on_disk"`
+		Memory       api.Residency    `json:"memory"`
 		HNSW         *hnswJSON        `json:"hnsw_config"`
 		Quantization jsontext.Value   `json:"quantization_config"`
 		Datatype     string           `json:"datatype"`
@@ -354,7 +385,8 @@ func vectorParams(raw jsontext.Value, field string) (out api.VectorParams, err e
 	if p.Distance == nil {
 		return out, missing(field + ".distance")
 	}
-	out = api.VectorParams{Size: int(*p.Size), Distance: *p.Distance, OnDisk: p.OnDisk, Datatype: p.Datatype, Multi: p.Multi}
+	out = api.VectorParams{Size: int(*p.Size), Distance: *p.Distance, OnDisk: p.OnDisk, Memory: p.Memory,
+		Datatype: p.Datatype, Multi: p.Multi}
 	if out.Quantization, err = quantizationOf(p.Quantization); err != nil {
 		return out, err
 	}
@@ -365,8 +397,15 @@ func vectorParams(raw jsontext.Value, field string) (out api.VectorParams, err e
 // sparseJSON describes the sparse vectors of a collection by name. The settings of a name may be
 // null.
 type sparseJSON map[string]*struct {
-	Index    jsontext.Value `json:"index,omitempty"`
-	Modifier string         `json:"modifier,omitempty"`
+	Index    *sparseIndexJSON `json:"index,omitempty"`
+	Modifier string           `json:"modifier,omitempty"`
+}
+
+type sparseIndexJSON struct {
+	FullScanThreshold *countJSON    `json:"full_scan_threshold,omitempty"`
+	OnDisk            *bool         `json:"on_disk,omitempty"`
+	Memory            api.Residency `json:"memory,omitempty"`
+	Datatype          string        `json:"datatype,omitempty"`
 }
 
 func (s sparseJSON) params() (map[string]api.SparseParams, error) {
@@ -374,15 +413,13 @@ func (s sparseJSON) params() (map[string]api.SparseParams, error) {
 		return nil, nil
 	}
 	out := map[string]api.SparseParams{}
-	for name, settings := range s {
+	for name, of := range s {
 		var p api.SparseParams
-		if settings != nil {
-			p.Modifier = settings.Modifier
-			if given(settings.Index) {
-				var err error
-				if p.Index, err = rawObject(settings.Index, "sparse_vectors."+api.Excerpt(name)+".index"); err != nil {
-					return nil, err
-				}
+		if of != nil {
+			p.Modifier = of.Modifier
+			var err error
+			if p.Index, err = settings(of.Index); err != nil {
+				return nil, err
 			}
 		}
 		out[name] = p
@@ -410,11 +447,12 @@ func ReadNewVectors(body []byte) (v api.NewVectors, err error) {
 		v.Dense = &dense
 	}
 	if b.Sparse != nil {
-		if d := b.Sparse.Datatype; d != "" && d != api.Float32 {
-			return v, api.Errorf(api.KindUnsupported, "sparse.datatype: only float32 is offered by this server, got %s",
-				api.Excerpt(d))
-		}
 		v.Sparse = &api.SparseParams{Modifier: b.Sparse.Modifier}
+		if b.Sparse.Datatype != "" {
+			if v.Sparse.Index, err = settings(&sparseIndexJSON{Datatype: b.Sparse.Datatype}); err != nil {
+				return v, err
+			}
+		}
 	}
 	if v.Dense == nil && v.Sparse == nil {
 		return v, missing("dense")
@@ -461,10 +499,17 @@ type infoJSON struct {
 	Config          api.CollectionConfig           `json:"config"`
 	Fields          map[string]api.FieldInfo       `json:"payload_schema"`
 	Warnings        []warningJSON                  `json:"warnings,omitempty"`
+	UpdateQueue     updateQueueJSON                `json:"update_queue"`
+	Created         api.Timestamp                  `json:"created_at,omitzero"`
 	Recall          recallJSON                     `json:"recall,omitempty"`         // not in Qdrant's API
 	Models          map[string]api.CollectionModel `json:"models,omitempty"`         // not in Qdrant's API
 	PendingWrites   []api.PendingWrite             `json:"pending_writes,omitempty"` // not in Qdrant's API
 	ModelChange     *api.ModelChangeProgress       `json:"model_change,omitempty"`   // not in Qdrant's API
+}
+
+// updateQueueJSON counts the writes that were accepted and have not reached all their points yet.
+type updateQueueJSON struct {
+	Length int `json:"length"`
 }
 
 type warningJSON struct {
@@ -473,9 +518,9 @@ type warningJSON struct {
 
 func infoOf(info api.CollectionInfo) infoJSON {
 	out := infoJSON{Status: info.Status, OptimizerStatus: OptimizerStatus(info.Problem), Points: info.Points, Indexed: info.IndexedVectors,
-		Segments: info.Config.Params.ShardNumber, Config: info.Config, Fields: info.Fields, Recall: info.Recall,
-		Models: info.Models, PendingWrites: info.PendingWrites, ModelChange: info.ModelChange}
-	out.Config.Quantization = QuantizationInEffect(info.Config.Quantization)
+		Segments: info.Config.Params.ShardNumber, Config: ShownConfig(info.Config), Fields: info.Fields, Recall: info.Recall,
+		Models: info.Models, PendingWrites: info.PendingWrites, ModelChange: info.ModelChange,
+		UpdateQueue: updateQueueJSON{len(info.PendingWrites)}, Created: info.Created}
 	for _, text := range Warnings(&info) {
 		out.Warnings = append(out.Warnings, warningJSON{text})
 	}
@@ -483,14 +528,12 @@ func infoOf(info api.CollectionInfo) infoJSON {
 }
 
 func (i *infoJSON) info() (api.CollectionInfo, error) {
-	out := api.CollectionInfo{Status: i.Status, Points: i.Points, IndexedVectors: i.Indexed, Config: i.Config,
+	out := api.CollectionInfo{Status: i.Status, Points: i.Points, IndexedVectors: i.Indexed, Config: i.Config, Created: i.Created,
 		Fields: i.Fields, Recall: i.Recall, Models: i.Models, PendingWrites: i.PendingWrites, ModelChange: i.ModelChange}
 	if status, ok := i.OptimizerStatus.(map[string]any); ok {
 		out.Problem, _ = status["error"].(string)
 	}
-	if string(i.Config.Quantization) == "null" { // see QuantizationInEffect
-		out.Config.Quantization = json.RawMessage(api.QuantizationDisabled)
-	}
+	replaceQuantizations(&out.Config, "null", api.QuantizationDisabled) // see ShownConfig
 	return out, nil
 }
 
@@ -503,16 +546,29 @@ func OptimizerStatus(problem string) any {
 	return map[string]string{"error": problem}
 }
 
-// QuantizationInEffect returns a quantization_config as Qdrant's API would show it. vectord's
-// default appears as scalar int8, and disabled quantization as null.
-func QuantizationInEffect(config json.RawMessage) json.RawMessage {
-	switch {
-	case len(config) == 0 || string(config) == "null":
-		return json.RawMessage(`{"scalar":{"type":"int8"}}`)
-	case string(config) == api.QuantizationDisabled:
-		return nil
+// ShownConfig returns a configuration as Qdrant's API would show it. vectord's default
+// quantization appears as scalar int8, and disabled quantization as null.
+func ShownConfig(c api.CollectionConfig) api.CollectionConfig {
+	if len(c.Quantization) == 0 || string(c.Quantization) == "null" {
+		c.Quantization = json.RawMessage(`{"scalar":{"type":"int8"}}`)
 	}
-	return config
+	replaceQuantizations(&c, api.QuantizationDisabled, "null")
+	return c
+}
+
+// replaceQuantizations replaces one value of quantization_config by another, in the collection and
+// in a copy of its vectors.
+func replaceQuantizations(c *api.CollectionConfig, from, to string) {
+	if string(c.Quantization) == from {
+		c.Quantization = json.RawMessage(to)
+	}
+	c.Params.Vectors = maps.Clone(c.Params.Vectors)
+	for name, v := range c.Params.Vectors {
+		if string(v.Quantization) == from {
+			v.Quantization = json.RawMessage(to)
+			c.Params.Vectors[name] = v
+		}
+	}
 }
 
 // recallJSON has a recall state for each vector name. If a collection has only the default vectors,

@@ -4,35 +4,52 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/vectord/vectord/api"
 )
 
 // Warnings returns the warnings of a collection, as texts for users.
 func Warnings(info *api.CollectionInfo) []string {
-	warnings := settingsWarnings(&info.Config)
-	for _, name := range slices.Sorted(maps.Keys(info.Recall)) {
+	var warnings []string
+	c := &info.Config
+	if paths := info.WithoutEffect(); len(paths) > 0 {
+		warnings = append(warnings, "these settings are stored but have no effect in vectord: "+strings.Join(paths, ", "))
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Params.Vectors)) {
 		recall := info.Recall[name]
-		warnings = append(warnings, recallWarnings(&recall, &info.Config, name)...)
+		for _, text := range append(vectorWarnings(c, name), recallWarnings(&recall, c, name)...) {
+			if name != "" {
+				text = fmt.Sprintf("vectors %.64q: %s", name, text)
+			}
+			warnings = append(warnings, text)
+		}
 	}
 	return warnings
 }
 
-// settingsWarnings returns a text for users about each setting that does not have its full effect.
-// docs/internals/decisions/storage.md explains what decides where data is kept.
-func settingsWarnings(c *api.CollectionConfig) []string {
-	var warnings []string
-	if !c.Params.OnDiskPayload {
-		warnings = append(warnings,
-			"on_disk_payload: false has no effect: payloads are on disk, and blocks of them in the cache of storage")
+// vectorWarnings returns a text for users about each setting of the vectors called name that works
+// in another way than in Qdrant.
+func vectorWarnings(c *api.CollectionConfig, name string) (warnings []string) {
+	v := c.Params.Vectors[name]
+	if v.Turbo() {
+		warnings = append(warnings, fmt.Sprintf(
+			"datatype %s is served by float32 vectors on disk, and by the codes of quantization_config in memory", v.Datatype))
 	}
-	if c.HNSW.OnDisk {
-		warnings = append(warnings, graphWarning("hnsw_config"))
+	if v.Multi != nil { // multivectors have no graph
+		return warnings
 	}
-	for _, name := range slices.Sorted(maps.Keys(c.Params.Vectors)) {
-		if h, err := c.HNSWOf(name); err == nil && h.OnDisk && !c.HNSW.OnDisk {
-			warnings = append(warnings, graphWarning("hnsw_config of the vectors "+fmt.Sprintf("%.64q", name)))
+	if q, err := c.QuantizationOf(name); err == nil && q.Replaces != "" {
+		codes := q.Codec + " codes"
+		if q.Codec == api.CodecProduct {
+			codes += fmt.Sprintf(" with the compression x%d", q.Compression)
 		}
+		warnings = append(warnings, fmt.Sprintf(
+			"quantization_config: %s is served by vectord's %s, or by finer ones if recall_target needs them", q.Replaces, codes))
+	}
+	if h, err := c.HNSWOf(name); err == nil && h.Memory.Cold(h.OnDisk) {
+		warnings = append(warnings,
+			"hnsw_config: on_disk and a cold memory move only the codes of the graph to disk: its links are always in memory")
 	}
 	return warnings
 }
@@ -43,6 +60,7 @@ func recallWarnings(r *api.RecallState, c *api.CollectionConfig, name string) []
 	var warnings []string
 	for _, remedy := range r.Remedies {
 		warnings = append(warnings, map[string]string{
+			"int8_codes":  "smaller codes would lose neighbors of these vectors, so the graph has int8 codes, which take more memory",
 			"finer_codes": "int8 codes would lose neighbors of these vectors, so the graph has codes of float32, which take four times the memory",
 			"more_links":  "the usual graph would miss neighbors of these vectors, so this one has twice the links",
 			"scan":        "no graph finds enough neighbors of these vectors, so searches compare all of them, which takes longer",
@@ -56,14 +74,5 @@ func recallWarnings(r *api.RecallState, c *api.CollectionConfig, name string) []
 		warnings = append(warnings, fmt.Sprintf("searches find only %.0f %% of the nearest points, and recall_target is %.0f %%: "+
 			"finer codes would find more, see quantization_config", 100**r.Ratio, 100*h.RecallTarget))
 	}
-	if name != "" {
-		for i := range warnings {
-			warnings[i] = "vectors " + fmt.Sprintf("%.64q", name) + ": " + warnings[i]
-		}
-	}
 	return warnings
-}
-
-func graphWarning(field string) string {
-	return field + ".on_disk: true moves only the codes of the graph to disk: its links are always in memory"
 }

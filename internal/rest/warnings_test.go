@@ -29,3 +29,13 @@ func TestOfRecall(t *testing.T) {
 	f(0.47, 0, "find only 47 % of the nearest points, and recall_target is 95 %")
 	f(0.47, 50) // the collection asks for this ef, and has no target
 }
+
+func TestOfSubstitutes(t *testing.T) {
+	config, err := ReadCollection([]byte(`{"quantization":{"turbo":{"bits":"bits1"}},"vectors":{
+		"a":{"size":2,"distance":"Manhattan"},"b":{"size":2,"distance":"Dot","datatype":"turbo8","quantization_config":"Disabled"}}}`))
+	got := Warnings(&api.CollectionInfo{Config: config})
+	if err != nil || len(got) != 2 || !strings.HasPrefix(got[1], `vectors "b": datatype turbo8 is served by float32`) ||
+		!strings.HasPrefix(got[0], `vectors "a": quantization_config: turbo with bits1 is served by vectord's product codes with the compression x32`) {
+		t.Errorf("%q, %v", got, err)
+	}
+}

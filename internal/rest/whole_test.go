@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"bytes"
 	"encoding/json"
 	"reflect"
 	"testing"
@@ -104,7 +105,7 @@ func TestEveryField(t *testing.T) {
 	config := api.CollectionConfig{Quantization: quantization, Params: api.CollectionParams{ShardingMethod: api.ShardingCustom,
 		Vectors: api.VectorsParams{"v": {Distance: api.Dot, Datatype: api.Float16, Quantization: quantization,
 			Fingerprint: api.NewModelFingerprint([][]float32{{1}}), Multi: &api.MultiParams{Comparator: api.MaxSim}}},
-		SparseVectors: map[string]api.SparseParams{"s": {Modifier: api.ModifierIDF}}}}
+		SparseVectors: map[string]api.SparseParams{"s": {Modifier: api.ModifierIDF, Index: json.RawMessage(`{"on_disk":true}`)}}}}
 	fill(reflect.ValueOf(&config).Elem())
 	body, err := MarshalCollection(&config)
 	if err != nil {
@@ -140,12 +141,13 @@ func TestEveryField(t *testing.T) {
 func TestDisabledQuantization(t *testing.T) {
 	info := api.CollectionInfo{Config: api.DefaultCollectionConfig(2, api.Dot)}
 	info.Config.Quantization = json.RawMessage(api.QuantizationDisabled)
+	info.Config.Params.Vectors[""] = api.VectorParams{Size: 2, Distance: api.Dot, Quantization: info.Config.Quantization}
 	response, err := Marshal(info)
-	if err != nil {
-		t.Fatal(err)
+	if err != nil || bytes.Contains(response, []byte(api.QuantizationDisabled)) { // Qdrant's clients cannot read that
+		t.Fatalf("%s: %v", response, err)
 	}
 	var read api.CollectionInfo
-	if err := Unmarshal(response, &read); err != nil || string(read.Config.Quantization) != api.QuantizationDisabled {
-		t.Errorf("read %s, %v", read.Config.Quantization, err)
+	if err := Unmarshal(response, &read); err != nil || !reflect.DeepEqual(read.Config, info.Config) {
+		t.Errorf("read %+v, %v", read.Config, err)
 	}
 }

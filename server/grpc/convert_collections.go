@@ -6,8 +6,10 @@ import (
 	"slices"
 
 	"github.com/qdrant/go-client/qdrant"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/rest"
 )
 
 // configOf decodes the configuration of a new collection. Settings that are not given keep their
@@ -33,7 +35,14 @@ func configOf(m *qdrant.CreateCollection) (api.CollectionConfig, error) {
 	if m.OnDiskPayload != nil {
 		c.Params.OnDiskPayload = *m.OnDiskPayload
 	}
-	var err error
+	more, err := newer[newerCreateCollection](m)
+	if err != nil {
+		return c, err
+	}
+	c.Params.Payload.Memory, c.Params.IDTracker = memoryOf(m.GetPayload().GetMemory()), more.IDTracker.params()
+	if c.RescoringStrategy, err = more.Rescoring.name(); err != nil {
+		return c, err
+	}
 	if c.Params.Vectors, err = vectorsParamsOf(m.GetVectorsConfig()); err != nil {
 		return c, err
 	}
@@ -65,6 +74,23 @@ func configOf(m *qdrant.CreateCollection) (api.CollectionConfig, error) {
 	return c, c.Validate()
 }
 
+// params returns the settings of a message, which may be nil.
+func (m *idTrackerMessage) params() api.StorageParams {
+	if m == nil || m.Memory == nil {
+		return api.StorageParams{}
+	}
+	return api.StorageParams{Memory: memoryOf(*m.Memory)}
+}
+
+// name returns the JSON name of a strategy, or "" for nil.
+func (e *rescoringStrategy) name() (string, error) {
+	if e == nil {
+		return "", nil
+	}
+	name, err := e.MarshalText()
+	return string(name), err
+}
+
 func vectorsParamsOf(m *qdrant.VectorsConfig) (api.VectorsParams, error) {
 	named := m.GetParamsMap().GetMap()
 	if one := m.GetParams(); one != nil {
@@ -75,7 +101,7 @@ func vectorsParamsOf(m *qdrant.VectorsConfig) (api.VectorsParams, error) {
 	}
 	out := api.VectorsParams{}
 	for name, p := range named {
-		v := api.VectorParams{Size: number(p.GetSize()), OnDisk: p.OnDisk}
+		v := api.VectorParams{Size: number(p.GetSize()), OnDisk: p.OnDisk, Memory: memoryOf(p.GetMemory())}
 		if text, ok := distances.of(p.GetDistance()); ok { // otherwise Validate reports that it is missing
 			v.Distance, _ = api.ParseDistance(text)
 		}
@@ -106,7 +132,7 @@ func sparseParamsOf(m *qdrant.SparseVectorConfig) (map[string]api.SparseParams, 
 			s.Modifier, _ = modifiers.of(p.GetModifier())
 		}
 		var err error
-		if s.Index, err = settings(p.GetIndex(), values{"datatype": datatypes.given(p.GetIndex().GetDatatype())}); err != nil {
+		if s.Index, err = settings(p.GetIndex(), nil); err != nil {
 			return nil, err
 		}
 		out[name] = s
@@ -158,8 +184,8 @@ func strictMode(s *api.StrictMode) (*qdrant.StrictModeConfig, error) {
 	return told[qdrant.StrictModeConfig](s, apart)
 }
 
-// optimizerSettings returns the settings of background work as JSON. For an automatic number of
-// threads, the JSON contains no number.
+// optimizerSettings returns the settings of background work as JSON. An automatic number of threads
+// is null.
 func optimizerSettings(m *qdrant.OptimizersConfigDiff) (json.RawMessage, error) {
 	if m == nil {
 		return nil, nil
@@ -167,8 +193,10 @@ func optimizerSettings(m *qdrant.OptimizersConfigDiff) (json.RawMessage, error) 
 	if t := m.DeletedThreshold; t != nil && !(*t >= 0 && *t <= 1) {
 		return nil, outOfRange("optimizers_config.deleted_threshold", *t, "from 0 to 1")
 	}
-	apart := values{"max_optimization_threads": nil, "deprecated_max_optimization_threads": nil,
-		"prevent_unoptimized": nil}
+	apart := values{"max_optimization_threads": nil, "deprecated_max_optimization_threads": nil}
+	if _, auto := m.GetMaxOptimizationThreads().GetVariant().(*qdrant.MaxOptimizationThreads_Setting_); auto {
+		apart["max_optimization_threads"] = json.RawMessage("null")
+	}
 	threads := m.DeprecatedMaxOptimizationThreads
 	if v, ok := m.GetMaxOptimizationThreads().GetVariant().(*qdrant.MaxOptimizationThreads_Value); ok {
 		threads = &v.Value
@@ -190,6 +218,7 @@ type quantizationFields interface {
 	GetScalar() *qdrant.ScalarQuantization
 	GetProduct() *qdrant.ProductQuantization
 	GetBinary() *qdrant.BinaryQuantization
+	GetTurboquant() *qdrant.TurboQuantization
 }
 
 // quantizationOf returns a quantization_config as JSON, or nil if there is none.
@@ -204,17 +233,17 @@ func quantizationOf[M quantizationFields](m M) (raw json.RawMessage, err error) 
 		raw, err = settings(s, values{"type": "int8"})
 	} else if p := m.GetProduct(); p != nil {
 		kind = "product"
-		raw, err = settings(p, values{"compression": compressions.given(p.GetCompression())})
+		raw, err = settings(p, nil)
 	} else if b := m.GetBinary(); b != nil {
 		kind = "binary"
-		apart := values{"encoding": nil, "query_encoding": nil}
-		if b.Encoding != nil {
-			apart["encoding"] = encodings.given(b.GetEncoding())
-		}
+		apart := values{"query_encoding": nil}
 		if b.GetQueryEncoding().GetVariant() != nil {
 			apart["query_encoding"] = queryEncodings.given(b.GetQueryEncoding().GetSetting())
 		}
 		raw, err = settings(b, apart)
+	} else if t := m.GetTurboquant(); t != nil {
+		kind = "turbo"
+		raw, err = settings(t, nil)
 	} else if d, ok := any(m).(*qdrant.QuantizationConfigDiff); ok && d.GetDisabled() != nil {
 		return json.RawMessage(api.QuantizationDisabled), nil
 	} else {
@@ -232,15 +261,15 @@ func quantizationOf[M quantizationFields](m M) (raw json.RawMessage, err error) 
 
 // updateOf decodes the changes to a collection.
 func updateOf(m *qdrant.UpdateCollection) (u api.CollectionUpdate, err error) {
-	p := m.GetParams()
-	if p.GetWriteConsistencyFactor() != 0 || p.GetReadFanOutFactor() != 0 || p.GetReadFanOutDelayMs() != 0 {
-		return u, api.Errorf(api.KindUnsupported, "params: only on_disk_payload and replication_factor can change on this server")
+	if u, err = paramsUpdateOf(m.GetParams()); err != nil {
+		return u, err
 	}
-	if p != nil {
-		u.OnDiskPayload = p.OnDiskPayload
-		if p.ReplicationFactor != nil {
-			u.ReplicationFactor = new(int(*p.ReplicationFactor))
-		}
+	more, err := newer[newerUpdateCollection](m)
+	if err != nil {
+		return u, err
+	}
+	if u.RescoringStrategy, err = more.Rescoring.name(); err != nil {
+		return u, err
 	}
 	if u.HNSW, err = settings(m.GetHnswConfig(), nil); err != nil {
 		return u, err
@@ -268,7 +297,7 @@ func updateOf(m *qdrant.UpdateCollection) (u api.CollectionUpdate, err error) {
 		if u.Vectors == nil {
 			u.Vectors = map[string]api.VectorUpdate{}
 		}
-		changed := api.VectorUpdate{OnDisk: v.OnDisk}
+		changed := api.VectorUpdate{OnDisk: v.OnDisk, Memory: memoryOf(v.GetMemory())}
 		if changed.HNSW, err = settings(v.GetHnswConfig(), nil); err != nil {
 			return u, err
 		}
@@ -278,6 +307,24 @@ func updateOf(m *qdrant.UpdateCollection) (u api.CollectionUpdate, err error) {
 		u.Vectors[name] = changed
 	}
 	return u, nil
+}
+
+// paramsUpdateOf decodes the changes to the parameters of a collection.
+func paramsUpdateOf(p *qdrant.CollectionParamsDiff) (u api.CollectionUpdate, err error) {
+	if p == nil {
+		return u, nil
+	}
+	u.OnDiskPayload = p.OnDiskPayload
+	if p.ReplicationFactor != nil {
+		u.ReplicationFactor = new(int(*p.ReplicationFactor))
+	}
+	if p.WriteConsistencyFactor != nil {
+		u.WriteConsistencyFactor = new(int(*p.WriteConsistencyFactor))
+	}
+	more, err := newer[newerCollectionParamsDiff](p)
+	u.ParamsHints = api.ParamsHints{ReadFanOutFactor: p.ReadFanOutFactor, ReadFanOutDelayMillis: p.ReadFanOutDelayMs,
+		Payload: api.StorageParams{Memory: memoryOf(p.GetPayload().GetMemory())}, IDTracker: more.IDTracker.params()}
+	return u, err
 }
 
 // aliasActionsOf decodes the steps of a change of aliases.
@@ -331,6 +378,15 @@ func collectionInfo(info *api.CollectionInfo) (*qdrant.CollectionInfo, error) {
 		PointsCount:         &live,
 		IndexedVectorsCount: &indexed,
 		PayloadSchema:       map[string]*qdrant.PayloadSchemaInfo{},
+		UpdateQueue:         &qdrant.UpdateQueueInfo{Length: uint64(len(info.PendingWrites))},
+	}
+	for _, text := range rest.Warnings(info) {
+		out.Warnings = append(out.Warnings, &qdrant.CollectionWarning{Message: text})
+	}
+	if info.Created != 0 {
+		if err := setNewer(out, &newerCollectionInfo{CreatedAt: timestamppb.New(info.Created.Time())}); err != nil {
+			return nil, err
+		}
 	}
 	var err error
 	if out.Config, err = collectionConfig(&info.Config); err != nil {
@@ -345,7 +401,10 @@ func collectionInfo(info *api.CollectionInfo) (*qdrant.CollectionInfo, error) {
 }
 
 func collectionConfig(c *api.CollectionConfig) (out *qdrant.CollectionConfig, err error) {
-	out = &qdrant.CollectionConfig{}
+	c, out = new(rest.ShownConfig(*c)), &qdrant.CollectionConfig{}
+	if err := setNewer(out, &newerCollectionConfig{Rescoring: rescoringStrategies.optional(c.RescoringStrategy)}); err != nil {
+		return nil, err
+	}
 	if out.Params, err = collectionParams(&c.Params); err != nil {
 		return nil, err
 	}
@@ -358,12 +417,13 @@ func collectionConfig(c *api.CollectionConfig) (out *qdrant.CollectionConfig, er
 	if out.OptimizerConfig, err = told[qdrant.OptimizersConfigDiff](c.Optimizer, values{"max_optimization_threads": nil}); err != nil {
 		return nil, err
 	}
+	out.OptimizerConfig.MaxOptimizationThreads = qdrant.NewMaxOptimizationThreadsSetting(qdrant.MaxOptimizationThreads_Auto)
 	if n := c.Optimizer.MaxOptimizationThreads; n != nil {
 		threads := uint64(*n)
 		out.OptimizerConfig.DeprecatedMaxOptimizationThreads = &threads
 		out.OptimizerConfig.MaxOptimizationThreads = qdrant.NewMaxOptimizationThreads(threads)
 	}
-	if out.QuantizationConfig, err = quantizationInEffect(c.Quantization); err != nil {
+	if out.QuantizationConfig, err = quantizationConfig(c.Quantization); err != nil {
 		return nil, err
 	}
 	if c.StrictMode != nil {
@@ -378,7 +438,16 @@ func collectionConfig(c *api.CollectionConfig) (out *qdrant.CollectionConfig, er
 func collectionParams(p *api.CollectionParams) (*qdrant.CollectionParams, error) {
 	replicas, consistent := uint32(p.ReplicationFactor), uint32(p.WriteConsistencyFactor)
 	out := &qdrant.CollectionParams{ShardNumber: uint32(p.ShardNumber), OnDiskPayload: p.OnDiskPayload,
-		ReplicationFactor: &replicas, WriteConsistencyFactor: &consistent}
+		ReplicationFactor: &replicas, WriteConsistencyFactor: &consistent,
+		ReadFanOutFactor: p.ReadFanOutFactor, ReadFanOutDelayMs: p.ReadFanOutDelayMillis}
+	if memory := memories.optional(string(p.Payload.Memory)); memory != nil {
+		out.Payload = &qdrant.PayloadStorageParams{Memory: memory}
+	}
+	if memory := memories.optional(string(p.IDTracker.Memory)); memory != nil {
+		if err := setNewer(out, &newerCollectionParams{IDTracker: &idTrackerMessage{Memory: memory}}); err != nil {
+			return nil, err
+		}
+	}
 	if p.ShardingMethod == api.ShardingCustom {
 		out.ShardingMethod = qdrant.ShardingMethod_Custom.Enum()
 	}
@@ -410,10 +479,8 @@ func collectionParams(p *api.CollectionParams) (*qdrant.CollectionParams, error)
 }
 
 func vectorParams(v api.VectorParams) (out *qdrant.VectorParams, err error) {
-	out = &qdrant.VectorParams{Size: uint64(v.Size), Distance: distances[v.Distance.String()], OnDisk: v.OnDisk}
-	if datatype, ok := datatypes[v.Datatype]; ok {
-		out.Datatype = &datatype
-	}
+	out = &qdrant.VectorParams{Size: uint64(v.Size), Distance: distances[v.Distance.String()], OnDisk: v.OnDisk,
+		Memory: memories.optional(string(v.Memory)), Datatype: datatypes.optional(v.Datatype)}
 	if v.Multi != nil {
 		out.MultivectorConfig = &qdrant.MultiVectorConfig{Comparator: qdrant.MultiVectorComparator_MaxSim}
 	}
@@ -423,77 +490,52 @@ func vectorParams(v api.VectorParams) (out *qdrant.VectorParams, err error) {
 		}
 	}
 	if len(v.Quantization) > 0 {
-		out.QuantizationConfig, err = quantizationInEffect(v.Quantization)
+		out.QuantizationConfig, err = quantizationConfig(v.Quantization)
 	}
 	return out, err
 }
 
 func sparseParams(s api.SparseParams) (out *qdrant.SparseVectorParams, err error) {
-	out = &qdrant.SparseVectorParams{}
-	if modifier, ok := modifiers[s.Modifier]; ok {
-		out.Modifier = &modifier
+	out = &qdrant.SparseVectorParams{Modifier: modifiers.optional(s.Modifier)}
+	if len(s.Index) > 0 {
+		out.Index, err = told[qdrant.SparseIndexConfig](s.Index, nil)
 	}
-	if len(s.Index) == 0 {
-		return out, nil
-	}
-	if out.Index, err = told[qdrant.SparseIndexConfig](s.Index, values{"datatype": nil}); err != nil {
-		return nil, err
-	}
-	var named struct {
-		Datatype string `json:"datatype"`
-	}
-	if err := json.Unmarshal(s.Index, &named); err != nil {
-		return nil, err
-	}
-	if datatype, ok := datatypes[named.Datatype]; ok {
-		out.Index.Datatype = &datatype
-	}
-	return out, nil
+	return out, err
 }
 
-// quantizationInEffect returns a quantization_config as Qdrant's API would show it. vectord's
-// default appears as scalar int8, and disabled quantization as nil.
-func quantizationInEffect(raw json.RawMessage) (*qdrant.QuantizationConfig, error) {
-	var c struct {
-		Scalar, Product, Binary json.RawMessage
-	}
-	switch {
-	case len(raw) == 0 || string(raw) == "null":
-		c.Scalar = json.RawMessage("{}")
-	case string(raw) == api.QuantizationDisabled:
-		return nil, nil
-	default:
-		if err := json.Unmarshal(raw, &c); err != nil {
-			return nil, err
-		}
-	}
-	var named struct {
-		Compression   string `json:"compression"`
-		Encoding      string `json:"encoding"`
-		QueryEncoding string `json:"query_encoding"`
-	}
-	kind := slices.Concat(c.Scalar, c.Product, c.Binary) // only one of them is set
-	if err := json.Unmarshal(kind, &named); err != nil {
+// quantizationConfig converts a quantization_config of rest.ShownConfig. null becomes nil.
+func quantizationConfig(raw json.RawMessage) (*qdrant.QuantizationConfig, error) {
+	var c struct{ Scalar, Product, Binary, Turbo *json.RawMessage }
+	if err := json.Unmarshal(raw, &c); err != nil {
 		return nil, err
 	}
 	switch {
 	case c.Scalar != nil:
-		s, err := told[qdrant.ScalarQuantization](kind, values{"type": qdrant.QuantizationType_Int8})
-		return &qdrant.QuantizationConfig{Quantization: &qdrant.QuantizationConfig_Scalar{Scalar: s}}, err
+		s, err := told[qdrant.ScalarQuantization](c.Scalar, values{"type": qdrant.QuantizationType_Int8})
+		return qdrant.NewQuantizationScalar(s), err
 	case c.Product != nil:
-		p, err := told[qdrant.ProductQuantization](kind, values{"compression": compressions[named.Compression]})
-		return &qdrant.QuantizationConfig{Quantization: &qdrant.QuantizationConfig_Product{Product: p}}, err
+		p, err := told[qdrant.ProductQuantization](c.Product, nil)
+		return qdrant.NewQuantizationProduct(p), err
+	case c.Binary != nil:
+		b, err := binaryQuantization(*c.Binary)
+		return qdrant.NewQuantizationBinary(b), err
+	case c.Turbo != nil:
+		t, err := told[qdrant.TurboQuantization](c.Turbo, nil)
+		return &qdrant.QuantizationConfig{Quantization: &qdrant.QuantizationConfig_Turboquant{Turboquant: t}}, err
 	}
-	b, err := told[qdrant.BinaryQuantization](kind, values{"encoding": nil, "query_encoding": nil})
-	if err != nil {
+	return nil, nil
+}
+
+func binaryQuantization(raw json.RawMessage) (*qdrant.BinaryQuantization, error) {
+	var named struct {
+		QueryEncoding string `json:"query_encoding"`
+	}
+	if err := json.Unmarshal(raw, &named); err != nil {
 		return nil, err
 	}
-	if encoding, ok := encodings[named.Encoding]; ok {
-		b.Encoding = &encoding
+	b, err := told[qdrant.BinaryQuantization](raw, values{"query_encoding": nil})
+	if encoding, ok := queryEncodings[named.QueryEncoding]; ok && err == nil {
+		b.QueryEncoding = qdrant.NewBinaryQuantizationQueryEncodingSetting(encoding)
 	}
-	if encoding, ok := queryEncodings[named.QueryEncoding]; ok {
-		b.QueryEncoding = &qdrant.BinaryQuantizationQueryEncoding{
-			Variant: &qdrant.BinaryQuantizationQueryEncoding_Setting_{Setting: encoding}}
-	}
-	return &qdrant.QuantizationConfig{Quantization: &qdrant.QuantizationConfig_Binary{Binary: b}}, nil
+	return b, err
 }

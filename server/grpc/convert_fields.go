@@ -41,7 +41,11 @@ func indexParamsOf(m *qdrant.PayloadIndexParams) (json.RawMessage, error) {
 	named := func(t api.FieldType) values { return values{"type": string(t)} }
 	switch p := m.GetIndexParams().(type) {
 	case *qdrant.PayloadIndexParams_KeywordIndexParams:
-		return settings(p.KeywordIndexParams, named(api.FieldKeyword))
+		keyword := named(api.FieldKeyword)
+		if p.KeywordIndexParams.GetPrefix() != nil {
+			keyword["prefix"] = true
+		}
+		return settings(p.KeywordIndexParams, keyword)
 	case *qdrant.PayloadIndexParams_IntegerIndexParams:
 		return settings(p.IntegerIndexParams, named(api.FieldInteger))
 	case *qdrant.PayloadIndexParams_FloatIndexParams:
@@ -56,9 +60,17 @@ func indexParamsOf(m *qdrant.PayloadIndexParams) (json.RawMessage, error) {
 		return settings(p.UuidIndexParams, named(api.FieldUUID))
 	case *qdrant.PayloadIndexParams_TextIndexParams:
 		text := named(api.FieldText)
-		text["tokenizer"] = tokenizers.given(p.TextIndexParams.GetTokenizer())
-		if stemmer := p.TextIndexParams.GetStemmer(); stemmer != nil {
+		if stemmer := p.TextIndexParams.GetStemmer(); stemmer.GetDisabled() != nil {
+			text["stemmer"] = values{"type": "none"}
+		} else if stemmer != nil {
 			text["stemmer"] = values{"type": "snowball", "language": stemmer.GetSnowball().GetLanguage()}
+		}
+		more, err := newer[newerTextIndexParams](p.TextIndexParams)
+		if err != nil {
+			return nil, err
+		}
+		if more.Scoring != nil && more.Scoring.Type == nil {
+			text["scoring"] = values{"type": "bm25"}
 		}
 		return settings(p.TextIndexParams, text)
 	}
@@ -83,7 +95,7 @@ func indexParams(t api.FieldType, raw json.RawMessage) (*qdrant.PayloadIndexPara
 	switch t {
 	case api.FieldKeyword:
 		p := &qdrant.PayloadIndexParams_KeywordIndexParams{}
-		p.KeywordIndexParams, err = told[qdrant.KeywordIndexParams](raw, nil)
+		p.KeywordIndexParams, err = keywordIndexParams(raw)
 		out.IndexParams = p
 	case api.FieldInteger:
 		p := &qdrant.PayloadIndexParams_IntegerIndexParams{}
@@ -117,23 +129,42 @@ func indexParams(t api.FieldType, raw json.RawMessage) (*qdrant.PayloadIndexPara
 	return out, err
 }
 
-func textIndexParams(raw json.RawMessage) (*qdrant.TextIndexParams, error) {
-	out, err := told[qdrant.TextIndexParams](raw, values{"tokenizer": nil, "stemmer": nil, "stopwords": nil})
-	if err != nil {
+func keywordIndexParams(raw json.RawMessage) (*qdrant.KeywordIndexParams, error) {
+	var p struct{ Prefix bool }
+	if err := json.Unmarshal(raw, &p); err != nil {
 		return nil, err
 	}
+	apart := values{"prefix": nil}
+	if p.Prefix {
+		apart["prefix"] = values{}
+	}
+	return told[qdrant.KeywordIndexParams](raw, apart)
+}
+
+func textIndexParams(raw json.RawMessage) (*qdrant.TextIndexParams, error) {
 	var p struct {
-		Tokenizer string          `json:"tokenizer"`
 		Stopwords json.RawMessage `json:"stopwords"`
+		Scoring   any             `json:"scoring"` // true, false or an object
 		Stemmer   *struct {
+			Type     string `json:"type"`
 			Language string `json:"language"`
 		} `json:"stemmer"`
 	}
 	if err := json.Unmarshal(raw, &p); err != nil {
 		return nil, err
 	}
-	out.Tokenizer = tokenizers[p.Tokenizer]
-	if p.Stemmer != nil && p.Stemmer.Language != "" {
+	apart := values{"stemmer": nil, "stopwords": nil, "scoring": nil}
+	if p.Scoring != nil && p.Scoring != false {
+		apart["scoring"] = values{} // the only type is the default
+	}
+	out, err := told[qdrant.TextIndexParams](raw, apart)
+	if err != nil {
+		return nil, err
+	}
+	if p.Stemmer != nil && p.Stemmer.Type == "none" {
+		out.Stemmer = &qdrant.StemmingAlgorithm{StemmingParams: &qdrant.StemmingAlgorithm_Disabled{
+			Disabled: &qdrant.DisabledStemmer{}}}
+	} else if p.Stemmer != nil {
 		out.Stemmer = &qdrant.StemmingAlgorithm{StemmingParams: &qdrant.StemmingAlgorithm_Snowball{
 			Snowball: &qdrant.SnowballParams{Language: p.Stemmer.Language}}}
 	}

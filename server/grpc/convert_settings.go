@@ -4,19 +4,21 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 
 	"github.com/qdrant/go-client/qdrant"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/vectord/vectord/api"
 )
 
 // Settings are converted by way of JSON. The generated messages carry the field names of Qdrant's
 // JSON API, and vectord's own configurations use the same names. So encoding/json can write a
-// message's settings as JSON and read them into a configuration, and the reverse. Enums and oneofs
-// have different forms in JSON and are converted by hand.
+// message's settings as JSON and read them into a configuration, and the reverse. The table
+// enums converts the enums. Oneofs have different forms in JSON and are converted by hand.
 
 // values holds the members of a JSON object.
 type values map[string]any
@@ -35,10 +37,33 @@ func settings[M any](message *M, apart values) (json.RawMessage, error) {
 	if err == nil {
 		raw, err = withNewer(raw, any(message).(proto.Message))
 	}
-	if err != nil || len(apart) == 0 {
-		return raw, err
+	if err != nil {
+		return nil, err
 	}
-	return object(raw, apart)
+	changes, m := values{}, any(message).(proto.Message).ProtoReflect()
+	for field, enum := range enumFields(m) {
+		if m.Has(field) || !field.HasPresence() {
+			changes[string(field.Name())] = enum.nameOf(m.Get(field).Enum())
+		}
+	}
+	maps.Copy(changes, apart)
+	return object(raw, changes)
+}
+
+// enumFields yields the fields of a message whose enums are in the table enums.
+func enumFields(m protoreflect.Message) iter.Seq2[protoreflect.FieldDescriptor, enumNames] {
+	return func(yield func(protoreflect.FieldDescriptor, enumNames) bool) {
+		fields := m.Descriptor().Fields()
+		for i := range fields.Len() {
+			field := fields.Get(i)
+			if field.Enum() == nil {
+				continue
+			}
+			if enum, ok := enums[field.Enum().Name()]; ok && !yield(field, enum) {
+				return
+			}
+		}
+	}
 }
 
 // withNewer adds the newer fields of a message to its JSON object.
@@ -114,6 +139,19 @@ func told[M any](config any, apart values) (*M, error) {
 
 // fill sets the fields of a message, including the newer ones, to the members of a JSON object.
 func fill(m proto.Message, raw json.RawMessage) error {
+	var members values
+	if err := json.Unmarshal(raw, &members); err != nil {
+		return err
+	}
+	numbers := values{}
+	for field, enum := range enumFields(m.ProtoReflect()) {
+		name, _ := members[string(field.Name())].(string)
+		numbers[string(field.Name())] = enum.numberOf(name)
+	}
+	raw, err := object(raw, numbers)
+	if err != nil {
+		return err
+	}
 	fields := extensionOf(m)
 	if err := json.Unmarshal(raw, m); err != nil || fields == nil {
 		return err
@@ -125,7 +163,7 @@ func fill(m proto.Message, raw json.RawMessage) error {
 }
 
 // names maps JSON names to the values of an enum.
-type names[E comparable] map[string]E
+type names[E ~int32] map[string]E
 
 func (n names[E]) of(value E) (name string, ok bool) {
 	for name, v := range n {
@@ -163,7 +201,53 @@ func (n names[E]) unmarshal(name []byte, into *E) error {
 	return nil
 }
 
+// enumNames is a names of any enum. Its methods return nil for a value without a name.
+type enumNames interface {
+	nameOf(protoreflect.EnumNumber) any
+	numberOf(name string) any
+}
+
+func (n names[E]) nameOf(number protoreflect.EnumNumber) any { return n.given(E(number)) }
+
+func (n names[E]) numberOf(name string) any {
+	if value, ok := n[name]; ok {
+		return int32(value)
+	}
+	return nil
+}
+
+// optional returns the value with a name, or nil if there is none.
+func (n names[E]) optional(name string) *E {
+	if value, ok := n[name]; ok {
+		return &value
+	}
+	return nil
+}
+
+// enums has the enums that settings and told convert.
+var enums = map[protoreflect.Name]enumNames{
+	"Memory": memories, "Datatype": datatypes, "CompressionRatio": compressions, "TokenizerType": tokenizers,
+	"BinaryQuantizationEncoding": encodings, "TurboQuantBitSize": turboBits,
+}
+
+func memoryOf(m qdrant.Memory) api.Residency {
+	name, _ := memories.of(m)
+	return api.Residency(name)
+}
+
 var (
+	memories = names[qdrant.Memory]{
+		string(api.ResidencyCold):   qdrant.Memory_Cold,
+		string(api.ResidencyCached): qdrant.Memory_Cached,
+		string(api.ResidencyPinned): qdrant.Memory_Pinned,
+	}
+	turboBits = names[qdrant.TurboQuantBitSize]{
+		"bits1":   qdrant.TurboQuantBitSize_Bits1,
+		"bits1_5": qdrant.TurboQuantBitSize_Bits1_5,
+		"bits2":   qdrant.TurboQuantBitSize_Bits2,
+		"bits4":   qdrant.TurboQuantBitSize_Bits4,
+		"bits8":   turboBits8,
+	}
 	distances = names[qdrant.Distance]{
 		"Cosine":    qdrant.Distance_Cosine,
 		"Euclid":    qdrant.Distance_Euclid,
@@ -174,6 +258,9 @@ var (
 		api.Float32: qdrant.Datatype_Float32,
 		api.Float16: qdrant.Datatype_Float16,
 		api.Uint8:   qdrant.Datatype_Uint8,
+		api.Turbo4:  qdrant.Datatype_Turbo4,
+		api.Turbo8:  datatypeTurbo8,
+		api.Turbo16: datatypeTurbo16,
 	}
 	modifiers = names[qdrant.Modifier]{
 		"none":          qdrant.Modifier_None,
@@ -202,6 +289,7 @@ var (
 		"whitespace":   qdrant.TokenizerType_Whitespace,
 		"word":         qdrant.TokenizerType_Word,
 		"multilingual": qdrant.TokenizerType_Multilingual,
+		"code":         tokenizerCode,
 	}
 	fieldTypes = names[qdrant.FieldType]{
 		string(api.FieldKeyword):  qdrant.FieldType_FieldTypeKeyword,

@@ -176,8 +176,9 @@ func (c *Collection) Points() int {
 // Collection is one collection in the catalog. It is immutable. An update makes a new value that
 // has the same shards.
 type Collection struct {
-	ID   uint32
-	Name string
+	ID      uint32
+	Name    string
+	Created api.Timestamp // the time of the entry that created it; 0: unknown
 	schema.Schema
 	Shards []*shard.Shard
 
@@ -233,6 +234,8 @@ type Meta struct {
 	Config api.CollectionConfig `json:"config"`
 	Shards []ShardMeta          `json:"shards"`
 
+	Created api.Timestamp `json:"created_at,omitzero"`
+
 	Numbers    map[string]uint16 `json:"vector_numbers"` // by vector name
 	NextNumber uint16            `json:"next_vector_number"`
 
@@ -259,7 +262,7 @@ type ShardMeta struct {
 
 // Meta returns the stored form of the collection.
 func (c *Collection) Meta() Meta {
-	m := Meta{ID: c.ID, Name: c.Name, Config: c.Config, Numbers: c.Numbers,
+	m := Meta{ID: c.ID, Name: c.Name, Created: c.Created, Config: c.Config, Numbers: c.Numbers,
 		NextNumber: c.NextNumber, NextField: c.NextField, Placement: c.Placement, Resharding: c.Resharding,
 		Earlier: c.Earlier, Revision: c.Revision, Switches: c.Switches, Keys: c.Keys, DistributesKeys: c.DistributesKeys}
 	for _, d := range c.Fields {
@@ -274,7 +277,7 @@ func (c *Collection) Meta() Meta {
 // Collection returns the collection that m describes, without its shards. Collections with equal
 // configurations can share the shape.
 func (m *Meta) Collection(shape *schema.Shape) (*Collection, error) {
-	c := &Collection{ID: m.ID, Name: m.Name,
+	c := &Collection{ID: m.ID, Name: m.Name, Created: m.Created,
 		Schema: schema.Schema{Shape: shape, NextNumber: m.NextNumber, NextField: m.NextField}, Placement: m.Placement,
 		Resharding: m.Resharding, Earlier: m.Earlier, Revision: m.Revision, Switches: m.Switches,
 		Keys: m.Keys, DistributesKeys: m.DistributesKeys}

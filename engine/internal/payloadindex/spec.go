@@ -58,6 +58,13 @@ func NewSpec(m Meta) (*Spec, error) {
 	return s, nil
 }
 
+// Tokenizer returns the tokenizer that the parameters of a text index name, or "".
+func Tokenizer(schema api.FieldSchema) text.Tokenizer {
+	var params text.Params
+	_ = json.Unmarshal(schema.Params, &params) // NewSpec reports invalid parameters
+	return params.Tokenizer
+}
+
 // Specs are the payload indexes of a collection, in the order of their creation. No two of them
 // have the same path.
 type Specs []*Spec

@@ -567,7 +567,10 @@ func (p *pass) apply(remedy vectorindex.Remedies, reason string, attributes ...a
 		return // the graph is being replaced
 	}
 	if remedy == vectorindex.FinerCodes && codec != api.CodecInt8 {
-		return // the collection asks for coarser codes, or the codes are exact and too many vectors are equal
+		if codec == api.CodecFloat32 || !p.Spec.Substitutes() {
+			return // the codes are exact and too many vectors are equal, or the collection asks for coarser codes
+		}
+		remedy = vectorindex.Int8Codes
 	}
 	p.measurer.Log.With("collection", p.Collection, "of", x.VectorSet(), "remedy", remedy.Names()[0]).
 		Warn(reason+", applying a remedy", attributes...)

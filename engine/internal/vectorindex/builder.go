@@ -619,6 +619,9 @@ func (b *builder) drop() {
 // codecWanted returns the name of the codec that the graph should have.
 func (b *builder) codecWanted() string {
 	codec := b.spec.Load().quantization.Codec
+	if b.has(Int8Codes) {
+		codec = api.CodecInt8
+	}
 	if codec == api.CodecInt8 && (b.has(FinerCodes) || quant.Float32AsSmall(b.distance, b.dim)) {
 		return api.CodecFloat32
 	}

@@ -122,6 +122,14 @@ func TestCodesFollowMemoryUseAndSettings(t *testing.T) {
 		c.HNSW.OnDisk, c.Quantization = true, []byte(`{"scalar":{"type":"int8","always_ram":true}}`)
 	})
 	f("always_ram", PressureNone, true, "")
+	b.follow(func(c *api.CollectionConfig) {
+		c.HNSW.OnDisk, c.Quantization = false, []byte(`{"scalar":{"type":"int8","always_ram":true,"memory":"cold"}}`)
+	})
+	f("cold codes", PressureNone, true, api.OnDiskBySetting)
+	b.follow(func(c *api.CollectionConfig) {
+		c.HNSW.OnDisk, c.HNSW.Memory, c.Quantization = true, api.ResidencyCached, nil
+	})
+	f("memory overrides on_disk", PressureNone, true, "")
 	if b.Rebuilds() != 0 {
 		t.Error("the graph was built again")
 	}

@@ -45,7 +45,7 @@ func Specs(config *api.CollectionConfig, numbers map[string]uint16) ([]*Spec, er
 		if sparse, ok := config.Params.SparseVectors[name]; ok {
 			s.Kind, s.Distance, s.IDF = api.SparseVector, api.Dot, sparse.Modifier == api.ModifierIDF
 		} else if v, ok := config.Params.Vectors[name]; ok {
-			s.Dim, s.Distance, s.datatype, s.OnDisk = v.Size, v.Distance, v.Datatype, v.OnDisk != nil && *v.OnDisk
+			s.Dim, s.Distance, s.datatype, s.OnDisk = v.Size, v.Distance, v.Datatype, v.Cold()
 			s.Model, s.TokensMax, s.Fingerprint = v.Model, v.TokensMax, v.Fingerprint
 			s.label = v.Label
 			if v.Multi != nil {
@@ -55,12 +55,12 @@ func Specs(config *api.CollectionConfig, numbers map[string]uint16) ([]*Spec, er
 			if s.HNSW, err = config.HNSWOf(name); err != nil {
 				return nil, err
 			}
-			s.HNSW.M = s.HNSW.Links()
+			s.HNSW.M, s.HNSW.InlineStorage = s.HNSW.Links(), nil // a pointer would make equal settings differ
 			if s.quantization, err = config.QuantizationOf(name); err != nil {
 				return nil, err
 			}
-			s.CodesOnDisk = (s.OnDisk || s.HNSW.OnDisk) && !s.quantization.AlwaysRAM
-			s.quantization.AlwaysRAM = false // it does not change the codes
+			s.CodesOnDisk = s.quantization.Memory.Cold(s.OnDisk || s.HNSW.Memory.Cold(s.HNSW.OnDisk))
+			s.quantization.Memory = "" // it does not change the codes
 			if s.Kind == api.DenseVector && s.HNSW.M > 0 {
 				s.thresholdKiB = config.Optimizer.IndexingThreshold
 			}
@@ -78,6 +78,9 @@ func Specs(config *api.CollectionConfig, numbers map[string]uint16) ([]*Spec, er
 	slices.SortFunc(specs, func(a, b *Spec) int { return int(a.Number) - int(b.Number) })
 	return specs, nil
 }
+
+// Substitutes reports whether the codes are a substitute, see api.Quantization.Replaces.
+func (s *Spec) Substitutes() bool { return s.quantization.Replaces != "" }
 
 // PassageModel returns the name under which the passages of memories are stored and compared, if
 // the model with the given name embeds them. All models that match a fingerprint share one name.

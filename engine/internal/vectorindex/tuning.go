@@ -107,10 +107,12 @@ const (
 	FinerCodes Remedies = 1 << iota // float32 codes instead of int8
 	MoreLinks                       // a graph with twice the links, chosen among twice the candidates
 	ScanCodes                       // searches compare all codes
+	Int8Codes                       // int8 codes instead of a coarser substitute, see Spec.Substitutes
 	remediesEnd
 )
 
-var remedyNames = map[Remedies]string{FinerCodes: "finer_codes", MoreLinks: "more_links", ScanCodes: "scan"}
+var remedyNames = map[Remedies]string{FinerCodes: "finer_codes", MoreLinks: "more_links", ScanCodes: "scan",
+	Int8Codes: "int8_codes"}
 
 // Names returns the names of the remedies in the API.
 func (r Remedies) Names() (names []string) {

@@ -8,6 +8,7 @@
 package oracle
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -118,7 +119,7 @@ func (m *Model) CreateCollection(_ context.Context, name string, config api.Coll
 	if err := api.CheckCollectionName(name); err != nil {
 		return err
 	}
-	if err := config.Validate(); err != nil {
+	if err := cmp.Or(config.Validate(), config.CheckChoices(nil)); err != nil {
 		return err
 	}
 	m.mu.Lock()
@@ -144,7 +145,7 @@ func (m *Model) UpdateCollection(_ context.Context, name string, u api.Collectio
 		return noCollection(name)
 	}
 	config, err := api.UpdateConfig(c.config, u)
-	if err != nil {
+	if err := cmp.Or(err, config.CheckChoices(&c.config)); err != nil {
 		return err
 	}
 	c.config = config
@@ -293,7 +294,7 @@ func (m *Model) CreateVectorName(_ context.Context, collection, name string, v a
 		return api.UpdateResult{}, err
 	}
 	config, err := api.AddVectors(c.config, name, v)
-	if err != nil {
+	if err := cmp.Or(err, config.CheckChoices(&c.config)); err != nil {
 		return api.UpdateResult{}, err
 	}
 	c.config = config

@@ -39,6 +39,7 @@ export default function Settings({names: [name = '']}: {names: string[]}) {
 }
 
 const remedies: Record<string, string> = {
+    int8_codes: 'The graph has int8 codes, because smaller ones would miss the target.',
     finer_codes: 'The graph keeps the full numbers of the vectors, which takes four times the memory.',
     more_links: 'The graph has twice the links.',
     scan: 'Searches compare all vectors, because no graph reaches the target.',
@@ -55,6 +56,7 @@ function State({part: {name, path}, collection, done}: {part: Part; collection: 
         scalar: ['int8: a byte for each component', {scalar: {type: 'int8'}}],
         binary: ['binary: a bit for each component', {binary: {}}],
         product: ['product: for related components', {product: {compression: 'x16'}}],
+        ...(present === 'turbo' && {turbo: ['turbo: served by the nearest codes', null]}),
         none: ['none: the full vectors', 'Disabled'],
     };
     return (
