@@ -61,11 +61,6 @@ func (co *Coordinator) CreateFieldIndex(ctx context.Context, name, fieldName str
 	if err := cmp.Or(checkField(fieldName, schema), co.db.version.requireField(schema)); err != nil {
 		return api.UpdateResult{}, err
 	}
-	if scoring, _ := schema.Scoring(); scoring { // checkField has reported the error
-		if err := co.db.version.require(queriesVersion); err != nil {
-			return api.UpdateResult{}, err
-		}
-	}
 	if err := cmp.Or(col.Strict().NewIndex(fieldName), co.db.budget.Admit()); err != nil {
 		return api.UpdateResult{}, err
 	}

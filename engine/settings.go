@@ -35,6 +35,9 @@ func (g *versionGate) requireField(schema api.FieldSchema) error {
 	if payloadindex.Tokenizer(schema) == text.Code {
 		return g.require(settingsVersion)
 	}
+	if scoring, _ := schema.Scoring(); scoring { // checkField reports the error
+		return g.require(queriesVersion)
+	}
 	return nil
 }
 
