@@ -18,6 +18,9 @@ func (s *Search) feedbackScorer(ctx context.Context) (*shard.Scorer, error) {
 			return nil, err
 		}
 	}
+	if err := ctx.Err(); err != nil { // the weights of many prefetches take long
+		return nil, err
+	}
 	weights, err := ranking.FeedbackWeights(f)
 	if err != nil {
 		return nil, err
