@@ -117,7 +117,11 @@ func TestSelection(t *testing.T) {
 	f([]string{"a"}, nil, `{"a":1}`)
 	f([]string{"b.c", "g"}, nil, `{"b":{"c":2},"g":null}`)
 	f([]string{"b.d[].e"}, nil, `{"b":{"d":[{"e":3},{"e":5}]}}`)
-	f([]string{"nothing", "b.nothing"}, nil, `{}`)
+	f([]string{"nothing"}, nil, `{}`)
+	f([]string{"b.nothing"}, nil, `{"b":{}}`)
+	f([]string{"b.d[].f"}, nil, `{"b":{"d":[{"f":4},{}]}}`)
+	f([]string{"b.d[1].e"}, nil, `{"b":{"d":[{"e":5}]}}`)
+	f([]string{"a.nothing", "b.d.e"}, nil, `{"a":1,"b":{"d":[]}}`)
 	f(nil, []string{"b.d", "a"}, `{"b":{"c":2},"g":null}`)
 }
 

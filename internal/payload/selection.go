@@ -3,6 +3,9 @@ package payload
 import "github.com/valyala/fastjson"
 
 // Selection says which parts of payloads a client wants. The zero value selects everything.
+//
+// As in Qdrant, Include also keeps the values on the way of a path that leads nowhere, but not
+// their other contents. So "a[].b" keeps all elements of a in their places, also those without b.
 type Selection struct {
 	Include []Path // only the values that these paths lead to; empty: all
 	Exclude []Path // if Include is empty: everything except the values that these paths lead to
@@ -26,15 +29,11 @@ func (s *Selection) Of(object []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer d.Close()
-	selected := d.appendSelected(nil, d.Root, paths, include)
-	if len(selected) == 0 {
-		return emptyObject, nil
-	}
-	return Valid(selected), nil
+	return Valid(d.appendSelected(nil, d.Root, paths, include)), nil
 }
 
 // appendSelected appends the parts of v that the paths lead to, or all other parts unless include
-// is true. It appends nothing if nothing is included. No path may be empty.
+// is true. No path may be empty.
 func (d *Document) appendSelected(dst []byte, v Value, paths []Path, include bool) []byte {
 	switch {
 	case v.wide != nil:
@@ -48,10 +47,7 @@ func (d *Document) appendSelected(dst []byte, v Value, paths []Path, include boo
 		return v.json.MarshalTo(dst)
 	}
 	d.arena.Reset()
-	if kept := included(&d.arena, v.json, paths); kept != nil {
-		return kept.MarshalTo(dst)
-	}
-	return dst
+	return included(&d.arena, v.json, paths).MarshalTo(dst)
 }
 
 // appendSelectedWide is appendSelected for a wide value.
@@ -88,14 +84,10 @@ func (d *Document) appendSelectedWide(dst []byte, v Value, paths []Path, include
 			dst = dst[:before]
 		}
 	}
-	if include && len(dst) == start+1 {
-		return dst[:start]
-	}
 	return append(dst, all[len(all)-1])
 }
 
-// included returns the part of v that the paths lead to, with the same nesting as v. It returns nil
-// if the paths lead to nothing.
+// included returns the part of v that the paths lead to or through, with the same nesting as v.
 func included(a *fastjson.Arena, v *fastjson.Value, paths []Path) *fastjson.Value {
 	for _, p := range paths {
 		if len(p) == 0 {
@@ -104,7 +96,7 @@ func included(a *fastjson.Arena, v *fastjson.Value, paths []Path) *fastjson.Valu
 	}
 	switch v.Type() {
 	case fastjson.TypeObject:
-		var kept *fastjson.Value
+		kept := a.NewObject()
 		v.GetObject().Visit(func(key []byte, child *fastjson.Value) {
 			var tails []Path
 			for _, p := range paths {
@@ -112,20 +104,13 @@ func included(a *fastjson.Arena, v *fastjson.Value, paths []Path) *fastjson.Valu
 					tails = append(tails, p[1:])
 				}
 			}
-			if len(tails) == 0 {
-				return
-			}
-			if part := included(a, child, tails); part != nil {
-				if kept == nil {
-					kept = a.NewObject()
-				}
-				kept.Set(string(key), part)
+			if len(tails) > 0 {
+				kept.Set(string(key), included(a, child, tails))
 			}
 		})
 		return kept
 	case fastjson.TypeArray:
-		var kept *fastjson.Value
-		n := 0
+		kept, n := a.NewArray(), 0
 		for i, child := range v.GetArray() {
 			var tails []Path
 			for _, p := range paths {
@@ -133,18 +118,12 @@ func included(a *fastjson.Arena, v *fastjson.Value, paths []Path) *fastjson.Valu
 					tails = append(tails, p[1:])
 				}
 			}
-			if len(tails) == 0 {
-				continue
-			}
-			if part := included(a, child, tails); part != nil {
-				if kept == nil {
-					kept = a.NewArray()
-				}
-				kept.SetArrayItem(n, part)
+			if len(tails) > 0 {
+				kept.SetArrayItem(n, included(a, child, tails))
 				n++
 			}
 		}
 		return kept
 	}
-	return nil
+	return v
 }

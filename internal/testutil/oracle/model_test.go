@@ -179,7 +179,7 @@ func TestSelection(t *testing.T) {
 	}
 	f(api.Selection{}, `{"a":1,"b":{"c":2,"d":[{"e":1,"f":2},{"f":3},4]}}`)
 	f(api.Selection{Include: []string{"a", "b.c"}}, `{"a":1,"b":{"c":2}}`)
-	f(api.Selection{Include: []string{"b.d[].f"}}, `{"b":{"d":[{"f":2},{"f":3}]}}`)
+	f(api.Selection{Include: []string{"b.d[].f"}}, `{"b":{"d":[{"f":2},{"f":3},4]}}`)
 	f(api.Selection{Include: []string{"b.d[0]"}}, `{"b":{"d":[{"e":1,"f":2}]}}`)
 	f(api.Selection{Include: []string{"b", "b.c"}}, `{"b":{"c":2,"d":[{"e":1,"f":2},{"f":3},4]}}`)
 	f(api.Selection{Include: []string{"nothing"}}, `{}`)

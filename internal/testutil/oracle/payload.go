@@ -237,44 +237,37 @@ func removeAt(v any, path []step) any {
 	return v
 }
 
-// keepAll returns the parts of payload that the paths select, with the objects and arrays around
-// them.
+// keepAll returns the parts of payload that the paths lead to or through.
 func keepAll(payload map[string]any, paths [][]step) map[string]any {
-	out, _ := keep(payload, paths)
-	object, _ := out.(map[string]any)
-	if object == nil {
-		object = map[string]any{}
-	}
+	object, _ := keep(payload, paths).(map[string]any)
 	return object
 }
 
-func keep(v any, paths [][]step) (kept any, found bool) {
+func keep(v any, paths [][]step) any {
 	for _, path := range paths {
 		if len(path) == 0 {
-			return v, true
+			return v
 		}
 	}
 	switch v := v.(type) {
 	case map[string]any:
 		out := map[string]any{}
 		for key, inner := range v {
-			rest := after(paths, func(s step) bool { return s.index == byKey && s.key == key })
-			if kept, found := keep(inner, rest); found {
-				out[key] = kept
+			if rest := after(paths, func(s step) bool { return s.index == byKey && s.key == key }); rest != nil {
+				out[key] = keep(inner, rest)
 			}
 		}
-		return out, len(out) > 0
+		return out
 	case []any:
 		out := []any{}
 		for i, inner := range v {
-			rest := after(paths, func(s step) bool { return s.index == all || s.index == i })
-			if kept, found := keep(inner, rest); found {
-				out = append(out, kept)
+			if rest := after(paths, func(s step) bool { return s.index == all || s.index == i }); rest != nil {
+				out = append(out, keep(inner, rest))
 			}
 		}
-		return out, len(out) > 0
+		return out
 	}
-	return nil, false
+	return v
 }
 
 // after returns the paths for whose first step the function fit returns true. It leaves out this
