@@ -20,10 +20,10 @@ type Candidate struct {
 
 // Diversify chooses hits by maximal marginal relevance: each hit should be relevant, and should
 // differ from the hits before it. diversity, from 0 to 1, says how much the difference counts. The
-// function similarity returns higher numbers for more similar vectors. Diversify modifies the slice
-// of candidates.
+// function similarity returns higher numbers for more similar vectors. The order of its arguments
+// matters for multivectors: the candidate is the query. Diversify modifies the slice of candidates.
 func Diversify(ctx context.Context, left []Candidate, diversity float64, wanted int,
-	similarity func(a, b *api.Vector) float64) ([]api.Hit, error) {
+	similarity func(candidate, chosen *api.Vector) float64) ([]api.Hit, error) {
 	for i := range left {
 		left[i].seen = math.Inf(-1)
 	}
@@ -48,7 +48,7 @@ func Diversify(ctx context.Context, left []Candidate, diversity float64, wanted 
 			if err := compared.Next(ctx); err != nil {
 				return nil, err
 			}
-			left[i].seen = max(left[i].seen, similarity(&next.Vector, &left[i].Vector))
+			left[i].seen = max(left[i].seen, similarity(&left[i].Vector, &next.Vector))
 		}
 	}
 	return chosen, nil

@@ -478,7 +478,7 @@ func (a *question) diverse(q *api.Query, near []ranked) []ranked {
 		return value
 	}
 	likeness := func(r, other ranked) float64 {
-		v, w := c.points[other.id].vectors[q.Using], c.points[r.id].vectors[q.Using]
+		v, w := c.points[r.id].vectors[q.Using], c.points[other.id].vectors[q.Using]
 		value, _ := c.similarity(q.Using, &v, &w)
 		return value
 	}
