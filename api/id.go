@@ -99,6 +99,19 @@ const (
 	idTagUUID   = 0x02
 )
 
+// UniqueIDs returns the ids in their order, without repetitions. It modifies the slice.
+func UniqueIDs(ids []PointID) []PointID {
+	seen := map[PointID]bool{}
+	unique := ids[:0]
+	for _, id := range ids {
+		if !seen[id] {
+			seen[id] = true
+			unique = append(unique, id)
+		}
+	}
+	return unique
+}
+
 // AppendBinary appends the binary form of the id: a tag byte, and 8 or 16 bytes in big-endian
 // order. The binary forms sort like the ids.
 func (id PointID) AppendBinary(dst []byte) []byte {

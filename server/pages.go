@@ -217,15 +217,16 @@ func (a *pointsAPI) scrollOrdered(r *request, request *rest.Scroll) error {
 	}, func(dst []byte) []byte { return append(dst, end...) })
 }
 
-// retrieve answers with the points that have the requested ids.
+// retrieve answers with the points that have the requested ids, each once.
 func (a *pointsAPI) retrieve(r *request, request rest.Retrieve) error {
 	r.ctx = api.WithShardKeys(r.ctx, request.ShardKeys)
-	n := len(request.IDs)
+	ids := api.UniqueIDs(request.IDs)
+	n := len(ids)
 	if acceptsPieces(r) && n <= api.MaxLimit { // the engine refuses more
 		n = min(n, firstRecords)
 	}
 	r.out = append(r.out, '[')
-	return a.recordsInPieces(r, pointList{ids: request.IDs}, n, &request.Response, func(dst []byte, _ int, record *api.Record) []byte {
+	return a.recordsInPieces(r, pointList{ids: ids}, n, &request.Response, func(dst []byte, _ int, record *api.Record) []byte {
 		return rest.AppendRecord(dst, record, &request.Response)
 	}, func(dst []byte) []byte { return append(dst, ']') })
 }

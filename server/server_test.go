@@ -280,7 +280,7 @@ func TestRoutesOfPoints(t *testing.T) {
 		`{"id":18446744073709551615,"payload":{"at":{"x":1.0,"y":2},"city":"Paris","tags":["a","b"]},"vector":[0.05,1e-7]}`)
 	h.ok("GET", c+"/550e8400e29b41d4a716446655440000", "",
 		`{"id":"550e8400-e29b-41d4-a716-446655440000","payload":{},"vector":[0,-1]}`)
-	h.ok("POST", c, `{"ids":[7,1],"with_payload":["city"]}`, `[{"id":1,"payload":{"city":"Berlin"}}]`)
+	h.ok("POST", c, `{"ids":[7,1,1],"with_payload":["city"]}`, `[{"id":1,"payload":{"city":"Berlin"}}]`)
 	h.ok("POST", c, `{"ids":[1],"with_payload":false,"with_vector":[""]}`, `[{"id":1,"vector":[1,0]}]`)
 	h.ok("POST", c, `{"ids":[1],"with_payload":[],"with_vectors":true}`, `[{"id":1,"payload":{},"vector":[1,0]}]`)
 	h.ok("POST", c+"/scroll", `{"limit":2,"with_payload":{"exclude":["big","at","tags"]},"filter":null,"order_by":null}`,

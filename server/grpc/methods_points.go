@@ -147,7 +147,7 @@ func (p points) Get(ctx context.Context, m *qdrant.GetPoints) (*qdrant.GetRespon
 		return nil, err
 	}
 	selection := selectionOf(m.GetWithPayload(), m.GetWithVectors(), true)
-	records, err := p.s.engine.Retrieve(ctx, callOf(ctx).collection, ids, selection)
+	records, err := p.s.engine.Retrieve(ctx, callOf(ctx).collection, api.UniqueIDs(ids), selection)
 	if err != nil {
 		return nil, err
 	}

@@ -28,8 +28,8 @@ func (h *harness) upsert(points ...*qdrant.PointStruct) {
 func (h *harness) get(id *qdrant.PointId) *qdrant.RetrievedPoint {
 	h.Helper()
 	found := must[[]*qdrant.RetrievedPoint](h)(h.c.Get(h.Context(),
-		&qdrant.GetPoints{CollectionName: "c", Ids: []*qdrant.PointId{id}, WithVectors: qdrant.NewWithVectors(true)}))
-	if len(found) != 1 {
+		&qdrant.GetPoints{CollectionName: "c", Ids: []*qdrant.PointId{id, id}, WithVectors: qdrant.NewWithVectors(true)}))
+	if len(found) != 1 { // a repeated id counts once
 		h.Fatalf("point %v: %v", id, found)
 	}
 	return found[0]

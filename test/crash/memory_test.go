@@ -90,6 +90,10 @@ func TestLongMemoryLimit(t *testing.T) {
 	few := memoryUpload(memoryPoints, 100, 50_000)
 
 	ids := strings.Repeat("1,", 10_000) + "1"
+	everyID := make([]string, memoryPoints)
+	for i := range everyID {
+		everyID[i] = strconv.Itoa(i)
+	}
 	vector := vectorText()
 	tool := func(name, arguments string) []byte {
 		return fmt.Appendf(nil, `{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":%q,"arguments":%s}}`, name, arguments)
@@ -130,7 +134,7 @@ func TestLongMemoryLimit(t *testing.T) {
 		{2, "groups", "POST", c + "/points/query/groups",
 			fmt.Appendf(nil, `{"query":%s,"limit":100,"group_size":20,"group_by":"n","with_vector":true}`, vector), 0},
 		{2, "points by ids", "POST", c + "/points",
-			fmt.Appendf(nil, `{"ids":[%s],"with_vector":true}`, ids[:len(ids)-2]), 0},
+			fmt.Appendf(nil, `{"ids":[%s],"with_vector":true}`, strings.Join(everyID, ",")), 0},
 		{12, "filter by ids", "POST", c + "/points/scroll",
 			fmt.Appendf(nil, `{"filter":{"must":[{"has_id":[%s1]}]},"limit":1}`, strings.Repeat("1,", 500_000)), 0},
 		{2, "matrix", "POST", c + "/points/search/matrix/pairs", fmt.Appendf(nil, `{"sample":1000,"limit":100}`), 0},
