@@ -2,7 +2,8 @@
 #
 # Needed: Go (the version in go.mod), git, make, and a C compiler for the race detector (without one, tests run without
 # it and say so). The embedding model comes from huggingface.co.
-# The web console needs npm, and its tests Chromium. The client tests also need npm and Python 3.11, those of MCP npm and curl.
+# The web console needs npm, and its tests Chromium. The client tests also need npm and Python 3.11, those of MCP npm and curl,
+# and that of Java a JDK and Maven.
 # The arm64 tests need qemu's user mode, and install it when
 # they are run by root where there is apt-get. Without these, they are skipped and say so. So are the peers of make
 # bench-peers that are not installed, and the images of make data where there is no Debian package of them.

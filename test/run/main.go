@@ -168,6 +168,7 @@ var fullLanes = [][]part{
 		{name: "fuzz", command: []string{"tools/fuzz", "3s", "2", "unguided"}, read: readFuzz},
 		clients("js", "TEST_LONG=1"),
 		clients("python", "TEST_LONG=1"),
+		clients("java"),
 		clients("mcp", "TEST_LONG=1"),
 		clients("web", "TEST_LONG=1"),
 		{name: "long", command: goTest("-run", longTests, slowest, "./..."), env: []string{"TEST_LONG=1", "CRASH_ROUNDS=10"},
