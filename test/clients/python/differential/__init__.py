@@ -1,0 +1,1 @@
+"""The parts of test_differential.py, which compares vectord with Qdrant's engine."""
