@@ -167,7 +167,7 @@ def facets_deleted_value(pair, request):
 
 
 def orders_repeated_value(pair, request):
-    repeats = lambda values: any(values.count(value) > 1 for value in values)
+    repeats = lambda values: any(values.count(v) > 1 or isinstance(v, str) for v in values[1:])  # dates have many spellings
     orders = find(request.body, "order_by") if "filter" in request.body or "prefetch" in request.body else []
     return any(repeats(values_at([point], order["key"])) for order in orders for point in pair.points)
 
