@@ -7,6 +7,7 @@ before:
   hooks:
     - sh -c 'tools/web && test -f web/dist/index.html' # without npm, tools/web builds nothing
     - tools/model
+    - sh -c 'mkdir -p .cache && tools/notices > .cache/THIRD_PARTY_NOTICES'
 
 builds:
   - main: ./cmd/vectord
@@ -24,6 +25,8 @@ archives:
       - README.md
       - CHANGELOG.md
       - src: internal/embedding/minilm/NOTICE
+        strip_parent: true
+      - src: .cache/THIRD_PARTY_NOTICES
         strip_parent: true
 
 checksum:
