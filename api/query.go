@@ -317,7 +317,7 @@ type Groups struct {
 type GroupLookup struct {
 	Collection string
 	Select     Selection
-	ShardKeys  *ShardSelector // nil: all
+	ShardKeys  *ShardSelector // nil: the same as for the query, if the collection has keys
 }
 
 // DefaultGroupSize is the default number of hits per group.

@@ -320,7 +320,9 @@ func (db *DB) memoryBytes() (heap, outside int64) {
 // deleted.
 func (db *DB) release(c *catalog.Collection) {
 	db.background.Go(func() {
-		db.catalog.Rates.Drop(c.ID)
+		if c.Whole() == c { // not just a shard key
+			db.catalog.Rates.Drop(c.ID)
+		}
 		for _, s := range c.Shards {
 			s.Release()
 		}

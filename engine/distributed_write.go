@@ -209,8 +209,11 @@ func (w *distributedWrite) sendPrepared(ctx context.Context, shardIndex int, p P
 
 // named adds the name of a shard to an error which says that it does not answer.
 func (w *distributedWrite) named(shardIndex int, err error) error {
+	if w.fanout.db.catalog.Transient(w.collection, shardIndex, err) {
+		return catalog.ErrReplaced()
+	}
 	if kind := api.KindOf(err); kind == api.KindClosed || kind == api.KindTimeout {
-		return fmt.Errorf("shard %d of collection `%s`: %w", shardIndex, w.collection.Name, err)
+		return fmt.Errorf("shard %d of collection `%s`: %w", w.collection.IndexInWhole(shardIndex), w.collection.Name, err)
 	}
 	return err
 }

@@ -208,6 +208,17 @@ func byShardKey(ctx context.Context, col *catalog.Collection, ops []api.Operatio
 	return view, parts, err
 }
 
+// forEachKey returns the operations of a write, each once for each of its keys.
+func forEachKey(ops []api.Operation, parts []keyedPart) (all []api.Operation) {
+	if len(parts) <= 1 {
+		return ops
+	}
+	for _, part := range parts {
+		all = append(all, ops[part.first:part.end]...)
+	}
+	return all
+}
+
 // writeParts applies the parts of a checked write one after the other.
 func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, parts []keyedPart, ops []api.Operation,
 	o api.WriteOptions, hash uint64) ([]api.UpdateResult, error) {

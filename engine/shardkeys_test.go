@@ -3,11 +3,13 @@ package engine
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/vectord/vectord/api"
 )
@@ -178,7 +180,7 @@ func (w tenants) compareReads(keys []api.ShardKey) {
 
 	all, wantErr := w.ordinary.Scroll(plain, "c", api.ScrollRequest{Limit: 1000, Filter: plainFilter(f, keys), Select: s})
 	found = nil
-	for r := (api.ScrollRequest{Limit: 1 + w.rng.IntN(9), Filter: f, Select: s}); ; {
+	for r := (api.ScrollRequest{Limit: 1 + w.rng.IntN(9), Filter: f, Select: s, MaxBytes: 300 * w.rng.IntN(3)}); ; {
 		page, err := w.distributed.Scroll(ctx, "c", r)
 		if found, r.Offset = append(found, page.Points...), page.Next; page.Next == nil {
 			w.same(r, plainRecords(found), plainRecords(all.Points), err, wantErr)
@@ -313,6 +315,40 @@ func TestExamplesOfShardKeys(t *testing.T) {
 	f(nil, nil, "0 several shard keys have a point with id 1")
 }
 
+func TestLookupStaysInItsKey(t *testing.T) {
+	t.Parallel()
+	b := newKeyedBench(t)
+	b.write(in(api.Operation{Kind: api.OpDelete, IDs: firstIDs(2)}, tenantKeys[0]))
+	for i, want := range []*api.ShardKey{nil, &tenantKeys[1]} {
+		groups, err := b.engine.SearchGroups(t.Context(), "c", api.Groups{By: "n", Size: 1,
+			Query: api.Query{Limit: 1, ShardKeys: only(tenantKeys[i])}, WithPoint: &api.GroupLookup{Collection: "c"}})
+		b.must(err)
+		if p := groups[0].Point; (p == nil) != (want == nil) || p != nil && *p.ShardKey != *want {
+			t.Errorf("the group of key %s has %+v", tenantKeys[i], p)
+		}
+	}
+}
+
+// TestRequestsWaitForNewShardKey sends requests while the shard of a new key does not know its
+// collection yet.
+func TestRequestsWaitForNewShardKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, ctx := newCluster(t).base, t.Context()
+		config := api.DefaultCollectionConfig(2, api.Euclid)
+		config.Params.ShardingMethod, config.Params.Distributed = api.ShardingCustom, true
+		b.must(b.engine.CreateCollection(ctx, "c", config))
+		view, err := b.engine.fanout.proposeKey(ctx, b.collection(), api.NewShardKey{Key: tenantKeys[0]})
+		b.must(err)
+		errs := make(chan error, 2)
+		go func() { errs <- second(b.engine.Count(ctx, "c", nil)) }()
+		go func() { errs <- b.accept(in(upsertFirst(1, `{}`), tenantKeys[0])) }()
+		synctest.Wait()
+		b.must(b.engine.fanout.settleShards(ctx, view))
+		b.must(errors.Join(<-errs, <-errs))
+	})
+}
+
 func TestShardKeysRefuse(t *testing.T) {
 	t.Parallel()
 	b, ctx := newKeyedBench(t), t.Context()
@@ -340,6 +376,9 @@ func TestShardKeysRefuse(t *testing.T) {
 	f(co.CreateShardKey(ctx, "plain", api.NewShardKey{Key: unknown}), api.KindInvalid, "Auto sharding method")
 	f(co.DeleteShardKey(ctx, "c", unknown), api.KindInvalid, "does not exist")
 	f(second(co.StoreMemories(ctx, "c", []api.Memory{aMemory(1, "u", 1, 2)}, nil, api.WriteOptions{})), api.KindUnsupported, "memories")
+	f(second(co.Matrix(ctx, "c", api.Matrix{Sample: 100, Limit: 1})), api.KindInvalid, "several shard keys")
+	b.must(co.UpdateCollection(ctx, "c", api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"write_rate_limit":10}`)}))
+	f(write(ctx, "c", in(upsertFirst(4, `{}`), tenantKeys...)), api.KindLimited, "limit")
 	f(co.Reshard(ctx, "c", 2), api.KindUnsupported, "without shard keys")
 	b.sizes(`{}`, `"a":50 7:50 "7":50`)
 }

@@ -166,13 +166,16 @@ func (s *staging) fill(ctx context.Context, keys []catalog.Key, sources []reshar
 	if !s.collection.Keyed() {
 		return s.copyAll(ctx, s.collection, sources)
 	}
-	for _, k := range keys {
-		view, err := s.fanout.proposeKey(ctx, s.collection.Whole(),
-			api.NewShardKey{Key: k.Value, Shards: k.Width(), ReplicationFactor: k.Copies})
-		if err == nil {
-			err = s.copyAll(ctx, view, sources[k.First:k.End])
-		}
+	views := make([]*catalog.Collection, len(keys))
+	for i, k := range keys { // first all of them, so that their groups start at the same time
+		var err error
+		views[i], err = s.fanout.proposeKey(ctx, s.collection, api.NewShardKey{Key: k.Value, Shards: k.Width(), ReplicationFactor: k.Copies})
 		if err != nil {
+			return err
+		}
+	}
+	for i, k := range keys {
+		if err := s.copyAll(ctx, views[i], sources[k.First:k.End]); err != nil {
 			return err
 		}
 	}

@@ -61,7 +61,7 @@ func (co *Coordinator) write(ctx context.Context, name string, ops []api.Operati
 		if err := co.db.version.requireSizes(ops...); err != nil {
 			return nil, err
 		}
-		if err := co.checkStrictWrite(ctx, col, ops); err != nil {
+		if err := co.checkStrictWrite(ctx, col, forEachKey(ops, parts)); err != nil {
 			return nil, err
 		}
 		if err := co.db.admitWrite(ctx, col, ops); err != nil {

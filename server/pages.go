@@ -268,7 +268,7 @@ func (a *pointsAPI) recordsInPieces(r *request, list pointList, n int, selected 
 		for {
 			ctx, some := list.part(ctx, next, n)
 			records, err := a.engine.Retrieve(ctx, r.collection, some, selected.Selection)
-			if err != nil {
+			if err != nil && (list.keys == nil || api.KindOf(err) != api.KindNotFound) { // a key may be deleted meanwhile
 				return dst, false, err
 			}
 			bytes := 1

@@ -130,6 +130,9 @@ func (a *pointsAPI) getPoint(r *request) error {
 	if len(records) == 0 {
 		return api.Errorf(api.KindNotFound, "No point with id %s found", id)
 	}
+	if len(records) > 1 {
+		return api.Errorf(api.KindInvalid, "several shard keys have a point with id %s: use POST points with a shard_key", id)
+	}
 	r.out = rest.AppendRecord(r.out, &records[0], &everything)
 	return nil
 }

@@ -443,7 +443,8 @@ func readQuery[B any, P queryBody[B]](body []byte) (Query, error) {
 
 func readBatch[B any, P queryBody[B]](body []byte) ([]Query, error) {
 	var b struct {
-		Searches list[B] `json:"searches"`
+		Searches list[B]    `json:"searches"`
+		ShardKey notOffered `json:"shard_key"` // belongs to each search
 	}
 	if err := decode(body, &b); err != nil {
 		return nil, err
@@ -473,6 +474,7 @@ func queriesOf[B any](searches list[B], query func(b *B, field string) (Query, e
 func ReadQueryBatch(body []byte) ([]Query, error) {
 	var b struct {
 		Searches list[queryJSON] `json:"searches"`
+		ShardKey notOffered      `json:"shard_key"` // belongs to each search
 		OnError  *string         `json:"on_error"`
 	}
 	if err := decode(body, &b); err != nil {

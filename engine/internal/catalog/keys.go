@@ -3,6 +3,7 @@ package catalog
 import (
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/vectord/vectord/api"
 )
@@ -159,6 +160,27 @@ func (c *Catalog) Current(col *Collection) *Collection {
 		return now.Around(col.Placement[0].Shard)
 	}
 	return now
+}
+
+// Transient reports whether the error of the distributed shard at an index only means that its key
+// is just being created or was deleted. The request must then select its shards again.
+func (c *Catalog) Transient(col *Collection, shardIndex int, err error) bool {
+	if err == nil || !col.Keyed() {
+		return false
+	}
+	switch api.KindOf(err) {
+	case api.KindNotFound: // the DB of a new shard learns of its collection a moment after the catalog
+		return strings.HasSuffix(err.Error(), NoCollection(col.Name).Error())
+	case api.KindClosed, api.KindTimeout:
+		_, exists := c.PlacementOf(col.Placement[shardIndex].Shard)
+		return !exists
+	}
+	return false
+}
+
+// IndexInWhole returns the index that a distributed shard of a view has in the whole collection.
+func (c *Collection) IndexInWhole(shardIndex int) int {
+	return slices.Index(ShardNumbers(c.Whole().Placement), c.Placement[shardIndex].Shard)
 }
 
 // Siblings returns the number of shards of the key that has the shard at an index. Without keys, it

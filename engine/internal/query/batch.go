@@ -50,9 +50,10 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 			direct[i] = &s.Search
 		}
 	}
-	found, err := Ask(db.Of(col), func(_ int, s Shard) ([][]api.Hit, error) {
-		return s.SearchBatch(ctx, direct)
-	})
+	var found [][][]api.Hit // by shard and query
+	if slices.ContainsFunc(direct, func(s *shard.Search) bool { return s != nil }) {
+		found, err = Ask(db.Of(col), func(_ int, s Shard) ([][]api.Hit, error) { return s.SearchBatch(ctx, direct) })
+	}
 	if err != nil {
 		for i := range trials {
 			trials[i].failed(err)

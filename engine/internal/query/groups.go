@@ -54,12 +54,16 @@ func (db *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of 
 		return nil, err
 	}
 	if of.WithPoint != nil {
+		of.WithPoint = new(*of.WithPoint)
 		other, err := db.resolveLookup(of.WithPoint.Collection)
 		if err != nil {
 			return nil, err
 		}
 		if _, err := other.CompileSelection(of.WithPoint.Select); err != nil {
 			return nil, err
+		}
+		if other.Keyed() { // a tenant's groups get the points of the same tenant
+			of.WithPoint.ShardKeys = cmp.Or(of.WithPoint.ShardKeys, of.ShardKeys, api.ShardKeysOf(ctx))
 		}
 	}
 	err = g.Fill(selection.Paths, compare, func(q api.Query, also *api.Filter) ([]api.Hit, bool, error) {
@@ -135,7 +139,7 @@ func (db *Reader) addPoints(ctx context.Context, groups []api.Group, lookup *api
 	for i := range records {
 		if byID[records[i].ID] != nil {
 			return api.Errorf(api.KindInvalid,
-				"several shard keys have a point with id %s: name its key in with_lookup", records[i].ID)
+				"several shard keys have a point with id %s: select one key for the query or in with_lookup", records[i].ID)
 		}
 		byID[records[i].ID] = &records[i]
 	}

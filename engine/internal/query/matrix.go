@@ -134,7 +134,11 @@ func (s *Search) sampleVectors(ctx context.Context, f *api.Filter, n int) ([]sam
 			return api.Errorf(api.KindTooLarge,
 				"sample: the vectors of %d points have more than %d components together", n, matrixFloatsMax)
 		}
-		sample = append(sample, sampledVector{p.ID.InPartition(0), v})
+		id := p.ID.InPartition(0)
+		if len(sample) > 0 && sample[len(sample)-1].id == id { // a matrix names points only by their ids
+			return api.Errorf(api.KindInvalid, "several shard keys have a point with id %s: select one key", id)
+		}
+		sample = append(sample, sampledVector{id, v})
 		return reqctx.ReserveWork(ctx, 4*len(v.Values))
 	})
 	return sample, err

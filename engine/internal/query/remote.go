@@ -70,6 +70,9 @@ func (s remoteShard) ask(ctx context.Context, fn func(ShardClient) error) error 
 
 // outcome returns the error for the request, given the result of a call to the shard.
 func (s remoteShard) outcome(ctx context.Context, err error) error {
+	if s.db.Catalog.Transient(s.collection, s.shardIndex, err) {
+		return catalog.ErrReplaced()
+	}
 	switch api.KindOf(err) {
 	case api.KindClosed, api.KindTimeout:
 	default:
@@ -78,14 +81,12 @@ func (s remoteShard) outcome(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if _, exists := s.db.Catalog.PlacementOf(s.collection.Placement[s.shardIndex].Shard); !exists && s.collection.Keyed() {
-		return catalog.ErrReplaced() // its key was deleted, so the request must select its shards again
-	}
-	if reqctx.NoteMissingShard(ctx, s.shardIndex) {
+	number := s.collection.IndexInWhole(s.shardIndex)
+	if reqctx.NoteMissingShard(ctx, number) {
 		return nil
 	}
 	return api.Refuse(api.KindClosed, api.CodeShardUnavailable,
-		"shard %d of collection `%s` does not answer: %v", s.shardIndex, s.collection.Name, err)
+		"shard %d of collection `%s` does not answer: %v", number, s.collection.Name, err)
 }
 
 func (s remoteShard) Lookup(ctx context.Context, r *shard.Request, _ storage.Reader, ids []api.PointID,

@@ -183,6 +183,9 @@ func (s Shards) scroll(ctx context.Context, r *shard.Request, p api.ScrollReques
 	if only := s.only(); only != nil {
 		return only.Scroll(ctx, r, p)
 	}
+	if len(s.Collection.Keys) > 1 && (r.Selection.Payload || r.Selection.Vectors) {
+		return s.scrollByIDs(ctx, r, p)
+	}
 	var all api.ScrollPage
 	pages, err := Ask(s, func(_ int, shard Shard) (api.ScrollPage, error) { return shard.Scroll(ctx, r, p) })
 	if err != nil {
@@ -212,6 +215,43 @@ func (s Shards) scroll(ctx context.Context, r *shard.Request, p api.ScrollReques
 		}
 	}
 	return all, nil
+}
+
+// scrolledIDBytes is the memory for the ids that all shards offer for one page of scrollByIDs.
+const scrolledIDBytes = 16 << 20
+
+// scrollByIDs is scroll for very many shards. Each of them would otherwise read a whole page. So it
+// merges only ids, and then reads the points.
+func (s Shards) scrollByIDs(ctx context.Context, r *shard.Request, p api.ScrollRequest) (page api.ScrollPage, err error) {
+	bare, listing := *r, p
+	bare.Selection = schema.Selection{}
+	if p.MaxBytes > 0 {
+		listing.MaxBytes = scrolledIDBytes / s.Collection.Width()
+	}
+	listed, err := s.scroll(ctx, &bare, listing)
+	if err != nil {
+		return page, err
+	}
+	ids := make([]api.PointID, len(listed.Points))
+	for i := range ids {
+		ids[i] = listed.Points[i].ID
+	}
+	page.Next = listed.Next
+	bytes, full := 0, errors.New("the page is full")
+	err = s.Each(ctx, r, ids, r.Selection.Selection, func(of shard.Point) error {
+		id := of.ID.InPartition(0)
+		if p.MaxBytes > 0 && bytes >= p.MaxBytes && id != page.Points[len(page.Points)-1].ID.InPartition(0) {
+			page.Next = &id
+			return full
+		}
+		record, err := of.Selected(ctx, r)
+		page.Points, bytes = append(page.Points, record), bytes+record.Bytes()
+		return err
+	})
+	if errors.Is(err, full) {
+		err = nil
+	}
+	return page, err
 }
 
 func byID(a, b api.Record) int { return a.ID.Compare(b.ID) }
