@@ -57,7 +57,7 @@ func TestTokens(t *testing.T) {
 	f(`{"tokenizer":"multilingual","stopwords":"french"}`, "été café", "cafe")
 	f(`{"tokenizer":"code"}`, "getUserName(__max_size) std::Vec<T>", "get|user|name|max|size|std|vec|t")
 	f(`{"tokenizer":"code"}`, "XMLHttpRequest2 utf8Decode PDFsToText ABsc ÄpfelÖl", "xml|http|request2|utf8|decode|pdfs|to|text|a|bsc|äpfel|öl")
-	f(`{"tokenizer":"code","lowercase":false}`, "0xFF_aB 1_000.5 a_1aB _", "0xFFaB|1000|5|a|1a|B")
+	f(`{"tokenizer":"code","lowercase":false}`, "0xFF_aB 1_000.5 a_1aB _ AB中 AB2", "0xFFaB|1000|5|a|1a|B|A|B中|AB2")
 	f(`{"stopwords":"english"}`, "The cat and THE hat", "cat|hat")
 	f(`{"stopwords":{"languages":["english","german"],"custom":["Cat"]}}`, "The cat und der Hut", "hut")
 	f(`{"stopwords":{"custom":["The"]},"lowercase":false}`, "The the", "the")

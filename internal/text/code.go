@@ -44,9 +44,9 @@ func camelWordEnd(s string) int {
 	return len(s)
 }
 
-// continuesWord reports whether rest begins with the small letters of a word. A single s is the
-// plural of an acronym, as in URLs.
+// continuesWord reports whether rest begins with a letter that is no capital. A single s does not
+// count, because it is the plural of an acronym, as in URLs.
 func continuesWord(rest string) bool {
-	r, _ := utf8.DecodeRuneInString(strings.TrimPrefix(rest, "s"))
-	return unicode.IsLower(r)
+	r, size := utf8.DecodeRuneInString(strings.TrimPrefix(rest, "s"))
+	return size > 0 && !unicode.IsUpper(r) && !unicode.IsNumber(r)
 }
