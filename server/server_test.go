@@ -236,7 +236,7 @@ func TestRoutesOfCollections(t *testing.T) {
 	}{
 		{"PUT", "sparse", `{"dense":{"size":3,"distance":"Dot"}}`, 409}, {"PUT", "x", `{}`, 400},
 		{"PUT", "x", `{"dense":{"size":0,"distance":"Dot"}}`, 422},
-		{"PUT", "x", `{"sparse":{"datatype":"uint8"}}`, 400}, {"PUT", "a%3Ab", `{"sparse":{}}`, 422},
+		{"PUT", "x", `{"sparse":{"datatype":"turbo4"}}`, 422}, {"PUT", "a%3Ab", `{"sparse":{}}`, 422},
 		{"DELETE", "missing", ``, 400},
 	} {
 		if status, response, _ := h.send(refused.method, "/collections/b/vectors/"+refused.path, strings.NewReader(refused.body)); status != refused.status {

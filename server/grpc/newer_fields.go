@@ -10,8 +10,8 @@ import (
 // This file declares what API level 1.21 has and the package qdrant lacks. When a release of that
 // package defines a field, TestExtensions fails until the field is deleted here.
 //
-// Every field is a pointer or a slice, and nil means absent. The functions settings and told convert
-// the fields that have a JSON name.
+// Every field is a pointer or a slice, and nil means absent. The functions settings and told
+// convert the fields that have a JSON name.
 
 // extensions has the struct with the newer fields of each message.
 var extensions = map[protoreflect.FullName]extension{

@@ -56,9 +56,9 @@ function State({part: {name, path}, collection, done}: {part: Part; collection: 
         scalar: ['int8: a byte for each component', {scalar: {type: 'int8'}}],
         binary: ['binary: a bit for each component', {binary: {}}],
         product: ['product: for related components', {product: {compression: 'x16'}}],
-        ...(present === 'turbo' && {turbo: ['turbo: served by the nearest codes', null]}),
         none: ['none: the full vectors', 'Disabled'],
     };
+    if (present === 'turbo') kinds[present] = ['turbo: served by the nearest codes', null];
     return (
         <section>
             <div class="row between">
