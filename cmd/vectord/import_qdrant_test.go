@@ -329,7 +329,7 @@ func TestMigrationFromQdrant(t *testing.T) {
 	}
 	info := ask(t, "GET", to+"/collections/shop", "") + ask(t, "GET", to+"/collections/shop/cluster", "")
 	for _, want := range []string{`"shard_count":3`, `"shard_id":2,"points_count":1,"state":"Active","shard_key":7`,
-		`"image":{"size":2,"distance":"Cosine","on_disk":true,"hnsw_config":{"m":32,"payload_m":16}}`, `"modifier":"idf"`, `"shard_number":2`, `"m":12,"ef_construct":64`,
+		`"image":{"size":2,"distance":"Cosine","on_disk":true,"hnsw_config":{"m":32,"payload_m":16,"inline_storage":false}}`, `"modifier":"idf"`, `"shard_number":2`, `"m":12,"ef_construct":64`,
 		`"recall_target":0.95`, `"indexing_threshold":20000`, `"quantization_config":{"scalar":{"type":"int8"}}`,
 		`"upsert_max_batchsize":1`, `"at":{"data_type":"datetime","points":1}`,
 		`"is_tenant":true`} {
