@@ -1,7 +1,7 @@
 """Sends the same random points and requests to vectord and to Qdrant's engine, and compares the answers.
 
 Each round has a seed, a new collection and REQUESTS requests. After each write, all points are compared.
-These variables choose other rounds than those of `make test-full`:
+These variables choose the rounds:
 
     DIFFERENTIAL_SEED=N      the seed of the first round; the next rounds count up from it
     DIFFERENTIAL_ROUNDS=N    the number of rounds
@@ -43,12 +43,12 @@ def test_random_requests(url, seed):
             try:
                 outcomes["differs on purpose" if intended(pair, request) else pair.check(request)] += 1
             except Mismatch as mismatch:
-                pytest.fail(
+                raise pytest.fail.Exception(
                     f"{mismatch}\nrequest: {request}\nvectors: {pair.vectors}\nindexes: {pair.indexes}\n"
                     f"repeat it: DIFFERENTIAL_SEED={seed} DIFFERENTIAL_ROUNDS=1 TEST_LONG=1 "
                     "tools/test-clients python test/clients/python/test_differential.py",
                     pytrace=False,
-                )
+                ) from None
     assert outcomes["agreed"] >= AGREED_SHARE_MIN * REQUESTS, outcomes
 
 

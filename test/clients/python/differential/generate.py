@@ -290,7 +290,7 @@ class Generator:
 
     def groups(self):
         using = self.choice(self.vector_names())
-        body = {"query": {"nearest": self.vector(using)}, "using": using, "group_by": self.choice(["keyword", "uuid"])}
+        body = {"query": {"nearest": self.vector(using)}, "using": using, "group_by": self.choice(["keyword", "integer"])}
         body |= {"limit": self.limit(), "group_size": self.choice([1, 3])}
         return Request("POST points/query/groups", body | self.perhaps(0.3, filter=self.filter))
 
