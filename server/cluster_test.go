@@ -258,7 +258,7 @@ func TestDistributedCollection(t *testing.T) {
 	h.refused(400, "POST", "/collections/c/cluster", `{"move_shard": {"shard_id": 1, "from_peer_id": 2}}`,
 		"Wrong input: move_shard: the number of a peer is missing")
 	h.refused(400, "POST", "/collections/c/cluster", `{"start_resharding": {}}`,
-		"Bad request: expected one of move_shard, replicate_shard, drop_replica, recover_shard, reshard, abort_resharding, create_sharding_key and drop_sharding_key: this server offers no other operation")
+		"Bad request: start_resharding: expected one of move_shard, replicate_shard, drop_replica, recover_shard, reshard, abort_resharding, create_sharding_key and drop_sharding_key: this server offers no other operation")
 	f(`{"reshard": {"shard_number": 6}}`, "c to 6 shards")
 	f(`{"reshard": {"shard_number": 6, "replication_factor": 2}}`, "c to 6 shards with 2 copies")
 	f(`{"abort_resharding": {}}`, "c keeps its shards")

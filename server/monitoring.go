@@ -43,6 +43,13 @@ func (a *monitoringAPI) routes() []route {
 }
 
 func (a *monitoringAPI) getMetrics(r *request) (err error) {
+	for _, name := range []string{"anonymize", "per_collection"} {
+		if asked, err := r.params.boolean(name); err != nil {
+			return err
+		} else if asked {
+			return api.Errorf(api.KindUnsupported, "%s: metrics always have the same labels on this server", name)
+		}
+	}
 	r.text(string(metricsFormat))
 	r.out, err = a.metrics.appendText(r.out)
 	return err

@@ -2,6 +2,7 @@ package rest
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -254,9 +255,18 @@ func ReadShardsChange(body []byte) (c ShardsChange, err error) {
 		c.Abort = b.Abort
 		return c, nil
 	}
-	return c, api.Errorf(api.KindUnsupported,
-		"expected one of move_shard, replicate_shard, drop_replica, recover_shard, reshard, abort_resharding, "+
-			"create_sharding_key and drop_sharding_key: this server offers no other operation")
+	return c, unknownShardsChange(body)
+}
+
+// unknownShardsChange returns the error for a body without an operation that this server offers.
+func unknownShardsChange(body []byte) error {
+	var members map[string]struct{}
+	what := "the operation"
+	if decode(body, &members) == nil && len(members) > 0 {
+		what = api.Excerpt(slices.Min(slices.Collect(maps.Keys(members))))
+	}
+	return api.Errorf(api.KindUnsupported, "%s: expected one of move_shard, replicate_shard, drop_replica, recover_shard, "+
+		"reshard, abort_resharding, create_sharding_key and drop_sharding_key: this server offers no other operation", what)
 }
 
 // Of returns the placement of the shard after the move. placement has the current

@@ -226,6 +226,11 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 	return nil
 }
 
+// consistent is a message that can ask for a level of consistency.
+type consistent interface {
+	GetReadConsistency() *qdrant.ReadConsistency
+}
+
 // keepUp waits until this node has the latest writes of its cluster, unless a read accepts old
 // data.
 func (c *call) keepUp(m *method, message proto.Message, ctx *limitedContext) error {
@@ -233,17 +238,18 @@ func (c *call) keepUp(m *method, message proto.Message, ctx *limitedContext) err
 	if level != "" && level != "stale" {
 		return api.Errorf(api.KindInvalid, "consistency: expected stale, got %q", api.Excerpt(level))
 	}
+	var asked *qdrant.ReadConsistency
+	if read, ok := message.(consistent); ok {
+		asked = read.GetReadConsistency()
+	}
+	if _, ok := asked.GetValue().(*qdrant.ReadConsistency_Factor); ok && asked.GetFactor() < 1 {
+		return outOfRange("read_consistency.factor", 0, "1 or larger")
+	}
 	if c.server.options.Current == nil {
 		return nil
 	}
-	read, ok := message.(interface {
-		GetReadConsistency() *qdrant.ReadConsistency
-	})
-	if ok {
-		_, ok = read.GetReadConsistency().GetValue().(*qdrant.ReadConsistency_Type)
-	}
-	switch {
-	case ok: // majority, quorum or all
+	switch _, named := asked.GetValue().(*qdrant.ReadConsistency_Type); {
+	case named: // majority, quorum or all
 		ctx.Context = reqctx.WithLinearizable(ctx.Context)
 	case level != "" && m.rule.needs == auth.Read:
 		ctx.Context = reqctx.WithStale(ctx.Context)

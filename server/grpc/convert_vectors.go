@@ -41,7 +41,7 @@ func vectorOf(v *qdrant.Vector) (api.Vector, error) {
 }
 
 func noInference() error {
-	return api.Errorf(api.KindUnsupported, "inference from images and objects is not offered by this server")
+	return api.Errorf(api.KindUnsupported, "inference from an image or an object is not offered by this server")
 }
 
 func denseVector(values []float32) (api.Vector, error) {
