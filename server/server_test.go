@@ -196,7 +196,9 @@ func TestRoutesOfCollections(t *testing.T) {
 		`"wal_config":{"wal_capacity_mb":64,"wal_segments_ahead":0},"quantization_config":{"scalar":{"type":"int8","quantile":0.99}},`+
 		`"strict_mode_config":{"enabled":false},"metadata":{"owner":"me"}},"payload_schema":{},`+
 		`"warnings":[{"message":"these settings are stored but have no effect in vectord: optimizer_config.max_optimization_threads, `+
-		`optimizer_config.max_segment_size, params.on_disk_payload, wal_config.wal_capacity_mb"}],"update_queue":{"length":0}}`)
+		`optimizer_config.max_segment_size, params.on_disk_payload, wal_config.wal_capacity_mb"}],"update_queue":{"length":0},`+
+		`"request_hints":["ordering","params.acorn","count.exact","facet.exact","snapshot.priority","move_shard.method",`+
+		`"replicate_shard.method","replicate_shard.from_peer_id"]}`)
 	h.ok("PATCH", "/collections/b", `{"vectors":{"":{"hnsw_config":{"m":32}}},"hnsw_config":{"ef_construct":99,"recall_target":0.75},
 		"optimizers_config":{"indexing_threshold":7,"max_optimization_threads":"auto"},"strict_mode_config":{"enabled":true,"max_query_limit":5},
 		"params":{"on_disk_payload":true},"quantization_config":"Disabled","metadata":{"owner":null,"x":1}}`, "true")

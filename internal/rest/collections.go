@@ -501,11 +501,17 @@ type infoJSON struct {
 	Warnings        []warningJSON                  `json:"warnings,omitempty"`
 	UpdateQueue     updateQueueJSON                `json:"update_queue"`
 	Created         api.Timestamp                  `json:"created_at,omitzero"`
+	RequestHints    []string                       `json:"request_hints"`            // not in Qdrant's API
 	Recall          recallJSON                     `json:"recall,omitempty"`         // not in Qdrant's API
 	Models          map[string]api.CollectionModel `json:"models,omitempty"`         // not in Qdrant's API
 	PendingWrites   []api.PendingWrite             `json:"pending_writes,omitempty"` // not in Qdrant's API
 	ModelChange     *api.ModelChangeProgress       `json:"model_change,omitempty"`   // not in Qdrant's API
 }
+
+// requestHints are the fields and parameters of Qdrant's requests that the server accepts although
+// they have no effect. They are the same for all collections, so they are no warning.
+var requestHints = []string{"ordering", "params.acorn", "count.exact", "facet.exact", "snapshot.priority",
+	"move_shard.method", "replicate_shard.method", "replicate_shard.from_peer_id"}
 
 // updateQueueJSON counts the writes that were accepted and have not reached all their points yet.
 type updateQueueJSON struct {
@@ -520,7 +526,7 @@ func infoOf(info api.CollectionInfo) infoJSON {
 	out := infoJSON{Status: info.Status, OptimizerStatus: OptimizerStatus(info.Problem), Points: info.Points, Indexed: info.IndexedVectors,
 		Segments: info.Config.Params.ShardNumber, Config: ShownConfig(info.Config), Fields: info.Fields, Recall: info.Recall,
 		Models: info.Models, PendingWrites: info.PendingWrites, ModelChange: info.ModelChange,
-		UpdateQueue: updateQueueJSON{len(info.PendingWrites)}, Created: info.Created}
+		UpdateQueue: updateQueueJSON{len(info.PendingWrites)}, Created: info.Created, RequestHints: requestHints}
 	for _, text := range Warnings(&info) {
 		out.Warnings = append(out.Warnings, warningJSON{text})
 	}
