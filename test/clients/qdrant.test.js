@@ -76,6 +76,32 @@ describe('@qdrant/js-client-rest', () => {
         assert.deepEqual(warnings.mock.calls.map((call) => call.arguments), []);
     });
 
+    test('shard keys keep tenants apart', async () => {
+        const name = 'tenants';
+        const points = somePoints(31, 5);
+        await client.createCollection(name, {vectors: {size, distance: 'Dot'}, sharding_method: 'custom'});
+        for (const [shard_key, own] of [['ann', points.slice(0, 2)], [7, points.slice(2)]]) {
+            await client.createShardKey(name, {shard_key});
+            await client.upsert(name, {points: own, shard_key});
+        }
+        const keyed = async (shard_key) => (await client.scroll(name, {shard_key})).points.map((p) => [p.id, p.shard_key]);
+        assert.deepEqual(await keyed('ann'), [[1, 'ann'], [2, 'ann']]);
+        await client.deleteShardKey(name, {shard_key: 'ann'});
+        assert.deepEqual(await keyed(), [[3, 7], [4, 7], [5, 7]]);
+        await client.deleteCollection(name);
+    });
+
+    test('the formulas max, min and acosh', async () => {
+        const points = somePoints(32, 12);
+        const name = await collection(points);
+        const formula = {acosh: {max: [1, {min: ['number', 9]}]}};
+        const hits = await client.query(name, {prefetch: {query: points[0].vector, limit: 12}, query: {formula}, limit: 12});
+        assert.equal(hits.points.length, 12);
+        for (const {id, score} of hits.points) {
+            assert.ok(Math.abs(score - Math.acosh(Math.max(1, Math.min(id - 1, 9)))) < 1e-5, `${id}: ${score}`);
+        }
+    });
+
     test('create, exists, info, list and delete a collection', async () => {
         const name = 'shelf of words';
         assert.deepEqual(await client.collectionExists(name), {exists: false});

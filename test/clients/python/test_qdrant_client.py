@@ -15,6 +15,7 @@ import urllib.request
 import uuid
 import warnings
 
+import grpc
 import numpy
 from qdrant_client import AsyncQdrantClient, QdrantClient, models
 from qdrant_client.http.exceptions import UnexpectedResponse
@@ -169,10 +170,15 @@ FILTERS = {
 
 class Client(ServerTest):
     @classmethod
+    def connection(cls):
+        """Returns the options of a client that reach the server."""
+        return {"url": cls.server.url, "grpc_port": cls.server.grpc_port or 0, "prefer_grpc": cls.GRPC}
+
+    @classmethod
     def setUpClass(cls):
         super().setUpClass()
         cls.points = some_points(1)
-        cls.remote = QdrantClient(url=cls.server.url, check_compatibility=False)
+        cls.remote = QdrantClient(**cls.connection(), check_compatibility=False)
         cls.addClassCleanup(cls.remote.close)
         cls.local = QdrantClient(":memory:")
         cls.addClassCleanup(cls.local.close)
@@ -265,7 +271,7 @@ class Client(ServerTest):
         )
         self.assertEqual((info.config.hnsw_config.m, info.config.hnsw_config.ef_construct), (8, 64))
         self.assertEqual(info.config.optimizer_config.indexing_threshold, 5000)
-        self.assertEqual(info.config.quantization_config.scalar.quantile, 0.99)
+        self.assertAlmostEqual(info.config.quantization_config.scalar.quantile, 0.99)
         self.assertEqual(info.config.metadata, {"owner": "ann"})
         self.assertEqual(info.points_count, 1)
         self.assertIn(name, [one.name for one in self.remote.get_collections().collections])
@@ -316,11 +322,11 @@ class Client(ServerTest):
         self.assertEqual(self.remote.get_aliases().aliases, [])
 
     def test_version(self):
-        self.assertRegex(self.remote.info().version, r"^1\.\d+\.\d+")
+        self.assertEqual(self.remote.info().version, "1.21.0")
         before = threading.enumerate()
         with warnings.catch_warnings(record=True) as warned:
             warnings.simplefilter("always")
-            client = QdrantClient(url=self.server.url)
+            client = QdrantClient(**self.connection())
             self.addCleanup(client.close)
             for thread in threading.enumerate():  # the client compares the versions in a thread
                 if thread not in before:
@@ -494,7 +500,8 @@ class Client(ServerTest):
             )
             key = lambda record: record.id
             for a, b in zip(sorted(got, key=key), sorted(wanted, key=key), strict=True):
-                self.assertEqual((a.id, a.payload), (b.id, b.payload), options)
+                # gRPC cannot tell no payload from an empty one.
+                self.assertEqual((a.id, a.payload), (b.id, b.payload or {} if self.GRPC else b.payload), options)
                 self.assert_same_vector(a.vector, b.vector)
 
     def test_filters(self):
@@ -683,6 +690,60 @@ class Client(ServerTest):
             query=models.FormulaQuery(formula=models.MultExpression(mult=["$score", "rating"]), defaults={"rating": 4}),
         )
 
+    def test_max_min_and_acosh(self):
+        prefetch = models.Prefetch(query=numbers(numpy.random.default_rng(21), SIZE), using="text", limit=40)
+        for formula in (
+            models.MaxExpression(max=["$score", models.DivExpression(div=models.DivParams(left="price", right=30))]),
+            models.MinExpression(min=["$score", 0.5, "price"]),
+            models.AcoshExpression(acosh=models.SumExpression(sum=["price", 1])),
+        ):
+            with self.subTest(formula=formula):
+                self.both(prefetch=prefetch, query=models.FormulaQuery(formula=formula))
+
+    def test_weights_and_scores_of_prefetches(self):
+        random = numpy.random.default_rng(22)
+        prefetch = [
+            models.Prefetch(query=numbers(random, SIZE), using="text", limit=30),
+            models.Prefetch(query=numbers(random, 4), using="sound", limit=30),
+        ]
+        hits = self.both(prefetch=prefetch, query=models.DbsfQuery(dbsf=models.Dbsf(weights=[1, 3])), with_prefetch_scores=True)
+        for i, one in enumerate(prefetch):
+            scores = {hit.id: hit.score for hit in self.both(query=one.query, using=one.using, limit=one.limit)}
+            got = [hit.prefetch[i].score if hit.prefetch[i] else None for hit in hits]
+            self.assertEqual(got, [scores.get(hit.id) for hit in hits])
+
+    def test_relevance_feedback(self):
+        feedback = models.RelevanceFeedbackInput(
+            target=numbers(numpy.random.default_rng(23), SIZE),
+            feedback=[models.FeedbackItem(example=id, score=score) for id, score in ((3, 0.9), (7, 0.4), (9, 0.1))],
+            strategy=models.NaiveFeedbackStrategy(naive=models.NaiveFeedbackStrategyParams(a=0.8, b=1.5, c=0.3)),
+        )
+        self.both(query=models.RelevanceFeedbackQuery(relevance_feedback=feedback), using="text")
+
+    def test_idf_of_a_corpus(self):
+        params = models.SearchParams(idf=models.IdfCorpusParams(corpus=FILTERS["value"]))
+        self.both(query=sparse(numpy.random.default_rng(24)), using="terms", search_params=params)
+
+    def test_batch_with_a_failing_query(self):
+        requests = [models.QueryRequest(query=id, using="text", limit=3) for id in (1, 4040)]
+        self.refused(404, "4040", self.remote.query_batch_points, "things", requests)
+        good, bad = self.remote.query_batch_points("things", requests, on_error=models.BatchErrorMode.QUERY)
+        self.assert_hits(good.points, self.both(query=1, using="text", limit=3))
+        self.assertEqual((good.error, bad.points, bad.error.point_id), (None, [], 4040))
+
+    def test_shard_keys(self):
+        name = f"test-{next(self.names)}"
+        self.remote.create_collection(name, vectors_config=VECTORS["sound"], sharding_method=models.ShardingMethod.CUSTOM)
+        points = some_dense(25, 5)
+        for key, own in (("ann", points[:2]), (7, points[2:])):
+            self.remote.create_shard_key(name, key)
+            self.remote.upsert(name, own, shard_key_selector=key)
+        self.assertCountEqual([one.key for one in self.remote.list_shard_keys(name).shard_keys], ["ann", 7])
+        hits = self.remote.query_points(name, query=[1, 2, 3, 4], shard_key_selector="ann").points
+        self.assertCountEqual([(hit.id, hit.shard_key) for hit in hits], [(1, "ann"), (2, "ann")])
+        self.remote.delete_shard_key(name, "ann")
+        self.assertEqual([(r.id, r.shard_key) for r in self.everything(self.remote, name)], [(3, 7), (4, 7), (5, 7)])
+
     def test_order_and_sample(self):
         self.remote.create_payload_index("things", "made", models.PayloadSchemaType.DATETIME)
         newest = self.remote.query_points(
@@ -832,7 +893,7 @@ class Client(ServerTest):
         found = self.remote.query_points(name, query=document("lamp"), using="terms", limit=10).points
         self.assertIn(3, [hit.id for hit in found])  # whose words were stemmed
         client = QdrantClient(
-            url=self.server.url, check_compatibility=False, cloud_inference=True
+            **self.connection(), check_compatibility=False, cloud_inference=True
         )  # so the server computes all embeddings
         self.addCleanup(client.close)
         self.refused(
@@ -882,7 +943,7 @@ class Client(ServerTest):
         query = numbers(numpy.random.default_rng(20), SIZE)
 
         async def ask():
-            client = AsyncQdrantClient(url=self.server.url, check_compatibility=False)
+            client = AsyncQdrantClient(**self.connection(), check_compatibility=False)
             try:
                 answers = await asyncio.gather(
                     *(client.query_points("things", query=query, using="text", limit=k) for k in range(1, 20))
@@ -897,6 +958,19 @@ class Client(ServerTest):
         for k, answer in enumerate(answers, 1):
             self.assert_hits(answer.points, wanted[:k])
         self.assertEqual(([record.id for record in records], count.count), ([1, 2, 3, 4, 5], COUNT))
+
+
+class ClientOverGrpc(Client):
+    """The same tests with prefer_grpc."""
+
+    GRPC = True
+    CODES = {400: ("INVALID_ARGUMENT", "UNIMPLEMENTED"), 404: ("NOT_FOUND",), 409: ("ALREADY_EXISTS",)}
+
+    def refused(self, status, pattern, function, *args, **kwargs):
+        with self.assertRaises(grpc.RpcError) as caught:
+            function(*args, **kwargs)
+        self.assertIn(caught.exception.code().name, self.CODES[status])
+        self.assertRegex(caught.exception.details(), pattern)
 
 
 def some_dense(seed, count, payload=None):
