@@ -18,7 +18,7 @@ it; to update it, run `make qdrant-fields`.
 
 The test finds all {count} request fields and query parameters that `qdrant-client` {version} can send to vectord's
 routes. It sends requests with and without each one, over REST and, where the client can, over gRPC. Both must agree.
-Names are those of the client's `models`.
+The names come from the client's `models`.
 
 **A field works unless this page lists it.** That holds for {works} fields: each one changed a response or the stored
 points, or it is a setting that the collection's info repeats without calling it a hint."""
@@ -81,7 +81,7 @@ def render(walk):
         "These values are refused:",
         table(["Field", "Values"], [[f"`{field}`", code(values)] for field, values in walk.refused_values.items()]),
         "## Hints in settings",
-        "These settings are stored but have no effect. `warnings` in the collection's info names those that you set.",
+        "These settings are stored but have no effect. `warnings` in the collection's info names each one that you set.",
         by_owner(having(Verdict.HINT), label(Verdict.HINT)),
         "## Hints in requests",
         "These fields cannot change a result. `request_hints` in the info of every collection names them.",
