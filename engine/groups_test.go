@@ -195,3 +195,16 @@ func BenchmarkMatrix(b *testing.B) {
 		}
 	}
 }
+
+// TestGroupsOfUUIDs expects one group for all spellings of a UUID, because filters on the index
+// cannot tell them apart.
+func TestGroupsOfUUIDs(t *testing.T) {
+	t.Parallel()
+	b := newLimitedBench(t, 1, 0)
+	b.index("g", api.FieldSchema{Type: api.FieldUUID}, true)
+	b.write(upsertFirst(3, `{"g":"550e8400e29b41d4a716446655440000"}`), upsertFirst(1, `{"g":"550E8400-E29B-41D4-A716-446655440000"}`))
+	groups, err := b.engine.SearchGroups(t.Context(), "c", api.Groups{Query: api.Query{Limit: 2}, By: "g", Size: 5})
+	if err != nil || len(groups) != 1 || len(groups[0].Hits) != 3 {
+		t.Errorf("got %+v, %v", groups, err)
+	}
+}

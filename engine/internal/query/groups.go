@@ -29,7 +29,7 @@ func (db *Reader) SearchGroups(ctx context.Context, name string, of api.Groups) 
 }
 
 func (db *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of api.Groups) ([]api.Group, error) {
-	g, err := ranking.NewGroups(&of)
+	g, err := ranking.NewGroups(&of, col.Fields.Rules)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/internal/postings"
 )
 
 const (
@@ -48,6 +49,10 @@ type Groups struct {
 	once    bool                    // search only one round
 	deeper  bool                    // later rounds raise the limits of the prefetches
 
+	// spellings has the first spelling of each UUID, by its postings.UUIDOrString. It is nil unless
+	// filters treat all spellings as equal. They must then form one group, or Narrowed would lose hits.
+	spellings map[string]string
+
 	groups map[api.Scalar]*api.Group
 	placed map[placedHit]struct{}
 	least  float32      // the lowest score so far; only for fusion
@@ -65,8 +70,8 @@ type placedHit struct {
 	id    api.PointID
 }
 
-// NewGroups checks a request for groups.
-func NewGroups(of *api.Groups) (*Groups, error) {
+// NewGroups checks a request for groups. rules says how filters compare the values at a path.
+func NewGroups(of *api.Groups, rules func(path string) payload.Rules) (*Groups, error) {
 	unprocessable := func(format string, args ...any) error {
 		return api.Errorf(api.KindUnprocessable, format, args...)
 	}
@@ -85,8 +90,12 @@ func NewGroups(of *api.Groups) (*Groups, error) {
 	// The ranking of mmr depends on the filter and on the number of candidates, so the hits of
 	// different rounds cannot be combined.
 	once := of.MMR != nil
-	return &Groups{of: of, by: by, once: once, deeper: len(of.Prefetch) > 0 && !once,
-		groups: map[api.Scalar]*api.Group{}, placed: map[placedHit]struct{}{}, least: math.MaxFloat32}, nil
+	g := &Groups{of: of, by: by, once: once, deeper: len(of.Prefetch) > 0 && !once,
+		groups: map[api.Scalar]*api.Group{}, placed: map[placedHit]struct{}{}, least: math.MaxFloat32}
+	if rules(by.String()).UUIDs {
+		g.spellings = map[string]string{}
+	}
+	return g, nil
 }
 
 // Fill searches until the groups have all the hits that the result needs.
@@ -307,7 +316,7 @@ func (g *Groups) values(object []byte) (values []api.Scalar, err error) {
 	g.by.Each(parsed.Root, func(e payload.Value, _ bool) {
 		var value api.Scalar
 		if text, ok := e.Text(); ok {
-			value = api.Scalar{Kind: api.ScalarString, String: string(text)}
+			value = api.Scalar{Kind: api.ScalarString, String: g.spelled(string(text))}
 		} else if n, ok := e.Int(); ok {
 			value = api.Scalar{Kind: api.ScalarInt, Int: n}
 		} else {
@@ -318,6 +327,18 @@ func (g *Groups) values(object []byte) (values []api.Scalar, err error) {
 		}
 	})
 	return values, nil
+}
+
+// spelled returns the value of the group to which a text belongs.
+func (g *Groups) spelled(text string) string {
+	if g.spellings == nil {
+		return text
+	}
+	key := postings.UUIDOrString(text)
+	if _, ok := g.spellings[key]; !ok {
+		g.spellings[key] = text
+	}
+	return g.spellings[key]
 }
 
 // Result returns the groups and reduces their hits to the selected paths.
