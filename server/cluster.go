@@ -12,9 +12,6 @@ import (
 	"github.com/vectord/vectord/internal/rest"
 )
 
-// alonePeerID is the peer id that a standalone node reports in Qdrant's API.
-const alonePeerID = 1
-
 // Cluster is the server's view of the cluster that its node belongs to. Its methods may be called
 // concurrently.
 type Cluster interface {
@@ -122,28 +119,7 @@ func (a *clusterAPI) getCollectionCluster(r *request) error {
 	if err != nil {
 		return err
 	}
-	if info.Placement != nil && a.cluster == nil { // the data come from the backup of a cluster
-		return a.errNoCluster()
-	}
-	self, h := uint64(alonePeerID), &health.Cluster{}
-	if c := a.cluster; c != nil {
-		self = c.Self()
-		if h, err = c.Health(r.ctx); err != nil {
-			return err
-		}
-	}
-	response := rest.NewCollectionCluster(self, &info)
-	for i, points := range info.ShardPoints {
-		if info.Placement == nil {
-			response.AddShared(i, points, h.Nodes)
-		} else if g := h.Group(info.Placement[i].Shard); g != nil { // nil: it was just dropped or replaced
-			response.AddDistributed(i, points, g)
-		}
-	}
-	if p := info.Resharding; p != nil {
-		response.Resharding = &rest.Resharding{Shards: p.Shards, Points: p.Points}
-	}
-	return r.json(response)
+	return r.reply(rest.CollectionClusterOf(r.ctx, &info, a.cluster))
 }
 
 // updateCollectionCluster moves, adds or drops a replica of a shard, recovers a shard, changes the
@@ -157,7 +133,7 @@ func (a *clusterAPI) updateCollectionCluster(r *request) error {
 	switch {
 	case a.inLedger:
 		return a.errNoCluster()
-	case err != nil && (a.cluster != nil || change.CreateKey != nil || change.DeleteKey != nil):
+	case err != nil:
 		return err
 	case change.CreateKey != nil:
 		return r.done(a.engine.CreateShardKey(r.ctx, r.collection, *change.CreateKey))

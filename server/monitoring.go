@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/monitor"
+	"github.com/vectord/vectord/internal/rest"
 )
 
 // monitoringAPI serves the routes that report the health and the recent activity of the server.
@@ -76,7 +77,7 @@ func (a *monitoringAPI) getOverview(r *request) error {
 		of.Tasks = r.caller.Tasks(tasks)
 	}
 	if r.caller.MayEverywhere(permissionRead) {
-		of.Node = &monitor.Node{ID: alonePeerID, Version: a.process.version, Commit: a.process.commit,
+		of.Node = &monitor.Node{ID: rest.AlonePeerID, Version: a.process.version, Commit: a.process.commit,
 			StartedAt: api.Timestamp(a.process.started.UnixMilli())}
 		if a.usage != nil {
 			of.Node.Usage = a.usage()

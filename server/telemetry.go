@@ -226,7 +226,7 @@ func describeCollection(level uint64, name string, info *api.CollectionInfo) any
 	for i, points := range info.ShardPoints {
 		c.Shards = append(c.Shards,
 			shardTelemetry{ID: i, Local: localShardTelemetry{Status: info.Status, Points: points}, Remote: []any{},
-				ReplicateStates: map[string]string{strconv.Itoa(alonePeerID): "Active"}})
+				ReplicateStates: map[string]string{strconv.Itoa(rest.AlonePeerID): "Active"}})
 	}
 	return c
 }

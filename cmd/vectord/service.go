@@ -59,7 +59,7 @@ func openService(o serviceOptions) (services, io.Closer, error) {
 	membership := n.Membership()
 	if membership != nil {
 		teams, _ := n.Teams()
-		overHTTP.Cluster, overHTTP.Teams = membership, teams
+		overHTTP.Cluster, overHTTP.Teams, overGRPC.Nodes = membership, teams, membership
 		overGRPC.CaughtUp = membership.CaughtUp
 		overGRPC.Current, overTCP.Current = membership.Current, membership.Current
 		overTCP.CaughtUp, overTCP.Team = membership.CaughtUp, teams.OverTCP

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -97,11 +98,41 @@ type shardTransfer struct {
 	Sync bool   `json:"sync"` // an additional replica, not a move
 }
 
-// NewCollectionCluster returns the response of the node self. The caller must then add the shards
-// by calling AddShared or AddDistributed.
-func NewCollectionCluster(self uint64, info *api.CollectionInfo) *CollectionCluster {
-	return &CollectionCluster{Peer: self, Shards: len(info.ShardPoints), Local: []localShard{}, Remote: []remoteShard{},
+// AlonePeerID is the id of a standalone server.
+const AlonePeerID = 1
+
+// Nodes tells the state of a cluster, as one of its nodes sees it.
+type Nodes interface {
+	Self() uint64
+	Health(ctx context.Context) (*health.Cluster, error)
+}
+
+// CollectionClusterOf lists the nodes that keep each shard of a collection. nodes is nil for a
+// standalone server.
+func CollectionClusterOf(ctx context.Context, info *api.CollectionInfo, nodes Nodes) (a *CollectionCluster, err error) {
+	a = &CollectionCluster{Peer: AlonePeerID, Shards: len(info.ShardPoints), Local: []localShard{}, Remote: []remoteShard{},
 		Transfers: []shardTransfer{}, keys: info.ShardKeys}
+	h := &health.Cluster{}
+	switch {
+	case nodes != nil:
+		a.Peer = nodes.Self()
+		if h, err = nodes.Health(ctx); err != nil {
+			return nil, err
+		}
+	case info.Placement != nil: // the data come from the backup of a cluster
+		return nil, api.Errorf(api.KindUnsupported, "this server runs in standalone mode, there is no cluster")
+	}
+	for i, points := range info.ShardPoints {
+		if info.Placement == nil {
+			a.addShared(i, points, h.Nodes)
+		} else if g := h.Group(info.Placement[i].Shard); g != nil { // nil: it was just dropped or replaced
+			a.addDistributed(i, points, g)
+		}
+	}
+	if p := info.Resharding; p != nil {
+		a.Resharding = &Resharding{Shards: p.Shards, Points: p.Points}
+	}
+	return a, nil
 }
 
 func (a *CollectionCluster) keyOf(shard int) *api.ShardKey {
@@ -111,8 +142,8 @@ func (a *CollectionCluster) keyOf(shard int) *api.ShardKey {
 	return &a.keys[shard]
 }
 
-// AddShared adds a shard that every node keeps.
-func (a *CollectionCluster) AddShared(shard, points int, nodes []health.Node) {
+// addShared adds a shard that every node keeps.
+func (a *CollectionCluster) addShared(shard, points int, nodes []health.Node) {
 	a.Local = append(a.Local, localShard{shard, points, "Active", a.keyOf(shard)})
 	for _, n := range nodes {
 		if n.ID != a.Peer {
@@ -121,8 +152,8 @@ func (a *CollectionCluster) AddShared(shard, points int, nodes []health.Node) {
 	}
 }
 
-// AddDistributed adds a shard that only some nodes keep.
-func (a *CollectionCluster) AddDistributed(shard, points int, g *health.Group) {
+// addDistributed adds a shard that only some nodes keep.
+func (a *CollectionCluster) addDistributed(shard, points int, g *health.Group) {
 	moves := slices.ContainsFunc(g.Copies, func(c health.Copy) bool { return !c.Planned })
 	for _, c := range g.Copies {
 		if c.Node == a.Peer {

@@ -524,7 +524,7 @@ type warningJSON struct {
 
 func infoOf(info api.CollectionInfo) infoJSON {
 	out := infoJSON{Status: info.Status, OptimizerStatus: OptimizerStatus(info.Problem), Points: info.Points, Indexed: info.IndexedVectors,
-		Segments: info.Config.Params.ShardNumber, Config: ShownConfig(info.Config), Fields: info.Fields, Recall: info.Recall,
+		Segments: len(info.ShardPoints), Config: ShownConfig(info.Config), Fields: info.Fields, Recall: info.Recall,
 		Models: info.Models, PendingWrites: info.PendingWrites, ModelChange: info.ModelChange,
 		UpdateQueue: updateQueueJSON{len(info.PendingWrites)}, Created: info.Created, RequestHints: requestHints}
 	for _, text := range Warnings(&info) {

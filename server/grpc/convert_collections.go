@@ -374,7 +374,7 @@ func collectionInfo(info *api.CollectionInfo) (*qdrant.CollectionInfo, error) {
 	out := &qdrant.CollectionInfo{
 		Status:              collectionStatus[info.Status],
 		OptimizerStatus:     &qdrant.OptimizerStatus{Ok: info.Problem == "", Error: info.Problem},
-		SegmentsCount:       uint64(info.Config.Params.ShardNumber), // vectord has no segments and reports its shards
+		SegmentsCount:       uint64(len(info.ShardPoints)), // vectord has no segments and reports its shards
 		PointsCount:         &live,
 		IndexedVectorsCount: &indexed,
 		PayloadSchema:       map[string]*qdrant.PayloadSchemaInfo{},

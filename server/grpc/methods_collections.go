@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/apilevel"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/rest"
 )
 
 // health implements qdrant.QdrantServer.
@@ -25,7 +26,7 @@ func (h health) HealthCheck(ctx context.Context, _ *qdrant.HealthCheckRequest) (
 	return reply, nil
 }
 
-// collections implements qdrant.CollectionsServer, except for the methods about cluster setup.
+// collections implements qdrant.CollectionsServer, except for the methods that change the cluster setup.
 type collections struct {
 	qdrant.UnimplementedCollectionsServer
 	s *Server
@@ -58,6 +59,31 @@ func (c collections) Get(ctx context.Context, _ *qdrant.GetCollectionInfoRequest
 func (c collections) CollectionExists(ctx context.Context, _ *qdrant.CollectionExistsRequest) (*qdrant.CollectionExistsResponse, error) {
 	exists := c.s.engine.CollectionExists(callOf(ctx).collection)
 	return &qdrant.CollectionExistsResponse{Result: &qdrant.CollectionExists{Exists: exists}}, nil
+}
+
+func (c collections) CollectionClusterInfo(ctx context.Context, _ *qdrant.CollectionClusterInfoRequest) (*qdrant.CollectionClusterInfoResponse, error) {
+	info, err := c.s.engine.ReachableInfo(callOf(ctx).collection)
+	if err != nil {
+		return nil, err
+	}
+	all, err := rest.CollectionClusterOf(ctx, &info, c.s.options.Nodes)
+	if err != nil {
+		return nil, err
+	}
+	state := func(name string) qdrant.ReplicaState { return qdrant.ReplicaState(qdrant.ReplicaState_value[name]) }
+	out := &qdrant.CollectionClusterInfoResponse{PeerId: all.Peer, ShardCount: uint64(all.Shards)}
+	for _, s := range all.Local {
+		out.LocalShards = append(out.LocalShards, &qdrant.LocalShardInfo{ShardId: uint32(s.ID), PointsCount: uint64(s.Points),
+			State: state(s.State), ShardKey: shardKey(s.Key)})
+	}
+	for _, s := range all.Remote {
+		out.RemoteShards = append(out.RemoteShards, &qdrant.RemoteShardInfo{ShardId: uint32(s.ID), PeerId: s.Peer,
+			State: state(s.State), ShardKey: shardKey(s.Key)})
+	}
+	for _, t := range all.Transfers {
+		out.ShardTransfers = append(out.ShardTransfers, &qdrant.ShardTransferInfo{ShardId: uint32(t.ID), From: t.From, To: t.To, Sync: t.Sync})
+	}
+	return out, nil
 }
 
 func (c collections) Create(ctx context.Context, m *qdrant.CreateCollection) (*qdrant.CollectionOperationResponse, error) {

@@ -41,6 +41,7 @@ import (
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/rest"
 )
 
 // Engine executes the calls.
@@ -87,6 +88,8 @@ type Options struct {
 	// Current returns when this node has every write that its cluster has acknowledged. nil: the
 	// server is in no cluster.
 	Current func(context.Context) error
+	// Nodes tells where the shards of collections are. nil: the server is in no cluster.
+	Nodes rest.Nodes
 
 	// RequestTimeout limits a call, from its first byte to the response; 0 means
 	// DefaultRequestTimeout.
