@@ -52,6 +52,11 @@ const (
 	// MaxPendingWrites is how many writes by filter may continue in the background at the same time,
 	// for one collection or for one shard of a distributed collection.
 	MaxPendingWrites = 16
+	// Replicas test the filters of a write while all later writes wait. So such a filter has at most
+	// MaxWriteConditions. And the update filters of a request make at most MaxUpdateTests, which is
+	// the sum of their conditions over all points.
+	MaxWriteConditions = 2_000
+	MaxUpdateTests     = 500_000
 )
 
 // MaxLimit is the maximum for limits and offsets. It is so large because programs ask for all

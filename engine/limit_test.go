@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -267,4 +268,23 @@ func TestLongTooManyTerms(t *testing.T) {
 	if info, err := b.engine.CollectionInfo("c"); info.Status != api.StatusRed || err != nil {
 		t.Errorf("status %s, %v", info.Status, err)
 	}
+}
+
+// TestFiltersOfWritesAreLimited checks the limits that keep a filter from holding up the log.
+func TestFiltersOfWritesAreLimited(t *testing.T) {
+	t.Parallel()
+	b := newLimitedBench(t, 1, 0)
+	f := func(conditions, points int, want string) {
+		t.Helper()
+		op := upsertFirst(points, `{}`)
+		op.UpdateFilter = &api.Filter{Should: slices.Repeat(filterFrom(t, keyIs("n", 1)).Must, conditions)}
+		if err := b.accept(op); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%d conditions for %d points: %v", conditions, points, err)
+		}
+	}
+	f(1200, 400, "<nil>")
+	f(1200, 500, "send fewer points")
+	f(api.MaxWriteConditions+1, 1, "accepted in a write")
+	b.must(b.engine.UpdateCollection(t.Context(), "c", api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"filter_max_conditions":5}`)}))
+	f(6, 1, "filter_max_conditions")
 }

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -114,7 +115,7 @@ func (co *Coordinator) forgetMemories(ctx context.Context, name string, s api.Me
 		return 0, err
 	}
 	op := api.Operation{Kind: api.OpDelete, Filter: f, IDs: s.IDs}
-	if err := co.db.version.requireSizes(op); err != nil {
+	if err := cmp.Or(co.db.version.requireSizes(op), checkFilterWork(op)); err != nil {
 		return 0, err
 	}
 	if err := co.checkStrictWrite(ctx, col, []api.Operation{op}); err != nil {

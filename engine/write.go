@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -58,7 +59,7 @@ func (co *Coordinator) write(ctx context.Context, name string, ops []api.Operati
 		if err := checkOperations(co.db.models, col, ops); err != nil {
 			return nil, err
 		}
-		if err := co.db.version.requireSizes(ops...); err != nil {
+		if err := cmp.Or(co.db.version.requireSizes(ops...), checkFilterWork(ops...)); err != nil {
 			return nil, err
 		}
 		if err := co.checkStrictWrite(ctx, col, forEachKey(ops, parts)); err != nil {

@@ -402,7 +402,7 @@ func TestDeadlinesEndScans(t *testing.T) {
 	f := func(what string, call func(ctx context.Context) error) {
 		t.Helper()
 		ctx := &countdown{Context: background}
-		ctx.left.Store(2)
+		ctx.left.Store(10) // a scan checks 8 times in its first rows
 		if err := call(ctx); api.KindOf(err) != api.KindTimeout {
 			t.Errorf("%s after its deadline: %v", what, err)
 		}

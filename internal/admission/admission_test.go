@@ -321,3 +321,18 @@ func TestTogether(t *testing.T) {
 	}
 	leave()
 }
+
+// TestFewSlowRowsEndInTime: a read of a few rows notices the end of its context too.
+func TestFewSlowRowsEndInTime(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var rows Steps
+	for range 5 {
+		_ = rows.Next(ctx)
+	}
+	cancel()
+	for rows.Next(ctx) == nil {
+		if rows > 10 {
+			t.Fatalf("%d rows, and the context ended after 5", rows)
+		}
+	}
+}

@@ -120,10 +120,13 @@ type Steps int
 
 // Next must be called for each row. It returns an error if the read must end.
 func (n *Steps) Next(ctx context.Context) error {
-	if *n++; *n%stepRows != 0 {
-		return nil
+	switch *n++; {
+	case *n%stepRows == 0:
+		return Step(ctx)
+	case *n&(*n-1) == 0: // a single row can be slow, so also check after 1, 2, 4, ... rows
+		return ctx.Err()
 	}
-	return Step(ctx)
+	return nil
 }
 
 // Step must be called by a read after every stepRows rows. If it returns an error, the read must

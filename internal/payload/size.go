@@ -1,6 +1,10 @@
 package payload
 
-import "github.com/vectord/vectord/api"
+import (
+	"cmp"
+
+	"github.com/vectord/vectord/api"
+)
 
 // FilterSize describes how large a filter is.
 type FilterSize struct {
@@ -8,6 +12,7 @@ type FilterSize struct {
 	Tests      int // conditions that contain no other filter
 	Depth      int // levels of filters
 	Elements   int // values of all lists and points of all polygons
+	TextBytes  int // of all texts that conditions split into words
 	ListMax    int // values in the longest has_id, any or except
 	PolygonMax int // points of the largest polygon
 }
@@ -20,8 +25,8 @@ func SizeOf(f *api.Filter) (size FilterSize) {
 
 // Bytes estimates the memory of the compiled filter.
 func (s FilterSize) Bytes() int {
-	const conditionBytes, elementBytes = 256, 64
-	return s.Conditions*conditionBytes + s.Elements*elementBytes
+	const conditionBytes, elementBytes, wordFactor = 256, 64, 16
+	return s.Conditions*conditionBytes + s.Elements*elementBytes + s.TextBytes*wordFactor
 }
 
 // Large reports whether the filter exceeds the limits that older programs have for every filter.
@@ -62,6 +67,9 @@ func (s *FilterSize) addCondition(c *api.Condition, depth int) {
 	if m := c.Field.Match; m != nil {
 		addList(s, m.Any)
 		addList(s, m.Except)
+		if text := cmp.Or(m.Text, m.TextAny, m.Phrase); text != nil {
+			s.TextBytes += len(*text)
+		}
 	}
 	if p := c.Field.GeoPolygon; p != nil {
 		points := len(p.Exterior)

@@ -129,7 +129,7 @@ func (l Limits) checkScan(q *api.Query, ofTenant bool) error {
 }
 
 // Operation checks one operation of a write. It does not check how large the collection becomes. An
-// UpdateFilter is not limited, because it only tests the points of the operation.
+// UpdateFilter needs no index, because it only tests the points of the operation.
 func (l Limits) Operation(op *api.Operation) error {
 	m := l.mode
 	if m == nil {
@@ -139,7 +139,7 @@ func (l Limits) Operation(op *api.Operation) error {
 	if op.Kind == api.OpUpdateVectors {
 		name = "update limit"
 	}
-	return cmp.Or(l.checkFilter(op.Filter, l.writing()),
+	return cmp.Or(l.checkFilter(op.Filter, l.writing()), l.checkFilter(op.UpdateFilter, indexRule{}),
 		exceeded(len(op.Points), m.UpsertMaxBatchSize, name, "upsert_max_batchsize"), l.checkVectors(op.Points))
 }
 

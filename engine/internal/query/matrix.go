@@ -78,6 +78,9 @@ func (db *Reader) Matrix(ctx context.Context, name string, m api.Matrix) ([]api.
 			if j == i {
 				continue
 			}
+			if spec.Kind == api.MultiVector && ctx.Err() != nil { // one comparison can take a second
+				return nil, ctx.Err()
+			}
 			if d, ok := distance(queries[i], &sample[j].vector); ok {
 				// At equal distances, Top keeps the lower j. The sample is ordered by id, so this
 				// is the point with the lower id.

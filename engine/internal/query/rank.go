@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/ranking"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // ascending reports whether lower scores are better in the list of a prefetch.
@@ -48,6 +49,9 @@ func (s *Search) sample(ctx context.Context) ([]api.Hit, error) {
 			func(a, b int) { found[i].IDs[a], found[i].IDs[b] = found[i].IDs[b], found[i].IDs[a] })
 		left[i] = found[i].Seen
 		total += left[i]
+	}
+	if err := reqctx.ReserveResponse(ctx, min(s.Wanted, total)*api.RecordBytes); err != nil {
+		return nil, err
 	}
 	var hits []api.Hit
 	for ; len(hits) < s.Wanted && total > 0; total-- {

@@ -1,8 +1,8 @@
 package query
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -26,14 +26,15 @@ func (s *Search) part(ctx context.Context, q *api.Query, outer *api.Filter) (*Se
 		Search: shard.Search{Request: shard.Request{Schema: s.Schema, Now: s.Now}, Query: q, Exclude: s.Exclude, Explain: s.Explain, Without: s.Without,
 			Wanted: q.Limit + q.Offset}}
 	filter := schema.Both(outer, q.Filter)
-	err := reqctx.ReserveWork(ctx, payload.SizeOf(outer).Bytes()) // each prefetch compiles it again
-	if err != nil {
-		return nil, err
-	}
-	own := filter
+	own, repeated := filter, payload.SizeOf(outer)                 // each prefetch compiles that again
 	if len(s.Exclude) > 0 && !q.Scores() && len(q.Prefetch) == 0 { // only searches in indexes read Exclude
 		ids := slices.SortedFunc(maps.Keys(s.Exclude), api.PointID.Compare)
 		own = schema.Both(filter, &api.Filter{MustNot: []api.Condition{{HasID: &ids}}})
+		repeated.Elements += len(ids)
+	}
+	err := cmp.Or(ctx.Err(), reqctx.ReserveWork(ctx, repeated.Bytes()))
+	if err != nil {
+		return nil, err
 	}
 	if p.Filter, err = s.Collection.CompileFilter(own); err != nil {
 		return nil, err
@@ -130,13 +131,22 @@ func IdsIn(lists [][]api.Hit) []api.PointID {
 	return slices.Compact(ids)
 }
 
-// prefetched runs all prefetches concurrently. Each returns at most as many hits as its limit.
+// prefetchesAtOnce is how many prefetches of one query run at the same time.
+const prefetchesAtOnce = 8
+
+// prefetched runs the prefetches concurrently. Each returns at most as many hits as its limit.
 func (s *Search) prefetched(ctx context.Context) ([][]api.Hit, error) {
 	lists := make([][]api.Hit, len(s.prefetch))
 	errs := make([]error, len(s.prefetch))
 	var wg sync.WaitGroup
+	turns := make(chan struct{}, prefetchesAtOnce)
 	for i, p := range s.prefetch {
+		turns <- struct{}{}
 		wg.Go(func() {
+			defer func() { <-turns }()
+			if errs[i] = ctx.Err(); errs[i] != nil {
+				return
+			}
 			hits, err := p.rank(ctx)
 			hits = hits[min(p.Query.Offset, len(hits)):]
 			lists[i], errs[i] = hits[:min(len(hits), p.Query.Limit)], err
@@ -147,7 +157,7 @@ func (s *Search) prefetched(ctx context.Context) ([][]api.Hit, error) {
 		p.listed = lists[i]
 		s.more = s.more || p.more || len(lists[i]) == p.Query.Limit
 	}
-	return lists, errors.Join(errs...)
+	return lists, cmp.Or(errs...)
 }
 
 // prefetchScoreBytes is the approximate memory of an api.PrefetchScore and its JSON.

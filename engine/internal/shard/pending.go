@@ -6,6 +6,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -41,6 +42,9 @@ func NewPending(op *api.Operation, of *schema.Schema, index uint64, time int64) 
 
 // Kind returns the kind of the write's operation.
 func (p *Pending) Kind() api.OperationKind { return p.op.Kind }
+
+// Tests returns how many conditions the write tests on each point, at most.
+func (p *Pending) Tests() int { return payload.SizeOf(p.op.Filter).Tests }
 
 // reaches reports whether the write is for the points of a shard.
 func (p *Pending) reaches(s *Shard) bool { return p.Shards == nil || slices.Contains(p.Shards, s.ID) }
