@@ -93,7 +93,8 @@ func ParseQuantization(raw json.RawMessage) (Quantization, error) {
 		Scalar  *codeOptions `json:"scalar"`
 		Binary  *codeOptions `json:"binary"`
 		Product *codeOptions `json:"product"`
-		Turbo   *codeOptions `json:"turbo"`
+		// Earlier versions accepted any JSON here beside another kind, and used that kind.
+		Turbo *json.RawMessage `json:"turbo"`
 	}
 	if err := json.Unmarshal(raw, &given); err != nil {
 		return Quantization{}, Errorf(KindInvalid, "%s: %v, expected an object or %s", quantizationField, err,
@@ -115,8 +116,12 @@ func ParseQuantization(raw json.RawMessage) (Quantization, error) {
 		return given.Binary.placed(given.Binary.binary())
 	case given.Product != nil:
 		return given.Product.placed(given.Product.product())
-	case given.Turbo != nil: // earlier versions accepted it beside another kind, and used that one
-		return given.Turbo.placed(given.Turbo.turbo())
+	case given.Turbo != nil:
+		var o codeOptions
+		if err := json.Unmarshal(*given.Turbo, &o); err != nil {
+			return Quantization{}, Errorf(KindInvalid, "%s.turbo: %v", quantizationField, err)
+		}
+		return o.placed(o.turbo())
 	}
 	return Quantization{}, Errorf(KindUnsupported,
 		"%s: only scalar, binary, product and turbo are offered by this server, got %q", quantizationField, Excerpt(raw))
