@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -67,9 +68,12 @@ func checkNewKey(col *catalog.Collection, k api.NewShardKey) error {
 			return cmp.Or(err, api.Errorf(api.KindInvalid, "shard_key: has both a name and a number"))
 		}
 	}
+	if k.Shards < 0 || k.Shards > api.MaxShards {
+		return api.Errorf(api.KindUnprocessable, "shards_number: value %d invalid, must be from 1 to %d", k.Shards, api.MaxShards)
+	}
 	config := col.Config
 	p := &config.Params
-	p.ShardNumber, p.ReplicationFactor = cmp.Or(k.Shards, p.ShardNumber), cmp.Or(k.ReplicationFactor, p.ReplicationFactor)
+	p.ReplicationFactor = cmp.Or(k.ReplicationFactor, p.ReplicationFactor)
 	if err := config.Validate(); err != nil {
 		return err
 	}
@@ -229,8 +233,13 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 			return nil, err
 		}
 		own := slices.Clone(ops[part.first:part.end])
-		if part.shared { // a write changes vectors in place
-			own = cloned(own)
+		if part.shared {
+			if i == 0 || parts[i-1].first != part.first {
+				if err := co.checkExistenceInKeys(ctx, col, parts[i:], &own[0]); err != nil {
+					return nil, err
+				}
+			}
+			own = cloned(own) // a write changes vectors in place
 		}
 		for j := range own {
 			own[j].ShardKeys = nil // the DB of a distributed shard knows no keys
@@ -246,6 +255,22 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 		copy(results[part.first:], applied)
 	}
 	return results, nil
+}
+
+// checkExistenceInKeys calls checkExistence for all keys of the first part's operation, so that no
+// key applies an operation that a later one refuses.
+func (co *Coordinator) checkExistenceInKeys(ctx context.Context, col *catalog.Collection, parts []keyedPart, op *api.Operation) error {
+	for i := 0; i < len(parts) && parts[i].first == parts[0].first; i++ {
+		view, err := col.Select(&api.ShardSelector{Keys: []api.ShardKey{parts[i].key}})
+		if err != nil {
+			return err
+		}
+		err = co.fanout.retryOnReshard(ctx, func() error { return checkExistence(ctx, co.fanout.reader.Of(view), op) })
+		if err != nil {
+			return fmt.Errorf("%w (shard key %s)", err, parts[i].key)
+		}
+	}
+	return nil
 }
 
 // resolveUnkeyed returns a collection for a feature that cannot use shard keys.

@@ -370,8 +370,10 @@ func TestShardKeysRefuse(t *testing.T) {
 	f(write(api.WithShardKeys(ctx, only(unknown)), "plain", deleteAll), api.KindInvalid, "Auto sharding method")
 	f(second(co.Count(api.WithShardKeys(ctx, only()), "c", nil)), api.KindInvalid, "Empty shard keys selection")
 	f(second(co.Count(api.WithShardKeys(ctx, only(unknown)), "plain", nil)), api.KindInvalid, "Auto sharding method")
+	b.write(in(api.Operation{Kind: api.OpDelete, IDs: firstIDs(1)}, tenantKeys[2]))
+	f(write(ctx, "c", in(api.Operation{Kind: api.OpClearPayload, IDs: firstIDs(1)}, tenantKeys...)), api.KindNotFound, `(shard key "7")`)
 	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: tenantKeys[0]}), api.KindInvalid, "already exists")
-	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: unknown, Shards: 65}), api.KindUnprocessable, "shard_number")
+	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: unknown, Shards: 65}), api.KindUnprocessable, "shards_number")
 	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: unknown, ReplicationFactor: 2}), api.KindUnsupported, "replication_factor")
 	f(co.CreateShardKey(ctx, "plain", api.NewShardKey{Key: unknown}), api.KindInvalid, "Auto sharding method")
 	f(co.DeleteShardKey(ctx, "c", unknown), api.KindInvalid, "does not exist")
@@ -380,5 +382,5 @@ func TestShardKeysRefuse(t *testing.T) {
 	b.must(co.UpdateCollection(ctx, "c", api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"write_rate_limit":10}`)}))
 	f(write(ctx, "c", in(upsertFirst(4, `{}`), tenantKeys...)), api.KindLimited, "limit")
 	f(co.Reshard(ctx, "c", 2), api.KindUnsupported, "without shard keys")
-	b.sizes(`{}`, `"a":50 7:50 "7":50`)
+	b.sizes(keyIs("n", 1), `"a":50 7:50 "7":49`)
 }
