@@ -6,7 +6,7 @@ import (
 )
 
 // ModelFingerprint identifies a model by what it computes: it has the vectors of a few fixed texts.
-// Of each vector it keeps a step, as a little-endian float32, and the first components, as signed
+// For each vector it keeps a step, as a little-endian float32, and the first components, as signed
 // bytes that are multiplied by the step. Its form is part of the log's format.
 type ModelFingerprint []byte
 

@@ -17,7 +17,7 @@ func (c *ModelChange) Check() error {
 	return CheckVectorName(c.Using)
 }
 
-// NextModel describes the vectors that will replace those of a name. Its JSON form is part of the
+// NextModel describes the vectors that will replace a name's vectors. Its JSON form is part of the
 // log's format.
 type NextModel struct {
 	Number      uint16           `json:"number"` // stands for the new vectors in storage

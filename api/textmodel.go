@@ -19,7 +19,7 @@ type TextModel struct {
 type CollectionModel struct {
 	Name      string `json:"name"`
 	TokensMax int    `json:"max_tokens,omitempty"` // as in TextModel
-	// Fingerprint and Label are those of VectorParams, the first in base64. With them, a copy of the
+	// Fingerprint and Label are as in VectorParams, the first in base64. With them, a copy of the
 	// collection knows the same model. Over HTTP they are shown only on request.
 	Fingerprint string `json:"fingerprint,omitempty"`
 	Label       string `json:"label,omitempty"`

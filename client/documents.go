@@ -11,7 +11,7 @@ import (
 var _ api.Documents = (*Client)(nil)
 
 // StoreDocuments creates or replaces documents, and returns one result for each. The server splits
-// them into passages, and embeds those that are new. If that takes longer than one request may,
+// them into passages, and embeds the new ones. If that takes longer than one request may,
 // StoreDocuments repeats the request until the documents are stored or ctx ends.
 func (c *Client) StoreDocuments(ctx context.Context, collection string, documents []api.NewDocument) ([]api.DocumentResult, error) {
 	if err := api.CheckDocuments(documents); err != nil {

@@ -15,7 +15,7 @@ const retiredFor = 45 * time.Second
 
 // handover holds the shards that belong to no collection while a snapshot replaces one: the new
 // shards before the command is applied, and the old ones afterwards. It also holds the old shards
-// of a collection that was spread, and those of deleted shard keys. The zero value is ready to use.
+// of a collection that was spread, and the shards of deleted keys. The zero value is ready to use.
 type handover struct {
 	mu       sync.Mutex              // guards the fields below
 	imported map[uint32]*shard.Shard // by id

@@ -143,7 +143,7 @@ func (c *modelChecker) start(ctx context.Context) (run func()) {
 	}
 }
 
-// check returns the problems of all collections by their ids, and logs those that are new.
+// check returns the problems of all collections by their ids, and logs the new ones.
 func (c *modelChecker) check(ctx context.Context, logged map[uint32]string) map[uint32]string {
 	problems, measured := map[uint32]string{}, map[*vectorindex.Spec]bool{} // collections share specs
 	for _, col := range c.catalog.All() {

@@ -162,7 +162,7 @@ func (s *snapshotter) RecoverSnapshot(ctx context.Context, name string, source a
 	case "http", "https":
 		if s.fetch == nil {
 			return api.Errorf(api.KindUnsupported,
-				"location: this server fetches no URLs unless its operator allows them")
+				"location: this server fetches no URLs unless its operator allows them by --snapshot-urls")
 		}
 		body, err := s.fetch(ctx, source.Location, source.APIKey)
 		if err != nil {

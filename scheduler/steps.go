@@ -167,7 +167,7 @@ func (x *tx) record(t *task, c *commands.Call) (children []api.TaskID, refusal, 
 	return children, nil, nil
 }
 
-// open reports whether a step may be stored in place of the one that has its name, if any.
+// open reports whether a step may be stored in place of the stored step with its name, if any.
 func open(stored *journal.Step) bool {
 	return stored == nil || stored.Void || stored.Kind == api.StepFunction && stored.Status == api.StepFailed
 }

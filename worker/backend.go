@@ -13,7 +13,7 @@ import (
 )
 
 // Backend is where a worker gets its tasks: a *client.Client, or the result of vectord.DB.Backend.
-// The methods are those of the client.
+// It has the same methods as the client.
 type Backend interface {
 	RegisterAgent(ctx context.Context, id string, config api.AgentConfig) error
 	HeartbeatAgent(ctx context.Context, id string, h api.AgentHeartbeat) (api.AgentNews, error)

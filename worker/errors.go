@@ -27,7 +27,7 @@ var (
 	// ErrTooManyAbandoned ends Run if more than 100 abandoned functions still run. Only a restart of
 	// the process frees what they hold.
 	ErrTooManyAbandoned = errors.New("too many functions ignore the end of their context")
-	// ErrClosed ends Run if the backend returns it, as that of a closed or failed vectord.DB does.
+	// ErrClosed ends Run if the backend returns it, as it does for a closed or failed vectord.DB.
 	ErrClosed = errors.New("the backend no longer works")
 )
 

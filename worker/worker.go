@@ -90,7 +90,7 @@ type Worker struct {
 	tasks map[leaseKey]*task
 }
 
-// leaseKey identifies a lease among those of all queues.
+// leaseKey identifies a lease across all queues.
 type leaseKey struct {
 	task  api.TaskID
 	lease api.LeaseID

@@ -18,7 +18,7 @@ type csvSource struct {
 	line    int // where the current record begins
 }
 
-// openCSV reads the first line. Its most frequent separator is that of the file.
+// openCSV reads the first line. Its most frequent separator holds for the whole file.
 func openCSV(from io.Reader) (source, error) {
 	r := bufio.NewReaderSize(from, bufferBytes)
 	start, _ := r.Peek(bufferBytes) // reading the first record reports an error again

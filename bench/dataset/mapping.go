@@ -390,7 +390,7 @@ func (m *mapping) readID(r *Row, c *cell) (keep bool, err error) {
 	return id.String() != r.Key || m.text != "", nil
 }
 
-// sizeError says that a dense vector has another size than those of the collection.
+// sizeError says that a dense vector has another size than the collection wants.
 type sizeError struct{ got, want int }
 
 func (e *sizeError) Error() string {

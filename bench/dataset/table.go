@@ -34,7 +34,7 @@ type Options struct {
 	FirstID    uint64 // of numbered rows
 
 	// Vectors are the columns with vectors, each as COLUMN[=NAME][:TYPE]. Without NAME, a single
-	// vector has no name, and several have those of their columns. TYPE says how to read bytes.
+	// vector has no name, and several have their columns' names. TYPE says how to read bytes.
 	// nil: the only column with lists of numbers.
 	Vectors []string
 	// Text is the column to embed, in a table without vectors. "": a column with a usual name, or the

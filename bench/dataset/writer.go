@@ -25,7 +25,7 @@ const (
 	// settingsKey is the key of the Settings in the metadata of a Parquet file.
 	settingsKey = "vectord:collection"
 
-	// SettingsSuffix is appended to the name of a JSON lines file to get that of its Settings.
+	// SettingsSuffix is appended to the name of a JSON lines file to name its Settings.
 	SettingsSuffix = ".collection.json"
 
 	// A row group is in memory until it reaches one of these limits.

@@ -82,7 +82,7 @@ func (l Limits) checkTenant(f *api.Filter) error {
 	if keys == nil {
 		return nil
 	}
-	return forbidden("require_tenant_filter", "filter.must has no match of a value or of any values for a tenant in %q", keys)
+	return forbidden("require_tenant_filter", "filter.must needs a `match` with `value` or `any` on one of the tenant fields %q", keys)
 }
 
 // namesTenants reports whether a condition holds only for the points of tenants that it lists.

@@ -70,7 +70,7 @@ type head struct {
 }
 
 // passage is the payload of a passage. Its JSON is a storage format. The default vector of the
-// point is that of Text.
+// point embeds Text.
 type passage struct {
 	Kind     string          `json:"kind"`
 	Document string          `json:"document"`

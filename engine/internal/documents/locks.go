@@ -43,7 +43,7 @@ func (l *Locks) Lock(ctx context.Context, collection uint32, names []string) (re
 	}, nil
 }
 
-// take locks all keys and returns nil, or locks none and returns the channel of one that is held.
+// take locks all keys and returns nil, or locks none and returns the channel of a held key.
 func (l *Locks) take(keys []lockKey, own chan struct{}) (other chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

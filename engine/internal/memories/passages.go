@@ -62,7 +62,7 @@ func split(e schema.Embedder, s string) (ends []int) {
 }
 
 // OutdatedText returns the text of a memory, unless its passages come from the model of the spec.
-// It returns "" for other points. hasPassages says that it has those of another model.
+// It returns "" for other points. hasPassages says that another model made its passages.
 func OutdatedText(object []byte, spec *vectorindex.Spec) (_ string, hasPassages bool) {
 	parsed, err := payload.Parse(object)
 	if err != nil {

@@ -110,7 +110,7 @@ func (r Reader) Named(name string) (*Step, error) {
 	return r.Step(number)
 }
 
-// Result returns the result of a step. ok is false if it has one that is no longer kept.
+// Result returns the result of a step. ok is false if the result is no longer kept.
 func (r Reader) Result(s *Step) (result []byte, ok bool, err error) {
 	if s.ResultBytes == 0 {
 		return nil, true, nil

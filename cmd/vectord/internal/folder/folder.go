@@ -61,7 +61,7 @@ type walker struct {
 	files []File
 }
 
-// walk adds the files below dir. rules are those of the folders above it.
+// walk adds the files below dir. rules come from the folders above it.
 func (w *walker) walk(dir File, rules ignoreRules) {
 	entries, err := os.ReadDir(dir.Path)
 	if err == nil && !w.all {

@@ -81,7 +81,9 @@ def render(walk):
         "These values are refused:",
         table(["Field", "Values"], [[f"`{field}`", code(values)] for field, values in walk.refused_values.items()]),
         "## Hints in settings",
-        "These settings are stored but have no effect. `warnings` in the collection's info names each one that you set.",
+        "These settings are stored but have no effect. `warnings` in the collection's info names each one that you set "
+        "to an unusual value. In strict mode, some parameters of indexes decide which filters are accepted, and "
+        "`payload_m` takes the place of an `m` of 0.",
         by_owner(having(Verdict.HINT), label(Verdict.HINT)),
         "## Hints in requests",
         "These fields cannot change a result. `request_hints` in the info of every collection names them.",
