@@ -26,7 +26,7 @@ func (h health) HealthCheck(ctx context.Context, _ *qdrant.HealthCheckRequest) (
 	return reply, nil
 }
 
-// collections implements qdrant.CollectionsServer, except for the methods that change the cluster setup.
+// collections implements qdrant.CollectionsServer, except for changes of the cluster setup.
 type collections struct {
 	qdrant.UnimplementedCollectionsServer
 	s *Server

@@ -89,7 +89,6 @@ func TestLongMemoryLimit(t *testing.T) {
 	// Large payloads but few vectors, so that indexing takes little time.
 	few := memoryUpload(memoryPoints, 100, 50_000)
 
-	ids := strings.Repeat("1,", 10_000) + "1"
 	everyID := make([]string, memoryPoints)
 	for i := range everyID {
 		everyID[i] = strconv.Itoa(i)

@@ -50,7 +50,7 @@ type Groups struct {
 	deeper  bool                    // later rounds raise the limits of the prefetches
 
 	// spellings has the first spelling of each UUID, by its postings.UUIDOrString. It is nil unless
-	// filters treat all spellings as equal. They must then form one group, or Narrowed would lose hits.
+	// filters treat all spellings as equal. They then form one group, or Narrowed would lose hits.
 	spellings map[string]string
 
 	groups map[api.Scalar]*api.Group
