@@ -66,6 +66,10 @@ linters:
       # comments.
       - path: _test\.go
         linters: [errcheck, errorlint, revive]
+      # The gRPC server also serves the fields and methods that Qdrant has deprecated, because older clients use them.
+      - path: ^server/grpc/
+        linters: [staticcheck]
+        text: 'SA1019: .*go-client/qdrant'
 
 issues:
   max-issues-per-linter: 0

@@ -169,7 +169,6 @@ func deleteVectorsOf(m namesFields) (api.Operation, error) {
 // operationOf decodes one step of a batch.
 func operationOf(m *qdrant.PointsUpdateOperation) (op api.Operation, err error) {
 	var keyed shardKeyed
-	//nolint:staticcheck // the deprecated forms are those of older clients
 	switch step := m.GetOperation().(type) {
 	case *qdrant.PointsUpdateOperation_Upsert:
 		keyed = step.Upsert

@@ -27,7 +27,6 @@ func vectorOf(v *qdrant.Vector) (api.Vector, error) {
 	default:
 		return api.Vector{}, noInference()
 	}
-	//nolint:staticcheck // older clients send no other form
 	data, indices, rows := v.GetData(), v.GetIndices(), int(v.GetVectorsCount())
 	switch {
 	case indices != nil:

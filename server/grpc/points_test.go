@@ -118,14 +118,14 @@ func TestVectors(t *testing.T) {
 		old := &qdrant.Vector{}
 		switch kind := v.GetVector().(type) {
 		case *qdrant.Vector_Dense:
-			old.Data = kind.Dense.GetData() //nolint:staticcheck // what older clients send
+			old.Data = kind.Dense.GetData()
 		case *qdrant.Vector_Sparse:
-			old.Data, old.Indices = kind.Sparse.GetValues(), &qdrant.SparseIndices{Data: kind.Sparse.GetIndices()} //nolint:staticcheck // see above
+			old.Data, old.Indices = kind.Sparse.GetValues(), &qdrant.SparseIndices{Data: kind.Sparse.GetIndices()}
 		case *qdrant.Vector_MultiDense:
 			for _, row := range kind.MultiDense.GetVectors() {
-				old.Data = append(old.Data, row.GetData()...) //nolint:staticcheck // see above
+				old.Data = append(old.Data, row.GetData()...)
 			}
-			old.VectorsCount = p(uint32(len(kind.MultiDense.GetVectors()))) //nolint:staticcheck // see above
+			old.VectorsCount = p(uint32(len(kind.MultiDense.GetVectors())))
 		}
 		return old
 	}
@@ -192,7 +192,7 @@ func TestVectors(t *testing.T) {
 	refuse("unique", "terms", qdrant.NewVectorSparse([]uint32{2, 2}, []float32{1, 1}))
 	refuse("row 1 of the multivector has 1", "words", qdrant.NewVectorMulti([][]float32{{1, 2}, {1}}))
 	refuse("row 0 of the multivector is empty", "words", qdrant.NewVectorMulti([][]float32{{}}))
-	refuse("3 components in 2 rows", "words", &qdrant.Vector{Data: []float32{1, 2, 3}, VectorsCount: p(uint32(2))}) //nolint:staticcheck // what older clients send
+	refuse("3 components in 2 rows", "words", &qdrant.Vector{Data: []float32{1, 2, 3}, VectorsCount: p(uint32(2))})
 	refuse("empty", "image", &qdrant.Vector{})
 	refuse("finite", "image", qdrant.NewVector(1, float32(math.NaN()), 0))
 }
@@ -290,8 +290,8 @@ func TestWrites(t *testing.T) {
 		qdrant.NewPointsUpdateUpdateVectors(&qdrant.PointsUpdateOperation_UpdateVectors{Points: []*qdrant.PointVectors{{Id: num(10), Vectors: qdrant.NewVectors(5)}}}),
 		qdrant.NewPointsUpdateDeleteVectors(&qdrant.PointsUpdateOperation_DeleteVectors{Vectors: &qdrant.VectorsSelector{Names: []string{""}}, PointsSelector: some(11)}),
 		qdrant.NewPointsUpdateDeletePoints(&qdrant.PointsUpdateOperation_DeletePoints{Points: some(3, 13)}),
-		{Operation: &qdrant.PointsUpdateOperation_DeleteDeprecated{DeleteDeprecated: some(4)}},              //nolint:staticcheck // what older clients send
-		{Operation: &qdrant.PointsUpdateOperation_ClearPayloadDeprecated{ClearPayloadDeprecated: some(11)}}, //nolint:staticcheck // see above
+		{Operation: &qdrant.PointsUpdateOperation_DeleteDeprecated{DeleteDeprecated: some(4)}},
+		{Operation: &qdrant.PointsUpdateOperation_ClearPayloadDeprecated{ClearPayloadDeprecated: some(11)}},
 	}}
 	results := must[[]*qdrant.UpdateResult](h)(h.c.UpdateBatch(ctx, batch))
 	if len(results) != len(batch.GetOperations()) {
