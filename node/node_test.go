@@ -429,6 +429,21 @@ func TestDeadlinesEndScans(t *testing.T) {
 		_, err := db.Scroll(ctx, "c", api.ScrollRequest{Limit: 1, Filter: filter(77)})
 		return err
 	})
+
+	config := api.DefaultCollectionConfig(1, api.Dot)
+	config.Params.Vectors[""] = api.VectorParams{Size: 1, Distance: api.Dot, Multi: &api.MultiParams{Comparator: api.MaxSim}}
+	succeed(t, db.CreateCollection(background, "multi", config))
+	op := api.Operation{Kind: api.OpUpsert}
+	for id := range uint64(20) {
+		op.Points = append(op.Points, api.Point{ID: api.NumberID(id), Vectors: api.Unnamed([]float32{1})})
+	}
+	writeOne(t, db, "multi", op)
+	for range 2 { // from storage, then from the hot set
+		f("search of a few multivectors", func(ctx context.Context) error {
+			_, err := db.Search(ctx, "multi", api.Query{Nearest: api.Near([]float32{1}), Limit: 1})
+			return err
+		})
+	}
 }
 
 // TestFilteredHitsMatch changes payloads while searches filter by them. The payload returned with a

@@ -468,6 +468,9 @@ func (a *attempt) compareFound(ctx context.Context) error {
 				c.distance = max(f.Distance, 0)
 			}
 		} else if v, ok := a.vectors.Dense.Cached(f.Slot, held.version()); ok && !s.Without.HotSet {
+			if err := s.ended(ctx); err != nil {
+				return err
+			}
 			c.distance = s.Distance(a.nearest.Vector, v)
 			hits++
 		} else {
@@ -533,12 +536,21 @@ func (a *attempt) compareMissing(ctx context.Context) error {
 			x.Cache(slot, c.held.version(), v)
 		}
 		read++
-		return nil
+		return s.ended(ctx)
 	})
 	for ; err == nil && read < len(r.missed); read++ {
 		a.absent(&r.candidates[uint32(r.missing[read])])
 	}
 	return err
+}
+
+// ended returns the error of ctx between two comparisons of multivectors, each of which can take a
+// second. Other comparisons are too short to be worth the check.
+func (s *Search) ended(ctx context.Context) error {
+	if s.Spec.Kind != api.MultiVector {
+		return nil
+	}
+	return ctx.Err()
 }
 
 // absent marks a candidate for which storage has no vector. If the candidate comes from the filter,
