@@ -5,6 +5,7 @@ import (
 	"reflect"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/internal/text"
 )
@@ -59,8 +60,8 @@ func withOlderSettings(c api.CollectionConfig) api.CollectionConfig {
 // choose. Apply checks the rest.
 func (co *Coordinator) checkUpdate(name string, u api.CollectionUpdate) error {
 	col, err := co.catalog.Resolve(name)
-	if err != nil {
-		return err
+	if err != nil || col.Name != name { // updates take no alias
+		return catalog.NoCollection(name)
 	}
 	if err := co.db.version.require(settingsVersion); err != nil && u.WriteConsistencyFactor != nil {
 		return err
