@@ -14,6 +14,7 @@ CONFIG = {
 INDEXES = {"n": "integer", "m": "integer", "colour": "keyword", "text": {"type": "text", "scoring": True}}
 GRAPH_SIZE, GRAPH_POINTS = 32, 3000
 GRAPH_SECONDS_MAX = 120
+GRAPH_ATTEMPTS = 10
 
 
 def point(i):
@@ -183,7 +184,19 @@ class Graph(Scene):
     QUERY = [(-1) ** i * (1 + i % 5) for i in range(GRAPH_SIZE)]
 
     def build(self, rest):
-        numbers = random.Random(1)
+        for seed in range(1, GRAPH_ATTEMPTS + 1):  # by chance, even a poor graph may find all the nearest points
+            self.fill(rest, seed)
+            usual, exact = (
+                rest.must("query_points", {"query": self.QUERY, "params": params}, collection_name=self.name)
+                for params in ({}, {"exact": True})
+            )
+            if usual != exact:
+                return
+            rest.must("delete_collection", collection_name=self.name)
+        raise AssertionError("every graph has found all the nearest points")
+
+    def fill(self, rest, seed):
+        numbers = random.Random(seed)
         vectors = [[round(numbers.gauss(), 2) for _ in range(GRAPH_SIZE)] for _ in range(GRAPH_POINTS)]
         self.create(rest)
         rest.must(
