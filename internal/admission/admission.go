@@ -15,6 +15,8 @@
 //
 // A request holds a permit only while it computes or waits for the disk. It does not hold one while
 // it waits for the log or for another node.
+//
+// Texts wait for the sentence encoders in queues of their own: see Gate.Embed.
 package admission
 
 import (
@@ -93,6 +95,7 @@ type Gate struct {
 	queues      [classes]waitQueue
 	lastRefused time.Time // when a light read was last refused because its queue was full
 	lightLoad   load      // of light reads, including those refused under overload
+	texts       textQueues
 }
 
 // waitQueue holds the requests of one class.
@@ -107,9 +110,11 @@ type waitQueue struct {
 	worked   time.Duration
 	requests float64
 
-	admitted prometheus.Counter
-	refused  prometheus.Counter
+	counters
 }
+
+// counters count the requests of one class.
+type counters struct{ admitted, refused prometheus.Counter }
 
 // waiter is a request that waits in a queue.
 type waiter struct {
@@ -124,28 +129,38 @@ type waiter struct {
 func New(cores int, r prometheus.Registerer) *Gate {
 	g := &Gate{cores: cores}
 	for c := range classes {
-		labels := prometheus.Labels{"class": c.String()}
 		q := &g.queues[c]
-		q.admitted = prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_admitted_total",
-			Help: "Requests that got a permit to compute, by class: light, medium or heavy reads, or uploads.", ConstLabels: labels})
-		q.refused = prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_refused_total",
-			Help: "Requests refused because too many waited, or because they would not have met their deadline.", ConstLabels: labels})
-		if r == nil {
-			continue
-		}
-		gauge := func(name, help string, value func() int) {
-			r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels},
-				func() float64 { return float64(value()) }))
-		}
-		gauge("vectord_admission_running", "Requests that compute.", func() int {
-			g.mu.Lock()
-			defer g.mu.Unlock()
-			return q.running
-		})
-		gauge("vectord_admission_waiting", "Requests that wait for a permit to compute.", func() int { return g.Waiting(c) })
-		r.MustRegister(q.admitted, q.refused)
+		q.counters = g.measure(r, c.String(), &q.running, q.length)
+	}
+	for i, class := range [...]string{queryLane: "query_texts", writeLane: "write_texts"} {
+		lane := &g.texts.lanes[i]
+		lane.counters = g.measure(r, class, &lane.running, func() int { return len(lane.jobs) })
 	}
 	return g
+}
+
+// measure creates the metrics of a class. They read running and call waiting with g.mu held.
+func (g *Gate) measure(r prometheus.Registerer, class string, running *int, waiting func() int) counters {
+	labels := prometheus.Labels{"class": class}
+	c := counters{
+		admitted: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_admitted_total",
+			Help: "Requests that got a permit to compute, by class: light, medium or heavy reads, uploads, or texts.", ConstLabels: labels}),
+		refused: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_refused_total",
+			Help: "Requests refused because too many waited, or because they would not have met their deadline.", ConstLabels: labels}),
+	}
+	gauge := func(name, help string, value func() int) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			return float64(value())
+		})
+	}
+	if r != nil {
+		r.MustRegister(c.admitted, c.refused,
+			gauge("vectord_admission_running", "Requests that compute.", func() int { return *running }),
+			gauge("vectord_admission_waiting", "Requests that wait for a permit to compute.", waiting))
+	}
+	return c
 }
 
 // permits returns how many requests of a class may run now. The caller holds g.mu.
@@ -255,7 +270,7 @@ func (g *Gate) refuse(c Class, deadline time.Time) error {
 		if c == Light {
 			g.lastRefused = time.Now()
 		}
-		return q.refusal("%d other requests of this kind are waiting, which is the limit", q.length())
+		return q.refusal(q.typical(), "%d other requests of this kind are waiting, which is the limit", q.length())
 	}
 	ahead := time.Duration(q.waiting.Len()+1) * q.typical() / time.Duration(g.permits(c))
 	if !deadline.IsZero() && time.Until(deadline) < ahead+q.typical() {
@@ -263,16 +278,15 @@ func (g *Gate) refuse(c Class, deadline time.Time) error {
 		// correct the estimate. So each refusal lowers the estimate a little.
 		const fade = 0.99
 		q.worked = time.Duration(fade * float64(q.worked))
-		return q.refusal("%d other requests of this kind are waiting, so this one would miss its deadline", q.length())
+		return q.refusal(q.typical(), "%d other requests of this kind are waiting, so this one would miss its deadline", q.length())
 	}
 	return nil
 }
 
-// refusal counts a refused request and returns its error.
-func (q *waitQueue) refusal(format string, args ...any) error {
-	q.refused.Inc()
-	return &api.Error{Kind: api.KindOverloaded, Text: fmt.Sprintf(format, args...),
-		RetryAfter: max(retryAfter, q.typical())}
+// refusal counts a refused request and returns its error. The client is told to retry after wait.
+func (c counters) refusal(wait time.Duration, format string, args ...any) error {
+	c.refused.Inc()
+	return &api.Error{Kind: api.KindOverloaded, Text: fmt.Sprintf(format, args...), RetryAfter: max(retryAfter, wait)}
 }
 
 // release frees a permit. held is how long the request has held the permit. counts says whether to
@@ -319,7 +333,7 @@ func (g *Gate) call(c Class) {
 			q.paused--
 		}
 		if w.by == asNew && !w.has(q.needed(w)) {
-			w.called <- q.refusal("the request has waited too long to meet its deadline")
+			w.called <- q.refusal(q.typical(), "the request has waited too long to meet its deadline")
 			continue
 		}
 		q.admit(w.by)

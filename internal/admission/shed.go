@@ -66,7 +66,8 @@ func (g *Gate) shed(delay time.Duration) error {
 		return nil
 	}
 	g.lightLoad.add(now, light.typical()) // otherwise the refusals would seem to end the overload
-	return light.refusal("the server gets more requests than it can answer, and this one has already waited for %v",
+	return light.refusal(light.typical(),
+		"the server gets more requests than it can answer, and this one has already waited for %v",
 		delay.Round(time.Microsecond))
 }
 
