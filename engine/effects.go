@@ -14,6 +14,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/internal/logentry"
 )
@@ -30,6 +31,7 @@ func (co *Coordinator) PrepareWrites(ctx context.Context, e *api.Effects, otherL
 }
 
 func (co *Coordinator) prepareWrites(ctx context.Context, e *api.Effects, otherLog bool) (logentry.EffectWrites, error) {
+	ctx = admission.KeepPlace(ctx)
 	p := preparation{coordinator: co, otherLog: otherLog, others: elsewhere{}}
 	err := p.addPoints(ctx, e.Points)
 	if err == nil && e.Memories != nil {

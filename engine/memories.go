@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/admission"
 )
 
 // SearchMemories returns the memories that match a query, best first. Equal scores are ordered by
@@ -203,7 +204,7 @@ func (co *Coordinator) newMemoryWrite(ctx context.Context, name string, memories
 			return nil, fmt.Errorf("dedup and supersedes in a distributed collection: %w", err)
 		}
 	}
-	ops := []api.Operation{upsert}
+	ctx, ops := admission.KeepPlace(ctx), []api.Operation{upsert}
 	if err := co.prepareUpsert(ctx, col, ops); err != nil {
 		return nil, err
 	}

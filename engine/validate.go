@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/reqctx"
 )
@@ -196,6 +197,9 @@ const embeddedBytesMax = 64 << 20
 // adds the vectors of the next one.
 func embedPoints(ctx context.Context, models schema.Models, col *catalog.Collection, ops []api.Operation) error {
 	next := textsForNextModel(col, ops)
+	if len(next) > 0 {
+		ctx = admission.KeepPlace(ctx)
+	}
 	if err := embedTexts(ctx, models, col, ops); err != nil {
 		return err
 	}

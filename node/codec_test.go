@@ -20,14 +20,20 @@ import (
 // retrainings returns how many graphs were rebuilt for the given reason.
 func retrainings(t *testing.T, r *prometheus.Registry, reason string) float64 {
 	t.Helper()
+	return counted(t, r, "vectord_index_retrainings_total", reason)
+}
+
+// counted returns the value of a counter whose first label has the given value.
+func counted(t *testing.T, r *prometheus.Registry, name, label string) float64 {
+	t.Helper()
 	families, err := r.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range families {
-		if f.GetName() == "vectord_index_retrainings_total" {
+		if f.GetName() == name {
 			for _, m := range f.GetMetric() {
-				if m.GetLabel()[0].GetValue() == reason {
+				if m.GetLabel()[0].GetValue() == label {
 					return m.GetCounter().GetValue()
 				}
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/embedding"
 )
 
@@ -42,25 +43,26 @@ type miniLMLimit struct{}
 func (miniLMLimit) TokensMax() int             { return embedding.MiniLMTokens }
 func (miniLMLimit) Truncates(text string) bool { return embedding.MiniLM().Truncates(text) }
 
-func builtInModels(logger *slog.Logger) []embedding.Prefixed {
+func builtInModels(gate *admission.Gate, logger *slog.Logger) []embedding.Prefixed {
 	fetching := sync.OnceFunc(func() { logger.Info("downloading the embedding model", "model", embedding.MiniLMModel) })
 	static := func() embedding.Embedder { return embedding.StaticMiniLM() }
-	encoder := func() embedding.Embedder { return embedding.MiniLM() }
+	encoder := sync.OnceValue(func() embedding.Embedder { return embedding.MiniLM().Behind(gate) })
 	return []embedding.Prefixed{
 		{Embedder: builtIn{embedding.StaticModel, embedding.StaticDim, static, fetching}},
-		{Embedder: builtIn{embedding.MiniLMModel, embedding.MiniLMDim, encoder, fetching}, Limit: miniLMLimit{}},
+		{Embedder: builtIn{embedding.MiniLMModel, embedding.MiniLMDim, encoder, fetching}, Limit: miniLMLimit{}, Queued: true},
 	}
 }
 
 // embedders returns the models of a node, each with a cache. These are the built-in models, and the
-// operator's present and old models if there are any.
-func embedders(own, old embedding.Prefixed, logger *slog.Logger, metrics prometheus.Registerer) ([]engine.Embedder, error) {
+// operator's present and old models if there are any. All encoders share the gate.
+func embedders(own, old embedding.Prefixed, gate *admission.Gate, logger *slog.Logger,
+	metrics prometheus.Registerer) ([]engine.Embedder, error) {
 	var behind []embedding.Prefixed
 	sameName := func(a, b embedding.Prefixed) bool { return b.Embedder != nil && strings.EqualFold(a.Name(), b.Name()) }
 	if old.Embedder != nil && sameName(old, own) {
 		return nil, fmt.Errorf("the old and the present embedding model are both called %q: rename one of them", old.Name())
 	}
-	for _, e := range builtInModels(logger) {
+	for _, e := range builtInModels(gate, logger) {
 		if sameName(e, old) {
 			e, old = old, embedding.Prefixed{}
 		}
@@ -77,7 +79,7 @@ func embedders(own, old embedding.Prefixed, logger *slog.Logger, metrics prometh
 	var caches []*embedding.Cache
 	var models []engine.Embedder
 	for _, e := range behind {
-		m, err := embedding.Identify(e, logger)
+		m, err := embedding.Identify(e.Behind(gate), logger)
 		if err != nil {
 			return nil, err
 		}
@@ -113,7 +115,7 @@ func (r routingModels) Embed(ctx context.Context, texts []string, size int, quer
 	case queries:
 		return m.EmbedQueries(ctx, texts)
 	default:
-		return m.Embed(ctx, texts)
+		return m.Embed(admission.AsQuery(ctx), texts) // an agent's registration must not wait for an import
 	}
 }
 

@@ -3,12 +3,15 @@ package node
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/embedding"
@@ -260,4 +263,34 @@ func TestPrefixes(t *testing.T) {
 	f("Q request", err)
 	_, err = n.Tasks().Submit(t.Context(), "q", []api.NewTask{{Text: "task"}})
 	f("Q task", err)
+}
+
+// TestTextsWaitAtTheGate checks that the gate sees a write as a whole, and tells it from a query.
+func TestTextsWaitAtTheGate(t *testing.T) {
+	minilmtest.Need(t)
+	metrics := prometheus.NewRegistry()
+	n, err := Open(Config{DataDir: "data", FS: storagetest.NewCrashFS(nil), Logger: quiet, Metrics: metrics,
+		Fatal: func(err error) { panic(err) }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	if err := n.Engine().CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(embedding.MiniLMDim, api.Cosine)); err != nil {
+		t.Fatal(err)
+	}
+	admitted := func(class string) float64 { return counted(t, metrics, "vectord_admission_admitted_total", class) }
+	op := api.Operation{Kind: api.OpUpsert}
+	for i := range 70 {
+		op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(i)), Vectors: api.Vectors{{Vector: document(fmt.Sprint(i), "")}}})
+	}
+	if _, err := n.Engine().Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	queries := admitted("query_texts")
+	if _, err := n.Engine().Search(t.Context(), "c", api.Query{Nearest: api.Near(document("seven", "")), Limit: 1}); err != nil {
+		t.Fatal(err)
+	}
+	if writes, queries := admitted("write_texts"), admitted("query_texts")-queries; writes != 1 || queries != 1 {
+		t.Errorf("the gate has admitted %v writes and %v queries, want one of each", writes, queries)
+	}
 }

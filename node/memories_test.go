@@ -135,7 +135,7 @@ func TestLongTextsAreReported(t *testing.T) {
 	}
 
 	// The built-in encoder adds a token before and after the words.
-	builtIn, words := builtInModels(slog.Default())[1], strings.Repeat("tea ", embedding.MiniLMTokens-2)
+	builtIn, words := builtInModels(nil, slog.Default())[1], strings.Repeat("tea ", embedding.MiniLMTokens-2)
 	if builtIn.TokensMax() != 256 || builtIn.Truncates(words, false) || !builtIn.Truncates(words+"tea", false) {
 		t.Errorf("the limit of the built-in encoder is not 256 tokens")
 	}

@@ -131,7 +131,7 @@ func (n *Node) open(c *Config) (err error) {
 		metrics = c.Metrics
 	}
 	n.gate = admission.New(runtime.GOMAXPROCS(0), metrics)
-	models, err := embedders(c.Embedder, c.OldEmbedder, c.Logger, metrics)
+	models, err := embedders(c.Embedder, c.OldEmbedder, n.gate, c.Logger, metrics)
 	if err != nil {
 		return err
 	}

@@ -96,7 +96,8 @@ func (c *Cache) Stats() CacheStats {
 // are neither in the cache nor being embedded, Embed sends them to the Embedder in one call,
 // without duplicates. A call can fail for a reason that concerns only itself, such as an invalid
 // text or the end of its context. Then other callers that wait for the vectors of this call do not
-// fail, but try again.
+// fail, but try again. The cache keeps the vectors that a failed call has finished, so that a retry
+// makes progress.
 func (c *Cache) Embed(ctx context.Context, texts []string) ([][]float32, error) {
 	vectors := make([][]float32, len(texts))
 	for {
@@ -117,7 +118,7 @@ func ofThatCallOnly(err error) bool {
 	case api.KindTimeout, api.KindUnprocessable, api.KindTooLarge:
 		return true
 	}
-	return false
+	return errors.As(err, new(notAdmitted))
 }
 
 // round fills in the missing vectors. If it returns an error, the result own says where the error
@@ -201,11 +202,12 @@ func (c *Cache) fly(ctx context.Context, texts []string, flights []*flight) erro
 		defer c.mu.Unlock()
 		for i, text := range texts {
 			delete(c.flights, text)
-			if err == nil {
+			if len(vectors) == len(texts) && vectors[i] != nil {
 				flights[i].vector = vectors[i]
 				c.add(text, vectors[i])
+			} else {
+				flights[i].err = err
 			}
-			flights[i].err = err
 			close(flights[i].done)
 		}
 	}()

@@ -231,6 +231,7 @@ func TestCacheFailuresOfOthers(t *testing.T) {
 	f("bad text", bad, true)
 	f("cancelled", nil, true)
 	f("overloaded", api.Errorf(api.KindOverloaded, "come back"), false)
+	f("not admitted", notAdmitted{api.Errorf(api.KindOverloaded, "too late")}, true)
 	f("internal", errors.New("broken"), false)
 }
 
@@ -374,6 +375,34 @@ func BenchmarkCache(b *testing.B) {
 			i++
 			if _, err := c.Embed(context.Background(), []string{fmt.Sprint(passage, i)}); err != nil {
 				b.Fatal(err)
+			}
+		}
+	})
+}
+
+// slowModel embeds one text in a second, and returns the finished vectors when its context ends.
+type slowModel struct{ counter }
+
+func (s *slowModel) Embed(ctx context.Context, texts []string) ([][]float32, error) {
+	vectors := make([][]float32, len(texts))
+	for i := range texts {
+		if time.Sleep(time.Second); ctx.Err() != nil {
+			return vectors, ctx.Err()
+		}
+		vectors[i] = []float32{float32(len(texts[i]))}
+	}
+	return vectors, nil
+}
+
+func TestRetryMakesProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCache(t, &slowModel{}, CacheOptions{})
+		for attempt := 1; attempt <= 3; attempt++ {
+			ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
+			vectors, err := c.Embed(ctx, []string{"a", "bb", "ccc", "dddd", "eeeee"})
+			cancel()
+			if done := attempt == 3; (err == nil) != done || done && fmt.Sprint(vectors) != "[[1] [2] [3] [4] [5]]" {
+				t.Errorf("attempt %d: %v, %v", attempt, vectors, err)
 			}
 		}
 	})

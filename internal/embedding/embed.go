@@ -21,7 +21,8 @@ type Embedder interface {
 	// share no memory with each other. But later callers may get the same vectors, so callers must
 	// not change them. If a text cannot be embedded, the whole call fails: with a *TextError that
 	// identifies the text, or with a *api.Error if the Embedder cannot tell which text caused
-	// the error.
+	// the error. With an error, Embed may still return the vectors that it has finished; the others
+	// are nil.
 	Embed(ctx context.Context, texts []string) ([][]float32, error)
 }
 

@@ -2,11 +2,15 @@ package embedding
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
 
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/embedding/bert"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // Encoder embeds texts with a sentence encoder (Reimers and Gurevych, Sentence-BERT, EMNLP 2019).
@@ -16,17 +20,22 @@ type Encoder struct {
 	name      string
 	dim       int // if the last module makes more components, Embed drops the rest
 	tokens    tokenizer
-	tokensMax int // maximum number of tokens, including those that the tokenizer adds around a text
-	model     network
-	modules   []func([]float32) []float32 // change the model's vectors, one after the other
+	tokensMax int                                        // maximum number of tokens, including those that the tokenizer adds around a text
+	model     func(context.Context) (*bert.Model, error) // returns the weights, once they are loaded
+	modules   []func([]float32) []float32                // change the model's vectors, one after the other
 	// If skipsPrompt is true, the part of a text before promptEnd is a prompt. The model reads it,
 	// but its tokens are left out of the text's vector.
 	skipsPrompt bool
+
+	gate  *admission.Gate // nil: each call uses all cores
+	speed *admission.TextSpeed
 }
 
-// network computes the vectors of tokenized texts, like bert.Model.
-type network interface {
-	Embed(ctx context.Context, texts []bert.Text) ([][]float32, error)
+// Behind returns an encoder with the same weights, whose calls wait at a gate.
+func (e *Encoder) Behind(gate *admission.Gate) *Encoder {
+	queued := *e
+	queued.gate, queued.speed = gate, new(admission.TextSpeed)
+	return &queued
 }
 
 // Name returns the model's name.
@@ -43,23 +52,66 @@ var cutTexts atomic.Uint64
 func CutTexts() uint64 { return cutTexts.Load() }
 
 // Embed returns the vectors of texts. Whether they have length 1 depends on the model. Embed
-// returns an error if a text has no words or symbols. Different processors may give slightly
-// different vectors.
+// returns an error if a text has no words or symbols, and the errors of admission.Gate.Embed.
+// Different processors may give slightly different vectors.
 func (e *Encoder) Embed(ctx context.Context, texts []string) ([][]float32, error) {
-	if err := checkTexts(texts); err != nil {
+	if e.gate == nil {
+		e = e.Behind(admission.New(runtime.GOMAXPROCS(0), nil))
+	}
+	tokens, cut, err := e.tokenize(ctx, texts)
+	if err != nil {
 		return nil, err
 	}
-	tokens := make([]bert.Text, len(texts))
+	model, err := e.model(ctx)
+	if err != nil {
+		return nil, err
+	}
+	passes := bert.Passes(tokens)
+	sizes, firsts := make([]int, len(passes)), make([]int, len(passes)+1)
+	for i, pass := range passes {
+		firsts[i+1] = firsts[i] + len(pass)
+		for _, text := range pass {
+			sizes[i] += len(text.Tokens)
+		}
+	}
+	vectors := make([][]float32, len(texts))
+	err = e.gate.Embed(ctx, admission.TextJob{Speed: e.speed, Tokens: sizes, Run: func(pass int, step func()) bool {
+		made := model.Embed(passes[pass], func() bool {
+			step()
+			return ctx.Err() == nil
+		})
+		for i, v := range made {
+			if vectors[firsts[pass]+i] = e.finish(v); cut[firsts[pass]+i] {
+				cutTexts.Add(1)
+			}
+		}
+		return made != nil
+	}})
+	if api.KindOf(err) == api.KindOverloaded {
+		err = notAdmitted{err}
+	}
+	return vectors, err
+}
+
+// notAdmitted is a refusal of the gate. A call with fewer texts or more time may be admitted.
+type notAdmitted struct{ error }
+
+func (e notAdmitted) Unwrap() error { return e.error }
+
+// tokenize returns the input of the model, and which texts have more tokens than it reads.
+func (e *Encoder) tokenize(ctx context.Context, texts []string) (tokens []bert.Text, cut []bool, err error) {
+	if err := checkTexts(texts); err != nil {
+		return nil, nil, err
+	}
+	tokens, cut = make([]bert.Text, len(texts)), make([]bool, len(texts))
+	var pace yield.Pace
 	for i, text := range texts {
-		if err := ctx.Err(); err != nil {
-			return nil, err
+		if pace.Next(); ctx.Err() != nil {
+			return nil, nil, ctx.Err()
 		}
-		rows, cut := e.read(text)
-		if len(rows) == len(e.tokens.first) {
-			return nil, nothingToEmbed(i)
-		}
-		if cut {
-			cutTexts.Add(1)
+		var rows []uint32
+		if rows, cut[i] = e.read(text); len(rows) == len(e.tokens.first) {
+			return nil, nil, nothingToEmbed(i)
 		}
 		tokens[i].Tokens = append(rows, e.tokens.last...)
 		if prompt, _, found := strings.Cut(text, promptEnd); e.skipsPrompt && found && prompt != "" {
@@ -67,17 +119,15 @@ func (e *Encoder) Embed(ctx context.Context, texts []string) ([][]float32, error
 			tokens[i].Prompt = min(len(promptRows), len(tokens[i].Tokens)-1)
 		}
 	}
-	vectors, err := e.model.Embed(ctx, tokens)
-	if err != nil {
-		return nil, err
+	return tokens, cut, nil
+}
+
+// finish passes a vector of the model through the modules.
+func (e *Encoder) finish(v []float32) []float32 {
+	for _, apply := range e.modules {
+		v = apply(v)
 	}
-	for i, v := range vectors {
-		for _, apply := range e.modules {
-			v = apply(v)
-		}
-		vectors[i] = v[:e.dim:e.dim] // like sentence-transformers, it does not normalize again
-	}
-	return vectors, nil
+	return v[:e.dim:e.dim] // like sentence-transformers, it does not normalize again
 }
 
 // read returns the tokens that the model reads of a text, except for the closing tokens. cut is

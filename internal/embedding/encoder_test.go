@@ -1,15 +1,18 @@
 package embedding
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/embedding/bert"
 	"github.com/vectord/vectord/internal/embedding/minilm"
 	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
@@ -151,4 +154,20 @@ func TestEncoderTokens(t *testing.T) {
 	f("a\ue000b", "ab")          // for private use
 	f("a\u0378b", "[UNK]")       // not assigned
 	f("\U0001fae9 x", "[UNK] x") // since Unicode 16
+}
+
+func TestCanceledEncoderReturnsFinishedVectors(t *testing.T) {
+	minilmtest.Need(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	e := MiniLM().Behind(admission.New(1, nil))
+	e.modules = append(slices.Clip(e.modules), func(v []float32) []float32 {
+		cancel()
+		return v
+	})
+	long := strings.Repeat("tea ", MiniLMTokens) // it needs a pass of its own
+	vectors, err := e.Embed(ctx, []string{"coffee", long})
+	if !errors.Is(err, context.Canceled) || len(vectors) != 2 || len(vectors[0]) != MiniLMDim || vectors[1] != nil {
+		t.Errorf("got %v and the vectors %v, want only the first one", err, vectors)
+	}
 }

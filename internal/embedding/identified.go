@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/admission"
 )
 
 // fingerprintTexts are embedded for a fingerprint, first as passages and then as queries. The first
@@ -87,7 +88,7 @@ func (m *Identified) measure(ctx context.Context, old *measurement) error {
 	if m.last.Load() != old {
 		return nil
 	}
-	passages, err := m.direct.Embed(ctx, fingerprintTexts)
+	passages, err := m.direct.Embed(admission.AsQuery(ctx), fingerprintTexts) // queries may wait for it
 	queries := passages
 	if err == nil && m.Query != m.Passage {
 		queries, err = m.direct.EmbedQueries(ctx, fingerprintTexts)
@@ -108,24 +109,50 @@ func (m *Identified) measure(ctx context.Context, old *measurement) error {
 
 // Embed returns the vectors of passages.
 func (m *Identified) Embed(ctx context.Context, passages []string) ([][]float32, error) {
-	return repeatIfChanged(ctx, m.Prefixed.Embed, passages)
+	return m.repeatIfChanged(ctx, m.Prefixed.Embed, passages)
 }
 
 // EmbedQueries returns the vectors of queries.
 func (m *Identified) EmbedQueries(ctx context.Context, queries []string) ([][]float32, error) {
-	return repeatIfChanged(ctx, m.Prefixed.EmbedQueries, queries)
+	return m.repeatIfChanged(ctx, m.Prefixed.EmbedQueries, queries)
 }
 
 var errWeightsChanged = api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
 	"the embedding endpoint keeps computing different vectors for the same text: does it serve several models?")
 
-func repeatIfChanged(ctx context.Context, embed func(context.Context, []string) ([][]float32, error),
-	texts []string) ([][]float32, error) {
-	vectors, err := embed(ctx, texts)
+type embedFunc func(context.Context, []string) ([][]float32, error)
+
+func (m *Identified) repeatIfChanged(ctx context.Context, embed embedFunc, texts []string) ([][]float32, error) {
+	vectors, err := m.inBatches(ctx, embed, texts)
 	if errors.Is(err, errWeightsChanged) {
-		return embed(ctx, texts)
+		return m.inBatches(ctx, embed, texts)
 	}
 	return vectors, err
+}
+
+// batchTexts is the number of texts in one call of a model that is not queued. If a request times
+// out, the cache keeps the vectors of its finished calls.
+const batchTexts = 64
+
+// inBatches embeds any number of texts. A queued model gets as many at once as it accepts, because
+// its gate must know the whole work to tell whether it can meet the deadline.
+func (m *Identified) inBatches(ctx context.Context, embed embedFunc, texts []string) ([][]float32, error) {
+	size := batchTexts
+	if m.Queued {
+		size = textsMax
+	}
+	vectors := make([][]float32, 0, len(texts))
+	for batch := range slices.Chunk(texts, size) {
+		made, err := embed(ctx, batch)
+		if about, ok := errors.AsType[*TextError](err); ok {
+			err = &TextError{len(vectors) + about.Index, about.Err}
+		}
+		if err != nil {
+			return nil, err
+		}
+		vectors = append(vectors, made...)
+	}
+	return vectors, nil
 }
 
 // watched is an endpoint that fails with errWeightsChanged if it does not fit the last measurement.

@@ -28,7 +28,7 @@ var MiniLM = sync.OnceValue(func() *Encoder {
 		panic(err) // the program file is damaged, so nothing in it can be trusted
 	}
 	model := &lazyModel{open: openMiniLM, fetch: fetchMiniLM}
-	return &Encoder{name: MiniLMModel, dim: MiniLMDim, tokens: tokens, tokensMax: MiniLMTokens, model: model,
+	return &Encoder{name: MiniLMModel, dim: MiniLMDim, tokens: tokens, tokensMax: MiniLMTokens, model: model.await,
 		modules: []func([]float32) []float32{normalize}}
 })
 
@@ -78,8 +78,8 @@ type lazyModel struct {
 	retryAt  time.Time
 }
 
-// Embed implements network.
-func (l *lazyModel) Embed(ctx context.Context, texts []bert.Text) ([][]float32, error) {
+// await returns the model as soon as it is loaded.
+func (l *lazyModel) await(ctx context.Context) (*bert.Model, error) {
 	for {
 		model, fetching, err := l.load()
 		if err != nil {
@@ -87,7 +87,7 @@ func (l *lazyModel) Embed(ctx context.Context, texts []bert.Text) ([][]float32, 
 				"the model is not available: %v; to add it, %s", err, minilm.Advice)
 		}
 		if model != nil {
-			return model.Embed(ctx, texts)
+			return model, nil
 		}
 		if notice, ok := ctx.Value(fetchNoticeKey{}).(func()); ok {
 			notice()

@@ -13,8 +13,7 @@ import (
 	"github.com/vectord/vectord/internal/embedding/bert"
 )
 
-// slowHub returns a model whose fetches take a minute and end with the next error from results. The
-// model has no weights, so it can embed only an empty list of texts.
+// slowHub returns a model whose fetches take a minute and end with the next error from results.
 func slowHub(results ...error) (l *lazyModel, fetches *atomic.Int32) {
 	var cached atomic.Bool
 	fetches = new(atomic.Int32)
@@ -39,10 +38,10 @@ func TestFetchOutlivesTheRequestThatStartedIt(t *testing.T) {
 		l, fetches := slowHub(nil)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := l.Embed(ctx, nil); api.KindOf(err) != api.KindTimeout || api.CodeOf(err) != api.CodeModelUnavailable {
+		if _, err := l.await(ctx); api.KindOf(err) != api.KindTimeout || api.CodeOf(err) != api.CodeModelUnavailable {
 			t.Errorf("got %v during the fetch", err)
 		}
-		if _, err := l.Embed(t.Context(), nil); err != nil || fetches.Load() != 1 {
+		if _, err := l.await(t.Context()); err != nil || fetches.Load() != 1 {
 			t.Errorf("got %v after %d fetches, want one", err, fetches.Load())
 		}
 	})
@@ -52,14 +51,14 @@ func TestFailedFetchIsRetriedAfterABackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, fetches := slowHub(errors.New("no connection"), nil)
 		for range 2 {
-			_, err := l.Embed(t.Context(), nil)
+			_, err := l.await(t.Context())
 			if api.KindOf(err) != api.KindUnsupported || api.CodeOf(err) != api.CodeModelUnavailable ||
 				!strings.Contains(err.Error(), "no connection; to add it") || fetches.Load() != 1 {
 				t.Errorf("got %v after %d fetches, want one", err, fetches.Load())
 			}
 		}
 		time.Sleep(fetchBackoff)
-		if _, err := l.Embed(t.Context(), nil); err != nil {
+		if _, err := l.await(t.Context()); err != nil {
 			t.Error(err)
 		}
 	})

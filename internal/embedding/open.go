@@ -84,9 +84,11 @@ func load(name string, f folder) (p Prefixed, err error) {
 	if e.tokens, e.tokensMax, err = readInput(transformer, config); err != nil {
 		return p, err
 	}
-	if e.model, err = readWeights(transformer, config); err != nil {
+	weights, err := readWeights(transformer, config)
+	if err != nil {
 		return p, err
 	}
+	e.model = func(context.Context) (*bert.Model, error) { return weights, nil }
 	return Prefixed{Embedder: e, Limit: e, Query: usage.query, Passage: usage.passage, marksPrompt: e.skipsPrompt}, nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/admission"
 )
 
 // Prefixed adds prefixes to the texts of a model. Some models were trained with a prefix before
@@ -14,8 +15,17 @@ type Prefixed struct {
 	Embedder
 	Query, Passage string // "": none
 	Limit          Limit  // nil: the model reads whole texts, or its limit is unknown
+	Queued         bool   // the Embedder is an Encoder behind a gate
 
 	marksPrompt bool // the Embedder needs promptEnd after the prefix
+}
+
+// Behind returns the model behind a gate if it is an Encoder, and unchanged otherwise.
+func (p Prefixed) Behind(gate *admission.Gate) Prefixed {
+	if e, ok := p.Embedder.(*Encoder); ok {
+		p.Embedder, p.Queued = e.Behind(gate), true
+	}
+	return p
 }
 
 // promptEnd tells an Encoder where the prefix of a text ends. It is a part of the text, so that a
@@ -57,9 +67,9 @@ func (p Prefixed) Embed(ctx context.Context, passages []string) ([][]float32, er
 	return p.embed(ctx, p.prefix(false), passages)
 }
 
-// EmbedQueries returns the vectors of queries.
+// EmbedQueries returns the vectors of queries. They go before waiting passages.
 func (p Prefixed) EmbedQueries(ctx context.Context, queries []string) ([][]float32, error) {
-	return p.embed(ctx, p.prefix(true), queries)
+	return p.embed(admission.AsQuery(ctx), p.prefix(true), queries)
 }
 
 func (p Prefixed) embed(ctx context.Context, prefix string, texts []string) ([][]float32, error) {

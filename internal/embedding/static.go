@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/yield"
 )
 
 // StaticModel is the name of the built-in model.
@@ -156,9 +157,10 @@ func (s *Static) Embed(ctx context.Context, texts []string) ([][]float32, error)
 	vectors := make([][]float32, len(texts))
 	var space [256]uint32
 	rows := space[:0]
+	var pace yield.Pace
 	for i, text := range texts {
-		if err := ctx.Err(); err != nil {
-			return nil, err
+		if pace.Next(); ctx.Err() != nil {
+			return nil, ctx.Err()
 		}
 		var unknown int
 		if rows, unknown = s.tokens.appendRows(rows[:0], text, math.MaxInt); len(rows) == 0 {

@@ -259,33 +259,26 @@ func (t *TextBatch) Add(e Embedder, text string, into func(vector []float32)) {
 	b.texts, b.into = append(b.texts, text), append(b.into, into)
 }
 
-// Embed sends the texts to their models, at most textsPerCall at a time.
+// Embed sends the texts to their models.
 func (t *TextBatch) Embed(ctx context.Context) error {
 	for _, b := range t.byModel {
 		embed := b.embedder.Embed
 		if t.Queries {
 			embed = b.embedder.EmbedQueries
 		}
-		for len(b.texts) > 0 {
-			n := min(len(b.texts), textsPerCall)
-			vectors, err := embed(ctx, b.texts[:n])
-			if err != nil {
-				return fmt.Errorf("model %q: %w", b.embedder.Name(), err)
-			}
-			if len(vectors) != n {
-				return fmt.Errorf("model %q made %d vectors of %d texts", b.embedder.Name(), len(vectors), n)
-			}
-			for i, v := range vectors {
-				b.into[i](v)
-			}
-			b.texts, b.into = b.texts[n:], b.into[n:]
+		vectors, err := embed(ctx, b.texts)
+		if err != nil {
+			return fmt.Errorf("model %q: %w", b.embedder.Name(), err)
+		}
+		if len(vectors) != len(b.texts) {
+			return fmt.Errorf("model %q made %d vectors of %d texts", b.embedder.Name(), len(vectors), len(b.texts))
+		}
+		for i, v := range vectors {
+			b.into[i](v)
 		}
 	}
 	return nil
 }
-
-// textsPerCall bounds the texts in one call of a model.
-const textsPerCall = 64
 
 func modelOf(options json.RawMessage) (*text.BM25, error) {
 	if m, ok := bm25s.Get(string(options)); ok {

@@ -6,9 +6,7 @@
 package bert
 
 import (
-	"context"
 	"math"
-	"runtime"
 	"sync"
 
 	"github.com/viterin/vek/vek32"
@@ -78,48 +76,41 @@ type norm struct{ factors, shifts []float32 }
 // would no longer fit into the processor's cache.
 const rowsMax = 256
 
-// Embed returns the vector of each text, which is not normalized. Embed uses all processors, and
-// stops with ctx's error when ctx ends.
-func (m *Model) Embed(ctx context.Context, texts []Text) ([][]float32, error) {
-	vectors := make([][]float32, len(texts))
-	var mu sync.Mutex // guards start
-	start := 0
-	take := func() (first, end int) { // the next texts that are encoded at the same time
-		mu.Lock()
-		defer mu.Unlock()
-		first = start
-		for rows := 0; start < len(texts) && (start == first || rows+len(texts[start].Tokens) <= rowsMax); start++ {
-			rows += len(texts[start].Tokens)
+// Passes divides texts into groups that are best encoded at the same time.
+func Passes(texts []Text) (passes [][]Text) {
+	for len(texts) > 0 {
+		n, rows := 1, len(texts[0].Tokens)
+		for ; n < len(texts) && rows+len(texts[n].Tokens) <= rowsMax; n++ {
+			rows += len(texts[n].Tokens)
 		}
-		return first, start
+		passes, texts = append(passes, texts[:n]), texts[n:]
 	}
-	work := func() {
-		s, _ := m.spaces.Get().(*space)
-		if s == nil {
-			s = &space{}
-		}
-		defer m.spaces.Put(s)
-		for first, end := take(); first < end && ctx.Err() == nil; first, end = take() {
-			m.encode(s, texts[first:end])
-			m.pool(vectors[first:end], s, texts[first:end])
-		}
-	}
-	var workers sync.WaitGroup
-	for range min(runtime.GOMAXPROCS(0), len(texts)) - 1 {
-		workers.Go(work)
-	}
-	work()
-	workers.Wait()
-	return vectors, ctx.Err()
+	return passes
 }
 
-// encode computes the last layer's output for all tokens of the texts, and writes it to s.x.
-func (m *Model) encode(s *space, texts []Text) {
+// Embed encodes texts at the same time on one core, so they should be one of the groups of Passes.
+// It returns their vectors, which are not normalized. It needs memory in proportion to the number
+// of tokens.
+//
+// Embed calls step before each part of its work; a part takes a few milliseconds however long the
+// texts are. If step returns false, Embed gives up and returns nil.
+func (m *Model) Embed(texts []Text, step func() (goOn bool)) [][]float32 {
+	s, _ := m.spaces.Get().(*space)
+	if s == nil {
+		s = &space{}
+	}
+	defer func() {
+		s.step = nil
+		m.spaces.Put(s)
+	}()
+	s.step = step
 	m.begin(s, texts)
 	for i := range m.layers {
-		m.layers[i].attend(s, texts, &m.config)
-		m.layers[i].transform(s, texts, &m.config)
+		if !m.layers[i].attend(s, texts, &m.config) || !m.layers[i].transform(s, texts, &m.config) {
+			return nil
+		}
 	}
+	return m.pool(s, texts)
 }
 
 // begin writes the first layer's input for all tokens of the texts to s.x.
@@ -141,41 +132,68 @@ func (m *Model) begin(s *space, texts []Text) {
 	}
 }
 
-// attend is the first half of a layer.
-func (l *layer) attend(s *space, texts []Text, c *Config) {
-	l.attention.multiply(s.parts, s.x, s.rows, &s.codes)
-	s.refine(&l.attention, s.parts, s.x, texts, c)
+// attend is the first half of a layer. Like the other parts of a pass, it returns false if s.step
+// has stopped it.
+func (l *layer) attend(s *space, texts []Text, c *Config) bool {
+	if !s.multiply(&l.attention, s.parts, s.x) || !s.refine(&l.attention, s.parts, s.x, texts, c) {
+		return false
+	}
 	start := 0
 	for _, text := range texts {
-		s.attend(c, l.biases, start, len(text.Tokens))
+		if !s.attend(c, l.biases, start, len(text.Tokens)) {
+			return false
+		}
 		start += len(text.Tokens)
 	}
-	l.mixed.multiply(s.sum, s.mixed, s.rows, &s.codes)
+	if !s.multiply(&l.mixed, s.sum, s.mixed) {
+		return false
+	}
 	for row := range s.rows {
 		l.mixedNorm.apply(s.row(s.x, row), s.row(s.sum, row), c.Epsilon)
 	}
+	return true
 }
 
 // transform is the second half of a layer.
-func (l *layer) transform(s *space, texts []Text, c *Config) {
-	l.grow.multiply(s.inner, s.x, s.rows, &s.codes)
+func (l *layer) transform(s *space, texts []Text, c *Config) bool {
+	if !s.multiply(&l.grow, s.inner, s.x) {
+		return false
+	}
 	gelu(s.inner[:s.rows*c.Inner])
-	l.shrink.multiply(s.sum, s.inner, s.rows, &s.codes)
-	s.refine(&l.shrink, s.sum, s.inner, texts, c)
+	if !s.multiply(&l.shrink, s.sum, s.inner) || !s.refine(&l.shrink, s.sum, s.inner, texts, c) {
+		return false
+	}
 	for row := range s.rows {
 		l.norm.apply(s.row(s.x, row), s.row(s.sum, row), c.Epsilon)
 	}
+	return true
+}
+
+// multiply writes the product of m and all rows of x to dst.
+func (s *space) multiply(m *matrix, dst, x []float32) bool {
+	for row := 0; row < s.rows; row += rowsMax {
+		if !s.step() {
+			return false
+		}
+		m.multiply(dst[row*m.outputs:], x[row*m.inputs:], min(rowsMax, s.rows-row), &s.codes)
+	}
+	return true
 }
 
 // refine corrects the product of m and x in dst, for the texts that Config.PreciseTokens selects.
-func (s *space) refine(m *matrix, dst, x []float32, texts []Text, c *Config) {
+func (s *space) refine(m *matrix, dst, x []float32, texts []Text, c *Config) bool {
 	row := 0
 	for _, text := range texts {
-		if len(text.Tokens) <= c.PreciseTokens {
-			m.addRoundingError(dst[row*m.outputs:], x[row*m.inputs:], len(text.Tokens), &s.codes)
+		end := row + len(text.Tokens)
+		for ; row < end && len(text.Tokens) <= c.PreciseTokens; row += rowsMax {
+			if len(text.Tokens) > rowsMax && !s.step() {
+				return false
+			}
+			m.addRoundingError(dst[row*m.outputs:], x[row*m.inputs:], min(rowsMax, end-row), &s.codes)
 		}
-		row += len(text.Tokens)
+		row = end
 	}
+	return true
 }
 
 // apply adds the vector called add to x, and then normalizes x.
@@ -183,9 +201,9 @@ func (n *norm) apply(x, add []float32, epsilon float32) {
 	normalize(x, add, n.factors, n.shifts, epsilon)
 }
 
-// pool computes the vector of each text from the vectors of its tokens.
-func (m *Model) pool(vectors [][]float32, s *space, texts []Text) {
-	row := 0
+// pool returns the vector of each text, which it computes from the vectors of its tokens.
+func (m *Model) pool(s *space, texts []Text) [][]float32 {
+	vectors, row := make([][]float32, len(texts)), 0
 	for i, text := range texts {
 		v := append([]float32(nil), s.row(s.x, row+text.Prompt)...)
 		if !m.config.First {
@@ -197,11 +215,13 @@ func (m *Model) pool(vectors [][]float32, s *space, texts []Text) {
 		vectors[i] = v
 		row += len(text.Tokens)
 	}
+	return vectors
 }
 
 // space is the memory for the tokens that are encoded at the same time. Each slice has room for
 // more rows than are in use, because the kernels process groups of rows.
 type space struct {
+	step  func() (goOn bool)
 	rows  int // tokens
 	size  int // components of a token's vector
 	x     []float32
@@ -214,7 +234,7 @@ type space struct {
 	// the processor's cache.
 	keys   []float32 // a row for each component
 	values []float32 // a row for each token
-	scores []float32 // a row for each query
+	scores []float32 // a row for each of up to queriesMax queries
 	codes  codes
 }
 
@@ -226,6 +246,7 @@ func (s *space) reset(c *Config, rows int) {
 	grow(&s.mixed, room*c.Size)
 	grow(&s.parts, room*3*c.Size)
 	grow(&s.inner, room*c.Inner)
+	room = min(room, rowsMax+group)
 	grow(&s.codes.numbers, room*max(c.Size, c.Inner))
 	grow(&s.codes.ranges, room*2)
 }
@@ -240,15 +261,24 @@ func roundUp(n, multiple int) int { return (n + multiple - 1) / multiple * multi
 
 func (s *space) row(of []float32, i int) []float32 { return of[i*s.size:][:s.size] }
 
+const (
+	// queriesMax is the number of queries whose scores attention keeps at the same time. The scores of
+	// all pairs of 8,192 tokens would take 256 MiB.
+	queriesMax = 16
+	// stepScores is the number of scores that attention computes in one step.
+	stepScores = 1 << 19
+)
+
 // attend computes the attention between the n tokens of one text, head by head. start is the row of
 // the text's first token.
-func (s *space) attend(c *Config, b biases, start, n int) {
+func (s *space) attend(c *Config, b biases, start, n int) bool {
 	head, stride := c.Size/c.Heads, 3*s.size
 	width := roundUp(n, tileColumns)
 	grow(&s.keys, head*width)
 	grow(&s.values, n*head)
-	grow(&s.scores, roundUp(n, group)*width)
+	grow(&s.scores, queriesMax*width)
 	factor := float32(math.Log2E / math.Sqrt(float64(head)))
+	computed := 0 // scores since the last step
 	for h := range c.Heads {
 		queries := s.parts[start*stride+h*head:]
 		keys, values := queries[s.size:], queries[2*s.size:]
@@ -258,21 +288,30 @@ func (s *space) attend(c *Config, b biases, start, n int) {
 			}
 			copy(s.values[i*head:][:head], values[i*stride:])
 		}
-		product{dst: s.scores, dstStride: width, a: queries, aStride: stride, b: s.keys, bStride: width,
-			rows: n, inputs: head, columns: width}.compute()
-		for i := range n {
-			scores := s.scores[i*width:][:width]
-			if b != nil {
-				vek32.Add_Inplace(scores[:n], b.of(h, i, n))
+		for first := 0; first < n; first += queriesMax {
+			rows := min(queriesMax, n-first)
+			if computed += rows * n; computed > stepScores {
+				if computed = 0; !s.step() {
+					return false
+				}
 			}
-			for j := n; j < width; j++ {
-				scores[j] = ignored
+			product{dst: s.scores, dstStride: width, a: queries[first*stride:], aStride: stride, b: s.keys, bStride: width,
+				rows: rows, inputs: head, columns: width}.compute()
+			for i := range rows {
+				scores := s.scores[i*width:][:width]
+				if b != nil {
+					vek32.Add_Inplace(scores[:n], b.of(h, first+i, n))
+				}
+				for j := n; j < width; j++ {
+					scores[j] = ignored
+				}
+				softmax(scores, factor)
 			}
-			softmax(scores, factor)
+			product{dst: s.mixed[(start+first)*s.size+h*head:], dstStride: s.size, a: s.scores, aStride: width,
+				b: s.values, bStride: head, rows: rows, inputs: n, columns: head}.compute()
 		}
-		product{dst: s.mixed[start*s.size+h*head:], dstStride: s.size, a: s.scores, aStride: width, b: s.values,
-			bStride: head, rows: n, inputs: n, columns: head}.compute()
 	}
+	return true
 }
 
 // ignored is a score so low that softmax makes it 0, or almost.

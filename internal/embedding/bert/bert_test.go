@@ -2,16 +2,17 @@ package bert
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"fmt"
 	"math"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 )
 
 var small = Config{Tokens: 50, Positions: 20, Size: 64, Layers: 2, Heads: 4, Inner: 128, Epsilon: 1e-12}
+
+func goOn() bool { return true }
 
 // weightsOf returns a file with random weights.
 func weightsOf(t testing.TB, c Config) string {
@@ -149,19 +150,12 @@ func TestEmbed(t *testing.T) {
 				}
 				texts = append(texts, Text{Tokens: text, Prompt: n / 8})
 			}
-			vectors, err := m.Embed(t.Context(), texts)
-			if err != nil {
-				t.Fatal(err)
-			}
+			vectors := m.Embed(texts, goOn)
 			for i, text := range texts {
 				if got := cosine(vectors[i], plain(t, c, file, text.Tokens, text.Prompt)); got < 0.995 {
 					t.Errorf("a text of %d tokens has a vector with a cosine of %.4f to the right one", len(text.Tokens), got)
 				}
-				alone, err := m.Embed(t.Context(), []Text{text})
-				if err != nil {
-					t.Fatal(err)
-				}
-				if !slices.Equal(alone[0], vectors[i]) {
+				if !slices.Equal(m.Embed([]Text{text}, goOn)[0], vectors[i]) {
 					t.Errorf("a text of %d tokens has another vector if it is embedded alone", len(text.Tokens))
 				}
 			}
@@ -208,28 +202,78 @@ func TestBuckets(t *testing.T) {
 	}
 }
 
-// TestManyTexts embeds more tokens than fit into one pass.
-func TestManyTexts(t *testing.T) {
-	m, err := Open(small, weightsOf(t, small))
+func TestPasses(t *testing.T) {
+	f := func(want string, lengths ...int) {
+		t.Helper()
+		var texts []Text
+		for _, n := range lengths {
+			texts = append(texts, Text{Tokens: make([]uint32, n)})
+		}
+		var sizes []int
+		for _, pass := range Passes(texts) {
+			sizes = append(sizes, len(pass))
+		}
+		if got := fmt.Sprint(sizes); got != want {
+			t.Errorf("texts of %v tokens have passes of %s texts, want %s", lengths, got, want)
+		}
+	}
+	f("[]")
+	f("[3]", 1, 2, 3)
+	f("[2 1]", rowsMax-1, 1, 1)
+	f("[1 1 2]", 1, 2*rowsMax, 1, 1)
+}
+
+// longText returns a model of one layer with its weights, and a text as long as it reads.
+func longText(t *testing.T, tokens int) (m *Model, file string, texts []Text) {
+	t.Helper()
+	c := small
+	c.Layers, c.Positions, c.PreciseTokens = 1, tokens, tokens
+	file = weightsOf(t, c)
+	m, err := Open(c, file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	texts := make([]Text, 60)
-	for i := range texts {
-		texts[i].Tokens = slices.Repeat([]uint32{uint32(i % 7)}, 1+i%small.Positions)
+	text := make([]uint32, tokens)
+	for i := range text {
+		text[i] = uint32(i * c.Tokens / tokens)
 	}
-	vectors, err := m.Embed(t.Context(), texts)
-	if err != nil || len(vectors) != len(texts) {
-		t.Fatalf("%d vectors, %v", len(vectors), err)
+	return m, file, []Text{{Tokens: text, Prompt: tokens - 3}} // the vector shows mistakes in the last rows
+}
+
+func TestTextLongerThanAPass(t *testing.T) {
+	m, file, texts := longText(t, rowsMax+queriesMax+3)
+	want := plain(t, m.config, file, texts[0].Tokens, texts[0].Prompt)
+	if got := cosine(m.Embed(texts, goOn)[0], want); got < 0.995 {
+		t.Errorf("the vector has a cosine of %.4f to the right one", got)
 	}
-	last, err := m.Embed(t.Context(), texts[59:])
-	if err != nil || !slices.Equal(last[0], vectors[59]) {
-		t.Errorf("the last vector differs: %v", err)
+}
+
+func TestMemoryGrowsWithTheLength(t *testing.T) {
+	allocated := func(tokens int) float64 {
+		m, _, texts := longText(t, tokens)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		m.Embed(texts, goOn)
+		runtime.ReadMemStats(&after)
+		return float64(after.TotalAlloc - before.TotalAlloc)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := m.Embed(ctx, texts); !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v after the end of the context", err)
+	if short, long := allocated(512), allocated(2048); long > 5*short {
+		t.Errorf("a text takes %.0f bytes, and one of four times its length takes %.0f", short, long)
+	}
+}
+
+func TestEachStepCanStop(t *testing.T) {
+	m, _, texts := longText(t, 2*rowsMax)
+	steps := 0
+	want := m.Embed(texts, func() bool { steps++; return true })
+	for stop := 1; stop <= steps; stop++ {
+		at := 0
+		if got := m.Embed(texts, func() bool { at++; return at < stop }); got != nil || at != stop {
+			t.Fatalf("stopped at step %d of %d, Embed made %d steps and %d vectors", stop, steps, at, len(got))
+		}
+	}
+	if !slices.Equal(m.Embed(texts, goOn)[0], want[0]) {
+		t.Error("the stopped passes have changed the next vector")
 	}
 }
 
@@ -249,9 +293,7 @@ func TestPack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if vectors[i], err = m.Embed(t.Context(), []Text{{Tokens: []uint32{1, 2, 3}}}); err != nil {
-			t.Fatal(err)
-		}
+		vectors[i] = m.Embed([]Text{{Tokens: []uint32{1, 2, 3}}}, goOn)
 	}
 	if !slices.Equal(vectors[0][0], vectors[1][0]) {
 		t.Error("the packed model gives other vectors")
@@ -344,8 +386,8 @@ func BenchmarkEmbed(b *testing.B) {
 		}
 		b.Run(fmt.Sprintf("texts=%d/tokens=%d", n[0], n[1]), func(b *testing.B) {
 			for b.Loop() {
-				if _, err := m.Embed(b.Context(), texts); err != nil {
-					b.Fatal(err)
+				for _, pass := range Passes(texts) {
+					m.Embed(pass, goOn)
 				}
 			}
 			b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(b.N*n[0]*n[1]), "µs/token")

@@ -58,9 +58,7 @@ func TestOpenONNX(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if vectors[i], err = m.Embed(t.Context(), texts); err != nil {
-			t.Fatal(err)
-		}
+		vectors[i] = m.Embed(texts, goOn)
 	}
 	for i := range texts {
 		if !slices.Equal(vectors[0][i], vectors[1][i]) {

@@ -76,7 +76,8 @@ func (r *reader) model(c Config) (*Model, error) {
 	m.words, m.positions = r.table(words, c.Tokens, c.Size, false), r.table(positions, c.Positions, c.Size, !c.MPNet)
 	m.norm = r.norm("embeddings.LayerNorm", c.Size)
 	// While a model is converted to int8, a sample runs through the layers that are complete.
-	s, sample := &space{size: c.Size}, []Text{{Tokens: make([]uint32, min(c.Tokens, c.Longest(), sampleTokens))}}
+	s := &space{size: c.Size, step: func() bool { return true }}
+	sample := []Text{{Tokens: make([]uint32, min(c.Tokens, c.Longest(), sampleTokens))}}
 	converts := !r.isPacked(words)
 	if converts && r.err == nil {
 		for i := range sample[0].Tokens {
@@ -145,7 +146,7 @@ func (s *space) largest(before norm) []float32 {
 func (s *space) largestInner(l *layer, c *Config) []float32 {
 	const ordinary = 2 // other texts give inputs of this size, even where the sample gives 0
 	largest := slices.Repeat([]float32{ordinary}, c.Inner)
-	l.grow.multiply(s.inner, s.x, s.rows, &s.codes)
+	s.multiply(&l.grow, s.inner, s.x)
 	for i, x := range s.inner[:s.rows*c.Inner] { // GELU hardly changes numbers above ordinary
 		largest[i%c.Inner] = max(largest[i%c.Inner], x)
 	}
