@@ -119,6 +119,11 @@ func (r routingModels) Embed(ctx context.Context, texts []string, size int, quer
 	}
 }
 
+// Fingerprint implements scheduler.Embedder.
+func (r routingModels) Fingerprint(ctx context.Context, size int) (api.ModelFingerprint, error) {
+	return r.of(size).Fingerprint(ctx, false)
+}
+
 // Truncates implements scheduler.Embedder.
 func (r routingModels) Truncates(text string, size int) bool {
 	m := r.of(size)

@@ -126,3 +126,32 @@ func readRequests(t testing.TB, name string) map[string][]string {
 	}
 	return requests
 }
+
+func TestUnfitRequestsAreRejected(t *testing.T) {
+	minilmtest.Need(t)
+	n := open(t, storagetest.NewCrashFS(nil))
+	defer n.Close()
+	config := api.DefaultQueueConfig()
+	config.Routing.Fallback = "reject"
+	if err := n.Tasks().PutQueue(t.Context(), "desk", config); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{"billing": "Answers questions about invoices, payments and refunds",
+		"travel": "Books flights, hotels and trains", "hardware": "Repairs laptops, printers and network problems"} {
+		if err := n.Tasks().RegisterAgent(t.Context(), name, api.AgentConfig{Queues: []string{"desk"}, Texts: []string{text}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f := func(rejected bool, texts ...string) {
+		t.Helper()
+		for _, text := range texts {
+			out, err := n.Tasks().Submit(t.Context(), "desk", []api.NewTask{{Text: text}})
+			if err != nil || (api.CodeOf(out[0].Err) == api.CodeNoEligibleAgent) != rejected {
+				t.Errorf("%q: %+v, %v", text, out, err)
+			}
+		}
+	}
+	f(false, "I want my money back", "I need a flight to Oslo", "The printer is jammed")
+	f(true, "How long should I boil an egg?", "My dog will not eat", "When should I prune my roses?", "Recommend a good film",
+		"What are the rules of chess?", "How do I grow a beard?")
+}

@@ -19,6 +19,7 @@ type agent struct {
 	number          uint64 // agents are sorted by it
 	config          api.AgentConfig
 	functionVectors commands.FunctionVectors
+	registered      int64            // when it got its vectors
 	held            map[uint64]*task // tasks that it has leased, by Seq
 	// heldDurable is how many of the held tasks are durable. It is the same on every replica.
 	heldDurable int
@@ -147,11 +148,11 @@ func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config api.Age
 		if err := s.follows(ctx, workRules); err != nil {
 			return err
 		}
-		if c.FunctionVectors, err = affinity.FunctionVectors(ctx, &config, size, embedFunc(s.o.Embedder)); err != nil {
+		if c.FunctionVectors, err = affinity.FunctionVectors(ctx, &config, size, s.embedFunc()); err != nil {
 			return err
 		}
 	}
-	if config.Vectors, err = affinity.VectorsOf(ctx, &config, size, embedFunc(s.o.Embedder)); err != nil {
+	if config.Vectors, err = affinity.VectorsOf(ctx, &config, size, s.embedFunc()); err != nil {
 		return err
 	}
 	c.Config = config
@@ -172,10 +173,7 @@ func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 		return nil, api.Errorf(api.KindInvalid,
 			"there are %d queues, and may be %d", len(s.queues), api.MaxQueues), nil
 	}
-	size := affinity.SizeOf(c.Config.Vectors)
-	for _, vectors := range c.FunctionVectors {
-		size = max(size, affinity.SizeOf(vectors))
-	}
+	size := sizeOf(&c.Config, c.FunctionVectors)
 	if refusal := s.checkSize(c.Config.Queues, size); refusal != nil {
 		return nil, refusal, nil
 	}
@@ -197,9 +195,19 @@ func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 		saveCounter(x.batch, counterAgents, a.number)
 	}
 	a.draining.Store(false)
+	a.registered = x.now
 	s.configure(a, c.Config, c.FunctionVectors)
 	a.seen(x.now)
 	return nil, nil, x.saveAgent(a)
+}
+
+// sizeOf returns the number of components of an agent's vectors, or 0 if it has none.
+func sizeOf(c *api.AgentConfig, functions commands.FunctionVectors) int {
+	size := affinity.SizeOf(c.Vectors)
+	for _, vectors := range functions {
+		size = max(size, affinity.SizeOf(vectors))
+	}
+	return size
 }
 
 // checkSize refuses an agent whose vectors have another size than the vectors of one of its queues.
@@ -242,7 +250,7 @@ func (s *state) configure(a *agent, c api.AgentConfig, functions commands.Functi
 
 func (x *tx) saveAgent(a *agent) error {
 	row, err := json.Marshal(commands.AgentRow{Config: a.config, FunctionVectors: a.functionVectors,
-		Draining: a.draining.Load(), Number: a.number})
+		Draining: a.draining.Load(), Number: a.number, Registered: a.registered})
 	if err == nil {
 		x.batch.PutRow(commands.TableAgent, []byte(a.id), row)
 	}

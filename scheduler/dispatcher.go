@@ -45,9 +45,10 @@ const (
 // otherwise. A method that releases the lock meanwhile must then check closed.
 type dispatcher struct {
 	dispatcherOptions
-	state   *state
-	wake    chan struct{} // makes Run check fresh tasks and freed agents
-	trainer chan struct{} // full while a goroutine trains a classifier
+	state       *state
+	wake        chan struct{} // makes Run check fresh tasks and freed agents
+	trainer     chan struct{} // full while a goroutine trains a classifier
+	wakeRefresh chan struct{} // makes refresh check outdated
 
 	closed      bool                // queues, agents and tasks may belong to the next dispatcher
 	registry    *registry           // see registered
@@ -56,6 +57,7 @@ type dispatcher struct {
 	fallbacks   map[string][]*queue // queues by their fallback: "queue:NAME" or "agent:ID"
 	turns       uint64              // number of tasks chosen so far
 	flagsDue    int64               // when followFlags looks at the flags again
+	outdated    map[int]*outdated   // for each of state.models
 }
 
 // dispatcherOptions configure newDispatcher.
@@ -110,13 +112,19 @@ type (
 		steps    int      // how often its similarity margin was widened
 		widenAt  int64
 		waiting  string // why it waits, as shown to clients
+
+		// See models.go.
+		refreshed []float32 // replaces the stored vector; nil: none
+		outdated  bool      // it waits for refreshed
+		refused   bool      // the model cannot make refreshed
 	}
 )
 
 // newDispatcher makes the queued tasks of a state ready, and becomes its listener.
 func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 	d := &dispatcher{dispatcherOptions: o, state: s, wake: make(chan struct{}, 1), trainer: make(chan struct{}, 1),
-		fresh: map[*queue]struct{}{}, freedAgents: map[*agent]struct{}{}}
+		fresh: map[*queue]struct{}{}, freedAgents: map[*agent]struct{}{},
+		wakeRefresh: make(chan struct{}, 1), outdated: map[int]*outdated{}}
 	now := d.now()
 	for _, a := range s.agents {
 		a.asks(now) // it may have talked to the previous leader
@@ -145,6 +153,9 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 				a.suspect = t
 			}
 		}
+	}
+	for size := range s.models {
+		d.modelChanged(size)
 	}
 	s.listener = d
 	return d
@@ -253,6 +264,7 @@ func (d *dispatcher) enqueue(t *task) {
 	t.Since, t.routed, t.steps, t.widenAt, t.comparison = t.Updated, false, 0, 0, comparison{}
 	if t.choosy() {
 		t.waiting = "no suitable agent has asked"
+		d.checkVector(t)
 	}
 	d.push(t, t.Updated)
 }

@@ -26,7 +26,7 @@ func (s *Scheduler) Route(ctx context.Context, r api.RouteRequest) (api.Decision
 		if s.o.Embedder == nil {
 			return api.Decision{}, api.Errorf(api.KindInvalid, "text: there is no model that makes a vector of it")
 		}
-		vectors, err := s.o.Embedder.Embed(ctx, []string{r.Text}, s.sizeIn(r.Queue), true)
+		vectors, err := s.embed(ctx, []string{r.Text}, s.sizeIn(r.Queue), true)
 		if err != nil {
 			return api.Decision{}, err
 		}
@@ -54,6 +54,9 @@ func (s *Scheduler) Route(ctx context.Context, r api.RouteRequest) (api.Decision
 // dryRun returns which agent would get a task now. The decision lists at most limit agents.
 func (d *dispatcher) dryRun(ctx context.Context, q *queue, n api.NewTask, began time.Time, limit int) (api.Decision, error) {
 	if len(n.Vector) > 0 {
+		if err := d.awaitAgents(ctx, q); err != nil {
+			return api.Decision{}, err
+		}
 		d.awaitTraining(ctx, q, withExamples)
 	}
 	if d.closed {
@@ -174,6 +177,10 @@ func formatSimilarity(s float64) string { return strconv.FormatFloat(s, 'f', 2, 
 
 // explainWait returns why a task waits, for a client that reads the task.
 func (d *dispatcher) explainWait(t *task) string {
+	if t.Status == api.TaskQueued && d.awaitsModel(t) {
+		reason, _ := d.explainModel(t)
+		return reason
+	}
 	if reason := d.stalled(t, d.now()); reason != "" {
 		return reason
 	}

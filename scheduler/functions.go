@@ -86,7 +86,7 @@ func (t *task) offer(a *agent) (best similar) {
 		}
 		s := similar{Agent: a, Description: d, Similarity: 1}
 		if len(t.new.Vector) > 0 {
-			s.Similarity = d.Similarity(t.new.Vector)
+			s.Similarity = d.Similarity(t.vector())
 		}
 		if first := t.First.Description; first != nil && first.Function == d.Function {
 			return s

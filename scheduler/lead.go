@@ -29,7 +29,7 @@ func (s *Scheduler) Lead(leading bool) {
 		return
 	}
 	l := s.beginLeadership()
-	for _, run := range []func(context.Context){l.driver.Run, l.dispatcher.Run, l.sweeper.Run, s.state.outbox.Run} {
+	for _, run := range []func(context.Context){l.driver.Run, l.dispatcher.Run, l.dispatcher.refresh, l.sweeper.Run, s.state.outbox.Run} {
 		l.running.Go(func() { run(l.stop) })
 	}
 }
@@ -45,7 +45,7 @@ func (s *Scheduler) beginLeadership() *leadership {
 	s.state.Lock()
 	defer s.state.Unlock()
 	l.dispatcher = newDispatcher(s.state, dispatcherOptions{stop: l.stop, background: &s.background, now: s.now,
-		embed: embedFunc(s.o.Embedder), flags: s.o.Flags, logger: s.o.Logger})
+		embed: s.embedFunc(), flags: s.o.Flags, logger: s.o.Logger})
 	s.leads.Store(l)
 	close(s.nextLeadership)
 	s.nextLeadership = make(chan struct{})

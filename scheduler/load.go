@@ -24,6 +24,7 @@ func openState(o stateOptions, now int64, jump clock.Jump) (*state, error) {
 		queueByID:    map[uint32]*queue{},
 		deleted:      map[uint32]*queue{},
 		nextQueue:    1,
+		models:       map[int]*textModel{},
 		agents:       map[string]*agent{},
 		tasks:        map[api.TaskID]*task{},
 		dependents:   map[api.TaskID][]*task{},
@@ -106,7 +107,7 @@ func (s *state) loadAgent(key, row []byte) (bool, error) {
 	last := max(s.nextAgent, r.Number)
 	a := s.newAgent(string(key))
 	a.draining.Store(r.Draining)
-	a.number = r.Number
+	a.number, a.registered = r.Number, r.Registered
 	s.nextAgent = last
 	s.configure(a, r.Config, r.FunctionVectors)
 	return true, nil

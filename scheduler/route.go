@@ -115,10 +115,13 @@ type ranking struct {
 }
 
 func (d *dispatcher) query(t *task, now int64) query {
-	q := t.queue
+	q, floor := t.queue, 0.0
+	if m := d.state.models[len(t.new.Vector)]; m != nil && t.new.Text != "" {
+		floor = m.Floor
+	}
 	return query{of: d.registered().of(q.name), declined: t.Declined, avoided: t.avoided(),
-		request: affinity.Request[*agent]{Vector: t.new.Vector, Text: t.new.Text, Tags: t.tags(), Pin: t.new.AgentID,
-			Need: t.need(), MinSimilarity: q.config.Routing.MinSimilarity, Model: q.training.model, Now: now}}
+		request: affinity.Request[*agent]{Vector: t.vector(), Text: t.new.Text, Tags: t.tags(), Pin: t.new.AgentID,
+			Need: t.need(), MinSimilarity: q.config.Routing.MinSimilarity, Floor: floor, Model: q.training.model, Now: now}}
 }
 
 func (q query) run() ranking {
@@ -221,9 +224,8 @@ func (t *task) threshold() (similarity float64, far bool) {
 	return min(t.forAlike(), t.forOthers()), false
 }
 
-// refusable reports whether the fallback applies to a task that the classifier finds unfit. The
-// classifier finds some proper tasks unfit, too, so the fallback must be better than the best
-// agent.
+// refusable reports whether the fallback applies to a task that is unfit. Some proper tasks seem
+// unfit, too, so the fallback must be better than the best agent.
 func (t *task) refusable() bool {
 	kind, _ := t.queue.fallback()
 	submitted := t.Seq != 0
@@ -273,7 +275,7 @@ func (t *task) fits(c similar) bool {
 	if best.Function != other.Function && best.Function != "" && other.Function != "" {
 		return best.Trade == other.Trade // create_user is not as good as delete_user, however alike they sound
 	}
-	return t.Tolerance.Alike(best, other, t.new.Vector)
+	return t.Tolerance.Alike(best, other, t.vector())
 }
 
 // beyond reports whether an agent is too far from a task to ever get it, whatever the other agents
@@ -283,7 +285,7 @@ func (t *task) beyond(a *agent) bool {
 	if !t.queue.waitsIfFar() || t.queue.examples.Len() > 0 || len(a.config.Functions) > 0 {
 		return false
 	}
-	near := affinity.Similarity(t.new.Vector, a.config.Vectors)
+	near := a.descriptions()[0].Similarity(t.vector())
 	return near > 0 && near < t.queue.config.Routing.MinSimilarity // 0: if no agent is comparable, all may get the task
 }
 
@@ -296,7 +298,7 @@ func (d *dispatcher) may(t *task, a *agent, now int64) (offer similar, ok bool) 
 	if !t.constrained() {
 		return similar{Agent: a, Similarity: 1}, serves
 	}
-	if a.unsuited(t.tags(), t.new.AgentID, now) != "" || d.prefersOther(t, a, now) {
+	if a.unsuited(t.tags(), t.new.AgentID, now) != "" || d.prefersOther(t, a, now) || d.awaitsModel(t) {
 		return offer, false
 	}
 	if t.byVector() && (!t.routed || t.avoiding && slices.Contains(t.avoided(), a.id)) {
@@ -464,6 +466,11 @@ func (a *agent) load(reference float64) api.AgentLoad {
 // moves the tasks that no agent suits from c to refused.
 func (d *dispatcher) screen(ctx context.Context, q *queue, c *commands.Submit, refused []error) error {
 	if q.size > 0 && slices.ContainsFunc(c.Tasks, func(t commands.Submission) bool { return len(t.New.Vector) > 0 }) {
+		if q.config.Routing.Fallback == "reject" {
+			if err := d.awaitAgents(ctx, q); err != nil {
+				return err
+			}
+		}
 		d.awaitTraining(ctx, q, withAgents)
 	}
 	if q.config.Routing.Fallback != "reject" {
@@ -506,5 +513,5 @@ func (d *dispatcher) reject(q *queue, n *api.NewTask) error {
 		return nil
 	}
 	return api.Refuse(api.KindUnprocessable, api.CodeNoEligibleAgent,
-		"no agent suits the task: it is unlike the examples of all agents; the best is %s", t.First.Agent.id)
+		"no agent suits the task: it is unlike the texts and examples of all agents; the best is %s", t.First.Agent.id)
 }

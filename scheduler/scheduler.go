@@ -35,7 +35,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/logentry"
-	"github.com/vectord/vectord/scheduler/internal/affinity"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/outbox"
 	"github.com/vectord/vectord/scheduler/internal/states"
@@ -78,14 +77,8 @@ type Embedder interface {
 	Embed(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error)
 	// Truncates reports whether Embed reads only the beginning of a task's text.
 	Truncates(text string, size int) bool
-}
-
-// embedFunc returns e.Embed, or nil if there is no Embedder.
-func embedFunc(e Embedder) affinity.Embed {
-	if e == nil {
-		return nil
-	}
-	return e.Embed
+	// Fingerprint identifies the model that has made the last vectors of a size.
+	Fingerprint(ctx context.Context, size int) (api.ModelFingerprint, error)
 }
 
 // Flags has the feature flags that choose tags for tasks. Its methods must return at once.
@@ -149,6 +142,8 @@ type Scheduler struct {
 	// an open dispatcher until the lock is released.
 	leads atomic.Pointer[leadership]
 
+	storingModel chan struct{} // full while storeModel runs
+
 	// The state's lock guards these fields.
 	nextLeadership chan struct{}            // closed when the next leadership begins
 	waiters        map[api.TaskID][]*waiter // callers that wait for the end of a task
@@ -164,7 +159,7 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		o.Now = func() int64 { return start.Add(time.Since(start)).UnixMilli() }
 	}
 	s := &Scheduler{o: o, now: o.Now, ticking: make(chan struct{}, 1), nextLeadership: make(chan struct{}),
-		waiters: map[api.TaskID][]*waiter{}}
+		storingModel: make(chan struct{}, 1), waiters: map[api.TaskID][]*waiter{}}
 	s.stop, s.cancel = context.WithCancel(context.Background())
 	if err := s.load(store); err != nil {
 		s.cancel()
@@ -192,10 +187,14 @@ func (s *Scheduler) load(store *storage.Store) (err error) {
 	if err != nil {
 		return err
 	}
-	if s.state, err = openState(o, s.now(), s.o.Jump); err != nil || s.o.Observer == nil {
+	if s.state, err = openState(o, s.now(), s.o.Jump); err != nil {
 		return err
 	}
-	return o.shared.Follow(s.o.Observer.ReservedChanged)
+	return o.shared.Follow(func(key string, version uint64, value []byte) {
+		if s.state.followModel(key, value); s.o.Observer != nil {
+			s.o.Observer.ReservedChanged(key, version, value)
+		}
+	})
 }
 
 // Start begins to serve. log must apply its entries to this Scheduler.

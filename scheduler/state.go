@@ -31,6 +31,7 @@ type state struct {
 	deleted    map[uint32]*queue // nameless stand-ins for deleted queues whose ended tasks are still kept
 	nextQueue  uint32
 	agents     map[string]*agent
+	models     map[int]*textModel // by the size of their vectors
 	nextAgent  uint64
 	changes    uint64                            // counts the changes of queues and agents, for those who cache them
 	tasks      map[api.TaskID]*task              // without the terminal ones
@@ -83,6 +84,8 @@ type listener interface {
 	// agentFreed reports that an agent may have room for more tasks.
 	agentFreed(a *agent)
 	agentRemoved(a *agent)
+	// modelChanged reports that another model makes the vectors of a size.
+	modelChanged(size int)
 }
 
 // noListener is the listener on a node that does not lead.
@@ -95,6 +98,7 @@ func (noListener) queueRemoved(*queue)                               {}
 func (noListener) agentChanged(*agent, []string)                     {}
 func (noListener) agentFreed(*agent)                                 {}
 func (noListener) agentRemoved(*agent)                               {}
+func (noListener) modelChanged(int)                                  {}
 
 // applyInMemory lets fn change tasks that are only in memory, and returns the ended ones.
 func (s *state) applyInMemory(now int64, fn func(x *tx)) (ended []*task) {

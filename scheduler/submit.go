@@ -199,9 +199,10 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []api.NewTa
 	var vectors [][]float32
 	if len(texts) > 0 {
 		var err error
-		if vectors, err = s.o.Embedder.Embed(ctx, texts, s.sizeIn(queue), true); err != nil {
+		if vectors, err = s.embed(ctx, texts, s.sizeIn(queue), true); err != nil {
 			return nil, nil, err
 		}
+		now = s.now() // the time in an id tells which model has made the vector
 	}
 	ids := commands.NewTaskIDs(now, len(c.Tasks))
 	for i := range c.Tasks {

@@ -157,6 +157,12 @@ func (d *dispatcher) stalled(t *task, now int64) string {
 	if t.new.AgentID != "" {
 		return d.stalledAt(t, t.new.AgentID, now)
 	}
+	if d.awaitsModel(t) {
+		if reason, stuck := d.explainModel(t); stuck {
+			return reason
+		}
+		return ""
+	}
 	_, far := t.threshold()
 	kind, name := q.fallback()
 	far = far && t.routed

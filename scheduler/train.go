@@ -36,6 +36,7 @@ type training struct {
 type source struct {
 	agents   affinity.Signature
 	examples uint64
+	embedder *textModel
 }
 
 type trainingRun struct {
@@ -60,7 +61,7 @@ func (q *queue) ranksByFit() bool {
 // train begins to train the classifier of a queue if that is due. It returns the run for which a
 // caller must wait to get the wanted freshness, or nil. The state's lock must be held.
 func (d *dispatcher) train(q *queue, want freshness) *trainingRun {
-	if d.closed || q.size == 0 {
+	if d.closed || q.size == 0 || d.agentsOutdated(q.size) {
 		return nil
 	}
 	tr, of := &q.training, d.registered().of(q.name)
@@ -71,7 +72,7 @@ func (d *dispatcher) train(q *queue, want freshness) *trainingRun {
 		}
 		return nil
 	}
-	wanted, now := source{of.Signature(), q.examples.Version()}, d.now()
+	wanted, now := source{of.Signature(), q.examples.Version(), d.state.models[q.size]}, d.now()
 	if wanted == tr.source || now < tr.retryAt || d.stop.Err() != nil {
 		return nil
 	}
@@ -79,6 +80,11 @@ func (d *dispatcher) train(q *queue, want freshness) *trainingRun {
 	if tr.running == nil && (urgent || now >= tr.restAt) {
 		tr.running = &trainingRun{done: make(chan struct{}), giveUp: time.Now().Add(trainWaitMax)}
 		learned, earlier := q.examples.All(), tr.model
+		for i, e := range learned {
+			if wanted.embedder.outdates(e.TaskID, e.Text) {
+				learned[i] = &affinity.Learned{RoutingExample: e.RoutingExample}
+			}
+		}
 		d.background.Go(func() {
 			d.trainer <- struct{}{}
 			defer func() { <-d.trainer }()
@@ -101,7 +107,7 @@ func (d *dispatcher) trained(q *queue, tr *training, model *affinity.Model, from
 		close(tr.running.done)
 		tr.running = nil
 	}()
-	if d.closed {
+	if d.closed || from.embedder != d.state.models[q.size] {
 		return
 	}
 	if err != nil {

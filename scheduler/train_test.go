@@ -41,8 +41,13 @@ func (f fakeEmbedder) Embed(ctx context.Context, texts []string, size int, queri
 
 func (fakeEmbedder) Truncates(string, int) bool { return false }
 
+func (f fakeEmbedder) Fingerprint(ctx context.Context, size int) (api.ModelFingerprint, error) {
+	vectors, err := f(ctx, []string{"fingerprint"}, size, true)
+	return api.NewModelFingerprint(vectors), err
+}
+
 func (h *harness) embedWith(embed fakeEmbedder) {
-	h.s.o.Embedder, h.dispatcher.embed = embed, embed.Embed
+	h.s.o.Embedder, h.dispatcher.embed = embed, h.s.embed
 }
 
 var topics = []string{"bill", "bug", "trip", "leave", "printer", "parcel", "salary", "parking"}

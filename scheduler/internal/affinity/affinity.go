@@ -99,7 +99,8 @@ type Request[A Agent] struct {
 	Need
 	Skip          func(A, *Description) bool // reports whether an agent must be left out; nil: none
 	MinSimilarity float64
-	Model         *Model // nil: agents are ranked by their similarity
+	Floor         float64 // see the function Floor; 0: none
+	Model         *Model  // nil: agents are ranked by their similarity
 	Now           int64
 }
 
@@ -128,8 +129,8 @@ type Comparison[A Agent] struct {
 	// Reached says that the description of First, or an example that its trade has learned, has
 	// the minimum similarity.
 	Reached bool
-	// Unfit says that the task is less like the examples of any trade than nearly all of these are
-	// like each other.
+	// Unfit says that the task is below the Floor, or less like the examples of any trade than nearly
+	// all of these are like each other.
 	Unfit     bool
 	Tolerance Tolerance
 	// Around contains all agents within the queue's similarity margin. It is nil if Similars
@@ -226,6 +227,7 @@ func (of *Agents[A]) Nearest(r *Request[A]) (c Comparison[A]) {
 			c.Around = &Around[A]{agents: of.List, bits: b.reaching(cosineOf(from)), From: from}
 		}
 	}
+	c.Unfit = first >= 0 && r.belowFloor(c.First.Description, c.First.Similarity)
 	if c.Reached = first >= 0 && c.First.Similarity >= r.MinSimilarity; c.More {
 		c.Rest = nearest.least()
 	}
@@ -241,6 +243,12 @@ func (r *Request[A]) suits(a A, d *Description) (suits, active bool) {
 		return false, false
 	}
 	return a.Suits(r.Tags, r.Pin, r.Now)
+}
+
+// belowFloor reports whether a task with this similarity has nothing to do with a description. The
+// floor says nothing about vectors that an agent has brought itself.
+func (r *Request[A]) belowFloor(d *Description, similarity float64) bool {
+	return d.Embedded() && similarity < r.Floor
 }
 
 // unreached is added to the rank of an agent that does not reach the minimum similarity. It is
@@ -268,7 +276,8 @@ func (of *Agents[A]) rank(c *Comparison[A], r *Request[A]) {
 			rank = unreached + s.Similarity
 		}
 		if active && (first < 0 || rank > firstRank) {
-			first, firstRank, c.First, c.Reached, c.Unfit = i, rank, *s, reached, v.unfit(d.Trade)
+			first, firstRank, c.First, c.Reached = i, rank, *s, reached
+			c.Unfit = v.unfit(d.Trade) || r.belowFloor(d, max(s.Similarity, learned))
 		}
 		best.add(i, rank)
 	}

@@ -77,6 +77,32 @@ func DescribeAll(config *api.AgentConfig, functions map[string][][]float32) []*D
 	return all
 }
 
+// DescribeAgain is DescribeAll for a registered agent whose texts get their vectors from another
+// model now. The trades stay the same.
+func DescribeAgain(ctx context.Context, config api.AgentConfig, size int, embed Embed) ([]*Description, error) {
+	made := len(slices.Concat(Phrases(config.Texts)...))
+	config.Vectors = config.Vectors[:max(len(config.Vectors)-made, 0)] // the agent's own ones
+	functions, err := FunctionVectors(ctx, &config, size, embed)
+	if err == nil && made > 0 {
+		config.Vectors, err = VectorsOf(ctx, &config, size, embed)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return DescribeAll(&config, functions), nil
+}
+
+// WithoutVectors returns copies of descriptions that are similar to no task.
+func WithoutVectors(all []*Description) (copies []*Description) {
+	for _, d := range all {
+		copies = append(copies, &Description{Trade: d.Trade, Summary: d.Summary, Function: d.Function, byName: d.byName})
+	}
+	return copies
+}
+
+// Embedded reports whether some vectors of the description come from texts.
+func (d *Description) Embedded() bool { return len(d.texts) > 0 }
+
 // Need says which function a task needs.
 type Need struct {
 	Function string // empty: its vector chooses one
@@ -113,7 +139,35 @@ func FunctionVectors(ctx context.Context, config *api.AgentConfig, size int, emb
 // and false for descriptions.
 type Embed = func(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error)
 
-var errNoModel = api.Errorf(api.KindInvalid, "texts: there is no model that makes vectors of them")
+// ErrNoModel refuses texts if there is no Embed.
+var ErrNoModel = api.Errorf(api.KindInvalid, "texts: there is no model that makes vectors of them")
+
+// EmbedRequests returns vectors of length 1 for the texts of tasks, and nil for each text that the
+// model refuses.
+func EmbedRequests(ctx context.Context, texts []string, size int, embed Embed) ([][]float32, error) {
+	units := make([][]float32, len(texts))
+	if len(texts) == 0 {
+		return units, nil
+	}
+	vectors, err := embed(ctx, texts, size, true)
+	switch {
+	case err == nil:
+		for i, v := range vectors {
+			units[i], _ = Normalize(v)
+		}
+	case api.KindOf(err) != api.KindUnprocessable:
+		return nil, err
+	case len(texts) > 1:
+		for i := range texts {
+			one, err := EmbedRequests(ctx, texts[i:i+1], size, embed)
+			if err != nil {
+				return nil, err
+			}
+			units[i] = one[0]
+		}
+	}
+	return units, nil
+}
 
 // VectorsOf returns all vectors of an agent, including its embedded texts, with length 1.
 // If embed is nil, there is no model.
@@ -121,7 +175,7 @@ func VectorsOf(ctx context.Context, config *api.AgentConfig, size int, embed Emb
 	vectors := slices.Clone(config.Vectors)
 	if len(config.Texts) > 0 {
 		if embed == nil {
-			return nil, errNoModel
+			return nil, ErrNoModel
 		}
 		texts := Phrases(config.Texts)
 		embedded, err := embed(ctx, slices.Concat(texts...), size, false)

@@ -23,7 +23,7 @@ const (
 // Learned is an example that a queue has learned, with the vector of its task.
 type Learned struct {
 	api.RoutingExample
-	Vector []float32
+	Vector []float32 // nil: Train embeds the text
 }
 
 // Model ranks the trades of a queue for a task. It has learned from the texts of the agents and
@@ -113,7 +113,7 @@ func (of *Agents[A]) appendLearned(byClass [][]candidate, learned []*Learned, cl
 	slices.Reverse(learned)
 	slices.SortStableFunc(learned, func(a, b *Learned) int { return cmp.Compare(Worth(&b.RoutingExample), Worth(&a.RoutingExample)) })
 	for _, l := range learned {
-		if class, ok := classes[of.Heir(&l.RoutingExample)]; ok && len(l.Vector) == of.size {
+		if class, ok := classes[of.Heir(&l.RoutingExample)]; ok && (l.Vector == nil || len(l.Vector) == of.size) {
 			byClass[class] = append(byClass[class], candidate{classify.Example{Text: l.Text, Vector: l.Vector, Class: class, Sample: true}, true})
 		}
 	}
@@ -169,7 +169,7 @@ func (m *Model) embed(ctx context.Context, examples []classify.Example, embed Em
 	}
 	for texts := range slices.Chunk(missing, embedBatch) {
 		if embed == nil {
-			return errNoModel
+			return ErrNoModel
 		}
 		vectors, err := embed(ctx, texts, m.size, true)
 		if err != nil {

@@ -276,6 +276,7 @@ type AgentRow struct {
 	FunctionVectors FunctionVectors `json:"function_vectors,omitempty"`
 	Draining        bool            `json:"draining,omitempty"`
 	Number          uint64          `json:"number"`
+	Registered      int64           `json:"registered,omitempty"` // when it got its vectors
 }
 
 // FunctionVectors has the vectors of those functions of an agent that have texts, by their names.

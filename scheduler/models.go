@@ -1,0 +1,349 @@
+package scheduler
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/affinity"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
+)
+
+// This file keeps the vectors of two embedding models from meeting in a queue.
+//
+// For each size of vectors, a reserved state says which model embeds texts, and since when. A leader
+// writes it before it uses the first vector of another model. Vectors of earlier texts are then
+// outdated. The leader embeds these texts again, and grants no task by an outdated vector meanwhile.
+// It keeps the results in memory only, like its classifiers, so the rows never change.
+//
+// A leader that embeds no text never calls its model, so stored tasks flow while an endpoint is down.
+
+const (
+	// textModelKey, followed by a size, is the key of the reserved state with a textModel.
+	textModelKey = "\x00routing-model/"
+	// refreshBatch is how many outdated tasks are embedded in one call.
+	refreshBatch = 64
+	// refreshBackoff is the delay after the model has failed to embed outdated texts.
+	refreshBackoff = 2 * time.Second
+)
+
+// textModel is the model that makes the vectors of one size. It is immutable, and stored as JSON.
+type textModel struct {
+	Fingerprint api.ModelFingerprint `json:"fingerprint"`
+	Since       int64                `json:"since"` // earlier texts may have vectors of another model
+	Floor       float64              `json:"floor"` // see affinity.Floor
+}
+
+// outdates reports whether the vector of a task's text may come from an earlier model. m may be nil.
+func (m *textModel) outdates(id api.TaskID, text string) bool {
+	if m == nil || text == "" {
+		return false
+	}
+	first := taskindex.SubmittedBy(m.Since - 1)
+	return slices.Compare(id[:], first[:]) < 0
+}
+
+// followModel notes a change of a reserved state, if it has a textModel.
+func (s *state) followModel(key string, value []byte) {
+	suffix, ok := strings.CutPrefix(key, textModelKey)
+	if !ok {
+		return
+	}
+	m := new(textModel)
+	if size, err := strconv.Atoi(suffix); err == nil && json.Unmarshal(value, m) == nil { // or else a leader writes it again
+		s.models[size] = m
+		s.listener.modelChanged(size)
+	}
+}
+
+// embedFunc returns s.embed, or nil if there is no Embedder.
+func (s *Scheduler) embedFunc() affinity.Embed {
+	if s.o.Embedder == nil {
+		return nil
+	}
+	return s.embed
+}
+
+// embed returns the vectors of texts, after it has made sure that the state knows their model.
+func (s *Scheduler) embed(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error) {
+	vectors, err := s.o.Embedder.Embed(ctx, texts, size, queries)
+	if err != nil {
+		return nil, err
+	}
+	size = affinity.SizeOf(vectors)
+	fingerprint, err := s.o.Embedder.Fingerprint(ctx, size)
+	if err == nil && !s.knowsModel(size, fingerprint) {
+		err = s.storeModel(ctx, size, fingerprint)
+	}
+	return vectors, err
+}
+
+func (s *Scheduler) knowsModel(size int, f api.ModelFingerprint) bool {
+	s.state.Lock()
+	m := s.state.models[size]
+	s.state.Unlock()
+	return m != nil && m.Fingerprint.Matches(f, api.Cosine)
+}
+
+// storeModel writes the textModel for a size, unless another caller has done so meanwhile.
+func (s *Scheduler) storeModel(ctx context.Context, size int, f api.ModelFingerprint) error {
+	select {
+	case s.storingModel <- struct{}{}:
+		defer func() { <-s.storingModel }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if s.knowsModel(size, f) {
+		return nil
+	}
+	floor, err := affinity.Floor(ctx, size, s.o.Embedder.Embed)
+	if err != nil {
+		return err
+	}
+	value, err := json.Marshal(textModel{Fingerprint: f, Since: s.now(), Floor: floor})
+	if err == nil {
+		_, err = s.PutReserved(ctx, textModelKey+strconv.Itoa(size), value, api.StateWrite{})
+	}
+	return err
+}
+
+// outdated has the agents and tasks whose vectors of one size the dispatcher must make again. It is
+// replaced when the model changes.
+type outdated struct {
+	agents     []*agent      // they change together, so that no task sees a mix
+	agentsDone chan struct{} // closed when agents is empty
+	tasks      []*task       // some may have left their queue
+	problem    error         // of the last attempt
+}
+
+// modelChanged lists the agents and the queued tasks that a model has made outdated.
+func (d *dispatcher) modelChanged(size int) {
+	if before := d.outdated[size]; before != nil {
+		before.endAgents()
+	}
+	o := &outdated{agentsDone: make(chan struct{})}
+	d.outdated[size] = o
+	for _, a := range d.state.agents {
+		if a.registered < d.state.models[size].Since && slices.ContainsFunc(a.descriptions(),
+			func(of *affinity.Description) bool { return of.Embedded() }) && sizeOf(&a.config, a.functionVectors) == size {
+			o.agents = append(o.agents, a)
+		}
+	}
+	if len(o.agents) == 0 {
+		close(o.agentsDone)
+	}
+	for _, t := range d.state.tasks {
+		if len(t.new.Vector) == size {
+			t.refreshed = nil
+		}
+	}
+	for _, q := range d.state.queues {
+		if q.size != size {
+			continue
+		}
+		q.training.model, q.training.source, q.training.retryAt = nil, source{}, 0
+		for p := len(q.queued) - 1; p >= 0; p-- {
+			for t := range q.queued[p].Values() {
+				d.checkVector(t)
+			}
+		}
+		d.rematch(q)
+	}
+	d.kickRefresh()
+}
+
+// endAgents empties the list of agents, and wakes the callers that wait for it.
+func (o *outdated) endAgents() {
+	if len(o.agents) > 0 {
+		o.agents = nil
+		close(o.agentsDone)
+	}
+}
+
+// checkVector lists a queued task if its vector is outdated.
+func (d *dispatcher) checkVector(t *task) {
+	size := len(t.new.Vector)
+	t.refused = false
+	t.outdated = t.byVector() && t.refreshed == nil && d.state.models[size].outdates(t.id, t.new.Text)
+	if o := d.outdated[size]; t.outdated && o != nil { // newDispatcher lists the tasks last
+		o.tasks = append(o.tasks, t)
+		d.kickRefresh()
+	}
+}
+
+// vector returns the vector by which the dispatcher routes a task.
+func (t *task) vector() []float32 {
+	if t.refreshed != nil {
+		return t.refreshed
+	}
+	return t.new.Vector
+}
+
+// agentsOutdated reports whether some agents have outdated vectors of a size.
+func (d *dispatcher) agentsOutdated(size int) bool {
+	o := d.outdated[size]
+	return o != nil && len(o.agents) > 0
+}
+
+// awaitsModel reports whether a task must wait until its text, or those of agents, are embedded
+// again.
+func (d *dispatcher) awaitsModel(t *task) bool {
+	return t.byVector() && (t.outdated || d.agentsOutdated(len(t.new.Vector)))
+}
+
+// explainModel returns why a task waits if awaitsModel is true. stuck says that it will wait until
+// somebody acts.
+func (d *dispatcher) explainModel(t *task) (reason string, stuck bool) {
+	const changed = "the embedding model has changed, and "
+	switch problem := d.outdated[len(t.new.Vector)].problem; {
+	case t.refused:
+		return changed + "the new one refuses its text: reassign or cancel it", true
+	case problem != nil:
+		return changed + "the server cannot embed the texts again: " + problem.Error(), true
+	}
+	return changed + "the server is embedding the texts again", false
+}
+
+// awaitAgents waits until no agent of a queue has outdated vectors. It releases the state's lock
+// meanwhile.
+func (d *dispatcher) awaitAgents(ctx context.Context, q *queue) error {
+	for !d.closed && d.agentsOutdated(q.size) {
+		done := d.outdated[q.size].agentsDone
+		d.state.Unlock()
+		select {
+		case <-done:
+		case <-ctx.Done():
+		case <-d.stop.Done():
+		}
+		d.state.Lock()
+		if d.stop.Err() != nil {
+			return errNotLeader()
+		}
+		if ctx.Err() != nil {
+			return api.Errorf(api.KindTimeout, "the embedding model has changed, and the texts of the agents are not embedded again yet")
+		}
+	}
+	return nil
+}
+
+// kickRefresh wakes refresh. It needs no lock.
+func (d *dispatcher) kickRefresh() {
+	select {
+	case d.wakeRefresh <- struct{}{}:
+	default:
+	}
+}
+
+// refresh embeds outdated texts until ctx ends. It takes the state's lock.
+func (d *dispatcher) refresh(ctx context.Context) {
+	for ctx.Err() == nil {
+		progress, failed := d.refreshSome(ctx)
+		wake, retry := d.wakeRefresh, (<-chan time.Time)(nil)
+		if progress {
+			continue
+		} else if failed {
+			wake, retry = nil, time.After(refreshBackoff)
+		}
+		select {
+		case <-wake:
+		case <-retry:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// refreshSome embeds, for each size, the texts of the outdated agents or of some outdated tasks. It
+// takes the state's lock.
+func (d *dispatcher) refreshSome(ctx context.Context) (progress, failed bool) {
+	d.state.Lock()
+	defer d.state.Unlock()
+	for _, size := range slices.Collect(maps.Keys(d.outdated)) {
+		o, some := d.outdated[size], d.refreshTasks
+		switch {
+		case len(o.agents) > 0:
+			some = d.refreshAgents
+		case len(o.tasks) == 0:
+			continue
+		}
+		err := affinity.ErrNoModel
+		if d.embed != nil {
+			err = some(ctx, size, o)
+		}
+		if err != nil && o.problem == nil && ctx.Err() == nil {
+			d.logger.Warn("the embedding model has changed, and tasks wait because their texts cannot be embedded again", "error", err)
+		}
+		o.problem, progress, failed = err, progress || err == nil, failed || err != nil
+	}
+	d.kick()
+	return progress, failed
+}
+
+// refreshAgents describes the outdated agents anew. It releases the state's lock meanwhile.
+func (d *dispatcher) refreshAgents(ctx context.Context, size int, o *outdated) (err error) {
+	agents := o.agents
+	configs, before := make([]api.AgentConfig, len(agents)), make([]*traits, len(agents))
+	for i, a := range agents {
+		configs[i], before[i] = a.config, a.traits.Load()
+	}
+	d.state.Unlock()
+	after := make([]traits, len(agents))
+	for i := 0; i < len(agents) && err == nil; i++ {
+		after[i] = *before[i]
+		after[i].descriptions, err = affinity.DescribeAgain(ctx, configs[i], size, d.embed)
+		if api.KindOf(err) == api.KindUnprocessable {
+			d.logger.Warn("the new embedding model refuses the texts of an agent: register it with other texts",
+				"agent", agents[i].id, "error", err)
+			after[i].descriptions, err = affinity.WithoutVectors(before[i].descriptions), nil
+		}
+	}
+	d.state.Lock()
+	if err != nil || d.outdated[size] != o {
+		return err
+	}
+	for i, a := range agents {
+		a.traits.CompareAndSwap(before[i], &after[i]) // unless it has registered again
+	}
+	d.registry = nil
+	o.endAgents()
+	for _, q := range d.state.queues {
+		if q.size == size {
+			d.rematch(q)
+		}
+	}
+	return nil
+}
+
+// refreshTasks embeds the texts of the first outdated tasks. It releases the state's lock meanwhile.
+func (d *dispatcher) refreshTasks(ctx context.Context, size int, o *outdated) error {
+	n := min(len(o.tasks), refreshBatch)
+	var tasks []*task
+	var texts []string
+	for _, t := range o.tasks[:n] {
+		if t.outdated && t.Status == api.TaskQueued {
+			tasks, texts = append(tasks, t), append(texts, t.new.Text)
+		}
+	}
+	d.state.Unlock()
+	vectors, err := affinity.EmbedRequests(ctx, texts, size, d.embed)
+	d.state.Lock()
+	if err != nil || d.outdated[size] != o {
+		return err
+	}
+	clear(o.tasks[:n])
+	o.tasks = o.tasks[n:]
+	for i, t := range tasks {
+		t.refreshed, t.refused, t.outdated = vectors[i], vectors[i] == nil, vectors[i] == nil
+		if t.Queued() {
+			t.routed = false
+			t.queue.rematches++
+			t.settle(d.now())
+			d.markFresh(t)
+		}
+	}
+	return nil
+}

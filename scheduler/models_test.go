@@ -1,0 +1,154 @@
+package scheduler
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+)
+
+// embedOtherwise has the size of embedWords. To it, "bill" means what "bug" means to embedWords.
+func embedOtherwise(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error) {
+	swap := strings.NewReplacer("bill", "bug", "bug", "bill", "fingerprint", "other", "falcon", "eagle")
+	swapped := make([]string, len(texts))
+	for i, text := range texts {
+		swapped[i] = swap.Replace(text)
+	}
+	return embedWords(ctx, swapped, size, queries)
+}
+
+// restartWith restarts the scheduler a second later, with a model.
+func (h *harness) restartWith(embed fakeEmbedder) {
+	h.now += 1000
+	h.reopen()
+	h.embedWith(embed)
+}
+
+func (h *harness) refreshAll() {
+	for progress := true; progress; {
+		progress, _ = h.dispatcher.refreshSome(background)
+	}
+}
+
+// expectTexts leases and completes the tasks that an agent may get.
+func (h *harness) expectTexts(agent string, want ...string) {
+	h.t.Helper()
+	var got []string
+	for _, task := range h.lease(agent, 10) {
+		got = append(got, task.Text)
+		h.complete(task)
+	}
+	if !slices.Equal(got, want) {
+		h.t.Errorf("agent %s gets %q, want %q", agent, got, want)
+	}
+}
+
+// newTrades returns a harness with the agents bill and bug. The second describes only its function.
+func newTrades(t *testing.T) *harness {
+	h := newHarness(t)
+	h.embedWith(embedWords)
+	h.queue("desk", nil)
+	h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10, Texts: []string{"bill"}}))
+	h.must(h.s.RegisterAgent(background, "bug", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10,
+		Functions: []api.Function{{Name: "fix", Description: "bug"}}}))
+	return h
+}
+
+func TestModelChanges(t *testing.T) {
+	f := func(registerAgain bool) {
+		t.Helper()
+		h := newTrades(t)
+		defer h.close()
+		waiting := h.accepted("desk", api.NewTask{Text: "old bill"})
+		h.accepted("desk", api.NewTask{Text: "old bug"})
+		h.accepted("desk", api.NewTask{Text: "late bill", DelayMS: 5000})
+		h.restartWith(embedOtherwise)
+		if registerAgain {
+			h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10, Texts: []string{"bill"}}))
+		}
+		h.accepted("desk", api.NewTask{Text: "new bug"})
+		for range 2 { // the next leader finds the same
+			h.expectTexts("bill")
+			h.expectTexts("bug")
+			if task, err := h.s.Task(waiting); err != nil || !strings.Contains(task.WaitingReason, "embedding the texts again") {
+				t.Errorf("the task waits because %q: %v", task.WaitingReason, err)
+			}
+			h.restartWith(embedOtherwise)
+		}
+		h.refreshAll()
+		h.expectTexts("bill", "old bill")
+		h.expectTexts("bug", "old bug", "new bug")
+		h.pass(5000)
+		h.expectTexts("bug")
+		h.refreshAll()
+		h.expectTexts("bill", "late bill")
+	}
+	f(false)
+	f(true)
+}
+
+func TestSameModelEmbedsNothingAgain(t *testing.T) {
+	h := newTrades(t)
+	defer h.close()
+	h.accepted("desk", api.NewTask{Text: "old bill"})
+	h.restartWith(func(context.Context, []string, int, bool) ([][]float32, error) { return nil, errors.New("down") })
+	h.expectTexts("bill", "old bill")
+	h.accepted("desk", api.NewTask{Vector: slices.Repeat([]float32{1}, 128), AgentID: "bug"})
+	h.restartWith(embedWords)
+	h.accepted("desk", api.NewTask{Text: "new bill"})
+	h.expectTexts("bill", "new bill")
+}
+
+func TestNewModelFails(t *testing.T) {
+	h := newTrades(t)
+	defer h.close()
+	refused := h.accepted("desk", api.NewTask{Text: "bill in runes"})
+	h.accepted("desk", api.NewTask{Text: "old bill"})
+	down := false
+	h.restartWith(func(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error) {
+		switch {
+		case down:
+			return nil, errors.New("the endpoint is down")
+		case slices.Contains(texts, "bill in runes"), slices.ContainsFunc(texts, func(s string) bool { return strings.HasSuffix(s, "bug") }):
+			return nil, api.Errorf(api.KindUnprocessable, "unreadable")
+		}
+		return embedOtherwise(ctx, texts, size, queries)
+	})
+	h.accepted("desk", api.NewTask{Text: "new bill"})
+	h.pass(10_000)
+	stalled := func(want string) {
+		t.Helper()
+		h.refreshAll()
+		if q, err := h.s.Queue("desk"); err != nil || !strings.Contains(q.Stalled, want) {
+			t.Errorf("the queue is stalled by %q, want %q: %v", q.Stalled, want, err)
+		}
+	}
+	down = true
+	stalled("the endpoint is down")
+	down = false
+	stalled("refuses its text")
+	h.expectTexts("bug")
+	h.expectTexts("bill", "old bill", "new bill")
+	_, err := h.s.Reassign(background, refused, "bill")
+	h.must(err)
+	h.expectTexts("bill", "bill in runes")
+}
+
+func TestExamplesOutliveTheirModel(t *testing.T) {
+	h := newDesk(t, func(c *api.QueueConfig) { c.Routing.MinSimilarity = 0.7 })
+	defer h.close()
+	_, err := h.s.Reassign(background, h.accepted("desk", api.NewTask{Text: "falcon"}), "printer")
+	h.must(err)
+	h.expectTexts("printer", "falcon")
+	h.restartWith(embedOtherwise)
+	h.accepted("desk", api.NewTask{Text: "a trip"})
+	h.refreshAll()
+	for text, want := range map[string]string{"falcon": "printer", "please bug": "bug"} {
+		if d := h.route(text); d.AgentID != want {
+			t.Errorf("%q goes to %q, want %q", text, d.AgentID, want)
+		}
+	}
+}
