@@ -75,6 +75,9 @@ type Overload struct {
 	// Impatient clients send the next request immediately after a refusal. Other clients wait for
 	// as long as the refusal says.
 	Impatient bool
+	// Texts replaces the mix by overloadTextMix. The texts go to a second collection, whose name ends
+	// with "-texts".
+	Texts bool
 }
 
 // The kinds of requests.
@@ -83,16 +86,32 @@ const (
 	overloadExact
 	overloadPage
 	overloadWrite
+	overloadTextSearch
+	overloadTextWrite
 	overloadKinds
 )
 
-var overloadNames = [overloadKinds]string{"search", "exact search", "page", "upload"}
+var overloadNames = [overloadKinds]string{"search", "exact search", "page", "upload", "text search", "text upload"}
 
 // overloadMix is the order of the requests. It is repeated.
 var overloadMix = []int{
 	overloadSearch, overloadSearch, overloadExact, overloadSearch, overloadSearch,
 	overloadPage, overloadSearch, overloadSearch, overloadWrite, overloadSearch,
 }
+
+// overloadTextMix is the order of the requests that overload the encoder.
+var overloadTextMix = []int{overloadSearch, overloadTextSearch, overloadTextWrite}
+
+// mix returns the order of the requests.
+func (o *Overload) mix() []int {
+	if o.Texts {
+		return overloadTextMix
+	}
+	return overloadMix
+}
+
+// distinct returns the kinds of a mix in ascending order.
+func distinct(mix []int) []int { return slices.Compact(slices.Sorted(slices.Values(mix))) }
 
 // overloadTimes says how many times the clients of the peak an overload has.
 var overloadTimes = [...]int{4, 100}
@@ -123,8 +142,8 @@ type OverloadRound struct {
 type OverloadRow struct {
 	Clients int            `json:"clients"`
 	Goodput float64        `json:"goodput"`
-	CPU     float64        `json:"cpu"` // number of processors that the server has used, on average
-	Kinds   []OverloadKind `json:"kinds"`
+	CPU     float64        `json:"cpu"`   // number of processors that the server has used, on average
+	Kinds   []OverloadKind `json:"kinds"` // those that were sent; searches come first
 }
 
 // OverloadKind contains the results for one kind of request.
@@ -171,16 +190,19 @@ func (o *Overload) Run(ctx context.Context, progress func(step string)) (Overloa
 		return report, err
 	}
 	load, err := o.prepare()
+	if err == nil && o.Texts {
+		err = load.prepareTexts(ctx)
+	}
 	if err != nil {
 		return report, err
 	}
-	for kind := range overloadKinds {
+	for _, kind := range distinct(o.mix()) {
 		progress("idle server: " + overloadNames[kind])
 		alone, err := load.measure(ctx, 1, []int{kind})
 		if err != nil {
 			return report, err
 		}
-		k := alone.Kinds[kind]
+		k := alone.Kinds[0]
 		if k.Good == 0 {
 			return report, fmt.Errorf("no %s succeeded on an idle server: %w", overloadNames[kind], load.failure())
 		}
@@ -190,7 +212,7 @@ func (o *Overload) Run(ctx context.Context, progress func(step string)) (Overloa
 	}
 	for clients := max(1, o.PeakClients); clients <= cmp.Or(o.PeakClients, overloadClientsMax); clients *= 2 {
 		progress(fmt.Sprintf("%d clients for %v", clients, o.Duration))
-		row, err := load.measure(ctx, clients, overloadMix)
+		row, err := load.measure(ctx, clients, o.mix())
 		if err != nil {
 			return report, err
 		}
@@ -215,11 +237,11 @@ func (r *overloadRun) round(ctx context.Context, peak int) (round OverloadRound,
 		return round, err
 	}
 	round.Idle = idle.Kinds[overloadSearch]
-	if round.Peak, err = r.measure(ctx, peak, overloadMix); err != nil {
+	if round.Peak, err = r.measure(ctx, peak, r.mix()); err != nil {
 		return round, err
 	}
 	for i, times := range overloadTimes {
-		if round.Overloads[i], err = r.measure(ctx, times*peak, overloadMix); err != nil {
+		if round.Overloads[i], err = r.measure(ctx, times*peak, r.mix()); err != nil {
 			return round, err
 		}
 	}
@@ -277,12 +299,6 @@ func (o *Overload) prepare() (*overloadRun, error) {
 		return nil, err
 	}
 	r := &overloadRun{Overload: o, server: u}
-	timeout := "timeout=" + strconv.Itoa(int(o.Deadline.Seconds()))
-	add := func(kind int, method, path string, body []byte) error {
-		request, err := encodePointRequest(method, o.URL, o.Collection, path, o.APIKey, body)
-		r.requests[kind] = append(r.requests[kind], request)
-		return err
-	}
 	points := dataset.NewClustered(1, o.Points, o.Dim)
 	for i := range overloadBodies {
 		upload := []byte(`{"points":[`)
@@ -309,15 +325,32 @@ func (o *Overload) prepare() (*overloadRun, error) {
 		}
 		scroll := fmt.Appendf(nil, `{"limit":%d,"offset":%d,"with_vector":true}`, overloadScroll,
 			rand.IntN(o.Points-overloadScroll))
-		err = errors.Join(add(overloadSearch, http.MethodPost, "/query?"+timeout, search),
-			add(overloadExact, http.MethodPost, "/query?"+timeout, exact),
-			add(overloadPage, http.MethodPost, "/scroll?"+timeout, scroll),
-			add(overloadWrite, http.MethodPut, "?wait=true&"+timeout, append(upload, `]}`...)))
+		err = errors.Join(r.add(overloadSearch, http.MethodPost, o.Collection, "/query?", search),
+			r.add(overloadExact, http.MethodPost, o.Collection, "/query?", exact),
+			r.add(overloadPage, http.MethodPost, o.Collection, "/scroll?", scroll),
+			r.add(overloadWrite, http.MethodPut, o.Collection, "?wait=true&", append(upload, `]}`...)))
 		if err != nil {
 			return nil, err
 		}
 	}
 	return r, nil
+}
+
+// add encodes a request for the points of a collection. It appends the timeout to the path.
+func (r *overloadRun) add(kind int, method, collection, path string, body []byte) error {
+	path += "timeout=" + strconv.Itoa(int(r.Deadline.Seconds()))
+	request, err := encodePointRequest(method, r.URL, collection, path, r.APIKey, body)
+	r.requests[kind] = append(r.requests[kind], request)
+	return err
+}
+
+// request returns a random request of a kind.
+func (r *overloadRun) request(kind int) []byte {
+	request := r.requests[kind][rand.IntN(overloadBodies)]
+	if kind == overloadTextSearch || kind == overloadTextWrite {
+		return withNewTexts(request)
+	}
+	return request
 }
 
 // overloadTally contains the counts for one kind of request. All clients share it, because hundreds
@@ -355,8 +388,8 @@ func (r *overloadRun) measure(ctx context.Context, clients int, kinds []int) (Ov
 	// measurement of the recall. That is not the cost of the last load.
 	after -= measured - measuring
 	row.CPU = (after - before) / r.seconds
-	for kind := range row.Kinds {
-		row.Goodput += float64(row.Kinds[kind].Good) * r.cost[kind] / (after - before)
+	for i, kind := range distinct(kinds) {
+		row.Goodput += float64(row.Kinds[i].Good) * r.cost[kind] / (after - before)
 	}
 	return row, nil
 }
@@ -407,7 +440,7 @@ func (r *overloadRun) run(ctx context.Context, clients int, kinds []int) (Overlo
 			SleepUntil(ctx, begin.Add(r.Duration*time.Duration(i)/time.Duration(overloadStart*clients)))
 			for n := i; n == i || time.Now().Before(end) && ctx.Err() == nil; n++ { // at least once
 				kind := kinds[n%len(kinds)]
-				c.send(ctx, &all[kind], r.requests[kind][rand.IntN(overloadBodies)])
+				c.send(ctx, &all[kind], r.request(kind))
 			}
 		})
 	}
@@ -417,7 +450,7 @@ func (r *overloadRun) run(ctx context.Context, clients int, kinds []int) (Overlo
 	}
 	r.seconds = time.Since(begin).Seconds()
 	row := OverloadRow{Clients: clients}
-	for kind := range all {
+	for _, kind := range distinct(kinds) {
 		t := &all[kind]
 		n := t.histogram.TotalCount()
 		row.Kinds = append(row.Kinds,

@@ -1,23 +1,37 @@
 package bench
 
 import (
+	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 )
 
 // fixedServer reports a cost of one millisecond for every response. It refuses every tenth upload.
-type fixedServer struct{ responses, uploads atomic.Int64 }
+type fixedServer struct {
+	responses, uploads atomic.Int64
+	texts              sync.Map // the bodies that had texts
+}
 
 func (s *fixedServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.URL.Path == "/metrics":
 		fmt.Fprintf(w, "# TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total %g\n",
 			float64(s.responses.Load())/1000)
+	case r.URL.Path == "/models":
+		fmt.Fprint(w, `{"result":{"models":[{"name":"m","kind":"dense","size":2,"default":true}]}}`)
+	case strings.HasPrefix(r.URL.Path, "/collections/c-texts/points"):
+		body, _ := io.ReadAll(r.Body)
+		if _, repeated := s.texts.LoadOrStore(string(body), true); repeated || !json.Valid(body) {
+			w.WriteHeader(http.StatusBadRequest)
+		}
+		s.responses.Add(1)
 	case r.Method == http.MethodGet:
 		fmt.Fprintf(w, `{"result":{"status":"green","points_count":%d,"config":{"params":{"vectors":{"size":2,"distance":"Cosine"}}}}}`, OverloadPointsMin)
 	case r.Method == http.MethodPut && s.uploads.Add(1)%10 == 0:
@@ -105,5 +119,21 @@ func TestOverloadWithGivenPeak(t *testing.T) {
 	}
 	if len(report.Loads) != 1 || report.Rounds[0].Peak.Clients != 3 || report.Rounds[0].Overloads[1].Clients != 300 {
 		t.Errorf("report %+v", report)
+	}
+}
+
+func TestOverloadNeverRepeatsTexts(t *testing.T) {
+	server := httptest.NewServer(new(fixedServer))
+	defer server.Close()
+	o := overloadOf(t, server.URL)
+	o.Texts, o.PeakClients, o.Rounds = true, 3, 1
+	report, err := o.Run(t.Context(), func(string) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, name := range []string{"search", "text search", "text upload"} {
+		if k := report.Rounds[0].Overloads[1].Kinds[i]; k.Name != name || k.Good == 0 || k.Failed > 0 {
+			t.Errorf("%s: %+v", name, k)
+		}
 	}
 }

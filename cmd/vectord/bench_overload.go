@@ -20,6 +20,7 @@ type benchOverloadCmd struct {
 	PeakClients int           `help:"Clients of the peak, which the overloads multiply; 0: find the peak."`
 	Deadline    time.Duration `help:"Time after which clients cancel a request." default:"5s"`
 	Impatient   bool          `help:"Clients retry a refused request at once instead of waiting as told."`
+	Texts       bool          `help:"Overload the sentence encoder with searches and uploads of texts."`
 	JSON        bool          `help:"Print one line of JSON instead of a table." name:"json"`
 }
 
@@ -33,6 +34,9 @@ Seven of ten requests are cheap searches; the others are an exact search, a page
 vectors and an upload of 100 points. The benchmark first sends each kind alone, and then all of them
 from 1 to 32 clients, to find the peak of the goodput. Each of the following rounds measures the idle
 server, the peak, and 4 and 100 times its clients. Only responses within the deadline count.
+
+With --texts, each client sends a cheap search, a search by text and an upload of 8 passages of 200
+words in turn. The texts are always new, and go to a second collection with the server's default model.
 
 Goodput is the processor time that the same responses would cost an idle server, per second of processor
 time that the server got. It does not depend on which requests the server prefers, and hardly on other
@@ -54,7 +58,8 @@ func (c *benchOverloadCmd) Run(s *session) error {
 		return err
 	}
 	b := bench.Overload{URL: c.URL, APIKey: key, Collection: c.Collection, Points: c.Points, Dim: c.Dim,
-		Duration: c.Duration, Rounds: c.Rounds, Deadline: c.Deadline, PeakClients: c.PeakClients, Impatient: c.Impatient}
+		Duration: c.Duration, Rounds: c.Rounds, Deadline: c.Deadline, PeakClients: c.PeakClients, Impatient: c.Impatient,
+		Texts: c.Texts}
 	if b.Client, err = c.Client(overloadAttempts); err != nil {
 		return err
 	}
