@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -39,13 +40,13 @@ func TestProgramOfAnotherModule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The module starts with our requirements. To find them itself, the go command would load
-	// modules that this test does not need, and that may not be in the cache.
-	goMod := strings.Replace(readFile(t, "go.mod"), "module "+module, "module example.com/hello", 1)
+	// In a workspace, the compiler reuses our packages from its cache. With a replace directive they
+	// would get a version, and so be compiled again.
+	version := regexp.MustCompile(`(?m)^go .*\n`).FindString(readFile(t, "go.mod"))
 	dir := t.TempDir()
 	for name, content := range map[string]string{
-		"go.mod":  goMod + "\nrequire " + module + " v0.0.0\n",
-		"go.sum":  readFile(t, "go.sum"),
+		"go.mod":  "module example.com/hello\n" + version,
+		"go.work": version + "use .\nuse " + strconv.Quote(root) + "\n",
 		"main.go": guideBlocks(t, "go")[0],
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
@@ -56,14 +57,13 @@ func TestProgramOfAnotherModule(t *testing.T) {
 		t.Helper()
 		command := exec.CommandContext(t.Context(), name, args...)
 		command.Dir = dir
-		command.Env = append(command.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=mod", "GOPROXY=off", "GOWORK=off")
+		command.Env = append(command.Environ(), "GOPROXY=off", "GOWORK="+filepath.Join(dir, "go.work"))
 		output, err := command.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", command, err, output)
 		}
 		return string(output)
 	}
-	run("go", "mod", "edit", "-replace", module+"="+root)
 	run("go", "build", "-buildvcs=false", "-ldflags=-w", "-o", "hello")
 	for range 2 { // the second run finds the data of the first
 		if got, want := run(filepath.Join(dir, "hello")), guideBlocks(t, "console")[0]; got != want {

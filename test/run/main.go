@@ -266,7 +266,11 @@ func (p part) try(ctx context.Context, r *report) error {
 	}
 	readErr := p.read(p, io.TeeReader(stdout, log), r)
 	_, drainErr := io.Copy(log, stdout) // the rest, if read has failed
-	if err := cmd.Wait(); err != nil {
+	err = cmd.Wait()
+	if state := cmd.ProcessState; state != nil {
+		r.used(p.name, state.UserTime()+state.SystemTime())
+	}
+	if err != nil {
 		return fmt.Errorf("%w\n%s", err, tail(p.file("log")))
 	}
 	return errors.Join(readErr, drainErr)

@@ -85,6 +85,11 @@ func (r *report) took(part string, d time.Duration) {
 	r.row(part).took += d
 }
 
+// used prints the processor time of a part, with that of the processes for which it has waited.
+func (r *report) used(part string, cpu time.Duration) {
+	r.say("%s has used %.0f s of processor time", part, cpu.Seconds())
+}
+
 // say prints a line about the progress.
 func (r *report) say(format string, args ...any) {
 	r.mu.Lock()
