@@ -16,12 +16,13 @@ import (
 
 // This file keeps the vectors of two embedding models from meeting in a queue.
 //
-// For each size of vectors, a reserved state says which model embeds texts, and since when. A leader
-// writes it before it uses the first vector of another model. Vectors of earlier texts are then
-// outdated. The leader embeds these texts again, and grants no task by an outdated vector meanwhile.
-// It keeps the results in memory only, like its classifiers, so the rows never change.
+// For each size of vectors, a reserved state says which model embeds texts, and since when. A
+// leader writes it before it uses the first vector of another model. Vectors of earlier texts are
+// then outdated. The leader embeds these texts again, and grants no task by an outdated vector
+// meanwhile. It keeps the results in memory only, like its classifiers, so the rows never change.
 //
-// A leader that embeds no text never calls its model, so stored tasks flow while an endpoint is down.
+// A leader that embeds no text never calls its model, so stored tasks flow while an endpoint is
+// down.
 
 const (
 	// textModelKey, followed by a size, is the key of the reserved state with a textModel.
@@ -39,7 +40,8 @@ type textModel struct {
 	Floor       float64              `json:"floor"` // see affinity.Floor
 }
 
-// outdates reports whether the vector of a task's text may come from an earlier model. m may be nil.
+// outdates reports whether the vector of a task's text may come from an earlier model. m may be
+// nil.
 func (m *textModel) outdates(id api.TaskID, text string) bool {
 	if m == nil || text == "" {
 		return false
@@ -190,7 +192,7 @@ func (d *dispatcher) agentsOutdated(size int) bool {
 	return o != nil && len(o.agents) > 0
 }
 
-// awaitsModel reports whether a task must wait until its text, or those of agents, are embedded
+// awaitsModel reports whether a task must wait until its text and the agents are embedded
 // again.
 func (d *dispatcher) awaitsModel(t *task) bool {
 	return t.byVector() && (t.outdated || d.agentsOutdated(len(t.new.Vector)))
@@ -318,7 +320,8 @@ func (d *dispatcher) refreshAgents(ctx context.Context, size int, o *outdated) (
 	return nil
 }
 
-// refreshTasks embeds the texts of the first outdated tasks. It releases the state's lock meanwhile.
+// refreshTasks embeds the texts of the first outdated tasks. It releases the state's lock
+// meanwhile.
 func (d *dispatcher) refreshTasks(ctx context.Context, size int, o *outdated) error {
 	n := min(len(o.tasks), refreshBatch)
 	var tasks []*task

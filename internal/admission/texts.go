@@ -62,7 +62,7 @@ type (
 	placeKey struct{}
 )
 
-// AsQuery returns a context whose texts go before those of writes, unless they are long.
+// AsQuery returns a context whose texts go before waiting writes, unless they are long.
 func AsQuery(ctx context.Context) context.Context { return context.WithValue(ctx, queryKey{}, true) }
 
 // KeepPlace returns a context for a request that calls encoders several times. All its jobs wait

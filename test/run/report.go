@@ -85,7 +85,7 @@ func (r *report) took(part string, d time.Duration) {
 	r.row(part).took += d
 }
 
-// used prints the processor time of a part, with that of the processes for which it has waited.
+// used prints the processor time of a part, including the child processes that it has awaited.
 func (r *report) used(part string, cpu time.Duration) {
 	r.say("%s has used %.0f s of processor time", part, cpu.Seconds())
 }
