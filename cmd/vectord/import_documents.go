@@ -41,7 +41,7 @@ prints the names of the documents, and of those that --prune would delete.`
 type documentFlags struct {
 	Prefix string `help:"Documents: begin their names with this instead of the folder's name, or before the name of a file or table of texts." placeholder:"NAME"`
 	Prune  bool   `help:"Documents: delete those of the folder or table of texts whose files or rows are gone or are now skipped."`
-	All    bool   `help:"Documents: also read hidden files, and those that .gitignore names."`
+	All    bool   `help:"Documents: also read hidden files, and those that Git ignores."`
 }
 
 // readsDocuments reports whether the arguments are documents, rather than files with points.
@@ -94,6 +94,9 @@ func (c *importCmd) importDocuments(s *session) error {
 		stored: map[api.DocumentStatus]int{}}
 	documents := im.sortOut(files)
 	if len(documents) == 0 { // not even with --prune: the folder may be a drive that is not mounted
+		if slices.ContainsFunc(files, func(f folder.File) bool { return f.Skip == folder.Ignored }) {
+			return errors.New("found no documents; --all also reads ignored and hidden files")
+		}
 		return errors.New("found no documents; to import tables or vectors, name their files")
 	}
 	if c.DryRun {
@@ -143,7 +146,7 @@ func (c *importCmd) listDocuments() (files []folder.File, prefixes []string, err
 			files, prefixes = append(files, folder.List(arg, prefix, c.All)...), append(prefixes, prefix+"/")
 			continue
 		}
-		f := folder.Examine(arg, path.Join(c.Prefix, filepath.Base(absolute)))
+		f := folder.Single(arg, path.Join(c.Prefix, filepath.Base(absolute)), c.All)
 		switch {
 		case errors.Is(f.Err, os.ErrNotExist):
 			return nil, nil, f.Err
@@ -337,7 +340,7 @@ func (im *documentImport) prune(prefixes []string, source string, remove bool, p
 		gone = append(gone, slices.DeleteFunc(names, present)...)
 	}
 	if len(gone) > 0 && !remove {
-		fmt.Fprintf(im.Stdout, "kept %s without a %s, such as %s; --prune deletes them\n", counted(len(gone), "document"),
+		fmt.Fprintf(im.Stdout, "kept %s of deleted or skipped %ss, such as %s; --prune deletes them\n", counted(len(gone), "document"),
 			source, printable(gone[0]))
 		return nil
 	}

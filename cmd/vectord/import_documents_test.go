@@ -77,7 +77,7 @@ func TestImportDocuments(t *testing.T) {
 	write("book/long.md", strings.Repeat("\n", 500_000)+"The server refuses so many lines.")
 	must(os.Remove(at("book/lunch.html")))
 	load(exitError, "bikes.txt: is not in UTF-8.*long.md: .*2 files could not be imported.*1 changed, 0 unchanged; embedded 1 of 2.*"+
-		"kept 1 document without a file, such as book/lunch.html", at("book"))
+		"kept 1 document of deleted or skipped files, such as book/lunch.html", at("book"))
 	load(exitOK, "rules.md\nwould delete book/lunch.html\n$", at("book"), "--prune", "--dry-run")
 	load(exitOK, "rules.md\n$", at("book"), "--prune", "--dry-run", "--collection", "absent")
 	load(exitError, " 1 unchanged; embedded 0 [^\n]*\ndeleted book/lunch.html\n$", at("book"), "--prune")
@@ -92,6 +92,21 @@ func TestImportDocuments(t *testing.T) {
 	if got, want := strings.Join(names, " "), "book/bikes.txt book/shop/rules.md book2/bikes.txt more/bikes.txt"; got != want {
 		t.Errorf("documents: %s (%v), want %s", got, err, want)
 	}
+
+	// Git's rules also hold for named files and folders, and for documents of an earlier import.
+	write("repo/app/main.txt", "Hello.")
+	write("repo/app/secret.txt", "The password is swordfish.")
+	load(exitOK, "2 new", at("repo/app"))
+	write("repo/.git/HEAD", "ref: refs/heads/main\n")
+	write("repo/.gitignore", "secret.txt")
+	load(exitOK, `^skipped 1 ignored: \S+secret.txt\nmain.txt\n$`, at("repo/app/main.txt"), at("repo/app/secret.txt"), "--dry-run")
+	load(exitOK, "kept 1 document of deleted or skipped files, such as app/secret.txt; --prune", at("repo/app"))
+	load(exitOK, "deleted app/secret.txt", at("repo/app"), "--prune")
+	write("repo/.gitignore", "app/")
+	load(exitError, "skipped 1 ignored: .*--all also reads", at("repo/app"))
+	load(exitOK, "^secret.txt\n$", at("repo/app/secret.txt"), "--all", "--dry-run")
+	_, err = server.DeleteDocuments(t.Context(), "c", []string{"app/main.txt"})
+	must(err)
 
 	f(exitOK, "\n[0-9a-f-]+\n$", "memories", "add", "notes", "likes trains", "--user", "ada", "--pinned")
 	f(exitOK, "has no documents.*memories search", "search", "notes", "trains")

@@ -217,7 +217,7 @@ func TestImportOfTexts(test *testing.T) {
 	again(exitUsage, "--text takes one column", "--text", "id", "--text", "text")
 	again(exitOK, "nothing was written\nwould delete faq.csv#7\n", "--prune", "--dry-run")
 	again(exitOK, "1 row replaced an earlier row with the same id\n"+
-		"kept 1 document without a row, such as faq.csv#7; --prune deletes them\n2 documents in")
+		"kept 1 document of deleted or skipped rows, such as faq.csv#7; --prune deletes them\n2 documents in")
 	again(exitOK, "deleted faq.csv#7\n1 document in", "--prune")
 	t.file("faq.csv", "id,text\n8,\n")
 	again(exitError, "all rows are bad", "--text", "text", "--prune", "--skip-bad-rows", filepath.Join(t.dir, "3"))

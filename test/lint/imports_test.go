@@ -27,6 +27,7 @@ var owners = map[string][]string{
 	"github.com/alecthomas/kong":        {"cmd/vectord", "bench/lab"},
 	"github.com/apache/arrow-go":        {"bench/dataset"},
 	"github.com/blevesearch":            {"internal/text"},
+	"github.com/git-pkgs/gitignore":     {"cmd/vectord/internal/folder"},
 	"github.com/klippa-app/go-pdfium":   {"cmd/vectord/internal/folder"},
 	"github.com/tetratelabs/wazero":     {"cmd/vectord/internal/folder"},
 	"github.com/boltdb/bolt":            {"replication"},

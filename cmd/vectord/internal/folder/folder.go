@@ -51,9 +51,32 @@ var toolFolders = []string{"node_modules", "__pycache__", "site-packages"}
 // ignored files, but never into .git. It follows no links except root, because a link can lead to
 // files that the user did not mean to share.
 func List(root, prefix string, all bool) []File {
-	w := walker{all: all}
-	w.walk(File{Path: root, Name: prefix}, nil)
+	w, dir := walker{all: all}, File{Path: root, Name: prefix}
+	var rules ignoreRules
+	if !all {
+		if rules, dir.Err = rulesIn(root); rules.ignoreFolder() {
+			dir.Skip = Ignored
+		}
+	}
+	w.walk(dir, rules)
 	return w.files
+}
+
+// Single is like Examine, but also skips a file that Git ignores, unless all is set. A user who
+// writes docs/* has not chosen each file.
+func Single(file, name string, all bool) File {
+	f := Examine(file, name)
+	if all || f.Skip != "" || f.Err != nil {
+		return f
+	}
+	var rules ignoreRules
+	if file, f.Err = realPath(file); f.Err == nil {
+		rules, f.Err = rulesIn(filepath.Dir(file))
+	}
+	if rules.ignore(filepath.Base(file), false) {
+		f.Skip = Ignored
+	}
+	return f
 }
 
 type walker struct {
@@ -61,14 +84,13 @@ type walker struct {
 	files []File
 }
 
-// walk adds the files below dir. rules come from the folders above it.
+// walk adds the files below dir, or dir itself if it is skipped or has an error.
 func (w *walker) walk(dir File, rules ignoreRules) {
-	entries, err := os.ReadDir(dir.Path)
-	if err == nil && !w.all {
-		rules, err = rules.extended(dir)
+	var entries []fs.DirEntry
+	if dir.Err == nil && dir.Skip == "" {
+		entries, dir.Err = os.ReadDir(dir.Path)
 	}
-	if err != nil {
-		dir.Err = err
+	if dir.Err != nil || dir.Skip != "" {
 		w.files = append(w.files, dir)
 		return
 	}
@@ -78,10 +100,14 @@ func (w *walker) walk(dir File, rules ignoreRules) {
 		switch {
 		case name == ".git" || !w.all && strings.HasPrefix(name, "."):
 			f.Skip = Hidden
-		case !w.all && (slices.Contains(toolFolders, name) || rules.ignore(f.Name, entry.IsDir())):
+		case !w.all && (slices.Contains(toolFolders, name) || rules.ignore(name, entry.IsDir())):
 			f.Skip = Ignored
 		case entry.IsDir():
-			w.walk(f, rules)
+			inner := rules
+			if !w.all {
+				inner, f.Err = rules.enter(name)
+			}
+			w.walk(f, inner)
 			continue
 		case !entry.Type().IsRegular():
 			f.Skip = Special
@@ -130,7 +156,7 @@ func isPDF(file string) bool { return strings.EqualFold(filepath.Ext(file), ".pd
 
 // Cause returns err without the path of a file, for messages that begin with that path.
 func Cause(err error) error {
-	if e, ok := errors.AsType[*fs.PathError](err); ok && filepath.Base(e.Path) != ignoreFile {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return e.Err
 	}
 	return err

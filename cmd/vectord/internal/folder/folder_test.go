@@ -75,6 +75,9 @@ func TestIgnore(t *testing.T) {
 	f("#a", "#a", false)
 	f(`\#a`, "#a", true)
 	f("[", "a", false)
+	f("a[[:digit:]]", "a1", true)
+	f(`a\ `, "a ", true)
+	f("a/***/b", "a/c/d/b", true)
 }
 
 func TestTextsAndPDFs(t *testing.T) {

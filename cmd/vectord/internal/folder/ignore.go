@@ -1,69 +1,183 @@
 package folder
 
 import (
-	"errors"
-	"io/fs"
+	"cmp"
+	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
-	"github.com/bmatcuk/doublestar/v4"
+	"github.com/git-pkgs/gitignore"
 )
 
-const ignoreFile = ".gitignore"
+// gitFileBytesMax limits each file with patterns or settings.
+const gitFileBytesMax = 16 << 20
 
-// ignoreRules are the lines of the .gitignore files of a folder and of those above it, the
-// outermost first.
-type ignoreRules []ignoreRule
-
-type ignoreRule struct {
-	below       string // name of the folder with the file, and a slash
-	pattern     string // in doublestar's syntax, relative to that folder
-	negated     bool
-	foldersOnly bool
+// ignoreRules are Git's patterns for one repository, or for a folder outside of any.
+type ignoreRules struct {
+	matcher    *gitignore.Matcher // collects the patterns of all folders that were entered
+	ignoreCase bool
+	top        string // of the repository; an absolute path without links
+	below      string // path of the current folder below top, with a final slash, or ""
 }
 
-// literalBraces escapes the braces, which mean alternatives to doublestar but not to Git.
-var literalBraces = strings.NewReplacer(`\{`, `\{`, `\}`, `\}`, "{", `\{`, "}", `\}`)
-
-// extended returns r followed by the rules of dir.
-func (r ignoreRules) extended(dir File) (ignoreRules, error) {
-	text, err := os.ReadFile(filepath.Join(dir.Path, ignoreFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return r, nil
-	}
+// rulesIn returns the rules for the files in dir, including those from the folders above it. Like
+// Git, it looks at the place to which links lead.
+func rulesIn(dir string) (ignoreRules, error) {
+	dir, err := realPath(dir)
 	if err != nil {
-		return nil, err
+		return ignoreRules{}, err
 	}
-	r = slices.Clone(r)
-	for line := range strings.Lines(strings.TrimPrefix(string(text), "\ufeff")) {
-		if line = strings.TrimRight(line, " \r\n"); line == "" || line[0] == '#' {
-			continue
+	top := topOf(dir)
+	rules, err := newRules(top)
+	for name := range strings.FieldsFuncSeq(dir[len(top):], func(r rune) bool { return r == filepath.Separator }) {
+		if err != nil {
+			break
 		}
-		rule := ignoreRule{below: dir.Name + "/"}
-		line, rule.negated = strings.CutPrefix(line, "!")
-		line, rule.foldersOnly = strings.CutSuffix(line, "/")
-		if !strings.Contains(line, "/") {
-			line = "**/" + line
-		}
-		if strings.HasSuffix(line, "/**") {
-			line += "/*" // Git means the contents, but doublestar would also match the folder
-		}
-		rule.pattern = literalBraces.Replace(strings.TrimPrefix(line, "/"))
-		r = append(r, rule)
+		rules, err = rules.enter(name)
 	}
-	return r, nil
+	return rules, err
 }
 
-// ignore reports whether Git would ignore a file or folder. The last matching rule decides, and a
-// malformed pattern matches nothing.
-func (r ignoreRules) ignore(name string, isFolder bool) bool {
-	for _, rule := range slices.Backward(r) {
-		matches, _ := doublestar.Match(rule.pattern, strings.TrimPrefix(name, rule.below))
-		if matches && (isFolder || !rule.foldersOnly) {
-			return !rule.negated
+func realPath(file string) (string, error) {
+	if !filepath.IsAbs(file) {
+		// filepath.Abs would cancel a ".." against a link in the name of the current directory.
+		current, err := os.Getwd()
+		if err != nil {
+			return "", err
+		}
+		file = current + string(filepath.Separator) + file
+	}
+	return filepath.EvalSymlinks(file)
+}
+
+// topOf returns the top folder of the repository that contains dir, or else dir. A damaged
+// repository counts if no intact one is around it: a worktree may be mounted without its origin.
+func topOf(dir string) string {
+	top := dir
+	for {
+		if isRepository(dir) {
+			return dir
+		}
+		if gitDirOf(dir) != "" {
+			top = dir
+		}
+		if dir == filepath.Dir(dir) {
+			return top
+		}
+		dir = filepath.Dir(dir)
+	}
+}
+
+func isRepository(dir string) bool {
+	gitDir := gitDirOf(dir)
+	if gitDir == "" {
+		return false
+	}
+	_, err := os.Lstat(filepath.Join(gitDir, "HEAD"))
+	return err == nil
+}
+
+// gitDirOf returns the folder with Git's own files, or "" if dir has no .git. In a worktree or a
+// submodule, .git is a file that names this folder.
+func gitDirOf(dir string) string {
+	dotGit := filepath.Join(dir, ".git")
+	if _, err := os.Lstat(dotGit); err != nil {
+		return ""
+	}
+	text, _ := readGitFile(dotGit) // an unreadable file counts as a damaged repository
+	if target, ok := strings.CutPrefix(text, "gitdir: "); ok {
+		return resolve(dir, strings.TrimRight(target, "\r\n"))
+	}
+	return dotGit
+}
+
+// newRules returns the rules for the files in the top folder of a repository.
+func newRules(top string) (ignoreRules, error) {
+	r := ignoreRules{matcher: gitignore.New(""), top: top}
+	if gitDir := gitDirOf(top); gitDir != "" {
+		shared, err := readGitFile(filepath.Join(gitDir, "commondir")) // only a worktree has this file
+		if err != nil {
+			return r, err
+		}
+		commonDir := resolve(gitDir, strings.TrimRight(shared, "\r\n"))
+		config, err := readGitConfig(gitDir, commonDir)
+		if err != nil {
+			return r, err
+		}
+		r.ignoreCase = config.ignoreCase
+		// Later patterns override earlier ones.
+		err = cmp.Or(r.add(resolve(top, config.excludesFile)), r.add(filepath.Join(commonDir, "info", "exclude")))
+		if err != nil {
+			return r, err
 		}
 	}
-	return false
+	return r, r.add(filepath.Join(top, ".gitignore"))
+}
+
+// enter returns the rules for the files in a subfolder of the current folder. An inner repository
+// has only its own rules.
+func (r ignoreRules) enter(name string) (ignoreRules, error) {
+	r.below += name + "/"
+	dir := filepath.Join(r.top, r.below)
+	if isRepository(dir) {
+		return newRules(dir)
+	}
+	return r, r.add(filepath.Join(dir, ".gitignore"))
+}
+
+// add reads the patterns in a file, and applies them below the current folder.
+func (r ignoreRules) add(file string) error {
+	text, err := readGitFile(file)
+	r.matcher.AddPatterns([]byte(r.fold(text)), r.fold(strings.TrimSuffix(r.below, "/")))
+	return err
+}
+
+// ignore reports whether Git ignores an entry of the current folder.
+func (r ignoreRules) ignore(name string, isFolder bool) bool {
+	return r.matcher != nil && r.matcher.MatchPath(r.fold(r.below+name), isFolder)
+}
+
+// ignoreFolder reports whether Git ignores the current folder as a whole.
+func (r ignoreRules) ignoreFolder() bool {
+	return r.below != "" && r.matcher.Match(r.fold(r.below))
+}
+
+// fold returns s in lower case if the case does not matter. Git folds only ASCII letters.
+func (r ignoreRules) fold(s string) string {
+	if !r.ignoreCase {
+		return s
+	}
+	b := []byte(s)
+	for i, c := range b {
+		if 'A' <= c && c <= 'Z' {
+			b[i] += 'a' - 'A'
+		}
+	}
+	return string(b)
+}
+
+// resolve returns the path of file, which may be relative to dir.
+func resolve(dir, file string) string {
+	if filepath.IsAbs(file) {
+		return file
+	}
+	return filepath.Join(dir, file)
+}
+
+// readGitFile returns the text of a file, or "" if there is no such regular file. An unreadable
+// file is an error, because it might have protected a secret.
+func readGitFile(file string) (string, error) {
+	info, err := os.Stat(file)
+	if err != nil || !info.Mode().IsRegular() {
+		return "", nil //nolint:nilerr // all of these files are optional
+	}
+	if info.Size() > gitFileBytesMax {
+		return "", fmt.Errorf("read %s: it has %d bytes, at most %d are accepted", file, info.Size(), gitFileBytesMax)
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return "", fmt.Errorf("read %s: %w", file, Cause(err))
+	}
+	return string(text), nil
 }

@@ -1,0 +1,130 @@
+package folder
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/git-pkgs/gitignore"
+)
+
+// includesMax limits the files of settings that are read, because they can include each other.
+const includesMax = 100
+
+// gitConfig has the settings of a repository that decide which files Git ignores. We read them
+// without starting git, so that an import skips the same files where git is not installed.
+type gitConfig struct {
+	excludesFile string
+	ignoreCase   bool
+
+	gitDir, home string
+	filesRead    int
+}
+
+// readGitConfig reads the settings of the system, the user and the repository, in this order.
+func readGitConfig(gitDir, commonDir string) (*gitConfig, error) {
+	home := cmp.Or(os.Getenv("HOME"), os.DevNull) // no file is below the null device
+	user := filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(home, ".config")), "git")
+	c := &gitConfig{excludesFile: filepath.Join(user, "ignore"), gitDir: gitDir, home: home}
+
+	var files []string
+	if !isTrue(os.Getenv("GIT_CONFIG_NOSYSTEM")) {
+		files = append(files, cmp.Or(os.Getenv("GIT_CONFIG_SYSTEM"), "/etc/gitconfig"))
+	}
+	if global, ok := os.LookupEnv("GIT_CONFIG_GLOBAL"); ok {
+		files = append(files, global)
+	} else {
+		files = append(files, filepath.Join(user, "config"), filepath.Join(home, ".gitconfig"))
+	}
+	for _, file := range append(files, filepath.Join(commonDir, "config"), filepath.Join(gitDir, "config.worktree")) {
+		if err := c.read(file); err != nil {
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// configItem matches a comment, the header of a section, or a key with its optional value. A
+// backslash continues a value on the next line.
+var configItem = regexp.MustCompile(`[#;].*` +
+	`|\[([\w.-]+)(?:\s+"((?:[^"\\\n]|\\.)*)")?\]` +
+	`|([\w-]+)[ \t]*(=(?:\\(?s:.)|"(?:\\(?s:.)|[^"\\\n])*"|[^"\\#;\n])*)?`)
+
+var unquote = strings.NewReplacer("\\\n", "", `\\`, `\`, `\"`, `"`, `\t`, "\t", `\n`, "\n", `"`, "")
+
+func (c *gitConfig) read(file string) error {
+	if c.filesRead++; c.filesRead > includesMax {
+		return fmt.Errorf("read %s: Git's settings include more than %d files", file, includesMax)
+	}
+	text, err := readGitFile(file)
+	if err != nil {
+		return err
+	}
+	var section, condition string
+	for _, item := range configItem.FindAllStringSubmatch(strings.ReplaceAll(text, "\r\n", "\n"), -1) {
+		if item[1] != "" {
+			section, condition = item[1], unquote.Replace(item[2])
+			continue
+		}
+		key := strings.ToLower(section + "." + item[3])
+		value := unquote.Replace(strings.TrimSpace(strings.TrimPrefix(item[4], "=")))
+		switch {
+		case key == "core.excludesfile" && condition == "":
+			c.excludesFile = c.expandHome(value)
+		case key == "core.ignorecase" && condition == "":
+			c.ignoreCase = item[4] == "" || isTrue(value)
+		case key == "include.path", key == "includeif.path" && c.holds(condition, filepath.Dir(file)):
+			if err := c.read(resolve(filepath.Dir(file), c.expandHome(value))); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// holds evaluates the condition of an includeIf section in a file in dir. It knows the conditions
+// on the repository's place and on its branch, but not those on its remotes.
+func (c *gitConfig) holds(condition, dir string) bool {
+	kind, pattern, _ := strings.Cut(condition, ":")
+	if strings.HasSuffix(pattern, "/") {
+		pattern += "**"
+	}
+	subject := c.gitDir
+	switch {
+	case kind == "onbranch":
+		head, _ := readGitFile(filepath.Join(c.gitDir, "HEAD")) // without it, there is no branch
+		pattern, subject = "/ref: refs/heads/"+pattern, strings.TrimSpace(head)
+	case kind != "gitdir" && kind != "gitdir/i":
+		return false
+	case strings.HasPrefix(pattern, "~/"):
+		pattern = withoutLinks(c.home) + pattern[1:]
+	case strings.HasPrefix(pattern, "./"):
+		pattern = withoutLinks(dir) + pattern[1:]
+	case !strings.HasPrefix(pattern, "/"):
+		pattern = "**/" + pattern
+	}
+	r := ignoreRules{matcher: gitignore.New(""), ignoreCase: kind == "gitdir/i"}
+	// The second line keeps a match of a folder from also matching the paths below it.
+	r.matcher.AddPatterns([]byte(r.fold(pattern)+"\n!*/"), "")
+	return r.ignore(strings.TrimPrefix(subject, "/"), false)
+}
+
+func (c *gitConfig) expandHome(file string) string {
+	if rest, ok := strings.CutPrefix(file, "~/"); ok {
+		return filepath.Join(c.home, rest)
+	}
+	return file
+}
+
+func withoutLinks(dir string) string {
+	resolved, _ := realPath(dir) // "" if dir does not exist
+	return cmp.Or(resolved, dir)
+}
+
+func isTrue(value string) bool {
+	return !slices.Contains([]string{"", "0", "false", "no", "off"}, strings.ToLower(value))
+}
