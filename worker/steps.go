@@ -329,7 +329,7 @@ func decodeStep[T any](name string, result json.RawMessage) (T, error) {
 
 // canonical returns the same JSON for the same value, whatever the order of an object's fields.
 func canonical(v any) (json.RawMessage, error) {
-	data, err := encode(v)
+	data, err := encodeValue(v)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package worker
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -13,8 +12,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -350,46 +347,4 @@ func addEffect(ctx context.Context, add func(*task) error) error {
 		return errEnded
 	}
 	return add(s.task)
-}
-
-// encode returns v as JSON that the server accepts.
-func encode(v any) (json.RawMessage, error) {
-	var b bytes.Buffer
-	encoder := json.NewEncoder(&b)
-	encoder.SetEscapeHTML(false) // a web page would grow by a multiple
-	if err := encoder.Encode(v); err != nil {
-		return nil, err
-	}
-	if !jsontext.Value(b.Bytes()).IsValid() { // a json.RawMessage or a MarshalJSON method can cause this
-		return nil, errors.New("the JSON has invalid UTF-8, or an object with the same name twice")
-	}
-	return bytes.TrimSpace(b.Bytes()), nil
-}
-
-// encodeAtMost is like encode, but refuses more than bytesMax bytes. Errors begin with what.
-func encodeAtMost(what string, v any, bytesMax int) (json.RawMessage, error) {
-	data, err := encode(v)
-	if err != nil {
-		return nil, api.Errorf(api.KindInvalid, "%s: %v", what, err)
-	}
-	if len(data) > bytesMax {
-		return nil, api.Errorf(api.KindTooLarge, "%s: %d bytes, at most %d are accepted", what, len(data), bytesMax)
-	}
-	return data, nil
-}
-
-func encodeResult(v any) (json.RawMessage, error) {
-	data, err := encodeAtMost("result", v, api.MaxResultBytes)
-	if err != nil {
-		return nil, &Fail{Code: codeInvalidResult, Err: err}
-	}
-	return data, nil
-}
-
-// decode returns the value of JSON. No bytes stand for null.
-func decode[T any](data json.RawMessage) (value T, err error) {
-	if len(data) > 0 {
-		err = json.Unmarshal(data, &value)
-	}
-	return value, err
 }

@@ -188,14 +188,17 @@ func TestNothingStartsAfterSuspension(t *testing.T) {
 }
 
 func TestStepReturnsWhatIsStored(t *testing.T) {
-	type plan struct{ Public, private string }
+	type plan struct {
+		Public  string
+		Skipped string `json:"-"`
+	}
 	f := newFixture(t, worker.Options{})
 	f.start(func(ctx context.Context, _ int) (any, error) {
 		if _, err := worker.Step(ctx, "plan", func(context.Context) (plan, error) { panic("not yet") }); err == nil {
 			return nil, errors.New("the step has not failed")
 		}
 		p, err := worker.Step(ctx, "plan", constant(plan{"<a>", "b"}))
-		return p.Public + p.private, err
+		return p.Public + p.Skipped, err
 	})
 	f.expect(f.submit(api.NewTask{}), `"<a>"`)
 }
