@@ -2,7 +2,7 @@ import {currentScope, within} from './context.js';
 import {type Duration, sleep} from './duration.js';
 import {VectordError} from './errors.js';
 import {deliver, type Heartbeats, Outbox, wouldRepeat} from './heartbeats.js';
-import {fromServer, stringify, toServer} from './json.js';
+import {fromServer, parse, stringify, toServer} from './json.js';
 import {chunkBytesMax, encode, logBytesMax, memoryResultBytesMax, progressBytesMax, resultBytesMax, shorten} from './limits.js';
 import {type Dedup, memoryBody, type MemoryOptions} from './memories.js';
 import {causesOf, Fail, failed, messageOf, NotForMe, orElse, type Outcome, outcomeOf, released, Retry, Suspended} from './outcomes.js';
@@ -417,13 +417,13 @@ export class Attempt {
         refuseExtra('task.submit(queue, payload, options)', extra);
         this.refuseInStep('task.submit');
         this.followUps ??= {};
-        (this.followUps[queue] ??= []).push(toServer(taskBody({...options, payload})));
+        (this.followUps[queue] ??= []).push(copyOf(toServer(taskBody({...options, payload}))));
     }
 
     remember(text: string, {collection, dedup, ...options}: MemoryOptions & {collection: string; dedup?: Dedup}, ...extra: unknown[]): void {
         refuseExtra('task.remember(text, options)', extra);
         this.refuseInStep('task.remember');
-        const memory = toServer(memoryBody({...options, text} as MemoryOptions));
+        const memory = copyOf(toServer(memoryBody({...options, text} as MemoryOptions)));
         this.memories ??= {collection, memories: [], ...(dedup && {dedup: {action: dedup}})};
         if (this.memories.collection !== collection) {
             throw new TypeError(`this task already remembers something in ${JSON.stringify(this.memories.collection)}`);
@@ -434,6 +434,15 @@ export class Attempt {
 
 /** All attempts share this error, because making one takes longer than a fast task. */
 const functionEnded = new Error('the function of the task has ended');
+
+/** Copies what is stored with the result, because the function may change its values later. */
+function copyOf(body: unknown): unknown {
+    try {
+        return parse(stringify(body));
+    } catch (error) {
+        throw new Fail(messageOf(error), {code: 'invalid_result'});
+    }
+}
 
 /** Throws for arguments that nobody would read, because JavaScript has no compiler to do so. */
 function refuseExtra(usage: string, extra: readonly unknown[]): void {

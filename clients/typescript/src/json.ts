@@ -7,9 +7,9 @@ import {dates, free} from './schema.js';
  * become marked strings first. Texts without long integers, which are nearly all, cost nothing.
  */
 const mark = `bigint-${Math.random().toString(36).slice(2)}:`;
-const longInteger = /[[:,]\s*-?\d{16}/;
+const longInteger = /(?:^|[[:,])\s*-?\d{16}/;
 const stringsAndLongIntegers = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g;
-const marked = new RegExp(`"${mark}(-?\\d+)"`, 'g');
+const marked = new RegExp(`"${mark}([\\d.e+-]+)"`, 'g');
 
 export function parse(text: string): unknown {
     if (!longInteger.test(text)) return JSON.parse(text);
@@ -21,19 +21,31 @@ export function parse(text: string): unknown {
     );
 }
 
+/** Returns a value as JSON. Throws a TypeError for what JSON would drop or change, such as NaN. */
 export function stringify(value: unknown): string {
-    let wasBigint = false;
-    try {
-        return JSON.stringify(value) ?? 'null';
-    } catch (error) {
-        const text = JSON.stringify(value, (_, field: unknown) => {
-            if (typeof field !== 'bigint') return field;
-            wasBigint = true;
-            return mark + field;
-        });
-        if (!wasBigint) throw error;
-        return text.replace(marked, '$1');
-    }
+    let hasMarks = false;
+    const text = JSON.stringify(value ?? null, function (this: Record<string, unknown>, key, field: unknown) {
+        const lost = lossOf(this[key], field);
+        if (lost) throw new TypeError(`${key ? `the field ${JSON.stringify(key)}` : 'the value'} is ${lost}, which is no JSON`);
+        // The exponent keeps a large number from coming back as a bigint.
+        const large = typeof field === 'number' && Math.abs(field) > Number.MAX_SAFE_INTEGER;
+        if (!large && typeof field !== 'bigint') return field;
+        hasMarks = true;
+        return mark + (large ? field.toExponential() : field);
+    });
+    return hasMarks ? text.replace(marked, '$1') : text;
+}
+
+/** Names a value if JSON would lose it. `field` is the value after its `toJSON`, if it has one. */
+function lossOf(value: unknown, field: unknown): string | undefined {
+    if (typeof field === 'number') return Number.isFinite(field) ? undefined : String(field);
+    if (typeof field === 'function' || typeof field === 'symbol') return `a ${typeof field}`;
+    if (field === null) return value instanceof Date ? 'an invalid Date' : undefined;
+    if (typeof field !== 'object' || Array.isArray(field)) return undefined;
+    const kind = Object.prototype.toString.call(ArrayBuffer.isView(value) ? value : field).slice('[object '.length, -1);
+    if (kind !== 'Object') return `of the class ${kind}`; // such as a Map, an Error or a Buffer
+    const {name = 'Object'} = (Object.getPrototypeOf(field) as object | null)?.constructor ?? {};
+    return name !== 'Object' && Object.keys(field).length === 0 ? `a ${name} without public fields` : undefined;
 }
 
 /** Returns JSON that is the same for equal values: the fields of objects are sorted. */

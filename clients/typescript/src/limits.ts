@@ -28,20 +28,13 @@ export function shorten(text: string, bytesMax: number): string {
 
 /** Returns a value as JSON. Throws if it is too large, or if JSON would lose its content. */
 export function encode(what: string, value: unknown, bytesMax: number): string {
-    if (typeof value === 'function' || typeof value === 'symbol') throw new TypeError(`${what} is a ${typeof value}, which is no JSON`);
-    const json = stringify(value);
-    if (json.includes('{}')) refuseOpaque(what, value);
+    let json: string;
+    try {
+        json = stringify(value);
+    } catch (cause) {
+        throw cause instanceof TypeError ? new TypeError(`${what}: ${cause.message}`, {cause}) : cause;
+    }
     const bytes = byteLength(json);
     if (bytes > bytesMax) throw new RangeError(`${what} has ${bytes} bytes, at most ${bytesMax} are possible`);
     return json;
-}
-
-/** Throws for objects such as a Map, a Response or a Promise, which JSON.stringify writes as {}. */
-function refuseOpaque(what: string, value: unknown): void {
-    if (value === null || typeof value !== 'object' || 'toJSON' in value) return;
-    const fields = Object.values(value);
-    if (fields.length === 0 && Symbol.toStringTag in value) {
-        throw new TypeError(`${what} contains a ${String(value[Symbol.toStringTag])}, which is no JSON`);
-    }
-    for (const field of fields) refuseOpaque(what, field);
 }

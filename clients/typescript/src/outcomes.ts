@@ -176,7 +176,7 @@ export function messageOf(error: unknown): string {
 /** Returns JSON for objects that have no text of their own, such as `{status: 500}`. */
 function textOf(value: unknown): string {
     const text = orElse(() => String(value), undefined);
-    return text === undefined || text.startsWith('[object Object]') ? stringify(value) : text;
+    return text === undefined || text.startsWith('[object Object]') ? orElse(() => stringify(value), undefined) ?? JSON.stringify(value) : text;
 }
 
 /** Returns an error, followed by its causes. */

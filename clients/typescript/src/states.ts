@@ -46,6 +46,7 @@ export class States {
      * everything else as JSON.
      */
     async set(key: string, value: unknown, {version, ttl}: SetStateOptions = {}): Promise<number> {
+        if (typeof value === 'string' && /\p{Surrogate}/u.test(value)) throw new TypeError('the text has half of a surrogate pair, which UTF-8 cannot hold');
         const asItIs = typeof value === 'string' || value instanceof Uint8Array;
         const type = typeof value === 'string' ? 'text/plain; charset=utf-8' : asItIs ? 'application/octet-stream' : 'application/json';
         const state = await this.transport.exchange<State>('PUT', pathOf('states', key), {
@@ -79,7 +80,7 @@ function conditionOf(version: number | undefined): Record<string, string> {
 
 function valueOf<T>(key: string, {headers, content}: Answer): StateValue<T> {
     const type = headers.get('Content-Type') ?? '';
-    const text = () => new TextDecoder().decode(content);
+    const text = () => new TextDecoder('utf-8', {ignoreBOM: true}).decode(content);
     const value = type.startsWith('application/json') ? parse(text()) : type.startsWith('text/') ? text() : new Uint8Array(content);
     return {key, value: value as T, version: Number(headers.get('ETag')?.replace(/\D/g, ''))};
 }

@@ -169,7 +169,7 @@ export class Steps {
             if (!this.question && stale.length > staleAnswersMax) {
                 throw new Fail(`the question changed ${stale.length} times, last to ${json}: compute it in a step`, {code: 'unstable_question'});
             }
-            this.question ??= outcome('input', {step: name, request: {question: question ?? null}});
+            this.question ??= outcome('input', {step: name, request: {question: parse(json)}});
             return mustWait;
         });
     }

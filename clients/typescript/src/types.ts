@@ -40,7 +40,9 @@ type AsJson<Value> = unknown extends Value
       ? Value
       : Value extends {toJSON(): infer Json}
         ? Json
-        : {[Key in keyof Value]: AsJson<Value[Key]>};
+        : Value extends readonly unknown[]
+          ? {[Key in keyof Value]: Stored<Value[Key]>}
+          : {[Key in keyof Value]: AsJson<Value[Key]>};
 
 /** The id of a task. It is a string, and only the compiler knows the type of the result. */
 export type TaskId<Result = unknown> = string & {readonly resultType?: Result};

@@ -193,6 +193,29 @@ test('ids beyond 2^53 survive', needsModel, async () => {
     await memories.get(ids[1]);
 });
 
+test('values arrive as they were given, or are refused', async () => {
+    const {states, tasks} = client;
+    for (const value of [2n ** 60n + 1n, -(2 ** 60), [1e20, 1e300, 2 ** 53], '\ufeffa', {a: {}, b: null}]) {
+        await states.set('value', value);
+        assert.deepEqual((await states.get('value')).value, value);
+        assert.deepEqual((await tasks.get(await tasks.submit('values', value))).payload, value);
+    }
+    class Account {
+        #cents = 1;
+        get cents() {
+            return this.#cents;
+        }
+    }
+    const lost = [NaN, -Infinity, new Date(NaN), new Map([[1, 2]]), new Set([1]), new Float32Array(1), Buffer.from('a'),
+        new ArrayBuffer(1), new Error('a'), /a/, Promise.resolve(), Symbol(), () => 1, new Account()];
+    for (const value of lost) {
+        await assert.rejects(states.set('value', {value}), /is no JSON/);
+        await assert.rejects(tasks.submit('values', value), /is no JSON/);
+    }
+    await assert.rejects(states.set('value', '\ud800'), /surrogate/);
+    assert.equal(stringify({a: undefined, b: [undefined], at: new Date(0)}), '{"b":[null],"at":"1970-01-01T00:00:00.000Z"}');
+});
+
 test('JSON keeps long integers, and nothing else changes', () => {
     const text = '{"a":[18446744073709551615,-9007199254740993,0.12345678901234567,1234567890123456,1e21],"b":": 99999999999999999999","c\\"":12345678901234567890}';
     const value = parse(text);

@@ -82,6 +82,20 @@ test('a step that has failed may be repeated', async (t) => {
     assert.equal(await resultOf(t, {main}), 'second');
 });
 
+test('a step and a follow-up task keep their values', async (t) => {
+    const result = await resultOf(t, {
+        async main(_, task) {
+            const numbers = [1];
+            task.submit('followers', numbers);
+            numbers.pop();
+            return task.step('id', () => 2n ** 60n + 1n);
+        },
+    });
+    assert.equal(result, 2n ** 60n + 1n);
+    const {value: follower} = await client.tasks.list({queue: 'followers'}).next();
+    assert.deepEqual(follower.payload, [1]);
+});
+
 test('misuse is final', async (t) => {
     const f = async (code, main) => {
         const {error, attempt} = await failureOf(await start(t, {main, child() {}}));
