@@ -9,17 +9,10 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from ._values import encode as encode
+
 T = TypeVar("T")
 
-
-def _encode_other(value: Any) -> Any:
-    dump = getattr(value, "model_dump", None)  # pydantic
-    if dump is None:
-        raise TypeError(f"{type(value).__name__} is no JSON: return a dict, a dataclass or a pydantic model")
-    return dump(mode="json")
-
-
-encode = msgspec.json.Encoder(enc_hook=_encode_other).encode
 ENCODE_ERRORS = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 
 
@@ -60,8 +53,8 @@ def whole_seconds(duration: Seconds) -> int:
 
 def encode_value(value: object) -> tuple[str, bytes]:
     """Returns the content type and the bytes of a state's value."""
-    if isinstance(value, bytes):
-        return "application/octet-stream", value
+    if isinstance(value, (bytes, bytearray)):
+        return "application/octet-stream", bytes(value)
     if isinstance(value, str):
         return "text/plain; charset=utf-8", value.encode()
     return "application/json", encode(value)

@@ -1,4 +1,4 @@
-"""Turns JSON into the types that the annotations of functions name."""
+"""Finds the type of a step's result in the annotation of its function."""
 
 from __future__ import annotations
 
@@ -7,43 +7,9 @@ import functools
 import inspect
 import sys
 import typing
-from collections.abc import Callable
 from typing import Any
 
-import msgspec
-
-Decode = Callable[[Any], Any]
-
-DECODERS_KEPT = 1024
-
-
-def decoder(wanted: Any) -> Decode:
-    """Returns a function that decodes JSON as a type. Raises TypeError if JSON cannot hold it."""
-    try:
-        hash(wanted)
-    except TypeError:
-        return _decoder.__wrapped__(wanted)
-    return _decoder(wanted)
-
-
-@functools.lru_cache(DECODERS_KEPT)
-def _decoder(wanted: Any) -> Decode:
-    validate = getattr(wanted, "model_validate_json", None)  # pydantic
-    if validate is not None:
-        return lambda data: validate(bytes(data))
-    try:
-        return msgspec.json.Decoder(wanted, dec_hook=_decode_other).decode
-    except TypeError:
-        pydantic = sys.modules.get("pydantic")  # it can tell the classes of a union apart
-        if pydantic is None:
-            raise
-        adapter = pydantic.TypeAdapter(wanted)
-        return lambda data: adapter.validate_json(bytes(data))
-
-
-def _decode_other(wanted: Any, value: Any) -> Any:
-    validate = getattr(wanted, "model_validate_json", None)
-    return value if validate is None else validate(msgspec.json.encode(value))
+from .._values import DECODERS_KEPT, Decode, decoder
 
 
 def result_decoder(function: Any, returns: Any) -> Decode:

@@ -16,8 +16,8 @@ from typing import Any
 import msgspec
 
 from .. import _scope, errors
+from .._values import decoder
 from . import outcomes
-from .decoders import decoder
 from .interrupter import Interrupter
 from .journal import Journal, Suspended
 from .logs import logger

@@ -19,8 +19,8 @@ from typing import Any, NoReturn
 import msgspec
 
 from .. import _forks, _json, _requests, _scope, errors, models
+from .._values import Decode, require_same
 from . import outcomes
-from .decoders import Decode
 from .logs import Level
 from .outcomes import RESULT_BYTES_MAX, Leased, Outcome
 from .sender import Entry, Outbox, Sender, Signal, wake
@@ -143,14 +143,19 @@ class Journal:
             result = outcomes.encode_within(value, RESULT_BYTES_MAX, "it")
         except _json.ENCODE_ERRORS as e:
             self.reject("invalid_result", f"the result of the step {step.name!r} cannot be stored: {e}", step.name)
-        value = self.decode(step.name, result, decode)
+        decoded = self.decode(step.name, result, decode)
+        try:
+            require_same(value, decoded, "result")
+        except _json.ENCODE_ERRORS as e:
+            message = f"the step {step.name!r} needs the exact type of its result, as an annotation or returns=: {e}"
+            self.reject("invalid_result", message, step.name)
         step.result = result
-        return self._record(step, b'"result":' + result, signal), value
+        return self._record(step, b'"result":' + result, signal), decoded
 
     def fail(self, step: Step, error: Exception, signal: Signal) -> Entry:
         """Sends the error of a step."""
         outcomes.blame(error, step.name)
-        return self._record(step, b'"error":' + _json.encode(outcomes.describe(error)), signal)
+        return self._record(step, b'"error":' + msgspec.json.encode(outcomes.describe(error)), signal)
 
     def _record(self, step: Step, field: bytes, signal: Signal) -> Entry:
         milliseconds = (time.perf_counter() - step.began) * 1000

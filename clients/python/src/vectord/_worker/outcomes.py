@@ -69,7 +69,7 @@ class _Completion(msgspec.Struct, omit_defaults=True):
     task_id: str
     lease_id: str
     result: msgspec.Raw
-    tasks: dict[str, list[dict[str, Any]]] | None = None
+    tasks: dict[str, list[msgspec.Raw]] | None = None
     memories: dict[str, Any] | None = None
 
 
@@ -90,12 +90,12 @@ class _Release(msgspec.Struct, omit_defaults=True):
 
 
 def completed(
-    leased: Leased, result: object, tasks: dict[str, list[dict[str, Any]]], memories: dict[str, Any] | None
+    leased: Leased, result: object, tasks: dict[str, list[msgspec.Raw]], memories: dict[str, Any] | None
 ) -> Outcome:
     """Returns the outcome with a result and everything that is stored with it."""
     try:
         raw = msgspec.Raw(encode_within(result, RESULT_BYTES_MAX, "the result"))
-        body = _json.encode(_Completion(leased.task_id, leased.lease_id, raw, tasks or None, memories))
+        body = msgspec.json.encode(_Completion(leased.task_id, leased.lease_id, raw, tasks or None, memories))
     except _json.ENCODE_ERRORS as e:
         raise Fail(f"the result cannot be stored: {e}", code="invalid_result") from e
     return Outcome("complete", leased.task_id, leased.lease_id, body)
@@ -113,19 +113,20 @@ def refused(leased: Leased | Outcome, error: VectordError) -> Outcome:
 
 
 def _failure(leased: Leased | Outcome, error: Error, final: bool) -> Outcome:
-    return Outcome("fail", leased.task_id, leased.lease_id, _json.encode(_Failure(leased.lease_id, error, not final)))
+    body = _Failure(leased.lease_id, error, not final)
+    return Outcome("fail", leased.task_id, leased.lease_id, msgspec.json.encode(body))
 
 
 def released(leased: Leased, **fields: Any) -> Outcome:
     """Returns the outcome of a task that is given back without counting the attempt."""
     body = _Release(leased.task_id, leased.lease_id, **fields)
-    return Outcome("release", leased.task_id, leased.lease_id, _json.encode(body))
+    return Outcome("release", leased.task_id, leased.lease_id, msgspec.json.encode(body))
 
 
 def asked(leased: Leased, step: str, question: bytes) -> Outcome:
     """Returns the outcome of a task that waits for an answer."""
     body = {"lease_id": leased.lease_id, "step": step, "request": {"question": msgspec.Raw(question)}}
-    return Outcome("input", leased.task_id, leased.lease_id, _json.encode(body))
+    return Outcome("input", leased.task_id, leased.lease_id, msgspec.json.encode(body))
 
 
 def raised(leased: Leased, whole: BaseException) -> Outcome:

@@ -26,7 +26,7 @@ from typing import Any, NoReturn
 
 import msgspec
 
-from .. import _forks, _json
+from .. import _forks
 from . import logs, signals
 from .functions import Call, Function, Functions
 from .outcomes import Leased, Outcome, failed, released
@@ -213,7 +213,7 @@ class _Job:
         if self.stopped:
             return False
         self.began = True
-        pipe.send(_json.encode(self.leased))
+        pipe.send(msgspec.json.encode(self.leased))
         with self._lock:
             self._pipe = pipe
             if self.stopped:

@@ -18,9 +18,10 @@ import msgspec
 from .. import _json, _scope, errors, models
 from .._memories import Dedup, MemoryOptions, memory_body
 from .._options import ChildOptions, TaskOptions, task_body
+from .._values import Decode, decoder
 from . import outcomes
 from .awaiting import Calls, Pending
-from .decoders import Decode, decoder, result_decoder
+from .decoders import result_decoder
 from .interrupter import Interrupter
 from .journal import Journal, Step, Stored, digest
 from .logs import Level
@@ -58,7 +59,7 @@ class BaseTask:
         self._journal = journal
         self._leased = journal.leased
         self._report = report
-        self._tasks: dict[str, list[dict[str, Any]]] = {}
+        self._tasks: dict[str, list[msgspec.Raw]] = {}
         self._memories: dict[str, Any] | None = None
         self._thread = threading.get_ident()  # in which the function runs
         self._flow = _asyncio_task()  # in which the function runs, if it is async
@@ -150,7 +151,7 @@ class BaseTask:
         """
         self._refuse_in_step("submit")
         task = task_body({"payload": payload, "ref": ref, **options})
-        self._tasks.setdefault(queue, []).append(task)
+        self._tasks.setdefault(queue, []).append(self._encode_now(task))
 
     def remember(
         self, text: str, *, collection: str, dedup: Dedup | None = None, **options: Unpack[MemoryOptions]
@@ -160,13 +161,21 @@ class BaseTask:
         All memories of a task go to the same collection, with the same `dedup`.
         """
         self._refuse_in_step("remember")
+        memory = self._encode_now(memory_body({"text": text, **options}))
         if self._memories is None:
             self._memories = {"collection": collection, "memories": []}
             if dedup is not None:
                 self._memories["dedup"] = {"action": dedup}
         elif collection != self._memories["collection"]:
             raise ValueError(f"this task already remembers something in {self._memories['collection']!r}")
-        self._memories["memories"].append(memory_body({"text": text, **options}))
+        self._memories["memories"].append(memory)
+
+    def _encode_now(self, body: object) -> msgspec.Raw:
+        """Encodes what is stored with the result, because the function may change its values later."""
+        try:
+            return msgspec.Raw(_json.encode(body))
+        except _json.ENCODE_ERRORS as e:
+            self._journal.reject("invalid_result", f"the task or memory cannot be stored: {e}")
 
     def _refuse_in_step(self, call: str) -> None:
         if (step := self._journal.current_step()) is not None:
@@ -244,8 +253,10 @@ class RunningTask(BaseTask):
 
         The name identifies the step, so use it once in a task. The result is any JSON up to 16 MiB.
         Each run gets it as decoded from that JSON, with the type `returns`, or else that of the
-        function's return annotation. If the function raises an error, the step may be tried again.
-        If the caller goes on instead, the first use of the name in a later run raises StepFailed.
+        function's return annotation. A result that would come back changed fails the task.
+
+        If the function raises an error, the step may be tried again. If the caller goes on instead,
+        the first use of the name in a later run raises StepFailed.
         """
         self._refuse_in_loop("step")
         journal = self._journal
