@@ -25,7 +25,9 @@ func TestLongRecipes(t *testing.T) {
 	if os.Getenv("PGVECTOR_BIN") == "" {
 		dir := cached(t, "pgvector")
 		if _, err := os.Stat(filepath.Join(dir, "bin/initdb")); err != nil {
-			install := exec.CommandContext(t.Context(), "micromamba", "create", "-yq", "-p", dir, "-c", "conda-forge", "pgvector")
+			// The package pgvector does not depend on the server.
+			install := exec.CommandContext(t.Context(), "micromamba", "create", "-yq", "-p", dir, "-c", "conda-forge",
+				"pgvector", "postgresql")
 			if output, err := install.CombinedOutput(); err != nil {
 				t.Logf("the recipe for pgvector is skipped: micromamba: %v\n%s", err, output)
 				dir = ""

@@ -120,7 +120,10 @@ client.close()
             user = "nobody" if os.getuid() == 0 else None
             subprocess.run([f"{programs}/{program}", "-D", data, *args], user=user, cwd="/", check=True, stdout=subprocess.DEVNULL)
 
-        run("initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync")
+        try:
+            run("initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync")
+        except PermissionError:
+            self.skipTest(f"the user nobody may not run the programs in {programs}")
         run("pg_ctl", "start", "-l", data + "/log", "-o", f"-k {directory.name} -h ''")
         self.addCleanup(run, "pg_ctl", "stop", "-m", "immediate")
         os.environ.update(PGHOST=directory.name, PGUSER="postgres", PATH=os.environ["PATH"] + os.pathsep + programs)
