@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 const (
@@ -360,12 +361,7 @@ func TestClusterThatFails(t *testing.T) {
 		defer server.Close()
 		addresses = append(addresses, server.URL)
 	}
-	nobody, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = nobody.Close() // now nothing listens at this address
-	addresses = append(addresses, "http://"+nobody.Addr().String())
+	addresses = append(addresses, "http://"+testutil.Address(t)) // nothing listens there
 
 	const writers, writes = 4, 12
 	var all sync.WaitGroup

@@ -147,6 +147,8 @@ func (c *clusterNode) start() {
 	if c.net != nil {
 		p.station = c.net.station()
 		p.cluster.Dial, p.cluster.NewListener = p.station.dial, p.station.listen
+	} else if p.cluster.Listen == "127.0.0.1:0" {
+		p.cluster.Listen = testutil.Address(c.t) // nobody may take the port while the node is down
 	}
 	if err := p.open(); err != nil && !c.mayEnd {
 		c.t.Fatal(err)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -39,12 +38,7 @@ func newParties(t *testing.T) *parties {
 		if err != nil {
 			t.Fatal(err)
 		}
-		free, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer free.Close() // only after all members have an address, so that the addresses differ
-		fmt.Fprintln(&lines, ledger.Member{Address: free.Addr().String(), Key: key})
+		fmt.Fprintln(&lines, ledger.Member{Address: testutil.Address(t), Key: key})
 	}
 	file := filepath.Join(p.dir, "members")
 	if err := os.WriteFile(file, []byte(lines.String()), 0o600); err != nil {

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/replication/pbft"
 	"github.com/vectord/vectord/replication/pbft/ledger"
 )
@@ -28,12 +28,7 @@ func newMembers(t *testing.T) (file string, group ledger.Group, keys []ed25519.P
 		if err != nil {
 			t.Fatal(err)
 		}
-		free, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer free.Close() // only after all members have an address, so that the addresses differ
-		lines, keys = fmt.Appendln(lines, ledger.Member{Address: free.Addr().String(), Key: public}), append(keys, private)
+		lines, keys = fmt.Appendln(lines, ledger.Member{Address: testutil.Address(t), Key: public}), append(keys, private)
 	}
 	file = filepath.Join(t.TempDir(), "members")
 	if err := os.WriteFile(file, lines, 0o600); err != nil {

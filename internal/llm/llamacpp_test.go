@@ -3,11 +3,9 @@ package llm_test
 import (
 	"errors"
 	"log/slog"
-	"net"
 	"net/http"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -21,12 +19,7 @@ import (
 func startLlama(t *testing.T, model string, flags ...string) string {
 	t.Helper()
 	peers := testutil.ModelPeers(t)
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	port := strconv.Itoa(listener.Addr().(*net.TCPAddr).Port)
-	listener.Close()
+	port := strings.TrimPrefix(testutil.Address(t), "127.0.0.1:")
 	server := exec.CommandContext(t.Context(), filepath.Join(peers, "bin", "llama-server"),
 		append(flags, "--model", filepath.Join(peers, model+".gguf"), "--port", port, "--threads", "1")...)
 	if err := server.Start(); err != nil {

@@ -483,8 +483,8 @@ func TestOutcomes(t *testing.T) {
 		n.Start()
 		return n
 	}
-	server := serve("127.0.0.1:0")
-	address := server.Addr().String()
+	address := testutil.Address(t)
+	server := serve(address)
 
 	const callers, faults = 40, 40
 	var next, answered atomic.Int64

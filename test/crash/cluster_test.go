@@ -59,7 +59,7 @@ func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := emptyCluster(t)
 	for range clusterNodes {
-		c.add(&member{http: freeAddress(t), listen: freeAddress(t)})
+		c.add(&member{http: testutil.Address(t), listen: testutil.Address(t)})
 	}
 	c.begin()
 	return c

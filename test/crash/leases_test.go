@@ -210,7 +210,7 @@ func TestLongLeasesAreLinearizable(t *testing.T) {
 func leases(t *testing.T, kills int) {
 	t.Parallel()
 	seed := number(t, "CRASH_SEED", rand.Uint64())
-	address, dataDir := freeAddress(t), t.TempDir()
+	address, dataDir := testutil.Address(t), t.TempDir()
 	server := startAt(t, dataDir, address)
 	server.waitReady(t)
 	c, err := client.New("http://"+address, client.Options{Attempts: 1})

@@ -48,7 +48,7 @@ func TestLongClusterDiskFull(t *testing.T) {
 		dir := t.TempDir()
 		may(t, "mount", "-t", "tmpfs", "-o", fmt.Sprintf("size=%dm", smallDisk), "tmpfs", dir)
 		t.Cleanup(func() { must(t, "umount", dir) })
-		c.add(&member{http: freeAddress(t), listen: freeAddress(t), dir: filepath.Join(dir, "data")})
+		c.add(&member{http: testutil.Address(t), listen: testutil.Address(t), dir: filepath.Join(dir, "data")})
 	}
 	c.begin()
 	l := c.load()

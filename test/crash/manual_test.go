@@ -70,7 +70,7 @@ func newManualCluster(t *testing.T, nodes int, copies ...int) *manual {
 
 // describe adds a node that is not running yet.
 func (m *manual) describe() *member {
-	n := &member{http: freeAddress(m.t), listen: freeAddress(m.t), flags: []string{"--cluster-replace-after", m.replaceAfter}}
+	n := &member{http: testutil.Address(m.t), listen: testutil.Address(m.t), flags: []string{"--cluster-replace-after", m.replaceAfter}}
 	m.add(n)
 	m.use(m.members)
 	return n

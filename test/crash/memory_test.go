@@ -45,9 +45,9 @@ func TestLongMemoryLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	overGRPC, overTCP := freeAddress(t), freeAddress(t)
+	overGRPC, overTCP := testutil.Address(t), testutil.Address(t)
 	server := startProcess(t, io.Discard, []string{binary}, "serve", "--data-dir", t.TempDir(), "--http",
-		freeAddress(t), "--grpc", overGRPC, "--tcp", overTCP, "--memory-limit", fmt.Sprint(memoryLimitMiB, "MiB"))
+		testutil.Address(t), "--grpc", overGRPC, "--tcp", overTCP, "--memory-limit", fmt.Sprint(memoryLimitMiB, "MiB"))
 	server.waitReady(t)
 	a := newAPI(server.url)
 	defer a.client.CloseIdleConnections()

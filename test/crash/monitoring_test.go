@@ -78,7 +78,7 @@ scrape_configs: [{job_name: vectord, static_configs: [{targets: %s}]}]
 	if err := os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	address := freeAddress(t)
+	address := testutil.Address(t)
 	output := new(tail)
 	cmd := exec.Command(binary, "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path",
 		filepath.Join(dir, "data"), "--web.listen-address", address)
@@ -192,8 +192,8 @@ func greetNode(t *testing.T, address string) {
 // TestAlerts lets a real Prometheus scrape a server on which a lot goes wrong.
 func TestAlerts(t *testing.T) {
 	t.Parallel()
-	address, forNodes, certs := freeAddress(t), freeAddress(t), t.TempDir()
-	snapshots, receiver := filepath.Join(t.TempDir(), "snapshots"), "http://"+freeAddress(t)+"/" // nobody listens there
+	address, forNodes, certs := testutil.Address(t), testutil.Address(t), t.TempDir()
+	snapshots, receiver := filepath.Join(t.TempDir(), "snapshots"), "http://"+testutil.Address(t)+"/" // nobody listens there
 	m := watch(t, address)
 	binary, err := buildServer()
 	if err != nil {
@@ -339,7 +339,7 @@ func TestLongDiskErrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	address := freeAddress(t)
+	address := testutil.Address(t)
 	server := startProcess(t, io.Discard, []string{binary}, "serve", "--data-dir", filepath.Join(dir, "data"), "--http", address,
 		"--memory-limit", "128MiB")
 	server.waitReady(t)
@@ -428,7 +428,7 @@ func available(t *testing.T, dir string) uint64 {
 func TestLongClusterAlerts(t *testing.T) {
 	testutil.Long(t)
 	c := newCluster(t)
-	stray := &member{http: freeAddress(t), listen: freeAddress(t)}
+	stray := &member{http: testutil.Address(t), listen: testutil.Address(t)}
 	c.add(stray)
 	stray.start(false)
 	var addresses []string
@@ -475,7 +475,7 @@ func TestLongLedgerAlerts(t *testing.T) {
 	key := func(member int) string { return filepath.Join(dir, fmt.Sprint(member, ".key")) }
 	list := ""
 	for i := range 4 {
-		line, err := exec.Command(binary, "cert", "member", freeAddress(t), "--key", key(i)).Output()
+		line, err := exec.Command(binary, "cert", "member", testutil.Address(t), "--key", key(i)).Output()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -486,13 +486,13 @@ func TestLongLedgerAlerts(t *testing.T) {
 		if err := os.WriteFile(file, []byte(list), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		p := startProcess(t, io.Discard, []string{binary}, "serve", "--data-dir", t.TempDir(), "--http", freeAddress(t),
+		p := startProcess(t, io.Discard, []string{binary}, "serve", "--data-dir", t.TempDir(), "--http", testutil.Address(t),
 			"--consensus", "byzantine", "--members", file, "--member-key", key(member))
 		p.waitReady(t)
 		return p
 	}
 	members := []*process{serve(0, list), serve(1, list), serve(2, list), serve(3, list)}
-	twin := serve(0, freeAddress(t)+list[strings.Index(list, " "):]) // the others do not know its address
+	twin := serve(0, testutil.Address(t)+list[strings.Index(list, " "):]) // the others do not know its address
 	m := watch(t, strings.TrimPrefix(members[1].url, "http://"))
 	m.waitFor(`sum(vectord_ledger_member_alive) == 4`)
 

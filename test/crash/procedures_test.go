@@ -90,7 +90,7 @@ func TestLongManualNodes(t *testing.T) {
 	moved := m.members[2]
 	moved.terminate()
 	m.copyData(moved)
-	moved.listen = freeAddress(t)
+	moved.listen = testutil.Address(t)
 	moved.start(true)
 	m.doctor()
 	m.check("move a node to another machine")

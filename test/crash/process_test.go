@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -80,7 +78,7 @@ type process struct {
 // end of the test.
 func start(t *testing.T, dataDir string) *process {
 	t.Helper()
-	return startAt(t, dataDir, freeAddress(t))
+	return startAt(t, dataDir, testutil.Address(t))
 }
 
 // startAt is like start, but the server listens on the given address.
@@ -187,30 +185,6 @@ func (p *process) terminate(t *testing.T) time.Duration {
 		t.Fatalf("after SIGTERM: %v\n%s", p.waitErr, p.output)
 	}
 	return time.Since(began)
-}
-
-// given has the addresses that tests already use. Their servers may be down at the moment.
-var given sync.Map
-
-// freeAddress returns an unused loopback address, and never the same one twice. The port is below
-// the range that the system uses for outgoing connections. Within that range, a client that polls
-// for the server could connect to itself.
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	var err error
-	for range 1000 {
-		address := fmt.Sprintf("127.0.0.1:%d", 20_000+rand.IntN(12_000))
-		if _, taken := given.LoadOrStore(address, true); taken {
-			continue
-		}
-		var listener net.Listener
-		if listener, err = net.Listen("tcp", address); err == nil {
-			listener.Close()
-			return address
-		}
-	}
-	t.Fatalf("no free port: %v", err)
-	return ""
 }
 
 // tail keeps the end of everything written to it. It is safe for concurrent use.

@@ -254,7 +254,7 @@ func serverChaos(t *testing.T, total, agents, kills int) {
 			t.Logf("repeat with CRASH_SEED=%d, as far as chance allows", seed)
 		}
 	})
-	address, dataDir := freeAddress(t), t.TempDir()
+	address, dataDir := testutil.Address(t), t.TempDir()
 	server := startAt(t, dataDir, address)
 	server.waitReady(t)
 	c := newChaos(t, seed, func(int) []string { return []string{"http://" + address} })

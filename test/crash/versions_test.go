@@ -42,7 +42,7 @@ func TestLongClusterFault47MixedVersions(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range clusterNodes {
-		c.add(&member{http: freeAddress(t), listen: freeAddress(t), binary: previous})
+		c.add(&member{http: testutil.Address(t), listen: testutil.Address(t), binary: previous})
 	}
 	c.begin()
 	before := c.members[0].commandVersion()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // The load 1 is that of the memory target in vectord bench all, together with changes of all kinds.
@@ -161,8 +161,14 @@ func soak(ctx context.Context, o options, progress io.Writer) (report fmt.String
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	r := &run{options: o, fail: fail, over: make(chan struct{}), tasks: newLedger()}
-	r.server = &server{program: o.program, dir: o.dir, http: freeAddress(), tcp: freeAddress(),
-		memory: o.scaled(memory, 256), log: log, died: fail}
+	r.server = &server{program: o.program, dir: o.dir, memory: o.scaled(memory, 256), log: log, died: fail}
+	for _, address := range []*string{&r.server.http, &r.server.tcp} {
+		var release func()
+		if *address, release, err = testutil.ReserveAddress(); err != nil {
+			return nil, err
+		}
+		defer release()
+	}
 	if r.client, err = client.New("http://"+r.server.http, client.Options{Attempts: attempts, HTTPClient: &http.Client{Transport: newRetryTransport()}}); err != nil {
 		return nil, err
 	}
@@ -273,18 +279,6 @@ func (r *run) verify(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// freeAddress returns an unused loopback address. Its port is below the range that the system uses
-// for outgoing connections. Otherwise a client that waits for the server could connect to itself.
-func freeAddress() string {
-	for {
-		address := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(10_000))
-		if listener, err := net.Listen("tcp", address); err == nil {
-			listener.Close()
-			return address
-		}
-	}
 }
 
 // result is the report of a run.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -124,10 +123,7 @@ var buildServer = sync.OnceValues(func() (string, error) {
 func startServer(t *testing.T) (url string, c *client.Client) {
 	binary, err := buildServer()
 	check(t, err)
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
-	address := listener.Addr().String()
-	listener.Close()
+	address := testutil.Address(t)
 
 	dir := t.TempDir()
 	server := start(t, filepath.Join(dir, "server.log"), nil,

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import socket
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 from typing import TypeVar
 
@@ -42,6 +44,23 @@ def eventually(what: str, holds: Callable[[], T | None]) -> T:
         assert time.monotonic() < end, f"there was never {what}"
         time.sleep(0.01)
     return value
+
+
+@contextlib.contextmanager
+def reserved_port() -> Generator[int]:
+    """Keeps a port for a server that stops and starts again. While an accepted connection is open,
+    the system gives its port only to a listener that asks for it."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        caller = socket.create_connection(listener.getsockname())
+        accepted, _ = listener.accept()
+    with caller, accepted:
+        yield accepted.getsockname()[1]
+
+
+@pytest.fixture
+def port() -> Iterator[int]:
+    with reserved_port() as port:
+        yield port
 
 
 @pytest.fixture(scope="session")

@@ -49,9 +49,8 @@ class Crew:
 @pytest.mark.usefixtures("killable")
 @needs_model
 @pytest.mark.long
-def test_tasks_survive_chaos(tmp_path: Path) -> None:
-    server = vectord.local(tmp_path)
-    port = int(server.url.rsplit(":", 1)[1])
+def test_tasks_survive_chaos(tmp_path: Path, port: int) -> None:
+    server = vectord.local(tmp_path, port=port)
     client = vectord.Client(server.url)
     client.memories("findings").create()
     client.queues.set("crew", backoff={"initial_ms": 10, "factor": 1}, max_attempts=10)

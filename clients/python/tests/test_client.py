@@ -277,10 +277,9 @@ def test_async_client(server: vectord.Server, queue: str) -> None:
 
 
 @pytest.mark.usefixtures("killable")
-def test_server_restarts(tmp_path: Path) -> None:
+def test_server_restarts(tmp_path: Path, port: int) -> None:
     """Requests, events and results survive a server that is killed."""
-    first = vectord.local(tmp_path)
-    port = int(first.url.rsplit(":", 1)[1])
+    first = vectord.local(tmp_path, port=port)
     with vectord.Client(first.url) as client:
         worker = vectord.Worker("q", url=first.url)
         worker.task(type="x")(lambda: "done")

@@ -325,10 +325,9 @@ def test_deleted_threads(saver: VectordSaver, thread: Any, client: vectord.Clien
 
 
 @pytest.mark.usefixtures("killable")
-def test_server_restarts(tmp_path: Path) -> None:
+def test_server_restarts(tmp_path: Path, port: int) -> None:
     """A long run goes on while its server is killed again and again."""
-    server = vectord.local(tmp_path)
-    port = int(server.url.rpartition(":")[2])
+    server = vectord.local(tmp_path, port=port)
     steps, kills = 150, 3
     reached = threading.Semaphore(0)
     thread = {"configurable": {"thread_id": "long"}}

@@ -8,11 +8,9 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import itertools
 import json
 import os
 import random
-import socket
 import subprocess
 import sys
 import threading
@@ -25,7 +23,7 @@ from typing import Any
 
 import httpx
 import pytest
-from conftest import GIVE_UP_SECONDS, ROOT, eventually, needs_model
+from conftest import GIVE_UP_SECONDS, ROOT, eventually, needs_model, reserved_port
 
 import vectord
 
@@ -37,7 +35,6 @@ CALLS_PER_KILL = 25  # of the model, on average
 RUNS_PER_CUT_ANSWER = 10  # so that some kills are sure to hit a stream
 CALLS_PER_429 = 40
 ANSWER_PIECES, PIECE_SECONDS = 20, 0.02
-PORTS = range(20_000, 30_000)  # below those of outgoing connections, which could take a dead node's
 
 DOCUMENTS = {
     "bees.md": "# Bees\n\nBees sleep in their hive.\n\nThey make honey.",
@@ -237,7 +234,8 @@ class Cluster:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        ports = list(itertools.islice(filter(is_free, random.sample(PORTS, len(PORTS))), 6))
+        self._reserved = contextlib.ExitStack()
+        ports = [self._reserved.enter_context(reserved_port()) for _ in range(6)]
         self._ports, self._peers = ports[:3], [f"127.0.0.1:{port}" for port in ports[3:]]
         self._nodes = [self._start(number, join=number > 0) for number in range(3)]
         self.urls = [node.url for node in self._nodes]
@@ -273,14 +271,7 @@ class Cluster:
         for node in self._nodes:
             node.process.kill()
             node.stop()
-
-
-def is_free(port: int) -> bool:
-    try:
-        socket.create_server(("127.0.0.1", port)).close()
-    except OSError:
-        return False
-    return True
+        self._reserved.close()
 
 
 class Crew:

@@ -506,9 +506,8 @@ def test_limits_of_output(client: vectord.Client, queue: str) -> None:
 
 
 @pytest.mark.usefixtures("killable")
-def test_steps_and_streams_outlive_the_server(tmp_path: Path) -> None:
-    server = vectord.local(tmp_path)
-    port = int(server.url.rsplit(":", 1)[1])
+def test_steps_and_streams_outlive_the_server(tmp_path: Path, port: int) -> None:
+    server = vectord.local(tmp_path, port=port)
     killed = threading.Event()
     calls: list[int] = []
 

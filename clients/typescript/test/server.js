@@ -4,6 +4,7 @@
 import {spawn} from 'node:child_process';
 import {once} from 'node:events';
 import {mkdtemp, rm} from 'node:fs/promises';
+import {connect, createServer} from 'node:net';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {local} from '../dist/index.js';
@@ -29,11 +30,26 @@ export function atEnd(t, act) {
     cleanups.get(t).push(act);
 }
 
+/**
+ * Keeps a port until the end of a test. While an accepted connection is open, the system gives its
+ * port only to a listener that asks for it.
+ */
+async function reservePort(t) {
+    const listener = createServer().listen(0, '127.0.0.1');
+    await once(listener, 'listening');
+    const {port} = listener.address();
+    const caller = connect(port, '127.0.0.1');
+    await once(listener, 'connection');
+    listener.close();
+    atEnd(t, () => caller.end());
+    return port;
+}
+
 /** Starts a server that can be killed and started again, with the same address and data. */
 export async function startMortal(t, ...options) {
     const folder = await mkdtemp(join(tmpdir(), 'vectord-mortal-'));
-    let server = await local({path: folder, options});
-    const port = Number(new URL(server.url).port);
+    const port = await reservePort(t);
+    let server = await local({path: folder, port, options});
     atEnd(t, async () => {
         await server.stop();
         await rm(folder, {recursive: true, force: true});

@@ -5,11 +5,11 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/replication/pbft/ledger"
 )
 
@@ -38,7 +38,13 @@ func Example() {
 	for range 4 {
 		public, private, _ := ed25519.GenerateKey(nil)
 		keys = append(keys, private)
-		parties.Members = append(parties.Members, ledger.Member{Address: freeAddress(), Key: public})
+		address, release, err := testutil.ReserveAddress()
+		if err != nil {
+			fmt.Println(err)
+			return
+		}
+		defer release()
+		parties.Members = append(parties.Members, ledger.Member{Address: address, Key: public})
 	}
 	var logs []*ledger.Log
 	for i, key := range keys {
@@ -66,13 +72,4 @@ func Example() {
 	// Output:
 	// 1 <nil>
 	// pay invoice 17 <nil>
-}
-
-func freeAddress() string {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return ""
-	}
-	defer listener.Close()
-	return listener.Addr().String()
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -76,21 +75,13 @@ func start(tb testing.TB, change func(o *Options)) *parties {
 
 func startOn(tb testing.TB, disks []vfs.FS, change func(o *Options)) *parties {
 	p := &parties{tb: tb, dir: tb.TempDir(), disks: disks, change: change, group: Group{ID: 7}}
-	var free []net.Listener // closed only after all members have an address, so that the addresses differ
 	for range 4 {
 		public, private, err := ed25519.GenerateKey(nil)
 		if err != nil {
 			tb.Fatal(err)
 		}
-		listener, err := net.Listen("tcp", "127.0.0.1:0") // finds a free port
-		if err != nil {
-			tb.Fatal(err)
-		}
-		p.group.Members = append(p.group.Members, Member{Address: listener.Addr().String(), Key: public})
-		p.keys, free = append(p.keys, private), append(free, listener)
-	}
-	for _, listener := range free {
-		listener.Close()
+		p.group.Members = append(p.group.Members, Member{Address: testutil.Address(tb), Key: public})
+		p.keys = append(p.keys, private)
 	}
 	p.logs, p.machines = make([]*Log, 4), make([]*machine, 4)
 	for id := range 4 {
