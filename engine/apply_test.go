@@ -4,12 +4,16 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
+	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -17,7 +21,6 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/reshard"
-	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
@@ -37,14 +40,21 @@ type replica struct {
 	untrusted    bool // see Options.Untrusted
 }
 
+// newReplica returns a replica with the version of commands that servers run.
 func newReplica(t testing.TB) *replica { return newLimitedReplica(t, 0) }
 
 func newLimitedReplica(t testing.TB, commandBytes int) *replica {
 	r := &replica{t: t, disk: storagetest.NewCrashFS(nil), commandBytes: commandBytes}
 	r.open()
-	r.storeVersion(oldestVersion)
-	r.db.version.stored.Store(oldestVersion)
+	r.useVersion(CommandVersion)
 	return r
+}
+
+// useVersion activates a version without an entry in the log, even a lower one.
+func (r *replica) useVersion(version uint32) {
+	r.t.Helper()
+	r.storeVersion(version)
+	r.db.version.stored.Store(version)
 }
 
 // newBlankReplica returns a replica that has not stored a version.
@@ -123,7 +133,7 @@ func applyAll(db *DB, entries []logentry.Entry) (results []logentry.Result, dura
 		if !a.Next(e) {
 			continue
 		}
-		if results[i].Value, results[i].Err, err = a.Apply(); err == nil {
+		if results[i].Value, results[i].Err, err = applyNext(a); err == nil {
 			err = a.Done(results[i].Err)
 		}
 		if err != nil {
@@ -132,6 +142,15 @@ func applyAll(db *DB, entries []logentry.Entry) (results []logentry.Result, dura
 	}
 	durable, err = a.Commit()
 	return results, durable, err
+}
+
+// applyNext applies the entry that a has begun. Like a node, it handles the command that sets the
+// time itself.
+func applyNext(a *Applier) (value any, refusal, err error) {
+	if body, ok := TimeCommand(a.entry.Command); ok && !a.db.untrusted {
+		return nil, nil, a.SetTime(a.entry.Time-1000, json.RawMessage(body))
+	}
+	return a.Apply()
 }
 
 // dump writes out all replicated data in the store.
@@ -147,32 +166,19 @@ func (r *replica) dump() string {
 		_, err := fmt.Fprintf(&b, "meta %s %s\n", key, value)
 		return err
 	}))
-	for id := range uint32(20) {
-		applied, err := r.store.Applied(id)
-		check(err)
-		fmt.Fprintf(&b, "applied %d %+v\n", id, applied)
-		check(r.store.ScanPoints(id, nil, func(p api.PointID, row storage.PointRow) (bool, error) {
-			_, err := fmt.Fprintf(&b, "point %d %s %d %s\n", id, p, row.Slot, row.Payload)
+	check(r.store.ScanApplied(func(group uint32, applied storage.Applied) error {
+		fmt.Fprintf(&b, "applied %d %+v\n", group, applied)
+		return r.store.ScanIdempotencyRecords(group, [16]byte{}, func(key [16]byte, record storage.IdempotencyRecord) (bool, error) {
+			_, err := fmt.Fprintf(&b, "record %d %x %+v\n", group, key, record)
 			return true, err
-		}))
-		check(r.store.ScanSlots(id, func(slot uint32, row storage.SlotRow) error {
-			_, err := fmt.Fprintf(&b, "slot %d %d %+v\n", id, slot, row)
-			return err
-		}))
-		check(r.store.ScanVectors(storage.VectorSet{Shard: id}, func(slot uint32, v []float32) error {
-			_, err := fmt.Fprintf(&b, "vector %d %d %v\n", id, slot, v)
-			return err
-		}))
-		for number := range uint16(8) {
-			check(r.store.ScanPostings(id, number, func(term []byte, slot uint32) error {
-				_, err := fmt.Fprintf(&b, "posting %d %d %q %d\n", id, number, term, slot)
+		})
+	}))
+	for _, col := range r.collections() { // each replica drops the rows of other shards when it likes
+		for _, s := range col.Shards {
+			check(r.store.ExportShard(context.Background(), s.ID, func(key, value []byte) error {
+				_, err := fmt.Fprintf(&b, "row %d %q %q\n", s.ID, key, value)
 				return err
 			}))
-		}
-		for key := range recordKeys {
-			record, ok, err := r.store.IdempotencyRecord(id, commands.RecordKey(1, fmt.Sprint(key)))
-			check(err)
-			fmt.Fprintf(&b, "receipt %d %d %v %+v\n", id, key, ok, record)
 		}
 	}
 	check(r.store.ScanRows(reshard.Table, nil, func(key, _ []byte) (bool, error) {
@@ -182,262 +188,88 @@ func (r *replica) dump() string {
 	return b.String()
 }
 
-// recordKeys is the number of different idempotency keys in random logs.
-const recordKeys = 6
-
-// randomLog is a log in the making.
-type randomLog struct {
-	t       *testing.T
-	rng     *rand.Rand
-	entries []logentry.Entry
+// collections returns all collections, the staged ones too, sorted by name.
+func (r *replica) collections() []*catalog.Collection {
+	return slices.SortedFunc(maps.Values(r.db.catalog.Collections), func(a, b *catalog.Collection) int {
+		return cmp.Compare(a.Name, b.Name)
+	})
 }
 
-func (l *randomLog) add(group uint32, command []byte, err error) {
-	l.t.Helper()
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	index := uint64(len(l.entries) + 1)
-	l.entries = append(l.entries, logentry.Entry{Group: group, Index: index, Time: int64(index) * 700, Command: command})
-}
-
-func (l *randomLog) addCatalog(kind commands.Kind, body any) {
-	l.t.Helper()
-	command, err := commands.Encode(kind, body)
-	l.add(catalog.MetaGroup, command, err)
-}
-
-// points returns up to 3 points with 3 dimensions.
-func (l *randomLog) points() (points []api.Point) {
-	for range l.rng.IntN(4) {
-		points = append(points, api.Point{ID: api.NumberID(l.rng.Uint64N(30)),
-			Vectors: api.Unnamed([]float32{l.rng.Float32(), l.rng.Float32(), l.rng.Float32()}),
-			Payload: fmt.Appendf(nil, `{"b":%d,"a":{"z":%d,"c":[1,2]}}`, l.rng.IntN(3), l.rng.IntN(3))})
-	}
-	return points
-}
-
-// write adds a write to a shard. Its group has the number of the shard.
-func (l *randomLog) write(collection, shard uint32, latest int64) {
-	l.t.Helper()
-	w := commands.Write{Collection: collection, Shard: shard}
-	if l.rng.IntN(4) == 0 {
-		w.RecordKey, w.Fingerprint = commands.RecordKey(1, fmt.Sprint(l.rng.IntN(recordKeys))), l.rng.Uint64N(2)
-	}
-	for range 1 + l.rng.IntN(3) {
-		op := api.Operation{Kind: api.OperationKind(1 + l.rng.IntN(9))}
-		if op.Kind == api.OpUpsert || op.Kind == api.OpUpdateVectors {
-			op.Points = l.points()
-		} else {
-			op.IDs = l.ids()
-		}
-		switch op.Kind {
-		case api.OpSetPayload, api.OpOverwritePayload:
-			op.Payload = []byte(`{"k":1,"j":2,"a":{"y":3}}`)
-		case api.OpDeletePayload:
-			op.Keys = []string{"a.c", "b"}
-		case api.OpDeleteVectors:
-			op.Keys = []string{""}
-		case api.OpSetExpiry:
-			op.Expires = l.rng.Int64N(latest)
-		}
-		w.Operations = append(w.Operations, op)
-	}
-	command, err := w.Append(nil)
-	l.add(shard, command, err)
-}
-
-func (l *randomLog) ids() (ids []api.PointID) {
-	for range l.rng.IntN(4) {
-		ids = append(ids, api.NumberID(l.rng.Uint64N(30)))
-	}
-	return ids
-}
-
-// randomEntries returns a log with commands as a proposer would write them. Apply must refuse some
-// of them.
-func randomEntries(t *testing.T, rng *rand.Rand, n int) []logentry.Entry {
-	t.Helper()
-	l := &randomLog{t: t, rng: rng}
-	for i := range uint32(3) {
-		config := api.DefaultCollectionConfig(3, api.Euclid)
-		config.Params.ShardNumber = 1 + int(i)
-		config.Optimizer.IndexingThreshold = 1
-		l.addCatalog(commands.KindCreateCollection, createCollection{Name: fmt.Sprint("c", i), Config: config})
-	}
-	distributed := createCollection{Name: "placed", Config: api.DefaultCollectionConfig(3, api.Dot), Nodes: [][]uint64{{1}, {2}}}
-	distributed.Config.Params.ShardNumber, distributed.Config.Params.Distributed = 2, true
-	l.addCatalog(commands.KindCreateCollection, distributed)
-	of := func() string { return []string{"c0", "c1", "c2", "c3", "placed"}[rng.IntN(5)] }
-	field := func() string { return []string{"b", "a.z", "a.c", "k"}[rng.IntN(4)] }
-	for len(l.entries) < n {
-		switch rng.IntN(50) {
-		case 0:
-			l.addCatalog(commands.KindDeleteCollection, deleteCollection{Name: of()})
-		case 1:
-			l.addCatalog(commands.KindCreateCollection, createCollection{Name: fmt.Sprint("c", rng.IntN(4)),
-				Config: api.DefaultCollectionConfig(3, api.Dot)})
-		case 2:
-			l.addCatalog(commands.KindUpdateAliases, updateAliases{Actions: []api.AliasAction{
-				{Create: &api.Alias{Name: fmt.Sprint("a", rng.IntN(3)), Collection: of()}}}})
-		case 3:
-			types := []api.FieldType{api.FieldInteger, api.FieldKeyword, api.FieldFloat}
-			l.addCatalog(commands.KindCreateField,
-				createField{Collection: of(), Name: field(), Schema: api.FieldSchema{Type: types[rng.IntN(len(types))]}})
-		case 4:
-			l.addCatalog(commands.KindDeleteField, deleteField{Collection: of(), Name: field()})
-		case 5:
-			collection := 1 + rng.Uint32N(3)
-			shard := collection * (collection + 1) / 2 // the last shard of the collection
-			command, err := commands.Encode(commands.KindFillField,
-				fillField{collection, shard, uint16(rng.IntN(4)), rng.Uint32N(10)})
-			l.add(shard, command, err)
-		case 6:
-			l.addCatalog(commands.KindFieldReady, fieldReady{1 + rng.Uint32N(3), uint16(rng.IntN(4))})
-		case 7:
-			l.addCatalog(commands.KindCreateCollection, distributed)
-		case 8, 9:
-			nodes := make([][]uint64, rng.IntN(4))
-			for i := range nodes {
-				nodes[i] = []uint64{rng.Uint64N(5)}
-			}
-			l.addCatalog(commands.KindReshard, reshardCollection{of(), nodes})
-		case 10, 11, 12, 13, 14, 15:
-			actions := []ReshardingAction{SealShards, SealShards, OpenShards, ReplaceShards, ReplaceShards, AbortCopies}
-			l.addCatalog(commands.KindStepReshard, stepResharding{"placed", 0, rng.Uint32N(4), actions[rng.IntN(len(actions))]})
-		case 16:
-			l.addCatalog(commands.KindCreateVectorName, createVectorName{Collection: of(), Name: "s", Vectors: api.NewVectors{Sparse: &api.SparseParams{}}})
-		case 17:
-			l.addCatalog(commands.KindDeleteVectorName, deleteVectorName{Collection: of(), Name: "s"})
-		default:
-			// Each pair is a collection created above and one of its shards.
-			shards := [][2]uint32{{1, 1}, {2, 2}, {2, 3}, {3, 4}, {3, 5}, {3, 6}}
-			to := shards[rng.IntN(len(shards))]
-			l.write(to[0], to[1], int64(n)*700)
+// knownKinds returns the kinds of commands that a replica can apply.
+func knownKinds(t *testing.T) (kinds []commands.Kind) {
+	r := newReplica(t)
+	defer r.close()
+	for i := range math.MaxUint8 {
+		kind := commands.Kind(i + 1)
+		_, _, err := applyAll(r.db, []logentry.Entry{{Index: 1, Command: []byte{kind.Version(), byte(kind), '{'}}})
+		if !strings.Contains(fmt.Sprint(err), "command of unknown kind") {
+			kinds = append(kinds, kind)
 		}
 	}
-	return l.entries
+	return kinds
 }
 
-// randomShardEntries returns the log of the DB of a distributed shard. The shard replaces two
-// others, and is itself replaced again and again.
-func randomShardEntries(t *testing.T, rng *rand.Rand, n int) []logentry.Entry {
-	t.Helper()
-	l := &randomLog{t: t, rng: rng}
-	d := definition{Name: "c", Config: api.DefaultCollectionConfig(3, api.Euclid), Numbers: map[string]uint16{"": 0}, NextNumber: 1}
-	follow := func() {
-		d.Revision++
-		l.addCatalog(commands.KindFollow, d)
-	}
-	follow()
-	id := func() (id [16]byte) {
-		for i := range id {
-			id[i] = byte(rng.IntN(256))
-		}
-		return id
-	}
-	copied := map[uint32]logentry.BatchID{}      // the last migration batches
-	delivered := map[uint64]logentry.MessageID{} // the last outbox messages
-	sealed := func() bool { return d.Resharding != nil && d.Resharding.Sealed }
-	logs := []uint64{100, reshard.Forwarded(100, 20), reshard.Forwarded(100, 21)}
-	for len(l.entries) < n {
-		switch rng.IntN(10) {
-		case 0:
-			d.Resharding = nil
-			if rng.IntN(4) > 0 {
-				d.Resharding = &catalog.Resharding{Shards: []api.ShardPlacement{{Shard: 50}}, Step: uint32(d.Revision),
-					Sealed: rng.IntN(3) == 0}
-			}
-			follow()
-		case 1, 2, 3:
-			from := 20 + rng.Uint32N(2)
-			p := logentry.MigrationBatch{From: from, After: copied[from], Copied: logentry.Copied{Last: id(), Step: uint32(len(l.entries)),
-				Complete: rng.IntN(4) == 0, Rows: []byte("z")}}
-			if points := l.points(); len(points) > 0 {
-				p.Operations = append(p.Operations, api.Operation{Kind: api.OpUpsert, Points: points})
-			}
-			if ids := l.ids(); len(ids) > 0 {
-				p.Operations = append(p.Operations, api.Operation{Kind: api.OpDelete, IDs: ids})
-			}
-			if rng.IntN(3) == 0 {
-				p.Records = []logentry.IdempotencyRecord{{Key: commands.RecordKey(1, fmt.Sprint(rng.IntN(recordKeys))),
-					Time: int64(len(l.entries)) * 700, Fingerprint: rng.Uint64N(2)}}
-			}
-			if rng.IntN(5) == 0 {
-				p.After = id() // from a node that has lost the lead
-			} else {
-				copied[from] = p.Copied.Last
-				if rng.IntN(4) == 0 {
-					p.Sources = []logentry.MigrationSource{{Log: logs[rng.IntN(len(logs))], Last: id()}}
-					delivered[p.Sources[0].Log] = p.Sources[0].Last
-				}
-			}
-			command, err := commands.AppendMigrationBatch(nil, &p)
-			l.add(catalog.MetaGroup, command, err)
-		case 4, 5:
-			w := commands.Write{Collection: soleNumber, Shard: soleNumber,
-				Operations: []api.Operation{{Kind: api.OpUpsert, Points: l.points()}}}
-			command, err := w.Append(nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			from := logs[rng.IntN(len(logs))]
-			delivery := logentry.Delivery{From: from, After: delivered[from],
-				Messages: []logentry.OutboxMessage{{ID: id(), Writes: binary.AppendBytes(binary.AppendUvarint(nil, 0), command)}}}
-			if rng.IntN(5) == 0 {
-				delivery.After = id()
-			} else if !sealed() {
-				delivered[from] = delivery.Messages[0].ID
-			}
-			l.add(catalog.MetaGroup, commands.AppendDelivery(nil, &delivery), nil)
-		default:
-			l.write(soleNumber, soleNumber, int64(n)*700)
-		}
-	}
-	return l.entries
-}
-
-// TestApplyIsDeterministic applies one log to two replicas. One replica gets the entries one by
-// one. The other gets them in batches of random sizes, restarts in between, and gets some entries
-// again. Both must hold the same data and return the same results.
+// TestApplyIsDeterministic applies random logs to two replicas each. It goes on until every kind of
+// command has changed a replica, so a new kind needs a generator in randomlog_test.go.
 func TestApplyIsDeterministic(t *testing.T) {
 	t.Parallel()
-	for i := range 10 {
-		seed := rand.Uint64()
-		rng := rand.New(rand.NewPCG(seed, 1))
-		random := randomEntries
-		if i%2 == 0 {
-			random = randomShardEntries
+	const logsMin, logsMax = 6, 60
+	idle, generated := knownKinds(t), map[commands.Kind]bool{}
+	for i := 0; i < logsMin || len(idle) > 0 && i < logsMax; i++ {
+		generate := (*randomLog).ofMain
+		if i%3 == 0 {
+			generate = (*randomLog).ofShard
 		}
-		entries := random(t, rng, 250)
-		one, other := newReplica(t), newReplica(t)
-		var results, otherAnswers []logentry.Result
-		for _, e := range entries {
-			results = append(results, one.apply(e)...)
+		l := compareReplicas(t, rand.Uint64(), generate)
+		for _, e := range l.entries {
+			generated[commands.Kind(e.Command[1])] = true
 		}
-		for at := 0; at < len(entries); {
-			n := min(1+rng.IntN(40), len(entries)-at)
-			otherAnswers = append(otherAnswers, other.apply(entries[at:at+n]...)...)
-			at += n
-			if rng.IntN(4) == 0 {
-				other.close()
-				other.open()
-			}
-			if rng.IntN(4) == 0 {
-				other.apply(entries[at-min(at, rng.IntN(20)) : at]...) // the log may repeat entries that were applied
-			}
-		}
-		if a, b := one.dump(), other.dump(); a != b {
-			t.Fatalf("seed %d: two replicas of one log differ:\n%s\n\n%s", seed, a, b)
-		}
-		for i := range results {
-			if a, b := fmt.Sprint(results[i]), fmt.Sprint(otherAnswers[i]); a != b {
-				t.Fatalf("seed %d: entry %d is answered %s and %s", seed, i, a, b)
-			}
-		}
-		one.close()
-		other.close()
+		idle = slices.DeleteFunc(idle, func(kind commands.Kind) bool { return l.effective[kind] })
 	}
+	for _, kind := range idle {
+		if generated[kind] {
+			t.Errorf("no command of kind %d has succeeded and changed something", kind)
+		} else {
+			t.Errorf("commands of kind %d have no generator, or it never finds a target", kind)
+		}
+	}
+}
+
+// compareReplicas generates a log, whose replica gets the entries one by one. Another replica gets
+// them in batches of random sizes, restarts in between, and gets some entries again. Both must hold
+// the same data and return the same results.
+func compareReplicas(t *testing.T, seed uint64, generate func(*randomLog, int)) *randomLog {
+	defer func() {
+		if t.Failed() {
+			t.Logf("seed %d", seed)
+		}
+	}()
+	rng := rand.New(rand.NewPCG(seed, 1))
+	commandBytes := []int{0, 1500}[rng.IntN(2)]
+	l, other := newRandomLog(t, rng, commandBytes), newBlankReplica(t, false)
+	other.commandBytes, other.db.process.CommandBytes = commandBytes, l.replica.db.process.CommandBytes
+	generate(l, 400)
+	for at := 0; at < len(l.entries); {
+		for _, result := range other.apply(l.entries[at:min(at+1+rng.IntN(40), len(l.entries))]...) {
+			if a, b := fmt.Sprint(l.results[at]), fmt.Sprint(result); a != b {
+				t.Fatalf("entry %d, %q, is answered %s and %s", at+1, l.entries[at].Command, a, b)
+			}
+			at++
+		}
+		if rng.IntN(4) == 0 {
+			other.close()
+			other.open()
+		}
+		if rng.IntN(4) == 0 {
+			other.apply(l.entries[at-min(at, rng.IntN(20)) : at]...) // the log may repeat entries that were applied
+		}
+	}
+	if a, b := l.replica.dump(), other.dump(); a != b {
+		t.Fatalf("two replicas of one log differ:\n%s\n\n%s", a, b)
+	}
+	l.replica.close()
+	other.close()
+	return l
 }
 
 // FuzzDamagedResharding damages commands that change the number of shards. Two replicas must do the
@@ -448,18 +280,20 @@ func FuzzDamagedResharding(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		random := randomEntries
+		generate := (*randomLog).ofMain
 		if seed%2 == 0 {
-			random = randomShardEntries
+			generate = (*randomLog).ofShard
 		}
-		entries := random(t, rng, 100)
+		entries := randomEntries(t, rng, generate, 100)
 		replicas := []*replica{newReplica(t), newReplica(t)}
 		for _, r := range replicas {
 			r.apply(entries...)
 		}
 		last := entries[len(entries)-1]
-		entries = slices.DeleteFunc(entries, func(e logentry.Entry) bool { return commands.Kind(e.Command[1]) < commands.KindDeliver })
-		for range 50 {
+		entries = slices.DeleteFunc(entries, func(e logentry.Entry) bool {
+			return commands.Kind(e.Command[1]) < commands.KindDeliver || commands.Kind(e.Command[1]) > commands.KindForward
+		})
+		for i := 0; i < 50 && len(entries) > 0; i++ {
 			e := entries[rng.IntN(len(entries))]
 			last.Index++
 			e.Index, e.Time, e.Command = last.Index, last.Time, damaged(rng, e.Command, 2)
@@ -571,8 +405,8 @@ func TestIdempotencyRecordsExpire(t *testing.T) {
 		t.Errorf("the point has version %d after a repetition within a day, want 2", got)
 	}
 	r.apply(logentry.Entry{Group: 1, Index: 4, Time: 2000 + day + 1, Command: command})
-	if p, ok, err := r.store.Slot(1, 1); err != nil || !ok || p.Version != 4 {
-		t.Errorf("a day later slot 1 holds %v, %v; want version 4", p, ok)
+	if got := version(); got != 4 {
+		t.Errorf("the point has version %d a day later, want 4", got)
 	}
 }
 

@@ -41,9 +41,6 @@ func newCluster(t testing.TB) *cluster {
 	c := &cluster{t: t, shards: map[uint32]*fieldBench{}, down: map[uint32]bool{}}
 	c.base = c.bench()
 	c.base.join(c)
-	if err := c.base.db.RaiseVersion(context.Background(), CommandVersion); err != nil {
-		t.Fatal(err)
-	}
 	return c
 }
 

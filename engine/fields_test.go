@@ -439,9 +439,6 @@ func TestFieldIndexCommands(t *testing.T) {
 func TestRefusedFieldIndex(t *testing.T) {
 	b := newFieldBench(t, 1)
 	defer b.stop()
-	if err := b.db.RaiseVersion(t.Context(), CommandVersion); err != nil {
-		t.Fatal(err)
-	}
 	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{pointAt(1, 1, 2, `{"k":"x"}`)}})
 	b.index("k", api.FieldSchema{Type: api.FieldKeyword}, true)
 	b.collection().NextField = fieldsMax

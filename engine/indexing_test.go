@@ -49,9 +49,7 @@ func TestTenantRecipeGetsAGraph(t *testing.T) {
 		b := emptyRecallBench(t, api.Euclid)
 		config := recallConfig(api.Euclid, 1)
 		config.HNSW.M, config.HNSW.PayloadM = 0, 8
-		if err := b.db.RaiseVersion(t.Context(), version); err != nil {
-			t.Fatal(err)
-		}
+		b.useVersion(version)
 		if err := b.engine.CreateCollection(t.Context(), "c", config); err != nil {
 			t.Fatal(err)
 		}

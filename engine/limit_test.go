@@ -17,15 +17,13 @@ import (
 	"github.com/vectord/vectord/internal/testutil"
 )
 
-// newLimitedBench returns a bench with the collection "c", the newest commands and a limit for
-// them.
+// newLimitedBench returns a bench with the collection "c" and a limit for commands.
 func newLimitedBench(t *testing.T, shards, commandBytes int) *fieldBench {
 	b := &fieldBench{replica: newLimitedReplica(t, commandBytes)}
 	b.start()
 	t.Cleanup(b.stop)
 	config := api.DefaultCollectionConfig(2, api.Euclid)
 	config.Params.ShardNumber = shards
-	b.must(b.db.RaiseVersion(t.Context(), CommandVersion))
 	b.must(b.engine.CreateCollection(t.Context(), "c", config))
 	return b
 }
@@ -119,7 +117,6 @@ func TestCommandsAreLimited(t *testing.T) {
 	b.db.Start(measuringLog{b.log, 3 * limit})
 	defer b.stop()
 	ctx, ids := t.Context(), firstIDs(points)
-	b.must(b.db.RaiseVersion(ctx, CommandVersion))
 	b.must(b.engine.CreateCollection(ctx, "c", api.DefaultCollectionConfig(2, api.Euclid)))
 	large := fmt.Sprintf(`{"text":%q,"page":%q}`, differentWords(30, ""), strings.Repeat("x", 2000))
 	f := func(what string, filter string, want int, change func()) {
@@ -225,7 +222,7 @@ func TestEntryThatStoppedOlderPrograms(t *testing.T) {
 	const points = 4000
 	b := newFieldBench(t, 1)
 	defer b.stop()
-	b.must(b.db.RaiseVersion(t.Context(), limitVersion-1))
+	b.useVersion(limitVersion - 1)
 	b.write(upsertFirst(points, `{"a":[1,2,3]}`))
 	b.db.process.CommandBytes = 1000
 	apply := func(ids int, key, payload string) error {

@@ -81,7 +81,7 @@ func TestControlCharacters(t *testing.T) {
 // TestMergedPayloads checks the limits of payloads that grow by several requests.
 func TestMergedPayloads(t *testing.T) {
 	t.Parallel()
-	b := newFieldBench(t, 1)
+	b := newLimitedBench(t, 1, 4*api.MaxPayloadBytes) // an operation is atomic only within one command
 	one := []api.PointID{api.NumberID(1)}
 	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{pointAt(1, 1, 0, `{}`), pointAt(2, 1, 0, `{}`)}})
 	set := func(key, value string, at string, ids ...api.PointID) error {

@@ -36,7 +36,6 @@ func TestModelSwitchIsDeterministic(t *testing.T) {
 		refused(fails)
 	}
 	old, hidden := api.NamedVector{Vector: api.Dense([]float32{1})}, api.NamedVector{Name: "/1", Vector: api.Dense([]float32{3})}
-	l.addCatalog(commands.KindSetVersion, setVersion{modelVersion})
 	l.addCatalog(commands.KindCreateCollection, createCollection{Name: "c", Config: api.DefaultCollectionConfig(1, api.Dot)})
 	upsert(0, old)
 	l.addCatalog(commands.KindBeginModelChange, beginModelChange{1, "", api.NextModel{Size: 1, Model: "next", TextField: "text"}})

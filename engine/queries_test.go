@@ -154,9 +154,6 @@ func TestTextsOfDistributed(t *testing.T) {
 	t.Parallel()
 	w, _ := newTwins(t, rand.Uint64(), 3)
 	for _, co := range []*Coordinator{w.distributed, w.ordinary} {
-		if err := co.db.RaiseVersion(t.Context(), CommandVersion); err != nil {
-			t.Fatal(err)
-		}
 		if _, err := co.CreateFieldIndex(t.Context(), "c", "t", scoredText, true); err != nil {
 			t.Fatal(err)
 		}

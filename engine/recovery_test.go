@@ -221,9 +221,6 @@ func TestReplacementIsReplicated(t *testing.T) {
 func TestRecoveryDropsIdempotencyRecords(t *testing.T) {
 	t.Parallel()
 	b := newResultsBench(t, 1, api.Dot, "")
-	if err := b.db.RaiseVersion(t.Context(), CommandVersion); err != nil {
-		t.Fatal(err)
-	}
 	op := api.Operation{Kind: api.OpUpsert, Points: []api.Point{pointAt(1, 1, 0, "")}}
 	if _, err := b.engine.Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{IdempotencyKey: "k"}); err != nil {
 		t.Fatal(err)

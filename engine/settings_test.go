@@ -14,9 +14,7 @@ import (
 // know, and that Apply treats such settings as the older nodes do.
 func TestSettingsWaitForTheVersion(t *testing.T) {
 	b, ctx := emptyRecallBench(t, api.Euclid), t.Context()
-	if err := b.db.RaiseVersion(ctx, settingsVersion-1); err != nil {
-		t.Fatal(err)
-	}
+	b.useVersion(settingsVersion - 1)
 	plain := recallConfig(api.Euclid, 1)
 	plain.Params.SparseVectors = map[string]api.SparseParams{"s": {Modifier: api.ModifierIDF}}
 	if err := b.engine.CreateCollection(ctx, "c", plain); err != nil {
@@ -66,9 +64,6 @@ func TestSettingsWaitForTheVersion(t *testing.T) {
 
 func TestCreationTimeComesFromTheLog(t *testing.T) {
 	b := emptyRecallBench(t, api.Euclid)
-	if err := b.db.RaiseVersion(t.Context(), settingsVersion); err != nil {
-		t.Fatal(err)
-	}
 	if err := b.engine.CreateCollection(t.Context(), "c", recallConfig(api.Euclid, 1)); err != nil {
 		t.Fatal(err)
 	}
@@ -88,9 +83,6 @@ func TestCreationTimeComesFromTheLog(t *testing.T) {
 func TestSubstitutesReachTheTarget(t *testing.T) {
 	t.Parallel()
 	b := emptyRecallBench(t, api.Euclid)
-	if err := b.db.RaiseVersion(t.Context(), settingsVersion); err != nil {
-		t.Fatal(err)
-	}
 	config := recallConfig(api.Euclid, 1)
 	config.Quantization = json.RawMessage(`{"binary":{}}`)
 	if err := b.engine.CreateCollection(t.Context(), "c", config); err != nil {

@@ -28,7 +28,6 @@ func newTenants(t *testing.T, seed uint64, distributed bool) tenants {
 	w.distance = []api.Distance{api.Cosine, api.Euclid, api.Dot}[w.rng.IntN(3)]
 	scored, err := api.ParseFieldSchema([]byte(`{"type":"text","scoring":{"type":"bm25"}}`))
 	c.base.must(err)
-	c.base.must(w.ordinary.db.RaiseVersion(t.Context(), CommandVersion))
 	keyed := spreadConfig(w.distance, 1)
 	keyed.Params.ShardingMethod, keyed.Params.Distributed = api.ShardingCustom, distributed
 	for co, config := range map[*Coordinator]api.CollectionConfig{w.distributed: keyed, w.ordinary: spreadConfig(w.distance, 1)} {

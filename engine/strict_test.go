@@ -25,7 +25,7 @@ func newStrictCollection(t *testing.T, version uint32) strictCollection {
 	config := api.DefaultCollectionConfig(1, api.Dot)
 	config.Params.Vectors["multi"] = api.VectorParams{Size: 1, Distance: api.Dot, Multi: &api.MultiParams{Comparator: api.MaxSim}}
 	config.Params.SparseVectors = map[string]api.SparseParams{"sparse": {}}
-	l.want("", l.db.RaiseVersion(t.Context(), version))
+	l.useVersion(version)
 	l.want("", l.engine.CreateCollection(t.Context(), "c", config))
 	for id := range uint64(5) {
 		l.want("", l.upsert(id, api.NamedVector{Vector: api.Dense([]float32{1})}, multiOf(3)))

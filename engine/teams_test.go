@@ -22,9 +22,6 @@ func TestTeamsOfCatalog(t *testing.T) {
 		return r.engine
 	}
 	ctx := t.Context()
-	if err := r.db.RaiseVersionAlone(); err != nil {
-		t.Fatal(err)
-	}
 	if err := r.engine.CreateTeam(ctx, "a", 1); api.KindOf(err) != api.KindUnsupported {
 		t.Errorf("a team on a server of its own: %v", err)
 	}

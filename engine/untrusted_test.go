@@ -137,8 +137,8 @@ func FuzzUntrusted(f *testing.F) {
 		l := newUntrusted(t)
 		l.write(t, api.Operation{Kind: api.OpSetPayload, IDs: []api.PointID{api.NumberID(1)}, Payload: []byte(`{"a": {"b": 2}}`), Key: "a"})
 		honest := slices.Clone(l.entries)
-		for _, random := range []func(*testing.T, *rand.Rand, int) []logentry.Entry{randomEntries, randomShardEntries} {
-			honest = append(honest, random(t, rng, 20)...)
+		for _, generate := range []func(*randomLog, int){(*randomLog).ofMain, (*randomLog).ofShard} {
+			honest = append(honest, randomEntries(t, rng, generate, 20)...)
 		}
 		for range 200 {
 			e := honest[rng.IntN(len(honest))]

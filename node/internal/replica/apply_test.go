@@ -26,14 +26,14 @@ func TestLargeEntriesShareNoCommit(t *testing.T) {
 	w.must(err)
 	w.DB, err = engine.Open(w.Store, engine.Options{Process: process, Logger: logger})
 	w.must(err)
-	w.must(w.openClock(&Options{}))
+	w.must(errors.Join(w.openClock(&Options{}), w.DB.RaiseVersionAlone())) // entry 1
 	defer func() { w.must(errors.Join(w.DB.Close(), w.Store.Close())) }()
 
 	create := enginetest.CreateCollection(t, "c", api.DefaultCollectionConfig(2, api.Dot))
-	entries := []logentry.Entry{{Index: 1, Command: create}}
+	entries := []logentry.Entry{{Index: 2, Command: create}}
 	write := func(op api.Operation) {
 		command := enginetest.Write(t, 1, op)
-		entries = append(entries, logentry.Entry{Group: 1, Index: uint64(len(entries) + 1), Command: command})
+		entries = append(entries, logentry.Entry{Group: 1, Index: uint64(len(entries) + 2), Command: command})
 	}
 	id := api.NumberID(1)
 	write(api.Operation{Kind: api.OpUpsert,
@@ -41,7 +41,7 @@ func TestLargeEntriesShareNoCommit(t *testing.T) {
 	for range 5 {
 		write(api.Operation{Kind: api.OpSetPayload, IDs: []api.PointID{id}, Payload: []byte(`{"a":1}`)})
 	}
-	want := uint64(len(entries))
+	want := entries[len(entries)-1].Index
 	if _, _, err := w.Apply(append(entries, logentry.Entry{Index: want + 1})); err == nil {
 		t.Fatal("an empty command was applied")
 	}
