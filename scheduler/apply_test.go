@@ -2,6 +2,9 @@ package scheduler
 
 import (
 	"encoding/json"
+	"fmt"
+	"math"
+	"strings"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -60,4 +63,79 @@ func FuzzApply(f *testing.F) {
 		}
 		again.Close()
 	})
+}
+
+// TestEveryCommandIsReplayed makes every kind of command succeed. After each step, another replica
+// of the log must have the same rows. A new kind needs a step here.
+func TestEveryCommandIsReplayed(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	s := h.s
+	s.o.Points = &otherLogs{prepare: []logentry.OutboxMessage{{To: 7, ID: logentry.MessageID{1}, Writes: []byte("w")}}}
+	h.embedWith(embedWords)
+	other := newEmptyHarness(t)
+	defer other.close()
+	succeeded := map[commands.Kind]bool{}
+	step := func(_ any, err error) {
+		t.Helper()
+		h.must(err)
+		for _, e := range h.log[other.index:] {
+			other.index, other.now = e.Index, e.Time
+			result, _ := other.apply(e)
+			kind := commands.Kind(e.Command[0])
+			succeeded[kind] = succeeded[kind] || result.Err == nil
+		}
+		sameRows(t, other.rows(), h.rows())
+	}
+	h.queue("q", nil)
+	h.agent("a", 9, "q")
+	h.agent("b", 9, "q")
+	step(s.Submit(background, "q", []api.NewTask{{Text: "first", IdempotencyKey: "k"}, {Text: "second"}, {}, {}}))
+	leased := h.lease("a", 4)
+	call := func(i int, c api.TaskCall) {
+		t.Helper()
+		c.ID, c.LeaseID = leased[i].ID, leased[i].LeaseID
+		step(nil, h.call(c).Err)
+	}
+	call(0, api.TaskCall{Kind: api.CallRequestInput})
+	step(s.GiveInput(background, leased[0].ID, 0, []byte(`1`)))
+	step(s.Reassign(background, leased[0].ID, "b"))
+	step(s.ForgetExamples(background, "q", api.ExampleSelector{}))
+	call(1, api.TaskCall{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: "x"}})
+	step(s.Redrive(background, "q", []api.TaskID{leased[1].ID}))
+	_, _, err := s.ChangeTasks(background, api.TaskChange{Select: api.TaskScroll{Queue: "q"}, Action: api.UpdateTasks, Priority: new(7)})
+	step(nil, err)
+	step(s.Cancel(background, leased[1].ID))
+	step(s.Cancel(background, leased[0].ID))
+	step(s.CancelRun(background, leased[2].ID))
+	call(3, api.TaskCall{Kind: api.CallComplete})
+	step(h.completeWith(api.Effects{Points: map[string][]api.Point{"c": nil}}))
+	step(s.propose(background, commands.EncodeJSON(commands.CommandDelivered, commands.Delivered{To: 7, Through: math.MaxUint64})))
+	step(nil, s.EndLeases(background, "a", "died"))
+	step(nil, s.DrainAgent(background, "a", true))
+	step(nil, s.RemoveAgent(background, "a"))
+
+	step(s.Submit(background, "q", []api.NewTask{{Ref: "x"}, {DependsOnRefs: []string{"x"}}}))
+	step(s.Submit(background, "q", []api.NewTask{{Ref: "x"}, {DependsOnRefs: []string{"x"}, OtherQueue: "p"}}))
+	h.offer("f", topics...)
+	h.accepted("q", api.NewTask{Text: "my bill problem"})
+	step(h.lease("f", 9), nil)
+
+	step(s.PutState(background, "k", []byte("v"), api.StateWrite{}))
+	step(s.WriteStates(background, []api.StateChange{{Key: "l", Value: []byte("v")}}))
+	step(s.DeleteState(background, "k", nil))
+	step(s.propose(background, []byte{byte(commands.CommandElected)}))
+	step(s.propose(background, commands.EncodeJSON(commands.CommandIndex, commands.Index{Queue: "q"})))
+	h.pass(365 * 24 * 3_600_000)
+	step(s.propose(background, commands.EncodeJSON(commands.CommandPurge, commands.Purge{Tasks: []api.TaskID{leased[3].ID}})))
+	step(nil, s.DeleteQueue(background, "q", true))
+
+	for i := range math.MaxUint8 {
+		kind, b := commands.Kind(i+1), other.store.NewBatch()
+		_, _, err := (&tx{s: other.s.state, batch: b}).apply(kind, []byte("{"))
+		h.must(b.Close())
+		if !succeeded[kind] && !strings.Contains(fmt.Sprint(err), "of unknown kind") {
+			t.Errorf("no command of kind %d has succeeded", kind)
+		}
+	}
 }

@@ -250,8 +250,8 @@ func (h *harness) wantStatus(id api.TaskID, want api.TaskStatus) {
 	}
 }
 
-var allTables = []byte{commands.TableBody, commands.TableHeader, commands.TableEnded, commands.TableTerm, commands.TableKey, commands.TableQueue, commands.TableAgent, commands.TableDecision, commands.TableState, commands.TableValue,
-	commands.TableCounter, commands.TableOutbox, commands.TableCause, commands.TableExample}
+// allTables has every letter that may name a table, so that no comparison misses a new one.
+var allTables = []byte("abcdefghijklmnopqrstuvwxyz")
 
 // rows returns all rows of the store, by table and key.
 func (h *harness) rows() map[string]string {
