@@ -13,6 +13,8 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/snapshot"
 	"github.com/vectord/vectord/storage"
 )
@@ -46,17 +48,17 @@ func writeArchive(ctx context.Context, r *query.Reader, w io.Writer, only string
 		return err
 	}
 	return archiver{state.Reader, func(ctx context.Context, p api.ShardPlacement, v snapshot.Visitor) error {
-		shard, err := r.ShardClient(p)
+		client, err := r.ShardClient(p)
 		if err != nil {
 			return err
 		}
-		return visitShard(ctx, shard, v)
+		return visitShard(ctx, client, v)
 	}}.write(ctx, w, only)
 }
 
 // visitShard passes the collection and the rows of a distributed shard to v.
-func visitShard(ctx context.Context, shard ShardClient, v snapshot.Visitor) error {
-	rows, err := shard.Archive(ctx)
+func visitShard(ctx context.Context, client ShardClient, v snapshot.Visitor) error {
+	rows, err := client.Archive(ctx)
 	if err != nil {
 		return err
 	}
@@ -69,7 +71,8 @@ func visitShard(ctx context.Context, shard ShardClient, v snapshot.Visitor) erro
 	return errors.Join(err, rows.Close())
 }
 
-// archiver writes snapshots of the data of a running DB, or of a backup.
+// archiver writes snapshots of the data of a running DB, or of a backup. A snapshot has no pending
+// writes: it has the points as they will be when these writes have ended.
 type archiver struct {
 	state storage.Reader
 	// visitDistributed passes the collection and the rows of a distributed shard to the visitor.
@@ -118,20 +121,25 @@ func (r archiver) write(ctx context.Context, w io.Writer, only string) error {
 	if only != "" && len(metas) == 0 {
 		return catalog.NoCollection(only) // just deleted
 	}
+	pending, err := readPending(r.state)
+	if err != nil {
+		return err
+	}
 	head.Collections = len(metas)
 	a, err := snapshot.NewWriter(w, head)
 	if err != nil {
 		return err
 	}
 	for _, meta := range metas {
-		if err := r.writeCollection(ctx, a, meta); err != nil {
+		if err := r.writeCollection(ctx, a, meta, pending); err != nil {
 			return err
 		}
 	}
 	return a.End()
 }
 
-func (r archiver) writeCollection(ctx context.Context, a *snapshot.Writer, meta []byte) error {
+func (r archiver) writeCollection(ctx context.Context, a *snapshot.Writer, meta []byte,
+	pending map[uint32][]*shard.Pending) error {
 	var m catalog.Meta
 	if err := json.Unmarshal(meta, &m); err != nil {
 		return fmt.Errorf("catalog entry of a collection: %w", err)
@@ -141,21 +149,38 @@ func (r archiver) writeCollection(ctx context.Context, a *snapshot.Writer, meta 
 	}
 	if m.Resharding != nil && m.Resharding.Copies > 0 { // the snapshot has nothing of the new shards
 		m.Resharding, m.Revision = nil, 0
-		var err error
-		if meta, err = json.Marshal(m); err != nil {
-			return err
+	}
+	if len(pending[m.ID]) > 0 { // exportRows leaves out the postings
+		for i := range m.Fields {
+			m.Fields[i].Ready = false
 		}
+	}
+	meta, err := json.Marshal(m)
+	if err != nil {
+		return err
 	}
 	if err := a.Collection(meta); err != nil {
 		return err
 	}
-	for i, s := range m.Shards {
-		err := r.state.ExportShard(ctx, s.ID, func(key, value []byte) error { return a.Row(uint32(i), key, value) })
-		if err != nil {
-			return err
+	return exportRows(ctx, r.state, &m, pending[m.ID], func(shardIndex int, key, value []byte) error {
+		return a.Row(uint32(shardIndex), key, value)
+	})
+}
+
+// exportRows calls row for the rows of a collection's local shards. If there are pending writes, it
+// applies them to the rows, and leaves out the postings.
+func exportRows(ctx context.Context, state storage.Reader, m *catalog.Meta, pending []*shard.Pending,
+	row func(shardIndex int, key, value []byte) error) error {
+	of, err := schemaOf(schema.NewShapes(), m)
+	for i := 0; i < len(m.Shards) && err == nil; i++ {
+		id, fn := m.Shards[i].ID, func(key, value []byte) error { return row(i, key, value) }
+		if len(pending) == 0 {
+			err = state.ExportShard(ctx, id, fn)
+		} else {
+			err = state.ExportEdited(ctx, id, shard.Finished(pending, of, id), fn)
 		}
 	}
-	return nil
+	return err
 }
 
 // writeDistributed writes a distributed collection in the form of an ordinary collection, whose

@@ -108,6 +108,10 @@ func (s *snapshotter) visitBackedUp(ctx context.Context, dir string, v snapshot.
 		return api.Errorf(api.KindInvalid, "the backup was made without it")
 	}
 	return s.readScratch(dir, func(state storage.Reader) error {
+		pending, err := readPending(state)
+		if err != nil {
+			return err
+		}
 		return state.ScanMeta(func(key string, value []byte) error {
 			if !strings.HasPrefix(key, catalog.MetaCollectionPrefix) {
 				return nil
@@ -116,10 +120,10 @@ func (s *snapshotter) visitBackedUp(ctx context.Context, dir string, v snapshot.
 			if err := json.Unmarshal(value, &m); err != nil {
 				return err
 			}
-			if shards, err := v.Collection(value); err != nil || shards == 0 {
+			if _, err := v.Collection(value); err != nil {
 				return err
 			}
-			return state.ExportShard(ctx, m.Shards[0].ID, func(key, value []byte) error { return v.Row(0, key, value) })
+			return exportRows(ctx, state, &m, pending[m.ID], v.Row)
 		})
 	})
 }

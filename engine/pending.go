@@ -13,7 +13,9 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/storage"
 )
 
 // A write by filter that does not fit in one command becomes a pending write: its command only
@@ -278,25 +280,67 @@ func (db *DB) loadPending(key string, value []byte) error {
 	if err != nil || db.catalog.Get(stored.Collection.ID) == nil {
 		return err
 	}
-	then, err := db.collectionOf(stored.Collection)
+	pending, err := stored.compile(db.shapes)
 	if err != nil {
 		return err
 	}
-	_, body, err := commands.Split(stored.Command)
-	if err != nil {
-		return err
-	}
-	w, err := commands.DecodeFilteredWrite(body)
-	if err != nil {
-		return err
-	}
-	pending, err := shard.NewPending(&w.Operations[0], &then.Schema, stored.Index, stored.Time)
-	if err != nil {
-		return err
-	}
-	pending.Shards = stored.shards()
-	db.pending.applied = append(all, pendingWrite{pending, progress{Left: -1}, then.ID, len(stored.Command)})
+	db.pending.applied = append(all, pendingWrite{pending, progress{Left: -1}, stored.Collection.ID, len(stored.Command)})
 	return nil
+}
+
+// compile returns the write as beginPending has compiled it.
+func (w *storedWrite) compile(shapes *schema.Shapes) (*shard.Pending, error) {
+	then, err := schemaOf(shapes, &w.Collection)
+	if err != nil {
+		return nil, err
+	}
+	_, body, err := commands.Split(w.Command)
+	if err != nil {
+		return nil, err
+	}
+	command, err := commands.DecodeFilteredWrite(body)
+	if err != nil {
+		return nil, err
+	}
+	pending, err := shard.NewPending(&command.Operations[0], then, w.Index, w.Time)
+	if err != nil {
+		return nil, err
+	}
+	pending.Shards = w.shards()
+	return pending, nil
+}
+
+// schemaOf returns the schema of the collection that a catalog entry describes.
+func schemaOf(shapes *schema.Shapes, m *catalog.Meta) (*schema.Schema, error) {
+	shape, err := shapes.Of(m.Config, m.Numbers)
+	if err != nil {
+		return nil, err
+	}
+	col, err := m.Collection(shape)
+	if err != nil {
+		return nil, err
+	}
+	return &col.Schema, nil
+}
+
+// readPending returns the pending writes in a stored state by collection, the oldest first.
+func readPending(state storage.Reader) (map[uint32][]*shard.Pending, error) {
+	all, shapes := map[uint32][]*shard.Pending{}, schema.NewShapes()
+	return all, state.ScanMeta(func(key string, value []byte) error {
+		if !strings.HasPrefix(key, catalog.MetaPendingPrefix) || strings.HasSuffix(key, progressSuffix) {
+			return nil
+		}
+		stored, err := decodeInto[storedWrite](value)
+		if err != nil {
+			return fmt.Errorf("catalog entry %q: %w", key, err)
+		}
+		pending, err := stored.compile(shapes)
+		if err != nil {
+			return fmt.Errorf("catalog entry %q: %w", key, err)
+		}
+		all[stored.Collection.ID] = append(all[stored.Collection.ID], pending)
+		return nil
+	})
 }
 
 // continueWrite applies a part of a pending write. It returns how many of the ids need no further

@@ -81,9 +81,6 @@ func (s *snapshotter) CreateSnapshot(ctx context.Context, name string) (api.Snap
 		name = c.Name
 	}
 	begin := time.Now()
-	if err := s.awaitBeforeSnapshot(ctx, name); err != nil {
-		return api.Snapshot{}, err
-	}
 	made, err := retryOnReshard(ctx, s.fanout, func() (api.Snapshot, error) {
 		return s.dir.Create(name, begin, func(w io.Writer) error { return writeArchive(ctx, s.fanout.reader, w, name) })
 	})
@@ -92,20 +89,6 @@ func (s *snapshotter) CreateSnapshot(ctx context.Context, name string) (api.Snap
 	}
 	s.db.logger.Info("snapshot made", "snapshot", made.Name, "bytes", made.Size, "took", time.Since(begin).String())
 	return made, nil
-}
-
-// awaitBeforeSnapshot waits for the pending writes of a collection, or of all if name is empty. A
-// snapshot has no pending writes, so they would stay half applied after a recovery.
-func (s *snapshotter) awaitBeforeSnapshot(ctx context.Context, name string) error {
-	for _, col := range s.db.catalog.All() {
-		if name != "" && col.Name != name || col.Placement == nil && len(s.db.pending.of(col.ID)) == 0 {
-			continue
-		}
-		if err := s.fanout.writeTo(col, "", 0).Await(ctx, 0); api.CodeOf(err) == api.CodeWritePending && ctx.Err() != nil {
-			return api.Errorf(api.KindTimeout, "the snapshot has waited for pending writes of `%s`: %v", col.Name, ctx.Err())
-		}
-	}
-	return nil // other errors end the snapshot when it reads the collection
 }
 
 // Snapshots returns the snapshots of a collection, or of the node if name is empty, ordered by

@@ -7,11 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/vectord/vectord/api"
 )
 
 const (
@@ -55,6 +58,89 @@ func (r Reader) ExportShard(ctx context.Context, shard uint32, fn func(key, valu
 		valid = it.Next()
 	}
 	return closeIter(it, err)
+}
+
+// PointEdit returns the row that a point of this version has in an export, or false to leave the
+// point out. It may change the payload and the expiry, and remove vectors. It must not modify the
+// memory of the row, and must return the same each time.
+type PointEdit func(id api.PointID, row PointRow, version uint64) (edited PointRow, keep bool, err error)
+
+// ExportEdited is like ExportShard, but exports the points as edit returns them. It leaves out all
+// postings, because they describe the stored payloads.
+func (r Reader) ExportEdited(ctx context.Context, shard uint32, edit PointEdit, fn func(key, value []byte) error) error {
+	x := editedShard{Reader: r, shard: shard, edit: edit, changed: map[uint32]uint64{}}
+	return r.ExportShard(ctx, shard, func(key, value []byte) (err error) {
+		var k parsedKey
+		switch k.parseShard(key); k.sub { // ExportShard has checked the key
+		case subPosting:
+			return nil
+		case subPoint:
+			value, err = x.pointValue(k.id, value)
+		default:
+			value, err = x.slotValue(&k, value)
+		}
+		if err != nil || value == nil {
+			return err
+		}
+		return fn(key, value)
+	})
+}
+
+// editedShard edits the rows of an export. It relies on their order: points come before slots and
+// vectors.
+type editedShard struct {
+	Reader
+	shard uint32
+	edit  PointEdit
+	// changed is a bit set of the slots whose own row or vectors change. Their points are edited
+	// again for each of these rows, because all edited rows may not fit in memory.
+	changed map[uint32]uint64
+}
+
+// pointValue returns the value to export for a point, or nil.
+func (x *editedShard) pointValue(id api.PointID, value []byte) ([]byte, error) {
+	row, err := x.point(value)
+	if err != nil {
+		return nil, err
+	}
+	slot, _, err := x.Slot(x.shard, row.Slot)
+	if err != nil {
+		return nil, err
+	}
+	edited, keep, err := x.edit(id, row, slot.Version)
+	if !keep || edited.Expires != row.Expires || len(edited.Vectors) != len(row.Vectors) {
+		x.changed[row.Slot/64] |= 1 << (row.Slot % 64)
+	}
+	if err != nil || !keep {
+		return nil, err
+	}
+	return encodePoint(edited), nil
+}
+
+// slotValue returns the value to export for a slot or one of its vectors, or nil.
+func (x *editedShard) slotValue(k *parsedKey, value []byte) ([]byte, error) {
+	if x.changed[k.slot/64]&(1<<(k.slot%64)) == 0 {
+		return value, nil
+	}
+	slot, _, err := x.Slot(x.shard, k.slot)
+	if err != nil {
+		return nil, err
+	}
+	row, _, err := x.Point(x.shard, slot.ID)
+	if err != nil {
+		return nil, err
+	}
+	row, keep, err := x.edit(slot.ID, row, slot.Version)
+	switch {
+	case err != nil || !keep:
+		return nil, err
+	case k.sub == subSlot:
+		slot.Expires, slot.Vectors = row.Expires, row.Vectors
+		return encodeSlot(slot), nil
+	case slices.Contains(row.Vectors, k.number):
+		return value, nil
+	}
+	return nil, nil
 }
 
 // CheckExported returns an error unless key and value could come from ExportShard: a known kind of

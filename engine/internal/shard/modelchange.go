@@ -96,14 +96,20 @@ func (w *Writer) storePassages(e *Embedded, row storage.PointRow) error {
 
 // dropOutdated deletes the hidden vector of a point whose payload has just got another text.
 func (w *Writer) dropOutdated(id api.PointID, row storage.PointRow, oldPayload []byte) error {
+	if !w.outdated(row, oldPayload) {
+		return nil
+	}
+	return w.deleteVectors(id, row, []uint16{w.schema.Change.To.Number})
+}
+
+// outdated reports whether a point has a hidden vector of another text than its payload has now.
+func (w *Writer) outdated(row storage.PointRow, oldPayload []byte) bool {
 	c := w.schema.Change
 	if c == nil || !slices.Contains(row.Vectors, c.To.Number) {
-		return nil
+		return false
 	}
-	if text := schema.TextAt(row.Payload, c.Field); text == "" || text == schema.TextAt(oldPayload, c.Field) {
-		return nil
-	}
-	return w.deleteVectors(id, row, []uint16{c.To.Number})
+	text := schema.TextAt(row.Payload, c.Field)
+	return text != "" && text != schema.TextAt(oldPayload, c.Field)
 }
 
 // AllEmbedded reports whether no point of a shard lacks its hidden vector. It includes the changes

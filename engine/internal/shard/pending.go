@@ -2,9 +2,11 @@ package shard
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
@@ -47,7 +49,9 @@ func (p *Pending) Kind() api.OperationKind { return p.op.Kind }
 func (p *Pending) Tests() int { return payload.SizeOf(p.op.Filter).Tests }
 
 // reaches reports whether the write is for the points of a shard.
-func (p *Pending) reaches(s *Shard) bool { return p.Shards == nil || slices.Contains(p.Shards, s.ID) }
+func (p *Pending) reaches(shard uint32) bool {
+	return p.Shards == nil || slices.Contains(p.Shards, shard)
+}
 
 // selects reports whether the write has yet to change a point with this row and version.
 func (p *Pending) selects(id api.PointID, row storage.PointRow, version uint64) (bool, error) {
@@ -66,7 +70,7 @@ func (w *Writer) catchUp(id api.PointID, row storage.PointRow) (_ storage.PointR
 		return row, false, err
 	}
 	for _, p := range w.Pending {
-		if !p.reaches(s) {
+		if !p.reaches(s.ID) {
 			continue
 		}
 		if selected, err := p.selects(id, row, slot.Version); err != nil {
@@ -103,6 +107,61 @@ func (w *Writer) CatchUp(ids []api.PointID) (done int, err error) {
 		}
 	}
 	return len(ids), nil
+}
+
+// Finished returns the edit that does to the points of a shard what the pending writes have yet to
+// do. It is catchUp for a read-only state, such as a backup.
+func Finished(pending []*Pending, of *schema.Schema, shard uint32) storage.PointEdit {
+	w := &Writer{schema: of, ValidPayloads: true, Limit: api.MaxCommandBytes, TermsMax: payloadindex.TermsMax}
+	return func(id api.PointID, row storage.PointRow, version uint64) (_ storage.PointRow, keep bool, err error) {
+		for _, p := range pending {
+			if !p.reaches(shard) {
+				continue
+			}
+			selected, err := p.selects(id, row, version)
+			if err != nil || selected && p.Kind() == api.OpDelete {
+				return row, false, err
+			}
+			if !selected {
+				continue
+			}
+			if row, err = w.rowAfter(&p.edit, row); err != nil {
+				return row, false, err
+			}
+		}
+		return row, true, nil
+	}
+}
+
+// rowAfter returns the row that the method change would give a point, for an edit that keeps the
+// point. It returns the row unchanged if change would refuse the edit.
+func (w *Writer) rowAfter(e *edit, old storage.PointRow) (storage.PointRow, error) {
+	row, change := old, w.schema.Change
+	var removed []uint16
+	switch e.op.Kind {
+	case api.OpSetExpiry:
+		row.Expires = e.op.Expires
+	case api.OpDeleteVectors:
+		if removed = e.numbers; change != nil && slices.Contains(removed, change.From.Number) {
+			removed = append(slices.Clip(removed), change.To.Number)
+		}
+	default:
+		object, fits, err := w.edited(e, old.Payload)
+		if err != nil || !fits {
+			return old, err
+		}
+		row.Payload = object
+		if _, err := w.schema.Fields.AppendSteps(nil, nil, &row, w.TermsMax); errors.Is(err, payloadindex.ErrTooManyTerms) {
+			return old, nil
+		} else if err != nil {
+			return old, err
+		}
+		if w.outdated(row, old.Payload) {
+			removed = []uint16{change.To.Number}
+		}
+	}
+	row.Vectors = slices.DeleteFunc(slices.Clone(old.Vectors), func(n uint16) bool { return slices.Contains(removed, n) })
+	return row, nil
 }
 
 // Selected returns the slots of the points that a pending write has yet to change. It misses points

@@ -1,0 +1,151 @@
+package engine
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"math/rand/v2"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/snapshot"
+	"github.com/vectord/vectord/storage"
+)
+
+// layouts are the kinds of collections that differ in how they write.
+var layouts = []layout{{1, false, false}, {2, false, false}, {2, true, false}, {1, false, true}, {2, false, true}, {2, true, true}}
+
+type layout struct {
+	shards             int
+	keyed, distributed bool
+}
+
+// cluster returns a cluster with such a collection "c". Writes by filter of many points become
+// pending. A collection with shard keys has the first two of tenantKeys.
+func (l layout) cluster(t *testing.T) *cluster {
+	c := &cluster{t: t, commandBytes: 1000, shards: map[uint32]*fieldBench{}, down: map[uint32]bool{}}
+	c.base = c.bench()
+	c.base.join(c)
+	config := api.DefaultCollectionConfig(2, api.Euclid)
+	if config.Params.ShardNumber, config.Params.Distributed = l.shards, l.distributed; l.keyed {
+		config.Params.ShardingMethod = api.ShardingCustom
+	}
+	c.base.must(c.base.engine.CreateCollection(t.Context(), "c", config))
+	for i := 0; i < 2 && l.keyed; i++ {
+		c.base.must(c.base.engine.CreateShardKey(t.Context(), "c", api.NewShardKey{Key: tenantKeys[i]}))
+	}
+	return c
+}
+
+// in returns an operation for some shard keys, if the collection has such keys.
+func (l layout) in(op api.Operation, keys ...api.ShardKey) api.Operation {
+	if l.keyed {
+		return in(op, keys...)
+	}
+	return op
+}
+
+// lead starts or stops the leader's services in all DBs.
+func (c *cluster) lead(leading bool) {
+	c.base.db.Lead(leading)
+	for _, s := range c.shards {
+		s.db.Lead(leading)
+	}
+}
+
+// liveBackups makes every file the backup of a cluster that does not change.
+type liveBackups struct{ *cluster }
+
+func (liveBackups) Is(io.Reader) (bool, error) { return true, nil }
+
+func (liveBackups) ShardDir(dir string, shard uint32) string {
+	return filepath.Join(dir, fmt.Sprint(shard))
+}
+
+func (b liveBackups) Unpack(_ io.Reader, dir string) error {
+	b.base.copyTo(dir)
+	for id, s := range b.shards {
+		s.copyTo(b.ShardDir(dir, id))
+	}
+	return nil
+}
+
+// copyTo writes the catalog and the rows of shards to a data directory on the real disk.
+func (b *fieldBench) copyTo(dir string) {
+	store, err := storage.Open(storage.Options{Dir: dir, Logger: quiet})
+	b.must(err)
+	batch, rows := store.NewBatch(), store.NewImport(math.MaxUint64)
+	b.must(b.store.ScanMeta(func(key string, value []byte) error {
+		batch.PutMeta(key, value)
+		return nil
+	}))
+	b.must(b.store.ShardsWithRows(func(id uint32) error {
+		return b.store.ExportShard(b.t.Context(), id, func(key, value []byte) error { return rows.Add(id, key, value) })
+	}))
+	b.must(errors.Join(batch.CommitUnsynced(), rows.Commit(), rows.Close(), store.Close()))
+}
+
+// content returns the points of a collection without their versions, and what a filter counts.
+func (b *fieldBench) content(name string) string {
+	page, err := b.engine.Scroll(b.t.Context(), name, api.ScrollRequest{Limit: 1000, Select: api.Selection{Payload: true, Vectors: true}})
+	b.must(err)
+	var text strings.Builder
+	for _, p := range page.Points {
+		fmt.Fprintln(&text, p.ShardKey, p.ID, p.Vectors, p.Expires, string(p.Payload))
+	}
+	b.must(second(b.engine.CreateFieldIndex(b.t.Context(), name, "n", api.FieldSchema{Type: api.FieldInteger}, true)))
+	for n := range 3 {
+		count, err := b.engine.Count(b.t.Context(), name, filterFrom(b.t, keyIs("n", n)))
+		fmt.Fprintln(&text, count, err)
+	}
+	return text.String()
+}
+
+// TestRestoresFinishPendingWrites restores a snapshot and a backup that have met random pending
+// writes. Both must give the points that the collection has when these writes have ended.
+func TestRestoresFinishPendingWrites(t *testing.T) {
+	t.Parallel()
+	for _, l := range layouts {
+		seed := rand.Uint64()
+		rng, ctx, c := rand.New(rand.NewPCG(seed, 1)), t.Context(), l.cluster(t)
+		b, restored := c.base, c.bench()
+		b.index("n", api.FieldSchema{Type: api.FieldInteger}, true)
+		b.write(l.in(upsertFirst(40, `{"n":0}`), tenantKeys[:2]...))
+		b.write(l.in(upsertFirst(20, `{"n":1}`), tenantKeys[:2]...))
+		c.lead(false)
+		ops := []api.Operation{{Kind: api.OpSetPayload, Filter: filterFrom(t, keyIs("n", 0)), Payload: []byte(`{"n":2}`)},
+			{Kind: api.OpSetExpiry, Filter: filterFrom(t, keyIs("n", 1)), Expires: 1 << 45}}
+		for range 5 {
+			ops = append(ops, randomOperation(t, rng)())
+		}
+		for _, op := range ops {
+			if op.Filter == nil || !l.distributed {
+				b.must(b.accept(l.in(op, tenantKeys[rng.IntN(2)])))
+				continue
+			}
+			for _, s := range c.shards { // the Coordinator would wait for the end
+				b.must(second(s.db.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{NoWait: true})))
+			}
+		}
+		if info, err := b.engine.CollectionInfo("c"); len(info.PendingWrites) == 0 {
+			t.Fatalf("%+v, seed %d: no write is pending: %v", l, seed, err)
+		}
+		archive := b.archive()
+		b.must(restored.engine.recoverFile(ctx, "other", bytes.NewReader(archive), int64(len(archive)), ""))
+		restored.engine.dir, restored.engine.backups = snapshot.Dir(t.TempDir()), liveBackups{c}
+		b.must(restored.engine.recoverAny(ctx, "c", strings.NewReader(""), 0, ""))
+
+		c.lead(true)
+		b.must(b.engine.AwaitWrites(ctx, "c", 0))
+		for name, from := range map[string]string{"other": "snapshot", "c": "backup"} {
+			if got, want := restored.content(name), b.content("c"); got != want {
+				t.Errorf("%+v, seed %d: the %s gives\n%s\nexpected\n%s", l, seed, from, got, want)
+			}
+		}
+		restored.check(fmt.Sprint("seed ", seed))
+	}
+}
