@@ -1,10 +1,13 @@
 package main
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,6 +22,9 @@ const (
 	exportPageBytes = 4 << 20
 	exportPageFirst = 16
 	exportPageMax   = 1000
+
+	// exportPollInterval is how often an export asks whether the pending writes have ended.
+	exportPollInterval = 200 * time.Millisecond
 
 	// partialSuffix marks the file of an export until it is complete. A part of a file with JSON
 	// lines would look complete.
@@ -59,7 +65,9 @@ func (c *exportCmd) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	info, err := server.Collection(s.Ctx, c.Collection)
+	info, err := afterPendingWrites(s.Ctx, s.Stderr, func() (api.CollectionInfo, error) {
+		return server.Collection(s.Ctx, c.Collection)
+	})
 	if err != nil {
 		return err
 	}
@@ -104,6 +112,31 @@ func (c *exportCmd) Run(s *session) error {
 		fmt.Fprintf(s.Stderr, "warning: the collection had %d points when the export began; it has changed meanwhile\n", info.Points)
 	}
 	return nil
+}
+
+// afterPendingWrites returns the info of a collection once the writes by filter that are pending
+// now have ended. An earlier export would have only a part of them.
+func afterPendingWrites(ctx context.Context, stderr io.Writer, read func() (api.CollectionInfo, error)) (api.CollectionInfo, error) {
+	info, err := read()
+	awaited := info.PendingWrites
+	if len(awaited) > 0 {
+		fmt.Fprintf(stderr, "waiting for %s by filter; pending_writes in the collection's info shows the progress\n",
+			counted(len(awaited), "write"))
+	}
+	isAwaited := func(w api.PendingWrite) bool {
+		return slices.ContainsFunc(awaited, func(a api.PendingWrite) bool {
+			return a.OperationID == w.OperationID && a.AcceptedAt == w.AcceptedAt
+		})
+	}
+	for err == nil && slices.ContainsFunc(info.PendingWrites, isAwaited) {
+		select {
+		case <-time.After(exportPollInterval):
+		case <-ctx.Done():
+			return info, ctx.Err()
+		}
+		info, err = read()
+	}
+	return info, err
 }
 
 // copyPoints writes the points in the order of their ids, and returns their number.
