@@ -545,16 +545,17 @@ type written struct {
 	// commands.Items), and the idempotency key was not recorded. fits is shard.Cut.Fits.
 	cut        bool
 	done, fits int
-	pending    bool // the write continues in the background
-	repeated   bool // the idempotency key was used before
+	pending    bool   // the write continues in the background
+	repeated   bool   // the idempotency key was used before
+	first      uint64 // index of the entry that has recorded the key then; 0: unknown
 }
 
 // write applies the operations of one write in order. If an operation is refused, it has no effect.
 // The operations before it stay applied, and those after it are skipped.
 func (a *Applier) write(e logentry.Entry, w *commands.Write) (value any, refusal, err error) {
-	col, repeated, refusal, err := a.target(w)
-	if repeated || refusal != nil || err != nil {
-		return written{repeated: repeated}, refusal, err
+	col, earlier, refusal, err := a.target(w)
+	if earlier.repeated || refusal != nil || err != nil {
+		return earlier, refusal, err
 	}
 	if fits, err := a.adaptToModels(w, w.Operations); err != nil {
 		return nil, nil, err
@@ -590,25 +591,25 @@ func applyOperations(w *shard.Writer, ops []api.Operation) (done int, refusal, e
 	return done, refusal, err
 }
 
-// target returns the collection of a write, or the view of its shard key. It also reports whether
-// the write's idempotency key was used before.
-func (a *Applier) target(w *commands.Write) (col *catalog.Collection, repeated bool, refusal, err error) {
+// target returns the collection of a write, or the view of its shard key. If the write's
+// idempotency key was used before, earlier is its result.
+func (a *Applier) target(w *commands.Write) (col *catalog.Collection, earlier written, refusal, err error) {
 	if col = a.db.catalog.Get(w.Collection); col == nil {
-		return nil, false, errCollectionGone, nil
+		return nil, earlier, errCollectionGone, nil
 	}
 	if col = col.Around(w.Shard); col == nil {
-		return nil, false, errShardKeyGone, nil
+		return nil, earlier, errShardKeyGone, nil
 	}
 	if moved(col) {
-		return nil, false, catalog.ErrReplaced(), nil
+		return nil, earlier, catalog.ErrReplaced(), nil
 	}
 	if _, err := a.entryShard(col, w.Shard); err != nil {
-		return nil, false, nil, err
+		return nil, earlier, nil, err
 	}
 	if w.RecordKey != ([16]byte{}) {
-		refusal, repeated, err = a.repeated(a.entry, w)
+		earlier, refusal, err = a.repeated(a.entry, w)
 	}
-	return col, repeated, refusal, err
+	return col, earlier, refusal, err
 }
 
 // moved reports whether the points of a collection are in other DBs, or are just getting there.
@@ -628,10 +629,7 @@ func (a *Applier) record(col *catalog.Collection, group uint32, w *commands.Writ
 	if w.RecordKey == ([16]byte{}) {
 		return
 	}
-	outcome := commands.EncodeOutcome(refusal, w.Result)
-	if a.db.untrusted {
-		outcome = commands.WithIndex(a.entry.Index, outcome)
-	}
+	outcome := commands.WithIndex(a.entry.Index, commands.EncodeOutcome(refusal, w.Result))
 	a.putRecord(col, group, w.RecordKey, storage.IdempotencyRecord{Time: a.entry.Time, Fingerprint: w.Fingerprint, Result: outcome})
 }
 
@@ -642,16 +640,18 @@ func (a *Applier) putRecord(col *catalog.Collection, group uint32, key [16]byte,
 	}
 }
 
-// repeated reports whether the write's idempotency key was used before. It also returns the
-// refusal, if the first attempt was refused or was a different request.
-func (a *Applier) repeated(e logentry.Entry, w *commands.Write) (refusal error, seen bool, err error) {
+// repeated returns the result of a write whose idempotency key was used before, and otherwise the
+// zero value. It also returns the refusal, if the first attempt was refused or was a different
+// request.
+func (a *Applier) repeated(e logentry.Entry, w *commands.Write) (result written, refusal, err error) {
 	record, ok, err := a.batch.IdempotencyRecord(e.Group, w.RecordKey)
 	if err != nil || !ok || record.Time < e.Time-commands.RecordLifetime.Milliseconds() {
-		return nil, false, err
+		return result, nil, err
 	}
 	a.db.metrics.applied.WithLabelValues("repeated").Inc()
 	_, refusal = commands.Outcome(record.Fingerprint, record.Result, w.Fingerprint)
-	return refusal, true, nil
+	first, _ := commands.CutIndex(record.Result)
+	return written{repeated: true, first: first}, refusal, nil
 }
 
 // limited reports whether all replicas limit commands and know pending writes.

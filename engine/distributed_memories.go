@@ -7,7 +7,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
-	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/reshard"
 	"github.com/vectord/vectord/engine/internal/schema"
@@ -57,7 +56,7 @@ func (w *distributedWrite) Store(ctx context.Context, m *memories.Write) ([]api.
 		return nil, err
 	}
 	var ops []api.Operation
-	done, err := w.repeatedStore(ctx)
+	done, err := w.recorded(ctx, nil)
 	switch {
 	case err != nil:
 	case done && w.result != nil:
@@ -76,25 +75,12 @@ func (w *distributedWrite) Store(ctx context.Context, m *memories.Write) ([]api.
 	return m.Results, nil
 }
 
-// repeatedStore reports whether the request was already completed under its idempotency key. If so,
-// it sets w.result to the result of the first attempt.
-func (w *distributedWrite) repeatedStore(ctx context.Context) (done bool, err error) {
-	if w.key == "" {
-		return false, nil
+// Stored implements collectionWrite.
+func (w *distributedWrite) Stored(ctx context.Context, m *memories.Write) (done bool, err error) {
+	if done, err = w.recorded(deciding(ctx), nil); !done || err != nil {
+		return done, err
 	}
-	shard, err := w.fanout.reader.ShardClient(w.collection.Placement[w.home(len(w.collection.Placement))])
-	if err != nil {
-		return false, err
-	}
-	records, err := shard.IdempotencyRecords(ctx, w.collection.Name, [][16]byte{commands.RecordKey(soleNumber, w.key)})
-	if err != nil {
-		return false, err
-	}
-	if records[0].Time != 0 {
-		return true, w.outcome(records[0], w.noted())
-	}
-	_, done, err = w.left(ctx, nil)
-	return done, err
+	return true, readResults(w.result, m)
 }
 
 // commit applies the operations that m.Decide has returned. The shards get the new memories first,

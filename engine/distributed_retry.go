@@ -12,9 +12,70 @@ import (
 	"github.com/vectord/vectord/internal/logentry"
 )
 
-// This file finds out which parts of a request were applied by shards that have been replaced
-// since. A client may have sent the request before that, and repeats it now with the same
-// idempotency key. The present shards have the idempotency records of the replaced ones for a day.
+// This file finds out which parts of a request were applied when a client sent it before, with the
+// same idempotency key. The shards may have been replaced since. The present shards have the
+// idempotency records of the replaced ones for a day.
+
+// Recorded implements collectionWrite.
+func (w *distributedWrite) Recorded(ctx context.Context, ops []api.Operation) (results []api.UpdateResult, done bool, err error) {
+	if done, err = w.recorded(deciding(ctx), ops); !done || err != nil {
+		return nil, done, err
+	}
+	if commands.Filtered(ops) { // the first attempt may still be pending
+		err = w.Await(ctx, 0)
+	}
+	return firstResults(ops, w.operationID), true, err
+}
+
+// recorded reports whether the request was already completed under its idempotency key. If so, it
+// sets w.result and w.operationID. ops is nil for memories.
+func (w *distributedWrite) recorded(ctx context.Context, ops []api.Operation) (done bool, err error) {
+	if w.key == "" {
+		return false, nil
+	}
+	record, ok, err := w.record(ctx, w.home(len(w.collection.Placement)), w.key)
+	if err != nil {
+		return false, err
+	}
+	if ok {
+		return true, w.wholeOutcome(record, ops, w.sole())
+	}
+	_, done, err = w.left(ctx, ops)
+	return done, err
+}
+
+// record returns the idempotency record that one of the present shards has stored under a key.
+func (w *distributedWrite) record(ctx context.Context, shardIndex int, key string) (r logentry.IdempotencyRecord, ok bool, err error) {
+	shard, err := w.fanout.reader.ShardClient(w.collection.Placement[shardIndex])
+	if err != nil {
+		return r, false, err
+	}
+	records, err := shard.IdempotencyRecords(ctx, w.collection.Name, [][16]byte{commands.RecordKey(soleNumber, key)})
+	if err != nil {
+		return r, false, err
+	}
+	return records[0], records[0].Time != 0, nil
+}
+
+// checkExistence checks that the points exist which an operation has yet to change. Shards record
+// their parts of the operation under key. If one has done so, an earlier attempt has passed this
+// check, and a later operation of that attempt may have deleted the points.
+func (w *distributedWrite) checkExistence(ctx context.Context, op api.Operation, key string, left reshard.Portion) error {
+	op.IDs, op.Points = left.IDs(op.IDs), left.Points(op.Points)
+	missing := checkExistence(ctx, w.fanout.reader.Of(w.collection), &op)
+	if key == "" || api.KindOf(missing) != api.KindNotFound {
+		return missing
+	}
+	for shardIndex, part := range w.parts(w.collection, &op, nil) {
+		if part == nil {
+			continue
+		}
+		if _, ok, err := w.record(deciding(ctx), shardIndex, key); ok || err != nil {
+			return err
+		}
+	}
+	return missing
+}
 
 // earlierRecords are the idempotency records of a request in the shards of one earlier layout.
 type earlierRecords struct {
@@ -52,11 +113,7 @@ func (w *distributedWrite) left(ctx context.Context, ops []api.Operation) (left 
 			continue
 		}
 		if record, ok := l.found[recordID{-1, w.home(len(l.Shards))}]; ok {
-			err := w.outcome(record, w.noted())
-			if err != nil && l.Whole {
-				err = w.outcome(record, ops) // the only shard has recorded the operations themselves
-			}
-			return nil, true, err
+			return nil, true, w.wholeOutcome(record, ops, l.Whole)
 		}
 		of := &catalog.Collection{Placement: make([]api.ShardPlacement, len(l.Shards))}
 		for i := range ops {
@@ -87,6 +144,8 @@ func (w *distributedWrite) leftByOrdinary(l earlierRecords, ops []api.Operation,
 			if w.result, err = commands.Outcome(record.Fingerprint, record.Result, w.fingerprint); err != nil {
 				return false, err
 			}
+			index, _ := commands.CutIndex(record.Result)
+			w.operationID = max(w.operationID, index)
 		}
 	}
 	if len(l.found) == 0 || len(ops) == 0 {
@@ -104,6 +163,17 @@ func (w *distributedWrite) leftByOrdinary(l earlierRecords, ops []api.Operation,
 	}
 	left[last] = left[last].And(len(l.Shards), missing)
 	return len(missing) == 0, nil
+}
+
+// wholeOutcome is outcome for the idempotency record of the whole request. It also sets
+// w.operationID. sole says that the record comes from a shard that was always the only one.
+func (w *distributedWrite) wholeOutcome(r logentry.IdempotencyRecord, ops []api.Operation, sole bool) error {
+	w.operationID, _ = commands.CutIndex(r.Result)
+	err := w.outcome(r, w.noted())
+	if err != nil && sole {
+		err = w.outcome(r, ops) // that shard may have recorded the operations themselves
+	}
+	return err
 }
 
 // outcome returns the error that a shard has recorded, or an error if the idempotency record is for

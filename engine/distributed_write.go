@@ -45,6 +45,8 @@ type distributedWrite struct {
 	// result, if not nil, is recorded with the key. For a repeated request, it is the result that the
 	// first attempt has recorded.
 	result []byte
+	// operationID is the index of the entry that has recorded the whole request; 0: unknown.
+	operationID uint64
 
 	mu      sync.Mutex // guards pending
 	pending []pendingPart
@@ -81,17 +83,17 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 	if whole || err != nil {
 		return results, err
 	}
-	results = make([]api.UpdateResult, len(ops))
 	if done, err := w.repeated(ctx); done || err != nil {
 		if commands.Filtered(ops) {
 			w.expectAll()
 		}
-		return results, err
+		return firstResults(ops, w.operationID), err
 	}
 	left, done, err := w.left(ctx, ops)
 	if done || err != nil {
-		return results, err
+		return firstResults(ops, w.operationID), err
 	}
+	results = make([]api.UpdateResult, len(ops))
 	for i := range ops {
 		if left[i].None() {
 			continue
@@ -105,7 +107,7 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 				return nil, err
 			}
 		}
-		err := w.retryOnReshard(ctx, func() error { return checkExistence(ctx, w.fanout.reader.Of(w.collection), &ops[i]) })
+		err := w.retryOnReshard(ctx, func() error { return w.checkExistence(ctx, ops[i], key, left[i]) })
 		if err == nil {
 			results[i], err = w.apply(ctx, &ops[i], key, left[i])
 		}
@@ -113,7 +115,11 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 			return nil, err
 		}
 	}
-	return results, w.note(ctx)
+	if w.key == "" {
+		return results, nil
+	}
+	err = w.note(ctx)
+	return firstResults(ops, w.operationID), err
 }
 
 // sole reports whether the collection has always had a single shard.
@@ -167,7 +173,10 @@ func (w *distributedWrite) note(ctx context.Context) error {
 	return w.retryOnReshard(ctx, func() error {
 		home := w.home(len(w.collection.Placement))
 		if w.result == nil {
-			_, err := w.send(ctx, home, w.noted(), w.key)
+			results, err := w.send(ctx, home, w.noted(), w.key)
+			if err == nil {
+				w.operationID = results[0].OperationID
+			}
 			return err
 		}
 		hash, err := commands.Fingerprint(w.noted())

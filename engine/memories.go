@@ -148,11 +148,16 @@ func forgetFilter(col *catalog.Collection, s api.MemorySelector) (*api.Filter, e
 func (co *Coordinator) StoreMemories(ctx context.Context, name string, memories []api.Memory,
 	dedup *api.MemoryDedup, o api.WriteOptions) ([]api.MemoryResult, error) {
 	return retryOnReshard(ctx, co.fanout, func() ([]api.MemoryResult, error) {
-		w, err := co.newMemoryWrite(ctx, name, memories, dedup, o.IdempotencyKey)
+		w, upsert, err := co.newMemoryWrite(name, memories, dedup, o.IdempotencyKey)
 		if err != nil {
 			return nil, err
 		}
-		results, err := co.fanout.writeTo(w.Collection, o.IdempotencyKey, w.Fingerprint).Store(ctx, w)
+		to := co.fanout.writeTo(w.Collection, o.IdempotencyKey, w.Fingerprint)
+		if refusal := co.embedMemories(ctx, w, upsert); refusal != nil { // see runWrite
+			done, err := to.Stored(ctx, w)
+			return w.Results, firstOutcome(refusal, done, err)
+		}
+		results, err := to.Store(ctx, w)
 		if api.CodeOf(err) == api.CodeModelChanged && len(w.Collection.Shards) == 1 &&
 			!slices.ContainsFunc(memories, func(m api.Memory) bool { return m.Vector != nil }) {
 			err = catalog.ErrReplaced() // nothing has changed, so the texts can be embedded again
@@ -173,7 +178,10 @@ func (co *Coordinator) StoreMemories(ctx context.Context, name string, memories 
 // comes after the one that writes its successor.
 func (co *Coordinator) prepareMemories(ctx context.Context, name string, memories []api.Memory,
 	dedup *api.MemoryDedup) (ops []api.Operation, results []api.MemoryResult, release func(), err error) {
-	w, err := co.newMemoryWrite(ctx, name, memories, dedup, "")
+	w, upsert, err := co.newMemoryWrite(name, memories, dedup, "")
+	if err == nil {
+		err = co.embedMemories(ctx, w, upsert)
+	}
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -188,34 +196,37 @@ func (co *Coordinator) prepareMemories(ctx context.Context, name string, memorie
 	return ops, w.Results, release, nil
 }
 
-// newMemoryWrite checks the memories and embeds their texts. It changes no memories.
-func (co *Coordinator) newMemoryWrite(ctx context.Context, name string, memories []api.Memory,
-	dedup *api.MemoryDedup, key string) (*memories.Write, error) {
+// newMemoryWrite checks the memories, and returns the arguments of embedMemories.
+func (co *Coordinator) newMemoryWrite(name string, memories []api.Memory, dedup *api.MemoryDedup,
+	key string) (w *memories.Write, upsert api.Operation, err error) {
 	col, err := co.resolveUnkeyed(name, "memories")
 	if err != nil {
-		return nil, err
+		return nil, upsert, err
 	}
-	w, upsert, err := co.fanout.memories.NewWrite(col, memories, dedup, key)
-	if err != nil {
-		return nil, err
-	}
+	return co.fanout.memories.NewWrite(col, memories, dedup, key)
+}
+
+// embedMemories checks that the collection can take the memories now, and embeds their texts. It
+// changes no memories.
+func (co *Coordinator) embedMemories(ctx context.Context, w *memories.Write, upsert api.Operation) error {
+	col := w.Collection
 	if col.Placement != nil && w.DependsOnOthers() {
 		if err := co.db.version.require(SpreadVersion); err != nil {
-			return nil, fmt.Errorf("dedup and supersedes in a distributed collection: %w", err)
+			return fmt.Errorf("dedup and supersedes in a distributed collection: %w", err)
 		}
 	}
 	ctx, ops := admission.KeepPlace(ctx), []api.Operation{upsert}
 	if err := co.prepareUpsert(ctx, col, ops); err != nil {
-		return nil, err
+		return err
 	}
 	if err := w.EmbedPassages(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	if err := co.indexMemories(ctx, col); err != nil {
-		return nil, err
+		return err
 	}
 	w.SetPoints(ops[0].Points)
-	return w, nil
+	return nil
 }
 
 // memoryIndexes are the payload indexes of memories, besides those on their scopes. Lists are

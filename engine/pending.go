@@ -200,9 +200,9 @@ func (p *pendingWrites) publish(ended []endedWrite) {
 // filteredWrite applies a write by filter to all shards at once if it fits in the command.
 // Otherwise the write becomes pending.
 func (a *Applier) filteredWrite(w *commands.FilteredWrite) (value any, refusal, err error) {
-	col, repeated, refusal, err := a.target(&w.Write)
-	if repeated || refusal != nil || err != nil {
-		return written{repeated: repeated}, refusal, err
+	col, earlier, refusal, err := a.target(&w.Write)
+	if earlier.repeated || refusal != nil || err != nil {
+		return earlier, refusal, err
 	}
 	var result written
 	if w.Resolved {

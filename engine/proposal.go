@@ -37,7 +37,7 @@ type proposal struct {
 	// result, if not nil, is recorded with the key. If the request is a repetition, repeatedResult
 	// is the result that the first attempt recorded.
 	result, repeatedResult []byte
-	repeatedIndex          uint64 // of the last entry of the first attempt; only ledgers record it
+	repeatedIndex          uint64 // of the last entry of the first attempt; 0: unknown
 	deleted                int    // number of deleted points so far
 	itemsMax               int    // points of one operation in a command; 0: api.MaxBatchPoints
 	// begun says that commands were applied which a repetition of the request would apply again.
@@ -48,16 +48,9 @@ type proposal struct {
 // Run implements collectionWrite.
 func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
 	if p.key != "" {
-		p.recordKey = commands.RecordKey(p.collection.ID, p.key)
-		p.noting = p.targets(ops)
 		// The filters are resolved below. A repeated request must not resolve them again, because
 		// other points may match now than at the first attempt.
-		if done, err := p.repeated(ctx); done || err != nil {
-			results := make([]api.UpdateResult, len(ops))
-			if len(ops) > 0 {
-				// The first attempt may still be pending. Its id is unknown then, and p.repeatedIndex is 0.
-				results[len(ops)-1] = api.UpdateResult{OperationID: p.repeatedIndex, Pending: p.db.limited() && commands.Filtered(ops)}
-			}
+		if results, done, err := p.Recorded(ctx, ops); done || err != nil {
 			return results, err
 		}
 		if p.fanout != nil && p.fanout.shards != nil {
@@ -74,6 +67,22 @@ func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 	sending, cancel := reqctx.Linger(ctx)
 	defer cancel()
 	return p.inOrder(sending, ctx, ops)
+}
+
+// Recorded implements collectionWrite.
+func (p *proposal) Recorded(ctx context.Context, ops []api.Operation) (results []api.UpdateResult, done bool, err error) {
+	if p.key == "" {
+		return nil, false, nil
+	}
+	p.recordKey, p.noting = commands.RecordKey(p.collection.ID, p.key), p.targets(ops)
+	if done, err = p.repeated(ctx); !done || err != nil {
+		return nil, done, err
+	}
+	results = firstResults(ops, p.repeatedIndex)
+	for i := range ops { // the first attempt may still be pending
+		results[i].Pending = p.db.limited() && ops[i].Filter != nil
+	}
+	return results, true, nil
 }
 
 // Await implements collectionWrite.
@@ -116,6 +125,9 @@ func (p *proposal) targets(ops []api.Operation) []*shard.Shard {
 		if len(parts) > 0 {
 			targets = append(targets, p.collection.Shards[i])
 		}
+	}
+	if targets == nil { // some shard must record the key
+		return p.collection.Shards[:1]
 	}
 	return targets
 }
@@ -300,8 +312,8 @@ func (p *proposal) write(ctx context.Context, s *shard.Shard,
 	}
 	err = p.whileOrdinary(ctx, func() error {
 		r, err := p.db.log.Propose(ctx, s.Group, command)
-		index = r.Index
 		result, _ = r.Value.(written)
+		index = cmp.Or(result.first, r.Index)
 		return cmp.Or(err, r.Err)
 	})
 	return index, result, err
@@ -329,7 +341,7 @@ func (p *proposal) proposeFiltered(ctx context.Context, op api.Operation, last b
 	index, result, err := p.write(ctx, s, w.Append)
 	p.deleted, p.begun = p.deleted+result.deleted, p.begun || err == nil
 	if result.repeated {
-		return api.UpdateResult{Pending: true}, err // the first attempt may still be pending
+		return api.UpdateResult{OperationID: result.first, Pending: true}, err // the first attempt may still be pending
 	}
 	return api.UpdateResult{OperationID: index, Pending: result.pending}, err
 }

@@ -19,7 +19,7 @@ func (p *proposal) Store(ctx context.Context, w *memories.Write) ([]api.MemoryRe
 		return nil, err
 	}
 	var ops []api.Operation
-	done, err := p.repeatedStore(ctx, w)
+	done, err := p.Stored(ctx, w)
 	if err == nil && !done {
 		ops, err = w.Decide(ctx)
 	}
@@ -37,9 +37,8 @@ func (p *proposal) Store(ctx context.Context, w *memories.Write) ([]api.MemoryRe
 	return w.Results, nil
 }
 
-// repeatedStore reports whether the request was already completed under its idempotency key. If so,
-// it sets w.Results to the results of the first attempt.
-func (p *proposal) repeatedStore(ctx context.Context, w *memories.Write) (done bool, err error) {
+// Stored implements collectionWrite.
+func (p *proposal) Stored(ctx context.Context, w *memories.Write) (done bool, err error) {
 	if p.key == "" {
 		return false, nil
 	}

@@ -39,13 +39,11 @@ func (db *DB) Write(ctx context.Context, name string, ops []api.Operation,
 	if p.fingerprint, err = fingerprint(ops, o); err != nil {
 		return nil, err
 	}
-	if err := checkOperations(db.models, p.collection, ops); err != nil {
-		return nil, err
+	refusal := checkOperations(db.models, p.collection, ops)
+	if refusal == nil {
+		refusal = db.admitWrite(ctx, p.collection, ops)
 	}
-	if err := db.admitWrite(ctx, p.collection, ops); err != nil {
-		return nil, err
-	}
-	return runWrite(ctx, p, db.models, p.collection, ops, o)
+	return db.runWrite(ctx, p, p.collection, ops, o, refusal)
 }
 
 // PreparedWrite is the argument of WritePrepared.

@@ -223,21 +223,19 @@ func forEachKey(ops []api.Operation, parts []keyedPart) (all []api.Operation) {
 	return all
 }
 
-// writeParts applies the parts of a checked write one after the other.
+// writeParts applies the parts of a checked write one after the other. refusal is as for runWrite.
 func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, parts []keyedPart, ops []api.Operation,
-	o api.WriteOptions, hash uint64) ([]api.UpdateResult, error) {
+	o api.WriteOptions, hash uint64, refusal error) ([]api.UpdateResult, error) {
 	results := make([]api.UpdateResult, len(ops))
 	for i, part := range parts {
 		view, err := col.Select(&api.ShardSelector{Keys: []api.ShardKey{part.key}})
 		if err != nil {
 			return nil, err
 		}
-		own := slices.Clone(ops[part.first:part.end])
+		own, refused := slices.Clone(ops[part.first:part.end]), refusal
 		if part.shared {
-			if i == 0 || parts[i-1].first != part.first {
-				if err := co.checkExistenceInKeys(ctx, col, parts[i:], &own[0]); err != nil {
-					return nil, err
-				}
+			if refused == nil && (i == 0 || parts[i-1].first != part.first) {
+				refused = co.checkExistenceInKeys(ctx, col, parts[i:], &own[0])
 			}
 			own = cloned(own) // a write changes vectors in place
 		}
@@ -248,7 +246,7 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 		if key != "" && i > 0 { // a shard may get several parts
 			key = "part " + partKey(i, key)
 		}
-		applied, err := runWrite(ctx, co.fanout.writeTo(view, key, hash), co.db.models, view, own, o)
+		applied, err := co.db.runWrite(ctx, co.fanout.writeTo(view, key, hash), view, own, o, refused)
 		if err != nil {
 			return nil, err
 		}

@@ -9,7 +9,6 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
-	"github.com/vectord/vectord/engine/internal/schema"
 )
 
 // Write applies operations to a collection in order. It returns when all of them are durable and
@@ -56,26 +55,34 @@ func (co *Coordinator) write(ctx context.Context, name string, ops []api.Operati
 		if err != nil {
 			return nil, err
 		}
-		if err := checkOperations(co.db.models, col, ops); err != nil {
-			return nil, err
-		}
-		if err := cmp.Or(co.db.version.requireSizes(ops...), checkFilterWork(ops...)); err != nil {
-			return nil, err
-		}
-		if err := co.checkStrictWrite(ctx, col, forEachKey(ops, parts)); err != nil {
-			return nil, err
-		}
-		if err := co.db.admitWrite(ctx, col, ops); err != nil {
-			return nil, err
-		}
-		if col, err = co.recordModels(ctx, col, ops); err != nil {
-			return nil, err
+		checked, refusal := co.checkWrite(ctx, col, ops, parts)
+		if refusal == nil {
+			col = checked
 		}
 		if col.Keyed() {
-			return co.writeParts(ctx, col, parts, ops, o, hash)
+			return co.writeParts(ctx, col, parts, ops, o, hash, refusal)
 		}
-		return runWrite(ctx, co.fanout.writeTo(col, o.IdempotencyKey, hash), co.db.models, col, ops, o)
+		return co.db.runWrite(ctx, co.fanout.writeTo(col, o.IdempotencyKey, hash), col, ops, o, refusal)
 	})
+}
+
+// checkWrite checks everything about a write that needs no stored points. It returns the collection
+// as recordModels leaves it.
+func (co *Coordinator) checkWrite(ctx context.Context, col *catalog.Collection, ops []api.Operation,
+	parts []keyedPart) (*catalog.Collection, error) {
+	if err := checkOperations(co.db.models, col, ops); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(co.db.version.requireSizes(ops...), checkFilterWork(ops...)); err != nil {
+		return nil, err
+	}
+	if err := co.checkStrictWrite(ctx, col, forEachKey(ops, parts)); err != nil {
+		return nil, err
+	}
+	if err := co.db.admitWrite(ctx, col, ops); err != nil {
+		return nil, err
+	}
+	return co.recordModels(ctx, col, ops)
 }
 
 // fingerprint returns the hash of a request with an idempotency key, and 0 for other requests. Call
@@ -89,20 +96,53 @@ func fingerprint(ops []api.Operation, o api.WriteOptions) (uint64, error) {
 }
 
 // runWrite applies checked operations, and waits for pending writes unless o.NoWait is true.
-func runWrite(ctx context.Context, w collectionWrite, models schema.Models, col *catalog.Collection,
-	ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error) {
+//
+// refusal is the result of the checks. They see the present state, and an earlier attempt of the
+// request may have filled the collection, or deleted the points. So a refusal holds only if the
+// request has no idempotency record.
+func (db *DB) runWrite(ctx context.Context, w collectionWrite, col *catalog.Collection, ops []api.Operation,
+	o api.WriteOptions, refusal error) (results []api.UpdateResult, err error) {
 	truncated := make([]int, len(ops)) // counted first, because Run replaces the texts by vectors
-	for i := range ops {
-		truncated[i] = models.Truncated(ops[i].Points, col.Spec)
+	for i := 0; i < len(ops) && (refusal == nil || o.IdempotencyKey != ""); i++ {
+		truncated[i] = db.models.Truncated(ops[i].Points, col.Spec)
 	}
-	results, err := w.Run(ctx, ops)
+	if refusal == nil {
+		results, err = w.Run(ctx, ops)
+	} else {
+		var done bool
+		results, done, err = w.Recorded(ctx, ops)
+		err = firstOutcome(refusal, done, err)
+	}
 	for i := 0; i < len(results) && err == nil; i++ {
 		r := &results[i]
 		if r.Truncated = truncated[i]; r.Pending && !o.NoWait {
 			r.Pending, err = false, w.Await(ctx, r.OperationID)
 		}
+		// An idempotency record has only the last id, and all attempts must get the same results. In a
+		// ledger, each id names the entry that proves its operation.
+		if o.IdempotencyKey != "" && !o.NoWait && !db.untrusted {
+			r.OperationID = results[len(results)-1].OperationID
+		}
 	}
 	return results, err
+}
+
+// firstOutcome returns the error for a request that the checks have refused, which is nil if an
+// earlier attempt has succeeded. done and recorded come from the look-up of its idempotency key.
+func firstOutcome(refusal error, done bool, recorded error) error {
+	if !done || api.KindOf(recorded) == api.KindUnprocessable { // the key belongs to another request
+		return refusal
+	}
+	return recorded
+}
+
+// firstResults returns the results of a repeated request whose last operation had the given id.
+func firstResults(ops []api.Operation, id uint64) []api.UpdateResult {
+	results := make([]api.UpdateResult, len(ops))
+	if len(ops) > 0 {
+		results[len(ops)-1].OperationID = id
+	}
+	return results
 }
 
 // prepareUpsert prepares an operation that adds points for a completed task or for a write of
@@ -131,6 +171,9 @@ func (co *Coordinator) prepareUpsert(ctx context.Context, col *catalog.Collectio
 type collectionWrite interface {
 	// Run applies checked operations in order. Results may be pending.
 	Run(ctx context.Context, ops []api.Operation) ([]api.UpdateResult, error)
+	// Recorded reports whether the request was completed before under its idempotency key, and
+	// returns what Run returns then. It changes nothing, and the operations need not be checked.
+	Recorded(ctx context.Context, ops []api.Operation) (results []api.UpdateResult, done bool, err error)
 	// Await waits until the pending write with this id has ended; 0: all that are pending now.
 	Await(ctx context.Context, id uint64) error
 	// AwaitField reports whether a new payload index is still being built. If wait is set, it first
@@ -138,6 +181,8 @@ type collectionWrite interface {
 	AwaitField(ctx context.Context, field string, schema api.FieldSchema, wait bool) (pending bool, err error)
 	// Store writes memories and returns the outcome for each of them.
 	Store(ctx context.Context, w *memories.Write) ([]api.MemoryResult, error)
+	// Stored is like Recorded for memories. It sets w.Results, and needs no embedded texts.
+	Stored(ctx context.Context, w *memories.Write) (done bool, err error)
 	// Touch records one use of each memory and returns how many of them exist.
 	Touch(ctx context.Context, ids []api.PointID) (int, error)
 	// Pin pins memories, or unpins them, and returns how many of them exist.

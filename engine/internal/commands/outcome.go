@@ -24,8 +24,8 @@ func Outcome(recorded uint64, stored []byte, fingerprint uint64) (result []byte,
 // indexed is the first byte of a result that begins with the index of its entry.
 const indexed = 0xfe
 
-// WithIndex puts the index of an entry before its encoded outcome. A ledger records both, so that a
-// client that repeats a write can get the proof of the first attempt.
+// WithIndex puts the index of an entry before its encoded outcome. So a client that repeats a
+// write gets the operation id of the first attempt, and from a ledger its proof.
 func WithIndex(index uint64, outcome []byte) []byte {
 	return append(binary.LittleEndian.AppendUint64([]byte{indexed}, index), outcome...)
 }

@@ -1,0 +1,99 @@
+package engine
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+)
+
+// TestRepetitionGetsFirstResult repeats writes when the checks would refuse a new request: because
+// of the write's own effects, or of later changes.
+func TestRepetitionGetsFirstResult(t *testing.T) {
+	t.Parallel()
+	for _, l := range layouts {
+		c, ctx := l.cluster(t), t.Context()
+		b := c.base
+		b.must(second(b.engine.CreateVectorName(ctx, "c", "s", api.NewVectors{Sparse: &api.SparseParams{}})))
+		sparse := upsertFirst(1, `{}`)
+		sparse.Points[0].Vectors = api.Vectors{{Name: "s", Vector: api.Vector{Kind: api.SparseVector, Indices: []uint32{1}, Values: []float32{1}}}}
+		set := api.Operation{Kind: api.OpSetPayload, IDs: firstIDs(4), Payload: []byte(`{"n":1}`)}
+		batches := map[string][]api.Operation{
+			"upsert": {upsertFirst(8, `{}`)},
+			"sparse": {sparse},
+			"delete": {upsertFirst(4, `{}`), set, {Kind: api.OpDelete, IDs: firstIDs(4)}},
+			"filter": {upsertFirst(20, `{"n":2}`), {Kind: api.OpDelete, Filter: filterFrom(t, keyIs("n", 2))}},
+		}
+		requests := map[string]func(key string) (any, error){}
+		for name, ops := range batches {
+			for i := range ops {
+				ops[i] = l.in(ops[i], tenantKeys[:2]...)
+			}
+			requests[name] = func(key string) (any, error) {
+				return b.engine.Write(ctx, "c", cloned(ops), api.WriteOptions{IdempotencyKey: key})
+			}
+		}
+		if !l.keyed {
+			requests["memories"] = func(key string) (any, error) {
+				return b.engine.StoreMemories(ctx, "c", []api.Memory{aMemory(100, "u", 1, 2)}, nil, api.WriteOptions{IdempotencyKey: key})
+			}
+		}
+		first := map[string]any{}
+		repeatAll := func(when string) {
+			t.Helper()
+			for name, want := range first {
+				if got, err := requests[name](name); err != nil || !reflect.DeepEqual(got, want) {
+					t.Errorf("%+v, %s: %s gets %v, at first %v: %v", l, when, name, got, want, err)
+				}
+			}
+		}
+		for name, request := range requests {
+			var err error
+			first[name], err = request(name)
+			b.must(err)
+			repeatAll("at once")
+		}
+		obstacle := func(what, refused string) {
+			t.Helper()
+			if _, err := requests[refused](what); err == nil {
+				t.Errorf("%+v, %s: a new request is accepted", l, what)
+			}
+			if _, err := requests[refused]("delete"); err == nil {
+				t.Errorf("%+v, %s: a request with the key of another one is accepted", l, what)
+			}
+			repeatAll(what)
+		}
+		if l.distributed && !l.keyed {
+			c.reshard(3, func() {})
+			repeatAll("after a resharding")
+		}
+		b.write(l.in(upsertFirst(2, `{}`), tenantKeys[0]))
+		b.must(second(b.engine.DeleteVectorName(ctx, "c", "s")))
+		obstacle("without the vector name", "sparse")
+		b.must(b.engine.UpdateCollection(ctx, "c", api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"max_points_count":1}`)}))
+		obstacle("in a full collection", "upsert")
+	}
+}
+
+// TestRepetitionCompletesBatch repeats a batch that has deleted a point which it changes first, and
+// has then met a shard that was down.
+func TestRepetitionCompletesBatch(t *testing.T) {
+	t.Parallel()
+	c := layout{shards: 2, distributed: true}.cluster(t)
+	b, w := c.base, distributedWrite{key: "k"}
+	home, ids := w.home(2), b.collection().ByShard(firstIDs(8))
+	b.write(upsertFirst(8, `{}`))
+	batch := func() error {
+		return second(b.engine.Write(t.Context(), "c", []api.Operation{
+			{Kind: api.OpClearPayload, IDs: ids[home]}, {Kind: api.OpDelete, IDs: ids[home]}, {Kind: api.OpDelete, IDs: ids[1-home]},
+		}, api.WriteOptions{IdempotencyKey: w.key}))
+	}
+	other := b.collection().Placement[1-home].Shard
+	c.setDown(other, true)
+	if err := batch(); api.KindOf(err) != api.KindClosed {
+		t.Fatalf("with a shard that is down: %v", err)
+	}
+	c.setDown(other, false)
+	b.must(batch())
+	b.has(`{}`, 0)
+}
