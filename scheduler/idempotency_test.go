@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"context"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -116,5 +117,35 @@ func TestRepeatedValues(t *testing.T) {
 	h.must(complete(first).Err)
 	if again, changed := complete(same), complete(other); !again.Repeated || changed.Err == nil {
 		t.Errorf("the same result: %+v; another one: %+v", again, changed)
+	}
+}
+
+// TestRepeatedSubmissionNeedsNoChecks repeats a submission when a new one would be refused.
+func TestRepeatedSubmissionNeedsNoChecks(t *testing.T) {
+	for _, durability := range []api.Durability{api.DefaultQueueConfig().Durability, api.InMemory} {
+		h := newDesk(t, func(c *api.QueueConfig) {
+			c.Durability, c.Routing.Fallback, c.Routing.MinSimilarity = durability, "reject", 0.55
+		})
+		n := api.NewTask{Text: "please bug again", IdempotencyKey: "k"}
+		id := h.accepted("desk", n)
+		f := func(obstacle string) {
+			t.Helper()
+			for _, other := range []api.NewTask{{Text: n.Text, IdempotencyKey: "l"}, {Text: "bug again please", IdempotencyKey: "k"}} {
+				if out, err := h.s.Submit(background, "desk", []api.NewTask{other}); err == nil && out[0].Err == nil {
+					t.Errorf("%s: another task is accepted", obstacle)
+				}
+			}
+			if out := h.submit("desk", n); out.TaskID != id || !out.Deduplicated {
+				t.Errorf("%s: the repetition gets %+v", obstacle, out)
+			}
+		}
+		h.must(h.s.RemoveAgent(background, "bug"))
+		h.finishTraining()
+		f("no agent suits")
+		h.embedWith(func(context.Context, []string, int, bool) ([][]float32, error) {
+			return nil, api.Errorf(api.KindOverloaded, "busy")
+		})
+		f("the model fails")
+		h.close()
 	}
 }

@@ -484,7 +484,10 @@ func (d *dispatcher) screen(ctx context.Context, q *queue, c *commands.Submit, r
 		for refused[at] != nil {
 			at++
 		}
-		if refused[at] = d.reject(q, &t.New); refused[at] == nil {
+		if _, repeated := d.state.repeats(q.name, &t, d.now()); !repeated { // the agents may have changed since
+			refused[at] = d.reject(q, &t.New)
+		}
+		if refused[at] == nil {
 			kept = append(kept, t)
 		}
 		at++

@@ -29,6 +29,60 @@ func (s *Scheduler) Submit(ctx context.Context, queue string, tasks []api.NewTas
 	if _, err := s.lead(); err != nil {
 		return nil, err
 	}
+	out, err := s.submitNew(ctx, queue, tasks)
+	if err != nil {
+		if first := s.firstResults(ctx, queue, tasks); first != nil {
+			return first, nil
+		}
+	}
+	return out, err
+}
+
+// firstResults returns the results for a request that only repeats earlier submissions, and
+// otherwise nil. Such a request needs no model and no disk space, so it succeeds without them.
+func (s *Scheduler) firstResults(ctx context.Context, queue string, tasks []api.NewTask) []api.Submitted {
+	var out []api.Submitted
+	for _, n := range tasks {
+		if n.IdempotencyKey == "" || n.Check() != nil {
+			return nil
+		}
+		c := commands.Submission{Key: commands.HashKey(n.IdempotencyKey), Fingerprint: commands.Fingerprint(n)}
+		s.state.Lock()
+		first, ok := s.state.repeats(cmp.Or(n.OtherQueue, queue), &c, s.now())
+		s.state.Unlock()
+		if !ok {
+			return nil
+		}
+		out = append(out, first)
+	}
+	// The earlier submissions may not be durable yet. They are once a later command is.
+	if _, err := s.propose(ctx, []byte{byte(commands.CommandTick)}); err != nil {
+		return nil
+	}
+	return s.noteTruncated(queue, tasks, out)
+}
+
+// repeats reports whether a task was accepted before under its idempotency key, and returns the
+// result that Apply would give it. The lock must be held.
+func (s *state) repeats(queue string, c *commands.Submission, now int64) (first api.Submitted, ok bool) {
+	q := s.queues[queue]
+	if q == nil {
+		return first, false
+	}
+	x := &tx{s: s, now: now}
+	if q.durable() {
+		x.batch = s.store.NewBatch() // only to read
+		defer x.batch.Close()
+	}
+	earlier, err := x.submitted(q, c)
+	if err != nil || earlier == nil {
+		return first, false
+	}
+	return *earlier, earlier.Err == nil
+}
+
+// submitNew is Submit for a checked request.
+func (s *Scheduler) submitNew(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	if commands.Related(tasks) {
 		return s.submitRelated(ctx, queue, tasks)
 	}
