@@ -62,3 +62,15 @@ func (f ModelFingerprint) Matches(other ModelFingerprint, d Distance) bool {
 	}
 	return true
 }
+
+// Vectors returns the beginnings of the vectors, as far as the fingerprint knows them.
+func (f ModelFingerprint) Vectors() (vectors [][]float32) {
+	for ; len(f) >= fingerprintRowBytes; f = f[fingerprintRowBytes:] {
+		step, v := math.Float32frombits(binary.LittleEndian.Uint32(f)), make([]float32, fingerprintComponents)
+		for i := range v {
+			v[i] = step * float32(int8(f[4+i]))
+		}
+		vectors = append(vectors, v)
+	}
+	return vectors
+}

@@ -24,8 +24,8 @@ import (
 //  1. It gets hidden vectors, which are stored and indexed like those of another name.
 //  2. The leader embeds the text of each point that has an old vector and no hidden one (see
 //     modelChanger). Writes bring their hidden vectors themselves (see modelchange_writes.go).
-//  3. One command gives the name to the hidden vectors and drops the old ones. Apply refuses it if
-//     a point lacks its hidden vector.
+//  3. The leader verifies a sample of the hidden vectors. Then one command gives them the name and
+//     drops the old ones. Apply refuses it if a point lacks its hidden vector.
 //  4. The leader embeds the passages of long memories again. A payload has room for those of one
 //     model, so this comes last. Searches ignore passages of another model.
 //
@@ -95,6 +95,9 @@ func (co *Coordinator) ChangeModel(ctx context.Context, name string, c api.Model
 	next := api.NextModel{Size: e.Dim(), Model: e.Name(), TokensMax: e.TokensMax(), TextField: field}
 	if next.Fingerprint, err = e.Fingerprint(ctx, true); err != nil {
 		return fmt.Errorf("model %q: %w", e.Name(), err)
+	}
+	if err := col.SpecOf(col.Numbers[c.Using]).CheckModel(e.Name(), next.Fingerprint); err != nil {
+		return err
 	}
 	return co.db.log.proposeCatalog(ctx, commands.KindBeginModelChange, beginModelChange{col.ID, c.Using, next})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"time"
 
@@ -27,6 +28,10 @@ const (
 	embeddedPerCommand = 32
 	// scannedPerStep is how many points it reads with one iterator when it looks for passages.
 	scannedPerStep = 1024
+	// verifiedMax is how many points it reads before a switch. If they have at least
+	// verifiedTextsMin different texts, their new vectors must differ too.
+	verifiedMax      = 64
+	verifiedTextsMin = 3
 	// changerPauseMax bounds the pause after a round that has achieved nothing.
 	changerPauseMax = 30 * time.Second
 )
@@ -135,6 +140,9 @@ func (p *changePass) embedVectors(ctx context.Context) error {
 			"the change of the model waits for %d points, such as %s, that have no text to embed in the payload key %s: "+
 				"give them one, delete them or their vectors, or cancel the change", p.withoutText, p.example, c.Field)})
 	}
+	if err := p.verify(); err != nil {
+		return err
+	}
 	if err := p.report(ctx, catalog.ModelTrouble{}); err != nil {
 		return err
 	}
@@ -144,6 +152,44 @@ func (p *changePass) embedVectors(ctx context.Context) error {
 	p.logger.Info("a collection has switched to another model", "collection", p.col.Name, "model", c.To.Model)
 	p.progress = true
 	return nil
+}
+
+// verify returns an error if the hidden vectors, as they are stored, cannot replace the old ones.
+// It reads points from all over the collection.
+func (p *changePass) verify() error {
+	c := p.col.Change
+	if err := c.To.CheckModel(c.To.Model, c.To.Fingerprint); err != nil { // a snapshot may bring such a change
+		return err
+	}
+	view := p.store.NewSnapshot()
+	defer view.Close()
+	var first []float32
+	texts, step := map[uint64]bool{}, p.col.Points()/verifiedMax+1
+	for _, s := range p.col.Shards {
+		having, _ := s.Fields.Lacking(c.To.Number, math.MaxUint16) // no vectors have that number
+		var slots []uint32
+		for run := range slices.Chunk(having.ToArray(), step) {
+			slots = append(slots, run[0])
+		}
+		for _, id := range s.IDsIn(slots) {
+			row, ok, err := view.Point(s.ID, id)
+			if err != nil {
+				return err
+			} else if !ok || !slices.Contains(row.Vectors, c.To.Number) {
+				continue
+			}
+			v, _, err := c.To.Read(view.Reader, s.ID, row.Slot)
+			if err != nil || first != nil && !slices.Equal(v.Values, first) {
+				return err
+			}
+			first, texts[xxh3.HashString(schema.TextAt(row.Payload, c.Field))] = v.Values, true
+		}
+	}
+	if len(texts) < verifiedTextsMin {
+		return nil
+	}
+	return fmt.Errorf("model %q has made the same vector of %d different texts: cancel the change, and check the model",
+		c.To.Model, len(texts))
 }
 
 // embedPoints gives some points of a shard their hidden vectors.

@@ -56,6 +56,9 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 		} else if err != nil {
 			return nil, fmt.Errorf("model %q: %w", e.Name(), err)
 		}
+		if err := spec.CheckModel(c.Model, c.Fingerprint); err != nil {
+			return nil, err
+		}
 		if err := co.db.log.proposeCatalog(ctx, commands.KindRecordModel, c); err != nil {
 			return nil, err
 		}

@@ -168,11 +168,9 @@ func (m Models) Truncated(points []api.Point, specOf func(name string) (*vectori
 // vectors have another dimension, or if the model of the spec now has another limit.
 //
 // If the spec has a fingerprint, the result embeds texts only with a model that matches it. For the
-// model of the spec, that may be one with another name.
+// model of the spec, that may be one with another name. The result never returns vectors that the
+// datatype of the spec cannot hold.
 func (m Models) For(d *api.Document, spec *vectorindex.Spec) (Embedder, error) {
-	if spec.Fingerprint == nil {
-		return m.named(d, spec)
-	}
 	return m.verified(d, spec)
 }
 

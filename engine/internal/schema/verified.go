@@ -10,8 +10,8 @@ import (
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 )
 
-// verified is the model of a spec with a fingerprint. It passes texts to the first of its
-// candidates that matches the fingerprint.
+// verified is the model of a spec. It passes texts to the first of its candidates that matches the
+// spec's fingerprint, and checks that the spec can store the vectors. Every text passes it.
 type verified struct {
 	Embedder   // the candidate that probably matches
 	candidates []Embedder
@@ -19,10 +19,10 @@ type verified struct {
 	name       string // the spec's name of the model, unless the text names another one
 }
 
-// verified is For for a spec with a fingerprint.
+// verified implements For.
 func (m Models) verified(d *api.Document, spec *vectorindex.Spec) (*verified, error) {
 	v := &verified{spec: spec, name: spec.Model}
-	own := d.Model == "" || strings.EqualFold(d.Model, spec.Model)
+	own := spec.Fingerprint != nil && (d.Model == "" || strings.EqualFold(d.Model, spec.Model))
 	named, err := m.named(d, spec)
 	if err == nil {
 		v.candidates = append(v.candidates, named)
@@ -64,15 +64,27 @@ func (v *verified) embed(ctx context.Context, embed func(Embedder, context.Conte
 		return nil, err
 	}
 	vectors, err := embed(e, ctx, texts)
-	if err == nil && !v.matched(e) { // the call has shown that an endpoint has other weights
+	if err != nil {
+		return nil, err
+	}
+	if !v.matched(e) { // the call has shown that an endpoint has other weights
 		return nil, v.mismatch()
 	}
-	return vectors, err
+	for _, made := range vectors {
+		if err := v.spec.CheckEmbedded(v.name, made); err != nil {
+			return nil, err
+		}
+		if v.spec.Hidden && !slices.ContainsFunc(made, func(x float32) bool { return x != 0 }) {
+			return nil, api.Errorf(api.KindUnprocessable, "all components of its vector are 0")
+		}
+	}
+	return vectors, nil
 }
 
-// matched reports whether a model matched when it was last measured.
+// matched reports whether a model matched when it was last measured. Without a fingerprint, every
+// model does.
 func (v *verified) matched(e Embedder) bool {
-	return v.spec.Fingerprint.Matches(e.LastFingerprint(), v.spec.Distance)
+	return v.spec.Fingerprint == nil || v.spec.Fingerprint.Matches(e.LastFingerprint(), v.spec.Distance)
 }
 
 // find returns a candidate that matches.
@@ -112,5 +124,5 @@ func (m Models) Problem(spec *vectorindex.Spec) error {
 	if err == nil && v.LastFingerprint() != nil && !v.matched(v.Embedder) {
 		return v.mismatch()
 	}
-	return err
+	return cmp.Or(err, spec.CheckModel(spec.Model, spec.Fingerprint))
 }

@@ -1,0 +1,137 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/storage/storagetest"
+)
+
+// bentModel is oldModel with a function applied to each component.
+type bentModel struct {
+	seededModel
+	bend func(text string, x float32) float32
+}
+
+func (m bentModel) Embed(ctx context.Context, texts []string) ([][]float32, error) {
+	made, err := m.seededModel.Embed(ctx, texts)
+	for i, v := range made {
+		for j := range v {
+			v[j] = m.bend(texts[i], v[j])
+		}
+	}
+	return made, err
+}
+
+func bent(bend func(text string, x float32) float32) embedding.Prefixed {
+	return embedding.Prefixed{Embedder: bentModel{oldModel, bend}, Limit: oldModel}
+}
+
+func times(factor float32) embedding.Prefixed {
+	return bent(func(_ string, x float32) float32 { return factor * x })
+}
+
+// openFitBench returns a node with an empty collection "c" for the vectors of a model.
+func openFitBench(t *testing.T, model embedding.Prefixed, distance api.Distance, datatype string) *changeBench {
+	n, err := Open(Config{DataDir: "data", FS: storagetest.NewCrashFS(nil), Logger: quiet, Embedder: model})
+	must(err)
+	t.Cleanup(func() { must(n.Close()) })
+	config := api.DefaultCollectionConfig(model.Dim(), distance)
+	config.Params.Vectors[""] = api.VectorParams{Size: model.Dim(), Distance: distance, Datatype: datatype}
+	must(n.Engine().CreateCollection(background, "c", config))
+	return &changeBench{t, n, n.Engine()}
+}
+
+func (b *changeBench) put(id int, v api.Vector, payload []byte) error {
+	return b.write(api.Operation{Kind: api.OpUpsert,
+		Points: []api.Point{{ID: api.NumberID(uint64(id)), Vectors: api.Vectors{{Vector: v}}, Payload: payload}}})
+}
+
+// textPaths returns a function for each way in which a text becomes a vector. Reads come first.
+func (b *changeBench) textPaths() []func() error {
+	return []func() error{
+		func() error {
+			_, err := b.Search(background, "c", api.Query{Nearest: &api.Example{Vector: document("tea", "")}, Limit: 1})
+			return err
+		},
+		func() error {
+			_, err := b.SearchMemories(background, "c", api.MemoryQuery{Text: "tea", Limit: 1})
+			return err
+		},
+		func() error {
+			_, err := b.SearchDocuments(background, "c", api.DocumentQuery{Text: "tea", Limit: 1})
+			return err
+		},
+		func() error {
+			_, err := b.StoreMemories(background, "c", []api.Memory{{Text: "tea"}}, nil, api.WriteOptions{})
+			return err
+		},
+		func() error {
+			_, err := b.StoreDocuments(background, "c", []api.NewDocument{{Name: "a.txt", Text: "tea"}})
+			return err
+		},
+		func() error { return b.put(1000, document("tea", ""), nil) },
+	}
+}
+
+func TestDatatypeMustHoldTheModel(t *testing.T) {
+	f := func(model embedding.Prefixed, distance api.Distance, datatype string, want api.Code) {
+		t.Helper()
+		b := openFitBench(t, model, distance, datatype)
+		change := func() error { return b.ChangeModel(background, "c", api.ModelChange{Model: oldModel.name}) }
+		for i, path := range append(b.textPaths(), change) {
+			if err := path(); (err == nil) != (want == "") || api.CodeOf(err) != want {
+				t.Errorf("%s, %s, path %d: got %v, want the code %q", distance, datatype, i, err, want)
+			}
+		}
+	}
+	f(times(1), api.Cosine, api.Uint8, api.CodeModelMismatch)
+	f(times(1e6), api.Dot, api.Float16, api.CodeModelMismatch)
+	f(times(1e6), api.Cosine, api.Float16, "")
+	f(bent(func(_ string, x float32) float32 { return float32(math.Round(4 + 4*float64(x))) }), api.Euclid, api.Uint8, "")
+
+	// The fingerprint fits, and a later vector does not.
+	b := openFitBench(t, bent(func(text string, x float32) float32 {
+		if text == "huge" {
+			return 1e6 * x
+		}
+		return x
+	}), api.Dot, api.Float16)
+	must(b.put(1, document("tea", ""), nil))
+	if err := b.put(1, document("huge", ""), nil); api.CodeOf(err) != api.CodeModelMismatch {
+		t.Errorf("one vector that does not fit: %v", err)
+	}
+}
+
+func TestModelChangeVerifiesItsVectors(t *testing.T) {
+	f := func(want string, broken func(text string) bool, component float32) {
+		t.Helper()
+		b := openFitBench(t, bent(func(text string, x float32) float32 {
+			if broken(text) {
+				return component
+			}
+			return x
+		}), api.Dot, "")
+		for id := range 5 {
+			must(b.put(id, api.Dense(seededVector("own", uint64(id), oldModel.dim)), textPayload(fmt.Sprint("point ", id))))
+		}
+		must(b.ChangeModel(background, "c", api.ModelChange{Model: oldModel.name}))
+		b.await(func(p *api.ModelChangeProgress) bool {
+			now, err := b.CollectionInfo("c")
+			return p == nil || err != nil || now.Status == api.StatusRed
+		})
+		info, err := b.CollectionInfo("c")
+		must(err)
+		if !strings.Contains(info.Problem, want) || !slices.Equal(b.point(api.NumberID(3)).Vectors.Unnamed(), seededVector("own", 3, oldModel.dim)) {
+			t.Errorf("the old vectors are gone, or the problem %q lacks %q", info.Problem, want)
+		}
+	}
+	f("such as 3", func(text string) bool { return text == "point 3" }, 0)
+	f("the same vector of 5 different texts", func(text string) bool { return strings.HasPrefix(text, "point") }, 1)
+}
