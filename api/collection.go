@@ -306,6 +306,7 @@ const (
 type CollectionInfo struct {
 	Status         CollectionStatus
 	Problem        string           // the failure, if the status is red
+	TextsRefused   string           // why the server refuses texts, if the collection has no fingerprint yet
 	Points         int              // without deleted and expired points
 	ShardPoints    []int            // points of each shard, in the order of the shards' numbers
 	ShardKeys      []ShardKey       // only with shard keys: the key of each of these shards

@@ -3,6 +3,7 @@ package api
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 )
 
 // ModelFingerprint identifies a model by what it computes: it has the vectors of a few fixed texts.
@@ -73,4 +74,24 @@ func (f ModelFingerprint) Vectors() (vectors [][]float32) {
 		vectors = append(vectors, v)
 	}
 	return vectors
+}
+
+// Normalized returns the fingerprint for the same model if its vectors are scaled to length 1. The
+// lengths of the model then mean nothing, so all steps are 0.
+func (f ModelFingerprint) Normalized() ModelFingerprint {
+	f = slices.Clone(f)
+	for row := range slices.Chunk(f, fingerprintRowBytes) {
+		binary.LittleEndian.PutUint32(row, 0)
+	}
+	return f
+}
+
+// IsNormalized reports whether the fingerprint is a result of Normalized.
+func (f ModelFingerprint) IsNormalized() bool {
+	for at := 0; at+fingerprintRowBytes <= len(f); at += fingerprintRowBytes {
+		if binary.LittleEndian.Uint32(f[at:]) != 0 {
+			return false
+		}
+	}
+	return len(f) > 0
 }

@@ -187,14 +187,14 @@ func newDB(store *storage.Store, o Options) *DB {
 	db.fields = &fieldBuilder{catalog: db.catalog, log: db.log, logger: o.Logger, closing: db.stop.Done()}
 
 	db.reader = &query.Reader{Store: store, Catalog: db.catalog, Gate: o.Gate, Models: db.models, Metrics: m.searches,
-		Now: now, AwaitField: db.fields.await, Flags: o.Flags, Searching: new(atomic.Int64),
+		Now: now, AwaitField: db.fields.await, Flags: o.Flags, Searching: new(atomic.Int64), Findings: query.NewFindings(),
 		Upgraded:   func() error { return db.version.require(queriesVersion) },
 		Background: func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
 	db.memories = memories.New(db.reader, m.memories, db.pending.of)
 	db.recall = &recall.Measurer{Next: db.vectorsToMeasure, Searching: db.reader.Searching, Stop: db.stop,
 		Log: o.Logger, Measurements: m.recallMeasurements, Seconds: m.recallSeconds}
 
-	db.checker = &modelChecker{catalog: db.catalog, models: db.models, logger: o.Logger}
+	db.checker = &modelChecker{catalog: db.catalog, models: db.models, reader: db.reader, logger: o.Logger}
 	db.expirer = &expirer{catalog: db.catalog, log: db.log, logger: o.Logger, expiredBy: o.ExpiredBy, removed: m.expired}
 	db.driver = &pendingDriver{writes: &db.pending, reader: db.reader, log: db.log, budget: db.budget,
 		logger: o.Logger, turn: make(chan struct{}, 1)}

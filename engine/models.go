@@ -12,20 +12,23 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // A collection knows its model by a fingerprint, which it gets before it stores its first text. It
 // does not get one when it is created, because most collections never see a text, and measuring a
 // model may have to download it. Each node compares its own models with the fingerprint, see
-// schema.Models.For.
+// schema.Models.For. Until then, they compare them with the stored vectors, see query.Reader.SpecFor.
 
 // recordModel is the command that gives a vector name its fingerprint.
 type recordModel struct {
 	Collection  uint32               `json:"collection"`
 	Number      uint16               `json:"number"`
 	Model       string               `json:"model"`
+	TokensMax   int                  `json:"max_tokens,omitempty"` // counts if the vector name had another model
 	Fingerprint api.ModelFingerprint `json:"fingerprint"`
 }
 
@@ -43,30 +46,51 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 		if d == nil {
 			continue
 		}
-		e, err := co.db.models.For(d, spec)
-		if err != nil {
-			return nil, err
-		}
-		if !strings.EqualFold(e.Name(), cmp.Or(spec.Model, e.Name())) {
-			continue // the text names another model than the collection's
-		}
-		c := recordModel{Collection: col.ID, Number: spec.Number, Model: e.Name()}
-		if c.Fingerprint, err = e.Fingerprint(ctx, true); api.KindOf(err) == api.KindUnprocessable {
-			continue // the model knows no word of the fixed texts
-		} else if err != nil {
-			return nil, fmt.Errorf("model %q: %w", e.Name(), err)
-		}
-		if err := spec.CheckModel(c.Model, c.Fingerprint); err != nil {
-			return nil, err
-		}
-		if err := co.db.log.proposeCatalog(ctx, commands.KindRecordModel, c); err != nil {
+		if err := co.db.recordModel(ctx, co.fanout.reader, col, spec, d); err != nil {
 			return nil, err
 		}
 		if now := co.catalog.Get(col.ID); now != nil && len(now.Switches.Names) == len(col.Switches.Names) {
 			col = now
 		}
+		// The shards of a distributed collection embed its texts, so they must know how.
+		if now := col.SpecOf(spec.Number); now != nil && (now.Model != spec.Model || now.Fingerprint.IsNormalized()) {
+			if err := co.fanout.settleShards(ctx, col); err != nil {
+				return nil, err
+			}
+		}
 	}
 	return col, nil
+}
+
+// recordModel records the model of a text for a spec without a fingerprint. It returns an error if
+// the stored vectors come from another model.
+func (db *DB) recordModel(ctx context.Context, r *query.Reader, col *catalog.Collection, spec *vectorindex.Spec, d *api.Document) error {
+	e, err := db.models.For(d, spec)
+	if err != nil {
+		return err
+	}
+	found, err := r.Examine(reqctx.RequireShards(ctx), col, spec, e)
+	switch {
+	case err != nil:
+		return err
+	case found.Mismatch != nil && d.Model == "":
+		return found.Mismatch
+	case !found.Empty && !found.Confirmed && !strings.EqualFold(e.Name(), cmp.Or(spec.Model, e.Name())):
+		return nil // the text names another model than the one that has probably made the vectors
+	}
+	c := recordModel{Collection: col.ID, Number: spec.Number, Model: e.Name(), TokensMax: e.TokensMax()}
+	if c.Fingerprint, err = e.Fingerprint(ctx, true); api.KindOf(err) == api.KindUnprocessable {
+		return nil // the model knows no word of the fixed texts
+	} else if err != nil {
+		return fmt.Errorf("model %q: %w", e.Name(), err)
+	}
+	if err := spec.CheckModel(c.Model, c.Fingerprint); err != nil {
+		return err
+	}
+	if found.Normalized != nil {
+		c.Fingerprint = found.Normalized.Fingerprint
+	}
+	return db.log.proposeCatalog(ctx, commands.KindRecordModel, c)
 }
 
 // firstText returns the first text that the operations have for a vector name, or nil.
@@ -95,6 +119,9 @@ func (a *Applier) recordModel(c recordModel) (refusal, err error) {
 		return refusal, nil
 	}
 	v := col.Config.Params.Vectors[spec.Name]
+	if !strings.EqualFold(v.Model, c.Model) {
+		v.TokensMax = c.TokensMax
+	}
 	v.Model, v.Fingerprint = c.Model, c.Fingerprint
 	changed := *col
 	return nil, a.setVectorParams(&changed, spec.Name, v)
@@ -124,6 +151,7 @@ const (
 type modelChecker struct {
 	catalog *catalog.Catalog
 	models  schema.Models
+	reader  *query.Reader
 	logger  *slog.Logger
 	first   context.Context // ends with the first run, or after firstCheckWaitMax; nil: Run was not started
 }
@@ -169,10 +197,17 @@ func (c *modelChecker) check(ctx context.Context, logged map[uint32]string) map[
 	return problems
 }
 
-// describe makes the status red if this node lacks a model of the collection.
+// describe makes the status red if this node lacks a model of the collection. A collection without
+// a fingerprint may never need one, so it only gets a warning.
 func (c *modelChecker) describe(col *catalog.Collection, info *api.CollectionInfo) {
 	for _, spec := range col.Specs {
-		if spec.Fingerprint == nil || c.first == nil {
+		if spec.Kind != api.DenseVector || c.first == nil {
+			continue
+		}
+		if spec.Fingerprint == nil {
+			if err := c.reader.LastMismatch(col, spec); err != nil {
+				info.TextsRefused = err.Error()
+			}
 			continue
 		}
 		<-c.first.Done()

@@ -57,7 +57,7 @@ func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 			ops = cloned(ops) // if the collection is spread meanwhile, its shards must get the originals
 		}
 	}
-	if err := embedPoints(ctx, p.db.models, p.collection, ops); err != nil {
+	if err := embedPoints(ctx, p.db.reader, p.collection, ops); err != nil {
 		return nil, err
 	}
 	p.collection.Prepare(ops)

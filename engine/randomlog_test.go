@@ -217,7 +217,8 @@ var generators = []generator{
 
 	// Models.
 	{1, nil, func(l *randomLog, c *catalog.Collection) {
-		l.addCatalog(commands.KindRecordModel, recordModel{c.ID, c.Numbers[""], "m", api.ModelFingerprint{1, 2}})
+		l.addCatalog(commands.KindRecordModel, recordModel{Collection: c.ID, Number: c.Numbers[""], Model: "m",
+			Fingerprint: api.ModelFingerprint{1, 2}, Passages: l.rng.IntN(2) == 0})
 	}},
 	{1, hasShards, func(l *randomLog, c *catalog.Collection) {
 		l.addCatalog(commands.KindBeginModelChange, beginModelChange{c.ID, "", api.NextModel{Size: 3, Model: oneOf(l, "m", "n"), TextField: "text"}})

@@ -195,18 +195,18 @@ const embeddedBytesMax = 64 << 20
 
 // embedPoints replaces the texts in checked operations by vectors. While the model changes, it also
 // adds the vectors of the next one.
-func embedPoints(ctx context.Context, models schema.Models, col *catalog.Collection, ops []api.Operation) error {
+func embedPoints(ctx context.Context, r *query.Reader, col *catalog.Collection, ops []api.Operation) error {
 	next := textsForNextModel(col, ops)
 	if len(next) > 0 {
 		ctx = admission.KeepPlace(ctx)
 	}
-	if err := embedTexts(ctx, models, col, ops); err != nil {
+	if err := embedTexts(ctx, r, col, ops); err != nil {
 		return err
 	}
-	return addNextVectors(ctx, models, col, next)
+	return addNextVectors(ctx, r.Models, col, next)
 }
 
-func embedTexts(ctx context.Context, models schema.Models, col *catalog.Collection, ops []api.Operation) error {
+func embedTexts(ctx context.Context, r *query.Reader, col *catalog.Collection, ops []api.Operation) error {
 	var batch schema.TextBatch
 	bytes := 0
 	for _, op := range ops {
@@ -220,7 +220,7 @@ func embedTexts(ctx context.Context, models schema.Models, col *catalog.Collecti
 				if err != nil {
 					return err
 				}
-				e, err := models.For(v.Text, spec)
+				e, err := r.ModelFor(ctx, col, spec, v.Text)
 				if err != nil {
 					return err
 				}

@@ -155,7 +155,7 @@ func (co *Coordinator) prepareUpsert(ctx context.Context, col *catalog.Collectio
 		co.db.budget.Admit,
 		func() error { return waitForIndex(ctx, col, ops) },
 		func() (err error) { col, err = co.recordModels(ctx, col, ops); return err },
-		func() error { return embedPoints(ctx, co.db.models, col, ops) },
+		func() error { return embedPoints(ctx, co.fanout.reader, col, ops) },
 	} {
 		if err := step(); err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 
@@ -134,4 +135,85 @@ func TestModelChangeVerifiesItsVectors(t *testing.T) {
 	}
 	f("such as 3", func(text string) bool { return text == "point 3" }, 0)
 	f("the same vector of 5 different texts", func(text string) bool { return strings.HasPrefix(text, "point") }, 1)
+}
+
+// fillLikeOlderProgram stores the normalized vectors of a model, without its fingerprint.
+func (b *changeBench) fillLikeOlderProgram(m seededModel, withTexts bool) {
+	for id := range 3 {
+		text, payload := fmt.Sprint("point ", id), []byte(nil)
+		if withTexts {
+			payload = textPayload(text)
+		}
+		must(b.put(id, api.Dense(seededVector(text, m.weights, m.dim)), payload))
+	}
+}
+
+// expectOneScale checks that texts get vectors of length 1, before and after the first write.
+func (b *changeBench) expectOneScale() {
+	b.t.Helper()
+	expect := func(id int) {
+		b.t.Helper()
+		hits, err := b.Search(background, "c", api.Query{Nearest: &api.Example{Vector: document(fmt.Sprint("point ", id), "")}, Limit: 1})
+		if err != nil || len(hits) != 1 || hits[0].ID != api.NumberID(uint64(id)) || math.Abs(float64(hits[0].Score)-1) > 0.01 {
+			b.t.Errorf("the text of point %d finds %v, %v", id, hits, err)
+		}
+	}
+	expect(0)
+	for id := 3; id < 12; id++ {
+		must(b.put(id, document(fmt.Sprint("point ", id), ""), nil))
+	}
+	for id := range 12 {
+		expect(id)
+	}
+}
+
+func TestNormalizedVectorsKeepTheirScale(t *testing.T) {
+	for _, withTexts := range []bool{false, true} {
+		b := openFitBench(t, times(5), api.Dot, "")
+		b.fillLikeOlderProgram(oldModel, withTexts)
+		b.expectOneScale()
+		recreate(t, b.node, "c") // a copy has the same scale
+		must(b.put(0, document("point 0", ""), nil))
+		b.expectOneScale()
+	}
+}
+
+func TestVectorsOfAnotherModel(t *testing.T) {
+	b := openFitBench(t, times(1), api.Cosine, "")
+	b.fillLikeOlderProgram(seededModel{weights: 2, dim: oldModel.dim}, true)
+	expect := func(want api.Code) {
+		t.Helper()
+		for i, path := range b.textPaths() {
+			if err := path(); (err == nil) != (want == "") || api.CodeOf(err) != want {
+				t.Errorf("path %d: got %v, want the code %q", i, err, want)
+			}
+		}
+		if info, err := b.CollectionInfo("c"); err != nil || len(rest.Warnings(&info)) == 0 != (want == "") {
+			t.Errorf("with the code %q, the warnings are %q, %v", want, rest.Warnings(&info), err)
+		}
+	}
+	expect(api.CodeModelMismatch)
+	must(b.ChangeModel(background, "c", api.ModelChange{Model: oldModel.name}))
+	b.await(changeEnded)
+	expect("")
+
+	b = openFitBench(t, times(1), api.Cosine, "")
+	must(b.put(0, api.Dense(seededVector("the question", oldModel.weights, oldModel.dim)), textPayload("the answer")))
+	expect(api.CodeModelMismatch)
+	must(b.put(1, document("tea", oldModel.name), nil))
+	expect("")
+}
+
+func TestFirstTextChoosesTheModel(t *testing.T) {
+	b := openChangeBench(t, storagetest.NewCrashFS(nil), seededModel{name: "new", weights: 2, dim: oldModel.dim}, oldModel)
+	defer func() { must(b.node.Close()) }()
+	must(b.CreateCollection(background, "c", api.DefaultCollectionConfig(oldModel.dim, api.Dot)))
+	must(b.put(0, document("point 0", oldModel.name), nil))
+	must(b.put(1, document("point 1", ""), nil))
+	if got := b.point(api.NumberID(1)).Vectors.Unnamed(); !slices.Equal(got, seededVector("point 1", oldModel.weights, oldModel.dim)) {
+		t.Errorf("the second text has got another model than the first")
+	}
+	if err := b.put(2, document("point 2", "new"), nil); api.CodeOf(err) != api.CodeModelMismatch {
+		t.Errorf("a text for the other model: %v", err)
+	}
 }

@@ -32,7 +32,7 @@ func (w *Write) EmbedPassages(ctx context.Context) error {
 		if m.Vector != nil || spec.Kind != api.DenseVector {
 			continue
 		}
-		e, err := w.of.reader.Models.For(&api.Document{Text: m.Text, Model: m.Model}, spec)
+		e, err := w.of.reader.ModelFor(ctx, w.Collection, spec, &api.Document{Text: m.Text, Model: m.Model})
 		if err != nil {
 			return err
 		}

@@ -171,7 +171,7 @@ func (db *Reader) embedQuery(ctx context.Context, col *catalog.Collection,
 	q *api.Query) (map[*api.Document][]float32, error) {
 	batch := schema.TextBatch{Queries: true}
 	made := map[*api.Document][]float32{}
-	if err := db.queryTexts(col, q, &batch, made); err != nil {
+	if err := db.queryTexts(ctx, col, q, &batch, made); err != nil {
 		return nil, err
 	}
 	return made, batch.Embed(ctx)
@@ -179,7 +179,7 @@ func (db *Reader) embedQuery(ctx context.Context, col *catalog.Collection,
 
 // queryTexts adds the texts of a query to a batch. When the batch has embedded a text, it stores
 // the text's vector in the given map.
-func (db *Reader) queryTexts(col *catalog.Collection, q *api.Query, batch *schema.TextBatch,
+func (db *Reader) queryTexts(ctx context.Context, col *catalog.Collection, q *api.Query, batch *schema.TextBatch,
 	made map[*api.Document][]float32) (err error) {
 	eachExample(q, func(x *api.Example) {
 		if err != nil || x.ID != nil || x.Vector.Kind != api.TextVector {
@@ -190,13 +190,13 @@ func (db *Reader) queryTexts(col *catalog.Collection, q *api.Query, batch *schem
 			return
 		}
 		var e schema.Embedder
-		if e, err = db.Models.For(x.Vector.Text, spec); err == nil {
+		if e, err = db.ModelFor(ctx, col, spec, x.Vector.Text); err == nil {
 			batch.Add(e, x.Vector.Text.Text, func(v []float32) { made[x.Vector.Text] = v })
 		}
 	})
 	for i := range q.Prefetch {
 		if err == nil {
-			err = db.queryTexts(col, &q.Prefetch[i], batch, made)
+			err = db.queryTexts(ctx, col, &q.Prefetch[i], batch, made)
 		}
 	}
 	return err

@@ -26,6 +26,8 @@ type Reader struct {
 	Models  schema.Models
 	Metrics *shard.Metrics
 	Now     func() int64 // milliseconds since the Unix epoch
+	// Findings says how Models fit the collections without a fingerprint.
+	Findings *Findings
 	// Cluster reaches the shards of distributed collections; nil: only local shards can be read.
 	Cluster Cluster
 	// AwaitField reports whether a payload index is still being built. If wait is true, it first
@@ -54,5 +56,5 @@ type Reader struct {
 func (db *Reader) WithCluster(c Cluster) *Reader {
 	return &Reader{Store: db.Store, Catalog: db.Catalog, Gate: db.Gate, Models: db.Models, Metrics: db.Metrics,
 		Now: db.Now, Cluster: c, AwaitField: db.AwaitField, Upgraded: db.Upgraded, Flags: db.Flags, Background: db.Background,
-		Searching: db.Searching, ofClients: true}
+		Findings: db.Findings, Searching: db.Searching, ofClients: true}
 }

@@ -70,6 +70,9 @@ func (v *verified) embed(ctx context.Context, embed func(Embedder, context.Conte
 	if !v.matched(e) { // the call has shown that an endpoint has other weights
 		return nil, v.mismatch()
 	}
+	if v.spec.Fingerprint.IsNormalized() {
+		vectors = normalized(vectors)
+	}
 	for _, made := range vectors {
 		if err := v.spec.CheckEmbedded(v.name, made); err != nil {
 			return nil, err
@@ -81,10 +84,24 @@ func (v *verified) embed(ctx context.Context, embed func(Embedder, context.Conte
 	return vectors, nil
 }
 
+// normalized returns copies of vectors with length 1.
+func normalized(vectors [][]float32) [][]float32 {
+	copies := make([][]float32, len(vectors))
+	for i, v := range vectors {
+		copies[i] = slices.Clone(v)
+		api.Normalize(copies[i])
+	}
+	return copies
+}
+
 // matched reports whether a model matched when it was last measured. Without a fingerprint, every
 // model does.
 func (v *verified) matched(e Embedder) bool {
-	return v.spec.Fingerprint == nil || v.spec.Fingerprint.Matches(e.LastFingerprint(), v.spec.Distance)
+	f, distance := v.spec.Fingerprint, v.spec.Distance
+	if f.IsNormalized() {
+		distance = api.Cosine
+	}
+	return f == nil || f.Matches(e.LastFingerprint(), distance)
 }
 
 // find returns a candidate that matches.

@@ -1,0 +1,264 @@
+package query
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/internal/reqctx"
+)
+
+// Vectors without a fingerprint come from a client, another server or an older program. Before a
+// text meets them, the Reader compares the model with the first points of the collection. The
+// first write of a text stores the result in the fingerprint, see engine/models.go.
+
+const (
+	examinedPointsMax = 8
+	examinedBytesMax  = 1 << 20
+
+	// A stored vector comes from a model if their cosine and the ratio of their lengths are within
+	// these limits. They are wider than those of fingerprints, because the datatype rounds too.
+	sameCosineMin      = 0.98
+	sameLengthRatioMax = 1.1
+	// unitErrorMax is how far the length of a normalized vector may be from 1.
+	unitErrorMax = 0.01
+
+	findingsKept  = 4096
+	findingAgeMax = 30 * time.Second
+)
+
+// Finding is what the vectors of a collection say about a model.
+type Finding struct {
+	Empty     bool // there are no vectors
+	Confirmed bool // the model makes the vector of a point from the point's text
+	// Normalized is set if the stored vectors have length 1, the model's do not, and the distance
+	// depends on that. It is the spec with which the model's vectors get length 1 too.
+	Normalized *vectorindex.Spec
+	// Mismatch says why the model does not fit. The payloads may have other texts than those that
+	// were embedded, so it does not apply to texts that name the model.
+	Mismatch error
+
+	at time.Time
+}
+
+// Findings caches the results of Reader.Examine.
+type Findings = lru.Cache[findingKey, Finding]
+
+type findingKey struct {
+	collection uint32
+	number     uint16
+	model      string
+}
+
+// NewFindings returns an empty cache.
+func NewFindings() *Findings {
+	c, err := lru.New[findingKey, Finding](findingsKept)
+	if err != nil {
+		panic(err) // New only fails if the size is not positive
+	}
+	return c
+}
+
+// ModelFor is schema.Models.For with the result of SpecFor.
+func (db *Reader) ModelFor(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
+	d *api.Document) (schema.Embedder, error) {
+	spec, err := db.SpecFor(ctx, col, spec, d)
+	if err != nil {
+		return nil, err
+	}
+	return db.Models.For(d, spec)
+}
+
+// SpecFor returns the spec with which to embed a text for the dense vectors of a collection. It
+// returns an error if these vectors come from another model.
+func (db *Reader) SpecFor(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
+	d *api.Document) (*vectorindex.Spec, error) {
+	if spec = db.recorded(col, spec); spec.Fingerprint != nil {
+		return spec, nil
+	}
+	e, err := db.Models.For(d, spec)
+	if err != nil {
+		return nil, err
+	}
+	mayRefuse := db.ofClients && d.Model == "" // the DB of a shard may not have got the fingerprint yet
+	f, ok := db.Findings.Get(findingKey{col.ID, spec.Number, e.Name()})
+	if !ok || f.Empty || mayRefuse && f.Mismatch != nil || time.Since(f.at) > findingAgeMax {
+		ctx, _ := reqctx.AllowMissingShards(ctx)
+		if f, err = db.Examine(ctx, col, spec, e); err != nil {
+			return nil, err
+		}
+	}
+	switch spec = db.recorded(col, spec); {
+	case spec.Fingerprint != nil:
+	case mayRefuse && f.Mismatch != nil:
+		return nil, f.Mismatch
+	case f.Normalized != nil:
+		return f.Normalized, nil
+	}
+	return spec, nil
+}
+
+// recorded returns the latest form of a spec if that has got a fingerprint, and otherwise the spec.
+func (db *Reader) recorded(col *catalog.Collection, spec *vectorindex.Spec) *vectorindex.Spec {
+	if spec.Fingerprint != nil {
+		return spec
+	}
+	if now := db.Catalog.Get(col.ID); now != nil {
+		if latest := now.SpecOf(spec.Number); latest != nil && latest.Fingerprint != nil {
+			return latest
+		}
+	}
+	return spec
+}
+
+// LastMismatch returns why the collection refuses texts that name no model, as far as that is known
+// without calling a model. The spec has no fingerprint.
+func (db *Reader) LastMismatch(col *catalog.Collection, spec *vectorindex.Spec) error {
+	e, err := db.Models.For(&api.Document{}, spec)
+	if err == nil {
+		f, _ := db.Findings.Peek(findingKey{col.ID, spec.Number, e.Name()})
+		return f.Mismatch
+	} else if spec.Model == "" {
+		return nil // the collection never had a model
+	}
+	return err
+}
+
+// Examine compares a model with the stored vectors of a spec without a fingerprint.
+func (db *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
+	e schema.Embedder) (Finding, error) {
+	points, err := db.firstPoints(ctx, col.Whole(), spec)
+	if err != nil {
+		return Finding{}, fmt.Errorf("compare model %q with the stored vectors: %w", e.Name(), err)
+	}
+	f, err := examine(ctx, spec, e, points)
+	if err != nil {
+		return f, fmt.Errorf("model %q: %w", e.Name(), err)
+	}
+	if db.recorded(col, spec) != spec { // the points may be from a write that has just recorded the model
+		return Finding{}, nil
+	}
+	f.at = time.Now()
+	db.Findings.Add(findingKey{col.ID, spec.Number, e.Name()}, f)
+	return f, nil
+}
+
+// examined is the vector of a point, with the texts of which a model may have made it.
+type examined struct {
+	vector []float32
+	texts  []string
+}
+
+func (db *Reader) firstPoints(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec) (points []examined, err error) {
+	of := db.Of(col)
+	r := of.Request(nil)
+	r.Selection.Selection = api.Selection{Vectors: true, VectorNames: []string{spec.Name}}
+	// A ledger never gets a fingerprint, so a payload that misleads would stop its texts for good.
+	r.Selection.Payload = db.Upgraded() == nil
+	if r.Filter, err = col.CompileFilter(&api.Filter{Must: []api.Condition{{HasVector: &spec.Name}}}); err != nil {
+		return nil, err
+	}
+	page, err := of.scroll(ctx, r, api.ScrollRequest{Limit: examinedPointsMax, MaxBytes: examinedBytesMax})
+	for _, p := range page.Points {
+		if v, ok := p.Vectors.Get(spec.Name); ok {
+			points = append(points, examined{v.Values, textsAt(p.Payload, "text", "page_content", spec.Name)})
+		}
+	}
+	return points, err
+}
+
+// textsAt returns the strings that a payload has under some keys.
+func textsAt(object []byte, keys ...string) (texts []string) {
+	parsed, err := payload.Parse(object)
+	if err != nil {
+		return nil
+	}
+	defer parsed.Close()
+	for _, key := range keys {
+		if s, _ := parsed.Root.Get(key).Text(); len(s) > 0 && len(s) <= api.MaxDocumentBytes {
+			texts = append(texts, string(s))
+		}
+	}
+	return texts
+}
+
+func examine(ctx context.Context, spec *vectorindex.Spec, e schema.Embedder, points []examined) (f Finding, err error) {
+	f.Empty = len(points) == 0
+	unit := !f.Empty && spec.Distance != api.Cosine && !slices.ContainsFunc(points, func(p examined) bool { return !isUnit(p.vector) })
+	if !unit && !spec.Rounds() && !slices.ContainsFunc(points, func(p examined) bool { return p.texts != nil }) {
+		return f, nil
+	}
+	fingerprint, err := e.Fingerprint(ctx, false)
+	if api.KindOf(err) == api.KindUnprocessable {
+		return f, nil // the model knows no word of the fixed texts, so the collection cannot record it
+	} else if err != nil {
+		return f, err
+	}
+	if f.Mismatch = spec.CheckModel(e.Name(), fingerprint); f.Mismatch != nil {
+		return f, nil
+	}
+	if unit { // older programs normalized the vectors of all models in a folder
+		v, err := embedOne(ctx, e, "garden") // a fingerprint has too few components to tell the length
+		if err != nil {
+			return f, err
+		} else if v != nil && !isUnit(v) {
+			with := *spec
+			with.Model, with.TokensMax, with.Fingerprint = e.Name(), e.TokensMax(), fingerprint.Normalized()
+			f.Normalized = &with
+		}
+	}
+	for _, p := range points {
+		for _, text := range p.texts {
+			v, err := embedOne(ctx, e, text)
+			switch {
+			case err != nil:
+				return f, err
+			case v == nil:
+			case sameVector(v, p.vector, !unit && spec.Distance != api.Cosine):
+				f.Confirmed, f.Mismatch = true, nil
+				return f, nil
+			default:
+				f.Mismatch = api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
+					"model %q computes other vectors of the payloads' texts than the collection has: send vectors, start the "+
+						"server with the model that has made them, or change the model of the collection. "+
+						"If this model has made them of other texts, name it in a write", e.Name())
+			}
+		}
+	}
+	return f, nil
+}
+
+// embedOne returns nil if the model refuses the text.
+func embedOne(ctx context.Context, e schema.Embedder, text string) ([]float32, error) {
+	made, err := e.Embed(ctx, []string{text})
+	if err == nil {
+		return made[0], nil
+	} else if api.KindOf(err) == api.KindUnprocessable {
+		return nil, nil
+	}
+	return nil, err
+}
+
+func sameVector(a, b []float32, withLengths bool) bool {
+	lengthA, lengthB := math.Sqrt(dotOf(a, a)), math.Sqrt(dotOf(b, b))
+	return dotOf(a, b) > sameCosineMin*lengthA*lengthB &&
+		(!withLengths || max(lengthA, lengthB) <= sameLengthRatioMax*min(lengthA, lengthB))
+}
+
+func isUnit(v []float32) bool { return math.Abs(math.Sqrt(dotOf(v, v))-1) <= unitErrorMax }
+
+func dotOf(a, b []float32) (sum float64) {
+	for i, x := range a {
+		sum += float64(x) * float64(b[i])
+	}
+	return sum
+}
