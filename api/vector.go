@@ -121,9 +121,9 @@ type VectorParams struct {
 	// Fingerprint identifies Model. The server sets it before it stores the first text, and does not
 	// show it. nil: the model is known only by its name.
 	Fingerprint ModelFingerprint `json:"fingerprint,omitempty"`
-	// Only a change of the model sets these two fields, and the server does not show them. Label
-	// marks the passages of memories that Model has embedded; "": its name does. Next is nil unless
-	// the vectors are being embedded again.
+	// The server does not show these two fields. Label marks the passages of memories that Model has
+	// embedded; "": its name does, and the server has never had to add or replace passages. Next is
+	// nil unless the vectors are being embedded again.
 	Label string     `json:"label,omitempty"`
 	Next  *NextModel `json:"next,omitempty"`
 }

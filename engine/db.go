@@ -199,7 +199,7 @@ func newDB(store *storage.Store, o Options) *DB {
 	db.driver = &pendingDriver{writes: &db.pending, reader: db.reader, log: db.log, budget: db.budget,
 		logger: o.Logger, turn: make(chan struct{}, 1)}
 	db.changer = &modelChanger{catalog: db.catalog, store: store, models: db.models, log: db.log, logger: o.Logger,
-		admit: db.admitWrite, now: now}
+		admit: db.admitWrite, now: now, recordOld: db.recordOldModels}
 	db.janitor = &stagingJanitor{catalog: db.catalog, log: db.log, logger: o.Logger}
 	return db
 }

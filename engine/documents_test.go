@@ -44,13 +44,13 @@ func newDocumentBench(t *testing.T, shards int, distributed bool) *documentBench
 	c := newCluster(t)
 	b := &documentBench{t: t, engine: c.base.engine}
 	models := schema.Models{countingModel{embedded: &b.embedded}}
-	b.engine.db.models, b.engine.fanout.reader.Models = models, models
+	b.engine.db.models, b.engine.db.reader.Models, b.engine.fanout.reader.Models = models, models, models
 	config := api.DefaultCollectionConfig(toyDim, api.Cosine)
 	config.Params.ShardNumber, config.Params.Distributed = shards, distributed
 	b.must(b.engine.CreateCollection(t.Context(), "c", config))
 	for _, p := range b.documents().Collection.Placement {
 		c.Shard(p)
-		c.shards[p.Shard].db.models = models
+		c.shards[p.Shard].db.models, c.shards[p.Shard].db.reader.Models = models, models
 	}
 	return b
 }

@@ -91,7 +91,7 @@ func newTextBench(t *testing.T, m toyModel, d api.Distance, shards int) *textBen
 
 func textBenchOf(t testing.TB, co *Coordinator, m toyModel, config api.CollectionConfig) *textBench {
 	co.db.models = schema.Models{m}
-	co.fanout.reader.Models = co.db.models
+	co.db.reader.Models, co.fanout.reader.Models = co.db.models, co.db.models
 	if err := co.CreateCollection(t.Context(), "c", config); err != nil {
 		t.Fatal(err)
 	}

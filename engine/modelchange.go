@@ -27,7 +27,8 @@ import (
 //  3. The leader verifies a sample of the hidden vectors. Then one command gives them the name and
 //     drops the old ones. Apply refuses it if a point lacks its hidden vector.
 //  4. The leader embeds the passages of long memories again. A payload has room for those of one
-//     model, so this comes last. Searches ignore passages of another model.
+//     model, so this comes last. Searches ignore passages of another model. Memories of older
+//     programs, which have no passages, get only this step (see recordModel.Passages).
 //
 // Invariant: a hidden vector is never older than the text and the old vector of its point. A write
 // that changes one of them brings a new hidden vector, or Apply deletes the present one. So the
@@ -142,7 +143,7 @@ func describeModelChange(col *catalog.Collection, info *api.CollectionInfo) {
 	var from, to uint16
 	if c := col.Change; c != nil {
 		p.Model, p.Using, from, to = c.To.Model, c.From.Name, c.From.Number, c.To.Number
-	} else if specs := switchedSpecs(col); len(specs) > 0 {
+	} else if specs := labeledSpecs(col); len(specs) > 0 {
 		p.Model, p.Using, from, to = specs[0].Model, specs[0].Name, specs[0].Number, specs[0].Number
 	} else {
 		return
@@ -158,9 +159,10 @@ func describeModelChange(col *catalog.Collection, info *api.CollectionInfo) {
 	}
 }
 
-// switchedSpecs returns the specs of the vectors whose model has changed, the latest first.
-func switchedSpecs(col *catalog.Collection) (specs []*vectorindex.Spec) {
-	for _, name := range slices.Backward(col.Switches.Names) {
+// labeledSpecs returns the specs whose passages the leader embeds: those whose model has changed,
+// the latest first, and then those with memories of an older program.
+func labeledSpecs(col *catalog.Collection) (specs []*vectorindex.Spec) {
+	for _, name := range slices.Backward(append(slices.Sorted(maps.Keys(col.Numbers)), col.Switches.Names...)) {
 		if spec, err := col.Spec(name); err == nil && col.Config.Params.Vectors[name].Label != "" && !slices.Contains(specs, spec) {
 			specs = append(specs, spec)
 		}
@@ -277,7 +279,7 @@ func (a *Applier) switchModel(changed *catalog.Collection) (refusal, err error) 
 // storeEmbedded applies a storeEmbedded command, and returns how many of its points have fitted.
 func (a *Applier) storeEmbedded(c storeEmbedded) (done any, refusal, err error) {
 	col := a.db.catalog.Get(c.Collection)
-	if col == nil || !col.ChangingModel() || col.Around(c.Shard) == nil {
+	if col == nil || !col.ChangingModel() || col.Sealed() || col.Around(c.Shard) == nil {
 		return nil, errOvertaken, nil
 	}
 	// Vectors from a former leader may arrive after the switch.

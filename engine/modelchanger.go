@@ -46,13 +46,16 @@ type modelChanger struct {
 	logger  *slog.Logger
 	admit   func(context.Context, *catalog.Collection, []api.Operation) error // see DB.admitWrite
 	now     func() int64
-	changes broadcast // sent when a configuration has changed
+	// recordOld is DB.recordOldModels.
+	recordOld func(ctx context.Context, tried map[uint32]bool)
+	changes   broadcast // sent when a configuration has changed
 }
 
 // Run continues all changes until ctx ends. Only the leader runs it.
 func (m *modelChanger) Run(ctx context.Context) {
-	for ctx.Err() == nil {
+	for tried := map[uint32]bool{}; ctx.Err() == nil; {
 		changed, began, progress := m.changes.next(), time.Now(), false
+		m.recordOld(ctx, tried)
 		for _, id := range m.catalog.ChangingModels() {
 			progress = m.advance(ctx, id) || progress
 		}
@@ -262,7 +265,7 @@ func (p *changePass) propose(ctx context.Context, s *shard.Shard, spec *vectorin
 
 // embedPassages replaces the passages of former models, and then ends the change.
 func (p *changePass) embedPassages(ctx context.Context) error {
-	for _, spec := range switchedSpecs(p.col) {
+	for _, spec := range labeledSpecs(p.col) {
 		e, err := p.models.For(&api.Document{}, spec)
 		if err != nil {
 			return err
@@ -287,14 +290,15 @@ func (p *changePass) embedSomePassages(ctx context.Context, e schema.Embedder, s
 	}
 	var ids []api.PointID
 	var texts []string
-	scanned := 0
+	scanned, switched := 0, slices.Contains(p.col.Switches.Names, spec.Name)
 	err = p.store.ScanPoints(s.ID, from, func(id api.PointID, row storage.PointRow) (bool, error) {
 		if scanned++; scanned > scannedPerStep || len(ids) == embeddedPerCommand {
 			next = &id
 			return false, nil
 		}
 		if slices.Contains(row.Vectors, spec.Number) {
-			if text, had := memories.OutdatedText(row.Payload, spec); text != "" && (had || memories.IsLong(e, text)) {
+			text, had := memories.OutdatedText(row.Payload, spec)
+			if text != "" && (had || memories.IsLong(e, text) && (switched || memories.IsStored(row.Payload))) {
 				ids, texts = append(ids, id), append(texts, text)
 			}
 		}

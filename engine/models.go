@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
@@ -30,6 +31,8 @@ type recordModel struct {
 	Model       string               `json:"model"`
 	TokensMax   int                  `json:"max_tokens,omitempty"` // counts if the vector name had another model
 	Fingerprint api.ModelFingerprint `json:"fingerprint"`
+	// Passages says that long memories may lack their passages, because an older program stored them.
+	Passages bool `json:"passages,omitempty"`
 }
 
 // recordModels records the models that will embed the texts of checked operations, if the
@@ -90,7 +93,39 @@ func (db *DB) recordModel(ctx context.Context, r *query.Reader, col *catalog.Col
 	if found.Normalized != nil {
 		c.Fingerprint = found.Normalized.Fingerprint
 	}
+	c.Passages = !found.Empty && found.Mismatch == nil && mayHaveMemories(col)
 	return db.log.proposeCatalog(ctx, commands.KindRecordModel, c)
+}
+
+// mayHaveMemories reports whether a collection has the payload index that every write of memories
+// creates, or limits that prevent it.
+func mayHaveMemories(col *catalog.Collection) bool {
+	return !col.Keyed() && (col.Fields.ByName(memories.CreatedPath) != nil || col.Strict().Mode() != nil)
+}
+
+// recordOldModels records the models of memories that an older program has stored, so that the long
+// ones get their passages even if nobody writes. It tries each collection once, and notes it in
+// tried. If that fails, the next write of a text does the same.
+func (db *DB) recordOldModels(ctx context.Context, tried map[uint32]bool) {
+	if db.shardNumber != nil || db.Version() < modelVersion {
+		return
+	}
+	for _, col := range db.catalog.InUse() {
+		if col.Created != 0 || col.Placement != nil || tried[col.ID] || col.Points() == 0 {
+			continue
+		}
+		if tried[col.ID] = true; col.Fields.ByName(memories.CreatedPath) == nil {
+			continue
+		}
+		for _, spec := range col.Specs {
+			if spec.Model == "" || spec.Fingerprint != nil || spec.Kind != api.DenseVector {
+				continue
+			}
+			if err := db.recordModel(ctx, db.reader, col, spec, &api.Document{}); err != nil && ctx.Err() == nil {
+				db.logger.Warn("the model of an older collection was not recorded", "collection", col.Name, "error", err)
+			}
+		}
+	}
 }
 
 // firstText returns the first text that the operations have for a vector name, or nil.
@@ -124,7 +159,19 @@ func (a *Applier) recordModel(c recordModel) (refusal, err error) {
 	}
 	v.Model, v.Fingerprint = c.Model, c.Fingerprint
 	changed := *col
+	if c.Passages {
+		v.Label = c.Model // the same name as without a label, so present passages stay valid
+		a.markPassages(&changed)
+		a.changed = append(a.changed, &changed)
+	}
 	return nil, a.setVectorParams(&changed, spec.Name, v)
+}
+
+// markPassages lets the leader embed the passages that are missing or outdated in the local shards.
+func (a *Applier) markPassages(changed *catalog.Collection) {
+	if changed.Placement == nil && changed.Resharding == nil {
+		changed.Switches.StaleAt = a.entry.Index
+	}
 }
 
 // setVectorParams gives a changed collection new parameters for one vector name, and stores it.

@@ -258,6 +258,11 @@ func (a *Applier) follow(d definition) (refusal, err error) {
 		a.dropJournals(&changed) // nobody copies the recorded changes any more
 	}
 	changed.Resharding = d.Resharding
+	for name, v := range d.Config.Params.Vectors {
+		if col != nil && v.Label != col.Config.Params.Vectors[name].Label { // see recordModel.Passages
+			a.markPassages(&changed)
+		}
+	}
 	if err := a.putCollection(&changed); err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math"
@@ -11,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 
@@ -173,7 +175,9 @@ func TestNormalizedVectorsKeepTheirScale(t *testing.T) {
 		b.fillLikeOlderProgram(oldModel, withTexts)
 		b.expectOneScale()
 		recreate(t, b.node, "c") // a copy has the same scale
-		must(b.put(0, document("point 0", ""), nil))
+		for id := range 3 {
+			must(b.put(id, document(fmt.Sprint("point ", id), ""), nil))
+		}
 		b.expectOneScale()
 	}
 }
@@ -216,4 +220,39 @@ func TestFirstTextChoosesTheModel(t *testing.T) {
 	if err := b.put(2, document("point 2", "new"), nil); api.CodeOf(err) != api.CodeModelMismatch {
 		t.Errorf("a text for the other model: %v", err)
 	}
+}
+
+// A copy from an older server has long memories without passages, and no fingerprint.
+func TestCopiedMemoriesGetPassages(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := describeNode(t)
+		c.configure = func(c *Config) { c.Embedder = times(5) }
+		votes(t, c.run(), 1)
+		b := &changeBench{t, c.get(), c.get().Engine()}
+		for _, distributed := range []bool{false, true} {
+			config := api.DefaultCollectionConfig(oldModel.dim, api.Dot)
+			if config.Params.Distributed = distributed; distributed {
+				config.Params.ShardNumber = 8 // some of them stay empty
+			}
+			must(b.CreateCollection(background, "c", config))
+			b.fillLikeOlderProgram(oldModel, true)
+			long := strings.Repeat("Tea is served at five. ", 8)
+			v := api.Dense(seededVector(long, oldModel.weights, oldModel.dim))
+			must(b.put(100, v, fmt.Appendf(nil, `{"text":%q,"kind":"article"}`, long)))
+			_, err := b.StoreMemories(background, "c", []api.Memory{{ID: new(api.NumberID(101)), Text: long, Vector: &v}}, nil, api.WriteOptions{})
+			must(err)
+			b.expectOneScale()
+			hasPassages := func(id uint64) bool { return bytes.Contains(b.point(api.NumberID(id)).Payload, []byte("_passages")) }
+			testutil.Eventually(t, "the memory has passages", func() bool { return hasPassages(101) })
+			testutil.Eventually(t, "the work ends", func() bool {
+				info, err := b.CollectionInfo("c")
+				return err == nil && info.Status == api.StatusGreen
+			})
+			if hasPassages(100) {
+				t.Error("a point that is no memory has got passages")
+			}
+			_, err = b.DeleteCollection(background, "c")
+			must(err)
+		}
+	})
 }

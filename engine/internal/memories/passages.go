@@ -3,6 +3,7 @@ package memories
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/relevance"
@@ -76,6 +77,16 @@ func OutdatedText(object []byte, spec *vectorindex.Spec) (_ string, hasPassages 
 		return "", false
 	}
 	return string(s), hasPassages
+}
+
+// IsStored reports whether a payload comes from a write of memories. Other points may have a text
+// and a kind too, and an upgrade must not change their payloads.
+func IsStored(object []byte) bool {
+	var m struct {
+		Scope *api.MemoryScope `json:"scope"`
+		Uses  *uint64          `json:"uses"`
+	}
+	return json.Unmarshal(object, &m) == nil && m.Scope != nil && m.Uses != nil
 }
 
 func embedPassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, s string, ends []int) (*relevance.Passages, error) {
