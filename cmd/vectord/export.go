@@ -95,6 +95,9 @@ func (c *exportCmd) Run(s *session) error {
 		if points, err = c.copyPoints(s, server, &info, w); err != nil {
 			return err
 		}
+		if err := c.checkSameModels(s, server, models); err != nil {
+			return err
+		}
 		if err := w.Close(); err != nil || extension == ".parquet" {
 			return err
 		}
@@ -137,6 +140,17 @@ func afterPendingWrites(ctx context.Context, stderr io.Writer, read func() (api.
 		info, err = read()
 	}
 	return info, err
+}
+
+// checkSameModels returns an error if the collection has switched a model since the export began.
+func (c *exportCmd) checkSameModels(s *session, server *client.Client, before map[string]api.CollectionModel) error {
+	now, err := server.CollectionModels(s.Ctx, c.Collection)
+	for name, m := range now {
+		if m.Label != before[name].Label {
+			return fmt.Errorf("collection %q has changed its model, so the file would mix two models: export it again", c.Collection)
+		}
+	}
+	return err
 }
 
 // copyPoints writes the points in the order of their ids, and returns their number.

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/base64"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -22,19 +23,31 @@ func (im *tableImport) checkModels(t *target) error {
 	if err != nil {
 		return err
 	}
-	for _, name := range slices.Sorted(maps.Keys(exported.Models)) {
-		want := exported.Models[name]
-		have, ok := models[name]
-		if !ok || sameModel(have, want, t.Config.Params.Vectors[name].Distance) {
-			continue
+	if err := compareModels(im.Stderr, im.Collection, t.Config.Params.Vectors, models, exported.Models); err != nil {
+		return fmt.Errorf("%w: name a new collection and add --create, or run vectord change-model first; "+
+			"--ignore-model imports anyway", err)
+	}
+	return nil
+}
+
+// compareModels returns an error if a collection has other models than those of the vectors that
+// are copied into it. It prints a note if only the names can be compared.
+func compareModels(notes io.Writer, collection string, vectors api.VectorsParams, target, source map[string]api.CollectionModel) error {
+	for _, name := range slices.Sorted(maps.Keys(source)) {
+		want := source[name]
+		switch have, ok := target[name]; {
+		case !ok:
+		case !sameModel(have, want, vectors[name].Distance):
+			other := fmt.Sprintf("%q", have.Name)
+			if strings.EqualFold(have.Name, want.Name) {
+				other = "other weights, prefixes or lengths under that name"
+			}
+			return differs("the vectors come from the model %q, but collection %q has %s, so searches by text would go wrong",
+				want.Name, collection, other)
+		case have.Fingerprint == "" && want.Fingerprint != "":
+			fmt.Fprintf(notes, "note: collection %q knows the model %q only by its name, so other weights may go unnoticed. "+
+				"A collection that the import creates also gets the fingerprint\n", collection, have.Name)
 		}
-		other := fmt.Sprintf("%q", have.Name)
-		if strings.EqualFold(have.Name, want.Name) {
-			other = "other weights or prefixes under that name"
-		}
-		return fmt.Errorf("the vectors were exported with the model %q, but collection %q has %s, so searches by text would "+
-			"go wrong: name a new collection and add --create, or run vectord change-model first; --ignore-model imports anyway",
-			want.Name, im.Collection, other)
 	}
 	return nil
 }

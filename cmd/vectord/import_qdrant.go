@@ -171,6 +171,8 @@ type sourceCollection struct {
 		Type   json.RawMessage `json:"data_type"`
 		Params json.RawMessage `json:"params"`
 	} `json:"payload_schema"`
+
+	models map[string]api.CollectionModel // with their fingerprints; only a vectord server has any
 }
 
 func (m *migration) collection(ctx context.Context, name string) error {
@@ -186,6 +188,12 @@ func (m *migration) collection(ctx context.Context, name string) error {
 	var source sourceCollection
 	if err := m.source.Call(ctx, http.MethodGet, collectionPath(name, ""), nil, &source); err != nil {
 		return err
+	}
+	if source.ofVectord() {
+		var err error
+		if source.models, err = m.source.CollectionModels(ctx, name); err != nil {
+			return err
+		}
 	}
 	if err := m.create(ctx, name, &source, progress); err != nil {
 		return err
@@ -267,6 +275,9 @@ func (m *migration) create(ctx context.Context, name string, source *sourceColle
 			return err
 		}
 	}
+	if err := m.checkModels(ctx, name, source); err != nil {
+		return err
+	}
 	for _, field := range slices.Sorted(maps.Keys(source.Fields)) {
 		schema := source.Fields[field].Type
 		if given(source.Fields[field].Params) {
@@ -285,6 +296,27 @@ func (m *migration) create(ctx context.Context, name string, source *sourceColle
 		if err != nil {
 			return fmt.Errorf("payload index on %q: %w", field, err)
 		}
+	}
+	return nil
+}
+
+// checkModels returns an error if the target embeds texts with another model than the source. That
+// happens if the collection existed, or the source has changed its model before a --resume.
+func (m *migration) checkModels(ctx context.Context, name string, source *sourceCollection) error {
+	if len(source.models) == 0 {
+		return nil
+	}
+	info, err := m.target.Collection(ctx, name)
+	if err != nil {
+		return err
+	}
+	models, err := m.target.CollectionModels(ctx, name)
+	if err != nil {
+		return err
+	}
+	m.bar.clear()
+	if err := compareModels(m.stderr, name, info.Config.Params.Vectors, models, source.models); err != nil {
+		return fmt.Errorf("%w: delete it in the target, and start over", err)
 	}
 	return nil
 }
@@ -337,7 +369,7 @@ func (m *migration) createLike(ctx context.Context, name string, source *sourceC
 	}
 	return m.send(ctx, http.MethodPut, collectionPath(name, ""),
 		map[string]any{"vectors": vectors, "sparse_vectors": source.Config.Params["sparse_vectors"],
-			"sharding_method": source.Config.Params["sharding_method"]}, nil)
+			"sharding_method": source.Config.Params["sharding_method"], "models": source.models}, nil)
 }
 
 // decodeVectors decodes the settings of the dense vectors.
@@ -385,6 +417,9 @@ func settingsOf(source *sourceCollection) map[string]any {
 	set("wal_config", c.WAL)
 	set("quantization_config", c.Quantization)
 	set("metadata", c.Metadata)
+	if len(source.models) > 0 {
+		body["models"] = source.models
+	}
 	if source.ofVectord() && !given(c.Quantization) {
 		body["quantization_config"] = json.RawMessage(api.QuantizationDisabled)
 	}

@@ -278,6 +278,64 @@ func TestMigrationRefuses(t *testing.T) {
 	f("the target already has it, with 2 points", exitError, "--from-qdrant", from)
 }
 
+// TestMigrationKeepsTheModel copies vectors to a server whose model has the same name and other
+// weights.
+func TestMigrationKeepsTheModel(t *testing.T) {
+	t.Chdir(t.TempDir())
+	serve := func(vector ...int) string {
+		endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			var request struct{ Input []string }
+			json.NewDecoder(r.Body).Decode(&request)
+			var data []any
+			for i := range request.Input {
+				data = append(data, map[string]any{"index": i, "embedding": vector})
+			}
+			json.NewEncoder(w).Encode(map[string]any{"data": data})
+		}))
+		t.Cleanup(endpoint.Close)
+		return start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "",
+			"--embed-url", endpoint.URL, "--embed-model", "mine", "--embed-dim", "2").url()
+	}
+	from, to := serve(1, 2), serve(2, -1)
+	const text = `{"points":[{"id":1,"vector":{"text":"tea"}}]}`
+	fill := func(url string) {
+		ask(t, "PUT", url+"/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`)
+		ask(t, "PUT", url+"/collections/c/points", text)
+	}
+	f := func(wantCode int, want string, args ...string) {
+		t.Helper()
+		code, stdout, stderr := invoke(t, nil, append(args, "--url", to)...)
+		if code != wantCode || !strings.Contains(stdout+stderr, want) {
+			t.Errorf("%q: exit code %d, output lacks %q: %s%s", args, code, want, stdout, stderr)
+		}
+	}
+	fill(from)
+	f(exitOK, "1 points copied", "import", "--from-qdrant", from)
+	f(exitError, "computes other vectors", "search", "c", "tea")
+
+	ask(t, "DELETE", to+"/collections/c", "")
+	fill(to)
+	ask(t, "POST", to+"/collections/c/points/delete", `{"points":[1]}`)
+	f(exitError, "other weights", "import", "--from-qdrant", from)
+
+	// An export must not go on after a switch of the model.
+	behind, err := url.Parse(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := httputil.NewSingleHostReverseProxy(behind)
+	ask(t, "POST", from+"/collections/c/points/payload", `{"points":[1],"payload":{"text":"tea"}}`)
+	switching := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/scroll") {
+			invoke(t, nil, "change-model", "c", "mine", "--url", from)
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	defer switching.Close()
+	to = switching.URL
+	f(exitError, "has changed its model", "export", "c.jsonl", "--collection", "c")
+}
+
 // qdrantInfo is Qdrant's description of a collection. It has settings that vectord does not know,
 // and nulls for settings without a value.
 const qdrantInfo = `{"status":"green","optimizer_status":"ok","indexed_vectors_count":0,"points_count":3,"segments_count":8,"config":{"params":{
