@@ -220,6 +220,17 @@ func TestFirstTextChoosesTheModel(t *testing.T) {
 	if err := b.put(2, document("point 2", "new"), nil); api.CodeOf(err) != api.CodeModelMismatch {
 		t.Errorf("a text for the other model: %v", err)
 	}
+
+	for model, want := range map[string]api.Code{"old": "", "new": api.CodeModelMismatch} {
+		must(b.CreateCollection(background, model, api.DefaultCollectionConfig(oldModel.dim, api.Dot)))
+		_, err := b.StoreMemories(background, model, []api.Memory{{Text: "tea", Model: model}}, nil, api.WriteOptions{})
+		must(err)
+		_, err = b.Search(background, model,
+			api.Query{Nearest: &api.Example{ID: new(api.NumberID(0))}, Lookup: &api.Lookup{Collection: "c"}, Limit: 1})
+		if (err == nil) != (want == "") || api.CodeOf(err) != want {
+			t.Errorf("an example for a collection of model %s: %v", model, err)
+		}
+	}
 }
 
 // A copy from an older server has long memories without passages, and no fingerprint.

@@ -67,6 +67,11 @@ func (db *Reader) wantExamples(all []wantedExamples, col *catalog.Collection, q 
 	if err != nil {
 		return nil, err
 	}
+	if q.Lookup != nil {
+		if err := checkLookup(col, in, q); err != nil {
+			return nil, err
+		}
+	}
 	eachExample(q, func(e *api.Example) {
 		if e.ID == nil {
 			return
@@ -83,6 +88,18 @@ func (db *Reader) wantExamples(all []wantedExamples, col *catalog.Collection, q 
 		}
 	}
 	return all, nil
+}
+
+// checkLookup returns an error if the examples of a query come from another model than the vectors
+// that it searches. The lengths do not count, because they keep the order of most searches.
+func checkLookup(col, in *catalog.Collection, q *api.Query) error {
+	searched, examples := col.Config.Params.Vectors[q.Using], in.Config.Params.Vectors[lookupName(q)]
+	if searched.Fingerprint == nil || examples.Fingerprint == nil || searched.Fingerprint.Matches(examples.Fingerprint, api.Cosine) {
+		return nil
+	}
+	return api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
+		"lookup_from: the vectors of `%s` come from another model (%q) than those of `%s` (%q): change the model of one of them",
+		in.Name, examples.Model, col.Name, searched.Model)
 }
 
 // vectorOf returns the vector of an example that is given by id.
