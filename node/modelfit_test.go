@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -233,6 +234,30 @@ func TestFirstTextChoosesTheModel(t *testing.T) {
 	}
 }
 
+// Commit d0562e77 has made the snapshot. Its memory 1 is long, and memory 2 is short.
+func TestOldMemoriesGetPassages(t *testing.T) {
+	n, err := Open(Config{DataDir: t.TempDir(), Logger: quiet})
+	must(err)
+	defer func() { must(n.Close()) }()
+	b := &changeBench{t, n, n.Engine()}
+	file, err := os.Open("testdata/old-memories.snapshot")
+	must(err)
+	defer file.Close()
+	recoverIt, err := b.ReceiveSnapshot(background, "c", file, "")
+	must(err)
+	must(recoverIt(background))
+	testutil.Eventually(t, "the long memory has passages", func() bool { return b.hasPassages(1) })
+	b.await(changeEnded)
+	hits, err := b.SearchMemories(background, "c", api.MemoryQuery{Text: "unpaid bill", Scope: api.MemoryScope{UserID: "u"}, Limit: 1})
+	if err != nil || len(hits) != 1 || hits[0].ID != api.NumberID(1) || b.hasPassages(2) {
+		t.Errorf("a search for the end of the long memory finds %+v, %v", hits, err)
+	}
+}
+
+func (b *changeBench) hasPassages(id uint64) bool {
+	return bytes.Contains(b.point(api.NumberID(id)).Payload, []byte("_passages"))
+}
+
 // A copy from an older server has long memories without passages, and no fingerprint.
 func TestCopiedMemoriesGetPassages(t *testing.T) {
 	virtual(t, func(t *testing.T) {
@@ -253,13 +278,12 @@ func TestCopiedMemoriesGetPassages(t *testing.T) {
 			_, err := b.StoreMemories(background, "c", []api.Memory{{ID: new(api.NumberID(101)), Text: long, Vector: &v}}, nil, api.WriteOptions{})
 			must(err)
 			b.expectOneScale()
-			hasPassages := func(id uint64) bool { return bytes.Contains(b.point(api.NumberID(id)).Payload, []byte("_passages")) }
-			testutil.Eventually(t, "the memory has passages", func() bool { return hasPassages(101) })
+			testutil.Eventually(t, "the memory has passages", func() bool { return b.hasPassages(101) })
 			testutil.Eventually(t, "the work ends", func() bool {
 				info, err := b.CollectionInfo("c")
 				return err == nil && info.Status == api.StatusGreen
 			})
-			if hasPassages(100) {
+			if b.hasPassages(100) {
 				t.Error("a point that is no memory has got passages")
 			}
 			_, err = b.DeleteCollection(background, "c")
