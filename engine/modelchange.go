@@ -159,8 +159,8 @@ func describeModelChange(col *catalog.Collection, info *api.CollectionInfo) {
 	}
 }
 
-// labeledSpecs returns the specs whose passages the leader embeds: those whose model has changed,
-// the latest first, and then those with memories of an older program.
+// labeledSpecs returns the specs whose passages the leader embeds. Specs whose model has changed
+// come first, the latest in front. The others have memories of an older program.
 func labeledSpecs(col *catalog.Collection) (specs []*vectorindex.Spec) {
 	for _, name := range slices.Backward(append(slices.Sorted(maps.Keys(col.Numbers)), col.Switches.Names...)) {
 		if spec, err := col.Spec(name); err == nil && col.Config.Params.Vectors[name].Label != "" && !slices.Contains(specs, spec) {

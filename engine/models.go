@@ -22,7 +22,7 @@ import (
 // A collection knows its model by a fingerprint, which it gets before it stores its first text. It
 // does not get one when it is created, because most collections never see a text, and measuring a
 // model may have to download it. Each node compares its own models with the fingerprint, see
-// schema.Models.For. Until then, they compare them with the stored vectors, see query.Reader.SpecFor.
+// schema.Models.For. Until then it examines the stored vectors, see query.Reader.SpecFor.
 
 // recordModel is the command that gives a vector name its fingerprint.
 type recordModel struct {

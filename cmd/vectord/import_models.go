@@ -30,8 +30,8 @@ func (im *tableImport) checkModels(t *target) error {
 	return nil
 }
 
-// compareModels returns an error if a collection has other models than those of the vectors that
-// are copied into it. It prints a note if only the names can be compared.
+// compareModels returns an error if the target of a copy has other models than the source.
+// It prints a note if only the names can be compared.
 func compareModels(notes io.Writer, collection string, vectors api.VectorsParams, target, source map[string]api.CollectionModel) error {
 	for _, name := range slices.Sorted(maps.Keys(source)) {
 		want := source[name]

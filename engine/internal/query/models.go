@@ -26,7 +26,7 @@ const (
 	examinedBytesMax  = 1 << 20
 
 	// A stored vector comes from a model if their cosine and the ratio of their lengths are within
-	// these limits. They are wider than those of fingerprints, because the datatype rounds too.
+	// these limits. Fingerprints allow less, but here the datatype rounds too.
 	sameCosineMin      = 0.98
 	sameLengthRatioMax = 1.1
 	// unitErrorMax is how far the length of a normalized vector may be from 1.
@@ -43,8 +43,8 @@ type Finding struct {
 	// Normalized is set if the stored vectors have length 1, the model's do not, and the distance
 	// depends on that. It is the spec with which the model's vectors get length 1 too.
 	Normalized *vectorindex.Spec
-	// Mismatch says why the model does not fit. The payloads may have other texts than those that
-	// were embedded, so it does not apply to texts that name the model.
+	// Mismatch says why the model does not fit. A client may have embedded other texts than the
+	// payloads have, so Mismatch does not apply to texts that name the model.
 	Mismatch error
 
 	at time.Time
