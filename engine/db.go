@@ -187,7 +187,8 @@ func newDB(store *storage.Store, o Options) *DB {
 	db.fields = &fieldBuilder{catalog: db.catalog, log: db.log, logger: o.Logger, closing: db.stop.Done()}
 
 	db.reader = &query.Reader{Store: store, Catalog: db.catalog, Gate: o.Gate, Models: db.models, Metrics: m.searches,
-		Now: now, AwaitField: db.fields.await, Flags: o.Flags, Searching: new(atomic.Int64), Findings: query.NewFindings(),
+		Now: now, AwaitField: db.fields.await, Flags: o.Flags, Searching: new(atomic.Int64),
+		Findings: query.NewFindings(), RecordsModels: db.recordsModels,
 		Upgraded:   func() error { return db.version.require(queriesVersion) },
 		Background: func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
 	db.memories = memories.New(db.reader, m.memories, db.pending.of)

@@ -50,7 +50,8 @@ func newDocumentBench(t *testing.T, shards int, distributed bool) *documentBench
 	b.must(b.engine.CreateCollection(t.Context(), "c", config))
 	for _, p := range b.documents().Collection.Placement {
 		c.Shard(p)
-		c.shards[p.Shard].db.models, c.shards[p.Shard].db.reader.Models = models, models
+		db := c.shards[p.Shard].db
+		db.models, db.reader.Models, db.reader.RecordsModels = models, models, func() bool { return false }
 	}
 	return b
 }

@@ -35,10 +35,14 @@ type recordModel struct {
 	Passages bool `json:"passages,omitempty"`
 }
 
+// recordsModels is false in a ledger, and in the DB of a shard, which gets fingerprints from the
+// main DB.
+func (db *DB) recordsModels() bool { return db.shardNumber == nil && db.Version() >= modelVersion }
+
 // recordModels records the models that will embed the texts of checked operations, if the
 // collection does not know them yet. It returns the collection with these fingerprints.
 func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection, ops []api.Operation) (*catalog.Collection, error) {
-	if co.db.Version() < modelVersion {
+	if !co.db.recordsModels() {
 		return col, nil
 	}
 	for _, spec := range col.Specs {
@@ -107,7 +111,7 @@ func mayHaveMemories(col *catalog.Collection) bool {
 // ones get their passages even if nobody writes. It tries each collection once, and notes it in
 // tried. If that fails, the next write of a text does the same.
 func (db *DB) recordOldModels(ctx context.Context, tried map[uint32]bool) {
-	if db.shardNumber != nil || db.Version() < modelVersion {
+	if !db.recordsModels() {
 		return
 	}
 	for _, col := range db.catalog.InUse() {

@@ -89,7 +89,7 @@ func (db *Reader) SpecFor(ctx context.Context, col *catalog.Collection, spec *ve
 	if err != nil {
 		return nil, err
 	}
-	mayRefuse := db.ofClients && d.Model == "" // the DB of a shard may not have got the fingerprint yet
+	mayRefuse := d.Model == ""
 	f, ok := db.Findings.Get(findingKey{col.ID, spec.Number, e.Name()})
 	if !ok || f.Empty || mayRefuse && f.Mismatch != nil || time.Since(f.at) > findingAgeMax {
 		ctx, _ := reqctx.AllowMissingShards(ctx)
@@ -162,8 +162,7 @@ func (db *Reader) firstPoints(ctx context.Context, col *catalog.Collection, spec
 	of := db.Of(col)
 	r := of.Request(nil)
 	r.Selection.Selection = api.Selection{Vectors: true, VectorNames: []string{spec.Name}}
-	// A ledger never gets a fingerprint, so a payload that misleads would stop its texts for good.
-	r.Selection.Payload = db.Upgraded() == nil
+	r.Selection.Payload = db.RecordsModels()
 	if r.Filter, err = col.CompileFilter(&api.Filter{Must: []api.Condition{{HasVector: &spec.Name}}}); err != nil {
 		return nil, err
 	}

@@ -28,6 +28,9 @@ type Reader struct {
 	Now     func() int64 // milliseconds since the Unix epoch
 	// Findings says how Models fit the collections without a fingerprint.
 	Findings *Findings
+	// RecordsModels reports whether the DB stores a fingerprint before the first text. Other DBs may
+	// have embedded other texts than the payloads have, so Examine compares only lengths there.
+	RecordsModels func() bool
 	// Cluster reaches the shards of distributed collections; nil: only local shards can be read.
 	Cluster Cluster
 	// AwaitField reports whether a payload index is still being built. If wait is true, it first
@@ -56,5 +59,5 @@ type Reader struct {
 func (db *Reader) WithCluster(c Cluster) *Reader {
 	return &Reader{Store: db.Store, Catalog: db.Catalog, Gate: db.Gate, Models: db.Models, Metrics: db.Metrics,
 		Now: db.Now, Cluster: c, AwaitField: db.AwaitField, Upgraded: db.Upgraded, Flags: db.Flags, Background: db.Background,
-		Findings: db.Findings, Searching: db.Searching, ofClients: true}
+		Findings: db.Findings, RecordsModels: db.RecordsModels, Searching: db.Searching, ofClients: true}
 }
