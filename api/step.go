@@ -126,6 +126,7 @@ type Step struct {
 	// again instead of repeating the step, so that the function takes the same branch.
 	Handled  bool            `json:"handled,omitzero"`
 	TaskID   TaskID          `json:"task_id,omitzero"`   // StepTask
+	Queue    string          `json:"queue,omitempty"`    // StepTask: of the child
 	Until    Timestamp       `json:"until,omitzero"`     // StepSleep
 	Question json.RawMessage `json:"question,omitempty"` // StepQuestion
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,6 +27,7 @@ func (u *tenant) agent() string { return u.name + "-agent" }
 
 // TestTenantsAreSeparate lets two tenants do random things with everything that exists, including
 // what belongs to the other one. The other's data must stay as it was, and no answer may show it.
+// The operator adds runs that span the queues of both.
 func TestTenantsAreSeparate(t *testing.T) {
 	n := open(t, storagetest.NewCrashFS(nil))
 	defer n.Close()
@@ -51,9 +53,10 @@ func TestTenantsAreSeparate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	succeed(t, n.Tasks().RegisterAgent(background, "operator", agentOf("zoe-1", "bob-1")))
 	missing := func() (never []string) {
 		for _, what := range []string{"submit", "lease", "call", "cancel", "task", "scroll", "count", "change", "register", "store",
-			"search", "list", "history", "pin", "forget"} {
+			"steps", "run", "cancel run", "redrive", "search", "list", "history", "pin", "forget"} {
 			if w.done[what] == 0 {
 				never = append(never, what)
 			}
@@ -65,6 +68,9 @@ func TestTenantsAreSeparate(t *testing.T) {
 		u, other := &w.tenants[0], &w.tenants[1]
 		if w.random.IntN(2) == 0 {
 			u, other = other, u
+		}
+		if round%30 == 0 {
+			w.addRun(u, other)
 		}
 		before := w.dump(other)
 		what, result, err := w.act(u)
@@ -95,9 +101,57 @@ type tenantWorld struct {
 	random  *rand.Rand
 	tenants [2]tenant
 	tasks   []api.TaskID
+	run     []api.TaskID // the tasks of the latest addRun
 	leases  map[api.TaskID]api.LeaseID
 	points  []api.PointID
 	done    map[string]int // successful calls
+}
+
+// addRun adds a run whose tasks alternate between two tenants, as workers with the operator's key
+// would. Each task but the last has a child or a follow-up task. Parents do not wait for their
+// children, because a child's end would then change its parent.
+func (w *tenantWorld) addRun(u, other *tenant) {
+	all := w.n.Tasks()
+	call := func(c api.TaskCall) []api.TaskID {
+		c.LeaseID = w.leases[c.ID]
+		out, err := all.Call(background, []api.TaskCall{c})
+		succeed(w.t, err)
+		succeed(w.t, out[0].Err)
+		return out[0].Tasks
+	}
+	newTask := func(u *tenant) api.NewTask {
+		return api.NewTask{Payload: fmt.Appendf(nil, "%q", u.name), Type: "spanning", AgentID: "operator", Priority: new(api.MaxPriority)}
+	}
+	// Tenants may have redriven tasks of earlier runs, which would be leased first.
+	_, _, err := all.ChangeTasks(background, api.TaskChange{Action: api.UpdateTasks, Priority: new(0),
+		Select: api.TaskScroll{Type: "spanning"}})
+	succeed(w.t, err)
+	_, err = all.Submit(background, u.name+"-1", []api.NewTask{newTask(u)})
+	succeed(w.t, err)
+	w.run = nil
+	for left := 2; left >= 0; left, u, other = left-1, other, u {
+		leased, err := all.Lease(background, api.LeaseRequest{AgentID: "operator", Queue: u.name + "-1", LeaseSeconds: api.MaxLeaseSeconds})
+		if err != nil || len(leased) != 1 {
+			w.t.Fatalf("leased %v: %v", leased, err)
+		}
+		id, own := leased[0].ID, fmt.Appendf(nil, "%q", u.name)
+		w.tasks, w.run, w.leases[id] = append(w.tasks, id), append(w.run, id), leased[0].LeaseID
+		beat := api.TaskCall{Kind: api.CallHeartbeat, ID: id, Steps: []api.NewStep{{Name: "own", Result: own}},
+			Output: []api.Output{{Log: u.name}}}
+		end := pick(w, []api.TaskCall{{}, {Kind: api.CallComplete, Result: own},
+			{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: api.ErrorChildFailed, Message: u.name}}})
+		next := newTask(other)
+		if left > 0 && end.Kind == api.CallComplete && w.random.IntN(2) == 0 {
+			end.Effects.Tasks = map[string][]api.NewTask{other.name + "-1": {next}}
+		} else if left > 0 {
+			next.OtherQueue = other.name + "-1"
+			beat.Steps = append(beat.Steps, api.NewStep{Name: "child", Task: &next})
+		}
+		if call(beat); end.Kind != 0 {
+			end.ID = id
+			call(end)
+		}
+	}
 }
 
 // dump returns everything that belongs to a tenant, as the operator sees it.
@@ -165,8 +219,11 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 	}
 	var got any
 	id, agent := pick(w, w.tasks), pick(w, []string{"zoe-agent", "bob-agent"})
+	if w.random.IntN(2) == 0 {
+		id = pick(w, w.run)
+	}
 	scroll := api.TaskScroll{Queue: pick(w, []string{"", "", w.anyQueue()}), Agent: pick(w, []string{"", "", agent})}
-	switch w.random.IntN(15) {
+	switch w.random.IntN(19) {
 	case 0, 1, 2:
 		what = "submit"
 		var answers []api.Submitted
@@ -192,6 +249,9 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 			Error: api.TaskError{Code: u.name}, Final: true, Request: []byte("1")}
 		if call.Kind == api.CallComplete && w.random.IntN(2) == 0 {
 			call.Effects.Tasks = map[string][]api.NewTask{w.anyQueue(): {w.newTask(u)}}
+		}
+		if call.Kind == api.CallHeartbeat {
+			call.Steps = []api.NewStep{{Name: pick(w, []string{"child", "second"}), Task: &api.NewTask{OtherQueue: w.anyQueue()}}}
 		}
 		var outcomes []api.CallOutcome
 		if outcomes, err = u.tasks.Call(background, []api.TaskCall{call}); err == nil {
@@ -240,6 +300,25 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 		if _, wrong := u.tasks.HeartbeatAgent(agent, api.AgentHeartbeat{LatencyMS: 1}); (wrong == nil) != (agent == u.agent()) {
 			w.t.Fatalf("%s: heartbeat of %s: %v", u.name, agent, wrong)
 		}
+	case 14:
+		what = "steps"
+		steps, _, refused := u.tasks.Steps(background, id, api.StepList{})
+		logs, _ := u.tasks.Logs(background, id)
+		got, err = []any{steps, logs}, refused
+	case 15:
+		what = "run"
+		var run api.Run
+		run, err = u.tasks.Run(background, id, 0)
+		got = run
+		if open := slices.DeleteFunc(slices.Clone(run.Tasks), func(t api.Task) bool { return t.Status.Terminal() }); len(open) != run.Unfinished {
+			w.t.Fatalf("%s: the run counts tasks that it does not show: %+v", u.name, run)
+		}
+	case 16:
+		what = "cancel run"
+		got, err = u.tasks.CancelRun(background, id)
+	case 17:
+		what = "redrive"
+		got, err = u.tasks.Redrive(background, pick(w, []string{u.name + "-1", w.anyQueue()}), []api.TaskID{id})
 	default:
 		what = "overview"
 		got = []any{u.tasks.Agents(), u.tasks.Queues()}

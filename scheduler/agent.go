@@ -259,11 +259,29 @@ func (x *tx) saveAgent(a *agent) error {
 
 // RemoveAgent implements api.Agents.
 func (s *Scheduler) RemoveAgent(ctx context.Context, id string) error {
+	if s.holdsOthers(id, queuesOf(ctx)) {
+		return api.Errorf(api.KindConflict, "agent %.200q still holds tasks of queues that this token may not work on", id)
+	}
 	if err := s.endVolatile(id, "the agent was removed"); err != nil {
 		return err
 	}
 	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandRemoveAgent, commands.AgentCommand{ID: id}))
 	return err
+}
+
+// holdsOthers reports whether an agent holds a task of another queue than the given ones. It may
+// have served that queue before its last registration.
+func (s *Scheduler) holdsOthers(id string, only commands.Queues) bool {
+	s.state.Lock()
+	defer s.state.Unlock()
+	if a := s.state.agents[id]; a != nil {
+		for _, t := range a.held {
+			if !only.Has(t.queue.name) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func (x *tx) removeAgent(c commands.AgentCommand) (value any, refusal, err error) {

@@ -10,7 +10,7 @@ import (
 
 // Cancel implements api.Tasks.
 func (s *Scheduler) Cancel(ctx context.Context, id api.TaskID) (api.Task, error) {
-	return s.change(ctx, id, commands.EncodeJSON(commands.CommandCancel, commands.TaskCommand{ID: id}))
+	return s.change(ctx, id, commands.EncodeJSON(commands.CommandCancel, commands.TaskCommand{ID: id, Only: queuesOf(ctx)}))
 }
 
 // cancel cancels a task and the children that it has called.
@@ -28,7 +28,7 @@ func (x *tx) cancel(c commands.TaskCommand) (value any, refusal, err error) {
 		}
 		return nil, api.Refuse(api.KindConflict, api.CodeTaskTerminal, "task %s is %s", c.ID, h.Status), nil
 	}
-	value, err = x.cancelAll(x.s.withCalled(t), false)
+	value, err = x.cancelAll(x.s.withCalled(t, c.Only), false)
 	return value, nil, err
 }
 

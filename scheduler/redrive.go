@@ -101,6 +101,7 @@ func (s *Scheduler) redrive(ctx context.Context, c commands.Redrive) (r redriven
 	if q == nil {
 		return r, errNoQueue(c.Queue)
 	}
+	c.Only = queuesOf(ctx)
 	var value any
 	if durable {
 		value, err = s.propose(ctx, commands.EncodeJSON(commands.CommandRedrive, c))
@@ -157,7 +158,7 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			return nil, nil, err
 		} else if !doomed && !again[t.id] {
 			again[t.id] = true
-			if err := x.restartSteps(t); err != nil {
+			if err := x.restartSteps(t, c.Only); err != nil {
 				return nil, nil, err
 			}
 			x.redriveOne(t)

@@ -16,6 +16,12 @@ import (
 // This file has runs. A run has no row of its own: each task names its parent and the first task of
 // its run, and the journal of each task lists its children. All tasks of a run have the same
 // durability.
+//
+// A run may span queues that the caller may not use. Its tasks in those queues are then neither
+// shown, counted, awaited nor changed.
+
+// queuesOf returns the queues that a call may use.
+func queuesOf(ctx context.Context) commands.Queues { return reqctx.Queues(ctx) }
 
 // run returns the id of the first task of the task's run.
 func (t *task) run() api.TaskID {
@@ -44,12 +50,13 @@ func (s *state) joinRun(t *task, change int32) {
 	s.runs[run][t] = struct{}{}
 }
 
-// unfinished returns the unfinished tasks of a run, in the order of submission.
-func (s *state) unfinished(run api.TaskID) []*task {
+// unfinished returns the unfinished tasks of a run in some queues, in the order of submission.
+func (s *state) unfinished(run api.TaskID, only commands.Queues) []*task {
 	tasks := slices.Collect(maps.Keys(s.runs[run]))
 	if first := s.tasks[run]; first != nil {
 		tasks = append(tasks, first)
 	}
+	tasks = slices.DeleteFunc(tasks, func(t *task) bool { return !only.Has(t.queue.name) })
 	sortTasks(tasks)
 	return tasks
 }
@@ -80,7 +87,7 @@ func (s *Scheduler) Run(ctx context.Context, id api.TaskID, wait time.Duration) 
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for waiting.Err() == nil && s.stop.Err() == nil {
-		ids := s.unannounced(run)
+		ids := s.unannounced(run, queuesOf(ctx))
 		if len(ids) == 0 {
 			break
 		}
@@ -90,12 +97,12 @@ func (s *Scheduler) Run(ctx context.Context, id api.TaskID, wait time.Duration) 
 }
 
 // unannounced returns the tasks of a run that have not ended, or whose end is not durable yet.
-func (s *Scheduler) unannounced(run api.TaskID) []api.TaskID {
+func (s *Scheduler) unannounced(run api.TaskID, only commands.Queues) []api.TaskID {
 	s.state.Lock()
 	defer s.state.Unlock()
-	ids := idsOf(s.state.unfinished(run))
+	ids := idsOf(s.state.unfinished(run, only))
 	for id, t := range s.state.ending {
-		if t.run() == run && s.state.tasks[id] == nil {
+		if t.run() == run && s.state.tasks[id] == nil && only.Has(t.queue.name) {
 			ids = append(ids, id)
 		}
 	}
@@ -105,8 +112,9 @@ func (s *Scheduler) unannounced(run api.TaskID) []api.TaskID {
 // readRun visits the tasks of a run, from the first task to its children. It takes the lock for one
 // task at a time.
 func (s *Scheduler) readRun(ctx context.Context, id api.TaskID) (api.Run, error) {
+	only := queuesOf(ctx)
 	// If there are none, no task is added during the visit. Their parents may have expired.
-	unfinished := s.unannounced(id)
+	unfinished := s.unannounced(id, only)
 	run := api.Run{ID: id, Status: api.TaskCompleted, Unfinished: len(unfinished), Tasks: []api.Task{}}
 	seen := map[api.TaskID]bool{}
 	for next := []api.TaskID{id}; len(next)+len(unfinished) > 0 && len(seen) < pageLooks; next = next[1:] {
@@ -123,7 +131,7 @@ func (s *Scheduler) readRun(ctx context.Context, id api.TaskID) (api.Run, error)
 			child, err = j.Child(n)
 			next = append(next, child)
 		}
-		if err == nil && t.Status != 0 {
+		if err == nil && t.Status != 0 && only.Has(t.Queue) {
 			err = addToRun(ctx, &run, &t, j.ParentStep != 0)
 		}
 		if err != nil {
@@ -176,27 +184,28 @@ func (s *Scheduler) CancelRun(ctx context.Context, id api.TaskID) (api.Run, erro
 		return api.Run{}, err
 	}
 	run := cmp.Or(j.Run, id)
-	if _, err := s.change(ctx, id, commands.EncodeJSON(commands.CommandCancelRun, commands.TaskCommand{ID: run})); err != nil {
+	c := commands.TaskCommand{ID: run, Only: queuesOf(ctx)}
+	if _, err := s.change(ctx, id, commands.EncodeJSON(commands.CommandCancelRun, c)); err != nil {
 		return api.Run{}, err
 	}
 	return s.readRun(ctx, run)
 }
 
 func (x *tx) cancelRun(c commands.TaskCommand) (value any, refusal, err error) {
-	tasks := slices.DeleteFunc(x.s.unfinished(c.ID), func(t *task) bool { return t.queue.durable() != (x.batch != nil) })
+	tasks := slices.DeleteFunc(x.s.unfinished(c.ID, c.Only), func(t *task) bool { return t.queue.durable() != (x.batch != nil) })
 	value, err = x.cancelAll(tasks, true)
 	return value, nil, err
 }
 
 // withCalled returns a task, the unfinished children that it has called, and theirs, in the order
-// of submission.
-func (s *state) withCalled(t *task) []*task {
+// of submission. A child in another queue than the given ones goes on, so it keeps its children.
+func (s *state) withCalled(t *task, only commands.Queues) []*task {
 	tasks := []*task{t}
 	if t.Worked().Children == 0 {
 		return tasks
 	}
 	callers := map[api.TaskID]bool{t.id: true}
-	for _, other := range s.unfinished(t.run()) {
+	for _, other := range s.unfinished(t.run(), only) {
 		if w := other.Worked(); w.ParentStep != 0 && callers[w.Parent] {
 			tasks, callers[other.id] = append(tasks, other), true
 		}
@@ -205,15 +214,16 @@ func (s *state) withCalled(t *task) []*task {
 }
 
 // redriveChildren redrives the failed children of a task that has failed because of a child, and
-// theirs before them.
+// theirs before them. It stops at children in queues that the caller may not use.
 func (s *Scheduler) redriveChildren(ctx context.Context, id api.TaskID) error {
 	var failed []api.Task
 	for next := []api.TaskID{id}; len(next) > 0; next = next[1:] {
 		t, j, err := s.summary(next[0])
-		if t.Status == api.TaskFailed {
+		again := t.Status == api.TaskFailed && queuesOf(ctx).Has(t.Queue)
+		if again {
 			failed = append(failed, t)
 		}
-		if t.Status == api.TaskFailed && failedByChild(t.Error) {
+		if again && failedByChild(t.Error) {
 			var steps []*journal.Step
 			steps, err = j.fatalChildren()
 			for _, step := range steps {
@@ -249,8 +259,9 @@ func (r *recorded) fatalChildren() (steps []*journal.Step, err error) {
 	return steps, err
 }
 
-// restartSteps prepares the steps for a redrive of a task.
-func (x *tx) restartSteps(t *task) error {
+// restartSteps prepares the steps for a redrive of a task. Children outside the given queues stay
+// failed.
+func (x *tx) restartSteps(t *task, only commands.Queues) error {
 	if t.Work == nil {
 		return nil
 	}
@@ -266,8 +277,10 @@ func (x *tx) restartSteps(t *task) error {
 			return err
 		}
 		for _, step := range steps {
-			step.Void = true
-			j.Put(step)
+			if !hidden(step, only) {
+				step.Void = true
+				j.Put(step)
+			}
 		}
 	}
 	unstable := t.Failure != nil && t.Failure.Code == api.ErrorUnstableQuestion // workers count the answers that they did not use

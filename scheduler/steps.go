@@ -77,15 +77,19 @@ func (s *Scheduler) Steps(ctx context.Context, id api.TaskID, l api.StepList) (s
 		return nil, 0, err
 	}
 	steps = []api.Step{}
+	only := queuesOf(ctx)
 	for n, page := l.After+1, 0; n <= j.Steps; n++ {
 		if page >= reqctx.ResultsBytes {
 			return steps, n - 1, nil
 		}
 		step, err := j.Step(n)
+		if err == nil {
+			err = s.fillQueue(step)
+		}
 		if err != nil {
 			return nil, 0, err
 		}
-		if step == nil || step.Void {
+		if step == nil || step.Void || hidden(step, only) {
 			continue
 		}
 		step.Handled = step.Kind == api.StepFunction && j.handled(step)
@@ -105,6 +109,43 @@ func (s *Scheduler) Steps(ctx context.Context, id api.TaskID, l api.StepList) (s
 		steps, page = append(steps, step.Step), page+size
 	}
 	return steps, 0, nil
+}
+
+// hidden reports whether a step belongs to a child in another queue than the given ones. Readers do
+// not see such a step at all, because an agent would take a missing result for null. The agent
+// calls the child again instead, and checkHidden refuses that.
+func hidden(step *journal.Step, only commands.Queues) bool {
+	return step != nil && step.Kind == api.StepTask && !only.Has(step.Queue)
+}
+
+// fillQueue adds the child's queue to a step that an earlier program has stored, if the child is
+// still kept. It ignores nil.
+func (s *Scheduler) fillQueue(step *journal.Step) error {
+	if step == nil || step.Kind != api.StepTask || step.Queue != "" {
+		return nil
+	}
+	child, _, err := s.summary(step.TaskID)
+	step.Queue = child.Queue
+	return err
+}
+
+// checkHidden refuses to store steps with the given names if one of them is hidden from the caller.
+func (s *Scheduler) checkHidden(id api.TaskID, names []string, only commands.Queues) error {
+	if len(only) == 0 {
+		return nil
+	}
+	j, err := s.recorded(id)
+	for i := 0; i < len(names) && err == nil; i++ {
+		var step *journal.Step
+		if step, err = j.Named(names[i]); err == nil {
+			err = s.fillQueue(step)
+		}
+		if err == nil && !open(step) && hidden(step, only) {
+			err = api.Refuse(api.KindConflict, api.CodeStepConflict,
+				"step %q has a child in a queue that this token may not read", step.Name)
+		}
+	}
+	return err
 }
 
 // prepareChildren returns a Submit for each child among the steps of a heartbeat, in their order.
@@ -127,6 +168,9 @@ func (s *Scheduler) prepareChildren(ctx context.Context, c *api.TaskCall) (comma
 	s.state.Unlock()
 	if queue == "" {
 		return nil, errLeaseLost(c.ID)
+	}
+	if err := s.checkHidden(c.ID, names, queuesOf(ctx)); err != nil {
+		return nil, err
 	}
 	g, err := s.prepareGraph(ctx, queue, tasks, func(i int) string { return fmt.Sprintf("step %q", names[i]) })
 	children := make(commands.Graph, len(tasks))
@@ -254,7 +298,7 @@ func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, old *journal.S
 		step.Until = api.Timestamp(x.now + n.SleepMS)
 		j.Put(step)
 	case api.StepTask:
-		step.TaskID = child.Tasks[0].ID
+		step.TaskID, step.Queue = child.Tasks[0].ID, child.Queue
 		j.Put(step)
 		return step, x.submitChild(t, j, child, step.Number)
 	default:

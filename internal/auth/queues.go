@@ -59,6 +59,18 @@ func (o *ownQueues) check(needed token.QueueAccess, queue string) error {
 	return forbidden(fmt.Sprintf("%s queue `%s`", what, queue))
 }
 
+// within limits a call to the queues for which the token permits the needed access. The caller has
+// checked that there is such a queue.
+func (o *ownQueues) within(ctx context.Context, needed token.QueueAccess) context.Context {
+	var names []string
+	for _, q := range o.queues {
+		if q.Access&needed == needed {
+			names = append(names, q.Name)
+		}
+	}
+	return reqctx.WithQueues(ctx, names)
+}
+
 // task returns a task if the token permits the needed access to its queue. If the token does not
 // even permit to read the queue, the task seems not to exist.
 func (o *ownQueues) task(needed token.QueueAccess, id api.TaskID) (api.Task, error) {
@@ -164,7 +176,7 @@ func (o *ownQueues) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallO
 	if len(permitted) == 0 && len(calls) > 0 {
 		return out, nil
 	}
-	outcomes, err := o.all.Call(ctx, permitted)
+	outcomes, err := o.all.Call(o.within(ctx, token.QueueRead), permitted)
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +210,7 @@ func (o *ownQueues) Cancel(ctx context.Context, id api.TaskID) (api.Task, error)
 	if t, err := o.task(token.QueueSubmit, id); err != nil {
 		return t, err
 	}
-	return o.all.Cancel(ctx, id)
+	return o.all.Cancel(o.within(ctx, token.QueueSubmit), id)
 }
 
 func (o *ownQueues) GiveInput(ctx context.Context, id api.TaskID, attempt int, response []byte) (api.Task, error) {
@@ -230,7 +242,7 @@ func (o *ownQueues) Steps(ctx context.Context, id api.TaskID, l api.StepList) ([
 	if _, err := o.task(token.QueueRead, id); err != nil {
 		return nil, 0, err
 	}
-	return o.all.Steps(ctx, id, l)
+	return o.all.Steps(o.within(ctx, token.QueueRead), id, l)
 }
 
 func (o *ownQueues) Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
@@ -251,7 +263,7 @@ func (o *ownQueues) Run(ctx context.Context, id api.TaskID, wait time.Duration) 
 	if _, err := o.task(token.QueueRead, id); err != nil {
 		return api.Run{}, err
 	}
-	return o.readable(o.all.Run(ctx, id, wait))
+	return o.all.Run(o.within(ctx, token.QueueRead), id, wait)
 }
 
 // CancelRun needs the permission to cancel the first task of the run, too.
@@ -263,13 +275,16 @@ func (o *ownQueues) CancelRun(ctx context.Context, id api.TaskID) (api.Run, erro
 	if err != nil {
 		return api.Run{}, err
 	}
-	return o.readable(o.all.CancelRun(ctx, id))
-}
-
-// readable removes the tasks of other queues from a run.
-func (o *ownQueues) readable(run api.Run, err error) (api.Run, error) {
-	run.Tasks = slices.DeleteFunc(run.Tasks, func(t api.Task) bool { return !o.may(token.QueueRead, t.Queue) })
-	return run, err
+	run, err := o.all.CancelRun(o.within(ctx, token.QueueSubmit), id)
+	if err != nil {
+		return run, err
+	}
+	// The token may read more queues than it may change. But the task may have expired with the end
+	// of its run.
+	if readable, err := o.Run(ctx, id, 0); err == nil {
+		run = readable
+	}
+	return run, nil
 }
 
 // each calls f for the queue that a request selects. If the request selects no queue, f is called
@@ -346,7 +361,7 @@ func (o *ownQueues) Redrive(ctx context.Context, queue string, ids []api.TaskID)
 	if err := o.check(token.QueueSubmit, queue); err != nil {
 		return 0, err
 	}
-	return o.all.Redrive(ctx, queue, ids)
+	return o.all.Redrive(o.within(ctx, token.QueueSubmit), queue, ids)
 }
 
 func (o *ownQueues) ChangeTasks(ctx context.Context, c api.TaskChange) (int, *api.TaskID, error) {
@@ -356,7 +371,7 @@ func (o *ownQueues) ChangeTasks(ctx context.Context, c api.TaskChange) (int, *ap
 	if err := o.check(token.QueueSubmit, c.Select.Queue); err != nil {
 		return 0, nil, err
 	}
-	return o.all.ChangeTasks(ctx, c)
+	return o.all.ChangeTasks(o.within(ctx, token.QueueSubmit), c)
 }
 
 // Events leaves out the events of other queues. So the numbers of the remaining events have gaps.
@@ -432,14 +447,20 @@ func (o *ownQueues) RemoveAgent(ctx context.Context, id string) error {
 	if _, err := o.agent(token.QueueWork, id); err != nil {
 		return err
 	}
-	return o.all.RemoveAgent(ctx, id)
+	return o.all.RemoveAgent(o.within(ctx, token.QueueWork), id)
 }
 
 func (o *ownQueues) HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNews, error) {
 	if _, err := o.agent(token.QueueWork, id); err != nil {
 		return api.AgentNews{}, err
 	}
-	return o.all.HeartbeatAgent(id, h)
+	news, err := o.all.HeartbeatAgent(id, h)
+	// The agent may still hold tasks of queues that it has served before.
+	news.CancelRequested = slices.DeleteFunc(news.CancelRequested, func(task api.TaskID) bool {
+		_, err := o.task(token.QueueRead, task)
+		return err != nil
+	})
+	return news, err
 }
 
 func (o *ownQueues) DrainAgent(ctx context.Context, id string, drain bool) error {

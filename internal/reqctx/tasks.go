@@ -7,6 +7,21 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
+type queuesKey struct{}
+
+// WithQueues returns a context for a call that may only show or change the tasks of some queues,
+// of which there must be at least one. The caller checks the task that the call names. The
+// scheduler skips the other tasks that it reaches from there, such as children.
+func WithQueues(ctx context.Context, names []string) context.Context {
+	return context.WithValue(ctx, queuesKey{}, names)
+}
+
+// Queues returns the names that WithQueues has stored, or nil if the call may use all queues.
+func Queues(ctx context.Context) []string {
+	names, _ := ctx.Value(queuesKey{}).([]string)
+	return names
+}
+
 // TaskResults returns the tasks with the ids, without the fields of their submissions. It leaves
 // out the remaining tasks when the results have reached ResultsBytes.
 func TaskResults(ctx context.Context, ids []api.TaskID, task func(api.TaskID) (api.Task, error)) ([]api.Task, error) {

@@ -344,6 +344,8 @@ export type Step = {
      * A UUID that the server chooses.
      */
     taskId?: string;
+    /** The queue of the child. */
+    queue?: string;
     until?: Date;
     question?: unknown;
 };

@@ -404,6 +404,7 @@ type (
 		Queue    string       `json:"queue"`
 		IDs      []api.TaskID `json:"ids"`
 		Children bool         `json:"children,omitempty"` // they get in even if the queue is full. From rules 7 on
+		Only     Queues       `json:"only,omitempty"`     // in which failed children may be submitted anew
 	}
 	// ChangeTasks cancels, updates or deletes the tasks in IDs that have one of the statuses.
 	ChangeTasks struct {
@@ -420,9 +421,10 @@ type (
 		Response json.RawMessage `json:"response"`
 		Attempt  int             `json:"attempt,omitempty"` // that has asked; 0: any. From rules 5 on
 	}
-	// TaskCommand is about one task.
+	// TaskCommand is about one task, and about others of its run.
 	TaskCommand struct {
-		ID api.TaskID `json:"id"`
+		ID   api.TaskID `json:"id"`
+		Only Queues     `json:"only,omitempty"`
 	}
 	// Index adds further ended tasks of a queue to the index by terms.
 	Index struct {

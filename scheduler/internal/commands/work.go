@@ -1,6 +1,8 @@
 package commands
 
 import (
+	"slices"
+
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
 )
@@ -28,6 +30,12 @@ type Work struct {
 	BegunBy      int   // the last attempt that has stored such a step
 	DelayedSince int64 // when the current series of delays began; 0: there is none
 }
+
+// Queues are the names of the queues whose tasks a caller may use. Empty stands for all queues.
+type Queues []string
+
+// Has reports whether the caller may use the tasks of a queue.
+func (q Queues) Has(name string) bool { return len(q) == 0 || slices.Contains(q, name) }
 
 // Tail describes a list of which only the newest items are kept: those after Dropped, up to Last.
 // The first item has the number 1.

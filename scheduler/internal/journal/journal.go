@@ -92,7 +92,9 @@ func (r Reader) Step(number int) (*Step, error) {
 		s.Attempt, s.ResultBytes, s.AwaitedBy, s.Void = in.Int(), in.Int(), in.Int(), in.Byte() == 1
 		s.StartedAt, s.EndedAt, s.Until = api.Timestamp(in.Int64()), api.Timestamp(in.Int64()), api.Timestamp(in.Int64())
 		if s.Error, s.Question = commands.ReadFailure(in), in.Bytes(); s.Kind == api.StepTask {
-			s.TaskID = in.Bytes16()
+			if s.TaskID = in.Bytes16(); len(in.Rest) > 0 { // earlier programs did not store the queue
+				s.Queue = in.String()
+			}
 		}
 	})
 	if !ok {
@@ -137,7 +139,7 @@ func (w Writer) Put(s *Step) {
 		row = binary.AppendUvarint(row, n)
 	}
 	if row = binary.AppendBytes(commands.AppendFailure(row, s.Error), s.Question); s.Kind == api.StepTask {
-		row = append(row, s.TaskID[:]...)
+		row = binary.AppendBytes(append(row, s.TaskID[:]...), s.Queue)
 	}
 	w.put(w.numbered(kindStep, uint64(s.Number)), row)
 }

@@ -91,6 +91,8 @@ class Step(msgspec.Struct, kw_only=True, frozen=True):
     """The function has caught the error, and gone on."""
     task_id: str | None = None
     """The id of the child."""
+    queue: str | None = None
+    """The queue of the child."""
     until: datetime.datetime | None = None
     """The end of the sleep."""
     question: Any = None

@@ -1,0 +1,130 @@
+package scheduler
+
+import (
+	"context"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+)
+
+// withTwoQueues is like withEachDurability, but a also serves the queue pay. The context limits
+// calls to q.
+func withTwoQueues(t *testing.T, test func(t *testing.T, h *harness, onlyQ context.Context)) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		h.queue("pay", func(c *api.QueueConfig) {
+			if c.ResultTTLSeconds = 60; !durable {
+				c.Durability = api.InMemory
+			}
+		})
+		h.agent("a", 10, "q", "pay")
+		test(t, h, reqctx.WithQueues(background, []string{"q"}))
+	})
+}
+
+func childIn(queue, name string) api.NewStep {
+	return api.NewStep{Name: name, Task: &api.NewTask{OtherQueue: queue}}
+}
+
+func (h *harness) returns(task api.Task, result string) {
+	h.t.Helper()
+	h.must(h.under(task, api.TaskCall{Kind: api.CallComplete, Result: []byte(result)}).Err)
+}
+
+// TestStepsOfOtherQueues checks the steps of children that have expired, and so cannot be asked for
+// their queues.
+func TestStepsOfOtherQueues(t *testing.T) {
+	withTwoQueues(t, func(t *testing.T, h *harness, onlyQ context.Context) {
+		root := h.start(api.NewTask{})
+		h.record(root, childIn("pay", "charge"), api.NewStep{Name: "nap", SleepMS: 60_000})
+		h.returns(h.next(), "1")
+		h.waitFor(root, "nap")
+		h.pass(60_001)
+		h.must(h.sweeper.sweepTasks(background))
+		if steps, _, err := h.s.Steps(onlyQ, root.ID, api.StepList{}); err != nil || len(steps) != 1 || steps[0].Name != "nap" {
+			t.Fatalf("got %+v, %v", steps, err)
+		}
+		if steps, _, err := h.s.Steps(reqctx.WithQueues(background, []string{"q", "pay"}), root.ID, api.StepList{}); len(steps) != 2 {
+			t.Fatalf("with both queues: got %+v, %v", steps, err)
+		}
+		root = h.next()
+		out, err := h.s.Call(onlyQ, []api.TaskCall{{Kind: api.CallHeartbeat, ID: root.ID, LeaseID: root.LeaseID,
+			Steps: []api.NewStep{childIn("q", "charge")}}})
+		if h.must(err); api.CodeOf(out[0].Err) != api.CodeStepConflict {
+			t.Fatalf("calling the hidden child again: %+v", out)
+		}
+	})
+}
+
+// TestStepWithoutQueue reads a step as earlier programs have stored it.
+func TestStepWithoutQueue(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.agent("a", 10, "q")
+	root := h.start(api.NewTask{})
+	h.record(root, childIn("q", "own"))
+	j, err := h.s.recorded(root.ID)
+	h.must(err)
+	j.Rows = withoutQueue{j.Rows.Row}
+	step, err := j.Step(1)
+	if h.must(err); step.Queue != "" {
+		t.Fatalf("got %+v", step)
+	}
+	if h.must(h.s.fillQueue(step)); hidden(step, commands.Queues{"q"}) || !hidden(step, commands.Queues{"pay"}) {
+		t.Fatalf("got %+v", step)
+	}
+}
+
+// withoutQueue cuts the name of the queue q from the rows of steps.
+type withoutQueue struct {
+	read func(table byte, key []byte) ([]byte, bool, error)
+}
+
+func (w withoutQueue) Row(table byte, key []byte) ([]byte, bool, error) {
+	row, ok, err := w.read(table, key)
+	return row[:len(row)-len("\x01q")], ok, err
+}
+
+func TestCancelWithinQueues(t *testing.T) {
+	withTwoQueues(t, func(t *testing.T, h *harness, onlyQ context.Context) {
+		root := h.start(api.NewTask{})
+		h.record(root, childIn("pay", "charge"))
+		charge := h.next()
+		receipt := h.record(charge, childIn("q", "receipt"))[0]
+		h.waitFor(charge, "receipt")
+		h.waitFor(root, "charge")
+		_, err := h.s.Cancel(onlyQ, root.ID)
+		h.must(err)
+		h.wantStatus(charge.ID, api.TaskBlocked)
+		h.wantStatus(receipt, api.TaskQueued)
+		run, err := h.s.CancelRun(onlyQ, root.ID)
+		if h.must(err); run.Status != api.TaskCancelled || len(run.Tasks) != 2 {
+			t.Fatalf("got %+v", run)
+		}
+		h.wantStatus(receipt, api.TaskCancelled)
+		h.wantStatus(charge.ID, api.TaskQueued)
+
+		h.next()
+		h.agent("a", 10, "q")
+		if err := h.s.RemoveAgent(onlyQ, "a"); api.KindOf(err) != api.KindConflict {
+			t.Fatalf("removing an agent with a task of another queue: %v", err)
+		}
+	})
+}
+
+// TestRedriveWithinQueues: the parent must not call the child anew, which would repeat its steps.
+func TestRedriveWithinQueues(t *testing.T) {
+	withTwoQueues(t, func(t *testing.T, h *harness, onlyQ context.Context) {
+		root := h.start(api.NewTask{})
+		charge := h.record(root, childIn("pay", "charge"), childIn("q", "ship"))[0]
+		h.waitFor(root, "charge", "ship")
+		h.failWith(h.next(), "x", true)
+		h.failWith(h.next(), "x", true)
+		h.failWith(h.next(), api.ErrorChildFailed, true)
+		_, err := h.s.Redrive(onlyQ, "q", []api.TaskID{root.ID})
+		h.must(err)
+		h.wantStatus(charge, api.TaskFailed)
+		h.wantSteps(root.ID, "charge failed, ship waiting")
+	})
+}
