@@ -123,10 +123,16 @@ func textOf(err error, otherwise string) string {
 type ChildFailed struct {
 	Child  Child
 	Reason api.TaskError
+
+	elsewhere bool // the child is in another queue than its parent
 }
 
-// Error names the child and the reason.
+// Error names the child. It quotes the reason only if the child is in its parent's queue, because
+// the text becomes the parent's error, and the readers of one queue may have no access to another.
 func (e *ChildFailed) Error() string {
+	if e.elsewhere {
+		return fmt.Sprintf("child %q has failed in another queue", e.Child.Name)
+	}
 	return fmt.Sprintf("child %q has failed with %s: %s", e.Child.Name, e.Reason.Code, e.Reason.Message)
 }
 

@@ -187,7 +187,7 @@ func Gather[T any](ctx context.Context, children ...Child) ([]T, error) {
 	results, errs := make([]T, len(children)), make([]error, len(children))
 	for i, child := range children {
 		if step := t.stored[child.Name]; step.Status == api.StepFailed {
-			errs[i] = &ChildFailed{child, *cmp.Or(step.Error, &api.TaskError{Code: codeFailed})}
+			errs[i] = &ChildFailed{child, *cmp.Or(step.Error, &api.TaskError{Code: codeFailed}), step.Queue != t.info.Queue}
 		} else {
 			results[i], errs[i] = decodeStep[T](child.Name, step.Result)
 		}

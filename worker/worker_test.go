@@ -175,6 +175,17 @@ func TestContextOfStep(t *testing.T) {
 	f.expect(f.submit(number(1)), `"context deadline exceeded"`)
 }
 
+func TestErrorOfChildStaysInItsQueue(t *testing.T) {
+	f := newFixture(t, worker.Options{})
+	f.start(func(ctx context.Context, n int) (any, error) {
+		child := api.NewTask{Deadline: 1, OtherQueue: []string{"", "other"}[n]} // it fails without an agent
+		_, err := worker.Call[int](ctx, "child", "nobody", 0, &child)
+		return strings.Contains(fmt.Sprint(err), api.ErrorDeadline), nil
+	})
+	f.expect(f.submit(number(0)), "true")
+	f.expect(f.submit(number(1)), "false")
+}
+
 func TestNothingStartsAfterSuspension(t *testing.T) {
 	f := newFixture(t, worker.Options{})
 	f.start(func(ctx context.Context, _ int) (any, error) {

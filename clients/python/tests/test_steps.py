@@ -334,6 +334,17 @@ def test_failed_child(client: vectord.Client, queue: str) -> None:
     assert task.error and (task.error.code, task.error.step, task.attempt) == ("child_failed", "bad", 2)
 
 
+def test_error_of_child_stays_in_its_queue(client: vectord.Client, queue: str) -> None:
+    def parent(task: RunningTask, child_queue: str) -> None:
+        task.call("bad", "double", -1, queue=child_queue)
+
+    with worker_of(queue, parent, double), worker_of(queue + "-2", double):
+        for child_queue in queue, queue + "-2":
+            error = end_of(client, client.tasks.submit(queue, child_queue, type="parent")).error
+            assert error and error.code == "child_failed"
+            assert ("sign" in f"{error.message} {error.traceback}") == (child_queue == queue)
+
+
 def test_suspension_holds(client: vectord.Client, queue: str) -> None:
     paid: list[Any] = []
 

@@ -56,7 +56,8 @@ export class NotForMe extends Error {
 
 /**
  * A child of the task has failed or was cancelled. Unless the function catches this error, its own
- * task fails for good with the code `child_failed`.
+ * task fails for good with the code `child_failed`. The message quotes the child's error only if
+ * both are in the same queue, because the readers of one queue may have no access to another.
  */
 export class ChildFailed extends Fail {
     override name = 'ChildFailed';
@@ -67,8 +68,9 @@ export class ChildFailed extends Fail {
         readonly taskId: string,
         /** The child's own error. */
         readonly error: {code: string; message?: string},
+        elsewhere = false,
     ) {
-        super(`the child ${JSON.stringify(step)} failed: ${error.message || error.code}`, {code: 'child_failed'});
+        super(`the child ${JSON.stringify(step)} failed${elsewhere ? ' in another queue' : `: ${error.message || error.code}`}`, {code: 'child_failed'});
     }
 }
 

@@ -18,6 +18,7 @@ interface StoredStep {
     error?: {code: string; message?: string};
     handled?: boolean; // the function has caught the error, and gone on
     task_id?: string;
+    queue?: string; // of the child
 }
 
 /** An operation returns this if it must wait. */
@@ -154,8 +155,10 @@ export class Steps {
         const open = steps.filter(({status}) => status === 'waiting');
         for (const {name} of open) this.waitFor.add(name);
         if (open.length > 0) return mustWait;
-        return steps.map(({name, id, status, result = null, error = {code: 'failed'}}) =>
-            status === 'completed' ? {status: 'fulfilled', value: result} : {status: 'rejected', reason: new ChildFailed(name, id, error)});
+        return steps.map(({name, id, queue, status, result = null, error = {code: 'failed'}}) =>
+            status === 'completed'
+                ? {status: 'fulfilled', value: result}
+                : {status: 'rejected', reason: new ChildFailed(name, id, error, queue !== this.attempt.queue)});
     }
 
     ask(question: unknown): Promise<unknown> {

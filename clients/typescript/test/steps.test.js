@@ -287,6 +287,15 @@ test('a number in after is seconds', async (t) => {
     assert.ok(delayedUntil.getTime() > Date.now() + 3_000_000);
 });
 
+test('the error of a child stays in its queue', async (t) => {
+    const child = () => Promise.reject(new Fail('no page'));
+    const other = (await failureOf(await start(t, {child}))).queue;
+    for (const queue of [undefined, other]) {
+        const {error} = await failureOf(await start(t, {main: (_, task) => task.call('read', 'child', null, queue && {queue}), child}));
+        assert.deepEqual([error.code, JSON.stringify(error).includes('no page')], ['child_failed', queue === undefined]);
+    }
+});
+
 test('a failed child fails its parent, unless that handles it', async (t) => {
     let broken = true;
     const child = (good) => good || !broken || Promise.reject(new Fail('no page', {code: 'gone'}));

@@ -131,12 +131,14 @@ class ChildFailed(Fail):
     """Raised by `task.call` and `task.gather` if a child has failed or was cancelled.
 
     Unless the function catches it, its task fails for good. Redriving that task also redrives the
-    child.
+    child. The message quotes the child's error only if both are in the same queue, because the
+    readers of one queue may have no access to another.
     """
 
-    def __init__(self, step: str, task_id: str, error: TaskError) -> None:
+    def __init__(self, step: str, task_id: str, error: TaskError, *, elsewhere: bool = False) -> None:
         reason = f"{error.code}: {error.message}" if error.message else error.code
-        super().__init__(f"the child {step!r} has failed: {reason}", code="child_failed")
+        detail = " in another queue" if elsewhere else f": {reason}"
+        super().__init__(f"the child {step!r} has failed{detail}", code="child_failed")
         self.step = step
         self.task_id = task_id
         """The id of the child."""

@@ -52,6 +52,7 @@ class Stored(msgspec.Struct):
     error: models.TaskError | None = None
     handled: bool = False
     task_id: str = ""
+    queue: str = ""
 
 
 class _Page(msgspec.Struct):

@@ -219,7 +219,8 @@ class BaseTask:
             if step.status == "completed":
                 results.append(self._journal.decode(step.name, step.result, decoder(child.returns or Any)))
                 continue
-            error = errors.ChildFailed(step.name, step.task_id, step.error or models.TaskError(code="failed"))
+            reason = step.error or models.TaskError(code="failed")
+            error = errors.ChildFailed(step.name, step.task_id, reason, elsewhere=step.queue != self.queue)
             outcomes.blame(error, step.name)
             if not return_exceptions:
                 raise error
