@@ -31,6 +31,9 @@ var actionStatuses = map[TaskAction][]TaskStatus{
 type TaskChange struct {
 	Select TaskScroll `json:"select"` // without Limit
 	Action TaskAction `json:"action"`
+	// WithRun makes DeleteTasks also delete all other tasks of the selected tasks' runs. If one of
+	// these has not ended, nothing is deleted and the error has KindConflict.
+	WithRun bool `json:"with_run,omitzero"`
 	// UpdateTasks replaces these fields of NewTask. A zero field stays as it is.
 	Priority       *int            `json:"priority,omitzero"`
 	RunAt          Timestamp       `json:"run_at,omitzero"`
@@ -59,6 +62,8 @@ func (c *TaskChange) Check() error {
 		return Errorf(KindUnprocessable, "select: is empty, name at least a queue or a status")
 	case s.Tags != nil && len(s.Tags) == 0:
 		return Errorf(KindUnprocessable, "select.tags: is empty, which selects all; leave this out")
+	case c.WithRun && c.Action != DeleteTasks:
+		return Errorf(KindUnprocessable, "with_run: is only possible with the action delete")
 	case c.Action == RedriveTasks && s.Queue == "":
 		return Errorf(KindUnprocessable, "select.queue: is needed to redrive tasks")
 	case s.Status == nil:

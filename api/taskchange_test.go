@@ -22,6 +22,7 @@ func TestTaskChangeCheck(t *testing.T) {
 	f(TaskChange{Select: q, Action: DeleteTasks, Payload: []byte(`1`)}, "action: update needs")
 	f(TaskChange{Select: q, Action: UpdateTasks, MaxAttempts: -1}, "max_attempts: value -1")
 	f(TaskChange{Select: q, Action: UpdateTasks, Payload: make([]byte, MaxMetadataBytes+1)}, "size of payload: value 16385")
+	f(TaskChange{Select: q, Action: CancelTasks, WithRun: true}, "with_run: is only possible")
 	c := TaskChange{Select: q, Action: DeleteTasks}
 	if err := c.Check(); err != nil || len(c.Select.Status) != 3 {
 		t.Errorf("%+v: %v", c, err)

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/replication/logstore"
 	"github.com/vectord/vectord/scheduler"
@@ -124,6 +126,68 @@ func deletePersonalTasks(t *testing.T, s *scheduler.Scheduler) {
 	succeed(t, err)
 }
 
+// personalRuns adds three runs, in which erasedText is in every place that a task can have it. The
+// first run has it in all its tasks. The others have it only in their children.
+func personalRuns(t *testing.T, s *scheduler.Scheduler) {
+	t.Helper()
+	ctx, text := t.Context(), []byte(`"`+erasedText+`"`)
+	failure := api.TaskError{Code: "x", Message: erasedText, Traceback: erasedText}
+	for _, queue := range []string{"parents", "children", "orphans", "dropped"} {
+		succeed(t, s.RegisterAgent(ctx, queue, api.AgentConfig{Queues: []string{queue}, Capacity: 9, Texts: []string{"letters"}}))
+	}
+	do := func(queue string, calls ...api.TaskCall) {
+		t.Helper()
+		tasks, err := s.Lease(ctx, api.LeaseRequest{AgentID: queue, WaitMS: 1000})
+		if err != nil || len(tasks) != 1 {
+			t.Fatalf("leased %v: %v", tasks, err)
+		}
+		for _, c := range calls {
+			c.ID, c.LeaseID = tasks[0].ID, tasks[0].LeaseID
+			outcomes, err := s.Call(ctx, []api.TaskCall{c})
+			succeed(t, err)
+			succeed(t, outcomes[0].Err)
+		}
+	}
+	begin := func(parent api.NewTask, childQueue string, work api.TaskCall) {
+		t.Helper()
+		_, err := s.Submit(ctx, "parents", []api.NewTask{parent})
+		succeed(t, err)
+		child := &api.NewTask{OtherQueue: childQueue, Payload: text, Metadata: fmt.Appendf(nil, `{"a":%s}`, text)}
+		do("parents", work, api.TaskCall{Kind: api.CallHeartbeat, Steps: []api.NewStep{{Name: "a", Task: child}, {Name: "b", Task: child}}},
+			api.TaskCall{Kind: api.CallComplete})
+	}
+	work := api.TaskCall{Kind: api.CallHeartbeat, Progress: text,
+		Steps:  []api.NewStep{{Name: erasedText, Result: text}, {Name: "failed", Error: &failure}},
+		Output: append(slices.Repeat([]api.Output{{Chunk: text}}, api.MaxTaskBatch-1), api.Output{Log: erasedText})} // a range is deleted
+	begin(api.NewTask{Type: "personal", Payload: text}, "children", work)
+	begin(api.NewTask{}, "orphans", api.TaskCall{Kind: api.CallHeartbeat})
+	begin(api.NewTask{}, "dropped", api.TaskCall{Kind: api.CallHeartbeat})
+	for _, queue := range []string{"children", "orphans", "dropped"} {
+		do(queue, work, api.TaskCall{Kind: api.CallFail, Error: failure, Final: true})
+		do(queue, api.TaskCall{Kind: api.CallComplete, Result: text,
+			Effects: api.Effects{Tasks: map[string][]api.NewTask{queue: {{Text: erasedText}}}}})
+		followUps, _, err := s.ScrollTasks(ctx, api.TaskScroll{Queue: queue, Status: []api.TaskStatus{api.TaskQueued}})
+		succeed(t, err)
+		_, err = s.Reassign(ctx, followUps[0].ID, queue) // the queue learns an example
+		succeed(t, err)
+		do(queue, api.TaskCall{Kind: api.CallComplete})
+	}
+}
+
+func deletePersonalRuns(t *testing.T, s *scheduler.Scheduler) {
+	t.Helper()
+	for _, c := range []api.TaskChange{{Select: api.TaskScroll{Type: "personal"}, WithRun: true}, {Select: api.TaskScroll{Queue: "orphans"}}} {
+		before, _ := s.Examples(cmp.Or(c.Select.Queue, "children"), api.ExampleSelector{})
+		c.Action = api.DeleteTasks
+		_, _, err := s.ChangeTasks(t.Context(), c)
+		succeed(t, err)
+		if after, _ := s.Examples(cmp.Or(c.Select.Queue, "children"), api.ExampleSelector{}); len(before) != 1 || len(after) != 0 {
+			t.Errorf("the examples %+v have become %+v", before, after)
+		}
+	}
+	succeed(t, s.DeleteQueue(t.Context(), "dropped", false))
+}
+
 // nextEventID returns a channel with the id of the next event.
 func nextEventID(t *testing.T, s *scheduler.Scheduler) <-chan uint64 {
 	id := make(chan uint64, 1)
@@ -206,7 +270,7 @@ func awaitPurge(t *testing.T, leader func() *Node, want api.PurgeStatus) (p api.
 func TestPurge(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dir := tempDir(t)
-		n, err := Open(Config{DataDir: dir, Logger: quiet})
+		n, err := Open(Config{DataDir: dir, Logger: quiet, Embedder: embedding.Prefixed{Embedder: embedding.StaticMiniLM()}})
 		succeed(t, err)
 		defer func() { succeed(t, n.Close()) }()
 		personalPoints(t, n.Engine(), "c", 0)
@@ -214,6 +278,7 @@ func TestPurge(t *testing.T) {
 		time.Sleep(61 * time.Second) // for the checkpoints of graphs
 		next := nextEventID(t, n.Tasks())
 		personalTasks(t, n.Tasks())
+		personalRuns(t, n.Tasks())
 		first := <-next
 		succeed(t, n.replica.Store.Compact(t.Context()))
 		time.Sleep(time.Second) // until tasks and states have expired
@@ -223,6 +288,7 @@ func TestPurge(t *testing.T) {
 		_, err = n.Engine().DeleteCollection(t.Context(), "dropped")
 		succeed(t, err)
 		deletePersonalTasks(t, n.Tasks())
+		deletePersonalRuns(t, n.Tasks())
 		findsIn(t, dir, erasedText, "pebble/*.sst", "pebble/*.log")
 		findsIn(t, dir, erasedVector(), "pebble/*.sst", "index/*.graph")
 		findsIn(t, backupDirOf(t, n), erasedText, "pebble/*.sst")

@@ -289,8 +289,9 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 		}
 	case 11:
 		what = "change"
-		got, _, err = u.tasks.ChangeTasks(background, api.TaskChange{Select: scroll,
-			Action: pick(w, []api.TaskAction{api.CancelTasks, api.RedriveTasks, api.DeleteTasks})})
+		action := pick(w, []api.TaskAction{api.CancelTasks, api.RedriveTasks, api.DeleteTasks})
+		got, _, err = u.tasks.ChangeTasks(background, api.TaskChange{Select: scroll, Action: action,
+			WithRun: action == api.DeleteTasks && w.random.IntN(2) == 0})
 	case 12:
 		what = "register"
 		err = u.tasks.RegisterAgent(background, agent, agentOf(w.anyQueue(), w.anyQueue()))

@@ -32,12 +32,19 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed 
 		return 0, nil, err
 	}
 	var ids []api.TaskID
+	runs := map[api.TaskID]bool{}
 	next, err = s.scroll(&c.Select, countLooks, func(t *task) bool {
-		ids = append(ids, t.id)
+		if ids = append(ids, t.id); c.WithRun && (t.run() != t.id || t.Worked().Children > 0) {
+			runs[t.run()] = true
+		}
 		return len(ids) < changesMax
 	})
+	if err == nil && len(runs) > 0 {
+		// The selected tasks come last, so that a request that is cut short can be repeated.
+		changed, err = s.deleteOthers(ctx, runs, ids)
+	}
 	if err != nil {
-		return 0, nil, err
+		return changed, nil, err
 	}
 	command := commands.ChangeOf(&c)
 	for command.IDs = range slices.Chunk(ids, changeBatch) {
@@ -54,6 +61,7 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed 
 
 // changeSome changes the tasks of a command that still have one of the selected statuses.
 func (s *Scheduler) changeSome(ctx context.Context, command commands.ChangeTasks) (changed int, err error) {
+	command.Only = queuesOf(ctx)
 	// Change the tasks that are kept in memory alone first, because they may depend on durable
 	// tasks.
 	s.inMemory(func(x *tx) {
@@ -87,7 +95,7 @@ func (x *tx) changeTasks(c commands.ChangeTasks) (value any, refusal, err error)
 			return changes{changed, c.IDs[i:]}, nil, nil
 		}
 		if c.Action == api.DeleteTasks {
-			deleted, err := x.deleteEnded(id, c.Status)
+			deleted, err := x.deleteEnded(id, &c)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -123,27 +131,6 @@ func (x *tx) changeTask(c *commands.ChangeTasks, t *task) error {
 		return x.update(t, c)
 	}
 	return fmt.Errorf("change of tasks with the unknown action %q", c.Action)
-}
-
-// deleteEnded deletes a task if it has one of the statuses, which are all terminal.
-func (x *tx) deleteEnded(id api.TaskID, statuses []api.TaskStatus) (deleted bool, err error) {
-	if x.batch == nil {
-		t := x.s.volatile.done[id]
-		if t == nil || !slices.Contains(statuses, t.Status) {
-			return false, nil
-		}
-		x.s.volatile.forget(t)
-		return true, nil
-	}
-	row, ok, err := x.batch.Row(commands.TableHeader, id[:])
-	if err != nil || !ok {
-		return false, err
-	}
-	number, _, h, err := commands.DecodeHeader(row)
-	if err != nil || !slices.Contains(statuses, h.Status) {
-		return false, err
-	}
-	return true, x.deleteTask(id, number, &h)
 }
 
 // update replaces fields of a task that waits. A queued task then waits as if it had just been

@@ -99,21 +99,23 @@ func (x *tx) purge(c commands.Purge) (value any, refusal, err error) {
 }
 
 func (x *tx) purgeTask(id api.TaskID) error {
-	row, ok, err := x.batch.Row(commands.TableHeader, id[:])
-	if err != nil || !ok {
+	t, err := x.withHeader(id)
+	if t == nil || !t.Status.Terminal() {
 		return err
 	}
-	number, _, h, err := commands.DecodeHeader(row)
-	if err != nil || !h.Status.Terminal() {
-		return err
-	}
-	if q := x.s.queueByID[number]; q != nil && h.Updated > q.expiredBy(x.now) {
+	q := x.s.queueByID[t.queue.id]
+	if q != nil && t.Updated > q.expiredBy(x.now) {
 		return nil // the task was redriven after the sweep, and has ended again
 	}
 	if x.s.needed[id].durable > 0 {
 		return nil
 	}
-	return x.deleteTask(id, number, &h)
+	if q == nil { // the task was deleted with its queue
+		if _, err := x.eraseParentStep(t, nil); err != nil {
+			return err
+		}
+	}
+	return x.deleteTask(id, t.queue.id, &t.Header)
 }
 
 // deleteTask deletes a terminal task. number identifies the task's queue, which may

@@ -128,3 +128,60 @@ func TestRedriveWithinQueues(t *testing.T) {
 		h.wantSteps(root.ID, "charge failed, ship waiting")
 	})
 }
+
+// deleteType deletes the tasks of a type, and returns their number.
+func (h *harness) deleteType(ctx context.Context, kind string, withRun bool) (int, error) {
+	n, _, err := h.s.ChangeTasks(ctx, api.TaskChange{Select: api.TaskScroll{Type: kind}, Action: api.DeleteTasks, WithRun: withRun})
+	return n, err
+}
+
+func (h *harness) wantDeleted(ctx context.Context, kind string, withRun bool, want int) {
+	h.t.Helper()
+	if n, err := h.deleteType(ctx, kind, withRun); n != want || err != nil {
+		h.t.Fatalf("deleted %d tasks, want %d: %v", n, want, err)
+	}
+}
+
+func TestDeleteWithRun(t *testing.T) {
+	withTwoQueues(t, func(t *testing.T, h *harness, onlyQ context.Context) {
+		bystander := h.start(api.NewTask{})
+		h.complete(bystander)
+		root := h.start(api.NewTask{Type: "root"})
+		h.record(root, childIn("pay", "charge"), child("link"))
+		h.complete(root)
+		charge, link := h.next(), h.next()
+		if charge.Queue != "pay" {
+			charge, link = link, charge
+		}
+		h.complete(charge)
+		h.must(h.under(link, api.TaskCall{Kind: api.CallComplete, Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": {{}}}}}).Err)
+		if n, err := h.deleteType(background, "root", true); n != 0 || api.KindOf(err) != api.KindConflict {
+			t.Fatalf("deleted %d tasks of an unfinished run: %v", n, err)
+		}
+		h.complete(h.next())
+		h.wantDeleted(background, "link", false, 1) // no list of children has the follow-up task now
+		h.wantDeleted(onlyQ, "root", true, 2)
+		h.wantStatus(charge.ID, api.TaskCompleted)
+		h.wantStatus(bystander.ID, api.TaskCompleted)
+	})
+}
+
+func TestDeleteChild(t *testing.T) {
+	withTwoQueues(t, func(t *testing.T, h *harness, _ context.Context) {
+		root := h.start(api.NewTask{})
+		h.record(root, child("x"), api.NewStep{Name: "y", Task: &api.NewTask{Type: "y", OtherQueue: "pay"}})
+		h.returns(h.next(), "1")
+		h.returns(h.next(), "1")
+		h.wantDeleted(background, "x", false, 0)
+		h.failWith(root, "x", true)
+		h.wantDeleted(reqctx.WithQueues(background, []string{"pay"}), "y", false, 1)
+		h.wantSteps(root.ID, "x completed 1, y completed 1")
+		h.wantDeleted(background, "x", false, 1)
+		h.wantSteps(root.ID, "y completed 1")
+		_, err := h.s.Redrive(background, "q", nil)
+		h.must(err)
+		if steps, _, err := h.s.Steps(background, root.ID, api.StepList{}); api.CodeOf(err) != api.CodeStepConflict {
+			t.Fatalf("a replay without the child's result got %+v, %v", steps, err)
+		}
+	})
+}

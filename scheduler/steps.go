@@ -31,6 +31,7 @@ type recorded struct {
 	journal.Reader
 	commands.Work
 	failedStep string // that the task's last error names
+	ended      bool
 }
 
 // handled reports whether the function has gone on after a step failed. It has if a step began
@@ -46,7 +47,7 @@ func wentOnAfter(w *commands.Work, s *journal.Step) bool {
 }
 
 func (s *state) recorded(t *task) recorded {
-	r := recorded{Reader: journal.Reader{Task: t.id, Rows: t.rows}, Work: t.Worked()}
+	r := recorded{Reader: journal.Reader{Task: t.id, Rows: t.rows}, Work: t.Worked(), ended: t.Status.Terminal()}
 	if t.queue.durable() {
 		r.Rows = s.store.Reader
 	}
@@ -89,8 +90,12 @@ func (s *Scheduler) Steps(ctx context.Context, id api.TaskID, l api.StepList) (s
 		if err != nil {
 			return nil, 0, err
 		}
-		if step == nil || step.Void || hidden(step, only) {
+		if step == nil || step.Void || hidden(step, only) || step.Erased && (j.ended || l.WithoutResults) {
 			continue
+		}
+		if step.Erased { // the task was redriven, and its agent must not go on without the outcome
+			return nil, 0, api.Refuse(api.KindConflict, api.CodeStepConflict,
+				"the child of step %q was deleted, so task %s cannot continue: submit it anew", step.Name, id)
 		}
 		step.Handled = step.Kind == api.StepFunction && j.handled(step)
 		size := reqctx.StepBytes(&step.Step)

@@ -82,14 +82,23 @@ type Step struct {
 	api.Step
 	AwaitedBy int  // the attempt after which the task is blocked until this child ends; 0: none
 	Void      bool // readers do not see it, and the next attempt stores it again
+	Erased    bool // its child was deleted, so it has lost its result and its error
 }
+
+// The bits of a stored step's flags.
+const (
+	flagVoid = 1 << iota
+	flagErased
+)
 
 // Step returns the step with a number, or nil if there is none.
 func (r Reader) Step(number int) (*Step, error) {
 	s := &Step{Step: api.Step{Number: number}}
 	ok, err := r.read(r.numbered(kindStep, uint64(number)), func(in *binary.Reader) {
 		s.Name, s.Kind, s.Status = in.String(), api.StepKind(in.String()), api.StepStatus(in.String())
-		s.Attempt, s.ResultBytes, s.AwaitedBy, s.Void = in.Int(), in.Int(), in.Int(), in.Byte() == 1
+		s.Attempt, s.ResultBytes, s.AwaitedBy = in.Int(), in.Int(), in.Int()
+		flags := in.Byte()
+		s.Void, s.Erased = flags&flagVoid != 0, flags&flagErased != 0
 		s.StartedAt, s.EndedAt, s.Until = api.Timestamp(in.Int64()), api.Timestamp(in.Int64()), api.Timestamp(in.Int64())
 		if s.Error, s.Question = commands.ReadFailure(in), in.Bytes(); s.Kind == api.StepTask {
 			if s.TaskID = in.Bytes16(); len(in.Rest) > 0 { // earlier programs did not store the queue
@@ -130,11 +139,14 @@ func (w Writer) Add(work *commands.Work, s *Step) {
 // Put writes a step.
 func (w Writer) Put(s *Step) {
 	row := binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(nil, s.Name), s.Kind), s.Status)
-	void := 0
+	flags := 0
 	if s.Void {
-		void = 1
+		flags |= flagVoid
 	}
-	for _, n := range [...]int64{int64(s.Attempt), int64(s.ResultBytes), int64(s.AwaitedBy), int64(void),
+	if s.Erased {
+		flags |= flagErased
+	}
+	for _, n := range [...]int64{int64(s.Attempt), int64(s.ResultBytes), int64(s.AwaitedBy), int64(flags),
 		int64(s.StartedAt), int64(s.EndedAt), int64(s.Until)} {
 		row = binary.AppendUvarint(row, n)
 	}
@@ -153,6 +165,13 @@ func (w Writer) End(s *Step, now int64, result []byte, failure *api.TaskError) {
 	if len(result) > 0 {
 		w.put(w.numbered(kindResult, uint64(s.Number)), result)
 	}
+	w.Put(s)
+}
+
+// Erase removes the result and the error of a step.
+func (w Writer) Erase(s *Step) {
+	s.Erased, s.ResultBytes, s.Error = true, 0, nil
+	w.batch.DeleteRow(commands.TableJournal, w.numbered(kindResult, uint64(s.Number)))
 	w.Put(s)
 }
 

@@ -1,0 +1,162 @@
+package scheduler
+
+import (
+	"context"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+)
+
+// This file deletes tasks at a client's request. Unlike a task that expires, such a task takes the
+// copies of its data along: its outcome in its parent's step, and its example for routing.
+
+// deleteOthers deletes the tasks of some runs, except for the selected ones, and returns their
+// number.
+func (s *Scheduler) deleteOthers(ctx context.Context, runs map[api.TaskID]bool, selected []api.TaskID) (deleted int, err error) {
+	seen := map[api.TaskID]bool{}
+	for _, id := range selected {
+		seen[id] = true
+	}
+	var others []api.TaskID
+	err = s.visitRuns(ctx, runs, func(id api.TaskID) {
+		if !seen[id] {
+			others, seen[id] = append(others, id), true
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	command := commands.ChangeTasks{Action: api.DeleteTasks, Status: []api.TaskStatus{api.TaskCompleted, api.TaskFailed, api.TaskCancelled}}
+	for command.IDs = range slices.Chunk(others, changeBatch) {
+		if ctx.Err() != nil {
+			return deleted, errRunsLeft()
+		}
+		n, err := s.changeSome(ctx, command)
+		if deleted += n; err != nil {
+			return deleted, err
+		}
+	}
+	return deleted, nil
+}
+
+func errRunsLeft() error {
+	return api.Errorf(api.KindTimeout, "with_run: some tasks are not deleted yet, repeat the request with a longer timeout")
+}
+
+// visitRuns calls fn at least once for each task of some runs, within the caller's queues. It
+// refuses runs with unfinished tasks.
+//
+// It reads the headers of all tasks. Following the lists of children would miss the descendants of
+// a task that has expired or was deleted.
+func (s *Scheduler) visitRuns(ctx context.Context, runs map[api.TaskID]bool, fn func(api.TaskID)) error {
+	only := queuesOf(ctx)
+	if err := s.visitInMemory(runs, only, fn); err != nil {
+		return err
+	}
+	return s.state.store.ScanRows(commands.TableHeader, nil, func(key, row []byte) (bool, error) {
+		if ctx.Err() != nil {
+			return false, errRunsLeft()
+		}
+		id, err := commands.ParseTaskKey(key)
+		if err != nil {
+			return false, err
+		}
+		queue, _, h, err := commands.DecodeHeader(row)
+		if err == nil && (runs[id] || runs[h.Worked().Run]) {
+			s.state.Lock()
+			defer s.state.Unlock()
+			if s.state.among(only, queue) {
+				fn(id)
+			}
+		}
+		return true, err
+	})
+}
+
+// visitInMemory does the work of visitRuns for tasks that have no rows, or outdated ones.
+func (s *Scheduler) visitInMemory(runs map[api.TaskID]bool, only commands.Queues, fn func(api.TaskID)) error {
+	s.state.Lock()
+	defer s.state.Unlock()
+	for run := range runs {
+		if open := s.state.unfinished(run, only); len(open) > 0 {
+			return api.Errorf(api.KindConflict, "with_run: task %s is %s: cancel its run, or wait for its end", open[0].id, open[0].Status)
+		}
+	}
+	for _, tasks := range [...]map[api.TaskID]*task{s.state.ending, s.state.volatile.done} {
+		for id, t := range tasks {
+			if runs[t.run()] && only.Has(t.queue.name) {
+				fn(id)
+			}
+		}
+	}
+	return nil
+}
+
+// among reports whether the queue with a number, which may have been deleted, is one of the given
+// ones.
+func (s *state) among(only commands.Queues, number uint32) bool {
+	q := s.queueByID[number]
+	return len(only) == 0 || q != nil && only.Has(q.name)
+}
+
+// deleteEnded deletes a task if it has one of the command's statuses, which are all terminal. It
+// keeps a child whose parent still needs its outcome.
+func (x *tx) deleteEnded(id api.TaskID, c *commands.ChangeTasks) (deleted bool, err error) {
+	t := x.s.volatile.done[id]
+	if x.batch != nil {
+		t, err = x.withHeader(id)
+	}
+	if t == nil || !slices.Contains(c.Status, t.Status) {
+		return false, err
+	}
+	if needed, err := x.eraseParentStep(t, c.Only); needed || err != nil {
+		return false, err
+	}
+	learned := t.queue.examples.Remove(id)
+	if x.batch == nil {
+		x.s.volatile.forget(t)
+		return true, nil
+	}
+	if learned {
+		x.batch.DeleteRow(commands.TableExample, commands.ExampleKey(t.queue.id, id))
+	}
+	return true, x.deleteTask(id, t.queue.id, &t.Header)
+}
+
+// withHeader returns a durable task that has only its id, its queue and its header, or nil if there
+// is no such task.
+func (x *tx) withHeader(id api.TaskID) (*task, error) {
+	row, ok, err := x.batch.Row(commands.TableHeader, id[:])
+	if err != nil || !ok {
+		return nil, err
+	}
+	number, _, h, err := commands.DecodeHeader(row)
+	if err != nil {
+		return nil, err
+	}
+	return &task{id: id, queue: x.s.queueOrStandIn(number), Header: h}, nil
+}
+
+// eraseParentStep erases the outcome of a task from the step that has called it, if the parent is
+// in one of the given queues. If that parent has not ended, the outcome is needed and stays.
+func (x *tx) eraseParentStep(child *task, only commands.Queues) (needed bool, err error) {
+	j, step, err := x.parentStep(child)
+	if step == nil {
+		return false, err
+	}
+	if parent := x.s.tasks[child.Work.Parent]; parent != nil {
+		return only.Has(parent.queue.name), nil
+	}
+	if len(only) > 0 {
+		parent := x.s.volatile.done[child.Work.Parent]
+		if x.batch != nil {
+			parent, err = x.withHeader(child.Work.Parent)
+		}
+		if parent == nil || !only.Has(parent.queue.name) {
+			return false, err
+		}
+	}
+	j.Erase(step)
+	return false, nil
+}
