@@ -178,7 +178,7 @@ type FlagChange struct {
 	By       string     `json:"by"` // the subject of a token, the kind of the key, or "server"
 	Action   FlagAction `json:"action"`
 	Reason   string     `json:"reason,omitempty"`
-	Flag     *Flag      `json:"flag,omitempty"` // what was put
+	Flag     *Flag      `json:"flag,omitempty"` // what was put; a purge removes all but the latest
 }
 
 // FlagOutcome is the value of a metric for a subject that had a variant. The guards of the flag use

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/flags"
 	"github.com/vectord/vectord/replication/raftgroup"
 )
 
@@ -84,8 +85,16 @@ func wake(c chan struct{}) {
 	}
 }
 
-// StartPurge requests a purge of everything that was deleted before the call.
+// StartPurge requests a purge of everything that was deleted before the call. It first deletes
+// what the history of flags still has of that.
 func (p *Purger) StartPurge(ctx context.Context) (api.Purge, error) {
+	err := p.synced(ctx)
+	if err == nil {
+		err = flags.Purge(ctx, p.n.replica.Tasks)
+	}
+	if err != nil {
+		return api.Purge{}, err
+	}
 	r, err := p.update(ctx, func(r *purgeRecord) {
 		r.RequestedAt = max(api.Timestamp(time.Now().UnixMilli()), r.RequestedAt+1)
 	})
@@ -94,13 +103,19 @@ func (p *Purger) StartPurge(ctx context.Context) (api.Purge, error) {
 
 // PurgeStatus returns the state of the latest purge.
 func (p *Purger) PurgeStatus(ctx context.Context) (api.Purge, error) {
-	if k := p.n.cluster; k != nil {
-		if err := k.Group().Synced(ctx); err != nil {
-			return api.Purge{}, err
-		}
+	if err := p.synced(ctx); err != nil {
+		return api.Purge{}, err
 	}
 	r, _, err := p.record()
 	return p.status(r), err
+}
+
+// synced waits until this node has applied all acknowledged commands.
+func (p *Purger) synced(ctx context.Context) error {
+	if k := p.n.cluster; k != nil {
+		return k.Group().Synced(ctx)
+	}
+	return nil
 }
 
 func (p *Purger) status(r purgeRecord) api.Purge {

@@ -188,6 +188,21 @@ func deletePersonalRuns(t *testing.T, s *scheduler.Scheduler) {
 	succeed(t, s.DeleteQueue(t.Context(), "dropped", false))
 }
 
+// deletedFlags puts erasedText into two flags and their outcomes. It then replaces the flag "kept",
+// and deletes the other one.
+func deletedFlags(t *testing.T, n *Node) {
+	t.Helper()
+	for _, name := range []string{"kept", erasedText} {
+		putFlag(t, n, name, strings.ReplaceAll(`{"variants": {"off": "X", "X": 1}, "default_variant": "off",
+			"rules": [{"filter": {"must": [{"key": "user", "match": {"value": "X"}}]}, "variant": "X"}],
+			"guards": [{"metric": "X", "max": 1, "window_seconds": 60, "return_to": "off"}]}`, "X", erasedText))
+		succeed(t, n.Flags().Report(t.Context(), name, []api.FlagOutcome{{Variant: erasedText, Metric: erasedText}}))
+	}
+	putFlag(t, n, "kept", `{"variants": {"on": 1}, "default_variant": "on"}`)
+	_, err := n.Flags().Delete(t.Context(), erasedText, "ann", nil)
+	succeed(t, err)
+}
+
 // nextEventID returns a channel with the id of the next event.
 func nextEventID(t *testing.T, s *scheduler.Scheduler) <-chan uint64 {
 	id := make(chan uint64, 1)
@@ -289,6 +304,7 @@ func TestPurge(t *testing.T) {
 		succeed(t, err)
 		deletePersonalTasks(t, n.Tasks())
 		deletePersonalRuns(t, n.Tasks())
+		deletedFlags(t, n)
 		findsIn(t, dir, erasedText, "pebble/*.sst", "pebble/*.log")
 		findsIn(t, dir, erasedVector(), "pebble/*.sst", "index/*.graph")
 		findsIn(t, backupDirOf(t, n), erasedText, "pebble/*.sst")
@@ -303,6 +319,9 @@ func TestPurge(t *testing.T) {
 		isErased(t, backupDirOf(t, n))
 		if hasPersonalEvent(t, n.Tasks(), first) || len(n.Engine().SlowSearches()) > 0 {
 			t.Error("events or slow searches are not erased")
+		}
+		if h, err := n.Flags().History("kept"); len(h) != 2 || h[0].Flag == nil || h[1].By != "ann" || flagValue(t, n, "kept", "x") != "1" {
+			t.Errorf("the flag that was replaced has the history %+v: %v", h, err)
 		}
 	})
 }
@@ -376,6 +395,7 @@ func purgeCluster(t *testing.T, logs logstore.Kind) {
 				"shards/*/snapshots/*/state/pebble/*")
 		}
 
+		deletedFlags(t, leader())
 		away := nodes[2]
 		id := away.get().cluster.Self()
 		away.shut()

@@ -99,7 +99,8 @@ func continueRound(info, old *api.FlagInfo) error {
 	return nil
 }
 
-// Delete deletes a flag, and reports whether there was one. Its history is kept for 90 days.
+// Delete deletes a flag, and reports whether there was one. Its history is kept for 90 days, or
+// until a purge.
 func (m *Manager) Delete(ctx context.Context, name, by string, ifRevision *uint64) (existed bool, err error) {
 	if err := api.CheckFlagName("flag", name); err != nil {
 		return false, err

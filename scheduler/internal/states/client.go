@@ -116,3 +116,7 @@ func (c *Client) PutReserved(ctx context.Context, key string, value []byte, w ap
 func (c *Client) Reserved(key string) (api.State, error) {
 	return c.states.Get(context.Background(), key, 0)
 }
+
+// ReservedKeys returns the keys of the reserved states that begin with a prefix. Some of these
+// states may have expired.
+func (c *Client) ReservedKeys(prefix string) []string { return c.states.keys(prefix) }

@@ -26,15 +26,7 @@ type Follower func(key string, version uint64, value []byte)
 // Follow calls f for all reserved states. Later, f is also called for each change of one. No
 // command may be applied before Follow has returned.
 func (x *States) Follow(f Follower) error {
-	var keys []string
-	x.mu.Lock()
-	x.byKey.Scan(func(key string, _ *state) bool {
-		if strings.HasPrefix(key, reservedPrefix) {
-			keys = append(keys, key)
-		}
-		return key < afterReserved
-	})
-	x.mu.Unlock()
+	keys := x.keys(reservedPrefix)
 	for _, key := range keys {
 		st, err := x.Get(context.Background(), key, 0)
 		if api.CodeOf(err) == api.CodeStateNotFound { // it has expired, but is not removed yet
@@ -54,6 +46,20 @@ func (x *States) Follow(f Follower) error {
 	}
 	x.follow = f
 	return nil
+}
+
+// keys returns the keys that begin with a prefix. It does not skip expired states.
+func (x *States) keys(prefix string) (keys []string) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.byKey.Ascend(prefix, func(key string, _ *state) bool {
+		if !strings.HasPrefix(key, prefix) {
+			return false
+		}
+		keys = append(keys, key)
+		return true
+	})
+	return keys
 }
 
 // tell tells the follower about a change, if the state is reserved.
