@@ -24,6 +24,7 @@ type tasksCmd struct {
 	Submit  tasksSubmitCmd  `cmd:"" help:"Submit tasks."`
 	Cancel  tasksCancelCmd  `cmd:"" help:"Cancel tasks."`
 	Redrive tasksRedriveCmd `cmd:"" help:"Queue failed tasks again."`
+	Delete  tasksDeleteCmd  `cmd:"" help:"Delete tasks that have ended."`
 	Answer  tasksAnswerCmd  `cmd:"" help:"Answer the question of a task that waits for input."`
 }
 
@@ -419,8 +420,9 @@ type changeFlags struct {
 	serverFlags   `embed:""`
 }
 
-// run changes the tasks, and prints how many it has changed.
-func (c *changeFlags) run(s *session, server *client.Client, action api.TaskAction, done string, one func(api.TaskID) error) error {
+// run changes the tasks, and prints how many it has changed. The function one makes the change for
+// an id, and returns the number of changed tasks.
+func (c *changeFlags) run(s *session, server *client.Client, change api.TaskChange, done string, one func(api.TaskID) (int, error)) error {
 	selected, err := c.scroll()
 	if err != nil {
 		return err
@@ -429,15 +431,16 @@ func (c *changeFlags) run(s *session, server *client.Client, action api.TaskActi
 	if none == (len(c.Tasks) == 0) {
 		return errors.New("give either the ids of tasks or flags that select them, such as --queue")
 	}
-	changed := len(c.Tasks)
+	changed := 0
 	for _, id := range c.Tasks {
-		if err := one(id); err != nil {
+		n, err := one(id)
+		if changed += n; err != nil {
 			return err
 		}
 	}
 	if !none {
-		if changed, err = server.ChangeTasks(s.Ctx, api.TaskChange{Select: selected, Action: action,
-			AllQueues: selected.Queue == ""}); err != nil {
+		change.Select, change.AllQueues = selected, selected.Queue == ""
+		if changed, err = server.ChangeTasks(s.Ctx, change); err != nil {
 			return fmt.Errorf("%s %d tasks, and then: %w", done, changed, err)
 		}
 	}
@@ -451,9 +454,9 @@ type tasksCancelCmd struct {
 
 // Run cancels the tasks.
 func (c *tasksCancelCmd) Run(s *session, server *client.Client) error {
-	return c.run(s, server, api.CancelTasks, "cancelled", func(id api.TaskID) error {
+	return c.run(s, server, api.TaskChange{Action: api.CancelTasks}, "cancelled", func(id api.TaskID) (int, error) {
 		_, err := server.CancelTask(s.Ctx, id)
-		return err
+		return 1, err
 	})
 }
 
@@ -463,16 +466,47 @@ type tasksRedriveCmd struct {
 
 // Run queues the tasks again.
 func (c *tasksRedriveCmd) Run(s *session, server *client.Client) error {
-	return c.run(s, server, api.RedriveTasks, "redriven", func(id api.TaskID) error {
+	return c.run(s, server, api.TaskChange{Action: api.RedriveTasks}, "redriven", func(id api.TaskID) (int, error) {
 		task, err := server.Task(s.Ctx, id)
 		if err != nil {
-			return err
+			return 0, err
 		}
 		redriven, err := server.Redrive(s.Ctx, task.Queue, []api.TaskID{id})
 		if err == nil && redriven == 0 {
 			err = fmt.Errorf("task %s is %s, only failed tasks can be redriven", id, task.Status)
 		}
-		return err
+		return redriven, err
+	})
+}
+
+type tasksDeleteCmd struct {
+	WithRun     bool `help:"Delete the other tasks of their runs too: parents, children and follow-up tasks."`
+	changeFlags `embed:""`
+}
+
+// Run deletes the tasks.
+func (c *tasksDeleteCmd) Run(s *session, server *client.Client) error {
+	change := api.TaskChange{Action: api.DeleteTasks, WithRun: c.WithRun}
+	tasks := map[api.TaskID]api.Task{}
+	for _, id := range c.Tasks { // read them first, because one may take the others along
+		task, err := server.Task(s.Ctx, id)
+		if err != nil {
+			return err
+		}
+		tasks[id] = task
+	}
+	return c.run(s, server, change, "deleted", func(id api.TaskID) (int, error) {
+		hasID := api.FieldCondition{Key: "task_id", Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarString, String: id.String()}}}
+		one := change
+		one.Select = api.TaskScroll{Queue: tasks[id].Queue, Type: tasks[id].Type, Filter: &api.Filter{Must: []api.Condition{{Field: &hasID}}}}
+		one.AllQueues = one.Select.Queue == "" // its queue was deleted
+		deleted, err := server.ChangeTasks(s.Ctx, one)
+		if err == nil && deleted == 0 {
+			if _, gone := server.Task(s.Ctx, id); api.CodeOf(gone) != api.CodeTaskNotFound {
+				err = cmp.Or(gone, fmt.Errorf("task %s cannot be deleted until it and the task that has called it have ended", id))
+			}
+		}
+		return deleted, err
 	})
 }
 

@@ -81,6 +81,7 @@ func TestOperators(t *testing.T) {
 	f(exitError, "", "tasks", "answer", one, "again")
 	f(exitError, "is queued, only failed tasks", "tasks", "redrive", one)
 	f(exitOK, "^cancelled 1\n$", "tasks", "cancel", "--queue", "desk", "--type", "count")
+	f(exitError, "cannot be deleted until", "tasks", "delete", one)
 	f(exitError, "give either", "tasks", "cancel")
 	f(exitUsage, "--queue: is empty", "tasks", "cancel", "--queue", "", "--status", "queued")
 	f(exitError, "give either", "tasks", "cancel", one, "--queue", "desk")
@@ -93,6 +94,8 @@ func TestOperators(t *testing.T) {
 	f(exitOK, `"max_in_flight":3,"fairness"`, "queues", "show", "desk", "--json")
 	f(exitOK, "^drained\n$", "agents", "drain", "ann", "--wait")
 	f(exitOK, "ann +draining", "agents", "list")
+	f(exitOK, "^cancelled 1\n$", "tasks", "cancel", one)
+	f(exitOK, "^deleted 1\n$", "tasks", "delete", "--with-run", one)
 
 	must(c.Call(ctx, "PUT", "/collections/notes", []byte(`{"vectors": {"size": 384, "distance": "Cosine"}}`), nil))
 	_, err = c.StoreMemories(ctx, "notes", []api.Memory{{Text: "likes trains", Scope: api.MemoryScope{UserID: "ada"}},

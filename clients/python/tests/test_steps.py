@@ -345,6 +345,15 @@ def test_error_of_child_stays_in_its_queue(client: vectord.Client, queue: str) -
             assert ("sign" in f"{error.message} {error.traceback}") == (child_queue == queue)
 
 
+def test_delete_with_run(client: vectord.Client, queue: str) -> None:
+    def parent(task: RunningTask) -> None:
+        task.call("a", "double", 1)
+
+    with worker_of(queue, parent, double):
+        client.tasks.result(client.tasks.submit(queue, type="parent"))
+    assert client.tasks.change("delete", queue=queue, type="parent", with_run=True) == 2
+
+
 def test_suspension_holds(client: vectord.Client, queue: str) -> None:
     paid: list[Any] = []
 

@@ -300,16 +300,17 @@ export class Tasks<T = AnyTasks> {
 
     /**
      * Changes all matching tasks, and returns their number. `update` replaces the given fields of
-     * tasks that wait.
+     * tasks that wait. With `withRun`, `delete` also deletes the other tasks of their runs, which
+     * must have ended.
      */
     async change(
         action: 'cancel' | 'redrive' | 'update' | 'delete',
         selection: TaskSelection,
-        update: Pick<NewTask, 'priority' | 'runAt' | 'deadline' | 'timeout' | 'maxAttempts' | 'payload' | 'metadata'> = {},
+        {withRun, ...update}: Pick<NewTask, 'priority' | 'runAt' | 'deadline' | 'timeout' | 'maxAttempts' | 'payload' | 'metadata'> & {withRun?: boolean} = {},
     ): Promise<number> {
         let changed = 0;
         for (let after: string | undefined, more = true; more; more = after !== undefined) {
-            const body = {select: {...checked(selection), after}, action, ...taskBody(update)};
+            const body = {select: {...checked(selection), after}, action, withRun, ...taskBody(update)};
             const options = {body, repeatable: false};
             const page = await this.transport.call<{changed: number; nextAfter: string | null}>('POST', '/tasks/change', options);
             changed += page.changed;

@@ -296,6 +296,12 @@ test('the error of a child stays in its queue', async (t) => {
     }
 });
 
+test('a task is deleted with its run', async (t) => {
+    const id = await start(t, {main: (_, task) => task.call('a', 'child', null), child: () => 1});
+    await client.tasks.result(id);
+    assert.equal(await client.tasks.change('delete', {queue: (await client.tasks.get(id)).queue, type: 'main'}, {withRun: true}), 2);
+});
+
 test('a failed child fails its parent, unless that handles it', async (t) => {
     let broken = true;
     const child = (good) => good || !broken || Promise.reject(new Fail('no page', {code: 'gone'}));

@@ -242,16 +242,18 @@ class AsyncTasks:
         max_attempts: int | None = None,
         payload: Any = None,
         metadata: Mapping[str, Any] | None = None,
+        with_run: bool = False,
         **selection: Unpack[TaskSelection],
     ) -> int:
         """Changes all matching tasks, and returns their number.
 
-        "update" replaces the given fields of tasks that wait.
+        "update" replaces the given fields of tasks that wait. With `with_run`, "delete" also deletes
+        the other tasks of their runs, which must have ended.
         """
         select = selection_body(selection)
         times = {"run_at": run_at, "deadline": deadline, "timeout": timeout}
         fields = {"priority": priority, "max_attempts": max_attempts, "payload": payload, "metadata": metadata}
-        body = {"select": select, "action": action, **task_body({**times, **fields})}
+        body = {"select": select, "action": action, "with_run": with_run, **task_body({**times, **fields})}
         changed = 0
         while True:
             answer = await self._transport.call("POST", "/tasks/change", _Changed, body, repeatable=False)
