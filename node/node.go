@@ -265,7 +265,7 @@ func (n *Node) Schedules() *cron.Manager { return n.schedules }
 func (n *Node) Webhooks() *webhook.Manager { return n.webhooks }
 
 // Close finishes accepted writes, saves what makes the next start fast, and releases the data
-// directory. All requests must have ended.
+// directory. Requests that still run may fail with an error of KindClosed.
 func (n *Node) Close() error {
 	n.stopPools()
 	if n.endChecks != nil {

@@ -22,6 +22,10 @@ const allNewMin = 16
 //
 // These reads do not count in the Size of a batch. Call SkipPoint instead of each lookup.
 func (r Reader) AllNew(shard uint32, points []api.Point) (allNew bool, err error) {
+	if err := r.users.enter(); err != nil {
+		return false, err
+	}
+	defer r.users.leave()
 	if len(points) < allNewMin {
 		return false, nil
 	}

@@ -82,9 +82,9 @@ func (b *Batch) Rollback(to Savepoint) {
 
 // NewBatch returns an empty batch. The caller commits or closes it.
 func (s *Store) NewBatch() *Batch {
-	batch := s.db.NewIndexedBatch()
+	batch := s.db.NewIndexedBatch() // it only allocates, so the store may be closed
 	b := &Batch{store: s, batch: batch}
-	b.Reader = Reader{r: batch, counted: &b.size}
+	b.Reader = Reader{r: batch, users: s.users, counted: &b.size}
 	return b
 }
 
@@ -102,6 +102,10 @@ func (b *Batch) Close() error {
 // Any goroutine may call that function, more than once. If it returns an error, Options.Fatal was
 // called with that error. The batch cannot be used again, whether Commit succeeds or not.
 func (b *Batch) Commit() (durable func() error, err error) {
+	if err := b.users.enter(); err != nil {
+		return nil, errors.Join(err, b.Close())
+	}
+	defer b.users.leave()
 	batch, err := b.take()
 	if err != nil {
 		return nil, err
@@ -129,6 +133,10 @@ func (b *Batch) Commit() (durable func() error, err error) {
 // with the next durable batch, and a power cut before that may lose it. Use it for housekeeping
 // that will be repeated if lost, such as TrimChanges.
 func (b *Batch) CommitUnsynced() error {
+	if err := b.users.enter(); err != nil {
+		return errors.Join(err, b.Close())
+	}
+	defer b.users.leave()
 	batch, err := b.take()
 	if err != nil {
 		return err

@@ -20,6 +20,10 @@ import (
 // links, so the copy is cheap. This requires that dir is on the same file system as the data
 // directory. The copy may or may not contain concurrent commits.
 func (s *Store) Checkpoint(dir string) error {
+	if err := s.users.enter(); err != nil {
+		return err
+	}
+	defer s.users.leave()
 	err := s.failure()
 	if err == nil {
 		err = durable.MakeDir(s.fs, dir)

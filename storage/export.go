@@ -29,6 +29,10 @@ const (
 // another shard. A value has its stored form, with its checksum, which ExportShard has verified.
 // The key and the value are valid only during fn.
 func (r Reader) ExportShard(ctx context.Context, shard uint32, fn func(key, value []byte) error) error {
+	if err := r.users.enter(); err != nil {
+		return err
+	}
+	defer r.users.leave()
 	prefix := kindPrefix(kindShard, shard)
 	it, err := r.r.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
 	if err != nil {
@@ -166,6 +170,10 @@ func PostingField(key []byte) (field uint16, ok bool) {
 // ShardsWithRows calls fn for every shard that has a row, in ascending order. It costs one seek per
 // shard.
 func (r Reader) ShardsWithRows(fn func(shard uint32) error) (err error) {
+	if err := r.users.enter(); err != nil {
+		return err
+	}
+	defer r.users.leave()
 	prefix := []byte{kindShard}
 	it, err := r.r.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
 	if err != nil {
@@ -189,6 +197,10 @@ func (r Reader) ShardsWithRows(fn func(shard uint32) error) (err error) {
 
 // Sync returns when all earlier commits are durable.
 func (s *Store) Sync() error {
+	if err := s.users.enter(); err != nil {
+		return err
+	}
+	defer s.users.leave()
 	err := s.failure()
 	if err == nil {
 		err = s.db.LogData(nil, pebble.Sync)
@@ -287,6 +299,10 @@ func (i *Import) Add(shard uint32, key, value []byte) error {
 }
 
 func (i *Import) beginTable() error {
+	if err := i.store.users.enter(); err != nil {
+		return err
+	}
+	defer i.store.users.leave()
 	s := i.store
 	if err := s.failure(); err != nil {
 		return err
@@ -319,6 +335,10 @@ func (i *Import) finishTable() error {
 // Commit adds the rows to the database. When it returns, all of them are visible and durable. After
 // an error or a crash, the database has either all of them or none.
 func (i *Import) Commit() error {
+	if err := i.store.users.enter(); err != nil {
+		return err
+	}
+	defer i.store.users.leave()
 	if err := i.finishTable(); err != nil {
 		return err
 	}

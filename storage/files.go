@@ -30,6 +30,10 @@ const (
 // files may be written at the same time. If two calls write the same file, the one that finishes
 // last wins.
 func (s *Store) WriteFile(name string, write func(io.Writer) error) error {
+	if err := s.users.enter(); err != nil {
+		return err
+	}
+	defer s.users.leave()
 	if err := s.checkFile(name); err != nil {
 		return err
 	}
@@ -43,6 +47,10 @@ func (s *Store) WriteFile(name string, write func(io.Writer) error) error {
 // not exist, the error wraps fs.ErrNotExist. Later calls of WriteFile and RemoveFile do not affect
 // an open file.
 func (s *Store) OpenFile(name string) (io.ReadCloser, int64, error) {
+	if err := s.users.enter(); err != nil {
+		return nil, 0, err
+	}
+	defer s.users.leave()
 	if err := checkFileName(name); err != nil {
 		return nil, 0, err
 	}
@@ -59,6 +67,10 @@ func (s *Store) OpenFile(name string) (io.ReadCloser, int64, error) {
 
 // RemoveFile removes the file called name. It returns no error if the file does not exist.
 func (s *Store) RemoveFile(name string) error {
+	if err := s.users.enter(); err != nil {
+		return err
+	}
+	defer s.users.leave()
 	if err := s.checkFile(name); err != nil {
 		return err
 	}
@@ -77,6 +89,10 @@ func (s *Store) RemoveFile(name string) error {
 
 // ListFiles returns the names of all derived files, sorted.
 func (s *Store) ListFiles() ([]string, error) {
+	if err := s.users.enter(); err != nil {
+		return nil, err
+	}
+	defer s.users.leave()
 	names, err := s.fs.List(s.path(indexDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil // opened read-only, and no store has created the folder yet

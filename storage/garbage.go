@@ -112,9 +112,10 @@ func (b *Batch) Discard(shard uint32, bytes int64) {
 
 // countValue counts the value of a row that is about to be deleted.
 func (b *Batch) countValue(key []byte) {
-	if b.batch == nil {
+	if b.batch == nil || b.users.enter() != nil {
 		return
 	}
+	defer b.users.leave()
 	if value, done, err := b.batch.Get(key); err == nil { // after an error, the count is only too low
 		b.count(key, len(value), 0)
 		b.fail(done.Close())
@@ -123,11 +124,10 @@ func (b *Batch) countValue(key []byte) {
 
 // drop removes all rows whose keys begin with prefix, and counts them.
 func (b *Batch) drop(prefix []byte) {
-	end := prefixEnd(prefix)
-	if size, err := b.store.db.EstimateDiskUsage(prefix, end); err == nil {
-		b.change(prefix).removed += int64(size)
+	if size, err := b.store.diskBytes(prefix); err == nil {
+		b.change(prefix).removed += size
 	}
-	b.deleteRange(prefix, end)
+	b.deleteRange(prefix, prefixEnd(prefix))
 }
 
 // add counts the changes of a batch of the given size.
@@ -169,6 +169,10 @@ func (g *garbage) region(prefix string) *tally {
 // Checkpoints keep old tables on the disk. Reclaim calls the function release, unless it is nil,
 // whenever the caller should replace its checkpoints.
 func (s *Store) Reclaim(ctx context.Context, release func(context.Context) error) error {
+	if err := s.users.enter(); err != nil {
+		return err
+	}
+	defer s.users.leave()
 	if err := s.failure(); err != nil {
 		return err
 	}
@@ -310,6 +314,10 @@ func (g *garbage) subtract(freed map[string]tally) {
 // before the call. It does not change derived files. The function release is the same as for
 // Reclaim.
 func (s *Store) Purge(ctx context.Context, release func(context.Context) error) error {
+	if err := s.users.enter(); err != nil {
+		return err
+	}
+	defer s.users.leave()
 	err := s.failure()
 	if err == nil {
 		err = s.db.Purge(ctx, release)

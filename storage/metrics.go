@@ -32,6 +32,10 @@ type Metrics struct {
 
 // Metrics returns the current numbers.
 func (s *Store) Metrics() Metrics {
+	if s.users.enter() != nil {
+		return Metrics{}
+	}
+	defer s.users.leave()
 	m := s.db.Metrics()
 	stalls, stalled := s.stalls.read()
 	free, capacity := s.Disk()
@@ -60,9 +64,10 @@ func (s *Store) Metrics() Metrics {
 // MallocBytes returns about how much memory the store uses outside the Go heap. In a program that
 // was built with cgo, that is the cache and the memtables. Otherwise it is 0.
 func (s *Store) MallocBytes() int64 {
-	if !withCgo {
+	if !withCgo || s.users.enter() != nil {
 		return 0
 	}
+	defer s.users.leave()
 	m := s.db.Metrics()
 	// The cache counts neither its own entries nor the gaps that malloc leaves between blocks.
 	return m.BlockCache.Size*5/4 + int64(m.MemTable.Size+m.MemTable.ZombieSize)

@@ -20,6 +20,7 @@ import (
 // may read, but must not change a Batch that they scan.
 type Reader struct {
 	r        pebble.Reader
+	users    *users        // of the store; nil for a snapshot that keeps the store open
 	direct   *directReader // only the reader of a Store that can be written has one
 	asStored bool          // see AsStored
 	counted  *Size         // of the batch; nil for other readers
@@ -296,6 +297,10 @@ func (s *Store) PointBytes(shard uint32) (int64, error) {
 func (s *Store) VectorBytes(set VectorSet) (int64, error) { return s.diskBytes(set.prefix()) }
 
 func (s *Store) diskBytes(prefix []byte) (int64, error) {
+	if err := s.users.enter(); err != nil {
+		return 0, err
+	}
+	defer s.users.leave()
 	bytes, err := s.db.EstimateDiskUsage(prefix, prefixEnd(prefix))
 	if err != nil {
 		return 0, fmt.Errorf("estimate the size on disk: %w", err)
@@ -351,6 +356,10 @@ func unsealed(fn func(key, row []byte) (more bool, err error)) func(k parsedKey,
 // get calls decode with the value of a key, and reports whether there is one. The value is valid
 // during decode.
 func (r Reader) get(key []byte, decode func(value []byte) error) (bool, error) {
+	if err := r.users.enter(); err != nil {
+		return false, err
+	}
+	defer r.users.leave()
 	found, err := r.direct.get(key, decode)
 	if !found {
 		found, err = r.getFromPebble(key, decode)
@@ -381,6 +390,10 @@ func (r Reader) scan(start, end []byte, fn func(k parsedKey, value []byte) (more
 // walk does the same as scan, but the functions first and next determine the order of the keys.
 func (r Reader) walk(start, end []byte, first, next func(*pebble.Iterator) bool,
 	fn func(k parsedKey, value []byte) (more bool, err error)) (err error) {
+	if err := r.users.enter(); err != nil {
+		return err
+	}
+	defer r.users.leave()
 	it, err := r.r.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err != nil {
 		return fmt.Errorf("scan: %w", err)

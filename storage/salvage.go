@@ -33,6 +33,10 @@ const salvageBatchBytes = 4 << 20
 //
 // Salvage can only read past damaged tables if the store was opened with Options.Scratch.
 func (s *Store) Salvage(ctx context.Context, to *Store, progress func(points uint64)) (Salvaged, error) {
+	if err := s.users.enter(); err != nil {
+		return Salvaged{}, err
+	}
+	defer s.users.leave()
 	inTables, err := s.db.Damages(ctx)
 	if err != nil {
 		return Salvaged{}, err

@@ -110,8 +110,7 @@ const (
 	openTablesMax = 4000
 )
 
-// Store is an open data directory. Any goroutine may call its methods, but none may be called after
-// Close.
+// Store is an open data directory. Any goroutine may call its methods, also during and after Close.
 type Store struct {
 	Reader // the latest state
 
@@ -225,7 +224,7 @@ func (s *Store) open(o Options) (err error) {
 	if err != nil {
 		return fmt.Errorf("open database in data directory %q: %w", s.dir, err)
 	}
-	s.Reader = Reader{r: s.db, direct: direct}
+	s.Reader = Reader{r: s.db, users: newUsers(), direct: direct}
 	if s.readOnly {
 		return nil
 	}
@@ -292,9 +291,12 @@ func (s *Store) pebbleOptions(o Options) *pebble.Options {
 	return po
 }
 
-// Close closes the directory. All batches and snapshots must have been closed before. Close makes
-// all commits durable.
+// Close makes all commits durable and closes the directory. It waits until running calls have
+// returned and open snapshots are closed. Meanwhile, new calls fail with ErrClosed.
 func (s *Store) Close() error {
+	if err := s.users.close(); err != nil {
+		return err
+	}
 	s.direct.close()
 	err := s.db.Close()
 	if lockErr := s.lock.Close(); err == nil {
@@ -309,6 +311,10 @@ func (s *Store) Close() error {
 // Compact writes the memtables to disk and rewrites all tables, which frees the space of removed
 // data. Reads and commits continue meanwhile, and their results do not change.
 func (s *Store) Compact(ctx context.Context) error {
+	if err := s.users.enter(); err != nil {
+		return err
+	}
+	defer s.users.leave()
 	err := s.failure()
 	if err == nil {
 		err = s.db.Flush()
@@ -326,17 +332,30 @@ func (s *Store) Compact(ctx context.Context) error {
 // freeing disk space, so it should not live long.
 type Snapshot struct {
 	Reader
-	snapshot *pebble.Snapshot
+	snapshot *pebble.Snapshot // nil once closed, and if the store was closed before
+	store    *Store
 }
 
-// NewSnapshot returns a snapshot of the latest commit. The caller must close it.
+// NewSnapshot returns a snapshot of the latest commit. The caller must close it, because it keeps
+// the store open. If the store is closed already, all reads of the snapshot fail with ErrClosed.
 func (s *Store) NewSnapshot() *Snapshot {
+	if s.users.enter() != nil {
+		return &Snapshot{Reader: s.Reader}
+	}
 	snapshot := s.db.NewSnapshot()
-	return &Snapshot{Reader{r: snapshot}, snapshot}
+	return &Snapshot{Reader{r: snapshot}, snapshot, s}
 }
 
 // Close releases the snapshot. It must not be read afterwards.
-func (s *Snapshot) Close() error { return s.snapshot.Close() }
+func (s *Snapshot) Close() error {
+	snapshot := s.snapshot
+	if snapshot == nil {
+		return nil
+	}
+	s.snapshot = nil
+	defer s.store.users.leave()
+	return snapshot.Close()
+}
 
 func (s *Store) path(elem ...string) string {
 	return s.fs.PathJoin(append([]string{s.dir}, elem...)...)

@@ -86,6 +86,10 @@ type verifier struct {
 }
 
 func (v *verifier) run(ctx context.Context, rows *pebble.IterOptions, progress func(keys uint64)) error {
+	if err := v.r.users.enter(); err != nil {
+		return err
+	}
+	defer v.r.users.leave()
 	it, err := v.r.r.NewIter(rows)
 	if err != nil {
 		return fmt.Errorf("verify: %w", err)

@@ -380,8 +380,8 @@ func (r *Replica) Stop() error {
 	return errors.Join(errs...)
 }
 
-// Close finishes accepted writes, saves what makes the next start fast, and closes the store. All
-// requests must have ended.
+// Close finishes accepted writes, saves what makes the next start fast, and closes the store.
+// Requests that still run may fail with an error of KindClosed.
 func (r *Replica) Close() error {
 	errs := []error{r.Stop()}
 	for _, end := range r.endMetrics {
