@@ -223,8 +223,8 @@ type Group struct {
 	forgotten atomic.Bool   // this node has no vote
 	recalled  atomic.Bool   // since this process started, the node got back everything that it had forgotten
 	starts    atomic.Pointer[[]byte]
-	met       sync.Map // IDs of members that have confirmed this node's starts
-	leads     bool     // the last value passed to Options.Lead; only for followLeadership
+	met       sync.Map    // IDs of members that have confirmed this node's starts
+	leads     atomic.Bool // the value of the last call of Options.Lead that has returned
 
 	proposals proposals
 	leader    leader

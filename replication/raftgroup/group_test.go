@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -756,4 +757,27 @@ func TestStoppedIsNoHangingDisk(t *testing.T) {
 	f(begun, watchInterval)
 	f(time.Time{}, 0)
 	f(begun, 0)
+}
+
+// TestLeadingOnlyAfterLead checks that no request is routed to a leader whose services have not
+// started yet.
+func TestLeadingOnlyAfterLead(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var called atomic.Bool
+		tunedCluster(t, 1, Options{}, func(n *testNode) {
+			n.o.Lead = func(leading bool) {
+				if !leading {
+					return
+				}
+				if n.get().Leading() {
+					t.Error("the node says that it leads before Lead has returned")
+				}
+				n.must(kvCommand{}) // a new leader may propose already
+				called.Store(true)
+			}
+		})
+		if !called.Load() {
+			t.Error("the node leads, and Lead has not returned")
+		}
+	})
 }

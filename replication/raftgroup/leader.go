@@ -313,15 +313,14 @@ func (g *Group) begin() bool {
 
 // lead stores whether this node leads, and calls Options.Lead if that has changed.
 func (g *Group) lead(leading bool) {
-	was := g.leads
 	if !leading {
 		g.leader.end()
 	}
-	g.leads = leading
 	if leading {
 		g.metrics.elections.Inc()
 	}
-	if was != leading && g.o.Lead != nil {
+	if g.leads.Load() != leading && g.o.Lead != nil {
 		g.o.Lead(leading)
 	}
+	g.leads.Store(leading)
 }

@@ -33,8 +33,9 @@ func (g *Group) Status() Status {
 	return Status{Term: g.raft.CurrentTerm(), Leading: g.Leading(), Applied: max(last, index>>operationBits)}
 }
 
-// Leading reports whether this node leads and takes operations.
-func (g *Group) Leading() bool { return g.leader.leading() != 0 }
+// Leading reports whether this node leads and is ready for the requests that need the leader. A new
+// leader takes operations at once, but is ready only when Options.Lead has returned.
+func (g *Group) Leading() bool { return g.leader.leading() != 0 && g.leads.Load() }
 
 // Leader returns the leader's ID and address, or empty strings if the leader is unknown.
 func (g *Group) Leader() (id, address string) {
