@@ -90,7 +90,12 @@ func ask[T any](ctx context.Context, t ledTeam, fn func(*scheduler.Scheduler) (T
 	if err != nil {
 		return response, err
 	}
-	tasks, done, err := t.teams.n.cluster.Shards().Tasks(ctx, team)
+	shards := t.teams.n.cluster.Shards()
+	tasks, done, err := shards.Tasks(ctx, team)
+	if tasks == nil && err == nil {
+		shards.AwaitElection(ctx, team)
+		tasks, done, err = shards.Tasks(ctx, team)
+	}
 	if err != nil {
 		return response, err
 	}

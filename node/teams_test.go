@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
@@ -479,4 +480,34 @@ func TestBackupOfTeam(t *testing.T) {
 		return err == nil && len(team.Nodes) == 2 && len(nodesOf(t, first, team.ShardPlacement)) == 2
 	})
 	has()
+}
+
+// TestNewTeamAcceptsItsFirstTask submits tasks while the teams elect their first leaders.
+func TestNewTeamAcceptsItsFirstTask(t *testing.T) {
+	seeded(t, 1, func(t *testing.T, _ *rand.Rand) {
+		nodes := newTestCluster(t, 3)
+		var servers []*server.Server
+		for _, c := range nodes {
+			n := c.get()
+			teams, _ := n.Teams()
+			s := server.New(n.Engine(), server.Options{Cluster: n.Membership(), Teams: teams, Logger: quiet})
+			n.Membership().SetServer(s)
+			servers = append(servers, s)
+		}
+		c := teamCluster{nodes: nodes}
+		for i, s := range servers {
+			team := c.create(t, fmt.Sprint("t", i), 3)
+			response, err := s.ServeForwarded(t.Context(), fmt.Appendf(nil,
+				"POST /teams/%s/queues/q/tasks HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}", team.Name))
+			if !strings.HasPrefix(string(response), "HTTP/1.1 200") {
+				t.Errorf("team %d over HTTP: %v: %s", i, err, response)
+			}
+		}
+		teams, _ := numbered(t, nodes, c.create(t, "alone", 1).Nodes[0]).get().Teams()
+		broker, err := teams.OverTCP(t.Context(), "alone")
+		succeed(t, err)
+		if _, err := broker.Submit(t.Context(), "q", []api.NewTask{{}}); err != nil {
+			t.Errorf("over TCP: %v", err)
+		}
+	})
 }

@@ -49,8 +49,9 @@ func byLeader(c Forwarder, h handler) handler {
 // requests that were already forwarded.
 func encodeForwarded(r *request) ([]byte, error) {
 	if len(r.http.Request.Header.Peek(forwardedHeader)) > 0 {
-		return nil, api.Refuse(api.KindClosed, api.CodeNotLeader,
-			"this node is no longer the leader, send the request again")
+		err := api.Refuse(api.KindClosed, api.CodeNotLeader, "this node is no longer the leader, send the request again")
+		r.http.SetUserValue(misroutedKey{}, err)
+		return nil, err
 	}
 	body, err := r.body.readUpTo(int(r.body.limits.of(&r.http.Request.Header)))
 	if err != nil {
@@ -107,9 +108,16 @@ func (s *Server) ServeConn(conn net.Conn) error { return s.http.ServeConn(conn) 
 // forwardedKey is the key of the user value with the context of ServeForwarded.
 type forwardedKey struct{}
 
+// misroutedKey is the key of the user value with the error of a forwarded request that needs
+// another node.
+type misroutedKey struct{}
+
 // ServeForwarded answers a request that another node forwarded. The request and the response are
 // both in HTTP/1.1 form. The request carries the client's credential, which is checked again here.
 // If the request reads points or waits for an event, it ends with the context ctx.
+//
+// If the request needs the leader and this node no longer leads, the result is an error with
+// CodeNotLeader instead of a response. So the other node looks for the new leader.
 func (s *Server) ServeForwarded(ctx context.Context, request []byte) ([]byte, error) {
 	var own fasthttp.RequestCtx
 	own.Init(&fasthttp.Request{}, &net.TCPAddr{}, slogPrinter{s.log})
@@ -121,6 +129,9 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) ([]byte, er
 	body := bytes.Clone(received.Body()) // handlers read the body as a stream
 	received.SetBodyStream(bytes.NewReader(body), len(body))
 	s.handle(&own)
+	if err, ok := own.UserValue(misroutedKey{}).(error); ok {
+		return nil, err
+	}
 	var b bytes.Buffer
 	if _, err := own.Response.WriteTo(&b); err != nil {
 		return nil, fmt.Errorf("write response for another node: %w", err)

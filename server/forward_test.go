@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -104,5 +105,33 @@ func TestForwardedPoll(t *testing.T) {
 	case <-ended:
 	case <-time.After(10 * time.Second): // the poll waits for 30 s
 		t.Error("the leader still waits for the client")
+	}
+}
+
+// TestStopsLeadingWhileItServes checks that a request reaches the new leader.
+func TestStopsLeadingWhileItServes(t *testing.T) {
+	leader, tasks := startTasks(t, Options{})
+	payload := ""
+	tasks.submit = func(_ string, tasks []api.NewTask) ([]api.Submitted, error) {
+		payload = string(tasks[0].Payload)
+		return []api.Submitted{{Status: api.TaskQueued}}, nil
+	}
+	c := newFakeCluster()
+	h, own := startTasks(t, Options{Cluster: followingCluster{c, leader.srv}})
+	own.submit = func(string, []api.NewTask) ([]api.Submitted, error) {
+		c.leads = false
+		return nil, api.Refuse(api.KindClosed, api.CodeNotLeader, "this node does not lead")
+	}
+	const path, body = "/queues/q/tasks", `{"payload":1}`
+	c.leads = true
+	if status, response, _ := h.send("POST", path, strings.NewReader(body)); status != 200 || payload != "1" {
+		t.Errorf("status %d, task %q: %s", status, payload, response)
+	}
+	// The node that has forwarded a request tries other nodes only after an error.
+	c.leads = true
+	response, err := h.srv.ServeForwarded(t.Context(), fmt.Appendf(nil,
+		"POST %s HTTP/1.1\r\nHost: localhost\r\n%s: a\r\nContent-Length: %d\r\n\r\n%s", path, forwardedHeader, len(body), body))
+	if api.CodeOf(err) != api.CodeNotLeader {
+		t.Errorf("a forwarded request: %v: %s", err, response)
 	}
 }

@@ -26,9 +26,24 @@ type schedulers struct {
 
 // scheduled returns the handler of a task route. It sets request.scheduler, limited to what the
 // caller may use, and calls h on the node that leads this scheduler.
+//
+// This node may stop leading just after it has chosen itself. That is common in a new team, whose
+// first leader soon hands over to the preferred node. The request then had no effect, and is routed
+// again.
 func (s *schedulers) scheduled(h handler) handler {
-	return s.choose(byLeader(s.cluster, h), h, s.passRequest)
+	route := s.choose(byLeader(s.cluster, h), h, s.passRequest)
+	return func(r *request) error {
+		err := route(r)
+		if api.CodeOf(err) == api.CodeNotLeader && time.Since(r.start) < rerouteWithin {
+			return route(r)
+		}
+		return err
+	}
 }
+
+// rerouteWithin is the age up to which a request is routed again. An older one has probably waited
+// for a task, and its client would give up before a second wait has ended.
+const rerouteWithin = 2 * time.Second
 
 // streamed does the same as scheduled for an event stream. It does not forward requests for the
 // events of the cluster's own tasks, because every node has these events.

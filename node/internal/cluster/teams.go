@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -72,6 +73,27 @@ func (s *Manager) Tasks(ctx context.Context, t api.Team) (tasks *scheduler.Sched
 		return nil, nil, err
 	}
 	return r.Tasks, done, nil
+}
+
+// electionWait is how long AwaitElection waits at most. It is short, because a node that is cut off
+// never learns of a leader, and its clients should soon try another node.
+const electionWait = 3 * time.Second
+
+// AwaitElection waits while a team has no leader and this node may become its leader.
+func (s *Manager) AwaitElection(ctx context.Context, t api.Team) {
+	ctx, cancel := context.WithTimeout(ctx, electionWait)
+	defer cancel()
+	for slices.Contains(t.Nodes, s.o.Node) && ctx.Err() == nil && s.stop.Err() == nil {
+		if g := s.group(t.Shard); g != nil {
+			if leader, _ := g.Leader(); g.Leading() || leader != "" && leader != id(s.o.Node) {
+				return
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(askBackoff):
+		}
+	}
 }
 
 // Forward sends a request to the leader of a team and returns the response. Request and response
