@@ -299,7 +299,7 @@ const (
 	StatusGreen  CollectionStatus = "green"  // the graph has all points that it should have
 	StatusYellow CollectionStatus = "yellow" // points wait for the graph or for new codes, or the recall of a new graph is not known yet
 	StatusGrey   CollectionStatus = "grey"   // as yellow, but the memory limit stops the work
-	StatusRed    CollectionStatus = "red"    // background work failed (see CollectionInfo.Problem) and is retried
+	StatusRed    CollectionStatus = "red"    // new points are refused, or background work failed and is retried; see CollectionInfo.Problem
 )
 
 // CollectionInfo is a collection's configuration and state.

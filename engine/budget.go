@@ -214,7 +214,7 @@ func (b *budget) noDisk(needed uint64) error {
 		return nil
 	}
 	return api.Errorf(api.KindNoSpace,
-		"the disk has %d MiB left, and %d MiB are kept free: make room there, or delete points or collections; reads and deletes go on",
+		"the disk has %d MiB left, and %d MiB are kept free: delete files or stored data there, or enlarge it; reads and deletes go on",
 		free>>20, api.DiskReserve>>20)
 }
 
@@ -223,10 +223,18 @@ func (b *budget) NoMemory() error {
 	if !b.lacks(partsToWrite) {
 		return nil
 	}
+	if b.o.Limit-b.fixed <= b.parts(partsToWrite) { // deleting everything would not help
+		return api.Errorf(api.KindNoMemory,
+			"the memory limit of %d MiB leaves no room for points: start with a limit of %d MiB or more; reads and deletes go on",
+			b.o.Limit>>20, MemoryLimitFor(0)>>20)
+	}
 	return api.Errorf(api.KindNoMemory,
 		"the memory limit of %d MiB is reached: delete points or collections, or start with a larger limit; reads and deletes go on",
 		b.o.Limit>>20)
 }
+
+// Refusal returns why writes that add data are refused, or nil if they are accepted.
+func (b *budget) Refusal() error { return cmp.Or(b.NoDisk(), b.NoMemory()) }
 
 // AdmitDisk returns the error of NoDisk for a write, and counts it.
 func (b *budget) AdmitDisk() error {

@@ -201,6 +201,9 @@ func (db *DB) describeCollection(c *catalog.Collection, info *api.CollectionInfo
 	if info.PendingWrites = db.pending.describe(c.ID); len(info.PendingWrites) > 0 && info.Status == api.StatusGreen {
 		info.Status = api.StatusYellow
 	}
+	if err := db.budget.Refusal(); err != nil && info.Status != api.StatusRed {
+		info.Status, info.Problem = api.StatusRed, "new points are refused, because "+err.Error()
+	}
 }
 
 type (

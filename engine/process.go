@@ -58,7 +58,7 @@ func (p *Process) Memory() int64 {
 
 // Refusal returns why writes that add data are refused, or nil if they are accepted.
 func (p *Process) Refusal() (err error) {
-	p.each(func(db *DB) { err = cmp.Or(err, db.budget.NoDisk(), db.budget.NoMemory()) })
+	p.each(func(db *DB) { err = cmp.Or(err, db.budget.Refusal()) })
 	return err
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -193,4 +194,29 @@ func TestLongDeletesFreeSpaceInCluster(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestRedWhileWritesAreRefused also checks that the advice of the error fits its cause.
+func TestRedWhileWritesAreRefused(t *testing.T) {
+	f := func(memory int64, free uint64, advice string) {
+		virtual(t, func(t *testing.T) {
+			disk := storagetest.NewCrashFS(nil)
+			n, err := Open(Config{DataDir: "/data", FS: disk, MemoryLimit: memory, Logger: quiet})
+			succeed(t, err)
+			defer func() { succeed(t, n.Close()) }()
+			createBulky(t, n.Engine(), "c", 0)
+			disk.SetAvailable(free)
+			time.Sleep(2 * time.Second) // the budget measures every second
+			refusal := writeBulky(t, n.Engine(), "c", 0, 1)
+			info, err := n.Engine().CollectionInfo("c")
+			succeed(t, err)
+			if refused := advice != ""; refused != (refusal != nil) || refused != (info.Status == api.StatusRed) ||
+				refused && !strings.Contains(refusal.Error(), advice) || !strings.Contains(info.Problem, advice) {
+				t.Errorf("%d bytes of memory, %d of disk: the write: %v; status %s: %s", memory, free, refusal, info.Status, info.Problem)
+			}
+		})
+	}
+	f(64<<20, 1<<40, fmt.Sprintf("no room for points: start with a limit of %d MiB", engine.MemoryLimitFor(0)>>20))
+	f(engine.MemoryLimitFor(0), 1<<40, "")
+	f(0, api.DiskReserve/2, "the disk has 32 MiB left")
 }
