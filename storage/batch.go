@@ -80,8 +80,10 @@ func (b *Batch) Rollback(to Savepoint) {
 	b.fail(errors.Join(kept.SetRepr(repr), b.batch.Apply(&kept, nil), old.Close()))
 }
 
-// NewBatch returns an empty batch. The caller commits or closes it.
+// NewBatch returns an empty batch. The caller commits or closes it. If an earlier batch had a very
+// large row, NewBatch may wait for compactions.
 func (s *Store) NewBatch() *Batch {
+	s.awaitMerges()
 	batch := s.db.NewIndexedBatch() // it only allocates, so the store may be closed
 	b := &Batch{store: s, batch: batch}
 	b.Reader = Reader{r: batch, users: s.users, counted: &b.size}
@@ -372,6 +374,9 @@ func (b *Batch) set(key, value []byte) {
 	if b.room(len(key) + len(value)) {
 		b.count(key, 0, len(key)+len(value))
 		b.fail(b.batch.Set(key, value, nil))
+		if len(value) > largeRowBytes {
+			b.store.load.largeRow.Store(int64(len(value)))
+		}
 	}
 }
 

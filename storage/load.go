@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -29,6 +30,12 @@ const (
 	// deferRoom times the space that the waiting flushes may take.
 	deferBytes = 2 << 20
 	deferRoom  = 4
+
+	// After a row of more than largeRowBytes, the next batch waits up to mergeWaitMax until level 0
+	// has few sublevels, but it always accepts largeRowSublevelsMin. See awaitMerges.
+	largeRowBytes        = 2 << 20
+	largeRowSublevelsMin = 2
+	mergeWaitMax         = 3 * time.Second
 )
 
 // stream names the points of a shard, or the vectors of a set.
@@ -48,6 +55,7 @@ func (s stream) prefix() []byte {
 type load struct {
 	memTableBytes int
 	borders       atomic.Pointer[[][]byte] // the keys before which tables end, ascending; nil: none
+	largeRow      atomic.Int64             // size of a large row for which no batch has waited yet; 0: none
 
 	mu         sync.Mutex     // guards the fields below
 	streams    map[stream]int // bytes that each stream has got since the borders were chosen
@@ -71,6 +79,19 @@ func (s *Store) noteCommit(streams map[stream]int, size int) {
 	if free, ok := s.DiskAvailable(); !ok || free >= uint64(s.load.memTableBytes)*durable.DeferredFlushesMax*deferRoom+tightBytes {
 		s.db.DeferCompactions()
 	}
+}
+
+// awaitMerges slows down the writers of large rows until compactions have caught up. Each scan and
+// each compaction holds one block of every sublevel in memory, and a block is at least as large as
+// its row. With twenty sublevels, rows of 16 MiB would make each of them take 320 MiB. So these
+// blocks may only take as much as two memtables.
+func (s *Store) awaitMerges() {
+	row := int(s.load.largeRow.Swap(0))
+	if row == 0 || s.users.enter() != nil {
+		return
+	}
+	defer s.users.leave()
+	s.db.AwaitSublevels(max(2*s.load.memTableBytes/row, largeRowSublevelsMin), mergeWaitMax)
 }
 
 // add counts a batch of the given size. It returns true after every deferBytes.

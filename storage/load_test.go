@@ -195,3 +195,20 @@ func TestTrimmingAShortFeedCausesNoFlush(t *testing.T) {
 		f(trimmedSinglyMax+1, true)
 	})
 }
+
+func TestLargeRowsDoNotPileUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoader(t, 1<<20)
+		for i := range durable.DeferredFlushesMax {
+			b := l.NewBatch()
+			if n := l.Metrics().L0Sublevels; n > largeRowSublevelsMin {
+				t.Errorf("batch %d begins with %d sublevels", i, n)
+			}
+			b.PutRow(1, []byte("key"), make([]byte, largeRowBytes))
+			if err := b.CommitUnsynced(); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+	})
+}

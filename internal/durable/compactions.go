@@ -30,6 +30,18 @@ func (db *DB) DeferCompactions() {
 	c.deferredUntil = time.Now().Add(deferTime)
 }
 
+// AwaitSublevels waits until level 0 has at most so many sublevels, or the timeout has passed. No
+// compaction is deferred meanwhile.
+func (db *DB) AwaitSublevels(most int, timeout time.Duration) {
+	const backoff = 10 * time.Millisecond
+	c := db.compactions
+	c.count(&c.requested, 1)
+	defer c.count(&c.requested, -1)
+	for waited := time.Duration(0); waited < timeout && c.sublevels() > most; waited += backoff {
+		time.Sleep(backoff)
+	}
+}
+
 // Compact does the same as Pebble's method. No compaction is deferred while it runs.
 func (db *DB) Compact(ctx context.Context, start, end []byte, parallelize bool) error {
 	if c := db.compactions; c != nil {
@@ -47,7 +59,7 @@ func (db *DB) Compact(ctx context.Context, start, end []byte, parallelize bool) 
 // not hold mu while it calls Pebble.
 type compactions struct {
 	db        pebble.DBForCompaction
-	sublevels func() int    // of level 0; only called after DeferCompactions
+	sublevels func() int    // of level 0; only called once the database is open
 	changed   chan struct{} // has an element if grant should look again
 	stop      context.CancelFunc
 	granting  sync.WaitGroup
