@@ -37,8 +37,14 @@ func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
 	check(size, "POST", "/states/read", `{"keys":["a"]}`, 429, "")
 	check(size-1, "GET", "/states/a", "", 429, "")
 	check(size, "GET", "/states/a", "", 200, value)
-	check(size, "GET", "/tasks/"+taskA, "", 429, "")
-	check(2*size, "GET", "/tasks/"+taskA, "", 200, value)
+	check(2*size, "GET", "/tasks/"+taskA, "", 429, "")
+	check(3*size, "GET", "/tasks/"+taskA, "", 200, value)
+	submission := `{"payload":"` + value + `"}`
+	f.submit = func(string, []api.NewTask) ([]api.Submitted, error) {
+		return []api.Submitted{{Status: api.TaskQueued}}, nil
+	}
+	check(2*size, "POST", "/queues/q/tasks", submission, 429, "")
+	check(4*size, "POST", "/queues/q/tasks", submission, 200, "")
 }
 
 // TestChangesAreNotRefusedAfterwards checks the routes whose responses may carry leases.

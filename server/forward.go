@@ -123,11 +123,14 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) ([]byte, er
 	own.Init(&fasthttp.Request{}, &net.TCPAddr{}, slogPrinter{s.log})
 	own.SetUserValue(forwardedKey{}, ctx)
 	received := &own.Request
-	if err := received.Read(bufio.NewReader(bytes.NewReader(request))); err != nil {
+	// Handlers read the body as a stream, once they have reserved memory for it. So nothing copies it
+	// here.
+	unread := bytes.NewReader(request)
+	body := bufio.NewReader(unread)
+	if err := received.Header.Read(body); err != nil {
 		return nil, api.Errorf(api.KindInvalid, "malformed request of another node: %v", err)
 	}
-	body := bytes.Clone(received.Body()) // handlers read the body as a stream
-	received.SetBodyStream(bytes.NewReader(body), len(body))
+	received.SetBodyStream(body, body.Buffered()+unread.Len())
 	s.handle(&own)
 	if err, ok := own.UserValue(misroutedKey{}).(error); ok {
 		return nil, err

@@ -103,6 +103,7 @@ type reservation struct {
 	client  uint64 // its key in limiter.waiters
 
 	body       int          // bytes for the body
+	decoded    int          // the part of body that is for its decoded form
 	written    int          // the part of body that counts in limiter.written
 	writeShare int          // the part of body that counts in the principal's share of that
 	response   atomic.Int64 // bytes for the response
@@ -116,7 +117,7 @@ func (r *reservation) Release() {
 	l.memory.Return(r.principal, r.body+int(r.response.Swap(0)))
 	l.written.Add(int64(-r.written))
 	l.shares.written.Return(r.principal, r.writeShare)
-	r.body, r.written, r.writeShare = 0, 0, 0
+	r.body, r.decoded, r.written, r.writeShare = 0, 0, 0, 0
 }
 
 // enter counts the request as being served. That comes before authentication, so the share of the
@@ -255,9 +256,16 @@ func (r *reservation) takeWritten(n int) error {
 	return nil
 }
 
-// takeDecoded takes memory for the decoded form of the body. See quota.Memory.TakeDecoded.
+// takeDecoded takes memory for the decoded form of the body, as far as earlier calls have not taken
+// it. See quota.Memory.TakeDecoded.
 func (r *reservation) takeDecoded(bodyBytes, decodedBytes int) error {
-	return r.limiter.memory.TakeDecoded(bodyBytes, decodedBytes, r.takeBody)
+	return r.limiter.memory.TakeDecoded(bodyBytes, decodedBytes, func(n int) error {
+		if n -= r.decoded; n <= 0 {
+			return nil
+		}
+		r.decoded += n
+		return r.takeBody(n)
+	})
 }
 
 // responseFactor is how much memory a response takes at most, as a multiple of the size of its

@@ -85,9 +85,28 @@ func (r *request) release() {
 	r.body.release()
 }
 
+// taskCopies is how often payloads and results are copied between their decoding and their commit:
+// into a command, into the log and into rows.
+const taskCopies = 3
+
+// readToDecode reads the body, and reserves memory for all that is made of it.
+func (r *request) readToDecode() ([]byte, error) {
+	if r.scheduler == nil || r.route.needs != permissionWrite {
+		return r.body.readToDecode(wire.DecodedBytes)
+	}
+	// Reserve before reading. Otherwise bodies that are still arriving could fill the budget, and each
+	// would be refused at its end for lack of room for its copies.
+	if n := r.http.Request.Header.ContentLength(); n >= largeBodyBytes {
+		if err := r.reserved.takeDecoded(n, (1+taskCopies)*n); err != nil {
+			return nil, err
+		}
+	}
+	return r.body.readToDecode(func(body []byte) int { return wire.DecodedBytes(body) + taskCopies*len(body) })
+}
+
 // decodeBody reads the body and decodes it.
 func decodeBody[T any](r *request, decode func([]byte) (T, error)) (decoded T, err error) {
-	body, err := r.body.readToDecode(wire.DecodedBytes)
+	body, err := r.readToDecode()
 	if err != nil {
 		return decoded, err
 	}

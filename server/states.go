@@ -58,7 +58,10 @@ func (a *statesAPI) putState(r *request, key string) error {
 	if err != nil {
 		return err
 	}
-	state, err := a.of(r).PutState(r.ctx, key, bytes.Clone(body), w)
+	if cap(body) <= keptBufferBytes { // a larger buffer is not reused
+		body = bytes.Clone(body)
+	}
+	state, err := a.of(r).PutState(r.ctx, key, body, w)
 	return r.versioned(state.Version, state, err)
 }
 

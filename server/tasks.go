@@ -9,6 +9,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -275,8 +276,12 @@ func (a *tasksAPI) getTask(r *request, id api.TaskID) error {
 		return err
 	}
 	task, err := a.of(r).Task(id)
-	return replyTask(r, task, err, withVector)
+	return replyTask(r, task, cmp.Or(err, coverTask(r, &task)), withVector)
 }
+
+// coverTask reserves memory for a task and its encoding. Without that, any number of requests could
+// encode a large result at the same time.
+func coverTask(r *request, t *api.Task) error { return r.reserved.cover(2 * reqctx.TaskBytes(t)) }
 
 func (a *tasksAPI) getTaskResult(r *request, id api.TaskID) error {
 	wait, err := r.params.waitMillis()
@@ -289,7 +294,7 @@ func (a *tasksAPI) getTaskResult(r *request, id api.TaskID) error {
 	}
 	defer done()
 	task, err := a.of(r).TaskResult(ctx, id)
-	return r.reply(rest.TaskResultOf(&task), err)
+	return r.reply(rest.TaskResultOf(&task), cmp.Or(err, coverTask(r, &task)))
 }
 
 func (a *tasksAPI) getSteps(r *request, id api.TaskID) error {
