@@ -290,11 +290,7 @@ func Open(state State, o Options) (*Group, error) {
 	g.snapshots.has = g.hasSnapshot
 	outgoing := &retryTransport{Transport: o.Transport, follows: g.follows, pollInterval: o.Heartbeat / 10, closing: g.closing}
 	incoming := &receiver{Transport: outgoing, calls: make(chan raft.RPC), mayAsk: g.mayAsk}
-	cached, err := raft.NewLogCache(cachedEntries, g.logs)
-	if err != nil {
-		return nil, err
-	}
-	if err := g.openRaft(cached, incoming); err != nil {
+	if err := g.openRaft(&logCache{LogStore: g.logs}, incoming); err != nil {
 		return nil, fmt.Errorf("open replicated log: %w", err)
 	}
 	g.work.Add(6)
@@ -322,9 +318,6 @@ func (g *Group) openRaft(logs raft.LogStore, t raft.Transport) (err error) {
 }
 
 const (
-	// cachedEntries is how many entries are kept in memory for followers that keep up. Each entry
-	// may have up to BatchBytes.
-	cachedEntries = 64
 	// neverByCount stops Raft from taking snapshots after a number of entries. Entries differ
 	// widely in size, so the method watch decides by the size of the log.
 	neverByCount = 1 << 62
