@@ -167,7 +167,7 @@ type request struct {
 	path     string // with a leading slash, escaped
 	body     []byte // nil: none
 	mutating bool   // the request changes something on the server
-	key      string // Idempotency-Key of a write, empty for a read
+	key      string // Idempotency-Key of a write that may be repeated
 	once     bool   // must not be sent again if it may have taken effect
 	header   http.Header
 	stream   io.Reader // a body that can be sent only once; nil: see body
@@ -189,11 +189,10 @@ func newIdempotencyKey() string {
 }
 
 // writeOnce is like write. It is for routes that ignore the idempotency key, where a repeated
-// request would change something again.
+// request would change something again. The request has no key, because net/http itself repeats a
+// request with that header if its connection breaks.
 func writeOnce(method, path string, body []byte) request {
-	r := write(method, path, body, api.WriteOptions{})
-	r.once = true
-	return r
+	return request{method: method, path: path, body: body, mutating: true, once: true}
 }
 
 // call sends r until it succeeds or fails for good, and decodes the result in the response into

@@ -56,8 +56,8 @@ func TestRequests(t *testing.T) {
 		if r.Header.Get("api-key") != "secret" {
 			t.Errorf("%s: no api-key", got)
 		}
-		if isWrite := r.Method == "PUT" || r.Method == "DELETE" ||
-			strings.Contains(r.URL.Path, "delete"); isWrite != (r.Header.Get("Idempotency-Key") != "") {
+		isWrite := r.Method == "PUT" || r.Method == "DELETE" || strings.Contains(r.URL.Path, "delete")
+		if once := r.URL.Path == "/collections/c"; (isWrite && !once) != (r.Header.Get("Idempotency-Key") != "") {
 			t.Errorf("%s: Idempotency-Key %q", got, r.Header.Get("Idempotency-Key"))
 		}
 		return response(200, reply), nil
@@ -369,5 +369,28 @@ func BenchmarkAppendPoint(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		dst = AppendPoint(dst[:0], api.Point{ID: api.NumberID(7), Vectors: api.Unnamed(v)})
+	}
+}
+
+// TestTransportDoesNotRepeatCreation breaks a reused connection after the server has got a request.
+func TestTransportDoesNotRepeatCreation(t *testing.T) {
+	var creations atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPut && creations.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		io.WriteString(w, `{"result":true}`)
+	}))
+	defer server.Close()
+	c, err := New(server.URL, Options{HTTPClient: server.Client()})
+	if err == nil {
+		_, err = c.DeleteCollection(t.Context(), "c")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = c.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot))
+	if !errors.Is(err, ErrOutcomeUnknown) || creations.Load() != 1 {
+		t.Errorf("sent %d times: %v", creations.Load(), err)
 	}
 }
