@@ -255,8 +255,8 @@ func (r *run) snapshot(ctx context.Context) error {
 // brief replaces a small collection by a new one, and uses that.
 func (r *run) brief(ctx context.Context) error {
 	const name = "brief"
-	if _, err := r.client.DeleteCollection(ctx, name); known(err) != nil {
-		return err
+	if _, err := r.client.DeleteCollection(ctx, name); err != nil {
+		return known(err) // the collection may still exist, so the next step deletes it again
 	}
 	if err := r.client.CreateCollection(ctx, name, api.DefaultCollectionConfig(dimension, api.Cosine)); err != nil {
 		return known(err) // the next step deletes it
