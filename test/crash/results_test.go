@@ -25,7 +25,7 @@ func TestLongLargeResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	server := startProcess(t, io.Discard, []string{binary}, "serve", "--data-dir", t.TempDir(), "--http",
-		freeAddress(t), "--grpc", "", "--tcp", "", "--memory-limit", fmt.Sprint(memoryLimitMiB, "MiB"))
+		testutil.Address(t), "--grpc", "", "--tcp", "", "--memory-limit", fmt.Sprint(memoryLimitMiB, "MiB"))
 	server.waitReady(t)
 	a := newAPI(server.url)
 	defer a.client.CloseIdleConnections()
