@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/admission"
 )
 
 const (
@@ -120,7 +121,7 @@ func (m *Memories) scaleOf(ctx context.Context, d *api.Document, spec *vectorind
 		for _, text := range relevance.ScaleTexts {
 			batch.Add(e, text, func(v []float32) { made[i] = append(made[i], compared(spec, v)) })
 		}
-		if err := batch.Embed(ctx); err != nil {
+		if err := batch.Embed(admission.AsQuery(ctx)); err != nil { // a search waits for it
 			return s, fmt.Errorf("measure the similarity of unrelated texts: %w", err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/reqctx"
 )
@@ -236,9 +237,9 @@ func examine(ctx context.Context, spec *vectorindex.Spec, e schema.Embedder, poi
 	return f, nil
 }
 
-// embedOne returns nil if the model refuses the text.
+// embedOne returns nil if the model refuses the text. A search may wait for it, so it goes first.
 func embedOne(ctx context.Context, e schema.Embedder, text string) ([]float32, error) {
-	made, err := e.Embed(ctx, []string{text})
+	made, err := e.Embed(admission.AsQuery(ctx), []string{text})
 	if err == nil {
 		return made[0], nil
 	} else if api.KindOf(err) == api.KindUnprocessable {
