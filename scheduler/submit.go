@@ -46,7 +46,7 @@ func (s *Scheduler) firstResults(ctx context.Context, queue string, tasks []api.
 		if n.IdempotencyKey == "" || n.Check() != nil {
 			return nil
 		}
-		c := commands.Submission{Key: commands.HashKey(n.IdempotencyKey), Fingerprint: commands.Fingerprint(n)}
+		c := commands.Submission{Key: commands.HashKey(n.IdempotencyKey), Fingerprint: commands.Fingerprint(n), New: n}
 		s.state.Lock()
 		first, ok := s.state.repeats(cmp.Or(n.OtherQueue, queue), &c, s.now())
 		s.state.Unlock()
@@ -66,7 +66,7 @@ func (s *Scheduler) firstResults(ctx context.Context, queue string, tasks []api.
 // result that Apply would give it. The lock must be held.
 func (s *state) repeats(queue string, c *commands.Submission, now int64) (first api.Submitted, ok bool) {
 	q := s.queues[queue]
-	if q == nil {
+	if q == nil || c.New.IdempotencyKey == "" {
 		return first, false
 	}
 	x := &tx{s: s, now: now}
