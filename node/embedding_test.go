@@ -287,7 +287,7 @@ func TestTextsWaitAtTheGate(t *testing.T) {
 		t.Fatal(err)
 	}
 	queries := admitted("query_texts")
-	if _, err := n.Engine().Search(t.Context(), "c", api.Query{Nearest: api.Near(document("seven", "")), Limit: 1}); err != nil {
+	if _, err := n.Engine().Search(t.Context(), "c", api.Query{Nearest: &api.Example{Vector: document("seven", "")}, Limit: 1}); err != nil {
 		t.Fatal(err)
 	}
 	if writes, queries := admitted("write_texts"), admitted("query_texts")-queries; writes != 1 || queries != 1 {
