@@ -56,7 +56,7 @@ func TestTenantsAreSeparate(t *testing.T) {
 	succeed(t, n.Tasks().RegisterAgent(background, "operator", agentOf("zoe-1", "bob-1")))
 	missing := func() (never []string) {
 		for _, what := range []string{"submit", "lease", "call", "cancel", "task", "scroll", "count", "change", "register", "store",
-			"steps", "run", "cancel run", "redrive", "search", "list", "history", "pin", "forget"} {
+			"steps", "run", "cancel run", "redrive", "delete run", "search", "list", "history", "pin", "forget"} {
 			if w.done[what] == 0 {
 				never = append(never, what)
 			}
@@ -223,7 +223,7 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 		id = pick(w, w.run)
 	}
 	scroll := api.TaskScroll{Queue: pick(w, []string{"", "", w.anyQueue()}), Agent: pick(w, []string{"", "", agent})}
-	switch w.random.IntN(19) {
+	switch w.random.IntN(21) {
 	case 0, 1, 2:
 		what = "submit"
 		var answers []api.Submitted
@@ -259,7 +259,7 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 			w.tasks = append(w.tasks, outcomes[0].Tasks...)
 		}
 		got = outcomes
-	case 7:
+	case 7, 19:
 		what = "cancel"
 		got, err = u.tasks.Cancel(background, id)
 	case 8:
@@ -289,9 +289,8 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 		}
 	case 11:
 		what = "change"
-		action := pick(w, []api.TaskAction{api.CancelTasks, api.RedriveTasks, api.DeleteTasks})
-		got, _, err = u.tasks.ChangeTasks(background, api.TaskChange{Select: scroll, Action: action,
-			WithRun: action == api.DeleteTasks && w.random.IntN(2) == 0})
+		got, _, err = u.tasks.ChangeTasks(background, api.TaskChange{Select: scroll,
+			Action: pick(w, []api.TaskAction{api.CancelTasks, api.RedriveTasks, api.DeleteTasks})})
 	case 12:
 		what = "register"
 		err = u.tasks.RegisterAgent(background, agent, agentOf(w.anyQueue(), w.anyQueue()))
@@ -320,6 +319,11 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 	case 17:
 		what = "redrive"
 		got, err = u.tasks.Redrive(background, pick(w, []string{u.name + "-1", w.anyQueue()}), []api.TaskID{id})
+	case 18:
+		what = "delete run"
+		hasID := api.FieldCondition{Key: "task_id", Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarString, String: id.String()}}}
+		got, _, err = u.tasks.ChangeTasks(background, api.TaskChange{Action: api.DeleteTasks, WithRun: true,
+			Select: api.TaskScroll{Queue: u.name + "-1", Filter: &api.Filter{Must: []api.Condition{{Field: &hasID}}}}})
 	default:
 		what = "overview"
 		got = []any{u.tasks.Agents(), u.tasks.Queues()}
