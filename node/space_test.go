@@ -198,8 +198,8 @@ func TestLongDeletesFreeSpaceInCluster(t *testing.T) {
 
 // TestRedWhileWritesAreRefused also checks that the advice of the error fits its cause.
 func TestRedWhileWritesAreRefused(t *testing.T) {
-	f := func(memory int64, free uint64, advice string) {
-		virtual(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		f := func(memory int64, free uint64, advice string) {
 			disk := storagetest.NewCrashFS(nil)
 			n, err := Open(Config{DataDir: "/data", FS: disk, MemoryLimit: memory, Logger: quiet})
 			succeed(t, err)
@@ -214,9 +214,9 @@ func TestRedWhileWritesAreRefused(t *testing.T) {
 				refused && !strings.Contains(refusal.Error(), advice) || !strings.Contains(info.Problem, advice) {
 				t.Errorf("%d bytes of memory, %d of disk: the write: %v; status %s: %s", memory, free, refusal, info.Status, info.Problem)
 			}
-		})
-	}
-	f(64<<20, 1<<40, fmt.Sprintf("no room for points: start with a limit of %d MiB", engine.MemoryLimitFor(0)>>20))
-	f(engine.MemoryLimitFor(0), 1<<40, "")
-	f(0, api.DiskReserve/2, "the disk has 32 MiB left")
+		}
+		f(64<<20, 1<<40, fmt.Sprintf("no room for points: start with a limit of %d MiB", engine.MemoryLimitFor(0)>>20))
+		f(engine.MemoryLimitFor(0), 1<<40, "")
+		f(0, api.DiskReserve/2, "the disk has 32 MiB left")
+	})
 }
