@@ -255,10 +255,14 @@ func TestPrefixes(t *testing.T) {
 	f("P point", err)
 	_, err = n.Engine().Search(t.Context(), "c", api.Query{Nearest: &api.Example{Vector: document("search", "")}, Limit: 1})
 	f("Q search", err)
+	succeed(t, n.Tasks().RegisterAgent(t.Context(), "first", api.AgentConfig{Queues: []string{"other"}, Texts: []string{"first"}}))
+	// The scheduler also measures the model, and compares the agent's texts with some vague requests.
+	if !slices.Contains(l.texts, "Q Can you help me?") {
+		t.Errorf("got %q, want a vague request as a query", l.texts)
+	}
+	l.texts = nil
 	err = n.Tasks().RegisterAgent(t.Context(), "ann", api.AgentConfig{Queues: []string{"q"}, Texts: []string{"agent"}})
-	// The scheduler also embeds some vague requests, with which it compares the agent's texts.
-	l.texts = slices.CompactFunc(l.texts, func(a, b string) bool { return strings.HasPrefix(a, "Q ") && strings.HasPrefix(b, "Q ") })
-	f("P agent, Q Can you help me?", err)
+	f("P agent", err)
 	_, err = n.Tasks().Route(t.Context(), api.RouteRequest{Queue: "q", Text: "request"})
 	f("Q request", err)
 	_, err = n.Tasks().Submit(t.Context(), "q", []api.NewTask{{Text: "task"}})

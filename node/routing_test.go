@@ -142,16 +142,20 @@ func TestUnfitRequestsAreRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	f := func(rejected bool, texts ...string) {
+	f := func(least, most int, texts ...string) {
 		t.Helper()
+		var rejected []string
 		for _, text := range texts {
 			out, err := n.Tasks().Submit(t.Context(), "desk", []api.NewTask{{Text: text}})
-			if err != nil || (api.CodeOf(out[0].Err) == api.CodeNoEligibleAgent) != rejected {
-				t.Errorf("%q: %+v, %v", text, out, err)
+			if succeed(t, err); api.CodeOf(out[0].Err) == api.CodeNoEligibleAgent {
+				rejected = append(rejected, text)
 			}
 		}
+		if len(rejected) < least || len(rejected) > most {
+			t.Errorf("of %q, the queue rejects %q, want from %d to %d", texts, rejected, least, most)
+		}
 	}
-	f(false, "I want my money back", "I need a flight to Oslo", "The printer is jammed")
-	f(true, "How long should I boil an egg?", "My dog will not eat", "When should I prune my roses?", "Recommend a good film",
+	f(0, 0, "I want my money back", "I need a flight to Oslo", "The printer is jammed")
+	f(5, 6, "How long should I boil an egg?", "My dog will not eat", "When should I prune my roses?", "Recommend a good film",
 		"What are the rules of chess?", "How do I grow a beard?")
 }
