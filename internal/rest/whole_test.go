@@ -121,7 +121,8 @@ func TestEveryField(t *testing.T) {
 	}
 	var readInfo api.CollectionInfo
 	err = Unmarshal(body, &readInfo)
-	same(readInfo, info, err, "CollectionInfo.ShardPoints", "CollectionInfo.ShardKeys", "CollectionInfo.Placement", "CollectionInfo.Resharding", "CollectionInfo.VectorBytes",
+	same(readInfo, info, err, "CollectionInfo.TextsRefused", // it becomes a warning
+		"CollectionInfo.ShardPoints", "CollectionInfo.ShardKeys", "CollectionInfo.Placement", "CollectionInfo.Resharding", "CollectionInfo.VectorBytes",
 		"CollectionInfo.PayloadBytes", "CollectionInfo.Config.Params.Distributed", "CollectionInfo.IndexBytes")
 
 	hit := api.Hit{Record: api.Record{ID: api.NumberID(1), Payload: []byte(`{"a":1}`),

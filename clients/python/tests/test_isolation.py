@@ -15,9 +15,10 @@ import threading
 import time
 from collections.abc import Callable, Generator
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import httpx
+import pydantic
 import pytest
 from conftest import GIVE_UP_SECONDS, eventually
 
@@ -127,8 +128,8 @@ def test_errors_in_error_handling(client: vectord.Client, queue: str) -> None:
         def __str__(self) -> str:
             raise RuntimeError("no text")
 
-    class Unstorable:
-        def model_dump(self, mode: str) -> None:
+    class Unstorable(pydantic.BaseModel):
+        def model_dump(self, **options: Any) -> NoReturn:
             raise Unprintable
 
     def broken(record: logging.LogRecord) -> bool:
