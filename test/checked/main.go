@@ -167,7 +167,7 @@ func describe(server *url.URL) ([]*apicheck.Description, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := apicheck.Parse(own, apicheck.Options{Name: "vectord's description", Closed: true})
+	d, err := apicheck.Parse(own, apicheck.Options{Name: "vectord's description", Closed: true, Lazy: true})
 	if err != nil {
 		return nil, err
 	}

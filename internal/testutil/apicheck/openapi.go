@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
@@ -31,12 +32,15 @@ type operation struct {
 	method    string
 	path      string
 	segments  []string
-	body      map[string]*jsonschema.Schema // by content type; a nil schema allows any content; a nil map: not described
-	responses map[string]response           // by status, such as "200", "4XX" or "default"
+	body      map[string]lazySchema // by content type; a nil schema allows any content; a nil map: not described
+	responses map[string]response   // by status, such as "200", "4XX" or "default"
 }
 
 // response has the schemas of a response by content type. If it has none, any content is allowed.
-type response map[string]*jsonschema.Schema
+type response map[string]lazySchema
+
+// lazySchema compiles a schema when it is first called.
+type lazySchema func() (*jsonschema.Schema, error)
 
 // Options say how to read a description.
 type Options struct {
@@ -45,6 +49,10 @@ type Options struct {
 	// If Closed is true, a response may only have properties that its schema names, unless the
 	// schema says that it allows additional properties. Closed has no effect on requests.
 	Closed bool
+
+	// If Lazy is true, a schema is compiled for its first check, and may fail only then. That saves
+	// seconds if few operations are used.
+	Lazy bool
 }
 
 // document has the parts of a description that this package reads.
@@ -69,13 +77,13 @@ const (
 	responseURL = "mem://response.json"
 )
 
-// Parse parses a description in JSON and compiles all schemas of its requests and responses.
+// Parse parses a description in JSON and compiles the schemas of its requests and responses.
 func Parse(b []byte, o Options) (*Description, error) {
 	var doc document
 	if err := json.Unmarshal(b, &doc); err != nil {
 		return nil, fmt.Errorf("%s: %w", o.Name, err)
 	}
-	compile := func(url string, closed bool) (*jsonschema.Compiler, error) {
+	compile := func(url string, closed bool) (*compiler, error) {
 		tree, err := jsonschema.UnmarshalJSON(bytes.NewReader(b))
 		if err != nil {
 			return nil, err
@@ -84,7 +92,7 @@ func Parse(b []byte, o Options) (*Description, error) {
 		c := jsonschema.NewCompiler()
 		c.DefaultDraft(jsonschema.Draft2020)
 		c.AssertFormat()
-		return c, c.AddResource(url, tree)
+		return &compiler{lazy: o.Lazy, of: c}, c.AddResource(url, tree)
 	}
 	requests, err := compile(requestURL, false)
 	if err != nil {
@@ -101,12 +109,12 @@ func Parse(b []byte, o Options) (*Description, error) {
 				responses: map[string]response{}}
 			where := "#/paths/" + escape(path) + "/" + method
 			if described.RequestBody.Content != nil {
-				if op.body, err = schemas(requests, requestURL+where+"/requestBody/content/", described.RequestBody.Content); err != nil {
+				if op.body, err = requests.schemas(requestURL+where+"/requestBody/content/", described.RequestBody.Content); err != nil {
 					return nil, fmt.Errorf("%s: %w", o.Name, err)
 				}
 			}
 			for status, described := range described.Responses {
-				if op.responses[status], err = schemas(responses, responseURL+where+"/responses/"+status+"/content/", described.Content); err != nil {
+				if op.responses[status], err = responses.schemas(responseURL+where+"/responses/"+status+"/content/", described.Content); err != nil {
 					return nil, fmt.Errorf("%s: %w", o.Name, err)
 				}
 			}
@@ -123,17 +131,31 @@ func Parse(b []byte, o Options) (*Description, error) {
 	return d, nil
 }
 
-// schemas compiles the schemas in contents, and returns them by content type. Their position in the
-// document is where.
-func schemas(c *jsonschema.Compiler, where string, contents map[string]any) (map[string]*jsonschema.Schema, error) {
-	out := map[string]*jsonschema.Schema{}
+// compiler compiles the schemas of one document.
+type compiler struct {
+	lazy bool
+
+	mu sync.Mutex // guards of
+	of *jsonschema.Compiler
+}
+
+// schemas returns the schemas in contents by content type. Their position in the document is where.
+func (c *compiler) schemas(where string, contents map[string]any) (map[string]lazySchema, error) {
+	out := map[string]lazySchema{}
 	for contentType, content := range contents {
 		out[contentType] = nil
 		if described, ok := content.(map[string]any); !ok || described["schema"] == nil {
 			continue
 		}
-		var err error
-		if out[contentType], err = c.Compile(where + escape(contentType) + "/schema"); err != nil {
+		out[contentType] = sync.OnceValues(func() (*jsonschema.Schema, error) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return c.of.Compile(where + escape(contentType) + "/schema")
+		})
+		if c.lazy {
+			continue
+		}
+		if _, err := out[contentType](); err != nil {
 			return nil, err
 		}
 	}
@@ -288,7 +310,7 @@ func (d *Description) check(x *Exchange) error {
 }
 
 // checkContent checks a body against the schema for its content type.
-func checkContent(contents map[string]*jsonschema.Schema, contentType string, body []byte) error {
+func checkContent(contents map[string]lazySchema, contentType string, body []byte) error {
 	kind, _, err := mime.ParseMediaType(contentType)
 	if err != nil {
 		return fmt.Errorf("content type %q: %w", contentType, err)
@@ -308,7 +330,11 @@ func checkContent(contents map[string]*jsonschema.Schema, contentType string, bo
 	if err != nil {
 		return err
 	}
-	return schema.Validate(value)
+	compiled, err := schema()
+	if err != nil {
+		return err
+	}
+	return compiled.Validate(value)
 }
 
 func trimSlashes(path string) string {
