@@ -189,8 +189,8 @@ const longTests = "^TestLong"
 const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestStartLoadsTheGraph|TestPowerCuts|" +
 	"TestTasksSurvivePowerCuts|TestFilteredRecall|TestEqualSets|TestSampleIsFair|TestProductCodes|" +
 	"TestANN|TestLargeLimits|TestPlot|TestChurn|TestProductRanking|TestBenchFiles|TestZoo|TestTextsAndPDFs$|" +
-	"TestDirectReads$|TestLateDenseGroup|TestBlurred|TestJSONCoversTheHeap|TestDecodedBytesCoverTheHeap|" +
-	"TestSchedules$|TestMistakes$|TestSilentReplica$|TestAlerts$|TestRules$|TestAgainstServers$|TestScenariosIn(Python|TypeScript)$|" +
+	"TestDirectReads$|TestJSONCoversTheHeap|TestDecodedBytesCoverTheHeap|" +
+	"TestSchedules$|TestMistakes$|TestSilentReplica$|TestAlerts$|TestRules$|TestAgainstServers$|" +
 	"TestCluster$|TestKill$|TestTerminate$|TestSecondProcess$|TestTasksSurviveChaos$|TestLeasesAreLinearizable$)"
 
 // slowRaces matches tests that compute for a quarter of a minute or more with the race detector.
@@ -200,9 +200,10 @@ const slowRaces = "^Test(PowerCut|SalvageDamagedTables|ReclaimInSteps|ReclaimOnl
 	"MemoryRankingIsExact|IndexKeepsEveryVector|CodesSuitAllWaitingVectors)$"
 
 // goTest returns a command that runs Go tests. It does not vet them, because `make check` does. On
-// a slow machine with all lanes busy, the package "slowest" needs half an hour.
+// a slow machine with all lanes busy, the package "slowest" needs half an hour. The compiler and
+// the linker save a fifth of their time by collecting garbage less often.
 func goTest(args ...string) []string {
-	return append([]string{"go", "test", "-json", "-vet=off", "-timeout=1h"}, args...)
+	return append([]string{"go", "test", "-json", "-vet=off", "-timeout=1h", "-toolexec=env GOGC=400"}, args...)
 }
 
 // races returns the part that runs the quick tests of packages with the race detector, except for
@@ -287,7 +288,13 @@ func (p part) file(kind string) string {
 
 // repeat returns the command that repeats the part. args choose single tests.
 func (p part) repeat(args ...string) string {
-	return strings.Join(slices.Concat(p.env, p.command, args), " ")
+	words := slices.Concat(p.env, p.command, args)
+	for i, word := range words {
+		if strings.Contains(word, " ") {
+			words[i] = "'" + word + "'"
+		}
+	}
+	return strings.Join(words, " ")
 }
 
 // tail returns the last lines of a file.

@@ -49,7 +49,7 @@ func compare(t *testing.T, got string, want ...string) {
 func TestGoResults(t *testing.T) {
 	f := func(source string, want ...string) {
 		t.Helper()
-		got := table(t, part{name: "go", command: goTest("./..."), env: []string{"GOFLAGS=", "GOWORK=off"},
+		got := table(t, part{name: "go", command: goTest("./..."), env: []string{"GOWORK=off"},
 			read: readGo}, map[string]string{
 			"go.mod":    "module " + module + "\n",
 			"x_test.go": "package x\n\nimport \"testing\"\n\n" + source,
@@ -62,20 +62,20 @@ func TestBad(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Error("no") }) 
 func TestNone(t *testing.T) { t.Skip("qemu is not installed") }
 `,
 		"go 0 0 0", "go/vectord 1 1 1",
-		"failed TestBad; repeat it: GOFLAGS= GOWORK=off go test -count=1 -run '^TestBad$' .",
+		"failed TestBad; repeat it: GOWORK=off go test -count=1 -run '^TestBad$' .",
 		"skipped TestNone: qemu is not installed",
 		"1 passed, 1 failed, 1 skipped")
 	f(`
 func TestPanic(t *testing.T) { var m map[int]int; m[0]++ }
 `,
 		"go 0 0 0", "go/vectord 0 1 0",
-		"failed TestPanic; repeat it: GOFLAGS= GOWORK=off go test -count=1 -run '^TestPanic$' .",
+		"failed TestPanic; repeat it: GOWORK=off go test -count=1 -run '^TestPanic$' .",
 		"0 passed, 1 failed, 0 skipped")
 	f(`
 func TestTypo(t *testing.T) { t.Eror("no") }
 `,
 		"go 0 0 0", "go/vectord 0 1 0",
-		"failed "+module+"; repeat it: GOFLAGS= GOWORK=off go test -json -vet=off -timeout=1h ./...",
+		"failed "+module+"; repeat it: GOWORK=off go test -json -vet=off -timeout=1h '-toolexec=env GOGC=400' ./...",
 		"0 passed, 1 failed, 0 skipped")
 }
 
