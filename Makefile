@@ -235,7 +235,7 @@ commands: ## Write docs/reference/commands.md from the help of vectord
 
 .PHONY: qdrant-fields
 qdrant-fields: ## Write docs/reference/qdrant-fields.md from what the server does with each field of qdrant-client
-	UPDATE_DOCS=1 tools/test-clients python test/clients/python/test_fields.py
+	UPDATE_DOCS=1 TEST_LONG=1 tools/test-clients python test/clients/python/test_fields.py
 
 .PHONY: fmt
 fmt: ## Format every Go file

@@ -22,6 +22,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/reshard"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -275,51 +276,60 @@ func compareReplicas(t *testing.T, seed uint64, generate func(*randomLog, int)) 
 // FuzzDamagedResharding damages commands that change the number of shards. Two replicas must do the
 // same with each: apply it, refuse it, or stop. A node that has stopped starts again.
 func FuzzDamagedResharding(f *testing.F) {
-	for seed := range uint64(20) {
+	for seed := range uint64(4) {
 		f.Add(seed)
 	}
-	f.Fuzz(func(t *testing.T, seed uint64) {
-		rng := rand.New(rand.NewPCG(seed, 0))
-		generate := (*randomLog).ofMain
-		if seed%2 == 0 {
-			generate = (*randomLog).ofShard
-		}
-		entries := randomEntries(t, rng, generate, 100)
-		replicas := []*replica{newReplica(t), newReplica(t)}
-		for _, r := range replicas {
-			r.apply(entries...)
-		}
-		last := entries[len(entries)-1]
-		entries = slices.DeleteFunc(entries, func(e logentry.Entry) bool {
-			return commands.Kind(e.Command[1]) < commands.KindDeliver || commands.Kind(e.Command[1]) > commands.KindForward
-		})
-		for i := 0; i < 50 && len(entries) > 0; i++ {
-			e := entries[rng.IntN(len(entries))]
-			last.Index++
-			e.Index, e.Time, e.Command = last.Index, last.Time, damaged(rng, e.Command, 2)
-			var outcomes [2]string
-			for i, r := range replicas {
-				results, durable, err := applyAll(r.db, []logentry.Entry{e})
-				if err == nil {
-					err = durable()
-				}
-				outcomes[i] = fmt.Sprint(results, err)
-				if err != nil {
-					r.close()
-					r.open()
-				}
-			}
-			if outcomes[0] != outcomes[1] {
-				t.Fatalf("command %q: %s and %s", e.Command, outcomes[0], outcomes[1])
-			}
-		}
-		if a, b := replicas[0].dump(), replicas[1].dump(); a != b {
-			t.Fatalf("two replicas of one log differ:\n%s\n\n%s", a, b)
-		}
-		for _, r := range replicas {
-			r.close()
-		}
+	f.Fuzz(testDamagedResharding)
+}
+
+func TestLongDamagedResharding(t *testing.T) {
+	testutil.Long(t)
+	for seed := range uint64(20) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { testDamagedResharding(t, seed) })
+	}
+}
+
+func testDamagedResharding(t *testing.T, seed uint64) {
+	rng := rand.New(rand.NewPCG(seed, 0))
+	generate := (*randomLog).ofMain
+	if seed%2 == 0 {
+		generate = (*randomLog).ofShard
+	}
+	entries := randomEntries(t, rng, generate, 100)
+	replicas := []*replica{newReplica(t), newReplica(t)}
+	for _, r := range replicas {
+		r.apply(entries...)
+	}
+	last := entries[len(entries)-1]
+	entries = slices.DeleteFunc(entries, func(e logentry.Entry) bool {
+		return commands.Kind(e.Command[1]) < commands.KindDeliver || commands.Kind(e.Command[1]) > commands.KindForward
 	})
+	for i := 0; i < 50 && len(entries) > 0; i++ {
+		e := entries[rng.IntN(len(entries))]
+		last.Index++
+		e.Index, e.Time, e.Command = last.Index, last.Time, damaged(rng, e.Command, 2)
+		var outcomes [2]string
+		for i, r := range replicas {
+			results, durable, err := applyAll(r.db, []logentry.Entry{e})
+			if err == nil {
+				err = durable()
+			}
+			outcomes[i] = fmt.Sprint(results, err)
+			if err != nil {
+				r.close()
+				r.open()
+			}
+		}
+		if outcomes[0] != outcomes[1] {
+			t.Fatalf("command %q: %s and %s", e.Command, outcomes[0], outcomes[1])
+		}
+	}
+	if a, b := replicas[0].dump(), replicas[1].dump(); a != b {
+		t.Fatalf("two replicas of one log differ:\n%s\n\n%s", a, b)
+	}
+	for _, r := range replicas {
+		r.close()
+	}
 }
 
 // damaged returns a command with a few changed bytes after the first ones. Digits mostly become

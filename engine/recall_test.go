@@ -492,8 +492,9 @@ func TestRecallOfAllShards(t *testing.T) {
 	}
 }
 
-// TestRecallFollowsTheSettings changes the recall settings of a collection.
-func TestRecallFollowsTheSettings(t *testing.T) {
+// TestLongRecallFollowsTheSettings changes the recall settings of a collection.
+func TestLongRecallFollowsTheSettings(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	b := newRecallBench(t)
 	b.upsert(0, 3000, b.hard)
@@ -533,9 +534,10 @@ func TestRecallFollowsTheSettings(t *testing.T) {
 	}
 }
 
-// TestRecallFollowsTheGraph checks that the recall is measured when a graph with fewer links has
-// replaced the old one, although the points and the settings of searches are the same.
-func TestRecallFollowsTheGraph(t *testing.T) {
+// TestLongRecallFollowsTheGraph checks that the recall is measured when a graph with fewer links
+// has replaced the old one, although the points and the settings of searches are the same.
+func TestLongRecallFollowsTheGraph(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	b := newRecallBench(t)
 	b.upsert(0, 3000, b.hard)
@@ -732,8 +734,9 @@ func TestLoadOvertakesRoutine(t *testing.T) {
 	}
 }
 
-// TestRecallIsMeasuredWhileItMatters checks under which conditions a measurement is due.
-func TestRecallIsMeasuredWhileItMatters(t *testing.T) {
+// TestLongRecallIsMeasuredWhileItMatters checks under which conditions a measurement is due.
+func TestLongRecallIsMeasuredWhileItMatters(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	b := newRecallBench(t)
 	none := 0

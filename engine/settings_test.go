@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestSettingsWaitForTheVersion checks that requests get an error for settings that not all nodes
@@ -78,9 +79,10 @@ func TestCreationTimeComesFromTheLog(t *testing.T) {
 	}
 }
 
-// TestSubstitutesReachTheTarget uses two clusters, within which binary codes are nearly equal. A
-// collection that asks for these codes keeps them. As a substitute, they give way to finer ones.
-func TestSubstitutesReachTheTarget(t *testing.T) {
+// TestLongSubstitutesReachTheTarget uses two clusters, within which binary codes are nearly equal.
+// A collection that asks for these codes keeps them. As a substitute, they give way to finer ones.
+func TestLongSubstitutesReachTheTarget(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	b := emptyRecallBench(t, api.Euclid)
 	config := recallConfig(api.Euclid, 1)

@@ -87,9 +87,10 @@ func testZoo(t *testing.T, n int, cells map[string]api.Distance) {
 	}
 }
 
-// TestRecallAfterStoredQueries checks that the recall of new queries reaches the target although
-// clients have only searched for stored vectors so far, which is much easier.
-func TestRecallAfterStoredQueries(t *testing.T) {
+// TestLongRecallAfterStoredQueries checks that the recall of new queries reaches the target
+// although clients have only searched for stored vectors so far, which is much easier.
+func TestLongRecallAfterStoredQueries(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	const n = 8000
 	kinds := zoo.Kinds()
@@ -193,9 +194,10 @@ func TestBlurredCodesBeforeMeasurement(t *testing.T) {
 	}
 }
 
-// TestLateDenseGroup adds many nearly equal points after a measurement of recall. Until the next
-// one, searches among them must not rely on the codes. Searches among true copies may.
-func TestLateDenseGroup(t *testing.T) {
+// TestLongLateDenseGroup adds many nearly equal points after a measurement of recall. Until the
+// next one, searches among them must not rely on the codes. Searches among true copies may.
+func TestLongLateDenseGroup(t *testing.T) {
+	testutil.Long(t)
 	f := func(spread float32, wantExact bool) {
 		t.Run(fmt.Sprint(spread), func(t *testing.T) {
 			t.Parallel()
@@ -222,9 +224,10 @@ func TestLateDenseGroup(t *testing.T) {
 	f(0, false)
 }
 
-// TestBlurredSearchesGetFinerCodes checks that searches do not stay slow if the collection has a
-// fixed ef, for which measurements choose no remedy.
-func TestBlurredSearchesGetFinerCodes(t *testing.T) {
+// TestLongBlurredSearchesGetFinerCodes checks that searches do not stay slow if the collection has
+// a fixed ef, for which measurements choose no remedy.
+func TestLongBlurredSearchesGetFinerCodes(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	b := emptyRecallBench(t, api.Euclid)
 	config := recallConfig(api.Euclid, 1)

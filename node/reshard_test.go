@@ -21,7 +21,7 @@ import (
 
 // TestReshard changes the number of a collection's shards while clients write and read, nodes are
 // killed and restarted, and some of the changes are aborted.
-func TestReshard(t *testing.T) { seeded(t, 2, testReshard) }
+func TestReshard(t *testing.T) { seeded(t, 1, testReshard) }
 
 // TestLongReshard is TestReshard with many more random histories.
 func TestLongReshard(t *testing.T) {
@@ -118,7 +118,7 @@ func testReshard(t *testing.T, rng *rand.Rand) {
 
 // TestReshardAfterAbort aborts a change when the copies are complete, and begins another one at
 // once. What the shards reported about the first copies must not count for the second ones.
-func TestReshardAfterAbort(t *testing.T) { reshardAfterAbort(t, 10) }
+func TestReshardAfterAbort(t *testing.T) { reshardAfterAbort(t, 3) }
 
 func TestLongReshardAfterAbort(t *testing.T) {
 	testutil.Long(t)

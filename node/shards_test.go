@@ -429,8 +429,15 @@ func TestReadsOfCopies(t *testing.T) {
 
 // TestSearchesOfCopies searches a whole collection on all nodes directly after each write, when
 // some followers have not even received the write. Their witnesses must tell them.
-func TestSearchesOfCopies(t *testing.T) {
-	seeded(t, 4, func(t *testing.T, rng *rand.Rand) {
+func TestSearchesOfCopies(t *testing.T) { searchesOfCopies(t, 1) }
+
+func TestLongSearchesOfCopies(t *testing.T) {
+	testutil.Long(t)
+	searchesOfCopies(t, 8)
+}
+
+func searchesOfCopies(t *testing.T, seeds int) {
+	seeded(t, seeds, func(t *testing.T, rng *rand.Rand) {
 		copies := 3 + rng.IntN(3)
 		nodes := newTestCluster(t, copies)
 		createDistributed(t, nodes[0], 3, copies)

@@ -14,7 +14,7 @@ import (
 
 // TestSpread spreads two ordinary collections while clients write points and memories, tasks are
 // completed, and nodes are killed and restarted.
-func TestSpread(t *testing.T) { seeded(t, 2, testSpread) }
+func TestSpread(t *testing.T) { seeded(t, 1, testSpread) }
 
 // TestLongSpread is TestSpread with many more random histories.
 func TestLongSpread(t *testing.T) {

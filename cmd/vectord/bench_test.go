@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/bench/scale"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestBenchFiles uses the same steps as bench/peers/run: it writes a truth file, measures with it,
@@ -84,8 +85,9 @@ func TestBenchFiles(t *testing.T) {
 	}
 }
 
-// TestBenchAll runs the suite briefly, and one part again to compare it.
-func TestBenchAll(t *testing.T) {
+// TestLongBenchAll runs the suite briefly, and one part again to compare it.
+func TestLongBenchAll(t *testing.T) {
+	testutil.Long(t)
 	t.Setenv(runAsProgram, "1") // for the server that the suite starts
 	dir := t.TempDir()
 	args := []string{"bench", "all", "--parts", "tasks,kills,consensus,replication,gossip,texts,search", "--rounds", "1",

@@ -348,7 +348,8 @@ func TestFailedPageOutKeepsTheGraph(t *testing.T) {
 	}
 }
 
-func TestLoadPagesOutCodesOfPlainCheckpoint(t *testing.T) {
+func TestLongLoadPagesOutCodesOfPlainCheckpoint(t *testing.T) {
+	testutil.Long(t)
 	needMapping(t)
 	w := newWorld(t, api.Dot, clustered(1, rangeSlotsMin+100, 17_000), 0, Config{M: 2, EfConstruction: 1})
 	for slot := range uint32(rangeSlotsMin + 10) {

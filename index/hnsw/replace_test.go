@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // near returns center plus normally distributed noise.
@@ -18,10 +19,11 @@ func near(random *rand.Rand, center []float32, deviation float64) []float32 {
 	return v
 }
 
-// TestReplaced replaces all points of many clusters again and again, most of them by the same
+// TestLongReplaced replaces all points of many clusters again and again, most of them by the same
 // vectors and the others by slightly different ones. Searches must find as much as in a new graph
 // of the same vectors.
-func TestReplaced(t *testing.T) {
+func TestLongReplaced(t *testing.T) {
+	testutil.Long(t)
 	oneGoroutine(t)
 	const (
 		seed     = 71

@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/internal/simd"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // The vectors of these tests have sketchDim components. newWorld trains the codec on the first
@@ -64,9 +65,10 @@ func (w *world) trusted(queries [][]float32) float64 {
 	return float64(n) / float64(len(queries))
 }
 
-// TestSketches checks that searches rely on sketches for vectors like those of the training, and
-// still find the neighbors among vectors that sketches cannot tell apart.
-func TestSketches(t *testing.T) {
+// TestLongSketches checks that searches rely on sketches for vectors like those of the training,
+// and still find the neighbors among vectors that sketches cannot tell apart.
+func TestLongSketches(t *testing.T) {
+	testutil.Long(t)
 	oneGoroutine(t)
 	const rank = 104 // a sketch holds as many coordinates, so it leaves out the other components
 	usual := func(seed uint64, n int, center []float32) [][]float32 {

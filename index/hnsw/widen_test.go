@@ -9,12 +9,14 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
-// TestFarQueries searches vectors on many topics with an ef that is enough for queries about these
-// topics. The nearest nodes of other queries belong to several topics. A walk used to fill its
-// candidate list with one of them, and missed the others.
-func TestFarQueries(t *testing.T) {
+// TestLongFarQueries searches vectors on many topics with an ef that is enough for queries about
+// these topics. The nearest nodes of other queries belong to several topics. A walk used to fill
+// its candidate list with one of them, and missed the others.
+func TestLongFarQueries(t *testing.T) {
+	testutil.Long(t)
 	oneGoroutine(t)
 	const dim, topics, n, queries, k, ef = 48, 40, 8000, 100, 10, 16
 	f := func(d api.Distance) {

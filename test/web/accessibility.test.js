@@ -6,7 +6,7 @@ import axe from 'axe-core';
 import {both, call, fill, go, open, pageOf, serve} from './browser.js';
 import {failedResearch} from './research.js';
 
-both('no violation of accessibility', async (t, device) => {
+both('long: no violation of accessibility', async (t, device) => {
     const server = await serve(t);
     const {submit, lease, end} = await fill(server);
     const failed = await submit('the compiler reports an error');

@@ -16,11 +16,11 @@ export const devices = {
 
 /**
  * Registers a test for each device. The one for the phone is a long test. Both need the embedding
- * model, as fill and the demo do.
+ * model, as fill and the demo do. If the name begins with "long: ", both are long tests.
  */
 export function both(name, run) {
     test(`${name}, on a desk`, needsModel, (t) => run(t, devices.desk));
-    test(`long: ${name}, on a phone`, needsModel, (t) => run(t, devices.phone));
+    test(`long: ${name.replace(/^long: /, '')}, on a phone`, needsModel, (t) => run(t, devices.phone));
 }
 
 const executablePath = ['chromium', 'chromium-browser', 'google-chrome']

@@ -27,7 +27,7 @@ async function codeIn(part) {
     return code;
 }
 
-test('the code of each page runs', options, (t) => runCode(t, false));
+test('long: the code of each page runs', options, (t) => runCode(t, false));
 test('long: the code of each action runs', options, (t) => runCode(t, true));
 
 /** Runs the code that reads, or else that of the actions. */

@@ -38,7 +38,7 @@ both('the first minute', async (t, device) => {
     assert.deepEqual(await call(server, 'GET', '/agents'), {agents: []});
 });
 
-both('the first minute with the keyboard alone', async (t, device) => {
+both('long: the first minute with the keyboard alone', async (t, device) => {
     const server = await serve(t);
     const {page} = await open(t, `${server.url}/dashboard`, device);
     /** Presses Tab until the focus is on a control with this name. */

@@ -50,7 +50,8 @@ func TestScenariosInGo(t *testing.T) {
 	runScenarios(t, self)
 }
 
-func TestScenariosInPython(t *testing.T) {
+func TestLongScenariosInPython(t *testing.T) {
+	testutil.Long(t)
 	python := filepath.Join(root, ".cache/clients-python/bin/python")
 	if _, err := os.Stat(python); err != nil {
 		t.Skipf("Python's packages are not installed; %s, which needs python3 and python3-venv", install)
@@ -65,7 +66,8 @@ func TestScenariosInPython(t *testing.T) {
 	runScenarios(t, slices.Concat([]string{"env"}, args, []string{"worker.py"})...)
 }
 
-func TestScenariosInTypeScript(t *testing.T) {
+func TestLongScenariosInTypeScript(t *testing.T) {
+	testutil.Long(t)
 	library := filepath.Join(root, "clients/typescript")
 	tsc := filepath.Join(library, "node_modules/.bin/tsc")
 	if _, err := os.Stat(tsc); err != nil {

@@ -23,6 +23,7 @@ import vectord
 
 # Tests in Go run the examples of go-library.md.
 PAGES = sorted(page for page in (ROOT / "docs" / "guides").glob("*.md") if page.name != "go-library.md")
+QUICK = {"first-worker", "memories"}  # the other pages are long tests
 BLOCK = re.compile(r"^```(\w+)(.*?)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 # The variables of the shell live on from block to block.
 SHELL = "test ! -f .variables || . ./.variables\nset -a\n{}\nexport -p >.variables"
@@ -47,7 +48,9 @@ def check(expected: Any, actual: Any) -> None:
         assert expected == actual
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+@pytest.mark.parametrize(
+    "page", [pytest.param(page, id=page.stem, marks=[] if page.stem in QUICK else [pytest.mark.long]) for page in PAGES]
+)
 @needs_model
 def test_guide(page: Path, tmp_path: Path) -> None:
     blocks: list[tuple[str, str, str]] = BLOCK.findall(page.read_text())

@@ -7,7 +7,7 @@ const tasksPerRound = 200;
 const workers = 6;
 const kinds = ['research', 'draft', 'review', 'translation'];
 
-test('no task is lost when workers and servers are killed', needsModel, async (t) => {
+test('long: no task is lost when workers and servers are killed', needsModel, async (t) => {
     const mortal = await startMortal(t);
     const client = new Client(mortal.url);
     await client.queues.set('chaos', {maxAttempts: 20, leaseSeconds: 10, backoff: {initialMs: 10, maxMs: 100}});

@@ -17,6 +17,7 @@ const client = join(import.meta.dirname, '..');
 const guides = join(client, '../../docs/guides');
 // Tests in Go run the examples of go-library.md.
 const pages = readdirSync(guides).filter((page) => page !== 'go-library.md');
+const quick = ['first-worker.md', 'memories.md']; // the other pages are long tests
 const folder = mkdtempSync(join(tmpdir(), 'vectord-guides-'));
 after(() => rmSync(folder, {recursive: true, force: true}));
 
@@ -48,7 +49,7 @@ function check(expected, actual) {
 }
 
 for (const page of pages) {
-    test(`the examples of ${page} print what it says`, needsModel, async (t) => {
+    test(`${quick.includes(page) ? '' : 'long: '}the examples of ${page} print what it says`, needsModel, async (t) => {
         const server = await local();
         atEnd(t, () => server.stop());
         const options = {cwd: folder, env: {...process.env, VECTORD_URL: server.url, NODE_NO_WARNINGS: '1'}};

@@ -33,7 +33,7 @@ const runtimes = {
     bun: [join(modules, '@oven/bun-linux-x64/bin/bun')],
 };
 
-test('the package is small, and does its first task from an empty folder', async (t) => {
+test('long: the package is small, and does its first task from an empty folder', async (t) => {
     const folder = await mkdtemp(join(tmpdir(), 'vectord-package-'));
     t.after(() => rm(folder, {recursive: true, force: true}));
     const options = {cwd: folder, env: {...process.env, npm_config_cache: join(folder, '.npm')}};

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server/internal/console"
 )
@@ -30,8 +31,9 @@ func open(t *testing.T) console.Demo {
 	return console.Demo{Engine: n.Engine(), Tasks: n.Tasks()}
 }
 
-// TestDemo loads the demo, tries everything that it suggests, and removes it.
-func TestDemo(t *testing.T) {
+// TestLongDemo loads the demo, tries everything that it suggests, and removes it.
+func TestLongDemo(t *testing.T) {
+	testutil.Long(t)
 	minilmtest.Need(t)
 	d := open(t)
 	ctx := t.Context()

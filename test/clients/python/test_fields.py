@@ -5,6 +5,7 @@ import pathlib
 import tempfile
 import unittest
 
+import pytest
 from fields import page, scenes
 from fields.walk import Walk
 from server import Server
@@ -20,6 +21,7 @@ class Fields(unittest.TestCase):
         self.addCleanup(server.stop)
         return server
 
+    @pytest.mark.long
     def test_every_field_has_a_verdict(self):
         secret = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()), "secret")
         secret.write_text("only this test knows the secret of its cluster")
