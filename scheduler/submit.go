@@ -72,7 +72,7 @@ func (s *state) repeats(queue string, c *commands.Submission, now int64) (first 
 	x := &tx{s: s, now: now}
 	if q.durable() {
 		x.batch = s.store.NewBatch() // only to read
-		defer x.batch.Close()
+		defer func() { _ = x.batch.Close() }() // it has no writes
 	}
 	earlier, err := x.submitted(q, c)
 	if err != nil || earlier == nil {
