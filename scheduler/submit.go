@@ -71,7 +71,7 @@ func (s *state) repeats(queue string, c *commands.Submission, now int64) (first 
 	}
 	x := &tx{s: s, now: now}
 	if q.durable() {
-		x.batch = s.store.NewBatch() // only to read
+		x.batch = s.store.NewBatch()           // only to read
 		defer func() { _ = x.batch.Close() }() // it has no writes
 	}
 	earlier, err := x.submitted(q, c)
