@@ -32,6 +32,14 @@ type tx struct {
 	largeQueues []uint32
 }
 
+// rows returns a reader of the store that includes the command's writes.
+func (x *tx) rows() storage.Reader {
+	if x.batch == nil {
+		return x.s.store.Reader
+	}
+	return x.batch.Reader
+}
+
 // A command gives numbers to the things that it creates. A number is the command's index in the
 // log, followed by a counter of ordinalBits bits.
 const (

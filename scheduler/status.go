@@ -214,9 +214,8 @@ func (x *tx) terminal(id api.TaskID) (*commands.Header, error) {
 		if t := cmp.Or(x.s.ending[id], x.s.volatile.done[id]); t != nil {
 			return &t.Header, nil
 		}
-		return x.s.storedHeader(x.s.store.Reader, id)
 	}
-	return x.s.storedHeader(x.batch.Reader, id)
+	return x.s.storedHeader(x.rows(), id)
 }
 
 // absent returns the error for a task that is terminal or does not exist.

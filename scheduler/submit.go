@@ -69,12 +69,7 @@ func (s *state) repeats(queue string, c *commands.Submission, now int64) (first 
 	if q == nil || c.New.IdempotencyKey == "" {
 		return first, false
 	}
-	x := &tx{s: s, now: now}
-	if q.durable() {
-		x.batch = s.store.NewBatch()           // only to read
-		defer func() { _ = x.batch.Close() }() // it has no writes
-	}
-	earlier, err := x.submitted(q, c)
+	earlier, err := (&tx{s: s, now: now}).submitted(q, c)
 	if err != nil || earlier == nil {
 		return first, false
 	}
@@ -495,10 +490,10 @@ func (x *tx) remember(q *queue, c *commands.Submission) {
 // lookUp returns the earlier submission with the same key, if that submission is within the queue's
 // idempotency window or its task is not terminal yet.
 func (x *tx) lookUp(q *queue, key [16]byte) (e commands.SubmittedEarlier, ok bool, err error) {
-	if x.batch == nil || !q.durable() {
+	if !q.durable() {
 		e, ok = x.s.volatile.keys[volatileKey{q, key}]
 	} else {
-		row, found, err := x.batch.Row(commands.TableKey, commands.SubmissionKey(q.id, key))
+		row, found, err := x.rows().Row(commands.TableKey, commands.SubmissionKey(q.id, key))
 		if err != nil || !found {
 			return e, false, err
 		}
