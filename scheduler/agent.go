@@ -341,7 +341,7 @@ func (s *Scheduler) HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNe
 	}
 	if back {
 		d.rematchFor(a)
-		d.kick()
+		d.wake.signal()
 	}
 	news := api.AgentNews{Status: a.status(now), CancelRequested: []api.TaskID{}}
 	for _, t := range a.held {

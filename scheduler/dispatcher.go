@@ -46,9 +46,9 @@ const (
 type dispatcher struct {
 	dispatcherOptions
 	state       *state
-	wake        chan struct{} // makes Run check fresh tasks and freed agents
+	wake        wakeup        // makes Run check fresh tasks and freed agents
 	trainer     chan struct{} // full while a goroutine trains a classifier
-	wakeRefresh chan struct{} // makes refresh check outdated
+	wakeRefresh wakeup        // makes refresh check outdated
 
 	closed      bool                // queues, agents and tasks may belong to the next dispatcher
 	registry    *registry           // see registered
@@ -113,18 +113,16 @@ type (
 		widenAt  int64
 		waiting  string // why it waits, as shown to clients
 
-		// See models.go.
-		refreshed []float32 // replaces the stored vector; nil: none
-		outdated  bool      // it waits for refreshed
-		refused   bool      // the model cannot make refreshed
+		vectorState vectorState
+		refreshed   []float32 // replaces the stored vector; nil: none
 	}
 )
 
 // newDispatcher makes the queued tasks of a state ready, and becomes its listener.
 func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
-	d := &dispatcher{dispatcherOptions: o, state: s, wake: make(chan struct{}, 1), trainer: make(chan struct{}, 1),
+	d := &dispatcher{dispatcherOptions: o, state: s, wake: newWakeup(), trainer: make(chan struct{}, 1),
 		fresh: map[*queue]struct{}{}, freedAgents: map[*agent]struct{}{},
-		wakeRefresh: make(chan struct{}, 1), outdated: map[int]*outdated{}}
+		wakeRefresh: newWakeup(), outdated: map[int]*outdated{}}
 	now := d.now()
 	for _, a := range s.agents {
 		a.asks(now) // it may have talked to the previous leader
@@ -139,6 +137,9 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 	}
 	d.relateFallbacks()
 	d.followFlags(now)
+	for size := range s.models {
+		d.listOutdatedAgents(size)
+	}
 	for _, q := range s.queues {
 		for p := range q.queued {
 			for t := range q.queued[p].Values() {
@@ -153,9 +154,6 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 				a.suspect = t
 			}
 		}
-	}
-	for size := range s.models {
-		d.modelChanged(size)
 	}
 	s.listener = d
 	return d

@@ -25,7 +25,7 @@ type driver struct {
 	upgraded func() bool // see Options.Upgraded
 	logger   *slog.Logger
 	elected  chan struct{} // closed once CommandElected is applied and the store has rules
-	wake     chan struct{} // makes Run check the timers
+	wake     wakeup        // makes Run check the timers
 
 	// The timers for which Run waits; 0: none. The state's lock guards them.
 	due, volatileDue int64
@@ -106,14 +106,6 @@ func (d *driver) late() bool {
 		return due != 0 && (awaited == 0 || due < awaited)
 	}
 	return sooner(&d.state.timers, d.due) || sooner(&d.state.volatile.timers, d.volatileDue)
-}
-
-// kick makes Run check the timers.
-func (d *driver) kick() {
-	select {
-	case d.wake <- struct{}{}:
-	default:
-	}
 }
 
 // renewRules proposes the newest rules that all nodes know, unless they are active already.

@@ -38,7 +38,7 @@ func (s *Scheduler) Lead(leading bool) {
 func (s *Scheduler) beginLeadership() *leadership {
 	l := &leadership{
 		driver: &driver{state: s.state, log: s.log, proposer: s, now: s.now, upgraded: s.o.Upgraded, logger: s.o.Logger,
-			elected: make(chan struct{}), wake: make(chan struct{}, 1)},
+			elected: make(chan struct{}), wake: newWakeup()},
 		sweeper: &sweeper{state: s.state, propose: s.propose, now: s.now, logger: s.o.Logger},
 	}
 	l.stop, l.cancel = context.WithCancel(s.stop)
@@ -133,9 +133,9 @@ func (s *Scheduler) unlockAndWake() {
 	pending, late := l != nil && l.dispatcher.pending(), l != nil && l.driver.late()
 	s.state.Unlock()
 	if pending {
-		l.dispatcher.kick()
+		l.dispatcher.wake.signal()
 	}
 	if late {
-		l.driver.kick()
+		l.driver.wake.signal()
 	}
 }

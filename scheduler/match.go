@@ -35,10 +35,15 @@ func (d *dispatcher) Run(ctx context.Context) {
 	}
 }
 
-// kick wakes Run. It needs no lock.
-func (d *dispatcher) kick() {
+// wakeup wakes a goroutine that waits for work. Signals that it has not received yet count as one.
+type wakeup chan struct{}
+
+func newWakeup() wakeup { return make(wakeup, 1) }
+
+// signal never waits, and needs no lock.
+func (w wakeup) signal() {
 	select {
-	case d.wake <- struct{}{}:
+	case w <- struct{}{}:
 	default:
 	}
 }

@@ -27,8 +27,6 @@ import (
 const (
 	// textModelKey, followed by a size, is the key of the reserved state with a textModel.
 	textModelKey = "\x00routing-model/"
-	// refreshBatch is how many outdated tasks are embedded in one call.
-	refreshBatch = 64
 	// refreshBackoff is the delay after the model has failed to embed outdated texts.
 	refreshBackoff = 2 * time.Second
 )
@@ -123,22 +121,18 @@ type outdated struct {
 	problem    error         // of the last attempt
 }
 
+// vectorState says whether a queued task can be routed by its vector.
+type vectorState uint8
+
+const (
+	vectorCurrent  vectorState = iota
+	vectorOutdated             // its text must be embedded again
+	vectorRefused              // the new model refuses its text
+)
+
 // modelChanged lists the agents and the queued tasks that a model has made outdated.
 func (d *dispatcher) modelChanged(size int) {
-	if before := d.outdated[size]; before != nil {
-		before.endAgents()
-	}
-	o := &outdated{agentsDone: make(chan struct{})}
-	d.outdated[size] = o
-	for _, a := range d.state.agents {
-		if a.registered < d.state.models[size].Since && slices.ContainsFunc(a.descriptions(),
-			func(of *affinity.Description) bool { return of.Embedded() }) && sizeOf(&a.config, a.functionVectors) == size {
-			o.agents = append(o.agents, a)
-		}
-	}
-	if len(o.agents) == 0 {
-		close(o.agentsDone)
-	}
+	d.listOutdatedAgents(size)
 	for _, t := range d.state.tasks {
 		if len(t.new.Vector) == size {
 			t.refreshed = nil
@@ -156,7 +150,25 @@ func (d *dispatcher) modelChanged(size int) {
 		}
 		d.rematch(q)
 	}
-	d.kickRefresh()
+	d.wakeRefresh.signal()
+}
+
+// listOutdatedAgents replaces d.outdated[size]. The new value has no tasks yet.
+func (d *dispatcher) listOutdatedAgents(size int) {
+	if before := d.outdated[size]; before != nil {
+		before.endAgents()
+	}
+	o := &outdated{agentsDone: make(chan struct{})}
+	d.outdated[size] = o
+	for _, a := range d.state.agents {
+		if a.registered < d.state.models[size].Since && sizeOf(&a.config, a.functionVectors) == size &&
+			slices.ContainsFunc(a.descriptions(), (*affinity.Description).Embedded) {
+			o.agents = append(o.agents, a)
+		}
+	}
+	if len(o.agents) == 0 {
+		close(o.agentsDone)
+	}
 }
 
 // endAgents empties the list of agents, and wakes the callers that wait for it.
@@ -170,11 +182,11 @@ func (o *outdated) endAgents() {
 // checkVector lists a queued task if its vector is outdated.
 func (d *dispatcher) checkVector(t *task) {
 	size := len(t.new.Vector)
-	t.refused = false
-	t.outdated = t.byVector() && t.refreshed == nil && d.state.models[size].outdates(t.id, t.new.Text)
-	if o := d.outdated[size]; t.outdated && o != nil { // newDispatcher lists the tasks last
-		o.tasks = append(o.tasks, t)
-		d.kickRefresh()
+	t.vectorState = vectorCurrent
+	if t.byVector() && t.refreshed == nil && d.state.models[size].outdates(t.id, t.new.Text) {
+		t.vectorState = vectorOutdated
+		d.outdated[size].tasks = append(d.outdated[size].tasks, t)
+		d.wakeRefresh.signal()
 	}
 }
 
@@ -195,7 +207,7 @@ func (d *dispatcher) agentsOutdated(size int) bool {
 // awaitsModel reports whether a task must wait until its text and the agents are embedded
 // again.
 func (d *dispatcher) awaitsModel(t *task) bool {
-	return t.byVector() && (t.outdated || d.agentsOutdated(len(t.new.Vector)))
+	return t.byVector() && (t.vectorState != vectorCurrent || d.agentsOutdated(len(t.new.Vector)))
 }
 
 // explainModel returns why a task waits if awaitsModel is true. stuck says that it will wait until
@@ -203,7 +215,7 @@ func (d *dispatcher) awaitsModel(t *task) bool {
 func (d *dispatcher) explainModel(t *task) (reason string, stuck bool) {
 	const changed = "the embedding model has changed, and "
 	switch problem := d.outdated[len(t.new.Vector)].problem; {
-	case t.refused:
+	case t.vectorState == vectorRefused:
 		return changed + "the new one refuses its text: reassign or cancel it", true
 	case problem != nil:
 		return changed + "the server cannot embed the texts again: " + problem.Error(), true
@@ -231,14 +243,6 @@ func (d *dispatcher) awaitAgents(ctx context.Context, q *queue) error {
 		}
 	}
 	return nil
-}
-
-// kickRefresh wakes refresh. It needs no lock.
-func (d *dispatcher) kickRefresh() {
-	select {
-	case d.wakeRefresh <- struct{}{}:
-	default:
-	}
 }
 
 // refresh embeds outdated texts until ctx ends. It takes the state's lock.
@@ -281,7 +285,7 @@ func (d *dispatcher) refreshSome(ctx context.Context) (progress, failed bool) {
 		}
 		o.problem, progress, failed = err, progress || err == nil, failed || err != nil
 	}
-	d.kick()
+	d.wake.signal()
 	return progress, failed
 }
 
@@ -323,11 +327,11 @@ func (d *dispatcher) refreshAgents(ctx context.Context, size int, o *outdated) (
 // refreshTasks embeds the texts of the first outdated tasks. It releases the state's lock
 // meanwhile.
 func (d *dispatcher) refreshTasks(ctx context.Context, size int, o *outdated) error {
-	n := min(len(o.tasks), refreshBatch)
+	n := min(len(o.tasks), affinity.EmbedBatch)
 	var tasks []*task
 	var texts []string
 	for _, t := range o.tasks[:n] {
-		if t.outdated && t.Status == api.TaskQueued {
+		if t.vectorState == vectorOutdated && t.Status == api.TaskQueued {
 			tasks, texts = append(tasks, t), append(texts, t.new.Text)
 		}
 	}
@@ -340,7 +344,9 @@ func (d *dispatcher) refreshTasks(ctx context.Context, size int, o *outdated) er
 	clear(o.tasks[:n])
 	o.tasks = o.tasks[n:]
 	for i, t := range tasks {
-		t.refreshed, t.refused, t.outdated = vectors[i], vectors[i] == nil, vectors[i] == nil
+		if t.refreshed, t.vectorState = vectors[i], vectorCurrent; t.refreshed == nil {
+			t.vectorState = vectorRefused
+		}
 		if t.Queued() {
 			t.routed = false
 			t.queue.rematches++

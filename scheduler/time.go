@@ -67,7 +67,7 @@ func (s *Scheduler) Mend(b *storage.Batch, e logentry.Entry, rewound int64) (mor
 func (s *Scheduler) timeChanged(now int64) {
 	if l := s.leads.Load(); l != nil {
 		l.dispatcher.timeChanged(now)
-		l.driver.kick()
+		l.driver.wake.signal()
 	}
 }
 

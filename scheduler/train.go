@@ -137,7 +137,7 @@ func (d *dispatcher) trained(q *queue, tr *training, model *affinity.Model, from
 		}
 	}
 	tr.restAt = d.now() + trainPause*time.Since(began).Milliseconds()
-	d.kick()
+	d.wake.signal()
 }
 
 // awaitTraining waits until the classifier of a queue is as fresh as wanted, but at most for

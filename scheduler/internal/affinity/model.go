@@ -16,8 +16,8 @@ const (
 	// A text with at least listPhrasesMin phrases is a list of work, and each phrase is an example.
 	// Requests have fewer, and their phrases are fragments such as "Hello".
 	listPhrasesMin = 4
-	// embedBatch is how many texts Train embeds in one call.
-	embedBatch = 64
+	// EmbedBatch is how many texts are embedded in one call, when no request waits for them.
+	EmbedBatch = 64
 )
 
 // Learned is an example that a queue has learned, with the vector of its task.
@@ -167,7 +167,7 @@ func (m *Model) embed(ctx context.Context, examples []classify.Example, embed Em
 			missing = append(missing, e.Text)
 		}
 	}
-	for texts := range slices.Chunk(missing, embedBatch) {
+	for texts := range slices.Chunk(missing, EmbedBatch) {
 		if embed == nil {
 			return ErrNoModel
 		}
