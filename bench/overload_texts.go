@@ -12,7 +12,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/rest"
 )
 
 const (
@@ -59,11 +58,11 @@ func (r *overloadRun) prepareTexts(ctx context.Context) error {
 // createForTexts creates a collection for the server's last dense model, which is the operator's
 // own one if there is any.
 func (r *overloadRun) createForTexts(ctx context.Context, collection string) error {
-	var all rest.TextModels
-	if err := r.Client.Call(ctx, http.MethodGet, "/models", nil, &all); err != nil {
+	models, err := r.Client.TextModels(ctx)
+	if err != nil {
 		return err
 	}
-	for _, m := range slices.Backward(all.Models) {
+	for _, m := range slices.Backward(models) {
 		if m.Size > 0 {
 			return r.Client.CreateCollection(ctx, collection, api.DefaultCollectionConfig(m.Size, api.Cosine))
 		}

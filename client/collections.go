@@ -36,6 +36,18 @@ func (c *Client) CollectionModels(ctx context.Context, name string) (map[string]
 	return info.Models, err
 }
 
+// TextModels returns the models that the server has loaded, from the simplest built-in one to the
+// operator's own.
+func (c *Client) TextModels(ctx context.Context) ([]api.TextModel, error) {
+	var all rest.TextModels
+	err := c.get(ctx, "/models", &all)
+	models := make([]api.TextModel, len(all.Models))
+	for i, m := range all.Models {
+		models[i] = api.TextModel{Name: m.Name, Size: m.Size, TokensMax: m.TokensMax, Default: m.Default}
+	}
+	return models, err
+}
+
 // ChangeModel begins to embed the texts of a collection again with another model. The collection's
 // info shows the progress.
 func (c *Client) ChangeModel(ctx context.Context, name string, change api.ModelChange) error {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/rest"
 )
 
 // collectionsCmd has the commands for collections.
@@ -138,16 +137,16 @@ func (c *collectionsDeleteCmd) Run(s *session, server *client.Client) error {
 }
 
 // ensureTextCollection creates a collection for texts, unless it exists. It takes the last of the
-// default models: the server lists them from the simplest built-in one to the operator's own.
+// default models, which is the operator's own one if there is any.
 func ensureTextCollection(s *session, server *client.Client, name string) error {
 	if _, err := server.Collection(s.Ctx, name); client.StatusOf(err) != http.StatusNotFound {
 		return err
 	}
-	models, err := serverModels(s.Ctx, server)
+	models, err := server.TextModels(s.Ctx)
 	if err != nil {
 		return err
 	}
-	var model rest.TextModel
+	var model api.TextModel
 	for _, m := range models {
 		if m.Default && m.Size > 0 {
 			model = m

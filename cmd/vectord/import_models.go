@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/rest"
 )
 
 // checkModels refuses an export if the existing collection embeds texts with another model than the
@@ -68,7 +67,7 @@ func (im *tableImport) noteAbsentModels(t *target) error {
 	if len(kept) == 0 {
 		return nil
 	}
-	loaded, err := serverModels(im.Ctx, im.server)
+	loaded, err := im.server.TextModels(im.Ctx)
 	if err != nil {
 		return err
 	}
@@ -81,6 +80,6 @@ func (im *tableImport) noteAbsentModels(t *target) error {
 	return nil
 }
 
-func hasModel(models []rest.TextModel, name string) bool {
-	return slices.ContainsFunc(models, func(m rest.TextModel) bool { return strings.EqualFold(m.Name, name) })
+func hasModel(models []api.TextModel, name string) bool {
+	return slices.ContainsFunc(models, func(m api.TextModel) bool { return strings.EqualFold(m.Name, name) })
 }

@@ -6,14 +6,12 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/embedding"
-	"github.com/vectord/vectord/internal/rest"
 )
 
 // oldEmbeddingFlags are embeddingFlags for a second model, which serves collections until they have
@@ -35,13 +33,6 @@ func (f *oldEmbeddingFlags) embedder(ctx context.Context, logger *slog.Logger) (
 		err = fmt.Errorf("the old model, whose flags begin with --old-embed: %w", err)
 	}
 	return e, err
-}
-
-// serverModels returns the models that the server has loaded.
-func serverModels(ctx context.Context, server *client.Client) ([]rest.TextModel, error) {
-	var all rest.TextModels
-	err := server.Call(ctx, http.MethodGet, "/models", nil, &all)
-	return all.Models, err
 }
 
 type changeModelCmd struct {
@@ -95,7 +86,7 @@ func (c *changeModelCmd) Run(s *session, server *client.Client) error {
 
 // explain adds the remedy to a refusal if the server lacks the model.
 func (c *changeModelCmd) explain(s *session, server *client.Client, refusal error) error {
-	models, err := serverModels(s.Ctx, server)
+	models, err := server.TextModels(s.Ctx)
 	if err != nil || hasModel(models, c.Model) {
 		return refusal
 	}
