@@ -21,18 +21,18 @@ import (
 
 // A collection changes the model of a vector name in these steps:
 //
-//  1. It gets hidden vectors, which are stored and indexed like those of another name.
+//  1. It gets hidden vectors, which are stored and indexed as if they had another name.
 //  2. The leader embeds the text of each point that has an old vector and no hidden one (see
 //     modelChanger). Writes bring their hidden vectors themselves (see modelchange_writes.go).
 //  3. The leader verifies a sample of the hidden vectors. Then one command gives them the name and
 //     drops the old ones. Apply refuses it if a point lacks its hidden vector.
-//  4. The leader embeds the passages of long memories again. A payload has room for those of one
-//     model, so this comes last. Searches ignore passages of another model. Memories of older
+//  4. The leader embeds the passages of long memories again. A payload holds the passages of only
+//     one model, so this comes last. Searches ignore passages of another model. Memories of older
 //     programs, which have no passages, get only this step (see recordModel.Passages).
 //
 // Invariant: a hidden vector is never older than the text and the old vector of its point. A write
 // that changes one of them brings a new hidden vector, or Apply deletes the present one. So the
-// points themselves say what is left to do, and a new leader needs no other record.
+// points themselves show the remaining work, and a new leader needs no other record.
 
 type (
 	// beginModelChange is the command that adds the hidden vectors. Apply chooses Next.Number.

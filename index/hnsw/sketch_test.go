@@ -65,7 +65,7 @@ func (w *world) trusted(queries [][]float32) float64 {
 	return float64(n) / float64(len(queries))
 }
 
-// TestLongSketches checks that searches rely on sketches for vectors like those of the training,
+// TestLongSketches checks that searches rely on sketches for vectors like the training set,
 // and still find the neighbors among vectors that sketches cannot tell apart.
 func TestLongSketches(t *testing.T) {
 	testutil.Long(t)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/viterin/vek/vek32"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -249,16 +250,9 @@ func embedOne(ctx context.Context, e schema.Embedder, text string) ([]float32, e
 }
 
 func sameVector(a, b []float32, withLengths bool) bool {
-	lengthA, lengthB := math.Sqrt(dotOf(a, a)), math.Sqrt(dotOf(b, b))
-	return dotOf(a, b) > sameCosineMin*lengthA*lengthB &&
+	lengthA, lengthB := vek32.Norm(a), vek32.Norm(b)
+	return vek32.Dot(a, b) > sameCosineMin*lengthA*lengthB &&
 		(!withLengths || max(lengthA, lengthB) <= sameLengthRatioMax*min(lengthA, lengthB))
 }
 
-func isUnit(v []float32) bool { return math.Abs(math.Sqrt(dotOf(v, v))-1) <= unitErrorMax }
-
-func dotOf(a, b []float32) (sum float64) {
-	for i, x := range a {
-		sum += float64(x) * float64(b[i])
-	}
-	return sum
-}
+func isUnit(v []float32) bool { return math.Abs(float64(vek32.Norm(v))-1) <= unitErrorMax }
