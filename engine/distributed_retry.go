@@ -22,9 +22,9 @@ func (w *distributedWrite) Recorded(ctx context.Context, ops []api.Operation) (r
 		return nil, done, err
 	}
 	if commands.Filtered(ops) { // the first attempt may still be pending
-		err = w.Await(ctx, 0)
+		w.expectAll()
 	}
-	return firstResults(ops, w.operationID), true, err
+	return firstResults(ops, w.operationID), true, nil
 }
 
 // recorded reports whether the request was already completed under its idempotency key. If so, it

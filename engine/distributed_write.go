@@ -60,11 +60,12 @@ func (w *distributedWrite) Run(ctx context.Context, ops []api.Operation) ([]api.
 		sending, cancel = reqctx.Linger(ctx)
 		defer cancel()
 	}
-	results, err := w.run(sending, ctx, ops)
-	if err == nil {
-		err = w.await(ctx)
-	}
-	return results, err
+	return w.run(sending, ctx, ops)
+}
+
+// Finish implements collectionWrite. It always waits, because only shards have ids for their writes.
+func (w *distributedWrite) Finish(ctx context.Context, _ []api.UpdateResult, _ bool) error {
+	return w.await(ctx)
 }
 
 // run sends the operations to the shards. It waits for pending writes only until waitCtx ends.
@@ -102,7 +103,7 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 		if w.key != "" {
 			key = partKey(i, w.key)
 		}
-		if len(commands.MustExist(&ops[i])) > 0 { // an earlier operation may be deleting these points
+		if needsPoints(ops[i]) { // an earlier operation may be deleting these points
 			if err := w.await(waitCtx); err != nil && api.CodeOf(err) != api.CodeWritePending {
 				return nil, err
 			}

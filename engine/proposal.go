@@ -85,6 +85,17 @@ func (p *proposal) Recorded(ctx context.Context, ops []api.Operation) (results [
 	return results, true, nil
 }
 
+// Finish implements collectionWrite.
+func (p *proposal) Finish(ctx context.Context, results []api.UpdateResult, wait bool) (err error) {
+	for i := 0; i < len(results) && wait && err == nil; i++ {
+		if r := &results[i]; r.Pending {
+			err = p.Await(ctx, r.OperationID)
+			r.Pending = api.CodeOf(err) == api.CodeWritePending
+		}
+	}
+	return err
+}
+
 // Await implements collectionWrite.
 func (p *proposal) Await(ctx context.Context, id uint64) error {
 	_, err := p.db.awaitPending(ctx, p.collection.ID, id)
@@ -149,7 +160,7 @@ func (p *proposal) inOrder(ctx, waitCtx context.Context, ops []api.Operation) ([
 		if n == 0 || len(p.collection.Shards) > 1 {
 			n = 1
 		}
-		for len(pending) > 0 && slices.ContainsFunc(ops[:n], func(op api.Operation) bool { return len(commands.MustExist(&op)) > 0 }) {
+		for len(pending) > 0 && slices.ContainsFunc(ops[:n], needsPoints) {
 			if err := p.Await(waitCtx, pending[0]); err != nil && api.CodeOf(err) != api.CodeWritePending {
 				return nil, err
 			}
@@ -170,6 +181,9 @@ func (p *proposal) inOrder(ctx, waitCtx context.Context, ops []api.Operation) ([
 	return results, nil
 }
 
+// needsPoints reports whether an operation is refused if one of its points is missing.
+func needsPoints(op api.Operation) bool { return len(commands.MustExist(&op)) > 0 }
+
 // proposeNext proposes operations that can share a command.
 func (p *proposal) proposeNext(ctx context.Context, ops []api.Operation, last bool) (r api.UpdateResult, err error) {
 	if !p.continued {
@@ -178,8 +192,10 @@ func (p *proposal) proposeNext(ctx context.Context, ops []api.Operation, last bo
 		}
 	}
 	return api.UpdateResult{}, p.continueElsewhere(ctx, last, func(w *distributedWrite) error {
-		_, err := w.Run(ctx, ops)
-		return err
+		if _, err := w.Run(ctx, ops); err != nil {
+			return err
+		}
+		return w.await(ctx)
 	})
 }
 

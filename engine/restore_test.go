@@ -2,14 +2,18 @@ package engine
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"math/rand/v2"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/snapshot"
@@ -147,5 +151,48 @@ func TestRestoresFinishPendingWrites(t *testing.T) {
 			}
 		}
 		restored.check(fmt.Sprint("seed ", seed))
+	}
+}
+
+// TestAllKeysAcceptAWriteByFilter stops writes for several keys while they are pending. They must
+// continue in all keys, or say that they do not.
+func TestAllKeysAcceptAWriteByFilter(t *testing.T) {
+	t.Parallel()
+	for _, distributed := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := layout{2, true, distributed}.cluster(t)
+			b, keys := c.base, slices.Clone(tenantKeys[:2])
+			write := func(ops ...api.Operation) error {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				c.lead(false)
+				defer c.lead(true)
+				return second(b.engine.Write(ctx, "c", ops, api.WriteOptions{}))
+			}
+			set := func(n int, keys ...api.ShardKey) api.Operation {
+				return in(api.Operation{Kind: api.OpSetPayload, Filter: &api.Filter{}, Payload: fmt.Appendf(nil, `{"n":%d}`, n)}, keys...)
+			}
+			b.write(in(upsertFirst(100, `{"n":0}`), keys...))
+			for i, ops := range [][]api.Operation{{set(1, keys...)}, {set(2, keys[0]), set(2, keys[1])}} {
+				if err := write(ops...); api.CodeOf(err) != api.CodeWritePending {
+					t.Fatalf("distributed %t: %v, expected a pending write", distributed, err)
+				}
+				b.must(b.engine.AwaitWrites(t.Context(), "c", 0))
+				b.has(keyIs("n", i+1), 200)
+			}
+
+			for len(keys) <= api.MaxPendingWrites {
+				keys = append(keys, api.ShardKey{Number: uint64(100 + len(keys))})
+				b.must(b.engine.CreateShardKey(t.Context(), "c", api.NewShardKey{Key: keys[len(keys)-1]}))
+			}
+			b.write(in(upsertFirst(100, `{"n":0}`), keys...))
+			if err := write(set(3, keys...)); api.KindOf(err) != api.KindTimeout || api.CodeOf(err) == api.CodeWritePending {
+				t.Errorf("distributed %t: %v, but the last key has not accepted the write", distributed, err)
+			}
+			b.must(b.engine.AwaitWrites(t.Context(), "c", 0))
+			b.must(b.accept(set(4, keys...)))
+			b.must(b.engine.AwaitWrites(t.Context(), "c", 0))
+			b.has(keyIs("n", 4), 100*len(keys))
+		})
 	}
 }

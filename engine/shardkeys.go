@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // This file creates and deletes shard keys, and divides writes among them. The file keys.go of
@@ -223,19 +224,30 @@ func forEachKey(ops []api.Operation, parts []keyedPart) (all []api.Operation) {
 	return all
 }
 
-// writeParts applies the parts of a checked write one after the other. refusal is as for runWrite.
+// writeParts applies the parts of a checked write one after the other. refusal is as for
+// acceptWrite. A part follows a pending write at once, so that no crash, timeout or backup finds
+// the write in one key and not in the next.
 func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, parts []keyedPart, ops []api.Operation,
 	o api.WriteOptions, hash uint64, refusal error) ([]api.UpdateResult, error) {
-	results := make([]api.UpdateResult, len(ops))
+	sending := ctx
+	if len(parts) > 1 && commands.Filtered(ops) {
+		var cancel context.CancelFunc
+		sending, cancel = reqctx.Linger(ctx)
+		defer cancel()
+	}
+	var accepted acceptedParts
 	for i, part := range parts {
 		view, err := col.Select(&api.ShardSelector{Keys: []api.ShardKey{part.key}})
 		if err != nil {
 			return nil, err
 		}
 		own, refused := slices.Clone(ops[part.first:part.end]), refusal
+		if err := accepted.makeWay(ctx, sending, own); err != nil {
+			return nil, err
+		}
 		if part.shared {
 			if refused == nil && (i == 0 || parts[i-1].first != part.first) {
-				refused = co.checkExistenceInKeys(ctx, col, parts[i:], &own[0])
+				refused = co.checkExistenceInKeys(sending, col, parts[i:], &own[0])
 			}
 			own = cloned(own) // a write changes vectors in place
 		}
@@ -246,13 +258,78 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 		if key != "" && i > 0 { // a shard may get several parts
 			key = "part " + partKey(i, key)
 		}
-		applied, err := co.db.runWrite(ctx, co.fanout.writeTo(view, key, hash), view, own, o, refused)
+		w := co.fanout.writeTo(view, key, hash)
+		results, err := co.db.acceptWrite(sending, w, view, own, o, refused)
 		if err != nil {
 			return nil, err
 		}
-		copy(results[part.first:], applied)
+		accepted.add(acceptedPart{w, results, countFiltered(own)})
+	}
+	results := make([]api.UpdateResult, len(ops))
+	for i, a := range accepted.all {
+		if err := co.db.finishWrite(ctx, a.write, a.results, o); err != nil {
+			return nil, err
+		}
+		if first := parts[i].first; !results[first].Pending || a.results[0].Pending {
+			copy(results[first:], a.results)
+		}
 	}
 	return results, nil
+}
+
+// acceptedParts are the parts of a write that writeParts has sent so far.
+type acceptedParts struct {
+	all     []acceptedPart
+	ended   int // so many of the first parts have no pending writes
+	pending int // how many operations of the others may be pending
+}
+
+func (a *acceptedParts) add(part acceptedPart) {
+	a.all, a.pending = append(a.all, part), a.pending+part.filtered
+}
+
+type acceptedPart struct {
+	write    collectionWrite
+	results  []api.UpdateResult
+	filtered int // how many of its operations may be pending
+}
+
+func countFiltered(ops []api.Operation) (n int) {
+	for i := range ops {
+		if ops[i].Filter != nil {
+			n++
+		}
+	}
+	return n
+}
+
+// makeWay waits for earlier parts if the next operations need that. Operations whose points must
+// exist wait until waitCtx ends, as in proposal.inOrder. Writes by filter wait until ctx ends, if the
+// collection could not keep so many pending writes.
+func (a *acceptedParts) makeWay(waitCtx, ctx context.Context, next []api.Operation) error {
+	if slices.ContainsFunc(next, needsPoints) {
+		if err := a.await(waitCtx, 0); err != nil && api.CodeOf(err) != api.CodeWritePending {
+			return err
+		}
+	}
+	err := a.await(ctx, max(api.MaxPendingWrites-countFiltered(next), 0))
+	if api.CodeOf(err) == api.CodeWritePending { // but the later keys would never get the write
+		return api.Errorf(api.KindTimeout, "the write by filter has reached only some of its shard keys: "+
+			"repeat it with a longer timeout, or with at most %d keys", api.MaxPendingWrites)
+	}
+	return err
+}
+
+// await waits for the oldest parts, until at most so many operations may be pending.
+func (a *acceptedParts) await(ctx context.Context, most int) error {
+	for ; a.pending > most; a.ended++ {
+		part := a.all[a.ended]
+		if err := part.write.Finish(ctx, part.results, true); err != nil {
+			return err
+		}
+		a.pending -= part.filtered
+	}
+	return nil
 }
 
 // checkExistenceInKeys calls checkExistence for all keys of the first part's operation, so that no

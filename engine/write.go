@@ -96,11 +96,22 @@ func fingerprint(ops []api.Operation, o api.WriteOptions) (uint64, error) {
 }
 
 // runWrite applies checked operations, and waits for pending writes unless o.NoWait is true.
+// refusal is as for acceptWrite.
+func (db *DB) runWrite(ctx context.Context, w collectionWrite, col *catalog.Collection, ops []api.Operation,
+	o api.WriteOptions, refusal error) ([]api.UpdateResult, error) {
+	results, err := db.acceptWrite(ctx, w, col, ops, o, refusal)
+	if err != nil {
+		return nil, err
+	}
+	return results, db.finishWrite(ctx, w, results, o)
+}
+
+// acceptWrite applies checked operations. Writes by filter may still be pending afterwards.
 //
 // refusal is the result of the checks. They see the present state, and an earlier attempt of the
 // request may have filled the collection, or deleted the points. So a refusal holds only if the
 // request has no idempotency record.
-func (db *DB) runWrite(ctx context.Context, w collectionWrite, col *catalog.Collection, ops []api.Operation,
+func (db *DB) acceptWrite(ctx context.Context, w collectionWrite, col *catalog.Collection, ops []api.Operation,
 	o api.WriteOptions, refusal error) (results []api.UpdateResult, err error) {
 	truncated := make([]int, len(ops)) // counted first, because Run replaces the texts by vectors
 	for i := 0; i < len(ops) && (refusal == nil || o.IdempotencyKey != ""); i++ {
@@ -113,18 +124,25 @@ func (db *DB) runWrite(ctx context.Context, w collectionWrite, col *catalog.Coll
 		results, done, err = w.Recorded(ctx, ops)
 		err = firstOutcome(refusal, done, err)
 	}
-	for i := 0; i < len(results) && err == nil; i++ {
-		r := &results[i]
-		if r.Truncated = truncated[i]; r.Pending && !o.NoWait {
-			r.Pending, err = false, w.Await(ctx, r.OperationID)
-		}
-		// An idempotency record has only the last id, and all attempts must get the same results. In a
-		// ledger, each id names the entry that proves its operation.
-		if o.IdempotencyKey != "" && !o.NoWait && !db.untrusted {
-			r.OperationID = results[len(results)-1].OperationID
-		}
+	for i := range results {
+		results[i].Truncated = truncated[i]
 	}
 	return results, err
+}
+
+// finishWrite turns the results of acceptWrite into the results for the client.
+func (db *DB) finishWrite(ctx context.Context, w collectionWrite, results []api.UpdateResult, o api.WriteOptions) error {
+	if err := w.Finish(ctx, results, !o.NoWait); err != nil {
+		return err
+	}
+	// An idempotency record has only the last id, and all attempts must get the same results. In a
+	// ledger, each id names the entry that proves its operation.
+	if o.IdempotencyKey != "" && !o.NoWait && !db.untrusted {
+		for i := range results {
+			results[i].OperationID = results[len(results)-1].OperationID
+		}
+	}
+	return nil
 }
 
 // firstOutcome returns the error for a request that the checks have refused, which is nil if an
@@ -174,6 +192,9 @@ type collectionWrite interface {
 	// Recorded reports whether the request was completed before under its idempotency key, and
 	// returns what Run returns then. It changes nothing, and the operations need not be checked.
 	Recorded(ctx context.Context, ops []api.Operation) (results []api.UpdateResult, done bool, err error)
+	// Finish waits for the pending writes of Run, and clears their mark in its results. Without wait,
+	// it waits only for those that no OperationID names.
+	Finish(ctx context.Context, results []api.UpdateResult, wait bool) error
 	// Await waits until the pending write with this id has ended; 0: all that are pending now.
 	Await(ctx context.Context, id uint64) error
 	// AwaitField reports whether a new payload index is still being built. If wait is set, it first
