@@ -65,6 +65,9 @@ type (
 // AsQuery returns a context whose texts go before waiting writes, unless they are long.
 func AsQuery(ctx context.Context) context.Context { return context.WithValue(ctx, queryKey{}, true) }
 
+// IsQuery reports whether ctx comes from AsQuery.
+func IsQuery(ctx context.Context) bool { return ctx.Value(queryKey{}) != nil }
+
 // KeepPlace returns a context for a request that calls encoders several times. All its jobs wait
 // as if they had arrived now, so that younger requests do not get between them.
 func KeepPlace(ctx context.Context) context.Context {
@@ -121,7 +124,7 @@ func (g *Gate) Embed(ctx context.Context, job TextJob) error {
 	for _, tokens := range job.Tokens {
 		j.left += tokens
 	}
-	if ctx.Value(queryKey{}) != nil && j.left <= queryTokensMax {
+	if IsQuery(ctx) && j.left <= queryTokensMax {
 		j.lane = queryLane
 	}
 	if place, ok := ctx.Value(placeKey{}).(time.Time); ok {

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/admission"
 )
 
 // CacheOptions limit a cache.
@@ -31,13 +32,20 @@ type Cache struct {
 
 	mu      sync.Mutex // guards the fields below
 	entries *simplelru.LRU[string, cacheEntry]
-	flights map[string]*flight // texts that are being embedded right now
+	flights map[flightKey]*flight // texts that are being embedded right now
 	stats   CacheStats
 }
 
 type cacheEntry struct {
 	vector []float32
 	until  time.Time // zero: no limit
+}
+
+// flightKey keeps a query from waiting for a write with the same text, which may be far back in the
+// encoder's queue.
+type flightKey struct {
+	text  string
+	query bool
 }
 
 // flight is a text that is being embedded. vector and err are set before done is closed.
@@ -66,7 +74,7 @@ func NewCache(behind Embedder, options CacheOptions) (*Cache, error) {
 			"embedding cache: %d entries, %d bytes and %v to live must not be negative",
 			options.Entries, options.Bytes, options.TTL)
 	}
-	c := &Cache{behind: behind, options: options, flights: make(map[string]*flight)}
+	c := &Cache{behind: behind, options: options, flights: make(map[flightKey]*flight)}
 	var err error
 	c.entries, err = simplelru.NewLRU(options.Entries,
 		func(text string, e cacheEntry) { c.stats.Bytes -= entryBytes(text, e.vector) })
@@ -133,7 +141,7 @@ func (c *Cache) round(ctx context.Context, texts []string, vectors [][]float32) 
 		waiting = make(map[int]*flight)
 	)
 	c.mu.Lock()
-	now := time.Now()
+	now, query := time.Now(), admission.IsQuery(ctx)
 	for i, text := range texts {
 		if vectors[i] != nil {
 			continue
@@ -143,10 +151,11 @@ func (c *Cache) round(ctx context.Context, texts []string, vectors [][]float32) 
 			c.stats.Hits++
 			continue
 		}
-		f := c.flights[text]
+		key := flightKey{text, query}
+		f := c.flights[key]
 		if f == nil {
 			f = &flight{done: make(chan struct{})}
-			c.flights[text] = f
+			c.flights[key] = f
 			mine, indexes, flown = append(mine, text), append(indexes, i), append(flown, f)
 			c.stats.Misses++
 		} else {
@@ -201,7 +210,7 @@ func (c *Cache) fly(ctx context.Context, texts []string, flights []*flight) erro
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		for i, text := range texts {
-			delete(c.flights, text)
+			delete(c.flights, flightKey{text, admission.IsQuery(ctx)})
 			if len(vectors) == len(texts) && vectors[i] != nil {
 				flights[i].vector = vectors[i]
 				c.add(text, vectors[i])
@@ -230,6 +239,7 @@ func (c *Cache) add(text string, vector []float32) {
 	if c.options.TTL > 0 {
 		e.until = time.Now().Add(c.options.TTL)
 	}
+	c.entries.Remove(text) // a query and a write may both have embedded it
 	c.stats.Bytes += size
 	if c.entries.Add(strings.Clone(text), e) { // text may share the memory of a request's body
 		c.stats.Evictions++

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -181,6 +182,27 @@ func TestCacheEmbedsOnce(t *testing.T) {
 		}
 		if s := c.Stats(); s.Misses != 3 || s.Joined != 3 || s.Hits != 0 {
 			t.Errorf("%+v", s)
+		}
+	})
+}
+
+func TestQueryDoesNotWaitForAWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hold := make(chan struct{})
+		behind := &counter{hold: hold}
+		c := newCache(t, behind, CacheOptions{})
+		go func() { _, _ = c.Embed(t.Context(), []string{"tea"}) }()
+		synctest.Wait()
+		behind.hold = nil
+		ctx, cancel := context.WithTimeout(admission.AsQuery(t.Context()), time.Second)
+		defer cancel()
+		if _, err := c.Embed(ctx, []string{"tea"}); err != nil {
+			t.Error(err)
+		}
+		close(hold)
+		synctest.Wait()
+		if got := c.Stats(); got.Entries != 1 || got.Bytes != entryBytes("tea", []float32{3}) {
+			t.Errorf("the text counts twice: %+v", got)
 		}
 	})
 }
