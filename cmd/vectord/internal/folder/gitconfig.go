@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"os/user"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/git-pkgs/gitignore"
@@ -18,18 +20,20 @@ const includesMax = 100
 // gitConfig has the settings of a repository that decide which files Git ignores. We read them
 // without starting git, so that an import skips the same files where git is not installed.
 type gitConfig struct {
-	excludesFile string
-	ignoreCase   bool
+	excludesFile   string
+	ignoreCase     bool
+	worktreeConfig bool
 
 	gitDir, home string
 	filesRead    int
 }
 
-// readGitConfig reads the settings of the system, the user and the repository, in this order.
+// readGitConfig reads the settings of the system, the user, the repository and the environment, in
+// this order.
 func readGitConfig(gitDir, commonDir string) (*gitConfig, error) {
 	home := cmp.Or(os.Getenv("HOME"), os.DevNull) // no file is below the null device
-	user := filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(home, ".config")), "git")
-	c := &gitConfig{excludesFile: filepath.Join(user, "ignore"), gitDir: gitDir, home: home}
+	own := filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(home, ".config")), "git")
+	c := &gitConfig{excludesFile: filepath.Join(own, "ignore"), gitDir: gitDir, home: home}
 
 	var files []string
 	if !isTrue(os.Getenv("GIT_CONFIG_NOSYSTEM")) {
@@ -38,12 +42,22 @@ func readGitConfig(gitDir, commonDir string) (*gitConfig, error) {
 	if global, ok := os.LookupEnv("GIT_CONFIG_GLOBAL"); ok {
 		files = append(files, global)
 	} else {
-		files = append(files, filepath.Join(user, "config"), filepath.Join(home, ".gitconfig"))
+		files = append(files, filepath.Join(own, "config"), filepath.Join(home, ".gitconfig"))
 	}
-	for _, file := range append(files, filepath.Join(commonDir, "config"), filepath.Join(gitDir, "config.worktree")) {
+	for _, file := range append(files, filepath.Join(commonDir, "config")) {
 		if err := c.read(file); err != nil {
 			return nil, err
 		}
+	}
+	if c.worktreeConfig {
+		if err := c.read(filepath.Join(gitDir, "config.worktree")); err != nil {
+			return nil, err
+		}
+	}
+	count, _ := strconv.Atoi(os.Getenv("GIT_CONFIG_COUNT")) // usually absent
+	for i := range min(count, len(os.Environ())) {
+		n := strconv.Itoa(i)
+		c.set(strings.ToLower(os.Getenv("GIT_CONFIG_KEY_"+n)), os.Getenv("GIT_CONFIG_VALUE_"+n))
 	}
 	return c, nil
 }
@@ -73,17 +87,29 @@ func (c *gitConfig) read(file string) error {
 		key := strings.ToLower(section + "." + item[3])
 		value := unquote.Replace(strings.TrimSpace(strings.TrimPrefix(item[4], "=")))
 		switch {
-		case key == "core.excludesfile" && condition == "":
-			c.excludesFile = c.expandHome(value)
-		case key == "core.ignorecase" && condition == "":
-			c.ignoreCase = item[4] == "" || isTrue(value)
 		case key == "include.path", key == "includeif.path" && c.holds(condition, filepath.Dir(file)):
 			if err := c.read(resolve(filepath.Dir(file), c.expandHome(value))); err != nil {
 				return err
 			}
+		case condition == "" && item[4] == "":
+			c.set(key, "true")
+		case condition == "":
+			c.set(key, value)
 		}
 	}
 	return nil
+}
+
+// set applies a setting whose key is in lower case.
+func (c *gitConfig) set(key, value string) {
+	switch key {
+	case "core.excludesfile":
+		c.excludesFile = c.expandHome(value)
+	case "core.ignorecase":
+		c.ignoreCase = isTrue(value)
+	case "extensions.worktreeconfig":
+		c.worktreeConfig = isTrue(value)
+	}
 }
 
 // holds evaluates the condition of an includeIf section in a file in dir. It knows the conditions
@@ -114,8 +140,14 @@ func (c *gitConfig) holds(condition, dir string) bool {
 }
 
 func (c *gitConfig) expandHome(file string) string {
-	if rest, ok := strings.CutPrefix(file, "~/"); ok {
+	first, rest, _ := strings.Cut(file, "/")
+	switch name, ok := strings.CutPrefix(first, "~"); {
+	case ok && name == "":
 		return filepath.Join(c.home, rest)
+	case ok:
+		if u, err := user.Lookup(name); err == nil {
+			return filepath.Join(u.HomeDir, rest)
+		}
 	}
 	return file
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/git-pkgs/gitignore"
@@ -74,9 +75,12 @@ func isRepository(dir string) bool {
 	if gitDir == "" {
 		return false
 	}
-	_, err := os.Lstat(filepath.Join(gitDir, "HEAD"))
-	return err == nil
+	head, _ := readGitFile(filepath.Join(gitDir, "HEAD")) // an unreadable file counts as damaged
+	return validHead.MatchString(head)
 }
+
+// validHead matches the name of a branch or the id of a commit.
+var validHead = regexp.MustCompile(`^(ref:\s*refs/|[0-9a-fA-F]{40})`)
 
 // gitDirOf returns the folder with Git's own files, or "" if dir has no .git. In a worktree or a
 // submodule, .git is a file that names this folder.
@@ -129,6 +133,9 @@ func (r ignoreRules) enter(name string) (ignoreRules, error) {
 // add reads the patterns in a file, and applies them below the current folder.
 func (r ignoreRules) add(file string) error {
 	text, err := readGitFile(file)
+	if r.ignoreCase { // names are in lower case then
+		text = strings.ReplaceAll(text, "[:upper:]", "[:lower:]")
+	}
 	r.matcher.AddPatterns([]byte(r.fold(text)), r.fold(strings.TrimSuffix(r.below, "/")))
 	return err
 }

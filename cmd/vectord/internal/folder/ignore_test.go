@@ -90,6 +90,10 @@ func TestSourcesOfRules(t *testing.T) {
 	f("a b sub/c", "r/.gitignore", "APP/A")
 	f("b", "r/.gitignore", "APP/A", "r/app/sub/.gitignore", "[B-D]", config, "[core]\nignoreCase")
 	f("a b sub/c", "r/.gitignore", "A", ".gitconfig", "[core]\nignoreCase = yes", config, "[core]\nignoreCase = off")
+	f("", "r/.gitignore", "[[:upper:]]", config, "[core]\nignoreCase")
+	f("a b sub/c", "r/.git/config.worktree", useMine, "mine", "a")
+	f("b sub/c", "r/.git/config.worktree", useMine, "mine", "a",
+		config, "[core]\nrepositoryFormatVersion = 1\n[extensions]\nworktreeConfig = true")
 	include := func(want, section string) {
 		t.Helper()
 		f(want, ".gitconfig", "["+section+"]\npath = more", "more", useMine, "mine", "a")
@@ -105,6 +109,7 @@ func TestSourcesOfRules(t *testing.T) {
 	// Inner repositories, a submodule and a worktree.
 	f("a b sub/c", append(repository("r/app/.git"), "r/.gitignore", "*")...)
 	f("b sub/c", append(repository("r/app/sub/.git"), "r/.gitignore", "a\nc")...)
+	f("a b", append(repository("r/app/sub/.git"), "r/app/sub/.git/HEAD", "junk", "r/.gitignore", "c")...)
 	f("a b", "r/app/sub/.git/empty", "", "r/.gitignore", "c")
 	f("a b", append(repository("r/.git/modules/s"), "r/app/sub/.git", "gitdir: ../../.git/modules/s\n",
 		"r/.git/modules/s/info/exclude", "/c")...)
@@ -130,6 +135,13 @@ func TestRulesInUnusualPlaces(t *testing.T) {
 	}
 	if f := Single(filepath.Join(home, "file"), "file", false); f.Skip != Ignored {
 		t.Errorf("a link to an ignored file: %+v", f)
+	}
+
+	t.Setenv("GIT_CONFIG_COUNT", "1")
+	t.Setenv("GIT_CONFIG_KEY_0", "core.excludesFile")
+	t.Setenv("GIT_CONFIG_VALUE_0", filepath.Join(write(t, "mine", "b"), "mine"))
+	if got := documentsIn(t, "."); got != "" {
+		t.Errorf("with a setting in the environment, the documents are %q", got)
 	}
 
 	// If the rules cannot be read, no file is a document.
