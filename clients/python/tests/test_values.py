@@ -87,6 +87,13 @@ def test_models() -> None:
         def convert(cls, amount: int) -> int:
             return 100 * amount
 
+    class Private(BaseModel):
+        _currency: str = "USD"
+
+    private = Private()
+    kept(private, {})
+    private._currency = "JPY"
+    refused(private, "Private._currency")
     kept(Square(side=2), {"side": 2, "area": 4})
     kept(StrictSquare(side=2), {"side": 2})
     kept(model(int, Field(0, exclude=True))())
@@ -145,7 +152,7 @@ def test_results_of_steps() -> None:
         RED = "red"
 
     class Other(BaseModel):
-        total: int
+        total: int | None
         currency: str = Field(default="USD", alias="currencyCode")
 
     def f(value: object, wanted: Any, reason: str = "") -> None:
@@ -165,6 +172,26 @@ def test_results_of_steps() -> None:
     f((1, YEN), Any)
     f(2**53 + 1, float, "as float")
     f(YEN, Other | Invoice, "as Other, not as Invoice")
+
+
+def test_unions() -> None:
+    @pydantic.dataclasses.dataclass
+    class Price:
+        total: int
+        currency: str = Field(default="USD", alias="currencyCode")
+
+    @dataclasses.dataclass
+    class Refund:
+        order: int
+
+    class Charge(BaseModel):
+        order: int
+
+    for value in Price(total=900, currencyCode="JPY"), Refund(1):
+        assert decoder(Price | Refund)(encode(value)) == value
+    for wanted in Refund | Charge, list[Charge | Refund | None]:
+        with pytest.raises(TypeError, match="cannot tell"):
+            decoder(wanted)
 
 
 def test_through_the_server(client: vectord.Client, queue: str) -> None:

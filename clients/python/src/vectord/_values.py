@@ -13,8 +13,11 @@ import dataclasses
 import datetime
 import enum
 import functools
+import inspect
 import math
 import sys
+import types
+import typing
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -56,8 +59,29 @@ def _decoder(wanted: Any) -> Decode:
         pydantic = sys.modules.get("pydantic")  # it can tell the classes of a union apart
         if pydantic is None:
             raise
-        adapter = pydantic.TypeAdapter(wanted)
-        return lambda data: adapter.validate_json(bytes(data))
+        _refuse_twins(wanted)
+        validate = pydantic.TypeAdapter(wanted).validate_json
+        if "by_name" in inspect.signature(validate).parameters:  # msgspec writes the names in a dataclass
+            validate = functools.partial(validate, by_alias=True, by_name=True)
+        return lambda data: validate(bytes(data))
+
+
+def _refuse_twins(wanted: Any) -> None:
+    """Raises TypeError if a union has two classes with the same fields. The first would always win."""
+    seen: list[tuple[Any, dict[str, Any]]] = []
+    for part in typing.get_args(wanted):
+        _refuse_twins(part)
+        if typing.get_origin(wanted) not in (typing.Union, types.UnionType):
+            continue
+        if hasattr(part, "model_fields"):
+            fields = {name: field.annotation for name, field in part.model_fields.items()}
+        elif dataclasses.is_dataclass(part):
+            fields = {field.name: field.type for field in dataclasses.fields(part)}
+        else:
+            continue
+        for twin in (kind for kind, others in seen if others == fields):
+            raise TypeError(f"JSON cannot tell {twin.__name__} from {part.__name__}: give each a Literal field")
+        seen.append((part, fields))
 
 
 def _decode_other(wanted: Any, value: Any) -> Any:
@@ -156,7 +180,7 @@ def _fields(value: Any) -> dict[str, Any] | None:
     """Returns the fields of an object by their names, or None for other values."""
     kind = value.__class__
     if _is_model(value):
-        names, extra = kind.model_fields, value.model_extra
+        names, extra = [*kind.model_fields, *kind.__private_attributes__], value.model_extra
     elif dataclasses.is_dataclass(kind):
         names, extra = [field.name for field in dataclasses.fields(value)], None
     elif hasattr(kind, "__attrs_attrs__"):
@@ -171,7 +195,7 @@ def _fields(value: Any) -> dict[str, Any] | None:
 def _dump_model(model: Any) -> msgspec.Raw:
     """Returns a pydantic model as JSON from which its class reads the same fields."""
     if not _is_model(model):
-        raise TypeError(f"{type(model).__name__} is no JSON: return a dict, a dataclass or a pydantic model")
+        raise TypeError(f"{type(model).__name__} is no JSON: use a dict, a dataclass or a pydantic model")
     unread: list[bytes] = []
     changes: list[ValueError] = []
     for data in map(_encode, _dumps(model)):
