@@ -386,6 +386,21 @@ type VectorUpdate struct {
 	Quantization json.RawMessage `json:"quantization,omitempty"`
 	OnDisk       *bool           `json:"on_disk,omitempty"`
 	Memory       Residency       `json:"memory,omitempty"`
+
+	// These cannot change. An update may repeat them; zero: it does not.
+	Size     int       `json:"-"`
+	Distance *Distance `json:"-"`
+	Datatype string    `json:"-"`
+}
+
+// checkFormat returns an error if the update names another format than the stored vectors have.
+func (u VectorUpdate) checkFormat(v *VectorParams) error {
+	if cmp.Or(u.Size, v.Size) != v.Size || u.Distance != nil && *u.Distance != v.Distance ||
+		u.Datatype != "" && u.Datatype != cmp.Or(v.Datatype, Float32) {
+		return Errorf(KindUnsupported, "vectors: size, distance and datatype cannot change: "+
+			"create another collection or vector name, and copy the points")
+	}
+	return nil
 }
 
 // NoVectorName returns the error for a vector name that a collection does not have.

@@ -36,6 +36,9 @@ func UpdateConfig(c CollectionConfig, u CollectionUpdate) (CollectionConfig, err
 		if !ok {
 			return c, NoVectorName(name)
 		}
+		if err := u.Vectors[name].checkFormat(&v); err != nil {
+			return c, err
+		}
 		if c.Params.Vectors[name], err = updateVectors(v, name, u.Vectors[name]); err != nil {
 			return c, err
 		}

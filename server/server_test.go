@@ -199,6 +199,11 @@ func TestRoutesOfCollections(t *testing.T) {
 		`optimizer_config.max_segment_size, params.on_disk_payload, wal_config.wal_capacity_mb"}],"update_queue":{"length":0},`+
 		`"request_hints":["ordering","params.acorn","count.exact","facet.exact","snapshot.priority","move_shard.method",`+
 		`"replicate_shard.method","replicate_shard.from_peer_id"]}`)
+	for _, format := range []string{`"datatype":"uint8"`, `"size":999`, `"distance":"Manhattan"`} {
+		if status, response, _ := h.send("PATCH", "/collections/b", strings.NewReader(`{"vectors":{"":{`+format+`}}}`)); status != 400 {
+			t.Errorf("PATCH of %s: %d %s", format, status, response)
+		}
+	}
 	h.ok("PATCH", "/collections/b", `{"vectors":{"":{"hnsw_config":{"m":32}}},"hnsw_config":{"ef_construct":99,"recall_target":0.75},
 		"optimizers_config":{"indexing_threshold":7,"max_optimization_threads":"auto"},"strict_mode_config":{"enabled":true,"max_query_limit":5},
 		"params":{"on_disk_payload":true},"quantization_config":"Disabled","metadata":{"owner":null,"x":1}}`, "true")

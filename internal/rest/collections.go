@@ -242,6 +242,9 @@ func ReadCollectionUpdate(body []byte) (u api.CollectionUpdate, err error) {
 			Quantization jsontext.Value `json:"quantization_config"`
 			OnDisk       *bool          `json:"on_disk"`
 			Memory       api.Residency  `json:"memory"`
+			Size         int            `json:"size"`
+			Distance     *api.Distance  `json:"distance"`
+			Datatype     string         `json:"datatype"`
 		} `json:"vectors"`
 		SparseVectors sparseJSON           `json:"sparse_vectors"`
 		HNSW          *hnswJSON            `json:"hnsw_config"`
@@ -265,7 +268,7 @@ func ReadCollectionUpdate(body []byte) (u api.CollectionUpdate, err error) {
 			u.Vectors = map[string]api.VectorUpdate{}
 		}
 		var errs [2]error
-		changed := api.VectorUpdate{OnDisk: v.OnDisk, Memory: v.Memory}
+		changed := api.VectorUpdate{OnDisk: v.OnDisk, Memory: v.Memory, Size: v.Size, Distance: v.Distance, Datatype: v.Datatype}
 		changed.HNSW, errs[0] = v.HNSW.update(vectorField(name) + ".hnsw_config")
 		changed.Quantization, errs[1] = quantizationOf(v.Quantization)
 		if err := cmp.Or(errs[:]...); err != nil {
