@@ -629,7 +629,10 @@ func (a *Applier) record(col *catalog.Collection, group uint32, w *commands.Writ
 	if w.RecordKey == ([16]byte{}) {
 		return
 	}
-	outcome := commands.WithIndex(a.entry.Index, commands.EncodeOutcome(refusal, w.Result))
+	outcome := commands.EncodeOutcome(refusal, w.Result)
+	if a.db.untrusted || a.db.Version() >= firstResultVersion {
+		outcome = commands.WithIndex(a.entry.Index, outcome)
+	}
 	a.putRecord(col, group, w.RecordKey, storage.IdempotencyRecord{Time: a.entry.Time, Fingerprint: w.Fingerprint, Result: outcome})
 }
 

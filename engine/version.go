@@ -36,7 +36,7 @@ const WantedVersion = 9
 
 // TaskRulesVersion is the first version with the newest rules of the scheduler. When it is active,
 // all nodes support these rules.
-const TaskRulesVersion = 12
+const TaskRulesVersion = 13
 
 // From keptSlotsVersion on, a point keeps its slot if a write does not change its vectors.
 const keptSlotsVersion = 11
@@ -61,6 +61,13 @@ const shardKeyVersion = 12
 // From settingsVersion on, a collection keeps the time of its creation and the settings that
 // Qdrant added up to version 1.21. See settings.go.
 const settingsVersion = 12
+
+// From firstResultVersion on, an idempotency record has the index of its entry.
+const firstResultVersion = 13
+
+// From oldVectorsVersion on, recording a model may also change the token limit, and let the leader
+// embed missing passages.
+const oldVectorsVersion = 13
 
 type setVersion struct {
 	Version uint32 `json:"version"`

@@ -111,7 +111,8 @@ func (r routingModels) Embed(ctx context.Context, texts []string, size int, quer
 	switch m := r.of(size); {
 	case m == nil:
 		return nil, api.Errorf(api.KindInvalid,
-			"text: the vectors of the queue have %d components, and no model makes such vectors", size)
+			"text: the vectors of the queue have %d components, and no model makes such vectors: start the server with "+
+				"the former model as --old-embed-model, or set the queue's routing.vector_size to %d", size, r.of(0).Dim())
 	case queries:
 		return m.EmbedQueries(ctx, texts)
 	default:

@@ -195,7 +195,9 @@ func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 		saveCounter(x.batch, counterAgents, a.number)
 	}
 	a.draining.Store(false)
-	a.registered = x.now
+	if s.rules >= confinedRules {
+		a.registered = x.now
+	}
 	s.configure(a, c.Config, c.FunctionVectors)
 	a.seen(x.now)
 	return nil, nil, x.saveAgent(a)

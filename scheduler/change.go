@@ -31,6 +31,11 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed 
 	if err := s.elected(ctx); err != nil {
 		return 0, nil, err
 	}
+	if c.WithRun {
+		if err := s.follows(ctx, confinedRules); err != nil {
+			return 0, nil, err
+		}
+	}
 	var ids []api.TaskID
 	runs := map[api.TaskID]bool{}
 	next, err = s.scroll(&c.Select, countLooks, func(t *task) bool {
@@ -61,7 +66,6 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed 
 
 // changeSome changes the tasks of a command that still have one of the selected statuses.
 func (s *Scheduler) changeSome(ctx context.Context, command commands.ChangeTasks) (changed int, err error) {
-	command.Only = queuesOf(ctx)
 	// Change the tasks that are kept in memory alone first, because they may depend on durable
 	// tasks.
 	s.inMemory(func(x *tx) {

@@ -110,10 +110,10 @@ func (x *tx) deleteEnded(id api.TaskID, c *commands.ChangeTasks) (deleted bool, 
 	if t == nil || !slices.Contains(c.Status, t.Status) {
 		return false, err
 	}
-	if needed, err := x.eraseParentStep(t, c.Only); needed || err != nil {
+	if needed, err := x.eraseParentStep(t); needed || err != nil {
 		return false, err
 	}
-	learned := t.queue.examples.Remove(id)
+	learned := x.s.rules >= confinedRules && t.queue.examples.Remove(id)
 	if x.batch == nil {
 		x.s.volatile.forget(t)
 		return true, nil
@@ -138,24 +138,21 @@ func (x *tx) withHeader(id api.TaskID) (*task, error) {
 	return &task{id: id, queue: x.s.queueOrStandIn(number), Header: h}, nil
 }
 
-// eraseParentStep erases the outcome of a task from the step that has called it, if the parent is
-// in one of the given queues. If that parent has not ended, the outcome is needed and stays.
-func (x *tx) eraseParentStep(child *task, only commands.Queues) (needed bool, err error) {
+// eraseParentStep erases the outcome of a task from the step that has called it. If the parent has
+// not ended, the outcome is needed and stays.
+//
+// The parent may be in a queue that the caller may not use. The outcome is still the child's data,
+// which only readers of the child's queue can see.
+func (x *tx) eraseParentStep(child *task) (needed bool, err error) {
+	if x.s.rules < confinedRules {
+		return false, nil
+	}
 	j, step, err := x.parentStep(child)
 	if step == nil {
 		return false, err
 	}
-	if parent := x.s.tasks[child.Work.Parent]; parent != nil {
-		return only.Has(parent.queue.name), nil
-	}
-	if len(only) > 0 {
-		parent := x.s.volatile.done[child.Work.Parent]
-		if x.batch != nil {
-			parent, err = x.withHeader(child.Work.Parent)
-		}
-		if parent == nil || !only.Has(parent.queue.name) {
-			return false, err
-		}
+	if x.s.tasks[child.Work.Parent] != nil {
+		return true, nil
 	}
 	j.Erase(step)
 	return false, nil

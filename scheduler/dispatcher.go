@@ -57,7 +57,7 @@ type dispatcher struct {
 	fallbacks   map[string][]*queue // queues by their fallback: "queue:NAME" or "agent:ID"
 	turns       uint64              // number of tasks chosen so far
 	flagsDue    int64               // when followFlags looks at the flags again
-	outdated    map[int]*outdated   // for each of state.models
+	outdated    map[int]*outdated   // for the size of each queue
 }
 
 // dispatcherOptions configure newDispatcher.
@@ -78,14 +78,15 @@ type (
 		ready   *ready.Queue[*task]
 		pollers map[*agent]struct{} // agents with polls that wait for tasks of this queue
 		// fresh holds the tasks that match must offer to waiting polls. Some may not be ready any more.
-		fresh      []*task
-		anew       bool   // match must offer all ready tasks, not only the fresh ones
-		rematches  uint64 // counts the calls of rematch and the new classifiers, so that compareAll notices them
-		limits     limits
-		reserved   int // tasks that are chosen for polls and not granted yet
-		training   training
-		flagged    flagged
-		byFunction bool // whether an agent that lists its functions serves the queue, or did
+		fresh        []*task
+		anew         bool   // match must offer all ready tasks, not only the fresh ones
+		rematches    uint64 // counts the calls of rematch and the new classifiers, so that compareAll notices them
+		limits       limits
+		reserved     int // tasks that are chosen for polls and not granted yet
+		training     training
+		flagged      flagged
+		followedSize int  // see followSize
+		byFunction   bool // whether an agent that lists its functions serves the queue, or did
 	}
 
 	agentDispatch struct {
@@ -137,8 +138,10 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 	}
 	d.relateFallbacks()
 	d.followFlags(now)
-	for size := range s.models {
-		d.listOutdatedAgents(size)
+	for _, q := range s.queues {
+		if q.followedSize = q.size; q.size > 0 && d.outdated[q.size] == nil {
+			d.listOutdatedAgents(q.size)
+		}
 	}
 	for _, q := range s.queues {
 		for p := range q.queued {
@@ -203,6 +206,7 @@ func (d *dispatcher) queueChanged(q *queue) {
 	q.setLimits()
 	d.reclassify(q, q.byFunction || d.state.offersFunctions(q))
 	d.relateFallbacks()
+	d.followSize(q)
 	d.rematch(q)
 }
 

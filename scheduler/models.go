@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -21,6 +22,9 @@ import (
 // then outdated. The leader embeds these texts again, and grants no task by an outdated vector
 // meanwhile. It keeps the results in memory only, like its classifiers, so the rows never change.
 //
+// A queue can also get another size, for a model of that size. The leader then embeds the texts of
+// its agents, examples and redriven tasks again in the same way.
+//
 // A leader that embeds no text never calls its model, so stored tasks flow while an endpoint is
 // down.
 
@@ -38,10 +42,16 @@ type textModel struct {
 	Floor       float64              `json:"floor"` // see affinity.Floor
 }
 
-// outdates reports whether the vector of a task's text may come from an earlier model. m may be
-// nil.
-func (m *textModel) outdates(id api.TaskID, text string) bool {
-	if m == nil || text == "" {
+// outdates reports whether the vector of a task's text may come from another model than the one for
+// a size.
+func (s *state) outdates(size int, id api.TaskID, text string, vector []float32) bool {
+	m := s.models[size]
+	switch {
+	case text == "" || size == 0:
+		return false
+	case len(vector) != size:
+		return true
+	case m == nil:
 		return false
 	}
 	first := taskindex.SubmittedBy(m.Since - 1)
@@ -134,7 +144,7 @@ const (
 func (d *dispatcher) modelChanged(size int) {
 	d.listOutdatedAgents(size)
 	for _, t := range d.state.tasks {
-		if len(t.new.Vector) == size {
+		if t.queue.size == size {
 			t.refreshed = nil
 		}
 	}
@@ -161,13 +171,47 @@ func (d *dispatcher) listOutdatedAgents(size int) {
 	o := &outdated{agentsDone: make(chan struct{})}
 	d.outdated[size] = o
 	for _, a := range d.state.agents {
-		if a.registered < d.state.models[size].Since && sizeOf(&a.config, a.functionVectors) == size &&
-			slices.ContainsFunc(a.descriptions(), (*affinity.Description).Embedded) {
+		if d.state.outdatedAt(a, size) {
 			o.agents = append(o.agents, a)
 		}
 	}
 	if len(o.agents) == 0 {
 		close(o.agentsDone)
+	}
+}
+
+// outdatedAt reports whether the stored vectors of an agent's texts must be replaced by vectors of
+// a size.
+func (s *state) outdatedAt(a *agent, size int) bool {
+	if a.removed.Load() || !slices.ContainsFunc(a.descriptions(), (*affinity.Description).Embedded) {
+		return false
+	}
+	m := s.models[size]
+	return s.neededSize(a) == size && (m != nil && a.registered < m.Since || sizeOf(&a.config, a.functionVectors) != size ||
+		slices.ContainsFunc(a.descriptions(), func(d *affinity.Description) bool { return d.Misfits(size) }))
+}
+
+// neededSize returns the size of the vectors in an agent's queues. If they have none, or different
+// ones, it returns the size of the agent's vectors.
+func (s *state) neededSize(a *agent) (size int) {
+	own := sizeOf(&a.config, a.functionVectors)
+	for q := range s.queuesOf(a) {
+		if size != 0 && q.size != 0 && q.size != size {
+			return own
+		}
+		size = cmp.Or(size, q.size)
+	}
+	return cmp.Or(size, own)
+}
+
+// followSize embeds the agents of a queue again if the queue has got another size than theirs.
+func (d *dispatcher) followSize(q *queue) {
+	if q.size == q.followedSize {
+		return
+	}
+	q.followedSize = q.size
+	if d.outdated[q.size] == nil || len(d.registered().of(q.name).Misfits) > 0 {
+		d.modelChanged(q.size)
 	}
 }
 
@@ -181,9 +225,9 @@ func (o *outdated) endAgents() {
 
 // checkVector lists a queued task if its vector is outdated.
 func (d *dispatcher) checkVector(t *task) {
-	size := len(t.new.Vector)
+	size := t.queue.size
 	t.vectorState = vectorCurrent
-	if t.byVector() && t.refreshed == nil && d.state.models[size].outdates(t.id, t.new.Text) {
+	if t.byVector() && t.refreshed == nil && d.state.outdates(size, t.id, t.new.Text, t.new.Vector) {
 		t.vectorState = vectorOutdated
 		d.outdated[size].tasks = append(d.outdated[size].tasks, t)
 		d.wakeRefresh.signal()
@@ -207,18 +251,22 @@ func (d *dispatcher) agentsOutdated(size int) bool {
 // awaitsModel reports whether a task must wait until its text and the agents are embedded
 // again.
 func (d *dispatcher) awaitsModel(t *task) bool {
-	return t.byVector() && (t.vectorState != vectorCurrent || d.agentsOutdated(len(t.new.Vector)))
+	return t.byVector() && (t.vectorState != vectorCurrent || d.agentsOutdated(t.queue.size) ||
+		len(d.registered().of(t.queue.name).Misfits) > 0)
 }
 
 // explainModel returns why a task waits if awaitsModel is true. stuck says that it will wait until
 // somebody acts.
 func (d *dispatcher) explainModel(t *task) (reason string, stuck bool) {
 	const changed = "the embedding model has changed, and "
-	switch problem := d.outdated[len(t.new.Vector)].problem; {
+	switch problem := d.outdated[t.queue.size].problem; {
 	case t.vectorState == vectorRefused:
 		return changed + "the new one refuses its text: reassign or cancel it", true
 	case problem != nil:
 		return changed + "the server cannot embed the texts again: " + problem.Error(), true
+	case t.vectorState == vectorCurrent && !d.agentsOutdated(t.queue.size):
+		return "agent " + d.registered().of(t.queue.name).Misfits[0].id +
+			" serves queues with vectors of different sizes: give them the same routing.vector_size", true
 	}
 	return changed + "the server is embedding the texts again", false
 }
@@ -291,7 +339,7 @@ func (d *dispatcher) refreshSome(ctx context.Context) (progress, failed bool) {
 
 // refreshAgents describes the outdated agents anew. It releases the state's lock meanwhile.
 func (d *dispatcher) refreshAgents(ctx context.Context, size int, o *outdated) (err error) {
-	agents := o.agents
+	agents := slices.DeleteFunc(slices.Clone(o.agents), func(a *agent) bool { return !d.state.outdatedAt(a, size) })
 	configs, before := make([]api.AgentConfig, len(agents)), make([]*traits, len(agents))
 	for i, a := range agents {
 		configs[i], before[i] = a.config, a.traits.Load()

@@ -152,3 +152,64 @@ func TestExamplesOutliveTheirModel(t *testing.T) {
 		}
 	}
 }
+
+func TestQueueGetsAnotherSize(t *testing.T) {
+	f := func(resize func(h *harness)) {
+		t.Helper()
+		h := newTrades(t)
+		defer h.close()
+		h.restartWith(embedHalves)
+		resize(h)
+		for range 2 { // the next leader finds the same
+			h.accepted("desk", api.NewTask{Text: "new bill"})
+			h.accepted("desk", api.NewTask{Text: "new bug"})
+			h.refreshAll()
+			h.expectTexts("bug", "new bug")
+			h.expectTexts("bill", "new bill")
+			h.restartWith(embedHalves)
+		}
+	}
+	f(func(h *harness) {
+		h.queue("desk", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
+	})
+	f(func(h *harness) {
+		h.must(h.s.DeleteQueue(background, "desk", true))
+		h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10, Texts: []string{"bill"}}))
+	})
+	f(func(h *harness) { // an agent with two queues
+		h.restartWith(embedWords)
+		h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk", "other"}, Capacity: 10, Texts: []string{"bill"}}))
+		h.restartWith(embedHalves)
+		h.queue("desk", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
+		id := h.accepted("desk", api.NewTask{Text: "first bill"})
+		h.refreshAll()
+		h.expectTexts("bug")
+		if task, err := h.s.Task(id); err != nil || !strings.Contains(task.WaitingReason, "different sizes") {
+			t.Errorf("the task waits because %q: %v", task.WaitingReason, err)
+		}
+		h.queue("other", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
+		h.refreshAll()
+		h.expectTexts("bill", "first bill")
+	})
+	f(func(h *harness) { // a dead letter keeps its vector of the former size
+		h.restartWith(embedWords)
+		h.accepted("desk", api.NewTask{Text: "old bug"})
+		h.failWith(h.lease("bug", 1)[0], "x", true)
+		h.restartWith(embedHalves)
+		h.queue("desk", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
+		_, err := h.s.Redrive(background, "desk", nil)
+		h.must(err)
+		h.refreshAll()
+		h.expectTexts("bill")
+		h.expectTexts("bug", "old bug")
+	})
+}
+
+// embedHalves is a model with vectors of 64 components.
+func embedHalves(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error) {
+	vectors, err := embedOtherwise(ctx, texts, size, queries)
+	for i := range vectors {
+		vectors[i] = vectors[i][:64]
+	}
+	return vectors, err
+}

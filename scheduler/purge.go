@@ -111,7 +111,7 @@ func (x *tx) purgeTask(id api.TaskID) error {
 		return nil
 	}
 	if q == nil { // the task was deleted with its queue
-		if _, err := x.eraseParentStep(t, nil); err != nil {
+		if _, err := x.eraseParentStep(t); err != nil {
 			return err
 		}
 	}

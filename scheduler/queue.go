@@ -102,7 +102,7 @@ func (x *tx) putQueue(c commands.PutQueue) (value any, refusal, err error) {
 	if size := c.Config.Routing.VectorSize; size != 0 && size != q.size {
 		if q.durable() && q.size != 0 && q.waiting+q.counts[api.TaskRunning] > 0 {
 			return nil, api.Errorf(api.KindConflict,
-				"routing.vector_size: the queue has tasks with vectors of %d components", q.size), nil
+				"routing.vector_size: the queue has tasks with vectors of %d components: let them finish, or cancel them", q.size), nil
 		}
 		q.size = size
 	}
@@ -139,6 +139,7 @@ func (x *tx) sizeQueue(q *queue, size int) error {
 	}
 	q.size = size
 	x.s.changes++
+	x.s.listener.queueChanged(q)
 	return x.saveQueue(q)
 }
 

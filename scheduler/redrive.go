@@ -158,7 +158,7 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			return nil, nil, err
 		} else if !doomed && !again[t.id] {
 			again[t.id] = true
-			if err := x.restartSteps(t, c.Only); err != nil {
+			if err := x.restartSteps(t, x.within(c.Only)); err != nil {
 				return nil, nil, err
 			}
 			x.redriveOne(t)

@@ -116,7 +116,7 @@ type ranking struct {
 
 func (d *dispatcher) query(t *task, now int64) query {
 	q, floor := t.queue, 0.0
-	if m := d.state.models[len(t.new.Vector)]; m != nil && t.new.Text != "" {
+	if m := d.state.models[q.size]; m != nil && t.new.Text != "" {
 		floor = m.Floor
 	}
 	return query{of: d.registered().of(q.name), declined: t.Declined, avoided: t.avoided(),
@@ -516,5 +516,6 @@ func (d *dispatcher) reject(q *queue, n *api.NewTask) error {
 		return nil
 	}
 	return api.Refuse(api.KindUnprocessable, api.CodeNoEligibleAgent,
-		"no agent suits the task: it is unlike the texts and examples of all agents; the best is %s", t.First.Agent.id)
+		"no agent suits the task: it is unlike the texts and examples of all agents; the best is %s, with similarity %s. "+
+			"If the task is proper, add such work to an agent's texts", t.First.Agent.id, formatSimilarity(t.First.Similarity))
 }

@@ -36,9 +36,22 @@ const (
 	// list their functions, and crashes are counted.
 	workRules = 7
 
+	// From confinedRules on, cancels and redrives stay within the caller's queues, and a deleted task
+	// takes the copies of its data along. Steps know their children's queues, and agents the time of
+	// their registration.
+	confinedRules = 8
+
 	// newestRules are the rules that a leader sets once all nodes know them.
-	newestRules = 7
+	newestRules = 8
 )
+
+// within returns the queues to which a command is confined. Older programs know no such limit.
+func (x *tx) within(only commands.Queues) commands.Queues {
+	if x.s.rules < confinedRules {
+		return nil
+	}
+	return only
+}
 
 // follows returns an error unless all replicas follow the given rules.
 func (s *Scheduler) follows(ctx context.Context, rules uint64) error {

@@ -192,7 +192,9 @@ func (s *Scheduler) CancelRun(ctx context.Context, id api.TaskID) (api.Run, erro
 }
 
 func (x *tx) cancelRun(c commands.TaskCommand) (value any, refusal, err error) {
-	tasks := slices.DeleteFunc(x.s.unfinished(c.ID, c.Only), func(t *task) bool { return t.queue.durable() != (x.batch != nil) })
+	tasks := slices.DeleteFunc(x.s.unfinished(c.ID, x.within(c.Only)), func(t *task) bool {
+		return t.queue.durable() != (x.batch != nil)
+	})
 	value, err = x.cancelAll(tasks, true)
 	return value, nil, err
 }

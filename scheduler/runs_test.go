@@ -175,13 +175,34 @@ func TestDeleteChild(t *testing.T) {
 		h.wantDeleted(background, "x", false, 0)
 		h.failWith(root, "x", true)
 		h.wantDeleted(reqctx.WithQueues(background, []string{"pay"}), "y", false, 1)
-		h.wantSteps(root.ID, "x completed 1, y completed 1")
+		h.wantSteps(root.ID, "x completed 1")
 		h.wantDeleted(background, "x", false, 1)
-		h.wantSteps(root.ID, "y completed 1")
+		h.wantSteps(root.ID, "")
 		_, err := h.s.Redrive(background, "q", nil)
 		h.must(err)
 		if steps, _, err := h.s.Steps(background, root.ID, api.StepList{}); api.CodeOf(err) != api.CodeStepConflict {
 			t.Fatalf("a replay without the child's result got %+v, %v", steps, err)
 		}
 	})
+}
+
+// An older follower ignores a command's queues, and keeps the step of a deleted child. So the
+// leader must do the same until all nodes are upgraded.
+func TestEarlierRulesIgnoreQueues(t *testing.T) {
+	h := newHarnessWithRules(t, confinedRules-1)
+	defer h.close()
+	h.agent("a", 10, "q", "pay")
+	root := h.start(api.NewTask{})
+	charge := h.record(root, api.NewStep{Name: "y", Task: &api.NewTask{Type: "y", OtherQueue: "pay"}})[0]
+	h.waitFor(root, "y")
+	_, err := h.s.Cancel(reqctx.WithQueues(background, []string{"q"}), root.ID)
+	h.must(err)
+	h.wantStatus(charge, api.TaskCancelled)
+	if _, err := h.deleteType(background, "y", true); api.CodeOf(err) != api.CodeUpgrade {
+		t.Errorf("with_run: %v", err)
+	}
+	h.wantDeleted(background, "y", false, 1)
+	if steps, _, err := h.s.Steps(background, root.ID, api.StepList{}); len(steps) != 1 {
+		t.Errorf("got %+v, %v", steps, err)
+	}
 }

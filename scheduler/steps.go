@@ -303,7 +303,9 @@ func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, old *journal.S
 		step.Until = api.Timestamp(x.now + n.SleepMS)
 		j.Put(step)
 	case api.StepTask:
-		step.TaskID, step.Queue = child.Tasks[0].ID, child.Queue
+		if step.TaskID = child.Tasks[0].ID; x.s.rules >= confinedRules {
+			step.Queue = child.Queue
+		}
 		j.Put(step)
 		return step, x.submitChild(t, j, child, step.Number)
 	default:

@@ -81,7 +81,7 @@ func (d *dispatcher) train(q *queue, want freshness) *trainingRun {
 		tr.running = &trainingRun{done: make(chan struct{}), giveUp: time.Now().Add(trainWaitMax)}
 		learned, earlier := q.examples.All(), tr.model
 		for i, e := range learned {
-			if wanted.embedder.outdates(e.TaskID, e.Text) {
+			if d.state.outdates(q.size, e.TaskID, e.Text, e.Vector) {
 				learned[i] = &affinity.Learned{RoutingExample: e.RoutingExample}
 			}
 		}

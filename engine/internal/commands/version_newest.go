@@ -3,4 +3,4 @@
 package commands
 
 // Newest is the highest version of commands that this program supports.
-const Newest = 12
+const Newest = 13

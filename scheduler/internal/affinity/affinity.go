@@ -34,6 +34,7 @@ type Agent interface {
 type Agents[A Agent] struct {
 	List         []A // has an agent once for each of its descriptions
 	Tolerance    Tolerance
+	Misfits      []A            // agents whose texts have vectors of another size than the queue
 	descriptions []*Description // by index in List
 	duplicates   []int          // by index in List: the first agent with the same vectors
 	codes        *codes         // nil: there are few agents
@@ -73,6 +74,9 @@ func (of *Agents[A]) Finish(size int, margin float64, quantize bool) {
 			firsts[d.hash] = i
 		}
 		of.duplicates[i] = firsts[d.hash]
+		if d.Misfits(size) {
+			of.Misfits = append(of.Misfits, of.List[i])
+		}
 		if _, ok := of.known[d.Trade]; ok || d.Trade == 0 || SizeOf(d.exact) != size {
 			continue
 		}

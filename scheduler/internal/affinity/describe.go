@@ -82,6 +82,9 @@ func DescribeAll(config *api.AgentConfig, functions map[string][][]float32) []*D
 func DescribeAgain(ctx context.Context, config api.AgentConfig, size int, embed Embed) ([]*Description, error) {
 	made := len(slices.Concat(Phrases(config.Texts)...))
 	config.Vectors = config.Vectors[:max(len(config.Vectors)-made, 0)] // the agent's own ones
+	if SizeOf(config.Vectors) != size {
+		config.Vectors = nil // its queue has got another size
+	}
 	functions, err := FunctionVectors(ctx, &config, size, embed)
 	if err == nil && made > 0 {
 		config.Vectors, err = VectorsOf(ctx, &config, size, embed)
@@ -102,6 +105,11 @@ func WithoutVectors(all []*Description) (copies []*Description) {
 
 // Embedded reports whether some vectors of the description come from texts.
 func (d *Description) Embedded() bool { return len(d.texts) > 0 }
+
+// Misfits reports whether its texts have vectors of another size than a queue.
+func (d *Description) Misfits(size int) bool {
+	return d.Embedded() && size > 0 && len(d.exact) > 0 && SizeOf(d.exact) != size
+}
 
 // Need says which function a task needs.
 type Need struct {

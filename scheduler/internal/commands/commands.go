@@ -413,7 +413,6 @@ type (
 		Status   []api.TaskStatus `json:"status"`
 		Priority *int             `json:"priority,omitempty"`
 		RunAt    int64            `json:"run_at,omitempty"`
-		Only     Queues           `json:"only,omitempty"` // whose tasks lose the steps of deleted children
 		Edits
 	}
 	// GiveInput answers the question of a task.

@@ -151,7 +151,9 @@ func (w Writer) Put(s *Step) {
 		row = binary.AppendUvarint(row, n)
 	}
 	if row = binary.AppendBytes(commands.AppendFailure(row, s.Error), s.Question); s.Kind == api.StepTask {
-		row = binary.AppendBytes(append(row, s.TaskID[:]...), s.Queue)
+		if row = append(row, s.TaskID[:]...); s.Queue != "" {
+			row = binary.AppendBytes(row, s.Queue)
+		}
 	}
 	w.put(w.numbered(kindStep, uint64(s.Number)), row)
 }
