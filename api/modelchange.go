@@ -7,12 +7,18 @@ type ModelChange struct {
 	// TextField is the payload key with the text of each point. "": "text", where memories and
 	// documents have theirs.
 	TextField string `json:"text_field,omitempty"`
+	// KeepVectors says that the model has made the stored vectors, so that nothing is embedded again.
+	// It is for vectors without a fingerprint, and fails if they have another model's.
+	KeepVectors bool `json:"keep_vectors,omitempty"`
 }
 
-// Check returns an error unless the change names a model.
+// Check returns an error if the change names no model, or its fields contradict each other.
 func (c *ModelChange) Check() error {
 	if c.Model == "" {
 		return Errorf(KindInvalid, "model: missing")
+	}
+	if c.KeepVectors && c.TextField != "" {
+		return Errorf(KindInvalid, "text_field: no text is embedded with keep_vectors")
 	}
 	return CheckVectorName(c.Using)
 }

@@ -63,7 +63,7 @@ func (w *distributedWrite) Run(ctx context.Context, ops []api.Operation) ([]api.
 	return w.run(sending, ctx, ops)
 }
 
-// Finish implements collectionWrite. It always waits, because only shards have ids for their writes.
+// Finish implements collectionWrite. It always waits, because only shards have ids for writes.
 func (w *distributedWrite) Finish(ctx context.Context, _ []api.UpdateResult, _ bool) error {
 	return w.await(ctx)
 }

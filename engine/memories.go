@@ -215,9 +215,6 @@ func (co *Coordinator) embedMemories(ctx context.Context, w *memories.Write, ups
 			return fmt.Errorf("dedup and supersedes in a distributed collection: %w", err)
 		}
 	}
-	if err := w.CheckModels(ctx); err != nil {
-		return err
-	}
 	ctx, ops := admission.KeepPlace(ctx), []api.Operation{upsert}
 	if err := co.prepareUpsert(ctx, col, ops); err != nil {
 		return err

@@ -86,7 +86,13 @@ func (co *Coordinator) ChangeModel(ctx context.Context, name string, c api.Model
 	}
 	field := cmp.Or(c.TextField, "text")
 	_, err = payload.ParsePath(field)
-	if err = cmp.Or(c.Check(), err, co.db.version.require(modelVersion), canChangeModel(col, c.Using), co.db.AdmitDisk()); err != nil {
+	if err = cmp.Or(c.Check(), err, co.db.version.require(modelVersion)); err != nil {
+		return err
+	}
+	if c.KeepVectors {
+		return co.keepVectors(ctx, col, c)
+	}
+	if err = cmp.Or(canChangeModel(col, c.Using), co.db.AdmitDisk()); err != nil {
 		return err
 	}
 	e, err := co.db.models.Named(c.Model)

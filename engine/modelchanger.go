@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/viterin/vek/vek32"
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
@@ -32,6 +33,9 @@ const (
 	// verifiedTextsMin different texts, their new vectors must differ too.
 	verifiedMax      = 64
 	verifiedTextsMin = 3
+	// sameVectorErrorMax is the distance, relative to their length, up to which two vectors differ
+	// only by noise.
+	sameVectorErrorMax = 0.005
 	// changerPauseMax bounds the pause after a round that has achieved nothing.
 	changerPauseMax = 30 * time.Second
 )
@@ -182,7 +186,7 @@ func (p *changePass) verify() error {
 				continue
 			}
 			v, _, err := c.To.Read(view.Reader, s.ID, row.Slot)
-			if err != nil || first != nil && !slices.Equal(v.Values, first) {
+			if err != nil || first != nil && vek32.Distance(v.Values, first) > sameVectorErrorMax*vek32.Norm(first) {
 				return err
 			}
 			first, texts[xxh3.HashString(schema.TextAt(row.Payload, c.Field))] = v.Values, true

@@ -53,37 +53,66 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 		if d == nil {
 			continue
 		}
-		if err := co.db.recordModel(ctx, co.fanout.reader, col, spec, d); err != nil {
+		err := co.db.recordModel(ctx, co.fanout.reader, col, spec, d, false)
+		if err == nil {
+			col, err = co.shareModel(ctx, col, spec)
+		}
+		if err != nil {
 			return nil, err
-		}
-		if now := co.catalog.Get(col.ID); now != nil && len(now.Switches.Names) == len(col.Switches.Names) {
-			col = now
-		}
-		// The shards of a distributed collection embed its texts, so they must know how.
-		if now := col.SpecOf(spec.Number); now != nil && (now.Model != spec.Model || now.Fingerprint.IsNormalized()) {
-			if err := co.fanout.settleShards(ctx, col); err != nil {
-				return nil, err
-			}
 		}
 	}
 	return col, nil
 }
 
+// shareModel returns the collection after recordModel has changed one of its specs. The shards of a
+// distributed collection embed its texts, so it tells them how.
+func (co *Coordinator) shareModel(ctx context.Context, col *catalog.Collection, before *vectorindex.Spec) (*catalog.Collection, error) {
+	if now := co.catalog.Get(col.ID); now != nil && len(now.Switches.Names) == len(col.Switches.Names) {
+		col = now
+	}
+	if now := col.SpecOf(before.Number); now != nil && (now.Model != before.Model || now.Fingerprint.IsNormalized()) {
+		return col, co.fanout.settleShards(ctx, col)
+	}
+	return col, nil
+}
+
+// keepVectors is ChangeModel for vectors that the model has made already.
+func (co *Coordinator) keepVectors(ctx context.Context, col *catalog.Collection, c api.ModelChange) error {
+	spec, err := col.Spec(c.Using)
+	if err = cmp.Or(err, co.db.version.require(oldVectorsVersion)); err != nil {
+		return err
+	}
+	if spec.Kind != api.DenseVector {
+		return api.Errorf(api.KindUnsupported, "using: only dense vectors have a model, and %q has a %s", c.Using, spec.Kind)
+	}
+	d := &api.Document{Model: c.Model}
+	if spec.Fingerprint == nil {
+		if err := co.db.recordModel(ctx, co.fanout.reader, col, spec, d, true); err != nil {
+			return err
+		}
+		if col, err = co.shareModel(ctx, col, spec); err != nil {
+			return err
+		}
+	}
+	// The first fingerprint stays, and it may be of another model.
+	e, err := co.fanout.reader.ModelFor(ctx, col, spec, d)
+	if err == nil {
+		_, err = e.Embed(ctx, []string{"garden"})
+	}
+	return err
+}
+
 // recordModel records the model of a text for a spec without a fingerprint. It returns an error if
-// the stored vectors come from another model.
-func (db *DB) recordModel(ctx context.Context, r *query.Reader, col *catalog.Collection, spec *vectorindex.Spec, d *api.Document) error {
+// the stored vectors seem to come from another model, unless the user vouches for them.
+func (db *DB) recordModel(ctx context.Context, r *query.Reader, col *catalog.Collection, spec *vectorindex.Spec,
+	d *api.Document, vouched bool) error {
 	e, err := db.models.For(d, spec)
 	if err != nil {
 		return err
 	}
 	found, err := r.Examine(reqctx.RequireShards(ctx), col, spec, e)
-	switch {
-	case err != nil:
-		return err
-	case found.Mismatch != nil && d.Model == "":
-		return found.Mismatch
-	case !found.Empty && !found.Confirmed && !strings.EqualFold(e.Name(), cmp.Or(spec.Model, e.Name())):
-		return nil // the text names another model than the one that has probably made the vectors
+	if err != nil || found.Mismatch != nil && !vouched {
+		return cmp.Or(err, found.Mismatch)
 	}
 	c := recordModel{Collection: col.ID, Number: spec.Number, Model: e.Name(), TokensMax: e.TokensMax()}
 	if c.Fingerprint, err = e.Fingerprint(ctx, true); api.KindOf(err) == api.KindUnprocessable {
@@ -97,7 +126,10 @@ func (db *DB) recordModel(ctx context.Context, r *query.Reader, col *catalog.Col
 	if found.Normalized != nil {
 		c.Fingerprint = found.Normalized.Fingerprint
 	}
-	c.Passages = !found.Empty && found.Mismatch == nil && mayHaveMemories(col)
+	c.Passages = !found.Empty && mayHaveMemories(col)
+	if (c.Passages || found.Normalized != nil) && db.Version() < oldVectorsVersion {
+		return nil // older nodes would not understand it, so a later text records the model
+	}
 	return db.log.proposeCatalog(ctx, commands.KindRecordModel, c)
 }
 
@@ -111,7 +143,7 @@ func mayHaveMemories(col *catalog.Collection) bool {
 // ones get their passages even if nobody writes. It tries each collection once, and notes it in
 // tried. If that fails, the next write of a text does the same.
 func (db *DB) recordOldModels(ctx context.Context, tried map[uint32]bool) {
-	if !db.recordsModels() {
+	if !db.recordsModels() || db.Version() < oldVectorsVersion {
 		return
 	}
 	for _, col := range db.catalog.InUse() {
@@ -125,7 +157,7 @@ func (db *DB) recordOldModels(ctx context.Context, tried map[uint32]bool) {
 			if spec.Model == "" || spec.Fingerprint != nil || spec.Kind != api.DenseVector {
 				continue
 			}
-			if err := db.recordModel(ctx, db.reader, col, spec, &api.Document{}); err != nil && ctx.Err() == nil {
+			if err := db.recordModel(ctx, db.reader, col, spec, &api.Document{}, false); err != nil && ctx.Err() == nil {
 				db.logger.Warn("the model of an older collection was not recorded", "collection", col.Name, "error", err)
 			}
 		}
@@ -158,7 +190,7 @@ func (a *Applier) recordModel(c recordModel) (refusal, err error) {
 		return refusal, nil
 	}
 	v := col.Config.Params.Vectors[spec.Name]
-	if !strings.EqualFold(v.Model, c.Model) {
+	if !strings.EqualFold(v.Model, c.Model) && a.db.Version() >= oldVectorsVersion {
 		v.TokensMax = c.TokensMax
 	}
 	v.Model, v.Fingerprint = c.Model, c.Fingerprint

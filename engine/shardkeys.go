@@ -304,8 +304,8 @@ func countFiltered(ops []api.Operation) (n int) {
 }
 
 // makeWay waits for earlier parts if the next operations need that. Operations whose points must
-// exist wait until waitCtx ends, as in proposal.inOrder. Writes by filter wait until ctx ends, if the
-// collection could not keep so many pending writes.
+// exist wait until waitCtx ends, as in proposal.inOrder. Writes by filter wait until ctx ends, if
+// the collection could not keep so many pending writes.
 func (a *acceptedParts) makeWay(waitCtx, ctx context.Context, next []api.Operation) error {
 	if slices.ContainsFunc(next, needsPoints) {
 		if err := a.await(waitCtx, 0); err != nil && api.CodeOf(err) != api.CodeWritePending {

@@ -118,7 +118,7 @@ func TestModelChangeVerifiesItsVectors(t *testing.T) {
 		t.Helper()
 		b := openFitBench(t, bent(func(text string, x float32) float32 {
 			if broken(text) {
-				return component
+				return component * (1 + x/1e6) // an endpoint adds noise
 			}
 			return x
 		}), api.Dot, "")
@@ -205,8 +205,45 @@ func TestVectorsOfAnotherModel(t *testing.T) {
 	b = openFitBench(t, times(1), api.Cosine, "")
 	must(b.put(0, api.Dense(seededVector("the question", oldModel.weights, oldModel.dim)), textPayload("the answer")))
 	expect(api.CodeModelMismatch)
-	must(b.put(1, document("tea", oldModel.name), nil))
+	if err := b.put(1, document("tea", oldModel.name), nil); api.CodeOf(err) != api.CodeModelMismatch {
+		t.Errorf("a text that names the model, as Qdrant's clients always do: %v", err)
+	}
+	must(b.ChangeModel(background, "c", api.ModelChange{Model: oldModel.name, KeepVectors: true}))
 	expect("")
+	if !slices.Equal(b.point(api.NumberID(0)).Vectors.Unnamed(), seededVector("the question", oldModel.weights, oldModel.dim)) {
+		t.Error("the vector was not kept")
+	}
+}
+
+// The points have no texts, so only the name of the collection's model can tell.
+func TestVectorsWithoutTextsKeepTheirModel(t *testing.T) {
+	b := openChangeBench(t, storagetest.NewCrashFS(nil), seededModel{name: "new", weights: 2, dim: oldModel.dim}, oldModel)
+	defer func() { must(b.node.Close()) }()
+	for _, name := range []string{"c", "texts"} {
+		must(b.CreateCollection(background, name, api.DefaultCollectionConfig(oldModel.dim, api.Cosine)))
+	}
+	b.fillLikeOlderProgram(oldModel, false)
+	_, err := b.StoreMemories(background, "texts", []api.Memory{{Text: "tea", Model: "old"}}, nil, api.WriteOptions{})
+	must(err)
+	expect := func(want api.Code) {
+		t.Helper()
+		_, search := b.Search(background, "c", api.Query{Nearest: &api.Example{Vector: document("tea", "old")}, Limit: 1})
+		_, lookup := b.Search(background, "texts",
+			api.Query{Nearest: &api.Example{ID: new(api.NumberID(0))}, Lookup: &api.Lookup{Collection: "c"}, Limit: 1})
+		for i, err := range []error{search, lookup, b.put(9, document("tea", "old"), nil)} {
+			if (err == nil) != (want == "") || api.CodeOf(err) != want {
+				t.Errorf("call %d: got %v, want the code %q", i, err, want)
+			}
+		}
+	}
+	expect(api.CodeModelMismatch)
+	for range 2 {
+		must(b.ChangeModel(background, "c", api.ModelChange{Model: "old", KeepVectors: true}))
+	}
+	expect("")
+	if err := b.ChangeModel(background, "c", api.ModelChange{Model: "new", KeepVectors: true}); api.CodeOf(err) != api.CodeModelMismatch {
+		t.Errorf("keep_vectors for another model than the fingerprint's: %v", err)
+	}
 }
 
 func TestFirstTextChoosesTheModel(t *testing.T) {

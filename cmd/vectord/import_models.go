@@ -41,8 +41,11 @@ func compareModels(notes io.Writer, collection string, vectors api.VectorsParams
 			if strings.EqualFold(have.Name, want.Name) {
 				other = "other weights, prefixes or lengths under that name"
 			}
-			return differs("the vectors come from the model %q, but collection %q has %s, so searches by text would go wrong",
+			return differs("the source has the model %q, but collection %q has %s, so searches by text would go wrong",
 				want.Name, collection, other)
+		case have.Fingerprint != "" && want.Fingerprint == "":
+			return differs("the source knows the model %q only by its name, so its vectors may have other weights or lengths "+
+				"than the texts of collection %q", want.Name, collection)
 		case have.Fingerprint == "" && want.Fingerprint != "":
 			fmt.Fprintf(notes, "note: collection %q knows the model %q only by its name, so other weights may go unnoticed. "+
 				"A collection that the import creates also gets the fingerprint\n", collection, have.Name)

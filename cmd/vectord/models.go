@@ -36,12 +36,13 @@ func (f *oldEmbeddingFlags) embedder(ctx context.Context, logger *slog.Logger) (
 }
 
 type changeModelCmd struct {
-	Collection string `arg:"" help:"Name of the collection."`
-	Model      string `arg:"" optional:"" help:"Name of one of the server's models."`
-	Using      string `help:"Name of the vectors." placeholder:"NAME"`
-	TextField  string `help:"Payload key with the text of each point." default:"text" placeholder:"KEY"`
-	Cancel     bool   `help:"Cancel the running change, and keep the present model."`
-	onceFlags  `embed:""`
+	Collection  string `arg:"" help:"Name of the collection."`
+	Model       string `arg:"" optional:"" help:"Name of one of the server's models."`
+	Using       string `help:"Name of the vectors." placeholder:"NAME"`
+	TextField   string `help:"Payload key with the text of each point (default: text)." placeholder:"KEY"`
+	KeepVectors bool   `help:"Embed nothing, because this model has made the stored vectors. For vectors that came from elsewhere."`
+	Cancel      bool   `help:"Cancel the running change, and keep the present model."`
+	onceFlags   `embed:""`
 }
 
 // Help is shown by change-model --help.
@@ -67,6 +68,8 @@ func (c *changeModelCmd) Run(s *session, server *client.Client) error {
 	switch {
 	case c.Cancel && c.Model != "":
 		return errors.New("--cancel takes no model")
+	case c.KeepVectors && c.Model == "":
+		return errors.New("--keep-vectors needs a model")
 	case c.Cancel:
 		canceled, err := server.CancelModelChange(s.Ctx, c.Collection)
 		if err != nil {
@@ -77,7 +80,8 @@ func (c *changeModelCmd) Run(s *session, server *client.Client) error {
 		}
 		fmt.Fprintln(s.Stdout, "cancelled the change")
 	case c.Model != "":
-		if err := server.ChangeModel(s.Ctx, c.Collection, api.ModelChange{Model: c.Model, Using: c.Using, TextField: c.TextField}); err != nil {
+		change := api.ModelChange{Model: c.Model, Using: c.Using, TextField: c.TextField, KeepVectors: c.KeepVectors}
+		if err := server.ChangeModel(s.Ctx, c.Collection, change); err != nil {
 			return c.explain(s, server, err)
 		}
 	}

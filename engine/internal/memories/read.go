@@ -57,9 +57,6 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
 		if v, err = m.reader.Models.Vector(spec, q.Text, q.Model); err != nil {
 			return nil, err
 		}
-		if err := m.checkModel(ctx, col, spec, q.Model); err != nil {
-			return nil, err
-		}
 	}
 	selection, err := col.CompileSelection(q.Select)
 	if err != nil {

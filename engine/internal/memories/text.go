@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
@@ -73,29 +72,6 @@ func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Docum
 	}
 	r.searches.WithLabelValues("text").Inc()
 	return r.hits(ctx)
-}
-
-// checkModel returns an error if the stored vectors come from another model than a memory's text
-// would get. The engine cannot tell later, because schema.Models.Vector always names the model.
-func (m *Memories) checkModel(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, model string) (err error) {
-	if spec.Kind == api.DenseVector && model == "" {
-		_, err = m.reader.SpecFor(ctx, col, spec, &api.Document{})
-	}
-	return err
-}
-
-// CheckModels calls checkModel for the memories that have no vector.
-func (w *Write) CheckModels(ctx context.Context) error {
-	for _, spec := range w.Collection.Specs {
-		if slices.ContainsFunc(w.items, func(item memoryItem) bool {
-			return item.memory.Using == spec.Name && item.memory.Vector == nil && item.memory.Model == ""
-		}) {
-			if err := w.of.checkModel(ctx, w.Collection, spec, ""); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }
 
 type scaleKey struct {

@@ -3,6 +3,7 @@ package query
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -94,12 +95,21 @@ func (db *Reader) wantExamples(all []wantedExamples, col *catalog.Collection, q 
 // that it searches. The lengths do not count, because they keep the order of most searches.
 func checkLookup(col, in *catalog.Collection, q *api.Query) error {
 	searched, examples := col.Config.Params.Vectors[q.Using], in.Config.Params.Vectors[lookupName(q)]
-	if searched.Fingerprint == nil || examples.Fingerprint == nil || searched.Fingerprint.Matches(examples.Fingerprint, api.Cosine) {
+	advice := ""
+	switch a, b := searched.Fingerprint, examples.Fingerprint; {
+	case a == nil && b == nil: // clients may have made all vectors
+		return nil
+	case a == nil || b == nil:
+		if searched.Model == "" || examples.Model == "" || strings.EqualFold(searched.Model, examples.Model) {
+			return nil
+		}
+		advice = ", with keep_vectors if only the name is wrong"
+	case a.Matches(b, api.Cosine):
 		return nil
 	}
 	return api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
-		"lookup_from: the vectors of `%s` come from another model (%q) than those of `%s` (%q): change the model of one of them",
-		in.Name, examples.Model, col.Name, searched.Model)
+		"lookup_from: the vectors of `%s` come from another model (%q) than those of `%s` (%q): change the model of one of them%s",
+		in.Name, examples.Model, col.Name, searched.Model, advice)
 }
 
 // vectorOf returns the vector of an example that is given by id.

@@ -1,10 +1,12 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -36,6 +38,8 @@ const (
 
 	findingsKept  = 4096
 	findingAgeMax = 30 * time.Second
+
+	keepVectorsAdvice = "If that model did make the stored vectors, say so with vectord change-model --keep-vectors"
 )
 
 // Finding is what the vectors of a collection say about a model.
@@ -46,7 +50,7 @@ type Finding struct {
 	// depends on that. It is the spec with which the model's vectors get length 1 too.
 	Normalized *vectorindex.Spec
 	// Mismatch says why the model does not fit. A client may have embedded other texts than the
-	// payloads have, so Mismatch does not apply to texts that name the model.
+	// payloads have, so api.ModelChange.KeepVectors overrules it.
 	Mismatch error
 
 	at time.Time
@@ -91,9 +95,8 @@ func (db *Reader) SpecFor(ctx context.Context, col *catalog.Collection, spec *ve
 	if err != nil {
 		return nil, err
 	}
-	mayRefuse := d.Model == ""
 	f, ok := db.Findings.Get(findingKey{col.ID, spec.Number, e.Name()})
-	if !ok || f.Empty || mayRefuse && f.Mismatch != nil || time.Since(f.at) > findingAgeMax {
+	if !ok || f.Empty || f.Mismatch != nil || time.Since(f.at) > findingAgeMax {
 		ctx, _ := reqctx.AllowMissingShards(ctx)
 		if f, err = db.Examine(ctx, col, spec, e); err != nil {
 			return nil, err
@@ -101,7 +104,7 @@ func (db *Reader) SpecFor(ctx context.Context, col *catalog.Collection, spec *ve
 	}
 	switch spec = db.recorded(col, spec); {
 	case spec.Fingerprint != nil:
-	case mayRefuse && f.Mismatch != nil:
+	case f.Mismatch != nil:
 		return nil, f.Mismatch
 	case f.Normalized != nil:
 		return f.Normalized, nil
@@ -122,7 +125,7 @@ func (db *Reader) recorded(col *catalog.Collection, spec *vectorindex.Spec) *vec
 	return spec
 }
 
-// LastMismatch returns why the collection refuses texts that name no model, as far as that is known
+// LastMismatch returns why the collection refuses texts for its own model, as far as that is known
 // without calling a model. The spec has no fingerprint.
 func (db *Reader) LastMismatch(col *catalog.Collection, spec *vectorindex.Spec) error {
 	e, err := db.Models.For(&api.Document{}, spec)
@@ -145,6 +148,11 @@ func (db *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *ve
 	f, err := examine(ctx, spec, e, points)
 	if err != nil {
 		return f, fmt.Errorf("model %q: %w", e.Name(), err)
+	}
+	if !f.Empty && !f.Confirmed && f.Mismatch == nil && db.RecordsModels() && !strings.EqualFold(e.Name(), cmp.Or(spec.Model, e.Name())) {
+		f.Mismatch = api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
+			"the collection has vectors for model %q, not for %q: name no model, or change the model of the collection. %s",
+			spec.Model, e.Name(), keepVectorsAdvice)
 	}
 	if db.recorded(col, spec) != spec { // the points may be from a write that has just recorded the model
 		return Finding{}, nil
@@ -230,8 +238,8 @@ func examine(ctx context.Context, spec *vectorindex.Spec, e schema.Embedder, poi
 			default:
 				f.Mismatch = api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
 					"model %q computes other vectors of the payloads' texts than the collection has: send vectors, start the "+
-						"server with the model that has made them, or change the model of the collection. "+
-						"If this model has made them of other texts, name it in a write", e.Name())
+						"server with the model that has made them, or change the model of the collection. %s",
+					e.Name(), keepVectorsAdvice)
 			}
 		}
 	}
