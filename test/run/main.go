@@ -163,6 +163,8 @@ var fullLanes = [][]part{
 		races(sequentialTests, slowest, "./..."),
 	},
 	{
+		{name: "long", command: goTest("-run", longTests, slowest, "./..."), env: []string{"TEST_LONG=1", "CRASH_ROUNDS=10"},
+			read: readGo},
 		{name: "arm64",
 			command: []string{"tools/test-arm64", "-json", "./index", "./index/quant", "./internal/simd", "./internal/embedding/bert"}, read: readGo},
 		{name: "fuzz", command: []string{"tools/fuzz", "3s", "2", "unguided"}, read: readFuzz},
@@ -171,8 +173,6 @@ var fullLanes = [][]part{
 		clients("java"),
 		clients("mcp", "TEST_LONG=1"),
 		clients("web", "TEST_LONG=1"),
-		{name: "long", command: goTest("-run", longTests, slowest, "./..."), env: []string{"TEST_LONG=1", "CRASH_ROUNDS=10"},
-			read: readGo},
 	},
 }
 
@@ -189,7 +189,7 @@ const longTests = "^TestLong"
 const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestStartLoadsTheGraph|TestPowerCuts|" +
 	"TestTasksSurvivePowerCuts|TestFilteredRecall|TestEqualSets|TestSampleIsFair|TestProductCodes|" +
 	"TestANN|TestLargeLimits|TestPlot|TestChurn|TestProductRanking|TestBenchFiles|TestZoo|TestTextsAndPDFs$|" +
-	"TestDirectReads$|TestJSONCoversTheHeap|TestDecodedBytesCoverTheHeap|" +
+	"TestProgramOfAnotherModule$|TestDirectReads$|TestJSONCoversTheHeap|TestDecodedBytesCoverTheHeap|" +
 	"TestSchedules$|TestMistakes$|TestSilentReplica$|TestAlerts$|TestRules$|TestAgainstServers$|" +
 	"TestCluster$|TestKill$|TestTerminate$|TestSecondProcess$|TestTasksSurviveChaos$|TestLeasesAreLinearizable$)"
 
