@@ -14,7 +14,7 @@ import (
 
 type backupCmd struct {
 	onceFlags
-	To      string       `arg:"" help:"File to write, folder for a file named after the current time, or s3://BUCKET/KEY."`
+	To      string       `arg:"" help:"File to write or replace, folder for a file named after the current time, or s3://BUCKET/KEY."`
 	Storage storageFlags `embed:"" prefix:"s3-"`
 	Missing bool         `help:"If the cluster, a shard or a team has no majority, back up what is left." name:"allow-missing-shards"`
 }
@@ -42,6 +42,11 @@ func (c *backupCmd) Run(s *session, server *client.Client) error {
 		key += backupName()
 	}
 	path := c.To
+	if !remote && strings.HasSuffix(path, "/") {
+		if err := os.MkdirAll(path, 0o700); err != nil {
+			return err
+		}
+	}
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		path = filepath.Join(path, backupName())
 	}

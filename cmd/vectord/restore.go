@@ -78,7 +78,13 @@ func (c *restoreCmd) restoreCollection(s *session) error {
 		return err
 	}
 	defer file.Close()
-	return server.RecoverCollection(s.Ctx, c.Collection, file)
+	if err := server.RecoverCollection(s.Ctx, c.Collection, file); err != nil {
+		return err
+	}
+	if info, err := server.Collection(s.Ctx, c.Collection); err == nil && info.Problem != "" { // such as a missing model
+		fmt.Fprintf(s.Stderr, "note: the collection is %s: %s\n", info.Status, info.Problem)
+	}
+	return nil
 }
 
 // restoreAll restores a backup or the snapshot of a node into the data directory.

@@ -78,6 +78,7 @@ func TestRestoreCollection(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "backup")
 	call("PUT", []byte(`{"vectors": {"size": 2, "distance": "Dot"}}`))
 	f(exitOK, "wrote", "backup", file)
+	f(exitOK, "new/vectord-", "backup", t.TempDir()+"/new/")
 	call("DELETE", nil)
 	f(exitError, "--url requires --collection", "restore", file)
 	f(exitError, "excludes --data-dir", "restore", file, "--collection", "c", "--data-dir", t.TempDir())

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"time"
 	"unicode"
@@ -170,6 +171,9 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 		return err
 	}
 	decisions, err := server.Decisions(s.Ctx, c.Task)
+	if client.StatusOf(err) == http.StatusForbidden { // a token for single queues may not see other agents
+		return nil
+	}
 	if err != nil || len(decisions) == 0 {
 		return err
 	}

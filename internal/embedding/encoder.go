@@ -2,6 +2,8 @@ package embedding
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"runtime"
 	"slices"
 	"strings"
@@ -89,6 +91,8 @@ func (e *Encoder) Embed(ctx context.Context, texts []string) ([][]float32, error
 	}})
 	if api.KindOf(err) == api.KindOverloaded {
 		err = notAdmitted{err}
+	} else if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("the finished vectors are kept, so repeat the request, or raise its timeout: %w", err)
 	}
 	return vectors, err
 }
