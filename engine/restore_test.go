@@ -186,10 +186,17 @@ func TestAllKeysAcceptAWriteByFilter(t *testing.T) {
 				b.must(b.engine.CreateShardKey(t.Context(), "c", api.NewShardKey{Key: keys[len(keys)-1]}))
 			}
 			b.write(in(upsertFirst(100, `{"n":0}`), keys...))
-			if err := write(set(3, keys...)); api.KindOf(err) != api.KindTimeout || api.CodeOf(err) == api.CodeWritePending {
-				t.Errorf("distributed %t: %v, but the last key has not accepted the write", distributed, err)
+			// Each distributed shard has its own limit.
+			if err := write(set(3, keys...)); api.KindOf(err) != api.KindTimeout || (api.CodeOf(err) == api.CodeWritePending) != distributed {
+				t.Errorf("distributed %t: %v", distributed, err)
 			}
 			b.must(b.engine.AwaitWrites(t.Context(), "c", 0))
+
+			c.lead(false)
+			if !distributed {
+				b.must(b.accept(set(4, keys[:3]...))) // another request takes some of the room
+			}
+			time.AfterFunc(time.Second, func() { c.lead(true) })
 			b.must(b.accept(set(4, keys...)))
 			b.must(b.engine.AwaitWrites(t.Context(), "c", 0))
 			b.has(keyIs("n", 4), 100*len(keys))

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -235,15 +236,18 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 		sending, cancel = reqctx.Linger(ctx)
 		defer cancel()
 	}
-	var accepted acceptedParts
+	var accepted, running []acceptedPart
 	for i, part := range parts {
 		view, err := col.Select(&api.ShardSelector{Keys: []api.ShardKey{part.key}})
 		if err != nil {
 			return nil, err
 		}
 		own, refused := slices.Clone(ops[part.first:part.end]), refusal
-		if err := accepted.makeWay(ctx, sending, own); err != nil {
-			return nil, err
+		// Earlier parts may be deleting the points, or take the room that several operations need.
+		if slices.ContainsFunc(own, needsPoints) || len(own) > 1 && commands.Filtered(own) {
+			if running, err = awaitParts(ctx, running); err != nil {
+				return nil, err
+			}
 		}
 		if part.shared {
 			if refused == nil && (i == 0 || parts[i-1].first != part.first) {
@@ -258,15 +262,24 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 		if key != "" && i > 0 { // a shard may get several parts
 			key = "part " + partKey(i, key)
 		}
-		w := co.fanout.writeTo(view, key, hash)
-		results, err := co.db.acceptWrite(sending, w, view, own, o, refused)
+		var a acceptedPart
+		accept := func() (err error) {
+			a.write = co.fanout.writeTo(view, key, hash)
+			a.results, err = co.db.acceptWrite(sending, a.write, view, own, o, refused)
+			return err
+		}
+		if i > 0 && refused == nil && len(own) == 1 && own[0].Filter != nil {
+			err = whenThereIsRoom(sending, accept)
+		} else {
+			err = accept()
+		}
 		if err != nil {
 			return nil, err
 		}
-		accepted.add(acceptedPart{w, results, countFiltered(own)})
+		accepted, running = append(accepted, a), append(running, a)
 	}
 	results := make([]api.UpdateResult, len(ops))
-	for i, a := range accepted.all {
+	for i, a := range accepted {
 		if err := co.db.finishWrite(ctx, a.write, a.results, o); err != nil {
 			return nil, err
 		}
@@ -277,59 +290,41 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 	return results, nil
 }
 
-// acceptedParts are the parts of a write that writeParts has sent so far.
-type acceptedParts struct {
-	all     []acceptedPart
-	ended   int // so many of the first parts have no pending writes
-	pending int // how many operations of the others may be pending
-}
-
-func (a *acceptedParts) add(part acceptedPart) {
-	a.all, a.pending = append(a.all, part), a.pending+part.filtered
-}
-
+// acceptedPart is a part of a write that may still be pending.
 type acceptedPart struct {
-	write    collectionWrite
-	results  []api.UpdateResult
-	filtered int // how many of its operations may be pending
+	write   collectionWrite
+	results []api.UpdateResult
 }
 
-func countFiltered(ops []api.Operation) (n int) {
-	for i := range ops {
-		if ops[i].Filter != nil {
-			n++
+// awaitParts waits for parts until ctx ends, and returns those that are still pending.
+func awaitParts(ctx context.Context, parts []acceptedPart) ([]acceptedPart, error) {
+	for ; len(parts) > 0; parts = parts[1:] {
+		if err := parts[0].write.Finish(ctx, parts[0].results, true); api.CodeOf(err) == api.CodeWritePending {
+			break
+		} else if err != nil {
+			return nil, err
 		}
 	}
-	return n
+	return parts, nil
 }
 
-// makeWay waits for earlier parts if the next operations need that. Operations whose points must
-// exist wait until waitCtx ends, as in proposal.inOrder. Writes by filter wait until ctx ends, if
-// the collection could not keep so many pending writes.
-func (a *acceptedParts) makeWay(waitCtx, ctx context.Context, next []api.Operation) error {
-	if slices.ContainsFunc(next, needsPoints) {
-		if err := a.await(waitCtx, 0); err != nil && api.CodeOf(err) != api.CodeWritePending {
+// roomBackoff is the time between two attempts of whenThereIsRoom.
+const roomBackoff = 50 * time.Millisecond
+
+// whenThereIsRoom repeats a write by filter while its collection has too many pending writes.
+// Earlier shard keys have accepted it, so giving up would leave it half done.
+func whenThereIsRoom(ctx context.Context, accept func() error) error {
+	for {
+		if err := accept(); api.KindOf(err) != api.KindOverloaded {
 			return err
 		}
-	}
-	err := a.await(ctx, max(api.MaxPendingWrites-countFiltered(next), 0))
-	if api.CodeOf(err) == api.CodeWritePending { // but the later keys would never get the write
-		return api.Errorf(api.KindTimeout, "the write by filter has reached only some of its shard keys: "+
-			"repeat it with a longer timeout, or with at most %d keys", api.MaxPendingWrites)
-	}
-	return err
-}
-
-// await waits for the oldest parts, until at most so many operations may be pending.
-func (a *acceptedParts) await(ctx context.Context, most int) error {
-	for ; a.pending > most; a.ended++ {
-		part := a.all[a.ended]
-		if err := part.write.Finish(ctx, part.results, true); err != nil {
-			return err
+		select {
+		case <-time.After(roomBackoff):
+		case <-ctx.Done():
+			return api.Errorf(api.KindTimeout, "the write by filter has reached only some of its shard keys, "+
+				"because too many such writes are pending: repeat it with a longer timeout")
 		}
-		a.pending -= part.filtered
 	}
-	return nil
 }
 
 // checkExistenceInKeys calls checkExistence for all keys of the first part's operation, so that no
