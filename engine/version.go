@@ -34,9 +34,10 @@ const limitVersion = 9
 // WantedVersion is the first version in which a shard that moves still wants its missing copies.
 const WantedVersion = 9
 
-// TaskRulesVersion is the first version with the newest rules of the scheduler. When it is active,
-// all nodes support these rules.
-const TaskRulesVersion = 13
+// TaskRules returns the rules of the scheduler that all nodes know once a version is active.
+func TaskRules(version uint32) uint64 {
+	return map[uint32]uint64{8: 4, 9: 5, 10: 6, 11: 6, 12: 7, 13: 8}[version]
+}
 
 // From keptSlotsVersion on, a point keeps its slot if a write does not change its vectors.
 const keptSlotsVersion = 11

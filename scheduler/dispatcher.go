@@ -214,6 +214,11 @@ func (d *dispatcher) queueRemoved(q *queue) {
 	delete(d.fresh, q)
 	d.relateFallbacks()
 	clear(q.pollers)
+	for _, other := range d.state.queues {
+		if other.size > 0 && other.size != q.size {
+			d.followMisfits(other)
+		}
+	}
 }
 
 func (d *dispatcher) agentChanged(a *agent, served []string) {
@@ -250,6 +255,11 @@ func (d *dispatcher) agentRemoved(a *agent) {
 	}
 	a.polls = nil
 	a.waiting.Store(0)
+	for q := range d.state.queuesOf(a) {
+		if slices.ContainsFunc(a.descriptions(), func(of *affinity.Description) bool { return of.Misfits(q.size) }) {
+			d.rematch(q) // its tasks have waited for the agent
+		}
+	}
 }
 
 // timeChanged corrects the dispatcher's times after the log's time has jumped or gone back.

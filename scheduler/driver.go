@@ -18,14 +18,14 @@ const (
 // driver is the leader's service that gives the state its time: it triggers due events, such as
 // expired leases. It also proposes the first commands of a leadership.
 type driver struct {
-	state    *state
-	log      Log // for the commands that may precede the election
-	proposer proposer
-	now      func() int64
-	upgraded func() bool // see Options.Upgraded
-	logger   *slog.Logger
-	elected  chan struct{} // closed once CommandElected is applied and the store has rules
-	wake     wakeup        // makes Run check the timers
+	state      *state
+	log        Log // for the commands that may precede the election
+	proposer   proposer
+	now        func() int64
+	knownRules func() uint64 // see Options.KnownRules
+	logger     *slog.Logger
+	elected    chan struct{} // closed once CommandElected is applied and the store has rules
+	wake       wakeup        // makes Run check the timers
 
 	// The timers for which Run waits; 0: none. The state's lock guards them.
 	due, volatileDue int64
@@ -117,8 +117,8 @@ func (d *driver) renewRules(ctx context.Context) error {
 		return nil
 	}
 	wanted := uint64(newestRules)
-	if d.upgraded != nil && !d.upgraded() {
-		wanted = oldestRules
+	if d.knownRules != nil {
+		wanted = d.knownRules()
 	}
 	if current >= wanted {
 		return nil

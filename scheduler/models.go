@@ -204,15 +204,31 @@ func (s *state) neededSize(a *agent) (size int) {
 	return cmp.Or(size, own)
 }
 
-// followSize embeds the agents of a queue again if the queue has got another size than theirs.
+// followSize lists the outdated agents and tasks of a queue whose size has changed.
 func (d *dispatcher) followSize(q *queue) {
-	if q.size == q.followedSize {
-		return
+	before := q.followedSize
+	if q.followedSize = q.size; q.size != before && (before != 0 || d.outdated[q.size] == nil) {
+		d.modelChanged(q.size)
+	} else if q.size != before {
+		d.followMisfits(q)
 	}
-	q.followedSize = q.size
-	if d.outdated[q.size] == nil || len(d.registered().of(q.name).Misfits) > 0 {
+}
+
+// followMisfits lists the agents of a queue that can now get vectors of its size.
+func (d *dispatcher) followMisfits(q *queue) {
+	if slices.ContainsFunc(d.misfits(q), func(a *agent) bool {
+		return d.state.outdatedAt(a, q.size) && !slices.Contains(d.outdated[q.size].agents, a)
+	}) {
 		d.modelChanged(q.size)
 	}
+}
+
+// misfits returns the agents of a queue whose texts have vectors of another size.
+func (d *dispatcher) misfits(q *queue) []*agent { return d.registered().of(q.name).Misfits }
+
+func errMisfit(a *agent) error {
+	return api.Errorf(api.KindConflict,
+		"agent %s serves queues with vectors of different sizes: give them the same routing.vector_size", a.id)
 }
 
 // endAgents empties the list of agents, and wakes the callers that wait for it.
@@ -251,8 +267,7 @@ func (d *dispatcher) agentsOutdated(size int) bool {
 // awaitsModel reports whether a task must wait until its text and the agents are embedded
 // again.
 func (d *dispatcher) awaitsModel(t *task) bool {
-	return t.byVector() && (t.vectorState != vectorCurrent || d.agentsOutdated(t.queue.size) ||
-		len(d.registered().of(t.queue.name).Misfits) > 0)
+	return t.byVector() && (t.vectorState != vectorCurrent || d.agentsOutdated(t.queue.size) || len(d.misfits(t.queue)) > 0)
 }
 
 // explainModel returns why a task waits if awaitsModel is true. stuck says that it will wait until
@@ -265,14 +280,13 @@ func (d *dispatcher) explainModel(t *task) (reason string, stuck bool) {
 	case problem != nil:
 		return changed + "the server cannot embed the texts again: " + problem.Error(), true
 	case t.vectorState == vectorCurrent && !d.agentsOutdated(t.queue.size):
-		return "agent " + d.registered().of(t.queue.name).Misfits[0].id +
-			" serves queues with vectors of different sizes: give them the same routing.vector_size", true
+		return errMisfit(d.misfits(t.queue)[0]).Error(), true
 	}
 	return changed + "the server is embedding the texts again", false
 }
 
-// awaitAgents waits until no agent of a queue has outdated vectors. It releases the state's lock
-// meanwhile.
+// awaitAgents waits until no agent of a queue has outdated vectors, and returns an error if one
+// cannot get new ones. It releases the state's lock meanwhile.
 func (d *dispatcher) awaitAgents(ctx context.Context, q *queue) error {
 	for !d.closed && d.agentsOutdated(q.size) {
 		done := d.outdated[q.size].agentsDone
@@ -289,6 +303,9 @@ func (d *dispatcher) awaitAgents(ctx context.Context, q *queue) error {
 		if ctx.Err() != nil {
 			return api.Errorf(api.KindTimeout, "the embedding model has changed, and the texts of the agents are not embedded again yet")
 		}
+	}
+	if !d.closed && len(d.misfits(q)) > 0 {
+		return errMisfit(d.misfits(q)[0])
 	}
 	return nil
 }
@@ -367,6 +384,8 @@ func (d *dispatcher) refreshAgents(ctx context.Context, size int, o *outdated) (
 	for _, q := range d.state.queues {
 		if q.size == size {
 			d.rematch(q)
+		} else {
+			d.followMisfits(q) // its size may have changed meanwhile
 		}
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -176,21 +177,28 @@ func TestQueueGetsAnotherSize(t *testing.T) {
 		h.must(h.s.DeleteQueue(background, "desk", true))
 		h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10, Texts: []string{"bill"}}))
 	})
-	f(func(h *harness) { // an agent with two queues
-		h.restartWith(embedWords)
-		h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk", "other"}, Capacity: 10, Texts: []string{"bill"}}))
-		h.restartWith(embedHalves)
-		h.queue("desk", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
-		id := h.accepted("desk", api.NewTask{Text: "first bill"})
-		h.refreshAll()
-		h.expectTexts("bug")
-		if task, err := h.s.Task(id); err != nil || !strings.Contains(task.WaitingReason, "different sizes") {
-			t.Errorf("the task waits because %q: %v", task.WaitingReason, err)
+	withTwoQueues := func(resolve func(h *harness)) func(*harness) {
+		return func(h *harness) {
+			h.restartWith(embedWords)
+			h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk", "other"}, Capacity: 10, Texts: []string{"bill"}}))
+			h.restartWith(embedHalves)
+			h.queue("desk", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
+			id := h.accepted("desk", api.NewTask{Text: "first bill"})
+			h.refreshAll()
+			h.expectTexts("bug")
+			if task, err := h.s.Task(id); err != nil || !strings.Contains(task.WaitingReason, "different sizes") {
+				t.Errorf("the task waits because %q: %v", task.WaitingReason, err)
+			}
+			if _, err := h.s.Route(background, api.RouteRequest{Queue: "desk", Text: "bill"}); api.KindOf(err) != api.KindConflict {
+				t.Errorf("a dry run without one of the agents: %v", err)
+			}
+			resolve(h)
+			h.refreshAll()
+			h.expectTexts("bill", "first bill")
 		}
-		h.queue("other", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
-		h.refreshAll()
-		h.expectTexts("bill", "first bill")
-	})
+	}
+	f(withTwoQueues(func(h *harness) { h.queue("other", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 }) }))
+	f(withTwoQueues(func(h *harness) { h.must(h.s.DeleteQueue(background, "other", true)) }))
 	f(func(h *harness) { // a dead letter keeps its vector of the former size
 		h.restartWith(embedWords)
 		h.accepted("desk", api.NewTask{Text: "old bug"})
@@ -212,4 +220,22 @@ func embedHalves(ctx context.Context, texts []string, size int, queries bool) ([
 		vectors[i] = vectors[i][:64]
 	}
 	return vectors, err
+}
+
+func TestQueueGetsItsSizeBack(t *testing.T) {
+	h := newTrades(t)
+	defer h.close()
+	resize := func(size int) { h.queue("desk", func(c *api.QueueConfig) { c.Routing.VectorSize = size }) }
+	back := sync.OnceFunc(func() { resize(128) }) // while the agents are embedded
+	h.restartWith(func(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error) {
+		if size == 128 {
+			return embedWords(ctx, texts, size, queries)
+		}
+		back()
+		return embedHalves(ctx, texts, size, queries)
+	})
+	resize(64)
+	h.refreshAll()
+	h.accepted("desk", api.NewTask{Text: "a bill"})
+	h.expectTexts("bill", "a bill")
 }

@@ -11,18 +11,19 @@ import (
 func TestRulesRiseWhenAllNodesKnowThem(t *testing.T) {
 	h := newEmptyHarness(t)
 	defer h.close()
-	f := func(upgraded bool, want uint64) {
+	f := func(known, want uint64) {
 		t.Helper()
-		h.driver.upgraded = func() bool { return upgraded }
+		h.driver.knownRules = func() uint64 { return known }
 		h.must(h.driver.renewRules(background))
 		h.accepted("q", api.NewTask{})
 		if h.reopen(); h.s.state.rules != want {
-			t.Errorf("upgraded %t: rules %d are active, want %d", upgraded, h.s.state.rules, want)
+			t.Errorf("all know rules %d: rules %d are active, want %d", known, h.s.state.rules, want)
 		}
 	}
-	f(false, oldestRules)
-	f(true, newestRules)
-	f(false, newestRules)
+	f(oldestRules, oldestRules)
+	f(workRules, workRules)
+	f(newestRules, newestRules)
+	f(oldestRules, newestRules)
 	h.setRules(oldestRules) // by an earlier leader
 	other := h.replay()
 	defer other.close()

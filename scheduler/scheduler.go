@@ -117,9 +117,9 @@ type Options struct {
 	// Replicated says that other nodes apply the same log. This node then leads only after a call
 	// of Lead.
 	Replicated bool
-	// Upgraded reports whether all nodes know the newest rules (see rules.go); nil: they do.
-	Upgraded func() bool
-	Metrics  prometheus.Registerer // nil: none
+	// KnownRules returns the newest rules that all nodes know (see rules.go); nil: the newest of all.
+	KnownRules func() uint64
+	Metrics    prometheus.Registerer // nil: none
 }
 
 // Scheduler validates requests, proposes them to its log as commands, and reads the state. Any

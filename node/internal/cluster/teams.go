@@ -29,7 +29,7 @@ const eventsGroup = math.MaxUint32 - 2
 func (s *Manager) tasks(shard uint32, team string) *scheduler.Options {
 	o := s.o.Tasks
 	o.Points, o.Logger = points{s, shard}, s.o.Logger.With("team", team)
-	o.Upgraded = func() bool { return s.catalog.Version() >= engine.TaskRulesVersion }
+	o.KnownRules = func() uint64 { return engine.TaskRules(s.catalog.Version()) }
 	o.Metrics = replica.WithLabel(s.o.Metrics, scheduler.TeamLabel, team)
 	return &o
 }

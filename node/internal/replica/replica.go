@@ -188,8 +188,8 @@ func (r *Replica) openTasks(o *Options) (err error) {
 	tasks.Metrics, tasks.Replicated = metrics, o.Group != nil
 	_, state := r.Clock.State()
 	tasks.Now, tasks.Jump = r.Clock.Now, state.Jump
-	if tasks.Upgraded == nil {
-		tasks.Upgraded = func() bool { return r.DB.Version() >= engine.TaskRulesVersion }
+	if tasks.KnownRules == nil {
+		tasks.KnownRules = func() uint64 { return engine.TaskRules(r.DB.Version()) }
 	}
 	if tasks.Points == nil {
 		tasks.Points = ownPoints{r}
