@@ -23,6 +23,7 @@ type gitConfig struct {
 	excludesFile   string
 	ignoreCase     bool
 	worktreeConfig bool
+	remotes        []string // URLs
 
 	gitDir, home string
 	filesRead    int
@@ -31,9 +32,17 @@ type gitConfig struct {
 // readGitConfig reads the settings of the system, the user, the repository and the environment, in
 // this order.
 func readGitConfig(gitDir, commonDir string) (*gitConfig, error) {
+	c, err := readWithRemotes(gitDir, commonDir, nil)
+	if err != nil || len(c.remotes) == 0 {
+		return c, err
+	}
+	return readWithRemotes(gitDir, commonDir, c.remotes) // an early condition may ask for a later remote
+}
+
+func readWithRemotes(gitDir, commonDir string, remotes []string) (*gitConfig, error) {
 	home := cmp.Or(os.Getenv("HOME"), os.DevNull) // no file is below the null device
 	own := filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(home, ".config")), "git")
-	c := &gitConfig{excludesFile: filepath.Join(own, "ignore"), gitDir: gitDir, home: home}
+	c := &gitConfig{excludesFile: filepath.Join(own, "ignore"), remotes: remotes, gitDir: gitDir, home: home}
 
 	var files []string
 	if !isTrue(os.Getenv("GIT_CONFIG_NOSYSTEM")) {
@@ -91,6 +100,8 @@ func (c *gitConfig) read(file string) error {
 			if err := c.read(resolve(filepath.Dir(file), c.expandHome(value))); err != nil {
 				return err
 			}
+		case key == "remote.url":
+			c.remotes = append(c.remotes, value)
 		case condition == "" && item[4] == "":
 			c.set(key, "true")
 		case condition == "":
@@ -112,9 +123,12 @@ func (c *gitConfig) set(key, value string) {
 	}
 }
 
-// holds evaluates the condition of an includeIf section in a file in dir. It knows the conditions
-// on the repository's place and on its branch, but not those on its remotes.
+// holds evaluates the condition of an includeIf section in a file in dir.
 func (c *gitConfig) holds(condition, dir string) bool {
+	if pattern, ok := strings.CutPrefix(condition, "hasconfig:remote.*.url:"); ok {
+		matcher, err := regexp.Compile("^" + wildcards.Replace(regexp.QuoteMeta(pattern)) + "$")
+		return err == nil && slices.ContainsFunc(c.remotes, matcher.MatchString)
+	}
 	kind, pattern, _ := strings.Cut(condition, ":")
 	if strings.HasSuffix(pattern, "/") {
 		pattern += "**"
@@ -138,6 +152,9 @@ func (c *gitConfig) holds(condition, dir string) bool {
 	r.matcher.AddPatterns([]byte(r.fold(pattern)+"\n!*/"), "")
 	return r.ignore(strings.TrimPrefix(subject, "/"), false)
 }
+
+// wildcards turns the quoted wildcards of a pattern for URLs into a regular expression.
+var wildcards = strings.NewReplacer(`\*\*/`, `(.*/)?`, `\*\*`, `.*`, `\*`, `[^/]*`, `\?`, `[^/]`, `\[!`, `[^`, `\[`, `[`, `\]`, `]`)
 
 func (c *gitConfig) expandHome(file string) string {
 	first, rest, _ := strings.Cut(file, "/")

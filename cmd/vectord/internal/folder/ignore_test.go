@@ -106,6 +106,11 @@ func TestSourcesOfRules(t *testing.T) {
 		include("a b sub/c", `includeIf "`+condition+`"`)
 	}
 
+	for pattern, want := range map[string]string{"https://example.com/**": "b sub/c", "https://example.com/*": "a b sub/c"} {
+		f(want, ".gitconfig", `[includeIf "hasconfig:remote.*.url:`+pattern+`"]`+"\npath = more", "more", useMine, "mine", "a",
+			config, "[remote \"origin\"]\nurl = https://example.com/team/r.git")
+	}
+
 	// Inner repositories, a submodule and a worktree.
 	f("a b sub/c", append(repository("r/app/.git"), "r/.gitignore", "*")...)
 	f("b sub/c", append(repository("r/app/sub/.git"), "r/.gitignore", "a\nc")...)
