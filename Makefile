@@ -44,6 +44,7 @@ CLUSTERFILL   ?= 600
 CLUSTERSHARDS ?= 64
 AMNESIARUNS   ?= 1000
 OPERATORRUNS  ?= 200
+SHARDRUNS     ?= 100
 CHECKROUNDS   ?= 12000
 SCHEDULES     ?= 1000000
 
@@ -140,7 +141,7 @@ screenshots: ## Create the pictures of the web console in README.md and docs
 	tools/test-clients web test/web/screenshots.js
 
 .PHONY: chaos
-chaos: chaos-amnesia chaos-operator chaos-check ## Kill servers and CHAOSAGENTS agents at random while they work on CHAOSTASKS tasks, and make CLUSTERROUNDS faults of each kind at a cluster, and count what was lost
+chaos: chaos-amnesia chaos-operator chaos-shards chaos-check ## Kill servers and CHAOSAGENTS agents at random while they work on CHAOSTASKS tasks, and make CLUSTERROUNDS faults of each kind at a cluster, and count what was lost
 	TEST_LONG=1 CHAOS_TASKS=$(CHAOSTASKS) CHAOS_AGENTS=$(CHAOSAGENTS) CHAOS_KILLS=$(CHAOSKILLS) $(GO) test -count=1 -v -timeout 4h -run TestLongTasksSurviveChaos ./test/crash
 	TEST_LONG=1 CLUSTER_ROUNDS=$(CLUSTERROUNDS) CLUSTER_FILL=$(CLUSTERFILL) CLUSTER_SHARDS=$(CLUSTERSHARDS) CHAOS_TASKS=$(CHAOSTASKS) CHAOS_KILLS=$(CLUSTERROUNDS) $(GO) test -count=1 -v -timeout 8h -run TestLongCluster ./test/crash
 
@@ -151,6 +152,10 @@ chaos-amnesia: ## Damage the files of AMNESIARUNS clusters while they are writte
 .PHONY: chaos-operator
 chaos-operator: ## Grow, shrink, restart and restore OPERATORRUNS clusters while they are written to, and count what was lost
 	@GO=$(GO) tools/chaos TestLongOperator $(OPERATORRUNS)
+
+.PHONY: chaos-shards
+chaos-shards: ## Spread and reshard the collections of SHARDRUNS clusters each while their nodes are killed
+	TEST_LONG=1 CHAOS_RUNS=$(SHARDRUNS) $(GO) test -count=1 -timeout 4h -run '^TestLong(Spread|Reshard)$$' ./node
 
 .PHONY: chaos-check
 chaos-check: ## Damage a file of a data directory CHECKROUNDS times, and count what vectord check misses

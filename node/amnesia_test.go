@@ -703,8 +703,9 @@ func TestLongAmnesia(t *testing.T) {
 	testAmnesia(t, chaosRuns(t))
 }
 
+// chaosRuns returns the number of clusters for a long test. make chaos asks for many more.
 func chaosRuns(t *testing.T) int {
-	runs, err := strconv.Atoi(cmp.Or(os.Getenv("CHAOS_RUNS"), "10"))
+	runs, err := strconv.Atoi(cmp.Or(os.Getenv("CHAOS_RUNS"), "6"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,10 +23,10 @@ import (
 // killed and restarted, and some of the changes are aborted.
 func TestReshard(t *testing.T) { seeded(t, 1, testReshard) }
 
-// TestLongReshard is TestReshard with many more random histories.
+// TestLongReshard is TestReshard with more random histories.
 func TestLongReshard(t *testing.T) {
 	testutil.Long(t)
-	seeded(t, 100, testReshard)
+	seeded(t, chaosRuns(t), testReshard)
 }
 
 // fragileCluster returns three nodes that may be killed.

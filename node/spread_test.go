@@ -16,10 +16,10 @@ import (
 // completed, and nodes are killed and restarted.
 func TestSpread(t *testing.T) { seeded(t, 1, testSpread) }
 
-// TestLongSpread is TestSpread with many more random histories.
+// TestLongSpread is TestSpread with more random histories.
 func TestLongSpread(t *testing.T) {
 	testutil.Long(t)
-	seeded(t, 100, testSpread)
+	seeded(t, chaosRuns(t), testSpread)
 }
 
 func testSpread(t *testing.T, rng *rand.Rand) {
