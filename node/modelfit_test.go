@@ -174,6 +174,7 @@ func TestNormalizedVectorsKeepTheirScale(t *testing.T) {
 	for _, withTexts := range []bool{false, true} {
 		b := openFitBench(t, times(5), api.Dot, "")
 		b.fillLikeOlderProgram(oldModel, withTexts)
+		must(b.put(99, api.Dense(make([]float32, oldModel.dim)), nil)) // a client's placeholder
 		b.expectOneScale()
 		recreate(t, b.node, "c") // a copy has the same scale
 		for id := range 3 {

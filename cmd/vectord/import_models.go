@@ -23,8 +23,7 @@ func (im *tableImport) checkModels(t *target) error {
 		return err
 	}
 	if err := compareModels(im.Stderr, im.Collection, t.Config.Params.Vectors, models, exported.Models); err != nil {
-		return fmt.Errorf("%w: name a new collection and add --create, or run vectord change-model first; "+
-			"--ignore-model imports anyway", err)
+		return fmt.Errorf("%w: name a new collection and add --create; --ignore-model imports anyway", err)
 	}
 	return nil
 }

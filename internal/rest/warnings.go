@@ -14,7 +14,7 @@ func Warnings(info *api.CollectionInfo) []string {
 	var warnings []string
 	c := &info.Config
 	if info.TextsRefused != "" {
-		warnings = append(warnings, "texts that name no model are refused: "+info.TextsRefused)
+		warnings = append(warnings, "texts are refused: "+info.TextsRefused)
 	}
 	if paths := info.WithoutEffect(); len(paths) > 0 {
 		warnings = append(warnings, "these settings are stored but have no effect in vectord: "+strings.Join(paths, ", "))

@@ -202,7 +202,9 @@ func textsAt(object []byte, keys ...string) (texts []string) {
 
 func examine(ctx context.Context, spec *vectorindex.Spec, e schema.Embedder, points []examined) (f Finding, err error) {
 	f.Empty = len(points) == 0
-	unit := !f.Empty && spec.Distance != api.Cosine && !slices.ContainsFunc(points, func(p examined) bool { return !isUnit(p.vector) })
+	points = slices.DeleteFunc(points, func(p examined) bool { return vek32.Norm(p.vector) == 0 }) // placeholders
+	unit := len(points) > 0 && spec.Distance != api.Cosine &&
+		!slices.ContainsFunc(points, func(p examined) bool { return !isUnit(p.vector) })
 	if !unit && !spec.Rounds() && !slices.ContainsFunc(points, func(p examined) bool { return p.texts != nil }) {
 		return f, nil
 	}
