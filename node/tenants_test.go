@@ -27,8 +27,11 @@ func (u *tenant) agent() string { return u.name + "-agent" }
 
 // TestTenantsAreSeparate lets two tenants do random things with everything that exists, including
 // what belongs to the other one. The other's data must stay as it was, and no answer may show it.
-// The operator adds runs that span the queues of both.
-func TestTenantsAreSeparate(t *testing.T) {
+// The operator adds runs that span the queues of both. Time is virtual, because a timer such as
+// the grace period of a cancellation would also change a task.
+func TestTenantsAreSeparate(t *testing.T) { virtual(t, testTenantsAreSeparate) }
+
+func testTenantsAreSeparate(t *testing.T) {
 	n := open(t, storagetest.NewCrashFS(nil))
 	defer n.Close()
 	config := api.DefaultCollectionConfig(2, api.Cosine)
