@@ -226,7 +226,7 @@ func TestQueueGetsItsSizeBack(t *testing.T) {
 	h := newTrades(t)
 	defer h.close()
 	resize := func(size int) { h.queue("desk", func(c *api.QueueConfig) { c.Routing.VectorSize = size }) }
-	back := sync.OnceFunc(func() { resize(128) }) // while the agents are embedded
+	back := func() {}
 	h.restartWith(func(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error) {
 		if size == 128 {
 			return embedWords(ctx, texts, size, queries)
@@ -234,6 +234,9 @@ func TestQueueGetsItsSizeBack(t *testing.T) {
 		back()
 		return embedHalves(ctx, texts, size, queries)
 	})
+	h.queue("other", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
+	h.accepted("other", api.NewTask{Text: "makes the model known"})
+	back = sync.OnceFunc(func() { resize(128) }) // while the agents are embedded
 	resize(64)
 	h.refreshAll()
 	h.accepted("desk", api.NewTask{Text: "a bill"})
