@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"encoding/binary"
 	"sync"
 
 	"github.com/vectord/vectord/api"
@@ -172,6 +173,8 @@ func (w *distributedWrite) wholeOutcome(r logentry.IdempotencyRecord, ops []api.
 	err := w.outcome(r, w.noted())
 	if err != nil && sole {
 		err = w.outcome(r, ops) // that shard may have recorded the operations themselves
+	} else if ops != nil && len(w.result) == 8 { // run has stored it, because the record's entry changes no point
+		w.operationID = binary.LittleEndian.Uint64(w.result)
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
@@ -45,7 +46,7 @@ type distributedWrite struct {
 	// result, if not nil, is recorded with the key. For a repeated request, it is the result that the
 	// first attempt has recorded.
 	result []byte
-	// operationID is the index of the entry that has recorded the whole request; 0: unknown.
+	// operationID is the id that the first attempt has returned for the last operation; 0: unknown.
 	operationID uint64
 
 	mu      sync.Mutex // guards pending
@@ -88,6 +89,9 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 		if commands.Filtered(ops) {
 			w.expectAll()
 		}
+		if err == nil {
+			_, err = w.recorded(deciding(ctx), ops)
+		}
 		return firstResults(ops, w.operationID), err
 	}
 	left, done, err := w.left(ctx, ops)
@@ -119,8 +123,11 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 	if w.key == "" {
 		return results, nil
 	}
-	err = w.note(ctx)
-	return firstResults(ops, w.operationID), err
+	if len(ops) > 0 {
+		w.operationID = results[len(ops)-1].OperationID
+		w.result = binary.LittleEndian.AppendUint64(nil, w.operationID)
+	}
+	return firstResults(ops, w.operationID), w.note(ctx)
 }
 
 // sole reports whether the collection has always had a single shard.
@@ -174,10 +181,7 @@ func (w *distributedWrite) note(ctx context.Context) error {
 	return w.retryOnReshard(ctx, func() error {
 		home := w.home(len(w.collection.Placement))
 		if w.result == nil {
-			results, err := w.send(ctx, home, w.noted(), w.key)
-			if err == nil {
-				w.operationID = results[0].OperationID
-			}
+			_, err := w.send(ctx, home, w.noted(), w.key)
 			return err
 		}
 		hash, err := commands.Fingerprint(w.noted())

@@ -97,3 +97,21 @@ func TestRepetitionCompletesBatch(t *testing.T) {
 	b.must(batch())
 	b.has(`{}`, 0)
 }
+
+// TestOperationIDIsTheVersion: a client with an idempotency key gets the id of the entry that has
+// changed its point, and not of the one that has recorded its key.
+func TestOperationIDIsTheVersion(t *testing.T) {
+	t.Parallel()
+	for _, l := range layouts {
+		b := l.cluster(t).base
+		for _, attempt := range []string{"first", "second"} {
+			results, err := b.engine.Write(t.Context(), "c", []api.Operation{l.in(upsertFirst(1, `{}`), tenantKeys[0])},
+				api.WriteOptions{IdempotencyKey: "k"})
+			b.must(err)
+			hits, err := b.engine.Search(t.Context(), "c", api.Query{Nearest: api.Near([]float32{1, 2}), Limit: 1})
+			if b.must(err); hits[0].Version != results[0].OperationID {
+				t.Errorf("%+v: the %s attempt gets the id %d, and the version is %d", l, attempt, results[0].OperationID, hits[0].Version)
+			}
+		}
+	}
+}
