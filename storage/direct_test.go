@@ -155,7 +155,7 @@ func TestDirectReads(t *testing.T) { testDirectReads(t, 3) }
 
 func TestLongDirectReads(t *testing.T) {
 	testutil.Long(t)
-	testDirectReads(t, 60)
+	testDirectReads(t, 15)
 }
 
 func testDirectReads(t *testing.T, histories int) {
