@@ -160,7 +160,9 @@ var raceLanes = [][]part{{
 
 var fullLanes = [][]part{
 	{
-		races(sequentialTests, slowest, "./..."),
+		// Some clusters of "slowest" run in real time. With the race detector, they lose their leaders
+		// if they share a process and a busy machine with another test.
+		races(sequentialTests, "-parallel=1", slowest, "./..."),
 	},
 	{
 		{name: "long", command: goTest("-run", longTests, slowest, "./..."), env: []string{"TEST_LONG=1", "CRASH_ROUNDS=10"},
@@ -200,16 +202,16 @@ const slowRaces = "^Test(PowerCut|SalvageDamagedTables|ReclaimInSteps|ReclaimOnl
 	"MemoryRankingIsExact|IndexKeepsEveryVector|CodesSuitAllWaitingVectors)$"
 
 // goTest returns a command that runs Go tests. It does not vet them, because `make check` does. On
-// a slow machine with all lanes busy, the package "slowest" needs half an hour. The compiler and
-// the linker save a fifth of their time by collecting garbage less often.
+// a slow machine with all lanes busy, the package "slowest" needs most of an hour. The compiler
+// and the linker save a fifth of their time by collecting garbage less often.
 func goTest(args ...string) []string {
-	return append([]string{"go", "test", "-json", "-vet=off", "-timeout=1h", "-toolexec=env GOGC=400"}, args...)
+	return append([]string{"go", "test", "-json", "-vet=off", "-timeout=2h", "-toolexec=env GOGC=400"}, args...)
 }
 
 // races returns the part that runs the quick tests of packages with the race detector, except for
-// the tests that match skip.
-func races(skip string, packages ...string) part {
-	command := append(goTest("-race", "-skip", longTests+"|"+skip), packages...)
+// the tests that match skip. args are further flags, and the packages.
+func races(skip string, args ...string) part {
+	command := append(goTest("-race", "-skip", longTests+"|"+skip), args...)
 	return part{name: "race", command: command, env: []string{"CGO_ENABLED=1"}, needs: "gcc", read: readGo}
 }
 

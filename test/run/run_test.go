@@ -75,7 +75,7 @@ func TestPanic(t *testing.T) { var m map[int]int; m[0]++ }
 func TestTypo(t *testing.T) { t.Eror("no") }
 `,
 		"go 0 0 0", "go/vectord 0 1 0",
-		"failed "+module+"; repeat it: GOWORK=off go test -json -vet=off -timeout=1h '-toolexec=env GOGC=400' ./...",
+		"failed "+module+"; repeat it: GOWORK=off go test -json -vet=off -timeout=2h '-toolexec=env GOGC=400' ./...",
 		"0 passed, 1 failed, 0 skipped")
 }
 
