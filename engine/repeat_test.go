@@ -99,7 +99,7 @@ func TestRepetitionCompletesBatch(t *testing.T) {
 }
 
 // TestOperationIDIsTheVersion: a client with an idempotency key gets the id of the entry that has
-// changed its point, and not of the one that has recorded its key.
+// changed its point. Another entry may have recorded its key.
 func TestOperationIDIsTheVersion(t *testing.T) {
 	t.Parallel()
 	for _, l := range layouts {

@@ -226,8 +226,8 @@ func forEachKey(ops []api.Operation, parts []keyedPart) (all []api.Operation) {
 }
 
 // writeParts applies the parts of a checked write one after the other. refusal is as for
-// acceptWrite. A part follows a pending write at once, so that no crash, timeout or backup finds
-// the write in one key and not in the next.
+// acceptWrite. A part follows a pending write at once. So a crash or a backup can separate two keys
+// only for the time of one command, and not for as long as the write is pending.
 func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, parts []keyedPart, ops []api.Operation,
 	o api.WriteOptions, hash uint64, refusal error) ([]api.UpdateResult, error) {
 	sending := ctx
@@ -296,7 +296,7 @@ type acceptedPart struct {
 	results []api.UpdateResult
 }
 
-// awaitParts waits for parts until ctx ends, and returns those that are still pending.
+// awaitParts waits for parts until ctx ends, and returns the pending ones.
 func awaitParts(ctx context.Context, parts []acceptedPart) ([]acceptedPart, error) {
 	for ; len(parts) > 0; parts = parts[1:] {
 		if err := parts[0].write.Finish(ctx, parts[0].results, true); api.CodeOf(err) == api.CodeWritePending {

@@ -34,9 +34,15 @@ const limitVersion = 9
 // WantedVersion is the first version in which a shard that moves still wants its missing copies.
 const WantedVersion = 9
 
-// TaskRules returns the rules of the scheduler that all nodes know once a version is active.
+// TaskRules returns rules of the scheduler that all nodes know once a version is active.
 func TaskRules(version uint32) uint64 {
-	return map[uint32]uint64{8: 4, 9: 5, 10: 6, 11: 6, 12: 7, 13: 8}[version]
+	switch {
+	case version >= 13:
+		return 8
+	case version >= 12:
+		return 7
+	}
+	return 4 // the oldest ones
 }
 
 // From keptSlotsVersion on, a point keeps its slot if a write does not change its vectors.

@@ -193,7 +193,7 @@ type collectionWrite interface {
 	// returns what Run returns then. It changes nothing, and the operations need not be checked.
 	Recorded(ctx context.Context, ops []api.Operation) (results []api.UpdateResult, done bool, err error)
 	// Finish waits for the pending writes of Run, and clears their mark in its results. Without wait,
-	// it waits only for those that no OperationID names.
+	// it skips the writes that the client can await by their OperationID.
 	Finish(ctx context.Context, results []api.UpdateResult, wait bool) error
 	// Await waits until the pending write with this id has ended; 0: all that are pending now.
 	Await(ctx context.Context, id uint64) error

@@ -207,9 +207,12 @@ func (s *state) neededSize(a *agent) (size int) {
 // followSize lists the outdated agents and tasks of a queue whose size has changed.
 func (d *dispatcher) followSize(q *queue) {
 	before := q.followedSize
-	if q.followedSize = q.size; q.size != before && (before != 0 || d.outdated[q.size] == nil) {
+	q.followedSize = q.size
+	switch {
+	case q.size == before:
+	case before != 0 || d.outdated[q.size] == nil:
 		d.modelChanged(q.size)
-	} else if q.size != before {
+	default: // a new queue has no tasks yet, and must not disturb the others of its size
 		d.followMisfits(q)
 	}
 }
@@ -411,6 +414,9 @@ func (d *dispatcher) refreshTasks(ctx context.Context, size int, o *outdated) er
 	clear(o.tasks[:n])
 	o.tasks = o.tasks[n:]
 	for i, t := range tasks {
+		if t.queue.size != size { // it has changed meanwhile, and the task is listed again
+			continue
+		}
 		if t.refreshed, t.vectorState = vectors[i], vectorCurrent; t.refreshed == nil {
 			t.vectorState = vectorRefused
 		}
