@@ -191,6 +191,8 @@ const longTests = "^TestLong"
 const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestStartLoadsTheGraph|TestPowerCuts|" +
 	"TestTasksSurvivePowerCuts|TestFilteredRecall|TestEqualSets|TestSampleIsFair|TestProductCodes|" +
 	"TestANN|TestLargeLimits|TestPlot|TestChurn|TestProductRanking|TestBenchFiles|TestZoo|TestTextsAndPDFs$|" +
+	"TestStaleEfAfterAStart$|TestYellowUntilMeasured$|TestPagingChangesNoGraph$|TestTokensOpenNothingElse$|" +
+	"TestFailedCheckpointGivesItsSpaceBack$|TestAPIPage$|" +
 	"TestProgramOfAnotherModule$|TestDirectReads$|TestJSONCoversTheHeap|TestDecodedBytesCoverTheHeap|" +
 	"TestSchedules$|TestMistakes$|TestSilentReplica$|TestAlerts$|TestRules$|TestAgainstServers$|" +
 	"TestCluster$|TestKill$|TestTerminate$|TestSecondProcess$|TestTasksSurviveChaos$|TestLeasesAreLinearizable$)"
@@ -198,7 +200,7 @@ const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestSta
 // slowRaces matches tests that compute for a quarter of a minute or more with the race detector.
 // Only fullLanes runs them with it.
 const slowRaces = "^Test(PowerCut|SalvageDamagedTables|ReclaimInSteps|ReclaimOnlyAfterShrinking|" +
-	"YellowUntilMeasured|MeasurementIsOvertaken|LoadOvertakesRoutine|StaleEfAfterAStart|GreenWithoutIndexing|MergedPayloads|MemoriesLikeModel|" +
+	"MeasurementIsOvertaken|LoadOvertakesRoutine|GreenWithoutIndexing|MergedPayloads|MemoriesLikeModel|" +
 	"MemoryRankingIsExact|IndexKeepsEveryVector|CodesSuitAllWaitingVectors)$"
 
 // goTest returns a command that runs Go tests. It does not vet them, because `make check` does. On
