@@ -177,9 +177,7 @@ func createAndDrop(t *testing.T, cycles int) {
 	}
 	within("goroutines", goroutines, runtime.NumGoroutine(), 3)
 	within("open files", filesBefore, files(), 3)
-	// A leaked collection would have at least ten objects. Storage keeps about three for each
-	// dropped shard, until it has reclaimed the shard's disk space.
-	within("objects on the heap", objectsBefore, objects(), 6*cycles)
+	within("objects on the heap", objectsBefore, objects(), 3*cycles) // a leaked collection would have at least ten
 }
 
 // settled waits until dropped collections are freed. This happens in the background and has ended

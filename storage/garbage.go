@@ -302,9 +302,9 @@ func (g *garbage) subtract(freed map[string]tally) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for prefix, f := range freed {
-		t := g.regions[prefix]
+		t := g.region(prefix)
 		*t = tally{removed: t.removed - f.removed, shrunk: max(t.shrunk-f.shrunk, 0)}
-		if t.removed == 0 {
+		if t.removed <= 0 { // Compact and Reclaim may have freed the same bytes
 			delete(g.regions, prefix)
 		}
 	}

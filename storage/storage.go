@@ -315,6 +315,7 @@ func (s *Store) Compact(ctx context.Context) error {
 		return err
 	}
 	defer s.users.leave()
+	freed, _ := s.garbage.copy(false)
 	err := s.failure()
 	if err == nil {
 		err = s.db.Flush()
@@ -325,6 +326,7 @@ func (s *Store) Compact(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("compact: %w", err)
 	}
+	s.garbage.subtract(freed)
 	return nil
 }
 
