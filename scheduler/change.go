@@ -99,7 +99,7 @@ func (x *tx) changeTasks(c commands.ChangeTasks) (value any, refusal, err error)
 			return changes{changed, c.IDs[i:]}, nil, nil
 		}
 		if c.Action == api.DeleteTasks {
-			deleted, err := x.deleteEnded(id, &c)
+			deleted, err := x.deleteEnded(id, c.Status)
 			if err != nil {
 				return nil, nil, err
 			}

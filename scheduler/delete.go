@@ -100,14 +100,14 @@ func (s *state) among(only commands.Queues, number uint32) bool {
 	return len(only) == 0 || q != nil && only.Has(q.name)
 }
 
-// deleteEnded deletes a task if it has one of the command's statuses, which are all terminal. It
-// keeps a child whose parent still needs its outcome.
-func (x *tx) deleteEnded(id api.TaskID, c *commands.ChangeTasks) (deleted bool, err error) {
+// deleteEnded deletes a task if it has one of the statuses, which are all terminal. It keeps a
+// child whose parent still needs its outcome.
+func (x *tx) deleteEnded(id api.TaskID, statuses []api.TaskStatus) (deleted bool, err error) {
 	t := x.s.volatile.done[id]
 	if x.batch != nil {
 		t, err = x.withHeader(id)
 	}
-	if t == nil || !slices.Contains(c.Status, t.Status) {
+	if t == nil || !slices.Contains(statuses, t.Status) {
 		return false, err
 	}
 	if needed, err := x.eraseParentStep(t); needed || err != nil {
