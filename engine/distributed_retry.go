@@ -173,10 +173,20 @@ func (w *distributedWrite) wholeOutcome(r logentry.IdempotencyRecord, ops []api.
 	err := w.outcome(r, w.noted())
 	if err != nil && sole {
 		err = w.outcome(r, ops) // that shard may have recorded the operations themselves
-	} else if ops != nil && len(w.result) == 8 { // run has stored it, because the record's entry changes no point
-		w.operationID = binary.LittleEndian.Uint64(w.result)
+	} else if id, ok := decodeOperationID(w.result); ok && ops != nil {
+		w.operationID = id
 	}
 	return err
+}
+
+// encodeOperationID returns the result that the home shard records for a write of points. The index
+// of the record's own entry would be the wrong id, because that entry changes no point.
+func encodeOperationID(id uint64) []byte { return binary.LittleEndian.AppendUint64(nil, id) }
+
+// decodeOperationID reverses encodeOperationID. ok is false if the record has no id.
+func decodeOperationID(result []byte) (id uint64, ok bool) {
+	n, err := binary.Decode(result, binary.LittleEndian, &id)
+	return id, err == nil && n == len(result)
 }
 
 // outcome returns the error that a shard has recorded, or an error if the idempotency record is for

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
@@ -125,7 +124,7 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 	}
 	if len(ops) > 0 {
 		w.operationID = results[len(ops)-1].OperationID
-		w.result = binary.LittleEndian.AppendUint64(nil, w.operationID)
+		w.result = encodeOperationID(w.operationID)
 	}
 	return firstResults(ops, w.operationID), w.note(ctx)
 }
