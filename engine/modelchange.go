@@ -111,18 +111,24 @@ func (co *Coordinator) ChangeModel(ctx context.Context, name string, c api.Model
 
 // canChangeModel returns an error if the model of a vector name cannot change.
 func canChangeModel(col *catalog.Collection, name string) error {
-	spec, err := col.Spec(name)
-	switch {
+	switch _, err := denseSpec(col, name); {
 	case err != nil:
 		return err
-	case spec.Kind != api.DenseVector:
-		return api.Errorf(api.KindUnsupported, "using: only dense vectors can change their model, and %q has a %s", name, spec.Kind)
 	case col.Resharding != nil && col.Placement == nil:
 		return api.Errorf(api.KindUnsupported, "a change of the model needs a collection that all nodes keep, and `%s` is being spread", col.Name)
 	case col.NextNumber >= math.MaxUint16-1:
 		return api.Errorf(api.KindInvalid, "the collection has had %d vector names, the maximum", col.NextNumber)
 	}
 	return col.Undivided("a change of the model")
+}
+
+// denseSpec returns the spec of a vector name, or an error if its vectors cannot have a model.
+func denseSpec(col *catalog.Collection, name string) (*vectorindex.Spec, error) {
+	spec, err := col.Spec(name)
+	if err == nil && spec.Kind != api.DenseVector {
+		return nil, api.Errorf(api.KindUnsupported, "using: only dense vectors have a model, and %q has a %s", name, spec.Kind)
+	}
+	return spec, err
 }
 
 // CancelModelChange deletes the vectors of the next model. It returns false if there are none,

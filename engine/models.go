@@ -78,12 +78,9 @@ func (co *Coordinator) shareModel(ctx context.Context, col *catalog.Collection, 
 
 // keepVectors is ChangeModel for vectors that the model has made already.
 func (co *Coordinator) keepVectors(ctx context.Context, col *catalog.Collection, c api.ModelChange) error {
-	spec, err := col.Spec(c.Using)
+	spec, err := denseSpec(col, c.Using)
 	if err = cmp.Or(err, co.db.version.require(oldVectorsVersion)); err != nil {
 		return err
-	}
-	if spec.Kind != api.DenseVector {
-		return api.Errorf(api.KindUnsupported, "using: only dense vectors have a model, and %q has a %s", c.Using, spec.Kind)
 	}
 	d := &api.Document{Model: c.Model}
 	if spec.Fingerprint == nil {
@@ -97,7 +94,7 @@ func (co *Coordinator) keepVectors(ctx context.Context, col *catalog.Collection,
 	// The first fingerprint stays, and it may be of another model.
 	e, err := co.fanout.reader.ModelFor(ctx, col, spec, d)
 	if err == nil {
-		_, err = e.Embed(ctx, []string{"garden"})
+		_, err = e.Embed(ctx, []string{query.ProbeText})
 	}
 	return err
 }

@@ -25,6 +25,9 @@ import (
 // text meets them, the Reader compares the model with the first points of the collection. The
 // first write of a text stores the result in the fingerprint, see engine/models.go.
 
+// ProbeText is the text to embed if any text would do.
+const ProbeText = "garden"
+
 const (
 	examinedPointsMax = 8
 	examinedBytesMax  = 1 << 20
@@ -218,7 +221,7 @@ func examine(ctx context.Context, spec *vectorindex.Spec, e schema.Embedder, poi
 		return f, nil
 	}
 	if unit { // older programs normalized the vectors of all models in a folder
-		v, err := embedOne(ctx, e, "garden") // a fingerprint has too few components to tell the length
+		v, err := embedOne(ctx, e, ProbeText) // a fingerprint has too few components to tell the length
 		if err != nil {
 			return f, err
 		} else if v != nil && !isUnit(v) {
