@@ -14,6 +14,7 @@ import datetime
 import enum
 import functools
 import inspect
+import itertools
 import math
 import sys
 import types
@@ -68,20 +69,22 @@ def _decoder(wanted: Any) -> Decode:
 
 def _refuse_twins(wanted: Any) -> None:
     """Raises TypeError if a union has two classes with the same fields. The first would always win."""
-    seen: list[tuple[Any, dict[str, Any]]] = []
-    for part in typing.get_args(wanted):
+    parts = typing.get_args(wanted)
+    for part in parts:
         _refuse_twins(part)
-        if typing.get_origin(wanted) not in (typing.Union, types.UnionType):
-            continue
-        if hasattr(part, "model_fields"):
-            fields = {name: field.annotation for name, field in part.model_fields.items()}
-        elif dataclasses.is_dataclass(part):
-            fields = {field.name: field.type for field in dataclasses.fields(part)}
-        else:
-            continue
-        for twin in (kind for kind, others in seen if others == fields):
-            raise TypeError(f"JSON cannot tell {twin.__name__} from {part.__name__}: give each a Literal field")
-        seen.append((part, fields))
+    if typing.get_origin(wanted) in (typing.Union, types.UnionType):
+        for first, second in itertools.combinations(parts, 2):
+            if (fields := _field_types(first)) is not None and fields == _field_types(second):
+                raise TypeError(f"JSON cannot tell {first.__name__} from {second.__name__}: give each a Literal field")
+
+
+def _field_types(kind: Any) -> dict[str, Any] | None:
+    """Returns the annotations of a pydantic model or a dataclass, and None for other types."""
+    if hasattr(kind, "model_fields"):
+        return {name: field.annotation for name, field in kind.model_fields.items()}
+    if dataclasses.is_dataclass(kind):
+        return {field.name: field.type for field in dataclasses.fields(kind)}
+    return None
 
 
 def _decode_other(wanted: Any, value: Any) -> Any:
