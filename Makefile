@@ -155,7 +155,8 @@ chaos-operator: ## Grow, shrink, restart and restore OPERATORRUNS clusters while
 
 .PHONY: chaos-shards
 chaos-shards: ## Spread and reshard the collections of SHARDRUNS clusters each while their nodes are killed
-	TEST_LONG=1 CHAOS_RUNS=$(SHARDRUNS) $(GO) test -count=1 -timeout 4h -run '^TestLong(Spread|Reshard)$$' ./node
+	@GO=$(GO) tools/chaos TestLongSpread $(SHARDRUNS)
+	@GO=$(GO) tools/chaos TestLongReshard $(SHARDRUNS)
 
 .PHONY: chaos-check
 chaos-check: ## Damage a file of a data directory CHECKROUNDS times, and count what vectord check misses
