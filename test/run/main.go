@@ -185,9 +185,9 @@ const slowest = "./node"
 // longTests matches the tests that only run with -full.
 const longTests = "^TestLong"
 
-// sequentialTests matches tests that the part "race" skips. The race detector would find nothing in
-// them, but make them ten times as slow. They compute a lot in a single goroutine, or test servers
-// in other processes. Two of them measure allocations, which the detector makes larger.
+// sequentialTests matches tests that the part "race" skips. The race detector would make them ten
+// times as slow, and find little. They mostly compute in a single goroutine, or test servers in
+// other processes. Two of them measure allocations, which the detector makes larger.
 const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestStartLoadsTheGraph|TestPowerCuts|" +
 	"TestTasksSurvivePowerCuts|TestFilteredRecall|TestEqualSets|TestSampleIsFair|TestProductCodes|" +
 	"TestANN|TestLargeLimits|TestPlot|TestChurn|TestProductRanking|TestBenchFiles|TestZoo|TestTextsAndPDFs$|" +
