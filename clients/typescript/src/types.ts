@@ -36,13 +36,15 @@ export type Stored<Value> = unknown extends Value ? Value : Value extends void ?
 
 type AsJson<Value> = unknown extends Value
     ? Value
-    : Value extends string | number | boolean | bigint | null | undefined
+    : Value extends string | number | boolean | null | undefined
       ? Value
-      : Value extends {toJSON(): infer Json}
-        ? Json
-        : Value extends readonly unknown[]
-          ? {[Key in keyof Value]: Stored<Value[Key]>}
-          : {[Key in keyof Value]: AsJson<Value[Key]>};
+      : Value extends bigint
+        ? number | bigint // a small one comes back as a number
+        : Value extends {toJSON(): infer Json}
+          ? Json
+          : Value extends readonly unknown[]
+            ? {[Key in keyof Value]: Stored<Value[Key]>}
+            : {[Key in keyof Value]: AsJson<Value[Key]>};
 
 /** The id of a task. It is a string, and only the compiler knows the type of the result. */
 export type TaskId<Result = unknown> = string & {readonly resultType?: Result};
