@@ -216,6 +216,30 @@ func TestVectorsOfAnotherModel(t *testing.T) {
 	}
 }
 
+// The placeholders come before the vectors of another model, if there are any.
+func TestPlaceholdersHideNoModel(t *testing.T) {
+	f := func(placeholders int, others bool, want api.Code) {
+		t.Helper()
+		b := openFitBench(t, times(1), api.Dot, "")
+		zeros := api.Operation{Kind: api.OpUpsert}
+		for id := range uint64(placeholders) {
+			zeros.Points = append(zeros.Points, api.Point{ID: api.NumberID(id), Vectors: api.Unnamed(make([]float32, oldModel.dim))})
+		}
+		must(b.write(zeros))
+		if others {
+			must(b.put(placeholders, api.Dense(seededVector("tea", 2, oldModel.dim)), textPayload("tea")))
+		}
+		for i, path := range b.textPaths() {
+			if err := path(); (err == nil) != (want == "") || api.CodeOf(err) != want {
+				t.Errorf("%d placeholders, path %d: got %v, want the code %q", placeholders, i, err, want)
+			}
+		}
+	}
+	f(100, false, "")
+	f(100, true, api.CodeModelMismatch)
+	f(10_000, true, api.CodeModelMismatch)
+}
+
 // The points have no texts, so only the name of the collection's model can tell.
 func TestVectorsWithoutTextsKeepTheirModel(t *testing.T) {
 	b := openChangeBench(t, storagetest.NewCrashFS(nil), seededModel{name: "new", weights: 2, dim: oldModel.dim}, oldModel)

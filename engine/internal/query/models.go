@@ -31,6 +31,9 @@ const ProbeText = "garden"
 const (
 	examinedPointsMax = 8
 	examinedBytesMax  = 1 << 20
+	// Clients store vectors of zeros as placeholders, which say nothing about a model. The search for
+	// other vectors gives up after placeholdersMax of them.
+	placeholdersMax = 4096
 
 	// A stored vector comes from a model if their cosine and the ratio of their lengths are within
 	// these limits. Fingerprints allow less, but here the datatype rounds too.
@@ -144,7 +147,7 @@ func (db *Reader) LastMismatch(col *catalog.Collection, spec *vectorindex.Spec) 
 // Examine compares a model with the stored vectors of a spec without a fingerprint.
 func (db *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
 	e schema.Embedder) (Finding, error) {
-	points, err := db.firstPoints(ctx, col.Whole(), spec)
+	points, placeholders, err := db.firstPoints(ctx, col.Whole(), spec)
 	if err != nil {
 		return Finding{}, fmt.Errorf("compare model %q with the stored vectors: %w", e.Name(), err)
 	}
@@ -152,10 +155,16 @@ func (db *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *ve
 	if err != nil {
 		return f, fmt.Errorf("model %q: %w", e.Name(), err)
 	}
-	if !f.Empty && !f.Confirmed && f.Mismatch == nil && db.RecordsModels() && !strings.EqualFold(e.Name(), cmp.Or(spec.Model, e.Name())) {
+	switch f.Empty = len(points)+placeholders == 0; {
+	case f.Empty || f.Confirmed || f.Mismatch != nil || !db.RecordsModels():
+	case !strings.EqualFold(e.Name(), cmp.Or(spec.Model, e.Name())):
 		f.Mismatch = api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
 			"the collection has vectors for model %q, not for %q: name no model, or change the model of the collection. %s",
 			spec.Model, e.Name(), keepVectorsAdvice)
+	case len(points) == 0 && placeholders >= placeholdersMax:
+		f.Mismatch = api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
+			"the first %d vectors of the collection have only zeros, so they do not show whether model %q fits the others: "+
+				"change the model of the collection. %s", placeholders, e.Name(), keepVectorsAdvice)
 	}
 	if db.recorded(col, spec) != spec { // the points may be from a write that has just recorded the model
 		return Finding{}, nil
@@ -171,21 +180,29 @@ type examined struct {
 	texts  []string
 }
 
-func (db *Reader) firstPoints(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec) (points []examined, err error) {
+// firstPoints returns the points to examine, and how many placeholders it has skipped.
+func (db *Reader) firstPoints(ctx context.Context, col *catalog.Collection,
+	spec *vectorindex.Spec) (points []examined, placeholders int, err error) {
 	of := db.Of(col)
 	r := of.Request(nil)
 	r.Selection.Selection = api.Selection{Vectors: true, VectorNames: []string{spec.Name}}
 	r.Selection.Payload = db.RecordsModels()
 	if r.Filter, err = col.CompileFilter(&api.Filter{Must: []api.Condition{{HasVector: &spec.Name}}}); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	page, err := of.scroll(ctx, r, api.ScrollRequest{Limit: examinedPointsMax, MaxBytes: examinedBytesMax})
-	for _, p := range page.Points {
-		if v, ok := p.Vectors.Get(spec.Name); ok {
-			points = append(points, examined{v.Values, textsAt(p.Payload, "text", "page_content", spec.Name)})
+	for offset := (*api.PointID)(nil); ; {
+		page, err := of.scroll(ctx, r, api.ScrollRequest{Offset: offset, Limit: examinedPointsMax + placeholders, MaxBytes: examinedBytesMax})
+		for _, p := range page.Points {
+			if v, _ := p.Vectors.Get(spec.Name); !slices.ContainsFunc(v.Values, func(x float32) bool { return x != 0 }) {
+				placeholders++
+			} else if len(points) < examinedPointsMax {
+				points = append(points, examined{v.Values, textsAt(p.Payload, "text", "page_content", spec.Name)})
+			}
+		}
+		if offset = page.Next; err != nil || offset == nil || len(points) == examinedPointsMax || placeholders >= placeholdersMax {
+			return points, placeholders, err
 		}
 	}
-	return points, err
 }
 
 // textsAt returns the strings that a payload has under some keys.
@@ -204,8 +221,6 @@ func textsAt(object []byte, keys ...string) (texts []string) {
 }
 
 func examine(ctx context.Context, spec *vectorindex.Spec, e schema.Embedder, points []examined) (f Finding, err error) {
-	f.Empty = len(points) == 0
-	points = slices.DeleteFunc(points, func(p examined) bool { return vek32.Norm(p.vector) == 0 }) // placeholders
 	unit := len(points) > 0 && spec.Distance != api.Cosine &&
 		!slices.ContainsFunc(points, func(p examined) bool { return !isUnit(p.vector) })
 	if !unit && !spec.Rounds() && !slices.ContainsFunc(points, func(p examined) bool { return p.texts != nil }) {
