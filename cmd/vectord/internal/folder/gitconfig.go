@@ -126,7 +126,7 @@ func (c *gitConfig) set(key, value string) {
 // holds evaluates the condition of an includeIf section in a file in dir.
 func (c *gitConfig) holds(condition, dir string) bool {
 	if pattern, ok := strings.CutPrefix(condition, "hasconfig:remote.*.url:"); ok {
-		matcher, err := regexp.Compile("^" + wildcards.Replace(regexp.QuoteMeta(pattern)) + "$")
+		matcher, err := compileURLPattern(pattern)
 		return err == nil && slices.ContainsFunc(c.remotes, matcher.MatchString)
 	}
 	kind, pattern, _ := strings.Cut(condition, ":")
@@ -153,8 +153,25 @@ func (c *gitConfig) holds(condition, dir string) bool {
 	return r.ignore(strings.TrimPrefix(subject, "/"), false)
 }
 
-// wildcards turns the quoted wildcards of a pattern for URLs into a regular expression.
-var wildcards = strings.NewReplacer(`\*\*/`, `(.*/)?`, `\*\*`, `.*`, `\*`, `[^/]*`, `\?`, `[^/]`, `\[!`, `[^`, `\[`, `[`, `\]`, `]`)
+// compileURLPattern turns a pattern for URLs into a regular expression. Two stars match slashes
+// only if they are a whole segment of the pattern.
+func compileURLPattern(pattern string) (*regexp.Regexp, error) {
+	expression := "^"
+	for segment := range strings.SplitAfterSeq(pattern, "/") {
+		switch stars, more := strings.CutSuffix(segment, "/"); {
+		case len(stars) < 2 || strings.Trim(stars, "*") != "":
+			expression += wildcards.Replace(regexp.QuoteMeta(segment))
+		case more:
+			expression += "(.*/)?"
+		default:
+			expression += ".*"
+		}
+	}
+	return regexp.Compile(expression + "$")
+}
+
+// wildcards translates the quoted wildcards within a segment.
+var wildcards = strings.NewReplacer(`\*`, `[^/]*`, `\?`, `[^/]`, `\[!`, `[^/`, `\[\^`, `[^/`, `\[`, `[`, `\]`, `]`)
 
 func (c *gitConfig) expandHome(file string) string {
 	first, rest, _ := strings.Cut(file, "/")

@@ -106,10 +106,15 @@ func TestSourcesOfRules(t *testing.T) {
 		include("a b sub/c", `includeIf "`+condition+`"`)
 	}
 
-	for pattern, want := range map[string]string{"https://example.com/**": "b sub/c", "https://example.com/*": "a b sub/c"} {
-		f(want, ".gitconfig", `[includeIf "hasconfig:remote.*.url:`+pattern+`"]`+"\npath = more", "more", useMine, "mine", "a",
-			config, "[remote \"origin\"]\nurl = https://example.com/team/r.git")
+	remote := func(want string, patterns ...string) {
+		t.Helper()
+		for _, pattern := range patterns {
+			f(want, ".gitconfig", `[includeIf "hasconfig:remote.*.url:`+pattern+`"]`+"\npath = more", "more", useMine, "mine", "a",
+				config, "[remote \"origin\"]\nurl = https://example.com/team/r.git")
+		}
 	}
+	remote("b sub/c", "https://example.com/**", "**/r.git", "https://**.com/*/**/r.git", "**/[^a]?git")
+	remote("a b sub/c", "https://example.com/*", "https://example.com**", "**example.com**", "**/team[!a]r.git")
 
 	// Inner repositories, a submodule and a worktree.
 	f("a b sub/c", append(repository("r/app/.git"), "r/.gitignore", "*")...)
