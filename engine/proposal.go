@@ -105,6 +105,9 @@ func (p *proposal) Await(ctx context.Context, id uint64) error {
 // repeated reports whether all shards in p.noting have already recorded the idempotency key. It
 // returns an error if the key was used for another request.
 func (p *proposal) repeated(ctx context.Context) (done bool, err error) {
+	if err := p.checkKey(); err != nil {
+		return api.KindOf(err) == api.KindUnprocessable, err
+	}
 	var entries []uint64
 	for _, s := range p.noting {
 		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.recordKey)
@@ -123,6 +126,24 @@ func (p *proposal) repeated(ctx context.Context) (done bool, err error) {
 	}
 	reqctx.NoteEntries(ctx, entries...)
 	return true, nil
+}
+
+// checkKey returns an error if any shard has recorded the idempotency key for another request. That
+// request may have changed other shards than this one does.
+func (p *proposal) checkKey() error {
+	if len(p.collection.Shards) == 1 {
+		return nil // repeated reads its record anyway
+	}
+	for _, s := range p.collection.Shards {
+		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.recordKey)
+		if ok && record.Fingerprint != p.fingerprint {
+			_, err = commands.Outcome(record.Fingerprint, record.Result, p.fingerprint)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // targets returns the shards that the operations change. If an operation has a filter, that means

@@ -75,6 +75,24 @@ func TestRepetitionGetsFirstResult(t *testing.T) {
 	}
 }
 
+// TestKeyIsRefusedInOtherShards reuses an idempotency key for points in all shards.
+func TestKeyIsRefusedInOtherShards(t *testing.T) {
+	t.Parallel()
+	for _, l := range layouts {
+		b := l.cluster(t).base
+		for i, point := range upsertFirst(8, `{}`).Points {
+			op := l.in(api.Operation{Kind: api.OpUpsert, Points: []api.Point{point}}, tenantKeys[0])
+			_, err := b.engine.Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{IdempotencyKey: "k"})
+			if i == 0 {
+				b.must(err)
+			} else if api.KindOf(err) != api.KindUnprocessable {
+				t.Errorf("%+v, point %d: %v", l, i, err)
+			}
+		}
+		b.has(`{}`, 1)
+	}
+}
+
 // TestRepetitionCompletesBatch repeats a batch that has deleted a point which it changes first, and
 // has then met a shard that was down.
 func TestRepetitionCompletesBatch(t *testing.T) {
