@@ -203,3 +203,38 @@ func TestAllKeysAcceptAWriteByFilter(t *testing.T) {
 		})
 	}
 }
+
+// TestShardsWithRoomApplyAWriteOnce lets a write by filter wait for room in one shard of its second
+// key. The other shard must not apply it again, over a later write.
+func TestShardsWithRoomApplyAWriteOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := layout{2, true, true}.cluster(t)
+		b, keys := c.base, tenantKeys[:2]
+		b.write(in(upsertFirst(100, `{}`), keys...))
+		view, err := b.collection().Select(only(keys[1]))
+		b.must(err)
+		ids := view.ByShard(firstIDs(100))
+		write := func(timeout time.Duration, op api.Operation, payload string, keys ...api.ShardKey) error {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			op.Kind, op.Payload = api.OpSetPayload, []byte(payload)
+			return second(b.engine.Write(ctx, "c", []api.Operation{in(op, keys...)}, api.WriteOptions{}))
+		}
+		c.lead(false)
+		for range api.MaxPendingWrites {
+			inFirstShard := api.Operation{Filter: &api.Filter{Must: []api.Condition{{HasID: &ids[0]}}}}
+			if err := write(time.Second, inFirstShard, `{"n":0}`, keys[1]); api.CodeOf(err) != api.CodeWritePending {
+				t.Fatalf("%v, expected a pending write", err)
+			}
+		}
+		waited := make(chan error)
+		go func() { waited <- write(time.Minute, api.Operation{Filter: &api.Filter{}}, `{"n":1}`, keys...) }()
+		synctest.Wait()
+		b.must(write(time.Second, api.Operation{IDs: ids[1]}, `{"n":2}`, keys[1]))
+		c.lead(true)
+		b.must(<-waited)
+		b.has(keyIs("n", 2), len(ids[1]))
+		b.has(keyIs("n", 1), 200-len(ids[1]))
+	})
+}

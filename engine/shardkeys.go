@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -262,13 +263,17 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 		if key != "" && i > 0 { // a shard may get several parts
 			key = "part " + partKey(i, key)
 		}
+		waits := i > 0 && refused == nil && len(own) == 1 && own[0].Filter != nil
+		if waits && key == "" && view.Placement != nil {
+			key = rand.Text() // shards that have room must not apply the write again while it waits for others
+		}
 		var a acceptedPart
 		accept := func() (err error) {
 			a.write = co.fanout.writeTo(view, key, hash)
 			a.results, err = co.db.acceptWrite(sending, a.write, view, own, o, refused)
 			return err
 		}
-		if i > 0 && refused == nil && len(own) == 1 && own[0].Filter != nil {
+		if waits {
 			err = whenThereIsRoom(sending, accept)
 		} else {
 			err = accept()
