@@ -8,7 +8,10 @@ import shutil
 import subprocess
 import tempfile
 import threading
+import time
 import unittest
+import urllib.error
+import urllib.request
 import zlib
 
 import numpy
@@ -16,6 +19,8 @@ import numpy
 # SERVER_BINARY can name another binary than that of `make build`, for example one with the race
 # detector.
 BINARY = os.environ.get("SERVER_BINARY") or pathlib.Path(__file__).resolve().parents[3] / "bin" / "vectord"
+ELECTION_TIMEOUT_SECONDS = 120
+POLL_INTERVAL_SECONDS = 0.05
 LOG_LINES_KEPT = 500
 WORDS_SIZE = 128
 
@@ -50,6 +55,22 @@ class Server:
         if self.url is None:
             self.stop()
             raise AssertionError("the server ended without listening:\n" + "".join(self._log))
+        if "--cluster-listen" in options:
+            self._await_serving()
+
+    def _await_serving(self):
+        """A node of a cluster listens before it has a leader, and refuses requests until then."""
+        deadline = time.monotonic() + ELECTION_TIMEOUT_SECONDS
+        while True:
+            try:
+                return urllib.request.urlopen(f"{self.url}/servingz").close()
+            except urllib.error.HTTPError as refusal:
+                with refusal:
+                    reason = refusal.read().decode()
+            if time.monotonic() > deadline:
+                self.stop()
+                raise AssertionError(f"the node does not serve: {reason}")
+            time.sleep(POLL_INTERVAL_SECONDS)
 
     def stop(self):
         """Fails unless the server ends cleanly. Removes the data."""
