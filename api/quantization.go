@@ -201,15 +201,3 @@ func (q Quantization) comparing(d Distance) Quantization {
 	substitute.Memory, substitute.Replaces = q.Memory, cmp.Or(q.Replaces, "binary with the distance Manhattan")
 	return substitute
 }
-
-// HasSubstitutes reports whether the configuration asks for codes or datatypes that vectord
-// replaces by its own.
-func (c *CollectionConfig) HasSubstitutes() bool {
-	for name, v := range c.Params.Vectors {
-		if q, _ := c.QuantizationOf(name); q.Replaces != "" || v.Turbo() {
-			return true
-		}
-	}
-	q, _ := ParseQuantization(c.Quantization)
-	return q.Replaces != ""
-}

@@ -66,7 +66,7 @@ func TestBinaryCodesByDistance(t *testing.T) {
 	for d, want := range map[Distance]string{Cosine: CodecBinary, Dot: CodecBinary, Euclid: CodecBinary, Manhattan: CodecProduct} {
 		c := DefaultCollectionConfig(4, d)
 		c.Quantization = json.RawMessage(`{"binary":{}}`)
-		if q, err := c.QuantizationOf(""); err != nil || q.Codec != want || c.HasSubstitutes() != (d == Manhattan) {
+		if q, err := c.QuantizationOf(""); err != nil || q.Codec != want || (q.Replaces != "") != (d == Manhattan) {
 			t.Errorf("binary codes with %s: %+v, %v", d, q, err)
 		}
 	}

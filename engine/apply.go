@@ -1,18 +1,15 @@
 package engine
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
-	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/logentry"
@@ -20,8 +17,8 @@ import (
 )
 
 const (
-	// Each replication group removes its expired idempotency records once per second of log time, at
-	// most recordsPerSweep of them.
+	// Each replication group removes its expired idempotency records once per second of log time,
+	// at most recordsPerSweep of them.
 	recordSweepMillis = 1000
 	recordsPerSweep   = 10_000
 )
@@ -34,16 +31,16 @@ const (
 // the state that earlier entries left. Apply uses no clock, no randomness and no configuration, so
 // all replicas that apply the same log hold the same bytes.
 type Applier struct {
-	// KeepExpired says that the entry must not remove expired points and idempotency records, because
-	// its time may be wrong.
+	// KeepExpired says that the entry must not remove expired points and idempotency records,
+	// because its time may be wrong.
 	KeepExpired bool
 
 	db      *DB
 	batch   *storage.Batch
 	entry   logentry.Entry // as of the last Next
 	changes *shard.Changes
-	// In this order: the deleted collections, the collections whose shards a snapshot or distributed
-	// shards have replaced, and the collections with a new configuration.
+	// In this order: the deleted collections, the collections whose shards a snapshot or
+	// distributed shards have replaced, and the collections with a new configuration.
 	dropped []*catalog.Collection
 	retired []*catalog.Collection
 	changed []*catalog.Collection
@@ -195,6 +192,9 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 	kind, body, err := commands.Split(e.Command)
 	if err != nil {
 		return nil, nil, err
+	}
+	if needed := uint32(e.Command[0]); needed > a.db.Version() {
+		return nil, nil, fmt.Errorf("command of version %d in a log of version %d", needed, a.db.Version())
 	}
 	switch kind {
 	case commands.KindWrite:
@@ -354,10 +354,6 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 	if refusal := a.refuseLeaving(nil, c.Nodes...); refusal != nil {
 		return nil, refusal, nil
 	}
-	if refusal := a.db.version.requireSubstitutes(&c.Config); refusal != nil {
-		return nil, refusal, nil
-	}
-	a.dropNewerSettings(&c.Config)
 	for name, v := range c.Config.Params.Vectors {
 		v.Next = nil // a cluster recovers a snapshot without its unfinished change of the model
 		c.Config.Params.Vectors[name] = v
@@ -367,37 +363,10 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 	if err != nil {
 		return nil, nil, err
 	}
-	col := &catalog.Collection{Name: c.Name, Schema: schema.Schema{Shape: shape, NextNumber: uint16(len(numbers))}}
+	col := &catalog.Collection{Name: c.Name, Created: api.Timestamp(a.entry.Time),
+		Schema: schema.Schema{Shape: shape, NextNumber: uint16(len(numbers))}}
 	col.DistributesKeys = c.DistributesKeys && col.Keyed()
-	if a.db.Version() >= settingsVersion {
-		col.Created = api.Timestamp(a.entry.Time)
-	}
 	return nil, nil, a.addCollection(col, c.Nodes)
-}
-
-// dropNewerSettings removes the settings that replicas of the active version would not store.
-func (a *Applier) dropNewerSettings(config *api.CollectionConfig) {
-	if a.db.Version() < payloadMVersion {
-		config.HNSW.PayloadM = 0
-	}
-	if a.db.Version() < shardKeyVersion {
-		config.Params.ShardingMethod = ""
-	}
-	if config.StrictMode != nil && a.db.Version() < tenantVersion {
-		strict := *config.StrictMode
-		strict.RequireTenantFilter, strict.MaxResidentMemoryPercent = nil, nil
-		config.StrictMode = &strict
-	}
-	if a.db.Version() < settingsVersion {
-		*config = withOlderSettings(*config)
-	}
-	if a.db.Version() < modelVersion {
-		config.Params.Vectors = maps.Clone(config.Params.Vectors)
-		for name, v := range config.Params.Vectors {
-			v.Fingerprint, v.Label, v.Next = nil, "", nil
-			config.Params.Vectors[name] = v
-		}
-	}
 }
 
 // addCollection gives a new collection its id and its shards. For a distributed collection, nodes
@@ -441,11 +410,11 @@ func (a *Applier) putCollection(col *catalog.Collection) error {
 }
 
 // updatedConfig returns the configuration that an update gives a collection, or why it is refused.
-func updatedConfig(col *catalog.Collection, u api.CollectionUpdate, limited bool) (config api.CollectionConfig, refusal error) {
+func updatedConfig(col *catalog.Collection, u api.CollectionUpdate) (config api.CollectionConfig, refusal error) {
 	if refusal = changeable(col, false); refusal == nil {
 		config, refusal = api.UpdateConfig(col.Config, u)
 	}
-	if size := len(config.Metadata); refusal == nil && limited && size > max(api.MaxPayloadBytes, len(col.Config.Metadata)) {
+	if size := len(config.Metadata); refusal == nil && size > max(api.MaxPayloadBytes, len(col.Config.Metadata)) {
 		refusal = api.Errorf(api.KindTooLarge, "metadata: %d bytes with the new values, at most %d are accepted",
 			size, api.MaxPayloadBytes)
 	}
@@ -457,18 +426,10 @@ func (a *Applier) updateCollection(c updateCollection) (value any, refusal, err 
 	if col == nil {
 		return nil, catalog.NoCollection(c.Name), nil
 	}
-	older := a.db.Version() < settingsVersion
-	if older {
-		c.Update.WriteConsistencyFactor = nil
-	}
-	config, refusal := updatedConfig(col, c.Update, a.db.limited())
-	if refusal = cmp.Or(refusal, a.db.version.requireSubstitutes(&config)); refusal != nil {
+	config, refusal := updatedConfig(col, c.Update)
+	if refusal != nil {
 		return nil, refusal, nil
 	}
-	if older { // an update replaces all settings of sparse vectors
-		maps.Copy(config.Params.SparseVectors, c.Update.SparseVectors)
-	}
-	a.dropNewerSettings(&config)
 	changed := *col
 	if err := a.reshape(&changed, config, col.Numbers); err != nil {
 		return nil, nil, err
@@ -629,10 +590,7 @@ func (a *Applier) record(col *catalog.Collection, group uint32, w *commands.Writ
 	if w.RecordKey == ([16]byte{}) {
 		return
 	}
-	outcome := commands.EncodeOutcome(refusal, w.Result)
-	if a.db.untrusted || a.db.Version() >= firstResultVersion {
-		outcome = commands.WithIndex(a.entry.Index, outcome)
-	}
+	outcome := commands.WithIndex(a.entry.Index, commands.EncodeOutcome(refusal, w.Result))
 	a.putRecord(col, group, w.RecordKey, storage.IdempotencyRecord{Time: a.entry.Time, Fingerprint: w.Fingerprint, Result: outcome})
 }
 
@@ -657,9 +615,6 @@ func (a *Applier) repeated(e logentry.Entry, w *commands.Write) (result written,
 	return written{repeated: true, first: first}, refusal, nil
 }
 
-// limited reports whether all replicas limit commands and know pending writes.
-func (db *DB) limited() bool { return db.Version() >= limitVersion }
-
 // writer returns a shard.Writer that changes points of a shard for the entry. The caller ends it
 // with finish or shard.Undo.
 func (a *Applier) writer(col *catalog.Collection, s *shard.Shard) *shard.Writer {
@@ -667,12 +622,8 @@ func (a *Applier) writer(col *catalog.Collection, s *shard.Shard) *shard.Writer 
 		a.used = append(a.used, col.ID)
 	}
 	w := a.changes.Writer(s, &col.Schema, a.entry)
-	w.ValidPayloads = !a.db.untrusted // see UntrustedVersion
-	if a.db.limited() {
-		w.Limit, w.TermsMax = a.db.process.CommandBytes, payloadindex.TermsMax
-		w.Pending = pendingOf(a.db.pending.applied, col.ID)
-	}
-	w.KeepSlots = a.db.Version() >= keptSlotsVersion
+	w.Limit = a.db.process.CommandBytes
+	w.Pending = pendingOf(a.db.pending.applied, col.ID)
 	if col.Tracked() {
 		journal := journalOf(col, s.ID)
 		w.Changed = func(id api.PointID) { journal.NoteChange(a.batch, a.entry.Index, id) }

@@ -22,6 +22,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/reshard"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
@@ -37,8 +38,9 @@ type replica struct {
 	db     *DB
 	engine *Coordinator
 	// commandBytes replaces api.MaxCommandBytes unless it is 0.
-	commandBytes int
-	untrusted    bool // see Options.Untrusted
+	commandBytes  int
+	newestVersion uint32 // 0: the usual one
+	untrusted     bool   // see Options.Untrusted
 }
 
 // newReplica returns a replica with the version of commands that servers run.
@@ -47,15 +49,9 @@ func newReplica(t testing.TB) *replica { return newLimitedReplica(t, 0) }
 func newLimitedReplica(t testing.TB, commandBytes int) *replica {
 	r := &replica{t: t, disk: storagetest.NewCrashFS(nil), commandBytes: commandBytes}
 	r.open()
-	r.useVersion(CommandVersion)
+	r.storeVersion(logversion.Newest)
+	r.db.version.stored.Store(logversion.Newest)
 	return r
-}
-
-// useVersion activates a version without an entry in the log, even a lower one.
-func (r *replica) useVersion(version uint32) {
-	r.t.Helper()
-	r.storeVersion(version)
-	r.db.version.stored.Store(version)
 }
 
 // newBlankReplica returns a replica that has not stored a version.
@@ -87,6 +83,7 @@ func (r *replica) open() {
 	}
 	process := NewProcess(0, nil)
 	process.CommandBytes = cmp.Or(r.commandBytes, process.CommandBytes)
+	process.NewestVersion = cmp.Or(r.newestVersion, process.NewestVersion)
 	if r.db, err = Open(r.store, Options{Logger: quiet, Process: process, Untrusted: r.untrusted}); err != nil {
 		r.t.Fatal(err)
 	}
@@ -353,7 +350,7 @@ func damaged(rng *rand.Rand, command []byte, first int) []byte {
 // TestApplyStopsAtWhatItDoesNotKnow checks that Apply fails at a command of a newer version instead
 // of skipping it.
 func TestApplyStopsAtWhatItDoesNotKnow(t *testing.T) {
-	for _, command := range [][]byte{{}, {1}, {2, byte(commands.KindWrite)}, {CommandVersion, 99}, {CommandVersion + 1, 99}, {1, byte(commands.KindWrite), 1}} {
+	for _, command := range [][]byte{{}, {1}, {2, byte(commands.KindWrite)}, {logversion.Newest, 99}, nextCommand, {1, byte(commands.KindWrite), 1}} {
 		r := newReplica(t)
 		if _, _, err := applyAll(r.db, []logentry.Entry{{Index: 1, Command: command}}); err == nil {
 			t.Errorf("command % x was applied", command)

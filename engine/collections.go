@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -17,26 +16,14 @@ func (co *Coordinator) CreateCollection(ctx context.Context, name string, config
 	if err := checkCollection(name, &config); err != nil {
 		return err
 	}
-	if err := co.db.version.requireStrictMode(config.StrictMode); err != nil {
-		return err
-	}
 	if err := config.CheckChoices(nil); err != nil {
 		return err
 	}
 	if config.RescoringStrategy == api.RescoringAuto {
 		config.RescoringStrategy = ""
 	}
-	models := config.Models()
-	if err := config.SetModels(models); err != nil {
+	if err := config.SetModels(config.Models()); err != nil {
 		return err
-	}
-	for _, m := range models {
-		if err := co.db.version.require(modelVersion); err != nil && m.Fingerprint+m.Label != "" {
-			return err
-		}
-	}
-	if co.db.Version() < payloadMVersion { // the same graph, in a form that all replicas know
-		config.HNSW.M, config.HNSW.PayloadM = config.HNSW.Links(), 0
 	}
 	if err := co.fanout.proposeCollection(ctx, name, co.db.models.ChooseAll(config)); err != nil {
 		return err
@@ -64,18 +51,6 @@ func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.
 	if err := co.checkUpdate(name, u); err != nil {
 		return err
 	}
-	var graph api.HNSWConfig
-	if json.Unmarshal(u.HNSW, &graph) == nil && graph.PayloadM > 0 { // Apply refuses invalid JSON
-		if err := co.db.version.require(payloadMVersion); err != nil {
-			return err
-		}
-	}
-	var strict api.StrictMode
-	if json.Unmarshal(u.StrictMode, &strict) == nil {
-		if err := co.db.version.requireStrictMode(&strict); err != nil {
-			return err
-		}
-	}
 	if u.ReplicationFactor != nil {
 		if err := co.spreadByUpdate(ctx, name, u); err != nil {
 			return err
@@ -88,6 +63,20 @@ func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.
 		return err
 	}
 	return co.fanout.settle(ctx, name)
+}
+
+// checkUpdate returns an error if an update would give a collection settings that requests may not
+// choose. Apply checks the rest.
+func (co *Coordinator) checkUpdate(name string, u api.CollectionUpdate) error {
+	col, err := co.catalog.Resolve(name)
+	if err != nil || col.Name != name { // updates take no alias
+		return catalog.NoCollection(name)
+	}
+	config, err := api.UpdateConfig(col.Config, u)
+	if err != nil {
+		return err
+	}
+	return config.CheckChoices(&col.Config)
 }
 
 // DeleteCollection removes a collection with its points and the aliases that point to it. It

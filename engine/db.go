@@ -46,8 +46,8 @@ type Options struct {
 	SetHeapLimit func(bytes int64)
 	// IndexWorkers is the number of goroutines that build graphs. 0: one per core.
 	IndexWorkers int
-	// Flags chooses settings for searches that name a feature flag, and switches optimizations. nil:
-	// there are no flags.
+	// Flags chooses settings for searches that name a feature flag, and switches optimizations.
+	// nil: there are no flags.
 	Flags query.Flags
 	// Embedders are the models that turn texts into dense vectors.
 	Embedders []Embedder
@@ -64,8 +64,8 @@ type Options struct {
 	// ExpiredBy returns the time up to which expired points may be removed, in milliseconds since
 	// the Unix epoch. nil: the time of Now.
 	ExpiredBy func() int64
-	// ShardNumber returns the number of shards of the distributed collection that this DB has a shard
-	// of. Measurements of recall depend on it. nil: the DB has whole collections.
+	// ShardNumber returns the number of shards of the distributed collection that this DB has a
+	// shard of. Measurements of recall depend on it. nil: the DB has whole collections.
 	ShardNumber func() int
 }
 
@@ -165,7 +165,7 @@ func newDB(store *storage.Store, o Options) *DB {
 		catalog: catalog.New(), shapes: schema.NewShapes(), hot: vectorindex.NewHotSet(0),
 		replicated: o.Replicated, untrusted: o.Untrusted, shardNumber: o.ShardNumber,
 		now:      func() int64 { return o.Now().UnixMilli() },
-		version:  versionGate{untrusted: o.Untrusted},
+		version:  versionGate{newest: o.Process.NewestVersion},
 		applied:  map[uint32]storage.Applied{},
 		sources:  map[uint64]source{},
 		copied:   map[uint32]logentry.Copied{},
@@ -188,8 +188,7 @@ func newDB(store *storage.Store, o Options) *DB {
 
 	db.reader = &query.Reader{Store: store, Catalog: db.catalog, Gate: o.Gate, Models: db.models, Metrics: m.searches,
 		Now: now, AwaitField: db.fields.await, Flags: o.Flags, Searching: new(atomic.Int64),
-		Findings: query.NewFindings(), RecordsModels: db.recordsModels,
-		Upgraded:   func() error { return db.version.require(queriesVersion) },
+		Findings: query.NewFindings(), RecordsModels: db.recordsModels(),
 		Background: func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
 	db.memories = memories.New(db.reader, m.memories, db.pending.of)
 	db.recall = &recall.Measurer{Next: db.vectorsToMeasure, Searching: db.reader.Searching, Stop: db.stop,

@@ -59,9 +59,9 @@ func (w *distributedWrite) Store(ctx context.Context, m *memories.Write) ([]api.
 	done, err := w.recorded(ctx, nil)
 	switch {
 	case err != nil:
-	case done && w.result != nil:
+	case done:
 		err = readResults(w.result, m)
-	default: // before SpreadVersion, no results are recorded, but they are the same each time
+	default:
 		ops, err = m.Decide(ctx)
 	}
 	if err != nil || done {
@@ -86,12 +86,6 @@ func (w *distributedWrite) Stored(ctx context.Context, m *memories.Write) (done 
 // commit applies the operations that m.Decide has returned. The shards get the new memories first,
 // so no memory is marked as superseded before its successor exists. The request is recorded last.
 func (w *distributedWrite) commit(ctx context.Context, m *memories.Write, ops []api.Operation) (err error) {
-	if w.fanout.db.Version() < SpreadVersion { // some nodes may not know WritePrepared; there is only an upsert
-		if _, err := w.apply(ctx, &ops[0], "", nil); err != nil {
-			return err
-		}
-		return w.note(ctx)
-	}
 	// A repeated request decides anew. Where it comes to the same decisions, the shard skips them.
 	var keyOf func([]api.Operation) string
 	if w.key != "" {

@@ -42,8 +42,8 @@ type distributedWrite struct {
 	collection  *catalog.Collection
 	key         string // idempotency key; may be empty
 	fingerprint uint64 // hash of the request, if it has a key
-	// result, if not nil, is recorded with the key. For a repeated request, it is the result that the
-	// first attempt has recorded.
+	// result, if not nil, is recorded with the key. For a repeated request, it is the result that
+	// the first attempt has recorded.
 	result []byte
 	// operationID is the id that the first attempt has returned for the last operation; 0: unknown.
 	operationID uint64
@@ -71,8 +71,8 @@ func (w *distributedWrite) Finish(ctx context.Context, _ []api.UpdateResult, _ b
 // run sends the operations to the shards. It waits for pending writes only until waitCtx ends.
 func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation) (results []api.UpdateResult, err error) {
 	// A shard that was always the only one gets all operations at once if they are in one command.
-	// With several commands, the shard could be sealed in between. All operations would then be sent
-	// again, and the first ones would undo what later ones have done.
+	// With several commands, the shard could be sealed in between. All operations would then be
+	// sent again, and the first ones would undo what later ones have done.
 	together := len(ops) == 1 || !slices.ContainsFunc(ops, commands.Separate)
 	whole := false
 	err = w.retryOnReshard(ctx, func() (err error) {
@@ -412,9 +412,6 @@ func (w *distributedWrite) expect(shardIndex int, results []api.UpdateResult) {
 
 // expectAll notes that any shard may have pending writes of the request.
 func (w *distributedWrite) expectAll() {
-	if !w.fanout.db.limited() {
-		return
-	}
 	for shardIndex := range w.collection.Placement {
 		w.expect(shardIndex, []api.UpdateResult{{Pending: true}})
 	}

@@ -190,9 +190,6 @@ func (a *Applier) Write(b []byte) (refusal, err error) {
 			}
 		}
 	}
-	if !a.db.limited() {
-		return a.writeWhole(parts, 0)
-	}
 	limit := effectFactor * a.db.process.CommandBytes
 	if a.effectBytes >= limit {
 		return &api.Error{Kind: api.KindOverloaded, RetryAfter: time.Second,
@@ -300,14 +297,8 @@ func (a *Applier) writeSome(parts []locatedWrite, done int) (_ int, more bool, e
 		dropUnknownVectors(p.collection, ops)
 		w := a.writer(p.collection, p.shard)
 		w.TermsMax = math.MaxInt
-		for i := 0; i < len(ops) && !more; i++ {
+		for i := range ops {
 			refusal, err := w.Apply(&ops[i])
-			if errors.Is(refusal, shard.ErrTooLarge) && w.Limit == 0 {
-				// No earlier program gets past this entry, so it can be cut like later ones.
-				a.changes.StartCommand()
-				w.Limit, more = a.db.process.CommandBytes, true
-				refusal, err = w.Apply(&ops[i])
-			}
 			if err != nil {
 				return 0, false, err
 			}

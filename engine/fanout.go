@@ -86,15 +86,9 @@ func retryOnReshard[T any](ctx context.Context, f *fanout, fn func() (T, error))
 // proposeCollection creates a collection. If the collection is distributed, it chooses the nodes
 // first.
 func (f *fanout) proposeCollection(ctx context.Context, name string, config api.CollectionConfig) error {
-	if err := f.db.version.requireSettings(&config); err != nil {
-		return err
-	}
 	c := createCollection{Name: name, Config: config}
 	distributed := config.Params.Distributed && f.shards != nil
 	if config.Params.ShardingMethod == api.ShardingCustom {
-		if err := f.db.version.require(shardKeyVersion); err != nil {
-			return err
-		}
 		c.DistributesKeys = distributed
 	} else if distributed {
 		var err error

@@ -58,7 +58,7 @@ func (co *Coordinator) CreateFieldIndex(ctx context.Context, name, fieldName str
 	if err != nil {
 		return api.UpdateResult{}, err
 	}
-	if err := cmp.Or(checkField(fieldName, schema), co.db.version.requireField(schema)); err != nil {
+	if err := checkField(fieldName, schema); err != nil {
 		return api.UpdateResult{}, err
 	}
 	if err := cmp.Or(col.Strict().NewIndex(fieldName), co.db.budget.Admit()); err != nil {

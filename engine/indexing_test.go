@@ -40,29 +40,20 @@ func TestIndexedOnly(t *testing.T) {
 	search(50)
 }
 
-// TestTenantRecipeGetsAGraph follows Qdrant's advice for many tenants, before and after an upgrade.
+// TestTenantRecipeGetsAGraph follows Qdrant's advice for many tenants.
 func TestTenantRecipeGetsAGraph(t *testing.T) {
 	t.Parallel()
-	update := api.CollectionUpdate{HNSW: []byte(`{"m":0,"payload_m":8}`)}
-	f := func(version uint32, m, payloadM int, code string) {
-		t.Helper()
-		b := emptyRecallBench(t, api.Euclid)
-		config := recallConfig(api.Euclid, 1)
-		config.HNSW.M, config.HNSW.PayloadM = 0, 8
-		b.useVersion(version)
-		if err := b.engine.CreateCollection(t.Context(), "c", config); err != nil {
-			t.Fatal(err)
-		}
-		b.upsert(0, 100, b.easy)
-		if err := b.engine.UpdateCollection(t.Context(), "c", update); string(api.CodeOf(err)) != code {
-			t.Errorf("version %d: update: %v", version, err)
-		}
-		b.settle()
-		h := b.collection().Config.HNSW
-		if indexed := b.vectors().Dense.Indexed(); indexed != 100 || h.M != m || h.PayloadM != payloadM {
-			t.Errorf("version %d: %d vectors are in the graph, with %+v", version, indexed, h)
-		}
+	b := emptyRecallBench(t, api.Euclid)
+	config := recallConfig(api.Euclid, 1)
+	config.HNSW.M, config.HNSW.PayloadM = 0, 8
+	if err := b.engine.CreateCollection(t.Context(), "c", config); err != nil {
+		t.Fatal(err)
 	}
-	f(payloadMVersion, 0, 8, "")
-	f(payloadMVersion-1, 8, 0, string(api.CodeUpgrade))
+	b.upsert(0, 100, b.easy)
+	b.update(api.CollectionUpdate{HNSW: []byte(`{"m":0,"payload_m":8}`)})
+	b.settle()
+	h := b.collection().Config.HNSW
+	if indexed := b.vectors().Dense.Indexed(); indexed != 100 || h.M != 0 || h.PayloadM != 8 {
+		t.Errorf("%d vectors are in the graph, with %+v", indexed, h)
+	}
 }

@@ -66,7 +66,7 @@ func (a *Applier) replaced(p api.ShardPlacement, nodes []uint64) api.ShardPlacem
 	added := func(node uint64) bool { return !slices.Contains(p.Nodes, node) }
 	if slices.ContainsFunc(p.Nodes, lost) {
 		wanted = p.Copies()
-	} else if slices.ContainsFunc(nodes, added) && a.db.Version() >= WantedVersion {
+	} else if slices.ContainsFunc(nodes, added) {
 		wanted = p.Wanted
 	}
 	if len(nodes) < wanted {

@@ -9,8 +9,6 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/engine/internal/catalog"
-	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/reshard"
 	"github.com/vectord/vectord/internal/logentry"
@@ -212,35 +210,6 @@ func TestLargeCompletion(t *testing.T) {
 	if dumps[0] != dumps[1] {
 		t.Errorf("the refused completion has left traces:\n%s\n\n%s", dumps[0], dumps[1])
 	}
-}
-
-// TestEntryThatStoppedOlderPrograms applies entries from before limitVersion. One of them writes
-// more than a batch of those programs could hold. The other exceeds only the present limit, and
-// must be applied completely, because older replicas have done so.
-func TestEntryThatStoppedOlderPrograms(t *testing.T) {
-	t.Parallel()
-	const points = 4000
-	b := newFieldBench(t, 1)
-	defer b.stop()
-	b.useVersion(limitVersion - 1)
-	b.write(upsertFirst(points, `{"a":[1,2,3]}`))
-	b.db.process.CommandBytes = 1000
-	apply := func(ids int, key, payload string) error {
-		op := api.Operation{Kind: api.OpSetPayload, IDs: firstIDs(ids), Filter: &api.Filter{}, Key: key, Payload: []byte(payload)}
-		command, err := (&commands.Write{Collection: 1, Shard: 1, Operations: []api.Operation{op}}).Append(nil)
-		b.must(err)
-		r, err := b.log.Propose(t.Context(), catalog.MetaGroup+1, command)
-		b.must(err)
-		return r.Err
-	}
-	for key, bytes := range map[string]int{"": 280_000, "a[]": 100_000} {
-		if err := apply(points, key, fmt.Sprintf(`{"n":1,"page":%q}`, strings.Repeat("x", bytes))); api.KindOf(err) != api.KindTooLarge {
-			t.Errorf("more than 1 GiB below the key %q: %v", key, err)
-		}
-	}
-	b.has(keyIs("n", 1), 0)
-	b.must(apply(100, "", `{"n":2}`))
-	b.has(keyIs("n", 2), 100)
 }
 
 // TestLongTooManyTerms writes a point with more terms than any command may write.

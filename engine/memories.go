@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -116,7 +115,7 @@ func (co *Coordinator) forgetMemories(ctx context.Context, name string, s api.Me
 		return 0, err
 	}
 	op := api.Operation{Kind: api.OpDelete, Filter: f, IDs: s.IDs}
-	if err := cmp.Or(co.db.version.requireSizes(op), checkFilterWork(op)); err != nil {
+	if err := checkFilterWork(op); err != nil {
 		return 0, err
 	}
 	if err := co.checkStrictWrite(ctx, col, []api.Operation{op}); err != nil {
@@ -210,11 +209,6 @@ func (co *Coordinator) newMemoryWrite(name string, memories []api.Memory, dedup 
 // changes no memories.
 func (co *Coordinator) embedMemories(ctx context.Context, w *memories.Write, upsert api.Operation) error {
 	col := w.Collection
-	if col.Placement != nil && w.DependsOnOthers() {
-		if err := co.db.version.require(SpreadVersion); err != nil {
-			return fmt.Errorf("dedup and supersedes in a distributed collection: %w", err)
-		}
-	}
 	ctx, ops := admission.KeepPlace(ctx), []api.Operation{upsert}
 	if err := co.prepareUpsert(ctx, col, ops); err != nil {
 		return err

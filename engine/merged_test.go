@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"encoding/json"
 	"strings"
 	"testing"
@@ -27,25 +28,17 @@ func (b *fieldBench) found(text string) int {
 }
 
 // TestControlCharacters checks texts that fastjson writes as invalid JSON when payloads are merged.
+// Development builds have stored such payloads.
 func TestControlCharacters(t *testing.T) {
 	t.Parallel()
-	ledger := &fieldBench{replica: newBlankReplica(t, true)}
-	if err := ledger.db.BeginUntrusted(); err != nil {
-		t.Fatal(err)
-	}
-	ledger.start()
-	defer ledger.stop()
-	if err := ledger.engine.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Euclid)); err != nil {
-		t.Fatal(err)
-	}
-	b := ledger
+	b := newFieldBench(t, 1)
 	one := []api.PointID{api.NumberID(1)}
-	stored := func() []byte {
-		row, _, err := b.store.AsStored().Point(b.collection().Shards[0].ID, one[0])
-		if err != nil {
-			t.Fatal(err)
-		}
-		return row.Payload
+	storesInvalid := func() (found bool) {
+		b.must(b.store.ExportShard(t.Context(), b.collection().Shards[0].ID, func(_, value []byte) error {
+			found = found || bytes.Contains(value, []byte(`\x1b`))
+			return nil
+		}))
+		return found
 	}
 	merge := func(object string) {
 		b.write(api.Operation{Kind: api.OpSetPayload, IDs: one, Payload: json.RawMessage(object)})
@@ -61,17 +54,21 @@ func TestControlCharacters(t *testing.T) {
 		}
 	}
 	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{pointAt(1, 1, 0, `{"x":1}`)}})
-	merge(`{"log":"\u001b[31mred"}`)
-	if json.Valid(stored()) {
-		t.Error("the payload differs from that of other members of the ledger")
+	shard, batch := b.collection().Shards[0].ID, b.store.NewBatch()
+	row, _, err := b.store.Point(shard, one[0])
+	b.must(err)
+	row.Payload = []byte(`{"x":1,"log":"\x1b[31mred"}`)
+	batch.PutPoint(shard, one[0], row)
+	b.must(batch.CommitUnsynced())
+	reads("as an older build has stored it")
+	b.recover(b.archive())
+	if !storesInvalid() {
+		t.Fatal("the recovery has corrected the payload, so the rest tests nothing")
 	}
-	reads("in a ledger")
-	b = newFieldBench(t, 1)
-	b.recover(ledger.archive())
 	reads("after a recovery")
 	merge(`{"y":2,"more":"\u001b\n"}`)
-	if !json.Valid(stored()) {
-		t.Errorf("stored %s", stored())
+	if storesInvalid() {
+		t.Error("a merge has stored invalid JSON")
 	}
 	b.index("log", api.FieldSchema{Type: api.FieldKeyword}, true)
 	reads("after a merge")

@@ -86,7 +86,7 @@ func (co *Coordinator) ChangeModel(ctx context.Context, name string, c api.Model
 	}
 	field := cmp.Or(c.TextField, "text")
 	_, err = payload.ParsePath(field)
-	if err = cmp.Or(c.Check(), err, co.db.version.require(modelVersion)); err != nil {
+	if err = cmp.Or(c.Check(), err); err != nil {
 		return err
 	}
 	if c.KeepVectors {

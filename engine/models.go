@@ -31,13 +31,14 @@ type recordModel struct {
 	Model       string               `json:"model"`
 	TokensMax   int                  `json:"max_tokens,omitempty"` // counts if the vector name had another model
 	Fingerprint api.ModelFingerprint `json:"fingerprint"`
-	// Passages says that long memories may lack their passages, because an older program stored them.
+	// Passages says that long memories may lack their passages, because an older program stored
+	// them.
 	Passages bool `json:"passages,omitempty"`
 }
 
 // recordsModels is false in a ledger, and in the DB of a shard, which gets fingerprints from the
 // main DB.
-func (db *DB) recordsModels() bool { return db.shardNumber == nil && db.Version() >= modelVersion }
+func (db *DB) recordsModels() bool { return db.shardNumber == nil && !db.untrusted }
 
 // recordModels records the models that will embed the texts of checked operations, if the
 // collection does not know them yet. It returns the collection with these fingerprints.
@@ -79,7 +80,7 @@ func (co *Coordinator) shareModel(ctx context.Context, col *catalog.Collection, 
 // keepVectors is ChangeModel for vectors that the model has made already.
 func (co *Coordinator) keepVectors(ctx context.Context, col *catalog.Collection, c api.ModelChange) error {
 	spec, err := denseSpec(col, c.Using)
-	if err = cmp.Or(err, co.db.version.require(oldVectorsVersion)); err != nil {
+	if err != nil {
 		return err
 	}
 	d := &api.Document{Model: c.Model}
@@ -124,9 +125,6 @@ func (db *DB) recordModel(ctx context.Context, r *query.Reader, col *catalog.Col
 		c.Fingerprint = found.Normalized.Fingerprint
 	}
 	c.Passages = !found.Empty && mayHaveMemories(col)
-	if (c.Passages || found.Normalized != nil) && db.Version() < oldVectorsVersion {
-		return nil // older nodes would not understand it, so a later text records the model
-	}
 	return db.log.proposeCatalog(ctx, commands.KindRecordModel, c)
 }
 
@@ -140,7 +138,7 @@ func mayHaveMemories(col *catalog.Collection) bool {
 // ones get their passages even if nobody writes. It tries each collection once, and notes it in
 // tried. If that fails, the next write of a text does the same.
 func (db *DB) recordOldModels(ctx context.Context, tried map[uint32]bool) {
-	if !db.recordsModels() || db.Version() < oldVectorsVersion {
+	if !db.recordsModels() {
 		return
 	}
 	for _, col := range db.catalog.InUse() {
@@ -187,7 +185,7 @@ func (a *Applier) recordModel(c recordModel) (refusal, err error) {
 		return refusal, nil
 	}
 	v := col.Config.Params.Vectors[spec.Name]
-	if !strings.EqualFold(v.Model, c.Model) && a.db.Version() >= oldVectorsVersion {
+	if !strings.EqualFold(v.Model, c.Model) {
 		v.TokensMax = c.TokensMax
 	}
 	v.Model, v.Fingerprint = c.Model, c.Fingerprint

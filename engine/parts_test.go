@@ -14,6 +14,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -51,7 +52,7 @@ func TestDBServesAShardWithoutCoordinator(t *testing.T) {
 	defer db.Close()
 	db.Start(&fieldLog{r: &replica{t: t, db: db}})
 
-	d, err := json.Marshal(definition{Name: "c", Version: CommandVersion, Revision: 1,
+	d, err := json.Marshal(definition{Name: "c", Version: logversion.Newest, Revision: 1,
 		Config: api.DefaultCollectionConfig(1, api.Dot), Numbers: map[string]uint16{"": 0}, NextNumber: 1})
 	if err != nil {
 		t.Fatal(err)

@@ -107,7 +107,7 @@ func (d *pendingDriver) pass(ctx context.Context, collection uint32, w *shard.Pe
 	for _, slots := range selected {
 		left += len(slots)
 	}
-	perCommand := min(max(api.MaxUpdateTests/max(w.Tests(), 1), 1), selectedPerCommand)
+	perCommand := testedPerCommand(w.Tests())
 	for i, s := range col.Shards {
 		for slots := range slices.Chunk(selected[i], perCommand) {
 			left -= len(slots)

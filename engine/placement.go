@@ -138,8 +138,8 @@ func (db *DB) PlaceAlone(node uint64, has func(shard uint32) bool) error {
 		// A shard may already have a later definition than the catalog. The shard must accept the
 		// catalog's definition anyway.
 		changed.Revision += revisionsOfBackup
-		// The points of such a shard may list vectors whose names the catalog does not know. No other
-		// name may get their numbers.
+		// The points of such a shard may list vectors whose names the catalog does not know. No
+		// other name may get their numbers.
 		changed.NextNumber = uint16(min(int(changed.NextNumber)+api.MaxVectorNames, math.MaxUint16))
 		if err := a.putCollection(&changed); err != nil {
 			return errors.Join(err, a.batch.Close())
@@ -169,10 +169,8 @@ func (db *DB) Follow(ctx context.Context, body []byte) error {
 	if err := json.Unmarshal(body, &d); err != nil {
 		return api.Errorf(api.KindInvalid, "malformed definition of a collection: %v", err)
 	}
-	if db.version.stored.Load() < d.Version {
-		if err := db.RaiseVersion(ctx, d.Version); err != nil {
-			return err
-		}
+	if err := db.RaiseVersion(ctx, d.Version); err != nil {
+		return err
 	}
 	if col, err := db.catalog.Resolve(d.Name); err == nil && col.Revision >= d.Revision {
 		return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/machine"
 )
 
@@ -20,6 +21,8 @@ type Process struct {
 	// CommandBytes is api.MaxCommandBytes. Only tests change it, before they open a DB. It must
 	// be the same for all replicas.
 	CommandBytes int
+	// NewestVersion is logversion.Newest. Tests of upgrades raise it, before they open a DB.
+	NewestVersion uint32
 
 	memoryLimit   int64                 // bytes; 0: none
 	machineMemory func() (int64, error) // machine.Memory, except in tests
@@ -37,8 +40,8 @@ type Process struct {
 // NewProcess returns a process without DBs. memoryLimit is in bytes; 0 means no limit. The metrics
 // are registered with registry, unless it is nil.
 func NewProcess(memoryLimit int64, registry prometheus.Registerer) *Process {
-	p := &Process{CommandBytes: api.MaxCommandBytes, memoryLimit: memoryLimit, machineMemory: machine.Memory,
-		past: vectorindex.NewHotSet(0)}
+	p := &Process{CommandBytes: api.MaxCommandBytes, NewestVersion: logversion.Newest, memoryLimit: memoryLimit,
+		machineMemory: machine.Memory, past: vectorindex.NewHotSet(0)}
 	p.metrics = newMetrics(p, registry)
 	p.indexes = vectorindex.NewMetrics(registry, p.eachHotSet, p.eachIndex)
 	return p

@@ -12,16 +12,22 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
 const (
 	// selectedPerCommand bounds the points that one command of a filtered operation changes.
 	selectedPerCommand = 4096
-	// resolveTimeMax is how long a request looks for the points that match its filter. After that it
-	// leaves the search to a pending write, which no timeout ends.
+	// resolveTimeMax is how long a request looks for the points that match its filter. After that
+	// it leaves the search to a pending write, which no timeout ends.
 	resolveTimeMax = 500 * time.Millisecond
 )
+
+// testedPerCommand returns how many points one command may compare with a filter of so many tests.
+func testedPerCommand(tests int) int {
+	return min(max(api.MaxUpdateTests/max(tests, 1), 1), selectedPerCommand)
+}
 
 // proposal sends the operations of one Write to the log.
 type proposal struct {
@@ -61,7 +67,7 @@ func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 		return nil, err
 	}
 	p.collection.Prepare(ops)
-	if !commands.Filtered(ops) || !p.db.limited() {
+	if !commands.Filtered(ops) || p.db.untrusted {
 		return p.inOrder(ctx, ctx, ops)
 	}
 	sending, cancel := reqctx.Linger(ctx)
@@ -80,7 +86,7 @@ func (p *proposal) Recorded(ctx context.Context, ops []api.Operation) (results [
 	}
 	results = firstResults(ops, p.repeatedIndex)
 	for i := range ops { // the first attempt may still be pending
-		results[i].Pending = p.db.limited() && ops[i].Filter != nil
+		results[i].Pending = !p.db.untrusted && ops[i].Filter != nil
 	}
 	return results, true, nil
 }
@@ -302,13 +308,10 @@ func (p *proposal) command(s *shard.Shard, ops []api.Operation, last bool) comma
 // large the stored points are. So it may cut a command short, and send continues from there.
 func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []api.Operation, last bool) (o sent) {
 	usual := cmp.Or(p.itemsMax, api.MaxBatchPoints)
-	itemsMax, bytesMax := usual, math.MaxInt
-	if p.db.limited() {
-		bytesMax = p.db.process.CommandBytes
-	}
+	itemsMax := usual
 	checked := len(p.collection.Shards) > 1 // the points of ops[0] are known to exist
 	for several, begun := len(ops) > 1, false; ; {
-		head, tail := commands.Divide(ops, commands.Fitting(ops, itemsMax, bytesMax))
+		head, tail := commands.Divide(ops, commands.Fitting(ops, itemsMax, p.db.process.CommandBytes))
 		if divided := len(head)+len(tail) > len(ops); divided && !checked {
 			if o.err, checked = checkExistence(ctx, p.db.reader.Of(p.collection), &ops[0]), true; o.err != nil {
 				return o
@@ -362,7 +365,7 @@ func (p *proposal) proposeFiltered(ctx context.Context, op api.Operation, last b
 	if err != nil {
 		return r, err
 	}
-	if !p.db.limited() {
+	if p.db.untrusted {
 		r.OperationID, err = p.proposeMatching(ctx, op, m, last)
 		return r, err
 	}
@@ -411,8 +414,8 @@ func (p *proposal) resolve(ctx context.Context, op *api.Operation,
 	return ids, true, nil
 }
 
-// proposeMatching is proposeFiltered for logs without pending writes: ledgers, and logs before
-// limitVersion. It proposes the operation for the ids of the matching points. The commands also
+// proposeMatching is proposeFiltered for a ledger, which has no leader that could be trusted with a
+// pending write. It proposes the operation for the ids of the matching points. The commands also
 // contain the filter, and Apply skips points that do not match it any more.
 func (p *proposal) proposeMatching(ctx context.Context, op api.Operation, m *schema.Filter, last bool) (index uint64, err error) {
 	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, op.Kind, m, math.MaxInt, math.MaxInt)
@@ -420,7 +423,7 @@ func (p *proposal) proposeMatching(ctx context.Context, op api.Operation, m *sch
 		return 0, err
 	}
 	each := 1 + len(op.Payload) + bytes/max(len(ids), 1)
-	op.IDs, p.itemsMax = ids, min(max(p.db.process.CommandBytes/each, 1), selectedPerCommand)
+	op.IDs, p.itemsMax = ids, min(max(p.db.process.CommandBytes/each, 1), testedPerCommand(payload.SizeOf(op.Filter).Tests))
 	defer func() { p.itemsMax = 0 }()
 	return p.propose(ctx, []api.Operation{op}, last)
 }

@@ -19,9 +19,8 @@ type proposer struct {
 
 // Propose implements Log.
 func (p *proposer) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
-	kind := commands.Kind(command[1])
-	err := p.version.require(uint32(kind.Version()))
-	switch kind {
+	err := p.version.require(uint32(command[0]))
+	switch commands.Kind(command[1]) {
 	case commands.KindCreateCollection, commands.KindCreateVectorName, commands.KindReshard, commands.KindSpread:
 		err = cmp.Or(err, p.budget.AdmitDisk())
 	}
@@ -53,4 +52,10 @@ func (p *proposer) proposeDeletion(ctx context.Context, kind commands.Kind, body
 	r, err := p.proposeJSON(ctx, catalog.MetaGroup, kind, body)
 	existed, _ = r.Value.(bool)
 	return existed, err
+}
+
+// Propose sends a command that the owner of the DB applies itself, such as one of the scheduler. It
+// returns an error with CodeUpgrade if the version in the command's first byte is not active yet.
+func (db *DB) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
+	return db.log.Propose(ctx, group, command)
 }

@@ -169,29 +169,6 @@ func TestTextsOfDistributed(t *testing.T) {
 	}
 }
 
-// TestQueriesWaitForUpgrade checks that older nodes get nothing that they would misunderstand.
-func TestQueriesWaitForUpgrade(t *testing.T) {
-	t.Parallel()
-	w, _ := newTwins(t, 1, 2)
-	w.distributed.db.version.stored.Store(queriesVersion - 1)
-	if _, err := w.distributed.CreateFieldIndex(t.Context(), "c", "t", scoredText, true); api.CodeOf(err) != api.CodeUpgrade {
-		t.Errorf("an index with scoring: %v", err)
-	}
-	example := api.Example{Vector: ones(1)}
-	for _, q := range []api.Query{
-		{Nearest: &example, Params: tenantCorpus("a")},
-		{Feedback: &api.Feedback{Target: example, Examples: []api.RatedExample{{Example: example}}}},
-	} {
-		q.Using, q.Limit = "rare", 1
-		if _, err := w.distributed.Search(t.Context(), "c", q); api.CodeOf(err) != api.CodeUpgrade {
-			t.Errorf("%s in a distributed collection: %v", asJSON(q), err)
-		}
-		if _, err := w.ordinary.Search(t.Context(), "c", q); err != nil {
-			t.Errorf("%s in an ordinary collection: %v", asJSON(q), err)
-		}
-	}
-}
-
 // TestLongRecallOfFeedback uses so many points that relevance feedback walks the graph.
 func TestLongRecallOfFeedback(t *testing.T) {
 	testutil.Long(t)

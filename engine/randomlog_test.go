@@ -16,6 +16,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 )
 
 // Random logs have so many different idempotency keys and point ids, and so much time between two
@@ -42,7 +43,7 @@ func newRandomLog(t *testing.T, rng *rand.Rand, commandBytes int) *randomLog {
 	if commandBytes > 0 {
 		l.replica.db.process.CommandBytes = commandBytes
 	}
-	l.addCatalog(commands.KindSetVersion, setVersion{CommandVersion})
+	l.addCatalog(commands.KindSetVersion, setVersion{logversion.Newest})
 	return l
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/snapshot"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
 )
@@ -70,9 +71,7 @@ func (s *snapshotter) mayRecover(name string) error {
 		return api.Errorf(api.KindUnsupported, "a ledger cannot recover a snapshot")
 	case s.db.replicated && name == "":
 		return api.Errorf(api.KindUnsupported, "a cluster recovers one collection at a time")
-	case s.db.replicated:
-		return cmp.Or(s.db.version.require(uint32(commands.KindStepStaged.Version())), s.db.budget.Admit())
-	case err == nil:
+	case !s.db.replicated && err == nil:
 		return cmp.Or(c.Undivided("snapshot"), s.db.budget.Admit())
 	}
 	return s.db.budget.Admit()
@@ -128,7 +127,7 @@ func (r *recovery) check(ctx context.Context, checksum string) error {
 		return err
 	}
 	r.head = head
-	if head.Version < UntrustedVersion { // the snapshots of a ledger have the lowest supported version
+	if head.Version < logversion.OldestSnapshot {
 		return api.Errorf(api.KindUnsupported, "snapshot: %v", errTooOld(max(head.Version, 1)))
 	}
 	if r.db.replicated { // all nodes must be able to read the points and the settings

@@ -16,6 +16,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/snapshot"
 	"github.com/vectord/vectord/engine/internal/snapshot/snapshottest"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -33,7 +34,7 @@ func archiveOf(t testing.TB, head snapshot.Head, meta any, rows []snapshottest.R
 	return b.Bytes()
 }
 
-var oneCollection = snapshot.Head{Version: oldestVersion, Index: 7, Time: 9, Collections: 1}
+var oneCollection = snapshot.Head{Version: logversion.OldestRows, Index: 7, Time: 9, Collections: 1}
 
 func metaOf(name string, dim, shards int) catalog.Meta {
 	m := catalog.Meta{ID: 5, Name: name, Config: api.DefaultCollectionConfig(dim, api.Euclid),

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -40,7 +41,7 @@ func RebuildFields(store *storage.Store) (err error) {
 		return err
 	}
 	if !hasVersion {
-		b.PutMeta(catalog.MetaVersion, strconv.AppendInt(nil, oldestVersion, 10))
+		b.PutMeta(catalog.MetaVersion, strconv.AppendInt(nil, logversion.OldestLog, 10))
 	}
 	return b.CommitUnsynced()
 }

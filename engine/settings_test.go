@@ -6,62 +6,9 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/testutil"
 )
-
-// TestSettingsWaitForTheVersion checks that requests get an error for settings that not all nodes
-// know, and that Apply treats such settings as the older nodes do.
-func TestSettingsWaitForTheVersion(t *testing.T) {
-	b, ctx := emptyRecallBench(t, api.Euclid), t.Context()
-	b.useVersion(settingsVersion - 1)
-	plain := recallConfig(api.Euclid, 1)
-	plain.Params.SparseVectors = map[string]api.SparseParams{"s": {Modifier: api.ModifierIDF}}
-	if err := b.engine.CreateCollection(ctx, "c", plain); err != nil {
-		t.Fatal(err)
-	}
-	turbo, cold := plain, plain
-	turbo.Quantization, cold.HNSW.Memory = json.RawMessage(`{"turbo":{}}`), api.ResidencyCold
-	update := func(u api.CollectionUpdate) error { return b.engine.UpdateCollection(ctx, "c", u) }
-	propose := func(u api.CollectionUpdate) error {
-		return b.db.log.proposeCatalog(ctx, commands.KindUpdateCollection, updateCollection{Name: "c", Update: u})
-	}
-	second := func(_ api.UpdateResult, err error) error { return err }
-	requests := func() []error {
-		return []error{
-			b.engine.CreateCollection(ctx, "turbo", turbo),
-			b.engine.CreateCollection(ctx, "cold", cold),
-			update(api.CollectionUpdate{WriteConsistencyFactor: new(2)}),
-			update(api.CollectionUpdate{Vectors: map[string]api.VectorUpdate{"": {Memory: api.ResidencyCold}}}),
-			propose(api.CollectionUpdate{Quantization: turbo.Quantization}),
-			second(b.engine.CreateVectorName(ctx, "c", "t",
-				api.NewVectors{Dense: &api.VectorParams{Size: 2, Distance: api.Dot, Datatype: api.Turbo4}})),
-			second(b.engine.CreateFieldIndex(ctx, "c", "f",
-				api.FieldSchema{Type: api.FieldText, Params: json.RawMessage(`{"tokenizer":"code"}`)}, false)),
-		}
-	}
-	for i, err := range requests() {
-		if api.CodeOf(err) != api.CodeUpgrade {
-			t.Errorf("request %d before the upgrade: %v", i, err)
-		}
-	}
-	err := propose(api.CollectionUpdate{WriteConsistencyFactor: new(2), RescoringStrategy: "by_shard",
-		SparseVectors: map[string]api.SparseParams{"s": {}}})
-	if c := b.collection(); err != nil || c.Created != 0 || c.Config.Params.WriteConsistencyFactor != 1 ||
-		c.Config.RescoringStrategy != "" || c.Config.Params.SparseVectors["s"].Modifier != "" {
-		t.Errorf("older nodes would not store %+v, created at %d: %v", c.Config, c.Created, err)
-	}
-
-	if err := b.db.RaiseVersion(ctx, settingsVersion); err != nil {
-		t.Fatal(err)
-	}
-	for i, err := range requests() {
-		if err != nil {
-			t.Errorf("request %d after the upgrade: %v", i, err)
-		}
-	}
-}
 
 func TestCreationTimeComesFromTheLog(t *testing.T) {
 	b := emptyRecallBench(t, api.Euclid)

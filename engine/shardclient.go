@@ -73,7 +73,7 @@ func (db *DB) WritePrepared(ctx context.Context, name string, w PreparedWrite) (
 // AwaitWrites is like Coordinator.AwaitWrites.
 func (db *DB) AwaitWrites(ctx context.Context, name string, id uint64) error {
 	col, err := db.catalog.Resolve(name)
-	if err != nil || !db.limited() {
+	if err != nil || db.untrusted {
 		return err
 	}
 	if db.replicated { // another node may have proposed the write

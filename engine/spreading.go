@@ -73,7 +73,7 @@ func (co *Coordinator) spreadByUpdate(ctx context.Context, name string, u api.Co
 	if err != nil || col.Name != name { // updates take no alias
 		return catalog.NoCollection(name)
 	}
-	if _, err := updatedConfig(col, u, true); err != nil {
+	if _, err := updatedConfig(col, u); err != nil {
 		return err
 	}
 	params, copies := &col.Config.Params, *u.ReplicationFactor

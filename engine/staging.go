@@ -149,9 +149,6 @@ func (s *staging) create(ctx context.Context, config api.CollectionConfig, m *ca
 		return err
 	}
 	for _, f := range m.Fields {
-		if err := s.db.version.requireField(f.Schema); err != nil {
-			return err
-		}
 		c := createField{Collection: s.name, Name: f.Name, Schema: f.Schema}
 		if err := s.db.log.proposeCatalog(ctx, commands.KindCreateField, c); err != nil {
 			return err

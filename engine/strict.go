@@ -10,17 +10,6 @@ import (
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// From tenantVersion on, strict mode keeps RequireTenantFilter and MaxResidentMemoryPercent.
-const tenantVersion = 12
-
-// requireStrictMode returns an error unless all nodes know the settings in m, which may be nil.
-func (g *versionGate) requireStrictMode(m *api.StrictMode) error {
-	if m == nil || m.RequireTenantFilter == nil && m.MaxResidentMemoryPercent == nil {
-		return nil
-	}
-	return g.require(tenantVersion)
-}
-
 // checkStrictWrite checks the operations of a write against the collection's strict limits, if it
 // has any.
 func (co *Coordinator) checkStrictWrite(ctx context.Context, c *catalog.Collection, ops []api.Operation) error {

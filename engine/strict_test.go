@@ -18,14 +18,13 @@ type strictCollection struct {
 	t *testing.T
 }
 
-func newStrictCollection(t *testing.T, version uint32) strictCollection {
+func newStrictCollection(t *testing.T) strictCollection {
 	l := strictCollection{newReplica(t), t}
 	t.Cleanup(l.close)
 	l.db.Start(&logOf{r: l.replica})
 	config := api.DefaultCollectionConfig(1, api.Dot)
 	config.Params.Vectors["multi"] = api.VectorParams{Size: 1, Distance: api.Dot, Multi: &api.MultiParams{Comparator: api.MaxSim}}
 	config.Params.SparseVectors = map[string]api.SparseParams{"sparse": {}}
-	l.useVersion(version)
 	l.want("", l.engine.CreateCollection(t.Context(), "c", config))
 	for id := range uint64(5) {
 		l.want("", l.upsert(id, api.NamedVector{Vector: api.Dense([]float32{1})}, multiOf(3)))
@@ -83,7 +82,7 @@ func multiOf(rows int) api.NamedVector {
 }
 
 func TestTenantFilter(t *testing.T) {
-	l := newStrictCollection(t, CommandVersion)
+	l := newStrictCollection(t)
 	l.want("", l.set(`{"enabled":true,"require_tenant_filter":true}`))
 	l.index("other", `"keyword"`)
 	l.want("", l.count(`{}`)) // no index is for tenants yet
@@ -108,7 +107,7 @@ func TestTenantFilter(t *testing.T) {
 }
 
 func TestSearchWithoutGraphIsExact(t *testing.T) {
-	l := newStrictCollection(t, CommandVersion)
+	l := newStrictCollection(t)
 	l.want("", l.set(`{"enabled":true,"search_allow_exact":false}`))
 	l.index("user", `{"type":"keyword","is_tenant":true}`)
 	near, tenant := api.Near([]float32{1}), l.filter(`{"must":{"key":"user","match":{"value":"a"}}}`)
@@ -128,7 +127,7 @@ func TestSearchWithoutGraphIsExact(t *testing.T) {
 }
 
 func TestIndexNeedsItsOption(t *testing.T) {
-	l := newStrictCollection(t, CommandVersion)
+	l := newStrictCollection(t)
 	l.want("", l.set(`{"enabled":true,"unindexed_filtering_retrieve":false}`))
 	f := func(test, suitable, unsuitable string) {
 		t.Helper()
@@ -146,7 +145,7 @@ func TestIndexNeedsItsOption(t *testing.T) {
 }
 
 func TestResidentMemory(t *testing.T) {
-	l := newStrictCollection(t, CommandVersion)
+	l := newStrictCollection(t)
 	used := l.db.process.Memory()
 	l.db.process.machineMemory = func() (int64, error) { return 10 * used, nil }
 	l.want("", l.set(`{"enabled":true,"max_resident_memory_percent":100}`))
@@ -159,7 +158,7 @@ func TestResidentMemory(t *testing.T) {
 
 // TestTokens checks that a request passes a rate limit that equals its cost, and no lower one.
 func TestTokens(t *testing.T) {
-	l := newStrictCollection(t, CommandVersion)
+	l := newStrictCollection(t)
 	f := func(cost int, request func() error) {
 		t.Helper()
 		l.want("", l.set(fmt.Sprintf(`{"enabled":true,"read_rate_limit":%d}`, cost-1)))
@@ -213,22 +212,11 @@ func (l strictCollection) largeOperations() []api.Operation {
 	return ops
 }
 
-// TestLargeWritesWaitForTheVersion checks that nothing reaches the log that older nodes would treat
-// differently.
-func TestLargeWritesWaitForTheVersion(t *testing.T) {
-	l := newStrictCollection(t, largeVersion-1)
-	ops := l.largeOperations()
-	f := func(want string) {
-		t.Helper()
-		for _, op := range ops {
-			l.want(want, l.write(op))
-			// Every member of a ledger checks the commands itself.
-			l.want(want, (&Applier{db: l.db}).checkWrite(&commands.Write{Operations: []api.Operation{op}, Collection: 99}))
-		}
-		l.want(want, l.set(`{"require_tenant_filter":true}`))
-		l.want(want, l.set(`{"max_resident_memory_percent":90}`))
+func TestLargeWritesAreAccepted(t *testing.T) {
+	l := newStrictCollection(t)
+	for _, op := range l.largeOperations() {
+		l.want("", l.write(op))
+		// Every member of a ledger checks the commands itself.
+		l.want("", (&Applier{db: l.db}).checkWrite(&commands.Write{Operations: []api.Operation{op}, Collection: 99}))
 	}
-	f("upgrade all nodes first")
-	l.want("", l.db.RaiseVersion(t.Context(), CommandVersion))
-	f("")
 }

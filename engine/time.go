@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 
@@ -13,9 +12,6 @@ import (
 // The owner of the DB keeps the time of the log, because the scheduler shares this log. It applies
 // the commands of the kind KindSetTime itself.
 
-// TimeVersion is the first version in which the time of a log can jump and go back.
-const TimeVersion = 9
-
 // ProposeTime proposes a command of the kind KindSetTime, and returns its result.
 func (db *DB) ProposeTime(ctx context.Context, body any) (any, error) {
 	command, err := commands.Encode(commands.KindSetTime, body)
@@ -26,12 +22,12 @@ func (db *DB) ProposeTime(ctx context.Context, body any) (any, error) {
 	return r.Value, err
 }
 
-// timeHead contains the first two bytes of a command of the kind KindSetTime.
-var timeHead = []byte{commands.KindSetTime.Version(), byte(commands.KindSetTime)}
-
 // TimeCommand returns the body of a command that ProposeTime has proposed, or false for any other
 // command.
-func TimeCommand(command []byte) (body []byte, ok bool) { return bytes.CutPrefix(command, timeHead) }
+func TimeCommand(command []byte) (body []byte, ok bool) {
+	kind, body, err := commands.Split(command)
+	return body, err == nil && kind == commands.KindSetTime
+}
 
 // ReadTime decodes the state that SetTime has stored last. If there is none, state stays as it is.
 func ReadTime(store *storage.Store, state any) error {

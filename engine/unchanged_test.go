@@ -54,11 +54,6 @@ func TestUnchangedVectorsKeepTheirSlot(t *testing.T) {
 		}
 	}
 	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{{ID: id, Vectors: api.Vectors{dense(1), words(1)}}}})
-	b.useVersion(keptSlotsVersion - 1)
-	f(true, api.OpUpsert, `{"n":1}`, dense(1), words(1)) // as earlier programs do
-	if err := b.db.RaiseVersion(ctx, CommandVersion); err != nil {
-		t.Fatal(err)
-	}
 	f(false, api.OpUpsert, `{"n":1}`, dense(1), words(1))
 	f(false, api.OpUpsert, `{"n":2}`, words(1), dense(1))
 	f(false, api.OpUpdateVectors, "", words(1))

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -16,14 +15,9 @@ import (
 // of them could then stop all others with an invalid command. So Apply itself checks every command
 // and refuses invalid ones. All members refuse the same commands, because the checks depend only on
 // the command and on the state.
-
-// UntrustedVersion is the version of commands in a log whose members may be malicious. It is active
-// from the beginning and never rises, because no member can be trusted to raise it. If this number
-// changed, old and new members of existing logs would disagree.
 //
-// In this version, Apply limits neither the size of a command nor that of a merged payload, and
-// stores a merged payload with the escape sequences of Go, which readers correct.
-const UntrustedVersion = 5
+// A ledger lacks everything that only a trusted leader can continue: pending writes, payload
+// indexes that are built in the background, and the models of collections.
 
 // CollectionsByID returns the names of the collections, by the ids that writes in the log have.
 func (db *DB) CollectionsByID() map[uint32]string {
@@ -40,6 +34,11 @@ func DescribeCommand(command []byte) (string, error) { return commands.Describe(
 // check returns an error if the command of the entry must be refused.
 func (a *Applier) check() error {
 	kind, body, err := commands.Split(a.entry.Command)
+	if err == nil {
+		// A member with a newer program must refuse a later kind too, whatever version a liar gives
+		// it.
+		err = a.db.version.require(uint32(max(a.entry.Command[0], kind.Version())))
+	}
 	if err == nil {
 		err = a.checkKind(kind, body)
 	}
@@ -74,8 +73,13 @@ func (a *Applier) checkKind(kind commands.Kind, body []byte) error {
 	switch kind {
 	case commands.KindCreateCollection:
 		return checkBody(body, func(c createCollection) error {
-			if c.Nodes != nil {
-				return api.Errorf(api.KindUnsupported, "this log has no distributed collections")
+			if c.Nodes != nil || c.Config.Params.ShardingMethod == api.ShardingCustom {
+				return api.Errorf(api.KindUnsupported, "a ledger has neither distributed collections nor shard keys")
+			}
+			for _, v := range c.Config.Params.Vectors {
+				if hasRecordedModel(&v) {
+					return errLedgerModels
+				}
 			}
 			return checkCollection(c.Name, &c.Config)
 		})
@@ -86,17 +90,29 @@ func (a *Applier) checkKind(kind commands.Kind, body []byte) error {
 	case commands.KindUpdateAliases:
 		return checkBody(body, func(c updateAliases) error { return checkAliases(c.Actions) })
 	case commands.KindCreateField:
-		return checkBody(body, func(c createField) error {
-			return cmp.Or(checkField(c.Name, c.Schema), a.db.version.requireField(c.Schema))
-		})
+		return checkBody(body, func(c createField) error { return checkField(c.Name, c.Schema) })
 	case commands.KindDeleteField:
 		return checkBody(body, func(deleteField) error { return nil })
 	case commands.KindCreateVectorName:
-		return checkBody(body, func(c createVectorName) error { return api.CheckVectorName(c.Name) })
+		return checkBody(body, func(c createVectorName) error {
+			if c.Vectors.Dense != nil && hasRecordedModel(c.Vectors.Dense) {
+				return errLedgerModels
+			}
+			return api.CheckVectorName(c.Name)
+		})
 	case commands.KindDeleteVectorName:
 		return checkBody(body, func(deleteVectorName) error { return nil })
+	case commands.KindRecordModel, commands.KindBeginModelChange:
+		return errLedgerModels
 	}
 	return api.Errorf(api.KindUnsupported, "commands of kind %d are not for a log whose members may lie", kind)
+}
+
+var errLedgerModels = api.Errorf(api.KindUnsupported,
+	"a ledger cannot record or change the model of a collection, because each member embeds texts with its own")
+
+func hasRecordedModel(v *api.VectorParams) bool {
+	return v.Fingerprint != nil || v.Label != "" || v.Next != nil
 }
 
 func checkBody[T any](body []byte, check func(T) error) error {
@@ -125,7 +141,7 @@ func (a *Applier) checkShard(collection, shard uint32, ids []api.PointID) error 
 }
 
 func (a *Applier) checkWrite(w *commands.Write) error {
-	if err := a.db.version.requireSizes(w.Operations...); err != nil {
+	if err := checkFilterWork(w.Operations...); err != nil {
 		return err
 	}
 	col := a.db.catalog.Get(w.Collection)
@@ -142,6 +158,10 @@ func (a *Applier) checkWrite(w *commands.Write) error {
 			continue
 		}
 		if op.Filter != nil { // the proposer has added ids, which checkOperation does not accept with a filter
+			if tests := payload.SizeOf(op.Filter).Tests * len(op.IDs); tests > api.MaxUpdateTests {
+				return api.Errorf(api.KindUnprocessable,
+					"filter: its conditions times the points are %d, at most %d are accepted", tests, api.MaxUpdateTests)
+			}
 			filtered := *op
 			filtered.IDs = nil
 			op = &filtered

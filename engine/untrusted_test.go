@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 )
 
 // heard is a log that remembers its entries.
@@ -29,7 +30,7 @@ func (l *heard) Propose(ctx context.Context, group uint32, command []byte) (loge
 // newUntrusted returns a DB whose log may contain lies, with a collection of 10 points.
 func newUntrusted(t testing.TB) *heard {
 	r := newBlankReplica(t, true)
-	if err := r.db.BeginUntrusted(); err != nil {
+	if err := r.db.RaiseVersionAlone(logversion.Newest); err != nil {
 		t.Fatal(err)
 	}
 	l := &heard{logOf: logOf{r: r, last: 1}}
@@ -94,15 +95,47 @@ func TestLiesAreRefused(t *testing.T) {
 	f(here.Group, write(here.ID, 1, 2)[:20], "no honest member sends this")
 	f(catalog.MetaGroup, nil, "command of 0 bytes")
 	f(catalog.MetaGroup, []byte{1, 15, 1}, "commands of kind 15")
-	f(catalog.MetaGroup, encoded(commands.KindSetVersion, setVersion{CommandVersion + 1}), "commands of kind 17")
+	f(catalog.MetaGroup, encoded(commands.KindSetVersion, setVersion{nextVersion}), "commands of kind 17")
 	f(catalog.MetaGroup, encoded(commands.KindFieldReady, fieldReady{Collection: col.ID}), "commands of kind 10")
 	for kind := commands.KindReshard; kind <= commands.KindForward; kind++ {
 		f(catalog.MetaGroup, encoded(kind, nil), fmt.Sprintf("commands of kind %d", kind))
 	}
 	f(here.Group, encoded(commands.KindDeleteCollection, deleteCollection{Name: "c"}), "in group")
 	f(catalog.MetaGroup, encoded(commands.KindCreateCollection, createCollection{Name: "d"}), "shard_number")
+	f(catalog.MetaGroup, nextCommand, "this needs version")
+	keyed, modeled := api.DefaultCollectionConfig(2, api.Dot), api.DefaultCollectionConfig(2, api.Dot)
+	keyed.Params.ShardingMethod = api.ShardingCustom
+	changing := api.VectorParams{Size: 2, Distance: api.Dot, Next: &api.NextModel{Size: 2}}
+	modeled.Params.Vectors[""] = changing
+	f(catalog.MetaGroup, encoded(commands.KindCreateCollection, createCollection{Name: "d", Config: keyed}), "nor shard keys")
+	f(catalog.MetaGroup, encoded(commands.KindCreateCollection, createCollection{Name: "d", Config: modeled}), "change the model")
+	f(catalog.MetaGroup, encoded(commands.KindCreateVectorName,
+		createVectorName{Collection: "c", Name: "v", Vectors: api.NewVectors{Dense: &changing}}), "change the model")
+	f(catalog.MetaGroup, encoded(commands.KindBeginModelChange, nil), "change the model")
 	if result, err := l.logOf.Propose(t.Context(), here.Group, write(here.ID, 1, 2)); err != nil || result.Err != nil {
 		t.Errorf("an honest write: %v, %v", result.Err, err)
+	}
+}
+
+// TestLargeFilterInLedger checks that a write by a large filter takes several commands, and that a
+// liar cannot hold up the members with a single one.
+func TestLargeFilterInLedger(t *testing.T) {
+	const points = 2 * api.MaxUpdateTests / api.MaxWriteConditions
+	l := newUntrusted(t)
+	upsert := upsertFirst(points, `{"n":1}`)
+	l.write(t, upsert)
+	op := api.Operation{Kind: api.OpDelete,
+		Filter: &api.Filter{Should: slices.Repeat(filterFrom(t, keyIs("n", 1)).Must, api.MaxWriteConditions)}}
+	lie, s := op, l.r.db.catalog.Collections["c"].ShardOf(upsert.Points[0].ID)
+	lie.IDs = slices.Repeat([]api.PointID{upsert.Points[0].ID}, points)
+	err := (&Applier{db: l.r.db, entry: logentry.Entry{Group: s.Group}}).checkWrite(
+		&commands.Write{Collection: 1, Shard: s.ID, Operations: []api.Operation{lie}})
+	if api.KindOf(err) != api.KindUnprocessable {
+		t.Errorf("all points in one command: %v", err)
+	}
+	l.write(t, op)
+	if n, err := l.r.engine.Count(t.Context(), "c", nil); n != 0 || err != nil {
+		t.Errorf("%d points are left: %v", n, err)
 	}
 }
 
@@ -148,7 +181,7 @@ func FuzzUntrusted(f *testing.F) {
 		}
 		other := newBlankReplica(t, true)
 		defer other.close()
-		if err := other.db.BeginUntrusted(); err != nil {
+		if err := other.db.RaiseVersionAlone(logversion.Newest); err != nil {
 			t.Fatal(err)
 		}
 		other.apply(l.entries...)

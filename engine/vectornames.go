@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"math"
@@ -45,7 +44,7 @@ func (co *Coordinator) CreateVectorName(ctx context.Context, name, vectorName st
 	}
 	config, err := api.AddVectors(col.Config, vectorName, v)
 	if err == nil {
-		err = co.checkChange(&col.Config, &config)
+		err = config.CheckChoices(&col.Config)
 	}
 	if err != nil {
 		return api.UpdateResult{}, err
@@ -81,7 +80,7 @@ func (a *Applier) createVectorName(c createVectorName) (value any, refusal, err 
 		return nil, refusal, nil
 	}
 	config, refusal := api.AddVectors(col.Config, c.Name, c.Vectors)
-	if refusal = cmp.Or(refusal, a.db.version.requireSubstitutes(&config)); refusal != nil {
+	if refusal != nil {
 		return nil, refusal, nil
 	}
 	if _, ok := col.Numbers[c.Name]; ok {
@@ -91,7 +90,6 @@ func (a *Applier) createVectorName(c createVectorName) (value any, refusal, err 
 		return nil, api.Errorf(api.KindInvalid, "the collection has had %d vector names, the maximum",
 			math.MaxUint16), nil
 	}
-	a.dropNewerSettings(&config)
 	changed := *col
 	numbers := maps.Clone(col.Numbers)
 	if numbers == nil {

@@ -10,47 +10,55 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/storage"
+	"github.com/vectord/vectord/storage/storagetest"
 )
+
+// nextVersion exists only in tests, and so does nextCommand, which needs it.
+const nextVersion = logversion.Newest + 1
+
+var nextCommand = []byte{nextVersion, byte(commands.KindUpdateAliases), '{', '}'}
 
 // TestVersionBeforeItsCommands checks that no command reaches the log before all nodes know it, and
 // that a raised version survives a restart.
 func TestVersionBeforeItsCommands(t *testing.T) {
-	r := newBlankReplica(t, false)
+	r := &replica{t: t, disk: storagetest.NewCrashFS(nil), newestVersion: nextVersion}
+	r.open()
 	log := &logOf{r: r}
 	r.db.Start(log)
-	if v := r.db.Version(); v != oldestVersion {
+	if v := r.db.Version(); v != logversion.OldestLog {
 		t.Errorf("version %d is active in a new DB", v)
 	}
-	newest := []byte{CommandVersion, byte(commands.KindSpread)}
-	if _, err := r.db.log.Propose(t.Context(), catalog.MetaGroup, newest); api.CodeOf(err) != api.CodeUpgrade || log.last != 0 {
+	if _, err := r.db.Propose(t.Context(), catalog.MetaGroup, nextCommand); api.CodeOf(err) != api.CodeUpgrade || log.last != 0 {
 		t.Errorf("a command that not all nodes know was proposed: %v", err)
 	}
 	for range 2 { // as after a change of leader
-		if err := r.db.RaiseVersion(t.Context(), CommandVersion); err != nil {
+		if err := r.db.log.proposeCatalog(t.Context(), commands.KindSetVersion, setVersion{nextVersion}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	r.close()
 	r.open()
-	if v := r.db.Version(); v != CommandVersion {
-		t.Errorf("version %d is active after a restart, want %d", v, CommandVersion)
+	defer r.close()
+	r.db.Start(log)
+	if v := r.db.Version(); v != nextVersion {
+		t.Errorf("version %d is active after a restart, want %d", v, nextVersion)
 	}
-	if err := r.db.version.require(CommandVersion); err != nil {
+	if _, err := r.db.Propose(t.Context(), catalog.MetaGroup, nextCommand); err != nil {
 		t.Error(err)
 	}
-	r.close()
 }
 
 // TestVersionAlone checks that a single node may use all commands that it knows at once.
 func TestVersionAlone(t *testing.T) {
 	r := newBlankReplica(t, false)
 	for range 2 {
-		if err := r.db.RaiseVersionAlone(); err != nil {
+		if err := r.db.RaiseVersionAlone(logversion.Newest); err != nil {
 			t.Fatal(err)
 		}
-		if index, _, err := r.db.LastApplied(); r.db.Version() != CommandVersion || index != 1 || err != nil {
-			t.Errorf("version %d is active at index %d, want %d at 1: %v", r.db.Version(), index, CommandVersion, err)
+		if index, _, err := r.db.LastApplied(); r.db.Version() != logversion.Newest || index != 1 || err != nil {
+			t.Errorf("version %d is active at index %d, want %d at 1: %v", r.db.Version(), index, logversion.Newest, err)
 		}
 		r.close()
 		r.open()
@@ -62,7 +70,7 @@ func TestVersionAlone(t *testing.T) {
 // own is active.
 func TestVersionOfANewerProgram(t *testing.T) {
 	r := newReplica(t)
-	newer, err := commands.Encode(commands.KindSetVersion, setVersion{CommandVersion + 1})
+	newer, err := commands.Encode(commands.KindSetVersion, setVersion{nextVersion})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +78,7 @@ func TestVersionOfANewerProgram(t *testing.T) {
 		!strings.Contains(err.Error(), "start a newer vectord") {
 		t.Errorf("a version that this program does not know became active: %v", err)
 	}
-	r.storeVersion(CommandVersion + 1)
+	r.storeVersion(nextVersion)
 	r.refusesToOpen("start a newer vectord")
 }
 
@@ -89,7 +97,7 @@ func (r *replica) refusesToOpen(text string) {
 }
 
 func TestOlderDataAreRefused(t *testing.T) {
-	for _, version := range []uint32{2, UntrustedVersion, oldestVersion - 1} {
+	for _, version := range []uint32{2, logversion.OldestRows - 1} {
 		r := newReplica(t)
 		r.storeVersion(version)
 		r.refusesToOpen(fmt.Sprintf("too old: they have version %d", version))
@@ -100,7 +108,7 @@ func TestOlderDataAreRefused(t *testing.T) {
 	if err := r.engine.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot)); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.db.RaiseVersionAlone(); err == nil || !strings.Contains(err.Error(), "too old") {
+	if err := r.db.RaiseVersionAlone(logversion.Newest); err == nil || !strings.Contains(err.Error(), "too old") {
 		t.Errorf("a log without a version was continued: %v", err)
 	}
 	archive := r.archive()
@@ -127,10 +135,10 @@ func TestLogMayBeginWithoutVersion(t *testing.T) {
 	r.open()
 	r.db.Start(log)
 	defer r.close()
-	if err := r.db.RaiseVersion(t.Context(), oldestVersion); err != nil {
+	if err := r.db.RaiseVersion(t.Context(), logversion.OldestLog); err != nil {
 		t.Fatal(err)
 	}
-	if want := fmt.Sprintf("meta version %d\n", oldestVersion); !strings.Contains(r.dump(), want) {
+	if want := fmt.Sprintf("meta version %d\n", logversion.OldestLog); !strings.Contains(r.dump(), want) {
 		t.Errorf("the store lacks %q", want)
 	}
 }

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -73,7 +72,7 @@ func (co *Coordinator) checkWrite(ctx context.Context, col *catalog.Collection, 
 	if err := checkOperations(co.db.models, col, ops); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(co.db.version.requireSizes(ops...), checkFilterWork(ops...)); err != nil {
+	if err := checkFilterWork(ops...); err != nil {
 		return nil, err
 	}
 	if err := co.checkStrictWrite(ctx, col, forEachKey(ops, parts)); err != nil {
@@ -168,7 +167,6 @@ func firstResults(ops []api.Operation, id uint64) []api.UpdateResult {
 func (co *Coordinator) prepareUpsert(ctx context.Context, col *catalog.Collection, ops []api.Operation) error {
 	for _, step := range []func() error{
 		func() error { return checkOperation(co.db.models, col, &ops[0]) },
-		func() error { return co.db.version.requireSizes(ops...) },
 		func() error { return withoutRateCode(co.checkStrictWrite(ctx, col, ops)) },
 		co.db.budget.Admit,
 		func() error { return waitForIndex(ctx, col, ops) },
@@ -192,8 +190,8 @@ type collectionWrite interface {
 	// Recorded reports whether the request was completed before under its idempotency key, and
 	// returns what Run returns then. It changes nothing, and the operations need not be checked.
 	Recorded(ctx context.Context, ops []api.Operation) (results []api.UpdateResult, done bool, err error)
-	// Finish waits for the pending writes of Run, and clears their mark in its results. Without wait,
-	// it skips the writes that the client can await by their OperationID.
+	// Finish waits for the pending writes of Run, and clears their mark in its results. Without
+	// wait, it skips the writes that the client can await by their OperationID.
 	Finish(ctx context.Context, results []api.UpdateResult, wait bool) error
 	// Await waits until the pending write with this id has ended; 0: all that are pending now.
 	Await(ctx context.Context, id uint64) error

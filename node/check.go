@@ -80,7 +80,7 @@ func Check(ctx context.Context, dir string, logger *slog.Logger, progress func(k
 // skips the flags, which a start replaces by their defaults.
 func checkLedger(ctx context.Context, dir string, lastIndex uint64, logger *slog.Logger) error {
 	identity, err := readMembers(dir)
-	if identity == nil {
+	if identity == nil || err != nil {
 		return err
 	}
 	return ledger.Check(ctx, filepath.Join(dir, ledgerDir, logDir), identity, lastIndex, logger)

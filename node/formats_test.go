@@ -20,20 +20,24 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/replication/transport"
 	"github.com/vectord/vectord/server"
+	"github.com/vectord/vectord/storage"
 )
 
 // The archives in testdata/formats contain data directories written by earlier versions. The file
 // formatAnswers in each of them has that version's answers. Archives with the prefix member- come
-// from a cluster with one node, so they also contain a Raft log.
+// from a cluster with one node, so they also contain a Raft log. That of formatOldMember is from
+// before logversion.OldestLog.
 const (
-	formatsDir    = "testdata/formats"
-	formatAnswers = "answers.json"
-	formatMember  = "member-"
-	formatPoints  = 300
-	formatDim     = 16
+	formatsDir      = "testdata/formats"
+	formatAnswers   = "answers.json"
+	formatMember    = "member-"
+	formatOldMember = "member-oldest.tar.gz"
+	formatPoints    = 300
+	formatDim       = 16
 )
 
 // TestEarlierFormats opens the data of earlier versions and compares the answers with those of
@@ -60,6 +64,9 @@ func TestEarlierFormats(t *testing.T) {
 			if found := findings(t, dir); found != nil {
 				t.Errorf("Check reports %v", found)
 			}
+			if filepath.Base(archive) == formatOldMember {
+				dir = restoredInstead(t, dir)
+			}
 			metrics := prometheus.NewRegistry()
 			n := openFormat(t, dir, strings.HasPrefix(filepath.Base(archive), formatMember), metrics)
 			got := askFormat(t, n)
@@ -71,12 +78,41 @@ func TestEarlierFormats(t *testing.T) {
 			if rebuilt := counter(t, metrics, "vectord_index_rebuilds_total"); rebuilt != 0 {
 				t.Errorf("%v graphs were built again", rebuilt)
 			}
+			if v := n.replica.DB.Version(); n.cluster == nil && v != logversion.Newest {
+				t.Errorf("version %d is active after the start", v)
+			}
 			upsert(t, n.Engine(), formatPoints, clusteredOf(rand.New(rand.NewPCG(3, 4)), 10, formatDim))
 			if err := n.Close(); err != nil {
 				t.Error(err)
 			}
 		})
 	}
+}
+
+// restoredInstead checks that a member of an older cluster refuses to start, and follows the advice
+// of the error. It returns a data directory as the restore of the cluster's backup leaves it.
+func restoredInstead(t *testing.T, dir string) string {
+	t.Helper()
+	_, err := Open(Config{DataDir: dir, Logger: quiet,
+		Cluster: &Cluster{Listen: "127.0.0.1:0", Security: transport.Security{Secret: testSecret}}})
+	if api.KindOf(err) != api.KindUnsupported || !strings.Contains(err.Error(), "vectord restore") {
+		t.Fatalf("the start of an older cluster: %v", err)
+	}
+	folders, err := stores(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	restored := t.TempDir()
+	for _, folder := range folders {
+		to := filepath.Join(restored, folder)
+		must(os.MkdirAll(to, 0o700))
+		for _, name := range storage.StateNames() {
+			if err := os.Rename(filepath.Join(dir, folder, name), filepath.Join(to, name)); !errors.Is(err, fs.ErrNotExist) {
+				must(err)
+			}
+		}
+	}
+	return restored
 }
 
 // TestWriteFormat creates archives with data of this version. `make keep-format` runs it and passes

@@ -30,8 +30,8 @@ type Ledger struct {
 }
 
 // The folder ledgerDir in the data directory contains the log. Before the node creates the log, it
-// writes the members' keys to the file membersFile. This file shows to which ledger the directory
-// belongs.
+// writes the ledger's identity to the file membersFile. This file shows to which ledger the
+// directory belongs.
 const (
 	ledgerDir   = "ledger"
 	membersFile = "members"
@@ -72,7 +72,7 @@ func openLedger(c *Config) (*ledger.Options, error) {
 	case c.Cluster != nil:
 		return nil, api.Errorf(api.KindInvalid, "a node cannot be a member of a cluster and of a ledger")
 	case known && !bytes.Equal(identity, c.Ledger.Identity()):
-		return nil, conflict("belongs to a ledger with other members: their keys and their order never change")
+		return nil, conflict("belongs to a ledger with other members or another version: their keys, their order and the version never change")
 	case known:
 	case cluster.IsMember(c.DataDir):
 		return nil, conflict("belongs to a node of a cluster: a ledger begins with an empty directory")
@@ -88,11 +88,11 @@ func openLedger(c *Config) (*ledger.Options, error) {
 		Key: c.Ledger.Key, RequestTimeout: c.Ledger.RequestTimeout}, nil
 }
 
-// readMembers returns the members' keys, or nil if the data directory belongs to no ledger.
+// readMembers returns the ledger's identity, or nil if the data directory belongs to no ledger.
 func readMembers(dataDir string) ([]byte, error) {
 	identity, err := os.ReadFile(filepath.Join(dataDir, ledgerDir, membersFile))
 	if err == nil {
-		return identity, nil
+		return identity, ledger.CheckIdentity(identity)
 	}
 	if _, noLog := os.Stat(filepath.Join(dataDir, ledgerDir, logDir)); errors.Is(err, os.ErrNotExist) && noLog != nil {
 		return nil, nil

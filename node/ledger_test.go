@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/durable"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/replication/pbft/ledger"
 	"github.com/vectord/vectord/server"
@@ -375,5 +376,17 @@ func TestFastConsensusSwitch(t *testing.T) {
 	flag := api.Flag{Variants: map[string]json.RawMessage{"a": []byte("1")}, DefaultVariant: "a"}
 	if _, err := p.nodes[0].Flags().Put(background, "f", flag, "ann", nil); api.KindOf(err) != api.KindUnsupported {
 		t.Errorf("a flag for other programs: %v", err)
+	}
+}
+
+// TestOlderLedgerIsRefused starts a member whose directory is from before ledgers had a version.
+func TestOlderLedgerIsRefused(t *testing.T) {
+	p := newParties(t)
+	c, identity := p.config(0), p.group.Identity()
+	if err := durable.WriteFile(durable.OS, filepath.Join(c.DataDir, ledgerDir, membersFile), identity[:len(identity)-1]); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Open(c); api.KindOf(err) != api.KindUnsupported || !strings.Contains(err.Error(), "vectord export") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/flags"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/simd"
 	"github.com/vectord/vectord/node/internal/cluster"
 	"github.com/vectord/vectord/node/internal/replica"
@@ -78,10 +79,14 @@ type Config struct {
 	// node logs the error and exits with status 1.
 	Fatal func(error)
 
-	recover      bool             // set by Recover
-	machineClock func() time.Time // for tests; nil: time.Now
-	commandBytes int              // for tests, see engine.Process.CommandBytes; 0: the usual limit
+	recover       bool             // set by Recover
+	machineClock  func() time.Time // for tests; nil: time.Now
+	commandBytes  int              // for tests, see engine.Process.CommandBytes; 0: the usual limit
+	newestVersion uint32           // for tests, see engine.Process.NewestVersion; 0: newestVersion
 }
+
+// newestVersion is the newest version of commands that nodes know, see also version_next.go.
+var newestVersion uint32 = logversion.Newest
 
 // Node is a running node.
 type Node struct {
@@ -137,6 +142,7 @@ func (n *Node) open(c *Config) (err error) {
 	}
 	n.process = engine.NewProcess(c.MemoryLimit, metrics)
 	n.process.CommandBytes = cmp.Or(c.commandBytes, n.process.CommandBytes)
+	n.process.NewestVersion = cmp.Or(c.newestVersion, newestVersion)
 	set := flags.NewSet(c.Logger, c.Metrics)
 	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
 	tasks := scheduler.Options{Embedder: routingModels(models), Flags: tagFlags{set}, Logger: c.Logger,

@@ -6,107 +6,102 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/engine/enginetest"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node/internal/cluster"
-	"github.com/vectord/vectord/storage"
+	"github.com/vectord/vectord/node/internal/replica"
 )
 
-// forgetVersion removes the command version from the data of a stopped node, so that they look like
-// data of a release without versions.
-func (c *clusterNode) forgetVersion() {
+// nextVersion stands for the version of the next release.
+const nextVersion = logversion.Newest + 1
+
+// upgrade restarts a node as a program that knows nextVersion.
+func (c *clusterNode) upgrade() {
 	c.t.Helper()
-	store, err := storage.Open(storage.Options{Dir: c.dir})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	defer store.Close()
-	b := store.NewBatch()
-	b.DeleteMeta("version")
-	durable, err := b.Commit()
-	if err == nil {
-		err = durable()
-	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.shut()
+	c.cluster.UpgradeWait = 200 * time.Millisecond
+	c.configure = func(config *Config) { config.newestVersion = nextVersion }
+	c.start()
 }
 
-// TestVersionIsRaisedWhenAllKnowIt checks that a cluster starts to use newer commands as soon
-// as all members know them, and not before.
-func TestVersionIsRaisedWhenAllKnowIt(t *testing.T) {
+// eachLog calls fn with the DB of each of the node's logs, and returns their number.
+func (c *clusterNode) eachLog(fn func(*engine.DB)) (logs int) {
+	n := c.get()
+	fn(n.replica.DB)
+	n.cluster.Shards().EachOpen(func(r *replica.Replica) {
+		fn(r.DB)
+		logs++
+	})
+	return logs + 1
+}
+
+// TestRollingUpgrade checks that the logs of the cluster, of a shard and of a team accept newer
+// commands as soon as all members know them, and not before.
+func TestRollingUpgrade(t *testing.T) {
 	virtual(t, func(t *testing.T) {
+		const logs = 3
 		nodes := newTestCluster(t, 3)
-		for _, c := range nodes {
-			if v := c.get().replica.DB.Version(); v != engine.CommandVersion {
-				t.Errorf("version %d is active in a new cluster, want %d", v, engine.CommandVersion)
+		filled(t, nodes[0], 1, 3)
+		teams, _ := nodes[0].get().Teams()
+		if err := teams.Create(t.Context(), "team", 3); err != nil {
+			t.Fatal(err)
+		}
+		command := enginetest.NeedingVersion(nextVersion)
+		for _, c := range nodes[:2] {
+			c.upgrade()
+			awaitReady(t, c)
+		}
+		awaitHealthy(t, nodes[0])
+		if known := leaderOf(t, nodes).get().cluster.CommonVersion(); known > logversion.Newest {
+			t.Errorf("all are said to know version %d, and one is not upgraded", known)
+		}
+		asked := nodes[0].eachLog(func(db *engine.DB) {
+			if _, err := db.Propose(t.Context(), 0, command); api.CodeOf(err) != api.CodeUpgrade {
+				t.Errorf("a command that one node does not know: %v", err)
 			}
-			c.shut()
-		}
-		for _, c := range nodes {
-			c.forgetVersion()
-			c.cluster.UpgradeWait = 200 * time.Millisecond
-		}
-		nodes[0].start()
-		nodes[1].start()
-		leader := leaderOf(t, nodes[:2])
-		testutil.Eventually(t, "the leader hears of the other one", func() bool {
-			return len(leader.get().cluster.Gossip().Members()) >= 2
 		})
-		if known := leader.get().cluster.CommonVersion(); known != 0 {
-			t.Errorf("all are said to know version %d, and one is away", known)
+		if asked != logs {
+			t.Fatalf("the node has %d logs, want %d", asked, logs)
 		}
-		nodes[2].start()
+
+		nodes[2].upgrade()
 		for _, c := range nodes {
-			testutil.Eventually(t, "the version is raised",
-				func() bool { return c.get().replica.DB.Version() == engine.CommandVersion })
+			testutil.Eventually(t, "all logs raise their version", func() bool {
+				raised := true
+				return c.eachLog(func(db *engine.DB) { raised = raised && db.Version() == nextVersion }) == logs && raised
+			})
 		}
-		older := cluster.JoinRequest{ID: "1", Address: "127.0.0.1:1", Commands: engine.CommandVersion - 1}
-		if err := leader.get().cluster.Admit(t.Context(), older); api.CodeOf(err) != api.CodeUpgrade {
+		awaitHealthy(t, nodes[0])
+		nodes[0].eachLog(func(db *engine.DB) {
+			if _, err := db.Propose(t.Context(), 0, command); err != nil {
+				t.Errorf("a command that all nodes know: %v", err)
+			}
+		})
+		intact(t, nodes[0])
+		older := cluster.JoinRequest{ID: "1", Address: "127.0.0.1:1", Commands: logversion.Newest}
+		if err := nodes[0].get().cluster.Admit(t.Context(), older); api.CodeOf(err) != api.CodeUpgrade {
 			t.Errorf("a node that does not know what is in the log may join: %v", err)
 		}
 	})
 }
 
-// TestFirstUpgradedNodeGetsReady checks that a node sees the leaders on nodes of the oldest
-// supported version. A rolling upgrade waits for that before it restarts the next node.
-func TestFirstUpgradedNodeGetsReady(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		nodes := newTestCluster(t, 3)
-		filled(t, nodes[0], 1, 3)
-		for _, c := range nodes {
-			c.shut()
-		}
-		older, upgraded := nodes[:2], nodes[2]
-		for _, c := range older {
-			c.cluster.WithoutReports = true
-			c.start()
-		}
-		intact(t, leaderOf(t, older))
-		upgraded.start()
-		awaitReady(t, upgraded)
-		awaitHealthy(t, upgraded)
-	})
-}
-
-// TestDeadNodeDoesNotBlockAnUpgrade checks that a node can be removed before the command that marks
-// leaving nodes is active. The version cannot rise while that node is a member.
+// TestDeadNodeDoesNotBlockAnUpgrade checks that the version does not rise while a member is away,
+// and that it does after the member's removal.
 func TestDeadNodeDoesNotBlockAnUpgrade(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := newTestCluster(t, 3)
 		dead := nodes[2].get().cluster.Self()
-		for _, c := range nodes {
-			c.shut()
-		}
 		for _, c := range nodes[:2] {
-			c.forgetVersion()
-			c.cluster.UpgradeWait = 200 * time.Millisecond
-			c.start()
+			c.upgrade()
+			awaitReady(t, c)
 		}
+		nodes[2].shut()
 		leader := leaderOf(t, nodes[:2]).get()
+		testutil.Eventually(t, "the leader misses a member", func() bool { return leader.cluster.CommonVersion() == 0 })
 		if err := leader.Membership().RemovePeer(t.Context(), dead, false); err != nil {
 			t.Fatal(err)
 		}
-		testutil.Eventually(t, "the version is raised",
-			func() bool { return leader.replica.DB.Version() == engine.CommandVersion })
+		testutil.Eventually(t, "the version is raised", func() bool { return leader.replica.DB.Version() == nextVersion })
 	})
 }

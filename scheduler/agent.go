@@ -145,9 +145,6 @@ func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config api.Age
 	size := cmp.Or(affinity.SizeOf(config.Vectors), s.sizeIn(config.Queues...))
 	c := commands.PutAgent{ID: id, Queue: api.DefaultQueueConfig()}
 	if len(config.Functions) > 0 {
-		if err := s.follows(ctx, workRules); err != nil {
-			return err
-		}
 		if c.FunctionVectors, err = affinity.FunctionVectors(ctx, &config, size, s.embedFunc()); err != nil {
 			return err
 		}
@@ -195,9 +192,7 @@ func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 		saveCounter(x.batch, counterAgents, a.number)
 	}
 	a.draining.Store(false)
-	if s.rules >= confinedRules {
-		a.registered = x.now
-	}
+	a.registered = x.now
 	s.configure(a, c.Config, c.FunctionVectors)
 	a.seen(x.now)
 	return nil, nil, x.saveAgent(a)

@@ -137,7 +137,7 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		value, refusal, err = decoded(body, x.drainAgent)
 	case commands.CommandEndLeases:
 		value, refusal, err = decoded(body, x.endLeases)
-	case commands.CommandTick: // it only advances the time
+	case commands.CommandTick, commands.CommandRetired: // it only advances the time
 	case commands.CommandElected:
 		x.elected()
 	case commands.CommandPurge:
@@ -164,8 +164,6 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		})
 	case commands.CommandIndex:
 		value, refusal, err = decoded(body, x.indexSome)
-	case commands.CommandSetRules:
-		value, refusal, err = decoded(body, x.setRules)
 	default:
 		err = fmt.Errorf("command of the scheduler of unknown kind %d: a newer vectord wrote it", kind)
 	}

@@ -34,7 +34,6 @@ func FuzzApply(f *testing.F) {
 		commands.EncodeJSON(commands.CommandDeleteQueue, commands.DeleteQueue{Name: "q", Force: true}))
 	f.Add(commands.EncodeJSON(commands.CommandPurge, commands.Purge{Keys: [][]byte{{1}}, Tasks: []api.TaskID{{1}}}),
 		commands.EncodeJSON(commands.CommandRedrive, commands.Redrive{Queue: "q", IDs: []api.TaskID{{1}}}))
-	rules := commands.EncodeJSON(commands.CommandSetRules, commands.SetRules{Version: newestRules})
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		store, err := storage.Open(storage.Options{Dir: "data", FS: storagetest.NewCrashFS(nil),
 			Fatal: func(err error) { panic(err) }})
@@ -47,7 +46,7 @@ func FuzzApply(f *testing.F) {
 			t.Fatal(err)
 		}
 		defer s.Close()
-		for i, command := range [][]byte{rules, first, second} {
+		for i, command := range [][]byte{first, second} {
 			b := store.NewBatch()
 			if _, _, err := s.Apply(b, logentry.Entry{Index: uint64(i + 1), Time: epoch + int64(i)*100_000}, command, nil); err != nil {
 				b.Close()
@@ -73,7 +72,7 @@ func TestEveryCommandIsReplayed(t *testing.T) {
 	s := h.s
 	s.o.Points = &otherLogs{prepare: []logentry.OutboxMessage{{To: 7, ID: logentry.MessageID{1}, Writes: []byte("w")}}}
 	h.embedWith(embedWords)
-	other := newEmptyHarness(t)
+	other := newHarness(t)
 	defer other.close()
 	succeeded := map[commands.Kind]bool{}
 	step := func(_ any, err error) {
@@ -125,6 +124,7 @@ func TestEveryCommandIsReplayed(t *testing.T) {
 	step(s.WriteStates(background, []api.StateChange{{Key: "l", Value: []byte("v")}}))
 	step(s.DeleteState(background, "k", nil))
 	step(s.propose(background, []byte{byte(commands.CommandElected)}))
+	step(s.propose(background, []byte{byte(commands.CommandRetired)}))
 	step(s.propose(background, commands.EncodeJSON(commands.CommandIndex, commands.Index{Queue: "q"})))
 	h.pass(365 * 24 * 3_600_000)
 	step(s.propose(background, commands.EncodeJSON(commands.CommandPurge, commands.Purge{Tasks: []api.TaskID{leased[3].ID}})))

@@ -12,7 +12,7 @@ import (
 
 // This file limits the bytes that applying a command reads and writes. A short command can cause
 // much work: it may name a thousand large tasks, or end a task on which a million others depend.
-// From boundRules on, each loop over tasks stops when the command has used up its budget. The work
+// So each loop over tasks stops when the command has used up its budget. The work
 // that is left continues in one of two ways:
 //
 //   - A command with a list reports how far it came, and its proposer sends the rest.
@@ -27,7 +27,7 @@ import (
 // Invariant: all replicas count the same bytes. See tx.body for the one read in which they differ.
 
 // bounds are the limits of one command, in the unit of storage.Size.Bytes. All replicas must have
-// the same, so changing them needs new rules. Tests use smaller ones.
+// the same, so changing them needs a new version of the commands. Tests use smaller ones.
 type bounds struct {
 	// command is the budget for the backlog, and again for the command in addition to its own
 	// length. Either may exceed it by the work for one task.
@@ -54,7 +54,7 @@ func (x *tx) budget(extra int) {
 // exceeds reports whether the budget so far has reached a limit. Tasks that are only in memory have
 // no limit.
 func (x *tx) exceeds(limit int) bool {
-	return x.batch != nil && x.s.rules >= boundRules && x.batch.Size().Bytes()-x.free >= limit
+	return x.batch != nil && x.batch.Size().Bytes()-x.free >= limit
 }
 
 // exhausted reports whether the command must not begin the work for another task.

@@ -253,13 +253,9 @@ func TestLargePayloadsLeaveMemory(t *testing.T) {
 // TestLargestStateKey stores a value of several pieces under the longest key, and a shorter one
 // over it.
 func TestLargestStateKey(t *testing.T) {
-	h := newHarnessWithRules(t, boundRules-1)
+	h := newHarness(t)
 	defer func() { h.close() }()
 	key := strings.Repeat("k", api.MaxStateKeyBytes)
-	if _, err := h.s.PutState(background, key, nil, api.StateWrite{}); api.CodeOf(err) != api.CodeUpgrade {
-		t.Errorf("while older nodes may follow the log: %v", err)
-	}
-	h.setRules(newestRules)
 	empty := len(h.rows())
 	for _, size := range []int{6 << 20, 3} {
 		_, err := h.s.PutState(background, key, make([]byte, size), api.StateWrite{})

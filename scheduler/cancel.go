@@ -28,7 +28,7 @@ func (x *tx) cancel(c commands.TaskCommand) (value any, refusal, err error) {
 		}
 		return nil, api.Refuse(api.KindConflict, api.CodeTaskTerminal, "task %s is %s", c.ID, h.Status), nil
 	}
-	value, err = x.cancelAll(x.s.withCalled(t, x.within(c.Only)), false)
+	value, err = x.cancelAll(x.s.withCalled(t, c.Only), false)
 	return value, nil, err
 }
 

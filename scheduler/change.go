@@ -31,11 +31,6 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed 
 	if err := s.elected(ctx); err != nil {
 		return 0, nil, err
 	}
-	if c.WithRun {
-		if err := s.follows(ctx, confinedRules); err != nil {
-			return 0, nil, err
-		}
-	}
 	var ids []api.TaskID
 	runs := map[api.TaskID]bool{}
 	next, err = s.scroll(&c.Select, countLooks, func(t *task) bool {

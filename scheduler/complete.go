@@ -43,16 +43,10 @@ func (s *Scheduler) callOnce(ctx context.Context, calls []api.TaskCall) ([]api.C
 	out := make([]api.CallOutcome, len(calls))
 	var durable, volatile []commands.Call
 	var indexes, volatileIndexes []int
-	numbered, followed := numbersMax, uint64(0)
+	numbered := numbersMax
 	for i := range calls {
 		if out[i].Err = calls[i].Check(); out[i].Err != nil {
 			continue
-		}
-		if rules := rulesFor(&calls[i]); rules > followed {
-			if out[i].Err = s.follows(ctx, rules); out[i].Err != nil {
-				continue
-			}
-			followed = rules
 		}
 		c, err := s.prepareCall(ctx, &calls[i])
 		followUps := len(c.Writes.Outbox) // like follow-up tasks, outbox messages take numbers of the command
@@ -118,17 +112,6 @@ func (s *Scheduler) callOnce(ctx context.Context, calls []api.TaskCall) ([]api.C
 	preparedCalls.Put(durable)
 	s.state.outbox.Await(ctx, calls, out)
 	return out, nil
-}
-
-// rulesFor returns the rules that a call needs, or 0 if all know it.
-func rulesFor(c *api.TaskCall) uint64 {
-	switch {
-	case commands.Detailed(c):
-		return workRules
-	case c.NotForMe:
-		return learnRules
-	}
-	return 0
 }
 
 // AwaitDelivered waits until the outbox messages that wait for a log now are delivered.
@@ -333,9 +316,7 @@ func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
 			refs := c.Submits[i].Tasks[j].New.StateRefs
 			x.s.shared.Refer(refs, t.queue.durable())
 			defer x.s.shared.Release(refs, t.queue.durable())
-			if x.s.rules >= workRules {
-				adoptChild(t, x.journal(t), &c.Submits[i].Tasks[j], 0)
-			}
+			adoptChild(t, x.journal(t), &c.Submits[i].Tasks[j], 0)
 		}
 	}
 	if err := x.end(t, api.TaskCompleted, nil); err != nil {
@@ -413,9 +394,7 @@ func (x *tx) giveBack(t *task, notForMe bool) error {
 	if t.CancelBy != 0 {
 		return x.end(t, api.TaskCancelled, nil)
 	}
-	if x.s.rules >= repeatRules {
-		t.Releases++
-	}
+	t.Releases++
 	outcome := api.AttemptReleased
 	if notForMe {
 		if err := x.handBack(t); err != nil {

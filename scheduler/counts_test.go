@@ -113,7 +113,6 @@ func BenchmarkCounts(b *testing.B) {
 	h := &harness{t: b, now: epoch}
 	h.openIn(b.TempDir())
 	defer h.close()
-	h.setRules(newestRules)
 	queues := []string{"a", "b"}
 	for _, name := range queues {
 		h.queue(name, func(c *api.QueueConfig) { indexUser(c); c.MaxDepth = api.MaxQueueTasks / 2 })

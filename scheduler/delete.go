@@ -113,7 +113,7 @@ func (x *tx) deleteEnded(id api.TaskID, statuses []api.TaskStatus) (deleted bool
 	if needed, err := x.eraseParentStep(t); needed || err != nil {
 		return false, err
 	}
-	learned := x.s.rules >= confinedRules && t.queue.examples.Remove(id)
+	learned := t.queue.examples.Remove(id)
 	if x.batch == nil {
 		x.s.volatile.forget(t)
 		return true, nil
@@ -144,9 +144,6 @@ func (x *tx) withHeader(id api.TaskID) (*task, error) {
 // The parent may be in a queue that the caller may not use. The outcome is still the child's data,
 // which only readers of the child's queue can see.
 func (x *tx) eraseParentStep(child *task) (needed bool, err error) {
-	if x.s.rules < confinedRules {
-		return false, nil
-	}
 	j, step, err := x.parentStep(child)
 	if step == nil {
 		return false, err

@@ -16,16 +16,15 @@ const (
 )
 
 // driver is the leader's service that gives the state its time: it triggers due events, such as
-// expired leases. It also proposes the first commands of a leadership.
+// expired leases. It also proposes the first command of a leadership.
 type driver struct {
-	state      *state
-	log        Log // for the commands that may precede the election
-	proposer   proposer
-	now        func() int64
-	knownRules func() uint64 // see Options.KnownRules
-	logger     *slog.Logger
-	elected    chan struct{} // closed once CommandElected is applied and the store has rules
-	wake       wakeup        // makes Run check the timers
+	state    *state
+	log      Log // for CommandElected
+	proposer proposer
+	now      func() int64
+	logger   *slog.Logger
+	elected  chan struct{} // closed once CommandElected is applied
+	wake     wakeup        // makes Run check the timers
 
 	// The timers for which Run waits; 0: none. The state's lock guards them.
 	due, volatileDue int64
@@ -42,14 +41,13 @@ type proposer interface {
 func (d *driver) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		r, err := d.log.Propose(ctx, []byte{byte(commands.CommandElected)})
-		if err == nil && r.Err == nil && d.renewRules(ctx) == nil {
+		if err == nil && r.Err == nil {
 			close(d.elected)
 			break
 		}
 		d.sleep(ctx, proposalBackoff)
 	}
 	for ctx.Err() == nil {
-		_ = d.renewRules(ctx) // the next round tries again
 		if wait := d.step(ctx); wait > 0 {
 			d.sleep(ctx, wait)
 		}
@@ -106,23 +104,4 @@ func (d *driver) late() bool {
 		return due != 0 && (awaited == 0 || due < awaited)
 	}
 	return sooner(&d.state.timers, d.due) || sooner(&d.state.volatile.timers, d.volatileDue)
-}
-
-// renewRules proposes the newest rules that all nodes know, unless they are active already.
-func (d *driver) renewRules(ctx context.Context) error {
-	d.state.Lock()
-	current := d.state.rules
-	d.state.Unlock()
-	if current == newestRules {
-		return nil
-	}
-	wanted := uint64(newestRules)
-	if d.knownRules != nil {
-		wanted = d.knownRules()
-	}
-	if current >= wanted {
-		return nil
-	}
-	_, err := d.log.Propose(ctx, commands.EncodeJSON(commands.CommandSetRules, commands.SetRules{Version: wanted}))
-	return err
 }

@@ -44,25 +44,11 @@ type harness struct {
 // epoch is the start time of the test's clock.
 const epoch = 1_700_000_000_000
 
-func newHarness(t tester) *harness { return newHarnessWithRules(t, newestRules) }
-
-// newHarnessWithRules returns a harness that follows the given rules for tasks.
-func newHarnessWithRules(t tester, rules uint64) *harness {
-	h := newEmptyHarness(t)
-	h.setRules(rules)
-	return h
-}
-
-// newEmptyHarness returns a harness whose log has no entry yet.
-func newEmptyHarness(t tester) *harness {
+// newHarness returns a harness whose log has no entry yet.
+func newHarness(t tester) *harness {
 	h := &harness{t: t, disk: storagetest.NewCrashFS(nil), now: epoch}
 	h.open()
 	return h
-}
-
-func (h *harness) setRules(rules uint64) {
-	h.t.Helper()
-	h.command(commands.EncodeJSON(commands.CommandSetRules, commands.SetRules{Version: rules}))
 }
 
 func (h *harness) open() {
@@ -285,7 +271,7 @@ func sameRows(t tester, got, want map[string]string) {
 // restarts that scheduler after some of the entries that leave a backlog.
 func (h *harness) replay() *harness {
 	h.t.Helper()
-	other := newEmptyHarness(h.t)
+	other := newHarness(h.t)
 	other.bounds, other.s.state.bounds = h.bounds, h.s.state.bounds
 	restarts := 0
 	for _, e := range h.log {

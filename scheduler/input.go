@@ -19,15 +19,12 @@ func (x *tx) ask(t *task, question []byte, step string) (refusal, err error) {
 	case t.Questions >= api.MaxQuestions:
 		return nil, x.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorTooManyQuestions,
 			Message: fmt.Sprintf("the task asked more than %d questions", api.MaxQuestions)})
-	case x.s.rules >= workRules:
-		refusal, err = x.storeQuestion(t, question, cmp.Or(step, fmt.Sprintf("question of attempt %d", t.Attempt)))
-		if refusal != nil || err != nil {
-			return refusal, err
-		}
 	}
-	if x.s.rules >= repeatRules {
-		t.Questions++
+	refusal, err = x.storeQuestion(t, question, cmp.Or(step, fmt.Sprintf("question of attempt %d", t.Attempt)))
+	if refusal != nil || err != nil {
+		return refusal, err
 	}
+	t.Questions++
 	x.attemptEnded(t, api.AttemptInputRequired, nil)
 	t.Series-- // the attempt will continue after the input
 	t.InputRequest, t.InputAnswer = bytes.Clone(question), nil
@@ -68,18 +65,6 @@ func (s *Scheduler) GiveInput(ctx context.Context, id api.TaskID, attempt int, r
 		return api.Task{}, api.Errorf(api.KindUnprocessable, "attempt: %d is negative", attempt)
 	}
 	c := commands.GiveInput{ID: id, Response: response, Attempt: attempt}
-	var refusal error
-	s.state.Lock()
-	if s.state.rules < repeatRules { // older replicas would ignore the attempt, so only this node checks it
-		if t := s.state.tasks[id]; t != nil && t.asksAnother(attempt) {
-			refusal = errQuestionReplaced(id, attempt, t.Attempt)
-		}
-		c.Attempt = 0
-	}
-	s.state.Unlock()
-	if refusal != nil {
-		return api.Task{}, refusal
-	}
 	return s.change(ctx, id, commands.EncodeJSON(commands.CommandGiveInput, c))
 }
 

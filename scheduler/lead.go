@@ -37,7 +37,7 @@ func (s *Scheduler) Lead(leading bool) {
 // beginLeadership creates the services of a leadership, but does not run them.
 func (s *Scheduler) beginLeadership() *leadership {
 	l := &leadership{
-		driver: &driver{state: s.state, log: s.log, proposer: s, now: s.now, knownRules: s.o.KnownRules, logger: s.o.Logger,
+		driver: &driver{state: s.state, log: s.log, proposer: s, now: s.now, logger: s.o.Logger,
 			elected: make(chan struct{}), wake: newWakeup()},
 		sweeper: &sweeper{state: s.state, propose: s.propose, now: s.now, logger: s.o.Logger},
 	}

@@ -18,9 +18,6 @@ func (s *Scheduler) Reassign(ctx context.Context, id api.TaskID, agent string) (
 	if err := api.CheckName("agent_id", agent); err != nil {
 		return api.Task{}, err
 	}
-	if err := s.follows(ctx, learnRules); err != nil {
-		return api.Task{}, err
-	}
 	t, err := s.change(ctx, id, commands.EncodeJSON(commands.CommandReassign, commands.Reassign{ID: id, Agent: agent}))
 	if err == nil {
 		s.freshen(ctx, t.Queue, withExamples)
@@ -47,9 +44,6 @@ func (s *Scheduler) Examples(queue string, c api.ExampleSelector) ([]api.Routing
 
 // ForgetExamples implements api.Router.
 func (s *Scheduler) ForgetExamples(ctx context.Context, queue string, c api.ExampleSelector) (int, error) {
-	if err := s.follows(ctx, learnRules); err != nil {
-		return 0, err
-	}
 	value, err := s.propose(ctx, commands.EncodeJSON(commands.CommandForgetExamples, commands.ForgetExamples{Queue: queue, Select: c}))
 	if err != nil {
 		return 0, err

@@ -122,7 +122,7 @@ func (x *tx) grant(leased []api.Task, g *commands.Grant) []api.Task {
 	for _, l := range g.Leases {
 		t := x.s.tasks[l.ID]
 		if t != nil && t.Status == api.TaskQueued && x.heldBy(a) < a.config.Capacity && !x.exhausted() &&
-			(t.new.AgentID == "" || t.new.AgentID == a.id || x.s.rules < learnRules) { // it may have been reassigned
+			(t.new.AgentID == "" || t.new.AgentID == a.id) { // it may have been reassigned
 			x.lease(t, a, l)
 			leased = leased[:len(leased)+1]
 			t.public(&leased[len(leased)-1])

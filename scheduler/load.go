@@ -50,9 +50,6 @@ func openState(o stateOptions, now int64, jump clock.Jump) (*state, error) {
 			return nil, err
 		}
 	}
-	if err := s.checkRules(); err != nil {
-		return nil, err
-	}
 	for _, a := range s.agents {
 		a.seen(now) // it could not send heartbeats while the server was down
 	}
@@ -63,7 +60,6 @@ func openState(o stateOptions, now int64, jump clock.Jump) (*state, error) {
 const (
 	counterQueues = "queues"
 	counterAgents = "agents"
-	counterRules  = "rules"
 	counterRenew  = "renew"
 )
 
@@ -78,8 +74,6 @@ func (s *state) loadCounter(key, row []byte) (bool, error) {
 		s.nextQueue = max(s.nextQueue, uint32(last)+1)
 	case counterAgents:
 		s.nextAgent = max(s.nextAgent, last)
-	case counterRules:
-		s.rules = last
 	case counterRenew:
 		s.renewFrom = last
 	}

@@ -43,7 +43,6 @@ func newMachine(t *testing.T) *machine {
 	m.must(err)
 	m.state, err = openState(o, epoch, clock.Jump{})
 	m.must(err)
-	m.run(commands.EncodeJSON(commands.CommandSetRules, commands.SetRules{Version: newestRules}))
 	m.run(commands.EncodeJSON(commands.CommandPutAgent, commands.PutAgent{ID: "a", Queue: api.DefaultQueueConfig(),
 		Config: api.AgentConfig{Queues: []string{"q"}, Capacity: 9, LeaseTTLSeconds: defaultLeaseTTL}}))
 	return m

@@ -72,11 +72,6 @@ func (s *Scheduler) PutQueue(ctx context.Context, name string, config api.QueueC
 	if err := config.Check(); err != nil {
 		return err
 	}
-	if config.Routing.SpillOver {
-		if err := s.follows(ctx, learnRules); err != nil {
-			return err
-		}
-	}
 	if len(config.IndexFields) > 0 {
 		if err := taskindex.CheckFields(config.IndexFields); err != nil {
 			return err
@@ -195,13 +190,10 @@ func (x *tx) deleteQueue(c commands.DeleteQueue) (value any, refusal, err error)
 	if live > 0 && !c.Force && q.durable() {
 		return nil, errNotEmpty(c.Name, live), nil
 	}
-	if live > 0 && q.durable() && x.s.rules >= boundRules {
+	if live > 0 && q.durable() {
 		return nil, nil, x.beginDeletion(q)
 	}
-	ends := x
-	if !q.durable() { // its tasks have no rows, and use volatile.timers
-		ends = &tx{s: x.s, now: x.now}
-	}
+	ends := &tx{s: x.s, now: x.now} // only tasks in memory are left, which have no rows
 	for _, t := range x.s.ordered(func(t *task) bool { return t.queue == q }) {
 		if t.Status.Terminal() { // it failed together with an earlier task on which it depends
 			continue

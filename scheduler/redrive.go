@@ -80,8 +80,8 @@ func (s *Scheduler) redriveAll(ctx context.Context, queue string, tasks []ordina
 		}
 		for len(r.rest) > 0 {
 			r, err = s.redrive(context.WithoutCancel(ctx), commands.Redrive{Queue: queue, IDs: r.rest})
-			// Agents may have made room since. But the tasks that are left come first, because later
-			// ones may depend on them.
+			// Agents may have made room since. But the tasks that are left come first, because
+			// later ones may depend on them.
 			if n += r.tasks; err != nil || r.full {
 				return n, err
 			}
@@ -158,7 +158,7 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			return nil, nil, err
 		} else if !doomed && !again[t.id] {
 			again[t.id] = true
-			if err := x.restartSteps(t, x.within(c.Only)); err != nil {
+			if err := x.restartSteps(t, c.Only); err != nil {
 				return nil, nil, err
 			}
 			x.redriveOne(t)
@@ -202,7 +202,7 @@ func (x *tx) redriveOne(t *task) {
 		t.KeepAttempt(last)
 	}
 	t.Series, t.Releases, t.Questions, t.Status, t.CancelBy, t.Declined = 0, 0, 0, 0, 0, nil
-	if x.s.rules >= repeatRules && t.Failure != nil && t.Failure.Code == api.ErrorUnstableQuestion {
+	if t.Failure != nil && t.Failure.Code == api.ErrorUnstableQuestion {
 		t.InputRequest, t.InputAnswer = nil, nil // the worker's count of changes is in the request
 	}
 	t.new.Deadline = 0 // the old deadline may have passed

@@ -55,18 +55,16 @@ func TestRepeatsAreBounded(t *testing.T) {
 }
 
 func TestAnswerToReplacedQuestion(t *testing.T) {
-	for _, rules := range []uint64{repeatRules - 1, newestRules} {
-		h := newHarnessWithRules(t, rules)
-		h.agent("a", 1, "q")
-		id := h.accepted("q", api.NewTask{})
-		h.ask("a")
-		h.must(h.answer(id, 1))
-		h.ask("a")
-		if err := h.answer(id, 1); api.CodeOf(err) != api.CodeQuestionReplaced {
-			t.Errorf("rules %d: the answer to the first question fits the second: %v", rules, err)
-		}
-		h.wantStatus(id, api.TaskInputRequired)
-		h.must(h.answer(id, 2))
-		h.close()
+	h := newHarness(t)
+	defer h.close()
+	h.agent("a", 1, "q")
+	id := h.accepted("q", api.NewTask{})
+	h.ask("a")
+	h.must(h.answer(id, 1))
+	h.ask("a")
+	if err := h.answer(id, 1); api.CodeOf(err) != api.CodeQuestionReplaced {
+		t.Errorf("the answer to the first question fits the second: %v", err)
 	}
+	h.wantStatus(id, api.TaskInputRequired)
+	h.must(h.answer(id, 2))
 }

@@ -72,7 +72,6 @@ func TestSalvage(t *testing.T) {
 	}
 	b := h.store.NewBatch()
 	b.DeleteRow(commands.TableBody, lost[:])
-	b.DeleteRow(commands.TableCounter, []byte(counterRules))
 	b.DeleteRow(commands.TableValue, commands.ChunkKey("\x00flag/lost", 0))
 	h.must(b.CommitUnsynced())
 

@@ -176,7 +176,7 @@ func (s *Scheduler) summary(id api.TaskID) (p api.Task, j recorded, err error) {
 
 // CancelRun implements api.Runs.
 func (s *Scheduler) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error) {
-	if err := s.follows(ctx, workRules); err != nil {
+	if err := s.elected(ctx); err != nil {
 		return api.Run{}, err
 	}
 	j, err := s.recorded(id)
@@ -192,7 +192,7 @@ func (s *Scheduler) CancelRun(ctx context.Context, id api.TaskID) (api.Run, erro
 }
 
 func (x *tx) cancelRun(c commands.TaskCommand) (value any, refusal, err error) {
-	tasks := slices.DeleteFunc(x.s.unfinished(c.ID, x.within(c.Only)), func(t *task) bool {
+	tasks := slices.DeleteFunc(x.s.unfinished(c.ID, c.Only), func(t *task) bool {
 		return t.queue.durable() != (x.batch != nil)
 	})
 	value, err = x.cancelAll(tasks, true)

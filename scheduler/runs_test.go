@@ -185,24 +185,3 @@ func TestDeleteChild(t *testing.T) {
 		}
 	})
 }
-
-// An older follower ignores a command's queues, and keeps the step of a deleted child. So the
-// leader must do the same until all nodes are upgraded.
-func TestEarlierRulesIgnoreQueues(t *testing.T) {
-	h := newHarnessWithRules(t, confinedRules-1)
-	defer h.close()
-	h.agent("a", 10, "q", "pay")
-	root := h.start(api.NewTask{})
-	charge := h.record(root, api.NewStep{Name: "y", Task: &api.NewTask{Type: "y", OtherQueue: "pay"}})[0]
-	h.waitFor(root, "y")
-	_, err := h.s.Cancel(reqctx.WithQueues(background, []string{"q"}), root.ID)
-	h.must(err)
-	h.wantStatus(charge, api.TaskCancelled)
-	if _, err := h.deleteType(background, "y", true); api.CodeOf(err) != api.CodeUpgrade {
-		t.Errorf("with_run: %v", err)
-	}
-	h.wantDeleted(background, "y", false, 1)
-	if steps, _, err := h.s.Steps(background, root.ID, api.StepList{}); len(steps) != 1 {
-		t.Errorf("got %+v, %v", steps, err)
-	}
-}

@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -36,7 +35,7 @@ func DropIncomplete(store *storage.Store) (lost []string, err error) {
 		}
 	}
 	r.dropDependents()
-	if err := cmp.Or(r.scan(commands.TableKey, r.key), r.restoreRules()); err != nil {
+	if err := r.scan(commands.TableKey, r.key); err != nil {
 		return nil, err
 	}
 	return r.lost, r.batch.CommitUnsynced()
@@ -167,14 +166,4 @@ func (r *repair) state(key, row []byte) error {
 		r.batch.DeleteRow(commands.TableValue, commands.ChunkKey(string(key), i))
 	}
 	return nil
-}
-
-// restoreRules sets the oldest rules if their row is lost, because Open would take the store for an
-// outdated one. The next leader raises them.
-func (r *repair) restoreRules() error {
-	_, found, err := r.store.Row(commands.TableCounter, []byte(counterRules))
-	if err == nil && !found && len(r.queues) > 0 {
-		saveCounter(r.batch, counterRules, oldestRules)
-	}
-	return err
 }

@@ -59,10 +59,11 @@ type Points interface {
 	PrepareWrites(ctx context.Context, e *api.Effects) (logentry.EffectWrites, error)
 	// Deliver sends outbox messages to another log. to is the number of that log. The log
 	// accepts the outbox messages only if d.After is the last outbox message that it got from this
-	// Scheduler. If Deliver returns an error, the outbox messages may have been accepted nevertheless.
+	// Scheduler. If Deliver returns an error, the outbox messages may have been accepted
+	// nevertheless.
 	Deliver(ctx context.Context, to uint32, d logentry.Delivery) (logentry.Delivered, error)
-	// Overlapping returns the other logs whose earlier outbox messages may write the same points as a
-	// message for the given log.
+	// Overlapping returns the other logs whose earlier outbox messages may write the same points as
+	// a message for the given log.
 	Overlapping(ctx context.Context, to uint32) ([]uint32, error)
 }
 
@@ -85,8 +86,8 @@ type Embedder interface {
 type Flags interface {
 	// TagFlag returns a flag, or nil if there is none.
 	TagFlag(name string) TagFlag
-	// Attempted is called on the leader when an attempt has ended in a queue that has a TagFlag. The
-	// capabilities belong to the agent.
+	// Attempted is called on the leader when an attempt has ended in a queue that has a TagFlag.
+	// The capabilities belong to the agent.
 	Attempted(flag string, capabilities []string, a api.TaskAttempt)
 }
 
@@ -117,8 +118,6 @@ type Options struct {
 	// Replicated says that other nodes apply the same log. This node then leads only after a call
 	// of Lead.
 	Replicated bool
-	// KnownRules returns the newest rules that all nodes know (see rules.go); nil: the newest of all.
-	KnownRules func() uint64
 	Metrics    prometheus.Registerer // nil: none
 }
 
@@ -138,8 +137,8 @@ type Scheduler struct {
 	ticking    chan struct{}  // full while a goroutine proposes ticks for the backlog
 
 	changingLead sync.Mutex // held during Lead; it is taken before the state's lock
-	// leads is nil if this node does not lead. A leadership that is loaded under the state's lock has
-	// an open dispatcher until the lock is released.
+	// leads is nil if this node does not lead. A leadership that is loaded under the state's lock
+	// has an open dispatcher until the lock is released.
 	leads atomic.Pointer[leadership]
 
 	storingModel chan struct{} // full while storeModel runs
@@ -174,7 +173,7 @@ func (s *Scheduler) load(store *storage.Store) (err error) {
 	if o.shared, err = states.Open(s.stop, store, s.now, s.o.MemoryLimit); err != nil {
 		return err
 	}
-	s.Client = states.NewClient(o.shared, s.propose, func(ctx context.Context) error { return s.follows(ctx, boundRules) })
+	s.Client = states.NewClient(o.shared, s.propose)
 	o.outbox, err = outbox.Open(store, outbox.Options{Stop: s.stop, Logger: s.o.Logger, Ended: o.metrics.delivered,
 		Deliver: func(ctx context.Context, to uint32, d logentry.Delivery) (logentry.Delivered, error) {
 			return s.o.Points.Deliver(ctx, to, d)
@@ -245,3 +244,6 @@ func (s *Scheduler) Committed() (durable func()) {
 // Grows reports whether a command brings new data, so that a server with a full disk should refuse
 // it.
 func Grows(command []byte) bool { return commands.Grows(command) }
+
+// VersionOf returns the version that a command needs, see package logversion.
+func VersionOf(command []byte) byte { return commands.Kind(command[0]).Version() }

@@ -42,8 +42,7 @@ type state struct {
 	timers     timers                            // of durable tasks
 	volatile   volatile
 	events     *eventLog
-	lastTime   int64  // time of the last log entry
-	rules      uint64 // version of the rules that commands follow, see rules.go
+	lastTime   int64 // time of the last log entry
 
 	// Memory is ahead of the rows until a commit.
 	commits  uint64               // calls of committed

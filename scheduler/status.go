@@ -117,30 +117,7 @@ func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 
 	children := s.dependents[t.id]
 	delete(s.dependents, t.id)
-	if s.rules >= boundRules {
-		return x.wakeChildren(cause{t.id, status}, children)
-	}
-	for _, child := range children {
-		if child.Status != api.TaskBlocked {
-			continue
-		}
-		if err := x.parentEnded(child, t.id, status); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// parentEnded updates a blocked task after a task on which it depends has ended. It is for the
-// rules before boundRules.
-func (x *tx) parentEnded(t *task, parent api.TaskID, status api.TaskStatus) error {
-	if status != api.TaskCompleted && !t.new.RunOnDependencyFailure {
-		return x.end(t, api.TaskFailed, dependencyFailed(parent, status))
-	}
-	if t.openDependencies--; t.openDependencies == 0 {
-		x.unblock(t)
-	}
-	return nil
+	return x.wakeChildren(cause{t.id, status}, children)
 }
 
 func dependencyFailed(parent api.TaskID, status api.TaskStatus) *api.TaskError {
@@ -201,7 +178,7 @@ func (x *tx) attemptEnded(t *task, outcome api.AttemptOutcome, failure *api.Task
 	t.KeepAttempt(api.Attempt{Number: t.Attempt, AgentID: t.Agent, StartedAt: api.Timestamp(t.Started),
 		EndedAt: api.Timestamp(x.now), Outcome: outcome, Error: failure})
 	switch {
-	case x.s.rules >= workRules && outcome == api.AttemptFailed && crashed(failure):
+	case outcome == api.AttemptFailed && crashed(failure):
 		t.NeedWork().Crashes++
 	case t.Work != nil && outcome != api.AttemptReleased: // a released task may not have begun
 		t.Work.Crashes = 0

@@ -303,9 +303,7 @@ func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, old *journal.S
 		step.Until = api.Timestamp(x.now + n.SleepMS)
 		j.Put(step)
 	case api.StepTask:
-		if step.TaskID = child.Tasks[0].ID; x.s.rules >= confinedRules {
-			step.Queue = child.Queue
-		}
+		step.TaskID, step.Queue = child.Tasks[0].ID, child.Queue
 		j.Put(step)
 		return step, x.submitChild(t, j, child, step.Number)
 	default:

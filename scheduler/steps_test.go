@@ -400,21 +400,6 @@ func TestSuspectsRunApart(t *testing.T) {
 	})
 }
 
-func TestEarlierRulesRefuseSteps(t *testing.T) {
-	h := newHarnessWithRules(t, workRules-1)
-	defer h.close()
-	h.agent("a", 1, "q")
-	task := h.start(api.NewTask{})
-	_, err := h.s.CancelRun(background, task.ID)
-	for _, err := range []error{err, h.write(task, 0, api.Output{Log: "x"}),
-		h.under(task, api.TaskCall{Kind: api.CallRelease, DelayMS: 1}).Err,
-		h.s.RegisterAgent(background, "b", api.AgentConfig{Queues: []string{"q"}, Functions: []api.Function{{Name: "f"}}})} {
-		if api.CodeOf(err) != api.CodeUpgrade {
-			t.Errorf("got %v", err)
-		}
-	}
-}
-
 // TestRandomRuns lets runs of a recursive function meet crashes, restarts and cancellations. Every
 // run must end, no stored step may run again, a replica must have the same rows, and none may be
 // left.

@@ -208,23 +208,6 @@ func TestAlikeAgentsShare(t *testing.T) {
 	}
 }
 
-func TestCorrectionsNeedNewRules(t *testing.T) {
-	h := newHarnessWithRules(t, learnRules-1)
-	defer h.close()
-	h.agent("a", 1, "q")
-	id := h.accepted("q", api.NewTask{})
-	held, config := h.lease("a", 1)[0], api.DefaultQueueConfig()
-	config.Routing.SpillOver = true
-	_, reassign := h.s.Reassign(background, id, "a")
-	_, forget := h.s.ForgetExamples(background, "q", api.ExampleSelector{})
-	handBack := h.call(api.TaskCall{Kind: api.CallRelease, ID: id, LeaseID: held.LeaseID, NotForMe: true}).Err
-	for i, err := range []error{reassign, forget, handBack, h.s.PutQueue(background, "q", config)} {
-		if api.CodeOf(err) != api.CodeUpgrade {
-			t.Errorf("call %d: %v", i, err)
-		}
-	}
-}
-
 // TestReassignBeforeGrant reassigns a task that was chosen for an agent, but not leased yet.
 func TestReassignBeforeGrant(t *testing.T) {
 	h := newHarness(t)

@@ -19,11 +19,10 @@ import (
 // keep. If a callback returns an error, the scan ends and returns that error unchanged. Callbacks
 // may read, but must not change a Batch that they scan.
 type Reader struct {
-	r        pebble.Reader
-	users    *users        // of the store; nil for a snapshot that keeps the store open
-	direct   *directReader // only the reader of a Store that can be written has one
-	asStored bool          // see AsStored
-	counted  *Size         // of the batch; nil for other readers
+	r       pebble.Reader
+	users   *users        // of the store; nil for a snapshot that keeps the store open
+	direct  *directReader // only the reader of a Store that can be written has one
+	counted *Size         // of the batch; nil for other readers
 }
 
 // count notes that a row was read.
@@ -34,19 +33,10 @@ func (r Reader) count(key, value []byte) {
 	}
 }
 
-// AsStored returns a reader that returns payloads exactly as they are stored. Some payloads from
-// before version 7 of the commands are invalid JSON. Other readers correct them.
-func (r Reader) AsStored() Reader {
-	r.asStored = true
-	return r
-}
-
 // point decodes the row of a point. Its Payload may share the memory of value.
 func (r Reader) point(value []byte) (PointRow, error) {
 	row, err := decodePoint(value)
-	if !r.asStored {
-		row.Payload = escapes.Correct(row.Payload)
-	}
+	row.Payload = escapes.Correct(row.Payload) // development builds stored some as invalid JSON
 	return row, err
 }
 

@@ -29,3 +29,8 @@ func Write(tb testing.TB, number uint32, op api.Operation) []byte {
 	}
 	return command
 }
+
+// NeedingVersion returns a command that changes nothing, and needs the given version.
+func NeedingVersion(version byte) []byte {
+	return []byte{version, byte(commands.KindUpdateAliases), '{', '}'}
+}

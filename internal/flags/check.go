@@ -98,7 +98,7 @@ func (f definition) checkRules() error {
 		if err := rule.Filter.Check(); err != nil {
 			return fmt.Errorf("%s.%w", field, err)
 		}
-		if payload.SizeOf(rule.Filter).Large() {
+		if tooLarge(rule.Filter) {
 			return api.Errorf(api.KindUnprocessable, "%s.filter: has too many conditions or levels for a flag", field)
 		}
 		if testsPoint(rule.Filter) {
@@ -236,4 +236,12 @@ func (f definition) checkBytes() error {
 		return api.Errorf(api.KindTooLarge, "flag: %d bytes, at most %d are accepted", len(b), api.MaxFlagBytes)
 	}
 	return nil
+}
+
+// tooLarge reports whether a filter is too large for a rule, which every evaluation of the flag
+// tests.
+func tooLarge(f *api.Filter) bool {
+	const conditionsMax, depthMax, listMax, polygonMax = 1_000, 32, 100_000, 10_000
+	s := payload.SizeOf(f)
+	return s.Conditions > conditionsMax || s.Depth > depthMax || s.ListMax > listMax || s.PolygonMax > polygonMax
 }

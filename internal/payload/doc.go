@@ -1,7 +1,7 @@
 // Package payload reads, edits and filters the JSON objects that points carry.
 //
-// Parse turns a payload into Values, and a Path selects some of these Values. Merge and Remove edit
-// a payload, and a Selection copies the parts that a client wants.
+// Parse turns a payload into Values, and a Path selects some of these Values. SetKeys and
+// DeleteKeys edit a payload, and a Selection copies the parts that a client wants.
 //
 // A Filter tests points. It is a tree of functions that NewFilter compiles from a api.Filter.
 // Each kind of condition has its own file, such as has_id.go. A condition on a field consists of

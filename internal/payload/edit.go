@@ -28,7 +28,7 @@ func Check(what string, object []byte) error {
 }
 
 // CheckStored does the same as Check without the limits on size and depth. The payload of a stored
-// point can exceed them, because earlier versions did not check the result of Merge.
+// point can exceed them, because development builds did not check merged payloads.
 func CheckStored(what string, object []byte) error {
 	if len(object) == 0 {
 		return nil
@@ -48,15 +48,9 @@ func CheckStored(what string, object []byte) error {
 	return nil
 }
 
-// Valid returns the result of Merge or Remove as valid JSON.
-func Valid(object []byte) []byte { return escapes.Correct(object) }
-
-// Merge returns a payload after copying all keys of another JSON object into it. The path leads to
-// the objects in the payload that get these keys. Merge creates missing objects and arrays along
-// the path. A null value removes its key.
-//
-// The strings of the result may contain escape sequences of Go. Valid corrects them.
-func Merge(object, given []byte, at Path) ([]byte, error) {
+// mergeParsed does the work of SetKeys on the parsed payload. fastjson writes escape sequences of
+// Go, so the result needs a correction.
+func mergeParsed(object, given []byte, at Path) ([]byte, error) {
 	d, err := parseAll(object)
 	if err != nil {
 		return nil, err
@@ -69,13 +63,11 @@ func Merge(object, given []byte, at Path) ([]byte, error) {
 	defer from.Close()
 	d.arena.Reset()
 	at.merge(&d.arena, d.Root.json, from.Root.json)
-	return d.Root.json.MarshalTo(nil), nil
+	return escapes.Correct(d.Root.json.MarshalTo(nil)), nil
 }
 
-// Remove returns a payload without the values that the paths lead to. It does not remove single
-// array elements, because a client that repeats the request would then remove another element. The
-// result may contain such escape sequences, too.
-func Remove(object []byte, paths []Path) ([]byte, error) {
+// removeParsed does the work of DeleteKeys on the parsed payload.
+func removeParsed(object []byte, paths []Path) ([]byte, error) {
 	d, err := parseAll(object)
 	if err != nil {
 		return nil, err
@@ -84,7 +76,7 @@ func Remove(object []byte, paths []Path) ([]byte, error) {
 	for _, at := range paths {
 		at.remove(d.Root)
 	}
-	return d.Root.json.MarshalTo(nil), nil
+	return escapes.Correct(d.Root.json.MarshalTo(nil)), nil
 }
 
 func (p Path) remove(v Value) {

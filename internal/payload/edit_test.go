@@ -40,7 +40,7 @@ func TestMerge(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		got, err := Merge([]byte(payload), []byte(given), at)
+		got, err := mergeParsed([]byte(payload), []byte(given), at)
 		if err != nil {
 			t.Fatalf("set %s in %s: %v", given, payload, err)
 		}
@@ -60,7 +60,7 @@ func TestMerge(t *testing.T) {
 }
 
 func TestMergeKeepsNumbersAsTheyCame(t *testing.T) {
-	got, err := Merge([]byte(`{"big":18446744073709551615,"one":1.0,"tiny":1e-300}`),
+	got, err := mergeParsed([]byte(`{"big":18446744073709551615,"one":1.0,"tiny":1e-300}`),
 		[]byte(`{"more":9007199254740993}`), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestRemove(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := Remove([]byte(payload), paths)
+		got, err := removeParsed([]byte(payload), paths)
 		if err != nil {
 			t.Fatal(err)
 		}

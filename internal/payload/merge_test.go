@@ -9,8 +9,8 @@ import (
 func TestMergeWritesJSON(t *testing.T) {
 	for _, text := range []string{`"\u001b[31mred"`, `"page\u000bbreak"`, `"nul\u0000"`, `"a\nb 🫩"`, `"a\nb\u007f"`} {
 		for _, given := range []string{`{"log":` + text + `}`, `{` + text + `:1}`} {
-			got, err := Merge([]byte(`{"x":1}`), []byte(given), nil)
-			if err != nil || !json.Valid(Valid(got)) {
+			got, err := mergeParsed([]byte(`{"x":1}`), []byte(given), nil)
+			if err != nil || !json.Valid(got) {
 				t.Errorf("%s gives %s (%v)", given, got, err)
 			}
 			paths, err := ParsePaths([]string{"log.level"})

@@ -1,6 +1,10 @@
 package payload
 
-import "github.com/valyala/fastjson"
+import (
+	"github.com/valyala/fastjson"
+
+	"github.com/vectord/vectord/internal/escapes"
+)
 
 // Selection says which parts of payloads a client wants. The zero value selects everything.
 //
@@ -29,7 +33,7 @@ func (s *Selection) Of(object []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer d.Close()
-	return Valid(d.appendSelected(nil, d.Root, paths, include)), nil
+	return escapes.Correct(d.appendSelected(nil, d.Root, paths, include)), nil
 }
 
 // appendSelected appends the parts of v that the paths lead to, or all other parts unless include
@@ -62,7 +66,7 @@ func (d *Document) appendSelectedWide(dst []byte, v Value, paths []Path, include
 			case !p[0].leadsTo(key, i):
 			case len(p) > 1:
 				tails = append(tails, p[1:])
-			case include || p[0].kind != indexSegment: // like Remove, do not exclude single elements
+			case include || p[0].kind != indexSegment: // like removeParsed, do not exclude single elements
 				named = true
 			}
 		}

@@ -29,13 +29,6 @@ func (s FilterSize) Bytes() int {
 	return s.Conditions*conditionBytes + s.Elements*elementBytes + s.TextBytes*wordFactor
 }
 
-// Large reports whether the filter exceeds the limits that older programs have for every filter.
-// They cannot read a command or a feature flag that contains it.
-func (s FilterSize) Large() bool {
-	const conditionsMax, depthMax, listMax, polygonMax = 1_000, 32, 100_000, 10_000
-	return s.Conditions > conditionsMax || s.Depth > depthMax || s.ListMax > listMax || s.PolygonMax > polygonMax
-}
-
 func (s *FilterSize) addFilter(f *api.Filter, depth int) {
 	if f == nil {
 		return

@@ -6,54 +6,31 @@ import (
 	"slices"
 )
 
-// Merge and Remove parse a whole payload, which takes gigabytes if it has millions of values. And a
-// path with [] lets Merge repeat the given keys for each element, without a bound. SetKeys and
-// DeleteKeys edit the text of such payloads instead. Their results mean the same, but may be
-// spelled differently. So replicas must agree on which functions they call.
+// mergeParsed and removeParsed parse a whole payload, which takes gigabytes if it has millions of
+// values. And a path with [] repeats the given keys for each element, without a bound. So SetKeys
+// and DeleteKeys edit the text of such payloads instead.
 
-// SetKeys is like Merge followed by Valid, for valid JSON. It needs little more memory than its
-// result. ok is false if the result would have more than most bytes.
+// SetKeys returns a payload after copying all keys of another JSON object into it. The path leads
+// to the objects in the payload that get these keys. SetKeys creates missing objects and arrays
+// along the path. A null value removes its key. Both objects must be valid JSON. ok is false if the
+// result would have more than most bytes.
 func SetKeys(object, given []byte, at Path, most int) (result []byte, ok bool, err error) {
 	if root, from := textOf(object), textOf(given); isWide(root) || isWide(from) || at.repeats() {
 		s := newSplicer(from, len(root), most)
 		s.merge(at, root)
 		return s.out, len(s.out) <= most, nil
 	}
-	result, err = Merge(object, given, at)
-	result = Valid(result)
+	result, err = mergeParsed(object, given, at)
 	return result, len(result) <= most, err
 }
 
-// DeleteKeys is like Remove followed by Valid, for valid JSON. It needs little more memory than its
-// result.
+// DeleteKeys returns a valid payload without the values that the paths lead to. It does not remove
+// single array elements, because a client that repeats the request would then remove another one.
 func DeleteKeys(object []byte, paths []Path) ([]byte, error) {
 	if root := textOf(object); isWide(root) {
 		return appendWithout(make([]byte, 0, len(root)), root, []*pathTree{treeOf(paths)}), nil
 	}
-	result, err := Remove(object, paths)
-	return Valid(result), err
-}
-
-// Targets returns into how many objects Merge copies the given keys.
-func Targets(object []byte, at Path) int {
-	last := len(at) // after the last array, Merge creates all that is missing
-	for last > 0 && at[last-1].kind == keySegment {
-		last--
-	}
-	if last == 0 {
-		return 1
-	}
-	d, err := Parse(object)
-	if err != nil {
-		return 0
-	}
-	defer d.Close()
-	n := 0
-	at[:last].any(d.Root, func(Value) bool {
-		n++
-		return false
-	})
-	return n
+	return removeParsed(object, paths)
 }
 
 // repeats reports whether the path may lead to several values.
@@ -195,7 +172,7 @@ func treeOf(paths []Path) *pathTree {
 			}
 			t = t.next[s]
 		}
-		t.ends = t.ends || p[len(p)-1].kind != indexSegment // single elements stay, see Remove
+		t.ends = t.ends || p[len(p)-1].kind != indexSegment // single elements stay, see DeleteKeys
 	}
 	return root
 }

@@ -24,21 +24,17 @@ func TestSplicesMeanTheSame(test *testing.T) {
 		if rapid.Bool().Draw(t, "at the top") {
 			at = nil
 		}
-		merged, _ := Merge(old, given, at)
-		removed, _ := Remove(old, paths)
+		merged, _ := mergeParsed(old, given, at)
+		removed, _ := removeParsed(old, paths)
 		whenWide(1, func() bool {
-			if got, ok, err := SetKeys(old, given, at, math.MaxInt); !ok || err != nil || !sameJSON(test, got, string(Valid(merged))) {
+			if got, ok, err := SetKeys(old, given, at, math.MaxInt); !ok || err != nil || !sameJSON(test, got, string(merged)) {
 				t.Fatalf("set %s at %s in %s gives %s, expected %s: %v", given, at, old, got, merged, err)
 			}
-			if got, err := DeleteKeys(old, paths); err != nil || !sameJSON(test, got, string(Valid(removed))) {
+			if got, err := DeleteKeys(old, paths); err != nil || !sameJSON(test, got, string(removed)) {
 				t.Fatalf("delete %s in %s gives %s, expected %s: %v", paths, old, got, removed, err)
 			}
 			return true
 		})
-		marked, _ := Merge(old, []byte(`{"mark":1}`), at)
-		if got, want := Targets(old, at), strings.Count(string(marked), `"mark"`); got != want {
-			t.Fatalf("%s has %d targets at %s, expected %d", old, got, at, want)
-		}
 	})
 }
 

@@ -15,20 +15,20 @@ import (
 	"github.com/vectord/vectord/internal/testutil"
 )
 
-// previousServer returns a server binary of an earlier version. CRASH_PREVIOUS can name one.
-// Otherwise it is built from this tree, without the newest commands. Such a binary only tests
-// whether nodes agree on the commands that they may send, and not whether new code can read old
-// data.
-func previousServer(t *testing.T) string {
+// twoReleases returns the binaries of a release and of the next one; "" is this tree's server.
+// CRASH_PREVIOUS can name the earlier one. Otherwise the later one is built from this tree, and
+// knows one more version. That tests whether nodes agree on a version, and not whether new code can
+// read old data.
+func twoReleases(t *testing.T) (previous, next string) {
 	t.Helper()
 	if path := os.Getenv("CRASH_PREVIOUS"); path != "" {
-		return path
+		return path, ""
 	}
-	path, err := build("vectord-previous", "vectord_previous")
+	path, err := build("vectord-next", "vectord_next")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return path
+	return "", path
 }
 
 // TestLongClusterFault47MixedVersions upgrades a cluster node by node under load, downgrades it in
@@ -37,7 +37,7 @@ func previousServer(t *testing.T) string {
 func TestLongClusterFault47MixedVersions(t *testing.T) {
 	testutil.Long(t)
 	c := emptyCluster(t)
-	previous := previousServer(t)
+	previous, next := twoReleases(t)
 	if _, err := buildServer(); err != nil { // build it before any node waits for it
 		t.Fatal(err)
 	}
@@ -56,13 +56,13 @@ func TestLongClusterFault47MixedVersions(t *testing.T) {
 	}
 	raise := []string{"--cluster-upgrade-wait", "1s"}
 	for _, m := range c.members[:2] {
-		change(m, "", raise...)
+		change(m, next, raise...)
 	}
 	for _, m := range c.members[:2] {
 		change(m, previous)
 	}
 	for _, m := range c.members {
-		change(m, "", raise...)
+		change(m, next, raise...)
 	}
 	for _, m := range c.members {
 		testutil.Eventually(t, fmt.Sprintf("node %d to hear that all nodes have the new version", m.number),
@@ -148,18 +148,16 @@ func (p *placedWriter) finish() {
 	t.Logf("%d points written to a distributed collection without an error", p.written)
 }
 
-// commandVersion returns the node's active command version, or 1 if the node is too old to report
-// one.
+// commandVersion returns the node's active version of commands.
 func (m *member) commandVersion() int {
 	text, err := m.api.metrics()
 	if err != nil {
 		m.cluster.t.Fatal(err)
 	}
-	version := 1
-	if _, after, ok := strings.Cut(text, "\nvectord_command_version "); ok {
-		if _, err := fmt.Sscan(after, &version); err != nil {
-			m.cluster.t.Fatal(err)
-		}
+	var version int
+	_, after, _ := strings.Cut(text, "\nvectord_command_version ")
+	if _, err := fmt.Sscan(after, &version); err != nil {
+		m.cluster.t.Fatal(err)
 	}
 	return version
 }

@@ -8,9 +8,8 @@
 // width is given, and fixed widths are little-endian. docs/internals/format.md describes every
 // byte.
 //
-// Commands are a file format. A kind never changes its meaning, and a changed body needs a new
-// kind. The version depends only on the kind. Nodes that support this version can apply the
-// command.
+// Commands are a file format. After a release, a kind never changes its meaning, and a changed body
+// needs a new kind. The version is the lowest that can apply the command, see package logversion.
 package commands
 
 import (
@@ -26,6 +25,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 )
 
 // Kind tells what a command does.
@@ -49,25 +49,25 @@ const (
 	KindDeleteVectorName   Kind = 14
 	// 15 is the kind of all commands for the scheduler, see engine.OtherGroup.
 	KindWriteWithResult  Kind = 16
-	KindSetVersion       Kind = 17 // first kind of version 2
+	KindSetVersion       Kind = 17
 	KindPlaceShard       Kind = 18
 	KindFollow           Kind = 19
-	KindPutTeam          Kind = 20 // first kind of version 3
+	KindPutTeam          Kind = 20
 	KindDeleteTeam       Kind = 21
 	KindDeliver          Kind = 22
-	KindReshard          Kind = 23 // first kind of version 6
+	KindReshard          Kind = 23
 	KindStepReshard      Kind = 24
 	KindMigrationBatch   Kind = 25
 	KindForward          Kind = 26 // like KindDeliver, for outbox messages that were meant for a replaced shard
-	KindMarkLeaving      Kind = 27 // first kind of version 9
+	KindMarkLeaving      Kind = 27
 	KindStepStaged       Kind = 28
 	KindRecoverGroup     Kind = 29
 	KindSetTime          Kind = 30
 	KindFilteredWrite    Kind = 31
 	KindContinueWrite    Kind = 32
-	KindSpread           Kind = 33 // first kind of version 11
+	KindSpread           Kind = 33
 	KindMarkJoining      Kind = 34
-	KindRecordModel      Kind = 35 // first kind of version 12
+	KindRecordModel      Kind = 35
 	KindBeginModelChange Kind = 36
 	KindStepModelChange  Kind = 37
 	KindEmbedded         Kind = 38
@@ -76,25 +76,8 @@ const (
 	KindDeleteShardKey   Kind = 41
 )
 
-// Version returns the version of commands that introduced the kind. Nodes that support this version
-// can apply commands of this kind.
-func (k Kind) Version() byte {
-	switch {
-	case k >= KindRecordModel:
-		return 12
-	case k >= KindSpread:
-		return 11
-	case k >= KindMarkLeaving:
-		return 9
-	case k >= KindReshard:
-		return 6
-	case k >= KindPutTeam:
-		return 3
-	case k >= KindSetVersion:
-		return 2
-	}
-	return 1
-}
+// Version returns the version that has introduced the kind.
+func (Kind) Version() byte { return logversion.First }
 
 // Write changes points of one shard. RecordKey is the hash of the client's idempotency key, or zero
 // if the client sent no key. Fingerprint is the hash of the request that the client sent with the
@@ -137,16 +120,7 @@ func Split(b []byte) (Kind, []byte, error) {
 	if len(b) < 2 {
 		return 0, nil, fmt.Errorf("command of %d bytes", len(b))
 	}
-	kind := Kind(b[1])
-	switch {
-	case b[0] > Newest:
-		return 0, nil, fmt.Errorf(
-			"command of kind %d and version %d, and this program knows them up to version %d: start a newer vectord",
-			kind, b[0], Newest)
-	case b[0] != kind.Version():
-		return 0, nil, fmt.Errorf("command of kind %d and version %d, expected version %d", kind, b[0], kind.Version())
-	}
-	return kind, b[2:], nil
+	return Kind(b[1]), b[2:], nil
 }
 
 // Append encodes the command.

@@ -895,11 +895,6 @@ func (w *Write) FollowsAnother(id api.PointID) bool {
 	return successor != nil && w.Collection.ShardOf(*successor) != w.Collection.ShardOf(id)
 }
 
-// DependsOnOthers reports whether the write has dedup, or a memory that supersedes another.
-func (w *Write) DependsOnOthers() bool {
-	return w.dedup != nil || slices.ContainsFunc(w.items, func(item memoryItem) bool { return item.memory.Supersedes != nil })
-}
-
 // Decisions returns a hash of the decisions behind some of the operations that Decide has returned:
 // which memories they write or mark, and what supersedes what. Times and counts of uses do not
 // matter, so a repeated request gets the same hash unless it decides otherwise.

@@ -13,11 +13,6 @@ import (
 // the rated examples, whatever their ratings are.
 func (s *Search) feedbackScorer(ctx context.Context) (*shard.Scorer, error) {
 	f := s.Query.Feedback
-	if s.Collection.Placement != nil {
-		if err := s.db.Upgraded(); err != nil {
-			return nil, err
-		}
-	}
 	if err := ctx.Err(); err != nil { // the weights of many prefetches take long
 		return nil, err
 	}

@@ -31,8 +31,8 @@ const ProbeText = "garden"
 const (
 	examinedPointsMax = 8
 	examinedBytesMax  = 1 << 20
-	// Clients store vectors of zeros as placeholders, which say nothing about a model. The search for
-	// other vectors gives up after placeholdersMax of them.
+	// Clients store vectors of zeros as placeholders, which say nothing about a model. The search
+	// for other vectors gives up after placeholdersMax of them.
 	placeholdersMax = 4096
 
 	// A stored vector comes from a model if their cosine and the ratio of their lengths are within
@@ -156,7 +156,7 @@ func (db *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *ve
 		return f, fmt.Errorf("model %q: %w", e.Name(), err)
 	}
 	switch f.Empty = len(points)+placeholders == 0; {
-	case f.Empty || f.Confirmed || f.Mismatch != nil || !db.RecordsModels():
+	case f.Empty || f.Confirmed || f.Mismatch != nil || !db.RecordsModels:
 	case !strings.EqualFold(e.Name(), cmp.Or(spec.Model, e.Name())):
 		f.Mismatch = api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
 			"the collection has vectors for model %q, not for %q: name no model, or change the model of the collection. %s",
@@ -186,7 +186,7 @@ func (db *Reader) firstPoints(ctx context.Context, col *catalog.Collection,
 	of := db.Of(col)
 	r := of.Request(nil)
 	r.Selection.Selection = api.Selection{Vectors: true, VectorNames: []string{spec.Name}}
-	r.Selection.Payload = db.RecordsModels()
+	r.Selection.Payload = db.RecordsModels
 	if r.Filter, err = col.CompileFilter(&api.Filter{Must: []api.Condition{{HasVector: &spec.Name}}}); err != nil {
 		return nil, 0, err
 	}

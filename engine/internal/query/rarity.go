@@ -75,11 +75,6 @@ func (s Shards) frequencies(ctx context.Context, t *shard.Terms, corpus *api.Fil
 	if err != nil {
 		return sum, err
 	}
-	if filter != nil && s.Collection.Placement != nil {
-		if err := s.db.Upgraded(); err != nil {
-			return sum, err
-		}
-	}
 	if t.Field != nil {
 		if err := s.db.awaitIndex(ctx, s.Collection, t.Field); err != nil {
 			return sum, err

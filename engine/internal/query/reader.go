@@ -28,17 +28,14 @@ type Reader struct {
 	Now     func() int64 // milliseconds since the Unix epoch
 	// Findings says how Models fit the collections without a fingerprint.
 	Findings *Findings
-	// RecordsModels reports whether the DB stores a fingerprint before the first text. Other DBs may
+	// RecordsModels says that the DB stores a fingerprint before the first text. Other DBs may
 	// have embedded other texts than the payloads have, so Examine compares only lengths there.
-	RecordsModels func() bool
+	RecordsModels bool
 	// Cluster reaches the shards of distributed collections; nil: only local shards can be read.
 	Cluster Cluster
 	// AwaitField reports whether a payload index is still being built. If wait is true, it first
 	// waits until the index is ready or ctx ends.
 	AwaitField func(ctx context.Context, collection uint32, name string, wait bool) (pending bool, err error)
-	// Upgraded returns an error unless all nodes know api.Feedback and FrequenciesRequest.Corpus. An
-	// older node would ignore these fields, and answer another query.
-	Upgraded func() error
 
 	// Flags chooses settings for searches; nil: there are no flags.
 	Flags Flags
@@ -47,8 +44,8 @@ type Reader struct {
 
 	Searching *atomic.Int64 // number of running searches in the DB
 
-	// ofClients says that the requests come from clients, and so their shard keys apply. The DB of a
-	// distributed shard gets the same contexts, but knows no keys.
+	// ofClients says that the requests come from clients, and so their shard keys apply. The DB of
+	// a distributed shard gets the same contexts, but knows no keys.
 	ofClients bool
 
 	inspecting atomic.Bool               // true while a search is being inspected; see trial.inspect
@@ -58,6 +55,6 @@ type Reader struct {
 // WithCluster returns a Reader of the same DB that also reads the shards in a cluster.
 func (db *Reader) WithCluster(c Cluster) *Reader {
 	return &Reader{Store: db.Store, Catalog: db.Catalog, Gate: db.Gate, Models: db.Models, Metrics: db.Metrics,
-		Now: db.Now, Cluster: c, AwaitField: db.AwaitField, Upgraded: db.Upgraded, Flags: db.Flags, Background: db.Background,
+		Now: db.Now, Cluster: c, AwaitField: db.AwaitField, Flags: db.Flags, Background: db.Background,
 		Findings: db.Findings, RecordsModels: db.RecordsModels, Searching: db.Searching, ofClients: true}
 }

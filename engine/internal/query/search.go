@@ -298,7 +298,7 @@ func (s *Search) AllShards(ctx context.Context) ([]api.Hit, error) {
 	return s.merge(found), err
 }
 
-// amongMax bounds the ids in the filter of one search. Older nodes accept no more.
+// amongMax bounds the ids in the filter of one search.
 const amongMax = 100_000
 
 // searchAmong lets the shards rank the points with these ids, and returns the hits, best first.

@@ -7,7 +7,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
-	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -19,17 +18,14 @@ import (
 // An operation has the whole limit for itself, and a command starts no further operation once it
 // has used the limit. So small operations stay atomic, and a command takes at most about twice the
 // limit plus one point.
-//
-// Programs before version 9 of the commands have no limit. They apply a command completely, or stop
-// for good if it writes more than unlimitedBytesMax. So without a Limit, a Writer gives the same
-// results as they do, and refuses only operations that none of them can have applied.
 
-// unlimitedBytesMax was the maximum size of a batch in these programs.
-const unlimitedBytesMax = 1 << 30
+// writtenBytesMax bounds a command that cannot be cut. In a ledger, one command fills a whole
+// payload index.
+const writtenBytesMax = 1 << 30
 
-// ErrTooLarge is the refusal for a command that writes more than unlimitedBytesMax.
+// ErrTooLarge is the refusal for a command that writes more than writtenBytesMax.
 var ErrTooLarge = api.Errorf(api.KindTooLarge,
-	"the operation would write more than %d bytes at once: change fewer points at a time", unlimitedBytesMax)
+	"the operation would write more than %d bytes at once: change fewer points at a time", writtenBytesMax)
 
 // Cut is the refusal for an operation that does not fit in the rest of its command.
 type Cut struct {
@@ -54,16 +50,13 @@ func (c *Changes) StartCommand() { c.begun, c.worked = c.batch.Size(), false }
 // Spent returns how much was read and written since StartCommand.
 func (c *Changes) Spent() storage.Size { return c.batch.Size().Since(c.begun) }
 
-// exceeds reports whether the batch has grown by at least limit bytes. A limit of 0 means none.
+// exceeds reports whether the batch has grown by at least limit bytes.
 func (w *Writer) exceeds(since storage.Size, limit int) bool {
-	return limit > 0 && w.batch.Size().Since(since).Bytes() >= limit
+	return w.batch.Size().Since(since).Bytes() >= limit
 }
 
 // readEnough reports whether an operation must stop checking points, to leave room for its writes.
 func (w *Writer) readEnough() bool { return w.exceeds(w.begun, w.Limit/2) }
-
-// overflows reports whether the command has written more than unlimitedBytesMax.
-func (w *Writer) overflows() bool { return w.all.Spent().Written > unlimitedBytesMax }
 
 // outcome gets the error of a change of one point, and returns a refusal if the change was too
 // large.
@@ -71,54 +64,10 @@ func (w *Writer) outcome(id api.PointID, err error) (refusal, _ error) {
 	switch {
 	case errors.Is(err, payloadindex.ErrTooManyTerms):
 		return fmt.Errorf("point %s: %w", id, err), nil
-	case err == nil && w.overflows():
+	case err == nil && w.all.Spent().Written > writtenBytesMax:
 		return ErrTooLarge, nil
 	}
 	return nil, err
-}
-
-// checkUnlimited returns a refusal if the payload of a selected point would become too large. It
-// also returns ErrTooLarge early if the new payloads alone exceed that limit, so that a node which
-// has such a command in its log needs no gigabytes to get past it.
-func (w *Writer) checkUnlimited(e *edit, selected []selectedPoint) (refusal, err error) {
-	op := e.op
-	if op.Kind == api.OpOverwritePayload && len(selected)*len(op.Payload) > unlimitedBytesMax {
-		return ErrTooLarge, nil
-	}
-	if op.Kind != api.OpSetPayload || len(selected) == 0 {
-		return nil, nil
-	}
-	given, err := payload.Merge(nil, op.Payload, nil)
-	if err != nil {
-		return nil, err
-	}
-	total := 0 // at most the size of the new payloads
-	for _, p := range selected {
-		row, err := w.rowOf(op, p)
-		if err != nil {
-			return nil, err
-		}
-		least := payload.Targets(row.Payload, e.at) * (len(given) - len("{}"))
-		if least > unlimitedBytesMax {
-			return ErrTooLarge, nil
-		}
-		total += least
-		if !w.ValidPayloads || len(row.Payload)+len(op.Payload) < api.MaxPayloadBytes/8 { // escape sequences may become longer
-			continue
-		}
-		merged, err := payload.Merge(row.Payload, op.Payload, e.at)
-		if err != nil {
-			return nil, err
-		}
-		if len(payload.Valid(merged)) > api.MaxPayloadBytes {
-			return api.Errorf(api.KindTooLarge, "payload of point %s: %d bytes with the new values, at most %d are accepted",
-				op.IDs[p.place], len(merged), api.MaxPayloadBytes), nil
-		}
-	}
-	if total > unlimitedBytesMax {
-		return ErrTooLarge, nil
-	}
-	return nil, nil
 }
 
 // mark is a state of a Writer to which it can return.

@@ -22,8 +22,8 @@ import (
 type Embedded struct {
 	ID   api.PointID `json:"id"`
 	Text uint64      `json:"text,string"` // XXH3 of the text
-	// Vector is the hidden vector, as binary.AppendFloat32s encodes it. Without it, Passages replaces
-	// the passages of a memory. If that is missing too, the memory needs none any more.
+	// Vector is the hidden vector, as binary.AppendFloat32s encodes it. Without it, Passages
+	// replaces the passages of a memory. If that is missing too, the memory needs none any more.
 	Vector   []byte          `json:"vector,omitempty"`
 	Passages json.RawMessage `json:"passages,omitempty"`
 }
@@ -91,7 +91,7 @@ func (w *Writer) storePassages(e *Embedded, row storage.PointRow) error {
 			object = with
 		}
 	}
-	return w.setPayload(e.ID, row, payload.Valid(object))
+	return w.setPayload(e.ID, row, object)
 }
 
 // dropOutdated deletes the hidden vector of a point whose payload has just got another text.

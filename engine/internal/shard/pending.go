@@ -89,7 +89,7 @@ func (w *Writer) catchUp(id api.PointID, row storage.PointRow) (_ storage.PointR
 		if w.Deleted = before.deleted; !Gone(row, p.Time) {
 			w.Effects = append(w.Effects, Effect{p.Index, refusal})
 		}
-		if row, exists, err = w.rows().Point(s.ID, id); err != nil || !exists {
+		if row, exists, err = w.batch.Point(s.ID, id); err != nil || !exists {
 			return row, false, err
 		}
 	}
@@ -112,7 +112,7 @@ func (w *Writer) CatchUp(ids []api.PointID) (done int, err error) {
 // Finished returns the edit that does to the points of a shard what the pending writes have yet to
 // do. It is catchUp for a read-only state, such as a backup.
 func Finished(pending []*Pending, of *schema.Schema, shard uint32) storage.PointEdit {
-	w := &Writer{schema: of, ValidPayloads: true, Limit: api.MaxCommandBytes, TermsMax: payloadindex.TermsMax}
+	w := &Writer{schema: of, Limit: api.MaxCommandBytes, TermsMax: payloadindex.TermsMax}
 	return func(id api.PointID, row storage.PointRow, version uint64) (_ storage.PointRow, keep bool, err error) {
 		for _, p := range pending {
 			if !p.reaches(shard) {

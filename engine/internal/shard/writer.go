@@ -27,15 +27,7 @@ type Writer struct {
 	created mark         // the state before the first change
 	begun   storage.Size // of the batch when the present operation began
 	Deleted int          // number of deleted points, without those of pending writes
-	// ValidPayloads makes sure that merged payloads are valid JSON of at most MaxPayloadBytes. It is
-	// false in a ledger, whose rules never change.
-	ValidPayloads bool
-	// KeepSlots leaves a point in its slot if a write does not change its vectors, and keeps such
-	// slots out of the change feed. So vector indexes have nothing to do, not even after a restart.
-	// It is false as long as there may be replicas that do neither.
-	KeepSlots bool
-	// Limit is how many bytes a command may read and write, see storage.Size.Bytes. It is 0 as long
-	// as there may be replicas without such a limit.
+	// Limit is how many bytes a command may read and write, see storage.Size.Bytes.
 	Limit int
 	// TermsMax is how many terms a written payload may have in payload indexes.
 	TermsMax int
@@ -103,9 +95,6 @@ func (w *Writer) edit(op *api.Operation) (refusal, err error) {
 	if refusal == nil && err == nil {
 		refusal = e.parse(w.schema)
 	}
-	if refusal == nil && err == nil && w.Limit == 0 {
-		refusal, err = w.checkUnlimited(&e, selected)
-	}
 	if refusal != nil || err != nil {
 		return refusal, err
 	}
@@ -153,20 +142,13 @@ func (w *Writer) change(e *edit, id api.PointID, row storage.PointRow) (refusal,
 
 // edited returns a payload after an edit, and whether it is small enough.
 func (w *Writer) edited(e *edit, old []byte) (object []byte, fits bool, err error) {
-	switch kind := e.op.Kind; {
-	case kind == api.OpSetPayload && w.Limit > 0:
+	switch e.op.Kind {
+	case api.OpSetPayload:
 		return payload.SetKeys(old, e.op.Payload, e.at, api.MaxPayloadBytes)
-	case kind == api.OpSetPayload:
-		object, err = payload.Merge(old, e.op.Payload, e.at) // checkUnlimited has checked the size
-	case kind == api.OpDeletePayload && w.Limit > 0:
+	case api.OpDeletePayload:
 		object, err = payload.DeleteKeys(old, e.paths)
-	case kind == api.OpDeletePayload:
-		object, err = payload.Remove(old, e.paths)
-	case kind == api.OpOverwritePayload:
+	case api.OpOverwritePayload:
 		object = e.op.Payload
-	}
-	if w.ValidPayloads {
-		object = payload.Valid(object)
 	}
 	return object, true, err
 }
@@ -261,7 +243,7 @@ func (w *Writer) selected(e *edit) (points []selectedPoint, read int, refusal, e
 		}
 		seen[id] = struct{}{}
 		row, ok, exists, err := w.point(id)
-		ok = ok || exists && op.Kind == api.OpDelete && w.Limit > 0 // see LiveAt
+		ok = ok || exists && op.Kind == api.OpDelete // see LiveAt
 		if err == nil && !ok && mustExist {
 			return nil, 0, NoPoint(id), nil
 		}
@@ -288,7 +270,7 @@ func (w *Writer) rowOf(op *api.Operation, p selectedPoint) (storage.PointRow, er
 	if p.row != nil {
 		return *p.row, nil
 	}
-	row, _, err := w.rows().Point(w.changes.shard.ID, op.IDs[p.place])
+	row, _, err := w.batch.Point(w.changes.shard.ID, op.IDs[p.place])
 	return row, err
 }
 
@@ -301,7 +283,7 @@ func NoPoint(id api.PointID) error {
 // point does not exist, or expired before the time of the entry. exists reports whether there is a
 // row, expired or not.
 func (w *Writer) point(id api.PointID) (row storage.PointRow, ok, exists bool, err error) {
-	row, exists, err = w.rows().Point(w.changes.shard.ID, id)
+	row, exists, err = w.batch.Point(w.changes.shard.ID, id)
 	if exists && err == nil && len(w.Pending) > 0 {
 		row, exists, err = w.catchUp(id, row)
 	}
@@ -314,20 +296,13 @@ func (w *Writer) newPoint(id api.PointID) (row storage.PointRow, ok, exists bool
 	return row, false, false, nil
 }
 
-// rows reads rows as all replicas do.
-func (w *Writer) rows() storage.Reader {
-	if w.ValidPayloads {
-		return w.batch.Reader
-	}
-	return w.batch.AsStored()
-}
-
-// Finish adds the changes of the entry to the change feed.
+// Finish adds the slots that the entry has filled or freed to the change feed. Vector indexes need
+// not know of the other changes, not even after a restart.
 func (w *Writer) Finish() {
 	s := w.changes.shard
 	var slots []uint32
 	for i := w.before; i < len(w.changes.steps); i++ {
-		if step := &w.changes.steps[i]; !w.KeepSlots || step.kind == slotFilled || step.kind == slotFreed {
+		if step := &w.changes.steps[i]; step.kind == slotFilled || step.kind == slotFreed {
 			slots = append(slots, step.slot)
 		}
 	}
@@ -386,9 +361,6 @@ func (w *Writer) upsert(p *api.Point, old storage.PointRow, existed bool) error 
 
 // unchanged reports whether a point may keep its slot, because it already has all of these vectors.
 func (w *Writer) unchanged(row storage.PointRow, numbers []uint16, vectors api.Vectors) (bool, error) {
-	if !w.KeepSlots {
-		return false, nil
-	}
 	sameBits := func(a, b float32) bool { return math.Float32bits(a) == math.Float32bits(b) }
 	for i, number := range numbers {
 		if !slices.Contains(row.Vectors, number) {
@@ -575,7 +547,7 @@ func (w *Writer) move(id api.PointID, row storage.PointRow, vectors api.Vectors,
 // were written again and have not expired. It returns how many of the ids fit in the command.
 func (w *Writer) Expire(ids []api.PointID) (done int, err error) {
 	for i, id := range ids {
-		if i > 0 && (w.exceeds(w.all.begun, w.Limit) || w.overflows()) {
+		if i > 0 && w.exceeds(w.all.begun, w.Limit) {
 			return i, nil
 		}
 		row, ok, exists, err := w.point(id)
@@ -616,7 +588,7 @@ func (w *Writer) FillField(def *payloadindex.Spec, from uint32) (next uint32, mo
 		if i == fillPointsMax || read >= fillBytesMax || w.exceeds(begun, w.Limit) {
 			return at.slot, true, nil, nil
 		}
-		row, ok, err := w.rows().Point(s.ID, at.id)
+		row, ok, err := w.batch.Point(s.ID, at.id)
 		if err != nil {
 			return 0, false, nil, err
 		}
@@ -676,8 +648,8 @@ func (c *shardChanges) begin() {
 
 // finish updates the memory after the batch was committed.
 func (c *shardChanges) finish() {
-	// With this lock held, a filter that uses payload indexes sees all of the batch or nothing, just
-	// like the vector indexes.
+	// With this lock held, a filter that uses payload indexes sees all of the batch or nothing,
+	// just like the vector indexes.
 	f := &c.shard.Fields
 	f.Lock()
 	c.shard.texts().changed(c.touched...) // before a search can find the new slots
@@ -785,7 +757,8 @@ func NewChanges(batch *storage.Batch) *Changes {
 
 // Writer returns a Writer that changes points of a shard for an entry of the log.
 func (c *Changes) Writer(s *Shard, of *schema.Schema, e logentry.Entry) *Writer {
-	w := &Writer{schema: of, batch: c.batch, all: c, changes: c.of(s), index: e.Index, time: e.Time, TermsMax: math.MaxInt}
+	w := &Writer{schema: of, batch: c.batch, all: c, changes: c.of(s), index: e.Index, time: e.Time,
+		Limit: api.MaxCommandBytes, TermsMax: payloadindex.TermsMax}
 	if w.changes.through != e.Index { // an entry may have several writers for a shard
 		w.changes.through, w.changes.before = e.Index, len(w.changes.touched)
 	}

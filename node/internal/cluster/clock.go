@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// clockInterval is how often a node asks the voters for their time. Until a majority has answered,
-	// it asks after each firstClockInterval.
+	// clockInterval is how often a node asks the voters for their time. Until a majority has
+	// answered, it asks after each firstClockInterval.
 	clockInterval      = 2 * time.Second
 	firstClockInterval = 100 * time.Millisecond
 )
@@ -142,10 +142,7 @@ func (m *Member) SetTime(ctx context.Context, action TimeAction) (logs int, err 
 		changed, err := m.setTimeAt(ctx, peer, action)
 		if logs += changed; err != nil && failed == nil {
 			failed = fmt.Errorf("node %s: %w", peer.ID, err)
-			if errors.Is(err, transport.ErrUnreachable) && api.KindOf(err) == api.KindUnsupported {
-				failed = api.Refuse(api.KindUnsupported, api.CodeUpgrade,
-					"node %s runs a version that cannot change the time: upgrade it, and repeat this", peer.ID)
-			} else if errors.Is(err, transport.ErrUnreachable) {
+			if errors.Is(err, transport.ErrUnreachable) {
 				failed = api.Errorf(api.KindClosed,
 					"node %s does not answer, so logs that only this node has are unchanged: repeat this when it is back", peer.ID)
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/replication/gossip"
 	"github.com/vectord/vectord/replication/raftgroup"
 )
@@ -82,7 +82,7 @@ func (m *Member) record() gossip.Record {
 	return gossip.Record{
 		Addresses:   gossip.Addresses{Raft: m.transport.Addr().String()},
 		Build:       api.Version,
-		Commands:    gossip.Range{Min: 1, Max: engine.CommandVersion},
+		Commands:    gossip.Range{Min: logversion.OldestLog, Max: m.process.NewestVersion},
 		MemoryBytes: uint64(m.process.Memory()),
 	}
 }

@@ -7,16 +7,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/health"
 )
 
 const (
-	// movesMax is how many copies the cluster makes at the same time by itself. Each of them takes a
-	// share of the disks and the network.
+	// movesMax is how many copies the cluster makes at the same time by itself. Each of them takes
+	// a share of the disks and the network.
 	movesMax = 16
-	// steadyShare is the part of Config.ReplaceAfter for which no node must have come or gone before
-	// restored data spread, or new nodes get their share. More nodes may be about to join.
+	// steadyShare is the part of Config.ReplaceAfter for which no node must have come or gone
+	// before restored data spread, or new nodes get their share. More nodes may be about to join.
 	steadyShare = 20
 )
 
@@ -83,9 +82,8 @@ func (s *Manager) spread(h *health.Cluster) (err error) {
 	for _, p := range *s.entries.Load() {
 		copies := min(p.Wanted, len(up))
 		all := copies == p.Wanted && len(up) > 1
-		some := copies > len(p.Nodes) && s.catalog.Version() >= engine.WantedVersion
 		// Until the group has started, other nodes could not join it.
-		if g := h.Group(p.Shard); p.Wanted == 0 || !all && !some || g == nil || g.Leader == 0 {
+		if g := h.Group(p.Shard); p.Wanted == 0 || !all && copies <= len(p.Nodes) || g == nil || g.Leader == 0 {
 			continue
 		}
 		if p.team != "" {
@@ -161,9 +159,9 @@ func (l *healer) replace(h *health.Cluster, p catalogEntry, leaving map[uint64][
 	if l.warned[p.Shard] = true; !lacking {
 		delete(l.warned, p.Shard)
 	}
-	// If the operator has accepted one copy less, the group must drop a running node before that node
-	// leaves, or it could lose its majority. The place of a node that does not answer stays open for
-	// the next node that joins.
+	// If the operator has accepted one copy less, the group must drop a running node before that
+	// node leaves, or it could lose its majority. The place of a node that does not answer stays
+	// open for the next node that joins.
 	dropped := func(node uint64) bool {
 		n := h.Node(node)
 		return n != nil && n.State.Answers() && slices.Contains(leaving[node], p.Shard)

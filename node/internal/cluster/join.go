@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/raftgroup"
 )
@@ -33,8 +32,11 @@ func (m *Member) begin(r *replica.Replica, o raftgroup.Options) error {
 	case err != nil:
 		return err
 	case known:
+		if err := r.DB.CheckClusterVersion(); err != nil {
+			return err
+		}
 	case len(m.config.Join) == 0:
-		if err = r.DB.RaiseVersionAlone(); err == nil {
+		if err = r.DB.RaiseVersionAlone(m.process.NewestVersion); err == nil {
 			err = r.DB.PlaceAlone(m.id, m.shards.Has)
 		}
 		if err == nil {
@@ -93,7 +95,7 @@ func (r recovered) Checkpoint(dir string) error {
 // a restart.
 func (m *Member) join() {
 	body, err := json.Marshal(JoinRequest{ID: m.raftID, Address: m.transport.Addr().String(),
-		Commands: engine.CommandVersion})
+		Commands: m.process.NewestVersion})
 	if err != nil {
 		panic(err) // impossible for strings and numbers
 	}

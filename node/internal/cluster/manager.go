@@ -77,9 +77,9 @@ type managerOptions struct {
 	Tasks     scheduler.Options     // for the schedulers of teams; the Manager adds the options that differ between teams
 	Metrics   prometheus.Registerer // nil: none
 	Tracer    trace.Tracer          // continues the traces of calls from other nodes; nil: none
-	// The function ServeRequest answers requests about a team's tasks that other nodes have forwarded.
-	// Request and response have the format of HTTP/1.1. The function ServeConn serves the requests on
-	// a connection from another node.
+	// The function ServeRequest answers requests about a team's tasks that other nodes have
+	// forwarded. Request and response have the format of HTTP/1.1. The function ServeConn serves
+	// the requests on a connection from another node.
 	ServeRequest func(ctx context.Context, request []byte) ([]byte, error)
 	ServeConn    func(net.Conn) error
 	// ReplaceAfter is how long a node may be away before its shards are moved to other nodes; 0:
@@ -90,8 +90,6 @@ type managerOptions struct {
 	Recover      bool          // this node becomes the only member of the groups of its shards, see raftgroup.Recover
 	Logger       *slog.Logger
 	Fatal        func(error) // as in raftgroup.Options
-
-	WithoutReports bool // see Config.WithoutReports
 }
 
 // ShardLabel is the label that distinguishes the metrics of groups. For the cluster's group, the
@@ -119,15 +117,15 @@ type Manager struct {
 	links          sync.Map                                // node (uint64) -> *link
 
 	recovered sync.Map // number of a recovered shard's group (uint32) -> shard (uint32)
-	// informed is set once the catalog has been up to date. Until then, this node cannot know whether
-	// its replicas were replaced by a recovery while it was down.
+	// informed is set once the catalog has been up to date. Until then, this node cannot know
+	// whether its replicas were replaced by a recovery while it was down.
 	informed atomic.Bool
 
 	quorumPeers sync.Map     // ID of a node (string) -> *quorumPeer
 	responses   atomic.Int64 // bytes reserved for responses to other nodes
 
-	// local has the copiers of the shards in the main DB, by their numbers. Only the goroutine of the
-	// method reshard uses it.
+	// local has the copiers of the shards in the main DB, by their numbers. Only the goroutine of
+	// the method reshard uses it.
 	local map[uint32]*copier
 
 	mu      sync.RWMutex // guards runners
@@ -182,9 +180,7 @@ func newManager(o managerOptions) *Manager {
 	s.stop, s.cancel = context.WithCancel(context.Background())
 	o.Transport.Handle(methodGroup, s.handleGroup)
 	o.Transport.Handle(methodShard, s.handleShard)
-	if !o.WithoutReports {
-		o.Transport.Handle(methodReport, s.handleReport)
-	}
+	o.Transport.Handle(methodReport, s.handleReport)
 	o.Transport.HandleWaiting(methodTeam, s.handleShard)
 	return s
 }
@@ -540,8 +536,8 @@ const (
 	responsesBytesMax = 512 << 20
 
 	// responseFactor is the memory that a response takes, divided by the size of its records. The
-	// records stay in memory until the whole response is encoded, and the response's buffer is copied
-	// whenever it grows.
+	// records stay in memory until the whole response is encoded, and the response's buffer is
+	// copied whenever it grows.
 	responseFactor = 4
 )
 

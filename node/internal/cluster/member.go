@@ -92,9 +92,6 @@ type Config struct {
 	// Dial and NewListener replace the network in tests; nil: TCP.
 	Dial        func(ctx context.Context, address string) (net.Conn, error)
 	NewListener func(address string) (net.Listener, error)
-	// WithoutReports makes the node refuse requests for health reports in tests, as a node of the
-	// oldest supported version does.
-	WithoutReports bool
 }
 
 func (c Config) withDefaults() Config {
@@ -117,8 +114,8 @@ const (
 	// and for a node that is off overnight.
 	DefaultRemoveAfter = 24 * time.Hour
 
-	// MainGroup is the Raft group of all nodes. Each shard of a distributed collection and each team
-	// has a group of its own.
+	// MainGroup is the Raft group of all nodes. Each shard of a distributed collection and each
+	// team has a group of its own.
 	MainGroup = 1
 
 	// callTimeout is how long a node may take to answer a call, and statusTimeout how long it may
@@ -209,7 +206,7 @@ func Open(config Config, c Options) (*Member, error) {
 		Clock: m.clock, Metrics: c.Metrics, Tracer: c.Tracer, ServeRequest: m.forwarded, ServeConn: m.serveConn,
 		Recover: m.recovering, RecoverAfter: cmp.Or(m.config.RecoverAfter, recoverAfter),
 		ReplaceAfter: m.config.ReplaceAfter, LeaderWait: m.config.LeaderWait,
-		WithoutReports: m.config.WithoutReports, Logger: c.Logger, Fatal: c.Fatal})
+		Logger: c.Logger, Fatal: c.Fatal})
 	return m, nil
 }
 

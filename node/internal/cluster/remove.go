@@ -32,7 +32,7 @@ const (
 // case. If ctx ends while copies move, the error has KindTimeout, and the cluster continues.
 func (m *Member) RemovePeer(ctx context.Context, id uint64, acceptLoss bool) error {
 	m.recoverWithout(ctx, id)
-	h, obstacles, err := m.obstacles(ctx, id)
+	obstacles, err := m.obstacles(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -50,20 +50,12 @@ func (m *Member) RemovePeer(ctx context.Context, id uint64, acceptLoss bool) err
 			id, health.List(losses, "; "))
 	}
 	if _, marked := m.db.Leaving()[id]; !marked || len(losses) > 0 {
-		err = m.db.MarkLeaving(ctx, id, numbers)
-	}
-	// The oldest supported version has no marks. A node that is gone for good must not block the
-	// upgrade from that version, and its groups replace it afterwards.
-	n := h.Node(id)
-	unmarked := api.CodeOf(err) == api.CodeUpgrade && (n.Copies == 0 || !n.State.Answers())
-	if err != nil && !unmarked {
-		return err
+		if err := m.db.MarkLeaving(ctx, id, numbers); err != nil {
+			return err
+		}
 	}
 	for _, loss := range losses {
 		m.logger.Warn("a node is removed with a loss that the operator has accepted", "member", id, "loss", loss)
-	}
-	if unmarked {
-		return m.remove(ctx, memberRequest{ID: strconv.FormatUint(id, 10)})
 	}
 	return m.AwaitRemoval(ctx, id)
 }
@@ -84,20 +76,20 @@ func (m *Member) recoverWithout(ctx context.Context, id uint64) {
 	all.Wait()
 }
 
-// obstacles returns the cluster's health and the groups whose copy on a node cannot move. It
-// returns an error if the cluster itself cannot do without the node.
-func (m *Member) obstacles(ctx context.Context, id uint64) (*health.Cluster, []health.Obstacle, error) {
+// obstacles returns the groups whose copy on a node cannot move. It returns an error if
+// the cluster itself cannot do without the node.
+func (m *Member) obstacles(ctx context.Context, id uint64) ([]health.Obstacle, error) {
 	for looks := 1; ; looks++ {
 		h, err := m.shards.Health(ctx)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		if h.Node(id) == nil {
-			return nil, nil, api.Errorf(api.KindNotFound, "no member %d", id)
+			return nil, api.Errorf(api.KindNotFound, "no member %d", id)
 		}
 		obstacles, err := h.Obstacles(id), mayLeave(h, id)
 		if len(obstacles) == 0 && err == nil || looks == obstacleSurveys {
-			return h, obstacles, err
+			return obstacles, err
 		}
 		select {
 		case <-time.After(obstacleInterval):

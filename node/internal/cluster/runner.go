@@ -28,12 +28,13 @@ const (
 	// attendTimeout is the timeout for calls to other nodes while a replica is compared with the
 	// catalog.
 	attendTimeout = 5 * time.Second
-	// transferBackoff is the time between attempts to make the first node of a placement the leader.
+	// transferBackoff is the time between attempts to make the first node of a placement the
+	// leader.
 	transferBackoff = 10 * time.Second
-	// commitInterval is raftgroup.Options.CommitInterval for shards and teams. It is longer than for
-	// the cluster's group, because there may be many groups. The longer the interval, the later
-	// followers learn which entries are committed. Until then, the leader answers the reads that need
-	// these entries (see useCopy).
+	// commitInterval is raftgroup.Options.CommitInterval for shards and teams. It is longer than
+	// for the cluster's group, because there may be many groups. The longer the interval, the later
+	// followers learn which entries are committed. Until then, the leader answers the reads that
+	// need these entries (see useCopy).
 	commitInterval = 100 * time.Millisecond
 	// storageShare is replica.Options.StorageShare for shards and teams.
 	storageShare = 8
@@ -279,7 +280,7 @@ func (k *replicaRunner) open() (*replica.Replica, error) {
 		return max(p.shards, 1)
 	}
 	if p.team != "" {
-		o.Tasks, o.Version = k.manager.tasks(k.shard, p.team), k.manager.catalog.Version
+		o.Tasks = k.manager.tasks(k.shard, p.team)
 	}
 	return replica.Open(o)
 }
@@ -468,10 +469,12 @@ func (k *replicaRunner) left(ctx context.Context, p catalogEntry) bool {
 
 // lead changes the shard's group, which this node leads, to match the catalog.
 func (k *replicaRunner) lead(ctx context.Context, r *replica.Replica, p catalogEntry) error {
-	if p.team == "" {
-		if err := r.DB.Follow(ctx, p.definition); err != nil {
-			return err
-		}
+	err := r.DB.RaiseVersion(ctx, k.manager.catalog.Version())
+	if err == nil && p.team == "" {
+		err = r.DB.Follow(ctx, p.definition)
+	}
+	if err != nil {
+		return err
 	}
 	members, err := r.Group.Members()
 	if err != nil {

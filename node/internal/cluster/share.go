@@ -17,7 +17,7 @@ import (
 // promiseShare marks a node that is about to join, if there are shards of which it can get a share.
 func (m *Member) promiseShare(ctx context.Context, node uint64) error {
 	collections, _, err := m.db.DistributedCollections()
-	if err != nil || len(collections) == 0 || m.db.Version() < engine.SpreadVersion {
+	if err != nil || len(collections) == 0 {
 		return err
 	}
 	return m.db.MarkJoining(ctx, node, true)

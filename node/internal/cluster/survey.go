@@ -2,8 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
-	"errors"
 	"maps"
 	"slices"
 	"strconv"
@@ -95,9 +93,6 @@ func (s *Manager) reportOf(ctx context.Context, m health.Member) (report health.
 		return s.report(), nil
 	}
 	reply, err := s.o.Transport.Call(ctx, transport.At(id(m.Node), m.Address), methodReport, nil)
-	if api.KindOf(err) == api.KindUnsupported {
-		return s.reportOfOlder(ctx, m)
-	}
 	if err == nil {
 		err = decode(reply, &report)
 	}
@@ -153,50 +148,4 @@ func healthMembers(members []raftgroup.Member, withAddresses bool) []health.Memb
 		}
 	}
 	return all
-}
-
-// reportOfOlder makes the report of a node of the oldest supported version, which does not know
-// methodReport. Otherwise an upgraded node would not see the leaders on the other nodes, and would
-// never get ready.
-func (s *Manager) reportOfOlder(ctx context.Context, m health.Member) (health.Report, error) {
-	address := transport.At(id(m.Node), m.Address)
-	own, err := olderReplica(func(method byte) ([]byte, error) { return s.o.Transport.Call(ctx, address, method, nil) })
-	if err != nil {
-		return nil, err
-	}
-	if leader, _ := s.cluster.Leader(); leader == id(m.Node) {
-		members, err := s.cluster.Members()
-		if err != nil {
-			return nil, err
-		}
-		own.Leading, own.Members = true, healthMembers(members, true)
-	}
-	report := health.Report{0: own}
-	for shard, p := range *s.entries.Load() {
-		if !slices.Contains(p.Nodes, m.Node) && !slices.Contains(p.Former, m.Node) {
-			continue
-		}
-		r, err := olderReplica(func(method byte) ([]byte, error) {
-			return s.o.Transport.Call(ctx, address, methodGroup, call{shard: shard, method: method}.append(nil))
-		})
-		if err != nil {
-			continue
-		}
-		if members, err := s.members(ctx, m.Node, shard); err == nil {
-			r.Leading, r.Members = true, healthMembers(members, false)
-		}
-		report[shard] = r
-	}
-	return report, ctx.Err()
-}
-
-// olderReplica asks a replica's group for its term and its position.
-func olderReplica(ask func(method byte) ([]byte, error)) (r health.Replica, err error) {
-	term, termErr := ask(raftgroup.MethodTerm)
-	applied, err := ask(raftgroup.MethodApplied)
-	var n int
-	r.Term, n = binary.Uvarint(term)
-	r.Applied, _ = binary.Uvarint(applied)
-	r.Votes = n == len(term) && r.Applied > 0 // a further byte means that it has lost data
-	return r, errors.Join(termErr, err)
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/node/internal/replica"
@@ -29,7 +28,6 @@ const eventsGroup = math.MaxUint32 - 2
 func (s *Manager) tasks(shard uint32, team string) *scheduler.Options {
 	o := s.o.Tasks
 	o.Points, o.Logger = points{s, shard}, s.o.Logger.With("team", team)
-	o.KnownRules = func() uint64 { return engine.TaskRules(s.catalog.Version()) }
 	o.Metrics = replica.WithLabel(s.o.Metrics, scheduler.TeamLabel, team)
 	return &o
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/replication/gossip"
 )
 
@@ -54,7 +53,7 @@ func (m *Member) CommonVersion() uint32 {
 	if err != nil || m.mustLead() != nil {
 		return 0
 	}
-	known := uint32(engine.CommandVersion)
+	known := m.process.NewestVersion
 	for _, peer := range members {
 		if peer.ID == m.raftID {
 			continue

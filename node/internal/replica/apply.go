@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -70,14 +69,13 @@ func (r *Replica) apply(a *engine.Applier, e logentry.Entry) (value any, refusal
 		value, err = r.setTime(a, e, body)
 		return value, nil, err
 	}
-	command, ok := bytes.CutPrefix(e.Command, tasksHead)
 	switch {
-	case !ok:
+	case len(e.Command) < 2 || e.Command[1] != tasksKind:
 		return a.Apply()
 	case r.Tasks == nil:
 		return nil, nil, errors.New("got a command for tasks, but this replica keeps none")
 	}
-	return r.Tasks.Apply(a.Batch(), e, command, a.Write)
+	return r.Tasks.Apply(a.Batch(), e, e.Command[2:], a.Write)
 }
 
 // announced returns a function that waits until a commit is durable and then makes the
@@ -94,9 +92,9 @@ func announced(durable func() error, announcements []func()) func() error {
 	}
 }
 
-// tasksHead contains the first two bytes of every command for the scheduler: a version and a kind.
-// Commands for the DB begin with a version and a kind, too, but never with this kind.
-var tasksHead = []byte{1, 15}
+// Every command in the log begins with a version and a kind. tasksKind is the kind of all commands
+// for the scheduler.
+const tasksKind = 15
 
 // tasksLog proposes the scheduler's commands to the log that the scheduler and the DB share.
 type tasksLog struct{ r *Replica }
@@ -108,7 +106,7 @@ func (l tasksLog) Propose(ctx context.Context, command []byte) (logentry.Result,
 			return logentry.Result{}, err
 		}
 	}
-	return l.r.Log.Propose(ctx, engine.OtherGroup, slices.Concat(tasksHead, command))
+	return l.r.DB.Propose(ctx, engine.OtherGroup, slices.Concat([]byte{scheduler.VersionOf(command), tasksKind}, command))
 }
 
 // ownPoints writes the points of completed tasks to the collections of the same replica.

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/engine/enginetest"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -26,7 +27,7 @@ func TestLargeEntriesShareNoCommit(t *testing.T) {
 	w.must(err)
 	w.DB, err = engine.Open(w.Store, engine.Options{Process: process, Logger: logger})
 	w.must(err)
-	w.must(errors.Join(w.openClock(&Options{}), w.DB.RaiseVersionAlone())) // entry 1
+	w.must(errors.Join(w.openClock(&Options{}), w.DB.RaiseVersionAlone(logversion.Newest))) // entry 1
 	defer func() { w.must(errors.Join(w.DB.Close(), w.Store.Close())) }()
 
 	create := enginetest.CreateCollection(t, "c", api.DefaultCollectionConfig(2, api.Dot))

@@ -45,11 +45,8 @@ type Options struct {
 	Logger       *slog.Logger
 	Fatal        func(error) // as in raftgroup.Options
 	Clock        *clock.Node // nil: the machine's clock
-	// Version returns the version of commands that all nodes know, for a DB that does not learn it
-	// from its own log; nil: the DB does.
-	Version func() uint32
-	// Engine configures the DB. The function Open sets its fields Logger, Replicated, Untrusted, Now
-	// and ExpiredBy.
+	// Engine configures the DB. The function Open sets its fields Logger, Replicated, Untrusted,
+	// Now and ExpiredBy.
 	Engine engine.Options
 	// Coordinator is set for the node's main replica, and nil for those of shards and teams.
 	Coordinator *engine.CoordinatorOptions
@@ -101,7 +98,6 @@ type Replica struct {
 
 	logger  *slog.Logger
 	node    *clock.Node
-	version func() uint32   // see Options.Version
 	leading atomic.Bool     // keepTime has work
 	stop    context.Context // ends keepTime, reclaim and Purge
 	cancel  context.CancelFunc
@@ -111,7 +107,7 @@ type Replica struct {
 
 // Open opens a replica, or creates it.
 func Open(o Options) (*Replica, error) {
-	r := &Replica{started: make(chan struct{}), untrusted: o.Ledger != nil, logger: o.Logger, version: o.Version}
+	r := &Replica{started: make(chan struct{}), untrusted: o.Ledger != nil, logger: o.Logger}
 	r.stop, r.cancel = context.WithCancel(context.Background())
 	if err := r.open(&o); err != nil {
 		return nil, errors.Join(err, r.Close())
@@ -188,9 +184,6 @@ func (r *Replica) openTasks(o *Options) (err error) {
 	tasks.Metrics, tasks.Replicated = metrics, o.Group != nil
 	_, state := r.Clock.State()
 	tasks.Now, tasks.Jump = r.Clock.Now, state.Jump
-	if tasks.KnownRules == nil {
-		tasks.KnownRules = func() uint64 { return engine.TaskRules(r.DB.Version()) }
-	}
 	if tasks.Points == nil {
 		tasks.Points = ownPoints{r}
 	}
@@ -202,7 +195,7 @@ func (r *Replica) openTasks(o *Options) (err error) {
 
 // openLog opens a log that no other node has.
 func (r *Replica) openLog(o *Options, metrics prometheus.Registerer) error {
-	if err := r.DB.RaiseVersionAlone(); err != nil {
+	if err := r.DB.RaiseVersionAlone(o.Engine.Process.NewestVersion); err != nil {
 		return err
 	}
 	if err := r.DB.AbortSpreadingAlone(); err != nil {
@@ -232,7 +225,7 @@ func (o *Options) batching() func() bool {
 }
 
 func (r *Replica) openLedger(o *Options, metrics prometheus.Registerer) error {
-	if err := r.DB.BeginUntrusted(); err != nil {
+	if err := r.DB.RaiseVersionAlone(uint32(o.Ledger.Version)); err != nil {
 		return err
 	}
 	index, _, err := r.LastApplied()

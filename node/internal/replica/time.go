@@ -68,7 +68,7 @@ func (r *Replica) timeOf(e logentry.Entry) int64 {
 // arrive brings the replica to the time of an entry, before its command is applied.
 func (r *Replica) arrive(a *engine.Applier, e logentry.Entry) error {
 	last, state := r.Clock.State()
-	if last != 0 && e.Time-last > clock.GapMax.Milliseconds() && r.DB.Version() >= engine.TimeVersion {
+	if last != 0 && e.Time-last > clock.GapMax.Milliseconds() {
 		return r.jump(a, e, last)
 	}
 	a.KeepExpired = state.Jump.Holds(e.Time)
@@ -198,16 +198,12 @@ func (r *Replica) ahead() time.Duration {
 
 // correctTime proposes what the log's time needs now, if anything.
 func (r *Replica) correctTime(ctx context.Context) (err error) {
-	if r.DB.Version() < engine.TimeVersion && (r.version == nil || r.version() < engine.TimeVersion) {
-		return nil
-	}
 	last, state := r.Clock.State()
 	node, log := r.node.Now().UnixMilli(), r.Clock.Now()
 	switch {
 	case r.node.Agreed() && state.Jump.Undone(node, log):
 		_, err = r.proposeTime(ctx, timeRewind)
-	case node-log > clock.Tolerance.Milliseconds(), last != 0 && log-last > clock.Heartbeat.Milliseconds(),
-		r.DB.Version() < engine.TimeVersion:
+	case node-log > clock.Tolerance.Milliseconds(), last != 0 && log-last > clock.Heartbeat.Milliseconds():
 		_, err = r.proposeTime(ctx, timeAdvance)
 	}
 	if err != nil {
@@ -229,11 +225,6 @@ func (r *Replica) mend(ctx context.Context) error {
 }
 
 func (r *Replica) proposeTime(ctx context.Context, action string) (changed bool, err error) {
-	if r.DB.Version() < engine.TimeVersion && r.version != nil && r.version() >= engine.TimeVersion {
-		if err := r.DB.RaiseVersion(ctx, engine.TimeVersion); err != nil {
-			return false, err
-		}
-	}
 	value, err := r.DB.ProposeTime(ctx, setTime{action, r.node.Now().UnixMilli()})
 	return value == true, err
 }

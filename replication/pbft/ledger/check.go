@@ -22,14 +22,15 @@ import (
 // Check verifies all checksums. It verifies signatures only for evidence and for the last batch,
 // which shows whether the identity is intact.
 func Check(ctx context.Context, dir string, identity []byte, lastIndex uint64, logger *slog.Logger) (err error) {
-	if len(identity) == 0 || len(identity)%ed25519.PublicKeySize != 0 {
-		return fmt.Errorf("the members' keys have %d bytes", len(identity))
+	if err := CheckIdentity(identity); err != nil {
+		return err
 	}
 	l := &Log{o: Options{Dir: dir, disk: vfs.Default}, lastIndex: lastIndex}
-	for key := range slices.Chunk(identity, ed25519.PublicKeySize) {
+	l.o.Version = identity[len(identity)-1]
+	for key := range slices.Chunk(identity[:len(identity)-1], ed25519.PublicKeySize) {
 		l.o.Members = append(l.o.Members, Member{Key: key})
 	}
-	l.o.ID = l.o.idOfKeys()
+	l.o.ID = l.o.derivedID()
 	if exists, err := l.exists(); !exists {
 		return err
 	}

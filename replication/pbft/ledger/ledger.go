@@ -59,6 +59,9 @@ type Group struct {
 	ID      uint32 // separates ledgers whose members have the same keys
 	Epoch   uint32 // changes whenever Members changes
 	Members []Member
+	// Version is the version of the commands, see package logversion. It never changes, so all
+	// members apply a command in the same way, whatever release they run.
+	Version uint8
 }
 
 // Options configure a member.

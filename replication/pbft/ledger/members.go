@@ -15,9 +15,11 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logversion"
 )
 
 // pemKey is the type of the PEM block in the file of a private key, which has the form of PKCS #8.
@@ -30,37 +32,51 @@ func (m Member) String() string {
 
 // ReadMembers reads a file with a list of members. There is one line for each member, in the form
 // that Member.String returns. Empty lines and lines that begin with # are ignored. The order
-// matters. The group's ID follows from the keys.
+// matters. A line such as "version 13" sets Group.Version, which is logversion.First otherwise. The
+// group's ID follows from the keys and the version.
 func ReadMembers(file string) (Group, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return Group{}, fmt.Errorf("read the members of the ledger: %w", err)
 	}
-	var g Group
+	g := Group{Version: logversion.First}
 	number := 0
 	for line := range strings.Lines(string(text)) {
 		number++
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}
-		m, err := parseMember(line)
-		if err == nil {
-			err = g.differs(m)
-		}
-		if err != nil {
+		if err := g.addLine(line); err != nil {
 			return Group{}, api.Errorf(api.KindInvalid, "%s, line %d: %v", file, number, err)
 		}
-		g.Members = append(g.Members, m)
 	}
 	if n := len(g.Members); n < 4 || n%3 != 1 {
 		return Group{}, api.Errorf(api.KindInvalid,
 			"%s has %d members, expected 4, 7, 10 or more in steps of 3: to tolerate one liar it takes 4, and 3 more for each further one", file, n)
 	}
-	g.ID = g.idOfKeys()
+	g.ID = g.derivedID()
 	return g, nil
 }
 
-func (g *Group) idOfKeys() uint32 {
+// addLine adds a member to the group, or sets its version.
+func (g *Group) addLine(line string) error {
+	if text, ok := strings.CutPrefix(line, "version "); ok {
+		version, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
+		if err != nil || version < logversion.OldestLog || version > logversion.Newest {
+			return fmt.Errorf("this program knows the versions %d to %d, not %q", logversion.OldestLog, logversion.Newest, text)
+		}
+		g.Version = uint8(version)
+		return nil
+	}
+	m, err := parseMember(line)
+	if err == nil {
+		err = g.differs(m)
+	}
+	g.Members = append(g.Members, m)
+	return err
+}
+
+func (g *Group) derivedID() uint32 {
 	digest := sha256.Sum256(g.Identity())
 	return binary.LittleEndian.Uint32(digest[:])
 }
@@ -90,13 +106,26 @@ func (g *Group) differs(m Member) error {
 	return nil
 }
 
-// Identity returns the members' keys in order. It is different for every ledger.
+// Identity returns the members' keys in order, and then a byte with the version. It is different
+// for every ledger.
 func (g *Group) Identity() []byte {
 	var b []byte
 	for _, m := range g.Members {
 		b = append(b, m.Key...)
 	}
-	return b
+	return append(b, g.Version)
+}
+
+// CheckIdentity returns an error unless a stored identity has the form that Identity returns.
+func CheckIdentity(identity []byte) error {
+	switch n := len(identity); {
+	case n >= ed25519.PublicKeySize && n%ed25519.PublicKeySize == 0:
+		return api.Errorf(api.KindUnsupported, "the ledger is too old, because it has no version: "+
+			"run vectord export with its former vectord, begin a new ledger in empty data directories, and run vectord import")
+	case n < ed25519.PublicKeySize || n%ed25519.PublicKeySize != 1:
+		return fmt.Errorf("the members' keys have %d bytes", n)
+	}
+	return nil
 }
 
 // Find returns the index of the member that owns a private key.

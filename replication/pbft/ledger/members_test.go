@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logversion"
 )
 
 // TestMembers checks that a list of members is read as it was written, and that wrong ones are
@@ -46,6 +47,14 @@ func TestMembers(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+	if named, err := read(append(lines, fmt.Sprint("version ", logversion.First))...); err != nil || named.ID != g.ID {
+		t.Errorf("with the default version, the ID %d becomes %d (%v)", g.ID, named.ID, err)
+	}
+	if later := (Group{Members: g.Members, Version: g.Version + 1}); later.derivedID() == g.ID {
+		t.Error("members with different versions would accept each other's messages")
+	}
+	refuse("knows the versions", fmt.Sprint("version ", logversion.Newest+1))
+	refuse("knows the versions", "version 5")
 	refuse("has 3 members", lines[:3]...)
 	refuse("line 2: the same address or key as member 0", lines[0], lines[0])
 	refuse("expected an address, a space", "10.0.0.1:1")

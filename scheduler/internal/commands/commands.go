@@ -13,50 +13,53 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 )
 
-// Kind is the first byte of a command; the body follows. A kind never changes its meaning, and a
-// changed body needs a new kind. Times in commands are milliseconds since the Unix epoch.
+// Kind is the first byte of a command; the body follows. After a release, a kind never changes its
+// meaning, and a changed body needs a new kind. Times in commands are milliseconds since the Unix
+// epoch.
 type Kind byte
 
 // The kinds of commands.
 const (
-	CommandSubmit      Kind = 1
-	CommandGrant       Kind = 2
-	CommandCalls       Kind = 3
-	CommandCancel      Kind = 4
-	CommandGiveInput   Kind = 5
-	CommandRedrive     Kind = 6
-	CommandPutQueue    Kind = 7
-	CommandDeleteQueue Kind = 8
-	CommandPutAgent    Kind = 9
-	CommandRemoveAgent Kind = 10
-	CommandDrainAgent  Kind = 11
-	CommandEndLeases   Kind = 12
-	CommandTick        Kind = 13
-	CommandElected     Kind = 14
-	CommandPurge       Kind = 15
-	CommandPutState    Kind = 16
-	CommandDeleteState Kind = 17
-	CommandDelivered   Kind = 18
-	CommandSetRules    Kind = 19
-	CommandSubmitAll   Kind = 20
-	CommandChangeTasks Kind = 21
-	CommandWriteStates Kind = 22
-	CommandIndex       Kind = 23
-	CommandSubmitGraph Kind = 24
-
-	CommandReassign       Kind = 25 // first kind of rules 6
+	CommandSubmit         Kind = 1
+	CommandGrant          Kind = 2
+	CommandCalls          Kind = 3
+	CommandCancel         Kind = 4
+	CommandGiveInput      Kind = 5
+	CommandRedrive        Kind = 6
+	CommandPutQueue       Kind = 7
+	CommandDeleteQueue    Kind = 8
+	CommandPutAgent       Kind = 9
+	CommandRemoveAgent    Kind = 10
+	CommandDrainAgent     Kind = 11
+	CommandEndLeases      Kind = 12
+	CommandTick           Kind = 13
+	CommandElected        Kind = 14
+	CommandPurge          Kind = 15
+	CommandPutState       Kind = 16
+	CommandDeleteState    Kind = 17
+	CommandDelivered      Kind = 18
+	CommandRetired        Kind = 19 // does nothing; the logs of development builds have it
+	CommandSubmitAll      Kind = 20
+	CommandChangeTasks    Kind = 21
+	CommandWriteStates    Kind = 22
+	CommandIndex          Kind = 23
+	CommandSubmitGraph    Kind = 24
+	CommandReassign       Kind = 25
 	CommandForgetExamples Kind = 26
-
-	CommandGrantFunctions Kind = 27 // first kind of rules 7
+	CommandGrantFunctions Kind = 27
 	CommandCancelRun      Kind = 28
 )
+
+// Version returns the version that has introduced the kind, see package logversion.
+func (Kind) Version() byte { return logversion.First }
 
 // completeWithOutbox replaces CallComplete in a command if the completion has outbox messages.
 const completeWithOutbox api.TaskCallKind = 0x81
 
-// handBack replaces CallRelease in a command if the call has NotForMe. It needs rules 6.
+// handBack replaces CallRelease in a command if the call has NotForMe.
 const handBack api.TaskCallKind = 0x83
 
 // Submission is a task on its way into a queue.
@@ -403,7 +406,7 @@ type (
 	Redrive struct {
 		Queue    string       `json:"queue"`
 		IDs      []api.TaskID `json:"ids"`
-		Children bool         `json:"children,omitempty"` // they get in even if the queue is full. From rules 7 on
+		Children bool         `json:"children,omitempty"` // they get in even if the queue is full
 		Only     Queues       `json:"only,omitempty"`     // in which failed children may be submitted anew
 	}
 	// ChangeTasks cancels, updates or deletes the tasks in IDs that have one of the statuses.
@@ -419,7 +422,7 @@ type (
 	GiveInput struct {
 		ID       api.TaskID      `json:"id"`
 		Response json.RawMessage `json:"response"`
-		Attempt  int             `json:"attempt,omitempty"` // that has asked; 0: any. From rules 5 on
+		Attempt  int             `json:"attempt,omitempty"` // that has asked; 0: any
 	}
 	// TaskCommand is about one task, and about others of its run.
 	TaskCommand struct {
@@ -437,15 +440,11 @@ type (
 		States []string     `json:"states,omitempty"` // keys of states that have expired
 		Agents []string     `json:"agents,omitempty"`
 	}
-	// Delivered removes the delivered outbox messages for the log with the number To. Through is the
-	// number of the last of these outbox messages.
+	// Delivered removes the delivered outbox messages for the log with the number To. Through is
+	// the number of the last of these outbox messages.
 	Delivered struct {
 		To      uint32 `json:"to"`
 		Through uint64 `json:"through"`
-	}
-	// SetRules activates the rules of a version.
-	SetRules struct {
-		Version uint64 `json:"version"`
 	}
 	// DeleteState removes a shared state.
 	DeleteState struct {

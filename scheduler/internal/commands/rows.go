@@ -179,7 +179,7 @@ func AppendHeader(dst []byte, queue uint32, seq uint64, h *Header) []byte {
 const (
 	noFailure       = 0
 	plainFailure    = 1
-	detailedFailure = 2 // from rules 7 on
+	detailedFailure = 2
 )
 
 func hasDetails(e *api.TaskError) bool { return e.Step != "" || e.Traceback != "" }

@@ -7,8 +7,7 @@ import (
 	"github.com/vectord/vectord/internal/binary"
 )
 
-// Work is the part of a header that only long jobs need. Most tasks have none. It exists from rules
-// 7 on.
+// Work is the part of a header that only long jobs need. Most tasks have none.
 type Work struct {
 	Parent, Run  api.TaskID // zero for the first task of a run
 	ParentStep   int        // number of the parent's step that waits for the task; 0: it is a follow-up
@@ -98,11 +97,11 @@ func byteOf(b bool) byte {
 	return 0
 }
 
-// detailed precedes a call in a command if the call has fields that rules 7 have added. These
+// detailed precedes a call in a command if the call has fields that most calls lack. These
 // fields follow the call.
 const detailed api.TaskCallKind = 0x84
 
-// Detailed reports whether a call needs rules 7.
+// Detailed reports whether a call has such fields.
 func Detailed(c *api.TaskCall) bool {
 	switch c.Kind {
 	case api.CallFail:

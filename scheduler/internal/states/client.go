@@ -1,7 +1,6 @@
 package states
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/vectord/vectord/api"
@@ -11,27 +10,14 @@ import (
 // Client reads states, and changes them through the log. Package scheduler offers its methods to
 // the servers.
 type Client struct {
-	states   *States
-	propose  func(ctx context.Context, command []byte) (value any, err error)
-	longKeys func(context.Context) error
+	states  *States
+	propose func(ctx context.Context, command []byte) (value any, err error)
 }
 
-// NewClient returns a Client. propose sends a command to the log and returns the
-// result of applying it. longKeys returns an error while a node of the cluster cannot
-// store keys of more than shortKeyBytes.
-func NewClient(x *States, propose func(context.Context, []byte) (any, error), longKeys func(context.Context) error) *Client {
-	return &Client{x, propose, longKeys}
-}
-
-// shortKeyBytes is the length of the longest key that all versions of the program can store.
-const shortKeyBytes = 1024 - 5
-
-// storable returns an error if a node of the cluster would fail to store a key.
-func (c *Client) storable(ctx context.Context, key string) error {
-	if len(key) <= shortKeyBytes {
-		return nil
-	}
-	return c.longKeys(ctx)
+// NewClient returns a Client. propose sends a command to the log and returns the result of applying
+// it.
+func NewClient(x *States, propose func(context.Context, []byte) (any, error)) *Client {
+	return &Client{x, propose}
 }
 
 // PutState implements api.States.
@@ -47,7 +33,7 @@ func (c *Client) putState(ctx context.Context, key string, value []byte, w api.S
 		return api.State{}, api.Errorf(api.KindTooLarge,
 			"value: %d bytes, at most %d are accepted", len(value), api.MaxStateBytes)
 	}
-	if err := cmp.Or(w.Check(), c.storable(ctx, key)); err != nil {
+	if err := w.Check(); err != nil {
 		return api.State{}, err
 	}
 	v, err := c.propose(ctx, (&commands.PutState{Key: key, ContentType: w.ContentType, TTLMillis: int64(w.TTLSeconds) * 1000,
@@ -68,9 +54,6 @@ func (c *Client) WriteStates(ctx context.Context, changes []api.StateChange) ([]
 	command := make([]commands.StateChange, len(changes))
 	for i := range changes {
 		s := &changes[i]
-		if err := c.storable(ctx, s.Key); err != nil {
-			return nil, err
-		}
 		command[i] = commands.StateChange{Delete: s.Delete, PutState: commands.PutState{Key: s.Key, ContentType: s.ContentType,
 			TTLMillis: int64(s.TTLSeconds) * 1000, IfVersion: s.IfVersion, Value: s.Value}}
 	}
