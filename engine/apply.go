@@ -365,7 +365,7 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 	}
 	col := &catalog.Collection{Name: c.Name, Created: api.Timestamp(a.entry.Time),
 		Schema: schema.Schema{Shape: shape, NextNumber: uint16(len(numbers))}}
-	col.DistributesKeys = c.DistributesKeys && col.Keyed()
+	col.Distributed = c.Nodes != nil || c.DistributesKeys && col.Keyed()
 	return nil, nil, a.addCollection(col, c.Nodes)
 }
 
@@ -393,7 +393,7 @@ func (a *Applier) addShards(col *catalog.Collection, n int, nodes [][]uint64) {
 	for i := range n {
 		id := next.Shard
 		next.Shard++
-		if nodes != nil {
+		if col.Distributed {
 			col.Placement = append(col.Placement, api.ShardPlacement{Shard: id, Version: 1, Nodes: nodes[i]})
 			continue
 		}
@@ -403,7 +403,7 @@ func (a *Applier) addShards(col *catalog.Collection, n int, nodes [][]uint64) {
 
 // putCollection writes the catalog entry of a new or changed collection.
 func (a *Applier) putCollection(col *catalog.Collection) error {
-	if col.Placement != nil || col.Spreading() {
+	if col.Distributed || col.Spreading() {
 		col.Revision++
 	}
 	return a.putMeta(catalog.CollectionKey(col.ID), col.Meta())
@@ -574,7 +574,7 @@ func (a *Applier) target(w *commands.Write) (col *catalog.Collection, earlier wr
 }
 
 // moved reports whether the points of a collection are in other DBs, or are just getting there.
-func moved(col *catalog.Collection) bool { return col.Placement != nil || col.Sealed() }
+func moved(col *catalog.Collection) bool { return col.Distributed || col.Sealed() }
 
 // entryShard returns a shard of a collection, or an error unless the shard is in the entry's group.
 func (a *Applier) entryShard(col *catalog.Collection, id uint32) (*shard.Shard, error) {

@@ -337,7 +337,7 @@ func (db *DB) vectorsToMeasure(now time.Time) (found recall.Subject, ok bool) {
 			due, is := s.MostUrgent(col.Name, &col.Schema, now)
 			if is && (!ok || due.Before(&found)) {
 				found, ok = due, true
-				found.Shards = catalog.Siblings(col.Keys, i, len(col.Shards))
+				found.Shards = col.Siblings(i)
 			}
 		}
 	}

@@ -26,7 +26,7 @@ func deciding(ctx context.Context) context.Context {
 // lockMemories locks the scopes of a write. For a distributed collection, it also calls
 // awaitDelivered.
 func (f *fanout) lockMemories(ctx context.Context, m *memories.Write) (release func(), err error) {
-	if release, err = m.Lock(ctx); err != nil || m.Collection.Placement == nil {
+	if release, err = m.Lock(ctx); err != nil || !m.Collection.Distributed {
 		return release, err
 	}
 	if err := f.awaitDelivered(ctx, m.Collection); err != nil {

@@ -34,7 +34,7 @@ func (w *distributedWrite) recorded(ctx context.Context, ops []api.Operation) (d
 	if w.key == "" {
 		return false, nil
 	}
-	record, ok, err := w.record(ctx, w.home(len(w.collection.Placement)), w.key)
+	record, ok, err := w.record(ctx, w.home(w.collection.Width()), w.key)
 	if err != nil {
 		return false, err
 	}
@@ -67,7 +67,7 @@ func (w *distributedWrite) checkExistence(ctx context.Context, op api.Operation,
 	if key == "" || api.KindOf(missing) != api.KindNotFound {
 		return missing
 	}
-	for shardIndex, part := range w.parts(w.collection, &op, nil) {
+	for shardIndex, part := range partsOf(&w.collection.ShardMap, &op, nil) {
 		if part == nil {
 			continue
 		}
@@ -116,13 +116,13 @@ func (w *distributedWrite) left(ctx context.Context, ops []api.Operation) (left 
 		if record, ok := l.found[recordID{-1, w.home(len(l.Shards))}]; ok {
 			return nil, true, w.wholeOutcome(record, ops, l.Whole)
 		}
-		of := &catalog.Collection{Placement: make([]api.ShardPlacement, len(l.Shards))}
+		of := catalog.DistributedMap(l.Shards)
 		for i := range ops {
 			if left[i].None() {
 				continue
 			}
 			var missing []int
-			for shardIndex, part := range w.parts(of, &ops[i], left[i]) {
+			for shardIndex, part := range partsOf(of, &ops[i], left[i]) {
 				if record, ok := l.found[recordID{i, shardIndex}]; !ok {
 					missing = append(missing, shardIndex)
 				} else if err := w.outcome(record, part); err != nil {
@@ -152,9 +152,9 @@ func (w *distributedWrite) leftByOrdinary(l earlierRecords, ops []api.Operation,
 	if len(l.found) == 0 || len(ops) == 0 {
 		return len(l.found) > 0, nil
 	}
-	last, of := len(ops)-1, &catalog.Collection{Placement: make([]api.ShardPlacement, len(l.Shards))}
+	last, of := len(ops)-1, catalog.DistributedMap(l.Shards)
 	var missing []int
-	for shardIndex, part := range w.parts(of, &ops[last], nil) {
+	for shardIndex, part := range partsOf(of, &ops[last], nil) {
 		if _, ok := l.found[recordID{-1, shardIndex}]; !ok && part != nil {
 			missing = append(missing, shardIndex)
 		}
@@ -206,7 +206,7 @@ func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (la
 		layout int
 		recordID
 	}
-	present := len(w.collection.Placement)
+	present := w.collection.Width()
 	keys, of := make([][][16]byte, present), make([][]wanted, present)
 	for i, l := range w.collection.Earlier {
 		if l.Until < w.fanout.reader.Now()-commands.RecordLifetime.Milliseconds() {
@@ -229,9 +229,9 @@ func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (la
 			continue
 		}
 		want(w.key, -1, w.home(len(l.Shards)))
-		division := &catalog.Collection{Placement: make([]api.ShardPlacement, len(l.Shards))}
+		division := catalog.DistributedMap(l.Shards)
 		for operation := range ops {
-			for shardIndex, part := range w.parts(division, &ops[operation], nil) {
+			for shardIndex, part := range partsOf(division, &ops[operation], nil) {
 				if part != nil {
 					want(partKey(operation, w.key), operation, shardIndex)
 				}

@@ -131,7 +131,7 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 
 // sole reports whether the collection has always had a single shard.
 func (w *distributedWrite) sole() bool {
-	return len(w.collection.Placement) == 1 && w.collection.Earlier == nil
+	return w.collection.Width() == 1 && w.collection.Earlier == nil
 }
 
 // partKey returns the key under which shards record their parts of the operation i of a request.
@@ -158,7 +158,7 @@ func (w *distributedWrite) repeated(ctx context.Context) (done bool, err error) 
 	// A write without operations does not record the key, but it is refused if the key is already
 	// recorded. In that case, w.note checks whether the same request was recorded.
 	err = w.retryOnReshard(ctx, func() error {
-		_, err := w.send(ctx, w.home(len(w.collection.Placement)), nil, w.key)
+		_, err := w.send(ctx, w.home(w.collection.Width()), nil, w.key)
 		return err
 	})
 	if api.KindOf(err) == api.KindUnprocessable {
@@ -178,7 +178,7 @@ func (w *distributedWrite) note(ctx context.Context) error {
 		return nil
 	}
 	return w.retryOnReshard(ctx, func() error {
-		home := w.home(len(w.collection.Placement))
+		home := w.home(w.collection.Width())
 		if w.result == nil {
 			_, err := w.send(ctx, home, w.noted(), w.key)
 			return err
@@ -259,6 +259,9 @@ func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 	var waiting []int // indexes of the shards that have not accepted their call yet
 	total := 0
 	return w.retryOnReshard(ctx, func() error {
+		if w.collection.Width() == 0 { // it has no shard key
+			return nil
+		}
 		if placement := w.collection.Placement; layout != placement[0].Shard {
 			// If all shards have refused their calls, all points are left. A filter for the indexes
 			// of all shards would then change the fingerprint of the operation, and a repetition of
@@ -298,7 +301,7 @@ func (w *distributedWrite) apply(ctx context.Context, op *api.Operation, key str
 	of reshard.Portion) (result api.UpdateResult, err error) {
 	var mu sync.Mutex // guards result
 	return result, w.each(ctx, of, func(of reshard.Portion) func(int) error {
-		parts := w.parts(w.collection, op, of)
+		parts := partsOf(&w.collection.ShardMap, op, of)
 		return func(shardIndex int) error {
 			if parts[shardIndex] == nil {
 				return nil
@@ -342,16 +345,16 @@ func (w *distributedWrite) applyPrepared(ctx context.Context, ops []api.Operatio
 	return int(deleted.Load()), err
 }
 
-// parts returns the part of an operation for each shard of a collection, as far as it concerns the
+// partsOf returns the part of an operation for each shard of a map, as far as it concerns the
 // given points. The part of a shard without such points is nil.
-func (w *distributedWrite) parts(c *catalog.Collection, op *api.Operation, of reshard.Portion) [][]api.Operation {
+func partsOf(m *catalog.ShardMap, op *api.Operation, of reshard.Portion) [][]api.Operation {
 	left := *op
 	if op.Filter != nil {
 		left.Filter = schema.Both(op.Filter, of.Filter())
 	}
 	left.IDs, left.Points = of.IDs(op.IDs), of.Points(op.Points)
-	parts := make([][]api.Operation, c.Width())
-	for shardIndex, part := range c.Parts(&left) {
+	parts := make([][]api.Operation, m.Width())
+	for shardIndex, part := range m.Parts(&left) {
 		if op.Filter != nil || len(part.Points)+len(part.IDs) > 0 {
 			parts[shardIndex] = []api.Operation{part}
 		}
@@ -429,7 +432,7 @@ func (w *distributedWrite) await(ctx context.Context) error {
 	for ; len(w.pending) > 0; w.pending = w.pending[1:] {
 		part := w.pending[0]
 		err := w.retryOnReshard(ctx, func() error {
-			shardIndex := slices.IndexFunc(w.collection.Placement, func(p api.ShardPlacement) bool { return p.Shard == part.shard })
+			shardIndex := slices.Index(w.collection.IDs(), part.shard)
 			if shardIndex < 0 {
 				return nil // a shard is replaced only after its pending writes have ended
 			}

@@ -95,7 +95,7 @@ func (p *preparation) add(col *catalog.Collection, ops []api.Operation, inOrder 
 	if col.Sealed() {
 		return catalog.ErrReplaced()
 	}
-	if p.otherLog || col.Placement != nil { // the other log cannot refuse these points
+	if p.otherLog || col.Distributed { // the other log cannot refuse these points
 		for _, op := range ops {
 			for _, point := range op.Points {
 				if err := col.Fields.CheckTerms(point.Payload); err != nil {
@@ -104,7 +104,7 @@ func (p *preparation) add(col *catalog.Collection, ops []api.Operation, inOrder 
 			}
 		}
 	}
-	if col.Placement == nil {
+	if !col.Distributed {
 		p.writes.Own, err = appendWrites(p.writes.Own, col, ops)
 		return err
 	}
@@ -116,7 +116,7 @@ func (p *preparation) add(col *catalog.Collection, ops []api.Operation, inOrder 
 	if inOrder {
 		return p.others.addInOrder(col, ops)
 	}
-	return p.others.addDistributed(col, ops)
+	return p.others.addDistributed(&col.ShardMap, col.Revision, ops)
 }
 
 // fillOutbox turns the writes for other logs into outbox messages (see outbox.go).

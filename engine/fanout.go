@@ -44,7 +44,7 @@ func newFanout(db *DB, shards Shards) *fanout {
 // writeTo begins a write. The key is the idempotency key of the request, which may be empty. The
 // hash is the fingerprint of a request with a key.
 func (f *fanout) writeTo(c *catalog.Collection, key string, hash uint64) collectionWrite {
-	if c.Placement != nil {
+	if c.Distributed {
 		return &distributedWrite{fanout: f, collection: c, key: key, fingerprint: hash}
 	}
 	return &proposal{db: f.db, fanout: f, collection: c, key: key, fingerprint: hash}
@@ -115,7 +115,7 @@ func (f *fanout) settleOnce(ctx context.Context, name string) error {
 
 // settleShards is one attempt of settle, for a collection or a view.
 func (f *fanout) settleShards(ctx context.Context, col *catalog.Collection) error {
-	if col.Placement == nil {
+	if !col.Distributed {
 		return nil
 	}
 	d, err := f.db.definition(col, col.Resharding)

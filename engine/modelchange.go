@@ -114,7 +114,7 @@ func canChangeModel(col *catalog.Collection, name string) error {
 	switch _, err := denseSpec(col, name); {
 	case err != nil:
 		return err
-	case col.Resharding != nil && col.Placement == nil:
+	case col.Resharding != nil && !col.Distributed:
 		return api.Errorf(api.KindUnsupported, "a change of the model needs a collection that all nodes keep, and `%s` is being spread", col.Name)
 	case col.NextNumber >= math.MaxUint16-1:
 		return api.Errorf(api.KindInvalid, "the collection has had %d vector names, the maximum", col.NextNumber)

@@ -142,7 +142,7 @@ func (db *DB) recordOldModels(ctx context.Context, tried map[uint32]bool) {
 		return
 	}
 	for _, col := range db.catalog.InUse() {
-		if col.Created != 0 || col.Placement != nil || tried[col.ID] || col.Points() == 0 {
+		if col.Created != 0 || col.Distributed || tried[col.ID] || col.Points() == 0 {
 			continue
 		}
 		if tried[col.ID] = true; col.Fields.ByName(memories.CreatedPath) == nil {
@@ -200,7 +200,7 @@ func (a *Applier) recordModel(c recordModel) (refusal, err error) {
 
 // markPassages lets the leader embed the passages that are missing or outdated in the local shards.
 func (a *Applier) markPassages(changed *catalog.Collection) {
-	if changed.Placement == nil && changed.Resharding == nil {
+	if !changed.Distributed && changed.Resharding == nil {
 		changed.Switches.StaleAt = a.entry.Index
 	}
 }

@@ -83,10 +83,10 @@ type outboxWrites struct {
 	commands []byte
 }
 
-// addDistributed splits operations on a distributed collection by shard. It adds each part as a
-// command for the DB of its shard.
-func (e elsewhere) addDistributed(col *catalog.Collection, ops []api.Operation) error {
-	for shardIndex, parts := range col.Divided(ops) {
+// addDistributed splits operations by the shards of a map. It adds each part as a command for the
+// DB of its shard, which must have reached the given revision of the collection.
+func (e elsewhere) addDistributed(to *catalog.ShardMap, revision uint64, ops []api.Operation) error {
+	for shardIndex, parts := range to.Divided(ops) {
 		if len(parts) == 0 {
 			continue
 		}
@@ -95,11 +95,11 @@ func (e elsewhere) addDistributed(col *catalog.Collection, ops []api.Operation) 
 		if err != nil {
 			return err
 		}
-		shard := col.Placement[shardIndex].Shard
+		shard := to.Placement[shardIndex].Shard
 		if e[shard] == nil {
 			e[shard] = &outboxWrites{}
 		}
-		e[shard].revision = max(e[shard].revision, col.Revision)
+		e[shard].revision = max(e[shard].revision, revision)
 		e[shard].commands = binary.AppendBytes(e[shard].commands, command)
 	}
 	return nil
@@ -179,8 +179,11 @@ func (co *Coordinator) Overlapping(ctx context.Context, to uint32) ([]uint32, er
 // overlapping is Overlapping by this node's catalog. It returns nil if no collection has the log.
 func (co *Coordinator) overlapping(to uint32) []uint32 {
 	for _, col := range co.catalog.AllDistributed() {
+		if !col.Distributed { // it is being spread
+			continue
+		}
 		// The logs of each route divide all points of the collection among themselves.
-		routes := [][]uint32{catalog.ShardNumbers(col.Placement), {memoryLog(col)}}
+		routes := [][]uint32{col.IDs(), {memoryLog(col)}}
 		for _, l := range col.Earlier {
 			if l.Ordinary {
 				l.Shards = []uint32{logentry.ClusterLog}
@@ -200,7 +203,7 @@ func (co *Coordinator) overlapping(to uint32) []uint32 {
 // the replaced shard got. The new shards always get them in the same order of shards. So the last
 // shard in this order never has more than the others, and its last message counts for all of them.
 func (co *Coordinator) forward(ctx context.Context, to uint32, next []uint32, d logentry.Delivery) (logentry.Delivered, error) {
-	parts, err := redivided(d.Messages, len(next))
+	parts, err := redivided(d.Messages, catalog.DistributedMap(next))
 	if err != nil {
 		return logentry.Delivered{}, err
 	}
@@ -237,9 +240,9 @@ func (co *Coordinator) lastDelivered(ctx context.Context, to uint32, from uint64
 	return r.Last, err
 }
 
-// redivided returns the part of each message for each of a number of shards.
-func redivided(messages []logentry.OutboxMessage, shards int) ([][]logentry.OutboxMessage, error) {
-	of := catalog.Collection{Placement: make([]api.ShardPlacement, shards)}
+// redivided returns the part of each message for each shard of a map.
+func redivided(messages []logentry.OutboxMessage, of *catalog.ShardMap) ([][]logentry.OutboxMessage, error) {
+	shards := of.Width()
 	parts := make([][]logentry.OutboxMessage, shards)
 	for _, i := range messages {
 		r := binary.Reader{Rest: i.Writes}

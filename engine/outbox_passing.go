@@ -111,12 +111,8 @@ func passings(log uint64, id logentry.MessageID, r received) (all []passing, err
 		if first += commands.Items(w.Operations...); !w.moved() {
 			continue
 		}
-		to := &catalog.Collection{Revision: w.collection.Revision}
-		for _, shard := range w.collection.Receivers(w.Shard) {
-			to.Placement = append(to.Placement, api.ShardPlacement{Shard: shard})
-		}
 		for i, ops := range upsertsFirst(left) {
-			if err := steps[i].addDistributed(to, ops); err != nil {
+			if err := steps[i].addDistributed(w.collection.Receivers(w.Shard), w.collection.Revision, ops); err != nil {
 				return nil, err
 			}
 		}

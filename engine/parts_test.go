@@ -108,7 +108,7 @@ func TestCoordinatorRetriesReplacedShards(t *testing.T) {
 func TestFieldBuilderFillsAllShardsFirst(t *testing.T) {
 	log := &recordingLog{results: []logentry.Result{{Value: filled{next: 10, more: true}}}}
 	b := &fieldBuilder{log: log.proposer()}
-	col := &catalog.Collection{Shards: []*shard.Shard{{}, {}}}
+	col := &catalog.Collection{ShardMap: catalog.ShardMap{Shards: []*shard.Shard{{}, {}}}}
 	if err := b.build(t.Context(), col, &payloadindex.Spec{}); err != nil {
 		t.Fatal(err)
 	}

@@ -146,7 +146,7 @@ func (co *Coordinator) AwaitWrites(ctx context.Context, name string, id uint64) 
 	switch {
 	case err != nil:
 		return err
-	case col.Placement == nil:
+	case !col.Distributed:
 		return co.db.AwaitWrites(ctx, name, id)
 	}
 	return co.fanout.writeTo(col, "", 0).Await(ctx, id)

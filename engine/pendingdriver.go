@@ -93,7 +93,7 @@ func (d *pendingDriver) pass(ctx context.Context, collection uint32, w *shard.Pe
 	if col != nil && w.Shards != nil {
 		col = col.Around(w.Shards[0])
 	}
-	if col == nil || col.Placement != nil { // another leader may have ended the write and spread the collection
+	if col == nil || col.Distributed { // another leader may have ended the write and spread the collection
 		return errCollectionGone
 	}
 	if err := d.budget.noRoom(col, w.Kind()); err != nil {

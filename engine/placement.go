@@ -60,10 +60,9 @@ func (db *DB) definition(c *catalog.Collection, r *catalog.Resharding) ([]byte, 
 // DistributedCollection is a collection whose shards are each kept by some of the cluster's nodes.
 type DistributedCollection struct {
 	Name   string
-	Shards []api.ShardPlacement // in the order of their numbers
-	Keys   []catalog.Key        // nil: it has no shard keys
-	// Local has the numbers of the shards in the main DB while an ordinary collection is spread.
-	// Shards is empty then.
+	Shards []api.ShardPlacement // in the order of their indexes
+	// Local has the ids of the shards in the main DB while an ordinary collection is spread. Shards
+	// is empty then.
 	Local []uint32
 	// Definition is the collection's definition. The DBs of its shards must follow it
 	// (DB.Follow). A later definition of the same collection replaces it.
@@ -72,13 +71,12 @@ type DistributedCollection struct {
 	// definition for the new shards.
 	Resharding    *catalog.Resharding
 	NewDefinition []byte
+
+	shardMap *catalog.ShardMap
 }
 
-// Siblings returns the number of shards of the key that has the shard at an index, or the number of
-// all shards if there are no keys.
-func (c *DistributedCollection) Siblings(shardIndex int) int {
-	return catalog.Siblings(c.Keys, shardIndex, len(c.Shards))
-}
+// Siblings returns how many shards share their points with the shard at an index, including itself.
+func (c *DistributedCollection) Siblings(shardIndex int) int { return c.shardMap.Siblings(shardIndex) }
 
 // DistributedCollections returns the collections that are distributed or being spread,
 // ordered by name. The channel is closed when a distributed collection or a team is created,
@@ -88,7 +86,10 @@ func (db *DB) DistributedCollections() ([]DistributedCollection, <-chan struct{}
 	cols := db.catalog.AllDistributed()
 	distributed := make([]DistributedCollection, len(cols))
 	for i, c := range cols {
-		p := DistributedCollection{Name: c.Name, Shards: c.Placement, Keys: c.Keys, Local: c.LocalShards(), Resharding: c.Resharding}
+		p := DistributedCollection{Name: c.Name, Shards: c.Placement, Resharding: c.Resharding, shardMap: &c.ShardMap}
+		if !c.Distributed {
+			p.Local = c.IDs()
+		}
 		var err error
 		if p.Definition, err = db.definition(c, c.Resharding); err == nil && c.Resharding != nil {
 			p.NewDefinition, err = db.definition(c, nil)
@@ -122,7 +123,7 @@ func (db *DB) PlaceAlone(node uint64, has func(shard uint32) bool) error {
 	}
 	a := &Applier{db: db, batch: db.store.NewBatch()}
 	for _, col := range db.catalog.All() {
-		if col.Placement == nil {
+		if !col.Distributed {
 			continue
 		}
 		changed := *col

@@ -12,7 +12,7 @@ import (
 func TestShardsAreCountedFromZero(t *testing.T) {
 	placement := []api.ShardPlacement{{Shard: 8, Version: 1}, {Shard: 9, Version: 3}}
 	a := &Applier{db: &DB{catalog: &catalog.Catalog{Collections: map[string]*catalog.Collection{"c": {Name: "c",
-		Placement: placement}}}}}
+		ShardMap: catalog.ShardMap{Distributed: true, Placement: placement}}}}}}
 	refusal, err := a.placeShard(placeShard{Collection: "c", Shard: 9, Version: 2})
 	if want := "the nodes of shard 1 have changed meanwhile"; err != nil || refusal == nil || refusal.Error() != want {
 		t.Errorf("refusal %v, error %v, want %q", refusal, err, want)

@@ -207,7 +207,7 @@ var generators = []generator{
 	// Shard keys.
 	{3, (*catalog.Collection).Keyed, func(l *randomLog, c *catalog.Collection) {
 		k := createShardKey{Collection: c.ID, Key: oneOf(l, tenantKeys...), Shards: 1 + l.rng.IntN(2)}
-		if c.DistributesKeys {
+		if c.Distributed {
 			k.Nodes = l.placement(k.Shards)
 		}
 		l.addCatalog(commands.KindCreateShardKey, k)

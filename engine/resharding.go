@@ -76,7 +76,7 @@ func (co *Coordinator) Reshard(ctx context.Context, name string, shards int) err
 		return err
 	}
 	switch {
-	case col.Placement == nil:
+	case !col.Distributed:
 		return api.Errorf(api.KindUnsupported,
 			"reshard: every node keeps all of `%s`: give a replication_factor to spread it over the nodes", col.Name)
 	case len(col.Placement) == shards && col.Resharding == nil:
@@ -137,7 +137,7 @@ func (co *Coordinator) reshardingProgress(c *catalog.Collection) (*api.Reshardin
 // reshard applies a reshardCollection command.
 func (a *Applier) reshard(c reshardCollection) (refusal, err error) {
 	col := a.db.catalog.Collections[c.Collection]
-	if col == nil || col.Placement == nil || col.Keyed() {
+	if col == nil || !col.Distributed || col.Keyed() {
 		return catalog.NoCollection(c.Collection), nil
 	}
 	return a.beginResharding(col, c.Nodes, 0)
@@ -199,16 +199,15 @@ func (a *Applier) stepResharding(c stepResharding) (refusal, err error) {
 		a.dropJournals(col)
 		changed.Resharding = nil
 	case ReplaceShards:
-		before := catalog.Layout{Shards: catalog.ShardNumbers(col.Placement), Until: a.entry.Time,
+		before := catalog.Layout{Shards: col.IDs(), Until: a.entry.Time,
 			Whole: len(col.Placement) == 1 && len(col.Earlier) == 0}
 		if col.Spreading() {
-			before.Shards, before.Ordinary = col.LocalShards(), true
-			changed.Shards, config.Params.ReplicationFactor = nil, next.Copies
+			before.Ordinary, config.Params.ReplicationFactor = true, next.Copies
 			a.dropGroups(col)
 			a.retired = append(a.retired, col)
 		}
 		changed.Earlier = append(slices.Clone(col.Earlier[max(0, len(col.Earlier)+1-earlierMax):]), before)
-		changed.Placement, changed.Resharding = next.Shards, nil
+		changed.ShardMap, changed.Resharding = catalog.ShardMap{Distributed: true, Placement: next.Shards}, nil
 		config.Params.ShardNumber = len(next.Shards)
 	default:
 		return nil, fmt.Errorf("unknown step %q of a resharding: a newer vectord wrote it", c.Action)
@@ -225,7 +224,7 @@ func (a *Applier) stepResharding(c stepResharding) (refusal, err error) {
 // to them. Other settings can change until the present shards are sealed.
 func changeable(col *catalog.Collection, names bool) error {
 	switch r := col.Resharding; {
-	case r == nil || col.Placement == nil && !col.Spreading(): // the DB of a shard follows the catalog
+	case r == nil || !col.Distributed && !col.Spreading(): // the DB of a shard follows the catalog
 		return nil
 	case names:
 		return api.Errorf(api.KindConflict,

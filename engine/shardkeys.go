@@ -80,7 +80,7 @@ func checkNewKey(col *catalog.Collection, k api.NewShardKey) error {
 	if err := config.Validate(); err != nil {
 		return err
 	}
-	if !col.DistributesKeys && p.ReplicationFactor != col.Config.Params.ReplicationFactor {
+	if !col.Distributed && p.ReplicationFactor != col.Config.Params.ReplicationFactor {
 		return api.Errorf(api.KindUnsupported, "replication_factor: every node keeps all of `%s`: "+
 			"a shard key can have its own factor only in a cluster, if its collection was created with one", col.Name)
 	}
@@ -92,7 +92,7 @@ func checkNewKey(col *catalog.Collection, k api.NewShardKey) error {
 func (f *fanout) proposeKey(ctx context.Context, col *catalog.Collection, k api.NewShardKey) (*catalog.Collection, error) {
 	p := &col.Config.Params
 	c := createShardKey{Collection: col.ID, Key: k.Key, Shards: cmp.Or(k.Shards, p.ShardNumber)}
-	if col.DistributesKeys {
+	if col.Distributed {
 		if f.shards == nil { // the data come from the backup of a cluster
 			return nil, api.Errorf(api.KindUnsupported, "`%s` is distributed, and this server is not in a cluster", col.Name)
 		}
@@ -130,7 +130,7 @@ func (a *Applier) createShardKey(c createShardKey) (refusal, err error) {
 		return errCollectionGone, nil
 	}
 	limit := api.MaxKeyedShards
-	if col.DistributesKeys {
+	if col.Distributed {
 		limit = api.MaxDistributedKeyedShards
 	}
 	switch {
@@ -264,7 +264,7 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 			key = "part " + partKey(i, key)
 		}
 		waits := i > 0 && refused == nil && len(own) == 1 && own[0].Filter != nil
-		if waits && key == "" && view.Placement != nil {
+		if waits && key == "" && view.Distributed {
 			key = rand.Text() // shards that have room must not apply the write again while it waits for others
 		}
 		var a acceptedPart

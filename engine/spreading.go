@@ -49,9 +49,9 @@ func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies i
 	case co.fanout.shards == nil:
 		return api.Errorf(api.KindUnsupported,
 			"replication_factor: this server is not in a cluster, there is no other node to spread `%s` to", col.Name)
-	case col.Placement != nil && copies == present:
+	case col.Distributed && copies == present:
 		return co.Reshard(ctx, name, shards)
-	case col.Placement != nil:
+	case col.Distributed:
 		return api.Errorf(api.KindUnsupported,
 			"replication_factor: `%s` is distributed with a factor of %d, which cannot change: "+
 				"add or drop copies of single shards by replicate_shard and drop_replica",
@@ -77,7 +77,7 @@ func (co *Coordinator) spreadByUpdate(ctx context.Context, name string, u api.Co
 		return err
 	}
 	params, copies := &col.Config.Params, *u.ReplicationFactor
-	everywhere := co.fanout.shards != nil && col.Placement == nil && !col.DistributesKeys
+	everywhere := co.fanout.shards != nil && !col.Distributed
 	switch {
 	case col.Spreading() && copies == col.Resharding.Copies, !everywhere && copies == params.ReplicationFactor:
 		return nil
@@ -94,7 +94,7 @@ func (a *Applier) spread(c spreadCollection) (refusal, err error) {
 	switch col := a.db.catalog.Collections[c.Collection]; {
 	case col == nil || catalog.IsStaged(col.Name):
 		return catalog.NoCollection(c.Collection), nil
-	case col.Placement != nil:
+	case col.Distributed:
 		return api.Errorf(api.KindConflict, "`%s` is distributed already", col.Name), nil
 	case col.Keyed(): // it has replaced the collection that the request has seen
 		return col.Unkeyed("reshard"), nil
@@ -132,7 +132,7 @@ func (db *DB) AbortSpreadingAlone() error {
 // spread reports whether distributed shards have taken over since the proposal has begun.
 func (p *proposal) spread() bool {
 	col := p.db.catalog.Get(p.collection.ID)
-	return col != nil && col.Placement != nil
+	return col != nil && col.Distributed
 }
 
 // whileOrdinary calls propose, which proposes one command. While the shards are sealed, it waits,

@@ -108,7 +108,7 @@ func (r *recovery) config() api.CollectionConfig {
 		p.Distributed = slices.Contains(r.head.Distributed, r.original) || r.wanted[0].DistributesKeys
 	default:
 		of := &old.Config.Params
-		p.Distributed, p.ShardNumber = old.Placement != nil || old.DistributesKeys, of.ShardNumber
+		p.Distributed, p.ShardNumber = old.Distributed, of.ShardNumber
 		p.ReplicationFactor, p.WriteConsistencyFactor = of.ReplicationFactor, of.WriteConsistencyFactor
 	}
 	return config
@@ -232,7 +232,7 @@ func (s *staging) copy(ctx context.Context, source *reshard.Source) error {
 // again, which could change their last bits.
 func (s *staging) write(ctx context.Context, ops []api.Operation) error {
 	db, col := s.db, s.collection
-	if col.Placement == nil {
+	if !col.Distributed {
 		return s.persist(ctx, func() error {
 			if err := db.budget.Admit(); err != nil {
 				return err

@@ -145,7 +145,7 @@ func (c *Catalog) set(col *Collection) {
 	if IsStaged(col.Name) {
 		c.staged[col.ID] = col.Name
 	}
-	if col.Placement != nil || col.Spreading() {
+	if col.Distributed || col.Spreading() {
 		c.distributed[col.ID], c.shifted = col, true
 	} else {
 		c.forgetDistributed(col.ID)
@@ -376,7 +376,7 @@ func (c *Catalog) SuccessorsOf(shard uint32) []uint32 {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for _, col := range c.distributed {
-		if next := successors(col.Earlier, ShardNumbers(col.Placement), shard); next != nil {
+		if next := successors(col.Earlier, col.IDs(), shard); next != nil {
 			return next
 		}
 	}

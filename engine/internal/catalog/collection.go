@@ -7,45 +7,8 @@ import (
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/recall"
 	"github.com/vectord/vectord/engine/internal/schema"
-	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 )
-
-// Parts splits an operation by the shards of its points.
-func (c *Collection) Parts(op *api.Operation) []api.Operation {
-	parts := make([]api.Operation, c.Width())
-	for i := range parts {
-		parts[i] = *op
-	}
-	if len(parts) == 1 {
-		return parts
-	}
-	for i := range parts {
-		parts[i].Points, parts[i].IDs = nil, nil
-	}
-	for _, point := range op.Points {
-		of := &parts[c.ShardIndex(point.ID)]
-		of.Points = append(of.Points, point)
-	}
-	for i, ids := range c.ByShard(op.IDs) {
-		parts[i].IDs = ids
-	}
-	return parts
-}
-
-// Divided splits several operations like Parts. It returns a list of operations for each shard, and
-// omits operations without points.
-func (c *Collection) Divided(ops []api.Operation) [][]api.Operation {
-	divided := make([][]api.Operation, c.Width())
-	for i := range ops {
-		for shardIndex, part := range c.Parts(&ops[i]) {
-			if len(part.Points)+len(part.IDs) > 0 {
-				divided[shardIndex] = append(divided[shardIndex], part)
-			}
-		}
-	}
-	return divided
-}
 
 // Prepare converts the vectors in checked operations to the form in which the collection stores
 // them.
@@ -59,16 +22,6 @@ func (c *Collection) Prepare(ops []api.Operation) {
 			}
 		}
 	}
-}
-
-// Shard returns the shard with this id, or nil.
-func (c *Collection) Shard(id uint32) *shard.Shard {
-	for _, s := range c.Shards {
-		if s.ID == id {
-			return s
-		}
-	}
-	return nil
 }
 
 // Strict returns the limits of the collection.
@@ -86,7 +39,7 @@ func (c *Collection) RecallState(spec *vectorindex.Spec) api.RecallState {
 // Undivided returns an error if the collection is distributed. The argument is the name of a
 // feature that distributed collections do not support.
 func (c *Collection) Undivided(what string) error {
-	if c.Placement == nil && !c.DistributesKeys {
+	if !c.Distributed {
 		return nil
 	}
 	return api.Errorf(api.KindUnsupported,
@@ -100,7 +53,7 @@ func (c *Collection) Spreading() bool { return c.Resharding != nil && c.Reshardi
 
 // Tracked reports whether this DB has shards of the collection that will be replaced. The DB then
 // records which points change.
-func (c *Collection) Tracked() bool { return c.Placement == nil && c.Resharding != nil }
+func (c *Collection) Tracked() bool { return !c.Distributed && c.Resharding != nil }
 
 // Sealed reports whether this DB has shards of the collection that are being replaced at this
 // moment. The DB then refuses writes with ErrReplaced.
@@ -109,15 +62,6 @@ func (c *Collection) Sealed() bool { return c.Tracked() && c.Resharding.Sealed }
 // Unreadable reports whether the DB refuses reads of the collection too. The DB of a distributed
 // shard must do so, because it does not learn when the new shards take over. The main DB does.
 func (c *Collection) Unreadable() bool { return c.Sealed() && !c.Spreading() }
-
-// LocalShards returns the numbers of the shards in c.Shards.
-func (c *Collection) LocalShards() []uint32 {
-	numbers := make([]uint32, len(c.Shards))
-	for i, s := range c.Shards {
-		numbers[i] = s.ID
-	}
-	return numbers
-}
 
 // ErrReplaced returns the error for requests to a shard that other shards replace. The request has
 // had no effect, and must be repeated with the latest placement of the collection.
@@ -133,35 +77,6 @@ func (c *Collection) AllReady(number uint16) bool {
 		}
 	}
 	return true
-}
-
-// Width returns the number of shards.
-func (c *Collection) Width() int { return max(len(c.Shards), len(c.Placement)) }
-
-// ShardIndex returns the index of a point's shard in c.Shards or c.Placement. If the collection
-// has several shard keys, the id needs a partition.
-func (c *Collection) ShardIndex(id api.PointID) int {
-	if len(c.Keys) > 1 {
-		return c.keyOf(id).ShardIndex(id)
-	}
-	if n := c.Width(); n > 1 {
-		return int(id.Hash() % uint64(n))
-	}
-	return 0
-}
-
-// ByShard splits ids by shard, keeps their order, and removes their partitions.
-func (c *Collection) ByShard(ids []api.PointID) [][]api.PointID {
-	of := make([][]api.PointID, c.Width())
-	if len(of) == 1 {
-		of[0] = ids
-		return of
-	}
-	for id := range c.Meanings(ids) {
-		i := c.ShardIndex(id)
-		of[i] = append(of[i], id.InPartition(0))
-	}
-	return of
 }
 
 // Points returns how many points the collection has in this DB.
@@ -180,12 +95,8 @@ type Collection struct {
 	Name    string
 	Created api.Timestamp // the time of the entry that created it; 0: unknown
 	schema.Schema
-	Shards []*shard.Shard
+	ShardMap
 
-	// Placement lists the nodes of each shard of a distributed collection. These shards have DBs of
-	// their own, and this DB holds none of their points. nil: the collection is not distributed, and
-	// all its shards are in the field Shards.
-	Placement []api.ShardPlacement
 	// Resharding is nil, except while the collection is spread or its number of shards changes. It is
 	// then also set in the DBs of the shards that will be replaced.
 	Resharding *Resharding
@@ -197,12 +108,7 @@ type Collection struct {
 	// Switches has the state of changes of the model that is not part of the configuration.
 	Switches ModelSwitches
 
-	// Keys has the shard keys in the order of their shards; see keys.go.
-	Keys []Key
-	// DistributesKeys says that new keys get distributed shards. Placement cannot tell, because it is
-	// nil while there is no key.
-	DistributesKeys bool
-	whole           *Collection // nil unless this is a view
+	whole *Collection // nil unless this is a view, see keys.go
 }
 
 // ModelSwitches records how the models of a collection have changed.
@@ -223,9 +129,6 @@ type ModelTrouble struct {
 
 // ChangingModel reports whether a change of a model has work left.
 func (c *Collection) ChangingModel() bool { return c.Change != nil || c.Switches.StaleAt != 0 }
-
-// ShardOf returns the shard that keeps the point.
-func (c *Collection) ShardOf(id api.PointID) *shard.Shard { return c.Shards[c.ShardIndex(id)] }
 
 // Meta is the stored form of a collection.
 type Meta struct {
@@ -250,8 +153,9 @@ type Meta struct {
 
 	Switches ModelSwitches `json:"model_switches,omitzero"`
 
-	Keys            []Key `json:"shard_keys,omitempty"`
-	DistributesKeys bool  `json:"distributes_keys,omitempty"`
+	Keys []Key `json:"shard_keys,omitempty"`
+	// DistributesKeys says that keys get distributed shards. Placement is empty while there is no key.
+	DistributesKeys bool `json:"distributes_keys,omitempty"`
 }
 
 // ShardMeta is the stored form of a shard.
@@ -264,7 +168,7 @@ type ShardMeta struct {
 func (c *Collection) Meta() Meta {
 	m := Meta{ID: c.ID, Name: c.Name, Created: c.Created, Config: c.Config, Numbers: c.Numbers,
 		NextNumber: c.NextNumber, NextField: c.NextField, Placement: c.Placement, Resharding: c.Resharding,
-		Earlier: c.Earlier, Revision: c.Revision, Switches: c.Switches, Keys: c.Keys, DistributesKeys: c.DistributesKeys}
+		Earlier: c.Earlier, Revision: c.Revision, Switches: c.Switches, Keys: c.Keys, DistributesKeys: c.Distributed && c.Keyed()}
 	for _, d := range c.Fields {
 		m.Fields = append(m.Fields, d.Meta)
 	}
@@ -278,9 +182,9 @@ func (c *Collection) Meta() Meta {
 // configurations can share the shape.
 func (m *Meta) Collection(shape *schema.Shape) (*Collection, error) {
 	c := &Collection{ID: m.ID, Name: m.Name, Created: m.Created,
-		Schema: schema.Schema{Shape: shape, NextNumber: m.NextNumber, NextField: m.NextField}, Placement: m.Placement,
+		Schema:     schema.Schema{Shape: shape, NextNumber: m.NextNumber, NextField: m.NextField},
 		Resharding: m.Resharding, Earlier: m.Earlier, Revision: m.Revision, Switches: m.Switches,
-		Keys: m.Keys, DistributesKeys: m.DistributesKeys}
+		ShardMap: ShardMap{Distributed: m.Placement != nil || m.DistributesKeys, Placement: m.Placement, Keys: m.Keys}}
 	for _, fm := range m.Fields {
 		d, err := payloadindex.NewSpec(fm)
 		if err != nil {

@@ -19,8 +19,8 @@ import (
 // Key is a shard key of a collection. Its JSON form is part of the catalog.
 type Key struct {
 	Value api.ShardKey `json:"key"`
-	// The key has the shards from the index First to End-1 in Collection.Shards or
-	// Collection.Placement. Invariant: First is the End of the previous key, or 0.
+	// The key has the shards from the index First to End-1 of a ShardMap. Invariant: First is the End
+	// of the previous key, or 0.
 	First  int `json:"first"`
 	End    int `json:"end"`
 	Copies int `json:"copies,omitempty"` // its replication factor; 0: that of the collection
@@ -62,9 +62,9 @@ func (c *Collection) Whole() *Collection {
 	return c
 }
 
-// KeyIndex returns the position of a key in c.Keys, or -1.
-func (c *Collection) KeyIndex(key api.ShardKey) int {
-	return slices.IndexFunc(c.Keys, func(k Key) bool { return k.Value == key })
+// KeyIndex returns the position of a key in m.Keys, or -1.
+func (m *ShardMap) KeyIndex(key api.ShardKey) int {
+	return slices.IndexFunc(m.Keys, func(k Key) bool { return k.Value == key })
 }
 
 // Select returns the view of the selected keys. If c is a view, it selects from the whole
@@ -103,18 +103,24 @@ func NoKey(key api.ShardKey) error {
 // View returns the view of the keys at these positions of c.Keys.
 func (c *Collection) View(positions ...int) *Collection {
 	view := *c
-	view.whole, view.Keys, view.Shards, view.Placement = c.Whole(), nil, nil, nil
-	for _, i := range positions {
-		key := c.Keys[i]
-		if c.Placement != nil {
-			view.Placement = append(view.Placement, c.Placement[key.First:key.End]...)
-		} else {
-			view.Shards = append(view.Shards, c.Shards[key.First:key.End]...)
-		}
-		key.First, key.End = view.Width()-key.Width(), view.Width()
-		view.Keys = append(view.Keys, key)
-	}
+	view.whole, view.ShardMap = c.Whole(), c.ofKeys(positions)
 	return &view
+}
+
+// ofKeys returns the map of the keys at these positions of m.Keys.
+func (m *ShardMap) ofKeys(positions []int) ShardMap {
+	part := ShardMap{Distributed: m.Distributed}
+	for _, i := range positions {
+		key := m.Keys[i]
+		if m.Distributed {
+			part.Placement = append(part.Placement, m.Placement[key.First:key.End]...)
+		} else {
+			part.Shards = append(part.Shards, m.Shards[key.First:key.End]...)
+		}
+		key.First, key.End = part.Width()-key.Width(), part.Width()
+		part.Keys = append(part.Keys, key)
+	}
+	return part
 }
 
 // WithoutKey returns the collection that remains when the key at a position is deleted.
@@ -125,28 +131,36 @@ func (c *Collection) WithoutKey(position int) *Collection {
 			others = append(others, i)
 		}
 	}
-	rest := c.View(others...)
-	rest.whole = nil
-	return rest
+	rest := *c
+	rest.ShardMap = c.ofKeys(others)
+	return &rest
 }
 
 // KeyAt returns the position of the key that has the shard at an index.
-func KeyAt(keys []Key, shardIndex int) int {
-	i, _ := slices.BinarySearchFunc(keys, shardIndex+1, func(k Key, end int) int { return k.End - end })
+func (m *ShardMap) KeyAt(shardIndex int) int {
+	i, _ := slices.BinarySearchFunc(m.Keys, shardIndex+1, func(k Key, end int) int { return k.End - end })
 	return i
 }
 
-// Around returns the view of the key that has the shard with this number, or nil if that key was
+// Siblings returns how many shards share their points with the shard at an index, including itself.
+func (m *ShardMap) Siblings(shardIndex int) int {
+	if len(m.Keys) == 0 {
+		return m.Width()
+	}
+	return m.Keys[m.KeyAt(shardIndex)].Width()
+}
+
+// Around returns the view of the key that has the shard with this id, or nil if that key was
 // deleted. It returns a collection without shard keys unchanged.
 func (c *Collection) Around(shard uint32) *Collection {
 	if !c.Keyed() {
 		return c
 	}
-	i := max(slices.Index(c.LocalShards(), shard), slices.Index(ShardNumbers(c.Placement), shard))
+	i := slices.Index(c.IDs(), shard)
 	if i < 0 {
 		return nil
 	}
-	return c.View(KeyAt(c.Keys, i))
+	return c.View(c.KeyAt(i))
 }
 
 // Current returns the present state of a distributed collection or of the view of one of its keys.
@@ -154,7 +168,7 @@ func (c *Collection) Around(shard uint32) *Collection {
 func (c *Catalog) Current(col *Collection) *Collection {
 	now := c.Get(col.ID)
 	switch {
-	case now == nil || now.Keyed() && now.Placement == nil:
+	case now == nil:
 		return nil
 	case col.whole != nil:
 		return now.Around(col.Placement[0].Shard)
@@ -180,38 +194,29 @@ func (c *Catalog) Transient(col *Collection, shardIndex int, err error) bool {
 
 // IndexInWhole returns the index that a distributed shard of a view has in the whole collection.
 func (c *Collection) IndexInWhole(shardIndex int) int {
-	return slices.Index(ShardNumbers(c.Whole().Placement), c.Placement[shardIndex].Shard)
-}
-
-// Siblings returns the number of shards of the key that has the shard at an index. Without keys, it
-// returns width, which is the number of all shards.
-func Siblings(keys []Key, shardIndex, width int) int {
-	if len(keys) == 0 {
-		return width
-	}
-	return keys[KeyAt(keys, shardIndex)].Width()
+	return slices.Index(c.Whole().IDs(), c.Placement[shardIndex].Shard)
 }
 
 // Partition returns the partition for the ids of the shard at an index. It is 0 unless the
-// collection has several keys.
-func (c *Collection) Partition(shardIndex int) uint32 {
-	if len(c.Keys) < 2 {
+// map has several keys.
+func (m *ShardMap) Partition(shardIndex int) uint32 {
+	if len(m.Keys) < 2 {
 		return 0
 	}
-	return uint32(KeyAt(c.Keys, shardIndex)) + 1
+	return uint32(m.KeyAt(shardIndex)) + 1
 }
 
 // Meanings yields the points that ids may stand for. An id without a partition stands for one point
 // of each key.
-func (c *Collection) Meanings(ids []api.PointID) iter.Seq[api.PointID] {
+func (m *ShardMap) Meanings(ids []api.PointID) iter.Seq[api.PointID] {
 	return func(yield func(api.PointID) bool) {
-		if c.Width() == 0 {
+		if m.Width() == 0 {
 			return
 		}
 		for _, id := range ids {
 			first, last := id.Partition(), id.Partition()
-			if first == 0 && len(c.Keys) > 1 {
-				first, last = 1, uint32(len(c.Keys))
+			if first == 0 && len(m.Keys) > 1 {
+				first, last = 1, uint32(len(m.Keys))
 			}
 			for partition := first; partition <= last; partition++ {
 				if !yield(id.InPartition(partition)) {
@@ -224,27 +229,27 @@ func (c *Collection) Meanings(ids []api.PointID) iter.Seq[api.PointID] {
 
 // Label gives a record its shard key, and removes the partition from its id. A record needs this
 // before a client gets it.
-func (c *Collection) Label(r *api.Record) {
-	if len(c.Keys) > 0 {
-		r.ShardKey, r.ID = &c.keyOf(r.ID).Value, r.ID.InPartition(0)
+func (m *ShardMap) Label(r *api.Record) {
+	if len(m.Keys) > 0 {
+		r.ShardKey, r.ID = &m.keyOf(r.ID).Value, r.ID.InPartition(0)
 	}
 }
 
 // LabelHits calls Label for all hits.
-func (c *Collection) LabelHits(hits []api.Hit) {
+func (m *ShardMap) LabelHits(hits []api.Hit) {
 	for i := range hits {
-		c.Label(&hits[i].Record)
+		m.Label(&hits[i].Record)
 	}
 }
 
 // LabelAll calls Label for all records.
-func (c *Collection) LabelAll(records []api.Record) {
+func (m *ShardMap) LabelAll(records []api.Record) {
 	for i := range records {
-		c.Label(&records[i])
+		m.Label(&records[i])
 	}
 }
 
-func (c *Collection) keyOf(id api.PointID) *Key { return &c.Keys[max(id.Partition(), 1)-1] }
+func (m *ShardMap) keyOf(id api.PointID) *Key { return &m.Keys[max(id.Partition(), 1)-1] }
 
 // CheckKeys returns an error unless the keys of a stored collection fit its shards.
 func (m *Meta) CheckKeys() error {
@@ -271,7 +276,7 @@ func (m *Meta) CheckKeys() error {
 func (m *Meta) Belongs(shardIndex int) func(api.PointID) bool {
 	key := Key{End: len(m.Shards)}
 	if len(m.Keys) > 0 {
-		key = m.Keys[KeyAt(m.Keys, shardIndex)]
+		key = m.Keys[(&ShardMap{Keys: m.Keys}).KeyAt(shardIndex)]
 	}
 	return func(id api.PointID) bool { return key.ShardIndex(id) == shardIndex }
 }

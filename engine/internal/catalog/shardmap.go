@@ -1,75 +1,122 @@
 package catalog
 
 import (
-	"slices"
-
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/shard"
 )
 
-// Resharding is a running change of a collection's shards. New, distributed shards get copies of
-// everything while the present shards stay in use. Then the new shards replace the present ones.
-// Its JSON form is part of the log's format.
-type Resharding struct {
-	// Shards has the new shards, in the order of their numbers.
-	Shards []api.ShardPlacement `json:"shards,omitempty"`
-	// Step is 1 at first, and increases by 1 whenever Sealed changes.
-	Step uint32 `json:"step"`
-	// Sealed says that the present shards refuse all requests, so that the copies become complete.
-	Sealed bool `json:"sealed,omitempty"`
-	// Copies is the replication factor that an ordinary collection gets with the new shards. It is 0
-	// if the collection is distributed already.
-	Copies int `json:"copies,omitempty"`
+// ShardMap says which shards a collection has, where they are, and which of them keeps a point. It
+// also describes a selection of shard keys (see keys.go), and an earlier or later division of the
+// same points. Its slices are immutable.
+//
+// A shard has two numbers. Its index is its position in the map, and chooses its points. Its id
+// comes from Counters, and is unique in the cluster.
+type ShardMap struct {
+	// Distributed says that each shard has a DB of its own, on the nodes in Placement. Otherwise the
+	// shards are in this DB, and in Shards. Invariant: the other slice is empty.
+	Distributed bool
+	Shards      []*shard.Shard
+	Placement   []api.ShardPlacement
+	// Keys divides the shards among the shard keys. Without keys, all shards share the points. A
+	// collection for shard keys has no shards until it has a key.
+	Keys []Key
 }
 
-// ID identifies the change. It is the number of the first new shard, which no other change gets.
-func (r *Resharding) ID() uint32 { return r.Shards[0].Shard }
-
-// Layout is an earlier division of a collection into shards. Its JSON form is part of the catalog.
-type Layout struct {
-	Shards []uint32 `json:"shards"` // numbers of the shards, in the order of their indexes
-	Until  int64    `json:"until"`  // when other shards replaced them, by the time of the log
-	// Whole says that there was a single shard, which may have got all operations of a request at
-	// once. It then recorded these operations under the key of the request.
-	Whole bool `json:"whole,omitempty"`
-	// Ordinary says that the shards were in the main DB, because the collection was not spread yet.
-	Ordinary bool `json:"ordinary,omitempty"`
-}
-
-// ShardNumbers returns the numbers of shards.
-func ShardNumbers(placement []api.ShardPlacement) []uint32 {
-	numbers := make([]uint32, len(placement))
-	for i, p := range placement {
-		numbers[i] = p.Shard
+// DistributedMap returns the map of the distributed shards with these ids, without their nodes.
+func DistributedMap(ids []uint32) *ShardMap {
+	m := &ShardMap{Distributed: true, Placement: make([]api.ShardPlacement, len(ids))}
+	for i, id := range ids {
+		m.Placement[i].Shard = id
 	}
-	return numbers
+	return m
 }
 
-// successors returns the numbers of the shards that have replaced a shard, or nil if none of the
-// layouts has the shard. present has the numbers of the present shards.
-func successors(layouts []Layout, present []uint32, shard uint32) []uint32 {
-	for i, l := range layouts {
-		if !slices.Contains(l.Shards, shard) {
-			continue
+// IDs returns the ids of the shards, in the order of their indexes.
+func (m *ShardMap) IDs() []uint32 {
+	ids := make([]uint32, 0, m.Width())
+	for _, s := range m.Shards {
+		ids = append(ids, s.ID)
+	}
+	for _, p := range m.Placement {
+		ids = append(ids, p.Shard)
+	}
+	return ids
+}
+
+// Width returns the number of shards.
+func (m *ShardMap) Width() int { return max(len(m.Shards), len(m.Placement)) }
+
+// Shard returns the local shard with this id, or nil.
+func (m *ShardMap) Shard(id uint32) *shard.Shard {
+	for _, s := range m.Shards {
+		if s.ID == id {
+			return s
 		}
-		if i+1 < len(layouts) {
-			return layouts[i+1].Shards
-		}
-		return present
 	}
 	return nil
 }
 
-// Receivers returns the numbers of the distributed shards that get a write which was made when the
-// collection had the given shard. That is the shard's own layout, or the next one if the collection
-// was not spread yet. The result stays the same when further shards replace these.
-func (c *Collection) Receivers(shard uint32) []uint32 {
-	present := ShardNumbers(c.Placement)
-	i := slices.IndexFunc(c.Earlier, func(l Layout) bool { return slices.Contains(l.Shards, shard) })
-	switch {
-	case i < 0:
-		return present
-	case c.Earlier[i].Ordinary:
-		return successors(c.Earlier, present, shard)
+// ShardIndex returns the index of a point's shard in the map. If the map has
+// several shard keys, the id needs a partition.
+func (m *ShardMap) ShardIndex(id api.PointID) int {
+	if len(m.Keys) > 1 {
+		return m.keyOf(id).ShardIndex(id)
 	}
-	return c.Earlier[i].Shards
+	if n := m.Width(); n > 1 {
+		return int(id.Hash() % uint64(n))
+	}
+	return 0
+}
+
+// ShardOf returns the local shard that keeps the point.
+func (m *ShardMap) ShardOf(id api.PointID) *shard.Shard { return m.Shards[m.ShardIndex(id)] }
+
+// ByShard splits ids by shard, keeps their order, and removes their partitions.
+func (m *ShardMap) ByShard(ids []api.PointID) [][]api.PointID {
+	of := make([][]api.PointID, m.Width())
+	if len(of) == 1 {
+		of[0] = ids
+		return of
+	}
+	for id := range m.Meanings(ids) {
+		i := m.ShardIndex(id)
+		of[i] = append(of[i], id.InPartition(0))
+	}
+	return of
+}
+
+// Parts splits an operation by the shards of its points.
+func (m *ShardMap) Parts(op *api.Operation) []api.Operation {
+	parts := make([]api.Operation, m.Width())
+	for i := range parts {
+		parts[i] = *op
+	}
+	if len(parts) == 1 {
+		return parts
+	}
+	for i := range parts {
+		parts[i].Points, parts[i].IDs = nil, nil
+	}
+	for _, point := range op.Points {
+		of := &parts[m.ShardIndex(point.ID)]
+		of.Points = append(of.Points, point)
+	}
+	for i, ids := range m.ByShard(op.IDs) {
+		parts[i].IDs = ids
+	}
+	return parts
+}
+
+// Divided splits several operations like Parts. It returns a list of operations for each shard, and
+// omits operations without points.
+func (m *ShardMap) Divided(ops []api.Operation) [][]api.Operation {
+	divided := make([][]api.Operation, m.Width())
+	for i := range ops {
+		for shardIndex, part := range m.Parts(&ops[i]) {
+			if len(part.Points)+len(part.IDs) > 0 {
+				divided[shardIndex] = append(divided[shardIndex], part)
+			}
+		}
+	}
+	return divided
 }

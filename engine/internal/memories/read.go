@@ -83,10 +83,7 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
 	r := memoryRanking{search: s, query: &q, selection: selection, scored: new(atomic.Int64), lost: lost,
 		searches: m.metrics.searches}
 	if byText {
-		hits, err := m.searchText(ctx, r, v.Text)
-		if api.KindOf(err) != api.KindUnsupported { // otherwise the node of a shard is not upgraded yet
-			return hits, err
-		}
+		return m.searchText(ctx, r, v.Text)
 	}
 	return r.allShards(ctx)
 }

@@ -684,7 +684,7 @@ func (w *Write) compare(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if w.Collection.Placement != nil {
+	if w.Collection.Distributed {
 		return w.compareRemote(ctx)
 	}
 	return w.compareLocal(ctx)

@@ -21,7 +21,8 @@ func TestClass(t *testing.T) {
 		spec := &vectorindex.Spec{Dim: dim}
 		local := new(shard.Shard)
 		local.Points.Store(int64(points))
-		col := &catalog.Collection{Shards: []*shard.Shard{local}, Schema: schema.Schema{Shape: &schema.Shape{Specs: []*vectorindex.Spec{spec}}}}
+		col := &catalog.Collection{ShardMap: catalog.ShardMap{Shards: []*shard.Shard{local}},
+			Schema: schema.Schema{Shape: &schema.Shape{Specs: []*vectorindex.Spec{spec}}}}
 		s := &Search{Shards: Shards{Collection: col}, Search: shard.Search{Spec: spec, Wanted: limit,
 			Query: &api.Query{Nearest: api.Near(make([]float32, dim)),
 				Params: api.SearchParams{Exact: exact}}}}

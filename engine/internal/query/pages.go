@@ -30,7 +30,7 @@ func (s *Search) dependsOnLimit() bool {
 		return q.MMR.Candidates == 0
 	case !s.compares() || len(s.prefetch) > 0 || q.Params.Exact || s.Spec.Kind == api.SparseVector:
 		return false
-	case s.Collection.Placement != nil:
+	case s.Collection.Distributed:
 		return s.Spec.HNSW.M > 0
 	}
 	return slices.ContainsFunc(s.Collection.Shards, func(of *shard.Shard) bool {

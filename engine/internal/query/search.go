@@ -286,7 +286,7 @@ func (s *Search) page(hits []api.Hit) []api.Hit {
 
 // AllShards searches all shards and merges their hits.
 func (s *Search) AllShards(ctx context.Context) ([]api.Hit, error) {
-	if s.Collection.Placement != nil {
+	if s.Collection.Distributed {
 		found, err := s.searchDistributed(ctx)
 		return s.merge(found), err
 	}

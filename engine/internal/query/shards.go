@@ -73,7 +73,7 @@ func (s Shards) Request(filter *schema.Filter) *shard.Request {
 
 // shardAt returns the shard at a position.
 func (db *Reader) shardAt(c *catalog.Collection, shardIndex int) (s Shard) {
-	if c.Placement != nil {
+	if c.Distributed {
 		s = remoteShard{db, c, shardIndex}
 	} else {
 		s = c.Shards[shardIndex]
@@ -89,7 +89,7 @@ func (db *Reader) shardAt(c *catalog.Collection, shardIndex int) (s Shard) {
 // waits for remote shards, two nodes could block each other.
 func (db *Reader) enter(ctx context.Context, col *catalog.Collection,
 	c admission.Class) (working context.Context, leave func(), err error) {
-	if col.Placement != nil {
+	if col.Distributed {
 		return ctx, func() {}, nil
 	}
 	return db.Gate.Enter(ctx, c)
@@ -300,7 +300,7 @@ func (s Shards) AddInfo(ctx context.Context, info *api.CollectionInfo) error {
 		info.Points += of.Points
 		info.ShardPoints = append(info.ShardPoints, of.Points)
 		if keys := s.Collection.Keys; keys != nil {
-			info.ShardKeys = append(info.ShardKeys, keys[catalog.KeyAt(keys, i)].Value)
+			info.ShardKeys = append(info.ShardKeys, keys[s.Collection.KeyAt(i)].Value)
 		}
 		info.IndexedVectors += of.IndexedVectors
 		info.VectorBytes += of.VectorBytes

@@ -75,7 +75,7 @@ func (db *Reader) try(col *catalog.Collection, q *api.Query) trial {
 // returns the variants of these flags, if the query is one that they can make slower or faster.
 // For a distributed collection, the nodes that keep its shards decide.
 func (db *Reader) without(col *catalog.Collection, q *api.Query) (w shard.Without, chosen []choice) {
-	if db.Flags == nil || col.Placement != nil {
+	if db.Flags == nil || col.Distributed {
 		return w, nil
 	}
 	for _, own := range []struct {
