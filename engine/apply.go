@@ -241,7 +241,7 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 			return nil, nil, err
 		}
 		if col := a.db.catalog.Get(soleNumber); col != nil && col.Unreadable() {
-			return nil, catalog.ErrReplaced(), nil
+			return nil, catalog.ErrStale(), nil
 		}
 		value, err = a.deliver(e, d)
 		return value, nil, err
@@ -562,7 +562,7 @@ func (a *Applier) target(w *commands.Write) (col *catalog.Collection, earlier wr
 		return nil, earlier, errShardKeyGone, nil
 	}
 	if moved(col) {
-		return nil, earlier, catalog.ErrReplaced(), nil
+		return nil, earlier, catalog.ErrStale(), nil
 	}
 	if _, err := a.entryShard(col, w.Shard); err != nil {
 		return nil, earlier, nil, err

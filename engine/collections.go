@@ -56,7 +56,7 @@ func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.
 			return err
 		}
 	}
-	err := co.fanout.retryOnReshard(ctx, func() error {
+	err := co.fanout.retry(ctx, func() error {
 		return co.db.log.proposeCatalog(ctx, commands.KindUpdateCollection, updateCollection{Name: name, Update: u})
 	})
 	if err != nil {
@@ -134,14 +134,13 @@ func (co *Coordinator) TextModels() []api.TextModel { return co.db.models.All() 
 
 // CollectionInfo returns the configuration and state of a collection.
 func (co *Coordinator) CollectionInfo(name string) (api.CollectionInfo, error) {
-	ctx := context.Background()
-	return retryOnReshard(ctx, co.fanout, func() (api.CollectionInfo, error) { return co.info(ctx, name) })
+	return co.info(context.Background(), name)
 }
 
 // ReachableInfo is like CollectionInfo, but shards that do not answer count as empty.
 func (co *Coordinator) ReachableInfo(name string) (api.CollectionInfo, error) {
 	ctx, _ := reqctx.AllowMissingShards(context.Background())
-	return retryOnReshard(ctx, co.fanout, func() (api.CollectionInfo, error) { return co.info(ctx, name) })
+	return co.info(ctx, name)
 }
 
 // Placement returns the nodes of each shard of a distributed collection, or nil for other
@@ -155,19 +154,17 @@ func (co *Coordinator) Placement(name string) ([]api.ShardPlacement, error) {
 }
 
 func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInfo, error) {
-	c, err := co.catalog.Resolve(name)
-	if err != nil {
-		return api.CollectionInfo{}, err
-	}
-	info := api.CollectionInfo{Status: api.StatusGreen}
-	if co.fanout.shards != nil {
-		info.Status, info.Problem = co.fanout.shards.Condition(c.Placement)
-	}
-	co.db.describeCollection(c, &info)
-	if err = co.fanout.reader.Of(c).AddInfo(ctx, &info); err == nil && c.Resharding != nil {
-		info.Resharding, err = co.reshardingProgress(c)
-	}
-	return info, err
+	return attempt(ctx, co, name, func(c *catalog.Collection) (info api.CollectionInfo, err error) {
+		info.Status = api.StatusGreen
+		if co.fanout.shards != nil {
+			info.Status, info.Problem = co.fanout.shards.Condition(c.Placement)
+		}
+		co.db.describeCollection(c, &info)
+		if err = co.fanout.reader.Of(c).AddInfo(ctx, &info); err == nil && c.Resharding != nil {
+			info.Resharding, err = co.reshardingProgress(c)
+		}
+		return info, err
+	})
 }
 
 // describeCollection adds everything to info that is known without asking the shards.

@@ -147,13 +147,8 @@ func (db *DB) Take(ctx context.Context, p logentry.MigrationBatch) (got logentry
 	if col == nil {
 		return got, api.Refuse(api.KindClosed, api.CodeShardUnavailable, "the shard does not have its collection yet")
 	}
-	if len(p.Operations) > 0 {
-		for _, ready := range []func() error{db.budget.AdmitDisk, db.budget.Admit,
-			func() error { return waitForIndex(ctx, col, p.Operations) }} {
-			if err := ready(); err != nil {
-				return got, err
-			}
-		}
+	if err := db.admitWrite(ctx, col, p.Operations); err != nil {
+		return got, err
 	}
 	for {
 		command, err := commands.AppendMigrationBatch(nil, &p)

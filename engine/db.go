@@ -171,6 +171,7 @@ func newDB(store *storage.Store, o Options) *DB {
 		copied:   map[uint32]logentry.Copied{},
 		archives: newSnapshotGate(),
 	}
+	db.catalog.OfShard = o.ShardNumber != nil
 	db.stop, db.cancel = context.WithCancel(context.Background())
 	now := func() int64 { return db.now() }
 	if o.ExpiredBy == nil {

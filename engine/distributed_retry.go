@@ -99,7 +99,7 @@ func (w *distributedWrite) left(ctx context.Context, ops []api.Operation) (left 
 		return left, false, nil
 	}
 	var layouts []earlierRecords
-	err = w.retryOnReshard(ctx, func() (err error) {
+	err = w.retry(ctx, func() (err error) {
 		layouts, err = w.earlier(ctx, ops)
 		return err
 	})

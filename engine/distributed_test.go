@@ -89,6 +89,7 @@ func (c *cluster) Shard(p api.ShardPlacement) query.ShardClient {
 	}
 	if c.shards[p.Shard] == nil {
 		c.shards[p.Shard] = c.bench()
+		c.shards[p.Shard].db.catalog.OfShard = true
 	}
 	return c.shards[p.Shard].db
 }

@@ -75,7 +75,7 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 	// sent again, and the first ones would undo what later ones have done.
 	together := len(ops) == 1 || !slices.ContainsFunc(ops, commands.Separate)
 	whole := false
-	err = w.retryOnReshard(ctx, func() (err error) {
+	err = w.retry(ctx, func() (err error) {
 		if whole = together && w.sole(); whole {
 			results, err = w.send(ctx, 0, cloned(ops), w.key)
 		}
@@ -111,7 +111,7 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 				return nil, err
 			}
 		}
-		err := w.retryOnReshard(ctx, func() error { return w.checkExistence(ctx, ops[i], key, left[i]) })
+		err := w.retry(ctx, func() error { return w.checkExistence(ctx, ops[i], key, left[i]) })
 		if err == nil {
 			results[i], err = w.apply(ctx, &ops[i], key, left[i])
 		}
@@ -137,15 +137,15 @@ func (w *distributedWrite) sole() bool {
 // partKey returns the key under which shards record their parts of the operation i of a request.
 func partKey(i int, key string) string { return fmt.Sprintf("%d %s", i, key) }
 
-// retryOnReshard calls fn. If the shards are being replaced, it waits for the new ones and calls fn
-// again.
-func (w *distributedWrite) retryOnReshard(ctx context.Context, fn func() error) error {
-	return w.fanout.retryOnReshard(ctx, func() error {
-		if now := w.fanout.reader.Catalog.Current(w.collection); now != nil {
-			w.collection = now
-			return fn()
+// retry is fanout.retry for one step of the write. Before each call of fn, it updates w.collection.
+func (w *distributedWrite) retry(ctx context.Context, fn func() error) error {
+	return w.fanout.retry(ctx, func() error {
+		now := w.fanout.reader.Catalog.Current(w.collection)
+		if now == nil {
+			return api.Errorf(api.KindNotFound, "the collection or its shard key was deleted while the write waited")
 		}
-		return api.Errorf(api.KindNotFound, "the collection or its shard key was deleted while the write waited")
+		w.collection = now
+		return fn()
 	})
 }
 
@@ -157,7 +157,7 @@ func (w *distributedWrite) repeated(ctx context.Context) (done bool, err error) 
 	}
 	// A write without operations does not record the key, but it is refused if the key is already
 	// recorded. In that case, w.note checks whether the same request was recorded.
-	err = w.retryOnReshard(ctx, func() error {
+	err = w.retry(ctx, func() error {
 		_, err := w.send(ctx, w.home(w.collection.Width()), nil, w.key)
 		return err
 	})
@@ -177,7 +177,7 @@ func (w *distributedWrite) note(ctx context.Context) error {
 	if w.key == "" {
 		return nil
 	}
-	return w.retryOnReshard(ctx, func() error {
+	return w.retry(ctx, func() error {
 		home := w.home(w.collection.Width())
 		if w.result == nil {
 			_, err := w.send(ctx, home, w.noted(), w.key)
@@ -222,9 +222,7 @@ func (w *distributedWrite) sendPrepared(ctx context.Context, shardIndex int, p P
 
 // named adds the name of a shard to an error which says that it does not answer.
 func (w *distributedWrite) named(shardIndex int, err error) error {
-	if w.fanout.db.catalog.Transient(w.collection, shardIndex, err) {
-		return catalog.ErrReplaced()
-	}
+	err = w.fanout.reader.Catalog.Explain(w.collection, shardIndex, err)
 	if kind := api.KindOf(err); kind == api.KindClosed || kind == api.KindTimeout {
 		return fmt.Errorf("shard %d of collection `%s`: %w", w.collection.IndexInWhole(shardIndex), w.collection.Name, err)
 	}
@@ -258,7 +256,7 @@ func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 	var call func(shardIndex int) error
 	var waiting []int // indexes of the shards that have not accepted their call yet
 	total := 0
-	return w.retryOnReshard(ctx, func() error {
+	return w.retry(ctx, func() error {
 		if w.collection.Width() == 0 { // it has no shard key
 			return nil
 		}
@@ -281,14 +279,14 @@ func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 				return struct{}{}, nil
 			}
 			err := call(shardIndex)
-			if refused[shardIndex] = api.CodeOf(err) == api.CodeShardReplaced; refused[shardIndex] {
+			if refused[shardIndex] = catalog.IsStale(err); refused[shardIndex] {
 				err = nil
 			}
 			return struct{}{}, err
 		})
 		waiting = slices.DeleteFunc(waiting, func(shardIndex int) bool { return !refused[shardIndex] })
 		if err == nil && len(waiting) > 0 {
-			err = catalog.ErrReplaced()
+			err = catalog.ErrStale()
 		}
 		return err
 	})
@@ -431,7 +429,7 @@ func (w *distributedWrite) Await(ctx context.Context, _ uint64) error {
 func (w *distributedWrite) await(ctx context.Context) error {
 	for ; len(w.pending) > 0; w.pending = w.pending[1:] {
 		part := w.pending[0]
-		err := w.retryOnReshard(ctx, func() error {
+		err := w.retry(ctx, func() error {
 			shardIndex := slices.Index(w.collection.IDs(), part.shard)
 			if shardIndex < 0 {
 				return nil // a shard is replaced only after its pending writes have ended

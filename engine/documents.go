@@ -15,13 +15,13 @@ import (
 // document change together. In a cluster, only the leader may call it.
 func (co *Coordinator) StoreDocuments(ctx context.Context, name string, all []api.NewDocument) ([]api.DocumentResult, error) {
 	began := time.Now()
-	results, err := co.storeDocuments(ctx, name, all, began)
-	if api.CodeOf(err) == api.CodeModelChanged {
-		return co.storeDocuments(ctx, name, all, began)
-	}
-	return results, err
+	return retry(ctx, co.fanout, func() ([]api.DocumentResult, error) {
+		results, err := co.storeDocuments(ctx, name, all, began)
+		return results, withNewModel(err)
+	})
 }
 
+// storeDocuments is one attempt of StoreDocuments.
 func (co *Coordinator) storeDocuments(ctx context.Context, name string, all []api.NewDocument, began time.Time) ([]api.DocumentResult, error) {
 	s, err := co.documentsOf(name)
 	if err != nil {
@@ -112,7 +112,7 @@ func (co *Coordinator) SearchDocuments(ctx context.Context, name string, q api.D
 		return nil, err
 	}
 	hits, err := s.Search(ctx, func(ctx context.Context, q api.MemoryQuery) (hits []api.MemoryHit, whole bool, err error) {
-		err = co.fanout.retryOnReshard(ctx, func() (err error) {
+		err = co.fanout.retry(ctx, func() (err error) {
 			hits, whole, err = co.fanout.memories.SearchTexts(ctx, s.Collection.Name, q)
 			return err
 		})

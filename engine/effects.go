@@ -27,7 +27,7 @@ import (
 // texts. If otherLog is true, the task is in another log than the main DB.
 // That is so for all tasks of teams.
 func (co *Coordinator) PrepareWrites(ctx context.Context, e *api.Effects, otherLog bool) (logentry.EffectWrites, error) {
-	return retryOnReshard(ctx, co.fanout, func() (logentry.EffectWrites, error) { return co.prepareWrites(ctx, e, otherLog) })
+	return retry(ctx, co.fanout, func() (logentry.EffectWrites, error) { return co.prepareWrites(ctx, e, otherLog) })
 }
 
 func (co *Coordinator) prepareWrites(ctx context.Context, e *api.Effects, otherLog bool) (logentry.EffectWrites, error) {
@@ -93,7 +93,7 @@ func (p *preparation) addMemories(ctx context.Context, m *api.MemoryEffects) err
 // shards have applied the upserts.
 func (p *preparation) add(col *catalog.Collection, ops []api.Operation, inOrder bool) (err error) {
 	if col.Sealed() {
-		return catalog.ErrReplaced()
+		return catalog.ErrStale()
 	}
 	if p.otherLog || col.Distributed { // the other log cannot refuse these points
 		for _, op := range ops {
@@ -174,7 +174,7 @@ func (a *Applier) Write(b []byte) (refusal, err error) {
 		return errCollectionGone, nil
 	}
 	if slices.ContainsFunc(parts, locatedWrite.moved) {
-		return catalog.ErrReplaced(), nil
+		return catalog.ErrStale(), nil
 	}
 	for _, p := range parts {
 		if fits, err := a.adaptToModels(p.Write, p.Operations); err != nil {

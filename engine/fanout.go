@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -50,39 +49,6 @@ func (f *fanout) writeTo(c *catalog.Collection, key string, hash uint64) collect
 	return &proposal{db: f.db, fanout: f, collection: c, key: key, fingerprint: hash}
 }
 
-// retryOnReshard calls fn, which sends requests to shards. If these shards are being replaced,
-// it waits for their successors and calls fn again. An error with CodeShardReplaced must
-// mean that the call has changed nothing, or that the next call continues where this one ended.
-func (f *fanout) retryOnReshard(ctx context.Context, fn func() error) error {
-	err := fn()
-	if err == nil {
-		return nil
-	}
-	for begun := time.Now(); api.CodeOf(err) == api.CodeShardReplaced; err = fn() {
-		if time.Since(begun) > replacedWaitMax {
-			return api.Refuse(api.KindClosed, api.CodeShardUnavailable,
-				"the number of shards is changing, and the new shards have not taken over for %s", replacedWaitMax)
-		}
-		select {
-		case <-f.db.placements.next():
-		case <-time.After(replacedPollInterval): // the catalog may have changed before
-		case <-ctx.Done():
-			return api.Errorf(api.KindTimeout,
-				"the number of shards is changing, and the request has ended before the new shards took over: %v", ctx.Err())
-		}
-	}
-	return err
-}
-
-// retryOnReshard is fanout.retryOnReshard for functions with a result.
-func retryOnReshard[T any](ctx context.Context, f *fanout, fn func() (T, error)) (result T, err error) {
-	err = f.retryOnReshard(ctx, func() (err error) {
-		result, err = fn()
-		return err
-	})
-	return result, err
-}
-
 // proposeCollection creates a collection. If the collection is distributed, it chooses the nodes
 // first.
 func (f *fanout) proposeCollection(ctx context.Context, name string, config api.CollectionConfig) error {
@@ -102,7 +68,7 @@ func (f *fanout) proposeCollection(ctx context.Context, name string, config api.
 // settle waits until all shards of a distributed collection follow its current definition. For
 // other collections it does nothing.
 func (f *fanout) settle(ctx context.Context, name string) error {
-	return f.retryOnReshard(ctx, func() error { return f.settleOnce(ctx, name) })
+	return f.retry(ctx, func() error { return f.settleOnce(ctx, name) })
 }
 
 func (f *fanout) settleOnce(ctx context.Context, name string) error {

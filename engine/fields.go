@@ -58,10 +58,7 @@ func (co *Coordinator) CreateFieldIndex(ctx context.Context, name, fieldName str
 	if err != nil {
 		return api.UpdateResult{}, err
 	}
-	if err := checkField(fieldName, schema); err != nil {
-		return api.UpdateResult{}, err
-	}
-	if err := cmp.Or(col.Strict().NewIndex(fieldName), co.db.budget.Admit()); err != nil {
+	if err := cmp.Or(checkField(fieldName, schema), col.Strict().NewIndex(fieldName)); err != nil {
 		return api.UpdateResult{}, err
 	}
 	c := createField{Collection: col.Name, Name: fieldName, Schema: schema}
@@ -102,7 +99,7 @@ func (co *Coordinator) DeleteFieldIndex(ctx context.Context, name, fieldName str
 // collection, and waits until all shards have the change.
 func (co *Coordinator) proposeField(ctx context.Context, col *catalog.Collection, kind commands.Kind,
 	body any) (api.UpdateResult, error) {
-	r, err := retryOnReshard(ctx, co.fanout, func() (logentry.Result, error) {
+	r, err := retry(ctx, co.fanout, func() (logentry.Result, error) {
 		return co.db.log.proposeJSON(ctx, catalog.MetaGroup, kind, body)
 	})
 	if err == nil {

@@ -21,7 +21,7 @@ import (
 // api.MaxMemoryCandidates most similar ones.
 func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
 	began := time.Now()
-	hits, err := retryOnReshard(ctx, co.fanout, func() ([]api.MemoryHit, error) { return co.fanout.memories.Search(ctx, name, q) })
+	hits, err := retry(ctx, co.fanout, func() ([]api.MemoryHit, error) { return co.fanout.memories.Search(ctx, name, q) })
 	co.searched(began, err, func() api.SlowSearch {
 		return co.describe(name, api.SearchedMemories, &api.Query{Filter: q.Filter, Limit: q.Limit, Using: q.Using}, len(hits))
 	})
@@ -37,14 +37,14 @@ func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.Me
 
 // ListMemories returns a page of the matching memories, the newest first.
 func (co *Coordinator) ListMemories(ctx context.Context, name string, l api.MemoryList) (api.MemoryPage, error) {
-	return retryOnReshard(ctx, co.fanout, func() (api.MemoryPage, error) { return co.fanout.memories.List(ctx, name, l) })
+	return retry(ctx, co.fanout, func() (api.MemoryPage, error) { return co.fanout.memories.List(ctx, name, l) })
 }
 
 // MemoryHistory returns a memory, the memories that it has replaced, and the memories that have
 // replaced it. The newest comes first. If the memory does not exist, the result is empty. The
 // history does not continue beyond a deleted memory.
 func (co *Coordinator) MemoryHistory(ctx context.Context, name string, id api.PointID) ([]api.Record, error) {
-	return retryOnReshard(ctx, co.fanout, func() ([]api.Record, error) { return co.fanout.memories.History(ctx, name, id) })
+	return retry(ctx, co.fanout, func() ([]api.Record, error) { return co.fanout.memories.History(ctx, name, id) })
 }
 
 // TouchMemories records one use of each memory and returns how many of them exist.
@@ -62,7 +62,7 @@ func (co *Coordinator) PinMemories(ctx context.Context, name string, ids []api.P
 
 func (co *Coordinator) changeMemories(ctx context.Context, name string, ids []api.PointID,
 	change func(w collectionWrite, ctx context.Context, ids []api.PointID) (int, error)) (int, error) {
-	return retryOnReshard(ctx, co.fanout, func() (int, error) { return co.changeMemoriesOnce(ctx, name, ids, change) })
+	return retry(ctx, co.fanout, func() (int, error) { return co.changeMemoriesOnce(ctx, name, ids, change) })
 }
 
 func (co *Coordinator) changeMemoriesOnce(ctx context.Context, name string, ids []api.PointID,
@@ -74,7 +74,7 @@ func (co *Coordinator) changeMemoriesOnce(ctx context.Context, name string, ids 
 	if ids, err = distinctIDs(ids); err != nil {
 		return 0, err
 	}
-	if err := co.checkStrictWrite(ctx, col, []api.Operation{{Kind: api.OpSetPayload}}); err != nil {
+	if err := co.checkLimits(ctx, col, []api.Operation{{Kind: api.OpSetPayload}}, nil); err != nil {
 		return 0, err
 	}
 	return change(co.fanout.writeTo(col, "", 0), ctx, ids)
@@ -93,7 +93,7 @@ func distinctIDs(ids []api.PointID) ([]api.PointID, error) {
 
 // ForgetMemories deletes the selected memories and returns how many there were.
 func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.MemorySelector) (int, error) {
-	return retryOnReshard(ctx, co.fanout, func() (int, error) { return co.forgetMemories(ctx, name, s) })
+	return retry(ctx, co.fanout, func() (int, error) { return co.forgetMemories(ctx, name, s) })
 }
 
 func (co *Coordinator) forgetMemories(ctx context.Context, name string, s api.MemorySelector) (int, error) {
@@ -115,10 +115,7 @@ func (co *Coordinator) forgetMemories(ctx context.Context, name string, s api.Me
 		return 0, err
 	}
 	op := api.Operation{Kind: api.OpDelete, Filter: f, IDs: s.IDs}
-	if err := checkFilterWork(op); err != nil {
-		return 0, err
-	}
-	if err := co.checkStrictWrite(ctx, col, []api.Operation{op}); err != nil {
+	if err := co.checkLimits(ctx, col, []api.Operation{op}, nil); err != nil {
 		return 0, err
 	}
 	return co.fanout.writeTo(col, "", 0).Forget(ctx, s, f)
@@ -146,7 +143,7 @@ func forgetFilter(col *catalog.Collection, s api.MemorySelector) (*api.Filter, e
 // ever marked before its successor exists.
 func (co *Coordinator) StoreMemories(ctx context.Context, name string, memories []api.Memory,
 	dedup *api.MemoryDedup, o api.WriteOptions) ([]api.MemoryResult, error) {
-	return retryOnReshard(ctx, co.fanout, func() ([]api.MemoryResult, error) {
+	return retry(ctx, co.fanout, func() ([]api.MemoryResult, error) {
 		w, upsert, err := co.newMemoryWrite(name, memories, dedup, o.IdempotencyKey)
 		if err != nil {
 			return nil, err
@@ -157,9 +154,8 @@ func (co *Coordinator) StoreMemories(ctx context.Context, name string, memories 
 			return w.Results, firstOutcome(refusal, done, err)
 		}
 		results, err := to.Store(ctx, w)
-		if api.CodeOf(err) == api.CodeModelChanged && len(w.Collection.Shards) == 1 &&
-			!slices.ContainsFunc(memories, func(m api.Memory) bool { return m.Vector != nil }) {
-			err = catalog.ErrReplaced() // nothing has changed, so the texts can be embedded again
+		if w.Collection.Width() == 1 && !slices.ContainsFunc(memories, func(m api.Memory) bool { return m.Vector != nil }) {
+			err = withNewModel(err) // no other shard can have stored some of them
 		}
 		return results, err
 	})

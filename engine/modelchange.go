@@ -92,7 +92,7 @@ func (co *Coordinator) ChangeModel(ctx context.Context, name string, c api.Model
 	if c.KeepVectors {
 		return co.keepVectors(ctx, col, c)
 	}
-	if err = cmp.Or(canChangeModel(col, c.Using), co.db.AdmitDisk()); err != nil {
+	if err := canChangeModel(col, c.Using); err != nil {
 		return err
 	}
 	e, err := co.db.models.Named(c.Model)

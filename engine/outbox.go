@@ -140,7 +140,7 @@ func (co *Coordinator) Deliver(ctx context.Context, to uint32, d logentry.Delive
 		to, d.From = logentry.ClusterLog, reshard.Forwarded(d.From, to)
 	}
 	if to == logentry.ClusterLog {
-		return retryOnReshard(ctx, co.fanout, func() (logentry.Delivered, error) { return co.deliverToMain(ctx, d) })
+		return retry(ctx, co.fanout, func() (logentry.Delivered, error) { return co.deliverToMain(ctx, d) })
 	}
 	p, ok := co.catalog.PlacementOf(to)
 	if !ok {

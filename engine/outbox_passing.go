@@ -48,7 +48,7 @@ func (co *Coordinator) deliverToMain(ctx context.Context, d logentry.Delivery) (
 			return r.Delivered, err
 		}
 		if slices.ContainsFunc(r.held, func(w locatedWrite) bool { return w.moved() && w.collection.Sealed() }) {
-			return logentry.Delivered{}, catalog.ErrReplaced()
+			return logentry.Delivered{}, catalog.ErrStale()
 		}
 		d, lost = after(d, r.Last), r.Lost
 		if err := co.passOn(ctx, d, r); err != nil {

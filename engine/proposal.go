@@ -63,10 +63,9 @@ func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 			ops = cloned(ops) // if the collection is spread meanwhile, its shards must get the originals
 		}
 	}
-	if err := embedPoints(ctx, p.db.reader, p.collection, ops); err != nil {
+	if err := prepareVectors(ctx, p.db.reader, p.collection, ops); err != nil {
 		return nil, err
 	}
-	p.collection.Prepare(ops)
 	if !commands.Filtered(ops) || p.db.untrusted {
 		return p.inOrder(ctx, ctx, ops)
 	}
@@ -118,7 +117,7 @@ func (p *proposal) repeated(ctx context.Context) (done bool, err error) {
 	for _, s := range p.noting {
 		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.recordKey)
 		if err == nil && !ok && p.spread() {
-			err = catalog.ErrReplaced() // only the new shards have the records
+			err = catalog.ErrStale() // only the new shards have the records
 		}
 		if err != nil || !ok {
 			return false, err
@@ -278,7 +277,7 @@ func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) 
 	for range shards {
 		o := <-outcomes
 		index, p.deleted = max(index, o.index), p.deleted+o.deleted
-		if api.CodeOf(o.err) == api.CodeShardReplaced {
+		if catalog.IsStale(o.err) {
 			replaced, rest, cut = o.err, append(rest, o.rest...), cut || o.begun
 		} else {
 			err, applied = cmp.Or(err, o.err), true
@@ -322,7 +321,7 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []api.Operation
 		}
 		w := p.command(s, head, last && len(tail) == 0)
 		index, result, err := p.write(ctx, s, w.Append)
-		if several && begun && p.fanout == nil && api.CodeOf(err) == api.CodeShardReplaced {
+		if several && begun && p.fanout == nil && catalog.IsStale(err) {
 			// The new shards would get all operations again, and the first could undo later ones.
 			err = api.Refuse(api.KindClosed, api.CodeShardUnavailable,
 				"the number of shards has changed after only some of the operations were applied")
@@ -396,7 +395,7 @@ func (p *proposal) resolve(ctx context.Context, op *api.Operation,
 		}
 	}
 	if p.spread() {
-		return nil, false, catalog.ErrReplaced()
+		return nil, false, catalog.ErrStale()
 	}
 	if slices.ContainsFunc(p.db.pending.of(p.collection.ID), changesMatches) || p.db.budget.noRoom(p.collection, op.Kind) != nil {
 		return nil, false, nil

@@ -10,7 +10,7 @@ import (
 )
 
 // proposer sends the commands of a DB to its log. It accepts only commands of active versions, and
-// no new shards or vectors on a full disk.
+// no new shards, vectors or indexes without room for them.
 type proposer struct {
 	Log     // set by DB.Start
 	version *versionGate
@@ -19,12 +19,7 @@ type proposer struct {
 
 // Propose implements Log.
 func (p *proposer) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
-	err := p.version.require(uint32(command[0]))
-	switch commands.Kind(command[1]) {
-	case commands.KindCreateCollection, commands.KindCreateVectorName, commands.KindReshard, commands.KindSpread:
-		err = cmp.Or(err, p.budget.AdmitDisk())
-	}
-	if err != nil {
+	if err := cmp.Or(p.version.require(uint32(command[0])), p.budget.admitCommand(commands.Kind(command[1]))); err != nil {
 		return logentry.Result{}, err
 	}
 	return p.Log.Propose(ctx, group, command)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -19,7 +18,7 @@ import (
 //  2. The leader of each present shard copies its points to the new ones, and then the changes
 //     (copying.go). This takes nearly all the time.
 //  3. When only the latest changes are missing, the present shards are sealed: they refuse all
-//     requests with catalog.ErrReplaced, and copy the rest. The nodes that have sent the requests
+//     requests with catalog.ErrStale, and copy the rest. The nodes that have sent the requests
 //     wait.
 //  4. The catalog replaces the present shards by the new ones, and the requests are sent to these.
 //
@@ -31,10 +30,6 @@ const (
 	// earlierMax is the number of earlier layouts that a collection remembers. All replicas must
 	// forget the same ones, so changing this number needs a new kind of command.
 	earlierMax = 64
-	// replacedWaitMax is how long requests wait for the shards that replace sealed ones, and
-	// replacedPollInterval is how often they look without a change in the catalog.
-	replacedWaitMax      = 30 * time.Second
-	replacedPollInterval = 10 * time.Millisecond
 )
 
 // Resharding describes a running change of the number of a collection's shards.
@@ -230,11 +225,11 @@ func changeable(col *catalog.Collection, names bool) error {
 		return api.Errorf(api.KindConflict,
 			"the vector names of `%s` cannot change while its number of shards does: wait, or abort that change", col.Name)
 	case r.Sealed:
-		return catalog.ErrReplaced()
+		return catalog.ErrStale()
 	}
 	return nil
 }
 
 // ErrShardReplaced returns the error for requests to a shard that other shards replace. The request
 // has had no effect, and must be repeated with the latest placement of the collection.
-func ErrShardReplaced() error { return catalog.ErrReplaced() }
+func ErrShardReplaced() error { return catalog.ErrStale() }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
 )
 
 // A request is admitted once, but may become many commands. And an operation that frees space in
@@ -58,6 +59,18 @@ func (b *budget) noRoom(col *catalog.Collection, kind api.OperationKind) error {
 		err = b.NoMemory()
 	}
 	return err
+}
+
+// admitCommand returns an error if the node lacks disk space or memory for a change of the catalog.
+func (b *budget) admitCommand(kind commands.Kind) error {
+	switch kind {
+	case commands.KindCreateField, commands.KindCreateShardKey:
+		return b.Admit()
+	case commands.KindCreateCollection, commands.KindCreateVectorName, commands.KindBeginModelChange,
+		commands.KindReshard, commands.KindSpread:
+		return b.AdmitDisk()
+	}
+	return nil
 }
 
 // admitWrite returns an error if the node lacks disk space or memory for the operations. It waits

@@ -95,9 +95,6 @@ func (db *DB) CreateFieldIndex(ctx context.Context, name, field string, schema a
 	if err := checkField(field, schema); err != nil {
 		return result, err
 	}
-	if err := db.budget.Admit(); err != nil {
-		return result, err
-	}
 	r, err := db.log.proposeJSON(ctx, catalog.MetaGroup, commands.KindCreateField,
 		createField{Collection: col.Name, Name: field, Schema: schema})
 	if err != nil {

@@ -54,7 +54,7 @@ func (co *Coordinator) CreateShardKey(ctx context.Context, name string, k api.Ne
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(col.NeedsKeyed(), checkNewKey(col, k), co.db.budget.Admit()); err != nil {
+	if err := cmp.Or(col.NeedsKeyed(), checkNewKey(col, k)); err != nil {
 		return err
 	}
 	added, err := co.fanout.proposeKey(ctx, col, k)
@@ -340,7 +340,7 @@ func (co *Coordinator) checkExistenceInKeys(ctx context.Context, col *catalog.Co
 		if err != nil {
 			return err
 		}
-		err = co.fanout.retryOnReshard(ctx, func() error { return checkExistence(ctx, co.fanout.reader.Of(view), op) })
+		err = co.fanout.retry(ctx, func() error { return checkExistence(ctx, co.fanout.reader.Of(view), op) })
 		if err != nil {
 			return fmt.Errorf("%w (shard key %s)", err, parts[i].key)
 		}

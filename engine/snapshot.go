@@ -81,7 +81,7 @@ func (s *snapshotter) CreateSnapshot(ctx context.Context, name string) (api.Snap
 		name = c.Name
 	}
 	begin := time.Now()
-	made, err := retryOnReshard(ctx, s.fanout, func() (api.Snapshot, error) {
+	made, err := retry(ctx, s.fanout, func() (api.Snapshot, error) {
 		return s.dir.Create(name, begin, func(w io.Writer) error { return writeArchive(ctx, s.fanout.reader, w, name) })
 	})
 	if err != nil {

@@ -136,25 +136,25 @@ func (p *proposal) spread() bool {
 }
 
 // whileOrdinary calls propose, which proposes one command. While the shards are sealed, it waits,
-// and calls propose again if they are opened. It returns catalog.ErrReplaced once distributed
+// and calls propose again if they are opened. It returns catalog.ErrStale once distributed
 // shards have taken over.
 func (p *proposal) whileOrdinary(ctx context.Context, propose func() error) error {
 	if p.fanout == nil {
 		return propose()
 	}
 	spread := false
-	err := p.fanout.retryOnReshard(ctx, func() error {
+	err := p.fanout.retry(ctx, func() error {
 		switch col := p.db.catalog.Get(p.collection.ID); {
 		case col == nil || !moved(col):
 			return propose()
 		case col.Sealed():
-			return catalog.ErrReplaced()
+			return catalog.ErrStale()
 		}
 		spread = true
 		return nil
 	})
 	if spread {
-		return catalog.ErrReplaced()
+		return catalog.ErrStale()
 	}
 	return err
 }
@@ -162,7 +162,7 @@ func (p *proposal) whileOrdinary(ctx context.Context, propose func() error) erro
 // interrupted reports whether err says that distributed shards have taken over, and the request
 // cannot begin again because some of its commands were applied.
 func (p *proposal) interrupted(err error) bool {
-	return p.fanout != nil && p.begun && api.CodeOf(err) == api.CodeShardReplaced
+	return p.fanout != nil && p.begun && catalog.IsStale(err)
 }
 
 // continueElsewhere lets the function write send the next part of an interrupted request to the
@@ -173,7 +173,7 @@ func (p *proposal) interrupted(err error) bool {
 func (p *proposal) continueElsewhere(ctx context.Context, last bool, write func(*distributedWrite) error) error {
 	p.continued = true
 	w := &distributedWrite{fanout: p.fanout, collection: p.collection}
-	if err := w.retryOnReshard(ctx, func() error { return nil }); err != nil { // finds the new shards
+	if err := w.retry(ctx, func() error { return nil }); err != nil { // finds the new shards
 		return err
 	}
 	if err := write(w); err != nil || !last {

@@ -234,10 +234,7 @@ func (s *staging) write(ctx context.Context, ops []api.Operation) error {
 	db, col := s.db, s.collection
 	if !col.Distributed {
 		return s.persist(ctx, func() error {
-			if err := db.budget.Admit(); err != nil {
-				return err
-			}
-			if err := waitForIndex(ctx, col, ops); err != nil {
+			if err := db.admitWrite(ctx, col, ops); err != nil {
 				return err
 			}
 			_, err := (&proposal{db: db, collection: col}).inOrder(ctx, ctx, ops)

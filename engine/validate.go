@@ -193,9 +193,9 @@ func checkExistence(ctx context.Context, of query.Shards, op *api.Operation) err
 // become a vector of several kilobytes, so the limit on the request is not enough.
 const embeddedBytesMax = 64 << 20
 
-// embedPoints replaces the texts in checked operations by vectors. While the model changes, it also
-// adds the vectors of the next one.
-func embedPoints(ctx context.Context, r *query.Reader, col *catalog.Collection, ops []api.Operation) error {
+// prepareVectors gives the vectors of checked operations the form that the collection stores. It
+// embeds their texts. While the model changes, it also adds the vectors of the next one.
+func prepareVectors(ctx context.Context, r *query.Reader, col *catalog.Collection, ops []api.Operation) error {
 	next := textsForNextModel(col, ops)
 	if len(next) > 0 {
 		ctx = admission.KeepPlace(ctx)
@@ -203,7 +203,11 @@ func embedPoints(ctx context.Context, r *query.Reader, col *catalog.Collection, 
 	if err := embedTexts(ctx, r, col, ops); err != nil {
 		return err
 	}
-	return addNextVectors(ctx, r.Models, col, next)
+	if err := addNextVectors(ctx, r.Models, col, next); err != nil {
+		return err
+	}
+	col.Prepare(ops)
+	return nil
 }
 
 func embedTexts(ctx context.Context, r *query.Reader, col *catalog.Collection, ops []api.Operation) error {

@@ -25,14 +25,17 @@ func (co *Coordinator) Write(ctx context.Context, name string, ops []api.Operati
 	if err != nil {
 		return nil, err
 	}
-	var texts []api.Operation // a copy for a second attempt, because a write replaces its texts
-	if onlyTexts(ops) {
-		texts = cloned(ops)
-	}
-	results, err := co.write(ctx, name, ops, o, hash)
-	if texts != nil && api.CodeOf(err) == api.CodeModelChanged {
-		results, err = co.write(ctx, name, texts, o, hash)
-	}
+	texts := onlyTexts(ops)
+	results, err := attempt(ctx, co, name, func(col *catalog.Collection) ([]api.UpdateResult, error) {
+		if switchedSince(ctx, col) {
+			return nil, errModelChanged
+		}
+		if !texts {
+			return co.write(ctx, col, ops, o, hash)
+		}
+		results, err := co.write(ctx, col, cloned(ops), o, hash) // it replaces the texts by vectors
+		return results, withNewModel(err)
+	})
 	if err == nil {
 		co.latencies.writes.Note(time.Since(began))
 	}
@@ -40,48 +43,45 @@ func (co *Coordinator) Write(ctx context.Context, name string, ops []api.Operati
 }
 
 // write is one attempt of Write.
-func (co *Coordinator) write(ctx context.Context, name string, ops []api.Operation, o api.WriteOptions,
+func (co *Coordinator) write(ctx context.Context, col *catalog.Collection, ops []api.Operation, o api.WriteOptions,
 	hash uint64) ([]api.UpdateResult, error) {
-	return retryOnReshard(ctx, co.fanout, func() ([]api.UpdateResult, error) {
-		col, err := co.catalog.Resolve(name)
-		if err != nil {
-			return nil, err
-		}
-		if switchedSince(ctx, col) {
-			return nil, errModelChanged
-		}
-		col, parts, err := byShardKey(ctx, col, ops)
-		if err != nil {
-			return nil, err
-		}
-		checked, refusal := co.checkWrite(ctx, col, ops, parts)
-		if refusal == nil {
-			col = checked
-		}
-		if col.Keyed() {
-			return co.writeParts(ctx, col, parts, ops, o, hash, refusal)
-		}
-		return co.db.runWrite(ctx, co.fanout.writeTo(col, o.IdempotencyKey, hash), col, ops, o, refusal)
-	})
+	col, parts, err := byShardKey(ctx, col, ops)
+	if err != nil {
+		return nil, err
+	}
+	checked, refusal := co.checkWrite(ctx, col, ops, parts)
+	if refusal == nil {
+		col = checked
+	}
+	if col.Keyed() {
+		return co.writeParts(ctx, col, parts, ops, o, hash, refusal)
+	}
+	return co.db.runWrite(ctx, co.fanout.writeTo(col, o.IdempotencyKey, hash), col, ops, o, refusal)
 }
 
-// checkWrite checks everything about a write that needs no stored points. It returns the collection
-// as recordModels leaves it.
+// checkWrite has all checks of a client's write that need no stored points. Their order matters,
+// because the client gets the first error. It returns the collection as recordModels leaves it.
 func (co *Coordinator) checkWrite(ctx context.Context, col *catalog.Collection, ops []api.Operation,
 	parts []keyedPart) (*catalog.Collection, error) {
 	if err := checkOperations(co.db.models, col, ops); err != nil {
 		return nil, err
 	}
-	if err := checkFilterWork(ops...); err != nil {
-		return nil, err
-	}
-	if err := co.checkStrictWrite(ctx, col, forEachKey(ops, parts)); err != nil {
+	if err := co.checkLimits(ctx, col, ops, parts); err != nil {
 		return nil, err
 	}
 	if err := co.db.admitWrite(ctx, col, ops); err != nil {
 		return nil, err
 	}
 	return co.recordModels(ctx, col, ops)
+}
+
+// checkLimits is the part of checkWrite that also applies to operations which the server has made
+// for a client.
+func (co *Coordinator) checkLimits(ctx context.Context, col *catalog.Collection, ops []api.Operation, parts []keyedPart) error {
+	if err := checkFilterWork(ops...); err != nil {
+		return err
+	}
+	return co.checkStrictWrite(ctx, col, forEachKey(ops, parts))
 }
 
 // fingerprint returns the hash of a request with an idempotency key, and 0 for other requests. Call
@@ -162,23 +162,14 @@ func firstResults(ops []api.Operation, id uint64) []api.UpdateResult {
 	return results
 }
 
-// prepareUpsert prepares an operation that adds points for a completed task or for a write of
-// memories. It does the same checks as Write, and then turns texts into vectors.
+// prepareUpsert checks an operation that adds points for a completed task or for a write of
+// memories, and gives its vectors the form that the collection stores.
 func (co *Coordinator) prepareUpsert(ctx context.Context, col *catalog.Collection, ops []api.Operation) error {
-	for _, step := range []func() error{
-		func() error { return checkOperation(co.db.models, col, &ops[0]) },
-		func() error { return withoutRateCode(co.checkStrictWrite(ctx, col, ops)) },
-		co.db.budget.Admit,
-		func() error { return waitForIndex(ctx, col, ops) },
-		func() (err error) { col, err = co.recordModels(ctx, col, ops); return err },
-		func() error { return embedPoints(ctx, co.fanout.reader, col, ops) },
-	} {
-		if err := step(); err != nil {
-			return err
-		}
+	col, err := co.checkWrite(ctx, col, ops, nil)
+	if err != nil {
+		return withoutRateCode(err)
 	}
-	col.Prepare(ops)
-	return nil
+	return prepareVectors(ctx, co.fanout.reader, col, ops)
 }
 
 // collectionWrite is a running write to a collection. There are two implementations. A proposal

@@ -19,6 +19,8 @@ const MetaGroup uint32 = 0
 type Catalog struct {
 	// Rates counts requests against the rate limits. It is local to the node, and has its own lock.
 	Rates RateLimits
+	// OfShard says that this is the catalog in the DB of a distributed shard. It never changes.
+	OfShard bool
 
 	mu          sync.RWMutex // guards the fields below
 	Collections map[string]*Collection
@@ -81,16 +83,18 @@ func New() *Catalog {
 		changing: map[uint32]*Collection{}, staged: map[uint32]string{}, teams: map[string]api.ShardPlacement{}, Next: Counters{Collection: 1, Shard: 1}}
 }
 
-// Resolve returns the collection with this name or alias. It returns ErrReplaced in the DB of a
+// Resolve returns the collection with this name or alias. It returns ErrStale in the DB of a
 // shard that is being replaced.
 func (c *Catalog) Resolve(name string) (*Collection, error) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	switch found := c.lookup(name); {
+	case found == nil && c.OfShard:
+		return nil, api.Refuse(api.KindNotFound, codeNoCollectionYet, "%v", NoCollection(name))
 	case found == nil:
 		return nil, NoCollection(name)
 	case found.Unreadable():
-		return nil, ErrReplaced()
+		return nil, ErrStale()
 	default:
 		return found, nil
 	}

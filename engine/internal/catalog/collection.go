@@ -56,18 +56,22 @@ func (c *Collection) Spreading() bool { return c.Resharding != nil && c.Reshardi
 func (c *Collection) Tracked() bool { return !c.Distributed && c.Resharding != nil }
 
 // Sealed reports whether this DB has shards of the collection that are being replaced at this
-// moment. The DB then refuses writes with ErrReplaced.
+// moment. The DB then refuses writes with ErrStale.
 func (c *Collection) Sealed() bool { return c.Tracked() && c.Resharding.Sealed }
 
 // Unreadable reports whether the DB refuses reads of the collection too. The DB of a distributed
 // shard must do so, because it does not learn when the new shards take over. The main DB does.
 func (c *Collection) Unreadable() bool { return c.Sealed() && !c.Spreading() }
 
-// ErrReplaced returns the error for requests to a shard that other shards replace. The request has
-// had no effect, and must be repeated with the latest placement of the collection.
-func ErrReplaced() error {
-	return api.Refuse(api.KindConflict, api.CodeShardReplaced, "other shards take the place of this one")
+// ErrStale returns the error for a request whose collection has changed under it, for example
+// because other shards replace its shards. The request may begin again: either it has had no
+// effect, or its next attempt continues where this one has ended. Clients never get this error.
+func ErrStale() error {
+	return api.Refuse(api.KindConflict, api.CodeShardReplaced, "the collection has changed during the request")
 }
+
+// IsStale reports whether err comes from ErrStale, on this node or another one.
+func IsStale(err error) bool { return err != nil && api.CodeOf(err) == api.CodeShardReplaced }
 
 // AllReady reports whether all shards have built the payload index with this number.
 func (c *Collection) AllReady(number uint16) bool {

@@ -3,7 +3,6 @@ package catalog
 import (
 	"iter"
 	"slices"
-	"strings"
 
 	"github.com/vectord/vectord/api"
 )
@@ -176,20 +175,28 @@ func (c *Catalog) Current(col *Collection) *Collection {
 	return now
 }
 
-// Transient reports whether the error of the distributed shard at an index only means that its key
-// is just being created or was deleted. The request must then select its shards again.
-func (c *Catalog) Transient(col *Collection, shardIndex int, err error) bool {
-	if err == nil || !col.Keyed() {
-		return false
+// codeNoCollectionYet marks the error of a shard's DB that has not got its collection yet. It
+// learns of it a moment after the catalog.
+const codeNoCollectionYet api.Code = "no_collection_yet"
+
+// Explain returns what the error of the distributed shard at an index means for a request. That is
+// ErrStale if the shard's key is just being created or was deleted, so that the request selects its
+// shards again.
+func (c *Catalog) Explain(col *Collection, shardIndex int, err error) error {
+	if err == nil {
+		return nil
 	}
-	switch api.KindOf(err) {
-	case api.KindNotFound: // the DB of a new shard learns of its collection a moment after the catalog
-		return strings.HasSuffix(err.Error(), NoCollection(col.Name).Error())
-	case api.KindClosed, api.KindTimeout:
-		_, exists := c.PlacementOf(col.Placement[shardIndex].Shard)
-		return !exists
+	switch kind, early := api.KindOf(err), api.CodeOf(err) == codeNoCollectionYet; {
+	case early && col.Keyed():
+		return ErrStale()
+	case early:
+		return NoCollection(col.Name)
+	case col.Keyed() && (kind == api.KindClosed || kind == api.KindTimeout):
+		if _, exists := c.PlacementOf(col.Placement[shardIndex].Shard); !exists {
+			return ErrStale()
+		}
 	}
-	return false
+	return err
 }
 
 // IndexInWhole returns the index that a distributed shard of a view has in the whole collection.

@@ -70,9 +70,7 @@ func (s remoteShard) ask(ctx context.Context, fn func(ShardClient) error) error 
 
 // outcome returns the error for the request, given the result of a call to the shard.
 func (s remoteShard) outcome(ctx context.Context, err error) error {
-	if s.db.Catalog.Transient(s.collection, s.shardIndex, err) {
-		return catalog.ErrReplaced()
-	}
+	err = s.db.Catalog.Explain(s.collection, s.shardIndex, err)
 	switch api.KindOf(err) {
 	case api.KindClosed, api.KindTimeout:
 	default:
