@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/documents"
+	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/internal/monitor"
 )
 
@@ -34,9 +35,10 @@ type CoordinatorOptions struct {
 //
 // A node has one Coordinator, which has no replicated state. Any goroutine may call its methods.
 type Coordinator struct {
-	db      *DB              // the main DB, which every node keeps
-	catalog *catalog.Catalog // of db
-	fanout  *fanout
+	db       *DB              // the main DB, which every node keeps
+	catalog  *catalog.Catalog // of db
+	fanout   *fanout
+	memories *memories.Memories
 	*snapshotter
 	documentLocks documents.Locks
 
@@ -49,13 +51,16 @@ var _ api.Engine = (*Coordinator)(nil)
 // NewCoordinator returns the Coordinator of the node whose main DB is db. It removes the temporary
 // files of interrupted snapshots.
 func NewCoordinator(db *DB, o CoordinatorOptions) (*Coordinator, error) {
-	f := newFanout(db, o.Shards)
-	f.delivered = o.AwaitDelivered
+	f := &fanout{db: db, shards: o.Shards, reader: db.reader.WithCluster(o.Shards)}
+	m := memories.New(f.reader, db.metrics.memories, db.pending.of)
+	if o.AwaitDelivered != nil {
+		m.AwaitDelivered = func(ctx context.Context, col *catalog.Collection) error { return o.AwaitDelivered(ctx, memoryLog(col)) }
+	}
 	snapshots, err := newSnapshotter(db, f, o)
 	if err != nil {
 		return nil, err
 	}
-	return &Coordinator{db: db, catalog: db.catalog, fanout: f, snapshotter: snapshots}, nil
+	return &Coordinator{db: db, catalog: db.catalog, fanout: f, memories: m, snapshotter: snapshots}, nil
 }
 
 // Ready returns nil if the node can serve requests.

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/reshard"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // This file finds out which parts of a request were applied when a client sent it before, with the
@@ -19,30 +20,43 @@ import (
 
 // Recorded implements collectionWrite.
 func (w *distributedWrite) Recorded(ctx context.Context, ops []api.Operation) (results []api.UpdateResult, done bool, err error) {
-	if done, err = w.recorded(deciding(ctx), ops); !done || err != nil {
+	if _, done, err = w.progress(reqctx.Deciding(ctx), ops); !done || err != nil {
 		return nil, done, err
-	}
-	if commands.Filtered(ops) { // the first attempt may still be pending
-		w.expectAll()
 	}
 	return firstResults(ops, w.operationID), true, nil
 }
 
-// recorded reports whether the request was already completed under its idempotency key. If so, it
-// sets w.result and w.operationID. ops is nil for memories.
-func (w *distributedWrite) recorded(ctx context.Context, ops []api.Operation) (done bool, err error) {
+// RecordedResult implements memories.Writer.
+func (w *distributedWrite) RecordedResult(ctx context.Context) (result []byte, done bool, err error) {
+	_, done, err = w.progress(reqctx.Deciding(ctx), nil)
+	return w.result, done, err
+}
+
+// progress returns the points for which each operation must still be applied. If the whole request
+// was completed before, it sets w.result and w.operationID instead. If the key belongs to another
+// request, or a shard has refused its part, it returns an error. ops is nil for memories.
+func (w *distributedWrite) progress(ctx context.Context, ops []api.Operation) (left []reshard.Portion, done bool, err error) {
 	if w.key == "" {
-		return false, nil
+		return make([]reshard.Portion, len(ops)), false, nil
 	}
-	record, ok, err := w.record(ctx, w.home(w.collection.Width()), w.key)
+	var record logentry.IdempotencyRecord
+	var layouts []earlierRecords
+	err = w.retry(ctx, func() (err error) {
+		if record, done, err = w.record(ctx, w.home(w.collection.Width()), w.key); !done && err == nil {
+			layouts, err = w.earlier(ctx, ops)
+		}
+		return err
+	})
 	if err != nil {
-		return false, err
+		return nil, false, err
 	}
-	if ok {
-		return true, w.wholeOutcome(record, ops, w.sole())
+	if !done {
+		return w.left(layouts, ops)
 	}
-	_, done, err = w.left(ctx, ops)
-	return done, err
+	if commands.Filtered(ops) { // the first attempt may still be pending
+		w.expectAll()
+	}
+	return nil, true, w.wholeOutcome(record, ops, w.sole())
 }
 
 // record returns the idempotency record that one of the present shards has stored under a key.
@@ -53,7 +67,7 @@ func (w *distributedWrite) record(ctx context.Context, shardIndex int, key strin
 	}
 	records, err := shard.IdempotencyRecords(ctx, w.collection.Name, [][16]byte{commands.RecordKey(soleNumber, key)})
 	if err != nil {
-		return r, false, err
+		return r, false, w.named(shardIndex, err)
 	}
 	return records[0], records[0].Time != 0, nil
 }
@@ -71,7 +85,7 @@ func (w *distributedWrite) checkExistence(ctx context.Context, op api.Operation,
 		if part == nil {
 			continue
 		}
-		if _, ok, err := w.record(deciding(ctx), shardIndex, key); ok || err != nil {
+		if _, ok, err := w.record(reqctx.Deciding(ctx), shardIndex, key); ok || err != nil {
 			return err
 		}
 	}
@@ -90,22 +104,9 @@ type recordID struct {
 	shardIndex int // of the shard that stored it
 }
 
-// left returns the points for which each operation must still be applied. It reports whether the
-// whole request was completed before. If the key belongs to another request, or a shard has refused
-// its part, left returns an error.
-func (w *distributedWrite) left(ctx context.Context, ops []api.Operation) (left []reshard.Portion, done bool, err error) {
+// left does the work of progress for the records of earlier layouts.
+func (w *distributedWrite) left(layouts []earlierRecords, ops []api.Operation) (left []reshard.Portion, done bool, err error) {
 	left = make([]reshard.Portion, len(ops))
-	if w.key == "" {
-		return left, false, nil
-	}
-	var layouts []earlierRecords
-	err = w.retry(ctx, func() (err error) {
-		layouts, err = w.earlier(ctx, ops)
-		return err
-	})
-	if err != nil {
-		return nil, false, err
-	}
 	for _, l := range layouts {
 		if l.Ordinary {
 			if done, err := w.leftByOrdinary(l, ops, left); done || err != nil {

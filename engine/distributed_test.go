@@ -148,10 +148,7 @@ func (deadShard) SearchMemories(context.Context, string, api.MemoryQuery) ([]api
 func (deadShard) Evidence(context.Context, string, EvidenceRequest) (Findings, error) {
 	return Findings{}, errDead
 }
-func (deadShard) TouchMemories(context.Context, string, []api.PointID) (int, error) {
-	return 0, errDead
-}
-func (deadShard) ForgetMemories(context.Context, string, api.MemorySelector) (int, error) {
+func (deadShard) DeleteMatching(context.Context, string, *api.Filter) (int, error) {
 	return 0, errDead
 }
 func (deadShard) Receive(context.Context, logentry.Delivery) (logentry.Delivered, error) {
@@ -952,7 +949,7 @@ func TestDistributedIdempotency(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := distributedWrite{key: "c"}
+	p := distributedWrite{writeRequest: writeRequest{key: "c"}}
 	lost := (p.home(3) + 1) % 3
 	lacking := len(col.ByShard(ids)[lost])
 	c.setDown(col.Placement[lost].Shard, true)

@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/reshard"
 	"github.com/vectord/vectord/engine/internal/schema"
@@ -38,10 +39,9 @@ import (
 // says which points are left. If a client repeats a request later, the idempotency records of the
 // replaced shards give the same portion (see distributed_retry.go).
 type distributedWrite struct {
-	fanout      *fanout
-	collection  *catalog.Collection
-	key         string // idempotency key; may be empty
-	fingerprint uint64 // hash of the request, if it has a key
+	fanout     *fanout
+	collection *catalog.Collection
+	writeRequest
 	// result, if not nil, is recorded with the key. For a repeated request, it is the result that
 	// the first attempt has recorded.
 	result []byte
@@ -77,23 +77,14 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 	whole := false
 	err = w.retry(ctx, func() (err error) {
 		if whole = together && w.sole(); whole {
-			results, err = w.send(ctx, 0, cloned(ops), w.key)
+			results, err = w.send(ctx, 0, ops, w.key)
 		}
 		return err
 	})
 	if whole || err != nil {
 		return results, err
 	}
-	if done, err := w.repeated(ctx); done || err != nil {
-		if commands.Filtered(ops) {
-			w.expectAll()
-		}
-		if err == nil {
-			_, err = w.recorded(deciding(ctx), ops)
-		}
-		return firstResults(ops, w.operationID), err
-	}
-	left, done, err := w.left(ctx, ops)
+	left, done, err := w.progress(ctx, ops)
 	if done || err != nil {
 		return firstResults(ops, w.operationID), err
 	}
@@ -149,24 +140,6 @@ func (w *distributedWrite) retry(ctx context.Context, fn func() error) error {
 	})
 }
 
-// repeated reports whether this request was already completed under its key. It returns an error if
-// the key belongs to another request.
-func (w *distributedWrite) repeated(ctx context.Context) (done bool, err error) {
-	if w.key == "" {
-		return false, nil
-	}
-	// A write without operations does not record the key, but it is refused if the key is already
-	// recorded. In that case, w.note checks whether the same request was recorded.
-	err = w.retry(ctx, func() error {
-		_, err := w.send(ctx, w.home(w.collection.Width()), nil, w.key)
-		return err
-	})
-	if api.KindOf(err) == api.KindUnprocessable {
-		return true, w.note(ctx)
-	}
-	return false, err
-}
-
 // home returns the index of the shard that records the key of the whole request, among so many
 // shards.
 func (w *distributedWrite) home(shards int) int { return int(xxh3.HashString(w.key) % uint64(shards)) }
@@ -200,12 +173,15 @@ func (w *distributedWrite) noted() []api.Operation {
 // send sends operations to the shard at the given position in the collection. The shard applies
 // them.
 func (w *distributedWrite) send(ctx context.Context, shardIndex int, ops []api.Operation,
-	key string) ([]api.UpdateResult, error) {
+	key string) (results []api.UpdateResult, err error) {
 	shard, err := w.fanout.reader.ShardClient(w.collection.Placement[shardIndex])
 	if err != nil {
 		return nil, err
 	}
-	results, err := shard.Write(ctx, w.collection.Name, ops, api.WriteOptions{IdempotencyKey: key, NoWait: true})
+	err = w.whenThereIsRoom(ctx, ops, func() (err error) {
+		results, err = shard.Write(ctx, w.collection.Name, cloned(ops), api.WriteOptions{IdempotencyKey: key, NoWait: true})
+		return err
+	})
 	w.expect(shardIndex, results)
 	return results, w.named(shardIndex, err)
 }
@@ -304,7 +280,7 @@ func (w *distributedWrite) apply(ctx context.Context, op *api.Operation, key str
 			if parts[shardIndex] == nil {
 				return nil
 			}
-			results, err := w.send(ctx, shardIndex, cloned(parts[shardIndex]), key)
+			results, err := w.send(ctx, shardIndex, parts[shardIndex], key)
 			mu.Lock()
 			defer mu.Unlock()
 			for _, r := range results {
@@ -358,6 +334,34 @@ func partsOf(m *catalog.ShardMap, op *api.Operation, of reshard.Portion) [][]api
 		}
 	}
 	return parts
+}
+
+// Commit implements memories.Writer.
+func (w *distributedWrite) Commit(ctx context.Context, c memories.Changes) (deleted int, err error) {
+	var keyOf func([]api.Operation) string
+	if w.key != "" {
+		keyOf = func(part []api.Operation) string { return fmt.Sprintf("%x %s", c.Identify(part), w.key) }
+	}
+	for _, step := range c.Steps {
+		n, err := w.applyPrepared(ctx, step, keyOf)
+		deleted += n
+		if err != nil {
+			return deleted, err
+		}
+	}
+	w.result = c.Result
+	return deleted, w.note(ctx)
+}
+
+// DeleteMatching implements memories.Writer.
+func (w *distributedWrite) DeleteMatching(ctx context.Context, f *api.Filter) (deleted int, err error) {
+	ctx, cancel := reqctx.Linger(ctx) // as in Run
+	defer cancel()
+	return w.sum(ctx, func(left reshard.Portion) func(int, ShardClient) (int, error) {
+		return func(_ int, shard ShardClient) (int, error) {
+			return shard.DeleteMatching(ctx, w.collection.Name, schema.Both(f, left.Filter()))
+		}
+	})
 }
 
 // AwaitField creates a payload index in all shards, and reports whether one of them is still

@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/documents"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // StoreDocuments creates or replaces documents. Package documents explains how the passages of a
@@ -86,7 +87,7 @@ func (co *Coordinator) changeDocuments(ctx context.Context, s documents.Store, n
 	if err != nil {
 		return err
 	}
-	ctx = deciding(ctx)
+	ctx = reqctx.Deciding(ctx)
 	ops, err := prepare(ctx)
 	if err == nil && co.catalog.Get(s.Collection.ID) == nil {
 		err = api.Errorf(api.KindConflict, "collection `%s` was deleted or replaced during the write", s.Collection.Name)
@@ -95,7 +96,7 @@ func (co *Coordinator) changeDocuments(ctx context.Context, s documents.Store, n
 		release()
 		return err
 	}
-	return holding(ctx, release, func(ctx context.Context) error { return s.Commit(ctx, ops) })
+	return reqctx.Hold(ctx, release, func(ctx context.Context) error { return s.Commit(ctx, ops) })
 }
 
 // SearchDocuments returns the passages that fit a text best. It ranks them like memories.
@@ -113,7 +114,7 @@ func (co *Coordinator) SearchDocuments(ctx context.Context, name string, q api.D
 	}
 	hits, err := s.Search(ctx, func(ctx context.Context, q api.MemoryQuery) (hits []api.MemoryHit, whole bool, err error) {
 		err = co.fanout.retry(ctx, func() (err error) {
-			hits, whole, err = co.fanout.memories.SearchTexts(ctx, s.Collection.Name, q)
+			hits, whole, err = co.memories.SearchTexts(ctx, s.Collection.Name, q)
 			return err
 		})
 		return hits, whole, err

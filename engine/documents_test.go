@@ -311,7 +311,7 @@ func TestDocumentChangesDuringSearch(t *testing.T) {
 				before()
 				defer after()
 			}
-			return b.engine.fanout.memories.SearchTexts(ctx, "c", q)
+			return b.engine.memories.SearchTexts(ctx, "c", q)
 		}, allOfEdition)
 		if word, ok := editionOf(hits); err != nil || !ok || word != want {
 			t.Errorf("want the edition %q, got %+v: %v", want, hits, err)
@@ -420,7 +420,7 @@ func TestPassagesVanishDuringSearch(t *testing.T) {
 			first = false
 			return nil, false, nil
 		}
-		return b.engine.fanout.memories.SearchTexts(ctx, "c", q)
+		return b.engine.memories.SearchTexts(ctx, "c", q)
 	}, allOfEdition)
 	if _, ok := editionOf(hits); !ok {
 		t.Errorf("%+v: %v", hits, err)

@@ -82,7 +82,7 @@ func (p *preparation) addMemories(ctx context.Context, m *api.MemoryEffects) err
 		return err
 	}
 	var ops []api.Operation
-	ops, p.writes.Memories, p.writes.Release, err = p.coordinator.prepareMemories(ctx, m.Collection, m.Memories, m.Dedup)
+	ops, p.writes.Memories, p.writes.Release, err = p.coordinator.prepareMemories(ctx, col, m.Memories, m.Dedup)
 	if err != nil {
 		return fmt.Errorf("%w (memories)", err)
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
-	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/query"
 )
 
@@ -27,26 +26,17 @@ type Shards interface {
 // fanout is the part of a Coordinator that knows where the shards of a collection are: in the main
 // DB, or in DBs of their own. It is the only part of the engine that calls other DBs.
 type fanout struct {
-	db       *DB
-	shards   Shards             // nil: the node is not in a cluster
-	reader   *query.Reader      // of all shards, wherever they are
-	memories *memories.Memories // likewise
-	// delivered is CoordinatorOptions.AwaitDelivered.
-	delivered func(ctx context.Context, log uint32) error
+	db     *DB
+	shards Shards        // nil: the node is not in a cluster
+	reader *query.Reader // of all shards, wherever they are
 }
 
-func newFanout(db *DB, shards Shards) *fanout {
-	reader := db.reader.WithCluster(shards)
-	return &fanout{db: db, shards: shards, reader: reader, memories: db.memories.WithReader(reader)}
-}
-
-// writeTo begins a write. The key is the idempotency key of the request, which may be empty. The
-// hash is the fingerprint of a request with a key.
-func (f *fanout) writeTo(c *catalog.Collection, key string, hash uint64) collectionWrite {
+// writeTo begins a write.
+func (f *fanout) writeTo(c *catalog.Collection, r writeRequest) collectionWrite {
 	if c.Distributed {
-		return &distributedWrite{fanout: f, collection: c, key: key, fingerprint: hash}
+		return &distributedWrite{fanout: f, collection: c, writeRequest: r}
 	}
-	return &proposal{db: f.db, fanout: f, collection: c, key: key, fingerprint: hash}
+	return &proposal{db: f.db, fanout: f, collection: c, writeRequest: r}
 }
 
 // proposeCollection creates a collection. If the collection is distributed, it chooses the nodes

@@ -67,7 +67,7 @@ func (co *Coordinator) CreateFieldIndex(ctx context.Context, name, fieldName str
 		return api.UpdateResult{}, err
 	}
 	ctx, col = reqctx.RequireShards(ctx), cmp.Or(co.catalog.Get(col.ID), col) // it may have been spread meanwhile
-	result.Pending, err = co.fanout.writeTo(col, "", 0).AwaitField(ctx, fieldName, schema, wait)
+	result.Pending, err = co.fanout.writeTo(col, writeRequest{}).AwaitField(ctx, fieldName, schema, wait)
 	return result, err
 }
 

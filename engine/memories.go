@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -9,7 +10,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/memories"
-	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/admission"
 )
 
@@ -21,7 +21,7 @@ import (
 // api.MaxMemoryCandidates most similar ones.
 func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
 	began := time.Now()
-	hits, err := retry(ctx, co.fanout, func() ([]api.MemoryHit, error) { return co.fanout.memories.Search(ctx, name, q) })
+	hits, err := retry(ctx, co.fanout, func() ([]api.MemoryHit, error) { return co.memories.Search(ctx, name, q) })
 	co.searched(began, err, func() api.SlowSearch {
 		return co.describe(name, api.SearchedMemories, &api.Query{Filter: q.Filter, Limit: q.Limit, Using: q.Using}, len(hits))
 	})
@@ -37,47 +37,42 @@ func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.Me
 
 // ListMemories returns a page of the matching memories, the newest first.
 func (co *Coordinator) ListMemories(ctx context.Context, name string, l api.MemoryList) (api.MemoryPage, error) {
-	return retry(ctx, co.fanout, func() (api.MemoryPage, error) { return co.fanout.memories.List(ctx, name, l) })
+	return retry(ctx, co.fanout, func() (api.MemoryPage, error) { return co.memories.List(ctx, name, l) })
 }
 
 // MemoryHistory returns a memory, the memories that it has replaced, and the memories that have
 // replaced it. The newest comes first. If the memory does not exist, the result is empty. The
 // history does not continue beyond a deleted memory.
 func (co *Coordinator) MemoryHistory(ctx context.Context, name string, id api.PointID) ([]api.Record, error) {
-	return retry(ctx, co.fanout, func() ([]api.Record, error) { return co.fanout.memories.History(ctx, name, id) })
+	return retry(ctx, co.fanout, func() ([]api.Record, error) { return co.memories.History(ctx, name, id) })
 }
 
 // TouchMemories records one use of each memory and returns how many of them exist.
 func (co *Coordinator) TouchMemories(ctx context.Context, name string, ids []api.PointID) (int, error) {
-	return co.changeMemories(ctx, name, ids, collectionWrite.Touch)
+	return co.changeMemories(ctx, name, ids, co.memories.Touch)
 }
 
 // PinMemories pins memories, or unpins them, and returns how many of them exist. A pinned memory no
 // longer expires, even after it was unpinned.
 func (co *Coordinator) PinMemories(ctx context.Context, name string, ids []api.PointID, pinned bool) (int, error) {
-	return co.changeMemories(ctx, name, ids, func(w collectionWrite, ctx context.Context, ids []api.PointID) (int, error) {
-		return w.Pin(ctx, ids, pinned)
-	})
+	return co.changeMemories(ctx, name, ids,
+		func(ctx context.Context, col *catalog.Collection, to memories.Writer, ids []api.PointID) (int, error) {
+			return co.memories.Pin(ctx, col, to, ids, pinned)
+		})
 }
 
 func (co *Coordinator) changeMemories(ctx context.Context, name string, ids []api.PointID,
-	change func(w collectionWrite, ctx context.Context, ids []api.PointID) (int, error)) (int, error) {
-	return retry(ctx, co.fanout, func() (int, error) { return co.changeMemoriesOnce(ctx, name, ids, change) })
-}
-
-func (co *Coordinator) changeMemoriesOnce(ctx context.Context, name string, ids []api.PointID,
-	change func(w collectionWrite, ctx context.Context, ids []api.PointID) (int, error)) (int, error) {
-	col, err := co.resolveUnkeyed(name, "memories")
-	if err != nil {
-		return 0, err
-	}
-	if ids, err = distinctIDs(ids); err != nil {
-		return 0, err
-	}
-	if err := co.checkLimits(ctx, col, []api.Operation{{Kind: api.OpSetPayload}}, nil); err != nil {
-		return 0, err
-	}
-	return change(co.fanout.writeTo(col, "", 0), ctx, ids)
+	change func(context.Context, *catalog.Collection, memories.Writer, []api.PointID) (int, error)) (int, error) {
+	return attempt(ctx, co, name, func(col *catalog.Collection) (int, error) {
+		ids, err := distinctIDs(ids)
+		if err := cmp.Or(col.Unkeyed("memories"), err); err != nil {
+			return 0, err
+		}
+		if err := co.checkLimits(ctx, col, []api.Operation{{Kind: api.OpSetPayload}}, nil); err != nil {
+			return 0, err
+		}
+		return change(ctx, col, co.fanout.writeTo(col, writeRequest{}), ids)
+	})
 }
 
 // distinctIDs checks the number of ids in a request, and returns them sorted, each once.
@@ -93,112 +88,64 @@ func distinctIDs(ids []api.PointID) ([]api.PointID, error) {
 
 // ForgetMemories deletes the selected memories and returns how many there were.
 func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.MemorySelector) (int, error) {
-	return retry(ctx, co.fanout, func() (int, error) { return co.forgetMemories(ctx, name, s) })
-}
-
-func (co *Coordinator) forgetMemories(ctx context.Context, name string, s api.MemorySelector) (int, error) {
-	col, err := co.resolveUnkeyed(name, "memories")
-	if err != nil {
-		return 0, err
-	}
-	if err := s.Check(); err != nil {
-		return 0, err
-	}
-	if s.History { // the history of a memory may span shards
-		if s.IDs, err = co.fanout.memories.WithHistory(ctx, name, s.IDs); err != nil {
+	return attempt(ctx, co, name, func(col *catalog.Collection) (int, error) {
+		if err := col.Unkeyed("memories"); err != nil {
 			return 0, err
 		}
-		s.History = false
-	}
-	f, err := forgetFilter(col, s)
-	if err != nil {
-		return 0, err
-	}
-	op := api.Operation{Kind: api.OpDelete, Filter: f, IDs: s.IDs}
-	if err := co.checkLimits(ctx, col, []api.Operation{op}, nil); err != nil {
-		return 0, err
-	}
-	return co.fanout.writeTo(col, "", 0).Forget(ctx, s, f)
-}
-
-// forgetFilter returns a checked filter with the conditions of a selector, except for its ids.
-func forgetFilter(col *catalog.Collection, s api.MemorySelector) (*api.Filter, error) {
-	f := memories.SelectedMemories(s.Scope, s.Kind, s.AllUsers || s.IDs != nil)
-	if s.IDs == nil && !s.IncludePinned {
-		f.MustNot = append(f.MustNot, memories.OnField("pinned", api.FieldCondition{
-			Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarBool, Bool: true}}}))
-	}
-	f = schema.Both(f, s.Filter)
-	_, err := col.CompileFilter(f)
-	return f, err
+		op, err := co.memories.Forgetting(ctx, col, s)
+		if err != nil {
+			return 0, err
+		}
+		if err := co.checkLimits(ctx, col, []api.Operation{op}, nil); err != nil {
+			return 0, err
+		}
+		return co.memories.Forget(ctx, co.fanout.writeTo(col, writeRequest{}), op)
+	})
 }
 
 // StoreMemories writes memories. If dedup is not nil, each memory is first compared with the other
 // memories of its scope, and dedup says what happens if one of them is similar. If dedup is nil,
 // all memories are written. The results are in the order of the memories.
 //
-// If the collection has one shard, everything is one command unless it is too large. Otherwise each
-// shard first gets the changes that do not depend on other shards. When these are durable, further
-// commands mark the memories that were superseded by a memory of another shard. So no memory is
-// ever marked before its successor exists.
-func (co *Coordinator) StoreMemories(ctx context.Context, name string, memories []api.Memory,
+// If the collection has one shard, everything is one command unless it is too large. Otherwise no
+// memory is marked as superseded before its successor is durable.
+func (co *Coordinator) StoreMemories(ctx context.Context, name string, all []api.Memory,
 	dedup *api.MemoryDedup, o api.WriteOptions) ([]api.MemoryResult, error) {
-	return retry(ctx, co.fanout, func() ([]api.MemoryResult, error) {
-		w, upsert, err := co.newMemoryWrite(name, memories, dedup, o.IdempotencyKey)
+	return attempt(ctx, co, name, func(col *catalog.Collection) ([]api.MemoryResult, error) {
+		w, upsert, err := co.memories.NewWrite(col, all, dedup, o.IdempotencyKey)
 		if err != nil {
 			return nil, err
 		}
-		to := co.fanout.writeTo(w.Collection, o.IdempotencyKey, w.Fingerprint)
-		if refusal := co.embedMemories(ctx, w, upsert); refusal != nil { // see runWrite
-			done, err := to.Stored(ctx, w)
+		to := co.fanout.writeTo(col, writeRequest{key: o.IdempotencyKey, fingerprint: w.Fingerprint})
+		if refusal := co.embedMemories(ctx, w, upsert); refusal != nil { // see acceptWrite
+			done, err := w.Stored(ctx, to)
 			return w.Results, firstOutcome(refusal, done, err)
 		}
-		results, err := to.Store(ctx, w)
-		if w.Collection.Width() == 1 && !slices.ContainsFunc(memories, func(m api.Memory) bool { return m.Vector != nil }) {
+		err = w.Store(ctx, to)
+		if col.Width() == 1 && !slices.ContainsFunc(all, func(m api.Memory) bool { return m.Vector != nil }) {
 			err = withNewModel(err) // no other shard can have stored some of them
 		}
-		return results, err
+		if err != nil {
+			return nil, err
+		}
+		return w.Results, nil
 	})
 }
 
-// prepareMemories does everything that StoreMemories does before it proposes a command. It is for
-// callers that commit the memories together with something else. It returns the operations that
-// store the memories, and the results to return after the commit. If dedup is given, the scopes of
-// the memories stay locked until the caller calls release. The caller does so when it knows the
-// outcome of its commit, or when it gives up.
-//
-// The operations are meant for a command, not for Write: texts are already embedded, and operations
-// that mark another memory carry ids and a filter. Apply does not refuse these operations, unless
-// the vector names of the collection have changed. An operation that marks a memory as superseded
-// comes after the one that writes its successor.
-func (co *Coordinator) prepareMemories(ctx context.Context, name string, memories []api.Memory,
+// prepareMemories is StoreMemories for a completed task, see memories.Write.Prepare. It also
+// returns the results for after the commit. Apply does not refuse the operations, unless the vector
+// names of the collection have changed.
+func (co *Coordinator) prepareMemories(ctx context.Context, col *catalog.Collection, all []api.Memory,
 	dedup *api.MemoryDedup) (ops []api.Operation, results []api.MemoryResult, release func(), err error) {
-	w, upsert, err := co.newMemoryWrite(name, memories, dedup, "")
+	w, upsert, err := co.memories.NewWrite(col, all, dedup, "")
 	if err == nil {
 		err = co.embedMemories(ctx, w, upsert)
 	}
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	ctx = deciding(ctx)
-	if release, err = co.fanout.lockMemories(ctx, w); err != nil {
-		return nil, nil, nil, err
-	}
-	if ops, err = w.Decide(ctx); err != nil {
-		release()
-		return nil, nil, nil, err
-	}
-	return ops, w.Results, release, nil
-}
-
-// newMemoryWrite checks the memories, and returns the arguments of embedMemories.
-func (co *Coordinator) newMemoryWrite(name string, memories []api.Memory, dedup *api.MemoryDedup,
-	key string) (w *memories.Write, upsert api.Operation, err error) {
-	col, err := co.resolveUnkeyed(name, "memories")
-	if err != nil {
-		return nil, upsert, err
-	}
-	return co.fanout.memories.NewWrite(col, memories, dedup, key)
+	ops, release, err = w.Prepare(ctx)
+	return ops, w.Results, release, err
 }
 
 // embedMemories checks that the collection can take the memories now, and embeds their texts. It

@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/internal/logentry"
@@ -32,6 +33,13 @@ func newMemoryBench(t *testing.T, d api.Distance, shards int) *memoryBench {
 	config.Params.ShardNumber = shards
 	b.must(b.engine.CreateCollection(t.Context(), "c", config))
 	return b
+}
+
+func (b *memoryBench) collection() *catalog.Collection {
+	b.t.Helper()
+	col, err := b.db.catalog.Resolve("c")
+	b.must(err)
+	return col
 }
 
 func (b *memoryBench) store(d *api.MemoryDedup, memories ...api.Memory) []api.MemoryResult {
@@ -578,7 +586,7 @@ func TestMemoriesRefused(t *testing.T) {
 func TestPreparedMemories(t *testing.T) {
 	b := newMemoryBench(t, api.Cosine, 1)
 	b.store(nil, aMemory(1, "u", 1, 0))
-	ops, results, release, err := b.engine.prepareMemories(t.Context(), "c",
+	ops, results, release, err := b.engine.prepareMemories(t.Context(), b.collection(),
 		[]api.Memory{aMemory(2, "u", 1, 0)}, supersede)
 	b.must(err)
 	stored := make(chan api.MemoryOutcome)
@@ -945,7 +953,7 @@ func TestMemoryIDIsTaken(t *testing.T) {
 // TestOneTextGetsAnID stores different texts of different users under one id, at the same time.
 func TestOneTextGetsAnID(t *testing.T) {
 	b := newMemoryBench(t, api.Cosine, 1)
-	_, _, release, err := b.engine.prepareMemories(t.Context(), "c", []api.Memory{aMemory(1, "u", 1, 0)}, nil)
+	_, _, release, err := b.engine.prepareMemories(t.Context(), b.collection(), []api.Memory{aMemory(1, "u", 1, 0)}, nil)
 	b.must(err)
 	defer release()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -1309,7 +1317,8 @@ func TestLockOutlivesItsRequest(t *testing.T) {
 	}
 	ended, end := context.WithCancel(t.Context())
 	end()
-	if _, err := b.db.memories.Locks.Lock(ended, 1, []api.MemoryScope{{UserID: "u"}}); err == nil {
+	_, _, _, err := b.engine.prepareMemories(ended, b.collection(), []api.Memory{aMemory(3, "u", 1, 1)}, skip)
+	if err == nil {
 		t.Error("the scope is not locked while the command waits")
 	}
 	close(slow.pass)

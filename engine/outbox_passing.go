@@ -111,7 +111,7 @@ func passings(log uint64, id logentry.MessageID, r received) (all []passing, err
 		if first += commands.Items(w.Operations...); !w.moved() {
 			continue
 		}
-		for i, ops := range upsertsFirst(left) {
+		for i, ops := range commands.UpsertsFirst(left) {
 			if err := steps[i].addDistributed(w.collection.Receivers(w.Shard), w.collection.Revision, ops); err != nil {
 				return nil, err
 			}

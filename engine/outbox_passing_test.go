@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/internal/logentry"
 )
 
@@ -33,7 +34,8 @@ func TestStuckMemoriesBlockOneCollection(t *testing.T) {
 		t.Fatal(err)
 	}
 	stuck := c.dedupMessage(t, "c")
-	co.fanout.delivered = func(_ context.Context, log uint32) error {
+	co.memories.AwaitDelivered = func(_ context.Context, col *catalog.Collection) error {
+		log := memoryLog(col)
 		if log == stuck.To {
 			return errDead
 		}

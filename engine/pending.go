@@ -149,7 +149,7 @@ func (co *Coordinator) AwaitWrites(ctx context.Context, name string, id uint64) 
 	case !col.Distributed:
 		return co.db.AwaitWrites(ctx, name, id)
 	}
-	return co.fanout.writeTo(col, "", 0).Await(ctx, id)
+	return co.fanout.writeTo(col, writeRequest{}).Await(ctx, id)
 }
 
 // errPending returns the error for a request that stops waiting for an accepted write.

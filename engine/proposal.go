@@ -10,10 +10,12 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/storage"
 )
 
 const (
@@ -31,12 +33,11 @@ func testedPerCommand(tests int) int {
 
 // proposal sends the operations of one Write to the log.
 type proposal struct {
-	db          *DB
-	fanout      *fanout // nil: the collection cannot be spread
-	collection  *catalog.Collection
-	key         string   // idempotency key; may be empty
-	recordKey   [16]byte // hash of the key; zero if there is none
-	fingerprint uint64   // hash of the request, if it has a key
+	db         *DB
+	fanout     *fanout // nil: the collection cannot be spread
+	collection *catalog.Collection
+	writeRequest
+	recordKey [16]byte // hash of the key; zero if there is none
 	// These shards record the idempotency key. Each of them gets the last command of the write,
 	// even if the command changes nothing there.
 	noting []*shard.Shard
@@ -79,8 +80,7 @@ func (p *proposal) Recorded(ctx context.Context, ops []api.Operation) (results [
 	if p.key == "" {
 		return nil, false, nil
 	}
-	p.recordKey, p.noting = commands.RecordKey(p.collection.ID, p.key), p.targets(ops)
-	if done, err = p.repeated(ctx); !done || err != nil {
+	if done, err = p.repeated(ctx, p.targets(ops)); !done || err != nil {
 		return nil, done, err
 	}
 	results = firstResults(ops, p.repeatedIndex)
@@ -107,21 +107,31 @@ func (p *proposal) Await(ctx context.Context, id uint64) error {
 	return err
 }
 
-// repeated reports whether all shards in p.noting have already recorded the idempotency key. It
-// returns an error if the key was used for another request.
-func (p *proposal) repeated(ctx context.Context) (done bool, err error) {
-	if err := p.checkKey(); err != nil {
-		return api.KindOf(err) == api.KindUnprocessable, err
+// repeated chooses the shards that record the idempotency key, and reports whether all of them have
+// done so already. It returns an error if any shard has recorded the key for another request, which
+// may have changed other shards than this one does.
+func (p *proposal) repeated(ctx context.Context, noting []*shard.Shard) (done bool, err error) {
+	p.recordKey, p.noting = commands.RecordKey(p.collection.ID, p.key), noting
+	var records []storage.IdempotencyRecord // of the noting shards
+	for _, s := range p.collection.Shards {
+		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.recordKey)
+		switch {
+		case err != nil:
+			return false, err
+		case ok && record.Fingerprint != p.fingerprint:
+			return true, commands.ErrKeyReused
+		case ok && slices.Contains(noting, s):
+			records = append(records, record)
+		}
+	}
+	if len(records) < len(noting) {
+		if p.spread() {
+			return false, catalog.ErrStale() // only the new shards have the records
+		}
+		return false, nil
 	}
 	var entries []uint64
-	for _, s := range p.noting {
-		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.recordKey)
-		if err == nil && !ok && p.spread() {
-			err = catalog.ErrStale() // only the new shards have the records
-		}
-		if err != nil || !ok {
-			return false, err
-		}
+	for _, record := range records {
 		if p.repeatedResult, err = commands.Outcome(record.Fingerprint, record.Result, p.fingerprint); err != nil {
 			return true, err
 		}
@@ -131,24 +141,6 @@ func (p *proposal) repeated(ctx context.Context) (done bool, err error) {
 	}
 	reqctx.NoteEntries(ctx, entries...)
 	return true, nil
-}
-
-// checkKey returns an error if any shard has recorded the idempotency key for another request. That
-// request may have changed other shards than this one does.
-func (p *proposal) checkKey() error {
-	if len(p.collection.Shards) == 1 {
-		return nil // repeated reads its record anyway
-	}
-	for _, s := range p.collection.Shards {
-		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.recordKey)
-		if ok && record.Fingerprint != p.fingerprint {
-			_, err = commands.Outcome(record.Fingerprint, record.Result, p.fingerprint)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // targets returns the shards that the operations change. If an operation has a filter, that means
@@ -228,7 +220,11 @@ func (p *proposal) proposeNext(ctx context.Context, ops []api.Operation, last bo
 // proposeHere is proposeNext for a request that has not gone to distributed shards yet.
 func (p *proposal) proposeHere(ctx context.Context, ops []api.Operation, last bool) (r api.UpdateResult, err error) {
 	if ops[0].Filter != nil {
-		return p.proposeFiltered(ctx, ops[0], last)
+		err = p.whenThereIsRoom(ctx, ops, func() (err error) {
+			r, err = p.proposeFiltered(ctx, ops[0], last)
+			return err
+		})
+		return r, err
 	}
 	if len(p.collection.Shards) > 1 {
 		if err := checkExistence(ctx, p.db.reader.Of(p.collection), &ops[0]); err != nil {
@@ -430,4 +426,44 @@ func (p *proposal) proposeMatching(ctx context.Context, op api.Operation, m *sch
 // AwaitField implements collectionWrite.
 func (p *proposal) AwaitField(ctx context.Context, field string, _ api.FieldSchema, wait bool) (pending bool, err error) {
 	return p.db.fields.await(ctx, p.collection.ID, field, wait)
+}
+
+// RecordedResult implements memories.Writer. The first shard records the key, because a repeated
+// request cannot know to which shards the first attempt wrote.
+func (p *proposal) RecordedResult(ctx context.Context) (result []byte, done bool, err error) {
+	if p.key == "" {
+		return nil, false, nil
+	}
+	done, err = p.repeated(ctx, p.collection.Shards[:1])
+	return p.repeatedResult, done, err
+}
+
+// Commit implements memories.Writer. With an idempotency key, it must follow RecordedResult.
+func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int, err error) {
+	p.result = c.Result
+	steps := append(slices.Clip(c.Steps), nil) // the last one only records the key
+	if len(p.collection.Shards) == 1 {
+		steps = [][]api.Operation{slices.Concat(c.Steps...)}
+	}
+	for i, step := range steps {
+		last := i == len(steps)-1
+		if len(step) == 0 && (!last || p.key == "") {
+			continue
+		}
+		if _, err := p.propose(ctx, step, last); err != nil {
+			return p.deleted, err
+		}
+	}
+	return p.deleted, nil
+}
+
+// DeleteMatching implements memories.Writer.
+func (p *proposal) DeleteMatching(ctx context.Context, f *api.Filter) (deleted int, err error) {
+	sending, cancel := reqctx.Linger(ctx) // the other shards of a distributed collection get the same request
+	defer cancel()
+	r, err := p.proposeFiltered(sending, api.Operation{Kind: api.OpDelete, Filter: f}, true)
+	if err == nil && r.Pending {
+		return p.db.awaitPending(ctx, p.collection.ID, r.OperationID)
+	}
+	return p.deleted, err
 }

@@ -98,7 +98,7 @@ func TestKeyIsRefusedInOtherShards(t *testing.T) {
 func TestRepetitionCompletesBatch(t *testing.T) {
 	t.Parallel()
 	c := layout{shards: 2, distributed: true}.cluster(t)
-	b, w := c.base, distributedWrite{key: "k"}
+	b, w := c.base, distributedWrite{writeRequest: writeRequest{key: "k"}}
 	home, ids := w.home(2), b.collection().ByShard(firstIDs(8))
 	b.write(upsertFirst(8, `{}`))
 	batch := func() error {

@@ -6,6 +6,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/shard"
@@ -50,24 +51,30 @@ func (db *DB) Write(ctx context.Context, name string, ops []api.Operation,
 type PreparedWrite = query.PreparedWrite
 
 // WritePrepared applies operations that a Coordinator has checked and prepared. It returns how many
-// points they have deleted.
+// points they have deleted. Only new points need room: the other operations finish a write that was
+// admitted, or count the uses of memories, which reads do.
 func (db *DB) WritePrepared(ctx context.Context, name string, w PreparedWrite) (deleted int, err error) {
 	p, err := db.beginWrite(name)
 	if err != nil {
 		return 0, err
 	}
-	if w.Key != "" {
-		p.key, p.recordKey, p.noting = w.Key, commands.RecordKey(p.collection.ID, w.Key), p.collection.Shards
-		p.fingerprint, p.result = w.Fingerprint, w.Result
-		if done, err := p.repeated(ctx); done || err != nil {
-			return 0, err
-		}
-	}
-	if err := db.admitWrite(ctx, p.collection, w.Operations); err != nil {
+	p.key, p.fingerprint = w.Key, w.Fingerprint
+	if _, done, err := p.RecordedResult(ctx); done || err != nil {
 		return 0, err
 	}
-	_, err = p.propose(ctx, w.Operations, true)
-	return p.deleted, err
+	if err := db.admitWrite(ctx, p.collection, commands.UpsertsFirst(w.Operations)[0]); err != nil {
+		return 0, err
+	}
+	return p.Commit(ctx, memories.Changes{Steps: [][]api.Operation{w.Operations}, Result: w.Result})
+}
+
+// DeleteMatching deletes the points that match a filter, and returns their number.
+func (db *DB) DeleteMatching(ctx context.Context, name string, f *api.Filter) (deleted int, err error) {
+	p, err := db.beginWrite(name)
+	if err != nil {
+		return 0, err
+	}
+	return p.DeleteMatching(ctx, f)
 }
 
 // AwaitWrites is like Coordinator.AwaitWrites.
@@ -103,34 +110,6 @@ func (db *DB) CreateFieldIndex(ctx context.Context, name, field string, schema a
 	result.OperationID = r.Index
 	result.Pending, err = db.fields.await(ctx, col.ID, field, wait)
 	return result, err
-}
-
-// TouchMemories is like Coordinator.TouchMemories.
-func (db *DB) TouchMemories(ctx context.Context, name string, ids []api.PointID) (int, error) {
-	p, err := db.beginWrite(name)
-	if err != nil {
-		return 0, err
-	}
-	if ids, err = distinctIDs(ids); err != nil {
-		return 0, err
-	}
-	return p.Touch(ctx, ids)
-}
-
-// ForgetMemories is like Coordinator.ForgetMemories, but ignores s.History.
-func (db *DB) ForgetMemories(ctx context.Context, name string, s api.MemorySelector) (int, error) {
-	p, err := db.beginWrite(name)
-	if err != nil {
-		return 0, err
-	}
-	if err := s.Check(); err != nil {
-		return 0, err
-	}
-	f, err := forgetFilter(p.collection, s)
-	if err != nil {
-		return 0, err
-	}
-	return p.Forget(ctx, s, f)
 }
 
 // CollectionInfo is like Coordinator.CollectionInfo.

@@ -3,11 +3,9 @@ package engine
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -244,8 +242,7 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 			return nil, err
 		}
 		own, refused := slices.Clone(ops[part.first:part.end]), refusal
-		// Earlier parts may be deleting the points, or take the room that several operations need.
-		if slices.ContainsFunc(own, needsPoints) || len(own) > 1 && commands.Filtered(own) {
+		if slices.ContainsFunc(own, needsPoints) { // earlier parts may be deleting the points
 			if running, err = awaitParts(ctx, running); err != nil {
 				return nil, err
 			}
@@ -259,26 +256,13 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 		for j := range own {
 			own[j].ShardKeys = nil // the DB of a distributed shard knows no keys
 		}
-		key := o.IdempotencyKey
-		if key != "" && i > 0 { // a shard may get several parts
-			key = "part " + partKey(i, key)
+		// Once a key has accepted its part, giving up for lack of room would leave the write half done.
+		r := writeRequest{key: o.IdempotencyKey, fingerprint: hash, waitsForRoom: i > 0}
+		if r.key != "" && i > 0 { // a shard may get several parts
+			r.key = "part " + partKey(i, r.key)
 		}
-		waits := i > 0 && refused == nil && len(own) == 1 && own[0].Filter != nil
-		if waits && key == "" && view.Distributed {
-			key = rand.Text() // shards that have room must not apply the write again while it waits for others
-		}
-		var a acceptedPart
-		accept := func() (err error) {
-			a.write = co.fanout.writeTo(view, key, hash)
-			a.results, err = co.db.acceptWrite(sending, a.write, view, own, o, refused)
-			return err
-		}
-		if waits {
-			err = whenThereIsRoom(sending, accept)
-		} else {
-			err = accept()
-		}
-		if err != nil {
+		a := acceptedPart{write: co.fanout.writeTo(view, r)}
+		if a.results, err = co.db.acceptWrite(sending, a.write, view, own, o, refused); err != nil {
 			return nil, err
 		}
 		accepted, running = append(accepted, a), append(running, a)
@@ -311,25 +295,6 @@ func awaitParts(ctx context.Context, parts []acceptedPart) ([]acceptedPart, erro
 		}
 	}
 	return parts, nil
-}
-
-// roomBackoff is the time between two attempts of whenThereIsRoom.
-const roomBackoff = 50 * time.Millisecond
-
-// whenThereIsRoom repeats a write by filter while its collection has too many pending writes.
-// Earlier shard keys have accepted it, so giving up would leave it half done.
-func whenThereIsRoom(ctx context.Context, accept func() error) error {
-	for {
-		if err := accept(); api.KindOf(err) != api.KindOverloaded {
-			return err
-		}
-		select {
-		case <-time.After(roomBackoff):
-		case <-ctx.Done():
-			return api.Errorf(api.KindTimeout, "the write by filter has reached only some of its shard keys, "+
-				"because too many such writes are pending: repeat it with a longer timeout")
-		}
-	}
 }
 
 // checkExistenceInKeys calls checkExistence for all keys of the first part's operation, so that no

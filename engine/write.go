@@ -56,7 +56,7 @@ func (co *Coordinator) write(ctx context.Context, col *catalog.Collection, ops [
 	if col.Keyed() {
 		return co.writeParts(ctx, col, parts, ops, o, hash, refusal)
 	}
-	return co.db.runWrite(ctx, co.fanout.writeTo(col, o.IdempotencyKey, hash), col, ops, o, refusal)
+	return co.db.runWrite(ctx, co.fanout.writeTo(col, writeRequest{key: o.IdempotencyKey, fingerprint: hash}), col, ops, o, refusal)
 }
 
 // checkWrite has all checks of a client's write that need no stored points. Their order matters,
@@ -172,6 +172,31 @@ func (co *Coordinator) prepareUpsert(ctx context.Context, col *catalog.Collectio
 	return prepareVectors(ctx, co.fanout.reader, col, ops)
 }
 
+// writeRequest has what all commands of a write need to know about their request.
+type writeRequest struct {
+	key         string // idempotency key; may be empty
+	fingerprint uint64 // hash of the request, if it has a key
+	// waitsForRoom makes a write by filter wait while too many such writes are pending. Otherwise it
+	// is refused.
+	waitsForRoom bool
+}
+
+// roomBackoff is the time between two attempts of whenThereIsRoom.
+const roomBackoff = 50 * time.Millisecond
+
+// whenThereIsRoom calls accept, which offers operations to one log, as often as waitsForRoom asks.
+func (r *writeRequest) whenThereIsRoom(ctx context.Context, ops []api.Operation, accept func() error) error {
+	for {
+		if err := accept(); err == nil || !r.waitsForRoom || !commands.Filtered(ops) || api.KindOf(err) != api.KindOverloaded {
+			return err
+		}
+		if pause(ctx, roomBackoff) != nil {
+			return api.Errorf(api.KindTimeout, "the write by filter has reached only some of its shard keys, "+
+				"because too many such writes are pending: repeat it with a longer timeout")
+		}
+	}
+}
+
 // collectionWrite is a running write to a collection. There are two implementations. A proposal
 // writes to the log of one DB. A distributedWrite writes to the DBs of a distributed collection's
 // shards.
@@ -189,15 +214,5 @@ type collectionWrite interface {
 	// AwaitField reports whether a new payload index is still being built. If wait is set, it first
 	// waits until the index is ready or ctx ends.
 	AwaitField(ctx context.Context, field string, schema api.FieldSchema, wait bool) (pending bool, err error)
-	// Store writes memories and returns the outcome for each of them.
-	Store(ctx context.Context, w *memories.Write) ([]api.MemoryResult, error)
-	// Stored is like Recorded for memories. It sets w.Results, and needs no embedded texts.
-	Stored(ctx context.Context, w *memories.Write) (done bool, err error)
-	// Touch records one use of each memory and returns how many of them exist.
-	Touch(ctx context.Context, ids []api.PointID) (int, error)
-	// Pin pins memories, or unpins them, and returns how many of them exist.
-	Pin(ctx context.Context, ids []api.PointID, pinned bool) (int, error)
-	// Forget deletes the selected memories and returns how many there were. The filter f has the
-	// same conditions as s, but without the ids.
-	Forget(ctx context.Context, s api.MemorySelector, f *api.Filter) (int, error)
+	memories.Writer
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/vectord/vectord/api"
 )
 
 type timeoutKey struct{}
@@ -189,3 +191,29 @@ func NoteEntries(ctx context.Context, indexes ...uint64) {
 		e.indexes = append(e.indexes, indexes...)
 	}
 }
+
+// holdMax bounds how long Hold keeps locks for a request that has ended.
+const holdMax = time.Minute
+
+// Hold runs a commit while the caller holds locks, and calls release afterwards. If ctx ends during
+// the commit, Hold returns at once, but the commit may still take effect. The locks then stay held
+// until it has ended, because no other write may decide based on data that are about to change.
+func Hold(ctx context.Context, release func(), commit func(ctx context.Context) error) error {
+	outcome := make(chan error, 1)
+	go func() {
+		defer release()
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), holdMax)
+		defer cancel()
+		outcome <- commit(ctx)
+	}()
+	select {
+	case err := <-outcome:
+		return err
+	case <-ctx.Done():
+		return api.Errorf(api.KindTimeout, "the outcome is unknown, the write may still take effect: %v", ctx.Err())
+	}
+}
+
+// Deciding returns the context for reads on which a write depends. They see all shards, and all
+// that was acknowledged before.
+func Deciding(ctx context.Context) context.Context { return WithLinearizable(RequireShards(ctx)) }

@@ -11,11 +11,14 @@ import (
 // result of a write with an idempotency key.
 const RecordLifetime = 24 * time.Hour
 
+// ErrKeyReused is the refusal for a request whose idempotency key belongs to another request.
+var ErrKeyReused = api.Errorf(api.KindUnprocessable, "this idempotency key was used for another request before")
+
 // Outcome returns the outcome of the first attempt under an idempotency key. If the first
 // attempt was a different request, Outcome returns a refusal.
 func Outcome(recorded uint64, stored []byte, fingerprint uint64) (result []byte, refusal error) {
 	if recorded != fingerprint {
-		return nil, api.Errorf(api.KindUnprocessable, "this idempotency key was used for another request before")
+		return nil, ErrKeyReused
 	}
 	_, outcome := CutIndex(stored)
 	return decodeOutcome(outcome)

@@ -82,3 +82,17 @@ func MustExist(op *api.Operation) []api.PointID {
 	}
 	return ids
 }
+
+// UpsertsFirst divides the operations of a write of memories or of a completion into two steps: the
+// upserts, and all other operations.
+func UpsertsFirst(ops []api.Operation) [][]api.Operation {
+	steps := make([][]api.Operation, 2)
+	for _, op := range ops {
+		if op.Kind == api.OpUpsert {
+			steps[0] = append(steps[0], op)
+		} else {
+			steps[1] = append(steps[1], op)
+		}
+	}
+	return steps
+}

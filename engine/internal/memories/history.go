@@ -18,9 +18,9 @@ func (m *Memories) History(ctx context.Context, name string, id api.PointID) ([]
 	return append(newer[:len(newer)-1], older...), err
 }
 
-// WithHistory returns the given ids, and the ids of all older memories that these memories have
+// withHistory returns the given ids, and the ids of all older memories that these memories have
 // replaced.
-func (m *Memories) WithHistory(ctx context.Context, name string, ids []api.PointID) ([]api.PointID, error) {
+func (m *Memories) withHistory(ctx context.Context, name string, ids []api.PointID) ([]api.PointID, error) {
 	all := slices.Clone(ids)
 	for i := range ids {
 		records, err := m.follow(ctx, name, ids[i], predecessor, successor)

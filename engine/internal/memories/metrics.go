@@ -6,7 +6,7 @@ import "github.com/prometheus/client_golang/prometheus"
 type Metrics struct {
 	stored    *prometheus.CounterVec
 	searches  *prometheus.CounterVec
-	Forgotten prometheus.Counter
+	forgotten prometheus.Counter
 }
 
 // NewMetrics creates the metrics. If registry is nil, the metrics are not registered.
@@ -18,11 +18,11 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		searches: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_memory_searches_total",
 			Help: "Searches of memories, by what was scored: text, similar (similarity alone), all, or candidates (too many matched)."},
 			[]string{"scored"}),
-		Forgotten: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_memories_forgotten_total",
+		forgotten: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_memories_forgotten_total",
 			Help: "Memories deleted by requests to forget them."}),
 	}
 	if registry != nil {
-		registry.MustRegister(m.stored, m.searches, m.Forgotten)
+		registry.MustRegister(m.stored, m.searches, m.forgotten)
 	}
 	return m
 }

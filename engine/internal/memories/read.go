@@ -3,9 +3,7 @@ package memories
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -14,7 +12,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
@@ -480,58 +477,4 @@ func validAfter(t api.Datetime) api.Condition {
 func orEmpty(key string, within api.DatetimeRange) api.Condition {
 	return api.Condition{Filter: &api.Filter{Should: []api.Condition{
 		{IsEmpty: key}, OnField(key, api.FieldCondition{Datetime: &within})}}}
-}
-
-// memoryUse contains the payload fields that change when a memory is used.
-type memoryUse struct {
-	Uses     uint64       `json:"uses"`
-	LastUsed api.Datetime `json:"last_used_at"`
-}
-
-// Touches returns operations that count one more use of each memory. Memories with the same number
-// of uses share an operation.
-func Touches(memories []api.Memory, now api.Datetime) (ops []api.Operation, err error) {
-	slices.SortStableFunc(memories, func(a, b api.Memory) int { return cmp.Compare(a.Uses, b.Uses) })
-	for i := range memories {
-		if i == 0 || memories[i].Uses != memories[i-1].Uses {
-			object, err := json.Marshal(memoryUse{memories[i].Uses + 1, now})
-			if err != nil {
-				return nil, err
-			}
-			ops = append(ops, api.Operation{Kind: api.OpSetPayload, Filter: AnyMemory(), Payload: object})
-		}
-		op := &ops[len(ops)-1]
-		op.IDs = append(op.IDs, *memories[i].ID)
-	}
-	return ops, nil
-}
-
-// Pins returns operations that pin memories or unpin them.
-func Pins(memories []api.Memory, pinned bool) []api.Operation {
-	ids := make([]api.PointID, len(memories))
-	for i := range memories {
-		ids[i] = *memories[i].ID
-	}
-	ops := []api.Operation{{Kind: api.OpSetPayload, IDs: ids, Payload: fmt.Appendf(nil, `{"pinned":%t}`, pinned)}}
-	if pinned {
-		ops = append(ops, api.Operation{Kind: api.OpSetExpiry, IDs: ids})
-	}
-	return ops
-}
-
-// Read reads the points with these ids and returns those that are memories.
-func (m *Memories) Read(ctx context.Context, col *catalog.Collection,
-	ids []api.PointID) (found []api.Memory, err error) {
-	filter, err := col.CompileFilter(AnyMemory())
-	if err != nil {
-		return nil, err
-	}
-	of := m.reader.Of(col)
-	err = of.Each(ctx, of.Request(filter), ids, api.Selection{Payload: true}, func(p shard.Point) error {
-		m := memoryOf(p.Payload)
-		m.ID = new(p.ID)
-		found = append(found, m)
-		return nil
-	})
-	return found, err
 }

@@ -3,7 +3,8 @@
 // Memories are points (api.Memory), so reading, filters, expiry and snapshots work on them as
 // on all points. A Write makes its decisions before anything is written to the log. Locks prevent
 // two writes from deciding about the same memories at the same time. The log contains only
-// operations on points. So the code that applies the log does not handle memories specially.
+// operations on points. So the code that applies the log does not handle memories specially, and a
+// Writer hides where the shards are.
 package memories
 
 import (
@@ -29,86 +30,24 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-// Memories ranks the memories of a DB, and prepares writes of memories.
+// Memories reads and changes the memories that a Reader sees. Any goroutine may call its methods.
+// In a cluster, only those of the leader may change memories, because the locks are in memory.
 type Memories struct {
+	// AwaitDelivered waits until a distributed collection has the memories of all completed tasks.
+	// nil: there are no tasks. Set it before the first call.
+	AwaitDelivered func(context.Context, *catalog.Collection) error
+
 	reader  *query.Reader
 	metrics *Metrics
 	pending func(collection uint32) []*shard.Pending
-	Locks   *Locks
+	locks   *locks
 	scales  sync.Map // scaleKey → relevance.Scale
 }
 
-// New returns the Memories of the DB that r reads. The function pending returns the pending writes
-// of a collection.
+// New returns the Memories that r reads. The function pending returns the pending writes of a
+// collection.
 func New(r *query.Reader, metrics *Metrics, pending func(collection uint32) []*shard.Pending) *Memories {
-	return &Memories{reader: r, pending: pending, metrics: metrics, Locks: newMemoryLocks()}
-}
-
-// WithReader returns Memories that read through another Reader of the same DB, and share the locks.
-func (m *Memories) WithReader(r *query.Reader) *Memories {
-	return &Memories{reader: r, pending: m.pending, metrics: m.metrics, Locks: m.Locks}
-}
-
-// memoryStripes is the number of locks that the scopes and ids of all collections share.
-const memoryStripes = 256
-
-// Locks serialize decisions about the memories of a scope, and about the memory with an id. A lock
-// is held until the outcome of the resulting command is known. To avoid deadlocks, the method Lock
-// takes several locks in ascending order.
-type Locks [memoryStripes]chan struct{}
-
-func newMemoryLocks() *Locks {
-	var l Locks
-	for i := range l {
-		l[i] = make(chan struct{}, 1)
-	}
-	return &l
-}
-
-// Lock locks some scopes and ids of a collection. It returns a function that unlocks them. That
-// function may be called more than once.
-func (l *Locks) Lock(ctx context.Context, collection uint32,
-	scopes []api.MemoryScope, ids ...api.PointID) (release func(), err error) {
-	stripes := make([]int, len(scopes))
-	for i, scope := range scopes {
-		stripes[i] = stripeOf(collection, scope)
-	}
-	for _, id := range ids {
-		stripes = append(stripes, int(xxh3.HashStringSeed(id.String(), uint64(collection))%memoryStripes))
-	}
-	slices.Sort(stripes)
-	stripes = slices.Compact(stripes)
-	taken := 0
-	release = sync.OnceFunc(func() {
-		for _, i := range stripes[:taken] {
-			<-l[i]
-		}
-	})
-	for _, i := range stripes {
-		select {
-		case l[i] <- struct{}{}:
-			taken++
-		case <-ctx.Done():
-			release()
-			return nil, ctx.Err()
-		}
-	}
-	return release, nil
-}
-
-func stripeOf(collection uint32, scope api.MemoryScope) int {
-	b := binary.AppendFixed32(nil, collection)
-	for _, key := range scope.Keys() {
-		b = binary.AppendBytes(b, key.Value)
-	}
-	return int(xxh3.Hash(b) % memoryStripes)
-}
-
-// Count updates the metrics after a successful write.
-func (w *Write) Count() {
-	for i := range w.Results {
-		w.of.metrics.stored.WithLabelValues(string(w.Results[i].Outcome)).Inc()
-	}
+	return &Memories{reader: r, pending: pending, metrics: metrics, locks: newLocks()}
 }
 
 // Write is the state of one request that writes memories.
@@ -116,9 +55,10 @@ type Write struct {
 	of          *Memories
 	Collection  *catalog.Collection
 	dedup       *api.MemoryDedup // with its defaults set
-	Fingerprint uint64           // hash of the request
+	keyed       bool             // the request has an idempotency key
+	Fingerprint uint64           // hash of the request, if it has a key
 
-	// Set by Lock and Decide:
+	// Set by lock and decide:
 	now     int64
 	items   []memoryItem
 	stored  map[api.PointID]*storedMemory // stored memories that the write may change
@@ -133,7 +73,6 @@ type memoryItem struct {
 	passages  *relevance.Passages // nil unless the server has embedded a long text
 	truncated bool                // see api.MemoryResult
 	chosen    bool                // the client has chosen the id
-	repeated  bool                // an earlier attempt of the request may have written the id
 	before    *api.Memory         // the stored memory with this id, which has the same text; nil: none
 
 	// Only with dedup:
@@ -162,11 +101,14 @@ type storedMemory struct {
 // points to SetPoints.
 func (m *Memories) NewWrite(col *catalog.Collection, all []api.Memory, dedup *api.MemoryDedup,
 	key string) (w *Write, upsert api.Operation, err error) {
+	if err := col.Unkeyed("memories"); err != nil {
+		return nil, upsert, err
+	}
 	if len(all) == 0 || len(all) > api.MaxMemories {
 		return nil, upsert, api.Errorf(api.KindUnprocessable, "memories: %d memories, expected from 1 to %d",
 			len(all), api.MaxMemories)
 	}
-	w = &Write{of: m, Collection: col, items: make([]memoryItem, len(all))}
+	w = &Write{of: m, Collection: col, keyed: key != "", items: make([]memoryItem, len(all))}
 	if err := w.setDedup(dedup); err != nil {
 		return nil, upsert, err
 	}
@@ -176,7 +118,6 @@ func (m *Memories) NewWrite(col *catalog.Collection, all []api.Memory, dedup *ap
 		item := &w.items[i].memory
 		*item = all[i]
 		w.items[i].chosen = item.ID != nil
-		w.items[i].repeated = key != ""
 		if upsert.Points[i], err = m.pointOf(col, item, i, key); err != nil {
 			return nil, upsert, fmt.Errorf("%w (memories[%d])", err, i)
 		}
@@ -187,7 +128,7 @@ func (m *Memories) NewWrite(col *catalog.Collection, all []api.Memory, dedup *ap
 		}
 		places[*item.ID] = i
 	}
-	if key != "" {
+	if w.keyed {
 		w.Fingerprint, err = w.requested(upsert.Points)
 	}
 	return w, upsert, err
@@ -214,7 +155,7 @@ func (w *Write) setDedup(d *api.MemoryDedup) error {
 }
 
 // pointOf returns the point of a memory. The fields that depend on the time are set later, by the
-// method Decide. Instead of a vector, the point may contain the text to embed.
+// method decide. Instead of a vector, the point may contain the text to embed.
 func (m *Memories) pointOf(col *catalog.Collection, of *api.Memory, i int, key string) (p api.Point, err error) {
 	if err := of.Check(); err != nil {
 		return p, err
@@ -253,7 +194,7 @@ func setDefaults(m *api.Memory) {
 
 // inherit completes the new memories that supersede a stored memory. If the client did not set a
 // field, inherit copies it from the stored memory. If the stored memory does not exist, the method
-// Decide returns an error later.
+// decide returns an error later.
 func (w *Write) inherit(ctx context.Context) error {
 	if err := w.loadNamed(ctx); err != nil {
 		return err
@@ -328,10 +269,10 @@ func uuidOfVersion(b [16]byte, version byte) api.PointID {
 	return api.UUIDID(b)
 }
 
-// Lock locks the ids that the client has chosen, and the scopes of the new memories whose outcome
+// lock locks the ids that the client has chosen, and the scopes of the new memories whose outcome
 // depends on stored memories. With dedup, these are all new memories. Without dedup, these are the
 // memories that supersede a stored memory, or may exist under their chosen id.
-func (w *Write) Lock(ctx context.Context) (release func(), err error) {
+func (w *Write) lock(ctx context.Context) (release func(), err error) {
 	w.begin()
 	if err := w.inherit(ctx); err != nil {
 		return nil, err
@@ -347,7 +288,7 @@ func (w *Write) Lock(ctx context.Context) (release func(), err error) {
 			ids = append(ids, item.point.ID)
 		}
 	}
-	return w.of.Locks.Lock(ctx, w.Collection.ID, scopes, ids...)
+	return w.of.lock(ctx, w.Collection, scopes, ids...)
 }
 
 // begin clears the cache w.stored, so that stored memories are read again.
@@ -356,9 +297,9 @@ func (w *Write) begin() {
 	w.stored = map[api.PointID]*storedMemory{}
 }
 
-// Decide determines the outcome of each memory, in order, and returns the operations that carry out
+// decide determines the outcome of each memory, in order, and returns the operations that carry out
 // these decisions.
-func (w *Write) Decide(ctx context.Context) ([]api.Operation, error) {
+func (w *Write) decide(ctx context.Context) ([]api.Operation, error) {
 	w.begin() // what was read before the scopes were locked may have changed
 	for i := range w.items {
 		m := &w.items[i].memory
@@ -400,7 +341,7 @@ func (w *Write) readBefore(ctx context.Context) error {
 	var ids []api.PointID
 	items := map[api.PointID]*memoryItem{}
 	for i := range w.items {
-		if item := &w.items[i]; item.chosen || item.repeated {
+		if item := &w.items[i]; item.chosen || w.keyed { // an earlier attempt may have written the id
 			ids, items[item.point.ID] = append(ids, item.point.ID), item
 		}
 	}
@@ -889,16 +830,10 @@ func (w *Write) validFrom(id api.PointID) api.Datetime {
 	panic(fmt.Sprintf("memory %s supersedes another and is none of the write", id))
 }
 
-// FollowsAnother reports whether the successor of a stored memory is in another shard.
-func (w *Write) FollowsAnother(id api.PointID) bool {
-	successor := w.stored[id].successor
-	return successor != nil && w.Collection.ShardOf(*successor) != w.Collection.ShardOf(id)
-}
-
-// Decisions returns a hash of the decisions behind some of the operations that Decide has returned:
+// decisions returns a hash of the decisions behind some of the operations that decide has returned:
 // which memories they write or mark, and what supersedes what. Times and counts of uses do not
 // matter, so a repeated request gets the same hash unless it decides otherwise.
-func (w *Write) Decisions(ops []api.Operation) [16]byte {
+func (w *Write) decisions(ops []api.Operation) [16]byte {
 	var b []byte
 	pair := func(role byte, id api.PointID, other *api.PointID) {
 		if b = id.AppendBinary(append(b, role)); other != nil {

@@ -402,6 +402,8 @@ type ShardClient interface {
 		o api.WriteOptions) ([]api.UpdateResult, error)
 	// WritePrepared applies prepared operations, and returns how many points they have deleted.
 	WritePrepared(ctx context.Context, collection string, w PreparedWrite) (deleted int, err error)
+	// DeleteMatching deletes the points that match a filter, and returns their number.
+	DeleteMatching(ctx context.Context, collection string, f *api.Filter) (deleted int, err error)
 	// AwaitWrites waits until the pending write with this id has ended; 0: all that are pending now.
 	AwaitWrites(ctx context.Context, collection string, id uint64) error
 	Retrieve(ctx context.Context, collection string, ids []api.PointID, s api.Selection) ([]api.Record, error)
@@ -414,8 +416,6 @@ type ShardClient interface {
 	Evidence(ctx context.Context, collection string, r EvidenceRequest) (relevance.Findings, error)
 	// Duplicates returns the stored duplicates of each of the new memories.
 	Duplicates(ctx context.Context, collection string, r DuplicatesRequest) ([][]Duplicate, error)
-	TouchMemories(ctx context.Context, collection string, ids []api.PointID) (int, error)
-	ForgetMemories(ctx context.Context, collection string, s api.MemorySelector) (int, error)
 	// Frequencies counts sparse vectors or texts, and how many of them have each term.
 	Frequencies(ctx context.Context, collection string, r FrequenciesRequest) (shard.Frequencies, error)
 	// Receive applies writes of completed tasks. It accepts them only if d.After is the last outbox

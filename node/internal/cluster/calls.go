@@ -146,12 +146,6 @@ var (
 	searchMemories = declare(12, readOnly, func(ctx context.Context, s engine.ShardClient, c askCall[api.MemoryQuery]) ([]api.MemoryHit, error) {
 		return s.SearchMemories(ctx, c.Collection, c.Ask)
 	})
-	touchMemories = declare(13, mutating, func(ctx context.Context, s engine.ShardClient, c askCall[[]api.PointID]) (int, error) {
-		return s.TouchMemories(ctx, c.Collection, c.Ask)
-	})
-	forgetMemories = declare(14, mutating, func(ctx context.Context, s engine.ShardClient, c askCall[api.MemorySelector]) (int, error) {
-		return s.ForgetMemories(ctx, c.Collection, c.Ask)
-	})
 	frequencies = declare(15, readOnly, func(ctx context.Context, s engine.ShardClient, c frequenciesCall) (frequenciesResponse, error) {
 		f, err := s.Frequencies(ctx, c.Collection, c.FrequenciesRequest)
 		return frequenciesResponse{f.Documents, f.Having, f.Tokens}, err
@@ -177,6 +171,9 @@ var (
 	})
 	writePrepared = declare(22, mutating, func(ctx context.Context, s engine.ShardClient, c askCall[engine.PreparedWrite]) (int, error) {
 		return s.WritePrepared(ctx, c.Collection, c.Ask)
+	})
+	deleteMatching = declare(23, mutating, func(ctx context.Context, s engine.ShardClient, c askCall[*api.Filter]) (int, error) {
+		return s.DeleteMatching(ctx, c.Collection, c.Ask)
 	})
 )
 

@@ -321,14 +321,9 @@ func (r shardClient) Duplicates(ctx context.Context, collection string, q engine
 	return ask(ctx, r, duplicates, askCall[engine.DuplicatesRequest]{collection, q})
 }
 
-// TouchMemories implements engine.ShardClient.
-func (r shardClient) TouchMemories(ctx context.Context, collection string, ids []api.PointID) (int, error) {
-	return ask(ctx, r, touchMemories, askCall[[]api.PointID]{collection, ids})
-}
-
-// ForgetMemories implements engine.ShardClient.
-func (r shardClient) ForgetMemories(ctx context.Context, collection string, s api.MemorySelector) (int, error) {
-	return ask(ctx, r, forgetMemories, askCall[api.MemorySelector]{collection, s})
+// DeleteMatching implements engine.ShardClient.
+func (r shardClient) DeleteMatching(ctx context.Context, collection string, f *api.Filter) (int, error) {
+	return ask(ctx, r, deleteMatching, askCall[*api.Filter]{collection, f})
 }
 
 // Frequencies implements engine.ShardClient.

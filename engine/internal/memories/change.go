@@ -1,0 +1,246 @@
+package memories
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/reqctx"
+)
+
+// Writer applies one request's changes to the points of a collection, wherever its shards are.
+type Writer interface {
+	// RecordedResult returns the Result of an earlier attempt with the same idempotency key. done is
+	// false if there is none.
+	RecordedResult(ctx context.Context) (result []byte, done bool, err error)
+	// Commit applies the changes, and returns how many points they have deleted.
+	Commit(ctx context.Context, c Changes) (deleted int, err error)
+	// DeleteMatching deletes the points that match a checked filter, and returns their number.
+	DeleteMatching(ctx context.Context, f *api.Filter) (deleted int, err error)
+}
+
+// Changes are operations in the form of a command: they name all their points, and their vectors
+// are as the collection stores them.
+type Changes struct {
+	// Steps are applied in order. No shard begins a step before the previous one is durable in all
+	// shards, unless both are in one command.
+	Steps [][]api.Operation
+	// Result is recorded with the idempotency key, after all steps.
+	Result []byte
+	// Identify returns a hash of a shard's part of a step. A distributed shard skips a part with the
+	// same hash if the request is repeated. It is needed only with an idempotency key.
+	Identify func(part []api.Operation) [16]byte
+}
+
+// Store decides the outcomes of the memories, writes them, and sets w.Results. Their points must be
+// set. The new memories come first, so none is marked as superseded before its successor exists.
+//
+// With an idempotency key, the ids of the memories depend only on the request. So if it was applied
+// in part and is repeated, it writes the same memories.
+func (w *Write) Store(ctx context.Context, to Writer) error {
+	ctx = reqctx.Deciding(ctx)
+	release, err := w.lock(ctx)
+	if err != nil {
+		return err
+	}
+	changes, done, err := w.changes(ctx, to)
+	if done || err != nil {
+		release()
+		return err
+	}
+	err = reqctx.Hold(ctx, release, func(ctx context.Context) error {
+		_, err := to.Commit(ctx, changes)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for i := range w.Results {
+		w.of.metrics.stored.WithLabelValues(string(w.Results[i].Outcome)).Inc()
+	}
+	return nil
+}
+
+// changes returns what Store must commit, unless an earlier attempt has done so.
+func (w *Write) changes(ctx context.Context, to Writer) (c Changes, done bool, err error) {
+	if done, err := w.Stored(ctx, to); done || err != nil {
+		return c, done, err
+	}
+	ops, err := w.decide(ctx)
+	if err != nil {
+		return c, false, err
+	}
+	c = Changes{Steps: commands.UpsertsFirst(ops), Identify: w.decisions}
+	if w.keyed {
+		c.Result, err = json.Marshal(w.Results)
+	}
+	return c, false, err
+}
+
+// Stored reports whether an earlier attempt has completed the request, and sets w.Results if so. It
+// changes nothing, and needs no points.
+func (w *Write) Stored(ctx context.Context, to Writer) (done bool, err error) {
+	result, done, err := to.RecordedResult(ctx)
+	if done && err == nil && json.Unmarshal(result, &w.Results) != nil {
+		err = commands.ErrKeyReused
+	}
+	return done, err
+}
+
+// Prepare is like Store for a caller that commits the operations together with something else. The
+// scopes stay locked until it calls release, when it knows the outcome or gives up.
+func (w *Write) Prepare(ctx context.Context) (ops []api.Operation, release func(), err error) {
+	ctx = reqctx.Deciding(ctx)
+	if release, err = w.lock(ctx); err != nil {
+		return nil, nil, err
+	}
+	if ops, err = w.decide(ctx); err != nil {
+		release()
+		return nil, nil, err
+	}
+	return ops, release, nil
+}
+
+// Touch records one use of each memory, and returns how many of them exist.
+func (m *Memories) Touch(ctx context.Context, col *catalog.Collection, to Writer, ids []api.PointID) (int, error) {
+	return m.change(ctx, col, to, ids, func(found []api.Memory) ([]api.Operation, error) {
+		return touches(found, api.Datetime(m.reader.Now()*1000))
+	})
+}
+
+// Pin pins memories, or unpins them, and returns how many of them exist.
+func (m *Memories) Pin(ctx context.Context, col *catalog.Collection, to Writer, ids []api.PointID, pinned bool) (int, error) {
+	return m.change(ctx, col, to, ids, func(found []api.Memory) ([]api.Operation, error) {
+		return pins(found, pinned), nil
+	})
+}
+
+// change commits operations on existing memories, and returns how many of them exist. It locks
+// their scopes, because a write with dedup can change the same fields.
+func (m *Memories) change(ctx context.Context, col *catalog.Collection, to Writer, ids []api.PointID,
+	operations func(found []api.Memory) ([]api.Operation, error)) (int, error) {
+	ctx = reqctx.Deciding(ctx)
+	before, err := m.existing(ctx, col, ids)
+	if err != nil || len(before) == 0 {
+		return 0, err
+	}
+	scopes := make([]api.MemoryScope, len(before))
+	for i := range before {
+		scopes[i] = before[i].Scope
+	}
+	release, err := m.lock(ctx, col, scopes)
+	if err != nil {
+		return 0, err
+	}
+	changed := 0
+	err = reqctx.Hold(ctx, release, func(ctx context.Context) error {
+		found, err := m.existing(ctx, col, ids) // they may have changed before they were locked
+		if err != nil || len(found) == 0 {
+			return err
+		}
+		ops, err := operations(found)
+		if err != nil {
+			return err
+		}
+		changed = len(found)
+		_, err = to.Commit(ctx, Changes{Steps: [][]api.Operation{ops}})
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	return changed, nil
+}
+
+// Forgetting checks a selector, and returns the operation that deletes its memories. The operation
+// has a filter, and also ids if the selector does.
+func (m *Memories) Forgetting(ctx context.Context, col *catalog.Collection, s api.MemorySelector) (op api.Operation, err error) {
+	if err := s.Check(); err != nil {
+		return op, err
+	}
+	if s.History {
+		if s.IDs, err = m.withHistory(ctx, col.Name, s.IDs); err != nil {
+			return op, err
+		}
+	}
+	f := SelectedMemories(s.Scope, s.Kind, s.AllUsers || s.IDs != nil)
+	if s.IDs == nil && !s.IncludePinned {
+		f.MustNot = append(f.MustNot, OnField("pinned", api.FieldCondition{
+			Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarBool, Bool: true}}}))
+	}
+	op = api.Operation{Kind: api.OpDelete, Filter: schema.Both(f, s.Filter), IDs: s.IDs}
+	_, err = col.CompileFilter(op.Filter)
+	return op, err
+}
+
+// Forget applies the result of Forgetting, and returns how many memories it has deleted.
+func (m *Memories) Forget(ctx context.Context, to Writer, op api.Operation) (deleted int, err error) {
+	if op.IDs == nil {
+		deleted, err = to.DeleteMatching(ctx, op.Filter)
+	} else {
+		deleted, err = to.Commit(ctx, Changes{Steps: [][]api.Operation{{op}}})
+	}
+	m.metrics.forgotten.Add(float64(deleted))
+	return deleted, err
+}
+
+// memoryUse contains the payload fields that change when a memory is used.
+type memoryUse struct {
+	Uses     uint64       `json:"uses"`
+	LastUsed api.Datetime `json:"last_used_at"`
+}
+
+// touches returns operations that count one more use of each memory. Memories with the same number
+// of uses share an operation.
+func touches(memories []api.Memory, now api.Datetime) (ops []api.Operation, err error) {
+	slices.SortStableFunc(memories, func(a, b api.Memory) int { return cmp.Compare(a.Uses, b.Uses) })
+	for i := range memories {
+		if i == 0 || memories[i].Uses != memories[i-1].Uses {
+			object, err := json.Marshal(memoryUse{memories[i].Uses + 1, now})
+			if err != nil {
+				return nil, err
+			}
+			ops = append(ops, api.Operation{Kind: api.OpSetPayload, Filter: AnyMemory(), Payload: object})
+		}
+		op := &ops[len(ops)-1]
+		op.IDs = append(op.IDs, *memories[i].ID)
+	}
+	return ops, nil
+}
+
+// pins returns operations that pin memories or unpin them.
+func pins(memories []api.Memory, pinned bool) []api.Operation {
+	ids := make([]api.PointID, len(memories))
+	for i := range memories {
+		ids[i] = *memories[i].ID
+	}
+	ops := []api.Operation{{Kind: api.OpSetPayload, IDs: ids, Payload: fmt.Appendf(nil, `{"pinned":%t}`, pinned)}}
+	if pinned {
+		ops = append(ops, api.Operation{Kind: api.OpSetExpiry, IDs: ids})
+	}
+	return ops
+}
+
+// existing reads the points with these ids and returns those that are memories.
+func (m *Memories) existing(ctx context.Context, col *catalog.Collection,
+	ids []api.PointID) (found []api.Memory, err error) {
+	filter, err := col.CompileFilter(AnyMemory())
+	if err != nil {
+		return nil, err
+	}
+	of := m.reader.Of(col)
+	err = of.Each(ctx, of.Request(filter), ids, api.Selection{Payload: true}, func(p shard.Point) error {
+		m := memoryOf(p.Payload)
+		m.ID = new(p.ID)
+		found = append(found, m)
+		return nil
+	})
+	return found, err
+}
