@@ -96,7 +96,7 @@ func (r *replica) open() {
 func (r *replica) join(shards Shards) { useShards(r.engine, shards) }
 
 func useShards(co *Coordinator, shards Shards) {
-	co.fanout.shards, co.fanout.reader.Cluster = shards, shards
+	co.fanout.shards, co.reader.Cluster = shards, shards
 }
 
 func (r *replica) close() {

@@ -39,7 +39,7 @@ func (s *snapshotter) recoverAny(ctx context.Context, name string, file io.ReadS
 	case err != nil:
 		return err
 	case isBackup:
-		return s.recoverBackup(ctx, s.db.catalog.ResolveAlias(name), file, size, checksum)
+		return s.recoverBackup(ctx, s.catalog.ResolveAlias(name), file, size, checksum)
 	}
 	return s.recoverFile(ctx, name, file, size, checksum)
 }
@@ -47,7 +47,7 @@ func (s *snapshotter) recoverAny(ctx context.Context, name string, file io.ReadS
 // recoverBackup turns one collection of a backup into a snapshot, and recovers that.
 func (s *snapshotter) recoverBackup(ctx context.Context, name string, backup io.Reader, size int64,
 	checksum string) (err error) {
-	if err := s.mayRecover(name); err != nil {
+	if err := s.db.admitRecovery(name); err != nil {
 		return err
 	}
 	dir, remove, err := s.dir.Scratch(2 * uint64(size)) // for its files and the snapshot

@@ -25,7 +25,7 @@ func (co *Coordinator) CreateCollection(ctx context.Context, name string, config
 	if err := config.SetModels(config.Models()); err != nil {
 		return err
 	}
-	if err := co.fanout.proposeCollection(ctx, name, co.db.models.ChooseAll(config)); err != nil {
+	if err := co.fanout.proposeCollection(ctx, name, co.reader.Models.ChooseAll(config)); err != nil {
 		return err
 	}
 	return co.fanout.settle(ctx, name)
@@ -57,7 +57,7 @@ func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.
 		}
 	}
 	err := co.fanout.retry(ctx, func() error {
-		return co.db.log.proposeCatalog(ctx, commands.KindUpdateCollection, updateCollection{Name: name, Update: u})
+		return proposeCatalog(ctx, co.db, commands.KindUpdateCollection, updateCollection{Name: name, Update: u})
 	})
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func (co *Coordinator) checkUpdate(name string, u api.CollectionUpdate) error {
 // DeleteCollection removes a collection with its points and the aliases that point to it. It
 // reports whether the collection existed.
 func (co *Coordinator) DeleteCollection(ctx context.Context, name string) (existed bool, err error) {
-	return co.db.log.proposeDeletion(ctx, commands.KindDeleteCollection, deleteCollection{Name: name})
+	return proposeDeletion(ctx, co.db, commands.KindDeleteCollection, deleteCollection{Name: name})
 }
 
 // UpdateAliases applies all actions or none.
@@ -90,7 +90,7 @@ func (co *Coordinator) UpdateAliases(ctx context.Context, actions []api.AliasAct
 	if err := checkAliases(actions); err != nil {
 		return err
 	}
-	return co.db.log.proposeCatalog(ctx, commands.KindUpdateAliases, updateAliases{Actions: actions})
+	return proposeCatalog(ctx, co.db, commands.KindUpdateAliases, updateAliases{Actions: actions})
 }
 
 func checkAliases(actions []api.AliasAction) error {
@@ -130,7 +130,7 @@ func (co *Coordinator) Aliases() []api.Alias { return co.catalog.AllAliases() }
 func (co *Coordinator) ResolveAlias(name string) string { return co.catalog.ResolveAlias(name) }
 
 // TextModels returns the models that turn texts into vectors.
-func (co *Coordinator) TextModels() []api.TextModel { return co.db.models.All() }
+func (co *Coordinator) TextModels() []api.TextModel { return co.reader.Models.All() }
 
 // CollectionInfo returns the configuration and state of a collection.
 func (co *Coordinator) CollectionInfo(name string) (api.CollectionInfo, error) {
@@ -160,14 +160,14 @@ func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInf
 			info.Status, info.Problem = co.fanout.shards.Condition(c.Placement)
 		}
 		co.db.describeCollection(c, &info)
-		if err = co.fanout.reader.Of(c).AddInfo(ctx, &info); err == nil && c.Resharding != nil {
+		if err = co.reader.Of(c).AddInfo(ctx, &info); err == nil && c.Resharding != nil {
 			info.Resharding, err = co.reshardingProgress(c)
 		}
 		return info, err
 	})
 }
 
-// describeCollection adds everything to info that is known without asking the shards.
+// describeCollection implements mainDB.
 func (db *DB) describeCollection(c *catalog.Collection, info *api.CollectionInfo) {
 	info.Config, info.Created = c.Config, c.Created
 	db.models.Describe(info)

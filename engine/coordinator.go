@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/documents"
 	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/internal/monitor"
 )
 
@@ -35,8 +36,10 @@ type CoordinatorOptions struct {
 //
 // A node has one Coordinator, which has no replicated state. Any goroutine may call its methods.
 type Coordinator struct {
-	db       *DB              // the main DB, which every node keeps
+	db       mainDB
 	catalog  *catalog.Catalog // of db
+	reader   *query.Reader    // of all shards, wherever they are
+	process  *Process
 	fanout   *fanout
 	memories *memories.Memories
 	*snapshotter
@@ -51,25 +54,22 @@ var _ api.Engine = (*Coordinator)(nil)
 // NewCoordinator returns the Coordinator of the node whose main DB is db. It removes the temporary
 // files of interrupted snapshots.
 func NewCoordinator(db *DB, o CoordinatorOptions) (*Coordinator, error) {
-	f := &fanout{db: db, shards: o.Shards, reader: db.reader.WithCluster(o.Shards)}
-	m := memories.New(f.reader, db.metrics.memories, db.pending.of)
+	reader := db.reader.WithCluster(o.Shards)
+	f := &fanout{db: db, catalog: db.catalog, shards: o.Shards, reader: reader}
+	m := memories.New(reader, db.metrics.memories, db.pending.of)
 	if o.AwaitDelivered != nil {
 		m.AwaitDelivered = func(ctx context.Context, col *catalog.Collection) error { return o.AwaitDelivered(ctx, memoryLog(col)) }
 	}
-	snapshots, err := newSnapshotter(db, f, o)
+	snapshots, err := newSnapshotter(f, db.logger, o)
 	if err != nil {
 		return nil, err
 	}
-	return &Coordinator{db: db, catalog: db.catalog, fanout: f, memories: m, snapshotter: snapshots}, nil
+	return &Coordinator{db: db, catalog: db.catalog, reader: reader, process: db.process, fanout: f,
+		memories: m, snapshotter: snapshots}, nil
 }
 
 // Ready returns nil if the node can serve requests.
-func (co *Coordinator) Ready() error {
-	if !co.db.started.Load() || co.db.stop.Err() != nil {
-		return api.Errorf(api.KindClosed, "the server is starting or stopping")
-	}
-	return nil
-}
+func (co *Coordinator) Ready() error { return co.db.ready() }
 
 // Close cancels the running operations on snapshots, and waits for them. The DB stays open.
 func (co *Coordinator) Close() { co.snapshotter.close() }

@@ -189,8 +189,9 @@ func newDB(store *storage.Store, o Options) *DB {
 
 	db.reader = &query.Reader{Store: store, Catalog: db.catalog, Gate: o.Gate, Models: db.models, Metrics: m.searches,
 		Now: now, AwaitField: db.fields.await, Flags: o.Flags, Searching: new(atomic.Int64),
-		Findings: query.NewFindings(), RecordsModels: db.recordsModels(),
-		Background: func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
+		Findings:      query.NewFindings(),
+		RecordsModels: o.ShardNumber == nil && !o.Untrusted, // a shard gets fingerprints from the main DB
+		Background:    func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
 	db.memories = memories.New(db.reader, m.memories, db.pending.of)
 	db.recall = &recall.Measurer{Next: db.vectorsToMeasure, Searching: db.reader.Searching, Stop: db.stop,
 		Log: o.Logger, Measurements: m.recallMeasurements, Seconds: m.recallSeconds}
@@ -244,9 +245,20 @@ func (db *DB) Start(log Log) {
 	db.background.Go(db.maintain)
 	db.background.Go(db.recall.Run)
 	db.background.Go(db.indexTexts)
-	db.Lead(!db.replicated || db.untrusted)
+	db.Lead(!db.followsLeader())
 	db.eachIndex((*vectorindex.Index).Kick)
 }
+
+func (db *DB) ready() error {
+	if !db.started.Load() || db.stop.Err() != nil {
+		return api.Errorf(api.KindClosed, "the server is starting or stopping")
+	}
+	return nil
+}
+
+func (db *DB) followsLeader() bool { return db.replicated && !db.untrusted }
+
+func (db *DB) placementsChanged() <-chan struct{} { return db.placements.next() }
 
 // Close ends background work and writes the graphs that changed since their last checkpoint. The
 // caller closes the log first, then the Coordinator, the DB and the store.

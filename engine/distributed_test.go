@@ -1012,7 +1012,7 @@ func TestDefinitionReachesShards(t *testing.T) {
 		t.Error("an index that a shard does not know of was answered as done")
 	}
 	c.setDown(col.Placement[place].Shard, false)
-	distributed, _, err := co.db.DistributedCollections()
+	distributed, _, err := co.main().DistributedCollections()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -1180,7 +1180,7 @@ func TestUnreadablePlacement(t *testing.T) {
 		t.Fatal(err)
 	}
 	co.catalog.Collections["c"].Config.Quantization = json.RawMessage("{")
-	_, changed, err := co.db.DistributedCollections()
+	_, changed, err := co.main().DistributedCollections()
 	if err == nil {
 		t.Fatal("the definition can be encoded")
 	}

@@ -64,8 +64,14 @@ func (w *distributedWrite) Run(ctx context.Context, ops []api.Operation) ([]api.
 }
 
 // Finish implements collectionWrite. It always waits, because only shards have ids for writes.
-func (w *distributedWrite) Finish(ctx context.Context, _ []api.UpdateResult, _ bool) error {
-	return w.await(ctx)
+func (w *distributedWrite) Finish(ctx context.Context, results []api.UpdateResult, wait bool) error {
+	if err := w.await(ctx); err != nil {
+		return err
+	}
+	if wait {
+		w.shareLastID(results)
+	}
+	return nil
 }
 
 // run sends the operations to the shards. It waits for pending writes only until waitCtx ends.

@@ -51,7 +51,7 @@ func (co *Coordinator) storeDocuments(ctx context.Context, name string, all []ap
 		} else if err != nil {
 			return nil, err
 		}
-		ops, results, err = w.Finish(ctx, api.Datetime(co.db.now()*1000))
+		ops, results, err = w.Finish(ctx, api.Datetime(co.reader.Now()*1000))
 		return ops, err
 	})
 	if err != nil {
@@ -150,7 +150,7 @@ func (co *Coordinator) documentModel(col *catalog.Collection) (schema.Embedder, 
 		return nil, api.Errorf(api.KindInvalid,
 			"collection `%s` cannot have documents, because it has no dense vector without a name", col.Name)
 	}
-	return co.db.models.For(&api.Document{}, spec)
+	return co.reader.Models.For(&api.Document{}, spec)
 }
 
 // indexDocuments creates the missing payload indexes of documents, under the same conditions as

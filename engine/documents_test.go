@@ -44,7 +44,7 @@ func newDocumentBench(t *testing.T, shards int, distributed bool) *documentBench
 	c := newCluster(t)
 	b := &documentBench{t: t, engine: c.base.engine}
 	models := schema.Models{countingModel{embedded: &b.embedded}}
-	b.engine.db.models, b.engine.db.reader.Models, b.engine.fanout.reader.Models = models, models, models
+	b.engine.main().models, b.engine.main().reader.Models, b.engine.reader.Models = models, models, models
 	config := api.DefaultCollectionConfig(toyDim, api.Cosine)
 	config.Params.ShardNumber, config.Params.Distributed = shards, distributed
 	b.must(b.engine.CreateCollection(t.Context(), "c", config))

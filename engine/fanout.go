@@ -26,9 +26,10 @@ type Shards interface {
 // fanout is the part of a Coordinator that knows where the shards of a collection are: in the main
 // DB, or in DBs of their own. It is the only part of the engine that calls other DBs.
 type fanout struct {
-	db     *DB
-	shards Shards        // nil: the node is not in a cluster
-	reader *query.Reader // of all shards, wherever they are
+	db      mainDB
+	catalog *catalog.Catalog // of db
+	shards  Shards           // nil: the node is not in a cluster
+	reader  *query.Reader    // of all shards, wherever they are
 }
 
 // writeTo begins a write.
@@ -36,7 +37,10 @@ func (f *fanout) writeTo(c *catalog.Collection, r writeRequest) collectionWrite 
 	if c.Distributed {
 		return &distributedWrite{fanout: f, collection: c, writeRequest: r}
 	}
-	return &proposal{db: f.db, fanout: f, collection: c, writeRequest: r}
+	if f.shards == nil {
+		return f.db.beginWrite(c, r, nil)
+	}
+	return f.db.beginWrite(c, r, f)
 }
 
 // proposeCollection creates a collection. If the collection is distributed, it chooses the nodes
@@ -52,7 +56,7 @@ func (f *fanout) proposeCollection(ctx context.Context, name string, config api.
 			return err
 		}
 	}
-	return f.db.log.proposeCatalog(ctx, commands.KindCreateCollection, c)
+	return proposeCatalog(ctx, f.db, commands.KindCreateCollection, c)
 }
 
 // settle waits until all shards of a distributed collection follow its current definition. For
@@ -62,7 +66,7 @@ func (f *fanout) settle(ctx context.Context, name string) error {
 }
 
 func (f *fanout) settleOnce(ctx context.Context, name string) error {
-	col, err := f.db.catalog.Resolve(name)
+	col, err := f.catalog.Resolve(name)
 	if err != nil {
 		return nil // just dropped
 	}
@@ -74,7 +78,7 @@ func (f *fanout) settleShards(ctx context.Context, col *catalog.Collection) erro
 	if !col.Distributed {
 		return nil
 	}
-	d, err := f.db.definition(col, col.Resharding)
+	d, err := definitionOf(col, col.Resharding, f.db.Version())
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func (b *fieldBuilder) build(ctx context.Context, col *catalog.Collection, d *pa
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			r, err := b.log.proposeJSON(ctx, s.Group, commands.KindFillField,
+			r, err := proposeJSON(ctx, b.log, s.Group, commands.KindFillField,
 				fillField{Collection: col.ID, Shard: s.ID, Number: d.Number, From: at.next})
 			if err != nil {
 				return err
@@ -63,7 +63,7 @@ func (b *fieldBuilder) build(ctx context.Context, col *catalog.Collection, d *pa
 			at, _ = r.Value.(filled)
 		}
 	}
-	return b.log.proposeCatalog(ctx, commands.KindFieldReady, fieldReady{Collection: col.ID, Number: d.Number})
+	return proposeCatalog(ctx, b.log, commands.KindFieldReady, fieldReady{Collection: col.ID, Number: d.Number})
 }
 
 // await reports whether the index is still being built. If wait is set, it first waits until

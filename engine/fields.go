@@ -100,7 +100,7 @@ func (co *Coordinator) DeleteFieldIndex(ctx context.Context, name, fieldName str
 func (co *Coordinator) proposeField(ctx context.Context, col *catalog.Collection, kind commands.Kind,
 	body any) (api.UpdateResult, error) {
 	r, err := retry(ctx, co.fanout, func() (logentry.Result, error) {
-		return co.db.log.proposeJSON(ctx, catalog.MetaGroup, kind, body)
+		return proposeJSON(ctx, co.db, catalog.MetaGroup, kind, body)
 	})
 	if err == nil {
 		err = co.fanout.settle(ctx, col.Name)

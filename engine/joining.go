@@ -20,7 +20,7 @@ type markJoining struct {
 
 // MarkJoining sets or clears the mark of a new node.
 func (db *DB) MarkJoining(ctx context.Context, node uint64, joining bool) error {
-	return db.log.proposeCatalog(ctx, commands.KindMarkJoining, markJoining{node, joining})
+	return proposeCatalog(ctx, db.log, commands.KindMarkJoining, markJoining{node, joining})
 }
 
 // Joining returns the marked nodes in ascending order. The caller must not change the result.

@@ -25,12 +25,12 @@ type markLeaving struct {
 // MarkLeaving marks a node as leaving. losses has the numbers of the shards and teams that may lose
 // their copy on the node without a replacement.
 func (db *DB) MarkLeaving(ctx context.Context, node uint64, losses []uint32) error {
-	return db.log.proposeCatalog(ctx, commands.KindMarkLeaving, markLeaving{Node: node, Leaving: true, Losses: losses})
+	return proposeCatalog(ctx, db.log, commands.KindMarkLeaving, markLeaving{Node: node, Leaving: true, Losses: losses})
 }
 
 // UnmarkLeaving clears the mark of a node.
 func (db *DB) UnmarkLeaving(ctx context.Context, node uint64) error {
-	return db.log.proposeCatalog(ctx, commands.KindMarkLeaving, markLeaving{Node: node})
+	return proposeCatalog(ctx, db.log, commands.KindMarkLeaving, markLeaving{Node: node})
 }
 
 // Leaving returns the marked nodes, each with its accepted losses. The caller must not change the

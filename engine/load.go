@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/storage"
@@ -145,8 +146,8 @@ func (db *DB) loadCollection(value []byte, stored *stored) error {
 }
 
 // collectionOf returns the collection that a catalog entry describes, without its shards.
-func (db *DB) collectionOf(m catalog.Meta) (*catalog.Collection, error) {
-	shape, err := db.shapes.Of(m.Config, m.Numbers)
+func collectionOf(shapes *schema.Shapes, m catalog.Meta) (*catalog.Collection, error) {
+	shape, err := shapes.Of(m.Config, m.Numbers)
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +156,7 @@ func (db *DB) collectionOf(m catalog.Meta) (*catalog.Collection, error) {
 
 // newCollection returns a collection with new shards, which are not loaded yet.
 func (db *DB) newCollection(m catalog.Meta) (*catalog.Collection, error) {
-	c, err := db.collectionOf(m)
+	c, err := collectionOf(db.shapes, m)
 	if err != nil {
 		return nil, err
 	}

@@ -90,8 +90,8 @@ func newTextBench(t *testing.T, m toyModel, d api.Distance, shards int) *textBen
 }
 
 func textBenchOf(t testing.TB, co *Coordinator, m toyModel, config api.CollectionConfig) *textBench {
-	co.db.models = schema.Models{m}
-	co.db.reader.Models, co.fanout.reader.Models = co.db.models, co.db.models
+	co.main().models = schema.Models{m}
+	co.main().reader.Models, co.reader.Models = co.main().models, co.main().models
 	if err := co.CreateCollection(t.Context(), "c", config); err != nil {
 		t.Fatal(err)
 	}
@@ -311,7 +311,7 @@ func TestTextSearchByCodes(t *testing.T) {
 			b.remember(api.Memory{Scope: api.MemoryScope{SessionID: some[0]}}, some...)
 		}
 	}
-	coded.engine.db.eachIndex(func(x *vectorindex.Index) {
+	coded.engine.main().eachIndex(func(x *vectorindex.Index) {
 		if x.Settle(); !x.HasFineCodes() {
 			t.Fatal("there is no graph")
 		}

@@ -95,7 +95,7 @@ func (co *Coordinator) ChangeModel(ctx context.Context, name string, c api.Model
 	if err := canChangeModel(col, c.Using); err != nil {
 		return err
 	}
-	e, err := co.db.models.Named(c.Model)
+	e, err := co.reader.Models.Named(c.Model)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (co *Coordinator) ChangeModel(ctx context.Context, name string, c api.Model
 	if err := col.SpecOf(col.Numbers[c.Using]).CheckModel(e.Name(), next.Fingerprint); err != nil {
 		return err
 	}
-	return co.db.log.proposeCatalog(ctx, commands.KindBeginModelChange, beginModelChange{col.ID, c.Using, next})
+	return proposeCatalog(ctx, co.db, commands.KindBeginModelChange, beginModelChange{col.ID, c.Using, next})
 }
 
 // canChangeModel returns an error if the model of a vector name cannot change.
@@ -138,7 +138,7 @@ func (co *Coordinator) CancelModelChange(ctx context.Context, name string) (canc
 	if err != nil || col.Change == nil {
 		return false, err
 	}
-	err = co.db.log.proposeCatalog(ctx, commands.KindStepModelChange,
+	err = proposeCatalog(ctx, co.db, commands.KindStepModelChange,
 		stepModelChange{Collection: col.ID, Number: col.Change.To.Number, Step: stepCancel})
 	if err != nil && api.KindOf(err) == api.KindConflict {
 		return false, nil

@@ -119,7 +119,7 @@ func (p *changePass) report(ctx context.Context, t catalog.ModelTrouble) error {
 
 func (p *changePass) step(ctx context.Context, c stepModelChange) error {
 	c.Collection, c.Number = p.col.ID, hiddenNumber(p.col)
-	return p.log.proposeCatalog(ctx, commands.KindStepModelChange, c)
+	return proposeCatalog(ctx, p.log, commands.KindStepModelChange, c)
 }
 
 // embedVectors embeds the points that lack a hidden vector, and then tries to switch.
@@ -255,7 +255,7 @@ func (p *changePass) propose(ctx context.Context, s *shard.Shard, spec *vectorin
 		if err := p.admit(ctx, p.col, []api.Operation{{Kind: api.OpUpsert, Points: make([]api.Point, len(results))}}); err != nil {
 			return err
 		}
-		r, err := p.log.proposeJSON(ctx, s.Group, commands.KindEmbedded, storeEmbedded{p.col.ID, s.ID, spec.Number, results})
+		r, err := proposeJSON(ctx, p.log, s.Group, commands.KindEmbedded, storeEmbedded{p.col.ID, s.ID, spec.Number, results})
 		if err != nil {
 			return err
 		}

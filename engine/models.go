@@ -36,14 +36,10 @@ type recordModel struct {
 	Passages bool `json:"passages,omitempty"`
 }
 
-// recordsModels is false in a ledger, and in the DB of a shard, which gets fingerprints from the
-// main DB.
-func (db *DB) recordsModels() bool { return db.shardNumber == nil && !db.untrusted }
-
 // recordModels records the models that will embed the texts of checked operations, if the
 // collection does not know them yet. It returns the collection with these fingerprints.
 func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection, ops []api.Operation) (*catalog.Collection, error) {
-	if !co.db.recordsModels() {
+	if !co.reader.RecordsModels {
 		return col, nil
 	}
 	for _, spec := range col.Specs {
@@ -54,7 +50,7 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 		if d == nil {
 			continue
 		}
-		err := co.db.recordModel(ctx, co.fanout.reader, col, spec, d, false)
+		err := proposeModel(ctx, co.db, co.reader, col, spec, d, false)
 		if err == nil {
 			col, err = co.shareModel(ctx, col, spec)
 		}
@@ -65,8 +61,8 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 	return col, nil
 }
 
-// shareModel returns the collection after recordModel has changed one of its specs. The shards of a
-// distributed collection embed its texts, so it tells them how.
+// shareModel returns the collection after proposeModel has changed one of its specs. The shards of
+// a distributed collection embed its texts, so it tells them how.
 func (co *Coordinator) shareModel(ctx context.Context, col *catalog.Collection, before *vectorindex.Spec) (*catalog.Collection, error) {
 	if now := co.catalog.Get(col.ID); now != nil && len(now.Switches.Names) == len(col.Switches.Names) {
 		col = now
@@ -85,7 +81,7 @@ func (co *Coordinator) keepVectors(ctx context.Context, col *catalog.Collection,
 	}
 	d := &api.Document{Model: c.Model}
 	if spec.Fingerprint == nil {
-		if err := co.db.recordModel(ctx, co.fanout.reader, col, spec, d, true); err != nil {
+		if err := proposeModel(ctx, co.db, co.reader, col, spec, d, true); err != nil {
 			return err
 		}
 		if col, err = co.shareModel(ctx, col, spec); err != nil {
@@ -93,18 +89,18 @@ func (co *Coordinator) keepVectors(ctx context.Context, col *catalog.Collection,
 		}
 	}
 	// The first fingerprint stays, and it may be of another model.
-	e, err := co.fanout.reader.ModelFor(ctx, col, spec, d)
+	e, err := co.reader.ModelFor(ctx, col, spec, d)
 	if err == nil {
 		_, err = e.Embed(ctx, []string{query.ProbeText})
 	}
 	return err
 }
 
-// recordModel records the model of a text for a spec without a fingerprint. It returns an error if
+// proposeModel records the model of a text for a spec without a fingerprint. It returns an error if
 // the stored vectors seem to come from another model, unless the user vouches for them.
-func (db *DB) recordModel(ctx context.Context, r *query.Reader, col *catalog.Collection, spec *vectorindex.Spec,
+func proposeModel(ctx context.Context, log Log, r *query.Reader, col *catalog.Collection, spec *vectorindex.Spec,
 	d *api.Document, vouched bool) error {
-	e, err := db.models.For(d, spec)
+	e, err := r.Models.For(d, spec)
 	if err != nil {
 		return err
 	}
@@ -125,7 +121,7 @@ func (db *DB) recordModel(ctx context.Context, r *query.Reader, col *catalog.Col
 		c.Fingerprint = found.Normalized.Fingerprint
 	}
 	c.Passages = !found.Empty && mayHaveMemories(col)
-	return db.log.proposeCatalog(ctx, commands.KindRecordModel, c)
+	return proposeCatalog(ctx, log, commands.KindRecordModel, c)
 }
 
 // mayHaveMemories reports whether a collection has the payload index that every write of memories
@@ -138,7 +134,7 @@ func mayHaveMemories(col *catalog.Collection) bool {
 // ones get their passages even if nobody writes. It tries each collection once, and notes it in
 // tried. If that fails, the next write of a text does the same.
 func (db *DB) recordOldModels(ctx context.Context, tried map[uint32]bool) {
-	if !db.recordsModels() {
+	if !db.reader.RecordsModels {
 		return
 	}
 	for _, col := range db.catalog.InUse() {
@@ -152,7 +148,7 @@ func (db *DB) recordOldModels(ctx context.Context, tried map[uint32]bool) {
 			if spec.Model == "" || spec.Fingerprint != nil || spec.Kind != api.DenseVector {
 				continue
 			}
-			if err := db.recordModel(ctx, db.reader, col, spec, &api.Document{}, false); err != nil && ctx.Err() == nil {
+			if err := proposeModel(ctx, db.log, db.reader, col, spec, &api.Document{}, false); err != nil && ctx.Err() == nil {
 				db.logger.Warn("the model of an older collection was not recorded", "collection", col.Name, "error", err)
 			}
 		}

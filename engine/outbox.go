@@ -145,7 +145,7 @@ func (co *Coordinator) Deliver(ctx context.Context, to uint32, d logentry.Delive
 	p, ok := co.catalog.PlacementOf(to)
 	if !ok {
 		// The collection was deleted, or this node has not applied its creation yet.
-		if _, err := co.db.log.Barrier(ctx); err != nil {
+		if _, err := co.db.Barrier(ctx); err != nil {
 			return logentry.Delivered{}, err
 		}
 		if p, ok = co.catalog.PlacementOf(to); !ok {
@@ -155,7 +155,7 @@ func (co *Coordinator) Deliver(ctx context.Context, to uint32, d logentry.Delive
 			return logentry.Delivered{Last: d.Messages[len(d.Messages)-1].ID, Lost: len(d.Messages)}, nil
 		}
 	}
-	shard, err := co.fanout.reader.ShardClient(p)
+	shard, err := co.reader.ShardClient(p)
 	if err != nil {
 		return logentry.Delivered{}, err
 	}
@@ -172,7 +172,7 @@ func (co *Coordinator) Overlapping(ctx context.Context, to uint32) ([]uint32, er
 		return logs, nil
 	}
 	// The collection was deleted, or this node does not know its new shards yet.
-	_, err := co.db.log.Barrier(ctx)
+	_, err := co.db.Barrier(ctx)
 	return co.overlapping(to), err
 }
 
@@ -288,7 +288,7 @@ func (db *DB) Receive(ctx context.Context, d logentry.Delivery) (logentry.Delive
 	return r.Delivered, err
 }
 
-// receive is like Receive, but also says whether a message was held back.
+// receive implements mainDB. It is like Receive, but also says whether a message was held back.
 func (db *DB) receive(ctx context.Context, d logentry.Delivery) (received, error) {
 	if err := db.budget.Admit(); err != nil {
 		return received{}, err

@@ -89,7 +89,7 @@ func TestCoordinatorRetriesReplacedShards(t *testing.T) {
 	// The DB has only a catalog: neither a store nor a log.
 	db := newDB(nil, Options{Process: NewProcess(0, nil), Now: time.Now})
 	defer db.cancel()
-	col, err := db.collectionOf(catalog.Meta{ID: 1, Name: "c", Config: api.DefaultCollectionConfig(1, api.Dot),
+	col, err := collectionOf(db.shapes, catalog.Meta{ID: 1, Name: "c", Config: api.DefaultCollectionConfig(1, api.Dot),
 		Numbers: map[string]uint16{"": 0}, Placement: []api.ShardPlacement{{Shard: 1}}})
 	if err != nil {
 		t.Fatal(err)
@@ -141,7 +141,7 @@ func TestJanitorDropsOnlyUnrenewedCollections(t *testing.T) {
 }
 
 func TestSnapshotterLimitsAndEndsOperations(t *testing.T) {
-	s, err := newSnapshotter(nil, nil, CoordinatorOptions{SnapshotDir: t.TempDir()})
+	s, err := newSnapshotter(&fanout{}, nil, CoordinatorOptions{SnapshotDir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}

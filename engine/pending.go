@@ -143,11 +143,8 @@ func (p *pendingWrites) describe(collection uint32) (all []api.PendingWrite) {
 // CodeWritePending. Other replicas may apply the end of a write a moment later.
 func (co *Coordinator) AwaitWrites(ctx context.Context, name string, id uint64) error {
 	col, err := co.catalog.Resolve(name)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case !col.Distributed:
-		return co.db.AwaitWrites(ctx, name, id)
 	}
 	return co.fanout.writeTo(col, writeRequest{}).Await(ctx, id)
 }

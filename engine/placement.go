@@ -42,10 +42,10 @@ type placeShard struct {
 	Nodes      []uint64 `json:"nodes"`
 }
 
-// definition returns the definition of a distributed collection for the DBs of its shards.
+// definitionOf returns the definition of a distributed collection for the DBs of its shards.
 // r is nil for shards that stay, and for new ones.
-func (db *DB) definition(c *catalog.Collection, r *catalog.Resharding) ([]byte, error) {
-	d := definition{Name: catalog.FinalName(c.Name), Version: db.Version(), Revision: c.Revision, Config: c.Config, Numbers: c.Numbers,
+func definitionOf(c *catalog.Collection, r *catalog.Resharding, version uint32) ([]byte, error) {
+	d := definition{Name: catalog.FinalName(c.Name), Version: version, Revision: c.Revision, Config: c.Config, Numbers: c.Numbers,
 		NextNumber: c.NextNumber}
 	d.Config.Params.ShardNumber, d.Config.Params.ShardingMethod = 1, ""
 	d.Config.StrictMode = nil // the limits are checked before requests go to the shards
@@ -91,8 +91,8 @@ func (db *DB) DistributedCollections() ([]DistributedCollection, <-chan struct{}
 			p.Local = c.IDs()
 		}
 		var err error
-		if p.Definition, err = db.definition(c, c.Resharding); err == nil && c.Resharding != nil {
-			p.NewDefinition, err = db.definition(c, nil)
+		if p.Definition, err = definitionOf(c, c.Resharding, db.Version()); err == nil && c.Resharding != nil {
+			p.NewDefinition, err = definitionOf(c, nil, db.Version())
 		}
 		if err != nil {
 			return nil, changed, fmt.Errorf("definition of collection %q: %w", c.Name, err)
@@ -105,7 +105,7 @@ func (db *DB) DistributedCollections() ([]DistributedCollection, <-chan struct{}
 // PlaceShard assigns a shard of a distributed collection to other nodes. If the placement no longer
 // has the given version, the change is refused.
 func (db *DB) PlaceShard(ctx context.Context, name string, shard, version uint32, nodes []uint64) error {
-	return db.log.proposeCatalog(ctx, commands.KindPlaceShard,
+	return proposeCatalog(ctx, db.log, commands.KindPlaceShard,
 		placeShard{Collection: name, Shard: shard, Version: version, Nodes: nodes})
 }
 
@@ -176,7 +176,7 @@ func (db *DB) Follow(ctx context.Context, body []byte) error {
 	if col, err := db.catalog.Resolve(d.Name); err == nil && col.Revision >= d.Revision {
 		return nil
 	}
-	return db.log.proposeCatalog(ctx, commands.KindFollow, d)
+	return proposeCatalog(ctx, db.log, commands.KindFollow, d)
 }
 
 // placeShard applies a placeShard command.

@@ -34,7 +34,7 @@ func testedPerCommand(tests int) int {
 // proposal sends the operations of one Write to the log.
 type proposal struct {
 	db         *DB
-	fanout     *fanout // nil: the collection cannot be spread
+	successors successors // nil: the collection cannot be spread
 	collection *catalog.Collection
 	writeRequest
 	recordKey [16]byte // hash of the key; zero if there is none
@@ -48,8 +48,13 @@ type proposal struct {
 	deleted                int    // number of deleted points so far
 	itemsMax               int    // points of one operation in a command; 0: api.MaxBatchPoints
 	// begun says that commands were applied which a repetition of the request would apply again.
-	// continued says that distributed shards get the rest of the request, see continueElsewhere.
+	// continued says that distributed shards get the rest of the request, see resume.
 	begun, continued bool
+}
+
+// beginWrite implements mainDB.
+func (db *DB) beginWrite(col *catalog.Collection, r writeRequest, next successors) collectionWrite {
+	return &proposal{db: db, successors: next, collection: col, writeRequest: r}
 }
 
 // Run implements collectionWrite.
@@ -60,7 +65,7 @@ func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 		if results, done, err := p.Recorded(ctx, ops); done || err != nil {
 			return results, err
 		}
-		if p.fanout != nil && p.fanout.shards != nil {
+		if p.successors != nil {
 			ops = cloned(ops) // if the collection is spread meanwhile, its shards must get the originals
 		}
 	}
@@ -91,18 +96,40 @@ func (p *proposal) Recorded(ctx context.Context, ops []api.Operation) (results [
 }
 
 // Finish implements collectionWrite.
-func (p *proposal) Finish(ctx context.Context, results []api.UpdateResult, wait bool) (err error) {
-	for i := 0; i < len(results) && wait && err == nil; i++ {
+func (p *proposal) Finish(ctx context.Context, results []api.UpdateResult, wait bool) error {
+	if !wait {
+		return nil
+	}
+	for i := range results {
 		if r := &results[i]; r.Pending {
-			err = p.Await(ctx, r.OperationID)
+			err := p.await(ctx, r.OperationID)
 			r.Pending = api.CodeOf(err) == api.CodeWritePending
+			if err != nil {
+				return err
+			}
 		}
 	}
-	return err
+	if !p.db.untrusted { // in a ledger, each id names the entry that proves its operation
+		p.shareLastID(results)
+	}
+	return nil
 }
 
 // Await implements collectionWrite.
 func (p *proposal) Await(ctx context.Context, id uint64) error {
+	if p.db.untrusted { // a ledger has no pending writes
+		return nil
+	}
+	if p.db.replicated { // another node may have proposed the write
+		if _, err := p.db.log.Barrier(ctx); err != nil {
+			return err
+		}
+	}
+	return p.await(ctx, id)
+}
+
+// await is Await for a write that this DB has applied.
+func (p *proposal) await(ctx context.Context, id uint64) error {
 	_, err := p.db.awaitPending(ctx, p.collection.ID, id)
 	return err
 }
@@ -179,7 +206,7 @@ func (p *proposal) inOrder(ctx, waitCtx context.Context, ops []api.Operation) ([
 			n = 1
 		}
 		for len(pending) > 0 && slices.ContainsFunc(ops[:n], needsPoints) {
-			if err := p.Await(waitCtx, pending[0]); err != nil && api.CodeOf(err) != api.CodeWritePending {
+			if err := p.await(waitCtx, pending[0]); err != nil && api.CodeOf(err) != api.CodeWritePending {
 				return nil, err
 			}
 			pending = pending[1:]
@@ -209,12 +236,7 @@ func (p *proposal) proposeNext(ctx context.Context, ops []api.Operation, last bo
 			return r, err
 		}
 	}
-	return api.UpdateResult{}, p.continueElsewhere(ctx, last, func(w *distributedWrite) error {
-		if _, err := w.Run(ctx, ops); err != nil {
-			return err
-		}
-		return w.await(ctx)
-	})
+	return api.UpdateResult{}, p.resume(ctx, remainder{ops: ops}, last)
 }
 
 // proposeHere is proposeNext for a request that has not gone to distributed shards yet.
@@ -248,7 +270,7 @@ type sent struct {
 // a request, the shards also record its idempotency key.
 func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) (index uint64, err error) {
 	if p.continued {
-		return 0, p.proposeElsewhere(ctx, ops, last)
+		return 0, p.resume(ctx, remainder{ops: ops, prepared: true}, last)
 	}
 	outcomes := make(chan sent, len(p.collection.Shards))
 	shards := 0
@@ -285,7 +307,7 @@ func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) 
 		p.begun = p.begun || applied || cut
 	}
 	if err == nil && p.interrupted(replaced) {
-		return index, p.proposeElsewhere(ctx, rest, last)
+		return index, p.resume(ctx, remainder{ops: rest, prepared: true}, last)
 	}
 	return index, cmp.Or(err, replaced)
 }
@@ -317,7 +339,7 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []api.Operation
 		}
 		w := p.command(s, head, last && len(tail) == 0)
 		index, result, err := p.write(ctx, s, w.Append)
-		if several && begun && p.fanout == nil && catalog.IsStale(err) {
+		if several && begun && p.successors == nil && catalog.IsStale(err) {
 			// The new shards would get all operations again, and the first could undo later ones.
 			err = api.Refuse(api.KindClosed, api.CodeShardUnavailable,
 				"the number of shards has changed after only some of the operations were applied")

@@ -21,7 +21,7 @@ type Recovery struct {
 // RecoverGroup gives a shard or a team a new replication group. If the placement no longer has the
 // given version, the change is refused.
 func (db *DB) RecoverGroup(ctx context.Context, r Recovery) error {
-	return db.log.proposeCatalog(ctx, commands.KindRecoverGroup, r)
+	return proposeCatalog(ctx, db.log, commands.KindRecoverGroup, r)
 }
 
 // recoverGroup applies a Recovery.

@@ -20,102 +20,54 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-// recovery is the state of recovering one snapshot.
-type recovery struct {
-	db        *DB
-	snapshots *snapshotter
-	name      string // of the collection to replace; empty: restore the whole node
-	original  string // name of the wanted collection in the snapshot
-	file      io.ReadSeeker
-	head      snapshot.Head
-	bytes     uint64 // size of the wanted rows
+// checkedSnapshot is an archive that was read completely, with the collections to recover from it.
+type checkedSnapshot struct {
+	name     string // of the collection to replace; empty: restore the whole node
+	original string // name of the wanted collection in the snapshot
+	file     io.ReadSeeker
+	head     snapshot.Head
 
 	wanted []catalog.Meta
-	shards []*shard.Shard // loaded shards of the wanted collections
-	first  uint32         // number of the first new shard
-	count  int            // number of new shards
-
-	versionMax uint64 // log index of the entry that reserved the new shards
+	count  int    // number of their shards
+	bytes  uint64 // size of their rows
 }
 
 // recoverFile recovers an archive of size bytes.
 func (s *snapshotter) recoverFile(ctx context.Context, name string, file io.ReadSeeker, size int64,
 	checksum string) (err error) {
 	begin := time.Now()
-	name = s.db.catalog.ResolveAlias(name)
-	if err := s.mayRecover(name); err != nil {
+	name = s.catalog.ResolveAlias(name)
+	if err := s.db.admitRecovery(name); err != nil {
 		return err
 	}
-	r := &recovery{db: s.db, snapshots: s, name: name, file: file}
-	if err := r.check(ctx, checksum); err != nil {
+	c := &checkedSnapshot{name: name, file: file}
+	if err := c.check(ctx, checksum); err != nil {
 		return err
 	}
-	write := r.directly
-	if s.db.replicated {
-		write = r.throughLog
+	write := s.db.recoverAlone
+	if s.db.followsLeader() {
+		write = s.recoverThroughLog
 	}
-	points, err := write(ctx)
+	points, err := write(ctx, c)
 	if err != nil {
 		return snapshot.NoSpace(err)
 	}
-	s.db.logger.Info("snapshot recovered", "collection", name, "collections", len(r.wanted), "bytes", size,
+	s.logger.Info("snapshot recovered", "collection", name, "collections", len(c.wanted), "bytes", size,
 		"points", points, "took", time.Since(begin).String())
 	return nil
 }
 
-// mayRecover returns an error if the DB cannot recover a collection now. The empty name stands for
-// all collections.
-func (s *snapshotter) mayRecover(name string) error {
-	switch c, err := s.db.catalog.Resolve(name); {
-	case s.db.untrusted:
-		return api.Errorf(api.KindUnsupported, "a ledger cannot recover a snapshot")
-	case s.db.replicated && name == "":
-		return api.Errorf(api.KindUnsupported, "a cluster recovers one collection at a time")
-	case !s.db.replicated && err == nil:
-		return cmp.Or(c.Undivided("snapshot"), s.db.budget.Admit())
-	}
-	return s.db.budget.Admit()
-}
-
-// directly recovers the wanted collections on a node whose log no other node applies, and returns
-// their number of points.
-func (r *recovery) directly(ctx context.Context) (points int64, err error) {
-	if free, ok := r.db.store.DiskAvailable(); ok && free < r.bytes+snapshot.DiskReserve {
-		return 0, api.Errorf(api.KindNoSpace,
-			"the snapshot takes up to %d bytes, and %d are left on the disk, of which %d are kept free",
-			r.bytes, free, snapshot.DiskReserve)
-	}
-	if err := r.reserve(ctx); err != nil {
-		return 0, err
-	}
-	if err = r.add(ctx, r.db.store); err == nil {
-		err = r.load(ctx)
-	}
-	if err != nil {
-		return 0, errors.Join(err, r.discard())
-	}
-	return r.points(), r.replace()
-}
-
-func (r *recovery) points() (n int64) {
-	for _, s := range r.shards {
-		n += int64(s.Size())
-	}
-	return n
-}
-
 // wants reports whether to recover a collection of the archive. If the archive contains a single
 // collection, that is the wanted one, whatever its name is.
-func (r *recovery) wants(m catalog.Meta) bool {
-	return r.name == "" || m.Name == r.name || !r.head.Node
+func (c *checkedSnapshot) wants(m catalog.Meta) bool {
+	return c.name == "" || m.Name == c.name || !c.head.Node
 }
 
-// check reads the whole archive, compares its checksum, and notes the wanted collections. It
-// changes nothing in the DB.
-func (r *recovery) check(ctx context.Context, checksum string) error {
+// check reads the whole archive, compares its checksum, and notes the wanted collections.
+func (c *checkedSnapshot) check(ctx context.Context, checksum string) error {
 	var all []catalog.Meta
 	var sizes []uint64
-	head, err := snapshot.ReadChecked(ctx, r.file, checksum, visitor(func(m catalog.Meta) error {
+	head, err := snapshot.ReadChecked(ctx, c.file, checksum, visitor(func(m catalog.Meta) error {
 		all = append(all, m)
 		sizes = append(sizes, 0)
 		return checkRecovered(m)
@@ -126,35 +78,30 @@ func (r *recovery) check(ctx context.Context, checksum string) error {
 	if err != nil {
 		return err
 	}
-	r.head = head
+	c.head = head
 	if head.Version < logversion.OldestSnapshot {
 		return api.Errorf(api.KindUnsupported, "snapshot: %v", errTooOld(max(head.Version, 1)))
 	}
-	if r.db.replicated { // all nodes must be able to read the points and the settings
-		if err := r.db.version.require(head.Version); err != nil {
-			return err
-		}
-	}
-	if r.name == "" && !head.Node {
+	if c.name == "" && !head.Node {
 		return api.Errorf(api.KindInvalid,
 			"the snapshot contains a single collection, expected the snapshot of a node")
 	}
 	for i, m := range all {
-		if !r.wants(m) {
+		if !c.wants(m) {
 			continue
 		}
-		if r.name != "" {
-			r.original, m.Name = m.Name, r.name
+		if c.name != "" {
+			c.original, m.Name = m.Name, c.name
 		}
-		r.wanted = append(r.wanted, m)
-		r.bytes += sizes[i]
-		r.count += len(m.Shards)
+		c.wanted = append(c.wanted, m)
+		c.bytes += sizes[i]
+		c.count += len(m.Shards)
 	}
-	if r.name != "" && len(r.wanted) > 1 {
-		return snapshot.Damaged("it has collection `%s` twice", r.name)
+	if c.name != "" && len(c.wanted) > 1 {
+		return snapshot.Damaged("it has collection `%s` twice", c.name)
 	}
-	if r.name != "" && len(r.wanted) == 0 {
-		return api.Errorf(api.KindNotFound, "the snapshot, of a node, has no collection `%s`", r.name)
+	if c.name != "" && len(c.wanted) == 0 {
+		return api.Errorf(api.KindNotFound, "the snapshot, of a node, has no collection `%s`", c.name)
 	}
 	return nil
 }
@@ -181,9 +128,92 @@ func damagedCollection(name string, cause error) error {
 	return snapshot.Damaged("collection `%.300s`: %v", name, cause)
 }
 
+// add adds the rows of the wanted collections to a store. Their shards get the numbers from
+// firstShard on, and no row gets a version above versionMax. Payload indexes that are not ready
+// will be built from the beginning, so their postings are left out.
+func (c *checkedSnapshot) add(ctx context.Context, store *storage.Store, firstShard uint32, versionMax uint64) (err error) {
+	if _, err := c.file.Seek(0, io.SeekStart); err != nil {
+		return fmt.Errorf("read snapshot: %w", err)
+	}
+	in := store.NewImport(versionMax)
+	defer func() { err = errors.Join(err, in.Close()) }()
+	first, next, wanted := 0, 0, false // the latest collection has the new shards from first to next-1
+	ready := map[uint16]bool{}         // by number of the collection's payload index
+	_, err = snapshot.Read(ctx, c.file, visitor(func(m catalog.Meta) error {
+		if wanted = c.wants(m); !wanted {
+			return nil
+		}
+		first, next = next, next+len(m.Shards)
+		clear(ready)
+		for _, d := range m.Fields {
+			ready[d.Number] = d.Ready
+		}
+		return nil
+	}, func(shard int, key, value []byte) error {
+		if field, ok := storage.PostingField(key); !wanted || ok && !ready[field] {
+			return nil
+		}
+		if first+shard >= c.count {
+			return snapshot.Damaged("it changed while it was read")
+		}
+		return in.Add(firstShard+uint32(first+shard), key, value)
+	}))
+	if err != nil {
+		return err
+	}
+	return in.Commit()
+}
+
+// admitRecovery implements mainDB. The empty name stands for all collections.
+func (db *DB) admitRecovery(name string) error {
+	switch c, err := db.catalog.Resolve(name); {
+	case db.untrusted:
+		return api.Errorf(api.KindUnsupported, "a ledger cannot recover a snapshot")
+	case db.replicated && name == "":
+		return api.Errorf(api.KindUnsupported, "a cluster recovers one collection at a time")
+	case !db.replicated && err == nil:
+		return cmp.Or(c.Undivided("snapshot"), db.budget.Admit())
+	}
+	return db.budget.Admit()
+}
+
+// recovery is the state of recoverAlone.
+type recovery struct {
+	db *DB
+	*checkedSnapshot
+	shards []*shard.Shard // loaded shards of the wanted collections
+	first  uint32         // number of the first new shard
+	// versionMax is the index of the entry that reserved the new shards. All later writes get higher
+	// versions.
+	versionMax uint64
+}
+
+// recoverAlone implements mainDB.
+func (db *DB) recoverAlone(ctx context.Context, s *checkedSnapshot) (points int64, err error) {
+	r := &recovery{db: db, checkedSnapshot: s}
+	if free, ok := db.store.DiskAvailable(); ok && free < r.bytes+snapshot.DiskReserve {
+		return 0, api.Errorf(api.KindNoSpace,
+			"the snapshot takes up to %d bytes, and %d are left on the disk, of which %d are kept free",
+			r.bytes, free, snapshot.DiskReserve)
+	}
+	if err := r.reserve(ctx); err != nil {
+		return 0, err
+	}
+	if err = r.add(ctx, db.store, r.first, r.versionMax); err == nil {
+		err = r.load(ctx)
+	}
+	if err != nil {
+		return 0, errors.Join(err, r.discard())
+	}
+	for _, s := range r.shards {
+		points += int64(s.Size())
+	}
+	return points, r.replace()
+}
+
 // reserve gets numbers for the new shards from the catalog, which never gives a number twice.
 func (r *recovery) reserve(ctx context.Context) error {
-	result, err := r.db.log.proposeJSON(ctx, catalog.MetaGroup, commands.KindReserveShards, reserveShards{Count: r.count})
+	result, err := proposeJSON(ctx, r.db.log, catalog.MetaGroup, commands.KindReserveShards, reserveShards{Count: r.count})
 	if err != nil {
 		return err
 	}
@@ -203,43 +233,6 @@ func (r *recovery) reserve(ctx context.Context) error {
 	}
 	r.versionMax = result.Index
 	return nil
-}
-
-// add adds the rows of the wanted collections under their new shards. The versions of these rows
-// are at most the index of the entry that reserved the shards, so all later writes get higher
-// versions. Payload indexes that are not ready will be built from the beginning, so their postings
-// are left out.
-func (r *recovery) add(ctx context.Context, store *storage.Store) (err error) {
-	if _, err := r.file.Seek(0, io.SeekStart); err != nil {
-		return fmt.Errorf("read snapshot: %w", err)
-	}
-	in := store.NewImport(r.versionMax)
-	defer func() { err = errors.Join(err, in.Close()) }()
-	first, next, wanted := 0, 0, false // the latest collection has the new shards from first to next-1
-	ready := map[uint16]bool{}         // by number of the collection's payload index
-	_, err = snapshot.Read(ctx, r.file, visitor(func(m catalog.Meta) error {
-		if wanted = r.wants(m); !wanted {
-			return nil
-		}
-		first, next = next, next+len(m.Shards)
-		clear(ready)
-		for _, d := range m.Fields {
-			ready[d.Number] = d.Ready
-		}
-		return nil
-	}, func(shard int, key, value []byte) error {
-		if field, ok := storage.PostingField(key); !wanted || ok && !ready[field] {
-			return nil
-		}
-		if first+shard >= r.count {
-			return snapshot.Damaged("it changed while it was read")
-		}
-		return in.Add(r.first+uint32(first+shard), key, value)
-	}))
-	if err != nil {
-		return err
-	}
-	return in.Commit()
 }
 
 // load checks that the rows of the new shards are consistent and fit the configuration, and loads
@@ -330,7 +323,7 @@ func (a *Applier) replaceCollections(c replaceCollections) (value any, refusal, 
 	for _, m := range c.Collections {
 		m.ID = cat.Next.Collection
 		cat.Next.Collection++
-		col, err := a.db.collectionOf(m)
+		col, err := collectionOf(a.db.shapes, m)
 		if err != nil {
 			return nil, nil, err
 		}

@@ -247,7 +247,7 @@ func TestRecoveryDropsIdempotencyRecords(t *testing.T) {
 func (r *replica) archive() []byte {
 	r.t.Helper()
 	var b bytes.Buffer
-	if err := writeArchive(context.Background(), r.engine.fanout.reader, &b, "c"); err != nil {
+	if err := writeArchive(context.Background(), r.engine.reader, &b, "c"); err != nil {
 		r.t.Fatal(err)
 	}
 	return b.Bytes()

@@ -84,7 +84,7 @@ func (co *Coordinator) Reshard(ctx context.Context, name string, shards int) err
 	if err != nil {
 		return err
 	}
-	return co.db.log.proposeCatalog(ctx, commands.KindReshard, reshardCollection{Collection: col.Name, Nodes: nodes})
+	return proposeCatalog(ctx, co.db, commands.KindReshard, reshardCollection{Collection: col.Name, Nodes: nodes})
 }
 
 func checkShardNumber(shards int) error {
@@ -97,12 +97,12 @@ func checkShardNumber(shards int) error {
 
 // AbortResharding ends a change that Reshard or Spread has begun. The present shards stay.
 func (co *Coordinator) AbortResharding(ctx context.Context, name string) error {
-	return co.db.log.proposeCatalog(ctx, commands.KindStepReshard, stepResharding{Collection: co.catalog.ResolveAlias(name), Action: AbortCopies})
+	return proposeCatalog(ctx, co.db, commands.KindStepReshard, stepResharding{Collection: co.catalog.ResolveAlias(name), Action: AbortCopies})
 }
 
 // StepResharding takes the next step of a resharding, unless it has changed since it was seen.
 func (db *DB) StepResharding(ctx context.Context, name string, seen *catalog.Resharding, action ReshardingAction) error {
-	return db.log.proposeCatalog(ctx, commands.KindStepReshard, stepResharding{name, seen.ID(), seen.Step, action})
+	return proposeCatalog(ctx, db.log, commands.KindStepReshard, stepResharding{name, seen.ID(), seen.Step, action})
 }
 
 // reshardingProgress returns how far the new shards of a collection are. Those that do not answer
@@ -112,7 +112,7 @@ func (co *Coordinator) reshardingProgress(c *catalog.Collection) (*api.Reshardin
 	points := make([]int, progress.Shards)
 	var asked sync.WaitGroup
 	for i, p := range c.Resharding.Shards {
-		shard, err := co.fanout.reader.ShardClient(p)
+		shard, err := co.reader.ShardClient(p)
 		if err != nil {
 			return nil, err
 		}

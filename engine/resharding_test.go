@@ -270,7 +270,7 @@ func TestChangesWhileResharding(t *testing.T) {
 	if err := co.Reshard(t.Context(), "c", 4); err != nil {
 		t.Fatal(err)
 	}
-	if err := co.db.StepResharding(t.Context(), "c", c.at(1), SealShards); err != nil {
+	if err := co.main().StepResharding(t.Context(), "c", c.at(1), SealShards); err != nil {
 		t.Fatal(err)
 	}
 	names()
@@ -291,7 +291,7 @@ func TestChangesWhileResharding(t *testing.T) {
 			}
 		})
 	}
-	if err := co.db.StepResharding(t.Context(), "c", c.at(2), ReplaceShards); err != nil {
+	if err := co.main().StepResharding(t.Context(), "c", c.at(2), ReplaceShards); err != nil {
 		t.Fatal(err)
 	}
 	waiting.Wait()

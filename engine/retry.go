@@ -31,7 +31,7 @@ func (f *fanout) retry(ctx context.Context, fn func() error) error {
 				"the number of shards is changing, and the new shards have not taken over for %s", staleWaitMax)
 		}
 		select {
-		case <-f.db.placements.next():
+		case <-f.db.placementsChanged():
 		case <-time.After(stalePollInterval): // the catalog may have changed before
 		case <-ctx.Done():
 			return api.Errorf(api.KindTimeout,

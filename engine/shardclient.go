@@ -20,8 +20,8 @@ type ShardClient = query.ShardClient
 // enforced strict mode, and tries again if they return ErrShardReplaced.
 var _ ShardClient = (*DB)(nil)
 
-// beginWrite begins a write to a collection whose shards are in this DB.
-func (db *DB) beginWrite(name string) (*proposal, error) {
+// proposalTo begins a write to a collection whose shards are in this DB.
+func (db *DB) proposalTo(name string) (*proposal, error) {
 	col, err := db.catalog.Resolve(name)
 	if err != nil {
 		return nil, err
@@ -32,7 +32,7 @@ func (db *DB) beginWrite(name string) (*proposal, error) {
 // Write is like Coordinator.Write.
 func (db *DB) Write(ctx context.Context, name string, ops []api.Operation,
 	o api.WriteOptions) ([]api.UpdateResult, error) {
-	p, err := db.beginWrite(name)
+	p, err := db.proposalTo(name)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (db *DB) Write(ctx context.Context, name string, ops []api.Operation,
 	if refusal == nil {
 		refusal = db.admitWrite(ctx, p.collection, ops)
 	}
-	return db.runWrite(ctx, p, p.collection, ops, o, refusal)
+	return runWrite(ctx, p, db.models, p.collection, ops, o, refusal)
 }
 
 // PreparedWrite is the argument of WritePrepared.
@@ -54,7 +54,7 @@ type PreparedWrite = query.PreparedWrite
 // points they have deleted. Only new points need room: the other operations finish a write that was
 // admitted, or count the uses of memories, which reads do.
 func (db *DB) WritePrepared(ctx context.Context, name string, w PreparedWrite) (deleted int, err error) {
-	p, err := db.beginWrite(name)
+	p, err := db.proposalTo(name)
 	if err != nil {
 		return 0, err
 	}
@@ -70,7 +70,7 @@ func (db *DB) WritePrepared(ctx context.Context, name string, w PreparedWrite) (
 
 // DeleteMatching deletes the points that match a filter, and returns their number.
 func (db *DB) DeleteMatching(ctx context.Context, name string, f *api.Filter) (deleted int, err error) {
-	p, err := db.beginWrite(name)
+	p, err := db.proposalTo(name)
 	if err != nil {
 		return 0, err
 	}
@@ -80,16 +80,10 @@ func (db *DB) DeleteMatching(ctx context.Context, name string, f *api.Filter) (d
 // AwaitWrites is like Coordinator.AwaitWrites.
 func (db *DB) AwaitWrites(ctx context.Context, name string, id uint64) error {
 	col, err := db.catalog.Resolve(name)
-	if err != nil || db.untrusted {
+	if err != nil {
 		return err
 	}
-	if db.replicated { // another node may have proposed the write
-		if _, err := db.log.Barrier(ctx); err != nil {
-			return err
-		}
-	}
-	_, err = db.awaitPending(ctx, col.ID, id)
-	return err
+	return (&proposal{db: db, collection: col}).Await(ctx, id)
 }
 
 // CreateFieldIndex is like Coordinator.CreateFieldIndex.
@@ -102,7 +96,7 @@ func (db *DB) CreateFieldIndex(ctx context.Context, name, field string, schema a
 	if err := checkField(field, schema); err != nil {
 		return result, err
 	}
-	r, err := db.log.proposeJSON(ctx, catalog.MetaGroup, commands.KindCreateField,
+	r, err := proposeJSON(ctx, db.log, catalog.MetaGroup, commands.KindCreateField,
 		createField{Collection: col.Name, Name: field, Schema: schema})
 	if err != nil {
 		return result, err

@@ -100,10 +100,10 @@ func (f *fanout) proposeKey(ctx context.Context, col *catalog.Collection, k api.
 			return nil, err
 		}
 	}
-	if err := f.db.log.proposeCatalog(ctx, commands.KindCreateShardKey, c); err != nil {
+	if err := proposeCatalog(ctx, f.db, commands.KindCreateShardKey, c); err != nil {
 		return nil, err
 	}
-	if col = f.db.catalog.Get(col.ID); col == nil {
+	if col = f.catalog.Get(col.ID); col == nil {
 		return nil, errCollectionGone
 	}
 	return col.Select(&api.ShardSelector{Keys: []api.ShardKey{k.Key}})
@@ -118,7 +118,7 @@ func (co *Coordinator) DeleteShardKey(ctx context.Context, name string, key api.
 	if err := col.NeedsKeyed(); err != nil {
 		return err
 	}
-	return co.db.log.proposeCatalog(ctx, commands.KindDeleteShardKey, deleteShardKey{col.ID, key})
+	return proposeCatalog(ctx, co.db, commands.KindDeleteShardKey, deleteShardKey{col.ID, key})
 }
 
 // createShardKey applies a createShardKey command.
@@ -262,14 +262,14 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 			r.key = "part " + partKey(i, r.key)
 		}
 		a := acceptedPart{write: co.fanout.writeTo(view, r)}
-		if a.results, err = co.db.acceptWrite(sending, a.write, view, own, o, refused); err != nil {
+		if a.results, err = acceptWrite(sending, a.write, co.reader.Models, view, own, o, refused); err != nil {
 			return nil, err
 		}
 		accepted, running = append(accepted, a), append(running, a)
 	}
 	results := make([]api.UpdateResult, len(ops))
 	for i, a := range accepted {
-		if err := co.db.finishWrite(ctx, a.write, a.results, o); err != nil {
+		if err := a.write.Finish(ctx, a.results, !o.NoWait); err != nil {
 			return nil, err
 		}
 		if first := parts[i].first; !results[first].Pending || a.results[0].Pending {
@@ -305,7 +305,7 @@ func (co *Coordinator) checkExistenceInKeys(ctx context.Context, col *catalog.Co
 		if err != nil {
 			return err
 		}
-		err = co.fanout.retry(ctx, func() error { return checkExistence(ctx, co.fanout.reader.Of(view), op) })
+		err = co.fanout.retry(ctx, func() error { return checkExistence(ctx, co.reader.Of(view), op) })
 		if err != nil {
 			return fmt.Errorf("%w (shard key %s)", err, parts[i].key)
 		}

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/url"
 	"os"
 	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/snapshot"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/storage"
@@ -35,21 +37,23 @@ const (
 // the rows that belong to no collection. The replaced shards still serve requests that have already
 // found them, and are dropped later. A cluster recovers in another way, see staging.go.
 type snapshotter struct {
-	db      *DB
+	db      mainDB
+	catalog *catalog.Catalog // of db
 	fanout  *fanout
+	logger  *slog.Logger
 	dir     snapshot.Dir
 	fetch   func(ctx context.Context, location, apiKey string) (io.ReadCloser, error)
 	backups Backups // nil: backups cannot be recovered
 	gate    *snapshotGate
 }
 
-func newSnapshotter(db *DB, f *fanout, o CoordinatorOptions) (*snapshotter, error) {
+func newSnapshotter(f *fanout, logger *slog.Logger, o CoordinatorOptions) (*snapshotter, error) {
 	dir := snapshot.Dir(o.SnapshotDir)
 	if err := dir.Clean(); err != nil {
 		return nil, err
 	}
-	return &snapshotter{db: db, fanout: f, dir: dir, fetch: o.FetchSnapshot, backups: o.Backups,
-		gate: newSnapshotGate()}, nil
+	return &snapshotter{db: f.db, catalog: f.catalog, fanout: f, logger: logger, dir: dir, fetch: o.FetchSnapshot,
+		backups: o.Backups, gate: newSnapshotGate()}, nil
 }
 
 func (s *snapshotter) close() { s.gate.close() }
@@ -58,7 +62,7 @@ func (s *snapshotter) close() { s.gate.close() }
 // unchanged, even if there is no such collection, because the snapshots of a deleted collection
 // remain. The empty name stands for the node.
 func (s *snapshotter) snapshotOwner(name string) string {
-	if c, err := s.db.catalog.Resolve(name); err == nil {
+	if c, err := s.catalog.Resolve(name); err == nil {
 		return c.Name
 	}
 	return name
@@ -74,7 +78,7 @@ func (s *snapshotter) CreateSnapshot(ctx context.Context, name string) (api.Snap
 	}
 	defer end()
 	if name != "" {
-		c, err := s.db.catalog.Resolve(name)
+		c, err := s.catalog.Resolve(name)
 		if err != nil {
 			return api.Snapshot{}, err
 		}
@@ -87,7 +91,7 @@ func (s *snapshotter) CreateSnapshot(ctx context.Context, name string) (api.Snap
 	if err != nil {
 		return api.Snapshot{}, err
 	}
-	s.db.logger.Info("snapshot made", "snapshot", made.Name, "bytes", made.Size, "took", time.Since(begin).String())
+	s.logger.Info("snapshot made", "snapshot", made.Name, "bytes", made.Size, "took", time.Since(begin).String())
 	return made, nil
 }
 
@@ -95,7 +99,7 @@ func (s *snapshotter) CreateSnapshot(ctx context.Context, name string) (api.Snap
 // name.
 func (s *snapshotter) Snapshots(name string) ([]api.Snapshot, error) {
 	if name != "" {
-		if _, err := s.db.catalog.Resolve(name); err != nil {
+		if _, err := s.catalog.Resolve(name); err != nil {
 			return nil, err
 		}
 	}
@@ -202,7 +206,7 @@ func (s *snapshotter) RestoreNode(ctx context.Context, path string) (err error) 
 		return err
 	}
 	defer end()
-	if n := len(s.db.catalog.All()); n > 0 {
+	if n := len(s.catalog.All()); n > 0 {
 		return api.Errorf(api.KindExists,
 			"the node has %d collections, a node's snapshot is restored into an empty one", n)
 	}

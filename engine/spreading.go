@@ -16,7 +16,7 @@ import (
 //   - Reads never wait. The command that lets the new shards take over is in the same log as the
 //     points, so a node that is up to date cannot read the old shards by mistake.
 //   - A write may have some of its commands applied when the new shards take over. Its proposal
-//     sends them exactly the rest (see continueElsewhere).
+//     sends them exactly the rest (see proposal.resume).
 //   - A client may repeat a write. The new shards have the idempotency records of the old ones (see
 //     distributed_retry.go).
 //   - A completion whose points were prepared for the old shards is refused, and the scheduler
@@ -61,7 +61,7 @@ func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies i
 	if err != nil {
 		return err
 	}
-	return co.db.log.proposeCatalog(ctx, commands.KindSpread, spreadCollection{Collection: col.Name, Nodes: nodes})
+	return proposeCatalog(ctx, co.db, commands.KindSpread, spreadCollection{Collection: col.Name, Nodes: nodes})
 }
 
 // spreadByUpdate begins to spread a collection whose update has a replication factor. It keeps the
@@ -139,11 +139,11 @@ func (p *proposal) spread() bool {
 // and calls propose again if they are opened. It returns catalog.ErrStale once distributed
 // shards have taken over.
 func (p *proposal) whileOrdinary(ctx context.Context, propose func() error) error {
-	if p.fanout == nil {
+	if p.successors == nil {
 		return propose()
 	}
 	spread := false
-	err := p.fanout.retry(ctx, func() error {
+	err := p.successors.retry(ctx, func() error {
 		switch col := p.db.catalog.Get(p.collection.ID); {
 		case col == nil || !moved(col):
 			return propose()
@@ -162,36 +162,52 @@ func (p *proposal) whileOrdinary(ctx context.Context, propose func() error) erro
 // interrupted reports whether err says that distributed shards have taken over, and the request
 // cannot begin again because some of its commands were applied.
 func (p *proposal) interrupted(err error) bool {
-	return p.fanout != nil && p.begun && catalog.IsStale(err)
+	return p.successors != nil && p.begun && catalog.IsStale(err)
 }
 
-// continueElsewhere lets the function write send the next part of an interrupted request to the
-// distributed shards. If that is the last part, it records the request there.
+// remainder is a part of a write that distributed shards have interrupted.
 //
 // The parts have no idempotency keys of their own. A repetition of the request could not know where
 // this attempt was interrupted. It would apply the first operations again and skip the last ones.
-func (p *proposal) continueElsewhere(ctx context.Context, last bool, write func(*distributedWrite) error) error {
-	p.continued = true
-	w := &distributedWrite{fanout: p.fanout, collection: p.collection}
-	if err := w.retry(ctx, func() error { return nil }); err != nil { // finds the new shards
-		return err
-	}
-	if err := write(w); err != nil || !last {
-		return err
-	}
-	w.key, w.fingerprint, w.result = p.key, p.fingerprint, p.result
-	return w.note(ctx)
+type remainder struct {
+	ops []api.Operation
+	// prepared says that ops are the rest of a command, see memories.Changes. Otherwise they are
+	// whole operations of the client.
+	prepared bool
+	// The shards record request with its result after the last part. It is nil for the other parts.
+	request *writeRequest
+	result  []byte
 }
 
-// proposeElsewhere is propose for the rest of an interrupted request.
-func (p *proposal) proposeElsewhere(ctx context.Context, ops []api.Operation, last bool) error {
-	return p.continueElsewhere(ctx, last, func(w *distributedWrite) error {
-		for i := range ops {
-			deleted, err := w.applyPrepared(ctx, ops[i:i+1], nil)
-			if p.deleted += deleted; err != nil {
-				return err
-			}
+// resume sends the next part of an interrupted request to the distributed shards.
+func (p *proposal) resume(ctx context.Context, r remainder, last bool) error {
+	p.continued = true
+	if last {
+		r.request, r.result = &p.writeRequest, p.result
+	}
+	deleted, err := p.successors.resume(ctx, p.collection, r)
+	p.deleted += deleted
+	return err
+}
+
+// resume implements successors.
+func (f *fanout) resume(ctx context.Context, col *catalog.Collection, r remainder) (deleted int, err error) {
+	w := &distributedWrite{fanout: f, collection: col}
+	if err := w.retry(ctx, func() error { return nil }); err != nil { // finds the new shards
+		return 0, err
+	}
+	if r.prepared {
+		for i := 0; i < len(r.ops) && err == nil; i++ {
+			var n int
+			n, err = w.applyPrepared(ctx, r.ops[i:i+1], nil)
+			deleted += n
 		}
-		return nil
-	})
+	} else if _, err = w.Run(ctx, r.ops); err == nil {
+		err = w.await(ctx)
+	}
+	if err != nil || r.request == nil {
+		return deleted, err
+	}
+	w.writeRequest, w.result = *r.request, r.result
+	return deleted, w.note(ctx)
 }

@@ -15,7 +15,9 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/reshard"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/storage"
@@ -51,44 +53,48 @@ type stepStaged struct {
 	Publish bool   `json:"publish,omitempty"`
 }
 
-// throughLog recovers the wanted collection in a cluster, and returns its number of points.
-func (r *recovery) throughLog(ctx context.Context) (points int64, err error) {
-	dir, remove, err := r.snapshots.dir.Scratch(r.bytes)
+// recoverThroughLog recovers the wanted collection in a cluster, and returns its number of points.
+func (s *snapshotter) recoverThroughLog(ctx context.Context, c *checkedSnapshot) (points int64, err error) {
+	// All nodes must be able to read the points and the settings.
+	if err := requireVersion(s.db.Version(), c.head.Version); err != nil {
+		return 0, err
+	}
+	dir, remove, err := s.dir.Scratch(c.bytes)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	store, err := r.snapshots.openScratch(filepath.Join(dir, "rows"), false)
+	store, err := s.openScratch(filepath.Join(dir, "rows"), false)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	sources, err := r.unpack(ctx, store)
+	sources, err := c.unpack(ctx, store)
 	if err != nil {
 		return 0, err
 	}
-	s := &staging{db: r.db, fanout: r.snapshots.fanout, name: catalog.StagedName(r.name, rand.Text())}
-	if err := s.run(ctx, r.config(), &r.wanted[0], sources); err != nil {
-		if err := s.discard(r.snapshots.gate.stop, err); err != nil {
+	staged := &staging{db: s.db, catalog: s.catalog, fanout: s.fanout, name: catalog.StagedName(c.name, rand.Text())}
+	if err := staged.run(ctx, c.config(s.catalog), &c.wanted[0], sources); err != nil {
+		if err := staged.discard(s.gate.stop, err); err != nil {
 			return 0, err
 		}
 	}
-	return s.points, nil
+	return staged.points, nil
 }
 
 // unpack imports the rows of the wanted collection into an empty store, and verifies them.
-func (r *recovery) unpack(ctx context.Context, store *storage.Store) ([]reshard.Source, error) {
-	if err := r.add(ctx, store); err != nil {
+func (c *checkedSnapshot) unpack(ctx context.Context, store *storage.Store) ([]reshard.Source, error) {
+	if err := c.add(ctx, store, 0, 0); err != nil {
 		return nil, err
 	}
-	col, err := r.db.collectionOf(r.wanted[0])
+	col, err := collectionOf(schema.NewShapes(), c.wanted[0])
 	if err != nil {
-		return nil, damagedCollection(r.name, err)
+		return nil, damagedCollection(c.name, err)
 	}
-	sources := make([]reshard.Source, r.count)
+	sources := make([]reshard.Source, c.count)
 	for i := range sources {
 		sources[i] = reshard.Source{Reader: store.Reader, Schema: &col.Schema, Shard: uint32(i)}
-		if err := shard.Verify(ctx, store, uint32(i), &col.Schema, r.wanted[0].Belongs(i)); err != nil {
+		if err := shard.Verify(ctx, store, uint32(i), &col.Schema, c.wanted[0].Belongs(i)); err != nil {
 			return nil, err
 		}
 	}
@@ -98,14 +104,14 @@ func (r *recovery) unpack(ctx context.Context, store *storage.Store) ([]reshard.
 // config returns the configuration with which a cluster recovers the wanted collection. An existing
 // collection keeps its distribution, because the snapshot may be older than a resharding, or come
 // from another cluster.
-func (r *recovery) config() api.CollectionConfig {
-	config := r.wanted[0].Config
+func (c *checkedSnapshot) config(present *catalog.Catalog) api.CollectionConfig {
+	config := c.wanted[0].Config
 	p := &config.Params
-	switch old, err := r.db.catalog.Resolve(r.name); {
-	case err != nil && r.head.Distributed == nil:
+	switch old, err := present.Resolve(c.name); {
+	case err != nil && c.head.Distributed == nil:
 		p.Distributed = p.ReplicationFactor > 1
 	case err != nil:
-		p.Distributed = slices.Contains(r.head.Distributed, r.original) || r.wanted[0].DistributesKeys
+		p.Distributed = slices.Contains(c.head.Distributed, c.original) || c.wanted[0].DistributesKeys
 	default:
 		of := &old.Config.Params
 		p.Distributed, p.ShardNumber = old.Distributed, of.ShardNumber
@@ -116,7 +122,8 @@ func (r *recovery) config() api.CollectionConfig {
 
 // staging fills one staged collection.
 type staging struct {
-	db         *DB
+	db         mainDB
+	catalog    *catalog.Catalog // of db
 	fanout     *fanout
 	name       string              // of the staged collection
 	collection *catalog.Collection // nil until it is created; may be the view of a shard key
@@ -140,7 +147,7 @@ func (s *staging) run(ctx context.Context, config api.CollectionConfig, m *catal
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	s.publishing = true
-	return s.db.log.proposeCatalog(ctx, commands.KindStepStaged, stepStaged{Name: s.name, Publish: true})
+	return proposeCatalog(ctx, s.db, commands.KindStepStaged, stepStaged{Name: s.name, Publish: true})
 }
 
 // create creates the collection with its payload indexes.
@@ -150,11 +157,11 @@ func (s *staging) create(ctx context.Context, config api.CollectionConfig, m *ca
 	}
 	for _, f := range m.Fields {
 		c := createField{Collection: s.name, Name: f.Name, Schema: f.Schema}
-		if err := s.db.log.proposeCatalog(ctx, commands.KindCreateField, c); err != nil {
+		if err := proposeCatalog(ctx, s.db, commands.KindCreateField, c); err != nil {
 			return err
 		}
 	}
-	s.collection, err = s.db.catalog.Resolve(s.name)
+	s.collection, err = s.catalog.Resolve(s.name)
 	return err
 }
 
@@ -202,7 +209,7 @@ func (s *staging) renew(ctx context.Context) error {
 		case <-time.After(renewInterval):
 		}
 		attempt, cancel := context.WithTimeout(ctx, renewInterval)
-		err := s.db.log.proposeCatalog(attempt, commands.KindStepStaged, stepStaged{Name: s.name})
+		err := proposeCatalog(attempt, s.db, commands.KindStepStaged, stepStaged{Name: s.name})
 		cancel()
 		if err == nil {
 			renewed = time.Now()
@@ -237,7 +244,7 @@ func (s *staging) write(ctx context.Context, ops []api.Operation) error {
 			if err := db.admitWrite(ctx, col, ops); err != nil {
 				return err
 			}
-			_, err := (&proposal{db: db, collection: col}).inOrder(ctx, ctx, ops)
+			_, err := db.beginWrite(col, writeRequest{}, nil).Commit(ctx, memories.Changes{Steps: [][]api.Operation{ops}})
 			return err
 		})
 	}
@@ -300,11 +307,11 @@ func (s *staging) discard(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(ctx, renewInterval)
 	defer cancel()
 	// If this fails, the leader does it later.
-	err := s.db.log.proposeCatalog(ctx, commands.KindDeleteCollection, deleteCollection{Name: s.name})
+	err := proposeCatalog(ctx, s.db, commands.KindDeleteCollection, deleteCollection{Name: s.name})
 	switch {
 	case s.publishing && err != nil:
 		return cause // it says that the outcome is unknown
-	case s.publishing && s.db.catalog.Get(s.collection.ID) != nil:
+	case s.publishing && s.catalog.Get(s.collection.ID) != nil:
 		return nil
 	}
 	return api.Refuse(api.KindOf(cause), api.CodeOf(cause),
@@ -368,7 +375,7 @@ func (j *stagingJanitor) dropAbandoned(ctx context.Context, now time.Time) {
 			continue
 		}
 		j.unrenewed.Delete(name) // if the deletion fails, it is tried again after abandonedAfter
-		err := j.log.proposeCatalog(ctx, commands.KindDeleteCollection, deleteCollection{Name: name})
+		err := proposeCatalog(ctx, j.log, commands.KindDeleteCollection, deleteCollection{Name: name})
 		j.logger.Warn("deleting the points of a recovery that was cut short",
 			"collection", catalog.FinalName(name), "error", err)
 	}
@@ -378,7 +385,7 @@ func (j *stagingJanitor) dropAbandoned(ctx context.Context, now time.Time) {
 func (s *snapshotter) openScratch(dir string, readOnly bool) (*storage.Store, error) {
 	const bytes = 8 << 20 // of its cache, and of a memtable
 	store, err := storage.Open(storage.Options{Dir: dir, ReadOnly: readOnly, CacheBytes: bytes, MemTableBytes: bytes,
-		Logger: s.db.logger, Fatal: func(error) {}}) // the store's methods return the error too
+		Logger: s.logger, Fatal: func(error) {}}) // the store's methods return the error too
 	if err != nil {
 		return nil, fmt.Errorf("temporary data of the recovery: %w", err)
 	}

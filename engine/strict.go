@@ -58,7 +58,7 @@ func (co *Coordinator) checkGrowth(ctx context.Context, c *catalog.Collection, o
 		return err
 	}
 	var info api.CollectionInfo
-	if err := co.fanout.reader.Of(c.Whole()).AddInfo(ctx, &info); err != nil {
+	if err := co.reader.Of(c.Whole()).AddInfo(ctx, &info); err != nil {
 		return err
 	}
 	reached := func(size int64, limit *int64, what, setting string) error {
@@ -79,12 +79,12 @@ func (co *Coordinator) checkMemory(c *catalog.Collection) error {
 	if m == nil || m.MaxResidentMemoryPercent == nil {
 		return nil
 	}
-	total, err := co.db.process.machineMemory()
+	total, err := co.process.machineMemory()
 	if err != nil {
 		return api.Errorf(api.KindUnsupported,
 			"the collection has max_resident_memory_percent, but the size of the machine's memory is unknown: %v", err)
 	}
-	used := int(100 * co.db.process.Memory() / total)
+	used := int(100 * co.process.Memory() / total)
 	if used < *m.MaxResidentMemoryPercent {
 		return nil
 	}
@@ -130,5 +130,5 @@ func (co *Coordinator) matches(ctx context.Context, c *catalog.Collection, op *a
 	case len(op.IDs) > 0:
 		return len(op.IDs), nil
 	}
-	return co.fanout.reader.CountIn(ctx, c, op.Filter)
+	return co.reader.CountIn(ctx, c, op.Filter)
 }

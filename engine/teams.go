@@ -46,7 +46,7 @@ func (co *Coordinator) CreateTeam(ctx context.Context, name string, copies int) 
 	if err := api.CheckName("team", name); err != nil {
 		return err
 	}
-	if t, err := co.db.Team(name); err == nil {
+	if t, err := teamOf(co.catalog, name); err == nil {
 		return sameTeam(t, copies)
 	}
 	if co.fanout.shards == nil {
@@ -57,9 +57,9 @@ func (co *Coordinator) CreateTeam(ctx context.Context, name string, copies int) 
 	if err = cmp.Or(err, co.db.AdmitDisk()); err != nil {
 		return err
 	}
-	err = co.db.log.proposeCatalog(ctx, commands.KindPutTeam, putTeam{Name: name, Nodes: nodes})
+	err = proposeCatalog(ctx, co.db, commands.KindPutTeam, putTeam{Name: name, Nodes: nodes})
 	if api.KindOf(err) == api.KindExists { // another client was faster
-		t, err := co.db.Team(name)
+		t, err := teamOf(co.catalog, name)
 		if err != nil {
 			return err
 		}
@@ -79,18 +79,20 @@ func sameTeam(t api.Team, copies int) error {
 // DeleteTeam deletes a team with its queues, tasks, agents and states. It reports whether the team
 // existed.
 func (co *Coordinator) DeleteTeam(ctx context.Context, name string) (existed bool, err error) {
-	return co.db.log.proposeDeletion(ctx, commands.KindDeleteTeam, deleteTeam{name})
+	return proposeDeletion(ctx, co.db, commands.KindDeleteTeam, deleteTeam{name})
 }
 
 // PlaceTeam assigns a team to other nodes. If the placement no longer has the given version, the
 // change is refused.
 func (db *DB) PlaceTeam(ctx context.Context, name string, version uint32, nodes []uint64) error {
-	return db.log.proposeCatalog(ctx, commands.KindPutTeam, putTeam{Name: name, Version: version, Nodes: nodes})
+	return proposeCatalog(ctx, db.log, commands.KindPutTeam, putTeam{Name: name, Version: version, Nodes: nodes})
 }
 
 // Team returns a team and its placement.
-func (db *DB) Team(name string) (api.Team, error) {
-	p, ok := db.catalog.Team(name)
+func (db *DB) Team(name string) (api.Team, error) { return teamOf(db.catalog, name) }
+
+func teamOf(c *catalog.Catalog, name string) (api.Team, error) {
+	p, ok := c.Team(name)
 	if !ok {
 		return api.Team{}, noTeam(name)
 	}

@@ -37,7 +37,7 @@ func (a *Applier) check() error {
 	if err == nil {
 		// A member with a newer program must refuse a later kind too, whatever version a liar gives
 		// it.
-		err = a.db.version.require(uint32(max(a.entry.Command[0], kind.Version())))
+		err = requireVersion(a.db.Version(), uint32(max(a.entry.Command[0], kind.Version())))
 	}
 	if err == nil {
 		err = a.checkKind(kind, body)

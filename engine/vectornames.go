@@ -54,7 +54,7 @@ func (co *Coordinator) CreateVectorName(ctx context.Context, name, vectorName st
 	}
 	if v.Dense != nil {
 		dense := *v.Dense
-		co.db.models.Choose(&dense)
+		co.reader.Models.Choose(&dense)
 		v.Dense = &dense
 	}
 	return co.proposeField(ctx, col, commands.KindCreateVectorName,

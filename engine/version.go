@@ -32,12 +32,12 @@ type versionGate struct {
 
 func (g *versionGate) active() uint32 { return max(g.stored.Load(), logversion.OldestLog) }
 
-// require returns an error if the active version is lower than the given one.
-func (g *versionGate) require(version uint32) error {
-	if active := g.active(); active < version {
+// requireVersion returns an error if the active version is lower than the needed one.
+func requireVersion(active, needed uint32) error {
+	if active < needed {
 		return api.Refuse(api.KindUnsupported, api.CodeUpgrade,
 			"this needs version %d of the log's commands and version %d is active: upgrade all nodes first, then the active version rises by itself",
-			version, active)
+			needed, active)
 	}
 	return nil
 }
@@ -83,7 +83,7 @@ func (db *DB) RaiseVersion(ctx context.Context, version uint32) error {
 	if db.version.stored.Load() >= version {
 		return nil
 	}
-	return db.log.proposeCatalog(ctx, commands.KindSetVersion, setVersion{version})
+	return proposeCatalog(ctx, db.log, commands.KindSetVersion, setVersion{version})
 }
 
 // RaiseVersionAlone activates a version, as if the log's next entry contained the command for that.

@@ -34,7 +34,7 @@ func TestVersionBeforeItsCommands(t *testing.T) {
 		t.Errorf("a command that not all nodes know was proposed: %v", err)
 	}
 	for range 2 { // as after a change of leader
-		if err := r.db.log.proposeCatalog(t.Context(), commands.KindSetVersion, setVersion{nextVersion}); err != nil {
+		if err := proposeCatalog(t.Context(), r.db.log, commands.KindSetVersion, setVersion{nextVersion}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/schema"
 )
 
 // Write applies operations to a collection in order. It returns when all of them are durable and
@@ -56,14 +57,15 @@ func (co *Coordinator) write(ctx context.Context, col *catalog.Collection, ops [
 	if col.Keyed() {
 		return co.writeParts(ctx, col, parts, ops, o, hash, refusal)
 	}
-	return co.db.runWrite(ctx, co.fanout.writeTo(col, writeRequest{key: o.IdempotencyKey, fingerprint: hash}), col, ops, o, refusal)
+	w := co.fanout.writeTo(col, writeRequest{key: o.IdempotencyKey, fingerprint: hash})
+	return runWrite(ctx, w, co.reader.Models, col, ops, o, refusal)
 }
 
 // checkWrite has all checks of a client's write that need no stored points. Their order matters,
 // because the client gets the first error. It returns the collection as recordModels leaves it.
 func (co *Coordinator) checkWrite(ctx context.Context, col *catalog.Collection, ops []api.Operation,
 	parts []keyedPart) (*catalog.Collection, error) {
-	if err := checkOperations(co.db.models, col, ops); err != nil {
+	if err := checkOperations(co.reader.Models, col, ops); err != nil {
 		return nil, err
 	}
 	if err := co.checkLimits(ctx, col, ops, parts); err != nil {
@@ -96,13 +98,13 @@ func fingerprint(ops []api.Operation, o api.WriteOptions) (uint64, error) {
 
 // runWrite applies checked operations, and waits for pending writes unless o.NoWait is true.
 // refusal is as for acceptWrite.
-func (db *DB) runWrite(ctx context.Context, w collectionWrite, col *catalog.Collection, ops []api.Operation,
+func runWrite(ctx context.Context, w collectionWrite, models schema.Models, col *catalog.Collection, ops []api.Operation,
 	o api.WriteOptions, refusal error) ([]api.UpdateResult, error) {
-	results, err := db.acceptWrite(ctx, w, col, ops, o, refusal)
+	results, err := acceptWrite(ctx, w, models, col, ops, o, refusal)
 	if err != nil {
 		return nil, err
 	}
-	return results, db.finishWrite(ctx, w, results, o)
+	return results, w.Finish(ctx, results, !o.NoWait)
 }
 
 // acceptWrite applies checked operations. Writes by filter may still be pending afterwards.
@@ -110,11 +112,11 @@ func (db *DB) runWrite(ctx context.Context, w collectionWrite, col *catalog.Coll
 // refusal is the result of the checks. They see the present state, and an earlier attempt of the
 // request may have filled the collection, or deleted the points. So a refusal holds only if the
 // request has no idempotency record.
-func (db *DB) acceptWrite(ctx context.Context, w collectionWrite, col *catalog.Collection, ops []api.Operation,
+func acceptWrite(ctx context.Context, w collectionWrite, models schema.Models, col *catalog.Collection, ops []api.Operation,
 	o api.WriteOptions, refusal error) (results []api.UpdateResult, err error) {
 	truncated := make([]int, len(ops)) // counted first, because Run replaces the texts by vectors
 	for i := 0; i < len(ops) && (refusal == nil || o.IdempotencyKey != ""); i++ {
-		truncated[i] = db.models.Truncated(ops[i].Points, col.Spec)
+		truncated[i] = models.Truncated(ops[i].Points, col.Spec)
 	}
 	if refusal == nil {
 		results, err = w.Run(ctx, ops)
@@ -127,21 +129,6 @@ func (db *DB) acceptWrite(ctx context.Context, w collectionWrite, col *catalog.C
 		results[i].Truncated = truncated[i]
 	}
 	return results, err
-}
-
-// finishWrite turns the results of acceptWrite into the results for the client.
-func (db *DB) finishWrite(ctx context.Context, w collectionWrite, results []api.UpdateResult, o api.WriteOptions) error {
-	if err := w.Finish(ctx, results, !o.NoWait); err != nil {
-		return err
-	}
-	// An idempotency record has only the last id, and all attempts must get the same results. In a
-	// ledger, each id names the entry that proves its operation.
-	if o.IdempotencyKey != "" && !o.NoWait && !db.untrusted {
-		for i := range results {
-			results[i].OperationID = results[len(results)-1].OperationID
-		}
-	}
-	return nil
 }
 
 // firstOutcome returns the error for a request that the checks have refused, which is nil if an
@@ -169,7 +156,7 @@ func (co *Coordinator) prepareUpsert(ctx context.Context, col *catalog.Collectio
 	if err != nil {
 		return withoutRateCode(err)
 	}
-	return prepareVectors(ctx, co.fanout.reader, col, ops)
+	return prepareVectors(ctx, co.reader, col, ops)
 }
 
 // writeRequest has what all commands of a write need to know about their request.
@@ -179,6 +166,14 @@ type writeRequest struct {
 	// waitsForRoom makes a write by filter wait while too many such writes are pending. Otherwise it
 	// is refused.
 	waitsForRoom bool
+}
+
+// shareLastID gives the finished results of a request with an idempotency key the id of the last
+// operation. Its record has only this id, and all attempts must get the same results.
+func (r *writeRequest) shareLastID(results []api.UpdateResult) {
+	for i := 0; i < len(results) && r.key != ""; i++ {
+		results[i].OperationID = results[len(results)-1].OperationID
+	}
 }
 
 // roomBackoff is the time between two attempts of whenThereIsRoom.
