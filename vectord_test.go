@@ -59,7 +59,7 @@ func upsert(id uint64, vector ...float32) api.Operation {
 
 func wantPoints(t *testing.T, db *DB, want int) {
 	t.Helper()
-	if got, err := db.Points().Count(t.Context(), "c", nil); err != nil || got != want {
+	if got, err := db.Points().Count(t.Context(), "c", api.CountRequest{}); err != nil || got != want {
 		t.Errorf("got %d points and error %v, want %d points", got, err, want)
 	}
 }
@@ -153,7 +153,7 @@ func TestFailedDiskMakesCallsFail(t *testing.T) {
 	broken.Store(true)
 	for i, err := range []error{
 		write(ctx, db, upsert(2, 0, 1)),
-		errOf(db.Points().Count(ctx, "c", nil)),
+		errOf(db.Points().Count(ctx, "c", api.CountRequest{})),
 		errOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{}})),
 		db.Err(),
 		db.Close(),
@@ -304,7 +304,7 @@ func TestArgumentsThatNoServerPassesOnAreRefused(t *testing.T) {
 	f(write(ctx, db, upsert(1, 1, float32(math.NaN()))), "finite")
 	f(write(ctx, db, api.Operation{Kind: api.OpDelete,
 		Filter: field(api.FieldCondition{Key: "a", Match: &api.Match{Value: &api.Scalar{}}})}), "Kind must be")
-	f(errOf(db.Points().Count(ctx, "c", endless)), "contains itself")
+	f(errOf(db.Points().Count(ctx, "c", api.CountRequest{Filter: endless})), "contains itself")
 	f(errOf(db.Points().Search(ctx, "c", api.Query{Nearest: &api.Example{Vector: api.Vector{Kind: api.TextVector}}})),
 		"needs Text")
 	f(errOf(db.Points().Search(ctx, "c", api.Query{Shard: &api.ShardQuery{}})), "Shard")

@@ -77,8 +77,7 @@ type Collections interface {
 	CancelModelChange(ctx context.Context, collection string) (canceled bool, err error)
 }
 
-// Points writes, reads and searches the points of collections. WithShardKeys limits its methods to
-// some shard keys.
+// Points writes, reads and searches the points of collections.
 type Points interface {
 	// Write applies the operations in order, and returns one result for each. It returns when they are
 	// applied and durable.
@@ -86,11 +85,11 @@ type Points interface {
 		o WriteOptions) ([]UpdateResult, error)
 	// Retrieve returns the points with the given ids. It skips ids that do not exist. An id that
 	// several shard keys have gives one record for each of them.
-	Retrieve(ctx context.Context, collection string, ids []PointID, s Selection) ([]Record, error)
+	Retrieve(ctx context.Context, collection string, r RetrieveRequest) ([]Record, error)
 	// Scroll returns a page of points.
 	Scroll(ctx context.Context, collection string, r ScrollRequest) (ScrollPage, error)
-	// Count returns the number of points that match f. A nil filter matches all points.
-	Count(ctx context.Context, collection string, f *Filter) (int, error)
+	// Count returns the number of points that match.
+	Count(ctx context.Context, collection string, r CountRequest) (int, error)
 	// HasMatch reports whether any point matches. It is for checks of the server itself, so the
 	// collection's limits for clients do not apply.
 	HasMatch(ctx context.Context, collection string, f *Filter) (bool, error)

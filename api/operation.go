@@ -41,7 +41,7 @@ type Operation struct {
 	// for operations with Points.
 	UpdateFilter *Filter
 	UpdateMode   UpdateMode // only with OpUpsert
-	// ShardKeys selects the keys in each of which the operation is applied; nil: see WithShardKeys.
+	// ShardKeys selects the keys in each of which the operation is applied.
 	ShardKeys *ShardSelector
 }
 

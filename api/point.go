@@ -97,16 +97,30 @@ type QuantizationParams struct {
 	Oversampling float64
 }
 
+// RetrieveRequest asks for points by their ids.
+type RetrieveRequest struct {
+	IDs       []PointID
+	Select    Selection
+	ShardKeys *ShardSelector // nil: all
+}
+
+// CountRequest asks for the number of points. The zero value counts all.
+type CountRequest struct {
+	Filter    *Filter
+	ShardKeys *ShardSelector // nil: all
+}
+
 // ScrollRequest asks for a page of points in ascending order of their ids, starting at Offset if it
 // is set.
 //
 // With OrderBy, the page is in that order instead. It then has no Next, and Offset must not be set.
 type ScrollRequest struct {
-	Offset  *PointID
-	Limit   int // at least 1
-	Filter  *Filter
-	OrderBy *OrderBy
-	Select  Selection
+	Offset    *PointID
+	Limit     int // at least 1
+	Filter    *Filter
+	OrderBy   *OrderBy
+	Select    Selection
+	ShardKeys *ShardSelector // nil: all
 	// MaxBytes ends a page early when its records take this much memory. The page then has a Next. The
 	// bound applies to each shard. It has no effect with OrderBy. 0: no bound.
 	MaxBytes int

@@ -42,7 +42,7 @@ type Query struct {
 	// there, and the other queries still run.
 	Failure *QueryFailure
 
-	// ShardKeys selects the keys to search; nil: see WithShardKeys. Prefetches cannot have their own.
+	// ShardKeys selects the keys to search; nil: all. Prefetches cannot have their own.
 	ShardKeys *ShardSelector
 
 	Shard *ShardQuery // nil: the query comes from a client
@@ -333,9 +333,10 @@ type Group struct {
 // Facet asks how many points have each value at a payload path. The path needs an index that
 // supports matches.
 type Facet struct {
-	Key    string
-	Limit  int
-	Filter *Filter
+	Key       string
+	Limit     int
+	Filter    *Filter
+	ShardKeys *ShardSelector // nil: all
 }
 
 // FacetHit is a value with the number of points that have it.
@@ -346,10 +347,11 @@ type FacetHit struct {
 
 // Matrix asks for the nearest neighbors of each point in a sample, within the sample.
 type Matrix struct {
-	Sample int // number of points, from 2 to MaxMatrixSample
-	Limit  int // neighbors per point
-	Filter *Filter
-	Using  string
+	Sample    int // number of points, from 2 to MaxMatrixSample
+	Limit     int // neighbors per point
+	Filter    *Filter
+	Using     string
+	ShardKeys *ShardSelector // nil: all
 }
 
 // The default and limits of a Matrix.

@@ -2,7 +2,6 @@ package api
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"strconv"
 )
@@ -66,7 +65,8 @@ func (k *ShardKey) UnmarshalJSON(b []byte) (err error) {
 }
 
 // ShardSelector says which shard keys a request uses. In JSON, it is a key, a list of keys, or
-// {"target": key, "fallback": key}.
+// {"target": key, "fallback": key}. Without a selector, a read uses all keys, and a collection with
+// shard keys refuses a write.
 type ShardSelector struct {
 	Keys []ShardKey
 	// Fallback replaces the only element of Keys if the collection does not have that key.
@@ -128,24 +128,6 @@ func (s *ShardSelector) Check() error {
 		return Errorf(KindInvalid, "shard_key: a fallback needs a single target, got %d", len(s.Keys))
 	}
 	return nil
-}
-
-type shardSelectorKey struct{}
-
-// WithShardKeys returns a context in which the methods of Points use only the selected shard keys.
-// A Query or an Operation with its own ShardKeys uses those instead. Without a selector, reads use
-// all keys, and a collection with shard keys refuses writes. nil removes the selector of ctx.
-func WithShardKeys(ctx context.Context, s *ShardSelector) context.Context {
-	if s == nil && ShardKeysOf(ctx) == nil {
-		return ctx
-	}
-	return context.WithValue(ctx, shardSelectorKey{}, s)
-}
-
-// ShardKeysOf returns the selector that WithShardKeys has stored, or nil.
-func ShardKeysOf(ctx context.Context) *ShardSelector {
-	s, _ := ctx.Value(shardSelectorKey{}).(*ShardSelector)
-	return s
 }
 
 // NewShardKey describes a shard key to create. Numbers that are 0 are taken from the collection.

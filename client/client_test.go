@@ -115,7 +115,7 @@ func TestRequests(t *testing.T) {
 			return c.Query(ctx, "c", api.Query{Nearest: &api.Example{ID: &id}, Limit: 1})
 		}, []api.Hit{})
 	f("count", `POST /collections/c/points/count {"exact":true}`, `{"result":{"count":12}}`,
-		func() (any, error) { return c.Count(ctx, "c", nil) }, 12)
+		func() (any, error) { return c.Count(ctx, "c", api.CountRequest{}) }, 12)
 	next := api.NumberID(18446744073709551614)
 	f("scroll", `POST /collections/c/points/scroll {"limit":1,"offset":"00000000-0000-0000-0000-000000000001","with_vector":false,"with_payload":{"exclude":["x"]}}`,
 		`{"result":{"points":[{"id":1}],"next_page_offset":18446744073709551614}}`,
@@ -137,8 +137,7 @@ func TestRequests(t *testing.T) {
 	f("retrieve", `POST /collections/c/points {"ids":[2],"with_vector":true,"with_payload":true}`,
 		`{"result":[{"id":2,"vector":[0.5],"payload":{"a":9007199254740993}}]}`,
 		func() (any, error) {
-			return c.Retrieve(ctx, "c", []api.PointID{api.NumberID(2)},
-				api.Selection{Vectors: true, Payload: true})
+			return c.Retrieve(ctx, "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(2)}, Select: api.Selection{Vectors: true, Payload: true}})
 		}, []api.Record{{ID: api.NumberID(2), Vectors: api.Unnamed([]float32{0.5}), Payload: []byte(`{"a":9007199254740993}`)}})
 	f("delete collection", `DELETE /collections/c `, `{"result":false}`,
 		func() (any, error) { return c.DeleteCollection(ctx, "c") }, false)
@@ -186,7 +185,7 @@ func TestRefusedBeforeSending(t *testing.T) {
 		return err
 	})
 	f("include and exclude", "both given", func() error {
-		_, err := c.Retrieve(ctx, "c", nil, api.Selection{Include: []string{"a"}, Exclude: []string{"b"}})
+		_, err := c.Retrieve(ctx, "c", api.RetrieveRequest{Select: api.Selection{Include: []string{"a"}, Exclude: []string{"b"}}})
 		return err
 	})
 	f("dimension", "vectors.size", func() error {
@@ -264,7 +263,7 @@ func TestRetryEndsWithContext(t *testing.T) {
 			return response(429, "busy", "Retry-After", "20"), nil
 		})
 		begin := time.Now()
-		_, err := c.Count(ctx, "c", nil)
+		_, err := c.Count(ctx, "c", api.CountRequest{})
 		if !errors.Is(err, context.DeadlineExceeded) || StatusOf(err) != 429 {
 			t.Errorf("error %v, want both the deadline and the last refusal", err)
 		}
@@ -279,7 +278,7 @@ func TestErrorText(t *testing.T) {
 		t.Helper()
 		c := newTestClient(t, Options{Attempts: 1},
 			func(*http.Request) (*http.Response, error) { return response(status, body), nil })
-		_, err := c.Count(t.Context(), "c", nil)
+		_, err := c.Count(t.Context(), "c", api.CountRequest{})
 		var e *Error
 		if !errors.As(err, &e) || e.Status != status || e.Text != want {
 			t.Errorf("answer %d %q gives %v", status, body, err)
@@ -292,7 +291,7 @@ func TestErrorText(t *testing.T) {
 	f(500, "\xff\xfe", "�")
 
 	c := newTestClient(t, Options{}, func(*http.Request) (*http.Response, error) { return response(200, `{"result":{"count":"x"}}`), nil })
-	if _, err := c.Count(t.Context(), "c", nil); err == nil || !errors.Is(err, errResponse) {
+	if _, err := c.Count(t.Context(), "c", api.CountRequest{}); err == nil || !errors.Is(err, errResponse) {
 		t.Errorf("an answer of the wrong shape gives %v", err)
 	}
 }
@@ -316,7 +315,7 @@ func TestConnectionsAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 50 {
-		if n, err := c.Count(t.Context(), "c", nil); n != 1 || err != nil {
+		if n, err := c.Count(t.Context(), "c", api.CountRequest{}); n != 1 || err != nil {
 			t.Fatal(n, err)
 		}
 	}

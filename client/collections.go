@@ -67,8 +67,7 @@ func (c *Client) CancelModelChange(ctx context.Context, name string) (bool, erro
 	return canceled, err
 }
 
-// ShardKeys returns the shard keys of a collection, the oldest first. api.WithShardKeys selects the
-// keys for the methods that read and write points.
+// ShardKeys returns the shard keys of a collection, the oldest first.
 func (c *Client) ShardKeys(ctx context.Context, collection string) ([]api.ShardKey, error) {
 	var list rest.ShardKeys
 	err := c.call(ctx, request{method: http.MethodGet, path: collectionPath(collection, "/shards")}, &list)

@@ -94,7 +94,7 @@ func TestLoadWithoutBinaryProtocol(t *testing.T) {
 		t.Fatal(err)
 	}
 	load(2, wire.UpsertType, "application/json")
-	if n, err := c.Count(t.Context(), "c", nil); err != nil || n != 2 {
+	if n, err := c.Count(t.Context(), "c", api.CountRequest{}); err != nil || n != 2 {
 		t.Errorf("%d points, %v", n, err)
 	}
 }

@@ -52,7 +52,7 @@ func TestFailover(t *testing.T) {
 				[]api.Point{{Vectors: api.Unnamed([]float32{1})}}, api.WriteOptions{})
 			return err
 		}
-		count := func(c *Client) error { _, err := c.Count(context.Background(), "c", nil); return err }
+		count := func(c *Client) error { _, err := c.Count(context.Background(), "c", api.CountRequest{}); return err }
 		create := func(c *Client) error {
 			return c.CreateCollection(context.Background(), "c", api.DefaultCollectionConfig(2, api.Cosine))
 		}
@@ -154,7 +154,7 @@ func TestFailoverLastsAsLongAsTheContext(t *testing.T) {
 			return nil, errRefused
 		})
 		begin := time.Now()
-		_, err := c.Count(ctx, "c", nil)
+		_, err := c.Count(ctx, "c", api.CountRequest{})
 		if !errors.Is(err, context.DeadlineExceeded) || !errors.As(err, new(*net.OpError)) {
 			t.Errorf("%v, want the deadline and the last failure", err)
 		}
@@ -188,7 +188,7 @@ func TestStaysWithTheServerThatAnswers(t *testing.T) {
 		for range 50 {
 			all.Go(func() {
 				for range 3 {
-					if _, err := c.Count(context.Background(), "c", nil); err != nil {
+					if _, err := c.Count(context.Background(), "c", api.CountRequest{}); err != nil {
 						t.Error(err)
 					}
 				}
@@ -228,7 +228,7 @@ func TestHangingServer(t *testing.T) {
 				return response(200, `{"result":{"count":1}}`), nil
 			})
 			begin := time.Now()
-			if _, err := c.Count(context.Background(), "c", nil); err != nil {
+			if _, err := c.Count(context.Background(), "c", api.CountRequest{}); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
 			if took := time.Since(begin); asked != wantAsked || took < wantTook || took > wantTook+hopBackoff {
@@ -273,7 +273,7 @@ func TestSession(t *testing.T) {
 		return response(status, `{"result":{"count":1}}`, sessionHeader, replies[len(sent)-1]), nil
 	})
 	for range replies {
-		_, _ = c.Count(t.Context(), "c", nil)
+		_, _ = c.Count(t.Context(), "c", api.CountRequest{})
 	}
 	if want := []string{"", "7", "7", "7", "7", "9"}; !slices.Equal(sent, want) {
 		t.Errorf("sent %q, want %q", sent, want)
@@ -381,7 +381,7 @@ func TestClusterThatFails(t *testing.T) {
 					t.Errorf("write: %v", err)
 					return
 				}
-				n, err := c.Count(t.Context(), "c", nil)
+				n, err := c.Count(t.Context(), "c", api.CountRequest{})
 				if err != nil {
 					t.Errorf("read: %v", err)
 				}

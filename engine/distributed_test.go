@@ -496,12 +496,12 @@ func (w *twins) read() {
 		return all
 	}
 	f, s := w.filter(), w.selection()
-	got, gotErr := w.distributed.Count(ctx, "c", f)
-	want, wantErr := w.ordinary.Count(ctx, "c", f)
+	got, gotErr := w.distributed.Count(ctx, "c", api.CountRequest{Filter: f})
+	want, wantErr := w.ordinary.Count(ctx, "c", api.CountRequest{Filter: f})
 	w.same(f, got, want, gotErr, wantErr)
 	ids := []api.PointID{w.id(), w.id(), w.id(), w.id()}
-	found, gotErr := w.distributed.Retrieve(ctx, "c", ids, s)
-	wanted, wantErr := w.ordinary.Retrieve(ctx, "c", ids, s)
+	found, gotErr := w.distributed.Retrieve(ctx, "c", api.RetrieveRequest{IDs: ids, Select: s})
+	wanted, wantErr := w.ordinary.Retrieve(ctx, "c", api.RetrieveRequest{IDs: ids, Select: s})
 	w.same(ids, records(found), records(wanted), gotErr, wantErr)
 	r := api.ScrollRequest{Limit: 1 + w.rng.IntN(9), Filter: f, Select: s}
 	if w.rng.IntN(3) == 0 {
@@ -801,13 +801,13 @@ func (w *twins) sample() {
 	if err != nil {
 		w.t.Fatalf("seed %d: %v", w.seed, err)
 	}
-	matching, err := w.ordinary.Count(ctx, "c", q.Filter)
+	matching, err := w.ordinary.Count(ctx, "c", api.CountRequest{Filter: q.Filter})
 	if err != nil || len(hits) != min(matching, q.Limit) {
 		w.t.Fatalf("seed %d: %d points at random of %d with limit %d: %v", w.seed, len(hits), matching, q.Limit, err)
 	}
 	ids := query.IdsIn([][]api.Hit{hits})
 	named := &api.Filter{Must: []api.Condition{{HasID: &ids}}}
-	if n, err := w.ordinary.Count(ctx, "c", schema.Both(named, q.Filter)); err != nil || n != len(hits) {
+	if n, err := w.ordinary.Count(ctx, "c", api.CountRequest{Filter: schema.Both(named, q.Filter)}); err != nil || n != len(hits) {
 		w.t.Fatalf("seed %d: of %d points at random %d are there once and match: %v", w.seed, len(hits), n, err)
 	}
 }
@@ -877,7 +877,7 @@ func TestMissingShard(t *testing.T) {
 			page, err := co.Scroll(ctx, "c", api.ScrollRequest{Limit: 30})
 			return len(page.Points), err
 		},
-		"count": func(ctx context.Context) (int, error) { return co.Count(ctx, "c", nil) },
+		"count": func(ctx context.Context) (int, error) { return co.Count(ctx, "c", api.CountRequest{}) },
 	}
 	for name, request := range reads {
 		if _, err := request(ctx); api.KindOf(err) != api.KindClosed ||
@@ -900,7 +900,7 @@ func TestMissingShard(t *testing.T) {
 		t.Errorf("placement %+v: %v", placement, err)
 	}
 	c.setDown(lost, false)
-	if n, err := co.Count(ctx, "c", nil); err != nil || n != 30 {
+	if n, err := co.Count(ctx, "c", api.CountRequest{}); err != nil || n != 30 {
 		t.Errorf("%d points when all answer: %v", n, err)
 	}
 }
@@ -924,7 +924,7 @@ func TestDistributedIdempotency(t *testing.T) {
 		t.Helper()
 		f := &api.Filter{Must: []api.Condition{memories.OnField("mark",
 			api.FieldCondition{Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarInt, Int: int64(value)}}})}}
-		if n, err := co.Count(ctx, "c", f); err != nil || n != want {
+		if n, err := co.Count(ctx, "c", api.CountRequest{Filter: f}); err != nil || n != want {
 			t.Errorf("%d points are marked with %d, want %d: %v", n, value, want, err)
 		}
 	}
@@ -992,7 +992,7 @@ func TestDefinitionReachesShards(t *testing.T) {
 	having := func() int {
 		t.Helper()
 		name := "more"
-		n, err := co.Count(ctx, "c", &api.Filter{Must: []api.Condition{{HasVector: &name}}})
+		n, err := co.Count(ctx, "c", api.CountRequest{Filter: &api.Filter{Must: []api.Condition{{HasVector: &name}}}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -1111,8 +1111,8 @@ func TestDistributedMemories(t *testing.T) {
 		})
 	}
 	both("uses", func(co *Coordinator) (any, error) {
-		return co.Count(ctx, "c", &api.Filter{Must: []api.Condition{memories.OnField("uses",
-			api.FieldCondition{Range: &api.Range{GTE: new(api.IntNumber(3))}})}})
+		return co.Count(ctx, "c", api.CountRequest{Filter: &api.Filter{Must: []api.Condition{memories.OnField("uses",
+			api.FieldCondition{Range: &api.Range{GTE: new(api.IntNumber(3))}})}}})
 	})
 	both("touch", func(co *Coordinator) (any, error) {
 		return co.TouchMemories(ctx, "c", []api.PointID{api.NumberID(1),
@@ -1121,7 +1121,7 @@ func TestDistributedMemories(t *testing.T) {
 	both("forget", func(co *Coordinator) (any, error) {
 		return co.ForgetMemories(ctx, "c", api.MemorySelector{Scope: api.MemoryScope{UserID: "b"}})
 	})
-	both("left", func(co *Coordinator) (any, error) { return co.Count(ctx, "c", nil) })
+	both("left", func(co *Coordinator) (any, error) { return co.Count(ctx, "c", api.CountRequest{}) })
 }
 
 // TestNotOfferedForDistributed checks that a single server cannot replace a distributed collection.

@@ -97,7 +97,7 @@ func (b *documentBench) search(q api.DocumentQuery) []api.DocumentHit {
 
 func (b *documentBench) hasPoints(want int) {
 	b.t.Helper()
-	if n, err := b.engine.Count(b.t.Context(), "c", nil); err != nil || n != want {
+	if n, err := b.engine.Count(b.t.Context(), "c", api.CountRequest{}); err != nil || n != want {
 		b.t.Fatalf("%d points, want %d: %v", n, want, err)
 	}
 }

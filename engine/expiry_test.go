@@ -94,7 +94,7 @@ func (b *clockBench) sees(ids ...uint64) {
 	for _, f := range []*api.Filter{nil, filter} {
 		page, err := b.engine.Scroll(ctx, "c", api.ScrollRequest{Limit: api.MaxLimit, Filter: f})
 		check("scroll", idsOf(page.Points), err)
-		if n, err := b.engine.Count(ctx, "c", f); err != nil || n != len(ids) {
+		if n, err := b.engine.Count(ctx, "c", api.CountRequest{Filter: f}); err != nil || n != len(ids) {
 			b.t.Errorf("count at %d: %d (%v), want %d", b.log.now, n, err, len(ids))
 		}
 		for _, exact := range []bool{false, true} {
@@ -112,7 +112,7 @@ func (b *clockBench) sees(ids ...uint64) {
 	for id := range uint64(1000) {
 		all = append(all, api.NumberID(id))
 	}
-	records, err := b.engine.Retrieve(ctx, "c", all, api.Selection{})
+	records, err := b.engine.Retrieve(ctx, "c", api.RetrieveRequest{IDs: all})
 	check("retrieve", idsOf(records), err)
 	info, err := b.engine.CollectionInfo("c")
 	if err != nil || info.Points != len(ids) {

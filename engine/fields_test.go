@@ -291,7 +291,7 @@ func TestFieldIndexBuiltUnderWrites(t *testing.T) {
 				return
 			default:
 			}
-			if _, err := b.engine.Count(context.Background(), "c", filter); err != nil {
+			if _, err := b.engine.Count(context.Background(), "c", api.CountRequest{Filter: filter}); err != nil {
 				t.Error(err)
 			}
 			if _, err := b.engine.Search(context.Background(), "c", api.Query{Nearest: api.Near([]float32{1, 2}), Limit: 5, Filter: filter}); err != nil {
@@ -469,7 +469,7 @@ func TestTextIndexDecides(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := b.engine.Count(context.Background(), "c", f); err != nil || got != want {
+		if got, err := b.engine.Count(context.Background(), "c", api.CountRequest{Filter: f}); err != nil || got != want {
 			t.Errorf("%s: %d %v, want %d", match, got, err, want)
 		}
 	}

@@ -36,7 +36,7 @@ func (b *fieldBench) must(err error) {
 // has fails unless so many points match a filter.
 func (b *fieldBench) has(filter string, want int) {
 	b.t.Helper()
-	if got, err := b.engine.Count(context.Background(), "c", filterFrom(b.t, filter)); got != want || err != nil {
+	if got, err := b.engine.Count(context.Background(), "c", api.CountRequest{Filter: filterFrom(b.t, filter)}); got != want || err != nil {
 		b.t.Errorf("%d points match %s, expected %d: %v", got, filter, want, err)
 	}
 }

@@ -91,7 +91,7 @@ func (b *memoryBench) finds(q api.MemoryQuery, ids ...uint64) {
 // memory reads a memory from the collection.
 func (b *memoryBench) memory(id api.PointID) api.Memory {
 	b.t.Helper()
-	records, err := b.engine.Retrieve(b.t.Context(), "c", []api.PointID{id}, api.Selection{Payload: true})
+	records, err := b.engine.Retrieve(b.t.Context(), "c", api.RetrieveRequest{IDs: []api.PointID{id}, Select: api.Selection{Payload: true}})
 	b.must(err)
 	if len(records) != 1 {
 		b.t.Fatalf("memory %s is not there", id)
@@ -391,11 +391,11 @@ func TestForgetMemories(t *testing.T) {
 	b.must(b.write(upsertOf(expiringPoint(100, 0)))) // a point that is not a memory
 	f := func(want int, s api.MemorySelector) {
 		t.Helper()
-		before, err := b.engine.Count(t.Context(), "c", nil)
+		before, err := b.engine.Count(t.Context(), "c", api.CountRequest{})
 		b.must(err)
 		got, err := b.engine.ForgetMemories(t.Context(), "c", s)
 		b.must(err)
-		after, err := b.engine.Count(t.Context(), "c", nil)
+		after, err := b.engine.Count(t.Context(), "c", api.CountRequest{})
 		b.must(err)
 		if got != want || before-after != want {
 			t.Errorf("%+v: says %d, deletes %d, want %d", s, got, before-after, want)
@@ -528,7 +528,7 @@ func TestMemoriesUnderOneKey(t *testing.T) {
 		if !reflect.DeepEqual(first, again) {
 			t.Errorf("%d shards: first %+v, then %+v", shards, first, again)
 		}
-		if n, err := b.engine.Count(t.Context(), "c", nil); n != 4 || err != nil {
+		if n, err := b.engine.Count(t.Context(), "c", api.CountRequest{}); n != 4 || err != nil {
 			t.Errorf("%d shards: %d memories (%v), want 4", shards, n, err)
 		}
 		memories[0].Text = "another"
@@ -1278,7 +1278,7 @@ func TestSupersedingCutShort(t *testing.T) {
 				t.Errorf("cut after %d commands and repeated: %d memories of %s", cut, len(hits), m.Scope.UserID)
 			}
 		}
-		if n, err := b.engine.Count(t.Context(), "c", nil); n != 16 || err != nil {
+		if n, err := b.engine.Count(t.Context(), "c", api.CountRequest{}); n != 16 || err != nil {
 			t.Errorf("cut after %d commands and repeated: %d memories (%v), want 16", cut, n, err)
 		}
 	}

@@ -20,7 +20,7 @@ func (b *fieldBench) found(text string) int {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	n, err := b.engine.Count(b.t.Context(), "c", filter)
+	n, err := b.engine.Count(b.t.Context(), "c", api.CountRequest{Filter: filter})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func TestControlCharacters(t *testing.T) {
 	}
 	reads := func(what string) {
 		t.Helper()
-		records, err := b.engine.Retrieve(t.Context(), "c", one, api.Selection{Payload: true})
+		records, err := b.engine.Retrieve(t.Context(), "c", api.RetrieveRequest{IDs: one, Select: api.Selection{Payload: true}})
 		if err != nil || len(records) != 1 || !json.Valid(records[0].Payload) {
 			t.Errorf("%s: read %+v (%v)", what, records, err)
 		}
@@ -93,7 +93,7 @@ func TestMergedPayloads(t *testing.T) {
 	if err := set("b", text, "", api.NumberID(2), one[0]); api.KindOf(err) != api.KindTooLarge {
 		t.Errorf("a payload that is too large: %v", err)
 	}
-	records, err := b.engine.Retrieve(t.Context(), "c", []api.PointID{api.NumberID(2)}, api.Selection{Payload: true})
+	records, err := b.engine.Retrieve(t.Context(), "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(2)}, Select: api.Selection{Payload: true}})
 	if err != nil || string(records[0].Payload) != "{}" {
 		t.Errorf("the refused operation has changed another point: %s (%v)", records[0].Payload, err)
 	}

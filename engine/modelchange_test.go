@@ -60,7 +60,7 @@ func TestModelSwitchIsDeterministic(t *testing.T) {
 				got = append(got, result.Err != nil)
 			}
 		}
-		found, err := r.engine.Retrieve(t.Context(), "c", []api.PointID{api.NumberID(1)}, api.Selection{Vectors: true})
+		found, err := r.engine.Retrieve(t.Context(), "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(1)}, Select: api.Selection{Vectors: true}})
 		if !slices.Equal(got, want) || err != nil || len(found) != 1 || !slices.Equal(found[0].Vectors.Unnamed(), hidden.Values) {
 			t.Errorf("commits of %d entries: refused %v, want %v; the point is %v, %v", size, got, want, found, err)
 		}

@@ -24,8 +24,7 @@ func effectsOn(collection, payload string, ids ...uint64) *api.Effects {
 // payloadOf returns the payload of a point, or "" if the point does not exist.
 func payloadOf(t *testing.T, co *Coordinator, collection string, id uint64) string {
 	t.Helper()
-	found, err := co.Retrieve(t.Context(), collection, []api.PointID{api.NumberID(id)},
-		api.Selection{Payload: true})
+	found, err := co.Retrieve(t.Context(), collection, api.RetrieveRequest{IDs: []api.PointID{api.NumberID(id)}, Select: api.Selection{Payload: true}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,13 +147,12 @@ func TestDeliveredTooLate(t *testing.T) {
 			t.Errorf("%+v, %v", r, err)
 		}
 	}
-	found, err := co.Retrieve(ctx, "stays", []api.PointID{api.NumberID(1)},
-		api.Selection{Payload: true, Vectors: true})
+	found, err := co.Retrieve(ctx, "stays", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(1)}, Select: api.Selection{Payload: true, Vectors: true}})
 	if err != nil || len(found) != 1 || len(found[0].Vectors) != 1 {
 		t.Errorf("a point one of whose vectors was dropped: %+v, %v", found, err)
 	}
 	for _, name := range []string{"goes", "c"} {
-		if n, err := co.Count(ctx, name, nil); err != nil || n != 0 {
+		if n, err := co.Count(ctx, name, api.CountRequest{}); err != nil || n != 0 {
 			t.Errorf("a collection that took the place of another has %d of its points: %v", n, err)
 		}
 	}
@@ -184,14 +182,14 @@ func TestOutboxMessagesArePrepared(t *testing.T) {
 		t.Fatalf("%+v, %v", w, err)
 	}
 	w.Release()
-	before, err := co.Count(ctx, "c", nil)
+	before, err := co.Count(ctx, "c", api.CountRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if r, err := co.Deliver(ctx, w.Outbox[0].To, logentry.Delivery{Messages: w.Outbox}); err != nil || r.Lost != 0 {
 		t.Errorf("%+v, %v", r, err)
 	}
-	if after, err := co.Count(ctx, "c", nil); err != nil || after != before+1 {
+	if after, err := co.Count(ctx, "c", api.CountRequest{}); err != nil || after != before+1 {
 		t.Errorf("%d memories are there, want 1: %v", after-before, err)
 	}
 	both.Memories.Collection, both.Memories.Dedup = "ordinary", &api.MemoryDedup{}

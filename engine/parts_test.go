@@ -100,7 +100,7 @@ func TestCoordinatorRetriesReplacedShards(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer co.Close()
-	if n, err := co.Count(t.Context(), "c", nil); n != 7 || err != nil {
+	if n, err := co.Count(t.Context(), "c", api.CountRequest{}); n != 7 || err != nil {
 		t.Errorf("counted %d points, want 7: %v", n, err)
 	}
 }

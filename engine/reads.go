@@ -41,9 +41,8 @@ func (co *Coordinator) Map(ctx context.Context, name string, m api.MapRequest) (
 }
 
 // Retrieve returns the points with the given ids, in that order. It skips ids without a point.
-func (co *Coordinator) Retrieve(ctx context.Context, name string, ids []api.PointID,
-	s api.Selection) ([]api.Record, error) {
-	return retry(ctx, co.fanout, func() ([]api.Record, error) { return co.reader.Retrieve(ctx, name, ids, s) })
+func (co *Coordinator) Retrieve(ctx context.Context, name string, r api.RetrieveRequest) ([]api.Record, error) {
+	return retry(ctx, co.fanout, func() ([]api.Record, error) { return co.reader.Retrieve(ctx, name, r) })
 }
 
 // Scroll returns a page of the matching points, ordered by id or by a payload value.
@@ -52,8 +51,8 @@ func (co *Coordinator) Scroll(ctx context.Context, name string, p api.ScrollRequ
 }
 
 // Count returns the exact number of matching points.
-func (co *Coordinator) Count(ctx context.Context, name string, f *api.Filter) (int, error) {
-	return retry(ctx, co.fanout, func() (int, error) { return co.reader.Count(ctx, name, f) })
+func (co *Coordinator) Count(ctx context.Context, name string, r api.CountRequest) (int, error) {
+	return retry(ctx, co.fanout, func() (int, error) { return co.reader.Count(ctx, name, r) })
 }
 
 // HasMatch reports whether any point matches. The collection's limits for clients do not apply.

@@ -326,7 +326,7 @@ func TestReshardedIdempotency(t *testing.T) {
 		t.Helper()
 		f := &api.Filter{Must: []api.Condition{memories.OnField("mark",
 			api.FieldCondition{Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarInt, Int: int64(value)}}})}}
-		if n, err := co.Count(t.Context(), "c", f); err != nil || n != want {
+		if n, err := co.Count(t.Context(), "c", api.CountRequest{Filter: f}); err != nil || n != want {
 			t.Errorf("%d points are marked with %d, want %d: %v", n, value, want, err)
 		}
 	}
@@ -582,7 +582,7 @@ func TestBatchForSealedShard(t *testing.T) {
 		if err != nil {
 			t.Errorf("key %q: %v", key, err)
 		}
-		if n, err := co.Count(t.Context(), "c", valued("mark", 1)); err != nil || n != 1 {
+		if n, err := co.Count(t.Context(), "c", api.CountRequest{Filter: valued("mark", 1)}); err != nil || n != 1 {
 			t.Errorf("key %q: %d points have the last change, want 1: %v", key, n, err)
 		}
 	}

@@ -103,7 +103,7 @@ func (b *fieldBench) content(name string) string {
 	}
 	b.must(second(b.engine.CreateFieldIndex(b.t.Context(), name, "n", api.FieldSchema{Type: api.FieldInteger}, true)))
 	for n := range 3 {
-		count, err := b.engine.Count(b.t.Context(), name, filterFrom(b.t, keyIs("n", n)))
+		count, err := b.engine.Count(b.t.Context(), name, api.CountRequest{Filter: filterFrom(b.t, keyIs("n", n))})
 		fmt.Fprintln(&text, count, err)
 	}
 	return text.String()

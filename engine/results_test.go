@@ -199,7 +199,7 @@ func TestLargeLimits(t *testing.T) {
 		if len(groups) != points || err != nil {
 			t.Errorf("%d shards: %d groups (%v), want %d", shards, len(groups), err, points)
 		}
-		if records, err := b.engine.Retrieve(t.Context(), "c", ids, api.Selection{}); len(records) != points || err != nil {
+		if records, err := b.engine.Retrieve(t.Context(), "c", api.RetrieveRequest{IDs: ids}); len(records) != points || err != nil {
 			t.Errorf("%d shards: %d points by id (%v), want %d", shards, len(records), err, points)
 		}
 		missing := api.Operation{Kind: api.OpClearPayload,
@@ -211,7 +211,7 @@ func TestLargeLimits(t *testing.T) {
 			t.Errorf("%d shards: a refused operation was applied in part: %s", shards, hits[0].Payload)
 		}
 		b.write(api.Operation{Kind: api.OpDelete, IDs: ids[1:]})
-		if n, err := b.engine.Count(t.Context(), "c", nil); n != 1 || err != nil {
+		if n, err := b.engine.Count(t.Context(), "c", api.CountRequest{}); n != 1 || err != nil {
 			t.Errorf("%d shards: %d points left (%v), want 1", shards, n, err)
 		}
 	}
@@ -229,8 +229,7 @@ func TestLastOfTwice(t *testing.T) {
 		b.write(api.Operation{Kind: api.OpUpsert, UpdateMode: mode, Points: []api.Point{
 			pointAt(1, 1, 0, `{"v":1}`), pointAt(2, 2, 0, ""), pointAt(1, 3, 0, `{"v":2}`),
 			pointAt(1, 4, 0, `{"v":3}`)}})
-		records, err := b.engine.Retrieve(t.Context(), "c", []api.PointID{api.NumberID(1), api.NumberID(2)},
-			api.Selection{Payload: true, Vectors: true})
+		records, err := b.engine.Retrieve(t.Context(), "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(1), api.NumberID(2)}, Select: api.Selection{Payload: true, Vectors: true}})
 		if err != nil || len(records) != 2 || string(records[0].Payload) != `{"v":3}` ||
 			records[0].Vectors.Unnamed()[0] != 4 || records[1].Vectors.Unnamed()[0] != 2 {
 			t.Errorf("mode %d: %+v, %v", mode, records, err)

@@ -120,7 +120,7 @@ func (db *DB) CollectionInfo(name string) (api.CollectionInfo, error) {
 
 // Retrieve is like Coordinator.Retrieve.
 func (db *DB) Retrieve(ctx context.Context, name string, ids []api.PointID, s api.Selection) ([]api.Record, error) {
-	return db.reader.Retrieve(ctx, name, ids, s)
+	return db.reader.Retrieve(ctx, name, api.RetrieveRequest{IDs: ids, Select: s})
 }
 
 // Scroll is like Coordinator.Scroll.
@@ -130,7 +130,7 @@ func (db *DB) Scroll(ctx context.Context, name string, r api.ScrollRequest) (api
 
 // Count is like Coordinator.Count.
 func (db *DB) Count(ctx context.Context, name string, f *api.Filter) (int, error) {
-	return db.reader.Count(ctx, name, f)
+	return db.reader.Count(ctx, name, api.CountRequest{Filter: f})
 }
 
 // Search is like Coordinator.Search.

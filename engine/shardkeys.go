@@ -180,10 +180,10 @@ type keyedPart struct {
 
 // byShardKey divides a write by its shard keys, and returns the view of all these keys. There are
 // no parts if the collection has no shard keys.
-func byShardKey(ctx context.Context, col *catalog.Collection, ops []api.Operation) (view *catalog.Collection, parts []keyedPart, err error) {
+func byShardKey(col *catalog.Collection, ops []api.Operation) (view *catalog.Collection, parts []keyedPart, err error) {
 	var keys []api.ShardKey
 	for i := range ops {
-		selector := cmp.Or(ops[i].ShardKeys, api.ShardKeysOf(ctx))
+		selector := ops[i].ShardKeys
 		if selector == nil {
 			if col.Keyed() {
 				return nil, nil, api.Errorf(api.KindInvalid, "Shard key not specified: every write to `%s` needs a shard_key", col.Name)

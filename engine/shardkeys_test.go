@@ -148,38 +148,40 @@ func (w tenants) queries(keys []api.ShardKey) (q, plain api.Query) {
 
 // compareReads compares all kinds of reads of some keys.
 func (w tenants) compareReads(keys []api.ShardKey) {
-	plain, ctx := w.t.Context(), w.t.Context()
+	ctx := w.t.Context()
+	var selected *api.ShardSelector
 	if len(keys) > 0 && len(keys) < len(tenantKeys) {
-		ctx = api.WithShardKeys(ctx, only(keys...))
+		selected = only(keys...)
 	}
 	for range 12 {
 		q, as := w.queries(keys)
+		q.ShardKeys = selected
 		got, gotErr := w.distributed.Search(ctx, "c", q)
-		want, wantErr := w.ordinary.Search(plain, "c", as)
+		want, wantErr := w.ordinary.Search(ctx, "c", as)
 		w.same(q, plainHits(got), plainHits(want), gotErr, wantErr)
-		q.ShardKeys = api.ShardKeysOf(ctx)
-		if batch, err := w.distributed.SearchBatch(plain, "c", []api.Query{q}); wantErr == nil {
+		if batch, err := w.distributed.SearchBatch(ctx, "c", []api.Query{q}); wantErr == nil {
 			w.same(q, plainHits(slices.Concat(batch...)), plainHits(want), err, nil)
 		}
 	}
 	f, s := w.filter(), w.selection()
-	count, gotErr := w.distributed.Count(ctx, "c", f)
-	matching, wantErr := w.ordinary.Count(plain, "c", plainFilter(f, keys))
+	count, gotErr := w.distributed.Count(ctx, "c", api.CountRequest{Filter: f, ShardKeys: selected})
+	matching, wantErr := w.ordinary.Count(ctx, "c", api.CountRequest{Filter: plainFilter(f, keys)})
 	w.same(f, count, matching, gotErr, wantErr)
-	sample, err := w.distributed.Search(ctx, "c", api.Query{Sample: true, Filter: f, Limit: 1000})
+	sample, err := w.distributed.Search(ctx, "c", api.Query{Sample: true, Filter: f, Limit: 1000, ShardKeys: selected})
 	w.same(f, len(sample), matching, err, nil)
-	facets, gotErr := w.distributed.Facet(ctx, "c", api.Facet{Key: "n", Limit: 3, Filter: f})
-	counted, wantErr := w.ordinary.Facet(plain, "c", api.Facet{Key: "n", Limit: 3, Filter: plainFilter(f, keys)})
+	facets, gotErr := w.distributed.Facet(ctx, "c", api.Facet{Key: "n", Limit: 3, Filter: f, ShardKeys: selected})
+	counted, wantErr := w.ordinary.Facet(ctx, "c", api.Facet{Key: "n", Limit: 3, Filter: plainFilter(f, keys)})
 	w.same(f, facets, counted, gotErr, wantErr)
 
 	ids := []api.PointID{w.id(), w.id(), w.id()}
-	found, gotErr := w.distributed.Retrieve(ctx, "c", ids, s)
-	wanted, wantErr := w.ordinary.Retrieve(plain, "c", plainIDs(ids, keys), s)
+	found, gotErr := w.distributed.Retrieve(ctx, "c", api.RetrieveRequest{IDs: ids, Select: s, ShardKeys: selected})
+	wanted, wantErr := w.ordinary.Retrieve(ctx, "c", api.RetrieveRequest{IDs: plainIDs(ids, keys), Select: s})
 	w.same(ids, plainRecords(found), plainRecords(wanted), gotErr, wantErr)
 
-	all, wantErr := w.ordinary.Scroll(plain, "c", api.ScrollRequest{Limit: 1000, Filter: plainFilter(f, keys), Select: s})
+	all, wantErr := w.ordinary.Scroll(ctx, "c", api.ScrollRequest{Limit: 1000, Filter: plainFilter(f, keys), Select: s})
 	found = nil
-	for r := (api.ScrollRequest{Limit: 1 + w.rng.IntN(9), Filter: f, Select: s, MaxBytes: 300 * w.rng.IntN(3)}); ; {
+	for r := (api.ScrollRequest{Limit: 1 + w.rng.IntN(9), Filter: f, Select: s, MaxBytes: 300 * w.rng.IntN(3),
+		ShardKeys: selected}); ; {
 		page, err := w.distributed.Scroll(ctx, "c", r)
 		if found, r.Offset = append(found, page.Points...), page.Next; page.Next == nil {
 			w.same(r, plainRecords(found), plainRecords(all.Points), err, wantErr)
@@ -187,10 +189,10 @@ func (w tenants) compareReads(keys []api.ShardKey) {
 		}
 	}
 
-	g := api.Groups{By: "k", Size: 3, Query: api.Query{Nearest: &api.Example{Vector: w.vector("")}, Limit: 3, Filter: f}}
+	g := api.Groups{By: "k", Size: 3, Query: api.Query{Nearest: &api.Example{Vector: w.vector("")}, Limit: 3, Filter: f, ShardKeys: selected}}
 	groups, gotErr := w.distributed.SearchGroups(ctx, "c", g)
-	g.Filter = plainFilter(f, keys)
-	grouped, wantErr := w.ordinary.SearchGroups(plain, "c", g)
+	g.Filter, g.ShardKeys = plainFilter(f, keys), nil
+	grouped, wantErr := w.ordinary.SearchGroups(ctx, "c", g)
 	for _, side := range [][]api.Group{groups, grouped} {
 		for i := range side {
 			side[i].Hits = plainHits(side[i].Hits)
@@ -242,7 +244,7 @@ func (b *fieldBench) sizes(filter, want string) {
 	b.must(err)
 	got := ""
 	for _, key := range keys {
-		n, err := b.engine.Count(api.WithShardKeys(b.t.Context(), only(key)), "c", filterFrom(b.t, filter))
+		n, err := b.engine.Count(b.t.Context(), "c", api.CountRequest{Filter: filterFrom(b.t, filter), ShardKeys: only(key)})
 		b.must(err)
 		got += fmt.Sprintf("%s:%d ", key, n)
 	}
@@ -340,7 +342,7 @@ func TestRequestsWaitForNewShardKey(t *testing.T) {
 		view, err := b.engine.fanout.proposeKey(ctx, b.collection(), api.NewShardKey{Key: tenantKeys[0]})
 		b.must(err)
 		errs := make(chan error, 2)
-		go func() { errs <- second(b.engine.Count(ctx, "c", nil)) }()
+		go func() { errs <- second(b.engine.Count(ctx, "c", api.CountRequest{})) }()
 		go func() { errs <- b.accept(in(upsertFirst(1, `{}`), tenantKeys[0])) }()
 		synctest.Wait()
 		b.must(b.engine.fanout.settleShards(ctx, view))
@@ -366,9 +368,9 @@ func TestShardKeysRefuse(t *testing.T) {
 	f(write(ctx, "c", deleteAll), api.KindInvalid, "Shard key not specified")
 	f(write(ctx, "c", in(deleteAll)), api.KindInvalid, "Empty shard keys selection")
 	f(write(ctx, "c", in(deleteAll, tenantKeys[0]), in(deleteAll, unknown)), api.KindNotFound, `Shard key "x" not found`)
-	f(write(api.WithShardKeys(ctx, only(unknown)), "plain", deleteAll), api.KindInvalid, "Auto sharding method")
-	f(second(co.Count(api.WithShardKeys(ctx, only()), "c", nil)), api.KindInvalid, "Empty shard keys selection")
-	f(second(co.Count(api.WithShardKeys(ctx, only(unknown)), "plain", nil)), api.KindInvalid, "Auto sharding method")
+	f(write(ctx, "plain", in(deleteAll, unknown)), api.KindInvalid, "Auto sharding method")
+	f(second(co.Count(ctx, "c", api.CountRequest{ShardKeys: only()})), api.KindInvalid, "Empty shard keys selection")
+	f(second(co.Count(ctx, "plain", api.CountRequest{ShardKeys: only(unknown)})), api.KindInvalid, "Auto sharding method")
 	b.write(in(api.Operation{Kind: api.OpDelete, IDs: firstIDs(1)}, tenantKeys[2]))
 	f(write(ctx, "c", in(api.Operation{Kind: api.OpClearPayload, IDs: firstIDs(1)}, tenantKeys...)), api.KindNotFound, `(shard key "7")`)
 	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: tenantKeys[0]}), api.KindInvalid, "already exists")

@@ -136,7 +136,7 @@ func TestWriteInterruptedBySpreading(t *testing.T) {
 				if write(); !reached {
 					return
 				}
-				marked, err := co.Count(t.Context(), "c", valued("mark", 1))
+				marked, err := co.Count(t.Context(), "c", api.CountRequest{Filter: valued("mark", 1)})
 				late := c.takeAll(t)
 				if err != nil || len(ops) > 1 && slices.Contains(late, 15) != (marked == 1) {
 					t.Errorf("the write by filter has marked %d of %v: %v", marked, late, err)
@@ -254,7 +254,7 @@ func TestPassedOnOnce(t *testing.T) {
 	}
 	eachOnce(t, 20, first, passed)
 	eachOnce(t, 30, first, passed, numbersIn(t, co))
-	if n, err := co.Count(t.Context(), "d", nil); n != 5 || err != nil {
+	if n, err := co.Count(t.Context(), "d", api.CountRequest{}); n != 5 || err != nil {
 		t.Errorf("the other collection has %d points, want 5: %v", n, err)
 	}
 }
@@ -529,7 +529,7 @@ func TestCompletionSupersedesInOrder(t *testing.T) {
 		return err
 	}
 	marked := func() (n int) {
-		n, err := co.Count(t.Context(), "c", &api.Filter{MustNot: []api.Condition{{IsEmpty: "superseded_by"}}})
+		n, err := co.Count(t.Context(), "c", api.CountRequest{Filter: &api.Filter{MustNot: []api.Condition{{IsEmpty: "superseded_by"}}}})
 		if err != nil {
 			t.Fatal(err)
 		}

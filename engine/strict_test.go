@@ -67,7 +67,7 @@ func (l strictCollection) upsert(id uint64, vectors ...api.NamedVector) error {
 }
 
 func (l strictCollection) count(filter string) error {
-	_, err := l.engine.Count(l.t.Context(), "c", l.filter(filter))
+	_, err := l.engine.Count(l.t.Context(), "c", api.CountRequest{Filter: l.filter(filter)})
 	return err
 }
 
@@ -102,7 +102,7 @@ func TestTenantFilter(t *testing.T) {
 	f(`{"must":{"key":"user","match":{"value":"a"},"is_empty":false}}`, refused)
 	f(`{"must_not":{"key":"user","match":{"value":"a"}}}`, refused)
 	f(`{"should":[{"key":"user","match":{"value":"a"}},{"has_id":[1]}]}`, refused)
-	_, err := l.engine.Retrieve(t.Context(), "c", []api.PointID{api.NumberID(1)}, api.Selection{})
+	_, err := l.engine.Retrieve(t.Context(), "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(1)}})
 	l.want("", err)
 }
 

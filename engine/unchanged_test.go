@@ -49,7 +49,7 @@ func TestUnchangedVectorsKeepTheirSlot(t *testing.T) {
 		t.Helper()
 		match := &api.Match{Value: &api.Scalar{Kind: api.ScalarInt, Int: n}}
 		filter := &api.Filter{Must: []api.Condition{{Field: &api.FieldCondition{Key: "n", Match: match}}}}
-		if got, err := b.engine.Count(ctx, "c", filter); got != want || err != nil {
+		if got, err := b.engine.Count(ctx, "c", api.CountRequest{Filter: filter}); got != want || err != nil {
 			t.Errorf("%d points have n = %d, want %d: %v", got, n, want, err)
 		}
 	}

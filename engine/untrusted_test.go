@@ -134,7 +134,7 @@ func TestLargeFilterInLedger(t *testing.T) {
 		t.Errorf("all points in one command: %v", err)
 	}
 	l.write(t, op)
-	if n, err := l.r.engine.Count(t.Context(), "c", nil); n != 0 || err != nil {
+	if n, err := l.r.engine.Count(t.Context(), "c", api.CountRequest{}); n != 0 || err != nil {
 		t.Errorf("%d points are left: %v", n, err)
 	}
 }
@@ -151,7 +151,7 @@ func TestIndexOfUntrusted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, err := l.r.engine.Count(t.Context(), "c", filter); err != nil || n != 10 {
+	if n, err := l.r.engine.Count(t.Context(), "c", api.CountRequest{Filter: filter}); err != nil || n != 10 {
 		t.Errorf("%d points match (%v), want 10", n, err)
 	}
 	if d := l.r.db.catalog.Collections["c"].Fields.ByName("n"); !d.Ready {

@@ -46,7 +46,7 @@ func (co *Coordinator) Write(ctx context.Context, name string, ops []api.Operati
 // write is one attempt of Write.
 func (co *Coordinator) write(ctx context.Context, col *catalog.Collection, ops []api.Operation, o api.WriteOptions,
 	hash uint64) ([]api.UpdateResult, error) {
-	col, parts, err := byShardKey(ctx, col, ops)
+	col, parts, err := byShardKey(col, ops)
 	if err != nil {
 		return nil, err
 	}

@@ -70,7 +70,7 @@ func hasFirst(t *testing.T, db *engine.Coordinator, collection string, n int64) 
 	for i := range n {
 		ids = append(ids, api.NumberID(uint64(i)))
 	}
-	records, err := db.Retrieve(t.Context(), collection, ids, api.Selection{})
+	records, err := db.Retrieve(t.Context(), collection, api.RetrieveRequest{IDs: ids})
 	if err != nil || int64(len(records)) != n {
 		t.Errorf("%d of the %d points of %s that were acknowledged are there: %v", len(records), n, collection, err)
 	}

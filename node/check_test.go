@@ -255,7 +255,7 @@ func (s *specimen) ask(t *testing.T, n *Node) map[string]string {
 		for _, h := range hits {
 			answers["placed search"] += fmt.Sprintln(h.ID, h.Score)
 		}
-		count, err := db.Count(t.Context(), "placed", nil)
+		count, err := db.Count(t.Context(), "placed", api.CountRequest{})
 		succeed(t, err)
 		answers["placed count"] = fmt.Sprint(count)
 	}

@@ -86,7 +86,7 @@ func putExpiring(t *testing.T, db *engine.Coordinator, collection string, config
 
 func wantVisible(t *testing.T, db *engine.Coordinator, collection string, want int) {
 	t.Helper()
-	if got, err := db.Count(t.Context(), collection, nil); got != want || err != nil {
+	if got, err := db.Count(t.Context(), collection, api.CountRequest{}); got != want || err != nil {
 		t.Errorf("collection %s shows %d points, want %d: %v", collection, got, want, err)
 	}
 }

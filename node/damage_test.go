@@ -77,7 +77,7 @@ func everywhere(t *testing.T, nodes []*clusterNode, points int) {
 			n := c.get()
 			return n != nil && n.Membership().CaughtUp() == nil && n.Membership().Synced(t.Context()) == nil
 		})
-		if count, err := c.get().Engine().Count(t.Context(), "c", nil); count != points || err != nil {
+		if count, err := c.get().Engine().Count(t.Context(), "c", api.CountRequest{}); count != points || err != nil {
 			t.Errorf("%s has %d of %d points, %v", c.address(), count, points, err)
 		}
 	}
@@ -289,7 +289,7 @@ func TestWritesLeaveRoomOnDisk(t *testing.T) {
 	if err := write(api.Operation{Kind: api.OpDelete, IDs: []api.PointID{api.NumberID(1)}}); err != nil {
 		t.Errorf("delete: %v", err)
 	}
-	if n, err := db.Count(t.Context(), "c", nil); n != 1 || err != nil {
+	if n, err := db.Count(t.Context(), "c", api.CountRequest{}); n != 1 || err != nil {
 		t.Errorf("%d points are left, %v", n, err)
 	}
 	disk.SetAvailable(1 << 30)

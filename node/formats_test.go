@@ -257,7 +257,7 @@ func askFormat(t *testing.T, n *Node) map[string]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	count, err := db.Count(background, "c", filter)
+	count, err := db.Count(background, "c", api.CountRequest{Filter: filter})
 	add("filter", err, "%d", count)
 	for i, v := range clusteredOf(rand.New(rand.NewPCG(1, 2)), 5, formatDim) {
 		add("exact search", nil, "%d: %v", i, exactIDs(t, db, v, true))

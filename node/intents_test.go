@@ -68,7 +68,7 @@ func TestCompletionsWriteToOtherLogs(t *testing.T) {
 			}
 			for name, each := range map[string]int{"c": 10, "d": 5} {
 				arrived := func() bool {
-					count, err := n.get().Engine().Count(t.Context(), name, nil)
+					count, err := n.get().Engine().Count(t.Context(), name, api.CountRequest{})
 					return err == nil && count == each*(i+1)
 				}
 				if outcome.PointsPending {
@@ -109,7 +109,7 @@ func TestDeliveryOutlivesLeaders(t *testing.T) {
 	keeper.start()
 	leader.shut()
 	points := func() int {
-		count, err := keeper.get().Engine().Count(t.Context(), "c", nil)
+		count, err := keeper.get().Engine().Count(t.Context(), "c", api.CountRequest{})
 		if err != nil {
 			return -1
 		}
@@ -196,7 +196,7 @@ func TestBackupUnderCompletions(t *testing.T) {
 	}
 	for _, name := range []string{"c", "d"} {
 		testutil.Eventually(t, fmt.Sprintf("%s has the points of %d tasks", name, completed), func() bool {
-			count, err := after.get().Engine().Count(t.Context(), name, nil)
+			count, err := after.get().Engine().Count(t.Context(), name, api.CountRequest{})
 			return err == nil && count >= completed
 		})
 	}

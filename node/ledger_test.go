@@ -103,7 +103,7 @@ func (p *parties) same(count int, members ...int) {
 	for _, i := range members {
 		db := p.nodes[i].Engine()
 		testutil.Eventually(p.t, fmt.Sprintf("member %d has %d points", i, count), func() bool {
-			n, err := db.Count(background, "c", nil)
+			n, err := db.Count(background, "c", api.CountRequest{})
 			return err == nil && n == count
 		})
 		page, err := db.Scroll(background, "c", api.ScrollRequest{Limit: 1000, Select: api.Selection{Payload: true, Vectors: true}})

@@ -292,7 +292,7 @@ func (w *equalSets) answers(query []float32, groups [][]string) []string {
 				batch = append(batch, q)
 				hits, err := db.Search(background, name, q)
 				w.must(err)
-				count, err := db.Count(background, name, f)
+				count, err := db.Count(background, name, api.CountRequest{Filter: f})
 				w.must(err)
 				page, err := db.Scroll(background, name, api.ScrollRequest{Filter: f, Limit: api.MaxLimit})
 				w.must(err)

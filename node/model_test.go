@@ -635,8 +635,8 @@ func (m *modelMachine) retrieve(t *rapid.T) {
 	name := targets.Draw(t, "name")
 	ids := rapid.SliceOfN(idsDrawn, 0, 6).Draw(t, "ids")
 	s := selection(t)
-	got, err := m.node.Engine().Retrieve(background, name, ids, s)
-	want, wantErr := m.model.Retrieve(background, name, ids, s)
+	got, err := m.node.Engine().Retrieve(background, name, api.RetrieveRequest{IDs: ids, Select: s})
+	want, wantErr := m.model.Retrieve(background, name, api.RetrieveRequest{IDs: ids, Select: s})
 	if same(t, "retrieve", err, wantErr) {
 		sameRecords(t, "retrieve", got, want)
 	}
@@ -738,8 +738,8 @@ func (m *modelMachine) countIndexed(t *rapid.T) {
 }
 
 func (m *modelMachine) countOf(t *rapid.T, name string, f *api.Filter) {
-	got, err := m.node.Engine().Count(background, name, f)
-	want, wantErr := m.model.Count(background, name, f)
+	got, err := m.node.Engine().Count(background, name, api.CountRequest{Filter: f})
+	want, wantErr := m.model.Count(background, name, api.CountRequest{Filter: f})
 	if same(t, "count", err, wantErr) && got != want {
 		t.Fatalf("count: %d, the model says %d", got, want)
 	}

@@ -110,7 +110,7 @@ func changeEnded(p *api.ModelChangeProgress) bool { return p == nil }
 
 func (b *changeBench) point(id api.PointID) api.Record {
 	b.t.Helper()
-	found, err := b.Retrieve(background, "c", []api.PointID{id}, api.Selection{Payload: true, Vectors: true})
+	found, err := b.Retrieve(background, "c", api.RetrieveRequest{IDs: []api.PointID{id}, Select: api.Selection{Payload: true, Vectors: true}})
 	if err != nil || len(found) != 1 {
 		b.t.Fatalf("point %s: %v, %v", id, found, err)
 	}
@@ -257,7 +257,7 @@ func TestModelChangeMeetsWrites(t *testing.T) {
 	for id, text := range map[int]string{1: "edited", 3: "first 3", 70: "edited", 99: "found"} {
 		b.expect(id, text, next)
 	}
-	if n, err := b.Count(background, "c", &api.Filter{Must: []api.Condition{{HasVector: new("v")}}}); err != nil || n != 98 {
+	if n, err := b.Count(background, "c", api.CountRequest{Filter: &api.Filter{Must: []api.Condition{{HasVector: new("v")}}}}); err != nil || n != 98 {
 		t.Errorf("%d points have a vector, want 98: %v", n, err)
 	}
 }

@@ -298,7 +298,7 @@ func TestNoSearchMeetsHalfAnUpdate(t *testing.T) {
 				if len(hits) != n {
 					t.Errorf("searcher %d found %d of %d points", i, len(hits), n)
 				}
-				if count, err := db.Count(background, "c", q.Filter); err != nil || count != n {
+				if count, err := db.Count(background, "c", api.CountRequest{Filter: q.Filter}); err != nil || count != n {
 					t.Errorf("searcher %d counted %d of %d points, error %v", i, count, n, err)
 				}
 				if t.Failed() {
@@ -422,7 +422,7 @@ func TestDeadlinesEndScans(t *testing.T) {
 		return err
 	})
 	f("count", func(ctx context.Context) error {
-		_, err := db.Count(ctx, "c", filter(2))
+		_, err := db.Count(ctx, "c", api.CountRequest{Filter: filter(2)})
 		return err
 	})
 	f("scroll", func(ctx context.Context) error {
@@ -512,7 +512,7 @@ func TestBadVectorIsNamed(t *testing.T) {
 		api.KindOf(err) != api.KindInvalid {
 		t.Errorf("error %v, want %q", err, want)
 	}
-	if n, err := db.Count(background, "c", nil); n != 0 || err != nil {
+	if n, err := db.Count(background, "c", api.CountRequest{}); n != 0 || err != nil {
 		t.Errorf("%d points after a refused write (%v)", n, err)
 	}
 }

@@ -116,7 +116,7 @@ func (o *operator) readingBack(send request, rng *rand.Rand) request {
 		if reader := o.any(rng); reader != nil && last != nil && reader.Membership().CaughtUp() == nil {
 			ctx, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			if records, err := reader.Engine().Retrieve(ctx, "placed", last, api.Selection{}); err == nil && len(records) == 0 {
+			if records, err := reader.Engine().Retrieve(ctx, "placed", api.RetrieveRequest{IDs: last}); err == nil && len(records) == 0 {
 				o.tally.add("reads that missed an acknowledged write", 1)
 				o.t.Errorf("node %d does not find the acknowledged point %v", reader.cluster.Self(), last)
 			}

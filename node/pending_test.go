@@ -58,7 +58,7 @@ func TestPendingWriteOutlivesItsNode(t *testing.T) {
 			testutil.Eventually(t, name+" accepts writes", func() bool { return upsert(other, name, 3) == nil })
 			testutil.Eventually(t, name+" has no pending writes", func() bool { return other.get().Engine().AwaitWrites(t.Context(), name, 0) == nil })
 			testutil.Eventually(t, name+" has only the later points", func() bool {
-				n, err := other.get().Engine().Count(t.Context(), name, nil)
+				n, err := other.get().Engine().Count(t.Context(), name, api.CountRequest{})
 				return n == 3 && err == nil
 			})
 		}

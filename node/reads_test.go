@@ -107,7 +107,7 @@ func TestReadsAroundBrokenLink(t *testing.T) {
 				for i, most := range []time.Duration{4 * time.Second, 2 * time.Second} { // of virtual time
 					fill(t, leader, p, 10+i)
 					ctx, cancel := context.WithTimeout(t.Context(), most)
-					if n, err := asked.get().Engine().Count(ctx, "c", nil); n != 10+i || err != nil {
+					if n, err := asked.get().Engine().Count(ctx, "c", api.CountRequest{}); n != 10+i || err != nil {
 						t.Errorf("%d points, want %d: %v", n, 10+i, err)
 					}
 					cancel()
@@ -144,11 +144,11 @@ func TestShardWithoutLeader(t *testing.T) {
 					time.Sleep(time.Second) // of virtual time, in which the follower learns of the commit
 				}
 				leader.now.station.cut()
-				n, err := db.Count(t.Context(), "c", nil)
+				n, err := db.Count(t.Context(), "c", api.CountRequest{})
 				if err == nil && n != 5 || err != nil && (current || api.CodeOf(err) != api.CodeShardUnavailable) {
 					t.Errorf("%d points: %v", n, err)
 				}
-				if _, err := db.Count(reqctx.WithStale(t.Context()), "c", nil); err != nil {
+				if _, err := db.Count(reqctx.WithStale(t.Context()), "c", api.CountRequest{}); err != nil {
 					t.Errorf("stale read: %v", err)
 				}
 			})

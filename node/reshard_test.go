@@ -108,7 +108,7 @@ func testReshard(t *testing.T, rng *rand.Rand) {
 		all += len(w.points)
 	}
 	writers[0].try("count all", func(ctx context.Context, n *Node) error {
-		count, err := n.Engine().Count(ctx, "c", nil)
+		count, err := n.Engine().Count(ctx, "c", api.CountRequest{})
 		if err == nil && count != all {
 			t.Errorf("%d points, want %d", count, all)
 		}
@@ -419,7 +419,7 @@ func (w *reshardWriter) check() {
 		w.t.Errorf("after write %d of client %d: %v\nwant %v", w.writes, w.number, found, w.points)
 	}
 	w.try("count", func(ctx context.Context, n *Node) error {
-		count, err := n.Engine().Count(reqctx.WithLinearizable(ctx), "c", w.own())
+		count, err := n.Engine().Count(reqctx.WithLinearizable(ctx), "c", api.CountRequest{Filter: w.own()})
 		if err == nil && count != len(w.points) {
 			w.t.Errorf("after write %d of client %d: %d points, want %d", w.writes, w.number, count, len(w.points))
 		}

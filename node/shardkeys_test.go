@@ -53,7 +53,7 @@ func TestShardKeysInCluster(t *testing.T) {
 				}
 				succeed(t, db.DeleteShardKey(ctx, "c", keys[0].Key))
 				shards, points := describeKeys(t, db)
-				if n, err := db.Count(ctx, "c", nil); n != 20 {
+				if n, err := db.Count(ctx, "c", api.CountRequest{}); n != 20 {
 					t.Fatalf("%d points in %s: %v", n, shards, err)
 				}
 				snapshot := contentOf(t, db, "c", snapshotOf(t, db, "c"))
@@ -108,12 +108,13 @@ func TestShardKeysOverHTTP(t *testing.T) {
 				Payload: fmt.Appendf(nil, `{"of":%s,"pad":"%0*d"}`, key, 64<<10, 0)}
 			ids = append(ids, points[id].ID)
 		}
-		succeed(t, second(c.Load(api.WithShardKeys(ctx, &api.ShardSelector{Keys: keys[i : i+1]}), "c", points, api.WriteOptions{})))
+		op := api.Operation{Kind: api.OpUpsert, Points: points, ShardKeys: &api.ShardSelector{Keys: keys[i : i+1]}}
+		succeed(t, second(c.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{})))
 	}
 	all := api.Selection{Payload: true}
 	hits, err := c.Query(ctx, "c", api.Query{Nearest: api.Near([]float32{1}), Limit: 100, Select: all})
 	succeed(t, err)
-	records, err := c.Retrieve(ctx, "c", ids[:40], all)
+	records, err := c.Retrieve(ctx, "c", api.RetrieveRequest{IDs: ids[:40], Select: all})
 	succeed(t, err)
 	page, err := c.Scroll(ctx, "c", api.ScrollRequest{Limit: 100, Select: all})
 	succeed(t, err)

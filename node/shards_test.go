@@ -353,7 +353,7 @@ func TestDistributedCollection(t *testing.T) {
 			if explained.Matching != 100 || len(explained.Plans) != 4 {
 				t.Errorf("explained as %+v", explained)
 			}
-			if count, err := db.Count(t.Context(), "c", half); err != nil || count != 100 {
+			if count, err := db.Count(t.Context(), "c", api.CountRequest{Filter: half}); err != nil || count != 100 {
 				t.Errorf("%d points match: %v", count, err)
 			}
 			info, err := db.CollectionInfo("c")
@@ -364,7 +364,7 @@ func TestDistributedCollection(t *testing.T) {
 		if _, err := db.Write(t.Context(), "c", []api.Operation{{Kind: api.OpDelete, Filter: half}}, api.WriteOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		if count, err := nodes[2].get().Engine().Count(t.Context(), "c", nil); err != nil || count != 100 {
+		if count, err := nodes[2].get().Engine().Count(t.Context(), "c", api.CountRequest{}); err != nil || count != 100 {
 			t.Errorf("%d points are left: %v", count, err)
 		}
 		recoverAlone(t, db, 100)
@@ -396,7 +396,7 @@ func recoverAlone(t *testing.T, db *engine.Coordinator, want int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, err := alone.Engine().Count(t.Context(), "c", nil); err != nil || n != want {
+	if n, err := alone.Engine().Count(t.Context(), "c", api.CountRequest{}); err != nil || n != want {
 		t.Errorf("%d points are recovered, want %d: %v", n, want, err)
 	}
 }

@@ -285,8 +285,7 @@ func TestRecoverReplaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	for id := range points {
-		got, err := fresh.Engine().Retrieve(background, "d",
-			[]api.PointID{api.NumberID(id)}, api.Selection{})
+		got, err := fresh.Engine().Retrieve(background, "d", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(id)}})
 		if err != nil || len(got) != 1 || got[0].Version > last {
 			t.Errorf("point %d is %v, written by entries to come: the last was %d (%v)", id, got, last, err)
 		}
@@ -300,7 +299,7 @@ func TestRecoverReplaces(t *testing.T) {
 		p := api.Point{ID: api.NumberID(3), Vectors: api.Unnamed(h.vector()),
 			Payload: []byte(`{"new":true}`)}
 		writeOne(t, db, name, api.Operation{Kind: api.OpUpsert, Points: []api.Point{p}})
-		got, err := db.Retrieve(background, name, []api.PointID{p.ID}, api.Selection{Payload: true})
+		got, err := db.Retrieve(background, name, api.RetrieveRequest{IDs: []api.PointID{p.ID}, Select: api.Selection{Payload: true}})
 		if err != nil || len(got) != 1 || string(got[0].Payload) != `{"new":true}` {
 			t.Errorf("after a write: %v, %v", got, err)
 		}

@@ -101,7 +101,7 @@ func TestRewritesLeaveRoom(t *testing.T) {
 			if _, err := db.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{}); api.KindOf(err) != want {
 				t.Errorf("%v: %v", op.Kind, err)
 			}
-			if got, err := db.Count(t.Context(), "c", marked); got != left || err != nil {
+			if got, err := db.Count(t.Context(), "c", api.CountRequest{Filter: marked}); got != left || err != nil {
 				t.Errorf("after %v, %d points have the key, want %d: %v", op.Kind, got, left, err)
 			}
 		}

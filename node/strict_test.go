@@ -138,11 +138,11 @@ func TestStrictMode(t *testing.T) {
 	check(`{"unindexed_filtering_retrieve":false}`, filtered(`{"must":[{"key":"a","range":{"gt":0}},{"nested":{"key":"n","filter":{"must":{"key":"v","match":{"value":1}}}}}]}`),
 		filtered(`{"must":{"key":"s","match":{"value":"x"}}}`), `"s"`, "keyword", "unindexed_filtering_retrieve")
 	check(`{"unindexed_filtering_retrieve":false}`, func() error {
-		_, err := db.Count(background, "c", filter(`{"must":{"is_empty":{"key":"a"}}}`))
+		_, err := db.Count(background, "c", api.CountRequest{Filter: filter(`{"must":{"is_empty":{"key":"a"}}}`)})
 		return err
 	}, func() error {
 		// The index has another type.
-		_, err := db.Count(background, "c", filter(`{"must":{"key":"a","match":{"value":"text"}}}`))
+		_, err := db.Count(background, "c", api.CountRequest{Filter: filter(`{"must":{"key":"a","match":{"value":"text"}}}`)})
 		return err
 	}, `"a"`)
 	formula := func(path string) func() error {
@@ -243,8 +243,8 @@ func TestStrictMode(t *testing.T) {
 	check(`{"write_rate_limit":7}`, upserted(1, 2, ``), upserted(0, 8, ``),
 		"8 tokens", "write_rate_limit")
 	check(`{"read_rate_limit":2}`, query(api.Query{}), func() error {
-		_, err := db.Retrieve(background, "c", []api.PointID{api.NumberID(1), api.NumberID(2),
-			api.NumberID(3)}, api.Selection{})
+		_, err := db.Retrieve(background, "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(1), api.NumberID(2),
+			api.NumberID(3)}})
 		return err
 	}, "3 tokens", "read_rate_limit")
 
@@ -256,7 +256,7 @@ func TestStrictMode(t *testing.T) {
 		var err error
 		for i := 0; i < 4 && err == nil; i++ {
 			if limit == "read" {
-				_, err = db.Retrieve(background, "c", nil, api.Selection{})
+				_, err = db.Retrieve(background, "c", api.RetrieveRequest{IDs: nil})
 			} else {
 				err = upserted(1, 1, ``)()
 			}

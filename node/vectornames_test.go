@@ -96,7 +96,7 @@ func TestVectorNamesComeAndGo(t *testing.T) {
 	}
 	count := func(want int) {
 		t.Helper()
-		if n, err := db.Count(background, "c", has); err != nil || n != want {
+		if n, err := db.Count(background, "c", api.CountRequest{Filter: has}); err != nil || n != want {
 			t.Errorf("%d points have the vector (%v), want %d", n, err, want)
 		}
 	}
@@ -105,8 +105,7 @@ func TestVectorNamesComeAndGo(t *testing.T) {
 		t.Fatal(err)
 	}
 	count(0)
-	records, err := db.Retrieve(background, "c", []api.PointID{api.NumberID(1)},
-		api.Selection{Vectors: true})
+	records, err := db.Retrieve(background, "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(1)}, Select: api.Selection{Vectors: true}})
 	if err != nil || len(records) != 1 || len(records[0].Vectors) != 1 {
 		t.Fatalf("%+v, %v: want the default vector alone", records, err)
 	}

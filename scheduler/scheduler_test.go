@@ -265,8 +265,8 @@ func TestEffects(t *testing.T) {
 			t.Fatalf("%s: completed", why)
 		}
 		stands, err := s.Task(task.ID)
-		points, countErr := n.Engine().Count(background, "c", nil)
-		memories, memoriesErr := n.Engine().Count(background, "m", nil)
+		points, countErr := n.Engine().Count(background, "c", api.CountRequest{})
+		memories, memoriesErr := n.Engine().Count(background, "m", api.CountRequest{})
 		tasks, tasksErr := s.CountTasks(api.TaskScroll{})
 		must(t, errors.Join(err, countErr, memoriesErr, tasksErr))
 		if stands.Status != api.TaskRunning || points != 0 || memories != 0 || tasks != 1 {
@@ -298,9 +298,9 @@ func TestEffects(t *testing.T) {
 	must(t, n.Close())
 	n, s = open(t, dir)
 	defer n.Close()
-	records, err := n.Engine().Retrieve(background, "c", []api.PointID{api.NumberID(7)}, api.Selection{})
+	records, err := n.Engine().Retrieve(background, "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(7)}})
 	must(t, err)
-	memories, err := n.Engine().Count(background, "m", nil)
+	memories, err := n.Engine().Count(background, "m", api.CountRequest{})
 	must(t, err)
 	next, err := s.Task(o.Tasks[0])
 	must(t, err)

@@ -42,7 +42,7 @@ type stub struct {
 	ready error
 }
 
-func (s stub) Count(ctx context.Context, _ string, _ *api.Filter) (int, error) {
+func (s stub) Count(ctx context.Context, _ string, _ api.CountRequest) (int, error) {
 	return s.count(ctx)
 }
 func (s stub) Ready() error { return s.ready }

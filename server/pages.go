@@ -163,7 +163,6 @@ func (p *page) Close() error {
 
 // scroll answers with a page of points.
 func (a *pointsAPI) scroll(r *request, request rest.Scroll) error {
-	r.ctx = api.WithShardKeys(r.ctx, request.ShardKeys)
 	if request.OrderBy != nil {
 		return a.scrollOrdered(r, &request)
 	}
@@ -219,14 +218,13 @@ func (a *pointsAPI) scrollOrdered(r *request, request *rest.Scroll) error {
 
 // retrieve answers with the points that have the requested ids, each once.
 func (a *pointsAPI) retrieve(r *request, request rest.Retrieve) error {
-	r.ctx = api.WithShardKeys(r.ctx, request.ShardKeys)
 	ids := api.UniqueIDs(request.IDs)
 	n := len(ids)
 	if acceptsPieces(r) && n <= api.MaxLimit { // the engine refuses more
 		n = min(n, firstRecords)
 	}
 	r.out = append(r.out, '[')
-	return a.recordsInPieces(r, pointList{ids: ids}, n, &request.Response, func(dst []byte, _ int, record *api.Record) []byte {
+	return a.recordsInPieces(r, pointList{ids: ids, selector: request.ShardKeys}, n, &request.Response, func(dst []byte, _ int, record *api.Record) []byte {
 		return rest.AppendRecord(dst, record, &request.Response)
 	}, func(dst []byte) []byte { return append(dst, ']') })
 }
@@ -236,8 +234,9 @@ const firstRecords = 32
 
 // pointList names the points of a response.
 type pointList struct {
-	ids  []api.PointID
-	keys []api.ShardKey // one for each id; nil: the request selects the shard keys
+	ids      []api.PointID
+	keys     []api.ShardKey // one for each id; nil: selector applies to all ids
+	selector *api.ShardSelector
 }
 
 func (l *pointList) add(r *api.Record) {
@@ -246,16 +245,16 @@ func (l *pointList) add(r *api.Record) {
 	}
 }
 
-// part returns at most n ids from an index on, and the context in which to retrieve them.
-func (l *pointList) part(ctx context.Context, from, n int) (context.Context, []api.PointID) {
+// part returns at most n ids from an index on, and the shard keys in which to retrieve them.
+func (l *pointList) part(from, n int) ([]api.PointID, *api.ShardSelector) {
 	end := min(from+n, len(l.ids))
 	if l.keys == nil {
-		return ctx, l.ids[from:end]
+		return l.ids[from:end], l.selector
 	}
 	if other := slices.IndexFunc(l.keys[from:end], func(k api.ShardKey) bool { return k != l.keys[from] }); other >= 0 {
 		end = from + other
 	}
-	return api.WithShardKeys(ctx, &api.ShardSelector{Keys: l.keys[from : from+1]}), l.ids[from:end]
+	return l.ids[from:end], &api.ShardSelector{Keys: l.keys[from : from+1]}
 }
 
 // recordsInPieces answers with the listed points. It first reads n points and adapts n to their
@@ -266,8 +265,9 @@ func (a *pointsAPI) recordsInPieces(r *request, list pointList, n int, selected 
 	next, first := 0, true
 	return a.respondInPieces(r, func(ctx context.Context, dst []byte) ([]byte, bool, error) {
 		for {
-			ctx, some := list.part(ctx, next, n)
-			records, err := a.engine.Retrieve(ctx, r.collection, some, selected.Selection)
+			some, keys := list.part(next, n)
+			records, err := a.engine.Retrieve(ctx, r.collection,
+				api.RetrieveRequest{IDs: some, Select: selected.Selection, ShardKeys: keys})
 			if err != nil && (list.keys == nil || api.KindOf(err) != api.KindNotFound) { // a key may be deleted meanwhile
 				return dst, false, err
 			}

@@ -123,7 +123,7 @@ func (a *pointsAPI) getPoint(r *request) error {
 		return rest.InPath(err)
 	}
 	everything := rest.Everything()
-	records, err := a.engine.Retrieve(r.ctx, r.collection, []api.PointID{id}, everything.Selection)
+	records, err := a.engine.Retrieve(r.ctx, r.collection, api.RetrieveRequest{IDs: []api.PointID{id}, Select: everything.Selection})
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (a *pointsAPI) getPoint(r *request) error {
 	return nil
 }
 
-func (a *pointsAPI) count(r *request, c rest.Count) error {
-	n, err := a.engine.Count(api.WithShardKeys(r.ctx, c.ShardKeys), r.collection, c.Filter)
+func (a *pointsAPI) count(r *request, c api.CountRequest) error {
+	n, err := a.engine.Count(r.ctx, r.collection, c)
 	return r.reply(map[string]int{"count": n}, err)
 }

@@ -103,8 +103,8 @@ func (a *pointsAPI) groups(r *request, g rest.Groups) (err error) {
 	return err
 }
 
-func (a *pointsAPI) facet(r *request, f rest.Facet) error {
-	hits, err := a.engine.Facet(api.WithShardKeys(r.ctx, f.ShardKeys), r.collection, f.Facet)
+func (a *pointsAPI) facet(r *request, f api.Facet) error {
+	hits, err := a.engine.Facet(r.ctx, r.collection, f)
 	r.out = rest.AppendFacet(r.out, hits)
 	return err
 }
@@ -116,9 +116,9 @@ func (a *pointsAPI) pointMap(r *request, m api.MapRequest) error {
 }
 
 // matrix returns a handler that answers with a matrix in the form that appendRows writes.
-func (a *pointsAPI) matrix(appendRows func(dst []byte, rows []api.MatrixRow) []byte) func(*request, rest.Matrix) error {
-	return func(r *request, m rest.Matrix) error {
-		rows, err := a.engine.Matrix(api.WithShardKeys(r.ctx, m.ShardKeys), r.collection, m.Matrix)
+func (a *pointsAPI) matrix(appendRows func(dst []byte, rows []api.MatrixRow) []byte) func(*request, api.Matrix) error {
+	return func(r *request, m api.Matrix) error {
+		rows, err := a.engine.Matrix(r.ctx, r.collection, m)
 		r.out = appendRows(r.out, rows)
 		return err
 	}

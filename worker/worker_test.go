@@ -258,7 +258,7 @@ func TestEffectsComeWithTheCompletion(t *testing.T) {
 	f.expect(f.submit(number(0)), "0")
 	tasks, err := f.db.Tasks().CountTasks(api.TaskScroll{Queue: "later", Type: "next"})
 	check(err)
-	memories, err := f.db.Points().Count(t.Context(), "notes", nil)
+	memories, err := f.db.Points().Count(t.Context(), "notes", api.CountRequest{})
 	check(err)
 	if tasks != 1 || memories != 1 {
 		t.Errorf("%d follow-up tasks and %d memories, want one of each", tasks, memories)

@@ -260,7 +260,7 @@ func (m *migration) create(ctx context.Context, name string, source *sourceColle
 			return err
 		}
 		if response.Exists {
-			n, err := m.target.Count(ctx, name, nil)
+			n, err := m.target.Count(ctx, name, api.CountRequest{})
 			if err != nil {
 				return err
 			}
@@ -466,7 +466,7 @@ type sourcePage struct {
 // copyAll copies the points that are not copied yet, one shard key after the other, because Qdrant
 // returns an id only once for several keys. The key is nil if the collection has none.
 func (m *migration) copyAll(ctx context.Context, name string, keys []*api.ShardKey, limit int, progress *migratedCollection) error {
-	total, err := m.source.Count(ctx, name, nil)
+	total, err := m.source.Count(ctx, name, api.CountRequest{})
 	for err == nil && progress.Keys < len(keys) {
 		err = m.copy(ctx, name, keys[progress.Keys], limit, total, progress)
 	}
@@ -606,11 +606,11 @@ func (m *migration) aliases(ctx context.Context, names []string) error {
 // compare compares the target's collection with the source's: the number of points, and the points
 // of the sample. It requests at most limit points at a time.
 func (m *migration) compare(ctx context.Context, name string, limit int, progress *migratedCollection) (compared int, err error) {
-	want, err := m.source.Count(ctx, name, nil)
+	want, err := m.source.Count(ctx, name, api.CountRequest{})
 	if err != nil {
 		return 0, err
 	}
-	got, err := m.target.Count(ctx, name, nil)
+	got, err := m.target.Count(ctx, name, api.CountRequest{})
 	if err != nil {
 		return 0, err
 	}

@@ -15,7 +15,7 @@ import (
 type MemoryStore interface {
 	api.Memories
 	// Retrieve shows to which scopes the memories with the ids belong.
-	Retrieve(ctx context.Context, collection string, ids []api.PointID, s api.Selection) ([]api.Record, error)
+	Retrieve(ctx context.Context, collection string, r api.RetrieveRequest) ([]api.Record, error)
 }
 
 // Memories returns access to the memories of a collection, limited to what the caller may use. If
@@ -175,8 +175,7 @@ func (o *ownMemories) toStore(ctx context.Context, name string, memories []api.M
 
 // find returns the memories with the given ids, except memories outside of the token's scope.
 func (o *ownMemories) find(ctx context.Context, ids []api.PointID) ([]api.Memory, error) {
-	records, err := o.all.Retrieve(ctx, o.collection, ids,
-		api.Selection{Payload: true, Include: []string{"scope", "kind"}})
+	records, err := o.all.Retrieve(ctx, o.collection, api.RetrieveRequest{IDs: ids, Select: api.Selection{Payload: true, Include: []string{"scope", "kind"}}})
 	if err != nil {
 		return nil, err
 	}

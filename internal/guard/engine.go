@@ -131,11 +131,10 @@ func (x points) Write(ctx context.Context, collection string, ops []api.Operatio
 	}, &ops, &o)
 }
 
-func (x points) Retrieve(ctx context.Context, collection string, ids []api.PointID,
-	s api.Selection) ([]api.Record, error) {
+func (x points) Retrieve(ctx context.Context, collection string, r api.RetrieveRequest) ([]api.Record, error) {
 	return call(ctx, x.g, func(ctx context.Context) ([]api.Record, error) {
-		return x.next.Retrieve(ctx, collection, ids, s)
-	}, &ids, &s)
+		return x.next.Retrieve(ctx, collection, r)
+	}, &r)
 }
 
 func (x points) Scroll(ctx context.Context, collection string, r api.ScrollRequest) (api.ScrollPage, error) {
@@ -144,8 +143,8 @@ func (x points) Scroll(ctx context.Context, collection string, r api.ScrollReque
 	}, &r)
 }
 
-func (x points) Count(ctx context.Context, collection string, f *api.Filter) (int, error) {
-	return call(ctx, x.g, func(ctx context.Context) (int, error) { return x.next.Count(ctx, collection, f) }, &f)
+func (x points) Count(ctx context.Context, collection string, r api.CountRequest) (int, error) {
+	return call(ctx, x.g, func(ctx context.Context) (int, error) { return x.next.Count(ctx, collection, r) }, &r)
 }
 
 func (x points) HasMatch(ctx context.Context, collection string, f *api.Filter) (bool, error) {

@@ -377,7 +377,7 @@ func TestFilterModel(t *testing.T) {
 			if _, err := m.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{}); err != nil {
 				t.Fatal(err)
 			}
-			want, err := m.Count(ctx, "c", filter)
+			want, err := m.Count(ctx, "c", api.CountRequest{Filter: filter})
 			if err != nil {
 				t.Fatal(err)
 			}

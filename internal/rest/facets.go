@@ -7,14 +7,8 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-// Facet asks for the counts of a field's values.
-type Facet struct {
-	api.Facet
-	ShardKeys *api.ShardSelector
-}
-
 // ReadFacet reads the body of POST facet. It ignores "exact": counts are always exact.
-func ReadFacet(body []byte) (out Facet, err error) {
+func ReadFacet(body []byte) (out api.Facet, err error) {
 	var f struct {
 		Key      *string            `json:"key"`
 		Limit    *uint64            `json:"limit"`
@@ -45,14 +39,8 @@ func appendCounts(dst []byte, hits []api.FacetHit) []byte {
 	})
 }
 
-// Matrix asks for the neighbors within a sample.
-type Matrix struct {
-	api.Matrix
-	ShardKeys *api.ShardSelector
-}
-
 // ReadMatrix reads the body of POST points/search/matrix/pairs and offsets.
-func ReadMatrix(body []byte) (out Matrix, err error) {
+func ReadMatrix(body []byte) (out api.Matrix, err error) {
 	var m struct {
 		Sample   *uint64            `json:"sample"`
 		Limit    *uint64            `json:"limit"`
@@ -63,7 +51,7 @@ func ReadMatrix(body []byte) (out Matrix, err error) {
 	if err := decode(body, &m); err != nil {
 		return out, err
 	}
-	out = Matrix{api.Matrix{Sample: api.DefaultMatrixSample, Filter: m.Filter.filter(), Using: m.Using}, m.ShardKey}
+	out = api.Matrix{Sample: api.DefaultMatrixSample, Filter: m.Filter.filter(), Using: m.Using, ShardKeys: m.ShardKey}
 	if s := m.Sample; s != nil {
 		if *s < 2 || *s > api.MaxMatrixSample {
 			return out, OutOfRange("sample", *s, fmt.Sprintf("from 2 to %d", api.MaxMatrixSample))

@@ -129,13 +129,72 @@ func (s *selectorJSON) fill(op *api.Operation, field string) error {
 	return nil
 }
 
-// MarshalDelete returns the body of POST points/delete. The request deletes the points that match
-// f, or the points with the given ids if f is nil.
-func MarshalDelete(ids []api.PointID, f *api.Filter) ([]byte, error) {
-	if f != nil {
-		return Marshal(&selectorJSON{Filter: &filterJSON{*f}})
+// MarshalOperations is the reverse of ReadOperations.
+func MarshalOperations(ops []api.Operation, appendFloats func([]byte, []float32) []byte) (body []byte, err error) {
+	body = append(body, `{"operations":[`...)
+	for i := range ops {
+		if i > 0 {
+			body = append(body, ',')
+		}
+		body = append(AppendString(append(body, '{'), ops[i].Kind.String()), ':')
+		if body, err = AppendOperation(body, &ops[i], appendFloats); err != nil {
+			return nil, fmt.Errorf("operations[%d]: %w", i, err)
+		}
+		body = append(body, '}')
 	}
-	return Marshal(&selectorJSON{Points: (*idsJSON)(&ids)})
+	return append(body, "]}"...), nil
+}
+
+// AppendOperation is the reverse of ReadOperation. appendFloats is as for AppendPoint.
+func AppendOperation(dst []byte, op *api.Operation, appendFloats func([]byte, []float32) []byte) ([]byte, error) {
+	b := struct {
+		selectorJSON
+		Payload      jsontext.Value `json:"payload,omitzero"`
+		Key          string         `json:"key,omitzero"`
+		Keys         []string       `json:"keys,omitzero"`
+		Vector       []string       `json:"vector,omitzero"`
+		UpdateFilter *filterJSON    `json:"update_filter,omitzero"`
+		UpdateMode   string         `json:"update_mode,omitzero"`
+	}{selectorJSON: selectorJSON{Filter: filterOf(op.Filter), ShardKey: op.ShardKeys}, Payload: op.Payload, Key: op.Key,
+		UpdateFilter: filterOf(op.UpdateFilter), UpdateMode: updateModeNames[op.UpdateMode]}
+	if op.IDs != nil {
+		b.Points = (*idsJSON)(&op.IDs)
+	}
+	switch op.Kind {
+	case api.OpDeletePayload:
+		b.Keys = append([]string{}, op.Keys...)
+	case api.OpDeleteVectors:
+		b.Vector = append([]string{}, op.Keys...)
+	}
+	members, err := Marshal(&b)
+	if err != nil || op.Kind != api.OpUpsert && op.Kind != api.OpUpdateVectors {
+		return append(dst, members...), err
+	}
+	if dst, err = appendPoints(append(dst, `{"points":`...), op.Points, appendFloats); err != nil {
+		return nil, err
+	}
+	if string(members) != "{}" {
+		dst = append(dst, ',')
+	}
+	return append(dst, members[1:]...), nil
+}
+
+// updateModeNames leaves out the default.
+var updateModeNames = map[api.UpdateMode]string{api.WriteNew: "insert_only", api.WriteExists: "update_only"}
+
+func appendPoints(dst []byte, points []api.Point, appendFloats func([]byte, []float32) []byte) ([]byte, error) {
+	size := 2 // a guess, so that the body grows only once
+	for i := range points {
+		size += 48 + len(points[i].Payload)
+		for _, v := range points[i].Vectors {
+			if err := CheckFinite(v.Values); err != nil {
+				return nil, fmt.Errorf("point %d (id %s): %w", i, points[i].ID, err)
+			}
+			size += 12*len(v.Values) + 8*len(v.Indices)
+		}
+	}
+	return AppendArray(slices.Grow(dst, size), len(points),
+		func(dst []byte, i int) []byte { return AppendPoint(dst, &points[i], appendFloats) }), nil
 }
 
 // upsertJSON is the body of an upsert in both its forms: a list of points, or columns.
@@ -408,4 +467,15 @@ func AppendUpdateResult(dst []byte, u api.UpdateResult, waited bool) []byte {
 		return append(dst, `,"status":"completed"}`...)
 	}
 	return append(dst, `,"status":"acknowledged"}`...)
+}
+
+// updateResultJSON reads the response that AppendUpdateResult writes for a client that waits.
+type updateResultJSON struct {
+	OperationID uint64 `json:"operation_id"`
+	Truncated   int    `json:"truncated_texts"`
+	Status      string `json:"status"`
+}
+
+func (u *updateResultJSON) result() (api.UpdateResult, error) {
+	return api.UpdateResult{OperationID: u.OperationID, Truncated: u.Truncated, Pending: u.Status == "acknowledged"}, nil
 }

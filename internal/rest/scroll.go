@@ -30,15 +30,14 @@ func ReadRetrieve(body []byte) (out Retrieve, err error) {
 }
 
 // MarshalRetrieve is the reverse of ReadRetrieve.
-func MarshalRetrieve(ids []api.PointID, s *api.Selection) ([]byte, error) {
-	return Marshal(&retrieveJSON{IDs: (*idsJSON)(&ids), selectionJSON: selectionOf(s)})
+func MarshalRetrieve(r *api.RetrieveRequest) ([]byte, error) {
+	return Marshal(&retrieveJSON{IDs: (*idsJSON)(&r.IDs), selectionJSON: selectionOf(&r.Select), ShardKey: r.ShardKeys})
 }
 
 // Scroll asks for a page of points.
 type Scroll struct {
 	api.ScrollRequest
-	Response  Selection
-	ShardKeys *api.ShardSelector
+	Response Selection
 }
 
 type scrollJSON struct {
@@ -66,7 +65,8 @@ func ReadScroll(body []byte) (out Scroll, err error) {
 // MarshalScroll is the reverse of ReadScroll.
 func MarshalScroll(r *api.ScrollRequest) ([]byte, error) {
 	limit := uint64(max(r.Limit, 0))
-	b := scrollJSON{Limit: &limit, Offset: r.Offset, Filter: filterOf(r.Filter), selectionJSON: selectionOf(&r.Select)}
+	b := scrollJSON{Limit: &limit, Offset: r.Offset, Filter: filterOf(r.Filter), selectionJSON: selectionOf(&r.Select),
+		ShardKey: r.ShardKeys}
 	if r.OrderBy != nil {
 		b.OrderBy = &orderByJSON{*r.OrderBy}
 	}
@@ -79,21 +79,14 @@ type countBodyJSON struct {
 	ShardKey *api.ShardSelector `json:"shard_key,omitzero"`
 }
 
-// Count asks for the number of points that match a filter.
-type Count struct {
-	Filter    *api.Filter
-	ShardKeys *api.ShardSelector
-}
-
 // ReadCount reads the body of POST points/count.
-func ReadCount(body []byte) (Count, error) {
+func ReadCount(body []byte) (api.CountRequest, error) {
 	var c countBodyJSON
 	err := decode(body, &c)
-	return Count{c.Filter.filter(), c.ShardKey}, err
+	return api.CountRequest{Filter: c.Filter.filter(), ShardKeys: c.ShardKey}, err
 }
 
 // MarshalCount is the reverse of ReadCount.
-func MarshalCount(f *api.Filter) ([]byte, error) {
-	exact := true
-	return Marshal(&countBodyJSON{Exact: &exact, Filter: filterOf(f)})
+func MarshalCount(r *api.CountRequest) ([]byte, error) {
+	return Marshal(&countBodyJSON{Exact: new(true), Filter: filterOf(r.Filter), ShardKey: r.ShardKeys})
 }

@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"slices"
 	"strconv"
 
 	"github.com/vectord/vectord/api"
@@ -93,16 +92,6 @@ func (s ShardKeys) Keys() (keys []api.ShardKey) {
 		keys = append(keys, k.Key)
 	}
 	return keys
-}
-
-// WithShardKeys adds the member shard_key to a body, which must be an object with other members. If
-// s is nil, it returns the body unchanged.
-func WithShardKeys(body []byte, s *api.ShardSelector) ([]byte, error) {
-	if s == nil {
-		return body, nil
-	}
-	selector, err := s.MarshalJSON()
-	return slices.Concat([]byte(`{"shard_key":`), selector, []byte(","), body[1:]), err
 }
 
 func appendShardKey(dst []byte, k api.ShardKey) []byte {

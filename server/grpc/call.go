@@ -40,6 +40,7 @@ type call struct {
 	// collection is the collection that the message names. It can be an alias only if the caller
 	// has the same permission for all collections.
 	collection     string
+	shardKeys      *api.ShardSelector // that the message selects
 	idempotencyKey string
 	admitted       proto.Message // the message, once the caller's permission for it is checked
 }
@@ -219,8 +220,8 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 	}
 	c.admitted = message
 	if keyed, ok := message.(shardKeyed); ok {
-		selector, err := selectorOf(keyed)
-		ctx.Context = api.WithShardKeys(ctx.Context, selector)
+		var err error
+		c.shardKeys, err = selectorOf(keyed)
 		return err
 	}
 	return nil

@@ -1,6 +1,7 @@
 package grpcserver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -31,6 +32,9 @@ func (p points) write(ctx context.Context, wait bool, op api.Operation, err erro
 // writeAll executes the operations and returns one result for each.
 func (p points) writeAll(ctx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
 	c := callOf(ctx)
+	for i := range ops {
+		ops[i].ShardKeys = cmp.Or(ops[i].ShardKeys, c.shardKeys)
+	}
 	results, err := p.s.engine.Write(ctx, c.collection, ops, api.WriteOptions{IdempotencyKey: c.idempotencyKey})
 	if err == nil && len(results) != len(ops) {
 		return nil, fmt.Errorf("the engine answered %d operations with %d results", len(ops), len(results))
@@ -147,7 +151,9 @@ func (p points) Get(ctx context.Context, m *qdrant.GetPoints) (*qdrant.GetRespon
 		return nil, err
 	}
 	selection := selectionOf(m.GetWithPayload(), m.GetWithVectors(), true)
-	records, err := p.s.engine.Retrieve(ctx, callOf(ctx).collection, api.UniqueIDs(ids), selection)
+	c := callOf(ctx)
+	records, err := p.s.engine.Retrieve(ctx, c.collection,
+		api.RetrieveRequest{IDs: api.UniqueIDs(ids), Select: selection, ShardKeys: c.shardKeys})
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +162,7 @@ func (p points) Get(ctx context.Context, m *qdrant.GetPoints) (*qdrant.GetRespon
 }
 
 func (p points) Scroll(ctx context.Context, m *qdrant.ScrollPoints) (*qdrant.ScrollResponse, error) {
-	request := api.ScrollRequest{Limit: defaultLimit,
+	request := api.ScrollRequest{Limit: defaultLimit, ShardKeys: callOf(ctx).shardKeys,
 		Select: selectionOf(m.GetWithPayload(), m.GetWithVectors(), true)}
 	if m.Limit != nil {
 		request.Limit = number(uint64(m.GetLimit()))
@@ -193,6 +199,7 @@ func (p points) Count(ctx context.Context, m *qdrant.CountPoints) (*qdrant.Count
 	if err != nil {
 		return nil, err
 	}
-	n, err := p.s.engine.Count(ctx, callOf(ctx).collection, filter)
+	c := callOf(ctx)
+	n, err := p.s.engine.Count(ctx, c.collection, api.CountRequest{Filter: filter, ShardKeys: c.shardKeys})
 	return &qdrant.CountResponse{Result: &qdrant.CountResult{Count: uint64(n)}}, err
 }

@@ -15,7 +15,9 @@ func (p points) search(ctx context.Context, q api.Query, err error) ([]*qdrant.S
 	if err != nil {
 		return nil, err
 	}
-	hits, err := p.s.engine.Search(ctx, callOf(ctx).collection, q)
+	c := callOf(ctx)
+	q.ShardKeys = c.shardKeys
+	hits, err := p.s.engine.Search(ctx, c.collection, q)
 	if err != nil {
 		return nil, err
 	}
@@ -62,6 +64,7 @@ func (p points) groups(ctx context.Context, q api.Query, err error, m groupField
 		return nil, err
 	}
 	c := callOf(ctx)
+	q.ShardKeys = c.shardKeys
 	of, err := c.groupsOf(q, m, size)
 	if err != nil {
 		return nil, err
@@ -157,7 +160,7 @@ func (p points) Facet(ctx context.Context, m *qdrant.FacetCounts) (*qdrant.Facet
 		return nil, err
 	}
 	hits, err := p.s.engine.Facet(ctx, callOf(ctx).collection,
-		api.Facet{Key: m.GetKey(), Limit: limitOf(m.Limit, defaultLimit), Filter: filter})
+		api.Facet{Key: m.GetKey(), Limit: limitOf(m.Limit, defaultLimit), Filter: filter, ShardKeys: callOf(ctx).shardKeys})
 	return &qdrant.FacetResponse{Hits: facetHits(hits)}, err
 }
 
@@ -167,7 +170,8 @@ func (p points) matrix(ctx context.Context, m *qdrant.SearchMatrixPoints) ([]api
 		return nil, err
 	}
 	return p.s.engine.Matrix(ctx, callOf(ctx).collection, api.Matrix{Filter: filter, Using: m.GetUsing(),
-		Sample: limitOf(m.Sample, api.DefaultMatrixSample), Limit: limitOf(m.Limit, api.DefaultMatrixLimit)})
+		Sample: limitOf(m.Sample, api.DefaultMatrixSample), Limit: limitOf(m.Limit, api.DefaultMatrixLimit),
+		ShardKeys: callOf(ctx).shardKeys})
 }
 
 func (p points) SearchMatrixPairs(ctx context.Context, m *qdrant.SearchMatrixPoints) (*qdrant.SearchMatrixPairsResponse, error) {

@@ -99,11 +99,11 @@ type faulty struct {
 	fail func(ctx context.Context) error
 }
 
-func (f faulty) Count(ctx context.Context, name string, filter *api.Filter) (int, error) {
+func (f faulty) Count(ctx context.Context, name string, r api.CountRequest) (int, error) {
 	if f.fail != nil {
 		return 0, f.fail(ctx)
 	}
-	return f.Model.Count(ctx, name, filter)
+	return f.Model.Count(ctx, name, r)
 }
 
 // serveAndDial serves an engine on a loopback port until the end of the test, and returns a

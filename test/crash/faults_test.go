@@ -353,7 +353,7 @@ func (c *cluster) useClient(cl *client.Client, id uint64) error {
 	if err != nil {
 		return err
 	}
-	records, err := cl.Retrieve(ctx, collection, []api.PointID{p.ID}, api.Selection{})
+	records, err := cl.Retrieve(ctx, collection, api.RetrieveRequest{IDs: []api.PointID{p.ID}})
 	if err != nil {
 		return err
 	}

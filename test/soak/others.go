@@ -268,7 +268,7 @@ func (r *run) brief(ctx context.Context) error {
 	if _, err := r.client.Load(ctx, name, batch, api.WriteOptions{}); err != nil {
 		return err
 	}
-	n, err := r.client.Count(ctx, name, nil)
+	n, err := r.client.Count(ctx, name, api.CountRequest{})
 	if err == nil && n != briefPoints {
 		err = fmt.Errorf("%d points, expected %d", n, briefPoints)
 	}

@@ -172,7 +172,7 @@ func (h *herd) check(ctx context.Context) error {
 	for id := range want {
 		asked = append(asked, id)
 	}
-	records, err := h.client.Retrieve(ctx, collection, asked, api.Selection{Payload: true})
+	records, err := h.client.Retrieve(ctx, collection, api.RetrieveRequest{IDs: asked, Select: api.Selection{Payload: true}})
 	if err != nil {
 		return err
 	}

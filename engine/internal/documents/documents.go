@@ -32,7 +32,7 @@ import (
 // Points reads and writes the points of collections.
 type Points interface {
 	Write(ctx context.Context, collection string, ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error)
-	Retrieve(ctx context.Context, collection string, ids []api.PointID, s api.Selection) ([]api.Record, error)
+	Retrieve(ctx context.Context, collection string, r api.RetrieveRequest) ([]api.Record, error)
 	Scroll(ctx context.Context, collection string, r api.ScrollRequest) (api.ScrollPage, error)
 }
 
@@ -113,7 +113,7 @@ func (s Store) heads(ctx context.Context, names []string, keys ...string) (map[s
 	for i, name := range names {
 		ids[i] = headID(name)
 	}
-	records, err := s.Points.Retrieve(ctx, s.Collection.Name, ids, api.Selection{Payload: true, Include: keys})
+	records, err := s.Points.Retrieve(ctx, s.Collection.Name, api.RetrieveRequest{IDs: ids, Select: api.Selection{Payload: true, Include: keys}})
 	for i := 0; i < len(records) && err == nil; i++ {
 		var h head
 		h, err = decode[head](&records[i])

@@ -204,7 +204,7 @@ func (w *Write) vectors(ctx context.Context, ids []api.PointID) (map[api.PointID
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	records, err := w.Points.Retrieve(ctx, w.Collection.Name, ids, api.Selection{Vectors: true, VectorNames: []string{""}})
+	records, err := w.Points.Retrieve(ctx, w.Collection.Name, api.RetrieveRequest{IDs: ids, Select: api.Selection{Vectors: true, VectorNames: []string{""}}})
 	vectors := make(map[api.PointID]*api.Vector, len(records))
 	for _, r := range records {
 		if len(r.Vectors) > 0 {

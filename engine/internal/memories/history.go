@@ -49,7 +49,7 @@ func (m *Memories) follow(ctx context.Context, name string, first api.PointID,
 	seen := map[api.PointID]bool{} // clients can create a cycle with the points API
 	for id != nil && !seen[*id] && len(records) < api.MaxMemories {
 		seen[*id] = true
-		found, err := m.reader.Retrieve(ctx, name, []api.PointID{*id}, api.Selection{Payload: true})
+		found, err := m.reader.Retrieve(ctx, name, api.RetrieveRequest{IDs: []api.PointID{*id}, Select: api.Selection{Payload: true}})
 		if err != nil {
 			return nil, err
 		}

@@ -35,7 +35,7 @@ func (m *Memories) SearchTexts(ctx context.Context, name string, q api.MemoryQue
 
 func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
 	filterOf func() (*api.Filter, error), lost *atomic.Bool) ([]api.MemoryHit, error) {
-	col, err := m.reader.Readable(ctx, name, 1)
+	col, err := m.reader.Readable(ctx, name, nil, 1)
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 	for i := range queries {
 		cost += queryCost(&queries[i], 0)
 	}
-	col, err := db.Readable(ctx, name, cost)
+	col, err := db.Readable(ctx, name, nil, cost)
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 // points come first, and values with equal counts are in ascending order. Counts are exact. A point
 // with several values counts once for each value.
 func (db *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.FacetHit, error) {
-	col, err := db.Readable(ctx, name, filterCost(f.Filter))
+	col, err := db.Readable(ctx, name, f.ShardKeys, filterCost(f.Filter))
 	if err != nil {
 		return nil, err
 	}

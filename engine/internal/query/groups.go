@@ -13,7 +13,7 @@ import (
 // SearchGroups returns the best groups, ordered by their best hits, and the best hits of each
 // group. With mmr, it ranks at least as many candidates as the groups can hold.
 func (db *Reader) SearchGroups(ctx context.Context, name string, of api.Groups) ([]api.Group, error) {
-	col, err := db.Readable(keysOf(ctx, &of.Query), name, queryCost(&of.Query, 0))
+	col, err := db.Readable(ctx, name, of.ShardKeys, queryCost(&of.Query, 0))
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (db *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of 
 			return nil, err
 		}
 		if other.Keyed() { // a tenant's groups get the points of the same tenant
-			of.WithPoint.ShardKeys = cmp.Or(of.WithPoint.ShardKeys, of.ShardKeys, api.ShardKeysOf(ctx))
+			of.WithPoint.ShardKeys = cmp.Or(of.WithPoint.ShardKeys, of.ShardKeys)
 		}
 	}
 	err = g.Fill(selection.Paths, compare, func(q api.Query, also *api.Filter) ([]api.Hit, bool, error) {
@@ -131,7 +131,8 @@ func (db *Reader) addPoints(ctx context.Context, groups []api.Group, lookup *api
 			ids = append(ids, id)
 		}
 	}
-	records, err := db.Retrieve(api.WithShardKeys(ctx, lookup.ShardKeys), lookup.Collection, ids, lookup.Select)
+	records, err := db.Retrieve(ctx, lookup.Collection,
+		api.RetrieveRequest{IDs: ids, Select: lookup.Select, ShardKeys: lookup.ShardKeys})
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ const pairBytes = api.RecordBytes / 2
 // Matrix compares the points of a random sample with each other. The rows are ordered by id. A
 // sample of fewer than two points gives no rows.
 func (db *Reader) Matrix(ctx context.Context, name string, m api.Matrix) ([]api.MatrixRow, error) {
-	col, err := db.Readable(ctx, name, filterCost(m.Filter))
+	col, err := db.Readable(ctx, name, m.ShardKeys, filterCost(m.Filter))
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ import (
 // If more points match than the request wants, the map has a sample of them: those whose ids have
 // the lowest hashes. So the sample hardly changes when points are added.
 func (db *Reader) Map(ctx context.Context, name string, m api.MapRequest) (api.PointMap, error) {
-	col, err := db.Readable(ctx, name, filterCost(m.Filter))
+	col, err := db.Readable(ctx, name, nil, filterCost(m.Filter))
 	if err != nil {
 		return api.PointMap{}, err
 	}

@@ -14,9 +14,9 @@ import (
 )
 
 // Retrieve returns the points with the given ids, in that order. It skips ids without a point.
-func (db *Reader) Retrieve(ctx context.Context, name string, ids []api.PointID,
-	s api.Selection) ([]api.Record, error) {
-	col, err := db.Readable(ctx, name, max(len(ids), 1))
+func (db *Reader) Retrieve(ctx context.Context, name string, request api.RetrieveRequest) ([]api.Record, error) {
+	ids, s := request.IDs, request.Select
+	col, err := db.Readable(ctx, name, request.ShardKeys, max(len(ids), 1))
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (db *Reader) Retrieve(ctx context.Context, name string, ids []api.PointID,
 
 // Scroll returns a page of the matching points, ordered by id or by a payload value.
 func (db *Reader) Scroll(ctx context.Context, name string, p api.ScrollRequest) (page api.ScrollPage, err error) {
-	col, err := db.Readable(ctx, name, filterCost(p.Filter))
+	col, err := db.Readable(ctx, name, p.ShardKeys, filterCost(p.Filter))
 	if err != nil {
 		return page, err
 	}
@@ -136,15 +136,15 @@ func (db *Reader) Selected(ctx context.Context, col *catalog.Collection, p *shar
 }
 
 // Count returns the exact number of matching points.
-func (db *Reader) Count(ctx context.Context, name string, f *api.Filter) (int, error) {
-	col, err := db.Readable(ctx, name, filterCost(f))
+func (db *Reader) Count(ctx context.Context, name string, r api.CountRequest) (int, error) {
+	col, err := db.Readable(ctx, name, r.ShardKeys, filterCost(r.Filter))
 	if err != nil {
 		return 0, err
 	}
-	if err := col.Strict().ReadFilter(f); err != nil {
+	if err := col.Strict().ReadFilter(r.Filter); err != nil {
 		return 0, err
 	}
-	return db.CountIn(ctx, col, f)
+	return db.CountIn(ctx, col, r.Filter)
 }
 
 // HasMatch reports whether any point matches. The server calls it for its own checks, so the limits
@@ -175,16 +175,14 @@ func (db *Reader) CountIn(ctx context.Context, col *catalog.Collection, f *api.F
 
 // Readable returns a collection for a request that reads it, or an error if the request exceeds the
 // collection's limits. cost is the number of tokens that the request takes from the rate limit.
-// If ctx selects shard keys, the result is their view.
-func (db *Reader) Readable(ctx context.Context, name string, cost int) (*catalog.Collection, error) {
+// If keys is not nil, the result is their view.
+func (db *Reader) Readable(ctx context.Context, name string, keys *api.ShardSelector, cost int) (*catalog.Collection, error) {
 	col, err := db.Catalog.Resolve(name)
 	if err != nil {
 		return nil, err
 	}
-	if db.ofClients {
-		if col, err = col.Select(api.ShardKeysOf(ctx)); err != nil {
-			return nil, err
-		}
+	if col, err = col.Select(keys); err != nil {
+		return nil, err
 	}
 	if err := col.Strict().Timeout(ctx); err != nil {
 		return nil, err

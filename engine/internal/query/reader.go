@@ -44,10 +44,6 @@ type Reader struct {
 
 	Searching *atomic.Int64 // number of running searches in the DB
 
-	// ofClients says that the requests come from clients, and so their shard keys apply. The DB of
-	// a distributed shard gets the same contexts, but knows no keys.
-	ofClients bool
-
 	inspecting atomic.Bool               // true while a search is being inspected; see trial.inspect
 	rested     atomic.Pointer[time.Time] // when the next inspection is due; nil: now
 }
@@ -56,5 +52,5 @@ type Reader struct {
 func (db *Reader) WithCluster(c Cluster) *Reader {
 	return &Reader{Store: db.Store, Catalog: db.Catalog, Gate: db.Gate, Models: db.Models, Metrics: db.Metrics,
 		Now: db.Now, Cluster: c, AwaitField: db.AwaitField, Flags: db.Flags, Background: db.Background,
-		Findings: db.Findings, RecordsModels: db.RecordsModels, Searching: db.Searching, ofClients: true}
+		Findings: db.Findings, RecordsModels: db.RecordsModels, Searching: db.Searching}
 }

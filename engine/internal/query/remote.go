@@ -122,6 +122,7 @@ func (s remoteShard) Lookup(ctx context.Context, r *shard.Request, _ storage.Rea
 
 func (s remoteShard) Scroll(ctx context.Context, r *shard.Request, p api.ScrollRequest) (page api.ScrollPage, err error) {
 	p.Filter, p.Select, p.Limit = r.Filter.Source(), r.Selection.Selection, min(p.Limit, api.MaxLimit)
+	p.ShardKeys = nil // the DB of a shard knows no keys
 	err = s.ask(ctx, func(shard ShardClient) error {
 		page, err = shard.Scroll(ctx, s.collection.Name, p)
 		return err

@@ -40,7 +40,7 @@ type Search struct {
 // Search returns the points that match the query, best first. Equal scores are ordered by id.
 // Scores are exact.
 func (db *Reader) Search(ctx context.Context, name string, q api.Query) ([]api.Hit, error) {
-	col, err := db.Readable(keysOf(ctx, &q), name, queryCost(&q, 0))
+	col, err := db.Readable(ctx, name, q.ShardKeys, queryCost(&q, 0))
 	if err != nil {
 		return nil, err
 	}
@@ -61,14 +61,6 @@ func (db *Reader) Search(ctx context.Context, name string, q api.Query) ([]api.H
 	}
 	col.LabelHits(hits)
 	return hits, err
-}
-
-// keysOf returns the context that selects the shard keys of a query.
-func keysOf(ctx context.Context, q *api.Query) context.Context {
-	if q.ShardKeys == nil {
-		return ctx
-	}
-	return api.WithShardKeys(ctx, q.ShardKeys)
 }
 
 // searchIn does the same as Search, but does not apply the collection's limits.

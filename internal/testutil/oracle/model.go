@@ -684,7 +684,8 @@ func payloadChange(op *api.Operation) (func(map[string]any) map[string]any, erro
 }
 
 // Retrieve returns the existing points among ids, in the order of ids.
-func (m *Model) Retrieve(_ context.Context, name string, ids []api.PointID, s api.Selection) ([]api.Record, error) {
+func (m *Model) Retrieve(_ context.Context, name string, request api.RetrieveRequest) ([]api.Record, error) {
+	ids, s := request.IDs, request.Select
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c, err := m.find(name)
@@ -799,7 +800,8 @@ func (m *Model) Scroll(_ context.Context, name string, r api.ScrollRequest) (api
 }
 
 // Count returns the number of matching points.
-func (m *Model) Count(_ context.Context, name string, f *api.Filter) (int, error) {
+func (m *Model) Count(_ context.Context, name string, r api.CountRequest) (int, error) {
+	f := r.Filter
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c, err := m.find(name)
@@ -814,7 +816,7 @@ func (m *Model) Count(_ context.Context, name string, f *api.Filter) (int, error
 
 // HasMatch reports whether any point matches.
 func (m *Model) HasMatch(ctx context.Context, name string, f *api.Filter) (bool, error) {
-	n, err := m.Count(ctx, name, f)
+	n, err := m.Count(ctx, name, api.CountRequest{Filter: f})
 	return n > 0, err
 }
 

@@ -38,7 +38,7 @@ func TestFilter(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", filter, err)
 		}
-		n, err := m.Count(ctx, "c", parsed)
+		n, err := m.Count(ctx, "c", api.CountRequest{Filter: parsed})
 		if err != nil {
 			t.Fatalf("%s: %v", filter, err)
 		}
@@ -123,7 +123,7 @@ func TestFilter(t *testing.T) {
 
 	for _, path := range []string{"a..b", ".a", "a.", "a[", "a[x]", "a[-1]", "a]", `"a`, `a"b"`, "[0]", "a[0]b"} {
 		filter := &api.Filter{Must: []api.Condition{{IsEmpty: path}}}
-		if _, err := m.Count(ctx, "c", filter); api.KindOf(err) != api.KindInvalid {
+		if _, err := m.Count(ctx, "c", api.CountRequest{Filter: filter}); api.KindOf(err) != api.KindInvalid {
 			t.Errorf("path %q: %v", path, err)
 		}
 	}
@@ -136,7 +136,7 @@ func TestPayloadChanges(t *testing.T) {
 		m := with(t, start)
 		op.IDs = []api.PointID{api.NumberID(1)}
 		write(t, m, op)
-		records, err := m.Retrieve(ctx, "c", op.IDs, api.Selection{Payload: true})
+		records, err := m.Retrieve(ctx, "c", api.RetrieveRequest{IDs: op.IDs, Select: api.Selection{Payload: true}})
 		if err != nil || len(records) != 1 || string(records[0].Payload) != want || records[0].Version != 2 {
 			t.Errorf("%+v:\n got %s, version %d, %v\nwant %s", op, records[0].Payload, records[0].Version, err, want)
 		}
@@ -172,7 +172,7 @@ func TestSelection(t *testing.T) {
 	f := func(s api.Selection, want string) {
 		t.Helper()
 		s.Payload = true
-		records, err := m.Retrieve(ctx, "c", []api.PointID{api.NumberID(1), api.NumberID(2)}, s)
+		records, err := m.Retrieve(ctx, "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(1), api.NumberID(2)}, Select: s})
 		if err != nil || len(records) != 1 || string(records[0].Payload) != want {
 			t.Errorf("%+v: %s, %v, want %s", s, records[0].Payload, err, want)
 		}
@@ -268,7 +268,7 @@ func TestNamesAndAliases(t *testing.T) {
 	f(m.CreateCollection(ctx, "c", config), api.KindExists, "Collection `c` already exists!")
 	f(m.CreateCollection(ctx, "b", config), api.KindInvalid, "Alias with the same name already exists")
 	f(m.UpdateCollection(ctx, "b", api.CollectionUpdate{}), api.KindNotFound, "Collection `b` doesn't exist!")
-	if n, err := m.Count(ctx, "b", nil); n != 1 || err != nil || !m.CollectionExists("b") {
+	if n, err := m.Count(ctx, "b", api.CountRequest{}); n != 1 || err != nil || !m.CollectionExists("b") {
 		t.Errorf("through the alias: %d, %v", n, err)
 	}
 	if existed, _ := m.DeleteCollection(ctx, "b"); existed {

@@ -194,7 +194,7 @@ func (m *Model) SearchGroups(ctx context.Context, name string, g api.Groups) ([]
 	if !m.CollectionExists(g.WithPoint.Collection) {
 		return nil, noLookup(g.WithPoint.Collection)
 	}
-	if _, err := m.Retrieve(ctx, g.WithPoint.Collection, nil, g.WithPoint.Select); err != nil {
+	if _, err := m.Retrieve(ctx, g.WithPoint.Collection, api.RetrieveRequest{Select: g.WithPoint.Select}); err != nil {
 		return nil, err
 	}
 	for i := range groups {
@@ -206,7 +206,7 @@ func (m *Model) SearchGroups(ctx context.Context, name string, g api.Groups) ([]
 		if !isID {
 			continue
 		}
-		records, err := m.Retrieve(ctx, g.WithPoint.Collection, []api.PointID{id}, g.WithPoint.Select)
+		records, err := m.Retrieve(ctx, g.WithPoint.Collection, api.RetrieveRequest{IDs: []api.PointID{id}, Select: g.WithPoint.Select})
 		if err != nil {
 			return nil, err
 		}

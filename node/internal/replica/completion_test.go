@@ -75,7 +75,7 @@ func (w *workplace) call(c api.TaskCall) api.CallOutcome {
 
 func (w *workplace) payload(id api.PointID) []byte {
 	w.t.Helper()
-	found, err := w.Coordinator.Retrieve(w.t.Context(), "c", []api.PointID{id}, api.Selection{Payload: true})
+	found, err := w.Coordinator.Retrieve(w.t.Context(), "c", api.RetrieveRequest{IDs: []api.PointID{id}, Select: api.Selection{Payload: true}})
 	w.must(err)
 	if len(found) != 1 {
 		w.t.Fatalf("there are %d memories %s", len(found), id)
@@ -111,7 +111,7 @@ func TestRepeatedCompletion(t *testing.T) {
 		corrected := memory("lives in Berlin")
 		corrected.Supersedes = &old
 		for _, m := range []api.Memory{memory("likes tea"), corrected} {
-			before, err := w.Coordinator.Count(t.Context(), "c", nil)
+			before, err := w.Coordinator.Count(t.Context(), "c", api.CountRequest{})
 			w.must(err)
 			c := w.completion(m)
 			answers := make([]api.CallOutcome, 4)
@@ -142,7 +142,7 @@ func TestRepeatedCompletion(t *testing.T) {
 					w.payload(stored.ID)
 				}
 			}
-			if after, err := w.Coordinator.Count(t.Context(), "c", nil); first != 1 || after != before+1 || err != nil {
+			if after, err := w.Coordinator.Count(t.Context(), "c", api.CountRequest{}); first != 1 || after != before+1 || err != nil {
 				t.Errorf("%s, repeated %s: %d first answers, %d new memories, %v", m.Text, at, first, after-before, err)
 			}
 			// Another memory does not make another result, so it is not stored, and the answer says so.

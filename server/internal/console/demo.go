@@ -194,7 +194,7 @@ func (d Demo) loadManual(ctx context.Context, own *metadata) (int, error) {
 		if err := d.createCollection(ctx); err != nil {
 			return 0, err
 		}
-	} else if n, err := d.Engine.Count(ctx, Collection, &stored); err != nil || own.Content == content && n == len(all) {
+	} else if n, err := d.Engine.Count(ctx, Collection, api.CountRequest{Filter: &stored}); err != nil || own.Content == content && n == len(all) {
 		return len(all), err
 	}
 	for some := range slices.Chunk(points, batch) {

@@ -99,7 +99,7 @@ func TestLongDemo(t *testing.T) {
 	must(d.Tasks.RemoveAgent(ctx, "cook"))
 	_, err = d.Load(ctx)
 	must(err)
-	if n, err := d.Engine.Count(ctx, console.Collection, nil); n != content.Points+1 || err != nil {
+	if n, err := d.Engine.Count(ctx, console.Collection, api.CountRequest{}); n != content.Points+1 || err != nil {
 		t.Errorf("%d points after the repair (%v), want %d and a memory", n, err, content.Points)
 	}
 	if _, err := d.Tasks.Agent("cook"); err != nil {
