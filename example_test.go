@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"time"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/worker"
 )
 
@@ -28,16 +30,16 @@ func Example_points() {
 	check(err)
 	defer db.Close()
 
-	err = db.Collections().CreateCollection(ctx, "colors", api.CollectionConfig{
+	err = db.Collections().Create(ctx, "colors", api.CollectionConfig{
 		Params: api.CollectionParams{Vectors: api.VectorsParams{"": {Size: 3, Distance: api.Cosine}}},
 	})
 	check(err)
 
-	_, err = db.Points().Write(ctx, "colors", []api.Operation{{Kind: api.OpUpsert, Points: []api.Point{
-		{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1, 0, 0}), Payload: []byte(`{"name":"red","stock":0}`)},
-		{ID: api.NumberID(2), Vectors: api.Unnamed([]float32{1, 0.5, 0}), Payload: []byte(`{"name":"orange","stock":7}`)},
-		{ID: api.NumberID(3), Vectors: api.Unnamed([]float32{0, 0, 1}), Payload: []byte(`{"name":"blue","stock":2}`)},
-	}}}, api.WriteOptions{})
+	_, err = db.Points().Write(ctx, "colors", api.Upsert(
+		api.Point{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1, 0, 0}), Payload: []byte(`{"name":"red","stock":0}`)},
+		api.Point{ID: api.NumberID(2), Vectors: api.Unnamed([]float32{1, 0.5, 0}), Payload: []byte(`{"name":"orange","stock":7}`)},
+		api.Point{ID: api.NumberID(3), Vectors: api.Unnamed([]float32{0, 0, 1}), Payload: []byte(`{"name":"blue","stock":2}`)},
+	), api.WriteOptions{})
 	check(err)
 
 	inStock, err := api.ParseFilter([]byte(`{"must": [{"key": "stock", "range": {"gt": 0}}]}`))
@@ -67,22 +69,20 @@ func Example_memories() {
 	defer db.Close()
 
 	// The size of the vectors chooses the model: 256 is the small built-in one.
-	check(db.Collections().CreateCollection(ctx, "memories", api.DefaultCollectionConfig(256, api.Cosine)))
+	check(db.Collections().Create(ctx, "memories", api.DefaultCollectionConfig(256, api.Cosine)))
 
 	ada, bob := api.MemoryScope{UserID: "ada"}, api.MemoryScope{UserID: "bob"}
-	_, err = db.Memories().StoreMemories(ctx, "memories", []api.Memory{
+	_, err = db.Memories().Store(ctx, "memories", []api.Memory{
 		{Scope: ada, Text: "Drinks green tea every morning"},
 		{Scope: ada, Text: "Has a dog called Pixel"},
 		{Scope: bob, Text: "Has a cat called Byte"},
 	}, nil, api.WriteOptions{})
 	check(err)
 
-	hits, err := db.Memories().SearchMemories(ctx, "memories", api.MemoryQuery{Scope: ada, Text: "pets", Limit: 1})
+	hits, err := db.Memories().Search(ctx, "memories", api.MemoryQuery{Scope: ada, Text: "pets", Limit: 1})
 	check(err)
 	for _, hit := range hits {
-		memory, err := api.ParseMemory(hit.Payload)
-		check(err)
-		fmt.Println(memory.Text)
+		fmt.Println(hit.Text)
 	}
 	// Output: Has a dog called Pixel
 }
@@ -99,7 +99,7 @@ func Example_tasks() {
 
 	type Sum struct{ A, B int }
 
-	w := worker.New(db.Backend(), worker.Options{Queues: []string{"sums"}, Concurrency: 4})
+	w := worker.New(db, worker.Options{Queues: []string{"sums"}, Concurrency: 4})
 	worker.Register(w, api.Function{Name: "add"}, func(_ context.Context, s Sum) (int, error) {
 		return s.A + s.B, nil
 	})
@@ -112,8 +112,22 @@ func Example_tasks() {
 	submitted, err := db.Tasks().Submit(ctx, "sums", []api.NewTask{{Type: "add", Payload: []byte(`{"a": 2, "b": 3}`)}})
 	check(err)
 	check(submitted[0].Err)
-	task, err := db.Tasks().TaskResult(ctx, submitted[0].TaskID)
+	task, err := db.Tasks().Result(ctx, submitted[0].TaskID, time.Minute)
 	check(err)
 	fmt.Println(task.Status, string(task.Result))
 	// Output: completed 5
+}
+
+func remember(ctx context.Context, db api.Database, user, text string) error {
+	memories := []api.Memory{{Scope: api.MemoryScope{UserID: user}, Text: text}}
+	_, err := db.Memories().Store(ctx, "memories", memories, nil, api.WriteOptions{})
+	return err
+}
+
+// This example runs a function on a server. The function would also take a DB.
+func Example_server() {
+	ctx := context.Background()
+	server, err := client.New("http://127.0.0.1:6333", client.Options{APIKey: os.Getenv("VECTORD_API_KEY")})
+	check(err)
+	check(remember(ctx, server, "ada", "Drinks green tea every morning"))
 }

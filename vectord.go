@@ -8,28 +8,15 @@
 //	defer db.Close()
 //	hits, err := db.Points().Search(ctx, "notes", api.Query{Nearest: api.Near(vector), Limit: 3})
 //
-// Package api has the types and the interfaces, and docs/guides/go-library.md explains them step by
-// step. To call a server instead, use package client.
+// A DB is an api.Database, and so is a client.Client. Package api has the types and the interfaces,
+// and docs/guides/go-library.md explains them step by step.
 //
 // A DB is made of the same parts as a server, and has the same data directory. But it opens no
 // port, never ends the process, and changes no setting of the process. Several DBs may be open at
 // the same time, each with its own directory.
 //
-// # Arguments and results
-//
-// A DB does not change or keep the slices and maps that it gets, and its results belong to
-// the caller. The only exception is api.Query.Explain, which a search fills in.
-//
-// A zero field stands for its default, as a missing field does in the HTTP API. A few settings of
-// collections and queues can really be 0, such as api.QueueConfig.MaxInFlight. To choose that,
-// start from api.DefaultCollectionConfig or api.DefaultQueueConfig: a complete configuration is
-// used as it is.
-//
-// # Errors
-//
 // The functions api.KindOf and api.CodeOf classify errors. Once a DB is closed or its disk has
-// failed, all calls return ErrClosed or ErrFailed. Methods without an error in their results then
-// behave as if the DB were empty.
+// failed, all calls return ErrClosed or ErrFailed.
 package vectord
 
 import (
@@ -89,6 +76,8 @@ type DB struct {
 	guard *guard.Guard
 	close func() error // runs once
 }
+
+var _ api.Database = (*DB)(nil)
 
 // Open opens the database in a directory. It creates a missing directory, which only its owner can
 // read. If o is nil, all options have their defaults. The caller must close the DB.
@@ -207,25 +196,9 @@ func (db *DB) Router() api.Router { return db.guard.Router(db.node.Tasks()) }
 // States keeps the values that agents share.
 func (db *DB) States() api.States { return db.guard.States(db.node.Tasks()) }
 
-// Backup writes everything that was acknowledged before the call to w. Reads and writes continue
-// meanwhile. The command "vectord restore" makes a data directory of the result.
+// Backup implements api.Database.
 func (db *DB) Backup(ctx context.Context, w io.Writer) error {
-	return db.guard.Do(ctx, func(ctx context.Context) error {
-		backup, err := db.node.Backup(ctx)
-		if err != nil {
-			return err
-		}
-		const chunkBytes = 1 << 20
-		for err == nil {
-			if err = ctx.Err(); err == nil {
-				_, err = io.CopyN(w, backup, chunkBytes)
-			}
-		}
-		if errors.Is(err, io.EOF) {
-			err = nil
-		}
-		return errors.Join(err, backup.Close())
-	})
+	return db.guard.Copy(ctx, w, func(ctx context.Context) (io.ReadCloser, error) { return db.node.Backup(ctx) })
 }
 
 // Err returns nil while the DB works. Otherwise it returns ErrClosed, or an error that wraps

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
@@ -43,8 +44,10 @@ func openWithCollection(t *testing.T, dir string, o *Options) *DB {
 	db, err := Open(dir, o)
 	must(t, err)
 	t.Cleanup(func() { _ = db.Close() }) // the tests that care check the error
-	if !db.Collections().CollectionExists("c") {
-		must(t, db.Collections().CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Cosine)))
+	exists, err := db.Collections().Exists(t.Context(), "c")
+	must(t, err)
+	if !exists {
+		must(t, db.Collections().Create(t.Context(), "c", api.DefaultCollectionConfig(2, api.Cosine)))
 	}
 	return db
 }
@@ -97,13 +100,10 @@ func TestEveryMethodRefusesAfterClose(t *testing.T) {
 			for in := range fn.Type().Ins() {
 				args = append(args, reflect.Zero(in))
 			}
+			args[0] = reflect.ValueOf(t.Context())
 			results := fn.Call(args)
-			last := results[len(results)-1]
-			if last.Type() != reflect.TypeFor[error]() {
-				if !last.IsZero() {
-					t.Errorf("%s: got %v, want nothing", method.Name, last)
-				}
-			} else if err, _ := last.Interface().(error); !errors.Is(err, ErrClosed) || api.KindOf(err) != api.KindClosed {
+			err, _ := results[len(results)-1].Interface().(error)
+			if !errors.Is(err, ErrClosed) || api.KindOf(err) != api.KindClosed {
 				t.Errorf("%s: got %v, want ErrClosed", method.Name, err)
 			}
 		}
@@ -112,19 +112,22 @@ func TestEveryMethodRefusesAfterClose(t *testing.T) {
 
 func TestCloseInterruptsWaitingCalls(t *testing.T) {
 	ctx, db := t.Context(), openWithCollection(t, t.TempDir(), nil)
-	must(t, db.Agents().RegisterAgent(ctx, "idle", api.AgentConfig{Queues: []string{"empty"}}))
+	must(t, db.Agents().Register(ctx, "idle", api.AgentConfig{Queues: []string{"empty"}}))
 	submitted, err := db.Tasks().Submit(ctx, "unserved", []api.NewTask{{}})
 	must(t, err)
-	state, err := db.States().PutState(ctx, "key", nil, api.StateWrite{})
+	state, err := db.States().Put(ctx, "key", nil, api.StateWrite{})
 	must(t, err)
 	calls := []func() error{
 		func() error {
 			return errOf(db.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "idle", WaitMS: api.MaxLeaseWaitMillis}))
 		},
-		func() error { return errOf(db.Tasks().TaskResult(ctx, submitted[0].TaskID)) },
-		func() error { return errOf(db.States().State(ctx, "key", state.Version)) },
+		func() error { return errOf(db.Tasks().Result(ctx, submitted[0].TaskID, time.Hour)) },
 		func() error {
-			return db.Tasks().Events(ctx, "", api.TaskID{}, 0, func(api.TaskEvent) error { return nil })
+			_, _, err := db.States().Wait(ctx, "key", state.Version, time.Hour)
+			return err
+		},
+		func() error {
+			return db.Tasks().Events(ctx, api.EventSource{}, func(api.TaskEvent) error { return nil })
 		},
 	}
 	ended := make(chan error)
@@ -173,7 +176,7 @@ func TestProcessKeepsItsSettings(t *testing.T) {
 	limit := debug.SetMemoryLimit(-1)
 	db := openWithCollection(t, t.TempDir(), &Options{MemoryLimit: memoryLimitMin})
 	must(t, write(t.Context(), db, upsert(1, 1, 0)))
-	must(t, errOf(db.Snapshots().CreateSnapshot(t.Context(), "c")))
+	must(t, errOf(db.Snapshots().Create(t.Context(), "c")))
 	if hasMetrics(t, prometheus.DefaultGatherer) {
 		t.Error("the default registry has metrics of the DB")
 	}
@@ -219,20 +222,20 @@ func TestDBsShareARegistryByLabels(t *testing.T) {
 
 func TestZeroFieldsGetDefaults(t *testing.T) {
 	ctx, db := t.Context(), openWithCollection(t, t.TempDir(), nil)
-	complete, err := db.Collections().CollectionInfo("c")
+	complete, err := db.Collections().Info(ctx, "c")
 	must(t, err)
 	want := complete.Config
 	want.HNSW.M = 32
-	must(t, db.Collections().CreateCollection(ctx, "short", api.CollectionConfig{HNSW: api.HNSWConfig{M: 32},
+	must(t, db.Collections().Create(ctx, "short", api.CollectionConfig{HNSW: api.HNSWConfig{M: 32},
 		Params: api.CollectionParams{Vectors: want.Params.Vectors}}))
-	if info, err := db.Collections().CollectionInfo("short"); err != nil || !reflect.DeepEqual(info.Config, want) {
+	if info, err := db.Collections().Info(ctx, "short"); err != nil || !reflect.DeepEqual(info.Config, want) {
 		t.Errorf("got %+v and error %v, want %+v", info.Config, err, want)
 	}
 
 	queue := func(given, want api.QueueConfig) {
 		t.Helper()
-		must(t, db.Queues().PutQueue(ctx, "q", given))
-		if info, err := db.Queues().Queue("q"); err != nil || !reflect.DeepEqual(info.Config, want) {
+		must(t, db.Queues().Put(ctx, "q", given))
+		if info, err := db.Queues().Get(ctx, "q"); err != nil || !reflect.DeepEqual(info.Config, want) {
 			t.Errorf("got %+v and error %v, want %+v", info.Config, err, want)
 		}
 	}
@@ -252,10 +255,10 @@ func TestZeroFieldsGetDefaults(t *testing.T) {
 		errOf(db.Points().Facet(ctx, "c", api.Facet{Key: "tag"})),
 		errOf(db.Points().Matrix(ctx, "c", api.Matrix{})),
 		errOf(db.Points().Map(ctx, "c", api.MapRequest{})),
-		errOf(db.Memories().SearchMemories(ctx, "c", api.MemoryQuery{Vector: &near.Nearest.Vector})),
-		errOf(db.Memories().ListMemories(ctx, "c", api.MemoryList{})),
+		errOf(db.Memories().Search(ctx, "c", api.MemoryQuery{Vector: &near.Nearest.Vector})),
+		errOf(db.Memories().List(ctx, "c", api.MemoryList{})),
 		errOf(db.Router().Route(ctx, api.RouteRequest{Queue: "q"})),
-		errOf(db.States().States(api.StateList{})),
+		errOf(db.States().List(ctx, api.StateList{})),
 	))
 }
 
@@ -268,16 +271,16 @@ func TestCallerAndDBShareNoMemory(t *testing.T) {
 		t.Errorf("the vector is now %v, and the explanation %+v", vector, explanation)
 	}
 
-	must(t, db.Queues().PutQueue(ctx, "q", api.QueueConfig{Durability: api.InMemory}))
+	must(t, db.Queues().Put(ctx, "q", api.QueueConfig{Durability: api.InMemory}))
 	buffer := []byte(`"mine"`)
 	submitted, err := db.Tasks().Submit(ctx, "q", []api.NewTask{{Payload: buffer}})
 	must(t, err)
-	must(t, errOf(db.States().PutState(ctx, "key", buffer, api.StateWrite{})))
+	must(t, errOf(db.States().Put(ctx, "key", buffer, api.StateWrite{})))
 	clear(buffer)
 	for range 2 {
-		task, err := db.Tasks().Task(submitted[0].TaskID)
+		task, err := db.Tasks().Get(ctx, submitted[0].TaskID)
 		must(t, err)
-		state, err := db.States().State(ctx, "key", 0)
+		state, err := db.States().Get(ctx, "key")
 		must(t, err)
 		if string(task.Payload) != `"mine"` || string(state.Value) != `"mine"` {
 			t.Fatalf("the task has %q, and the state %q", task.Payload, state.Value)
@@ -308,15 +311,15 @@ func TestArgumentsThatNoServerPassesOnAreRefused(t *testing.T) {
 	f(errOf(db.Points().Search(ctx, "c", api.Query{Nearest: &api.Example{Vector: api.Vector{Kind: api.TextVector}}})),
 		"needs Text")
 	f(errOf(db.Points().Search(ctx, "c", api.Query{Shard: &api.ShardQuery{}})), "Shard")
-	f(errOf(db.Memories().StoreMemories(ctx, "c", []api.Memory{{Text: "\xff"}}, nil, api.WriteOptions{})), "UTF-8")
+	f(errOf(db.Memories().Store(ctx, "c", []api.Memory{{Text: "\xff"}}, nil, api.WriteOptions{})), "UTF-8")
 	f(db.Collections().UpdateAliases(ctx, []api.AliasAction{{}}), "exactly one")
-	f(db.Collections().UpdateCollection(ctx, "c", api.CollectionUpdate{HNSW: []byte(`{"max_layers":2}`)}), "max_layers")
+	f(db.Collections().Update(ctx, "c", api.CollectionUpdate{HNSW: []byte(`{"max_layers":2}`)}), "max_layers")
 	f(errOf(db.Collections().CreateFieldIndex(ctx, "c", "a",
 		api.FieldSchema{Type: api.FieldBool, Params: []byte(`{"type":"text"}`)}, false)), "Params")
 	f(errOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{}, {Payload: []byte("{")}})), "[1]: Payload")
 	f(errOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{Metadata: []byte("1")}})), "expected an object")
 	f(errOf(db.Tasks().Call(ctx, []api.TaskCall{{ID: api.TaskID{1}, LeaseID: 1}})), "no kind of call")
-	f(errOf(db.Tasks().CountTasks(api.TaskScroll{Status: []api.TaskStatus{99}})), "no status")
+	f(errOf(db.Tasks().Count(ctx, api.TaskScroll{Status: []api.TaskStatus{99}})), "no status")
 	must(t, write(ctx, db, upsert(1, 1, 0)))
 }
 
@@ -340,7 +343,7 @@ func (lengthModel) Embed(_ context.Context, texts []string) (vectors [][]float32
 func TestOwnEmbedderIsUsedAndChecked(t *testing.T) {
 	db := openWithCollection(t, t.TempDir(), &Options{Embedder: lengthModel{}})
 	store := func(text string) error {
-		return errOf(db.Memories().StoreMemories(t.Context(), "c", []api.Memory{{Text: text}}, nil, api.WriteOptions{}))
+		return errOf(db.Memories().Store(t.Context(), "c", []api.Memory{{Text: text}}, nil, api.WriteOptions{}))
 	}
 	if err := store("broken"); err == nil {
 		t.Error("a vector of the wrong size was accepted")

@@ -1,15 +1,15 @@
 // Package api defines the requests, results, errors and interfaces of vectord. A program uses the
-// same types whether it opens a database in its own process or calls a server.
+// same [Database] whether it opens one in its own process or calls a server.
 //
 // A collection ([CollectionConfig]) holds points. A [Point] has a [PointID], vectors and a JSON
 // payload. An [Operation] changes points, a [Query] ranks them, and a [Filter] selects them by
 // their payloads. A [Memory] is a point with a text that an agent should remember. A
 // [NewDocument] is a long text whose passages become points. The interfaces are [Collections],
-// [Points], [Memories], [Documents] and [Snapshots]; an [Engine] has all five.
+// [Points], [Memories], [Documents] and [Snapshots].
 //
 // A queue ([QueueConfig]) holds tasks. A client submits a [NewTask]. An agent ([AgentConfig])
 // leases it with a [LeaseRequest], and completes it with a [TaskCall]. The interfaces are [Queues],
-// [Tasks], [Agents], [Router] and [States]; a [Scheduler] has all five.
+// [Tasks], [Agents], [Router] and [States].
 //
 // Every error has a [Kind], which [KindOf] returns. Some also have a more precise [Code]. Methods
 // named Check or Validate find the mistakes in a request before it is sent.

@@ -1,28 +1,12 @@
 package api
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 )
-
-// Documents stores texts under names, and finds the passages that answer a question. The passages
-// are points of a collection, whose default vector must be dense.
-type Documents interface {
-	// StoreDocuments creates or replaces documents, and returns one result for each, in order. If
-	// the deadline of ctx is too near to embed all passages, the error has CodeDocumentsIncomplete.
-	// No document has changed then, and the same call continues where this one stopped.
-	StoreDocuments(ctx context.Context, collection string, documents []NewDocument) ([]DocumentResult, error)
-	// SearchDocuments returns the most relevant passages, the best first.
-	SearchDocuments(ctx context.Context, collection string, q DocumentQuery) ([]DocumentHit, error)
-	// ListDocuments returns a page of documents, sorted by name.
-	ListDocuments(ctx context.Context, collection string, l DocumentList) (DocumentPage, error)
-	// DeleteDocuments deletes documents with their passages, and returns how many of them existed.
-	DeleteDocuments(ctx context.Context, collection string, names []string) (deleted int, err error)
-}
 
 // Limits and defaults of documents.
 const (

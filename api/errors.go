@@ -29,12 +29,13 @@ const (
 	KindNoSpace            // the disk is full
 	KindLimited            // the request exceeds a limit that the collection sets for itself
 	KindConflict           // the request does not fit the current state of its object
+	KindDenied             // a server does not admit the caller: its key or token is missing or insufficient
 )
 
 // String returns the name of the kind.
 func (k Kind) String() string {
 	names := [...]string{"internal", "invalid", "unprocessable", "not found", "exists", "too large", "overloaded",
-		"no memory", "timeout", "closed", "unsupported", "no space", "limited", "conflict"}
+		"no memory", "timeout", "closed", "unsupported", "no space", "limited", "conflict", "denied"}
 	if int(k) < len(names) {
 		return names[k]
 	}
@@ -119,6 +120,10 @@ const CodeRateLimited Code = "rate_limited"
 // CodeLargerThanRate means that a single request costs more than a rate limit of the collection
 // allows in a minute. Repeating it does not help.
 const CodeLargerThanRate Code = "larger_than_rate"
+
+// CodeDatabaseClosed means that a database in the caller's process was closed or has failed. No
+// later call will succeed.
+const CodeDatabaseClosed Code = "database_closed"
 
 // CodeUpgrade means that all nodes of the cluster must be upgraded before this can be done.
 const CodeUpgrade Code = "upgrade_first"

@@ -6,54 +6,58 @@ import (
 	"time"
 )
 
-// The servers of all protocols, and Go programs that embed vectord, call the interfaces in this
-// file.
-
-// Engine executes all requests about collections. It is safe for concurrent use. Methods that read
-// or write points, or that describe a collection, accept an alias instead of the name of the
-// collection.
-type Engine interface {
-	Collections
-	Points
-	Memories
-	Documents
-	Snapshots
-	// SlowSearches returns the slowest searches of the last hour, the slowest first.
-	SlowSearches() []SlowSearch
-	// Ready returns an error while the engine cannot serve requests.
-	Ready() error
+// Database is a vectord database: a *vectord.DB in the same process, or a *client.Client that calls
+// a server. Both have the same defaults, and their errors have the same kinds and codes. So a
+// program can use the first in its tests, and the second in production.
+//
+// All its interfaces are safe for concurrent use. They neither change nor keep their arguments, and
+// their results belong to the caller. When a method returns, its change is applied and durable. A
+// method that waits returns an error of KindTimeout if its context ends first.
+//
+// A zero field stands for its default, as a missing field does in the HTTP API. A few settings of
+// collections and queues can really be 0, such as QueueConfig.MaxInFlight. To choose that, start
+// from DefaultCollectionConfig or DefaultQueueConfig: a complete configuration is used as it is.
+type Database interface {
+	Collections() Collections
+	Points() Points
+	Memories() Memories
+	Documents() Documents
+	Snapshots() Snapshots
+	Queues() Queues
+	Tasks() Tasks
+	Agents() Agents
+	Router() Router
+	States() States
+	// Backup writes everything that was acknowledged before the call to w. Reads and writes continue
+	// meanwhile. The command "vectord restore" makes a data directory of the result.
+	Backup(ctx context.Context, w io.Writer) error
 }
 
-// Collections manages collections, their aliases and their payload indexes.
+// Collections manages collections, their aliases and their payload indexes. Methods that read or
+// write points, or that describe a collection, accept an alias instead of its name.
 type Collections interface {
-	// CreateCollection creates an empty collection. It returns an error of KindExists if the name is
-	// taken.
-	CreateCollection(ctx context.Context, name string, config CollectionConfig) error
-	// UpdateCollection changes the settings that u names.
-	UpdateCollection(ctx context.Context, name string, u CollectionUpdate) error
-	// DeleteCollection deletes a collection with its points, and reports whether it existed.
-	DeleteCollection(ctx context.Context, name string) (existed bool, err error)
-	// Collections returns the sorted names of all collections, without aliases.
-	Collections() []string
-	// CollectionInfo returns the configuration and the state of a collection.
-	CollectionInfo(name string) (CollectionInfo, error)
-	// ReachableInfo is like CollectionInfo, but shards that do not respond count as empty.
-	ReachableInfo(name string) (CollectionInfo, error)
-	// Placement returns the nodes of each shard of a distributed collection, or nil for other
-	// collections.
-	Placement(name string) ([]ShardPlacement, error)
-	// CollectionExists reports whether a collection exists.
-	CollectionExists(name string) bool
-	// TextModels returns the models that can turn texts into vectors.
-	TextModels() []TextModel
+	// Create creates an empty collection. It returns an error of KindExists if the name is taken.
+	// Every node of a cluster keeps the whole collection, unless config.Params.Distributed is set or
+	// the replication factor is larger than 1.
+	Create(ctx context.Context, name string, config CollectionConfig) error
+	// Update changes the settings that u names.
+	Update(ctx context.Context, name string, u CollectionUpdate) error
+	// Delete deletes a collection with its points, and reports whether it existed.
+	Delete(ctx context.Context, name string) (existed bool, err error)
+	// List returns the sorted names of all collections, without aliases.
+	List(ctx context.Context) ([]string, error)
+	// Info returns the configuration and the state of a collection.
+	Info(ctx context.Context, name string) (CollectionInfo, error)
+	// Exists reports whether a collection exists.
+	Exists(ctx context.Context, name string) (bool, error)
+
+	// Aliases returns all aliases, sorted by name.
+	Aliases(ctx context.Context) ([]Alias, error)
 	// UpdateAliases applies all of the actions or none.
 	UpdateAliases(ctx context.Context, actions []AliasAction) error
-	// Aliases returns all aliases, sorted by name.
-	Aliases() []Alias
-	// ResolveAlias returns the collection of an alias. It returns any other name unchanged.
-	ResolveAlias(name string) string
-	// CreateFieldIndex indexes a payload field. If wait is true, it waits until the index is built. If
-	// ctx ends before that, it returns a result with Pending set.
+
+	// CreateFieldIndex indexes a payload field. If wait is true, it waits until the index is built.
+	// Otherwise the result may be Pending.
 	CreateFieldIndex(ctx context.Context, collection, field string, schema FieldSchema,
 		wait bool) (UpdateResult, error)
 	// DeleteFieldIndex deletes the index of a payload field.
@@ -62,15 +66,19 @@ type Collections interface {
 	CreateVectorName(ctx context.Context, collection, name string, v NewVectors) (UpdateResult, error)
 	// DeleteVectorName removes the vectors of one name from a collection.
 	DeleteVectorName(ctx context.Context, collection, name string) (UpdateResult, error)
-	// ShardKeys returns the shard keys of a collection, the oldest first. The result is nil unless the
-	// collection has ShardingCustom.
-	ShardKeys(collection string) ([]ShardKey, error)
+
+	// ShardKeys returns the shard keys of a collection, the oldest first.
+	ShardKeys(ctx context.Context, collection string) ([]ShardKey, error)
 	// CreateShardKey adds a key with empty shards to a collection that has ShardingCustom.
 	CreateShardKey(ctx context.Context, collection string, k NewShardKey) error
 	// DeleteShardKey deletes a key with all its points.
 	DeleteShardKey(ctx context.Context, collection string, key ShardKey) error
+
+	// TextModels returns the models that can turn texts into vectors, from the simplest built-in one
+	// to the operator's own.
+	TextModels(ctx context.Context) ([]TextModel, error)
 	// ChangeModel begins to embed the texts of a collection again. The collection switches to the new
-	// model when all points are done. CollectionInfo shows the progress.
+	// model when all points are done. Info shows the progress.
 	ChangeModel(ctx context.Context, collection string, c ModelChange) error
 	// CancelModelChange keeps the present model. It reports whether a change was waiting for its
 	// switch.
@@ -80,7 +88,7 @@ type Collections interface {
 // Points writes, reads and searches the points of collections.
 type Points interface {
 	// Write applies the operations in order, and returns one result for each. It returns when they are
-	// applied and durable.
+	// applied and durable. See also Upsert, Delete and DeleteMatching.
 	Write(ctx context.Context, collection string, ops []Operation,
 		o WriteOptions) ([]UpdateResult, error)
 	// Retrieve returns the points with the given ids. It skips ids that do not exist. An id that
@@ -90,9 +98,6 @@ type Points interface {
 	Scroll(ctx context.Context, collection string, r ScrollRequest) (ScrollPage, error)
 	// Count returns the number of points that match.
 	Count(ctx context.Context, collection string, r CountRequest) (int, error)
-	// HasMatch reports whether any point matches. It is for checks of the server itself, so the
-	// collection's limits for clients do not apply.
-	HasMatch(ctx context.Context, collection string, f *Filter) (bool, error)
 	// Search returns the hits of a query, the best first.
 	Search(ctx context.Context, collection string, q Query) ([]Hit, error)
 	// SearchBatch returns the hits of several queries. Its error names the query that failed. A
@@ -102,115 +107,140 @@ type Points interface {
 	SearchGroups(ctx context.Context, collection string, g Groups) ([]Group, error)
 	// Facet counts the points that have each value of a payload field.
 	Facet(ctx context.Context, collection string, f Facet) ([]FacetHit, error)
-	// Matrix returns the nearest neighbors within a sample of points.
+	// Matrix returns the nearest neighbors within a sample of points, ordered by id.
 	Matrix(ctx context.Context, collection string, m Matrix) ([]MatrixRow, error)
 	// Map projects points to a plane.
 	Map(ctx context.Context, collection string, m MapRequest) (PointMap, error)
 }
 
-// Memories stores and searches the memories of agents. A memory is a point of a collection.
+// Memories stores and searches the memories of agents. A memory is a point, so create its
+// collection first.
 type Memories interface {
-	// StoreMemories writes memories, and returns one result for each, in order. If dedup is nil, it
-	// writes all memories.
-	StoreMemories(ctx context.Context, collection string, memories []Memory, dedup *MemoryDedup,
+	// Store writes up to MaxMemories memories, and returns one result for each, in order. dedup says
+	// what to do with a memory that resembles an existing one; nil: all are written.
+	Store(ctx context.Context, collection string, memories []Memory, dedup *MemoryDedup,
 		o WriteOptions) ([]MemoryResult, error)
-	// SearchMemories returns the memories with the highest scores, the best first.
-	SearchMemories(ctx context.Context, collection string, q MemoryQuery) ([]MemoryHit, error)
-	// ListMemories returns a page of memories, the newest first.
-	ListMemories(ctx context.Context, collection string, l MemoryList) (MemoryPage, error)
-	// MemoryHistory returns a memory together with the memories that it replaced and the memories
-	// that replaced it, newest first.
-	MemoryHistory(ctx context.Context, collection string, id PointID) ([]Record, error)
-	// TouchMemories counts a use of each memory.
-	TouchMemories(ctx context.Context, collection string, ids []PointID) (touched int, err error)
-	// PinMemories pins or unpins memories; see Memory.Pinned.
-	PinMemories(ctx context.Context, collection string, ids []PointID, pinned bool) (changed int, err error)
-	// ForgetMemories deletes the selected memories. It returns their number even if it also returns an
-	// error.
-	ForgetMemories(ctx context.Context, collection string, s MemorySelector) (deleted int, err error)
+	// Search returns the memories with the highest scores, the best first.
+	Search(ctx context.Context, collection string, q MemoryQuery) ([]MemoryHit, error)
+	// List returns a page of memories, the newest first.
+	List(ctx context.Context, collection string, l MemoryList) (MemoryPage, error)
+	// History returns a memory together with the memories that it replaced and the memories that
+	// replaced it, the newest first.
+	History(ctx context.Context, collection string, id PointID) ([]Memory, error)
+	// Touch counts a use of each memory, and returns how many of them exist.
+	Touch(ctx context.Context, collection string, ids []PointID) (int, error)
+	// Pin pins or unpins memories, and returns how many of them exist; see Memory.Pinned.
+	Pin(ctx context.Context, collection string, ids []PointID, pinned bool) (int, error)
+	// Forget deletes the memories with the ids of the selector, and returns their number. If its other
+	// fields are set, the memories must match them too. It refuses ids that are nil, because a program
+	// may have found none.
+	Forget(ctx context.Context, collection string, s MemorySelector) (int, error)
+	// ForgetAll is like Forget for all memories that match a selector without ids.
+	ForgetAll(ctx context.Context, collection string, s MemorySelector) (int, error)
+}
+
+// Documents stores long texts and searches their passages. Create their collection first.
+type Documents interface {
+	// Store creates or replaces documents, and returns one result for each. It splits them into
+	// passages, and embeds the new ones.
+	Store(ctx context.Context, collection string, documents []NewDocument) ([]DocumentResult, error)
+	// Search returns the passages that fit q best, the best first.
+	Search(ctx context.Context, collection string, q DocumentQuery) ([]DocumentHit, error)
+	// List returns a page of documents, sorted by name.
+	List(ctx context.Context, collection string, l DocumentList) (DocumentPage, error)
+	// Delete deletes documents with their passages, and returns how many of them existed.
+	Delete(ctx context.Context, collection string, names []string) (int, error)
 }
 
 // Snapshots manages the snapshots of a collection, or of the whole node if collection is empty.
+// Their files are in the folder "snapshots" of the data directory.
 type Snapshots interface {
-	// CreateSnapshot writes a snapshot to a file of the server.
-	CreateSnapshot(ctx context.Context, collection string) (Snapshot, error)
-	// Snapshots returns the existing snapshots, sorted by name.
-	Snapshots(collection string) ([]Snapshot, error)
-	// OpenSnapshot opens the file of a snapshot. The caller must close content.
-	OpenSnapshot(collection, name string) (content io.ReadCloser, size int64, err error)
-	// DeleteSnapshot deletes the file of a snapshot.
-	DeleteSnapshot(collection, name string) error
-	// RecoverSnapshot creates or replaces a collection with the content of a snapshot.
-	RecoverSnapshot(ctx context.Context, collection string, source SnapshotSource) error
-	// ReceiveSnapshot reads content to its end. The caller calls recoverIt once to recover the
-	// snapshot.
-	ReceiveSnapshot(ctx context.Context, collection string, content io.Reader,
-		checksum string) (recoverIt func(context.Context) error, err error)
+	// Create writes a snapshot to a file.
+	Create(ctx context.Context, collection string) (Snapshot, error)
+	// List returns the existing snapshots, sorted by name.
+	List(ctx context.Context, collection string) ([]Snapshot, error)
+	// Download writes the file of a snapshot to w.
+	Download(ctx context.Context, collection, name string, w io.Writer) error
+	// Delete deletes the file of a snapshot.
+	Delete(ctx context.Context, collection, name string) error
+	// Recover creates or replaces a collection with the content of a snapshot or a backup. It returns
+	// when the new points are in use, which may take long.
+	Recover(ctx context.Context, collection string, source SnapshotSource) error
+	// Upload is like Recover for a file of the caller. checksum is as in SnapshotSource.
+	Upload(ctx context.Context, collection string, file io.Reader, checksum string) error
 }
 
-// Scheduler manages queues, tasks, agents and states. It is safe for concurrent use. When a method
-// returns, its change is applied and durable. A method that takes several tasks or calls returns an
-// outcome for each one. An error that the method itself returns concerns all of them.
-type Scheduler interface {
-	Queues
-	Tasks
-	Agents
-	Router
-	States
-}
-
-// Queues manages the queues of tasks.
+// Queues manages the queues of tasks. A task or an agent that names a new queue creates it.
 type Queues interface {
-	// PutQueue creates a queue or replaces its configuration.
-	PutQueue(ctx context.Context, name string, config QueueConfig) error
-	// Queue returns the configuration and the state of a queue.
-	Queue(name string) (QueueInfo, error)
-	// Queues returns all queues, sorted by name.
-	Queues() []QueueInfo
-	// DeleteQueue deletes a queue. It returns an error if the queue has unfinished tasks. If force is
-	// set, it deletes the queue anyway, and these tasks fail.
-	DeleteQueue(ctx context.Context, name string, force bool) error
+	// Put creates a queue or replaces its configuration.
+	Put(ctx context.Context, name string, config QueueConfig) error
+	// Get returns the configuration and the state of a queue.
+	Get(ctx context.Context, name string) (QueueInfo, error)
+	// List returns all queues, sorted by name.
+	List(ctx context.Context) ([]QueueInfo, error)
+	// Delete deletes a queue. It returns an error if the queue has unfinished tasks. If force is set,
+	// it deletes the queue anyway, and these tasks fail.
+	Delete(ctx context.Context, name string, force bool) error
 }
 
-// Tasks submits, leases, changes and reads tasks.
+// Tasks submits, leases, changes and reads tasks. A method that takes several tasks or calls
+// returns an outcome for each. An error that the method itself returns concerns all of them.
 type Tasks interface {
-	TaskCaller
-	Runs
+	// Submit adds up to MaxTaskBatch tasks to a queue, and embeds their texts. If one of the tasks has
+	// a Ref or an OtherQueue, Submit accepts all of them or returns an error.
+	Submit(ctx context.Context, queue string, tasks []NewTask) ([]Submitted, error)
+	// Lease gives tasks to an agent. It waits up to r.WaitMS for the first one. If none arrives in
+	// time, the result is empty.
+	Lease(ctx context.Context, r LeaseRequest) ([]Task, error)
+	// Call completes, fails, releases or extends up to MaxTaskBatch leased tasks.
+	Call(ctx context.Context, calls []TaskCall) ([]CallOutcome, error)
+	// CallOne is Call for one task. If the call is refused, that is the error.
+	CallOne(ctx context.Context, call TaskCall) (CallOutcome, error)
+
+	// Get returns the current state of a task.
+	Get(ctx context.Context, id TaskID) (Task, error)
+	// Result waits until a task has ended, but at most for the given time. The task that it returns
+	// has only its id, status, attempt, progress, input request, result and error.
+	Result(ctx context.Context, id TaskID, wait time.Duration) (Task, error)
+	// Results is Result for up to MaxTaskBatch tasks, which must all exist. If first is true, it waits
+	// only until one of them has ended.
+	Results(ctx context.Context, ids []TaskID, first bool, wait time.Duration) ([]Task, error)
+	// Scroll returns a page of tasks, the newest first. The result next is TaskScroll.After for the
+	// next page, or nil on the last page.
+	Scroll(ctx context.Context, s TaskScroll) (tasks []Task, next *TaskID, err error)
+	// Count returns the number of selected tasks.
+	Count(ctx context.Context, s TaskScroll) (int, error)
+	// Decisions returns to which agents a task went and why, the oldest decision first.
+	Decisions(ctx context.Context, id TaskID) ([]Decision, error)
+	// Events calls fn for each event, in order, until fn returns an error, ctx ends, or the task of s
+	// has ended. It fails with CodeEventsCompacted if the next event is no longer stored.
+	Events(ctx context.Context, s EventSource, fn func(TaskEvent) error) error
+
 	// Cancel cancels a waiting task. If the task is running, Cancel asks its agent to stop. It does
 	// the same with the children that the task has called, and with theirs.
 	Cancel(ctx context.Context, id TaskID) (Task, error)
-	// GiveInput answers the question that an agent asked with CallRequestInput. Unless attempt is
-	// 0, it refuses the answer if the open question is from another attempt.
+	// GiveInput answers the question that an agent asked with CallRequestInput. The response is any
+	// JSON. Pass the Attempt that the task had when its question was read: if another question has
+	// replaced that one, the error has CodeQuestionReplaced. 0 answers whichever question is open.
 	GiveInput(ctx context.Context, id TaskID, attempt int, response []byte) (Task, error)
-
-	// Task returns the current state of a task.
-	Task(id TaskID) (Task, error)
-	// TaskResult waits until the task is terminal or ctx ends, and returns its current state.
-	TaskResult(ctx context.Context, id TaskID) (Task, error)
-	// TaskResults does the same as TaskResult for several tasks. If first is true, it waits only
-	// until one of the tasks is terminal. All tasks must exist. The tasks lack the fields of their
-	// submissions, and the last ones are missing if the results are large.
-	TaskResults(ctx context.Context, ids []TaskID, first bool) ([]Task, error)
-	// ScrollTasks returns a page of tasks, the newest first. The result next is the task after
-	// which the next page begins, or nil on the last page.
-	ScrollTasks(ctx context.Context, s TaskScroll) (tasks []Task, next *TaskID, err error)
-	// CountTasks returns the number of selected tasks.
-	CountTasks(s TaskScroll) (int, error)
-	// Decisions returns the routing decisions about a task, oldest first.
-	Decisions(id TaskID) ([]Decision, error)
-	// Redrive retries failed tasks of a queue: those with the given ids, or all of them if ids is
-	// nil. Each task gets its full number of attempts again. Redrive returns the number of retried
-	// tasks.
+	// Redrive retries failed tasks of a queue, each with its full number of attempts, and returns
+	// their number. It refuses ids that are nil, because a program may have found none.
 	Redrive(ctx context.Context, queue string, ids []TaskID) (int, error)
-	// ChangeTasks cancels, redrives, updates or deletes all selected tasks, and returns their
-	// number. If there are too many tasks for one call, the result next is the task after which the
-	// next call must continue. Otherwise next is nil.
-	ChangeTasks(ctx context.Context, c TaskChange) (changed int, next *TaskID, err error)
-	// Events calls fn for each event whose id is larger than after. If queue or task is not zero, it
-	// only passes the events of that queue or task. Events returns when ctx ends or fn returns an
-	// error. If after is 0, it skips the events that happened before the call. It fails with
-	// CodeEventsCompacted if some of the requested events are no longer stored.
-	Events(ctx context.Context, queue string, task TaskID, after uint64, fn func(TaskEvent) error) error
+	// RedriveAll is like Redrive for all failed tasks of a queue.
+	RedriveAll(ctx context.Context, queue string) (int, error)
+	// Change cancels, redrives, updates or deletes all selected tasks, and returns their number. After
+	// an error, some of them may be changed.
+	Change(ctx context.Context, c TaskChange) (int, error)
+
+	Runs
+}
+
+// EventSource says which events to follow. The zero value means the events of all tasks, from now
+// on.
+type EventSource struct {
+	Queue string // empty: any
+	Task  TaskID // zero: any; otherwise Queue is ignored
+	After uint64 // id of the last known event; 0: only new events
 }
 
 // Runs shows what tasks do while they run: their steps, their output and their children.
@@ -233,18 +263,19 @@ type Runs interface {
 
 // Agents manages the agents that receive tasks.
 type Agents interface {
-	// RegisterAgent adds an agent or replaces its configuration.
-	RegisterAgent(ctx context.Context, id string, config AgentConfig) error
-	// Agent returns the current state of an agent.
-	Agent(id string) (Agent, error)
-	// Agents returns all agents, sorted by id.
-	Agents() []Agent
-	// RemoveAgent removes an agent and ends its leases.
-	RemoveAgent(ctx context.Context, id string) error
-	// HeartbeatAgent reports that an agent is alive, and returns the news for it.
-	HeartbeatAgent(id string, h AgentHeartbeat) (AgentNews, error)
-	// DrainAgent stops assigning tasks to the agent. If drain is false, it starts again.
-	DrainAgent(ctx context.Context, id string, drain bool) error
+	// Register adds an agent or replaces its configuration. After a restart, the agent may still hold
+	// tasks: Tasks.Scroll finds them with HeldBy.
+	Register(ctx context.Context, id string, config AgentConfig) error
+	// Get returns the current state of an agent.
+	Get(ctx context.Context, id string) (Agent, error)
+	// List returns all agents, sorted by id.
+	List(ctx context.Context) ([]Agent, error)
+	// Remove removes an agent and ends its leases.
+	Remove(ctx context.Context, id string) error
+	// Heartbeat reports that an agent is alive, and returns the news for it.
+	Heartbeat(ctx context.Context, id string, h AgentHeartbeat) (AgentNews, error)
+	// Drain stops assigning tasks to the agent. If drain is false, it starts again.
+	Drain(ctx context.Context, id string, drain bool) error
 }
 
 // Router shows and corrects which agents get which tasks.
@@ -256,47 +287,37 @@ type Router interface {
 	Reassign(ctx context.Context, id TaskID, agent string) (Task, error)
 	// Trades returns the trades of a queue. The one for which a task has waited longest comes first.
 	Trades(ctx context.Context, queue string) ([]Trade, error)
-	// Examples returns the selected examples that a queue has learned, the newest first.
-	Examples(queue string, s ExampleSelector) ([]RoutingExample, error)
-	// ForgetExamples removes the selected examples of a queue, and returns their number.
+	// Examples returns the examples that a queue has learned for a trade, the newest first. If the
+	// trade is 0, it returns all examples.
+	Examples(ctx context.Context, queue string, trade TradeID) ([]RoutingExample, error)
+	// ForgetExamples removes the selected examples of a queue, and returns their number. It refuses
+	// an empty selector.
 	ForgetExamples(ctx context.Context, queue string, s ExampleSelector) (int, error)
+	// ForgetAllExamples is like ForgetExamples for all examples of a queue.
+	ForgetAllExamples(ctx context.Context, queue string) (int, error)
 }
 
 // States keeps the values that agents share.
 type States interface {
-	// PutState creates or replaces a state.
-	PutState(ctx context.Context, key string, value []byte, w StateWrite) (State, error)
-	// State waits until the version of the state is larger than since, or ctx ends. Then it returns
-	// the current state.
-	State(ctx context.Context, key string, since uint64) (State, error)
-	// DeleteState deletes the state if it has the given version. nil matches any version.
-	DeleteState(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error)
-	// States returns a page of states, without their values.
-	States(l StateList) ([]State, error)
-	// WriteStates makes all of the changes or none, and returns the written states.
-	WriteStates(ctx context.Context, changes []StateChange) ([]State, error)
-}
-
-// TaskCaller has the methods of Tasks that agents and the submitters of tasks call most often.
-type TaskCaller interface {
-	// Submit adds tasks to a queue, and creates the queue if it does not exist. It embeds the tasks'
-	// texts. If one of the tasks has a Ref or an OtherQueue, Submit accepts all of them or returns an
-	// error.
-	Submit(ctx context.Context, queue string, tasks []NewTask) ([]Submitted, error)
-	// Lease gives tasks to an agent. It waits until a task is available, but at most as long as the
-	// request says. If ctx ends before that, it returns no tasks and no error.
-	Lease(ctx context.Context, r LeaseRequest) ([]Task, error)
-	// Call completes, fails, releases or extends leased tasks, and returns one outcome for each call.
-	Call(ctx context.Context, calls []TaskCall) ([]CallOutcome, error)
-}
-
-// TaskBroker serves agents that keep a connection open, so that the server notices when one is
-// gone.
-type TaskBroker interface {
-	TaskCaller
-	// EndLeases ends the leases of an agent that is gone, so that other agents get its tasks. The
-	// ended attempts get reason as their error code.
-	EndLeases(ctx context.Context, agentID string, reason string) error
+	// Put creates or replaces a state.
+	Put(ctx context.Context, key string, value []byte, w StateWrite) (State, error)
+	// Get returns a state, or an error with CodeStateNotFound.
+	Get(ctx context.Context, key string) (State, error)
+	// Wait waits until the version of a state is larger than since, but at most for the given time.
+	// The result has only the key and the version and, if changed is true, the value, its type, and
+	// its time in whole seconds.
+	Wait(ctx context.Context, key string, since uint64, wait time.Duration) (s State, changed bool, err error)
+	// Delete deletes a state if it has the given version, and reports whether it existed. nil matches
+	// any version.
+	Delete(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error)
+	// List returns a page of states, without their values.
+	List(ctx context.Context, l StateList) ([]State, error)
+	// Read returns up to MaxTaskBatch states in the order of their keys, which must differ. It leaves
+	// out states that do not exist.
+	Read(ctx context.Context, keys []string) ([]State, error)
+	// Write makes up to MaxTaskBatch changes, either all or none, and returns the written states
+	// without their values.
+	Write(ctx context.Context, changes []StateChange) ([]State, error)
 }
 
 // FactFinder extracts facts from conversations, so that they can be stored as memories.

@@ -9,14 +9,17 @@ import (
 // Memory is a point that holds something that an agent, or the agents of a user, should remember.
 // The fields with JSON names are the point's payload. A time of 0 means that there is none.
 type Memory struct {
-	ID     *PointID `json:"-"` // nil: the server chooses one
-	Vector *Vector  `json:"-"` // nil: it is computed from Text
+	ID     *PointID `json:"-"` // nil: the server chooses one; never nil in a result
+	Vector *Vector  `json:"-"` // nil: it is computed from Text; in a result, only if it was selected
 	Model  string   `json:"-"` // the model that embeds Text; "": the only one that fits
 	Using  string   `json:"-"` // name of the vector; "" is the default one
 	// Expires is when the memory expires, as in Point. TTL, in milliseconds, sets Expires relative to
 	// the time of the write. If both are 0, the memory never expires.
 	Expires int64 `json:"-"`
 	TTL     int64 `json:"-"`
+	// Payload is set only in results. It is the JSON of the fields below, and of any others that
+	// were added to the point.
+	Payload json.RawMessage `json:"-"`
 
 	Text       string      `json:"text"`
 	Scope      MemoryScope `json:"scope"`
@@ -325,7 +328,7 @@ type MemoryQuery struct {
 	Of       RecencyOf
 	MinScore *float64
 
-	Limit             int   // from 1 to MaxMemories
+	Limit             int   // up to MaxMemories; 0: DefaultLimit
 	Touch             bool  // count a use of each hit
 	IncludeSuperseded *bool // also memories that are not valid now; nil: only if AsOf is set
 	Select            Selection
@@ -394,7 +397,7 @@ type MemoryList struct {
 	AsOf              Datetime   // as in MemoryQuery
 	IncludeSuperseded *bool      // as in MemoryQuery
 
-	Limit  int    // from 1 to MaxMemories
+	Limit  int    // up to MaxMemories; 0: DefaultLimit
 	After  string // MemoryPage.Next of the page before; "": the first page
 	Select Selection
 }
@@ -413,13 +416,13 @@ func (l *MemoryList) Check() error {
 // MemoryPage is a page of memories. Next identifies the last memory of the page. It is empty if
 // there are no further pages. It stays valid when memories are added or deleted.
 type MemoryPage struct {
-	Memories []Record
+	Memories []Memory
 	Next     string
 }
 
 // MemoryHit is a memory found by a query, with its score and the parts of the score.
 type MemoryHit struct {
-	Record
+	Memory
 	Score float64
 	Parts MemoryParts
 	// Passage is the part of a long text that fits the query's text best; nil for a short one.

@@ -13,7 +13,7 @@ const (
 	OpClearPayload     OperationKind = 6 // remove the payload of the selected points
 	OpUpdateVectors    OperationKind = 7 // replace the vectors that are in Points; other vectors and the payload of these points stay
 	OpDeleteVectors    OperationKind = 8 // remove the vectors with the names in Keys from the selected points
-	OpSetExpiry        OperationKind = 9 // make the selected points expire at Expires
+	OpSetExpiry        OperationKind = 9 // make the selected points expire at Expires; only the server itself uses it
 )
 
 // String returns the name that operations of the kind have in a batch of the HTTP API.
@@ -43,6 +43,23 @@ type Operation struct {
 	UpdateMode   UpdateMode // only with OpUpsert
 	// ShardKeys selects the keys in each of which the operation is applied.
 	ShardKeys *ShardSelector
+}
+
+// Upsert returns the operation that writes whole points, and replaces existing ones.
+func Upsert(points ...Point) []Operation { return []Operation{{Kind: OpUpsert, Points: points}} }
+
+// Delete returns the operation that deletes the points with some ids, if they exist.
+func Delete(ids ...PointID) []Operation {
+	return []Operation{{Kind: OpDelete, IDs: append([]PointID{}, ids...)}}
+}
+
+// DeleteMatching returns the operation that deletes the points that match a filter. A write refuses
+// it if the filter is empty, which would delete all points.
+func DeleteMatching(f *Filter) []Operation {
+	if f.Empty() {
+		f = nil
+	}
+	return []Operation{{Kind: OpDelete, Filter: f}}
 }
 
 // UpdateMode says which points an upsert writes. The numbers are part of the log's format.

@@ -116,7 +116,7 @@ type CountRequest struct {
 // With OrderBy, the page is in that order instead. It then has no Next, and Offset must not be set.
 type ScrollRequest struct {
 	Offset    *PointID
-	Limit     int // at least 1
+	Limit     int // 0: DefaultLimit
 	Filter    *Filter
 	OrderBy   *OrderBy
 	Select    Selection

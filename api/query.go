@@ -31,7 +31,7 @@ type Query struct {
 	Lookup   *Lookup // where to look up examples that are given by id; nil: in this collection
 
 	Filter         *Filter
-	Limit          int // at least 1
+	Limit          int // 0: DefaultLimit
 	Offset         int
 	ScoreThreshold *float32 // only hits that are strictly nearer than this; fusion and formula also allow an equal score
 	Params         SearchParams
@@ -308,7 +308,7 @@ const (
 type Groups struct {
 	Query            // Offset must be 0; Limit is the number of groups
 	By        string // payload path; only strings and integers form groups
-	Size      int    // hits per group, at least 1
+	Size      int    // hits per group; 0: DefaultGroupSize
 	WithPoint *GroupLookup
 }
 

@@ -25,6 +25,14 @@ const (
 // Failed reports whether f holds a failure. f may be nil.
 func (f *QueryFailure) Failed() bool { return f != nil && f.Code != "" }
 
+// Err returns the failure as an error.
+func (f *QueryFailure) Err() error {
+	if f.Code == FailureBadRequest {
+		return &Error{Kind: KindInvalid, Text: f.Message}
+	}
+	return &Error{Kind: KindNotFound, Text: f.Message}
+}
+
 // Catch stores err in f and returns nil, if f is not nil and err is a mistake in the query.
 // Otherwise it returns err, which fails the whole batch. That includes timeouts, the limits of a
 // collection, and values that are out of range.

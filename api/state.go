@@ -10,6 +10,9 @@ const (
 // MaxContentTypeBytes is the maximum length of a state's content type.
 const MaxContentTypeBytes = 255
 
+// DefaultContentType is the type of a state that was written without one.
+const DefaultContentType = "application/octet-stream"
+
 // CheckStateKey returns an error unless key is valid for a shared state: 1 to MaxStateKeyBytes
 // bytes of UTF-8 without control characters. The error begins with field.
 func CheckStateKey(field, key string) error {
@@ -34,7 +37,7 @@ type State struct {
 type StateList struct {
 	Prefix     string // of the keys; empty: any
 	After      string // the last key of the page before; empty: the first page
-	Limit      int    // from 1 to MaxTaskBatch
+	Limit      int    // up to MaxTaskBatch; 0: DefaultStateLimit
 	Descending bool   // begin with the last key
 }
 

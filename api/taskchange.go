@@ -42,7 +42,7 @@ type TaskChange struct {
 	MaxAttempts    int             `json:"max_attempts,omitzero"`
 	Payload        json.RawMessage `json:"payload,omitzero"` // at most MaxMetadataBytes, because each task gets a copy
 	Metadata       json.RawMessage `json:"metadata,omitzero"`
-	// AllQueues tells the Go client that Select.Queue is empty on purpose. The usual cause of an empty
+	// AllQueues says that Select.Queue is empty on purpose. The usual cause of an empty
 	// queue is a variable that was not set.
 	AllQueues bool `json:"-"`
 }

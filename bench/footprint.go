@@ -85,7 +85,7 @@ func (f *Footprint) Run(ctx context.Context, progress func(step string)) (report
 		return report, err
 	}
 	progress(fmt.Sprintf("writing %d points", f.Points))
-	if err := f.Client.CreateCollection(ctx, footprintName,
+	if err := f.Client.Collections().Create(ctx, footprintName,
 		api.DefaultCollectionConfig(f.Dim, api.Cosine)); err != nil {
 		return report, err
 	}
@@ -99,7 +99,7 @@ func (f *Footprint) Run(ctx context.Context, progress func(step string)) (report
 	}
 	progress("submitting the waiting tasks and registering the agents")
 	for _, name := range []string{footprintName, footprintName + "-waiting"} {
-		if err := f.Client.PutQueue(ctx, name, api.DefaultQueueConfig()); err != nil {
+		if err := f.Client.Queues().Put(ctx, name, api.DefaultQueueConfig()); err != nil {
 			return report, err
 		}
 	}
@@ -110,13 +110,13 @@ func (f *Footprint) Run(ctx context.Context, progress func(step string)) (report
 			tasks[i].Payload = payload
 		}
 		left -= len(tasks)
-		if err := submitted(f.Client.Submit(ctx, footprintName+"-waiting", tasks)); err != nil {
+		if err := submitted(f.Client.Tasks().Submit(ctx, footprintName+"-waiting", tasks)); err != nil {
 			return report, err
 		}
 	}
 	r := footprintRun{Footprint: f, begin: time.Now(), rng: rand.New(rand.NewPCG(1, 9))}
 	for i := range f.Agents {
-		err := f.Client.RegisterAgent(ctx, r.agent(i),
+		err := f.Client.Agents().Register(ctx, r.agent(i),
 			api.AgentConfig{Queues: []string{footprintName}, Vectors: [][]float32{r.vector()}, Capacity: 5})
 		if err != nil {
 			return report, err
@@ -213,7 +213,7 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 	for i := range r.Agents {
 		all.Go(func() {
 			for over.Err() == nil {
-				held, err := r.Client.Lease(over, api.LeaseRequest{AgentID: r.agent(i), MaxTasks: 1, WaitMS: 5_000})
+				held, err := r.Client.Tasks().Lease(over, api.LeaseRequest{AgentID: r.agent(i), MaxTasks: 1, WaitMS: 5_000})
 				fail(err)
 				for j := range held {
 					at, _, _ := strings.Cut(strings.Trim(string(held[j].Payload), `"`), " ")
@@ -222,7 +222,7 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 						record(took, time.Since(begin)-time.Duration(nanos))
 						mu.Unlock()
 					}
-					_, err := r.Client.CallTask(over,
+					_, err := r.Client.Tasks().CallOne(over,
 						api.TaskCall{Kind: api.CallComplete, ID: held[j].ID, LeaseID: held[j].LeaseID, Result: []byte(`"done"`)})
 					fail(err)
 					r.tasks.Add(1)
@@ -245,10 +245,10 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 		for i := range tasks {
 			tasks[i].Payload = footprintText(strconv.FormatInt(int64(at.Sub(begin)), 10))
 		}
-		return submitted(r.Client.Submit(over, footprintName, tasks))
+		return submitted(r.Client.Tasks().Submit(over, footprintName, tasks))
 	})
 	repeat(r.Searches, func(time.Time) error {
-		_, err := r.Client.Query(over, footprintName,
+		_, err := r.Client.Points().Search(over, footprintName,
 			api.Query{Nearest: &api.Example{Vector: api.Dense(r.vector())}, Limit: 10})
 		if err == nil {
 			r.finds.Add(1)

@@ -46,8 +46,8 @@ func (g *Ingest) Run(ctx context.Context) (IngestReport, error) {
 	if err != nil {
 		return IngestReport{}, err
 	}
-	if _, err := g.Client.Collection(ctx, g.Collection); client.StatusOf(err) == http.StatusNotFound {
-		err = g.Client.CreateCollection(ctx, g.Collection,
+	if _, err := g.Client.Collections().Info(ctx, g.Collection); client.StatusOf(err) == http.StatusNotFound {
+		err = g.Client.Collections().Create(ctx, g.Collection,
 			api.DefaultCollectionConfig(len(first.Vectors.Unnamed()), g.Metric))
 		if err != nil {
 			return IngestReport{}, err

@@ -323,7 +323,7 @@ func await(ctx context.Context, c *client.Client, collection string, ready func(
 		fmt.Errorf("collection %q is not indexed after %v", collection, indexWithin))
 	defer cancel()
 	for {
-		info, err := c.Collection(ctx, collection)
+		info, err := c.Collections().Info(ctx, collection)
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)

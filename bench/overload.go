@@ -257,7 +257,7 @@ func peakOf(loads []OverloadRow) int {
 // fill creates the collection if it is missing. It waits until everything is indexed and the server
 // has measured its recall. Before that, searches are slower, so overload would seem harmless.
 func (o *Overload) fill(ctx context.Context, progress func(step string)) error {
-	info, err := o.Client.Collection(ctx, o.Collection)
+	info, err := o.Client.Collections().Info(ctx, o.Collection)
 	switch {
 	case err == nil && info.Points != o.Points:
 		return fmt.Errorf("collection %q has %d points, expected %d: name another collection or delete this one",
@@ -266,7 +266,7 @@ func (o *Overload) fill(ctx context.Context, progress func(step string)) error {
 	case client.StatusOf(err) != http.StatusNotFound:
 		return err
 	default:
-		if err := o.Client.CreateCollection(ctx, o.Collection,
+		if err := o.Client.Collections().Create(ctx, o.Collection,
 			api.DefaultCollectionConfig(o.Dim, api.Cosine)); err != nil {
 			return err
 		}

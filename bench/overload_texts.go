@@ -31,7 +31,7 @@ var overloadVocabulary = strings.Fields("river window paper market doctor winter
 // prepareTexts creates the collection for texts if it is missing, and encodes the requests.
 func (r *overloadRun) prepareTexts(ctx context.Context) error {
 	collection := r.Collection + "-texts"
-	_, err := r.Client.Collection(ctx, collection)
+	_, err := r.Client.Collections().Info(ctx, collection)
 	if client.StatusOf(err) == http.StatusNotFound {
 		err = r.createForTexts(ctx, collection)
 	}
@@ -58,13 +58,13 @@ func (r *overloadRun) prepareTexts(ctx context.Context) error {
 // createForTexts creates a collection for the server's last dense model, which is the operator's
 // own one if there is any.
 func (r *overloadRun) createForTexts(ctx context.Context, collection string) error {
-	models, err := r.Client.TextModels(ctx)
+	models, err := r.Client.Collections().TextModels(ctx)
 	if err != nil {
 		return err
 	}
 	for _, m := range slices.Backward(models) {
 		if m.Size > 0 {
-			return r.Client.CreateCollection(ctx, collection, api.DefaultCollectionConfig(m.Size, api.Cosine))
+			return r.Client.Collections().Create(ctx, collection, api.DefaultCollectionConfig(m.Size, api.Cosine))
 		}
 	}
 	return errors.New("the server has no model for dense vectors")

@@ -134,7 +134,7 @@ func (s *Serve) Run(ctx context.Context, progress func(step string)) (ServeRepor
 
 // recall sends queries once and compares the responses with the true neighbors.
 func (s *Serve) recall(ctx context.Context, c *client.Client) (float64, error) {
-	info, err := c.Collection(ctx, s.Collection)
+	info, err := c.Collections().Info(ctx, s.Collection)
 	if err != nil {
 		return 0, err
 	}
@@ -150,7 +150,7 @@ func (s *Serve) recall(ctx context.Context, c *client.Client) (float64, error) {
 	}
 	for i := 0; i < s.Queries.Len(); i += stride {
 		q := api.Query{Nearest: api.Near(s.Queries.At(i)), Limit: s.K, Params: api.SearchParams{HNSWEf: s.Ef}}
-		hits, err := c.Query(ctx, s.Collection, q)
+		hits, err := c.Points().Search(ctx, s.Collection, q)
 		if err != nil {
 			return 0, err
 		}
@@ -163,7 +163,7 @@ func (s *Serve) recall(ctx context.Context, c *client.Client) (float64, error) {
 			continue
 		}
 		q.Params = api.SearchParams{Exact: true}
-		exact, err := c.Query(ctx, s.Collection, q)
+		exact, err := c.Points().Search(ctx, s.Collection, q)
 		if err != nil {
 			return 0, err
 		}

@@ -56,9 +56,9 @@ func (d tcpClient) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOu
 
 // OverHTTP returns a TaskClient that uses an HTTP client. HTTP has no request that completes
 // several tasks, so it sends one request per task, and up to httpCalls at the same time.
-func OverHTTP(c *client.Client) TaskClient { return httpClient{c} }
+func OverHTTP(c *client.Client) TaskClient { return httpClient{c.Tasks()} }
 
-type httpClient struct{ *client.Client }
+type httpClient struct{ api.Tasks }
 
 const httpCalls = 16
 
@@ -66,7 +66,7 @@ const httpCalls = 16
 func (d httpClient) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	out := make([]api.CallOutcome, len(calls))
 	err := Each(ctx, httpCalls, len(calls), func(i int) (err error) {
-		out[i], err = d.CallTask(ctx, calls[i])
+		out[i], err = d.CallOne(ctx, calls[i])
 		return err
 	})
 	return out, err

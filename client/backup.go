@@ -8,22 +8,24 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+
+	"github.com/vectord/vectord/api"
 )
 
-// Backup is a backup of the whole state of a server or a cluster, while it is being received. The
-// caller must close it.
-type Backup struct {
-	io.ReadCloser
-	Size int64 // in bytes
-	// LeftOut names everything that may be incomplete because it had no majority: distributed
-	// collections by their names, teams as teams/NAME, and the data that all nodes keep as /.
-	LeftOut []string
+// Backup implements api.Database.
+func (c *Client) Backup(ctx context.Context, w io.Writer) error {
+	b, err := c.OpenBackup(ctx, false)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(w, b)
+	return errors.Join(err, b.Close())
 }
 
-// Backup requests a backup. It fails if no node answers for a shard of a distributed collection or
-// for a team, unless allowMissingShards is set. The backup then lacks their data. The returned
-// Backup fails with io.ErrUnexpectedEOF if the server does not send all of it.
-func (c *Client) Backup(ctx context.Context, allowMissingShards bool) (*Backup, error) {
+// OpenBackup requests a backup. It fails if no node answers for a shard of a distributed collection
+// or for a team, unless allowMissingShards is set. The backup then lacks their data. Reading it
+// fails with io.ErrUnexpectedEOF if the server does not send all of it.
+func (c *Client) OpenBackup(ctx context.Context, allowMissingShards bool) (*api.Backup, error) {
 	r := request{method: http.MethodGet, path: "/backup?allow_missing_shards=" + strconv.FormatBool(allowMissingShards)}
 	resp, err := c.open(ctx, c.servers.list[c.servers.at()], r)
 	if err != nil {
@@ -32,7 +34,7 @@ func (c *Client) Backup(ctx context.Context, allowMissingShards bool) (*Backup, 
 	if resp.ContentLength < 0 {
 		return nil, errors.Join(errors.New("the server does not say how large the backup is"), resp.Body.Close())
 	}
-	b := &Backup{ReadCloser: resp.Body, Size: resp.ContentLength}
+	b := &api.Backup{ReadCloser: resp.Body, Size: resp.ContentLength}
 	for _, escaped := range resp.Header.Values("Vectord-Left-Out") {
 		name, err := url.PathUnescape(escaped)
 		if err != nil {

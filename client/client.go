@@ -1,5 +1,5 @@
 // Package client calls a vectord server, or the servers of a cluster, over HTTP and over vectord's
-// TCP protocol.
+// TCP protocol. A Client is an api.Database, which describes most of its methods.
 //
 // A Client is safe for concurrent use. Every call takes a context and returns when the context
 // ends. The Client retries temporary failures (429, 503, a broken connection) with a growing,
@@ -19,14 +19,12 @@ import (
 	"context"
 	crand "crypto/rand"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -76,6 +74,8 @@ type Client struct {
 	session atomic.Pointer[wire.Session] // latest log position in a response; nil: no response had one yet
 }
 
+var _ api.Database = (*Client)(nil)
+
 const sessionHeader = wire.SessionHeader
 
 // New returns a client for the server at baseURL, such as "http://127.0.0.1:6333". It does not
@@ -121,40 +121,6 @@ func parseBase(address string) (string, error) {
 		return "", fmt.Errorf("server URL %q: a query or fragment has no meaning here", address)
 	}
 	return strings.TrimRight(u.String(), "/"), nil
-}
-
-// Error is an error that the server returned.
-type Error struct {
-	Status     int           // HTTP status code; 0 if the error concerns only a part of the request
-	Text       string        // the server's error message
-	Code       api.Code      // more precise than Status; may be empty
-	RetryAfter time.Duration // with 429 and 503: the backoff that the server asked for; 0: none
-	httpPort   int           // with CodeBinaryOff over TCP: where the HTTP API is
-}
-
-func (e *Error) Error() string {
-	if e.Status == 0 {
-		return "server refused: " + e.Text
-	}
-	return fmt.Sprintf("server answered %d: %s", e.Status, e.Text)
-}
-
-// CodeOf returns the code of the *Error in err, or "" if there is none.
-func CodeOf(err error) api.Code {
-	var e *Error
-	if errors.As(err, &e) {
-		return e.Code
-	}
-	return ""
-}
-
-// StatusOf returns the HTTP status of the *Error in err, or 0 if there is none.
-func StatusOf(err error) int {
-	var e *Error
-	if errors.As(err, &e) {
-		return e.Status
-	}
-	return 0
 }
 
 // ErrOutcomeUnknown is wrapped by the error of a request that may have taken effect, or may still
@@ -234,13 +200,62 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 	}
 }
 
-// Call makes any request of the API, for routes that have no method here. The path begins with a
-// slash and is escaped. The body is JSON or nil. Call decodes the response's result into the last
+// change sends v to a route that tolerates repetition, and decodes the result.
+func (c *Client) change(ctx context.Context, method, path string, v, result any) error {
+	return c.tell(ctx, request{method: method, path: path, mutating: true}, v, result)
+}
+
+// changeOnce sends v to a route that does not tolerate repetition, and decodes the result.
+func (c *Client) changeOnce(ctx context.Context, method, path string, v, result any) error {
+	return c.tell(ctx, request{method: method, path: path, mutating: true, once: true}, v, result)
+}
+
+// ask sends v to a route that changes nothing, and decodes the result.
+func (c *Client) ask(ctx context.Context, path string, v, result any) error {
+	return c.tell(ctx, request{method: http.MethodPost, path: path}, v, result)
+}
+
+func (c *Client) tell(ctx context.Context, r request, v, result any) (err error) {
+	if v != nil {
+		if r.body, err = rest.Marshal(v); err != nil {
+			return fmt.Errorf("%s %s: %w", r.method, r.path, err)
+		}
+	}
+	return c.call(ctx, r, result)
+}
+
+func (c *Client) get(ctx context.Context, path string, result any) error {
+	return c.call(ctx, request{method: http.MethodGet, path: path}, result)
+}
+
+// read sends a body to a route that only reads points, and decodes the result. err is
+// the error from encoding the body. If it is set, the method returns it.
+func (c *Client) read(ctx context.Context, collection, route string, body []byte, err error, result any) error {
+	if err != nil {
+		return err
+	}
+	return c.call(ctx, request{method: http.MethodPost, path: collectionPath(collection, route), body: body}, result)
+}
+
+// pollFor calls ask until it reports that it is done, or wait has passed. ask may wait for the time
+// that it gets, which is never longer than one request may take.
+func pollFor(wait time.Duration, ask func(wait time.Duration) (done bool, err error)) (done bool, err error) {
+	for end := time.Now().Add(wait); ; {
+		done, err = ask(min(max(wait, 0), api.MaxLeaseWaitMillis*time.Millisecond))
+		wait = time.Until(end)
+		if done || err != nil || wait < time.Millisecond {
+			return done, err
+		}
+	}
+}
+
+// Do makes any request of the API, for routes that have no method here. The path begins with a
+// slash and is escaped. The body is JSON or nil. Do decodes the response's result into the last
 // parameter, which may be nil.
 //
 // PUT, PATCH and DELETE requests get an idempotency key. POST requests get none, because most of
 // them only read. So a POST request that changes something must tolerate a repetition.
-func (c *Client) Call(ctx context.Context, method, path string, body []byte, result any) error {
+func (c *Client) Do(ctx context.Context, method, path string, body []byte, result any) error {
 	r := request{method: method, path: path, body: body}
 	if method != http.MethodGet && method != http.MethodPost {
 		r = write(method, path, body, api.WriteOptions{})
@@ -256,7 +271,7 @@ func retryable(err error) bool {
 	case 0:
 		return !errors.Is(err, errResponse)
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
-		return CodeOf(err) != api.CodeLargerThanRate
+		return api.CodeOf(err) != api.CodeLargerThanRate
 	}
 	return false
 }
@@ -393,46 +408,6 @@ func (c *Client) learn(h http.Header) {
 			return
 		}
 	}
-}
-
-// errorOf converts a refusal in a response to an error. It returns nil if r is empty.
-func errorOf(r rest.Refusal) error {
-	if r.Error == "" {
-		return nil
-	}
-	return &Error{Text: r.Error, Code: r.Code, RetryAfter: time.Duration(r.RetryAfterMS) * time.Millisecond}
-}
-
-// refusal returns the error in the envelope {"status": {"error": text}}. If the response has no
-// such envelope, the error quotes the response.
-func refusal(resp *http.Response, response []byte) error {
-	var envelope struct {
-		Status rest.Refusal `json:"status"`
-	}
-	if json.Unmarshal(response, &envelope) != nil || envelope.Status.Error == "" {
-		envelope.Status = rest.Refusal{Error: quoted(response)}
-	}
-	e := &Error{Status: resp.StatusCode, Text: envelope.Status.Error, Code: envelope.Status.Code,
-		RetryAfter: retryAfter(resp.Header)}
-	if ms := envelope.Status.RetryAfterMS; ms > 0 { // more precise than the header
-		e.RetryAfter = time.Duration(ms) * time.Millisecond
-	}
-	return e
-}
-
-func quoted(response []byte) string {
-	if len(response) > errorTextMax {
-		response = append(response[:errorTextMax:errorTextMax], "…"...)
-	}
-	return strings.ToValidUTF8(strings.TrimSpace(string(response)), "�")
-}
-
-func retryAfter(h http.Header) time.Duration {
-	seconds, err := strconv.ParseUint(h.Get("Retry-After"), 10, 31)
-	if err != nil {
-		return 0
-	}
-	return time.Duration(seconds) * time.Second
 }
 
 func decodeResult(response []byte, result any) error {

@@ -84,24 +84,24 @@ func TestRequests(t *testing.T) {
 	}
 	f("upsert", `PUT /collections/a%20b/points?wait=true {"points":[{"id":18446744073709551615,"vector":[0.1,-2e-07],"payload":{"n":1.0}},{"id":"00000000-0000-0000-0000-000000000001","vector":[1,2]}]}`, updated,
 		func() (any, error) {
-			return c.Upsert(ctx, "a b", []api.Point{
+			return c.Points().Write(ctx, "a b", api.Upsert([]api.Point{
 				{ID: api.NumberID(math.MaxUint64), Vectors: api.Unnamed([]float32{0.1, -2e-7}),
 					Payload: []byte(`{"n":1.0}`)},
 				{ID: id, Vectors: api.Unnamed([]float32{1, 2})},
-			}, api.WriteOptions{})
-		}, api.UpdateResult{OperationID: 7})
+			}...), api.WriteOptions{})
+		}, []api.UpdateResult{{OperationID: 7}})
 	f("delete", `POST /collections/c/points/delete?wait=true {"points":[3,4]}`, updated,
 		func() (any, error) {
-			return c.Delete(ctx, "c", []api.PointID{api.NumberID(3),
-				api.NumberID(4)}, api.WriteOptions{})
-		}, api.UpdateResult{OperationID: 7})
+			return c.Points().Write(ctx, "c", api.Delete([]api.PointID{api.NumberID(3),
+				api.NumberID(4)}...), api.WriteOptions{})
+		}, []api.UpdateResult{{OperationID: 7}})
 	f("delete matching", `POST /collections/c/points/delete?wait=true {"filter":{"must":[{"key":"city","match":{"value":"Oslo"}}]}}`, updated,
-		func() (any, error) { return c.DeleteMatching(ctx, "c", city, api.WriteOptions{}) },
-		api.UpdateResult{OperationID: 7})
+		func() (any, error) { return c.Points().Write(ctx, "c", api.DeleteMatching(city), api.WriteOptions{}) },
+		[]api.UpdateResult{{OperationID: 7}})
 	f("query", `POST /collections/c/points/query {"limit":3,"offset":2,"query":[1,0],"filter":{"must":[{"key":"city","match":{"value":"Oslo"}}]},"params":{"hnsw_ef":64},"score_threshold":0.25,"with_vector":true,"with_payload":{"include":["n"]}}`,
 		`{"result":{"points":[{"id":5,"version":9,"score":0.5,"vector":[1,0],"payload":{"n":1}},{"id":6,"version":9,"score":0.25,"payload":null}]}}`,
 		func() (any, error) {
-			return c.Query(ctx, "c", api.Query{Nearest: api.Near([]float32{1, 0}), Filter: city, Limit: 3, Offset: 2, ScoreThreshold: &threshold,
+			return c.Points().Search(ctx, "c", api.Query{Nearest: api.Near([]float32{1, 0}), Filter: city, Limit: 3, Offset: 2, ScoreThreshold: &threshold,
 				Params: api.SearchParams{HNSWEf: 64},
 				Select: api.Selection{Vectors: true, Payload: true, Include: []string{"n"}}})
 		}, []api.Hit{
@@ -112,46 +112,46 @@ func TestRequests(t *testing.T) {
 	f("query by id", `POST /collections/c/points/query {"limit":1,"query":"00000000-0000-0000-0000-000000000001","with_vector":false,"with_payload":false}`,
 		`{"result":{"points":[]}}`,
 		func() (any, error) {
-			return c.Query(ctx, "c", api.Query{Nearest: &api.Example{ID: &id}, Limit: 1})
+			return c.Points().Search(ctx, "c", api.Query{Nearest: &api.Example{ID: &id}, Limit: 1})
 		}, []api.Hit{})
 	f("count", `POST /collections/c/points/count {"exact":true}`, `{"result":{"count":12}}`,
-		func() (any, error) { return c.Count(ctx, "c", api.CountRequest{}) }, 12)
+		func() (any, error) { return c.Points().Count(ctx, "c", api.CountRequest{}) }, 12)
 	next := api.NumberID(18446744073709551614)
 	f("scroll", `POST /collections/c/points/scroll {"limit":1,"offset":"00000000-0000-0000-0000-000000000001","with_vector":false,"with_payload":{"exclude":["x"]}}`,
 		`{"result":{"points":[{"id":1}],"next_page_offset":18446744073709551614}}`,
 		func() (any, error) {
-			return c.Scroll(ctx, "c", api.ScrollRequest{Offset: &id, Limit: 1,
+			return c.Points().Scroll(ctx, "c", api.ScrollRequest{Offset: &id, Limit: 1,
 				Select: api.Selection{Payload: true, Exclude: []string{"x"}}})
 		}, api.ScrollPage{Points: []api.Record{{ID: api.NumberID(1)}}, Next: &next})
 	f("last page", `POST /collections/c/points/scroll {"limit":1,"with_vector":false,"with_payload":false}`,
 		`{"result":{"points":[],"next_page_offset":null}}`,
-		func() (any, error) { return c.Scroll(ctx, "c", api.ScrollRequest{Limit: 1}) },
+		func() (any, error) { return c.Points().Scroll(ctx, "c", api.ScrollRequest{Limit: 1}) },
 		api.ScrollPage{Points: []api.Record{}})
 	f("ordered page", `POST /collections/c/points/scroll {"limit":2,"with_vector":false,"with_payload":false,"order_by":{"key":"n","direction":"asc"}}`,
 		`{"result":{"points":[{"id":1,"order_value":9007199254740993},{"id":2,"order_value":0.5}],"next_page_offset":null}}`,
 		func() (any, error) {
-			return c.Scroll(ctx, "c", api.ScrollRequest{Limit: 2, OrderBy: &api.OrderBy{Key: "n"}})
+			return c.Points().Scroll(ctx, "c", api.ScrollRequest{Limit: 2, OrderBy: &api.OrderBy{Key: "n"}})
 		}, api.ScrollPage{Points: []api.Record{
 			{ID: api.NumberID(1), Order: &api.OrderValue{Int: 9007199254740993}},
 			{ID: api.NumberID(2), Order: &api.OrderValue{Kind: api.OrderFloat, Float: 0.5}}}})
 	f("retrieve", `POST /collections/c/points {"ids":[2],"with_vector":true,"with_payload":true}`,
 		`{"result":[{"id":2,"vector":[0.5],"payload":{"a":9007199254740993}}]}`,
 		func() (any, error) {
-			return c.Retrieve(ctx, "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(2)}, Select: api.Selection{Vectors: true, Payload: true}})
+			return c.Points().Retrieve(ctx, "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(2)}, Select: api.Selection{Vectors: true, Payload: true}})
 		}, []api.Record{{ID: api.NumberID(2), Vectors: api.Unnamed([]float32{0.5}), Payload: []byte(`{"a":9007199254740993}`)}})
 	f("delete collection", `DELETE /collections/c `, `{"result":false}`,
-		func() (any, error) { return c.DeleteCollection(ctx, "c") }, false)
+		func() (any, error) { return c.Collections().Delete(ctx, "c") }, false)
 	config, ratio := api.DefaultCollectionConfig(2, api.Euclid), 0.97
 	f("collection", `GET /collections/c `,
 		`{"result":{"status":"yellow","points_count":3,"indexed_vectors_count":2,"config":{"params":{"vectors":{"size":2,"distance":"Euclid"}}},
 			"recall":{"ef":64,"ratio":0.97,"queries":300}}}`,
-		func() (any, error) { return c.Collection(ctx, "c") },
+		func() (any, error) { return c.Collections().Info(ctx, "c") },
 		api.CollectionInfo{Status: api.StatusYellow, Points: 3, IndexedVectors: 2,
 			Config: api.CollectionConfig{
 				Params: api.CollectionParams{Vectors: config.Params.Vectors}},
 			Recall: map[string]api.RecallState{"": {Ef: 64, Ratio: &ratio, Queries: 300}}})
 	f("create", `PUT /collections/c {"vectors":{"size":2,"distance":"Euclid"},"shard_number":1,"write_consistency_factor":1,"on_disk_payload":true,"hnsw_config":{"m":16,"ef_construct":200,"ef_search":0,"recall_target":0.95,"max_layers":5,"full_scan_threshold":10000,"max_indexing_threads":0,"on_disk":false},"optimizers_config":{"deleted_threshold":0.2,"vacuum_min_vector_number":1000,"default_segment_number":0,"indexing_threshold":10000,"flush_interval_sec":5},"wal_config":{"wal_capacity_mb":32,"wal_segments_ahead":0}}`,
-		`{"result":true}`, func() (any, error) { return nil, c.CreateCollection(ctx, "c", config) }, nil)
+		`{"result":true}`, func() (any, error) { return nil, c.Collections().Create(ctx, "c", config) }, nil)
 }
 
 func TestRefusedBeforeSending(t *testing.T) {
@@ -167,29 +167,29 @@ func TestRefusedBeforeSending(t *testing.T) {
 		}
 	}
 	f("NaN", "component 1 of the vector is NaN", func() error {
-		_, err := c.Upsert(ctx, "c", []api.Point{{Vectors: api.Unnamed([]float32{0,
-			float32(math.NaN())})}}, api.WriteOptions{})
+		_, err := c.Points().Write(ctx, "c", api.Upsert([]api.Point{{Vectors: api.Unnamed([]float32{0,
+			float32(math.NaN())})}}...), api.WriteOptions{})
 		return err
 	})
 	f("NaN in a completion", "component 0 of the vector is NaN", func() error {
 		points := map[string][]api.Point{"c": {{Vectors: api.Unnamed([]float32{float32(math.NaN())})}}}
-		_, err := c.CallTask(ctx, api.TaskCall{Kind: api.CallComplete, Effects: api.Effects{Points: points}})
+		_, err := c.Tasks().CallOne(ctx, api.TaskCall{Kind: api.CallComplete, Effects: api.Effects{Points: points}})
 		return err
 	})
 	f("infinite query", "component 0 of the vector is +Inf", func() error {
-		_, err := c.Query(ctx, "c", api.Query{Nearest: api.Near([]float32{float32(math.Inf(1))})})
+		_, err := c.Points().Search(ctx, "c", api.Query{Nearest: api.Near([]float32{float32(math.Inf(1))})})
 		return err
 	})
 	f("delete everything", "would select every point", func() error {
-		_, err := c.DeleteMatching(ctx, "c", &api.Filter{}, api.WriteOptions{})
+		_, err := c.Points().Write(ctx, "c", api.DeleteMatching(&api.Filter{}), api.WriteOptions{})
 		return err
 	})
 	f("include and exclude", "both given", func() error {
-		_, err := c.Retrieve(ctx, "c", api.RetrieveRequest{Select: api.Selection{Include: []string{"a"}, Exclude: []string{"b"}}})
+		_, err := c.Points().Retrieve(ctx, "c", api.RetrieveRequest{Select: api.Selection{Include: []string{"a"}, Exclude: []string{"b"}}})
 		return err
 	})
 	f("dimension", "vectors.size", func() error {
-		return c.CreateCollection(ctx, "c", api.DefaultCollectionConfig(0, api.Cosine))
+		return c.Collections().Create(ctx, "c", api.DefaultCollectionConfig(0, api.Cosine))
 	})
 }
 
@@ -226,8 +226,7 @@ func TestRetries(t *testing.T) {
 				return responses[min(attempts, len(responses))-1]()
 			})
 			begin := time.Now()
-			_, err := c.Upsert(context.Background(), "c",
-				[]api.Point{{Vectors: api.Unnamed([]float32{1})}}, api.WriteOptions{})
+			_, err := c.Points().Write(context.Background(), "c", api.Upsert(api.Point{Vectors: api.Unnamed([]float32{1})}), api.WriteOptions{})
 			if (err != nil) != wantErr {
 				t.Errorf("%s: error %v", name, err)
 			}
@@ -263,7 +262,7 @@ func TestRetryEndsWithContext(t *testing.T) {
 			return response(429, "busy", "Retry-After", "20"), nil
 		})
 		begin := time.Now()
-		_, err := c.Count(ctx, "c", api.CountRequest{})
+		_, err := c.Points().Count(ctx, "c", api.CountRequest{})
 		if !errors.Is(err, context.DeadlineExceeded) || StatusOf(err) != 429 {
 			t.Errorf("error %v, want both the deadline and the last refusal", err)
 		}
@@ -278,7 +277,7 @@ func TestErrorText(t *testing.T) {
 		t.Helper()
 		c := newTestClient(t, Options{Attempts: 1},
 			func(*http.Request) (*http.Response, error) { return response(status, body), nil })
-		_, err := c.Count(t.Context(), "c", api.CountRequest{})
+		_, err := c.Points().Count(t.Context(), "c", api.CountRequest{})
 		var e *Error
 		if !errors.As(err, &e) || e.Status != status || e.Text != want {
 			t.Errorf("answer %d %q gives %v", status, body, err)
@@ -291,7 +290,7 @@ func TestErrorText(t *testing.T) {
 	f(500, "\xff\xfe", "�")
 
 	c := newTestClient(t, Options{}, func(*http.Request) (*http.Response, error) { return response(200, `{"result":{"count":"x"}}`), nil })
-	if _, err := c.Count(t.Context(), "c", api.CountRequest{}); err == nil || !errors.Is(err, errResponse) {
+	if _, err := c.Points().Count(t.Context(), "c", api.CountRequest{}); err == nil || !errors.Is(err, errResponse) {
 		t.Errorf("an answer of the wrong shape gives %v", err)
 	}
 }
@@ -315,7 +314,7 @@ func TestConnectionsAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 50 {
-		if n, err := c.Count(t.Context(), "c", api.CountRequest{}); n != 1 || err != nil {
+		if n, err := c.Points().Count(t.Context(), "c", api.CountRequest{}); n != 1 || err != nil {
 			t.Fatal(n, err)
 		}
 	}
@@ -383,12 +382,12 @@ func TestTransportDoesNotRepeatCreation(t *testing.T) {
 	defer server.Close()
 	c, err := New(server.URL, Options{HTTPClient: server.Client()})
 	if err == nil {
-		_, err = c.DeleteCollection(t.Context(), "c")
+		_, err = c.Collections().Delete(t.Context(), "c")
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = c.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot))
+	err = c.Collections().Create(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot))
 	if !errors.Is(err, ErrOutcomeUnknown) || creations.Load() != 1 {
 		t.Errorf("sent %d times: %v", creations.Load(), err)
 	}

@@ -3,15 +3,23 @@ package client
 import (
 	"context"
 	"net/http"
+	"net/url"
+	"strconv"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/arguments"
 	"github.com/vectord/vectord/internal/rest"
 )
 
-// CreateCollection creates a collection. By default, every node of a cluster keeps the whole
-// collection. If config.Params.Distributed is set or the replication factor is larger than 1, only
-// some of the nodes keep each shard.
-func (c *Client) CreateCollection(ctx context.Context, name string, config api.CollectionConfig) error {
+// Collections implements api.Database.
+func (c *Client) Collections() api.Collections { return collections{c} }
+
+type collections struct{ *Client }
+
+func (c collections) Create(ctx context.Context, name string, config api.CollectionConfig) error {
+	if err := arguments.Accept(&config); err != nil {
+		return err
+	}
 	if err := config.Validate(); err != nil {
 		return err
 	}
@@ -22,23 +30,98 @@ func (c *Client) CreateCollection(ctx context.Context, name string, config api.C
 	return c.call(ctx, writeOnce(http.MethodPut, collectionPath(name, ""), body), nil)
 }
 
-// Collection returns the state and configuration of a collection. name may be an alias.
-func (c *Client) Collection(ctx context.Context, name string) (info api.CollectionInfo, err error) {
+func (c collections) Update(ctx context.Context, name string, u api.CollectionUpdate) error {
+	if err := arguments.Accept(&u); err != nil {
+		return err
+	}
+	return c.change(ctx, http.MethodPatch, collectionPath(name, ""), rest.CollectionUpdateOf(&u), nil)
+}
+
+func (c collections) Delete(ctx context.Context, name string) (bool, error) {
+	var deleted bool
+	err := c.call(ctx, writeOnce(http.MethodDelete, collectionPath(name, ""), nil), &deleted)
+	return deleted, err
+}
+
+func (c collections) List(ctx context.Context) (names []string, err error) {
+	var result struct {
+		Collections []struct {
+			Name string `json:"name"`
+		} `json:"collections"`
+	}
+	err = c.get(ctx, "/collections", &result)
+	for _, collection := range result.Collections {
+		names = append(names, collection.Name)
+	}
+	return names, err
+}
+
+func (c collections) Info(ctx context.Context, name string) (info api.CollectionInfo, err error) {
 	err = c.get(ctx, collectionPath(name, ""), &info)
 	return info, err
 }
 
-// CollectionModels returns the models of a collection with their fingerprints, for
-// api.CollectionConfig.SetModels.
-func (c *Client) CollectionModels(ctx context.Context, name string) (map[string]api.CollectionModel, error) {
-	var info api.CollectionInfo
-	err := c.get(ctx, collectionPath(name, "?with_fingerprints=true"), &info)
-	return info.Models, err
+func (c collections) Exists(ctx context.Context, name string) (bool, error) {
+	var result struct {
+		Exists bool `json:"exists"`
+	}
+	err := c.get(ctx, collectionPath(name, "/exists"), &result)
+	return result.Exists, err
 }
 
-// TextModels returns the models that the server has loaded, from the simplest built-in one to the
-// operator's own.
-func (c *Client) TextModels(ctx context.Context) ([]api.TextModel, error) {
+func (c collections) Aliases(ctx context.Context) ([]api.Alias, error) {
+	var result rest.Aliases
+	err := c.get(ctx, "/aliases", &result)
+	return result.Aliases, err
+}
+
+func (c collections) UpdateAliases(ctx context.Context, actions []api.AliasAction) error {
+	if err := arguments.Accept(&actions); err != nil {
+		return err
+	}
+	return c.changeOnce(ctx, http.MethodPost, "/collections/aliases", rest.AliasActionsOf(actions), nil)
+}
+
+func (c collections) CreateFieldIndex(ctx context.Context, collection, field string, schema api.FieldSchema,
+	wait bool) (result api.UpdateResult, err error) {
+	if err := arguments.Accept(&schema); err != nil {
+		return result, err
+	}
+	path := collectionPath(collection, "/index?wait="+strconv.FormatBool(wait))
+	for { // the server waits only as long as one request may take
+		err = c.change(ctx, http.MethodPut, path, rest.FieldIndexOf(field, schema), &result)
+		if err != nil || !wait || !result.Pending {
+			return result, err
+		}
+	}
+}
+
+func (c collections) DeleteFieldIndex(ctx context.Context, collection, field string) (result api.UpdateResult, err error) {
+	err = c.change(ctx, http.MethodDelete, collectionPath(collection, "/index/"+url.PathEscape(field)+"?wait=true"), nil, &result)
+	return result, err
+}
+
+func vectorPath(collection, name string) string {
+	return collectionPath(collection, "/vectors/"+url.PathEscape(name)+"?wait=true")
+}
+
+func (c collections) CreateVectorName(ctx context.Context, collection, name string, v api.NewVectors) (result api.UpdateResult, err error) {
+	if err := arguments.Accept(&v); err != nil {
+		return result, err
+	}
+	body, err := rest.NewVectorsOf(v)
+	if err == nil {
+		err = c.change(ctx, http.MethodPut, vectorPath(collection, name), body, &result)
+	}
+	return result, err
+}
+
+func (c collections) DeleteVectorName(ctx context.Context, collection, name string) (result api.UpdateResult, err error) {
+	err = c.change(ctx, http.MethodDelete, vectorPath(collection, name), nil, &result)
+	return result, err
+}
+
+func (c collections) TextModels(ctx context.Context) ([]api.TextModel, error) {
 	var all rest.TextModels
 	err := c.get(ctx, "/models", &all)
 	models := make([]api.TextModel, len(all.Models))
@@ -48,9 +131,10 @@ func (c *Client) TextModels(ctx context.Context) ([]api.TextModel, error) {
 	return models, err
 }
 
-// ChangeModel begins to embed the texts of a collection again with another model. The collection's
-// info shows the progress.
-func (c *Client) ChangeModel(ctx context.Context, name string, change api.ModelChange) error {
+func (c collections) ChangeModel(ctx context.Context, name string, change api.ModelChange) error {
+	if err := arguments.Accept(&change); err != nil {
+		return err
+	}
 	body, err := rest.Marshal(change)
 	if err != nil {
 		return err
@@ -59,35 +143,37 @@ func (c *Client) ChangeModel(ctx context.Context, name string, change api.ModelC
 	return c.call(ctx, writeOnce(http.MethodPut, collectionPath(name, "/model"), body), &begun)
 }
 
-// CancelModelChange keeps the present model of a collection. It reports whether a change was
-// waiting for its switch.
-func (c *Client) CancelModelChange(ctx context.Context, name string) (bool, error) {
+func (c collections) CancelModelChange(ctx context.Context, name string) (bool, error) {
 	var canceled bool
 	err := c.call(ctx, writeOnce(http.MethodDelete, collectionPath(name, "/model"), nil), &canceled)
 	return canceled, err
 }
 
-// ShardKeys returns the shard keys of a collection, the oldest first.
-func (c *Client) ShardKeys(ctx context.Context, collection string) ([]api.ShardKey, error) {
+func (c collections) ShardKeys(ctx context.Context, collection string) ([]api.ShardKey, error) {
 	var list rest.ShardKeys
 	err := c.call(ctx, request{method: http.MethodGet, path: collectionPath(collection, "/shards")}, &list)
 	return list.Keys(), err
 }
 
-// CreateShardKey adds a key to a collection that was created with api.ShardingCustom.
-func (c *Client) CreateShardKey(ctx context.Context, collection string, k api.NewShardKey) error {
+func (c collections) CreateShardKey(ctx context.Context, collection string, k api.NewShardKey) error {
+	if err := arguments.Accept(&k); err != nil {
+		return err
+	}
 	return c.call(ctx, writeOnce(http.MethodPut, collectionPath(collection, "/shards"), rest.MarshalShardKey(k)), nil)
 }
 
-// DeleteShardKey deletes a key with all its points.
-func (c *Client) DeleteShardKey(ctx context.Context, collection string, key api.ShardKey) error {
+func (c collections) DeleteShardKey(ctx context.Context, collection string, key api.ShardKey) error {
+	if err := arguments.Accept(&key); err != nil {
+		return err
+	}
 	body := rest.MarshalShardKey(api.NewShardKey{Key: key})
 	return c.call(ctx, writeOnce(http.MethodPost, collectionPath(collection, "/shards/delete"), body), nil)
 }
 
-// DeleteCollection deletes a collection and reports whether it existed.
-func (c *Client) DeleteCollection(ctx context.Context, name string) (bool, error) {
-	var deleted bool
-	err := c.call(ctx, writeOnce(http.MethodDelete, collectionPath(name, ""), nil), &deleted)
-	return deleted, err
+// CollectionModels returns the models of a collection with their fingerprints, for
+// api.CollectionConfig.SetModels.
+func (c *Client) CollectionModels(ctx context.Context, name string) (map[string]api.CollectionModel, error) {
+	var info api.CollectionInfo
+	err := c.get(ctx, collectionPath(name, "?with_fingerprints=true"), &info)
+	return info.Models, err
 }

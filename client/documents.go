@@ -5,15 +5,20 @@ import (
 	"net/http"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/arguments"
 	"github.com/vectord/vectord/internal/rest"
 )
 
-var _ api.Documents = (*Client)(nil)
+// Documents implements api.Database.
+func (c *Client) Documents() api.Documents { return documents{c} }
 
-// StoreDocuments creates or replaces documents, and returns one result for each. The server splits
-// them into passages, and embeds the new ones. If that takes longer than one request may,
-// StoreDocuments repeats the request until the documents are stored or ctx ends.
-func (c *Client) StoreDocuments(ctx context.Context, collection string, documents []api.NewDocument) ([]api.DocumentResult, error) {
+type documents struct{ *Client }
+
+// Store repeats its request while the server needs more time than one request may take.
+func (c documents) Store(ctx context.Context, collection string, documents []api.NewDocument) ([]api.DocumentResult, error) {
+	if err := arguments.Accept(&documents); err != nil {
+		return nil, err
+	}
 	if err := api.CheckDocuments(documents); err != nil {
 		return nil, err
 	}
@@ -23,14 +28,16 @@ func (c *Client) StoreDocuments(ctx context.Context, collection string, document
 	for {
 		err := c.change(ctx, http.MethodPut, collectionPath(collection, "/documents"),
 			rest.Documents{Documents: documents}, &result)
-		if CodeOf(err) != api.CodeDocumentsIncomplete || ctx.Err() != nil {
+		if api.CodeOf(err) != api.CodeDocumentsIncomplete || ctx.Err() != nil {
 			return result.Documents, err
 		}
 	}
 }
 
-// SearchDocuments returns the passages that fit q best, the best first.
-func (c *Client) SearchDocuments(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error) {
+func (c documents) Search(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error) {
+	if err := arguments.Accept(&q); err != nil {
+		return nil, err
+	}
 	var result struct {
 		Passages []api.DocumentHit `json:"passages"`
 	}
@@ -38,16 +45,19 @@ func (c *Client) SearchDocuments(ctx context.Context, collection string, q api.D
 	return result.Passages, err
 }
 
-// ListDocuments returns a page of documents, sorted by name. For the next page, set l.After to the
-// field Next of this page.
-func (c *Client) ListDocuments(ctx context.Context, collection string, l api.DocumentList) (page api.DocumentPage, err error) {
+func (c documents) List(ctx context.Context, collection string, l api.DocumentList) (page api.DocumentPage, err error) {
+	if err := arguments.Accept(&l); err != nil {
+		return page, err
+	}
 	err = c.ask(ctx, collectionPath(collection, "/documents/list"), l, &page)
 	return page, err
 }
 
-// DeleteDocuments deletes documents with their passages, and returns how many of them existed. If a
-// response is lost, the client repeats the request, and the number may be too low.
-func (c *Client) DeleteDocuments(ctx context.Context, collection string, names []string) (int, error) {
+// Delete may count too few documents if a response is lost, and it repeats the request.
+func (c documents) Delete(ctx context.Context, collection string, names []string) (int, error) {
+	if err := arguments.Accept(&names); err != nil {
+		return 0, err
+	}
 	var result struct {
 		Deleted int `json:"deleted"`
 	}

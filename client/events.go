@@ -15,15 +15,7 @@ import (
 	"github.com/vectord/vectord/internal/rest"
 )
 
-// EventSource says which events to follow. The zero value means the events of all tasks, from now
-// on.
-type EventSource struct {
-	Queue string     // empty: any
-	Task  api.TaskID // zero: any; otherwise Queue is ignored
-	After uint64     // id of the last known event; 0: only new events
-}
-
-func (s *EventSource) path() string {
+func eventsPath(s api.EventSource) string {
 	switch {
 	case s.Task != api.TaskID{}:
 		return taskPath(s.Task, "/events")
@@ -36,21 +28,18 @@ func (s *EventSource) path() string {
 // eventBytesMax limits a line of the stream. It has room for the largest progress of a task.
 const eventBytesMax = 4 << 20
 
-// Events calls f for each event, in order, until f returns an error, ctx ends, or the task in s has
-// ended. If the connection breaks, Events connects again and continues after the last event, so
-// that none is missing. Only events before the first one that arrives can be lost in this way.
-//
-// If the server no longer has the next event, the error has the code api.CodeEventsCompacted.
-func (c *Client) Events(ctx context.Context, s EventSource, f func(api.TaskEvent) error) error {
+// Events connects again if the connection breaks, and continues after the last event. Only events
+// before the first one that arrives can be lost in this way.
+func (c tasks) Events(ctx context.Context, s api.EventSource, f func(api.TaskEvent) error) error {
 	var last api.TaskStatus // in the last event
-	return follow(ctx, c, s.path(), s.After, func(event api.TaskEvent) (uint64, error) {
+	return follow(ctx, c.Client, eventsPath(s), s.After, func(event api.TaskEvent) (uint64, error) {
 		last = event.Status
 		return event.ID, f(event)
 	}, func() (bool, error) { // the stream ends with its task, but also if the server stops
 		if s.Task == (api.TaskID{}) || last.Terminal() {
 			return s.Task != api.TaskID{}, nil
 		}
-		task, err := c.Task(ctx, s.Task)
+		task, err := c.Get(ctx, s.Task)
 		return task.Status.Terminal(), err
 	})
 }

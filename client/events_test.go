@@ -46,29 +46,29 @@ func TestEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got []uint64
-	follow := func(source EventSource, stop error) error {
+	follow := func(source api.EventSource, stop error) error {
 		got, asked = nil, nil
-		return c.Events(t.Context(), source, func(e api.TaskEvent) error {
+		return c.Tasks().Events(t.Context(), source, func(e api.TaskEvent) error {
 			got = append(got, e.ID)
 			return stop
 		})
 	}
 	path := "/tasks/" + id.String() + "/events "
-	if err := follow(EventSource{Task: id}, nil); err != nil || !slices.Equal(got, []uint64{5, 6, 7}) ||
+	if err := follow(api.EventSource{Task: id}, nil); err != nil || !slices.Equal(got, []uint64{5, 6, 7}) ||
 		!slices.Equal(asked, []string{path, path + "6"}) {
 		t.Errorf("got %d after requests for %q, and the error %v", got, asked, err)
 	}
-	if err := follow(EventSource{Queue: "a b", After: 6}, context.Canceled); !errors.Is(err, context.Canceled) ||
+	if err := follow(api.EventSource{Queue: "a b", After: 6}, context.Canceled); !errors.Is(err, context.Canceled) ||
 		!slices.Equal(got, []uint64{7}) || asked[0] != "/events?queue=a+b 6" {
 		t.Errorf("after the caller's error: got %d after requests for %q, and the error %v", got, asked, err)
 	}
-	if err := follow(EventSource{After: 10}, nil); err == nil || !slices.Equal(got, []uint64{11, 12, 13, 14}) {
+	if err := follow(api.EventSource{After: 10}, nil); err == nil || !slices.Equal(got, []uint64{11, 12, 13, 14}) {
 		t.Errorf("more breaks than attempts, with events between them: got %d, and the error %v", got, err)
 	}
-	if err := follow(EventSource{After: 1}, nil); CodeOf(err) != api.CodeEventsCompacted || len(asked) != 1 {
+	if err := follow(api.EventSource{After: 1}, nil); api.CodeOf(err) != api.CodeEventsCompacted || len(asked) != 1 {
 		t.Errorf("lost events: %v after %q", err, asked)
 	}
-	if err := follow(EventSource{After: 2}, nil); err == nil || len(asked) != 1 {
+	if err := follow(api.EventSource{After: 2}, nil); err == nil || len(asked) != 1 {
 		t.Errorf("an error in the stream: %v after %q", err, asked)
 	}
 }
@@ -96,7 +96,7 @@ func TestEventsWhenTheServerStops(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got []uint64
-		err = c.Events(t.Context(), EventSource{Task: id}, func(e api.TaskEvent) error {
+		err = c.Tasks().Events(t.Context(), api.EventSource{Task: id}, func(e api.TaskEvent) error {
 			got = append(got, e.ID)
 			return nil
 		})

@@ -23,7 +23,7 @@ func ExampleClient_Query() {
 		panic(err)
 	}
 	king := api.NumberID(654)
-	hits, err := c.Query(context.Background(), "words", api.Query{
+	hits, err := c.Points().Search(context.Background(), "words", api.Query{
 		Nearest: &api.Example{ID: &king}, Limit: 1, Select: api.Selection{Payload: true},
 	})
 	if err != nil {

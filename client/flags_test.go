@@ -44,7 +44,7 @@ func TestFlags(t *testing.T) {
 	if err != nil || info.Revision != 1 || !reflect.DeepEqual(info.Flag, flag) {
 		t.Errorf("put: %+v, %v", info, err)
 	}
-	if _, err := c.PutFlag(ctx, "a/b", flag, &none); CodeOf(err) != api.CodeVersionConflict {
+	if _, err := c.PutFlag(ctx, "a/b", flag, &none); api.CodeOf(err) != api.CodeVersionConflict {
 		t.Errorf("put what exists: %v", err)
 	}
 	if got, err := c.Flag(ctx, "a/b"); err != nil || !reflect.DeepEqual(got, info) {
@@ -58,7 +58,7 @@ func TestFlags(t *testing.T) {
 		t.Errorf("report: %v", err)
 	}
 	two := uint64(2)
-	if _, err := c.DeleteFlag(ctx, "a/b", &two); CodeOf(err) != api.CodeVersionConflict {
+	if _, err := c.DeleteFlag(ctx, "a/b", &two); api.CodeOf(err) != api.CodeVersionConflict {
 		t.Errorf("delete another revision: %v", err)
 	}
 	if existed, err := c.DeleteFlag(ctx, "a/b", &info.Revision); err != nil || !existed {
@@ -77,7 +77,7 @@ func TestLoadWithoutBinaryProtocol(t *testing.T) {
 		types = append(types, r.Header.Get("Content-Type"))
 		return http.DefaultTransport.RoundTrip(r)
 	})}})
-	if err := c.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot)); err != nil {
+	if err := c.Collections().Create(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot)); err != nil {
 		t.Fatal(err)
 	}
 	load := func(id uint64, want ...string) {
@@ -94,7 +94,7 @@ func TestLoadWithoutBinaryProtocol(t *testing.T) {
 		t.Fatal(err)
 	}
 	load(2, wire.UpsertType, "application/json")
-	if n, err := c.Count(t.Context(), "c", api.CountRequest{}); err != nil || n != 2 {
+	if n, err := c.Points().Count(t.Context(), "c", api.CountRequest{}); err != nil || n != 2 {
 		t.Errorf("%d points, %v", n, err)
 	}
 }

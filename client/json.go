@@ -30,7 +30,7 @@ func ParseVector(dst []float32, b []byte) ([]float32, error) {
 // AppendPoint appends p in the JSON form of the API: {"id": …, "vector": […], "payload": {…}}.
 func AppendPoint(dst []byte, p api.Point) []byte { return rest.AppendPoint(dst, &p, AppendVector) }
 
-// AppendQuery appends the JSON form of q, as Query sends it. It ignores q.Explain.
+// AppendQuery appends the JSON form of q, as Search sends it. It sets no defaults.
 func AppendQuery(dst []byte, q api.Query) ([]byte, error) {
 	body, err := rest.MarshalQuery(&q)
 	return append(dst, body...), err

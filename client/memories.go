@@ -5,24 +5,33 @@ import (
 	"net/http"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/arguments"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
 
-// StoreMemories writes up to api.MaxMemories memories. d says what to do with a memory that
-// resembles an existing one. If d is nil, all memories are written. A TTL is rounded up to seconds.
-func (c *Client) StoreMemories(ctx context.Context, collection string, memories []api.Memory, d *api.MemoryDedup, o api.WriteOptions) ([]api.MemoryResult, error) {
+// Memories implements api.Database. Times to live and half-lives are rounded up to seconds. If the
+// response to Touch, Forget or a Search with Touch is lost, the error is ErrOutcomeUnknown.
+func (c *Client) Memories() api.Memories { return memories{c} }
+
+type memories struct{ *Client }
+
+func (c memories) Store(ctx context.Context, collection string, memories []api.Memory, d *api.MemoryDedup, o api.WriteOptions) ([]api.MemoryResult, error) {
+	if err := arguments.Accept(&memories, &d, &o); err != nil {
+		return nil, err
+	}
 	var result rest.MemoryResults
 	r := write(http.MethodPut, collectionPath(collection, "/memories?wait=true"), nil, o)
 	err := c.tell(ctx, r, rest.MemoryWriteOf(memories, d), &result)
 	return result.Memories, err
 }
 
-// SearchMemories returns the memories that q asks for, the best first. The half-life in q is
-// rounded up to seconds. If q.Touch is set and a response is lost, the error is ErrOutcomeUnknown,
-// because a retry could count a use twice.
-func (c *Client) SearchMemories(ctx context.Context, collection string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+func (c memories) Search(ctx context.Context, collection string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+	if err := arguments.Accept(&q); err != nil {
+		return nil, err
+	}
 	var result struct {
-		Memories []api.MemoryHit `json:"memories"`
+		Memories []backend.MemoryHit `json:"memories"`
 	}
 	body, err := rest.MarshalMemoryQuery(&q)
 	if err != nil {
@@ -31,36 +40,32 @@ func (c *Client) SearchMemories(ctx context.Context, collection string, q api.Me
 	r := request{method: http.MethodPost, path: collectionPath(collection, "/memories/search"), body: body,
 		mutating: q.Touch, once: q.Touch}
 	err = c.call(ctx, r, &result)
-	return result.Memories, err
+	return backend.DecodeHits(result.Memories, q.Using), err
 }
 
-// ListMemories returns a page of memories, the newest first. For the next page, set l.After to the
-// field Next of this page.
-func (c *Client) ListMemories(ctx context.Context, collection string, l api.MemoryList) (api.MemoryPage, error) {
+func (c memories) List(ctx context.Context, collection string, l api.MemoryList) (api.MemoryPage, error) {
+	if err := arguments.Accept(&l); err != nil {
+		return api.MemoryPage{}, err
+	}
 	var result struct {
 		Memories []api.Record `json:"memories"`
 		Next     string       `json:"next_after"`
 	}
 	body, err := rest.MarshalMemoryList(&l)
 	err = c.read(ctx, collection, "/memories/list", body, err, &result)
-	return api.MemoryPage(result), err
+	return api.MemoryPage{Memories: backend.DecodeMemories(result.Memories), Next: result.Next}, err
 }
 
-// MemoryHistory returns a memory together with the memories that it has replaced and those that
-// have replaced it, the newest first.
-func (c *Client) MemoryHistory(ctx context.Context, collection string, id api.PointID) ([]api.Record, error) {
+func (c memories) History(ctx context.Context, collection string, id api.PointID) ([]api.Memory, error) {
 	var result struct {
 		Memories []api.Record `json:"memories"`
 	}
 	body, err := rest.Marshal(rest.MemoryID{ID: &id})
 	err = c.read(ctx, collection, "/memories/history", body, err, &result)
-	return result.Memories, err
+	return backend.DecodeMemories(result.Memories), err
 }
 
-// PinMemories pins memories, or unpins them if pinned is false. It returns how many of the memories
-// exist. A pinned memory never ages or expires. ForgetMemories deletes it only if the selector
-// contains its id or sets IncludePinned.
-func (c *Client) PinMemories(ctx context.Context, collection string, ids []api.PointID, pinned bool) (int, error) {
+func (c memories) Pin(ctx context.Context, collection string, ids []api.PointID, pinned bool) (int, error) {
 	var result struct {
 		Changed int `json:"changed"`
 	}
@@ -69,9 +74,7 @@ func (c *Client) PinMemories(ctx context.Context, collection string, ids []api.P
 	return result.Changed, err
 }
 
-// TouchMemories counts one use of each existing memory among ids, and returns their number. If a
-// response is lost, the error is ErrOutcomeUnknown, because a retry could count a use twice.
-func (c *Client) TouchMemories(ctx context.Context, collection string, ids []api.PointID) (int, error) {
+func (c memories) Touch(ctx context.Context, collection string, ids []api.PointID) (int, error) {
 	var result struct {
 		Touched int `json:"touched"`
 	}
@@ -80,28 +83,19 @@ func (c *Client) TouchMemories(ctx context.Context, collection string, ids []api
 	return result.Touched, err
 }
 
-// ForgetMemories deletes the memories with the ids of the selector, and returns their number. If
-// its other fields are set, the memories must match them, too. It refuses ids that are nil, because
-// a program may have found none. If a response is lost, the error is ErrOutcomeUnknown, because a
-// retry could delete memories that were stored in the meantime.
-func (c *Client) ForgetMemories(ctx context.Context, collection string, s api.MemorySelector) (int, error) {
-	if s.IDs == nil {
-		return 0, api.Errorf(api.KindUnprocessable, "ids: is nil; ForgetAllMemories deletes memories without a list of ids")
-	}
-	return c.forget(ctx, collection, &s)
+func (c memories) Forget(ctx context.Context, collection string, s api.MemorySelector) (int, error) {
+	return c.forget(ctx, collection, &s, false)
 }
 
-// ForgetAllMemories is like ForgetMemories for all memories that match the selector, which must not
-// have ids.
-func (c *Client) ForgetAllMemories(ctx context.Context, collection string, s api.MemorySelector) (int, error) {
-	if s.IDs != nil {
-		return 0, api.Errorf(api.KindUnprocessable, "ids: ForgetMemories deletes memories by their ids")
-	}
-	return c.forget(ctx, collection, &s)
+func (c memories) ForgetAll(ctx context.Context, collection string, s api.MemorySelector) (int, error) {
+	return c.forget(ctx, collection, &s, true)
 }
 
-func (c *Client) forget(ctx context.Context, collection string, s *api.MemorySelector) (int, error) {
-	if err := s.Check(); err != nil {
+func (c memories) forget(ctx context.Context, collection string, s *api.MemorySelector, all bool) (int, error) {
+	if err := arguments.Accept(s); err != nil {
+		return 0, err
+	}
+	if err := arguments.Forget(s, all); err != nil {
 		return 0, err
 	}
 	body, err := rest.MarshalMemorySelector(s)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/server"
 )
@@ -29,14 +30,14 @@ func (e *told) StoreMemories(_ context.Context, _ string, memories []api.Memory,
 		{ID: api.NumberID(9), Outcome: api.MemorySuperseded, Superseded: &id, Similarity: &similarity}}, nil
 }
 
-func (e *told) SearchMemories(_ context.Context, _ string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+func (e *told) SearchMemories(_ context.Context, _ string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	e.query = q
-	return []api.MemoryHit{someHit}, nil
+	return []backend.MemoryHit{someHit}, nil
 }
 
-func (e *told) ListMemories(_ context.Context, _ string, l api.MemoryList) (api.MemoryPage, error) {
+func (e *told) ListMemories(_ context.Context, _ string, l api.MemoryList) (backend.MemoryPage, error) {
 	e.list = l
-	return api.MemoryPage{Memories: []api.Record{someHit.Record}, Next: l.After}, nil
+	return backend.MemoryPage{Memories: []api.Record{someHit.Record}, Next: l.After}, nil
 }
 
 func (e *told) MemoryHistory(_ context.Context, _ string, id api.PointID) ([]api.Record, error) {
@@ -61,7 +62,7 @@ func (e *told) ForgetMemories(_ context.Context, _ string, s api.MemorySelector)
 	return 7, nil
 }
 
-var someHit = api.MemoryHit{Record: api.Record{ID: api.NumberID(3), Version: 4, Payload: []byte(`{"text":"x"}`), Expires: 2000}, Score: 1.5,
+var someHit = backend.MemoryHit{Record: api.Record{ID: api.NumberID(3), Version: 4, Payload: []byte(`{"text":"x"}`), Expires: 2000}, Score: 1.5,
 	Parts: api.MemoryParts{Similarity: 0.5, Recency: 0.25, Importance: 0.125}}
 
 // TestMemories sends requests about memories to a server, and checks that the engine gets the same
@@ -110,12 +111,12 @@ func TestMemories(t *testing.T) {
 	}
 	dedup := &api.MemoryDedup{Threshold: 0.5, Action: api.DedupRefresh}
 	// The fake engine returns two results, which is wrong for another number of memories.
-	if _, err := c.StoreMemories(t.Context(), "c", memories, dedup, api.WriteOptions{}); StatusOf(err) != 500 {
+	if _, err := c.Memories().Store(t.Context(), "c", memories, dedup, api.WriteOptions{}); StatusOf(err) != 500 {
 		t.Errorf("too few results: %v", err)
 	}
 	same("memories", engine.memories, memories)
 	same("dedup", engine.dedup, dedup)
-	results, err := c.StoreMemories(t.Context(), "c", memories[:2], nil, api.WriteOptions{})
+	results, err := c.Memories().Store(t.Context(), "c", memories[:2], nil, api.WriteOptions{})
 	must(err)
 	if len(results) != 2 || results[1].Outcome != api.MemorySuperseded ||
 		*results[1].Superseded != api.NumberID(8) || *results[1].Similarity != 0.99 {
@@ -124,6 +125,7 @@ func TestMemories(t *testing.T) {
 	same("no dedup", engine.dedup, (*api.MemoryDedup)(nil))
 
 	filter := &api.Filter{Must: []api.Condition{{IsEmpty: "a"}}}
+	found := api.Memory{ID: &someHit.ID, Text: "x", Expires: someHit.Expires, Payload: someHit.Payload}
 	for _, q := range []api.MemoryQuery{
 		{Text: "x", Model: "m", Limit: 3, Weights: api.MemoryWeights{Similarity: 1}},
 		{Vector: &vector, Using: "v", Scope: scope, Kind: api.MemoryProcedural, Filter: filter, AsOf: 5_000_000, Weights: api.MemoryWeights{Recency: 1, Importance: 2},
@@ -131,51 +133,48 @@ func TestMemories(t *testing.T) {
 			Touch: true, IncludeSuperseded: &no,
 			Select: api.Selection{Payload: true}},
 	} {
-		hits, err := c.SearchMemories(t.Context(), "c", q)
+		hits, err := c.Memories().Search(t.Context(), "c", q)
 		must(err)
+		q.Select.Payload = true
 		same("query", engine.query, q)
-		want := someHit
-		if !q.Select.Payload {
-			want.Payload = nil
-		}
-		same("hits", hits, []api.MemoryHit{want})
+		same("hits", hits, []api.MemoryHit{{Memory: found, Score: someHit.Score, Parts: someHit.Parts, Passage: someHit.Passage}})
 	}
 	for _, l := range []api.MemoryList{
 		{Limit: 3, Select: api.Selection{Payload: true}},
 		{Limit: 1000, Scope: scope, Kind: api.MemoryProcedural, Filter: filter, AsOf: 5_000_000, IncludeSuperseded: &no,
 			After: "5/\"x\"", Select: api.Selection{Payload: true}},
 	} {
-		page, err := c.ListMemories(t.Context(), "c", l)
+		page, err := c.Memories().List(t.Context(), "c", l)
 		must(err)
 		same("list", engine.list, l)
-		same("page", page, api.MemoryPage{Memories: []api.Record{someHit.Record}, Next: l.After})
+		same("page", page, api.MemoryPage{Memories: []api.Memory{found}, Next: l.After})
 	}
-	records, err := c.MemoryHistory(t.Context(), "c", someHit.ID)
+	records, err := c.Memories().History(t.Context(), "c", someHit.ID)
 	must(err)
-	same("history", records, []api.Record{someHit.Record})
+	same("history", records, []api.Memory{found})
 	for pinned, want := range map[bool]int{true: 1, false: -1} {
-		n, err := c.PinMemories(t.Context(), "c", []api.PointID{id}, pinned)
+		n, err := c.Memories().Pin(t.Context(), "c", []api.PointID{id}, pinned)
 		must(err)
 		same("pinned", n, want)
 	}
-	n, err := c.TouchMemories(t.Context(), "c", []api.PointID{id, id})
+	n, err := c.Memories().Touch(t.Context(), "c", []api.PointID{id, id})
 	must(err)
 	same("touched", n, 2)
 	for _, s := range []api.MemorySelector{{IDs: []api.PointID{id}}, {IDs: []api.PointID{}}, {Scope: scope, Kind: api.MemorySemantic, Filter: filter, IncludePinned: true},
 		{IDs: []api.PointID{id}, History: true}} {
-		forget := c.ForgetMemories
+		forget := c.Memories().Forget
 		if s.IDs == nil {
 			if _, err := forget(t.Context(), "c", s); api.KindOf(err) != api.KindUnprocessable {
 				t.Errorf("forget the memories that a program has not found: %v", err)
 			}
-			forget = c.ForgetAllMemories
+			forget = c.Memories().ForgetAll
 		}
 		n, err := forget(t.Context(), "c", s)
 		must(err)
 		same("forgotten", n, 7)
 		same("selector", engine.selector, s)
 	}
-	if _, err := c.ForgetAllMemories(t.Context(), "c", api.MemorySelector{IncludePinned: true}); api.KindOf(err) != api.KindUnprocessable {
+	if _, err := c.Memories().ForgetAll(t.Context(), "c", api.MemorySelector{IncludePinned: true}); api.KindOf(err) != api.KindUnprocessable {
 		t.Errorf("forget everything: %v", err)
 	}
 }

@@ -54,7 +54,7 @@ func TestQueryForms(t *testing.T) {
 		if q.Limit == 0 {
 			q.Limit = 3
 		}
-		if _, err := c.Query(t.Context(), "c", q); err != nil {
+		if _, err := c.Points().Search(t.Context(), "c", q); err != nil {
 			t.Errorf("%s: %v", name, err)
 		} else if !reflect.DeepEqual(engine.query, q) {
 			t.Errorf("%s was read as\n%+v, want\n%+v", name, engine.query, q)
@@ -118,10 +118,10 @@ func TestQueryForms(t *testing.T) {
 			api.Expression{Kind: api.ExprTimeKey, Key: "when"},
 			api.Expression{Kind: api.ExprCondition, Condition: &api.Condition{IsEmpty: "a"}})}})
 
-	if _, err := c.Query(t.Context(), "c", api.Query{Limit: 1, Sample: true, Nearest: api.NearPoint(one)}); err == nil {
+	if _, err := c.Points().Search(t.Context(), "c", api.Query{Limit: 1, Sample: true, Nearest: api.NearPoint(one)}); err == nil {
 		t.Error("a query of two forms was sent")
 	}
-	if _, err := c.Query(t.Context(), "c", api.Query{Limit: 1, Formula: &api.Formula{Expression: of(api.ExprPow, value)}}); err == nil {
+	if _, err := c.Points().Search(t.Context(), "c", api.Query{Limit: 1, Formula: &api.Formula{Expression: of(api.ExprPow, value)}}); err == nil {
 		t.Error("a power without an exponent was sent")
 	}
 }

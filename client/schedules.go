@@ -13,7 +13,7 @@ func schedulePath(name string) string { return "/schedules/" + url.PathEscape(na
 
 // PutSchedule creates or replaces a schedule, which submits a task again and again. If ifVersion is
 // not nil, the schedule must have this version; 0 means that the schedule must not exist yet. A
-// write with ifVersion is not retried if the connection fails; see PutState.
+// write with ifVersion is not retried if the connection fails; see States.
 func (c *Client) PutSchedule(ctx context.Context, name string, s api.Schedule, ifVersion *uint64) (info api.ScheduleInfo, err error) {
 	r := request{method: http.MethodPut, path: schedulePath(name), mutating: true}
 	r.require(ifVersion)

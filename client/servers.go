@@ -55,7 +55,7 @@ func (s *servers) retryable(err error) bool {
 // cluster may have a new leader much sooner.
 func (s *servers) next(at uint32, attempt int, err error) time.Duration {
 	n := len(s.list)
-	if n == 1 || CodeOf(err) == api.CodeQueueFull { // all servers have the same queue
+	if n == 1 || api.CodeOf(err) == api.CodeQueueFull { // all servers have the same queue
 		return retryDelay(attempt, err)
 	}
 	s.leave(at)
@@ -75,7 +75,7 @@ func withoutEffect(err error) bool {
 		var network *net.OpError
 		return errors.As(err, &network) && network.Op == "dial"
 	case http.StatusServiceUnavailable:
-		return CodeOf(err) == api.CodeNotLeader
+		return api.CodeOf(err) == api.CodeNotLeader
 	case http.StatusInsufficientStorage:
 		return true
 	default:

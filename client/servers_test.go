@@ -48,23 +48,25 @@ func newClusterClient(t *testing.T, o Options, f func(server string, r *http.Req
 func TestFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		upsert := func(c *Client) error {
-			_, err := c.Upsert(context.Background(), "c",
-				[]api.Point{{Vectors: api.Unnamed([]float32{1})}}, api.WriteOptions{})
+			_, err := c.Points().Write(context.Background(), "c", api.Upsert(api.Point{Vectors: api.Unnamed([]float32{1})}), api.WriteOptions{})
 			return err
 		}
-		count := func(c *Client) error { _, err := c.Count(context.Background(), "c", api.CountRequest{}); return err }
+		count := func(c *Client) error {
+			_, err := c.Points().Count(context.Background(), "c", api.CountRequest{})
+			return err
+		}
 		create := func(c *Client) error {
-			return c.CreateCollection(context.Background(), "c", api.DefaultCollectionConfig(2, api.Cosine))
+			return c.Collections().Create(context.Background(), "c", api.DefaultCollectionConfig(2, api.Cosine))
 		}
 		search := func(touch bool) func(*Client) error {
 			return func(c *Client) error {
-				_, err := c.SearchMemories(context.Background(), "c", api.MemoryQuery{Text: "x", Limit: 1, Touch: touch})
+				_, err := c.Memories().Search(context.Background(), "c", api.MemoryQuery{Text: "x", Limit: 1, Touch: touch})
 				return err
 			}
 		}
 		// complete is a change without an idempotency key that is safe to repeat.
 		complete := func(c *Client) error {
-			_, err := c.CallTask(context.Background(), api.TaskCall{Kind: api.CallComplete})
+			_, err := c.Tasks().CallOne(context.Background(), api.TaskCall{Kind: api.CallComplete})
 			return err
 		}
 		type reply = func() (*http.Response, error)
@@ -154,7 +156,7 @@ func TestFailoverLastsAsLongAsTheContext(t *testing.T) {
 			return nil, errRefused
 		})
 		begin := time.Now()
-		_, err := c.Count(ctx, "c", api.CountRequest{})
+		_, err := c.Points().Count(ctx, "c", api.CountRequest{})
 		if !errors.Is(err, context.DeadlineExceeded) || !errors.As(err, new(*net.OpError)) {
 			t.Errorf("%v, want the deadline and the last failure", err)
 		}
@@ -188,7 +190,7 @@ func TestStaysWithTheServerThatAnswers(t *testing.T) {
 		for range 50 {
 			all.Go(func() {
 				for range 3 {
-					if _, err := c.Count(context.Background(), "c", api.CountRequest{}); err != nil {
+					if _, err := c.Points().Count(context.Background(), "c", api.CountRequest{}); err != nil {
 						t.Error(err)
 					}
 				}
@@ -228,7 +230,7 @@ func TestHangingServer(t *testing.T) {
 				return response(200, `{"result":{"count":1}}`), nil
 			})
 			begin := time.Now()
-			if _, err := c.Count(context.Background(), "c", api.CountRequest{}); err != nil {
+			if _, err := c.Points().Count(context.Background(), "c", api.CountRequest{}); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
 			if took := time.Since(begin); asked != wantAsked || took < wantTook || took > wantTook+hopBackoff {
@@ -245,15 +247,15 @@ func TestHangingServer(t *testing.T) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		})
-		if err := c.Events(context.Background(), EventSource{}, nil); !errors.Is(err, errHangs) {
+		if err := c.Tasks().Events(context.Background(), api.EventSource{}, nil); !errors.Is(err, errHangs) {
 			t.Errorf("events of a server that hangs: %v", err)
 		}
 		c.servers.current.Store(0)
-		_, err := c.Upsert(context.Background(), "c", nil, api.WriteOptions{})
+		_, err := c.Points().Write(context.Background(), "c", api.Upsert(nil...), api.WriteOptions{})
 		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, errHangs) {
 			t.Errorf("a write at a server that hangs: %v", err)
 		}
-		if _, err := c.Upsert(context.Background(), "c", nil, api.WriteOptions{}); err != nil {
+		if _, err := c.Points().Write(context.Background(), "c", api.Upsert(nil...), api.WriteOptions{}); err != nil {
 			t.Errorf("the next write, which goes elsewhere: %v", err)
 		}
 	})
@@ -273,7 +275,7 @@ func TestSession(t *testing.T) {
 		return response(status, `{"result":{"count":1}}`, sessionHeader, replies[len(sent)-1]), nil
 	})
 	for range replies {
-		_, _ = c.Count(t.Context(), "c", api.CountRequest{})
+		_, _ = c.Points().Count(t.Context(), "c", api.CountRequest{})
 	}
 	if want := []string{"", "7", "7", "7", "7", "9"}; !slices.Equal(sent, want) {
 		t.Errorf("sent %q, want %q", sent, want)
@@ -374,19 +376,18 @@ func TestClusterThatFails(t *testing.T) {
 			}
 			read := 0
 			for i := range writes {
-				u, err := c.Upsert(t.Context(), "c",
-					[]api.Point{{ID: api.NumberID(uint64(w*writes + i)),
-						Vectors: api.Unnamed([]float32{1})}}, api.WriteOptions{})
+				u, err := c.Points().Write(t.Context(), "c", api.Upsert([]api.Point{{ID: api.NumberID(uint64(w*writes + i)),
+					Vectors: api.Unnamed([]float32{1})}}...), api.WriteOptions{})
 				if err != nil {
 					t.Errorf("write: %v", err)
 					return
 				}
-				n, err := c.Count(t.Context(), "c", api.CountRequest{})
+				n, err := c.Points().Count(t.Context(), "c", api.CountRequest{})
 				if err != nil {
 					t.Errorf("read: %v", err)
 				}
-				if n < read || n < int(u.OperationID) {
-					t.Errorf("read %d after %d was read and %d was written", n, read, u.OperationID)
+				if n < read || n < int(u[0].OperationID) {
+					t.Errorf("read %d after %d was read and %d was written", n, read, u[0].OperationID)
 				}
 				read = n
 			}

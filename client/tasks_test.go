@@ -198,12 +198,12 @@ func TestTasks(t *testing.T) {
 	config.AgingSeconds, config.RateLimit = 0, api.RateLimit{PerSecond: 0.5, Burst: 3}
 	m.queue = api.QueueInfo{Name: "q 1", Config: config,
 		Counts: map[api.TaskStatus]int{api.TaskQueued: 2}, Agents: 1, OldestMS: 5}
-	f("put queue", nil, c.PutQueue(ctx, "q 1", config), nil, "q 1", config)
-	queue, err := c.Queue(ctx, "q 1")
+	f("put queue", nil, c.Queues().Put(ctx, "q 1", config), nil, "q 1", config)
+	queue, err := c.Queues().Get(ctx, "q 1")
 	f("queue", queue, err, m.queue, "q 1")
-	queues, err := c.Queues(ctx)
+	queues, err := c.Queues().List(ctx)
 	f("queues", queues, err, []api.QueueInfo{m.queue})
-	f("delete queue", nil, c.DeleteQueue(ctx, "q", true), nil, "q", true)
+	f("delete queue", nil, c.Queues().Delete(ctx, "q", true), nil, "q", true)
 
 	nine, id, other := 9, api.TaskID{6: 0x70, 15: 1}, api.TaskID{6: 0x70, 15: 2}
 	newTask := api.NewTask{Payload: json.RawMessage(`{"a":1}`), Type: "t", Vector: []float32{1, 0.1}, Tags: []string{"x"}, AgentID: "a", Priority: &nine,
@@ -214,7 +214,7 @@ func TestTasks(t *testing.T) {
 	m.responses = []api.Submitted{{TaskID: id, Status: api.TaskBlocked, Admission: api.AdmissionBackpressure, RetryAfterMS: 7, Deduplicated: true, Position: 3, Durable: true},
 		{Err: &api.Error{Kind: api.KindOverloaded, Code: api.CodeQueueFull, Text: "full",
 			RetryAfter: time.Second}}}
-	responses, err := c.Submit(ctx, "q", []api.NewTask{newTask, {IdempotencyKey: "j"}})
+	responses, err := c.Tasks().Submit(ctx, "q", []api.NewTask{newTask, {IdempotencyKey: "j"}})
 	f("submit", responses, err, []api.Submitted{m.responses[0], {Err: &Error{Text: "Too many requests: full", Code: api.CodeQueueFull, RetryAfter: time.Second}}},
 		"q", []api.NewTask{newTask, {IdempotencyKey: "j"}})
 
@@ -227,51 +227,51 @@ func TestTasks(t *testing.T) {
 	want := held
 	want.Vector = nil
 	lease := api.LeaseRequest{Queue: "q", AgentID: "b", MaxTasks: 2, WaitMS: 5, LeaseSeconds: 6}
-	tasks, err := c.Lease(ctx, lease)
+	tasks, err := c.Tasks().Lease(ctx, lease)
 	f("lease", tasks, err, []api.Task{want}, lease)
 	lease.Queue = ""
-	tasks, err = c.Lease(ctx, lease)
+	tasks, err = c.Tasks().Lease(ctx, lease)
 	f("lease of all", tasks, err, []api.Task{want}, lease)
-	task, err := c.Task(ctx, id)
+	task, err := c.Tasks().Get(ctx, id)
 	f("task", task, err, want, id)
-	task, err = c.CancelTask(ctx, id)
+	task, err = c.Tasks().Cancel(ctx, id)
 	f("cancel", task, err, want, id)
-	task, err = c.GiveInput(ctx, id, 2, json.RawMessage(`"yes"`))
+	task, err = c.Tasks().GiveInput(ctx, id, 2, json.RawMessage(`"yes"`))
 	f("give input", task, err, want, id, 2, `"yes"`)
-	task, err = c.TaskResult(ctx, id, time.Second)
+	task, err = c.Tasks().Result(ctx, id, time.Second)
 	f("result", task, err, api.Task{ID: id, Status: held.Status, Attempt: 1, Progress: held.Progress,
 		InputRequest: held.InputRequest, Result: held.Result, Error: held.Error}, id)
-	tasks, err = c.TaskResults(ctx, []api.TaskID{id}, true, time.Second)
+	tasks, err = c.Tasks().Results(ctx, []api.TaskID{id}, true, time.Second)
 	f("results", tasks, err, []api.Task{task}, []api.TaskID{id}, true)
 	scroll := api.TaskScroll{Queue: "q", Agent: "a", Status: []api.TaskStatus{api.TaskFailed, api.TaskQueued}, Type: "t", Tags: []string{"x"},
 		Filter: &api.Filter{Must: []api.Condition{{HasID: &[]api.PointID{}}}}, After: other, Limit: 1}
-	tasks, next, err := c.ScrollTasks(ctx, scroll)
+	tasks, next, err := c.Tasks().Scroll(ctx, scroll)
 	f("scroll", tasks, err, []api.Task{want}, scroll)
 	f("next", next, nil, &id)
 	m.n = 5
-	n, err := c.ChangeTasks(ctx, api.TaskChange{AllQueues: true, Select: api.TaskScroll{Type: "t"}, Action: api.UpdateTasks, Priority: new(3), RunAt: 5,
+	n, err := c.Tasks().Change(ctx, api.TaskChange{AllQueues: true, Select: api.TaskScroll{Type: "t"}, Action: api.UpdateTasks, Priority: new(3), RunAt: 5,
 		Deadline: 6, TimeoutSeconds: 7, MaxAttempts: 8, Payload: []byte(`{}`), Metadata: []byte(`{}`)})
 	f("change", n, err, 6, api.TaskChange{Select: api.TaskScroll{Type: "t", After: api.TaskID{7},
 		Status: []api.TaskStatus{api.TaskScheduled, api.TaskBlocked, api.TaskQueued}},
 		Action: api.UpdateTasks, Priority: new(3), RunAt: 5,
 		Deadline: 6, TimeoutSeconds: 7, MaxAttempts: 8, Payload: []byte(`{}`), Metadata: []byte(`{}`)})
-	n, err = c.CountTasks(ctx, scroll)
+	n, err = c.Tasks().Count(ctx, scroll)
 	f("count", n, err, 5, scroll)
 	ofNone := api.TaskScroll{Status: []api.TaskStatus{}, Limit: 1}
-	n, err = c.CountTasks(ctx, ofNone)
+	n, err = c.Tasks().Count(ctx, ofNone)
 	f("count none", n, err, 5, ofNone)
-	n, err = c.Redrive(ctx, "q", []api.TaskID{id})
+	n, err = c.Tasks().Redrive(ctx, "q", []api.TaskID{id})
 	f("redrive", n, err, 5, "q", []api.TaskID{id})
-	n, err = c.RedriveAll(ctx, "q")
+	n, err = c.Tasks().RedriveAll(ctx, "q")
 	f("redrive all", n, err, 5, "q", []api.TaskID(nil))
-	n, err = c.Redrive(ctx, "q", []api.TaskID{})
+	n, err = c.Tasks().Redrive(ctx, "q", []api.TaskID{})
 	f("redrive none", n, err, 5, "q", []api.TaskID{})
 	// A value that was not set must not select everything.
-	if _, err := c.Redrive(ctx, "q", nil); api.KindOf(err) != api.KindUnprocessable {
+	if _, err := c.Tasks().Redrive(ctx, "q", nil); api.KindOf(err) != api.KindUnprocessable {
 		t.Errorf("redrive nil: %v", err)
 	}
 	cancel := api.TaskChange{Select: api.TaskScroll{Queue: "", Status: []api.TaskStatus{api.TaskQueued}}, Action: api.CancelTasks}
-	if _, err := c.ChangeTasks(ctx, cancel); api.KindOf(err) != api.KindUnprocessable {
+	if _, err := c.Tasks().Change(ctx, cancel); api.KindOf(err) != api.KindUnprocessable {
 		t.Errorf("cancel the tasks of no queue: %v", err)
 	}
 
@@ -288,92 +288,94 @@ func TestTasks(t *testing.T) {
 		call.ID, call.LeaseID = id, 7
 		m.outcomes = []api.CallOutcome{{Status: api.TaskRunning, LeaseExpiresAt: 4,
 			CancelRequested: call.Kind == api.CallHeartbeat, Tasks: []api.TaskID{other}}}
-		outcome, err := c.CallTask(ctx, call)
+		outcome, err := c.Tasks().CallOne(ctx, call)
 		f("call", outcome, err, m.outcomes[0], []api.TaskCall{call})
 	}
 	calls := []api.TaskCall{{Kind: api.CallHeartbeat, ID: id, LeaseID: 1},
 		{Kind: api.CallHeartbeat, ID: other, LeaseID: 2}}
 	m.outcomes = []api.CallOutcome{{Err: api.Refuse(api.KindConflict, api.CodeLeaseLost, "gone")},
 		{Status: api.TaskRunning, LeaseExpiresAt: 4}}
-	outcomes, err := c.HeartbeatTasks(ctx, []api.TaskCall{{ID: id, LeaseID: 1}, {ID: other, LeaseID: 2}})
+	outcomes, err := c.Tasks().Call(ctx, []api.TaskCall{{Kind: api.CallHeartbeat, ID: id, LeaseID: 1}, {Kind: api.CallHeartbeat, ID: other, LeaseID: 2}})
 	f("heartbeats", outcomes, err, []api.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
 		Code: api.CodeLeaseLost}}, m.outcomes[1]}, calls)
 	calls = []api.TaskCall{{Kind: api.CallComplete, ID: id, LeaseID: 1, Result: json.RawMessage(`1`)},
 		{Kind: api.CallComplete, ID: other, LeaseID: 2, Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": {newTask}}}}}
 	m.outcomes[1] = api.CallOutcome{Status: api.TaskCompleted, Tasks: []api.TaskID{id}}
-	outcomes, err = c.CompleteTasks(ctx, calls)
+	outcomes, err = c.Tasks().Call(ctx, calls)
 	f("completions", outcomes, err, []api.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
 		Code: api.CodeLeaseLost}}, m.outcomes[1]}, calls)
 	calls = []api.TaskCall{{Kind: api.CallRelease, ID: id, LeaseID: 1}, {Kind: api.CallRelease, ID: other, LeaseID: 2}}
 	m.outcomes[1] = api.CallOutcome{Status: api.TaskQueued}
-	outcomes, err = c.ReleaseTasks(ctx, calls)
+	outcomes, err = c.Tasks().Call(ctx, calls)
 	f("releases", outcomes, err, []api.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
 		Code: api.CodeLeaseLost}}, m.outcomes[1]}, calls)
-	if _, err := c.CallTask(ctx, api.TaskCall{}); err == nil {
+	if _, err := c.Tasks().CallOne(ctx, api.TaskCall{}); err == nil {
 		t.Error("a call without a kind was sent")
 	}
 
 	m.decision = api.Decision{AgentID: "a", Policy: api.Nearest, TookUS: 3, Fallback: "any", Threshold: 0.5, Attempt: 2,
 		Candidates: []api.Candidate{{AgentID: "a", Similarity: 0.75, Load: api.AgentLoad{Score: 0.5},
 			Eligible: true}, {AgentID: "b", Reason: "at capacity 1/1"}}}
-	decisions, err := c.Decisions(ctx, id)
+	decisions, err := c.Tasks().Decisions(ctx, id)
 	f("decisions", decisions, err, []api.Decision{m.decision}, id)
 	route := api.RouteRequest{Queue: "q", Vector: []float32{1}, Tags: []string{"x"}, AgentID: "a", Limit: 2}
-	decision, err := c.Route(ctx, route)
+	decision, err := c.Router().Route(ctx, route)
 	f("route", decision, err, m.decision, route)
 
 	agentConfig := api.AgentConfig{Queues: []string{"q"}, Vectors: [][]float32{{1, 0.1}}, Texts: []string{"t"}, Capabilities: []string{"gpu"}, Capacity: 2, LeaseTTLSeconds: 9,
 		Transport: "pull", Labels: map[string]string{"zone": "x"}}
-	f("register", nil, c.RegisterAgent(ctx, "a 1", agentConfig), nil, "a 1", agentConfig)
+	f("register", nil, c.Agents().Register(ctx, "a 1", agentConfig), nil, "a 1", agentConfig)
 	m.agent = api.Agent{ID: "a 1", AgentConfig: agentConfig, Status: api.AgentDraining, InFlight: 1,
 		Load: api.AgentLoad{Score: 0.25}, Completed: 1, Failed: 2, LastSeen: 3}
 	wantAgent := m.agent
 	wantAgent.Vectors = nil
-	agent, err := c.Agent(ctx, "a 1")
+	agent, err := c.Agents().Get(ctx, "a 1")
 	f("agent", agent, err, wantAgent, "a 1")
-	agents, err := c.Agents(ctx)
+	agents, err := c.Agents().List(ctx)
 	f("agents", agents, err, []api.Agent{wantAgent})
 	m.news = api.AgentNews{Status: api.AgentActive, CancelRequested: []api.TaskID{id}}
-	news, err := c.HeartbeatAgent(ctx, "a", api.AgentHeartbeat{LatencyMS: 1.5})
+	news, err := c.Agents().Heartbeat(ctx, "a", api.AgentHeartbeat{LatencyMS: 1.5})
 	f("heartbeat", news, err, m.news, "a", api.AgentHeartbeat{LatencyMS: 1.5})
-	f("drain", nil, c.DrainAgent(ctx, "a", true), nil, "a", true)
-	f("resume", nil, c.DrainAgent(ctx, "a", false), nil, "a", false)
-	f("remove", nil, c.RemoveAgent(ctx, "a"), nil, "a")
+	f("drain", nil, c.Agents().Drain(ctx, "a", true), nil, "a", true)
+	f("resume", nil, c.Agents().Drain(ctx, "a", false), nil, "a", false)
+	f("remove", nil, c.Agents().Remove(ctx, "a"), nil, "a")
 
 	m.state = api.State{Key: "a/b", Value: []byte("v"), ContentType: "text/plain", Version: 5,
 		UpdatedAt: 2000, ExpiresAt: 9, Refs: 1}
 	one, none := uint64(1), uint64(0)
 	for _, w := range []api.StateWrite{{}, {ContentType: "text/plain", TTLSeconds: 60}, {IfVersion: &one}, {IfVersion: &none}} {
-		state, err := c.PutState(ctx, "a/b", []byte("v"), w)
+		state, err := c.States().Put(ctx, "a/b", []byte("v"), w)
+		w.SetDefaults()
 		f("put state", state, err, m.state, "a/b", "v", w)
 	}
-	state, changed, err := c.State(ctx, "a/b", 4, time.Millisecond)
+	state, changed, err := c.States().Wait(ctx, "a/b", 4, time.Millisecond)
 	f("state", state, err, api.State{Key: "a/b", Value: []byte("v"), ContentType: "text/plain", Version: 5,
 		UpdatedAt: 2000}, "a/b", uint64(4))
 	f("changed", changed, nil, true)
-	state, changed, err = c.State(ctx, "a/b", 5, 0)
+	state, changed, err = c.States().Wait(ctx, "a/b", 5, 0)
 	f("same state", state, err, api.State{Key: "a/b", Version: 5}, "a/b", uint64(5))
 	f("unchanged", changed, nil, false)
-	existed, err := c.DeleteState(ctx, "a/b", &one)
+	existed, err := c.States().Delete(ctx, "a/b", &one)
 	f("delete state", existed, err, true, "a/b", &one)
 	list := api.StateList{Prefix: "a/", After: "a/a", Limit: 7, Descending: true}
-	states, err := c.States(ctx, list)
+	states, err := c.States().List(ctx, list)
 	wantState := m.state
 	wantState.Value = nil
 	f("states", states, err, []api.State{wantState}, list)
 	changes := []api.StateChange{{Key: "a", Value: []byte("v"), StateWrite: api.StateWrite{ContentType: "text/plain", TTLSeconds: 9, IfVersion: &one}},
 		{Key: "b", Value: []byte{0xff}, StateWrite: api.StateWrite{ContentType: "application/octet-stream"}}, {Key: "c", Delete: true}}
-	states, err = c.WriteStates(ctx, changes)
+	states, err = c.States().Write(ctx, changes)
+	changes[2].SetDefaults()
 	f("write states", states, err, []api.State{wantState}, changes)
 	m.state.Value = make([]byte, 32<<20) // so that a response has only one of them
-	states, err = c.ReadStates(ctx, []string{"a", "b"})
+	states, err = c.States().Read(ctx, []string{"a", "b"})
 	f("read states", states, err, []api.State{m.state, m.state}, "b", uint64(0))
 
 	m.err = api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "no such task")
-	if _, err := c.Task(ctx, id); StatusOf(err) != 404 || CodeOf(err) != api.CodeTaskNotFound {
-		t.Errorf("%v has status %d and code %s", err, StatusOf(err), CodeOf(err))
+	if _, err := c.Tasks().Get(ctx, id); StatusOf(err) != 404 || api.CodeOf(err) != api.CodeTaskNotFound {
+		t.Errorf("%v has status %d and code %s", err, StatusOf(err), api.CodeOf(err))
 	}
-	if CodeOf(io.EOF) != "" {
+	if api.CodeOf(io.EOF) != "" {
 		t.Error("an error of another kind has a code")
 	}
 }
@@ -395,24 +397,24 @@ func TestOnce(t *testing.T) {
 		}
 	}
 	submit := func(tasks ...api.NewTask) func() error {
-		return func() error { _, err := c.Submit(t.Context(), "q", tasks); return err }
+		return func() error { _, err := c.Tasks().Submit(t.Context(), "q", tasks); return err }
 	}
 	f("tasks with keys", 2, submit(api.NewTask{IdempotencyKey: "a"}, api.NewTask{IdempotencyKey: "b"}))
 	f("a task without", 2, submit(api.NewTask{IdempotencyKey: "a"}, api.NewTask{}))
-	f("a write", 2, func() error { _, err := c.PutState(t.Context(), "k", nil, api.StateWrite{}); return err })
+	f("a write", 2, func() error { _, err := c.States().Put(t.Context(), "k", nil, api.StateWrite{}); return err })
 	f("a write of a version", 1, func() error {
-		_, err := c.PutState(t.Context(), "k", nil, api.StateWrite{IfVersion: &version})
+		_, err := c.States().Put(t.Context(), "k", nil, api.StateWrite{IfVersion: &version})
 		return err
 	})
 	f("a collection", 1, func() error {
-		return c.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Cosine))
+		return c.Collections().Create(t.Context(), "c", api.DefaultCollectionConfig(2, api.Cosine))
 	})
-	f("the end of a collection", 1, func() error { _, err := c.DeleteCollection(t.Context(), "c"); return err })
-	f("an answer", 1, func() error { _, err := c.GiveInput(t.Context(), api.TaskID{}, 0, nil); return err })
-	f("a redrive", 1, func() error { _, err := c.RedriveAll(t.Context(), "q"); return err })
-	f("a use", 1, func() error { _, err := c.TouchMemories(t.Context(), "c", nil); return err })
+	f("the end of a collection", 1, func() error { _, err := c.Collections().Delete(t.Context(), "c"); return err })
+	f("an answer", 1, func() error { _, err := c.Tasks().GiveInput(t.Context(), api.TaskID{}, 0, nil); return err })
+	f("a redrive", 1, func() error { _, err := c.Tasks().RedriveAll(t.Context(), "q"); return err })
+	f("a use", 1, func() error { _, err := c.Memories().Touch(t.Context(), "c", nil); return err })
 	f("a call of a task", 2, func() error {
-		_, err := c.CallTask(t.Context(), api.TaskCall{Kind: api.CallComplete})
+		_, err := c.Tasks().CallOne(t.Context(), api.TaskCall{Kind: api.CallComplete})
 		return err
 	})
 }

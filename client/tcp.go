@@ -171,7 +171,7 @@ func (c *TCP) dial(ctx context.Context) (_ transport, credits int, err error) {
 	switch {
 	case err == nil:
 		return frames, welcome.Credits, nil
-	case CodeOf(err) == api.CodeBinaryOff:
+	case api.CodeOf(err) == api.CodeBinaryOff:
 		t, err := c.dialHTTP(ctx, address, err)
 		return t, tcpFramesMax, err
 	}
@@ -191,7 +191,7 @@ func (c *TCP) disconnect() {
 // leaveFollower makes the client connect to its next server if err says that the current one is not
 // the leader.
 func (c *TCP) leaveFollower(err error) {
-	if err != nil && len(c.servers) > 1 && CodeOf(err) == api.CodeNotLeader {
+	if err != nil && len(c.servers) > 1 && api.CodeOf(err) == api.CodeNotLeader {
 		c.disconnect()
 	}
 }
@@ -240,7 +240,7 @@ func (c *TCP) dialDelay(attempt int, err error) time.Duration {
 // refused returns how long to wait before sending a message again that the server has refused
 // temporarily.
 func (c *TCP) refused(attempt int, err error) time.Duration {
-	if len(c.servers) > 1 && CodeOf(err) == api.CodeNotLeader {
+	if len(c.servers) > 1 && api.CodeOf(err) == api.CodeNotLeader {
 		return backoff(attempt)
 	}
 	return retryDelay(attempt, err)

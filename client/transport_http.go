@@ -34,7 +34,7 @@ const (
 // it starts no more requests, delivers the responses to the running ones, and ends.
 type httpTransport struct {
 	api       *Client
-	tasks     *Client // for the tasks of the client's team
+	tasks     tasks // for the tasks of the client's team
 	tcpIsBack func(context.Context) bool
 
 	ctx       context.Context // of all requests
@@ -97,8 +97,9 @@ func (t *httpTransport) open(ctx context.Context, c *TCP, address string, off er
 	if t.api, err = New(base, o); err != nil {
 		return err
 	}
-	if t.tasks = t.api; c.options.Team != "" {
-		if t.tasks, err = New(base+"/teams/"+url.PathEscape(c.options.Team), o); err != nil {
+	t.tasks.Client = t.api
+	if c.options.Team != "" {
+		if t.tasks.Client, err = New(base+"/teams/"+url.PathEscape(c.options.Team), o); err != nil {
 			return err
 		}
 	}
@@ -106,7 +107,7 @@ func (t *httpTransport) open(ctx context.Context, c *TCP, address string, off er
 }
 
 func (t *httpTransport) probe(ctx context.Context) error {
-	return t.api.Call(ctx, http.MethodGet, "/livez", nil, nil)
+	return t.api.Do(ctx, http.MethodGet, "/livez", nil, nil)
 }
 
 func (t *httpTransport) run() {
@@ -271,7 +272,7 @@ func (t *httpTransport) submitAll(queue string, messages []wire.NewTask) ([]api.
 		}
 	}
 	sent, err := together(tasks,
-		func(tasks []api.NewTask) ([]api.Submitted, error) { return t.tasks.Submit(t.ctx, queue, tasks) },
+		func(tasks []api.NewTask) ([]api.Submitted, error) { return t.tasks.submit(t.ctx, queue, tasks) },
 		func(err error) api.Submitted { return api.Submitted{Err: err} })
 	for i, result := range sent {
 		result.Err = withStatus(result.Err)
@@ -300,19 +301,15 @@ func (t *httpTransport) callAll(heartbeats bool, messages []wire.Call) ([]api.Ca
 			continue
 		}
 		if err == nil {
-			outcomes[i], err = t.tasks.CallTask(t.ctx, call)
+			outcomes[i], err = t.tasks.callOne(t.ctx, call)
 		}
 		if broken(err) {
 			return nil, err
 		}
 		outcomes[i].Err = withStatus(cmp.Or(outcomes[i].Err, err))
 	}
-	send := t.tasks.CompleteTasks
-	if heartbeats {
-		send = t.tasks.HeartbeatTasks
-	}
 	sent, err := together(calls,
-		func(calls []api.TaskCall) ([]api.CallOutcome, error) { return send(t.ctx, calls) },
+		func(calls []api.TaskCall) ([]api.CallOutcome, error) { return t.tasks.callAll(t.ctx, calls) },
 		func(err error) api.CallOutcome { return api.CallOutcome{Err: err} })
 	for i, outcome := range sent {
 		outcome.Err = withStatus(outcome.Err)
@@ -344,9 +341,9 @@ func (t *httpTransport) release(tasks []api.Task) {
 	}
 	calls := make([]api.TaskCall, len(tasks))
 	for i := range tasks {
-		calls[i] = api.TaskCall{ID: tasks[i].ID, LeaseID: tasks[i].LeaseID}
+		calls[i] = api.TaskCall{Kind: api.CallRelease, ID: tasks[i].ID, LeaseID: tasks[i].LeaseID}
 	}
-	_, _ = t.tasks.ReleaseTasks(t.ctx, calls) // after an error, the leases expire
+	_, _ = t.tasks.callAll(t.ctx, calls) // after an error, the leases expire
 }
 
 func (t *httpTransport) upsert(m *wire.Upsert, done func(api.UpdateResult, error)) {
@@ -364,7 +361,7 @@ func (t *httpTransport) upsert(m *wire.Upsert, done func(api.UpdateResult, error
 			op, err = m.Operation()
 		}
 		if err == nil {
-			result, err = t.api.Upsert(t.ctx, m.Collection, op.Points, api.WriteOptions{IdempotencyKey: m.IdempotencyKey})
+			result, err = t.api.upsert(t.ctx, m.Collection, op.Points, api.WriteOptions{IdempotencyKey: m.IdempotencyKey})
 		}
 		respond(t, done, result, err)
 	})
@@ -375,7 +372,7 @@ func (t *httpTransport) search(m *wire.Search, done func([]api.Hit, error)) {
 		var hits []api.Hit
 		q, err := m.Query()
 		if err == nil {
-			hits, err = t.api.Query(t.ctx, m.Collection, q)
+			hits, err = t.api.Points().Search(t.ctx, m.Collection, q)
 		}
 		respond(t, done, hits, err)
 	})

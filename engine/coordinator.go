@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/documents"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/monitor"
 )
 
@@ -49,7 +50,7 @@ type Coordinator struct {
 	latencies struct{ searches, writes monitor.Latencies }
 }
 
-var _ api.Engine = (*Coordinator)(nil)
+var _ backend.Engine = (*Coordinator)(nil)
 
 // NewCoordinator returns the Coordinator of the node whose main DB is db. It removes the temporary
 // files of interrupted snapshots.

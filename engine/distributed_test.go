@@ -20,6 +20,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/snapshot"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
@@ -142,7 +143,7 @@ func (deadShard) SearchGroups(context.Context, string, api.Groups) ([]api.Group,
 func (deadShard) Frequencies(context.Context, string, FrequenciesRequest) (Frequencies, error) {
 	return Frequencies{}, errDead
 }
-func (deadShard) SearchMemories(context.Context, string, api.MemoryQuery) ([]api.MemoryHit, error) {
+func (deadShard) SearchMemories(context.Context, string, api.MemoryQuery) ([]backend.MemoryHit, error) {
 	return nil, errDead
 }
 func (deadShard) Evidence(context.Context, string, EvidenceRequest) (Findings, error) {

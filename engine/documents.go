@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/documents"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -112,7 +113,7 @@ func (co *Coordinator) SearchDocuments(ctx context.Context, name string, q api.D
 	if _, err := co.documentModel(s.Collection); err != nil {
 		return nil, err
 	}
-	hits, err := s.Search(ctx, func(ctx context.Context, q api.MemoryQuery) (hits []api.MemoryHit, whole bool, err error) {
+	hits, err := s.Search(ctx, func(ctx context.Context, q api.MemoryQuery) (hits []backend.MemoryHit, whole bool, err error) {
 		err = co.fanout.retry(ctx, func() (err error) {
 			hits, whole, err = co.memories.SearchTexts(ctx, s.Collection.Name, q)
 			return err

@@ -16,6 +16,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/documents"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // countingModel counts the stored texts that it embeds, apart from those of a relevance.Scale.
@@ -306,7 +307,7 @@ func TestDocumentChangesDuringSearch(t *testing.T) {
 	f := func(round int, before, after func(), want string) {
 		t.Helper()
 		store("old")
-		hits, err := b.documents().Search(t.Context(), func(ctx context.Context, q api.MemoryQuery) ([]api.MemoryHit, bool, error) {
+		hits, err := b.documents().Search(t.Context(), func(ctx context.Context, q api.MemoryQuery) ([]backend.MemoryHit, bool, error) {
 			if round--; round == 0 {
 				before()
 				defer after()
@@ -415,7 +416,7 @@ func TestPassagesVanishDuringSearch(t *testing.T) {
 	b := newDocumentBench(t, 1, false)
 	b.store(edition("a", "old"), api.DocumentCreated, editionPassages, editionPassages)
 	first := true
-	hits, err := b.documents().Search(t.Context(), func(ctx context.Context, q api.MemoryQuery) ([]api.MemoryHit, bool, error) {
+	hits, err := b.documents().Search(t.Context(), func(ctx context.Context, q api.MemoryQuery) ([]backend.MemoryHit, bool, error) {
 		if first {
 			first = false
 			return nil, false, nil

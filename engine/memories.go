@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // SearchMemories returns the memories that match a query, best first. Equal scores are ordered by
@@ -19,9 +20,9 @@ import (
 // Package relevance describes the search by text. A search by vector is an ordinary search for
 // points. If recency or importance count too, it scores all matching memories, or the
 // api.MaxMemoryCandidates most similar ones.
-func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	began := time.Now()
-	hits, err := retry(ctx, co.fanout, func() ([]api.MemoryHit, error) { return co.memories.Search(ctx, name, q) })
+	hits, err := retry(ctx, co.fanout, func() ([]backend.MemoryHit, error) { return co.memories.Search(ctx, name, q) })
 	co.searched(began, err, func() api.SlowSearch {
 		return co.describe(name, api.SearchedMemories, &api.Query{Filter: q.Filter, Limit: q.Limit, Using: q.Using}, len(hits))
 	})
@@ -36,8 +37,8 @@ func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.Me
 }
 
 // ListMemories returns a page of the matching memories, the newest first.
-func (co *Coordinator) ListMemories(ctx context.Context, name string, l api.MemoryList) (api.MemoryPage, error) {
-	return retry(ctx, co.fanout, func() (api.MemoryPage, error) { return co.memories.List(ctx, name, l) })
+func (co *Coordinator) ListMemories(ctx context.Context, name string, l api.MemoryList) (backend.MemoryPage, error) {
+	return retry(ctx, co.fanout, func() (backend.MemoryPage, error) { return co.memories.List(ctx, name, l) })
 }
 
 // MemoryHistory returns a memory, the memories that it has replaced, and the memories that have

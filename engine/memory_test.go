@@ -18,6 +18,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 )
@@ -49,7 +50,7 @@ func (b *memoryBench) store(d *api.MemoryDedup, memories ...api.Memory) []api.Me
 	return results
 }
 
-func (b *memoryBench) find(q api.MemoryQuery) []api.MemoryHit {
+func (b *memoryBench) find(q api.MemoryQuery) []backend.MemoryHit {
 	b.t.Helper()
 	if q.Vector == nil {
 		q.Vector = new(api.Dense([]float32{1, 0}))
@@ -777,7 +778,7 @@ func (h *memoryHistory) list(t *rapid.T) {
 
 // listed returns the ids on all pages of a list.
 func (b *memoryBench) listed(e interface {
-	ListMemories(ctx context.Context, name string, l api.MemoryList) (api.MemoryPage, error)
+	ListMemories(ctx context.Context, name string, l api.MemoryList) (backend.MemoryPage, error)
 }, l api.MemoryList) (ids []api.PointID) {
 	b.t.Helper()
 	b.indexed()
@@ -1106,9 +1107,9 @@ func TestMemoryPages(t *testing.T) {
 
 // untie evens out the use counts after a search that counted uses. If only one side returned a
 // memory, untie also touches it on the other side.
-func (h *memoryHistory) untie(got, want []api.MemoryHit) {
-	has := func(hits []api.MemoryHit, id api.PointID) bool {
-		return slices.ContainsFunc(hits, func(hit api.MemoryHit) bool { return hit.ID == id })
+func (h *memoryHistory) untie(got, want []backend.MemoryHit) {
+	has := func(hits []backend.MemoryHit, id api.PointID) bool {
+		return slices.ContainsFunc(hits, func(hit backend.MemoryHit) bool { return hit.ID == id })
 	}
 	for _, hit := range got {
 		if !has(want, hit.ID) {

@@ -18,6 +18,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -125,7 +126,7 @@ func (b *textBench) remember(like api.Memory, all ...string) (first uint64) {
 	return b.stored - uint64(len(all)) + 1
 }
 
-func (b *textBench) ask(q api.MemoryQuery) []api.MemoryHit {
+func (b *textBench) ask(q api.MemoryQuery) []backend.MemoryHit {
 	b.t.Helper()
 	q.Scope.UserID, q.Limit, q.Select.Payload = "u", max(q.Limit, 5), true
 	hits, err := b.engine.SearchMemories(b.t.Context(), "c", q)
@@ -136,7 +137,7 @@ func (b *textBench) ask(q api.MemoryQuery) []api.MemoryHit {
 }
 
 // begins fails the test unless the best hits for a question have these ids. It returns the hits.
-func (b *textBench) begins(question string, want ...uint64) []api.MemoryHit {
+func (b *textBench) begins(question string, want ...uint64) []backend.MemoryHit {
 	b.t.Helper()
 	hits := b.ask(api.MemoryQuery{Text: question})
 	for i, id := range want {
@@ -152,7 +153,7 @@ func (b *textBench) begins(question string, want ...uint64) []api.MemoryHit {
 	return hits
 }
 
-func describeHits(hits []api.MemoryHit) (s string) {
+func describeHits(hits []backend.MemoryHit) (s string) {
 	for _, h := range hits {
 		s += fmt.Sprintf("\n%s %.4f %.4f", h.ID, h.Score, h.Parts)
 	}
@@ -285,7 +286,7 @@ func TestLongMemories(t *testing.T) {
 // TestMeaningIsScaled checks that scores do not depend on how similar a model finds unrelated
 // texts, nor on the distance.
 func TestMeaningIsScaled(t *testing.T) {
-	f := func(m toyModel, d api.Distance) []api.MemoryHit {
+	f := func(m toyModel, d api.Distance) []backend.MemoryHit {
 		b := newTextBench(t, m, d, 1)
 		b.remember(api.Memory{}, "hound automobile", "The wash is zab zac zad zae zaf zag zah.", "zai zaj")
 		return b.begins("dog car wash", 1, 2, 3)
@@ -319,7 +320,7 @@ func TestTextSearchByCodes(t *testing.T) {
 	for i := 50; i < len(texts); i += 100 {
 		q := api.MemoryQuery{Text: texts[i]}
 		got, want := coded.ask(q), exact.ask(q)
-		if !slices.EqualFunc(got, want, func(a, b api.MemoryHit) bool { return math.Abs(a.Score-b.Score) < 0.01 }) || got[1].ID != want[1].ID {
+		if !slices.EqualFunc(got, want, func(a, b backend.MemoryHit) bool { return math.Abs(a.Score-b.Score) < 0.01 }) || got[1].ID != want[1].ID {
 			t.Errorf("got%s\nwant%s", describeHits(got), describeHits(want))
 		}
 	}
@@ -353,7 +354,7 @@ func TestTextSearchIsAsOne(t *testing.T) {
 		want := all[0].ask(q)
 		for i, b := range all[1:] {
 			got := b.ask(q)
-			if !slices.EqualFunc(got, want, func(a, b api.MemoryHit) bool { return a.ID == b.ID && math.Abs(a.Score-b.Score) < 1e-6 }) {
+			if !slices.EqualFunc(got, want, func(a, b backend.MemoryHit) bool { return a.ID == b.ID && math.Abs(a.Score-b.Score) < 1e-6 }) {
 				t.Fatalf("collection %d, %q: got%s\nwant%s", i+1, question, describeHits(got[:5]), describeHits(want[:5]))
 			}
 		}

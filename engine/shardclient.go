@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // ShardClient calls the DB of a shard, on this node or another one.
@@ -149,7 +150,7 @@ func (db *DB) Facet(ctx context.Context, name string, f api.Facet) ([]api.FacetH
 }
 
 // SearchMemories is like Coordinator.SearchMemories, but ignores q.Touch.
-func (db *DB) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+func (db *DB) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	return db.memories.Search(ctx, name, q)
 }
 

@@ -26,7 +26,7 @@ func TestCorrections(t *testing.T) {
 	for i, id := range agents {
 		v := make([]float32, len(agents))
 		v[i] = 1
-		must(c.RegisterAgent(ctx, id, api.AgentConfig{Queues: []string{"q"}, Vectors: [][]float32{v}, LeaseTTLSeconds: 3600}))
+		must(c.Agents().Register(ctx, id, api.AgentConfig{Queues: []string{"q"}, Vectors: [][]float32{v}, LeaseTTLSeconds: 3600}))
 	}
 	out, err := byTCP.Submit(ctx, "q", api.NewTask{Vector: []float32{8, 6, 4, 3}, MaxAttempts: 1})
 	must(err)
@@ -39,31 +39,31 @@ func TestCorrections(t *testing.T) {
 		}
 		return api.TaskCall{Kind: api.CallRelease, ID: id, LeaseID: tasks[0].LeaseID, NotForMe: true}
 	}
-	must(c.HandBack(ctx, id, held("a").LeaseID))
+	must(c.Tasks().CallOne(ctx, api.TaskCall{Kind: api.CallRelease, ID: id, LeaseID: held("a").LeaseID, NotForMe: true}))
 	_, err = byTCP.Call(ctx, held("b"))
 	must(err)
-	_, err = c.ReleaseTasks(ctx, []api.TaskCall{held("c")})
+	_, err = c.Tasks().Call(ctx, []api.TaskCall{held("c")})
 	must(err)
 	held("d")
-	task, err := c.ReassignTask(ctx, id, "b")
+	task, err := c.Router().Reassign(ctx, id, "b")
 	if must(err); task.Status != api.TaskQueued || len(task.Attempts) != 4 || task.Attempts[3].Outcome != api.AttemptReassigned {
 		t.Fatalf("the reassigned task: %+v", task)
 	}
-	trades, err := c.Trades(ctx, "q")
+	trades, err := c.Router().Trades(ctx, "q")
 	if must(err); trades[0].AgentIDs[0] != "b" || trades[0].Waiting != 1 || trades[0].Examples != 1 {
 		t.Errorf("the trades: %+v", trades)
 	}
-	examples, err := c.Examples(ctx, "q", trades[0].ID)
+	examples, err := c.Router().Examples(ctx, "q", trades[0].ID)
 	if must(err); len(examples) != 1 || examples[0].Source != api.ExampleReassigned || len(examples[0].NotFor) != 2 {
 		t.Errorf("the examples: %+v", examples)
 	}
-	if examples, err := c.Examples(ctx, "q", trades[1].ID); len(examples) > 0 || err != nil {
+	if examples, err := c.Router().Examples(ctx, "q", trades[1].ID); len(examples) > 0 || err != nil {
 		t.Errorf("the examples of another trade: %+v, %v", examples, err)
 	}
-	if _, err := c.ForgetExamples(ctx, "q", api.ExampleSelector{}); client.StatusOf(err) != 400 {
+	if _, err := c.Router().ForgetExamples(ctx, "q", api.ExampleSelector{}); client.StatusOf(err) != 400 {
 		t.Errorf("an empty selector: %v", err)
 	}
-	if forgotten, err := c.ForgetAllExamples(ctx, "q"); forgotten != 1 || err != nil {
+	if forgotten, err := c.Router().ForgetAllExamples(ctx, "q"); forgotten != 1 || err != nil {
 		t.Errorf("forgotten: %d, %v", forgotten, err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
@@ -16,7 +17,7 @@ import (
 )
 
 // hurried is an engine whose requests for documents have used up their time from the start.
-type hurried struct{ api.Engine }
+type hurried struct{ backend.Engine }
 
 type usedUp struct{ context.Context }
 
@@ -62,7 +63,7 @@ func TestDistributedDocuments(t *testing.T) {
 	})
 }
 
-func useDocuments(ctx context.Context, t *testing.T, writer, reader api.Documents) {
+func useDocuments(ctx context.Context, t *testing.T, writer, reader backend.Documents) {
 	book := api.NewDocument{Name: "book.md", Metadata: []byte(`{"year":2020}`)}
 	for i := range 10 {
 		book.Text += fmt.Sprintf("# Chapter %d\nThe weather was fine.\n", i)

@@ -24,11 +24,11 @@ func pointsOf(from, n int, payload string) []api.Point {
 // heldTask submits a task and returns it with a lease.
 func heldTask(t *testing.T, c *client.Client) api.Task {
 	t.Helper()
-	if err := c.RegisterAgent(t.Context(), "worker", api.AgentConfig{Queues: []string{"q"}, Capacity: 100}); err != nil {
+	if err := c.Agents().Register(t.Context(), "worker", api.AgentConfig{Queues: []string{"q"}, Capacity: 100}); err != nil {
 		t.Fatal(err)
 	}
 	submitted(t, c, 1)
-	held, err := c.Lease(t.Context(), api.LeaseRequest{AgentID: "worker", MaxTasks: 1, WaitMS: 10_000})
+	held, err := c.Tasks().Lease(t.Context(), api.LeaseRequest{AgentID: "worker", MaxTasks: 1, WaitMS: 10_000})
 	if err != nil || len(held) != 1 {
 		t.Fatal(held, err)
 	}
@@ -55,10 +55,10 @@ func TestCompletionsWriteToOtherLogs(t *testing.T) {
 		wrong := complete
 		wrong.Effects.Points = map[string][]api.Point{"c": {{ID: api.NumberID(1),
 			Vectors: api.Unnamed([]float32{1})}}}
-		if outcome, err := by.CallTask(t.Context(), wrong); err == nil && outcome.Err == nil {
+		if outcome, err := by.Tasks().CallOne(t.Context(), wrong); err == nil && outcome.Err == nil {
 			t.Error("a vector that the collection does not keep was taken")
 		}
-		outcome, err := by.CallTask(t.Context(), complete)
+		outcome, err := by.Tasks().CallOne(t.Context(), complete)
 		if err != nil || outcome.Err != nil || outcome.Status != api.TaskCompleted || len(outcome.Tasks) != 1 {
 			t.Fatalf("%+v, %v", outcome, err)
 		}
@@ -134,7 +134,7 @@ func TestDeliveryOutlivesLeaders(t *testing.T) {
 	completion := api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
 		Effects: api.Effects{Points: map[string][]api.Point{"c": pointsOf(20, 1, `{"by":"other"}`)}}}
 	testutil.Eventually(t, "the completion is answered", func() bool { // its outcome is unknown if the leader changes
-		outcome, err := by.CallTask(t.Context(), completion)
+		outcome, err := by.Tasks().CallOne(t.Context(), completion)
 		return err == nil && outcome.Err == nil
 	})
 	testutil.Eventually(t, "the point of the last completion", func() bool { return points() == 21 })
@@ -166,7 +166,7 @@ func TestBackupUnderCompletions(t *testing.T) {
 	var err error
 	for i, over := 0, false; !over; i++ {
 		task := heldTask(t, by)
-		outcome, callErr := by.CallTask(t.Context(), api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
+		outcome, callErr := by.Tasks().CallOne(t.Context(), api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
 			Effects: api.Effects{Points: map[string][]api.Point{"c": pointsOf(i, 1, `{}`),
 				"d": pointsOf(i, 1, `{}`)}}})
 		if callErr != nil || outcome.Err != nil {

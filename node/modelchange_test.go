@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -45,7 +46,7 @@ func (m seededModel) Embed(ctx context.Context, texts []string) (made [][]float3
 type changeBench struct {
 	t    *testing.T
 	node *Node
-	api.Engine
+	backend.Engine
 }
 
 var oldModel = seededModel{name: "old", weights: 1, dim: 24}

@@ -38,7 +38,7 @@ func TestSchedulesContinue(t *testing.T) {
 	before := 0
 	moreTasks := func(t *testing.T, c *client.Client) {
 		testutil.Eventually(t, "the schedule submits a task", func() bool {
-			count, err := c.CountTasks(t.Context(), api.TaskScroll{Queue: "q"})
+			count, err := c.Tasks().Count(t.Context(), api.TaskScroll{Queue: "q"})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -48,7 +48,7 @@ func TestSchedulesContinue(t *testing.T) {
 		})
 	}
 	f("create", func(t *testing.T, c *client.Client) {
-		if err := c.PutQueue(t.Context(), "q", api.DefaultQueueConfig()); err != nil {
+		if err := c.Queues().Put(t.Context(), "q", api.DefaultQueueConfig()); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := c.PutSchedule(t.Context(), "s", api.Schedule{Queue: "q", EverySeconds: 1}, nil); err != nil {

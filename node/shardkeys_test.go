@@ -98,10 +98,10 @@ func TestShardKeysOverHTTP(t *testing.T) {
 	succeed(t, err)
 	ctx, config := t.Context(), api.DefaultCollectionConfig(1, api.Dot)
 	config.Params.ShardingMethod = api.ShardingCustom
-	succeed(t, c.CreateCollection(ctx, "c", config))
+	succeed(t, c.Collections().Create(ctx, "c", config))
 	keys, ids := []api.ShardKey{{Name: "a"}, {Number: 7}}, []api.PointID{}
 	for i, key := range keys {
-		succeed(t, c.CreateShardKey(ctx, "c", api.NewShardKey{Key: key}))
+		succeed(t, c.Collections().CreateShardKey(ctx, "c", api.NewShardKey{Key: key}))
 		points := make([]api.Point, 40)
 		for id := range points {
 			points[id] = api.Point{ID: api.NumberID(uint64(id)), Vectors: api.Unnamed([]float32{float32(2*id + i)}),
@@ -109,14 +109,14 @@ func TestShardKeysOverHTTP(t *testing.T) {
 			ids = append(ids, points[id].ID)
 		}
 		op := api.Operation{Kind: api.OpUpsert, Points: points, ShardKeys: &api.ShardSelector{Keys: keys[i : i+1]}}
-		succeed(t, second(c.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{})))
+		succeed(t, second(c.Points().Write(ctx, "c", []api.Operation{op}, api.WriteOptions{})))
 	}
 	all := api.Selection{Payload: true}
-	hits, err := c.Query(ctx, "c", api.Query{Nearest: api.Near([]float32{1}), Limit: 100, Select: all})
+	hits, err := c.Points().Search(ctx, "c", api.Query{Nearest: api.Near([]float32{1}), Limit: 100, Select: all})
 	succeed(t, err)
-	records, err := c.Retrieve(ctx, "c", api.RetrieveRequest{IDs: ids[:40], Select: all})
+	records, err := c.Points().Retrieve(ctx, "c", api.RetrieveRequest{IDs: ids[:40], Select: all})
 	succeed(t, err)
-	page, err := c.Scroll(ctx, "c", api.ScrollRequest{Limit: 100, Select: all})
+	page, err := c.Points().Scroll(ctx, "c", api.ScrollRequest{Limit: 100, Select: all})
 	succeed(t, err)
 	if len(hits) != 80 || len(records) != 80 || len(page.Points) != 80 {
 		t.Fatalf("%d hits, %d points by id, %d on a page", len(hits), len(records), len(page.Points))
@@ -128,8 +128,8 @@ func TestShardKeysOverHTTP(t *testing.T) {
 			}
 		}
 	}
-	succeed(t, c.DeleteShardKey(ctx, "c", keys[0]))
-	if left, err := c.ShardKeys(ctx, "c"); !slices.Equal(left, keys[1:]) {
+	succeed(t, c.Collections().DeleteShardKey(ctx, "c", keys[0]))
+	if left, err := c.Collections().ShardKeys(ctx, "c"); !slices.Equal(left, keys[1:]) {
 		t.Errorf("keys %v: %v", left, err)
 	}
 }

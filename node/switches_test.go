@@ -115,7 +115,7 @@ func TestBinaryProtocolSwitch(t *testing.T) {
 	t.Cleanup(func() { n.Close() })
 	metrics := prometheus.NewRegistry()
 	c, byHTTP := binaryClient(t, n, metrics)
-	if err := byHTTP.RegisterAgent(t.Context(), "worker", api.AgentConfig{Queues: []string{"q", "long", "late"}, Capacity: 1000}); err != nil {
+	if err := byHTTP.Agents().Register(t.Context(), "worker", api.AgentConfig{Queues: []string{"q", "long", "late"}, Capacity: 1000}); err != nil {
 		t.Fatal(err)
 	}
 	late := make(chan error, 1)
@@ -351,7 +351,7 @@ func BenchmarkProtocolSwitches(b *testing.B) {
 	}
 	b.Cleanup(func() { n.Close() })
 	c, byHTTP := binaryClient(b, n, prometheus.NewRegistry())
-	if err := byHTTP.RegisterAgent(b.Context(), "worker", api.AgentConfig{Queues: []string{"q"}, Capacity: 1000}); err != nil {
+	if err := byHTTP.Agents().Register(b.Context(), "worker", api.AgentConfig{Queues: []string{"q"}, Capacity: 1000}); err != nil {
 		b.Fatal(err)
 	}
 	for _, value := range []string{"true", "false"} {

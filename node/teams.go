@@ -5,6 +5,7 @@ import (
 	"net"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/scheduler"
 )
 
@@ -49,7 +50,7 @@ func (t Teams) Get(ctx context.Context, name string) (api.Team, error) {
 
 // Tasks returns the scheduler of a team, or nil if this node does not lead the team. The caller may
 // use the scheduler until it calls the function done.
-func (t Teams) Tasks(ctx context.Context, team api.Team) (tasks api.Scheduler, done func(), err error) {
+func (t Teams) Tasks(ctx context.Context, team api.Team) (tasks backend.Scheduler, done func(), err error) {
 	led, done, err := t.n.cluster.Shards().Tasks(ctx, team)
 	if led == nil {
 		return nil, nil, err // not an interface that holds a nil pointer
@@ -70,7 +71,7 @@ func (t Teams) Connect(ctx context.Context, team api.Team) (net.Conn, error) {
 
 // OverTCP returns the scheduler of a team for connections that stay open when the team's leader
 // changes. While another node leads the team, the scheduler's methods fail with CodeNotLeader.
-func (t Teams) OverTCP(ctx context.Context, name string) (api.TaskBroker, error) {
+func (t Teams) OverTCP(ctx context.Context, name string) (backend.TaskBroker, error) {
 	if _, err := t.Get(ctx, name); err != nil {
 		return nil, err
 	}
@@ -107,22 +108,22 @@ func ask[T any](ctx context.Context, t ledTeam, fn func(*scheduler.Scheduler) (T
 	return fn(tasks)
 }
 
-// Submit implements api.TaskBroker.
+// Submit implements backend.TaskBroker.
 func (t ledTeam) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	return ask(ctx, t, func(s *scheduler.Scheduler) ([]api.Submitted, error) { return s.Submit(ctx, queue, tasks) })
 }
 
-// Lease implements api.TaskBroker.
+// Lease implements backend.TaskBroker.
 func (t ledTeam) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
 	return ask(ctx, t, func(s *scheduler.Scheduler) ([]api.Task, error) { return s.Lease(ctx, r) })
 }
 
-// Call implements api.TaskBroker.
+// Call implements backend.TaskBroker.
 func (t ledTeam) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	return ask(ctx, t, func(s *scheduler.Scheduler) ([]api.CallOutcome, error) { return s.Call(ctx, calls) })
 }
 
-// EndLeases implements api.TaskBroker.
+// EndLeases implements backend.TaskBroker.
 func (t ledTeam) EndLeases(ctx context.Context, agentID, reason string) error {
 	_, err := ask(ctx, t,
 		func(s *scheduler.Scheduler) (struct{}, error) { return struct{}{}, s.EndLeases(ctx, agentID, reason) })

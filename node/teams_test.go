@@ -100,7 +100,7 @@ func submitted(t testing.TB, c *client.Client, n int) (ids []api.TaskID) {
 	for i := range tasks {
 		tasks[i].Payload = fmt.Appendf(nil, "%d", i)
 	}
-	answers, err := c.Submit(t.Context(), "q", tasks)
+	answers, err := c.Tasks().Submit(t.Context(), "q", tasks)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,13 +122,13 @@ func TestTeam(t *testing.T) {
 	c.create(t, "b", 3)
 	away := without(c.nodes, team.ShardPlacement)[0]
 	a := c.by(t, away, "a")
-	if err := a.RegisterAgent(t.Context(), "worker", api.AgentConfig{Queues: []string{"q"}, Capacity: 10}); err != nil {
+	if err := a.Agents().Register(t.Context(), "worker", api.AgentConfig{Queues: []string{"q"}, Capacity: 10}); err != nil {
 		t.Fatal(err)
 	}
 	events := eventsOf(t, c.urls[slices.Index(c.nodes, away)]+"/teams/a/events")
 	waiting := make(chan []api.Task, 1)
 	go func() { // a long poll that begins before there are tasks
-		leased, err := a.Lease(t.Context(), api.LeaseRequest{AgentID: "worker", MaxTasks: 1, WaitMS: 20_000})
+		leased, err := a.Tasks().Lease(t.Context(), api.LeaseRequest{AgentID: "worker", MaxTasks: 1, WaitMS: 20_000})
 		if err != nil {
 			t.Error(err)
 		}
@@ -139,12 +139,12 @@ func TestTeam(t *testing.T) {
 	if len(leased) != 1 {
 		t.Fatalf("leased %v", leased)
 	}
-	outcome, err := a.CallTask(t.Context(), api.TaskCall{Kind: api.CallComplete, ID: leased[0].ID,
+	outcome, err := a.Tasks().CallOne(t.Context(), api.TaskCall{Kind: api.CallComplete, ID: leased[0].ID,
 		LeaseID: leased[0].LeaseID, Result: []byte(`"done"`)})
 	if err != nil || outcome.Err != nil {
 		t.Fatal(err, outcome.Err)
 	}
-	if result, err := a.TaskResult(t.Context(), leased[0].ID, time.Second); err != nil ||
+	if result, err := a.Tasks().Result(t.Context(), leased[0].ID, time.Second); err != nil ||
 		string(result.Result) != `"done"` {
 		t.Errorf("%+v, %v", result, err)
 	}
@@ -159,20 +159,20 @@ func TestTeam(t *testing.T) {
 		t.Errorf("there are metrics of the teams %q, want %q", got, want)
 	}
 	ids = append(ids, submittedByMCP(t, c.urls[slices.Index(c.nodes, away)]+"/teams/a"))
-	if task, err := a.Task(t.Context(), ids[3]); err != nil || task.Queue != "q" {
+	if task, err := a.Tasks().Get(t.Context(), ids[3]); err != nil || task.Queue != "q" {
 		t.Errorf("the task that was submitted by MCP: %+v, %v", task, err)
 	}
 	for _, of := range []*client.Client{c.by(t, away, "b"), rootClient(t, c.urls[0])} {
 		for _, id := range ids {
-			if _, err := of.Task(t.Context(), id); client.CodeOf(err) != api.CodeTaskNotFound {
+			if _, err := of.Tasks().Get(t.Context(), id); api.CodeOf(err) != api.CodeTaskNotFound {
 				t.Errorf("a task of another team: %v", err)
 			}
 		}
-		if queues, err := of.Queues(t.Context()); err != nil || len(queues) != 0 {
+		if queues, err := of.Queues().List(t.Context()); err != nil || len(queues) != 0 {
 			t.Errorf("queues of another team: %v, %v", queues, err)
 		}
 	}
-	if _, err := c.by(t, away, "c").Queues(t.Context()); client.CodeOf(err) != api.CodeTeamNotFound {
+	if _, err := c.by(t, away, "c").Queues().List(t.Context()); api.CodeOf(err) != api.CodeTeamNotFound {
 		t.Errorf("queues of no team: %v", err)
 	}
 }
@@ -289,7 +289,7 @@ func TestTeamOverTCP(t *testing.T) {
 		t.Fatalf("%+v, %v", out, err)
 	}
 	a := c.by(t, c.nodes[0], "a")
-	if err := a.RegisterAgent(t.Context(), "worker", api.AgentConfig{Queues: []string{"q"}}); err != nil {
+	if err := a.Agents().Register(t.Context(), "worker", api.AgentConfig{Queues: []string{"q"}}); err != nil {
 		t.Fatal(err)
 	}
 	held, err := byTCP.Lease(t.Context(), api.LeaseRequest{AgentID: "worker"})
@@ -301,7 +301,7 @@ func TestTeamOverTCP(t *testing.T) {
 	if err != nil || outcome[0].Err != nil {
 		t.Fatalf("%+v, %v", outcome, err)
 	}
-	if task, err := a.Task(t.Context(), held[0].ID); err != nil || task.Status != api.TaskCompleted {
+	if task, err := a.Tasks().Get(t.Context(), held[0].ID); err != nil || task.Status != api.TaskCompleted {
 		t.Errorf("the task is %s, %v", task.Status, err)
 	}
 }
@@ -315,11 +315,11 @@ func TestTeamLeaderLost(t *testing.T) {
 	lost := c.leader(t, c.nodes[0], team)
 	left := slices.DeleteFunc(slices.Clone(c.nodes), func(n *clusterNode) bool { return n == lost })
 	a := c.by(t, left[0], "a")
-	if err := a.RegisterAgent(t.Context(), "worker", api.AgentConfig{Queues: []string{"q"}, Capacity: 10}); err != nil {
+	if err := a.Agents().Register(t.Context(), "worker", api.AgentConfig{Queues: []string{"q"}, Capacity: 10}); err != nil {
 		t.Fatal(err)
 	}
 	ids := submitted(t, a, 10)
-	held, err := a.Lease(t.Context(), api.LeaseRequest{AgentID: "worker", MaxTasks: 1})
+	held, err := a.Tasks().Lease(t.Context(), api.LeaseRequest{AgentID: "worker", MaxTasks: 1})
 	if err != nil || len(held) != 1 {
 		t.Fatal(held, err)
 	}
@@ -339,7 +339,7 @@ func TestTeamLeaderLost(t *testing.T) {
 	if next := c.leader(t, left[1], team); next == lost {
 		t.Fatal("the team is led by the node that is gone")
 	}
-	outcome, err := a.CallTask(t.Context(), api.TaskCall{Kind: api.CallComplete, ID: held[0].ID,
+	outcome, err := a.Tasks().CallOne(t.Context(), api.TaskCall{Kind: api.CallComplete, ID: held[0].ID,
 		LeaseID: held[0].LeaseID})
 	if err != nil || outcome.Err != nil {
 		t.Errorf("a task that was held under the old leader: %v, %v", err, outcome.Err)
@@ -350,7 +350,7 @@ func TestTeamLeaderLost(t *testing.T) {
 		if id == held[0].ID {
 			want = api.TaskCompleted
 		}
-		if task, err := b.Task(t.Context(), id); err != nil || task.Status != want {
+		if task, err := b.Tasks().Get(t.Context(), id); err != nil || task.Status != want {
 			t.Errorf("task %s of %d is %s, %v", id, len(ids), task.Status, err)
 		}
 	}
@@ -432,7 +432,7 @@ func TestTeamMoves(t *testing.T) {
 	a := c.by(t, to, "a")
 	ids := submitted(t, a, 10)
 	move := fmt.Sprintf(`{"from_peer_id": %d, "to_peer_id": %d}`, team.Nodes[0], to.get().cluster.Self())
-	if err := rootClient(t, c.urls[0]).Call(t.Context(), http.MethodPost, "/teams/a/move", []byte(move), nil); err != nil {
+	if err := rootClient(t, c.urls[0]).Do(t.Context(), http.MethodPost, "/teams/a/move", []byte(move), nil); err != nil {
 		t.Fatal(err)
 	}
 	testutil.Eventually(t, "the team is where it should be", func() bool {
@@ -441,7 +441,7 @@ func TestTeamMoves(t *testing.T) {
 	})
 	testutil.Eventually(t, "nothing is left where it was", numbered(t, c.nodes, team.Nodes[0]).keepsNothing)
 	for _, id := range ids {
-		if task, err := a.Task(t.Context(), id); err != nil || task.Status != api.TaskQueued {
+		if task, err := a.Tasks().Get(t.Context(), id); err != nil || task.Status != api.TaskQueued {
 			t.Errorf("task %s of %d: %+v, %v", id, len(ids), task, err)
 		}
 	}
@@ -463,7 +463,7 @@ func TestBackupOfTeam(t *testing.T) {
 		t.Helper()
 		for _, node := range after.nodes {
 			for _, id := range ids {
-				if task, err := after.by(t, node, "support").Task(t.Context(), id); err != nil ||
+				if task, err := after.by(t, node, "support").Tasks().Get(t.Context(), id); err != nil ||
 					task.Status != api.TaskQueued {
 					t.Fatalf("task %s is %+v: %v", id, task, err)
 				}

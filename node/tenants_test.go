@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 
@@ -19,8 +20,8 @@ import (
 // belongs to a tenant contains its name, which has other letters than ids do.
 type tenant struct {
 	name     string
-	tasks    api.Scheduler
-	memories api.Memories
+	tasks    backend.Scheduler
+	memories backend.Memories
 }
 
 func (u *tenant) agent() string { return u.name + "-agent" }
@@ -365,7 +366,7 @@ func (w *tenantWorld) actOnMemories(u *tenant) (what, result string, err error) 
 		}
 	case 3:
 		what = "search"
-		var hits []api.MemoryHit
+		var hits []backend.MemoryHit
 		hits, err = u.memories.SearchMemories(background, "notes", api.MemoryQuery{Vector: &vector, Scope: scope, AllUsers: allUsers, Limit: 100,
 			IncludeSuperseded: new(true), Touch: w.random.IntN(2) == 0, Select: payload})
 		for i := range hits {
@@ -373,7 +374,7 @@ func (w *tenantWorld) actOnMemories(u *tenant) (what, result string, err error) 
 		}
 	case 4:
 		what = "list"
-		var page api.MemoryPage
+		var page backend.MemoryPage
 		page, err = u.memories.ListMemories(background, "notes", api.MemoryList{Scope: scope, AllUsers: allUsers, Limit: 100, Select: payload})
 		result = fmt.Sprint(recordsText(page.Memories))
 	case 5:

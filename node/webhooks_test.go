@@ -122,7 +122,7 @@ func TestWebhooksSurviveRestarts(t *testing.T) {
 	ctx := t.Context()
 	submit := func(t *testing.T, c *client.Client) api.TaskID {
 		t.Helper()
-		submitted, err := c.Submit(ctx, "q", []api.NewTask{{}})
+		submitted, err := c.Tasks().Submit(ctx, "q", []api.NewTask{{}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -131,7 +131,7 @@ func TestWebhooksSurviveRestarts(t *testing.T) {
 	cancel := func(t *testing.T, c *client.Client) api.TaskID {
 		t.Helper()
 		id := submit(t, c)
-		if _, err := c.CancelTask(ctx, id); err != nil {
+		if _, err := c.Tasks().Cancel(ctx, id); err != nil {
 			t.Fatal(err)
 		}
 		return id
@@ -167,15 +167,15 @@ func TestWebhooksSurviveRestarts(t *testing.T) {
 	f("comes back", func(t *testing.T, c *client.Client) {
 		receiver.awaitEvent(whileFailing, "task.cancelled")
 		receiver.awaitEvent(whileHanging, "task.cancelled")
-		if err := c.RegisterAgent(ctx, "ann", api.AgentConfig{Capacity: 1, Queues: []string{"q"}}); err != nil {
+		if err := c.Agents().Register(ctx, "ann", api.AgentConfig{Capacity: 1, Queues: []string{"q"}}); err != nil {
 			t.Fatal(err)
 		}
 		id := submit(t, c)
-		tasks, err := c.Lease(ctx, api.LeaseRequest{Queue: "q", AgentID: "ann"})
+		tasks, err := c.Tasks().Lease(ctx, api.LeaseRequest{Queue: "q", AgentID: "ann"})
 		if err != nil || len(tasks) != 1 {
 			t.Fatalf("got %v, %v", tasks, err)
 		}
-		if _, err := c.CallTask(ctx, api.TaskCall{Kind: api.CallFail, ID: id, LeaseID: tasks[0].LeaseID,
+		if _, err := c.Tasks().CallOne(ctx, api.TaskCall{Kind: api.CallFail, ID: id, LeaseID: tasks[0].LeaseID,
 			Error: api.TaskError{Code: "broken"}, Final: true}); err != nil {
 			t.Fatal(err)
 		}
@@ -183,7 +183,7 @@ func TestWebhooksSurviveRestarts(t *testing.T) {
 		if existed, err := c.DeleteWebhook(ctx, "q"); err != nil || !existed {
 			t.Errorf("got %t, %v", existed, err)
 		}
-		if _, err := c.Webhook(ctx, "q"); client.CodeOf(err) != api.CodeWebhookNotFound {
+		if _, err := c.Webhook(ctx, "q"); api.CodeOf(err) != api.CodeWebhookNotFound {
 			t.Errorf("the deleted webhook: %v", err)
 		}
 	})

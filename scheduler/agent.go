@@ -131,7 +131,7 @@ func (s *state) activeAgents(now int64) map[string]int {
 
 const defaultLeaseTTL = 30 // seconds
 
-// RegisterAgent implements api.Agents.
+// RegisterAgent implements backend.Agents.
 func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config api.AgentConfig) (err error) {
 	if err := api.CheckName("agent_id", id); err != nil {
 		return err
@@ -141,7 +141,7 @@ func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config api.Age
 	}
 	config.Capacity = cmp.Or(config.Capacity, 1)
 	config.LeaseTTLSeconds = cmp.Or(config.LeaseTTLSeconds, defaultLeaseTTL)
-	config.Transport = cmp.Or(config.Transport, "pull")
+	config.SetDefaults()
 	size := cmp.Or(affinity.SizeOf(config.Vectors), s.sizeIn(config.Queues...))
 	c := commands.PutAgent{ID: id, Queue: api.DefaultQueueConfig()}
 	if len(config.Functions) > 0 {
@@ -254,7 +254,7 @@ func (x *tx) saveAgent(a *agent) error {
 	return err
 }
 
-// RemoveAgent implements api.Agents.
+// RemoveAgent implements backend.Agents.
 func (s *Scheduler) RemoveAgent(ctx context.Context, id string) error {
 	if s.holdsOthers(id, queuesOf(ctx)) {
 		return api.Errorf(api.KindConflict, "agent %.200q still holds tasks of queues that this token may not work on", id)
@@ -301,7 +301,7 @@ func (s *state) dropAgent(a *agent) {
 	s.listener.agentRemoved(a)
 }
 
-// DrainAgent implements api.Agents.
+// DrainAgent implements backend.Agents.
 func (s *Scheduler) DrainAgent(ctx context.Context, id string, drain bool) error {
 	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandDrainAgent, commands.AgentCommand{ID: id, Drain: drain}))
 	return err
@@ -318,7 +318,7 @@ func (x *tx) drainAgent(c commands.AgentCommand) (value any, refusal, err error)
 	return nil, nil, x.saveAgent(a)
 }
 
-// HeartbeatAgent implements api.Agents.
+// HeartbeatAgent implements backend.Agents.
 func (s *Scheduler) HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNews, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
@@ -350,7 +350,7 @@ func (s *Scheduler) HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNe
 	return news, nil
 }
 
-// Agent implements api.Agents.
+// Agent implements backend.Agents.
 func (s *Scheduler) Agent(id string) (api.Agent, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
@@ -361,7 +361,7 @@ func (s *Scheduler) Agent(id string) (api.Agent, error) {
 	return s.publicAgent(a), nil
 }
 
-// Agents implements api.Agents.
+// Agents implements backend.Agents.
 func (s *Scheduler) Agents() []api.Agent {
 	s.state.Lock()
 	defer s.state.Unlock()

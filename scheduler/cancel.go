@@ -8,7 +8,7 @@ import (
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
-// Cancel implements api.Tasks.
+// Cancel implements backend.Tasks.
 func (s *Scheduler) Cancel(ctx context.Context, id api.TaskID) (api.Task, error) {
 	return s.change(ctx, id, commands.EncodeJSON(commands.CommandCancel, commands.TaskCommand{ID: id, Only: queuesOf(ctx)}))
 }

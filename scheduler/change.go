@@ -19,7 +19,7 @@ const (
 	changesMax = 100_000
 )
 
-// ChangeTasks implements api.Tasks.
+// ChangeTasks implements backend.Tasks.
 func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed int, next *api.TaskID, err error) {
 	if err := c.Check(); err != nil {
 		return 0, nil, err

@@ -15,7 +15,7 @@ import (
 
 var preparedCalls commands.Pool[commands.Call]
 
-// Call implements api.TaskCaller.
+// Call implements backend.TaskCaller.
 func (s *Scheduler) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	out, err := s.callOnce(ctx, calls)
 	for i := range out {

@@ -25,7 +25,7 @@ func (x *tx) event(t *task, what string) {
 	x.s.events.add(event)
 }
 
-// Events implements api.Tasks.
+// Events implements backend.Tasks.
 func (s *Scheduler) Events(ctx context.Context, queue string, task api.TaskID, after uint64,
 	fn func(api.TaskEvent) error) error {
 
@@ -41,13 +41,13 @@ type waiter struct {
 	done chan struct{} // closed when left becomes 0
 }
 
-// TaskResult implements api.Tasks.
+// TaskResult implements backend.Tasks.
 func (s *Scheduler) TaskResult(ctx context.Context, id api.TaskID) (api.Task, error) {
 	s.awaitEnd(ctx, []api.TaskID{id}, false)
 	return s.Task(id)
 }
 
-// TaskResults implements api.Tasks.
+// TaskResults implements backend.Tasks.
 func (s *Scheduler) TaskResults(ctx context.Context, ids []api.TaskID, one bool) ([]api.Task, error) {
 	s.awaitEnd(ctx, ids, one)
 	return reqctx.TaskResults(ctx, ids, s.Task)

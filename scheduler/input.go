@@ -52,7 +52,7 @@ func (x *tx) storeQuestion(t *task, question []byte, name string) (refusal, err 
 	return nil, nil
 }
 
-// GiveInput implements api.Tasks.
+// GiveInput implements backend.Tasks.
 func (s *Scheduler) GiveInput(ctx context.Context, id api.TaskID, attempt int, response []byte) (api.Task, error) {
 	if len(response) > api.MaxMetadataBytes {
 		return api.Task{}, api.Errorf(api.KindUnprocessable,

@@ -13,7 +13,7 @@ import (
 
 // This file has the corrections of routing, and the examples that a queue learns from them.
 
-// Reassign implements api.Router.
+// Reassign implements backend.Router.
 func (s *Scheduler) Reassign(ctx context.Context, id api.TaskID, agent string) (api.Task, error) {
 	if err := api.CheckName("agent_id", agent); err != nil {
 		return api.Task{}, err
@@ -25,7 +25,7 @@ func (s *Scheduler) Reassign(ctx context.Context, id api.TaskID, agent string) (
 	return t, err
 }
 
-// Examples implements api.Router.
+// Examples implements backend.Router.
 func (s *Scheduler) Examples(queue string, c api.ExampleSelector) ([]api.RoutingExample, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
@@ -42,7 +42,7 @@ func (s *Scheduler) Examples(queue string, c api.ExampleSelector) ([]api.Routing
 	return list, nil
 }
 
-// ForgetExamples implements api.Router.
+// ForgetExamples implements backend.Router.
 func (s *Scheduler) ForgetExamples(ctx context.Context, queue string, c api.ExampleSelector) (int, error) {
 	value, err := s.propose(ctx, commands.EncodeJSON(commands.CommandForgetExamples, commands.ForgetExamples{Queue: queue, Select: c}))
 	if err != nil {

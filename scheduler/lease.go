@@ -17,7 +17,7 @@ import (
 // returned alone.
 const leaseBytesMax = 16 << 20
 
-// Lease implements api.TaskCaller.
+// Lease implements backend.TaskCaller.
 func (s *Scheduler) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
 	if err := r.Check(); err != nil {
 		return nil, err

@@ -64,7 +64,7 @@ func (q *queue) reference() float64 {
 	return q.runTimes.value
 }
 
-// PutQueue implements api.Queues.
+// PutQueue implements backend.Queues.
 func (s *Scheduler) PutQueue(ctx context.Context, name string, config api.QueueConfig) error {
 	if err := api.CheckName("queue", name); err != nil {
 		return err
@@ -163,7 +163,7 @@ func (s *Scheduler) sizeIn(queues ...string) int {
 	return 0
 }
 
-// DeleteQueue implements api.Queues.
+// DeleteQueue implements backend.Queues.
 func (s *Scheduler) DeleteQueue(ctx context.Context, name string, force bool) error {
 	s.state.Lock()
 	live := 0
@@ -244,7 +244,7 @@ func (x *tx) removeQueue(q *queue) {
 	}
 }
 
-// Queue implements api.Queues.
+// Queue implements backend.Queues.
 func (s *Scheduler) Queue(name string) (api.QueueInfo, error) {
 	byQueue, err := s.count(&api.TaskScroll{Queue: name})
 	s.state.Lock()
@@ -255,7 +255,7 @@ func (s *Scheduler) Queue(name string) (api.QueueInfo, error) {
 	return api.QueueInfo{}, cmp.Or(err, errNoQueue(name))
 }
 
-// Queues implements api.Queues.
+// Queues implements backend.Queues.
 func (s *Scheduler) Queues() []api.QueueInfo {
 	byQueue, err := s.count(&api.TaskScroll{})
 	if err != nil {

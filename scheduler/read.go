@@ -17,7 +17,7 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-// Task implements api.Tasks.
+// Task implements backend.Tasks.
 func (s *Scheduler) Task(id api.TaskID) (api.Task, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
@@ -60,7 +60,7 @@ const (
 	filterLooks = 10
 )
 
-// ScrollTasks implements api.Tasks.
+// ScrollTasks implements backend.Tasks.
 func (s *Scheduler) ScrollTasks(ctx context.Context, c api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error) {
 	if err := c.Check(); err != nil {
 		return nil, nil, err
@@ -83,7 +83,7 @@ func (s *Scheduler) ScrollTasks(ctx context.Context, c api.TaskScroll) (tasks []
 	return tasks, next, err
 }
 
-// CountTasks implements api.Tasks.
+// CountTasks implements backend.Tasks.
 func (s *Scheduler) CountTasks(c api.TaskScroll) (n int, err error) {
 	if err := c.Check(); err != nil {
 		return 0, err
@@ -240,7 +240,7 @@ func (s *Scheduler) EndedSince(ctx context.Context, queue string, since api.Time
 	return taskindex.EndedSince(ctx, s.state.store.Reader, q.id, since, limit, skip)
 }
 
-// Decisions implements api.Tasks.
+// Decisions implements backend.Tasks.
 func (s *Scheduler) Decisions(id api.TaskID) ([]api.Decision, error) {
 	t, err := s.Task(id)
 	if err != nil {

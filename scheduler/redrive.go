@@ -10,7 +10,7 @@ import (
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
-// Redrive implements api.Tasks. If ids is nil, it redrives all failed tasks. If ids is
+// Redrive implements backend.Tasks. If ids is nil, it redrives all failed tasks. If ids is
 // an empty list, it redrives none.
 func (s *Scheduler) Redrive(ctx context.Context, queue string, ids []api.TaskID) (n int, err error) {
 	if len(ids) > api.MaxTaskBatch {

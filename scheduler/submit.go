@@ -17,7 +17,7 @@ import (
 
 var submissions commands.Pool[commands.Submission]
 
-// Submit implements api.TaskCaller.
+// Submit implements backend.TaskCaller.
 func (s *Scheduler) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	if err := api.CheckName("queue", queue); err != nil {
 		return nil, err

@@ -22,7 +22,7 @@ const (
 	stalledLooks = 32
 )
 
-// Trades implements api.Router.
+// Trades implements backend.Router.
 func (s *Scheduler) Trades(ctx context.Context, queue string) ([]api.Trade, error) {
 	s.state.Lock()
 	defer s.state.Unlock()

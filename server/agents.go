@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 )
@@ -14,7 +15,7 @@ type agentsAPI struct {
 }
 
 type agentRegistry interface {
-	api.Agents
+	backend.Agents
 	ScrollTasks(ctx context.Context, s api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error)
 }
 

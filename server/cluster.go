@@ -76,7 +76,7 @@ type clusterAPI struct {
 	inLedger bool // the server is a member of a ledger instead
 }
 
-// placements tells where the shards of collections are. See api.Collections.
+// placements tells where the shards of collections are. See backend.Collections.
 type placements interface {
 	ReachableInfo(name string) (api.CollectionInfo, error)
 	Placement(name string) ([]api.ShardPlacement, error)

@@ -4,12 +4,13 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
 
 // collectionsAPI serves the routes for collections, their aliases and their indexes.
 type collectionsAPI struct {
-	engine api.Collections
+	engine backend.Collections
 }
 
 func (a *collectionsAPI) routes() []route {

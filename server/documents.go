@@ -4,12 +4,13 @@ import (
 	"log/slog"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
 
 // documentsAPI serves the routes for documents.
 type documentsAPI struct {
-	documents api.Documents
+	documents backend.Documents
 	cluster   Forwarder // nil: standalone
 	log       *slog.Logger
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/wire"
 )
 
 // refusal is the response to a request that the server does not admit.
@@ -45,41 +46,41 @@ func statusOf(err error) (status int, text string) {
 	case api.CodeEventsCompacted:
 		return fasthttp.StatusGone, text
 	case api.CodeQueueFull:
-		return fasthttp.StatusTooManyRequests, "Too many requests: " + text
+		return fasthttp.StatusTooManyRequests, rest.PrefixTooMany + text
 	case api.CodeRateLimited, api.CodeLargerThanRate:
 		return fasthttp.StatusTooManyRequests, "Rate limiting exceeded: " + text
 	}
 	switch api.KindOf(err) {
 	case api.KindInvalid:
 		if place != "" {
-			return fasthttp.StatusBadRequest, "Format error in " + place + ": " + text
+			return fasthttp.StatusBadRequest, rest.PrefixFormat + place + ": " + text
 		}
-		return fasthttp.StatusBadRequest, "Wrong input: " + text
+		return fasthttp.StatusBadRequest, rest.PrefixWrongInput + text
 	case api.KindUnprocessable:
 		if place == "" {
 			place = "JSON body"
 		}
-		return fasthttp.StatusUnprocessableEntity, "Validation error in " + place + ": [" + text + "]"
+		return fasthttp.StatusUnprocessableEntity, rest.PrefixValidation + place + ": [" + text + "]"
 	case api.KindUnsupported, api.KindLimited:
-		return fasthttp.StatusBadRequest, "Bad request: " + text
+		return fasthttp.StatusBadRequest, rest.PrefixBadRequest + text
 	case api.KindNotFound:
-		return fasthttp.StatusNotFound, "Not found: " + text
+		return fasthttp.StatusNotFound, rest.PrefixNotFound + text
 	case api.KindExists, api.KindConflict:
-		return fasthttp.StatusConflict, "Wrong input: " + text
+		return fasthttp.StatusConflict, rest.PrefixWrongInput + text
 	case api.KindTooLarge:
-		return fasthttp.StatusRequestEntityTooLarge, "Bad request: " + text
+		return fasthttp.StatusRequestEntityTooLarge, rest.PrefixBadRequest + text
 	case api.KindOverloaded:
-		return fasthttp.StatusTooManyRequests, "Too many requests: " + text
+		return fasthttp.StatusTooManyRequests, rest.PrefixTooMany + text
 	case api.KindNoMemory:
-		return fasthttp.StatusInsufficientStorage, "Insufficient memory: " + text
+		return fasthttp.StatusInsufficientStorage, rest.PrefixNoMemory + text
 	case api.KindNoSpace:
-		return fasthttp.StatusInsufficientStorage, "Insufficient storage: " + text
+		return fasthttp.StatusInsufficientStorage, rest.PrefixNoSpace + text
 	case api.KindTimeout:
-		return fasthttp.StatusRequestTimeout, "Timeout: " + text
+		return fasthttp.StatusRequestTimeout, rest.PrefixTimeout + text
 	case api.KindClosed:
-		return fasthttp.StatusServiceUnavailable, "Service unavailable: " + text
+		return fasthttp.StatusServiceUnavailable, rest.PrefixUnavailable + text
 	}
-	return fasthttp.StatusInternalServerError, "Service internal error: the server's log has the details"
+	return fasthttp.StatusInternalServerError, rest.PrefixInternalError + "the server's log has the details"
 }
 
 // retryAfter returns the seconds for the Retry-After header of a 429 or 503 response, at least 1.
@@ -108,7 +109,7 @@ func refusalOf(d *auth.Denial) *refusal {
 	case auth.BadToken:
 		return &refusal{status: fasthttp.StatusForbidden, text: d.Text, plain: true, reason: reasonUnauthenticated}
 	default:
-		return &refusal{status: fasthttp.StatusForbidden, text: "Forbidden: " + d.Text, reason: reasonForbidden}
+		return &refusal{status: fasthttp.StatusForbidden, text: rest.PrefixForbidden + d.Text, reason: reasonForbidden}
 	}
 }
 
@@ -139,6 +140,7 @@ func (s *Server) writeError(r *request, err error) {
 		return
 	}
 	status, text := statusOf(err)
+	response.Header.Set(wire.KindHeader, wire.KindName(api.KindOf(err)))
 	switch status {
 	case fasthttp.StatusInternalServerError:
 		s.log.Error("request failed", "method", string(r.http.Method()), "path", string(r.http.Path()), "error", err)

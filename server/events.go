@@ -46,7 +46,7 @@ type eventsAPI struct {
 	log        *slog.Logger
 }
 
-// eventSource has the events of tasks. See api.Tasks and api.Queues.
+// eventSource has the events of tasks. See backend.Tasks and backend.Queues.
 type eventSource interface {
 	Events(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error
 	Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error

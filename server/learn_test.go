@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
@@ -21,7 +22,7 @@ func (e sameVectors) StoreMemories(ctx context.Context, name string, memories []
 	return e.Model.StoreMemories(ctx, name, memories, d, o)
 }
 
-func (e sameVectors) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+func (e sameVectors) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
 	}

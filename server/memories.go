@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -34,7 +35,7 @@ func (a *memoriesAPI) routes() []route {
 }
 
 // of returns the memories of the collection in the path, within the caller's permissions.
-func (a *memoriesAPI) of(r *request) api.Memories { return r.caller.Memories(a.all, r.collection) }
+func (a *memoriesAPI) of(r *request) backend.Memories { return r.caller.Memories(a.all, r.collection) }
 
 func (a *memoriesAPI) storeMemories(r *request, w rest.MemoryWrite) error {
 	memories, dedup, err := w.Write()

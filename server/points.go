@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/internal/wire"
@@ -14,7 +15,7 @@ import (
 
 // pointsAPI serves the routes that write, read and search points.
 type pointsAPI struct {
-	engine     api.Points
+	engine     backend.Points
 	flags      wire.Flags       // may switch binary upserts off; nil: they are always on
 	authorizer *auth.Authorizer // for the other collections that a query names
 	log        *slog.Logger

@@ -2,6 +2,7 @@ package server
 
 import (
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -22,7 +23,7 @@ func (a *queuesAPI) routes() []route {
 }
 
 // of returns the part of the request's scheduler that these routes use.
-func (*queuesAPI) of(r *request) api.Queues { return r.scheduler }
+func (*queuesAPI) of(r *request) backend.Queues { return r.scheduler }
 
 func (a *queuesAPI) listQueues(r *request) error {
 	return r.json(rest.Queues{Queues: a.of(r).Queues()})

@@ -2,6 +2,7 @@ package server
 
 import (
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -14,7 +15,7 @@ type routingAPI struct {
 }
 
 type taskRouter interface {
-	api.Router
+	backend.Router
 	Decisions(id api.TaskID) ([]api.Decision, error)
 }
 

@@ -39,6 +39,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/monitor"
 	"github.com/vectord/vectord/internal/quota"
@@ -47,9 +48,9 @@ import (
 
 type (
 	// Engine executes the requests for collections, points and memories.
-	Engine = api.Engine
+	Engine = backend.Engine
 	// Scheduler executes the requests for tasks, agents and states.
-	Scheduler = api.Scheduler
+	Scheduler = backend.Scheduler
 	// FactFinder extracts facts from conversations, for agents to remember.
 	FactFinder = api.FactFinder
 )

@@ -15,6 +15,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -40,7 +41,7 @@ type snapshotsAPI struct {
 }
 
 type snapshotEngine interface {
-	api.Snapshots
+	backend.Snapshots
 	CollectionInfo(name string) (api.CollectionInfo, error)
 }
 

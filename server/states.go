@@ -7,15 +7,14 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 )
 
 const (
 	statePathPrefix         = "/states/"
-	defaultStateLimit       = 100
-	statesReadBytes         = 32 << 20 // size of values at which a response with several states ends
-	defaultStateContentType = "application/octet-stream"
+	statesReadBytes         = 32 << 20     // size of values at which a response with several states ends
 	stateContentDisposition = "attachment" // makes browsers save a state instead of running its content
 	maxStateVersion         = math.MaxInt64
 )
@@ -39,7 +38,7 @@ func (a *statesAPI) routes() []route {
 }
 
 // of returns the part of the request's scheduler that these routes use.
-func (*statesAPI) of(r *request) api.States { return r.scheduler }
+func (*statesAPI) of(r *request) backend.States { return r.scheduler }
 
 func (a *statesAPI) putState(r *request, key string) error {
 	w := api.StateWrite{ContentType: string(r.http.Request.Header.ContentType())}
@@ -98,7 +97,7 @@ func (a *statesAPI) getState(r *request, key string) error {
 	}
 	contentType := state.ContentType
 	if contentType == "" {
-		contentType = defaultStateContentType
+		contentType = api.DefaultContentType
 	}
 	r.text(contentType)
 	r.setETag(state.Version)
@@ -159,7 +158,7 @@ func (a *statesAPI) writeStates(r *request, body rest.StateWrites) error {
 
 func (a *statesAPI) listStates(r *request) error {
 	args := r.http.QueryArgs()
-	limit, err := r.params.integer("limit", 1, api.MaxTaskBatch, defaultStateLimit)
+	limit, err := r.params.integer("limit", 1, api.MaxTaskBatch, api.DefaultStateLimit)
 	if err != nil {
 		return err
 	}

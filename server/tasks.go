@@ -9,6 +9,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 )
@@ -26,7 +27,7 @@ type tasksAPI struct {
 }
 
 type taskStore interface {
-	api.Tasks
+	backend.Tasks
 	Queue(name string) (api.QueueInfo, error)
 }
 

@@ -27,8 +27,6 @@ var (
 	// ErrTooManyAbandoned ends Run if more than 100 abandoned functions still run. Only a restart of
 	// the process frees what they hold.
 	ErrTooManyAbandoned = errors.New("too many functions ignore the end of their context")
-	// ErrClosed ends Run if the backend returns it, as it does for a closed or failed vectord.DB.
-	ErrClosed = errors.New("the backend no longer works")
 )
 
 // Why a function is interrupted. context.Cause returns these.
@@ -223,7 +221,9 @@ func interpret(err error) api.TaskCall {
 }
 
 // refusal returns the final error for a call that the server has refused, and would refuse again.
-func refusal(err error) error { return &Fail{Code: cmp.Or(string(codeOf(err)), codeRefused), Err: err} }
+func refusal(err error) error {
+	return &Fail{Code: cmp.Or(string(api.CodeOf(err)), codeRefused), Err: err}
+}
 
 // clip returns the beginning of text as valid UTF-8 of at most bytesMax bytes.
 func clip(text string, bytesMax int) string {

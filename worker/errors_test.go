@@ -71,5 +71,5 @@ func TestTemporary(t *testing.T) {
 	f(&client.Error{Code: api.CodeStepConflict}, false)
 	f(api.Errorf(api.KindOverloaded, "busy"), true)
 	f(api.Errorf(api.KindTooLarge, "large"), false)
-	f(ErrClosed, false)
+	f(api.Refuse(api.KindClosed, api.CodeDatabaseClosed, "closed"), false)
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/api"
@@ -60,7 +61,7 @@ func Example() {
 	check(err)
 	defer db.Close()
 
-	w := worker.New(db.Backend(), worker.Options{Queues: []string{"research"}})
+	w := worker.New(db, worker.Options{Queues: []string{"research"}})
 	worker.Register(w, api.Function{Name: "research"}, research)
 	worker.Register(w, api.Function{Name: "read"}, read)
 	ctx, stop := context.WithCancel(context.Background())
@@ -72,7 +73,7 @@ func Example() {
 	submitted, err := db.Tasks().Submit(ctx, "research", []api.NewTask{{Type: "research", Payload: []byte(`"tides"`)}})
 	check(err)
 	check(submitted[0].Err)
-	task, err := db.Tasks().TaskResult(ctx, submitted[0].TaskID)
+	task, err := db.Tasks().Result(ctx, submitted[0].TaskID, time.Hour)
 	check(err)
 	fmt.Println(task.Status, string(task.Result))
 	// Output:

@@ -69,7 +69,7 @@ func (t *task) do() {
 	}
 	call := t.await()
 	err := t.report(call)
-	if err != nil && !leaseLost(err) && t.lease.Err() == nil && !errors.Is(err, ErrClosed) {
+	if err != nil && !leaseLost(err) && t.lease.Err() == nil && !closed(err) {
 		err = t.report(callFor(refusal(err)))
 	}
 	if err != nil {
@@ -141,7 +141,7 @@ func (t *task) load() error {
 			continue
 		}
 		err := t.w.retry(t.ctx, func(ctx context.Context) error {
-			parent, err := t.w.backend.Task(ctx, p.TaskID)
+			parent, err := t.w.db.Tasks().Get(ctx, p.TaskID)
 			p.Result, p.ResultOmitted = parent.Result, false
 			return err
 		})
@@ -151,7 +151,7 @@ func (t *task) load() error {
 	}
 	for more, after := t.info.Steps > 0, 0; more; more = after > 0 {
 		err := t.w.retry(t.ctx, func(ctx context.Context) error {
-			page, next, err := t.w.backend.Steps(ctx, t.info.ID, api.StepList{After: after})
+			page, next, err := t.w.db.Tasks().Steps(ctx, t.info.ID, api.StepList{After: after})
 			if err != nil {
 				return err
 			}
@@ -224,7 +224,7 @@ func (t *task) report(call api.TaskCall) error {
 		if call.Kind == api.CallComplete && call.Effects.Empty() {
 			_, err = t.w.completion.call(ctx, call, len(call.Result))
 		} else {
-			_, err = callAlone(ctx, t.w.backend, call)
+			_, err = t.w.db.Tasks().CallOne(ctx, call)
 		}
 		return err
 	})
@@ -259,7 +259,7 @@ func (t *task) heartbeat(b *batcher, call api.TaskCall, bytes int) (outcome api.
 		outcome, err = b.call(ctx, call, bytes)
 		return err
 	})
-	if leaseLost(err) || errors.Is(err, ErrClosed) {
+	if leaseLost(err) || closed(err) {
 		t.endLease(err)
 	} else if outcome.CancelRequested {
 		t.interrupt(errCancelled)

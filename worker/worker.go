@@ -6,8 +6,8 @@
 //	})
 //	err := w.Run(ctx)
 //
-// The worker gets its tasks from a server through a *client.Client, or from a database in the same
-// process through vectord.DB.Backend.
+// The worker gets its tasks from a server through a *client.Client, or from a *vectord.DB in the
+// same process.
 //
 // # Functions run more than once
 //
@@ -72,7 +72,7 @@ type Options struct {
 
 // Worker does the tasks of some queues with the functions that [Register] has added.
 type Worker struct {
-	backend   Backend
+	db        Database
 	options   Options
 	described []api.Function
 	functions map[string]function
@@ -100,14 +100,14 @@ type leaseKey struct {
 type function func(ctx context.Context, payload json.RawMessage) (json.RawMessage, error)
 
 // New returns a worker without functions. [Worker.Run] checks the options.
-func New(backend Backend, o Options) *Worker {
+func New(db Database, o Options) *Worker {
 	if o.Name == "" {
 		host, _ := os.Hostname() // the random part suffices
 		o.Name = fmt.Sprintf("%.64s-%.10s", cmp.Or(host, "worker"), rand.Text())
 	}
 	o.Concurrency, o.Grace = cmp.Or(o.Concurrency, 1), cmp.Or(o.Grace, defaultGrace)
 	o.Logger = cmp.Or(o.Logger, slog.Default()).With("worker", o.Name)
-	return &Worker{backend: backend, options: o, functions: map[string]function{}, tasks: map[leaseKey]*task{},
+	return &Worker{db: db, options: o, functions: map[string]function{}, tasks: map[leaseKey]*task{},
 		interruptGrace: interruptGrace, abandonedMax: abandonedMax}
 }
 
@@ -141,8 +141,8 @@ func Register[In, Out any](w *Worker, f api.Function, fn func(context.Context, I
 // then takes no new tasks, lets functions finish for Options.Grace, interrupts the others and gives
 // their tasks back. After that, Run returns nil.
 //
-// Run outlasts outages of the server. It returns an error if the server refuses the worker, and
-// [ErrClosed] or [ErrTooManyAbandoned]. A worker runs only once.
+// Run outlasts outages of the server. It returns an error if the server refuses the worker or the
+// database is closed, and [ErrTooManyAbandoned]. A worker runs only once.
 func (w *Worker) Run(ctx context.Context) error {
 	if err := w.check(); err != nil {
 		return fmt.Errorf("worker %q: %w", w.options.Name, err)
@@ -155,7 +155,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	failure, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stop(nil)
 	w.stop = stop
-	w.writes, w.renewals, w.completion = newBatcher(w.backend), newBatcher(w.backend), newBatcher(w.backend)
+	w.writes, w.renewals, w.completion = newBatcher(w.db.Tasks()), newBatcher(w.db.Tasks()), newBatcher(w.db.Tasks())
 	for _, b := range []*batcher{w.writes, w.renewals, w.completion} {
 		helpers.Go(func() { b.run(life) })
 	}
@@ -203,7 +203,7 @@ func (w *Worker) config() api.AgentConfig {
 // register tells the server about the worker, and ends the leases that the worker does not know.
 func (w *Worker) register(ctx context.Context, first bool) error {
 	return w.retry(ctx, func(ctx context.Context) error {
-		if err := w.backend.RegisterAgent(ctx, w.options.Name, w.config()); err != nil {
+		if err := w.db.Agents().Register(ctx, w.options.Name, w.config()); err != nil {
 			return err
 		}
 		return w.returnStrays(ctx, first)
@@ -215,7 +215,7 @@ func (w *Worker) register(ctx context.Context, first bool) error {
 // have caused the crash, so their attempts count. Later they are from responses that were lost.
 func (w *Worker) returnStrays(ctx context.Context, crashed bool) error {
 	for selection := api.HeldBy(w.options.Name); ; {
-		held, next, err := w.backend.ScrollTasks(ctx, selection)
+		held, next, err := w.db.Tasks().Scroll(ctx, selection)
 		if err != nil {
 			return err
 		}
@@ -231,7 +231,7 @@ func (w *Worker) returnStrays(ctx context.Context, crashed bool) error {
 			if known {
 				continue
 			}
-			if _, err := callAlone(ctx, w.backend, call); err != nil && !leaseLost(err) {
+			if _, err := w.db.Tasks().CallOne(ctx, call); err != nil && !leaseLost(err) {
 				return err
 			}
 		}
@@ -255,11 +255,11 @@ func (w *Worker) takeTasks(ctx, life context.Context, running *sync.WaitGroup) e
 			continue
 		}
 		poll, cancel := context.WithTimeout(ctx, pollTime+requestTimeout)
-		leased, err := w.backend.Lease(poll, api.LeaseRequest{AgentID: w.options.Name,
+		leased, err := w.db.Tasks().Lease(poll, api.LeaseRequest{AgentID: w.options.Name,
 			MaxTasks: min(free, api.MaxTaskBatch), WaitMS: pollTime.Milliseconds()})
 		cancel()
 		if err != nil {
-			if !temporary(err) && codeOf(err) != api.CodeAgentNotFound {
+			if !temporary(err) && api.CodeOf(err) != api.CodeAgentNotFound {
 				return fmt.Errorf("lease tasks: %w", err)
 			}
 			failures++
@@ -309,9 +309,9 @@ func (w *Worker) watchCancellations(ctx context.Context) {
 			continue
 		}
 		request, cancel := context.WithTimeout(ctx, requestTimeout)
-		news, err := w.backend.HeartbeatAgent(request, w.options.Name, api.AgentHeartbeat{})
+		news, err := w.db.Agents().Heartbeat(request, w.options.Name, api.AgentHeartbeat{})
 		cancel()
-		if errors.Is(err, ErrClosed) { // other errors pass, or the leases run into them too
+		if closed(err) { // other errors pass, or the leases run into them too
 			w.stop(err)
 		}
 		for _, t := range tasks {
@@ -326,7 +326,7 @@ func (w *Worker) watchCancellations(ctx context.Context) {
 // with it all requests. failure is the error that has stopped the worker, if any.
 func (w *Worker) shutDown(life context.Context, end func(), running *sync.WaitGroup, failure error) {
 	grace := w.options.Grace
-	if errors.Is(failure, ErrClosed) {
+	if closed(failure) {
 		grace = 0 // no result can be stored
 	}
 	interrupt := time.AfterFunc(grace, func() {
@@ -344,9 +344,9 @@ func (w *Worker) shutDown(life context.Context, end func(), running *sync.WaitGr
 	defer cancel()
 	err := w.returnStrays(ctx, false) // the last poll may have got tasks just before it was cancelled
 	if err == nil {
-		err = w.backend.RemoveAgent(ctx, w.options.Name)
+		err = w.db.Agents().Remove(ctx, w.options.Name)
 	}
-	if err != nil && !errors.Is(err, ErrClosed) {
+	if err != nil && !closed(err) {
 		w.log(slog.LevelWarn, "the server keeps the worker until it notices its end", "error", err)
 	}
 }

@@ -37,17 +37,33 @@ type fixture struct {
 	ended     chan error // gets the result of Run
 }
 
-type interceptor struct {
-	worker.Backend
+// intercepted is a database whose calls about tasks go through fixture.intercept.
+type intercepted struct {
+	api.Database
 	f *fixture
 }
 
-func (i interceptor) CallTasks(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
-	send := func() ([]api.CallOutcome, error) { return i.Backend.CallTasks(ctx, calls) }
+func (i intercepted) Tasks() api.Tasks { return interceptor{i.Database.Tasks(), i.f} }
+
+type interceptor struct {
+	api.Tasks
+	f *fixture
+}
+
+func (i interceptor) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
+	send := func() ([]api.CallOutcome, error) { return i.Tasks.Call(ctx, calls) }
 	if i.f.intercept == nil {
 		return send()
 	}
 	return i.f.intercept(calls, send)
+}
+
+func (i interceptor) CallOne(ctx context.Context, call api.TaskCall) (api.CallOutcome, error) {
+	outcomes, err := i.Call(ctx, []api.TaskCall{call})
+	if err != nil {
+		return api.CallOutcome{}, err
+	}
+	return outcomes[0], outcomes[0].Err
 }
 
 // brokenHandler shows that no test depends on a working logger.
@@ -61,10 +77,10 @@ func newFixture(t *testing.T, o worker.Options) *fixture {
 	db, err := vectord.Open(t.TempDir(), nil)
 	check(err)
 	t.Cleanup(func() { db.Close() })
-	check(db.Queues().PutQueue(t.Context(), "q", api.QueueConfig{MaxAttempts: 1}))
+	check(db.Queues().Put(t.Context(), "q", api.QueueConfig{MaxAttempts: 1}))
 	f := &fixture{T: t, db: db, ended: make(chan error, 1)}
 	o.Queues, o.Name, o.Logger = []string{"q"}, "w", slog.New(brokenHandler{})
-	f.w = worker.New(interceptor{db.Backend(), f}, o)
+	f.w = worker.New(intercepted{db, f}, o)
 	return f
 }
 
@@ -92,7 +108,7 @@ func (f *fixture) expect(id api.TaskID, want string) api.Task {
 	f.Helper()
 	ctx, cancel := context.WithTimeout(f.Context(), testutil.Timeout)
 	defer cancel()
-	task, err := f.db.Tasks().TaskResult(ctx, id)
+	task, err := f.db.Tasks().Result(ctx, id, time.Hour)
 	check(err)
 	got := string(task.Result)
 	if task.Status == api.TaskFailed {
@@ -227,7 +243,7 @@ func TestMistakesOfFunctions(t *testing.T) {
 		case 4:
 			return worker.Step(ctx, "a", func(ctx context.Context) (any, error) { return nil, worker.Submit(ctx, "f", 0, nil) })
 		case 5:
-			return f.db.Tasks().TaskResult(ctx, worker.Task(ctx).ID)
+			return f.db.Tasks().Result(ctx, worker.Task(ctx).ID, time.Hour)
 		case 6:
 			return f.db.Tasks().Run(ctx, worker.Task(ctx).ID, time.Hour)
 		case 7: // the server refuses the heartbeat, and that holds although the function ignores it
@@ -248,7 +264,7 @@ func TestMistakesOfFunctions(t *testing.T) {
 
 func TestEffectsComeWithTheCompletion(t *testing.T) {
 	f := newFixture(t, worker.Options{})
-	check(f.db.Collections().CreateCollection(t.Context(), "notes", api.DefaultCollectionConfig(256, api.Cosine)))
+	check(f.db.Collections().Create(t.Context(), "notes", api.DefaultCollectionConfig(256, api.Cosine)))
 	f.start(func(ctx context.Context, n int) (any, error) {
 		check(worker.Submit(ctx, "next", n, &api.NewTask{OtherQueue: "later"}))
 		check(worker.Remember(ctx, "notes", nil, api.Memory{Text: fmt.Sprint("fact ", n)}))
@@ -256,7 +272,7 @@ func TestEffectsComeWithTheCompletion(t *testing.T) {
 	})
 	f.expect(f.submit(number(1)), "error")
 	f.expect(f.submit(number(0)), "0")
-	tasks, err := f.db.Tasks().CountTasks(api.TaskScroll{Queue: "later", Type: "next"})
+	tasks, err := f.db.Tasks().Count(t.Context(), api.TaskScroll{Queue: "later", Type: "next"})
 	check(err)
 	memories, err := f.db.Points().Count(t.Context(), "notes", api.CountRequest{})
 	check(err)
@@ -350,10 +366,10 @@ func TestLogger(t *testing.T) {
 
 func TestLeaseIsRenewed(t *testing.T) {
 	f := newFixture(t, worker.Options{})
-	check(f.db.Queues().PutQueue(t.Context(), "q", api.QueueConfig{LeaseSeconds: 3}))
+	check(f.db.Queues().Put(t.Context(), "q", api.QueueConfig{LeaseSeconds: 3}))
 	f.start(func(ctx context.Context, _ int) (any, error) {
 		for leased := worker.Task(ctx); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
-			if now, err := f.db.Tasks().Task(leased.ID); err != nil || now.LeaseExpiresAt > leased.LeaseExpiresAt {
+			if now, err := f.db.Tasks().Get(ctx, leased.ID); err != nil || now.LeaseExpiresAt > leased.LeaseExpiresAt {
 				return now.LeaseID == leased.LeaseID, err
 			}
 		}
@@ -385,11 +401,11 @@ func TestShutdownGivesTasksBack(t *testing.T) {
 		t.Error("an abandoned function can still stream")
 	}
 	for _, id := range ids {
-		if task, _ := f.db.Tasks().Task(id); task.Status != api.TaskQueued {
+		if task, _ := f.db.Tasks().Get(t.Context(), id); task.Status != api.TaskQueued {
 			t.Errorf("the task is %s: %+v", task.Status, task.Attempts)
 		}
 	}
-	if agents := f.db.Agents().Agents(); len(agents) > 0 {
+	if agents, err := f.db.Agents().List(t.Context()); err != nil || len(agents) > 0 {
 		t.Errorf("the server still has %+v", agents)
 	}
 }
@@ -413,7 +429,7 @@ func TestRemovedWorkerRegistersAgain(t *testing.T) {
 	f := newFixture(t, worker.Options{})
 	f.start(func(ctx context.Context, n int) (any, error) {
 		if n == 0 {
-			check(f.db.Agents().RemoveAgent(ctx, "w"))
+			check(f.db.Agents().Remove(ctx, "w"))
 		}
 		return worker.Step(ctx, "a", constant(n))
 	})
@@ -431,7 +447,7 @@ func TestClosedDatabaseEndsTheWorker(t *testing.T) {
 				return nil, nil
 			})
 			f.db.Tasks().Submit(t.Context(), "q", []api.NewTask{{}}) // Close may interrupt it
-			if err := testutil.Receive(t, "the end", f.ended); !errors.Is(err, worker.ErrClosed) || !errors.Is(err, vectord.ErrClosed) {
+			if err := testutil.Receive(t, "the end", f.ended); !errors.Is(err, vectord.ErrClosed) {
 				t.Errorf("Run returns %v", err)
 			}
 		})

@@ -68,10 +68,10 @@ func (k *Kills) Run(ctx context.Context) (report KillsReport, err error) {
 	}
 	config := api.DefaultQueueConfig()
 	config.LeaseSeconds = 1 // a task whose lease was not answered comes back soon
-	if err := c.PutQueue(ctx, killsAgent, config); err != nil {
+	if err := c.Queues().Put(ctx, killsAgent, config); err != nil {
 		return report, err
 	}
-	if err := c.RegisterAgent(ctx, killsAgent, api.AgentConfig{Queues: []string{killsAgent},
+	if err := c.Agents().Register(ctx, killsAgent, api.AgentConfig{Queues: []string{killsAgent},
 		Capacity: api.MaxAgentCapacity}); err != nil {
 		return report, err
 	}
@@ -114,7 +114,7 @@ func (k *Kills) Run(ctx context.Context) (report KillsReport, err error) {
 
 // idle reports whether the queue has no unfinished task.
 func (r *killsRun) idle(ctx context.Context) bool {
-	q, err := r.client.Queue(ctx, killsAgent)
+	q, err := r.client.Queues().Get(ctx, killsAgent)
 	for status, n := range q.Counts {
 		if n > 0 && !status.Terminal() {
 			return false
@@ -165,7 +165,7 @@ func (r *killsRun) submit(ctx context.Context) {
 		tasks[i].Payload = []byte(`"lorem ipsum"`)
 	}
 	for enough := false; !enough && ctx.Err() == nil; {
-		out, err := r.client.Submit(ctx, killsAgent, tasks)
+		out, err := r.client.Tasks().Submit(ctx, killsAgent, tasks)
 		if err != nil {
 			time.Sleep(time.Millisecond)
 		}
@@ -183,13 +183,13 @@ func (r *killsRun) submit(ctx context.Context) {
 // work leases and completes tasks.
 func (r *killsRun) work(ctx context.Context) {
 	for ctx.Err() == nil {
-		held, err := r.client.Lease(ctx, api.LeaseRequest{AgentID: killsAgent, Queue: killsAgent, MaxTasks: killsBatch, WaitMS: 100})
+		held, err := r.client.Tasks().Lease(ctx, api.LeaseRequest{AgentID: killsAgent, Queue: killsAgent, MaxTasks: killsBatch, WaitMS: 100})
 		if err != nil {
 			time.Sleep(time.Millisecond)
 			continue
 		}
 		for i := range held {
-			out, err := r.client.CallTask(ctx,
+			out, err := r.client.Tasks().CallOne(ctx,
 				api.TaskCall{Kind: api.CallComplete, ID: held[i].ID, LeaseID: held[i].LeaseID, Result: []byte("1")})
 			if err == nil && out.Err == nil {
 				r.mu.Lock()
@@ -208,7 +208,7 @@ func (r *killsRun) lost(ctx context.Context) (n int, err error) {
 		if r.completed[id] {
 			continue
 		}
-		task, err := r.client.Task(ctx, id)
+		task, err := r.client.Tasks().Get(ctx, id)
 		if err != nil && client.StatusOf(err) != http.StatusNotFound {
 			return n, err
 		}

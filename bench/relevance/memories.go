@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 var memorySetNames = []string{"locomo", "locomo-facts", "locomo-long", "identifiers"}
@@ -86,7 +87,7 @@ func (b *Bench) measureMemories(ctx context.Context, set string) (row Row, err e
 			}
 			row.Cases++
 			for _, fact := range q.needs {
-				if slices.ContainsFunc(best, func(h api.MemoryHit) bool { return slices.Contains(stored[h.ID.Number()].holds, fact) }) {
+				if slices.ContainsFunc(best, func(h backend.MemoryHit) bool { return slices.Contains(stored[h.ID.Number()].holds, fact) }) {
 					found += 1 / float64(len(q.needs))
 				}
 			}

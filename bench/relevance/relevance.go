@@ -11,14 +11,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // Bench measures public data sets, or a user's own requests.
 type Bench struct {
-	Engine api.Engine
-	Tasks  api.Scheduler
+	Engine backend.Engine
+	Tasks  backend.Scheduler
 
 	Data string   // the folder with the public data sets
 	Sets []string // nil: the usual sets

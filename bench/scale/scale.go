@@ -280,14 +280,14 @@ func (r *runner) create(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := r.client.Call(ctx, http.MethodPut, collectionPath, config, nil); err != nil {
+	if err := r.client.Do(ctx, http.MethodPut, collectionPath, config, nil); err != nil {
 		return err
 	}
 	for _, index := range []string{
 		`{"field_name":"tenant","field_schema":{"type":"keyword","is_tenant":true}}`,
 		`{"field_name":"year","field_schema":"integer"}`,
 	} {
-		if err := r.client.Call(ctx, http.MethodPut, collectionPath+"/index?wait=true", []byte(index), nil); err != nil {
+		if err := r.client.Do(ctx, http.MethodPut, collectionPath+"/index?wait=true", []byte(index), nil); err != nil {
 			return err
 		}
 	}
@@ -341,7 +341,7 @@ func (r *runner) settle(ctx context.Context, s *Step) error {
 		if err != nil {
 			return err
 		}
-		info, err := r.client.Collection(ctx, collection)
+		info, err := r.client.Collections().Info(ctx, collection)
 		if err != nil {
 			return err
 		}
@@ -378,7 +378,7 @@ func (r *runner) trickle(ctx context.Context, s *Step) error {
 		for j, x := range r.corpus.query(-1 - i) {
 			vector[j] += x / 100
 		}
-		if _, err := r.client.Upsert(ctx, collection, []api.Point{p}, api.WriteOptions{}); err != nil {
+		if _, err := r.client.Points().Write(ctx, collection, api.Upsert(p), api.WriteOptions{}); err != nil {
 			return err
 		}
 	}
@@ -407,7 +407,7 @@ func (r *runner) restart(ctx context.Context, name string, memoryLimit int64) bo
 		if err := r.awaitReady(ctx); err != nil {
 			return err
 		}
-		_, err := r.client.Query(ctx, collection, api.Query{Nearest: &api.Example{Vector: api.Dense(r.corpus.query(0))}, Limit: 10})
+		_, err := r.client.Points().Search(ctx, collection, api.Query{Nearest: &api.Example{Vector: api.Dense(r.corpus.query(0))}, Limit: 10})
 		return err
 	})
 }

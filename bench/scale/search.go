@@ -116,7 +116,7 @@ func (r *runner) recall(ctx context.Context, k *kind) (float64, error) {
 		if err != nil {
 			return 0, err
 		}
-		hits, err := r.client.Query(ctx, collection, q)
+		hits, err := r.client.Points().Search(ctx, collection, q)
 		if err != nil {
 			return 0, err
 		}
@@ -149,7 +149,7 @@ func (r *runner) clock(ctx context.Context, k *kind, s *Searches) error {
 			return err
 		}
 		begin := time.Now()
-		if err := r.client.Call(ctx, http.MethodPost, collectionPath+"/points/query", body, nil); err != nil {
+		if err := r.client.Do(ctx, http.MethodPost, collectionPath+"/points/query", body, nil); err != nil {
 			return err
 		}
 		took[i] = time.Since(begin)

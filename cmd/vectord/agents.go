@@ -24,7 +24,7 @@ type queuesListCmd struct {
 
 // Run prints a row for each queue.
 func (c *queuesListCmd) Run(s *session, server *client.Client) error {
-	queues, err := server.Queues(s.Ctx)
+	queues, err := server.Queues().List(s.Ctx)
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ type queuesShowCmd struct {
 
 // Run prints the queue.
 func (c *queuesShowCmd) Run(s *session, server *client.Client) error {
-	queue, err := server.Queue(s.Ctx, c.Queue)
+	queue, err := server.Queues().Get(s.Ctx, c.Queue)
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ type agentsListCmd struct {
 
 // Run prints a row for each agent.
 func (c *agentsListCmd) Run(s *session, server *client.Client) error {
-	agents, err := server.Agents(s.Ctx)
+	agents, err := server.Agents().List(s.Ctx)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ type agentsShowCmd struct {
 
 // Run prints the agent and its tasks.
 func (c *agentsShowCmd) Run(s *session, server *client.Client) error {
-	agent, err := server.Agent(s.Ctx, c.Agent)
+	agent, err := server.Agents().Get(s.Ctx, c.Agent)
 	if err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (c *agentsShowCmd) Run(s *session, server *client.Client) error {
 	if err := fieldsOf(s, agent); err != nil {
 		return err
 	}
-	tasks, _, err := server.ScrollTasks(s.Ctx, api.HeldBy(c.Agent))
+	tasks, _, err := server.Tasks().Scroll(s.Ctx, api.HeldBy(c.Agent))
 	if err != nil || len(tasks) == 0 {
 		return err
 	}
@@ -171,11 +171,11 @@ const drainPoll = 500 * time.Millisecond
 
 // Run drains the agent.
 func (c *agentsDrainCmd) Run(s *session, server *client.Client) error {
-	if err := server.DrainAgent(s.Ctx, c.Agent, true); err != nil {
+	if err := server.Agents().Drain(s.Ctx, c.Agent, true); err != nil {
 		return err
 	}
 	for c.Wait {
-		agent, err := server.Agent(s.Ctx, c.Agent)
+		agent, err := server.Agents().Get(s.Ctx, c.Agent)
 		if err != nil {
 			return err
 		}
@@ -198,7 +198,7 @@ type agentsResumeCmd struct {
 
 // Run ends the draining.
 func (c *agentsResumeCmd) Run(s *session, server *client.Client) error {
-	if err := server.DrainAgent(s.Ctx, c.Agent, false); err != nil {
+	if err := server.Agents().Drain(s.Ctx, c.Agent, false); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(s.Stdout, "resumed")

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 )
 
@@ -50,7 +51,7 @@ func (c *backupCmd) Run(s *session, server *client.Client) error {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		path = filepath.Join(path, backupName())
 	}
-	backup, err := server.Backup(s.Ctx, c.Missing)
+	backup, err := server.OpenBackup(s.Ctx, c.Missing)
 	if err != nil {
 		return fmt.Errorf("back up: %w", err)
 	}
@@ -86,7 +87,7 @@ func save(path string, content io.Reader) error {
 }
 
 // report prints where the backup was written, and the collections that are incomplete in it.
-func (c *backupCmd) report(s *session, b *client.Backup, where string) error {
+func (c *backupCmd) report(s *session, b *api.Backup, where string) error {
 	if _, err := fmt.Fprintf(s.Stdout, "wrote %d bytes to %s\n", b.Size, where); err != nil || len(b.LeftOut) == 0 {
 		return err
 	}

@@ -41,7 +41,7 @@ func changeTime(s *session, server *client.Client, path, what string) error {
 	var changed struct {
 		Logs int `json:"logs"`
 	}
-	if err := server.Call(s.Ctx, http.MethodPost, path, nil, &changed); err != nil {
+	if err := server.Do(s.Ctx, http.MethodPost, path, nil, &changed); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintf(s.Stdout, "%s: %d\n", what, changed.Logs)

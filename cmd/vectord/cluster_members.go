@@ -38,7 +38,7 @@ type members []api.Peer
 // membersOf requests the nodes of a server's cluster.
 func membersOf(ctx context.Context, c *client.Client) (members, error) {
 	var m members
-	if err := c.Call(ctx, http.MethodGet, "/cluster/peers", nil, &m); err != nil {
+	if err := c.Do(ctx, http.MethodGet, "/cluster/peers", nil, &m); err != nil {
 		return nil, err
 	}
 	if len(m) == 0 {
@@ -139,7 +139,7 @@ func (c *clusterStatusCmd) Run(s *session, server *client.Client) error {
 	m, err := membersOf(s.Ctx, server)
 	if client.StatusOf(err) == http.StatusBadRequest { // there is no cluster, but perhaps a ledger
 		var ledger ledgerMembers
-		if server.Call(s.Ctx, http.MethodGet, "/ledger/members", nil, &ledger) == nil {
+		if server.Do(s.Ctx, http.MethodGet, "/ledger/members", nil, &ledger) == nil {
 			return ledger.status(s.Stdout)
 		}
 	}
@@ -180,7 +180,7 @@ func (c *clusterTransferCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if err := server.Call(s.Ctx, http.MethodPost, "/cluster/leader", body, nil); err != nil {
+	if err := server.Do(s.Ctx, http.MethodPost, "/cluster/leader", body, nil); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(s.Ctx, transferWait)

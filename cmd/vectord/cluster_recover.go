@@ -61,7 +61,7 @@ itself. Otherwise the command names the nodes that may have had later writes, an
 
 // send asks the server for the recovery.
 func (recoverFlags) send(s *session, server *client.Client, path string, body []byte) error {
-	if err := server.Call(s.Ctx, http.MethodPost, path, body, nil); err != nil {
+	if err := server.Do(s.Ctx, http.MethodPost, path, body, nil); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(s.Stdout, "recovered: cluster doctor reports the missing copies until they are made again")

@@ -37,7 +37,7 @@ func (c *clusterRemoveCmd) Run(s *session, server *client.Client) error {
 	case c.Abort && c.AcceptLoss:
 		return errors.New("give either --abort or --accept-loss")
 	case c.Abort:
-		if err := server.Call(s.Ctx, http.MethodDelete, path+"/removal", nil, nil); err != nil {
+		if err := server.Do(s.Ctx, http.MethodDelete, path+"/removal", nil, nil); err != nil {
 			return err
 		}
 		_, err := fmt.Fprintf(s.Stdout, "node %d stays a member\n", c.ID)
@@ -63,7 +63,7 @@ func (c *clusterRemoveCmd) Run(s *session, server *client.Client) error {
 func (c *clusterRemoveCmd) remove(s *session, server *client.Client, path string) error {
 	said := ""
 	result := make(chan error, 1)
-	send := func() { result <- server.Call(s.Ctx, http.MethodDelete, path, nil, nil) }
+	send := func() { result <- server.Do(s.Ctx, http.MethodDelete, path, nil, nil) }
 	go send()
 	for repeated := false; ; {
 		var failed error
@@ -114,7 +114,7 @@ func progressOf(h *health.Cluster, n *health.Node) string {
 
 func healthOf(s *session, server *client.Client) (*health.Cluster, error) {
 	var h health.Cluster
-	if err := server.Call(s.Ctx, http.MethodGet, "/cluster/health", nil, &h); err != nil {
+	if err := server.Do(s.Ctx, http.MethodGet, "/cluster/health", nil, &h); err != nil {
 		return nil, err
 	}
 	if len(h.Groups) == 0 {

@@ -46,7 +46,7 @@ collections. STATE is Active, Recovery while the replica catches up, or Dead if 
 // Run prints a line for each replica of each shard.
 func (c *clusterShardsCmd) Run(s *session, server *client.Client) error {
 	var of collectionShards
-	if err := server.Call(s.Ctx, http.MethodGet, shardsPath(c.Collection), nil, &of); err != nil {
+	if err := server.Do(s.Ctx, http.MethodGet, shardsPath(c.Collection), nil, &of); err != nil {
 		return err
 	}
 	copies := of.Remote
@@ -110,7 +110,7 @@ func (c *clusterMoveShardCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if err := server.Call(s.Ctx, http.MethodPost, shardsPath(c.Collection), body, nil); err != nil {
+	if err := server.Do(s.Ctx, http.MethodPost, shardsPath(c.Collection), body, nil); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintln(s.Stdout, "the cluster has started the move: cluster shards shows the progress")
@@ -143,7 +143,7 @@ func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
 	if c.Abort {
 		body, said = `{"abort_resharding":{}}`, "the collection keeps its present shards"
 	}
-	if err := server.Call(s.Ctx, http.MethodPost, shardsPath(c.Collection), []byte(body), nil); err != nil {
+	if err := server.Do(s.Ctx, http.MethodPost, shardsPath(c.Collection), []byte(body), nil); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(s.Stdout, said)

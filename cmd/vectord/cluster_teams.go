@@ -24,7 +24,7 @@ func (clusterTeamsCmd) Help() string {
 // Run prints a line for each node of each team.
 func (c *clusterTeamsCmd) Run(s *session, server *client.Client) error {
 	var all rest.Teams
-	if err := server.Call(s.Ctx, http.MethodGet, "/teams", nil, &all); err != nil {
+	if err := server.Do(s.Ctx, http.MethodGet, "/teams", nil, &all); err != nil {
 		return err
 	}
 	t := tabwriter.NewWriter(s.Stdout, 0, 0, 2, ' ', 0)
@@ -62,7 +62,7 @@ func (c *clusterMoveTeamCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if err := server.Call(s.Ctx, http.MethodPost, "/teams/"+url.PathEscape(c.Team)+"/move", body, nil); err != nil {
+	if err := server.Do(s.Ctx, http.MethodPost, "/teams/"+url.PathEscape(c.Team)+"/move", body, nil); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintln(s.Stdout, "the cluster has started the move: cluster teams shows the progress")

@@ -63,13 +63,13 @@ func (c *collectionsListCmd) Run(s *session, server *client.Client) error {
 			Name string `json:"name"`
 		} `json:"collections"`
 	}
-	if err := server.Call(s.Ctx, http.MethodGet, "/collections", nil, &all); err != nil {
+	if err := server.Do(s.Ctx, http.MethodGet, "/collections", nil, &all); err != nil {
 		return err
 	}
 	list := c.listing(s, "COLLECTION", "STATUS", "POINTS", "VECTORS")
 	var problems []error
 	for _, one := range all.Collections {
-		info, err := server.Collection(s.Ctx, one.Name)
+		info, err := server.Collections().Info(s.Ctx, one.Name)
 		if client.StatusOf(err) == http.StatusNotFound { // deleted meanwhile
 			continue
 		}
@@ -95,13 +95,13 @@ type collectionsShowCmd struct {
 func (c *collectionsShowCmd) Run(s *session, server *client.Client) error {
 	if c.JSON {
 		var whole json.RawMessage
-		if err := server.Call(s.Ctx, http.MethodGet, "/collections/"+url.PathEscape(c.Collection), nil, &whole); err != nil {
+		if err := server.Do(s.Ctx, http.MethodGet, "/collections/"+url.PathEscape(c.Collection), nil, &whole); err != nil {
 			return err
 		}
 		_, err := fmt.Fprintf(s.Stdout, "%s\n", whole)
 		return err
 	}
-	info, err := server.Collection(s.Ctx, c.Collection)
+	info, err := server.Collections().Info(s.Ctx, c.Collection)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ type collectionsDeleteCmd struct {
 // Run deletes the collection.
 func (c *collectionsDeleteCmd) Run(s *session, server *client.Client) error {
 	if !c.Yes {
-		info, err := server.Collection(s.Ctx, c.Collection)
+		info, err := server.Collections().Info(s.Ctx, c.Collection)
 		if err != nil {
 			return err
 		}
@@ -125,7 +125,7 @@ func (c *collectionsDeleteCmd) Run(s *session, server *client.Client) error {
 			return fmt.Errorf("collection %q has %s; add --yes to delete it for good", c.Collection, counted(info.Points, "point"))
 		}
 	}
-	deleted, err := server.DeleteCollection(s.Ctx, c.Collection)
+	deleted, err := server.Collections().Delete(s.Ctx, c.Collection)
 	if err != nil {
 		return err
 	}
@@ -139,10 +139,10 @@ func (c *collectionsDeleteCmd) Run(s *session, server *client.Client) error {
 // ensureTextCollection creates a collection for texts, unless it exists. It takes the last of the
 // default models, which is the operator's own one if there is any.
 func ensureTextCollection(s *session, server *client.Client, name string) error {
-	if _, err := server.Collection(s.Ctx, name); client.StatusOf(err) != http.StatusNotFound {
+	if _, err := server.Collections().Info(s.Ctx, name); client.StatusOf(err) != http.StatusNotFound {
 		return err
 	}
-	models, err := server.TextModels(s.Ctx)
+	models, err := server.Collections().TextModels(s.Ctx)
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func ensureTextCollection(s *session, server *client.Client, name string) error 
 	if model.Size == 0 {
 		return fmt.Errorf("create collection %q: the server has no model for texts; start it with --embed-model", name)
 	}
-	err = server.CreateCollection(s.Ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
+	err = server.Collections().Create(s.Ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
 	if client.StatusOf(err) == http.StatusConflict { // another client was faster
 		return nil
 	}

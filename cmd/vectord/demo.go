@@ -55,10 +55,10 @@ func (c *demoCmd) Run(s *session, server *client.Client) error {
 // load writes the sample into the collection unless the collection already has at least as many
 // points as the sample.
 func (c *demoCmd) load(s *session, server *client.Client) error {
-	info, err := server.Collection(s.Ctx, c.Collection)
+	info, err := server.Collections().Info(s.Ctx, c.Collection)
 	switch {
 	case client.StatusOf(err) == http.StatusNotFound:
-		if err := server.CreateCollection(s.Ctx, c.Collection, api.DefaultCollectionConfig(words.Dimension, api.Cosine)); err != nil {
+		if err := server.Collections().Create(s.Ctx, c.Collection, api.DefaultCollectionConfig(words.Dimension, api.Cosine)); err != nil {
 			return err
 		}
 	case err != nil:
@@ -89,7 +89,7 @@ func (c *demoCmd) show(s *session, server *client.Client, word string) error {
 	if err != nil {
 		return err
 	}
-	hits, err := server.Query(s.Ctx, c.Collection,
+	hits, err := server.Points().Search(s.Ctx, c.Collection,
 		api.Query{Nearest: &api.Example{ID: &id}, Limit: c.Limit, Select: api.Selection{Payload: true}})
 	if err != nil {
 		return err
@@ -121,7 +121,7 @@ func (c *demoCmd) curlKey() string {
 // find returns the id of the point with this word in its payload.
 func (c *demoCmd) find(ctx context.Context, server *client.Client, word string) (api.PointID, error) {
 	is := api.Scalar{Kind: api.ScalarString, String: word}
-	page, err := server.Scroll(ctx, c.Collection, api.ScrollRequest{Limit: 1, Filter: &api.Filter{
+	page, err := server.Points().Scroll(ctx, c.Collection, api.ScrollRequest{Limit: 1, Filter: &api.Filter{
 		Must: []api.Condition{{Field: &api.FieldCondition{Key: "word", Match: &api.Match{Value: &is}}}}}})
 	if err != nil {
 		return api.PointID{}, err

@@ -66,7 +66,7 @@ func (c *exportCmd) Run(s *session) error {
 		return err
 	}
 	info, err := afterPendingWrites(s.Ctx, s.Stderr, func() (api.CollectionInfo, error) {
-		return server.Collection(s.Ctx, c.Collection)
+		return server.Collections().Info(s.Ctx, c.Collection)
 	})
 	if err != nil {
 		return err
@@ -163,7 +163,7 @@ func (c *exportCmd) copyPoints(s *session, server *client.Client, info *api.Coll
 	}
 	scroll := api.ScrollRequest{Limit: min(exportPageFirst, pageMax), Select: api.Selection{Vectors: true, Payload: true}}
 	for points := 0; ; {
-		page, err := server.Scroll(s.Ctx, c.Collection, scroll)
+		page, err := server.Points().Scroll(s.Ctx, c.Collection, scroll)
 		if err != nil {
 			return points, err
 		}

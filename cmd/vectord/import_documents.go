@@ -280,7 +280,7 @@ func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 	if len(batch) == 0 {
 		return nil
 	}
-	results, err := im.server.StoreDocuments(im.Ctx, im.collection, batch)
+	results, err := im.server.Documents().Store(im.Ctx, im.collection, batch)
 	status := client.StatusOf(err)
 	refused := status == http.StatusRequestEntityTooLarge || status == http.StatusUnprocessableEntity ||
 		api.KindOf(err) == api.KindTooLarge
@@ -351,7 +351,7 @@ func (im *documentImport) prune(prefixes []string, source string, remove bool, p
 		return nil
 	}
 	for names := range slices.Chunk(gone, api.MaxDocuments) {
-		if _, err := im.server.DeleteDocuments(im.Ctx, im.collection, names); err != nil {
+		if _, err := im.server.Documents().Delete(im.Ctx, im.collection, names); err != nil {
 			return err
 		}
 		for _, name := range names {
@@ -364,7 +364,7 @@ func (im *documentImport) prune(prefixes []string, source string, remove bool, p
 // documentNames returns the names of all documents that begin with prefix.
 func documentNames(ctx context.Context, server *client.Client, collection, prefix string) (names []string, err error) {
 	for list := (api.DocumentList{Prefix: prefix, Limit: api.MaxDocumentList}); ; {
-		page, err := server.ListDocuments(ctx, collection, list)
+		page, err := server.Documents().List(ctx, collection, list)
 		if err != nil {
 			return nil, err
 		}

@@ -69,7 +69,7 @@ func (im *tableImport) noteAbsentModels(t *target) error {
 	if len(kept) == 0 {
 		return nil
 	}
-	loaded, err := im.server.TextModels(im.Ctx)
+	loaded, err := im.server.Collections().TextModels(im.Ctx)
 	if err != nil {
 		return err
 	}

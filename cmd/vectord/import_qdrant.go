@@ -90,7 +90,7 @@ func (m *migration) run(ctx context.Context, only string) error {
 			Name string `json:"name"`
 		} `json:"collections"`
 	}
-	if err := m.source.Call(ctx, http.MethodGet, "/collections", nil, &list); err != nil {
+	if err := m.source.Do(ctx, http.MethodGet, "/collections", nil, &list); err != nil {
 		return fmt.Errorf("list the collections of the source: %w", err)
 	}
 	var names []string
@@ -186,7 +186,7 @@ func (m *migration) collection(ctx context.Context, name string) error {
 		return nil
 	}
 	var source sourceCollection
-	if err := m.source.Call(ctx, http.MethodGet, collectionPath(name, ""), nil, &source); err != nil {
+	if err := m.source.Do(ctx, http.MethodGet, collectionPath(name, ""), nil, &source); err != nil {
 		return err
 	}
 	if source.ofVectord() {
@@ -256,11 +256,11 @@ func (m *migration) create(ctx context.Context, name string, source *sourceColle
 		var response struct {
 			Exists bool `json:"exists"`
 		}
-		if err := m.target.Call(ctx, http.MethodGet, collectionPath(name, "/exists"), nil, &response); err != nil {
+		if err := m.target.Do(ctx, http.MethodGet, collectionPath(name, "/exists"), nil, &response); err != nil {
 			return err
 		}
 		if response.Exists {
-			n, err := m.target.Count(ctx, name, api.CountRequest{})
+			n, err := m.target.Points().Count(ctx, name, api.CountRequest{})
 			if err != nil {
 				return err
 			}
@@ -306,7 +306,7 @@ func (m *migration) checkModels(ctx context.Context, name string, source *source
 	if len(source.models) == 0 {
 		return nil
 	}
-	info, err := m.target.Collection(ctx, name)
+	info, err := m.target.Collections().Info(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -332,7 +332,7 @@ func (m *migration) createShardKeys(ctx context.Context, name string) (keys []*a
 		Local  []shard `json:"local_shards"`
 		Remote []shard `json:"remote_shards"`
 	}
-	if err := m.source.Call(ctx, http.MethodGet, collectionPath(name, "/cluster"), nil, &cluster); err != nil {
+	if err := m.source.Do(ctx, http.MethodGet, collectionPath(name, "/cluster"), nil, &cluster); err != nil {
 		return nil, err
 	}
 	shards := slices.Concat(cluster.Local, cluster.Remote)
@@ -343,10 +343,10 @@ func (m *migration) createShardKeys(ctx context.Context, name string) (keys []*a
 			keys = append(keys, &s.Key)
 		}
 	}
-	existing, err := m.target.ShardKeys(ctx, name)
+	existing, err := m.target.Collections().ShardKeys(ctx, name)
 	for i := 0; i < len(keys) && err == nil; i++ {
 		if key := *keys[i]; !slices.Contains(existing, key) {
-			err = m.target.CreateShardKey(ctx, name, api.NewShardKey{Key: key, Shards: min(widths[key], api.MaxShards)})
+			err = m.target.Collections().CreateShardKey(ctx, name, api.NewShardKey{Key: key, Shards: min(widths[key], api.MaxShards)})
 		}
 	}
 	return keys, err
@@ -434,7 +434,7 @@ func (m *migration) send(ctx context.Context, method, path string, body, result 
 	if err != nil {
 		return err
 	}
-	return m.target.Call(ctx, method, path, b, result)
+	return m.target.Do(ctx, method, path, b, result)
 }
 
 // sourcePoint is a point in the JSON form of the API.
@@ -466,7 +466,7 @@ type sourcePage struct {
 // copyAll copies the points that are not copied yet, one shard key after the other, because Qdrant
 // returns an id only once for several keys. The key is nil if the collection has none.
 func (m *migration) copyAll(ctx context.Context, name string, keys []*api.ShardKey, limit int, progress *migratedCollection) error {
-	total, err := m.source.Count(ctx, name, api.CountRequest{})
+	total, err := m.source.Points().Count(ctx, name, api.CountRequest{})
 	for err == nil && progress.Keys < len(keys) {
 		err = m.copy(ctx, name, keys[progress.Keys], limit, total, progress)
 	}
@@ -533,7 +533,7 @@ func (m *migration) read(ctx context.Context, name string, key *api.ShardKey, li
 			return err
 		}
 		var page sourcePage
-		if err := m.source.Call(ctx, http.MethodPost, collectionPath(name, "/points/scroll"), body, &page); err != nil {
+		if err := m.source.Do(ctx, http.MethodPost, collectionPath(name, "/points/scroll"), body, &page); err != nil {
 			return fmt.Errorf("read from the source: %w", err)
 		}
 		size := 0
@@ -584,7 +584,7 @@ func (m *migration) aliases(ctx context.Context, names []string) error {
 			Collection string `json:"collection_name"`
 		} `json:"aliases"`
 	}
-	if err := m.source.Call(ctx, http.MethodGet, "/aliases", nil, &list); err != nil {
+	if err := m.source.Do(ctx, http.MethodGet, "/aliases", nil, &list); err != nil {
 		return fmt.Errorf("list the aliases of the source: %w", err)
 	}
 	actions := []any{}
@@ -606,11 +606,11 @@ func (m *migration) aliases(ctx context.Context, names []string) error {
 // compare compares the target's collection with the source's: the number of points, and the points
 // of the sample. It requests at most limit points at a time.
 func (m *migration) compare(ctx context.Context, name string, limit int, progress *migratedCollection) (compared int, err error) {
-	want, err := m.source.Count(ctx, name, api.CountRequest{})
+	want, err := m.source.Points().Count(ctx, name, api.CountRequest{})
 	if err != nil {
 		return 0, err
 	}
-	got, err := m.target.Count(ctx, name, api.CountRequest{})
+	got, err := m.target.Points().Count(ctx, name, api.CountRequest{})
 	if err != nil {
 		return 0, err
 	}
@@ -625,7 +625,7 @@ func (m *migration) compare(ctx context.Context, name string, limit int, progres
 		var sides [2]map[string]sourcePoint
 		for i, server := range []*client.Client{m.source, m.target} {
 			var points []sourcePoint
-			if err := server.Call(ctx, http.MethodPost, collectionPath(name, "/points"), body, &points); err != nil {
+			if err := server.Do(ctx, http.MethodPost, collectionPath(name, "/points"), body, &points); err != nil {
 				return 0, err
 			}
 			sides[i] = make(map[string]sourcePoint, len(points))

@@ -139,7 +139,7 @@ func (im *tableImport) checkFlags() error {
 
 // findTarget returns the collection, or the settings with which --create creates it.
 func (im *tableImport) findTarget() (*target, error) {
-	info, err := im.server.Collection(im.Ctx, im.Collection)
+	info, err := im.server.Collections().Info(im.Ctx, im.Collection)
 	reached := true
 	switch {
 	case err == nil:
@@ -243,7 +243,7 @@ func lastNumber(ctx context.Context, server *client.Client, collection string) (
 
 // firstIDFrom returns the first id from a number on, or nil. UUIDs come after all numbers.
 func firstIDFrom(ctx context.Context, server *client.Client, collection string, number uint64) (*api.PointID, error) {
-	page, err := server.Scroll(ctx, collection, api.ScrollRequest{Offset: new(api.NumberID(number)), Limit: 1})
+	page, err := server.Points().Scroll(ctx, collection, api.ScrollRequest{Offset: new(api.NumberID(number)), Limit: 1})
 	if err != nil || len(page.Points) == 0 {
 		return nil, err
 	}
@@ -251,13 +251,13 @@ func firstIDFrom(ctx context.Context, server *client.Client, collection string, 
 }
 
 func (im *tableImport) create(t *target) error {
-	if err := im.server.CreateCollection(im.Ctx, im.Collection, t.Config); err != nil {
+	if err := im.server.Collections().Create(im.Ctx, im.Collection, t.Config); err != nil {
 		return err
 	}
 	for _, field := range slices.Sorted(maps.Keys(t.Indexes)) {
 		body, err := json.Marshal(map[string]any{"field_name": field, "field_schema": indexSchema(t.Indexes[field])})
 		if err == nil {
-			err = im.server.Call(im.Ctx, http.MethodPut, collectionPath(im.Collection, "/index?wait=true"), body, nil)
+			err = im.server.Do(im.Ctx, http.MethodPut, collectionPath(im.Collection, "/index?wait=true"), body, nil)
 		}
 		if err != nil {
 			return fmt.Errorf("payload index on %q: %w", field, err)
@@ -305,7 +305,7 @@ func (im *tableImport) storePoints() error {
 	if err != nil {
 		return err
 	}
-	info, err := im.server.Collection(im.Ctx, im.Collection)
+	info, err := im.server.Collections().Info(im.Ctx, im.Collection)
 	if err != nil {
 		return fmt.Errorf("all points were written, but counting them failed: %w", err)
 	}

@@ -54,7 +54,7 @@ func (im *tableImport) checkSources() error {
 		return nil
 	}
 	for _, file := range im.Files {
-		page, err := im.server.ListDocuments(im.Ctx, im.Collection, api.DocumentList{Prefix: im.rowPrefix(file)})
+		page, err := im.server.Documents().List(im.Ctx, im.Collection, api.DocumentList{Prefix: im.rowPrefix(file)})
 		if client.StatusOf(err) == http.StatusNotFound {
 			return nil
 		}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
@@ -35,9 +34,6 @@ func (f *scopeFlags) scope() api.MemoryScope {
 	return api.MemoryScope{UserID: string(f.User), AgentID: string(f.Agent), SessionID: string(f.Session), RunID: string(f.RunID)}
 }
 
-// payloadOnly requests no vectors.
-var payloadOnly = api.Selection{Payload: true}
-
 // memoryLine is a memory as the commands print it in JSON.
 type memoryLine struct {
 	ID      api.PointID     `json:"id"`
@@ -45,32 +41,19 @@ type memoryLine struct {
 	Payload json.RawMessage `json:"payload"`
 }
 
-// remembered has the parts of a memory's payload that a table shows.
-type remembered struct {
-	Text         string          `json:"text"`
-	Scope        api.MemoryScope `json:"scope"`
-	CreatedAt    time.Time       `json:"created_at"`
-	SupersededBy json.RawMessage `json:"superseded_by"`
-	Pinned       bool            `json:"pinned"`
-}
-
-func (l *listing) addMemory(r *api.Record, score *float64) error {
-	var m remembered
-	if err := json.Unmarshal(r.Payload, &m); err != nil {
-		return fmt.Errorf("memory %s: %w", r.ID, err)
-	}
+func (l *listing) addMemory(m *api.Memory, score *float64) error {
 	state := ""
 	if m.Pinned {
 		state = "pinned"
 	}
-	if len(m.SupersededBy) > 0 {
-		state = "replaced by " + string(m.SupersededBy)
+	if m.SupersededBy != nil {
+		state = "replaced by " + string(m.SupersededBy.AppendJSON(nil))
 	}
-	cells := []any{r.ID, m.Text, age(api.Timestamp(m.CreatedAt.UnixMilli())), m.Scope.UserID, m.Scope.AgentID, state}
+	cells := []any{*m.ID, m.Text, age(api.Timestamp(m.Created / 1000)), m.Scope.UserID, m.Scope.AgentID, state}
 	if score != nil {
 		cells = slices.Insert(cells, 1, any(fmt.Sprintf("%.2f", *score)))
 	}
-	return l.add(memoryLine{r.ID, score, r.Payload}, cells...)
+	return l.add(memoryLine{*m.ID, score, m.Payload}, cells...)
 }
 
 type memoriesAddCmd struct {
@@ -91,10 +74,10 @@ func (c *memoriesAddCmd) Run(s *session, server *client.Client) error {
 	memories := []api.Memory{{Text: c.Text, Kind: api.MemoryKind(c.Kind), Importance: c.Importance, Pinned: c.Pinned,
 		Scope: api.MemoryScope{UserID: string(c.User), AgentID: string(c.Agent), SessionID: string(c.Session), RunID: string(c.RunID)}}}
 	// Store first, because a token for memories may not look at their collection.
-	results, err := server.StoreMemories(s.Ctx, c.Collection, memories, nil, api.WriteOptions{})
+	results, err := server.Memories().Store(s.Ctx, c.Collection, memories, nil, api.WriteOptions{})
 	if client.StatusOf(err) == http.StatusNotFound {
 		if err = ensureTextCollection(s, server, c.Collection); err == nil {
-			results, err = server.StoreMemories(s.Ctx, c.Collection, memories, nil, api.WriteOptions{})
+			results, err = server.Memories().Store(s.Ctx, c.Collection, memories, nil, api.WriteOptions{})
 		}
 	}
 	if err != nil {
@@ -114,8 +97,8 @@ type memoriesListCmd struct {
 func (c *memoriesListCmd) Run(s *session, server *client.Client) error {
 	list, after := c.listing(s, "MEMORY", "TEXT", "AGE", "USER", "AGENT", "STATE"), ""
 	for left := c.Limit; left > 0; {
-		page, err := server.ListMemories(s.Ctx, c.Collection, api.MemoryList{Scope: c.scope(), AllUsers: c.User == "", IncludeSuperseded: &c.All,
-			Limit: min(left, api.MaxMemories), After: after, Select: payloadOnly})
+		page, err := server.Memories().List(s.Ctx, c.Collection, api.MemoryList{Scope: c.scope(), AllUsers: c.User == "", IncludeSuperseded: &c.All,
+			Limit: min(left, api.MaxMemories), After: after})
 		if err != nil {
 			return err
 		}
@@ -140,14 +123,13 @@ type memoriesSearchCmd struct {
 
 // Run prints the nearest memories.
 func (c *memoriesSearchCmd) Run(s *session, server *client.Client) error {
-	hits, err := server.SearchMemories(s.Ctx, c.Collection, api.MemoryQuery{Text: c.Text, Scope: c.scope(), AllUsers: c.User == "", Limit: c.Limit,
-		Select: payloadOnly})
+	hits, err := server.Memories().Search(s.Ctx, c.Collection, api.MemoryQuery{Text: c.Text, Scope: c.scope(), AllUsers: c.User == "", Limit: c.Limit})
 	if err != nil {
 		return err
 	}
 	list := c.listing(s, "MEMORY", "SCORE", "TEXT", "AGE", "USER", "AGENT", "STATE")
 	for i := range hits {
-		if err := list.addMemory(&hits[i].Record, &hits[i].Score); err != nil {
+		if err := list.addMemory(&hits[i].Memory, &hits[i].Score); err != nil {
 			return err
 		}
 	}
@@ -167,12 +149,12 @@ func (c *memoriesShowCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	records, err := server.MemoryHistory(s.Ctx, c.Collection, id)
+	records, err := server.Memories().History(s.Ctx, c.Collection, id)
 	if err != nil {
 		return err
 	}
 	for i, r := range records {
-		line := memoryLine{ID: r.ID, Payload: r.Payload}
+		line := memoryLine{ID: *r.ID, Payload: r.Payload}
 		if c.JSON {
 			if err := c.listing(s).add(line); err != nil {
 				return err
@@ -206,7 +188,7 @@ func (c *memoriesForgetCmd) Run(s *session, server *client.Client) error {
 			return err
 		}
 	}
-	n, err := server.ForgetMemories(s.Ctx, c.Collection, api.MemorySelector{IDs: ids, History: c.History})
+	n, err := server.Memories().Forget(s.Ctx, c.Collection, api.MemorySelector{IDs: ids, History: c.History})
 	if err != nil {
 		return err
 	}

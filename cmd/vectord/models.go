@@ -71,7 +71,7 @@ func (c *changeModelCmd) Run(s *session, server *client.Client) error {
 	case c.KeepVectors && c.Model == "":
 		return errors.New("--keep-vectors needs a model")
 	case c.Cancel:
-		canceled, err := server.CancelModelChange(s.Ctx, c.Collection)
+		canceled, err := server.Collections().CancelModelChange(s.Ctx, c.Collection)
 		if err != nil {
 			return err
 		}
@@ -81,7 +81,7 @@ func (c *changeModelCmd) Run(s *session, server *client.Client) error {
 		fmt.Fprintln(s.Stdout, "cancelled the change")
 	case c.Model != "":
 		change := api.ModelChange{Model: c.Model, Using: c.Using, TextField: c.TextField, KeepVectors: c.KeepVectors}
-		if err := server.ChangeModel(s.Ctx, c.Collection, change); err != nil {
+		if err := server.Collections().ChangeModel(s.Ctx, c.Collection, change); err != nil {
 			return c.explain(s, server, err)
 		}
 	}
@@ -90,7 +90,7 @@ func (c *changeModelCmd) Run(s *session, server *client.Client) error {
 
 // explain adds the remedy to a refusal if the server lacks the model.
 func (c *changeModelCmd) explain(s *session, server *client.Client, refusal error) error {
-	models, err := server.TextModels(s.Ctx)
+	models, err := server.Collections().TextModels(s.Ctx)
 	if err != nil || hasModel(models, c.Model) {
 		return refusal
 	}
@@ -115,7 +115,7 @@ func (c *changeModelCmd) printModels(s *session, models map[string]api.Collectio
 // follow prints the progress until the change has ended.
 func (c *changeModelCmd) follow(s *session, server *client.Client) error {
 	for said := ""; ; {
-		info, err := server.Collection(s.Ctx, c.Collection)
+		info, err := server.Collections().Info(s.Ctx, c.Collection)
 		if err != nil {
 			return err
 		}

@@ -78,10 +78,10 @@ func (c *restoreCmd) restoreCollection(s *session) error {
 		return err
 	}
 	defer file.Close()
-	if err := server.RecoverCollection(s.Ctx, c.Collection, file); err != nil {
+	if err := server.Snapshots().Upload(s.Ctx, c.Collection, file, ""); err != nil {
 		return err
 	}
-	if info, err := server.Collection(s.Ctx, c.Collection); err == nil && info.Problem != "" { // such as a missing model
+	if info, err := server.Collections().Info(s.Ctx, c.Collection); err == nil && info.Problem != "" { // such as a missing model
 		fmt.Fprintf(s.Stderr, "note: the collection is %s: %s\n", info.Status, info.Problem)
 	}
 	return nil

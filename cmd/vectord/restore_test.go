@@ -65,7 +65,7 @@ func TestRestoreCollection(t *testing.T) {
 	}
 	call := func(method string, body []byte) {
 		t.Helper()
-		if err := server.Call(t.Context(), method, "/collections/c", body, nil); err != nil {
+		if err := server.Do(t.Context(), method, "/collections/c", body, nil); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -33,7 +33,7 @@ heading.`
 
 // Run prints the passages that fit best.
 func (c *searchCmd) Run(s *session, server *client.Client) error {
-	hits, err := server.SearchDocuments(s.Ctx, c.Collection, api.DocumentQuery{Text: strings.Join(c.Question, " "),
+	hits, err := server.Documents().Search(s.Ctx, c.Collection, api.DocumentQuery{Text: strings.Join(c.Question, " "),
 		Limit: c.Limit, Prefix: c.Prefix, MinScore: c.MinScore})
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (c *searchCmd) Run(s *session, server *client.Client) error {
 
 // explainNone says so if there were no documents to search.
 func (c *searchCmd) explainNone(s *session, server *client.Client) error {
-	page, err := server.ListDocuments(s.Ctx, c.Collection, api.DocumentList{Limit: 1})
+	page, err := server.Documents().List(s.Ctx, c.Collection, api.DocumentList{Limit: 1})
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (c *searchCmd) explainNone(s *session, server *client.Client) error {
 		return nil
 	}
 	example := page.Documents[0].Name
-	page, err = server.ListDocuments(s.Ctx, c.Collection, api.DocumentList{Prefix: c.Prefix, Limit: 1})
+	page, err = server.Documents().List(s.Ctx, c.Collection, api.DocumentList{Prefix: c.Prefix, Limit: 1})
 	if err == nil && len(page.Documents) == 0 {
 		fmt.Fprintf(s.Stderr, "no document has a name that begins with %q; the first one is %q\n", c.Prefix, example)
 	}

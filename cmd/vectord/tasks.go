@@ -112,7 +112,7 @@ func (c *tasksListCmd) Run(s *session, server *client.Client) error {
 		if c.Limit > 0 {
 			selected.Limit = min(left, api.MaxTaskBatch)
 		}
-		tasks, next, err := server.ScrollTasks(s.Ctx, selected)
+		tasks, next, err := server.Tasks().Scroll(s.Ctx, selected)
 		if err != nil {
 			return err
 		}
@@ -152,7 +152,7 @@ type tasksShowCmd struct {
 
 // Run prints the task, its traceback, steps and log, and the decisions that chose its agents.
 func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
-	task, err := server.Task(s.Ctx, c.Task)
+	task, err := server.Tasks().Get(s.Ctx, c.Task)
 	if err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 	if err := cmp.Or(c.showSteps(s, server, &task), c.showLog(s, server)); err != nil {
 		return err
 	}
-	decisions, err := server.Decisions(s.Ctx, c.Task)
+	decisions, err := server.Tasks().Decisions(s.Ctx, c.Task)
 	if client.StatusOf(err) == http.StatusForbidden { // a token for single queues may not see other agents
 		return nil
 	}
@@ -210,7 +210,7 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 	fmt.Fprintln(s.Stdout, "\nSteps:")
 	list := c.listing(s, "STEP", "KIND", "STATUS", "ATTEMPT", "CHILD", "ERROR")
 	for page := (api.StepList{WithoutResults: true}); ; {
-		steps, next, err := server.Steps(s.Ctx, task.ID, page)
+		steps, next, err := server.Tasks().Steps(s.Ctx, task.ID, page)
 		for i := 0; i < len(steps) && err == nil; i++ {
 			step, child, failure := &steps[i], "", ""
 			if step.Kind == api.StepTask {
@@ -231,7 +231,7 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 }
 
 func (c *tasksShowCmd) showLog(s *session, server *client.Client) error {
-	logs, err := server.Logs(s.Ctx, c.Task)
+	logs, err := server.Tasks().Logs(s.Ctx, c.Task)
 	if len(logs.Lines) > 0 {
 		fmt.Fprintln(s.Stdout, "\nLog:")
 	}
@@ -270,11 +270,11 @@ func (c *tasksFollowCmd) Run(s *session, server *client.Client) error {
 			e.Time.Time().Local().Format(time.TimeOnly), e.TaskID, e.Type, e.Queue, e.AgentID, shorten(remark)), " "))
 		return err
 	}
-	if err := server.Events(s.Ctx, client.EventSource{Task: c.Task, Queue: string(c.Queue)}, show); err != nil {
+	if err := server.Tasks().Events(s.Ctx, api.EventSource{Task: c.Task, Queue: string(c.Queue)}, show); err != nil {
 		return err
 	}
 	if !last.Terminal() { // the task ended while no events arrived
-		task, err := server.Task(s.Ctx, c.Task)
+		task, err := server.Tasks().Get(s.Ctx, c.Task)
 		if err != nil {
 			return err
 		}
@@ -373,7 +373,7 @@ func (c *tasksSubmitCmd) Run(s *session, server *client.Client) error {
 }
 
 func (c *tasksSubmitCmd) submit(s *session, server *client.Client, tasks []api.NewTask) error {
-	submitted, err := server.Submit(s.Ctx, c.Queue, tasks)
+	submitted, err := server.Tasks().Submit(s.Ctx, c.Queue, tasks)
 	if err != nil {
 		return err
 	}
@@ -402,7 +402,7 @@ func printResults(ctx context.Context, out io.Writer, server *client.Client, ids
 		var task api.Task
 		for !task.Status.Terminal() {
 			var err error
-			if task, err = server.TaskResult(ctx, id, api.MaxLeaseWaitMillis*time.Millisecond); err != nil {
+			if task, err = server.Tasks().Result(ctx, id, api.MaxLeaseWaitMillis*time.Millisecond); err != nil {
 				return err
 			}
 		}
@@ -444,7 +444,7 @@ func (c *changeFlags) run(s *session, server *client.Client, change api.TaskChan
 	}
 	if !none {
 		change.Select, change.AllQueues = selected, selected.Queue == ""
-		if changed, err = server.ChangeTasks(s.Ctx, change); err != nil {
+		if changed, err = server.Tasks().Change(s.Ctx, change); err != nil {
 			return fmt.Errorf("%s %d tasks, and then: %w", done, changed, err)
 		}
 	}
@@ -459,7 +459,7 @@ type tasksCancelCmd struct {
 // Run cancels the tasks.
 func (c *tasksCancelCmd) Run(s *session, server *client.Client) error {
 	return c.run(s, server, api.TaskChange{Action: api.CancelTasks}, "cancelled", func(id api.TaskID) (int, error) {
-		_, err := server.CancelTask(s.Ctx, id)
+		_, err := server.Tasks().Cancel(s.Ctx, id)
 		return 1, err
 	})
 }
@@ -471,11 +471,11 @@ type tasksRedriveCmd struct {
 // Run queues the tasks again.
 func (c *tasksRedriveCmd) Run(s *session, server *client.Client) error {
 	return c.run(s, server, api.TaskChange{Action: api.RedriveTasks}, "redriven", func(id api.TaskID) (int, error) {
-		task, err := server.Task(s.Ctx, id)
+		task, err := server.Tasks().Get(s.Ctx, id)
 		if err != nil {
 			return 0, err
 		}
-		redriven, err := server.Redrive(s.Ctx, task.Queue, []api.TaskID{id})
+		redriven, err := server.Tasks().Redrive(s.Ctx, task.Queue, []api.TaskID{id})
 		if err == nil && redriven == 0 {
 			err = fmt.Errorf("task %s is %s, only failed tasks can be redriven", id, task.Status)
 		}
@@ -493,7 +493,7 @@ func (c *tasksDeleteCmd) Run(s *session, server *client.Client) error {
 	change := api.TaskChange{Action: api.DeleteTasks, WithRun: c.WithRun}
 	tasks := map[api.TaskID]api.Task{}
 	for _, id := range c.Tasks { // read them first, because one may take the others along
-		task, err := server.Task(s.Ctx, id)
+		task, err := server.Tasks().Get(s.Ctx, id)
 		if err != nil {
 			return err
 		}
@@ -504,9 +504,9 @@ func (c *tasksDeleteCmd) Run(s *session, server *client.Client) error {
 		one := change
 		one.Select = api.TaskScroll{Queue: tasks[id].Queue, Type: tasks[id].Type, Filter: &api.Filter{Must: []api.Condition{{Field: &hasID}}}}
 		one.AllQueues = one.Select.Queue == "" // its queue was deleted
-		deleted, err := server.ChangeTasks(s.Ctx, one)
+		deleted, err := server.Tasks().Change(s.Ctx, one)
 		if err == nil && deleted == 0 {
-			if _, gone := server.Task(s.Ctx, id); api.CodeOf(gone) != api.CodeTaskNotFound {
+			if _, gone := server.Tasks().Get(s.Ctx, id); api.CodeOf(gone) != api.CodeTaskNotFound {
 				err = cmp.Or(gone, fmt.Errorf("task %s cannot be deleted until it and the task that has called it have ended", id))
 			}
 		}
@@ -538,7 +538,7 @@ func (c *tasksAnswerCmd) Run(s *session, server *client.Client) error {
 	if !json.Valid(answer) {
 		answer = jsonValue(c.Answer)
 	}
-	task, err := server.GiveInput(s.Ctx, c.Task, c.Attempt, answer)
+	task, err := server.Tasks().GiveInput(s.Ctx, c.Task, c.Attempt, answer)
 	if err == nil {
 		_, err = fmt.Fprintf(s.Stdout, "%s %s\n", task.ID, task.Status)
 	}

@@ -38,8 +38,8 @@ func TestOperators(t *testing.T) {
 		return strings.TrimSpace(stdout)
 	}
 	ctx := t.Context()
-	must(c.PutQueue(ctx, "desk", api.DefaultQueueConfig()))
-	must(c.RegisterAgent(ctx, "ann", api.AgentConfig{Queues: []string{"desk"}, Capacity: 2}))
+	must(c.Queues().Put(ctx, "desk", api.DefaultQueueConfig()))
+	must(c.Agents().Register(ctx, "ann", api.AgentConfig{Queues: []string{"desk"}, Capacity: 2}))
 
 	f(exitOK, "^no tasks\n$", "tasks", "list")
 	one := f(exitOK, "^[0-9a-f-]{36}\n$", "tasks", "submit", "desk", `{"user": 7, "to": "ada"}`, "--priority", "9")
@@ -54,15 +54,15 @@ func TestOperators(t *testing.T) {
 	f(exitOK, "^TASK[^\n]*\n"+two+"[^\n]*\n$", "tasks", "list", "--limit", "1")
 	f(exitError, "expected one of scheduled", "tasks", "list", "--status", "done")
 
-	tasks, err := c.Lease(ctx, api.LeaseRequest{AgentID: "ann"})
+	tasks, err := c.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "ann"})
 	must(err)
 	f(exitOK, "ann +active +1 +2", "agents", "list")
 	f(exitOK, "capacity +2\n.*Its tasks:.*"+one, "agents", "show", "ann")
 	f(exitOK, "desk +1 +1 +0", "queues", "list")
-	_, err = c.CallTask(ctx, api.TaskCall{Kind: api.CallHeartbeat, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
+	_, err = c.Tasks().CallOne(ctx, api.TaskCall{Kind: api.CallHeartbeat, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
 		Steps: []api.NewStep{{Name: "write"}}, Output: []api.Output{{Log: "looking for stamps"}}})
 	must(err)
-	_, err = c.CallTask(ctx, api.TaskCall{Kind: api.CallFail, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Final: true,
+	_, err = c.Tasks().CallOne(ctx, api.TaskCall{Kind: api.CallFail, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Final: true,
 		Error: api.TaskError{Code: "no_stamps", Message: "none left", Traceback: "in send\nin main"}})
 	must(err)
 	f(exitOK, `status +failed\n.*payload +{"user":7,"to":"ada"}.*in send\nin main\n.*write +function +completed.*info +looking`,
@@ -70,9 +70,9 @@ func TestOperators(t *testing.T) {
 	f(exitTaskFailed, "failed", "tasks", "follow", one)
 	f(exitOK, one+" +failed.*no_stamps: none left", "tasks", "list", "--status", "failed,cancelled")
 	f(exitOK, "^redriven 1\n$", "tasks", "redrive", one)
-	tasks, err = c.Lease(ctx, api.LeaseRequest{AgentID: "ann"})
+	tasks, err = c.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "ann"})
 	must(err)
-	_, err = c.CallTask(ctx, api.TaskCall{Kind: api.CallRequestInput, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
+	_, err = c.Tasks().CallOne(ctx, api.TaskCall{Kind: api.CallRequestInput, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
 		Request: []byte(`"may I?"`)})
 	must(err)
 	f(exitOK, one+".*may I", "tasks", "list", "--status", "input_required")
@@ -88,7 +88,7 @@ func TestOperators(t *testing.T) {
 
 	f(exitOK, "^paused\n$", "queues", "pause", "desk")
 	f(exitOK, "desk .* paused\n$", "queues", "list")
-	must(c.Call(ctx, "PUT", "/queues/desk", []byte(`{"max_in_flight": 3}`), nil))
+	must(c.Do(ctx, "PUT", "/queues/desk", []byte(`{"max_in_flight": 3}`), nil))
 	f(exitOK, "desk .* paused\n$", "queues", "list")
 	f(exitOK, "^resumed\n$", "queues", "resume", "desk")
 	f(exitOK, `"max_in_flight":3,"fairness"`, "queues", "show", "desk", "--json")
@@ -97,8 +97,8 @@ func TestOperators(t *testing.T) {
 	f(exitOK, "^cancelled 1\n$", "tasks", "cancel", one)
 	f(exitOK, "^deleted 1\n$", "tasks", "delete", "--with-run", one)
 
-	must(c.Call(ctx, "PUT", "/collections/notes", []byte(`{"vectors": {"size": 384, "distance": "Cosine"}}`), nil))
-	_, err = c.StoreMemories(ctx, "notes", []api.Memory{{Text: "likes trains", Scope: api.MemoryScope{UserID: "ada"}},
+	must(c.Do(ctx, "PUT", "/collections/notes", []byte(`{"vectors": {"size": 384, "distance": "Cosine"}}`), nil))
+	_, err = c.Memories().Store(ctx, "notes", []api.Memory{{Text: "likes trains", Scope: api.MemoryScope{UserID: "ada"}},
 		{Text: "allergic to peanuts", Scope: api.MemoryScope{UserID: "bob"}}}, nil, api.WriteOptions{})
 	must(err)
 	f(exitOK, "trains.*ada\n", "memories", "list", "notes", "--user", "ada")

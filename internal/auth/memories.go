@@ -9,11 +9,12 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // MemoryStore has the memories of all callers.
 type MemoryStore interface {
-	api.Memories
+	backend.Memories
 	// Retrieve shows to which scopes the memories with the ids belong.
 	Retrieve(ctx context.Context, collection string, r api.RetrieveRequest) ([]api.Record, error)
 }
@@ -21,7 +22,7 @@ type MemoryStore interface {
 // Memories returns access to the memories of a collection, limited to what the caller may use. If
 // the caller may use only the memories of one scope, all other memories seem not to exist. In this
 // case, collection must be the name that Authorize returned, not an alias.
-func (c *Caller) Memories(all MemoryStore, collection string) api.Memories {
+func (c *Caller) Memories(all MemoryStore, collection string) backend.Memories {
 	if c.May(Read, collection) { // a token never lists both a collection and its memories
 		return all
 	}
@@ -99,7 +100,7 @@ func (c *Caller) NewMemories(ctx context.Context, all MemoryStore, collection st
 }
 
 // ownMemories gives access to the memories of one scope. It embeds no interface, so each new method
-// of api.Memories must be written here, with its own check.
+// of backend.Memories must be written here, with its own check.
 type ownMemories struct {
 	all        MemoryStore
 	collection string
@@ -107,7 +108,7 @@ type ownMemories struct {
 	author     string // the subject of the token; may be empty
 }
 
-var _ api.Memories = (*ownMemories)(nil)
+var _ backend.Memories = (*ownMemories)(nil)
 
 // check refuses requests that the token does not permit, and those for another collection.
 func (o *ownMemories) check(collection string, needed Permission) error {
@@ -205,7 +206,7 @@ func (o *ownMemories) read(r *api.Record) (m api.Memory, ok bool) {
 	return m, true
 }
 
-func (o *ownMemories) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+func (o *ownMemories) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	needed := Read
 	if q.Touch {
 		needed = Write
@@ -220,13 +221,13 @@ func (o *ownMemories) SearchMemories(ctx context.Context, name string, q api.Mem
 	return o.all.SearchMemories(ctx, name, q)
 }
 
-func (o *ownMemories) ListMemories(ctx context.Context, name string, l api.MemoryList) (api.MemoryPage, error) {
+func (o *ownMemories) ListMemories(ctx context.Context, name string, l api.MemoryList) (backend.MemoryPage, error) {
 	err := o.check(name, Read)
 	if err == nil {
 		l.Scope, l.AllUsers, err = o.own.selected(l.Scope, l.AllUsers)
 	}
 	if err != nil {
-		return api.MemoryPage{}, err
+		return backend.MemoryPage{}, err
 	}
 	return o.all.ListMemories(ctx, name, l)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -18,7 +19,7 @@ import (
 // scheduler of the request's team (see the method In), or the cluster's scheduler if the request is
 // for no team. If the caller may use only single queues, the tasks and agents of all other queues
 // seem not to exist.
-func (c *Caller) Tasks(all api.Scheduler) api.Scheduler {
+func (c *Caller) Tasks(all backend.Scheduler) backend.Scheduler {
 	if c.everywhere >= Read || c.team >= Read { // a token never lists both a team and its queues
 		return all
 	}
@@ -35,14 +36,14 @@ func (c *Caller) CheckSubmit(queue string) error {
 }
 
 // ownQueues gives access to the queues that a token permits, to their tasks, and to the agents that
-// serve only these queues. It embeds no interface, so each new method of api.Scheduler must be
+// serve only these queues. It embeds no interface, so each new method of backend.Scheduler must be
 // written here, with its own check.
 type ownQueues struct {
-	all    api.Scheduler
+	all    backend.Scheduler
 	queues []token.Queue
 }
 
-var _ api.Scheduler = (*ownQueues)(nil)
+var _ backend.Scheduler = (*ownQueues)(nil)
 
 // may reports whether the token permits the needed access to a queue.
 func (o *ownQueues) may(needed token.QueueAccess, queue string) bool {
@@ -411,7 +412,7 @@ func (o *ownQueues) Queues() []api.QueueInfo {
 var registering sync.Map
 
 type registration struct {
-	tasks api.Scheduler
+	tasks backend.Scheduler
 	agent string
 }
 

@@ -4,35 +4,36 @@ import (
 	"context"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 )
 
-// Documents returns a guarded api.Documents.
-func (g *Guard) Documents(next api.Documents) api.Documents { return documents{g, next} }
+// Documents returns the api.Documents of a DB.
+func (g *Guard) Documents(next backend.Documents) api.Documents { return documents{g, next} }
 
 type documents struct {
 	g    *Guard
-	next api.Documents
+	next backend.Documents
 }
 
-func (x documents) StoreDocuments(ctx context.Context, collection string, all []api.NewDocument) ([]api.DocumentResult, error) {
+func (x documents) Store(ctx context.Context, collection string, all []api.NewDocument) ([]api.DocumentResult, error) {
 	return call(ctx, x.g, func(ctx context.Context) ([]api.DocumentResult, error) {
 		return x.next.StoreDocuments(ctx, collection, all)
 	}, &all)
 }
 
-func (x documents) SearchDocuments(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error) {
+func (x documents) Search(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error) {
 	return call(ctx, x.g, func(ctx context.Context) ([]api.DocumentHit, error) {
 		return x.next.SearchDocuments(ctx, collection, q)
 	}, &q)
 }
 
-func (x documents) ListDocuments(ctx context.Context, collection string, l api.DocumentList) (api.DocumentPage, error) {
+func (x documents) List(ctx context.Context, collection string, l api.DocumentList) (api.DocumentPage, error) {
 	return call(ctx, x.g, func(ctx context.Context) (api.DocumentPage, error) {
 		return x.next.ListDocuments(ctx, collection, l)
 	}, &l)
 }
 
-func (x documents) DeleteDocuments(ctx context.Context, collection string, names []string) (int, error) {
+func (x documents) Delete(ctx context.Context, collection string, names []string) (int, error) {
 	return call(ctx, x.g, func(ctx context.Context) (int, error) {
 		return x.next.DeleteDocuments(ctx, collection, names)
 	}, &names)

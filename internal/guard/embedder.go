@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/arguments"
 	"github.com/vectord/vectord/internal/embedding"
 )
 
@@ -31,7 +32,7 @@ func (e embedder) Embed(ctx context.Context, texts []string) ([][]float32, error
 	if len(vectors) != len(texts) {
 		return nil, fmt.Errorf("the embedder has returned %d vectors for %d texts", len(vectors), len(texts))
 	}
-	vectors = clone(vectors)
+	vectors = arguments.Clone(vectors)
 	for i, values := range vectors {
 		v := api.Dense(values)
 		if err := v.Check("", api.DenseVector, e.Dim()); err != nil {

@@ -1,76 +1,68 @@
 package guard
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"io"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/arguments"
+	"github.com/vectord/vectord/internal/backend"
 )
 
-// Collections returns a guarded api.Collections.
-func (g *Guard) Collections(next api.Collections) api.Collections { return collections{g, next} }
+// Collections returns the api.Collections of a DB.
+func (g *Guard) Collections(next backend.Collections) api.Collections { return collections{g, next} }
 
 type collections struct {
 	g    *Guard
-	next api.Collections
+	next backend.Collections
 }
 
-func (x collections) CreateCollection(ctx context.Context, name string, config api.CollectionConfig) error {
+func (x collections) Create(ctx context.Context, name string, config api.CollectionConfig) error {
 	return x.g.Do(ctx, func(ctx context.Context) error {
 		return x.next.CreateCollection(ctx, name, config)
 	}, &config)
 }
 
-func (x collections) UpdateCollection(ctx context.Context, name string, u api.CollectionUpdate) error {
+func (x collections) Update(ctx context.Context, name string, u api.CollectionUpdate) error {
 	return x.g.Do(ctx, func(ctx context.Context) error { return x.next.UpdateCollection(ctx, name, u) }, &u)
 }
 
-func (x collections) DeleteCollection(ctx context.Context, name string) (bool, error) {
+func (x collections) Delete(ctx context.Context, name string) (bool, error) {
 	return call(ctx, x.g, func(ctx context.Context) (bool, error) { return x.next.DeleteCollection(ctx, name) })
 }
 
-func (x collections) Collections() []string {
-	return peek(x.g, x.next.Collections)
+func (x collections) List(ctx context.Context) ([]string, error) {
+	return peek(ctx, x.g, x.next.Collections)
 }
 
-func (x collections) CollectionInfo(name string) (api.CollectionInfo, error) {
-	return read(x.g, func() (api.CollectionInfo, error) { return x.next.CollectionInfo(name) })
+func (x collections) Info(ctx context.Context, name string) (api.CollectionInfo, error) {
+	return read(ctx, x.g, func() (api.CollectionInfo, error) { return x.next.CollectionInfo(name) })
 }
 
-func (x collections) ReachableInfo(name string) (api.CollectionInfo, error) {
-	return read(x.g, func() (api.CollectionInfo, error) { return x.next.ReachableInfo(name) })
+func (x collections) Exists(ctx context.Context, name string) (bool, error) {
+	return peek(ctx, x.g, func() bool { return x.next.CollectionExists(name) })
 }
 
-func (x collections) Placement(name string) ([]api.ShardPlacement, error) {
-	return read(x.g, func() ([]api.ShardPlacement, error) { return x.next.Placement(name) })
-}
-
-func (x collections) CollectionExists(name string) bool {
-	return peek(x.g, func() bool { return x.next.CollectionExists(name) })
-}
-
-func (x collections) TextModels() []api.TextModel {
-	return peek(x.g, x.next.TextModels)
+func (x collections) TextModels(ctx context.Context) ([]api.TextModel, error) {
+	return peek(ctx, x.g, x.next.TextModels)
 }
 
 func (x collections) UpdateAliases(ctx context.Context, actions []api.AliasAction) error {
 	return x.g.Do(ctx, func(ctx context.Context) error { return x.next.UpdateAliases(ctx, actions) }, &actions)
 }
 
-func (x collections) Aliases() []api.Alias {
-	return peek(x.g, x.next.Aliases)
-}
-
-func (x collections) ResolveAlias(name string) string {
-	return cmp.Or(peek(x.g, func() string { return x.next.ResolveAlias(name) }), name)
+func (x collections) Aliases(ctx context.Context) ([]api.Alias, error) {
+	return peek(ctx, x.g, x.next.Aliases)
 }
 
 func (x collections) CreateFieldIndex(ctx context.Context, collection, field string, schema api.FieldSchema,
 	wait bool) (api.UpdateResult, error) {
 	return call(ctx, x.g, func(ctx context.Context) (api.UpdateResult, error) {
-		return x.next.CreateFieldIndex(ctx, collection, field, schema, wait)
+		result, err := x.next.CreateFieldIndex(ctx, collection, field, schema, wait)
+		if err == nil && wait && result.Pending {
+			err = ctx.Err()
+		}
+		return result, err
 	}, &schema)
 }
 
@@ -93,8 +85,8 @@ func (x collections) DeleteVectorName(ctx context.Context, collection, name stri
 	})
 }
 
-func (x collections) ShardKeys(collection string) ([]api.ShardKey, error) {
-	return read(x.g, func() ([]api.ShardKey, error) { return x.next.ShardKeys(collection) })
+func (x collections) ShardKeys(ctx context.Context, collection string) ([]api.ShardKey, error) {
+	return read(ctx, x.g, func() ([]api.ShardKey, error) { return x.next.ShardKeys(collection) })
 }
 
 func (x collections) CreateShardKey(ctx context.Context, collection string, k api.NewShardKey) error {
@@ -106,22 +98,19 @@ func (x collections) DeleteShardKey(ctx context.Context, collection string, key 
 }
 
 func (x collections) ChangeModel(ctx context.Context, collection string, c api.ModelChange) error {
-	_, err := call(ctx, x.g, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, x.next.ChangeModel(ctx, collection, c)
-	})
-	return err
+	return x.g.Do(ctx, func(ctx context.Context) error { return x.next.ChangeModel(ctx, collection, c) }, &c)
 }
 
 func (x collections) CancelModelChange(ctx context.Context, collection string) (bool, error) {
 	return call(ctx, x.g, func(ctx context.Context) (bool, error) { return x.next.CancelModelChange(ctx, collection) })
 }
 
-// Points returns a guarded api.Points.
-func (g *Guard) Points(next api.Points) api.Points { return points{g, next} }
+// Points returns the api.Points of a DB.
+func (g *Guard) Points(next backend.Points) api.Points { return points{g, next} }
 
 type points struct {
 	g    *Guard
-	next api.Points
+	next backend.Points
 }
 
 func (x points) Write(ctx context.Context, collection string, ops []api.Operation,
@@ -145,12 +134,6 @@ func (x points) Scroll(ctx context.Context, collection string, r api.ScrollReque
 
 func (x points) Count(ctx context.Context, collection string, r api.CountRequest) (int, error) {
 	return call(ctx, x.g, func(ctx context.Context) (int, error) { return x.next.Count(ctx, collection, r) }, &r)
-}
-
-func (x points) HasMatch(ctx context.Context, collection string, f *api.Filter) (bool, error) {
-	return call(ctx, x.g, func(ctx context.Context) (bool, error) {
-		return x.next.HasMatch(ctx, collection, f)
-	}, &f)
 }
 
 func (x points) Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error) {
@@ -189,103 +172,112 @@ func (x points) Map(ctx context.Context, collection string, m api.MapRequest) (a
 	}, &m)
 }
 
-// Memories returns a guarded api.Memories.
-func (g *Guard) Memories(next api.Memories) api.Memories { return memories{g, next} }
+// Memories returns the api.Memories of a DB.
+func (g *Guard) Memories(next backend.Memories) api.Memories { return memories{g, next} }
 
 type memories struct {
 	g    *Guard
-	next api.Memories
+	next backend.Memories
 }
 
-func (x memories) StoreMemories(ctx context.Context, collection string, memories []api.Memory, dedup *api.MemoryDedup,
+func (x memories) Store(ctx context.Context, collection string, memories []api.Memory, dedup *api.MemoryDedup,
 	o api.WriteOptions) ([]api.MemoryResult, error) {
 	return call(ctx, x.g, func(ctx context.Context) ([]api.MemoryResult, error) {
 		return x.next.StoreMemories(ctx, collection, memories, dedup, o)
 	}, &memories, &dedup, &o)
 }
 
-func (x memories) SearchMemories(ctx context.Context, collection string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+func (x memories) Search(ctx context.Context, collection string, q api.MemoryQuery) ([]api.MemoryHit, error) {
 	return call(ctx, x.g, func(ctx context.Context) ([]api.MemoryHit, error) {
-		return x.next.SearchMemories(ctx, collection, q)
+		hits, err := x.next.SearchMemories(ctx, collection, q)
+		return backend.DecodeHits(hits, q.Using), err
 	}, &q)
 }
 
-func (x memories) ListMemories(ctx context.Context, collection string, l api.MemoryList) (api.MemoryPage, error) {
+func (x memories) List(ctx context.Context, collection string, l api.MemoryList) (api.MemoryPage, error) {
 	return call(ctx, x.g, func(ctx context.Context) (api.MemoryPage, error) {
-		return x.next.ListMemories(ctx, collection, l)
+		page, err := x.next.ListMemories(ctx, collection, l)
+		return api.MemoryPage{Memories: backend.DecodeMemories(page.Memories), Next: page.Next}, err
 	}, &l)
 }
 
-func (x memories) MemoryHistory(ctx context.Context, collection string, id api.PointID) ([]api.Record, error) {
-	return call(ctx, x.g, func(ctx context.Context) ([]api.Record, error) {
-		return x.next.MemoryHistory(ctx, collection, id)
+func (x memories) History(ctx context.Context, collection string, id api.PointID) ([]api.Memory, error) {
+	return call(ctx, x.g, func(ctx context.Context) ([]api.Memory, error) {
+		records, err := x.next.MemoryHistory(ctx, collection, id)
+		return backend.DecodeMemories(records), err
 	})
 }
 
-func (x memories) TouchMemories(ctx context.Context, collection string, ids []api.PointID) (int, error) {
+func (x memories) Touch(ctx context.Context, collection string, ids []api.PointID) (int, error) {
 	return call(ctx, x.g, func(ctx context.Context) (int, error) {
 		return x.next.TouchMemories(ctx, collection, ids)
 	}, &ids)
 }
 
-func (x memories) PinMemories(ctx context.Context, collection string, ids []api.PointID, pinned bool) (int, error) {
+func (x memories) Pin(ctx context.Context, collection string, ids []api.PointID, pinned bool) (int, error) {
 	return call(ctx, x.g, func(ctx context.Context) (int, error) {
 		return x.next.PinMemories(ctx, collection, ids, pinned)
 	}, &ids)
 }
 
-func (x memories) ForgetMemories(ctx context.Context, collection string, s api.MemorySelector) (int, error) {
+func (x memories) Forget(ctx context.Context, collection string, s api.MemorySelector) (int, error) {
+	return x.forget(ctx, collection, s, false)
+}
+
+func (x memories) ForgetAll(ctx context.Context, collection string, s api.MemorySelector) (int, error) {
+	return x.forget(ctx, collection, s, true)
+}
+
+func (x memories) forget(ctx context.Context, collection string, s api.MemorySelector, all bool) (int, error) {
 	return call(ctx, x.g, func(ctx context.Context) (int, error) {
+		if err := arguments.Forget(&s, all); err != nil {
+			return 0, err
+		}
 		return x.next.ForgetMemories(ctx, collection, s)
 	}, &s)
 }
 
-// Snapshots returns a guarded api.Snapshots.
-func (g *Guard) Snapshots(next api.Snapshots) api.Snapshots { return snapshots{g, next} }
+// Snapshots returns the api.Snapshots of a DB.
+func (g *Guard) Snapshots(next backend.Snapshots) api.Snapshots { return snapshots{g, next} }
 
 type snapshots struct {
 	g    *Guard
-	next api.Snapshots
+	next backend.Snapshots
 }
 
-func (x snapshots) CreateSnapshot(ctx context.Context, collection string) (api.Snapshot, error) {
+func (x snapshots) Create(ctx context.Context, collection string) (api.Snapshot, error) {
 	return call(ctx, x.g, func(ctx context.Context) (api.Snapshot, error) {
 		return x.next.CreateSnapshot(ctx, collection)
 	})
 }
 
-func (x snapshots) Snapshots(collection string) ([]api.Snapshot, error) {
-	return read(x.g, func() ([]api.Snapshot, error) { return x.next.Snapshots(collection) })
+func (x snapshots) List(ctx context.Context, collection string) ([]api.Snapshot, error) {
+	return read(ctx, x.g, func() ([]api.Snapshot, error) { return x.next.Snapshots(collection) })
 }
 
-func (x snapshots) OpenSnapshot(collection, name string) (content io.ReadCloser, size int64, err error) {
-	err = x.g.Do(context.Background(), func(context.Context) (err error) {
-		content, size, err = x.next.OpenSnapshot(collection, name)
-		return err
+func (x snapshots) Download(ctx context.Context, collection, name string, w io.Writer) error {
+	return x.g.Copy(ctx, w, func(context.Context) (io.ReadCloser, error) {
+		file, _, err := x.next.OpenSnapshot(collection, name)
+		return file, err
 	})
-	if err != nil && content != nil { // the database has failed meanwhile
-		return nil, 0, errors.Join(err, content.Close())
-	}
-	return content, size, err
 }
 
-func (x snapshots) DeleteSnapshot(collection, name string) error {
-	return x.g.Do(context.Background(), func(context.Context) error { return x.next.DeleteSnapshot(collection, name) })
+func (x snapshots) Delete(ctx context.Context, collection, name string) error {
+	return x.g.Do(ctx, func(context.Context) error { return x.next.DeleteSnapshot(collection, name) })
 }
 
-func (x snapshots) RecoverSnapshot(ctx context.Context, collection string, source api.SnapshotSource) error {
+func (x snapshots) Recover(ctx context.Context, collection string, source api.SnapshotSource) error {
 	return x.g.Do(ctx, func(ctx context.Context) error {
 		return x.next.RecoverSnapshot(ctx, collection, source)
 	}, &source)
 }
 
-func (x snapshots) ReceiveSnapshot(ctx context.Context, collection string, content io.Reader,
-	checksum string) (func(context.Context) error, error) {
-	recoverIt, err := call(ctx, x.g, func(ctx context.Context) (func(context.Context) error, error) {
-		return x.next.ReceiveSnapshot(ctx, collection, content, checksum)
+func (x snapshots) Upload(ctx context.Context, collection string, file io.Reader, checksum string) error {
+	return x.g.Do(ctx, func(ctx context.Context) error {
+		recoverIt, err := x.next.ReceiveSnapshot(ctx, collection, file, checksum)
+		if err != nil {
+			return err
+		}
+		return recoverIt(ctx)
 	})
-	if err != nil {
-		return nil, err
-	}
-	return func(ctx context.Context) error { return x.g.Do(ctx, recoverIt) }, nil
 }

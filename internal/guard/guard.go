@@ -3,23 +3,27 @@
 // The engine and the scheduler rely on the servers in front of them. A server decodes each request
 // into memory of its own, refuses what its protocol cannot express, fills in defaults, encodes the
 // result, and ends all requests before the database closes. This package does the same for direct
-// calls. Each wrapper implements one interface of package api, and passes every call through a
-// Guard.
+// calls, together with package arguments. Each wrapper implements one interface of package api by
+// its namesake in package backend, and passes every call through a Guard.
 package guard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"sync"
+	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/arguments"
 )
 
 // The reasons why a Guard refuses calls.
 var (
-	ErrClosed = api.Errorf(api.KindClosed, "the database is closed")
-	ErrFailed = errors.New("the database has failed and must be opened again")
+	ErrClosed = api.Refuse(api.KindClosed, api.CodeDatabaseClosed, "the database is closed")
+	ErrFailed = api.Refuse(api.KindInternal, api.CodeDatabaseClosed, "the database has failed and must be opened again")
 )
 
 // Guard admits calls until the database closes or fails. Its methods may be called concurrently.
@@ -79,10 +83,8 @@ func (g *Guard) Do(ctx context.Context, fn func(context.Context) error, args ...
 		return err
 	}
 	defer g.calls.Done()
-	for _, arg := range args {
-		if err := accept(arg); err != nil {
-			return err
-		}
+	if err := cmp.Or(ctx.Err(), arguments.Accept(args...)); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -110,30 +112,54 @@ func (g *Guard) enter() error {
 func call[T any](ctx context.Context, g *Guard, fn func(context.Context) (T, error), args ...any) (result T, err error) {
 	err = g.Do(ctx, func(ctx context.Context) (err error) {
 		result, err = fn(ctx)
-		result = clone(result)
+		result = arguments.Clone(result)
 		return err
 	}, args...)
 	return result, err
 }
 
 // read is call for a method without a context.
-func read[T any](g *Guard, fn func() (T, error), args ...any) (T, error) {
-	return call(context.Background(), g, func(context.Context) (T, error) { return fn() }, args...)
+func read[T any](ctx context.Context, g *Guard, fn func() (T, error), args ...any) (T, error) {
+	return call(ctx, g, func(context.Context) (T, error) { return fn() }, args...)
 }
 
-// peek is read for a method that cannot return an error. If the Guard refuses, peek returns the
-// zero value.
-func peek[T any](g *Guard, fn func() T) T {
-	result, _ := read(g, func() (T, error) { return fn(), nil })
-	return result
+// peek is read for a method that cannot fail.
+func peek[T any](ctx context.Context, g *Guard, fn func() T) (T, error) {
+	return read(ctx, g, func() (T, error) { return fn(), nil })
 }
 
-// await is call for a method that returns without an error when its context ends. If the Guard has
-// ended the wait, await returns the reason.
-func await[T any](ctx context.Context, g *Guard, fn func(context.Context) (T, error), args ...any) (T, error) {
-	result, err := call(ctx, g, fn, args...)
-	if err == nil {
-		err = g.Err()
-	}
-	return result, err
+// await is call for a method that returns its present result when its context ends. That context
+// ends after wait. If the result is not complete and anything else has ended the wait, await
+// returns the reason.
+func await[T any](ctx context.Context, g *Guard, wait time.Duration, fn func(context.Context) (T, error),
+	complete func(T) bool, args ...any) (T, error) {
+	return call(ctx, g, func(ctx context.Context) (T, error) {
+		waiting, cancel := context.WithTimeout(ctx, wait)
+		defer cancel()
+		result, err := fn(waiting)
+		if err == nil && !complete(result) {
+			err = ctx.Err()
+		}
+		return result, err
+	}, args...)
+}
+
+// Copy copies a file that fn opens to w, until ctx ends or the Guard interrupts it.
+func (g *Guard) Copy(ctx context.Context, w io.Writer, open func(context.Context) (io.ReadCloser, error)) error {
+	return g.Do(ctx, func(ctx context.Context) error {
+		file, err := open(ctx)
+		if err != nil {
+			return err
+		}
+		const chunkBytes = 1 << 20
+		for err == nil {
+			if err = ctx.Err(); err == nil {
+				_, err = io.CopyN(w, file, chunkBytes)
+			}
+		}
+		if errors.Is(err, io.EOF) {
+			err = nil
+		}
+		return errors.Join(err, file.Close())
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/health"
 )
 
@@ -30,7 +31,7 @@ const (
 type Source struct {
 	Engine  Engine
 	MayRead func(collection string) bool
-	Tasks   api.Scheduler // shows only the queues that the caller may read; nil: there are no tasks
+	Tasks   backend.Scheduler // shows only the queues that the caller may read; nil: there are no tasks
 	// Node is the node that answers. nil: the caller may not read the whole server.
 	Node *Node
 	// Nodes is the cluster, as Node sees it. nil: there is none, or the caller may not see it.
@@ -40,7 +41,7 @@ type Source struct {
 	Readers *sync.WaitGroup
 }
 
-// Engine describes collections. See api.Collections.
+// Engine describes collections. See backend.Collections.
 type Engine interface {
 	Collections() []string
 	CollectionInfo(name string) (api.CollectionInfo, error)

@@ -12,11 +12,12 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
 // of returns the overview of an engine for somebody who may read everything.
-func of(ctx context.Context, e api.Engine) Overview {
+func of(ctx context.Context, e backend.Engine) Overview {
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	return Summarize(ctx, Source{Engine: e, MayRead: func(string) bool { return true }, Readers: &readers})
@@ -38,7 +39,7 @@ func TestOverviewIsBounded(t *testing.T) {
 
 // slowEngine is an engine whose collection "far" answers only after release is closed.
 type slowEngine struct {
-	api.Engine
+	backend.Engine
 	release chan struct{}
 }
 

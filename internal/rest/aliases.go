@@ -15,20 +15,43 @@ type aliasJSON struct {
 
 func aliasOf(a api.Alias) aliasJSON { return aliasJSON(a) }
 
+func (a *aliasJSON) alias() (api.Alias, error) { return api.Alias(*a), nil }
+
+// aliasActionsJSON is the body of POST /collections/aliases.
+type aliasActionsJSON struct {
+	Actions *list[aliasActionJSON] `json:"actions"`
+}
+
+type aliasActionJSON struct {
+	Create *aliasJSON       `json:"create_alias,omitzero"`
+	Delete *aliasDeleteJSON `json:"delete_alias,omitzero"`
+	Rename *aliasRenameJSON `json:"rename_alias,omitzero"`
+}
+
+type aliasDeleteJSON struct {
+	Alias string `json:"alias_name"`
+}
+
+type aliasRenameJSON struct {
+	Old string `json:"old_alias_name"`
+	New string `json:"new_alias_name"`
+}
+
+// AliasActionsOf returns the body that ReadAliases reads.
+func AliasActionsOf(actions []api.AliasAction) any {
+	all := make(list[aliasActionJSON], len(actions))
+	for i, a := range actions {
+		all[i] = aliasActionJSON{Create: (*aliasJSON)(a.Create), Rename: (*aliasRenameJSON)(a.Rename)}
+		if a.Delete != "" {
+			all[i].Delete = &aliasDeleteJSON{a.Delete}
+		}
+	}
+	return aliasActionsJSON{&all}
+}
+
 // ReadAliases reads the body of POST /collections/aliases.
 func ReadAliases(body []byte) ([]api.AliasAction, error) {
-	var b struct {
-		Actions *list[struct {
-			Create *aliasJSON `json:"create_alias"`
-			Delete *struct {
-				Alias string `json:"alias_name"`
-			} `json:"delete_alias"`
-			Rename *struct {
-				Old string `json:"old_alias_name"`
-				New string `json:"new_alias_name"`
-			} `json:"rename_alias"`
-		}] `json:"actions"`
-	}
+	var b aliasActionsJSON
 	if err := decode(body, &b); err != nil {
 		return nil, err
 	}

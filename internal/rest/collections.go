@@ -288,6 +288,41 @@ func ReadCollectionUpdate(body []byte) (u api.CollectionUpdate, err error) {
 	return u, cmp.Or(errs[:]...)
 }
 
+// CollectionUpdateOf returns the body that ReadCollectionUpdate reads.
+func CollectionUpdateOf(u *api.CollectionUpdate) any {
+	type vectors struct {
+		HNSW         json.RawMessage `json:"hnsw_config,omitempty"`
+		Quantization json.RawMessage `json:"quantization_config,omitempty"`
+		OnDisk       *bool           `json:"on_disk,omitzero"`
+		Memory       api.Residency   `json:"memory,omitzero"`
+		Size         int             `json:"size,omitzero"`
+		Distance     *api.Distance   `json:"distance,omitzero"`
+		Datatype     string          `json:"datatype,omitzero"`
+	}
+	type params struct {
+		ReplicationFactor      *int  `json:"replication_factor,omitzero"`
+		WriteConsistencyFactor *int  `json:"write_consistency_factor,omitzero"`
+		OnDiskPayload          *bool `json:"on_disk_payload,omitzero"`
+		api.ParamsHints
+	}
+	changed := map[string]vectors{}
+	for name, v := range u.Vectors {
+		changed[name] = vectors(v)
+	}
+	return struct {
+		Vectors           map[string]vectors          `json:"vectors,omitempty"`
+		SparseVectors     map[string]api.SparseParams `json:"sparse_vectors,omitempty"`
+		HNSW              json.RawMessage             `json:"hnsw_config,omitempty"`
+		Optimizers        json.RawMessage             `json:"optimizers_config,omitempty"`
+		Quantization      json.RawMessage             `json:"quantization_config,omitempty"`
+		StrictMode        json.RawMessage             `json:"strict_mode_config,omitempty"`
+		Metadata          json.RawMessage             `json:"metadata,omitempty"`
+		RescoringStrategy string                      `json:"rescoring_strategy,omitzero"`
+		Params            params                      `json:"params"`
+	}{changed, u.SparseVectors, u.HNSW, u.Optimizer, u.Quantization, u.StrictMode, u.Metadata, u.RescoringStrategy,
+		params{u.ReplicationFactor, u.WriteConsistencyFactor, u.OnDiskPayload, u.ParamsHints}}
+}
+
 // update returns the settings of the graph that change.
 func (h *hnswJSON) update(field string) (json.RawMessage, error) {
 	if h != nil && h.MaxLayers != nil {
@@ -430,14 +465,32 @@ func (s sparseJSON) params() (map[string]api.SparseParams, error) {
 	return out, nil
 }
 
+type newSparseJSON struct {
+	Modifier string `json:"modifier,omitzero"`
+	Datatype string `json:"datatype,omitzero"`
+}
+
+// NewVectorsOf returns the body that ReadNewVectors reads. Of the index of sparse vectors, it has
+// only the datatype.
+func NewVectorsOf(v api.NewVectors) (body any, err error) {
+	b := struct {
+		Dense  *api.VectorParams `json:"dense,omitzero"`
+		Sparse *newSparseJSON    `json:"sparse,omitzero"`
+	}{Dense: v.Dense}
+	if v.Sparse != nil {
+		b.Sparse = &newSparseJSON{Modifier: v.Sparse.Modifier}
+		if len(v.Sparse.Index) > 0 {
+			err = decode(v.Sparse.Index, b.Sparse, jsonv2.RejectUnknownMembers(true))
+		}
+	}
+	return b, err
+}
+
 // ReadNewVectors reads the body of PUT /collections/{name}/vectors/{vector}.
 func ReadNewVectors(body []byte) (v api.NewVectors, err error) {
 	var b struct {
 		Dense  jsontext.Value `json:"dense"`
-		Sparse *struct {
-			Modifier string `json:"modifier"`
-			Datatype string `json:"datatype"`
-		} `json:"sparse"`
+		Sparse *newSparseJSON `json:"sparse"`
 	}
 	if err := decode(body, &b); err != nil {
 		return v, err
@@ -467,6 +520,14 @@ func ReadNewVectors(body []byte) (v api.NewVectors, err error) {
 type FieldIndex struct {
 	Name   string
 	Schema api.FieldSchema
+}
+
+// FieldIndexOf returns the body that ReadFieldIndex reads.
+func FieldIndexOf(name string, schema api.FieldSchema) any {
+	if len(schema.Params) > 0 {
+		return map[string]any{"field_name": name, "field_schema": schema.Params}
+	}
+	return map[string]any{"field_name": name, "field_schema": schema.Type}
 }
 
 // ReadFieldIndex reads the body of PUT /collections/{name}/index.

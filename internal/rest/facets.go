@@ -7,15 +7,23 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-// ReadFacet reads the body of POST facet. It ignores "exact": counts are always exact.
+// facetJSON is the body of POST facet.
+type facetJSON struct {
+	Key      *string            `json:"key"`
+	Limit    *uint64            `json:"limit"`
+	Filter   *filterJSON        `json:"filter,omitzero"`
+	Exact    *bool              `json:"exact,omitzero"` // no difference: counts are always exact
+	ShardKey *api.ShardSelector `json:"shard_key,omitzero"`
+}
+
+// MarshalFacet is the reverse of ReadFacet.
+func MarshalFacet(f *api.Facet) ([]byte, error) {
+	return Marshal(&facetJSON{Key: &f.Key, Limit: countOf(f.Limit), Filter: filterOf(f.Filter), ShardKey: f.ShardKeys})
+}
+
+// ReadFacet reads the body of POST facet.
 func ReadFacet(body []byte) (out api.Facet, err error) {
-	var f struct {
-		Key      *string            `json:"key"`
-		Limit    *uint64            `json:"limit"`
-		Filter   *filterJSON        `json:"filter"`
-		Exact    *bool              `json:"exact"`
-		ShardKey *api.ShardSelector `json:"shard_key"`
-	}
+	var f facetJSON
 	if err := decode(body, &f); err != nil {
 		return out, err
 	}
@@ -23,7 +31,7 @@ func ReadFacet(body []byte) (out api.Facet, err error) {
 		return out, missing("key")
 	}
 	out.Key, out.Filter, out.ShardKeys = *f.Key, f.Filter.filter(), f.ShardKey
-	out.Limit, err = limitOf(f.Limit, defaultLimit, "limit")
+	out.Limit, err = limitOf(f.Limit, api.DefaultLimit, "limit")
 	return out, err
 }
 
@@ -39,15 +47,44 @@ func appendCounts(dst []byte, hits []api.FacetHit) []byte {
 	})
 }
 
+// countsJSON is the list that appendCounts writes.
+type countsJSON []struct {
+	Value api.Scalar `json:"value"`
+	Count int        `json:"count"`
+}
+
+func (c countsJSON) hits() (hits []api.FacetHit) {
+	for _, hit := range c {
+		hits = append(hits, api.FacetHit(hit))
+	}
+	return hits
+}
+
+// FacetResponse is the response that AppendFacet writes.
+type FacetResponse struct {
+	Counts countsJSON `json:"hits"`
+}
+
+// Hits returns the counts in the response.
+func (r *FacetResponse) Hits() []api.FacetHit { return r.Counts.hits() }
+
+// matrixJSON is the body of POST points/search/matrix/pairs and offsets.
+type matrixJSON struct {
+	Sample   *uint64            `json:"sample"`
+	Limit    *uint64            `json:"limit"`
+	Filter   *filterJSON        `json:"filter,omitzero"`
+	Using    string             `json:"using,omitzero"`
+	ShardKey *api.ShardSelector `json:"shard_key,omitzero"`
+}
+
+// MarshalMatrix is the reverse of ReadMatrix.
+func MarshalMatrix(m *api.Matrix) ([]byte, error) {
+	return Marshal(&matrixJSON{countOf(m.Sample), countOf(m.Limit), filterOf(m.Filter), m.Using, m.ShardKeys})
+}
+
 // ReadMatrix reads the body of POST points/search/matrix/pairs and offsets.
 func ReadMatrix(body []byte) (out api.Matrix, err error) {
-	var m struct {
-		Sample   *uint64            `json:"sample"`
-		Limit    *uint64            `json:"limit"`
-		Filter   *filterJSON        `json:"filter"`
-		Using    string             `json:"using"`
-		ShardKey *api.ShardSelector `json:"shard_key"`
-	}
+	var m matrixJSON
 	if err := decode(body, &m); err != nil {
 		return out, err
 	}
@@ -88,6 +125,30 @@ func AppendMatrixOffsets(dst []byte, rows []api.MatrixRow) []byte {
 	dst = AppendArray(append(dst, `],"ids":`...), len(rows),
 		func(dst []byte, i int) []byte { return rows[i].ID.AppendJSON(dst) })
 	return append(dst, '}')
+}
+
+// MatrixResponse is the response that AppendMatrixOffsets writes.
+type MatrixResponse struct {
+	Row    []uint        `json:"offsets_row"`
+	Column []uint        `json:"offsets_col"`
+	Scores []float32     `json:"scores"`
+	IDs    []api.PointID `json:"ids"`
+}
+
+// Rows returns the matrix in the response.
+func (r *MatrixResponse) Rows() ([]api.MatrixRow, error) {
+	rows := make([]api.MatrixRow, len(r.IDs))
+	for i, id := range r.IDs {
+		rows[i].ID = id
+	}
+	for i, score := range r.Scores {
+		if i >= min(len(r.Row), len(r.Column)) || max(r.Row[i], r.Column[i]) >= uint(len(rows)) {
+			return nil, fmt.Errorf("score %d of the matrix has no valid offsets", i)
+		}
+		row := &rows[r.Row[i]]
+		row.Neighbors = append(row.Neighbors, api.Hit{Record: api.Record{ID: r.IDs[r.Column[i]]}, Score: score})
+	}
+	return rows, nil
 }
 
 // appendEntries appends one element per entry of the matrix, written by appendEntry.

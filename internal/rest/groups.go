@@ -19,7 +19,7 @@ type Groups struct {
 // groupsJSON holds the fields, besides group_by, that turn a query into a group query.
 type groupsJSON struct {
 	GroupSize  *uint64     `json:"group_size"`
-	WithLookup *withLookup `json:"with_lookup"`
+	WithLookup *withLookup `json:"with_lookup,omitzero"`
 }
 
 // withLookup is the name of a collection, or an object with the name and a selection of the points'
@@ -48,6 +48,14 @@ func (w *withLookup) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	}
 	w.collection, w.response, w.shardKeys = *object.Collection, object.selection(true), object.ShardKey
 	return nil
+}
+
+func (w *withLookup) MarshalJSON() ([]byte, error) {
+	return Marshal(struct {
+		selectionJSON
+		Collection string             `json:"collection"`
+		ShardKey   *api.ShardSelector `json:"shard_key,omitzero"`
+	}{selectionOf(&w.response.Selection), w.collection, w.shardKeys})
 }
 
 // groups turns q into a group query. by is the payload path whose values form the
@@ -88,6 +96,23 @@ func ReadQueryGroups(body []byte) (out Groups, err error) {
 		return out, err
 	}
 	return b.groups(q, by)
+}
+
+// MarshalGroups is the reverse of ReadQueryGroups.
+func MarshalGroups(g *api.Groups) ([]byte, error) {
+	q, err := wholeQueryOf(&g.Query)
+	if err != nil {
+		return nil, err
+	}
+	q.GroupBy = &g.By
+	groups := groupsJSON{GroupSize: countOf(g.Size)}
+	if w := g.WithPoint; w != nil {
+		groups.WithLookup = &withLookup{w.Collection, Selection{Selection: w.Select}, w.ShardKeys}
+	}
+	return Marshal(&struct {
+		queryJSON
+		groupsJSON
+	}{q, groups})
 }
 
 // ReadSearchGroups reads the body of POST points/search/groups.
@@ -138,6 +163,23 @@ func AppendGroups(dst []byte, groups []api.Group, g *Groups) []byte {
 		}
 		return append(dst, '}')
 	}), '}')
+}
+
+// GroupsResponse is the response that AppendGroups writes.
+type GroupsResponse struct {
+	List []struct {
+		Value api.Scalar  `json:"id"`
+		Hits  []api.Hit   `json:"hits"`
+		Point *api.Record `json:"lookup"`
+	} `json:"groups"`
+}
+
+// Groups returns the groups in the response.
+func (r *GroupsResponse) Groups() (groups []api.Group) {
+	for _, g := range r.List {
+		groups = append(groups, api.Group(g))
+	}
+	return groups
 }
 
 func appendScalar(dst []byte, v api.Scalar) []byte {

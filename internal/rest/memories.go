@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // Memory is a memory in a request. The tags of api.Memory define the members that look the same
@@ -299,7 +300,7 @@ func MarshalMemoryList(l *api.MemoryList) ([]byte, error) {
 
 func memoriesLimit(given *uint64) (int, error) {
 	if given == nil {
-		return defaultLimit, nil
+		return api.DefaultLimit, nil
 	}
 	if *given < 1 || *given > api.MaxMemories {
 		return 0, OutOfRange("limit", *given, fmt.Sprintf("from 1 to %d", api.MaxMemories))
@@ -324,13 +325,13 @@ type memoryHitJSON struct {
 	Passage *api.Passage    `json:"passage,omitempty"`
 }
 
-func (h *memoryHitJSON) hit() (api.MemoryHit, error) {
+func (h *memoryHitJSON) hit() (backend.MemoryHit, error) {
 	r, err := h.record()
-	return api.MemoryHit{Record: r, Score: h.Score, Parts: h.Parts, Passage: h.Passage}, err
+	return backend.MemoryHit{Record: r, Score: h.Score, Parts: h.Parts, Passage: h.Passage}, err
 }
 
 // AppendMemoryHits appends the response to POST memories/search.
-func AppendMemoryHits(dst []byte, hits []api.MemoryHit, s *Selection) []byte {
+func AppendMemoryHits(dst []byte, hits []backend.MemoryHit, s *Selection) []byte {
 	return append(AppendArray(append(dst, `{"memories":`...), len(hits), func(dst []byte, i int) []byte {
 		h := &hits[i]
 		dst = h.ID.AppendJSON(append(dst, `{"id":`...))

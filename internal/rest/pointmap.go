@@ -27,6 +27,26 @@ func ReadMap(body []byte) (api.MapRequest, error) {
 	return m, m.Check()
 }
 
+// MarshalMap is the reverse of ReadMap.
+func MarshalMap(m *api.MapRequest) ([]byte, error) {
+	return Marshal(&mapJSON{m.Using, filterOf(m.Filter), m.GroupBy, &m.Limit})
+}
+
+// MapResponse is the response that AppendMap writes.
+type MapResponse struct {
+	Total  int           `json:"total"`
+	IDs    []api.PointID `json:"ids"`
+	X      []float32     `json:"x"`
+	Y      []float32     `json:"y"`
+	Groups []int         `json:"groups"`
+	Values countsJSON    `json:"values"`
+}
+
+// Map returns the map in the response.
+func (r *MapResponse) Map() api.PointMap {
+	return api.PointMap{Total: r.Total, IDs: r.IDs, X: r.X, Y: r.Y, Groups: r.Groups, Values: r.Values.hits()}
+}
+
 // AppendMap appends the response to POST map.
 func AppendMap(dst []byte, m *api.PointMap) []byte {
 	coordinates := func(dst []byte, of []float32) []byte {

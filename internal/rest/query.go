@@ -2,6 +2,7 @@ package rest
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"strconv"
 
@@ -10,8 +11,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 )
-
-const defaultLimit = 10 // of queries, scrolls and facets
 
 // Query is a decoded query. Response selects the parts of points that the client receives.
 type Query struct {
@@ -58,7 +57,7 @@ type nearJSON struct {
 // these fields in the body.
 func (n *nearJSON) complete(out *Query, w *windowJSON, field string) (err error) {
 	out.Filter, out.ShardKeys = n.Filter.filter(), n.ShardKey
-	if out.Limit, err = limitOf(w.Limit, defaultLimit, field+"limit"); err != nil {
+	if out.Limit, err = limitOf(w.Limit, api.DefaultLimit, field+"limit"); err != nil {
 		return err
 	}
 	if w.Offset != nil {
@@ -91,6 +90,9 @@ func limitOf(v *uint64, otherwise int, field string) (int, error) {
 }
 
 // unlessZero returns a pointer to n, or nil if n is 0. So the JSON omits the field if n is 0.
+// countOf returns a number for a request. A negative one becomes 0, which the server refuses.
+func countOf(n int) *uint64 { return new(uint64(max(n, 0))) }
+
 func unlessZero(n int) *uint64 {
 	if n == 0 {
 		return nil
@@ -271,19 +273,64 @@ func (l *lookupJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	return nil
 }
 
-// MarshalQuery returns the body of POST points/query. It ignores q.Explain and q.Failure.
+// MarshalQuery is the reverse of ReadQuery. It ignores q.Failure.
 func MarshalQuery(q *api.Query) ([]byte, error) {
-	body, err := queryOf(q)
+	body, err := wholeQueryOf(q)
 	if err != nil {
 		return nil, err
 	}
-	body.selectionJSON, body.PrefetchScores = selectionOf(&q.Select), q.PrefetchScores
 	return Marshal(&body)
+}
+
+// MarshalQueryBatch is the reverse of ReadQueryBatch. If one query may fail alone, all of them may.
+func MarshalQueryBatch(queries []api.Query) (body []byte, err error) {
+	b := struct {
+		Searches []queryJSON `json:"searches"`
+		OnError  string      `json:"on_error,omitzero"`
+	}{Searches: make([]queryJSON, len(queries))}
+	for i := range queries {
+		if b.Searches[i], err = wholeQueryOf(&queries[i]); err != nil {
+			return nil, fmt.Errorf("searches[%d]: %w", i, err)
+		}
+		if queries[i].Failure != nil {
+			b.OnError = "fail_query"
+		}
+	}
+	return Marshal(&b)
+}
+
+// wholeQueryOf adds to queryOf what a prefetch does not have.
+func wholeQueryOf(q *api.Query) (queryJSON, error) {
+	body, err := queryOf(q)
+	body.selectionJSON, body.PrefetchScores = selectionOf(&q.Select), q.PrefetchScores
+	if q.Explain != nil {
+		body.Params = cmp.Or(body.Params, &paramsJSON{})
+		body.Params.Explain = true
+	}
+	return body, err
+}
+
+// QueryResponse is the response that AppendQueryResponse writes.
+type QueryResponse struct {
+	Points  []api.Hit         `json:"points"`
+	Explain *api.Explanation  `json:"explain"`
+	Failure *api.QueryFailure `json:"error"`
+}
+
+// Hits returns the hits, and fills in the Explain and the Failure of their query.
+func (r *QueryResponse) Hits(q *api.Query) []api.Hit {
+	if q.Explain != nil && r.Explain != nil {
+		*q.Explain = *r.Explain
+	}
+	if q.Failure != nil {
+		*q.Failure = *cmp.Or(r.Failure, &api.QueryFailure{})
+	}
+	return r.Points
 }
 
 func queryOf(q *api.Query) (out queryJSON, err error) {
 	if q.Limit < 0 || q.Offset < 0 {
-		return out, fmt.Errorf("limit %d and offset %d must not be negative", q.Limit, q.Offset)
+		return out, api.Errorf(api.KindUnprocessable, "limit %d and offset %d must not be negative", q.Limit, q.Offset)
 	}
 	limit := uint64(q.Limit)
 	out.Limit, out.Offset, out.Using, out.Filter, out.Params = &limit, unlessZero(q.Offset), q.Using, filterOf(q.Filter), paramsOf(&q.Params)

@@ -64,7 +64,8 @@ var (
 	responses = jsonv2.JoinOptions(jsonv1.DefaultOptionsV1(),
 		jsonv2.WithUnmarshalers(jsonv2.JoinUnmarshalers(
 			read((*taskJSON).task), read((*recordJSON).record), read((*hitJSON).hit), read((*memoryHitJSON).hit),
-			read((*infoJSON).info), read((*updateResultJSON).result))))
+			read((*infoJSON).info), read((*updateResultJSON).result), read((*aliasJSON).alias),
+			read((*snapshotJSON).snapshot))))
 
 	ownBodies = jsonv2.JoinOptions(jsonv2.RejectUnknownMembers(true), jsonv2.WithUnmarshalers(ownForms))
 

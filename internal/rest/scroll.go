@@ -58,7 +58,7 @@ func ReadScroll(body []byte) (out Scroll, err error) {
 	out.Offset, out.Filter, out.OrderBy = r.Offset, r.Filter.filter(), r.OrderBy.orderBy()
 	out.Response, out.ShardKeys = r.selection(true), r.ShardKey
 	out.Select = out.Response.Selection
-	out.Limit, err = limitOf(r.Limit, defaultLimit, "limit")
+	out.Limit, err = limitOf(r.Limit, api.DefaultLimit, "limit")
 	return out, err
 }
 

@@ -1,6 +1,10 @@
 package rest
 
-import "github.com/vectord/vectord/api"
+import (
+	"time"
+
+	"github.com/vectord/vectord/api"
+)
 
 // snapshotJSON is a snapshot in a response.
 type snapshotJSON struct {
@@ -10,22 +14,41 @@ type snapshotJSON struct {
 	Checksum *string `json:"checksum"` // nil: unknown
 }
 
+const snapshotTimeLayout = "2006-01-02T15:04:05"
+
 func snapshotOf(s api.Snapshot) snapshotJSON {
-	out := snapshotJSON{Name: s.Name, Created: s.Created.UTC().Format("2006-01-02T15:04:05"), Size: s.Size}
+	out := snapshotJSON{Name: s.Name, Created: s.Created.UTC().Format(snapshotTimeLayout), Size: s.Size}
 	if s.Checksum != "" {
 		out.Checksum = &s.Checksum
 	}
 	return out
 }
 
+func (s *snapshotJSON) snapshot() (out api.Snapshot, err error) {
+	out = api.Snapshot{Name: s.Name, Size: s.Size}
+	if s.Checksum != nil {
+		out.Checksum = *s.Checksum
+	}
+	out.Created, err = time.Parse(snapshotTimeLayout, s.Created)
+	return out, err
+}
+
+// sourceJSON is the body of PUT /collections/{name}/snapshots/recover.
+type sourceJSON struct {
+	Location *string `json:"location"`
+	Priority string  `json:"priority,omitzero"`
+	Checksum string  `json:"checksum,omitzero"`
+	APIKey   string  `json:"api_key,omitzero"`
+}
+
+// SnapshotSourceOf returns the body that ReadSnapshotSource reads.
+func SnapshotSourceOf(s api.SnapshotSource) any {
+	return sourceJSON{Location: &s.Location, Checksum: s.Checksum, APIKey: s.APIKey}
+}
+
 // ReadSnapshotSource reads the body of PUT /collections/{name}/snapshots/recover.
 func ReadSnapshotSource(body []byte) (source api.SnapshotSource, err error) {
-	var b struct {
-		Location *string `json:"location"`
-		Priority string  `json:"priority"`
-		Checksum string  `json:"checksum"`
-		APIKey   string  `json:"api_key"`
-	}
+	var b sourceJSON
 	if err := decode(body, &b); err != nil {
 		return source, err
 	}

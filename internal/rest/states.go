@@ -58,9 +58,8 @@ type stateChange struct {
 }
 
 const (
-	bytesContentType = "application/octet-stream"
-	jsonContentType  = "application/json"
-	textContentType  = "text/plain; charset=utf-8"
+	jsonContentType = "application/json"
+	textContentType = "text/plain; charset=utf-8"
 )
 
 // useText ends the errors about values that are plain text instead of Base64.
@@ -99,7 +98,7 @@ func StateWritesOf(changes []api.StateChange) StateWrites {
 			IfVersion: c.IfVersion}
 		if !c.Delete {
 			states[i].Value = (*base64JSON)(&c.Value)
-			states[i].ContentType = cmp.Or(c.ContentType, bytesContentType)
+			states[i].ContentType = cmp.Or(c.ContentType, api.DefaultContentType)
 		}
 	}
 	return StateWrites{&states}

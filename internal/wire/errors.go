@@ -31,6 +31,25 @@ var kinds = [...]struct {
 	api.KindNoSpace:       {507, "no_space"},
 	api.KindLimited:       {400, "limited"},
 	api.KindConflict:      {409, "conflict"},
+	api.KindDenied:        {403, "forbidden"},
+}
+
+// KindHeader is the header of an HTTP error that has KindName of its kind, because several kinds
+// share a status.
+const KindHeader = "Vectord-Error-Kind"
+
+// KindName returns the name of a kind in KindHeader. It is also the code of a frame's error that
+// has no code of its own.
+func KindName(k api.Kind) string { return kinds[k].code }
+
+// NamedKind is the reverse of KindName.
+func NamedKind(name string) (k api.Kind, ok bool) {
+	for k := range kinds {
+		if kinds[k].code == name {
+			return api.Kind(k), true
+		}
+	}
+	return 0, false
 }
 
 // ErrorOf returns the message for an error. If the error is internal, the message does not contain

@@ -14,9 +14,6 @@ import (
 	"github.com/vectord/vectord/internal/auth"
 )
 
-// defaultLimit is the default limit of queries and scrolls.
-const defaultLimit = 10
-
 // limitOf returns the given limit. If it is nil, limitOf returns the default value, which is
 // otherwise.
 func limitOf(given *uint64, otherwise int) int {
@@ -113,7 +110,7 @@ func (c *call) tree(m queryFields, threshold *float32, limit *uint64, depth int,
 	if q, err = near(m, threshold); err != nil {
 		return q, err
 	}
-	q.Limit, q.Using = limitOf(limit, defaultLimit), m.GetUsing()
+	q.Limit, q.Using = limitOf(limit, api.DefaultLimit), m.GetUsing()
 	if q.Lookup, err = c.lookupOf(m.GetLookupFrom()); err != nil {
 		return q, err
 	}

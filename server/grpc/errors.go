@@ -29,6 +29,7 @@ var codeOf = map[api.Kind]codes.Code{
 	api.KindClosed:        codes.Unavailable,
 	api.KindUnsupported:   codes.Unimplemented,
 	api.KindLimited:       codes.InvalidArgument,
+	api.KindDenied:        codes.PermissionDenied,
 }
 
 // phraseOf has the beginnings of the texts by which programs for Qdrant tell errors apart.

@@ -162,7 +162,7 @@ func (p points) Get(ctx context.Context, m *qdrant.GetPoints) (*qdrant.GetRespon
 }
 
 func (p points) Scroll(ctx context.Context, m *qdrant.ScrollPoints) (*qdrant.ScrollResponse, error) {
-	request := api.ScrollRequest{Limit: defaultLimit, ShardKeys: callOf(ctx).shardKeys,
+	request := api.ScrollRequest{Limit: api.DefaultLimit, ShardKeys: callOf(ctx).shardKeys,
 		Select: selectionOf(m.GetWithPayload(), m.GetWithVectors(), true)}
 	if m.Limit != nil {
 		request.Limit = number(uint64(m.GetLimit()))

@@ -160,7 +160,7 @@ func (p points) Facet(ctx context.Context, m *qdrant.FacetCounts) (*qdrant.Facet
 		return nil, err
 	}
 	hits, err := p.s.engine.Facet(ctx, callOf(ctx).collection,
-		api.Facet{Key: m.GetKey(), Limit: limitOf(m.Limit, defaultLimit), Filter: filter, ShardKeys: callOf(ctx).shardKeys})
+		api.Facet{Key: m.GetKey(), Limit: limitOf(m.Limit, api.DefaultLimit), Filter: filter, ShardKeys: callOf(ctx).shardKeys})
 	return &qdrant.FacetResponse{Hits: facetHits(hits)}, err
 }
 

@@ -39,6 +39,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/rest"
@@ -46,9 +47,9 @@ import (
 
 // Engine executes the calls.
 type Engine interface {
-	api.Collections
-	api.Points
-	api.Snapshots
+	backend.Collections
+	backend.Points
+	backend.Snapshots
 }
 
 // The defaults of Options, and limits without an option.

@@ -11,14 +11,15 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// memoryScheduler implements the methods of api.Scheduler that package mcpserver calls. It
+// memoryScheduler implements the methods of backend.Scheduler that package mcpserver calls. It
 // leases a task to the first agent that calls Lease, keeps all tasks, and never lets a lease
 // expire. Any goroutine may call its methods.
 type memoryScheduler struct {
-	api.Scheduler // nil
+	backend.Scheduler // nil
 
 	mu      sync.Mutex // guards the fields below
 	changed chan struct{}

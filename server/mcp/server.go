@@ -27,18 +27,19 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 type (
 	// Engine executes the tools for collections, points, memories and documents.
 	Engine interface {
-		api.Collections
-		api.Points
-		api.Memories
-		api.Documents
+		backend.Collections
+		backend.Points
+		backend.Memories
+		backend.Documents
 	}
 	// Scheduler executes the tools for tasks, agents and states.
-	Scheduler = api.Scheduler
+	Scheduler = backend.Scheduler
 )
 
 // Options configure a Server.
@@ -144,7 +145,7 @@ func (s *Server) allTasksOf(ctx context.Context) Scheduler {
 }
 
 // memoriesOf gives access to the memories of a collection, within the caller's permissions.
-func (s *Server) memoriesOf(ctx context.Context, collection string) api.Memories {
+func (s *Server) memoriesOf(ctx context.Context, collection string) backend.Memories {
 	return visitOf(ctx).caller.Memories(s.engine, collection)
 }
 

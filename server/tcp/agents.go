@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // agents tracks which agents lease tasks over which connections. When an agent's last connection
@@ -23,7 +24,7 @@ type agents struct {
 // member identifies an agent. Different teams may have agents with the same id, so it includes the
 // scheduler.
 type member struct {
-	tasks api.TaskBroker
+	tasks backend.TaskBroker
 	id    string
 }
 

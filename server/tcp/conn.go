@@ -18,6 +18,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -41,12 +42,12 @@ type conn struct {
 	net    net.Conn
 	in     *bufio.Reader
 
-	greeted    bool            // the first frame was accepted; until then, helloTimeout is the only deadline
-	credential string          // from the client's first frame
-	caller     auth.Caller     // of the credential
-	principal  quota.Principal // of the credential; quota.Owner for the first frame, which is small
-	tasks      api.TaskBroker  // scheduler of the team that the first frame names, or of the cluster if it names none
-	compress   uint8           // compression flag for responses, or 0
+	greeted    bool               // the first frame was accepted; until then, helloTimeout is the only deadline
+	credential string             // from the client's first frame
+	caller     auth.Caller        // of the credential
+	principal  quota.Principal    // of the credential; quota.Owner for the first frame, which is small
+	tasks      backend.TaskBroker // scheduler of the team that the first frame names, or of the cluster if it names none
+	compress   uint8              // compression flag for responses, or 0
 
 	ctx    context.Context // ends when the server stops reading from the connection
 	cancel context.CancelFunc

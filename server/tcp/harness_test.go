@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 	tcpserver "github.com/vectord/vectord/server/tcp"
@@ -139,7 +140,7 @@ func (f *fake) EndLeases(_ context.Context, agentID, reason string) error {
 }
 
 // start starts a server with scheduler s for the duration of the test, and returns its address.
-func start(t testing.TB, s api.TaskBroker, o tcpserver.Options) (string, *tcpserver.Server) {
+func start(t testing.TB, s backend.TaskBroker, o tcpserver.Options) (string, *tcpserver.Server) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -148,7 +149,7 @@ func start(t testing.TB, s api.TaskBroker, o tcpserver.Options) (string, *tcpser
 	return startOn(t, ln, s, o)
 }
 
-func startOn(t testing.TB, ln net.Listener, s api.TaskBroker, o tcpserver.Options) (string, *tcpserver.Server) {
+func startOn(t testing.TB, ln net.Listener, s backend.TaskBroker, o tcpserver.Options) (string, *tcpserver.Server) {
 	t.Helper()
 	o.Logger = slog.New(slog.NewTextHandler(testWriter{t}, nil))
 	server := tcpserver.New(s, engineOf(t), o)

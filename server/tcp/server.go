@@ -29,12 +29,13 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/wire"
 )
 
-// Engine stores the points. See api.Points.
+// Engine stores the points. See backend.Points.
 type Engine interface {
 	auth.Engine
 	Write(ctx context.Context, collection string, ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error)
@@ -86,7 +87,7 @@ type Options struct {
 	Current func(context.Context) error
 	// Team returns the scheduler of a team. It must return the same comparable value whenever it is
 	// called with the same name. nil: no teams.
-	Team func(ctx context.Context, name string) (api.TaskBroker, error)
+	Team func(ctx context.Context, name string) (backend.TaskBroker, error)
 	// Flags can switch the protocol off at any time, for some or all clients; nil: it is always on.
 	// The clients then find the HTTP API at HTTPPort.
 	Flags    Flags
@@ -126,7 +127,7 @@ func (o *Options) setDefaults() {
 
 // Server serves tasks and points over TCP. Its methods may be called concurrently.
 type Server struct {
-	scheduler  api.TaskBroker
+	scheduler  backend.TaskBroker
 	engine     Engine
 	options    Options
 	authorizer *auth.Authorizer
@@ -145,7 +146,7 @@ type Server struct {
 
 // New returns a server of s and e. It panics if another Server uses the same o.Metrics, or if
 // tokens are enabled without a key to verify them.
-func New(s api.TaskBroker, e Engine, o Options) *Server {
+func New(s backend.TaskBroker, e Engine, o Options) *Server {
 	o.setDefaults()
 	return &Server{scheduler: s, engine: e, options: o, authorizer: auth.New(o.Keys, e),
 		metrics: newMetrics(o.Metrics), log: o.Logger, agents: newAgents(o.ReconnectGrace, o.Logger),

@@ -22,6 +22,7 @@ import (
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/internal/testutil/oracle"
@@ -634,7 +635,7 @@ func TestAgentDies(t *testing.T) {
 func TestTeam(t *testing.T) {
 	all, team := newFake(), newFake()
 	address, _ := start(t, all, tcpserver.Options{ReconnectGrace: time.Millisecond,
-		Team: func(_ context.Context, name string) (api.TaskBroker, error) {
+		Team: func(_ context.Context, name string) (backend.TaskBroker, error) {
 			if name != "a" {
 				return nil, api.Refuse(api.KindNotFound, api.CodeTeamNotFound, "there is no team %q", name)
 			}
@@ -664,7 +665,7 @@ func TestTeam(t *testing.T) {
 	if len(all.ended) > 0 {
 		t.Errorf("the leases of %v ended with those of another agent of that name", all.ended)
 	}
-	if _, err := client.DialTCP(t.Context(), address, client.TCPOptions{Team: "b"}); client.CodeOf(err) != api.CodeTeamNotFound {
+	if _, err := client.DialTCP(t.Context(), address, client.TCPOptions{Team: "b"}); api.CodeOf(err) != api.CodeTeamNotFound {
 		t.Errorf("a team that is not there: %v", err)
 	}
 	alone, _ := start(t, newFake(), tcpserver.Options{})
@@ -678,7 +679,7 @@ func TestNotCaughtUp(t *testing.T) {
 	behind, fresh := newFake(), newFake()
 	a, _ := start(t, behind, tcpserver.Options{CaughtUp: func() error { return api.Refuse(api.KindClosed, api.CodeNotLeader, "behind") }})
 	b, _ := start(t, fresh, tcpserver.Options{})
-	if _, err := client.DialTCP(t.Context(), a, client.TCPOptions{}); client.CodeOf(err) != api.CodeNotLeader {
+	if _, err := client.DialTCP(t.Context(), a, client.TCPOptions{}); api.CodeOf(err) != api.CodeNotLeader {
 		t.Errorf("a client of the node alone: %v", err)
 	}
 	c := dial(t, a, client.TCPOptions{Servers: []string{b}})

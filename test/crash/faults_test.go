@@ -349,18 +349,18 @@ func (c *cluster) useClient(cl *client.Client, id uint64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), testutil.Timeout)
 	defer cancel()
 	p := api.Point{ID: api.NumberID(id), Vectors: api.Unnamed(vectorOf(id, 1))}
-	u, err := cl.Upsert(ctx, collection, []api.Point{p}, api.WriteOptions{})
+	u, err := cl.Points().Write(ctx, collection, api.Upsert(p), api.WriteOptions{})
 	if err != nil {
 		return err
 	}
-	records, err := cl.Retrieve(ctx, collection, api.RetrieveRequest{IDs: []api.PointID{p.ID}})
+	records, err := cl.Points().Retrieve(ctx, collection, api.RetrieveRequest{IDs: []api.PointID{p.ID}})
 	if err != nil {
 		return err
 	}
 	if len(records) != 1 {
 		return fmt.Errorf("point %d was written by operation %d and is not there", id, u.OperationID)
 	}
-	hits, err := cl.Query(ctx, collection, api.Query{Nearest: api.Near(vectorOf(id, 1)), Limit: 1,
+	hits, err := cl.Points().Search(ctx, collection, api.Query{Nearest: api.Near(vectorOf(id, 1)), Limit: 1,
 		Params: api.SearchParams{Exact: true}})
 	if err != nil {
 		return err
@@ -368,16 +368,16 @@ func (c *cluster) useClient(cl *client.Client, id uint64) error {
 	if len(hits) != 1 || hits[0].ID != p.ID || hits[0].Version != u.OperationID {
 		return fmt.Errorf("the nearest to point %d of operation %d is %+v", id, u.OperationID, hits)
 	}
-	out, err := cl.Submit(ctx, countQueue, []api.NewTask{{Payload: json.RawMessage(fmt.Sprint(id))}})
+	out, err := cl.Tasks().Submit(ctx, countQueue, []api.NewTask{{Payload: json.RawMessage(fmt.Sprint(id))}})
 	if err != nil {
 		return err
 	}
 	if out[0].Err != nil {
 		return out[0].Err
 	}
-	if _, err := cl.Task(ctx, out[0].TaskID); err != nil {
+	if _, err := cl.Tasks().Get(ctx, out[0].TaskID); err != nil {
 		return err
 	}
-	_, err = cl.CancelTask(ctx, out[0].TaskID)
+	_, err = cl.Tasks().Cancel(ctx, out[0].TaskID)
 	return err
 }

@@ -147,7 +147,7 @@ func (h *leaseHistory) act(t *testing.T, c *client.Client, agent int, random *ra
 	config := api.AgentConfig{Queues: []string{workQueue}, Capacity: leaseTasks,
 		LeaseTTLSeconds: api.MaxLeaseSeconds}
 	register := func() {
-		for c.RegisterAgent(t.Context(), id, config) != nil && t.Context().Err() == nil {
+		for c.Agents().Register(t.Context(), id, config) != nil && t.Context().Err() == nil {
 			time.Sleep(clientPause)
 		}
 	}
@@ -156,7 +156,7 @@ func (h *leaseHistory) act(t *testing.T, c *client.Client, agent int, random *ra
 		call := time.Since(h.start)
 		in, ok := h.some(random)
 		if !ok || random.IntN(3) == 0 {
-			held, err := c.Lease(t.Context(), api.LeaseRequest{AgentID: id, MaxTasks: 1})
+			held, err := c.Tasks().Lease(t.Context(), api.LeaseRequest{AgentID: id, MaxTasks: 1})
 			for i := range held {
 				h.note(agent, leaseInput{task: held[i].ID, kind: taskLeased, agent: agent},
 					leaseOutput{lease: held[i].LeaseID}, call)
@@ -169,8 +169,8 @@ func (h *leaseHistory) act(t *testing.T, c *client.Client, agent int, random *ra
 					leaseOutput{answer: answerNone}, call)
 			}
 			call = time.Since(h.start)
-			for err := c.RemoveAgent(t.Context(), id); err != nil && client.StatusOf(err) != 404 &&
-				t.Context().Err() == nil; err = c.RemoveAgent(t.Context(), id) {
+			for err := c.Agents().Remove(t.Context(), id); err != nil && client.StatusOf(err) != 404 &&
+				t.Context().Err() == nil; err = c.Agents().Remove(t.Context(), id) {
 				time.Sleep(clientPause)
 			}
 			for _, task := range h.tasks {
@@ -184,7 +184,7 @@ func (h *leaseHistory) act(t *testing.T, c *client.Client, agent int, random *ra
 			in.kind = taskReleased // releases instead of completing most tasks, so that they last
 		}
 		what := map[leaseKind]api.TaskCallKind{taskHeartbeat: api.CallHeartbeat, taskReleased: api.CallRelease, taskCompleted: api.CallComplete}[in.kind]
-		_, err := c.CallTask(t.Context(), api.TaskCall{Kind: what, ID: in.task, LeaseID: in.lease})
+		_, err := c.Tasks().CallOne(t.Context(), api.TaskCall{Kind: what, ID: in.task, LeaseID: in.lease})
 		switch {
 		case err == nil:
 			h.note(agent, in, leaseOutput{}, call)
@@ -219,10 +219,10 @@ func leases(t *testing.T, kills int) {
 	}
 	config := api.DefaultQueueConfig()
 	config.LeaseSeconds, config.MaxAttempts, config.Backoff = api.MaxLeaseSeconds, 1000, api.Backoff{InitialMS: 1, Factor: 1, MaxMS: 1}
-	if err := c.PutQueue(t.Context(), workQueue, config); err != nil {
+	if err := c.Queues().Put(t.Context(), workQueue, config); err != nil {
 		t.Fatal(err)
 	}
-	out, err := c.Submit(t.Context(), workQueue, make([]api.NewTask, leaseTasks))
+	out, err := c.Tasks().Submit(t.Context(), workQueue, make([]api.NewTask, leaseTasks))
 	if err != nil {
 		t.Fatal(err)
 	}

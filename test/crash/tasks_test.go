@@ -69,9 +69,9 @@ func runAgent(id, url, logPath string, enough int) {
 	ctx := context.Background()
 	for registered := false; ; {
 		if !registered {
-			registered = c.RegisterAgent(ctx, id, api.AgentConfig{Queues: []string{workQueue}, Capacity: agentSlots}) == nil
+			registered = c.Agents().Register(ctx, id, api.AgentConfig{Queues: []string{workQueue}, Capacity: agentSlots}) == nil
 		}
-		tasks, err := c.Lease(ctx, api.LeaseRequest{AgentID: id, MaxTasks: agentSlots, WaitMS: 500})
+		tasks, err := c.Tasks().Lease(ctx, api.LeaseRequest{AgentID: id, MaxTasks: agentSlots, WaitMS: 500})
 		if err != nil {
 			registered = false
 			time.Sleep(20 * time.Millisecond) // the server is restarting
@@ -98,7 +98,7 @@ func runAgent(id, url, logPath string, enough int) {
 					Error: api.TaskError{Code: "unlucky"}}
 			}
 			for try := 0; try < 10; try++ { // repeating the call is harmless
-				if _, err = c.CallTask(ctx, call); err == nil || client.StatusOf(err) == 409 ||
+				if _, err = c.Tasks().CallOne(ctx, call); err == nil || client.StatusOf(err) == 409 ||
 					client.StatusOf(err) == 404 {
 					break
 				}
@@ -163,7 +163,7 @@ func (c *chaos) produce(ctx context.Context, first, end int) {
 				IdempotencyKey: fmt.Sprint("task ", n)})
 		}
 		for ctx.Err() == nil {
-			out, err := c.client.Submit(ctx, workQueue, tasks)
+			out, err := c.client.Tasks().Submit(ctx, workQueue, tasks)
 			if err != nil {
 				time.Sleep(10 * time.Millisecond) // the server is restarting, or the queue is full
 				continue
@@ -198,7 +198,7 @@ func (c *chaos) taken() int {
 func (c *chaos) scroll(ctx context.Context, queue string, fn func(*api.Task)) {
 	s := api.TaskScroll{Queue: queue, Limit: chaosPage}
 	for {
-		tasks, next, err := c.sure.ScrollTasks(ctx, s)
+		tasks, next, err := c.sure.Tasks().Scroll(ctx, s)
 		if err != nil {
 			c.t.Fatalf("scroll queue %s: %v", queue, err)
 		}
@@ -352,7 +352,7 @@ func (c *chaos) run(total, agents, kills int, kill func()) {
 	config.Backoff = api.Backoff{InitialMS: 20, Factor: 1, MaxMS: 20}
 	for queue, overflow := range map[string]int{workQueue: workDepth / 2, effectQueue: total} {
 		config.MaxOverflow = overflow
-		if err := c.sure.PutQueue(ctx, queue, config); err != nil {
+		if err := c.sure.Queues().Put(ctx, queue, config); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -379,7 +379,7 @@ func (c *chaos) run(total, agents, kills int, kill func()) {
 	}
 	c.waitTaken(total)
 	testutil.Eventually(t, "the end of all tasks", func() bool {
-		info, err := c.client.Queue(ctx, workQueue)
+		info, err := c.client.Queues().Get(ctx, workQueue)
 		for status, n := range info.Counts {
 			if n > 0 && !status.Terminal() {
 				return false

@@ -111,7 +111,7 @@ func (c *cluster) writeDistributed() *placedWriter {
 		for id := uint64(1); ctx.Err() == nil; id++ {
 			writing, done := context.WithTimeout(context.Background(), testutil.Timeout)
 			point := api.Point{ID: api.NumberID(id), Vectors: api.Unnamed(vectorOf(id, 1))}
-			_, err := cl.Upsert(writing, placedCollection, []api.Point{point}, api.WriteOptions{})
+			_, err := cl.Points().Write(writing, placedCollection, api.Upsert(point), api.WriteOptions{})
 			done()
 			if err != nil {
 				c.t.Errorf("write point %d of a distributed collection: %v", id, err)

@@ -30,13 +30,13 @@ const (
 // prepare creates everything that the load needs.
 func (r *run) prepare(ctx context.Context) error {
 	for _, name := range []string{collection, memories} {
-		if err := r.client.CreateCollection(ctx, name, api.DefaultCollectionConfig(dimension, api.Cosine)); err != nil {
+		if err := r.client.Collections().Create(ctx, name, api.DefaultCollectionConfig(dimension, api.Cosine)); err != nil {
 			return err
 		}
 	}
 	for _, field := range []string{"herd", "color"} {
 		body := fmt.Appendf(nil, `{"field_name":%q,"field_schema":"integer"}`, field)
-		if err := r.client.Call(ctx, http.MethodPut, "/collections/"+collection+"/index?wait=true", body, nil); err != nil {
+		if err := r.client.Do(ctx, http.MethodPut, "/collections/"+collection+"/index?wait=true", body, nil); err != nil {
 			return err
 		}
 	}
@@ -45,7 +45,7 @@ func (r *run) prepare(ctx context.Context) error {
 	config.IdempotencyWindowSeconds, config.MaxDepth = resultSeconds, api.MaxQueueTasks
 	config.Backoff = api.Backoff{InitialMS: 100, Factor: 1, MaxMS: 100}
 	for _, name := range []string{workQueue, waitingQueue, scheduledQueue} {
-		if err := r.client.PutQueue(ctx, name, config); err != nil {
+		if err := r.client.Queues().Put(ctx, name, config); err != nil {
 			return err
 		}
 	}
@@ -110,23 +110,23 @@ func (d *diary) text(n uint64) string {
 func (d *diary) step(ctx context.Context) error {
 	d.last++
 	id, scope := api.NumberID(d.last), api.MemoryScope{UserID: "ann"}
-	_, err := d.client.StoreMemories(ctx, memories, []api.Memory{{ID: &id, Text: d.text(d.last), Scope: scope}}, nil, api.WriteOptions{})
+	_, err := d.client.Memories().Store(ctx, memories, []api.Memory{{ID: &id, Text: d.text(d.last), Scope: scope}}, nil, api.WriteOptions{})
 	if err != nil {
 		return err
 	}
 	if d.last > memoriesKept {
 		old := api.MemorySelector{IDs: []api.PointID{api.NumberID(d.last - memoriesKept)}}
-		if _, err := d.client.ForgetMemories(ctx, memories, old); known(err) != nil {
+		if _, err := d.client.Memories().Forget(ctx, memories, old); known(err) != nil {
 			return err
 		}
 	}
 	n := d.last - uint64(d.random.IntN(int(min(d.last, memoriesKept/2))))
-	hits, err := d.client.SearchMemories(ctx, memories, api.MemoryQuery{Text: d.text(n), Scope: scope, Limit: 10})
+	hits, err := d.client.Memories().Search(ctx, memories, api.MemoryQuery{Text: d.text(n), Scope: scope, Limit: 10})
 	if err != nil {
 		return err
 	}
 	for _, hit := range hits {
-		if hit.ID == api.NumberID(n) {
+		if *hit.ID == api.NumberID(n) {
 			return nil
 		}
 	}
@@ -145,20 +145,20 @@ func (b *board) step(ctx context.Context) error {
 	before := b.known[key]
 	if b.random.IntN(10) == 0 {
 		delete(b.known, key)
-		_, err := b.client.DeleteState(ctx, key, nil)
+		_, err := b.client.States().Delete(ctx, key, nil)
 		return err
 	}
 	value := fmt.Sprintf("%0*d", stateBytes, b.random.Uint64())
-	state, err := b.client.PutState(ctx, key, []byte(value), api.StateWrite{IfVersion: &before})
+	state, err := b.client.States().Put(ctx, key, []byte(value), api.StateWrite{IfVersion: &before})
 	if errors.Is(err, client.ErrOutcomeUnknown) {
 		// The first write may still take effect, but not after the second one.
-		state, err = b.client.PutState(ctx, key, []byte(value), api.StateWrite{})
+		state, err = b.client.States().Put(ctx, key, []byte(value), api.StateWrite{})
 	}
 	if err != nil {
 		return err
 	}
 	b.known[key] = state.Version
-	read, _, err := b.client.State(ctx, key, 0, 0)
+	read, _, err := b.client.States().Wait(ctx, key, 0, 0)
 	if err == nil && (read.Version != state.Version || string(read.Value) != value) {
 		err = fmt.Errorf("%s has version %d, and should have %d", key, read.Version, state.Version)
 	}
@@ -216,7 +216,7 @@ func (s *switches) step(ctx context.Context) error {
 		return err
 	}
 	body := fmt.Appendf(nil, `{"context":{"targetingKey":"user-%d"}}`, s.last)
-	if err := s.client.Call(ctx, http.MethodPost, "/ofrep/v1/evaluate/flags/"+url.PathEscape(name), body, nil); err != nil {
+	if err := s.client.Do(ctx, http.MethodPost, "/ofrep/v1/evaluate/flags/"+url.PathEscape(name), body, nil); err != nil {
 		return err
 	}
 	if err := s.client.ReportOutcomes(ctx, name, []api.FlagOutcome{{Variant: "on", Metric: "errors", Value: 1}}); known(err) != nil {
@@ -233,18 +233,18 @@ func (s *switches) step(ctx context.Context) error {
 // server was restarted in between.
 func (r *run) snapshot(ctx context.Context) error {
 	const path = "/collections/" + collection + "/snapshots"
-	if err := r.client.Call(ctx, http.MethodPost, path, nil, nil); err != nil {
+	if err := r.client.Do(ctx, http.MethodPost, path, nil, nil); err != nil {
 		return err
 	}
 	var list []struct{ Name string }
-	if err := r.client.Call(ctx, http.MethodGet, path, nil, &list); err != nil {
+	if err := r.client.Do(ctx, http.MethodGet, path, nil, &list); err != nil {
 		return err
 	}
 	if len(list) == 0 {
 		return errors.New("the snapshot is not in the list")
 	}
 	for _, s := range list {
-		err := r.client.Call(ctx, http.MethodDelete, path+"/"+url.PathEscape(s.Name), nil, nil)
+		err := r.client.Do(ctx, http.MethodDelete, path+"/"+url.PathEscape(s.Name), nil, nil)
 		if err != nil && client.StatusOf(err) != http.StatusNotFound {
 			return err
 		}
@@ -255,10 +255,10 @@ func (r *run) snapshot(ctx context.Context) error {
 // brief replaces a small collection by a new one, and uses that.
 func (r *run) brief(ctx context.Context) error {
 	const name = "brief"
-	if _, err := r.client.DeleteCollection(ctx, name); err != nil {
+	if _, err := r.client.Collections().Delete(ctx, name); err != nil {
 		return known(err) // the collection may still exist, so the next step deletes it again
 	}
-	if err := r.client.CreateCollection(ctx, name, api.DefaultCollectionConfig(dimension, api.Cosine)); err != nil {
+	if err := r.client.Collections().Create(ctx, name, api.DefaultCollectionConfig(dimension, api.Cosine)); err != nil {
 		return known(err) // the next step deletes it
 	}
 	batch := make([]api.Point, briefPoints)
@@ -268,7 +268,7 @@ func (r *run) brief(ctx context.Context) error {
 	if _, err := r.client.Load(ctx, name, batch, api.WriteOptions{}); err != nil {
 		return err
 	}
-	n, err := r.client.Count(ctx, name, api.CountRequest{})
+	n, err := r.client.Points().Count(ctx, name, api.CountRequest{})
 	if err == nil && n != briefPoints {
 		err = fmt.Errorf("%d points, expected %d", n, briefPoints)
 	}

@@ -124,7 +124,7 @@ func (h *herd) change(ctx context.Context) error {
 	// A repeated request has the same effect. It needs no idempotency key, which the server would
 	// keep for a day.
 	body := []byte(`{"operations":[` + operations + `]}`)
-	if err := h.client.Call(ctx, http.MethodPost, "/collections/"+collection+"/points/batch?wait=true", body, nil); err != nil {
+	if err := h.client.Do(ctx, http.MethodPost, "/collections/"+collection+"/points/batch?wait=true", body, nil); err != nil {
 		return err
 	}
 	copy(before, after)
@@ -172,7 +172,7 @@ func (h *herd) check(ctx context.Context) error {
 	for id := range want {
 		asked = append(asked, id)
 	}
-	records, err := h.client.Retrieve(ctx, collection, api.RetrieveRequest{IDs: asked, Select: api.Selection{Payload: true}})
+	records, err := h.client.Points().Retrieve(ctx, collection, api.RetrieveRequest{IDs: asked, Select: api.Selection{Payload: true}})
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (h *herd) check(ctx context.Context) error {
 	}
 	p := h.live[len(h.live)-1-h.random.IntN(batchSize)%len(h.live)]
 	exact := h.clock%10 == 0
-	hits, err := h.client.Query(ctx, collection, api.Query{Limit: 10, Params: api.SearchParams{Exact: exact},
+	hits, err := h.client.Points().Search(ctx, collection, api.Query{Limit: 10, Params: api.SearchParams{Exact: exact},
 		Nearest: &api.Example{Vector: api.Dense(vectorOf(p.id, p.vector))}})
 	if err != nil {
 		return err
@@ -233,7 +233,7 @@ func (h *herd) compareAll(ctx context.Context) error {
 	var records []api.Record
 	request := api.ScrollRequest{Filter: filter("herd", h.number), Limit: fillBatch, Select: api.Selection{Payload: true}}
 	for {
-		page, err := h.client.Scroll(ctx, collection, request)
+		page, err := h.client.Points().Scroll(ctx, collection, request)
 		if err != nil {
 			return err
 		}
@@ -261,7 +261,7 @@ func (r *run) search(random *rand.Rand) func(context.Context) error {
 		if color < colors {
 			q.Filter = filter("color", color)
 		}
-		hits, err := r.client.Query(ctx, collection, q)
+		hits, err := r.client.Points().Search(ctx, collection, q)
 		if err != nil {
 			return err
 		}

@@ -92,7 +92,7 @@ func (l *ledger) settle(ctx context.Context, c *client.Client) error {
 	}
 	l.mu.Unlock()
 	for _, id := range unsure {
-		task, err := c.Task(ctx, id)
+		task, err := c.Tasks().Get(ctx, id)
 		switch {
 		case client.StatusOf(err) == http.StatusNotFound:
 			return fmt.Errorf("task %s is lost", id)
@@ -164,7 +164,7 @@ func (r *run) submit(ctx context.Context) error {
 	for i := range batch {
 		batch[i].Payload = []byte(`{"text":"what the agent has to do"}`)
 	}
-	submitted, err := r.client.Submit(ctx, workQueue, batch)
+	submitted, err := r.client.Tasks().Submit(ctx, workQueue, batch)
 	if err != nil {
 		return err
 	}
@@ -182,7 +182,7 @@ func (r *run) fillWaiting(ctx context.Context) error {
 	for left := r.scaled(waiting, 100); left > 0; {
 		batch := make([]api.NewTask, min(left, api.MaxTaskBatch))
 		left -= len(batch)
-		submitted, err := r.client.Submit(ctx, waitingQueue, batch)
+		submitted, err := r.client.Tasks().Submit(ctx, waitingQueue, batch)
 		for i := 0; err == nil && i < len(submitted); i++ {
 			err = submitted[i].Err
 		}
@@ -194,7 +194,7 @@ func (r *run) fillWaiting(ctx context.Context) error {
 }
 
 func (r *run) checkWaiting(ctx context.Context) error {
-	queue, err := r.client.Queue(ctx, waitingQueue)
+	queue, err := r.client.Queues().Get(ctx, waitingQueue)
 	if err != nil {
 		return err
 	}
@@ -221,8 +221,8 @@ type connection struct {
 
 func (a *agent) connect(ctx context.Context) (connection, error) {
 	if !a.tcp {
-		return connection{a.client.Lease, func(ctx context.Context, call api.TaskCall) error {
-			_, err := a.client.CallTask(ctx, call)
+		return connection{a.client.Tasks().Lease, func(ctx context.Context, call api.TaskCall) error {
+			_, err := a.client.Tasks().CallOne(ctx, call)
 			return err
 		}, func() {}}, nil
 	}
@@ -242,7 +242,7 @@ func (a *agent) connect(ctx context.Context) (connection, error) {
 // live is one life of the agent.
 func (a *agent) live(ctx context.Context) error {
 	config := api.AgentConfig{Queues: []string{workQueue, scheduledQueue}, Capacity: capacity}
-	if err := a.client.RegisterAgent(ctx, a.id, config); err != nil {
+	if err := a.client.Agents().Register(ctx, a.id, config); err != nil {
 		return err
 	}
 	c, err := a.connect(ctx)

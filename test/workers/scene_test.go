@@ -112,7 +112,7 @@ func (s *scene) putQueue(changes string) {
 	config.Backoff.InitialMS = 10
 	config.Routing.VectorSize = 256 // the model that needs no download
 	check(s.t, json.Unmarshal([]byte(changes), &config))
-	check(s.t, s.c.PutQueue(s.ctx, s.queue, config))
+	check(s.t, s.c.Queues().Put(s.ctx, s.queue, config))
 }
 
 // startWorker starts the named worker with places=N, and waits until the server knows the name. The
@@ -128,7 +128,7 @@ func (s *scene) startWorker() {
 	w.process = start(s.t, s.path("workers.log"), w.env, s.command...)
 	s.workers[name] = w
 	s.eventually("the worker", func() bool {
-		_, err := s.c.Agent(s.ctx, config.Name)
+		_, err := s.c.Agents().Get(s.ctx, config.Name)
 		return err == nil
 	})
 }
@@ -175,7 +175,7 @@ func (s *scene) showNotes() {
 func (s *scene) submit() {
 	task := api.NewTask{Payload: []byte(s.d.Input), Type: s.arg("type"), Text: s.arg("text"),
 		TimeoutSeconds: s.number("timeout", 0), DependsOn: s.tasks[s.arg("after")]}
-	submitted, err := s.c.Submit(s.ctx, s.queue, slices.Repeat([]api.NewTask{task}, s.number("count", 1)))
+	submitted, err := s.c.Tasks().Submit(s.ctx, s.queue, slices.Repeat([]api.NewTask{task}, s.number("count", 1)))
 	check(s.t, err)
 	label := s.names()[0]
 	for _, one := range submitted {
@@ -242,7 +242,7 @@ func (s *scene) checkGap() {
 
 // showSteps prints the steps of a task, sorted by name.
 func (s *scene) showSteps() {
-	steps, _, err := s.c.Steps(s.ctx, s.id(), api.StepList{WithoutResults: true})
+	steps, _, err := s.c.Tasks().Steps(s.ctx, s.id(), api.StepList{WithoutResults: true})
 	check(s.t, err)
 	slices.SortFunc(steps, func(a, b api.Step) int { return cmp.Compare(a.Name, b.Name) })
 	for _, step := range steps {
@@ -265,7 +265,7 @@ func (s *scene) checkError() {
 
 // showLogs prints the log lines of a task that contain with=. Libraries may add lines of their own.
 func (s *scene) showLogs() {
-	logs, err := s.c.Logs(s.ctx, s.id())
+	logs, err := s.c.Tasks().Logs(s.ctx, s.id())
 	check(s.t, err)
 	for _, line := range logs.Lines {
 		if strings.Contains(line.Log, s.arg("with")) {
@@ -279,7 +279,7 @@ func (s *scene) answer() {
 	for range s.number("times", 1) {
 		task := s.awaitStatus(s.id(), "input_required")
 		s.say("%s", task.InputRequest)
-		_, err := s.c.GiveInput(s.ctx, task.ID, task.Attempt, []byte(s.d.Input))
+		_, err := s.c.Tasks().GiveInput(s.ctx, task.ID, task.Attempt, []byte(s.d.Input))
 		check(s.t, err)
 	}
 }
@@ -289,7 +289,7 @@ func (s *scene) answer() {
 func (s *scene) readStream() {
 	var events []api.StreamEvent
 	errEnough := errors.New("enough")
-	err := s.c.Stream(s.ctx, s.id(), s.read[s.id()], func(e api.StreamEvent) error {
+	err := s.c.Tasks().Stream(s.ctx, s.id(), s.read[s.id()], func(e api.StreamEvent) error {
 		s.read[s.id()] = e.ID
 		if events = append(events, e); len(events) == s.number("events", 0) {
 			return errEnough
@@ -323,7 +323,7 @@ func (s *scene) showRun() {
 	var run api.Run
 	s.eventually("the end of the run", func() bool {
 		var err error
-		run, err = s.c.Run(s.ctx, s.id(), time.Second)
+		run, err = s.c.Tasks().Run(s.ctx, s.id(), time.Second)
 		check(s.t, err)
 		return run.Status.Terminal()
 	})
@@ -342,13 +342,13 @@ func (s *scene) showRun() {
 
 // cancelRun cancels the run of a task.
 func (s *scene) cancelRun() {
-	_, err := s.c.CancelRun(s.ctx, s.id())
+	_, err := s.c.Tasks().CancelRun(s.ctx, s.id())
 	check(s.t, err)
 }
 
 // redrive retries a failed task.
 func (s *scene) redrive() {
-	_, err := s.c.Redrive(s.ctx, s.queue, []api.TaskID{s.id()})
+	_, err := s.c.Tasks().Redrive(s.ctx, s.queue, []api.TaskID{s.id()})
 	check(s.t, err)
 }
 
@@ -405,7 +405,7 @@ func (s *scene) eventually(what string, holds func() bool) {
 }
 
 func (s *scene) task(id api.TaskID) api.Task {
-	task, err := s.c.Task(s.ctx, id)
+	task, err := s.c.Tasks().Get(s.ctx, id)
 	if err != nil {
 		s.d.Fatalf(s.t, "%v", err)
 	}

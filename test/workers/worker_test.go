@@ -150,7 +150,7 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		task, err := in.client.TaskResult(ctx, child.ID, 30*time.Second)
+		task, err := in.client.Tasks().Result(ctx, child.ID, 30*time.Second)
 		return task.Result, err
 	case "submit":
 		return nil, worker.Submit(ctx, in.function, args[0], nil)

@@ -141,7 +141,7 @@ func startServer(t *testing.T) (url string, c *client.Client) {
 		if server.ended() {
 			t.Fatal("the server has ended")
 		}
-		_, err := c.Queues(context.Background())
+		_, err := c.Queues().List(context.Background())
 		return err == nil
 	})
 	return url, c

@@ -9,12 +9,13 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // Ranker ranks the points that match q.Filter like memories. whole is false if some of the best
 // points were deleted before it could read them.
-type Ranker func(ctx context.Context, q api.MemoryQuery) (hits []api.MemoryHit, whole bool, err error)
+type Ranker func(ctx context.Context, q api.MemoryQuery) (hits []backend.MemoryHit, whole bool, err error)
 
 // roundsMax is how often a search ranks passages before it gives up.
 const roundsMax = 100

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // CreatedPath is the payload path of a memory's creation time. Lists of memories are ordered by
@@ -21,7 +22,7 @@ var earliest, _ = api.ParseDatetime("0000-01-01")
 // Memories are ordered by creation time, newest first, and then by id. A write of many memories
 // gives all of them the same time, so a page can end between two memories with equal times. For the
 // next page, List therefore first reads the remaining memories with this time, ordered by id.
-func (m *Memories) List(ctx context.Context, name string, l api.MemoryList) (page api.MemoryPage, err error) {
+func (m *Memories) List(ctx context.Context, name string, l api.MemoryList) (page backend.MemoryPage, err error) {
 	if err := l.Check(); err != nil {
 		return page, err
 	}

@@ -15,26 +15,27 @@ import (
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
 )
 
 // Search implements Coordinator.SearchMemories, but does not count the uses of the memories.
-func (m *Memories) Search(ctx context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+func (m *Memories) Search(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	return m.search(ctx, name, q, func() (*api.Filter, error) { return m.filterOf(ctx, name, &q) }, new(atomic.Bool))
 }
 
 // SearchTexts is like Search for all points that match q.Filter. They need the payload keys "text"
 // and "kind", but need not be memories. whole is false if some of the best points were deleted
 // after they were ranked, so that worse ones have taken their places.
-func (m *Memories) SearchTexts(ctx context.Context, name string, q api.MemoryQuery) (hits []api.MemoryHit, whole bool, err error) {
+func (m *Memories) SearchTexts(ctx context.Context, name string, q api.MemoryQuery) (hits []backend.MemoryHit, whole bool, err error) {
 	var lost atomic.Bool
 	hits, err = m.search(ctx, name, q, func() (*api.Filter, error) { return q.Filter, nil }, &lost)
 	return hits, !lost.Load(), err
 }
 
 func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
-	filterOf func() (*api.Filter, error), lost *atomic.Bool) ([]api.MemoryHit, error) {
+	filterOf func() (*api.Filter, error), lost *atomic.Bool) ([]backend.MemoryHit, error) {
 	col, err := m.reader.Readable(ctx, name, nil, 1)
 	if err != nil {
 		return nil, err
@@ -109,7 +110,7 @@ type rankedMemory struct {
 }
 
 // allShards ranks the memories of every shard, and returns the best memories of all shards.
-func (r memoryRanking) allShards(ctx context.Context) ([]api.MemoryHit, error) {
+func (r memoryRanking) allShards(ctx context.Context) ([]backend.MemoryHit, error) {
 	ctx, leave, err := r.search.Enter(ctx)
 	if err != nil {
 		return nil, err
@@ -121,8 +122,8 @@ func (r memoryRanking) allShards(ctx context.Context) ([]api.MemoryHit, error) {
 		return nil, err
 	}
 	asked.Vector, asked.Text, asked.Model, asked.Touch = &v, "", "", false
-	found, err := query.Ask(r.search.Shards, func(_ int, s query.Shard) ([]api.MemoryHit, error) {
-		return s.Memories(ctx, &asked, func(local *shard.Shard) ([]api.MemoryHit, error) { return r.rank(ctx, local) })
+	found, err := query.Ask(r.search.Shards, func(_ int, s query.Shard) ([]backend.MemoryHit, error) {
+		return s.Memories(ctx, &asked, func(local *shard.Shard) ([]backend.MemoryHit, error) { return r.rank(ctx, local) })
 	})
 	if errors.Is(err, query.ErrNotAll) {
 		if err := r.scoreNearest(ctx); err != nil {
@@ -134,14 +135,14 @@ func (r memoryRanking) allShards(ctx context.Context) ([]api.MemoryHit, error) {
 		return found[0], err
 	}
 	hits := slices.Concat(found...)
-	slices.SortFunc(hits, func(a, b api.MemoryHit) int {
+	slices.SortFunc(hits, func(a, b backend.MemoryHit) int {
 		return cmp.Or(cmp.Compare(b.Score, a.Score), a.ID.Compare(b.ID))
 	})
 	return hits[:min(len(hits), r.query.Limit)], nil
 }
 
 // rank returns the best memories of a local shard.
-func (r memoryRanking) rank(ctx context.Context, s *shard.Shard) ([]api.MemoryHit, error) {
+func (r memoryRanking) rank(ctx context.Context, s *shard.Shard) ([]backend.MemoryHit, error) {
 	if r.search.Query.Limit == r.query.Limit {
 		return nil, query.ErrNotAll // only similarity counts
 	}
@@ -249,7 +250,7 @@ func (r *memoryRanking) completeParts(p api.MemoryParts, object []byte) api.Memo
 }
 
 // hits returns the best memories. Each has the payload and vectors that the request selects.
-func (r *memoryRanking) hits(ctx context.Context) ([]api.MemoryHit, error) {
+func (r *memoryRanking) hits(ctx context.Context) ([]backend.MemoryHit, error) {
 	slices.SortFunc(r.ranked, func(a, b rankedMemory) int {
 		return cmp.Or(cmp.Compare(b.score, a.score), a.id.Compare(b.id))
 	})
@@ -270,7 +271,7 @@ func (r *memoryRanking) hits(ctx context.Context) ([]api.MemoryHit, error) {
 	if !slices.EqualFunc(found, ranked[:min(len(ranked), r.query.Limit)], func(a, b api.Hit) bool { return a.ID == b.ID }) {
 		r.lost.Store(true)
 	}
-	hits := make([]api.MemoryHit, len(found))
+	hits := make([]backend.MemoryHit, len(found))
 	for i := 0; i < len(found) && err == nil; i++ {
 		hits[i], err = r.hit(of[found[i].ID], found[i].Record)
 	}
@@ -278,8 +279,8 @@ func (r *memoryRanking) hits(ctx context.Context) ([]api.MemoryHit, error) {
 }
 
 // hit explains a memory's score, and reduces its whole payload to the selected parts.
-func (r *memoryRanking) hit(m *rankedMemory, record api.Record) (h api.MemoryHit, err error) {
-	h = api.MemoryHit{Record: record, Score: m.score, Parts: m.parts}
+func (r *memoryRanking) hit(m *rankedMemory, record api.Record) (h backend.MemoryHit, err error) {
+	h = backend.MemoryHit{Record: record, Score: m.score, Parts: m.parts}
 	if !weighted(r.query) {
 		h.Parts = r.completeParts(m.parts, record.Payload)
 	}

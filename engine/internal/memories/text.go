@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 const (
@@ -24,7 +25,7 @@ const (
 )
 
 // searchText ranks memories by their relevance to a text, whose vector r.search has.
-func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Document) ([]api.MemoryHit, error) {
+func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Document) ([]backend.MemoryHit, error) {
 	s, q := r.search, r.query
 	spec, err := m.reader.SpecFor(ctx, s.Collection, s.Spec, d)
 	if err != nil {

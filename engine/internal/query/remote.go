@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -306,7 +307,7 @@ func (s remoteShard) Info(ctx context.Context, _ *shard.Request) (info api.Colle
 
 // Memories sends the query to the shard's DB, which ranks the memories.
 func (s remoteShard) Memories(ctx context.Context, q *api.MemoryQuery,
-	_ func(*shard.Shard) ([]api.MemoryHit, error)) (hits []api.MemoryHit, err error) {
+	_ func(*shard.Shard) ([]backend.MemoryHit, error)) (hits []backend.MemoryHit, err error) {
 	spec, err := s.collection.Spec(q.Using)
 	if err != nil {
 		return nil, err
@@ -413,7 +414,7 @@ type ShardClient interface {
 	Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error)
 	SearchBatch(ctx context.Context, collection string, queries []api.Query) ([][]api.Hit, error)
 	Facet(ctx context.Context, collection string, f api.Facet) ([]api.FacetHit, error)
-	SearchMemories(ctx context.Context, collection string, q api.MemoryQuery) ([]api.MemoryHit, error)
+	SearchMemories(ctx context.Context, collection string, q api.MemoryQuery) ([]backend.MemoryHit, error)
 	Evidence(ctx context.Context, collection string, r EvidenceRequest) (relevance.Findings, error)
 	// Duplicates returns the stored duplicates of each of the new memories.
 	Duplicates(ctx context.Context, collection string, r DuplicatesRequest) ([][]Duplicate, error)

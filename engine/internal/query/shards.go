@@ -15,6 +15,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -52,7 +53,7 @@ type Shard interface {
 	// remote shard, it sends the query q. If the error is ErrNotAll, the caller must rank the most
 	// similar memories of all shards.
 	Memories(ctx context.Context, q *api.MemoryQuery,
-		rank func(*shard.Shard) ([]api.MemoryHit, error)) ([]api.MemoryHit, error)
+		rank func(*shard.Shard) ([]backend.MemoryHit, error)) ([]backend.MemoryHit, error)
 	// Evidence answers one round of a search by text. The search has the text's dense vector.
 	Evidence(ctx context.Context, q *shard.Search, r relevance.Round) (relevance.Findings, error)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/yield"
 	"github.com/vectord/vectord/storage"
@@ -242,6 +243,6 @@ func (s *Shard) Info(_ context.Context, r *Request) (api.CollectionInfo, error) 
 
 // Memories returns the memories that the given function finds in this shard.
 func (s *Shard) Memories(_ context.Context, _ *api.MemoryQuery,
-	rank func(*Shard) ([]api.MemoryHit, error)) ([]api.MemoryHit, error) {
+	rank func(*Shard) ([]backend.MemoryHit, error)) ([]backend.MemoryHit, error) {
 	return rank(s)
 }

@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // memoryAttempt is a write of memories with an idempotency key.
@@ -308,7 +309,7 @@ func (c *collection) duplicate(r *remembered, dedup *api.MemoryDedup, now int64,
 }
 
 // SearchMemories scores every matching memory.
-func (m *Model) SearchMemories(_ context.Context, name string, q api.MemoryQuery) ([]api.MemoryHit, error) {
+func (m *Model) SearchMemories(_ context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c, err := m.find(name)
@@ -332,7 +333,7 @@ func (m *Model) SearchMemories(_ context.Context, name string, q api.MemoryQuery
 	if q.Weights == (api.MemoryWeights{}) {
 		q.Weights.Similarity = 1
 	}
-	hits := []api.MemoryHit{}
+	hits := []backend.MemoryHit{}
 	found := map[api.PointID]remembered{}
 	for _, r := range c.memories() {
 		v, ok := r.point.vectors[q.Using]
@@ -343,7 +344,7 @@ func (m *Model) SearchMemories(_ context.Context, name string, q api.MemoryQuery
 		if !ok {
 			continue
 		}
-		hit := api.MemoryHit{Record: pick(r.id, r.point),
+		hit := backend.MemoryHit{Record: pick(r.id, r.point),
 			Parts: api.MemoryParts{Similarity: similarity, Importance: *r.Importance}}
 		since := r.Created
 		if q.Of == api.RecencyOfLastUsed && r.LastUsed != 0 {
@@ -360,7 +361,7 @@ func (m *Model) SearchMemories(_ context.Context, name string, q api.MemoryQuery
 			found[r.id] = r
 		}
 	}
-	slices.SortStableFunc(hits, func(a, b api.MemoryHit) int { return cmp.Compare(b.Score, a.Score) })
+	slices.SortStableFunc(hits, func(a, b backend.MemoryHit) int { return cmp.Compare(b.Score, a.Score) })
 	hits = hits[:min(len(hits), q.Limit)]
 	if q.Touch {
 		for _, hit := range hits {
@@ -374,7 +375,7 @@ func (m *Model) SearchMemories(_ context.Context, name string, q api.MemoryQuery
 
 // ListMemories returns the newest memories first. MemoryPage.Next is the number of memories on this
 // page and all pages before it. So it is valid only as long as no memory changes.
-func (m *Model) ListMemories(_ context.Context, name string, l api.MemoryList) (page api.MemoryPage, err error) {
+func (m *Model) ListMemories(_ context.Context, name string, l api.MemoryList) (page backend.MemoryPage, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c, err := m.find(name)

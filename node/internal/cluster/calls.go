@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/logentry"
 )
 
@@ -143,7 +144,7 @@ var (
 	facet = declare(11, readOnly, func(ctx context.Context, s engine.ShardClient, c askCall[api.Facet]) ([]api.FacetHit, error) {
 		return s.Facet(ctx, c.Collection, c.Ask)
 	})
-	searchMemories = declare(12, readOnly, func(ctx context.Context, s engine.ShardClient, c askCall[api.MemoryQuery]) ([]api.MemoryHit, error) {
+	searchMemories = declare(12, readOnly, func(ctx context.Context, s engine.ShardClient, c askCall[api.MemoryQuery]) ([]backend.MemoryHit, error) {
 		return s.SearchMemories(ctx, c.Collection, c.Ask)
 	})
 	frequencies = declare(15, readOnly, func(ctx context.Context, s engine.ShardClient, c frequenciesCall) (frequenciesResponse, error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/replication/raftgroup"
@@ -307,7 +308,7 @@ func (r shardClient) Facet(ctx context.Context, collection string, f api.Facet) 
 
 // SearchMemories implements engine.ShardClient.
 func (r shardClient) SearchMemories(ctx context.Context, collection string,
-	q api.MemoryQuery) ([]api.MemoryHit, error) {
+	q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	return ask(ctx, r, searchMemories, askCall[api.MemoryQuery]{collection, q})
 }
 

@@ -20,7 +20,7 @@ func NewClient(x *States, propose func(context.Context, []byte) (any, error)) *C
 	return &Client{x, propose}
 }
 
-// PutState implements api.States.
+// PutState implements backend.States.
 func (c *Client) PutState(ctx context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
 	if err := api.CheckStateKey("key", key); err != nil {
 		return api.State{}, err
@@ -46,7 +46,7 @@ func (c *Client) putState(ctx context.Context, key string, value []byte, w api.S
 	return st, nil
 }
 
-// WriteStates implements api.States.
+// WriteStates implements backend.States.
 func (c *Client) WriteStates(ctx context.Context, changes []api.StateChange) ([]api.State, error) {
 	if err := api.CheckStateChanges(changes); err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (c *Client) WriteStates(ctx context.Context, changes []api.StateChange) ([]
 	return written, err
 }
 
-// State implements api.States.
+// State implements backend.States.
 func (c *Client) State(ctx context.Context, key string, since uint64) (api.State, error) {
 	if err := api.CheckStateKey("key", key); err != nil {
 		return api.State{}, err
@@ -70,7 +70,7 @@ func (c *Client) State(ctx context.Context, key string, since uint64) (api.State
 	return c.states.Get(ctx, key, since)
 }
 
-// DeleteState implements api.States.
+// DeleteState implements backend.States.
 func (c *Client) DeleteState(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error) {
 	if err := api.CheckStateKey("key", key); err != nil {
 		return false, err
@@ -85,7 +85,7 @@ func (c *Client) DeleteReserved(ctx context.Context, key string, ifVersion *uint
 	return existed, err
 }
 
-// States implements api.States.
+// States implements backend.States.
 func (c *Client) States(l api.StateList) ([]api.State, error) {
 	return c.states.List(l)
 }

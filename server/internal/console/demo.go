@@ -10,6 +10,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // The names of what the demo creates.
@@ -88,10 +89,10 @@ type Task struct {
 // Demo is the example in one server.
 type Demo struct {
 	Engine interface {
-		api.Collections
-		api.Points
+		backend.Collections
+		backend.Points
 	}
-	Tasks api.Scheduler
+	Tasks backend.Scheduler
 }
 
 // Load loads the manual and registers the agents. If the demo exists already, Load adds what is

@@ -1,4 +1,4 @@
-package guard
+package arguments
 
 import (
 	"bytes"
@@ -26,6 +26,9 @@ func check(part any) error {
 	case *api.Operation:
 		return checkOperation(p)
 	case *api.WriteOptions:
+		if p.NoWait {
+			return invalid("NoWait is for the nodes of a cluster, and must be false")
+		}
 		return api.CheckText("IdempotencyKey", p.IdempotencyKey, api.MaxTaskKeyBytes)
 	case *api.Scalar:
 		if p.Kind < api.ScalarString || p.Kind > api.ScalarBool {
@@ -34,6 +37,10 @@ func check(part any) error {
 	case *api.Query:
 		if p.Shard != nil {
 			return invalid("Shard is for the nodes of a cluster, and must be nil")
+		}
+	case *api.ScrollRequest:
+		if p.MaxBytes != 0 {
+			return invalid("MaxBytes is for the server itself, and must be 0")
 		}
 	case *api.MemorySelector:
 		return checkLoggedFilter(p.Filter)
@@ -48,6 +55,9 @@ func check(part any) error {
 	case *api.NewTask:
 		return checkObject("Metadata", p.Metadata)
 	case *api.TaskChange:
+		if (p.Select.Queue == "") != p.AllQueues {
+			return api.Errorf(api.KindUnprocessable, "select.queue: either a queue or AllQueues must be given")
+		}
 		return checkObject("Metadata", p.Metadata)
 	case *api.TaskCall:
 		if p.Kind < api.CallComplete || p.Kind > api.CallRequestInput {
@@ -62,6 +72,50 @@ func check(part any) error {
 		return p.Check()
 	}
 	return nil
+}
+
+// Forget returns an error unless a selector has ids exactly if the caller does not forget all.
+func Forget(s *api.MemorySelector, all bool) error {
+	switch {
+	case s.IDs == nil && !all:
+		return api.Errorf(api.KindUnprocessable, "ids: is nil; ForgetAll deletes memories without a list of ids")
+	case s.IDs != nil && all:
+		return api.Errorf(api.KindUnprocessable, "ids: Forget deletes memories by their ids")
+	}
+	return s.Check()
+}
+
+// Redrive returns an error if the ids are nil.
+func Redrive(ids []api.TaskID) error {
+	if ids == nil {
+		return api.Errorf(api.KindUnprocessable, "ids: is nil; RedriveAll redrives all failed tasks")
+	}
+	return nil
+}
+
+// Results returns an error unless there are from 1 to api.MaxTaskBatch ids.
+func Results(ids []api.TaskID) error {
+	if len(ids) < 1 || len(ids) > api.MaxTaskBatch {
+		return api.Errorf(api.KindUnprocessable, "task_ids: %d of them, must be from 1 to %d", len(ids), api.MaxTaskBatch)
+	}
+	return nil
+}
+
+// ForgetExamples returns an error if the selector is empty.
+func ForgetExamples(s api.ExampleSelector) error {
+	if s == (api.ExampleSelector{}) {
+		return invalid("either TaskID or TradeID must be given; ForgetAllExamples removes all examples")
+	}
+	return nil
+}
+
+// ReadStates returns an error unless there are from 1 to api.MaxTaskBatch different keys.
+func ReadStates(keys []string) error {
+	changes := make([]api.StateChange, len(keys))
+	for i, key := range keys {
+		changes[i].Key = key
+	}
+	return api.CheckStateChanges(changes)
 }
 
 func invalid(format string, args ...any) error { return api.Errorf(api.KindInvalid, format, args...) }
@@ -103,16 +157,24 @@ func checkExpiry(millis int64) error {
 }
 
 func checkOperation(op *api.Operation) error {
-	if op.Kind == 0 {
+	switch {
+	case op.Kind == 0:
 		return invalid("Kind is missing")
+	case op.Kind > api.OpDeleteVectors:
+		return api.Errorf(api.KindUnsupported, "operations of kind %s are not offered: write the points with their Expires", op.Kind)
+	case op.UpdateMode > api.WriteExists:
+		return invalid("UpdateMode %d is no mode", op.UpdateMode)
 	}
-	if op.Kind != api.OpUpsert && op.Kind != api.OpUpdateVectors && op.IDs == nil && op.Filter == nil {
+	switch selects := op.IDs != nil || op.Filter != nil; {
+	case !selects && op.Kind == api.OpDelete:
+		return invalid("a delete needs IDs or Filter; DeleteMatching takes no empty filter, which would select every point")
+	case !selects && op.Kind != api.OpUpsert && op.Kind != api.OpUpdateVectors:
 		return invalid("an operation of kind %s needs IDs or Filter", op.Kind)
 	}
 	if (op.Kind == api.OpSetPayload || op.Kind == api.OpOverwritePayload) && len(op.Payload) == 0 {
 		return invalid("an operation of kind %s needs Payload", op.Kind)
 	}
-	return cmp.Or(checkUTF8(op.Payload), checkExpiry(op.Expires), checkLoggedFilter(op.Filter),
+	return cmp.Or(checkJSON(op.Payload), checkLoggedFilter(op.Filter),
 		checkLoggedFilter(op.UpdateFilter))
 }
 

@@ -5,27 +5,17 @@ import (
 	"errors"
 	"log/slog"
 	"math/rand/v2"
-	"net/http"
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/client"
 )
 
-// Backend is where a worker gets its tasks: a *client.Client, or the result of vectord.DB.Backend.
-// It has the same methods as the client.
-type Backend interface {
-	RegisterAgent(ctx context.Context, id string, config api.AgentConfig) error
-	HeartbeatAgent(ctx context.Context, id string, h api.AgentHeartbeat) (api.AgentNews, error)
-	RemoveAgent(ctx context.Context, id string) error
-	Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error)
-	CallTasks(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error)
-	Task(ctx context.Context, id api.TaskID) (api.Task, error)
-	ScrollTasks(ctx context.Context, s api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error)
-	Steps(ctx context.Context, id api.TaskID, l api.StepList) (steps []api.Step, next int, err error)
+// Database is where a worker gets its tasks: a *client.Client or a *vectord.DB. Stop the worker
+// before you close a DB. Otherwise the results of its running functions are lost.
+type Database interface {
+	Agents() api.Agents
+	Tasks() api.Tasks
 }
-
-var _ Backend = (*client.Client)(nil)
 
 const (
 	requestTimeout = time.Minute
@@ -77,46 +67,28 @@ func sleep(ctx context.Context, d time.Duration) error {
 
 // temporary reports whether the same request may succeed later.
 func temporary(err error) bool {
-	if e, ok := errors.AsType[*client.Error](err); ok {
-		return e.RetryAfter > 0 || e.Code == api.CodeNotLeader || e.Status == http.StatusRequestTimeout ||
-			e.Status == http.StatusTooManyRequests ||
-			e.Status >= http.StatusInternalServerError && e.Status != http.StatusNotImplemented
-	}
 	switch api.KindOf(err) {
 	case api.KindInternal, // which includes broken connections
 		api.KindOverloaded, api.KindNoMemory, api.KindTimeout, api.KindClosed, api.KindNoSpace:
-		return !errors.Is(err, ErrClosed)
+		return !closed(err)
 	}
 	return false
 }
 
+// closed reports whether err says that the database will never work again.
+func closed(err error) bool { return api.CodeOf(err) == api.CodeDatabaseClosed }
+
 // leaseLost reports whether err says that the worker no longer holds a task.
 func leaseLost(err error) bool {
-	code := codeOf(err)
+	code := api.CodeOf(err)
 	return code == api.CodeLeaseLost || code == api.CodeTaskTerminal || code == api.CodeTaskNotFound
-}
-
-// codeOf returns the code of an error of either kind of backend.
-func codeOf(err error) api.Code {
-	if code := client.CodeOf(err); code != "" {
-		return code
-	}
-	return api.CodeOf(err)
-}
-
-func callAlone(ctx context.Context, backend Backend, call api.TaskCall) (api.CallOutcome, error) {
-	outcomes, err := backend.CallTasks(ctx, []api.TaskCall{call})
-	if err != nil {
-		return api.CallOutcome{}, err
-	}
-	return outcomes[0], outcomes[0].Err
 }
 
 // batcher lets calls of one kind share requests, and so the server's writes to the disk. It has no
 // timer: it sends a call at once, or with all others that arrive while a request is in flight.
 type batcher struct {
-	backend Backend
-	queue   chan batchedCall
+	tasks api.Tasks
+	queue chan batchedCall
 }
 
 type batchedCall struct {
@@ -128,12 +100,12 @@ type batchedCall struct {
 // errBatchRefused is the outcome of all calls of a request that the server has refused as a whole.
 var errBatchRefused = errors.New("one of the calls of the request is invalid")
 
-func newBatcher(backend Backend) *batcher { return &batcher{backend, make(chan batchedCall)} }
+func newBatcher(tasks api.Tasks) *batcher { return &batcher{tasks, make(chan batchedCall)} }
 
 // call makes a call of about the given size once.
 func (b *batcher) call(ctx context.Context, call api.TaskCall, bytes int) (api.CallOutcome, error) {
 	if bytes > sharedBytesMax {
-		return callAlone(ctx, b.backend, call)
+		return b.tasks.CallOne(ctx, call)
 	}
 	c := batchedCall{call, bytes, make(chan api.CallOutcome, 1)}
 	select {
@@ -144,7 +116,7 @@ func (b *batcher) call(ctx context.Context, call api.TaskCall, bytes int) (api.C
 	select {
 	case outcome := <-c.outcome:
 		if errors.Is(outcome.Err, errBatchRefused) {
-			return callAlone(ctx, b.backend, call)
+			return b.tasks.CallOne(ctx, call)
 		}
 		return outcome, outcome.Err
 	case <-ctx.Done():
@@ -185,7 +157,7 @@ func (b *batcher) send(ctx context.Context, batch []batchedCall) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	outcomes, err := b.backend.CallTasks(ctx, calls)
+	outcomes, err := b.tasks.Call(ctx, calls)
 	if err != nil && len(batch) > 1 && !temporary(err) {
 		err = errBatchRefused
 	}

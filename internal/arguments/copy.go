@@ -1,4 +1,7 @@
-package guard
+// Package arguments prepares the arguments of an api.Database, so that a DB and a client treat them
+// alike: it copies them, gives zero fields their defaults, and refuses values that no protocol can
+// express.
+package arguments
 
 import (
 	"encoding/json"
@@ -17,14 +20,21 @@ import (
 // than the deepest valid filter needs, and stops a filter that contains itself.
 const depthMax = 1_000
 
-// clone returns a copy of v that shares no changeable memory with it.
-func clone[T any](v T) T {
+// Clone returns a copy of v that shares no changeable memory with it.
+func Clone[T any](v T) T {
 	_ = detach(reflect.ValueOf(&v).Elem(), 0, nil) // only an argument can be nested too deep
 	return v
 }
 
-// accept replaces the value to which arg points by a copy, which it checks and completes.
-func accept(arg any) error { return detach(reflect.ValueOf(arg).Elem(), 0, acceptPart) }
+// Accept replaces the values to which args point by copies, which it completes and checks.
+func Accept(args ...any) error {
+	for _, arg := range args {
+		if err := detach(reflect.ValueOf(arg).Elem(), 0, acceptPart); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 func acceptPart(v reflect.Value) error {
 	switch {
@@ -33,8 +43,11 @@ func acceptPart(v reflect.Value) error {
 	case v.Type() == reflect.TypeFor[json.RawMessage]():
 		return checkJSON(v.Bytes())
 	case v.Kind() == reflect.Struct:
-		setDefaults(v.Addr().Interface())
-		return check(v.Addr().Interface())
+		part := v.Addr().Interface()
+		if p, ok := part.(interface{ SetDefaults() }); ok {
+			p.SetDefaults()
+		}
+		return check(part)
 	}
 	return nil
 }
