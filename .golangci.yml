@@ -31,7 +31,7 @@ linters:
         - (io.Closer).Close
         - (io.ReadCloser).Close
         - (net.Listener).Close
-        - (*github.com/vectord/vectord/bench/dataset.File).Close
+        - (*github.com/vectord/vectord/importer/table.Table).Close
         - (*github.com/vectord/vectord/storage.Snapshot).Close
         - os.Remove
         - os.RemoveAll

@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // TextModel is a model that turns texts into vectors.
@@ -13,6 +14,11 @@ type TextModel struct {
 	TokensMax int // the model reads only the first tokens of a text; 0: all of them, or unknown
 	// Default says that the model embeds the texts that name no model, for vectors of this size.
 	Default bool
+}
+
+// HasModel reports whether one of the models has a name. Case makes no difference.
+func HasModel(models []TextModel, name string) bool {
+	return slices.ContainsFunc(models, func(m TextModel) bool { return strings.EqualFold(m.Name, name) })
 }
 
 // CollectionModel is the model that a collection has stored for one name of its dense vectors.

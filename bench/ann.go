@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/bench/plot"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/hnsw"
 )
@@ -31,8 +31,8 @@ const (
 // ANN measures an index inside this process. It builds a graph of Base and searches it for Queries
 // with each ef.
 type ANN struct {
-	Base, Queries *dataset.Vectors // for Cosine, they are normalised in place
-	Truth         [][]int32        // rows of the nearest neighbors of each query; if nil, Run computes them
+	Base, Queries *table.Vectors // for Cosine, they are normalised in place
+	Truth         [][]int32      // rows of the nearest neighbors of each query; if nil, Run computes them
 	Metric        api.Distance
 	K             int
 	M             int

@@ -19,22 +19,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
-
-	"github.com/vectord/vectord/api"
 )
-
-// ParseMetric parses the name of a distance as it is given on the command line. Upper and lower
-// case do not matter.
-func ParseMetric(s string) (api.Distance, error) {
-	if s == "" {
-		return 0, fmt.Errorf("metric: empty, expected one of cosine, euclid, dot, manhattan")
-	}
-	d, err := api.ParseDistance(strings.ToUpper(s[:1]) + strings.ToLower(s[1:]))
-	if err != nil {
-		return 0, fmt.Errorf("metric %q: expected one of cosine, euclid, dot, manhattan", s)
-	}
-	return d, nil
-}
 
 // Each calls fn with each number below n, on the given number of goroutines. After the first error,
 // or when ctx has ended, it begins no more calls, and returns that error.

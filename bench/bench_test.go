@@ -14,16 +14,17 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/bench/dataset/words"
+	"github.com/vectord/vectord/importer"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/hnsw"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
-func randomVectors(seed uint64, n, dim int) *dataset.Vectors {
+func randomVectors(seed uint64, n, dim int) *table.Vectors {
 	random := rand.New(rand.NewPCG(seed, 0))
-	v := &dataset.Vectors{Dim: dim, Data: make([]float32, n*dim)}
+	v := &table.Vectors{Dim: dim, Data: make([]float32, n*dim)}
 	for i := range v.Data {
 		v.Data[i] = float32(random.NormFloat64())
 	}
@@ -118,7 +119,7 @@ func testANNOfProductCodes(t *testing.T, codecs map[string]float64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	base, queries := &dataset.Vectors{Dim: words.Dimension}, &dataset.Vectors{Dim: words.Dimension}
+	base, queries := &table.Vectors{Dim: words.Dimension}, &table.Vectors{Dim: words.Dimension}
 	for i := 0; ; i++ {
 		p, err := sample.Next()
 		if err == io.EOF {
@@ -151,7 +152,7 @@ func testANNOfProductCodes(t *testing.T, codecs map[string]float64) {
 // with few links must show its misses.
 func TestANNRecall(t *testing.T) {
 	base := randomVectors(5, 1000, 32)
-	a := ANN{Base: base, Queries: &dataset.Vectors{Dim: 32, Data: slices.Clone(base.Data[:32*10])}, Metric: api.Euclid, K: 1, M: 8,
+	a := ANN{Base: base, Queries: &table.Vectors{Dim: 32, Data: slices.Clone(base.Data[:32*10])}, Metric: api.Euclid, K: 1, M: 8,
 		EfConstruct: 50, Codec: api.CodecInt8, Ef: []int{100}, Threads: 1}
 	for i := range a.Queries.Len() {
 		a.Truth = append(a.Truth, []int32{int32(i)}) // each vector is its own nearest neighbor
@@ -276,8 +277,8 @@ func TestLatencyOf(t *testing.T) {
 func TestParseMetric(t *testing.T) {
 	f := func(s string, want api.Distance) {
 		t.Helper()
-		if got, err := ParseMetric(s); got != want || (err == nil) != want.Valid() {
-			t.Errorf("ParseMetric(%q) = %v, %v", s, got, err)
+		if got, err := importer.ParseDistance(s); got != want || (err == nil) != want.Valid() {
+			t.Errorf("importer.ParseDistance(%q) = %v, %v", s, got, err)
 		}
 	}
 	f("cosine", api.Cosine)

@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer"
 )
 
 // Footprint measures the memory of a running server that has everything at once: an index, agents
@@ -89,7 +90,7 @@ func (f *Footprint) Run(ctx context.Context, progress func(step string)) (report
 		api.DefaultCollectionConfig(f.Dim, api.Cosine)); err != nil {
 		return report, err
 	}
-	load := Load{Client: f.Client, Collection: footprintName, Batch: fillBatch, Concurrency: fillConcurrency}
+	load := importer.Load{Client: f.Client, Collection: footprintName, Batch: fillBatch, Concurrency: fillConcurrency}
 	if _, err := load.Run(ctx, dataset.NewClustered(1, f.Points, f.Dim)); err != nil {
 		return report, err
 	}

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer"
+	"github.com/vectord/vectord/importer/table"
 )
 
 // Ingest measures how fast a running server accepts points over HTTP. A batch counts as accepted
@@ -18,7 +20,7 @@ type Ingest struct {
 	Client      *client.Client
 	URL         string // only for the report
 	Collection  string // created if missing; not deleted afterwards
-	Base        dataset.Reader
+	Base        table.Reader
 	Metric      api.Distance // distance of the collection if it is created
 	Batch       int
 	Concurrency int
@@ -55,21 +57,23 @@ func (g *Ingest) Run(ctx context.Context) (IngestReport, error) {
 	} else if err != nil {
 		return IngestReport{}, err
 	}
-	load := Load{Client: g.Client, Collection: g.Collection, Batch: g.Batch, Concurrency: g.Concurrency}
+	latencies := newHistogram()
+	load := importer.Load{Client: g.Client, Collection: g.Collection, Batch: g.Batch, Concurrency: g.Concurrency,
+		Written: func(took time.Duration) { record(latencies, took) }}
 	report, err := load.Run(ctx, &unread{Reader: g.Base, first: &first})
 	return IngestReport{URL: g.URL, Collection: g.Collection, Batch: g.Batch, Concurrency: g.Concurrency,
 		Points: report.Points, Batches: report.Batches, Seconds: report.Seconds,
-		PointRate: float64(report.Points) / report.Seconds, Latency: report.BatchLatency}, err
+		PointRate: float64(report.Points) / report.Seconds, Latency: latencyOfHistogram(latencies)}, err
 }
 
 // unread is a reader that first returns a point that was already read, and then the remaining
 // points.
 type unread struct {
-	dataset.Reader
+	table.Reader
 	first *api.Point // nil once it was read again
 }
 
-// Next implements dataset.Reader.
+// Next implements table.Reader.
 func (u *unread) Next() (api.Point, error) {
 	if p := u.first; p != nil {
 		u.first = nil

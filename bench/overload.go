@@ -22,6 +22,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer"
 )
 
 const (
@@ -271,7 +272,7 @@ func (o *Overload) fill(ctx context.Context, progress func(step string)) error {
 			return err
 		}
 		progress(fmt.Sprintf("writing %d points", o.Points))
-		load := Load{Client: o.Client, Collection: o.Collection, Batch: fillBatch, Concurrency: fillConcurrency}
+		load := importer.Load{Client: o.Client, Collection: o.Collection, Batch: fillBatch, Concurrency: fillConcurrency}
 		if _, err := load.Run(ctx, dataset.NewClustered(1, o.Points, o.Dim)); err != nil {
 			return err
 		}

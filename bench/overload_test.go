@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/vectord/vectord/internal/testutil/standin"
 )
 
 // fixedServer reports a cost of one millisecond for every response. It refuses every tenth upload.
@@ -44,7 +46,7 @@ func (s *fixedServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func overloadOf(t *testing.T, url string) Overload {
-	return Overload{Client: newClient(t, url), URL: url, Collection: "c", Points: OverloadPointsMin, Dim: 2,
+	return Overload{Client: standin.NewClient(t, url), URL: url, Collection: "c", Points: OverloadPointsMin, Dim: 2,
 		Duration: 30 * time.Millisecond, Deadline: time.Minute, Rounds: 2}
 }
 

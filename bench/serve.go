@@ -17,8 +17,8 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/table"
 )
 
 const (
@@ -44,7 +44,7 @@ type Serve struct {
 	URL         string
 	APIKey      string
 	Collection  string
-	Queries     *dataset.Vectors
+	Queries     *table.Vectors
 	Truth       [][]int32 // IDs of the nearest neighbors of each query; if nil, the server computes some of them
 	K           int
 	Ef          int   // 0: that of the collection

@@ -6,7 +6,7 @@ import (
 	"runtime"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
 )
 
@@ -18,7 +18,7 @@ const truthQueries = 16
 // rows of the k nearest neighbors, or of all base vectors if there are fewer than k. The neighbors
 // are sorted by distance. Neighbors with the same distance are sorted by row. For Cosine, the
 // vectors must be normalised. If ctx ends, Truth returns its error.
-func Truth(ctx context.Context, d api.Distance, base, queries *dataset.Vectors, k int) ([][]int32, error) {
+func Truth(ctx context.Context, d api.Distance, base, queries *table.Vectors, k int) ([][]int32, error) {
 	if base.Dim != queries.Dim {
 		return nil, fmt.Errorf("the queries have %d components, the base vectors %d", queries.Dim, base.Dim)
 	}
@@ -44,7 +44,7 @@ func newTruthScan(d api.Distance, k int) *truthScan {
 	return &truthScan{distance: index.DistanceFunc(d), k: k}
 }
 
-func (s *truthScan) run(out [][]int32, base *dataset.Vectors, query func(i int) []float32) {
+func (s *truthScan) run(out [][]int32, base *table.Vectors, query func(i int) []float32) {
 	for i := range out {
 		s.tops[i].Reset(s.k)
 	}

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
 )
 
@@ -53,8 +53,8 @@ type Weaviate struct {
 	// for ef, which is changed.
 	Class string
 
-	Base, Queries *dataset.Vectors // for Cosine, they are normalised in place
-	Truth         [][]int32        // rows of the nearest neighbors of each query; if nil, Run computes them
+	Base, Queries *table.Vectors // for Cosine, they are normalised in place
+	Truth         [][]int32      // rows of the nearest neighbors of each query; if nil, Run computes them
 	Metric        api.Distance
 	K             int
 	M             int // maxConnections: maximum number of links of a node; on the lowest layer it is twice as high

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
 )
 
@@ -214,8 +214,8 @@ func TestWeaviateTies(t *testing.T) {
 	_, url := newFakeWeaviate(t)
 	w := newWeaviate(url)
 	w.Metric, w.K = api.Euclid, 1
-	w.Base = &dataset.Vectors{Dim: 1, Data: []float32{1, 5, 1}}
-	w.Queries = &dataset.Vectors{Dim: 1, Data: []float32{1}}
+	w.Base = &table.Vectors{Dim: 1, Data: []float32{1, 5, 1}}
+	w.Queries = &table.Vectors{Dim: 1, Data: []float32{1}}
 	for _, row := range []int32{0, 2} {
 		w.Truth = [][]int32{{row}}
 		if report, err := w.Run(t.Context(), func(string) {}); err != nil || report.Recall != 1 {

@@ -1,3 +1,4 @@
+// Package dataset generates vectors for benchmarks. Package importer/table reads real ones.
 package dataset
 
 import (
@@ -34,7 +35,7 @@ func NewClustered(seed uint64, n, dim int) *Clustered {
 	return c
 }
 
-// Next implements Reader.
+// Next implements table.Reader.
 func (c *Clustered) Next() (api.Point, error) {
 	if c.left == 0 {
 		return api.Point{}, io.EOF

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/importer/table"
 )
 
 // The language from which Sentences draws.
@@ -27,7 +28,7 @@ const (
 // The weights were fitted to 50,000 definitions from WordNet, embedded by all-MiniLM-L6-v2.
 // docs/operations/performance.md compares the two. Sentences is safe for concurrent use.
 type Sentences struct {
-	topics, words Vectors
+	topics, words table.Vectors
 	typical       [sentenceTopics][topicWords]uint16 // rows of words, the most frequent first
 }
 
@@ -106,8 +107,8 @@ func newEllipsoid(rng *rand.Rand, dim int) *ellipsoid {
 }
 
 // draw returns n random vectors of length 1.
-func (e *ellipsoid) draw(n int) Vectors {
-	drawn := Vectors{Dim: len(e.axes), Data: make([]float32, n*len(e.axes))}
+func (e *ellipsoid) draw(n int) table.Vectors {
+	drawn := table.Vectors{Dim: len(e.axes), Data: make([]float32, n*len(e.axes))}
 	for row := range n {
 		v := drawn.At(row)
 		for i, length := range e.axes {

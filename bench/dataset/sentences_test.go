@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
 )
 
@@ -13,7 +14,7 @@ import (
 func TestSentencesResembleEmbeddings(t *testing.T) {
 	const dim, points, queries = 384, 10_000, 50
 	s := NewSentences(dim)
-	base := Vectors{Dim: dim, Data: make([]float32, points*dim)}
+	base := table.Vectors{Dim: dim, Data: make([]float32, points*dim)}
 	for row := range points {
 		s.Vector(base.At(row), uint64(row))
 	}

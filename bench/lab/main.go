@@ -18,7 +18,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/vectord/vectord/bench"
+	"github.com/vectord/vectord/importer"
 	"github.com/vectord/vectord/node"
 )
 
@@ -111,7 +111,7 @@ func (c *zooCmd) Run(o *output) (err error) {
 		return fmt.Errorf("--kinds: %w", err)
 	}
 	for _, name := range c.Metrics {
-		d, err := bench.ParseMetric(name)
+		d, err := importer.ParseDistance(name)
 		if err != nil {
 			return fmt.Errorf("--metrics: %w", err)
 		}

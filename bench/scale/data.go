@@ -73,7 +73,7 @@ func (c *corpus) query(n int) []float32 {
 	return vector
 }
 
-// A stream is a dataset.Reader of the rows before end. It shows each of them to truth.
+// A stream is a table.Reader of the rows before end. It shows each of them to truth.
 type stream struct {
 	corpus   *corpus
 	truth    *truth
@@ -81,7 +81,7 @@ type stream struct {
 	vector   []float32
 }
 
-// Next implements dataset.Reader.
+// Next implements table.Reader.
 func (s *stream) Next() (api.Point, error) {
 	if s.row == s.end {
 		return api.Point{}, io.EOF

@@ -22,6 +22,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer"
 )
 
 // Server is a server in a process of its own. It keeps its data and address from start to start.
@@ -297,7 +298,7 @@ func (r *runner) create(ctx context.Context) error {
 // load writes points until the collection has the given size, and waits until they are indexed.
 func (r *runner) load(ctx context.Context, s *Step, size int) error {
 	first, shown, shownAt := r.points, r.points, time.Now()
-	load := bench.Load{Client: r.client, Collection: collection, Batch: loadBatch, Concurrency: loadConcurrency,
+	load := importer.Load{Client: r.client, Collection: collection, Batch: loadBatch, Concurrency: loadConcurrency,
 		Patience: loadPatience, Acknowledged: func(points uint64) {
 			r.points = first + int(points)
 			if since := time.Since(shownAt); since >= progressEvery {

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
 )
 
@@ -22,14 +22,14 @@ const (
 // compares each point with each query once. That costs a few percent of what a server needs to
 // index the point, and the neighbors are known at every size of the collection.
 type truth struct {
-	queries dataset.Vectors
+	queries table.Vectors
 	nearest [len(subsets)][]index.Top // for each query
 	rows    int                       // vectors that were compared
 	waiting []float32                 // the vectors after them
 }
 
 func newTruth(c *corpus, queries int) *truth {
-	t := &truth{queries: dataset.Vectors{Dim: c.dim}}
+	t := &truth{queries: table.Vectors{Dim: c.dim}}
 	for q := range queries {
 		t.queries.Data = append(t.queries.Data, c.query(q)...)
 	}

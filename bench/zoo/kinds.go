@@ -9,8 +9,8 @@ import (
 	"math"
 	"math/rand/v2"
 
-	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/bench/dataset/words"
+	"github.com/vectord/vectord/importer/table"
 )
 
 // Kind is a kind of data.
@@ -28,14 +28,14 @@ type vectorFunc func(i, n int, v []float32)
 
 // Vectors returns n vectors of this kind, and other vectors with the same distribution for the
 // queries. The same seed always results in the same vectors.
-func (k *Kind) Vectors(seed uint64, n, queries int) (base, asked *dataset.Vectors) {
+func (k *Kind) Vectors(seed uint64, n, queries int) (base, asked *table.Vectors) {
 	r := rand.New(rand.NewPCG(seed, uint64(k.Dim)))
 	vector := k.prepare(r, k.Dim)
-	base = &dataset.Vectors{Dim: k.Dim, Data: make([]float32, n*k.Dim)}
+	base = &table.Vectors{Dim: k.Dim, Data: make([]float32, n*k.Dim)}
 	for i := range n {
 		vector(i, n, base.At(i))
 	}
-	asked = &dataset.Vectors{Dim: k.Dim, Data: make([]float32, queries*k.Dim)}
+	asked = &table.Vectors{Dim: k.Dim, Data: make([]float32, queries*k.Dim)}
 	for i := range queries {
 		vector(r.IntN(n), n, asked.At(i))
 	}

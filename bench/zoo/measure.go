@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
 )
 
@@ -38,7 +38,7 @@ type Truth struct {
 
 // NewTruth compares all queries with all vectors. Vectors for which the function deleted returns
 // true are not in the collection.
-func NewTruth(d api.Distance, base, asked *dataset.Vectors, own int, deleted func(i int) bool) *Truth {
+func NewTruth(d api.Distance, base, asked *table.Vectors, own int, deleted func(i int) bool) *Truth {
 	t := &Truth{distance: d}
 	normalized := func(v []float32) []float32 {
 		v = append([]float32(nil), v...)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // queuesCmd has the commands for queues.
@@ -37,7 +38,7 @@ func (c *queuesListCmd) Run(s *session, server *client.Client) error {
 			}
 		}
 		if q.OldestMS > 0 {
-			oldest = inOneUnit(time.Duration(q.OldestMS) * time.Millisecond)
+			oldest = terminal.InOneUnit(time.Duration(q.OldestMS) * time.Millisecond)
 		}
 		if q.Config.Halted() {
 			state = "paused"

@@ -13,8 +13,10 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
-	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/bench/plot"
+	"github.com/vectord/vectord/importer"
+	"github.com/vectord/vectord/importer/table"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 const (
@@ -60,13 +62,13 @@ type indexFlags struct {
 // load reads the vectors. The benchmark that it returns lacks Ef.
 func (f *indexFlags) load() (a bench.ANN, err error) {
 	a = bench.ANN{K: f.K, M: f.M, EfConstruct: f.EfConstruct, Threads: f.Threads, Codec: f.name()}
-	if a.Metric, err = bench.ParseMetric(f.Metric); err != nil {
+	if a.Metric, err = importer.ParseDistance(f.Metric); err != nil {
 		return a, fmt.Errorf("--metric: %w", err)
 	}
-	if a.Base, err = dataset.LoadVectors(f.Base, benchBaseMax); err != nil {
+	if a.Base, err = table.LoadVectors(f.Base, benchBaseMax); err != nil {
 		return a, err
 	}
-	a.Queries, err = dataset.LoadVectors(f.Query, benchQueriesMax)
+	a.Queries, err = table.LoadVectors(f.Query, benchQueriesMax)
 	return a, err
 }
 
@@ -114,9 +116,9 @@ func (c *benchANNCmd) Run(s *session) error {
 	if a.Truth, err = loadTruth(c.Truth); err != nil {
 		return err
 	}
-	bar := newProgress(s.Stderr)
-	report, err := a.Run(s.Ctx, bar.show)
-	bar.clear()
+	bar := terminal.NewProgress(s.Stderr)
+	report, err := a.Run(s.Ctx, bar.Show)
+	bar.Clear()
 	if err != nil {
 		return err
 	}
@@ -149,15 +151,15 @@ Other benchmarks take the file as --truth, and the drivers in bench/peers use it
 
 // Run computes the true neighbors and writes them.
 func (c *benchTruthCmd) Run(s *session) error {
-	metric, err := bench.ParseMetric(c.Metric)
+	metric, err := importer.ParseDistance(c.Metric)
 	if err != nil {
 		return fmt.Errorf("--metric: %w", err)
 	}
-	base, err := dataset.LoadVectors(c.Base, benchBaseMax)
+	base, err := table.LoadVectors(c.Base, benchBaseMax)
 	if err != nil {
 		return err
 	}
-	queries, err := dataset.LoadVectors(c.Query, benchQueriesMax)
+	queries, err := table.LoadVectors(c.Query, benchQueriesMax)
 	if err != nil {
 		return err
 	}
@@ -174,7 +176,7 @@ func (c *benchTruthCmd) Run(s *session) error {
 	}
 	var rows []byte
 	for _, row := range truth {
-		rows = dataset.AppendIVec(rows, row)
+		rows = table.AppendIVec(rows, row)
 	}
 	return os.WriteFile(c.Out, rows, 0o644)
 }
@@ -264,7 +266,7 @@ func (c *benchServeCmd) Run(s *session) error {
 	}
 	b := bench.Serve{URL: c.URL, APIKey: key, Collection: c.Collection, K: c.K, Ef: c.Ef, Concurrency: c.Concurrency,
 		Duration: c.Duration, Rate: c.Rate}
-	if b.Queries, err = dataset.LoadVectors(c.Query, benchQueriesMax); err != nil {
+	if b.Queries, err = table.LoadVectors(c.Query, benchQueriesMax); err != nil {
 		return err
 	}
 	if b.Truth, err = loadTruth(c.Truth); err != nil {
@@ -285,7 +287,7 @@ type benchIngestCmd struct {
 
 // Run runs the benchmark.
 func (c *benchIngestCmd) Run(s *session) error {
-	metric, err := bench.ParseMetric(c.Metric)
+	metric, err := importer.ParseDistance(c.Metric)
 	if err != nil {
 		return fmt.Errorf("--metric: %w", err)
 	}
@@ -293,7 +295,7 @@ func (c *benchIngestCmd) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	base, err := dataset.Open([]string{c.Base}, dataset.Options{NumberRows: true})
+	base, err := table.Open([]string{c.Base}, table.Options{NumberRows: true})
 	if err != nil {
 		return err
 	}
@@ -312,7 +314,7 @@ func loadTruth(path string) ([][]int32, error) {
 	if path == "" {
 		return nil, nil
 	}
-	return dataset.LoadIVecs(path, benchQueriesMax)
+	return table.LoadIVecs(path, benchQueriesMax)
 }
 
 // plotFormats maps file extensions to the functions that write a plot.
@@ -344,9 +346,9 @@ func printRun[R any, P interface {
 }](s *session, asJSON bool,
 	run func(ctx context.Context, progress func(string)) (R, error),
 ) error {
-	bar := newProgress(s.Stderr)
-	report, err := run(s.Ctx, bar.show)
-	bar.clear()
+	bar := terminal.NewProgress(s.Stderr)
+	report, err := run(s.Ctx, bar.Show)
+	bar.Clear()
 	if err != nil {
 		return err
 	}

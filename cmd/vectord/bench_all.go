@@ -21,7 +21,9 @@ import (
 	"github.com/vectord/vectord/bench/nodes"
 	"github.com/vectord/vectord/bench/suite"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 type benchAllCmd struct {
@@ -68,9 +70,9 @@ func (c *benchAllCmd) Run(s *session) error {
 	if err := os.MkdirAll(c.Out, 0o755); err != nil {
 		return err
 	}
-	bar := newProgress(s.Stderr)
-	report, err := suite.Run(s.Ctx, api.Version, parts, c.Rounds, bar.show)
-	bar.clear()
+	bar := terminal.NewProgress(s.Stderr)
+	report, err := suite.Run(s.Ctx, api.Version, parts, c.Rounds, bar.Show)
+	bar.Clear()
 	if err != nil {
 		return err
 	}
@@ -358,12 +360,12 @@ func (r *allRun) texts(ctx context.Context, show shower) (suite.Result, error) {
 }
 
 // clustered generates vectors for a benchmark, and queries with the same distribution.
-func clustered(n, dim, queries int) (base, asked *dataset.Vectors, err error) {
-	all, err := dataset.ReadVectors(dataset.NewClustered(1, n+queries, dim), n+queries)
+func clustered(n, dim, queries int) (base, asked *table.Vectors, err error) {
+	all, err := table.ReadVectors(dataset.NewClustered(1, n+queries, dim), n+queries)
 	if err != nil {
 		return nil, nil, err
 	}
-	return &dataset.Vectors{Dim: dim, Data: all.Data[:n*dim]}, &dataset.Vectors{Dim: dim, Data: all.Data[n*dim:]}, nil
+	return &table.Vectors{Dim: dim, Data: all.Data[:n*dim]}, &table.Vectors{Dim: dim, Data: all.Data[n*dim:]}, nil
 }
 
 // points returns how many vectors a measurement indexes.

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/bench/scale"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -23,10 +23,10 @@ func TestBenchFiles(t *testing.T) {
 	path := func(name string) string { return filepath.Join(dir, name) }
 	var base, query []byte
 	for i := range 40 {
-		base = dataset.AppendFVec(base, []float32{float32(i), 20})
+		base = table.AppendFVec(base, []float32{float32(i), 20})
 	}
 	for _, x := range []float32{7.2, 30.8} {
-		query = dataset.AppendFVec(query, []float32{x, 20})
+		query = table.AppendFVec(query, []float32{x, 20})
 	}
 	for name, b := range map[string][]byte{"base.fvecs": base, "query.fvecs": query} {
 		if err := os.WriteFile(path(name), b, 0o600); err != nil {
@@ -44,7 +44,7 @@ func TestBenchFiles(t *testing.T) {
 		if code, _, stderr := vectors("truth", "--metric", metric, "--k", "3", "--out", out); code != exitOK {
 			t.Fatal(stderr)
 		}
-		got, err := dataset.LoadIVecs(out, 10)
+		got, err := table.LoadIVecs(out, 10)
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %v, %v, want %v", metric, got, err, want)
 		}

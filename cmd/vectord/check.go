@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/vectord/vectord/internal/terminal"
 	"github.com/vectord/vectord/node"
 )
 
@@ -24,13 +25,13 @@ says where that is possible.`
 
 // Run verifies or salvages the directory.
 func (c *checkCmd) Run(s *session) error {
-	bar := newProgress(s.Stderr)
+	bar := terminal.NewProgress(s.Stderr)
 	logger := slog.New(slog.NewTextHandler(s.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if c.Salvage != "" {
 		return c.salvage(s, bar, logger)
 	}
-	report, err := node.Check(s.Ctx, c.DataDir, logger, func(keys uint64) { bar.show(fmt.Sprintf("%d keys read", keys)) })
-	bar.clear()
+	report, err := node.Check(s.Ctx, c.DataDir, logger, func(keys uint64) { bar.Show(fmt.Sprintf("%d keys read", keys)) })
+	bar.Clear()
 	if err != nil {
 		return err
 	}
@@ -47,13 +48,13 @@ func (c *checkCmd) Run(s *session) error {
 		c.DataDir, report.ProblemCount, len(report.Problems))
 }
 
-func (c *checkCmd) salvage(s *session, bar *progress, logger *slog.Logger) error {
+func (c *checkCmd) salvage(s *session, bar *terminal.Progress, logger *slog.Logger) error {
 	if err := keepPrivate(c.Salvage); err != nil {
 		return err
 	}
 	salvaged, err := node.Salvage(s.Ctx, c.DataDir, c.Salvage, logger,
-		func(points uint64) { bar.show(fmt.Sprintf("%d points copied", points)) })
-	bar.clear()
+		func(points uint64) { bar.Show(fmt.Sprintf("%d points copied", points)) })
+	bar.Clear()
 	if err != nil {
 		return err
 	}

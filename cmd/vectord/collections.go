@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // collectionsCmd has the commands for collections.
@@ -122,7 +123,7 @@ func (c *collectionsDeleteCmd) Run(s *session, server *client.Client) error {
 			return err
 		}
 		if info.Points > 0 {
-			return fmt.Errorf("collection %q has %s; add --yes to delete it for good", c.Collection, counted(info.Points, "point"))
+			return fmt.Errorf("collection %q has %s; add --yes to delete it for good", c.Collection, terminal.Counted(info.Points, "point"))
 		}
 	}
 	deleted, err := server.Collections().Delete(s.Ctx, c.Collection)
@@ -133,34 +134,5 @@ func (c *collectionsDeleteCmd) Run(s *session, server *client.Client) error {
 		return fmt.Errorf("there is no collection %q", c.Collection)
 	}
 	_, err = fmt.Fprintln(s.Stdout, "deleted")
-	return err
-}
-
-// ensureTextCollection creates a collection for texts, unless it exists. It takes the last of the
-// default models, which is the operator's own one if there is any.
-func ensureTextCollection(s *session, server *client.Client, name string) error {
-	if _, err := server.Collections().Info(s.Ctx, name); client.StatusOf(err) != http.StatusNotFound {
-		return err
-	}
-	models, err := server.Collections().TextModels(s.Ctx)
-	if err != nil {
-		return err
-	}
-	var model api.TextModel
-	for _, m := range models {
-		if m.Default && m.Size > 0 {
-			model = m
-		}
-	}
-	if model.Size == 0 {
-		return fmt.Errorf("create collection %q: the server has no model for texts; start it with --embed-model", name)
-	}
-	err = server.Collections().Create(s.Ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
-	if client.StatusOf(err) == http.StatusConflict { // another client was faster
-		return nil
-	}
-	if err == nil {
-		fmt.Fprintf(s.Stderr, "created collection %q for the model %s\n", name, model.Name)
-	}
 	return err
 }

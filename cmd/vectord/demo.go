@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/bench/dataset/words"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer"
 )
 
 const (
@@ -73,7 +73,7 @@ func (c *demoCmd) load(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	load := bench.Load{Client: server, Collection: c.Collection, Dim: words.Dimension, Batch: demoBatch,
+	load := importer.Load{Client: server, Collection: c.Collection, Dim: words.Dimension, Batch: demoBatch,
 		Concurrency: demoConcurrency}
 	report, err := load.Run(s.Ctx, sample)
 	if err != nil {

@@ -1,18 +1,17 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
-	"time"
 
-	"github.com/vectord/vectord/bench/dataset"
-	"github.com/vectord/vectord/internal/durable"
+	"github.com/alecthomas/kong"
+
+	"github.com/vectord/vectord/importer"
+	"github.com/vectord/vectord/importer/qdrant"
+
+	"github.com/vectord/vectord/importer/table"
 )
 
 type importCmd struct {
@@ -37,7 +36,7 @@ type importCmd struct {
 	given []string // the names of the flags on the command line
 }
 
-// columnFlags say how the columns of a table become points. See dataset.Options.
+// columnFlags say how the columns of a table become points. See table.Options.
 type columnFlags struct {
 	Vector     []string `help:"Column with a vector; repeat it for several. TYPE reads bytes: float32, float16, bfloat16, bits or pgvector." placeholder:"COLUMN[=NAME][:TYPE]" sep:"none" xor:"content"`
 	Text       string   `help:"Column with a text that the server embeds, instead of a vector." placeholder:"COLUMN" xor:"content"`
@@ -47,15 +46,6 @@ type columnFlags struct {
 	FirstID    *uint64  `help:"Id of the first row if rows are numbered. Needed if the collection has numbered points." name:"first-id" placeholder:"N"`
 	Lines      string   `help:"Text file whose line n is added to the payload of row n." placeholder:"FILE"`
 	LinesField string   `help:"With --lines: payload key of the text." default:"text"`
-}
-
-func (f *columnFlags) options() dataset.Options {
-	o := dataset.Options{IDField: f.IDField, NumberRows: f.NumberRows, Vectors: f.Vector, Text: f.Text, Ignore: f.Ignore,
-		Lines: f.Lines, LinesField: f.LinesField}
-	if f.FirstID != nil {
-		o.FirstID = *f.FirstID
-	}
-	return o
 }
 
 // Help is shown by import --help.
@@ -101,109 +91,60 @@ func (c *importCmd) Validate() error {
 	return nil
 }
 
-// Run imports files or copies collections from a server.
-func (c *importCmd) Run(s *session) error {
-	if c.FromQdrant != "" {
-		return c.migrate(s)
-	}
-	if c.readsDocuments() {
-		return c.importDocuments(s)
-	}
-	return c.importTable(s)
+// documentsHelp is the part of import --help about documents.
+const documentsHelp = `A folder, or a file with text, Markdown, HTML, source code or PDF, becomes documents that vectord search finds. Their
+collection is created if necessary. Hidden, ignored and binary files and tables are skipped. If a file cannot be read, the others
+are still imported, and the exit code is 1. Importing again embeds only what has changed. --dry-run only
+prints the names of the documents, and of those that --prune would delete.`
+
+// documentFlags are the flags of import for documents.
+type documentFlags struct {
+	Prefix string `help:"Documents: begin their names with this instead of the folder's name, or before the name of a file or table of texts." placeholder:"NAME"`
+	Prune  bool   `help:"Documents: delete those of the folder or table of texts whose files or rows are gone or are now skipped."`
+	All    bool   `help:"Documents: also read hidden files, and those that Git ignores."`
 }
 
-const (
-	// importSaveEvery is how often an import saves its progress. A killed import repeats at most
-	// this much work.
-	importSaveEvery = time.Second
+// flagsForDocuments are all flags of import that fit documents.
+var flagsForDocuments = []string{"collection", "create", "dry-run", "prefix", "prune", "all",
+	"url", "api-key", "api-key-file", "config"}
 
-	// importAttempts lets an import survive a restart of the server: the backoffs between the
-	// attempts add up to ten seconds.
-	importAttempts = 12
-)
-
-// importState is the saved progress of an import. Its file lies beside the first data set.
-type importState struct {
-	path string
-
-	Version    int          `json:"version"`
-	URL        string       `json:"url"`
-	Collection string       `json:"collection"`
-	Files      []importFile `json:"files"`
-	Columns    string       `json:"columns"` // the flags that determine the points
-	Points     uint64       `json:"points"`  // all points before this position are acknowledged
-}
-
-type importFile struct {
-	Path     string `json:"path"`
-	Size     int64  `json:"size"`
-	Modified int64  `json:"modified"` // nanoseconds since the Unix epoch
-}
-
-const (
-	importStateVersion  = 2
-	importStateSuffix   = ".vectord-import"
-	importStateBytesMax = 1 << 20
-)
-
-// openState returns the state of a new import or, with --resume, the saved state of the interrupted
-// one.
-func (c *importCmd) openState() (*importState, error) {
-	state := &importState{path: c.Files[0] + importStateSuffix, Version: importStateVersion, URL: c.URL,
-		Collection: c.Collection, Columns: fmt.Sprintf("%+v", c.options())}
-	paths := c.Files
-	if c.Lines != "" {
-		paths = append(slices.Clone(paths), c.Lines)
-	}
-	for _, path := range paths {
-		info, err := os.Stat(path)
-		if err != nil {
-			return nil, err
+// AfterApply refuses the flags that an import would ignore. kong calls it.
+func (c *importCmd) AfterApply(line *kong.Context) error {
+	documents := c.options().ReadsDocuments()
+	for _, step := range line.Path {
+		if step.Flag == nil || step.Resolved {
+			continue
 		}
-		if path, err = filepath.Abs(path); err != nil {
-			return nil, err
+		name := step.Flag.Name
+		if documents && !slices.Contains(flagsForDocuments, name) {
+			return fmt.Errorf("--%s does not fit folders and documents, nor the flags for them", name)
 		}
-		state.Files = append(state.Files, importFile{path, info.Size(), info.ModTime().UnixNano()})
-	}
-	if !c.Resume {
-		return state, nil
-	}
-	f, err := os.Open(state.path)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("--resume: no import of %s was interrupted (there is no %s)", c.Files[0], state.path)
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	var kept importState
-	if err := json.NewDecoder(io.LimitReader(f, importStateBytesMax)).Decode(&kept); err != nil {
-		return nil, fmt.Errorf("--resume: %s is damaged, remove it and start over: %w", state.path, err)
-	}
-	state.Points, kept.path = kept.Points, state.path
-	if !reflect.DeepEqual(&kept, state) {
-		return nil, fmt.Errorf("--resume: %s belongs to an import of other files, with other flags, or into collection %q of %s; "+
-			"repeat that one, or start over without --resume", state.path, kept.Collection, kept.URL)
-	}
-	return state, nil
-}
-
-func (s *importState) save() error { return saveJSON(s.path, s) }
-
-func (s *importState) remove() error { return removeFile(s.path) }
-
-// saveJSON writes v as JSON and replaces the file atomically.
-func saveJSON(path string, v any) error {
-	b, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	return durable.WriteFile(durable.OS, path, append(b, '\n'))
-}
-
-func removeFile(path string) error {
-	if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
-		return err
+		if name == "text" && slices.Contains(c.given, name) {
+			return errors.New("--text takes one column: to embed several, join them in the table first")
+		}
+		c.given = append(c.given, name)
 	}
 	return nil
+}
+
+// Run imports files or copies collections from a server.
+func (c *importCmd) Run(s *session) error {
+	if c.FromQdrant == "" {
+		return importer.Run(s.Ctx, c.options(), s.Stdout, s.Stderr)
+	}
+	key, err := readSecret("from-api-key", c.FromAPIKey, c.FromAPIKeyFile)
+	if err != nil {
+		return err
+	}
+	return qdrant.Copy(s.Ctx, qdrant.Options{From: c.FromQdrant, FromAPIKey: key, URL: c.URL, Client: c.Client,
+		Collection: c.Collection, Batch: c.Batch, Resume: c.Resume}, s.Stdout, s.Stderr)
+}
+
+func (c *importCmd) options() *importer.Options {
+	return &importer.Options{Files: c.Files, URL: c.URL, Client: c.Client, Collection: c.Collection, Create: c.Create,
+		Distance: c.Distance, Batch: c.Batch, Concurrency: c.Concurrency, Resume: c.Resume, DryRun: c.DryRun,
+		SkipBadRows: c.SkipBadRows, IgnoreModel: c.IgnoreModel, Given: c.given,
+		Columns: table.Options{IDField: c.IDField, NumberRows: c.NumberRows, Vectors: c.Vector, Text: c.Text,
+			Ignore: c.Ignore, Lines: c.Lines, LinesField: c.LinesField},
+		FirstID: c.FirstID, Prefix: c.Prefix, Prune: c.Prune, All: c.All}
 }

@@ -1,17 +1,12 @@
 package main
 
 import (
-	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/cmd/vectord/internal/folder"
 	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
 )
 
@@ -83,16 +78,6 @@ func TestImportDocuments(t *testing.T) {
 	load(exitError, " 1 unchanged; embedded 0 [^\n]*\ndeleted book/lunch.html\n$", at("book"), "--prune")
 	load(exitOK, "1 new", at("other/book/bikes.txt"), "--prefix", "more")
 
-	// Neither does a folder that cannot be read.
-	server, err := client.New(url, client.Options{})
-	must(err)
-	im := documentImport{session: &session{Ctx: t.Context(), Stdout: io.Discard}, server: server, collection: "c"}
-	must(im.pruneFiles([]folder.File{{Name: "book/bikes.txt"}, {Name: "book/shop", Err: errors.New("denied")}}, []string{"book/"}, true))
-	names, err := documentNames(t.Context(), server, "c", "")
-	if got, want := strings.Join(names, " "), "book/bikes.txt book/shop/rules.md book2/bikes.txt more/bikes.txt"; got != want {
-		t.Errorf("documents: %s (%v), want %s", got, err, want)
-	}
-
 	// Git's rules also hold for named files and folders, and for documents of an earlier import.
 	write("repo/app/main.txt", "Hello.")
 	write("repo/app/secret.txt", "The password is swordfish.")
@@ -117,17 +102,4 @@ func TestImportDocuments(t *testing.T) {
 	f(exitError, "has 9 points; add --yes", "collections", "delete", "c")
 	f(exitOK, "^deleted\n$", "collections", "delete", "c", "--yes")
 	f(exitError, `no collection "c"`, "collections", "delete", "c", "--yes")
-}
-
-func TestWorkLeft(t *testing.T) {
-	files := []folder.File{{Bytes: 100}, {Bytes: 300}}
-	w := newWorkLeft(files)
-	if got := w.String(); !strings.HasSuffix(got, " 0% 0 of 2 files") {
-		t.Errorf("at the start: %s", got)
-	}
-	w.begin = w.begin.Add(-time.Hour)
-	w.finish(files[:1])
-	if got := w.String(); !strings.HasSuffix(got, " 25% 1 of 2 files, about 3h left") {
-		t.Errorf("after a quarter: %s", got)
-	}
 }

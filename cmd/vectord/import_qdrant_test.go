@@ -260,14 +260,14 @@ func TestMigrationRefuses(t *testing.T) {
 		{`,{"id":2,"vector":[2],"payload":{"a":1}}`, ``, "the target has 1 points, the source 2"},
 	} {
 		from1, to1 = c.from, c.to
-		if left, err := filepath.Glob("*" + importStateSuffix); err != nil || len(left) > 1 ||
+		if left, err := filepath.Glob("*" + progressSuffix); err != nil || len(left) > 1 ||
 			len(left) == 1 && os.Remove(left[0]) != nil {
 			t.Fatal(left, err)
 		}
 		ask(t, "DELETE", to+"/collections/c", "")
 		f(c.want, exitError, "--from-qdrant", from, "--url", liar.URL)
 	}
-	if err := os.Remove(strings.Replace(strings.TrimPrefix(from, "http://"), ":", "_", 1) + importStateSuffix); err != nil {
+	if err := os.Remove(strings.Replace(strings.TrimPrefix(from, "http://"), ":", "_", 1) + progressSuffix); err != nil {
 		t.Fatal(err)
 	}
 	from1, to1 = "-", "-"
@@ -450,20 +450,4 @@ func TestMigrationCopiesAll(t *testing.T) {
 			t.Errorf("%s: the copy lacks %s: %s", name, c.want, info)
 		}
 	}
-}
-
-func TestSameNumber(t *testing.T) {
-	f := func(a, b json.Number, same, near bool) {
-		t.Helper()
-		if sameNumber(a, b) != same || closeNumber(a, b) != near {
-			t.Errorf("%s and %s: same %t, close %t", a, b, sameNumber(a, b), closeNumber(a, b))
-		}
-	}
-	f("1", "1", true, true)
-	f("9007199254740993", "9007199254740992", false, true)
-	f("1", "1.0", true, true)
-	f("1e2", "100.0", true, true)
-	f("0.1", "0.100001", false, true)
-	f("0.1", "0.1001", false, false)
-	f("100", "100.0005", false, true)
 }

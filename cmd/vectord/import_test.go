@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -27,6 +27,8 @@ type fakeCollection struct {
 	freeze  int                    // stops answering upserts after this number of points; 0: never
 	release chan struct{}
 }
+
+const progressSuffix = ".vectord-import"
 
 func newFakeCollection(t *testing.T) (*fakeCollection, string) {
 	k := &fakeCollection{points: make(map[api.PointID]string), release: make(chan struct{})}
@@ -69,7 +71,7 @@ func writeRows(t *testing.T, path string, n int) string {
 	t.Helper()
 	var b []byte
 	for i := range n {
-		b = dataset.AppendFVec(b, []float32{float32(i), 1})
+		b = table.AppendFVec(b, []float32{float32(i), 1})
 	}
 	if err := os.WriteFile(path, b, 0o600); err != nil {
 		t.Fatal(err)
@@ -143,7 +145,7 @@ func TestImport(test *testing.T) {
 	if got := t.points("c"); !regexp.MustCompile(`"id":114,.*"word":"last".*\[4,1\]`).MatchString(got) {
 		t.Errorf("the last line is not at the last row:\n%s", got)
 	}
-	if _, err := os.Stat(one + importStateSuffix); err == nil {
+	if _, err := os.Stat(one + progressSuffix); err == nil {
 		t.Error("a complete import left its progress behind")
 	}
 
@@ -251,9 +253,9 @@ func TestImportKeepsTheModel(test *testing.T) {
 	t := &importTest{test, server.url(), test.TempDir()}
 	f := func(model, collection string, code int, want string, args ...string) {
 		t.Helper()
-		settings, _ := json.Marshal(dataset.Settings{Config: api.DefaultCollectionConfig(2, api.Cosine),
+		settings, _ := json.Marshal(table.Settings{Config: api.DefaultCollectionConfig(2, api.Cosine),
 			Models: map[string]api.CollectionModel{"": {Name: model}}})
-		t.file("a.jsonl"+dataset.SettingsSuffix, string(settings))
+		t.file("a.jsonl"+table.SettingsSuffix, string(settings))
 		file := t.file("a.jsonl", `{"id":1,"vector":[1,0],"payload":{"model":"`+model+`"}}`)
 		t.expect(code, want, append([]string{"import", file, "--collection", collection, "--create"}, args...)...)
 	}
@@ -314,7 +316,7 @@ func TestImportResumes(t *testing.T) {
 	if code := p.wait(); code != exitInterrupted || !strings.Contains(p.output(), "--resume to continue") {
 		t.Fatalf("exit code %d:\n%s", code, p.output())
 	}
-	if _, err := os.Stat(path + importStateSuffix); err != nil {
+	if _, err := os.Stat(path + progressSuffix); err != nil {
 		t.Fatal(err)
 	}
 
@@ -353,7 +355,7 @@ func TestImportResumes(t *testing.T) {
 	if len(k.points) != n || k.writes > n+n/4+2*2*concurrency*batch {
 		t.Errorf("%d points arrived in %d writes, want all %d", len(k.points), k.writes, n)
 	}
-	if _, err := os.Stat(path + importStateSuffix); err == nil {
+	if _, err := os.Stat(path + progressSuffix); err == nil {
 		t.Error("a complete import left its progress behind")
 	}
 }
@@ -406,7 +408,7 @@ func TestImportOfExport(test *testing.T) {
 		{"id":2,"vector":{"words":{"indices":[],"values":[]}},"payload":{"n":2}},
 		{"id":3,"vector":{},"payload":{"n":3}}`)
 	many := `{"id":0,"vector":[[1,2],[3,4],[5,6]]}`
-	for id := range 2 * exportPageFirst {
+	for id := range 32 { // more than the first page of an export
 		many += fmt.Sprintf(`,{"id":%d,"vector":[[1,%[1]d]]}`, id+1)
 	}
 	f("multi", `{"vectors":{"size":2,"distance":"Dot","multivector_config":{"comparator":"max_sim"}}}`, "points", many)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // listFlags choose between a table for people and JSON for programs.
@@ -82,19 +83,7 @@ func age(t api.Timestamp) string {
 	if t == 0 {
 		return ""
 	}
-	return inOneUnit(time.Since(t.Time()))
-}
-
-func inOneUnit(d time.Duration) string {
-	for _, unit := range []struct {
-		length time.Duration
-		name   string
-	}{{24 * time.Hour, "d"}, {time.Hour, "h"}, {time.Minute, "m"}} {
-		if d >= 2*unit.length {
-			return fmt.Sprintf("%d%s", d/unit.length, unit.name)
-		}
-	}
-	return fmt.Sprintf("%ds", max(d, 0)/time.Second)
+	return terminal.InOneUnit(time.Since(t.Time()))
 }
 
 // fieldsOf prints the fields of a JSON object, one per line, and nested values as JSON.

@@ -186,26 +186,6 @@ func TestByteSize(t *testing.T) {
 	}
 }
 
-func TestProgressBar(t *testing.T) {
-	f := func(share float64, full int, percent string) {
-		t.Helper()
-		bar := progressBar(share)
-		if strings.Count(bar, "=") != full || !strings.HasSuffix(bar, percent) {
-			t.Errorf("progressBar(%v) = %q", share, bar)
-		}
-	}
-	f(-1, 0, "  0%")
-	f(0.5, progressCells/2, " 50%")
-	f(2, progressCells, "100%")
-	var b bytes.Buffer
-	p := newProgress(&b)
-	p.show("x")
-	p.clear()
-	if b.Len() != 0 {
-		t.Errorf("%q was written where no terminal is", b.String())
-	}
-}
-
 // TestDemo runs the demo with a fake server that knows a single word.
 func TestDemo(t *testing.T) {
 	upserts := 0

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer"
 )
 
 // memoriesCmd has the commands for memories.
@@ -76,7 +77,7 @@ func (c *memoriesAddCmd) Run(s *session, server *client.Client) error {
 	// Store first, because a token for memories may not look at their collection.
 	results, err := server.Memories().Store(s.Ctx, c.Collection, memories, nil, api.WriteOptions{})
 	if client.StatusOf(err) == http.StatusNotFound {
-		if err = ensureTextCollection(s, server, c.Collection); err == nil {
+		if err = importer.EnsureTextCollection(s.Ctx, server, c.Collection, s.Stderr); err == nil {
 			results, err = server.Memories().Store(s.Ctx, c.Collection, memories, nil, api.WriteOptions{})
 		}
 	}

@@ -91,7 +91,7 @@ func (c *changeModelCmd) Run(s *session, server *client.Client) error {
 // explain adds the remedy to a refusal if the server lacks the model.
 func (c *changeModelCmd) explain(s *session, server *client.Client, refusal error) error {
 	models, err := server.Collections().TextModels(s.Ctx)
-	if err != nil || hasModel(models, c.Model) {
+	if err != nil || api.HasModel(models, c.Model) {
 		return refusal
 	}
 	return fmt.Errorf("%w; to load it, restart the server with --embed-model %s, and with --old-embed-model for the "+

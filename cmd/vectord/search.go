@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 type searchCmd struct {
@@ -90,12 +91,12 @@ func describeHit(hit api.DocumentHit) string {
 		fmt.Fprintf(&b, ":%d", hit.Line) // terminals and editors open this form
 	}
 	if hit.Heading != "" {
-		fmt.Fprintf(&b, "  %s", printable(hit.Heading))
+		fmt.Fprintf(&b, "  %s", terminal.Printable(hit.Heading))
 	}
 	b.WriteByte('\n')
 	for line := range strings.Lines(hit.Text) {
 		if line = strings.TrimRightFunc(line, unicode.IsSpace); line != "" {
-			fmt.Fprintf(&b, "      %s\n", printable(line))
+			fmt.Fprintf(&b, "      %s\n", terminal.Printable(line))
 		}
 	}
 	return b.String()

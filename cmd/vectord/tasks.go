@@ -11,10 +11,10 @@ import (
 	"net/http"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // tasksCmd has the commands for tasks.
@@ -165,7 +165,7 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 		return err
 	}
 	if brief.Error != task.Error {
-		fmt.Fprintf(s.Stdout, "\nTraceback:\n%s\n", printable(task.Error.Traceback))
+		fmt.Fprintf(s.Stdout, "\nTraceback:\n%s\n", terminal.Printable(task.Error.Traceback))
 	}
 	if err := cmp.Or(c.showSteps(s, server, &task), c.showLog(s, server)); err != nil {
 		return err
@@ -191,16 +191,6 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 		}
 	}
 	return list.end("")
-}
-
-// printable keeps a worker's text from sending commands to the terminal.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' {
-			return unicode.ReplacementChar
-		}
-		return r
-	}, strings.TrimRight(text, "\n"))
 }
 
 func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Task) error {
@@ -236,7 +226,7 @@ func (c *tasksShowCmd) showLog(s *session, server *client.Client) error {
 		fmt.Fprintln(s.Stdout, "\nLog:")
 	}
 	for _, line := range logs.Lines {
-		fmt.Fprintf(s.Stdout, "%s  %-7s  %s\n", line.Time, line.Level, printable(line.Log))
+		fmt.Fprintf(s.Stdout, "%s  %-7s  %s\n", line.Time, line.Level, terminal.Printable(line.Log))
 	}
 	return err
 }

@@ -18,18 +18,18 @@ const module = "github.com/vectord/vectord"
 // layers lists the top-level folders from the top down; "." is the root package. A package may
 // import packages of its own folder and of the folders after it. Tests may import any layer, so
 // that they can run a part against a real server.
-var layers = []string{"cmd", "test", "bench", "deploy", "examples", ".", "node", "server", "worker", "client", "engine",
+var layers = []string{"cmd", "test", "bench", "deploy", "examples", "daemon", ".", "node", "server", "importer", "worker", "client", "engine",
 	"scheduler", "replication", "storage", "index", "internal", "api", "docs", "web"}
 
 // owners lists modules that only certain packages may import. All packages may import modules that
 // are not listed.
 var owners = map[string][]string{
 	"github.com/alecthomas/kong":        {"cmd/vectord", "bench/lab"},
-	"github.com/apache/arrow-go":        {"bench/dataset"},
+	"github.com/apache/arrow-go":        {"importer/table"},
 	"github.com/blevesearch":            {"internal/text"},
-	"github.com/git-pkgs/gitignore":     {"cmd/vectord/internal/folder"},
-	"github.com/klippa-app/go-pdfium":   {"cmd/vectord/internal/folder"},
-	"github.com/tetratelabs/wazero":     {"cmd/vectord/internal/folder"},
+	"github.com/git-pkgs/gitignore":     {"importer/folder"},
+	"github.com/klippa-app/go-pdfium":   {"importer/folder"},
+	"github.com/tetratelabs/wazero":     {"importer/folder"},
 	"github.com/boltdb/bolt":            {"replication"},
 	"github.com/clipperhouse/uax29":     {"internal/embedding/unigram", "internal/text"},
 	"github.com/cockroachdb/datadriven": nil, // tests only
@@ -47,7 +47,7 @@ var owners = map[string][]string{
 	"github.com/hashicorp/raft-boltdb": {"replication"},
 	"github.com/minio/minio-go":        {"cmd/vectord"},
 	"github.com/modelcontextprotocol":  {"server/mcp", "test/mcp"},
-	"github.com/parquet-go":            {"bench/dataset"},
+	"github.com/parquet-go":            {"importer/table"},
 	"github.com/santhosh-tekuri":       {"internal/testutil/apicheck"},
 	"github.com/standard-webhooks":     {"node", "scheduler/webhook"},
 	"github.com/tinylib/msgp":          {"internal/wire"},

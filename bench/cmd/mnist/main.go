@@ -18,7 +18,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer/table"
 )
 
 // queries is the number of test images that serve as queries.
@@ -102,7 +102,7 @@ func copyImages(out io.Writer, in io.Reader, limit int) (n int, err error) {
 		if err != nil {
 			return n, err
 		}
-		row = dataset.AppendFVec(row[:0], v)
+		row = table.AppendFVec(row[:0], v)
 		w.Write(row) // Flush returns the first error
 	}
 	if n == 0 {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer/table"
 )
 
 // idx returns an IDX file with n images of 2 × 3 pixels. Image i has the pixels i, i+1, ..., modulo
@@ -56,7 +56,7 @@ func TestRun(t *testing.T) {
 	}
 	f := func(name string, want int) {
 		t.Helper()
-		v, err := dataset.LoadVectors(filepath.Join(to, name), 10_000)
+		v, err := table.LoadVectors(filepath.Join(to, name), 10_000)
 		if err != nil || v.Len() != want || v.Dim != 6 {
 			t.Fatalf("%s: %v", name, err)
 		}

@@ -18,8 +18,8 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/table"
 )
 
 const (
@@ -39,7 +39,7 @@ const (
 // Embedding is a list of words with their vectors, in order of descending frequency.
 type Embedding struct {
 	Words   []string
-	Vectors dataset.Vectors
+	Vectors table.Vectors
 }
 
 // Open reads an embedding from the npm package's archive (.tgz) or from the JSON file in it.
@@ -124,7 +124,7 @@ func readVectors(d *json.Decoder, dim int) (*Embedding, error) {
 	if err := expect(d, json.Delim('{')); err != nil {
 		return nil, fmt.Errorf("vectors: %w", err)
 	}
-	e := &Embedding{Vectors: dataset.Vectors{Dim: dim}}
+	e := &Embedding{Vectors: table.Vectors{Dim: dim}}
 	var raw json.RawMessage
 	var numbers []float32
 	for d.More() {
@@ -191,7 +191,7 @@ func (e *Embedding) Split(dir string, queries int) error {
 	}{{"base", false}, {"query", true}} {
 		chosen := func(i int) bool { return held[i] == part.held }
 		if err := e.writeFile(filepath.Join(dir, part.name+".fvecs"), chosen, func(dst []byte, i int) []byte {
-			return dataset.AppendFVec(dst, e.Vectors.At(i))
+			return table.AppendFVec(dst, e.Vectors.At(i))
 		}); err != nil {
 			return err
 		}
@@ -223,7 +223,7 @@ func (e *Embedding) WriteSample(w io.Writer, words int) error {
 			rounded[j] = float32(math.Round(float64(x)*1000) / 1000)
 		}
 		payload := fmt.Appendf(nil, `{"word":%q,"letters":%d}`, word, len(word))
-		line = dataset.AppendJSONLine(line[:0], api.Point{ID: api.NumberID(uint64(i)),
+		line = table.AppendJSONLine(line[:0], api.Point{ID: api.NumberID(uint64(i)),
 			Vectors: api.Unnamed(rounded), Payload: payload})
 		if _, err := z.Write(line); err != nil {
 			return err

@@ -5,7 +5,7 @@ import (
 	"compress/gzip"
 	_ "embed"
 
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer/table"
 )
 
 // Dimension is the number of components of the sample's vectors.
@@ -16,10 +16,10 @@ var sample []byte
 
 // Sample returns a reader for the embedded sample: SampleWords points with the payload {"word":
 // text, "letters": count}. The vectors are meant for api.Cosine.
-func Sample() (dataset.Reader, error) {
+func Sample() (table.Reader, error) {
 	z, err := gzip.NewReader(bytes.NewReader(sample))
 	if err != nil {
 		return nil, err
 	}
-	return dataset.NewJSONLReader(z), nil
+	return table.NewJSONLReader(z), nil
 }

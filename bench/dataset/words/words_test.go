@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer/table"
 )
 
 // small returns an embedding of n words with two components, in the package's format.
@@ -112,7 +112,7 @@ func TestOpenAndSplit(t *testing.T) {
 	}
 	seen := map[string]bool{}
 	for name, want := range map[string]int{"base": n - queries, "query": queries} {
-		v, err := dataset.LoadVectors(filepath.Join(out, name+".fvecs"), n)
+		v, err := table.LoadVectors(filepath.Join(out, name+".fvecs"), n)
 		if err != nil || v.Len() != want {
 			t.Fatalf("%s: %v", name, err)
 		}

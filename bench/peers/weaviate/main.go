@@ -21,7 +21,8 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/bench"
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer"
+	"github.com/vectord/vectord/importer/table"
 )
 
 // baseMax and queriesMax limit the number of vectors that are read into memory.
@@ -63,7 +64,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	var err error
-	if w.Metric, err = bench.ParseMetric(*metric); err != nil {
+	if w.Metric, err = importer.ParseDistance(*metric); err != nil {
 		return err
 	}
 	for _, text := range strings.Split(*concurrency, ",") {
@@ -73,14 +74,14 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		}
 		w.Concurrency = append(w.Concurrency, n)
 	}
-	if w.Base, err = dataset.LoadVectors(*base, baseMax); err != nil {
+	if w.Base, err = table.LoadVectors(*base, baseMax); err != nil {
 		return err
 	}
-	if w.Queries, err = dataset.LoadVectors(*query, queriesMax); err != nil {
+	if w.Queries, err = table.LoadVectors(*query, queriesMax); err != nil {
 		return err
 	}
 	if *truth != "" {
-		if w.Truth, err = dataset.LoadIVecs(*truth, queriesMax); err != nil {
+		if w.Truth, err = table.LoadIVecs(*truth, queriesMax); err != nil {
 			return err
 		}
 	}

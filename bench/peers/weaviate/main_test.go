@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/bench/dataset"
+	"github.com/vectord/vectord/importer/table"
 )
 
 func TestRun(t *testing.T) {
@@ -33,9 +33,9 @@ func TestRun(t *testing.T) {
 		}
 		return path
 	}
-	base := write("base.fvecs", dataset.AppendFVec(dataset.AppendFVec(nil, []float32{1, 0}), []float32{0, 1}))
-	query := write("query.fvecs", dataset.AppendFVec(nil, []float32{0.1, 0.9}))
-	truth := write("truth.ivecs", dataset.AppendIVec(nil, []int32{1, 0}))
+	base := write("base.fvecs", table.AppendFVec(table.AppendFVec(nil, []float32{1, 0}), []float32{0, 1}))
+	query := write("query.fvecs", table.AppendFVec(nil, []float32{0.1, 0.9}))
+	truth := write("truth.ivecs", table.AppendIVec(nil, []int32{1, 0}))
 
 	args := []string{"--url", server.URL, "--base", base, "--query", query, "--metric", "euclid", "--k", "1",
 		"--concurrency", "1,2", "--duration", "100ms"}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/viterin/vek/vek32"
 
-	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/bench/dataset/words"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
 )
 
@@ -126,7 +126,7 @@ func sampleWords(t testing.TB) (vectors []float32, dim int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, err := dataset.ReadVectors(sample, words.SampleWords)
+	all, err := table.ReadVectors(sample, words.SampleWords)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,404 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/folder"
+	"github.com/vectord/vectord/importer/internal/transfer"
+	"github.com/vectord/vectord/internal/terminal"
+)
+
+const (
+	// A request has at most this many documents and bytes of text, unless one document is larger.
+	// The built-in model embeds that within seconds, so the progress bar keeps moving.
+	documentBatchMax      = 64
+	documentBatchBytesMax = 32 << 10
+
+	// skippedShownMax is how many files import names for each reason to skip them.
+	skippedShownMax = 3
+)
+
+// ReadsDocuments reports whether the arguments are documents, rather than files with points.
+func (o *Options) ReadsDocuments() bool {
+	return o.All || slices.ContainsFunc(o.Files, func(file string) bool {
+		f := folder.Examine(file, "")
+		return isFolder(file) || f.Skip == "" && f.Err == nil
+	})
+}
+
+func isFolder(file string) bool {
+	info, err := os.Stat(file)
+	return err == nil && info.IsDir()
+}
+
+// importDocuments stores files and folders as documents. It continues after a file that it cannot
+// import, and returns an error at the end.
+func (o *Options) importDocuments(s *session) error {
+	if err := api.CheckCollectionName(o.Collection); err != nil {
+		return err
+	}
+	files, prefixes, err := o.listDocuments()
+	if err != nil {
+		return err
+	}
+	im := &documentImport{session: s, collection: o.Collection, dryRun: o.DryRun, bar: terminal.NewProgress(s.Stderr),
+		stored: map[api.DocumentStatus]int{}}
+	documents := im.sortOut(files)
+	if len(documents) == 0 { // not even with --prune: the folder may be a drive that is not mounted
+		if slices.ContainsFunc(files, func(f folder.File) bool { return f.Skip == folder.Ignored }) {
+			return errors.New("found no documents; --all also reads ignored and hidden files")
+		}
+		return errors.New("found no documents; to import tables or vectors, name their files")
+	}
+	if o.DryRun {
+		for _, f := range documents {
+			fmt.Fprintln(s.Stdout, terminal.Printable(f.Name))
+		}
+		if !o.Prune {
+			return im.outcome()
+		}
+		if im.server, err = o.Client(1); err != nil {
+			return err
+		}
+		return cmp.Or(im.pruneFiles(files, prefixes, true), im.outcome())
+	}
+	if im.server, err = o.Client(transfer.Attempts); err != nil {
+		return err
+	}
+	if err := EnsureTextCollection(s.Ctx, im.server, o.Collection, s.Stderr); err != nil {
+		return err
+	}
+	begin := time.Now()
+	if err := im.storeAll(documents); err != nil {
+		return fmt.Errorf("%w (after %s; run the same command to continue)", err, terminal.Counted(im.total(), "document"))
+	}
+	fmt.Fprintf(s.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged; embedded %d of %s in %.1f s\n",
+		terminal.Counted(im.total(), "document"), o.Collection, im.stored[api.DocumentCreated], im.stored[api.DocumentUpdated],
+		im.stored[api.DocumentUnchanged], im.embedded, terminal.Counted(im.passages, "passage"), time.Since(begin).Seconds())
+	if err := im.pruneFiles(files, prefixes, o.Prune); err != nil {
+		return err
+	}
+	return im.outcome()
+}
+
+// listDocuments returns all files that the arguments name, and the prefixes of the names in their
+// folders. A name does not depend on the current directory.
+func (o *Options) listDocuments() (files []folder.File, prefixes []string, err error) {
+	for _, arg := range o.Files {
+		absolute, err := filepath.Abs(arg)
+		if err != nil {
+			return nil, nil, err
+		}
+		if isFolder(arg) {
+			prefix := path.Clean(cmp.Or(o.Prefix, filepath.Base(absolute)))
+			if prefix == "." || prefix == "/" {
+				return nil, nil, fmt.Errorf("%s: give --prefix a name for its documents", arg)
+			}
+			files, prefixes = append(files, folder.List(arg, prefix, o.All)...), append(prefixes, prefix+"/")
+			continue
+		}
+		f := folder.Single(arg, path.Join(o.Prefix, filepath.Base(absolute)), o.All)
+		switch {
+		case errors.Is(f.Err, os.ErrNotExist):
+			return nil, nil, f.Err
+		case f.Skip == folder.Data:
+			return nil, nil, fmt.Errorf("%s has a table or vectors: import it without documents and their flags", arg)
+		}
+		files = append(files, f)
+	}
+	if o.Prune && len(prefixes) == 0 {
+		return nil, nil, errors.New("--prune needs a folder, or a table of texts")
+	}
+	paths := map[string]string{}
+	for _, f := range files {
+		if other, taken := paths[f.Name]; taken && f.Skip == "" {
+			return nil, nil, fmt.Errorf("%s and %s would both be named %q: import them separately, each with its own --prefix",
+				other, f.Path, f.Name)
+		}
+		paths[f.Name] = f.Path
+	}
+	slices.Sort(prefixes)
+	return files, slices.Compact(prefixes), nil
+}
+
+// documentImport is a running import of documents.
+type documentImport struct {
+	*session
+	server     *client.Client
+	collection string
+	dryRun     bool
+	bar        *terminal.Progress
+
+	stored                     map[api.DocumentStatus]int
+	passages, embedded, failed int
+}
+
+func (im *documentImport) total() int {
+	return im.stored[api.DocumentCreated] + im.stored[api.DocumentUpdated] + im.stored[api.DocumentUnchanged]
+}
+
+// outcome returns an error if any file has failed.
+func (im *documentImport) outcome() error {
+	if im.failed > 0 {
+		return fmt.Errorf("%s could not be imported", terminal.Counted(im.failed, "file"))
+	}
+	return nil
+}
+
+// fail reports a file that cannot be imported.
+func (im *documentImport) fail(file string, err error) {
+	im.failed++
+	im.bar.Clear()
+	fmt.Fprintf(im.Stderr, "%s: %v\n", terminal.Printable(file), folder.Cause(err))
+}
+
+// sortOut returns the documents among files, and reports the others.
+func (im *documentImport) sortOut(files []folder.File) (documents []folder.File) {
+	skipped := map[folder.Reason][]string{}
+	for _, f := range files {
+		switch {
+		case f.Err != nil:
+			im.fail(f.Path, f.Err)
+		case f.Skip != "":
+			skipped[f.Skip] = append(skipped[f.Skip], terminal.Printable(f.Path))
+		default:
+			documents = append(documents, f)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(skipped)) {
+		paths := skipped[reason]
+		shown := strings.Join(paths[:min(len(paths), skippedShownMax)], ", ")
+		if len(paths) > skippedShownMax {
+			shown += ", …"
+		}
+		fmt.Fprintf(im.Stderr, "skipped %d %s: %s\n", len(paths), reason, shown)
+	}
+	return documents
+}
+
+// storeAll reads the files and stores them in batches.
+func (im *documentImport) storeAll(files []folder.File) error {
+	var reader folder.Reader
+	if cache, err := os.UserCacheDir(); err == nil {
+		reader.CacheDir = filepath.Join(cache, "vectord", "pdfium")
+	}
+	defer reader.Close() //nolint:errcheck // it has only read
+	defer im.bar.Clear()
+
+	left := newWorkLeft(files)
+	for len(files) > 0 {
+		im.bar.Show(left.String())
+		var (
+			batch []api.NewDocument
+			paths []string
+		)
+		taken := files[:batchLength(files)]
+		for _, f := range taken {
+			content, err := reader.Read(im.Ctx, f)
+			d := api.NewDocument{Name: f.Name, Text: content.Text, Pages: content.Pages}
+			if im.Ctx.Err() != nil {
+				return im.Ctx.Err()
+			}
+			if err = cmp.Or(err, d.Check()); err != nil {
+				im.fail(f.Path, err)
+				continue
+			}
+			batch, paths = append(batch, d), append(paths, f.Path)
+		}
+		if err := im.store(batch, paths); err != nil {
+			return err
+		}
+		left.finish(taken)
+		files = files[len(taken):]
+	}
+	return nil
+}
+
+// batchLength returns how many of the files go into the next request.
+func batchLength(files []folder.File) int {
+	n, bytes := 1, files[0].Bytes
+	for ; n < min(len(files), documentBatchMax); n++ {
+		if bytes += files[n].Bytes; bytes > documentBatchBytesMax {
+			break
+		}
+	}
+	return n
+}
+
+// store sends a batch, which was read from paths. If the server refuses its content, store sends
+// each document alone, so that only the guilty one fails.
+func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	results, err := im.server.Documents().Store(im.Ctx, im.collection, batch)
+	status := client.StatusOf(err)
+	refused := status == http.StatusRequestEntityTooLarge || status == http.StatusUnprocessableEntity ||
+		api.KindOf(err) == api.KindTooLarge
+	switch {
+	case refused && len(batch) == 1:
+		im.fail(paths[0], err)
+		return nil
+	case refused:
+		for i := range batch {
+			if err := im.store(batch[i:i+1], paths[i:i+1]); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for i, r := range results {
+		im.stored[r.Status]++
+		im.passages, im.embedded = im.passages+r.Passages, im.embedded+r.Embedded
+		if r.Unsearchable > 0 {
+			im.bar.Clear()
+			fmt.Fprintf(im.Stderr, "%s: no search finds %s, because the model makes no vector of them\n",
+				terminal.Printable(paths[i]), terminal.Counted(r.Unsearchable, "passage"))
+		}
+	}
+	return err
+}
+
+// pruneFiles prunes the documents that no longer have a file. A file or folder that could not be
+// read is not gone.
+func (im *documentImport) pruneFiles(files []folder.File, prefixes []string, remove bool) error {
+	present, unreadable := map[string]bool{}, []string(nil)
+	for _, f := range files {
+		if f.Skip == "" {
+			present[f.Name] = true
+		}
+		if f.Err != nil {
+			unreadable = append(unreadable, f.Name+"/")
+		}
+	}
+	return im.prune(prefixes, "file", remove, func(name string) bool {
+		return present[name] || slices.ContainsFunc(unreadable, func(dir string) bool { return strings.HasPrefix(name, dir) })
+	})
+}
+
+// prune finds the documents below prefixes whose source, a "file" or a "row", is not present. It
+// deletes them if remove is set, and otherwise mentions them.
+func (im *documentImport) prune(prefixes []string, source string, remove bool, present func(name string) bool) error {
+	var gone []string
+	for _, prefix := range prefixes {
+		names, err := documentNames(im.Ctx, im.server, im.collection, prefix)
+		if im.dryRun && client.StatusOf(err) == http.StatusNotFound { // the import would create the collection
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		gone = append(gone, slices.DeleteFunc(names, present)...)
+	}
+	if len(gone) > 0 && !remove {
+		fmt.Fprintf(im.Stdout, "kept %s of deleted or skipped %ss, such as %s; --prune deletes them\n", terminal.Counted(len(gone), "document"),
+			source, terminal.Printable(gone[0]))
+		return nil
+	}
+	if im.dryRun {
+		for _, name := range gone {
+			fmt.Fprintln(im.Stdout, "would delete", terminal.Printable(name))
+		}
+		return nil
+	}
+	for names := range slices.Chunk(gone, api.MaxDocuments) {
+		if _, err := im.server.Documents().Delete(im.Ctx, im.collection, names); err != nil {
+			return err
+		}
+		for _, name := range names {
+			fmt.Fprintln(im.Stdout, "deleted", terminal.Printable(name))
+		}
+	}
+	return nil
+}
+
+// EnsureTextCollection creates a collection for texts, unless it exists. It takes the last of the
+// default models, which is the operator's own one if there is any.
+func EnsureTextCollection(ctx context.Context, server *client.Client, name string, notes io.Writer) error {
+	if _, err := server.Collections().Info(ctx, name); client.StatusOf(err) != http.StatusNotFound {
+		return err
+	}
+	models, err := server.Collections().TextModels(ctx)
+	if err != nil {
+		return err
+	}
+	var model api.TextModel
+	for _, m := range models {
+		if m.Default && m.Size > 0 {
+			model = m
+		}
+	}
+	if model.Size == 0 {
+		return fmt.Errorf("create collection %q: the server has no model for texts; start it with --embed-model", name)
+	}
+	err = server.Collections().Create(ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
+	if client.StatusOf(err) == http.StatusConflict { // another client was faster
+		return nil
+	}
+	if err == nil {
+		fmt.Fprintf(notes, "created collection %q for the model %s\n", name, model.Name)
+	}
+	return err
+}
+
+// documentNames returns the names of all documents that begin with prefix.
+func documentNames(ctx context.Context, server *client.Client, collection, prefix string) (names []string, err error) {
+	for list := (api.DocumentList{Prefix: prefix, Limit: api.MaxDocumentList}); ; {
+		page, err := server.Documents().List(ctx, collection, list)
+		if err != nil {
+			return nil, err
+		}
+		for _, d := range page.Documents {
+			names = append(names, d.Name)
+		}
+		if list.After = page.Next; page.Next == "" {
+			return names, nil
+		}
+	}
+}
+
+// workLeft estimates the remaining time of an import from the sizes of its files.
+type workLeft struct {
+	begin            time.Time
+	files, filesDone int
+	bytes, bytesDone int64
+}
+
+func newWorkLeft(files []folder.File) *workLeft {
+	w := &workLeft{begin: time.Now(), files: len(files)}
+	for _, f := range files {
+		w.bytes += f.Bytes
+	}
+	return w
+}
+
+func (w *workLeft) finish(files []folder.File) {
+	w.filesDone += len(files)
+	for _, f := range files {
+		w.bytesDone += f.Bytes
+	}
+}
+
+// String returns the line for the progress bar.
+func (w *workLeft) String() string {
+	share := float64(w.bytesDone) / float64(w.bytes)
+	line := fmt.Sprintf("%s %d of %d files", terminal.Bar(share), w.filesDone, w.files)
+	if share == 0 {
+		return line
+	}
+	return fmt.Sprintf("%s, about %s left", line, terminal.InOneUnit(time.Duration(float64(time.Since(w.begin))*(1-share)/share)))
+}

@@ -1,0 +1,65 @@
+// Package importer does the work of vectord import and vectord export. It moves tables, vectors and
+// folders of documents between files and a server. Its errors and notes name the flags of these
+// commands.
+//
+// Package table reads and writes the formats of tables, folder finds and reads documents, and
+// qdrant copies the collections of another server.
+package importer
+
+import (
+	"context"
+	"io"
+
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/table"
+)
+
+// Options describe an import. vectord import --help explains the flags of the same names.
+type Options struct {
+	Files      []string
+	Collection string
+	URL        string // of the server; only the saved progress has it
+	// Client returns a client of the server. attempts is as in client.Options.
+	Client func(attempts int) (*client.Client, error)
+	DryRun bool
+	// Given has the names of the flags that the user has set. Those without an effect are refused.
+	Given []string
+
+	// These are for tables.
+	Columns            table.Options // without FirstID
+	FirstID            *uint64       // nil: 0, unless the collection has numbered points
+	Create             bool
+	Distance           string
+	Batch, Concurrency int // see Load
+	Resume             bool
+	SkipBadRows        string
+	IgnoreModel        bool
+
+	// These are for documents.
+	Prefix     string
+	Prune, All bool
+}
+
+// Run imports files. It writes its results to stdout, and its progress and notes to stderr. After
+// an error, some points or documents may be stored. The error then says how to continue.
+func Run(ctx context.Context, o *Options, stdout, stderr io.Writer) error {
+	s := &session{Ctx: ctx, Stdout: stdout, Stderr: stderr}
+	if o.ReadsDocuments() {
+		return o.importDocuments(s)
+	}
+	return o.importTable(s)
+}
+
+// session is the environment of one import or export.
+type session struct {
+	Ctx            context.Context
+	Stdout, Stderr io.Writer
+}
+
+func (o *Options) columns() table.Options {
+	columns := o.Columns
+	if o.FirstID != nil {
+		columns.FirstID = *o.FirstID
+	}
+	return columns
+}

@@ -1,0 +1,46 @@
+package importer
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/importer/internal/transfer"
+)
+
+// checkModels refuses an export if the existing collection embeds texts with another model than the
+// one that made the exported vectors.
+func (im *tableImport) checkModels(t *target) error {
+	exported, err := im.table.Settings()
+	if exported == nil || len(exported.Models) == 0 || im.IgnoreModel {
+		return err
+	}
+	models, err := im.server.CollectionModels(im.Ctx, im.Collection)
+	if err != nil {
+		return err
+	}
+	if err := transfer.CompareModels(im.Stderr, im.Collection, t.Config.Params.Vectors, models, exported.Models); err != nil {
+		return fmt.Errorf("%w: name a new collection and add --create; --ignore-model imports anyway", err)
+	}
+	return nil
+}
+
+// noteAbsentModels mentions the models of a new collection that the server has not loaded.
+func (im *tableImport) noteAbsentModels(t *target) error {
+	kept := t.Config.Models()
+	if len(kept) == 0 {
+		return nil
+	}
+	loaded, err := im.server.Collections().TextModels(im.Ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(kept)) {
+		if model := kept[name].Name; !api.HasModel(loaded, model) {
+			fmt.Fprintf(im.Stderr, "note: the collection keeps the exported model %q, and the server has none of that name. "+
+				"Vectors work; for texts, restart it with that model as --embed-model, or run vectord change-model\n", model)
+		}
+	}
+	return nil
+}
